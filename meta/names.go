@@ -21,22 +21,14 @@ type entryName struct {
 }
 
 // namesOf returns the entries that a command changes, in lock order.
-func namesOf(c state.Command) []entryName {
-	switch c := c.(type) {
-	case *state.Make:
-		return []entryName{{c.Parent, string(c.Name)}}
-	case *state.Link:
-		return []entryName{{c.Parent, string(c.Name)}}
-	case *state.Unlink:
-		return []entryName{{c.Parent, string(c.Name)}}
-	case *state.Untrash:
-		return []entryName{{c.Parent, string(c.Name)}}
-	case *state.Rename:
-		names := []entryName{{c.Parent, string(c.Name)}, {c.NewParent, string(c.NewName)}}
-		slices.SortFunc(names, func(a, b entryName) int { return cmp.Or(cmp.Compare(a.dir, b.dir), cmp.Compare(a.name, b.name)) })
-		return slices.Compact(names)
+func namesOf(c state.Command) (names []entryName) {
+	for _, entry := range state.EffectsOf(c).Entries {
+		if entry.Parent != 0 {
+			names = append(names, entryName{entry.Parent, string(entry.Name)})
+		}
 	}
-	return nil
+	slices.SortFunc(names, func(a, b entryName) int { return cmp.Or(cmp.Compare(a.dir, b.dir), cmp.Compare(a.name, b.name)) })
+	return slices.Compact(names)
 }
 
 // lock takes the locks of names. Their holders wait only for the log, so it needs no time limit.

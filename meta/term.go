@@ -205,16 +205,19 @@ func (t *term) applied(st *state.State, c state.Command, before []state.Chunk, r
 	t.tombstones.Applied(st, c)
 	t.scrub.Applied(st, c)
 	t.sessions.Applied(c, r)
-	switch c := c.(type) {
-	case *state.Reap:
-		t.leases.Forget(c.Inodes)
-	case *state.SetQuota:
+	effects := state.EffectsOf(c)
+	if len(effects.Reaps) > 0 {
+		t.leases.Forget(effects.Reaps)
+	}
+	if effects.ChangesQuotas {
 		t.quotas.QuotasChanged()
-	case *state.SetPolicy:
+	}
+	if effects.ChangesPolicy {
 		t.capacity.SetDefault(st.DefaultPolicy())
-	case *state.Operate:
+	}
+	if effects.Operates != nil {
 		for _, info := range st.Nodes() {
-			if info.ID == c.Node {
+			if info.ID == effects.Operates.Node {
 				t.nodes.Operate(info)
 			}
 		}

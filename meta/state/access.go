@@ -17,8 +17,19 @@ func (s *State) AccessDue(read Read) bool {
 	return at.after(w.atime) && (!w.atime.after(w.mtime) || !w.atime.after(w.ctime) || at.Sec-accessDay >= w.atime.Sec)
 }
 
-// access moves access times forward.
-func (s *State) access(c *Access) Result {
+// Access moves access times forward, and changes nothing else: no ctime, no change
+// counter. Inodes that are gone are passed over.
+type Access struct{ Reads []Read }
+
+func (*Access) Op() Op                     { return OpAccess }
+func (c *Access) Encode(dst []byte) []byte { return encode(c, dst) }
+
+func (c *Access) fields(f codec) codec {
+	return listOf(f, &c.Reads, 8+12, func(f codec, r *Read) codec { return f.inode(&r.Inode).time(&r.At) })
+}
+
+// apply moves access times forward.
+func (c *Access) apply(s *State) Result {
 	for _, read := range c.Reads {
 		slot, ok := s.inode(read.Inode)
 		if !ok {

@@ -35,7 +35,42 @@ func (s *State) Access(ino proto.InodeID, cred Cred, mask uint32) proto.Kind {
 	return proto.OK
 }
 
-func (s *State) setAttr(c *SetAttr) Result {
+// SetAttr changes attributes as chmod, chown, truncate and utimensat do.
+type SetAttr struct {
+	Header
+	Inode          proto.InodeID
+	Set            AttrMask
+	Mode, UID, GID uint32
+	Size           uint64 // bytes; chunks wholly beyond it are freed
+	Atime, Mtime   Time
+}
+
+func (*SetAttr) Op() Op                     { return OpSetAttr }
+func (c *SetAttr) Encode(dst []byte) []byte { return encode(c, dst) }
+
+func (c *SetAttr) fields(f codec) codec {
+	return f.header(&c.Header).inode(&c.Inode).u32((*uint32)(&c.Set)).u32(&c.Mode).u32(&c.UID).u32(&c.GID).
+		u64(&c.Size).time(&c.Atime).time(&c.Mtime)
+}
+
+// costs are those of a change of owner.
+func (c *SetAttr) costs(t *tables) []Cost {
+	slot, ok := t.inode(c.Inode)
+	if !ok || c.Set&(SetUID|SetGID) == 0 || t.checkOwner(c, slot) != proto.OK {
+		return nil
+	}
+	now := t.chargeOf(slot)
+	to := now.Payer
+	if c.Set&SetUID != 0 {
+		to.UID = c.UID
+	}
+	if c.Set&SetGID != 0 {
+		to.GID = c.GID
+	}
+	return []Cost{{Payer: to, Usage: now.Usage, From: &now.Payer}}
+}
+
+func (c *SetAttr) apply(s *State) Result {
 	slot, ok := s.inode(c.Inode)
 	if !ok {
 		return Result{Kind: proto.Stale}

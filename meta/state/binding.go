@@ -9,23 +9,14 @@ type BindSession struct {
 	Identity uint64 // not 0
 }
 
-// Op returns the operation code.
-func (*BindSession) Op() Op { return OpBindSession }
+func (*BindSession) Op() Op                     { return OpBindSession }
+func (c *BindSession) Encode(dst []byte) []byte { return encode(c, dst) }
+func (c *BindSession) fields(f codec) codec     { return f.session(&c.Session).u64(&c.Identity) }
 
-// Encode appends the payload to dst.
-func (c *BindSession) Encode(dst []byte) []byte {
-	p := (*put)(&dst)
-	p.u64(uint64(c.Session))
-	p.u64(c.Identity)
-	return dst
-}
-
-func (t *take) binding() *BindSession { return &BindSession{proto.SessionID(t.u64()), t.u64()} }
-
-func (s *State) bindSession(c *BindSession) Result {
+func (c *BindSession) apply(s *State) Result {
 	i := s.session(c.Session)
 	switch {
-	case s.level < proto.FeatureLevel5 || c.Identity == 0:
+	case c.Identity == 0:
 		return Result{Kind: proto.Invalid}
 	case i == 0:
 		return Result{Kind: proto.SessionExpired}
@@ -49,8 +40,8 @@ func (w *checkpointWriter) bindings(t *tables) {
 }
 
 func (l *loader) loadBinding() {
-	c := l.binding()
-	l.check(c.Session > l.bound && l.bindSession(c).Kind == proto.OK, "a session's identity out of order or range")
+	c := loadCommand[BindSession](l)
+	l.check(c.Session > l.bound && l.execute(c).Kind == proto.OK, "a session's identity out of order or range")
 	l.bound = c.Session
 }
 

@@ -24,14 +24,6 @@ const (
 	OpFallocateCounted Op = 61 // a Fallocate with Allocated set
 )
 
-// Op returns the operation code.
-func (c *Fallocate) Op() Op {
-	if c.Allocated != (blockset.Run{}) {
-		return OpFallocateCounted
-	}
-	return OpFallocate
-}
-
 const blockMapBytes = 16
 
 type blockMapKeys tables
@@ -312,23 +304,15 @@ func (b blockChange) reflinked(c *CopyChunks, added blockset.Set) {
 	b.finish(kept.Union(added.Without(blockset.Beyond(b.t.size(n)))))
 }
 
-func (t *take) blockSet() blockset.Set {
-	set, ok := blockset.Decode(t.next(t.count(1)))
-	t.bad = t.bad || !ok
-	return set
-}
-
-func decodeCommitBlocks(t *take) *Commit {
-	c := decodeOfClient(OpCommit, t).(*Commit)
-	c.Exact, c.Growing, c.Written = true, t.flag(), t.blockSet()
-	return c
-}
-
-func decodeFallocateCounted(t *take) *Fallocate {
-	c := decodeOfClient(OpFallocate, t).(*Fallocate)
-	c.Allocated = blockset.Run{Start: t.u64(), End: t.u64()}
-	t.bad = t.bad || c.Allocated.Start >= c.Allocated.End || c.Allocated.End > blockset.Limit
-	return c
+func (f codec) blockSet(v *blockset.Set) codec {
+	if !f.reading {
+		encoded := v.Encode(nil)
+		return f.bytes(&encoded)
+	}
+	f, encoded := f.view()
+	set, ok := blockset.Decode(encoded)
+	*v = set
+	return f.require(ok)
 }
 
 func (w *checkpointWriter) blockMaps(t *tables) {

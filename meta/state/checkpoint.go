@@ -67,10 +67,15 @@ import (
 //	26 recovered   likewise
 //	27 footprints  see footprints.go
 //	28 reserving   see reservations.go
-//	29 to 55       see level10.go
+//	29 quotas      see quotas.go
+//	32 to 34       see snapshotload.go
+//	40 to 42       see fence.go, schedules.go and volumelocks.go
+//	48 to 54       see trashops.go and flags.go
 //	56 mirrors     see mirrors.go
 //	57 trash gaps  see trashgaps.go
 //	60 closed      see snapshotaccess.go
+//	63, 64         see clonetags.go
+//	66, 67         see comparison.go
 //	255 end        u64 XXH64 of all payloads before, in order: the state's hash
 //
 // stamp is u64: 34 bits of seconds since -2^31, shifted by 30, and nanoseconds below 1e9; time
@@ -295,7 +300,8 @@ func (w *checkpointWriter) names(t *tables) {
 	w.entries(t)
 }
 
-// contents writes the sections that do without inodes.
+// contents writes the other sections. A Snapshot has released the inodes, cold records, directories
+// and owners by now.
 func (w *checkpointWriter) contents(t *tables) {
 	w.chunks(t)
 	w.freeChunks(t)
@@ -321,7 +327,13 @@ func (w *checkpointWriter) contents(t *tables) {
 	w.footprints(t)
 	w.inodeSet(sectionReserving, t, t.reserving)
 	if t.level >= proto.FeatureLevel10 {
-		w.level10(t)
+		w.quotas(t)
+		w.snapshots(t)
+		w.fence(t)
+		w.schedules(t)
+		w.volumeLocks(t)
+		w.trash(t)
+		w.flags(t)
 	}
 	w.mirrors(t)
 	w.trashGaps(t)

@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"math"
 
+	"github.com/distrifs/distrifs/internal/blockset"
 	"github.com/distrifs/distrifs/internal/posix"
 	"github.com/distrifs/distrifs/proto"
 )
@@ -235,7 +236,26 @@ func (s *State) EachChunk(from uint32, fn func(Chunk) bool) {
 	}
 }
 
-func (s *State) assignChunks(c *AssignChunks) Result {
+// AssignChunks attaches new chunks at the indexes First, First+1, ... of a regular
+// file. An index that has a chunk keeps it, so assigning twice is safe. Where a shared
+// chunk stands it goes on standing, and the chunk assigned is to become its clone.
+// Result.Chunks has one chunk for each chain, in order.
+type AssignChunks struct {
+	Header
+	Inode  proto.InodeID
+	First  uint64
+	Chains [][]proto.NodeID // 1 to MaxAssign
+}
+
+func (*AssignChunks) Op() Op                     { return OpAssignChunks }
+func (c *AssignChunks) Encode(dst []byte) []byte { return encode(c, dst) }
+func (c *AssignChunks) effects() Effects         { return Effects{AssignsChunks: true} }
+
+func (c *AssignChunks) fields(f codec) codec {
+	return f.header(&c.Header).inode(&c.Inode).u64(&c.First).chains(&c.Chains)
+}
+
+func (c *AssignChunks) apply(s *State) Result {
 	slot, kind := s.writableFile(c.Inode, posix.Extend)
 	if kind != proto.OK {
 		return Result{Kind: kind}
@@ -274,7 +294,46 @@ func (s *State) assignChunks(c *AssignChunks) Result {
 	return r
 }
 
-func (s *State) commit(c *Commit) Result {
+// Commit makes written data part of the file: its chunks become committed and its
+// size grows to at least Size. It fails with NotFound, and changes nothing, when one of
+// the chunks is not (any more) the file's: a truncation came between. From feature level 6, a chunk
+// that has become shared since it was written still counts as the file's.
+type Commit struct {
+	Header
+	Inode   proto.InodeID
+	Size    uint64 // bytes; a commit never shrinks a file
+	Chunks  []proto.ChunkID
+	Mtime   Time // of the last write
+	Growing bool // from now on the file ends where the replicas of its last chunk do (growing.go)
+
+	// With Exact, which needs feature level 6, only the blocks in Written are added to st_blocks.
+	// Otherwise the chunks count whole.
+	Exact   bool
+	Written blockset.Set
+}
+
+func (c *Commit) Encode(dst []byte) []byte { return encode(c, dst) }
+func (c *Commit) effects() Effects         { return Effects{Commit: c} }
+
+func (c *Commit) Op() Op {
+	if c.Exact {
+		return OpCommitBlocks
+	}
+	if c.Growing {
+		return OpCommitGrowing
+	}
+	return OpCommit
+}
+
+func (c *Commit) fields(f codec) codec {
+	f = f.header(&c.Header).inode(&c.Inode).u64(&c.Size).chunks(&c.Chunks).time(&c.Mtime)
+	if f.op == OpCommitBlocks {
+		return f.impliedBy(OpCommitBlocks, &c.Exact).flag(&c.Growing).blockSet(&c.Written)
+	}
+	return f.impliedBy(OpCommitGrowing, &c.Growing)
+}
+
+func (c *Commit) apply(s *State) Result {
 	slot, kind := s.writableFile(c.Inode, posix.Extend)
 	switch {
 	case kind != proto.OK:
@@ -306,7 +365,23 @@ func (s *State) commit(c *Commit) Result {
 	return Result{Inode: c.Inode, Attr: s.attr(slot)}
 }
 
-func (s *State) applySetChain(c *SetChain) Result {
+// SetChain is a compare-and-set of a chunk's version and chain (L3). It fails with
+// WrongVersion, and Result.Chunks says what stands, unless the version is From.
+type SetChain struct {
+	Chunk    proto.ChunkID
+	From, To proto.Version  // From < To < 2^32
+	Chain    []proto.NodeID // at least the policy's min-replicas (L4), or no shorter than before
+}
+
+func (*SetChain) Op() Op                     { return OpSetChain }
+func (c *SetChain) Encode(dst []byte) []byte { return encode(c, dst) }
+func (c *SetChain) effects() Effects         { return Effects{Rechains: c.Chunk} }
+
+func (c *SetChain) fields(f codec) codec {
+	return f.chunk(&c.Chunk).version(&c.From).version(&c.To).chain(&c.Chain)
+}
+
+func (c *SetChain) apply(s *State) Result {
 	slot, ok := s.chunk(c.Chunk)
 	if !ok {
 		return Result{Kind: proto.NotFound}
@@ -337,7 +412,16 @@ func (s *State) applySetChain(c *SetChain) Result {
 	return Result{Inode: info.Inode, Chunks: []Chunk{info}, Freed: freed}
 }
 
-func (s *State) reap(c *Reap) Result {
+// Reap frees orphans and their chunks, or leaves them to the trash. Inodes that are no orphans are
+// passed over.
+type Reap struct{ Inodes []proto.InodeID }
+
+func (*Reap) Op() Op                     { return OpReap }
+func (c *Reap) Encode(dst []byte) []byte { return encode(c, dst) }
+func (c *Reap) fields(f codec) codec     { return f.inodes(&c.Inodes) }
+func (c *Reap) effects() Effects         { return Effects{Reaps: c.Inodes} }
+
+func (c *Reap) apply(s *State) Result {
 	var r Result
 	for _, id := range c.Inodes {
 		if slot, ok := s.inode(id); ok && s.nlink(slot) == 0 {
@@ -347,7 +431,18 @@ func (s *State) reap(c *Reap) Result {
 	return r
 }
 
-func (s *State) dropAssigned(c *DropAssigned) Result {
+// DropAssigned frees chunks of a file that were assigned and never committed. Others
+// are passed over.
+type DropAssigned struct {
+	Inode  proto.InodeID
+	Chunks []proto.ChunkID
+}
+
+func (*DropAssigned) Op() Op                     { return OpDropAssigned }
+func (c *DropAssigned) Encode(dst []byte) []byte { return encode(c, dst) }
+func (c *DropAssigned) fields(f codec) codec     { return f.inode(&c.Inode).chunks(&c.Chunks) }
+
+func (c *DropAssigned) apply(s *State) Result {
 	slot, kind := s.regularFile(c.Inode)
 	if kind != proto.OK {
 		return Result{Kind: kind}

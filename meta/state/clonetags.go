@@ -39,6 +39,10 @@ func firstSerialAfter(restore proto.Epoch) uint64 { return restore.Start()<<18 +
 // maxSerial leaves room to count on within the 63 bits of a trie's key.
 const maxSerial = 3 << 61
 
+func (f codec) cloneTag(v *clonetag.Tag) codec {
+	return f.inode(&v.Inode).u64(&v.Index).u64(&v.Serial)
+}
+
 // AdoptClone repeats, for a restore, a cloning that took place after the backup. It puts a new chunk
 // with the tag in the place that the tag names. Snapshots and other files keep the replaced one.
 // Invalid: see State.ReplacedBy, which must return Replaces.
@@ -49,36 +53,16 @@ type AdoptClone struct {
 	Chain    []proto.NodeID
 }
 
-// Op returns the operation code.
-func (*AdoptClone) Op() Op { return OpAdoptClone }
+func (*AdoptClone) Op() Op                     { return OpAdoptClone }
+func (c *AdoptClone) Encode(dst []byte) []byte { return encode(c, dst) }
 
-// Encode appends the payload to dst.
-func (c *AdoptClone) Encode(dst []byte) []byte {
-	p := (*put)(&dst)
-	p.cloneTag(c.Tag)
-	p.u64(uint64(c.Replaces))
-	p.u64(uint64(c.Version))
-	put32s(p, c.Chain)
-	return dst
-}
-
-func (p *put) cloneTag(tag clonetag.Tag) {
-	p.u64(uint64(tag.Inode))
-	p.u64(tag.Index)
-	p.u64(tag.Serial)
-}
-
-func (t *take) cloneTag() clonetag.Tag {
-	return clonetag.Tag{Inode: t.inode(), Index: t.u64(), Serial: t.u64()}
-}
-
-func (t *take) adoptClone() *AdoptClone {
-	return &AdoptClone{t.cloneTag(), proto.ChunkID(t.u64()), proto.Version(t.u64()), take32s[proto.NodeID](t)}
+func (c *AdoptClone) fields(f codec) codec {
+	return f.cloneTag(&c.Tag).chunk(&c.Replaces).version(&c.Version).chain(&c.Chain)
 }
 
 func (c *AdoptClone) apply(s *State) Result {
 	switch old, ok := s.ReplacedBy(c.Tag); {
-	case s.level < proto.FeatureLevel12 || !ok || old.ID != c.Replaces:
+	case !ok || old.ID != c.Replaces:
 		return Result{Kind: proto.Invalid}
 	case c.Version == 0 || c.Version.OfShard() || s.checkChain(c.Chain) != proto.OK:
 		return Result{Kind: proto.Invalid}
@@ -189,9 +173,7 @@ func (t *tables) taggedSlot(serial uint64) (slot uint32) {
 
 func (t *tables) putTag(slot uint32, tag clonetag.Tag) {
 	r := t.arena.alloc(tagBlock)
-	p := put(t.arena.mut(r)[:0])
-	p.u32(slot)
-	p.cloneTag(tag)
+	writing(t.arena.mut(r)[:0]).u32(&slot).cloneTag(&tag)
 	t.tags.bySlot = t.tagsBySlot().insert(t.tags.bySlot, uint64(slot)<<indexShift, r)
 	t.tags.bySerial = t.tagsBySerial().insert(t.tags.bySerial, tag.Serial, r)
 }
@@ -245,7 +227,7 @@ func (l *loader) loadCloneTags() {
 	})
 	previous := uint32(0)
 	l.each(sectionCloneTags, func() {
-		slot, tag := l.u32(), l.cloneTag()
+		slot, tag := l.u32(), loadValue(l, codec.cloneTag)
 		issued := tag.Serial <= l.tags.last || tag.Serial < firstSerialAfter(l.restore.Epoch)
 		l.check(slot > previous && slot < l.chunks.length && !tag.IsZero() && issued && l.taggedSlot(tag.Serial) == 0, "a clone's tag out of order or range")
 		if previous = slot; l.err != nil {

@@ -15,7 +15,7 @@ func (w *checkpointWriter) coding(t *tables) {
 		slot := uint32((*groupKeys)(t).key(group) >> indexShift)
 		c := t.coding(slot)
 		w.u32(slot)
-		w.layout(c.Layout)
+		w.put = writing(w.put).layout(&c.Layout).data
 		w.u32(uint32(c.Version))
 		w.u32(uint32(c.Length))
 		for _, s := range c.Shards {
@@ -41,7 +41,7 @@ func (l *loader) checkStoredChain(r *chunkRecord) bool {
 
 func (l *loader) loadGroup() {
 	slot := l.u32()
-	c := &Coding{Layout: l.layout(), Version: proto.Version(l.u32()), Length: uint64(l.u32())}
+	c := &Coding{Layout: loadValue(l, codec.layout), Version: proto.Version(l.u32()), Length: uint64(l.u32())}
 	l.inOrder(slot, false)
 	l.check(c.valid() && slot < l.chunks.length, "a group of shards out of range")
 	if l.bad || l.err != nil {

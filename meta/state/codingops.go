@@ -26,158 +26,14 @@ const (
 	OpUnseal
 )
 
-// Seal makes a committed chunk shared, with its file as the only reference. It changes no attribute
-// of the file. WrongVersion: the chunk is not at Version. Busy: it is the end of a file under
-// construction. To seal a shared chunk does nothing.
-type Seal struct {
-	Chunk   proto.ChunkID
-	Version proto.Version
-}
-
-// Unseal gives a sealed chunk back to its file, with a new version and chain, and frees its shards.
-// NotFound: the chunk is not at that index, or is not Chunk.Sealed. Otherwise it fails as SetChain.
-type Unseal struct {
-	Inode proto.InodeID
-	Index uint64
-	SetChain
-}
-
-// AssignShards begins to encode a shared chunk at Version. It frees the shards of an earlier
-// attempt. Result.Chunks is the chunk with its new shards.
-type AssignShards struct {
-	Chunk   proto.ChunkID
-	Version proto.Version
-	Layout
-	Nodes []proto.NodeID // one for each shard
-}
-
-// CommitShards replaces a chunk's chain by its shards and raises its version. NotFound: the shards
-// have been freed. WrongVersion: the chunk's version has changed since they were assigned.
-type CommitShards struct {
-	First     proto.ChunkID // shard 0, which identifies the attempt
-	Length    uint64
-	Checksums []uint64
-}
-
-// DropShards frees the uncommitted shards of a chunk, if it has any.
-type DropShards struct{ Chunk proto.ChunkID }
-
-// AdoptShards repeats, during a restore, an encoding that took place after the backup. It seals the
-// chunk and replaces its chain or shards by new shards. Version is the one that was encoded, and is
-// not below the chunk's.
-type AdoptShards struct {
-	AssignShards
-	Length    uint64
-	Checksums []uint64
-}
-
-// Op returns the operation code.
-func (*Seal) Op() Op { return OpSeal }
-
-// Op returns the operation code.
-func (*Unseal) Op() Op { return OpUnseal }
-
-// Op returns the operation code.
-func (*AssignShards) Op() Op { return OpAssignShards }
-
-// Op returns the operation code.
-func (*CommitShards) Op() Op { return OpCommitShards }
-
-// Op returns the operation code.
-func (*DropShards) Op() Op { return OpDropShards }
-
-// Op returns the operation code.
-func (*AdoptShards) Op() Op { return OpAdoptShards }
-
-// Encode appends the payload to dst.
-func (c *Seal) Encode(dst []byte) []byte {
-	p := (*put)(&dst)
-	p.u64(uint64(c.Chunk))
-	p.u64(uint64(c.Version))
-	return dst
-}
-
-// Encode appends the payload to dst.
-func (c *Unseal) Encode(dst []byte) []byte {
-	p := (*put)(&dst)
-	p.u64(uint64(c.Inode))
-	p.u64(c.Index)
-	return c.SetChain.Encode(dst)
-}
-
-// Encode appends the payload to dst.
-func (c *AssignShards) Encode(dst []byte) []byte {
-	p := (*put)(&dst)
-	p.u64(uint64(c.Chunk))
-	p.u64(uint64(c.Version))
-	p.layout(c.Layout)
-	put32s(p, c.Nodes)
-	return dst
-}
-
-// Encode appends the payload to dst.
-func (c *CommitShards) Encode(dst []byte) []byte {
-	p := (*put)(&dst)
-	p.u64(uint64(c.First))
-	p.u64(c.Length)
-	put64s(p, c.Checksums)
-	return dst
-}
-
-// Encode appends the payload to dst.
-func (c *DropShards) Encode(dst []byte) []byte {
-	(*put)(&dst).u64(uint64(c.Chunk))
-	return dst
-}
-
-// Encode appends the payload to dst.
-func (c *AdoptShards) Encode(dst []byte) []byte {
-	dst = c.AssignShards.Encode(dst)
-	p := (*put)(&dst)
-	p.u64(c.Length)
-	put64s(p, c.Checksums)
-	return dst
-}
-
-func (p *put) layout(l Layout) {
-	p.u8(l.Data)
-	p.u8(l.Parity)
-	p.u8(l.Matrix)
-	p.u32(l.Cell)
-}
-
-func (t *take) layout() Layout {
-	return Layout{Data: t.u8(), Parity: t.u8(), Matrix: t.u8(), Cell: t.u32()}
-}
-
-func (t *take) assignShards() *AssignShards {
-	return &AssignShards{Chunk: proto.ChunkID(t.u64()), Version: proto.Version(t.u64()), Layout: t.layout(), Nodes: take32s[proto.NodeID](t)}
-}
-
-func decodeCoding(op Op, t *take) Command {
-	switch op {
-	case OpSeal:
-		return &Seal{Chunk: proto.ChunkID(t.u64()), Version: proto.Version(t.u64())}
-	case OpUnseal:
-		return &Unseal{Inode: t.inode(), Index: t.u64(), SetChain: *t.chainChange()}
-	case OpAssignShards:
-		return t.assignShards()
-	case OpCommitShards:
-		return &CommitShards{First: proto.ChunkID(t.u64()), Length: t.u64(), Checksums: take64s[uint64](t)}
-	case OpDropShards:
-		return &DropShards{Chunk: proto.ChunkID(t.u64())}
-	case OpAdoptShards:
-		return &AdoptShards{AssignShards: *t.assignShards(), Length: t.u64(), Checksums: take64s[uint64](t)}
-	}
-	return nil
+func (f codec) layout(v *Layout) codec {
+	return f.u8(&v.Data).u8(&v.Parity).u8(&v.Matrix).u32(&v.Cell)
 }
 
 // codable finds a committed chunk that is not a shard.
 func (t *tables) codable(id proto.ChunkID) (uint32, proto.Kind) {
 	slot, live := t.chunk(id)
 	switch {
-	case t.level < proto.FeatureLevel6:
-		return 0, proto.Invalid
 	case !live:
 		return 0, proto.NotFound
 	case !t.chunks.get(slot).committed() || t.chunks.get(slot).shard():
@@ -191,7 +47,19 @@ func (t *tables) endsGrowingFile(c *chunk) bool {
 	return t.isGrowing(c.inode) && t.lastIndex(t.inodes.get(c.inode)) == c.index()
 }
 
-func (s *State) seal(c *Seal) Result {
+// Seal makes a committed chunk shared, with its file as the only reference. It changes no attribute
+// of the file. WrongVersion: the chunk is not at Version. Busy: it is the end of a file under
+// construction. To seal a shared chunk does nothing.
+type Seal struct {
+	Chunk   proto.ChunkID
+	Version proto.Version
+}
+
+func (*Seal) Op() Op                     { return OpSeal }
+func (c *Seal) Encode(dst []byte) []byte { return encode(c, dst) }
+func (c *Seal) fields(f codec) codec     { return f.chunk(&c.Chunk).version(&c.Version) }
+
+func (c *Seal) apply(s *State) Result {
 	slot, kind := s.codable(c.Chunk)
 	if kind != proto.OK {
 		return Result{Kind: kind}
@@ -213,7 +81,20 @@ func (t *tables) sealChunk(slot uint32) {
 	t.chunks.mut(slot).word |= chunkSealed
 }
 
-func (s *State) unseal(c *Unseal) Result {
+// Unseal gives a sealed chunk back to its file, with a new version and chain, and frees its shards.
+// NotFound: the chunk is not at that index, or is not Chunk.Sealed. Otherwise it fails as SetChain.
+type Unseal struct {
+	Inode proto.InodeID
+	Index uint64
+	SetChain
+}
+
+func (*Unseal) Op() Op                     { return OpUnseal }
+func (c *Unseal) Encode(dst []byte) []byte { return encode(c, dst) }
+func (c *Unseal) fields(f codec) codec     { return c.SetChain.fields(f.inode(&c.Inode).u64(&c.Index)) }
+func (c *Unseal) effects() Effects         { return Effects{Rechains: c.Chunk} }
+
+func (c *Unseal) apply(s *State) Result {
 	file, kind := s.regularFile(c.Inode)
 	slot, live := s.chunk(c.Chunk)
 	if kind != proto.OK || !live || !s.chunks.get(slot).sealed() || c.Index > s.config.LastChunk() {
@@ -223,7 +104,7 @@ func (s *State) unseal(c *Unseal) Result {
 	if place == 0 || !s.chunks.get(place).reference() || s.chunks.get(place).target() != slot || !s.chunkInfo(place).Sealed {
 		return Result{Kind: proto.NotFound}
 	}
-	r := s.applySetChain(&c.SetChain)
+	r := c.SetChain.apply(s)
 	if r.Kind != proto.OK {
 		return r
 	}
@@ -245,7 +126,23 @@ func (t *tables) checkShards(c *AssignShards) (uint32, proto.Kind) {
 	return t.codable(c.Chunk)
 }
 
-func (s *State) assignShards(c *AssignShards) Result {
+// AssignShards begins to encode a shared chunk at Version. It frees the shards of an earlier
+// attempt. Result.Chunks is the chunk with its new shards.
+type AssignShards struct {
+	Chunk   proto.ChunkID
+	Version proto.Version
+	Layout
+	Nodes []proto.NodeID // one for each shard
+}
+
+func (*AssignShards) Op() Op                     { return OpAssignShards }
+func (c *AssignShards) Encode(dst []byte) []byte { return encode(c, dst) }
+
+func (c *AssignShards) fields(f codec) codec {
+	return f.chunk(&c.Chunk).version(&c.Version).layout(&c.Layout).chain(&c.Nodes)
+}
+
+func (c *AssignShards) apply(s *State) Result {
 	slot, kind := s.checkShards(c)
 	if kind != proto.OK {
 		return Result{Kind: kind}
@@ -261,7 +158,23 @@ func (s *State) assignShards(c *AssignShards) Result {
 	return Result{Chunks: []Chunk{s.chunkInfo(slot)}, Freed: freed}
 }
 
-func (s *State) applyCommitShards(c *CommitShards) Result {
+// CommitShards replaces a chunk's chain by its shards and raises its version. NotFound: the shards
+// have been freed. WrongVersion: the chunk's version has changed since they were assigned.
+type CommitShards struct {
+	First     proto.ChunkID // shard 0, which identifies the attempt
+	Length    uint64
+	Checksums []uint64
+}
+
+func (*CommitShards) Op() Op                     { return OpCommitShards }
+func (c *CommitShards) Encode(dst []byte) []byte { return encode(c, dst) }
+func (c *CommitShards) effects() Effects         { return Effects{Rechains: c.First, ByShard: true} }
+
+func (c *CommitShards) fields(f codec) codec {
+	return listOf(f.chunk(&c.First).u64(&c.Length), &c.Checksums, 8, codec.u64)
+}
+
+func (c *CommitShards) apply(s *State) Result {
 	first, live := s.chunk(c.First)
 	if !live || !s.chunks.get(first).shard() {
 		return Result{Kind: proto.NotFound}
@@ -278,7 +191,14 @@ func (s *State) applyCommitShards(c *CommitShards) Result {
 	return Result{Chunks: []Chunk{s.chunkInfo(slot)}}
 }
 
-func (s *State) dropShards(c *DropShards) Result {
+// DropShards frees the uncommitted shards of a chunk, if it has any.
+type DropShards struct{ Chunk proto.ChunkID }
+
+func (*DropShards) Op() Op                     { return OpDropShards }
+func (c *DropShards) Encode(dst []byte) []byte { return encode(c, dst) }
+func (c *DropShards) fields(f codec) codec     { return f.chunk(&c.Chunk) }
+
+func (c *DropShards) apply(s *State) Result {
 	slot, kind := s.codable(c.Chunk)
 	if kind != proto.OK || s.chunks.get(slot).chainless() {
 		return Result{Kind: kind}
@@ -286,7 +206,23 @@ func (s *State) dropShards(c *DropShards) Result {
 	return Result{Freed: s.freeShards(slot, nil)}
 }
 
-func (s *State) adoptShards(c *AdoptShards) Result {
+// AdoptShards repeats, during a restore, an encoding that took place after the backup. It seals the
+// chunk and replaces its chain or shards by new shards. Version is the one that was encoded, and is
+// not below the chunk's.
+type AdoptShards struct {
+	AssignShards
+	Length    uint64
+	Checksums []uint64
+}
+
+func (*AdoptShards) Op() Op                     { return OpAdoptShards }
+func (c *AdoptShards) Encode(dst []byte) []byte { return encode(c, dst) }
+
+func (c *AdoptShards) fields(f codec) codec {
+	return listOf(c.AssignShards.fields(f).u64(&c.Length), &c.Checksums, 8, codec.u64)
+}
+
+func (c *AdoptShards) apply(s *State) Result {
 	slot, kind := s.checkShards(&c.AssignShards)
 	switch {
 	case kind != proto.OK:

@@ -35,35 +35,14 @@ type SetComparison struct {
 	Finished   Time
 }
 
-// Op returns the operation code.
-func (*SetComparison) Op() Op { return OpSetComparison }
+func (*SetComparison) Op() Op                     { return OpSetComparison }
+func (c *SetComparison) Encode(dst []byte) []byte { return encode(c, dst) }
 
-// Encode appends the payload to dst.
-func (c *SetComparison) Encode(dst []byte) []byte {
-	var flags uint8
-	if c.Due {
-		flags |= 1
-	}
-	if c.Incomplete {
-		flags |= 2
-	}
-	p := (*put)(&dst)
-	p.u32(c.Next)
-	p.u8(flags)
-	p.time(c.Finished)
-	return dst
-}
-
-func (t *take) setComparison() *SetComparison {
-	next, flags := t.u32(), t.u8()
-	t.bad = t.bad || flags > 3
-	return &SetComparison{Next: next, Due: flags&1 != 0, Incomplete: flags&2 != 0, Finished: t.time()}
+func (c *SetComparison) fields(f codec) codec {
+	return f.u32(&c.Next).flags(&c.Due, &c.Incomplete).time(&c.Finished)
 }
 
 func (c *SetComparison) apply(s *State) Result {
-	if s.level < proto.FeatureLevel12 {
-		return Result{Kind: proto.Invalid}
-	}
 	s.comparison = *c
 	return Result{}
 }
@@ -79,6 +58,10 @@ func (s *State) beginComparison() {
 // Comparison returns the progress of the comparison.
 func (s *State) Comparison() SetComparison { return s.comparison }
 
+func (c *SetDivergence) valid() bool {
+	return len(c.Nodes) == len(c.Variants) && len(c.Nodes) <= proto.MaxReplicas
+}
+
 // SetDivergence records that the replicas of a chunk differ, and is also that record. Without
 // Nodes it removes the record, even of a freed chunk. NotFound: the chunk is freed. NoSpace: there
 // are too many records.
@@ -90,35 +73,18 @@ type SetDivergence struct {
 	Variants []uint32 // for each node, the index of the first one with the same bytes
 }
 
-// Op returns the operation code.
-func (*SetDivergence) Op() Op { return OpSetDivergence }
+func (*SetDivergence) Op() Op                     { return OpSetDivergence }
+func (c *SetDivergence) Encode(dst []byte) []byte { return encode(c, dst) }
 
-// Encode appends the payload to dst.
-func (c *SetDivergence) Encode(dst []byte) []byte {
-	p := (*put)(&dst)
-	p.u64(uint64(c.Chunk))
-	p.u32(c.Blocks)
-	p.u32(c.Offset)
-	put32s(p, c.Nodes)
-	put32s(p, c.Variants)
-	return dst
-}
-
-func (t *take) setDivergence() *SetDivergence {
-	return &SetDivergence{
-		Chunk: proto.ChunkID(t.u64()), Blocks: t.u32(), Offset: t.u32(), Nodes: take32s[proto.NodeID](t), Variants: take32s[uint32](t),
-	}
-}
-
-func (c *SetDivergence) valid() bool {
-	return len(c.Nodes) == len(c.Variants) && len(c.Nodes) <= proto.MaxReplicas
+func (c *SetDivergence) fields(f codec) codec {
+	return listOf(f.chunk(&c.Chunk).u32(&c.Blocks).u32(&c.Offset).chain(&c.Nodes), &c.Variants, 4, codec.u32)
 }
 
 func (c *SetDivergence) apply(s *State) Result {
 	_, live := s.chunk(c.Chunk)
 	_, found := s.findDivergence(c.Chunk)
 	switch adds := len(c.Nodes) > 0; {
-	case s.level < proto.FeatureLevel12 || !c.valid():
+	case !c.valid():
 		return Result{Kind: proto.Invalid}
 	case adds && !live:
 		return Result{Kind: proto.NotFound}
@@ -183,12 +149,12 @@ func (w *checkpointWriter) comparison(t *tables) {
 
 func (l *loader) loadComparison() {
 	l.each(sectionComparison, func() {
-		c := l.setComparison()
+		c := loadCommand[SetComparison](l)
 		l.check(l.comparison == SetComparison{} && *c != SetComparison{}, "a comparison's progress out of range")
 		l.comparison = *c
 	})
 	l.each(sectionDivergences, func() {
-		d, n := l.setDivergence(), len(l.divergences)
+		d, n := loadCommand[SetDivergence](l), len(l.divergences)
 		inOrder := n == 0 || l.divergences[n-1].Chunk < d.Chunk
 		l.check(inOrder && n < 2*MaxDivergences && len(d.Nodes) > 0 && d.valid(), "a divergence out of order or range")
 		l.divergences = append(l.divergences, *d)

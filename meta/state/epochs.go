@@ -9,10 +9,17 @@ import (
 // MaxEpochs is how many epochs are remembered.
 const MaxEpochs = 4096
 
-// beginEpoch notes a start of the master. Ids of sessions go on behind a gap that is different for each
+// BeginEpoch is the first command of a master that starts. Epochs only grow.
+type BeginEpoch struct{ Epoch proto.Epoch }
+
+func (*BeginEpoch) Op() Op                     { return OpBeginEpoch }
+func (c *BeginEpoch) Encode(dst []byte) []byte { return encode(c, dst) }
+func (c *BeginEpoch) fields(f codec) codec     { return f.epoch(&c.Epoch) }
+
+// apply notes a start of the master. Ids of sessions go on behind a gap that is different for each
 // start: if this one began with an older copy of the master's folder, no session of now is taken for one that the
 // copy does not know.
-func (s *State) beginEpoch(c *BeginEpoch) Result {
+func (c *BeginEpoch) apply(s *State) Result {
 	if c.Epoch <= s.config.Epoch {
 		return Result{Kind: proto.OldEpoch}
 	}

@@ -1,34 +1,26 @@
 package state
 
 import (
-	"encoding/binary"
 	"fmt"
 
 	"github.com/distrifs/distrifs/proto"
 )
 
-// RaiseFeatureLevel sets the cluster's feature level. Invalid: it is below the current one.
-type RaiseFeatureLevel struct{ Level proto.FeatureLevel }
-
-// Op returns the operation code.
-func (*RaiseFeatureLevel) Op() Op { return OpRaiseFeatureLevel }
-
-// Encode appends the payload to dst.
-func (c *RaiseFeatureLevel) Encode(dst []byte) []byte {
-	return binary.LittleEndian.AppendUint32(dst, uint32(c.Level))
-}
-
-// decodeRaiseFeatureLevel rejects an unsupported level, which stops replay at this record.
-func decodeRaiseFeatureLevel(t *take) Command {
-	level := proto.FeatureLevel(t.u32())
-	t.bad = t.bad || level > proto.SupportedLevels().Max
-	return &RaiseFeatureLevel{Level: level}
-}
-
 // FeatureLevel returns the cluster's feature level.
 func (s *State) FeatureLevel() proto.FeatureLevel { return s.level }
 
-func (s *State) raiseFeatureLevel(c *RaiseFeatureLevel) Result {
+// RaiseFeatureLevel sets the cluster's feature level. Invalid: it is below the current one.
+type RaiseFeatureLevel struct{ Level proto.FeatureLevel }
+
+func (*RaiseFeatureLevel) Op() Op                     { return OpRaiseFeatureLevel }
+func (c *RaiseFeatureLevel) Encode(dst []byte) []byte { return encode(c, dst) }
+
+func (c *RaiseFeatureLevel) fields(f codec) codec {
+	f = f.u32((*uint32)(&c.Level))
+	return f.require(c.Level <= proto.SupportedLevels().Max) // so that replay stops at this record
+}
+
+func (c *RaiseFeatureLevel) apply(s *State) Result {
 	if c.Level < s.level {
 		return Result{Kind: proto.Invalid}
 	}

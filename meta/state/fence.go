@@ -24,18 +24,12 @@ type SetFence struct {
 	Issued   proto.Fence // locations carry it; while it is lower, they are of no use to writers
 }
 
-// Op returns the operation code.
-func (*SetFence) Op() Op { return OpSetFence }
+func (*SetFence) Op() Op                     { return OpSetFence }
+func (c *SetFence) Encode(dst []byte) []byte { return encode(c, dst) }
 
-// Encode appends the payload to dst.
-func (c *SetFence) Encode(dst []byte) []byte {
-	p := (*put)(&dst)
-	p.u32(uint32(c.Required))
-	p.u32(uint32(c.Issued))
-	return dst
+func (c *SetFence) fields(f codec) codec {
+	return f.u32((*uint32)(&c.Required)).u32((*uint32)(&c.Issued))
 }
-
-func (t *take) setFence() *SetFence { return &SetFence{proto.Fence(t.u32()), proto.Fence(t.u32())} }
 
 func (c *SetFence) apply(s *State) Result {
 	if c.Required < s.fence.Required || c.Issued < s.fence.Issued || c.Issued > c.Required {
@@ -83,6 +77,6 @@ func (w *checkpointWriter) fence(t *tables) {
 }
 
 func (l *loader) loadFence() {
-	c := l.setFence()
-	l.check(l.fence == SetFence{} && c.Required != 0 && l.executeLevel10(c).Kind == proto.OK, "a write fence out of range")
+	c := loadCommand[SetFence](l)
+	l.check(l.fence == SetFence{} && c.Required != 0 && l.execute(c).Kind == proto.OK, "a write fence out of range")
 }

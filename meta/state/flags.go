@@ -24,25 +24,6 @@ type flagSets struct {
 	revived               uint32 // see Attr.Revived
 }
 
-// SetFlags replaces the flags of a regular file or directory, as chattr does.
-type SetFlags struct {
-	Header
-	Inode proto.InodeID
-	Flags proto.InodeFlags
-}
-
-// Op returns the operation code.
-func (*SetFlags) Op() Op { return OpSetFlags }
-
-// Encode appends the payload to dst.
-func (c *SetFlags) Encode(dst []byte) []byte {
-	p := put(dst)
-	p.header(&c.Header)
-	p.u64(uint64(c.Inode))
-	p.u32(uint32(c.Flags))
-	return p
-}
-
 func (t *tables) flags(slot uint32) (flags proto.InodeFlags) {
 	if t.inSet(t.flagged.immutable, slot) {
 		flags |= proto.Immutable
@@ -87,6 +68,20 @@ func (s *State) CheckSetFlags(c *SetFlags) proto.Kind {
 		return proto.NotFound
 	}
 	return c.Cred.CheckSetFlags(s.perms(slot), s.flags(slot), c.Flags)
+}
+
+// SetFlags replaces the flags of a regular file or directory, as chattr does.
+type SetFlags struct {
+	Header
+	Inode proto.InodeID
+	Flags proto.InodeFlags
+}
+
+func (*SetFlags) Op() Op                     { return OpSetFlags }
+func (c *SetFlags) Encode(dst []byte) []byte { return encode(c, dst) }
+
+func (c *SetFlags) fields(f codec) codec {
+	return f.header(&c.Header).inode(&c.Inode).u32((*uint32)(&c.Flags))
 }
 
 func (c *SetFlags) apply(s *State) Result {

@@ -26,46 +26,10 @@ const OpSetFootprint Op = 72
 // maxFootprintRanges bounds all footprints together to 32 MB. Beyond it, a set is one range.
 const maxFootprintRanges = 4 << 20
 
-// SetFootprint replaces a session's footprint or, with Grow, adds to it. SessionExpired: there is
-// no such session.
-type SetFootprint struct {
-	Session   proto.SessionID
-	Grow      bool
-	Footprint footprint.Footprint
-}
-
-// Op returns the operation code.
-func (*SetFootprint) Op() Op { return OpSetFootprint }
-
-// Encode appends the payload to dst.
-func (c *SetFootprint) Encode(dst []byte) []byte {
-	p := (*put)(&dst)
-	p.u64(uint64(c.Session))
-	p.flag(c.Grow)
-	p.footprint(c.Footprint)
-	return dst
-}
-
-func (t *take) setFootprint() *SetFootprint {
-	return &SetFootprint{Session: proto.SessionID(t.u64()), Grow: t.flag(), Footprint: t.footprint()}
-}
-
-func (p *put) footprint(f footprint.Footprint) {
-	for _, set := range f {
-		p.u32(uint32(len(set)))
-		for _, r := range set {
-			p.u32(r.First)
-			p.u32(r.Last)
-		}
-	}
-}
-
-func (t *take) footprint() (f footprint.Footprint) {
-	for hold := range f {
-		for range t.count(8) {
-			f[hold] = append(f[hold], footprint.Range{First: t.u32(), Last: t.u32()})
-		}
-		t.bad = t.bad || !f[hold].Valid()
+func (f codec) footprint(v *footprint.Footprint) codec {
+	for hold := range v {
+		f = listOf(f, &v[hold], 4+4, func(f codec, r *footprint.Range) codec { return f.u32(&r.First).u32(&r.Last) })
+		f = f.require(v[hold].Valid())
 	}
 	return f
 }
@@ -78,11 +42,23 @@ func (s *State) Footprint(id proto.SessionID) footprint.Footprint {
 	return s.footprints[id]
 }
 
-func (s *State) setFootprint(c *SetFootprint) Result {
-	switch {
-	case s.level < proto.FeatureLevel9:
-		return Result{Kind: proto.Invalid}
-	case !s.HasSession(c.Session):
+// SetFootprint replaces a session's footprint or, with Grow, adds to it. SessionExpired: there is
+// no such session.
+type SetFootprint struct {
+	Session   proto.SessionID
+	Grow      bool
+	Footprint footprint.Footprint
+}
+
+func (*SetFootprint) Op() Op                     { return OpSetFootprint }
+func (c *SetFootprint) Encode(dst []byte) []byte { return encode(c, dst) }
+
+func (c *SetFootprint) fields(f codec) codec {
+	return f.session(&c.Session).flag(&c.Grow).footprint(&c.Footprint)
+}
+
+func (c *SetFootprint) apply(s *State) Result {
+	if !s.HasSession(c.Session) {
 		return Result{Kind: proto.SessionExpired}
 	}
 	old, f := s.footprints[c.Session], c.Footprint
@@ -116,14 +92,14 @@ func (s *State) beginFootprints() {
 func (w *checkpointWriter) footprints(t *tables) {
 	w.begin(sectionFootprints)
 	for _, id := range slices.Sorted(maps.Keys(t.footprints)) {
-		w.u64(uint64(id))
-		w.footprint(t.footprints[id])
+		f := t.footprints[id]
+		w.put = writing(w.put).session(&id).footprint(&f).data
 		w.next()
 	}
 }
 
 func (l *loader) loadFootprint() {
-	id, f := proto.SessionID(l.u64()), l.take.footprint()
+	id, f := proto.SessionID(l.u64()), loadValue(l, codec.footprint)
 	ok := l.level >= proto.FeatureLevel9 && id > l.footprinted && l.HasSession(id) && f.Ranges() > 0
 	l.check(ok, "a footprint out of order or range")
 	if l.footprinted = id; l.err == nil {

@@ -64,7 +64,13 @@ func Load(r io.Reader) (*State, error) {
 	l.each(sectionFootprints, l.loadFootprint)
 	l.each(sectionReserving, l.loadReserving)
 	if l.level >= proto.FeatureLevel10 {
-		l.level10()
+		l.loadQuotas()
+		l.loadSnapshots()
+		l.each(sectionFence, l.loadFence)
+		l.each(sectionSchedules, l.loadSchedule)
+		l.each(sectionVolumeLocks, l.loadVolumeLock)
+		l.loadTrash()
+		l.loadFlags()
 	}
 	if l.level >= proto.FeatureLevel11 {
 		l.each(sectionMirrors, l.loadMirror)
@@ -313,7 +319,7 @@ func (l *loader) loadMove() {
 			l.nodes.mut(uint32(c.Node)).incarnation = uint64(c.Until.Sec)
 		}
 	} else {
-		l.check(order > l.last && ends && l.operate(c).Kind == proto.OK, "a chunkserver operation out of order or range")
+		l.check(order > l.last && ends && l.execute(c).Kind == proto.OK, "a chunkserver operation out of order or range")
 	}
 	l.last = order
 }

@@ -68,49 +68,10 @@ type Mirror struct {
 	Fault, Round string
 }
 
-// SetMirror adds, replaces or removes a record, and may be repeated. Stale: Version is not one above
-// the present one. NotPermitted: the session lacks the volume's lock, or the present role cannot
-// become this one. Busy: another target is around or inside the volume. NotFound: the volume or a
-// snapshot is gone. NoSpace: there are too many records.
-type SetMirror struct {
-	Session proto.SessionID
-	Mirror
-}
-
-// Op returns the operation code.
-func (*SetMirror) Op() Op { return OpSetMirror }
-
-// Encode appends the payload to dst.
-func (c *SetMirror) Encode(dst []byte) []byte {
-	p := (*put)(&dst)
-	p.u64(uint64(c.Session))
-	p.mirror(&c.Mirror)
-	return dst
-}
-
-func (p *put) mirror(m *Mirror) {
-	p.u32(m.Volume)
-	p.uuid(m.PeerCluster)
-	p.u32(m.PeerVolume)
-	p.u64(m.Version)
-	p.u8(uint8(m.Role))
-	p.bytes([]byte(m.Peer))
-	p.u32(uint32(m.Base))
-	p.u32(uint32(m.Next))
-	p.uuid(m.SourceUUID)
-	p.time(m.Time)
-	p.u32(m.Seconds)
-	p.u32(m.Keep)
-	p.bytes([]byte(m.Fault))
-	p.bytes([]byte(m.Round))
-}
-
-func (t *take) mirror() Mirror {
-	return Mirror{
-		Volume: t.u32(), PeerCluster: t.uuid(), PeerVolume: t.u32(), Version: t.u64(), Role: MirrorRole(t.u8()),
-		Peer: string(t.bytes()), Base: t.snapshotID(), Next: t.snapshotID(), SourceUUID: t.uuid(), Time: t.time(),
-		Seconds: t.u32(), Keep: t.u32(), Fault: string(t.bytes()), Round: string(t.bytes()),
-	}
+func (f codec) mirror(v *Mirror) codec {
+	return f.u32(&v.Volume).uuid(&v.PeerCluster).u32(&v.PeerVolume).u64(&v.Version).u8((*uint8)(&v.Role)).
+		text(&v.Peer).snapshot(&v.Base).snapshot(&v.Next).uuid(&v.SourceUUID).time(&v.Time).
+		u32(&v.Seconds).u32(&v.Keep).text(&v.Fault).text(&v.Round)
 }
 
 func compareMirrors(a, b Mirror) int {
@@ -155,8 +116,21 @@ func (c *SetMirror) mayFollow(old *Mirror, locked bool) bool {
 	return !old.Role.ReadOnly() || old.Base == 0
 }
 
+// SetMirror adds, replaces or removes a record, and may be repeated. Stale: Version is not one above
+// the present one. NotPermitted: the session lacks the volume's lock, or the present role cannot
+// become this one. Busy: another target is around or inside the volume. NotFound: the volume or a
+// snapshot is gone. NoSpace: there are too many records.
+type SetMirror struct {
+	Session proto.SessionID
+	Mirror
+}
+
+func (*SetMirror) Op() Op                     { return OpSetMirror }
+func (c *SetMirror) Encode(dst []byte) []byte { return encode(c, dst) }
+func (c *SetMirror) fields(f codec) codec     { return f.session(&c.Session).mirror(&c.Mirror) }
+
 func (c *SetMirror) apply(s *State) Result {
-	if s.level < proto.FeatureLevel11 || !c.Valid() {
+	if !c.Valid() {
 		return Result{Kind: proto.Invalid}
 	}
 	var old Mirror
@@ -252,13 +226,13 @@ func (s *State) HolderOf(id proto.SnapshotID) *Mirror {
 func (w *checkpointWriter) mirrors(t *tables) {
 	w.begin(sectionMirrors)
 	for i := range t.mirrors {
-		w.mirror(&t.mirrors[i])
+		w.put = writing(w.put).mirror(&t.mirrors[i]).data
 		w.next()
 	}
 }
 
 func (l *loader) loadMirror() {
-	m, n := l.mirror(), len(l.mirrors)
+	m, n := loadValue(l, codec.mirror), len(l.mirrors)
 	inOrder := n == 0 || compareMirrors(l.mirrors[n-1], m) < 0
 	l.check(inOrder && n < MaxMirrors && m.Valid() && m.Role != MirrorNone && l.checkMirror(&m) == proto.OK, "a mirror out of order or range")
 	if l.err == nil {

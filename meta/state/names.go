@@ -84,9 +84,44 @@ func (t *tables) checkMake(c *Make, mode uint32) proto.Kind {
 	return proto.OK
 }
 
-func (s *State) make(c *Make) Result { return s.makeOf(c, 0) }
+// Make creates a file, directory, symlink, device, FIFO or socket.
+type Make struct {
+	Header
+	Parent proto.InodeID
+	Name   []byte
+	Mode   uint32         // type and permission bits; no type: a regular file
+	Umask  uint32         // taken off the mode, unless the parent has a default ACL
+	Rdev   uint32         // of devices
+	Target []byte         // of symlinks
+	Chain  []proto.NodeID // not empty: assign chunk 0 of a regular file
+}
 
-// makeOf is make, of an inode that was reserved, if there is one.
+func (c *Make) Encode(dst []byte) []byte { return encode(c, dst) }
+func (c *Make) costs(t *tables) []Cost   { return t.costOfEntry(c.Parent, &c.Cred) }
+
+func (c *Make) Op() Op {
+	if c.Umask != 0 {
+		return OpMakeMasked
+	}
+	return OpMake
+}
+
+func (c *Make) fields(f codec) codec {
+	f = f.header(&c.Header).inode(&c.Parent).bytes(&c.Name).u32(&c.Mode).u32(&c.Rdev).
+		bytes(&c.Target).chain(&c.Chain)
+	if f.op != OpMake {
+		f = f.u32(&c.Umask)
+	}
+	return f
+}
+
+func (c *Make) effects() Effects {
+	return Effects{Entries: [2]EntryName{{c.Parent, c.Name}}, CreatesInodes: true, AssignsChunks: true}
+}
+
+func (c *Make) apply(s *State) Result { return s.makeOf(c, 0) }
+
+// makeOf applies a Make. reserved is the slot of the inode to use, or 0 for a new one.
 func (s *State) makeOf(c *Make, reserved uint32) Result {
 	l, kind := s.locate(c.Parent, c.Name, &c.Cred)
 	if kind != proto.OK {
@@ -156,7 +191,34 @@ func (t *tables) newDirectory(parent uint32) uint32 {
 	return slot
 }
 
-func (s *State) link(c *Link) Result {
+// Link gives an inode that is no directory another name.
+type Link struct {
+	Header
+	Inode, Parent proto.InodeID
+	Name          []byte
+}
+
+func (*Link) Op() Op                     { return OpLink }
+func (c *Link) Encode(dst []byte) []byte { return encode(c, dst) }
+func (c *Link) effects() Effects         { return Effects{Entries: [2]EntryName{{c.Parent, c.Name}}} }
+
+func (c *Link) fields(f codec) codec {
+	return f.header(&c.Header).inode(&c.Inode).inode(&c.Parent).bytes(&c.Name)
+}
+
+// costs are those of a first name, with which a file may also move to an inner volume.
+func (c *Link) costs(t *tables) []Cost {
+	slot, ok := t.inode(c.Inode)
+	dir, dirOK := t.inode(c.Parent)
+	if !ok || !dirOK || t.inodes.get(slot).nlink != unnamed {
+		return nil
+	}
+	now := t.chargeOf(slot)
+	to := Payer{t.volume(dir), now.UID, now.GID}
+	return []Cost{{Payer: to, Usage: Usage{Inodes: 1}}, {Payer: to, Usage: now.Usage, From: &now.Payer}}
+}
+
+func (c *Link) apply(s *State) Result {
 	slot, ok := s.inode(c.Inode)
 	if !ok {
 		return Result{Kind: proto.Stale}
@@ -195,7 +257,23 @@ func (s *State) link(c *Link) Result {
 	return Result{Inode: c.Inode, Attr: s.attr(slot)}
 }
 
-func (s *State) unlink(c *Unlink) Result {
+// Unlink takes a name away; the inode that loses its last one becomes an orphan.
+type Unlink struct {
+	Header
+	Parent proto.InodeID
+	Name   []byte
+	Dir    bool // rmdir
+}
+
+func (*Unlink) Op() Op                     { return OpUnlink }
+func (c *Unlink) Encode(dst []byte) []byte { return encode(c, dst) }
+func (c *Unlink) effects() Effects         { return Effects{Entries: [2]EntryName{{c.Parent, c.Name}}} }
+
+func (c *Unlink) fields(f codec) codec {
+	return f.header(&c.Header).inode(&c.Parent).bytes(&c.Name).flag(&c.Dir)
+}
+
+func (c *Unlink) apply(s *State) Result {
 	l, kind := s.locate(c.Parent, c.Name, &c.Cred)
 	if kind != proto.OK {
 		return Result{Kind: kind}

@@ -18,7 +18,22 @@ type node struct {
 
 func (n *node) freeLink() *uint32 { return &n.address }
 
-func (s *State) registerNode(c *RegisterNode) Result {
+// RegisterNode answers with Result.Node: the id that Instance has for ever. Address and
+// incarnation replace those before.
+type RegisterNode struct {
+	Instance    uuid.UUID
+	Address     string // host:port; at most MaxAddress bytes
+	Incarnation uint64 // of the chunkserver's present start; only grows (L3), else OldEpoch
+}
+
+func (*RegisterNode) Op() Op                     { return OpRegisterNode }
+func (c *RegisterNode) Encode(dst []byte) []byte { return encode(c, dst) }
+
+func (c *RegisterNode) fields(f codec) codec {
+	return f.uuid(&c.Instance).text(&c.Address).u64(&c.Incarnation)
+}
+
+func (c *RegisterNode) apply(s *State) Result {
 	if len(c.Address) > MaxAddress || c.Instance == uuid.Nil {
 		return Result{Kind: proto.Invalid}
 	}
@@ -61,7 +76,25 @@ func (s *State) Nodes() []NodeInfo {
 	return list
 }
 
-func (s *State) operate(c *Operate) Result {
+// Operate begins or ends what an operator wants of a chunkserver, or of the cluster. To
+// begin what has begun, or end what has not, is no error. It fails with NotFound, or
+// Invalid.
+type Operate struct {
+	Node  proto.NodeID // 0 with Rebalance
+	Move  Move
+	On    bool
+	Until Time // of Maintenance: when it ends by itself
+}
+
+func (*Operate) Op() Op                     { return OpOperate }
+func (c *Operate) Encode(dst []byte) []byte { return encode(c, dst) }
+func (c *Operate) effects() Effects         { return Effects{Operates: c} }
+
+func (c *Operate) fields(f codec) codec {
+	return f.node(&c.Node).u8((*uint8)(&c.Move)).flag(&c.On).time(&c.Until)
+}
+
+func (c *Operate) apply(s *State) Result {
 	if c.Move == Rebalance {
 		if c.Node != 0 {
 			return Result{Kind: proto.Invalid}

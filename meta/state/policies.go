@@ -3,7 +3,6 @@ package state
 import (
 	"cmp"
 	"slices"
-	"time"
 
 	"github.com/distrifs/distrifs/proto"
 )
@@ -27,64 +26,9 @@ const (
 // MaxPolicies is how many different policies can be in use at a time.
 const MaxPolicies = 1 << 10
 
-// SetPolicy sets the policy of a file or directory, with the rights of chmod. It changes no time and
-// no change counter. NoSpace: MaxPolicies are in use. Busy: a job covers the inode and could undo
-// the change, or there are MaxPolicyJobs.
-type SetPolicy struct {
-	Header
-	Inode  proto.InodeID
-	Parent proto.InodeID // the directory in which the caller found it
-	Policy proto.Policy  // zero: the cluster's default; for the root, the one it was created with
-	// Recursive starts a job for a directory. It replaces the caller's job on the same one.
-	Recursive bool
-	Path      string // names the job; at most MaxAddress bytes
-}
-
-// Op returns the operation code.
-func (*SetPolicy) Op() Op { return OpSetPolicy }
-
-// Encode appends the payload to dst.
-func (c *SetPolicy) Encode(dst []byte) []byte {
-	p := (*put)(&dst)
-	p.header(&c.Header)
-	p.u64(uint64(c.Inode))
-	p.u64(uint64(c.Parent))
-	p.policy(c.Policy)
-	p.flag(c.Recursive)
-	p.bytes([]byte(c.Path))
-	return dst
-}
-
-// decodePolicyCommand returns nil for the operation code of another command.
-func decodePolicyCommand(op Op, t *take) Command {
-	switch op {
-	case OpSetSite:
-		return t.setSite()
-	case OpSetPolicy:
-		return &SetPolicy{
-			Header: t.header(), Inode: t.inode(), Parent: t.inode(), Policy: t.policy(), Recursive: t.flag(), Path: string(t.bytes()),
-		}
-	case OpRestamp:
-		return &Restamp{Job: t.u64(), Inodes: take64s[proto.InodeID](t), Done: t.flag()}
-	case OpReserveFor:
-		c := &Reserve{Header: t.header(), Chains: t.chains(), Volume: t.u32(), Policy: t.u32()}
-		t.bad = t.bad || c.Policy == 0
-		return c
-	}
-	return nil
-}
-
-func (p *put) policy(v proto.Policy) {
-	*p = append(*p, v.Replicas, v.MinReplicas, uint8(v.Spread), v.Data, v.Parity)
-	p.u64(uint64(v.After))
-	p.bytes([]byte(v.Label))
-}
-
-func (t *take) policy() proto.Policy {
-	return proto.Policy{
-		Replicas: t.u8(), MinReplicas: t.u8(), Spread: proto.Spread(t.u8()), Data: t.u8(), Parity: t.u8(),
-		After: time.Duration(t.u64()), Label: string(t.bytes()),
-	}
+func (f codec) policy(v *proto.Policy) codec {
+	return f.u8(&v.Replicas).u8(&v.MinReplicas).u8((*uint8)(&v.Spread)).u8(&v.Data).u8(&v.Parity).
+		duration(&v.After).text(&v.Label)
 }
 
 // Policy returns the policy that the cluster was created with.
@@ -222,7 +166,28 @@ func (s *State) CheckSetPolicy(c *SetPolicy) proto.Kind {
 	return proto.OK
 }
 
-func (s *State) setPolicy(c *SetPolicy) Result {
+// SetPolicy sets the policy of a file or directory, with the rights of chmod. It changes no time and
+// no change counter. NoSpace: MaxPolicies are in use. Busy: a job covers the inode and could undo
+// the change, or there are MaxPolicyJobs.
+type SetPolicy struct {
+	Header
+	Inode  proto.InodeID
+	Parent proto.InodeID // the directory in which the caller found it
+	Policy proto.Policy  // zero: the cluster's default; for the root, the one it was created with
+	// Recursive starts a job for a directory. It replaces the caller's job on the same one.
+	Recursive bool
+	Path      string // names the job; at most MaxAddress bytes
+}
+
+func (*SetPolicy) Op() Op                     { return OpSetPolicy }
+func (c *SetPolicy) Encode(dst []byte) []byte { return encode(c, dst) }
+func (c *SetPolicy) effects() Effects         { return Effects{ChangesPolicy: true} }
+
+func (c *SetPolicy) fields(f codec) codec {
+	return f.header(&c.Header).inode(&c.Inode).inode(&c.Parent).policy(&c.Policy).flag(&c.Recursive).text(&c.Path)
+}
+
+func (c *SetPolicy) apply(s *State) Result {
 	if kind := s.CheckSetPolicy(c); kind != proto.OK {
 		return Result{Kind: kind}
 	}
@@ -301,13 +266,13 @@ func (t *tables) assignFirst(slot uint32, chain []proto.NodeID) []Chunk {
 func (w *checkpointWriter) policies(t *tables) {
 	w.begin(sectionPolicies)
 	for _, p := range t.policies {
-		w.policy(p)
+		w.put = writing(w.put).policy(&p).data
 		w.next()
 	}
 }
 
 func (l *loader) loadPolicy() {
-	p := l.take.policy()
+	p := loadValue(l, codec.policy)
 	ok := l.level >= proto.FeatureLevel6 && len(l.policies) < MaxPolicies && p.Validate() == nil
 	l.check(ok && !slices.Contains(l.policies, p), "a policy out of range")
 	l.policies = append(l.policies, p)

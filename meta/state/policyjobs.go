@@ -29,26 +29,6 @@ type PolicyJob struct {
 	number uint32 // that directories get
 }
 
-// Restamp gives inodes the policy of a job. It skips those that are gone, have the policy, or do
-// not belong to the job's user. NotFound: the job has ended or was replaced.
-type Restamp struct {
-	Job    uint64
-	Inodes []proto.InodeID // at most MaxRestamp
-	Done   bool            // end the job
-}
-
-// Op returns the operation code.
-func (*Restamp) Op() Op { return OpRestamp }
-
-// Encode appends the payload to dst.
-func (c *Restamp) Encode(dst []byte) []byte {
-	p := (*put)(&dst)
-	p.u64(c.Job)
-	put64s(p, c.Inodes)
-	p.flag(c.Done)
-	return dst
-}
-
 // PolicyJobs lists the jobs, oldest first. The list is never modified, and must not be.
 func (s *State) PolicyJobs() []PolicyJob { return s.policyJobs }
 
@@ -99,7 +79,19 @@ func (t *tables) addPolicyJob(c *SetPolicy, number uint32) (id uint64) {
 	return job.ID
 }
 
-func (s *State) restamp(c *Restamp) Result {
+// Restamp gives inodes the policy of a job. It skips those that are gone, have the policy, or do
+// not belong to the job's user. NotFound: the job has ended or was replaced.
+type Restamp struct {
+	Job    uint64
+	Inodes []proto.InodeID // at most MaxRestamp
+	Done   bool            // end the job
+}
+
+func (*Restamp) Op() Op                     { return OpRestamp }
+func (c *Restamp) Encode(dst []byte) []byte { return encode(c, dst) }
+func (c *Restamp) fields(f codec) codec     { return f.u64(&c.Job).inodes(&c.Inodes).flag(&c.Done) }
+
+func (c *Restamp) apply(s *State) Result {
 	i := slices.IndexFunc(s.policyJobs, func(job PolicyJob) bool { return job.ID == c.Job })
 	switch {
 	case i < 0:

@@ -23,17 +23,12 @@ func Record(c Command) (Op, []byte) {
 	return c.Op(), c.Encode(nil)
 }
 
-// decodeRecord is decode for a record that may be wrapped. It returns nil for an unknown operation.
-func decodeRecord(op Op, t *take) Command {
-	if op != OpPrivileged {
-		return decode(op, t)
-	}
-	privileges := proto.Privileges(t.u8())
-	c, ok := decode(Op(t.u8()), t).(clientCommand)
-	if !ok {
-		return nil
-	}
-	t.bad = t.bad || privileges == 0 || privileges&^(KnownPrivileges|proto.Squashed) != 0
-	c.cred().Privileges = privileges
-	return c
+// privileged reads the wrapper of OpPrivileged, u8 privileges (not 0) and u8 op code, and returns the
+// codec for the wrapped payload.
+func (f codec) privileged() (codec, proto.Privileges) {
+	var privileges proto.Privileges
+	var wrapped Op
+	f = f.u8((*uint8)(&privileges)).u8((*uint8)(&wrapped))
+	f.op = wrapped
+	return f.require(privileges != 0 && privileges&^(KnownPrivileges|proto.Squashed) == 0), privileges
 }

@@ -29,41 +29,7 @@ const (
 	MaxLimit  = 1<<63 - 1
 )
 
-// SetQuota changes the limits of an account; 0 is no limit. NotFound: the volume has been removed.
-// NoSpace: there are MaxQuotas others.
-type SetQuota struct {
-	Account
-	Limit               Usage
-	SetInodes, SetBytes bool // otherwise that limit stays
-}
-
-// Op returns the operation code.
-func (*SetQuota) Op() Op { return OpSetQuota }
-
-// Encode appends the payload to dst.
-func (c *SetQuota) Encode(dst []byte) []byte {
-	p := (*put)(&dst)
-	p.account(c.Account)
-	p.flag(c.SetInodes)
-	p.u64(c.Limit.Inodes)
-	p.flag(c.SetBytes)
-	p.u64(c.Limit.Bytes)
-	return dst
-}
-
-func (t *take) setQuota() *SetQuota {
-	c := &SetQuota{Account: t.account()}
-	c.SetInodes, c.Limit.Inodes, c.SetBytes, c.Limit.Bytes = t.flag(), t.u64(), t.flag(), t.u64()
-	return c
-}
-
-func (p *put) account(a Account) {
-	p.u32(a.Volume)
-	p.u8(uint8(a.Scope))
-	p.u32(a.ID)
-}
-
-func (t *take) account() Account { return Account{t.u32(), Scope(t.u8()), t.u32()} }
+func (f codec) account(v *Account) codec { return f.u32(&v.Volume).u8((*uint8)(&v.Scope)).u32(&v.ID) }
 
 // Compare orders accounts by volume, scope and id.
 func (a Account) Compare(b Account) int {
@@ -116,6 +82,22 @@ func (q *quotaTable) forget(volume uint32) {
 	for a := range q.byVolume[volume] {
 		q.put(a, Usage{})
 	}
+}
+
+// SetQuota changes the limits of an account; 0 is no limit. NotFound: the volume has been removed.
+// NoSpace: there are MaxQuotas others.
+type SetQuota struct {
+	Account
+	Limit               Usage
+	SetInodes, SetBytes bool // otherwise that limit stays
+}
+
+func (*SetQuota) Op() Op                     { return OpSetQuota }
+func (c *SetQuota) Encode(dst []byte) []byte { return encode(c, dst) }
+func (c *SetQuota) effects() Effects         { return Effects{ChangesQuotas: true} }
+
+func (c *SetQuota) fields(f codec) codec {
+	return f.account(&c.Account).flag(&c.SetInodes).u64(&c.Limit.Inodes).flag(&c.SetBytes).u64(&c.Limit.Bytes)
 }
 
 func (c *SetQuota) apply(s *State) Result {
@@ -182,44 +164,6 @@ type Cost struct {
 	From *Payer
 }
 
-// Costs returns what a command would add, unless it would fail for lack of permission. Written data
-// is not included, because clients pay for it with credit.
-func (s *State) Costs(c Command) []Cost {
-	switch c := c.(type) {
-	case *Make:
-		return s.costOfEntry(c.Parent, &c.Cred)
-	case *MakeReserved:
-		return s.costOfEntry(c.Parent, &c.Cred)
-	case *Rename:
-		if c.Whiteout {
-			return s.costOfEntry(c.Parent, &c.Cred)
-		}
-	case *Link:
-		return s.costOfLink(c)
-	case *Untrash:
-		return s.costOfUntrash(c)
-	case *SetAttr:
-		return s.costOfChown(c)
-	case *Fallocate:
-		if slot, kind := s.regularFile(c.Inode); kind == proto.OK {
-			return s.costOfBlocks(slot, blockset.Of(c.Allocated), c.Allocated)
-		}
-	case *CopyChunks:
-		from, fromKind := s.readableFile(c.From)
-		if to, kind := s.regularFile(c.To); kind == proto.OK && fromKind == proto.OK && s.checkCopy(from, to, c) == proto.OK {
-			replaced := s.copiedBlocks(c) // except for those that stay reserved beyond the end
-			end := blockset.Beyond(max(c.Size, s.size(s.inodes.get(to)))).Start
-			replaced.End = max(replaced.Start, min(replaced.End, end))
-			costs := s.costOfBlocks(to, s.reflinkedBlocks(from, c), replaced)
-			if now := s.chargeOf(to); costs == nil && now.Bytes == 0 { // any chunk makes a file count a block
-				costs = []Cost{{Payer: now.Payer, Usage: Usage{Bytes: proto.BlockSize}}}
-			}
-			return costs
-		}
-	}
-	return nil
-}
-
 // AddsBlocks reports whether a commit would make blocks count that do not yet.
 func (s *State) AddsBlocks(c *Commit) bool {
 	if c.Exact {
@@ -240,34 +184,6 @@ func (t *tables) costOfEntry(parent proto.InodeID, cred *Cred) []Cost {
 	return []Cost{{Payer: Payer{t.volume(dir), cred.UID, gid}, Usage: Usage{Inodes: 1}}}
 }
 
-// costOfLink is that of a first name, with which a file may also move to an inner volume.
-func (t *tables) costOfLink(c *Link) []Cost {
-	slot, ok := t.inode(c.Inode)
-	dir, dirOK := t.inode(c.Parent)
-	if !ok || !dirOK || t.inodes.get(slot).nlink != unnamed {
-		return nil
-	}
-	now := t.chargeOf(slot)
-	to := Payer{t.volume(dir), now.UID, now.GID}
-	return []Cost{{Payer: to, Usage: Usage{Inodes: 1}}, {Payer: to, Usage: now.Usage, From: &now.Payer}}
-}
-
-func (t *tables) costOfChown(c *SetAttr) []Cost {
-	slot, ok := t.inode(c.Inode)
-	if !ok || c.Set&(SetUID|SetGID) == 0 || t.checkOwner(c, slot) != proto.OK {
-		return nil
-	}
-	now := t.chargeOf(slot)
-	to := now.Payer
-	if c.Set&SetUID != 0 {
-		to.UID = c.UID
-	}
-	if c.Set&SetGID != 0 {
-		to.GID = c.GID
-	}
-	return []Cost{{Payer: to, Usage: now.Usage, From: &now.Payer}}
-}
-
 // costOfBlocks is that of replacing a file's blocks within a run by added.
 func (t *tables) costOfBlocks(slot uint32, added blockset.Set, within blockset.Run) []Cost {
 	if len(added) == 0 {
@@ -281,7 +197,7 @@ func (t *tables) costOfBlocks(slot uint32, added blockset.Set, within blockset.R
 func (w *checkpointWriter) quotas(t *tables) {
 	w.begin(sectionQuotas)
 	for _, a := range slices.SortedFunc(maps.Keys(t.quotas.limits), Account.Compare) {
-		w.account(a)
+		w.put = writing(w.put).account(&a).data
 		w.u64(t.quotas.limits[a].Inodes)
 		w.u64(t.quotas.limits[a].Bytes)
 		w.next()
@@ -291,9 +207,9 @@ func (w *checkpointWriter) quotas(t *tables) {
 func (l *loader) loadQuotas() {
 	var last *Account
 	l.each(sectionQuotas, func() {
-		c := SetQuota{Account: l.account(), Limit: Usage{l.u64(), l.u64()}, SetInodes: true, SetBytes: true}
+		c := SetQuota{Account: loadValue(l, codec.account), Limit: Usage{l.u64(), l.u64()}, SetInodes: true, SetBytes: true}
 		ok := (last == nil || last.Compare(c.Account) < 0) && c.Limit != Usage{}
-		l.check(ok && c.apply(l.State).Kind == proto.OK, "a quota out of order or range")
+		l.check(ok && l.execute(&c).Kind == proto.OK, "a quota out of order or range")
 		last = &c.Account
 	})
 }

@@ -21,41 +21,7 @@ type KeyValue struct {
 	Value []byte
 }
 
-// PutRecords changes the record table atomically, in the order given. An empty value deletes its
-// key. It needs feature level 5, and fails with NoSpace beyond MaxRecords.
-type PutRecords struct {
-	Records []KeyValue
-	Reset   bool // first delete every record
-}
-
-// Op returns the operation code.
-func (*PutRecords) Op() Op { return OpPutRecords }
-
-// Encode appends the payload to dst.
-func (c *PutRecords) Encode(dst []byte) []byte {
-	p := (*put)(&dst)
-	p.flag(c.Reset)
-	p.u32(uint32(len(c.Records)))
-	for _, r := range c.Records {
-		p.keyValue(r)
-	}
-	return dst
-}
-
-func (p *put) keyValue(r KeyValue) {
-	p.bytes([]byte(r.Key))
-	p.bytes(r.Value)
-}
-
-func (t *take) keyValue() KeyValue { return KeyValue{string(t.bytes()), t.bytes()} }
-
-func decodePutRecords(t *take) *PutRecords {
-	c := &PutRecords{Reset: t.flag()}
-	for range t.count(4 + 4) {
-		c.Records = append(c.Records, t.keyValue())
-	}
-	return c
-}
+func (f codec) keyValue(v *KeyValue) codec { return f.text(&v.Key).bytes(&v.Value) }
 
 // Records is one version of the record table. It is immutable: a change replaces it, so comparing
 // pointers detects changes.
@@ -82,10 +48,21 @@ func (r KeyValue) valid() bool {
 	return r.Key != "" && len(r.Key) <= MaxRecordKey && len(r.Value) <= MaxRecordValue
 }
 
-func (s *State) putRecords(c *PutRecords) Result {
-	if s.level < proto.FeatureLevel5 {
-		return Result{Kind: proto.Invalid}
-	}
+// PutRecords changes the record table atomically, in the order given. An empty value deletes its
+// key. It needs feature level 5, and fails with NoSpace beyond MaxRecords.
+type PutRecords struct {
+	Records []KeyValue
+	Reset   bool // first delete every record
+}
+
+func (*PutRecords) Op() Op                     { return OpPutRecords }
+func (c *PutRecords) Encode(dst []byte) []byte { return encode(c, dst) }
+
+func (c *PutRecords) fields(f codec) codec {
+	return listOf(f.flag(&c.Reset), &c.Records, 4+4, codec.keyValue)
+}
+
+func (c *PutRecords) apply(s *State) Result {
 	var sorted []KeyValue
 	if !c.Reset {
 		sorted = slices.Clone(s.records.sorted)
@@ -117,13 +94,13 @@ func (s *State) putRecords(c *PutRecords) Result {
 func (w *checkpointWriter) records(t *tables) {
 	w.begin(sectionRecords)
 	for _, r := range t.records.sorted {
-		w.keyValue(r)
+		w.put = writing(w.put).keyValue(&r).data
 		w.next()
 	}
 }
 
 func (l *loader) loadRecord() {
-	r, sorted := l.keyValue(), l.records.sorted
+	r, sorted := loadValue(l, codec.keyValue), l.records.sorted
 	inOrder := len(sorted) == 0 || sorted[len(sorted)-1].Key < r.Key
 	ok := l.level >= proto.FeatureLevel5 && r.valid() && len(r.Value) > 0 && len(sorted) < MaxRecords
 	l.check(ok && inOrder, "a record out of order or range")

@@ -5,8 +5,44 @@ import (
 	"github.com/distrifs/distrifs/proto"
 )
 
-func (s *State) rename(c *Rename) Result {
-	if c.Exchange && (c.NoReplace || c.Whiteout) || c.Whiteout && s.level < proto.FeatureLevel5 {
+// Rename moves a name. Exchange swaps two; NoReplace fails when the new one exists.
+type Rename struct {
+	Header
+	Parent              proto.InodeID
+	Name                []byte
+	NewParent           proto.InodeID
+	NewName             []byte
+	NoReplace, Exchange bool
+	Whiteout            bool // leave a whiteout at Name; not with Exchange
+}
+
+func (c *Rename) Encode(dst []byte) []byte { return encode(c, dst) }
+
+func (c *Rename) Op() Op {
+	if c.Whiteout {
+		return OpRenameWhiteout
+	}
+	return OpRename
+}
+
+func (c *Rename) fields(f codec) codec {
+	return f.header(&c.Header).inode(&c.Parent).bytes(&c.Name).inode(&c.NewParent).bytes(&c.NewName).
+		flag(&c.NoReplace).flag(&c.Exchange).impliedBy(OpRenameWhiteout, &c.Whiteout)
+}
+
+func (c *Rename) effects() Effects {
+	return Effects{Entries: [2]EntryName{{c.Parent, c.Name}, {c.NewParent, c.NewName}}}
+}
+
+func (c *Rename) costs(t *tables) []Cost {
+	if !c.Whiteout {
+		return nil
+	}
+	return t.costOfEntry(c.Parent, &c.Cred)
+}
+
+func (c *Rename) apply(s *State) Result {
+	if c.Exchange && (c.NoReplace || c.Whiteout) {
 		return Result{Kind: proto.Invalid}
 	}
 	from, kind := s.locate(c.Parent, c.Name, &c.Cred)

@@ -1,8 +1,6 @@
 package state
 
 import (
-	"encoding/binary"
-
 	"github.com/distrifs/distrifs/internal/blockset"
 	"github.com/distrifs/distrifs/proto"
 )
@@ -11,7 +9,7 @@ import (
 // blocks themselves. The log knows only which files may have any, so that the others cost nothing.
 // Such a file may have committed chunks beyond its end; they then have blocks in its block map.
 //
-//	72 MarkReserving  u64 inode
+//	73 MarkReserving  u64 inode
 //
 // The section of a checkpoint has, in order: u32 slot of such a file.
 const OpMarkReserving Op = 73
@@ -20,15 +18,11 @@ const OpMarkReserving Op = 73
 // truncated to nothing.
 type MarkReserving struct{ Inode proto.InodeID }
 
-// Op returns the operation code.
-func (*MarkReserving) Op() Op { return OpMarkReserving }
+func (*MarkReserving) Op() Op                     { return OpMarkReserving }
+func (c *MarkReserving) Encode(dst []byte) []byte { return encode(c, dst) }
+func (c *MarkReserving) fields(f codec) codec     { return f.inode(&c.Inode) }
 
-// Encode appends the payload to dst.
-func (c *MarkReserving) Encode(dst []byte) []byte {
-	return binary.LittleEndian.AppendUint64(dst, uint64(c.Inode))
-}
-
-func (s *State) markReserving(c *MarkReserving) Result {
+func (c *MarkReserving) apply(s *State) Result {
 	slot, kind := s.regularFile(c.Inode)
 	if kind == proto.OK && s.level < proto.FeatureLevel9 {
 		kind = proto.Invalid

@@ -9,7 +9,41 @@ import (
 // the session that reserved them has them open no more: nobody has to remember which
 // they are.
 
-func (s *State) reserve(c *Reserve) Result {
+// Reserve makes inodes that are to become what a client makes without waiting: empty
+// files that nobody owns and that have no name, like those of MakeUnnamed. Result.Inodes
+// are their ids, Result.Chunks the chunks of those that got one.
+type Reserve struct {
+	Header
+	Chains [][]proto.NodeID // one for each inode, 1 to MaxAssign; not empty: assign chunk 0
+	Volume uint32           // they can become files in this volume and those nested in it
+	Policy uint32           // the number that the chains were placed for
+}
+
+func (c *Reserve) Encode(dst []byte) []byte { return encode(c, dst) }
+func (c *Reserve) effects() Effects         { return Effects{CreatesInodes: true, AssignsChunks: true} }
+
+func (c *Reserve) Op() Op {
+	if c.Policy != 0 {
+		return OpReserveFor
+	}
+	if c.Volume != 0 {
+		return OpReserveIn
+	}
+	return OpReserve
+}
+
+func (c *Reserve) fields(f codec) codec {
+	f = f.header(&c.Header).chains(&c.Chains)
+	if f.op != OpReserve {
+		f = f.u32(&c.Volume)
+	}
+	if f.op == OpReserveFor {
+		f = f.u32(&c.Policy)
+	}
+	return f
+}
+
+func (c *Reserve) apply(s *State) Result {
 	if len(c.Chains) == 0 || len(c.Chains) > MaxAssign || c.Volume >= s.volumes.length ||
 		uint64(c.Policy) > uint64(len(s.policies)) {
 		return Result{Kind: proto.Invalid}
@@ -39,7 +73,23 @@ func (s *State) reserve(c *Reserve) Result {
 	return r
 }
 
-func (s *State) makeReserved(c *MakeReserved) Result {
+// MakeReserved is a Make of an inode that was reserved, and is as it was then: otherwise
+// it fails with Stale. Chain is empty: a file has the chunk that was reserved with it, and
+// anything else is made of an inode without one.
+type MakeReserved struct {
+	Make
+	Inode proto.InodeID
+}
+
+func (*MakeReserved) Op() Op                     { return OpMakeReserved }
+func (c *MakeReserved) Encode(dst []byte) []byte { return encode(c, dst) }
+func (c *MakeReserved) fields(f codec) codec     { return c.Make.fields(f).inode(&c.Inode) }
+
+func (c *MakeReserved) effects() Effects {
+	return Effects{Entries: [2]EntryName{{c.Parent, c.Name}}}
+}
+
+func (c *MakeReserved) apply(s *State) Result {
 	slot, ok := s.inode(c.Inode)
 	switch {
 	case !ok || !s.isReserved(slot):

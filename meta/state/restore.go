@@ -8,6 +8,12 @@ import (
 	"github.com/distrifs/distrifs/proto"
 )
 
+// LastRestore returns the zero value if the cluster was never restored.
+func (s *State) LastRestore() Restore { return s.restore }
+
+// sessionsPerStart spaces the session ids of restores, whose epochs count milliseconds.
+const sessionsPerStart = 1 << 10
+
 // Restore records the latest restore from a backup, and is the command that does so. It needs
 // feature level 3. Invalid: the epoch or the generation would decrease, or the epoch has not begun.
 type Restore struct {
@@ -20,50 +26,16 @@ type Restore struct {
 	Pending bool
 }
 
-// RestoreNode gives its id back to a chunkserver that joined after the backup. Unknown ids below it
-// are held for the chunkservers that have them. Exists: the id or the instance belongs to another.
-type RestoreNode struct {
-	Node     proto.NodeID
-	Instance uuid.UUID
-	Address  string
+func (*Restore) Op() Op                     { return OpRestore }
+func (c *Restore) Encode(dst []byte) []byte { return encode(c, dst) }
+func (c *Restore) effects() Effects         { return Effects{Restores: true} }
+
+func (c *Restore) fields(f codec) codec {
+	return f.epoch(&c.Epoch).u32(&c.Generation).flag(&c.Pending)
 }
 
-// Op returns the operation code.
-func (*Restore) Op() Op { return OpRestore }
-
-// Op returns the operation code.
-func (*RestoreNode) Op() Op { return OpRestoreNode }
-
-// Encode appends the payload to dst.
-func (c *Restore) Encode(dst []byte) []byte {
-	p := (*put)(&dst)
-	p.u64(uint64(c.Epoch))
-	p.u32(c.Generation)
-	p.flag(c.Pending)
-	return dst
-}
-
-// Encode appends the payload to dst.
-func (c *RestoreNode) Encode(dst []byte) []byte {
-	p := (*put)(&dst)
-	p.u32(uint32(c.Node))
-	p.uuid(c.Instance)
-	p.bytes([]byte(c.Address))
-	return dst
-}
-
-func (t *take) restoreRecord() *Restore {
-	return &Restore{Epoch: proto.Epoch(t.u64()), Generation: t.u32(), Pending: t.flag()}
-}
-
-// LastRestore returns the zero value if the cluster was never restored.
-func (s *State) LastRestore() Restore { return s.restore }
-
-// sessionsPerStart spaces the session ids of restores, whose epochs count milliseconds.
-const sessionsPerStart = 1 << 10
-
-func (s *State) applyRestore(c *Restore) Result {
-	if s.level < proto.FeatureLevel3 || c.Epoch == 0 || c.Epoch < s.restore.Epoch || c.Epoch > s.config.Epoch ||
+func (c *Restore) apply(s *State) Result {
+	if c.Epoch == 0 || c.Epoch < s.restore.Epoch || c.Epoch > s.config.Epoch ||
 		c.Generation < s.restore.Generation || c.Generation == retired {
 		return Result{Kind: proto.Invalid}
 	}
@@ -84,7 +56,22 @@ func unknownInstance(id uint32) (instance uuid.UUID) {
 	return instance
 }
 
-func (s *State) restoreNode(c *RestoreNode) Result {
+// RestoreNode gives its id back to a chunkserver that joined after the backup. Unknown ids below it
+// are held for the chunkservers that have them. Exists: the id or the instance belongs to another.
+type RestoreNode struct {
+	Node     proto.NodeID
+	Instance uuid.UUID
+	Address  string
+}
+
+func (*RestoreNode) Op() Op                     { return OpRestoreNode }
+func (c *RestoreNode) Encode(dst []byte) []byte { return encode(c, dst) }
+
+func (c *RestoreNode) fields(f codec) codec {
+	return f.node(&c.Node).uuid(&c.Instance).text(&c.Address)
+}
+
+func (c *RestoreNode) apply(s *State) Result {
 	id := uint32(c.Node)
 	if s.restore.Epoch == 0 || id == 0 || id > MaxNodes || c.Instance.Version() == 0 || len(c.Address) > MaxAddress {
 		return Result{Kind: proto.Invalid}
@@ -129,6 +116,6 @@ func (w *checkpointWriter) restore(t *tables) {
 }
 
 func (l *loader) loadRestore() {
-	c := l.restoreRecord()
-	l.check(l.restore.Epoch == 0 && l.applyRestore(c).Kind == proto.OK, "a restore out of range")
+	c := loadCommand[Restore](l)
+	l.check(l.restore.Epoch == 0 && l.execute(c).Kind == proto.OK, "a restore out of range")
 }

@@ -25,6 +25,13 @@ const (
 	MaxVolumeSchedules = 8
 )
 
+// Every returns the interval.
+func (c *SetSchedule) Every() time.Duration { return time.Duration(c.Seconds) * time.Second }
+
+func compareSchedules(a, b SetSchedule) int {
+	return cmp.Or(cmp.Compare(a.Volume, b.Volume), cmp.Compare(a.Seconds, b.Seconds))
+}
+
 // SetSchedule adds the rule of a volume for one interval or replaces it, and is also such a rule.
 // NotFound: the volume, or the rule to remove, does not exist. NoSpace: a limit is reached.
 type SetSchedule struct {
@@ -33,26 +40,9 @@ type SetSchedule struct {
 	Keep    uint32 // 0 removes the rule
 }
 
-// Every returns the interval.
-func (c *SetSchedule) Every() time.Duration { return time.Duration(c.Seconds) * time.Second }
-
-// Op returns the operation code.
-func (*SetSchedule) Op() Op { return OpSetSchedule }
-
-// Encode appends the payload to dst.
-func (c *SetSchedule) Encode(dst []byte) []byte {
-	p := (*put)(&dst)
-	p.u32(c.Volume)
-	p.u32(c.Seconds)
-	p.u32(c.Keep)
-	return dst
-}
-
-func (t *take) setSchedule() *SetSchedule { return &SetSchedule{t.u32(), t.u32(), t.u32()} }
-
-func compareSchedules(a, b SetSchedule) int {
-	return cmp.Or(cmp.Compare(a.Volume, b.Volume), cmp.Compare(a.Seconds, b.Seconds))
-}
+func (*SetSchedule) Op() Op                     { return OpSetSchedule }
+func (c *SetSchedule) Encode(dst []byte) []byte { return encode(c, dst) }
+func (c *SetSchedule) fields(f codec) codec     { return f.u32(&c.Volume).u32(&c.Seconds).u32(&c.Keep) }
 
 // apply replaces the slice, because checkpoints and readers share it.
 func (c *SetSchedule) apply(s *State) Result {
@@ -104,7 +94,7 @@ func (w *checkpointWriter) schedules(t *tables) {
 }
 
 func (l *loader) loadSchedule() {
-	c, n := l.setSchedule(), len(l.schedules)
+	c, n := loadCommand[SetSchedule](l), len(l.schedules)
 	inOrder := n == 0 || compareSchedules(l.schedules[n-1], *c) < 0
 	fits := n < MaxSchedules && len(l.SchedulesOf(c.Volume)) < MaxVolumeSchedules
 	l.check(inOrder && fits && c.Seconds > 0 && c.Keep > 0 && l.isLiveVolume(c.Volume) && l.level >= proto.FeatureLevel10,

@@ -85,7 +85,18 @@ func (t *tables) setSlot(session, number uint32, sequence uint64, answer []byte)
 	t.slots.mut(i).answer = blob
 }
 
-func (s *State) openSession(c *OpenSession) Result {
+// OpenSession answers with Result.Session.
+type OpenSession struct {
+	Client string // for people; at most MaxAddress bytes
+	Now    Time
+}
+
+func (*OpenSession) Op() Op                     { return OpOpenSession }
+func (c *OpenSession) Encode(dst []byte) []byte { return encode(c, dst) }
+func (c *OpenSession) fields(f codec) codec     { return f.text(&c.Client).time(&c.Now) }
+func (c *OpenSession) effects() Effects         { return Effects{OpensOrClosesSession: true} }
+
+func (c *OpenSession) apply(s *State) Result {
 	switch {
 	case len(c.Client) > MaxAddress:
 		return Result{Kind: proto.Invalid}
@@ -97,7 +108,18 @@ func (s *State) openSession(c *OpenSession) Result {
 	return Result{Session: s.lastSession}
 }
 
-func (s *State) endSession(c *EndSession) Result {
+// EndSession forgets a session and its slots.
+type EndSession struct {
+	Session proto.SessionID
+	Now     Time
+}
+
+func (*EndSession) Op() Op                     { return OpEndSession }
+func (c *EndSession) Encode(dst []byte) []byte { return encode(c, dst) }
+func (c *EndSession) fields(f codec) codec     { return f.session(&c.Session).time(&c.Now) }
+func (c *EndSession) effects() Effects         { return Effects{OpensOrClosesSession: true} }
+
+func (c *EndSession) apply(s *State) Result {
 	i := s.session(c.Session)
 	if i == 0 {
 		return Result{Kind: proto.SessionExpired}

@@ -1,6 +1,7 @@
 package state
 
 import (
+	"github.com/distrifs/distrifs/internal/blockset"
 	"github.com/distrifs/distrifs/internal/posix"
 	"github.com/distrifs/distrifs/proto"
 )
@@ -121,7 +122,17 @@ func (t *tables) cloneOf(reference uint32, chain []proto.NodeID) uint32 {
 	return clone
 }
 
-func (s *State) takeClone(c *TakeClone) Result {
+// TakeClone puts a clone into the place of the shared chunk that it was made of. The
+// clone is what AssignChunks gives for a place of a shared chunk, and its replicas hold
+// the same bytes. NotFound: it is not (any more) the clone of what stands there.
+type TakeClone struct{ Clone proto.ChunkID }
+
+func (*TakeClone) Op() Op                     { return OpTakeClone }
+func (c *TakeClone) Encode(dst []byte) []byte { return encode(c, dst) }
+func (c *TakeClone) fields(f codec) codec     { return f.chunk(&c.Clone) }
+func (c *TakeClone) effects() Effects         { return Effects{TakesClone: c.Clone} }
+
+func (c *TakeClone) apply(s *State) Result {
 	clone, ok := s.chunk(c.Clone)
 	if !ok || s.chunks.get(clone).shared() {
 		return Result{Kind: proto.NotFound}
@@ -141,7 +152,51 @@ func (s *State) takeClone(c *TakeClone) Result {
 	return Result{Inode: s.inodeID(inode), Chunks: []Chunk{s.chunkInfo(clone)}, Freed: freed}
 }
 
-func (s *State) copyChunks(c *CopyChunks) Result {
+// CopyChunks makes chunks of one file stand in another, or elsewhere in the same, too:
+// whole ones, without a byte being copied. From then on they are shared and nobody
+// writes to them. What stood in those places of To is freed, holes are copied as holes,
+// and the size of To grows to at least Size. The caller has made sure that nobody
+// writes to the chunks of From any more, nor will without asking where to, and has made
+// zero what a greater size brings to light.
+//
+// Bytes that From has not are never brought to light: the last chunk may be one that
+// From ends in only if To ends there as well, or before. Busy: that is not so (any
+// more), or From has changed. Invalid: no chunks, too many, or overlapping ranges of one
+// file.
+type CopyChunks struct {
+	Header
+	From, To           proto.InodeID
+	FromIndex, ToIndex uint64
+	Count              uint64 // indexes, 1 to MaxAssign
+	Size               uint64 // bytes
+	FromChange         uint64 // Attr.Change that From must have
+}
+
+func (*CopyChunks) Op() Op                     { return OpCopyChunks }
+func (c *CopyChunks) Encode(dst []byte) []byte { return encode(c, dst) }
+
+func (c *CopyChunks) fields(f codec) codec {
+	return f.header(&c.Header).inode(&c.From).inode(&c.To).u64(&c.FromIndex).u64(&c.ToIndex).
+		u64(&c.Count).u64(&c.Size).u64(&c.FromChange)
+}
+
+func (c *CopyChunks) costs(t *tables) []Cost {
+	from, fromKind := t.readableFile(c.From)
+	to, kind := t.regularFile(c.To)
+	if kind != proto.OK || fromKind != proto.OK || t.checkCopy(from, to, c) != proto.OK {
+		return nil
+	}
+	replaced := t.copiedBlocks(c) // except for those that stay reserved beyond the end
+	end := blockset.Beyond(max(c.Size, t.size(t.inodes.get(to)))).Start
+	replaced.End = max(replaced.Start, min(replaced.End, end))
+	costs := t.costOfBlocks(to, t.reflinkedBlocks(from, c), replaced)
+	if now := t.chargeOf(to); costs == nil && now.Bytes == 0 { // any chunk makes a file count a block
+		costs = []Cost{{Payer: now.Payer, Usage: Usage{Bytes: proto.BlockSize}}}
+	}
+	return costs
+}
+
+func (c *CopyChunks) apply(s *State) Result {
 	from, kind := s.readableFile(c.From)
 	if kind != proto.OK {
 		return Result{Kind: kind}

@@ -7,37 +7,6 @@ import (
 	"github.com/distrifs/distrifs/proto"
 )
 
-// SetSite records the host, rack and labels of a chunkserver, so that a new leader can judge the
-// placement of replicas on servers that are down. It needs feature level 6.
-type SetSite struct {
-	Node proto.NodeID
-	Site proto.Site
-}
-
-// Op returns the operation code.
-func (*SetSite) Op() Op { return OpSetSite }
-
-// Encode appends the payload to dst.
-func (c *SetSite) Encode(dst []byte) []byte {
-	p := (*put)(&dst)
-	p.u32(uint32(c.Node))
-	p.bytes([]byte(c.Site.Host))
-	p.bytes([]byte(c.Site.Rack))
-	p.u32(uint32(len(c.Site.Labels)))
-	for _, label := range c.Site.Labels {
-		p.bytes([]byte(label))
-	}
-	return dst
-}
-
-func (t *take) setSite() *SetSite {
-	c := &SetSite{Node: proto.NodeID(t.u32()), Site: proto.Site{Host: string(t.bytes()), Rack: string(t.bytes())}}
-	for range t.count(4) {
-		c.Site.Labels = append(c.Site.Labels, string(t.bytes()))
-	}
-	return c
-}
-
 // Site returns the logged site of a chunkserver.
 func (s *State) Site(node proto.NodeID) proto.Site { return s.sites[node] }
 
@@ -45,7 +14,21 @@ func (t *tables) validSite(c *SetSite) bool {
 	return t.level >= proto.FeatureLevel6 && c.Node != 0 && uint32(c.Node) < t.nodes.length && c.Site.Validate() == nil
 }
 
-func (s *State) applySetSite(c *SetSite) Result {
+// SetSite records the host, rack and labels of a chunkserver, so that a new leader can judge the
+// placement of replicas on servers that are down. It needs feature level 6.
+type SetSite struct {
+	Node proto.NodeID
+	Site proto.Site
+}
+
+func (*SetSite) Op() Op                     { return OpSetSite }
+func (c *SetSite) Encode(dst []byte) []byte { return encode(c, dst) }
+
+func (c *SetSite) fields(f codec) codec {
+	return listOf(f.node(&c.Node).text(&c.Site.Host).text(&c.Site.Rack), &c.Site.Labels, 4, codec.text)
+}
+
+func (c *SetSite) apply(s *State) Result {
 	if !s.validSite(c) {
 		return Result{Kind: proto.Invalid}
 	}
@@ -65,7 +48,7 @@ func (w *checkpointWriter) sites(t *tables) {
 }
 
 func (l *loader) loadSite() {
-	c := l.setSite()
+	c := loadCommand[SetSite](l)
 	l.inOrder(uint32(c.Node), false)
 	l.check(l.validSite(c) && !c.Site.Equal(proto.Site{}), "a chunkserver's site out of range")
 	l.sites[c.Node] = c.Site

@@ -30,23 +30,13 @@ type SetSnapshotAccess struct {
 	Closed bool
 }
 
-// Op returns the operation code.
-func (*SetSnapshotAccess) Op() Op { return OpSetSnapshotAccess }
-
-// Encode appends the payload to dst.
-func (c *SetSnapshotAccess) Encode(dst []byte) []byte {
-	p := (*put)(&dst)
-	p.u32(c.Volume)
-	p.flag(c.Closed)
-	return dst
-}
+func (*SetSnapshotAccess) Op() Op                     { return OpSetSnapshotAccess }
+func (c *SetSnapshotAccess) Encode(dst []byte) []byte { return encode(c, dst) }
+func (c *SetSnapshotAccess) fields(f codec) codec     { return f.u32(&c.Volume).flag(&c.Closed) }
 
 // apply replaces the slice, because checkpoints share it.
 func (c *SetSnapshotAccess) apply(s *State) Result {
-	switch {
-	case s.level < proto.FeatureLevel12:
-		return Result{Kind: proto.Invalid}
-	case !s.isLiveVolume(c.Volume):
+	if !s.isLiveVolume(c.Volume) {
 		return Result{Kind: proto.NotFound}
 	}
 	closed := slices.DeleteFunc(slices.Clone(s.closedVolumes), func(id uint32) bool {

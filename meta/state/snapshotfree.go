@@ -10,6 +10,14 @@ import (
 // of the meaning of FreeSnapshot in the log.
 const snapshotBatch = 1024
 
+// FreeSnapshot frees a bounded part of a deleted snapshot, and at last its record. The data may
+// change from the first one on, so no client may hold a lease in the snapshot.
+type FreeSnapshot struct{ ID proto.SnapshotID }
+
+func (*FreeSnapshot) Op() Op                     { return OpFreeSnapshot }
+func (c *FreeSnapshot) Encode(dst []byte) []byte { return encode(c, dst) }
+func (c *FreeSnapshot) fields(f codec) codec     { return f.snapshot(&c.ID) }
+
 func (c *FreeSnapshot) apply(s *State) Result {
 	table := &s.snapshots
 	switch info := table.get(c.ID); {

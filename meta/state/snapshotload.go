@@ -87,7 +87,7 @@ func (l *loader) loadSnapshots() {
 	})
 	names := map[CreateSnapshot]bool{}
 	l.each(sectionSnapshots, func() {
-		id, phase, c := l.snapshotID(), SnapshotPhase(l.u8()), l.createSnapshot()
+		id, phase, c := l.snapshotID(), SnapshotPhase(l.u8()), loadCommand[CreateSnapshot](l)
 		l.inOrder(uint32(id), false)
 		ok := id <= l.snapshots.last && phase >= SnapshotPending && phase <= SnapshotFreeing && c.valid() && c.Volume < l.volumes.length
 		l.check(ok && len(l.snapshots.list) < MaxSnapshots, "a snapshot out of range")

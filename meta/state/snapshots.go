@@ -70,81 +70,7 @@ type snapshotTable struct {
 	copies     uint64 // frozen inodes
 }
 
-// CreateSnapshot logs a pending snapshot of a volume as it is now, and answers with
-// Result.Snapshot. Exists: the name belongs to Result.Snapshot. NotFound: the volume is gone.
-// NoSpace: a limit is reached. Busy: see GrowingIn, and MidRound unless Rule is MirrorRule.
-type CreateSnapshot struct {
-	Volume uint32
-	Name   string
-	UUID   uuid.UUID
-	Rule   string
-	Now    Time
-}
-
-// ReadySnapshot shows a pending snapshot. NotFound: it has been deleted.
-type ReadySnapshot struct{ ID proto.SnapshotID }
-
-// DeleteSnapshot hides a snapshot and frees its name. NotFound: it has been freed. Busy: see HolderOf.
-type DeleteSnapshot struct{ ID proto.SnapshotID }
-
-// FreeSnapshot frees a bounded part of a deleted snapshot, and at last its record. The data may
-// change from the first one on, so no client may hold a lease in the snapshot.
-type FreeSnapshot struct{ ID proto.SnapshotID }
-
-// Op returns the operation code.
-func (*CreateSnapshot) Op() Op { return OpCreateSnapshot }
-
-// Op returns the operation code.
-func (*ReadySnapshot) Op() Op { return OpReadySnapshot }
-
-// Op returns the operation code.
-func (*DeleteSnapshot) Op() Op { return OpDeleteSnapshot }
-
-// Op returns the operation code.
-func (*FreeSnapshot) Op() Op { return OpFreeSnapshot }
-
-// Encode appends the payload to dst.
-func (c *CreateSnapshot) Encode(dst []byte) []byte {
-	p := (*put)(&dst)
-	p.u32(c.Volume)
-	p.bytes([]byte(c.Name))
-	p.uuid(c.UUID)
-	p.bytes([]byte(c.Rule))
-	p.time(c.Now)
-	return dst
-}
-
-// Encode appends the payload to dst.
-func (c *ReadySnapshot) Encode(dst []byte) []byte { return appendSnapshotID(dst, c.ID) }
-
-// Encode appends the payload to dst.
-func (c *DeleteSnapshot) Encode(dst []byte) []byte { return appendSnapshotID(dst, c.ID) }
-
-// Encode appends the payload to dst.
-func (c *FreeSnapshot) Encode(dst []byte) []byte { return appendSnapshotID(dst, c.ID) }
-
-func appendSnapshotID(dst []byte, id proto.SnapshotID) []byte {
-	(*put)(&dst).u32(uint32(id))
-	return dst
-}
-
 func (t *take) snapshotID() proto.SnapshotID { return proto.SnapshotID(t.u32()) }
-
-func (t *take) createSnapshot() *CreateSnapshot {
-	return &CreateSnapshot{Volume: t.u32(), Name: string(t.bytes()), UUID: t.uuid(), Rule: string(t.bytes()), Now: t.time()}
-}
-
-func decodeSnapshotCommand(op Op, t *take) Command {
-	switch op {
-	case OpCreateSnapshot:
-		return t.createSnapshot()
-	case OpReadySnapshot:
-		return &ReadySnapshot{t.snapshotID()}
-	case OpDeleteSnapshot:
-		return &DeleteSnapshot{t.snapshotID()}
-	}
-	return &FreeSnapshot{t.snapshotID()}
-}
 
 // CheckSnapshotName says why a name cannot be that of a snapshot.
 func CheckSnapshotName(name string) error {
@@ -161,6 +87,24 @@ func CheckSnapshotName(name string) error {
 
 func (c *CreateSnapshot) valid() bool {
 	return CheckSnapshotName(c.Name) == nil && len(c.Rule) <= MaxSnapshotRule
+}
+
+// CreateSnapshot logs a pending snapshot of a volume as it is now, and answers with
+// Result.Snapshot. Exists: the name belongs to Result.Snapshot. NotFound: the volume is gone.
+// NoSpace: a limit is reached. Busy: see GrowingIn, and MidRound unless Rule is MirrorRule.
+type CreateSnapshot struct {
+	Volume uint32
+	Name   string
+	UUID   uuid.UUID
+	Rule   string
+	Now    Time
+}
+
+func (*CreateSnapshot) Op() Op                     { return OpCreateSnapshot }
+func (c *CreateSnapshot) Encode(dst []byte) []byte { return encode(c, dst) }
+
+func (c *CreateSnapshot) fields(f codec) codec {
+	return f.u32(&c.Volume).text(&c.Name).uuid(&c.UUID).text(&c.Rule).time(&c.Now)
 }
 
 func (c *CreateSnapshot) apply(s *State) Result {
@@ -190,6 +134,13 @@ func (c *CreateSnapshot) info(id proto.SnapshotID, phase SnapshotPhase) *Snapsho
 	return &SnapshotInfo{ID: id, Volume: c.Volume, Name: c.Name, Time: c.Now, UUID: c.UUID, Rule: c.Rule, Phase: phase}
 }
 
+// ReadySnapshot shows a pending snapshot. NotFound: it has been deleted.
+type ReadySnapshot struct{ ID proto.SnapshotID }
+
+func (*ReadySnapshot) Op() Op                     { return OpReadySnapshot }
+func (c *ReadySnapshot) Encode(dst []byte) []byte { return encode(c, dst) }
+func (c *ReadySnapshot) fields(f codec) codec     { return f.snapshot(&c.ID) }
+
 func (c *ReadySnapshot) apply(s *State) Result {
 	if info := s.snapshots.get(c.ID); info == nil || info.Phase > SnapshotReady {
 		return Result{Kind: proto.NotFound}
@@ -197,6 +148,13 @@ func (c *ReadySnapshot) apply(s *State) Result {
 	s.snapshots.advance(c.ID, SnapshotReady)
 	return Result{Snapshot: c.ID}
 }
+
+// DeleteSnapshot hides a snapshot and frees its name. NotFound: it has been freed. Busy: see HolderOf.
+type DeleteSnapshot struct{ ID proto.SnapshotID }
+
+func (*DeleteSnapshot) Op() Op                     { return OpDeleteSnapshot }
+func (c *DeleteSnapshot) Encode(dst []byte) []byte { return encode(c, dst) }
+func (c *DeleteSnapshot) fields(f codec) codec     { return f.snapshot(&c.ID) }
 
 func (c *DeleteSnapshot) apply(s *State) Result {
 	if s.snapshots.get(c.ID) == nil {

@@ -1,10 +1,53 @@
 package state
 
-import "github.com/distrifs/distrifs/proto"
+import (
+	"github.com/distrifs/distrifs/internal/blockset"
+	"github.com/distrifs/distrifs/proto"
+)
 
 // What space files take: holes, and how much is held.
 
-func (s *State) fallocate(c *Fallocate) Result {
+// Fallocate changes what space a regular file has, as fallocate(2) does: committed
+// chunks that lie wholly within a range are taken from the file, which reads zero
+// there from then on, and the size grows. The caller has made the parts of chunks at
+// both ends of the range zero, and what a greater size brings to light.
+type Fallocate struct {
+	Header
+	Inode          proto.InodeID
+	Offset, Length uint64 // bytes of the hole; Length 0: none
+	Tail           bool   // the chunk that the file ends in may go if the hole reaches from its start to the end of the file
+	Size           uint64 // bytes; the size grows to at least this, and never shrinks
+
+	Allocated blockset.Run // counts in st_blocks afterwards; needs feature level 6 unless zero
+}
+
+func (c *Fallocate) Encode(dst []byte) []byte { return encode(c, dst) }
+
+func (c *Fallocate) Op() Op {
+	if c.Allocated != (blockset.Run{}) {
+		return OpFallocateCounted
+	}
+	return OpFallocate
+}
+
+func (c *Fallocate) fields(f codec) codec {
+	f = f.header(&c.Header).inode(&c.Inode).u64(&c.Offset).u64(&c.Length).flag(&c.Tail).u64(&c.Size)
+	if f.op == OpFallocate {
+		return f
+	}
+	f = f.u64(&c.Allocated.Start).u64(&c.Allocated.End)
+	return f.require(c.Allocated.Start < c.Allocated.End && c.Allocated.End <= blockset.Limit)
+}
+
+func (c *Fallocate) costs(t *tables) []Cost {
+	slot, kind := t.regularFile(c.Inode)
+	if kind != proto.OK {
+		return nil
+	}
+	return t.costOfBlocks(slot, blockset.Of(c.Allocated), c.Allocated)
+}
+
+func (c *Fallocate) apply(s *State) Result {
 	slot, kind := s.writableFile(c.Inode, c.change())
 	switch {
 	case kind != proto.OK:

@@ -3,6 +3,8 @@ package state
 import (
 	"math/bits"
 
+	"github.com/google/uuid"
+
 	"github.com/distrifs/distrifs/internal/invariant"
 	"github.com/distrifs/distrifs/proto"
 )
@@ -61,135 +63,25 @@ func SessionOf(c Command) proto.SessionID { return originOf(c).Session }
 
 func (h *Header) origin() Origin { return h.Origin }
 
-// execute carries out what no slot answers.
-func (s *State) execute(c Command) Result {
-	defer s.settleUsage()
-	if init, ok := c.(*Init); ok {
-		return s.init(init)
-	}
-	if s.config.ChunkSize == 0 {
-		return Result{Kind: proto.Invalid}
-	}
-	switch c := c.(type) {
-	case level10Command:
-		return s.executeLevel10(c)
-	case *BeginEpoch:
-		return s.beginEpoch(c)
-	case *RaiseFeatureLevel:
-		return s.raiseFeatureLevel(c)
-	case *Restore:
-		return s.applyRestore(c)
-	case *Timeouts:
-		return s.setTimeouts(c)
-	case *SetSilence:
-		return s.setSilence(c)
-	case *PutRecords:
-		return s.putRecords(c)
-	case *SetSite:
-		return s.applySetSite(c)
-	case *SetPolicy:
-		return s.setPolicy(c)
-	case *Restamp:
-		return s.restamp(c)
-	case *BindSession:
-		return s.bindSession(c)
-	case *SetFootprint:
-		return s.setFootprint(c)
-	case *EndSession:
-		return s.endSession(c)
-	case *ExpireSession:
-		return s.expireSession(c)
-	case *DropTombstones:
-		return s.dropTombstones(c)
-	case *RecoverLength:
-		return s.recoverLength(c)
-	case *AnnounceWrite:
-		return s.announceWrite(c)
-	case *Unlink:
-		return s.unlink(c)
-	case *SetAttr:
-		return s.setAttr(c)
-	case *RemoveXattr:
-		return s.removeXattr(c)
-	case *Commit:
-		return s.commit(c)
-	case *SetChain:
-		return s.applySetChain(c)
-	case *Reap:
-		return s.reap(c)
-	case *DropAssigned:
-		return s.dropAssigned(c)
-	case *Fallocate:
-		return s.fallocate(c)
-	case *TakeClone:
-		return s.takeClone(c)
-	case *CommitShards:
-		return s.applyCommitShards(c)
-	case *Unseal:
-		return s.unseal(c)
-	case *DropShards:
-		return s.dropShards(c)
-	case *Operate:
-		return s.operate(c)
-	case *MakeReserved: // there was room when it was reserved
-		return s.makeReserved(c)
-	case *Rename:
-		if c.Slot == StreamSlot && !c.Whiteout { // it has been answered
-			return s.rename(c)
-		}
-	}
-	return s.executeGrowing(c)
+// Init makes an empty state a filesystem with an empty root directory.
+type Init struct {
+	Cluster     proto.ClusterID
+	ChunkSize   uint64 // bytes; a power of two in [proto.MinChunkSize, proto.MaxChunkSize]
+	Replicas    uint32 // of a chunk: 1 to MaxChain
+	MinReplicas uint32 // 1 to Replicas
+	Seed        uint64 // of the hash of names; random, secret from users
+	Now         Time
 }
 
-// executeGrowing carries out the commands that make something, if there is room.
-func (s *State) executeGrowing(c Command) Result {
-	spare := 0
-	if originOf(c).Slot == StreamSlot { // it was answered before its client heard of Result.Full
-		spare = sparePages / 2
-	}
-	if !s.room(spare) {
-		return Result{Kind: proto.NoSpace}
-	}
-	switch c := c.(type) {
-	case *OpenSession:
-		return s.openSession(c)
-	case *RegisterNode:
-		return s.registerNode(c)
-	case *RestoreNode:
-		return s.restoreNode(c)
-	case *Make:
-		return s.make(c)
-	case *MakeUnnamed:
-		return s.makeUnnamed(c)
-	case *Link:
-		return s.link(c)
-	case *Rename:
-		return s.rename(c)
-	case *SetXattr:
-		return s.setXattr(c)
-	case *MarkReserving:
-		return s.markReserving(c)
-	case *AssignChunks:
-		return s.assignChunks(c)
-	case *Access:
-		return s.access(c)
-	case *Reserve:
-		return s.reserve(c)
-	case *MakeVolume:
-		return s.makeVolume(c)
-	case *Seal:
-		return s.seal(c)
-	case *AssignShards:
-		return s.assignShards(c)
-	case *AdoptShards:
-		return s.adoptShards(c)
-	case *CopyChunks:
-		return s.copyChunks(c)
-	}
-	return Result{Kind: proto.NotSupported}
+func (*Init) Op() Op                     { return OpInit }
+func (c *Init) Encode(dst []byte) []byte { return encode(c, dst) }
+
+func (c *Init) fields(f codec) codec {
+	return f.uuid((*uuid.UUID)(&c.Cluster)).u64(&c.ChunkSize).u32(&c.Replicas).u32(&c.MinReplicas).
+		u64(&c.Seed).time(&c.Now)
 }
 
-func (s *State) init(c *Init) Result {
+func (c *Init) apply(s *State) Result {
 	if s.config.ChunkSize != 0 {
 		return Result{Kind: proto.Exists}
 	}

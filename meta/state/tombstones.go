@@ -39,33 +39,6 @@ const (
 	maxTombstoneInodes = 1 << 20 // in all tombstones together
 )
 
-// ExpireSession ends a session and leaves its tombstone, in one step. SessionExpired: there is no
-// such session.
-type ExpireSession struct {
-	Session proto.SessionID
-	Now     Time
-	// Inodes are those that the session could change. Incomplete says that there may be others.
-	Inodes     []proto.InodeID
-	Incomplete bool
-	// Leased says that the session still holds leases on Inodes, so it knew of all their changes.
-	Leased bool
-}
-
-// DropTombstones removes the tombstones of sessions. It skips sessions that have none.
-type DropTombstones struct{ Sessions []proto.SessionID }
-
-// RecoverLength ends the construction of a file whose writer is gone. It raises the change counter,
-// but Unchanged does not count it. It does nothing to a file that is not under construction.
-type RecoverLength struct {
-	Inode proto.InodeID
-	Size  uint64 // the file never shrinks
-	Now   Time
-}
-
-// AnnounceWrite raises a file's change counter before a client overwrites it. Otherwise only the
-// client's commit would, which never comes if the client dies.
-type AnnounceWrite struct{ Inode proto.InodeID }
-
 // Tombstone is what remains of an expired session. It must not be modified.
 type Tombstone struct {
 	Session  proto.SessionID
@@ -94,65 +67,6 @@ func (t *Tombstone) Find(ino proto.InodeID) (entry ExpiredInode, listed bool) {
 	return entry, listed
 }
 
-// Op returns the operation code.
-func (*ExpireSession) Op() Op { return OpExpireSession }
-
-// Op returns the operation code.
-func (*DropTombstones) Op() Op { return OpDropTombstones }
-
-// Op returns the operation code.
-func (*RecoverLength) Op() Op { return OpRecoverLength }
-
-// Op returns the operation code.
-func (*AnnounceWrite) Op() Op { return OpAnnounceWrite }
-
-// Encode appends the payload to dst.
-func (c *ExpireSession) Encode(dst []byte) []byte {
-	p := (*put)(&dst)
-	p.u64(uint64(c.Session))
-	p.time(c.Now)
-	p.flag(c.Leased)
-	p.flag(c.Incomplete)
-	put64s(p, c.Inodes)
-	return dst
-}
-
-// Encode appends the payload to dst.
-func (c *DropTombstones) Encode(dst []byte) []byte {
-	put64s((*put)(&dst), c.Sessions)
-	return dst
-}
-
-// Encode appends the payload to dst.
-func (c *RecoverLength) Encode(dst []byte) []byte {
-	p := (*put)(&dst)
-	p.u64(uint64(c.Inode))
-	p.u64(c.Size)
-	p.time(c.Now)
-	return dst
-}
-
-// Encode appends the payload to dst.
-func (c *AnnounceWrite) Encode(dst []byte) []byte {
-	(*put)(&dst).u64(uint64(c.Inode))
-	return dst
-}
-
-func decodeExpiry(op Op, t *take) Command {
-	switch op {
-	case OpExpireSession:
-		return &ExpireSession{
-			Session: proto.SessionID(t.u64()), Now: t.time(), Leased: t.flag(), Incomplete: t.flag(),
-			Inodes: take64s[proto.InodeID](t),
-		}
-	case OpDropTombstones:
-		return &DropTombstones{Sessions: take64s[proto.SessionID](t)}
-	case OpRecoverLength:
-		return &RecoverLength{Inode: t.inode(), Size: t.u64(), Now: t.time()}
-	}
-	return &AnnounceWrite{Inode: t.inode()}
-}
-
 // Tombstones returns the tombstones, oldest first. The slice must not be modified; it stays valid.
 func (s *State) Tombstones() []*Tombstone { return slices.Clip(s.tombstones) }
 
@@ -163,19 +77,39 @@ func (s *State) Unchanged(ino proto.InodeID, since uint64) bool {
 	return ok && (s.change(slot) == since || s.change(slot) == since+1 && s.inSet(s.recovered, slot))
 }
 
-func (s *State) expireSession(c *ExpireSession) Result {
-	if s.level < proto.FeatureLevel8 || len(c.Inodes) > MaxExpiredInodes {
+// ExpireSession ends a session and leaves its tombstone, in one step. SessionExpired: there is no
+// such session.
+type ExpireSession struct {
+	Session proto.SessionID
+	Now     Time
+	// Inodes are those that the session could change. Incomplete says that there may be others.
+	Inodes     []proto.InodeID
+	Incomplete bool
+	// Leased says that the session still holds leases on Inodes, so it knew of all their changes.
+	Leased bool
+}
+
+func (*ExpireSession) Op() Op                     { return OpExpireSession }
+func (c *ExpireSession) Encode(dst []byte) []byte { return encode(c, dst) }
+func (c *ExpireSession) effects() Effects         { return Effects{Expires: c} }
+
+func (c *ExpireSession) fields(f codec) codec {
+	return f.session(&c.Session).time(&c.Now).flag(&c.Leased).flag(&c.Incomplete).inodes(&c.Inodes)
+}
+
+func (c *ExpireSession) apply(s *State) Result {
+	if len(c.Inodes) > MaxExpiredInodes {
 		return Result{Kind: proto.Invalid}
 	}
 	t := &Tombstone{
 		Session: c.Session, Identity: s.SessionIdentity(c.Session), Applied: s.Streamed(c.Session),
 		At: c.Now.Sec, Incomplete: c.Incomplete,
 	}
-	if r := s.endSession(&EndSession{Session: c.Session}); r.Kind != proto.OK {
+	if r := (&EndSession{Session: c.Session}).apply(s); r.Kind != proto.OK {
 		return r
 	}
 	if len(s.tombstones) == s.limits.tombstones {
-		s.dropTombstones(&DropTombstones{[]proto.SessionID{s.tombstones[0].Session}})
+		(&DropTombstones{[]proto.SessionID{s.tombstones[0].Session}}).apply(s)
 	}
 	inodes := c.Inodes
 	if room := s.limits.tombstoneInodes - s.tombstoneInodes; len(inodes) > room {
@@ -193,10 +127,15 @@ func (s *State) expireSession(c *ExpireSession) Result {
 	return Result{}
 }
 
-func (s *State) dropTombstones(c *DropTombstones) Result {
-	if s.level < proto.FeatureLevel8 {
-		return Result{Kind: proto.Invalid}
-	}
+// DropTombstones removes the tombstones of sessions. It skips sessions that have none.
+type DropTombstones struct{ Sessions []proto.SessionID }
+
+func (*DropTombstones) Op() Op                     { return OpDropTombstones }
+func (c *DropTombstones) Encode(dst []byte) []byte { return encode(c, dst) }
+func (c *DropTombstones) fields(f codec) codec     { return listOf(f, &c.Sessions, 8, codec.session) }
+func (c *DropTombstones) effects() Effects         { return Effects{DropsTombstones: true} }
+
+func (c *DropTombstones) apply(s *State) Result {
 	ids := slices.Sorted(slices.Values(c.Sessions))
 	var kept []*Tombstone // frozen copies share the old slice
 	for _, t := range s.tombstones {
@@ -210,15 +149,24 @@ func (s *State) dropTombstones(c *DropTombstones) Result {
 	return Result{}
 }
 
-func (s *State) recoverLength(c *RecoverLength) Result {
-	if s.level < proto.FeatureLevel8 {
-		return Result{Kind: proto.Invalid}
-	}
+// RecoverLength ends the construction of a file whose writer is gone. It raises the change counter,
+// but Unchanged does not count it. It does nothing to a file that is not under construction.
+type RecoverLength struct {
+	Inode proto.InodeID
+	Size  uint64 // the file never shrinks
+	Now   Time
+}
+
+func (*RecoverLength) Op() Op                     { return OpRecoverLength }
+func (c *RecoverLength) Encode(dst []byte) []byte { return encode(c, dst) }
+func (c *RecoverLength) fields(f codec) codec     { return f.inode(&c.Inode).u64(&c.Size).time(&c.Now) }
+
+func (c *RecoverLength) apply(s *State) Result {
 	slot, kind := s.regularFile(c.Inode)
 	if kind != proto.OK || !s.isGrowing(slot) {
 		return Result{Kind: kind}
 	}
-	r := s.commit(c.AsCommit(s.attr(slot)))
+	r := c.AsCommit(s.attr(slot)).apply(s)
 	if r.Kind == proto.OK {
 		s.putInSet(&s.recovered, slot, true)
 	}
@@ -234,10 +182,16 @@ func (c *RecoverLength) AsCommit(file Attr) *Commit {
 	return commit
 }
 
-func (s *State) announceWrite(c *AnnounceWrite) Result {
-	if s.level < proto.FeatureLevel8 {
-		return Result{Kind: proto.Invalid}
-	}
+// AnnounceWrite raises a file's change counter before a client overwrites it. Otherwise only the
+// client's commit would, which never comes if the client dies.
+type AnnounceWrite struct{ Inode proto.InodeID }
+
+func (*AnnounceWrite) Op() Op                     { return OpAnnounceWrite }
+func (c *AnnounceWrite) Encode(dst []byte) []byte { return encode(c, dst) }
+func (c *AnnounceWrite) fields(f codec) codec     { return f.inode(&c.Inode) }
+func (c *AnnounceWrite) effects() Effects         { return Effects{AnnouncesWrite: c.Inode} }
+
+func (c *AnnounceWrite) apply(s *State) Result {
 	slot, kind := s.regularFile(c.Inode)
 	if kind == proto.OK {
 		s.countChange(slot)

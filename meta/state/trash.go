@@ -329,7 +329,7 @@ func (s *State) reapOrphan(slot uint32, freed []Chunk) []Chunk {
 				drop.Chunks = append(drop.Chunks, s.chunkID(at))
 			}
 		}
-		freed = append(freed, s.dropAssigned(drop).Freed...)
+		freed = append(freed, drop.apply(s).Freed...)
 	}
 	s.setKept(slot, true)
 	return freed

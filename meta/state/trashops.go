@@ -4,7 +4,6 @@ import (
 	"errors"
 	"maps"
 	"slices"
-	"time"
 
 	"github.com/distrifs/distrifs/internal/posix"
 	"github.com/distrifs/distrifs/proto"
@@ -33,105 +32,20 @@ const (
 	sectionKept          uint8 = 51
 )
 
+func (f codec) trashID(v *TrashID) codec { return f.inode(&v.Inode).u64(&v.Sequence) }
+
 // SetTrash replaces the setting of a volume. NotFound: the volume has been removed.
 type SetTrash struct {
 	Volume uint32
 	TrashSetting
 }
 
-// DropTrash removes entries, and frees the kept inodes that lose their last one. It skips entries
-// that are gone, and from feature level 12 on directories that other entries were in.
-type DropTrash struct{ Entries []TrashID }
+func (*SetTrash) Op() Op                     { return OpSetTrash }
+func (c *SetTrash) Encode(dst []byte) []byte { return encode(c, dst) }
 
-// Untrash turns an entry into a name, which need not be the old one. It makes the checks of a link.
-// NotFound: the entry is gone, or the caller has no right to it. CrossDevice: the inode would leave
-// its volume.
-type Untrash struct {
-	Header
-	Entry  TrashID
-	Parent proto.InodeID
-	Name   []byte
-	// Refill says that Parent is the old directory, and has just been restored itself. Its owner then
-	// needs no permission on it, and it gets back the modification time from before the removal.
-	Refill bool
-}
-
-// Op returns the operation code.
-func (*SetTrash) Op() Op { return OpSetTrash }
-
-// Op returns the operation code.
-func (*DropTrash) Op() Op { return OpDropTrash }
-
-// Op returns the operation code.
-func (*Untrash) Op() Op { return OpUntrash }
-
-// Encode appends the payload to dst.
-func (c *SetTrash) Encode(dst []byte) []byte {
-	p := put(dst)
-	p.u32(c.Volume)
-	p.u64(uint64(c.Keep))
-	p.u64(c.Max)
-	return p
-}
-
-// Encode appends the payload to dst.
-func (c *DropTrash) Encode(dst []byte) []byte {
-	p := put(dst)
-	p.trashIDs(c.Entries)
-	return p
-}
-
-// Encode appends the payload to dst.
-func (c *Untrash) Encode(dst []byte) []byte {
-	p := put(dst)
-	p.header(&c.Header)
-	p.trashID(c.Entry)
-	p.u64(uint64(c.Parent))
-	p.bytes(c.Name)
-	p.flag(c.Refill)
-	return p
-}
-
-func (p *put) trashID(id TrashID) {
-	p.u64(uint64(id.Inode))
-	p.u64(id.Sequence)
-}
-
-func (p *put) trashIDs(list []TrashID) {
-	p.u32(uint32(len(list)))
-	for _, id := range list {
-		p.trashID(id)
-	}
-}
-
-func (t *take) trashID() TrashID { return TrashID{t.inode(), t.u64()} }
-
-func (t *take) trashIDs() (list []TrashID) {
-	n := t.count(16)
-	if t.bad = t.bad || n > MaxTrashBatch; t.bad {
-		return nil
-	}
-	for range n {
-		list = append(list, t.trashID())
-	}
-	return list
-}
-
-func (t *take) setTrash() *SetTrash {
-	c := &SetTrash{t.u32(), TrashSetting{Keep: time.Duration(t.u64()), Max: t.u64()}}
-	t.bad = t.bad || c.Keep < 0 || c.Keep > MaxTrashKeep
-	return c
-}
-
-func decodeTrash(op Op, t *take) Command {
-	switch op {
-	case OpSetTrash:
-		return t.setTrash()
-	case OpDropTrash:
-		return &DropTrash{Entries: t.trashIDs()}
-	default:
-		return &Untrash{Header: t.header(), Entry: t.trashID(), Parent: t.inode(), Name: t.bytes(), Refill: t.flag()}
-	}
+func (c *SetTrash) fields(f codec) codec {
+	f = f.u32(&c.Volume).duration(&c.Keep).u64(&c.Max)
+	return f.require(c.Keep >= 0 && c.Keep <= MaxTrashKeep)
 }
 
 func (c *SetTrash) apply(s *State) Result {
@@ -147,6 +61,17 @@ func (tt *trashTables) set(volume uint32, setting TrashSetting) {
 	maps.Copy(settings, tt.settings)
 	settings[volume] = setting
 	tt.settings = settings
+}
+
+// DropTrash removes entries, and frees the kept inodes that lose their last one. It skips entries
+// that are gone, and from feature level 12 on directories that other entries were in.
+type DropTrash struct{ Entries []TrashID }
+
+func (*DropTrash) Op() Op                     { return OpDropTrash }
+func (c *DropTrash) Encode(dst []byte) []byte { return encode(c, dst) }
+
+func (c *DropTrash) fields(f codec) codec {
+	return listOf(f.atMost(MaxTrashBatch), &c.Entries, 8+8, codec.trashID)
 }
 
 func (c *DropTrash) apply(s *State) (r Result) {
@@ -182,6 +107,42 @@ func (s *State) MayUseTrash(id TrashID, cred Cred, volume uint32) bool {
 	}
 	r := s.trashRecord(entry)
 	return s.encloses(volume, s.volume(r.slot)) && s.hasRightTo(&r, &cred)
+}
+
+// Untrash turns an entry into a name, which need not be the old one. It makes the checks of a link.
+// NotFound: the entry is gone, or the caller has no right to it. CrossDevice: the inode would leave
+// its volume.
+type Untrash struct {
+	Header
+	Entry  TrashID
+	Parent proto.InodeID
+	Name   []byte
+	// Refill says that Parent is the old directory, and has just been restored itself. Its owner then
+	// needs no permission on it, and it gets back the modification time from before the removal.
+	Refill bool
+}
+
+func (*Untrash) Op() Op                     { return OpUntrash }
+func (c *Untrash) Encode(dst []byte) []byte { return encode(c, dst) }
+func (c *Untrash) effects() Effects         { return Effects{Entries: [2]EntryName{{c.Parent, c.Name}}} }
+
+func (c *Untrash) fields(f codec) codec {
+	return f.header(&c.Header).trashID(&c.Entry).inode(&c.Parent).bytes(&c.Name).flag(&c.Refill)
+}
+
+// costs are the whole charge of a kept inode. Any other is charged already, but may move.
+func (c *Untrash) costs(t *tables) []Cost {
+	entry, l, kind := t.checkUntrash(c)
+	if kind != proto.OK {
+		return nil
+	}
+	slot := t.trashRecord(entry).slot
+	owner := t.owner(t.inodes.get(slot))
+	cost := Cost{Payer: Payer{t.volume(l.dir), owner.uid, owner.gid}, Usage: t.keptUsage(slot)}
+	if !t.isKept(slot) {
+		cost.From = &Payer{owner.volume, owner.uid, owner.gid}
+	}
+	return []Cost{cost}
 }
 
 func (c *Untrash) apply(s *State) Result {
@@ -322,21 +283,6 @@ func (t *tables) reviveVolume(root, parent uint32) {
 	*t.volumes.mut(id) = volumeRecord{root: t.inodeID(root), parent: parent}
 }
 
-// costOfUntrash is the whole charge of a kept inode. Any other is charged already, but may move.
-func (t *tables) costOfUntrash(c *Untrash) []Cost {
-	entry, l, kind := t.checkUntrash(c)
-	if kind != proto.OK {
-		return nil
-	}
-	slot := t.trashRecord(entry).slot
-	owner := t.owner(t.inodes.get(slot))
-	cost := Cost{Payer: Payer{t.volume(l.dir), owner.uid, owner.gid}, Usage: t.keptUsage(slot)}
-	if !t.isKept(slot) {
-		cost.From = &Payer{owner.volume, owner.uid, owner.gid}
-	}
-	return []Cost{cost}
-}
-
 // TrashCost returns what restoring an entry into a directory adds to the quotas.
 func (s *State) TrashCost(id TrashID, dir proto.InodeID) Cost {
 	v, _ := s.VolumeOf(dir)
@@ -373,7 +319,7 @@ func (l *loader) loadTrash() {
 		l.check(l.trash.last != 0 && l.trash.last < 1<<62, "the trash counter is out of range")
 	})
 	l.each(sectionTrashSettings, func() {
-		c := l.setTrash()
+		c := loadCommand[SetTrash](l)
 		l.check(c.Volume >= l.last && c.Volume < l.volumes.length, "a trash setting out of order or range")
 		if l.last = c.Volume + 1; l.trash.settings == nil {
 			l.trash.settings = map[uint32]TrashSetting{}

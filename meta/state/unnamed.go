@@ -8,9 +8,27 @@ import (
 // Files of O_TMPFILE are orphans from the start: nobody has to remember to remove
 // them. What tells them from files that were unlinked is that they may be linked.
 
-// makeUnnamed makes such a file. It costs the directory nothing, whose permissions
+// MakeUnnamed makes a regular file that has no name, as O_TMPFILE does: an orphan
+// that, unlike others, Link may give one.
+type MakeUnnamed struct {
+	Header
+	Parent proto.InodeID  // a directory that the caller may make names in
+	Mode   uint32         // permission bits
+	Umask  uint32         // taken off the mode, unless the directory has a default ACL
+	Chain  []proto.NodeID // not empty: assign chunk 0
+}
+
+func (*MakeUnnamed) Op() Op                     { return OpMakeUnnamed }
+func (c *MakeUnnamed) Encode(dst []byte) []byte { return encode(c, dst) }
+func (c *MakeUnnamed) effects() Effects         { return Effects{CreatesInodes: true, AssignsChunks: true} }
+
+func (c *MakeUnnamed) fields(f codec) codec {
+	return f.header(&c.Header).inode(&c.Parent).u32(&c.Mode).u32(&c.Umask).chain(&c.Chain)
+}
+
+// apply makes such a file. It costs the directory nothing, whose permissions
 // and group count as if a name had been made.
-func (s *State) makeUnnamed(c *MakeUnnamed) Result {
+func (c *MakeUnnamed) apply(s *State) Result {
 	dir, kind := s.dirSlot(c.Parent, &c.Cred)
 	switch {
 	case kind != proto.OK:

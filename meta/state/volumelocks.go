@@ -29,20 +29,11 @@ type SetVolumeLock struct {
 	Locked  bool
 }
 
-// Op returns the operation code.
-func (*SetVolumeLock) Op() Op { return OpSetVolumeLock }
+func (*SetVolumeLock) Op() Op                     { return OpSetVolumeLock }
+func (c *SetVolumeLock) Encode(dst []byte) []byte { return encode(c, dst) }
 
-// Encode appends the payload to dst.
-func (c *SetVolumeLock) Encode(dst []byte) []byte {
-	p := (*put)(&dst)
-	p.u32(c.Volume)
-	p.u64(uint64(c.Session))
-	p.flag(c.Locked)
-	return dst
-}
-
-func (t *take) setVolumeLock() *SetVolumeLock {
-	return &SetVolumeLock{t.u32(), proto.SessionID(t.u64()), t.flag()}
+func (c *SetVolumeLock) fields(f codec) codec {
+	return f.u32(&c.Volume).session(&c.Session).flag(&c.Locked)
 }
 
 func (c *SetVolumeLock) apply(s *State) Result {
@@ -116,6 +107,6 @@ func (w *checkpointWriter) volumeLocks(t *tables) {
 }
 
 func (l *loader) loadVolumeLock() {
-	c := l.setVolumeLock()
-	l.check(c.Locked && !slices.Contains(l.volumeLocks, *c) && l.executeLevel10(c).Kind == proto.OK, "an impossible lock of a volume")
+	c := loadCommand[SetVolumeLock](l)
+	l.check(c.Locked && !slices.Contains(l.volumeLocks, *c) && l.execute(c).Kind == proto.OK, "an impossible lock of a volume")
 }

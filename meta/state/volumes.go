@@ -36,25 +36,6 @@ type Volume struct {
 	Root   proto.InodeID // 0: the volume has been removed
 }
 
-// MakeVolume makes a directory the root of a volume, unless it is one, and answers with its
-// attributes. It needs feature level 5. CrossDevice: a file in the tree has a name outside it, see
-// LinksOutside. TooBig: the tree has more than MaxVolumeInodes names.
-type MakeVolume struct {
-	Directory proto.InodeID
-	IfEmpty   bool // fail with NotEmpty if it has entries
-}
-
-// Op returns the operation code.
-func (*MakeVolume) Op() Op { return OpMakeVolume }
-
-// Encode appends the payload to dst.
-func (c *MakeVolume) Encode(dst []byte) []byte {
-	p := (*put)(&dst)
-	p.u64(uint64(c.Directory))
-	p.flag(c.IfEmpty)
-	return dst
-}
-
 func (t *tables) volume(slot uint32) uint32 { return t.owner(t.inodes.get(slot)).volume }
 
 func (t *tables) putVolume(slot, volume uint32) {
@@ -95,10 +76,14 @@ func (t *tables) volumeAndOuter(id uint32) iter.Seq[uint32] {
 	}
 }
 
-// removeVolume runs when a volume's root loses its name.
+// removeVolume runs when a volume's root loses its name, and drops the volume's settings. The
+// setting of the trash stays, because the root may be in the trash.
 func (t *tables) removeVolume(id uint32) {
 	t.volumes.mut(id).root = 0
-	t.forgetVolume(id)
+	t.quotas.forget(id)
+	t.forgetMirrors(id)
+	t.forgetSchedules(id)
+	t.dropVolumeLocks(func(l SetVolumeLock) bool { return l.Volume == id })
 }
 
 // Volume describes a volume, which may have been removed. ok is false for an id never issued.
@@ -235,11 +220,21 @@ func (s *State) LinksOutside(dir proto.InodeID, limit int) (count int, paths []s
 	return count, paths
 }
 
-func (s *State) makeVolume(c *MakeVolume) Result {
+// MakeVolume makes a directory the root of a volume, unless it is one, and answers with its
+// attributes. It needs feature level 5. CrossDevice: a file in the tree has a name outside it, see
+// LinksOutside. TooBig: the tree has more than MaxVolumeInodes names.
+type MakeVolume struct {
+	Directory proto.InodeID
+	IfEmpty   bool // fail with NotEmpty if it has entries
+}
+
+func (*MakeVolume) Op() Op                     { return OpMakeVolume }
+func (c *MakeVolume) Encode(dst []byte) []byte { return encode(c, dst) }
+func (c *MakeVolume) fields(f codec) codec     { return f.inode(&c.Directory).flag(&c.IfEmpty) }
+
+func (c *MakeVolume) apply(s *State) Result {
 	top, kind := s.dirSlot(c.Directory, &Cred{})
 	switch {
-	case s.level < proto.FeatureLevel5:
-		return Result{Kind: proto.Invalid}
 	case kind != proto.OK:
 		return Result{Kind: kind}
 	case s.nlink(top) == 0:

@@ -5,14 +5,6 @@ import "github.com/distrifs/distrifs/proto"
 // OpRenameWhiteout is a Rename with Whiteout set. It has the same payload and needs feature level 5.
 const OpRenameWhiteout Op = 40
 
-// Op returns the operation code.
-func (c *Rename) Op() Op {
-	if c.Whiteout {
-		return OpRenameWhiteout
-	}
-	return OpRename
-}
-
 // isFreeWhiteout reports whether a new inode is a whiteout that anyone may create. A whiteout is the
 // character device 0:0, which opens nothing; overlayfs uses it to hide a name of a lower layer.
 func (t *tables) isFreeWhiteout(mode, rdev uint32) bool {

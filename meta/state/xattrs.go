@@ -135,7 +135,23 @@ func (t *tables) xattrRoom(slot uint32, except ref, name, value int) bool {
 	return names <= MaxXattrList && values <= MaxXattrTotal
 }
 
-func (s *State) setXattr(c *SetXattr) Result {
+// SetXattr sets an extended attribute.
+type SetXattr struct {
+	Header
+	Inode       proto.InodeID
+	Name, Value []byte
+	Create      bool // fail with Exists if it is there
+	Replace     bool // fail with NoAttr if it is not
+}
+
+func (*SetXattr) Op() Op                     { return OpSetXattr }
+func (c *SetXattr) Encode(dst []byte) []byte { return encode(c, dst) }
+
+func (c *SetXattr) fields(f codec) codec {
+	return f.header(&c.Header).inode(&c.Inode).bytes(&c.Name).bytes(&c.Value).flag(&c.Create).flag(&c.Replace)
+}
+
+func (c *SetXattr) apply(s *State) Result {
 	slot, ok := s.inode(c.Inode)
 	if !ok {
 		return Result{Kind: proto.Stale}
@@ -166,7 +182,21 @@ func (s *State) setXattr(c *SetXattr) Result {
 	return Result{Inode: c.Inode, Attr: s.attr(slot)}
 }
 
-func (s *State) removeXattr(c *RemoveXattr) Result {
+// RemoveXattr removes an extended attribute.
+type RemoveXattr struct {
+	Header
+	Inode proto.InodeID
+	Name  []byte
+}
+
+func (*RemoveXattr) Op() Op                     { return OpRemoveXattr }
+func (c *RemoveXattr) Encode(dst []byte) []byte { return encode(c, dst) }
+
+func (c *RemoveXattr) fields(f codec) codec {
+	return f.header(&c.Header).inode(&c.Inode).bytes(&c.Name)
+}
+
+func (c *RemoveXattr) apply(s *State) Result {
 	slot, ok := s.inode(c.Inode)
 	if !ok {
 		return Result{Kind: proto.Stale}

@@ -133,24 +133,24 @@ func (m *Manager) Applied(c state.Command, before []state.Chunk, r *state.Result
 		return
 	}
 	nodes := m.cfg.Nodes
-	switch c := c.(type) {
-	case *state.Make, *state.MakeUnnamed, *state.Reserve, *state.AssignChunks:
+	switch effects := state.EffectsOf(c); {
+	case effects.AssignsChunks:
 		arrivals := nodes.Arrivals()
 		for _, chunk := range r.Chunks {
 			if !chunk.Committed {
 				m.writers.add(chunk.ID, state.SessionOf(c), arrivals)
 			}
 		}
-	case *state.TakeClone:
-		m.writers.remove(c.Clone)
-		nodes.Touch(c.Clone)
-	case *state.SetChain, *state.CommitShards, *state.Unseal:
+	case effects.TakesClone != 0:
+		m.writers.remove(effects.TakesClone)
+		nodes.Touch(effects.TakesClone)
+	case effects.Rechains != 0:
 		nodes.Changed(before[0], r.Chunks[0])
-		if _, raised := c.(*state.SetChain); raised && !r.Chunks[0].Committed {
+		if !r.Chunks[0].Committed {
 			id := r.Chunks[0].ID
 			m.writers.renew(id, slices.DeleteFunc(slices.Clone(m.writers.get(id).sessions), m.cfg.Sessions.IsLive))
 		}
-	case *state.Commit:
+	case effects.Commit != nil:
 		for _, chunk := range before {
 			if !chunk.Committed && m.hasUnfencedWriter(chunk.ID) {
 				m.fencing.add([]proto.ChunkID{chunk.ID})

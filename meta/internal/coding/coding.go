@@ -64,7 +64,7 @@ func (m *Manager) Converted() (encoded, decoded uint64) {
 
 // Applied restarts the idle time of chunks that were written. It runs inside Apply.
 func (m *Manager) Applied(c state.Command) {
-	if commit, ok := c.(*state.Commit); ok {
+	if commit := state.EffectsOf(c).Commit; commit != nil {
 		m.idle.forget(commit.Chunks)
 	}
 }

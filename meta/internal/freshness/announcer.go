@@ -67,7 +67,7 @@ func (a *announcer) applied(c state.Command) {
 	a.pending[state.SessionOf(c)] = true
 	a.mu.Unlock()
 	syncx.Notify(a.changed)
-	if op := c.Op(); op == state.OpOpenSession || op == state.OpEndSession {
+	if state.EffectsOf(c).OpensOrClosesSession {
 		syncx.Notify(a.urgent)
 	}
 }

@@ -177,10 +177,11 @@ func (g *Guard) Applied(c state.Command, r *state.Result) {
 	if len(r.Chunks) > 0 && state.SessionOf(c) != 0 {
 		g.confirmed.Store(true)
 	}
-	if c.Op() == state.OpRestore { // every chunkserver has agreed or was written off
+	effects := state.EffectsOf(c)
+	if effects.Restores { // every chunkserver has agreed or was written off
 		g.confirmed.Store(true)
 	}
-	if c, ok := c.(*state.Operate); ok && r.Kind == proto.OK && c.Move == state.Decommission && c.On {
+	if c := effects.Operates; c != nil && r.Kind == proto.OK && c.Move == state.Decommission && c.On {
 		g.agree(c.Node)
 	}
 	g.announcer.applied(c)

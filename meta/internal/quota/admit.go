@@ -337,7 +337,7 @@ func (l *Lender) CheckPrepaid(c state.Command) (err error) {
 		return nil
 	}
 	l.cfg.Store.Read(func(st *state.State) {
-		if commit, ok := c.(*state.Commit); ok {
+		if commit := state.EffectsOf(c).Commit; commit != nil {
 			if v, _ := st.VolumeOf(commit.Inode); st.UnderQuota(v.ID) && st.AddsBlocks(commit) {
 				err = l.CheckUnasked(st, state.SessionOf(c), v.ID, false)
 			}

@@ -240,14 +240,14 @@ func (s *Service) saveUnsaved(ctx context.Context, id proto.ChunkID) bool {
 // Applied notes the clones of chunks that may differ, because they may take slots that the pass has
 // left behind. It runs inside Apply, after a command that succeeded.
 func (s *Service) Applied(st *state.State, c state.Command) {
-	clone, ok := c.(*state.TakeClone)
-	if !ok || verified(st) {
+	clone := state.EffectsOf(c).TakesClone
+	if clone == 0 || verified(st) {
 		return
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if len(s.clones) < maxClones {
-		s.clones = append(s.clones, clone.Clone)
+		s.clones = append(s.clones, clone)
 	} else {
 		s.overflow = true
 	}

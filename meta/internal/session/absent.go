@@ -34,11 +34,12 @@ func (t *Table) endAbsence(s *Session) {
 
 // Applied notes the inodes that a command has created. It runs inside Apply, after a success.
 func (t *Table) Applied(c state.Command, r *state.Result) {
-	switch c.(type) {
-	case *state.Make, *state.MakeUnnamed:
-		t.created(r.Attr.Inode)
-	case *state.Reserve:
+	switch {
+	case !state.EffectsOf(c).CreatesInodes:
+	case len(r.Inodes) > 0:
 		t.created(r.Inodes...)
+	default:
+		t.created(r.Inode)
 	}
 }
 

@@ -119,25 +119,25 @@ func (ts *Tombstones) logEnd(id proto.SessionID) error {
 
 // Applied keeps the index in step with the log. It runs inside Apply, after a command succeeded.
 func (ts *Tombstones) Applied(st *state.State, c state.Command) {
-	switch c := c.(type) {
-	case *state.ExpireSession:
+	switch effects := state.EffectsOf(c); {
+	case effects.Expires != nil:
 		ts.mu.Lock()
 		defer ts.mu.Unlock()
 		all := st.Tombstones()
 		t := all[len(all)-1]
-		ts.add(&Tombstone{Tombstone: t, retainsAll: t.Incomplete && len(c.Inodes) > 0})
+		ts.add(&Tombstone{Tombstone: t, retainsAll: t.Incomplete && len(effects.Expires.Inodes) > 0})
 		if len(all) == state.MaxTombstones {
 			ts.removeDropped(all)
 		}
-	case *state.DropTombstones:
+	case effects.DropsTombstones:
 		ts.mu.Lock()
 		defer ts.mu.Unlock()
 		ts.removeDropped(st.Tombstones())
-	case *state.AnnounceWrite:
-		ts.Settle(nil, c.Inode)
-	case *state.Commit:
+	case effects.AnnouncesWrite != 0:
+		ts.Settle(nil, effects.AnnouncesWrite)
+	case effects.Commit != nil:
 		if st.FeatureLevel() >= proto.FeatureLevel8 && state.SessionOf(c) != 0 {
-			ts.Settle(nil, c.Inode)
+			ts.Settle(nil, effects.Commit.Inode)
 		}
 	}
 }

@@ -48,16 +48,14 @@ func (m *machine) Apply(record wal.Record) any {
 // chunksOf returns the live chunks that a command commits or gives another chain.
 func chunksOf(st *state.State, command state.Command) (chunks []state.Chunk) {
 	var ids []proto.ChunkID
-	switch c := command.(type) {
-	case *state.SetChain:
-		ids = []proto.ChunkID{c.Chunk}
-	case *state.Commit:
-		ids = c.Chunks
-	case *state.Unseal:
-		ids = []proto.ChunkID{c.Chunk}
-	case *state.CommitShards:
-		first, _ := st.Chunk(c.First)
-		ids = []proto.ChunkID{first.ShardOf}
+	switch effects := state.EffectsOf(command); {
+	case effects.Commit != nil:
+		ids = effects.Commit.Chunks
+	case effects.ByShard:
+		shard, _ := st.Chunk(effects.Rechains)
+		ids = []proto.ChunkID{shard.ShardOf}
+	case effects.Rechains != 0:
+		ids = []proto.ChunkID{effects.Rechains}
 	}
 	for _, id := range ids {
 		if c, ok := st.Chunk(id); ok {
@@ -87,30 +85,5 @@ func (m *machine) Restore(r io.Reader) error {
 	return nil
 }
 
-// Pinned names the changes of identities and CAs. A master that had forgotten one could not renew
-// its own certificate or another master's, and without those the masters cannot elect a leader.
-func (*machine) Pinned(op uint8) bool { return state.Op(op) == state.OpPutRecords }
-
-// Essential names the commands that a full log disk does not refuse. Any other command has a
-// caller that can take ENOSPC without losing anything.
-func (*machine) Essential(op uint8) bool {
-	switch state.Op(op) {
-	case state.OpAssignChunks, state.OpTakeClone, state.OpUnseal, state.OpCommit, state.OpCommitGrowing, state.OpCommitBlocks:
-		return true // they complete writes that have already returned
-	case state.OpRecoverLength, state.OpAnnounceWrite, state.OpSetFootprint:
-		return true // reads and overwrites wait for them
-	case state.OpSetFence, state.OpSetVolumeLock:
-		return true // writers wait for them
-	case state.OpSetMirror:
-		return true // it releases snapshots, and reports that the disk is full
-	case state.OpSetChain, state.OpEndSession, state.OpExpireSession:
-		return true // they fence failed chunkservers and clients
-	case state.OpBeginEpoch, state.OpRegisterNode, state.OpSetSite, state.OpOpenSession, state.OpSetTimeouts, state.OpSetSilence:
-		return true // without them a restarted process cannot even read
-	case state.OpPutRecords, state.OpBindSession:
-		return true // peers must be able to connect, and operators to revoke them
-	case state.OpReap, state.OpDropAssigned, state.OpDropTombstones, state.OpDropTrash, state.OpDeleteSnapshot, state.OpFreeSnapshot:
-		return true // they free chunks, which may be on the same disk
-	}
-	return false
-}
+func (*machine) Pinned(op uint8) bool    { return state.Pinned(state.Op(op)) }
+func (*machine) Essential(op uint8) bool { return state.Essential(state.Op(op)) }
