@@ -14,6 +14,7 @@ import (
 	"github.com/distrifs/distrifs/client"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/test/cluster"
+	"github.com/distrifs/distrifs/test/internal/expect"
 )
 
 var (
@@ -72,14 +73,10 @@ func saturate(b *testing.B, c *cluster.Cluster, operation masterOperation) {
 			Credentials: c.Credentials(), NoLeases: true, NoShortCircuit: true,
 			DialOptions: []grpc.DialOption{grpc.WithChainUnaryInterceptor(count)},
 		})
-		if err != nil {
-			b.Fatal(err)
-		}
+		expect.NoError(b, err)
 		defer own.Close()
 		dir, err := own.Mkdir(ctx, client.Cred{}, own.Root(), fmt.Sprint(time.Now().UnixNano()), 0o755)
-		if err != nil {
-			b.Fatal(err)
-		}
+		expect.NoError(b, err)
 		dirs[own] = dir.Inode
 	}
 	leader := c.Leader()

@@ -14,6 +14,7 @@ import (
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 	"github.com/distrifs/distrifs/test/cluster"
+	"github.com/distrifs/distrifs/test/internal/expect"
 )
 
 var (
@@ -93,9 +94,7 @@ func printErasure(rounds [][2]*erasureSide) {
 
 func newErasureSide(b *testing.B, coded bool) *erasureSide {
 	network, err := cluster.NewNetwork(b)
-	if err != nil {
-		b.Fatal(err)
-	}
+	expect.NoError(b, err)
 	c := cluster.Start(b, cluster.Options{Chunkservers: 6, Memory: true, Network: network, Open: true, MasterArgs: []string{"--repair-rate", "0"}})
 	return &erasureSide{&stage{c: c, m: c.Mount()}, coded, map[string]float64{}}
 }
@@ -186,18 +185,14 @@ func (s *erasureSide) loseTwoHosts(b *testing.B) {
 
 func (s *erasureSide) status(b *testing.B) *pb.StatusReply {
 	status, err := s.c.Status()
-	if err != nil {
-		b.Fatal(err)
-	}
+	expect.NoError(b, err)
 	return status
 }
 
 // firstWrite times a synced 4 KiB write to each of a few chunks, which makes a coded one replicas.
 func (s *erasureSide) firstWrite(b *testing.B) {
 	f, err := os.OpenFile(filepath.Join(s.m.Path, "file"), os.O_WRONLY, 0)
-	if err != nil {
-		b.Fatal(err)
-	}
+	expect.NoError(b, err)
 	defer f.Close()
 	var took []float64
 	for at := int64(0); at < *erasureMiB<<20 && len(took) < 5; at += proto.DefaultChunkSize {

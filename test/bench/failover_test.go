@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/distrifs/distrifs/test/cluster"
+	"github.com/distrifs/distrifs/test/internal/expect"
 )
 
 var (
@@ -87,9 +88,7 @@ func (l loop) progress(b *testing.B) {
 
 // finish returns the longest call.
 func (l loop) finish(b *testing.B) (took time.Duration, call string) {
-	if err := os.WriteFile(l.stop, nil, 0o644); err != nil {
-		b.Fatal(err)
-	}
+	expect.NoError(b, os.WriteFile(l.stop, nil, 0o644))
 	if _, err := fmt.Sscan(strings.TrimSpace(l.Must()), &took, &call); err != nil {
 		b.Fatal(err)
 	}

@@ -13,6 +13,7 @@ import (
 
 	"github.com/distrifs/distrifs/client"
 	"github.com/distrifs/distrifs/test/cluster"
+	"github.com/distrifs/distrifs/test/internal/expect"
 )
 
 var (
@@ -34,7 +35,7 @@ type sites struct {
 
 func newSites(b *testing.B) *sites {
 	network, err := cluster.NewNetwork(b)
-	check(b, err)
+	expect.NoError(b, err)
 	start := func(name string) (*cluster.Cluster, *cluster.Mount) {
 		c := cluster.Start(b, cluster.Options{Memory: true, Network: network, Site: name, Racks: 1})
 		m := c.NewMount()
@@ -90,12 +91,12 @@ func (s *sites) verify(dir string) {
 
 func (s *sites) write(name string, off int64, data []byte, times int) {
 	f, err := s.writer.OpenFile(s.Context(), name, os.O_WRONLY|os.O_CREATE, 0o644)
-	check(s.B, err)
+	expect.NoError(s.B, err)
 	for i := range times {
 		_, err := f.WriteAt(data, off+int64(i*len(data)))
-		check(s.B, err)
+		expect.NoError(s.B, err)
 	}
-	check(s.B, cmp.Or(f.Sync(s.Context()), f.Close()))
+	expect.NoError(s.B, cmp.Or(f.Sync(s.Context()), f.Close()))
 }
 
 func noise(seed, n int) []byte {
@@ -109,7 +110,7 @@ func BenchmarkMirrorLargeFiles(b *testing.B) {
 	s, first, change := newSites(b), costs{}, costs{}
 	for round := range *mirrorRounds {
 		dir := fmt.Sprint("/large", round)
-		check(b, s.writer.MkdirAll(b.Context(), dir, 0o755))
+		expect.NoError(b, s.writer.MkdirAll(b.Context(), dir, 0o755))
 		for _, name := range []string{"/a", "/b"} {
 			s.write(dir+name, 0, noise(0, 1<<20), *mirrorMiB)
 		}
@@ -127,7 +128,7 @@ func BenchmarkMirrorLargeFiles(b *testing.B) {
 			for _, snapshot := range list.GetSnapshots() {
 				err = cmp.Or(err, admin.DeleteSnapshot(b.Context(), volume, snapshot.Name))
 			}
-			check(b, cmp.Or(err, admin.RemoveAll(b.Context(), volume), admin.RemoveAll(b.Context(), dir+"-rsync")))
+			expect.NoError(b, cmp.Or(err, admin.RemoveAll(b.Context(), volume), admin.RemoveAll(b.Context(), dir+"-rsync")))
 			cluster.Until(b, time.Minute, "the space is free", func() error {
 				if n := len(c.ChunkFiles()); n > 0 {
 					return fmt.Errorf("%d chunks are left", n)
@@ -150,7 +151,7 @@ func BenchmarkMirrorLargeFiles(b *testing.B) {
 // their caches between rounds. A promoted mirror makes rsync's first copy, which would take long.
 func BenchmarkMirrorFewChanges(b *testing.B) {
 	s, ctx, rounds := newSites(b), b.Context(), costs{}
-	check(b, s.writer.MkdirAll(ctx, "/many", 0o755))
+	expect.NoError(b, s.writer.MkdirAll(ctx, "/many", 0o755))
 	makeFilesIn(b, s.source, "/many", *mirrorFiles)
 	b.Log("the first copy:", strings.TrimSpace(s.mirror("/many", "/many-rsync")))
 	s.target.Tool("mirror", "promote", ":/many-rsync").Must()
@@ -162,9 +163,9 @@ func BenchmarkMirrorFewChanges(b *testing.B) {
 		for i, n := range chosen[100*round : 100*round+100] {
 			switch name := fmt.Sprintf("/many/many-%d/%d", n/10_000, n); i % 10 {
 			case 0:
-				check(b, s.writer.Remove(ctx, name))
+				expect.NoError(b, s.writer.Remove(ctx, name))
 			case 1:
-				check(b, s.writer.RenamePath(ctx, name, name+".moved"))
+				expect.NoError(b, s.writer.RenamePath(ctx, name, name+".moved"))
 			case 2, 3:
 				s.write(name+".new", 0, noise(i, 4096), 1)
 			default:

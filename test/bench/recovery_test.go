@@ -17,6 +17,7 @@ import (
 
 	"github.com/distrifs/distrifs/proto/pb"
 	"github.com/distrifs/distrifs/test/cluster"
+	"github.com/distrifs/distrifs/test/internal/expect"
 )
 
 var (
@@ -132,9 +133,7 @@ func (r *recovery) copyLocally(b *testing.B, p *cluster.Process) (took time.Dura
 	began := time.Now()
 	r.c.Shell(r.c.Dir, fmt.Sprintf("cp -r %s %s; sync -f %[2]s", p.Dir, copied))
 	took = time.Since(began)
-	if err := os.RemoveAll(copied); err != nil {
-		b.Fatal(err)
-	}
+	expect.NoError(b, os.RemoveAll(copied))
 	return took
 }
 
@@ -202,13 +201,9 @@ func readWhileRepairing(b *testing.B, mountArgs ...string) {
 		r.c.Chunkservers[1].Kill()
 		r.redundant(b, r.c.Chunkservers[1])
 		ended := time.Now()
-		if err := os.WriteFile(stop, nil, 0o644); err != nil {
-			b.Fatal(err)
-		}
+		expect.NoError(b, os.WriteFile(stop, nil, 0o644))
 		var samples []sample
-		if err := json.Unmarshal([]byte(job.Must()), &samples); err != nil {
-			b.Fatal(err)
-		}
+		expect.NoError(b, json.Unmarshal([]byte(job.Must()), &samples))
 		before, longestBefore := rate(samples, killed.Add(-stallCalm), killed)
 		during, longest := rate(samples, killed, ended)
 		b.ReportMetric(float64(longestBefore.Milliseconds()), "calm-longest-ms")

@@ -14,6 +14,7 @@ import (
 
 	"github.com/distrifs/distrifs/fusefs"
 	"github.com/distrifs/distrifs/test/cluster"
+	"github.com/distrifs/distrifs/test/internal/expect"
 )
 
 var cachedFiles = flag.Int("restart.files", 100_000, "files that the kernel has cached when the mount restarts")
@@ -63,8 +64,6 @@ func longestWait(b *testing.B, dir string, disturb func()) (longest time.Duratio
 	}()
 	disturb()
 	over.Store(true)
-	if err := <-failed; err != nil {
-		b.Fatal(err)
-	}
+	expect.NoError(b, <-failed)
 	return longest
 }

@@ -9,6 +9,7 @@ import (
 	"text/tabwriter"
 
 	"github.com/distrifs/distrifs/test/cluster"
+	"github.com/distrifs/distrifs/test/internal/expect"
 )
 
 var secureRounds = flag.Int("secure.rounds", 3, "rounds of BenchmarkSecure")
@@ -90,9 +91,7 @@ func BenchmarkSecure(b *testing.B) {
 
 func newNetworkStage(b *testing.B, secure bool) *stage {
 	network, err := cluster.NewNetwork(b)
-	if err != nil {
-		b.Fatal(err)
-	}
+	expect.NoError(b, err)
 	c := cluster.Start(b, cluster.Options{Memory: true, Network: network, Secure: secure, Open: !secure})
 	return &stage{c: c, m: c.Mount()}
 }

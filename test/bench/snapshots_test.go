@@ -15,19 +15,13 @@ import (
 	"github.com/distrifs/distrifs/client"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/test/cluster"
+	"github.com/distrifs/distrifs/test/internal/expect"
 )
 
 var (
 	snapshotFiles  = flag.Int("snapshot.files", 1_000_000, "files in the larger volume")
 	snapshotRounds = flag.Int("snapshot.rounds", 9, "snapshots for each figure")
 )
-
-func check(b *testing.B, err error) {
-	b.Helper()
-	if err != nil {
-		b.Fatal(err)
-	}
-}
 
 // reportSpans gives the median and the maximum.
 func reportSpans(b *testing.B, name string, spans []time.Duration) {
@@ -58,7 +52,7 @@ func longestDuring(b *testing.B, call func() error, happens func()) (most time.D
 	}()
 	happens()
 	close(over)
-	check(b, <-result)
+	expect.NoError(b, <-result)
 	return most
 }
 
@@ -70,15 +64,15 @@ func BenchmarkSnapshot(b *testing.B) {
 		b.Run(fmt.Sprint(files), func(b *testing.B) {
 			c := cluster.Start(b, cluster.Options{Memory: true})
 			ctx, admin, writer := b.Context(), c.Client(), c.Client()
-			check(b, admin.MkdirAll(ctx, "/v/files", 0o777))
+			expect.NoError(b, admin.MkdirAll(ctx, "/v/files", 0o777))
 			take := func(name string) {
 				_, err := admin.CreateSnapshot(ctx, "/v", name, nil)
-				check(b, err)
+				expect.NoError(b, err)
 			}
 			take("empty") // makes the volume
 			makeFilesIn(b, c, "/v/files", files)
 			f, err := writer.Create(ctx, "/v/written")
-			check(b, err)
+			expect.NoError(b, err)
 			write := func() error {
 				if _, err := f.WriteAt(make([]byte, 4096), 0); err != nil {
 					return err
@@ -95,7 +89,7 @@ func BenchmarkSnapshot(b *testing.B) {
 					time.Sleep(200 * time.Millisecond)
 				}))
 			}
-			check(b, f.Close())
+			expect.NoError(b, f.Close())
 			reportSpans(b, "take", took)
 			reportSpans(b, "pause", paused)
 			measureDeletion(b, c, admin, writer)
@@ -106,7 +100,7 @@ func BenchmarkSnapshot(b *testing.B) {
 func measureDeletion(b *testing.B, c *cluster.Cluster, admin, other *client.Client) {
 	ctx := b.Context()
 	for round := 1; round < *snapshotRounds; round++ {
-		check(b, admin.DeleteSnapshot(ctx, "/v", fmt.Sprint(round)))
+		expect.NoError(b, admin.DeleteSnapshot(ctx, "/v", fmt.Sprint(round)))
 	}
 	if out, err := c.Tool("rm", "-r", ":/v/files").Wait(workLimit); err != nil {
 		b.Fatalf("%v: %s", err, out)
@@ -115,7 +109,7 @@ func measureDeletion(b *testing.B, c *cluster.Cluster, admin, other *client.Clie
 	b.ReportMetric(longestDuring(b, change, func() { time.Sleep(3 * time.Second) }).Seconds()*1e3, "calm-max-ms")
 	most := longestDuring(b, change, func() {
 		began := time.Now()
-		check(b, admin.DeleteSnapshot(ctx, "/v", "0"))
+		expect.NoError(b, admin.DeleteSnapshot(ctx, "/v", "0"))
 		cluster.Until(b, workLimit, "the snapshot is freed", func() error {
 			if log := c.Master.Output(); strings.Count(log, "snapshot freed") < *snapshotRounds {
 				return fmt.Errorf("the master has freed %d snapshots", strings.Count(log, "snapshot freed"))
@@ -143,10 +137,10 @@ func BenchmarkSnapshotFirstWrite(b *testing.B) {
 func mountImage(b *testing.B, kind string) (dir string) {
 	cluster.NeedsProgram(b, "mkfs."+kind)
 	host := cluster.Bare(b)
-	check(b, os.Chmod(filepath.Dir(host.Dir), 0o755))
+	expect.NoError(b, os.Chmod(filepath.Dir(host.Dir), 0o755))
 	host.Shell(host.Dir, "mkdir disk; truncate -s 16G image; mkfs."+kind+" -q image; mount -o loop image disk")
 	dir = filepath.Join(host.Dir, "disk")
-	b.Cleanup(func() { check(b, unix.Unmount(dir, unix.MNT_DETACH)) })
+	b.Cleanup(func() { expect.NoError(b, unix.Unmount(dir, unix.MNT_DETACH)) })
 	return dir
 }
 
@@ -154,18 +148,18 @@ func measureFirstWrite(b *testing.B, disk string) {
 	c := cluster.Start(b, cluster.Options{})
 	ctx, cl := b.Context(), c.Client()
 	f, err := cl.Create(ctx, "/file")
-	check(b, err)
+	expect.NoError(b, err)
 	write := func(n int) time.Duration {
 		data, began := slices.Repeat([]byte{1}, n), time.Now()
 		_, err := f.WriteAt(data, 0)
-		check(b, err)
-		check(b, f.Sync(ctx))
+		expect.NoError(b, err)
+		expect.NoError(b, f.Sync(ctx))
 		return time.Since(began)
 	}
 	used := func() float64 {
 		var stat unix.Statfs_t
 		c.Shell(disk, "sync -f .")
-		check(b, unix.Statfs(disk, &stat))
+		expect.NoError(b, unix.Statfs(disk, &stat))
 		return float64(stat.Blocks-stat.Bfree) * float64(stat.Bsize)
 	}
 	write(proto.DefaultChunkSize)
@@ -174,11 +168,11 @@ func measureFirstWrite(b *testing.B, disk string) {
 	for round := range *snapshotRounds {
 		usual = append(usual, write(4096))
 		_, err := cl.CreateSnapshot(ctx, "/", fmt.Sprint(round), nil)
-		check(b, err)
+		expect.NoError(b, err)
 		first = append(first, write(4096))
 	}
 	reportSpans(b, "usual", usual)
 	reportSpans(b, "first", first)
 	b.ReportMetric((used()-before)/float64(*snapshotRounds)/(1<<20), "MiB/write")
-	check(b, f.Close())
+	expect.NoError(b, f.Close())
 }

@@ -2,7 +2,6 @@ package bench
 
 import (
 	"encoding/json"
-	"errors"
 	"flag"
 	"fmt"
 	"os"
@@ -17,6 +16,7 @@ import (
 
 	"github.com/distrifs/distrifs/client"
 	"github.com/distrifs/distrifs/test/cluster"
+	"github.com/distrifs/distrifs/test/internal/expect"
 )
 
 var (
@@ -110,9 +110,7 @@ func measureStall(b *testing.B, s *stage, w writer, span time.Duration, happens 
 	at := time.Now()
 	happens()
 	time.Sleep(stallAfter)
-	if err := os.WriteFile(stop, nil, 0o644); err != nil {
-		b.Fatal(err)
-	}
+	expect.NoError(b, os.WriteFile(stop, nil, 0o644))
 	out, err := job.Wait(workLimit)
 	var calls []timedCall
 	if err == nil {
@@ -208,7 +206,5 @@ func makeFilesIn(b *testing.B, c *cluster.Cluster, dir string, n int) {
 			return err
 		})
 	}
-	if err := errors.Join(group.Wait(), cl.Sync(b.Context()), cl.Close()); err != nil {
-		b.Fatal(err)
-	}
+	expect.NoError(b, group.Wait(), cl.Sync(b.Context()), cl.Close())
 }

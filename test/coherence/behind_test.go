@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/distrifs/distrifs/test/cluster"
+	"github.com/distrifs/distrifs/test/internal/expect"
 )
 
 func init() {
@@ -172,7 +173,7 @@ func TestNamesBehindInAStorm(t *testing.T) {
 		dir += "/warm/names"
 		stop, result := filepath.Join(t.TempDir(), "stop"), filepath.Join(t.TempDir(), "result")
 		job := c.Job("count up", filepath.Join(a.Path, dir), stop, result)
-		awaitOutput(t, job, stormUnderWay)
+		expect.PrintedOrEnded(t, job, cluster.JobLimit, stormUnderWay)
 		if stops {
 			a.Pause()
 		}
@@ -188,14 +189,10 @@ func TestNamesBehindInAStorm(t *testing.T) {
 		if stops {
 			a.Resume()
 		}
-		if err := os.WriteFile(stop, nil, 0o644); err != nil {
-			t.Fatal(err)
-		}
+		expect.NoError(t, os.WriteFile(stop, nil, 0o644))
 		job.Must()
 		text, err := os.ReadFile(result)
-		if err != nil {
-			t.Fatal(err)
-		}
+		expect.NoError(t, err)
 		var made int
 		fmt.Sscan(string(text), &made)
 		here, there := c.Shell(a.Path, "ls "+dir), c.Shell(b.Path, "ls "+dir)

@@ -18,6 +18,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/distrifs/distrifs/test/cluster"
+	"github.com/distrifs/distrifs/test/internal/expect"
 )
 
 func init() {
@@ -199,7 +200,7 @@ func TestSharingADirectoryWaitsForNoTimer(t *testing.T) {
 	run := func(name string) {
 		c.Job("shared names", name, a.Path, b.Path).Must()
 		now, err := countsOf("distrifs_mount_timer_waits_total", addresses[:2]...)
-		noError(t)(err)
+		expect.NoError(t, err)
 		waits := awaited(now, last)
 		t.Logf("%s: waits %v", name, waits)
 		if last = now; total(waits) > waits["expiry"] || waits["expiry"] > sharedRounds/10 {

@@ -14,6 +14,7 @@ import (
 	"github.com/distrifs/distrifs/internal/acl"
 	"github.com/distrifs/distrifs/proto/pb"
 	"github.com/distrifs/distrifs/test/cluster"
+	"github.com/distrifs/distrifs/test/internal/expect"
 )
 
 // callCount counts the calls of a client by method.
@@ -50,18 +51,8 @@ func countedClient(t *testing.T, c *cluster.Cluster, opts client.Options) (*clie
 	opts.DialOptions = []grpc.DialOption{grpc.WithUnaryInterceptor(count.count)}
 	opts.Credentials = c.Credentials()
 	own, err := client.Dial(t.Context(), c.Master.Address, opts)
-	noError(t)(err)
+	expect.NoError(t, err)
 	return own, count
-}
-
-// noError gives what ends the test at an error.
-func noError(t *testing.T) (must func(error)) {
-	return func(err error) {
-		t.Helper()
-		if err != nil {
-			t.Fatal(err)
-		}
-	}
 }
 
 // What a client does in a folder of its own costs no call for each name.
@@ -72,11 +63,10 @@ func TestNamesBehindCostNoCalls(t *testing.T) {
 	own, count := countedClient(t, c, client.Options{NamesBehind: true})
 	defer own.Close()
 	ctx, cred := t.Context(), client.Cred{}
-	must := noError(t)
 	mkdir := func(parent client.Attr, name string) client.Attr {
 		t.Helper()
 		attr, err := own.Mkdir(ctx, cred, parent.Inode, name, 0o755)
-		must(err)
+		expect.NoError(t, err)
 		return attr
 	}
 	top := mkdir(client.Attr{Inode: own.Root()}, "top")
@@ -89,42 +79,42 @@ func TestNamesBehindCostNoCalls(t *testing.T) {
 	for i := range names {
 		name := fmt.Sprint("file-", i)
 		f, err := own.CreateInode(ctx, cred, dir.Inode, name, 0o644, unix.O_WRONLY|unix.O_EXCL)
-		must(err)
+		expect.NoError(t, err)
 		_, err = f.WriteAt([]byte("hello"), 0)
-		must(err)
-		must(own.SetXattr(ctx, cred, f.Inode(), "user.kept", []byte(name), 0))
-		must(own.SetXattr(ctx, cred, f.Inode(), acl.AccessXattr, acl.FromMode(0o640).Encode(nil), 0))
-		must(own.SetXattr(ctx, cred, dir.Inode, "user.gone", nil, unix.XATTR_CREATE))
-		must(own.RemoveXattr(ctx, cred, dir.Inode, "user.gone"))
-		must(f.Close())
+		expect.NoError(t, err)
+		expect.NoError(t, own.SetXattr(ctx, cred, f.Inode(), "user.kept", []byte(name), 0))
+		expect.NoError(t, own.SetXattr(ctx, cred, f.Inode(), acl.AccessXattr, acl.FromMode(0o640).Encode(nil), 0))
+		expect.NoError(t, own.SetXattr(ctx, cred, dir.Inode, "user.gone", nil, unix.XATTR_CREATE))
+		expect.NoError(t, own.RemoveXattr(ctx, cred, dir.Inode, "user.gone"))
+		expect.NoError(t, f.Close())
 		linked, err := own.Link(ctx, cred, f.Inode(), dir.Inode, name+"-too")
-		must(err)
+		expect.NoError(t, err)
 		if linked.Nlink != 2 {
 			t.Fatalf("%d names", linked.Nlink)
 		}
 		below := fmt.Sprint("dir-", i)
 		mkdir(dir, below)
 		_, err = own.Rename(ctx, cred, dir.Inode, name, dir.Inode, "moved", 0)
-		must(err)
+		expect.NoError(t, err)
 		mode := uint32(0o600)
 		_, err = own.SetAttr(ctx, cred, f.Inode(), client.SetAttr{Mode: &mode})
-		must(err)
+		expect.NoError(t, err)
 		attr, err := own.Lookup(ctx, cred, dir.Inode, "moved")
-		must(err)
+		expect.NoError(t, err)
 		if attr.Inode != f.Inode() || attr.Size != 5 || attr.Mode != unix.S_IFREG|0o600 || attr.Blocks != 8 {
 			t.Fatalf("it is %+v", attr)
 		}
 		if i%2 == 1 {
-			must(own.Unlink(ctx, cred, dir.Inode, "moved"))
-			must(own.Rmdir(ctx, cred, dir.Inode, below))
+			expect.NoError(t, own.Unlink(ctx, cred, dir.Inode, "moved"))
+			expect.NoError(t, own.Rmdir(ctx, cred, dir.Inode, below))
 		}
 	}
 	if calls, sum := count.take(); sum > names {
 		t.Errorf("%d calls for %d changes: %v", sum, 10*names, calls)
 	}
-	must(own.SyncDir(ctx, dir.Inode))
+	expect.NoError(t, own.SyncDir(ctx, dir.Inode))
 	page, err := c.Client().ReadDir(ctx, cred, dir.Inode, 0, client.AllAttrs)
-	must(err)
+	expect.NoError(t, err)
 	if len(page.Entries) != names/2+names+1 {
 		t.Errorf("another client sees %d names", len(page.Entries))
 	}
@@ -139,27 +129,26 @@ func TestRemovingManyFilesWaitsForFew(t *testing.T) {
 	ctx, cred := t.Context(), client.Cred{}
 	for _, order := range []string{"as listed", "as made", "as made, beside the maker"} {
 		t.Run(order, func(t *testing.T) {
-			must := noError(t)
 			maker, _ := countedClient(t, c, client.Options{NamesBehind: true})
 			dir, err := maker.Mkdir(ctx, cred, maker.Root(), order, 0o755)
-			must(err)
+			expect.NoError(t, err)
 			var made, listed []string
 			for i := range files {
 				made = append(made, fmt.Sprint(i))
 				_, err := maker.Mknod(ctx, cred, dir.Inode, made[i], unix.S_IFREG|0o644, 0)
-				must(err)
+				expect.NoError(t, err)
 			}
 			beside := order == "as made, beside the maker" // then some are removed by the master while it gives the others back
 			if beside {
 				defer maker.Close()
 			} else {
-				must(maker.Close())
+				expect.NoError(t, maker.Close())
 			}
 			own, count := countedClient(t, c, client.Options{NamesBehind: true})
 			defer own.Close()
 			for cookie, end := uint64(0), false; !end; {
 				page, err := own.ReadDir(ctx, cred, dir.Inode, cookie, client.KnownAttrs)
-				must(err)
+				expect.NoError(t, err)
 				for _, entry := range page.Entries {
 					listed, cookie = append(listed, entry.Name), entry.Cookie
 				}
@@ -170,7 +159,7 @@ func TestRemovingManyFilesWaitsForFew(t *testing.T) {
 				names = listed
 			}
 			for _, name := range names {
-				must(own.Unlink(ctx, cred, dir.Inode, name))
+				expect.NoError(t, own.Unlink(ctx, cred, dir.Inode, name))
 			}
 			if calls, sum := count.take(); len(names) != files || sum > files/25 || !beside && calls[pb.Master_Unlink_FullMethodName] > files/100 {
 				t.Errorf("%d of %d files: %v", len(names), files, calls)
@@ -188,22 +177,21 @@ func TestCommitsCostNoCalls(t *testing.T) {
 	own, count := countedClient(t, c, client.Options{NamesBehind: true})
 	defer own.Close()
 	ctx, cred := t.Context(), client.Cred{}
-	must := noError(t)
 	f, err := own.CreateInode(ctx, cred, own.Root(), "file", 0o644, unix.O_RDWR|unix.O_EXCL)
-	must(err)
+	expect.NoError(t, err)
 	defer f.Close()
 	write := func(n int, off int64) {
 		t.Helper()
 		_, err := f.WriteAt(make([]byte, n), off)
-		must(err)
-		must(f.Sync(ctx))
+		expect.NoError(t, err)
+		expect.NoError(t, f.Sync(ctx))
 	}
 	agree := func(when string) {
 		t.Helper()
 		here, err := own.GetAttr(ctx, f.Inode())
-		must(err)
+		expect.NoError(t, err)
 		there, err := c.Client().GetAttr(ctx, f.Inode())
-		must(err)
+		expect.NoError(t, err)
 		if here.Size != there.Size || here.Blocks != there.Blocks || !here.Mtime.Equal(there.Mtime) || !here.Ctime.Equal(there.Ctime) {
 			t.Fatalf("%s the file is here\n%+v, there\n%+v", when, here, there)
 		}
@@ -224,9 +212,9 @@ func TestCommitsCostNoCalls(t *testing.T) {
 	for i := range 200 {
 		switch n, off := 1+random.Int64N(3*chunk/2), random.Int64N(8*chunk); random.IntN(8) {
 		case 0:
-			must(f.Truncate(ctx, off))
+			expect.NoError(t, f.Truncate(ctx, off))
 		case 1:
-			must(f.PunchHole(ctx, off, n))
+			expect.NoError(t, f.PunchHole(ctx, off, n))
 		default:
 			write(int(1+n/100), off)
 		}
@@ -245,14 +233,13 @@ func TestALongListingTakesFewCalls(t *testing.T) {
 			c.Shell(c.Mount().Path, fmt.Sprintf("mkdir d; cd d; seq %d | xargs touch; sync", names))
 			own, count := countedClient(t, c, client.Options{})
 			defer own.Close()
-			must := noError(t)
 			dir, err := own.Lookup(t.Context(), client.Cred{}, own.Root(), "d")
-			must(err)
+			expect.NoError(t, err)
 			count.take()
 			found := 0
 			for cookie, end := uint64(0), false; !end; {
 				page, err := own.ReadDir(t.Context(), client.Cred{}, dir.Inode, cookie, client.AllAttrs)
-				must(err)
+				expect.NoError(t, err)
 				found += len(page.Entries)
 				if end = page.End; !end {
 					cookie = page.Entries[len(page.Entries)-1].Cookie

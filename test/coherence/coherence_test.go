@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/distrifs/distrifs/test/cluster"
+	"github.com/distrifs/distrifs/test/internal/expect"
 )
 
 func TestMain(m *testing.M) { cluster.Main(m) }
@@ -180,11 +181,11 @@ func TestARestartOfTheMaster(t *testing.T) {
 		jobs = append(jobs, c.Job("overwrite", filepath.Join(m.Path, "file"), "cached", fmt.Sprint(i), "2", "4000"))
 	}
 	for _, job := range jobs {
-		awaitOutput(t, job, "writing")
+		expect.PrintedOrEnded(t, job, cluster.JobLimit, "writing")
 	}
 	script := c.Command(a.Path, "bash", "-ec",
 		`for i in $(seq 60); do echo $i >new; mv new counter; echo "step $i"; sleep 0.02; done`)
-	awaitOutput(t, script, "step 10")
+	expect.PrintedOrEnded(t, script, cluster.JobLimit, "step 10")
 	c.Master.Kill()
 	c.Master.Launch()
 	for _, job := range append(jobs, script, watcher) {

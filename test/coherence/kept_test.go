@@ -14,6 +14,7 @@ import (
 	"github.com/distrifs/distrifs/client"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/test/cluster"
+	"github.com/distrifs/distrifs/test/internal/expect"
 )
 
 func init() {
@@ -184,9 +185,7 @@ func TestNamesReadAlongCostFewCalls(t *testing.T) {
 		t.Helper()
 		own, count := countedClient(t, c, opts)
 		dir, err := own.Lookup(ctx, cred, own.Root(), "dir")
-		if err != nil {
-			t.Fatal(err)
-		}
+		expect.NoError(t, err)
 		count.take()
 		for i := range names {
 			if err := fn(own, dir, fmt.Sprint(i)); err != nil {
@@ -202,25 +201,17 @@ func TestNamesReadAlongCostFewCalls(t *testing.T) {
 	}
 	own, _ := countedClient(t, c, opts)
 	dir, err := own.Mkdir(ctx, cred, own.Root(), "dir", 0o755)
-	if err != nil {
-		t.Fatal(err)
-	}
+	expect.NoError(t, err)
 	for i := range names {
 		f, err := own.CreateInode(ctx, cred, dir.Inode, fmt.Sprint(i), 0o644, unix.O_WRONLY)
-		if err != nil {
-			t.Fatal(err)
-		}
-		if err := f.Close(); err != nil {
-			t.Fatal(err)
-		}
+		expect.NoError(t, err)
+		expect.NoError(t, f.Close())
 	}
 	each("stat of another's files", names/2, func(own *client.Client, dir client.Attr, name string) error {
 		_, err := own.Lookup(ctx, cred, dir.Inode, name)
 		return err
 	})
-	if err := own.Close(); err != nil {
-		t.Fatal(err)
-	}
+	expect.NoError(t, own.Close())
 	each("stat", 40, func(own *client.Client, dir client.Attr, name string) error {
 		_, err := own.Lookup(ctx, cred, dir.Inode, name)
 		return err
@@ -256,23 +247,22 @@ func TestListingWhatAnotherHasJustMade(t *testing.T) {
 	cluster.NeedsLeases(t)
 	c := cluster.Start(t, cluster.Options{ChunkSize: 1 << 20, Memory: true})
 	ctx, cred := t.Context(), client.Cred{}
-	must := noError(t)
 	maker, _ := countedClient(t, c, client.Options{NamesBehind: true, PermissionsChecked: true})
 	for _, files := range []int{1, 5, 2000} {
 		name := fmt.Sprint(files)
 		dir, err := maker.Mkdir(ctx, cred, maker.Root(), name, 0o755)
-		must(err)
+		expect.NoError(t, err)
 		for i := range files {
 			f, err := maker.CreateInode(ctx, cred, dir.Inode, fmt.Sprint(i), 0o644, unix.O_WRONLY)
-			must(err)
+			expect.NoError(t, err)
 			_, err = f.WriteAt([]byte("bytes"), 0)
-			must(err)
-			must(f.Close())
+			expect.NoError(t, err)
+			expect.NoError(t, f.Close())
 		}
 		other, count := countedClient(t, c, client.Options{PermissionsChecked: true})
 		count.take()
 		list, err := other.List(ctx, name)
-		must(err)
+		expect.NoError(t, err)
 		calls, sum := count.take()
 		for _, e := range list {
 			if e.Attr.Size != 5 {
@@ -282,9 +272,9 @@ func TestListingWhatAnotherHasJustMade(t *testing.T) {
 		if len(list) != files || sum > 8+files/10 {
 			t.Errorf("%d entries of %d, with %d calls: %v", len(list), files, sum, calls)
 		}
-		must(other.Close())
+		expect.NoError(t, other.Close())
 	}
-	must(maker.Close())
+	expect.NoError(t, maker.Close())
 }
 
 // Who removes a whole tree asks for each folder of it once.
@@ -293,28 +283,27 @@ func TestRemovingATreeCostsFewCalls(t *testing.T) {
 	cluster.NeedsLeases(t)
 	c := cluster.Start(t, cluster.Options{Background: -1, ChunkSize: 1 << 20, Memory: true})
 	ctx, cred := t.Context(), client.Cred{}
-	must := noError(t)
 	first := c.Client()
 	top, err := first.Mkdir(ctx, cred, first.Root(), "top", 0o755)
-	must(err)
+	expect.NoError(t, err)
 	for i := range folders {
 		dir, err := first.Mkdir(ctx, cred, top.Inode, fmt.Sprint(i), 0o755)
-		must(err)
+		expect.NoError(t, err)
 		for k := range files {
 			_, err := first.Mknod(ctx, cred, dir.Inode, fmt.Sprint(k), unix.S_IFREG|0o644, 0)
-			must(err)
+			expect.NoError(t, err)
 		}
 	}
-	must(first.Close())
+	expect.NoError(t, first.Close())
 	own, count := countedClient(t, c, client.Options{NamesBehind: true, PermissionsChecked: true})
 	count.take()
 	for i := range folders {
 		dir, err := own.Lookup(ctx, cred, top.Inode, fmt.Sprint(i))
-		must(err)
+		expect.NoError(t, err)
 		for k := range files {
-			must(own.Unlink(ctx, cred, dir.Inode, fmt.Sprint(k)))
+			expect.NoError(t, own.Unlink(ctx, cred, dir.Inode, fmt.Sprint(k)))
 		}
-		must(own.Rmdir(ctx, cred, top.Inode, fmt.Sprint(i)))
+		expect.NoError(t, own.Rmdir(ctx, cred, top.Inode, fmt.Sprint(i)))
 	}
 	if calls, sum := count.take(); sum > 3*folders {
 		t.Errorf("%d folders of %d files: %d calls: %v", folders, files, sum, calls)
@@ -322,7 +311,7 @@ func TestRemovingATreeCostsFewCalls(t *testing.T) {
 	if _, err := own.Lookup(ctx, cred, top.Inode, "0"); !errors.Is(err, proto.NotFound) {
 		t.Errorf("a folder is there: %v", err)
 	}
-	must(own.Close())
+	expect.NoError(t, own.Close())
 }
 
 // Who lists what is removed, as rm -r does, has it with the listings.
@@ -331,51 +320,50 @@ func TestRemovingAListedTreeCostsFewerCalls(t *testing.T) {
 	cluster.NeedsLeases(t)
 	c := cluster.Start(t, cluster.Options{Background: -1, ChunkSize: 1 << 20, Memory: true})
 	ctx, cred := t.Context(), client.Cred{}
-	must := noError(t)
 	first := c.Client()
 	fill := func(dir proto.InodeID) {
 		for k := range files {
 			_, err := first.Mknod(ctx, cred, dir, fmt.Sprint("file", k), unix.S_IFREG|0o644, 0)
-			must(err)
+			expect.NoError(t, err)
 		}
 	}
 	top, err := first.Mkdir(ctx, cred, first.Root(), "top", 0o755)
-	must(err)
+	expect.NoError(t, err)
 	for i := range folders {
 		dir, err := first.Mkdir(ctx, cred, top.Inode, fmt.Sprint(i), 0o755)
-		must(err)
+		expect.NoError(t, err)
 		fill(dir.Inode)
 		for j := range subfolders {
 			sub, err := first.Mkdir(ctx, cred, dir.Inode, fmt.Sprint(j), 0o755)
-			must(err)
+			expect.NoError(t, err)
 			fill(sub.Inode)
 		}
 	}
-	must(first.Close())
+	expect.NoError(t, first.Close())
 	own, count := countedClient(t, c, client.Options{NamesBehind: true, PermissionsChecked: true})
 	var remove func(dir proto.InodeID)
 	remove = func(dir proto.InodeID) {
 		page, err := own.ReadDir(ctx, cred, dir, 0, client.AllAttrs)
-		must(err)
+		expect.NoError(t, err)
 		for _, e := range page.Entries {
 			if e.Type != unix.S_IFDIR {
-				must(own.Unlink(ctx, cred, dir, e.Name))
+				expect.NoError(t, own.Unlink(ctx, cred, dir, e.Name))
 				continue
 			}
 			remove(e.Inode)
-			must(own.Rmdir(ctx, cred, dir, e.Name))
+			expect.NoError(t, own.Rmdir(ctx, cred, dir, e.Name))
 		}
 	}
 	_, err = own.Lookup(ctx, cred, own.Root(), "top")
-	must(err)
+	expect.NoError(t, err)
 	count.take()
 	remove(top.Inode)
 	if calls, sum := count.take(); sum > folders*subfolders/2 {
 		t.Errorf("%d folders: %d calls: %v", 1+folders+folders*subfolders, sum, calls)
 	}
-	must(own.Rmdir(ctx, cred, own.Root(), "top"))
+	expect.NoError(t, own.Rmdir(ctx, cred, own.Root(), "top"))
 	if _, err := own.Lookup(ctx, cred, own.Root(), "top"); !errors.Is(err, proto.NotFound) {
 		t.Errorf("the tree is there: %v", err)
 	}
-	must(own.Close())
+	expect.NoError(t, own.Close())
 }

@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/distrifs/distrifs/test/cluster"
+	"github.com/distrifs/distrifs/test/internal/expect"
 )
 
 func init() {
@@ -79,7 +80,7 @@ func checkLargeMapping(t *testing.T, event, layout string, mount mounter) {
 	c := cluster.Start(t, options)
 	a, b := mount(c), c.Mount()
 	job := c.Job("store across an event", a.Path, b.Path, layout, event)
-	awaitOutput(t, job, "stored")
+	expect.PrintedOrEnded(t, job, cluster.JobLimit, "stored")
 	leaseEvents[event](c, b)
 	job.Signal(syscall.SIGUSR1)
 	job.Must()

@@ -16,6 +16,7 @@ import (
 
 	"github.com/distrifs/distrifs/client"
 	"github.com/distrifs/distrifs/test/cluster"
+	"github.com/distrifs/distrifs/test/internal/expect"
 )
 
 // meteredMaster is a cluster whose master reports the calls that it has served.
@@ -36,7 +37,7 @@ var servedCalls = regexp.MustCompile(`^distrifs_master_request_duration_seconds_
 
 func (c meteredMaster) served() map[string]int {
 	reply, err := http.Get("http://" + c.address + "/metrics")
-	noError(c.t)(err)
+	expect.NoError(c.t, err)
 	defer reply.Body.Close()
 	calls := map[string]int{}
 	for lines := bufio.NewScanner(reply.Body); lines.Scan(); {
@@ -72,7 +73,7 @@ func (c meteredMaster) shellCosts(limit int, dir, script string, except ...strin
 // keepAdding adds files to a directory until stop is called, with no other call than Mknod.
 func keepAdding(t *testing.T, c *client.Client, dir string, atMost int64) (added *atomic.Int64, stop func()) {
 	attr, err := c.Stat(t.Context(), dir)
-	noError(t)(err)
+	expect.NoError(t, err)
 	ctx, cancel := context.WithCancel(t.Context())
 	added, done := new(atomic.Int64), make(chan struct{})
 	go func() {

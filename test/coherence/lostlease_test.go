@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/distrifs/distrifs/test/cluster"
+	"github.com/distrifs/distrifs/test/internal/expect"
 )
 
 func init() { cluster.Register("map across a fault", mapAcrossFault) }
@@ -36,7 +37,7 @@ func TestMappingAfterLostLease(t *testing.T) {
 			c, a, b := two(t, "--lease-time", "3s")
 			c.Shell(b.Path, "printf 'old.%4092sold.%4092s' '' '' >file")
 			job := c.Job("map across a fault", a.Path+"/file", b.Path+"/file")
-			awaitOutput(t, job, "mapped")
+			expect.PrintedOrEnded(t, job, cluster.JobLimit, "mapped")
 			during(c, a, func() {
 				c.Shell(b.Path, "for n in 0 1; do printf NEW | dd of=file bs=4096 seek=$n conv=notrunc,fsync; done")
 			})

@@ -10,6 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/distrifs/distrifs/test/cluster"
+	"github.com/distrifs/distrifs/test/internal/expect"
 )
 
 func init() {
@@ -24,9 +25,7 @@ func TestOpenFilesStay(t *testing.T) {
 	signs := t.TempDir()
 	is := func(sign string) string { return filepath.Join(signs, sign) }
 	job := c.Job("hold", b.Path, a.Path, signs)
-	if err := await(is("open")); err != nil {
-		t.Fatal(err)
-	}
+	expect.NoError(t, await(is("open")))
 	b.Pause()
 	removal := c.Command("/", "rm", filepath.Join(a.Path, "stopped")) // there chdir would wait, too
 	time.Sleep(leaseTime / 4)                                         // much less than its leases last
@@ -46,9 +45,7 @@ func TestOpenFilesStay(t *testing.T) {
 
 func raise(t *testing.T, sign string) {
 	t.Helper()
-	if err := os.WriteFile(sign, nil, 0o600); err != nil {
-		t.Fatal(err)
-	}
+	expect.NoError(t, os.WriteFile(sign, nil, 0o600))
 }
 
 // await waits for a sign.

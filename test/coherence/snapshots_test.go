@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/distrifs/distrifs/test/cluster"
+	"github.com/distrifs/distrifs/test/internal/expect"
 )
 
 // Nothing is closed or synced before the snapshot, and every descriptor goes on writing after it.
@@ -58,22 +59,16 @@ func TestLockedVolumeRefusesOpenDescriptorsOfAllMounts(t *testing.T) {
 	}
 	for _, path := range []string{a.Path + "/v/a", b.Path + "/v/b"} {
 		f, err := os.Create(path)
-		if err != nil {
-			t.Fatal(err)
-		}
+		expect.NoError(t, err)
 		defer f.Close()
 		files = append(files, f)
 	}
 	writeAll(nil)
 	unlock, err := c.Client().LockVolume(t.Context(), "/v")
-	if err != nil {
-		t.Fatal(err)
-	}
+	expect.NoError(t, err)
 	writeAll(syscall.EROFS)
 	c.Shell(a.Path, `test $(cat v/a v/b) = xx; cp v/b copy; (touch v/c 2>&1 || true) | grep -q Read-only`)
-	if err := unlock(t.Context()); err != nil {
-		t.Fatal(err)
-	}
+	expect.NoError(t, unlock(t.Context()))
 	writeAll(nil)
 	c.Shell(b.Path, `test $(cat v/a v/b) = xxxx`)
 }

@@ -10,7 +10,6 @@ import (
 	"path/filepath"
 	"runtime"
 	"runtime/debug"
-	"strings"
 	"syscall"
 	"testing"
 	"time"
@@ -19,6 +18,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/distrifs/distrifs/test/cluster"
+	"github.com/distrifs/distrifs/test/internal/expect"
 )
 
 func init() { cluster.Register("stress", runStress) }
@@ -36,13 +36,13 @@ var stressWorkloads = map[string]func(*stress){
 // are starved and the master restarts. DISTRIFS_STRESS sets the time per workload. G3, G4
 func TestCachesUnderStress(t *testing.T) {
 	length, err := time.ParseDuration(cmp.Or(os.Getenv("DISTRIFS_STRESS"), "3s"))
-	noError(t)(err)
+	expect.NoError(t, err)
 	c, a, b := two(t)
 	third := c.Mount()
 	for name := range stressWorkloads {
 		t.Run(name, func(t *testing.T) {
 			job := c.Job("stress", name, a.Path, b.Path, third.Path)
-			awaitOutput(t, job, "running")
+			expect.PrintedOrEnded(t, job, cluster.JobLimit, "running")
 			for end := time.Now().Add(length); time.Until(end) > time.Second && !job.Done(); {
 				time.Sleep(time.Second/2 + rand.N(time.Second/2))
 				c.Master.Kill()
@@ -59,16 +59,6 @@ func TestCachesUnderStress(t *testing.T) {
 			}
 		})
 	}
-}
-
-func awaitOutput(t *testing.T, job *cluster.Job, text string) {
-	t.Helper()
-	cluster.Until(t, cluster.JobLimit, "the job prints "+text, func() error {
-		if !job.Done() && !strings.Contains(job.Output(), text) {
-			return fmt.Errorf("it printed %q", job.Output())
-		}
-		return nil
-	})
 }
 
 // stress is one run of a workload. Its methods panic on errors of the set-up.

@@ -14,6 +14,7 @@ import (
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 	"github.com/distrifs/distrifs/test/cluster"
+	"github.com/distrifs/distrifs/test/internal/expect"
 )
 
 var (
@@ -39,16 +40,16 @@ func TestXattrsHereAreTheMasters(t *testing.T) {
 	defer own.Close()
 	asker, askerCount := countedClient(t, c, client.Options{NoLeases: true})
 	defer asker.Close()
-	ctx, must, rnd := t.Context(), noError(t), rand.New(rand.NewPCG(1, 2))
+	ctx, rnd := t.Context(), rand.New(rand.NewPCG(1, 2))
 	ownDir, err := own.Mkdir(ctx, client.Cred{}, own.Root(), "own", 0o777)
-	must(err)
+	expect.NoError(t, err)
 	askerDir, err := asker.Mkdir(ctx, client.Cred{}, own.Root(), "asker", 0o777)
-	must(err)
+	expect.NoError(t, err)
 	for i := range inodes {
 		here, err := makeOfAnyType(ctx, own, ownDir.Inode, i)
-		must(err)
+		expect.NoError(t, err)
 		twin, err := makeOfAnyType(ctx, asker, askerDir.Inode, i)
-		must(err)
+		expect.NoError(t, err)
 		for range calls {
 			what, call := randomXattrCall(ctx, rnd)
 			if got, want := call(own, here.Inode), call(asker, twin.Inode); got != want {
@@ -59,7 +60,7 @@ func TestXattrsHereAreTheMasters(t *testing.T) {
 			t.Fatalf("inode %d is\n%s\nand at the master\n%s", i, got, want)
 		}
 	}
-	must(own.SyncDir(ctx, ownDir.Inode))
+	expect.NoError(t, own.SyncDir(ctx, ownDir.Inode))
 	fewer, _ := ownCount.take()
 	all, _ := askerCount.take()
 	if method := pb.Master_SetXattr_FullMethodName; fewer[method] > all[method]-inodes/2 {
@@ -113,13 +114,13 @@ func randomXattrCall(ctx context.Context, rnd *rand.Rand) (what string, call fun
 func describeInode(t *testing.T, c *client.Client, ino proto.InodeID) string {
 	t.Helper()
 	attr, err := c.GetAttr(t.Context(), ino)
-	noError(t)(err)
+	expect.NoError(t, err)
 	names, err := c.ListXattr(t.Context(), client.Cred{}, ino)
-	noError(t)(err)
+	expect.NoError(t, err)
 	text := fmt.Sprintf("mode %o, ctime %d, change %d, plain %v", attr.Mode, attr.Ctime.UnixNano(), attr.Change, attr.Plain)
 	for _, name := range names {
 		value, err := c.GetXattr(t.Context(), client.Cred{}, ino, name)
-		noError(t)(err)
+		expect.NoError(t, err)
 		text += fmt.Sprintf(", %s: %d bytes %.44x", name, len(value), value)
 	}
 	return text

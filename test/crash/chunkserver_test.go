@@ -15,6 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/distrifs/distrifs/test/cluster"
+	"github.com/distrifs/distrifs/test/internal/expect"
 )
 
 // quickDeath makes the master give up a silent chunkserver, and repair, sooner than by default.
@@ -38,9 +39,7 @@ func TestChunkserverKilledUnderLoad(t *testing.T) { // G1, G3, G6, G7
 		pause(random, time.Second)
 		victim.Kill()
 		pause(random, 3*time.Second)
-		if err := os.WriteFile(stop, nil, 0o644); err != nil {
-			t.Fatal(err)
-		}
+		expect.NoError(t, os.WriteFile(stop, nil, 0o644))
 		reader.Must()
 		writer.Must()
 		m.DropCaches()
@@ -235,9 +234,7 @@ func TestAllChunkserversKilled(t *testing.T) { // G1, G3
 		c.Shell(m.Path, "dd if=file iflag=nocache count=0; seq 400000 | cmp - file")
 	}
 	pause(random, time.Second)
-	if err := os.WriteFile(stop, nil, 0o644); err != nil {
-		t.Fatal(err)
-	}
+	expect.NoError(t, os.WriteFile(stop, nil, 0o644))
 	writer.Must()
 	m.Remount()
 	c.Shell(m.Path, "cmp written "+oracle+"; seq 400000 | cmp - file; echo more >>file; sync file")

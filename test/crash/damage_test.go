@@ -9,6 +9,8 @@ import (
 	"testing"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/distrifs/distrifs/test/internal/expect"
 )
 
 // The log as this test reads it, independently of the code under test: segments
@@ -39,9 +41,7 @@ func newest(t *testing.T, pattern string) string {
 func checkpoints(t *testing.T, dir string) []string {
 	t.Helper()
 	found, err := filepath.Glob(filepath.Join(dir, "checkpoint-*"))
-	if err != nil {
-		t.Fatal(err)
-	}
+	expect.NoError(t, err)
 	slices.Sort(found)
 	return found
 }
@@ -67,9 +67,7 @@ func lastRecord(t *testing.T, path string) (record []byte, end int64) {
 func overwrite(t *testing.T, path string, at int64, data []byte) {
 	t.Helper()
 	f, err := os.OpenFile(path, os.O_WRONLY, 0)
-	if err != nil {
-		t.Fatal(err)
-	}
+	expect.NoError(t, err)
 	defer f.Close()
 	if _, err := f.WriteAt(data, at); err != nil {
 		t.Fatal(err)
@@ -84,29 +82,21 @@ func flipByte(t *testing.T, path string, at int64) {
 func read(t *testing.T, path string) []byte {
 	t.Helper()
 	data, err := os.ReadFile(path)
-	if err != nil {
-		t.Fatal(err)
-	}
+	expect.NoError(t, err)
 	return data
 }
 
 func size(t *testing.T, path string) int64 {
 	t.Helper()
 	info, err := os.Stat(path)
-	if err != nil {
-		t.Fatal(err)
-	}
+	expect.NoError(t, err)
 	return info.Size()
 }
 
 // smallDisk mounts a tmpfs of so many bytes for the length of the test.
 func smallDisk(t *testing.T, dir string, bytes int) {
 	t.Helper()
-	if err := os.MkdirAll(dir, 0o755); err != nil {
-		t.Fatal(err)
-	}
-	if err := unix.Mount("tmpfs", dir, "tmpfs", 0, "size="+strconv.Itoa(bytes)); err != nil {
-		t.Fatal(err)
-	}
+	expect.NoError(t, os.MkdirAll(dir, 0o755))
+	expect.NoError(t, unix.Mount("tmpfs", dir, "tmpfs", 0, "size="+strconv.Itoa(bytes)))
 	t.Cleanup(func() { unix.Unmount(dir, unix.MNT_DETACH) })
 }

@@ -9,6 +9,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/distrifs/distrifs/test/cluster"
+	"github.com/distrifs/distrifs/test/internal/expect"
 )
 
 // A strict O_DIRECT write survives its mount, whether it overwrites, extends or starts a chunk.
@@ -22,9 +23,7 @@ func TestStrictDirectWritesOutliveTheMount(t *testing.T) {
 	offsets := map[string]int64{"overwritten": 4096, "extended": 8192, "allocated": chunk, "new": 0}
 	for name, off := range offsets {
 		f, err := os.OpenFile(filepath.Join(m.Path, name), os.O_WRONLY|os.O_CREATE|unix.O_DIRECT, 0o644)
-		if err != nil {
-			t.Fatal(err)
-		}
+		expect.NoError(t, err)
 		defer f.Close() // after the crash, because close commits
 		if _, err := f.WriteAt(block, off); err != nil {
 			t.Fatal(err)

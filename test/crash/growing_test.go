@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/distrifs/distrifs/test/cluster"
+	"github.com/distrifs/distrifs/test/internal/expect"
 )
 
 func init() { cluster.Register("keep a log", keepLog) }
@@ -65,9 +66,7 @@ func TestALogOutlivesItsWriter(t *testing.T) {
 		}
 		last := noted(note)
 		got, err := os.ReadFile(filepath.Join(look.Path, name))
-		if err != nil {
-			t.Fatal(err)
-		}
+		expect.NoError(t, err)
 		t.Logf("round %d: %d bytes, record %d was synced", round, len(got), last)
 		for n := 0; n <= last || len(got) > 0; n++ {
 			want := record(n)

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/distrifs/distrifs/test/cluster"
+	"github.com/distrifs/distrifs/test/internal/expect"
 )
 
 func init() { cluster.Register("names in order", namesInOrder) }
@@ -67,9 +68,7 @@ func TestKilledMountLeavesAPrefix(t *testing.T) {
 		}
 		dir = filepath.Join(look.Path, top, "names")
 		entries, err := os.ReadDir(dir)
-		if err != nil {
-			t.Fatal(err)
-		}
+		expect.NoError(t, err)
 		last := noted(closed)
 		t.Logf("round %d: %d names, %d closed", round, len(entries), last)
 		if len(entries) <= last {

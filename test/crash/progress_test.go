@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/distrifs/distrifs/test/cluster"
+	"github.com/distrifs/distrifs/test/internal/expect"
 )
 
 // progress is a file outside the cluster in which a job notes how far it has come.
@@ -25,10 +26,7 @@ func (p progress) note(n int) error {
 // awaitProgress waits until the job has noted at least n.
 func awaitProgress(t *testing.T, job *cluster.Job, path string, n int) {
 	t.Helper()
-	cluster.Until(t, cluster.JobLimit, fmt.Sprint("the job reaches step ", n), func() error {
-		if job.Done() {
-			t.Fatalf("the job ended early: %s", job.Output())
-		}
+	expect.While(t, job, cluster.JobLimit, fmt.Sprint("the job reaches step ", n), func() error {
 		if last := noted(path); last < n {
 			return fmt.Errorf("it is at step %d", last)
 		}

@@ -15,6 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/distrifs/distrifs/test/cluster"
+	"github.com/distrifs/distrifs/test/internal/expect"
 )
 
 // A storm worker is a process that makes namespace calls in a folder of its own,
@@ -246,9 +247,7 @@ func (s *storm) blow(t *testing.T, what string, during func()) {
 		jobs = append(jobs, s.c.Job("storm", filepath.Join(s.m.Path, worker), filepath.Join(s.dir, worker), stop))
 	}
 	during()
-	if err := os.WriteFile(stop, nil, 0o644); err != nil {
-		t.Fatal(err)
-	}
+	expect.NoError(t, os.WriteFile(stop, nil, 0o644))
 	for _, job := range jobs {
 		if out, err := job.Wait(cluster.JobLimit); err != nil {
 			t.Fatalf("round %d, %s: %v: %s", s.rounds, what, err, out)

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/distrifs/distrifs/test/cluster"
+	"github.com/distrifs/distrifs/test/internal/expect"
 )
 
 // A mount is killed while it overwrites a file, and a chunkserver with it, so that some
@@ -42,9 +43,7 @@ func TestWriterKilledInMidWrite(t *testing.T) { // G3, G7
 		m.Launch()
 		m.WaitReady()
 		got, err := os.ReadFile(file)
-		if err != nil {
-			t.Fatal(err)
-		}
+		expect.NoError(t, err)
 		if i := bytes.IndexFunc(got, func(r rune) bool { return r != 0 && (r < 'a' || r > 'z') }); i >= 0 || len(got) != size {
 			t.Errorf("round %d: %d bytes, of which byte %d was never written", round, len(got), i)
 		}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/distrifs/distrifs/internal/samehost"
 	"github.com/distrifs/distrifs/test/cluster"
+	"github.com/distrifs/distrifs/test/internal/expect"
 )
 
 // leaveDescriptors lets a process open only so many more files, until restore is called.
@@ -61,12 +62,7 @@ func TestServersOutlastALackOfDescriptors(t *testing.T) {
 		}
 		synced <- err
 	}()
-	cluster.Until(t, limit, "a request meets the shortage", func() error {
-		if !strings.Contains(c.Master.Output(), "too many open files") {
-			return errors.New("none has")
-		}
-		return nil
-	})
+	expect.Logged(t, c.Master, limit, "too many open files")
 	for _, undo := range restore {
 		undo()
 	}

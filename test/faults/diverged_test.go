@@ -32,7 +32,7 @@ func divergedCluster(t *testing.T, o cluster.Options) (c *cluster.Cluster, conte
 			file, err := os.OpenFile(r.Path, os.O_WRONLY, 0)
 			expect.NoError(t, err)
 			_, err = file.WriteAt(crctest.Blocks('O', 1), proto.BlockSize)
-			expect.NoError(t, errors.Join(err, file.Close()))
+			expect.NoError(t, err, file.Close())
 		}
 	}
 	return c, content, right

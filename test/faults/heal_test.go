@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/distrifs/distrifs/test/cluster"
+	"github.com/distrifs/distrifs/test/internal/expect"
 )
 
 // limit for everything that is to happen by itself.
@@ -97,9 +98,7 @@ func TestDecommissionUnderAnIdleMount(t *testing.T) {
 	m := c.Mount()
 	c.Shell(m.Path, "mkdir d && for i in 1 2 3 4 5 6 7 8 9; do echo $i >d/$i; done && sync")
 	empty, err := os.Create(filepath.Join(m.Path, "d", "empty"))
-	if err != nil {
-		t.Fatal(err)
-	}
+	expect.NoError(t, err)
 	defer empty.Close()
 	if status, err := c.Status(); err != nil || status.Chunks.Assigned < 100 {
 		t.Fatalf("nothing is in reserve, so this shows nothing: %v, %v", status.GetChunks(), err)
@@ -138,9 +137,7 @@ func TestDecommissionUnderAnIdleMount(t *testing.T) {
 func flip(t *testing.T, path string) byte {
 	t.Helper()
 	f, err := os.OpenFile(path, os.O_RDWR, 0)
-	if err != nil {
-		t.Fatal(err)
-	}
+	expect.NoError(t, err)
 	defer f.Close()
 	var b [1]byte
 	if _, err := f.ReadAt(b[:], 0); err != nil {
@@ -161,19 +158,12 @@ func TestMasterIsStoppedForLong(t *testing.T) {
 	resumed := filepath.Join(t.TempDir(), "resumed")
 	writer := c.Command(m.Path, "sh", "-ec",
 		`exec 3>file; echo before >&3; echo written; until [ -e "$0" ]; do sleep 0.05; done; echo after >&3`, resumed)
-	cluster.Until(t, limit, "the first line is written", func() error {
-		if out := writer.Output(); !strings.Contains(out, "written") {
-			return fmt.Errorf("the writer printed %q", out)
-		}
-		return nil
-	})
+	expect.Printed(t, writer, limit, "written")
 	c.Master.Pause()
 	time.Sleep(6 * time.Second) // the fault: twice the time-outs
 	c.Master.Resume()
 	c.WaitAlive()
-	if err := os.WriteFile(resumed, nil, 0o600); err != nil {
-		t.Fatal(err)
-	}
+	expect.NoError(t, os.WriteFile(resumed, nil, 0o600))
 	writer.Must()
 	c.WaitHealthy(limit)
 	if got := c.Shell(m.Path, "cat file"); strings.Fields(got)[0] != "before" || strings.Fields(got)[1] != "after" {

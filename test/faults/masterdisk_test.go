@@ -14,9 +14,7 @@ import (
 
 // groupWithDisk returns a group under load whose leader keeps its directory where prepare says.
 func groupWithDisk(t *testing.T, prepare func(*cluster.Cluster) string) (*cluster.Cluster, *cluster.Process, *cluster.Load) {
-	if os.Geteuid() != 0 {
-		t.Skip("mounting a disk needs root")
-	}
+	cluster.NeedsRoot(t, "to mount a disk")
 	o := group()
 	o.Masters = 2
 	c := cluster.Start(t, o)

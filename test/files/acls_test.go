@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/distrifs/distrifs/test/cluster"
+	"github.com/distrifs/distrifs/test/internal/expect"
 )
 
 // as defines the command `as UID[,GID...] COMMAND...`; `can`, which prints whether a
@@ -113,9 +114,7 @@ func diff(t *testing.T, a, b string) string {
 	t.Helper()
 	dir := t.TempDir()
 	for name, text := range map[string]string{"a": a, "b": b} {
-		if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o644); err != nil {
-			t.Fatal(err)
-		}
+		expect.NoError(t, os.WriteFile(filepath.Join(dir, name), []byte(text), 0o644))
 	}
 	cmd := exec.Command("diff", "-U", "8", "a", "b")
 	cmd.Dir = dir

@@ -13,6 +13,7 @@ import (
 	"github.com/distrifs/distrifs/client"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/test/cluster"
+	"github.com/distrifs/distrifs/test/internal/expect"
 )
 
 const block = proto.BlockSize
@@ -45,16 +46,12 @@ func TestSpaceIsAccounted(t *testing.T) {
 
 	// The block map lacks what a dead writer has not committed, so seeking must not rely on it.
 	f, err := os.OpenFile(filepath.Join(m.Path, "image"), os.O_WRONLY, 0)
-	if err != nil {
-		t.Fatal(err)
-	}
+	expect.NoError(t, err)
 	defer f.Close()
 	if _, err := f.WriteAt([]byte("synced"), 50*block); err != nil {
 		t.Fatal(err)
 	}
-	if err := unix.Fdatasync(int(f.Fd())); err != nil {
-		t.Fatal(err)
-	}
+	expect.NoError(t, unix.Fdatasync(int(f.Fd())))
 	m.Kill()
 	c.Shell(t.TempDir(), "tar -cSf - -C "+other.Path+" image | tar -xSf -; grep -qa synced image")
 }
@@ -65,9 +62,7 @@ func blocksAgainstModel(t *testing.T, c *cluster.Cluster) {
 	const blocks = 3 << 20 / block
 	must := func(err error) {
 		t.Helper()
-		if err != nil {
-			t.Fatal(err)
-		}
+		expect.NoError(t, err)
 	}
 	ctx, rnd := t.Context(), rand.New(rand.NewPCG(5, 6))
 	writer, reader := c.Client(), c.Client()

@@ -14,6 +14,7 @@ import (
 	"github.com/distrifs/distrifs/client"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/test/cluster"
+	"github.com/distrifs/distrifs/test/internal/expect"
 )
 
 func init() {
@@ -247,12 +248,8 @@ func TestSDKWithManyGroups(t *testing.T) {
 		t.Fatal(err)
 	}
 	user, err := client.Dial(ctx, c.Master.Address, client.Options{Credentials: c.Credentials(), NamesBehind: true, Cred: client.Cred{UID: 1000, GID: 1000, Groups: allGroups[uint32]()}})
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := errors.Join(user.Upload(ctx, "/proc/version", "/dir/f", client.TransferOptions{}), user.Close(), admin.Close()); err != nil {
-		t.Fatal(err)
-	}
+	expect.NoError(t, err)
+	expect.NoError(t, user.Upload(ctx, "/proc/version", "/dir/f", client.TransferOptions{}), user.Close(), admin.Close())
 	c.Restart()
 	if out := c.Tool("cat", ":/dir/f").Must(); !strings.HasPrefix(out, "Linux") {
 		t.Errorf("after a restart the file holds %q", out)

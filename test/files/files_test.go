@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/distrifs/distrifs/test/cluster"
+	"github.com/distrifs/distrifs/test/internal/expect"
 )
 
 // Holes take no chunks and read as zeros; so does what truncation cut off and
@@ -43,9 +44,7 @@ func TestChunksAreThreeEqualPlainFiles(t *testing.T) { // G1
 	content := make([]byte, 5*chunk+777)
 	rand.NewChaCha8([32]byte{1}).Read(content)
 	local := filepath.Join(t.TempDir(), "file")
-	if err := os.WriteFile(local, content, 0o644); err != nil {
-		t.Fatal(err)
-	}
+	expect.NoError(t, os.WriteFile(local, content, 0o644))
 	c.Shell(m.Path, "cp "+local+" file")
 
 	found := c.ChunkFiles()
@@ -108,9 +107,7 @@ func TestDeletedFilesFreeTheirChunks(t *testing.T) {
 	release := filepath.Join(t.TempDir(), "release")
 	reader := c.Command(m.Path, "bash", "-ec", `exec 3<5; rm 1 2 3 4 5; until test -e "$0"; do sleep 0.05; done; sha256sum <&3 | cmp - sum`, release)
 	chunks(3)
-	if err := os.WriteFile(release, nil, 0o644); err != nil {
-		t.Fatal(err)
-	}
+	expect.NoError(t, os.WriteFile(release, nil, 0o644))
 	reader.Must()
 	chunks(1)
 }
@@ -150,8 +147,6 @@ func outOfBounds(args []string) error {
 func read(t *testing.T, path string) []byte {
 	t.Helper()
 	data, err := os.ReadFile(path)
-	if err != nil {
-		t.Fatal(err)
-	}
+	expect.NoError(t, err)
 	return data
 }

@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/distrifs/distrifs/test/cluster"
+	"github.com/distrifs/distrifs/test/internal/expect"
 )
 
 // tree makes a tree in the folder "source" that has whatever a copy can lose.
@@ -63,9 +64,7 @@ func TestCopiesThereAndBack(t *testing.T) {
 		m.Remount()
 		back := t.TempDir()
 		run(m.Path+"/"+name, back+"/copy")
-		if err := os.RemoveAll(back); err != nil {
-			t.Fatal(err)
-		}
+		expect.NoError(t, os.RemoveAll(back))
 	}
 }
 

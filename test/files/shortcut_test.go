@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/distrifs/distrifs/test/cluster"
+	"github.com/distrifs/distrifs/test/internal/expect"
 )
 
 func init() {
@@ -123,9 +124,7 @@ func TestShortCircuitReads(t *testing.T) { // G3, G5
 	rand.Read(content)
 	dir := t.TempDir()
 	local, stop := filepath.Join(dir, "file"), filepath.Join(dir, "stop")
-	if err := os.WriteFile(local, content, 0o644); err != nil {
-		t.Fatal(err)
-	}
+	expect.NoError(t, os.WriteFile(local, content, 0o644))
 	c.Shell(m.Path, "cp "+local+" file")
 	jobs := []*cluster.Job{
 		c.Job("compare", filepath.Join(m.Path, "file"), local, stop),
@@ -135,20 +134,13 @@ func TestShortCircuitReads(t *testing.T) { // G3, G5
 	path := awaitBorrowed(t, m, jobs[0])
 	lender := c.Chunkservers[slices.IndexFunc(c.Chunkservers, func(p *cluster.Process) bool { return strings.HasPrefix(path, p.Dir) })]
 	rot(t, path)
-	cluster.Until(t, cluster.StartLimit, "the chunkserver hears of its rotten replica", func() error {
-		if !strings.Contains(lender.Output(), "corrupt") {
-			return errors.New("it has not said so")
-		}
-		return nil
-	})
+	expect.Logged(t, lender, cluster.StartLimit, "corrupt")
 	lender.Kill()
 	lender.Launch()
 	c.WaitAlive()
 	awaitBorrowed(t, m, jobs[0])
 
-	if err := os.WriteFile(stop, nil, 0o644); err != nil {
-		t.Fatal(err)
-	}
+	expect.NoError(t, os.WriteFile(stop, nil, 0o644))
 	for _, job := range jobs {
 		job.Must()
 	}
@@ -162,9 +154,7 @@ func TestShortCircuitReads(t *testing.T) { // G3, G5
 func rot(t *testing.T, path string) {
 	t.Helper()
 	file, err := os.OpenFile(path, os.O_WRONLY, 0)
-	if err != nil {
-		t.Fatal(err)
-	}
+	expect.NoError(t, err)
 	defer file.Close()
 	if _, err := file.WriteAt([]byte("rotten"), 70_000); err != nil {
 		t.Fatal(err)

@@ -8,10 +8,10 @@ import (
 	"math/rand/v2"
 	"os"
 	"path/filepath"
-	"strings"
 	"testing"
 
 	"github.com/distrifs/distrifs/test/cluster"
+	"github.com/distrifs/distrifs/test/internal/expect"
 )
 
 var (
@@ -61,15 +61,13 @@ func TestMounts(t *testing.T) { // G3, G4
 		kinds := []cluster.Failover{cluster.KillLeader, cluster.TransferLeader}
 		first := p.Seed%2 + uint64(crc32.ChecksumIEEE([]byte(p.Workload)))
 		for i := range p.Failovers {
-			if !awaitLine(t, job, failoverDue(i)) {
+			if !expect.PrintedOrEnded(t, job, cluster.JobLimit, failoverDue(i)) {
 				break
 			}
 			kind := kinds[(first+uint64(i))%2]
 			t.Log("failover:", kind.Name)
 			undo := c.FailOver(kind)
-			if err := os.WriteFile(p.sign(i), nil, 0o600); err != nil {
-				t.Fatal(err)
-			}
+			expect.NoError(t, os.WriteFile(p.sign(i), nil, 0o600))
 			undo()
 		}
 		p.finish(t, job)
@@ -120,9 +118,7 @@ func failoverDue(i int) string { return fmt.Sprintf("failover %d is due\n", i) }
 
 func (p plan) start(t *testing.T, c *cluster.Cluster) *cluster.Job {
 	encoded, err := json.Marshal(p)
-	if err != nil {
-		t.Fatal(err)
-	}
+	expect.NoError(t, err)
 	return c.Job("workload", string(encoded))
 }
 
@@ -132,16 +128,4 @@ func (p plan) finish(t *testing.T, job *cluster.Job) {
 	if t.Log(out); err != nil {
 		t.Error(err)
 	}
-}
-
-// awaitLine reports whether the job printed the line before it ended.
-func awaitLine(t *testing.T, job *cluster.Job, line string) bool {
-	t.Helper()
-	cluster.Until(t, cluster.JobLimit, "the job prints "+line, func() error {
-		if job.Done() || strings.Contains(job.Output(), line) {
-			return nil
-		}
-		return fmt.Errorf("it printed %q", job.Output())
-	})
-	return !job.Done()
 }

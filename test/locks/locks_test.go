@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/distrifs/distrifs/test/cluster"
+	"github.com/distrifs/distrifs/test/internal/expect"
 )
 
 // shortSession makes a mount that died be noticed soon.
@@ -28,21 +29,8 @@ func two(t *testing.T) (c *cluster.Cluster, files [2]string) {
 func hold(t *testing.T, c *cluster.Cluster, args ...string) *cluster.Job {
 	t.Helper()
 	job := c.Job("hold", args...)
-	printed(t, job, "held\n")
+	expect.Printed(t, job, cluster.JobLimit, "held\n")
 	return job
-}
-
-func printed(t *testing.T, job *cluster.Job, what string) {
-	t.Helper()
-	cluster.Until(t, cluster.JobLimit, "a job prints "+what, func() error {
-		if out := job.Output(); !strings.Contains(out, what) {
-			if job.Done() {
-				t.Fatalf("the job ended: %s", out)
-			}
-			return fmt.Errorf("it printed %q", out)
-		}
-		return nil
-	})
 }
 
 // refused checks that a lock is not to be had at once.
@@ -88,7 +76,7 @@ func TestKilledProcessUnlocks(t *testing.T) {
 		refused(t, c, kind, files[1])
 		waiter := c.Job("hold", kind, files[1])
 		holder.Kill()
-		printed(t, waiter, "held\n")
+		expect.Printed(t, waiter, cluster.JobLimit, "held\n")
 		waiter.Kill()
 		c.Job("try", kind, files[0]).Must()
 	}
@@ -107,7 +95,7 @@ func TestSignalEndsWait(t *testing.T) {
 	refused(t, c, "flock", files[1])
 	killed.Kill()
 	holder.Kill()
-	printed(t, waiter, "held\n")
+	expect.Printed(t, waiter, cluster.JobLimit, "held\n")
 }
 
 // Two processes on two mounts that would wait for each other: one is refused with
@@ -118,11 +106,9 @@ func TestDeadlockBetweenMounts(t *testing.T) {
 	goOn := filepath.Join(t.TempDir(), "go")
 	a := c.Job("hold", "fcntl", files[0], other(0), goOn)
 	b := c.Job("hold", "fcntl", other(1), files[1], goOn)
-	printed(t, a, "held\n")
-	printed(t, b, "held\n")
-	if err := os.WriteFile(goOn, nil, 0o600); err != nil {
-		t.Fatal(err)
-	}
+	expect.Printed(t, a, cluster.JobLimit, "held\n")
+	expect.Printed(t, b, cluster.JobLimit, "held\n")
+	expect.NoError(t, os.WriteFile(goOn, nil, 0o600))
 	var ends [2]error
 	var outs [2]string
 	for i, job := range []*cluster.Job{a, b} {
@@ -143,7 +129,7 @@ func TestKilledMountUnlocks(t *testing.T) {
 	refused(t, c, "fcntl", files[1])
 	waiter := c.Job("hold", "fcntl", files[1])
 	c.Mounts[0].Kill()
-	printed(t, waiter, "held\n")
+	expect.Printed(t, waiter, cluster.JobLimit, "held\n")
 }
 
 // A lock outlives a crash of the master, a waiter goes on waiting, and nobody gets
@@ -161,7 +147,7 @@ func TestMasterRestartKeepsLocks(t *testing.T) {
 			t.Fatalf("%s: the waiter got the lock, or ended: %s", kind, waiter.Output())
 		}
 		holder.Kill()
-		printed(t, waiter, "held\n")
+		expect.Printed(t, waiter, cluster.JobLimit, "held\n")
 		waiter.Kill()
 	}
 }
@@ -196,7 +182,7 @@ func TestMasterRestartKeepsLocksOfAMountAlone(t *testing.T) {
 		refused(t, c, kind, files[1])
 		waiter := c.Job("hold", kind, files[1])
 		holders[i].Kill()
-		printed(t, waiter, "held\n")
+		expect.Printed(t, waiter, cluster.JobLimit, "held\n")
 		waiter.Kill()
 	}
 }

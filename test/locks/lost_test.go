@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/distrifs/distrifs/test/cluster"
+	"github.com/distrifs/distrifs/test/internal/expect"
 )
 
 func init() {
@@ -55,7 +56,7 @@ func TestASilentMountIsToldOfItsLostLocks(t *testing.T) {
 	c, files := two(t)
 	goOn := filepath.Join(c.Dir, "go-on")
 	writer := c.Job("write under a lock", files[0], goOn)
-	printed(t, writer, "held\n")
+	expect.Printed(t, writer, cluster.JobLimit, "held\n")
 	c.Mounts[0].Pause()
 	waiter := hold(t, c, "fcntl", files[1])
 	c.Mounts[0].Resume()

@@ -18,6 +18,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/distrifs/distrifs/test/cluster"
+	"github.com/distrifs/distrifs/test/internal/expect"
 )
 
 var (
@@ -37,12 +38,8 @@ func TestWaitersAreServedInOrder(t *testing.T) {
 	for _, kind := range []string{"fcntl", "ofd"} {
 		turns := filepath.Join(t.TempDir(), "turns")
 		f, err := os.OpenFile(files[0], os.O_RDWR, 0)
-		if err != nil {
-			t.Fatal(err)
-		}
-		if err := set(f, unix.F_OFD_SETLK, unix.F_RDLCK, 0, 100); err != nil {
-			t.Fatal(err)
-		}
+		expect.NoError(t, err)
+		expect.NoError(t, set(f, unix.F_OFD_SETLK, unix.F_RDLCK, 0, 100))
 		var jobs []*cluster.Job
 		want := ""
 		for i := range waiters {
@@ -51,9 +48,7 @@ func TestWaitersAreServedInOrder(t *testing.T) {
 			// Nobody shares what somebody waits for to have alone.
 			cluster.Until(t, cluster.JobLimit, "a job waits", func() error { return notWanted(files[1], i) })
 		}
-		if err := f.Close(); err != nil {
-			t.Fatal(err)
-		}
+		expect.NoError(t, f.Close())
 		for _, job := range jobs {
 			job.Must()
 		}
@@ -115,9 +110,7 @@ func TestRandomWaits(t *testing.T) {
 	t.Logf("-seed %d", seed)
 	c, files := two(t)
 	shared := filepath.Join(t.TempDir(), "truth")
-	if err := os.WriteFile(shared, make([]byte, unsafe.Sizeof(truth{})), 0o644); err != nil {
-		t.Fatal(err)
-	}
+	expect.NoError(t, os.WriteFile(shared, make([]byte, unsafe.Sizeof(truth{})), 0o644))
 	var jobs []*cluster.Job
 	for i := range 6 {
 		kind := []string{"fcntl", "fcntl", "ofd"}[i/2]

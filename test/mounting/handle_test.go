@@ -66,9 +66,7 @@ func openHandle(mount, from string) error {
 }
 
 func TestFileHandles(t *testing.T) {
-	if os.Geteuid() != 0 {
-		t.Skip("open_by_handle_at needs root")
-	}
+	cluster.NeedsRoot(t, "for open_by_handle_at")
 	c := cluster.Start(t, cluster.Options{})
 	m, other := c.Mount(), c.Mount()
 	c.Shell(m.Path, "mkdir -p a/b/c; echo -n deep >a/b/c/file; echo -n top >file; touch gone")
@@ -102,9 +100,7 @@ func TestFileHandles(t *testing.T) {
 }
 
 func TestAHandleFromOutsideTheMountedFolder(t *testing.T) {
-	if os.Geteuid() != 0 {
-		t.Skip("open_by_handle_at needs root")
-	}
+	cluster.NeedsRoot(t, "for open_by_handle_at")
 	c := cluster.Start(t, cluster.Options{})
 	m := c.Mount()
 	c.Shell(m.Path, "mkdir -p in/side out/side")

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/distrifs/distrifs/test/cluster"
+	"github.com/distrifs/distrifs/test/internal/expect"
 )
 
 func TestMountAndUmountByType(t *testing.T) {
@@ -30,9 +31,7 @@ func TestMountAndUmountByType(t *testing.T) {
 func TestFstab(t *testing.T) {
 	s := enter(t, cluster.Start(t, cluster.Options{}))
 	fstab := s.Master.Address + "  " + s.dir + "  distrifs  defaults,_netdev,nofail,x-systemd.requires=network-online.target,io-timeout=30s,comment=ours  0  0\n"
-	if err := os.WriteFile(filepath.Join(s.Dir, "fstab"), []byte(fstab), 0o644); err != nil {
-		t.Fatal(err)
-	}
+	expect.NoError(t, os.WriteFile(filepath.Join(s.Dir, "fstab"), []byte(fstab), 0o644))
 	s.run(`mount -a -T $work/fstab
 		echo hello >$dir/file
 		mount -a -T $work/fstab # it is there already

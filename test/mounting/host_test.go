@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/distrifs/distrifs/test/cluster"
+	"github.com/distrifs/distrifs/test/internal/expect"
 )
 
 func smallCluster(t *testing.T) *cluster.Cluster {
@@ -38,23 +39,9 @@ func TestTheMountLeavesTheCallersSessionLast(t *testing.T) {
 		wait $helper
 		for pid in $keeper $worker; do test "$(group $pid)" = "$pid $pid"; done
 		umount $dir`)
-	awaitOutput(t, job, "dialing")
+	expect.Printed(t, job, cluster.JobLimit, "dialing")
 	s.Master.Resume()
 	job.Must()
-}
-
-func awaitOutput(t *testing.T, job *cluster.Job, want string) {
-	t.Helper()
-	cluster.Until(t, cluster.JobLimit, "the job says "+want, func() error {
-		done := job.Done()
-		if strings.Contains(job.Output(), want) {
-			return nil
-		}
-		if done {
-			t.Fatalf("the job ended without saying %q: %s", want, job.Output())
-		}
-		return syscall.EAGAIN
-	})
 }
 
 func TestUmountNeedsNoServerIfAllIsSaved(t *testing.T) {
@@ -75,14 +62,14 @@ func TestUmountSaysWhyItWaits(t *testing.T) {
 	const reason = "waiting until the cluster has stored the changes"
 
 	interrupted := s.start(`exec /sbin/umount.distrifs $dir`)
-	awaitOutput(t, interrupted, reason)
+	expect.Printed(t, interrupted, cluster.JobLimit, reason)
 	interrupted.Signal(syscall.SIGTERM)
 	if out, err := interrupted.Wait(cluster.JobLimit); err == nil || !strings.Contains(out, "is still mounted") {
 		t.Errorf("an interrupted umount: %v: %s", err, out)
 	}
 
 	patient := s.start(`umount $dir`)
-	awaitOutput(t, patient, reason)
+	expect.Printed(t, patient, cluster.JobLimit, reason)
 	s.Chunkservers[0].Resume()
 	patient.Must()
 	if err := holds(s.Cluster, s.Mount(), "file", "unsynced\n"); err != nil {

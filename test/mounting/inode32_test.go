@@ -10,6 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/distrifs/distrifs/test/cluster"
+	"github.com/distrifs/distrifs/test/internal/expect"
 )
 
 func TestInode32(t *testing.T) {
@@ -17,9 +18,7 @@ func TestInode32(t *testing.T) {
 	narrow := c.Mount("-o", "inode32")
 	c.Shell(narrow.Path, `mkdir d; cd d; seq 400 | xargs touch`)
 	dir, err := os.Open(filepath.Join(narrow.Path, "d"))
-	if err != nil {
-		t.Fatal(err)
-	}
+	expect.NoError(t, err)
 	defer dir.Close()
 	listed, buf := map[string]bool{}, make([]byte, 1000) // so small that the kernel drops parts of replies
 	for n := 1; n > 0; {

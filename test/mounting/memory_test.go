@@ -15,6 +15,7 @@ import (
 
 	"github.com/distrifs/distrifs/internal/mounts"
 	"github.com/distrifs/distrifs/test/cluster"
+	"github.com/distrifs/distrifs/test/internal/expect"
 )
 
 const (
@@ -105,10 +106,7 @@ func TestMountUnderAMemoryLimit(t *testing.T) {
 	mount := c.Command(c.Dir, "sh", "-ec", "mkdir limited; echo $$ >pid; "+start, "sh",
 		cluster.Binary(t, "distrifs-mount"), "-f", "-o", "no-short-circuit,auto_unmount", c.MasterList(), dir)
 	t.Cleanup(func() { _ = mounts.Unmount(dir, syscall.MNT_DETACH) }) // fails unless the test did
-	cluster.Until(t, cluster.JobLimit, "it is mounted", func() error {
-		if mount.Done() {
-			t.Fatal(mount.Output())
-		}
+	expect.While(t, mount, cluster.JobLimit, "it is mounted", func() error {
 		_, err := syscall.Getxattr(dir, mounts.DescriptionXattr, nil)
 		return err
 	})

@@ -12,6 +12,7 @@ import (
 
 	"github.com/distrifs/distrifs/fusefs"
 	"github.com/distrifs/distrifs/test/cluster"
+	"github.com/distrifs/distrifs/test/internal/expect"
 )
 
 func TestRestartKeepsFilesAndData(t *testing.T) {
@@ -216,12 +217,7 @@ func TestRestartSaysThatItWaitsAndCanBeInterrupted(t *testing.T) {
 	worker := s.a.Worker()
 	s.Master.Pause()
 	job := s.Command("/", cluster.Binary(t, "distrifs-mount"), "--restart", s.a.Path)
-	cluster.Until(t, cluster.StartLimit, "it says that it waits", func() error {
-		if out := job.Output(); !strings.Contains(out, "waiting for") {
-			return fmt.Errorf("it has printed %q", out)
-		}
-		return nil
-	})
+	expect.Printed(t, job, cluster.StartLimit, "waiting for")
 	job.Signal(unix.SIGINT)
 	if out, err := job.Wait(cluster.StopLimit); err == nil || !strings.Contains(out, "interrupted") {
 		t.Errorf("%v: %s", err, out)

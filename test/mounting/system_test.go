@@ -3,7 +3,6 @@ package mounting
 import (
 	"fmt"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"regexp"
 	"strconv"
@@ -12,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/distrifs/distrifs/test/cluster"
+	"github.com/distrifs/distrifs/test/internal/expect"
 )
 
 // system is a machine on which our helpers are installed: a mount namespace that jobs
@@ -26,23 +26,15 @@ type system struct {
 // enter makes a namespace with the helpers in /sbin.
 func enter(t *testing.T, c *cluster.Cluster) *system {
 	t.Helper()
-	if os.Geteuid() != 0 {
-		t.Skip("mount(8) and namespaces need root")
-	}
+	cluster.NeedsRoot(t, "for mount(8) and namespaces")
 	s := &system{Cluster: c, t: t, dir: filepath.Join(c.Dir, "mountpoint")}
 	prefix := filepath.Join(c.Dir, "installed")
 	for _, dir := range []string{s.dir, filepath.Join(prefix, "bin")} {
-		if err := os.MkdirAll(dir, 0o755); err != nil {
-			t.Fatal(err)
-		}
+		expect.NoError(t, os.MkdirAll(dir, 0o755))
 	}
-	if err := os.Symlink(cluster.Binary(t, "distrifs-mount"), filepath.Join(prefix, "bin/distrifs-mount")); err != nil {
-		t.Fatal(err)
-	}
+	expect.NoError(t, os.Symlink(cluster.Binary(t, "distrifs-mount"), filepath.Join(prefix, "bin/distrifs-mount")))
 	root, err := cluster.ModuleRoot()
-	if err != nil {
-		t.Fatal(err)
-	}
+	expect.NoError(t, err)
 	c.Command(root, "make", "-s", "install-helpers", "PREFIX="+prefix, "SBIN="+prefix+"/sbin").Must()
 
 	ready := filepath.Join(c.Dir, "namespace-ready")
@@ -51,10 +43,7 @@ func enter(t *testing.T, c *cluster.Cluster) *system {
 		mount -t overlay overlay -o lowerdir="$0/sbin:$(realpath /sbin)" "$(realpath /sbin)"; echo $$ >"$1.new"; mv "$1.new" "$1"; exec sleep 100000`,
 		prefix, ready)
 	var pid string
-	cluster.Until(t, cluster.StartLimit, "the namespace is there", func() error {
-		if holder.Done() {
-			t.Fatalf("make a namespace: %s", holder.Output())
-		}
+	expect.While(t, holder, cluster.StartLimit, "the namespace is there", func() error {
 		text, err := os.ReadFile(ready)
 		pid = strings.TrimSpace(string(text))
 		return err
@@ -107,19 +96,11 @@ func (s *system) run(script string) string {
 // words, and no more than that.
 func (s *system) fails(code int, script string, words ...string) {
 	s.t.Helper()
-	out, err := s.start(script).Wait(cluster.JobLimit)
-	exit, ok := err.(*exec.ExitError)
-	if !ok || exit.ExitCode() != code {
-		s.t.Errorf("%s: %v, want exit code %d: %s", script, err, code, out)
-	}
+	out := expect.Exit(s.t, script, s.start(script), cluster.JobLimit, code)
 	if strings.Count(out, "\n") != 1 {
 		s.t.Errorf("%s: not one line: %s", script, out)
 	}
-	for _, word := range words {
-		if !strings.Contains(out, word) {
-			s.t.Errorf("%s: no %q in %s", script, word, out)
-		}
-	}
+	expect.Contains(s.t, script, out, words...)
 }
 
 // holds tells whether a file of a mount outside the namespace has this content.

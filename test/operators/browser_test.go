@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/distrifs/distrifs/test/cluster"
+	"github.com/distrifs/distrifs/test/internal/expect"
 )
 
 var screenshots = flag.String("screenshots", "", "write pictures of the page into this directory")
@@ -84,9 +85,7 @@ func (b *browser) try(method, path string, request, result any) error {
 
 func (b *browser) call(method, path string, request, result any) {
 	b.t.Helper()
-	if err := b.try(method, path, request, result); err != nil {
-		b.t.Fatal(err)
-	}
+	expect.NoError(b.t, b.try(method, path, request, result))
 }
 
 func (b *browser) devTools(command string, params object, result any) {
@@ -151,7 +150,5 @@ func (b *browser) check(name string) {
 	b.devTools("Page.captureScreenshot", object{
 		"captureBeyondViewport": true, "clip": object{"x": 0, "y": 0, "width": size[0], "height": size[1], "scale": 1},
 	}, &picture)
-	if err := os.WriteFile(filepath.Join(*screenshots, name+".png"), picture.Data, 0o644); err != nil {
-		b.t.Fatal(err)
-	}
+	expect.NoError(b.t, os.WriteFile(filepath.Join(*screenshots, name+".png"), picture.Data, 0o644))
 }

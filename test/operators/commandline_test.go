@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/distrifs/distrifs/test/cluster"
+	"github.com/distrifs/distrifs/test/internal/expect"
 )
 
 // commandLines run in order, in a shell, against one cluster. $M is its master and the default;
@@ -124,9 +125,7 @@ func TestCommandLines(t *testing.T) {
 		"distrifs-mount": {"mount.distrifs", "mount.fuse.distrifs", "umount.distrifs", "umount.fuse.distrifs"},
 	} {
 		for _, name := range append(names, program) {
-			if err := os.Symlink(cluster.Binary(t, program), filepath.Join(bin, name)); err != nil {
-				t.Fatal(err)
-			}
+			expect.NoError(t, os.Symlink(cluster.Binary(t, program), filepath.Join(bin, name)))
 		}
 	}
 	env := []string{"PATH=" + bin, "M=" + c.Master.Address, "DISTRIFS_MASTER=" + c.Master.Address, "D=" + t.TempDir()}

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/distrifs/distrifs/test/cluster"
+	"github.com/distrifs/distrifs/test/internal/expect"
 )
 
 // tree makes a folder with all that cp knows how to copy.
@@ -39,9 +40,7 @@ func TestCopy(t *testing.T) {
 	chunks := func() uint64 {
 		t.Helper()
 		s, err := c.Status()
-		if err != nil {
-			t.Fatal(err)
-		}
+		expect.NoError(t, err)
 		return s.Chunks.Total
 	}
 	before := chunks()

@@ -10,6 +10,7 @@ import (
 	"github.com/distrifs/distrifs/internal/auth"
 	"github.com/distrifs/distrifs/proto/pb"
 	"github.com/distrifs/distrifs/test/cluster"
+	"github.com/distrifs/distrifs/test/internal/expect"
 )
 
 // script runs lines of bash with distrifs on the path and a cache directory of its own. In it,
@@ -170,9 +171,7 @@ func TestCommandsRememberTheOtherMasters(t *testing.T) {
 
 func TestUpWarnsThatTheMountHidesFiles(t *testing.T) {
 	l := newLocal(t)
-	if err := os.WriteFile(filepath.Join(l.mount, "Makefile"), nil, 0o644); err != nil {
-		t.Fatal(err)
-	}
+	expect.NoError(t, os.WriteFile(filepath.Join(l.mount, "Makefile"), nil, 0o644))
 	if out := l.must("up", "--detach", "--dir", l.dir, "--mount", l.mount, l.portFlag(), "--chunkservers", "1"); !strings.Contains(out, "is not empty") {
 		t.Errorf("no warning: %s", out)
 	}

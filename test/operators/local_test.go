@@ -13,6 +13,7 @@ import (
 	"testing"
 
 	"github.com/distrifs/distrifs/test/cluster"
+	"github.com/distrifs/distrifs/test/internal/expect"
 )
 
 // local is a cluster of `distrifs up`.
@@ -36,9 +37,7 @@ func newLocal(t *testing.T) *local {
 	t.Helper()
 	c := cluster.Bare(t)
 	l := &local{Cluster: c, t: t, dir: filepath.Join(c.Dir, "cluster"), mount: filepath.Join(c.Dir, "mount"), port: cluster.FreePorts(t, 8)}
-	if err := os.Mkdir(l.mount, 0o755); err != nil {
-		t.Fatal(err)
-	}
+	expect.NoError(t, os.Mkdir(l.mount, 0o755))
 	t.Cleanup(func() {
 		if _, err := os.Stat(filepath.Join(l.dir, "cluster.json")); errors.Is(err, os.ErrNotExist) {
 			return
@@ -96,22 +95,16 @@ func (l *local) up(args ...string) {
 func (l *local) members() []member {
 	l.t.Helper()
 	text, err := os.ReadFile(filepath.Join(l.dir, "cluster.json"))
-	if err != nil {
-		l.t.Fatal(err)
-	}
+	expect.NoError(l.t, err)
 	var file struct{ Processes []member }
-	if err := json.Unmarshal(text, &file); err != nil {
-		l.t.Fatal(err)
-	}
+	expect.NoError(l.t, json.Unmarshal(text, &file))
 	return file.Processes
 }
 
 func (l *local) supervisor() int {
 	l.t.Helper()
 	text, err := os.ReadFile(filepath.Join(l.dir, "cluster.json"))
-	if err != nil {
-		l.t.Fatal(err)
-	}
+	expect.NoError(l.t, err)
 	var file struct{ Supervisor struct{ Pid int } }
 	if err := json.Unmarshal(text, &file); err != nil || file.Supervisor.Pid == 0 {
 		l.t.Fatalf("no supervisor in %s: %v", text, err)
@@ -179,9 +172,7 @@ func TestUpKillDownUp(t *testing.T) {
 
 	for i := range first {
 		before := l.members()
-		if err := syscall.Kill(before[i].Pid, syscall.SIGKILL); err != nil {
-			t.Fatal(err)
-		}
+		expect.NoError(t, syscall.Kill(before[i].Pid, syscall.SIGKILL))
 		what := fmt.Sprintf("%s %d is back after kill -9", before[i].Role, before[i].Index)
 		cluster.Until(t, cluster.StartLimit, what, func() error {
 			now := l.members()
@@ -215,9 +206,7 @@ func TestUpKillDownUp(t *testing.T) {
 
 	// A supervisor that is killed leaves the cluster serving; up takes it over.
 	orphans := l.members()
-	if err := syscall.Kill(l.supervisor(), syscall.SIGKILL); err != nil {
-		t.Fatal(err)
-	}
+	expect.NoError(t, syscall.Kill(l.supervisor(), syscall.SIGKILL))
 	check("without a supervisor")
 	l.up()
 	for i, p := range l.members() {
@@ -228,9 +217,7 @@ func TestUpKillDownUp(t *testing.T) {
 	check("after a killed supervisor and up")
 
 	orphans = l.members()
-	if err := syscall.Kill(l.supervisor(), syscall.SIGKILL); err != nil {
-		t.Fatal(err)
-	}
+	expect.NoError(t, syscall.Kill(l.supervisor(), syscall.SIGKILL))
 	l.must("down", "--dir", l.dir, "--purge")
 	l.gone(orphans)
 	if _, err := os.Stat(l.dir); !errors.Is(err, os.ErrNotExist) {
@@ -257,9 +244,7 @@ func TestStartThatCannotWork(t *testing.T) {
 	l := newLocal(t)
 	l.refused([]string{"mountpoint", "not found", "mkdir -p"}, "up", "--detach", "--dir", l.dir, l.portFlag(), "--mount", l.Dir+"/nowhere")
 	taken, err := net.Listen("tcp", fmt.Sprintf("127.0.0.1:%d", l.port+2))
-	if err != nil {
-		t.Fatal(err)
-	}
+	expect.NoError(t, err)
 	l.refused([]string{"address already in use", "--port"}, "up", "--detach", "--dir", l.dir, l.portFlag())
 	taken.Close()
 	if _, err := os.Stat(l.dir); !errors.Is(err, os.ErrNotExist) {
@@ -272,12 +257,8 @@ func TestStartThatCannotWork(t *testing.T) {
 	processes := l.members()
 	l.must("down", "--dir", l.dir)
 	master := filepath.Join(l.dir, "master")
-	if err := os.RemoveAll(master); err != nil {
-		t.Fatal(err)
-	}
-	if err := os.WriteFile(master, []byte("not a folder"), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	expect.NoError(t, os.RemoveAll(master))
+	expect.NoError(t, os.WriteFile(master, []byte("not a folder"), 0o600))
 	l.refused([]string{"master failed to start", master}, "up", "--detach", "--dir", l.dir)
 	if left := l.members(); len(left) != 0 {
 		t.Errorf("cluster.json lists %v", left)
@@ -288,10 +269,7 @@ func TestStartThatCannotWork(t *testing.T) {
 func TestInFrontUntilCtrlC(t *testing.T) {
 	l := newLocal(t)
 	front := l.Command(l.Dir, cluster.Binary(t, "distrifs"), "up", "--dir", l.dir, "--mount", l.mount, l.portFlag(), "--no-restart")
-	cluster.Until(t, cluster.StartLimit, "it says that it is up", func() error {
-		if front.Done() {
-			t.Fatalf("it ended:\n%s", front.Output())
-		}
+	expect.While(t, front, cluster.StartLimit, "it says that it is up", func() error {
 		if !strings.Contains(front.Output(), "DistriFS is up") {
 			return errors.New(front.Output())
 		}
@@ -299,18 +277,14 @@ func TestInFrontUntilCtrlC(t *testing.T) {
 	})
 	l.Shell(l.mount, "echo hello >file")
 	processes := l.members()
-	if err := syscall.Kill(processes[2].Pid, syscall.SIGKILL); err != nil {
-		t.Fatal(err)
-	}
+	expect.NoError(t, syscall.Kill(processes[2].Pid, syscall.SIGKILL))
 	cluster.Until(t, cluster.StopLimit, "the dead one is off the list", func() error {
 		if n := len(l.members()); n != 4 {
 			return fmt.Errorf("%d processes", n)
 		}
 		return nil
 	})
-	if err := syscall.Kill(l.supervisor(), syscall.SIGINT); err != nil {
-		t.Fatal(err)
-	}
+	expect.NoError(t, syscall.Kill(l.supervisor(), syscall.SIGINT))
 	if out, err := front.Wait(cluster.JobLimit); err != nil {
 		t.Fatalf("Ctrl-C: %v\n%s", err, out)
 	}

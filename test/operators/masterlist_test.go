@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/distrifs/distrifs/test/cluster"
+	"github.com/distrifs/distrifs/test/internal/expect"
 )
 
 func TestListsOfMastersInPathsAndMountSources(t *testing.T) {
@@ -21,9 +22,7 @@ func TestListsOfMastersInPathsAndMountSources(t *testing.T) {
 	}
 
 	helper := filepath.Join(l.Dir, "mount.distrifs")
-	if err := os.Symlink(cluster.Binary(t, "distrifs-mount"), helper); err != nil {
-		t.Fatal(err)
-	}
+	expect.NoError(t, os.Symlink(cluster.Binary(t, "distrifs-mount"), helper))
 	source := list + ":/a,b"
 	l.Shell(l.Dir, fmt.Sprintf(`
 		%[1]s '%[2]s' %[3]s -o noatime
@@ -41,9 +40,7 @@ func TestUpRefusesALostMasterDirectory(t *testing.T) {
 	l.must("up", "--detach", "--dir", l.dir, l.portFlag(), "--chunkservers", "1")
 	l.must("down", "--dir", l.dir)
 	master := filepath.Join(l.dir, "master")
-	if err := os.RemoveAll(master); err != nil {
-		t.Fatal(err)
-	}
+	expect.NoError(t, os.RemoveAll(master))
 	for _, masters := range []string{"1", "3"} {
 		l.refused([]string{master, "distrifs restore"}, "up", "--detach", "--dir", l.dir, "--masters", masters)
 	}

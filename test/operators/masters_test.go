@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	"github.com/distrifs/distrifs/test/cluster"
+	"github.com/distrifs/distrifs/test/internal/expect"
 )
 
 // masters returns the running masters of cluster.json, and their addresses as a --master flag.
@@ -67,9 +68,7 @@ func (l *local) expectForgotten(m member) {
 func (l *local) kill(processes ...member) {
 	l.t.Helper()
 	for _, p := range processes {
-		if err := syscall.Kill(p.Pid, syscall.SIGKILL); err != nil {
-			l.t.Fatal(err)
-		}
+		expect.NoError(l.t, syscall.Kill(p.Pid, syscall.SIGKILL))
 	}
 }
 
@@ -93,9 +92,7 @@ func TestLocalGroupGrowsAndShrinks(t *testing.T) {
 	l.must("down", "--dir", l.dir)
 	l.refused([]string{"--masters 1", "has 3"}, "up", "--detach", "--dir", l.dir, "--masters", "1")
 
-	if err := os.RemoveAll(filepath.Join(l.dir, "master")); err != nil {
-		t.Fatal(err)
-	}
+	expect.NoError(t, os.RemoveAll(filepath.Join(l.dir, "master")))
 	l.up()
 	leader := l.expectVoters(3)
 	check()

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"math"
 	"net/http/httptest"
-	"os/exec"
 	"strings"
 	"testing"
 	"time"
@@ -16,6 +15,7 @@ import (
 	"github.com/distrifs/distrifs/internal/webpage"
 	"github.com/distrifs/distrifs/proto/pb"
 	"github.com/distrifs/distrifs/test/cluster"
+	"github.com/distrifs/distrifs/test/internal/expect"
 )
 
 const (
@@ -28,33 +28,24 @@ var withPage = []string{"--http", "127.0.0.1:0"}
 // tool runs distrifs and checks its exit status and output.
 func tool(t *testing.T, c *cluster.Cluster, status int, want string, args ...string) string {
 	t.Helper()
-	out, err := c.Tool(args...).Wait(webLimit)
-	got := 0
-	if exit, ok := errors.AsType[*exec.ExitError](err); ok {
-		got = exit.ExitCode()
-	} else if err != nil {
-		t.Fatal(err)
-	}
-	if got != status || !strings.Contains(out, want) || strings.ContainsAny(out, "\x1b") {
-		t.Errorf("distrifs %v: status %d, want %d and %q in:\n%s", args, got, status, want, out)
+	command := fmt.Sprint("distrifs ", args)
+	out := expect.Exit(t, command, c.Tool(args...), webLimit, status)
+	if !strings.Contains(out, want) || strings.ContainsAny(out, "\x1b") {
+		t.Errorf("%s: want %q and no escape sequence in:\n%s", command, want, out)
 	}
 	return out
 }
 
 func dial(t *testing.T, c *cluster.Cluster, name string) *client.Client {
 	one, err := client.Dial(t.Context(), c.MasterList(), client.Options{Name: name})
-	if err != nil {
-		t.Fatal(err)
-	}
+	expect.NoError(t, err)
 	t.Cleanup(func() { one.Close() })
 	return one
 }
 
 func write(t *testing.T, one *client.Client, name string, size int) {
 	t.Helper()
-	if err := one.OS(t.Context()).WriteFile(name, []byte(strings.Repeat("x", size)), 0o644); err != nil {
-		t.Fatal(err)
-	}
+	expect.NoError(t, one.OS(t.Context()).WriteFile(name, []byte(strings.Repeat("x", size)), 0o644))
 }
 
 // keepBusy writes and reads until stop is called.

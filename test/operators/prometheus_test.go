@@ -220,7 +220,7 @@ func damageAFile(t *testing.T, c *cluster.Cluster, writer, reader *cluster.Mount
 			if _, err = f.ReadAt(head, 0); err == nil && string(head) == content {
 				_, err = f.WriteAt([]byte("XX"), 0)
 			}
-			expect.NoError(t, errors.Join(err, f.Close()))
+			expect.NoError(t, err, f.Close())
 		}
 	}
 	if _, err := os.ReadFile(filepath.Join(reader.Path, "damaged")); !errors.Is(err, syscall.EIO) {

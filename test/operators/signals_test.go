@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/distrifs/distrifs/test/cluster"
+	"github.com/distrifs/distrifs/test/internal/expect"
 )
 
 // Leases outlast the test, so one that a command kept would block the next for good.
@@ -66,13 +67,9 @@ func TestMountStopsDespiteABindMount(t *testing.T) {
 func rotateLogs(t *testing.T, pid int, logs ...string) {
 	t.Helper()
 	for _, log := range logs {
-		if err := os.Rename(log, log+".1"); err != nil {
-			t.Fatal(err)
-		}
+		expect.NoError(t, os.Rename(log, log+".1"))
 	}
-	if err := syscall.Kill(pid, syscall.SIGHUP); err != nil {
-		t.Fatal(err)
-	}
+	expect.NoError(t, syscall.Kill(pid, syscall.SIGHUP))
 	for _, log := range logs {
 		cluster.Until(t, cluster.StopLimit, log+" is reopened", func() error {
 			if text, err := os.ReadFile(log); !strings.Contains(string(text), "SIGHUP") {

@@ -7,6 +7,8 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+
+	"github.com/distrifs/distrifs/test/internal/expect"
 )
 
 func TestUpWithStaleMasterDirectory(t *testing.T) {
@@ -17,9 +19,7 @@ func TestUpWithStaleMasterDirectory(t *testing.T) {
 	master, backup := filepath.Join(l.dir, "master"), filepath.Join(l.Dir, "backup")
 	check := func(err error) {
 		t.Helper()
-		if err != nil {
-			t.Fatal(err)
-		}
+		expect.NoError(t, err)
 	}
 	l.must(up...)
 	l.must("mkdir", ":/early")

@@ -16,6 +16,7 @@ import (
 	"github.com/distrifs/distrifs/client"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/test/cluster"
+	"github.com/distrifs/distrifs/test/internal/expect"
 )
 
 // Erasure coding changes nothing that a program can see, whether it happens between its calls or
@@ -28,9 +29,7 @@ func TestRandomCallsOnCodedFiles(t *testing.T) {
 	// One program for each job, unless -calls or -for ask for more.
 	compareWithLocal(t, c, a, b, max(*callsFlag/100, *jobsFlag), true)
 	status, err := c.Status()
-	if err != nil {
-		t.Fatal(err)
-	}
+	expect.NoError(t, err)
 	// The first encoding of each job accounts for at most this many chunks.
 	first := uint64(*jobsFlag * len(codedFiles) * 2)
 	encoded := status.Chunks.GetCoding().GetEncoded()

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/distrifs/distrifs/test/cluster"
+	"github.com/distrifs/distrifs/test/internal/expect"
 )
 
 var (
@@ -95,9 +96,7 @@ func mounts() int {
 func sides(t *testing.T, o cluster.Options) (c *cluster.Cluster, a, b string) {
 	if *folderFlag != "" {
 		dir, err := os.MkdirTemp(*folderFlag, "oracle-")
-		if err != nil {
-			t.Fatal(err)
-		}
+		expect.NoError(t, err)
 		t.Cleanup(func() { os.RemoveAll(dir) })
 		return cluster.Bare(t), dir, dir
 	}

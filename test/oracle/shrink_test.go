@@ -4,6 +4,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/distrifs/distrifs/test/internal/expect"
 )
 
 // shrink looks for a short and simple program that fails as p does. It gives up looking
@@ -79,9 +81,7 @@ func TestShrinking(t *testing.T) {
 	needed, err := parseProgram(`
 		w1 BA open slot=3 path=a/b flags=O_RDWR|O_CREAT|O_EXCL mode=0640
 		w2 AB pwrite slot=3 at=5000 size=777 fill=3`)
-	if err != nil {
-		t.Fatal(err)
-	}
+	expect.NoError(t, err)
 	p = slices.Insert(p, 100, needed[0])
 	p = slices.Insert(p, 220, needed[1])
 	tries := 0
@@ -112,9 +112,7 @@ func TestProgramsAreReadAsWritten(t *testing.T) {
 	for seed := range uint64(20) {
 		p := generate(seed, 500, 2)
 		again, err := parseProgram(p.String())
-		if err != nil {
-			t.Fatal(err)
-		}
+		expect.NoError(t, err)
 		if p.String() != again.String() {
 			t.Fatalf("seed %d: written\n%s\nread and written\n%s", seed, p, again)
 		}

@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/distrifs/distrifs/test/cluster"
+	"github.com/distrifs/distrifs/test/internal/expect"
 )
 
 // newcomer is a clone of the project and the environment to use it in.
@@ -27,16 +28,12 @@ type newcomer struct {
 // for Go's caches, which save minutes and change nothing.
 func arrive(t *testing.T) *newcomer {
 	root, err := cluster.ModuleRoot()
-	if err != nil {
-		t.Fatal(err)
-	}
+	expect.NoError(t, err)
 	n := &newcomer{t: t, clone: filepath.Join(t.TempDir(), "distrifs")}
 	work := t.TempDir()
 	n.dir, n.mount = filepath.Join(work, "cluster"), filepath.Join(work, "mnt", "distrifs")
 	goTool, err := exec.LookPath("go")
-	if err != nil {
-		t.Fatal(err)
-	}
+	expect.NoError(t, err)
 	n.env = []string{
 		"PATH=" + filepath.Dir(goTool) + ":/usr/sbin:/usr/bin:/sbin:/bin",
 		"HOME=" + work,
@@ -46,9 +43,7 @@ func arrive(t *testing.T) *newcomer {
 	}
 	for _, name := range []string{"GOCACHE", "GOMODCACHE", "GOPROXY", "GOFLAGS", "GONOSUMDB", "GOSUMDB"} {
 		value, err := exec.Command("go", "env", name).Output()
-		if err != nil {
-			t.Fatal(err)
-		}
+		expect.NoError(t, err)
 		n.env = append(n.env, name+"="+strings.TrimSpace(string(value)))
 	}
 	if out, err := exec.Command("git", "clone", "-q", root, n.clone).CombinedOutput(); err != nil {
@@ -86,9 +81,7 @@ type clusterFile struct {
 func (n *newcomer) processes() (file clusterFile) {
 	n.t.Helper()
 	text, err := os.ReadFile(filepath.Join(n.dir, "cluster.json"))
-	if err != nil {
-		n.t.Fatal(err)
-	}
+	expect.NoError(n.t, err)
 	if err := json.Unmarshal(text, &file); err != nil {
 		n.t.Fatalf("cluster.json: %v\n%s", err, text)
 	}
@@ -116,9 +109,7 @@ func TestMakeUpInAFreshClone(t *testing.T) {
 		if victim.Role == "mount" {
 			continue
 		}
-		if err := syscall.Kill(victim.Pid, syscall.SIGKILL); err != nil {
-			t.Fatal(err)
-		}
+		expect.NoError(t, syscall.Kill(victim.Pid, syscall.SIGKILL))
 		cluster.Until(t, cluster.StartLimit, victim.Role+" at "+victim.Address+" is started again", func() error {
 			for _, p := range n.processes().Processes {
 				if p.Address == victim.Address && p.Pid != victim.Pid {

@@ -6,6 +6,8 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
+
+	"github.com/distrifs/distrifs/test/internal/expect"
 )
 
 // tree maps each file below root to its link target, or to "" if it is no symbolic link.
@@ -23,9 +25,7 @@ func tree(t *testing.T, root string) map[string]string {
 		files[path[len(root):]] = target
 		return err
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
+	expect.NoError(t, err)
 	return files
 }
 

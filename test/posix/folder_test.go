@@ -19,6 +19,7 @@ import (
 
 	"github.com/distrifs/distrifs/client"
 	"github.com/distrifs/distrifs/test/cluster"
+	"github.com/distrifs/distrifs/test/internal/expect"
 )
 
 var folderEntries = flag.Int("folder.entries", 20_000, "entries of the big folder; with a million and more the memory that listing takes is checked too")
@@ -68,9 +69,7 @@ func TestBigFolder(t *testing.T) {
 func resident(t *testing.T, p *cluster.Process) int64 {
 	t.Helper()
 	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", p.Worker()))
-	if err != nil {
-		t.Fatal(err)
-	}
+	expect.NoError(t, err)
 	_, line, _ := bytes.Cut(text, []byte("VmRSS:"))
 	var kilobytes int64
 	if _, err := fmt.Sscan(string(line), &kilobytes); err != nil {

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/distrifs/distrifs/test/internal/expect"
 	"github.com/distrifs/distrifs/test/kernels"
 )
 
@@ -63,9 +64,7 @@ func TestGapsExplainOnlyTheirOwnAnswers(t *testing.T) {
 		{"born f = true", "mount", "false", kernels.FUSEStatx},
 	} {
 		cases, err := parseTable(c.step)
-		if err != nil {
-			t.Fatal(err)
-		}
+		expect.NoError(t, err)
 		if got, _ := cases[0].firstGap(map[string]string{"1 0": c.answer}, c.filesystem); got != c.want {
 			t.Errorf("%q gave %s on the %s: got %v, want %v", c.step, c.answer, c.filesystem, got, c.want)
 		}

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/distrifs/distrifs/test/cluster"
+	"github.com/distrifs/distrifs/test/internal/expect"
 )
 
 func TestMain(m *testing.M) { cluster.Main(m) }
@@ -31,9 +32,7 @@ func TestCalls(t *testing.T) {
 	for _, name := range tableNames() {
 		t.Run(name, func(t *testing.T) {
 			cases, err := readTable(name)
-			if err != nil {
-				t.Fatal(err)
-			}
+			expect.NoError(t, err)
 			for _, folder := range folders {
 				answers := map[string]string{}
 				out, err := c.Job("table", folder.path, name).Wait(cluster.JobLimit)
@@ -97,9 +96,7 @@ func localFolder(t *testing.T, c *cluster.Cluster) string {
 // TestComplaints: the tables can fail.
 func TestComplaints(t *testing.T) {
 	cases, err := parseTable("creat f 644; unlink g = ENOENT; stat f size = 0, locally 1")
-	if err != nil {
-		t.Fatal(err)
-	}
+	expect.NoError(t, err)
 	c := cases[0]
 	right := map[string]string{"1 0": "0", "1 1": "ENOENT", "1 2": "0"}
 	if complaints := c.check(right, false); complaints != nil {

@@ -12,6 +12,7 @@ import (
 	"github.com/hanwen/go-fuse/v2/posixtest"
 
 	"github.com/distrifs/distrifs/test/cluster"
+	"github.com/distrifs/distrifs/test/internal/expect"
 )
 
 func init() {
@@ -31,9 +32,7 @@ func posixtestJob(args []string) error {
 	for _, name := range slices.Sorted(maps.Keys(posixtest.All)) {
 		tests = append(tests, testing.InternalTest{Name: name, F: func(t *testing.T) {
 			dir := filepath.Join(args[len(args)-1], name)
-			if err := os.Mkdir(dir, 0o755); err != nil {
-				t.Fatal(err)
-			}
+			expect.NoError(t, os.Mkdir(dir, 0o755))
 			posixtest.All[name](t, dir)
 		}})
 	}

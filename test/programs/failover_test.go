@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/distrifs/distrifs/test/cluster"
+	"github.com/distrifs/distrifs/test/internal/expect"
 )
 
 var failovers = flag.Int("failovers", 20, "how often the leader is deposed")
@@ -20,9 +21,7 @@ var failovers = flag.Int("failovers", 20, "how often the leader is deposed")
 func TestDatabasesThroughFailovers(t *testing.T) { // G1, G7, G8
 	cluster.NeedsLeases(t)
 	network, err := cluster.NewNetwork(t)
-	if err != nil {
-		t.Fatal(err)
-	}
+	expect.NoError(t, err)
 	c := cluster.Start(t, cluster.Options{Masters: 3, Network: network})
 	first, second := c.Mount(), c.Mount()
 
@@ -35,9 +34,7 @@ func TestDatabasesThroughFailovers(t *testing.T) { // G1, G7, G8
 	checkpoints := p.start(`while sleep 1; do echo 'CHECKPOINT;'; done | psql -qX -v ON_ERROR_STOP=1 2>&1`)
 	known := func() int {
 		text, err := os.ReadFile(onlyFile(t, logs+".*"))
-		if err != nil {
-			t.Fatal(err)
-		}
+		expect.NoError(t, err)
 		return strings.Count(string(text), "\n")
 	}
 

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/distrifs/distrifs/test/cluster"
+	"github.com/distrifs/distrifs/test/internal/expect"
 )
 
 // Every block that fio writes says what and where it is. All ways to write, each to a
@@ -33,9 +34,7 @@ func TestFioVerifies(t *testing.T) { // G3, G5
 	}
 	dir := t.TempDir()
 	file := filepath.Join(dir, "jobs")
-	if err := os.WriteFile(file, []byte(jobs.String()), 0o644); err != nil {
-		t.Fatal(err)
-	}
+	expect.NoError(t, os.WriteFile(file, []byte(jobs.String()), 0o644))
 	run(t, c, dir, `fio --verify_backlog=64 "$1"`, file)
 	m.Remount()
 	run(t, c, dir, `fio --verify_only "$1"`, file)

@@ -12,6 +12,7 @@ import (
 	"github.com/distrifs/distrifs/internal/auth"
 	"github.com/distrifs/distrifs/proto/pb"
 	"github.com/distrifs/distrifs/test/cluster"
+	"github.com/distrifs/distrifs/test/internal/expect"
 )
 
 // site is one of the manual's two clusters. The mirror's export /postgres stands for /db.
@@ -41,9 +42,7 @@ func typed(sites map[string]*site, line string) *cluster.Job {
 func TestMirrorRunbook(t *testing.T) {
 	t.Parallel()
 	page, err := os.ReadFile("../../docs/MIRRORING.md")
-	if err != nil {
-		t.Fatal(err)
-	}
+	expect.NoError(t, err)
 	var blocks [][]string
 	for _, match := range regexp.MustCompile("(?s)```sh\n(.*?)\n```").FindAllStringSubmatch(string(page), -1) {
 		blocks = append(blocks, strings.Split(match[1], "\n"))

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/distrifs/distrifs/test/cluster"
+	"github.com/distrifs/distrifs/test/internal/expect"
 )
 
 // postgres is a PostgreSQL server with its data on a mount. It will not run as root,
@@ -22,9 +23,7 @@ type postgres struct {
 func newPostgres(t *testing.T, c *cluster.Cluster, m *cluster.Mount) *postgres {
 	t.Helper()
 	socket, err := os.MkdirTemp("/tmp", "pg-") // a socket's path is short, and its user must get there
-	if err != nil {
-		t.Fatal(err)
-	}
+	expect.NoError(t, err)
 	t.Cleanup(func() { os.RemoveAll(socket) })
 	p := &postgres{c: c, dir: filepath.Join(m.Path, "postgres"), socket: socket}
 	run(t, c, m.Path, `mkdir -m 700 postgres; if test $UID = 0; then chown postgres postgres "$1"; fi`, socket)
@@ -114,9 +113,7 @@ func TestPostgreSQLRecoversFromACrash(t *testing.T) { // G1
 	load := p.start(`pgbench -n -c 4 -j 1 -T 600 -l --log-prefix=` + logs + ` 2>&1`)
 	known := func() int {
 		text, err := os.ReadFile(onlyFile(t, logs+".*"))
-		if err != nil {
-			t.Fatal(err)
-		}
+		expect.NoError(t, err)
 		return strings.Count(string(text), "\n")
 	}
 	cluster.Until(t, limit, "200 transactions are done", func() error {

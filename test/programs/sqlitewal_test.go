@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/distrifs/distrifs/test/cluster"
+	"github.com/distrifs/distrifs/test/internal/expect"
 )
 
 // walScene is a cluster whose sessions expire soon, for databases in WAL mode.
@@ -24,13 +25,6 @@ func newWALScene(t *testing.T) walScene {
 	cluster.NeedsLeases(t)
 	t.Parallel()
 	return walScene{cluster.Start(t, cluster.Options{Memory: true, MasterArgs: []string{"--lease-time", "3s"}}), t}
-}
-
-func (s walScene) must(err error) {
-	s.t.Helper()
-	if err != nil {
-		s.t.Fatal(err)
-	}
 }
 
 // connection is a process of sqlite3 that stays open between statements.
@@ -50,9 +44,9 @@ func (s walScene) connect(m *cluster.Mount, name string) *connection {
 
 func (s walScene) start(m *cluster.Mount, name string) *connection {
 	fifo := filepath.Join(s.t.TempDir(), "input")
-	s.must(unix.Mkfifo(fifo, 0o600))
+	expect.NoError(s.t, unix.Mkfifo(fifo, 0o600))
 	input, err := os.OpenFile(fifo, os.O_RDWR, 0)
-	s.must(err)
+	expect.NoError(s.t, err)
 	s.t.Cleanup(func() { input.Close() })
 	job := start(s.Cluster, "/", `exec stdbuf -oL sqlite3 -cmd '.timeout 60000' "$1" <"$2"`, filepath.Join(m.Path, name), fifo)
 	return &connection{s.t, job, input}
@@ -145,15 +139,15 @@ func TestWALSurvivesTheDeathOfAMount(t *testing.T) {
 		writer := s.connect(a, name)
 		writer.insert(9)
 		index, err := os.OpenFile(filepath.Join(a.Path, name+"-shm"), os.O_RDWR, 0)
-		s.must(err)
+		expect.NoError(s.t, err)
 		defer index.Close()
 		before := make([]byte, 32<<10)
 		_, err = index.ReadAt(before, 0)
-		s.must(err)
+		expect.NoError(s.t, err)
 		writer.insert(1)
-		s.must(unix.FcntlFlock(index.Fd(), unix.F_SETLK, &unix.Flock_t{Type: unix.F_WRLCK, Start: 120, Len: 1}))
+		expect.NoError(s.t, unix.FcntlFlock(index.Fd(), unix.F_SETLK, &unix.Flock_t{Type: unix.F_WRLCK, Start: 120, Len: 1}))
 		_, err = index.WriteAt(before, 0)
-		s.must(errors.Join(err, index.Sync()))
+		expect.NoError(s.t, err, index.Sync())
 	}
 	a.Kill()
 	idle.finds(10)

@@ -13,6 +13,7 @@ import (
 
 	"github.com/distrifs/distrifs/internal/auth"
 	"github.com/distrifs/distrifs/test/cluster"
+	"github.com/distrifs/distrifs/test/internal/expect"
 )
 
 // The steps that `init` prints, a restore with the old keys, and one without.
@@ -85,9 +86,7 @@ func noSecrets(u terminal, tokens, credentials, files []string) {
 	secrets := map[string][][]byte{}
 	for _, name := range tokens {
 		token, err := auth.ParseJoinToken(string(read(name)))
-		if err != nil {
-			u.t.Fatal(err)
-		}
+		expect.NoError(u.t, err)
 		secrets[name] = [][]byte{token.Secret[:], []byte(token.Text())}
 	}
 	for _, name := range credentials {
@@ -156,9 +155,7 @@ func TestTokenCommands(t *testing.T) {
 
 	u.ok("distrifs mkdir :/project")
 	var created struct{ ID, Token string }
-	if err := json.Unmarshal([]byte(u.ok("distrifs token create --role client --export /project --read-only --root-squash --json")), &created); err != nil {
-		t.Fatal(err)
-	}
+	expect.NoError(t, json.Unmarshal([]byte(u.ok("distrifs token create --role client --export /project --read-only --root-squash --json")), &created))
 	u.ok("distrifs token list", created.ID, "/project, read-only, root-squash")
 	other := cluster.Start(t, cluster.Options{Secure: true, Chunkservers: 1, Memory: true})
 	u.at(other.MasterList()).refused("distrifs join --credentials new "+created.Token, "not made by this cluster")
@@ -269,9 +266,7 @@ func TestUpSecure(t *testing.T) {
 			Index, Pid int
 		}
 	}
-	if err := json.Unmarshal([]byte(u.ok("cat cluster/cluster.json")), &file); err != nil {
-		t.Fatal(err)
-	}
+	expect.NoError(t, json.Unmarshal([]byte(u.ok("cat cluster/cluster.json")), &file))
 	for _, p := range file.Processes {
 		if p.Role == "master" && p.Index == 1 {
 			u.ok(fmt.Sprintf("kill -STOP %d; rm -r cluster/master-1; kill -KILL %[1]d", p.Pid))

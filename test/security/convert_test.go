@@ -6,6 +6,7 @@ import (
 
 	"github.com/distrifs/distrifs/internal/auth"
 	"github.com/distrifs/distrifs/test/cluster"
+	"github.com/distrifs/distrifs/test/internal/expect"
 )
 
 // An operator follows what `secure` prints. No process restarts, and no writer sees an error.
@@ -18,7 +19,7 @@ func TestConvertByHand(t *testing.T) {
 	u = u.at(c.Others(c.Leader())[0].Address) // which is among the last to speak TLS
 	step := func(role string, processes ...*cluster.Process) {
 		t.Helper()
-		u.expect("secure", u.refused("distrifs secure", "still open"), []string{"distrifs token create", "--role " + role, "distrifs join"})
+		expect.Contains(t, "secure", u.refused("distrifs secure", "still open"), "distrifs token create", "--role "+role, "distrifs join")
 		all.ok("distrifs status", "STILL OPEN")
 		u.ok("distrifs token create --uses 3 --role " + role + " >token")
 		for _, p := range processes {
@@ -59,10 +60,7 @@ func TestConvertLocalCluster(t *testing.T) {
 	progress := func() {
 		t.Helper()
 		u.ok("rm -f round")
-		cluster.Until(t, cluster.StartLimit, "the writer has done a round", func() error {
-			if writer.Done() {
-				t.Fatalf("the writer has ended: %s", writer.Output())
-			}
+		expect.While(t, writer, cluster.StartLimit, "the writer has done a round", func() error {
 			_, err := os.Stat(u.path("round"))
 			return err
 		})

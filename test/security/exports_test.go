@@ -12,6 +12,7 @@ import (
 	"github.com/distrifs/distrifs/internal/auth"
 	"github.com/distrifs/distrifs/proto/pb"
 	"github.com/distrifs/distrifs/test/cluster"
+	"github.com/distrifs/distrifs/test/internal/expect"
 )
 
 // secureProjects starts a secure cluster with the directory /projects/a, which anyone may write to.
@@ -19,9 +20,7 @@ func secureProjects(t *testing.T, o cluster.Options) *cluster.Cluster {
 	o.Secure, o.Memory, o.ChunkSize = true, true, 1<<20
 	c := cluster.Start(t, o)
 	files := c.Client().OS(t.Context())
-	if err := errors.Join(files.MkdirAll("/projects/a", 0o755), files.Chmod("/projects/a", 0o777)); err != nil {
-		t.Fatal(err)
-	}
+	expect.NoError(t, files.MkdirAll("/projects/a", 0o755), files.Chmod("/projects/a", 0o777))
 	return c
 }
 
@@ -38,9 +37,7 @@ func (u terminal) fails(line, message string) {
 }
 
 func TestRootSquashOnAMount(t *testing.T) {
-	if os.Geteuid() != 0 {
-		t.Skip("needs root, to act as several users")
-	}
+	cluster.NeedsRoot(t, "to act as several users")
 	t.Parallel()
 	c := secureProjects(t, cluster.Options{Chunkservers: 1})
 	admin, squashed := c.Mount(), mountExport(c, "squashed", &pb.Export{Path: "/projects/a", RootSquash: true})
@@ -118,9 +115,7 @@ func TestSubtreeAndReadOnlyExports(t *testing.T) {
 
 	ctx := context.Background()
 	sdk, err := client.Dial(ctx, c.MasterList(), client.Options{Credentials: credentials, Subfolder: "/projects/a/dir"})
-	if err != nil {
-		t.Fatal(err)
-	}
+	expect.NoError(t, err)
 	defer sdk.Close()
 	if _, err := sdk.Stat(ctx, "/../new"); err != nil || sdk.Export() != (client.Export{Path: "/projects/a", ReadOnly: true}) {
 		t.Errorf("below the export %+v: %v", sdk.Export(), err)

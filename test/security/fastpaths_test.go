@@ -14,9 +14,7 @@ import (
 )
 
 func TestRootMountKeepsItsFastPathsToAnotherUsersServers(t *testing.T) {
-	if os.Geteuid() != 0 {
-		t.Skip("running servers as another user needs root")
-	}
+	cluster.NeedsRoot(t, "to run servers as another user")
 	cluster.NeedsLeases(t)
 	t.Parallel()
 	c := cluster.Start(t, cluster.Options{Secure: true, Chunkservers: 1, Memory: true})

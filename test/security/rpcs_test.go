@@ -21,6 +21,7 @@ import (
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 	"github.com/distrifs/distrifs/test/cluster"
+	"github.com/distrifs/distrifs/test/internal/expect"
 )
 
 // rpcTable says who may make each call. It restates meta/roles.go on purpose. Besides the roles, the
@@ -73,9 +74,7 @@ func dialStandardTLS(t *testing.T, address, file string) *grpc.ClientConn {
 	config := &tls.Config{InsecureSkipVerify: true}
 	if file != "" {
 		pair, err := tls.LoadX509KeyPair(file, file)
-		if err != nil {
-			t.Fatal(err)
-		}
+		expect.NoError(t, err)
 		config.Certificates = []tls.Certificate{pair}
 	}
 	return dialTransport(t, address, credentials.NewTLS(config))
@@ -83,9 +82,7 @@ func dialStandardTLS(t *testing.T, address, file string) *grpc.ClientConn {
 
 func dialTransport(t *testing.T, address string, transport credentials.TransportCredentials) *grpc.ClientConn {
 	conn, err := grpc.NewClient("passthrough:///"+address, grpc.WithTransportCredentials(transport), grpc.WithDefaultCallOptions(grpc.WaitForReady(true)))
-	if err != nil {
-		t.Fatal(err)
-	}
+	expect.NoError(t, err)
 	t.Cleanup(func() { conn.Close() })
 	return conn
 }
@@ -153,9 +150,7 @@ func TestEveryRPCAgainstEveryRole(t *testing.T) {
 func TestOlderTLSIsRefused(t *testing.T) {
 	c := cluster.Start(t, cluster.Options{Secure: true, Chunkservers: 1, Memory: true})
 	status, err := c.Status()
-	if err != nil {
-		t.Fatal(err)
-	}
+	expect.NoError(t, err)
 	for _, address := range []string{c.MasterList(), status.Nodes[0].Address} {
 		for _, version := range []uint16{tls.VersionTLS12, tls.VersionTLS13} {
 			conn, err := tls.Dial("tcp", address, &tls.Config{InsecureSkipVerify: true, MaxVersion: version})

@@ -15,6 +15,7 @@ import (
 
 	"github.com/distrifs/distrifs/internal/auth"
 	"github.com/distrifs/distrifs/test/cluster"
+	"github.com/distrifs/distrifs/test/internal/expect"
 )
 
 // terminal types command lines in a directory, with the programs under test on its PATH.
@@ -79,7 +80,7 @@ func (u terminal) ok(line string, words ...string) string {
 	if code != 0 {
 		u.t.Fatalf("%s: exit status %d\n%s%s", line, code, out, errs)
 	}
-	u.expect(line, out, words)
+	expect.Contains(u.t, line, out, words...)
 	return out
 }
 
@@ -90,17 +91,8 @@ func (u terminal) refused(line string, words ...string) (stdout string) {
 	if code != 1 || strings.Count(errs, "\n") != 1 || strings.Contains(errs, auth.TokenPrefix+"client") {
 		u.t.Fatalf("%s: exit status %d, want 1 and one line without a token\n%s%s", line, code, out, errs)
 	}
-	u.expect(line, errs, words)
+	expect.Contains(u.t, line, errs, words...)
 	return out
-}
-
-func (u terminal) expect(line, output string, words []string) {
-	u.t.Helper()
-	for _, word := range words {
-		if !strings.Contains(output, word) {
-			u.t.Errorf("%s: want %q in:\n%s", line, word, output)
-		}
-	}
 }
 
 // eventually repeats a line until it succeeds.

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/distrifs/distrifs/proto"
+	"github.com/distrifs/distrifs/test/internal/expect"
 )
 
 func TestReleasedDataOpensWhole(t *testing.T) {
@@ -83,7 +84,7 @@ func (s *site) wantIdentitiesWork() {
 	s.wantRefusal("expired on", join("expired")...)
 	// No token lasts longer than 366 days. After that, the master must still recognize this one.
 	expiry, err := strconv.ParseInt(s.read("token-unused.expiry"), 10, 64)
-	check(s.t, err)
+	expect.NoError(s.t, err)
 	if out, err := s.Tool(join("unused")...).Wait(time.Minute); err == nil {
 		s.Tool("stat", ":/tree/exported/public", "--credentials", s.credentials("unused")).Must()
 	} else if time.Now().Unix() < expiry || !strings.Contains(out, "expired on") {

@@ -13,6 +13,7 @@ import (
 	"github.com/distrifs/distrifs/internal/disk"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/test/cluster"
+	"github.com/distrifs/distrifs/test/internal/expect"
 )
 
 // release is a row of the file "releases".
@@ -23,12 +24,12 @@ type release struct {
 
 func releases(t *testing.T) (all []release) {
 	table, err := os.ReadFile("releases")
-	check(t, err)
+	expect.NoError(t, err)
 	for line := range strings.Lines(string(table)) {
 		if !strings.HasPrefix(line, "#") {
 			var r release
 			_, err := fmt.Sscan(line, &r.version, &r.commit, &r.level)
-			check(t, err)
+			expect.NoError(t, err)
 			all = append(all, r)
 		}
 	}
@@ -101,13 +102,13 @@ func adoptOrigin(t *testing.T, path string) {
 	if os.IsNotExist(err) {
 		return
 	}
-	check(t, err)
+	expect.NoError(t, err)
 	dir, pin, err := disk.Pin(disk.OS, filepath.Dir(path))
-	check(t, err)
+	expect.NoError(t, err)
 	defer pin.Close()
 	birth, err := disk.Birth(dir, path)
-	check(t, err)
-	check(t, os.WriteFile(path, regexp.MustCompile(`\d+\n$`).ReplaceAll(line, fmt.Appendln(nil, birth)), 0o600))
+	expect.NoError(t, err)
+	expect.NoError(t, os.WriteFile(path, regexp.MustCompile(`\d+\n$`).ReplaceAll(line, fmt.Appendln(nil, birth)), 0o600))
 }
 
 // reports returns the commands whose JSON output the fixture holds, by file name.
@@ -154,7 +155,7 @@ func (s *site) wantReports(f fixture) {
 	s.t.Helper()
 	for name, args := range f.reports() {
 		var recorded any
-		check(s.t, json.Unmarshal([]byte(s.read(name)), &recorded))
+		expect.NoError(s.t, json.Unmarshal([]byte(s.read(name)), &recorded))
 		cluster.Until(s.t, cluster.StartLimit, "the output matches "+name, func() error {
 			var current any
 			out, err := s.Tool(args...).Wait(cluster.StopLimit)
@@ -168,7 +169,7 @@ func (s *site) wantReports(f fixture) {
 
 func TestEveryReleaseIsRecorded(t *testing.T) {
 	manual, err := os.ReadFile("../../docs/UPGRADING.md")
-	check(t, err)
+	expect.NoError(t, err)
 	for _, r := range releases(t) {
 		if _, err := os.Stat("../api/testdata/" + r.version + ".txtar"); err != nil {
 			t.Errorf("the API of %s is not recorded: %v", r.version, err)

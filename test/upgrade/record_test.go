@@ -7,11 +7,11 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"strings"
 	"testing"
 	"time"
 
 	"github.com/distrifs/distrifs/test/cluster"
+	"github.com/distrifs/distrifs/test/internal/expect"
 )
 
 var record = flag.Bool("record", false, "write the release's missing fixtures to testdata")
@@ -50,12 +50,7 @@ func (s *site) record(f fixture) {
 	}
 
 	writer := s.Job("journal", filepath.Join(m.Path, "tree"))
-	cluster.Until(s.t, cluster.StopLimit, "the journal is synced", func() error {
-		if out := writer.Output(); !strings.Contains(out, "synced") {
-			return fmt.Errorf("output %q", out)
-		}
-		return nil
-	})
+	expect.Printed(s.t, writer, cluster.StopLimit, "synced")
 	if f.killed {
 		m.Kill()
 		for _, p := range s.servers() {

@@ -15,6 +15,7 @@ import (
 	"github.com/distrifs/distrifs/fusefs"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/test/cluster"
+	"github.com/distrifs/distrifs/test/internal/expect"
 )
 
 // liveMount is a mount of the release, with what programs hold on it while its worker changes.
@@ -32,7 +33,7 @@ type liveMount struct {
 func (l *liveMount) open(m *cluster.Mount, name string) *os.File {
 	l.t.Helper()
 	f, err := os.OpenFile(filepath.Join(m.Path, name), os.O_CREATE|os.O_RDWR, 0o644)
-	check(l.t, err)
+	expect.NoError(l.t, err)
 	l.t.Cleanup(func() { f.Close() })
 	return f
 }
@@ -54,10 +55,10 @@ func startLiveMount(t *testing.T) *liveMount {
 
 	l.dirty, l.unlinked, l.mapped = l.open(m, "dirty"), l.open(m, "unlinked"), l.open(m, "mapped")
 	l.flocked, l.ranged = l.open(m, "flocked"), l.open(m, "ranged")
-	check(t, errors.Join(os.Remove(l.unlinked.Name()), tryFlock(l.flocked), tryRange(l.ranged), l.mapped.Truncate(4096)))
+	expect.NoError(t, os.Remove(l.unlinked.Name()), tryFlock(l.flocked), tryRange(l.ranged), l.mapped.Truncate(4096))
 	var err error
 	l.memory, err = unix.Mmap(int(l.mapped.Fd()), 0, 4096, unix.PROT_READ|unix.PROT_WRITE, unix.MAP_SHARED)
-	check(t, err)
+	expect.NoError(t, err)
 	t.Cleanup(func() { _ = unix.Munmap(l.memory) })
 	return l
 }
@@ -69,12 +70,12 @@ func (l *liveMount) restartInto(binaries string) {
 	copy(l.memory[len(l.written):], line)
 	for _, f := range []*os.File{l.dirty, l.unlinked} {
 		_, err := f.WriteString(line)
-		check(l.t, err)
+		expect.NoError(l.t, err)
 	}
 	l.written += line
 
 	want, err := filepath.EvalSymlinks(filepath.Join(binaries, "distrifs-mount"))
-	check(l.t, errors.Join(err, os.Remove(l.program), os.Symlink(want, l.program)))
+	expect.NoError(l.t, err, os.Remove(l.program), os.Symlink(want, l.program))
 	if out, err := l.mount.Restart(); err != nil {
 		l.t.Fatalf("restart into %s: %v: %s", want, err, out)
 	}
@@ -97,7 +98,7 @@ func (l *liveMount) wantLocksHeld() {
 
 func (l *liveMount) wantWritten() {
 	l.t.Helper()
-	check(l.t, errors.Join(l.dirty.Sync(), l.unlinked.Sync(), unix.Msync(l.memory, unix.MS_SYNC)))
+	expect.NoError(l.t, l.dirty.Sync(), l.unlinked.Sync(), unix.Msync(l.memory, unix.MS_SYNC))
 	for _, f := range []*os.File{l.unlinked, l.open(l.second, "dirty"), l.open(l.second, "mapped")} {
 		data := make([]byte, 4096)
 		n, err := unix.Pread(int(f.Fd()), data, 0)
@@ -123,7 +124,7 @@ func TestReleasedMountRestartsIntoThisBuild(t *testing.T) {
 	l.replace(l.first.Process, l.current)
 	l.restartInto(l.current)
 
-	check(t, errors.Join(l.flocked.Close(), l.ranged.Close()))
+	expect.NoError(t, l.flocked.Close(), l.ranged.Close())
 	flocked, ranged := l.open(l.second, "flocked"), l.open(l.second, "ranged")
 	cluster.Until(t, cluster.StopLimit, "the locks are released", func() error { return errors.Join(tryFlock(flocked), tryRange(ranged)) })
 

@@ -10,6 +10,7 @@ import (
 
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/test/cluster"
+	"github.com/distrifs/distrifs/test/internal/expect"
 )
 
 func TestMain(m *testing.M) { cluster.Main(m) }
@@ -42,13 +43,6 @@ type site struct {
 	network *cluster.Network
 }
 
-func check(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
-
 // blankSite returns a stopped cluster without directories.
 func blankSite(t *testing.T, l layout) *site {
 	s := &site{layout: l, t: t}
@@ -72,7 +66,7 @@ func blankSite(t *testing.T, l layout) *site {
 		s.NewMaster()
 	}
 	for _, p := range s.servers() {
-		check(t, os.RemoveAll(p.Dir))
+		expect.NoError(t, os.RemoveAll(p.Dir))
 	}
 	return s
 }
@@ -84,13 +78,13 @@ func (s *site) path(name string) string { return filepath.Join(s.Dir, name) }
 func (s *site) read(name string) string {
 	s.t.Helper()
 	text, err := os.ReadFile(s.path(name))
-	check(s.t, err)
+	expect.NoError(s.t, err)
 	return string(text)
 }
 
 func (s *site) write(name, text string) {
 	s.t.Helper()
-	check(s.t, os.WriteFile(s.path(name), []byte(text), 0o644))
+	expect.NoError(s.t, os.WriteFile(s.path(name), []byte(text), 0o644))
 }
 
 // credentials returns the directory of an identity's credentials. It is absent in an open cluster.
@@ -151,7 +145,7 @@ func (s *site) wantManifest(m *cluster.Mount, want string) {
 func (s *site) level() proto.FeatureLevel {
 	s.t.Helper()
 	status, err := s.Status()
-	check(s.t, err)
+	expect.NoError(s.t, err)
 	return max(proto.FeatureLevel(status.FeatureLevel), proto.FeatureLevel1) // 0.1.0 states none
 }
 

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/distrifs/distrifs/test/cluster"
+	"github.com/distrifs/distrifs/test/internal/expect"
 )
 
 // Each round overwrites and syncs a file beside a new directory, and leaves an idle file to convert.
@@ -27,10 +28,7 @@ func TestProgramsDoNotNoticeTheBackground(t *testing.T) {
 	c := cluster.Start(t, cluster.Options{ChunkSize: 1 << 20, Memory: true, Background: 100 * time.Millisecond})
 	m, local := c.Mount(), t.TempDir()
 	job := c.Command("/", "bash", "-c", work, m.Path, local)
-	cluster.Until(t, cluster.JobLimit, "every activity has had an effect", func() error {
-		if job.Done() {
-			t.Fatalf("the program has ended: %s", job.Output())
-		}
+	expect.While(t, job, cluster.JobLimit, "every activity has had an effect", func() error {
 		done := c.BackgroundDone()
 		for _, name := range []string{"snapshots", "clones", "backups", "quota changes", "mirror rounds", "policy changes", "rebalances", "leader transfers", "mount restarts"} {
 			if done[name] < 2 {
@@ -39,9 +37,7 @@ func TestProgramsDoNotNoticeTheBackground(t *testing.T) {
 		}
 		return nil
 	})
-	if err := os.WriteFile(filepath.Join(local, "stop"), nil, 0o600); err != nil {
-		t.Fatal(err)
-	}
+	expect.NoError(t, os.WriteFile(filepath.Join(local, "stop"), nil, 0o600))
 	rounds := strings.TrimSpace(job.Must())
 	c.Shell(c.Mount().Path, fmt.Sprintf(`test $(ls dirs | wc -l) = %s; cmp db %[2]s/part; for f in idle-*; do cmp $f %[2]s/idle; done`, rounds, local))
 }

@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/distrifs/distrifs/test/cluster"
+	"github.com/distrifs/distrifs/test/internal/expect"
 )
 
 // attempts are run on a file f and a directory d, which have a flag. d/x, other and sub have none.
@@ -67,9 +68,7 @@ func TestFlagsBindOpenFiles(t *testing.T) {
 	for i, m := range []*cluster.Mount{s.one, s.other} {
 		name := fmt.Sprint("f", i)
 		f, err := os.Create(filepath.Join(m.Path, name))
-		if err != nil {
-			t.Fatal(err)
-		}
+		expect.NoError(t, err)
 		defer f.Close()
 		want := func(what string, got, want error) {
 			t.Helper()

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/distrifs/distrifs/test/cluster"
+	"github.com/distrifs/distrifs/test/internal/expect"
 )
 
 func TestMain(m *testing.M) {
@@ -27,6 +28,9 @@ func newScene(t *testing.T, o cluster.Options) scene {
 	return scene{cluster.Start(t, o), t}
 }
 
+// oneLine replaces each run of white space with a space, so that a phrase can span columns and lines.
+func oneLine(text string) string { return strings.Join(strings.Fields(text), " ") }
+
 // expect waits for a job, whose output must have the phrases.
 func (s scene) expect(what string, job *cluster.Job, succeeds bool, phrases []string) string {
 	s.t.Helper()
@@ -34,11 +38,7 @@ func (s scene) expect(what string, job *cluster.Job, succeeds bool, phrases []st
 	if (err == nil) != succeeds {
 		s.t.Fatalf("%s: %v\n%s", what, err, out)
 	}
-	for _, phrase := range phrases {
-		if !strings.Contains(strings.Join(strings.Fields(out), " "), phrase) {
-			s.t.Errorf("%s does not say %q:\n%s", what, phrase, out)
-		}
-	}
+	expect.Contains(s.t, what, oneLine(out), phrases...)
 	return out
 }
 

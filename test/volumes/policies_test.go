@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -15,6 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/distrifs/distrifs/test/cluster"
+	"github.com/distrifs/distrifs/test/internal/expect"
 )
 
 func init() { cluster.Register("map", mapFile) }
@@ -63,15 +63,8 @@ func (s policyScene) restartWith(servers []*cluster.Process, args ...string) {
 // exits runs distrifs, which must exit with the status and print all the phrases.
 func (s policyScene) exits(command string, status int, phrases ...string) string {
 	s.t.Helper()
-	out, err := s.Tool(strings.Fields(command)...).Wait(policyLimit)
-	if exit, _ := errors.AsType[*exec.ExitError](err); (err == nil) != (status == 0) || exit != nil && exit.ExitCode() != status {
-		s.t.Fatalf("distrifs %s: %v, want status %d\n%s", command, err, status, out)
-	}
-	for _, phrase := range phrases {
-		if !strings.Contains(strings.Join(strings.Fields(out), " "), phrase) {
-			s.t.Errorf("distrifs %s does not say %q:\n%s", command, phrase, out)
-		}
-	}
+	out := expect.Exit(s.t, command, s.Tool(strings.Fields(command)...), policyLimit, status)
+	expect.Contains(s.t, command, oneLine(out), phrases...)
 	return out
 }
 

@@ -16,6 +16,7 @@ import (
 	"github.com/distrifs/distrifs/internal/auth"
 	"github.com/distrifs/distrifs/proto/pb"
 	"github.com/distrifs/distrifs/test/cluster"
+	"github.com/distrifs/distrifs/test/internal/expect"
 )
 
 func init() {
@@ -40,16 +41,14 @@ func (s scene) exceeds(dir string, scripts ...string) {
 
 func (s scene) prints(dir, script, want string) {
 	s.t.Helper()
-	if got := strings.Join(strings.Fields(s.Shell(dir, script)), " "); got != want {
+	if got := oneLine(s.Shell(dir, script)); got != want {
 		s.t.Errorf("%s prints %q, want %q", script, got, want)
 	}
 }
 
 func (s scene) used(path string) (u struct{ Bytes, Inodes uint64 }) {
 	s.t.Helper()
-	if err := json.Unmarshal([]byte(s.says("volume info --json "+path)), &u); err != nil {
-		s.t.Fatal(err)
-	}
+	expect.NoError(s.t, json.Unmarshal([]byte(s.says("volume info --json "+path)), &u))
 	return u
 }
 

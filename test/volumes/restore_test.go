@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/distrifs/distrifs/test/cluster"
+	"github.com/distrifs/distrifs/test/internal/expect"
 )
 
 func init() {
@@ -102,9 +103,7 @@ func TestRestoreKeepsInodesAndCanBeUndone(t *testing.T) {
 	after := s.describe("v")
 
 	var report struct{ Previous string }
-	if err := json.Unmarshal([]byte(s.snapshot("restore", s.mount+"/v", "s", "--json")), &report); err != nil {
-		t.Fatal(err)
-	}
+	expect.NoError(t, json.Unmarshal([]byte(s.snapshot("restore", s.mount+"/v", "s", "--json")), &report))
 	s.holds("v", before, "restored")
 	if got := s.Shell(s.mount, inodes); got != numbers {
 		t.Errorf("the inodes were\n%sand are\n%s", numbers, got)
