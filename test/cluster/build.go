@@ -1,11 +1,13 @@
 package cluster
 
 import (
+	"flag"
 	"fmt"
 	"hash/crc32"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"strconv"
 	"strings"
 	"sync"
 	"testing"
@@ -42,6 +44,7 @@ func Main(m *testing.M) {
 	runJobFunction()
 	hideDefaultCredentials()
 	binaries.main = true
+	limitParallelism()
 	code := m.Run()
 	for _, p := range []*programs{&binaries.withRace, &binaries.withoutRace} {
 		if p.made {
@@ -49,6 +52,15 @@ func Main(m *testing.M) {
 		}
 	}
 	os.Exit(code)
+}
+
+// limitParallelism lowers the default of -parallel on large machines, because the ports of one
+// process suffice for only so many clusters.
+func limitParallelism() {
+	const most = 8
+	if parallel := flag.Lookup("test.parallel").Value; !flag.Parsed() && parallel.(flag.Getter).Get().(int) > most {
+		_ = parallel.Set(strconv.Itoa(most)) // a number is always valid
+	}
 }
 
 // WithoutRaceDetector selects programs built without the race detector, which makes them several

@@ -2,9 +2,10 @@ package cluster
 
 import (
 	"fmt"
+	"maps"
 	"net"
 	"os"
-	"sync/atomic"
+	"sync"
 	"testing"
 	"time"
 )
@@ -43,8 +44,12 @@ func Pace(probeBegan time.Time) {
 	time.Sleep(min(max(4*time.Since(probeBegan), 10*time.Millisecond), 500*time.Millisecond))
 }
 
-// ports counts those that this process has been given.
-var ports atomic.Uint32
+// ports records the ports that this process has been given.
+var ports = struct {
+	sync.Mutex
+	given   int
+	holders map[int]testing.TB // until the test ends
+}{holders: map[int]testing.TB{}}
 
 // FreePort finds a port on loopback that nobody has.
 func FreePort(t testing.TB) int {
@@ -56,15 +61,19 @@ func FreePort(t testing.TB) int {
 // the range that the kernel takes ports for outgoing connections from, so that they stay free
 // while their servers are down. Each of the processes that run tests side by side has a hundred
 // of its own, and is given none twice until it has had all: else two could find the same one
-// before its server is up.
+// before its server is up. A test is never given a port of another that still runs, whose server
+// may only be down for a while.
 func FreePorts(t testing.TB, n int) (first int) {
 	t.Helper()
 	const lowest, processes, each = 10000, 200, 100
 	own := lowest + os.Getpid()%processes*each
+	ports.Lock()
+	defer ports.Unlock()
 	for range each {
-		last := int(ports.Add(uint32(n)) % each)
-		first = own + last - n + 1
-		if first >= own && allFree(first, n) {
+		ports.given += n
+		first = own + ports.given%each - n + 1
+		if first >= own && allFree(t, first, n) {
+			hold(t, first, n)
 			return first
 		}
 	}
@@ -72,8 +81,22 @@ func FreePorts(t testing.TB, n int) (first int) {
 	return 0
 }
 
-func allFree(first, n int) bool {
+func hold(t testing.TB, first, n int) {
 	for port := first; port < first+n; port++ {
+		ports.holders[port] = t
+	}
+	t.Cleanup(func() {
+		ports.Lock()
+		defer ports.Unlock()
+		maps.DeleteFunc(ports.holders, func(_ int, holder testing.TB) bool { return holder == t })
+	})
+}
+
+func allFree(t testing.TB, first, n int) bool {
+	for port := first; port < first+n; port++ {
+		if holder := ports.holders[port]; holder != nil && holder != t {
+			return false
+		}
 		l, err := net.Listen("tcp", fmt.Sprintf("127.0.0.1:%d", port))
 		if err != nil {
 			return false
