@@ -70,6 +70,7 @@ func TestCounter(t *testing.T) {
 
 // A lock ends with its process, whatever its kind, and a waiter on the other mount has it.
 func TestKilledProcessUnlocks(t *testing.T) {
+	t.Parallel()
 	c, files := two(t)
 	for kind := range lockers {
 		holder := hold(t, c, kind, files[0])
@@ -101,6 +102,7 @@ func TestSignalEndsWait(t *testing.T) {
 // Two processes on two mounts that would wait for each other: one is refused with
 // EDEADLK, and when it has gone the other goes on.
 func TestDeadlockBetweenMounts(t *testing.T) {
+	t.Parallel()
 	c, files := two(t)
 	other := func(i int) string { return filepath.Join(filepath.Dir(files[i]), "other") }
 	goOn := filepath.Join(t.TempDir(), "go")
@@ -124,6 +126,7 @@ func TestDeadlockBetweenMounts(t *testing.T) {
 
 // A mount that is killed loses its locks when its session has expired.
 func TestKilledMountUnlocks(t *testing.T) {
+	t.Parallel()
 	c, files := two(t)
 	hold(t, c, "fcntl", files[0])
 	refused(t, c, "fcntl", files[1])
@@ -135,6 +138,7 @@ func TestKilledMountUnlocks(t *testing.T) {
 // A lock outlives a crash of the master, a waiter goes on waiting, and nobody gets
 // between them.
 func TestMasterRestartKeepsLocks(t *testing.T) {
+	t.Parallel()
 	c, files := two(t)
 	for kind := range lockers {
 		holder := hold(t, c, kind, files[0])
@@ -154,6 +158,7 @@ func TestMasterRestartKeepsLocks(t *testing.T) {
 
 // With local_locks each mount has locks of its own.
 func TestLocalLocks(t *testing.T) {
+	t.Parallel()
 	c := cluster.Start(t, cluster.Options{})
 	var files []string
 	for range 2 {
@@ -170,6 +175,7 @@ func TestLocalLocks(t *testing.T) {
 
 // Nor does it lose the locks of a mount that has had the file to itself, and kept them.
 func TestMasterRestartKeepsLocksOfAMountAlone(t *testing.T) {
+	t.Parallel()
 	c, files := two(t)
 	kinds := []string{"flock", "fcntl"}
 	var holders []*cluster.Job

@@ -2,7 +2,8 @@
 // upgrades and crashes of its processes, and how it runs under a memory limit.
 //
 // mount(8) looks for helpers only in /sbin. The tests of type system install them elsewhere, and lay
-// that over /sbin in a mount namespace of their own, so nothing on the machine changes.
+// that over /sbin in a mount namespace of their own, so nothing on the machine changes. They may run in
+// parallel if they mount only there: a new namespace briefly holds copies of all mounts outside it.
 //
 // The tests of type scene hold files open in the test process. They must not run in parallel, because
 // starting any program would close, and so flush, those files.

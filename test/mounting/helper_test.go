@@ -11,6 +11,7 @@ import (
 )
 
 func TestMountAndUmountByType(t *testing.T) {
+	t.Parallel()
 	s := enter(t, cluster.Start(t, cluster.Options{}))
 	for _, fstype := range []string{"distrifs", "fuse.distrifs"} {
 		s.run(`mount -t ` + fstype + ` $master $dir -o noatime,nosuid,io-timeout=30s,read-ahead=2MiB,hard,_netdev,x-systemd.automount
@@ -29,6 +30,7 @@ func TestMountAndUmountByType(t *testing.T) {
 }
 
 func TestFstab(t *testing.T) {
+	t.Parallel()
 	s := enter(t, cluster.Start(t, cluster.Options{}))
 	fstab := s.Master.Address + "  " + s.dir + "  distrifs  defaults,_netdev,nofail,x-systemd.requires=network-online.target,io-timeout=30s,comment=ours  0  0\n"
 	expect.NoError(t, os.WriteFile(filepath.Join(s.Dir, "fstab"), []byte(fstab), 0o644))
@@ -43,6 +45,7 @@ func TestFstab(t *testing.T) {
 }
 
 func TestExitCodes(t *testing.T) {
+	t.Parallel()
 	s := enter(t, cluster.Start(t, cluster.Options{}))
 	s.fails(1, `mount -t distrifs $master $dir -o nosuid,nonsense`, "mount.distrifs: ", `"nonsense"`, "unknown option")
 	s.fails(1, `mount -t distrifs $master $dir -o io-timeout=soon`, `"io-timeout=soon"`)
@@ -65,6 +68,7 @@ func TestExitCodes(t *testing.T) {
 }
 
 func TestAnInterruptedMountLeavesNothing(t *testing.T) {
+	t.Parallel()
 	s := enter(t, cluster.Start(t, cluster.Options{}))
 	s.Master.Pause()
 	out := s.run(`log=$work/background.log
@@ -81,6 +85,7 @@ func TestAnInterruptedMountLeavesNothing(t *testing.T) {
 }
 
 func TestInAnotherNamespace(t *testing.T) {
+	t.Parallel()
 	s := enter(t, cluster.Start(t, cluster.Options{}))
 	helper := filepath.Join(s.Dir, "installed/sbin/mount.distrifs")
 	s.Command("/", helper, "-N", s.ns, s.Master.Address, s.dir).Must()
@@ -96,6 +101,7 @@ func TestInAnotherNamespace(t *testing.T) {
 }
 
 func TestSetIDsAndDevices(t *testing.T) {
+	t.Parallel()
 	s := enter(t, cluster.Start(t, cluster.Options{}))
 	// whoami runs the set-uid copy of id as nobody.
 	const whoami = `setpriv --reuid 65534 --regid 65534 --clear-groups $dir/id -u`

@@ -15,6 +15,7 @@ func smallCluster(t *testing.T) *cluster.Cluster {
 
 // A container's volume and an automounter's trigger are mount points already.
 func TestMountOnAMountPoint(t *testing.T) {
+	t.Parallel()
 	s := enter(t, smallCluster(t))
 	s.run(`mount -t tmpfs tmpfs $dir; touch $dir/below
 		mount -t distrifs $master $dir -o subtype=other
@@ -27,6 +28,7 @@ func TestMountOnAMountPoint(t *testing.T) {
 // Only the automounter's process group can reach a mount point that is being mounted. TestAutomounters
 // runs the real ones, where the kernel has autofs.
 func TestTheMountLeavesTheCallersSessionLast(t *testing.T) {
+	t.Parallel()
 	s := enter(t, smallCluster(t))
 	s.Master.Pause()
 	job := s.start(`/sbin/mount.distrifs $master $dir -o dial-timeout=100s,log-file=$work/background.log & helper=$!
@@ -45,6 +47,7 @@ func TestTheMountLeavesTheCallersSessionLast(t *testing.T) {
 }
 
 func TestUmountNeedsNoServerIfAllIsSaved(t *testing.T) {
+	t.Parallel()
 	s := enter(t, smallCluster(t))
 	s.run(`mount -t distrifs $master $dir -o hard,no-leases; echo saved >$dir/file; sync $dir/file $dir`)
 	s.Master.Pause()
@@ -90,6 +93,7 @@ const asUser = `mount -t tmpfs -o mode=755 tmpfs /mnt; mkdir /mnt/sbin; dir=/mnt
 	`
 
 func TestAUserUnmountsTheirOwnMount(t *testing.T) {
+	t.Parallel()
 	s := enter(t, smallCluster(t))
 	s.run(`mount -t distrifs $master $dir; chmod 777 $dir; umount $dir`)
 	s.run(asUser + `user /mnt/distrifs-mount $master $dir
@@ -106,6 +110,7 @@ func TestAUserUnmountsTheirOwnMount(t *testing.T) {
 }
 
 func TestAutoUnmount(t *testing.T) {
+	t.Parallel()
 	s := enter(t, smallCluster(t))
 	s.run(asUser + `for as in env user; do
 			$as /mnt/distrifs-mount -o auto_unmount $master $dir

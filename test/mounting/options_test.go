@@ -7,6 +7,7 @@ import (
 )
 
 func TestGenericOptions(t *testing.T) {
+	t.Parallel()
 	s := enter(t, cluster.Start(t, cluster.Options{Chunkservers: 1, Memory: true}))
 	s.run(`printf '\xef\xbb\xbfDISTRIFS_IO_TIMEOUT="2 min"\r\nDISTRIFS_OPTIONS=noexec,nodev\r\n' >$work/conf
 		mount -t distrifs $master $dir -o strictatime,nodiratime,lazytime,sync,nosymfollow,iversion,nomand,silent,config=$work/conf
@@ -25,6 +26,7 @@ func TestGenericOptions(t *testing.T) {
 }
 
 func TestOverlayUpperLayer(t *testing.T) {
+	t.Parallel()
 	s := enter(t, cluster.Start(t, cluster.Options{Chunkservers: 1, Memory: true}))
 	s.run(`mount -t distrifs $master $dir; cd $work
 		mkdir -p lower/d merged $dir/upper $dir/work; echo one >lower/f; echo two >lower/g; touch lower/d/x

@@ -7,6 +7,7 @@ import (
 )
 
 func TestRemount(t *testing.T) {
+	t.Parallel()
 	s := enter(t, cluster.Start(t, cluster.Options{}))
 	s.run(`mount -t distrifs $master $dir -o io-timeout=30s,soft
 		cd $dir; echo hello >file
@@ -49,6 +50,7 @@ const accessScript = `
 	}`
 
 func TestAccessTimes(t *testing.T) {
+	t.Parallel()
 	s := enter(t, cluster.Start(t, cluster.Options{}))
 	s.run(accessScript + `
 		expect() { got=$(try); test "$got" = "$2" || { echo "$1: $got, want $2"; exit 1; }; }

@@ -30,6 +30,7 @@ func tree(t *testing.T, root string) map[string]string {
 }
 
 func TestMakeInstallAndUninstall(t *testing.T) {
+	t.Parallel()
 	n, root := arrive(t), t.TempDir()
 	n.env = append(n.env, "DESTDIR="+root)
 	leaves := func(script string, want map[string]string) {

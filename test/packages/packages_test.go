@@ -34,6 +34,7 @@ func TestMakeDistRefusesBadInput(t *testing.T) {
 
 // The steps build on each other, as the life of a cluster does.
 func TestPackagedCluster(t *testing.T) {
+	t.Parallel()
 	if runtime.GOARCH != "amd64" {
 		t.Skip("installs the packages for amd64")
 	}
