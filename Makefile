@@ -44,7 +44,7 @@ test-full:
 
 # The unit tests, a few seeds of the simulation and the repository's rules. Needs neither root nor FUSE.
 test-short:
-	$(GO) test -short -vet=off $$($(GO) list ./... | grep -v /test/) ./test/sim ./test/lint ./test/api
+	$(GO) test -short -vet=off $$($(GO) list ./... | grep -v /test/) ./test/sim ./test/cost ./test/lint ./test/api
 
 # The system tests of SUITES amid snapshots, mirror rounds and other activity, with PAUSE between commands.
 test-background:

@@ -8,7 +8,7 @@ import (
 	"github.com/distrifs/distrifs/client"
 )
 
-// The master confirms an eviction with a recall. The other cases are in client/internal/cost.
+// The master confirms an eviction with a recall. The other cases are in test/cost.
 func TestEvictionIsNotWriteSharing(t *testing.T) {
 	var opts client.Options
 	client.WithMaxLeases(4)(&opts)

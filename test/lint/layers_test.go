@@ -16,7 +16,6 @@ var layers = map[string][][]string{
 		{"metacache", "openfile"},
 		{"dirprefetch", "datarpc", "recovery"},
 		{"view"},
-		{"cost"},
 	},
 	"chunk": {
 		{"chunkfile", "lease"},

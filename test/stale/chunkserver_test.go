@@ -4,6 +4,8 @@ import (
 	"os"
 	"testing"
 	"time"
+
+	"github.com/distrifs/distrifs/test/internal/expect"
 )
 
 // Starts that never reach the master carry a copy's start number past the one in the log.
@@ -14,13 +16,13 @@ func TestRestartedCopyOfAChunkserverServesNoOldBytes(t *testing.T) {
 		c.startServers(0)
 		cl := c.connect()
 		f, err := cl.OpenFile(c.Context(), "/old", os.O_WRONLY, 0)
-		c.check(err)
+		expect.NoError(c, err)
 		_, err = f.WriteAt([]byte("new"), 0)
-		c.check(err)
-		c.check(f.Close())
-		c.check(cl.Close())
+		expect.NoError(c, err)
+		expect.NoError(c, f.Close())
+		expect.NoError(c, cl.Close())
 
-		c.check(c.master.Close())
+		c.StopMaster()
 		c.disks[0] = backup
 		for range 4 {
 			c.stopServers(0)

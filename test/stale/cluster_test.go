@@ -1,19 +1,13 @@
 package stale
 
 import (
-	"context"
-	"fmt"
 	"io"
 	"log/slog"
-	"net"
-	"sync"
-	"syscall"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/test/bufconn"
 
 	"github.com/distrifs/distrifs/chunk"
 	"github.com/distrifs/distrifs/client"
@@ -22,31 +16,26 @@ import (
 	"github.com/distrifs/distrifs/meta/backup"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
+	"github.com/distrifs/distrifs/test/internal/expect"
+	"github.com/distrifs/distrifs/test/internal/memcluster"
 )
-
-const masterAddress = "master:1"
 
 type cluster struct {
 	*testing.T
-	log       *slog.Logger
-	listeners sync.Map // *bufconn.Listener by address
+	*memcluster.Cluster
+	log *slog.Logger
 
-	master     *meta.Master
 	masterDisk *disk.Mem
 	noLeases   bool
 	dirs       []string // of each chunkserver
-	servers    [3]*chunk.Server
 	disks      [3]*disk.Mem
 }
 
 // inCluster runs a test on a cluster that holds the files /old and /doomed.
 func inCluster(t *testing.T, test func(c *cluster)) {
 	synctest.Test(t, func(t *testing.T) {
-		c := &cluster{T: t, dirs: []string{"/c"}, log: slog.New(slog.NewTextHandler(t.Output(), &slog.HandlerOptions{Level: slog.LevelError}))}
-		t.Cleanup(func() {
-			c.stopServers(0, 1, 2)
-			c.check(c.master.Close())
-		})
+		log := slog.New(slog.NewTextHandler(t.Output(), &slog.HandlerOptions{Level: slog.LevelError}))
+		c := &cluster{T: t, Cluster: memcluster.New(t, 1<<16), dirs: []string{"/c"}, log: log}
 		c.startMaster(disk.NewMem())
 		for i := range c.disks {
 			c.disks[i] = disk.NewMem()
@@ -58,48 +47,21 @@ func inCluster(t *testing.T, test func(c *cluster)) {
 	})
 }
 
-func (c *cluster) check(err error) {
-	c.Helper()
-	if err != nil {
-		c.Fatal(err)
-	}
-}
-
-func (c *cluster) listen(address string) net.Listener {
-	l := bufconn.Listen(1 << 16)
-	c.listeners.Store(address, l)
-	return l
-}
-
-func (c *cluster) dial(ctx context.Context, address string) (net.Conn, error) {
-	if l, ok := c.listeners.Load(address); ok {
-		if conn, err := l.(*bufconn.Listener).DialContext(ctx); err == nil {
-			return conn, nil
-		}
-	}
-	return nil, syscall.ECONNREFUSED
-}
-
 // settle lets peers reconnect and positions reach the disks.
 func settle() { time.Sleep(3 * time.Second) }
 
 // startMaster replaces the running master.
 func (c *cluster) startMaster(on *disk.Mem) {
 	c.Helper()
-	if c.master != nil {
-		c.check(c.master.Close())
-	}
 	leaseTime := 10 * time.Second
 	if c.noLeases {
 		leaseTime = 0
 	}
-	master, err := meta.Open(meta.Config{
-		Dir: "/m", FS: on, Dial: c.dial, Logger: c.log, ChunkSize: proto.MinChunkSize,
+	c.masterDisk = on
+	c.StartMaster(meta.Config{
+		Dir: "/m", FS: on, Dial: c.Dial, Logger: c.log, ChunkSize: proto.MinChunkSize,
 		LeaseTime: leaseTime,
 	})
-	c.check(err)
-	c.master, c.masterDisk = master, on
-	go master.Serve(c.listen(masterAddress))
 	settle()
 }
 
@@ -107,39 +69,32 @@ func (c *cluster) startMaster(on *disk.Mem) {
 func (c *cluster) restore(from *disk.Mem) *disk.Mem {
 	c.Helper()
 	to := from.CrashClone(0)
-	c.check(to.Rename("/m", "/copy"))
+	expect.NoError(c, to.Rename("/m", "/copy"))
 	_, err := backup.Restore(backup.RestoreOptions{FS: to, Source: "/copy", Dir: "/m", Now: time.Now()})
-	c.check(err)
+	expect.NoError(c, err)
 	return to
 }
 
 func (c *cluster) startServers(which ...int) {
 	c.Helper()
 	for _, i := range which {
-		address := fmt.Sprintf("server-%d:1", i)
-		server, err := chunk.Open(chunk.Config{
-			Dirs: c.dirs, FS: c.disks[i], Master: masterAddress, Advertise: address,
-			Dial: c.dial, Logger: c.log, ScrubPeriod: -1,
-		})
-		c.check(err)
-		c.servers[i] = server
-		go server.Serve(c.listen(address))
+		c.StartChunkserver(i, chunk.Config{Dirs: c.dirs, FS: c.disks[i], Dial: c.Dial, Logger: c.log})
 	}
 	settle()
 }
 
 func (c *cluster) stopServers(which ...int) {
 	for _, i := range which {
-		c.check(c.servers[i].Close())
+		c.StopChunkserver(i)
 	}
 }
 
 func (c *cluster) connect() *client.Client {
 	c.Helper()
-	cl, err := client.Dial(c.Context(), masterAddress, client.Options{
-		Cred: client.Cred{Umask: 0o022}, Dial: c.dial, DialOptions: []grpc.DialOption{grpc.WithContextDialer(c.dial)},
+	cl, err := client.Dial(c.Context(), memcluster.MasterAddress, client.Options{
+		Cred: client.Cred{Umask: 0o022}, Dial: c.Dial, DialOptions: []grpc.DialOption{grpc.WithContextDialer(c.Dial)},
 	})
-	c.check(err)
+	expect.NoError(c, err)
 	return cl
 }
 
@@ -154,11 +109,11 @@ func (c *cluster) write(name string, offset int64, content string) {
 	cl := c.connect()
 	defer cl.Close()
 	f, err := cl.Create(c.Context(), name)
-	c.check(err)
+	expect.NoError(c, err)
 	_, err = f.WriteAt([]byte(content), offset)
-	c.check(err)
-	c.check(f.Sync(c.Context()))
-	c.check(f.Close())
+	expect.NoError(c, err)
+	expect.NoError(c, f.Sync(c.Context()))
+	expect.NoError(c, f.Close())
 }
 
 func (c *cluster) wantFile(name, want string) {
@@ -166,7 +121,7 @@ func (c *cluster) wantFile(name, want string) {
 	cl := c.connect()
 	defer cl.Close()
 	f, err := cl.Open(c.Context(), name)
-	c.check(err)
+	expect.NoError(c, err)
 	got, err := io.ReadAll(f)
 	if err != nil || string(got) != want {
 		c.Errorf("%s holds %q (%v), want %q", name, got, err, want)
@@ -178,7 +133,7 @@ func (c *cluster) status() (status *pb.StatusReply, alive int) {
 	cl := c.connect()
 	defer cl.Close()
 	status, err := cl.Status(c.Context())
-	c.check(err)
+	expect.NoError(c, err)
 	for _, n := range status.Nodes {
 		if n.Alive {
 			alive++

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/distrifs/distrifs/internal/disk"
+	"github.com/distrifs/distrifs/test/internal/expect"
 )
 
 func (c *cluster) startRestored() {
@@ -23,9 +24,9 @@ func TestClientWithoutLeasesCannotWriteAfterARestore(t *testing.T) {
 		earlier := c.connect()
 		defer earlier.Close()
 		f, err := earlier.OpenFile(c.Context(), "/old", os.O_RDWR, 0)
-		c.check(err)
+		expect.NoError(c, err)
 		_, err = f.WriteAt([]byte("old"), 0)
-		c.check(errors.Join(err, f.Sync(c.Context())))
+		expect.NoError(c, errors.Join(err, f.Sync(c.Context())))
 		c.startRestored()
 		if _, err = f.WriteAt([]byte("bad"), 0); errors.Join(err, f.Sync(c.Context())) == nil {
 			c.Error("the write succeeded")
@@ -35,10 +36,10 @@ func TestClientWithoutLeasesCannotWriteAfterARestore(t *testing.T) {
 		later := c.connect()
 		defer later.Close()
 		f, err = later.OpenFile(c.Context(), "/old", os.O_RDWR, 0)
-		c.check(err)
+		expect.NoError(c, err)
 		for _, text := range []string{"one", "two"} { // a restart repeats the fence
 			_, err = f.WriteAt([]byte(text), 0)
-			c.check(errors.Join(err, f.Sync(c.Context())))
+			expect.NoError(c, errors.Join(err, f.Sync(c.Context())))
 			c.wantFile("/old", text)
 			c.stopServers(0, 1, 2)
 			c.startServers(0, 1, 2)

@@ -8,6 +8,7 @@ import (
 
 	"github.com/distrifs/distrifs/internal/disk"
 	"github.com/distrifs/distrifs/proto"
+	"github.com/distrifs/distrifs/test/internal/expect"
 )
 
 func (c *cluster) wantRefused() {
@@ -33,7 +34,7 @@ func (c *cluster) wantHealthy() {
 func copyRunning(c *cluster) *disk.Mem { return c.masterDisk.CrashClone(0) }
 
 func copyStopped(c *cluster) *disk.Mem {
-	c.check(c.master.Close())
+	c.StopMaster()
 	defer c.startMaster(c.masterDisk)
 	return copyRunning(c)
 }
@@ -44,7 +45,7 @@ func copyCheckpoint(c *cluster) *disk.Mem {
 }
 
 func (c *cluster) removeLog(d *disk.Mem) *disk.Mem {
-	c.check(d.Remove("/m/master-00000000000000000001.log"))
+	expect.NoError(c, d.Remove("/m/master-00000000000000000001.log"))
 	return d
 }
 
@@ -53,11 +54,11 @@ func TestStaleCopyIsRefusedAndChangesNothing(t *testing.T) {
 	copies := map[string]func(*cluster) *disk.Mem{"running": copyRunning, "stopped": copyStopped, "checkpoint": copyCheckpoint}
 	changes := map[string]func(*cluster){
 		"data":     func(c *cluster) { c.write("/secret", 0, "secret") },
-		"metadata": func(c *cluster) { c.check(c.mkdir("/dir")) },
+		"metadata": func(c *cluster) { expect.NoError(c, c.mkdir("/dir")) },
 		"deletion": func(c *cluster) {
 			cl := c.connect()
 			defer cl.Close()
-			c.check(cl.Remove(c.Context(), "/doomed"))
+			expect.NoError(c, cl.Remove(c.Context(), "/doomed"))
 		},
 	}
 	for kind, makeCopy := range copies {
@@ -81,7 +82,7 @@ func TestStaleCopyIsRefusedAndChangesNothing(t *testing.T) {
 func TestStaleCopyIsRefusedAfterAPowerCut(t *testing.T) {
 	inCluster(t, func(c *cluster) {
 		backup, newest := copyRunning(c), c.masterDisk
-		c.check(c.mkdir("/dir"))
+		expect.NoError(c, c.mkdir("/dir"))
 		settle()
 		for i, d := range c.disks {
 			c.disks[i] = d.CrashClone(0)
@@ -89,7 +90,7 @@ func TestStaleCopyIsRefusedAfterAPowerCut(t *testing.T) {
 		c.stopServers(0, 1, 2)
 		for i := range 3 {
 			c.startMaster(backup) // nobody is there to object
-			c.check(c.mkdir(fmt.Sprint("/a/b/c/", i)))
+			expect.NoError(c, c.mkdir(fmt.Sprint("/a/b/c/", i)))
 		}
 		c.startServers(0, 1, 2)
 		c.wantRefused()
@@ -105,7 +106,7 @@ func TestUnissuedReplicasRevealAStaleCopy(t *testing.T) {
 		c.write("/secret", 0, "secret")
 		c.stopServers(0, 1, 2)
 		for _, d := range c.disks {
-			c.check(d.Remove("/c/position"))
+			expect.NoError(c, d.Remove("/c/position"))
 		}
 		c.startMaster(backup)
 		c.startServers(0, 1, 2)
@@ -127,8 +128,8 @@ func TestLaggingChunkserverDoesNotFollowAStaleCopy(t *testing.T) {
 			c.startServers(2)
 			c.wantFile("/old", "old") // the same as a current master with two dead chunkservers
 			cl := c.connect()
-			c.check(cl.Remove(c.Context(), "/old"))
-			c.check(cl.Close())
+			expect.NoError(c, cl.Remove(c.Context(), "/old"))
+			expect.NoError(c, cl.Close())
 			time.Sleep(5 * time.Minute)
 			c.startServers(0, 1)
 			time.Sleep(15 * time.Second)
@@ -150,10 +151,10 @@ func TestClientSurvivesAStaleCopy(t *testing.T) {
 			backup, newest := copyRunning(c), c.masterDisk
 			if onlyWitness {
 				c.stopServers(0, 1, 2)
-				c.check(cl.MkdirAll(c.Context(), "/dir", 0o755))
+				expect.NoError(c, cl.MkdirAll(c.Context(), "/dir", 0o755))
 				settle()
 			} else {
-				c.check(c.mkdir("/dir"))
+				expect.NoError(c, c.mkdir("/dir"))
 			}
 			c.startMaster(backup)
 			done := make(chan error, 1)
@@ -164,7 +165,7 @@ func TestClientSurvivesAStaleCopy(t *testing.T) {
 			settle()
 			c.wantRefused()
 			c.startMaster(newest)
-			c.check(<-done)
+			expect.NoError(c, <-done)
 			c.wantFile("/dir/old", "old")
 		})
 	}
@@ -173,7 +174,7 @@ func TestClientSurvivesAStaleCopy(t *testing.T) {
 func TestClientOfAStaleCopyDoesNotStopTheTrueMaster(t *testing.T) {
 	inCluster(t, func(c *cluster) {
 		backup, newest := copyRunning(c), c.masterDisk
-		c.check(c.mkdir("/dir"))
+		expect.NoError(c, c.mkdir("/dir"))
 		c.startMaster(backup)
 		defer c.connect().Close()
 		c.startMaster(newest)
@@ -195,11 +196,11 @@ func TestEmptyMasterDirectoryChangesNothing(t *testing.T) {
 
 func TestCurrentCopyIsAccepted(t *testing.T) {
 	inCluster(t, func(c *cluster) {
-		c.check(c.master.Close())
+		c.StopMaster()
 		c.startMaster(c.removeLog(copyRunning(c)))
 		c.wantHealthy()
-		c.check(c.master.Close())
-		c.check(disk.ReplaceFile(c.masterDisk, "/m/epochs", []byte("damaged"), 0o600))
+		c.StopMaster()
+		expect.NoError(c, disk.ReplaceFile(c.masterDisk, "/m/epochs", []byte("damaged"), 0o600))
 		c.startMaster(copyRunning(c))
 		c.wantHealthy()
 	})
@@ -219,14 +220,14 @@ func TestRestoredStaleCopyMixesNoFiles(t *testing.T) {
 			c.startMaster(backup)
 			operator := c.connect()
 			status, _ := c.status()
-			c.check(operator.WriteOff(c.Context(), status.Restore.Waiting...))
-			c.check(operator.Close())
+			expect.NoError(c, operator.WriteOff(c.Context(), status.Restore.Waiting...))
+			expect.NoError(c, operator.Close())
 			time.Sleep(10 * time.Second)
 			c.write("/new", 3, "x") // reuses the chunk slot of /secret
 			later := c.connect()
 			defer later.Close()
 			c.startMaster(backup) // the restore has no further effect
-			c.check(later.MkdirAll(c.Context(), "/later", 0o755))
+			expect.NoError(c, later.MkdirAll(c.Context(), "/later", 0o755))
 			c.startServers(2)
 			if err := earlier.MkdirAll(c.Context(), "/earlier", 0o755); err == nil {
 				c.Error("a client of the lost history is served")

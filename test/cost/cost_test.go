@@ -15,6 +15,7 @@ import (
 	"github.com/distrifs/distrifs/client"
 	"github.com/distrifs/distrifs/pipeline/loan"
 	"github.com/distrifs/distrifs/proto"
+	"github.com/distrifs/distrifs/test/internal/expect"
 )
 
 const (
@@ -23,13 +24,6 @@ const (
 )
 
 var root = client.Cred{Umask: 0o022}
-
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
 
 // noise returns n bytes that depend only on the seed.
 func noise(seed, n int) []byte {
@@ -41,14 +35,14 @@ func noise(seed, n int) []byte {
 func open(t *testing.T, c *client.Client, name string, flags int) *client.File {
 	t.Helper()
 	f, err := c.OpenFile(t.Context(), name, flags, 0o644)
-	must(t, err)
+	expect.NoError(t, err)
 	return f
 }
 
 func write(t *testing.T, f *client.File, p []byte, off int) {
 	t.Helper()
 	_, err := f.WriteAt(p, int64(off))
-	must(t, err)
+	expect.NoError(t, err)
 }
 
 func wantBytes(t *testing.T, f *client.File, want []byte, off int) {
@@ -65,7 +59,7 @@ func writeFile(t *testing.T, c *client.Client, name string, content []byte) {
 	if len(content) > 0 {
 		write(t, f, content, 0)
 	}
-	must(t, f.Close())
+	expect.NoError(t, f.Close())
 }
 
 func writeSmallFiles(t *testing.T, c *client.Client, dir string, n int) {
@@ -80,7 +74,7 @@ func readSmallFiles(t *testing.T, c *client.Client) {
 	for i := range files {
 		f := open(t, c, fmt.Sprint("/d/", i), os.O_RDONLY)
 		wantBytes(t, f, noise(i, small), 0)
-		must(t, f.Close())
+		expect.NoError(t, f.Close())
 	}
 }
 
@@ -88,17 +82,17 @@ func statFiles(t *testing.T, c *client.Client, n int) {
 	t.Helper()
 	for i := range n {
 		_, err := c.Stat(t.Context(), fmt.Sprint("/d/", i))
-		must(t, err)
+		expect.NoError(t, err)
 	}
 }
 
 // owner mounts a client that has /d leased exclusively and inodes reserved.
 func (c *cluster) owner() *client.Client {
 	a := c.mount()
-	must(c.t, a.MkdirAll(c.t.Context(), "/d", 0o755))
+	expect.NoError(c.t, a.MkdirAll(c.t.Context(), "/d", 0o755))
 	for range 3 {
 		writeFile(c.t, a, "/d/warm", nil)
-		must(c.t, a.Remove(c.t.Context(), "/d/warm"))
+		expect.NoError(c.t, a.Remove(c.t.Context(), "/d/warm"))
 		settle()
 	}
 	return a
@@ -108,7 +102,7 @@ func TestCostOfChanges(t *testing.T) {
 	run(t, func(t *testing.T, c *cluster) {
 		ctx, a := t.Context(), c.mount()
 		c.costs("the first changes of a mount", counts{"Lookup": 1, "Mkdir": 1, "Reserve": 3, operations: 2, messages: 2}, func() {
-			must(t, a.MkdirAll(ctx, "/d", 0o755))
+			expect.NoError(t, a.MkdirAll(ctx, "/d", 0o755))
 			writeFile(t, a, "/d/first", nil)
 			settle()
 			writeFile(t, a, "/d/second", nil)
@@ -122,21 +116,21 @@ func TestCostOfChanges(t *testing.T) {
 			readSmallFiles(t, a)
 		})
 		dir, err := a.Stat(ctx, "/d")
-		must(t, err)
+		expect.NoError(t, err)
 		c.costs("mkdir, chmod, rename and rmdir", counts{operations: 4 * files, messages: 1}, func() {
 			for range files {
 				attr, err := a.Mkdir(ctx, root, dir.Inode, "sub", 0o755)
-				must(t, err)
+				expect.NoError(t, err)
 				_, err = a.SetAttr(ctx, root, attr.Inode, client.SetAttr{Mode: new(uint32(0o700))})
-				must(t, err)
+				expect.NoError(t, err)
 				_, err = a.Rename(ctx, root, dir.Inode, "sub", dir.Inode, "moved", 0)
-				must(t, err)
-				must(t, a.Rmdir(ctx, root, dir.Inode, "moved"))
+				expect.NoError(t, err)
+				expect.NoError(t, a.Rmdir(ctx, root, dir.Inode, "moved"))
 			}
 		})
 		c.costs("unlink", counts{operations: files, messages: 1}, func() {
 			for i := range files {
-				must(t, a.Remove(ctx, fmt.Sprint("/d/", i)))
+				expect.NoError(t, a.Remove(ctx, fmt.Sprint("/d/", i)))
 			}
 		})
 	})
@@ -151,30 +145,30 @@ func TestCostOfSyncs(t *testing.T) {
 		}, func() {
 			f = open(t, a, "/d/f", os.O_RDWR|os.O_CREATE)
 			write(t, f, noise(0, small), 0)
-			must(t, f.Sync(ctx))
+			expect.NoError(t, f.Sync(ctx))
 		})
 		c.costs("overwrite and fsync", counts{
 			operations: 1, messages: 1, logSyncs: 1, writes: replicas, syncs: replicas, bytesWritten: replicas * small,
 		}, func() {
 			write(t, f, noise(1, small), 0)
-			must(t, f.Sync(ctx))
+			expect.NoError(t, f.Sync(ctx))
 		})
 		c.costs("overwrite and fdatasync", counts{logSyncs: 0, writes: replicas, syncs: replicas, bytesWritten: replicas * small}, func() {
 			write(t, f, noise(2, small), 0)
-			must(t, f.SyncData(ctx))
+			expect.NoError(t, f.SyncData(ctx))
 		})
-		must(t, f.Sync(ctx))
-		c.costs("fsync of a clean file", counts{logSyncs: 0}, func() { must(t, f.Sync(ctx)) })
+		expect.NoError(t, f.Sync(ctx))
+		c.costs("fsync of a clean file", counts{logSyncs: 0}, func() { expect.NoError(t, f.Sync(ctx)) })
 		c.costs("appends with fdatasync", counts{
 			operations: 2, messages: 2, logSyncs: 2,
 			writes: replicas * files, syncs: replicas * files, bytesWritten: replicas * files * small,
 		}, func() {
 			for i := range files {
 				write(t, f, noise(i, small), (i+1)*small)
-				must(t, f.SyncData(ctx))
+				expect.NoError(t, f.SyncData(ctx))
 			}
 		})
-		must(t, f.Close())
+		expect.NoError(t, f.Close())
 	})
 }
 
@@ -185,7 +179,7 @@ func TestCostOfReadingSmallFiles(t *testing.T) {
 		b, cold := c.mount(), c.mount()
 		list := func() {
 			_, err := b.List(t.Context(), "/d")
-			must(t, err)
+			expect.NoError(t, err)
 		}
 		c.costs("list", counts{"Lookup": 1, "ReadDir": 1}, list)
 		c.costs("list again", nil, list)
@@ -210,7 +204,7 @@ func TestCostOfALargeDirectory(t *testing.T) {
 		b, cold, remover := c.mount(), c.mount(), c.mount()
 		c.costs("list of files that another client has leased", counts{"Lookup": 1, "ReadDir": few, "GetAttr": few}, func() {
 			_, err := b.List(t.Context(), "/d")
-			must(t, err)
+			expect.NoError(t, err)
 			statFiles(t, b, entries)
 		})
 		c.costs("stat without a listing", counts{"Lookup": 7, "ReadDir": 5}, func() { statFiles(t, cold, entries) })
@@ -218,7 +212,7 @@ func TestCostOfALargeDirectory(t *testing.T) {
 			"Acquire": 1, "Lookup": few, "GetAttr": few, "ReadDir": few, "Unlink": few, operations: entries, messages: few,
 		}, func() {
 			for i := range entries {
-				must(t, remover.Remove(t.Context(), fmt.Sprint("/d/", i)))
+				expect.NoError(t, remover.Remove(t.Context(), fmt.Sprint("/d/", i)))
 			}
 		})
 	})
@@ -230,12 +224,12 @@ func TestCostOfATreeWalk(t *testing.T) {
 		a := c.owner()
 		for i := range fanOut * fanOut {
 			dir := fmt.Sprintf("/d/%d/%d", i/fanOut, i%fanOut)
-			must(t, a.MkdirAll(t.Context(), dir, 0o755))
+			expect.NoError(t, a.MkdirAll(t.Context(), dir, 0o755))
 			writeSmallFiles(t, a, dir, leaves)
 		}
 		walk := func(b *client.Client) {
 			visited := 0
-			must(t, b.Walk(t.Context(), "/d", func(_ string, _ client.Attr, err error) error { visited++; return err }))
+			expect.NoError(t, b.Walk(t.Context(), "/d", func(_ string, _ client.Attr, err error) error { visited++; return err }))
 			if want := 1 + fanOut + fanOut*fanOut*(1+leaves); visited != want {
 				t.Errorf("visited %d inodes, want %d", visited, want)
 			}
@@ -254,7 +248,7 @@ func TestCostOfLocks(t *testing.T) {
 		f := open(t, c.owner(), "/d/db", os.O_RDWR|os.O_CREATE)
 		lock := func(mode client.LockMode, start, end uint64) {
 			_, err := f.SetLock(t.Context(), client.Lock{Owner: 1, Mode: mode, Start: start, End: end, Process: 1}, false)
-			must(t, err)
+			expect.NoError(t, err)
 		}
 		transaction := func() {
 			lock(client.LockShared, 0, 0)
@@ -277,7 +271,7 @@ func TestCostOfLocks(t *testing.T) {
 			for range 20 {
 				transaction()
 			}
-			must(t, f.Close())
+			expect.NoError(t, f.Close())
 		})
 	})
 }
@@ -294,7 +288,7 @@ func TestCostOfSequentialIO(t *testing.T) {
 			for off := 0; off < size; off += step {
 				write(t, f, content[off:off+step], off)
 			}
-			must(t, f.Close())
+			expect.NoError(t, f.Close())
 		})
 		f = open(t, b, "/d/f", os.O_RDONLY)
 		c.costs("read", counts{reads: chunkSize/step + size/chunkSize - 1, bytesRead: size + step}, func() {
@@ -302,7 +296,7 @@ func TestCostOfSequentialIO(t *testing.T) {
 				wantBytes(t, f, content[off:off+step], off)
 			}
 		})
-		must(t, f.Close())
+		expect.NoError(t, f.Close())
 	})
 }
 
@@ -317,7 +311,7 @@ func replicaFile(t *testing.T, content []byte) func(string, uuid.UUID, proto.Ver
 	}
 	geometry := loan.Geometry{Capacity: chunkSize, TableAt: chunkSize, SealAt: int64(len(file))}
 	name := filepath.Join(t.TempDir(), "replica")
-	must(t, os.WriteFile(name, append(file, geometry.Seal[:]...), 0o644))
+	expect.NoError(t, os.WriteFile(name, append(file, geometry.Seal[:]...), 0o644))
 	return func(string, uuid.UUID, proto.Version) (*loan.Replica, error) {
 		opened, err := os.Open(name)
 		if err != nil {
@@ -340,7 +334,7 @@ func TestAllocationsOfCalls(t *testing.T) {
 		}
 		lock := client.Lock{Owner: 1, Mode: client.LockExclusive}
 		_, err := f.SetLock(ctx, lock, false)
-		must(t, err)
+		expect.NoError(t, err)
 		for _, call := range []struct {
 			what  string
 			limit float64
@@ -359,13 +353,13 @@ func TestAllocationsOfCalls(t *testing.T) {
 			}},
 			{"a buffered write", 2, func() error { _, err := f.WriteAt(content[:100], 0); return err }},
 		} {
-			must(t, call.fn())
+			expect.NoError(t, call.fn())
 			settle()
-			if got := testing.AllocsPerRun(200, func() { must(t, call.fn()) }); got > call.limit {
+			if got := testing.AllocsPerRun(200, func() { expect.NoError(t, call.fn()) }); got > call.limit {
 				t.Errorf("%s allocates %.0f times, want at most %.0f", call.what, got, call.limit)
 			}
 		}
 		wantBytes(t, f, content, 0)
-		must(t, f.Close())
+		expect.NoError(t, f.Close())
 	})
 }

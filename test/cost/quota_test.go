@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/distrifs/distrifs/client"
+	"github.com/distrifs/distrifs/test/internal/expect"
 )
 
 // Far from its limit, a quota costs a few loans, and no request for each file or write.
@@ -17,14 +18,14 @@ func TestAQuotaCostsFewRequests(t *testing.T) {
 			m := c.mount()
 			if i == 1 {
 				_, err := m.SetQuota(t.Context(), "/", client.Quota{Bytes: new(uint64(1 << 40)), Inodes: new(uint64(1 << 20))})
-				must(t, err)
+				expect.NoError(t, err)
 			}
-			must(t, m.MkdirAll(t.Context(), "/d", 0o755))
+			expect.NoError(t, m.MkdirAll(t.Context(), "/d", 0o755))
 			c.take()
 			for n := range count {
 				f := open(t, m, fmt.Sprint("/d/", n), os.O_CREATE|os.O_WRONLY)
 				write(t, f, noise(n, small), 0)
-				must(t, f.Close())
+				expect.NoError(t, f.Close())
 			}
 			settle()
 			spent[i] = c.take()

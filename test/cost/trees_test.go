@@ -10,15 +10,17 @@ import (
 	"github.com/distrifs/distrifs/client"
 	"github.com/distrifs/distrifs/internal/pathcache"
 	"github.com/distrifs/distrifs/proto"
+	"github.com/distrifs/distrifs/test/internal/expect"
+	"github.com/distrifs/distrifs/test/internal/memcluster"
 )
 
 // command returns a client like that of a file command.
 func (c *cluster) command() *client.Client {
 	opts := c.options()
 	opts.NoLeases, opts.NamesBehind = true, false
-	command, err := client.Dial(pathcache.Mark(c.t.Context()), masterAddress, opts)
-	must(c.t, err)
-	c.t.Cleanup(func() { must(c.t, command.Close()) })
+	command, err := client.Dial(pathcache.Mark(c.t.Context()), memcluster.MasterAddress, opts)
+	expect.NoError(c.t, err)
+	c.t.Cleanup(func() { expect.NoError(c.t, command.Close()) })
 	return command
 }
 
@@ -27,7 +29,7 @@ func TestCostOfDeepPathsWithoutLeases(t *testing.T) {
 		const depth = 100
 		ctx, deepest := t.Context(), strings.Repeat("/d", depth)
 		maker, walker := c.command(), c.command()
-		c.costs("mkdir -p", counts{"Mkdir": depth, "Lookup": 3 * depth}, func() { must(t, maker.MkdirAll(ctx, deepest, 0o755)) })
+		c.costs("mkdir -p", counts{"Mkdir": depth, "Lookup": 3 * depth}, func() { expect.NoError(t, maker.MkdirAll(ctx, deepest, 0o755)) })
 		c.costs("list each level by its path", counts{"Lookup": depth, "ReadDir": depth}, func() {
 			for level := range depth {
 				entries, err := walker.List(ctx, deepest[:2*level+2])
@@ -48,17 +50,17 @@ func TestRememberedDirectoriesFollowChanges(t *testing.T) {
 				t.Errorf("stat %s: %v, want %v", name, err, kind)
 			}
 		}
-		must(t, own.MkdirAll(ctx, "/a/b/c", 0o755))
-		must(t, own.RenamePath(ctx, "/a/b", "/a/moved"))
+		expect.NoError(t, own.MkdirAll(ctx, "/a/b/c", 0o755))
+		expect.NoError(t, own.RenamePath(ctx, "/a/b", "/a/moved"))
 		want("/a/b/c", proto.NotFound)
 		want("/a/moved/c/../c", proto.OK)
 
-		must(t, own.RemoveAll(ctx, "/a/moved"))
-		must(t, other.MkdirAll(ctx, "/a/moved/new", 0o755))
+		expect.NoError(t, own.RemoveAll(ctx, "/a/moved"))
+		expect.NoError(t, other.MkdirAll(ctx, "/a/moved/new", 0o755))
 		want("/a/moved/new", proto.OK)
 
-		must(t, other.RemoveAll(ctx, "/a"))
-		must(t, other.MkdirAll(ctx, "/a/moved/newer", 0o755))
+		expect.NoError(t, other.RemoveAll(ctx, "/a"))
+		expect.NoError(t, other.MkdirAll(ctx, "/a/moved/newer", 0o755))
 		time.Sleep(5 * time.Second) // the master frees the old directories
 		want("/a/moved/newer", proto.OK)
 	})
@@ -76,10 +78,10 @@ func TestCostOfCreatingWhileAnotherClientLists(t *testing.T) {
 		c.costs("create and list", limit, func() {
 			for range listings {
 				_, err := b.ReadDir(t.Context(), root, dir, 0, client.NoAttrs)
-				must(t, err)
+				expect.NoError(t, err)
 				for range between {
 					_, err := a.Mknod(t.Context(), root, dir, fmt.Sprint(made), syscall.S_IFREG|0o644, 0)
-					must(t, err)
+					expect.NoError(t, err)
 					made++
 				}
 			}

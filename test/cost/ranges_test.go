@@ -10,6 +10,7 @@ import (
 
 	"github.com/distrifs/distrifs/client"
 	"github.com/distrifs/distrifs/proto/pb"
+	"github.com/distrifs/distrifs/test/internal/expect"
 )
 
 // ranks is clients that write one file, and what it must contain.
@@ -23,7 +24,7 @@ func (c *cluster) ranks(mounts []*client.Client) *ranks {
 	r := &ranks{cluster: c}
 	for _, m := range mounts {
 		f, err := m.OpenFile(c.t.Context(), "/f", os.O_RDWR|os.O_CREATE, 0o644)
-		must(c.t, err)
+		expect.NoError(c.t, err)
 		r.files = append(r.files, f)
 	}
 	return r
@@ -103,7 +104,7 @@ func TestGapsBetweenStripesAreZero(t *testing.T) {
 		run(t, func(t *testing.T, c *cluster) {
 			r := c.ranks(c.mounts(2))
 			r.write(0, 0, size+100_000)
-			must(t, r.files[0].Truncate(t.Context(), int64(size)))
+			expect.NoError(t, r.files[0].Truncate(t.Context(), int64(size)))
 			r.want = r.want[:size:size]
 			for k := range 200 {
 				r.write(k%2, size+k*1000, 700)

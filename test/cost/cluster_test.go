@@ -3,7 +3,6 @@ package cost
 import (
 	"context"
 	"encoding/binary"
-	"fmt"
 	"maps"
 	"net"
 	"path"
@@ -14,19 +13,19 @@ import (
 	"time"
 
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/test/bufconn"
 
 	"github.com/distrifs/distrifs/chunk"
 	"github.com/distrifs/distrifs/client"
 	"github.com/distrifs/distrifs/internal/disk"
 	"github.com/distrifs/distrifs/meta"
 	"github.com/distrifs/distrifs/proto/pb"
+	"github.com/distrifs/distrifs/test/internal/expect"
+	"github.com/distrifs/distrifs/test/internal/memcluster"
 )
 
 const (
-	masterAddress = "master:9000"
-	chunkSize     = 1 << 20
-	replicas      = 3
+	chunkSize = 1 << 20
+	replicas  = 3
 )
 
 // counts maps what was spent to how much. The keys are the names of the master's RPCs and those
@@ -48,34 +47,21 @@ const (
 
 // cluster is a master and one chunkserver per replica.
 type cluster struct {
-	t          *testing.T
-	log        *disk.Mem
-	stopMaster func()
+	*memcluster.Cluster
+	t   *testing.T
+	log *disk.Mem
 
-	mu        sync.Mutex
-	listeners map[string]*bufconn.Listener
-	spent     counts
+	mu    sync.Mutex
+	spent counts
 }
 
 // run runs a test on a new cluster.
 func run(t *testing.T, test func(*testing.T, *cluster)) {
 	synctest.Test(t, func(t *testing.T) {
-		c := &cluster{t: t, listeners: map[string]*bufconn.Listener{}, log: disk.NewMem(), spent: counts{}}
-		addresses := []string{masterAddress}
-		for k := range replicas {
-			addresses = append(addresses, fmt.Sprintf("chunk%d:9000", k))
-		}
-		for _, address := range addresses {
-			c.listeners[address] = bufconn.Listen(4 << 20)
-		}
+		c := &cluster{Cluster: memcluster.New(t, 4<<20), t: t, log: disk.NewMem(), spent: counts{}}
 		c.startMaster()
-		t.Cleanup(func() { c.stopMaster() })
-		for _, address := range addresses[1:] {
-			server, err := chunk.Open(chunk.Config{
-				Dirs: []string{"/disk"}, FS: disk.NewMem(), Dial: c.dial, Master: masterAddress, Advertise: address, ScrubPeriod: -1,
-			})
-			must(t, err)
-			t.Cleanup(c.serve(server, address))
+		for i := range replicas {
+			c.StartChunkserver(i, chunk.Config{Dirs: []string{"/disk"}, FS: disk.NewMem(), Dial: c.dial})
 		}
 		time.Sleep(5 * time.Second) // the chunkservers register and report
 		test(t, c)
@@ -83,46 +69,20 @@ func run(t *testing.T, test func(*testing.T, *cluster)) {
 }
 
 func (c *cluster) startMaster() {
-	master, err := meta.Open(meta.Config{
+	c.StartMaster(meta.Config{
 		Dir: "/master", FS: c.log, Dial: c.dial, LeaseTime: 10 * time.Second, ChunkSize: chunkSize, Replicas: replicas,
 	})
-	must(c.t, err)
-	c.stopMaster = c.serve(master, masterAddress)
 }
 
 // restartMaster begins a new term, as a failover does, and lets everybody reconnect.
 func (c *cluster) restartMaster() {
-	c.stopMaster()
-	c.mu.Lock()
-	c.listeners[masterAddress] = bufconn.Listen(4 << 20)
-	c.mu.Unlock()
 	c.startMaster()
 	time.Sleep(5 * time.Second)
 }
 
-func (c *cluster) listener(address string) *bufconn.Listener {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return c.listeners[address]
-}
-
-type server interface {
-	Serve(net.Listener) error
-	Close() error
-}
-
-func (c *cluster) serve(s server, address string) (stop func()) {
-	done, listener := make(chan error), c.listener(address)
-	go func() { done <- s.Serve(listener) }()
-	return func() {
-		must(c.t, s.Close())
-		must(c.t, <-done)
-	}
-}
-
 func (c *cluster) dial(ctx context.Context, address string) (net.Conn, error) {
-	conn, err := c.listener(address).DialContext(ctx)
-	if err != nil || address == masterAddress {
+	conn, err := c.Dial(ctx, address)
+	if err != nil || address == memcluster.MasterAddress {
 		return conn, err
 	}
 	return &frameCounter{Conn: conn, c: c}, nil
@@ -145,9 +105,9 @@ func (c *cluster) mount(change ...func(*client.Options)) *client.Client {
 	for _, fn := range change {
 		fn(&opts)
 	}
-	mounted, err := client.Dial(c.t.Context(), masterAddress, opts)
-	must(c.t, err)
-	c.t.Cleanup(func() { must(c.t, mounted.Close()) })
+	mounted, err := client.Dial(c.t.Context(), memcluster.MasterAddress, opts)
+	expect.NoError(c.t, err)
+	c.t.Cleanup(func() { expect.NoError(c.t, mounted.Close()) })
 	return mounted
 }
 

@@ -9,6 +9,8 @@ import (
 
 	"github.com/distrifs/distrifs/client"
 	"github.com/distrifs/distrifs/proto"
+	"github.com/distrifs/distrifs/test/internal/expect"
+	"github.com/distrifs/distrifs/test/internal/memcluster"
 )
 
 // changeMemory is how long a client remembers that another one changed a file that it had open.
@@ -25,7 +27,7 @@ func openShared(t *testing.T, c *client.Client, name string, flags int, want boo
 
 func wantShared(t *testing.T, c *client.Client, name string, flags int, want bool) {
 	t.Helper()
-	must(t, openShared(t, c, name, flags, want).Close())
+	expect.NoError(t, openShared(t, c, name, flags, want).Close())
 }
 
 // withWriter runs a test for each way in which client a can come to write /d/f.
@@ -60,14 +62,14 @@ func TestWriteSharedWhileAnotherClientWrites(t *testing.T) {
 		wantShared(t, b, "/d/f", os.O_RDONLY, true) // under the lease
 		wantShared(t, b, "/d/f", os.O_WRONLY, true)
 		dir, err := b.Stat(t.Context(), "/d")
-		must(t, err)
+		expect.NoError(t, err)
 		f, err := b.CreateInode(t.Context(), root, dir.Inode, "f", 0o644, uint32(os.O_RDONLY))
-		must(t, err)
-		if must(t, f.Close()); !f.WriteShared() {
+		expect.NoError(t, err)
+		if expect.NoError(t, f.Close()); !f.WriteShared() {
 			t.Error("a create that finds the file is not write-shared")
 		}
 
-		must(t, w.Close())
+		expect.NoError(t, w.Close())
 		synctest.Wait() // no time passes, so the Release has not been sent
 		wantShared(t, b, "/d/f", os.O_RDONLY, false)
 		c.costs("an open after the writer has closed", counts{}, func() { wantShared(t, b, "/d/f", os.O_RDONLY, false) })
@@ -77,9 +79,9 @@ func TestWriteSharedWhileAnotherClientWrites(t *testing.T) {
 func TestWriteSharedAfterAListing(t *testing.T) {
 	withWriter(t, func(t *testing.T, c *cluster, a, b *client.Client, w *client.File) {
 		_, err := c.mount().Stat(t.Context(), "/d/f") // so that the listing can lease the file
-		must(t, err)
+		expect.NoError(t, err)
 		_, err = b.List(t.Context(), "/d")
-		must(t, err)
+		expect.NoError(t, err)
 		c.costs("an open of a listed file", counts{"Open": 1}, func() { wantShared(t, b, "/d/f", os.O_RDONLY, true) })
 		wantShared(t, b, "/d/0", os.O_RDONLY, false)
 	})
@@ -96,7 +98,7 @@ func TestWriteSharedSurvivesARestart(t *testing.T) {
 func TestNotWriteSharedAfterTheWriterHasClosed(t *testing.T) {
 	for _, flags := range []int{os.O_RDONLY, os.O_RDWR} {
 		withWriter(t, func(t *testing.T, c *cluster, a, b *client.Client, w *client.File) {
-			must(t, w.Close())
+			expect.NoError(t, w.Close())
 			synctest.Wait()
 			wantShared(t, b, "/d/f", flags, false)
 			settle()
@@ -109,13 +111,13 @@ func TestWriteSharedEndsWithTheLastWritableDescriptor(t *testing.T) {
 	withWriter(t, func(t *testing.T, c *cluster, a, b *client.Client, w *client.File) {
 		open(t, a, "/d/f", os.O_RDONLY) // keeps the Release from being sent
 		second := open(t, a, "/d/f", os.O_WRONLY)
-		must(t, w.Close())
+		expect.NoError(t, w.Close())
 		if w.Close() == nil {
 			t.Error("a second Close succeeded")
 		}
 		settle()
 		wantShared(t, b, "/d/f", os.O_RDONLY, true)
-		must(t, second.Close())
+		expect.NoError(t, second.Close())
 		settle()
 		wantShared(t, b, "/d/f", os.O_RDONLY, false)
 		wantShared(t, b, "/d/f", os.O_WRONLY, true) // a still reads
@@ -125,11 +127,11 @@ func TestWriteSharedEndsWithTheLastWritableDescriptor(t *testing.T) {
 func TestWriteSharedEndsWithTheWritersSession(t *testing.T) {
 	run(t, func(t *testing.T, c *cluster) {
 		b := c.mount()
-		a, err := client.Dial(t.Context(), masterAddress, c.options())
-		must(t, err)
+		a, err := client.Dial(t.Context(), memcluster.MasterAddress, c.options())
+		expect.NoError(t, err)
 		open(t, a, "/f", os.O_RDWR|os.O_CREATE)
 		wantShared(t, b, "/f", os.O_RDONLY, true)
-		must(t, a.Close())
+		expect.NoError(t, a.Close())
 		wantShared(t, b, "/f", os.O_RDWR, false)
 	})
 }
@@ -146,7 +148,7 @@ func TestOneClientIsNeverWriteShared(t *testing.T) {
 		check()
 		for _, name := range []string{"/d/f", "/"} { // the master recalls the client's own leases
 			_, err := a.SetPolicy(t.Context(), name, &proto.Policy{Replicas: 2, MinReplicas: 1}, false)
-			must(t, err)
+			expect.NoError(t, err)
 			check()
 		}
 		c.restartMaster()
@@ -177,7 +179,7 @@ func TestWriteSharedAfterAChangeWhileOpen(t *testing.T) {
 		for _, name := range []string{"/open", "/closed"} {
 			writeFile(t, a, name, noise(0, small))
 			if f := openShared(t, b, name, os.O_RDONLY, false); name == "/closed" {
-				must(t, f.Close())
+				expect.NoError(t, f.Close())
 			}
 			writeFile(t, a, name, noise(1, small))
 		}
@@ -196,12 +198,12 @@ func TestOwnOrphanIsNotWriteShared(t *testing.T) {
 		writeFile(t, a, "/f", noise(0, small))
 		settle()
 		held := open(t, a, "/f", os.O_RDONLY)
-		must(t, a.Remove(t.Context(), "/f"))
+		expect.NoError(t, a.Remove(t.Context(), "/f"))
 		for range 10 {
 			time.Sleep(changeMemory / 2)
 			f, err := a.OpenInode(t.Context(), root, held.Inode(), uint32(os.O_RDONLY))
-			must(t, err)
-			if must(t, f.Close()); f.WriteShared() {
+			expect.NoError(t, err)
+			if expect.NoError(t, f.Close()); f.WriteShared() {
 				t.Fatal("the orphan is write-shared")
 			}
 		}

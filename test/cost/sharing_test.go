@@ -14,6 +14,7 @@ import (
 
 	"github.com/distrifs/distrifs/client"
 	"github.com/distrifs/distrifs/proto"
+	"github.com/distrifs/distrifs/test/internal/expect"
 )
 
 // These tests count the round trips of clients that share: an RPC, a recall, a write-back message
@@ -31,7 +32,7 @@ func (c *cluster) mounts(n int) (list []*client.Client) {
 func mkdir(t *testing.T, c *client.Client, parent proto.InodeID, name string) proto.InodeID {
 	t.Helper()
 	attr, err := c.Mkdir(t.Context(), root, parent, name, 0o755)
-	must(t, err)
+	expect.NoError(t, err)
 	return attr.Inode
 }
 
@@ -42,20 +43,20 @@ func put(t *testing.T, c *client.Client, dir proto.InodeID, name string) {
 		t.Fatalf("look up %s: %v", name, err)
 	}
 	f, err := c.CreateInode(t.Context(), root, dir, name, 0o644, uint32(os.O_WRONLY))
-	must(t, err)
+	expect.NoError(t, err)
 	write(t, f, noise(len(name), small), 0)
-	must(t, f.Close())
+	expect.NoError(t, f.Close())
 }
 
 // get reads what put has written under a name of this length.
 func get(t *testing.T, c *client.Client, dir proto.InodeID, name string) {
 	t.Helper()
 	attr, err := c.Find(t.Context(), root, dir, name)
-	must(t, err)
+	expect.NoError(t, err)
 	f, err := c.OpenInode(t.Context(), root, attr.Inode, uint32(os.O_RDONLY))
-	must(t, err)
+	expect.NoError(t, err)
 	wantBytes(t, f, noise(len(name), small), 0)
-	must(t, f.Close())
+	expect.NoError(t, f.Close())
 }
 
 // plusSmallWrites adds the frames of n small files to a limit.
@@ -109,13 +110,13 @@ func TestCostOfHandingAFileOver(t *testing.T) {
 			from, to := fmt.Sprint("t", round), fmt.Sprint("f", round)
 			put(t, a, dir, from)
 			_, err := a.Find(ctx, root, dir, from)
-			must(t, err)
+			expect.NoError(t, err)
 			_, err = a.Rename(ctx, root, dir, from, dir, to, 0)
-			must(t, err)
+			expect.NoError(t, err)
 			get(t, b, dir, to)
 			_, err = b.Find(ctx, root, dir, to)
-			must(t, err)
-			must(t, b.Unlink(ctx, root, dir, to))
+			expect.NoError(t, err)
+			expect.NoError(t, b.Unlink(ctx, root, dir, to))
 		})
 	})
 }
@@ -132,7 +133,7 @@ func TestCostOfHandingADirectoryOver(t *testing.T) {
 			dir := mkdir(t, a, jobs, fmt.Sprint(round))
 			put(t, a, dir, "in")
 			_, err := b.Find(t.Context(), root, jobs, fmt.Sprint(round))
-			must(t, err)
+			expect.NoError(t, err)
 			get(t, b, dir, "in")
 			put(t, b, dir, "out")
 			get(t, a, dir, "out")
@@ -147,14 +148,14 @@ func TestCostOfClaimingAJob(t *testing.T) {
 		own, jobs := mkdir(t, a, proto.RootInode, "own"), mkdir(t, a, proto.RootInode, "jobs")
 		rename := func(by *client.Client, dir proto.InodeID, from, to string) {
 			_, err := by.Find(ctx, root, dir, from)
-			must(t, err)
+			expect.NoError(t, err)
 			_, err = by.Find(ctx, root, proto.RootInode, "jobs")
-			must(t, err)
+			expect.NoError(t, err)
 			if _, err := by.Find(ctx, root, jobs, to); proto.KindOf(err) != proto.NotFound {
 				t.Fatalf("look up %s: %v", to, err)
 			}
 			_, err = by.Rename(ctx, root, dir, from, jobs, to, 0)
-			must(t, err)
+			expect.NoError(t, err)
 		}
 		limit := counts{
 			"Lookup": 3 * rounds, "Rename": 2 * rounds, messages: rounds, operations: 2 * rounds,
@@ -182,11 +183,11 @@ func TestCostOfTakingTurnsOnAFile(t *testing.T) {
 		c.inSteadyState("open, lock, read, write and close", limit.plusSmallWrites(rounds), func(round int) {
 			f := open(t, mounts[round%2], "/d/f", os.O_RDWR)
 			_, err := f.SetLock(t.Context(), client.Lock{Owner: 1, Mode: client.LockExclusive, End: client.LockEnd}, true)
-			must(t, err)
+			expect.NoError(t, err)
 			wantBytes(t, f, noise(round, small), 0)
 			write(t, f, noise(round+1, small), 0)
-			must(t, f.Unlock(t.Context(), 1, false))
-			must(t, f.Close())
+			expect.NoError(t, f.Unlock(t.Context(), 1, false))
+			expect.NoError(t, f.Close())
 		})
 	})
 }
@@ -201,15 +202,15 @@ func TestCostOfTakingTurnsOnAnOpenFile(t *testing.T) {
 		c.inSteadyState("lock, read, write and unlock", limit.plusSmallWrites(rounds), func(round int) {
 			f := files[round%2]
 			_, err := f.SetLock(ctx, lock, true)
-			must(t, err)
+			expect.NoError(t, err)
 			wantBytes(t, f, noise(round, small), 0)
 			write(t, f, noise(round+1, small), 0)
-			must(t, f.Unlock(ctx, 1, false))
+			expect.NoError(t, f.Unlock(ctx, 1, false))
 		})
 
 		// A lock that came with the lease keeps out those who ask for the lease in any way.
 		_, err := files[0].SetLock(ctx, lock, false)
-		must(t, err)
+		expect.NoError(t, err)
 		for _, f := range []*client.File{files[1], open(t, mounts[1], "/f", os.O_RDWR), open(t, mounts[0], "/f", os.O_RDWR)} {
 			lock.Owner++
 			if _, err := f.SetLock(ctx, lock, false); proto.KindOf(err) != proto.Conflict {
@@ -227,11 +228,11 @@ func TestCostOfWritingOwnChunks(t *testing.T) {
 			var open []*client.File
 			for _, m := range c.mounts(n) {
 				f, err := m.OpenFile(t.Context(), "/f", os.O_RDWR|os.O_CREATE, 0o644)
-				must(t, err)
+				expect.NoError(t, err)
 				open = append(open, f)
 			}
 			if stride > small { // a gap beyond the end needs the exclusive lease
-				must(t, open[0].Truncate(t.Context(), int64(n)*chunkSize))
+				expect.NoError(t, open[0].Truncate(t.Context(), int64(n)*chunkSize))
 			}
 			limit := counts{recalls: 0}.plusSmallWrites(n * rounds)
 			c.inSteadyState(fmt.Sprint(n, " writers"), limit, func(round int) {
@@ -270,8 +271,8 @@ func TestCostOfReadingAFileThatChanges(t *testing.T) {
 		c.inSteadyState("after an append", limit, func(round int) { change(round, len(content)) })
 		c.inSteadyState("after an overwrite", limit, func(round int) { change(round, round*cell) })
 
-		must(t, w.Truncate(t.Context(), small)) // no commit accounts for this
-		must(t, w.Truncate(t.Context(), size))
+		expect.NoError(t, w.Truncate(t.Context(), small)) // no commit accounts for this
+		expect.NoError(t, w.Truncate(t.Context(), size))
 		wantBytes(t, r, append(content[:small:small], make([]byte, size-small)...), 0)
 	})
 }
@@ -286,7 +287,7 @@ func TestCostOfAStrictDirectWrite(t *testing.T) {
 			before := c.spent[writes]
 			c.mu.Unlock()
 			write(t, f, noise(round, small), round*small)
-			must(t, f.FlushData(t.Context()))
+			expect.NoError(t, f.FlushData(t.Context()))
 			c.mu.Lock()
 			defer c.mu.Unlock()
 			if sent := c.spent[writes] - before; sent != replicas {
@@ -306,14 +307,14 @@ func TestSyncCoversAnotherClientsChunk(t *testing.T) {
 			for round := range 3 {
 				write(t, other, noise(round, small), chunkSize)
 				write(t, own, noise(round, small), 0)
-				must(t, own.Sync(t.Context()))
+				expect.NoError(t, own.Sync(t.Context()))
 			}
-			must(t, other.Close())
+			expect.NoError(t, other.Close())
 			settle()
 			if c.take(); dirty {
 				write(t, own, noise(9, small), 0)
 			}
-			must(t, own.Sync(t.Context()))
+			expect.NoError(t, own.Sync(t.Context()))
 			if got := c.take()[syncs]; got < 2*replicas {
 				t.Errorf("dirty %v: %d replicas of two chunks were synced", dirty, got)
 			}
@@ -339,6 +340,6 @@ func TestRetransmittedMkdirHidesNoEntry(t *testing.T) {
 		})
 		mkdir(t, a, proto.RootInode, "d")
 		_, err := a.Stat(t.Context(), "/d/x")
-		must(t, err)
+		expect.NoError(t, err)
 	})
 }
