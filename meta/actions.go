@@ -18,12 +18,12 @@ import (
 	"github.com/distrifs/distrifs/proto/pb"
 )
 
-// action is an operator's request in words.
+// action is an operator's request in words. It has no verb if the call changes nothing, or has an
+// event of its own.
 type action struct{ verb, past, object string }
 
 // recordAction makes an event of an audited call, also in an open cluster.
-func (m *Master) recordAction(ctx context.Context, method string, req, reply any, err error) {
-	a := m.describe(ctx, method, req, reply)
+func (m *Master) recordAction(ctx context.Context, a action, err error) {
 	if a.verb == "" {
 		return
 	}
@@ -38,69 +38,49 @@ func (m *Master) recordAction(ctx context.Context, method string, req, reply any
 	m.events.Action(auth.RedactTokens(fmt.Sprintf("%s %s %s", who, verb, a.object)), err)
 }
 
-// describe returns no verb for a call that changes nothing, or that has an event of its own.
-func (m *Master) describe(ctx context.Context, method string, req, reply any) action {
-	switch req := req.(type) {
-	case *pb.JoinMasterRequest:
-		return action{}
-	case *pb.FsckRequest:
-		if req.Resolve != 0 {
-			return action{"start", "started", fmt.Sprintf("fsck --resolve %016x --keep %d", req.Resolve, req.Keep)}
-		}
-		if !req.Repair {
-			return action{}
-		}
-		return action{"start", "started", "fsck --repair"}
-	case *pb.VolumeRequest:
-		return action{"create", "created", fmt.Sprintf("the volume %.300s", clusterPath(ctx, req))}
-	case *pb.SetQuotaRequest:
-		return action{"change", "changed", fmt.Sprintf("the quota of %.300s (%s)", clusterPath(ctx, req), diagnosis.QuotaSubject(&pb.Account{Scope: req.Scope, Id: req.Id}))}
-	case *pb.SetTrashRequest:
-		return action{"change", "changed", fmt.Sprintf("the trash of %.300s", clusterPath(ctx, req))}
-	case *pb.SetPolicyRequest:
-		return describePolicy(ctx, req, reply)
-	case *pb.CreateSnapshotRequest:
-		if created, _ := reply.(*pb.CreateSnapshotReply); created != nil && created.Snapshot == nil {
-			return action{} // the request will be repeated
-		}
-		return action{"take", "took", fmt.Sprintf("the snapshot %.300q of %.300s", req.Name, clusterPath(ctx, req))}
-	case *pb.DeleteSnapshotRequest:
-		return action{"delete", "deleted", fmt.Sprintf("snapshot %d of %.300s", req.Id, clusterPath(ctx, req))}
-	case *pb.LockVolumeRequest:
-		return action{"lock", "locked", fmt.Sprintf("the volume %.300s", clusterPath(ctx, req))}
-	case *pb.UnlockVolumeRequest:
-		return action{"unlock", "unlocked", fmt.Sprint("volume ", req.Volume)}
-	case *pb.SetMirrorRequest:
-		role := strings.ToLower(req.Mirror.GetRole().String())
-		return action{"set", "set", fmt.Sprintf("the role of %.300s in the mirror with %.300q to %s", clusterPath(ctx, req), req.Mirror.GetPeer(), role)}
-	case *pb.SetScheduleRequest:
-		return action{"change", "changed", fmt.Sprintf("the snapshot schedule of %.300s", clusterPath(ctx, req))}
-	case *pb.OperateRequest:
-		return m.describeOperation(req)
-	case *pb.EndSessionRequest:
-		return action{"end", "ended", fmt.Sprintf("session %v", proto.SessionID(req.Session))}
-	case *pb.WebLoginRequest:
-		return action{"get", "got", "a link to the web page"}
-	case *pb.BackupRequest:
-		return action{"start", "started", "a backup"}
-	case *pb.WriteOffRequest:
-		return action{"write off", "wrote off", m.chunkserverNames(req.Nodes...)}
-	case *pb.PurgeQuarantineRequest:
-		return action{"purge", "purged", "the quarantine of " + m.chunkserverNames(req.Node)}
-	case *pb.RemoveMasterRequest:
-		return action{"remove", "removed", "the master " + req.Address}
-	case *pb.TransferLeaderRequest:
-		return action{"transfer", "transferred", "the leadership to " + req.Address}
-	case *pb.CreateTokenRequest:
-		return describeToken(req, reply)
-	case *pb.RevokeRequest:
-		if method == pb.Security_RevokeToken_FullMethodName {
-			return action{"revoke", "revoked", "the join token " + req.Name}
-		}
-		return action{"revoke", "revoked", "the identity " + req.Name}
-	}
-	object := path.Base(method)
-	req.(protobuf.Message).ProtoReflect().Range(func(field protoreflect.FieldDescriptor, value protoreflect.Value) bool {
+// auditedCall is a call that has ended, or the first message of a stream, which has no reply.
+type auditedCall struct {
+	ctx        context.Context
+	master     *Master
+	method     string
+	req, reply any
+}
+
+// auditRule puts a call into the audit log, and words its event.
+type auditRule func(auditedCall) action
+
+// notAudited leaves a call out of the audit log, unless it is refused.
+var notAudited auditRule
+
+func noEvent(auditedCall) action { return action{} }
+
+func always(verb, past, object string) auditRule {
+	return func(auditedCall) action { return action{verb, past, object} }
+}
+
+// onPath ends the object with the path of the request.
+func onPath(verb, past, object string) auditRule {
+	return func(c auditedCall) action { return action{verb, past, object + " " + c.path()} }
+}
+
+// naming ends the object with a field of the request.
+func naming[Q, V any](verb, past, object string, field func(*Q) V) auditRule {
+	return func(c auditedCall) action { return action{verb, past, fmt.Sprintf("%s %v", object, field(c.req.(*Q)))} }
+}
+
+// from gives describe the request with its own type.
+func from[Q any](describe func(auditedCall, *Q) action) auditRule {
+	return func(c auditedCall) action { return describe(c, c.req.(*Q)) }
+}
+
+func (c auditedCall) path() string {
+	return fmt.Sprintf("%.300s", clusterPath(c.ctx, c.req.(pathRequest)))
+}
+
+// byFields names the method and the plain fields of the request.
+func byFields(c auditedCall) action {
+	object := path.Base(c.method)
+	c.req.(protobuf.Message).ProtoReflect().Range(func(field protoreflect.FieldDescriptor, value protoreflect.Value) bool {
 		if kind := field.Kind(); kind != protoreflect.BytesKind && kind != protoreflect.MessageKind && !field.IsList() { // secrets are bytes
 			object += fmt.Sprintf(", %s %v", field.Name(), value)
 		}
@@ -109,20 +89,63 @@ func (m *Master) describe(ctx context.Context, method string, req, reply any) ac
 	return action{"call", "called", object}
 }
 
-func describePolicy(ctx context.Context, req *pb.SetPolicyRequest, reply any) action {
-	object := fmt.Sprintf("the policy of %.300s", clusterPath(ctx, req))
+func describeFsck(_ auditedCall, req *pb.FsckRequest) action {
+	switch {
+	case req.Resolve != 0:
+		return action{"start", "started", fmt.Sprintf("fsck --resolve %016x --keep %d", req.Resolve, req.Keep)}
+	case req.Repair:
+		return action{"start", "started", "fsck --repair"}
+	}
+	return action{}
+}
+
+func describeQuota(c auditedCall, req *pb.SetQuotaRequest) action {
+	account := diagnosis.QuotaSubject(&pb.Account{Scope: req.Scope, Id: req.Id})
+	return action{"change", "changed", fmt.Sprintf("the quota of %s (%s)", c.path(), account)}
+}
+
+func describeNewSnapshot(c auditedCall, req *pb.CreateSnapshotRequest) action {
+	if created, _ := c.reply.(*pb.CreateSnapshotReply); created != nil && created.Snapshot == nil {
+		return action{} // the request will be repeated
+	}
+	return action{"take", "took", fmt.Sprintf("the snapshot %.300q of %s", req.Name, c.path())}
+}
+
+func describeDeletedSnapshot(c auditedCall, req *pb.DeleteSnapshotRequest) action {
+	return action{"delete", "deleted", fmt.Sprintf("snapshot %d of %s", req.Id, c.path())}
+}
+
+func describeMirror(c auditedCall, req *pb.SetMirrorRequest) action {
+	role := strings.ToLower(req.Mirror.GetRole().String())
+	return action{"set", "set", fmt.Sprintf("the role of %s in the mirror with %.300q to %s", c.path(), req.Mirror.GetPeer(), role)}
+}
+
+func describeEndedSession(_ auditedCall, req *pb.EndSessionRequest) action {
+	return action{"end", "ended", fmt.Sprintf("session %v", proto.SessionID(req.Session))}
+}
+
+func describeWriteOff(c auditedCall, req *pb.WriteOffRequest) action {
+	return action{"write off", "wrote off", c.master.chunkserverNames(req.Nodes...)}
+}
+
+func describePurge(c auditedCall, req *pb.PurgeQuarantineRequest) action {
+	return action{"purge", "purged", "the quarantine of " + c.master.chunkserverNames(req.Node)}
+}
+
+func describePolicy(c auditedCall, req *pb.SetPolicyRequest) action {
+	object := "the policy of " + c.path()
 	if req.Recursive {
 		object += " and everything below it"
 	}
-	if set, _ := reply.(*pb.SetPolicyReply); set != nil {
+	if set, _ := c.reply.(*pb.SetPolicyReply); set != nil {
 		object += " to " + proto.PolicyOf(set.Policy).String()
 	}
 	return action{"set", "set", object}
 }
 
-func describeToken(req *pb.CreateTokenRequest, reply any) action {
+func describeToken(c auditedCall, req *pb.CreateTokenRequest) action {
 	object := "a join token"
-	if info, _ := reply.(*pb.TokenInfo); info != nil {
+	if info, _ := c.reply.(*pb.TokenInfo); info != nil {
 		object = "the join token " + info.Id
 	}
 	if object += " for the role " + req.Role; req.Name != "" {
@@ -134,8 +157,8 @@ func describeToken(req *pb.CreateTokenRequest, reply any) action {
 	return action{"create", "created", object}
 }
 
-func (m *Master) describeOperation(req *pb.OperateRequest) action {
-	a, node := action{"end", "ended", "rebalancing"}, m.chunkserverNames(req.Node)
+func describeOperation(c auditedCall, req *pb.OperateRequest) action {
+	a, node := action{"end", "ended", "rebalancing"}, c.master.chunkserverNames(req.Node)
 	if req.On {
 		a.verb, a.past = "start", "started"
 	}

@@ -16,7 +16,7 @@ import (
 	"github.com/distrifs/distrifs/proto/pb"
 )
 
-// authorize checks a call against the rules, and puts its caller into the context for the checks
+// authorize checks a call against its row, and puts its caller into the context for the checks
 // of exports. It judges the peer anew, so nothing depends on how soon its connection is closed.
 func (m *Master) authorize(ctx context.Context, method string) (context.Context, error) {
 	entry, policy := entryOf(ctx), m.security.Policy()
@@ -28,7 +28,7 @@ func (m *Master) authorize(ctx context.Context, method string) (context.Context,
 		err = auth.ErrNoCredentials
 	}
 	if err == nil {
-		err = rules[method].allows(entry.Peer, policy.Phase())
+		err = rpcs[method].allows(entry.Peer, policy.Phase())
 	}
 	if err != nil && policy.State != nil {
 		m.audit.Refused(entry.Who(), method, err)
@@ -56,17 +56,17 @@ func (m *Master) authorizeUnary(ctx context.Context, req any, info *grpc.UnarySe
 	if registered, ok := reply.(*pb.RegisterDataNodeReply); ok && err == nil && entryOf(ctx).Peer != nil {
 		registered.Security = m.security.Policy().Node
 	}
-	if rules[info.FullMethod].audited {
-		m.auditCall(ctx, info.FullMethod, req, reply, err)
-	}
+	m.auditCall(ctx, info.FullMethod, req, reply, err)
 	return reply, err
 }
 
+// auditCall records a call whose row asks for that. A call that is unavailable will be repeated.
 func (m *Master) auditCall(ctx context.Context, method string, req, reply any, err error) {
-	if proto.KindOf(err) == proto.Unavailable { // the caller repeats it
+	describe := rpcs[method].audit
+	if describe == nil || proto.KindOf(err) == proto.Unavailable {
 		return
 	}
-	if m.recordAction(ctx, method, req, reply, err); m.security.Policy().State == nil {
+	if m.recordAction(ctx, describe(auditedCall{ctx, m, method, req, reply}), err); m.security.Policy().State == nil {
 		return
 	}
 	details := []any{"request", withoutBytes(req.(protobuf.Message))}
@@ -133,9 +133,7 @@ func (s *authorizedStream) RecvMsg(message any) error {
 			return proto.E(proto.NotSupported, "open session", "", "this cluster is being secured, which needs a newer client")
 		}
 	}
-	if rules[s.method].audited {
-		s.master.auditCall(s.ctx, s.method, message, nil, nil)
-	}
+	s.master.auditCall(s.ctx, s.method, message, nil, nil)
 	return nil
 }
 

@@ -117,11 +117,7 @@ func (e *exported) as(identity uint64, export *pb.Export) *cluster {
 			return proto.ToStatus(handle(srv, callerStream{stream, who}))
 		}))
 	pb.RegisterMasterServer(server, e.master)
-	pb.RegisterPoliciesServer(server, policyServer{master: e.master})
-	pb.RegisterTrashServer(server, trashServer{master: e.master})
-	pb.RegisterTreesServer(server, treeServer{master: e.master})
-	pb.RegisterFlagsServer(server, flagServer{master: e.master})
-	pb.RegisterRecoveryServer(server, recoveryServer{master: e.master})
+	registerRows(server, e.master, server.GetServiceInfo())
 	listener := bufconn.Listen(1 << 20)
 	go server.Serve(listener)
 	conn := must[*grpc.ClientConn](e.t)(grpc.NewClient("passthrough:///master", grpc.WithTransportCredentials(insecure.NewCredentials()),

@@ -2,7 +2,6 @@ package meta
 
 import (
 	"context"
-	"fmt"
 	"path"
 
 	"github.com/distrifs/distrifs/meta/internal/access"
@@ -24,11 +23,6 @@ func clusterPath(ctx context.Context, req pathRequest) string {
 		return below
 	}
 	return path.Join(export, below)
-}
-
-// pathSubject names a request's path in errors.
-func pathSubject(ctx context.Context, req pathRequest) string {
-	return fmt.Sprintf("%.300q", clusterPath(ctx, req))
 }
 
 // mayManage refuses a caller that may not change the settings of volumes, and a cluster whose

@@ -14,7 +14,7 @@ import (
 // A client that predates the write fence cannot send its number, so chunkservers refuse all its
 // writes once there has been a snapshot. It is made read-only, so that it fails early and clearly,
 // instead of truncating a file that it then cannot write.
-func (t *term) confine(ctx context.Context, req any) (_ context.Context, who *access.Caller, err error) {
+func (t *term) confine(ctx context.Context, req any, rule access.Rule) (_ context.Context, who *access.Caller, err error) {
 	who = access.From(ctx)
 	old := t.fence.Limits() != nil && t.sessions.Predates(sessionOf(req), proto.FeatureLevel10)
 	if old {
@@ -22,7 +22,7 @@ func (t *term) confine(ctx context.Context, req any) (_ context.Context, who *ac
 		who = access.From(ctx)
 	}
 	if who.Restricted() {
-		t.store.Read(func(st *state.State) { err = who.Confine(st, req) })
+		t.store.Read(func(st *state.State) { err = who.Confine(st, req, rule) })
 	}
 	if old && proto.KindOf(err) == proto.ReadOnly {
 		err = proto.E(proto.ReadOnly, "change", "a file", fmt.Sprintf("this cluster uses snapshots, so only clients of feature level %d can write; upgrade this one", proto.FeatureLevel10))

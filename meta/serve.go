@@ -3,6 +3,7 @@ package meta
 import (
 	"context"
 
+	"github.com/distrifs/distrifs/meta/internal/access"
 	"github.com/distrifs/distrifs/meta/internal/wire"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
@@ -27,10 +28,63 @@ func inTerm(m *Master, handle func(*term) error) error {
 	return m.notServing()
 }
 
-// unary runs a handler once the term may serve: it waits for the verdict on the master's directory
+// unaryCall is the part of a row that serves a unary RPC in the current term. Its functions take
+// the request and reply types of that RPC.
+type unaryCall struct {
+	newRequest func() any
+	subject    func(ctx context.Context, req any) string
+	handle     func(t *term, ctx context.Context, req any, subject string) (reply any, err error)
+	confine    access.Rule
+	chunks     func(i access.Issuer, req, reply any)
+}
+
+// termCall describes an RPC by its handler, the chunk locations in its reply, and the way in which
+// its request is confined to an export.
+func termCall[Q, R any](handle func(*term, context.Context, *Q) (*R, error),
+	chunks func(access.Issuer, *Q, *R), confine func(scope, *Q) use) *unaryCall {
+	return &unaryCall{
+		newRequest: func() any { return new(Q) },
+		subject:    noSubject[any],
+		handle:     func(t *term, ctx context.Context, req any, _ string) (any, error) { return handle(t, ctx, req.(*Q)) },
+		confine:    func(s scope, req any) use { return confine(s, req.(*Q)) },
+		chunks:     func(i access.Issuer, req, reply any) { chunks(i, req.(*Q), reply.(*R)) },
+	}
+}
+
+// clientRequest is a message that identifies its caller.
+type clientRequest interface{ GetCaller() *pb.Caller }
+
+// clientCall describes an RPC whose handler runs inside a request. It also takes what the caller
+// must have, and the operation and subject that errors name.
+func clientCall[Q, R any](handle func(*term, context.Context, *request, *Q) (*R, error),
+	kind requestKind, op string, subject func(context.Context, *Q) string,
+	chunks func(access.Issuer, *Q, *R), confine func(scope, *Q) use) *unaryCall {
+	c := termCall(nil, chunks, confine)
+	c.subject = func(ctx context.Context, req any) string { return subject(ctx, req.(*Q)) }
+	c.handle = func(t *term, ctx context.Context, req any, subject string) (any, error) {
+		r, err := beginRequest(ctx, t.sessions, t.leases, kind, req.(clientRequest).GetCaller(), op, subject)
+		if err != nil {
+			return nil, err
+		}
+		defer r.end()
+		reply, err := handle(t, ctx, r, req.(*Q))
+		return covered(t.footprints, r, reply, err)
+	}
+	return c
+}
+
+// invoke serves a call by the row of its method.
+func invoke[R any](ctx context.Context, m *Master, method string, req any) (*R, error) {
+	result, err := rpcs[method].call.serve(ctx, m, req)
+	reply, _ := result.(*R)
+	return reply, err
+}
+
+// serve runs the handler once the term may serve: it waits for the verdict on the master's directory
 // and refuses the call if that is stale, or if a restore is pending. It confines the request
 // to the caller's export and adds chunk tokens to the reply.
-func unary[Q, R any](ctx context.Context, m *Master, req Q, handle func(*term, context.Context, Q) (*R, error)) (reply *R, err error) {
+func (c *unaryCall) serve(ctx context.Context, m *Master, req any) (reply any, err error) {
+	subject := c.subject(ctx, req) // before confinement rewrites the request
 	err = inTerm(m, func(t *term) error {
 		if err := t.freshness.Await(ctx); err != nil {
 			// A client that this term has welcomed cannot continue with another directory, so
@@ -41,7 +95,7 @@ func unary[Q, R any](ctx context.Context, m *Master, req Q, handle func(*term, c
 			return err
 		}
 		refusal := proto.Unavailable // programs wait, as for a master that is down
-		_, byOperator := any(req).(*pb.OperateRequest)
+		_, byOperator := req.(*pb.OperateRequest)
 		if byOperator {
 			refusal = proto.Busy
 		}
@@ -52,18 +106,20 @@ func unary[Q, R any](ctx context.Context, m *Master, req Q, handle func(*term, c
 			return err
 		}
 		defer t.countRequest(ctx, req, m.cfg.Now())
-		ctx, who, err := t.confine(ctx, req)
+		ctx, who, err := t.confine(ctx, req, c.confine)
 		if err != nil {
 			return err
 		}
-		if reply, err = handle(t, ctx, req); err != nil {
+		if reply, err = c.handle(t, ctx, req, subject); err != nil {
 			return err
 		}
-		t.protectLocked(req, reply)
-		who.AddTokens(t.store, t.sessionService.cluster.Cluster, req, reply)
+		c.chunks(access.Issuer{
+			Caller: who, Store: t.store, Cluster: t.sessionService.cluster.Cluster, Session: sessionOf(req),
+			CheckLocks: t.fence.Limits() != nil, // otherwise nothing has ever been locked
+		}, req, reply)
 		// A request may outlive its session, and its reply may then carry the very chunk version
 		// that was meant to fence the session.
-		switch any(reply).(type) {
+		switch reply.(type) {
 		case *pb.ChunkLocation, *pb.ChunkLocations:
 			if id := sessionOf(req); id != 0 && !t.sessions.IsLive(id) {
 				reply = nil
@@ -73,23 +129,6 @@ func unary[Q, R any](ctx context.Context, m *Master, req Q, handle func(*term, c
 		return nil
 	})
 	return reply, err
-}
-
-// clientRequest is a message that identifies its caller.
-type clientRequest interface{ GetCaller() *pb.Caller }
-
-// serve is unary for a client's request, which it begins before the handler and ends after it.
-func serve[Q clientRequest, R any](ctx context.Context, m *Master, req Q, kind requestKind, op, subject string,
-	handle func(*term, context.Context, *request, Q) (*R, error)) (*R, error) {
-	return unary(ctx, m, req, func(t *term, ctx context.Context, req Q) (*R, error) {
-		r, err := beginRequest(ctx, t.sessions, t.leases, kind, req.GetCaller(), op, subject)
-		if err != nil {
-			return nil, err
-		}
-		defer r.end()
-		reply, err := handle(t, ctx, r, req)
-		return covered(t.footprints, r, reply, err)
-	})
 }
 
 // sessionOf returns the session that a request names, or 0.

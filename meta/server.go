@@ -3,6 +3,7 @@ package meta
 import (
 	"context"
 	"slices"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -41,26 +42,14 @@ func newServer(m *Master, d door, peers pb.PeersServer) *grpc.Server {
 	)...)
 	calls := callstream.NewServer(callstream.Config{
 		Intercept: intercept,
-		Carries:   func(method string) bool { return slices.Equal(rules[method].roles, fileRoles) },
+		Carries:   func(method string) bool { return slices.Equal(rpcs[method].roles, fileRoles) },
 		Running:   func(ctx context.Context) *atomic.Int32 { return &connOf(ctx).carried },
 		Stopping:  m.tasks.Done(),
 	})
 	server := registrars{direct, calls}
 	pb.RegisterCallsServer(server, calls)
 	pb.RegisterMasterServer(server, m)
-	pb.RegisterRecoveryServer(server, recoveryServer{master: m})
 	pb.RegisterBackupsServer(server, backupServer{master: m})
-	pb.RegisterPoliciesServer(server, policyServer{master: m})
-	pb.RegisterVolumesServer(server, volumeServer{master: m})
-	pb.RegisterCreditServer(server, creditServer{master: m})
-	pb.RegisterSnapshotAdminServer(server, snapshotAdminServer{master: m})
-	pb.RegisterSnapshotDiffServer(server, snapshotDiffServer{master: m})
-	pb.RegisterSnapshotAccessServer(server, snapshotAccessServer{master: m})
-	pb.RegisterRestoresServer(server, restoreServer{master: m})
-	pb.RegisterMirrorsServer(server, mirrorServer{master: m})
-	pb.RegisterTrashServer(server, trashServer{master: m})
-	pb.RegisterTreesServer(server, treeServer{master: m})
-	pb.RegisterFlagsServer(server, flagServer{master: m})
 	pb.RegisterDataNodesServer(server, m)
 	pb.RegisterMastersServer(server, mastersServer{master: m})
 	pb.RegisterMonitorServer(server, monitorServer{master: m})
@@ -68,7 +57,35 @@ func newServer(m *Master, d door, peers pb.PeersServer) *grpc.Server {
 	pb.RegisterSecurityServer(server, securityServer{master: m})
 	pb.RegisterHandoverServer(server, handoverServer{master: m})
 	pb.RegisterPeersServer(server, peers)
+	registerRows(server, m, direct.GetServiceInfo())
 	return direct
+}
+
+// registerRows registers the services that have no hand-written server, from their rows.
+func registerRows(server grpc.ServiceRegistrar, m *Master, registered map[string]grpc.ServiceInfo) {
+	services := map[string][]grpc.MethodDesc{}
+	for method, row := range rpcs {
+		service, name, _ := strings.Cut(method[1:], "/")
+		if _, done := registered[service]; !done && row.call != ownServer {
+			services[service] = append(services[service], grpc.MethodDesc{MethodName: name, Handler: row.call.handler(m, method)})
+		}
+	}
+	for service, methods := range services {
+		server.RegisterService(&grpc.ServiceDesc{ServiceName: service, Methods: methods}, nil)
+	}
+}
+
+// handler adapts a call to a gRPC server that has an interceptor.
+func (c *unaryCall) handler(m *Master, method string) grpc.MethodHandler {
+	info := &grpc.UnaryServerInfo{Server: m, FullMethod: method}
+	serve := func(ctx context.Context, req any) (any, error) { return c.serve(ctx, m, req) }
+	return func(_ any, ctx context.Context, decode func(any) error, intercept grpc.UnaryServerInterceptor) (any, error) {
+		req := c.newRequest()
+		if err := decode(req); err != nil {
+			return nil, err
+		}
+		return intercept(ctx, req, info, serve)
+	}
 }
 
 // registrars registers each service with several servers.

@@ -3,33 +3,18 @@ package meta
 import (
 	"context"
 
-	"github.com/distrifs/distrifs/meta/internal/wire"
 	"github.com/distrifs/distrifs/meta/state"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
 
-// creditServer implements pb.CreditServer.
-type creditServer struct {
-	pb.UnimplementedCreditServer
-	master *Master
+func (t *term) borrowCredit(ctx context.Context, r *request, req *pb.BorrowRequest) (*pb.BorrowReply, error) {
+	return t.quotas.Borrow(ctx, &r.Call, req)
 }
 
-// Borrow lends a session a part of the quotas.
-func (s creditServer) Borrow(ctx context.Context, req *pb.BorrowRequest) (*pb.BorrowReply, error) {
-	return serve(ctx, s.master, req, inSession, "write to", wire.InodeName(req.Inode),
-		func(t *term, ctx context.Context, r *request, req *pb.BorrowRequest) (*pb.BorrowReply, error) {
-			return t.quotas.Borrow(ctx, &r.Call, req)
-		})
-}
-
-// Return takes back all credit of a session.
-func (s creditServer) Return(ctx context.Context, req *pb.ReturnCreditRequest) (*pb.ReturnCreditReply, error) {
-	return serve(ctx, s.master, req, inSession, "return credit", "",
-		func(t *term, _ context.Context, r *request, req *pb.ReturnCreditRequest) (*pb.ReturnCreditReply, error) {
-			t.quotas.Return(r.Session.ID, req.Recall)
-			return &pb.ReturnCreditReply{}, nil
-		})
+func (t *term) returnCredit(_ context.Context, r *request, req *pb.ReturnCreditRequest) (*pb.ReturnCreditReply, error) {
+	t.quotas.Return(r.Session.ID, req.Recall)
+	return &pb.ReturnCreditReply{}, nil
 }
 
 // admitCost holds room in the quotas for a command until the request ends. Only a request's first

@@ -5,22 +5,10 @@ import (
 
 	"github.com/distrifs/distrifs/internal/hostflags"
 	"github.com/distrifs/distrifs/internal/posix"
-	"github.com/distrifs/distrifs/meta/internal/wire"
 	"github.com/distrifs/distrifs/meta/state"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
-
-// flagServer implements pb.FlagsServer.
-type flagServer struct {
-	pb.UnimplementedFlagsServer
-	master *Master
-}
-
-// SetFlags replaces the flags of an inode, as chattr does.
-func (s flagServer) SetFlags(ctx context.Context, req *pb.SetFlagsRequest) (*pb.SetFlagsReply, error) {
-	return serve(ctx, s.master, req, anonymous, "set the flags of", wire.InodeName(req.Inode), (*term).setFlags)
-}
 
 // setFlags recalls every lease, so that all acknowledged writes come before the flags. Overwrites
 // bypass the master, so it then fences the chunks of an immutable file. Their new locations are not

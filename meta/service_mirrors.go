@@ -22,42 +22,6 @@ const maxLocated = 4096
 // maxWriters bounds the clients that a reply of GetMirrors names.
 const maxWriters = 3
 
-// mirrorServer implements pb.MirrorsServer.
-type mirrorServer struct {
-	pb.UnimplementedMirrorsServer
-	master *Master
-}
-
-// GetMirrors returns the records of a volume.
-func (s mirrorServer) GetMirrors(ctx context.Context, req *pb.GetMirrorsRequest) (*pb.GetMirrorsReply, error) {
-	return serve(ctx, s.master, req, anonymous, "mirror", pathSubject(ctx, req), (*term).getMirrors)
-}
-
-// SetMirror adds, replaces or removes a record.
-func (s mirrorServer) SetMirror(ctx context.Context, req *pb.SetMirrorRequest) (*pb.SetMirrorReply, error) {
-	return serve(ctx, s.master, req, inSession, "record the mirror of", pathSubject(ctx, req), (*term).setMirror)
-}
-
-// UpdateMirror replaces a record that keeps its role.
-func (s mirrorServer) UpdateMirror(ctx context.Context, req *pb.SetMirrorRequest) (*pb.SetMirrorReply, error) {
-	return serve(ctx, s.master, req, inSession, "record the mirror of", pathSubject(ctx, req), (*term).updateMirror)
-}
-
-// PinSnapshot keeps a snapshot for a session.
-func (s mirrorServer) PinSnapshot(ctx context.Context, req *pb.PinSnapshotRequest) (*pb.PinSnapshotReply, error) {
-	return serve(ctx, s.master, req, inSession, "pin a snapshot of", pathSubject(ctx, req), (*term).pinSnapshot)
-}
-
-// LocatePaths finds the live inodes of a snapshot's paths.
-func (s mirrorServer) LocatePaths(ctx context.Context, req *pb.LocatePathsRequest) (*pb.LocatePathsReply, error) {
-	return serve(ctx, s.master, req, anonymous, "look into a snapshot of", pathSubject(ctx, req), (*term).locatePaths)
-}
-
-// DiffChunks compares the chunks of a file in two snapshots.
-func (s mirrorServer) DiffChunks(ctx context.Context, req *pb.DiffChunksRequest) (*pb.DiffChunksReply, error) {
-	return serve(ctx, s.master, req, anonymous, "compare snapshots of", pathSubject(ctx, req), (*term).diffChunks)
-}
-
 func (t *term) mayMirror(r *request) error {
 	if err := r.Peer.MayManage(r.Op, r.Subject); err != nil {
 		return err

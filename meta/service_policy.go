@@ -9,22 +9,6 @@ import (
 	"github.com/distrifs/distrifs/proto/pb"
 )
 
-// policyServer implements pb.PoliciesServer.
-type policyServer struct {
-	pb.UnimplementedPoliciesServer
-	master *Master
-}
-
-// SetPolicy sets the storage policy of a file or directory.
-func (s policyServer) SetPolicy(ctx context.Context, req *pb.SetPolicyRequest) (*pb.SetPolicyReply, error) {
-	return serve(ctx, s.master, req, anonymous, "set policy of", pathSubject(ctx, req), (*term).setPolicy)
-}
-
-// GetPolicy returns the storage policy of a file or directory, and how much of its data meets it.
-func (s policyServer) GetPolicy(ctx context.Context, req *pb.GetPolicyRequest) (*pb.GetPolicyReply, error) {
-	return serve(ctx, s.master, req, anonymous, "get policy of", pathSubject(ctx, req), (*term).getPolicy)
-}
-
 func (t *term) setPolicy(ctx context.Context, r *request, req *pb.SetPolicyRequest) (*pb.SetPolicyReply, error) {
 	target, err := t.policyTarget(ctx, r, string(req.Path))
 	if err != nil {

@@ -24,17 +24,6 @@ const (
 	removeStepTime  = time.Second
 )
 
-// treeServer implements pb.TreesServer.
-type treeServer struct {
-	pb.UnimplementedTreesServer
-	master *Master
-}
-
-// RemoveTree takes one step.
-func (s treeServer) RemoveTree(ctx context.Context, req *pb.RemoveTreeRequest) (*pb.RemoveTreeReply, error) {
-	return serve(ctx, s.master, req, anonymous, "remove", wire.EntryName(req.Parent, req.Name), (*term).removeTree)
-}
-
 func (t *term) removeTree(ctx context.Context, r *request, req *pb.RemoveTreeRequest) (*pb.RemoveTreeReply, error) {
 	parent, root := proto.InodeID(req.Parent), state.DirEntry{Name: req.Name, Inode: proto.InodeID(req.Inode), Type: posix.TypeDir}
 	if name := string(req.Name); name == "." || name == ".." {

@@ -4,27 +4,10 @@ import (
 	"context"
 	"slices"
 
-	"github.com/distrifs/distrifs/meta/internal/wire"
 	"github.com/distrifs/distrifs/meta/state"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
-
-// restoreServer implements pb.RestoresServer.
-type restoreServer struct {
-	pb.UnimplementedRestoresServer
-	master *Master
-}
-
-// CheckQuotas decides whether the quotas have room for the outcome of a restore or a clone.
-func (s restoreServer) CheckQuotas(ctx context.Context, req *pb.CheckQuotasRequest) (*pb.CheckQuotasReply, error) {
-	return serve(ctx, s.master, req, anonymous, "check the quotas of", pathSubject(ctx, req), (*term).checkQuotas)
-}
-
-// CopyPolicy gives a live inode the storage policy of one in a snapshot.
-func (s restoreServer) CopyPolicy(ctx context.Context, req *pb.CopyPolicyRequest) (*pb.CopyPolicyReply, error) {
-	return serve(ctx, s.master, req, anonymous, "copy a policy to", wire.InodeName(req.To), (*term).copyPolicy)
-}
 
 func (t *term) checkQuotas(ctx context.Context, r *request, req *pb.CheckQuotasRequest) (*pb.CheckQuotasReply, error) {
 	if err := t.mayManage(r); err != nil {

@@ -9,17 +9,6 @@ import (
 	"github.com/distrifs/distrifs/proto/pb"
 )
 
-// snapshotAccessServer implements pb.SnapshotAccessServer.
-type snapshotAccessServer struct {
-	pb.UnimplementedSnapshotAccessServer
-	master *Master
-}
-
-// SetSnapshotAccess closes the snapshots of a volume to users, or opens them.
-func (s snapshotAccessServer) SetSnapshotAccess(ctx context.Context, req *pb.SetSnapshotAccessRequest) (*pb.SetSnapshotAccessReply, error) {
-	return serve(ctx, s.master, req, anonymous, "set the access to the snapshots of", pathSubject(ctx, req), (*term).setSnapshotAccess)
-}
-
 func (t *term) setSnapshotAccess(ctx context.Context, r *request, req *pb.SetSnapshotAccessRequest) (*pb.SetSnapshotAccessReply, error) {
 	if err := r.Peer.MayManage(r.Op, r.Subject); err != nil {
 		return nil, err

@@ -12,32 +12,6 @@ import (
 	"github.com/distrifs/distrifs/proto/pb"
 )
 
-// snapshotAdminServer implements pb.SnapshotAdminServer.
-type snapshotAdminServer struct {
-	pb.UnimplementedSnapshotAdminServer
-	master *Master
-}
-
-// CreateSnapshot takes a snapshot of a volume.
-func (s snapshotAdminServer) CreateSnapshot(ctx context.Context, req *pb.CreateSnapshotRequest) (*pb.CreateSnapshotReply, error) {
-	return serve(ctx, s.master, req, anonymous, "take a snapshot of", pathSubject(ctx, req), (*term).createSnapshot)
-}
-
-// DeleteSnapshot deletes one.
-func (s snapshotAdminServer) DeleteSnapshot(ctx context.Context, req *pb.DeleteSnapshotRequest) (*pb.DeleteSnapshotReply, error) {
-	return serve(ctx, s.master, req, anonymous, "delete a snapshot of", pathSubject(ctx, req), (*term).deleteSnapshot)
-}
-
-// ListSnapshots describes the snapshots and schedules of a volume.
-func (s snapshotAdminServer) ListSnapshots(ctx context.Context, req *pb.ListSnapshotsRequest) (*pb.ListSnapshotsReply, error) {
-	return serve(ctx, s.master, req, anonymous, "list the snapshots of", pathSubject(ctx, req), (*term).listSnapshots)
-}
-
-// SetSchedule changes the schedules of a volume.
-func (s snapshotAdminServer) SetSchedule(ctx context.Context, req *pb.SetScheduleRequest) (*pb.SetScheduleReply, error) {
-	return serve(ctx, s.master, req, anonymous, "schedule snapshots of", pathSubject(ctx, req), (*term).setSchedule)
-}
-
 func (t *term) buildSnapshots(cfg *Config) {
 	t.snapshots = snapshot.New(snapshot.Config{
 		Store: t.store, Tasks: t.tasks, Leases: t.leases, Fence: t.fence, Unfenced: t.chains.Unfenced, Log: cfg.Logger, Now: cfg.Now,

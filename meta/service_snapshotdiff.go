@@ -17,17 +17,6 @@ const (
 	diffChangeBytes = 256 // about, without the path
 )
 
-// snapshotDiffServer implements pb.SnapshotDiffServer.
-type snapshotDiffServer struct {
-	pb.UnimplementedSnapshotDiffServer
-	master *Master
-}
-
-// DiffSnapshots returns a page of the changes between two snapshots.
-func (s snapshotDiffServer) DiffSnapshots(ctx context.Context, req *pb.DiffSnapshotsRequest) (*pb.DiffSnapshotsReply, error) {
-	return serve(ctx, s.master, req, anonymous, "compare snapshots of", pathSubject(ctx, req), (*term).diffSnapshots)
-}
-
 func (t *term) diffSnapshots(ctx context.Context, r *request, req *pb.DiffSnapshotsRequest) (*pb.DiffSnapshotsReply, error) {
 	if err := t.mayManage(r); err != nil {
 		return nil, err

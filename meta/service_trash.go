@@ -2,7 +2,6 @@ package meta
 
 import (
 	"context"
-	"fmt"
 	"slices"
 	"strings"
 	"time"
@@ -24,32 +23,6 @@ const (
 	// parallelNames is how many names one request changes at once. They share recalls and syncs.
 	parallelNames = 256
 )
-
-// trashServer implements pb.TrashServer.
-type trashServer struct {
-	pb.UnimplementedTrashServer
-	master *Master
-}
-
-// SetTrash turns the trash of a volume on or off.
-func (s trashServer) SetTrash(ctx context.Context, req *pb.SetTrashRequest) (*pb.SetTrashReply, error) {
-	return serve(ctx, s.master, req, anonymous, "set the trash of", pathSubject(ctx, req), (*term).setTrash)
-}
-
-// ListTrash returns a page of entries.
-func (s trashServer) ListTrash(ctx context.Context, req *pb.ListTrashRequest) (*pb.ListTrashReply, error) {
-	return serve(ctx, s.master, req, anonymous, "list the trash of", fmt.Sprintf("%.300q", req.Place.GetPath()), (*term).listTrash)
-}
-
-// Untrash gives names to entries.
-func (s trashServer) Untrash(ctx context.Context, req *pb.UntrashRequest) (*pb.UntrashReply, error) {
-	return serve(ctx, s.master, req, anonymous, "restore", "from the trash", (*term).untrash)
-}
-
-// PurgeTrash drops a page of entries.
-func (s trashServer) PurgeTrash(ctx context.Context, req *pb.PurgeTrashRequest) (*pb.PurgeTrashReply, error) {
-	return serve(ctx, s.master, req, anonymous, "purge the trash of", fmt.Sprintf("%.300q", req.Place.GetPath()), (*term).purgeTrash)
-}
 
 func (t *term) setTrash(ctx context.Context, r *request, req *pb.SetTrashRequest) (*pb.SetTrashReply, error) {
 	setting := state.TrashSetting{Keep: time.Duration(req.Setting.GetKeepNs()), Max: req.Setting.GetMaxBytes()}

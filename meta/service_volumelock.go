@@ -2,25 +2,13 @@ package meta
 
 import (
 	"context"
-	"fmt"
 	"time"
 
-	"github.com/distrifs/distrifs/meta/internal/access"
 	"github.com/distrifs/distrifs/meta/internal/session"
 	"github.com/distrifs/distrifs/meta/state"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
-
-// LockVolume makes a volume read-only for all other sessions.
-func (s snapshotAdminServer) LockVolume(ctx context.Context, req *pb.LockVolumeRequest) (*pb.LockVolumeReply, error) {
-	return serve(ctx, s.master, req, inSession, "lock", pathSubject(ctx, req), (*term).lockVolume)
-}
-
-// UnlockVolume ends that.
-func (s snapshotAdminServer) UnlockVolume(ctx context.Context, req *pb.UnlockVolumeRequest) (*pb.UnlockVolumeReply, error) {
-	return serve(ctx, s.master, req, inSession, "unlock", fmt.Sprint("volume ", req.Volume), (*term).unlockVolume)
-}
 
 func (t *term) lockVolume(ctx context.Context, r *request, req *pb.LockVolumeRequest) (*pb.LockVolumeReply, error) {
 	if err := t.mayManage(r); err != nil {
@@ -61,20 +49,4 @@ func (s *sessionService) overdueLockHolders(lease time.Duration) (overdue []*ses
 		}
 	}
 	return overdue
-}
-
-// protectLocked tells a caller that the chunks of a volume that it is locked out of are shared. It
-// then gets no token to write, and must ask for a copy, which is refused. A location that was
-// checked before the lock has an old fence number.
-func (t *term) protectLocked(req, reply any) {
-	if t.fence.Limits() == nil { // nothing has ever been locked
-		return
-	}
-	access.EachFile(req, reply, func(inode uint64, locations []*pb.ChunkLocation) {
-		var locked bool
-		t.store.Read(func(st *state.State) { locked = st.LockedAgainst(proto.InodeID(inode), sessionOf(req)) })
-		for _, l := range locations {
-			l.Shared = l.Shared || locked
-		}
-	})
 }

@@ -9,32 +9,6 @@ import (
 	"github.com/distrifs/distrifs/proto/pb"
 )
 
-// volumeServer implements pb.VolumesServer.
-type volumeServer struct {
-	pb.UnimplementedVolumesServer
-	master *Master
-}
-
-// MakeVolume makes a directory a volume.
-func (s volumeServer) MakeVolume(ctx context.Context, req *pb.VolumeRequest) (*pb.VolumeReply, error) {
-	return serve(ctx, s.master, req, anonymous, "make a volume of", pathSubject(ctx, req), (*term).createVolume)
-}
-
-// GetVolume describes the volume of a directory.
-func (s volumeServer) GetVolume(ctx context.Context, req *pb.VolumeRequest) (*pb.VolumeReply, error) {
-	return serve(ctx, s.master, req, anonymous, "get the volume of", pathSubject(ctx, req), (*term).getVolume)
-}
-
-// ListVolumes returns a page of volumes.
-func (s volumeServer) ListVolumes(ctx context.Context, req *pb.ListVolumesRequest) (*pb.ListVolumesReply, error) {
-	return serve(ctx, s.master, req, anonymous, "list the volumes in", pathSubject(ctx, req), (*term).listVolumes)
-}
-
-// SetQuota sets the limits of a volume, or of a user or group in it.
-func (s volumeServer) SetQuota(ctx context.Context, req *pb.SetQuotaRequest) (*pb.VolumeReply, error) {
-	return serve(ctx, s.master, req, anonymous, "set a quota on", pathSubject(ctx, req), (*term).setQuota)
-}
-
 func (t *term) createVolume(ctx context.Context, r *request, req *pb.VolumeRequest) (*pb.VolumeReply, error) {
 	v, made, err := t.manageVolume(ctx, r, string(req.Path))
 	if err != nil {

@@ -15,66 +15,27 @@ import (
 // nowhere is neither an inode nor a chunk, because slot 0 is never used.
 var nowhere = uint64(proto.MakeID(0, math.MaxUint32))
 
-// scope applies an export to one message.
-type scope struct {
-	*Caller
+// Scope applies an export to one message. Rules take and return it by value, so that it needs no
+// allocation.
+type Scope struct {
+	caller  *Caller
 	st      *state.State
 	audited bool // a message causes at most one record
 }
 
-// outside reports whether an inode is beyond the export or does not exist.
-func (s *scope) outside(ino uint64) bool {
-	exists, inside := s.st.InVolume(proto.InodeID(ino), s.Export.Volume)
-	if exists && !inside && !s.audited {
-		s.audited = true
-		s.refuse(proto.Stale, "use", wire.InodeName(ino), "it is outside the export")
-	}
-	return !inside
-}
+// Use is what a confined request does with the export.
+type Use struct{ allowed, writes bool }
 
-func (s *scope) inode(ino *uint64) {
-	if s.outside(*ino) {
-		*ino = nowhere
-	}
-}
+// Rule rewrites the request of one RPC so that it names nothing outside the export.
+type Rule func(s Scope, req any) Use
 
-// entry makes ".." of the export's root the root itself, as it is for "/".
-func (s *scope) entry(parent *uint64, name *[]byte) {
-	if s.inode(parent); proto.InodeID(*parent) == s.Root() && string(*name) == ".." {
-		*name = []byte(".")
-	}
-}
-
-func (s *scope) lock(l *pb.Lock) {
-	if l != nil {
-		s.inode(&l.Inode)
-	}
-}
-
-func (s *scope) place(p *pb.TrashPlace) {
-	if p != nil {
-		s.inode(&p.Top)
-	}
-}
-
-func (s *scope) locks(list []*pb.Lock) []*pb.Lock { return keepInside(s, list) }
-
-func keepInside[T interface{ GetInode() uint64 }](s *scope, list []T) []T {
-	return slices.DeleteFunc(list, func(item T) bool { return s.outside(item.GetInode()) })
-}
-
-// Confine rewrites the request of a restricted caller so that it names nothing outside the export.
-// It fails for a change to a read-only export, and for a request that is not about files.
-func (c *Caller) Confine(st *state.State, req any) error {
-	s := &scope{Caller: c, st: st}
-	writes, known := s.confineRead(req)
-	if !known {
-		writes, known = true, s.confineWrite(req)
-	}
-	switch {
-	case !known:
+// Confine applies a rule to the request of a restricted caller. It fails for a change to a
+// read-only export, and for a request that is not about files.
+func (c *Caller) Confine(st *state.State, req any, rule Rule) error {
+	switch use := rule(Scope{caller: c, st: st}, req); {
+	case !use.allowed:
 		return c.refuse(proto.NotPermitted, "send", fmt.Sprintf("%T", req), "these credentials are limited to an export")
-	case writes && c.Export.ReadOnly:
+	case use.writes && c.Export.ReadOnly:
 		return c.readOnly()
 	}
 	return nil
@@ -84,136 +45,143 @@ func (c *Caller) readOnly() error {
 	return c.refuse(proto.ReadOnly, "change", "a file", fmt.Sprintf("%q is exported read-only", c.Export.Path))
 }
 
-// confineRead handles the requests that need not change anything.
-func (s *scope) confineRead(req any) (writes, known bool) {
-	switch req := req.(type) {
-	case *pb.StatFSRequest:
-		if s.outside(req.Inode) {
-			req.Inode = 0
-		}
-	case *pb.GetPolicyRequest: // its path starts at the export's root
-	case *pb.ListSnapshotsRequest: // likewise
-	case *pb.DiffSnapshotsRequest: // likewise
-	case *pb.GetMirrorsRequest, *pb.LocatePathsRequest, *pb.DiffChunksRequest: // likewise
-	case *pb.LookupRequest:
-		s.entry(&req.Parent, &req.Name)
-	case *pb.VolumeRequest, *pb.ListVolumesRequest, *pb.ReturnCreditRequest: // MakeVolume needs --manage
-	case *pb.GetAttrRequest:
-		s.inode(&req.Inode)
-	case *pb.ListTrashRequest:
-		s.place(req.Place)
-	case *pb.ReadLinkRequest:
-		s.inode(&req.Inode)
-	case *pb.GetXattrRequest:
-		s.inode(&req.Inode)
-	case *pb.GetChunkLocationRequest:
-		s.inode(&req.Inode)
-	case *pb.ReadDirRequest:
-		s.inode(&req.Inode)
-		req.Also = slices.DeleteFunc(req.Also, s.outside)
-	case *pb.OpenRequest:
-		s.inode(&req.Inode)
-		writes = req.Flags&syscall.O_ACCMODE != syscall.O_RDONLY || req.Flags&syscall.O_TRUNC != 0
-	case *pb.ReleaseRequest: // Closed affects only the session's own opens
-		if req.Accessed = keepInside(s, req.Accessed); s.Export.ReadOnly {
-			req.Accessed = nil
-		}
-	case *pb.AcquireRequest:
-		s.inode(&req.Inode)
-		writes = req.Mode == pb.LeaseMode_LEASE_EXCLUSIVE && !req.IfFree
-	case *pb.SetLockRequest:
-		s.lock(req.Lock)
-	case *pb.TestLockRequest:
-		s.lock(req.Lock)
-	case *pb.HandLocksRequest:
-		req.Locks = s.locks(req.Locks)
-	case *pb.ReclaimRequest:
-		if writes = req.Inode != 0; writes {
-			s.inode(&req.Inode)
-		}
-	case *pb.ReportCorruptRequest:
-		// A report takes a replica out of service, so only a writer's counts. A shared chunk has no
-		// inode here. Chunkservers report damage too.
-		c, _ := s.st.Chunk(proto.ChunkID(req.Chunk))
-		if s.outside(uint64(c.Inode)) || !s.MayWrite(s.st, c.Inode) {
-			req.Chunk = nowhere
-		}
-	default:
-		return false, false
+// Reads ends a rule for a request that a read-only export allows.
+func (Scope) Reads() Use { return Use{allowed: true} }
+
+// Writes ends a rule for a request that a read-only export refuses.
+func (Scope) Writes() Use { return Use{allowed: true, writes: true} }
+
+// Refuses ends a rule for a request that every export refuses.
+func (Scope) Refuses() Use { return Use{} }
+
+func (Scope) writesIf(writes bool) Use { return Use{allowed: true, writes: writes} }
+
+// outside reports whether an inode is beyond the export or does not exist.
+func (s *Scope) outside(ino uint64) bool {
+	exists, inside := s.st.InVolume(proto.InodeID(ino), s.caller.Export.Volume)
+	if exists && !inside && !s.audited {
+		s.audited = true
+		s.caller.refuse(proto.Stale, "use", wire.InodeName(ino), "it is outside the export")
 	}
-	return writes, true
+	return !inside
 }
 
-func (s *scope) confineWrite(req any) (known bool) {
-	switch req := req.(type) {
-	case *pb.CreateRequest:
-		s.entry(&req.Parent, &req.Name)
-	case *pb.MkdirRequest:
-		s.entry(&req.Parent, &req.Name)
-	case *pb.MknodRequest:
-		s.entry(&req.Parent, &req.Name)
-	case *pb.SymlinkRequest:
-		s.entry(&req.Parent, &req.Name)
-	case *pb.UnlinkRequest:
-		s.entry(&req.Parent, &req.Name)
-	case *pb.LinkRequest:
-		s.inode(&req.Inode)
-		s.entry(&req.Parent, &req.Name)
-	case *pb.RenameRequest:
-		s.entry(&req.Parent, &req.Name)
-		s.entry(&req.NewParent, &req.NewName)
-	case *pb.SetTrashRequest:
-	case *pb.PurgeTrashRequest:
-		s.place(req.Place)
-	case *pb.UntrashRequest: // the handler checks the entries, which no inode id finds
-		for _, item := range req.Items {
-			s.entry(&item.Parent, &item.Name)
-		}
-		for _, need := range req.Needs {
-			s.inode(&need.Directory)
-		}
-	case *pb.RemoveTreeRequest:
-		s.entry(&req.Parent, &req.Name)
-	case *pb.SetFlagsRequest:
-		s.inode(&req.Inode)
-	case *pb.CreateUnnamedRequest:
-		s.inode(&req.Parent)
-	case *pb.SetAttrRequest:
-		s.inode(&req.Inode)
-	case *pb.SetXattrRequest:
-		s.inode(&req.Inode)
-	case *pb.RemoveXattrRequest:
-		s.inode(&req.Inode)
-	case *pb.SetQuotaRequest:
-	case *pb.BorrowRequest:
-		s.inode(&req.Inode)
-	case *pb.AssignChunkRequest:
-		s.inode(&req.Inode)
-	case *pb.CommitRequest: // the state checks that the chunks are the file's
-		s.inode(&req.Inode)
-	case *pb.FallocateRequest:
-		s.inode(&req.Inode)
-	case *pb.CopyRangeRequest:
-		s.inode(&req.From)
-		s.inode(&req.To)
-	case *pb.ReserveRequest, *pb.SetPolicyRequest:
-	case *pb.CreateSnapshotRequest, *pb.DeleteSnapshotRequest, *pb.SetScheduleRequest, *pb.LockVolumeRequest, *pb.UnlockVolumeRequest:
-	case *pb.SetMirrorRequest, *pb.PinSnapshotRequest, *pb.SetSnapshotAccessRequest, *pb.CheckQuotasRequest:
-	case *pb.CopyPolicyRequest:
-		s.inode(&req.From)
-		s.inode(&req.To)
-	case *pb.ReportChainFailureRequest:
-		if s.inode(&req.Inode); !s.holds(proto.InodeID(req.Inode), proto.ChunkID(req.Chunk)) {
-			req.Chunk = nowhere
-		}
-	default:
-		return false
+// Inode confines an inode.
+func (s Scope) Inode(ino *uint64) Scope {
+	if s.outside(*ino) {
+		*ino = nowhere
 	}
-	return true
+	return s
+}
+
+// Entry confines a directory entry. It makes ".." of the export's root the root itself, as it is
+// for "/".
+func (s Scope) Entry(parent *uint64, name *[]byte) Scope {
+	if s = s.Inode(parent); proto.InodeID(*parent) == s.caller.Root() && string(*name) == ".." {
+		*name = []byte(".")
+	}
+	return s
+}
+
+// Lock confines a file lock, which may be nil.
+func (s Scope) Lock(l *pb.Lock) Scope {
+	if l == nil {
+		return s
+	}
+	return s.Inode(&l.Inode)
+}
+
+// TrashPlace confines a place in the trash, which may be nil.
+func (s Scope) TrashPlace(p *pb.TrashPlace) Scope {
+	if p == nil {
+		return s
+	}
+	return s.Inode(&p.Top)
+}
+
+func keepInside[T interface{ GetInode() uint64 }](s *Scope, list []T) []T {
+	return slices.DeleteFunc(list, func(item T) bool { return s.outside(item.GetInode()) })
+}
+
+// StatFS treats an inode outside the export as if the request named none.
+func (s Scope) StatFS(req *pb.StatFSRequest) Use {
+	if s.outside(req.Inode) {
+		req.Inode = 0
+	}
+	return s.Reads()
+}
+
+// ReadDir also drops the further directories that are outside the export.
+func (s Scope) ReadDir(req *pb.ReadDirRequest) Use {
+	s = s.Inode(&req.Inode)
+	req.Also = slices.DeleteFunc(req.Also, s.outside)
+	return s.Reads()
+}
+
+// Open counts as a change if it is for writing or truncates.
+func (s Scope) Open(req *pb.OpenRequest) Use {
+	return s.Inode(&req.Inode).writesIf(req.Flags&syscall.O_ACCMODE != syscall.O_RDONLY || req.Flags&syscall.O_TRUNC != 0)
+}
+
+// Release drops the access times that the caller may not set. The closes affect only the session's
+// own opens.
+func (s Scope) Release(req *pb.ReleaseRequest) Use {
+	if req.Accessed = keepInside(&s, req.Accessed); s.caller.Export.ReadOnly {
+		req.Accessed = nil
+	}
+	return s.Reads()
+}
+
+// Acquire counts as a change if it insists on an exclusive lease.
+func (s Scope) Acquire(req *pb.AcquireRequest) Use {
+	return s.Inode(&req.Inode).writesIf(req.Mode == pb.LeaseMode_LEASE_EXCLUSIVE && !req.IfFree)
+}
+
+// HandLocks drops the locks outside the export.
+func (s Scope) HandLocks(req *pb.HandLocksRequest) Use {
+	req.Locks = keepInside(&s, req.Locks)
+	return s.Reads()
+}
+
+// Reclaim counts as a change if it names an inode.
+func (s Scope) Reclaim(req *pb.ReclaimRequest) Use {
+	if req.Inode == 0 {
+		return s.Reads()
+	}
+	return s.Inode(&req.Inode).Writes()
+}
+
+// ReportCorrupt counts only the report of a writer, because it takes a replica out of service. A
+// shared chunk has no inode here. Chunkservers report damage too.
+func (s Scope) ReportCorrupt(req *pb.ReportCorruptRequest) Use {
+	c, _ := s.st.Chunk(proto.ChunkID(req.Chunk))
+	if s.outside(uint64(c.Inode)) || !s.caller.MayWrite(s.st, c.Inode) {
+		req.Chunk = nowhere
+	}
+	return s.Reads()
+}
+
+// ReportChainFailure accepts only a chunk of the file that the request names.
+func (s Scope) ReportChainFailure(req *pb.ReportChainFailureRequest) Use {
+	if s = s.Inode(&req.Inode); !s.holds(proto.InodeID(req.Inode), proto.ChunkID(req.Chunk)) {
+		req.Chunk = nowhere
+	}
+	return s.Writes()
+}
+
+// Untrash confines the destinations. The handler checks the entries, which no inode id finds.
+func (s Scope) Untrash(req *pb.UntrashRequest) Use {
+	for _, item := range req.Items {
+		s = s.Entry(&item.Parent, &item.Name)
+	}
+	for _, need := range req.Needs {
+		s = s.Inode(&need.Directory)
+	}
+	return s.Writes()
 }
 
 // holds reports whether a chunk is part of a file.
-func (s *scope) holds(ino proto.InodeID, id proto.ChunkID) (found bool) {
+func (s *Scope) holds(ino proto.InodeID, id proto.ChunkID) (found bool) {
 	c, live := s.st.Chunk(id)
 	if !live || !c.Shared() {
 		return live && c.Inode == ino
@@ -227,8 +195,8 @@ func (s *scope) holds(ino proto.InodeID, id proto.ChunkID) (found bool) {
 
 // ConfineHello drops the opens, leases and locks that a restricted caller cannot have.
 func (c *Caller) ConfineHello(st *state.State, hello *pb.Hello) {
-	s := &scope{Caller: c, st: st}
-	hello.Open, hello.Locks = keepInside(s, hello.Open), s.locks(hello.Locks)
+	s := &Scope{caller: c, st: st}
+	hello.Open, hello.Locks = keepInside(s, hello.Open), keepInside(s, hello.Locks)
 	hello.OpenedHere = slices.DeleteFunc(hello.OpenedHere, s.outside)
 	denied := func(ino uint64) bool { return s.outside(ino) || !c.MayWrite(st, proto.InodeID(ino)) }
 	hello.Exclusive = slices.DeleteFunc(hello.Exclusive, denied)
@@ -239,7 +207,7 @@ func (c *Caller) ConfineHello(st *state.State, hello *pb.Hello) {
 // ConfineReturned drops the opens that a restricted caller cannot have. The other fields affect
 // only what the session holds.
 func (c *Caller) ConfineReturned(st *state.State, answer *pb.Returned) {
-	answer.OpenedHere = slices.DeleteFunc(answer.OpenedHere, (&scope{Caller: c, st: st}).outside)
+	answer.OpenedHere = slices.DeleteFunc(answer.OpenedHere, (&Scope{caller: c, st: st}).outside)
 }
 
 // CheckChange decides whether a restricted caller may write back an operation. Permissions are
@@ -248,7 +216,7 @@ func (c *Caller) CheckChange(st *state.State, change *pb.ChangeBehind) error {
 	if c.Export.ReadOnly {
 		return c.readOnly()
 	}
-	s := &scope{Caller: c, st: st}
+	s := &Scope{caller: c, st: st}
 	for _, ino := range [...]uint64{change.Inode, change.Parent, change.NewParent, change.Replaced} {
 		if ino != 0 && s.outside(ino) {
 			return proto.E(proto.Stale, "write back", wire.InodeName(ino), "")

@@ -16,7 +16,7 @@ func TestAnInodeThatDoesNotExistYetCannotBeNamed(t *testing.T) {
 	next := uint64(storetest.AddFile(t, s, "first").Inode) + 1
 	who, req := &Caller{Identity: 1, Export: &pb.Export{}}, &pb.GetAttrRequest{Inode: next}
 	s.Read(func(st *state.State) {
-		if err := who.Confine(st, req); err != nil {
+		if err := who.Confine(st, req, func(s Scope, _ any) Use { return s.Inode(&req.Inode).Reads() }); err != nil {
 			t.Error(err)
 		}
 	})
@@ -28,10 +28,10 @@ func TestAnInodeThatDoesNotExistYetCannotBeNamed(t *testing.T) {
 	}
 }
 
-func TestAnUnknownRequestIsRefusedAndAudited(t *testing.T) {
+func TestARefusedRequestIsAudited(t *testing.T) {
 	audited := 0
 	who := From(With(t.Context(), Caller{Export: &pb.Export{}, Refused: func(string, error) { audited++ }}))
-	if err := who.Confine(state.New(), &pb.BlockReportRequest{}); proto.KindOf(err) != proto.NotPermitted || audited != 1 {
+	if err := who.Confine(state.New(), &pb.BlockReportRequest{}, func(s Scope, _ any) Use { return s.Refuses() }); proto.KindOf(err) != proto.NotPermitted || audited != 1 {
 		t.Errorf("got %v and %d audit records", err, audited)
 	}
 	if who := From(t.Context()); who.Restricted() || who.Root() != proto.RootInode {

@@ -3,8 +3,8 @@
 //
 // # Invariants
 //
-//   - Every request of a restricted caller passes through Confine, which refuses a type that it
-//     does not know. Streams use ConfineHello, ConfineReturned and CheckChange.
+//   - Every request of a restricted caller passes through Confine, with the rule in the row of
+//     its RPC (package meta). Streams use ConfineHello, ConfineReturned and CheckChange.
 //   - An inode outside the export is indistinguishable from one that does not exist: Confine
 //     replaces both by a number that no inode can have, and handlers never see the original.
 //   - An inode never leaves a volume, so a verdict of Confine stays true while the request waits.

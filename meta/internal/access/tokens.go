@@ -2,87 +2,61 @@ package access
 
 import (
 	"github.com/distrifs/distrifs/internal/auth"
+	"github.com/distrifs/distrifs/meta/internal/store"
 	"github.com/distrifs/distrifs/meta/state"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/listing"
 	"github.com/distrifs/distrifs/proto/pb"
 )
 
-// Reader gives access to the state; it is the store.
-type Reader interface{ Read(func(*state.State)) }
-
-// issuer adds tokens to one reply.
-type issuer struct {
+// Issuer completes the chunk locations in one reply. It must not be used inside store.Read.
+type Issuer struct {
 	*Caller
-	store   Reader
-	cluster proto.ClusterID
+	Store      *store.Store
+	Cluster    proto.ClusterID
+	Session    proto.SessionID // of the request, or 0
+	CheckLocks bool            // a volume may be locked
 }
 
-// AddTokens completes the chunk locations in the reply to req. It must not run inside store.Read.
-func (c *Caller) AddTokens(store Reader, cluster proto.ClusterID, req, reply any) {
-	if c.Keys == nil {
+// File completes locations of one file. A single location may be nil.
+//
+// It tells a caller that the chunks of a volume that it is locked out of are shared. The caller then
+// gets no token to write, and must ask for a copy, which is refused. A location that was checked
+// before the lock has an old fence number.
+func (i Issuer) File(inode uint64, locations ...*pb.ChunkLocation) {
+	if len(locations) == 0 || locations[0] == nil {
 		return
 	}
-	i := issuer{c, store, cluster}
-	EachFile(req, reply, i.file)
-	if reply, ok := reply.(*pb.ReadDirReply); ok {
-		i.listing(reply.GetEntries())
-		for _, also := range reply.GetAlso() {
-			i.listing(also.Entries)
+	if i.CheckLocks {
+		var locked bool
+		i.Store.Read(func(st *state.State) { locked = st.LockedAgainst(proto.InodeID(inode), i.Session) })
+		for _, l := range locations {
+			l.Shared = l.Shared || locked
 		}
+	}
+	if i.Keys != nil {
+		i.addTokens(inode, locations)
 	}
 }
-
-// EachFile visits the chunk locations in the reply to req, by file. It leaves out those of listings,
-// which are only for reading.
-func EachFile(req, reply any, visit func(inode uint64, locations []*pb.ChunkLocation)) {
-	file := func(inode uint64, locations ...*pb.ChunkLocation) {
-		if len(locations) > 0 && locations[0] != nil {
-			visit(inode, locations)
-		}
-	}
-	switch reply := reply.(type) {
-	case *pb.AttrReply:
-		file(reply.GetAttr().GetInode(), reply.GetFirst())
-	case *pb.RenameReply:
-		file(reply.GetInode(), reply.GetMoved().GetFirst())
-	case *pb.SetLockReply:
-		file(reply.GetAttr().GetInode(), reply.GetFirst())
-	case *pb.CreateReply:
-		file(reply.GetAttr().GetInode(), reply.GetChunk())
-	case *pb.OpenReply:
-		file(reply.GetAttr().GetInode(), reply.GetChunks()...)
-	case *pb.ChunkLocations:
-		file(inodeOf(req), reply.GetChunks()...)
-	case *pb.ChunkLocation:
-		file(inodeOf(req), reply)
-	case *pb.ReserveReply:
-		for n, location := range reply.GetChunks() {
-			file(reply.Files[n], location)
-		}
-	}
-}
-
-func inodeOf(req any) uint64 { return req.(interface{ GetInode() uint64 }).GetInode() }
 
 // rights needs the state only under root squash.
-func (i issuer) rights(inode uint64) (read, write bool) {
+func (i Issuer) rights(inode uint64) (read, write bool) {
 	if !i.Squashed() {
 		return true, !i.Export.GetReadOnly()
 	}
 	ino := proto.InodeID(inode)
-	i.store.Read(func(st *state.State) { read, write = i.MayRead(st, ino), i.MayWrite(st, ino) })
+	i.Store.Read(func(st *state.State) { read, write = i.MayRead(st, ino), i.MayWrite(st, ino) })
 	return read, write
 }
 
-func (i issuer) access(chunk, version uint64) auth.ChunkAccess {
+func (i Issuer) access(chunk, version uint64) auth.ChunkAccess {
 	return auth.ChunkAccess{
-		Identity: i.Identity, Chunk: i.cluster.ChunkUUID(proto.ChunkID(chunk)),
+		Identity: i.Identity, Chunk: i.Cluster.ChunkUUID(proto.ChunkID(chunk)),
 		Version: proto.Version(version), Right: proto.RightRead,
 	}
 }
 
-func (i issuer) file(inode uint64, locations []*pb.ChunkLocation) {
+func (i Issuer) addTokens(inode uint64, locations []*pb.ChunkLocation) {
 	read, write := i.rights(inode)
 	for _, l := range locations {
 		a := i.access(l.Chunk, l.Version)
@@ -109,7 +83,11 @@ func (i issuer) file(inode uint64, locations []*pb.ChunkLocation) {
 	}
 }
 
-func (i issuer) listing(entries *pb.Entries) {
+// Listing adds tokens for the first chunks in a listing, which are only for reading.
+func (i Issuer) Listing(entries *pb.Entries) {
+	if i.Keys == nil {
+		return
+	}
 	listing.SetTokens(entries, func(e *listing.Entry) proto.ChunkToken {
 		if read, _ := i.rights(e.Inode); !read {
 			return proto.ChunkToken{}

@@ -12,7 +12,7 @@ func TestEachShardGetsAReadToken(t *testing.T) {
 	caller := &Caller{Identity: 7, Keys: auth.NewTokenKeys([]*pb.NodeSecurity_TokenKey{{Generation: 1, Key: []byte("key")}})}
 	cluster, shards := proto.ClusterID{1}, []*pb.Shard{{Chunk: 2, Version: 8}, {Chunk: 3, Version: 9}}
 	location := &pb.ChunkLocation{Chunk: 1, Version: 3, Shared: true, Coding: &pb.Coding{Shards: shards}}
-	caller.AddTokens(nil, cluster, &pb.GetChunkLocationRequest{Inode: 2}, &pb.ChunkLocations{Chunks: []*pb.ChunkLocation{location}})
+	Issuer{Caller: caller, Cluster: cluster}.File(2, location)
 	for _, s := range shards {
 		read := auth.ChunkAccess{Identity: 7, Chunk: cluster.ChunkUUID(proto.ChunkID(s.Chunk)), Version: proto.Version(s.Version), Right: proto.RightRead}
 		if !caller.Keys.Verify(proto.ChunkTokenOf(s.ReadToken), read) {
@@ -21,17 +21,5 @@ func TestEachShardGetsAReadToken(t *testing.T) {
 	}
 	if len(location.ChainToken) > 0 {
 		t.Error("a coded chunk has a token to write or sync")
-	}
-}
-
-func TestFirstChunksInRepliesGetTokens(t *testing.T) {
-	caller := &Caller{Identity: 7, Keys: auth.NewTokenKeys([]*pb.NodeSecurity_TokenKey{{Generation: 1, Key: []byte("key")}})}
-	attr, first := &pb.Attr{Inode: 2}, &pb.ChunkLocation{Chunk: 1, Version: 3}
-	described := &pb.AttrReply{Attr: attr, First: first}
-	for _, reply := range []any{described, &pb.RenameReply{Inode: 2, Moved: described}, &pb.SetLockReply{Attr: attr, First: first}} {
-		first.ReadToken = nil
-		if caller.AddTokens(nil, proto.ClusterID{1}, nil, reply); len(first.ReadToken) == 0 {
-			t.Errorf("the chunk in a %T cannot be read", reply)
-		}
 	}
 }
