@@ -10,7 +10,7 @@
 // (lead.go). It logs a new epoch and is built from the store alone; clients and chunkservers then
 // restate the rest. A failover is therefore a restart without loading.
 //
-// door.go admits connections. rpctable.go has one row for each RPC, with its roles, audit text,
+// gate.go admits connections. rpctable.go has one row for each RPC, with its roles, audit text,
 // handler, confinement to an export and chunk tokens. authorize.go checks each call against its row,
 // and serve.go runs the row in the current term. The handlers are in service_*.go, by topic. A
 // mutation takes its slot, is admitted once conflicting leases are released, is logged, and builds

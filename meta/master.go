@@ -142,11 +142,11 @@ func (m *Master) start() (err error) {
 		Log: m.cfg.Logger, Foreign: m.checkForeign, Replaced: m.stopReplaced, Beside: m.follow,
 		Epoch: func() proto.Epoch { return m.store.Config().Epoch },
 	})
-	d := door{m.security.Gate(), newHandoff()}
-	m.server, m.lobby = newServer(m, d, peers), newLobby(m, d)
-	m.source.Announce(m.cluster, m.security.Policy().State)          // before the first connection to a peer
-	m.tasks.Go(func(context.Context) { _ = m.lobby.Serve(d.lobby) }) // it ends only by closeDoor
-	m.tasks.Go(func(ctx context.Context) { <-ctx.Done(); m.closeDoor() })
+	creds := gateCredentials{m.security.Gate(), newHandoff()}
+	m.server, m.lobby = newServer(m, creds, peers), newLobby(m, creds)
+	m.source.Announce(m.cluster, m.security.Policy().State)              // before the first connection to a peer
+	m.tasks.Go(func(context.Context) { _ = m.lobby.Serve(creds.lobby) }) // it ends only by closeGate
+	m.tasks.Go(func(ctx context.Context) { <-ctx.Done(); m.closeGate() })
 	m.tasks.Go(m.security.Run)
 	m.tasks.Go(func(context.Context) { peers.Run() })
 	m.tasks.Go(m.lead)
@@ -157,8 +157,8 @@ func (m *Master) start() (err error) {
 	return nil
 }
 
-// closeDoor ends the connections that have not been admitted.
-func (m *Master) closeDoor() {
+// closeGate ends the connections that have not been admitted.
+func (m *Master) closeGate() {
 	m.security.Gate().Close()
 	m.lobby.Stop()
 }
@@ -242,7 +242,7 @@ func (m *Master) Serve(l net.Listener) error {
 	case <-m.store.Failed():
 	case <-m.failed.Done():
 	}
-	m.closeDoor()
+	m.closeGate()
 	m.server.Stop()
 	var retired *wal.Retired
 	switch failure := m.store.Status().Failure; {

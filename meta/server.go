@@ -25,10 +25,10 @@ const (
 	minPingEvery = time.Second // clients that ping more often are disconnected
 )
 
-func newServer(m *Master, d door, peers pb.PeersServer) *grpc.Server {
+func newServer(m *Master, creds gateCredentials, peers pb.PeersServer) *grpc.Server {
 	intercept := m.metrics.measured(m.checkUnary)
 	direct := grpc.NewServer(m.metrics.serverOptions(
-		grpc.Creds(d),
+		grpc.Creds(creds),
 		grpc.MaxRecvMsgSize(maxMessage),
 		grpc.MaxHeaderListSize(maxHeaders),
 		grpc.MaxConcurrentStreams(maxStreams),

@@ -28,8 +28,9 @@ const (
 	lobbyLimit   = 10 * time.Second
 )
 
-// door is the server's transport credentials.
-type door struct {
+// gateCredentials are the transport credentials of both servers. They have the gate examine each
+// connection, and pass the refused ones to the lobby.
+type gateCredentials struct {
 	gate  *auth.Gate
 	lobby *handoff
 }
@@ -64,7 +65,7 @@ func (c *gatedConn) Write(p []byte) (int, error) {
 	return n, err
 }
 
-// connOf returns the connection of a call that came through the door.
+// connOf returns the connection of a call that came through gateCredentials.
 func connOf(ctx context.Context) *gatedConn {
 	p, _ := peer.FromContext(ctx)
 	return p.AuthInfo.(*gatedConn)
@@ -72,11 +73,11 @@ func connOf(ctx context.Context) *gatedConn {
 
 func entryOf(ctx context.Context) *auth.Entry { return connOf(ctx).entry }
 
-func (d door) ServerHandshake(raw net.Conn) (net.Conn, credentials.AuthInfo, error) {
+func (g gateCredentials) ServerHandshake(raw net.Conn) (net.Conn, credentials.AuthInfo, error) {
 	if conn, inLobby := raw.(*gatedConn); inLobby {
 		return conn, conn, nil
 	}
-	entry, err := d.gate.Examine(raw)
+	entry, err := g.gate.Examine(raw)
 	if err != nil {
 		return nil, nil, io.EOF // which gRPC does not log
 	}
@@ -86,23 +87,23 @@ func (d door) ServerHandshake(raw net.Conn) (net.Conn, credentials.AuthInfo, err
 		return conn, conn, nil
 	}
 	time.AfterFunc(lobbyLimit, func() { conn.Close() })
-	d.lobby.put(conn)
+	g.lobby.put(conn)
 	return nil, nil, credentials.ErrConnDispatched
 }
 
-func (door) ClientHandshake(context.Context, string, net.Conn) (net.Conn, credentials.AuthInfo, error) {
+func (gateCredentials) ClientHandshake(context.Context, string, net.Conn) (net.Conn, credentials.AuthInfo, error) {
 	return nil, nil, errors.ErrUnsupported
 }
 
-func (door) Info() credentials.ProtocolInfo {
+func (gateCredentials) Info() credentials.ProtocolInfo {
 	return credentials.ProtocolInfo{SecurityProtocol: "distrifs"}
 }
-func (d door) Clone() credentials.TransportCredentials { return d }
-func (door) OverrideServerName(string) error           { return nil }
+func (g gateCredentials) Clone() credentials.TransportCredentials { return g }
+func (gateCredentials) OverrideServerName(string) error           { return nil }
 
-func newLobby(m *Master, d door) *grpc.Server {
+func newLobby(m *Master, creds gateCredentials) *grpc.Server {
 	lobby := grpc.NewServer(
-		grpc.Creds(d),
+		grpc.Creds(creds),
 		grpc.MaxRecvMsgSize(lobbyMessage),
 		grpc.MaxHeaderListSize(lobbyMessage),
 		grpc.MaxConcurrentStreams(lobbyStreams),
