@@ -51,6 +51,9 @@
 //	reconcile   matching chunkservers to a state that was restored from a backup
 //	datanode    registration, heartbeats, block reports, safe mode
 //	admin       status, fsck and operator requests
+//	trash       listing, restoring from and purging the trash
+//	treeremoval removing a directory tree in steps
+//	mirror      the records of mirrors
 //
 //	backup      the backup format, scheduled backups, restoring a directory (in meta)
 //

@@ -27,7 +27,7 @@ func clusterPath(ctx context.Context, req pathRequest) string {
 
 // mayManage refuses a caller that may not change the settings of volumes, and a cluster whose
 // feature level has none.
-func (t *term) mayManage(r *request) error {
+func (t *term) mayManage(r *session.Call) error {
 	if err := r.Peer.MayManage(r.Op, r.Subject); err != nil {
 		return err
 	}
@@ -39,7 +39,7 @@ func (t *term) mayManage(r *request) error {
 
 // findVolume returns the volume that the directory at a path is in, and whether the directory is
 // its root. The root may lie outside the path, but not outside the caller's export.
-func (t *term) findVolume(ctx context.Context, r *request, path string) (v state.Volume, isRoot bool, err error) {
+func (t *term) findVolume(ctx context.Context, r *session.Call, path string) (v state.Volume, isRoot bool, err error) {
 	attr, err := t.findDirectory(ctx, sessionless(r), r.Peer.Root(), path)
 	if err != nil {
 		return v, false, err
@@ -53,13 +53,13 @@ func (t *term) findVolume(ctx context.Context, r *request, path string) (v state
 
 // manageVolume returns the volume whose root is at a path, if the caller may manage it. A plain
 // directory becomes one, which made reports, so a handler checks its other arguments first.
-func (t *term) manageVolume(ctx context.Context, r *request, path string) (v state.Volume, made bool, err error) {
+func (t *term) manageVolume(ctx context.Context, r *session.Call, path string) (v state.Volume, made bool, err error) {
 	if err := t.mayManage(r); err != nil {
 		return v, false, err
 	}
 	return t.ensureVolume(ctx, sessionless(r), r.Peer.Root(), path)
 }
 
-func sessionless(r *request) *session.Call {
+func sessionless(r *session.Call) *session.Call {
 	return &session.Call{Op: r.Op, Subject: r.Subject, Cred: r.Cred, PartOf: r.SessionID()}
 }

@@ -6,6 +6,10 @@ import (
 
 	"github.com/distrifs/distrifs/internal/auth"
 	"github.com/distrifs/distrifs/meta/internal/access"
+	"github.com/distrifs/distrifs/meta/internal/mirror"
+	"github.com/distrifs/distrifs/meta/internal/quota"
+	"github.com/distrifs/distrifs/meta/internal/trash"
+	"github.com/distrifs/distrifs/meta/internal/treeremoval"
 	"github.com/distrifs/distrifs/meta/internal/wire"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
@@ -152,7 +156,7 @@ var rpcs = map[string]rpc{
 	pb.Volumes_ListVolumes_FullMethodName: {forFiles, notAudited,
 		clientCall((*term).listVolumes, anonymous, "list the volumes in", pathSubject, noChunks, onlyReads)},
 	pb.Credit_Borrow_FullMethodName: {forFiles, notAudited,
-		clientCall((*term).borrowCredit, inSession, "write to", inodeSubject, noChunks,
+		clientCall(via(quotasOf, (*quota.Lender).Borrow), inSession, "write to", inodeSubject, noChunks,
 			func(s scope, q *pb.BorrowRequest) use { return s.Inode(&q.Inode).Writes() })},
 	pb.Credit_Return_FullMethodName: {forFiles, notAudited,
 		clientCall((*term).returnCredit, inSession, "return credit", noSubject, noChunks, onlyReads)},
@@ -194,31 +198,31 @@ var rpcs = map[string]rpc{
 			func(s scope, q *pb.CopyPolicyRequest) use { return s.Inode(&q.From).Inode(&q.To).Writes() })},
 
 	pb.Mirrors_SetMirror_FullMethodName: {forFiles, from(describeMirror),
-		clientCall((*term).setMirror, inSession, "record the mirror of", pathSubject, noChunks, onlyWrites)},
+		clientCall(via(mirrorsOf, (*mirror.Service).Set), inSession, "record the mirror of", pathSubject, noChunks, onlyWrites)},
 	pb.Mirrors_UpdateMirror_FullMethodName: {forFiles, notAudited,
-		clientCall((*term).updateMirror, inSession, "record the mirror of", pathSubject, noChunks, onlyWrites)},
+		clientCall(via(mirrorsOf, (*mirror.Service).Update), inSession, "record the mirror of", pathSubject, noChunks, onlyWrites)},
 	pb.Mirrors_GetMirrors_FullMethodName: {forFiles, notAudited,
-		clientCall((*term).getMirrors, anonymous, "mirror", pathSubject, noChunks, onlyReads)},
+		clientCall(via(mirrorsOf, (*mirror.Service).Get), anonymous, "mirror", pathSubject, noChunks, onlyReads)},
 	pb.Mirrors_PinSnapshot_FullMethodName: {forFiles, notAudited,
-		clientCall((*term).pinSnapshot, inSession, "pin a snapshot of", pathSubject, noChunks, onlyWrites)},
+		clientCall(via(mirrorsOf, (*mirror.Service).PinSnapshot), inSession, "pin a snapshot of", pathSubject, noChunks, onlyWrites)},
 	pb.Mirrors_LocatePaths_FullMethodName: {forFiles, notAudited,
-		clientCall((*term).locatePaths, anonymous, "look into a snapshot of", pathSubject, noChunks, onlyReads)},
+		clientCall(via(mirrorsOf, (*mirror.Service).LocatePaths), anonymous, "look into a snapshot of", pathSubject, noChunks, onlyReads)},
 	pb.Mirrors_DiffChunks_FullMethodName: {forFiles, notAudited,
-		clientCall((*term).diffChunks, anonymous, "compare snapshots of", pathSubject, noChunks, onlyReads)},
+		clientCall(via(mirrorsOf, (*mirror.Service).DiffChunks), anonymous, "compare snapshots of", pathSubject, noChunks, onlyReads)},
 
 	pb.Trash_SetTrash_FullMethodName: {forFiles, onPath("change", "changed", "the trash of"),
-		clientCall((*term).setTrash, anonymous, "set the trash of", pathSubject, noChunks, onlyWrites)},
+		clientCall(via(trashOf, (*trash.Service).Set), anonymous, "set the trash of", pathSubject, noChunks, onlyWrites)},
 	pb.Trash_PurgeTrash_FullMethodName: {forFiles, byFields,
-		clientCall((*term).purgeTrash, anonymous, "purge the trash of", trashSubject, noChunks,
+		clientCall(via(trashOf, (*trash.Service).Purge), anonymous, "purge the trash of", trashSubject, noChunks,
 			func(s scope, q *pb.PurgeTrashRequest) use { return s.TrashPlace(q.Place).Writes() })},
 	pb.Trash_ListTrash_FullMethodName: {forFiles, notAudited,
-		clientCall((*term).listTrash, anonymous, "list the trash of", trashSubject, noChunks,
+		clientCall(via(trashOf, (*trash.Service).List), anonymous, "list the trash of", trashSubject, noChunks,
 			func(s scope, q *pb.ListTrashRequest) use { return s.TrashPlace(q.Place).Reads() })},
 	pb.Trash_Untrash_FullMethodName: {forFiles, notAudited,
-		clientCall((*term).untrash, anonymous, "restore",
+		clientCall(via(trashOf, (*trash.Service).Untrash), anonymous, "restore",
 			func(context.Context, *pb.UntrashRequest) string { return "from the trash" }, noChunks, access.Scope.Untrash)},
 	pb.Trees_RemoveTree_FullMethodName: {forFiles, notAudited,
-		clientCall((*term).removeTree, anonymous, "remove", entrySubject, noChunks,
+		clientCall(via(treesOf, (*treeremoval.Service).Step), anonymous, "remove", entrySubject, noChunks,
 			func(s scope, q *pb.RemoveTreeRequest) use { return s.Entry(&q.Parent, &q.Name).Writes() })},
 	pb.Flags_SetFlags_FullMethodName: {forFiles, notAudited,
 		clientCall((*term).setFlags, anonymous, "set the flags of", inodeSubject, noChunks,

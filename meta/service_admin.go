@@ -2,7 +2,6 @@ package meta
 
 import (
 	"context"
-	"time"
 
 	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/meta/backup"
@@ -10,6 +9,7 @@ import (
 	"github.com/distrifs/distrifs/meta/internal/datanode"
 	"github.com/distrifs/distrifs/meta/internal/feature"
 	"github.com/distrifs/distrifs/meta/internal/freshness"
+	"github.com/distrifs/distrifs/meta/internal/mirror"
 	"github.com/distrifs/distrifs/meta/internal/policy"
 	"github.com/distrifs/distrifs/meta/internal/quota"
 	"github.com/distrifs/distrifs/meta/internal/reconcile"
@@ -34,7 +34,7 @@ type adminService struct {
 	policies   *policy.Service
 	snapshots  *snapshot.Service
 	volumes    *quota.Reporter
-	now        func() time.Time
+	mirrors    *mirror.Service
 }
 
 func (s *adminService) Status() (*pb.StatusReply, error) {
@@ -52,7 +52,7 @@ func (s *adminService) completeStatus(reply *pb.StatusReply) *pb.StatusReply {
 	reply.Refused, reply.StaleDirectory = s.datanodes.Rejected(), s.freshness.StaleReason()
 	reply.Policies.Jobs, reply.Quotas = s.policies.Jobs(), s.volumes.Status()
 	reply.FailingSchedules = s.snapshots.Failing()
-	reply.Mirrors = s.describeMirrors(func(*state.Mirror) bool { return true })
+	reply.Mirrors = s.mirrors.Describe(func(*state.Mirror) bool { return true })
 	s.reconciler.AddStatus(reply.Nodes)
 	reply.Backup, reply.Restore = s.schedule.Status(), s.reconciler.Status()
 	stats := s.leases.Stats()

@@ -8,10 +8,6 @@ import (
 	"github.com/distrifs/distrifs/proto/pb"
 )
 
-func (t *term) borrowCredit(ctx context.Context, r *request, req *pb.BorrowRequest) (*pb.BorrowReply, error) {
-	return t.quotas.Borrow(ctx, &r.Call, req)
-}
-
 func (t *term) returnCredit(_ context.Context, r *request, req *pb.ReturnCreditRequest) (*pb.ReturnCreditReply, error) {
 	t.quotas.Return(r.Session.ID, req.Recall)
 	return &pb.ReturnCreditReply{}, nil

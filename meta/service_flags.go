@@ -14,14 +14,14 @@ import (
 // bypass the master, so it then fences the chunks of an immutable file. Their new locations are not
 // writable. If the term ends in between, the caller's next attempt fences them.
 func (t *term) setFlags(ctx context.Context, caller *request, req *pb.SetFlagsRequest) (*pb.SetFlagsReply, error) {
-	r, requests := t.subrequest(caller, caller.Subject), t.attrService.requests
+	r := t.attrService.subrequest(&caller.Call, caller.Subject)
 	r.NeedLength = true
-	c := &state.SetFlags{Header: requests.header(r), Inode: proto.InodeID(req.Inode), Flags: proto.InodeFlags(req.Flags)}
-	result, err := requests.mutate(ctx, r, c, func(st *state.State) proto.Kind {
+	c := &state.SetFlags{Header: r.Header(), Inode: proto.InodeID(req.Inode), Flags: proto.InodeFlags(req.Flags)}
+	result, err := r.Mutate(ctx, c, func(st *state.State) proto.Kind {
 		r.Cover(c.Inode)
 		return st.CheckSetFlags(c)
 	})
-	if r.end(); err == nil && c.Flags&proto.Immutable != 0 && isRegular(&result.Attr) {
+	if r.End(); err == nil && c.Flags&proto.Immutable != 0 && isRegular(&result.Attr) {
 		err = r.Wrap(t.chains.FenceFileNow(ctx, c.Inode))
 	}
 	return &pb.SetFlagsReply{}, err

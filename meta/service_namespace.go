@@ -32,8 +32,8 @@ func (r *request) checkAdd(st *state.State, parent proto.InodeID, name []byte) p
 	}
 }
 
-// checkRemove is the check before an entry is removed.
-func (r *request) checkRemove(st *state.State, parent proto.InodeID, name []byte) proto.Kind {
+// CheckRemove is the check before an entry is removed.
+func (r *request) CheckRemove(st *state.State, parent proto.InodeID, name []byte) proto.Kind {
 	r.CoverEntries(parent)
 	attr, kind := st.Lookup(parent, name, r.Cred)
 	if kind == proto.NotFound && namesSnapshots(st, parent, name) {
@@ -138,7 +138,7 @@ func (s *namespaceService) Rmdir(ctx context.Context, r *request, req *pb.Unlink
 
 func (s *namespaceService) remove(ctx context.Context, r *request, req *pb.UnlinkRequest, dir bool) (*pb.UnlinkReply, error) {
 	c := &state.Unlink{Header: s.header(r), Parent: proto.InodeID(req.Parent), Name: req.Name, Dir: dir}
-	result, err := s.mutate(ctx, r, c, func(st *state.State) proto.Kind { return r.checkRemove(st, c.Parent, c.Name) })
+	result, err := s.mutate(ctx, r, c, func(st *state.State) proto.Kind { return r.CheckRemove(st, c.Parent, c.Name) })
 	if err != nil {
 		return nil, err
 	}
@@ -170,7 +170,7 @@ func (s *namespaceService) Rename(ctx context.Context, r *request, req *pb.Renam
 			return proto.ReadOnly
 		}
 		r.CoverEntries(c.NewParent)
-		return r.checkRemove(st, c.Parent, c.Name)
+		return r.CheckRemove(st, c.Parent, c.Name)
 	})
 	if err != nil {
 		return nil, err

@@ -15,7 +15,7 @@ func (t *term) setPolicy(ctx context.Context, r *request, req *pb.SetPolicyReque
 		return nil, err
 	}
 	reply, err := t.policies.Set(ctx, r.Cred, target, req)
-	return reply, r.named(err)
+	return reply, r.Named(err)
 }
 
 func (t *term) getPolicy(ctx context.Context, r *request, req *pb.GetPolicyRequest) (*pb.GetPolicyReply, error) {
@@ -29,7 +29,7 @@ func (t *term) getPolicy(ctx context.Context, r *request, req *pb.GetPolicyReque
 // policyTarget looks a path up outside the caller's session, if any, so that it is granted no lease.
 func (t *term) policyTarget(ctx context.Context, r *request, path string) (target policy.Target, err error) {
 	target.Path = path
-	target.Attr, target.Parent, err = t.findPath(ctx, sessionless(r), r.Peer.Root(), path)
+	target.Attr, target.Parent, err = t.findPath(ctx, sessionless(&r.Call), r.Peer.Root(), path)
 	if err == nil && !isRegular(&target.Attr) && target.Attr.Mode&posix.TypeMask != posix.TypeDir {
 		err = r.Fail(proto.Invalid, "only files and directories have policies")
 	}

@@ -10,10 +10,10 @@ import (
 )
 
 func (t *term) checkQuotas(ctx context.Context, r *request, req *pb.CheckQuotasRequest) (*pb.CheckQuotasReply, error) {
-	if err := t.mayManage(r); err != nil {
+	if err := t.mayManage(&r.Call); err != nil {
 		return nil, err
 	}
-	v, _, err := t.findVolume(ctx, r, string(req.Path))
+	v, _, err := t.findVolume(ctx, &r.Call, string(req.Path))
 	if err != nil {
 		return nil, err
 	}
@@ -31,11 +31,11 @@ func (t *term) checkQuotas(ctx context.Context, r *request, req *pb.CheckQuotasR
 }
 
 func (t *term) copyPolicy(ctx context.Context, r *request, req *pb.CopyPolicyRequest) (*pb.CopyPolicyReply, error) {
-	if err := t.mayManage(r); err != nil {
+	if err := t.mayManage(&r.Call); err != nil {
 		return nil, err
 	}
 	if r.Peer.Squashed() {
 		return nil, r.Fail(proto.NotPermitted, "these credentials squash root")
 	}
-	return &pb.CopyPolicyReply{}, r.named(t.policies.Copy(ctx, proto.InodeID(req.From), proto.InodeID(req.To)))
+	return &pb.CopyPolicyReply{}, r.Named(t.policies.Copy(ctx, proto.InodeID(req.From), proto.InodeID(req.To)))
 }

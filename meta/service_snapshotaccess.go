@@ -20,9 +20,9 @@ func (t *term) setSnapshotAccess(ctx context.Context, r *request, req *pb.SetSna
 	var err error
 	reply, isRoot := &pb.SetSnapshotAccessReply{}, true
 	if req.Closed {
-		v, reply.Made, err = t.manageVolume(ctx, r, string(req.Path))
+		v, reply.Made, err = t.manageVolume(ctx, &r.Call, string(req.Path))
 	} else {
-		v, isRoot, err = t.findVolume(ctx, r, string(req.Path))
+		v, isRoot, err = t.findVolume(ctx, &r.Call, string(req.Path))
 	}
 	if err != nil || !isRoot {
 		return reply, err

@@ -26,24 +26,16 @@ func (t *term) buildSnapshots(cfg *Config) {
 	})
 }
 
-// named gives an error that has only a kind and a detail the request's operation and subject.
-func (r *request) named(err error) error {
-	if e, ok := err.(*proto.Error); ok && e.Op == "" && e.Err == nil {
-		return r.Fail(e.Kind, e.Detail)
-	}
-	return r.Wrap(err)
-}
-
 // snapshotVolume is manageVolume, but makes no volume if no snapshot could be taken of it.
 func (t *term) snapshotVolume(ctx context.Context, r *request, path []byte) (v state.Volume, made bool, err error) {
 	if err := t.fence.CheckPeers(); err != nil {
-		return v, false, r.named(err)
+		return v, false, r.Named(err)
 	}
-	return t.manageVolume(ctx, r, string(path))
+	return t.manageVolume(ctx, &r.Call, string(path))
 }
 
 func (t *term) createSnapshot(ctx context.Context, r *request, req *pb.CreateSnapshotRequest) (*pb.CreateSnapshotReply, error) {
-	if err := t.mayManage(r); err != nil {
+	if err := t.mayManage(&r.Call); err != nil {
 		return nil, err
 	}
 	id, err := uuid.Parse(req.Uuid)
@@ -55,35 +47,35 @@ func (t *term) createSnapshot(ctx context.Context, r *request, req *pb.CreateSna
 	}
 	v, made, err := t.snapshotVolume(ctx, r, req.Path)
 	if err == nil {
-		err = r.named(t.snapshots.CheckUnlocked(v.ID, r.SessionID()))
+		err = r.Named(t.snapshots.CheckUnlocked(v.ID, r.SessionID()))
 	}
 	if err != nil {
 		return nil, err
 	}
 	reply, err := t.snapshots.Create(ctx, v.ID, req.Name, id, r.SessionID())
 	if err != nil {
-		return nil, r.named(err)
+		return nil, r.Named(err)
 	}
 	reply.Made = made
 	return reply, nil
 }
 
 func (t *term) deleteSnapshot(ctx context.Context, r *request, req *pb.DeleteSnapshotRequest) (*pb.DeleteSnapshotReply, error) {
-	if err := t.mayManage(r); err != nil {
+	if err := t.mayManage(&r.Call); err != nil {
 		return nil, err
 	}
-	v, isRoot, err := t.findVolume(ctx, r, string(req.Path))
+	v, isRoot, err := t.findVolume(ctx, &r.Call, string(req.Path))
 	if err == nil && isRoot {
-		err = r.named(t.snapshots.CheckUnlocked(v.ID, r.SessionID()))
+		err = r.Named(t.snapshots.CheckUnlocked(v.ID, r.SessionID()))
 	}
 	if err == nil && isRoot {
-		err = r.named(t.snapshots.Delete(ctx, v.ID, proto.SnapshotID(req.Id)))
+		err = r.Named(t.snapshots.Delete(ctx, v.ID, proto.SnapshotID(req.Id)))
 	}
 	return &pb.DeleteSnapshotReply{}, err
 }
 
 func (t *term) listSnapshots(ctx context.Context, r *request, req *pb.ListSnapshotsRequest) (*pb.ListSnapshotsReply, error) {
-	v, isRoot, err := t.findVolume(ctx, r, string(req.Path))
+	v, isRoot, err := t.findVolume(ctx, &r.Call, string(req.Path))
 	if err != nil {
 		return nil, err
 	}
@@ -93,14 +85,14 @@ func (t *term) listSnapshots(ctx context.Context, r *request, req *pb.ListSnapsh
 	}
 	reply, err := t.snapshots.List(ctx, v.ID, req)
 	if err != nil {
-		return nil, r.named(err)
+		return nil, r.Named(err)
 	}
 	reply.Closed, reply.ClosedAbove = closed, above
 	return reply, nil
 }
 
 func (t *term) setSchedule(ctx context.Context, r *request, req *pb.SetScheduleRequest) (*pb.SetScheduleReply, error) {
-	if err := t.mayManage(r); err != nil {
+	if err := t.mayManage(&r.Call); err != nil {
 		return nil, err
 	}
 	if req.EverySeconds == 0 {
@@ -115,10 +107,10 @@ func (t *term) setSchedule(ctx context.Context, r *request, req *pb.SetScheduleR
 	if req.Keep > 0 {
 		v, reply.Made, err = t.snapshotVolume(ctx, r, req.Path)
 	} else {
-		v, isRoot, err = t.findVolume(ctx, r, string(req.Path))
+		v, isRoot, err = t.findVolume(ctx, &r.Call, string(req.Path))
 	}
 	if err != nil || !isRoot {
 		return reply, err
 	}
-	return reply, r.named(t.snapshots.SetSchedule(state.SetSchedule{Volume: v.ID, Seconds: req.EverySeconds, Keep: req.Keep}))
+	return reply, r.Named(t.snapshots.SetSchedule(state.SetSchedule{Volume: v.ID, Seconds: req.EverySeconds, Keep: req.Keep}))
 }

@@ -18,10 +18,10 @@ const (
 )
 
 func (t *term) diffSnapshots(ctx context.Context, r *request, req *pb.DiffSnapshotsRequest) (*pb.DiffSnapshotsReply, error) {
-	if err := t.mayManage(r); err != nil {
+	if err := t.mayManage(&r.Call); err != nil {
 		return nil, err
 	}
-	v, isRoot, err := t.findVolume(ctx, r, string(req.Path))
+	v, isRoot, err := t.findVolume(ctx, &r.Call, string(req.Path))
 	if err != nil {
 		return nil, err
 	}

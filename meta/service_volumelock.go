@@ -11,10 +11,10 @@ import (
 )
 
 func (t *term) lockVolume(ctx context.Context, r *request, req *pb.LockVolumeRequest) (*pb.LockVolumeReply, error) {
-	if err := t.mayManage(r); err != nil {
+	if err := t.mayManage(&r.Call); err != nil {
 		return nil, err
 	}
-	v, isRoot, err := t.findVolume(ctx, r, string(req.Path))
+	v, isRoot, err := t.findVolume(ctx, &r.Call, string(req.Path))
 	if err != nil {
 		return nil, err
 	}
@@ -31,7 +31,7 @@ func (t *term) lockVolume(ctx context.Context, r *request, req *pb.LockVolumeReq
 			t.sessions.AwaitSession(l.Session)
 		}
 	}
-	return &pb.LockVolumeReply{Volume: v.ID}, r.named(t.snapshots.Lock(ctx, v.ID, r.Session.ID))
+	return &pb.LockVolumeReply{Volume: v.ID}, r.Named(t.snapshots.Lock(ctx, v.ID, r.Session.ID))
 }
 
 func (t *term) unlockVolume(_ context.Context, r *request, req *pb.UnlockVolumeRequest) (*pb.UnlockVolumeReply, error) {

@@ -10,7 +10,7 @@ import (
 )
 
 func (t *term) createVolume(ctx context.Context, r *request, req *pb.VolumeRequest) (*pb.VolumeReply, error) {
-	v, made, err := t.manageVolume(ctx, r, string(req.Path))
+	v, made, err := t.manageVolume(ctx, &r.Call, string(req.Path))
 	if err != nil {
 		return nil, err
 	}
@@ -18,7 +18,7 @@ func (t *term) createVolume(ctx context.Context, r *request, req *pb.VolumeReque
 }
 
 func (t *term) getVolume(ctx context.Context, r *request, req *pb.VolumeRequest) (*pb.VolumeReply, error) {
-	v, isRoot, err := t.findVolume(ctx, r, string(req.Path))
+	v, isRoot, err := t.findVolume(ctx, &r.Call, string(req.Path))
 	if err != nil {
 		return nil, err
 	}
@@ -39,7 +39,7 @@ func (t *term) describeVolume(ctx context.Context, r *request, v state.Volume, i
 }
 
 func (t *term) listVolumes(ctx context.Context, r *request, req *pb.ListVolumesRequest) (*pb.ListVolumesReply, error) {
-	top, err := t.findDirectory(ctx, sessionless(r), r.Peer.Root(), string(req.Path))
+	top, err := t.findDirectory(ctx, sessionless(&r.Call), r.Peer.Root(), string(req.Path))
 	if err != nil {
 		return nil, err
 	}
@@ -55,10 +55,10 @@ func (t *term) setQuota(ctx context.Context, r *request, req *pb.SetQuotaRequest
 	if !c.Valid() || pb.QuotaScope(c.Scope) != req.Scope || !c.SetInodes && !c.SetBytes {
 		return nil, r.Fail(proto.Invalid, "a quota needs a known scope, and limits below 2^63")
 	}
-	if err := t.mayManage(r); err != nil {
+	if err := t.mayManage(&r.Call); err != nil {
 		return nil, err
 	}
-	v, isRoot, err := t.findVolume(ctx, r, string(req.Path))
+	v, isRoot, err := t.findVolume(ctx, &r.Call, string(req.Path))
 	switch removes := c.Limit == (state.Usage{}); {
 	case err == nil && removes && !isRoot: // that makes no volume
 		return t.describeVolume(ctx, r, v, false, false)
@@ -68,7 +68,7 @@ func (t *term) setQuota(ctx context.Context, r *request, req *pb.SetQuotaRequest
 	if err != nil {
 		return nil, err
 	}
-	v, made, err := t.manageVolume(ctx, r, string(req.Path))
+	v, made, err := t.manageVolume(ctx, &r.Call, string(req.Path))
 	if err != nil {
 		return nil, err
 	}

@@ -21,6 +21,7 @@ import (
 	"github.com/distrifs/distrifs/meta/internal/freshness"
 	"github.com/distrifs/distrifs/meta/internal/gc"
 	"github.com/distrifs/distrifs/meta/internal/membership"
+	"github.com/distrifs/distrifs/meta/internal/mirror"
 	"github.com/distrifs/distrifs/meta/internal/policy"
 	"github.com/distrifs/distrifs/meta/internal/quota"
 	"github.com/distrifs/distrifs/meta/internal/reach"
@@ -32,6 +33,8 @@ import (
 	"github.com/distrifs/distrifs/meta/internal/snapshot"
 	"github.com/distrifs/distrifs/meta/internal/store"
 	"github.com/distrifs/distrifs/meta/internal/timeouts"
+	"github.com/distrifs/distrifs/meta/internal/trash"
+	"github.com/distrifs/distrifs/meta/internal/treeremoval"
 	"github.com/distrifs/distrifs/meta/internal/writeback"
 	"github.com/distrifs/distrifs/meta/registry"
 	"github.com/distrifs/distrifs/meta/state"
@@ -92,6 +95,9 @@ type term struct {
 	scrub      *scrub.Service
 	policies   *policy.Service
 	snapshots  *snapshot.Service
+	trash      *trash.Service
+	trees      *treeremoval.Service
+	mirrors    *mirror.Service
 	members    *membership.Service
 	security   *security.Service
 
@@ -330,6 +336,7 @@ func (t *term) buildMaintenance(cfg *Config) {
 func (t *term) buildServices(cfg *Config, cluster state.Config, p process) {
 	clients := &requests{store: t.store, sessions: t.sessions, leases: t.leases, footprints: t.footprints, quotas: t.quotas}
 	chunks := &locator{cluster: cluster, nodes: t.nodes, chains: t.chains}
+	t.buildVolumeServices(cfg, clients)
 	t.lookupService = lookupService{clients, chunks}
 	t.namespaceService = namespaceService{clients, chunks}
 	t.attrService = attrService{clients, chunks}
@@ -346,7 +353,7 @@ func (t *term) buildServices(cfg *Config, cluster state.Config, p process) {
 	}
 	t.backupService = newBackupService(t.store, t.freshness, t.reconciler, t.commands, t.tasks.Done(), cfg)
 	t.adminService = adminService{
-		snapshots: t.snapshots, now: cfg.Now,
+		snapshots: t.snapshots, mirrors: t.mirrors,
 		reconciler: t.reconciler, schedule: p.schedule, timeouts: t.timeouts, policies: t.policies, volumes: t.volumes,
 		requests: clients, tasks: t.tasks, freshness: t.freshness, levels: t.levels, datanodes: t.datanodes,
 		admin: admin.New(admin.Config{

@@ -46,7 +46,7 @@ var layers = map[string][][]string{
 		{"coding", "quota", "fence", "scrub"},
 		{"coherence", "writeback", "repair"},
 		{"admin", "policy"},
-		{"snapshot"},
+		{"snapshot", "trash", "treeremoval", "mirror"},
 	},
 }
 

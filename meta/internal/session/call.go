@@ -178,6 +178,14 @@ func (c *Call) Fail(kind proto.Kind, detail string) error {
 	return proto.E(kind, c.Op, c.Subject, detail)
 }
 
+// Named is Wrap, except that an error with only a kind and a detail becomes the call's own failure.
+func (c *Call) Named(err error) error {
+	if e, ok := err.(*proto.Error); ok && e.Op == "" && e.Err == nil {
+		return c.Fail(e.Kind, e.Detail)
+	}
+	return c.Wrap(err)
+}
+
 // Wrap adds the call's operation and subject to an error, which may be nil.
 func (c *Call) Wrap(err error) error {
 	if err == nil {

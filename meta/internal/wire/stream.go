@@ -47,3 +47,9 @@ func EndOfStream(err error) error {
 func Stopping(op string) error {
 	return proto.E(proto.Unavailable, op, "", "the master is being stopped")
 }
+
+// IsTransient reports whether the failure of an operation says nothing about its subject.
+func IsTransient(err error) bool {
+	kind := proto.KindOf(err)
+	return kind == proto.Unavailable || kind == proto.Interrupted || kind == proto.Timeout
+}

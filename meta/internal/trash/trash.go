@@ -1,4 +1,4 @@
-package meta
+package trash
 
 import (
 	"context"
@@ -7,6 +7,9 @@ import (
 	"time"
 
 	"github.com/distrifs/distrifs/internal/syncx"
+	"github.com/distrifs/distrifs/meta/internal/coherence"
+	"github.com/distrifs/distrifs/meta/internal/session"
+	"github.com/distrifs/distrifs/meta/internal/store"
 	"github.com/distrifs/distrifs/meta/internal/wire"
 	"github.com/distrifs/distrifs/meta/state"
 	"github.com/distrifs/distrifs/proto"
@@ -24,30 +27,66 @@ const (
 	parallelNames = 256
 )
 
-func (t *term) setTrash(ctx context.Context, r *request, req *pb.SetTrashRequest) (*pb.SetTrashReply, error) {
+// Subrequest is a part of a request's work, with its own claim on leases.
+type Subrequest interface {
+	Header() state.Header
+	Cover(proto.InodeID)
+	CoverEntries(proto.InodeID)
+	Mutate(context.Context, state.Command, coherence.Check) (state.Result, error)
+	Fail(kind proto.Kind, detail string) error
+	End()
+}
+
+// Config holds the dependencies of a Service. All are required.
+type Config struct {
+	Store *store.Store
+	// MayManage refuses a caller that may not change the settings of volumes.
+	MayManage func(*session.Call) error
+	// FindVolume returns the volume that the directory at a path is in.
+	FindVolume func(ctx context.Context, r *session.Call, path string) (v state.Volume, isRoot bool, err error)
+	// ManageVolume returns the volume whose root is at a path. A plain directory becomes one.
+	ManageVolume func(ctx context.Context, r *session.Call, path string) (v state.Volume, made bool, err error)
+	// Subrequest begins a Subrequest, which must be ended.
+	Subrequest func(of *session.Call, subject string) Subrequest
+	// FlushWriteBack waits until the write-back that has been received is applied.
+	FlushWriteBack func()
+	// AdmitCosts holds room in the quotas until it is released.
+	AdmitCosts func(context.Context, *session.Call, func(*state.State) []state.Cost) (release func(), err error)
+	// Spare keeps an inode from being reaped until it is released.
+	Spare func(context.Context, proto.InodeID) (release func(), err error)
+}
+
+// Service serves the RPCs of the trash for one term of leadership.
+type Service struct{ cfg Config }
+
+// New returns a Service.
+func New(cfg Config) *Service { return &Service{cfg} }
+
+// Set turns the trash of a volume on or off.
+func (s *Service) Set(ctx context.Context, r *session.Call, req *pb.SetTrashRequest) (*pb.SetTrashReply, error) {
 	setting := state.TrashSetting{Keep: time.Duration(req.Setting.GetKeepNs()), Max: req.Setting.GetMaxBytes()}
 	if setting.Keep < 0 || setting.Keep > state.MaxTrashKeep {
 		return nil, r.Fail(proto.Invalid, "the time to keep files must be between 0 and 3650 days")
 	}
-	if err := t.mayManage(r); err != nil {
+	if err := s.cfg.MayManage(r); err != nil {
 		return nil, err
 	}
-	if v, isRoot, err := t.findVolume(ctx, r, string(req.Path)); err == nil && !isRoot && setting.Keep == 0 {
+	if v, isRoot, err := s.cfg.FindVolume(ctx, r, string(req.Path)); err == nil && !isRoot && setting.Keep == 0 {
 		var inherited state.TrashSetting
-		if t.store.Read(func(st *state.State) { inherited, _ = st.TrashSetting(v.ID) }); inherited.Keep == 0 {
+		if s.cfg.Store.Read(func(st *state.State) { inherited, _ = st.TrashSetting(v.ID) }); inherited.Keep == 0 {
 			return &pb.SetTrashReply{}, nil // it is off already, so the directory stays plain
 		}
 	}
-	v, made, err := t.manageVolume(ctx, r, string(req.Path))
+	v, made, err := s.cfg.ManageVolume(ctx, r, string(req.Path))
 	if err != nil {
 		return nil, err
 	}
-	_, err = t.store.Propose(&state.SetTrash{Volume: v.ID, TrashSetting: setting})
+	_, err = s.cfg.Store.Propose(&state.SetTrash{Volume: v.ID, TrashSetting: setting})
 	return &pb.SetTrashReply{Made: made}, r.Wrap(err)
 }
 
 // trashQuery selects what a caller can see of a place, and returns the setting there.
-func (t *term) trashQuery(r *request, place *pb.TrashPlace, after uint64) (q state.TrashQuery, setting state.TrashSetting, err error) {
+func (s *Service) trashQuery(r *session.Call, place *pb.TrashPlace, after uint64) (q state.TrashQuery, setting state.TrashSetting, err error) {
 	q = state.TrashQuery{
 		Top: proto.InodeID(place.GetTop()), Path: strings.FieldsFunc(string(place.GetPath()), func(r rune) bool { return r == '/' }),
 		Cred: r.Cred, Volume: r.Peer.Export.GetVolume(), After: after,
@@ -55,9 +94,9 @@ func (t *term) trashQuery(r *request, place *pb.TrashPlace, after uint64) (q sta
 	if slices.Contains(q.Path, "..") || slices.Contains(q.Path, ".") {
 		return q, setting, r.Fail(proto.Invalid, `the path must not contain "." or ".."`)
 	}
-	t.writeback.Flush() // removals in directories that the caller has not looked up
+	s.cfg.FlushWriteBack() // removals in directories that the caller has not looked up
 	var kind proto.Kind
-	t.store.Read(func(st *state.State) {
+	s.cfg.Store.Read(func(st *state.State) {
 		var at state.Attr
 		at, kind = st.Attr(q.Top)
 		for _, name := range q.Path {
@@ -74,14 +113,15 @@ func (t *term) trashQuery(r *request, place *pb.TrashPlace, after uint64) (q sta
 
 func unixNanos(t state.Time) int64 { return time.Unix(t.Sec, int64(t.Nsec)).UnixNano() }
 
-func (t *term) listTrash(_ context.Context, r *request, req *pb.ListTrashRequest) (*pb.ListTrashReply, error) {
-	q, setting, err := t.trashQuery(r, req.Place, req.After)
+// List returns a page of entries.
+func (s *Service) List(_ context.Context, r *session.Call, req *pb.ListTrashRequest) (*pb.ListTrashReply, error) {
+	q, setting, err := s.trashQuery(r, req.Place, req.After)
 	if err != nil {
 		return nil, err
 	}
 	reply := &pb.ListTrashReply{Setting: &pb.TrashSetting{KeepNs: int64(setting.Keep), MaxBytes: setting.Max}}
-	t.store.Read(func(st *state.State) { reply.FeatureLevel = uint32(st.FeatureLevel()) })
-	snapshot := t.store.Snapshot()
+	s.cfg.Store.Read(func(st *state.State) { reply.FeatureLevel = uint32(st.FeatureLevel()) })
+	snapshot := s.cfg.Store.Snapshot()
 	defer snapshot.Release()
 	if req.Gaps {
 		reply.Gaps, reply.Next = listTrashGaps(snapshot, q)
@@ -122,19 +162,19 @@ func listTrashGaps(snapshot *state.Snapshot, q state.TrashQuery) (gaps []*pb.Tra
 	return gaps, next
 }
 
-// purgeTrash goes from old to new, so a directory outlasts its entries, whose paths lead through it.
-// It stays if the caller has no right to some of them.
-func (t *term) purgeTrash(_ context.Context, r *request, req *pb.PurgeTrashRequest) (*pb.PurgeTrashReply, error) {
-	if err := t.mayManage(r); err != nil {
+// Purge drops a page of entries. It goes from old to new, so a directory outlasts its entries, whose
+// paths lead through it. The directory stays if the caller has no right to some of them.
+func (s *Service) Purge(_ context.Context, r *session.Call, req *pb.PurgeTrashRequest) (*pb.PurgeTrashReply, error) {
+	if err := s.cfg.MayManage(r); err != nil {
 		return nil, err
 	}
-	q, _, err := t.trashQuery(r, req.Place, req.After)
+	q, _, err := s.trashQuery(r, req.Place, req.After)
 	if err != nil {
 		return nil, err
 	}
 	reply := &pb.PurgeTrashReply{}
 	var ids []state.TrashID
-	snapshot := t.store.Snapshot()
+	snapshot := s.cfg.Store.Snapshot()
 	for e := range snapshot.Trash(q) {
 		if e.Depth < 0 {
 			continue
@@ -146,8 +186,8 @@ func (t *term) purgeTrash(_ context.Context, r *request, req *pb.PurgeTrashReque
 	}
 	snapshot.Release()
 	for batch := range slices.Chunk(ids, state.MaxTrashBatch) {
-		t.store.Read(func(st *state.State) { batch = st.DroppableTrash(batch) })
-		if _, err := t.store.Propose(&state.DropTrash{Entries: batch}); err != nil {
+		s.cfg.Store.Read(func(st *state.State) { batch = st.DroppableTrash(batch) })
+		if _, err := s.cfg.Store.Propose(&state.DropTrash{Entries: batch}); err != nil {
 			return nil, r.Wrap(err)
 		}
 		reply.Purged += uint64(len(batch))
@@ -155,21 +195,22 @@ func (t *term) purgeTrash(_ context.Context, r *request, req *pb.PurgeTrashReque
 	return reply, nil
 }
 
-func (t *term) untrash(ctx context.Context, r *request, req *pb.UntrashRequest) (*pb.UntrashReply, error) {
+// Untrash gives names to entries.
+func (s *Service) Untrash(ctx context.Context, r *session.Call, req *pb.UntrashRequest) (*pb.UntrashReply, error) {
 	if len(req.Items) > maxUntrash || len(req.Needs) > maxNeeds {
 		return nil, r.Fail(proto.TooLarge, "")
 	}
-	if err := t.checkNeeds(ctx, r, req.Needs); err != nil {
+	if err := s.checkNeeds(ctx, r, req.Needs); err != nil {
 		return nil, err
 	}
 	errs := make([]error, len(req.Items))
-	syncx.Each(req.Items, parallelNames, func(i int, item *pb.UntrashItem) { errs[i] = t.untrashOne(ctx, r, item) })
+	syncx.Each(req.Items, parallelNames, func(i int, item *pb.UntrashItem) { errs[i] = s.untrashOne(ctx, r, item) })
 	reply := &pb.UntrashReply{}
 	for _, err := range errs {
 		switch {
 		case err == nil:
 			reply.Failures = append(reply.Failures, &pb.Failure{})
-		case isTransient(err):
+		case wire.IsTransient(err):
 			return nil, err
 		default:
 			reply.Failures = append(reply.Failures, proto.ToFailure(err))
@@ -179,11 +220,11 @@ func (t *term) untrash(ctx context.Context, r *request, req *pb.UntrashRequest) 
 }
 
 // checkNeeds fails unless the quotas have room for a whole restore.
-func (t *term) checkNeeds(ctx context.Context, r *request, needs []*pb.UntrashNeed) error {
+func (s *Service) checkNeeds(ctx context.Context, r *session.Call, needs []*pb.UntrashNeed) error {
 	if len(needs) == 0 {
 		return nil
 	}
-	release, err := t.namespaceService.requests.quotas.Admit(ctx, &r.Call, func(st *state.State) (costs []state.Cost) {
+	release, err := s.cfg.AdmitCosts(ctx, r, func(st *state.State) (costs []state.Cost) {
 		for _, need := range needs {
 			dir, id := proto.InodeID(need.Directory), state.TrashID{Inode: proto.InodeID(need.Inode), Sequence: need.Sequence}
 			if v, ok := st.VolumeOf(dir); ok && id.Inode == 0 {
@@ -199,27 +240,26 @@ func (t *term) checkNeeds(ctx context.Context, r *request, needs []*pb.UntrashNe
 	return err
 }
 
-func (t *term) untrashOne(ctx context.Context, caller *request, item *pb.UntrashItem) error {
-	r := t.subrequest(caller, wire.EntryName(item.Parent, item.Name))
-	defer r.end()
-	requests := t.namespaceService.requests
+func (s *Service) untrashOne(ctx context.Context, caller *session.Call, item *pb.UntrashItem) error {
+	r := s.cfg.Subrequest(caller, wire.EntryName(item.Parent, item.Name))
+	defer r.End()
 	c := &state.Untrash{
-		Header: requests.header(r), Entry: state.TrashID{Inode: proto.InodeID(item.Inode), Sequence: item.Sequence},
+		Header: r.Header(), Entry: state.TrashID{Inode: proto.InodeID(item.Inode), Sequence: item.Sequence},
 		Parent: proto.InodeID(item.Parent), Name: item.Name, Refill: item.Refill,
 	}
-	release, err := t.reaper.Spare(ctx, c.Entry.Inode)
+	release, err := s.cfg.Spare(ctx, c.Entry.Inode)
 	if err != nil {
 		return r.Fail(proto.Interrupted, "")
 	}
 	defer release()
 	var repeated bool
-	_, err = requests.mutate(ctx, r, c, func(st *state.State) proto.Kind {
+	_, err = r.Mutate(ctx, c, func(st *state.State) proto.Kind {
 		if _, kind := st.Attr(c.Parent); kind != proto.OK {
 			return kind
 		}
 		r.CoverEntries(c.Parent)
-		if !st.MayUseTrash(c.Entry, r.Cred, r.Peer.Export.GetVolume()) {
-			now, kind := st.Lookup(c.Parent, c.Name, r.Cred)
+		if !st.MayUseTrash(c.Entry, caller.Cred, caller.Peer.Export.GetVolume()) {
+			now, kind := st.Lookup(c.Parent, c.Name, caller.Cred)
 			repeated = kind == proto.OK && now.Inode == c.Entry.Inode
 			return proto.NotFound
 		}
@@ -230,19 +270,4 @@ func (t *term) untrashOne(ctx context.Context, caller *request, item *pb.Untrash
 		return nil
 	}
 	return err
-}
-
-// subrequest begins a part of a request's work, with a claim of its own. It is outside the caller's
-// session, so that session's leases are recalled like any others. It must be ended.
-func (t *term) subrequest(of *request, subject string) *request {
-	r := &request{Call: *sessionless(of)}
-	r.Subject, r.Peer = subject, of.Peer
-	r.Claim = t.leases.NewClaim(&r.Call)
-	return r
-}
-
-// isTransient reports whether the failure of a subrequest says nothing about its subject.
-func isTransient(err error) bool {
-	kind := proto.KindOf(err)
-	return kind == proto.Unavailable || kind == proto.Interrupted || kind == proto.Timeout
 }

@@ -1,4 +1,4 @@
-package meta
+package mirror
 
 import (
 	"context"
@@ -9,6 +9,7 @@ import (
 
 	"github.com/google/uuid"
 
+	"github.com/distrifs/distrifs/meta/internal/session"
 	"github.com/distrifs/distrifs/meta/internal/store"
 	"github.com/distrifs/distrifs/meta/internal/wire"
 	"github.com/distrifs/distrifs/meta/state"
@@ -22,70 +23,90 @@ const maxLocated = 4096
 // maxWriters bounds the clients that a reply of GetMirrors names.
 const maxWriters = 3
 
-func (t *term) mayMirror(r *request) error {
+// Config holds the dependencies of a Service. All are required.
+type Config struct {
+	Store    *store.Store
+	Sessions *session.Table
+	// FindVolume returns the volume that the directory at a path is in.
+	FindVolume func(ctx context.Context, r *session.Call, path string) (v state.Volume, isRoot bool, err error)
+	// PathOf names a volume for reports. It must not run inside Store.Read.
+	PathOf func(volume uint32) string
+	// FlushWrites has clients write back what they hold in some volumes.
+	FlushWrites func(context.Context, state.VolumeSet) error
+	// Pin keeps a snapshot while a session lives.
+	Pin func(volume uint32, id proto.SnapshotID, holder proto.SessionID) error
+	// LeaseTime returns how long a silent client keeps the lock of a volume.
+	LeaseTime func() time.Duration
+	Now       func() time.Time
+}
+
+// Service serves the RPCs of mirrors for one term of leadership.
+type Service struct{ cfg Config }
+
+// New returns a Service.
+func New(cfg Config) *Service { return &Service{cfg} }
+
+func (s *Service) mayMirror(r *session.Call) error {
 	if err := r.Peer.MayManage(r.Op, r.Subject); err != nil {
 		return err
 	}
-	if t.store.FeatureLevel() < proto.FeatureLevel11 {
+	if s.cfg.Store.FeatureLevel() < proto.FeatureLevel11 {
 		return r.Fail(proto.NotSupported, "this needs feature level 11; raise it with 'distrifs feature-level 11'")
 	}
 	return nil
 }
 
 // mirroredVolume returns the volume whose root is at a path, if the caller may mirror it.
-func (t *term) mirroredVolume(ctx context.Context, r *request, path []byte) (uint32, error) {
-	if err := t.mayMirror(r); err != nil {
+func (s *Service) mirroredVolume(ctx context.Context, r *session.Call, path []byte) (uint32, error) {
+	if err := s.mayMirror(r); err != nil {
 		return 0, err
 	}
-	v, isRoot, err := t.findVolume(ctx, r, string(path))
+	v, isRoot, err := s.cfg.FindVolume(ctx, r, string(path))
 	if err == nil && !isRoot {
 		err = r.Fail(proto.Invalid, "it is not a volume")
 	}
 	return v.ID, err
 }
 
-func (t *term) getMirrors(ctx context.Context, r *request, req *pb.GetMirrorsRequest) (*pb.GetMirrorsReply, error) {
+// Get returns the records of a volume.
+func (s *Service) Get(ctx context.Context, r *session.Call, req *pb.GetMirrorsRequest) (*pb.GetMirrorsReply, error) {
 	if req.Manage || req.Writers {
-		if err := t.mayMirror(r); err != nil {
+		if err := s.mayMirror(r); err != nil {
 			return nil, err
 		}
 	}
-	v, isRoot, err := t.findVolume(ctx, r, string(req.Path))
+	v, isRoot, err := s.cfg.FindVolume(ctx, r, string(req.Path))
 	if err != nil {
 		return nil, err
 	}
-	limit := t.sessionService.timeouts.Current()
-	if t.sessionService.cfg.LeaseTime == 0 {
-		limit.Lease = limit.Session
-	}
-	reply := &pb.GetMirrorsReply{Volume: v.ID, IsRoot: isRoot, LeaseMs: uint64(limit.Lease.Milliseconds())}
-	t.store.Read(func(st *state.State) {
+	reply := &pb.GetMirrorsReply{Volume: v.ID, IsRoot: isRoot, LeaseMs: uint64(s.cfg.LeaseTime().Milliseconds())}
+	s.cfg.Store.Read(func(st *state.State) {
 		target := st.TargetAround(v.ID)
 		reply.InTarget = target != nil && !(isRoot && target.Volume == v.ID)
 	})
 	if req.Writers {
-		if reply.Writers, err = t.writersIn(ctx, v.ID, r.SessionID()); err != nil {
+		if reply.Writers, err = s.writersIn(ctx, v.ID, r.SessionID()); err != nil {
 			return nil, r.Fail(proto.Unavailable, proto.ToFailure(err).Detail)
 		}
 	}
-	reply.Mirrors = t.adminService.describeMirrors(func(m *state.Mirror) bool { return isRoot && m.Volume == v.ID })
-	reply.NowNs = t.adminService.now().UnixNano()
+	reply.Mirrors = s.Describe(func(m *state.Mirror) bool { return isRoot && m.Volume == v.ID })
+	reply.NowNs = s.cfg.Now().UnixNano()
 	return reply, nil
 }
 
 // writersIn names some clients, other than one, that have a file of a volume open for writing. It stops
 // none of them. A client with an exclusive lease reports a close only when that is recalled.
-func (t *term) writersIn(ctx context.Context, volume uint32, except proto.SessionID) (clients []string, err error) {
+func (s *Service) writersIn(ctx context.Context, volume uint32, except proto.SessionID) (clients []string, err error) {
 	volumes := state.VolumeSet{volume: true}
-	if err := t.leases.FlushWrites(ctx, volumes); err != nil {
+	if err := s.cfg.FlushWrites(ctx, volumes); err != nil {
 		return nil, err
 	}
-	for id, files := range t.sessions.Writing() {
+	for id, files := range s.cfg.Sessions.Writing() {
 		var writes bool
-		t.store.Read(func(st *state.State) {
+		s.cfg.Store.Read(func(st *state.State) {
 			writes = slices.ContainsFunc(files, func(ino proto.InodeID) bool { return st.InVolumes(ino, volumes) && !st.Reserved(ino) })
 		})
-		if name, _ := t.sessions.ClientOf(id); writes && id != except {
+		if name, _ := s.cfg.Sessions.ClientOf(id); writes && id != except {
 			clients = append(clients, strings.ToValidUTF8(name, "\uFFFD"))
 		}
 	}
@@ -93,10 +114,11 @@ func (t *term) writersIn(ctx context.Context, volume uint32, except proto.Sessio
 	return clients[:min(len(clients), maxWriters)], nil
 }
 
-func (s *adminService) describeMirrors(wanted func(*state.Mirror) bool) (list []*pb.Mirror) {
+// Describe returns the wanted records, with their lag and the holders of their locks.
+func (s *Service) Describe(wanted func(*state.Mirror) bool) (list []*pb.Mirror) {
 	var records []state.Mirror
 	var locks []state.SetVolumeLock
-	s.store.Read(func(st *state.State) { records, locks = st.Mirrors(), st.VolumeLocks() })
+	s.cfg.Store.Read(func(st *state.State) { records, locks = st.Mirrors(), st.VolumeLocks() })
 	text := func(s string) string { return strings.ToValidUTF8(s, "\uFFFD") }
 	for _, m := range records {
 		if !wanted(&m) {
@@ -108,11 +130,11 @@ func (s *adminService) describeMirrors(wanted func(*state.Mirror) bool) (list []
 			Role: pb.Mirror_Role(m.Role), Peer: text(m.Peer), Base: uint32(m.Base), Next: uint32(m.Next),
 			SourceUuid: m.SourceUUID.String(), UnixNs: at.UnixNano(), EverySeconds: m.Seconds, Keep: m.Keep,
 			Fault: text(m.Fault), Round: []byte(m.Round),
-			Path: text(s.volumes.Path(m.Volume, nil)), LagMs: uint64(max(0, s.now().Sub(at).Milliseconds())),
+			Path: text(s.cfg.PathOf(m.Volume)), LagMs: uint64(max(0, s.cfg.Now().Sub(at).Milliseconds())),
 		}
 		if i := slices.IndexFunc(locks, func(l state.SetVolumeLock) bool { return l.Volume == m.Volume }); i >= 0 && m.Role.ReadOnly() {
-			described.Holder, _ = s.sessions.ClientOf(locks[i].Session)
-			if at, ok := s.sessions.Renewed(locks[i].Session); ok {
+			described.Holder, _ = s.cfg.Sessions.ClientOf(locks[i].Session)
+			if at, ok := s.cfg.Sessions.Renewed(locks[i].Session); ok {
 				described.HolderRenewedNs = at.UnixNano()
 			}
 		}
@@ -121,16 +143,18 @@ func (s *adminService) describeMirrors(wanted func(*state.Mirror) bool) (list []
 	return list
 }
 
-func (t *term) setMirror(ctx context.Context, r *request, req *pb.SetMirrorRequest) (*pb.SetMirrorReply, error) {
-	return &pb.SetMirrorReply{}, t.logMirror(ctx, r, req, true)
+// Set adds, replaces or removes a record.
+func (s *Service) Set(ctx context.Context, r *session.Call, req *pb.SetMirrorRequest) (*pb.SetMirrorReply, error) {
+	return &pb.SetMirrorReply{}, s.logMirror(ctx, r, req, true)
 }
 
-func (t *term) updateMirror(ctx context.Context, r *request, req *pb.SetMirrorRequest) (*pb.SetMirrorReply, error) {
-	return &pb.SetMirrorReply{}, t.logMirror(ctx, r, req, false)
+// Update replaces a record that keeps its role.
+func (s *Service) Update(ctx context.Context, r *session.Call, req *pb.SetMirrorRequest) (*pb.SetMirrorReply, error) {
+	return &pb.SetMirrorReply{}, s.logMirror(ctx, r, req, false)
 }
 
-func (t *term) logMirror(ctx context.Context, r *request, req *pb.SetMirrorRequest, newRole bool) error {
-	volume, err := t.mirroredVolume(ctx, r, req.Path)
+func (s *Service) logMirror(ctx context.Context, r *session.Call, req *pb.SetMirrorRequest, newRole bool) error {
+	volume, err := s.mirroredVolume(ctx, r, req.Path)
 	if err != nil {
 		return err
 	}
@@ -139,14 +163,14 @@ func (t *term) logMirror(ctx context.Context, r *request, req *pb.SetMirrorReque
 		return r.Fail(proto.Invalid, "the record is out of range")
 	}
 	var records []state.Mirror
-	t.store.Read(func(st *state.State) { records = st.Mirrors() })
+	s.cfg.Store.Read(func(st *state.State) { records = st.Mirrors() })
 	keepsRole := slices.ContainsFunc(records, func(old state.Mirror) bool {
 		return old.Volume == m.Volume && old.PeerCluster == m.PeerCluster && old.PeerVolume == m.PeerVolume && old.Role == m.Role
 	})
 	kind := proto.Stale
 	if m.Volume == volume && (newRole || keepsRole) {
 		var result state.Result
-		result, err = t.store.Propose(&state.SetMirror{Session: r.Session.ID, Mirror: m})
+		result, err = s.cfg.Store.Propose(&state.SetMirror{Session: r.Session.ID, Mirror: m})
 		kind = result.Kind
 	}
 	switch kind {
@@ -180,16 +204,18 @@ func mirrorOf(w *pb.Mirror) (m state.Mirror, ok bool) {
 	return m, err == nil && m.Valid() && pb.Mirror_Role(m.Role) == w.Role
 }
 
-func (t *term) pinSnapshot(ctx context.Context, r *request, req *pb.PinSnapshotRequest) (*pb.PinSnapshotReply, error) {
-	volume, err := t.mirroredVolume(ctx, r, req.Path)
+// PinSnapshot keeps a snapshot for a session.
+func (s *Service) PinSnapshot(ctx context.Context, r *session.Call, req *pb.PinSnapshotRequest) (*pb.PinSnapshotReply, error) {
+	volume, err := s.mirroredVolume(ctx, r, req.Path)
 	if err != nil {
 		return nil, err
 	}
-	return &pb.PinSnapshotReply{}, r.named(t.snapshots.Pin(volume, proto.SnapshotID(req.Id), r.Session.ID))
+	return &pb.PinSnapshotReply{}, r.Named(s.cfg.Pin(volume, proto.SnapshotID(req.Id), r.Session.ID))
 }
 
-func (t *term) locatePaths(ctx context.Context, r *request, req *pb.LocatePathsRequest) (*pb.LocatePathsReply, error) {
-	volume, err := t.mirroredVolume(ctx, r, req.Path)
+// LocatePaths finds the live inodes of a snapshot's paths.
+func (s *Service) LocatePaths(ctx context.Context, r *session.Call, req *pb.LocatePathsRequest) (*pb.LocatePathsReply, error) {
+	volume, err := s.mirroredVolume(ctx, r, req.Path)
 	if err != nil {
 		return nil, err
 	}
@@ -198,7 +224,7 @@ func (t *term) locatePaths(ctx context.Context, r *request, req *pb.LocatePathsR
 		var attr state.Attr
 		var live proto.InodeID
 		var kind proto.Kind
-		t.store.Read(func(st *state.State) { attr, live, kind = st.LocatePath(volume, proto.SnapshotID(req.Snapshot), path) })
+		s.cfg.Store.Read(func(st *state.State) { attr, live, kind = st.LocatePath(volume, proto.SnapshotID(req.Snapshot), path) })
 		if kind != proto.OK {
 			return nil, r.Fail(kind, fmt.Sprintf("cannot find %.300q in it", path))
 		}
@@ -207,13 +233,14 @@ func (t *term) locatePaths(ctx context.Context, r *request, req *pb.LocatePathsR
 	return reply, nil
 }
 
-func (t *term) diffChunks(ctx context.Context, r *request, req *pb.DiffChunksRequest) (*pb.DiffChunksReply, error) {
-	volume, err := t.mirroredVolume(ctx, r, req.Path)
+// DiffChunks compares the chunks of a file in two snapshots.
+func (s *Service) DiffChunks(ctx context.Context, r *session.Call, req *pb.DiffChunksRequest) (*pb.DiffChunksReply, error) {
+	volume, err := s.mirroredVolume(ctx, r, req.Path)
 	if err != nil {
 		return nil, err
 	}
 	reply, kind := &pb.DiffChunksReply{}, proto.OK
-	t.store.Read(func(st *state.State) {
+	s.cfg.Store.Read(func(st *state.State) {
 		reply.Indexes, reply.Next, kind = st.DiffChunks(volume, proto.InodeID(req.Old), proto.InodeID(req.New), req.From)
 	})
 	return reply, r.Fail(kind, "")

@@ -1,4 +1,4 @@
-package meta
+package treeremoval
 
 import (
 	"context"
@@ -9,22 +9,49 @@ import (
 	"time"
 
 	"github.com/distrifs/distrifs/internal/posix"
+	"github.com/distrifs/distrifs/meta/internal/coherence"
+	"github.com/distrifs/distrifs/meta/internal/session"
+	"github.com/distrifs/distrifs/meta/internal/store"
 	"github.com/distrifs/distrifs/meta/internal/wire"
 	"github.com/distrifs/distrifs/meta/state"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
 
-// A tree is removed in steps, each of which starts at its root. What is left of the tree is all the
-// progress that there is, so any leader can take the next step, and a caller that stops, stops it.
-
 // Limits of one step.
 const (
 	removeStepNames = 1 << 15 // visited
 	removeStepTime  = time.Second
+
+	// parallelNames is how many names a step removes at once. They share recalls and syncs.
+	parallelNames = 256
 )
 
-func (t *term) removeTree(ctx context.Context, r *request, req *pb.RemoveTreeRequest) (*pb.RemoveTreeReply, error) {
+// Subrequest is a part of a request's work, with its own claim on leases.
+type Subrequest interface {
+	Header() state.Header
+	Cover(proto.InodeID)
+	CheckRemove(st *state.State, parent proto.InodeID, name []byte) proto.Kind
+	AdmitRead(context.Context, coherence.Check) error
+	Mutate(context.Context, state.Command, coherence.Check) (state.Result, error)
+	End()
+}
+
+// Config holds the dependencies of a Service. All are required.
+type Config struct {
+	Store *store.Store
+	// Subrequest begins a Subrequest, which must be ended.
+	Subrequest func(of *session.Call, subject string) Subrequest
+}
+
+// Service removes trees for one term of leadership.
+type Service struct{ cfg Config }
+
+// New returns a Service.
+func New(cfg Config) *Service { return &Service{cfg} }
+
+// Step removes a part of a tree, or all of it.
+func (s *Service) Step(ctx context.Context, r *session.Call, req *pb.RemoveTreeRequest) (*pb.RemoveTreeReply, error) {
 	parent, root := proto.InodeID(req.Parent), state.DirEntry{Name: req.Name, Inode: proto.InodeID(req.Inode), Type: posix.TypeDir}
 	if name := string(req.Name); name == "." || name == ".." {
 		return nil, r.Fail(proto.Invalid, `refusing a path that ends in "." or ".."`)
@@ -33,7 +60,7 @@ func (t *term) removeTree(ctx context.Context, r *request, req *pb.RemoveTreeReq
 		return nil, r.Fail(proto.ReadOnly, "snapshots cannot change; 'distrifs snapshot delete' removes one")
 	}
 	gone := func() (gone, denied bool) {
-		t.store.Read(func(st *state.State) {
+		s.cfg.Store.Read(func(st *state.State) {
 			attr, kind := st.Lookup(parent, req.Name, r.Cred)
 			denied = kind == proto.Access
 			gone = !denied && attr.Inode != root.Inode
@@ -43,10 +70,10 @@ func (t *term) removeTree(ctx context.Context, r *request, req *pb.RemoveTreeReq
 	if gone, denied := gone(); gone || denied {
 		return &pb.RemoveTreeReply{Gone: gone}, nil
 	}
-	if err := t.mayRemoveTree(r, root.Inode, req.Volume); err != nil {
+	if err := s.mayRemoveTree(r, root.Inode, req.Volume); err != nil {
 		return nil, err
 	}
-	w := &removal{term: t, caller: r, until: time.Now().Add(removeStepTime), workers: make(chan struct{}, parallelNames)}
+	w := &removal{Service: s, caller: r, until: time.Now().Add(removeStepTime), workers: make(chan struct{}, parallelNames)}
 	w.remove(ctx, parent, root)
 	if err := w.failure.Load(); err != nil {
 		return nil, *err
@@ -57,20 +84,20 @@ func (t *term) removeTree(ctx context.Context, r *request, req *pb.RemoveTreeReq
 }
 
 // mayRemoveTree refuses a tree with snapshots, which could only be emptied.
-func (t *term) mayRemoveTree(r *request, root proto.InodeID, volume bool) (err error) {
+func (s *Service) mayRemoveTree(r *session.Call, root proto.InodeID, volume bool) (err error) {
 	if volume {
 		if err := r.Peer.MayManage(r.Op, r.Subject); err != nil {
 			return err
 		}
 	}
-	t.store.Read(func(st *state.State) {
+	s.cfg.Store.Read(func(st *state.State) {
 		snapshots, inside := 0, map[uint32]bool{}
-		for _, s := range st.Snapshots() {
-			if _, known := inside[s.Volume]; !known {
-				v, _ := st.Volume(s.Volume)
-				inside[s.Volume] = isAtOrBelow(st, v.Root, root)
+		for _, info := range st.Snapshots() {
+			if _, known := inside[info.Volume]; !known {
+				v, _ := st.Volume(info.Volume)
+				inside[info.Volume] = isAtOrBelow(st, v.Root, root)
 			}
-			if s.Phase <= state.SnapshotReady && inside[s.Volume] {
+			if info.Phase <= state.SnapshotReady && inside[info.Volume] {
 				snapshots++
 			}
 		}
@@ -103,8 +130,8 @@ func isAtOrBelow(st *state.State, dir, top proto.InodeID) bool {
 
 // removal is one step. Each name is an ordinary unlink, with its checks and recalls.
 type removal struct {
-	*term
-	caller  *request
+	*Service
+	caller  *session.Call
 	until   time.Time
 	workers chan struct{}
 
@@ -118,7 +145,7 @@ func (w *removal) over() bool {
 
 // note ignores a refusal: the caller finds out about what is left.
 func (w *removal) note(err error) {
-	if err != nil && isTransient(err) {
+	if err != nil && wire.IsTransient(err) {
 		w.failure.CompareAndSwap(nil, &err)
 	}
 }
@@ -128,12 +155,12 @@ func (w *removal) remove(ctx context.Context, dir proto.InodeID, e state.DirEntr
 	if e.Type == posix.TypeDir {
 		w.empty(ctx, e.Inode)
 	}
-	r, requests := w.subrequest(w.caller, wire.EntryName(uint64(dir), e.Name)), w.namespaceService.requests
-	defer r.end()
-	c := &state.Unlink{Header: requests.header(r), Parent: dir, Name: e.Name, Dir: e.Type == posix.TypeDir}
-	_, err := requests.mutate(ctx, r, c, func(st *state.State) proto.Kind {
-		kind := r.checkRemove(st, dir, e.Name)
-		switch now, _ := st.Lookup(dir, e.Name, r.Cred); {
+	r := w.cfg.Subrequest(w.caller, wire.EntryName(uint64(dir), e.Name))
+	defer r.End()
+	c := &state.Unlink{Header: r.Header(), Parent: dir, Name: e.Name, Dir: e.Type == posix.TypeDir}
+	_, err := r.Mutate(ctx, c, func(st *state.State) proto.Kind {
+		kind := r.CheckRemove(st, dir, e.Name)
+		switch now, _ := st.Lookup(dir, e.Name, w.caller.Cred); {
 		case kind != proto.OK:
 			return kind
 		case now.Inode != e.Inode:
@@ -172,12 +199,12 @@ func (w *removal) empty(ctx context.Context, dir proto.InodeID) {
 
 // list returns the next entries of a directory, if the caller may read it.
 func (w *removal) list(ctx context.Context, dir proto.InodeID, cookie uint64) (page []state.DirEntry) {
-	r := w.subrequest(w.caller, wire.InodeName(dir))
-	defer r.end()
+	r := w.cfg.Subrequest(w.caller, wire.InodeName(dir))
+	defer r.End()
 	w.note(r.AdmitRead(ctx, func(st *state.State) proto.Kind {
 		page = nil
 		r.Cover(dir)
-		if kind := st.Access(dir, r.Cred, posix.Read|posix.Exec); kind != proto.OK {
+		if kind := st.Access(dir, w.caller.Cred, posix.Read|posix.Exec); kind != proto.OK {
 			return kind
 		}
 		return st.ReadDir(dir, cookie, func(e state.DirEntry) bool {
