@@ -8,6 +8,7 @@ import (
 
 	"github.com/distrifs/distrifs/internal/auth"
 	"github.com/distrifs/distrifs/internal/disk"
+	"github.com/distrifs/distrifs/meta/internal/event"
 	"github.com/distrifs/distrifs/meta/internal/membership"
 	"github.com/distrifs/distrifs/meta/internal/security"
 	"github.com/distrifs/distrifs/meta/state"
@@ -62,7 +63,7 @@ func newClusterID(source *auth.Source, dir string) (proto.ClusterID, error) {
 // startSecurity needs the cluster's id, and comes before the first term.
 func (m *Master) startSecurity() error {
 	file := security.NewAuditFile(m.cfg.FS, m.cfg.Dir, m.cfg.Logger)
-	m.audit = auth.NewAudit(slog.New(slog.NewMultiHandler(slog.NewJSONHandler(file, nil), m.cfg.Logger.Handler())))
+	m.audit = auth.NewAudit(slog.New(slog.NewMultiHandler(slog.NewJSONHandler(file, nil), event.Audit(m.cfg.Logger.Handler()))))
 	m.security = security.NewKeeper(security.KeeperConfig{
 		Store: m.store, Cluster: m.cluster, Source: m.source, Audit: m.audit, Lifetime: m.cfg.CertificateLifetime,
 		Log: m.cfg.Logger, Dial: m.cfg.Dial, Leads: m.leads, Others: m.otherMasters, Contacts: m.contacts,
@@ -107,7 +108,7 @@ func (t *term) buildSecurity(cfg *Config, keeper *security.Keeper) {
 			node := t.store.Group().Node()
 			for _, member := range node.View().Members {
 				if member.Address == address && node.HandOver(member.ID) {
-					cfg.Logger.Info("handing over the leadership", "why", "this master has no credentials yet")
+					event.SteppingDown(cfg.Logger, "this master has no credentials yet")
 				}
 			}
 		},

@@ -21,6 +21,7 @@
 // A package imports only those above it. Except for wal to registry, they are in meta/internal.
 // Each states its own invariants.
 //
+//	event       the log lines that operators see as events
 //	consensus   Raft, the leader lease and handovers, without disk or network
 //	wal         write-ahead log, group commit, checkpoints, recovery
 //	state       the deterministic state machine: namespace, chunks, logged sessions and chunkservers

@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/distrifs/distrifs/meta/internal/event"
 	"github.com/distrifs/distrifs/proto/pb"
 )
 
@@ -22,7 +23,7 @@ func countEvents(m *Master, text string) (count int) {
 func TestEventsSurviveTheirMaster(t *testing.T) {
 	withMasters(t, 3, func(g *masters) {
 		third := g.stop("m3:1")
-		g.running["m1:1"].cfg.Logger.Warn("chunkserver is dead", "node", 9, "silent", time.Second)
+		event.ChunkserverSilent(g.running["m1:1"].cfg.Logger, 9, time.Second)
 		time.Sleep(time.Second)
 		g.stop("m1:1")
 		g.start(Config{Advertise: "m3:1", FS: third})

@@ -7,6 +7,7 @@ import (
 
 	"github.com/distrifs/distrifs/meta/backup"
 	"github.com/distrifs/distrifs/meta/internal/consensus"
+	"github.com/distrifs/distrifs/meta/internal/event"
 	"github.com/distrifs/distrifs/meta/internal/wire"
 	"github.com/distrifs/distrifs/proto"
 )
@@ -30,7 +31,7 @@ func (m *Master) lead(ctx context.Context) {
 				// A handler may be stuck on a peer that does not read. That must not hold up the
 				// next term, and it can neither propose nor reply any more.
 				if t := m.detachTerm(); t != nil {
-					m.cfg.Logger.Info("this master no longer leads")
+					event.NoLongerLeading(m.cfg.Logger)
 					m.tasks.Go(func(context.Context) { t.close() })
 				}
 			case <-ctx.Done():
@@ -123,7 +124,7 @@ func (m *Master) handOver() {
 	if !m.node.HandOver(0) {
 		return
 	}
-	m.cfg.Logger.Info("handing over the leadership", "why", "this master is stopping")
+	event.SteppingDown(m.cfg.Logger, "this master is stopping")
 	for timeout := time.After(handoverWait); ; {
 		changed, view := m.node.Changed(), m.node.View()
 		if view.Leader != 0 && view.Leader != view.Self {

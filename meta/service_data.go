@@ -10,6 +10,7 @@ import (
 	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/meta/internal/chain"
 	"github.com/distrifs/distrifs/meta/internal/datanode"
+	"github.com/distrifs/distrifs/meta/internal/event"
 	"github.com/distrifs/distrifs/meta/internal/fence"
 	"github.com/distrifs/distrifs/meta/internal/gc"
 	"github.com/distrifs/distrifs/meta/internal/session"
@@ -340,8 +341,7 @@ func (s *dataService) ReportCorrupt(_ context.Context, r *request, req *pb.Repor
 	s.store.Read(func(st *state.State) {
 		c, ok := st.Chunk(proto.ChunkID(req.Chunk))
 		if ok && c.Version == proto.Version(req.Version) && s.nodes.Accuse(c, proto.NodeID(req.Node)) {
-			s.log.Warn("corrupt replica reported", "chunk", c.ID, "version", c.Version, "node", req.Node,
-				"by", r.Session.Client, "reason", req.Reason)
+			event.CorruptReplica(s.log, c.ID, c.Version, req.Node, r.Session.Client, req.Reason)
 			syncx.Notify(s.repairWake)
 		}
 	})

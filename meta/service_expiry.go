@@ -6,6 +6,7 @@ import (
 
 	"github.com/distrifs/distrifs/internal/footprint"
 	"github.com/distrifs/distrifs/internal/syncx"
+	"github.com/distrifs/distrifs/meta/internal/event"
 	"github.com/distrifs/distrifs/meta/internal/session"
 	"github.com/distrifs/distrifs/meta/internal/store"
 	"github.com/distrifs/distrifs/meta/internal/wire"
@@ -101,7 +102,11 @@ func (s *sessionService) endSession(client *session.Session, why endReason) bool
 	s.footprints.EndSession(client)
 	s.sessions.Finish(client)
 	s.checkGrace()
-	s.cfg.Logger.Info("session ended", "session", client.ID, "client", client.Client, "why", why.text)
+	if why == goodbye {
+		event.Routine(s.cfg.Logger, "session ended", "session", client.ID, "client", client.Client, "why", why.text)
+	} else {
+		event.SessionLost(s.cfg.Logger, client.ID, client.Client, why.text)
+	}
 	return true
 }
 

@@ -14,6 +14,7 @@ import (
 	"github.com/distrifs/distrifs/meta/internal/chain"
 	"github.com/distrifs/distrifs/meta/internal/coherence"
 	"github.com/distrifs/distrifs/meta/internal/datanode"
+	"github.com/distrifs/distrifs/meta/internal/event"
 	"github.com/distrifs/distrifs/meta/internal/feature"
 	"github.com/distrifs/distrifs/meta/internal/freshness"
 	"github.com/distrifs/distrifs/meta/internal/session"
@@ -206,7 +207,7 @@ func (s *sessionService) open(who *access.Caller, hello *pb.Hello) (client *sess
 	if client.Ended() {
 		return nil, false, errExpired
 	}
-	s.cfg.Logger.Info("session opened", "session", client.ID, "client", client.Client)
+	event.Routine(s.cfg.Logger, "session opened", "session", client.ID, "client", client.Client)
 	if hello.Leases {
 		s.leases.OpenSession(client, nil)
 	}

@@ -16,6 +16,7 @@ import (
 	"github.com/distrifs/distrifs/meta/internal/coherence"
 	"github.com/distrifs/distrifs/meta/internal/command"
 	"github.com/distrifs/distrifs/meta/internal/datanode"
+	"github.com/distrifs/distrifs/meta/internal/event"
 	"github.com/distrifs/distrifs/meta/internal/feature"
 	"github.com/distrifs/distrifs/meta/internal/fence"
 	"github.com/distrifs/distrifs/meta/internal/freshness"
@@ -181,7 +182,7 @@ func newTerm(st *store.Store, cfg *Config, p process) (*term, error) {
 	} {
 		t.tasks.Go(loop)
 	}
-	cfg.Logger.Info("master is ready", "cluster", cluster.Cluster, "start", cluster.Epoch.Start(), "dir", cfg.Dir,
+	event.Leading(cfg.Logger, "cluster", cluster.Cluster, "start", cluster.Epoch.Start(), "dir", cfg.Dir,
 		"chunk_size", cluster.ChunkSize, "replicas", cluster.Replicas, "min_replicas", cluster.MinReplicas)
 	return t, nil
 }

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/distrifs/distrifs/internal/disk"
+	"github.com/distrifs/distrifs/meta/internal/event"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
@@ -108,7 +109,7 @@ func (s *Schedule) take(ctx context.Context) (saved bool, err error) {
 		return false, err
 	}
 	s.record(path, info.Taken, nil)
-	s.cfg.Log.Info("backup taken", "file", path, "bytes", info.Size, "record", info.Index)
+	event.BackupTaken(s.cfg.Log, path, "bytes", info.Size, "record", info.Index)
 	return true, s.prune(ctx, slices.DeleteFunc(older, func(other string) bool { return other == path }))
 }
 

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/distrifs/distrifs/meta/internal/consensus"
+	"github.com/distrifs/distrifs/meta/internal/event"
 )
 
 // retryAfter is how long after a failed checkpoint none is tried of itself.
@@ -93,7 +94,7 @@ func (g *Group) takeCheckpoint() error {
 	g.status.CheckpointTime = began
 	g.status.LogBytes -= logBytes
 	g.mu.Unlock()
-	g.opts.Logger.Info("checkpoint taken", "index", id.index, "bytes", length, "took", time.Since(began))
+	event.Routine(g.opts.Logger, "checkpoint taken", "index", id.index, "bytes", length, "took", time.Since(began))
 	return g.clean()
 }
 

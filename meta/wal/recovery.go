@@ -10,6 +10,7 @@ import (
 
 	"github.com/distrifs/distrifs/internal/disk"
 	"github.com/distrifs/distrifs/meta/internal/consensus"
+	"github.com/distrifs/distrifs/meta/internal/event"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -62,7 +63,7 @@ func (r *recovery) run() error {
 		}
 		took[i] = time.Since(began)
 	}
-	r.opts.Logger.Info("recovered", "dir", r.opts.Dir, "checkpoint", r.newest.index, "last", r.last, "replayed_bytes", r.replayed,
+	event.Recovered(r.opts.Logger, r.opts.Dir, "checkpoint", r.newest.index, "last", r.last, "replayed_bytes", r.replayed,
 		"restored_after", took[0], "replayed_after", took[1], "settled_after", took[2])
 	return nil
 }

@@ -39,6 +39,7 @@ var layers = map[string][][]string{
 		{"authz", "coherence"},
 	},
 	"meta": {
+		{"event"},
 		{"consensus"},
 		{"activity", "wire", "store", "peer", "health", "chunklock", "command", "watch"},
 		{"access"},

@@ -1,7 +1,7 @@
 // Package activity keeps what operators see of the recent past: the load by session and operation,
 // a few minutes of its history, the chunkservers' clocks and events. Events are operators' actions
-// and notable log lines, as sentences; the masters pass them to each other. Nothing here is logged or
-// affects a decision of the master.
+// and notable log lines, in the words that package event gives them. The masters pass them to each
+// other. Nothing here is logged or affects a decision of the master.
 //
 // # Invariants
 //

@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/distrifs/distrifs/meta/internal/event"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
@@ -23,14 +24,14 @@ const (
 // Events keeps the recent events of all masters. The zero value is ready.
 type Events struct {
 	mu      sync.Mutex
-	list    []event       // the oldest first
+	list    []entry       // the oldest first
 	stamp   uint64        // counts this master's own events
 	changed chan struct{} // closed at the next of them; nil: nobody waits
 	address func() string
 	node    func(proto.NodeID) string
 }
 
-type event struct {
+type entry struct {
 	id                     uint64
 	stamp                  uint64 // Events.stamp at its last repetition; 0: it is another master's
 	at                     time.Time
@@ -52,15 +53,11 @@ func (e *Events) NameNodes(name func(proto.NodeID) string) {
 	e.node = name
 }
 
-// The messages of operators' actions.
-const (
-	actionDone   = "operator action"
-	actionFailed = "operator action failed"
-)
+const actionFailed = "operator action failed"
 
 // Action records what an operator has done or, with an error, tried to do.
 func (e *Events) Action(sentence string, err error) {
-	v := event{at: time.Now(), level: "info", message: actionDone, detail: printable(sentence)}
+	v := entry{at: time.Now(), level: "info", message: event.ActionDone, detail: printable(sentence)}
 	if err != nil {
 		v.level, v.message, v.detail = "warning", actionFailed, v.detail+": "+printable(err.Error())
 	}
@@ -68,12 +65,12 @@ func (e *Events) Action(sentence string, err error) {
 }
 
 // add merges v only with an identical event. Actions stay apart, because their order matters.
-func (e *Events) add(v event) {
+func (e *Events) add(v entry) {
 	v.id, v.count, v.detail = rand.Uint64(), 1, clip(v.detail)
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	if i := slices.IndexFunc(e.list, func(old event) bool {
-		return old.stamp != 0 && v.message != actionDone && v.at.Sub(old.at) <= mergeWithin &&
+	if i := slices.IndexFunc(e.list, func(old entry) bool {
+		return old.stamp != 0 && v.message != event.ActionDone && v.at.Sub(old.at) <= mergeWithin &&
 			old.level == v.level && old.message == v.message && old.detail == v.detail
 	}); i >= 0 {
 		v.id, v.count = e.list[i].id, e.list[i].count+1
@@ -90,7 +87,7 @@ func (e *Events) add(v event) {
 
 // insert makes room at the cost of the most numerous message, so that a flood pushes out neither its
 // own cause nor anything else. It needs mu.
-func (e *Events) insert(at int, v event) {
+func (e *Events) insert(at int, v entry) {
 	if e.list = slices.Insert(e.list, at, v); len(e.list) <= maxEvents {
 		return
 	}
@@ -99,7 +96,7 @@ func (e *Events) insert(at int, v event) {
 		counts[v.message]++
 		most = max(most, counts[v.message])
 	}
-	oldest := slices.IndexFunc(e.list, func(v event) bool { return counts[v.message] == most })
+	oldest := slices.IndexFunc(e.list, func(v entry) bool { return counts[v.message] == most })
 	e.list = slices.Delete(e.list, oldest, oldest+1)
 }
 
@@ -142,11 +139,11 @@ func (e *Events) Learn(events []*pb.SharedEvent) {
 	defer e.mu.Unlock()
 	for _, s := range events {
 		w := s.Event
-		v := event{
+		v := entry{
 			id: s.Id, at: time.UnixMilli(w.GetUnixMs()), count: w.GetCount(),
 			level: clip(w.GetLevel()), message: clip(w.GetMessage()), detail: clip(printable(w.GetDetail())),
 		}
-		if i := slices.IndexFunc(e.list, func(old event) bool { return old.id == v.id }); i >= 0 {
+		if i := slices.IndexFunc(e.list, func(old entry) bool { return old.id == v.id }); i >= 0 {
 			if e.list[i].count >= v.count {
 				continue
 			}

@@ -12,51 +12,13 @@ import (
 	"time"
 	"unicode"
 
+	"github.com/distrifs/distrifs/meta/internal/event"
 	"github.com/distrifs/distrifs/proto"
 )
-
-// sentences has the details of common log lines. {key} is the value of an attribute, and {self} this
-// master. A line that is not here, or lacks an attribute, is described by all its attributes. Either
-// way its cause is appended.
-var sentences = map[string]string{
-	"background work is paused": "{what}",
-
-	"recovered":                   "master {self} has loaded its state from {dir}",
-	"master is ready":             "{self} is the leader",
-	"this master no longer leads": "{self} has stepped down",
-	"handing over the leadership": "master {self} steps down",
-	"safe mode is over":           "chunkservers have confirmed {confirmed} of {chunks} chunks, after {after}",
-	"backup taken":                "master {self} has written {file}",
-	"feature level raised":        "the cluster went from level {from} to {to}",
-	"policy applied to a tree":    "{path} is done, and {denied} files and directories were denied",
-	"session ended":               "{client} has lost session {session}",
-	"chunks repaired":             "'distrifs status' shows how many are left",
-
-	"cannot reach another master; retrying": "{self} gets no answer from {master}",
-	"a master has caught up and now votes":  "{master} is one of {voters} voters",
-	"a master has been removed":             "{master} has left, and {voters} voters remain",
-
-	"chunkserver registered":           "{node} holds {chunks} chunks",
-	"chunkserver registration refused": "{address} may not join",
-	"chunkserver is dead":              "{node} has been silent for {silent}",
-	"chunkserver is unreachable":       "{node} sends heartbeats, but other chunkservers cannot exchange data with it",
-	"chunkserver is trusted again":     "{node} gets new chunks",
-	"corrupt replica reported":         "{by} read wrong bytes of chunk {chunk} from {node}",
-
-	"replicas differ":                  "in chunk {chunk}, {difference}",
-	"differing replicas were resolved": "chunk {chunk} has the bytes that {node} had",
-
-	"audit: refused": "{who} was refused {what}",
-	"audit: action":  "{who} asked to {what}",
-}
 
 var (
 	// causes are the attributes that end a sentence.
 	causes = []string{"why", "reason", "error", "remedy"}
-	// routine lines belong to normal running, or repeat another event.
-	routine = []string{"session opened", "checkpoint taken", "the masters have a leader", "policy set", "operator request"}
-	// headlines replace the messages that mean little outside the log.
-	headlines = map[string]string{"audit: refused": "access refused", "audit: action": actionDone, "recovered": "master started"}
 
 	placeholder = regexp.MustCompile(`\{\w+\}`)
 )
@@ -79,12 +41,14 @@ func (r recorder) WithAttrs(attrs []slog.Attr) slog.Handler {
 	return recorder{r.events, slices.Concat(r.attrs, attrs)}
 }
 
-func (r recorder) Handle(_ context.Context, record slog.Record) error {
+func (r recorder) Handle(ctx context.Context, record slog.Record) error {
 	attrs := slices.AppendSeq(slices.Clone(r.attrs), record.Attrs)
-	if record.Level < slog.LevelWarn && isRoutine(record.Message, attrs) {
+	wording := event.WordingOf(ctx)
+	aboutChunk := slices.ContainsFunc(attrs, func(a slog.Attr) bool { return a.Key == "chunk" })
+	if wording.Routine || aboutChunk && record.Level < slog.LevelWarn {
 		return nil
 	}
-	v := event{at: record.Time, level: "info", message: cmp.Or(headlines[record.Message], record.Message)}
+	v := entry{at: record.Time, level: "info", message: cmp.Or(wording.Headline, record.Message)}
 	if record.Level >= slog.LevelError {
 		v.level = "error"
 	} else if record.Level >= slog.LevelWarn {
@@ -93,17 +57,9 @@ func (r recorder) Handle(_ context.Context, record slog.Record) error {
 	r.events.mu.Lock()
 	l := line{attrs, r.events.node}
 	r.events.mu.Unlock()
-	v.detail = l.sentence(record.Message)
+	v.detail = l.sentence(wording.Sentence)
 	r.events.add(v)
 	return nil
-}
-
-// isRoutine reports whether an informational line is no event. An audited request is recorded by
-// Events.Action instead.
-func isRoutine(message string, attrs []slog.Attr) bool {
-	return slices.Contains(routine, message) || slices.ContainsFunc(attrs, func(a slog.Attr) bool {
-		return a.Key == "chunk" || a.Key == "request" || a.Key == "why" && a.Value.String() == "goodbye"
-	})
 }
 
 // line is the attributes of a log line.
@@ -112,11 +68,9 @@ type line struct {
 	node  func(proto.NodeID) string // nil: chunkservers have only numbers
 }
 
-func (l line) sentence(message string) string {
-	template := sentences[message]
-	if message == "audit: action" && l.text("identity") != "" {
-		template = "{who} has joined as {identity}, with the role {role}"
-	}
+// sentence fills in a template and appends the causes. A line that has no template, or lacks one of
+// its attributes, is described by all its attributes.
+func (l line) sentence(template string) string {
 	complete := template != ""
 	text := placeholder.ReplaceAllStringFunc(template, func(key string) string {
 		value := l.text(key[1 : len(key)-1])
@@ -125,8 +79,6 @@ func (l line) sentence(message string) string {
 	})
 	if !complete {
 		text = l.list()
-	} else if to := l.text("to"); to != "" && !strings.Contains(template, "{to}") {
-		text += " for " + to
 	}
 	for _, key := range causes {
 		if cause := l.text(key); cause != "" {

@@ -9,6 +9,7 @@ import (
 	"github.com/dustin/go-humanize/english"
 
 	"github.com/distrifs/distrifs/internal/syncx"
+	"github.com/distrifs/distrifs/meta/internal/event"
 	"github.com/distrifs/distrifs/meta/internal/wire"
 	"github.com/distrifs/distrifs/meta/registry"
 	"github.com/distrifs/distrifs/meta/state"
@@ -54,7 +55,7 @@ func (s *Service) Operate(ctx context.Context, req *pb.OperateRequest) (*pb.Oper
 	if _, err := s.cfg.Store.Propose(c); err != nil {
 		return refuse(proto.KindOf(err), err.Error())
 	}
-	s.cfg.Log.Info("operator request", "move", operationNames[req.Move], "on", req.On, "node", node)
+	event.Routine(s.cfg.Log, "operator request", "move", operationNames[req.Move], "on", req.On, "node", node)
 	syncx.Notify(s.cfg.RepairWake)
 	reply := s.chunksOn(ctx, node, maintenance)
 	if ctx.Err() != nil { // the counts are partial; the request can be repeated

@@ -2,11 +2,14 @@ package consensus
 
 import (
 	"fmt"
+	"log/slog"
 	"time"
 
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
 	protobuf "google.golang.org/protobuf/proto"
+
+	"github.com/distrifs/distrifs/meta/internal/event"
 )
 
 const (
@@ -60,7 +63,7 @@ func (n *Node) StepAside(fault string) bool {
 func (n *Node) stepAside(fault string) bool {
 	best := n.successor(true, func(MemberState) bool { return true })
 	if best != nil {
-		n.cfg.Logger.Warn("handing over the leadership", "why", fault, "to", best.Address)
+		event.HandingOver(n.cfg.Logger, slog.LevelWarn, fault, best.Address)
 	}
 	return n.beginHandover(best)
 }
@@ -102,7 +105,7 @@ func (n *Node) yieldToBetter() bool {
 		if slow {
 			n.slowHandover.begin(n.cfg.Now())
 		}
-		n.cfg.Logger.Warn("handing over the leadership", "why", why, "to", best.Address)
+		event.HandingOver(n.cfg.Logger, slog.LevelWarn, why, best.Address)
 		return n.beginHandover(best)
 	}
 	return false

@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"go.etcd.io/raft/v3"
+
+	"github.com/distrifs/distrifs/meta/internal/event"
 )
 
 const (
@@ -109,7 +111,7 @@ func (n *Node) setLeader(id uint64) {
 		}
 	}
 	if member, known := n.members.Find(id); known && len(n.members.Members) > 1 {
-		n.cfg.Logger.Info("the masters have a leader", "leader", member.Address, "term", term)
+		event.Routine(n.cfg.Logger, "the masters have a leader", "leader", member.Address, "term", term)
 	}
 	n.broadcast()
 }

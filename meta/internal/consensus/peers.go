@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"slices"
 	"time"
 
@@ -12,6 +13,7 @@ import (
 	protobuf "google.golang.org/protobuf/proto"
 
 	"github.com/distrifs/distrifs/internal/syncx"
+	"github.com/distrifs/distrifs/meta/internal/event"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
@@ -287,7 +289,7 @@ func (n *Node) receiveReport(from uint64, report *pb.MemberReport) error {
 			p.deaf = p.heard
 		}
 		if report.AsksToLead && n.handOverTo(from) {
-			n.cfg.Logger.Info("handing over the leadership", "why", "an operator asked for it", "to", p.link.Address)
+			event.HandingOver(n.cfg.Logger, slog.LevelInfo, "an operator asked for it", p.link.Address)
 		}
 	}
 	n.trim()

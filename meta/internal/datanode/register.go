@@ -13,6 +13,7 @@ import (
 
 	"github.com/google/uuid"
 
+	"github.com/distrifs/distrifs/meta/internal/event"
 	"github.com/distrifs/distrifs/meta/internal/wire"
 	"github.com/distrifs/distrifs/meta/registry"
 	"github.com/distrifs/distrifs/meta/state"
@@ -38,7 +39,7 @@ func (p process) refusal(kind proto.Kind, format string, args ...any) error {
 func (s *Service) Register(ctx context.Context, req *pb.RegisterDataNodeRequest) (*pb.RegisterDataNodeReply, error) {
 	reply, err := s.register(ctx, req)
 	if err != nil && s.rejections.add(req.Address, err, s.cfg.Now()) {
-		s.cfg.Log.Warn("chunkserver registration refused", "address", req.Address, "error", err)
+		event.ChunkserverRefused(s.cfg.Log, req.Address, err)
 	}
 	return reply, err
 }
@@ -119,7 +120,7 @@ func (s *Service) admit(node proto.NodeID, req *pb.RegisterDataNodeRequest) (*pb
 	}
 	s.rejections.remove(req.Address)
 	s.cfg.Levels.SetNode(node, req.Levels)
-	s.cfg.Log.Info("chunkserver registered", "node", node, "address", req.Address, "incarnation", req.Incarnation, "chunks", req.Chunks)
+	event.ChunkserverRegistered(s.cfg.Log, node, req.Address, req.Incarnation, req.Chunks)
 	return &pb.RegisterDataNodeReply{
 		Cluster: s.cluster.Cluster.String(), Node: uint32(node), ChunkSize: s.cluster.ChunkSize, Buckets: registry.Buckets,
 		Epoch: s.cfg.Freshness.EpochToStore(req), FeatureLevel: uint32(s.cfg.Store.FeatureLevel()),

@@ -15,6 +15,7 @@ import (
 
 	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/meta/internal/command"
+	"github.com/distrifs/distrifs/meta/internal/event"
 	"github.com/distrifs/distrifs/meta/internal/store"
 	"github.com/distrifs/distrifs/meta/internal/wire"
 	"github.com/distrifs/distrifs/meta/registry"
@@ -93,7 +94,7 @@ func (s *Service) Run(ctx context.Context) {
 	syncx.Every(ctx, min(time.Second, s.cfg.DeadAfter/4), nil, func() {
 		s.cfg.Capacity.Update()
 		for _, id := range s.cfg.Nodes.Tick() {
-			s.cfg.Log.Warn("chunkserver is dead", "node", id, "silent", s.cfg.DeadAfter)
+			event.ChunkserverSilent(s.cfg.Log, id, s.cfg.DeadAfter)
 			syncx.Notify(s.cfg.RepairWake)
 		}
 	})

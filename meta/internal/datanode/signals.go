@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/distrifs/distrifs/meta/internal/event"
 	"github.com/distrifs/distrifs/meta/internal/store"
 	"github.com/distrifs/distrifs/meta/registry"
 	"github.com/distrifs/distrifs/meta/state"
@@ -44,7 +45,7 @@ func (s *SafeMode) Active() bool {
 		return true
 	}
 	if !s.over.Swap(true) {
-		s.log.Info("safe mode is over", "chunks", committed, "confirmed", confirmed, "after", waited)
+		event.SafeModeOver(s.log, committed, confirmed, waited)
 	}
 	return false
 }

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"sync"
 
+	"github.com/distrifs/distrifs/meta/internal/event"
 	"github.com/distrifs/distrifs/meta/internal/store"
 	"github.com/distrifs/distrifs/meta/state"
 	"github.com/distrifs/distrifs/proto"
@@ -111,7 +112,7 @@ func (l *Levels) Raise(req *pb.OperateRequest) error {
 	if _, err := l.store.Propose(&state.RaiseFeatureLevel{Level: level}); err != nil {
 		return refuse(proto.KindOf(err), "%v", err)
 	}
-	l.log.Info("feature level raised", "from", current, "to", level)
+	event.FeatureLevelRaised(l.log, current, level)
 	return nil
 }
 

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/distrifs/distrifs/meta/internal/consensus"
+	"github.com/distrifs/distrifs/meta/internal/event"
 	"github.com/distrifs/distrifs/meta/internal/wire"
 	"github.com/distrifs/distrifs/meta/wal"
 	"github.com/distrifs/distrifs/proto"
@@ -66,12 +67,12 @@ func (s *Service) exclusively(ctx context.Context, change func() error) error {
 }
 
 // commit logs a change. It cannot be canceled, because the next change must see its outcome.
-func (s *Service) commit(next consensus.Membership, member consensus.Member, event string) error {
+func (s *Service) commit(next consensus.Membership, member consensus.Member, report func(log *slog.Logger, address string, voters int)) error {
 	if _, err := s.cfg.Lead.Append(context.Background(), consensus.ChangeTo(next, member.ID)); err != nil {
 		return err
 	}
 	s.spansHosts.Store(spansHosts(next))
-	s.cfg.Log.Info(event, "master", member.Address, "voters", len(next.Voters()))
+	report(s.cfg.Log, member.Address, len(next.Voters()))
 	return nil
 }
 
@@ -133,7 +134,7 @@ func (s *Service) admit(ctx context.Context, req *pb.JoinMasterRequest, from wir
 	if err := s.cfg.Group.Found(s.cfg.Cluster); err != nil {
 		return err
 	}
-	return s.commit(members.With(self).With(joiner), joiner, "a master has joined as a learner")
+	return s.commit(members.With(self).With(joiner), joiner, event.MasterJoined)
 }
 
 // replace removes the member whose address a new one has, which is what a wiped master leaves.
@@ -189,7 +190,7 @@ func (s *Service) remove(view consensus.View, member consensus.Member) error {
 		return proto.E(proto.Busy, "", "", fmt.Sprintf("the remaining %d masters would have no quorum without %s; repair or remove those first",
 			len(voters), strings.Join(missing, ", ")))
 	case member.ID != view.Self:
-		return s.commit(next, member, "a master has been removed")
+		return s.commit(next, member, event.MasterRemoved)
 	case s.node.HandOver(0):
 		return errHandedOver
 	}
@@ -213,7 +214,7 @@ func (s *Service) Transfer(ctx context.Context, address string) error {
 		case member.Report.GetFault() != "":
 			return proto.E(proto.Busy, "", "", member.Report.GetFault())
 		case s.node.HandOver(member.ID):
-			s.cfg.Log.Info("handing over the leadership", "why", "an operator asked for it", "to", address)
+			event.HandingOver(s.cfg.Log, slog.LevelInfo, "an operator asked for it", address)
 			return errHandedOver
 		}
 		return proto.E(proto.Unavailable, "", "", "it has not caught up yet, or does not reach a majority")
@@ -269,5 +270,5 @@ func (s *Service) promote() error {
 	}
 	member := view.Members[i].Member
 	member.Learner = false
-	return s.commit(view.Membership.With(member), member, "a master has caught up and now votes")
+	return s.commit(view.Membership.With(member), member, event.MasterPromoted)
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/distrifs/distrifs/internal/backoff"
 	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/meta/internal/consensus"
+	"github.com/distrifs/distrifs/meta/internal/event"
 	"github.com/distrifs/distrifs/meta/wal"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
@@ -142,7 +143,7 @@ func (t *Transport) connect(ctx context.Context, link *consensus.Link) (again bo
 		} else if proto.KindOf(err) == errReplaced.Kind {
 			t.cfg.Replaced(link.Address)
 		} else if ctx.Err() == nil {
-			warn.Do(func() { t.cfg.Log.Warn("cannot reach another master; retrying", "master", link.Address, "error", err) })
+			warn.Do(func() { event.MasterUnreachable(t.cfg.Log, link.Address, err) })
 		}
 		if time.Since(began) > connectTimeout {
 			delays.Reset()

@@ -7,6 +7,7 @@ import (
 
 	"github.com/distrifs/distrifs/internal/backoff"
 	"github.com/distrifs/distrifs/internal/syncx"
+	"github.com/distrifs/distrifs/meta/internal/event"
 	"github.com/distrifs/distrifs/meta/state"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
@@ -72,7 +73,7 @@ func (s *Service) runJob(ctx context.Context, job *state.PolicyJob) (err error) 
 	if _, err := s.cfg.Store.Propose(&state.Restamp{Job: job.ID, Done: true}); err != nil {
 		return err
 	}
-	s.cfg.Log.Info("policy applied to a tree", "path", job.Path, "denied", denied)
+	event.PolicyApplied(s.cfg.Log, job.Path, denied)
 	return nil
 }
 

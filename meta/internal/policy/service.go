@@ -12,6 +12,7 @@ import (
 	"github.com/distrifs/distrifs/internal/backoff"
 	"github.com/distrifs/distrifs/internal/posix"
 	"github.com/distrifs/distrifs/internal/syncx"
+	"github.com/distrifs/distrifs/meta/internal/event"
 	"github.com/distrifs/distrifs/meta/internal/repair"
 	"github.com/distrifs/distrifs/meta/internal/store"
 	"github.com/distrifs/distrifs/meta/registry"
@@ -110,7 +111,7 @@ func (s *Service) Set(ctx context.Context, by state.Cred, target Target, req *pb
 		p, _ := st.PolicyOf(c.Inode)
 		reply.Policy = p.Wire()
 	})
-	s.cfg.Log.Info("policy set", "path", c.Path, "policy", proto.PolicyOf(reply.Policy).String(), "recursive", c.Recursive, "uid", by.UID)
+	event.Routine(s.cfg.Log, "policy set", "path", c.Path, "policy", proto.PolicyOf(reply.Policy).String(), "recursive", c.Recursive, "uid", by.UID)
 	if result.Job == 0 {
 		return reply, nil
 	}

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/distrifs/distrifs/internal/syncx"
+	"github.com/distrifs/distrifs/meta/internal/event"
 	"github.com/distrifs/distrifs/meta/registry"
 	"github.com/distrifs/distrifs/proto"
 )
@@ -188,9 +189,9 @@ func (p *Prober) announce(peer registry.Peer, unreachable bool) (changed bool) {
 	case !p.cfg.Nodes.SetUnreachable(peer.Node, unreachable):
 		return false
 	case unreachable:
-		p.cfg.Log.Warn("chunkserver is unreachable", "node", peer.Node, "address", peer.Address)
+		event.ChunkserverUnreachable(p.cfg.Log, peer.Node, peer.Address)
 	default:
-		p.cfg.Log.Info("chunkserver is trusted again", "node", peer.Node, "address", peer.Address)
+		event.ChunkserverTrusted(p.cfg.Log, peer.Node, peer.Address)
 	}
 	syncx.Notify(p.cfg.RepairWake)
 	return true

@@ -11,6 +11,7 @@ import (
 
 	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/meta/internal/coding"
+	"github.com/distrifs/distrifs/meta/internal/event"
 	"github.com/distrifs/distrifs/meta/internal/health"
 	"github.com/distrifs/distrifs/meta/state"
 	"github.com/distrifs/distrifs/proto"
@@ -116,7 +117,7 @@ func (s *Scheduler) explainPause(p pausedWork) (reason string) {
 		reason += " on " + strings.Join(names, ", ")
 	}
 	if s.lastPaused.IsZero() {
-		s.cfg.Log.Warn("background work is paused", "what", reason)
+		event.BackgroundWorkPaused(s.cfg.Log, reason)
 	}
 	s.lastPaused = now
 	return reason

@@ -11,6 +11,7 @@ import (
 	"github.com/distrifs/distrifs/meta/internal/chunklock"
 	"github.com/distrifs/distrifs/meta/internal/coding"
 	"github.com/distrifs/distrifs/meta/internal/command"
+	"github.com/distrifs/distrifs/meta/internal/event"
 	"github.com/distrifs/distrifs/meta/internal/health"
 	"github.com/distrifs/distrifs/meta/internal/scrub"
 	"github.com/distrifs/distrifs/meta/internal/store"
@@ -93,7 +94,7 @@ func (s *Scheduler) Run(ctx context.Context) {
 		case <-ticker.C:
 			scanDue = true
 			if now := s.Status(); now.Repaired > logged {
-				s.cfg.Log.Info("chunks repaired", "chunks", now.Repaired-logged, "waiting", now.Waiting)
+				event.ChunksRepaired(s.cfg.Log, now.Repaired-logged, now.Waiting)
 				logged = now.Repaired
 			}
 		case <-s.cfg.Wake:

@@ -12,6 +12,7 @@ import (
 	"github.com/distrifs/distrifs/meta/internal/chain"
 	"github.com/distrifs/distrifs/meta/internal/chunklock"
 	"github.com/distrifs/distrifs/meta/internal/command"
+	"github.com/distrifs/distrifs/meta/internal/event"
 	"github.com/distrifs/distrifs/meta/internal/store"
 	"github.com/distrifs/distrifs/meta/registry"
 	"github.com/distrifs/distrifs/meta/state"
@@ -177,7 +178,7 @@ func (s *Service) record(d state.SetDivergence) error {
 	if s.Agreement(d.Chunk) == pb.Agreement_AGREEMENT_DIVERGED {
 		return nil
 	}
-	s.cfg.Log.Error("replicas differ", "chunk", d.Chunk, "difference", Describe(d), "remedy", "'distrifs fsck' names the file")
+	event.ReplicasDiffer(s.cfg.Log, d.Chunk, Describe(d))
 	if s.propose(&d) == nil {
 		return nil
 	}
@@ -265,6 +266,6 @@ func (s *Service) Resolve(ctx context.Context, id proto.ChunkID, keep proto.Node
 	if err := s.cfg.Chains.Overrule(ctx, c, keep); err != nil {
 		return err
 	}
-	s.cfg.Log.Warn("differing replicas were resolved", "chunk", id, "node", keep)
+	event.ReplicasResolved(s.cfg.Log, id, keep)
 	return s.forget(id)
 }

@@ -1,0 +1,7 @@
+// Package event logs what a master does that operators see as an event with a sentence of its own.
+// Each function writes one log line, and passes the wording of its event in the line's context.
+// Package activity records the events. Any other line from level Info up becomes an event that
+// lists its attributes, unless it is logged with Routine.
+//
+// The package has no state and no locks.
+package event
