@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"os"
 	"path"
-	"text/tabwriter"
 
 	"github.com/spf13/cobra"
 
@@ -100,7 +99,7 @@ func printQuarantine(nodes []*pb.NodeStatus) error {
 		_, err := fmt.Println("no chunkserver has reported quarantined replicas")
 		return err
 	}
-	table := tabwriter.NewWriter(os.Stdout, 0, 0, 2, ' ', 0)
+	table := output.Table(os.Stdout)
 	fmt.Fprint(table, "node\taddress\treplicas\tdirectory\n")
 	for _, n := range nodes {
 		for _, d := range n.Disks {

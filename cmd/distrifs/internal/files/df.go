@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"text/tabwriter"
 
 	"github.com/dustin/go-humanize"
 	"github.com/spf13/cobra"
@@ -38,7 +37,7 @@ distrifs df :/scratch :/archive`,
 	c.RunE = cli.Run(func(ctx context.Context, args []string) error {
 		var rows []map[string]any
 		args = cli.OrDefault(args, ":/")
-		table := tabwriter.NewWriter(os.Stdout, 0, 0, 2, ' ', tabwriter.AlignRight)
+		table := output.RightAlignedTable(os.Stdout)
 		fmt.Fprintln(table, "Master\tSize\tUsed\tAvail\tUse%\tFiles\t")
 		err := remote.Each(ctx, "df", args, *master, remote.Follow, func(c *client.Client, at remote.Location) error {
 			var ino proto.InodeID // 0: the root of the export

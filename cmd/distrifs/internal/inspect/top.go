@@ -9,7 +9,6 @@ import (
 	"math"
 	"os"
 	"strings"
-	"text/tabwriter"
 	"time"
 
 	"github.com/dustin/go-humanize"
@@ -107,7 +106,7 @@ func printLoad(w *bytes.Buffer, a *pb.ActivityReply) {
 		fmt.Fprintln(w, "no client is active")
 		return
 	}
-	table := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
+	table := output.Table(w)
 	fmt.Fprintln(table, "session\tops/s\tread\twritten\tclient\tmost frequent")
 	for _, s := range a.Sessions {
 		fmt.Fprintf(table, "%d\t%s\t%s\t%s\t%s\t%s\n", s.Session, rate(s.Load.GetOperations()),

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"strings"
-	"text/tabwriter"
 	"time"
 
 	"github.com/dustin/go-humanize"
@@ -30,7 +29,7 @@ func status(ctx context.Context, v *invocation) error {
 		if v.asJSON {
 			return output.WriteJSON(v.out, statusRows(at, list))
 		}
-		table := tabwriter.NewWriter(v.out, 0, 0, 2, ' ', 0)
+		table := output.Table(v.out)
 		for i, s := range list {
 			if i > 0 {
 				fmt.Fprintln(table)

@@ -6,7 +6,6 @@ import (
 	"io"
 	"os"
 	"strings"
-	"text/tabwriter"
 
 	"github.com/dustin/go-humanize"
 	"github.com/spf13/cobra"
@@ -190,7 +189,7 @@ func amountText(a *pb.PolicyAmount) string {
 }
 
 func printPolicy(w io.Writer, name string, reply *pb.GetPolicyReply) error {
-	table := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
+	table := output.Table(w)
 	row := func(title string, text ...string) { fmt.Fprintf(table, "%s\t%s\n", title, strings.Join(text, "")) }
 	u := reply.Usage
 	row("path", output.Printable(name))

@@ -3,7 +3,6 @@ package render
 import (
 	"fmt"
 	"io"
-	"text/tabwriter"
 
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/output"
 	"github.com/distrifs/distrifs/proto/pb"
@@ -11,7 +10,7 @@ import (
 
 // Masters writes the table of masters, followed by their faults.
 func Masters(w io.Writer, masters []*pb.MasterStatus) error {
-	table := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
+	table := output.Table(w)
 	fmt.Fprint(table, "master\trole\tstate\tlast seen\tlag\tversion\n")
 	for _, m := range masters {
 		state := "alive"

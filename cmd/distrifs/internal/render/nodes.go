@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"io"
 	"strings"
-	"text/tabwriter"
 	"time"
 
 	"github.com/dustin/go-humanize"
@@ -17,7 +16,7 @@ import (
 )
 
 func printNodes(w io.Writer, nodes []*pb.NodeStatus) error {
-	table := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
+	table := output.Table(w)
 	fmt.Fprint(table, "\nchunkserver\taddress\tstate\tlast seen\tspace\tused\tfree\tchunks\tversion\thost\track\tlabels\n")
 	for _, n := range nodes {
 		used := n.TotalBytes - min(n.FreeBytes, n.TotalBytes)
@@ -94,7 +93,7 @@ func diskFaults(n *pb.NodeStatus) (list []string) {
 
 // Disks writes the table of the chunkservers' disks.
 func Disks(w io.Writer, nodes []*pb.NodeStatus, now time.Time) error {
-	table := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
+	table := output.Table(w)
 	fmt.Fprint(table, "\nchunkserver\tdisk\tspace\tfree\tsync latency\tscrubbed\tlast full scrub\tfree inodes\n")
 	for _, n := range nodes {
 		for _, d := range n.Disks {

@@ -3,7 +3,6 @@ package render
 import (
 	"fmt"
 	"io"
-	"text/tabwriter"
 	"time"
 
 	"github.com/dustin/go-humanize"
@@ -17,7 +16,7 @@ import (
 
 // Status writes the text form of the status report.
 func Status(w io.Writer, s *pb.StatusReply) error {
-	head := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
+	head := output.Table(w)
 	row := func(name, format string, args ...any) {
 		fmt.Fprintf(head, "%s\t%s\n", name, fmt.Sprintf(format, args...))
 	}
@@ -185,7 +184,7 @@ func FeatureLevel(s *pb.StatusReply) string {
 
 // Sessions writes the table of client sessions.
 func Sessions(w io.Writer, sessions []*pb.SessionStatus) error {
-	table := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
+	table := output.Table(w)
 	fmt.Fprint(table, "session\tclient\tlast seen\topen files\tfeature level\n")
 	for _, s := range sessions {
 		level := "unknown"

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"os"
-	"text/tabwriter"
 
 	"github.com/spf13/cobra"
 
@@ -67,7 +66,7 @@ func listIdentities(ctx context.Context, c control.SecurityClient, asJSON bool) 
 	if asJSON {
 		return output.WriteJSON(os.Stdout, output.Object(reply.ProtoReflect()))
 	}
-	table := tabwriter.NewWriter(os.Stdout, 0, 0, 2, ' ', 0)
+	table := output.Table(os.Stdout)
 	fmt.Fprint(table, "name\trole\tlimits\tjoined\tstate\n")
 	for _, id := range reply.Identities {
 		state := "not connected"

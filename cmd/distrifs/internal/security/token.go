@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"os"
 	"strings"
-	"text/tabwriter"
 	"time"
 
 	"github.com/dustin/go-humanize/english"
@@ -172,7 +171,7 @@ func listTokens(ctx context.Context, c control.SecurityClient, asJSON bool) erro
 		}
 		return output.WriteJSON(os.Stdout, map[string]any{"tokens": objects})
 	}
-	table := tabwriter.NewWriter(os.Stdout, 0, 0, 2, ' ', 0)
+	table := output.Table(os.Stdout)
 	fmt.Fprint(table, "id\trole\tlimits\tname\tuses left\texpires\tcreated by\n")
 	for _, t := range reply.Tokens {
 		fmt.Fprintf(table, "%s\t%s\t%s\t%s\t%d\t%s\t%s\n", output.Printable(t.Id), output.Printable(t.Role), exportText(t.Export),

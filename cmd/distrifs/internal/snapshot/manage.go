@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"os"
 	"path"
-	"text/tabwriter"
 	"time"
 
 	"github.com/dustin/go-humanize"
@@ -87,7 +86,7 @@ func list(ctx context.Context, v *invocation) error {
 		_, err := fmt.Fprintf(v.out, "%s has no snapshots%s\n", volumepath.Name(v.at), v.coveringHint(ctx))
 		return err
 	}
-	table := tabwriter.NewWriter(v.out, 0, 0, 2, ' ', 0)
+	table := output.Table(v.out)
 	fmt.Fprintln(table, "NAME\tTAKEN\tFREES\tSCHEDULE")
 	for _, s := range reply.Snapshots {
 		by := "-"

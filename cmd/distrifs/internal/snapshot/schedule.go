@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"text/tabwriter"
 	"time"
 
 	"github.com/spf13/pflag"
@@ -78,7 +77,7 @@ func schedule(ctx context.Context, v *invocation) error {
 		_, err := fmt.Fprintf(v.out, "%s has no schedule\n", volumepath.Name(v.at))
 		return err
 	}
-	table := tabwriter.NewWriter(v.out, 0, 0, 2, ' ', 0)
+	table := output.Table(v.out)
 	fmt.Fprintln(table, "EVERY\tKEEP\tSTATE")
 	for _, rule := range reply.Schedules {
 		state := "active"

@@ -7,7 +7,6 @@ import (
 	"io"
 	"slices"
 	"strings"
-	"text/tabwriter"
 
 	"github.com/dustin/go-humanize"
 
@@ -86,7 +85,7 @@ func (a accountRow) subject() string {
 }
 
 func printAccounts(out io.Writer, rows []accountRow) error {
-	table := tabwriter.NewWriter(out, 0, 0, 2, ' ', tabwriter.AlignRight)
+	table := output.RightAlignedTable(out)
 	fmt.Fprintln(table, "Used\tLimit\tInodes\tLimit\t  Of")
 	for _, row := range rows {
 		fmt.Fprintf(table, "%s  %s\n", row.columns(), row.subject())

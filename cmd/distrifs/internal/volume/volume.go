@@ -8,7 +8,6 @@ import (
 	"io/fs"
 	"slices"
 	"strings"
-	"text/tabwriter"
 
 	"github.com/dustin/go-humanize"
 	"github.com/spf13/cobra"
@@ -159,7 +158,7 @@ func list(ctx context.Context, v *invocation) error {
 	if v.asJSON {
 		return output.WriteJSON(v.out, rows)
 	}
-	table := tabwriter.NewWriter(v.out, 0, 0, 2, ' ', tabwriter.AlignRight)
+	table := output.RightAlignedTable(v.out)
 	fmt.Fprintln(table, "Used\tLimit\tInodes\tLimit\t  Volume")
 	for _, row := range rows {
 		fmt.Fprintf(table, "%s  %s\n", row.columns(), output.Printable(row.Path))
