@@ -130,7 +130,7 @@ func (l *lease) blocksWriter(mapped bool) bool {
 func (c *Cache) awaitRecall(ctx context.Context, l *lease) {
 	r := l.recall
 	r.blockedWriters++
-	c.interrupted.Add(l.ino)
+	c.hints.interrupted.Add(l.ino)
 	c.changed.Broadcast()
 	for l.recall == r && ctx.Err() == nil && c.session.refusal == nil {
 		c.changed.Wait()

@@ -33,11 +33,7 @@ const (
 
 	parallelEvictions = parallelRecalls / 2 // so that recalls need not queue behind them
 
-	contendedTime = time.Second
-	volatileTime  = 5 * time.Second
-	changedTime   = 10 * time.Second
-	maxHints      = 1 << 10 // members of each set that is only a hint
-	paysAfter     = 16      // local changes that outweigh acquiring and returning a directory's lease
+	paysAfter = 16 // local changes that outweigh acquiring and returning a directory's lease
 
 	shared    = pb.LeaseMode_LEASE_SHARED
 	exclusive = pb.LeaseMode_LEASE_EXCLUSIVE
@@ -154,17 +150,7 @@ type Cache struct {
 	// A mutation went unanswered. It may be applied without a recall, so no lease covers pages.
 	unanswered expiring.Set[proto.InodeID]
 	sharing    map[*acquisition]proto.InodeID // requests for shared leases
-	// Other clients use the directory, so its exclusive lease is not requested speculatively.
-	contended expiring.Set[proto.InodeID]
-	// Another client has read it. One look, as by a listing of its parent, is no contention.
-	lookedAt expiring.Set[proto.InodeID]
-	// Another client changed the directory, so the kernel may not cache its entries. Further
-	// recalls then have no entries to invalidate.
-	volatile expiring.Set[proto.InodeID]
-	// interrupted are files whose lease was recalled during a read or a write (turn.go).
-	interrupted expiring.Set[proto.InodeID]
-	// Another client changed the file while it was open here (writeshared.go).
-	changedOpen expiring.Set[proto.InodeID]
+	hints      hints
 }
 
 // lease is one lease with what is cached under it. There are many, so rare parts are pointers.
@@ -220,11 +206,7 @@ func New(ctx context.Context, cfg Config) *Cache {
 		uncacheable: expiring.Set[proto.InodeID]{TTL: cfg.DoubtTime},
 		unanswered:  expiring.Set[proto.InodeID]{TTL: cfg.DoubtTime},
 		sharing:     map[*acquisition]proto.InodeID{},
-		contended:   expiring.Set[proto.InodeID]{TTL: contendedTime, Limit: maxHints},
-		lookedAt:    expiring.Set[proto.InodeID]{TTL: contendedTime, Limit: maxHints},
-		interrupted: expiring.Set[proto.InodeID]{TTL: interruptedTime, Limit: maxHints},
-		volatile:    expiring.Set[proto.InodeID]{TTL: volatileTime, Limit: maxHints},
-		changedOpen: expiring.Set[proto.InodeID]{TTL: changedTime, Limit: maxHints},
+		hints:       newHints(),
 	}
 	c.changed.L = &c.mu
 	c.searchable, _ = simplelru.NewLRU[proto.InodeID, fstypes.Attr](maxSearchLeases, nil) // the size is valid
@@ -345,7 +327,7 @@ func (c *Cache) admit(began uint64, g *pb.Grants) {
 	}
 	for _, dir := range g.Search {
 		if l := c.held[proto.InodeID(dir)]; l != nil {
-			c.contended.Add(l.ino)
+			c.hints.contended.Add(l.ino)
 			l.unopposed = 0
 		}
 	}
@@ -366,7 +348,7 @@ func (c *Cache) grant(began uint64, ino proto.InodeID, mode pb.LeaseMode, g *pb.
 		l = c.insert(ino, began)
 		l.handOff = mode == exclusive && len(g.Search) > 0
 		if mode == shared {
-			l.turn = c.newReadTurn(ino)
+			l.turn = c.hints.newReadTurn(ino)
 		}
 	}
 	if l.recall != nil {

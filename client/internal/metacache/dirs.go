@@ -334,7 +334,7 @@ func (c *Cache) Dir(ino proto.InodeID) DirState {
 		return s
 	}
 	s.Version, s.Cacheable = l.version(), l.recall == nil && !s.Uncacheable
-	s.Acquirable = c.cfg.WriteBack && c.quiet(l) && !c.contended.Has(ino)
+	s.Acquirable = c.cfg.WriteBack && c.quiet(l) && !c.hints.contended.Has(ino)
 	if l.dir != nil && l.dir.listing != nil {
 		s.Listed, s.ListingCurrent, s.Subdirs = true, l.currentListing() != nil, l.dir.listing.subdirs
 	}

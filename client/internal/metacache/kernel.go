@@ -76,7 +76,7 @@ func (c *Cache) discardKernel(selected func(*lease) bool) {
 // The caller calls resume once the lease is gone.
 func (c *Cache) revokeKernel(l *lease) (resume func()) {
 	if l.dir != nil {
-		c.volatile.Add(l.ino)
+		c.hints.volatile.Add(l.ino)
 	}
 	l.kernel.attrs = false
 	writesBlocked := make(chan struct{})
@@ -134,7 +134,7 @@ func exposeAttr(attr *fstypes.Attr) bool {
 // client changes the directory too.
 func (c *Cache) exposeDir(dir proto.InodeID, subdir bool) (l *lease, ttl time.Duration) {
 	l, ttl = c.held[dir], c.kernelTime()
-	if l == nil || ttl <= 0 || l.ending() || c.volatile.Has(dir) && (!subdir || l.since > l.generation) {
+	if l == nil || ttl <= 0 || l.ending() || c.hints.volatile.Has(dir) && (!subdir || l.since > l.generation) {
 		return nil, 0
 	}
 	l.kernel.any = true
@@ -208,11 +208,11 @@ func (c *Cache) MovingEntry(from, to Key, exchange bool) (moved func()) {
 func (c *Cache) carryEntry(from, to Key) {
 	c.mu.Lock()
 	left := c.kernel.Remaining(from.Dir, from.Name)
-	covered := !c.volatile.Has(to.Dir) && c.coversEntries(to.Dir)
+	covered := !c.hints.volatile.Has(to.Dir) && c.coversEntries(to.Dir)
 	if covered && left > 0 {
 		c.exposeMoved(to, 0)
-	} else if !covered && (left > 0 || c.volatile.Has(from.Dir)) {
-		c.volatile.Add(from.Dir)
+	} else if !covered && (left > 0 || c.hints.volatile.Has(from.Dir)) {
+		c.hints.volatile.Add(from.Dir)
 	}
 	c.mu.Unlock()
 	if !covered && left > 0 {

@@ -90,11 +90,8 @@ func (c *Cache) startRecall(r *pb.Recall) {
 		case c.postpone(l.turn, ino, r):
 		default:
 			if l.exclusive() && l.changes < paysAfter {
-				l.handOff = l.handOff || c.contended.Has(ino) && l.attr.IsRegular() // it keeps moving
-				if !l.attr.IsDir() || r.Keep == noLease || c.lookedAt.Has(ino) {
-					c.contended.Add(ino)
-				}
-				c.lookedAt.Add(ino)
+				l.handOff = l.handOff || c.hints.contended.Has(ino) && l.attr.IsRegular() // it keeps moving
+				c.hints.recalledEarly(ino, l.attr.IsDir() && r.Keep != noLease)
 			}
 			l.recall = &recall{number: r.Number, keep: r.Keep}
 			c.schedule(func(files Files) { c.process(files, l) })

@@ -263,7 +263,7 @@ func (m *Mutation) PutMoved(key Key, attr *fstypes.Attr, first chunkmap.First) {
 		l.first = &first
 	}
 	c.putName(l, key)
-	l.handOff = l.handOff || l.exclusive() && (c.searchable.Contains(key.Dir) || c.contended.Has(key.Dir))
+	l.handOff = l.handOff || l.exclusive() && (c.searchable.Contains(key.Dir) || c.hints.contended.Has(key.Dir))
 }
 
 // covers reports whether a lease came with the reply or was held throughout.
@@ -315,7 +315,7 @@ func (m *Mutation) PutEntry(key Key, ino proto.InodeID, change uint64) {
 // an exclusive lease would have paid, it is worth another try.
 func (c *Cache) noteUnopposed(dir *lease) {
 	if dir.unopposed++; dir.unopposed == paysAfter {
-		c.contended.Remove(dir.ino)
+		c.hints.contended.Remove(dir.ino)
 		dir.unopposed = 0
 	}
 }

@@ -17,8 +17,6 @@ const (
 	readTurnTime = 3 * turnTime          // reads are not buffered, so each takes a round trip
 	turnCheck    = time.Millisecond      // without a use; then the turn is over
 	busyWrites   = 2                     // under the lease before the recall
-
-	interruptedTime = time.Second
 )
 
 // turn is the beginning of a lease. Its methods accept nil.
@@ -33,8 +31,8 @@ type turn struct {
 func newTurn() *turn { return &turn{ends: time.Now().Add(turnTime)} }
 
 // newReadTurn returns the turn of a new shared lease, or nil.
-func (c *Cache) newReadTurn(ino proto.InodeID) *turn {
-	if !c.interrupted.Has(ino) {
+func (h *hints) newReadTurn(ino proto.InodeID) *turn {
+	if !h.interrupted.Has(ino) {
 		return nil
 	}
 	return &turn{ends: time.Now().Add(readTurnTime), reader: true}
@@ -64,23 +62,23 @@ func (c *Cache) BeginRead(ino proto.InodeID) (end func()) {
 			t.uses++
 		}
 		if c.Enabled() && (l == nil || l.removed || l.ending()) {
-			c.interrupted.Add(ino)
+			c.hints.interrupted.Add(ino)
 		}
 	}
 }
 
 // deserved reports whether a recall that leaves the client this much should wait for the turn.
-func (c *Cache) deserved(t *turn, ino proto.InodeID, keep pb.LeaseMode) bool {
+func (h *hints) deserved(t *turn, ino proto.InodeID, keep pb.LeaseMode) bool {
 	if t == nil || t.recalled || !time.Now().Before(t.ends) {
 		return false
 	}
 	// After an interruption the other client is queued, so the recall may precede the first use.
-	return c.interrupted.Has(ino) || !t.reader && keep == noLease && t.uses >= busyWrites
+	return h.interrupted.Has(ino) || !t.reader && keep == noLease && t.uses >= busyWrites
 }
 
 // postpone reports whether a recall will be started when the turn is over.
 func (c *Cache) postpone(t *turn, ino proto.InodeID, r *pb.Recall) bool {
-	if !c.deserved(t, ino, r.Keep) {
+	if !c.hints.deserved(t, ino, r.Keep) {
 		return false
 	}
 	t.recalled = true

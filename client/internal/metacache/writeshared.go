@@ -12,7 +12,7 @@ func (c *Cache) noteChanges(inodes []uint64) {
 		}
 		c.mu.Lock()
 		if l := c.held[ino]; l != nil && l.attr.IsRegular() {
-			c.changedOpen.Add(ino)
+			c.hints.changedOpen.Add(ino)
 		}
 		c.mu.Unlock()
 	}
@@ -22,5 +22,5 @@ func (c *Cache) noteChanges(inodes []uint64) {
 func (c *Cache) ChangedWhileOpen(ino proto.InodeID) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.changedOpen.Has(ino)
+	return c.hints.changedOpen.Has(ino)
 }
