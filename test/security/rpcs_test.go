@@ -24,7 +24,7 @@ import (
 	"github.com/distrifs/distrifs/test/internal/expect"
 )
 
-// rpcTable says who may make each call. It restates meta/roles.go on purpose. Besides the roles, the
+// rpcTable says who may make each call. It restates meta/rpctable.go on purpose. Besides the roles, the
 // callers are: plaintext, TLS without a certificate (anonymous), revoked, and another cluster's
 // administrator (foreign). The client has no --manage token.
 var rpcTable = map[string]string{
@@ -134,7 +134,7 @@ func TestEveryRPCAgainstEveryRole(t *testing.T) {
 	for _, method := range allRPCs() {
 		who, listed := allowed[method]
 		if !listed {
-			t.Errorf("%s needs a row here and in meta/roles.go", method)
+			t.Errorf("%s needs a row here and in meta/rpctable.go", method)
 		}
 		for name, conn := range callers {
 			err := probeRPC(t.Context(), conn, method)
