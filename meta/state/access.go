@@ -37,7 +37,7 @@ func (c *Access) apply(s *State) Result {
 		}
 		if w := s.times(slot); read.At.after(w.atime) {
 			w.atime = read.At
-			s.putTimes(slot, w)
+			s.openUnseen(slot).putTimes(w)
 		}
 	}
 	return Result{Kind: proto.OK}

@@ -29,36 +29,35 @@ func (t *tables) acl(slot uint32, name string) acl.List {
 	return list
 }
 
-// setACL is setXattr for a list, after its checks. An empty list takes the old one
-// away. An access ACL sets the permission bits.
-func (s *State) setACL(c *SetXattr, slot uint32) proto.Kind {
+// parseACL makes the checks of a SetXattr that are particular to a list.
+func (c *SetXattr) parseACL(isDir bool) (acl.List, proto.Kind) {
 	list, kind := acl.Parse(c.Value)
-	isAccess := string(c.Name) == acl.AccessXattr
-	switch {
-	case kind != proto.OK:
-		return kind
-	case !isAccess && !s.inodes.get(slot).isDir():
-		return proto.Access
+	if kind == proto.OK && string(c.Name) != acl.AccessXattr && !isDir {
+		kind = proto.Access
 	}
-	if s.preserve(slot); isAccess && list != nil {
-		s.putMode(slot, c.Cred.ChmodByACL(s.perms(slot), list.Mode()))
+	return list, kind
+}
+
+// setACL stores a list. An empty list takes the old one away. An access ACL sets the permission bits.
+func (e editor) setACL(c *SetXattr, list acl.List) {
+	if string(c.Name) == acl.AccessXattr && list != nil {
+		e.putMode(c.Cred.ChmodByACL(e.t.perms(e.slot), list.Mode()))
 		if list.Minimal() {
 			list = nil
 		}
 	}
 	if list == nil {
-		s.dropXattr(slot, c.Name)
+		e.dropXattr(c.Name)
 	} else {
-		s.putXattr(slot, c.Name, list.Encode(nil))
+		e.putXattr(c.Name, list.Encode(nil))
 	}
-	return proto.OK
 }
 
 // chmodACL brings the access ACL in line with permission bits that were set.
-func (t *tables) chmodACL(slot uint32) {
-	if list := t.acl(slot, acl.AccessXattr); list != nil {
-		list.SetMode(uint32(t.inodes.get(slot).mode))
-		t.putXattr(slot, []byte(acl.AccessXattr), list.Encode(nil))
+func (e editor) chmodACL() {
+	if list := e.t.acl(e.slot, acl.AccessXattr); list != nil {
+		list.SetMode(uint32(e.t.inodes.get(e.slot).mode))
+		e.putXattr([]byte(acl.AccessXattr), list.Encode(nil))
 	}
 }
 
@@ -89,12 +88,12 @@ func (t *tables) inherit(dir uint32, cred *Cred, mode, umask uint32) (l inherita
 }
 
 // receive gives a new inode what it inherits.
-func (t *tables) receive(slot uint32, l inheritance) {
+func (e editor) receive(l inheritance) {
 	if l.access != nil {
-		t.putXattr(slot, []byte(acl.AccessXattr), l.access.Encode(nil))
+		e.putXattr([]byte(acl.AccessXattr), l.access.Encode(nil))
 	}
 	if l.defaults != nil {
-		t.putXattr(slot, []byte(acl.DefaultXattr), l.defaults.Encode(nil))
+		e.putXattr([]byte(acl.DefaultXattr), l.defaults.Encode(nil))
 	}
 }
 

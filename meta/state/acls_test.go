@@ -309,7 +309,7 @@ func TestWrongACLsInACheckpointAreRefused(t *testing.T) {
 	} {
 		f := newFixture(t)
 		ino := f.make(root, top, "x", c.kind|0o644)
-		f.putXattr(ino.Slot(), []byte(c.attr), c.list.Encode(nil))
+		f.open(ino.Slot()).putXattr([]byte(c.attr), c.list.Encode(nil))
 		_, err := Load(bytes.NewReader(checkpointOf(t, f.State)))
 		if proto.KindOf(err) != c.want {
 			t.Errorf("%s: %v, want %v", name, err, c.want)

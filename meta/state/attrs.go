@@ -56,7 +56,7 @@ func (c *SetAttr) fields(f codec) codec {
 // costs are those of a change of owner.
 func (c *SetAttr) costs(t *tables) []Cost {
 	slot, ok := t.inode(c.Inode)
-	if !ok || c.Set&(SetUID|SetGID) == 0 || t.checkOwner(c, slot) != proto.OK {
+	if !ok || c.Set&(SetUID|SetGID) == 0 || c.checkOwner(t, slot) != proto.OK {
 		return nil
 	}
 	now := t.chargeOf(slot)
@@ -75,27 +75,27 @@ func (c *SetAttr) apply(s *State) Result {
 	if !ok {
 		return Result{Kind: proto.Stale}
 	}
-	for _, check := range []func(*SetAttr, uint32) proto.Kind{s.checkFlags, s.checkMode, s.checkOwner, s.checkSize, s.checkDrop, s.checkTimes} {
-		if kind := check(c, slot); kind != proto.OK {
+	for _, check := range []func(*tables, uint32) proto.Kind{c.checkFlags, c.checkMode, c.checkOwner, c.checkSize, c.checkDrop, c.checkTimes} {
+		if kind := check(&s.tables, slot); kind != proto.OK {
 			return Result{Kind: kind}
 		}
 	}
 	r := Result{Inode: c.Inode}
 	if c.Set&^SetOpened != 0 {
-		s.preserve(slot)
-		s.setMode(c, slot)
-		s.setOwner(c, slot)
+		e := s.open(slot)
+		e.setMode(c)
+		e.setOwner(c)
 		if c.Set&SetSize != 0 {
-			r.Freed = s.truncate(slot, c.Size)
+			r.Freed = e.truncate(c.Size)
 		}
-		s.dropPrivileges(c, slot)
-		s.setAttrTimes(c, slot)
+		e.dropPrivileges(c)
+		e.setAttrTimes(c)
 	}
 	r.Attr = s.attr(slot)
 	return r
 }
 
-func (t *tables) checkMode(c *SetAttr, slot uint32) proto.Kind {
+func (c *SetAttr) checkMode(t *tables, slot uint32) proto.Kind {
 	switch {
 	case c.Set&^(attrMaskEnd-1) != 0:
 		return proto.Invalid
@@ -105,7 +105,7 @@ func (t *tables) checkMode(c *SetAttr, slot uint32) proto.Kind {
 	return c.Cred.CheckChmod(t.perms(slot))
 }
 
-func (t *tables) checkOwner(c *SetAttr, slot uint32) proto.Kind {
+func (c *SetAttr) checkOwner(t *tables, slot uint32) proto.Kind {
 	var uid, gid *uint32
 	if c.Set&SetUID != 0 {
 		uid = &c.UID
@@ -116,7 +116,7 @@ func (t *tables) checkOwner(c *SetAttr, slot uint32) proto.Kind {
 	return c.Cred.CheckChown(t.perms(slot), uid, gid)
 }
 
-func (t *tables) checkSize(c *SetAttr, slot uint32) proto.Kind {
+func (c *SetAttr) checkSize(t *tables, slot uint32) proto.Kind {
 	if c.Set&SetSize == 0 {
 		return proto.OK
 	}
@@ -126,7 +126,7 @@ func (t *tables) checkSize(c *SetAttr, slot uint32) proto.Kind {
 		return proto.IsDir
 	case n.kind() != typeFile:
 		return proto.Invalid
-	case !t.mayResize(c, slot):
+	case !c.mayResize(t, slot):
 		return proto.Access
 	case c.Size > MaxFileSize:
 		return proto.FileTooBig
@@ -135,7 +135,7 @@ func (t *tables) checkSize(c *SetAttr, slot uint32) proto.Kind {
 }
 
 // mayResize checks that the caller may write to a file, or has it open for writing.
-func (t *tables) mayResize(c *SetAttr, slot uint32) bool {
+func (c *SetAttr) mayResize(t *tables, slot uint32) bool {
 	if c.Set&SetOpened != 0 {
 		return t.mayHaveOpened(slot, &c.Cred)
 	}
@@ -149,13 +149,13 @@ func (t *tables) mayHaveOpened(slot uint32, cred *Cred) bool {
 }
 
 // checkDrop: who may write to a file takes its privileges away by doing so.
-func (t *tables) checkDrop(c *SetAttr, slot uint32) proto.Kind {
+func (c *SetAttr) checkDrop(t *tables, slot uint32) proto.Kind {
 	switch {
 	case c.Set&(DropSetIDs|DropCapability) == 0:
 		return proto.OK
 	case t.inodes.get(slot).kind() != typeFile:
 		return proto.Invalid
-	case !t.mayResize(c, slot):
+	case !c.mayResize(t, slot):
 		return proto.Access
 	}
 	return proto.OK
@@ -163,7 +163,7 @@ func (t *tables) checkDrop(c *SetAttr, slot uint32) proto.Kind {
 
 // checkTimes applies the rules of utimensat. A truncation may set times to now without a further
 // check, because it sets mtime anyway.
-func (t *tables) checkTimes(c *SetAttr, slot uint32) proto.Kind {
+func (c *SetAttr) checkTimes(t *tables, slot uint32) proto.Kind {
 	const explicit, now = SetAtime | SetMtime, SetAtimeNow | SetMtimeNow
 	set := c.Set & (explicit | now)
 	if set == 0 || set&explicit == 0 && c.Set&SetSize != 0 {
@@ -174,33 +174,33 @@ func (t *tables) checkTimes(c *SetAttr, slot uint32) proto.Kind {
 	return c.Cred.CheckUtimes(n, set == now)
 }
 
-func (t *tables) setMode(c *SetAttr, slot uint32) {
+func (e editor) setMode(c *SetAttr) {
 	if c.Set&SetMode == 0 {
 		return
 	}
-	t.putMode(slot, c.Cred.Chmod(t.perms(slot), c.Mode))
-	t.chmodACL(slot)
+	e.putMode(c.Cred.Chmod(e.t.perms(e.slot), c.Mode))
+	e.chmodACL()
 }
 
 // setOwner changes owner and group. Whoever does it, a file (not a directory) is no
 // longer set-user-id, nor set-group-id if its group may execute it, and has no
 // capabilities any more.
-func (t *tables) setOwner(c *SetAttr, slot uint32) {
+func (e editor) setOwner(c *SetAttr) {
 	if c.Set&(SetUID|SetGID) == 0 {
 		return
 	}
-	t.putMode(slot, c.Cred.ModeAfterChown(t.perms(slot)))
-	if !t.inodes.get(slot).isDir() {
-		t.dropXattr(slot, capabilityName)
+	e.putMode(c.Cred.ModeAfterChown(e.t.perms(e.slot)))
+	if !e.t.inodes.get(e.slot).isDir() {
+		e.dropXattr(capabilityName)
 	}
-	owner := t.owner(t.inodes.get(slot))
+	owner := e.t.owner(e.t.inodes.get(e.slot))
 	if c.Set&SetUID != 0 {
 		owner.uid = c.UID
 	}
 	if c.Set&SetGID != 0 {
 		owner.gid = c.GID
 	}
-	t.putOwner(slot, owner)
+	e.putOwner(owner)
 }
 
 // capabilityName is the attribute that holds the capabilities of an executable.
@@ -208,54 +208,54 @@ var capabilityName = []byte(proto.CapabilityXattr)
 
 // dropPrivileges takes privileges from a file whose content is changed: the set-id
 // bits if it is somebody other than root who does it, the capabilities in any case.
-func (t *tables) dropPrivileges(c *SetAttr, slot uint32) {
+func (e editor) dropPrivileges(c *SetAttr) {
 	if c.Set&(SetSize|DropCapability) != 0 {
-		t.dropXattr(slot, capabilityName)
+		e.dropXattr(capabilityName)
 	}
 	switch {
 	case c.Set&DropSetIDs != 0:
-		t.putMode(slot, c.Cred.ClearSetIDs(t.perms(slot)))
+		e.putMode(c.Cred.ClearSetIDs(e.t.perms(e.slot)))
 	case c.Set&SetSize != 0:
-		t.written(slot, &c.Cred)
+		e.written(&c.Cred)
 	}
 }
 
 // written clears the set-id bits that a file loses when the caller changes its data.
-func (t *tables) written(slot uint32, cred *Cred) {
-	t.putMode(slot, cred.ModeAfterWrite(t.perms(slot)))
+func (e editor) written(cred *Cred) {
+	e.putMode(cred.ModeAfterWrite(e.t.perms(e.slot)))
 }
 
 // setSize sets the size alone.
-func (t *tables) setSize(slot uint32, size uint64) {
-	t.counts.bytes += size - t.size(t.inodes.get(slot))
-	t.putSize(slot, size)
+func (e editor) setSize(size uint64) {
+	e.t.counts.bytes += size - e.t.size(e.t.inodes.get(e.slot))
+	e.putSize(size)
 }
 
 // truncate sets the size and frees the chunks wholly beyond it. A file that grows keeps what it has
 // reserved there.
-func (t *tables) truncate(slot uint32, size uint64) (freed []Chunk) {
-	grows := size > t.size(t.inodes.get(slot))
-	blocks := t.beginBlockChange(slot, grows, blockset.Beyond(size))
-	t.setGrowing(slot, false)
-	t.setSize(slot, size)
-	beyond := size / t.config.ChunkSize
-	if size%t.config.ChunkSize != 0 {
+func (e editor) truncate(size uint64) (freed []Chunk) {
+	grows := size > e.t.size(e.t.inodes.get(e.slot))
+	blocks := e.beginBlockChange(grows, blockset.Beyond(size))
+	e.t.setGrowing(e.slot, false)
+	e.setSize(size)
+	beyond := size / e.t.config.ChunkSize
+	if size%e.t.config.ChunkSize != 0 {
 		beyond++
 	}
-	if !grows || !t.inSet(t.reserving, slot) {
-		freed = t.truncateChunks(slot, beyond, nil)
+	if !grows || !e.t.inSet(e.t.reserving, e.slot) {
+		freed = e.truncateChunks(beyond, nil)
 	}
 	if size == 0 {
-		t.putInSet(&t.reserving, slot, false)
+		e.t.putInSet(&e.t.reserving, e.slot, false)
 	}
 	blocks.truncated(size)
 	return freed
 }
 
 // setAttrTimes marks ctime, mtime if the size was set, and what was asked for.
-func (t *tables) setAttrTimes(c *SetAttr, slot uint32) {
+func (e editor) setAttrTimes(c *SetAttr) {
 	now := c.Now
-	w := t.times(slot)
+	w := e.t.times(e.slot)
 	w.ctime = now
 	switch {
 	case c.Set&SetMtime != 0:
@@ -269,5 +269,5 @@ func (t *tables) setAttrTimes(c *SetAttr, slot uint32) {
 	case c.Set&SetAtimeNow != 0:
 		w.atime = now
 	}
-	t.setTimes(slot, w)
+	e.setTimes(w)
 }

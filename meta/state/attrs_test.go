@@ -229,7 +229,7 @@ func TestNumbersGrowBeyondTheirRecord(t *testing.T) {
 	f := newFixture(t)
 	ino := f.make(root, top, "f", typeFile)
 	for _, edge := range []uint64{1 << 16, 1 << 32, 1 << 47} {
-		f.putChange(ino.Slot(), edge-1)
+		f.open(ino.Slot()).putChange(edge - 1)
 		for want := range uint64(3) {
 			r := f.ok(&SetAttr{Header: f.header(root), Inode: ino, Set: SetAtimeNow})
 			if r.Attr.Change != edge+want {

@@ -14,7 +14,7 @@ func (c *BindSession) Encode(dst []byte) []byte { return encode(c, dst) }
 func (c *BindSession) fields(f codec) codec     { return f.session(&c.Session).u64(&c.Identity) }
 
 func (c *BindSession) apply(s *State) Result {
-	i := s.session(c.Session)
+	i := s.sessions.find(c.Session)
 	switch {
 	case c.Identity == 0:
 		return Result{Kind: proto.Invalid}
@@ -30,7 +30,7 @@ func (c *BindSession) apply(s *State) Result {
 
 func (w *checkpointWriter) bindings(t *tables) {
 	w.begin(sectionBindings)
-	t.sessionTrie().walk(t.sessionRoot, 0, func(i uint32) bool {
+	t.sessions.trie().walk(t.sessions.root, 0, func(i uint32) bool {
 		if s := t.sessions.get(i); s.identity != 0 {
 			w.put = (&BindSession{proto.SessionID(s.id), s.identity}).Encode(w.put)
 			w.next()
@@ -47,7 +47,7 @@ func (l *loader) loadBinding() {
 
 // SessionIdentity returns the identity that a session is bound to, or 0.
 func (s *State) SessionIdentity(id proto.SessionID) uint64 {
-	if i := s.session(id); i != 0 {
+	if i := s.sessions.find(id); i != 0 {
 		return s.sessions.get(i).identity
 	}
 	return 0

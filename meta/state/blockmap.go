@@ -132,37 +132,36 @@ func (t *tables) chunkRun(n *inode, first, end uint64) blockset.Run {
 
 // setCountedBlocks records which blocks count, after a file's size and chunks have changed. Commits
 // must not fail for lack of memory, so without any the file counts whole chunks again.
-func (t *tables) setCountedBlocks(slot uint32, set blockset.Set) {
-	t.dropBlockMap(slot)
-	n, set := t.inodes.get(slot), set.Bounded()
-	if used := set.Used(t.size(n), t.fileBlocks(n)); used != 0 && t.room(sparePages/2) {
-		t.addBlockMap(slot, set.Encode(nil), used)
+func (e editor) setCountedBlocks(set blockset.Set) {
+	e.dropBlockMap()
+	n, set := e.t.inodes.get(e.slot), set.Bounded()
+	if used := set.Used(e.t.size(n), e.t.fileBlocks(n)); used != 0 && e.t.room(sparePages/2) {
+		e.addBlockMap(set.Encode(nil), used)
 	}
 }
 
-func (t *tables) addBlockMap(slot uint32, encoded []byte, used uint64) {
-	t.meter(slot)
-	blob, leaf := t.arena.newBlob(encoded), t.arena.alloc(blockMapBytes)
-	b := t.arena.mut(leaf)
-	binary.LittleEndian.PutUint32(b, slot)
+func (e editor) addBlockMap(encoded []byte, used uint64) {
+	e.meter()
+	blob, leaf := e.t.arena.newBlob(encoded), e.t.arena.alloc(blockMapBytes)
+	b := e.t.arena.mut(leaf)
+	binary.LittleEndian.PutUint32(b, e.slot)
 	binary.LittleEndian.PutUint32(b[4:], blob)
 	binary.LittleEndian.PutUint64(b[8:], used)
-	t.blockMaps = t.blockMapTrie().insert(t.blockMaps, uint64(slot), leaf)
+	e.t.blockMaps = e.t.blockMapTrie().insert(e.t.blockMaps, uint64(e.slot), leaf)
 }
 
-func (t *tables) dropBlockMap(slot uint32) {
-	t.meter(slot)
-	if leaf := t.findBlockMap(slot); leaf != 0 {
-		t.blockMaps, _ = t.blockMapTrie().remove(t.blockMaps, uint64(slot))
-		t.arena.freeBlob(t.blockMapBlob(leaf))
-		t.arena.release(leaf)
+func (e editor) dropBlockMap() {
+	e.meter()
+	if leaf := e.t.findBlockMap(e.slot); leaf != 0 {
+		e.t.blockMaps, _ = e.t.blockMapTrie().remove(e.t.blockMaps, uint64(e.slot))
+		e.t.arena.freeBlob(e.t.blockMapBlob(leaf))
+		e.t.arena.release(leaf)
 	}
 }
 
 // blockChange is a file's counted blocks before a command. The zero value leaves the map alone.
 type blockChange struct {
-	t      *tables
-	slot   uint32
+	editor
 	size   uint64
 	set    blockset.Set     // those that the command may change, and perhaps others
 	from   blockset.Excerpt // the map that they were cut from
@@ -173,30 +172,30 @@ type blockChange struct {
 // finish records what has become of b.set.
 func (b blockChange) finish(set blockset.Set) {
 	defer mapBuffers.Put(b.buffer)
-	t, runs := b.t, b.from.Others+len(set)
+	runs := b.from.Others + len(set)
 	if b.from.Others == 0 || runs < 2 || runs > blockset.MaxRuns { // it may be implied, or too large
-		t.setCountedBlocks(b.slot, b.from.Whole(set))
+		b.setCountedBlocks(b.from.Whole(set))
 		return
 	}
-	if t.dropBlockMap(b.slot); t.room(sparePages / 2) {
+	if b.dropBlockMap(); b.t.room(sparePages / 2) {
 		old := len(*b.buffer)
 		*b.buffer = b.from.Paste(*b.buffer, set)
-		t.addBlockMap(b.slot, (*b.buffer)[old:], (b.rest+set.Count())*blockset.Units)
+		b.addBlockMap((*b.buffer)[old:], (b.rest+set.Count())*blockset.Units)
 	}
 }
 
 // beginBlockChange precedes a command's changes to a file. Unless the file has a map, it is counted
 // only if the command may leave blocks unused inside a chunk, or used outside one. The command must
 // change no block outside affected.
-func (t *tables) beginBlockChange(slot uint32, mayNeedMap bool, affected blockset.Run) blockChange {
-	if t.level < proto.FeatureLevel6 || !mayNeedMap && t.findBlockMap(slot) == 0 {
+func (e editor) beginBlockChange(mayNeedMap bool, affected blockset.Run) blockChange {
+	if e.t.level < proto.FeatureLevel6 || !mayNeedMap && e.t.findBlockMap(e.slot) == 0 {
 		return blockChange{}
 	}
 	buffer := mapBuffers.Get().(*[]byte)
-	x := t.blocksNear(buffer, slot, affected)
-	b := blockChange{t: t, slot: slot, size: t.size(t.inodes.get(slot)), set: slices.Clone(x.Runs), from: x, buffer: buffer}
+	x := e.t.blocksNear(buffer, e.slot, affected)
+	b := blockChange{editor: e, size: e.t.size(e.t.inodes.get(e.slot)), set: slices.Clone(x.Runs), from: x, buffer: buffer}
 	if x.Others > 0 {
-		b.rest = t.usedBlocks(slot)/blockset.Units - x.Runs.Count()
+		b.rest = e.t.usedBlocks(e.slot)/blockset.Units - x.Runs.Count()
 	}
 	return b
 }
@@ -224,15 +223,15 @@ func (c *SetAttr) Blocks() blockset.Run {
 
 // beginCommitBlocks is beginBlockChange for a commit. An overwrite, which adds neither blocks nor
 // chunks nor size, does not pay for decoding the map.
-func (t *tables) beginCommitBlocks(slot uint32, c *Commit) blockChange {
-	unchanged := c.Exact && len(c.Written) == 0 && c.Size <= t.size(t.inodes.get(slot))
+func (e editor) beginCommitBlocks(c *Commit) blockChange {
+	unchanged := c.Exact && len(c.Written) == 0 && c.Size <= e.t.size(e.t.inodes.get(e.slot))
 	for _, id := range c.Chunks {
-		unchanged = unchanged && t.chunks.get(id.Slot()).committed()
+		unchanged = unchanged && e.t.chunks.get(id.Slot()).committed()
 	}
 	if unchanged {
 		return blockChange{}
 	}
-	return t.beginBlockChange(slot, c.Exact, c.Blocks())
+	return e.beginBlockChange(c.Exact, c.Blocks())
 }
 
 // committed follows a commit. One that names no blocks counts its chunks whole, and what a file
@@ -277,7 +276,7 @@ func (b blockChange) fallocated(c *Fallocate, first, end uint64) {
 
 // reflinkedBlocks returns what a CopyChunks adds to the destination: the blocks that count in the
 // source's chunks, at their new positions. Counted blocks without a chunk are left out.
-func (t *tables) reflinkedBlocks(from uint32, c *CopyChunks) blockset.Set {
+func (c *CopyChunks) reflinkedBlocks(t *tables, from uint32) blockset.Set {
 	if t.level < proto.FeatureLevel6 {
 		return nil
 	}
@@ -290,7 +289,7 @@ func (t *tables) reflinkedBlocks(from uint32, c *CopyChunks) blockset.Set {
 }
 
 // copiedBlocks returns the blocks of the destination that a CopyChunks replaces.
-func (t *tables) copiedBlocks(c *CopyChunks) blockset.Run {
+func (c *CopyChunks) copiedBlocks(t *tables) blockset.Run {
 	return blockset.Covering(c.ToIndex*t.config.ChunkSize, (c.ToIndex+c.Count)*t.config.ChunkSize)
 }
 
@@ -335,6 +334,6 @@ func (l *loader) loadBlockMap() {
 	set, ok := blockset.Decode(encoded)
 	l.check(ok && l.inodes.get(slot).kind() == typeFile && l.level >= proto.FeatureLevel6, "a block map out of range")
 	if l.err == nil {
-		l.addBlockMap(slot, encoded, set.Blocks())
+		l.open(slot).addBlockMap(encoded, set.Blocks())
 	}
 }

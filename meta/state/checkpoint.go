@@ -173,7 +173,11 @@ type Snapshot struct {
 
 // Snapshot freezes the state as it is, in time proportional to the number of pages.
 // The caller holds off Apply meanwhile.
-func (s *State) Snapshot() *Snapshot { return &Snapshot{tables: s.freeze()} }
+func (s *State) Snapshot() *Snapshot {
+	sn := &Snapshot{tables: s.freeze()}
+	sn.connect()
+	return sn
+}
 
 // Describe returns the last applied log index, the configuration and the feature level.
 func (sn *Snapshot) Describe() (applied uint64, config Config, level proto.FeatureLevel) {
@@ -392,7 +396,7 @@ func (w *checkpointWriter) config(t *tables) {
 	w.u32(t.config.MinReplicas)
 	w.u64(t.config.Seed)
 	w.u64(uint64(t.config.Epoch))
-	w.u64(uint64(t.lastSession))
+	w.u64(uint64(t.sessions.last))
 	if t.level > proto.FeatureLevel1 {
 		w.u32(uint32(t.level))
 	}
@@ -607,14 +611,14 @@ func (w *checkpointWriter) freeChunks(t *tables) {
 
 func (w *checkpointWriter) sessions(t *tables) {
 	w.begin(sectionSessions)
-	t.sessionTrie().walk(t.sessionRoot, 0, func(i uint32) bool {
+	t.sessions.trie().walk(t.sessions.root, 0, func(i uint32) bool {
 		s := t.sessions.get(i)
 		w.u64(s.id)
 		w.blob(t, s.client)
 		w.u32(s.count)
 		w.next()
-		return t.slotTrie().walk(s.slots, 0, func(slot uint32) bool {
-			r := t.slots.get(slot)
+		return t.sessions.slotTrie().walk(s.slots, 0, func(slot uint32) bool {
+			r := t.sessions.slots.get(slot)
 			w.u32(r.number)
 			w.u64(r.sequence)
 			w.blob(t, r.answer)

@@ -254,11 +254,11 @@ func TestCircleInACheckpointIsRefused(t *testing.T) {
 	a := f.make(root, top, "a", typeDir)
 	b := f.make(root, a, "b", typeDir)
 	_, cookie := f.findEntry(top.Slot(), []byte("a"))
-	f.removeEntry(top.Slot(), cookie)
+	f.open(top.Slot()).removeEntry(cookie)
 	_, cookie = f.findEntry(b.Slot(), []byte("a"))
-	f.addEntry(b.Slot(), []byte("a"), cookie, a.Slot())
-	f.mutDirectory(top.Slot()).nlink--
-	f.mutDirectory(b.Slot()).nlink++
+	f.open(b.Slot()).addEntry([]byte("a"), cookie, f.open(a.Slot()))
+	f.open(top.Slot()).directory().nlink--
+	f.open(b.Slot()).directory().nlink++
 	_, err := Load(bytes.NewReader(checkpointOf(t, f.State)))
 	if proto.KindOf(err) != proto.Damaged || !strings.Contains(err.Error(), "cycle") {
 		t.Errorf("a directory cycle: %v", err)

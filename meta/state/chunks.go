@@ -35,9 +35,9 @@ func (c *chunk) index() uint64     { return uint64(c.word&chunkIndexHigh)<<32 | 
 func (c *chunk) long() ref         { return uint32(c.chain[1])<<16 | uint32(c.chain[0]) }
 
 // newChunk makes an assigned chunk of version 1 and attaches it to a file.
-func (t *tables) newChunk(inode uint32, index uint64, chain []proto.NodeID) uint32 {
-	slot := t.looseChunk(inode, index, chain)
-	t.attach(inode, slot, index)
+func (e editor) newChunk(index uint64, chain []proto.NodeID) uint32 {
+	slot := e.t.looseChunk(e.slot, index, chain)
+	e.attach(slot, index)
 	return slot
 }
 
@@ -62,7 +62,7 @@ func (t *tables) freeChunk(slot uint32, freed []Chunk) []Chunk {
 	}
 	freed = t.freeShards(slot, append(freed, t.chunkInfo(slot)))
 	t.setChain(slot, nil)
-	t.dropTag(slot)
+	t.tags.drop(slot)
 	if !t.chunks.get(slot).committed() {
 		t.counts.assigned--
 	}
@@ -277,14 +277,14 @@ func (c *AssignChunks) apply(s *State) Result {
 			return Result{Kind: proto.TooFewReplicas}
 		}
 	}
-	s.preserve(slot)
+	e := s.open(slot)
 	r := Result{Inode: c.Inode, Chunks: make([]Chunk, 0, n)}
 	for i, chain := range c.Chains {
 		index := c.First + uint64(i)
 		found := s.chunkAt(s.inodes.get(slot).content, index)
 		switch {
 		case found == 0:
-			found = s.newChunk(slot, index, chain)
+			found = e.newChunk(index, chain)
 		case s.chunks.get(found).reference():
 			found = s.cloneOf(found, chain)
 		}
@@ -348,20 +348,20 @@ func (c *Commit) apply(s *State) Result {
 	if !s.Contains(c.Inode, c.Chunks) {
 		return Result{Kind: proto.NotFound}
 	}
-	s.preserve(slot)
-	blocks := s.beginCommitBlocks(slot, c)
+	e := s.open(slot)
+	blocks := e.beginCommitBlocks(c)
 	for _, id := range c.Chunks {
 		if !s.chunks.get(id.Slot()).committed() {
-			s.setCommitted(id.Slot())
+			e.setCommitted(id.Slot())
 		}
 	}
 	if c.Size > s.size(s.inodes.get(slot)) {
-		s.setSize(slot, c.Size)
+		e.setSize(c.Size)
 	}
 	blocks.committed(c, s.isGrowing(slot))
 	s.setGrowing(slot, c.Growing && s.mayGrow(slot))
-	s.written(slot, &c.Cred)
-	s.setTimes(slot, s.times(slot).committed(c.Mtime, c.Now))
+	e.written(&c.Cred)
+	e.setTimes(s.times(slot).committed(c.Mtime, c.Now))
 	return Result{Inode: c.Inode, Attr: s.attr(slot)}
 }
 
@@ -393,7 +393,7 @@ func (c *SetChain) apply(s *State) Result {
 		return Result{Kind: proto.Invalid}
 	}
 	if s.chunks.get(slot).shard() {
-		return s.moveShard(slot, c)
+		return c.moveShard(&s.tables, slot)
 	}
 	if kind := s.checkChain(c.Chain); kind != proto.OK {
 		return Result{Kind: kind}
@@ -455,7 +455,7 @@ func (c *DropAssigned) apply(s *State) Result {
 		}
 		index := s.chunks.get(chunk).index()
 		if place := s.chunkAt(s.inodes.get(slot).content, index); place == chunk {
-			s.detach(slot, index)
+			s.openUnseen(slot).detach(index)
 		} else {
 			s.chunks.mut(place).setClone(0)
 		}

@@ -26,7 +26,10 @@ const (
 	tagBlock = 4 + 3*8
 )
 
+// cloneTags owns the tags.
 type cloneTags struct {
+	arena *arena
+
 	bySlot, bySerial uint32
 	last             uint64 // the last serial number that was issued
 	restored         uint64 // what last was in the backup of the latest restore
@@ -70,14 +73,14 @@ func (c *AdoptClone) apply(s *State) Result {
 		return Result{Kind: proto.NoSpace}
 	}
 	file := c.Tag.Inode.Slot()
-	s.preserve(file)
+	e := s.open(file)
 	place := s.chunkAt(s.inodes.get(file).content, c.Tag.Index)
-	s.detach(file, c.Tag.Index)
+	e.detach(c.Tag.Index)
 	freed := s.freeChunk(place, nil) // with an unfinished clone, which may have the same tag
-	slot := s.newChunk(file, c.Tag.Index, c.Chain)
+	slot := e.newChunk(c.Tag.Index, c.Chain)
 	s.chunks.mut(slot).version = uint32(c.Version)
-	s.setCommitted(slot)
-	s.putTag(slot, c.Tag)
+	e.setCommitted(slot)
+	s.tags.put(slot, c.Tag)
 	return Result{Inode: c.Tag.Inode, Chunks: []Chunk{s.chunkInfo(slot)}, Freed: freed}
 }
 
@@ -94,10 +97,10 @@ func (s *State) ReplacedBy(tag clonetag.Tag) (old Chunk, ok bool) {
 		return Chunk{}, false
 	}
 	old = s.chunkInfo(place)
-	if known := s.taggedSlot(tag.Serial); known != 0 { // it must have been unfinished in the backup
+	if known := s.tags.slotOf(tag.Serial); known != 0 { // it must have been unfinished in the backup
 		return old, s.chunks.get(place).reference() && s.chunks.get(place).clone() == known
 	}
-	return old, tag.Serial > max(s.tags.restored, s.tagOf(old.ID.Slot()).Serial)
+	return old, tag.Serial > max(s.tags.restored, s.tags.of(old.ID.Slot()).Serial)
 }
 
 // Reflinked reports whether a chunk has stood in other places than one of a file and its snapshots.
@@ -115,12 +118,12 @@ func (s *State) TagOf(id proto.ChunkID) clonetag.Tag {
 	if c := s.chunks.get(slot); c.shard() {
 		slot = c.indexLow
 	}
-	return s.tagOf(slot)
+	return s.tags.of(slot)
 }
 
 // Tagged returns the committed chunk that has a tag, or 0.
 func (s *State) Tagged(tag clonetag.Tag) proto.ChunkID {
-	if slot := s.taggedSlot(tag.Serial); slot != 0 && s.chunks.get(slot).committed() && s.tagOf(slot) == tag {
+	if slot := s.tags.slotOf(tag.Serial); slot != 0 && s.chunks.get(slot).committed() && s.tags.of(slot) == tag {
 		return s.chunkID(slot)
 	}
 	return 0
@@ -128,8 +131,8 @@ func (s *State) Tagged(tag clonetag.Tag) proto.ChunkID {
 
 // UnfinishedClones lists the tagged chunks that have not taken their place.
 func (s *State) UnfinishedClones() (clones []Chunk) {
-	s.tagsBySlot().walk(s.tags.bySlot, 0, func(r ref) bool {
-		if slot, _ := s.readTag(r); !s.chunks.get(slot).committed() {
+	s.tags.slotTrie().walk(s.tags.bySlot, 0, func(r ref) bool {
+		if slot, _ := s.tags.read(r); !s.chunks.get(slot).committed() {
 			clones = append(clones, s.chunkInfo(slot))
 		}
 		return true
@@ -138,8 +141,8 @@ func (s *State) UnfinishedClones() (clones []Chunk) {
 }
 
 type (
-	tagSlotKeys   tables
-	tagSerialKeys tables
+	tagSlotKeys   cloneTags
+	tagSerialKeys cloneTags
 )
 
 func (k *tagSlotKeys) key(r ref) uint64 {
@@ -148,60 +151,57 @@ func (k *tagSlotKeys) key(r ref) uint64 {
 
 func (k *tagSerialKeys) key(r ref) uint64 { return binary.LittleEndian.Uint64(k.arena.block(r)[20:]) }
 
-func (t *tables) tagsBySlot() trie   { return trie{&t.arena, (*tagSlotKeys)(t)} }
-func (t *tables) tagsBySerial() trie { return trie{&t.arena, (*tagSerialKeys)(t)} }
+func (t *cloneTags) slotTrie() trie   { return trie{t.arena, (*tagSlotKeys)(t)} }
+func (t *cloneTags) serialTrie() trie { return trie{t.arena, (*tagSerialKeys)(t)} }
 
-func (t *tables) readTag(r ref) (slot uint32, tag clonetag.Tag) {
+func (t *cloneTags) read(r ref) (slot uint32, tag clonetag.Tag) {
 	b, le := t.arena.block(r), binary.LittleEndian
 	return le.Uint32(b), clonetag.Tag{Inode: proto.InodeID(le.Uint64(b[4:])), Index: le.Uint64(b[12:]), Serial: le.Uint64(b[20:])}
 }
 
-func (t *tables) tagOf(slot uint32) (tag clonetag.Tag) {
-	if r, key := t.tagsBySlot().ceil(t.tags.bySlot, uint64(slot)<<indexShift); r != 0 && key == uint64(slot)<<indexShift {
-		_, tag = t.readTag(r)
+func (t *cloneTags) of(slot uint32) (tag clonetag.Tag) {
+	if r, key := t.slotTrie().ceil(t.bySlot, uint64(slot)<<indexShift); r != 0 && key == uint64(slot)<<indexShift {
+		_, tag = t.read(r)
 	}
 	return tag
 }
 
-// taggedSlot returns 0 if no chunk has the serial number.
-func (t *tables) taggedSlot(serial uint64) (slot uint32) {
-	if r, key := t.tagsBySerial().ceil(t.tags.bySerial, min(serial, math.MaxInt64)); r != 0 && key == serial {
-		slot, _ = t.readTag(r)
+// slotOf returns 0 if no chunk has the serial number.
+func (t *cloneTags) slotOf(serial uint64) (slot uint32) {
+	if r, key := t.serialTrie().ceil(t.bySerial, min(serial, math.MaxInt64)); r != 0 && key == serial {
+		slot, _ = t.read(r)
 	}
 	return slot
 }
 
-func (t *tables) putTag(slot uint32, tag clonetag.Tag) {
+func (t *cloneTags) put(slot uint32, tag clonetag.Tag) {
 	r := t.arena.alloc(tagBlock)
 	writing(t.arena.mut(r)[:0]).u32(&slot).cloneTag(&tag)
-	t.tags.bySlot = t.tagsBySlot().insert(t.tags.bySlot, uint64(slot)<<indexShift, r)
-	t.tags.bySerial = t.tagsBySerial().insert(t.tags.bySerial, tag.Serial, r)
+	t.bySlot = t.slotTrie().insert(t.bySlot, uint64(slot)<<indexShift, r)
+	t.bySerial = t.serialTrie().insert(t.bySerial, tag.Serial, r)
 }
 
-// tagClone gives a new clone the next serial number.
-func (t *tables) tagClone(slot uint32) {
-	c := t.chunks.get(slot)
-	t.tags.last = max(t.tags.last+1, firstSerialAfter(t.restore.Epoch))
-	t.putTag(slot, clonetag.Tag{Inode: t.inodeID(c.inode), Index: c.index(), Serial: t.tags.last})
+// issue gives a new clone the next serial number. restore is the epoch of the latest one.
+func (t *cloneTags) issue(slot uint32, file proto.InodeID, index uint64, restore proto.Epoch) {
+	t.last = max(t.last+1, firstSerialAfter(restore))
+	t.put(slot, clonetag.Tag{Inode: file, Index: index, Serial: t.last})
 }
 
-func (t *tables) dropTag(slot uint32) {
-	if tag := t.tagOf(slot); !tag.IsZero() {
+func (t *cloneTags) drop(slot uint32) {
+	if tag := t.of(slot); !tag.IsZero() {
 		var r ref
-		t.tags.bySlot, r = t.tagsBySlot().remove(t.tags.bySlot, uint64(slot)<<indexShift)
-		t.tags.bySerial, _ = t.tagsBySerial().remove(t.tags.bySerial, tag.Serial)
+		t.bySlot, r = t.slotTrie().remove(t.bySlot, uint64(slot)<<indexShift)
+		t.bySerial, _ = t.serialTrie().remove(t.bySerial, tag.Serial)
 		t.arena.release(r)
 	}
 }
 
-// noteRestoredClones runs once for each restore, before that is recorded. Clones of a history that
-// an earlier restore has given up are older than this backup, even if it has issued no number since.
-func (t *tables) noteRestoredClones() {
-	if t.level < proto.FeatureLevel12 {
-		return
-	}
-	if t.tags.restored = t.tags.last; !t.restore.Pending {
-		t.tags.restored = max(t.tags.last, firstSerialAfter(t.restore.Epoch)-1)
+// noteRestore runs once for each restore from feature level 12 on, with the record of the previous
+// one. Clones of a history that an earlier restore has given up are older than this backup, even if
+// it has issued no number since.
+func (t *cloneTags) noteRestore(previous Restore) {
+	if t.restored = t.last; !previous.Pending {
+		t.restored = max(t.last, firstSerialAfter(previous.Epoch)-1)
 	}
 }
 
@@ -212,7 +212,7 @@ func (w *checkpointWriter) cloneTags(t *tables) {
 		w.u64(t.tags.restored)
 	}
 	w.begin(sectionCloneTags)
-	t.tagsBySlot().walk(t.tags.bySlot, 0, func(r ref) bool {
+	t.tags.slotTrie().walk(t.tags.bySlot, 0, func(r ref) bool {
 		w.put = append(w.put, t.arena.block(r)[:tagBlock]...)
 		w.next()
 		return true
@@ -222,20 +222,20 @@ func (w *checkpointWriter) cloneTags(t *tables) {
 func (l *loader) loadCloneTags() {
 	l.each(sectionCloneSerials, func() {
 		last, restored := l.u64(), l.u64()
-		l.check(l.tags == cloneTags{} && last|restored != 0 && max(last, restored) <= maxSerial, "serial numbers of clones out of range")
+		l.check(l.tags.last|l.tags.restored == 0 && last|restored != 0 && max(last, restored) <= maxSerial, "serial numbers of clones out of range")
 		l.tags.last, l.tags.restored = last, restored
 	})
 	previous := uint32(0)
 	l.each(sectionCloneTags, func() {
 		slot, tag := l.u32(), loadValue(l, codec.cloneTag)
 		issued := tag.Serial <= l.tags.last || tag.Serial < firstSerialAfter(l.restore.Epoch)
-		l.check(slot > previous && slot < l.chunks.length && !tag.IsZero() && issued && l.taggedSlot(tag.Serial) == 0, "a clone's tag out of order or range")
+		l.check(slot > previous && slot < l.chunks.length && !tag.IsZero() && issued && l.tags.slotOf(tag.Serial) == 0, "a clone's tag out of order or range")
 		if previous = slot; l.err != nil {
 			return
 		}
 		c := l.chunks.get(slot)
 		if l.check(c.live() && !c.reference() && !c.shard(), "a clone's tag without a chunk"); l.err == nil {
-			l.putTag(slot, tag)
+			l.tags.put(slot, tag)
 		}
 	})
 }

@@ -267,7 +267,7 @@ func (t *tables) knownNodes(nodes ...proto.NodeID) bool {
 }
 
 // moveShard is SetChain for a shard.
-func (t *tables) moveShard(slot uint32, c *SetChain) Result {
+func (c *SetChain) moveShard(t *tables, slot uint32) Result {
 	if len(c.Chain) != 1 || !t.knownNodes(c.Chain...) {
 		return Result{Kind: proto.Invalid}
 	}

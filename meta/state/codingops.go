@@ -77,7 +77,7 @@ func (c *Seal) apply(s *State) Result {
 }
 
 func (t *tables) sealChunk(slot uint32) {
-	t.share(t.chunks.get(slot).inode, slot)
+	t.openUnseen(t.chunks.get(slot).inode).share(slot)
 	t.chunks.mut(slot).word |= chunkSealed
 }
 
@@ -109,17 +109,18 @@ func (c *Unseal) apply(s *State) Result {
 		return r
 	}
 	freed := s.freeShards(slot, r.Freed)
-	s.detach(file, c.Index)
+	e := s.openUnseen(file)
+	e.detach(c.Index)
 	s.chunks.mut(slot).inode++ // so that the chunk outlives its reference
 	freed = s.freeReference(place, freed)
 	record := s.chunks.mut(slot)
 	record.inode, record.indexLow = file, uint32(c.Index)
 	record.word = record.word&^chunkIndexHigh | uint16(c.Index>>32)
-	s.attach(file, slot, c.Index)
+	e.attach(slot, c.Index)
 	return Result{Inode: c.Inode, Chunks: []Chunk{s.chunkInfo(slot)}, Freed: freed}
 }
 
-func (t *tables) checkShards(c *AssignShards) (uint32, proto.Kind) {
+func (c *AssignShards) check(t *tables) (uint32, proto.Kind) {
 	if !c.Layout.valid() || len(c.Nodes) != c.Shards() || !t.knownNodes(c.Nodes...) || c.Version >= math.MaxUint32 {
 		return 0, proto.Invalid
 	}
@@ -143,7 +144,7 @@ func (c *AssignShards) fields(f codec) codec {
 }
 
 func (c *AssignShards) apply(s *State) Result {
-	slot, kind := s.checkShards(c)
+	slot, kind := c.check(&s.tables)
 	if kind != proto.OK {
 		return Result{Kind: kind}
 	}
@@ -223,7 +224,7 @@ func (c *AdoptShards) fields(f codec) codec {
 }
 
 func (c *AdoptShards) apply(s *State) Result {
-	slot, kind := s.checkShards(&c.AssignShards)
+	slot, kind := c.AssignShards.check(&s.tables)
 	switch {
 	case kind != proto.OK:
 		return Result{Kind: kind}

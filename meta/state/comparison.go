@@ -82,7 +82,7 @@ func (c *SetDivergence) fields(f codec) codec {
 
 func (c *SetDivergence) apply(s *State) Result {
 	_, live := s.chunk(c.Chunk)
-	_, found := s.findDivergence(c.Chunk)
+	_, found := s.divergences.find(c.Chunk)
 	switch adds := len(c.Nodes) > 0; {
 	case !c.valid():
 		return Result{Kind: proto.Invalid}
@@ -91,41 +91,44 @@ func (c *SetDivergence) apply(s *State) Result {
 	case adds && !found && len(s.divergences) >= MaxDivergences:
 		return Result{Kind: proto.NoSpace}
 	}
-	s.putDivergence(*c)
+	s.divergences = s.divergences.with(*c)
 	return Result{}
 }
 
-func (t *tables) findDivergence(id proto.ChunkID) (int, bool) {
-	return slices.BinarySearchFunc(t.divergences, id, func(d SetDivergence, id proto.ChunkID) int { return cmp.Compare(d.Chunk, id) })
+// divergenceList is in order of chunk ids.
+type divergenceList []SetDivergence
+
+func (list divergenceList) find(id proto.ChunkID) (int, bool) {
+	return slices.BinarySearchFunc(list, id, func(d SetDivergence, id proto.ChunkID) int { return cmp.Compare(d.Chunk, id) })
 }
 
-// putDivergence makes a new slice, because checkpoints and readers share the old one.
-func (t *tables) putDivergence(d SetDivergence) {
-	i, found := t.findDivergence(d.Chunk)
-	before, after := t.divergences[:i], t.divergences[i:]
+// with returns a new list, because checkpoints and readers share the old one.
+func (list divergenceList) with(d SetDivergence) divergenceList {
+	i, found := list.find(d.Chunk)
+	before, after := list[:i], list[i:]
 	if found {
 		after = after[1:]
 	}
 	if len(d.Nodes) == 0 {
-		t.divergences = slices.Concat(before, after)
-	} else {
-		t.divergences = slices.Concat(before, []SetDivergence{d}, after)
+		return slices.Concat(before, after)
 	}
+	return slices.Concat(before, divergenceList{d}, after)
 }
 
-// inheritDivergence gives a clone the record of its original, because each holder has copied its
-// own replica.
-func (t *tables) inheritDivergence(original, clone uint32) {
-	if i, found := t.findDivergence(t.chunkID(original)); found && len(t.divergences) < 2*MaxDivergences {
-		d := t.divergences[i]
-		d.Chunk = t.chunkID(clone)
-		t.putDivergence(d)
+// withClone gives a clone the record of its original, because each holder has copied its own replica.
+func (list divergenceList) withClone(original, clone proto.ChunkID) divergenceList {
+	i, found := list.find(original)
+	if !found || len(list) >= 2*MaxDivergences {
+		return list
 	}
+	d := list[i]
+	d.Chunk = clone
+	return list.with(d)
 }
 
 // Divergence returns the record of a chunk.
 func (s *State) Divergence(id proto.ChunkID) (SetDivergence, bool) {
-	if i, found := s.findDivergence(id); found {
+	if i, found := s.divergences.find(id); found {
 		return s.divergences[i], true
 	}
 	return SetDivergence{}, false

@@ -75,23 +75,24 @@ func (t *tables) findEntry(dir uint32, name []byte) (entry ref, cookie uint64) {
 }
 
 // addEntry adds a name under the cookie that findEntry gave.
-func (t *tables) addEntry(dir uint32, name []byte, cookie uint64, inode uint32) {
-	t.preserveEntry(dir, cookie, name)
-	t.addTypedEntry(dir, name, cookie, inode, t.inodes.get(inode).mode)
+func (e editor) addEntry(name []byte, cookie uint64, child editor) {
+	e.preserveEntry(cookie, name)
+	e.addTypedEntry(name, cookie, child, e.t.inodes.get(child.slot).mode)
 }
 
-// addTypedEntry is addEntry for who knows the inode's mode: to look for it takes longer.
-func (t *tables) addTypedEntry(dir uint32, name []byte, cookie uint64, inode uint32, mode uint16) {
-	entry := t.newEntry(name, cookie, inode, mode)
-	d := t.mutDirectory(dir)
-	d.root = t.entryTrie().insert(d.root, cookie, entry)
+// addTypedEntry adds an entry without preserving it. It takes the child's mode, which saves the
+// loader a cache miss.
+func (e editor) addTypedEntry(name []byte, cookie uint64, child editor, mode uint16) {
+	entry := e.t.newEntry(name, cookie, child.slot, mode)
+	d := e.directory()
+	d.root = e.t.entryTrie().insert(d.root, cookie, entry)
 	d.entries++
-	t.noteCookie(inode, mode, cookie)
+	child.noteCookie(mode, cookie)
 }
 
-func (t *tables) noteCookie(inode uint32, mode uint16, cookie uint64) {
+func (e editor) noteCookie(mode uint16, cookie uint64) {
 	if uint32(mode)&typeMask == typeDir {
-		t.mutDirectory(inode).cookie = cookie
+		e.directory().cookie = cookie
 	}
 }
 
@@ -105,10 +106,11 @@ func (t *tables) newEntry(name []byte, cookie uint64, inode uint32, mode uint16)
 }
 
 // pointEntry makes an entry name another inode.
-func (t *tables) pointEntry(l *location, inode uint32) {
-	t.preserveEntry(l.dir, l.cookie, l.name)
-	putEntryInode(t.arena.mut(l.entry), inode, t.inodes.get(inode).mode)
-	t.noteCookie(inode, t.inodes.get(inode).mode, l.cookie)
+func (e editor) pointEntry(l *location, child editor) {
+	mode := e.t.inodes.get(child.slot).mode
+	e.preserveEntry(l.cookie, l.name)
+	putEntryInode(e.t.arena.mut(l.entry), child.slot, mode)
+	child.noteCookie(mode, l.cookie)
 }
 
 func putEntryInode(e []byte, inode uint32, mode uint16) {
@@ -116,13 +118,13 @@ func putEntryInode(e []byte, inode uint32, mode uint16) {
 	e[5] = byte(mode >> 12)
 }
 
-func (t *tables) removeEntry(dir uint32, cookie uint64) {
-	t.preserveEntry(dir, cookie, nil)
-	d := t.mutDirectory(dir)
-	root, entry := t.entryTrie().remove(d.root, cookie)
+func (e editor) removeEntry(cookie uint64) {
+	e.preserveEntry(cookie, nil)
+	d := e.directory()
+	root, entry := e.t.entryTrie().remove(d.root, cookie)
 	d.root = root
 	d.entries--
-	t.arena.release(entry)
+	e.t.arena.release(entry)
 }
 
 // dirSlot finds a directory that the caller may search. Stale, NotDir, Access.

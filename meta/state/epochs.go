@@ -24,7 +24,7 @@ func (c *BeginEpoch) apply(s *State) Result {
 		return Result{Kind: proto.OldEpoch}
 	}
 	s.config.Epoch = c.Epoch
-	s.lastSession += proto.SessionID(c.Epoch.Chance())
+	s.sessions.last += proto.SessionID(c.Epoch.Chance())
 	s.epochs = append(s.epochs, c.Epoch)
 	s.epochs = s.epochs[max(0, len(s.epochs)-MaxEpochs):] // a snapshot may be reading: nothing is moved
 	return Result{}

@@ -60,7 +60,7 @@ type VolumeSet map[uint32]bool
 // InVolumes reports whether an inode is in one of the volumes, or in one nested in them.
 func (s *State) InVolumes(ino proto.InodeID, set VolumeSet) bool {
 	if slot, ok := s.inode(ino); ok {
-		for id := range s.volumeAndOuter(s.volume(slot)) {
+		for id := range s.volumes.outward(s.volume(slot)) {
 			if set[id] {
 				return true
 			}

@@ -42,14 +42,13 @@ func (t *tables) oneIfCommitted(chunk uint32) uint32 {
 	return 0
 }
 
-// setCommitted makes an assigned chunk part of its file.
-func (t *tables) setCommitted(chunk uint32) {
-	t.meter(t.chunks.get(chunk).inode)
-	c := t.chunks.mut(chunk)
-	c.word |= chunkCommitted
-	t.counts.assigned--
-	if content := t.inodes.get(c.inode).content; content&nodeBit != 0 {
-		t.maps.mut(content&^nodeBit).committed++
+// setCommitted makes one of the file's assigned chunks part of it.
+func (e editor) setCommitted(chunk uint32) {
+	e.meter()
+	e.t.chunks.mut(chunk).word |= chunkCommitted
+	e.t.counts.assigned--
+	if content := e.t.inodes.get(e.slot).content; content&nodeBit != 0 {
+		e.t.maps.mut(content&^nodeBit).committed++
 	}
 }
 
@@ -74,64 +73,61 @@ func (t *tables) chunkAt(content uint32, index uint64) uint32 {
 }
 
 // attach hangs a chunk on a file that has none at its index.
-func (t *tables) attach(inode, chunk uint32, index uint64) {
-	t.meter(inode)
-	n := t.inodes.mut(inode)
+func (e editor) attach(chunk uint32, index uint64) {
+	n := e.record()
 	switch {
 	case n.content == 0:
 		n.content = chunk
 	case n.content&nodeBit == 0:
 		only := n.content
-		m := t.maps.alloc()
+		m := e.t.maps.alloc()
 		n.content = m | nodeBit
-		root := t.chunkTrie().insert(only, index<<indexShift, chunk)
-		*t.maps.mut(m) = fileMap{root: root, count: 2, committed: t.oneIfCommitted(only) + t.oneIfCommitted(chunk)}
+		root := e.t.chunkTrie().insert(only, index<<indexShift, chunk)
+		*e.t.maps.mut(m) = fileMap{root: root, count: 2, committed: e.t.oneIfCommitted(only) + e.t.oneIfCommitted(chunk)}
 	default:
-		m := t.maps.mut(n.content &^ nodeBit)
-		m.root = t.chunkTrie().insert(m.root, index<<indexShift, chunk)
+		m := e.t.maps.mut(n.content &^ nodeBit)
+		m.root = e.t.chunkTrie().insert(m.root, index<<indexShift, chunk)
 		m.count++
-		m.committed += t.oneIfCommitted(chunk)
+		m.committed += e.t.oneIfCommitted(chunk)
 	}
 }
 
 // detach takes the chunk at an index off its file, before it is freed.
-func (t *tables) detach(inode uint32, index uint64) {
-	t.meter(inode)
-	n := t.inodes.mut(inode)
+func (e editor) detach(index uint64) {
+	n := e.record()
 	if n.content&nodeBit == 0 {
 		n.content = 0
 		return
 	}
 	slot := n.content &^ nodeBit
-	chunk := t.chunkAt(n.content, index)
-	m := t.maps.mut(slot)
-	m.committed -= t.oneIfCommitted(chunk)
-	m.root, _ = t.chunkTrie().remove(m.root, index<<indexShift)
+	chunk := e.t.chunkAt(n.content, index)
+	m := e.t.maps.mut(slot)
+	m.committed -= e.t.oneIfCommitted(chunk)
+	m.root, _ = e.t.chunkTrie().remove(m.root, index<<indexShift)
 	if m.count--; m.count == 1 {
 		n.content = m.root
-		t.maps.release(slot)
+		e.t.maps.release(slot)
 	}
 }
 
 // truncateChunks frees the chunks at and behind an index and appends them to freed.
-func (t *tables) truncateChunks(inode uint32, from uint64, freed []Chunk) []Chunk {
-	t.meter(inode)
-	if content := t.inodes.get(inode).content; from == 0 && content&nodeBit != 0 {
+func (e editor) truncateChunks(from uint64, freed []Chunk) []Chunk {
+	if content := e.t.inodes.get(e.slot).content; from == 0 && content&nodeBit != 0 {
 		slot := content &^ nodeBit
-		t.inodes.mut(inode).content = 0
-		t.chunkTrie().clear(t.maps.get(slot).root, func(chunk uint32) {
-			freed = t.freeChunk(chunk, freed)
+		e.record().content = 0
+		e.t.chunkTrie().clear(e.t.maps.get(slot).root, func(chunk uint32) {
+			freed = e.t.freeChunk(chunk, freed)
 		})
-		t.maps.release(slot)
+		e.t.maps.release(slot)
 		return freed
 	}
 	for {
-		chunk := t.chunkFrom(t.inodes.get(inode).content, from)
+		chunk := e.t.chunkFrom(e.t.inodes.get(e.slot).content, from)
 		if chunk == 0 {
 			return freed
 		}
-		t.detach(inode, t.chunks.get(chunk).index())
-		freed = t.freeChunk(chunk, freed)
+		e.detach(e.t.chunks.get(chunk).index())
+		freed = e.t.freeChunk(chunk, freed)
 	}
 }
 

@@ -132,14 +132,14 @@ func reload(t testing.TB, s *State) *State {
 	if was != is {
 		t.Fatalf("counters %+v, after a checkpoint %+v", was, is)
 	}
-	if err := compareUsage(s.usage.volumes, loaded.usage.volumes); err != nil {
+	if err := compareUsage(s.usage.counters, loaded.usage.counters); err != nil {
 		t.Fatal(err)
 	}
-	if err := compareTrash(s.trash.queues, loaded.trash.queues); err != nil {
+	if err := s.trash.audit()(&loaded.trash); err != nil {
 		t.Fatal(err)
 	}
 	for id := range s.volumes.length {
-		if was, is := s.volumeInfo(id), loaded.volumeInfo(id); was != is {
+		if was, is := s.volumes.info(id), loaded.volumes.info(id); was != is {
 			t.Fatalf("volume %+v, after a checkpoint %+v", was, is)
 		}
 	}
@@ -148,7 +148,7 @@ func reload(t testing.TB, s *State) *State {
 	}
 	for _, live := range [][2]uint32{
 		{s.inodes.live, loaded.inodes.live}, {s.dirs.live, loaded.dirs.live}, {s.chunks.live, loaded.chunks.live},
-		{s.maps.live, loaded.maps.live}, {s.sessions.live, loaded.sessions.live}, {s.slots.live, loaded.slots.live},
+		{s.maps.live, loaded.maps.live}, {s.sessions.live, loaded.sessions.live}, {s.sessions.slots.live, loaded.sessions.slots.live},
 	} {
 		if live[0] != live[1] {
 			t.Fatalf("%d records in use, %d needed", live[0], live[1])

@@ -34,14 +34,14 @@ func (t *tables) flags(slot uint32) (flags proto.InodeFlags) {
 	return flags
 }
 
-func (t *tables) putFlags(slot uint32, flags proto.InodeFlags) {
-	t.putInSet(&t.flagged.immutable, slot, flags&proto.Immutable != 0)
-	t.putInSet(&t.flagged.appendOnly, slot, flags&proto.AppendOnly != 0)
+func (e editor) putFlags(flags proto.InodeFlags) {
+	e.t.putInSet(&e.t.flagged.immutable, e.slot, flags&proto.Immutable != 0)
+	e.t.putInSet(&e.t.flagged.appendOnly, e.slot, flags&proto.AppendOnly != 0)
 }
 
-func (t *tables) forgetFlags(slot uint32) {
-	t.putFlags(slot, 0)
-	t.putInSet(&t.flagged.revived, slot, false)
+func (e editor) forgetFlags() {
+	e.putFlags(0)
+	e.t.putInSet(&e.t.flagged.revived, e.slot, false)
 }
 
 // Flags returns the flags of an inode, or 0 if it is gone.
@@ -92,14 +92,14 @@ func (c *SetFlags) apply(s *State) Result {
 		return Result{Kind: proto.NoSpace}
 	}
 	slot := c.Inode.Slot()
-	s.preserve(slot)
-	s.putFlags(slot, c.Flags)
-	s.changed(slot, c.Now)
+	e := s.open(slot)
+	e.putFlags(c.Flags)
+	e.changed(c.Now)
 	return Result{Inode: c.Inode, Attr: s.attr(slot)}
 }
 
 // checkFlags is the first check of a SetAttr.
-func (t *tables) checkFlags(c *SetAttr, slot uint32) proto.Kind {
+func (c *SetAttr) checkFlags(t *tables, slot uint32) proto.Kind {
 	const touch = SetAtimeNow | SetMtimeNow
 	switch set := c.Set &^ SetOpened; {
 	case set == 0:

@@ -64,7 +64,7 @@ func (t *tables) inode(id proto.InodeID) (uint32, bool) {
 		return 0, false
 	}
 	n := t.inodes.get(slot)
-	return slot, n.mode != 0 && n.generation == id.Generation() && !n.frozen() && !t.isKept(slot)
+	return slot, n.mode != 0 && n.generation == id.Generation() && !n.frozen() && !t.trash.isKept(slot)
 }
 
 func (t *tables) inodeID(slot uint32) proto.InodeID {
@@ -72,57 +72,55 @@ func (t *tables) inodeID(slot uint32) proto.InodeID {
 }
 
 // newInode makes an inode without a name whose times are all now.
-func (t *tables) newInode(mode uint32, owner ownerKey, now Time) uint32 {
-	slot := t.inodes.alloc()
-	t.meter(slot)
-	n := t.inodes.mut(slot)
+func (t *tables) newInode(mode uint32, owner ownerKey, now Time) editor {
+	e := t.open(t.inodes.alloc())
+	n := e.record()
 	*n = inode{generation: max(n.generation, t.restore.Generation), mode: uint16(mode), change: 1}
-	t.putTimes(slot, times{atime: now, mtime: now, ctime: now, btime: now})
-	t.putOwner(slot, owner)
+	e.putTimes(times{atime: now, mtime: now, ctime: now, btime: now})
+	e.putOwner(owner)
 	t.counts.add(n.kind(), 1)
-	return slot
+	return e
 }
 
 // freeInode frees an orphan and all it has, and appends its chunks to freed.
-func (t *tables) freeInode(slot uint32, freed []Chunk) []Chunk {
-	t.meter(slot)
-	t.orphans, _ = t.inodeTrie().remove(t.orphans, uint64(slot))
-	n := t.inodes.get(slot)
+func (e editor) freeInode(freed []Chunk) []Chunk {
+	e.t.orphans, _ = e.t.inodeTrie().remove(e.t.orphans, uint64(e.slot))
+	n := e.t.inodes.get(e.slot)
 	if n.kind() == typeFile {
-		t.counts.bytes -= t.size(n)
+		e.t.counts.bytes -= e.t.size(n)
 	}
 	if n.isDir() {
-		t.forgetTrashGap(slot)
+		e.t.trash.forgetGap(e.slot)
 	}
-	t.counts.countOrphan(n.kind(), -1)
-	t.counts.add(n.kind(), -1)
-	freed = t.releaseContent(slot, freed)
-	t.releaseSlot(slot)
+	e.t.counts.countOrphan(n.kind(), -1)
+	e.t.counts.add(n.kind(), -1)
+	freed = e.releaseContent(freed)
+	e.releaseSlot()
 	return freed
 }
 
 // releaseContent frees all that an inode has, and leaves its slot empty.
-func (t *tables) releaseContent(slot uint32, freed []Chunk) []Chunk {
-	n := t.inodes.mut(slot)
+func (e editor) releaseContent(freed []Chunk) []Chunk {
+	n := e.record()
 	switch n.kind() {
 	case typeFile:
-		t.setGrowing(slot, false)
-		t.putInSet(&t.recovered, slot, false)
-		t.putInSet(&t.reserving, slot, false)
-		t.dropBlockMap(slot)
-		freed = t.truncateChunks(slot, 0, freed)
+		e.t.setGrowing(e.slot, false)
+		e.t.putInSet(&e.t.recovered, e.slot, false)
+		e.t.putInSet(&e.t.reserving, e.slot, false)
+		e.dropBlockMap()
+		freed = e.truncateChunks(0, freed)
 	case typeDir:
-		t.dirs.release(n.content)
+		e.t.dirs.release(n.content)
 	case typeLink:
-		t.arena.freeBlob(n.content)
+		e.t.arena.freeBlob(n.content)
 	}
-	t.forgetFlags(slot)
-	t.owners.drop(t.ownerNumber(n))
+	e.forgetFlags()
+	e.t.owners.drop(e.t.ownerNumber(n))
 	if n.cold != 0 {
-		c := t.colds.get(n.cold)
-		t.freeXattrs(c.xattrs)
-		t.freeFar(c.atime)
-		t.colds.release(n.cold)
+		c := e.t.colds.get(n.cold)
+		e.t.freeXattrs(c.xattrs)
+		e.t.freeFar(c.atime)
+		e.t.colds.release(n.cold)
 	}
 	n.mode, n.nlink, n.cold = 0, 0, 0
 	n.generation++
@@ -130,21 +128,17 @@ func (t *tables) releaseContent(slot uint32, freed []Chunk) []Chunk {
 }
 
 // releaseSlot lets an empty slot be used again, unless it is worn out or a snapshot still names it.
-func (t *tables) releaseSlot(slot uint32) {
-	if t.trimVersions(slot) || t.inodes.get(slot).generation == retired {
-		t.inodes.retire()
+func (e editor) releaseSlot() {
+	if e.t.snapshots.trimVersions(e.slot) || e.t.inodes.get(e.slot).generation == retired {
+		e.t.inodes.retire()
 	} else {
-		t.inodes.release(slot)
+		e.t.inodes.release(e.slot)
 	}
 }
 
 // directory gives the directory part of a directory's inode, to read.
 func (t *tables) directory(slot uint32) *directory {
 	return t.dirs.get(t.inodes.get(slot).content)
-}
-
-func (t *tables) mutDirectory(slot uint32) *directory {
-	return t.dirs.mut(t.inodes.get(slot).content)
 }
 
 func (t *tables) nlink(slot uint32) uint32 {
@@ -174,18 +168,18 @@ func (t *tables) change(slot uint32) uint64 {
 	return change
 }
 
-func (t *tables) putChange(slot uint32, change uint64) {
-	n := t.inodes.mut(slot)
+func (e editor) putChange(change uint64) {
+	n := e.t.inodes.mut(e.slot)
 	n.change = uint16(change)
 	if high := uint32(change >> changeLowBits); high != 0 || n.cold != 0 {
-		t.colds.mut(t.needCold(slot)).changeHigh = high
+		e.t.colds.mut(e.needCold()).changeHigh = high
 	}
 }
 
 // countChange raises the change counter.
-func (t *tables) countChange(slot uint32) {
-	t.putChange(slot, t.change(slot)+1)
-	t.putInSet(&t.recovered, slot, false)
+func (e editor) countChange() {
+	e.putChange(e.t.change(e.slot) + 1)
+	e.t.putInSet(&e.t.recovered, e.slot, false)
 }
 
 // inSet reports whether a trie of inodes has a slot.
@@ -217,12 +211,11 @@ func (t *tables) size(n *inode) uint64 {
 	return size
 }
 
-func (t *tables) putSize(slot uint32, size uint64) {
-	t.meter(slot)
-	n := t.inodes.mut(slot)
+func (e editor) putSize(size uint64) {
+	n := e.record()
 	n.size = uint32(size)
 	if high := uint32(size >> 32); high != 0 || n.cold != 0 {
-		t.colds.mut(t.needCold(slot)).sizeHigh = high
+		e.t.colds.mut(e.needCold()).sizeHigh = high
 	}
 }
 
@@ -263,8 +256,8 @@ func (t *tables) may(slot uint32, cred *Cred, mask uint32) bool {
 }
 
 // putMode stores a mode. It leaves an unchanged record shared with any checkpoint in progress.
-func (t *tables) putMode(slot, mode uint32) {
-	if t.inodes.get(slot).mode != uint16(mode) {
-		t.inodes.mut(slot).mode = uint16(mode)
+func (e editor) putMode(mode uint32) {
+	if e.t.inodes.get(e.slot).mode != uint16(mode) {
+		e.t.inodes.mut(e.slot).mode = uint16(mode)
 	}
 }

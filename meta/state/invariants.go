@@ -53,13 +53,13 @@ func (s *State) auditAfter(c Command) {
 	a.credit, a.commands = a.credit+commandCredit, a.commands+1
 	switch c.(type) {
 	case *CreateSnapshot, *DeleteSnapshot:
-		a.credit += snapshotCredit / (1 + len(s.snapshots.list)/16) // a test may take thousands
+		a.credit += snapshotCredit / (1 + len(s.Snapshots())/16) // a test may take thousands
 	}
 	records := int(s.inodes.length + s.chunks.length)
 	if records > maxAudited {
 		*a = auditor{}
 	}
-	if a.credit < records*(1+len(s.snapshots.list)) || s.config.ChunkSize == 0 {
+	if a.credit < records*(1+len(s.Snapshots())) || s.config.ChunkSize == 0 {
 		return
 	}
 	fail := func(format string, args ...any) {
@@ -75,13 +75,6 @@ func (s *State) auditAfter(c Command) {
 }
 
 type failFunc func(format string, args ...any)
-
-// auditUsage compares the counters that quotas rely on with a fresh count.
-func (s *State) auditUsage(fail failFunc) {
-	if err := compareUsage(s.usage.volumes, s.countUsage()); err != nil {
-		fail("%v", err)
-	}
-}
 
 // auditNames compares link counts with the entries of the directories.
 func (s *State) auditNames(fail failFunc) {
@@ -164,7 +157,7 @@ func (s *State) auditChunks(fail failFunc) {
 }
 
 // auditSnapshots checks that each snapshot shows what it did at the last audit. It fails if a
-// command has changed an inode without calling preserve first.
+// command has changed an inode that it opened with openUnseen, in a way that snapshots show.
 func (s *State) auditSnapshots(fail failFunc) {
 	a := &s.auditor
 	before := a.snapshots
@@ -173,7 +166,7 @@ func (s *State) auditSnapshots(fail failFunc) {
 	}
 	a.snapshots = map[proto.SnapshotID][]uint64{}
 	var scratch []byte
-	for _, info := range s.snapshots.list {
+	for _, info := range s.Snapshots() {
 		if info.Phase == SnapshotFreeing {
 			continue
 		}
@@ -182,7 +175,7 @@ func (s *State) auditSnapshots(fail failFunc) {
 		for slot := uint32(1); slot < s.inodes.length; slot++ {
 			var digest uint64
 			if v, ok := s.viewIn(info, slot); ok {
-				scratch = s.appendView(scratch[:0], v)
+				scratch = v.appendTo(scratch[:0])
 				digest = xxhash.Sum64(scratch) | 1
 			}
 			if known && digest != digests[slot] {
@@ -193,8 +186,9 @@ func (s *State) auditSnapshots(fail failFunc) {
 	}
 }
 
-// appendView encodes what a snapshot shows of an inode.
-func (t *tables) appendView(b []byte, v view) []byte {
+// appendTo encodes what a snapshot shows of an inode.
+func (v view) appendTo(b []byte) []byte {
+	t := v.t
 	add := func(numbers ...uint64) {
 		for _, number := range numbers {
 			b = binary.LittleEndian.AppendUint64(b, number)
@@ -230,7 +224,7 @@ func (t *tables) appendView(b []byte, v view) []byte {
 			}
 		}
 	case typeDir:
-		t.eachEntry(t.layers(v), 1, math.MaxInt64, func(e []byte, _ uint64) bool {
+		t.eachEntry(v.layers(), 1, math.MaxInt64, func(e []byte, _ uint64) bool {
 			if entryInode(e) != 0 {
 				b = append(b, e[:entryHead+len(entryName(e))]...)
 			}

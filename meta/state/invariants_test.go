@@ -12,17 +12,17 @@ func TestMain(m *testing.M) { invarianttest.Main(m) }
 // Each case changes the state as a faulty command might, and the next audit must notice.
 func TestAuditFindsBrokenInvariants(t *testing.T) {
 	for want, damage := range map[string]func(s *State, file, chunk uint32){
-		"usage of volume 0":            func(s *State, _, _ uint32) { s.usage.volumes[0].total.Bytes++ },
+		"usage of volume 0":            func(s *State, _, _ uint32) { s.usage.counters[0].total.Bytes++ },
 		"link count says 2":            func(s *State, file, _ uint32) { s.inodes.mut(file).nlink++ },
 		"generation of inode":          func(s *State, file, _ uint32) { s.auditor.inodes[file].generation++ },
-		"change counter of inode":      func(s *State, file, _ uint32) { s.putChange(file, 1) },
-		"its change counter did not":   func(s *State, file, _ uint32) { s.putMode(file, typeFile) },
+		"change counter of inode":      func(s *State, file, _ uint32) { s.openUnseen(file).putChange(1) },
+		"its change counter did not":   func(s *State, file, _ uint32) { s.openUnseen(file).putMode(typeFile) },
 		"generation of chunk":          func(s *State, _, chunk uint32) { s.auditor.chunks[chunk].generation++ },
 		"fell from 2 to 1":             func(s *State, _, chunk uint32) { s.chunks.mut(chunk).version-- },
 		"its version is still 2":       func(s *State, _, chunk uint32) { s.setChain(chunk, []proto.NodeID{1, 4}) },
-		"2 references, but counts 1":   func(s *State, file, chunk uint32) { s.preserve(file); s.chunks.mut(chunk).inode-- },
-		"inode slot 2 changed in snap": func(s *State, file, _ uint32) { s.countChange(file); s.putMode(file, typeFile) },
-		"slot 2 changed in snapshot":   func(s *State, file, _ uint32) { s.truncateChunks(file, 0, nil) },
+		"2 references, but counts 1":   func(s *State, file, chunk uint32) { s.open(file); s.chunks.mut(chunk).inode-- },
+		"inode slot 2 changed in snap": func(s *State, file, _ uint32) { e := s.openUnseen(file); e.countChange(); e.putMode(typeFile) },
+		"slot 2 changed in snapshot":   func(s *State, file, _ uint32) { s.openUnseen(file).truncateChunks(0, nil) },
 		"slot 1 changed in snapshot": func(s *State, _, _ uint32) {
 			entry, _ := s.findEntry(proto.RootInode.Slot(), []byte("file"))
 			s.arena.mut(entry)[entryHead] = 'p'

@@ -20,7 +20,7 @@ import (
 // offset; NewerFormat; or the error of r.
 func Load(r io.Reader) (*State, error) {
 	l := &loader{State: New(), r: bufio.NewReaderSize(r, 1<<18)}
-	l.usage.volumes = nil
+	l.usage.counters = nil
 	l.header()
 	l.nextBlock()
 	l.each(sectionConfig, l.loadConfig)
@@ -85,7 +85,7 @@ func Load(r io.Reader) (*State, error) {
 	if l.err != nil {
 		return nil, l.err
 	}
-	l.usage.volumes = l.countUsage()
+	l.usage.counters = l.countUsage()
 	return l.State, nil
 }
 
@@ -271,12 +271,12 @@ func (l *loader) loadConfig() {
 		Cluster: proto.ClusterID(l.uuid()), ChunkSize: l.u64(), Replicas: l.u32(), MinReplicas: l.u32(),
 		Seed: l.u64(), Epoch: proto.Epoch(l.u64()),
 	}
-	l.lastSession = proto.SessionID(l.u64())
-	l.check(l.lastSession < 1<<63, "last session out of range")
+	l.sessions.last = proto.SessionID(l.u64())
+	l.check(l.sessions.last < 1<<63, "last session out of range")
 	if l.format > checkpointFormatLevel1 {
 		l.loadFeatureLevel()
 	}
-	if l.config == (Config{}) && l.lastSession == 0 {
+	if l.config == (Config{}) && l.sessions.last == 0 {
 		return
 	}
 	l.check(l.config.valid(), "configuration out of range")
@@ -382,7 +382,7 @@ func (l *loader) loadSymlink() {
 	if l.bad || !l.liveInode(slot) {
 		return
 	}
-	n := l.inodes.mut(slot)
+	n := l.open(slot).record()
 	ok := n.kind() == typeLink && uint64(len(target)) == l.size(n) && bytes.IndexByte(target, 0) < 0
 	l.check(ok, "target of a symlink out of range")
 	if l.err == nil {
@@ -413,6 +413,6 @@ func (l *loader) loadXattr() {
 	if l.err != nil {
 		return
 	}
-	tail.block = l.addXattr(slot, tail.block, name, value)
+	tail.block = l.open(slot).addXattr(tail.block, name, value)
 	tail.name = append(tail.name[:0], name...)
 }

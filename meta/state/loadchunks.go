@@ -102,7 +102,7 @@ func (l *loader) putOwned(slot uint32, r *chunkRecord) string {
 	if isClone {
 		l.chunks.mut(at).setClone(slot)
 	} else {
-		l.attach(r.file, slot, r.index)
+		l.open(r.file).attach(slot, r.index)
 	}
 	return ""
 }
@@ -115,14 +115,14 @@ func (l *loader) putReference(slot uint32, r *chunkRecord) string {
 		if l.chunks.get(at).committed() {
 			return twoChunks
 		}
-		l.detach(r.file, r.index)
+		l.open(r.file).detach(r.index)
 	}
 	l.counts.references++
 	c := l.chunks.mut(slot)
 	c.inode, c.version = r.file, r.target
 	c.indexLow, c.word = uint32(r.index), uint16(r.index>>32)|chunkLive|chunkCommitted|chunkReference
 	c.setClone(at)
-	l.attach(r.file, slot, r.index)
+	l.open(r.file).attach(slot, r.index)
 	return ""
 }
 
@@ -148,7 +148,7 @@ func (l *loader) countReferences() {
 	for slot := uint32(1); slot < l.chunks.length; slot++ {
 		c := l.chunks.get(slot)
 		l.check(!c.shared() || c.references() > 0, "a shared chunk without references")
-		l.check(!c.sealed() || c.references() == 1 || l.snapshots.copies > 0, "a sealed chunk with several references")
+		l.check(!c.sealed() || c.references() == 1 || l.snapshots.copyCount() > 0, "a sealed chunk with several references")
 	}
 }
 

@@ -79,22 +79,22 @@ func (l *loader) checkContent(r *inodeRecord, kind uint32) {
 }
 
 func (l *loader) putInode(r *inodeRecord) string {
-	slot := l.inodes.extend()
-	n := l.inodes.mut(slot)
+	e := l.open(l.inodes.extend())
+	n := e.record()
 	if r.form == formFree {
 		n.generation = r.generation
 		return ""
 	}
 	l.inodes.live++
 	*n = inode{generation: r.generation, mode: r.mode}
-	l.putTimes(slot, r.times)
-	l.putOwner(slot, ownerKey{r.uid, r.gid, r.volume, r.policy})
-	l.putSize(slot, r.size)
-	l.putChange(slot, r.change)
+	e.putTimes(r.times)
+	e.putOwner(ownerKey{r.uid, r.gid, r.volume, r.policy})
+	e.putSize(r.size)
+	e.putChange(r.change)
 	switch n.kind() {
 	case typeDir:
-		n.content = l.dirs.alloc()
-		*l.dirs.mut(n.content) = directory{nlink: r.nlink}
+		e.makeDirectory()
+		*e.directory() = directory{nlink: r.nlink}
 	default:
 		n.nlink, n.content = uint16(r.nlink), r.rdev
 	}

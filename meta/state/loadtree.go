@@ -76,9 +76,9 @@ func (l *loader) putEntry(r *entryRecord) string {
 		return ""
 	}
 	if r.isDir() {
-		l.mutDirectory(r.child).parent = r.dir
+		l.open(r.child).directory().parent = r.dir
 	}
-	l.addTypedEntry(r.dir, r.name, r.cookie, r.child, r.mode)
+	l.open(r.dir).addTypedEntry(r.name, r.cookie, l.open(r.child), r.mode)
 	return ""
 }
 
@@ -101,7 +101,7 @@ func (l *loader) afterEntries() {
 		return
 	}
 	root := proto.RootInode.Slot()
-	l.mutDirectory(root).parent = root
+	l.open(root).directory().parent = root
 	subdirs := make([]uint32, l.inodes.length)
 	for slot := uint32(1); slot < l.inodes.length; slot++ {
 		if n := l.inodes.get(slot); n.mode != 0 {
@@ -126,7 +126,7 @@ func (l *loader) checkNames(slot uint32, n *inode) {
 	case nlink == 0:
 		l.check(l.names[slot] == 0, "an entry for an unlinked inode")
 		if n.isDir() {
-			l.mutDirectory(slot).parent = slot
+			l.open(slot).directory().parent = slot
 		}
 		if !n.frozen() {
 			l.addOrphan(slot)
@@ -171,12 +171,12 @@ func (l *loader) loadSession() {
 		return
 	}
 	id, client, count := l.u64(), l.view(), l.u32()
-	l.check(id > g.id && id <= uint64(l.lastSession) && len(client) <= MaxAddress && count <= MaxSlots, "a session out of range")
+	l.check(id > g.id && id <= uint64(l.sessions.last) && len(client) <= MaxAddress && count <= MaxSlots, "a session out of range")
 	l.check(l.sessions.live < MaxSessions, "too many sessions")
 	if l.bad || l.err != nil {
 		return
 	}
-	*g = slotGroup{session: l.addSession(proto.SessionID(id), client), left: count, number: -1, id: id}
+	*g = slotGroup{session: l.sessions.add(proto.SessionID(id), client), left: count, number: -1, id: id}
 }
 
 func (l *loader) loadSlot() {
@@ -184,11 +184,11 @@ func (l *loader) loadSlot() {
 	number, sequence, answer := l.u32(), l.u64(), l.view()
 	_, ok := decodeResult(answer)
 	l.check(ok && int64(number) > g.number && number < MaxSlots && sequence > 0, "a slot out of range")
-	l.check(l.slots.length < l.limits.slots, "too many slots")
+	l.check(l.sessions.slots.length < l.limits.slots, "too many slots")
 	if l.bad || l.err != nil {
 		return
 	}
-	l.setSlot(g.session, number, sequence, answer)
+	l.sessions.setSlot(g.session, number, sequence, answer)
 	g.number = int64(number)
 	g.left--
 }

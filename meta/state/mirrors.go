@@ -74,6 +74,19 @@ func (f codec) mirror(v *Mirror) codec {
 		u32(&v.Seconds).u32(&v.Keep).text(&v.Fault).text(&v.Round)
 }
 
+// mirrorTable owns the records. A change replaces the slices, so a frozen copy can share them.
+type mirrorTable struct {
+	volumes   *volumeTree
+	snapshots interface {
+		ready(proto.SnapshotID) *SnapshotInfo
+	}
+
+	list    []Mirror // in the order of compareMirrors
+	targets []Mirror // those of them that are read-only
+}
+
+func (t *mirrorTable) hasTargets() bool { return len(t.targets) > 0 }
+
 func compareMirrors(a, b Mirror) int {
 	return cmp.Or(cmp.Compare(a.Volume, b.Volume), bytes.Compare(a.PeerCluster[:], b.PeerCluster[:]), cmp.Compare(a.PeerVolume, b.PeerVolume))
 }
@@ -83,18 +96,18 @@ func (m *Mirror) Valid() bool {
 	return m.Role <= MirrorPromoted && max(len(m.Peer), len(m.Fault)) <= MaxMirrorText && len(m.Round) <= MaxMirrorRound
 }
 
-// checkMirror decides whether a record can exist beside the others.
-func (t *tables) checkMirror(m *Mirror) proto.Kind {
-	if !t.isLiveVolume(m.Volume) {
+// check decides whether a record can exist beside the others.
+func (t *mirrorTable) check(m *Mirror) proto.Kind {
+	if !t.volumes.isLive(m.Volume) {
 		return proto.NotFound
 	}
 	for _, id := range []proto.SnapshotID{m.Base, m.Next} {
-		if info := t.readySnapshot(id); id != 0 && (info == nil || info.Volume != m.Volume) {
+		if info := t.snapshots.ready(id); id != 0 && (info == nil || info.Volume != m.Volume) {
 			return proto.NotFound
 		}
 	}
 	if m.Role.ReadOnly() && slices.ContainsFunc(t.targets, func(other Mirror) bool {
-		return compareMirrors(other, *m) != 0 && (t.encloses(other.Volume, m.Volume) || t.encloses(m.Volume, other.Volume))
+		return compareMirrors(other, *m) != 0 && (t.volumes.encloses(other.Volume, m.Volume) || t.volumes.encloses(m.Volume, other.Volume))
 	}) {
 		return proto.Busy
 	}
@@ -130,41 +143,48 @@ func (c *SetMirror) Encode(dst []byte) []byte { return encode(c, dst) }
 func (c *SetMirror) fields(f codec) codec     { return f.session(&c.Session).mirror(&c.Mirror) }
 
 func (c *SetMirror) apply(s *State) Result {
+	ended, kind := s.mirrors.set(c, s.HoldsVolumeLock(c.Volume, c.Session))
+	if ended { // a mirror that still runs must not delay this
+		s.dropVolumeLocks(func(l SetVolumeLock) bool { return l.Volume == c.Volume })
+	}
+	return Result{Kind: kind}
+}
+
+// set carries out a SetMirror. locked says that its session has the lock of the volume. ended
+// reports that the volume no longer has the role MirrorTarget.
+func (t *mirrorTable) set(c *SetMirror, locked bool) (ended bool, kind proto.Kind) {
 	if !c.Valid() {
-		return Result{Kind: proto.Invalid}
+		return false, proto.Invalid
 	}
 	var old Mirror
-	i, found := slices.BinarySearchFunc(s.mirrors, c.Mirror, compareMirrors)
-	before, after := s.mirrors[:i], s.mirrors[i:]
+	i, found := slices.BinarySearchFunc(t.list, c.Mirror, compareMirrors)
+	before, after := t.list[:i], t.list[i:]
 	if found {
 		old, after = after[0], after[1:]
 	}
 	switch {
 	case old == c.Mirror, !found && c.Role == MirrorNone:
-		return Result{}
+		return false, proto.OK
 	case c.Version != old.Version+1:
-		return Result{Kind: proto.Stale}
-	case !c.mayFollow(&old, s.HoldsVolumeLock(c.Volume, c.Session)):
-		return Result{Kind: proto.NotPermitted}
-	case !found && len(s.mirrors) >= MaxMirrors:
-		return Result{Kind: proto.NoSpace}
+		return false, proto.Stale
+	case !c.mayFollow(&old, locked):
+		return false, proto.NotPermitted
+	case !found && len(t.list) >= MaxMirrors:
+		return false, proto.NoSpace
 	case c.Role == MirrorNone:
-		s.setMirrors(slices.Concat(before, after))
+		t.replace(slices.Concat(before, after))
 	default:
-		if kind := s.checkMirror(&c.Mirror); kind != proto.OK {
-			return Result{Kind: kind}
+		if kind := t.check(&c.Mirror); kind != proto.OK {
+			return false, kind
 		}
-		s.setMirrors(slices.Concat(before, []Mirror{c.Mirror}, after))
+		t.replace(slices.Concat(before, []Mirror{c.Mirror}, after))
 	}
-	if old.Role == MirrorTarget && c.Role != MirrorTarget { // a mirror that still runs must not delay this
-		s.dropVolumeLocks(func(l SetVolumeLock) bool { return l.Volume == c.Volume })
-	}
-	return Result{}
+	return old.Role == MirrorTarget && c.Role != MirrorTarget, proto.OK
 }
 
-// setMirrors takes a new slice, because checkpoints and readers share the old one.
-func (t *tables) setMirrors(list []Mirror) {
-	t.mirrors, t.targets = list, nil
+// replace takes a new slice, because checkpoints and readers share the old one.
+func (t *mirrorTable) replace(list []Mirror) {
+	t.list, t.targets = list, nil
 	for _, m := range list {
 		if m.Role.ReadOnly() {
 			t.targets = append(t.targets, m)
@@ -175,11 +195,11 @@ func (t *tables) setMirrors(list []Mirror) {
 // restoredRound is an encoded pb.MirrorRound with only the field "restored".
 const restoredRound = "\x78\x01"
 
-// markMirrorsRestored runs once for each restore. Files and deleted snapshots may have bytes from after
+// markRestored runs once for each restore. Files and deleted snapshots may have bytes from after
 // the backup, so the next round must check the common snapshot, and a target must return to it. To a
 // mirror of any release, the mark is a round that can only be rolled back.
-func (t *tables) markMirrorsRestored() {
-	list := slices.Clone(t.mirrors)
+func (t *mirrorTable) markRestored() {
+	list := slices.Clone(t.list)
 	for i := range list {
 		m := &list[i]
 		if m.Role != MirrorPromoted || len(m.Round)+len(restoredRound) > MaxMirrorRound {
@@ -188,22 +208,24 @@ func (t *tables) markMirrorsRestored() {
 		m.Round += restoredRound
 		m.Version += 1 << 32 // beyond what a mirror that still runs has read
 	}
-	t.setMirrors(list)
+	t.replace(list)
 }
 
-func (t *tables) forgetMirrors(volume uint32) {
-	t.setMirrors(slices.DeleteFunc(slices.Clone(t.mirrors), func(m Mirror) bool { return m.Volume == volume }))
+func (t *mirrorTable) forget(volume uint32) {
+	t.replace(slices.DeleteFunc(slices.Clone(t.list), func(m Mirror) bool { return m.Volume == volume }))
 }
 
 // Mirrors returns all records. The caller may keep the slice, but must not change it.
-func (s *State) Mirrors() []Mirror { return s.mirrors }
+func (s *State) Mirrors() []Mirror { return s.mirrors.list }
 
 // TargetAround returns the record of the target that is a volume or encloses it, or nil. The caller
 // must not change it.
-func (s *State) TargetAround(volume uint32) *Mirror {
-	for i := range s.targets {
-		if s.encloses(s.targets[i].Volume, volume) {
-			return &s.targets[i]
+func (s *State) TargetAround(volume uint32) *Mirror { return s.mirrors.targetAround(volume) }
+
+func (t *mirrorTable) targetAround(volume uint32) *Mirror {
+	for i := range t.targets {
+		if t.volumes.encloses(t.targets[i].Volume, volume) {
+			return &t.targets[i]
 		}
 	}
 	return nil
@@ -216,26 +238,28 @@ func (s *State) MidRound(volume uint32) bool {
 }
 
 // HolderOf returns a record that keeps a snapshot from being deleted, or nil.
-func (s *State) HolderOf(id proto.SnapshotID) *Mirror {
-	if i := slices.IndexFunc(s.mirrors, func(m Mirror) bool { return id != 0 && (m.Base == id || m.Next == id) }); i >= 0 {
-		return &s.mirrors[i]
+func (s *State) HolderOf(id proto.SnapshotID) *Mirror { return s.mirrors.holderOf(id) }
+
+func (t *mirrorTable) holderOf(id proto.SnapshotID) *Mirror {
+	if i := slices.IndexFunc(t.list, func(m Mirror) bool { return id != 0 && (m.Base == id || m.Next == id) }); i >= 0 {
+		return &t.list[i]
 	}
 	return nil
 }
 
 func (w *checkpointWriter) mirrors(t *tables) {
 	w.begin(sectionMirrors)
-	for i := range t.mirrors {
-		w.put = writing(w.put).mirror(&t.mirrors[i]).data
+	for i := range t.mirrors.list {
+		w.put = writing(w.put).mirror(&t.mirrors.list[i]).data
 		w.next()
 	}
 }
 
 func (l *loader) loadMirror() {
-	m, n := loadValue(l, codec.mirror), len(l.mirrors)
-	inOrder := n == 0 || compareMirrors(l.mirrors[n-1], m) < 0
-	l.check(inOrder && n < MaxMirrors && m.Valid() && m.Role != MirrorNone && l.checkMirror(&m) == proto.OK, "a mirror out of order or range")
+	m, n := loadValue(l, codec.mirror), len(l.mirrors.list)
+	inOrder := n == 0 || compareMirrors(l.mirrors.list[n-1], m) < 0
+	l.check(inOrder && n < MaxMirrors && m.Valid() && m.Role != MirrorNone && l.mirrors.check(&m) == proto.OK, "a mirror out of order or range")
 	if l.err == nil {
-		l.setMirrors(append(l.mirrors, m))
+		l.mirrors.replace(append(l.mirrors.list, m))
 	}
 }

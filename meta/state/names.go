@@ -70,8 +70,8 @@ func (t *tables) mayTake(l *location, cred *Cred, wantDir bool) proto.Kind {
 	return proto.OK
 }
 
-// checkMake looks at all of a Make that does not depend on its parent.
-func (t *tables) checkMake(c *Make, mode uint32) proto.Kind {
+// check looks at all of a Make that does not depend on its parent.
+func (c *Make) check(t *tables, mode uint32) proto.Kind {
 	if kind := posix.CheckCreate(&c.Cred, mode, c.Target); kind != proto.OK && !t.isFreeWhiteout(mode, c.Rdev) {
 		return kind
 	}
@@ -137,7 +137,7 @@ func (s *State) makeOf(c *Make, reserved uint32) Result {
 	if kind := s.mayAdd(&l, &c.Cred); kind != proto.OK {
 		return Result{Kind: kind}
 	}
-	if kind := s.checkMake(c, mode); kind != proto.OK {
+	if kind := c.check(&s.tables, mode); kind != proto.OK {
 		return Result{Kind: kind}
 	}
 	if reserved != 0 && !s.mayName(reserved, l.dir) {
@@ -148,47 +148,68 @@ func (s *State) makeOf(c *Make, reserved uint32) Result {
 		return Result{Kind: proto.TooManyLinks}
 	}
 
-	now := c.Now
-	s.preserve(l.dir)
-	inherited := s.inherit(l.dir, &c.Cred, mode, c.Umask)
-	slot, owner := reserved, ownerKey{c.Cred.UID, inherited.gid, s.volume(l.dir), s.inheritedPolicy(l.dir, mode)}
-	if slot == 0 {
-		slot = s.newInode(inherited.mode, owner, now)
+	dir, inherited := s.open(l.dir), s.inherit(l.dir, &c.Cred, mode, c.Umask)
+	owner := ownerKey{c.Cred.UID, inherited.gid, s.volume(l.dir), s.inheritedPolicy(l.dir, mode)}
+	var e editor
+	if reserved == 0 {
+		e = s.newInode(inherited.mode, owner, c.Now)
 	} else {
-		s.becomes(slot, inherited.mode, owner, now)
+		e = s.open(reserved)
+		e.becomes(inherited.mode, owner, c.Now)
 	}
-	n := s.inodes.mut(slot)
-	n.nlink = 1
 	switch mode & typeMask {
 	case typeDir:
-		n.nlink = 0
-		n.content = s.newDirectory(l.dir)
-		s.mutDirectory(l.dir).nlink++
+		e.makeDirectory()
 	case typeLink:
-		n.content = s.arena.newBlob(c.Target)
-		s.putSize(slot, uint64(len(c.Target)))
+		e.record().content = s.arena.newBlob(c.Target)
+		e.putSize(uint64(len(c.Target)))
 	case typeChar, typeBlock:
-		n.content = c.Rdev
+		e.record().content = c.Rdev
 	}
-	s.receive(slot, inherited)
-	s.preserveAbsence(slot)
-	s.addEntry(l.dir, c.Name, l.cookie, slot)
-	s.modified(l.dir, now)
-	r := Result{Inode: s.inodeID(slot)}
+	e.receive(inherited)
+	e.addName(l.dir)
+	dir.addChild(&l, e)
+	dir.modified(c.Now)
+
+	r := Result{Inode: s.inodeID(e.slot)}
 	if len(c.Chain) > 0 {
-		r.Chunks = s.assignFirst(slot, c.Chain)
+		r.Chunks = e.assignFirst(c.Chain)
 	}
-	r.Attr = s.attr(slot)
+	r.Attr = s.attr(e.slot)
 	return r
 }
 
 // maxDirLinks is the largest nlink of a directory.
 const maxDirLinks = 1<<31 - 1
 
-func (t *tables) newDirectory(parent uint32) uint32 {
-	slot := t.dirs.alloc()
-	*t.dirs.mut(slot) = directory{parent: parent, nlink: 2}
-	return slot
+// makeDirectory gives a new directory its record. It has no name yet.
+func (e editor) makeDirectory() {
+	n := e.record()
+	n.content = e.t.dirs.alloc()
+	*e.directory() = directory{parent: e.slot}
+}
+
+// addName counts a name that the inode is about to get in a directory. The inode must already be in
+// its volume.
+func (e editor) addName(parent uint32) {
+	if e.t.nlink(e.slot) == 0 {
+		e.preserveAbsence()
+	}
+	if !e.isDir() {
+		e.record().nlink++
+		return
+	}
+	e.meter()
+	d := e.directory()
+	d.nlink, d.parent = 2, parent
+}
+
+// addChild gives a directory the entry for a name that addName has counted.
+func (e editor) addChild(l *location, child editor) {
+	if child.isDir() {
+		e.directory().nlink++
+	}
+	e.addEntry(l.name, l.cookie, child)
 }
 
 // Link gives an inode that is no directory another name.
@@ -240,20 +261,19 @@ func (c *Link) apply(s *State) Result {
 		return Result{Kind: proto.NotFound}
 	case !s.mayName(slot, l.dir):
 		return Result{Kind: proto.CrossDevice}
-	case n.nlink == unnamed:
-		s.adopt(slot)
-		s.putVolume(slot, s.volume(l.dir))
-		s.preserveAbsence(slot)
-	case n.nlink >= MaxLinks:
+	case n.nlink >= MaxLinks && n.nlink != unnamed:
 		return Result{Kind: proto.TooManyLinks}
 	}
-	now := c.Now
-	s.preserve(slot)
-	s.meter(slot)
-	s.inodes.mut(slot).nlink++
-	s.changed(slot, now)
-	s.addEntry(l.dir, c.Name, l.cookie, slot)
-	s.modified(l.dir, now)
+
+	e, dir := s.open(slot), s.open(l.dir)
+	if s.inodes.get(slot).nlink == unnamed {
+		e.adopt()
+		e.putVolume(s.volume(l.dir))
+	}
+	e.addName(l.dir)
+	e.changed(c.Now)
+	dir.addChild(&l, e)
+	dir.modified(c.Now)
 	return Result{Inode: c.Inode, Attr: s.attr(slot)}
 }
 
@@ -295,10 +315,11 @@ func (c *Unlink) apply(s *State) Result {
 	}
 	now := c.Now
 	id := s.inodeID(l.inode)
-	s.keepName(&l, &c.Cred, now, 0)
-	s.removeEntry(l.dir, l.cookie)
-	s.dropName(l.dir, l.inode, now)
-	s.modified(l.dir, now)
+	s.trash.keepName(&l, &c.Cred, now, 0)
+	dir := s.open(l.dir)
+	dir.removeEntry(l.cookie)
+	s.open(l.inode).dropName(dir, now)
+	dir.modified(now)
 	return Result{Inode: id, Nlink: s.nlink(l.inode)}
 }
 
@@ -314,26 +335,22 @@ func unlinkDots(name []byte, rmdir bool) proto.Kind {
 	}
 }
 
-// dropName takes account of a name that an inode lost in a directory. The last one
-// makes it an orphan.
-func (t *tables) dropName(dir, slot uint32, now Time) {
-	t.preserve(dir)
-	t.preserve(slot)
-	t.meter(slot)
-	n := t.inodes.mut(slot)
-	if n.isDir() {
-		if id := t.volume(slot); id != t.volume(dir) {
-			t.removeVolume(id)
+// dropName counts a name that the inode has lost in a directory. The last one makes it an orphan.
+func (e editor) dropName(dir editor, now Time) {
+	if e.isDir() {
+		if id := e.t.volume(e.slot); id != e.t.volume(dir.slot) {
+			e.t.removeVolume(id)
 		}
-		d := t.mutDirectory(slot)
-		d.nlink, d.parent = 0, slot
-		t.mutDirectory(dir).nlink--
+		e.meter()
+		d := e.directory()
+		d.nlink, d.parent = 0, e.slot
+		dir.directory().nlink--
 	} else {
-		n.nlink--
+		e.record().nlink--
 	}
-	t.changed(slot, now)
-	if t.nlink(slot) == 0 {
-		t.addOrphan(slot)
+	e.changed(now)
+	if e.t.nlink(e.slot) == 0 {
+		e.t.addOrphan(e.slot)
 	}
 }
 

@@ -230,7 +230,7 @@ func (s *State) Costs(c Command) []Cost {
 
 // execute carries out a command that no slot answers.
 func (s *State) execute(c Command) Result {
-	defer s.settleUsage()
+	defer s.usage.settle()
 	op := c.Op()
 	row := &operations[op]
 	known, ok := c.(command)

@@ -2,13 +2,8 @@ package state
 
 import (
 	"go/ast"
-	"go/parser"
-	"go/token"
-	"go/types"
-	"path/filepath"
 	"reflect"
 	"slices"
-	"strings"
 	"testing"
 
 	"github.com/distrifs/distrifs/internal/clonetag"
@@ -24,38 +19,6 @@ func allSamples() []Command {
 		&SetComparison{Next: 2, Incomplete: true, Finished: Time{3, 4}},
 		divergenceOf(7),
 	})
-}
-
-// sourceFiles parses the package without its tests, by file name.
-func sourceFiles(t *testing.T) map[string]*ast.File {
-	names, _ := filepath.Glob("*.go")
-	files := map[string]*ast.File{}
-	for _, name := range names {
-		if strings.HasSuffix(name, "_test.go") {
-			continue
-		}
-		file, err := parser.ParseFile(token.NewFileSet(), name, nil, parser.SkipObjectResolution)
-		if err != nil {
-			t.Fatal(err)
-		}
-		files[name] = file
-	}
-	return files
-}
-
-// eachFunction calls fn for each function of the package. receiver is empty unless it is a method.
-func eachFunction(t *testing.T, fn func(file, receiver string, decl *ast.FuncDecl)) {
-	for name, file := range sourceFiles(t) {
-		for _, decl := range file.Decls {
-			if decl, ok := decl.(*ast.FuncDecl); ok {
-				receiver := ""
-				if decl.Recv != nil {
-					receiver = strings.TrimPrefix(types.ExprString(decl.Recv.List[0].Type), "*")
-				}
-				fn(name, receiver, decl)
-			}
-		}
-	}
 }
 
 // A command that embeds another would silently inherit a method that it lacks.

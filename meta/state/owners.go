@@ -59,16 +59,15 @@ func (t *tables) ownerNumber(n *inode) uint32 {
 }
 
 // putOwner sets user, group, volume and policy of an inode.
-func (t *tables) putOwner(slot uint32, key ownerKey) {
-	t.meter(slot)
-	before := t.ownerNumber(t.inodes.get(slot))
-	number := t.owners.use(key)
+func (e editor) putOwner(key ownerKey) {
+	before := e.t.ownerNumber(e.t.inodes.get(e.slot))
+	number := e.t.owners.use(key)
 	if before != 0 {
-		t.owners.drop(before)
+		e.t.owners.drop(before)
 	}
-	n := t.inodes.mut(slot)
+	n := e.record()
 	n.owner = uint16(number)
 	if high := uint16(number >> 16); high != 0 || n.cold != 0 {
-		t.colds.mut(t.needCold(slot)).ownerHigh = high
+		e.t.colds.mut(e.needCold()).ownerHigh = high
 	}
 }

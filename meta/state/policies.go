@@ -127,7 +127,7 @@ func (t *tables) intern(p proto.Policy) uint32 {
 	}
 	if len(t.policies) < MaxPolicies {
 		t.policies = append(slices.Clip(t.policies), p) // a copy: snapshots share the slice
-		if len(t.policies) == 1 && t.snapshots.copies > 0 {
+		if len(t.policies) == 1 && t.snapshots.copyCount() > 0 {
 			t.deriveClaims()
 		}
 		return uint32(len(t.policies))
@@ -199,32 +199,32 @@ func (c *SetPolicy) apply(s *State) Result {
 	}
 	slot := c.Inode.Slot()
 	kind := s.inodes.get(slot).kind()
-	s.stampPolicy(slot, s.numberFor(kind, number))
+	s.openUnseen(slot).stampPolicy(s.numberFor(kind, number))
 	if c.Inode == proto.RootInode {
 		number = 0 // the directories below follow the default
 	}
 	if c.Recursive && kind == typeDir {
-		return Result{Inode: c.Inode, Job: s.addPolicyJob(c, number)}
+		return Result{Inode: c.Inode, Job: c.addJob(&s.tables, number)}
 	}
 	return Result{Inode: c.Inode}
 }
 
 // stampPolicy changes the number of an inode, and with it the claims of a file on shared chunks.
-func (t *tables) stampPolicy(slot, number uint32) {
-	n := t.inodes.get(slot)
-	key := t.owner(n)
+func (e editor) stampPolicy(number uint32) {
+	n := e.t.inodes.get(e.slot)
+	key := e.t.owner(n)
 	if key.policy == number {
 		return
 	}
-	if n.kind() == typeFile && t.counts.references > 0 {
-		for at := t.chunkFrom(n.content, 0); at != 0; at = t.chunkFrom(n.content, t.chunks.get(at).index()+1) {
-			if c := t.chunks.get(at); c.reference() {
-				t.moveClaim(c.target(), key.policy, number)
+	if n.kind() == typeFile && e.t.counts.references > 0 {
+		for at := e.t.chunkFrom(n.content, 0); at != 0; at = e.t.chunkFrom(n.content, e.t.chunks.get(at).index()+1) {
+			if c := e.t.chunks.get(at); c.reference() {
+				e.t.moveClaim(c.target(), key.policy, number)
 			}
 		}
 	}
 	key.policy = number
-	t.putOwner(slot, key)
+	e.putOwner(key)
 }
 
 // chunkPolicy returns the policy of a chunk that is not a reference. A shard has one replica.
@@ -256,11 +256,11 @@ func (t *tables) checkNewChain(chain []proto.NodeID, number uint32) proto.Kind {
 
 // assignFirst gives a new file its first chunk. It assigns none if the chain was placed before the
 // directory's policy changed; the first write then asks for one.
-func (t *tables) assignFirst(slot uint32, chain []proto.NodeID) []Chunk {
-	if !t.suits(chain, t.policyNumber(slot)) {
+func (e editor) assignFirst(chain []proto.NodeID) []Chunk {
+	if !e.t.suits(chain, e.t.policyNumber(e.slot)) {
 		return nil
 	}
-	return []Chunk{t.chunkInfo(t.newChunk(slot, 0, chain))}
+	return []Chunk{e.t.chunkInfo(e.newChunk(0, chain))}
 }
 
 func (w *checkpointWriter) policies(t *tables) {
@@ -280,7 +280,7 @@ func (l *loader) loadPolicy() {
 
 func (l *loader) afterPolicies() {
 	l.check(l.lastPolicy <= uint32(len(l.policies)), "a reference to a policy that does not exist")
-	if l.err == nil && len(l.policies) > 0 && (l.lastPolicy > 0 || l.snapshots.copies > 0) && l.counts.references > 0 {
+	if l.err == nil && len(l.policies) > 0 && (l.lastPolicy > 0 || l.snapshots.copyCount() > 0) && l.counts.references > 0 {
 		l.deriveClaims()
 	}
 }

@@ -70,7 +70,7 @@ func (c *SetPolicy) replaces(job PolicyJob) bool {
 	return c.Recursive && c.Inode == job.Root && (c.Cred.UID == job.Cred.UID || c.Cred.Has(proto.PrivilegeOwner))
 }
 
-func (t *tables) addPolicyJob(c *SetPolicy, number uint32) (id uint64) {
+func (c *SetPolicy) addJob(t *tables, number uint32) (id uint64) {
 	job := PolicyJob{ID: max(t.applied, 1), Root: c.Inode, Cred: c.Cred, Path: c.Path, number: number}
 	if n := len(t.policyJobs); n > 0 {
 		job.ID = max(job.ID, t.policyJobs[n-1].ID+1)
@@ -103,7 +103,7 @@ func (c *Restamp) apply(s *State) Result {
 	job := &s.policyJobs[i]
 	for _, ino := range c.Inodes {
 		if needs, _ := s.NeedsRestamp(job, ino); needs {
-			s.stampPolicy(ino.Slot(), s.numberFor(s.inodes.get(ino.Slot()).kind(), job.number))
+			s.openUnseen(ino.Slot()).stampPolicy(s.numberFor(s.inodes.get(ino.Slot()).kind(), job.number))
 			job.Changed++
 		}
 	}

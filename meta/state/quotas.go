@@ -54,33 +54,35 @@ func (c *SetQuota) After(limit Usage) Usage {
 
 // quotaTable holds the limits that are not zero.
 type quotaTable struct {
+	volumes *volumeTree
+
 	limits   map[Account]Usage
 	byVolume map[uint32]map[Account]struct{} // an index; not in a frozen copy
 }
 
 func newQuotaTable() quotaTable {
-	return quotaTable{map[Account]Usage{}, map[uint32]map[Account]struct{}{}}
+	return quotaTable{limits: map[Account]Usage{}, byVolume: map[uint32]map[Account]struct{}{}}
 }
 
-func (q *quotaTable) freeze() quotaTable { return quotaTable{limits: maps.Clone(q.limits)} }
+func (t *quotaTable) freeze() quotaTable { return quotaTable{limits: maps.Clone(t.limits)} }
 
-func (q *quotaTable) put(a Account, limit Usage) {
+func (t *quotaTable) put(a Account, limit Usage) {
 	if limit == (Usage{}) {
-		delete(q.limits, a)
-		if delete(q.byVolume[a.Volume], a); len(q.byVolume[a.Volume]) == 0 {
-			delete(q.byVolume, a.Volume)
+		delete(t.limits, a)
+		if delete(t.byVolume[a.Volume], a); len(t.byVolume[a.Volume]) == 0 {
+			delete(t.byVolume, a.Volume)
 		}
 		return
 	}
-	if q.byVolume[a.Volume] == nil {
-		q.byVolume[a.Volume] = map[Account]struct{}{}
+	if t.byVolume[a.Volume] == nil {
+		t.byVolume[a.Volume] = map[Account]struct{}{}
 	}
-	q.limits[a], q.byVolume[a.Volume][a] = limit, struct{}{}
+	t.limits[a], t.byVolume[a.Volume][a] = limit, struct{}{}
 }
 
-func (q *quotaTable) forget(volume uint32) {
-	for a := range q.byVolume[volume] {
-		q.put(a, Usage{})
+func (t *quotaTable) forget(volume uint32) {
+	for a := range t.byVolume[volume] {
+		t.put(a, Usage{})
 	}
 }
 
@@ -100,19 +102,21 @@ func (c *SetQuota) fields(f codec) codec {
 	return f.account(&c.Account).flag(&c.SetInodes).u64(&c.Limit.Inodes).flag(&c.SetBytes).u64(&c.Limit.Bytes)
 }
 
-func (c *SetQuota) apply(s *State) Result {
-	old, exists := s.quotas.limits[c.Account]
+func (c *SetQuota) apply(s *State) Result { return Result{Kind: s.quotas.set(c)} }
+
+func (t *quotaTable) set(c *SetQuota) proto.Kind {
+	old, exists := t.limits[c.Account]
 	limit := c.After(old)
 	switch {
 	case !c.Valid():
-		return Result{Kind: proto.Invalid}
-	case !s.isLiveVolume(c.Volume):
-		return Result{Kind: proto.NotFound}
-	case !exists && limit != Usage{} && len(s.quotas.limits) >= MaxQuotas:
-		return Result{Kind: proto.NoSpace}
+		return proto.Invalid
+	case !t.volumes.isLive(c.Volume):
+		return proto.NotFound
+	case !exists && limit != Usage{} && len(t.limits) >= MaxQuotas:
+		return proto.NoSpace
 	}
-	s.quotas.put(c.Account, limit)
-	return Result{}
+	t.put(c.Account, limit)
+	return proto.OK
 }
 
 // QuotaCount returns how many accounts have a limit.
@@ -131,9 +135,11 @@ func (s *State) QuotasOf(volume uint32) iter.Seq[Account] {
 
 // Limited returns the accounts with a limit that a payer's inodes count in, innermost first. byOwner
 // reports whether those may differ for another user or group.
-func (s *State) Limited(p Payer) (accounts []Account, byOwner bool) {
-	for id := range s.volumeAndOuter(p.Volume) {
-		set := s.quotas.byVolume[id]
+func (s *State) Limited(p Payer) (accounts []Account, byOwner bool) { return s.quotas.limited(p) }
+
+func (t *quotaTable) limited(p Payer) (accounts []Account, byOwner bool) {
+	for id := range t.volumes.outward(p.Volume) {
+		set := t.byVolume[id]
 		if _, whole := set[Account{Volume: id}]; len(set) > 1 || len(set) == 1 && !whole {
 			byOwner = true
 		}
@@ -147,9 +153,11 @@ func (s *State) Limited(p Payer) (accounts []Account, byOwner bool) {
 }
 
 // UnderQuota reports whether a volume, or one that encloses it, has any quota.
-func (s *State) UnderQuota(volume uint32) bool {
-	for id := range s.volumeAndOuter(volume) {
-		if len(s.quotas.byVolume[id]) > 0 {
+func (s *State) UnderQuota(volume uint32) bool { return s.quotas.covers(volume) }
+
+func (t *quotaTable) covers(volume uint32) bool {
+	for id := range t.volumes.outward(volume) {
+		if len(t.byVolume[id]) > 0 {
 			return true
 		}
 	}

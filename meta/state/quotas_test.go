@@ -114,7 +114,7 @@ func TestAuditFindsAWrongCounter(t *testing.T) {
 	} {
 		f := withQuotas(t)
 		loaded := reload(t, f.State)
-		damage(f.usage.volumes[1])
+		damage(f.usage.counters[1])
 		frozen, check := f.AuditedSnapshot()
 		frozen.Release()
 		if err := check(loaded); (err == nil) != (i == 0) {
@@ -188,7 +188,7 @@ func (h *usageHistory) command() Command {
 }
 
 func (h *usageHistory) accounts(p Payer) (all []Account) {
-	for id := range h.volumeAndOuter(p.Volume) {
+	for id := range h.volumes.outward(p.Volume) {
 		all = append(all, Account{Volume: id}, Account{id, ScopeUser, p.UID}, Account{id, ScopeGroup, p.GID})
 	}
 	return all

@@ -56,7 +56,7 @@ func (c *Rename) apply(s *State) Result {
 	if from.isDots() || to.isDots() {
 		return Result{Kind: proto.Busy}
 	}
-	if kind := s.checkRename(c, &from, &to); kind != proto.OK {
+	if kind := c.check(&s.tables, &from, &to); kind != proto.OK {
 		return Result{Kind: kind}
 	}
 	r := Result{Inode: s.inodeID(from.inode)}
@@ -64,35 +64,45 @@ func (c *Rename) apply(s *State) Result {
 		r.Attr = s.attr(from.inode)
 		return r
 	}
-	now := c.Now
-	if s.preserve(from.inode); to.inode != 0 {
-		s.preserve(to.inode)
-		r.Replaced = s.inodeID(to.inode)
+	moved := s.open(from.inode)
+	var other, source, target editor
+	if to.inode != 0 {
+		other, r.Replaced = s.open(to.inode), s.inodeID(to.inode)
 	}
-	if to.inode != 0 && !c.Exchange {
-		s.keepName(&to, &c.Cred, now, markReplaced)
+	switch {
+	case c.Exchange:
+		source, target = s.open(from.dir), s.open(to.dir)
+		source.pointEntry(&from, other)
+		target.pointEntry(&to, moved)
+		other.move(target, source, c.Now)
+	case to.inode != 0:
+		s.trash.keepName(&to, &c.Cred, c.Now, markReplaced)
+		target, source = s.open(to.dir), s.open(from.dir)
+		target.pointEntry(&to, moved)
+		other.dropName(target, c.Now)
+		source.removeEntry(from.cookie)
+	default:
+		target, source = s.open(to.dir), s.open(from.dir)
+		target.addEntry(to.name, to.cookie, moved)
+		source.removeEntry(from.cookie)
 	}
-	if c.Exchange {
-		s.exchange(&from, &to, now)
-	} else {
-		s.move(&from, &to, now)
-	}
+	moved.move(source, target, c.Now)
 	if c.Whiteout {
-		s.leaveWhiteout(&from, &c.Cred, now)
+		source.leaveWhiteout(&from, &c.Cred, c.Now)
 	}
 	if to.inode != 0 {
 		r.Nlink = s.nlink(to.inode)
 	}
-	s.modified(from.dir, now)
+	source.modified(c.Now)
 	if to.dir != from.dir {
-		s.modified(to.dir, now)
+		target.modified(c.Now)
 	}
 	r.Attr = s.attr(from.inode)
 	return r
 }
 
-// checkRename makes the checks in the order that Linux makes them in.
-func (t *tables) checkRename(c *Rename, from, to *location) proto.Kind {
+// check makes the checks in the order that Linux makes them in.
+func (c *Rename) check(t *tables, from, to *location) proto.Kind {
 	switch {
 	case from.entry == 0:
 		return proto.NotFound
@@ -116,14 +126,14 @@ func (t *tables) checkRename(c *Rename, from, to *location) proto.Kind {
 	if kind := t.mayTake(from, &c.Cred, fromDir); kind != proto.OK {
 		return kind
 	}
-	if kind := t.checkTarget(c, to, fromDir); kind != proto.OK {
+	if kind := c.checkTarget(t, to, fromDir); kind != proto.OK {
 		return kind
 	}
-	return t.checkMove(c, from, to, fromDir)
+	return c.checkMove(t, from, to, fromDir)
 }
 
 // checkTarget looks at the new name, there or not.
-func (t *tables) checkTarget(c *Rename, to *location, fromDir bool) proto.Kind {
+func (c *Rename) checkTarget(t *tables, to *location, fromDir bool) proto.Kind {
 	if to.entry == 0 {
 		return t.mayAdd(to, &c.Cred)
 	}
@@ -144,7 +154,7 @@ func (t *tables) checkTarget(c *Rename, to *location, fromDir bool) proto.Kind {
 }
 
 // checkMove looks at what changes when a directory gets another parent.
-func (t *tables) checkMove(c *Rename, from, to *location, fromDir bool) proto.Kind {
+func (c *Rename) checkMove(t *tables, from, to *location, fromDir bool) proto.Kind {
 	if from.dir == to.dir {
 		return proto.OK
 	}
@@ -179,35 +189,12 @@ func (t *tables) isBelow(dir, top uint32) bool {
 	}
 }
 
-// move gives from's inode the name to, whose inode, if any, loses it.
-func (t *tables) move(from, to *location, now Time) {
-	if to.entry != 0 {
-		t.pointEntry(to, from.inode)
-		t.dropName(to.dir, to.inode, now)
-	} else {
-		t.addEntry(to.dir, to.name, to.cookie, from.inode)
+// move accounts for an inode whose name has moved between two directories, or within one.
+func (e editor) move(from, to editor, now Time) {
+	if from != to && e.isDir() {
+		e.directory().parent = to.slot
+		from.directory().nlink--
+		to.directory().nlink++
 	}
-	t.removeEntry(from.dir, from.cookie)
-	t.reparent(from.inode, from.dir, to.dir)
-	t.changed(from.inode, now)
-}
-
-// exchange swaps the inodes of two names.
-func (t *tables) exchange(from, to *location, now Time) {
-	t.pointEntry(from, to.inode)
-	t.pointEntry(to, from.inode)
-	t.reparent(from.inode, from.dir, to.dir)
-	t.reparent(to.inode, to.dir, from.dir)
-	t.changed(from.inode, now)
-	t.changed(to.inode, now)
-}
-
-// reparent takes account of a directory's move.
-func (t *tables) reparent(slot, from, to uint32) {
-	if from == to || !t.inodes.get(slot).isDir() {
-		return
-	}
-	t.mutDirectory(slot).parent = to
-	t.mutDirectory(from).nlink--
-	t.mutDirectory(to).nlink++
+	e.changed(now)
 }

@@ -58,14 +58,14 @@ func (t *tables) keepsReservation(slot uint32, index uint64, hole *Fallocate) bo
 
 // freeUnreserved frees the chunks at both ends of a hole that lie beyond the end of the file and
 // have no reserved block left. It precedes the change of the block map.
-func (t *tables) freeUnreserved(slot uint32, hole *Fallocate, freed []Chunk) []Chunk {
-	if !hole.Tail || hole.Length == 0 || !t.inSet(t.reserving, slot) {
+func (e editor) freeUnreserved(hole *Fallocate, freed []Chunk) []Chunk {
+	if !hole.Tail || hole.Length == 0 || !e.t.inSet(e.t.reserving, e.slot) {
 		return freed
 	}
-	size, chunk := t.size(t.inodes.get(slot)), t.config.ChunkSize
+	size, chunk := e.t.size(e.t.inodes.get(e.slot)), e.t.config.ChunkSize
 	for _, index := range []uint64{hole.Offset / chunk, (hole.Offset + hole.Length - 1) / chunk} {
-		if index*chunk >= size && !t.keepsReservation(slot, index, hole) {
-			freed = append(freed, t.punchChunks(slot, index, index+1)...)
+		if index*chunk >= size && !e.t.keepsReservation(e.slot, index, hole) {
+			freed = append(freed, e.punchChunks(index, index+1)...)
 		}
 	}
 	return freed

@@ -62,12 +62,10 @@ func (c *Reserve) apply(s *State) Result {
 	}
 	var r Result
 	for _, chain := range c.Chains {
-		slot := s.newInode(typeFile, owner, c.Now)
-		s.inodes.mut(slot).nlink = unnamed
-		s.addOrphan(slot)
-		r.Inodes = append(r.Inodes, s.inodeID(slot))
+		e := s.newUnnamed(typeFile, owner, c.Now)
+		r.Inodes = append(r.Inodes, s.inodeID(e.slot))
 		if len(chain) > 0 {
-			r.Chunks = append(r.Chunks, s.chunkInfo(s.newChunk(slot, 0, chain)))
+			r.Chunks = append(r.Chunks, s.chunkInfo(e.newChunk(0, chain)))
 		}
 	}
 	return r
@@ -122,13 +120,13 @@ func (t *tables) isReserved(slot uint32) bool {
 }
 
 // becomes makes what newInode makes of an inode that is reserved.
-func (t *tables) becomes(slot, mode uint32, owner ownerKey, now Time) {
-	t.adopt(slot)
-	t.stampPolicy(slot, owner.policy) // a client may have reflinked into it
-	n := t.inodes.mut(slot)
-	t.counts.add(n.kind(), -1)
+func (e editor) becomes(mode uint32, owner ownerKey, now Time) {
+	e.adopt()
+	e.stampPolicy(owner.policy) // a client may have reflinked into it
+	n := e.record()
+	e.t.counts.add(n.kind(), -1)
 	*n = inode{generation: n.generation, mode: uint16(mode), owner: n.owner, cold: n.cold, change: 1, content: n.content}
-	t.putTimes(slot, times{atime: now, mtime: now, ctime: now, btime: now})
-	t.putOwner(slot, owner)
-	t.counts.add(n.kind(), 1)
+	e.putTimes(times{atime: now, mtime: now, ctime: now, btime: now})
+	e.putOwner(owner)
+	e.t.counts.add(n.kind(), 1)
 }

@@ -40,13 +40,17 @@ func (c *Restore) apply(s *State) Result {
 		return Result{Kind: proto.Invalid}
 	}
 	if c.Epoch > s.restore.Epoch {
-		s.skipSnapshotIDs()
+		if s.level >= proto.FeatureLevel10 {
+			s.snapshots.skipIDs()
+		}
 		s.skipFences()
-		s.noteRestoredClones()
-		s.markMirrorsRestored()
+		if s.level >= proto.FeatureLevel12 {
+			s.tags.noteRestore(s.restore)
+		}
+		s.mirrors.markRestored()
 	}
 	s.restore = *c
-	s.lastSession = max(s.lastSession, proto.SessionID(c.Epoch.Start()*sessionsPerStart))
+	s.sessions.last = max(s.sessions.last, proto.SessionID(c.Epoch.Start()*sessionsPerStart))
 	return Result{}
 }
 

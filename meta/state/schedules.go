@@ -50,7 +50,7 @@ func (c *SetSchedule) apply(s *State) Result {
 	switch {
 	case c.Seconds == 0:
 		return Result{Kind: proto.Invalid}
-	case !s.isLiveVolume(c.Volume) || !found && c.Keep == 0:
+	case !s.volumes.isLive(c.Volume) || !found && c.Keep == 0:
 		return Result{Kind: proto.NotFound}
 	case !found && (len(s.schedules) >= MaxSchedules || len(s.SchedulesOf(c.Volume)) >= MaxVolumeSchedules):
 		return Result{Kind: proto.NoSpace}
@@ -97,7 +97,7 @@ func (l *loader) loadSchedule() {
 	c, n := loadCommand[SetSchedule](l), len(l.schedules)
 	inOrder := n == 0 || compareSchedules(l.schedules[n-1], *c) < 0
 	fits := n < MaxSchedules && len(l.SchedulesOf(c.Volume)) < MaxVolumeSchedules
-	l.check(inOrder && fits && c.Seconds > 0 && c.Keep > 0 && l.isLiveVolume(c.Volume) && l.level >= proto.FeatureLevel10,
+	l.check(inOrder && fits && c.Seconds > 0 && c.Keep > 0 && l.volumes.isLive(c.Volume) && l.level >= proto.FeatureLevel10,
 		"a schedule out of order or range")
 	l.schedules = append(l.schedules, *c)
 }

@@ -28,51 +28,86 @@ type slotRecord struct {
 
 func (s *slotRecord) freeLink() *uint32 { return &s.number }
 
+// sessionTable owns the sessions and the answers in their slots.
+type sessionTable struct {
+	arena *arena
+
+	slab[session, *session]
+	slots slab[slotRecord, *slotRecord]
+	root  uint32          // trie of sessions by id
+	last  proto.SessionID // the highest id issued
+}
+
+func (t *sessionTable) freeze() sessionTable {
+	frozen := *t
+	frozen.slab, frozen.slots = t.slab.freeze(), t.slots.freeze()
+	return frozen
+}
+
+func (t *sessionTable) thaw() {
+	t.slab.thaw()
+	t.slots.thaw()
+}
+
+func (t *sessionTable) memory() uint64 { return t.slab.memory() + t.slots.memory() }
+
 type (
-	sessionKeys tables // sessions by id
-	slotKeys    tables // slots of one session by number
+	sessionKeys sessionTable // sessions by id
+	slotKeys    sessionTable // slots of one session by number
 )
 
-func (k *sessionKeys) key(i uint32) uint64 { return k.sessions.get(i).id }
+func (k *sessionKeys) key(i uint32) uint64 { return k.get(i).id }
 func (k *slotKeys) key(i uint32) uint64    { return uint64(k.slots.get(i).number) }
 
-func (t *tables) sessionTrie() trie { return trie{&t.arena, (*sessionKeys)(t)} }
-func (t *tables) slotTrie() trie    { return trie{&t.arena, (*slotKeys)(t)} }
+func (t *sessionTable) trie() trie     { return trie{t.arena, (*sessionKeys)(t)} }
+func (t *sessionTable) slotTrie() trie { return trie{t.arena, (*slotKeys)(t)} }
 
-// session finds a session's record; 0: there is none.
-func (t *tables) session(id proto.SessionID) uint32 {
-	if id == 0 || id > t.lastSession {
+// find returns the index of a session's record, or 0.
+func (t *sessionTable) find(id proto.SessionID) uint32 {
+	if id == 0 || id > t.last {
 		return 0
 	}
-	if i, key := t.sessionTrie().ceil(t.sessionRoot, uint64(id)); key == uint64(id) {
+	if i, key := t.trie().ceil(t.root, uint64(id)); key == uint64(id) {
 		return i
 	}
 	return 0
 }
 
 // slot finds the record of a session's slot; 0: not used yet.
-func (t *tables) slot(session, number uint32) uint32 {
-	if i, key := t.slotTrie().ceil(t.sessions.get(session).slots, uint64(number)); i != 0 && key == uint64(number) {
+func (t *sessionTable) slot(session, number uint32) uint32 {
+	if i, key := t.slotTrie().ceil(t.get(session).slots, uint64(number)); i != 0 && key == uint64(number) {
 		return i
 	}
 	return 0
 }
 
-// addSession makes a session of an id that is not there.
-func (t *tables) addSession(id proto.SessionID, client []byte) uint32 {
-	i := t.sessions.alloc()
-	*t.sessions.mut(i) = session{id: uint64(id), client: t.arena.newBlob(client)}
-	t.sessionRoot = t.sessionTrie().insert(t.sessionRoot, uint64(id), i)
+// add makes a session of an id that is not there.
+func (t *sessionTable) add(id proto.SessionID, client []byte) uint32 {
+	i := t.alloc()
+	*t.mut(i) = session{id: uint64(id), client: t.arena.newBlob(client)}
+	t.root = t.trie().insert(t.root, uint64(id), i)
 	return i
 }
 
+// remove frees a session and its slots.
+func (t *sessionTable) remove(i uint32) {
+	gone := *t.get(i)
+	t.root, _ = t.trie().remove(t.root, gone.id)
+	t.slotTrie().clear(gone.slots, func(slot uint32) {
+		t.arena.freeBlob(t.slots.get(slot).answer)
+		t.slots.release(slot)
+	})
+	t.arena.freeBlob(gone.client)
+	t.release(i)
+}
+
 // setSlot keeps an answer in a slot, in place of the one before.
-func (t *tables) setSlot(session, number uint32, sequence uint64, answer []byte) {
+func (t *sessionTable) setSlot(session, number uint32, sequence uint64, answer []byte) {
 	i := t.slot(session, number)
 	if i == 0 {
 		i = t.slots.alloc()
 		*t.slots.mut(i) = slotRecord{number: number}
-		s := t.sessions.mut(session)
+		s := t.mut(session)
 		s.slots = t.slotTrie().insert(s.slots, uint64(number), i)
 		s.count++
 	}
@@ -103,9 +138,9 @@ func (c *OpenSession) apply(s *State) Result {
 	case s.sessions.live >= MaxSessions:
 		return Result{Kind: proto.NoSpace}
 	}
-	s.lastSession++
-	s.addSession(s.lastSession, []byte(c.Client))
-	return Result{Session: s.lastSession}
+	s.sessions.last++
+	s.sessions.add(s.sessions.last, []byte(c.Client))
+	return Result{Session: s.sessions.last}
 }
 
 // EndSession forgets a session and its slots.
@@ -120,18 +155,11 @@ func (c *EndSession) fields(f codec) codec     { return f.session(&c.Session).ti
 func (c *EndSession) effects() Effects         { return Effects{OpensOrClosesSession: true} }
 
 func (c *EndSession) apply(s *State) Result {
-	i := s.session(c.Session)
+	i := s.sessions.find(c.Session)
 	if i == 0 {
 		return Result{Kind: proto.SessionExpired}
 	}
-	gone := *s.sessions.get(i)
-	s.sessionRoot, _ = s.sessionTrie().remove(s.sessionRoot, gone.id)
-	s.slotTrie().clear(gone.slots, func(slot uint32) {
-		s.arena.freeBlob(s.slots.get(slot).answer)
-		s.slots.release(slot)
-	})
-	s.arena.freeBlob(gone.client)
-	s.sessions.release(i)
+	s.sessions.remove(i)
 	s.putFootprint(c.Session, footprint.Footprint{})
 	s.dropVolumeLocks(func(l SetVolumeLock) bool { return l.Session == c.Session })
 	return Result{}
@@ -140,18 +168,18 @@ func (c *EndSession) apply(s *State) Result {
 // recall looks a request up in its slot. done: the answer is result, and nothing is
 // to be carried out.
 func (t *tables) recall(o Origin) (result Result, done bool) {
-	session := t.session(o.Session)
+	session := t.sessions.find(o.Session)
 	switch {
 	case session == 0:
 		return Result{Kind: proto.SessionExpired}, true
 	case o.Slot >= MaxSlots:
 		return Result{Kind: proto.Invalid}, true
 	}
-	i := t.slot(session, o.Slot)
+	i := t.sessions.slot(session, o.Slot)
 	if i == 0 {
 		return Result{}, false
 	}
-	switch kept := t.slots.get(i); {
+	switch kept := t.sessions.slots.get(i); {
 	case o.Sequence > kept.sequence:
 		return Result{}, false
 	case o.Sequence < kept.sequence: // its answer is forgotten
@@ -180,11 +208,11 @@ func (s *State) Repeated(o Origin) (Result, bool) {
 
 // executeInOrder carries out a command of a session's stream.
 func (s *State) executeInOrder(o Origin, c Command) Result {
-	session := s.session(o.Session)
+	session := s.sessions.find(o.Session)
 	if session == 0 {
 		return Result{Kind: proto.SessionExpired}
 	}
-	switch last := s.streamed(session); {
+	switch last := s.sessions.streamed(session); {
 	case o.Sequence <= last:
 		return Result{Repeated: true}
 	case o.Sequence != last+1:
@@ -192,7 +220,7 @@ func (s *State) executeInOrder(o Origin, c Command) Result {
 	}
 	r := s.execute(c)
 	if r.Kind == proto.OK {
-		s.setSlot(session, StreamSlot, o.Sequence, nothing)
+		s.sessions.setSlot(session, StreamSlot, o.Sequence, nothing)
 	}
 	r.Full = !s.room(0)
 	return r
@@ -202,7 +230,7 @@ func (s *State) executeInOrder(o Origin, c Command) Result {
 var nothing = encodeResult(nil, &Result{})
 
 // streamed is the sequence of the last command of a session's stream.
-func (t *tables) streamed(session uint32) uint64 {
+func (t *sessionTable) streamed(session uint32) uint64 {
 	if i := t.slot(session, StreamSlot); i != 0 {
 		return t.slots.get(i).sequence
 	}
@@ -212,19 +240,19 @@ func (t *tables) streamed(session uint32) uint64 {
 // Streamed is the sequence of the last command of a session's stream that was carried
 // out; 0: none was.
 func (s *State) Streamed(id proto.SessionID) uint64 {
-	if session := s.session(id); session != 0 {
-		return s.streamed(session)
+	if session := s.sessions.find(id); session != 0 {
+		return s.sessions.streamed(session)
 	}
 	return 0
 }
 
 // HasSession says whether a session lives.
-func (s *State) HasSession(id proto.SessionID) bool { return s.session(id) != 0 }
+func (s *State) HasSession(id proto.SessionID) bool { return s.sessions.find(id) != 0 }
 
 // Sessions lists the sessions in order of their ids.
 func (s *State) Sessions() []SessionInfo {
 	list := make([]SessionInfo, 0, s.sessions.live)
-	s.sessionTrie().walk(s.sessionRoot, 0, func(i uint32) bool {
+	s.sessions.trie().walk(s.sessions.root, 0, func(i uint32) bool {
 		r := s.sessions.get(i)
 		list = append(list, SessionInfo{
 			ID: proto.SessionID(r.id), Client: string(s.arena.blob(nil, r.client)), Slots: r.count,

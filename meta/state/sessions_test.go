@@ -84,8 +84,8 @@ func TestManySessionsAndSlots(t *testing.T) {
 		}
 		f.ok(&EndSession{Session: id})
 	}
-	if m := reload(t, f.State); m.Stats().Sessions != 0 || f.slots.live != 0 {
-		t.Errorf("%d slots are left", f.slots.live)
+	if m := reload(t, f.State); m.Stats().Sessions != 0 || f.sessions.slots.live != 0 {
+		t.Errorf("%d slots are left", f.sessions.slots.live)
 	}
 }
 

@@ -48,18 +48,18 @@ func (c *chunk) references() uint32 {
 }
 
 // newReference has a shared chunk stand in a place that is empty.
-func (t *tables) newReference(inode uint32, index uint64, shared uint32) {
-	slot := t.chunks.alloc()
-	c := t.chunks.mut(slot)
+func (e editor) newReference(index uint64, shared uint32) {
+	slot := e.t.chunks.alloc()
+	c := e.t.chunks.mut(slot)
 	*c = chunk{
-		generation: c.generation, inode: inode, version: shared,
+		generation: c.generation, inode: e.slot, version: shared,
 		indexLow: uint32(index), word: uint16(index>>32) | chunkLive | chunkCommitted | chunkReference,
 	}
-	t.addClaim(shared, t.claimOf(inode))
-	t.chunks.mut(shared).inode++
-	t.chunks.mut(shared).word &^= chunkSealed
-	t.counts.references++
-	t.attach(inode, slot, index)
+	e.t.addClaim(shared, e.t.claimOf(e.slot))
+	e.t.chunks.mut(shared).inode++
+	e.t.chunks.mut(shared).word &^= chunkSealed
+	e.t.counts.references++
+	e.attach(slot, index)
 }
 
 // freeReference frees a reference that is detached from its file, with its clone, and
@@ -81,19 +81,19 @@ func (t *tables) freeReference(slot uint32, freed []Chunk) []Chunk {
 
 // share gives the shared chunk of a place where a committed one stands; fresh: it was
 // not shared before.
-func (t *tables) share(inode, chunk uint32) (shared uint32, fresh bool) {
-	if c := t.chunks.get(chunk); c.reference() {
+func (e editor) share(chunk uint32) (shared uint32, fresh bool) {
+	if c := e.t.chunks.get(chunk); c.reference() {
 		return c.target(), false
 	}
-	index := t.chunks.get(chunk).index()
-	small := t.level >= proto.FeatureLevel6 && t.isSmall(t.chunks.get(chunk))
-	t.detach(inode, index)
-	c := t.chunks.mut(chunk)
+	index := e.t.chunks.get(chunk).index()
+	small := e.t.level >= proto.FeatureLevel6 && e.t.isSmall(e.t.chunks.get(chunk))
+	e.detach(index)
+	c := e.t.chunks.mut(chunk)
 	c.inode, c.indexLow = chunkShared, 0
 	if c.word &^= chunkIndexHigh; small {
 		c.word |= chunkSmall
 	}
-	t.newReference(inode, index, chunk)
+	e.newReference(index, chunk)
 	return chunk, true
 }
 
@@ -116,7 +116,8 @@ func (t *tables) cloneOf(reference uint32, chain []proto.NodeID) uint32 {
 		t.chunks.mut(clone).version = uint32(original.FirstOfAge())
 	}
 	if t.level >= proto.FeatureLevel12 {
-		t.tagClone(clone)
+		made := t.chunks.get(clone)
+		t.tags.issue(clone, t.inodeID(made.inode), made.index(), t.restore.Epoch)
 	}
 	t.chunks.mut(reference).setClone(clone)
 	return clone
@@ -142,13 +143,13 @@ func (c *TakeClone) apply(s *State) Result {
 	if place == clone || place == 0 || !s.chunks.get(place).reference() || s.chunks.get(place).clone() != clone {
 		return Result{Kind: proto.NotFound}
 	}
-	s.preserve(inode) // the clone may not be durable yet
-	s.inheritDivergence(s.chunks.get(place).target(), clone)
+	e := s.open(inode) // the clone may not be durable yet
+	s.divergences = s.divergences.withClone(s.chunkID(s.chunks.get(place).target()), c.Clone)
 	s.chunks.mut(place).setClone(0)
-	s.detach(inode, index)
+	e.detach(index)
 	freed := s.freeReference(place, nil)
-	s.attach(inode, clone, index)
-	s.setCommitted(clone)
+	e.attach(clone, index)
+	e.setCommitted(clone)
 	return Result{Inode: s.inodeID(inode), Chunks: []Chunk{s.chunkInfo(clone)}, Freed: freed}
 }
 
@@ -183,13 +184,13 @@ func (c *CopyChunks) fields(f codec) codec {
 func (c *CopyChunks) costs(t *tables) []Cost {
 	from, fromKind := t.readableFile(c.From)
 	to, kind := t.regularFile(c.To)
-	if kind != proto.OK || fromKind != proto.OK || t.checkCopy(from, to, c) != proto.OK {
+	if kind != proto.OK || fromKind != proto.OK || c.check(t, from, to) != proto.OK {
 		return nil
 	}
-	replaced := t.copiedBlocks(c) // except for those that stay reserved beyond the end
+	replaced := c.copiedBlocks(t) // except for those that stay reserved beyond the end
 	end := blockset.Beyond(max(c.Size, t.size(t.inodes.get(to)))).Start
 	replaced.End = max(replaced.Start, min(replaced.End, end))
-	costs := t.costOfBlocks(to, t.reflinkedBlocks(from, c), replaced)
+	costs := t.costOfBlocks(to, c.reflinkedBlocks(t, from), replaced)
 	if now := t.chargeOf(to); costs == nil && now.Bytes == 0 { // any chunk makes a file count a block
 		costs = []Cost{{Payer: now.Payer, Usage: Usage{Bytes: proto.BlockSize}}}
 	}
@@ -205,37 +206,39 @@ func (c *CopyChunks) apply(s *State) Result {
 	if kind != proto.OK {
 		return Result{Kind: kind}
 	}
-	if kind := s.checkCopy(from, to, c); kind != proto.OK {
+	if kind := c.check(&s.tables, from, to); kind != proto.OK {
 		return Result{Kind: kind}
 	}
-	if s.preserve(to); c.From.InSnapshot() {
+	e := s.open(to)
+	if c.From.InSnapshot() {
 		from, _ = s.readable(c.From) // it may be the copy that was just made
 	}
-	blocks, added := s.beginBlockChange(to, true, s.copiedBlocks(c)), s.reflinkedBlocks(from, c)
+	source := s.openUnseen(from)
+	blocks, added := e.beginBlockChange(true, c.copiedBlocks(&s.tables)), c.reflinkedBlocks(&s.tables, from)
 	s.setGrowing(from, false)
 	s.setGrowing(to, false)
 	r := Result{Inode: c.To}
 	fresh := false
 	for i := range c.Count {
 		var more bool
-		r.Freed, more = s.copyChunk(from, c.FromIndex+i, to, c.ToIndex+i, r.Freed)
+		r.Freed, more = e.copyChunk(source, c.FromIndex+i, c.ToIndex+i, r.Freed)
 		fresh = fresh || more
 	}
 	if fresh && from != to && !c.From.InSnapshot() { // who knew them as his to write to, knows too little now
-		s.setTimes(from, s.times(from))
+		source.setTimes(s.times(from))
 	}
 	if c.Size > s.size(s.inodes.get(to)) {
-		s.setSize(to, c.Size)
+		e.setSize(c.Size)
 	}
 	blocks.reflinked(c, added)
-	s.dropXattr(to, capabilityName)
-	s.written(to, &c.Cred)
-	s.modified(to, c.Now)
+	e.dropXattr(capabilityName)
+	e.written(&c.Cred)
+	e.modified(c.Now)
 	r.Attr = s.attr(to)
 	return r
 }
 
-func (t *tables) checkCopy(from, to uint32, c *CopyChunks) proto.Kind {
+func (c *CopyChunks) check(t *tables, from, to uint32) proto.Kind {
 	last := t.config.LastChunk()
 	switch {
 	case c.Count == 0 || c.Count > MaxAssign:
@@ -260,17 +263,17 @@ func (t *tables) checkCopy(from, to uint32, c *CopyChunks) proto.Kind {
 
 // copyChunk has one place look like another; fresh: a chunk was not shared before. What
 // is assigned holds nothing for readers, and counts as a hole where it is copied from.
-func (t *tables) copyChunk(from uint32, index uint64, to uint32, toIndex uint64, freed []Chunk) (_ []Chunk, fresh bool) {
-	shared := uint32(0)
-	if chunk := t.chunkAt(t.inodes.get(from).content, index); chunk != 0 && t.chunks.get(chunk).committed() {
-		shared, fresh = t.share(from, chunk)
+func (e editor) copyChunk(from editor, index, toIndex uint64, freed []Chunk) (_ []Chunk, fresh bool) {
+	t, shared := e.t, uint32(0)
+	if chunk := t.chunkAt(t.inodes.get(from.slot).content, index); chunk != 0 && t.chunks.get(chunk).committed() {
+		shared, fresh = from.share(chunk)
 	}
-	if old := t.chunkAt(t.inodes.get(to).content, toIndex); old != 0 && (shared != 0 || t.chunks.get(old).committed()) {
-		t.detach(to, toIndex)
+	if old := t.chunkAt(t.inodes.get(e.slot).content, toIndex); old != 0 && (shared != 0 || t.chunks.get(old).committed()) {
+		e.detach(toIndex)
 		freed = t.freeChunk(old, freed)
 	}
 	if shared != 0 {
-		t.newReference(to, toIndex, shared)
+		e.newReference(toIndex, shared)
 	}
 	return freed, fresh
 }

@@ -10,7 +10,7 @@ import (
 // Site returns the logged site of a chunkserver.
 func (s *State) Site(node proto.NodeID) proto.Site { return s.sites[node] }
 
-func (t *tables) validSite(c *SetSite) bool {
+func (c *SetSite) valid(t *tables) bool {
 	return t.level >= proto.FeatureLevel6 && c.Node != 0 && uint32(c.Node) < t.nodes.length && c.Site.Validate() == nil
 }
 
@@ -29,7 +29,7 @@ func (c *SetSite) fields(f codec) codec {
 }
 
 func (c *SetSite) apply(s *State) Result {
-	if !s.validSite(c) {
+	if !c.valid(&s.tables) {
 		return Result{Kind: proto.Invalid}
 	}
 	s.sites = maps.Clone(s.sites) // snapshots share the map
@@ -50,6 +50,6 @@ func (w *checkpointWriter) sites(t *tables) {
 func (l *loader) loadSite() {
 	c := loadCommand[SetSite](l)
 	l.inOrder(uint32(c.Node), false)
-	l.check(l.validSite(c) && !c.Site.Equal(proto.Site{}), "a chunkserver's site out of range")
+	l.check(c.valid(&l.tables) && !c.Site.Equal(proto.Site{}), "a chunkserver's site out of range")
 	l.sites[c.Node] = c.Site
 }

@@ -34,34 +34,36 @@ func (*SetSnapshotAccess) Op() Op                     { return OpSetSnapshotAcce
 func (c *SetSnapshotAccess) Encode(dst []byte) []byte { return encode(c, dst) }
 func (c *SetSnapshotAccess) fields(f codec) codec     { return f.u32(&c.Volume).flag(&c.Closed) }
 
-// apply replaces the slice, because checkpoints share it.
-func (c *SetSnapshotAccess) apply(s *State) Result {
-	if !s.isLiveVolume(c.Volume) {
-		return Result{Kind: proto.NotFound}
+func (c *SetSnapshotAccess) apply(s *State) Result { return Result{Kind: s.snapshots.setAccess(c)} }
+
+// setAccess replaces the slice, because checkpoints share it.
+func (t *snapshotTable) setAccess(c *SetSnapshotAccess) proto.Kind {
+	if !t.volumes.isLive(c.Volume) {
+		return proto.NotFound
 	}
-	closed := slices.DeleteFunc(slices.Clone(s.closedVolumes), func(id uint32) bool {
-		return id == c.Volume || !s.isLiveVolume(id) && s.newestCovering(id, s.snapshots.last) == 0
+	closed := slices.DeleteFunc(slices.Clone(t.closed), func(id uint32) bool {
+		return id == c.Volume || !t.volumes.isLive(id) && t.newestCovering(id, t.last) == 0
 	})
 	if c.Closed {
 		if len(closed) >= MaxClosedVolumes {
-			return Result{Kind: proto.NoSpace}
+			return proto.NoSpace
 		}
 		i, _ := slices.BinarySearch(closed, c.Volume)
 		closed = slices.Insert(closed, i, c.Volume)
 	}
-	s.closedVolumes = closed
-	return Result{}
+	t.closed = closed
+	return proto.OK
 }
 
 // SnapshotAccess reports whether a volume is closed itself, and whether one around it is.
 func (s *State) SnapshotAccess(volume uint32) (closed, closedAbove bool) {
-	_, closed = slices.BinarySearch(s.closedVolumes, volume)
-	return closed, volume != 0 && s.isClosedVolume(s.volumeInfo(volume).Parent)
+	_, closed = slices.BinarySearch(s.snapshots.closed, volume)
+	return closed, volume != 0 && s.snapshots.isClosed(s.volumes.info(volume).Parent)
 }
 
-func (t *tables) isClosedVolume(volume uint32) bool {
-	for id := range t.volumeAndOuter(volume) {
-		if _, closed := slices.BinarySearch(t.closedVolumes, id); closed {
+func (t *snapshotTable) isClosed(volume uint32) bool {
+	for id := range t.volumes.outward(volume) {
+		if _, closed := slices.BinarySearch(t.closed, id); closed {
 			return true
 		}
 	}
@@ -70,19 +72,20 @@ func (t *tables) isClosedVolume(volume uint32) bool {
 
 // isClosed reports whether an inode of a snapshot belongs to a closed volume. That may be newer than
 // the inode's version, so the live inode counts too, and so do the directories above a directory.
-func (t *tables) isClosed(v view) bool {
-	if len(t.closedVolumes) == 0 {
+func (v view) isClosed() bool {
+	t := v.t
+	if len(t.snapshots.closed) == 0 {
 		return false
 	}
-	for root := t.volumeInfo(v.snapshot.Volume).Root.Slot(); ; {
-		if v.version != nil && t.isClosedVolume(v.version.volume) ||
-			t.inodes.get(v.slot).mode != 0 && t.isClosedVolume(t.volume(v.slot)) {
+	for root := t.volumes.info(v.snapshot.Volume).Root.Slot(); ; {
+		if v.version != nil && t.snapshots.isClosed(v.version.volume) ||
+			t.inodes.get(v.slot).mode != 0 && t.snapshots.isClosed(t.volume(v.slot)) {
 			return true
 		}
 		if v.slot == root || !t.inodes.get(v.data).isDir() {
 			return false
 		}
-		parent, _ := t.placeOf(v)
+		parent, _ := v.place()
 		v, _ = t.viewIn(v.snapshot, parent)
 	}
 }
@@ -94,24 +97,24 @@ func (t *tables) isClosedTo(ino proto.InodeID, cred *Cred) bool {
 }
 
 func (t *tables) isClosedInode(ino proto.InodeID) bool {
-	if len(t.closedVolumes) == 0 || !ino.InSnapshot() {
+	if len(t.snapshots.closed) == 0 || !ino.InSnapshot() {
 		return false
 	}
-	if t.isSnapshotDir(ino) {
-		return t.isClosedVolume(ino.Generation())
+	if t.snapshots.isDir(ino) {
+		return t.snapshots.isClosed(ino.Generation())
 	}
 	v, ok := t.view(ino)
-	return ok && t.isClosed(v)
+	return ok && v.isClosed()
 }
 
 // isPrivilegedProgram reports whether running a file of a snapshot would grant an ID or capabilities.
-func (t *tables) isPrivilegedProgram(v view) bool {
+func (v view) isPrivilegedProgram() bool {
 	const setGIDExec = posix.SetGID | 0o010 // without group execute, the bit grants nothing
-	n := t.inodes.get(v.data)
+	n := v.t.inodes.get(v.data)
 	if n.kind() != typeFile {
 		return false
 	}
-	_, capability := t.findXattr(v.data, capabilityName)
+	_, capability := v.t.findXattr(v.data, capabilityName)
 	return n.mode&posix.SetUID != 0 || n.mode&setGIDExec == setGIDExec || capability != 0
 }
 
@@ -123,20 +126,20 @@ func (s *State) Guarded(ino proto.InodeID) bool {
 		return false
 	}
 	v, ok := s.view(ino)
-	return ok && (s.isClosed(v) || s.isPrivilegedProgram(v))
+	return ok && (v.isClosed() || v.isPrivilegedProgram())
 }
 
 func (w *checkpointWriter) closedVolumes(t *tables) {
 	w.begin(sectionClosedVolumes)
-	for _, id := range t.closedVolumes {
+	for _, id := range t.snapshots.closed {
 		w.u32(id)
 		w.next()
 	}
 }
 
 func (l *loader) loadClosedVolume() {
-	id, n := l.u32(), len(l.closedVolumes)
-	inOrder := n == 0 || l.closedVolumes[n-1] < id
+	id, n := l.u32(), len(l.snapshots.closed)
+	inOrder := n == 0 || l.snapshots.closed[n-1] < id
 	l.check(inOrder && n < MaxClosedVolumes && (id == 0 || id < l.volumes.length), "a closed volume out of order or range")
-	l.closedVolumes = append(l.closedVolumes, id)
+	l.snapshots.closed = append(l.snapshots.closed, id)
 }

@@ -64,7 +64,7 @@ type differ struct {
 // Invalid: the position is not one that Step has left.
 func (d *Diff) Step(s *State, volume uint32, emit func(Change)) (done bool, kind proto.Kind) {
 	f := differ{
-		tables: &s.tables, Diff: d, from: s.readySnapshot(d.From), to: s.readySnapshot(d.To), emit: emit,
+		tables: &s.tables, Diff: d, from: s.snapshots.ready(d.From), to: s.snapshots.ready(d.To), emit: emit,
 		older: min(d.From, d.To), newer: max(d.From, d.To), budget: s.limits.snapshotBatch, paths: map[proto.InodeID]string{},
 	}
 	switch {
@@ -73,7 +73,7 @@ func (d *Diff) Step(s *State, volume uint32, emit func(Change)) (done bool, kind
 	case d.Slot > math.MaxInt32:
 		return false, proto.Invalid
 	}
-	f.root = s.volumeInfo(volume).Root.Slot()
+	f.root = s.volumes.info(volume).Root.Slot()
 	if d.Walking {
 		return f.walk()
 	}
@@ -102,9 +102,9 @@ func (f *differ) visitVersions() (done bool) {
 	first, _ := f.snapshots.index(f.older)
 	end, _ := f.snapshots.index(f.newer)
 	for _, s := range f.snapshots.list[first:end] {
-		if f.encloses(s.Volume, f.to.Volume) || f.encloses(f.to.Volume, s.Volume) {
-			if i := f.listedFrom(s.ID, f.Slot); i != 0 {
-				heads = append(heads, f.version(i))
+		if f.volumes.encloses(s.Volume, f.to.Volume) || f.volumes.encloses(f.to.Volume, s.Volume) {
+			if i := f.snapshots.listedFrom(s.ID, f.Slot); i != 0 {
+				heads = append(heads, f.snapshots.version(i))
 			}
 		}
 	}
@@ -122,8 +122,8 @@ func (f *differ) visitVersions() (done bool) {
 		for _, v := range heads {
 			if v.slot != slot {
 				rest = append(rest, v)
-			} else if i := f.listedFrom(v.snapshot, f.Slot); i != 0 {
-				rest = append(rest, f.version(i))
+			} else if i := f.snapshots.listedFrom(v.snapshot, f.Slot); i != 0 {
+				rest = append(rest, f.snapshots.version(i))
 			}
 		}
 		heads = rest
@@ -140,7 +140,7 @@ func (f *differ) visit() (done bool) {
 			f.Unnamed += uint64(c.New.Nlink)
 		} else if differs {
 			if c.Path = f.path(is); is.slot != f.root {
-				parent, _ := f.placeOf(is)
+				parent, _ := is.place()
 				c.Parent, c.LiveParent = is.id(parent), f.liveID(parent)
 			}
 			f.emit(c)
@@ -148,13 +148,13 @@ func (f *differ) visit() (done bool) {
 	}
 	var wasLayers, isLayers, candidates []uint32
 	if f.isDir(was) {
-		wasLayers = f.layers(was)
+		wasLayers = was.layers()
 	}
 	if f.isDir(is) {
-		isLayers = f.layers(is)
+		isLayers = is.layers()
 	}
 	if f.isDir(was) && f.isDir(is) {
-		f.eachVersion(f.Slot, f.older, func(_ uint32, v *version) bool {
+		f.snapshots.eachVersion(f.Slot, f.older, func(_ uint32, v *version) bool {
 			if v.snapshot < f.newer && v.changed != 0 {
 				candidates = append(candidates, v.changed)
 			}
@@ -185,7 +185,7 @@ func (f *differ) walk() (done bool, kind proto.Kind) {
 		if !f.isDir(dir) {
 			return false, proto.Invalid
 		}
-		f.eachEntry(f.layers(dir), f.Cookie, math.MaxInt64, func(e []byte, cookie uint64) bool {
+		f.eachEntry(dir.layers(), f.Cookie, math.MaxInt64, func(e []byte, cookie uint64) bool {
 			f.Cookie, f.budget = cookie+1, f.budget-1
 			if entryInode(e) != 0 {
 				f.meet(dir, e)
@@ -204,7 +204,7 @@ func (f *differ) walk() (done bool, kind proto.Kind) {
 		case dir.slot == f.root:
 			return true, proto.OK
 		default:
-			f.Slot, f.Cookie = f.placeOf(dir)
+			f.Slot, f.Cookie = dir.place()
 			f.Cookie, f.budget = f.Cookie+1, f.budget-1
 		}
 	}
@@ -218,7 +218,7 @@ func (f *differ) meet(dir view, e []byte) {
 		f.emitEntry(Added, dir, e)
 		return
 	}
-	if i := f.versionFrom(slot, f.older); i == 0 || f.version(i).snapshot >= f.newer || uint32(e[5])<<12 == typeDir {
+	if i := f.snapshots.versionFrom(slot, f.older); i == 0 || f.snapshots.version(i).snapshot >= f.newer || uint32(e[5])<<12 == typeDir {
 		return
 	}
 	if c, differs := f.compare(f.find(f.from, slot), f.find(f.to, slot)); differs {
@@ -230,10 +230,10 @@ func (f *differ) meet(dir view, e []byte) {
 func (f *differ) describe(kind ChangeKind, slot uint32, was, is view) Change {
 	c := Change{Kind: kind, Live: f.liveID(slot), Recovered: f.inSet(f.recovered, slot)}
 	if was.snapshot != nil {
-		c.Old = f.viewAttr(was)
+		c.Old = was.attr()
 	}
 	if is.snapshot != nil {
-		c.New = f.viewAttr(is)
+		c.New = is.attr()
 	}
 	return c
 }
@@ -244,7 +244,7 @@ func (f *differ) emitEntry(kind ChangeKind, dir view, e []byte) {
 		slot := entryInode(e)
 		is := f.find(f.to, slot)
 		c := f.describe(kind, slot, f.find(f.from, slot), is)
-		c.OwnPolicy = kind == Added && f.hasOwnPolicy(is, dir)
+		c.OwnPolicy = kind == Added && is.hasOwnPolicy(dir)
 		f.emitAt(c, dir, e)
 	}
 }
@@ -325,9 +325,9 @@ func (f *differ) path(dir view) string {
 	}
 	var names [][]byte
 	for ; dir.slot != f.root; f.budget-- {
-		parent, cookie := f.placeOf(dir)
+		parent, cookie := dir.place()
 		dir = f.find(dir.snapshot, parent)
-		names = append(names, entryName(f.entryAt(f.layers(dir), cookie)))
+		names = append(names, entryName(f.entryAt(dir.layers(), cookie)))
 	}
 	if slices.Reverse(names); len(names) == 0 {
 		return "."

@@ -29,7 +29,7 @@ func (c *FreeSnapshot) apply(s *State) Result {
 	table.advance(c.ID, SnapshotFreeing)
 	f := freeing{tables: &s.tables, budget: s.limits.snapshotBatch}
 	for f.budget > 0 {
-		i := s.listedFrom(c.ID, 0)
+		i := s.snapshots.listedFrom(c.ID, 0)
 		if i == 0 {
 			at, _ := table.index(c.ID)
 			table.list = slices.Delete(slices.Clone(table.list), at, at+1)
@@ -41,7 +41,7 @@ func (c *FreeSnapshot) apply(s *State) Result {
 }
 
 // heir returns the newest older snapshot that sees a version, or 0.
-func (t *tables) heir(i uint32) proto.SnapshotID {
+func (t *snapshotTable) heir(i uint32) proto.SnapshotID {
 	v := t.version(i)
 	if older := t.newestCovering(v.volume, v.snapshot-1); older != 0 && t.versionFrom(v.slot, older) == i {
 		return older
@@ -59,40 +59,41 @@ type freeing struct {
 // dispose passes a version to its heir, or frees it. One without an heir never gets one, so it may
 // be left partly freed when the budget ends.
 func (f *freeing) dispose(i uint32) {
-	v := *f.version(i)
-	if heir := f.heir(i); heir != 0 {
-		f.unlinkVersion(i)
+	v := *f.snapshots.version(i)
+	if heir := f.snapshots.heir(i); heir != 0 {
+		f.snapshots.unlinkVersion(i)
 		f.snapshots.versions.mut(i).snapshot = heir
-		f.linkVersion(i)
+		f.snapshots.linkVersion(i)
 		f.budget--
 		return
 	}
 	if v.copy != 0 {
-		if f.passEntries(i); !f.freeChunks(v.copy) {
+		frozen := f.open(v.copy)
+		if f.passEntries(i); !f.freeChunks(frozen) {
 			return
 		}
-		f.releaseContent(v.copy, nil)
-		f.releaseSlot(v.copy)
+		frozen.releaseContent(nil)
+		frozen.releaseSlot()
 		f.snapshots.copies--
 	}
 	f.budget--
-	f.unlinkVersion(i)
+	f.snapshots.unlinkVersion(i)
 	f.snapshots.versions.release(i)
 	if f.inodes.get(v.slot).mode == 0 {
 		f.inodes.live++ // releaseSlot has counted it out once
-		f.releaseSlot(v.slot)
+		f.open(v.slot).releaseSlot()
 	}
 }
 
 // passEntries moves changed entries to the directory's previous version, unless that has an older
 // state of them.
 func (f *freeing) passEntries(i uint32) {
-	if f.version(i).changed == 0 {
+	if f.snapshots.version(i).changed == 0 {
 		return
 	}
 	tr, v := f.entryTrie(), f.snapshots.versions.mut(i)
 	var previous *version
-	if p := f.lastVersion(v.slot, 0, v.snapshot-1); p != 0 && f.version(p).copy != 0 {
+	if p := f.snapshots.lastVersion(v.slot, 0, v.snapshot-1); p != 0 && f.snapshots.version(p).copy != 0 {
 		previous = f.snapshots.versions.mut(p)
 	}
 	for ; v.changed != 0 && f.budget > 0; f.budget-- {
@@ -109,13 +110,13 @@ func (f *freeing) passEntries(i uint32) {
 }
 
 // freeChunks frees the chunks of a frozen copy, and reports whether any budget is left.
-func (f *freeing) freeChunks(frozen uint32) bool {
-	for ; f.budget > 0 && f.inodes.get(frozen).kind() == typeFile; f.budget-- {
-		place := f.chunkFrom(f.inodes.get(frozen).content, 0)
+func (f *freeing) freeChunks(frozen editor) bool {
+	for ; f.budget > 0 && f.inodes.get(frozen.slot).kind() == typeFile; f.budget-- {
+		place := f.chunkFrom(f.inodes.get(frozen.slot).content, 0)
 		if place == 0 {
 			break
 		}
-		f.detach(frozen, f.chunks.get(place).index())
+		frozen.detach(f.chunks.get(place).index())
 		f.freed = f.freeChunk(place, f.freed)
 	}
 	return f.budget > 0
@@ -144,15 +145,15 @@ func NewSnapshotSpace(id proto.SnapshotID) *SnapshotSpace {
 // Step does a bounded part of the work.
 func (m *SnapshotSpace) Step(s *State) (done bool) {
 	for range s.limits.snapshotBatch {
-		i := s.listedFrom(m.id, m.slot)
+		i := s.snapshots.listedFrom(m.id, m.slot)
 		if i == 0 {
 			return true
 		}
-		v, place := s.version(i), uint32(0)
+		v, place := s.snapshots.version(i), uint32(0)
 		if v.slot != m.slot {
 			m.slot, m.index = v.slot, 0
 		}
-		if v.copy != 0 && s.inodes.get(v.copy).kind() == typeFile && s.heir(i) == 0 && m.index <= s.config.LastChunk() {
+		if v.copy != 0 && s.inodes.get(v.copy).kind() == typeFile && s.snapshots.heir(i) == 0 && m.index <= s.config.LastChunk() {
 			place = s.chunkFrom(s.inodes.get(v.copy).content, m.index)
 		}
 		if place == 0 {
@@ -192,8 +193,8 @@ func (t *tables) bytesInChunk(slot uint32, index uint64) uint64 {
 // such copy the newest that sees it. It visits all versions.
 func (s *State) SnapshotsKeeping(match func(proto.ChunkID) bool) map[proto.SnapshotID]bool {
 	found := map[proto.SnapshotID]bool{}
-	s.versionsByInode().walk(s.snapshots.byInode, 0, func(i uint32) bool {
-		v := s.version(i)
+	s.snapshots.versionsByInode().walk(s.snapshots.byInode, 0, func(i uint32) bool {
+		v := s.snapshots.version(i)
 		if v.copy == 0 || s.inodes.get(v.copy).kind() != typeFile {
 			return true
 		}

@@ -43,8 +43,8 @@ func (w *checkpointWriter) snapshots(t *tables) {
 		w.next()
 	}
 	w.begin(sectionVersions)
-	t.versionsByInode().walk(t.snapshots.byInode, 0, func(i uint32) bool {
-		v := t.version(i)
+	t.snapshots.versionsByInode().walk(t.snapshots.byInode, 0, func(i uint32) bool {
+		v := t.snapshots.version(i)
 		w.u8(recordVersion)
 		w.u32(v.slot)
 		w.u32(uint32(v.snapshot))
@@ -92,7 +92,7 @@ func (l *loader) loadSnapshots() {
 		ok := id <= l.snapshots.last && phase >= SnapshotPending && phase <= SnapshotFreeing && c.valid() && c.Volume < l.volumes.length
 		l.check(ok && len(l.snapshots.list) < MaxSnapshots, "a snapshot out of range")
 		if name := (CreateSnapshot{Volume: c.Volume, Name: c.Name}); phase <= SnapshotReady {
-			l.check(!names[name] && l.isLiveVolume(c.Volume), "a snapshot with a duplicate name, or of a removed volume")
+			l.check(!names[name] && l.volumes.isLive(c.Volume), "a snapshot with a duplicate name, or of a removed volume")
 			names[name] = true
 		}
 		l.snapshots.add(c.info(id, phase))
@@ -125,12 +125,12 @@ func (l *versionLoader) loadVersion() {
 	}
 	var before version
 	if l.previous != 0 {
-		before = *l.version(l.previous)
+		before = *l.snapshots.version(l.previous)
 	}
 	snapshot := l.snapshots.get(v.snapshot)
 	ok := v.slot != 0 && v.slot < l.inodes.length && !l.inodes.get(v.slot).frozen() && v.volume < l.volumes.length
 	l.check(ok && inodeKey(v.slot, v.snapshot) > inodeKey(before.slot, before.snapshot), "a version out of order or range")
-	l.check(ok && snapshot != nil && l.encloses(snapshot.Volume, v.volume), "a version that its snapshot does not cover")
+	l.check(ok && snapshot != nil && l.volumes.encloses(snapshot.Volume, v.volume), "a version that its snapshot does not cover")
 	if l.bad || l.err != nil {
 		return
 	}
@@ -138,7 +138,7 @@ func (l *versionLoader) loadVersion() {
 		l.checkCopy(&v, &before)
 	}
 	if l.err == nil {
-		l.previous, l.cookie = l.addVersion(v), 0
+		l.previous, l.cookie = l.snapshots.addVersion(v), 0
 	}
 }
 
@@ -162,7 +162,7 @@ func (l *versionLoader) checkCopy(v, before *version) {
 
 func (l *versionLoader) loadChangedEntry() {
 	child, discriminator, kind, name := l.u32(), l.u8(), l.u8(), l.name()
-	l.check(l.previous != 0 && l.version(l.previous).parent != 0, "a changed entry outside a version of a directory")
+	l.check(l.previous != 0 && l.snapshots.version(l.previous).parent != 0, "a changed entry outside a version of a directory")
 	l.check(posix.CheckName(name) == proto.OK && !isDot(name) && !isDotDot(name), "a name out of range")
 	l.check(child < l.inodes.length && kind < 16 && (child == 0) == (kind == 0), noSuchInode)
 	cookie := l.cookieBase(name) | uint64(discriminator)
@@ -177,8 +177,8 @@ func (l *versionLoader) loadChangedEntry() {
 func (l *versionLoader) checkInodes() {
 	l.check(l.found == l.snapshots.copies, "a frozen copy without a version")
 	kept, last := 0, uint32(0)
-	l.versionsByInode().walk(l.snapshots.byInode, 0, func(i uint32) bool {
-		slot := l.version(i).slot
+	l.snapshots.versionsByInode().walk(l.snapshots.byInode, 0, func(i uint32) bool {
+		slot := l.snapshots.version(i).slot
 		if n := l.inodes.get(slot); slot != last && n.mode == 0 && n.generation != retired {
 			kept++
 		}
@@ -187,7 +187,7 @@ func (l *versionLoader) checkInodes() {
 	})
 	l.check(kept == len(l.keptSlots), "the inode free list does not match the versions")
 	for _, slot := range l.keptSlots {
-		l.check(l.versionFrom(slot, 0) != 0, "a free inode is not in the free list")
+		l.check(l.snapshots.versionFrom(slot, 0) != 0, "a free inode is not in the free list")
 	}
 	l.inodeTrie().walk(l.growing, 0, func(slot uint32) bool {
 		l.check(!l.snapshotted(slot), "a snapshot of a file under construction")
@@ -197,10 +197,10 @@ func (l *versionLoader) checkInodes() {
 
 // checkEntries checks that parents and changed entries lead to inodes that their snapshot sees.
 func (l *versionLoader) checkEntries() {
-	l.versionsByInode().walk(l.snapshots.byInode, 0, func(i uint32) bool {
-		v := l.version(i)
+	l.snapshots.versionsByInode().walk(l.snapshots.byInode, 0, func(i uint32) bool {
+		v := l.snapshots.version(i)
 		snapshot := l.snapshots.get(v.snapshot)
-		if v.parent != 0 && v.nlink > 0 && snapshot.Phase <= SnapshotReady && v.slot != l.volumeInfo(snapshot.Volume).Root.Slot() {
+		if v.parent != 0 && v.nlink > 0 && snapshot.Phase <= SnapshotReady && v.slot != l.volumes.info(snapshot.Volume).Root.Slot() {
 			parent, ok := l.viewIn(snapshot, v.parent)
 			l.check(ok && l.inodes.get(parent.data).isDir(), "a directory whose parent its snapshot lacks")
 		}

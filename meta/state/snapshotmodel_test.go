@@ -110,7 +110,7 @@ func (h *history) apply(c Command) Result {
 		h.t.Fatalf("%T: %v", c, err)
 	}
 	r, again := h.Apply(0, decoded), h.twin.Apply(0, c)
-	if err := compareUsage(h.usage.volumes, h.countUsage()); err != nil {
+	if err := compareUsage(h.usage.counters, h.countUsage()); err != nil {
 		h.t.Fatalf("%T %+v: %v", c, c, err)
 	}
 	if r.Kind != again.Kind || r.Inode != again.Inode || len(r.Freed) != len(again.Freed) {
@@ -173,8 +173,8 @@ func (h *history) changeNames() {
 
 func (h *history) useTrash() {
 	var entries []trashRecord
-	for entry := range h.trashEntries(0, func(uint32) bool { return true }) {
-		entries = append(entries, h.trashRecord(entry))
+	for entry := range h.trash.entries(0, func(uint32) bool { return true }) {
+		entries = append(entries, h.trash.record(entry))
 	}
 	if len(entries) == 0 || h.r.IntN(20) == 0 {
 		h.apply(&SetTrash{TrashSetting: TrashSetting{Keep: time.Duration(h.r.IntN(2)) * time.Hour}})

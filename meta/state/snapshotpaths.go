@@ -9,7 +9,7 @@ import (
 // LocatePath returns the attributes of a relative path in a ready snapshot of a volume, and the same
 // inode in the live tree, or 0 if it has no name there. It ignores permissions.
 func (s *State) LocatePath(volume uint32, id proto.SnapshotID, path []byte) (attr Attr, live proto.InodeID, kind proto.Kind) {
-	info := s.readySnapshot(id)
+	info := s.snapshots.ready(id)
 	if info == nil || info.Volume != volume {
 		return attr, 0, proto.Stale
 	}

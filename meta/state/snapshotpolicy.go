@@ -6,19 +6,19 @@ import "github.com/distrifs/distrifs/proto"
 // has a name has its present policy, and any other has the one that its frozen copy got. A copy with an
 // outdated policy would otherwise convert the chunks that it shares with the live file.
 
-func (t *tables) viewPolicy(v view) uint32 {
-	switch live := t.liveID(v.slot); {
+func (v view) policy() uint32 {
+	switch live := v.t.liveID(v.slot); {
 	case live == proto.RootInode: // its policy is the default, which 0 stands for
 		return 0
 	case live != 0:
-		return t.policyNumber(v.slot)
+		return v.t.policyNumber(v.slot)
 	}
-	return t.policyNumber(v.data)
+	return v.t.policyNumber(v.data)
 }
 
 // hasOwnPolicy reports whether a copy of an inode would inherit another policy from a copy of dir.
-func (t *tables) hasOwnPolicy(v, dir view) bool {
-	return t.viewPolicy(v) != t.numberFor(t.inodes.get(v.data).kind(), t.viewPolicy(dir))
+func (v view) hasOwnPolicy(dir view) bool {
+	return v.policy() != v.t.numberFor(v.t.inodes.get(v.data).kind(), dir.policy())
 }
 
 // PolicyCopy returns the command that gives a live inode the policy of one in a snapshot, or nil if it
@@ -29,7 +29,7 @@ func (s *State) PolicyCopy(from, to proto.InodeID) (*SetPolicy, proto.Kind) {
 	if !ok || !exists {
 		return nil, proto.Stale
 	}
-	kind, want, have := s.inodes.get(slot).kind(), s.viewPolicy(v), s.policyNumber(slot)
+	kind, want, have := s.inodes.get(slot).kind(), v.policy(), s.policyNumber(slot)
 	switch {
 	case kind != s.inodes.get(v.data).kind() || to == proto.RootInode:
 		return nil, proto.Invalid

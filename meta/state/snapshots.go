@@ -57,6 +57,9 @@ type SnapshotInfo struct {
 
 // snapshotTable holds the snapshots and what they preserve.
 type snapshotTable struct {
+	arena   *arena
+	volumes *volumeTree
+
 	last proto.SnapshotID
 	list []*SnapshotInfo // by id; a change replaces it, so a frozen copy can share it
 
@@ -68,7 +71,28 @@ type snapshotTable struct {
 	byInode    uint32 // trie of versions
 	bySnapshot uint32 // likewise
 	copies     uint64 // frozen inodes
+
+	closed []uint32 // volumes, in order; replaced by a change; see snapshotaccess.go
 }
+
+func newSnapshotTable() snapshotTable {
+	return snapshotTable{preserving: map[uint32][]proto.SnapshotID{}, versions: newSlab[version](11)}
+}
+
+func (t *snapshotTable) freeze() snapshotTable {
+	frozen := *t
+	frozen.versions, frozen.preserving = t.versions.freeze(), nil
+	return frozen
+}
+
+func (t *snapshotTable) thaw() { t.versions.thaw() }
+
+// preserves reports whether any snapshot needs the state from before a change.
+func (t *snapshotTable) preserves() bool { return len(t.preserving) > 0 }
+
+func (t *snapshotTable) versionCount() uint32 { return t.versions.live }
+func (t *snapshotTable) copyCount() uint64    { return t.copies }
+func (t *snapshotTable) memory() uint64       { return t.versions.memory() }
 
 func (t *take) snapshotID() proto.SnapshotID { return proto.SnapshotID(t.u32()) }
 
@@ -117,7 +141,7 @@ func (c *CreateSnapshot) apply(s *State) Result {
 	table := &s.snapshots
 	last := max(table.last, snapshotFloor(s.restore.Epoch))
 	switch {
-	case !s.isLiveVolume(c.Volume):
+	case !s.volumes.isLive(c.Volume):
 		return Result{Kind: proto.NotFound}
 	case len(table.list) >= MaxSnapshots, len(table.preserving[c.Volume]) >= MaxVolumeSnapshots,
 		last == math.MaxUint32, !s.roomFor(2, 0):
@@ -209,8 +233,12 @@ func (s *State) Snapshots() []*SnapshotInfo { return slices.Clip(s.snapshots.lis
 
 // SnapshotsOf lists the pending and ready snapshots of a volume, by id.
 func (s *State) SnapshotsOf(volume uint32) (list []*SnapshotInfo) {
-	for _, id := range s.snapshots.preserving[volume] {
-		if info := s.snapshots.get(id); info.Phase <= SnapshotReady {
+	return s.snapshots.ofVolume(volume)
+}
+
+func (t *snapshotTable) ofVolume(volume uint32) (list []*SnapshotInfo) {
+	for _, id := range t.preserving[volume] {
+		if info := t.get(id); info.Phase <= SnapshotReady {
 			list = append(list, info)
 		}
 	}
@@ -225,21 +253,21 @@ func (s *State) SnapshotByID(id proto.SnapshotID) (*SnapshotInfo, bool) {
 
 // SnapshotByName finds a pending or ready snapshot.
 func (s *State) SnapshotByName(volume uint32, name string) (*SnapshotInfo, bool) {
-	info := s.findSnapshot(volume, func(info *SnapshotInfo) bool { return info.Phase <= SnapshotReady && info.Name == name })
+	info := s.snapshots.newest(volume, func(info *SnapshotInfo) bool { return info.Phase <= SnapshotReady && info.Name == name })
 	return info, info != nil
 }
 
 // HasSnapshots reports whether a volume has a pending or ready snapshot.
-func (s *State) HasSnapshots(volume uint32) bool { return s.hasSnapshots(volume) }
+func (s *State) HasSnapshots(volume uint32) bool { return s.snapshots.hasAny(volume) }
 
-func (t *tables) hasSnapshots(volume uint32) bool {
-	return t.findSnapshot(volume, func(info *SnapshotInfo) bool { return info.Phase <= SnapshotReady }) != nil
+func (t *snapshotTable) hasAny(volume uint32) bool {
+	return t.newest(volume, func(info *SnapshotInfo) bool { return info.Phase <= SnapshotReady }) != nil
 }
 
-// findSnapshot returns the newest snapshot of a volume that matches and is not being freed, or nil.
-func (t *tables) findSnapshot(volume uint32, match func(*SnapshotInfo) bool) *SnapshotInfo {
-	for _, id := range slices.Backward(t.snapshots.preserving[volume]) {
-		if info := t.snapshots.get(id); match(info) {
+// newest returns the newest snapshot of a volume that matches and is not being freed, or nil.
+func (t *snapshotTable) newest(volume uint32, match func(*SnapshotInfo) bool) *SnapshotInfo {
+	for _, id := range slices.Backward(t.preserving[volume]) {
+		if info := t.get(id); match(info) {
 			return info
 		}
 	}
@@ -249,18 +277,18 @@ func (t *tables) findSnapshot(volume uint32, match func(*SnapshotInfo) bool) *Sn
 // holdsSnapshots reports whether an entry is the root of a volume that has snapshots. It cannot be
 // removed, because no path would lead to them.
 func (t *tables) holdsSnapshots(l *location) bool {
-	if len(t.snapshots.preserving) == 0 {
+	if !t.snapshots.preserves() {
 		return false
 	}
 	volume := t.volume(l.inode)
-	return volume != t.volume(l.dir) && t.hasSnapshots(volume)
+	return volume != t.volume(l.dir) && t.snapshots.hasAny(volume)
 }
 
 // GrowingIn lists the named files of a volume that are under construction. A snapshot needs their
 // lengths.
 func (s *State) GrowingIn(volume uint32) (files []proto.InodeID) {
 	s.inodeTrie().walk(s.growing, 0, func(slot uint32) bool {
-		if s.nlink(slot) > 0 && s.encloses(volume, s.volume(slot)) {
+		if s.nlink(slot) > 0 && s.volumes.encloses(volume, s.volume(slot)) {
 			files = append(files, s.inodeID(slot))
 		}
 		return true
@@ -280,9 +308,5 @@ func snapshotFloor(restored proto.Epoch) proto.SnapshotID {
 	return proto.SnapshotID(min(max(restored.Start()/1000, snapshotClockStart)-snapshotClockStart, math.MaxInt32))
 }
 
-// skipSnapshotIDs runs once for each restore. Below feature level 10 the counter is not stored.
-func (t *tables) skipSnapshotIDs() {
-	if t.level >= proto.FeatureLevel10 {
-		t.snapshots.last += min(snapshotsLost, math.MaxUint32-t.snapshots.last)
-	}
-}
+// skipIDs runs once for each restore from feature level 10 on. Below it, the counter is not stored.
+func (t *snapshotTable) skipIDs() { t.last += min(snapshotsLost, math.MaxUint32-t.last) }

@@ -13,6 +13,7 @@ import (
 
 // view is an inode as a snapshot sees it.
 type view struct {
+	t        *tables
 	snapshot *SnapshotInfo
 	slot     uint32   // of the live inode, which may have been freed
 	data     uint32   // slot of the inode or frozen copy that has its attributes and content
@@ -24,25 +25,25 @@ func (t *tables) viewIn(snapshot *SnapshotInfo, slot uint32) (v view, ok bool) {
 	if slot == 0 || slot >= t.inodes.length {
 		return v, false
 	}
-	v = view{snapshot: snapshot, slot: slot, data: slot}
-	if i := t.versionFrom(slot, snapshot.ID); i != 0 {
-		v.version = t.version(i)
+	v = view{t: t, snapshot: snapshot, slot: slot, data: slot}
+	if i := t.snapshots.versionFrom(slot, snapshot.ID); i != 0 {
+		v.version = t.snapshots.version(i)
 		v.data = v.version.copy
-		return v, v.version.nlink > 0 && t.encloses(snapshot.Volume, v.version.volume)
+		return v, v.version.nlink > 0 && t.volumes.encloses(snapshot.Volume, v.version.volume)
 	}
-	return v, t.inodes.get(slot).mode != 0 && t.nlink(slot) > 0 && t.encloses(snapshot.Volume, t.volume(slot))
+	return v, t.inodes.get(slot).mode != 0 && t.nlink(slot) > 0 && t.volumes.encloses(snapshot.Volume, t.volume(slot))
 }
 
-// readySnapshot returns nil unless clients may see the snapshot.
-func (t *tables) readySnapshot(id proto.SnapshotID) *SnapshotInfo {
-	if info := t.snapshots.get(id); info != nil && info.Phase == SnapshotReady {
+// ready returns nil unless clients may see the snapshot.
+func (t *snapshotTable) ready(id proto.SnapshotID) *SnapshotInfo {
+	if info := t.get(id); info != nil && info.Phase == SnapshotReady {
 		return info
 	}
 	return nil
 }
 
 func (t *tables) view(ino proto.InodeID) (view, bool) {
-	if snapshot := t.readySnapshot(ino.Snapshot()); snapshot != nil {
+	if snapshot := t.snapshots.ready(ino.Snapshot()); snapshot != nil {
 		return t.viewIn(snapshot, ino.FileNumber())
 	}
 	return view{}, false
@@ -66,15 +67,15 @@ func (v view) id(slot uint32) proto.InodeID {
 	return proto.SnapshotInode(proto.InodeID(slot), v.snapshot.ID)
 }
 
-// viewAttr replaces the attributes that may change without a version by constant ones.
-func (t *tables) viewAttr(v view) Attr {
-	a := t.attr(v.data)
-	if a.Revived = false; t.level < proto.FeatureLevel11 { // a frozen copy has no flags until then
+// attr replaces the attributes that may change without a version by constant ones.
+func (v view) attr() Attr {
+	a := v.t.attr(v.data)
+	if a.Revived = false; v.t.level < proto.FeatureLevel11 { // a frozen copy has no flags until then
 		a.Flags = 0
 	}
 	a.Inode, a.Atime, a.Change, a.Volume, a.Policy = v.id(v.slot), a.Mtime, 1, v.snapshot.Volume, 0
 	if v.version != nil {
-		if a.Nlink = v.version.nlink; t.inodes.get(v.data).isDir() {
+		if a.Nlink = v.version.nlink; v.t.inodes.get(v.data).isDir() {
 			a.Size = uint64(v.version.entries)
 		}
 	}
@@ -89,17 +90,17 @@ func (s *State) snapshotAttr(ino proto.InodeID) (Attr, proto.Kind) {
 	if !ok {
 		return Attr{}, proto.Stale
 	}
-	return s.viewAttr(v), proto.OK
+	return v.attr(), proto.OK
 }
 
-// hasSnapshotDir reports whether a volume has a ready snapshot.
-func (t *tables) hasSnapshotDir(volume uint32) bool {
-	return t.findSnapshot(volume, func(info *SnapshotInfo) bool { return info.Phase == SnapshotReady }) != nil
+// hasDir reports whether a volume has a ready snapshot.
+func (t *snapshotTable) hasDir(volume uint32) bool {
+	return t.newest(volume, func(info *SnapshotInfo) bool { return info.Phase == SnapshotReady }) != nil
 }
 
-// isSnapshotDir reports whether an id is that of a proto.SnapshotDir that exists.
-func (t *tables) isSnapshotDir(ino proto.InodeID) bool {
-	return ino.IsSnapshotDir() && t.hasSnapshotDir(ino.Generation())
+// isDir reports whether an id is that of a proto.SnapshotDir that exists.
+func (t *snapshotTable) isDir(ino proto.InodeID) bool {
+	return ino.IsSnapshotDir() && t.hasDir(ino.Generation())
 }
 
 // snapshotDirAttr describes a directory that everybody may read, unless the volume is closed. Each
@@ -115,7 +116,7 @@ func (s *State) snapshotDirAttr(volume uint32) (Attr, proto.Kind) {
 	if a.Size == 0 {
 		return Attr{}, proto.Stale
 	}
-	if s.isClosedVolume(volume) {
+	if s.snapshots.isClosed(volume) {
 		a.Mode = typeDir | 0o500
 	}
 	a.Change = s.applied + 1 // no counter of its own would survive a deletion
@@ -135,13 +136,13 @@ func (s *State) SnapshotDirOf(dir proto.InodeID) (Attr, proto.Kind) {
 
 // SnapshotRoot returns the id of a volume's root in one of its snapshots.
 func (s *State) SnapshotRoot(info *SnapshotInfo) proto.InodeID {
-	return proto.SnapshotInode(s.volumeInfo(info.Volume).Root, info.ID)
+	return proto.SnapshotInode(s.volumes.info(info.Volume).Root, info.ID)
 }
 
 // snapshotVolume returns the volume whose snapshot, or proto.SnapshotDir, an inode is in.
 func (t *tables) snapshotVolume(ino proto.InodeID) (volume uint32, exists bool) {
 	if ino.IsSnapshotDir() {
-		return ino.Generation(), t.isSnapshotDir(ino)
+		return ino.Generation(), t.snapshots.isDir(ino)
 	}
 	if v, ok := t.view(ino); ok {
 		return v.snapshot.Volume, true
@@ -152,13 +153,13 @@ func (t *tables) snapshotVolume(ino proto.InodeID) (volume uint32, exists bool) 
 func (s *State) snapshotAccess(ino proto.InodeID, cred *Cred, mask uint32) proto.Kind {
 	v, ok := s.view(ino)
 	switch {
-	case !ok && !s.isSnapshotDir(ino):
+	case !ok && !s.snapshots.isDir(ino):
 		return proto.Stale
 	case mask&posix.Write != 0:
 		return proto.ReadOnly
 	case s.isClosedTo(ino, cred), ok && !s.may(v.data, cred, mask):
 		return proto.Access
-	case ok && mask&posix.Exec != 0 && s.isPrivilegedProgram(v):
+	case ok && mask&posix.Exec != 0 && v.isPrivilegedProgram():
 		// It may have been withdrawn. Root is refused too, because a mount opens programs as root.
 		return proto.Access
 	}
@@ -180,8 +181,8 @@ func (t *tables) dirView(ino proto.InodeID, cred *Cred) (view, proto.Kind) {
 }
 
 func (s *State) snapshotParent(ino proto.InodeID) (proto.InodeID, proto.Kind) {
-	if s.isSnapshotDir(ino) {
-		return s.volumeInfo(ino.Generation()).Root, proto.OK
+	if s.snapshots.isDir(ino) {
+		return s.volumes.info(ino.Generation()).Root, proto.OK
 	}
 	v, kind := s.dirView(ino, &Cred{})
 	switch {
@@ -190,16 +191,16 @@ func (s *State) snapshotParent(ino proto.InodeID) (proto.InodeID, proto.Kind) {
 	case ino == s.SnapshotRoot(v.snapshot):
 		return proto.SnapshotDirInode(v.snapshot.Volume), proto.OK
 	}
-	parent, _ := s.placeOf(v)
+	parent, _ := v.place()
 	return v.id(parent), proto.OK
 }
 
-// placeOf returns the slot of a directory's parent and the cookie of its entry there.
-func (t *tables) placeOf(dir view) (parent uint32, cookie uint64) {
-	if dir.version != nil {
-		return dir.version.parent, dir.version.cookie
+// place returns the slot of a directory's parent and the cookie of its entry there.
+func (v view) place() (parent uint32, cookie uint64) {
+	if v.version != nil {
+		return v.version.parent, v.version.cookie
 	}
-	return t.directory(dir.slot).parent, t.directory(dir.slot).cookie
+	return v.t.directory(v.slot).parent, v.t.directory(v.slot).cookie
 }
 
 // entryAt returns the entry with a cookie, or nil.
@@ -217,7 +218,7 @@ func (t *tables) entryAt(layers []uint32, cookie uint64) []byte {
 
 func (s *State) snapshotLookup(parent proto.InodeID, name []byte, cred *Cred) (Attr, proto.Kind) {
 	dir, kind := s.dirView(parent, cred)
-	if kind != proto.OK && !s.isSnapshotDir(parent) {
+	if kind != proto.OK && !s.snapshots.isDir(parent) {
 		return Attr{}, kind
 	}
 	if s.isClosedTo(parent, cred) {
@@ -238,7 +239,7 @@ func (s *State) snapshotLookup(parent proto.InodeID, name []byte, cred *Cred) (A
 		}
 	default:
 		base := s.cookieBase(name)
-		s.eachEntry(s.layers(dir), base, base|0xff, func(e []byte, _ uint64) bool {
+		s.eachEntry(dir.layers(), base, base|0xff, func(e []byte, _ uint64) bool {
 			if entryInode(e) != 0 && bytes.Equal(entryName(e), name) {
 				found = dir.id(entryInode(e))
 			}
@@ -255,7 +256,7 @@ func (s *State) snapshotLookup(parent proto.InodeID, name []byte, cred *Cred) (A
 const firstSnapshotCookie = 1 << 8
 
 func (s *State) snapshotReadDir(ino proto.InodeID, after uint64, fn func(DirEntry) bool) proto.Kind {
-	if s.isSnapshotDir(ino) {
+	if s.snapshots.isDir(ino) {
 		for _, info := range s.SnapshotsOf(ino.Generation()) {
 			e := DirEntry{Name: []byte(info.Name), Inode: s.SnapshotRoot(info), Type: typeDir, Cookie: firstSnapshotCookie + uint64(info.ID)}
 			if info.Phase == SnapshotReady && e.Cookie > after && !fn(e) {
@@ -266,7 +267,7 @@ func (s *State) snapshotReadDir(ino proto.InodeID, after uint64, fn func(DirEntr
 	}
 	dir, kind := s.dirView(ino, &Cred{})
 	if kind == proto.OK && after < math.MaxInt64 {
-		s.eachEntry(s.layers(dir), after+1, math.MaxInt64, func(e []byte, cookie uint64) bool {
+		s.eachEntry(dir.layers(), after+1, math.MaxInt64, func(e []byte, cookie uint64) bool {
 			return entryInode(e) == 0 ||
 				fn(DirEntry{Name: entryName(e), Inode: dir.id(entryInode(e)), Type: uint32(e[5]) << 12, Cookie: cookie})
 		})
@@ -276,15 +277,15 @@ func (s *State) snapshotReadDir(ino proto.InodeID, after uint64, fn func(DirEntr
 
 // layers returns the tries that make up a directory in a snapshot: the changed entries of its
 // versions from there on, and then the live entries. The first that has a cookie decides it.
-func (t *tables) layers(dir view) (roots []uint32) {
-	t.eachVersion(dir.slot, dir.snapshot.ID, func(_ uint32, v *version) bool {
-		if v.changed != 0 {
-			roots = append(roots, v.changed)
+func (v view) layers() (roots []uint32) {
+	v.t.snapshots.eachVersion(v.slot, v.snapshot.ID, func(_ uint32, later *version) bool {
+		if later.changed != 0 {
+			roots = append(roots, later.changed)
 		}
 		return true
 	})
-	if t.inodes.get(dir.slot).isDir() && t.directory(dir.slot).root != 0 {
-		roots = append(roots, t.directory(dir.slot).root)
+	if v.t.inodes.get(v.slot).isDir() && v.t.directory(v.slot).root != 0 {
+		roots = append(roots, v.t.directory(v.slot).root)
 	}
 	return roots
 }

@@ -57,24 +57,24 @@ func (c *Fallocate) apply(s *State) Result {
 	case c.Op() == OpFallocateCounted && s.level < proto.FeatureLevel6:
 		return Result{Kind: proto.Invalid}
 	}
-	s.preserve(slot)
-	r, blocks := Result{Inode: c.Inode}, s.beginBlockChange(slot, true, c.Blocks())
+	e := s.open(slot)
+	r, blocks := Result{Inode: c.Inode}, e.beginBlockChange(true, c.Blocks())
 	s.setGrowing(slot, false)
-	first, end := s.holeChunks(slot, c)
-	r.Freed = s.freeUnreserved(slot, c, s.punchChunks(slot, first, end))
+	first, end := c.holeChunks(&s.tables, slot)
+	r.Freed = e.freeUnreserved(c, e.punchChunks(first, end))
 	if c.Size > s.size(s.inodes.get(slot)) {
-		s.setSize(slot, c.Size)
+		e.setSize(c.Size)
 	}
 	blocks.fallocated(c, first, end)
-	s.dropXattr(slot, capabilityName)
-	s.written(slot, &c.Cred)
-	s.modified(slot, c.Now)
+	e.dropXattr(capabilityName)
+	e.written(&c.Cred)
+	e.modified(c.Now)
 	r.Attr = s.attr(slot)
 	return r
 }
 
 // holeChunks says which indexes the hole covers wholly: first <= index < end.
-func (t *tables) holeChunks(slot uint32, c *Fallocate) (first, end uint64) {
+func (c *Fallocate) holeChunks(t *tables, slot uint32) (first, end uint64) {
 	size, chunk := t.size(t.inodes.get(slot)), t.config.ChunkSize
 	first, end = chunksOf(c.Offset, chunk), (c.Offset+c.Length)/chunk
 	if c.Tail && size > 0 && c.Length > 0 && c.Offset+c.Length >= size && !t.keepsReservation(slot, (size-1)/chunk, c) {
@@ -88,18 +88,18 @@ func chunksOf(bytes, chunk uint64) uint64 { return (bytes + chunk - 1) / chunk }
 
 // punchChunks frees the committed chunks at first <= index < end. Those that are
 // assigned hold nothing for readers, and somebody may be writing to them.
-func (t *tables) punchChunks(inode uint32, first, end uint64) (freed []Chunk) {
+func (e editor) punchChunks(first, end uint64) (freed []Chunk) {
 	for index := first; index < end; index++ {
-		chunk := t.chunkFrom(t.inodes.get(inode).content, index)
+		chunk := e.t.chunkFrom(e.t.inodes.get(e.slot).content, index)
 		if chunk == 0 {
 			break
 		}
-		if index = t.chunks.get(chunk).index(); index >= end {
+		if index = e.t.chunks.get(chunk).index(); index >= end {
 			break
 		}
-		if t.chunks.get(chunk).committed() {
-			t.detach(inode, index)
-			freed = t.freeChunk(chunk, freed)
+		if e.t.chunks.get(chunk).committed() {
+			e.detach(index)
+			freed = e.t.freeChunk(chunk, freed)
 		}
 	}
 	return freed

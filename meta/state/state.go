@@ -17,7 +17,11 @@ type State struct {
 }
 
 // New gives a state that is empty until Init is applied.
-func New() *State { return &State{tables: newTables()} }
+func New() *State {
+	s := &State{tables: newTables()}
+	s.connect()
+	return s
+}
 
 // Apply carries a command out. index is its log index; one that was applied already
 // changes nothing and answers Repeated (G8). Index 0 is a command that is in no log.
@@ -46,7 +50,7 @@ func (s *State) Apply(index uint64, c Command) Result {
 		r.Chunks[i].Policy = proto.Policy{} // the slot does not keep it
 	}
 	s.scratch = encodeResult(s.scratch[:0], &r)
-	s.setSlot(s.session(origin.Session), origin.Slot, origin.Sequence, s.scratch)
+	s.sessions.setSlot(s.sessions.find(origin.Session), origin.Slot, origin.Sequence, s.scratch)
 	return r
 }
 
@@ -94,8 +98,9 @@ func (c *Init) apply(s *State) Result {
 	}
 	s.config = config
 	root := s.newInode(typeDir|0o755, ownerKey{}, c.Now)
-	s.inodes.mut(root).content = s.newDirectory(root)
-	return Result{Inode: s.inodeID(root), Attr: s.attr(root)}
+	root.makeDirectory()
+	root.addName(root.slot)
+	return Result{Inode: s.inodeID(root.slot), Attr: s.attr(root.slot)}
 }
 
 func (c *Config) valid() bool {
@@ -116,14 +121,14 @@ func (s *State) Stats() Stats {
 		Files: s.counts.files, Directories: s.counts.dirs, Others: s.counts.others, Orphans: s.counts.orphans,
 		Bytes: s.counts.bytes, Chunks: uint64(s.chunks.live) - s.counts.references - s.counts.shards, Assigned: s.counts.assigned,
 		References: s.counts.references, Coded: s.counts.coded, Shards: s.counts.committedShards,
-		Versions: uint64(s.snapshots.versions.live), FrozenCopies: s.snapshots.copies,
+		Versions: uint64(s.snapshots.versionCount()), FrozenCopies: s.snapshots.copyCount(),
 		Sessions: uint64(s.sessions.live), Nodes: uint64(s.nodes.live),
 		Memory: Memory{
-			Inodes:      s.inodes.memory() + s.colds.memory() + s.owners.memory() + s.snapshots.versions.memory(),
+			Inodes:      s.inodes.memory() + s.colds.memory() + s.owners.memory() + s.snapshots.memory(),
 			Directories: s.dirs.memory(),
 			Chunks:      s.chunks.memory(),
 			FileMaps:    s.maps.memory(),
-			Sessions:    s.sessions.memory() + s.slots.memory(),
+			Sessions:    s.sessions.memory(),
 			Nodes:       s.nodes.memory(),
 			Arena:       s.arena.memory(),
 		},

@@ -13,7 +13,6 @@ type tables struct {
 	config      Config
 	level       proto.FeatureLevel
 	applied     uint64 // highest log index applied
-	lastSession proto.SessionID
 	counts      counts
 	rebalancing bool
 	epochs      []proto.Epoch // the last ones, ascending; see epochs.go
@@ -22,17 +21,19 @@ type tables struct {
 	fence       SetFence
 	schedules   []SetSchedule   // replaced by a change
 	volumeLocks []SetVolumeLock // likewise
-	mirrors     []Mirror        // likewise
-	targets     []Mirror        // those of them that are read-only
 	comparison  SetComparison
-	divergences []SetDivergence // replaced by a change
+	divergences divergenceList // replaced by a change
 	records     *Records
-	usage       usageTable
-	quotas      quotaTable
-	snapshots   snapshotTable
-	tags        cloneTags
 
-	closedVolumes []uint32 // in order; replaced by a change
+	// Each of these parts owns its state; see connect.
+	volumes   volumeTree
+	usage     usageTable
+	quotas    quotaTable
+	snapshots snapshotTable
+	mirrors   mirrorTable
+	trash     trashTable
+	sessions  sessionTable
+	tags      cloneTags
 
 	// A change replaces the first three, so a frozen copy can share them. It does not read claims.
 	sites      map[proto.NodeID]proto.Site
@@ -40,7 +41,6 @@ type tables struct {
 	policyJobs []PolicyJob
 	claims     map[uint32][]claim // by slot of a shared chunk; see policyclaims.go
 
-	trash   trashTables
 	flagged flagSets
 
 	tombstones      []*Tombstone // oldest first; elements are appended, never overwritten
@@ -49,25 +49,21 @@ type tables struct {
 	footprints      map[proto.SessionID]footprint.Footprint // except empty ones
 	footprintRanges int                                     // in all of them
 
-	inodes   slab[inode, *inode]
-	owners   owners
-	colds    slab[cold, *cold]
-	dirs     slab[directory, *directory]
-	chunks   slab[chunk, *chunk]
-	maps     slab[fileMap, *fileMap]
-	sessions slab[session, *session]
-	slots    slab[slotRecord, *slotRecord]
-	nodes    slab[node, *node]
-	volumes  slab[volumeRecord, *volumeRecord] // by id
-	arena    arena
+	inodes slab[inode, *inode]
+	owners owners
+	colds  slab[cold, *cold]
+	dirs   slab[directory, *directory]
+	chunks slab[chunk, *chunk]
+	maps   slab[fileMap, *fileMap]
+	nodes  slab[node, *node]
+	arena  arena
 
-	sessionRoot uint32 // trie of sessions by id
-	orphans     uint32 // trie of orphans by slot
-	growing     uint32 // likewise, of growing files
-	recovered   uint32 // likewise, of files whose last change was a RecoverLength
-	reserving   uint32 // likewise, of the files in reservations.go
-	blockMaps   uint32 // trie of block maps by inode slot; see blockmap.go
-	groups      uint32 // trie of the groups of shards, by the slot of their chunk
+	orphans   uint32 // trie of orphans by slot
+	growing   uint32 // likewise, of growing files
+	recovered uint32 // likewise, of files whose last change was a RecoverLength
+	reserving uint32 // likewise, of the files in reservations.go
+	blockMaps uint32 // trie of block maps by inode slot; see blockmap.go
+	groups    uint32 // trie of the groups of shards, by the slot of their chunk
 
 	hash   func(seed uint64, name []byte) uint64 // hashName; weaker in tests
 	limits limits
@@ -98,11 +94,10 @@ func newTables() tables {
 		dirs:     newSlab[directory](12),
 		chunks:   newSlab[chunk](11), // 24 B: 48 KiB
 		maps:     newSlab[fileMap](13),
-		sessions: newSlab[session](8),
-		slots:    newSlab[slotRecord](12),
+		sessions: sessionTable{slab: newSlab[session](8), slots: newSlab[slotRecord](12)},
 		nodes:    newSlab[node](8),
-		volumes:  newSlab[volumeRecord](10),
-		usage:    usageTable{volumes: map[uint32]*volumeUsage{}},
+		volumes:  volumeTree{newSlab[volumeRecord](10)},
+		usage:    newUsageTable(),
 		quotas:   newQuotaTable(),
 		arena:    newArena(),
 		hash:     hashName,
@@ -111,9 +106,20 @@ func newTables() tables {
 			tombstones: MaxTombstones, tombstoneInodes: maxTombstoneInodes,
 			footprintRanges: maxFootprintRanges, snapshotBatch: snapshotBatch,
 		},
-		snapshots:  snapshotTable{preserving: map[uint32][]proto.SnapshotID{}, versions: newSlab[version](11)},
+		snapshots:  newSnapshotTable(),
 		footprints: map[proto.SessionID]footprint.Footprint{},
 	}
+}
+
+// connect gives each part what it needs of the others. It must run once the tables have their final
+// address, also on a frozen copy.
+func (t *tables) connect() {
+	t.usage.volumes, t.usage.inodes = &t.volumes, t
+	t.quotas.volumes = &t.volumes
+	t.snapshots.arena, t.snapshots.volumes = &t.arena, &t.volumes
+	t.mirrors.volumes, t.mirrors.snapshots = &t.volumes, &t.snapshots
+	t.trash.arena, t.trash.volumes, t.trash.host = &t.arena, &t.volumes, t
+	t.sessions.arena, t.tags.arena = &t.arena, &t.arena
 }
 
 // freeze copies the tables, sharing every page.
@@ -121,9 +127,9 @@ func (t *tables) freeze() tables {
 	f := *t
 	f.inodes, f.owners, f.colds, f.dirs = t.inodes.freeze(), t.owners.freeze(), t.colds.freeze(), t.dirs.freeze()
 	f.chunks, f.maps = t.chunks.freeze(), t.maps.freeze()
-	f.sessions, f.slots, f.nodes = t.sessions.freeze(), t.slots.freeze(), t.nodes.freeze()
-	f.volumes, f.usage, f.quotas = t.volumes.freeze(), usageTable{}, t.quotas.freeze()
-	f.snapshots.versions, f.snapshots.preserving = t.snapshots.versions.freeze(), nil
+	f.sessions, f.nodes = t.sessions.freeze(), t.nodes.freeze()
+	f.volumes, f.usage, f.quotas = volumeTree{t.volumes.freeze()}, usageTable{}, t.quotas.freeze()
+	f.snapshots = t.snapshots.freeze()
 	f.arena = t.arena.freeze()
 	f.footprints = maps.Clone(t.footprints)
 	f.trash = t.trash.freeze()
@@ -139,10 +145,9 @@ func (t *tables) thaw() {
 	t.chunks.thaw()
 	t.maps.thaw()
 	t.sessions.thaw()
-	t.slots.thaw()
 	t.nodes.thaw()
 	t.volumes.thaw()
-	t.snapshots.versions.thaw()
+	t.snapshots.thaw()
 	t.arena.thaw()
 }
 
@@ -165,21 +170,28 @@ const MaxInodes = maxSlots - spareSlots
 //
 // Commands that must not fail may copy all that a snapshot covers, so with snapshots it counts twice.
 func (t *tables) room(spare int) bool {
-	if len(t.snapshots.preserving) > 0 {
+	if t.snapshots.preserves() {
 		return t.roomFor(2, spare)
 	}
 	if t.level >= proto.FeatureLevel4 {
 		return t.roomFor(1, spare)
 	}
-	most := max(t.inodes.length, t.chunks.length, t.colds.length, t.dirs.length, t.maps.length, t.slots.length)
+	most := max(t.inodes.length, t.chunks.length, t.colds.length, t.dirs.length, t.maps.length, t.sessions.slots.length)
 	return most < t.limits.slots && len(t.arena.pages) < t.limits.pages+spare
 }
 
 // roomFor is room from feature level 4 on, for a multiple of what there is.
 func (t *tables) roomFor(times uint32, spare int) bool {
-	most := max(t.inodes.length, t.chunks.length, t.slots.live, t.snapshots.versions.live)
+	most := max(t.inodes.length, t.chunks.length, t.sessions.slots.live, t.snapshots.versionCount())
 	return most < t.limits.slots/times && int(t.arena.units/pageUnits)*int(times) < t.limits.pages*3/4+spare
 }
+
+// hasSparePages reports whether a quarter of the spare pages is not used up yet.
+func (t *tables) hasSparePages() bool {
+	return int(t.arena.units/pageUnits) < t.limits.pages*3/4+sparePages/4
+}
+
+func (t *tables) atLevel(level proto.FeatureLevel) bool { return t.level >= level }
 
 // counts are kept by Apply, so that Stats need not count.
 type counts struct {

@@ -50,7 +50,7 @@ func (c *SetSilence) fields(f codec) codec     { return listOf(f, &c.Sessions, 8
 
 func (c *SetSilence) apply(s *State) Result {
 	for _, silence := range c.Sessions {
-		if i := s.session(silence.Session); i != 0 {
+		if i := s.sessions.find(silence.Session); i != 0 {
 			s.sessions.mut(i).silence = silence.Millis
 		}
 	}
@@ -66,7 +66,7 @@ func (w *checkpointWriter) timeouts(t *tables) {
 
 func (w *checkpointWriter) silences(t *tables) {
 	w.begin(sectionSilences)
-	t.sessionTrie().walk(t.sessionRoot, 0, func(i uint32) bool {
+	t.sessions.trie().walk(t.sessions.root, 0, func(i uint32) bool {
 		if s := t.sessions.get(i); s.silence != 0 {
 			w.put = writing(w.put).silence(&Silence{proto.SessionID(s.id), s.silence}).data
 			w.next()

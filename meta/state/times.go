@@ -66,27 +66,27 @@ func (t *tables) times(slot uint32) times {
 }
 
 // setTimes sets all times and counts a change.
-func (t *tables) setTimes(slot uint32, w times) {
-	t.putTimes(slot, w)
-	t.countChange(slot)
+func (e editor) setTimes(w times) {
+	e.putTimes(w)
+	e.countChange()
 }
 
 // putTimes sets all times.
-func (t *tables) putTimes(slot uint32, w times) {
-	n, far := t.inodes.mut(slot), w.far()
+func (e editor) putTimes(w times) {
+	n, far := e.t.inodes.mut(e.slot), w.far()
 	if n.cold != 0 {
-		t.freeFar(t.colds.get(n.cold).atime)
+		e.t.freeFar(e.t.colds.get(n.cold).atime)
 	} else if far || w.atime != w.btime || w.ctime != w.mtime {
-		t.needCold(slot)
+		e.needCold()
 	}
 	switch {
 	case far:
 		n.btime = 0
 		n.mtime = 0
-		c := t.colds.mut(n.cold)
-		c.atime, c.ctime = t.newFar(w), 0
+		c := e.t.colds.mut(n.cold)
+		c.atime, c.ctime = e.t.newFar(w), 0
 	case n.cold != 0:
-		c := t.colds.mut(n.cold)
+		c := e.t.colds.mut(n.cold)
 		c.atime, c.ctime = stampOf(w.atime), stampOf(w.ctime)
 		fallthrough
 	default:
@@ -96,11 +96,11 @@ func (t *tables) putTimes(slot uint32, w times) {
 }
 
 // needCold makes sure that an inode has a cold record and gives its slot.
-func (t *tables) needCold(slot uint32) uint32 {
-	n := t.inodes.mut(slot)
+func (e editor) needCold() uint32 {
+	n := e.t.inodes.mut(e.slot)
 	if n.cold == 0 {
-		n.cold = t.colds.alloc()
-		*t.colds.mut(n.cold) = cold{atime: n.btime, ctime: n.mtime}
+		n.cold = e.t.colds.alloc()
+		*e.t.colds.mut(n.cold) = cold{atime: n.btime, ctime: n.mtime}
 	}
 	return n.cold
 }
@@ -143,16 +143,16 @@ func (t *tables) freeFar(s stamp) {
 }
 
 // changed marks ctime; modified marks mtime and ctime.
-func (t *tables) changed(slot uint32, now Time) {
-	w := t.times(slot)
+func (e editor) changed(now Time) {
+	w := e.t.times(e.slot)
 	w.ctime = now
-	t.setTimes(slot, w)
+	e.setTimes(w)
 }
 
-func (t *tables) modified(slot uint32, now Time) {
-	w := t.times(slot)
+func (e editor) modified(now Time) {
+	w := e.t.times(e.slot)
 	w.mtime, w.ctime = now, now
-	t.setTimes(slot, w)
+	e.setTimes(w)
 }
 
 // committed are the times behind a commit of what was last written at mtime. The change time

@@ -194,7 +194,7 @@ func (c *AnnounceWrite) effects() Effects         { return Effects{AnnouncesWrit
 func (c *AnnounceWrite) apply(s *State) Result {
 	slot, kind := s.regularFile(c.Inode)
 	if kind == proto.OK {
-		s.countChange(slot)
+		s.openUnseen(slot).countChange()
 	}
 	return Result{Kind: kind}
 }
@@ -233,7 +233,7 @@ func (l *loader) loadTombstone() {
 		Incomplete: l.flag(),
 	}
 	l.expired.left = l.u32()
-	ended := t.Session != 0 && t.Session <= l.lastSession && !l.HasSession(t.Session)
+	ended := t.Session != 0 && t.Session <= l.sessions.last && !l.HasSession(t.Session)
 	l.check(l.level >= proto.FeatureLevel8 && ended && !l.expired.seen[t.Session], "a tombstone out of range")
 	l.check(len(l.tombstones) < l.limits.tombstones, "too many tombstones")
 	if l.expired.seen == nil {

@@ -67,7 +67,26 @@ type trashQueue struct {
 	kept    Usage
 }
 
-type trashTables struct {
+// trashHost is what the trash needs to know of the other tables. It changes none of them.
+type trashHost interface {
+	inode(proto.InodeID) (slot uint32, ok bool)
+	inodeID(slot uint32) proto.InodeID
+	nlink(slot uint32) uint32
+	volume(slot uint32) uint32
+	times(slot uint32) times
+	chargedBytes(slot uint32) uint64
+
+	atLevel(proto.FeatureLevel) bool
+	room(spare int) bool
+	hasSparePages() bool
+}
+
+// trashTable owns the entries, the kept inodes and the gaps.
+type trashTable struct {
+	arena   *arena
+	volumes *volumeTree
+	host    trashHost
+
 	last     uint64                  // the highest sequence issued
 	settings map[uint32]TrashSetting // by volume; replaced on change, so a frozen copy shares it
 	queues   map[uint32]trashQueue   // by volume, except empty ones
@@ -78,19 +97,20 @@ type trashTables struct {
 	children map[proto.InodeID]uint32 // counts the entries by directory; not in a frozen copy
 }
 
-func (tt trashTables) freeze() trashTables {
-	tt.queues, tt.children = maps.Clone(tt.queues), nil
-	return tt
+func (t *trashTable) freeze() trashTable {
+	frozen := *t
+	frozen.queues, frozen.children = maps.Clone(t.queues), nil
+	return frozen
 }
 
-func (tt *trashTables) putQueue(volume uint32, q trashQueue) {
+func (t *trashTable) putQueue(volume uint32, q trashQueue) {
 	switch {
 	case q == trashQueue{}:
-		delete(tt.queues, volume)
-	case tt.queues == nil:
-		tt.queues = map[uint32]trashQueue{volume: q}
+		delete(t.queues, volume)
+	case t.queues == nil:
+		t.queues = map[uint32]trashQueue{volume: q}
 	default:
-		tt.queues[volume] = q
+		t.queues[volume] = q
 	}
 }
 
@@ -104,7 +124,7 @@ type trashRecord struct {
 	name              []byte
 }
 
-func (t *tables) trashRecord(entry ref) trashRecord {
+func (t *trashTable) record(entry ref) trashRecord {
 	b, le := t.arena.block(entry), binary.LittleEndian
 	return trashRecord{
 		sequence: le.Uint64(b), parent: proto.InodeID(le.Uint64(b[8:])),
@@ -132,8 +152,8 @@ func (r *trashRecord) appendTo(dst []byte) []byte {
 func trashKey(slot uint32, sequence uint64) uint64 { return uint64(slot)<<32 | sequence&(1<<32-1) }
 
 type (
-	trashSequences tables
-	trashInodes    tables
+	trashSequences trashTable
+	trashInodes    trashTable
 )
 
 func (k *trashSequences) key(entry uint32) uint64 {
@@ -145,56 +165,63 @@ func (k *trashInodes) key(entry uint32) uint64 {
 	return trashKey(binary.LittleEndian.Uint32(b[32:]), binary.LittleEndian.Uint64(b))
 }
 
-func (t *tables) trashQueueTrie() trie { return trie{&t.arena, (*trashSequences)(t)} }
-func (t *tables) trashInodeTrie() trie { return trie{&t.arena, (*trashInodes)(t)} }
+func (t *trashTable) queueTrie() trie { return trie{t.arena, (*trashSequences)(t)} }
+func (t *trashTable) inodeTrie() trie { return trie{t.arena, (*trashInodes)(t)} }
 
-// anyTrashEntry returns an entry of an inode, or 0. A directory has at most one.
-func (t *tables) anyTrashEntry(slot uint32) ref {
-	entry, key := t.trashInodeTrie().ceil(t.trash.byInode, trashKey(slot, 0))
+// entryOf returns an entry of an inode, or 0. A directory has at most one.
+func (t *trashTable) entryOf(slot uint32) ref {
+	entry, key := t.inodeTrie().ceil(t.byInode, trashKey(slot, 0))
 	if key>>32 != uint64(slot) {
 		return 0
 	}
 	return entry
 }
 
-func (t *tables) hasTrashKey(slot uint32, sequence uint64) bool {
-	entry, key := t.trashInodeTrie().ceil(t.trash.byInode, trashKey(slot, sequence))
+func (t *trashTable) hasKey(slot uint32, sequence uint64) bool {
+	entry, key := t.inodeTrie().ceil(t.byInode, trashKey(slot, sequence))
 	return entry != 0 && key == trashKey(slot, sequence)
 }
 
-// findTrashEntry returns 0 if the entry is gone.
-func (t *tables) findTrashEntry(id TrashID) ref {
+// find returns 0 if the entry is gone.
+func (t *trashTable) find(id TrashID) ref {
 	slot, ok := t.inodeOrKept(id.Inode)
 	if !ok {
 		return 0
 	}
-	entry, _ := t.trashInodeTrie().ceil(t.trash.byInode, trashKey(slot, id.Sequence))
+	entry, _ := t.inodeTrie().ceil(t.byInode, trashKey(slot, id.Sequence))
 	if entry == 0 {
 		return 0
 	}
-	if r := t.trashRecord(entry); r.slot != slot || r.sequence != id.Sequence {
+	if r := t.record(entry); r.slot != slot || r.sequence != id.Sequence {
 		return 0
 	}
 	return entry
 }
 
-func (t *tables) isKept(slot uint32) bool {
-	return t.trash.kept != 0 && t.nlink(slot) == 0 && t.inSet(t.trash.kept, slot)
+func (t *trashTable) keptTrie() trie { return trie{t.arena, inodeSlots{}} }
+
+func (t *trashTable) inKept(slot uint32) bool {
+	leaf, _ := t.keptTrie().ceil(t.kept, uint64(slot))
+	return leaf == slot
+}
+
+func (t *trashTable) isKept(slot uint32) bool {
+	return t.kept != 0 && t.host.nlink(slot) == 0 && t.inKept(slot)
 }
 
 // inodeOrKept is inode for the trash, which also finds kept inodes.
-func (t *tables) inodeOrKept(id proto.InodeID) (uint32, bool) {
-	slot, ok := t.inode(id)
-	if ok || id.Slot() == 0 || !t.inSet(t.trash.kept, id.Slot()) {
+func (t *trashTable) inodeOrKept(id proto.InodeID) (uint32, bool) {
+	slot, ok := t.host.inode(id)
+	if ok || id.Slot() == 0 || !t.inKept(id.Slot()) {
 		return slot, ok
 	}
-	return id.Slot(), t.inodeID(id.Slot()) == id
+	return id.Slot(), t.host.inodeID(id.Slot()) == id
 }
 
-// trashSetting returns the setting that applies to a volume, and the volume that has it.
-func (t *tables) trashSetting(volume uint32) (setting TrashSetting, of uint32) {
-	for id := range t.volumeAndOuter(volume) {
-		if setting, ok := t.trash.settings[id]; ok {
+// setting returns the setting that applies to a volume, and the volume that has it.
+func (t *trashTable) setting(volume uint32) (setting TrashSetting, of uint32) {
+	for id := range t.volumes.outward(volume) {
+		if setting, ok := t.settings[id]; ok {
 			return setting, id
 		}
 	}
@@ -203,136 +230,112 @@ func (t *tables) trashSetting(volume uint32) (setting TrashSetting, of uint32) {
 
 // keepName records a name that is about to be removed. Removing must work when the tables are full,
 // so the name is then lost.
-func (t *tables) keepName(l *location, by *Cred, now Time, marks uint8) {
-	if len(t.trash.settings) == 0 || now.far() {
+func (t *trashTable) keepName(l *location, by *Cred, now Time, marks uint8) {
+	if len(t.settings) == 0 || now.far() {
 		return
 	}
 	r := trashRecord{
-		parent: t.inodeID(l.dir), at: stampOf(now), parentMtime: stampOf(now),
-		slot: l.inode, uid: by.UID, volume: t.volume(l.inode), marks: marks, name: l.name,
+		parent: t.host.inodeID(l.dir), at: stampOf(now), parentMtime: stampOf(now),
+		slot: l.inode, uid: by.UID, volume: t.host.volume(l.inode), marks: marks, name: l.name,
 	}
-	if setting, _ := t.trashSetting(r.volume); setting.Keep == 0 && !t.anchorsTrash(l.inode) || !t.room(0) {
+	if setting, _ := t.setting(r.volume); setting.Keep == 0 && !t.anchors(l.inode) || !t.host.room(0) {
 		t.noteLoss(&r)
 		return
 	}
-	if r.volume != t.volume(l.dir) {
+	if r.volume != t.host.volume(l.dir) {
 		r.marks |= markVolumeRoot
 	}
-	if mtime := t.times(l.dir).mtime; !mtime.far() {
+	if mtime := t.host.times(l.dir).mtime; !mtime.far() {
 		r.parentMtime = stampOf(mtime)
 	}
-	for t.trash.last++; t.hasTrashKey(l.inode, t.trash.last); {
-		t.trash.last++
+	for t.last++; t.hasKey(l.inode, t.last); {
+		t.last++
 	}
-	r.sequence = t.trash.last
-	t.addTrashEntry(&r)
+	r.sequence = t.last
+	t.add(&r)
 }
 
-// anchorsTrash reports whether an inode must have an entry because other entries were in it.
-func (t *tables) anchorsTrash(slot uint32) bool {
-	return t.level >= proto.FeatureLevel12 && t.trash.children[t.inodeID(slot)] > 0
+// anchors reports whether an inode must have an entry because other entries were in it.
+func (t *trashTable) anchors(slot uint32) bool {
+	return t.host.atLevel(proto.FeatureLevel12) && t.children[t.host.inodeID(slot)] > 0
 }
 
 // isStranded reports whether an entry's directory is neither in the tree nor in the trash.
-func (t *tables) isStranded(r *trashRecord) bool {
+func (t *trashTable) isStranded(r *trashRecord) bool {
 	dir, ok := t.inodeOrKept(r.parent)
-	return !ok || t.nlink(dir) == 0 && t.anyTrashEntry(dir) == 0
+	return !ok || t.host.nlink(dir) == 0 && t.entryOf(dir) == 0
 }
 
-// liveVolume returns a volume, or if that has been removed the innermost live one around it.
-func (t *tables) liveVolume(id uint32) uint32 {
-	for !t.isLiveVolume(id) {
-		id = t.volumeInfo(id).Parent
-	}
-	return id
-}
-
-func (t *tables) addTrashEntry(r *trashRecord) {
+func (t *trashTable) add(r *trashRecord) {
 	entry := t.arena.alloc(trashHead + len(r.name))
 	r.appendTo(t.arena.mut(entry)[:0])
-	t.trash.byInode = t.trashInodeTrie().insert(t.trash.byInode, trashKey(r.slot, r.sequence), entry)
-	q := t.trash.queues[r.volume]
-	q.root = t.trashQueueTrie().insert(q.root, r.sequence, entry)
+	t.byInode = t.inodeTrie().insert(t.byInode, trashKey(r.slot, r.sequence), entry)
+	q := t.queues[r.volume]
+	q.root = t.queueTrie().insert(q.root, r.sequence, entry)
 	q.entries++
-	t.trash.putQueue(r.volume, q)
-	if t.trash.children == nil {
-		t.trash.children = map[proto.InodeID]uint32{}
+	t.putQueue(r.volume, q)
+	if t.children == nil {
+		t.children = map[proto.InodeID]uint32{}
 	}
-	t.trash.children[r.parent]++
+	t.children[r.parent]++
 }
 
-// loseTrashEntry removes an entry that has not been restored.
-func (t *tables) loseTrashEntry(entry ref) {
-	r := t.trashRecord(entry)
+// lose removes an entry that has not been restored.
+func (t *trashTable) lose(entry ref) {
+	r := t.record(entry)
 	t.noteLoss(&r)
-	t.removeTrashEntry(entry)
+	t.remove(entry)
 }
 
-func (t *tables) removeTrashEntry(entry ref) {
-	r := t.trashRecord(entry)
-	t.trash.byInode, _ = t.trashInodeTrie().remove(t.trash.byInode, trashKey(r.slot, r.sequence))
-	q := t.trash.queues[r.volume]
-	q.root, _ = t.trashQueueTrie().remove(q.root, r.sequence)
+func (t *trashTable) remove(entry ref) {
+	r := t.record(entry)
+	t.byInode, _ = t.inodeTrie().remove(t.byInode, trashKey(r.slot, r.sequence))
+	q := t.queues[r.volume]
+	q.root, _ = t.queueTrie().remove(q.root, r.sequence)
 	q.entries--
-	t.trash.putQueue(r.volume, q)
-	if t.trash.children[r.parent]--; t.trash.children[r.parent] == 0 {
-		delete(t.trash.children, r.parent)
+	t.putQueue(r.volume, q)
+	if t.children[r.parent]--; t.children[r.parent] == 0 {
+		delete(t.children, r.parent)
 	}
 	t.arena.release(entry)
 }
 
 // keptUsage returns what an inode occupies, as a quota counts it.
-func (t *tables) keptUsage(slot uint32) Usage {
-	return Usage{Inodes: 1, Bytes: t.chargedBytes(slot)}
+func (t *trashTable) keptUsage(slot uint32) Usage {
+	return Usage{Inodes: 1, Bytes: t.host.chargedBytes(slot)}
 }
 
-// setKept moves an inode without a name between the orphans and the kept inodes. Stats count both
-// as orphans.
-func (t *tables) setKept(slot uint32, kept bool) {
-	t.meter(slot)
-	t.putInSet(&t.trash.kept, slot, kept)
-	t.putInSet(&t.orphans, slot, !kept)
-	volume, u := t.volume(slot), t.keptUsage(slot)
-	if !kept {
+// setKept adds an inode to the kept ones, or removes it.
+func (t *trashTable) setKept(slot uint32, kept bool) {
+	volume, u := t.host.volume(slot), t.keptUsage(slot)
+	if kept {
+		t.kept = t.keptTrie().insert(t.kept, uint64(slot), slot)
+	} else {
+		t.kept, _ = t.keptTrie().remove(t.kept, uint64(slot))
 		u = Usage{-u.Inodes, -u.Bytes}
 	}
-	q := t.trash.queues[volume]
+	q := t.queues[volume]
 	q.kept = q.kept.plus(u)
-	t.trash.putQueue(volume, q)
+	t.putQueue(volume, q)
 }
 
-// exceedsTrash reports whether a file alone is over a Max. It would push out all older ones, and then
+// exceeds reports whether a file alone is over a Max. It would push out all older ones, and then
 // have to go too.
-func (t *tables) exceedsTrash(slot uint32) bool {
-	for id := range t.volumeAndOuter(t.volume(slot)) {
-		if limit := t.trash.settings[id].Max; limit > 0 && t.chargedBytes(slot) > limit {
+func (t *trashTable) exceeds(slot uint32) bool {
+	for id := range t.volumes.outward(t.host.volume(slot)) {
+		if limit := t.settings[id].Max; limit > 0 && t.host.chargedBytes(slot) > limit {
 			return true
 		}
 	}
 	return false
 }
 
-// reapOrphan frees an orphan, or keeps its committed data for the trash.
-func (s *State) reapOrphan(slot uint32, freed []Chunk) []Chunk {
-	for entry := s.anyTrashEntry(slot); entry != 0 && s.exceedsTrash(slot); entry = s.anyTrashEntry(slot) {
-		s.loseTrashEntry(entry)
+// admit reports whether the trash will keep an orphan. It drops the entries of one that is too large.
+func (t *trashTable) admit(slot uint32) bool {
+	for entry := t.entryOf(slot); entry != 0 && t.exceeds(slot); entry = t.entryOf(slot) {
+		t.lose(entry)
 	}
-	if s.anyTrashEntry(slot) == 0 {
-		return s.freeInode(slot, freed)
-	}
-	if n := s.inodes.get(slot); n.kind() == typeFile && s.counts.assigned > 0 {
-		drop := &DropAssigned{Inode: s.inodeID(slot)}
-		for at := s.chunkFrom(n.content, 0); at != 0; at = s.chunkFrom(n.content, s.chunks.get(at).index()+1) {
-			if c := s.chunks.get(at); c.reference() && c.clone() != 0 {
-				drop.Chunks = append(drop.Chunks, s.chunkID(c.clone()))
-			} else if !c.committed() {
-				drop.Chunks = append(drop.Chunks, s.chunkID(at))
-			}
-		}
-		freed = append(freed, drop.apply(s).Freed...)
-	}
-	s.setKept(slot, true)
-	return freed
+	return t.entryOf(slot) != 0
 }
 
 // trashHeads is a heap of the next entries of several queues.
@@ -350,13 +353,13 @@ func (h trashHeads) Swap(i, j int)      { h[i], h[j] = h[j], h[i] }
 func (h *trashHeads) Push(x any)        { *h = append(*h, x.(trashHeadEntry)) }
 func (h *trashHeads) Pop() any          { *h = (*h)[:len(*h)-1]; return nil }
 
-// trashEntries yields the entries of the selected volumes that follow a sequence, oldest first.
-func (t *tables) trashEntries(after uint64, selects func(volume uint32) bool) iter.Seq[ref] {
+// entries yields the entries of the selected volumes that follow a sequence, oldest first.
+func (t *trashTable) entries(after uint64, selects func(volume uint32) bool) iter.Seq[ref] {
 	return func(yield func(ref) bool) {
 		var heads trashHeads
-		tr := t.trashQueueTrie()
-		for volume, q := range t.trash.queues {
-			if entry, sequence := tr.ceil(q.root, min(after, t.trash.last)+1); entry != 0 && selects(volume) {
+		tr := t.queueTrie()
+		for volume, q := range t.queues {
+			if entry, sequence := tr.ceil(q.root, min(after, t.last)+1); entry != 0 && selects(volume) {
 				heads = append(heads, trashHeadEntry{sequence, entry, q.root})
 			}
 		}
@@ -373,14 +376,18 @@ func (t *tables) trashEntries(after uint64, selects func(volume uint32) bool) it
 
 // TrashSetting returns the setting that applies to a volume, and the volume that has it.
 func (s *State) TrashSetting(volume uint32) (setting TrashSetting, of uint32) {
-	return s.trashSetting(volume)
+	return s.trash.setting(volume)
 }
 
 // TrashUsage counts the trash of a volume and of those nested in it: its entries, and the inodes
 // that only the trash keeps.
 func (s *State) TrashUsage(volume uint32) (entries uint64, kept Usage) {
-	for id, q := range s.trash.queues {
-		if s.encloses(volume, id) {
+	return s.trash.usage(volume)
+}
+
+func (t *trashTable) usage(volume uint32) (entries uint64, kept Usage) {
+	for id, q := range t.queues {
+		if t.volumes.encloses(volume, id) {
 			entries, kept = entries+q.entries, kept.plus(q.kept)
 		}
 	}
@@ -389,7 +396,7 @@ func (s *State) TrashUsage(volume uint32) (entries uint64, kept Usage) {
 
 // FileSize returns the size of a file, also if only the trash keeps it, and 0 if it is gone.
 func (s *State) FileSize(ino proto.InodeID) uint64 {
-	slot, ok := s.inodeOrKept(ino)
+	slot, ok := s.trash.inodeOrKept(ino)
 	if !ok {
 		return 0
 	}

@@ -14,33 +14,35 @@ import (
 // queue. Clients date their write-back, and one with a wrong clock must not hold up the others.
 const maxPostdated = 1 << 12
 
-func (t *tables) trashID(r *trashRecord) TrashID { return TrashID{t.inodeID(r.slot), r.sequence} }
+func (t *trashTable) idOf(r *trashRecord) TrashID { return TrashID{t.host.inodeID(r.slot), r.sequence} }
 
 // dropList collects the entries of a DropTrash. It passes over a directory while other entries that
 // were in it remain, because their paths lead through it.
 type dropList struct {
-	*tables
+	trash    *trashTable
 	ids      []TrashID
 	children map[proto.InodeID]uint32 // counts ids by directory
 }
 
-func (t *tables) newDropList() *dropList {
-	return &dropList{tables: t, children: map[proto.InodeID]uint32{}}
+func (t *trashTable) newDropList() *dropList {
+	return &dropList{trash: t, children: map[proto.InodeID]uint32{}}
 }
 
 func (d *dropList) add(r *trashRecord) {
-	if id := d.trashID(r); d.trash.children[id.Inode] == d.children[id.Inode] {
+	if id := d.trash.idOf(r); d.trash.children[id.Inode] == d.children[id.Inode] {
 		d.ids = append(d.ids, id)
 		d.children[r.parent]++
 	}
 }
 
 // DroppableTrash returns those of some entries, oldest first, that exist and that no other needs.
-func (s *State) DroppableTrash(ids []TrashID) []TrashID {
-	list := s.newDropList()
+func (s *State) DroppableTrash(ids []TrashID) []TrashID { return s.trash.droppable(ids) }
+
+func (t *trashTable) droppable(ids []TrashID) []TrashID {
+	list := t.newDropList()
 	for _, id := range ids {
-		if entry := s.findTrashEntry(id); entry != 0 {
-			r := s.trashRecord(entry)
+		if entry := t.find(id); entry != 0 {
+			r := t.record(entry)
 			list.add(&r)
 		}
 	}
@@ -48,29 +50,31 @@ func (s *State) DroppableTrash(ids []TrashID) []TrashID {
 }
 
 // DueTrash returns entries that have expired or exceed a limit.
-func (s *State) DueTrash(now time.Time) []TrashID {
-	switch entries, _ := s.TrashUsage(0); {
+func (s *State) DueTrash(now time.Time) []TrashID { return s.trash.due(now) }
+
+func (t *trashTable) due(now time.Time) []TrashID {
+	switch entries, _ := t.usage(0); {
 	case entries == 0:
 		return nil
 	case entries > MaxTrashEntries:
-		return s.OldestTrash(0, entries-MaxTrashEntries, 0)
-	case !s.room(0):
-		return s.OldestTrash(0, entries, 0)
+		return t.oldest(0, entries-MaxTrashEntries, 0)
+	case !t.host.room(0):
+		return t.oldest(0, entries, 0)
 	}
-	if expired := s.expiredTrash(now); len(expired) > 0 {
+	if expired := t.expired(now); len(expired) > 0 {
 		return expired
 	}
-	return s.excessTrash()
+	return t.excess()
 }
 
-// expiredTrash returns entries that are older than their volume keeps them.
-func (s *State) expiredTrash(now time.Time) []TrashID {
-	expired := s.newDropList()
-	for volume, q := range s.trash.queues {
-		setting, _ := s.trashSetting(volume)
+// expired returns entries that are older than their volume keeps them.
+func (t *trashTable) expired(now time.Time) []TrashID {
+	expired := t.newDropList()
+	for volume, q := range t.queues {
+		setting, _ := t.setting(volume)
 		postdated := 0
-		s.trashQueueTrie().walk(q.root, 0, func(entry uint32) bool {
-			r := s.trashRecord(entry)
+		t.queueTrie().walk(q.root, 0, func(entry uint32) bool {
+			r := t.record(entry)
 			at := r.at.time()
 			switch age := now.Sub(time.Unix(at.Sec, int64(at.Nsec))); {
 			case len(expired.ids) == MaxTrashBatch:
@@ -87,19 +91,19 @@ func (s *State) expiredTrash(now time.Time) []TrashID {
 	return expired.ids
 }
 
-// excessTrash returns the oldest entries of a volume whose trash exceeds its Max.
-func (s *State) excessTrash() []TrashID {
+// excess returns the oldest entries of a volume whose trash exceeds its Max.
+func (t *trashTable) excess() []TrashID {
 	bytes := map[uint32]uint64{} // of the volumes with a limit
-	for volume, q := range s.trash.queues {
-		for id := range s.volumeAndOuter(volume) {
-			if s.trash.settings[id].Max > 0 {
+	for volume, q := range t.queues {
+		for id := range t.volumes.outward(volume) {
+			if t.settings[id].Max > 0 {
 				bytes[id] += q.kept.Bytes
 			}
 		}
 	}
 	for _, id := range slices.Sorted(maps.Keys(bytes)) {
-		if limit := s.trash.settings[id].Max; bytes[id] > limit {
-			return s.OldestTrash(id, 0, bytes[id]-limit)
+		if limit := t.settings[id].Max; bytes[id] > limit {
+			return t.oldest(id, 0, bytes[id]-limit)
 		}
 	}
 	return nil
@@ -109,15 +113,19 @@ func (s *State) excessTrash() []TrashID {
 // entries and their inodes occupy so many bytes. With several entries, an inode is freed only by
 // the last, so the caller asks again until it is satisfied.
 func (s *State) OldestTrash(volume uint32, entries, bytes uint64) []TrashID {
-	oldest := s.newDropList()
+	return s.trash.oldest(volume, entries, bytes)
+}
+
+func (t *trashTable) oldest(volume uint32, entries, bytes uint64) []TrashID {
+	oldest := t.newDropList()
 	var freed uint64
-	for entry := range s.trashEntries(0, func(id uint32) bool { return s.encloses(volume, id) }) {
+	for entry := range t.entries(0, func(id uint32) bool { return t.volumes.encloses(volume, id) }) {
 		if n := len(oldest.ids); n == MaxTrashBatch || uint64(n) >= entries && freed >= bytes {
 			break
 		}
-		r := s.trashRecord(entry)
-		if oldest.add(&r); s.isKept(r.slot) {
-			freed += s.chargedBytes(r.slot)
+		r := t.record(entry)
+		if oldest.add(&r); t.isKept(r.slot) {
+			freed += t.host.chargedBytes(r.slot)
 		}
 	}
 	return oldest.ids

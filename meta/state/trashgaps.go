@@ -67,48 +67,48 @@ func (g *trashGap) appendTo(dst []byte) []byte {
 	return p
 }
 
-func (t *tables) trashGap(block ref) trashGap {
+func (t *trashTable) gap(block ref) trashGap {
 	b, le := t.arena.block(block), binary.LittleEndian
 	at := func(offset int) stamp { return stamp(le.Uint64(b[offset:])) }
 	return trashGap{le.Uint32(b), le.Uint32(b[4:]), lifespan{at(8), at(16)}, lifespan{at(24), at(32)}}
 }
 
-type trashGapKeys tables
+type trashGapKeys trashTable
 
 func (k *trashGapKeys) key(block uint32) uint64 {
 	return uint64(binary.LittleEndian.Uint32(k.arena.block(block)))
 }
 
-func (t *tables) trashGapTrie() trie { return trie{&t.arena, (*trashGapKeys)(t)} }
+func (t *trashTable) gapTrie() trie { return trie{t.arena, (*trashGapKeys)(t)} }
 
-// findTrashGap returns 0 if a directory has no summary.
-func (t *tables) findTrashGap(dir uint32) ref {
-	if block, key := t.trashGapTrie().ceil(t.trash.gaps, uint64(dir)); key == uint64(dir) {
+// findGap returns 0 if a directory has no summary.
+func (t *trashTable) findGap(dir uint32) ref {
+	if block, key := t.gapTrie().ceil(t.gaps, uint64(dir)); key == uint64(dir) {
 		return block
 	}
 	return 0
 }
 
-func (t *tables) putTrashGap(g *trashGap) {
-	block := t.findTrashGap(g.dir)
+func (t *trashTable) putGap(g *trashGap) {
+	block := t.findGap(g.dir)
 	isNew := block == 0
 	if isNew {
 		block = t.arena.alloc(trashGapSize)
 	}
 	if g.appendTo(t.arena.mut(block)[:0]); isNew {
-		t.trash.gaps = t.trashGapTrie().insert(t.trash.gaps, uint64(g.dir), block)
+		t.gaps = t.gapTrie().insert(t.gaps, uint64(g.dir), block)
 	}
 }
 
-func (t *tables) forgetTrashGap(dir uint32) {
-	if block := t.findTrashGap(dir); block != 0 {
-		t.trash.gaps, _ = t.trashGapTrie().remove(t.trash.gaps, uint64(dir))
+func (t *trashTable) forgetGap(dir uint32) {
+	if block := t.findGap(dir); block != 0 {
+		t.gaps, _ = t.gapTrie().remove(t.gaps, uint64(dir))
 		t.arena.release(block)
 	}
 }
 
-func (t *tables) lifespanOf(r *trashRecord) lifespan {
-	if born := t.times(r.slot).btime; !born.far() {
+func (t *trashTable) lifespanOf(r *trashRecord) lifespan {
+	if born := t.host.times(r.slot).btime; !born.far() {
 		return lifespan{stampOf(born), r.at}
 	}
 	return lifespan{r.at, r.at}
@@ -116,19 +116,19 @@ func (t *tables) lifespanOf(r *trashRecord) lifespan {
 
 // noteLoss records that a removed name is not in the trash, or is about to leave it. A new summary
 // may take spare pages, because the trash drops names when the tables are full.
-func (t *tables) noteLoss(r *trashRecord) {
+func (t *trashTable) noteLoss(r *trashRecord) {
 	dir, ok := t.inodeOrKept(r.parent)
-	if !ok || t.level < proto.FeatureLevel12 {
+	if !ok || !t.host.atLevel(proto.FeatureLevel12) {
 		return
 	}
 	g := trashGap{dir: dir}
-	if block := t.findTrashGap(dir); block != 0 {
-		g = t.trashGap(block)
-	} else if !t.room(0) && int(t.arena.units/pageUnits) >= t.limits.pages*3/4+sparePages/4 {
+	if block := t.findGap(dir); block != 0 {
+		g = t.gap(block)
+	} else if !t.host.room(0) && !t.host.hasSparePages() {
 		return
 	}
 	g.add(t.lifespanOf(r), r.marks)
-	t.putTrashGap(&g)
+	t.putGap(&g)
 }
 
 // TrashGap describes names that were removed from a directory, and that the caller cannot restore.
@@ -155,16 +155,16 @@ func (sn *Snapshot) TrashGaps(q TrashQuery, fn func(TrashGap) bool) {
 		return
 	}
 	paths, forbidden := map[uint32]string{}, map[uint32]*trashGap{}
-	v.trashGapTrie().walk(v.trash.gaps, min(q.After, math.MaxUint32)+1, func(block uint32) bool {
-		dir := v.trashGap(block).dir
+	v.trash.gapTrie().walk(v.trash.gaps, min(q.After, math.MaxUint32)+1, func(block uint32) bool {
+		dir := v.trash.gap(block).dir
 		if path, ok := v.showsDirectory(dir); ok {
 			paths[dir] = path
 		}
 		return true
 	})
-	for entry := range v.trashEntries(0, v.selectsQueue) {
-		r := v.trashRecord(entry)
-		dir, ok := v.inodeOrKept(r.parent)
+	for entry := range v.trash.entries(0, v.selectsQueue) {
+		r := v.trash.record(entry)
+		dir, ok := v.trash.inodeOrKept(r.parent)
 		if !ok || uint64(dir) <= q.After || v.nlink(dir) > 0 || v.hasRightTo(&r, &v.Cred) && v.reach(dir) != nil {
 			continue
 		}
@@ -175,10 +175,10 @@ func (sn *Snapshot) TrashGaps(q TrashQuery, fn func(TrashGap) bool) {
 			}
 			paths[dir], forbidden[dir] = path, &trashGap{dir: dir}
 		}
-		forbidden[dir].add(v.lifespanOf(&r), r.marks)
+		forbidden[dir].add(v.trash.lifespanOf(&r), r.marks)
 	}
 	for _, dir := range slices.Sorted(maps.Keys(paths)) {
-		if block := v.findTrashGap(dir); block != 0 && !fn(v.describeGap(v.trashGap(block), paths[dir], false)) {
+		if block := v.trash.findGap(dir); block != 0 && !fn(v.describeGap(v.trash.gap(block), paths[dir], false)) {
 			return
 		}
 		if g := forbidden[dir]; g != nil && !fn(v.describeGap(*g, paths[dir], true)) {
@@ -190,13 +190,13 @@ func (sn *Snapshot) TrashGaps(q TrashQuery, fn func(TrashGap) bool) {
 // showsDirectory returns the path of a directory at or below the query's, if the user can list it or
 // sees its entry in the trash.
 func (v *trashView) showsDirectory(dir uint32) (path string, ok bool) {
-	if entry := v.anyTrashEntry(dir); entry != 0 {
+	if entry := v.trash.entryOf(dir); entry != 0 {
 		if e, ok := v.describe(entry); ok {
 			return e.Path, e.Depth >= 0
 		}
 	}
 	d := v.reach(dir)
-	if d == nil || d.depth < len(v.Path) || !v.mayOrOwns(dir, posix.Read) || !v.encloses(v.Volume, v.volume(dir)) {
+	if d == nil || d.depth < len(v.Path) || !v.mayOrOwns(dir, posix.Read) || !v.volumes.encloses(v.Volume, v.volume(dir)) {
 		return "", false
 	}
 	if d.parent == nil {
@@ -215,8 +215,8 @@ func (v *trashView) describeGap(g trashGap, path string, forbidden bool) TrashGa
 
 func (w *checkpointWriter) trashGaps(t *tables) {
 	w.begin(sectionTrashGaps)
-	t.trashGapTrie().walk(t.trash.gaps, 0, func(block uint32) bool {
-		g := t.trashGap(block)
+	t.trash.gapTrie().walk(t.trash.gaps, 0, func(block uint32) bool {
+		g := t.trash.gap(block)
 		w.put = g.appendTo(w.put)
 		w.next()
 		return true
@@ -230,6 +230,6 @@ func (l *loader) loadTrashGap() {
 	}
 	n := l.inodes.get(g.dir)
 	if l.check(n.isDir() && !n.frozen(), "names are lost from an inode that is no directory"); l.err == nil {
-		l.putTrashGap(&g)
+		l.trash.putGap(&g)
 	}
 }

@@ -49,18 +49,18 @@ func (c *SetTrash) fields(f codec) codec {
 }
 
 func (c *SetTrash) apply(s *State) Result {
-	if !s.isLiveVolume(c.Volume) {
+	if !s.volumes.isLive(c.Volume) {
 		return Result{Kind: proto.NotFound}
 	}
 	s.trash.set(c.Volume, c.TrashSetting)
 	return Result{}
 }
 
-func (tt *trashTables) set(volume uint32, setting TrashSetting) {
+func (t *trashTable) set(volume uint32, setting TrashSetting) {
 	settings := map[uint32]TrashSetting{}
-	maps.Copy(settings, tt.settings)
+	maps.Copy(settings, t.settings)
 	settings[volume] = setting
-	tt.settings = settings
+	t.settings = settings
 }
 
 // DropTrash removes entries, and frees the kept inodes that lose their last one. It skips entries
@@ -76,23 +76,53 @@ func (c *DropTrash) fields(f codec) codec {
 
 func (c *DropTrash) apply(s *State) (r Result) {
 	for _, id := range c.Entries {
-		entry, slot := s.findTrashEntry(id), id.Inode.Slot()
-		if entry == 0 || s.anchorsTrash(slot) {
+		entry, slot := s.trash.find(id), id.Inode.Slot()
+		if entry == 0 || s.trash.anchors(slot) {
 			continue
 		}
-		if s.loseTrashEntry(entry); s.isKept(slot) && s.anyTrashEntry(slot) == 0 {
-			s.setKept(slot, false)
-			r.Freed = s.freeInode(slot, r.Freed)
+		if s.trash.lose(entry); s.trash.isKept(slot) && s.trash.entryOf(slot) == 0 {
+			e := s.open(slot)
+			e.setKept(false)
+			r.Freed = e.freeInode(r.Freed)
 		}
 	}
 	return r
+}
+
+// reapOrphan frees an orphan, or keeps its committed data for the trash.
+func (s *State) reapOrphan(slot uint32, freed []Chunk) []Chunk {
+	e := s.open(slot)
+	if !s.trash.admit(slot) {
+		return e.freeInode(freed)
+	}
+	if n := s.inodes.get(slot); n.kind() == typeFile && s.counts.assigned > 0 {
+		drop := &DropAssigned{Inode: s.inodeID(slot)}
+		for at := s.chunkFrom(n.content, 0); at != 0; at = s.chunkFrom(n.content, s.chunks.get(at).index()+1) {
+			if c := s.chunks.get(at); c.reference() && c.clone() != 0 {
+				drop.Chunks = append(drop.Chunks, s.chunkID(c.clone()))
+			} else if !c.committed() {
+				drop.Chunks = append(drop.Chunks, s.chunkID(at))
+			}
+		}
+		freed = append(freed, drop.apply(s).Freed...)
+	}
+	e.setKept(true)
+	return freed
+}
+
+// setKept moves an inode without a name between the orphans and the kept inodes. Stats count both
+// as orphans.
+func (e editor) setKept(kept bool) {
+	e.meter()
+	e.t.putInSet(&e.t.orphans, e.slot, !kept)
+	e.t.trash.setKept(e.slot, kept)
 }
 
 // hasRightTo reports whether a caller may see, restore and purge an entry. It must own the directory,
 // or be able to search it and have removed the name or own the inode. If the directory is gone, it
 // must own the inode.
 func (t *tables) hasRightTo(r *trashRecord, cred *Cred) bool {
-	dir, ok := t.inodeOrKept(r.parent)
+	dir, ok := t.trash.inodeOrKept(r.parent)
 	if !ok {
 		return cred.Owns(t.perms(r.slot))
 	}
@@ -101,12 +131,12 @@ func (t *tables) hasRightTo(r *trashRecord, cred *Cred) bool {
 
 // MayUseTrash reports whether an entry exists, is within a volume, and the caller has a right to it.
 func (s *State) MayUseTrash(id TrashID, cred Cred, volume uint32) bool {
-	entry := s.findTrashEntry(id)
+	entry := s.trash.find(id)
 	if entry == 0 {
 		return false
 	}
-	r := s.trashRecord(entry)
-	return s.encloses(volume, s.volume(r.slot)) && s.hasRightTo(&r, &cred)
+	r := s.trash.record(entry)
+	return s.volumes.encloses(volume, s.volume(r.slot)) && s.hasRightTo(&r, &cred)
 }
 
 // Untrash turns an entry into a name, which need not be the old one. It makes the checks of a link.
@@ -132,49 +162,49 @@ func (c *Untrash) fields(f codec) codec {
 
 // costs are the whole charge of a kept inode. Any other is charged already, but may move.
 func (c *Untrash) costs(t *tables) []Cost {
-	entry, l, kind := t.checkUntrash(c)
+	entry, l, kind := c.check(t)
 	if kind != proto.OK {
 		return nil
 	}
-	slot := t.trashRecord(entry).slot
+	slot := t.trash.record(entry).slot
 	owner := t.owner(t.inodes.get(slot))
-	cost := Cost{Payer: Payer{t.volume(l.dir), owner.uid, owner.gid}, Usage: t.keptUsage(slot)}
-	if !t.isKept(slot) {
+	cost := Cost{Payer: Payer{t.volume(l.dir), owner.uid, owner.gid}, Usage: t.trash.keptUsage(slot)}
+	if !t.trash.isKept(slot) {
 		cost.From = &Payer{owner.volume, owner.uid, owner.gid}
 	}
 	return []Cost{cost}
 }
 
 func (c *Untrash) apply(s *State) Result {
-	entry, l, kind := s.checkUntrash(c)
+	entry, l, kind := c.check(&s.tables)
 	if kind != proto.OK {
 		return Result{Kind: kind}
 	}
-	r, before := s.trashRecord(entry), s.times(l.dir).mtime
+	r, before := s.trash.record(entry), s.times(l.dir).mtime
 	s.untrash(entry, &l, c.Now)
 	if c.Refill { // the earliest time wins, so the order of the entries does not matter
 		w := s.times(l.dir)
 		if w.mtime = r.parentMtime.time(); w.mtime.after(before) {
 			w.mtime = before
 		}
-		s.putTimes(l.dir, w)
+		s.open(l.dir).putTimes(w)
 	}
 	return Result{Inode: c.Entry.Inode}
 }
 
 // CheckUntrash returns the result that the command would have.
 func (s *State) CheckUntrash(c *Untrash) proto.Kind {
-	_, _, kind := s.checkUntrash(c)
+	_, _, kind := c.check(&s.tables)
 	return kind
 }
 
-// checkUntrash finds the entry and the new name.
-func (t *tables) checkUntrash(c *Untrash) (entry ref, l location, kind proto.Kind) {
-	if entry = t.findTrashEntry(c.Entry); entry == 0 {
+// check finds the entry and the new name.
+func (c *Untrash) check(t *tables) (entry ref, l location, kind proto.Kind) {
+	if entry = t.trash.find(c.Entry); entry == 0 {
 		return 0, l, proto.NotFound
 	}
-	r, cred := t.trashRecord(entry), &c.Cred
-	_, hasParent := t.inodeOrKept(r.parent)
+	r, cred := t.trash.record(entry), &c.Cred
+	_, hasParent := t.trash.inodeOrKept(r.parent)
 	switch dir, ok := t.inode(c.Parent); {
 	case !t.hasRightTo(&r, cred), !hasParent && t.level < proto.FeatureLevel12:
 		return 0, l, proto.NotFound
@@ -199,10 +229,10 @@ func (t *tables) checkUntrash(c *Untrash) (entry ref, l location, kind proto.Kin
 func (t *tables) mayReturnTo(r *trashRecord, dir uint32, cred *Cred) proto.Kind {
 	own, target, isDir := t.volume(r.slot), t.volume(dir), t.inodes.get(r.slot).isDir()
 	if r.marks&markVolumeRoot != 0 {
-		own = t.volumeInfo(own).Parent
+		own = t.volumes.info(own).Parent
 	}
 	switch {
-	case own != target && !t.mayChangeVolume(r, own, target):
+	case own != target && !t.trash.mayChangeVolume(r, own, target):
 		return proto.CrossDevice
 	case t.flags(r.slot) != 0:
 		return proto.NotPermitted
@@ -219,50 +249,43 @@ func (t *tables) mayReturnTo(r *trashRecord, dir uint32, cred *Cred) proto.Kind 
 // mayChangeVolume reports whether an inode may return to another volume than its own. One without a
 // name follows its directory. From feature level 12 on, it may also leave a volume that has been
 // removed, because its path may have been made again. It stays within every volume that exists.
-func (t *tables) mayChangeVolume(r *trashRecord, own, target uint32) bool {
+func (t *trashTable) mayChangeVolume(r *trashRecord, own, target uint32) bool {
 	old, ok := t.inodeOrKept(r.parent)
-	follows := ok && t.volume(old) == target
+	follows := ok && t.host.volume(old) == target
 	switch {
-	case t.nlink(r.slot) > 0:
+	case t.host.nlink(r.slot) > 0:
 		return false
-	case t.level < proto.FeatureLevel12:
-		return follows && t.encloses(own, target)
+	case !t.host.atLevel(proto.FeatureLevel12):
+		return follows && t.volumes.encloses(own, target)
 	}
-	return (follows || !t.isLiveVolume(own)) && t.encloses(t.liveVolume(own), target)
+	return (follows || !t.volumes.isLive(own)) && t.volumes.encloses(t.volumes.innermostLive(own), target)
 }
 
-// untrash replaces an entry by a name that checkUntrash has found.
+// untrash replaces an entry by a name that Untrash.check has found.
 func (t *tables) untrash(entry ref, l *location, now Time) {
-	r := t.trashRecord(entry)
-	slot := r.slot
-	t.removeTrashEntry(entry)
-	if t.isKept(slot) {
-		t.setKept(slot, false)
+	r := t.trash.record(entry)
+	slot, e := r.slot, t.open(r.slot)
+	t.trash.remove(entry)
+	if t.trash.isKept(slot) {
+		e.setKept(false)
 	}
 	if r.marks&markVolumeRoot != 0 {
 		t.reviveVolume(slot, t.volume(l.dir))
 	} else {
-		t.putVolume(slot, t.volume(l.dir))
+		e.putVolume(t.volume(l.dir))
 	}
 	if t.nlink(slot) == 0 {
 		t.putInSet(&t.orphans, slot, false)
 		t.counts.countOrphan(t.inodes.get(slot).kind(), -1)
-		t.preserveAbsence(slot)
 	}
-	t.preserve(slot)
-	t.preserve(l.dir)
-	t.meter(slot)
-	if t.inodes.get(slot).isDir() {
-		d := t.mutDirectory(slot)
-		d.nlink, d.parent = 2, l.dir
-		t.mutDirectory(l.dir).nlink++
+	e.addName(l.dir)
+	if e.isDir() {
 		t.putInSet(&t.flagged.revived, slot, !t.inSet(t.flagged.revived, slot))
-	} else {
-		t.inodes.mut(slot).nlink++
 	}
-	t.changed(slot, now)
-	t.addEntry(l.dir, l.name, l.cookie, slot)
-	t.modified(l.dir, now)
+	e.changed(now)
+	dir := t.open(l.dir)
+	dir.addChild(l, e)
+	dir.modified(now)
 }
 
 // reviveVolume gives a removed volume its root back, in a parent that mayChangeVolume allows. If it
@@ -270,15 +293,15 @@ func (t *tables) untrash(entry ref, l *location, now Time) {
 // in the middle of the restore.
 func (t *tables) reviveVolume(root, parent uint32) {
 	id := t.volume(root)
-	if setting, of := t.trashSetting(id); of != id && !t.encloses(of, parent) {
+	if setting, of := t.trash.setting(id); of != id && !t.volumes.encloses(of, parent) {
 		t.trash.set(id, setting)
 	}
-	shared := t.volumeInfo(id).Parent
-	for ; !t.encloses(shared, parent); shared = t.volumeInfo(shared).Parent {
-		t.unnestUsage(shared, id) // of its orphans
+	shared := t.volumes.info(id).Parent
+	for ; !t.volumes.encloses(shared, parent); shared = t.volumes.info(shared).Parent {
+		t.usage.unnest(shared, id) // of its orphans
 	}
-	for outer := parent; outer != shared; outer = t.volumeInfo(outer).Parent {
-		t.nestUsage(outer, id)
+	for outer := parent; outer != shared; outer = t.volumes.info(outer).Parent {
+		t.usage.nest(outer, id)
 	}
 	*t.volumes.mut(id) = volumeRecord{root: t.inodeID(root), parent: parent}
 }
@@ -286,11 +309,11 @@ func (t *tables) reviveVolume(root, parent uint32) {
 // TrashCost returns what restoring an entry into a directory adds to the quotas.
 func (s *State) TrashCost(id TrashID, dir proto.InodeID) Cost {
 	v, _ := s.VolumeOf(dir)
-	if s.findTrashEntry(id) == 0 || !s.isKept(id.Inode.Slot()) {
+	if s.trash.find(id) == 0 || !s.trash.isKept(id.Inode.Slot()) {
 		return Cost{}
 	}
 	owner := s.perms(id.Inode.Slot())
-	return Cost{Payer: Payer{v.ID, owner.UID, owner.GID}, Usage: s.keptUsage(id.Inode.Slot())}
+	return Cost{Payer: Payer{v.ID, owner.UID, owner.GID}, Usage: s.trash.keptUsage(id.Inode.Slot())}
 }
 
 func (w *checkpointWriter) trash(t *tables) {
@@ -304,8 +327,8 @@ func (w *checkpointWriter) trash(t *tables) {
 		w.next()
 	}
 	w.begin(sectionTrashEntries)
-	for entry := range t.trashEntries(0, func(uint32) bool { return true }) {
-		r := t.trashRecord(entry)
+	for entry := range t.trash.entries(0, func(uint32) bool { return true }) {
+		r := t.trash.record(entry)
 		w.put = r.appendTo(w.put)
 		w.next()
 	}
@@ -340,18 +363,18 @@ func (l *loader) loadTrashEntry(previous uint64) (sequence uint64) {
 		return 0
 	}
 	n := l.inodes.get(r.slot)
-	l.check(r.sequence > previous && r.sequence <= l.trash.last && !l.hasTrashKey(r.slot, r.sequence), "trash entries out of order")
+	l.check(r.sequence > previous && r.sequence <= l.trash.last && !l.trash.hasKey(r.slot, r.sequence), "trash entries out of order")
 	l.check(posix.CheckName(r.name) == proto.OK && !isDot(r.name) && !isDotDot(r.name), "a name out of range")
 	mayHaveMoved := l.level >= proto.FeatureLevel12 // out of a removed volume, with another of its names
-	l.check(r.marks < markEnd && r.volume < l.volumes.length && (mayHaveMoved || l.encloses(r.volume, l.volume(r.slot))), "a trash entry out of range")
+	l.check(r.marks < markEnd && r.volume < l.volumes.length && (mayHaveMoved || l.volumes.encloses(r.volume, l.volume(r.slot))), "a trash entry out of range")
 	l.check(n.nlink != unnamed && (l.nlink(r.slot) > 0 || l.inSet(l.orphans, r.slot)), "a trash entry for an inode that never had a name")
-	l.check(!n.isDir() || l.nlink(r.slot) == 0 && l.anyTrashEntry(r.slot) == 0, "a directory in the trash has another name")
-	l.check(r.marks&markVolumeRoot == 0 || n.isDir() && !l.isLiveVolume(l.volume(r.slot)), "the root of a live volume is in the trash")
+	l.check(!n.isDir() || l.nlink(r.slot) == 0 && l.trash.entryOf(r.slot) == 0, "a directory in the trash has another name")
+	l.check(r.marks&markVolumeRoot == 0 || n.isDir() && !l.volumes.isLive(l.volume(r.slot)), "the root of a live volume is in the trash")
 	if dir, ok := l.tables.inode(r.parent); ok { // a directory follows its entries, which rules out cycles
-		l.check(l.inodes.get(dir).isDir() && dir != r.slot && l.anyTrashEntry(dir) == 0, "a trash entry is newer than its directory's")
+		l.check(l.inodes.get(dir).isDir() && dir != r.slot && l.trash.entryOf(dir) == 0, "a trash entry is newer than its directory's")
 	}
 	if l.err == nil {
-		l.addTrashEntry(&r)
+		l.trash.add(&r)
 	}
 	return r.sequence
 }
@@ -361,16 +384,19 @@ func (l *loader) loadKept() {
 	if l.inOrder(slot, false); l.bad || !l.liveInode(slot) {
 		return
 	}
-	l.check(l.inSet(l.orphans, slot) && l.anyTrashEntry(slot) != 0, "a kept inode has a name, or no trash entry")
+	l.check(l.inSet(l.orphans, slot) && l.trash.entryOf(slot) != 0, "a kept inode has a name, or no trash entry")
 	if l.err == nil {
-		l.setKept(slot, true)
+		l.open(slot).setKept(true)
 	}
 }
 
-// compareTrash checks the counters of the trash against those of a state that has loaded it.
-func compareTrash(kept, counted map[uint32]trashQueue) error {
-	if !maps.EqualFunc(kept, counted, func(a, b trashQueue) bool { return a.entries == b.entries && a.kept == b.kept }) {
-		return errors.New("the size of the trash is counted wrongly")
+// audit returns a check of the present counters against those of a trash that was loaded from them.
+func (t *trashTable) audit() func(loaded *trashTable) error {
+	queues := maps.Clone(t.queues)
+	return func(loaded *trashTable) error {
+		if !maps.EqualFunc(queues, loaded.queues, func(a, b trashQueue) bool { return a.entries == b.entries && a.kept == b.kept }) {
+			return errors.New("the size of the trash is counted wrongly")
+		}
+		return nil
 	}
-	return nil
 }

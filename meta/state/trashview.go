@@ -81,7 +81,7 @@ func (sn *Snapshot) Trash(q TrashQuery) iter.Seq[TrashEntry] {
 		if v == nil {
 			return
 		}
-		for entry := range v.trashEntries(q.After, v.selectsQueue) {
+		for entry := range v.trash.entries(q.After, v.selectsQueue) {
 			if e, ok := v.describe(entry); ok && !yield(e) {
 				return
 			}
@@ -100,12 +100,12 @@ func (sn *Snapshot) trashView(q TrashQuery) *trashView {
 
 // selectsQueue reports whether a volume's queue may have inodes that are now within the query's.
 func (v *trashView) selectsQueue(volume uint32) bool {
-	return v.encloses(v.Volume, volume) || v.encloses(v.liveVolume(volume), v.Volume)
+	return v.volumes.encloses(v.Volume, volume) || v.volumes.encloses(v.volumes.innermostLive(volume), v.Volume)
 }
 
 // standIn returns the directory in which a stranded entry appears, if the query selects it.
 func (v *trashView) standIn(r *trashRecord) *trashDir {
-	root := v.reach(v.volumeInfo(v.liveVolume(v.volume(r.slot))).Root.Slot())
+	root := v.reach(v.volumes.info(v.volumes.innermostLive(v.volume(r.slot))).Root.Slot())
 	name := fmt.Sprintf("lost+found-%d", uint64(r.parent))
 	if root == nil || !v.onPath(root, name) || !v.hasRightTo(r, &v.Cred) {
 		return nil
@@ -115,7 +115,7 @@ func (v *trashView) standIn(r *trashRecord) *trashDir {
 
 // directoryOf returns the directory of an entry, if the query selects it.
 func (v *trashView) directoryOf(r *trashRecord) *trashDir {
-	if v.isStranded(r) {
+	if v.trash.isStranded(r) {
 		return v.standIn(r)
 	}
 	return v.reach(r.parent.Slot())
@@ -126,8 +126,8 @@ func (v *trashView) onPath(parent *trashDir, name string) bool {
 }
 
 func (v *trashView) describe(entry ref) (e TrashEntry, ok bool) {
-	r := v.trashRecord(entry)
-	if !v.hasRightTo(&r, &v.Cred) || !v.encloses(v.Volume, v.volume(r.slot)) {
+	r := v.trash.record(entry)
+	if !v.hasRightTo(&r, &v.Cred) || !v.volumes.encloses(v.Volume, v.volume(r.slot)) {
 		return e, false
 	}
 	parent, n := v.directoryOf(&r), v.inodes.get(r.slot)
@@ -136,7 +136,7 @@ func (v *trashView) describe(entry ref) (e TrashEntry, ok bool) {
 	}
 	owner, times, stranded := v.owner(n), v.times(r.slot), parent.slot == 0
 	e = TrashEntry{
-		TrashID: v.trashID(&r), Parent: r.parent, ParentRemoved: stranded || v.nlink(parent.slot) == 0,
+		TrashID: v.trash.idOf(&r), Parent: r.parent, ParentRemoved: stranded || v.nlink(parent.slot) == 0,
 		Path: parent.join(string(r.name)), Depth: parent.depth + 1 - len(v.Path),
 		Removed: r.at.time(), RemovedBy: r.uid, Replaced: r.marks&markReplaced != 0, Stranded: stranded,
 		Mode: uint32(n.mode), UID: owner.uid, GID: owner.gid, Size: v.size(n), Born: times.btime, Modified: times.mtime,
@@ -145,8 +145,8 @@ func (v *trashView) describe(entry ref) (e TrashEntry, ok bool) {
 		taken, _ := v.findEntry(parent.slot, r.name)
 		e.Taken = taken != 0
 	}
-	if v.isKept(r.slot) {
-		e.Kept = v.keptUsage(r.slot)
+	if v.trash.isKept(r.slot) {
+		e.Kept = v.trash.keptUsage(r.slot)
 	}
 	return e, e.Depth >= 0 || n.isDir()
 }
@@ -161,12 +161,12 @@ func (v *trashView) reach(slot uint32) *trashDir {
 			slot = parent
 			continue
 		}
-		entry := v.anyTrashEntry(slot)
+		entry := v.trash.entryOf(slot)
 		if entry == 0 {
 			break
 		}
-		r := v.trashRecord(entry)
-		if v.isStranded(&r) {
+		r := v.trash.record(entry)
+		if v.trash.isStranded(&r) {
 			at = v.standIn(&r)
 			break
 		}
@@ -186,8 +186,8 @@ func (v *trashView) enter(parent *trashDir, slot uint32) *trashDir {
 		return nil
 	}
 	d := &trashDir{slot: slot, parent: parent, depth: parent.depth + 1}
-	if entry := v.anyTrashEntry(slot); entry != 0 {
-		d.name = string(v.trashRecord(entry).name)
+	if entry := v.trash.entryOf(slot); entry != 0 {
+		d.name = string(v.trash.record(entry).name)
 	} else {
 		entry, _ := v.entryTrie().ceil(v.directory(parent.slot).root, v.directory(slot).cookie)
 		d.name = string(entryName(v.arena.block(entry)))

@@ -46,22 +46,27 @@ func (c *MakeUnnamed) apply(s *State) Result {
 		}
 	}
 	inherited := s.inherit(dir, &c.Cred, typeFile|c.Mode&posix.PermMask, c.Umask)
-	slot := s.newInode(inherited.mode, ownerKey{c.Cred.UID, inherited.gid, s.volume(dir), s.inheritedPolicy(dir, typeFile)}, c.Now)
-	s.inodes.mut(slot).nlink = unnamed
-	s.addOrphan(slot)
-	s.receive(slot, inherited)
-	r := Result{Inode: s.inodeID(slot)}
+	e := s.newUnnamed(inherited.mode, ownerKey{c.Cred.UID, inherited.gid, s.volume(dir), s.inheritedPolicy(dir, typeFile)}, c.Now)
+	e.receive(inherited)
+	r := Result{Inode: s.inodeID(e.slot)}
 	if len(c.Chain) > 0 {
-		r.Chunks = s.assignFirst(slot, c.Chain)
+		r.Chunks = e.assignFirst(c.Chain)
 	}
-	r.Attr = s.attr(slot)
+	r.Attr = s.attr(e.slot)
 	return r
 }
 
 // adopt makes an unnamed file one with 0 names that is about to get its first.
-func (t *tables) adopt(slot uint32) {
-	t.meter(slot)
-	t.orphans, _ = t.inodeTrie().remove(t.orphans, uint64(slot))
-	t.counts.countOrphan(typeFile, -1)
-	t.inodes.mut(slot).nlink = 0
+func (e editor) adopt() {
+	e.t.orphans, _ = e.t.inodeTrie().remove(e.t.orphans, uint64(e.slot))
+	e.t.counts.countOrphan(typeFile, -1)
+	e.record().nlink = 0
+}
+
+// newUnnamed makes an orphan that may still get a name.
+func (t *tables) newUnnamed(mode uint32, owner ownerKey, now Time) editor {
+	e := t.newInode(mode, owner, now)
+	e.record().nlink = unnamed
+	t.addOrphan(e.slot)
+	return e
 }

@@ -12,7 +12,7 @@ import (
 // Usage is counted per volume, and within it per user and group. A volume's counters include the
 // volumes nested in it. They are derived, so a checkpoint does not have them.
 //
-// Whatever may change an inode's charge calls meter first. The counters get the difference when
+// An editor calls meter before it changes an inode's charge. The counters get the difference when
 // another inode is metered or the command ends, so the states in between do not matter.
 
 // Usage is an amount of inodes and bytes. Bytes are st_blocks of regular files, times 512.
@@ -71,16 +71,21 @@ type volumeUsage struct {
 	users, groups map[uint32]Usage
 }
 
-// usageTable is not part of a frozen copy.
+// usageTable owns the counters. It is not part of a frozen copy.
 type usageTable struct {
-	volumes map[uint32]*volumeUsage // except empty ones; nil while a checkpoint is loaded
-	metered uint32                  // slot of the inode whose charge may have changed; 0: none
-	before  charge                  // what the counters have of it
+	volumes *volumeTree
+	inodes  interface{ chargeOf(slot uint32) charge }
+
+	counters map[uint32]*volumeUsage // by volume, except empty ones; nil while a checkpoint is loaded
+	metered  uint32                  // slot of the inode whose charge may have changed; 0: none
+	before   charge                  // what the counters have of it
 }
+
+func newUsageTable() usageTable { return usageTable{counters: map[uint32]*volumeUsage{}} }
 
 // isUncounted reports whether an inode is kept only for a snapshot or the trash.
 func (t *tables) isUncounted(slot uint32) bool {
-	return t.inodes.get(slot).frozen() || t.isKept(slot)
+	return t.inodes.get(slot).frozen() || t.trash.isKept(slot)
 }
 
 // chargeOf returns an inode's charge. One that never had a name counts only with its bytes, so
@@ -118,34 +123,33 @@ func (t *tables) chargedBytes(slot uint32) uint64 {
 	return blocks * 512
 }
 
-// meter must precede any change to what chargeOf reads of an inode.
-func (t *tables) meter(slot uint32) {
-	if u := &t.usage; u.metered != slot && u.volumes != nil {
-		t.settleUsage()
-		u.metered, u.before = slot, t.chargeOf(slot)
+// meter notes the charge of an inode that is about to change.
+func (t *usageTable) meter(slot uint32) {
+	if t.metered != slot && t.counters != nil {
+		t.settle()
+		t.metered, t.before = slot, t.inodes.chargeOf(slot)
 	}
 }
 
-// settleUsage brings the counters up to date.
-func (t *tables) settleUsage() {
-	u := &t.usage
-	if u.metered == 0 {
+// settle brings the counters up to date.
+func (t *usageTable) settle() {
+	if t.metered == 0 {
 		return
 	}
-	change := t.chargeOf(u.metered)
-	if u.metered = 0; change.Payer != u.before.Payer {
-		t.addUsage(u.volumes, change)
-		change = charge{Payer: u.before.Payer}
+	change := t.inodes.chargeOf(t.metered)
+	if t.metered = 0; change.Payer != t.before.Payer {
+		t.add(t.counters, change)
+		change = charge{Payer: t.before.Payer}
 	}
-	change.add(u.before, -1) // it may wrap around, which adding it to a counter undoes
-	t.addUsage(u.volumes, change)
+	change.add(t.before, -1) // it may wrap around, which adding it to a counter undoes
+	t.add(t.counters, change)
 }
 
-func (t *tables) addUsage(to map[uint32]*volumeUsage, c charge) {
+func (t *usageTable) add(to map[uint32]*volumeUsage, c charge) {
 	if c == (charge{Payer: c.Payer}) {
 		return
 	}
-	for id := range t.volumeAndOuter(c.Volume) {
+	for id := range t.volumes.outward(c.Volume) {
 		v := needUsage(to, id)
 		if v.tree.add(c.tree, 1); c.Usage == (Usage{}) {
 			continue
@@ -175,14 +179,14 @@ func addTo(counters map[uint32]Usage, id uint32, by Usage) {
 	}
 }
 
-// nestUsage adds the counters of a volume to those of a new one that encloses it.
-func (t *tables) nestUsage(outer, inner uint32) {
-	t.settleUsage()
-	from := t.usage.volumes[inner]
+// nest adds the counters of a volume to those of a new one that encloses it.
+func (t *usageTable) nest(outer, inner uint32) {
+	t.settle()
+	from := t.counters[inner]
 	if from == nil {
 		return
 	}
-	to := needUsage(t.usage.volumes, outer)
+	to := needUsage(t.counters, outer)
 	to.total = to.total.plus(from.total)
 	to.tree.add(from.tree, 1)
 	for id, u := range from.users {
@@ -193,10 +197,10 @@ func (t *tables) nestUsage(outer, inner uint32) {
 	}
 }
 
-// unnestUsage takes the counters of a volume off those of one that it leaves.
-func (t *tables) unnestUsage(outer, inner uint32) {
-	t.settleUsage()
-	from, to := t.usage.volumes[inner], t.usage.volumes[outer]
+// unnest takes the counters of a volume off those of one that it leaves.
+func (t *usageTable) unnest(outer, inner uint32) {
+	t.settle()
+	from, to := t.counters[inner], t.counters[outer]
 	if from == nil {
 		return
 	}
@@ -208,7 +212,7 @@ func (t *tables) unnestUsage(outer, inner uint32) {
 		addTo(to.groups, id, Usage{-u.Inodes, -u.Bytes})
 	}
 	if to.total = to.total.plus(Usage{-from.total.Inodes, -from.total.Bytes}); to.total == (Usage{}) {
-		delete(t.usage.volumes, outer)
+		delete(t.counters, outer)
 	}
 }
 
@@ -224,14 +228,16 @@ func (t *tables) countUsage() map[uint32]*volumeUsage {
 	}
 	counters := map[uint32]*volumeUsage{}
 	for _, sum := range byOwner {
-		t.addUsage(counters, sum)
+		t.usage.add(counters, sum)
 	}
 	return counters
 }
 
 // Usage returns a counter.
-func (s *State) Usage(a Account) Usage {
-	switch v := s.usage.volumes[a.Volume]; {
+func (s *State) Usage(a Account) Usage { return s.usage.of(a) }
+
+func (t *usageTable) of(a Account) Usage {
+	switch v := t.counters[a.Volume]; {
 	case v == nil:
 		return Usage{}
 	case a.Scope == ScopeUser:
@@ -245,7 +251,7 @@ func (s *State) Usage(a Account) Usage {
 
 // Tree counts what has a name in a volume and those nested in it.
 func (s *State) Tree(volume uint32) Tree {
-	if v := s.usage.volumes[volume]; v != nil {
+	if v := s.usage.counters[volume]; v != nil {
 		return v.tree
 	}
 	return Tree{}
@@ -253,8 +259,12 @@ func (s *State) Tree(volume uint32) Tree {
 
 // Accounts yields the counters of a volume that are not zero, in no order.
 func (s *State) Accounts(volume uint32) iter.Seq2[Account, Usage] {
+	return s.usage.accounts(volume)
+}
+
+func (t *usageTable) accounts(volume uint32) iter.Seq2[Account, Usage] {
 	return func(yield func(Account, Usage) bool) {
-		v := s.usage.volumes[volume]
+		v := t.counters[volume]
 		if v == nil || !yield(Account{Volume: volume}, v.total) {
 			return
 		}
@@ -281,13 +291,20 @@ func (s *State) Charge(ino proto.InodeID) (Payer, Usage, proto.Kind) {
 // AuditedSnapshot is Snapshot, and also returns a check that the counters were right at that moment.
 // The check takes the state that was loaded from the snapshot, which has counted afresh.
 func (s *State) AuditedSnapshot() (*Snapshot, func(loaded *State) error) {
-	kept := make(map[uint32]*volumeUsage, len(s.usage.volumes))
-	for id, v := range s.usage.volumes {
+	kept := make(map[uint32]*volumeUsage, len(s.usage.counters))
+	for id, v := range s.usage.counters {
 		kept[id] = &volumeUsage{v.total, v.tree, maps.Clone(v.users), maps.Clone(v.groups)}
 	}
-	trash := maps.Clone(s.trash.queues)
+	checkTrash := s.trash.audit()
 	return s.Snapshot(), func(loaded *State) error {
-		return errors.Join(compareUsage(kept, loaded.usage.volumes), compareTrash(trash, loaded.trash.queues))
+		return errors.Join(compareUsage(kept, loaded.usage.counters), checkTrash(&loaded.trash))
+	}
+}
+
+// auditUsage compares the counters that quotas rely on with a fresh count.
+func (s *State) auditUsage(fail failFunc) {
+	if err := compareUsage(s.usage.counters, s.countUsage()); err != nil {
+		fail("%v", err)
 	}
 }
 

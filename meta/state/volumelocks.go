@@ -41,9 +41,9 @@ func (c *SetVolumeLock) apply(s *State) Result {
 	case !c.Locked:
 		s.dropVolumeLocks(func(l SetVolumeLock) bool { return l.Volume == c.Volume && l.Session == c.Session })
 	case slices.Contains(s.volumeLocks, *c):
-	case s.session(c.Session) == 0:
+	case s.sessions.find(c.Session) == 0:
 		return Result{Kind: proto.SessionExpired}
-	case !s.isLiveVolume(c.Volume):
+	case !s.volumes.isLive(c.Volume):
 		return Result{Kind: proto.NotFound}
 	case s.LockConflict(c.Volume, c.Session):
 		return Result{Kind: proto.Busy}
@@ -73,19 +73,19 @@ func (s *State) HoldsVolumeLock(volume uint32, session proto.SessionID) bool {
 // LockConflict reports whether another session has locked the volume, or one around or inside it.
 func (s *State) LockConflict(volume uint32, session proto.SessionID) bool {
 	return slices.ContainsFunc(s.volumeLocks, func(l SetVolumeLock) bool {
-		return l.Session != session && (s.encloses(l.Volume, volume) || s.encloses(volume, l.Volume))
+		return l.Session != session && (s.volumes.encloses(l.Volume, volume) || s.volumes.encloses(volume, l.Volume))
 	})
 }
 
 // VolumeLockedAgainst reports whether another session has locked the volume, or one around it.
 func (s *State) VolumeLockedAgainst(volume uint32, session proto.SessionID) bool {
-	return slices.ContainsFunc(s.volumeLocks, func(l SetVolumeLock) bool { return l.Session != session && s.encloses(l.Volume, volume) })
+	return slices.ContainsFunc(s.volumeLocks, func(l SetVolumeLock) bool { return l.Session != session && s.volumes.encloses(l.Volume, volume) })
 }
 
 // LockedAgainst reports whether a session is locked out of an inode: by another's lock, or because the
 // inode is in a mirror's target whose lock it lacks. A reserved inode is in no volume yet.
 func (s *State) LockedAgainst(ino proto.InodeID, session proto.SessionID) bool {
-	if len(s.volumeLocks) == 0 && len(s.targets) == 0 {
+	if len(s.volumeLocks) == 0 && !s.mirrors.hasTargets() {
 		return false
 	}
 	slot, ok := s.inode(ino)

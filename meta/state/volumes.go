@@ -29,6 +29,11 @@ type volumeRecord struct {
 
 func (v *volumeRecord) freeLink() *uint32 { return &v.parent } // no record is ever freed
 
+// volumeTree holds the volumes by id.
+type volumeTree struct {
+	slab[volumeRecord, *volumeRecord]
+}
+
 // Volume describes a volume.
 type Volume struct {
 	ID     uint32
@@ -38,42 +43,50 @@ type Volume struct {
 
 func (t *tables) volume(slot uint32) uint32 { return t.owner(t.inodes.get(slot)).volume }
 
-func (t *tables) putVolume(slot, volume uint32) {
-	if key := t.owner(t.inodes.get(slot)); key.volume != volume {
+func (e editor) putVolume(volume uint32) {
+	if key := e.t.owner(e.t.inodes.get(e.slot)); key.volume != volume {
 		key.volume = volume
-		t.putOwner(slot, key)
+		e.putOwner(key)
 	}
 }
 
 // encloses reports whether inner is the volume outer or is nested in it.
-func (t *tables) encloses(outer, inner uint32) bool {
+func (t *volumeTree) encloses(outer, inner uint32) bool {
 	for outer != 0 && inner != 0 && inner != outer {
-		inner = t.volumes.get(inner).parent
+		inner = t.get(inner).parent
 	}
 	return outer == 0 || inner == outer
 }
 
-// volumeInfo describes a volume that exists or has existed.
-func (t *tables) volumeInfo(id uint32) Volume {
+// info describes a volume that exists or has existed.
+func (t *volumeTree) info(id uint32) Volume {
 	if id == 0 {
 		return Volume{Root: proto.RootInode}
 	}
-	v := t.volumes.get(id)
+	v := t.get(id)
 	return Volume{ID: id, Parent: v.parent, Root: v.root}
 }
 
-// isLiveVolume reports whether an id names a volume that has not been removed.
-func (t *tables) isLiveVolume(id uint32) bool {
-	return id < t.volumes.length && t.volumeInfo(id).Root != 0
+// isLive reports whether an id names a volume that has not been removed.
+func (t *volumeTree) isLive(id uint32) bool {
+	return id < t.length && t.info(id).Root != 0
 }
 
-// volumeAndOuter yields a volume and then those that enclose it, the last of which is 0.
-func (t *tables) volumeAndOuter(id uint32) iter.Seq[uint32] {
+// outward yields a volume and then those that enclose it, the last of which is 0.
+func (t *volumeTree) outward(id uint32) iter.Seq[uint32] {
 	return func(yield func(uint32) bool) {
 		for yield(id) && id != 0 {
-			id = t.volumes.get(id).parent
+			id = t.get(id).parent
 		}
 	}
+}
+
+// innermostLive returns a volume, or if that has been removed the innermost live one around it.
+func (t *volumeTree) innermostLive(id uint32) uint32 {
+	for !t.isLive(id) {
+		id = t.info(id).Parent
+	}
+	return id
 }
 
 // removeVolume runs when a volume's root loses its name, and drops the volume's settings. The
@@ -81,7 +94,7 @@ func (t *tables) volumeAndOuter(id uint32) iter.Seq[uint32] {
 func (t *tables) removeVolume(id uint32) {
 	t.volumes.mut(id).root = 0
 	t.quotas.forget(id)
-	t.forgetMirrors(id)
+	t.mirrors.forget(id)
 	t.forgetSchedules(id)
 	t.dropVolumeLocks(func(l SetVolumeLock) bool { return l.Volume == id })
 }
@@ -91,7 +104,7 @@ func (s *State) Volume(id uint32) (v Volume, ok bool) {
 	if id >= s.volumes.length {
 		return Volume{}, false
 	}
-	return s.volumeInfo(id), true
+	return s.volumes.info(id), true
 }
 
 // VolumeOf describes the innermost volume of an inode. ok is false if the inode does not exist.
@@ -100,19 +113,19 @@ func (s *State) VolumeOf(ino proto.InodeID) (v Volume, ok bool) {
 	if !ok {
 		return Volume{}, false
 	}
-	return s.volumeInfo(s.volume(slot)), true
+	return s.volumes.info(s.volume(slot)), true
 }
 
 // Encloses reports whether inner is the volume outer or is nested in it.
 func (s *State) Encloses(outer, inner uint32) bool {
-	return inner < s.volumes.length && s.encloses(outer, inner)
+	return inner < s.volumes.length && s.volumes.encloses(outer, inner)
 }
 
 // Volumes yields the volumes that have not been removed, in order of ids, starting at from.
 func (s *State) Volumes(from uint32) iter.Seq[Volume] {
 	return func(yield func(Volume) bool) {
 		for id := from; id < s.volumes.length; id++ {
-			if v := s.volumeInfo(id); v.Root != 0 && !yield(v) {
+			if v := s.volumes.info(id); v.Root != 0 && !yield(v) {
 				return
 			}
 		}
@@ -123,10 +136,10 @@ func (s *State) Volumes(from uint32) iter.Seq[Volume] {
 func (s *State) InVolume(ino proto.InodeID, volume uint32) (exists, inside bool) {
 	if ino.InSnapshot() { // an enclosing volume's snapshot may show the inode in a place that was outside
 		own, exists := s.snapshotVolume(ino)
-		return exists, exists && s.encloses(volume, own)
+		return exists, exists && s.volumes.encloses(volume, own)
 	}
 	slot, exists := s.inode(ino)
-	return exists, exists && s.encloses(volume, s.volume(slot))
+	return exists, exists && s.volumes.encloses(volume, s.volume(slot))
 }
 
 // IsVolumeRoot reports whether an inode is the root directory of a volume.
@@ -254,13 +267,13 @@ func (c *MakeVolume) apply(s *State) Result {
 	outer := s.volume(top)
 	volume := s.volumes.alloc()
 	*s.volumes.mut(volume) = volumeRecord{root: c.Directory, parent: outer}
-	s.putVolume(top, volume)
+	s.openUnseen(top).putVolume(volume)
 	s.walkVolume(top, func(_, slot uint32, _ []byte) (enter, more bool) {
 		label := s.volume(slot)
 		if label == outer {
-			s.putVolume(slot, volume)
+			s.openUnseen(slot).putVolume(volume)
 		} else if label != volume {
-			s.nestUsage(volume, label)
+			s.usage.nest(volume, label)
 			s.volumes.mut(label).parent = volume
 		}
 		return label == outer, true
@@ -272,7 +285,7 @@ func (c *MakeVolume) apply(s *State) Result {
 // inward, because it may be older than the directory's volume.
 func (t *tables) mayName(slot, dir uint32) bool {
 	own, target := t.volume(slot), t.volume(dir)
-	return own == target || t.inodes.get(slot).nlink == unnamed && t.encloses(own, target)
+	return own == target || t.inodes.get(slot).nlink == unnamed && t.volumes.encloses(own, target)
 }
 
 func (w *checkpointWriter) volumes(t *tables) {

@@ -13,11 +13,10 @@ func (t *tables) isFreeWhiteout(mode, rdev uint32) bool {
 
 // leaveWhiteout puts a whiteout at a name that a rename has just removed. It cannot fail: the
 // rename has checked the permissions and freed the cookie.
-func (s *State) leaveWhiteout(at *location, cred *Cred, now Time) {
-	inherited := s.inherit(at.dir, cred, typeChar, 0)
-	slot := s.newInode(inherited.mode, ownerKey{cred.UID, inherited.gid, s.volume(at.dir), 0}, now)
-	s.inodes.mut(slot).nlink = 1
-	s.receive(slot, inherited)
-	s.preserveAbsence(slot)
-	s.addEntry(at.dir, at.name, at.cookie, slot)
+func (e editor) leaveWhiteout(at *location, cred *Cred, now Time) {
+	inherited := e.t.inherit(e.slot, cred, typeChar, 0)
+	whiteout := e.t.newInode(inherited.mode, ownerKey{cred.UID, inherited.gid, e.t.volume(e.slot), 0}, now)
+	whiteout.receive(inherited)
+	whiteout.addName(e.slot)
+	e.addChild(at, whiteout)
 }

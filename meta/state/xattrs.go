@@ -49,54 +49,54 @@ func (t *tables) findXattr(slot uint32, name []byte) (before, found ref) {
 }
 
 // linkXattr makes r follow the block before, or the first.
-func (t *tables) linkXattr(slot uint32, before, r ref) {
+func (e editor) linkXattr(before, r ref) {
 	if before != 0 {
-		binary.LittleEndian.PutUint32(t.arena.mut(before), r)
+		binary.LittleEndian.PutUint32(e.t.arena.mut(before), r)
 		return
 	}
-	t.colds.mut(t.needCold(slot)).xattrs = r
+	e.t.colds.mut(e.needCold()).xattrs = r
 }
 
 // addXattr adds an attribute behind the block that findXattr gave, and gives its own.
-func (t *tables) addXattr(slot uint32, before ref, name, value []byte) ref {
-	blob := t.arena.newBlob(value)
-	next := t.xattrs(slot)
+func (e editor) addXattr(before ref, name, value []byte) ref {
+	blob := e.t.arena.newBlob(value)
+	next := e.t.xattrs(e.slot)
 	if before != 0 {
-		next = xattrNext(t.arena.block(before))
+		next = xattrNext(e.t.arena.block(before))
 	}
-	r := t.arena.alloc(xattrHead + len(name))
-	x := t.arena.mut(r)
+	r := e.t.arena.alloc(xattrHead + len(name))
+	x := e.t.arena.mut(r)
 	binary.LittleEndian.PutUint32(x, next)
 	binary.LittleEndian.PutUint32(x[4:], blob)
 	x[8] = byte(len(name))
 	copy(x[xattrHead:], name)
-	t.linkXattr(slot, before, r)
+	e.linkXattr(before, r)
 	return r
 }
 
 // putXattr sets an attribute, whether it was there or not.
-func (t *tables) putXattr(slot uint32, name, value []byte) {
-	before, found := t.findXattr(slot, name)
+func (e editor) putXattr(name, value []byte) {
+	before, found := e.t.findXattr(e.slot, name)
 	if found == 0 {
-		t.addXattr(slot, before, name, value)
+		e.addXattr(before, name, value)
 		return
 	}
-	x := t.arena.mut(found)
-	t.arena.freeBlob(xattrValue(x))
-	binary.LittleEndian.PutUint32(x[4:], t.arena.newBlob(value))
+	x := e.t.arena.mut(found)
+	e.t.arena.freeBlob(xattrValue(x))
+	binary.LittleEndian.PutUint32(x[4:], e.t.arena.newBlob(value))
 }
 
 // dropXattr takes an attribute away; false: there was none.
-func (t *tables) dropXattr(slot uint32, name []byte) bool {
-	before, found := t.findXattr(slot, name)
+func (e editor) dropXattr(name []byte) bool {
+	before, found := e.t.findXattr(e.slot, name)
 	if found == 0 {
 		return false
 	}
-	x := t.arena.block(found)
+	x := e.t.arena.block(found)
 	next, value := xattrNext(x), xattrValue(x)
-	t.linkXattr(slot, before, next)
-	t.arena.freeBlob(value)
-	t.arena.release(found)
+	e.linkXattr(before, next)
+	e.t.arena.freeBlob(value)
+	e.t.arena.release(found)
 	return true
 }
 
@@ -170,15 +170,19 @@ func (c *SetXattr) apply(s *State) Result {
 	case !s.xattrRoom(slot, found, len(c.Name), len(c.Value)):
 		return Result{Kind: proto.NoSpace}
 	}
+	var e editor
 	if isACL(c.Name) {
-		if kind := s.setACL(c, slot); kind != proto.OK {
+		list, kind := c.parseACL(s.inodes.get(slot).isDir())
+		if kind != proto.OK {
 			return Result{Kind: kind}
 		}
+		e = s.open(slot)
+		e.setACL(c, list)
 	} else {
-		s.preserve(slot)
-		s.putXattr(slot, c.Name, c.Value)
+		e = s.open(slot)
+		e.putXattr(c.Name, c.Value)
 	}
-	s.changed(slot, c.Now)
+	e.changed(c.Now)
 	return Result{Inode: c.Inode, Attr: s.attr(slot)}
 }
 
@@ -207,16 +211,16 @@ func (c *RemoveXattr) apply(s *State) Result {
 	if _, found := s.findXattr(slot, c.Name); found == 0 {
 		return Result{Kind: proto.NoAttr}
 	}
-	s.preserve(slot)
-	s.dropXattr(slot, c.Name)
-	s.changed(slot, c.Now)
+	e := s.open(slot)
+	e.dropXattr(c.Name)
+	e.changed(c.Now)
 	return Result{Inode: c.Inode, Attr: s.attr(slot)}
 }
 
 // GetXattr gives the value of an extended attribute. Stale, NoAttr, Access,
 // NotSupported (namespace), Range (length of the name).
 func (s *State) GetXattr(ino proto.InodeID, name []byte, cred Cred) ([]byte, proto.Kind) {
-	if s.isSnapshotDir(ino) {
+	if s.snapshots.isDir(ino) {
 		return nil, proto.NoAttr
 	}
 	slot, ok := s.readable(ino)
@@ -239,7 +243,7 @@ func (s *State) GetXattr(ino proto.InodeID, name []byte, cred Cred) ([]byte, pro
 // ListXattr gives the names of the extended attributes that cred may know of, sorted.
 // Stale.
 func (s *State) ListXattr(ino proto.InodeID, cred Cred) ([][]byte, proto.Kind) {
-	if s.isSnapshotDir(ino) {
+	if s.snapshots.isDir(ino) {
 		return nil, proto.OK
 	}
 	slot, ok := s.readable(ino)
