@@ -15,10 +15,7 @@ import (
 //
 //	u32 inode slot, u32 blob of the encoded set, u64 st_blocks
 //
-// Their checkpoint section has, in order of slots: u32 inode slot, bytes set. The commands are:
-//
-//	60 CommitBlocks      like Commit, then flag growing, bytes set (written)
-//	61 FallocateCounted  like Fallocate, then u64 first block, u64 end block (allocated; not empty)
+// Their checkpoint section has, in order of slots: u32 inode slot, bytes set.
 const (
 	OpCommitBlocks     Op = 60 // a Commit with Exact set
 	OpFallocateCounted Op = 61 // a Fallocate with Allocated set

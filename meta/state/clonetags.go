@@ -11,9 +11,7 @@ import (
 // From feature level 12, each clone gets a tag when it is assigned, and keeps it until it is freed.
 // A tag is a block of the arena, in one trie by the chunk's slot and one by serial number:
 //
-//	u32 slot of the chunk, tag
-//	tag             u64 inode, u64 index, u64 serial
-//	144 AdoptClone  tag, u64 replaced chunk, u64 version, list of u32 (chain)
+//	u32 slot of the chunk, u64 inode, u64 index, u64 serial
 //
 // Section 63 of a checkpoint has one record, u64 last and u64 restored of cloneTags, unless both are
 // 0. Section 64 has the blocks, in order of slots.

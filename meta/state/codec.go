@@ -21,7 +21,7 @@ import (
 //	header               u64 session, u32 slot, u64 sequence, u32 uid, u32 gid,
 //	                     list of u32 (groups), time (now)
 //
-// The method fields of each command lists its parts.
+// Each command lists its payload in its method fields.
 //
 // An answer that a session's slot keeps:
 //

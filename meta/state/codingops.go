@@ -6,17 +6,8 @@ import (
 	"github.com/distrifs/distrifs/proto"
 )
 
-// The commands of erasure coding need feature level 6. Their payloads, written as in codec.go:
-//
-//	50 Seal          u64 chunk, u64 version
-//	51 AssignShards  u64 chunk, u64 version, layout, list of u32 (nodes)
-//	52 CommitShards  u64 first shard, u64 length, list of u64 (checksums)
-//	53 DropShards    u64 chunk
-//	54 AdoptShards   like AssignShards, then u64 length, list of u64 (checksums)
-//	55 Unseal        u64 inode, u64 index, then like SetChain
-//	layout           u8 data, u8 parity, u8 matrix, u32 cell
-//
-// SetChain moves a shard. It also converts a coded chunk back: it frees the shards.
+// The commands of erasure coding. SetChain moves a shard. It also converts a coded chunk back: it
+// frees the shards.
 const (
 	OpSeal Op = 50 + iota
 	OpAssignShards

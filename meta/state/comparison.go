@@ -10,11 +10,8 @@ import (
 // Feature level 12 records what the comparison of replicas has found, and how far it has got; see
 // package meta/internal/scrub.
 //
-//	152 SetComparison  u32 next slot, u8 flags (1 due, 2 incomplete), time at which a pass last ended
-//	153 SetDivergence  u64 chunk, u32 blocks, u32 offset, list of u32 chunkservers, list of u32 variants
-//
-// Section 66 of a checkpoint has the first payload unless it is all zeros, and section 67 the second
-// for each divergence, in order of chunk ids.
+// Section 66 of a checkpoint has the payload of SetComparison unless it is all zeros. Section 67 has
+// that of SetDivergence for each divergence, in order of chunk ids.
 const (
 	OpSetComparison Op = 152
 	OpSetDivergence Op = 153

@@ -3,6 +3,31 @@
 // answers. It has no goroutine, clock, disk or socket. What changes it is a
 // Command; Apply carries it out and answers.
 //
+// # Commands
+//
+// A command is a struct with two methods beside it: fields lists its payload for both encoding and
+// decoding, and apply carries it out. Its row in operations.go gives the rest: the feature level,
+// the need for room, the priority on a full log disk, the cost for quotas, and the Effects on which
+// the leader acts. No other package switches on the type of a command.
+//
+// A command changes an inode only through the editor that tables.open returns (editor.go). That
+// preserves the inode for snapshots, and then meters it for the usage counters.
+//
+// # Parts
+//
+// The type tables holds the inodes, directories and chunks, and these parts. Each part owns its
+// state, and tables.connect gives it what it needs of the others. No part changes an inode, so a
+// command such as Untrash coordinates a part with an editor.
+//
+//	volumeTree     volumes.go    how volumes nest
+//	usageTable     usage.go      the counters of volumes, users and groups
+//	quotaTable     quotas.go     their limits
+//	snapshotTable  snapshots.go  snapshots, and the versions of inodes (versions.go)
+//	mirrorTable    mirrors.go    the records of mirrors
+//	trashTable     trash.go      removed names and kept inodes
+//	sessionTable   sessions.go   sessions and the answers in their slots
+//	cloneTags      clonetags.go  the tags of clones
+//
 // # Words
 //
 //   - slab: a table of records of one type in pages without pointers. A record is
@@ -40,7 +65,7 @@
 //     is committed, and never becomes a chunk that may be written to, unless it was only sealed.
 //   - A chunk without a chain has committed shards (coding.go).
 //   - All names of an inode are in one volume (volumes.go).
-//   - What a snapshot shows never changes: commands call preserve before they change an inode.
+//   - What a snapshot shows never changes: an inode is preserved before it is changed.
 //   - A new chunk is assigned only to a chain that has its policy's min-replicas and label, and no
 //     chain shrinks below min-replicas. A shared chunk has the strongest policy among its files.
 //   - Only Apply changes anything.

@@ -8,9 +8,7 @@ import (
 
 // The write fence revokes all chunk locations at once; package meta/internal/fence explains how.
 //
-//	100 SetFence  u32 required, u32 issued
-//
-// Section 40 of a checkpoint has that payload as its only record, unless both numbers are 0.
+// Section 40 of a checkpoint has the payload of SetFence as its only record, unless it is zero.
 const (
 	OpSetFence Op = 100
 

@@ -7,8 +7,6 @@ import (
 
 // Few inodes have flags, so each flag is a set of inodes.
 //
-//	115 SetFlags  header, u64 inode, u32 flags
-//
 // Sections 52 (immutable), 53 (append-only) and 54 (revived) have u32 slots, in order.
 const (
 	OpSetFlags Op = 115

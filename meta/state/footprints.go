@@ -11,14 +11,10 @@ import (
 // From feature level 9 on, each session has a footprint, which covers all that it may hold. That of
 // a new session is empty; sessions that are open at the raise get one that covers everything.
 //
-// The command's payload, in the notation of codec.go:
-//
-//	72 SetFootprint  u64 session, flag grow, footprint
-//	footprint        three lists (cached, written, locked) of: u32 first slot, u32 last slot
-//
 // Its section of a checkpoint:
 //
 //	27 footprints  in order of ids: u64 session, footprint (not empty)
+//	footprint      three lists (cached, written, locked) of: u32 first slot, u32 last slot
 
 // OpSetFootprint needs feature level 9.
 const OpSetFootprint Op = 72

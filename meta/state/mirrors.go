@@ -17,8 +17,6 @@ import (
 //	        u32 base, u32 next, uuid of the source's base, time, u32 seconds between rounds,
 //	        u32 snapshots to keep, bytes fault, bytes round (MirrorRound of proto/mirror.proto)
 //
-//	128 SetMirror  u64 session, mirror
-//
 // Section 56 of a checkpoint has the records, in order of their first three fields.
 const (
 	OpSetMirror Op = 128

@@ -14,10 +14,7 @@ import (
 // because a command may stand for something that a client has already reported as done; the leader
 // checks them before it logs a command or lends credit.
 //
-//	80 SetQuota  account, flag set-inodes, u64 inodes, flag set-bytes, u64 bytes
-//	account      u32 volume, u8 scope, u32 id
-//
-// The checkpoint section has, in order of accounts: account, u64 inodes, u64 bytes.
+// The checkpoint section has, in order of accounts: u32 volume, u8 scope, u32 id, u64 inodes, u64 bytes.
 const (
 	OpSetQuota    Op    = 80
 	sectionQuotas uint8 = 29

@@ -9,8 +9,6 @@ import (
 // blocks themselves. The log knows only which files may have any, so that the others cost nothing.
 // Such a file may have committed chunks beyond its end; they then have blocks in its block map.
 //
-//	73 MarkReserving  u64 inode
-//
 // The section of a checkpoint has, in order: u32 slot of such a file.
 const OpMarkReserving Op = 73
 

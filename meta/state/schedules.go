@@ -10,9 +10,7 @@ import (
 
 // The log holds only the rules of snapshot schedules. What is due follows from the snapshots.
 //
-//	101 SetSchedule  u32 volume, u32 seconds between snapshots, u32 how many to keep
-//
-// Section 41 of a checkpoint has these payloads, in order of volumes and intervals.
+// Section 41 of a checkpoint has the payloads of SetSchedule, in order of volumes and intervals.
 const (
 	OpSetSchedule Op = 101
 

@@ -11,8 +11,6 @@ import (
 // files in any snapshot: its own, or one of a volume around or inside it. The setting outlives the
 // volume, because the snapshots of the volumes around it do. It needs feature level 12.
 //
-//	136 SetSnapshotAccess  u32 volume, flag closed
-//
 // Section 60 of a checkpoint has the u32 ids of the closed volumes, in order.
 const (
 	OpSetSnapshotAccess Op = 136

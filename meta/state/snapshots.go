@@ -12,13 +12,7 @@ import (
 	"github.com/distrifs/distrifs/proto"
 )
 
-// A snapshot of a volume is only a record; versions.go preserves what changes afterwards. The
-// commands need feature level 10. Their payloads, in the notation of codec.go:
-//
-//	88 CreateSnapshot  u32 volume, bytes name, uuid, bytes rule, time
-//	89 ReadySnapshot   u32 id
-//	90 DeleteSnapshot  u32 id
-//	91 FreeSnapshot    u32 id
+// A snapshot of a volume is only a record; versions.go preserves what changes afterwards.
 const (
 	OpCreateSnapshot Op = 88 + iota
 	OpReadySnapshot

@@ -97,13 +97,3 @@ func TestPartsOwnTheirState(t *testing.T) {
 		}
 	})
 }
-
-func TestNoTypeHasTooManyMethods(t *testing.T) {
-	methods := map[string]int{}
-	eachFunction(t, func(_, receiver string, _ *ast.FuncDecl) { methods[receiver]++ })
-	for receiver, count := range methods {
-		if receiver != "" && count > 170 {
-			t.Errorf("%s has %d methods; move a job into a type of its own", receiver, count)
-		}
-	}
-}

@@ -10,14 +10,7 @@ import (
 // A tombstone remembers a session that expired while it may have had uncommitted work. Its client
 // may reclaim an inode until another client changes it, which the change counter shows.
 //
-// The commands need feature level 8. Their payloads, in the notation of codec.go:
-//
-//	64 ExpireSession   u64 session, time, flag leased, flag incomplete, list of u64 (inodes)
-//	65 DropTombstones  list of u64 (sessions)
-//	66 RecoverLength   u64 inode, u64 size, time
-//	67 AnnounceWrite   u64 inode
-//
-// Their sections of a checkpoint:
+// The sections of a checkpoint:
 //
 //	25 tombstones  oldest first: u64 session, u64 identity, u64 applied, i64 seconds since 1970,
 //	               flag incomplete, u32 count; then so many records, in order of inodes:

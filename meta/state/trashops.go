@@ -9,11 +9,7 @@ import (
 	"github.com/distrifs/distrifs/proto"
 )
 
-// The commands of the trash. An id is u64 inode, u64 sequence.
-//
-//	112 SetTrash   u32 volume, u64 keep in ns, u64 max
-//	113 DropTrash  list of id
-//	114 Untrash    header, id, u64 parent, bytes name, flag refill
+// The commands of the trash.
 //
 // The sections of a checkpoint:
 //

@@ -9,8 +9,6 @@ import (
 // A volume's lock makes it read-only for all sessions but one, until that session ends. The master
 // enforces it when it admits requests.
 //
-//	102 SetVolumeLock  u32 volume, u64 session, flag locked
-//
 // Section 42 of a checkpoint has the payloads of the present locks, oldest first.
 const (
 	OpSetVolumeLock Op = 102
