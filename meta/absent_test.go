@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/distrifs/distrifs/internal/footprint"
-	"github.com/distrifs/distrifs/meta/state"
+	"github.com/distrifs/distrifs/meta/internal/state"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/listing"
 	"github.com/distrifs/distrifs/proto/pb"

@@ -8,9 +8,9 @@ import (
 	"github.com/distrifs/distrifs/meta/internal/mirror"
 	"github.com/distrifs/distrifs/meta/internal/quota"
 	"github.com/distrifs/distrifs/meta/internal/session"
+	"github.com/distrifs/distrifs/meta/internal/state"
 	"github.com/distrifs/distrifs/meta/internal/trash"
 	"github.com/distrifs/distrifs/meta/internal/treeremoval"
-	"github.com/distrifs/distrifs/meta/state"
 )
 
 // This file connects the packages that handle RPCs themselves to the term.

@@ -18,8 +18,8 @@
 //
 // # Packages
 //
-// A package imports only those above it. Except for wal to registry, they are in meta/internal.
-// Each states its own invariants.
+// A package imports only those above it. Except for wal, leases, locks and registry, they are in
+// meta/internal. Each states its own invariants.
 //
 //	event       the log lines that operators see as events
 //	consensus   Raft, the leader lease and handovers, without disk or network

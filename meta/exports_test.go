@@ -22,7 +22,7 @@ import (
 	"github.com/distrifs/distrifs/internal/auth"
 	"github.com/distrifs/distrifs/internal/posix"
 	"github.com/distrifs/distrifs/meta/internal/access"
-	"github.com/distrifs/distrifs/meta/state"
+	"github.com/distrifs/distrifs/meta/internal/state"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/listing"
 	"github.com/distrifs/distrifs/proto/pb"

@@ -23,9 +23,9 @@ import (
 	"github.com/distrifs/distrifs/internal/posix"
 	"github.com/distrifs/distrifs/meta/backup"
 	"github.com/distrifs/distrifs/meta/internal/peer"
+	"github.com/distrifs/distrifs/meta/internal/state"
 	"github.com/distrifs/distrifs/meta/internal/wire"
 	"github.com/distrifs/distrifs/meta/internal/writeback"
-	"github.com/distrifs/distrifs/meta/state"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )

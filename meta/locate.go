@@ -5,8 +5,8 @@ import (
 	"slices"
 
 	"github.com/distrifs/distrifs/meta/internal/chain"
+	"github.com/distrifs/distrifs/meta/internal/state"
 	"github.com/distrifs/distrifs/meta/registry"
-	"github.com/distrifs/distrifs/meta/state"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/listing"
 	"github.com/distrifs/distrifs/proto/pb"

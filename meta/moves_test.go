@@ -4,7 +4,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/distrifs/distrifs/meta/state"
+	"github.com/distrifs/distrifs/meta/internal/state"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )

@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"github.com/distrifs/distrifs/internal/syncx"
-	"github.com/distrifs/distrifs/meta/state"
+	"github.com/distrifs/distrifs/meta/internal/state"
 	"github.com/distrifs/distrifs/proto"
 )
 

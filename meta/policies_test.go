@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/distrifs/distrifs/internal/posix"
-	"github.com/distrifs/distrifs/meta/state"
+	"github.com/distrifs/distrifs/meta/internal/state"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )

@@ -15,8 +15,8 @@ import (
 
 	"github.com/distrifs/distrifs/internal/cputime"
 	"github.com/distrifs/distrifs/internal/disk"
+	"github.com/distrifs/distrifs/meta/internal/state"
 	"github.com/distrifs/distrifs/meta/registry"
-	"github.com/distrifs/distrifs/meta/state"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )

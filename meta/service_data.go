@@ -14,8 +14,8 @@ import (
 	"github.com/distrifs/distrifs/meta/internal/fence"
 	"github.com/distrifs/distrifs/meta/internal/gc"
 	"github.com/distrifs/distrifs/meta/internal/session"
+	"github.com/distrifs/distrifs/meta/internal/state"
 	"github.com/distrifs/distrifs/meta/internal/wire"
-	"github.com/distrifs/distrifs/meta/state"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/distrifs/distrifs/meta/internal/command"
-	"github.com/distrifs/distrifs/meta/state"
+	"github.com/distrifs/distrifs/meta/internal/state"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/distrifs/distrifs/internal/disk"
-	"github.com/distrifs/distrifs/meta/state"
+	"github.com/distrifs/distrifs/meta/internal/state"
 	"github.com/distrifs/distrifs/proto/pb"
 )
 

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/distrifs/distrifs/meta/internal/chain"
-	"github.com/distrifs/distrifs/meta/state"
+	"github.com/distrifs/distrifs/meta/internal/state"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )

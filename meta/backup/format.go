@@ -9,7 +9,7 @@ import (
 	"io"
 	"time"
 
-	"github.com/distrifs/distrifs/meta/state"
+	"github.com/distrifs/distrifs/meta/internal/state"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -25,7 +25,7 @@ import (
 //	    40    8  when it was taken, in seconds since 1970
 //	    48   12  zero
 //	    60    4  CRC-32C of bytes 0 to 59
-//	    64    n  the state (meta/state/checkpoint.go)
+//	    64    n  the state (meta/internal/state/checkpoint.go)
 //	  64+n    8  n
 //	  72+n   32  SHA-256 of all bytes before
 const (

@@ -1,6 +1,7 @@
 package api
 
 import (
+	"cmp"
 	"fmt"
 	"go/constant"
 	"go/format"
@@ -16,6 +17,8 @@ import (
 const localMark = "§"
 
 var localType = regexp.MustCompile(localMark + `\.(\w+)`)
+
+var qualifiedName = regexp.MustCompile(`\w+\.\w+`)
 
 // resultName matches what the compiler calls the results of a function that ranges over an iterator.
 var resultName = regexp.MustCompile(`#rv\d+ `)
@@ -49,6 +52,13 @@ func record(pkg *types.Package, moved ...*types.Named) ([]byte, error) {
 	names := slices.DeleteFunc(pkg.Scope().Names(), func(name string) bool {
 		return !pkg.Scope().Lookup(name).Exported()
 	})
+	local := map[string]string{} // the names of the moved types, by their qualified names
+	for _, named := range moved {
+		name := named.Obj().Name()
+		for alias, ok := pkg.Scope().Lookup(name).Type().(*types.Alias); ok; alias, ok = alias.Rhs().(*types.Alias) {
+			local[r.text(alias.Rhs())] = name // a type that has moved twice has two other names
+		}
+	}
 	var head, body strings.Builder
 	for i := 0; i < len(names); i++ {
 		object := pkg.Scope().Lookup(names[i])
@@ -58,10 +68,7 @@ func record(pkg *types.Package, moved ...*types.Named) ([]byte, error) {
 			}
 		}
 		text := r.declaration(object)
-		for _, named := range moved {
-			qualified := regexp.MustCompile(`\b` + regexp.QuoteMeta(r.text(named)) + `\b`)
-			text = qualified.ReplaceAllString(text, named.Obj().Name())
-		}
+		text = qualifiedName.ReplaceAllStringFunc(text, func(name string) string { return cmp.Or(local[name], name) })
 		for _, match := range localType.FindAllStringSubmatch(text, -1) {
 			if !slices.Contains(names, match[1]) {
 				names = append(names, match[1])
@@ -129,7 +136,7 @@ func (r *recorder) underlying(named *types.Named) string {
 	}
 	text := "struct {\n"
 	for field := range fields.Fields() {
-		if field.Embedded() {
+		if field.Embedded() && (field.Exported() || field.Pkg() == r.pkg) { // a moved type's others cannot be named
 			text += r.text(field.Type()) + "\n"
 		} else if field.Exported() {
 			text += field.Name() + " " + r.text(field.Type()) + "\n"

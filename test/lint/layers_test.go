@@ -39,7 +39,7 @@ var layers = map[string][][]string{
 		{"authz", "coherence"},
 	},
 	"meta": {
-		{"event"},
+		{"event", "state"},
 		{"consensus"},
 		{"activity", "wire", "store", "peer", "health", "chunklock", "command", "watch"},
 		{"access"},
@@ -95,7 +95,7 @@ func TestLayerRules(t *testing.T) {
 		{"meta/internal/chain", "meta/internal/repair", true},
 		{"meta/internal/chain", "meta/internal/session", true},
 		{"meta/internal/chain", "meta", true},
-		{"meta/internal/chain", "meta/state", false},
+		{"meta/internal/chain", "meta/wal", false},
 		{"meta/internal/store/storetest", "meta/internal/store", false},
 		{"meta/internal/store/storetest", "meta/internal/chain", true},
 	} {

@@ -5,7 +5,7 @@ import (
 	"fmt"
 
 	"github.com/distrifs/distrifs/meta/internal/scrub"
-	"github.com/distrifs/distrifs/meta/state"
+	"github.com/distrifs/distrifs/meta/internal/state"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )

@@ -7,7 +7,7 @@ import (
 
 	"github.com/distrifs/distrifs/internal/blockset"
 	"github.com/distrifs/distrifs/internal/syncx"
-	"github.com/distrifs/distrifs/meta/state"
+	"github.com/distrifs/distrifs/meta/internal/state"
 	"github.com/distrifs/distrifs/proto"
 )
 

@@ -6,7 +6,7 @@ import (
 
 	"github.com/distrifs/distrifs/internal/footprint"
 	"github.com/distrifs/distrifs/meta/internal/health"
-	"github.com/distrifs/distrifs/meta/state"
+	"github.com/distrifs/distrifs/meta/internal/state"
 	"github.com/distrifs/distrifs/proto"
 )
 

@@ -1,8 +1,8 @@
 package coding
 
 import (
+	"github.com/distrifs/distrifs/meta/internal/state"
 	"github.com/distrifs/distrifs/meta/registry"
-	"github.com/distrifs/distrifs/meta/state"
 )
 
 // NeedsReserve reports whether a task that Examine has found can be done only with space that is

@@ -2,8 +2,8 @@ package coding
 
 import (
 	"github.com/distrifs/distrifs/meta/internal/chain"
+	"github.com/distrifs/distrifs/meta/internal/state"
 	"github.com/distrifs/distrifs/meta/registry"
-	"github.com/distrifs/distrifs/meta/state"
 	"github.com/distrifs/distrifs/proto"
 )
 

@@ -9,9 +9,9 @@ import (
 
 	"github.com/distrifs/distrifs/internal/footprint"
 	"github.com/distrifs/distrifs/meta/internal/session"
+	"github.com/distrifs/distrifs/meta/internal/state"
 	"github.com/distrifs/distrifs/meta/internal/wire"
 	"github.com/distrifs/distrifs/meta/leases"
-	"github.com/distrifs/distrifs/meta/state"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/listing"
 	"github.com/distrifs/distrifs/proto/pb"

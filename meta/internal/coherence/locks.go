@@ -9,8 +9,8 @@ import (
 	"github.com/distrifs/distrifs/internal/footprint"
 	"github.com/distrifs/distrifs/internal/ranges"
 	"github.com/distrifs/distrifs/meta/internal/session"
+	"github.com/distrifs/distrifs/meta/internal/state"
 	"github.com/distrifs/distrifs/meta/locks"
-	"github.com/distrifs/distrifs/meta/state"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )

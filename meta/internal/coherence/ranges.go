@@ -4,8 +4,8 @@ import (
 	"context"
 
 	"github.com/distrifs/distrifs/internal/byterange"
+	"github.com/distrifs/distrifs/meta/internal/state"
 	"github.com/distrifs/distrifs/meta/leases"
-	"github.com/distrifs/distrifs/meta/state"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )

@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"github.com/distrifs/distrifs/internal/backoff"
+	"github.com/distrifs/distrifs/meta/internal/state"
 	"github.com/distrifs/distrifs/meta/leases"
-	"github.com/distrifs/distrifs/meta/state"
 	"github.com/distrifs/distrifs/proto"
 )
 

@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"github.com/distrifs/distrifs/internal/clonetag"
+	"github.com/distrifs/distrifs/meta/internal/state"
 	"github.com/distrifs/distrifs/meta/registry"
-	"github.com/distrifs/distrifs/meta/state"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )

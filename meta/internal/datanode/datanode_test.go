@@ -11,8 +11,8 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/distrifs/distrifs/meta/internal/nodetest"
+	"github.com/distrifs/distrifs/meta/internal/state"
 	"github.com/distrifs/distrifs/meta/internal/store/storetest"
-	"github.com/distrifs/distrifs/meta/state"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )

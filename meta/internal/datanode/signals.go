@@ -7,9 +7,9 @@ import (
 	"time"
 
 	"github.com/distrifs/distrifs/meta/internal/event"
+	"github.com/distrifs/distrifs/meta/internal/state"
 	"github.com/distrifs/distrifs/meta/internal/store"
 	"github.com/distrifs/distrifs/meta/registry"
-	"github.com/distrifs/distrifs/meta/state"
 	"github.com/distrifs/distrifs/proto"
 )
 

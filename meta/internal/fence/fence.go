@@ -14,8 +14,8 @@ import (
 
 	"github.com/distrifs/distrifs/internal/backoff"
 	"github.com/distrifs/distrifs/meta/internal/command"
+	"github.com/distrifs/distrifs/meta/internal/state"
 	"github.com/distrifs/distrifs/meta/internal/store"
-	"github.com/distrifs/distrifs/meta/state"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )

@@ -9,7 +9,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/distrifs/distrifs/internal/disk"
-	"github.com/distrifs/distrifs/meta/state"
+	"github.com/distrifs/distrifs/meta/internal/state"
 	"github.com/distrifs/distrifs/proto"
 )
 

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/distrifs/distrifs/internal/syncx"
-	"github.com/distrifs/distrifs/meta/state"
+	"github.com/distrifs/distrifs/meta/internal/state"
 )
 
 // The trash gives way only to a request that has failed for lack of space although all deleted data

@@ -2,7 +2,7 @@ package policy
 
 import (
 	"github.com/distrifs/distrifs/internal/posix"
-	"github.com/distrifs/distrifs/meta/state"
+	"github.com/distrifs/distrifs/meta/internal/state"
 	"github.com/distrifs/distrifs/proto"
 )
 

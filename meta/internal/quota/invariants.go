@@ -2,7 +2,7 @@ package quota
 
 import (
 	"github.com/distrifs/distrifs/internal/invariant"
-	"github.com/distrifs/distrifs/meta/state"
+	"github.com/distrifs/distrifs/meta/internal/state"
 )
 
 // assertLoan checks a loan that is about to be made. It needs mu.

@@ -4,7 +4,7 @@ import (
 	"testing"
 
 	"github.com/distrifs/distrifs/internal/invariant/invarianttest"
-	"github.com/distrifs/distrifs/meta/state"
+	"github.com/distrifs/distrifs/meta/internal/state"
 	"github.com/distrifs/distrifs/proto"
 )
 

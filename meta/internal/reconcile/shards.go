@@ -7,7 +7,7 @@ import (
 	"slices"
 
 	"github.com/distrifs/distrifs/internal/clonetag"
-	"github.com/distrifs/distrifs/meta/state"
+	"github.com/distrifs/distrifs/meta/internal/state"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )

@@ -4,8 +4,8 @@ import (
 	"context"
 
 	"github.com/distrifs/distrifs/meta/internal/coding"
+	"github.com/distrifs/distrifs/meta/internal/state"
 	"github.com/distrifs/distrifs/meta/registry"
-	"github.com/distrifs/distrifs/meta/state"
 )
 
 // Package coding plans the work on coded chunks and their conversions. It is found by the same scan

@@ -10,7 +10,7 @@ import (
 	"github.com/distrifs/distrifs/meta/internal/chain/chaintest"
 	"github.com/distrifs/distrifs/meta/internal/coding/codingtest"
 	"github.com/distrifs/distrifs/meta/internal/nodetest"
-	"github.com/distrifs/distrifs/meta/state"
+	"github.com/distrifs/distrifs/meta/internal/state"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )

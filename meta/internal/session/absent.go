@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	"github.com/distrifs/distrifs/internal/footprint"
-	"github.com/distrifs/distrifs/meta/state"
+	"github.com/distrifs/distrifs/meta/internal/state"
 	"github.com/distrifs/distrifs/proto"
 )
 

@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/distrifs/distrifs/internal/syncx"
-	"github.com/distrifs/distrifs/meta/state"
+	"github.com/distrifs/distrifs/meta/internal/state"
 	"github.com/distrifs/distrifs/proto"
 )
 

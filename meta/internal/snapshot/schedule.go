@@ -12,7 +12,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/distrifs/distrifs/internal/syncx"
-	"github.com/distrifs/distrifs/meta/state"
+	"github.com/distrifs/distrifs/meta/internal/state"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )

@@ -11,9 +11,9 @@ import (
 
 	"github.com/distrifs/distrifs/internal/backoff"
 	"github.com/distrifs/distrifs/meta/internal/fence"
+	"github.com/distrifs/distrifs/meta/internal/state"
 	"github.com/distrifs/distrifs/meta/internal/store"
 	"github.com/distrifs/distrifs/meta/internal/wire"
-	"github.com/distrifs/distrifs/meta/state"
 	"github.com/distrifs/distrifs/proto"
 )
 

@@ -1,6 +1,6 @@
 // Package store is the part of the master that outlasts a term of leadership: the replicated log
-// (meta/wal) and the state machine behind it (meta/state). Everything else in the master is soft
-// state, rebuilt from a Store at the start of each term.
+// (meta/wal) and the state machine behind it (meta/internal/state). Everything else in the master
+// is soft state, rebuilt from a Store at the start of each term.
 //
 // # Invariants
 //

@@ -5,7 +5,7 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"github.com/distrifs/distrifs/meta/state"
+	"github.com/distrifs/distrifs/meta/internal/state"
 	"github.com/distrifs/distrifs/meta/wal"
 	"github.com/distrifs/distrifs/proto"
 )

@@ -1,6 +1,6 @@
 package store
 
-import "github.com/distrifs/distrifs/meta/state"
+import "github.com/distrifs/distrifs/meta/internal/state"
 
 // published is a version of the record table, with a channel that is closed when it is replaced.
 type published struct {

@@ -6,7 +6,7 @@ import (
 
 	"github.com/distrifs/distrifs/internal/clonetag"
 	"github.com/distrifs/distrifs/internal/disk"
-	"github.com/distrifs/distrifs/meta/state"
+	"github.com/distrifs/distrifs/meta/internal/state"
 	"github.com/distrifs/distrifs/meta/wal"
 	"github.com/distrifs/distrifs/proto"
 )
