@@ -6,6 +6,9 @@
 //
 //	go test ./test/api -record /path/to/VERSION
 //
+// An exported name that no release has must match a pattern in testdata/unreleased.txt, because
+// the next release will promise to keep it. Empty that list when you record a release.
+//
 // The generated gRPC interfaces are checked like any other, because programs implement them. A
 // new RPC therefore belongs in a new service.
 package api
