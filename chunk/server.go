@@ -21,6 +21,7 @@ import (
 	"github.com/distrifs/distrifs/internal/dataauth"
 	"github.com/distrifs/distrifs/internal/disk"
 	"github.com/distrifs/distrifs/internal/samehost"
+	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/pipeline"
 	"github.com/distrifs/distrifs/proto"
 )
@@ -206,18 +207,7 @@ func (s *Server) start(run ...func()) bool {
 	return true
 }
 
-func (s *Server) every(interval time.Duration, do func()) {
-	ticker := time.NewTicker(interval)
-	defer ticker.Stop()
-	for {
-		select {
-		case <-ticker.C:
-			do()
-		case <-s.ctx.Done():
-			return
-		}
-	}
-}
+func (s *Server) every(interval time.Duration, do func()) { syncx.Every(s.ctx, interval, nil, do) }
 
 func (s *Server) syncIdle() {
 	if err := s.store.Replicas().SyncDue(); err != nil {

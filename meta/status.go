@@ -5,6 +5,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/meta/internal/membership"
 	"github.com/distrifs/distrifs/proto/pb"
 )
@@ -39,9 +40,7 @@ func (m *Master) reportSaves(ctx context.Context) {
 			fault = strings.ToValidUTF8(err.Error(), "\uFFFD") // as protobuf requires
 		}
 		m.node.SetCheckpointFault(fault)
-		select {
-		case <-time.After(time.Second):
-		case <-ctx.Done():
+		if syncx.Sleep(ctx, time.Second) != nil {
 			return
 		}
 	}

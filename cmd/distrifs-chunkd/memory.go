@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/distrifs/distrifs/chunk"
+	"github.com/distrifs/distrifs/internal/syncx"
 )
 
 // With many chunks, most of the heap is their table, which holds no garbage, and the collector's
@@ -34,9 +35,7 @@ func openServer(ctx context.Context, config chunk.Config) (*chunk.Server, error)
 			} else {
 				debug.SetGCPercent(usual)
 			}
-			select {
-			case <-time.After(countEvery):
-			case <-ctx.Done():
+			if syncx.Sleep(ctx, countEvery) != nil {
 				return
 			}
 		}

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/distrifs/distrifs/internal/disk"
+	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/meta/internal/event"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
@@ -71,9 +72,7 @@ func (s *Schedule) Run(ctx context.Context) {
 		}
 	}
 	for {
-		select {
-		case <-time.After(wait):
-		case <-ctx.Done():
+		if syncx.Sleep(ctx, wait) != nil {
 			return
 		}
 		wait = s.cfg.Every

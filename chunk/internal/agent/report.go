@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
@@ -27,10 +28,8 @@ func (s *session) reports(ctx context.Context) error {
 			if wanted, err = s.sendBuckets(ctx, wanted); err != nil || len(wanted) == 0 {
 				break
 			}
-			select {
-			case <-time.After(s.heartbeat):
-			case <-ctx.Done():
-				return ctx.Err()
+			if err := syncx.Sleep(ctx, s.heartbeat); err != nil {
+				return err
 			}
 		}
 		if err != nil {

@@ -12,6 +12,7 @@ import (
 	"github.com/distrifs/distrifs/client"
 	"github.com/distrifs/distrifs/fusefs/internal/backend"
 	"github.com/distrifs/distrifs/internal/backoff"
+	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -197,10 +198,8 @@ func (s *Tracker) poll(ctx context.Context, done func() bool) bool {
 			s.log.Warn("a process has not consumed its reply; the kernel may cache stale metadata for a few seconds", "waited", maxReplyWait)
 			return false
 		}
-		select {
-		case <-ctx.Done():
+		if syncx.Sleep(ctx, pause) != nil {
 			return false
-		case <-time.After(pause):
 		}
 	}
 	return true

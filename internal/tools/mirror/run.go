@@ -9,6 +9,7 @@ import (
 	"golang.org/x/time/rate"
 
 	"github.com/distrifs/distrifs/internal/backoff"
+	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/internal/tools/treesync"
 	"github.com/distrifs/distrifs/proto/pb"
 )
@@ -93,7 +94,7 @@ func Run(ctx context.Context, connect Connect, opts Options) error {
 			return err
 		}
 		delay := delays.Next()
-		if opts.Failed(err, delay); sleep(ctx, delay) != nil {
+		if opts.Failed(err, delay); syncx.Sleep(ctx, delay) != nil {
 			return context.Cause(ctx)
 		}
 	}
@@ -125,7 +126,7 @@ func (l *link) awaitTurn(ctx context.Context) error {
 	if l.Every == 0 || last.UnixNs == *l.found || len(last.Round) > 0 {
 		return nil
 	}
-	if err := sleep(ctx, min(l.Every, time.Unix(0, last.UnixNs).Add(l.Every).Sub(l.Now()))); err != nil {
+	if err := syncx.Sleep(ctx, min(l.Every, time.Unix(0, last.UnixNs).Add(l.Every).Sub(l.Now()))); err != nil {
 		return err
 	}
 	stored := l.source.record.Version > 0
@@ -137,15 +138,6 @@ func (l *link) awaitTurn(ctx context.Context) error {
 	}
 	l.source.record = cmp.Or(l.source.record, l.source.newRecord(&l.target, l.Now()))
 	return nil
-}
-
-func sleep(ctx context.Context, d time.Duration) error {
-	select {
-	case <-ctx.Done():
-		return context.Cause(ctx)
-	case <-time.After(d):
-		return nil
-	}
 }
 
 // noteFault records why a round has failed at the ends that answer, and returns the cause.

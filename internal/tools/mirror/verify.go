@@ -6,6 +6,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/internal/tools/treesync"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
@@ -106,7 +107,7 @@ func Verify(ctx context.Context, from, to End, meter *treesync.Meter, differs fu
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	pinning.Go(func() {
-		for sleep(ctx, pinEvery) == nil {
+		for syncx.Sleep(ctx, pinEvery) == nil {
 			_ = pin(ctx) // the reads fail if a snapshot is gone
 		}
 	})

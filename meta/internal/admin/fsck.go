@@ -65,10 +65,8 @@ func (s *Service) Fsck(ctx context.Context, repair bool, send func(*pb.FsckFindi
 	}
 	surplus, orphans := f.checkStrays(), f.orphans(f.tree)
 	if len(surplus)+len(orphans) > 0 {
-		select {
-		case <-time.After(collectWithin):
-		case <-ctx.Done():
-			return ctx.Err()
+		if err := syncx.Sleep(ctx, collectWithin); err != nil {
+			return err
 		}
 	}
 	f.checkSurplus(surplus)

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/meta/internal/health"
 	"github.com/distrifs/distrifs/meta/internal/state"
 	"github.com/distrifs/distrifs/meta/registry"
@@ -33,9 +34,7 @@ const (
 func (m *Manager) query(ctx context.Context, c state.Chunk, suspects []proto.NodeID) {
 	unregistered := func(node proto.NodeID) bool { return !m.cfg.Nodes.Connected(node) && !m.cfg.Nodes.Reported(node) }
 	for m.cfg.Now().Sub(m.started) < RegistrationWait && slices.ContainsFunc(health.Without(c.Chain, suspects...), unregistered) {
-		select {
-		case <-time.After(registrationPoll):
-		case <-ctx.Done():
+		if syncx.Sleep(ctx, registrationPoll) != nil {
 			return
 		}
 	}

@@ -298,10 +298,7 @@ func (f *Footprints) Run(ctx context.Context) {
 			}
 		}
 		round.Wait()
-		select {
-		case <-time.After(trimPause):
-		case <-ctx.Done():
-		}
+		_ = syncx.Sleep(ctx, trimPause)
 	})
 }
 

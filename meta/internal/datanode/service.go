@@ -235,9 +235,7 @@ func (s *Service) probe(ctx context.Context, node proto.NodeID, incarnation uint
 		if address == "" || !s.cfg.Now().Before(end) {
 			return
 		}
-		select {
-		case <-time.After(probeEvery):
-		case <-ctx.Done():
+		if syncx.Sleep(ctx, probeEvery) != nil {
 			return
 		}
 		if s.cfg.Nodes.Connected(node) {

@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/meta/internal/consensus"
 	"github.com/distrifs/distrifs/meta/internal/event"
 	"github.com/distrifs/distrifs/meta/internal/wire"
@@ -165,9 +166,7 @@ func (s *Service) Remove(ctx context.Context, address string) error {
 
 func (s *Service) awaitSettled(ctx context.Context) error {
 	for !s.node.View().Settled() {
-		select {
-		case <-time.After(consensus.TickEvery):
-		case <-ctx.Done():
+		if syncx.Sleep(ctx, consensus.TickEvery) != nil {
 			return proto.E(proto.Unavailable, "", "", "the other masters have not confirmed the change yet")
 		}
 	}

@@ -12,6 +12,7 @@ import (
 
 	"github.com/google/uuid"
 
+	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/meta/internal/chunklock"
 	"github.com/distrifs/distrifs/meta/internal/state"
 	"github.com/distrifs/distrifs/meta/internal/store"
@@ -73,9 +74,7 @@ func (r *Reconciler) Run(ctx context.Context) {
 		r.cfg.Log.Warn("restored from a backup: serving no clients until every chunkserver has reported or is written off")
 	}
 	for r.pending.Load() {
-		select {
-		case <-time.After(checkEvery):
-		case <-ctx.Done():
+		if syncx.Sleep(ctx, checkEvery) != nil {
 			return
 		}
 		if r.close() {

@@ -10,6 +10,7 @@ import (
 	protobuf "google.golang.org/protobuf/proto"
 
 	"github.com/distrifs/distrifs/internal/auth"
+	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
@@ -26,9 +27,7 @@ func (s *Service) Run(ctx context.Context) {
 		if address := s.masterWithCredentials(ctx); address != "" {
 			s.cfg.HandOver(address)
 		}
-		select {
-		case <-time.After(handOverInterval):
-		case <-ctx.Done():
+		if syncx.Sleep(ctx, handOverInterval) != nil {
 			return
 		}
 	}

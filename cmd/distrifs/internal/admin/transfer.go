@@ -9,6 +9,7 @@ import (
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/control"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/output"
 	"github.com/distrifs/distrifs/internal/leader"
+	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/proto/pb"
 )
 
@@ -45,9 +46,7 @@ func askToLead(ctx context.Context, conn *leader.Conn, request *pb.TransferLeade
 		if member := conn.Member(request.Address); member != nil && conn.Err() != nil {
 			_, _ = pb.NewMastersClient(member).Transfer(ctx, request) // the leader's answer counts
 		}
-		select {
-		case <-time.After(askEvery):
-		case <-ctx.Done():
+		if syncx.Sleep(ctx, askEvery) != nil {
 			return
 		}
 	}

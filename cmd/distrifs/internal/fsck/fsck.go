@@ -15,6 +15,7 @@ import (
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/output"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/remote"
 	"github.com/distrifs/distrifs/cmd/internal/cli"
+	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/proto/pb"
 )
 
@@ -186,10 +187,8 @@ func awaitRepair(ctx context.Context, m master, lost uint64) error {
 		if now := lacking + status.Repair.GetBytesLeft(); now != left {
 			left, since = now, time.Now()
 		}
-		select {
-		case <-time.After(time.Second):
-		case <-ctx.Done():
-			return ctx.Err()
+		if err := syncx.Sleep(ctx, time.Second); err != nil {
+			return err
 		}
 	}
 	return nil

@@ -19,6 +19,7 @@ import (
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/output"
 	"github.com/distrifs/distrifs/cmd/internal/cli"
 	"github.com/distrifs/distrifs/internal/leader"
+	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/proto/pb"
 )
 
@@ -57,9 +58,7 @@ distrifs top --json --count 10`,
 				} else if err != nil || round == *rounds {
 					return err
 				}
-				select {
-				case <-time.After(*interval):
-				case <-ctx.Done():
+				if syncx.Sleep(ctx, *interval) != nil {
 					return nil
 				}
 			}

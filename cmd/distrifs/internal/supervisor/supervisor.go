@@ -18,6 +18,7 @@ import (
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/logfile"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/mountpoint"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/proc"
+	"github.com/distrifs/distrifs/internal/syncx"
 )
 
 // The supervisor's time limits.
@@ -168,9 +169,7 @@ func poll(ctx context.Context, probe func(context.Context) error) error {
 		if err == nil || localauth.IsFinal(err) {
 			return err
 		}
-		select {
-		case <-time.After(proc.PollInterval):
-		case <-ctx.Done():
+		if syncx.Sleep(ctx, proc.PollInterval) != nil {
 			return err
 		}
 	}
