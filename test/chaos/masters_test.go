@@ -60,9 +60,6 @@ func replaceMaster(s *stage, f fault) {
 	old.Args = append(old.Args, "--join", s.c.MasterList())
 	s.exchangeMasters(spare, old)
 	s.c.Masters = first
-	if err := os.RemoveAll(spare.Credentials); err != nil { // the next spare has its name
-		s.t.Fatal(err)
-	}
 }
 
 // exchangeMasters adds a master with an empty directory, and then removes another.

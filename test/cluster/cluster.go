@@ -59,6 +59,8 @@ type Cluster struct {
 	disks []string // that are file systems of their own
 
 	background *background // nil: there is no such activity
+
+	lastMaster int // the number in the name of the newest
 }
 
 // Start runs masters and chunkservers and returns when all of them answer.

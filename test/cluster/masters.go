@@ -18,7 +18,8 @@ const caughtUp = 500
 // NewMaster prepares a master that joins the earlier ones, and leaves it to the test to Launch it.
 func (c *Cluster) NewMaster() *Process {
 	c.t.Helper()
-	name := fmt.Sprint("master-", len(c.Masters))
+	c.lastMaster = max(c.lastMaster+1, len(c.Masters)) // a removed master's identity keeps its name
+	name := fmt.Sprint("master-", c.lastMaster)
 	c.enroll(name, auth.RoleMaster)
 	return c.newMaster(name, "--join", c.MasterList())
 }
