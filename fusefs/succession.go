@@ -235,6 +235,7 @@ func (k *Succession) handOver(ctx context.Context, commit func(*succession.Hando
 		return fmt.Errorf("cannot write back before the handover; check that the servers are running: %w", err)
 	}
 	for try, pause := 1, firstPause; ; try++ {
+		k.fs.caches.AwaitFences(limited)
 		k.fs.caches.DropOpenFiles(ctx)
 		resume := k.device.Pause()
 		to, err := k.rest(ctx, pause)

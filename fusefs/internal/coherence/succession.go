@@ -154,6 +154,13 @@ func (s *Tracker) DropOpenFiles(ctx context.Context) {
 	waitFor(ctx, done, time.Second)
 }
 
+// AwaitFences waits until no directory is fenced, or ctx ends. Requests must be served meanwhile,
+// because an expiry queues for the directory's lock behind every call that changes the directory.
+func (s *Tracker) AwaitFences(ctx context.Context) {
+	for delays := pollBackoff.Start(); s.nodes.fences.Load() > 0 && delays.Wait(ctx) == nil; {
+	}
+}
+
 // HandOver describes the kernel's caches to a successor. No request is in progress.
 func (s *Tracker) HandOver(to *succession.Handover) error {
 	if s.nodes.fences.Load() > 0 {

@@ -1,12 +1,15 @@
 package coherence
 
 import (
+	"sync/atomic"
 	"testing"
+	"time"
 
 	"golang.org/x/sys/unix"
 
 	"github.com/distrifs/distrifs/fusefs/internal/backend"
 	"github.com/distrifs/distrifs/internal/succession"
+	"github.com/distrifs/distrifs/proto"
 )
 
 func TestSuccessorKnowsTheFormerDentryOfADirectory(t *testing.T) {
@@ -53,4 +56,18 @@ func (f *fixture) writeDuringDrop() {
 	completed := f.beginDrop(f.id)
 	f.write(0, "y", 0, 0)
 	completed()
+}
+
+func TestHandoverWaitsForAFencedDirectory(t *testing.T) {
+	withSharedFile(t, func(f *fixture, _ uint64) {
+		f.kernel.dirLock <- struct{}{}
+		f.ExpireMoved(f.t.Context(), proto.RootInode, staleEntries{map[string]proto.InodeID{"a": 7}, time.Now(), new(atomic.Int32)})
+		if f.HandOver(&succession.Handover{}) == nil {
+			f.t.Error("a fenced directory was handed over")
+		}
+		waitsFor(f.t, func() { f.AwaitFences(f.t.Context()) }, func() { <-f.kernel.dirLock })
+		if err := f.HandOver(&succession.Handover{}); err != nil {
+			f.t.Error(err)
+		}
+	})
 }
