@@ -82,7 +82,12 @@ func (b *background) retireServer() {
 			b.stopMoves()
 			b.c.Tool("policy", "set", "-r", ":/", "--default").Must()
 			b.c.WaitPolicy(JobLimit, "/")
-			b.c.Tool("decommission", b.spareServer.Address).Must()
+			Until(b.c.t, JobLimit, "no snapshot or clone has a policy that needs the spare", func() error {
+				if out, err := b.c.Tool("decommission", b.spareServer.Address).Wait(JobLimit); err != nil {
+					return fmt.Errorf("%w: %s", err, out)
+				}
+				return nil
+			})
 			b.awaitSpare("is empty", func(_ bool, chunks uint64) bool { return chunks == 0 })
 		}
 	})

@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"golang.org/x/sys/unix"
 
@@ -20,11 +21,14 @@ type walScene struct {
 	t *testing.T
 }
 
-func newWALScene(t *testing.T) walScene {
+func newWALScene(t *testing.T) walScene { return newWALSceneAmid(t, 0) }
+
+// newWALSceneAmid takes the value of cluster.Options.Background.
+func newWALSceneAmid(t *testing.T, background time.Duration) walScene {
 	cluster.NeedsProgram(t, "sqlite3")
 	cluster.NeedsLeases(t)
 	t.Parallel()
-	return walScene{cluster.Start(t, cluster.Options{Memory: true, MasterArgs: []string{"--lease-time", "3s"}}), t}
+	return walScene{cluster.Start(t, cluster.Options{Background: background, Memory: true, MasterArgs: []string{"--lease-time", "3s"}}), t}
 }
 
 // connection is a process of sqlite3 that stays open between statements.
@@ -94,8 +98,9 @@ func (c *connection) close() {
 	_, _ = c.job.Wait(cluster.JobLimit) // it fails if any statement has
 }
 
+// A failover after the crash would have the index rebuilt, which the open transaction prevents.
 func TestWALSurvivesACrashOfTheWorker(t *testing.T) {
-	s := newWALScene(t)
+	s := newWALSceneAmid(t, -1)
 	a, b := s.Mount(), s.Mount()
 	for name, other := range map[string]*cluster.Mount{"same": a, "other": b} {
 		survivor, writer := s.connect(other, name), s.connect(a, name)
@@ -111,9 +116,10 @@ func TestWALSurvivesACrashOfTheWorker(t *testing.T) {
 	}
 }
 
-// Commits that are not synced may be lost, but the index must not go on naming them.
+// Commits that are not synced may be lost, but the index must not go on naming them. The writer
+// works from cached pages while all chunkservers are stopped, and a mount's restart would drop those.
 func TestWALSurvivesTheLossOfUnsyncedCommits(t *testing.T) {
-	s := newWALScene(t)
+	s := newWALSceneAmid(t, -1)
 	a := s.Mount()
 	survivor, writer := s.connect(a, "db"), s.connect(a, "db")
 	writer.insert(5)
