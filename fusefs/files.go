@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"io"
+	"io/fs"
 	"sync/atomic"
 
 	"github.com/hanwen/go-fuse/v2/fuse"
@@ -264,10 +265,11 @@ func (s *fileSystem) Release(cancel <-chan struct{}, in *fuse.ReleaseIn) {
 }
 
 // release closes a handle. close(2) has returned already, so an error can only be logged. It is new
-// only if a mapping wrote to the file since.
+// only if a mapping wrote to the file since. After an unmount, closing the client has saved the file
+// and reported its errors.
 func (s *fileSystem) release(h *fileHandle) {
 	defer s.marker.remove(h)
-	if err := h.file.Close(); err != nil {
+	if err := h.file.Close(); err != nil && !errors.Is(err, fs.ErrClosed) {
 		s.log.Error("cannot close a file; data may be lost", "inode", h.file.Attr().Inode, "error", err)
 	}
 }
