@@ -54,6 +54,8 @@ func (b *background) transfers() activity {
 	masters := strings.Split(b.masters, ",")
 	return func(ctx context.Context, n int) {
 		b.rest(ctx, 10)
+		b.transferring.Lock()
+		defer b.transferring.Unlock()
 		b.count("leader transfers", b.run(ctx, "masters", "transfer", masters[n%len(masters)]))
 	}
 }

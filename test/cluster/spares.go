@@ -18,6 +18,7 @@ type spares struct {
 	stopTransfers, stopMoves func()   // likewise
 	masterOnce, serverOnce   sync.Once
 	masterGone               atomic.Bool
+	transferring             sync.Mutex // held during a transfer, and to suspend them
 }
 
 // spareDisk is half full, at no cost in space, so that rebalancing always has work.
@@ -80,6 +81,8 @@ func (b *background) retireServer() {
 	b.serverOnce.Do(func() {
 		if b.spareServer != nil {
 			b.stopMoves()
+			b.transferring.Lock() // each leader restarts the grace period of unused chunks
+			defer b.transferring.Unlock()
 			b.c.Tool("policy", "set", "-r", ":/", "--default").Must()
 			b.c.WaitPolicy(JobLimit, "/")
 			Until(b.c.t, JobLimit, "no snapshot or clone has a policy that needs the spare", func() error {
