@@ -29,6 +29,11 @@ func TestMasterWithAFullDisk(t *testing.T) {
 			made++
 		}
 		wantKind(c.t, err, proto.NoSpace)
+		for _, privileges := range []proto.Privileges{0, proto.PrivilegeSetID} { // writes that have returned are completed
+			caller := one.changes()
+			caller.Privileges = uint32(privileges)
+			must[*pb.AttrReply](c.t)(one.api().Commit(c.t.Context(), &pb.CommitRequest{Caller: caller, Inode: f.Attr.Inode}))
+		}
 		time.Sleep(time.Minute) // sessions, nodes and repair go on
 		must[*pb.AttrReply](c.t)(one.api().Lookup(c.t.Context(), &pb.LookupRequest{Caller: one.asks(), Parent: 1, Name: []byte("f")}))
 		if l := one.locate(f); len(l.Chain) != 3 || l.Chain[0].Address == "" {

@@ -118,8 +118,7 @@ func (l *Leadership) put(ctx context.Context, p *proposal) error {
 	case len(r.Data) > MaxData:
 		return proto.E(proto.TooLarge, "propose", fmt.Sprintf("op %d", r.Op), fmt.Sprintf("%d bytes exceed the record limit of %d", len(r.Data), MaxData))
 	}
-	prioritizer, ok := l.group.machine.(Prioritizer)
-	p.essential = p.then != nil || p.record.Kind == consensus.Change || ok && prioritizer.Essential(p.record.Op)
+	p.essential = p.then != nil || p.record.Kind == consensus.Change || isEssential(l.group.machine, p.record.Op, p.record.Data)
 	return l.queue.put(ctx, p)
 }
 

@@ -17,6 +17,21 @@ type Prioritizer interface {
 	Essential(op uint8) bool
 }
 
+// wrapper is an optional interface of a Prioritizer whose records may wrap another command.
+type wrapper interface {
+	// WrappedOp returns the op code of the command that a record holds.
+	WrappedOp(op uint8, data []byte) uint8
+}
+
+// isEssential asks a machine about a record.
+func isEssential(machine Machine, op uint8, data []byte) bool {
+	if w, ok := machine.(wrapper); ok {
+		op = w.WrappedOp(op, data)
+	}
+	prioritizer, ok := machine.(Prioritizer)
+	return ok && prioritizer.Essential(op)
+}
+
 // noRoom is the failure of something that was only to make room for records: nothing
 // that counts was written.
 type noRoom struct{ error }

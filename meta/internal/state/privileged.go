@@ -23,6 +23,14 @@ func Record(c Command) (Op, []byte) {
 	return c.Op(), c.Encode(nil)
 }
 
+// WrappedOp returns the op code of the command in a record, also if OpPrivileged wraps it.
+func WrappedOp(op Op, payload []byte) Op {
+	if op == OpPrivileged && len(payload) > 1 {
+		return Op(payload[1])
+	}
+	return op
+}
+
 // privileged reads the wrapper of OpPrivileged, u8 privileges (not 0) and u8 op code, and returns the
 // codec for the wrapped payload.
 func (f codec) privileged() (codec, proto.Privileges) {

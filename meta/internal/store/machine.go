@@ -87,3 +87,7 @@ func (m *machine) Restore(r io.Reader) error {
 
 func (*machine) Pinned(op uint8) bool    { return state.Pinned(state.Op(op)) }
 func (*machine) Essential(op uint8) bool { return state.Essential(state.Op(op)) }
+
+func (*machine) WrappedOp(op uint8, data []byte) uint8 {
+	return uint8(state.WrappedOp(state.Op(op), data))
+}
