@@ -74,6 +74,30 @@ func TestNoExclusiveLeaseWhileAHelloIsUnderWay(t *testing.T) {
 	}
 }
 
+// stuckKernel never completes an invalidation.
+type stuckKernel struct{ *fakes }
+
+func (stuckKernel) Discard(ctx context.Context, _ proto.InodeID) { <-ctx.Done() }
+
+func TestAttemptsToResumeShareOneWaitForTheKernel(t *testing.T) {
+	run(t, func(f *fixture) {
+		f.AttachKernel(stuckKernel{&f.fakes})
+		f.give(shared, file(2))
+		f.PageGeneration(2)
+		attempt := func(want time.Duration) {
+			began := time.Now()
+			f.Suspend()
+			if f.AwaitInvalidation(); time.Since(began) != want {
+				t.Errorf("the Hello waited %v, want %v", time.Since(began), want)
+			}
+		}
+		attempt(leaseTime)
+		attempt(0)
+		f.welcome(2, true)
+		attempt(leaseTime)
+	})
+}
+
 func TestOnlyClaimedLeasesSurviveARestartOfTheMaster(t *testing.T) {
 	run(t, func(f *fixture) {
 		f.ownDir(dir(1))

@@ -22,6 +22,7 @@ type validity struct {
 	chunkSize  uint64
 
 	resuming bool                   // a Hello is in flight
+	lostAt   time.Time              // when the invalidations began that this Hello waits for
 	resumes  uint64                 // Hellos so far
 	claimed  map[proto.InodeID]bool // by that Hello
 	refusal  error                  // why no Welcome is to be expected
@@ -38,6 +39,9 @@ func (c *Cache) Suspend() (claims []uint64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	s := &c.session
+	if !s.resuming {
+		s.lostAt = time.Now()
+	}
 	s.resuming, s.claimed = true, map[proto.InodeID]bool{}
 	s.resumes++
 	c.returned = nil // the master repeats its recalls
@@ -65,9 +69,15 @@ func (c *Cache) Suspend() (claims []uint64) {
 
 // AwaitInvalidation delays a Hello until the kernel's caches are invalidated, because the Hello
 // lets a restarted master admit writers. After one lease time the master does so anyway.
+//
+// That time is shared by all attempts until a Welcome. An invalidation may wait for a write that needs
+// the session, and a Hello that is always late would never find the leader that it was meant for.
 func (c *Cache) AwaitInvalidation() {
 	c.mu.Lock()
 	timeout := c.session.leaseTime
+	if c.session.resuming {
+		timeout -= time.Since(c.session.lostAt)
+	}
 	c.mu.Unlock()
 	c.kernel.Wait(timeout)
 }
@@ -121,7 +131,7 @@ func (c *Cache) Expire() session.Pending {
 	}
 	c.loseRangeLeases()
 	c.lose(everyLease)
-	c.session.validUntil, c.returned = time.Time{}, nil
+	c.session.validUntil, c.session.lostAt, c.returned = time.Time{}, time.Now(), nil
 	c.pool.clear()
 	c.changed.Broadcast()
 	return pending
