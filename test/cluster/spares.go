@@ -81,6 +81,9 @@ func (b *background) retireServer() {
 	b.serverOnce.Do(func() {
 		if b.spareServer != nil {
 			b.stopMoves()
+			if !slices.ContainsFunc(b.c.Masters, (*Process).Running) { // nothing could move its chunks
+				return
+			}
 			b.transferring.Lock() // each leader restarts the grace period of unused chunks
 			defer b.transferring.Unlock()
 			b.c.Tool("policy", "set", "-r", ":/", "--default").Must()
