@@ -283,7 +283,7 @@ func (r *restorer) checkQuota(ctx context.Context, entries []*pb.TrashEntry, tar
 
 func (r *restorer) reportOmissions(plan undelete.Plan) {
 	for _, name := range plan.Withheld {
-		r.remark(Omission{Path: name, Reason: "left in the trash, because stale journals, locks and git files do harm; to get it, restore this path"})
+		r.remark(Omission{Path: name, Reason: "left in the trash, because stale journals, locks and git files do harm; to inspect it, restore this path with --to"})
 	}
 	for _, g := range plan.Gaps {
 		names := "some names that were in it are"
