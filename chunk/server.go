@@ -133,7 +133,7 @@ func (s *Server) Serve(listener net.Listener) error {
 	})
 	run := append(s.scrubs(), s.store.Tasks(s.ctx, s.config.IndexAfter)...)
 	if _, ok := listener.Addr().(*net.TCPAddr); ok { // a simulated network has no other processes on this host
-		run = append(run, s.serveShortCircuits(address), s.serveSameHost(samehost.Data, address), s.serveSameHost(samehost.Shared, address))
+		run = append(run, s.serveShortCircuits(address), s.serveSameHost(address))
 	}
 	if !s.start(append(run,
 		func() { failed <- s.plane.Serve(listener) },
@@ -170,8 +170,8 @@ func (s *Server) scrubs() (run []func()) {
 
 // serveSameHost returns a function that serves the data plane to processes on this host until
 // Close. Without it they use TCP.
-func (s *Server) serveSameHost(service samehost.Service, address string) func() {
-	local, err := samehost.Listen(service, address)
+func (s *Server) serveSameHost(address string) func() {
+	local, err := samehost.Listen(samehost.Data, address)
 	if err != nil {
 		s.config.Logger.Warn("cannot listen on the local socket; processes on this host will use TCP", "error", err)
 		return func() {}

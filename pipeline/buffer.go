@@ -5,8 +5,6 @@ import (
 	"fmt"
 	"sync"
 	"sync/atomic"
-
-	"github.com/distrifs/distrifs/internal/samehost"
 )
 
 // Buffer is a pooled piece of memory with one owner (L12), who may hand it over
@@ -16,10 +14,8 @@ type Buffer struct {
 
 	memory   []byte // of the class's size
 	class    *bufferClass
-	shared   bool         // memory is of samehost: there is no other in its place
-	readers  atomic.Int32 // the owner, and connections whose other end may read it still
-	free     atomic.Bool  // the owner has released it
-	poisoned bool         // memory is all poison; the pool's, while free
+	free     atomic.Bool // the owner has released it
+	poisoned bool        // memory is all poison; the pool's, while free
 }
 
 // bufferClass keeps the released buffers of one size. A sync.Pool would be
@@ -40,18 +36,15 @@ var bufferClasses = [...]*bufferClass{
 	{size: MaxPayload, keep: 64},
 }
 
-// idleBytes is about what all classes keep together, beside the shared memory.
+// idleBytes is about what all classes keep together.
 const idleBytes = 96 << 20
 
 // withheld is the part of idleBytes that the classes do without.
 var withheld atomic.Int64
 
-// LimitBuffers bounds the bytes of released buffers that the process keeps for reuse, and those of
-// the memory that it shares with servers on its host. It frees none that exist.
-func LimitBuffers(bytes int64) {
-	samehost.Limit(bytes)
-	withheld.Store(max(idleBytes-bytes, 0))
-}
+// LimitBuffers bounds the bytes of released buffers that the process keeps for reuse. It frees none
+// that exist.
+func LimitBuffers(bytes int64) { withheld.Store(max(idleBytes-bytes, 0)) }
 
 const poison = 0xDB
 
@@ -78,7 +71,7 @@ func (c *bufferClass) get() *Buffer {
 	last := len(c.free) - 1
 	if last < 0 {
 		c.mu.Unlock()
-		return c.make()
+		return &Buffer{class: c, memory: make([]byte, c.size)}
 	}
 	b := c.free[last]
 	c.free[last] = nil
@@ -88,22 +81,7 @@ func (c *bufferClass) get() *Buffer {
 		panic("pipeline: a buffer was written to after its release")
 	}
 	b.poisoned = false
-	b.readers.Store(1)
 	b.free.Store(false)
-	return b
-}
-
-// make takes the largest buffers from the memory that other processes of this host can read, as long as there is some.
-func (c *bufferClass) make() *Buffer {
-	b := &Buffer{class: c}
-	b.readers.Store(1)
-	if c.size == MaxPayload {
-		b.memory = samehost.Take(c.size)
-		b.shared = b.memory != nil
-	}
-	if !b.shared {
-		b.memory = make([]byte, c.size)
-	}
 	return b
 }
 
@@ -113,16 +91,6 @@ func (b *Buffer) Release() {
 		panic("pipeline: a buffer was released twice")
 	}
 	b.Bytes = nil
-	b.unread()
-}
-
-// keep has nobody else get the buffer before unread was called.
-func (b *Buffer) keep() { b.readers.Add(1) }
-
-func (b *Buffer) unread() {
-	if b.readers.Add(-1) > 0 {
-		return
-	}
 	if poisoning.Load() {
 		b.memory[0] = poison
 		for n := 1; n < len(b.memory); n *= 2 {
@@ -133,7 +101,7 @@ func (b *Buffer) unread() {
 	c := b.class
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if int64(len(c.free))*idleBytes < int64(c.keep)*(idleBytes-withheld.Load()) || b.shared {
+	if int64(len(c.free))*idleBytes < int64(c.keep)*(idleBytes-withheld.Load()) {
 		c.free = append(c.free, b)
 	}
 }

@@ -8,7 +8,6 @@ import (
 
 	"github.com/google/uuid"
 
-	"github.com/distrifs/distrifs/internal/samehost"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -24,15 +23,12 @@ type call struct {
 	behind  int // hops behind it
 	offset  uint64
 
-	head   []byte         // header and meta
-	data   []byte         // of a write
-	buffer *Buffer        // that data lies in; nil: it may change while the other end reads it
-	place  samehost.Place // where data is for the other end
-	lent   bool           // it reads it there
-	dst    []byte         // of a read or extent: where the answer goes; nil when nobody waits for it any more
-	more   [][]byte       // of a read: where it goes after dst
-	sums   []uint32       // of a read: where the checksums of what is in dst go; nil: nobody asked
-	want   int            // of a read: bytes asked for
+	head []byte   // header and meta
+	data []byte   // of a write
+	dst  []byte   // of a read or extent: where the answer goes; nil when nobody waits for it any more
+	more [][]byte // of a read: where it goes after dst
+	sums []uint32 // of a read: where the checksums of what is in dst go; nil: nobody asked
+	want int      // of a read: bytes asked for
 
 	conn    *clientConn
 	id      uint64

@@ -29,7 +29,7 @@ type WriteRequest struct {
 	Version proto.Version
 	Offset  uint64   // in the chunk, bytes
 	Data    []byte   // at most MaxPayload; not to be changed until the request is done
-	Buffer  *Buffer  // that Data lies in, if any: then who is on this host can read it there
+	Buffer  *Buffer  // has no effect
 	Sums    []uint32 // of the first pieces of Data, as far as they are known (AppendSums)
 	Zero    uint64   // bytes, if Data is empty
 	Create  bool     // make the replica where it is absent
@@ -259,11 +259,8 @@ func (c *Client) StartWrite(w *WriteRequest, done func(error)) {
 }
 
 // Write is StartWrite and the wait for its end. When ctx ends first, it returns as
-// soon as w.Data is not needed any more; the write may then be done or not. w.Buffer has to be nil: it would be needed longer.
+// soon as w.Data is not needed any more; the write may then be done or not.
 func (c *Client) Write(ctx context.Context, w *WriteRequest) error {
-	if w.Buffer != nil {
-		panic("pipeline: a caller-owned buffer was passed to a cancellable write")
-	}
 	var call *call
 	if err := c.startWrite(ctx, w, nil, &call); err != nil {
 		return err
@@ -321,7 +318,7 @@ func (c *Client) startChain(ctx context.Context, h *header, w *WriteRequest, don
 		return err
 	}
 	call := c.newCall(h)
-	call.hop, call.behind, call.data, call.buffer, call.done = chain[0], len(chain)-1, w.Data, w.Buffer, done
+	call.hop, call.behind, call.data, call.done = chain[0], len(chain)-1, w.Data, done
 	h.node, h.hops, h.fence = chain[0].Node, len(chain)-1, w.Fence
 	call.begin(h, w.Token)
 	for _, hop := range chain[1:] {

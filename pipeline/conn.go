@@ -3,7 +3,6 @@ package pipeline
 import (
 	"context"
 	"errors"
-	"io"
 	"net"
 	"sync"
 	"sync/atomic"
@@ -11,7 +10,6 @@ import (
 
 	"golang.org/x/sync/semaphore"
 
-	"github.com/distrifs/distrifs/internal/samehost"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -119,57 +117,12 @@ func (c *clientConn) enqueue(call *call, h *header) error {
 	}
 	c.lastID++
 	h.id = c.lastID
-	data := call.data
-	if c.lends(call) {
-		h.flags |= flagShared
-		data = call.place[:]
-	}
 	h.put(call.head)
 	call.conn, call.id, call.tick = c, h.id, c.tick.Load()
 	c.pending[h.id] = call
 	c.unanswered.Add(1)
-	c.out.enqueue(outgoing{head: call.head, data: data, owner: call})
+	c.out.enqueue(outgoing{head: call.head, data: call.data, owner: call})
 	return nil
-}
-
-// sharedFrom is the number of bytes from which on it pays to tell where they are.
-const sharedFrom = 64 << 10
-
-// lends tells whether the other end can read a call's data in shared memory, and notes where. mu is held.
-func (c *clientConn) lends(call *call) bool {
-	if call.buffer == nil || len(call.data) < sharedFrom {
-		return false
-	}
-	if sender, shares := c.conn.(samehost.Sender); shares {
-		call.place, call.lent = sender.Place(call.data)
-	}
-	return call.lent
-}
-
-// takeBack sees to it that buffers of calls without an answer are not used again while the other end may read them.
-func (c *clientConn) takeBack(pending map[uint64]*call) {
-	sender, shares := c.conn.(samehost.Sender)
-	if !shares {
-		return
-	}
-	var lent []*Buffer
-	for _, call := range pending {
-		if call.lent {
-			call.buffer.keep()
-			lent = append(lent, call.buffer)
-		}
-	}
-	if len(lent) == 0 {
-		sender.Returned.Close()
-		return
-	}
-	go func() {
-		defer sender.Returned.Close()
-		_, _ = io.Copy(io.Discard, sender.Returned) // it ends, in whichever way, when the other end does
-		for _, b := range lent {
-			b.unread()
-		}
-	}()
 }
 
 // giveUp lets the waiter of call go without it: at once, with true; or, where the
@@ -382,7 +335,6 @@ func (c *clientConn) bury() {
 	c.mu.Lock()
 	pending := c.pending
 	c.pending = nil // nobody adds to a broken connection
-	c.takeBack(pending)
 	c.mu.Unlock()
 	for _, call := range pending {
 		if s := call.answered(call.failure(c.err)); s != nil {

@@ -1,7 +1,7 @@
 // Package pipeline is the data plane: frames over TCP between clients and
 // chunkservers, and down the chain of a chunk's replicas. Both ends use it; the
 // wire format is specified in frame.go. Between processes of one host the same frames go
-// over a unix socket, and the bytes of large writes through shared memory (package samehost).
+// over a unix socket (package samehost).
 //
 // # Words
 //
@@ -37,10 +37,6 @@
 //   - After a failure the chunk takes no more writes of that version at the servers
 //     before the failure: only a later version, which the master gives when the
 //     replicas are equal again, ends that.
-//   - What lies in the sender's memory is verified and written from there, for it does not
-//     change before the answer. Where none comes, the sender uses that memory again only after
-//     the server has let go of it, however long that takes (samehost.Access). Who does otherwise
-//     spoils a replica, and that is noticed: its checksums are those of what was verified.
 //   - A buffer has one owner (L12): the request, which frees it when its reply is
 //     written. A call ends once its frame's memory is free, never before.
 //

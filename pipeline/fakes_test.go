@@ -257,7 +257,7 @@ type cluster struct {
 type network struct {
 	mu    sync.Mutex
 	pipes map[string]*pipeListener // nil: loopback
-	near  bool                     // unix sockets, with shared memory
+	near  bool                     // unix sockets
 }
 
 func (n *network) dial(ctx context.Context, address string) (net.Conn, error) {
@@ -393,7 +393,7 @@ func newCluster(t testing.TB, n int, options clusterOptions) *cluster {
 		m.hop = Hop{Node: proto.NodeID(i + 1), Address: l.Addr().String()}
 		go m.server.Serve(l)
 		if options.near {
-			beside, err := samehost.Listen(samehost.Shared, m.hop.Address)
+			beside, err := samehost.Listen(samehost.Data, m.hop.Address)
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -8,7 +8,7 @@ func (c *Client) forward(r *request) (*sender, error) {
 	node, address, rest := cutHop(r.hopBytes(r.meta))
 	call := c.newCall(&r.header)
 	call.behind, call.owner = r.hops-1, r
-	call.data, call.buffer = r.data, r.buffer
+	call.data = r.data
 	h := r.header
 	h.hops, h.node = r.hops-1, node
 	if h.fence != 0 && h.kind != kindSync {

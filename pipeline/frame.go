@@ -9,7 +9,7 @@ package pipeline
 //	 0  3  magic "DFP"
 //	 3  1  format version, 1
 //	 4  1  kind: 1 write, 2 zero, 3 read, 4 sync, 5 reply, 6 alive, 7 extent, 8 sums, 9 hashes
-//	 5  1  flags: 1 create, 2 sync, 4 shared, 8 token, 16 forwarded
+//	 5  1  flags: 1 create, 2 sync, 4 reserved, 8 token, 16 forwarded
 //	 6  2  hops: replicas of the chain behind the receiver, 0 to 15
 //	 8  8  request id, chosen by the sender of the request; its reply repeats it
 //	16 16  chunk, as a UUID's bytes
@@ -26,9 +26,7 @@ package pipeline
 // Fields not named here are 0 in that kind:
 //
 //	write  chunk, version, offset, length 1..MaxPayload, node; all flags
-//	       meta = hops, then a CRC for each piece; data = length bytes. With "shared" they
-//	       are 8 bytes, which tell where the bytes begin in the memory that the sender has passed
-//	       on (samehost/memory.go); only on connections that begin with that
+//	       meta = hops, then a CRC for each piece; data = length bytes.
 //	zero   chunk, version, offset, length, node; create, sync   meta = hops
 //	read   chunk, version, offset, length 1..MaxPayload, node   no hops, no meta
 //	sync   chunk, version, node                                 meta = hops
@@ -118,10 +116,10 @@ func (k kind) onlyReads() bool {
 const (
 	flagCreate = 1 << iota
 	flagSync
-	flagShared
+	_ // up to 0.3.0: the data is in shared memory, on a socket that servers no longer offer
 	flagToken
 	flagForwarded
-	knownFlags = flagCreate | flagSync | flagShared | flagToken | flagForwarded
+	knownFlags = flagCreate | flagSync | flagToken | flagForwarded
 )
 
 // header is the fixed part of a frame.
@@ -215,7 +213,7 @@ func (h *header) check() error {
 	case kindWrite:
 		ok = h.length > 0 && h.length <= MaxPayload && h.failure == 0 && h.metaFits(4*Pieces(h.offset, int(h.length)))
 	case kindZero:
-		ok = h.flags&flagShared == 0 && h.failure == 0 && h.metaFits(0)
+		ok = h.failure == 0 && h.metaFits(0)
 	case kindRead:
 		ok = h.length > 0 && h.length <= MaxPayload && bare
 	case kindExtent:
@@ -284,7 +282,7 @@ func (h *header) sumBytes() int {
 	return 4 * Pieces(h.offset, h.dataLen())
 }
 
-// dataLen is how many bytes a frame brings. They follow meta, unless they are in shared memory.
+// dataLen returns the number of bytes that follow meta.
 func (h *header) dataLen() int {
 	if h.kind == kindWrite || h.kind == kindReply {
 		return int(h.length)

@@ -168,7 +168,7 @@ func TestHeadersOverALimitAreMalformed(t *testing.T) {
 		{"token in place of hops", 3, func(h *header) { h.flags = flagToken }},
 		{"token without its flag", 13, func(h *header) { h.flags = 0 }},
 		{"reply with a token", 6, func(h *header) { h.flags = flagToken }},
-		{"zeros in shared memory", 1, func(h *header) { h.flags = flagShared }},
+		{"retired flag", 0, func(h *header) { h.flags = 4 }},
 		{"empty write", 0, func(h *header) { h.length = 0 }},
 		{"too much data", 0, func(h *header) { h.length = MaxPayload + 1 }},
 		{"beyond the largest chunk", 1, func(h *header) { h.offset = maxLength }},

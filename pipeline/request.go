@@ -65,8 +65,6 @@ func (r *request) sent() {
 	c := r.conn
 	if r.buffer != nil {
 		r.buffer.Release()
-	} else if r.data != nil {
-		c.memory.End()
 	}
 	c.server.budget[r.class()].Release(r.cost)
 	c.inflight.Add(-1)

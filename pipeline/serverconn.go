@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/distrifs/distrifs/internal/dataauth"
-	"github.com/distrifs/distrifs/internal/samehost"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -30,8 +29,7 @@ type serverConn struct {
 	server   *Server
 	conn     net.Conn
 	peer     *dataauth.Peer
-	in       *input           // of who has the reading role
-	memory   *samehost.Access // to that of the other end; nil: it shares none
+	in       *input // of who has the reading role
 	out      *sender
 	inflight atomic.Int64 // requests without reply
 
@@ -64,21 +62,7 @@ func (s *Server) newConn(conn net.Conn, peer *dataauth.Peer) *serverConn {
 // start serves the connection in goroutines of its own.
 func (c *serverConn) start() {
 	go c.out.run(c.conn)
-	go func() {
-		if err := c.meet(); err != nil {
-			c.fail(err)
-			return
-		}
-		c.read()
-	}()
-}
-
-// meet takes the memory that the other end shares.
-func (c *serverConn) meet() (err error) {
-	if conn, ok := c.conn.(samehost.Receiver); ok {
-		c.memory, err = conn.Access()
-	}
-	return err
+	go c.read()
 }
 
 // read is the loop of the reading role. It ends with the connection, or when the
@@ -88,7 +72,6 @@ func (c *serverConn) read() {
 		r, err := c.receive()
 		if err != nil {
 			c.fail(err)
-			c.memory.End()
 			return
 		}
 		if c.negotiate(r) || c.refuse(r) || r.answerProbe() {
@@ -210,49 +193,14 @@ func (c *serverConn) receive() (*request, error) {
 		return nil, err
 	}
 	if n := h.dataLen(); n > 0 {
-		if err := c.receiveData(r, n); err != nil {
+		r.buffer = GetBuffer(n)
+		r.data = r.buffer.Bytes
+		if _, err := c.in.readFull(r.data); err != nil {
 			r.sent()
 			return nil, err
 		}
 	}
 	return r, nil
-}
-
-// receiveData takes in the data of a write. What lies in the sender's memory is only copied where it goes on: the next
-// hop cannot read it there.
-func (c *serverConn) receiveData(r *request, n int) error {
-	if r.flags&flagShared == 0 {
-		r.buffer = GetBuffer(n)
-		r.data = r.buffer.Bytes
-		_, err := c.in.readFull(r.data)
-		return err
-	}
-	r.flags &^= flagShared
-	lent, err := c.lent(n)
-	if err != nil {
-		return err
-	}
-	if r.hops == 0 {
-		c.memory.Use()
-		r.data = lent
-		return nil
-	}
-	r.buffer = GetBuffer(n)
-	r.data = r.buffer.Bytes
-	copy(r.data, lent)
-	return nil
-}
-
-// lent gives the n bytes of the sender's memory whose place comes next.
-func (c *serverConn) lent(n int) ([]byte, error) {
-	place, err := c.in.next(len(samehost.Place{}))
-	if err != nil {
-		return nil, err
-	}
-	if c.memory == nil {
-		return nil, malformed("the frame refers to shared memory, but none is attached")
-	}
-	return c.memory.At(samehost.Place(place), n)
 }
 
 // admitCost takes r's cost from the budget.

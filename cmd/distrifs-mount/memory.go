@@ -52,7 +52,7 @@ func (s *settings) effectiveWriteBuffer() int64 {
 func tuneMemory(limit int64, log *slog.Logger) (ballast []byte) {
 	heap := min(maxHeap, ram()/4)
 	if limit > 0 {
-		// The other half is for shared memory, the program, sockets, and peaks of live data.
+		// The other half is for the program, sockets, and peaks of live data.
 		heap = min(heap, limit/2)
 		log.Info("sizing buffers for a memory limit", "limit", new(cli.Size(limit)))
 	}

@@ -173,7 +173,7 @@ func TestUnverifiedLocalSocketGetsNothing(t *testing.T) {
 		"a client": func(_ *echoServer, l net.Listener) { newEchoServer(t, ca.Source(auth.RoleClient)).serve(t, l) },
 	} {
 		s := newEchoServer(t, ca.Source(auth.RoleChunkserver))
-		local, err := samehost.Listen(samehost.Shared, s.address)
+		local, err := samehost.Listen(samehost.Data, s.address)
 		needsUnixSockets(t, err)
 		impostor(s, local)
 		if conn, ok := connect(t, ca.Source(auth.RoleClient), s.address).(*auth.Conn); !ok || conn.RemoteAddr().Network() != "tcp" {

@@ -48,7 +48,7 @@ func (d Dialer) Data(ctx context.Context, address string) (net.Conn, error) {
 		return plaintext(ctx, address)
 	}
 	if d.Network == nil {
-		if conn, err := samehost.DialLocal(address, d.verifyLocal(ctx)); err == nil {
+		if conn, err := samehost.ConnectVerified(samehost.Data, address, d.verifyLocal(ctx)); err == nil {
 			return conn, nil
 		}
 	}

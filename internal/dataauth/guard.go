@@ -8,7 +8,6 @@ import (
 	"sync/atomic"
 
 	"github.com/distrifs/distrifs/internal/auth"
-	"github.com/distrifs/distrifs/internal/samehost"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
@@ -91,15 +90,10 @@ func (g *Guard) Admit(conn net.Conn) (_ net.Conn, _ *Peer, err error) {
 		return conn, nil, nil
 	}
 	var entry *auth.Entry
-	switch local := conn.(type) {
-	case *net.UnixConn:
+	if local, ok := conn.(*net.UnixConn); ok {
 		entry, err = g.gate.AdmitLocal(local)
-	case samehost.Receiver:
-		entry, err = g.gate.AdmitLocal(local.UnixConn)
-	default:
-		if entry, err = g.gate.Admit(conn); err == nil {
-			conn = entry.Conn
-		}
+	} else if entry, err = g.gate.Admit(conn); err == nil {
+		conn = entry.Conn
 	}
 	if err != nil {
 		return nil, nil, err

@@ -17,7 +17,6 @@ type Service string
 
 const (
 	Data    Service = "data"    // the frames of the data plane, as over TCP
-	Shared  Service = "memory"  // the same, from who shares his memory (memory.go)
 	Chunks  Service = "chunks"  // chunk files are lent (package loan)
 	Control Service = "control" // gRPC, as over TCP
 )
@@ -31,10 +30,7 @@ func name(s Service, address string) *net.UnixAddr {
 }
 
 // Listener accepts connections of any process of this host.
-type Listener struct {
-	*net.UnixListener
-	service Service
-}
+type Listener struct{ *net.UnixListener }
 
 // Listen makes the socket of a service beside an address, host:port.
 func Listen(s Service, address string) (Listener, error) {
@@ -42,19 +38,16 @@ func Listen(s Service, address string) (Listener, error) {
 		return Listener{}, errors.ErrUnsupported
 	}
 	l, err := net.ListenUnix("unix", name(s, address))
-	return Listener{l, s}, err
+	return Listener{l}, err
 }
 
-// Accept waits for the next connection to the data plane: a Receiver, if it is of who shares his memory.
+// Accept waits for the next connection.
 func (l Listener) Accept() (net.Conn, error) {
 	conn, err := l.AcceptUnix()
 	if err != nil {
 		return nil, err
 	}
 	widen(conn)
-	if l.service == Shared {
-		return Receiver{conn}, nil
-	}
 	return conn, nil
 }
 
@@ -84,30 +77,12 @@ func ConnectVerified(s Service, address string, verify Verify) (*net.UnixConn, e
 	return conn, nil
 }
 
-// Dial connects to the data plane at an address: by TCP where it is not on this host, else as a Sender, if both sides can.
+// Dial connects to the data plane at an address. It uses TCP unless the server is on this host.
 func Dial(ctx context.Context, address string) (net.Conn, error) {
-	if conn, err := DialLocal(address, Trust); err == nil {
+	if conn, err := Connect(Data, address); err == nil {
 		return conn, nil
 	}
 	return new(net.Dialer).DialContext(ctx, "tcp", address)
-}
-
-// DialLocal connects to the data plane on this host. It passes memory only to a verified server.
-func DialLocal(address string, verify Verify) (net.Conn, error) {
-	if own() != nil {
-		conn, err := ConnectVerified(Shared, address, verify)
-		if err == nil {
-			return share(conn)
-		}
-		if errors.Is(err, context.DeadlineExceeded) { // leave time for TCP
-			return nil, err
-		}
-	}
-	conn, err := ConnectVerified(Data, address, verify)
-	if err != nil {
-		return nil, err
-	}
-	return conn, nil
 }
 
 // Trust refuses a peer that is neither root nor this process's user.

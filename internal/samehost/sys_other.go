@@ -10,6 +10,3 @@ const supported = false
 
 func peerUID(int) (uint32, error)    { return 0, errors.ErrUnsupported }
 func forceSendBuffer(int, int) error { return errors.ErrUnsupported }
-func newMemoryFile() (int, error)    { return -1, errors.ErrUnsupported }
-func sealSize(int) error             { return errors.ErrUnsupported }
-func cannotShrink(int) bool          { return false }

@@ -34,17 +34,6 @@ func TestRootMountKeepsItsFastPathsToAnotherUsersServers(t *testing.T) {
 
 func usesFastPaths(c *cluster.Cluster, m *cluster.Mount) error {
 	worker := m.Worker()
-	var memory string // the inode number
-	for path, target := range descriptors(worker) {
-		if strings.HasPrefix(target, "/memfd:distrifs ") {
-			memory = strings.TrimSpace(c.Shell("/", "stat -L -c %i "+path))
-		}
-	}
-	maps, err := os.ReadFile(fmt.Sprintf("/proc/%d/maps", c.Chunkservers[0].Pid()))
-	if !hasField(maps, 4, memory) {
-		return errors.Join(err, errors.New("the chunkserver has not mapped the mount's memory"))
-	}
-
 	borrowed := false
 	for end := time.Now().Add(5 * time.Second); !borrowed && time.Now().Before(end); {
 		// The mount closes the chunk files with the last descriptor of the file, so one stays open.

@@ -193,7 +193,7 @@ func (st *stream) send() {
 		Create: st.next == 0 && !st.created && !loc.Committed, Sync: e.sync, Token: loc.ChainToken, Fence: loc.Fence,
 	}
 	if e.buf != nil {
-		w.Data, w.Buffer, w.Sums = e.buf[:e.n], e.mem, e.sums
+		w.Data, w.Sums = e.buf[:e.n], e.sums
 	} else {
 		w.Zero = uint64(e.n)
 	}
