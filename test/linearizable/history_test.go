@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/anishathalye/porcupine"
@@ -80,4 +82,18 @@ func diagnose[S comparable](state S, history []porcupine.Operation, order []int)
 		}
 	}
 	return errors.New(text.String())
+}
+
+// slowCall takes longer to check than the checker may take.
+type slowCall struct{}
+
+func (slowCall) apply(state int) (bool, int) { time.Sleep(2 * cluster.StopLimit); return true, state }
+func (slowCall) String() string              { return "slow" }
+
+func TestACheckThatTimesOutFails(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		if checkHistory(0, []porcupine.Operation{{Input: slowCall{}, Return: 1}}) == nil {
+			t.Error("the history passed without a verdict")
+		}
+	})
 }

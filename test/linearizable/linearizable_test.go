@@ -46,6 +46,7 @@ var workloads = []workload{
 	{"counter-lock-file", 4, counter(onLockFile, buffered, direct)},
 	{"counter-mapped", 4, counter(onFile, mapped, mapped, mapped, buffered, direct)},
 	{"counter-mapped-lock-file", 4, counter(onLockFile, mapped, mapped, mapped, buffered, direct)},
+	{"append-log", 26, appendLog},
 	{"append-position", 6, appendPositions},
 	{"growth", 6, resize(growOnly)},
 	{"truncation", 6, resize(growAndTruncate)},
