@@ -98,7 +98,8 @@ func (p *Process) Launch() {
 // environment is what every process and job gets. The race detector would hold each
 // of them up for a second at its end.
 func environment(more ...string) []string {
-	return append(append(os.Environ(), "GORACE=atexit_sleep_ms=0"), more...)
+	// test/run sets GOGC for the tests. The programs must pace their collectors as in production.
+	return append(append(os.Environ(), "GORACE=atexit_sleep_ms=0", "GOGC="), more...)
 }
 
 // Running tells whether the process runs.

@@ -67,27 +67,34 @@ func (s restoreScene) snapshotRefuses(reason string, args ...string) {
 // The mount that has made and cached each state must see the restored one.
 func TestRandomHistories(t *testing.T) {
 	cluster.WithRaceDetector(t)
-	s := newRestoreScene(t, 1)
+	cluster.NeedsRoot(t, "to give files owners")
+	t.Parallel()
 	for seed := *firstSeed; seed < *firstSeed+*seeds; seed++ {
-		dir, random := fmt.Sprint("seed", seed), rand.New(rand.NewPCG(seed, 1))
-		s.Shell(s.mount, "mkdir "+dir)
-		var states []string
-		for round := range 6 {
-			s.Job("mutate", s.mount+"/"+dir, fmt.Sprint(random.Uint64())).Must()
-			states = append(states, s.describe(dir))
-			s.snapshot("create", ":/"+dir, fmt.Sprint(round))
-			s.Job("mutate", s.mount+"/"+dir, fmt.Sprint(random.Uint64())).Must()
-			target := random.IntN(len(states))
-			s.snapshot("restore", ":/"+dir, fmt.Sprint(target))
-			s.holds(dir, states[target], fmt.Sprintf("restored to %d in round %d", target, round))
-		}
-		for round, want := range states {
-			copy := fmt.Sprint(dir, "-", round)
-			s.snapshot("clone", ":/"+dir, fmt.Sprint(round), ":/"+copy)
-			s.holds(copy, want, "cloned")
-			s.Job("mutate", s.mount+"/"+copy, fmt.Sprint(round)).Must()
-			s.holds(fmt.Sprint(dir, "/.snapshots/", round), want, "after changes to its clone")
-		}
+		t.Run(fmt.Sprint("seed", seed), func(t *testing.T) {
+			s := newScene(t, cluster.Options{Plain: seed != *firstSeed}) // all seeds run the same goroutines
+			restoreScene{s, s.Mount().Path}.randomHistory(rand.New(rand.NewPCG(seed, 1)))
+		})
+	}
+}
+
+func (s restoreScene) randomHistory(random *rand.Rand) {
+	s.Shell(s.mount, "mkdir v")
+	var states []string
+	for round := range 6 {
+		s.Job("mutate", s.mount+"/v", fmt.Sprint(random.Uint64())).Must()
+		states = append(states, s.describe("v"))
+		s.snapshot("create", ":/v", fmt.Sprint(round))
+		s.Job("mutate", s.mount+"/v", fmt.Sprint(random.Uint64())).Must()
+		target := random.IntN(len(states))
+		s.snapshot("restore", ":/v", fmt.Sprint(target))
+		s.holds("v", states[target], fmt.Sprintf("restored to %d in round %d", target, round))
+	}
+	for round, want := range states {
+		copy := fmt.Sprint("v-", round)
+		s.snapshot("clone", ":/v", fmt.Sprint(round), ":/"+copy)
+		s.holds(copy, want, "cloned")
+		s.Job("mutate", s.mount+"/"+copy, fmt.Sprint(round)).Must()
+		s.holds(fmt.Sprint("v/.snapshots/", round), want, "after changes to its clone")
 	}
 	s.Tool("fsck").Must()
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"math/rand/v2"
 	"os"
+	"runtime"
 	"slices"
 	"testing"
 
@@ -56,6 +57,7 @@ func TestScrubUnderWrites(t *testing.T) {
 				if found, err := s.Replicas().Find(proto.ChunkID(n)).Verify(buffer, func(int) bool { return true }); found || err != nil {
 					t.Errorf("chunk %d: %v", n, err)
 				}
+				runtime.Gosched() // on one thread, each write would otherwise wait for a preemption
 			}
 		}
 	}()
