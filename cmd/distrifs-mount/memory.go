@@ -1,13 +1,10 @@
 package main
 
 import (
-	"fmt"
 	"log/slog"
 	"math"
 	"os"
-	"runtime"
 	"runtime/debug"
-	"strings"
 
 	"golang.org/x/sys/unix"
 
@@ -20,7 +17,6 @@ import (
 const (
 	ballastSize = 32 << 20 // bytes
 	maxHeap     = 2 << 30  // bytes
-	firstHeap   = 16 << 20 // bytes that populateHeap maps
 )
 
 // minMemoryLimit is the least that the option may say; it catches a missing unit.
@@ -64,45 +60,6 @@ func tuneMemory(limit int64, log *slog.Logger) (ballast []byte) {
 	}
 	debug.SetMemoryLimit(heap + int64(len(ballast)))
 	return ballast
-}
-
-// populateHeap has the kernel give the heap the memory at once that it takes before its first collection. Page by page, as
-// it is touched, that costs the first listing after mounting more than the listing itself.
-func populateHeap() {
-	heap := make([]byte, firstHeap)
-	for i := 0; i < len(heap); i += os.Getpagesize() {
-		heap[i] = 1
-	}
-	runtime.GC() // so that the next collection is the one that frees it:
-	runtime.KeepAlive(heap)
-	runtime.GC() // the runtime keeps as much memory as was in use at the last one
-}
-
-// populateProgram maps what the program consists of. Of a file that is not mapped the kernel keeps nothing when memory is short, and
-// a mount that has just begun has used little of its code: requests would wait for the disk, now and then.
-func populateProgram() error {
-	program, err := os.Readlink("/proc/self/exe")
-	if err != nil {
-		return err
-	}
-	maps, err := os.ReadFile("/proc/self/maps") // proc(5): "55d0-55f0 r-xp 0000 fe:00 1234   /path"
-	if err != nil {
-		return err
-	}
-	for line := range strings.Lines(string(maps)) {
-		fields := strings.Fields(line)
-		if len(fields) < 6 || fields[5] != program || fields[1][1] == 'w' {
-			continue
-		}
-		var from, to uintptr
-		if _, err := fmt.Sscanf(fields[0], "%x-%x", &from, &to); err != nil {
-			return err
-		}
-		if _, _, errno := unix.Syscall(unix.SYS_MADVISE, from, to-from, unix.MADV_POPULATE_READ); errno != 0 {
-			return errno
-		}
-	}
-	return nil
 }
 
 // ram is the machine's memory in bytes.

@@ -53,10 +53,6 @@ func Cut(encoded []byte, r Run) (x Excerpt) {
 	runs := encoded[n:]
 	at, end := 0, uint64(0)
 	for at < len(runs) {
-		if span, ok := fourShortRuns(runs[at:]); ok && end+span < r.Start {
-			at, end = at+8, end+span
-			continue
-		}
 		gap, length, size := decodeRun(runs[at:])
 		if end+gap+length >= r.Start {
 			break
@@ -71,17 +67,6 @@ func Cut(encoded []byte, r Run) (x Excerpt) {
 	}
 	x.tail, x.Others = runs[at:], int(count)-len(x.Runs)
 	return x
-}
-
-// fourShortRuns adds up the next eight varints at once, if they take one byte each. That is the
-// usual case in a set with many runs.
-func fourShortRuns(b []byte) (span uint64, ok bool) {
-	if len(b) < 8 {
-		return 0, false
-	}
-	const evenBytes, highBits = 0x00ff00ff00ff00ff, 0x8080808080808080
-	w := binary.LittleEndian.Uint64(b)
-	return (w&evenBytes + w>>8&evenBytes) * 0x0001000100010001 >> 48, w&highBits == 0
 }
 
 func decodeRun(b []byte) (gap, length uint64, size int) {

@@ -65,36 +65,36 @@ func (c *callFiles) inPathCall(thread uint32) bool {
 	return isPathCall(c.blockedIn(thread, buffer[:]))
 }
 
-// inClose reports whether a thread is known to be blocked in close(2).
+// inClose reports whether a thread is known to be blocked in close(2). The answer decides which call
+// gets an error, so it waits for a caller that was preempted before it went to sleep.
 func (c *callFiles) inClose(thread uint32) bool {
-	return bytes.HasPrefix(c.blockedIn(thread, make([]byte, 256)), []byte(strconv.Itoa(unix.SYS_CLOSE)+" "))
+	const looks, pause = 100, 200 * time.Microsecond
+	buffer := make([]byte, 256)
+	for range looks {
+		if text := c.blockedIn(thread, buffer); !isRunning(text) {
+			return bytes.HasPrefix(text, []byte(strconv.Itoa(unix.SYS_CLOSE)+" "))
+		}
+		time.Sleep(pause)
+	}
+	return false
 }
 
-// blockedIn reads a thread's system call into a buffer. The result is empty if that is unknown.
+// blockedIn reads a thread's system call into a buffer. The result is empty if that is unknown. It
+// yields a few times to a caller that has sent its request but has not gone to sleep yet.
 func (c *callFiles) blockedIn(thread uint32, buffer []byte) []byte {
+	const yields = 4
 	if c == nil || thread == 0 || checkProc() != nil {
 		return nil
 	}
-	for reads := range maxRunningReads {
-		if text := buffer[:c[thread%uint32(len(c))].read(thread, buffer)]; !bytes.HasPrefix(text, []byte("running")) {
+	for n := 0; ; n++ {
+		if text := buffer[:c[thread%uint32(len(c))].read(thread, buffer)]; !isRunning(text) || n == yields {
 			return text
 		}
-		if reads < yieldingReads { // it has not gone to sleep yet
-			_, _, _ = unix.Syscall(unix.SYS_SCHED_YIELD, 0, 0, 0)
-		} else {
-			time.Sleep(runningPause)
-		}
+		_, _, _ = unix.Syscall(unix.SYS_SCHED_YIELD, 0, 0, 0)
 	}
-	return nil
 }
 
-// A caller that was preempted before it went to sleep needs the processor to take the reply too, so
-// waiting for it costs little.
-const (
-	yieldingReads   = 4
-	maxRunningReads = 100
-	runningPause    = 200 * time.Microsecond
-)
+func isRunning(text []byte) bool { return bytes.HasPrefix(text, []byte("running")) }
 
 // isPathCall parses the call's number, six arguments, the stack pointer and the program counter.
 func isPathCall(text []byte) bool {

@@ -18,9 +18,6 @@ const (
 	contentionGap  = time.Second // without a change; then the directory starts over
 	cacheAfter     = 8           // reads between two changes, or changes in a row, before a lease pays
 	soloAfter      = 32          // changes with no request of another session end the contention
-	// A client that only uses its search lease sends nothing, and shows itself only when the
-	// contention has ended. Each such relapse doubles soloAfter.
-	maxRelapses = 8
 )
 
 // contention decides which directories are contended. Leases.mu guards it.
@@ -32,7 +29,6 @@ type contention struct {
 // dirUse is the recent use of a directory in which a change has recalled a lease.
 type dirUse struct {
 	conflicts int
-	ended     int // contentions; if there is another, each was ended too early
 	changedAt time.Time
 	counter   uint64                  // the directory's at the last change
 	writer    proto.SessionID         // of the last change
@@ -70,10 +66,7 @@ func (c *contention) changed(dir proto.InodeID, by proto.SessionID, conflict boo
 		d.conflicts, d.solo = d.conflicts+1, 0
 	}
 	d.changedAt, d.writer, d.streak, d.solo = c.now(), by, d.streak+1, d.solo+1
-	switch contended := d.conflicts >= contendedAfter; {
-	case contended && d.solo > soloAfter<<d.ended:
-		d.conflicts, d.solo, d.ended = 0, 0, min(d.ended+1, maxRelapses)
-	case !contended && d.solo > soloAfter:
+	if d.solo > soloAfter {
 		c.dirs.Remove(dir)
 		return false
 	}
@@ -82,8 +75,8 @@ func (c *contention) changed(dir proto.InodeID, by proto.SessionID, conflict boo
 	return d.conflicts >= contendedAfter
 }
 
-// counted is changed for a directory whose change counter is known. That shows the changes that
-// were written back: if an exclusive lease has paid since the last conflict, the directory starts over.
+// counted records a change, with the directory's change counter. Many write-backs since the last
+// conflict show that an exclusive lease has paid, and reset the history.
 func (c *contention) counted(dir proto.InodeID, counter uint64, by proto.SessionID, conflict bool) (contended bool) {
 	if d := c.find(dir); d != nil && d.conflicts < contendedAfter && counter > d.counter+soloAfter {
 		c.dirs.Remove(dir)

@@ -36,28 +36,6 @@ func TestContentionBeginsAndEnds(t *testing.T) {
 	}
 }
 
-func TestContentionThatReturnsAtOnceLastsLonger(t *testing.T) {
-	c := newContention(func() time.Time { return time.Unix(1, 0) })
-	lasts := func() (changes int) {
-		c.changed(7, 1, true)
-		for contended := c.changed(7, 1, true); contended; contended = c.changed(7, 1, false) {
-			changes++
-		}
-		return changes
-	}
-	for relapses := range maxRelapses + 2 {
-		if got, want := lasts(), soloAfter<<min(relapses, maxRelapses); got != want {
-			t.Errorf("after %d relapses it lasts for %d changes, want %d", relapses, got, want)
-		}
-	}
-	for range soloAfter + 1 {
-		c.changed(7, 1, false)
-	}
-	if got := lasts(); got != soloAfter {
-		t.Errorf("after a quiet time it lasts for %d changes", got)
-	}
-}
-
 // G3: a reader keeps its data only if commits account for every change.
 func TestJournalKnowsOnlyUnbrokenHistory(t *testing.T) {
 	commit := func(j *Journal, change uint64) {
