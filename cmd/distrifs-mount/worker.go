@@ -94,6 +94,12 @@ func (w *worker) run(ctx context.Context) error {
 	if err := sysmon.Relax(ctx); err != nil {
 		w.log.Debug("cannot set timer slack", "error", err)
 	}
+	go func() {
+		if err := populateProgram(); err != nil {
+			w.log.Debug("cannot preload the executable", "error", err) // before Linux 5.14
+		}
+		populateHeap()
+	}()
 	w.endpoints.Started(monitor.Service{Ready: readiness(server, c)})
 	switch os.Getenv(keeperVariable) {
 	case foregroundKeeper:
