@@ -39,7 +39,7 @@ func (m *comparingMaster) Fsck(ctx context.Context, repair bool, found func(*pb.
 		req = &pb.FsckRequest{}
 	}
 	req.Repair = repair
-	summary, err := m.FsckWith(ctx, req, found)
+	summary, err := acrossFailovers(ctx, m.FsckWith, req, found)
 	if err != nil {
 		return nil, err
 	}
