@@ -167,10 +167,14 @@ func (s *fileSystem) setLock(ctx *call, in *fuse.LkIn, wait bool) fuse.Status {
 		return s.status(err)
 	}
 	h.lockModes.Or(1 << l.Mode)
+	l = withCheckedMark(ctx, h, l)
 	before := s.unlocks.done()
 	seen, err := h.file.SetLock(ctx, l, wait)
 	if proto.KindOf(err) == proto.Conflict && s.releasedSince(ctx, before, &in.InHeader) {
 		seen, err = h.file.SetLock(ctx, l, wait)
+	}
+	if proto.KindOf(err) == proto.Conflict {
+		seen, err = awaitReadMark(ctx, h, l, err)
 	}
 	if err != nil || l.Mode == client.LockNone {
 		return s.status(err)
@@ -181,6 +185,7 @@ func (s *fileSystem) setLock(ctx *call, in *fuse.LkIn, wait bool) fuse.Status {
 		return s.status(errors.Join(err, undo))
 	}
 	s.caches.Locked(&ctx.req, h.caches, seen)
+	s.markChecked(ctx, h, l)
 	return fuse.OK
 }
 

@@ -66,6 +66,7 @@ type walIndex struct {
 	// work may make the header valid again, so it stays set until the writer's lock changes hands.
 	suspect      atomic.Bool
 	invalidating atomic.Bool
+	confirmed    atomic.Bool // by its header
 
 	mu        sync.Mutex // held while the header is invalidated
 	abandoned uint64     // the last client.LockPeers.Abandoned that was acted on
@@ -195,8 +196,19 @@ func (s *fileSystem) writeBackIndex(ctx *call, x *walIndex, h *fileHandle, in *f
 	return n, err
 }
 
-func isValidIndex(header []byte) bool {
-	return len(header) > indexIsInit && binary.NativeEndian.Uint32(header) == indexVersion && header[indexIsInit] != 0
+func hasIndexVersion(header []byte) bool {
+	return len(header) > indexIsInit && binary.NativeEndian.Uint32(header) == indexVersion
+}
+
+func isValidIndex(header []byte) bool { return hasIndexVersion(header) && header[indexIsInit] != 0 }
+
+func readIndexHeader(ctx context.Context, h *fileHandle) ([]byte, error) {
+	header := make([]byte, indexIsInit+1)
+	n, err := h.file.ReadAtContext(ctx, header, 0)
+	if errors.Is(err, io.EOF) {
+		err = nil
+	}
+	return header[:n], err
 }
 
 // beforeIndexLock precedes each request to set or release a lock, on any file.
@@ -218,7 +230,7 @@ func (s *fileSystem) beforeIndexLock(ctx *call, h *fileHandle, l client.Lock) er
 	case h.lostLock():
 		return errIndexLost
 	case l.Mode != client.LockNone:
-		return nil
+		return checkRebuild(ctx, h, l)
 	}
 	if s.marker.isUnsaved(h) && !h.marks.broken { // SQLite has extended the file
 		if err := s.marker.saving(h, func() error { return h.file.FlushData(ctx) }); err != nil {
@@ -278,7 +290,9 @@ func (s *fileSystem) checkIndex(ctx *call, h *fileHandle, l client.Lock) error {
 	var err error
 	if suspect || abandoned != 0 && abandoned != x.abandoned {
 		s.requests.WillBlock(ctx.req.Number)
-		err = s.invalidateIndex(context.WithoutCancel(ctx), x, h)
+		if suspect || !hasCheckedWriter(ctx, h, l.Owner) {
+			err = s.invalidateIndex(context.WithoutCancel(ctx), x, h)
+		}
 	}
 	if err == nil {
 		x.abandoned = abandoned
@@ -313,13 +327,8 @@ func (s *fileSystem) invalidateIndex(ctx context.Context, x *walIndex, h *fileHa
 	defer x.invalidating.Store(false)
 	s.caches.DropPages(s.inode(h.node))
 	defer s.caches.DropPages(s.inode(h.node))
-	header := make([]byte, indexIsInit+1)
-	n, err := h.file.ReadAtContext(ctx, header, 0)
-	if err != nil && !errors.Is(err, io.EOF) {
+	if header, err := readIndexHeader(ctx, h); err != nil || !isValidIndex(header) {
 		return err
-	}
-	if !isValidIndex(header[:n]) {
-		return nil
 	}
 	s.log.Warn("a crash may have damaged the index of an SQLite log; SQLite will rebuild it", "inode", s.inode(h.node))
 	if _, err := h.file.PlaceAt(ctx, []byte{0}, indexIsInit); err != nil {

@@ -98,9 +98,8 @@ func (c *connection) close() {
 	_, _ = c.job.Wait(cluster.JobLimit) // it fails if any statement has
 }
 
-// A failover after the crash would have the index rebuilt, which the open transaction prevents.
 func TestWALSurvivesACrashOfTheWorker(t *testing.T) {
-	s := newWALSceneAmid(t, -1)
+	s := newWALScene(t)
 	a, b := s.Mount(), s.Mount()
 	for name, other := range map[string]*cluster.Mount{"same": a, "other": b} {
 		survivor, writer := s.connect(other, name), s.connect(a, name)
@@ -113,6 +112,76 @@ func TestWALSurvivesACrashOfTheWorker(t *testing.T) {
 		s.connect(b, name).finds(11)
 		survivor.insert(1)
 		writer.finds(12)
+	}
+}
+
+// A new leader knows that a session has expired, but not that its locks have passed to a successor.
+func TestWALReadersPassAWriterAfterACrashAndAFailover(t *testing.T) {
+	s := newWALScene(t)
+	a, b := s.Mount(), s.Mount()
+	reader, writer := s.connect(b, "db"), s.connect(a, "db")
+	writer.insert(10)
+	writer.expect("BEGIN IMMEDIATE;"+insertRow, "")
+	a.Crash()
+	writer.finds(11)
+	s.Master.Kill()
+	s.Master.Launch()
+	reader.finds(10)
+	s.connect(s.Mount(), "db").finds(10)
+	writer.expect("COMMIT;", "")
+	reader.finds(11)
+}
+
+func (s walScene) openIndex(m *cluster.Mount, name string) *os.File {
+	index, err := os.OpenFile(filepath.Join(m.Path, name+"-shm"), os.O_RDWR, 0)
+	expect.NoError(s.t, err)
+	s.t.Cleanup(func() { index.Close() })
+	return index
+}
+
+func setLock(f *os.File, mode int16, start, length int64) error {
+	return unix.FcntlFlock(f.Fd(), unix.F_SETLK, &unix.Flock_t{Type: mode, Start: start, Len: length})
+}
+
+func TestWALRebuildThatWaitsForAWriterIsBusy(t *testing.T) {
+	s := newWALScene(t)
+	a, b := s.Mount(), s.Mount()
+	reader, writer := s.connect(b, "db"), s.connect(a, "db")
+	writer.insert(10)
+	writer.expect("BEGIN IMMEDIATE;"+insertRow, "")
+	index := s.openIndex(b, "db")
+	_, err := index.WriteAt([]byte{0}, 12) // the flag isInit
+	expect.NoError(t, err, index.Sync())
+	if out := reader.run(".timeout 0\nSELECT count(*) FROM t;"); !strings.Contains(out, "database is locked") {
+		t.Errorf("a reader without a busy timeout got %q", out)
+	}
+	writer.expect("COMMIT;", "")
+	reader.finds(11)
+}
+
+// The holder of the read marks stands for a host that has died, and whose session has yet to expire.
+func TestWALReaderOutlastsAStalledHost(t *testing.T) {
+	const sqliteGivesUp = 10 * time.Second
+	s := newWALScene(t)
+	a, b := s.Mount(), s.Mount()
+	reader := s.connect(b, "db")
+	reader.insert(10)
+	index := s.openIndex(a, "db")
+	expect.NoError(t, setLock(index, unix.F_WRLCK, 124, 4))
+	defer time.AfterFunc(3*sqliteGivesUp/2, func() { index.Close() }).Stop()
+	reader.finds(10)
+}
+
+func TestLocksLikeSQLitesOnAnotherFileAreExact(t *testing.T) {
+	s := newWALScene(t)
+	a, b := s.Mount(), s.Mount()
+	expect.NoError(t, os.WriteFile(filepath.Join(a.Path, "records-shm"), make([]byte, 200), 0o644))
+	holder, other := s.openIndex(a, "records"), s.openIndex(b, "records")
+	expect.NoError(t, setLock(holder, unix.F_RDLCK, 128, 1), setLock(holder, unix.F_WRLCK, 120, 1))
+	expect.NoError(t, setLock(other, unix.F_WRLCK, 119, 1), setLock(other, unix.F_UNLCK, 119, 1))
+	expect.NoError(t, setLock(holder, unix.F_WRLCK, 119, 1), setLock(holder, unix.F_UNLCK, 120, 1))
+	if err := setLock(other, unix.F_WRLCK, 119, 1); err != unix.EAGAIN {
+		t.Errorf("locking a byte that another process holds: %v", err)
 	}
 }
 
@@ -144,14 +213,11 @@ func TestWALSurvivesTheDeathOfAMount(t *testing.T) {
 		// It is as if the mount had died after the log's fsync and before the index was written back.
 		writer := s.connect(a, name)
 		writer.insert(9)
-		index, err := os.OpenFile(filepath.Join(a.Path, name+"-shm"), os.O_RDWR, 0)
-		expect.NoError(s.t, err)
-		defer index.Close()
-		before := make([]byte, 32<<10)
-		_, err = index.ReadAt(before, 0)
+		index, before := s.openIndex(a, name), make([]byte, 32<<10)
+		_, err := index.ReadAt(before, 0)
 		expect.NoError(s.t, err)
 		writer.insert(1)
-		expect.NoError(s.t, unix.FcntlFlock(index.Fd(), unix.F_SETLK, &unix.Flock_t{Type: unix.F_WRLCK, Start: 120, Len: 1}))
+		expect.NoError(s.t, setLock(index, unix.F_WRLCK, 120, 1))
 		_, err = index.WriteAt(before, 0)
 		expect.NoError(s.t, err, index.Sync())
 	}

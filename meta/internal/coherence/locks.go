@@ -136,8 +136,12 @@ func (l *Locks) Peers(s *session.Session, ino proto.InodeID) *pb.LockPeers {
 	l.mu.Unlock()
 	if cfg := &l.leases.cfg; abandoned == 0 && cfg.Tombstones.Inherited() {
 		cfg.Store.Read(func(st *state.State) { // of an earlier term, only the dead writers are known
-			if cfg.Tombstones.Reclaimable(st, ino) {
-				abandoned = math.MaxUint64
+			if !cfg.Tombstones.Reclaimable(st, ino) {
+				return
+			}
+			abandoned = math.MaxUint64
+			if dead := st.Tombstones(); len(dead) > 0 {
+				abandoned -= dead[len(dead)-1].Session // each expiry is news, whatever the term
 			}
 		})
 	}
