@@ -47,7 +47,7 @@ func (f *fixture) find(parent uint64, name string) {
 	f.want("lookup "+name, status, 0)
 }
 
-// The kernel is told to forget where a directory was if it looks it up at its new place twice.
+// The kernel is told to forget where a directory was when it first looks it up at its new place.
 func TestTheOldPlaceOfAMovedDirectoryIsForgotten(t *testing.T) {
 	for _, test := range []struct {
 		name   string
@@ -62,19 +62,21 @@ func TestTheOldPlaceOfAMovedDirectoryIsForgotten(t *testing.T) {
 			f.move(from, "d", to, "e")
 			_, err := f.m.Mkdir(f.t.Context(), client.Cred{}, proto.InodeID(from), "d", 0o755)
 			noError(f.t, err)
+		}, "to/e", []string{"from/d"}},
+		{"something that the kernel knows has its place", func(f *fixture, from, to uint64) {
+			f.move(from, "d", to, "e")
+			_, err := f.m.Mkdir(f.t.Context(), client.Cred{}, proto.InodeID(from), "d", 0o755)
+			noError(f.t, err)
+			f.kernel.usesAll = true
 		}, "to/e", nil},
 	} {
 		t.Run(test.name, func(t *testing.T) {
-			f, from, to, _ := movedTree(t)
+			f, from, to, d := movedTree(t)
+			f.kernel.used = d
 			names := map[uint64]string{from: "from", to: "to"}
 			test.change(f, from, to)
 			dir, name, _ := strings.Cut(test.in, "/")
-			for range 2 {
-				if len(f.kernel.forgotten) > 0 {
-					t.Errorf("it was to forget %v at once", f.kernel.forgotten)
-				}
-				f.find(map[string]uint64{"from": from, "to": to}[dir], name)
-			}
+			f.find(map[string]uint64{"from": from, "to": to}[dir], name)
 			var got []string
 			for _, e := range f.kernel.forgotten {
 				got = append(got, names[uint64(e.Dir)]+"/"+e.Name)
@@ -95,7 +97,6 @@ func TestAMovedDirectoryWaitsForARename(t *testing.T) {
 		rename := f.begin(nil, new(header(from)))
 		defer rename.end()
 		ended := f.caches.BeginRename(&rename.req, f.entry(from, "x"), f.entry(to, "x"))
-		f.find(to, "d")
 		const takes = 300 * time.Millisecond
 		time.AfterFunc(takes, ended)
 		began := time.Now()

@@ -32,6 +32,7 @@ type fakeKernel struct {
 
 	forgotten []backend.Entry
 	used      uint64 // node that it knows; others it does not
+	usesAll   bool
 }
 
 func (k *fakeKernel) InodeNotify(node uint64, off, length int64) fuse.Status {
@@ -41,7 +42,7 @@ func (k *fakeKernel) InodeNotify(node uint64, off, length int64) fuse.Status {
 		k.nodes = map[uint64][]int64{}
 	}
 	k.nodes[node] = append(k.nodes[node], off)
-	if node == k.used {
+	if node == k.used || k.usesAll {
 		return fuse.OK
 	}
 	return fuse.ENOENT

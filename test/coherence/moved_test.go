@@ -1,17 +1,57 @@
 package coherence
 
 import (
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"testing"
 
 	"github.com/distrifs/distrifs/test/cluster"
 )
 
-func init() { cluster.Register("moved", moved) }
+func init() {
+	cluster.Register("moved", moved)
+	cluster.Register("mkdir-moved", mkdirMoved)
+}
+
+// The kernel does not repeat the lookup of a mkdir that has failed with ESTALE.
+func TestMkdirFindsAMovedDirectoryWhileItsOldParentIsBusy(t *testing.T) { // G4
+	c, a, b := two(t)
+	c.Job("mkdir-moved", a.Path, b.Path).Must()
+}
+
+func mkdirMoved(args []string) error {
+	a, b := args[0], args[1]
+	c := &check{}
+	c.done(errors.Join(os.Mkdir(a+"/from", 0o755), os.Mkdir(a+"/to", 0o755)), "mkdir")
+	var stop atomic.Bool
+	busy := make(chan error)
+	go func() {
+		var err error
+		for err == nil && !stop.Load() {
+			err = errors.Join(os.Mkdir(b+"/from/busy", 0o755), syscall.Rmdir(b+"/from/busy"))
+		}
+		busy <- err
+	}()
+	for round := range 20 {
+		from, to := fmt.Sprint("/from/", round), fmt.Sprint("/to/", round)
+		c.done(os.MkdirAll(a+from+"/inner", 0o755), "mkdir")
+		_, err := os.Stat(b + from + "/inner") // which keeps the parent's dentry in the cache
+		c.done(errors.Join(err, os.Rename(a+from, a+to)), "move")
+		if round%2 == 1 {
+			c.done(os.Mkdir(a+from, 0o755), "use the old name again")
+		}
+		err = syscall.Mkdir(b+to, 0o755)
+		c.that(err == syscall.EEXIST, "round %d: mkdir of the moved directory: %v", round, err)
+	}
+	stop.Store(true)
+	c.done(<-busy, "change the old parent")
+	return c.err()
+}
 
 // A folder that one mount has moved is there for the other, whatever that one renames meanwhile.
 func TestMovedFoldersAreFoundAmongRenames(t *testing.T) { // G4

@@ -74,6 +74,7 @@ func (s *Tracker) RealInode(node uint64) proto.InodeID {
 // prepareRestart is called for a request that names a decoy.
 func (s *Tracker) prepareRestart(ctx Request, d decoy, opcode uint32) {
 	began := s.nodes.clock.Add(1)
+	s.nodes.withDentry(s.Node(d.inode), func(dentry *lastDentry) { dentry.needed = true })
 	if ctx.Thread != 0 {
 		s.nodes.noteRestart(ctx.Thread, began)
 		return

@@ -12,15 +12,16 @@ import (
 )
 
 // The kernel knows a directory that another mount has moved at its old path until a lookup finds it
-// at the new one. Moving the dentry takes the lock of cross-directory renames, and the kernel does
-// not wait for it (__d_unalias): it retries the path once, and then fails with ESTALE. So before the
-// second lookup is answered, the old dentry is invalidated. If it is in use and stays, the lookup
-// waits for the rename in progress. If the caller is itself a rename that keeps the old dentry's
-// directory locked, it gets a decoy (decoys.go).
+// at the new one. Moving the dentry takes the lock of the old parent and that of cross-directory
+// renames, and the kernel waits for neither (__d_unalias). The lookup then fails with ESTALE, after
+// which most calls start again once, but mkdir and link do not. So before the lookup is answered, the
+// old dentry is invalidated. If it is in use and stays, the lookup waits for the locks. If they stay
+// taken, perhaps by the caller itself, it gets a decoy (decoys.go).
 
 const (
-	furtherLookups = 4                      // of a moved directory, which may be such retries
+	furtherLookups = 4                      // of a moved directory, whose first lookup may not have moved it
 	forgetWait     = 50 * time.Millisecond  // the caller may hold the lock that invalidation needs
+	usePoll        = 2 * time.Millisecond   // nothing announces the end of a dentry's use in time
 	renameWait     = time.Second            // longer than a healthy rename
 	unlockTime     = 200 * time.Microsecond // for the kernel to apply a rename's reply and unlock
 )
@@ -30,19 +31,27 @@ type lastDentry struct {
 	at      backend.Entry
 	former  backend.Entry // in another parent
 	retries int           // lookups for which the kernel may still have former
+	needed  bool          // a decoy was not enough for its caller
 }
 
-// found records a lookup. If that repeats one, it returns the former dentry that may be in the way.
-func (d *lastDentry) found(at backend.Entry) (former backend.Entry) {
+// move is what a lookup must prepare.
+type move struct {
+	former        backend.Entry // the dentry that may be in the way; zero: none
+	first, needed bool
+}
+
+// found records a lookup.
+func (d *lastDentry) found(at backend.Entry) (m move) {
 	switch {
 	case d.at == at && d.retries > 0:
 		d.retries--
-		return d.former
+		m.former = d.former
 	case d.at.Dir != at.Dir: // a move within the parent needs no lock
 		d.former, d.retries = d.at, furtherLookups
+		m.former, m.first = d.at, true
 	}
-	d.at = at
-	return backend.Entry{}
+	d.at, d.needed, m.needed = at, false, d.needed
+	return m
 }
 
 // noteDentry records a directory's first dentry. A later listing may fail to move it.
@@ -54,34 +63,58 @@ func (t *nodeTable) noteDentry(id uint64, at backend.Entry) {
 	})
 }
 
-// prepareMove enables the kernel to move the dentry of a directory that was found at an entry. It
-// fails at most once for a move, if the caller seems to hold the locks.
-func (s *Tracker) prepareMove(ctx *Request, at backend.Entry, dir proto.InodeID) (movable bool) {
-	var former backend.Entry
-	s.nodes.with(s.Node(dir), func(n *nodeState) {
+// withDentry calls fn if the kernel knows a node as a directory.
+func (t *nodeTable) withDentry(id uint64, fn func(*lastDentry)) {
+	t.with(id, func(n *nodeState) {
 		if n.dentry != nil {
-			former = n.dentry.found(at)
+			fn(n.dentry)
 		}
 	})
-	if former == (backend.Entry{}) {
+}
+
+// prepareMove enables the kernel to move the dentry of a directory that was found at an entry. If it
+// fails, the lookup must return a decoy.
+func (s *Tracker) prepareMove(ctx *Request, at backend.Entry, dir proto.InodeID) (movable bool) {
+	node := s.Node(dir)
+	var m move
+	s.nodes.withDentry(node, func(d *lastDentry) { m = d.found(at) })
+	if m.former == (backend.Entry{}) || !s.isCached(node) {
 		return true
 	}
-	unlocked := s.forget(ctx.Context, former)
-	if inUse := s.kernel.InodeNotify(s.Node(dir), -1, 0) != fuse.ENOENT; !inUse || s.renames.wait(ctx) || unlocked {
+	unlocked := s.forget(ctx.Context, m.former)
+	if unlocked && m.first { // calls that are under way may be using the dentry
+		for waited := time.Duration(0); waited < forgetWait && s.isCached(node); waited += usePoll {
+			time.Sleep(usePoll)
+		}
+	}
+	if !s.isCached(node) {
 		return true
 	}
-	s.nodes.with(s.Node(dir), func(n *nodeState) { n.dentry = &lastDentry{at: former} })
+	if renamed := s.renames.wait(ctx); renamed || unlocked || m.needed {
+		free := make(chan struct{})
+		go func() {
+			defer close(free)
+			s.awaitLock(s.Node(m.former.Dir))
+		}()
+		if waitFor(ctx, free, forgetWait) || m.needed {
+			return true
+		}
+	}
+	s.nodes.withDentry(node, func(d *lastDentry) { *d = lastDentry{at: m.former} })
 	return false
 }
 
-// forget invalidates the dentry of a name that is gone, unless that could detach a mount. It reports
-// whether the directory's lock was free.
+func (s *Tracker) isCached(node uint64) bool { return s.kernel.InodeNotify(node, -1, 0) != fuse.ENOENT }
+
+// forget invalidates the dentry of a name, unless it may be valid or that could detach a mount. It
+// reports whether the directory's lock was free.
 func (s *Tracker) forget(ctx context.Context, former backend.Entry) (unlocked bool) {
-	_, err := s.leases.Find(ctx, backend.Privileged, former.Dir, former.Name)
+	now, err := s.leases.Find(ctx, backend.Privileged, former.Dir, former.Name)
+	stale := proto.KindOf(err) == proto.NotFound || err == nil && !s.isCached(s.Node(now.Inode))
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		if proto.KindOf(err) == proto.NotFound && !s.carriesMounts() {
+		if stale && !s.carriesMounts() {
 			s.kernel.ForgetEntry(s.Node(former.Dir), former.Name)
 		} else {
 			s.awaitLock(s.Node(former.Dir))

@@ -183,6 +183,11 @@ func (s *Tracker) Renamed(ctx *Request, ino proto.InodeID, from, to backend.Entr
 	s.awaitMisnamed(ctx, from, ino)
 	node := s.Node(ino)
 	s.nodes.with(node, func(n *nodeState) { n.takeSighting(from) })
+	s.nodes.withDentry(node, func(d *lastDentry) {
+		if d.at == from {
+			d.at = to
+		}
+	})
 	s.sight(ctx, node, to, false, s.expires)
 	s.cancelOlderAttrs(ctx, node)
 }
