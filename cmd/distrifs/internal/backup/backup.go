@@ -15,12 +15,12 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/distrifs/distrifs/client"
+	"github.com/distrifs/distrifs/cmd/distrifs/internal/control"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/login"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/mountpoint"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/output"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/remote"
 	"github.com/distrifs/distrifs/cmd/internal/cli"
-	"github.com/distrifs/distrifs/internal/backoff"
 	"github.com/distrifs/distrifs/internal/disk"
 	"github.com/distrifs/distrifs/internal/mounts"
 	"github.com/distrifs/distrifs/meta/backup"
@@ -73,16 +73,9 @@ const electionWait = time.Minute
 
 // save starts again if the leader changes, because no other master can continue its stream.
 func save(ctx context.Context, c *client.Client, path string) (backup.Info, error) {
-	attempt := func() (backup.Info, error) {
+	return control.Stream(ctx, electionWait, func() bool { return true }, func() (backup.Info, error) {
 		return backup.Save(disk.OS, path, func(w io.Writer) error { return c.Backup(ctx, w) })
-	}
-	info, err := attempt()
-	waiting, cancel := context.WithTimeout(ctx, electionWait)
-	defer cancel()
-	for delays := backoff.Reconnect.Start(); proto.KindOf(err) == proto.Unavailable && delays.Wait(waiting) == nil; {
-		info, err = attempt()
-	}
-	return info, err
+	})
 }
 
 func isOnDistriFS(path string) bool {

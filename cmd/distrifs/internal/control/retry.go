@@ -90,6 +90,18 @@ func Mutate(ctx context.Context, conn *leader.Conn, attempt func(context.Context
 	}
 }
 
+// Stream starts a long call again if a change of leader ends it, while repeatable is true. Unlike
+// in Query, limit does not cover the call itself: it counts from the first failure.
+func Stream[R any](ctx context.Context, limit time.Duration, repeatable func() bool, call func() (R, error)) (R, error) {
+	result, err := call()
+	waiting, cancel := context.WithTimeout(ctx, limit)
+	defer cancel()
+	for delays := backoff.Reconnect.Start(); proto.KindOf(err) == proto.Unavailable && repeatable() && delays.Wait(waiting) == nil; {
+		result, err = call()
+	}
+	return result, err
+}
+
 // IsUnimplemented reports whether gRPC itself, and not the master's code, found no such method.
 func IsUnimplemented(err error) bool {
 	return proto.KindOf(err) == proto.NotSupported && unimplemented.MatchString(proto.ToFailure(err).Detail)
