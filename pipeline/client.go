@@ -29,7 +29,7 @@ type WriteRequest struct {
 	Version proto.Version
 	Offset  uint64   // in the chunk, bytes
 	Data    []byte   // at most MaxPayload; not to be changed until the request is done
-	Buffer  *Buffer  // has no effect
+	Buffer  *Buffer  // Deprecated: it has no effect.
 	Sums    []uint32 // of the first pieces of Data, as far as they are known (AppendSums)
 	Zero    uint64   // bytes, if Data is empty
 	Create  bool     // make the replica where it is absent
