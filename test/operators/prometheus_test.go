@@ -28,7 +28,9 @@ type prometheus struct {
 func startPrometheus(t *testing.T, c *cluster.Cluster, targets []string) prometheus {
 	dir, p := t.TempDir(), prometheus{t, "127.0.0.1:" + strconv.Itoa(cluster.FreePort(t))}
 	config, _, _ := strings.Cut(shipped(t, "monitoring/prometheus.yml"), "- targets:")
-	config = strings.ReplaceAll(config, "15s", "1s") + "- targets: ['" + strings.Join(targets, "', '") + "']\n"
+	// The interval also limits a scrape's duration, and a scrape that times out resets pending alerts.
+	faster := strings.NewReplacer("scrape_interval: 15s", "scrape_interval: 5s", "evaluation_interval: 15s", "evaluation_interval: 1s")
+	config = faster.Replace(config) + "- targets: ['" + strings.Join(targets, "', '") + "']\n"
 	expect.NoError(t, os.WriteFile(filepath.Join(dir, "prometheus.yml"), []byte(config), 0o644))
 	expect.NoError(t, os.WriteFile(filepath.Join(dir, "alerts.yml"), []byte(shipped(t, "monitoring/alerts.yml")), 0o644))
 	job := c.Command(dir, program(t, "prometheus"), "--config.file=prometheus.yml", "--storage.tsdb.path=data", "--web.listen-address="+p.address)
