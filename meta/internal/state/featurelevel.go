@@ -57,6 +57,8 @@ func checkpointFormatAt(level proto.FeatureLevel) uint32 {
 		return checkpointFormatLevel10
 	case proto.FeatureLevel11:
 		return checkpointFormatLevel11
+	case proto.FeatureLevel12:
+		return checkpointFormatLevel12
 	}
 	return checkpointFormat
 }
