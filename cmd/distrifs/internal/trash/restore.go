@@ -5,13 +5,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"os"
-	"strings"
-
-	"golang.org/x/term"
 
 	"github.com/distrifs/distrifs/client"
+	"github.com/distrifs/distrifs/cmd/distrifs/internal/confirm"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/output"
 	"github.com/distrifs/distrifs/proto/pb"
 )
@@ -33,7 +30,7 @@ func restore(ctx context.Context, v *invocation) error {
 		Progress: func(restored, total uint64) {
 			progress.Show(fmt.Sprintf("restored %s of %s", output.Count(restored), output.Counted(total, "name")))
 		},
-		Confirm: func(entries []*pb.TrashEntry) bool { return v.yes || confirm(ctx, entries) },
+		Confirm: func(entries []*pb.TrashEntry) bool { return v.yes || askToMerge(ctx, entries) },
 		Omitted: func(o client.Omission) {
 			if o.Missing {
 				missing = append(missing, omission{o.Path, o.Reason})
@@ -67,30 +64,13 @@ func printOmissions(kind string, list []omission) {
 	}
 }
 
-// confirm lists what a restore would put beside existing files, and on a terminal asks about it.
-func confirm(ctx context.Context, entries []*pb.TrashEntry) bool {
+// askToMerge lists what a restore would put beside existing files, and on a terminal asks about it.
+func askToMerge(ctx context.Context, entries []*pb.TrashEntry) bool {
 	out := bufio.NewWriter(os.Stderr)
 	table := table{out: out, users: output.UserNames{}}
 	for _, e := range entries {
 		_ = table.add(rowOf(e)) // Flush reports it
 	}
-	if out.Flush() != nil || !term.IsTerminal(int(os.Stdin.Fd())) || !term.IsTerminal(int(os.Stderr.Fd())) {
-		return false
-	}
-	fmt.Fprintf(os.Stderr, "Restore %s beside the files that are there now? [y/N] ", output.Counted(uint64(len(entries)), "name"))
-	return readYes(ctx, os.Stdin)
-}
-
-func readYes(ctx context.Context, input io.Reader) bool {
-	answer := make(chan string, 1)
-	go func() {
-		line, _ := bufio.NewReader(input).ReadString('\n')
-		answer <- strings.ToLower(strings.TrimSpace(line))
-	}()
-	select {
-	case text := <-answer:
-		return text == "y" || text == "yes"
-	case <-ctx.Done():
-		return false
-	}
+	return out.Flush() == nil &&
+		confirm.Ask(ctx, fmt.Sprintf("Restore %s beside the files that are there now?", output.Counted(uint64(len(entries)), "name")))
 }

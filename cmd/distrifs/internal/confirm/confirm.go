@@ -1,0 +1,71 @@
+package confirm
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"strings"
+
+	"github.com/spf13/pflag"
+	"golang.org/x/term"
+
+	"github.com/distrifs/distrifs/cmd/internal/cli"
+)
+
+// ErrDeclined is the error of a command whose question was not answered with yes.
+var ErrDeclined = errors.New("not confirmed; nothing was changed")
+
+// Flag adds --yes to a command.
+func Flag(flags *pflag.FlagSet) *bool {
+	yes := flags.BoolP("yes", "y", false, "do not ask for confirmation")
+	cli.CommandLineOnly(flags.Lookup("yes"))
+	return yes
+}
+
+// Destruction prints a warning that says what is about to be lost. At a terminal it then asks,
+// unless yes is set, and fails with ErrDeclined if the command must not go on.
+func Destruction(ctx context.Context, yes bool, warning string) error {
+	return stdio().destruction(ctx, yes, warning)
+}
+
+// Ask reports whether the user answers a question with yes. Without a terminal it returns false.
+func Ask(ctx context.Context, question string) bool { return stdio().ask(ctx, question) }
+
+type console struct {
+	in          io.Reader
+	out         io.Writer
+	interactive bool
+}
+
+func stdio() console {
+	return console{os.Stdin, os.Stderr, term.IsTerminal(int(os.Stdin.Fd())) && term.IsTerminal(int(os.Stderr.Fd()))}
+}
+
+func (c console) destruction(ctx context.Context, yes bool, warning string) error {
+	fmt.Fprintf(c.out, "warning: %s\n", warning)
+	if yes || !c.interactive || c.ask(ctx, "Continue?") {
+		return nil
+	}
+	return ErrDeclined
+}
+
+func (c console) ask(ctx context.Context, question string) bool {
+	if !c.interactive {
+		return false
+	}
+	fmt.Fprintf(c.out, "%s [y/N] ", question)
+	answer := make(chan string, 1)
+	go func() {
+		line, _ := bufio.NewReader(c.in).ReadString('\n')
+		answer <- strings.ToLower(strings.TrimSpace(line))
+	}()
+	select {
+	case text := <-answer:
+		return text == "y" || text == "yes"
+	case <-ctx.Done():
+		return false
+	}
+}
