@@ -8161,6 +8161,7 @@ type FsckFinding struct {
 	Detail        string                 `protobuf:"bytes,6,opt,name=detail,proto3" json:"detail,omitempty"`
 	Remedy        string                 `protobuf:"bytes,7,opt,name=remedy,proto3" json:"remedy,omitempty"` // what is or was done, or what can be done and what it loses
 	Summary       *FsckSummary           `protobuf:"bytes,8,opt,name=summary,proto3" json:"summary,omitempty"`
+	KeptBy        string                 `protobuf:"bytes,130,opt,name=kept_by,json=keptBy,proto3" json:"kept_by,omitempty"` // "trash" or "snapshot" if no live file has the chunk; path is then a former one, or in the snapshot
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -8249,6 +8250,13 @@ func (x *FsckFinding) GetSummary() *FsckSummary {
 		return x.Summary
 	}
 	return nil
+}
+
+func (x *FsckFinding) GetKeptBy() string {
+	if x != nil {
+		return x.KeptBy
+	}
+	return ""
 }
 
 type FsckSummary struct {
@@ -8524,6 +8532,7 @@ type ChunkStatus struct {
 	Misplaced       uint64                 `protobuf:"varint,7,opt,name=misplaced,proto3" json:"misplaced,omitempty"`                                    // enough good replicas, but some share a host while another host has none
 	Coding          *CodingStatus          `protobuf:"bytes,8,opt,name=coding,proto3" json:"coding,omitempty"`
 	Comparison      *ComparisonStatus      `protobuf:"bytes,9,opt,name=comparison,proto3" json:"comparison,omitempty"`
+	MissingKept     uint64                 `protobuf:"varint,130,opt,name=missing_kept,json=missingKept,proto3" json:"missing_kept,omitempty"` // of missing: only snapshots or the trash have them
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -8626,6 +8635,13 @@ func (x *ChunkStatus) GetComparison() *ComparisonStatus {
 		return x.Comparison
 	}
 	return nil
+}
+
+func (x *ChunkStatus) GetMissingKept() uint64 {
+	if x != nil {
+		return x.MissingKept
+	}
+	return 0
 }
 
 // CodingStatus counts erasure-coded chunks. Shards are not counted as chunks of their own.
@@ -10002,7 +10018,7 @@ const file_master_proto_rawDesc = "" +
 	"\x10ComparisonStatus\x12\x1a\n" +
 	"\bdiverged\x18\x01 \x01(\x04R\bdiverged\x12\x10\n" +
 	"\x03due\x18\x02 \x01(\bR\x03due\x12#\n" +
-	"\rfinished_unix\x18\x03 \x01(\x03R\ffinishedUnix\"\xec\x01\n" +
+	"\rfinished_unix\x18\x03 \x01(\x03R\ffinishedUnix\"\x86\x02\n" +
 	"\vFsckFinding\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\tR\x04path\x12\x14\n" +
 	"\x05inode\x18\x02 \x01(\x04R\x05inode\x12\x14\n" +
@@ -10011,7 +10027,8 @@ const file_master_proto_rawDesc = "" +
 	"\x04kind\x18\x05 \x01(\x0e2\x12.distrifs.FsckKindR\x04kind\x12\x16\n" +
 	"\x06detail\x18\x06 \x01(\tR\x06detail\x12\x16\n" +
 	"\x06remedy\x18\a \x01(\tR\x06remedy\x12/\n" +
-	"\asummary\x18\b \x01(\v2\x15.distrifs.FsckSummaryR\asummary\"\xdd\x02\n" +
+	"\asummary\x18\b \x01(\v2\x15.distrifs.FsckSummaryR\asummary\x12\x18\n" +
+	"\akept_by\x18\x82\x01 \x01(\tR\x06keptBy\"\xdd\x02\n" +
 	"\vFsckSummary\x12\x14\n" +
 	"\x05files\x18\x01 \x01(\x04R\x05files\x12 \n" +
 	"\vdirectories\x18\x02 \x01(\x04R\vdirectories\x12\x16\n" +
@@ -10037,7 +10054,7 @@ const file_master_proto_rawDesc = "" +
 	"\x06chunks\x18\x01 \x01(\x04R\x06chunks\x12\x1d\n" +
 	"\n" +
 	"only_there\x18\x02 \x01(\x04R\tonlyThere\x12\x1a\n" +
-	"\bassigned\x18\x03 \x01(\x04R\bassigned\"\xf4\x02\n" +
+	"\bassigned\x18\x03 \x01(\x04R\bassigned\"\x98\x03\n" +
 	"\vChunkStatus\x12\x14\n" +
 	"\x05total\x18\x01 \x01(\x04R\x05total\x12\x1c\n" +
 	"\tcommitted\x18\x14 \x01(\x04R\tcommitted\x12)\n" +
@@ -10050,7 +10067,8 @@ const file_master_proto_rawDesc = "" +
 	"\x06coding\x18\b \x01(\v2\x16.distrifs.CodingStatusR\x06coding\x12:\n" +
 	"\n" +
 	"comparison\x18\t \x01(\v2\x1a.distrifs.ComparisonStatusR\n" +
-	"comparison\"\x88\x01\n" +
+	"comparison\x12\"\n" +
+	"\fmissing_kept\x18\x82\x01 \x01(\x04R\vmissingKept\"\x88\x01\n" +
 	"\fCodingStatus\x12\x14\n" +
 	"\x05coded\x18\x01 \x01(\x04R\x05coded\x12\x1a\n" +
 	"\bdegraded\x18\x02 \x01(\x04R\bdegraded\x12\x12\n" +

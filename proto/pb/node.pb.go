@@ -1126,6 +1126,7 @@ type HeartbeatRequest struct {
 	UnixMs           int64                  `protobuf:"varint,16,opt,name=unix_ms,json=unixMs,proto3" json:"unix_ms,omitempty"`                               // its clock, for operators; 0: not stated
 	Probes           bool                   `protobuf:"varint,20,opt,name=probes,proto3" json:"probes,omitempty"`                                             // it understands ProbePeer
 	Compares         bool                   `protobuf:"varint,21,opt,name=compares,proto3" json:"compares,omitempty"`                                         // it understands CompareReplicas and Agreement
+	Trims            bool                   `protobuf:"varint,130,opt,name=trims,proto3" json:"trims,omitempty"`                                              // it understands FindTails and TrimReplica
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
 }
@@ -1247,6 +1248,13 @@ func (x *HeartbeatRequest) GetProbes() bool {
 func (x *HeartbeatRequest) GetCompares() bool {
 	if x != nil {
 		return x.Compares
+	}
+	return false
+}
+
+func (x *HeartbeatRequest) GetTrims() bool {
+	if x != nil {
+		return x.Trims
 	}
 	return false
 }
@@ -1391,6 +1399,8 @@ type NodeCommand struct {
 	//	*NodeCommand_Release
 	//	*NodeCommand_ConfirmFence
 	//	*NodeCommand_Compare
+	//	*NodeCommand_FindTails
+	//	*NodeCommand_Trim
 	Command isNodeCommand_Command `protobuf_oneof:"command"`
 	// For a chunkserver with credentials: on the first command of a stream, and after each change.
 	Security *NodeSecurity `protobuf:"bytes,13,opt,name=security,proto3" json:"security,omitempty"`
@@ -1604,6 +1614,24 @@ func (x *NodeCommand) GetCompare() *CompareReplicas {
 	return nil
 }
 
+func (x *NodeCommand) GetFindTails() *FindTails {
+	if x != nil {
+		if x, ok := x.Command.(*NodeCommand_FindTails); ok {
+			return x.FindTails
+		}
+	}
+	return nil
+}
+
+func (x *NodeCommand) GetTrim() *TrimReplica {
+	if x != nil {
+		if x, ok := x.Command.(*NodeCommand_Trim); ok {
+			return x.Trim
+		}
+	}
+	return nil
+}
+
 func (x *NodeCommand) GetSecurity() *NodeSecurity {
 	if x != nil {
 		return x.Security
@@ -1690,6 +1718,14 @@ type NodeCommand_Compare struct {
 	Compare *CompareReplicas `protobuf:"bytes,27,opt,name=compare,proto3,oneof"` // only if the heartbeats of all members offer it
 }
 
+type NodeCommand_FindTails struct {
+	FindTails *FindTails `protobuf:"bytes,130,opt,name=find_tails,json=findTails,proto3,oneof"` // only if the heartbeats of all chunkservers offer it
+}
+
+type NodeCommand_Trim struct {
+	Trim *TrimReplica `protobuf:"bytes,131,opt,name=trim,proto3,oneof"` // likewise
+}
+
 func (*NodeCommand_SetVersion) isNodeCommand_Command() {}
 
 func (*NodeCommand_Copy) isNodeCommand_Command() {}
@@ -1723,6 +1759,10 @@ func (*NodeCommand_Release) isNodeCommand_Command() {}
 func (*NodeCommand_ConfirmFence) isNodeCommand_Command() {}
 
 func (*NodeCommand_Compare) isNodeCommand_Command() {}
+
+func (*NodeCommand_FindTails) isNodeCommand_Command() {}
+
+func (*NodeCommand_Trim) isNodeCommand_Command() {}
 
 // QueryReplica changes nothing. Its result has the replica's state, or none if there is no replica.
 type QueryReplica struct {
@@ -2323,6 +2363,122 @@ func (x *ReleaseBlocks) GetBlocks() []byte {
 	return nil
 }
 
+// FindTails asks which replicas store or reserve anything beyond a length. It changes nothing. The
+// answer may include replicas that were too busy to tell.
+type FindTails struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Chunks        []uint64               `protobuf:"varint,1,rep,packed,name=chunks,proto3" json:"chunks,omitempty"`
+	Lengths       []uint64               `protobuf:"varint,2,rep,packed,name=lengths,proto3" json:"lengths,omitempty"` // as many
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *FindTails) Reset() {
+	*x = FindTails{}
+	mi := &file_node_proto_msgTypes[23]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *FindTails) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*FindTails) ProtoMessage() {}
+
+func (x *FindTails) ProtoReflect() protoreflect.Message {
+	mi := &file_node_proto_msgTypes[23]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use FindTails.ProtoReflect.Descriptor instead.
+func (*FindTails) Descriptor() ([]byte, []int) {
+	return file_node_proto_rawDescGZIP(), []int{23}
+}
+
+func (x *FindTails) GetChunks() []uint64 {
+	if x != nil {
+		return x.Chunks
+	}
+	return nil
+}
+
+func (x *FindTails) GetLengths() []uint64 {
+	if x != nil {
+		return x.Lengths
+	}
+	return nil
+}
+
+// TrimReplica durably frees what a replica stores or reserves beyond a length. It is refused unless
+// the replica serves `version`, and leaves that as it is.
+type TrimReplica struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Chunk         uint64                 `protobuf:"varint,1,opt,name=chunk,proto3" json:"chunk,omitempty"`
+	Version       uint64                 `protobuf:"varint,2,opt,name=version,proto3" json:"version,omitempty"`
+	Length        uint64                 `protobuf:"varint,3,opt,name=length,proto3" json:"length,omitempty"` // whole blocks, and not 0
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TrimReplica) Reset() {
+	*x = TrimReplica{}
+	mi := &file_node_proto_msgTypes[24]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TrimReplica) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TrimReplica) ProtoMessage() {}
+
+func (x *TrimReplica) ProtoReflect() protoreflect.Message {
+	mi := &file_node_proto_msgTypes[24]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TrimReplica.ProtoReflect.Descriptor instead.
+func (*TrimReplica) Descriptor() ([]byte, []int) {
+	return file_node_proto_rawDescGZIP(), []int{24}
+}
+
+func (x *TrimReplica) GetChunk() uint64 {
+	if x != nil {
+		return x.Chunk
+	}
+	return 0
+}
+
+func (x *TrimReplica) GetVersion() uint64 {
+	if x != nil {
+		return x.Version
+	}
+	return 0
+}
+
+func (x *TrimReplica) GetLength() uint64 {
+	if x != nil {
+		return x.Length
+	}
+	return 0
+}
+
 // EncodeChunk goes to a holder of a sealed replica, which writes the shards to their chunkservers.
 // It succeeds only when all are read back, verified by decoding against the replica, and synced.
 // It may be repeated, on any holder. A shard that a crash left unclean fails it: delete that first,
@@ -2339,7 +2495,7 @@ type EncodeChunk struct {
 
 func (x *EncodeChunk) Reset() {
 	*x = EncodeChunk{}
-	mi := &file_node_proto_msgTypes[23]
+	mi := &file_node_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2351,7 +2507,7 @@ func (x *EncodeChunk) String() string {
 func (*EncodeChunk) ProtoMessage() {}
 
 func (x *EncodeChunk) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[23]
+	mi := &file_node_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2364,7 +2520,7 @@ func (x *EncodeChunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EncodeChunk.ProtoReflect.Descriptor instead.
 func (*EncodeChunk) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{23}
+	return file_node_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *EncodeChunk) GetChunk() uint64 {
@@ -2408,7 +2564,7 @@ type MendChunk struct {
 
 func (x *MendChunk) Reset() {
 	*x = MendChunk{}
-	mi := &file_node_proto_msgTypes[24]
+	mi := &file_node_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2420,7 +2576,7 @@ func (x *MendChunk) String() string {
 func (*MendChunk) ProtoMessage() {}
 
 func (x *MendChunk) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[24]
+	mi := &file_node_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2433,7 +2589,7 @@ func (x *MendChunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MendChunk.ProtoReflect.Descriptor instead.
 func (*MendChunk) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{24}
+	return file_node_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *MendChunk) GetChunk() uint64 {
@@ -2470,7 +2626,7 @@ type DeleteChunk struct {
 
 func (x *DeleteChunk) Reset() {
 	*x = DeleteChunk{}
-	mi := &file_node_proto_msgTypes[25]
+	mi := &file_node_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2482,7 +2638,7 @@ func (x *DeleteChunk) String() string {
 func (*DeleteChunk) ProtoMessage() {}
 
 func (x *DeleteChunk) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[25]
+	mi := &file_node_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2495,7 +2651,7 @@ func (x *DeleteChunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteChunk.ProtoReflect.Descriptor instead.
 func (*DeleteChunk) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{25}
+	return file_node_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *DeleteChunk) GetChunk() uint64 {
@@ -2542,7 +2698,7 @@ type DeleteFreed struct {
 
 func (x *DeleteFreed) Reset() {
 	*x = DeleteFreed{}
-	mi := &file_node_proto_msgTypes[26]
+	mi := &file_node_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2554,7 +2710,7 @@ func (x *DeleteFreed) String() string {
 func (*DeleteFreed) ProtoMessage() {}
 
 func (x *DeleteFreed) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[26]
+	mi := &file_node_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2567,7 +2723,7 @@ func (x *DeleteFreed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteFreed.ProtoReflect.Descriptor instead.
 func (*DeleteFreed) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{26}
+	return file_node_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *DeleteFreed) GetChunks() []uint64 {
@@ -2607,7 +2763,7 @@ type DeleteQuarantined struct {
 
 func (x *DeleteQuarantined) Reset() {
 	*x = DeleteQuarantined{}
-	mi := &file_node_proto_msgTypes[27]
+	mi := &file_node_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2619,7 +2775,7 @@ func (x *DeleteQuarantined) String() string {
 func (*DeleteQuarantined) ProtoMessage() {}
 
 func (x *DeleteQuarantined) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[27]
+	mi := &file_node_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2632,7 +2788,7 @@ func (x *DeleteQuarantined) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteQuarantined.ProtoReflect.Descriptor instead.
 func (*DeleteQuarantined) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{27}
+	return file_node_proto_rawDescGZIP(), []int{29}
 }
 
 // BalanceDisks moves replicas between the chunkserver's own disks, for some seconds. Busy: it has
@@ -2646,7 +2802,7 @@ type BalanceDisks struct {
 
 func (x *BalanceDisks) Reset() {
 	*x = BalanceDisks{}
-	mi := &file_node_proto_msgTypes[28]
+	mi := &file_node_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2658,7 +2814,7 @@ func (x *BalanceDisks) String() string {
 func (*BalanceDisks) ProtoMessage() {}
 
 func (x *BalanceDisks) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[28]
+	mi := &file_node_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2671,7 +2827,7 @@ func (x *BalanceDisks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BalanceDisks.ProtoReflect.Descriptor instead.
 func (*BalanceDisks) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{28}
+	return file_node_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *BalanceDisks) GetRate() uint64 {
@@ -2693,7 +2849,7 @@ type Acknowledge struct {
 
 func (x *Acknowledge) Reset() {
 	*x = Acknowledge{}
-	mi := &file_node_proto_msgTypes[29]
+	mi := &file_node_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2705,7 +2861,7 @@ func (x *Acknowledge) String() string {
 func (*Acknowledge) ProtoMessage() {}
 
 func (x *Acknowledge) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[29]
+	mi := &file_node_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2718,7 +2874,7 @@ func (x *Acknowledge) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Acknowledge.ProtoReflect.Descriptor instead.
 func (*Acknowledge) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{29}
+	return file_node_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *Acknowledge) GetTypicalLatencyUs() uint64 {
@@ -2757,7 +2913,7 @@ type RegisterAgain struct {
 
 func (x *RegisterAgain) Reset() {
 	*x = RegisterAgain{}
-	mi := &file_node_proto_msgTypes[30]
+	mi := &file_node_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2769,7 +2925,7 @@ func (x *RegisterAgain) String() string {
 func (*RegisterAgain) ProtoMessage() {}
 
 func (x *RegisterAgain) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[30]
+	mi := &file_node_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2782,7 +2938,7 @@ func (x *RegisterAgain) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterAgain.ProtoReflect.Descriptor instead.
 func (*RegisterAgain) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{30}
+	return file_node_proto_rawDescGZIP(), []int{32}
 }
 
 type CommandResult struct {
@@ -2795,13 +2951,14 @@ type CommandResult struct {
 	Reserved      []byte                 `protobuf:"bytes,20,opt,name=reserved,proto3" json:"reserved,omitempty"`                          // ReleaseBlocks succeeded: the blocks that are still reserved
 	Pending       []*ReplicaState        `protobuf:"bytes,21,rep,name=pending,proto3" json:"pending,omitempty"`                            // ConfirmFence: chunk and version of unfinished or broken writes
 	Difference    *ReplicaDifference     `protobuf:"bytes,22,opt,name=difference,proto3" json:"difference,omitempty"`                      // CompareReplicas succeeded
+	Tails         []uint64               `protobuf:"varint,130,rep,packed,name=tails,proto3" json:"tails,omitempty"`                       // FindTails succeeded: the chunks that have one
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *CommandResult) Reset() {
 	*x = CommandResult{}
-	mi := &file_node_proto_msgTypes[31]
+	mi := &file_node_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2813,7 +2970,7 @@ func (x *CommandResult) String() string {
 func (*CommandResult) ProtoMessage() {}
 
 func (x *CommandResult) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[31]
+	mi := &file_node_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2826,7 +2983,7 @@ func (x *CommandResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CommandResult.ProtoReflect.Descriptor instead.
 func (*CommandResult) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{31}
+	return file_node_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *CommandResult) GetId() uint64 {
@@ -2885,6 +3042,13 @@ func (x *CommandResult) GetDifference() *ReplicaDifference {
 	return nil
 }
 
+func (x *CommandResult) GetTails() []uint64 {
+	if x != nil {
+		return x.Tails
+	}
+	return nil
+}
+
 type BlockReportRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Node          uint32                 `protobuf:"varint,1,opt,name=node,proto3" json:"node,omitempty"`
@@ -2898,7 +3062,7 @@ type BlockReportRequest struct {
 
 func (x *BlockReportRequest) Reset() {
 	*x = BlockReportRequest{}
-	mi := &file_node_proto_msgTypes[32]
+	mi := &file_node_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2910,7 +3074,7 @@ func (x *BlockReportRequest) String() string {
 func (*BlockReportRequest) ProtoMessage() {}
 
 func (x *BlockReportRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[32]
+	mi := &file_node_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2923,7 +3087,7 @@ func (x *BlockReportRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BlockReportRequest.ProtoReflect.Descriptor instead.
 func (*BlockReportRequest) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{32}
+	return file_node_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *BlockReportRequest) GetNode() uint32 {
@@ -2971,7 +3135,7 @@ type Bucket struct {
 
 func (x *Bucket) Reset() {
 	*x = Bucket{}
-	mi := &file_node_proto_msgTypes[33]
+	mi := &file_node_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2983,7 +3147,7 @@ func (x *Bucket) String() string {
 func (*Bucket) ProtoMessage() {}
 
 func (x *Bucket) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[33]
+	mi := &file_node_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2996,7 +3160,7 @@ func (x *Bucket) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Bucket.ProtoReflect.Descriptor instead.
 func (*Bucket) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{33}
+	return file_node_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *Bucket) GetBucket() uint32 {
@@ -3022,7 +3186,7 @@ type BlockReportReply struct {
 
 func (x *BlockReportReply) Reset() {
 	*x = BlockReportReply{}
-	mi := &file_node_proto_msgTypes[34]
+	mi := &file_node_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3034,7 +3198,7 @@ func (x *BlockReportReply) String() string {
 func (*BlockReportReply) ProtoMessage() {}
 
 func (x *BlockReportReply) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[34]
+	mi := &file_node_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3047,7 +3211,7 @@ func (x *BlockReportReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BlockReportReply.ProtoReflect.Descriptor instead.
 func (*BlockReportReply) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{34}
+	return file_node_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *BlockReportReply) GetWanted() []uint32 {
@@ -3067,7 +3231,7 @@ type NodeSecurity_TokenKey struct {
 
 func (x *NodeSecurity_TokenKey) Reset() {
 	*x = NodeSecurity_TokenKey{}
-	mi := &file_node_proto_msgTypes[35]
+	mi := &file_node_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3079,7 +3243,7 @@ func (x *NodeSecurity_TokenKey) String() string {
 func (*NodeSecurity_TokenKey) ProtoMessage() {}
 
 func (x *NodeSecurity_TokenKey) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[35]
+	mi := &file_node_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3119,7 +3283,7 @@ type MendChunk_Holder struct {
 
 func (x *MendChunk_Holder) Reset() {
 	*x = MendChunk_Holder{}
-	mi := &file_node_proto_msgTypes[36]
+	mi := &file_node_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3131,7 +3295,7 @@ func (x *MendChunk_Holder) String() string {
 func (*MendChunk_Holder) ProtoMessage() {}
 
 func (x *MendChunk_Holder) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[36]
+	mi := &file_node_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3144,7 +3308,7 @@ func (x *MendChunk_Holder) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MendChunk_Holder.ProtoReflect.Descriptor instead.
 func (*MendChunk_Holder) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{24, 0}
+	return file_node_proto_rawDescGZIP(), []int{26, 0}
 }
 
 func (x *MendChunk_Holder) GetReplica() *Replica {
@@ -3266,7 +3430,7 @@ const file_node_proto_rawDesc = "" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x122\n" +
 	"\breplicas\x18\x03 \x03(\v2\x16.distrifs.ReplicaStateR\breplicas\x12\x12\n" +
 	"\x04last\x18\x04 \x01(\bR\x04last\x12,\n" +
-	"\x06shards\x18\x05 \x03(\v2\x14.distrifs.FoundShardR\x06shards\"\xb5\x03\n" +
+	"\x06shards\x18\x05 \x03(\v2\x14.distrifs.FoundShardR\x06shards\"\xcc\x03\n" +
 	"\x10HeartbeatRequest\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\rR\x04node\x12 \n" +
 	"\vincarnation\x18\x02 \x01(\x04R\vincarnation\x12\x1a\n" +
@@ -3280,7 +3444,8 @@ const file_node_proto_rawDesc = "" +
 	"\x11saved_incarnation\x18\x0f \x01(\x04R\x10savedIncarnation\x12\x17\n" +
 	"\aunix_ms\x18\x10 \x01(\x03R\x06unixMs\x12\x16\n" +
 	"\x06probes\x18\x14 \x01(\bR\x06probes\x12\x1a\n" +
-	"\bcompares\x18\x15 \x01(\bR\bcompares\"\x92\x02\n" +
+	"\bcompares\x18\x15 \x01(\bR\bcompares\x12\x15\n" +
+	"\x05trims\x18\x82\x01 \x01(\bR\x05trims\"\x92\x02\n" +
 	"\fReplicaState\x12\x14\n" +
 	"\x05chunk\x18\x01 \x01(\x04R\x05chunk\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\x12\x16\n" +
@@ -3291,7 +3456,7 @@ const file_node_proto_rawDesc = "" +
 	"\x06broken\x18\a \x01(\bR\x06broken\x12\x12\n" +
 	"\x04slow\x18\b \x01(\bR\x04slow\x12\x18\n" +
 	"\afailing\x18\t \x01(\bR\afailing\x12$\n" +
-	"\x03tag\x18\x1e \x01(\v2\x12.distrifs.CloneTagR\x03tag\"\xbf\b\n" +
+	"\x03tag\x18\x1e \x01(\v2\x12.distrifs.CloneTagR\x03tag\"\xa4\t\n" +
 	"\vNodeCommand\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x127\n" +
@@ -3313,7 +3478,10 @@ const file_node_proto_rawDesc = "" +
 	"\areserve\x18\x18 \x01(\v2\x17.distrifs.ReserveBlocksH\x00R\areserve\x123\n" +
 	"\arelease\x18\x17 \x01(\v2\x17.distrifs.ReleaseBlocksH\x00R\arelease\x12=\n" +
 	"\rconfirm_fence\x18\x1a \x01(\v2\x16.distrifs.ConfirmFenceH\x00R\fconfirmFence\x125\n" +
-	"\acompare\x18\x1b \x01(\v2\x19.distrifs.CompareReplicasH\x00R\acompare\x122\n" +
+	"\acompare\x18\x1b \x01(\v2\x19.distrifs.CompareReplicasH\x00R\acompare\x125\n" +
+	"\n" +
+	"find_tails\x18\x82\x01 \x01(\v2\x13.distrifs.FindTailsH\x00R\tfindTails\x12,\n" +
+	"\x04trim\x18\x83\x01 \x01(\v2\x15.distrifs.TrimReplicaH\x00R\x04trim\x122\n" +
 	"\bsecurity\x18\r \x01(\v2\x16.distrifs.NodeSecurityR\bsecurity\x12-\n" +
 	"\x05phase\x18\x0e \x01(\x0e2\x17.distrifs.SecurityPhaseR\x05phaseB\t\n" +
 	"\acommand\"$\n" +
@@ -3363,7 +3531,14 @@ const file_node_proto_rawDesc = "" +
 	"\x06blocks\x18\x04 \x01(\fR\x06blocks\"=\n" +
 	"\rReleaseBlocks\x12\x14\n" +
 	"\x05chunk\x18\x01 \x01(\x04R\x05chunk\x12\x16\n" +
-	"\x06blocks\x18\x02 \x01(\fR\x06blocks\"{\n" +
+	"\x06blocks\x18\x02 \x01(\fR\x06blocks\"=\n" +
+	"\tFindTails\x12\x16\n" +
+	"\x06chunks\x18\x01 \x03(\x04R\x06chunks\x12\x18\n" +
+	"\alengths\x18\x02 \x03(\x04R\alengths\"U\n" +
+	"\vTrimReplica\x12\x14\n" +
+	"\x05chunk\x18\x01 \x01(\x04R\x05chunk\x12\x18\n" +
+	"\aversion\x18\x02 \x01(\x04R\aversion\x12\x16\n" +
+	"\x06length\x18\x03 \x01(\x04R\x06length\"{\n" +
 	"\vEncodeChunk\x12\x14\n" +
 	"\x05chunk\x18\x01 \x01(\x04R\x05chunk\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\x12(\n" +
@@ -3395,7 +3570,7 @@ const file_node_proto_rawDesc = "" +
 	"\x17typical_read_latency_us\x18\n" +
 	" \x01(\x04R\x14typicalReadLatencyUs\x12*\n" +
 	"\x05fence\x18\v \x01(\v2\x14.distrifs.WriteFenceR\x05fence\"\x0f\n" +
-	"\rRegisterAgain\"\xd4\x02\n" +
+	"\rRegisterAgain\"\xeb\x02\n" +
 	"\rCommandResult\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12+\n" +
 	"\afailure\x18\x02 \x01(\v2\x11.distrifs.FailureR\afailure\x12,\n" +
@@ -3406,7 +3581,8 @@ const file_node_proto_rawDesc = "" +
 	"\apending\x18\x15 \x03(\v2\x16.distrifs.ReplicaStateR\apending\x12;\n" +
 	"\n" +
 	"difference\x18\x16 \x01(\v2\x1b.distrifs.ReplicaDifferenceR\n" +
-	"difference\"\xac\x01\n" +
+	"difference\x12\x15\n" +
+	"\x05tails\x18\x82\x01 \x03(\x04R\x05tails\"\xac\x01\n" +
 	"\x12BlockReportRequest\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\rR\x04node\x12 \n" +
 	"\vincarnation\x18\x02 \x01(\x04R\vincarnation\x12\x1a\n" +
@@ -3441,7 +3617,7 @@ func file_node_proto_rawDescGZIP() []byte {
 }
 
 var file_node_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_node_proto_msgTypes = make([]protoimpl.MessageInfo, 37)
+var file_node_proto_msgTypes = make([]protoimpl.MessageInfo, 39)
 var file_node_proto_goTypes = []any{
 	(Agreement)(0),                  // 0: distrifs.Agreement
 	(Reconciliation_Step)(0),        // 1: distrifs.Reconciliation.Step
@@ -3468,33 +3644,35 @@ var file_node_proto_goTypes = []any{
 	(*CopyChunk)(nil),               // 22: distrifs.CopyChunk
 	(*ReserveBlocks)(nil),           // 23: distrifs.ReserveBlocks
 	(*ReleaseBlocks)(nil),           // 24: distrifs.ReleaseBlocks
-	(*EncodeChunk)(nil),             // 25: distrifs.EncodeChunk
-	(*MendChunk)(nil),               // 26: distrifs.MendChunk
-	(*DeleteChunk)(nil),             // 27: distrifs.DeleteChunk
-	(*DeleteFreed)(nil),             // 28: distrifs.DeleteFreed
-	(*DeleteQuarantined)(nil),       // 29: distrifs.DeleteQuarantined
-	(*BalanceDisks)(nil),            // 30: distrifs.BalanceDisks
-	(*Acknowledge)(nil),             // 31: distrifs.Acknowledge
-	(*RegisterAgain)(nil),           // 32: distrifs.RegisterAgain
-	(*CommandResult)(nil),           // 33: distrifs.CommandResult
-	(*BlockReportRequest)(nil),      // 34: distrifs.BlockReportRequest
-	(*Bucket)(nil),                  // 35: distrifs.Bucket
-	(*BlockReportReply)(nil),        // 36: distrifs.BlockReportReply
-	(*NodeSecurity_TokenKey)(nil),   // 37: distrifs.NodeSecurity.TokenKey
-	(*MendChunk_Holder)(nil),        // 38: distrifs.MendChunk.Holder
-	(*DiskStatus)(nil),              // 39: distrifs.DiskStatus
-	(*LevelRange)(nil),              // 40: distrifs.LevelRange
-	(*LogPosition)(nil),             // 41: distrifs.LogPosition
-	(*SecurityState)(nil),           // 42: distrifs.SecurityState
-	(*Coding)(nil),                  // 43: distrifs.Coding
-	(SecurityPhase)(0),              // 44: distrifs.SecurityPhase
-	(*Replica)(nil),                 // 45: distrifs.Replica
-	(*Failure)(nil),                 // 46: distrifs.Failure
+	(*FindTails)(nil),               // 25: distrifs.FindTails
+	(*TrimReplica)(nil),             // 26: distrifs.TrimReplica
+	(*EncodeChunk)(nil),             // 27: distrifs.EncodeChunk
+	(*MendChunk)(nil),               // 28: distrifs.MendChunk
+	(*DeleteChunk)(nil),             // 29: distrifs.DeleteChunk
+	(*DeleteFreed)(nil),             // 30: distrifs.DeleteFreed
+	(*DeleteQuarantined)(nil),       // 31: distrifs.DeleteQuarantined
+	(*BalanceDisks)(nil),            // 32: distrifs.BalanceDisks
+	(*Acknowledge)(nil),             // 33: distrifs.Acknowledge
+	(*RegisterAgain)(nil),           // 34: distrifs.RegisterAgain
+	(*CommandResult)(nil),           // 35: distrifs.CommandResult
+	(*BlockReportRequest)(nil),      // 36: distrifs.BlockReportRequest
+	(*Bucket)(nil),                  // 37: distrifs.Bucket
+	(*BlockReportReply)(nil),        // 38: distrifs.BlockReportReply
+	(*NodeSecurity_TokenKey)(nil),   // 39: distrifs.NodeSecurity.TokenKey
+	(*MendChunk_Holder)(nil),        // 40: distrifs.MendChunk.Holder
+	(*DiskStatus)(nil),              // 41: distrifs.DiskStatus
+	(*LevelRange)(nil),              // 42: distrifs.LevelRange
+	(*LogPosition)(nil),             // 43: distrifs.LogPosition
+	(*SecurityState)(nil),           // 44: distrifs.SecurityState
+	(*Coding)(nil),                  // 45: distrifs.Coding
+	(SecurityPhase)(0),              // 46: distrifs.SecurityPhase
+	(*Replica)(nil),                 // 47: distrifs.Replica
+	(*Failure)(nil),                 // 48: distrifs.Failure
 }
 var file_node_proto_depIdxs = []int32{
-	39, // 0: distrifs.RegisterDataNodeRequest.disks:type_name -> distrifs.DiskStatus
-	40, // 1: distrifs.RegisterDataNodeRequest.levels:type_name -> distrifs.LevelRange
-	41, // 2: distrifs.RegisterDataNodeRequest.position:type_name -> distrifs.LogPosition
+	41, // 0: distrifs.RegisterDataNodeRequest.disks:type_name -> distrifs.DiskStatus
+	42, // 1: distrifs.RegisterDataNodeRequest.levels:type_name -> distrifs.LevelRange
+	43, // 2: distrifs.RegisterDataNodeRequest.position:type_name -> distrifs.LogPosition
 	7,  // 3: distrifs.RegisterDataNodeRequest.restored:type_name -> distrifs.RestoreMark
 	13, // 4: distrifs.RegisterDataNodeRequest.inventory:type_name -> distrifs.Inventory
 	8,  // 5: distrifs.RegisterDataNodeReply.reconciliation:type_name -> distrifs.Reconciliation
@@ -3502,70 +3680,72 @@ var file_node_proto_depIdxs = []int32{
 	6,  // 7: distrifs.RegisterDataNodeReply.security:type_name -> distrifs.NodeSecurity
 	4,  // 8: distrifs.RegisterDataNodeReply.fence:type_name -> distrifs.WriteFence
 	4,  // 9: distrifs.ConfirmFence.fence:type_name -> distrifs.WriteFence
-	42, // 10: distrifs.NodeSecurity.state:type_name -> distrifs.SecurityState
-	37, // 11: distrifs.NodeSecurity.token_keys:type_name -> distrifs.NodeSecurity.TokenKey
+	44, // 10: distrifs.NodeSecurity.state:type_name -> distrifs.SecurityState
+	39, // 11: distrifs.NodeSecurity.token_keys:type_name -> distrifs.NodeSecurity.TokenKey
 	1,  // 12: distrifs.Reconciliation.step:type_name -> distrifs.Reconciliation.Step
 	7,  // 13: distrifs.Reconciliation.mark:type_name -> distrifs.RestoreMark
 	12, // 14: distrifs.Reconciliation.rename:type_name -> distrifs.ShardRenaming
 	10, // 15: distrifs.Reconciliation.rename_clones:type_name -> distrifs.CloneRenaming
-	43, // 16: distrifs.FoundShard.coding:type_name -> distrifs.Coding
+	45, // 16: distrifs.FoundShard.coding:type_name -> distrifs.Coding
 	9,  // 17: distrifs.FoundShard.tag:type_name -> distrifs.CloneTag
 	1,  // 18: distrifs.Inventory.step:type_name -> distrifs.Reconciliation.Step
 	15, // 19: distrifs.Inventory.replicas:type_name -> distrifs.ReplicaState
 	11, // 20: distrifs.Inventory.shards:type_name -> distrifs.FoundShard
-	39, // 21: distrifs.HeartbeatRequest.disks:type_name -> distrifs.DiskStatus
+	41, // 21: distrifs.HeartbeatRequest.disks:type_name -> distrifs.DiskStatus
 	15, // 22: distrifs.HeartbeatRequest.changed:type_name -> distrifs.ReplicaState
-	33, // 23: distrifs.HeartbeatRequest.results:type_name -> distrifs.CommandResult
+	35, // 23: distrifs.HeartbeatRequest.results:type_name -> distrifs.CommandResult
 	9,  // 24: distrifs.ReplicaState.tag:type_name -> distrifs.CloneTag
 	21, // 25: distrifs.NodeCommand.set_version:type_name -> distrifs.SetVersion
 	22, // 26: distrifs.NodeCommand.copy:type_name -> distrifs.CopyChunk
-	27, // 27: distrifs.NodeCommand.delete:type_name -> distrifs.DeleteChunk
-	31, // 28: distrifs.NodeCommand.acknowledge:type_name -> distrifs.Acknowledge
-	32, // 29: distrifs.NodeCommand.register:type_name -> distrifs.RegisterAgain
-	26, // 30: distrifs.NodeCommand.mend:type_name -> distrifs.MendChunk
-	28, // 31: distrifs.NodeCommand.delete_freed:type_name -> distrifs.DeleteFreed
-	41, // 32: distrifs.NodeCommand.position:type_name -> distrifs.LogPosition
-	29, // 33: distrifs.NodeCommand.delete_quarantined:type_name -> distrifs.DeleteQuarantined
+	29, // 27: distrifs.NodeCommand.delete:type_name -> distrifs.DeleteChunk
+	33, // 28: distrifs.NodeCommand.acknowledge:type_name -> distrifs.Acknowledge
+	34, // 29: distrifs.NodeCommand.register:type_name -> distrifs.RegisterAgain
+	28, // 30: distrifs.NodeCommand.mend:type_name -> distrifs.MendChunk
+	30, // 31: distrifs.NodeCommand.delete_freed:type_name -> distrifs.DeleteFreed
+	43, // 32: distrifs.NodeCommand.position:type_name -> distrifs.LogPosition
+	31, // 33: distrifs.NodeCommand.delete_quarantined:type_name -> distrifs.DeleteQuarantined
 	17, // 34: distrifs.NodeCommand.query:type_name -> distrifs.QueryReplica
-	25, // 35: distrifs.NodeCommand.encode:type_name -> distrifs.EncodeChunk
-	30, // 36: distrifs.NodeCommand.balance_disks:type_name -> distrifs.BalanceDisks
+	27, // 35: distrifs.NodeCommand.encode:type_name -> distrifs.EncodeChunk
+	32, // 36: distrifs.NodeCommand.balance_disks:type_name -> distrifs.BalanceDisks
 	18, // 37: distrifs.NodeCommand.probe:type_name -> distrifs.ProbePeer
 	23, // 38: distrifs.NodeCommand.reserve:type_name -> distrifs.ReserveBlocks
 	24, // 39: distrifs.NodeCommand.release:type_name -> distrifs.ReleaseBlocks
 	5,  // 40: distrifs.NodeCommand.confirm_fence:type_name -> distrifs.ConfirmFence
 	19, // 41: distrifs.NodeCommand.compare:type_name -> distrifs.CompareReplicas
-	6,  // 42: distrifs.NodeCommand.security:type_name -> distrifs.NodeSecurity
-	44, // 43: distrifs.NodeCommand.phase:type_name -> distrifs.SecurityPhase
-	45, // 44: distrifs.ProbePeer.peer:type_name -> distrifs.Replica
-	45, // 45: distrifs.CompareReplicas.members:type_name -> distrifs.Replica
-	9,  // 46: distrifs.SetVersion.tag:type_name -> distrifs.CloneTag
-	45, // 47: distrifs.CopyChunk.sources:type_name -> distrifs.Replica
-	43, // 48: distrifs.CopyChunk.coded:type_name -> distrifs.Coding
-	9,  // 49: distrifs.CopyChunk.tag:type_name -> distrifs.CloneTag
-	0,  // 50: distrifs.CopyChunk.agreement:type_name -> distrifs.Agreement
-	43, // 51: distrifs.EncodeChunk.coding:type_name -> distrifs.Coding
-	38, // 52: distrifs.MendChunk.holders:type_name -> distrifs.MendChunk.Holder
-	0,  // 53: distrifs.DeleteChunk.agreement:type_name -> distrifs.Agreement
-	4,  // 54: distrifs.Acknowledge.fence:type_name -> distrifs.WriteFence
-	46, // 55: distrifs.CommandResult.failure:type_name -> distrifs.Failure
-	15, // 56: distrifs.CommandResult.state:type_name -> distrifs.ReplicaState
-	43, // 57: distrifs.CommandResult.encoded:type_name -> distrifs.Coding
-	15, // 58: distrifs.CommandResult.pending:type_name -> distrifs.ReplicaState
-	20, // 59: distrifs.CommandResult.difference:type_name -> distrifs.ReplicaDifference
-	35, // 60: distrifs.BlockReportRequest.buckets:type_name -> distrifs.Bucket
-	15, // 61: distrifs.Bucket.replicas:type_name -> distrifs.ReplicaState
-	45, // 62: distrifs.MendChunk.Holder.replica:type_name -> distrifs.Replica
-	2,  // 63: distrifs.DataNodes.RegisterDataNode:input_type -> distrifs.RegisterDataNodeRequest
-	14, // 64: distrifs.DataNodes.Heartbeat:input_type -> distrifs.HeartbeatRequest
-	34, // 65: distrifs.DataNodes.BlockReport:input_type -> distrifs.BlockReportRequest
-	3,  // 66: distrifs.DataNodes.RegisterDataNode:output_type -> distrifs.RegisterDataNodeReply
-	16, // 67: distrifs.DataNodes.Heartbeat:output_type -> distrifs.NodeCommand
-	36, // 68: distrifs.DataNodes.BlockReport:output_type -> distrifs.BlockReportReply
-	66, // [66:69] is the sub-list for method output_type
-	63, // [63:66] is the sub-list for method input_type
-	63, // [63:63] is the sub-list for extension type_name
-	63, // [63:63] is the sub-list for extension extendee
-	0,  // [0:63] is the sub-list for field type_name
+	25, // 42: distrifs.NodeCommand.find_tails:type_name -> distrifs.FindTails
+	26, // 43: distrifs.NodeCommand.trim:type_name -> distrifs.TrimReplica
+	6,  // 44: distrifs.NodeCommand.security:type_name -> distrifs.NodeSecurity
+	46, // 45: distrifs.NodeCommand.phase:type_name -> distrifs.SecurityPhase
+	47, // 46: distrifs.ProbePeer.peer:type_name -> distrifs.Replica
+	47, // 47: distrifs.CompareReplicas.members:type_name -> distrifs.Replica
+	9,  // 48: distrifs.SetVersion.tag:type_name -> distrifs.CloneTag
+	47, // 49: distrifs.CopyChunk.sources:type_name -> distrifs.Replica
+	45, // 50: distrifs.CopyChunk.coded:type_name -> distrifs.Coding
+	9,  // 51: distrifs.CopyChunk.tag:type_name -> distrifs.CloneTag
+	0,  // 52: distrifs.CopyChunk.agreement:type_name -> distrifs.Agreement
+	45, // 53: distrifs.EncodeChunk.coding:type_name -> distrifs.Coding
+	40, // 54: distrifs.MendChunk.holders:type_name -> distrifs.MendChunk.Holder
+	0,  // 55: distrifs.DeleteChunk.agreement:type_name -> distrifs.Agreement
+	4,  // 56: distrifs.Acknowledge.fence:type_name -> distrifs.WriteFence
+	48, // 57: distrifs.CommandResult.failure:type_name -> distrifs.Failure
+	15, // 58: distrifs.CommandResult.state:type_name -> distrifs.ReplicaState
+	45, // 59: distrifs.CommandResult.encoded:type_name -> distrifs.Coding
+	15, // 60: distrifs.CommandResult.pending:type_name -> distrifs.ReplicaState
+	20, // 61: distrifs.CommandResult.difference:type_name -> distrifs.ReplicaDifference
+	37, // 62: distrifs.BlockReportRequest.buckets:type_name -> distrifs.Bucket
+	15, // 63: distrifs.Bucket.replicas:type_name -> distrifs.ReplicaState
+	47, // 64: distrifs.MendChunk.Holder.replica:type_name -> distrifs.Replica
+	2,  // 65: distrifs.DataNodes.RegisterDataNode:input_type -> distrifs.RegisterDataNodeRequest
+	14, // 66: distrifs.DataNodes.Heartbeat:input_type -> distrifs.HeartbeatRequest
+	36, // 67: distrifs.DataNodes.BlockReport:input_type -> distrifs.BlockReportRequest
+	3,  // 68: distrifs.DataNodes.RegisterDataNode:output_type -> distrifs.RegisterDataNodeReply
+	16, // 69: distrifs.DataNodes.Heartbeat:output_type -> distrifs.NodeCommand
+	38, // 70: distrifs.DataNodes.BlockReport:output_type -> distrifs.BlockReportReply
+	68, // [68:71] is the sub-list for method output_type
+	65, // [65:68] is the sub-list for method input_type
+	65, // [65:65] is the sub-list for extension type_name
+	65, // [65:65] is the sub-list for extension extendee
+	0,  // [0:65] is the sub-list for field type_name
 }
 
 func init() { file_node_proto_init() }
@@ -3593,6 +3773,8 @@ func file_node_proto_init() {
 		(*NodeCommand_Release)(nil),
 		(*NodeCommand_ConfirmFence)(nil),
 		(*NodeCommand_Compare)(nil),
+		(*NodeCommand_FindTails)(nil),
+		(*NodeCommand_Trim)(nil),
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
@@ -3600,7 +3782,7 @@ func file_node_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_node_proto_rawDesc), len(file_node_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   37,
+			NumMessages:   39,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

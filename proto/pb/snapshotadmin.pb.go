@@ -135,6 +135,7 @@ type SnapshotEntry struct {
 	Uuid           string                 `protobuf:"bytes,4,opt,name=uuid,proto3" json:"uuid,omitempty"`
 	Schedule       string                 `protobuf:"bytes,5,opt,name=schedule,proto3" json:"schedule,omitempty"`                                    // the interval of the rule that took it, or "mirror"; empty: a user did
 	ExclusiveBytes uint64                 `protobuf:"varint,6,opt,name=exclusive_bytes,json=exclusiveBytes,proto3" json:"exclusive_bytes,omitempty"` // file data that deleting it would free; only if asked for
+	ShortFiles     uint32                 `protobuf:"varint,130,opt,name=short_files,json=shortFiles,proto3" json:"short_files,omitempty"`           // how many may lack synced appends; see AffectedFile
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -211,6 +212,13 @@ func (x *SnapshotEntry) GetExclusiveBytes() uint64 {
 	return 0
 }
 
+func (x *SnapshotEntry) GetShortFiles() uint32 {
+	if x != nil {
+		return x.ShortFiles
+	}
+	return 0
+}
+
 type CreateSnapshotRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Caller        *Caller                `protobuf:"bytes,1,opt,name=caller,proto3" json:"caller,omitempty"`
@@ -281,9 +289,11 @@ func (x *CreateSnapshotRequest) GetUuid() string {
 
 type CreateSnapshotReply struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Snapshot      *SnapshotEntry         `protobuf:"bytes,1,opt,name=snapshot,proto3" json:"snapshot,omitempty"` // absent: it is not ready yet
-	Waiting       string                 `protobuf:"bytes,2,opt,name=waiting,proto3" json:"waiting,omitempty"`   // then: what for
-	Made          bool                   `protobuf:"varint,3,opt,name=made,proto3" json:"made,omitempty"`        // this call made the directory a volume
+	Snapshot      *SnapshotEntry         `protobuf:"bytes,1,opt,name=snapshot,proto3" json:"snapshot,omitempty"`                                   // absent: it is not ready yet
+	Waiting       string                 `protobuf:"bytes,2,opt,name=waiting,proto3" json:"waiting,omitempty"`                                     // then: what for
+	Made          bool                   `protobuf:"varint,3,opt,name=made,proto3" json:"made,omitempty"`                                          // this call made the directory a volume
+	Affected      []*AffectedFile        `protobuf:"bytes,130,rep,name=affected,proto3" json:"affected,omitempty"`                                 // at most 256
+	AffectedCount uint32                 `protobuf:"varint,131,opt,name=affected_count,json=affectedCount,proto3" json:"affected_count,omitempty"` // including those that are not listed
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -339,6 +349,90 @@ func (x *CreateSnapshotReply) GetMade() bool {
 	return false
 }
 
+func (x *CreateSnapshotReply) GetAffected() []*AffectedFile {
+	if x != nil {
+		return x.Affected
+	}
+	return nil
+}
+
+func (x *CreateSnapshotReply) GetAffectedCount() uint32 {
+	if x != nil {
+		return x.AffectedCount
+	}
+	return 0
+}
+
+// AffectedFile is a file that a dead client was writing to chunkservers that are down. Those chunks
+// can be read in the snapshot once a chunkserver is back.
+type AffectedFile struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Path          []byte                 `protobuf:"bytes,1,opt,name=path,proto3" json:"path,omitempty"`    // below the volume's root
+	Inode         uint64                 `protobuf:"varint,2,opt,name=inode,proto3" json:"inode,omitempty"` // in the live tree
+	Size          uint64                 `protobuf:"varint,3,opt,name=size,proto3" json:"size,omitempty"`   // in the snapshot
+	Short         bool                   `protobuf:"varint,4,opt,name=short,proto3" json:"short,omitempty"` // only the chunkservers know its length: the snapshot may lack synced appends for good
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AffectedFile) Reset() {
+	*x = AffectedFile{}
+	mi := &file_snapshotadmin_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AffectedFile) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AffectedFile) ProtoMessage() {}
+
+func (x *AffectedFile) ProtoReflect() protoreflect.Message {
+	mi := &file_snapshotadmin_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AffectedFile.ProtoReflect.Descriptor instead.
+func (*AffectedFile) Descriptor() ([]byte, []int) {
+	return file_snapshotadmin_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *AffectedFile) GetPath() []byte {
+	if x != nil {
+		return x.Path
+	}
+	return nil
+}
+
+func (x *AffectedFile) GetInode() uint64 {
+	if x != nil {
+		return x.Inode
+	}
+	return 0
+}
+
+func (x *AffectedFile) GetSize() uint64 {
+	if x != nil {
+		return x.Size
+	}
+	return 0
+}
+
+func (x *AffectedFile) GetShort() bool {
+	if x != nil {
+		return x.Short
+	}
+	return false
+}
+
 type DeleteSnapshotRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Caller        *Caller                `protobuf:"bytes,1,opt,name=caller,proto3" json:"caller,omitempty"`
@@ -350,7 +444,7 @@ type DeleteSnapshotRequest struct {
 
 func (x *DeleteSnapshotRequest) Reset() {
 	*x = DeleteSnapshotRequest{}
-	mi := &file_snapshotadmin_proto_msgTypes[5]
+	mi := &file_snapshotadmin_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -362,7 +456,7 @@ func (x *DeleteSnapshotRequest) String() string {
 func (*DeleteSnapshotRequest) ProtoMessage() {}
 
 func (x *DeleteSnapshotRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_snapshotadmin_proto_msgTypes[5]
+	mi := &file_snapshotadmin_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -375,7 +469,7 @@ func (x *DeleteSnapshotRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteSnapshotRequest.ProtoReflect.Descriptor instead.
 func (*DeleteSnapshotRequest) Descriptor() ([]byte, []int) {
-	return file_snapshotadmin_proto_rawDescGZIP(), []int{5}
+	return file_snapshotadmin_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *DeleteSnapshotRequest) GetCaller() *Caller {
@@ -407,7 +501,7 @@ type DeleteSnapshotReply struct {
 
 func (x *DeleteSnapshotReply) Reset() {
 	*x = DeleteSnapshotReply{}
-	mi := &file_snapshotadmin_proto_msgTypes[6]
+	mi := &file_snapshotadmin_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -419,7 +513,7 @@ func (x *DeleteSnapshotReply) String() string {
 func (*DeleteSnapshotReply) ProtoMessage() {}
 
 func (x *DeleteSnapshotReply) ProtoReflect() protoreflect.Message {
-	mi := &file_snapshotadmin_proto_msgTypes[6]
+	mi := &file_snapshotadmin_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -432,7 +526,7 @@ func (x *DeleteSnapshotReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteSnapshotReply.ProtoReflect.Descriptor instead.
 func (*DeleteSnapshotReply) Descriptor() ([]byte, []int) {
-	return file_snapshotadmin_proto_rawDescGZIP(), []int{6}
+	return file_snapshotadmin_proto_rawDescGZIP(), []int{7}
 }
 
 type ListSnapshotsRequest struct {
@@ -447,7 +541,7 @@ type ListSnapshotsRequest struct {
 
 func (x *ListSnapshotsRequest) Reset() {
 	*x = ListSnapshotsRequest{}
-	mi := &file_snapshotadmin_proto_msgTypes[7]
+	mi := &file_snapshotadmin_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -459,7 +553,7 @@ func (x *ListSnapshotsRequest) String() string {
 func (*ListSnapshotsRequest) ProtoMessage() {}
 
 func (x *ListSnapshotsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_snapshotadmin_proto_msgTypes[7]
+	mi := &file_snapshotadmin_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -472,7 +566,7 @@ func (x *ListSnapshotsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListSnapshotsRequest.ProtoReflect.Descriptor instead.
 func (*ListSnapshotsRequest) Descriptor() ([]byte, []int) {
-	return file_snapshotadmin_proto_rawDescGZIP(), []int{7}
+	return file_snapshotadmin_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *ListSnapshotsRequest) GetCaller() *Caller {
@@ -516,7 +610,7 @@ type ListSnapshotsReply struct {
 
 func (x *ListSnapshotsReply) Reset() {
 	*x = ListSnapshotsReply{}
-	mi := &file_snapshotadmin_proto_msgTypes[8]
+	mi := &file_snapshotadmin_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -528,7 +622,7 @@ func (x *ListSnapshotsReply) String() string {
 func (*ListSnapshotsReply) ProtoMessage() {}
 
 func (x *ListSnapshotsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_snapshotadmin_proto_msgTypes[8]
+	mi := &file_snapshotadmin_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -541,7 +635,7 @@ func (x *ListSnapshotsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListSnapshotsReply.ProtoReflect.Descriptor instead.
 func (*ListSnapshotsReply) Descriptor() ([]byte, []int) {
-	return file_snapshotadmin_proto_rawDescGZIP(), []int{8}
+	return file_snapshotadmin_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *ListSnapshotsReply) GetSnapshots() []*SnapshotEntry {
@@ -592,7 +686,7 @@ type SnapshotSchedule struct {
 
 func (x *SnapshotSchedule) Reset() {
 	*x = SnapshotSchedule{}
-	mi := &file_snapshotadmin_proto_msgTypes[9]
+	mi := &file_snapshotadmin_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -604,7 +698,7 @@ func (x *SnapshotSchedule) String() string {
 func (*SnapshotSchedule) ProtoMessage() {}
 
 func (x *SnapshotSchedule) ProtoReflect() protoreflect.Message {
-	mi := &file_snapshotadmin_proto_msgTypes[9]
+	mi := &file_snapshotadmin_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -617,7 +711,7 @@ func (x *SnapshotSchedule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotSchedule.ProtoReflect.Descriptor instead.
 func (*SnapshotSchedule) Descriptor() ([]byte, []int) {
-	return file_snapshotadmin_proto_rawDescGZIP(), []int{9}
+	return file_snapshotadmin_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *SnapshotSchedule) GetEverySeconds() uint32 {
@@ -660,7 +754,7 @@ type SetScheduleRequest struct {
 
 func (x *SetScheduleRequest) Reset() {
 	*x = SetScheduleRequest{}
-	mi := &file_snapshotadmin_proto_msgTypes[10]
+	mi := &file_snapshotadmin_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -672,7 +766,7 @@ func (x *SetScheduleRequest) String() string {
 func (*SetScheduleRequest) ProtoMessage() {}
 
 func (x *SetScheduleRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_snapshotadmin_proto_msgTypes[10]
+	mi := &file_snapshotadmin_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -685,7 +779,7 @@ func (x *SetScheduleRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetScheduleRequest.ProtoReflect.Descriptor instead.
 func (*SetScheduleRequest) Descriptor() ([]byte, []int) {
-	return file_snapshotadmin_proto_rawDescGZIP(), []int{10}
+	return file_snapshotadmin_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *SetScheduleRequest) GetCaller() *Caller {
@@ -725,7 +819,7 @@ type SetScheduleReply struct {
 
 func (x *SetScheduleReply) Reset() {
 	*x = SetScheduleReply{}
-	mi := &file_snapshotadmin_proto_msgTypes[11]
+	mi := &file_snapshotadmin_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -737,7 +831,7 @@ func (x *SetScheduleReply) String() string {
 func (*SetScheduleReply) ProtoMessage() {}
 
 func (x *SetScheduleReply) ProtoReflect() protoreflect.Message {
-	mi := &file_snapshotadmin_proto_msgTypes[11]
+	mi := &file_snapshotadmin_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -750,7 +844,7 @@ func (x *SetScheduleReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetScheduleReply.ProtoReflect.Descriptor instead.
 func (*SetScheduleReply) Descriptor() ([]byte, []int) {
-	return file_snapshotadmin_proto_rawDescGZIP(), []int{11}
+	return file_snapshotadmin_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *SetScheduleReply) GetMade() bool {
@@ -771,7 +865,7 @@ type LockVolumeRequest struct {
 
 func (x *LockVolumeRequest) Reset() {
 	*x = LockVolumeRequest{}
-	mi := &file_snapshotadmin_proto_msgTypes[12]
+	mi := &file_snapshotadmin_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -783,7 +877,7 @@ func (x *LockVolumeRequest) String() string {
 func (*LockVolumeRequest) ProtoMessage() {}
 
 func (x *LockVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_snapshotadmin_proto_msgTypes[12]
+	mi := &file_snapshotadmin_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -796,7 +890,7 @@ func (x *LockVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LockVolumeRequest.ProtoReflect.Descriptor instead.
 func (*LockVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_snapshotadmin_proto_rawDescGZIP(), []int{12}
+	return file_snapshotadmin_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *LockVolumeRequest) GetCaller() *Caller {
@@ -829,7 +923,7 @@ type LockVolumeReply struct {
 
 func (x *LockVolumeReply) Reset() {
 	*x = LockVolumeReply{}
-	mi := &file_snapshotadmin_proto_msgTypes[13]
+	mi := &file_snapshotadmin_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -841,7 +935,7 @@ func (x *LockVolumeReply) String() string {
 func (*LockVolumeReply) ProtoMessage() {}
 
 func (x *LockVolumeReply) ProtoReflect() protoreflect.Message {
-	mi := &file_snapshotadmin_proto_msgTypes[13]
+	mi := &file_snapshotadmin_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -854,7 +948,7 @@ func (x *LockVolumeReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LockVolumeReply.ProtoReflect.Descriptor instead.
 func (*LockVolumeReply) Descriptor() ([]byte, []int) {
-	return file_snapshotadmin_proto_rawDescGZIP(), []int{13}
+	return file_snapshotadmin_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *LockVolumeReply) GetVolume() uint32 {
@@ -874,7 +968,7 @@ type UnlockVolumeRequest struct {
 
 func (x *UnlockVolumeRequest) Reset() {
 	*x = UnlockVolumeRequest{}
-	mi := &file_snapshotadmin_proto_msgTypes[14]
+	mi := &file_snapshotadmin_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -886,7 +980,7 @@ func (x *UnlockVolumeRequest) String() string {
 func (*UnlockVolumeRequest) ProtoMessage() {}
 
 func (x *UnlockVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_snapshotadmin_proto_msgTypes[14]
+	mi := &file_snapshotadmin_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -899,7 +993,7 @@ func (x *UnlockVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnlockVolumeRequest.ProtoReflect.Descriptor instead.
 func (*UnlockVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_snapshotadmin_proto_rawDescGZIP(), []int{14}
+	return file_snapshotadmin_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *UnlockVolumeRequest) GetCaller() *Caller {
@@ -924,7 +1018,7 @@ type UnlockVolumeReply struct {
 
 func (x *UnlockVolumeReply) Reset() {
 	*x = UnlockVolumeReply{}
-	mi := &file_snapshotadmin_proto_msgTypes[15]
+	mi := &file_snapshotadmin_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -936,7 +1030,7 @@ func (x *UnlockVolumeReply) String() string {
 func (*UnlockVolumeReply) ProtoMessage() {}
 
 func (x *UnlockVolumeReply) ProtoReflect() protoreflect.Message {
-	mi := &file_snapshotadmin_proto_msgTypes[15]
+	mi := &file_snapshotadmin_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -949,7 +1043,7 @@ func (x *UnlockVolumeReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnlockVolumeReply.ProtoReflect.Descriptor instead.
 func (*UnlockVolumeReply) Descriptor() ([]byte, []int) {
-	return file_snapshotadmin_proto_rawDescGZIP(), []int{15}
+	return file_snapshotadmin_proto_rawDescGZIP(), []int{16}
 }
 
 var File_snapshotadmin_proto protoreflect.FileDescriptor
@@ -962,23 +1056,32 @@ const file_snapshotadmin_proto_rawDesc = "" +
 	"\x04path\x18\x02 \x01(\fR\x04path\x12\x16\n" +
 	"\x06closed\x18\x03 \x01(\bR\x06closed\",\n" +
 	"\x16SetSnapshotAccessReply\x12\x12\n" +
-	"\x04made\x18\x01 \x01(\bR\x04made\"\xa5\x01\n" +
+	"\x04made\x18\x01 \x01(\bR\x04made\"\xc7\x01\n" +
 	"\rSnapshotEntry\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\rR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x17\n" +
 	"\aunix_ns\x18\x03 \x01(\x03R\x06unixNs\x12\x12\n" +
 	"\x04uuid\x18\x04 \x01(\tR\x04uuid\x12\x1a\n" +
 	"\bschedule\x18\x05 \x01(\tR\bschedule\x12'\n" +
-	"\x0fexclusive_bytes\x18\x06 \x01(\x04R\x0eexclusiveBytes\"}\n" +
+	"\x0fexclusive_bytes\x18\x06 \x01(\x04R\x0eexclusiveBytes\x12 \n" +
+	"\vshort_files\x18\x82\x01 \x01(\rR\n" +
+	"shortFiles\"}\n" +
 	"\x15CreateSnapshotRequest\x12(\n" +
 	"\x06caller\x18\x01 \x01(\v2\x10.distrifs.CallerR\x06caller\x12\x12\n" +
 	"\x04path\x18\x02 \x01(\fR\x04path\x12\x12\n" +
 	"\x04name\x18\x03 \x01(\tR\x04name\x12\x12\n" +
-	"\x04uuid\x18\x04 \x01(\tR\x04uuid\"x\n" +
+	"\x04uuid\x18\x04 \x01(\tR\x04uuid\"\xd5\x01\n" +
 	"\x13CreateSnapshotReply\x123\n" +
 	"\bsnapshot\x18\x01 \x01(\v2\x17.distrifs.SnapshotEntryR\bsnapshot\x12\x18\n" +
 	"\awaiting\x18\x02 \x01(\tR\awaiting\x12\x12\n" +
-	"\x04made\x18\x03 \x01(\bR\x04made\"e\n" +
+	"\x04made\x18\x03 \x01(\bR\x04made\x123\n" +
+	"\baffected\x18\x82\x01 \x03(\v2\x16.distrifs.AffectedFileR\baffected\x12&\n" +
+	"\x0eaffected_count\x18\x83\x01 \x01(\rR\raffectedCount\"b\n" +
+	"\fAffectedFile\x12\x12\n" +
+	"\x04path\x18\x01 \x01(\fR\x04path\x12\x14\n" +
+	"\x05inode\x18\x02 \x01(\x04R\x05inode\x12\x12\n" +
+	"\x04size\x18\x03 \x01(\x04R\x04size\x12\x14\n" +
+	"\x05short\x18\x04 \x01(\bR\x05short\"e\n" +
 	"\x15DeleteSnapshotRequest\x12(\n" +
 	"\x06caller\x18\x01 \x01(\v2\x10.distrifs.CallerR\x06caller\x12\x12\n" +
 	"\x04path\x18\x02 \x01(\fR\x04path\x12\x0e\n" +
@@ -1040,56 +1143,58 @@ func file_snapshotadmin_proto_rawDescGZIP() []byte {
 	return file_snapshotadmin_proto_rawDescData
 }
 
-var file_snapshotadmin_proto_msgTypes = make([]protoimpl.MessageInfo, 16)
+var file_snapshotadmin_proto_msgTypes = make([]protoimpl.MessageInfo, 17)
 var file_snapshotadmin_proto_goTypes = []any{
 	(*SetSnapshotAccessRequest)(nil), // 0: distrifs.SetSnapshotAccessRequest
 	(*SetSnapshotAccessReply)(nil),   // 1: distrifs.SetSnapshotAccessReply
 	(*SnapshotEntry)(nil),            // 2: distrifs.SnapshotEntry
 	(*CreateSnapshotRequest)(nil),    // 3: distrifs.CreateSnapshotRequest
 	(*CreateSnapshotReply)(nil),      // 4: distrifs.CreateSnapshotReply
-	(*DeleteSnapshotRequest)(nil),    // 5: distrifs.DeleteSnapshotRequest
-	(*DeleteSnapshotReply)(nil),      // 6: distrifs.DeleteSnapshotReply
-	(*ListSnapshotsRequest)(nil),     // 7: distrifs.ListSnapshotsRequest
-	(*ListSnapshotsReply)(nil),       // 8: distrifs.ListSnapshotsReply
-	(*SnapshotSchedule)(nil),         // 9: distrifs.SnapshotSchedule
-	(*SetScheduleRequest)(nil),       // 10: distrifs.SetScheduleRequest
-	(*SetScheduleReply)(nil),         // 11: distrifs.SetScheduleReply
-	(*LockVolumeRequest)(nil),        // 12: distrifs.LockVolumeRequest
-	(*LockVolumeReply)(nil),          // 13: distrifs.LockVolumeReply
-	(*UnlockVolumeRequest)(nil),      // 14: distrifs.UnlockVolumeRequest
-	(*UnlockVolumeReply)(nil),        // 15: distrifs.UnlockVolumeReply
-	(*Caller)(nil),                   // 16: distrifs.Caller
+	(*AffectedFile)(nil),             // 5: distrifs.AffectedFile
+	(*DeleteSnapshotRequest)(nil),    // 6: distrifs.DeleteSnapshotRequest
+	(*DeleteSnapshotReply)(nil),      // 7: distrifs.DeleteSnapshotReply
+	(*ListSnapshotsRequest)(nil),     // 8: distrifs.ListSnapshotsRequest
+	(*ListSnapshotsReply)(nil),       // 9: distrifs.ListSnapshotsReply
+	(*SnapshotSchedule)(nil),         // 10: distrifs.SnapshotSchedule
+	(*SetScheduleRequest)(nil),       // 11: distrifs.SetScheduleRequest
+	(*SetScheduleReply)(nil),         // 12: distrifs.SetScheduleReply
+	(*LockVolumeRequest)(nil),        // 13: distrifs.LockVolumeRequest
+	(*LockVolumeReply)(nil),          // 14: distrifs.LockVolumeReply
+	(*UnlockVolumeRequest)(nil),      // 15: distrifs.UnlockVolumeRequest
+	(*UnlockVolumeReply)(nil),        // 16: distrifs.UnlockVolumeReply
+	(*Caller)(nil),                   // 17: distrifs.Caller
 }
 var file_snapshotadmin_proto_depIdxs = []int32{
-	16, // 0: distrifs.SetSnapshotAccessRequest.caller:type_name -> distrifs.Caller
-	16, // 1: distrifs.CreateSnapshotRequest.caller:type_name -> distrifs.Caller
+	17, // 0: distrifs.SetSnapshotAccessRequest.caller:type_name -> distrifs.Caller
+	17, // 1: distrifs.CreateSnapshotRequest.caller:type_name -> distrifs.Caller
 	2,  // 2: distrifs.CreateSnapshotReply.snapshot:type_name -> distrifs.SnapshotEntry
-	16, // 3: distrifs.DeleteSnapshotRequest.caller:type_name -> distrifs.Caller
-	16, // 4: distrifs.ListSnapshotsRequest.caller:type_name -> distrifs.Caller
-	2,  // 5: distrifs.ListSnapshotsReply.snapshots:type_name -> distrifs.SnapshotEntry
-	9,  // 6: distrifs.ListSnapshotsReply.schedules:type_name -> distrifs.SnapshotSchedule
-	16, // 7: distrifs.SetScheduleRequest.caller:type_name -> distrifs.Caller
-	16, // 8: distrifs.LockVolumeRequest.caller:type_name -> distrifs.Caller
-	16, // 9: distrifs.UnlockVolumeRequest.caller:type_name -> distrifs.Caller
-	3,  // 10: distrifs.SnapshotAdmin.CreateSnapshot:input_type -> distrifs.CreateSnapshotRequest
-	5,  // 11: distrifs.SnapshotAdmin.DeleteSnapshot:input_type -> distrifs.DeleteSnapshotRequest
-	7,  // 12: distrifs.SnapshotAdmin.ListSnapshots:input_type -> distrifs.ListSnapshotsRequest
-	10, // 13: distrifs.SnapshotAdmin.SetSchedule:input_type -> distrifs.SetScheduleRequest
-	12, // 14: distrifs.SnapshotAdmin.LockVolume:input_type -> distrifs.LockVolumeRequest
-	14, // 15: distrifs.SnapshotAdmin.UnlockVolume:input_type -> distrifs.UnlockVolumeRequest
-	0,  // 16: distrifs.SnapshotAccess.SetSnapshotAccess:input_type -> distrifs.SetSnapshotAccessRequest
-	4,  // 17: distrifs.SnapshotAdmin.CreateSnapshot:output_type -> distrifs.CreateSnapshotReply
-	6,  // 18: distrifs.SnapshotAdmin.DeleteSnapshot:output_type -> distrifs.DeleteSnapshotReply
-	8,  // 19: distrifs.SnapshotAdmin.ListSnapshots:output_type -> distrifs.ListSnapshotsReply
-	11, // 20: distrifs.SnapshotAdmin.SetSchedule:output_type -> distrifs.SetScheduleReply
-	13, // 21: distrifs.SnapshotAdmin.LockVolume:output_type -> distrifs.LockVolumeReply
-	15, // 22: distrifs.SnapshotAdmin.UnlockVolume:output_type -> distrifs.UnlockVolumeReply
-	1,  // 23: distrifs.SnapshotAccess.SetSnapshotAccess:output_type -> distrifs.SetSnapshotAccessReply
-	17, // [17:24] is the sub-list for method output_type
-	10, // [10:17] is the sub-list for method input_type
-	10, // [10:10] is the sub-list for extension type_name
-	10, // [10:10] is the sub-list for extension extendee
-	0,  // [0:10] is the sub-list for field type_name
+	5,  // 3: distrifs.CreateSnapshotReply.affected:type_name -> distrifs.AffectedFile
+	17, // 4: distrifs.DeleteSnapshotRequest.caller:type_name -> distrifs.Caller
+	17, // 5: distrifs.ListSnapshotsRequest.caller:type_name -> distrifs.Caller
+	2,  // 6: distrifs.ListSnapshotsReply.snapshots:type_name -> distrifs.SnapshotEntry
+	10, // 7: distrifs.ListSnapshotsReply.schedules:type_name -> distrifs.SnapshotSchedule
+	17, // 8: distrifs.SetScheduleRequest.caller:type_name -> distrifs.Caller
+	17, // 9: distrifs.LockVolumeRequest.caller:type_name -> distrifs.Caller
+	17, // 10: distrifs.UnlockVolumeRequest.caller:type_name -> distrifs.Caller
+	3,  // 11: distrifs.SnapshotAdmin.CreateSnapshot:input_type -> distrifs.CreateSnapshotRequest
+	6,  // 12: distrifs.SnapshotAdmin.DeleteSnapshot:input_type -> distrifs.DeleteSnapshotRequest
+	8,  // 13: distrifs.SnapshotAdmin.ListSnapshots:input_type -> distrifs.ListSnapshotsRequest
+	11, // 14: distrifs.SnapshotAdmin.SetSchedule:input_type -> distrifs.SetScheduleRequest
+	13, // 15: distrifs.SnapshotAdmin.LockVolume:input_type -> distrifs.LockVolumeRequest
+	15, // 16: distrifs.SnapshotAdmin.UnlockVolume:input_type -> distrifs.UnlockVolumeRequest
+	0,  // 17: distrifs.SnapshotAccess.SetSnapshotAccess:input_type -> distrifs.SetSnapshotAccessRequest
+	4,  // 18: distrifs.SnapshotAdmin.CreateSnapshot:output_type -> distrifs.CreateSnapshotReply
+	7,  // 19: distrifs.SnapshotAdmin.DeleteSnapshot:output_type -> distrifs.DeleteSnapshotReply
+	9,  // 20: distrifs.SnapshotAdmin.ListSnapshots:output_type -> distrifs.ListSnapshotsReply
+	12, // 21: distrifs.SnapshotAdmin.SetSchedule:output_type -> distrifs.SetScheduleReply
+	14, // 22: distrifs.SnapshotAdmin.LockVolume:output_type -> distrifs.LockVolumeReply
+	16, // 23: distrifs.SnapshotAdmin.UnlockVolume:output_type -> distrifs.UnlockVolumeReply
+	1,  // 24: distrifs.SnapshotAccess.SetSnapshotAccess:output_type -> distrifs.SetSnapshotAccessReply
+	18, // [18:25] is the sub-list for method output_type
+	11, // [11:18] is the sub-list for method input_type
+	11, // [11:11] is the sub-list for extension type_name
+	11, // [11:11] is the sub-list for extension extendee
+	0,  // [0:11] is the sub-list for field type_name
 }
 
 func init() { file_snapshotadmin_proto_init() }
@@ -1104,7 +1209,7 @@ func file_snapshotadmin_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_snapshotadmin_proto_rawDesc), len(file_snapshotadmin_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   16,
+			NumMessages:   17,
 			NumExtensions: 0,
 			NumServices:   2,
 		},

@@ -72,6 +72,7 @@ type storage interface {
 	Verify(ctx context.Context, id proto.ChunkID) error
 	Sync(chunk uuid.UUID, v proto.Version) error
 	SyncWritten() error
+	Trim(id proto.ChunkID, v proto.Version, length uint64) error
 	Delete(id proto.ChunkID, v proto.Version, epoch proto.Epoch) error
 	Reclaim(ctx context.Context) error
 	BalanceDisks(ctx context.Context, rate uint64) error
@@ -85,6 +86,7 @@ type storage interface {
 type inventory interface {
 	Preserve(id proto.ChunkID) error
 	Count() int
+	HasTail(id proto.ChunkID, length uint64) bool
 	State(id proto.ChunkID) *pb.ReplicaState
 	StateWithin(ctx context.Context, id proto.ChunkID) (state *pb.ReplicaState, busy bool)
 	Digests(buckets uint32) []uint64

@@ -87,6 +87,10 @@ func (s *session) dispatch(ctx context.Context, command *pb.NodeCommand, result 
 	if query := command.GetQuery(); query != nil { // needs no disk, and is safe under any epoch
 		return proto.ChunkID(query.Chunk), nil
 	}
+	if query := command.GetFindTails(); query != nil {
+		result.Tails, err = s.findTails(query)
+		return 0, err
+	}
 	id = subjectOf(command)
 	if command.GetCopy() == nil && command.GetEncode() == nil { // these have slots of their own
 		done, err := s.replicas.AcquireSlot(ctx, id)
@@ -135,6 +139,8 @@ func (s *session) dispatch(ctx context.Context, command *pb.NodeCommand, result 
 			err = s.store.Reserve(id, proto.Version(c.Reserve.Version), blocks, c.Reserve.Create)
 		}
 		return id, err
+	case *pb.NodeCommand_Trim:
+		return id, s.store.Trim(id, proto.Version(c.Trim.Version), c.Trim.Length)
 	case *pb.NodeCommand_Release:
 		blocks, err := decodeBlocks(c.Release.Blocks)
 		if err == nil {
@@ -178,7 +184,8 @@ func (s *session) setVersion(ctx context.Context, id proto.ChunkID, cmd *pb.SetV
 // unknown.
 func subjectOf(command *pb.NodeCommand) proto.ChunkID {
 	return proto.ChunkID(max(command.GetSetVersion().GetChunk(), command.GetDelete().GetChunk(), command.GetCopy().GetChunk(),
-		command.GetMend().GetChunk(), command.GetEncode().GetChunk(), command.GetReserve().GetChunk(), command.GetRelease().GetChunk()))
+		command.GetMend().GetChunk(), command.GetEncode().GetChunk(), command.GetReserve().GetChunk(), command.GetRelease().GetChunk(),
+		command.GetTrim().GetChunk()))
 }
 
 func decodeBlocks(encoded []byte) (blockset.Set, error) {

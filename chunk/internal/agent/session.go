@@ -118,6 +118,7 @@ func (s *session) compose(ctx context.Context) (request *pb.HeartbeatRequest, mo
 		Load:        uint32(s.store.InFlight()),
 		Probes:      s.Probe != nil,
 		Compares:    s.Network.TrackWrites != nil,
+		Trims:       true,
 
 		SavedIncarnation: s.identity.SavedIncarnation(),
 	}

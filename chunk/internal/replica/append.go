@@ -38,3 +38,12 @@ func (r *Replica) prezero() {
 	g.zeros = min(from+zerosAhead, int64(r.layout()))
 	_, _ = r.file.WriteAt(manyZeros[:g.zeros-from], from) // the next write reports a full or failed disk
 }
+
+// freePrezeroed frees the zeros ahead of a log that has gone idle. Needs mu for writing, and an open
+// file.
+func (r *Replica) freePrezeroed() {
+	if from := chunkfile.BlocksOf(r.length) * chunkfile.BlockSize; from < r.growth.zeros {
+		_ = r.erase(from, r.growth.zeros, false) // it reads as zeros either way
+		r.growth = appendPattern{length: r.length}
+	}
+}

@@ -111,6 +111,7 @@ func (r *Replica) endInterval() error {
 	if r.flags&chunkfile.FlagWriting == 0 || r.stale || r.withheld != nil || differs {
 		return nil
 	}
+	r.freePrezeroed()
 	if err := r.writeFooter(r.ownFlags()); datadir.IsShortage(err) {
 		return nil // the data is durable, and the next round tries again
 	} else if err != nil {

@@ -27,6 +27,12 @@ func (s *Store) Release(id proto.ChunkID, blocks blockset.Set) (blockset.Set, er
 	return s.replicas.Release(id, blocks)
 }
 
+// Trim frees what a replica of version v stores or reserves beyond a length.
+func (s *Store) Trim(id proto.ChunkID, v proto.Version, length uint64) error {
+	defer s.refreshHealthy()
+	return s.replicas.Trim(id, v, length)
+}
+
 func (s *Store) refreshHealthy() {
 	for _, vol := range s.volumes {
 		if vol.Is(datadir.Healthy) { // another may hang
