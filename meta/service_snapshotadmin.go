@@ -14,8 +14,8 @@ import (
 
 func (t *term) buildSnapshots(cfg *Config) {
 	t.snapshots = snapshot.New(snapshot.Config{
-		Store: t.store, Tasks: t.tasks, Leases: t.leases, Fence: t.fence, Unfenced: t.chains.Unfenced, Log: cfg.Logger, Now: cfg.Now,
-		IsLive: t.sessions.IsLive,
+		Store: t.store, Tasks: t.tasks, Leases: t.leases, Fence: t.fence, Log: cfg.Logger, Now: cfg.Now,
+		IsLive: t.sessions.IsLive, SecureUnfenced: t.chains.SecureUnfenced,
 		PathOf: func(volume uint32) string { return t.volumes.Path(volume, nil) },
 		MayChange: func(ctx context.Context) error {
 			if err := t.freshness.Await(ctx); err != nil {

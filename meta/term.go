@@ -172,6 +172,7 @@ func newTerm(st *store.Store, cfg *Config, p process) (*term, error) {
 	st.Observe(t.applied)
 	t.tasks.Go(t.prober.Run)
 	t.tasks.Go(t.scrub.Run)
+	t.tasks.Go(t.newTrimmer(cfg).Run)
 	t.tasks.Go(t.snapshots.Free)
 	t.tasks.Go(t.snapshots.Schedule)
 	for _, loop := range []func(context.Context){

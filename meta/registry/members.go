@@ -251,3 +251,10 @@ func (r *Registry) AnyCompares() bool {
 	}
 	return false
 }
+
+// AllTrim reports whether every connected chunkserver has offered to trim replicas.
+func (r *Registry) AllTrim() bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return !slices.ContainsFunc(r.ordered, func(n *node) bool { return n.stream != nil && !n.trims })
+}

@@ -14,6 +14,7 @@ import (
 type reach struct {
 	probes      bool      // it understands ProbePeer
 	compares    bool      // it understands CompareReplicas
+	trims       bool      // it understands FindTails and TrimReplica
 	failures    uint64    // of chains with it
 	unreachable time.Time // since when other chunkservers cannot reach it; zero: they can
 	notHead     time.Time // until then, a client's complaint keeps it from the head of new chains

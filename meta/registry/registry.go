@@ -171,7 +171,7 @@ func (r *Registry) Register(who Identity, disks []*pb.DiskStatus, chunks uint64)
 		n.queried, n.claims = nil, [2]map[proto.ChunkID]struct{}{}
 	}
 	n.close()
-	n.queryable, n.noShards, n.probes, n.compares = who.Queryable, who.NoShards, false, false
+	n.queryable, n.noShards, n.probes, n.compares, n.trims = who.Queryable, who.NoShards, false, false, false
 	if who.Site != nil {
 		r.setSite(n, *who.Site)
 	}

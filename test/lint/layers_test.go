@@ -45,6 +45,7 @@ var layers = map[string][][]string{
 		{"access"},
 		{"security", "membership", "session", "feature", "timeouts", "freshness", "chain", "gc", "datanode", "reconcile", "reach", "nodetest"},
 		{"coding", "quota", "fence", "scrub"},
+		{"trim"},
 		{"coherence", "writeback", "repair"},
 		{"admin", "policy"},
 		{"snapshot", "trash", "treeremoval", "mirror"},

@@ -98,7 +98,7 @@ func (s *Service) Summary(counts repair.Census) *pb.StatusReply {
 		Policies: s.policyStatus(policies, counts),
 		Chunks: &pb.ChunkStatus{
 			Total: stats.Chunks, Committed: stats.Chunks - stats.Assigned, Assigned: stats.Assigned,
-			ToDelete: s.cfg.Collector.Pending(), Misplaced: counts.Misplaced,
+			ToDelete: s.cfg.Collector.Pending(), Misplaced: counts.Misplaced, MissingKept: counts.MissingKept,
 			UnderReplicated: counts.UnderReplicated, Missing: counts.Missing, CorruptReplicas: s.countCorrupt(),
 			Coding: &pb.CodingStatus{
 				Coded: counts.Coded.Chunks, Degraded: counts.Coded.Degraded, Lost: counts.Coded.Lost, Encoded: encoded, Decoded: decoded,
@@ -160,6 +160,7 @@ func (s *Service) countChunks(ctx context.Context) repair.Census {
 		s.cfg.Repair.Count(&census, topology, st, c, s.cfg.Nodes.Good(c))
 		return true
 	})
+	census.Finish(ctx, s.cfg.Store)
 	s.census, s.counted = census, now
 	return census
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"log/slog"
 	"slices"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -85,6 +86,8 @@ type Manager struct {
 	writers      writers
 	checks       *semaphore.Weighted
 	decoded      atomic.Uint64
+	requeued     sync.Once
+	trimming     sync.Map // by proto.ChunkID
 }
 
 // New returns a Manager. Run must be started for dead writers to be fenced.
@@ -94,7 +97,12 @@ func New(cfg Config) *Manager {
 	m.accusers, _ = lru.New[proto.ChunkID, proto.NodeID](maxRemembered) // fails only for a size below 1
 	m.spaceRetries, _ = lru.New[proto.ChunkID, uint64](maxRemembered)
 	m.clones, _ = lru.New[fileChunk, proto.ChunkID](maxRemembered)
-	m.fencing = fenceQueue{wake: make(chan struct{}, 1), queued: map[proto.ChunkID]bool{}, hidden: map[proto.ChunkID]int{}}
+	m.fencing = fenceQueue{wake: make(chan struct{}, 1), queued: map[proto.ChunkID]queuedFence{}, hidden: map[proto.ChunkID]int{}}
+	cfg.Store.Read(func(st *state.State) {
+		for _, u := range st.Unfenced() {
+			m.fencing.addFailed(u.Inode, u.Chunk)
+		}
+	})
 	m.fenceLog.Interval = 10 * time.Second
 	m.checks = semaphore.NewWeighted(maxChecks)
 	m.writers.of = map[proto.ChunkID]assignment{}
@@ -116,6 +124,7 @@ func (m *Manager) Readers(c state.Chunk) []registry.Member {
 		readable[i] = readable[i] || c.Committed && member.Presumed
 	}
 	hidden, unfenced := m.fencing.restrictions(c.ID)
+	hidden = hidden || unfenced && c.Shared() // see unfenced.go
 	if unfenced && !slices.Contains(readable, false) {
 		// A writer needs every address, so it asks for a new version, which fences the dead one.
 		readable[len(readable)-1] = false
@@ -171,6 +180,7 @@ const (
 	Repair  Reason = "repair"
 	Move    Reason = "move"
 	Convert Reason = "conversion" // to or from shards
+	Trim    Reason = "trim"
 )
 
 // Set logs the next version of a chunk with a new chain. The caller holds the chunk's lock, and
@@ -187,7 +197,7 @@ func (m *Manager) Set(c state.Chunk, chain []proto.NodeID, why Reason) (state.Ch
 		return c, &proto.Error{Kind: proto.KindOf(err), Op: "change chain", Subject: command.Subject(c), Err: err}
 	}
 	next, level := result.Chunks[0], slog.LevelInfo
-	if why == Repair || why == Move || why == Convert {
+	if why == Repair || why == Move || why == Convert || why == Trim {
 		level = slog.LevelDebug
 	}
 	m.cfg.Log.Log(context.Background(), level, "chain changed",

@@ -1,7 +1,7 @@
 // Package chain changes the chains of chunks. It replaces failed members, resyncs replicas, fences
-// dead writers, seals and unseals chunks, copies reflinked ones on write and recovers file lengths.
-// It also decides which replicas and shards clients may be told about. All its state is soft and
-// lives for one term of leadership.
+// dead writers, seals, unseals and trims chunks, copies reflinked ones on write and recovers file
+// lengths. It also decides which replicas and shards clients may be told about. All its state is
+// soft and lives for one term of leadership.
 //
 // # Invariants
 //
@@ -14,6 +14,7 @@
 //   - A version is raised only after a survivor has adopted the current one. A replica with every
 //     acknowledged byte is therefore at most one version behind, however often processes die.
 //   - Clients may be sent to a replica that is only presumed, but no chain is built on one.
+//   - A shared chunk is neither shown nor cloned while its replicas may differ (unfenced.go).
 //   - A change that may lose acknowledged bytes raises the age of the version.
 //   - The space of deleted data is reclaimed before a writer is told that chunkservers are full.
 //

@@ -37,24 +37,46 @@ type fenceQueue struct {
 	wake chan struct{}
 
 	mu     sync.Mutex
-	queued map[proto.ChunkID]bool     // true: an attempt has failed
+	queued map[proto.ChunkID]queuedFence
 	hidden map[proto.ChunkID]int      // during a resync or a seal, which may nest
 	fenced map[proto.InodeID]struct{} // files queued since SuspectAllFiles; nil before that
+}
+
+type queuedFence struct {
+	file   proto.InodeID // that was being written
+	failed bool          // an attempt has
 }
 
 // restrictions reports whether a chunk's location is hidden, and whether fencing it has failed.
 func (q *fenceQueue) restrictions(id proto.ChunkID) (hidden, unfenced bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	failed, queued := q.queued[id]
-	return q.hidden[id] > 0 || queued && !failed, failed
+	f, queued := q.queued[id]
+	return q.hidden[id] > 0 || queued && !f.failed, f.failed
 }
 
 func (q *fenceQueue) untried(id proto.ChunkID) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	failed, queued := q.queued[id]
-	return queued && !failed
+	f, queued := q.queued[id]
+	return queued && !f.failed
+}
+
+func (q *fenceQueue) has(id proto.ChunkID) bool { return q.fileOf(id) != 0 }
+
+func (q *fenceQueue) fileOf(id proto.ChunkID) proto.InodeID {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return q.queued[id].file
+}
+
+// addFailed queues a chunk that is known to be out of reach, unless it is queued.
+func (q *fenceQueue) addFailed(file proto.InodeID, id proto.ChunkID) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if _, queued := q.queued[id]; !queued && len(q.queued) < maxFenceQueue {
+		q.queued[id] = queuedFence{file, true}
+	}
 }
 
 // hide hides a chunk's location until show is called. The caller holds the chunk's lock.
@@ -71,12 +93,12 @@ func (q *fenceQueue) hide(id proto.ChunkID) (show func()) {
 	}
 }
 
-func (q *fenceQueue) add(chunks []proto.ChunkID) {
+func (q *fenceQueue) add(file proto.InodeID, chunks []proto.ChunkID) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	for _, id := range chunks {
 		if len(q.queued) < maxFenceQueue {
-			q.queued[id] = false
+			q.queued[id] = queuedFence{file: file}
 		}
 	}
 	syncx.Notify(q.wake)
@@ -92,7 +114,9 @@ func (q *fenceQueue) list() []proto.ChunkID {
 func (q *fenceQueue) finish(id proto.ChunkID, failed bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if q.queued[id] = failed; !failed {
+	if f, queued := q.queued[id]; queued && failed {
+		q.queued[id] = queuedFence{f.file, true}
+	} else {
 		delete(q.queued, id)
 	}
 }
@@ -143,7 +167,7 @@ func (m *Manager) queueFile(ino proto.InodeID) (chunks []proto.ChunkID) {
 		})
 	})
 	if len(chunks) > 0 {
-		m.fencing.add(chunks)
+		m.fencing.add(ino, chunks)
 	}
 	return chunks
 }
@@ -196,8 +220,12 @@ func (m *Manager) fenceQueued(ctx context.Context, id proto.ChunkID) {
 		return
 	}
 	defer unlock()
-	if c, live := m.cfg.Store.Chunk(id); live && !c.Coded() {
-		if err = m.Fence(ctx, c); err != nil {
+	if c, live := m.cfg.Store.Chunk(id); live && !c.Coded() && m.fencing.has(id) {
+		fence := m.Fence
+		if c.Shared() {
+			fence = m.fenceShared
+		}
+		if err = fence(ctx, c); err != nil {
 			m.fenceLog.Do(func() {
 				m.cfg.Log.Info("cannot fence the chunk of an expired session yet", "chunk", id, "error", err)
 			})

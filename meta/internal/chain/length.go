@@ -34,7 +34,10 @@ func (m *Manager) RecoverLength(ctx context.Context, ino proto.InodeID) (known b
 	if c, growing = m.lastChunk(ino); !growing { // another request has recovered it
 		return true, nil
 	}
-	fenceErr := m.Fence(ctx, c)
+	var fenceErr error
+	if !c.Coded() {
+		fenceErr = m.Fence(ctx, c)
+	}
 	if c, growing = m.lastChunk(ino); !growing {
 		return true, nil
 	}
@@ -75,6 +78,9 @@ func (m *Manager) lastChunk(ino proto.InodeID) (c state.Chunk, growing bool) {
 
 // commonLength returns the length of the shortest good replica that answers.
 func (m *Manager) commonLength(ctx context.Context, c state.Chunk) (shortest uint64, answered bool) {
+	if c.Coded() { // a snapshot has shared it; see unfenced.go
+		return c.Coding.Length, true
+	}
 	var mu sync.Mutex
 	shortest = math.MaxUint64
 	m.cfg.Commands.Each(m.Health(c).Sources(), "length query", c, func(node proto.NodeID) error {

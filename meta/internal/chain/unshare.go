@@ -56,6 +56,13 @@ func (m *Manager) copyOnWrite(ctx context.Context, by state.Cred, ino proto.Inod
 	if shared.ID != id || !shared.Shared() {
 		return nil // another writer has done it, or the file was truncated
 	}
+	if m.fencing.has(id) && !shared.Coded() { // each holder would copy a replica that may differ from the others
+		if err := m.fenceShared(ctx, shared); err != nil {
+			return err
+		}
+		m.fencing.finish(id, false)
+		return nil // the caller comes again
+	}
 	if shared.Sealed {
 		return m.unseal(ctx, ino, index, shared)
 	}

@@ -153,7 +153,7 @@ func (m *Manager) Applied(c state.Command, before []state.Chunk, r *state.Result
 	case effects.Commit != nil:
 		for _, chunk := range before {
 			if !chunk.Committed && m.hasUnfencedWriter(chunk.ID) {
-				m.fencing.add([]proto.ChunkID{chunk.ID})
+				m.fencing.add(effects.Commit.Inode, []proto.ChunkID{chunk.ID})
 			}
 			arrivals := m.writers.remove(chunk.ID)
 			if !chunk.Committed && chunk.Version == health.FirstVersion {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -49,6 +50,7 @@ type Manager struct {
 	idle      idleTimes
 	repairs   chain.Backoffs // of shards
 	changes   chain.Backoffs // of conversions and moves
+	held      sync.Map       // by proto.ChunkID; see DecodeAndHold
 
 	turn             atomic.Uint64 // chooses among the possible encoders
 	encoded, decoded atomic.Uint64

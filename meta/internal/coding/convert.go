@@ -24,7 +24,7 @@ func layoutOf(p proto.Policy) state.Layout {
 }
 
 func (m *Manager) planEncode(c state.Chunk, req Request) Job {
-	if !c.Policy.Coded() || !m.cfg.Chains.Intact(&c) {
+	if _, held := m.held.Load(c.ID); held || !c.Policy.Coded() || !m.cfg.Chains.Intact(&c) {
 		return Job{}
 	}
 	free := slices.DeleteFunc(slices.Clone(c.Chain), req.Busy)
@@ -170,19 +170,40 @@ func (m *Manager) planDecode(c state.Chunk, req Request) Job {
 		return Job{Blocked: true}
 	}
 	return m.job(c, "decoding", &m.changes, targets, func(ctx context.Context) error {
-		unlock, ok := m.cfg.Locks.TryLock(c.ID) // it keeps package gc from deleting the copies
-		if !ok {
-			return errChanged
-		}
-		defer unlock()
-		if m.hasChanged(c) {
-			return errChanged
-		}
 		return m.decode(ctx, c, targets, req.Rate)
 	}).storing(targets, c.Coding.Length)
 }
 
+// DecodeAndHold turns a coded chunk into replicas, and keeps it from being encoded until resume is
+// called. Calls for one chunk must not overlap.
+func (m *Manager) DecodeAndHold(ctx context.Context, c state.Chunk, rate uint64) (resume func(), err error) {
+	if m.cfg.Nodes.IntactShards(c) < len(c.Coding.Shards) || !m.changes.Due(c.ID, m.cfg.Now()) {
+		return nil, errChanged
+	}
+	targets := m.placeReplicas(c, func(proto.NodeID) bool { return false })
+	if targets == nil {
+		return nil, proto.E(proto.NoSpace, "", "", "too few chunkservers have space to decode the chunk")
+	}
+	defer m.cfg.Nodes.Charge(targets, c.Coding.Length)()
+	m.held.Store(c.ID, nil)
+	resume = func() { m.held.Delete(c.ID) }
+	err = m.decode(ctx, c, targets, rate)
+	if m.changes.Record(c.ID, err == nil, m.cfg.Now()); err != nil {
+		resume()
+		return nil, err
+	}
+	return resume, nil
+}
+
 func (m *Manager) decode(ctx context.Context, c state.Chunk, targets []proto.NodeID, rate uint64) error {
+	unlock, ok := m.cfg.Locks.TryLock(c.ID) // it keeps package gc from deleting the copies
+	if !ok {
+		return errChanged
+	}
+	defer unlock()
+	if m.hasChanged(c) {
+		return errChanged
+	}
 	shards := chain.DescribeShards(m.cfg.Chains.Shards(c))
 	failed := m.cfg.Commands.Each(targets, "decode", c, func(node proto.NodeID) error {
 		return m.cfg.Commands.Decode(ctx, node, c, shards, rate)

@@ -66,5 +66,6 @@
 //
 // In order: the claim on the file's leases, the chunk's lock, a shard's lock. The chunk's lock is
 // not held while it is encoded or a shard is copied, so writers do not wait for that. The mutex of
-// the idle times is a leaf, taken inside Store.Read and Apply. Only Job.Run and Scan.Finish block.
+// the idle times is a leaf, taken inside Store.Read and Apply. Only Job.Run, Scan.Finish and
+// DecodeAndHold block.
 package coding

@@ -53,6 +53,7 @@ func (f *fixture) newTerm() {
 type unreachable struct{}
 
 func (unreachable) RecoverLength(context.Context, proto.InodeID) (bool, error) { return false, nil }
+func (unreachable) OutOfReach(proto.InodeID) bool                              { return true }
 func (unreachable) TailIsZero(context.Context, proto.InodeID) bool             { return false }
 
 type peer struct {

@@ -29,6 +29,8 @@ const (
 // found is false if no chunkserver that may know the length is reachable.
 type LengthRecoverer interface {
 	RecoverLength(ctx context.Context, ino proto.InodeID) (found bool, err error)
+	// OutOfReach reports whether only chunkservers that are down can tell a file's length.
+	OutOfReach(ino proto.InodeID) bool
 	// TailIsZero reports whether the replicas are known to store nothing beyond the end of a file.
 	TailIsZero(ctx context.Context, ino proto.InodeID) bool
 }

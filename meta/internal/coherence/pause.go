@@ -3,6 +3,7 @@ package coherence
 import (
 	"context"
 	"slices"
+	"strings"
 
 	"github.com/distrifs/distrifs/meta/internal/session"
 	"github.com/distrifs/distrifs/meta/internal/state"
@@ -59,7 +60,8 @@ func (l *Leases) FlushWrites(ctx context.Context, volumes state.VolumeSet) error
 }
 
 // PauseWrites waits until no session has a write lease in some volumes and all lengths there are
-// known, and grants none until resume is called. It must follow FlushWrites. Pauses must not overlap.
+// known or out of reach, and grants none until resume is called. It must follow FlushWrites. Pauses
+// must not overlap.
 func (l *Leases) PauseWrites(ctx context.Context, volumes state.VolumeSet) (resume func(), err error) {
 	p := &writePause{volumes, make(chan struct{})}
 	l.update(func(*leases.Table) { l.pause = p })
@@ -92,6 +94,8 @@ func (l *Leases) downgrade(ctx context.Context, volumes state.VolumeSet) (found 
 			inodes = append(inodes, st.GrowingIn(volume)...)
 		}
 	})
+	abandoned := func(ino proto.InodeID) bool { return !l.heldExclusively(ino) && l.cfg.Lengths.OutOfReach(ino) }
+	inodes = slices.DeleteFunc(inodes, abandoned)
 	for _, ino := range inodes {
 		c := l.NewClaim(&session.Call{})
 		c.NeedLength = true
@@ -99,9 +103,9 @@ func (l *Leases) downgrade(ctx context.Context, volumes state.VolumeSet) (found 
 		c.Release()
 		switch kind := proto.KindOf(err); {
 		case ctx.Err() != nil:
-			return true, proto.E(proto.Busy, "", "", "a client has not written back "+wire.InodeName(ino))
-		case kind != proto.OK && kind != proto.Stale:
-			return true, proto.E(proto.Busy, "", "", "the length of "+wire.InodeName(ino)+" is unknown: "+err.Error())
+			return true, wire.BusyWith(ino, "a client has not written back %s")
+		case kind != proto.OK && kind != proto.Stale && !abandoned(ino):
+			return true, wire.BusyWith(ino, "the length of %s is unknown: "+strings.ReplaceAll(err.Error(), "%", "%%"))
 		}
 	}
 	return len(inodes) > 0, nil

@@ -16,6 +16,7 @@ import (
 	"github.com/distrifs/distrifs/meta/internal/command"
 	"github.com/distrifs/distrifs/meta/internal/state"
 	"github.com/distrifs/distrifs/meta/internal/store"
+	"github.com/distrifs/distrifs/meta/internal/wire"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
@@ -232,7 +233,9 @@ func (f *Fence) checkPending(pending []*pb.ReplicaState, matters func(*state.Sta
 		for _, w := range pending {
 			c, live := st.Chunk(proto.ChunkID(w.Chunk))
 			if live && matters != nil && c.Version == proto.Version(w.Version) && matters(st, c) {
-				err = busy("a write to %s has not reached all its replicas", command.Subject(c))
+				if err = busy("a write to %s has not reached all its replicas", command.Subject(c)); c.Inode != 0 {
+					err = wire.BusyWith(c.Inode, "a write to %s has not reached all its replicas")
+				}
 				return
 			}
 		}

@@ -1,7 +1,10 @@
 package repair
 
 import (
+	"context"
+
 	"github.com/distrifs/distrifs/meta/internal/state"
+	"github.com/distrifs/distrifs/meta/internal/store"
 	"github.com/distrifs/distrifs/meta/registry"
 	"github.com/distrifs/distrifs/proto"
 )
@@ -30,6 +33,9 @@ func (s *Scheduler) Judge(t *registry.Topology, st *state.State, c state.Chunk, 
 		return s.judgeCoded(t, c)
 	}
 	if wanted := replicas(c); good < wanted {
+		if s.cfg.Chains.Trimming(c.ID) {
+			return Meets
+		}
 		reporting, expected := s.cfg.Nodes.Unreported(c)
 		if reporting+expected == 0 { // the last reports may have come since good was counted
 			good = max(good, s.cfg.Nodes.Good(c))
@@ -61,10 +67,12 @@ type Census struct {
 	UnderReplicated, Missing, Misplaced uint64
 	Converting, ConvertingBytes         uint64 // these may be under-replicated or misplaced too
 	Unlabeled                           uint64 // of Misplaced
+	MissingKept                         uint64 // of Missing: only snapshots or the trash have them
 	Coded                               CodedCensus
 	ByPolicy                            map[proto.Policy]*PolicyCensus
 
-	last *PolicyCensus // spares most chunks a lookup
+	last    *PolicyCensus   // spares most chunks a lookup
+	missing []proto.ChunkID // shared ones, until Finish
 }
 
 // PolicyCensus counts the committed chunks of one policy.
@@ -117,6 +125,7 @@ func (s *Scheduler) Count(n *Census, t *registry.Topology, st *state.State, c st
 		n.UnderReplicated++
 	case Missing:
 		n.Missing++
+		n.noteMissing(st, c)
 	}
 	if c.Coded() {
 		n.Coded.add(v)
@@ -131,6 +140,31 @@ func (s *Scheduler) Count(n *Census, t *registry.Topology, st *state.State, c st
 		n.ConvertingBytes += s.Length(st, c)
 	}
 	return v
+}
+
+// maxMissing bounds Census.missing. Further chunks count as those of live files.
+const maxMissing = 1 << 16
+
+func (n *Census) noteMissing(st *state.State, c state.Chunk) {
+	if c.References == 0 {
+		n.countKept(st, c.ID, nil)
+	} else if len(n.missing) < maxMissing {
+		n.missing = append(n.missing, c.ID)
+	}
+}
+
+func (n *Census) countKept(st *state.State, id proto.ChunkID, places []state.Place) {
+	if use, known := st.UseOf(id, places); known && len(use.Files) == 0 {
+		n.MissingKept++
+	}
+}
+
+// Finish follows the last Count. It scans the chunk table if shared chunks are missing.
+func (n *Census) Finish(ctx context.Context, s *store.Store) {
+	for id, places := range s.Places(ctx, n.missing) {
+		s.Read(func(st *state.State) { n.countKept(st, id, places) })
+	}
+	n.missing = nil
 }
 
 // Census returns the counts of the latest scan, if one has finished in this term.

@@ -183,6 +183,7 @@ func (s *Scheduler) findWork(ctx context.Context) ([]item, backlog) {
 		}
 		return true
 	})
+	sc.total.census.Finish(ctx, s.cfg.Store)
 	if sc.mayCopy {
 		s.cfg.Recall(sc.reserved)
 	}

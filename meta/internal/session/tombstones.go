@@ -215,6 +215,13 @@ func (ts *Tombstones) Reclaimable(st *state.State, ino proto.InodeID) bool {
 	return attr.Mode&posix.TypeMask == posix.TypeRegular && attr.Size > 0
 }
 
+// MayReclaim reports whether an expired session may still commit its writes to a file.
+func (ts *Tombstones) MayReclaim(ino proto.InodeID) bool {
+	ts.mu.Lock()
+	defer ts.mu.Unlock()
+	return ts.unsettled(ino)
+}
+
 // unsettled needs mu.
 func (ts *Tombstones) unsettled(ino proto.InodeID) bool {
 	_, settled := ts.settled[ino]

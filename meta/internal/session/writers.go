@@ -17,3 +17,10 @@ func (t *Table) Writers(ino proto.InodeID) (open, unleased bool) {
 	}
 	return open, unleased
 }
+
+// AnyEnding reports whether a session has lost its opens, and may not have its tombstone yet.
+func (t *Table) AnyEnding() bool {
+	t.mu.RLock()
+	defer t.mu.RUnlock()
+	return len(t.ending) > 0
+}

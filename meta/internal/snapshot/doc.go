@@ -11,6 +11,8 @@
 //
 //   - A ready snapshot has every write that a client with a live lease acknowledged before step 2,
 //     and no write that began after step 3. Its data is durable on every live chunkserver.
+//   - A dead client's chunks on chunkservers that are down stop no snapshot. If only those know a
+//     file's length, the snapshot has the last committed one, and says so (affected.go).
 //   - Steps 2 and 3 end within maxPause, apart from the log's syncs. Otherwise the attempt fails, and
 //     writers get some time before the next.
 //   - A pending snapshot that no running attempt has logged is deleted, and never becomes ready.

@@ -23,6 +23,7 @@ func (s *Service) Lock(ctx context.Context, volume uint32, holder proto.SessionI
 		if err = s.prepare(ctx, volumes, func(string) {}); err == nil {
 			_, err = s.atInstant(ctx, volumes, func() error { return s.logLock(volume, holder) })
 		}
+		err = s.nameFile(ctx, err, volumes)
 	}
 	if err == nil {
 		err = s.cfg.Leases.AwaitMutations(ctx)

@@ -1,6 +1,7 @@
 package snapshot
 
 import (
+	"cmp"
 	"context"
 	"log/slog"
 	"sync"
@@ -36,8 +37,9 @@ type Config struct {
 	Tasks  *syncx.Group
 	Leases Leases
 	Fence  *fence.Fence
-	// Unfenced lists the chunks that expired sessions may have left with different replicas.
-	Unfenced func() []proto.ChunkID
+	// SecureUnfenced keeps the recovery of expired sessions' chunks from changing what a snapshot of
+	// the volumes is seen to hold, or fails with Busy.
+	SecureUnfenced func(context.Context, state.VolumeSet) error
 	// PathOf names a volume for reports. It must not run inside Store.Read.
 	PathOf func(volume uint32) string
 	// IsLive reports whether a session exists.
@@ -87,7 +89,7 @@ func (s *Service) Create(ctx context.Context, volume uint32, name string, id uui
 		if j.err != nil {
 			return nil, j.err
 		}
-		return &pb.CreateSnapshotReply{Snapshot: entry(j.taken[0])}, nil
+		return &pb.CreateSnapshotReply{Snapshot: entry(j.taken[0]), Affected: j.affected.files, AffectedCount: j.affected.count}, nil
 	case <-ctx.Done():
 	case <-time.After(replyWithin):
 	}
@@ -210,6 +212,7 @@ func (s *Service) List(ctx context.Context, volume uint32, req *pb.ListSnapshots
 func entry(info *state.SnapshotInfo) *pb.SnapshotEntry {
 	return &pb.SnapshotEntry{
 		Id: uint32(info.ID), Name: info.Name, UnixNs: timeOf(info).UnixNano(), Uuid: info.UUID.String(), Schedule: info.Rule,
+		ShortFiles: cmp.Or(info.Short, &state.ShortFiles{}).Count,
 	}
 }
 

@@ -3,7 +3,6 @@ package snapshot
 import (
 	"context"
 	"fmt"
-	"slices"
 	"sync/atomic"
 	"time"
 
@@ -32,9 +31,10 @@ type job struct {
 	holder  proto.SessionID        // of the lock of a target, if that has asked
 	waiting atomic.Pointer[string] // what for
 
-	done  chan struct{} // closed when the fields below are set
-	taken []*state.SnapshotInfo
-	err   error
+	done     chan struct{} // closed when the fields below are set
+	taken    []*state.SnapshotInfo
+	affected affected // of a single snapshot
+	err      error
 }
 
 func newJob(wanted ...state.CreateSnapshot) *job {
@@ -45,6 +45,14 @@ func newJob(wanted ...state.CreateSnapshot) *job {
 
 func (j *job) await(what string) { j.waiting.Store(&what) }
 
+func (j *job) volumes() state.VolumeSet {
+	volumes := state.VolumeSet{}
+	for _, c := range j.wanted {
+		volumes[c.Volume] = true
+	}
+	return volumes
+}
+
 // take repeats attempts that fail with Busy.
 func (s *Service) take(term context.Context, j *job) {
 	defer close(j.done)
@@ -54,12 +62,19 @@ func (s *Service) take(term context.Context, j *job) {
 		if j.taken, j.err = s.attempt(term, ctx, j); proto.KindOf(j.err) != proto.Busy {
 			break
 		}
+		j.err = s.nameFile(term, j.err, j.volumes())
 		s.cfg.Log.Info("cannot take a snapshot yet", "volume", j.wanted[0].Volume, "name", j.wanted[0].Name, "error", j.err)
 		if j.await("another attempt, because " + proto.ToFailure(j.err).Detail); delays.Wait(ctx) != nil {
 			break
 		}
 	}
-	if j.err != nil && term.Err() != nil { // the next leader is asked again
+	for _, info := range j.taken {
+		if len(j.taken) == 1 || info.Short != nil {
+			j.affected = s.findAffected(term, info)
+			s.reportShort(info, j.affected)
+		}
+	}
+	if (j.err != nil || j.affected.count > 0) && term.Err() != nil { // the next leader is asked again
 		j.err = wire.Stopping("take a snapshot")
 	}
 }
@@ -72,10 +87,7 @@ func (s *Service) attempt(term, ctx context.Context, j *job) (taken []*state.Sna
 	if taken, err := s.checkNames(j.wanted); taken != nil || err != nil {
 		return taken, err
 	}
-	volumes := state.VolumeSet{}
-	for _, c := range j.wanted {
-		volumes[c.Volume] = true
-	}
+	volumes := j.volumes()
 	if err := s.prepare(ctx, volumes, j.await); err != nil {
 		return nil, err
 	}
@@ -150,27 +162,6 @@ func explain(kind proto.Kind, c state.CreateSnapshot) error {
 	return proto.E(kind, "", "", why)
 }
 
-// mayBeIn is true for every shared chunk, because it is not known which files have one.
-func mayBeIn(st *state.State, c state.Chunk, volumes state.VolumeSet) bool {
-	return c.Committed && (c.Inode == 0 || st.InVolumes(c.Inode, volumes))
-}
-
-// checkFenced fails while a chunk's replicas may differ in what an expired session was writing. The
-// resync would change the snapshot.
-func (s *Service) checkFenced(volumes state.VolumeSet) (err error) {
-	for batch := range slices.Chunk(s.cfg.Unfenced(), store.ScanBatch) {
-		s.cfg.Store.Read(func(st *state.State) {
-			for _, id := range batch {
-				if c, live := st.Chunk(id); live && mayBeIn(st, c, volumes) {
-					err = proto.E(proto.Busy, "", "", fmt.Sprintf("chunk %v of an expired session has not been recovered", id))
-					return
-				}
-			}
-		})
-	}
-	return err
-}
-
 // prepare is step 1.
 func (s *Service) prepare(ctx context.Context, volumes state.VolumeSet, await func(what string)) error {
 	await("the chunkservers to answer")
@@ -181,7 +172,7 @@ func (s *Service) prepare(ctx context.Context, volumes state.VolumeSet, await fu
 	if err := s.cfg.Leases.FlushWrites(ctx, volumes); err != nil {
 		return err
 	}
-	return s.checkFenced(volumes)
+	return s.cfg.SecureUnfenced(ctx, volumes)
 }
 
 // atInstant is steps 2 and 3: it calls change while nobody can write in the volumes.
@@ -199,9 +190,9 @@ func (s *Service) atInstant(ctx context.Context, volumes state.VolumeSet, change
 		return written, err
 	}
 	defer resume()
-	matters := func(st *state.State, c state.Chunk) bool { return mayBeIn(st, c, volumes) }
+	matters := func(st *state.State, c state.Chunk) bool { return st.MayBeIn(c, volumes) }
 	return s.cfg.Fence.Around(ctx, matters, func() error {
-		if err := s.checkFenced(volumes); err != nil {
+		if err := s.cfg.SecureUnfenced(ctx, volumes); err != nil {
 			return err
 		}
 		return change()

@@ -236,6 +236,9 @@ func (e editor) setSize(size uint64) {
 func (e editor) truncate(size uint64) (freed []Chunk) {
 	grows := size > e.t.size(e.t.inodes.get(e.slot))
 	blocks := e.beginBlockChange(grows, blockset.Beyond(size))
+	if !grows && size%e.t.config.ChunkSize != 0 {
+		e.t.shrinks++
+	}
 	e.t.setGrowing(e.slot, false)
 	e.setSize(size)
 	beyond := size / e.t.config.ChunkSize

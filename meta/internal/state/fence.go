@@ -67,6 +67,11 @@ func (s *State) InVolumes(ino proto.InodeID, set VolumeSet) bool {
 	return false
 }
 
+// MayBeIn is true for every shared chunk, because it is not known which files have one.
+func (s *State) MayBeIn(c Chunk, set VolumeSet) bool {
+	return c.Committed && (c.Inode == 0 || s.InVolumes(c.Inode, set))
+}
+
 func (w *checkpointWriter) fence(t *tables) {
 	w.begin(sectionFence)
 	if t.fence != (SetFence{}) {

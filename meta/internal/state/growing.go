@@ -29,10 +29,18 @@ func (t *tables) lastIndex(n *inode) uint64 { return (t.size(n) - 1) / t.config.
 
 // mayGrow tells whether a file ends in a chunk that replicas may tell the end of.
 func (t *tables) mayGrow(slot uint32) bool {
+	chunk := t.lastCommitted(slot)
+	return chunk != 0 && !t.chunks.get(chunk).reference()
+}
+
+// lastCommitted returns the committed chunk or the reference that a file ends in, or 0.
+func (t *tables) lastCommitted(slot uint32) uint32 {
 	n := t.inodes.get(slot)
 	if t.size(n) == 0 {
-		return false
+		return 0
 	}
-	chunk := t.chunkAt(n.content, t.lastIndex(n))
-	return chunk != 0 && t.chunks.get(chunk).committed() && !t.chunks.get(chunk).reference()
+	if chunk := t.chunkAt(n.content, t.lastIndex(n)); chunk != 0 && t.chunks.get(chunk).committed() {
+		return chunk
+	}
+	return 0
 }

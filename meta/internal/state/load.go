@@ -81,6 +81,9 @@ func Load(r io.Reader) (*State, error) {
 		l.loadCloneTags()
 		l.loadComparison()
 	}
+	if l.level >= proto.FeatureLevel13 {
+		l.loadUnfenced()
+	}
 	l.end()
 	if l.err != nil {
 		return nil, l.err
@@ -337,7 +340,8 @@ func (l *loader) loadEpoch() {
 
 func (l *loader) loadGrowing() {
 	slot := l.u32()
-	ok := slot > l.last && slot < l.inodes.length && l.inodes.get(slot).kind() == typeFile && l.mayGrow(slot)
+	ok := slot > l.last && slot < l.inodes.length && l.inodes.get(slot).kind() == typeFile &&
+		(l.mayGrow(slot) || l.level >= proto.FeatureLevel13 && l.lastCommitted(slot) != 0) // a snapshot may share it
 	l.check(ok, "a file under construction out of order or range, or without a last chunk")
 	if l.last = slot; l.err == nil {
 		l.setGrowing(slot, true)

@@ -58,6 +58,7 @@ var operations = [256]operation{
 	OpFallocateCounted: describe[Fallocate](levelInApply(6), noRoom, refusable, (*Fallocate).costs, noEffects),
 	OpMarkReserving:    describe[MarkReserving](levelInApply(9), needsRoom, refusable, free, noEffects),
 	OpCopyChunks:       describe[CopyChunks](level(1), needsRoom, refusable, (*CopyChunks).costs, noEffects),
+	OpMarkUnfenced:     describe[MarkUnfenced](level(13), noRoom, essential, free, noEffects),
 	OpTakeClone:        describe[TakeClone](level(1), noRoom, essential, free, (*TakeClone).effects),
 	OpAdoptClone:       describe[AdoptClone](level(12), roomInApply, refusable, free, noEffects),
 

@@ -18,6 +18,7 @@ func allSamples() []Command {
 		&AdoptClone{Tag: clonetag.Tag{Inode: 2, Index: 3, Serial: 4}, Replaces: 5, Version: 6, Chain: abc},
 		&SetComparison{Next: 2, Incomplete: true, Finished: Time{3, 4}},
 		divergenceOf(7),
+		&MarkUnfenced{Chunks: []UnfencedChunk{{Chunk: 2, Version: 3, Inode: 4}}},
 	})
 }
 

@@ -69,6 +69,7 @@ func (t *tables) freeReference(slot uint32, freed []Chunk) []Chunk {
 	t.dropClaim(shared, t.claimOf(t.chunks.get(slot).inode))
 	t.releaseChunk(slot)
 	t.counts.references--
+	t.shrinks++
 	if clone != 0 {
 		freed = t.freeChunk(clone, freed)
 	}
@@ -215,7 +216,9 @@ func (c *CopyChunks) apply(s *State) Result {
 	}
 	source := s.openUnseen(from)
 	blocks, added := e.beginBlockChange(true, c.copiedBlocks(&s.tables)), c.reflinkedBlocks(&s.tables, from)
-	s.setGrowing(from, false)
+	if !c.From.InSnapshot() { // else the live file may be longer than the snapshot; see unfenced.go
+		s.setGrowing(from, false)
+	}
 	s.setGrowing(to, false)
 	r := Result{Inode: c.To}
 	fresh := false

@@ -69,6 +69,18 @@ func (w *checkpointWriter) snapshots(t *tables) {
 	})
 }
 
+// shortFiles writes the section that unfenced.go describes.
+func (w *checkpointWriter) shortFiles(t *tables) {
+	w.begin(sectionShortFiles)
+	for _, info := range t.snapshots.list {
+		if info.Short != nil {
+			w.u32(uint32(info.ID))
+			w.put = writing(w.put).shortFiles(info.Short).data
+			w.next()
+		}
+	}
+}
+
 // versionLoader reads the section of versions.
 type versionLoader struct {
 	*loader
@@ -190,7 +202,7 @@ func (l *versionLoader) checkInodes() {
 		l.check(l.snapshots.versionFrom(slot, 0) != 0, "a free inode is not in the free list")
 	}
 	l.inodeTrie().walk(l.growing, 0, func(slot uint32) bool {
-		l.check(!l.snapshotted(slot), "a snapshot of a file under construction")
+		l.check(!l.snapshotted(slot) || l.level >= proto.FeatureLevel13, "a snapshot of a file under construction")
 		return true
 	})
 }

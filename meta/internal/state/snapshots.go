@@ -47,6 +47,7 @@ type SnapshotInfo struct {
 	UUID   uuid.UUID
 	Rule   string // of the schedule that took it; empty if a user did
 	Phase  SnapshotPhase
+	Short  *ShortFiles // nil: there are none
 }
 
 // snapshotTable holds the snapshots and what they preserve.
@@ -109,7 +110,7 @@ func (c *CreateSnapshot) valid() bool {
 
 // CreateSnapshot logs a pending snapshot of a volume as it is now, and answers with
 // Result.Snapshot. Exists: the name belongs to Result.Snapshot. NotFound: the volume is gone.
-// NoSpace: a limit is reached. Busy: see GrowingIn, and MidRound unless Rule is MirrorRule.
+// NoSpace: a limit is reached. Busy: see shortFiles, and MidRound unless Rule is MirrorRule.
 type CreateSnapshot struct {
 	Volume uint32
 	Name   string
@@ -134,17 +135,21 @@ func (c *CreateSnapshot) apply(s *State) Result {
 	}
 	table := &s.snapshots
 	last := max(table.last, snapshotFloor(s.restore.Epoch))
-	switch {
-	case !s.volumes.isLive(c.Volume):
+	if !s.volumes.isLive(c.Volume) {
 		return Result{Kind: proto.NotFound}
+	}
+	short, lengthsKnown := s.shortFiles(c.Volume)
+	switch {
 	case len(table.list) >= MaxSnapshots, len(table.preserving[c.Volume]) >= MaxVolumeSnapshots,
 		last == math.MaxUint32, !s.roomFor(2, 0):
 		return Result{Kind: proto.NoSpace}
-	case len(s.GrowingIn(c.Volume)) > 0, c.Rule != MirrorRule && s.MidRound(c.Volume):
+	case !lengthsKnown, c.Rule != MirrorRule && s.MidRound(c.Volume):
 		return Result{Kind: proto.Busy}
 	}
 	table.last, table.list = last+1, slices.Clip(table.list)
-	table.add(c.info(table.last, SnapshotPending))
+	info := c.info(table.last, SnapshotPending)
+	info.Short = short
+	table.add(info)
 	return Result{Snapshot: table.last}
 }
 

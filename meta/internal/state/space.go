@@ -60,6 +60,9 @@ func (c *Fallocate) apply(s *State) Result {
 	e := s.open(slot)
 	r, blocks := Result{Inode: c.Inode}, e.beginBlockChange(true, c.Blocks())
 	s.setGrowing(slot, false)
+	if c.Length > 0 && s.inSet(s.reserving, slot) {
+		s.shrinks++
+	}
 	first, end := c.holeChunks(&s.tables, slot)
 	r.Freed = e.freeUnreserved(c, e.punchChunks(first, end))
 	if c.Size > s.size(s.inodes.get(slot)) {

@@ -22,8 +22,10 @@ type tables struct {
 	schedules   []SetSchedule   // replaced by a change
 	volumeLocks []SetVolumeLock // likewise
 	comparison  SetComparison
-	divergences divergenceList // replaced by a change
+	divergences divergenceList  // replaced by a change
+	unfenced    []UnfencedChunk // likewise
 	records     *Records
+	shrinks     uint64 // see State.Shrinks
 
 	// Each of these parts owns its state; see connect.
 	volumes   volumeTree

@@ -117,6 +117,7 @@ func (c *ExpireSession) apply(s *State) Result {
 	}
 	s.tombstones = append(s.tombstones, t) // beyond the length of any frozen copy
 	s.tombstoneInodes += len(t.Inodes)
+	s.shrinks++ // its uncommitted data may never be reclaimed
 	return Result{}
 }
 

@@ -1,0 +1,22 @@
+package meta
+
+import (
+	"github.com/distrifs/distrifs/meta/internal/trim"
+	"github.com/distrifs/distrifs/proto"
+)
+
+func (t *term) newTrimmer(cfg *Config) *trim.Trimmer {
+	return trim.New(trim.Config{
+		Store: t.store, Nodes: t.nodes, Commands: t.commands, Locks: &t.chunkLocks, Chains: t.chains, Coding: t.coding,
+		Log: cfg.Logger, Now: cfg.Now, Rate: cfg.RepairRate, Revoke: t.leases.Revoke, Diverged: t.scrub.Precheck,
+		MayRun: func() bool {
+			// Clients of level 1 could take a freed tail for data, in a read that overlaps a truncation.
+			return !t.inSafeMode() && t.freshness.IsConfirmed() && t.sessions.GraceOver() &&
+				t.sessions.CommonLevel() >= proto.FeatureLevel2
+		},
+		MayHaveWriter: func(ino proto.InodeID) bool { // in the order in which a session passes through these
+			open, _ := t.sessions.Writers(ino)
+			return open || t.sessions.AnyEnding() || t.tombstones.MayReclaim(ino)
+		},
+	})
+}
