@@ -99,6 +99,8 @@ func (j *judge) headline(worst Severity) string {
 	switch {
 	case j.has("stale_directory", "restore_pending"):
 		return "The master is not serving clients."
+	case j.has("missing_chunks") && j.onlyKeptMissing():
+		return "No live file is missing data, but some data in snapshots or the trash is unavailable."
 	case j.has("missing_chunks"):
 		return "Some data is unavailable."
 	case j.has("log_fault", "writes_blocked", "cluster_full"):
@@ -148,6 +150,7 @@ func (j *judge) chunks() {
 	if !slices.ContainsFunc(j.Nodes, func(n *pb.NodeStatus) bool { return !n.Alive && !Emptied(n) }) {
 		bringBack = "No chunkserver is down, so the data is corrupt or its disks are gone. 'distrifs fsck' names the files and says what can be saved."
 	}
+	bringBack = j.keptMissing() + bringBack
 	missing, few := j.Chunks.GetMissing(), j.Chunks.GetUnderReplicated()
 	if n := missing - min(missing, coding.GetLost()); n > 0 {
 		j.add(Critical, "missing_chunks", counted(n, "chunk has", "chunks have")+" no usable replica.", bringBack)

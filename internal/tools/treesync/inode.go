@@ -12,6 +12,7 @@ import (
 
 	"github.com/distrifs/distrifs/client"
 	"github.com/distrifs/distrifs/proto"
+	"github.com/distrifs/distrifs/proto/pb"
 )
 
 // create makes a copy of a snapshot's inode. A directory stays empty and without permissions.
@@ -71,6 +72,12 @@ func (s *syncer) copyPolicy(ctx context.Context, from *client.Attr, parent, to p
 
 // update makes a live inode equal to want. old, if not nil, is the snapshot's inode that it equals.
 func (s *syncer) update(ctx context.Context, ino proto.InodeID, old, want *client.Attr, withData bool, st *step) error {
+	// Any other change to such a file would wait for its chunkservers.
+	if withData && slices.ContainsFunc(s.affected, func(f *pb.AffectedFile) bool { return f.Short && f.Inode == uint64(ino) }) {
+		if _, err := s.c.SetAttr(ctx, root, ino, client.SetAttr{Size: new(uint64)}); err != nil {
+			return err
+		}
+	}
 	if withData {
 		f, err := s.c.OpenInode(ctx, root, ino, uint32(os.O_RDWR))
 		if err != nil {

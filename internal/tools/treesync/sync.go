@@ -12,6 +12,7 @@ import (
 
 	"github.com/distrifs/distrifs/client"
 	"github.com/distrifs/distrifs/proto"
+	"github.com/distrifs/distrifs/proto/pb"
 )
 
 const workers = 16 // enough for the master to sync many changes together
@@ -35,6 +36,8 @@ type syncer struct {
 	dirs   map[proto.InodeID]directory // live ones that get their attributes last
 	added  map[entry]bool              // the diff's new names, with directories of the snapshot
 	stale  staleNames
+
+	affected []*pb.AffectedFile // live files with chunks on chunkservers that are down
 
 	copiedLinks []*client.SnapshotChange // hard links that a volume's boundary was in the way of
 

@@ -9,6 +9,7 @@ import (
 
 	"github.com/distrifs/distrifs/client"
 	"github.com/distrifs/distrifs/proto"
+	"github.com/distrifs/distrifs/proto/pb"
 )
 
 // CleanupTime bounds the removal of what a failed or interrupted command has made.
@@ -17,7 +18,9 @@ const CleanupTime = 10 * time.Second
 // Progress follows a restore. Its methods are called from several goroutines.
 type Progress interface {
 	Waiting(what string) // for the safety snapshot
-	Expect(names int)    // an estimate
+	// Saved reports the safety snapshot, which may have files that it could not take whole.
+	Saved(*pb.CreateSnapshotReply)
+	Expect(names int) // an estimate
 	Advance()
 }
 
@@ -32,10 +35,14 @@ func Restore(ctx context.Context, c *client.Client, dir, name string, progress P
 	if err != nil {
 		return "", err
 	}
-	safety, err = takeSafety(ctx, c, dir, progress)
+	saved, err := takeSafety(ctx, c, dir, progress)
 	var p *plan
 	if err == nil {
-		p, err = newPlan(ctx, newSyncer(c, progress.Advance), c.DiffSnapshots(ctx, dir, safety, name))
+		safety = saved.Snapshot.Name
+		progress.Saved(saved)
+		s := newSyncer(c, progress.Advance)
+		s.affected = saved.Affected
+		p, err = newPlan(ctx, s, c.DiffSnapshots(ctx, dir, safety, name))
 	}
 	if err == nil {
 		err = checkQuotas(ctx, p, dir)
@@ -98,20 +105,18 @@ func RollBack(ctx context.Context, c *client.Client, dir, current, base string, 
 	return err
 }
 
-func takeSafety(ctx context.Context, c *client.Client, dir string, progress Progress) (string, error) {
+func takeSafety(ctx context.Context, c *client.Client, dir string, progress Progress) (*pb.CreateSnapshotReply, error) {
 	base := "before-restore-" + time.Now().UTC().Format("2006-01-02T150405Z")
 	for name, n := base, 2; ; name, n = base+"-"+strconv.Itoa(n), n+1 {
-		switch _, err := c.CreateSnapshot(ctx, dir, name, progress.Waiting); {
-		case err == nil:
-			return name, nil
-		case proto.KindOf(err) != proto.Exists:
-			return "", err
+		if reply, err := c.CreateSnapshot(ctx, dir, name, progress.Waiting); proto.KindOf(err) != proto.Exists {
+			return reply, err
 		}
 	}
 }
 
 type silent struct{}
 
-func (silent) Waiting(string) {}
-func (silent) Expect(int)     {}
-func (silent) Advance()       {}
+func (silent) Waiting(string)                {}
+func (silent) Saved(*pb.CreateSnapshotReply) {}
+func (silent) Expect(int)                    {}
+func (silent) Advance()                      {}

@@ -161,6 +161,12 @@ func printFinding(f *pb.FsckFinding) {
 	if f.Path != "" {
 		path = output.Printable(f.Path)
 	}
+	switch {
+	case f.KeptBy == "trash":
+		path += " (in the trash)"
+	case f.KeptBy != "" && f.Path == "":
+		path = "(only in snapshots)"
+	}
 	kind := findingKind(f)
 	switch {
 	case f.Chunk != 0 && f.Inode != 0:

@@ -27,6 +27,7 @@ func take(ctx context.Context, c *client.Client, at remote.Location, name string
 		last = what
 	})
 	volumepath.Announce(at, reply.GetMade())
+	warnAffected(os.Stderr, reply)
 	return reply.GetSnapshot(), err
 }
 

@@ -21,6 +21,7 @@ func find(ctx context.Context, v *invocation, name string) (*pb.SnapshotEntry, e
 	}
 	for _, s := range list.Snapshots {
 		if s.Name == name {
+			warnShort(s)
 			return s, nil
 		}
 	}
