@@ -37,6 +37,7 @@ const (
 
 	reserves fault = "reserve" // a client calls fallocate; at the end, all disks are full and it writes
 	trashes  fault = "trash"   // a tree is removed and restored, and a file is made immutable
+	trims    fault = "trim"    // a file is truncated, and grows again as the master frees its tail
 	workers  fault = "worker"  // a mount's worker hands over, or crashes and is replaced
 	quotas   fault = "quota"   // two clients race towards a new quota
 
@@ -97,7 +98,7 @@ func (f fault) needsSecurity() bool { return f == conversions || slices.Contains
 var allFaults = slices.Concat([]fault{
 	breaks, slows, parts, mtus, kills, powers, flips, sick, blackouts,
 	remounts, crowds, pauses, fullLogs, staleMasters, clones, rollbacks, descriptors, rebalances, policies, racks,
-	quotas, reserves, trashes, slowDisks, snapshots, workers,
+	quotas, reserves, trashes, slowDisks, snapshots, workers, trims,
 }, masterFaults, groupFaults, securityFaults, []fault{conversions})
 
 // parseFaults reads a list of faults; "all" is all of them, "none" none.
@@ -280,6 +281,8 @@ func (r *round) happen(f fault) {
 		r.episode(f, r.replaceWorkers)
 	case trashes:
 		r.episode(f, r.useTrash)
+	case trims:
+		r.episode(f, r.cutAndRegrow)
 	case reserves:
 		r.episode(f, r.reserveSpace)
 	case snapshots:
