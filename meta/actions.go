@@ -23,7 +23,7 @@ import (
 type action struct{ verb, past, object string }
 
 // recordAction makes an event of an audited call, also in an open cluster.
-func (m *Master) recordAction(ctx context.Context, a action, err error) {
+func recordAction(ctx context.Context, event func(string, error), a action, err error) {
 	if a.verb == "" {
 		return
 	}
@@ -35,7 +35,7 @@ func (m *Master) recordAction(ctx context.Context, a action, err error) {
 	if err != nil {
 		verb, err = "could not "+a.verb, errors.New(auth.RedactTokens(cmp.Or(proto.ToFailure(err).Detail, err.Error())))
 	}
-	m.events.Action(auth.RedactTokens(fmt.Sprintf("%s %s %s", who, verb, a.object)), err)
+	event(auth.RedactTokens(fmt.Sprintf("%s %s %s", who, verb, a.object)), err)
 }
 
 // auditedCall is a call that has ended, or the first message of a stream, which has no reply.

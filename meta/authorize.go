@@ -60,19 +60,33 @@ func (m *Master) authorizeUnary(ctx context.Context, req any, info *grpc.UnarySe
 	return reply, err
 }
 
+const maxAuditedPath = 1024 // bytes
+
 // auditCall records a call whose row asks for that. A call that is unavailable will be repeated.
 func (m *Master) auditCall(ctx context.Context, method string, req, reply any, err error) {
 	describe := rpcs[method].audit
 	if describe == nil || proto.KindOf(err) == proto.Unavailable {
 		return
 	}
-	if m.recordAction(ctx, describe(auditedCall{ctx, m, method, req, reply}), err); m.security.Policy().State == nil {
+	call := auditedCall{ctx, m, method, req, reply}
+	job, event, record := call.job(err), m.events.Action, m.audit.Action
+	if job != nil {
+		if !m.jobs.isNew(call, job, m.cfg.Now()) {
+			return
+		}
+		if err = job.failure; job.restore {
+			event, record = m.events.Restore, m.audit.UserAction
+		}
+	}
+	if recordAction(ctx, event, describe(call), err); m.security.Policy().State == nil {
 		return
 	}
 	details := []any{"request", withoutBytes(req.(protobuf.Message))}
 	if named, ok := req.(pathRequest); ok {
 		path := clusterPath(ctx, named)
-		details = append(details, "path", auth.RedactTokens(path[:min(len(path), 1024)]))
+		details = append(details, "path", auth.RedactTokens(path[:min(len(path), maxAuditedPath)]))
+	} else if job != nil {
+		details = append(details, "path", auth.RedactTokens(job.path))
 	}
 	if token, ok := reply.(*pb.TokenInfo); ok && err == nil {
 		details = append(details, "token", token.Id)
@@ -80,7 +94,7 @@ func (m *Master) auditCall(ctx context.Context, method string, req, reply any, e
 	if err != nil {
 		details = append(details, "failed", auth.RedactTokens(err.Error()))
 	}
-	m.audit.Action(entryOf(ctx).Who(), path.Base(method), details...)
+	record(entryOf(ctx).Who(), path.Base(method), details...)
 }
 
 // withoutBytes describes a request without its fields of type bytes, which is where secrets are.

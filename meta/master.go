@@ -48,6 +48,7 @@ type Master struct {
 	source   *auth.Source
 	security *security.Keeper
 	audit    *auth.Audit
+	jobs     recentJobs
 	server   *grpc.Server
 	lobby    *grpc.Server           // for peers that are refused
 	address  atomic.Pointer[string] // of the latest network listener

@@ -48,6 +48,8 @@ func trashSubject[Q interface{ GetPlace() *pb.TrashPlace }](_ context.Context, q
 	return fmt.Sprintf("%.300q", q.GetPlace().GetPath())
 }
 
+func fromTrash(context.Context, *pb.UntrashRequest) string { return "from the trash" }
+
 // These confine requests that name no inode. A path needs no rewriting, because its lookup starts
 // at the root of the export.
 

@@ -147,9 +147,15 @@ var checkedLater = map[string]string{
 	"RemoveTree.inode":     "the handler only compares it with the entry",
 	"Untrash.items.inode":  "State.MayUseTrash checks the export",
 	"Untrash.needs.inode":  "State.MayUseTrash checks the export",
-	"DiffChunks.old":       "State.DiffChunks checks the volume",
-	"DiffChunks.new":       "State.DiffChunks checks the volume",
-	"DiffChunks.from":      "it is an index",
+
+	"UntrashBelow.items.inode":   "State.MayUseTrash checks the export",
+	"UntrashBelow.needs.inode":   "State.MayUseTrash checks the export",
+	"PreviewUntrash.items.inode": "State.MayUseTrash checks the export",
+	"PreviewUntrash.needs.inode": "State.MayUseTrash checks the export",
+
+	"DiffChunks.old":  "State.DiffChunks checks the volume",
+	"DiffChunks.new":  "State.DiffChunks checks the volume",
+	"DiffChunks.from": "it is an index",
 }
 
 // selfConfined are the streams of clients that use package access themselves, or carry other calls.

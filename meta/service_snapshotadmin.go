@@ -79,6 +79,10 @@ func (t *term) listSnapshots(ctx context.Context, r *request, req *pb.ListSnapsh
 	if err != nil {
 		return nil, err
 	}
+	return t.describeSnapshots(ctx, r, v, isRoot, req)
+}
+
+func (t *term) describeSnapshots(ctx context.Context, r *request, v state.Volume, isRoot bool, req *pb.ListSnapshotsRequest) (*pb.ListSnapshotsReply, error) {
 	var closed, above bool
 	if t.store.Read(func(st *state.State) { closed, above = st.SnapshotAccess(v.ID) }); !isRoot {
 		return &pb.ListSnapshotsReply{ClosedAbove: closed || above}, nil
@@ -91,26 +95,72 @@ func (t *term) listSnapshots(ctx context.Context, r *request, req *pb.ListSnapsh
 	return reply, nil
 }
 
+// markFeatures spares a client that wants all snapshots or mirrors a call for every volume.
+func (t *term) markFeatures(volumes []*pb.VolumeInfo) {
+	snapshots, mirrors := state.VolumeSet{}, state.VolumeSet{}
+	t.store.Read(func(st *state.State) {
+		for _, info := range st.Snapshots() {
+			snapshots[info.Volume] = snapshots[info.Volume] || info.Phase == state.SnapshotReady
+		}
+		for _, m := range st.Mirrors() {
+			mirrors[m.Volume] = true
+		}
+		for _, v := range volumes {
+			v.Features = &pb.VolumeFeatures{Snapshots: snapshots[v.Id], Schedules: len(st.SchedulesOf(v.Id)) > 0, Mirrors: mirrors[v.Id]}
+		}
+	})
+}
+
 func (t *term) setSchedule(ctx context.Context, r *request, req *pb.SetScheduleRequest) (*pb.SetScheduleReply, error) {
 	if err := t.mayManage(&r.Call); err != nil {
 		return nil, err
 	}
-	if req.EverySeconds == 0 {
+	return t.logSchedule(ctx, r, req.Path, state.SetSchedule{Seconds: req.EverySeconds, Keep: req.Keep}, true)
+}
+
+func (t *term) setScheduleAt(ctx context.Context, r *request, req *pb.SetScheduleAtRequest) (_ *pb.SetScheduleReply, err error) {
+	if err := t.mayManage(&r.Call); err != nil {
+		return nil, err
+	}
+	rule := state.SetSchedule{Seconds: req.Rule.GetEverySeconds(), Keep: req.Rule.GetKeep()}
+	if req.Rule.GetAt() != "" || req.Rule.GetZone() != "" {
+		if t.store.FeatureLevel() < proto.FeatureLevel13 {
+			return nil, r.Fail(proto.NotSupported, "a time of day needs feature level 13; raise it with 'distrifs feature-level 13'")
+		}
+		if rule, err = snapshot.WithTimeOfDay(rule, req.Rule.At, req.Rule.Zone); err != nil {
+			return nil, r.Named(err)
+		}
+	}
+	return t.logSchedule(ctx, r, req.Path, rule, false)
+}
+
+// logSchedule completes a rule with the volume at a path, and with keepTime from the rule it
+// replaces.
+func (t *term) logSchedule(ctx context.Context, r *request, path []byte, rule state.SetSchedule, keepTime bool) (*pb.SetScheduleReply, error) {
+	if rule.Seconds == 0 {
 		return nil, r.Fail(proto.Invalid, "a schedule needs an interval")
 	}
-	if req.Keep >= state.MaxVolumeSnapshots {
+	if rule.Keep >= state.MaxVolumeSnapshots {
 		return nil, r.Fail(proto.Invalid, fmt.Sprintf("a schedule can keep at most %d snapshots", state.MaxVolumeSnapshots-1))
 	}
 	var v state.Volume
 	var err error
 	reply, isRoot := &pb.SetScheduleReply{}, true
-	if req.Keep > 0 {
-		v, reply.Made, err = t.snapshotVolume(ctx, r, req.Path)
+	if rule.Keep > 0 {
+		v, reply.Made, err = t.snapshotVolume(ctx, r, path)
 	} else {
-		v, isRoot, err = t.findVolume(ctx, &r.Call, string(req.Path))
+		v, isRoot, err = t.findVolume(ctx, &r.Call, string(path))
 	}
 	if err != nil || !isRoot {
 		return reply, err
 	}
-	return reply, r.Named(t.snapshots.SetSchedule(state.SetSchedule{Volume: v.ID, Seconds: req.EverySeconds, Keep: req.Keep}))
+	rule.Volume = v.ID
+	t.store.Read(func(st *state.State) {
+		for _, old := range st.SchedulesOf(v.ID) {
+			if keepTime && old.Seconds == rule.Seconds {
+				rule.Minute, rule.Zone = old.Minute, old.Zone
+			}
+		}
+	})
+	return reply, r.Named(t.snapshots.SetSchedule(rule))
 }

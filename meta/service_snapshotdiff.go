@@ -32,6 +32,11 @@ func (t *term) diffSnapshots(ctx context.Context, r *request, req *pb.DiffSnapsh
 	if err != nil {
 		return nil, err
 	}
+	if req.Cursor == nil && max(d.From, d.To) == state.LiveTree {
+		if err := t.flushWrites(ctx, r, v.ID); err != nil {
+			return nil, err
+		}
+	}
 	d.Exact = req.Exact
 	reply, size := &pb.DiffSnapshotsReply{}, 0
 	add := func(c state.Change) {
@@ -43,6 +48,8 @@ func (t *term) diffSnapshots(ctx context.Context, r *request, req *pb.DiffSnapsh
 		switch t.store.Read(func(st *state.State) { done, kind = d.Step(st, v.ID, add) }); {
 		case kind == proto.NotFound:
 			return nil, r.Fail(kind, "one of the snapshots has been deleted")
+		case kind == proto.Busy:
+			return nil, r.Fail(kind, "a directory was removed while it was being compared; try again")
 		case kind != proto.OK:
 			return nil, r.Fail(kind, "the cursor is not that of an earlier reply")
 		case done:
@@ -63,6 +70,9 @@ func (t *term) diffPosition(r *request, volume uint32, req *pb.DiffSnapshotsRequ
 	}
 	t.store.Read(func(st *state.State) {
 		find := func(name string) proto.SnapshotID {
+			if name == proto.LiveTree {
+				return state.LiveTree
+			}
 			if info, ok := st.SnapshotByName(volume, name); ok && info.Phase == state.SnapshotReady {
 				return info.ID
 			}

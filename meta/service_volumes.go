@@ -44,7 +44,9 @@ func (t *term) listVolumes(ctx context.Context, r *request, req *pb.ListVolumesR
 		return nil, err
 	}
 	t.settleUsage(ctx, top.Volume)
-	return t.volumes.List(top.Inode, req, r.Peer.Export), nil
+	reply := t.volumes.List(top.Inode, req, r.Peer.Export)
+	t.markFeatures(reply.Volumes)
+	return reply, nil
 }
 
 func (t *term) setQuota(ctx context.Context, r *request, req *pb.SetQuotaRequest) (*pb.VolumeReply, error) {

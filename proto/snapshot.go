@@ -7,6 +7,10 @@ type SnapshotID uint32
 // entry of that name. Listings leave it out.
 const SnapshotDir = ".snapshots"
 
+// LiveTree takes the place of a snapshot's name in a diff, and stands for the volume as it is now.
+// No snapshot can have this name.
+const LiveTree = "/"
+
 // MirrorSchedule stands for the schedule of the snapshots that a mirror takes of its target.
 const MirrorSchedule = "mirror"
 

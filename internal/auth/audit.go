@@ -11,11 +11,13 @@ import (
 	"golang.org/x/time/rate"
 )
 
-// Refusals and actions have separate budgets, so that a stranger cannot keep an action out of the
-// log. Repetitions have a smaller one, so that one retrying peer does not hide the others.
+// Refusals, actions and those of users have separate budgets, so that neither a stranger nor a user
+// can keep an action out of the log. Repetitions have a smaller one, so that one retrying peer does
+// not hide the others.
 const (
 	actionsPerSecond  = 100
 	refusalsPerSecond = 2
+	usersPerSecond    = 2
 	recordsBurst      = 1000
 	repeatEvery       = 10 * time.Second
 	repeatBurst       = 5
@@ -27,9 +29,9 @@ const (
 type Audit struct {
 	log *slog.Logger
 
-	mu                sync.Mutex
-	actions, refusals budget
-	repeats           *simplelru.LRU[[2]string, *rate.Limiter]
+	mu                       sync.Mutex
+	actions, refusals, users budget
+	repeats                  *simplelru.LRU[[2]string, *rate.Limiter]
 }
 
 type budget struct {
@@ -42,6 +44,7 @@ func NewAudit(log *slog.Logger) *Audit {
 	a := &Audit{log: log}
 	a.actions.limiter = rate.NewLimiter(actionsPerSecond, recordsBurst)
 	a.refusals.limiter = rate.NewLimiter(refusalsPerSecond, recordsBurst)
+	a.users.limiter = rate.NewLimiter(usersPerSecond, recordsBurst)
 	a.repeats, _ = simplelru.NewLRU[[2]string, *rate.Limiter](maxRepeaters, nil) // the size is valid
 	return a
 }
@@ -87,11 +90,21 @@ func (a *Audit) Refused(who, what string, why error) {
 
 // Action records what an administrator, or a machine that joins, has done.
 func (a *Audit) Action(who, what string, details ...any) {
-	if a == nil {
-		return
+	if a != nil {
+		a.action(&a.actions, who, what, details)
 	}
+}
+
+// UserAction is Action for what any user of a mount can cause.
+func (a *Audit) UserAction(who, what string, details ...any) {
+	if a != nil {
+		a.action(&a.users, who, what, details)
+	}
+}
+
+func (a *Audit) action(b *budget, who, what string, details []any) {
 	a.mu.Lock()
-	attrs := a.actions.take(true, clip(who), clip(what))
+	attrs := b.take(true, clip(who), clip(what))
 	a.mu.Unlock()
 	if attrs != nil {
 		a.log.Info("audit: action", append(attrs, details...)...)

@@ -23,6 +23,66 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
+type SetScheduleAtRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Caller        *Caller                `protobuf:"bytes,1,opt,name=caller,proto3" json:"caller,omitempty"`
+	Path          []byte                 `protobuf:"bytes,2,opt,name=path,proto3" json:"path,omitempty"`
+	Rule          *SnapshotSchedule      `protobuf:"bytes,3,opt,name=rule,proto3" json:"rule,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SetScheduleAtRequest) Reset() {
+	*x = SetScheduleAtRequest{}
+	mi := &file_snapshotadmin_proto_msgTypes[0]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SetScheduleAtRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SetScheduleAtRequest) ProtoMessage() {}
+
+func (x *SetScheduleAtRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_snapshotadmin_proto_msgTypes[0]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SetScheduleAtRequest.ProtoReflect.Descriptor instead.
+func (*SetScheduleAtRequest) Descriptor() ([]byte, []int) {
+	return file_snapshotadmin_proto_rawDescGZIP(), []int{0}
+}
+
+func (x *SetScheduleAtRequest) GetCaller() *Caller {
+	if x != nil {
+		return x.Caller
+	}
+	return nil
+}
+
+func (x *SetScheduleAtRequest) GetPath() []byte {
+	if x != nil {
+		return x.Path
+	}
+	return nil
+}
+
+func (x *SetScheduleAtRequest) GetRule() *SnapshotSchedule {
+	if x != nil {
+		return x.Rule
+	}
+	return nil
+}
+
 type SetSnapshotAccessRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Caller        *Caller                `protobuf:"bytes,1,opt,name=caller,proto3" json:"caller,omitempty"`
@@ -34,7 +94,7 @@ type SetSnapshotAccessRequest struct {
 
 func (x *SetSnapshotAccessRequest) Reset() {
 	*x = SetSnapshotAccessRequest{}
-	mi := &file_snapshotadmin_proto_msgTypes[0]
+	mi := &file_snapshotadmin_proto_msgTypes[1]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -46,7 +106,7 @@ func (x *SetSnapshotAccessRequest) String() string {
 func (*SetSnapshotAccessRequest) ProtoMessage() {}
 
 func (x *SetSnapshotAccessRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_snapshotadmin_proto_msgTypes[0]
+	mi := &file_snapshotadmin_proto_msgTypes[1]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -59,7 +119,7 @@ func (x *SetSnapshotAccessRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetSnapshotAccessRequest.ProtoReflect.Descriptor instead.
 func (*SetSnapshotAccessRequest) Descriptor() ([]byte, []int) {
-	return file_snapshotadmin_proto_rawDescGZIP(), []int{0}
+	return file_snapshotadmin_proto_rawDescGZIP(), []int{1}
 }
 
 func (x *SetSnapshotAccessRequest) GetCaller() *Caller {
@@ -92,7 +152,7 @@ type SetSnapshotAccessReply struct {
 
 func (x *SetSnapshotAccessReply) Reset() {
 	*x = SetSnapshotAccessReply{}
-	mi := &file_snapshotadmin_proto_msgTypes[1]
+	mi := &file_snapshotadmin_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -104,7 +164,7 @@ func (x *SetSnapshotAccessReply) String() string {
 func (*SetSnapshotAccessReply) ProtoMessage() {}
 
 func (x *SetSnapshotAccessReply) ProtoReflect() protoreflect.Message {
-	mi := &file_snapshotadmin_proto_msgTypes[1]
+	mi := &file_snapshotadmin_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -117,7 +177,7 @@ func (x *SetSnapshotAccessReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetSnapshotAccessReply.ProtoReflect.Descriptor instead.
 func (*SetSnapshotAccessReply) Descriptor() ([]byte, []int) {
-	return file_snapshotadmin_proto_rawDescGZIP(), []int{1}
+	return file_snapshotadmin_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *SetSnapshotAccessReply) GetMade() bool {
@@ -142,7 +202,7 @@ type SnapshotEntry struct {
 
 func (x *SnapshotEntry) Reset() {
 	*x = SnapshotEntry{}
-	mi := &file_snapshotadmin_proto_msgTypes[2]
+	mi := &file_snapshotadmin_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -154,7 +214,7 @@ func (x *SnapshotEntry) String() string {
 func (*SnapshotEntry) ProtoMessage() {}
 
 func (x *SnapshotEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_snapshotadmin_proto_msgTypes[2]
+	mi := &file_snapshotadmin_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -167,7 +227,7 @@ func (x *SnapshotEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotEntry.ProtoReflect.Descriptor instead.
 func (*SnapshotEntry) Descriptor() ([]byte, []int) {
-	return file_snapshotadmin_proto_rawDescGZIP(), []int{2}
+	return file_snapshotadmin_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *SnapshotEntry) GetId() uint32 {
@@ -231,7 +291,7 @@ type CreateSnapshotRequest struct {
 
 func (x *CreateSnapshotRequest) Reset() {
 	*x = CreateSnapshotRequest{}
-	mi := &file_snapshotadmin_proto_msgTypes[3]
+	mi := &file_snapshotadmin_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -243,7 +303,7 @@ func (x *CreateSnapshotRequest) String() string {
 func (*CreateSnapshotRequest) ProtoMessage() {}
 
 func (x *CreateSnapshotRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_snapshotadmin_proto_msgTypes[3]
+	mi := &file_snapshotadmin_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -256,7 +316,7 @@ func (x *CreateSnapshotRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateSnapshotRequest.ProtoReflect.Descriptor instead.
 func (*CreateSnapshotRequest) Descriptor() ([]byte, []int) {
-	return file_snapshotadmin_proto_rawDescGZIP(), []int{3}
+	return file_snapshotadmin_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *CreateSnapshotRequest) GetCaller() *Caller {
@@ -300,7 +360,7 @@ type CreateSnapshotReply struct {
 
 func (x *CreateSnapshotReply) Reset() {
 	*x = CreateSnapshotReply{}
-	mi := &file_snapshotadmin_proto_msgTypes[4]
+	mi := &file_snapshotadmin_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -312,7 +372,7 @@ func (x *CreateSnapshotReply) String() string {
 func (*CreateSnapshotReply) ProtoMessage() {}
 
 func (x *CreateSnapshotReply) ProtoReflect() protoreflect.Message {
-	mi := &file_snapshotadmin_proto_msgTypes[4]
+	mi := &file_snapshotadmin_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -325,7 +385,7 @@ func (x *CreateSnapshotReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateSnapshotReply.ProtoReflect.Descriptor instead.
 func (*CreateSnapshotReply) Descriptor() ([]byte, []int) {
-	return file_snapshotadmin_proto_rawDescGZIP(), []int{4}
+	return file_snapshotadmin_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *CreateSnapshotReply) GetSnapshot() *SnapshotEntry {
@@ -377,7 +437,7 @@ type AffectedFile struct {
 
 func (x *AffectedFile) Reset() {
 	*x = AffectedFile{}
-	mi := &file_snapshotadmin_proto_msgTypes[5]
+	mi := &file_snapshotadmin_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -389,7 +449,7 @@ func (x *AffectedFile) String() string {
 func (*AffectedFile) ProtoMessage() {}
 
 func (x *AffectedFile) ProtoReflect() protoreflect.Message {
-	mi := &file_snapshotadmin_proto_msgTypes[5]
+	mi := &file_snapshotadmin_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -402,7 +462,7 @@ func (x *AffectedFile) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AffectedFile.ProtoReflect.Descriptor instead.
 func (*AffectedFile) Descriptor() ([]byte, []int) {
-	return file_snapshotadmin_proto_rawDescGZIP(), []int{5}
+	return file_snapshotadmin_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *AffectedFile) GetPath() []byte {
@@ -444,7 +504,7 @@ type DeleteSnapshotRequest struct {
 
 func (x *DeleteSnapshotRequest) Reset() {
 	*x = DeleteSnapshotRequest{}
-	mi := &file_snapshotadmin_proto_msgTypes[6]
+	mi := &file_snapshotadmin_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -456,7 +516,7 @@ func (x *DeleteSnapshotRequest) String() string {
 func (*DeleteSnapshotRequest) ProtoMessage() {}
 
 func (x *DeleteSnapshotRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_snapshotadmin_proto_msgTypes[6]
+	mi := &file_snapshotadmin_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -469,7 +529,7 @@ func (x *DeleteSnapshotRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteSnapshotRequest.ProtoReflect.Descriptor instead.
 func (*DeleteSnapshotRequest) Descriptor() ([]byte, []int) {
-	return file_snapshotadmin_proto_rawDescGZIP(), []int{6}
+	return file_snapshotadmin_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *DeleteSnapshotRequest) GetCaller() *Caller {
@@ -501,7 +561,7 @@ type DeleteSnapshotReply struct {
 
 func (x *DeleteSnapshotReply) Reset() {
 	*x = DeleteSnapshotReply{}
-	mi := &file_snapshotadmin_proto_msgTypes[7]
+	mi := &file_snapshotadmin_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -513,7 +573,7 @@ func (x *DeleteSnapshotReply) String() string {
 func (*DeleteSnapshotReply) ProtoMessage() {}
 
 func (x *DeleteSnapshotReply) ProtoReflect() protoreflect.Message {
-	mi := &file_snapshotadmin_proto_msgTypes[7]
+	mi := &file_snapshotadmin_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -526,7 +586,7 @@ func (x *DeleteSnapshotReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteSnapshotReply.ProtoReflect.Descriptor instead.
 func (*DeleteSnapshotReply) Descriptor() ([]byte, []int) {
-	return file_snapshotadmin_proto_rawDescGZIP(), []int{7}
+	return file_snapshotadmin_proto_rawDescGZIP(), []int{8}
 }
 
 type ListSnapshotsRequest struct {
@@ -541,7 +601,7 @@ type ListSnapshotsRequest struct {
 
 func (x *ListSnapshotsRequest) Reset() {
 	*x = ListSnapshotsRequest{}
-	mi := &file_snapshotadmin_proto_msgTypes[8]
+	mi := &file_snapshotadmin_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -553,7 +613,7 @@ func (x *ListSnapshotsRequest) String() string {
 func (*ListSnapshotsRequest) ProtoMessage() {}
 
 func (x *ListSnapshotsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_snapshotadmin_proto_msgTypes[8]
+	mi := &file_snapshotadmin_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -566,7 +626,7 @@ func (x *ListSnapshotsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListSnapshotsRequest.ProtoReflect.Descriptor instead.
 func (*ListSnapshotsRequest) Descriptor() ([]byte, []int) {
-	return file_snapshotadmin_proto_rawDescGZIP(), []int{8}
+	return file_snapshotadmin_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *ListSnapshotsRequest) GetCaller() *Caller {
@@ -610,7 +670,7 @@ type ListSnapshotsReply struct {
 
 func (x *ListSnapshotsReply) Reset() {
 	*x = ListSnapshotsReply{}
-	mi := &file_snapshotadmin_proto_msgTypes[9]
+	mi := &file_snapshotadmin_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -622,7 +682,7 @@ func (x *ListSnapshotsReply) String() string {
 func (*ListSnapshotsReply) ProtoMessage() {}
 
 func (x *ListSnapshotsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_snapshotadmin_proto_msgTypes[9]
+	mi := &file_snapshotadmin_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -635,7 +695,7 @@ func (x *ListSnapshotsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListSnapshotsReply.ProtoReflect.Descriptor instead.
 func (*ListSnapshotsReply) Descriptor() ([]byte, []int) {
-	return file_snapshotadmin_proto_rawDescGZIP(), []int{9}
+	return file_snapshotadmin_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *ListSnapshotsReply) GetSnapshots() []*SnapshotEntry {
@@ -675,18 +735,21 @@ func (x *ListSnapshotsReply) GetClosedAbove() bool {
 
 // SnapshotSchedule is a rule that takes a snapshot in each interval since 1970, in UTC.
 type SnapshotSchedule struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	EverySeconds  uint32                 `protobuf:"varint,1,opt,name=every_seconds,json=everySeconds,proto3" json:"every_seconds,omitempty"`
-	Keep          uint32                 `protobuf:"varint,2,opt,name=keep,proto3" json:"keep,omitempty"`
-	Fault         string                 `protobuf:"bytes,3,opt,name=fault,proto3" json:"fault,omitempty"` // why this leader's last attempt failed; empty: it did not
-	Path          string                 `protobuf:"bytes,4,opt,name=path,proto3" json:"path,omitempty"`   // of the volume; only in StatusReply
+	state        protoimpl.MessageState `protogen:"open.v1"`
+	EverySeconds uint32                 `protobuf:"varint,1,opt,name=every_seconds,json=everySeconds,proto3" json:"every_seconds,omitempty"`
+	Keep         uint32                 `protobuf:"varint,2,opt,name=keep,proto3" json:"keep,omitempty"`
+	Fault        string                 `protobuf:"bytes,3,opt,name=fault,proto3" json:"fault,omitempty"` // why this leader's last attempt failed; empty: it did not
+	Path         string                 `protobuf:"bytes,4,opt,name=path,proto3" json:"path,omitempty"`   // of the volume; only in StatusReply
+	// If they are not empty, the interval is of whole days, which begin at this time in this zone.
+	At            string `protobuf:"bytes,120,opt,name=at,proto3" json:"at,omitempty"`     // "02:30"
+	Zone          string `protobuf:"bytes,121,opt,name=zone,proto3" json:"zone,omitempty"` // "Europe/Berlin"
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *SnapshotSchedule) Reset() {
 	*x = SnapshotSchedule{}
-	mi := &file_snapshotadmin_proto_msgTypes[10]
+	mi := &file_snapshotadmin_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -698,7 +761,7 @@ func (x *SnapshotSchedule) String() string {
 func (*SnapshotSchedule) ProtoMessage() {}
 
 func (x *SnapshotSchedule) ProtoReflect() protoreflect.Message {
-	mi := &file_snapshotadmin_proto_msgTypes[10]
+	mi := &file_snapshotadmin_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -711,7 +774,7 @@ func (x *SnapshotSchedule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotSchedule.ProtoReflect.Descriptor instead.
 func (*SnapshotSchedule) Descriptor() ([]byte, []int) {
-	return file_snapshotadmin_proto_rawDescGZIP(), []int{10}
+	return file_snapshotadmin_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *SnapshotSchedule) GetEverySeconds() uint32 {
@@ -742,6 +805,20 @@ func (x *SnapshotSchedule) GetPath() string {
 	return ""
 }
 
+func (x *SnapshotSchedule) GetAt() string {
+	if x != nil {
+		return x.At
+	}
+	return ""
+}
+
+func (x *SnapshotSchedule) GetZone() string {
+	if x != nil {
+		return x.Zone
+	}
+	return ""
+}
+
 type SetScheduleRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Caller        *Caller                `protobuf:"bytes,1,opt,name=caller,proto3" json:"caller,omitempty"`
@@ -754,7 +831,7 @@ type SetScheduleRequest struct {
 
 func (x *SetScheduleRequest) Reset() {
 	*x = SetScheduleRequest{}
-	mi := &file_snapshotadmin_proto_msgTypes[11]
+	mi := &file_snapshotadmin_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -766,7 +843,7 @@ func (x *SetScheduleRequest) String() string {
 func (*SetScheduleRequest) ProtoMessage() {}
 
 func (x *SetScheduleRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_snapshotadmin_proto_msgTypes[11]
+	mi := &file_snapshotadmin_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -779,7 +856,7 @@ func (x *SetScheduleRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetScheduleRequest.ProtoReflect.Descriptor instead.
 func (*SetScheduleRequest) Descriptor() ([]byte, []int) {
-	return file_snapshotadmin_proto_rawDescGZIP(), []int{11}
+	return file_snapshotadmin_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *SetScheduleRequest) GetCaller() *Caller {
@@ -819,7 +896,7 @@ type SetScheduleReply struct {
 
 func (x *SetScheduleReply) Reset() {
 	*x = SetScheduleReply{}
-	mi := &file_snapshotadmin_proto_msgTypes[12]
+	mi := &file_snapshotadmin_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -831,7 +908,7 @@ func (x *SetScheduleReply) String() string {
 func (*SetScheduleReply) ProtoMessage() {}
 
 func (x *SetScheduleReply) ProtoReflect() protoreflect.Message {
-	mi := &file_snapshotadmin_proto_msgTypes[12]
+	mi := &file_snapshotadmin_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -844,7 +921,7 @@ func (x *SetScheduleReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetScheduleReply.ProtoReflect.Descriptor instead.
 func (*SetScheduleReply) Descriptor() ([]byte, []int) {
-	return file_snapshotadmin_proto_rawDescGZIP(), []int{12}
+	return file_snapshotadmin_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *SetScheduleReply) GetMade() bool {
@@ -857,15 +934,16 @@ func (x *SetScheduleReply) GetMade() bool {
 type LockVolumeRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Caller        *Caller                `protobuf:"bytes,1,opt,name=caller,proto3" json:"caller,omitempty"`
-	Path          []byte                 `protobuf:"bytes,2,opt,name=path,proto3" json:"path,omitempty"`      // a volume's root
-	Mirror        bool                   `protobuf:"varint,3,opt,name=mirror,proto3" json:"mirror,omitempty"` // it may be the target of a mirror
+	Path          []byte                 `protobuf:"bytes,2,opt,name=path,proto3" json:"path,omitempty"`           // a volume's root
+	Mirror        bool                   `protobuf:"varint,3,opt,name=mirror,proto3" json:"mirror,omitempty"`      // it may be the target of a mirror
+	Restores      string                 `protobuf:"bytes,120,opt,name=restores,proto3" json:"restores,omitempty"` // for the audit log: the snapshot that the caller will restore
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *LockVolumeRequest) Reset() {
 	*x = LockVolumeRequest{}
-	mi := &file_snapshotadmin_proto_msgTypes[13]
+	mi := &file_snapshotadmin_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -877,7 +955,7 @@ func (x *LockVolumeRequest) String() string {
 func (*LockVolumeRequest) ProtoMessage() {}
 
 func (x *LockVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_snapshotadmin_proto_msgTypes[13]
+	mi := &file_snapshotadmin_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -890,7 +968,7 @@ func (x *LockVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LockVolumeRequest.ProtoReflect.Descriptor instead.
 func (*LockVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_snapshotadmin_proto_rawDescGZIP(), []int{13}
+	return file_snapshotadmin_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *LockVolumeRequest) GetCaller() *Caller {
@@ -914,6 +992,13 @@ func (x *LockVolumeRequest) GetMirror() bool {
 	return false
 }
 
+func (x *LockVolumeRequest) GetRestores() string {
+	if x != nil {
+		return x.Restores
+	}
+	return ""
+}
+
 type LockVolumeReply struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Volume        uint32                 `protobuf:"varint,1,opt,name=volume,proto3" json:"volume,omitempty"`
@@ -923,7 +1008,7 @@ type LockVolumeReply struct {
 
 func (x *LockVolumeReply) Reset() {
 	*x = LockVolumeReply{}
-	mi := &file_snapshotadmin_proto_msgTypes[14]
+	mi := &file_snapshotadmin_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -935,7 +1020,7 @@ func (x *LockVolumeReply) String() string {
 func (*LockVolumeReply) ProtoMessage() {}
 
 func (x *LockVolumeReply) ProtoReflect() protoreflect.Message {
-	mi := &file_snapshotadmin_proto_msgTypes[14]
+	mi := &file_snapshotadmin_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -948,7 +1033,7 @@ func (x *LockVolumeReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LockVolumeReply.ProtoReflect.Descriptor instead.
 func (*LockVolumeReply) Descriptor() ([]byte, []int) {
-	return file_snapshotadmin_proto_rawDescGZIP(), []int{14}
+	return file_snapshotadmin_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *LockVolumeReply) GetVolume() uint32 {
@@ -968,7 +1053,7 @@ type UnlockVolumeRequest struct {
 
 func (x *UnlockVolumeRequest) Reset() {
 	*x = UnlockVolumeRequest{}
-	mi := &file_snapshotadmin_proto_msgTypes[15]
+	mi := &file_snapshotadmin_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -980,7 +1065,7 @@ func (x *UnlockVolumeRequest) String() string {
 func (*UnlockVolumeRequest) ProtoMessage() {}
 
 func (x *UnlockVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_snapshotadmin_proto_msgTypes[15]
+	mi := &file_snapshotadmin_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -993,7 +1078,7 @@ func (x *UnlockVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnlockVolumeRequest.ProtoReflect.Descriptor instead.
 func (*UnlockVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_snapshotadmin_proto_rawDescGZIP(), []int{15}
+	return file_snapshotadmin_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *UnlockVolumeRequest) GetCaller() *Caller {
@@ -1018,7 +1103,7 @@ type UnlockVolumeReply struct {
 
 func (x *UnlockVolumeReply) Reset() {
 	*x = UnlockVolumeReply{}
-	mi := &file_snapshotadmin_proto_msgTypes[16]
+	mi := &file_snapshotadmin_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1030,7 +1115,7 @@ func (x *UnlockVolumeReply) String() string {
 func (*UnlockVolumeReply) ProtoMessage() {}
 
 func (x *UnlockVolumeReply) ProtoReflect() protoreflect.Message {
-	mi := &file_snapshotadmin_proto_msgTypes[16]
+	mi := &file_snapshotadmin_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1043,14 +1128,18 @@ func (x *UnlockVolumeReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnlockVolumeReply.ProtoReflect.Descriptor instead.
 func (*UnlockVolumeReply) Descriptor() ([]byte, []int) {
-	return file_snapshotadmin_proto_rawDescGZIP(), []int{16}
+	return file_snapshotadmin_proto_rawDescGZIP(), []int{17}
 }
 
 var File_snapshotadmin_proto protoreflect.FileDescriptor
 
 const file_snapshotadmin_proto_rawDesc = "" +
 	"\n" +
-	"\x13snapshotadmin.proto\x12\bdistrifs\x1a\fcommon.proto\"p\n" +
+	"\x13snapshotadmin.proto\x12\bdistrifs\x1a\fcommon.proto\"\x84\x01\n" +
+	"\x14SetScheduleAtRequest\x12(\n" +
+	"\x06caller\x18\x01 \x01(\v2\x10.distrifs.CallerR\x06caller\x12\x12\n" +
+	"\x04path\x18\x02 \x01(\fR\x04path\x12.\n" +
+	"\x04rule\x18\x03 \x01(\v2\x1a.distrifs.SnapshotScheduleR\x04rule\"p\n" +
 	"\x18SetSnapshotAccessRequest\x12(\n" +
 	"\x06caller\x18\x01 \x01(\v2\x10.distrifs.CallerR\x06caller\x12\x12\n" +
 	"\x04path\x18\x02 \x01(\fR\x04path\x12\x16\n" +
@@ -1097,23 +1186,26 @@ const file_snapshotadmin_proto_rawDesc = "" +
 	"\x04more\x18\x02 \x01(\bR\x04more\x128\n" +
 	"\tschedules\x18\x03 \x03(\v2\x1a.distrifs.SnapshotScheduleR\tschedules\x12\x16\n" +
 	"\x06closed\x18\x04 \x01(\bR\x06closed\x12!\n" +
-	"\fclosed_above\x18\x05 \x01(\bR\vclosedAbove\"u\n" +
+	"\fclosed_above\x18\x05 \x01(\bR\vclosedAbove\"\x99\x01\n" +
 	"\x10SnapshotSchedule\x12#\n" +
 	"\revery_seconds\x18\x01 \x01(\rR\feverySeconds\x12\x12\n" +
 	"\x04keep\x18\x02 \x01(\rR\x04keep\x12\x14\n" +
 	"\x05fault\x18\x03 \x01(\tR\x05fault\x12\x12\n" +
-	"\x04path\x18\x04 \x01(\tR\x04path\"\x8b\x01\n" +
+	"\x04path\x18\x04 \x01(\tR\x04path\x12\x0e\n" +
+	"\x02at\x18x \x01(\tR\x02at\x12\x12\n" +
+	"\x04zone\x18y \x01(\tR\x04zone\"\x8b\x01\n" +
 	"\x12SetScheduleRequest\x12(\n" +
 	"\x06caller\x18\x01 \x01(\v2\x10.distrifs.CallerR\x06caller\x12\x12\n" +
 	"\x04path\x18\x02 \x01(\fR\x04path\x12#\n" +
 	"\revery_seconds\x18\x03 \x01(\rR\feverySeconds\x12\x12\n" +
 	"\x04keep\x18\x04 \x01(\rR\x04keep\"&\n" +
 	"\x10SetScheduleReply\x12\x12\n" +
-	"\x04made\x18\x01 \x01(\bR\x04made\"i\n" +
+	"\x04made\x18\x01 \x01(\bR\x04made\"\x85\x01\n" +
 	"\x11LockVolumeRequest\x12(\n" +
 	"\x06caller\x18\x01 \x01(\v2\x10.distrifs.CallerR\x06caller\x12\x12\n" +
 	"\x04path\x18\x02 \x01(\fR\x04path\x12\x16\n" +
-	"\x06mirror\x18\x03 \x01(\bR\x06mirror\")\n" +
+	"\x06mirror\x18\x03 \x01(\bR\x06mirror\x12\x1a\n" +
+	"\brestores\x18x \x01(\tR\brestores\")\n" +
 	"\x0fLockVolumeReply\x12\x16\n" +
 	"\x06volume\x18\x01 \x01(\rR\x06volume\"W\n" +
 	"\x13UnlockVolumeRequest\x12(\n" +
@@ -1129,7 +1221,9 @@ const file_snapshotadmin_proto_rawDesc = "" +
 	"LockVolume\x12\x1b.distrifs.LockVolumeRequest\x1a\x19.distrifs.LockVolumeReply\x12J\n" +
 	"\fUnlockVolume\x12\x1d.distrifs.UnlockVolumeRequest\x1a\x1b.distrifs.UnlockVolumeReply2k\n" +
 	"\x0eSnapshotAccess\x12Y\n" +
-	"\x11SetSnapshotAccess\x12\".distrifs.SetSnapshotAccessRequest\x1a .distrifs.SetSnapshotAccessReplyB'Z%github.com/distrifs/distrifs/proto/pbb\x06proto3"
+	"\x11SetSnapshotAccess\x12\".distrifs.SetSnapshotAccessRequest\x1a .distrifs.SetSnapshotAccessReply2X\n" +
+	"\tSchedules\x12K\n" +
+	"\rSetScheduleAt\x12\x1e.distrifs.SetScheduleAtRequest\x1a\x1a.distrifs.SetScheduleReplyB'Z%github.com/distrifs/distrifs/proto/pbb\x06proto3"
 
 var (
 	file_snapshotadmin_proto_rawDescOnce sync.Once
@@ -1143,58 +1237,63 @@ func file_snapshotadmin_proto_rawDescGZIP() []byte {
 	return file_snapshotadmin_proto_rawDescData
 }
 
-var file_snapshotadmin_proto_msgTypes = make([]protoimpl.MessageInfo, 17)
+var file_snapshotadmin_proto_msgTypes = make([]protoimpl.MessageInfo, 18)
 var file_snapshotadmin_proto_goTypes = []any{
-	(*SetSnapshotAccessRequest)(nil), // 0: distrifs.SetSnapshotAccessRequest
-	(*SetSnapshotAccessReply)(nil),   // 1: distrifs.SetSnapshotAccessReply
-	(*SnapshotEntry)(nil),            // 2: distrifs.SnapshotEntry
-	(*CreateSnapshotRequest)(nil),    // 3: distrifs.CreateSnapshotRequest
-	(*CreateSnapshotReply)(nil),      // 4: distrifs.CreateSnapshotReply
-	(*AffectedFile)(nil),             // 5: distrifs.AffectedFile
-	(*DeleteSnapshotRequest)(nil),    // 6: distrifs.DeleteSnapshotRequest
-	(*DeleteSnapshotReply)(nil),      // 7: distrifs.DeleteSnapshotReply
-	(*ListSnapshotsRequest)(nil),     // 8: distrifs.ListSnapshotsRequest
-	(*ListSnapshotsReply)(nil),       // 9: distrifs.ListSnapshotsReply
-	(*SnapshotSchedule)(nil),         // 10: distrifs.SnapshotSchedule
-	(*SetScheduleRequest)(nil),       // 11: distrifs.SetScheduleRequest
-	(*SetScheduleReply)(nil),         // 12: distrifs.SetScheduleReply
-	(*LockVolumeRequest)(nil),        // 13: distrifs.LockVolumeRequest
-	(*LockVolumeReply)(nil),          // 14: distrifs.LockVolumeReply
-	(*UnlockVolumeRequest)(nil),      // 15: distrifs.UnlockVolumeRequest
-	(*UnlockVolumeReply)(nil),        // 16: distrifs.UnlockVolumeReply
-	(*Caller)(nil),                   // 17: distrifs.Caller
+	(*SetScheduleAtRequest)(nil),     // 0: distrifs.SetScheduleAtRequest
+	(*SetSnapshotAccessRequest)(nil), // 1: distrifs.SetSnapshotAccessRequest
+	(*SetSnapshotAccessReply)(nil),   // 2: distrifs.SetSnapshotAccessReply
+	(*SnapshotEntry)(nil),            // 3: distrifs.SnapshotEntry
+	(*CreateSnapshotRequest)(nil),    // 4: distrifs.CreateSnapshotRequest
+	(*CreateSnapshotReply)(nil),      // 5: distrifs.CreateSnapshotReply
+	(*AffectedFile)(nil),             // 6: distrifs.AffectedFile
+	(*DeleteSnapshotRequest)(nil),    // 7: distrifs.DeleteSnapshotRequest
+	(*DeleteSnapshotReply)(nil),      // 8: distrifs.DeleteSnapshotReply
+	(*ListSnapshotsRequest)(nil),     // 9: distrifs.ListSnapshotsRequest
+	(*ListSnapshotsReply)(nil),       // 10: distrifs.ListSnapshotsReply
+	(*SnapshotSchedule)(nil),         // 11: distrifs.SnapshotSchedule
+	(*SetScheduleRequest)(nil),       // 12: distrifs.SetScheduleRequest
+	(*SetScheduleReply)(nil),         // 13: distrifs.SetScheduleReply
+	(*LockVolumeRequest)(nil),        // 14: distrifs.LockVolumeRequest
+	(*LockVolumeReply)(nil),          // 15: distrifs.LockVolumeReply
+	(*UnlockVolumeRequest)(nil),      // 16: distrifs.UnlockVolumeRequest
+	(*UnlockVolumeReply)(nil),        // 17: distrifs.UnlockVolumeReply
+	(*Caller)(nil),                   // 18: distrifs.Caller
 }
 var file_snapshotadmin_proto_depIdxs = []int32{
-	17, // 0: distrifs.SetSnapshotAccessRequest.caller:type_name -> distrifs.Caller
-	17, // 1: distrifs.CreateSnapshotRequest.caller:type_name -> distrifs.Caller
-	2,  // 2: distrifs.CreateSnapshotReply.snapshot:type_name -> distrifs.SnapshotEntry
-	5,  // 3: distrifs.CreateSnapshotReply.affected:type_name -> distrifs.AffectedFile
-	17, // 4: distrifs.DeleteSnapshotRequest.caller:type_name -> distrifs.Caller
-	17, // 5: distrifs.ListSnapshotsRequest.caller:type_name -> distrifs.Caller
-	2,  // 6: distrifs.ListSnapshotsReply.snapshots:type_name -> distrifs.SnapshotEntry
-	10, // 7: distrifs.ListSnapshotsReply.schedules:type_name -> distrifs.SnapshotSchedule
-	17, // 8: distrifs.SetScheduleRequest.caller:type_name -> distrifs.Caller
-	17, // 9: distrifs.LockVolumeRequest.caller:type_name -> distrifs.Caller
-	17, // 10: distrifs.UnlockVolumeRequest.caller:type_name -> distrifs.Caller
-	3,  // 11: distrifs.SnapshotAdmin.CreateSnapshot:input_type -> distrifs.CreateSnapshotRequest
-	6,  // 12: distrifs.SnapshotAdmin.DeleteSnapshot:input_type -> distrifs.DeleteSnapshotRequest
-	8,  // 13: distrifs.SnapshotAdmin.ListSnapshots:input_type -> distrifs.ListSnapshotsRequest
-	11, // 14: distrifs.SnapshotAdmin.SetSchedule:input_type -> distrifs.SetScheduleRequest
-	13, // 15: distrifs.SnapshotAdmin.LockVolume:input_type -> distrifs.LockVolumeRequest
-	15, // 16: distrifs.SnapshotAdmin.UnlockVolume:input_type -> distrifs.UnlockVolumeRequest
-	0,  // 17: distrifs.SnapshotAccess.SetSnapshotAccess:input_type -> distrifs.SetSnapshotAccessRequest
-	4,  // 18: distrifs.SnapshotAdmin.CreateSnapshot:output_type -> distrifs.CreateSnapshotReply
-	7,  // 19: distrifs.SnapshotAdmin.DeleteSnapshot:output_type -> distrifs.DeleteSnapshotReply
-	9,  // 20: distrifs.SnapshotAdmin.ListSnapshots:output_type -> distrifs.ListSnapshotsReply
-	12, // 21: distrifs.SnapshotAdmin.SetSchedule:output_type -> distrifs.SetScheduleReply
-	14, // 22: distrifs.SnapshotAdmin.LockVolume:output_type -> distrifs.LockVolumeReply
-	16, // 23: distrifs.SnapshotAdmin.UnlockVolume:output_type -> distrifs.UnlockVolumeReply
-	1,  // 24: distrifs.SnapshotAccess.SetSnapshotAccess:output_type -> distrifs.SetSnapshotAccessReply
-	18, // [18:25] is the sub-list for method output_type
-	11, // [11:18] is the sub-list for method input_type
-	11, // [11:11] is the sub-list for extension type_name
-	11, // [11:11] is the sub-list for extension extendee
-	0,  // [0:11] is the sub-list for field type_name
+	18, // 0: distrifs.SetScheduleAtRequest.caller:type_name -> distrifs.Caller
+	11, // 1: distrifs.SetScheduleAtRequest.rule:type_name -> distrifs.SnapshotSchedule
+	18, // 2: distrifs.SetSnapshotAccessRequest.caller:type_name -> distrifs.Caller
+	18, // 3: distrifs.CreateSnapshotRequest.caller:type_name -> distrifs.Caller
+	3,  // 4: distrifs.CreateSnapshotReply.snapshot:type_name -> distrifs.SnapshotEntry
+	6,  // 5: distrifs.CreateSnapshotReply.affected:type_name -> distrifs.AffectedFile
+	18, // 6: distrifs.DeleteSnapshotRequest.caller:type_name -> distrifs.Caller
+	18, // 7: distrifs.ListSnapshotsRequest.caller:type_name -> distrifs.Caller
+	3,  // 8: distrifs.ListSnapshotsReply.snapshots:type_name -> distrifs.SnapshotEntry
+	11, // 9: distrifs.ListSnapshotsReply.schedules:type_name -> distrifs.SnapshotSchedule
+	18, // 10: distrifs.SetScheduleRequest.caller:type_name -> distrifs.Caller
+	18, // 11: distrifs.LockVolumeRequest.caller:type_name -> distrifs.Caller
+	18, // 12: distrifs.UnlockVolumeRequest.caller:type_name -> distrifs.Caller
+	4,  // 13: distrifs.SnapshotAdmin.CreateSnapshot:input_type -> distrifs.CreateSnapshotRequest
+	7,  // 14: distrifs.SnapshotAdmin.DeleteSnapshot:input_type -> distrifs.DeleteSnapshotRequest
+	9,  // 15: distrifs.SnapshotAdmin.ListSnapshots:input_type -> distrifs.ListSnapshotsRequest
+	12, // 16: distrifs.SnapshotAdmin.SetSchedule:input_type -> distrifs.SetScheduleRequest
+	14, // 17: distrifs.SnapshotAdmin.LockVolume:input_type -> distrifs.LockVolumeRequest
+	16, // 18: distrifs.SnapshotAdmin.UnlockVolume:input_type -> distrifs.UnlockVolumeRequest
+	1,  // 19: distrifs.SnapshotAccess.SetSnapshotAccess:input_type -> distrifs.SetSnapshotAccessRequest
+	0,  // 20: distrifs.Schedules.SetScheduleAt:input_type -> distrifs.SetScheduleAtRequest
+	5,  // 21: distrifs.SnapshotAdmin.CreateSnapshot:output_type -> distrifs.CreateSnapshotReply
+	8,  // 22: distrifs.SnapshotAdmin.DeleteSnapshot:output_type -> distrifs.DeleteSnapshotReply
+	10, // 23: distrifs.SnapshotAdmin.ListSnapshots:output_type -> distrifs.ListSnapshotsReply
+	13, // 24: distrifs.SnapshotAdmin.SetSchedule:output_type -> distrifs.SetScheduleReply
+	15, // 25: distrifs.SnapshotAdmin.LockVolume:output_type -> distrifs.LockVolumeReply
+	17, // 26: distrifs.SnapshotAdmin.UnlockVolume:output_type -> distrifs.UnlockVolumeReply
+	2,  // 27: distrifs.SnapshotAccess.SetSnapshotAccess:output_type -> distrifs.SetSnapshotAccessReply
+	13, // 28: distrifs.Schedules.SetScheduleAt:output_type -> distrifs.SetScheduleReply
+	21, // [21:29] is the sub-list for method output_type
+	13, // [13:21] is the sub-list for method input_type
+	13, // [13:13] is the sub-list for extension type_name
+	13, // [13:13] is the sub-list for extension extendee
+	0,  // [0:13] is the sub-list for field type_name
 }
 
 func init() { file_snapshotadmin_proto_init() }
@@ -1209,9 +1308,9 @@ func file_snapshotadmin_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_snapshotadmin_proto_rawDesc), len(file_snapshotadmin_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   17,
+			NumMessages:   18,
 			NumExtensions: 0,
-			NumServices:   2,
+			NumServices:   3,
 		},
 		GoTypes:           file_snapshotadmin_proto_goTypes,
 		DependencyIndexes: file_snapshotadmin_proto_depIdxs,

@@ -44,7 +44,8 @@ type SnapshotAdminClient interface {
 	DeleteSnapshot(ctx context.Context, in *DeleteSnapshotRequest, opts ...grpc.CallOption) (*DeleteSnapshotReply, error)
 	// ListSnapshots returns a volume's ready snapshots, oldest first, and its schedules.
 	ListSnapshots(ctx context.Context, in *ListSnapshotsRequest, opts ...grpc.CallOption) (*ListSnapshotsReply, error)
-	// SetSchedule adds, replaces or removes the rule of a volume for one interval.
+	// SetSchedule adds, replaces or removes the rule of a volume for one interval. A rule that is
+	// replaced keeps its time of day.
 	SetSchedule(ctx context.Context, in *SetScheduleRequest, opts ...grpc.CallOption) (*SetScheduleReply, error)
 	// LockVolume makes a volume read-only for all sessions but the caller's, until UnlockVolume or the
 	// end of that session. Both need a session. Busy: another session has a lock around or inside it.
@@ -135,7 +136,8 @@ type SnapshotAdminServer interface {
 	DeleteSnapshot(context.Context, *DeleteSnapshotRequest) (*DeleteSnapshotReply, error)
 	// ListSnapshots returns a volume's ready snapshots, oldest first, and its schedules.
 	ListSnapshots(context.Context, *ListSnapshotsRequest) (*ListSnapshotsReply, error)
-	// SetSchedule adds, replaces or removes the rule of a volume for one interval.
+	// SetSchedule adds, replaces or removes the rule of a volume for one interval. A rule that is
+	// replaced keeps its time of day.
 	SetSchedule(context.Context, *SetScheduleRequest) (*SetScheduleReply, error)
 	// LockVolume makes a volume read-only for all sessions but the caller's, until UnlockVolume or the
 	// end of that session. Both need a session. Busy: another session has a lock around or inside it.
@@ -440,6 +442,112 @@ var SnapshotAccess_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "SetSnapshotAccess",
 			Handler:    _SnapshotAccess_SetSnapshotAccess_Handler,
+		},
+	},
+	Streams:  []grpc.StreamDesc{},
+	Metadata: "snapshotadmin.proto",
+}
+
+const (
+	Schedules_SetScheduleAt_FullMethodName = "/distrifs.Schedules/SetScheduleAt"
+)
+
+// SchedulesClient is the client API for Schedules service.
+//
+// For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
+type SchedulesClient interface {
+	// SetScheduleAt is SnapshotAdmin.SetSchedule, and also sets or clears the rule's time of day.
+	// Setting one needs feature level 13.
+	SetScheduleAt(ctx context.Context, in *SetScheduleAtRequest, opts ...grpc.CallOption) (*SetScheduleReply, error)
+}
+
+type schedulesClient struct {
+	cc grpc.ClientConnInterface
+}
+
+func NewSchedulesClient(cc grpc.ClientConnInterface) SchedulesClient {
+	return &schedulesClient{cc}
+}
+
+func (c *schedulesClient) SetScheduleAt(ctx context.Context, in *SetScheduleAtRequest, opts ...grpc.CallOption) (*SetScheduleReply, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(SetScheduleReply)
+	err := c.cc.Invoke(ctx, Schedules_SetScheduleAt_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+// SchedulesServer is the server API for Schedules service.
+// All implementations must embed UnimplementedSchedulesServer
+// for forward compatibility.
+type SchedulesServer interface {
+	// SetScheduleAt is SnapshotAdmin.SetSchedule, and also sets or clears the rule's time of day.
+	// Setting one needs feature level 13.
+	SetScheduleAt(context.Context, *SetScheduleAtRequest) (*SetScheduleReply, error)
+	mustEmbedUnimplementedSchedulesServer()
+}
+
+// UnimplementedSchedulesServer must be embedded to have
+// forward compatible implementations.
+//
+// NOTE: this should be embedded by value instead of pointer to avoid a nil
+// pointer dereference when methods are called.
+type UnimplementedSchedulesServer struct{}
+
+func (UnimplementedSchedulesServer) SetScheduleAt(context.Context, *SetScheduleAtRequest) (*SetScheduleReply, error) {
+	return nil, status.Error(codes.Unimplemented, "method SetScheduleAt not implemented")
+}
+func (UnimplementedSchedulesServer) mustEmbedUnimplementedSchedulesServer() {}
+func (UnimplementedSchedulesServer) testEmbeddedByValue()                   {}
+
+// UnsafeSchedulesServer may be embedded to opt out of forward compatibility for this service.
+// Use of this interface is not recommended, as added methods to SchedulesServer will
+// result in compilation errors.
+type UnsafeSchedulesServer interface {
+	mustEmbedUnimplementedSchedulesServer()
+}
+
+func RegisterSchedulesServer(s grpc.ServiceRegistrar, srv SchedulesServer) {
+	// If the following call panics, it indicates UnimplementedSchedulesServer was
+	// embedded by pointer and is nil.  This will cause panics if an
+	// unimplemented method is ever invoked, so we test this at initialization
+	// time to prevent it from happening at runtime later due to I/O.
+	if t, ok := srv.(interface{ testEmbeddedByValue() }); ok {
+		t.testEmbeddedByValue()
+	}
+	s.RegisterService(&Schedules_ServiceDesc, srv)
+}
+
+func _Schedules_SetScheduleAt_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(SetScheduleAtRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(SchedulesServer).SetScheduleAt(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Schedules_SetScheduleAt_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(SchedulesServer).SetScheduleAt(ctx, req.(*SetScheduleAtRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+// Schedules_ServiceDesc is the grpc.ServiceDesc for Schedules service.
+// It's only intended for direct use with grpc.RegisterService,
+// and not to be introspected or modified (even as a copy)
+var Schedules_ServiceDesc = grpc.ServiceDesc{
+	ServiceName: "distrifs.Schedules",
+	HandlerType: (*SchedulesServer)(nil),
+	Methods: []grpc.MethodDesc{
+		{
+			MethodName: "SetScheduleAt",
+			Handler:    _Schedules_SetScheduleAt_Handler,
 		},
 	},
 	Streams:  []grpc.StreamDesc{},

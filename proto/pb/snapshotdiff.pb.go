@@ -78,9 +78,9 @@ func (DiffChange_Kind) EnumDescriptor() ([]byte, []int) {
 type DiffSnapshotsRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Caller        *Caller                `protobuf:"bytes,1,opt,name=caller,proto3" json:"caller,omitempty"`
-	Path          []byte                 `protobuf:"bytes,2,opt,name=path,proto3" json:"path,omitempty"` // of the volume, absolute within the caller's export
-	From          string                 `protobuf:"bytes,3,opt,name=from,proto3" json:"from,omitempty"` // empty: an empty directory. It may be newer than to
-	To            string                 `protobuf:"bytes,4,opt,name=to,proto3" json:"to,omitempty"`
+	Path          []byte                 `protobuf:"bytes,2,opt,name=path,proto3" json:"path,omitempty"`     // of the volume, absolute within the caller's export
+	From          string                 `protobuf:"bytes,3,opt,name=from,proto3" json:"from,omitempty"`     // empty: an empty directory. It may be newer than to
+	To            string                 `protobuf:"bytes,4,opt,name=to,proto3" json:"to,omitempty"`         // either may be proto.LiveTree
 	Cursor        *DiffCursor            `protobuf:"bytes,5,opt,name=cursor,proto3" json:"cursor,omitempty"` // from the previous reply; absent for the first page
 	Exact         bool                   `protobuf:"varint,6,opt,name=exact,proto3" json:"exact,omitempty"`  // an inode is also modified if its flags differ or it has gained names
 	unknownFields protoimpl.UnknownFields

@@ -684,7 +684,11 @@ type UntrashRequest struct {
 	Items  []*UntrashItem         `protobuf:"bytes,2,rep,name=items,proto3" json:"items,omitempty"` // at most 1,024
 	// The call first fails with QuotaExceeded unless the quotas have room for all of these together.
 	// It reserves nothing. At most 16,384.
-	Needs         []*UntrashNeed `protobuf:"bytes,3,rep,name=needs,proto3" json:"needs,omitempty"`
+	Needs []*UntrashNeed `protobuf:"bytes,3,rep,name=needs,proto3" json:"needs,omitempty"`
+	// For the audit log: what the user asked for, and a random number that is the same in all calls
+	// of one restore.
+	Place         *TrashPlace `protobuf:"bytes,120,opt,name=place,proto3" json:"place,omitempty"`
+	Job           uint32      `protobuf:"varint,121,opt,name=job,proto3" json:"job,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -738,6 +742,20 @@ func (x *UntrashRequest) GetNeeds() []*UntrashNeed {
 		return x.Needs
 	}
 	return nil
+}
+
+func (x *UntrashRequest) GetPlace() *TrashPlace {
+	if x != nil {
+		return x.Place
+	}
+	return nil
+}
+
+func (x *UntrashRequest) GetJob() uint32 {
+	if x != nil {
+		return x.Job
+	}
+	return 0
 }
 
 // UntrashNeed is what a part of a restore will add to the quotas of a directory.
@@ -1356,11 +1374,13 @@ const file_trash_proto_rawDesc = "" +
 	"\x04kept\x18\x11 \x01(\bR\x04kept\x12\x1d\n" +
 	"\n" +
 	"kept_bytes\x18\x12 \x01(\x04R\tkeptBytes\x12\x1a\n" +
-	"\bstranded\x18\x13 \x01(\bR\bstranded\"\x94\x01\n" +
+	"\bstranded\x18\x13 \x01(\bR\bstranded\"\xd2\x01\n" +
 	"\x0eUntrashRequest\x12(\n" +
 	"\x06caller\x18\x01 \x01(\v2\x10.distrifs.CallerR\x06caller\x12+\n" +
 	"\x05items\x18\x02 \x03(\v2\x15.distrifs.UntrashItemR\x05items\x12+\n" +
-	"\x05needs\x18\x03 \x03(\v2\x15.distrifs.UntrashNeedR\x05needs\"\xaf\x01\n" +
+	"\x05needs\x18\x03 \x03(\v2\x15.distrifs.UntrashNeedR\x05needs\x12*\n" +
+	"\x05place\x18x \x01(\v2\x14.distrifs.TrashPlaceR\x05place\x12\x10\n" +
+	"\x03job\x18y \x01(\rR\x03job\"\xaf\x01\n" +
 	"\vUntrashNeed\x12\x1c\n" +
 	"\tdirectory\x18\x01 \x01(\x04R\tdirectory\x12\x10\n" +
 	"\x03uid\x18\x02 \x01(\rR\x03uid\x12\x10\n" +
@@ -1456,28 +1476,29 @@ var file_trash_proto_depIdxs = []int32{
 	18, // 7: distrifs.UntrashRequest.caller:type_name -> distrifs.Caller
 	10, // 8: distrifs.UntrashRequest.items:type_name -> distrifs.UntrashItem
 	9,  // 9: distrifs.UntrashRequest.needs:type_name -> distrifs.UntrashNeed
-	19, // 10: distrifs.UntrashReply.failures:type_name -> distrifs.Failure
-	18, // 11: distrifs.PurgeTrashRequest.caller:type_name -> distrifs.Caller
-	3,  // 12: distrifs.PurgeTrashRequest.place:type_name -> distrifs.TrashPlace
-	18, // 13: distrifs.RemoveTreeRequest.caller:type_name -> distrifs.Caller
-	18, // 14: distrifs.SetFlagsRequest.caller:type_name -> distrifs.Caller
-	1,  // 15: distrifs.Trash.SetTrash:input_type -> distrifs.SetTrashRequest
-	4,  // 16: distrifs.Trash.ListTrash:input_type -> distrifs.ListTrashRequest
-	8,  // 17: distrifs.Trash.Untrash:input_type -> distrifs.UntrashRequest
-	12, // 18: distrifs.Trash.PurgeTrash:input_type -> distrifs.PurgeTrashRequest
-	14, // 19: distrifs.Trees.RemoveTree:input_type -> distrifs.RemoveTreeRequest
-	16, // 20: distrifs.Flags.SetFlags:input_type -> distrifs.SetFlagsRequest
-	2,  // 21: distrifs.Trash.SetTrash:output_type -> distrifs.SetTrashReply
-	5,  // 22: distrifs.Trash.ListTrash:output_type -> distrifs.ListTrashReply
-	11, // 23: distrifs.Trash.Untrash:output_type -> distrifs.UntrashReply
-	13, // 24: distrifs.Trash.PurgeTrash:output_type -> distrifs.PurgeTrashReply
-	15, // 25: distrifs.Trees.RemoveTree:output_type -> distrifs.RemoveTreeReply
-	17, // 26: distrifs.Flags.SetFlags:output_type -> distrifs.SetFlagsReply
-	21, // [21:27] is the sub-list for method output_type
-	15, // [15:21] is the sub-list for method input_type
-	15, // [15:15] is the sub-list for extension type_name
-	15, // [15:15] is the sub-list for extension extendee
-	0,  // [0:15] is the sub-list for field type_name
+	3,  // 10: distrifs.UntrashRequest.place:type_name -> distrifs.TrashPlace
+	19, // 11: distrifs.UntrashReply.failures:type_name -> distrifs.Failure
+	18, // 12: distrifs.PurgeTrashRequest.caller:type_name -> distrifs.Caller
+	3,  // 13: distrifs.PurgeTrashRequest.place:type_name -> distrifs.TrashPlace
+	18, // 14: distrifs.RemoveTreeRequest.caller:type_name -> distrifs.Caller
+	18, // 15: distrifs.SetFlagsRequest.caller:type_name -> distrifs.Caller
+	1,  // 16: distrifs.Trash.SetTrash:input_type -> distrifs.SetTrashRequest
+	4,  // 17: distrifs.Trash.ListTrash:input_type -> distrifs.ListTrashRequest
+	8,  // 18: distrifs.Trash.Untrash:input_type -> distrifs.UntrashRequest
+	12, // 19: distrifs.Trash.PurgeTrash:input_type -> distrifs.PurgeTrashRequest
+	14, // 20: distrifs.Trees.RemoveTree:input_type -> distrifs.RemoveTreeRequest
+	16, // 21: distrifs.Flags.SetFlags:input_type -> distrifs.SetFlagsRequest
+	2,  // 22: distrifs.Trash.SetTrash:output_type -> distrifs.SetTrashReply
+	5,  // 23: distrifs.Trash.ListTrash:output_type -> distrifs.ListTrashReply
+	11, // 24: distrifs.Trash.Untrash:output_type -> distrifs.UntrashReply
+	13, // 25: distrifs.Trash.PurgeTrash:output_type -> distrifs.PurgeTrashReply
+	15, // 26: distrifs.Trees.RemoveTree:output_type -> distrifs.RemoveTreeReply
+	17, // 27: distrifs.Flags.SetFlags:output_type -> distrifs.SetFlagsReply
+	22, // [22:28] is the sub-list for method output_type
+	16, // [16:22] is the sub-list for method input_type
+	16, // [16:16] is the sub-list for extension type_name
+	16, // [16:16] is the sub-list for extension extendee
+	0,  // [0:16] is the sub-list for field type_name
 }
 
 func init() { file_trash_proto_init() }

@@ -206,8 +206,9 @@ type VolumeInfo struct {
 	// That of the whole volume, and then those of users and groups that have a quota.
 	Accounts []*Account `protobuf:"bytes,8,rep,name=accounts,proto3" json:"accounts,omitempty"`
 	// What is in the trash; only in VolumeReply.volume.
-	TrashNames    uint64 `protobuf:"varint,20,opt,name=trash_names,json=trashNames,proto3" json:"trash_names,omitempty"`
-	TrashBytes    uint64 `protobuf:"varint,21,opt,name=trash_bytes,json=trashBytes,proto3" json:"trash_bytes,omitempty"`
+	TrashNames    uint64          `protobuf:"varint,20,opt,name=trash_names,json=trashNames,proto3" json:"trash_names,omitempty"`
+	TrashBytes    uint64          `protobuf:"varint,21,opt,name=trash_bytes,json=trashBytes,proto3" json:"trash_bytes,omitempty"`
+	Features      *VolumeFeatures `protobuf:"bytes,120,opt,name=features,proto3" json:"features,omitempty"` // only in ListVolumesReply; absent: the master does not say
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -312,6 +313,74 @@ func (x *VolumeInfo) GetTrashBytes() uint64 {
 	return 0
 }
 
+func (x *VolumeInfo) GetFeatures() *VolumeFeatures {
+	if x != nil {
+		return x.Features
+	}
+	return nil
+}
+
+// VolumeFeatures says which further questions about a volume are worth asking.
+type VolumeFeatures struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Snapshots     bool                   `protobuf:"varint,1,opt,name=snapshots,proto3" json:"snapshots,omitempty"`
+	Schedules     bool                   `protobuf:"varint,2,opt,name=schedules,proto3" json:"schedules,omitempty"`
+	Mirrors       bool                   `protobuf:"varint,3,opt,name=mirrors,proto3" json:"mirrors,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *VolumeFeatures) Reset() {
+	*x = VolumeFeatures{}
+	mi := &file_volume_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *VolumeFeatures) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*VolumeFeatures) ProtoMessage() {}
+
+func (x *VolumeFeatures) ProtoReflect() protoreflect.Message {
+	mi := &file_volume_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use VolumeFeatures.ProtoReflect.Descriptor instead.
+func (*VolumeFeatures) Descriptor() ([]byte, []int) {
+	return file_volume_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *VolumeFeatures) GetSnapshots() bool {
+	if x != nil {
+		return x.Snapshots
+	}
+	return false
+}
+
+func (x *VolumeFeatures) GetSchedules() bool {
+	if x != nil {
+		return x.Schedules
+	}
+	return false
+}
+
+func (x *VolumeFeatures) GetMirrors() bool {
+	if x != nil {
+		return x.Mirrors
+	}
+	return false
+}
+
 // Account is what counts against a quota, which includes files that are unlinked but still open.
 type Account struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -327,7 +396,7 @@ type Account struct {
 
 func (x *Account) Reset() {
 	*x = Account{}
-	mi := &file_volume_proto_msgTypes[3]
+	mi := &file_volume_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -339,7 +408,7 @@ func (x *Account) String() string {
 func (*Account) ProtoMessage() {}
 
 func (x *Account) ProtoReflect() protoreflect.Message {
-	mi := &file_volume_proto_msgTypes[3]
+	mi := &file_volume_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -352,7 +421,7 @@ func (x *Account) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Account.ProtoReflect.Descriptor instead.
 func (*Account) Descriptor() ([]byte, []int) {
-	return file_volume_proto_rawDescGZIP(), []int{3}
+	return file_volume_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *Account) GetScope() QuotaScope {
@@ -409,7 +478,7 @@ type ListVolumesRequest struct {
 
 func (x *ListVolumesRequest) Reset() {
 	*x = ListVolumesRequest{}
-	mi := &file_volume_proto_msgTypes[4]
+	mi := &file_volume_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -421,7 +490,7 @@ func (x *ListVolumesRequest) String() string {
 func (*ListVolumesRequest) ProtoMessage() {}
 
 func (x *ListVolumesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_volume_proto_msgTypes[4]
+	mi := &file_volume_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -434,7 +503,7 @@ func (x *ListVolumesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListVolumesRequest.ProtoReflect.Descriptor instead.
 func (*ListVolumesRequest) Descriptor() ([]byte, []int) {
-	return file_volume_proto_rawDescGZIP(), []int{4}
+	return file_volume_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *ListVolumesRequest) GetCaller() *Caller {
@@ -475,7 +544,7 @@ type ListVolumesReply struct {
 
 func (x *ListVolumesReply) Reset() {
 	*x = ListVolumesReply{}
-	mi := &file_volume_proto_msgTypes[5]
+	mi := &file_volume_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -487,7 +556,7 @@ func (x *ListVolumesReply) String() string {
 func (*ListVolumesReply) ProtoMessage() {}
 
 func (x *ListVolumesReply) ProtoReflect() protoreflect.Message {
-	mi := &file_volume_proto_msgTypes[5]
+	mi := &file_volume_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -500,7 +569,7 @@ func (x *ListVolumesReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListVolumesReply.ProtoReflect.Descriptor instead.
 func (*ListVolumesReply) Descriptor() ([]byte, []int) {
-	return file_volume_proto_rawDescGZIP(), []int{5}
+	return file_volume_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *ListVolumesReply) GetVolumes() []*VolumeInfo {
@@ -531,7 +600,7 @@ type SetQuotaRequest struct {
 
 func (x *SetQuotaRequest) Reset() {
 	*x = SetQuotaRequest{}
-	mi := &file_volume_proto_msgTypes[6]
+	mi := &file_volume_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -543,7 +612,7 @@ func (x *SetQuotaRequest) String() string {
 func (*SetQuotaRequest) ProtoMessage() {}
 
 func (x *SetQuotaRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_volume_proto_msgTypes[6]
+	mi := &file_volume_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -556,7 +625,7 @@ func (x *SetQuotaRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetQuotaRequest.ProtoReflect.Descriptor instead.
 func (*SetQuotaRequest) Descriptor() ([]byte, []int) {
-	return file_volume_proto_rawDescGZIP(), []int{6}
+	return file_volume_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *SetQuotaRequest) GetCaller() *Caller {
@@ -613,7 +682,7 @@ type QuotaStatus struct {
 
 func (x *QuotaStatus) Reset() {
 	*x = QuotaStatus{}
-	mi := &file_volume_proto_msgTypes[7]
+	mi := &file_volume_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -625,7 +694,7 @@ func (x *QuotaStatus) String() string {
 func (*QuotaStatus) ProtoMessage() {}
 
 func (x *QuotaStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_volume_proto_msgTypes[7]
+	mi := &file_volume_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -638,7 +707,7 @@ func (x *QuotaStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QuotaStatus.ProtoReflect.Descriptor instead.
 func (*QuotaStatus) Descriptor() ([]byte, []int) {
-	return file_volume_proto_rawDescGZIP(), []int{7}
+	return file_volume_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *QuotaStatus) GetQuotas() uint32 {
@@ -673,7 +742,7 @@ type QuotaUse struct {
 
 func (x *QuotaUse) Reset() {
 	*x = QuotaUse{}
-	mi := &file_volume_proto_msgTypes[8]
+	mi := &file_volume_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -685,7 +754,7 @@ func (x *QuotaUse) String() string {
 func (*QuotaUse) ProtoMessage() {}
 
 func (x *QuotaUse) ProtoReflect() protoreflect.Message {
-	mi := &file_volume_proto_msgTypes[8]
+	mi := &file_volume_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -698,7 +767,7 @@ func (x *QuotaUse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QuotaUse.ProtoReflect.Descriptor instead.
 func (*QuotaUse) Descriptor() ([]byte, []int) {
-	return file_volume_proto_rawDescGZIP(), []int{8}
+	return file_volume_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *QuotaUse) GetPath() string {
@@ -742,7 +811,7 @@ type BorrowRequest struct {
 
 func (x *BorrowRequest) Reset() {
 	*x = BorrowRequest{}
-	mi := &file_volume_proto_msgTypes[9]
+	mi := &file_volume_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -754,7 +823,7 @@ func (x *BorrowRequest) String() string {
 func (*BorrowRequest) ProtoMessage() {}
 
 func (x *BorrowRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_volume_proto_msgTypes[9]
+	mi := &file_volume_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -767,7 +836,7 @@ func (x *BorrowRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BorrowRequest.ProtoReflect.Descriptor instead.
 func (*BorrowRequest) Descriptor() ([]byte, []int) {
-	return file_volume_proto_rawDescGZIP(), []int{9}
+	return file_volume_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *BorrowRequest) GetCaller() *Caller {
@@ -850,7 +919,7 @@ type BorrowReply struct {
 
 func (x *BorrowReply) Reset() {
 	*x = BorrowReply{}
-	mi := &file_volume_proto_msgTypes[10]
+	mi := &file_volume_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -862,7 +931,7 @@ func (x *BorrowReply) String() string {
 func (*BorrowReply) ProtoMessage() {}
 
 func (x *BorrowReply) ProtoReflect() protoreflect.Message {
-	mi := &file_volume_proto_msgTypes[10]
+	mi := &file_volume_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -875,7 +944,7 @@ func (x *BorrowReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BorrowReply.ProtoReflect.Descriptor instead.
 func (*BorrowReply) Descriptor() ([]byte, []int) {
-	return file_volume_proto_rawDescGZIP(), []int{10}
+	return file_volume_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *BorrowReply) GetAgain() bool {
@@ -939,7 +1008,7 @@ type CreditRecall struct {
 
 func (x *CreditRecall) Reset() {
 	*x = CreditRecall{}
-	mi := &file_volume_proto_msgTypes[11]
+	mi := &file_volume_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -951,7 +1020,7 @@ func (x *CreditRecall) String() string {
 func (*CreditRecall) ProtoMessage() {}
 
 func (x *CreditRecall) ProtoReflect() protoreflect.Message {
-	mi := &file_volume_proto_msgTypes[11]
+	mi := &file_volume_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -964,7 +1033,7 @@ func (x *CreditRecall) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreditRecall.ProtoReflect.Descriptor instead.
 func (*CreditRecall) Descriptor() ([]byte, []int) {
-	return file_volume_proto_rawDescGZIP(), []int{11}
+	return file_volume_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *CreditRecall) GetEpoch() uint64 {
@@ -998,7 +1067,7 @@ type ReturnCreditRequest struct {
 
 func (x *ReturnCreditRequest) Reset() {
 	*x = ReturnCreditRequest{}
-	mi := &file_volume_proto_msgTypes[12]
+	mi := &file_volume_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1010,7 +1079,7 @@ func (x *ReturnCreditRequest) String() string {
 func (*ReturnCreditRequest) ProtoMessage() {}
 
 func (x *ReturnCreditRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_volume_proto_msgTypes[12]
+	mi := &file_volume_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1023,7 +1092,7 @@ func (x *ReturnCreditRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReturnCreditRequest.ProtoReflect.Descriptor instead.
 func (*ReturnCreditRequest) Descriptor() ([]byte, []int) {
-	return file_volume_proto_rawDescGZIP(), []int{12}
+	return file_volume_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *ReturnCreditRequest) GetCaller() *Caller {
@@ -1048,7 +1117,7 @@ type ReturnCreditReply struct {
 
 func (x *ReturnCreditReply) Reset() {
 	*x = ReturnCreditReply{}
-	mi := &file_volume_proto_msgTypes[13]
+	mi := &file_volume_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1060,7 +1129,7 @@ func (x *ReturnCreditReply) String() string {
 func (*ReturnCreditReply) ProtoMessage() {}
 
 func (x *ReturnCreditReply) ProtoReflect() protoreflect.Message {
-	mi := &file_volume_proto_msgTypes[13]
+	mi := &file_volume_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1073,7 +1142,7 @@ func (x *ReturnCreditReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReturnCreditReply.ProtoReflect.Descriptor instead.
 func (*ReturnCreditReply) Descriptor() ([]byte, []int) {
-	return file_volume_proto_rawDescGZIP(), []int{13}
+	return file_volume_proto_rawDescGZIP(), []int{14}
 }
 
 var File_volume_proto protoreflect.FileDescriptor
@@ -1088,7 +1157,7 @@ const file_volume_proto_rawDesc = "" +
 	"\x06volume\x18\x01 \x01(\v2\x14.distrifs.VolumeInfoR\x06volume\x12\x17\n" +
 	"\ais_root\x18\x02 \x01(\bR\x06isRoot\x12\x12\n" +
 	"\x04made\x18\x03 \x01(\bR\x04made\x122\n" +
-	"\tenclosing\x18\x04 \x03(\v2\x14.distrifs.VolumeInfoR\tenclosing\"\xae\x02\n" +
+	"\tenclosing\x18\x04 \x03(\v2\x14.distrifs.VolumeInfoR\tenclosing\"\xe4\x02\n" +
 	"\n" +
 	"VolumeInfo\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\rR\x02id\x12\x16\n" +
@@ -1102,7 +1171,12 @@ const file_volume_proto_rawDesc = "" +
 	"\vtrash_names\x18\x14 \x01(\x04R\n" +
 	"trashNames\x12\x1f\n" +
 	"\vtrash_bytes\x18\x15 \x01(\x04R\n" +
-	"trashBytes\"\xaf\x01\n" +
+	"trashBytes\x124\n" +
+	"\bfeatures\x18x \x01(\v2\x18.distrifs.VolumeFeaturesR\bfeatures\"f\n" +
+	"\x0eVolumeFeatures\x12\x1c\n" +
+	"\tsnapshots\x18\x01 \x01(\bR\tsnapshots\x12\x1c\n" +
+	"\tschedules\x18\x02 \x01(\bR\tschedules\x12\x18\n" +
+	"\amirrors\x18\x03 \x01(\bR\amirrors\"\xaf\x01\n" +
 	"\aAccount\x12*\n" +
 	"\x05scope\x18\x01 \x01(\x0e2\x14.distrifs.QuotaScopeR\x05scope\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\rR\x02id\x12\x14\n" +
@@ -1199,57 +1273,59 @@ func file_volume_proto_rawDescGZIP() []byte {
 }
 
 var file_volume_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_volume_proto_msgTypes = make([]protoimpl.MessageInfo, 14)
+var file_volume_proto_msgTypes = make([]protoimpl.MessageInfo, 15)
 var file_volume_proto_goTypes = []any{
 	(QuotaScope)(0),             // 0: distrifs.QuotaScope
 	(*VolumeRequest)(nil),       // 1: distrifs.VolumeRequest
 	(*VolumeReply)(nil),         // 2: distrifs.VolumeReply
 	(*VolumeInfo)(nil),          // 3: distrifs.VolumeInfo
-	(*Account)(nil),             // 4: distrifs.Account
-	(*ListVolumesRequest)(nil),  // 5: distrifs.ListVolumesRequest
-	(*ListVolumesReply)(nil),    // 6: distrifs.ListVolumesReply
-	(*SetQuotaRequest)(nil),     // 7: distrifs.SetQuotaRequest
-	(*QuotaStatus)(nil),         // 8: distrifs.QuotaStatus
-	(*QuotaUse)(nil),            // 9: distrifs.QuotaUse
-	(*BorrowRequest)(nil),       // 10: distrifs.BorrowRequest
-	(*BorrowReply)(nil),         // 11: distrifs.BorrowReply
-	(*CreditRecall)(nil),        // 12: distrifs.CreditRecall
-	(*ReturnCreditRequest)(nil), // 13: distrifs.ReturnCreditRequest
-	(*ReturnCreditReply)(nil),   // 14: distrifs.ReturnCreditReply
-	(*Caller)(nil),              // 15: distrifs.Caller
+	(*VolumeFeatures)(nil),      // 4: distrifs.VolumeFeatures
+	(*Account)(nil),             // 5: distrifs.Account
+	(*ListVolumesRequest)(nil),  // 6: distrifs.ListVolumesRequest
+	(*ListVolumesReply)(nil),    // 7: distrifs.ListVolumesReply
+	(*SetQuotaRequest)(nil),     // 8: distrifs.SetQuotaRequest
+	(*QuotaStatus)(nil),         // 9: distrifs.QuotaStatus
+	(*QuotaUse)(nil),            // 10: distrifs.QuotaUse
+	(*BorrowRequest)(nil),       // 11: distrifs.BorrowRequest
+	(*BorrowReply)(nil),         // 12: distrifs.BorrowReply
+	(*CreditRecall)(nil),        // 13: distrifs.CreditRecall
+	(*ReturnCreditRequest)(nil), // 14: distrifs.ReturnCreditRequest
+	(*ReturnCreditReply)(nil),   // 15: distrifs.ReturnCreditReply
+	(*Caller)(nil),              // 16: distrifs.Caller
 }
 var file_volume_proto_depIdxs = []int32{
-	15, // 0: distrifs.VolumeRequest.caller:type_name -> distrifs.Caller
+	16, // 0: distrifs.VolumeRequest.caller:type_name -> distrifs.Caller
 	3,  // 1: distrifs.VolumeReply.volume:type_name -> distrifs.VolumeInfo
 	3,  // 2: distrifs.VolumeReply.enclosing:type_name -> distrifs.VolumeInfo
-	4,  // 3: distrifs.VolumeInfo.accounts:type_name -> distrifs.Account
-	0,  // 4: distrifs.Account.scope:type_name -> distrifs.QuotaScope
-	15, // 5: distrifs.ListVolumesRequest.caller:type_name -> distrifs.Caller
-	3,  // 6: distrifs.ListVolumesReply.volumes:type_name -> distrifs.VolumeInfo
-	15, // 7: distrifs.SetQuotaRequest.caller:type_name -> distrifs.Caller
-	0,  // 8: distrifs.SetQuotaRequest.scope:type_name -> distrifs.QuotaScope
-	9,  // 9: distrifs.QuotaStatus.fullest:type_name -> distrifs.QuotaUse
-	4,  // 10: distrifs.QuotaUse.account:type_name -> distrifs.Account
-	15, // 11: distrifs.BorrowRequest.caller:type_name -> distrifs.Caller
-	15, // 12: distrifs.ReturnCreditRequest.caller:type_name -> distrifs.Caller
-	12, // 13: distrifs.ReturnCreditRequest.recall:type_name -> distrifs.CreditRecall
-	1,  // 14: distrifs.Volumes.MakeVolume:input_type -> distrifs.VolumeRequest
-	1,  // 15: distrifs.Volumes.GetVolume:input_type -> distrifs.VolumeRequest
-	5,  // 16: distrifs.Volumes.ListVolumes:input_type -> distrifs.ListVolumesRequest
-	7,  // 17: distrifs.Volumes.SetQuota:input_type -> distrifs.SetQuotaRequest
-	10, // 18: distrifs.Credit.Borrow:input_type -> distrifs.BorrowRequest
-	13, // 19: distrifs.Credit.Return:input_type -> distrifs.ReturnCreditRequest
-	2,  // 20: distrifs.Volumes.MakeVolume:output_type -> distrifs.VolumeReply
-	2,  // 21: distrifs.Volumes.GetVolume:output_type -> distrifs.VolumeReply
-	6,  // 22: distrifs.Volumes.ListVolumes:output_type -> distrifs.ListVolumesReply
-	2,  // 23: distrifs.Volumes.SetQuota:output_type -> distrifs.VolumeReply
-	11, // 24: distrifs.Credit.Borrow:output_type -> distrifs.BorrowReply
-	14, // 25: distrifs.Credit.Return:output_type -> distrifs.ReturnCreditReply
-	20, // [20:26] is the sub-list for method output_type
-	14, // [14:20] is the sub-list for method input_type
-	14, // [14:14] is the sub-list for extension type_name
-	14, // [14:14] is the sub-list for extension extendee
-	0,  // [0:14] is the sub-list for field type_name
+	5,  // 3: distrifs.VolumeInfo.accounts:type_name -> distrifs.Account
+	4,  // 4: distrifs.VolumeInfo.features:type_name -> distrifs.VolumeFeatures
+	0,  // 5: distrifs.Account.scope:type_name -> distrifs.QuotaScope
+	16, // 6: distrifs.ListVolumesRequest.caller:type_name -> distrifs.Caller
+	3,  // 7: distrifs.ListVolumesReply.volumes:type_name -> distrifs.VolumeInfo
+	16, // 8: distrifs.SetQuotaRequest.caller:type_name -> distrifs.Caller
+	0,  // 9: distrifs.SetQuotaRequest.scope:type_name -> distrifs.QuotaScope
+	10, // 10: distrifs.QuotaStatus.fullest:type_name -> distrifs.QuotaUse
+	5,  // 11: distrifs.QuotaUse.account:type_name -> distrifs.Account
+	16, // 12: distrifs.BorrowRequest.caller:type_name -> distrifs.Caller
+	16, // 13: distrifs.ReturnCreditRequest.caller:type_name -> distrifs.Caller
+	13, // 14: distrifs.ReturnCreditRequest.recall:type_name -> distrifs.CreditRecall
+	1,  // 15: distrifs.Volumes.MakeVolume:input_type -> distrifs.VolumeRequest
+	1,  // 16: distrifs.Volumes.GetVolume:input_type -> distrifs.VolumeRequest
+	6,  // 17: distrifs.Volumes.ListVolumes:input_type -> distrifs.ListVolumesRequest
+	8,  // 18: distrifs.Volumes.SetQuota:input_type -> distrifs.SetQuotaRequest
+	11, // 19: distrifs.Credit.Borrow:input_type -> distrifs.BorrowRequest
+	14, // 20: distrifs.Credit.Return:input_type -> distrifs.ReturnCreditRequest
+	2,  // 21: distrifs.Volumes.MakeVolume:output_type -> distrifs.VolumeReply
+	2,  // 22: distrifs.Volumes.GetVolume:output_type -> distrifs.VolumeReply
+	7,  // 23: distrifs.Volumes.ListVolumes:output_type -> distrifs.ListVolumesReply
+	2,  // 24: distrifs.Volumes.SetQuota:output_type -> distrifs.VolumeReply
+	12, // 25: distrifs.Credit.Borrow:output_type -> distrifs.BorrowReply
+	15, // 26: distrifs.Credit.Return:output_type -> distrifs.ReturnCreditReply
+	21, // [21:27] is the sub-list for method output_type
+	15, // [15:21] is the sub-list for method input_type
+	15, // [15:15] is the sub-list for extension type_name
+	15, // [15:15] is the sub-list for extension extendee
+	0,  // [0:15] is the sub-list for field type_name
 }
 
 func init() { file_volume_proto_init() }
@@ -1258,14 +1334,14 @@ func file_volume_proto_init() {
 		return
 	}
 	file_common_proto_init()
-	file_volume_proto_msgTypes[6].OneofWrappers = []any{}
+	file_volume_proto_msgTypes[7].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_volume_proto_rawDesc), len(file_volume_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   14,
+			NumMessages:   15,
 			NumExtensions: 0,
 			NumServices:   2,
 		},

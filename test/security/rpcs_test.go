@@ -37,7 +37,8 @@ var rpcTable = map[string]string{
 		Policies/SetPolicy Policies/GetPolicy Calls/Carry
 		Volumes/GetVolume Volumes/ListVolumes Volumes/SetQuota Credit/Borrow Credit/Return
 		Trash/ListTrash Trash/Untrash Trees/RemoveTree Flags/SetFlags
-		SnapshotAdmin/ListSnapshots
+		SnapshotAdmin/ListSnapshots Previews/PreviewLoss Previews/PreviewUntrash
+		SelfService/Inspect SelfService/UntrashBelow
 		SnapshotAdmin/LockVolume SnapshotAdmin/UnlockVolume
 		Mirrors/GetMirrors Mirrors/SetMirror Mirrors/UpdateMirror Mirrors/PinSnapshot`,
 	"admin viewer": `Master/Status Monitor/Activity Monitor/WebLogin`,
@@ -46,7 +47,7 @@ var rpcTable = map[string]string{
 		Volumes/MakeVolume Trash/SetTrash Trash/PurgeTrash SnapshotDiff/DiffSnapshots
 		SnapshotAdmin/CreateSnapshot SnapshotAdmin/DeleteSnapshot SnapshotAdmin/SetSchedule
 		SnapshotAccess/SetSnapshotAccess Restores/CheckQuotas Restores/CopyPolicy
-		Mirrors/LocatePaths Mirrors/DiffChunks`,
+		Mirrors/LocatePaths Mirrors/DiffChunks Schedules/SetScheduleAt`,
 	"admin master": `Security/CreateToken Security/ListTokens Security/RevokeToken Security/ListIdentities
 		Security/RevokeIdentity Security/RotateCA Security/ContinueSecuring`,
 	"master":                                 `Masters/Join Peers/Exchange Peers/Install Handover/Follow`,

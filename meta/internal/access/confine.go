@@ -177,7 +177,7 @@ func (s Scope) Untrash(req *pb.UntrashRequest) Use {
 	for _, need := range req.Needs {
 		s = s.Inode(&need.Directory)
 	}
-	return s.Writes()
+	return s.TrashPlace(req.Place).Writes()
 }
 
 // holds reports whether a chunk is part of a file.

@@ -57,9 +57,19 @@ const actionFailed = "operator action failed"
 
 // Action records what an operator has done or, with an error, tried to do.
 func (e *Events) Action(sentence string, err error) {
-	v := entry{at: time.Now(), level: "info", message: event.ActionDone, detail: printable(sentence)}
+	e.act(event.ActionDone, actionFailed, sentence, err)
+}
+
+// Restore is Action for a restore from the trash. Any user can cause one, so they have messages of
+// their own, which keeps them from pushing out the actions of operators.
+func (e *Events) Restore(sentence string, err error) {
+	e.act("restore from the trash", "restore from the trash failed", sentence, err)
+}
+
+func (e *Events) act(done, failed, sentence string, err error) {
+	v := entry{at: time.Now(), level: "info", message: done, detail: printable(sentence)}
 	if err != nil {
-		v.level, v.message, v.detail = "warning", actionFailed, v.detail+": "+printable(err.Error())
+		v.level, v.message, v.detail = "warning", failed, v.detail+": "+printable(err.Error())
 	}
 	e.add(v)
 }

@@ -18,6 +18,7 @@
 //   - A pending snapshot that no running attempt has logged is deleted, and never becomes ready.
 //   - A deleted snapshot is freed only after no client caches it.
 //   - Schedules delete only the snapshots that bear their own interval.
+//   - A rule's intervals neither overlap nor leave gaps, whatever its zone's clocks do.
 //   - A snapshot that a mirror needs is not deleted. While a round changes a target, only the holder
 //     of its lock takes snapshots there (holds.go).
 //

@@ -17,9 +17,9 @@ import (
 	"github.com/distrifs/distrifs/proto/pb"
 )
 
-// Time is cut into each rule's intervals, counted from 1970. A rule is due while none of its
-// snapshots lies in the present one. So a new leader needs to know nothing, and missed runs are
-// skipped.
+// Time is cut into each rule's intervals, counted from 1970 (intervals.go). A rule is due while
+// none of its snapshots lies in the present one. So a new leader needs to know nothing, and missed
+// runs are skipped.
 
 const (
 	scheduleEvery = 250 * time.Millisecond
@@ -37,10 +37,10 @@ type rules struct {
 }
 
 type progress struct {
-	notBefore time.Time
-	running   bool
-	alone     bool // it may be why others have failed
-	fault     string
+	idle    interval // in which it is not due; a clock that is set back leaves it
+	running bool
+	alone   bool // it may be why others have failed
+	fault   string
 }
 
 // SetSchedule logs a rule. Removing a missing one is no error.
@@ -84,8 +84,8 @@ func (r *rules) begin(logged []state.SetSchedule, now time.Time) (batches [][]st
 	var alone [][]state.SetSchedule
 	for _, rule := range logged {
 		p := r.of[rule]
-		switch wait := p.notBefore.Sub(now); {
-		case p.running || wait > 0 && wait <= rule.Every(): // a longer wait: the clock was set back
+		switch {
+		case p.running || p.idle.contains(now):
 		case p.alone:
 			alone = append(alone, []state.SetSchedule{rule})
 		default:
@@ -114,18 +114,16 @@ func (r *rules) end(batch, tried, postponed []state.SetSchedule, began, now time
 		case slices.Contains(postponed, rule):
 			*p = progress{}
 		case err == nil || !slices.Contains(tried, rule):
-			*p = progress{notBefore: intervalOf(rule, began).Add(rule.Every())}
+			done, unknownZone := intervalOf(rule, began)
+			if *p = (progress{idle: done}); unknownZone != nil {
+				p.fault = unknownZone.Error()
+			}
 		case len(tried) > 1:
 			*p = progress{alone: true}
 		default:
-			*p = progress{alone: true, notBefore: now.Add(min(rule.Every(), retryFailed)), fault: cmp.Or(proto.ToFailure(err).Detail, err.Error())}
+			*p = progress{alone: true, idle: interval{now, now.Add(min(rule.Every(), retryFailed))}, fault: cmp.Or(proto.ToFailure(err).Detail, err.Error())}
 		}
 	}
-}
-
-// intervalOf returns the start of the interval that a time lies in.
-func intervalOf(rule state.SetSchedule, t time.Time) time.Time {
-	return time.Unix(t.Unix()-t.Unix()%int64(rule.Seconds), 0)
 }
 
 // label marks a rule's snapshots.
@@ -144,9 +142,8 @@ func (s *Service) run(ctx context.Context, batch []state.SetSchedule) {
 	var due, postponed []state.SetSchedule
 	j := newJob()
 	for _, rule := range batch {
-		current := func(info *state.SnapshotInfo) bool {
-			return intervalOf(rule, timeOf(info)).Equal(intervalOf(rule, now))
-		}
+		present, _ := intervalOf(rule, now) // end reports the error
+		current := func(info *state.SnapshotInfo) bool { return present.contains(timeOf(info)) }
 		switch {
 		case slices.ContainsFunc(s.takenBy(rule), current) || s.CheckUnlocked(rule.Volume, 0) != nil:
 		case s.midRound(rule.Volume):
@@ -200,7 +197,10 @@ func (s *Service) schedulesOf(volume uint32) (list []*pb.SnapshotSchedule) {
 func (r *rules) describe(rule state.SetSchedule) *pb.SnapshotSchedule {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return &pb.SnapshotSchedule{EverySeconds: rule.Seconds, Keep: rule.Keep, Fault: cmp.Or(r.of[rule], &progress{}).fault}
+	return &pb.SnapshotSchedule{
+		EverySeconds: rule.Seconds, Keep: rule.Keep, At: timeOfDay(rule), Zone: rule.Zone,
+		Fault: cmp.Or(r.of[rule], &progress{}).fault,
+	}
 }
 
 // maxFailing bounds the list in the cluster's status.

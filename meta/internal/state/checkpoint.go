@@ -346,7 +346,8 @@ func (w *checkpointWriter) contents(t *tables) {
 	w.closedVolumes(t)
 	w.cloneTags(t)
 	w.comparison(t) // sections 66 and 67
-	w.unfenced(t)   // sections 74 and 75
+	w.timedSchedules(t)
+	w.unfenced(t) // sections 74 and 75
 }
 
 func (w *checkpointWriter) inodeSet(section uint8, t *tables, root uint32) {

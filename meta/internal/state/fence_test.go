@@ -64,7 +64,7 @@ func TestSchedulesAreBoundedAndGoWithTheirVolume(t *testing.T) {
 	f.want(proto.NotFound, &SetSchedule{Volume: 1, Seconds: 1})
 	f.ok(&SetSchedule{Volume: 1, Seconds: 60})
 	f.ok(&SetSchedule{Volume: 1, Seconds: 3600, Keep: 2})
-	if got := f.SchedulesOf(1); !slices.Equal(got, []SetSchedule{{1, 3600, 2}}) {
+	if got := f.SchedulesOf(1); !slices.Equal(got, []SetSchedule{{Volume: 1, Seconds: 3600, Keep: 2}}) {
 		t.Errorf("after a removal and a change: %v", got)
 	}
 	for seconds := range uint32(MaxVolumeSchedules - 1) {
@@ -72,7 +72,29 @@ func TestSchedulesAreBoundedAndGoWithTheirVolume(t *testing.T) {
 	}
 	f.want(proto.NoSpace, &SetSchedule{Volume: 1, Seconds: 100, Keep: 1})
 	f.ok(&Unlink{Header: f.header(root), Parent: top, Name: []byte("v"), Dir: true})
-	if got := reload(t, f.State).Schedules(); !slices.Equal(got, []SetSchedule{{0, 86400, 7}}) {
+	if got := reload(t, f.State).Schedules(); !slices.Equal(got, []SetSchedule{{Seconds: 86400, Keep: 7}}) {
 		t.Errorf("after the volume was removed: %v", got)
+	}
+}
+
+func timedSchedule() *SetSchedule {
+	return &SetSchedule{Volume: 1, Seconds: 86400, Keep: 7, Minute: 150, Zone: "Europe/Berlin"}
+}
+
+func TestGoldenTimedSchedule(t *testing.T) {
+	c := timedSchedule()
+	op, payload := Record(c)
+	if got, err := Decode(op, payload); err != nil || !reflect.DeepEqual(got, c) {
+		t.Errorf("it came back as %+v, %v", got, err)
+	}
+	golden(t, "testdata/timedschedule.golden", append(hex.AppendEncode(nil, append([]byte{byte(op)}, payload...)), '\n'))
+
+	f := withSchedules(t)
+	f.want(proto.Invalid, c)
+	f.ok(&RaiseFeatureLevel{Level: proto.FeatureLevel13})
+	f.ok(c)
+	golden(t, "testdata/checkpoint17-timedschedule.golden", checkpointOf(t, f.State))
+	if got := reload(t, f.State).Schedules(); !slices.Contains(got, *c) || !slices.Equal(got, f.Schedules()) {
+		t.Errorf("a checkpoint has %v", got)
 	}
 }

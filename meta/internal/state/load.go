@@ -82,6 +82,7 @@ func Load(r io.Reader) (*State, error) {
 		l.loadComparison()
 	}
 	if l.level >= proto.FeatureLevel13 {
+		l.each(sectionTimedSchedules, l.loadTimedSchedule)
 		l.loadUnfenced()
 	}
 	l.end()

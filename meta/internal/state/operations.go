@@ -86,6 +86,7 @@ var operations = [256]operation{
 	OpDeleteSnapshot:    describe[DeleteSnapshot](level(10), noRoom, essential, free, noEffects),
 	OpFreeSnapshot:      describe[FreeSnapshot](level(10), noRoom, essential, free, noEffects),
 	OpSetSchedule:       describe[SetSchedule](level(10), noRoom, refusable, free, noEffects),
+	OpSetTimedSchedule:  describe[SetSchedule](level(13), noRoom, refusable, free, noEffects),
 	OpSetSnapshotAccess: describe[SetSnapshotAccess](level(12), noRoom, refusable, free, noEffects),
 	OpSetTrash:          describe[SetTrash](level(10), noRoom, refusable, free, noEffects),
 	OpDropTrash:         describe[DropTrash](level(10), noRoom, essential, free, noEffects),

@@ -10,17 +10,22 @@ import (
 
 // The log holds only the rules of snapshot schedules. What is due follows from the snapshots.
 //
-// Section 41 of a checkpoint has the payloads of SetSchedule, in order of volumes and intervals.
+// Section 41 of a checkpoint has the payloads of SetSchedule, in order of volumes and intervals,
+// without times of day. Section 72, from feature level 13 on, repeats the rules that have one, with
+// it.
 const (
-	OpSetSchedule Op = 101
+	OpSetSchedule      Op = 101
+	OpSetTimedSchedule Op = 175
 
-	sectionSchedules uint8 = 41
+	sectionSchedules      uint8 = 41
+	sectionTimedSchedules uint8 = 72
 )
 
 // Limits of schedules.
 const (
 	MaxSchedules       = 1 << 16
 	MaxVolumeSchedules = 8
+	MaxZoneName        = 64 // bytes
 )
 
 // Every returns the interval.
@@ -36,11 +41,33 @@ type SetSchedule struct {
 	Volume  uint32
 	Seconds uint32 // not 0
 	Keep    uint32 // 0 removes the rule
+
+	// With a zone, the interval is of whole days, which begin at this minute of the day there.
+	Minute uint32
+	Zone   string
 }
 
-func (*SetSchedule) Op() Op                     { return OpSetSchedule }
+func (c *SetSchedule) Op() Op {
+	if c.Zone != "" {
+		return OpSetTimedSchedule
+	}
+	return OpSetSchedule
+}
+
 func (c *SetSchedule) Encode(dst []byte) []byte { return encode(c, dst) }
-func (c *SetSchedule) fields(f codec) codec     { return f.u32(&c.Volume).u32(&c.Seconds).u32(&c.Keep) }
+
+func (c *SetSchedule) fields(f codec) codec {
+	if f = f.u32(&c.Volume).u32(&c.Seconds).u32(&c.Keep); f.op != OpSetTimedSchedule {
+		return f
+	}
+	f = f.u32(&c.Minute).atMost(MaxZoneName).text(&c.Zone)
+	return f.require(c.Zone != "" && c.Minute < 24*60 && c.Every()%(24*time.Hour) == 0)
+}
+
+// untimed returns the rule without its time of day.
+func (c *SetSchedule) untimed() *SetSchedule {
+	return &SetSchedule{Volume: c.Volume, Seconds: c.Seconds, Keep: c.Keep}
+}
 
 // apply replaces the slice, because checkpoints and readers share it.
 func (c *SetSchedule) apply(s *State) Result {
@@ -86,7 +113,7 @@ func (t *tables) forgetSchedules(volume uint32) {
 func (w *checkpointWriter) schedules(t *tables) {
 	w.begin(sectionSchedules)
 	for _, c := range t.schedules {
-		w.put = c.Encode(w.put)
+		w.put = c.untimed().Encode(w.put)
 		w.next()
 	}
 }
@@ -98,4 +125,25 @@ func (l *loader) loadSchedule() {
 	l.check(inOrder && fits && c.Seconds > 0 && c.Keep > 0 && l.volumes.isLive(c.Volume) && l.level >= proto.FeatureLevel10,
 		"a schedule out of order or range")
 	l.schedules = append(l.schedules, *c)
+}
+
+func (w *checkpointWriter) timedSchedules(t *tables) {
+	w.begin(sectionTimedSchedules)
+	for _, c := range t.schedules {
+		if c.Zone != "" {
+			w.put = c.Encode(w.put)
+			w.next()
+		}
+	}
+}
+
+func (l *loader) loadTimedSchedule() {
+	c := loadValue(l, func(f codec, c *SetSchedule) codec {
+		f.op = OpSetTimedSchedule
+		return c.fields(f)
+	})
+	i, found := slices.BinarySearchFunc(l.schedules, c, compareSchedules)
+	if l.check(found && uint32(i) >= l.last && l.schedules[i] == *c.untimed(), "a time of day out of order, or without its schedule"); found {
+		l.schedules[i], l.last = c, uint32(i)+1
+	}
 }

@@ -13,6 +13,12 @@ import (
 // including, the newer one. A diff first visits those inodes, in order of slots, which the freeing of
 // other snapshots does not disturb. That finds every change of a directory. Other inodes do not know
 // their names, so if some were modified, a walk of the tree follows until it has met them all.
+//
+// The live tree is like a snapshot that is newer than all others, except that it may change between
+// two steps. The count of modified names may then be wrong, so a walk goes on to its end.
+
+// LiveTree stands for the volume as it is now, at either end of a Diff.
+const LiveTree proto.SnapshotID = math.MaxUint32
 
 // ChangeKind is what has happened between two snapshots.
 type ChangeKind uint8
@@ -61,10 +67,17 @@ type differ struct {
 }
 
 // Step does a bounded part of the work. NotFound: a snapshot is not ready, or not of the volume.
-// Invalid: the position is not one that Step has left.
+// Invalid: the position is not one that Step has left. Busy: it has been removed from the live
+// tree.
 func (d *Diff) Step(s *State, volume uint32, emit func(Change)) (done bool, kind proto.Kind) {
+	find := func(id proto.SnapshotID) *SnapshotInfo {
+		if id == LiveTree && s.volumes.isLive(volume) {
+			return &SnapshotInfo{ID: LiveTree, Volume: volume}
+		}
+		return s.snapshots.ready(id)
+	}
 	f := differ{
-		tables: &s.tables, Diff: d, from: s.snapshots.ready(d.From), to: s.snapshots.ready(d.To), emit: emit,
+		tables: &s.tables, Diff: d, from: find(d.From), to: find(d.To), emit: emit,
 		older: min(d.From, d.To), newer: max(d.From, d.To), budget: s.limits.snapshotBatch, paths: map[proto.InodeID]string{},
 	}
 	switch {
@@ -182,7 +195,9 @@ func (f *differ) visit() (done bool) {
 func (f *differ) walk() (done bool, kind proto.Kind) {
 	for f.budget > 0 {
 		dir, next := f.find(f.to, f.Slot), uint32(0)
-		if !f.isDir(dir) {
+		if !f.isDir(dir) && f.To == LiveTree {
+			return false, proto.Busy
+		} else if !f.isDir(dir) {
 			return false, proto.Invalid
 		}
 		f.eachEntry(dir.layers(), f.Cookie, math.MaxInt64, func(e []byte, cookie uint64) bool {
@@ -196,7 +211,7 @@ func (f *differ) walk() (done bool, kind proto.Kind) {
 			return next == 0 && f.budget > 0
 		})
 		switch {
-		case f.from != nil && f.Unnamed == 0:
+		case f.from != nil && f.Unnamed == 0 && f.newer != LiveTree:
 			return true, proto.OK
 		case next != 0:
 			f.Slot, f.Cookie = next, 0

@@ -368,11 +368,25 @@ func wantedDiff(from, to picture) (lines []string) {
 	return lines
 }
 
-// checkDiff lets the history go on between the steps of a diff.
+// checkDiff also compares the second snapshot with the live tree, in both directions.
 func (h *history) checkDiff(from, to *copied) {
 	if from == to || from.volume != to.volume {
 		from = &copied{}
 	}
+	v, _ := h.Volume(to.volume)
+	live := &copied{id: LiveTree, volume: to.volume}
+	live.tree, _ = h.photograph(v.Root)
+	h.compareDiff(to, live, func() {})
+	h.compareDiff(live, to, func() {})
+	h.compareDiff(from, to, func() {
+		if h.freeSome(); h.r.IntN(4) == 0 {
+			h.changeNames()
+		}
+	})
+}
+
+// compareDiff lets the history go on between the steps of a diff.
+func (h *history) compareDiff(from, to *copied, between func()) {
 	var got []string
 	d := Diff{From: from.id, To: to.id}
 	for done, kind := false, proto.OK; !done; {
@@ -382,9 +396,7 @@ func (h *history) checkDiff(from, to *copied) {
 		if kind != proto.OK {
 			h.t.Fatalf("diff %+v: %v", d, kind)
 		}
-		if h.freeSome(); h.r.IntN(4) == 0 {
-			h.changeNames()
-		}
+		between()
 	}
 	want := wantedDiff(from.tree, to.tree)
 	slices.Sort(got)

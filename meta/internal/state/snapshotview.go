@@ -64,6 +64,9 @@ func (t *tables) readableFile(ino proto.InodeID) (uint32, proto.Kind) {
 }
 
 func (v view) id(slot uint32) proto.InodeID {
+	if v.snapshot.ID == LiveTree {
+		return v.t.inodeID(slot)
+	}
 	return proto.SnapshotInode(proto.InodeID(slot), v.snapshot.ID)
 }
 

@@ -26,6 +26,8 @@ type TrashQuery struct {
 	Cred   Cred
 	Volume uint32 // only inodes within it
 	After  uint64 // only later sequences
+
+	knowsNames bool // the user needs no right to list a directory
 }
 
 // TrashEntry describes a removed name.
@@ -193,7 +195,7 @@ func (v *trashView) enter(parent *trashDir, slot uint32) *trashDir {
 		d.name = string(entryName(v.arena.block(entry)))
 	}
 	// Below the path, a user learns only the names of directories that it could have listed.
-	if !v.onPath(parent, d.name) || parent.depth >= len(v.Path) && parent.slot != 0 && !v.mayOrOwns(parent.slot, posix.Read) {
+	if !v.onPath(parent, d.name) || parent.depth >= len(v.Path) && parent.slot != 0 && !v.knowsNames && !v.mayOrOwns(parent.slot, posix.Read) {
 		return nil
 	}
 	return d

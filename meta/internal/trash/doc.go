@@ -4,6 +4,7 @@
 // # Invariants
 //
 //   - A caller sees, restores and purges only entries inside its export to which it has a right.
+//   - A restore that a mount relays touches only what its user can reach from one directory.
 //   - A listing reads a view of the state, so it does not block changes. Every request and reply
 //     has a bounded size.
 //   - A restore recalls leases and is checked like any other change of a directory, and its inode is

@@ -64,11 +64,8 @@ func New(cfg Config) *Service { return &Service{cfg} }
 
 // Set turns the trash of a volume on or off.
 func (s *Service) Set(ctx context.Context, r *session.Call, req *pb.SetTrashRequest) (*pb.SetTrashReply, error) {
-	setting := state.TrashSetting{Keep: time.Duration(req.Setting.GetKeepNs()), Max: req.Setting.GetMaxBytes()}
-	if setting.Keep < 0 || setting.Keep > state.MaxTrashKeep {
-		return nil, r.Fail(proto.Invalid, "the time to keep files must be between 0 and 3650 days")
-	}
-	if err := s.cfg.MayManage(r); err != nil {
+	setting, err := s.checkSetting(r, req.Setting)
+	if err != nil {
 		return nil, err
 	}
 	if v, isRoot, err := s.cfg.FindVolume(ctx, r, string(req.Path)); err == nil && !isRoot && setting.Keep == 0 {
@@ -83,6 +80,14 @@ func (s *Service) Set(ctx context.Context, r *session.Call, req *pb.SetTrashRequ
 	}
 	_, err = s.cfg.Store.Propose(&state.SetTrash{Volume: v.ID, TrashSetting: setting})
 	return &pb.SetTrashReply{Made: made}, r.Wrap(err)
+}
+
+func (s *Service) checkSetting(r *session.Call, wanted *pb.TrashSetting) (state.TrashSetting, error) {
+	setting := state.TrashSetting{Keep: time.Duration(wanted.GetKeepNs()), Max: wanted.GetMaxBytes()}
+	if setting.Keep < 0 || setting.Keep > state.MaxTrashKeep {
+		return setting, r.Fail(proto.Invalid, "the time to keep files must be between 0 and 3650 days")
+	}
+	return setting, s.cfg.MayManage(r)
 }
 
 // trashQuery selects what a caller can see of a place, and returns the setting there.
@@ -240,13 +245,17 @@ func (s *Service) checkNeeds(ctx context.Context, r *session.Call, needs []*pb.U
 	return err
 }
 
+func untrashOf(header state.Header, item *pb.UntrashItem) *state.Untrash {
+	return &state.Untrash{
+		Header: header, Entry: state.TrashID{Inode: proto.InodeID(item.Inode), Sequence: item.Sequence},
+		Parent: proto.InodeID(item.Parent), Name: item.Name, Refill: item.Refill,
+	}
+}
+
 func (s *Service) untrashOne(ctx context.Context, caller *session.Call, item *pb.UntrashItem) error {
 	r := s.cfg.Subrequest(caller, wire.EntryName(item.Parent, item.Name))
 	defer r.End()
-	c := &state.Untrash{
-		Header: r.Header(), Entry: state.TrashID{Inode: proto.InodeID(item.Inode), Sequence: item.Sequence},
-		Parent: proto.InodeID(item.Parent), Name: item.Name, Refill: item.Refill,
-	}
+	c := untrashOf(r.Header(), item)
 	release, err := s.cfg.Spare(ctx, c.Entry.Inode)
 	if err != nil {
 		return r.Fail(proto.Interrupted, "")

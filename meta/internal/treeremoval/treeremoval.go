@@ -83,6 +83,11 @@ func (s *Service) Step(ctx context.Context, r *session.Call, req *pb.RemoveTreeR
 	return reply, nil
 }
 
+// MayRemoveVolume returns the refusal that a Step for the root of a volume would meet.
+func (s *Service) MayRemoveVolume(r *session.Call, root proto.InodeID) error {
+	return s.mayRemoveTree(r, root, true)
+}
+
 // mayRemoveTree refuses a tree with snapshots, which could only be emptied.
 func (s *Service) mayRemoveTree(r *session.Call, root proto.InodeID, volume bool) (err error) {
 	if volume {

@@ -1,0 +1,98 @@
+package state
+
+import (
+	"time"
+
+	"github.com/distrifs/distrifs/proto"
+)
+
+// TrashLoss measures the entries below a directory that would go if it had a setting: those that a
+// shorter time ends by the deadline, and then the oldest beyond Max.
+func (sn *Snapshot) TrashLoss(dir proto.InodeID, setting TrashSetting, deadline time.Time) (names, bytes uint64) {
+	v := sn.trashView(TrashQuery{Top: dir})
+	if v == nil {
+		return 0, 0
+	}
+	volume := sn.volume(dir.Slot())
+	each := func(fn func(expires bool, size uint64)) {
+		for entry := range v.trash.entries(0, v.selectsQueue) {
+			r := v.trash.record(entry)
+			if v.directoryOf(&r) == nil {
+				continue
+			}
+			var size uint64
+			if v.nlink(r.slot) == 0 && v.trash.entryOf(r.slot) == entry { // once for all its names
+				size = v.chargedBytes(r.slot)
+			}
+			present, _ := v.trash.setting(v.volume(r.slot))
+			_, of := v.trash.setting(v.volumes.innermostLive(v.volume(r.slot))) // it overrules a removed volume's
+			at := r.at.time()
+			fn(v.volumes.encloses(of, volume) && setting.Keep < present.Keep &&
+				(setting.Keep == 0 || deadline.Sub(time.Unix(at.Sec, int64(at.Nsec))) >= setting.Keep), size)
+		}
+	}
+	var left uint64
+	each(func(expires bool, size uint64) {
+		if expires {
+			names, bytes = names+1, bytes+size
+		} else {
+			left += size
+		}
+	})
+	if setting.Max > 0 && left > setting.Max {
+		each(func(expires bool, size uint64) {
+			if !expires && left > setting.Max {
+				names, bytes, left = names+1, bytes+size, left-size
+			}
+		})
+	}
+	return names, bytes
+}
+
+// ShortestTrashKeep returns the shortest time for which a volume, or one in it, keeps removed
+// files.
+func (s *State) ShortestTrashKeep(volume uint32) time.Duration {
+	shortest, _ := s.trash.setting(volume)
+	for id, setting := range s.trash.settings {
+		if s.volumes.isLive(id) && s.volumes.encloses(volume, id) {
+			shortest.Keep = min(shortest.Keep, setting.Keep)
+		}
+	}
+	return shortest.Keep
+}
+
+// Reach says what a user can get to from a directory, by searching live directories and those in
+// the trash. It is valid only until the state changes.
+type Reach struct{ view *trashView }
+
+// ReachFrom returns the Reach of a user.
+func (s *State) ReachFrom(top proto.InodeID, cred Cred) Reach {
+	slot, kind := s.dirSlot(top, &cred)
+	if kind != proto.OK {
+		return Reach{}
+	}
+	q := TrashQuery{Top: top, Cred: cred, knowsNames: true}
+	return Reach{&trashView{&s.tables, q, map[uint32]*trashDir{slot: {slot: slot}}}}
+}
+
+// Directory reports whether the user can get into a live directory.
+func (r Reach) Directory(dir proto.InodeID) bool {
+	if r.view == nil {
+		return false
+	}
+	slot, kind := r.view.dirSlot(dir, &Cred{})
+	return kind == proto.OK && r.view.reach(slot) != nil
+}
+
+// Entry reports whether a trash entry exists, and the user can get into its directory.
+func (r Reach) Entry(id TrashID) bool {
+	if r.view == nil {
+		return false
+	}
+	entry := r.view.trash.find(id)
+	if entry == 0 {
+		return false
+	}
+	record := r.view.trash.record(entry)
+	return r.view.directoryOf(&record) != nil
+}
