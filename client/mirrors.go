@@ -59,7 +59,7 @@ func (e MirrorEnd) Record(ctx context.Context, m *pb.Mirror, newRole bool) error
 
 // Lock is [Client.LockVolume], which refuses a target.
 func (e MirrorEnd) Lock(ctx context.Context) (unlock func(context.Context) error, err error) {
-	return e.c.lockVolume(ctx, e.dir, true)
+	return e.c.lockVolume(ctx, e.dir, true, "")
 }
 
 // Pin keeps a snapshot from being deleted until the client's session or the leader's term ends.

@@ -78,16 +78,31 @@ func (c *Client) Snapshots(ctx context.Context, dir string, space bool) (*pb.Lis
 }
 
 // ScheduleSnapshots has the master take a snapshot of dir once in every interval, and keep the
-// newest of those. It replaces the rule with the same interval. A keep of 0 removes that rule and
-// leaves its snapshots.
+// newest of those. It replaces the rule with the same interval, except for its time of day. A keep
+// of 0 removes that rule and leaves its snapshots.
 func (c *Client) ScheduleSnapshots(ctx context.Context, dir string, every time.Duration, keep uint32) (*pb.SetScheduleReply, error) {
+	return schedule(ctx, c, dir, every, func(ctx context.Context, who *pb.Caller, path []byte) (*pb.SetScheduleReply, error) {
+		return pb.NewSnapshotAdminClient(c.conn).SetSchedule(ctx, &pb.SetScheduleRequest{Caller: who, Path: path, EverySeconds: uint32(every / time.Second), Keep: keep})
+	})
+}
+
+// ScheduleSnapshotsAt is ScheduleSnapshots for an interval of whole days that begin at a time, such
+// as "02:30", in a zone, such as "Europe/Berlin". That needs feature level 13. If both are empty,
+// the rule loses its time of day.
+func (c *Client) ScheduleSnapshotsAt(ctx context.Context, dir string, every time.Duration, keep uint32, at, zone string) (*pb.SetScheduleReply, error) {
+	rule := &pb.SnapshotSchedule{EverySeconds: uint32(every / time.Second), Keep: keep, At: at, Zone: zone}
+	return schedule(ctx, c, dir, every, func(ctx context.Context, who *pb.Caller, path []byte) (*pb.SetScheduleReply, error) {
+		return pb.NewSchedulesClient(c.conn).SetScheduleAt(ctx, &pb.SetScheduleAtRequest{Caller: who, Path: path, Rule: rule})
+	})
+}
+
+func schedule(ctx context.Context, c *Client, dir string, every time.Duration,
+	send func(context.Context, *pb.Caller, []byte) (*pb.SetScheduleReply, error)) (*pb.SetScheduleReply, error) {
 	const op = "schedule snapshots of"
 	if every < time.Second || every%time.Second != 0 || every/time.Second > math.MaxUint32 {
 		return nil, proto.E(proto.Invalid, op, dir, "the interval must be a whole number of seconds, from 1 s to 136 years")
 	}
-	return callWithPath(ctx, c, op, dir, func(ctx context.Context, who *pb.Caller, path []byte) (*pb.SetScheduleReply, error) {
-		return pb.NewSnapshotAdminClient(c.conn).SetSchedule(ctx, &pb.SetScheduleRequest{Caller: who, Path: path, EverySeconds: uint32(every / time.Second), Keep: keep})
-	})
+	return callWithPath(ctx, c, op, dir, send)
 }
 
 // SetSnapshotAccess closes the snapshots of the directory dir to all users but root, or opens them

@@ -2,11 +2,13 @@ package client
 
 import (
 	"context"
+	"errors"
 	"path"
 	"strings"
 	"time"
 
 	"github.com/distrifs/distrifs/client/internal/session"
+	"github.com/distrifs/distrifs/internal/undelete"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
@@ -23,43 +25,24 @@ func (c *Client) SetTrash(ctx context.Context, name string, keep time.Duration, 
 // ListTrash calls fn for the removed names at or below a path, which need not exist, oldest first. Their
 // paths are absolute. It returns the setting that applies there.
 func (c *Client) ListTrash(ctx context.Context, name string, fn func(*pb.TrashEntry) error) (*pb.TrashSetting, error) {
-	place, err := c.trashPlace(ctx, name)
-	if err != nil {
-		return nil, pathError("list the trash of", name, err)
-	}
-	last, err := c.listTrash(ctx, name, place, false, func(page *pb.ListTrashReply) error {
-		for _, e := range page.Entries {
-			if e.Depth < 0 {
-				continue
-			}
-			if err := fn(e); err != nil {
-				return err
-			}
-		}
-		return nil
-	})
-	return last.GetSetting(), err
+	return undelete.List(ctx, trashTree{c}, name, fn)
 }
 
-// listTrash calls fn for each page of entries or gaps, with absolute paths, and returns the last.
-func (c *Client) listTrash(ctx context.Context, name string, place *pb.TrashPlace, gaps bool, fn func(*pb.ListTrashReply) error) (*pb.ListTrashReply, error) {
-	for after := uint64(0); ; {
-		page, err := session.Call(ctx, c.sessions, c.cred, "list the trash of", name, func(ctx context.Context, who *pb.Caller) (*pb.ListTrashReply, error) {
-			return pb.NewTrashClient(c.conn).ListTrash(ctx, &pb.ListTrashRequest{Caller: who, Place: place, After: after, Gaps: gaps})
-		})
-		if err != nil {
-			return nil, err
-		}
-		for _, e := range page.Entries {
-			e.Path = []byte(c.pathFromTop(e.Path))
-		}
-		for _, g := range page.Gaps {
-			g.Path = []byte(c.pathFromTop(g.Path))
-		}
-		if after, err = page.Next, fn(page); err != nil || after == 0 {
-			return page, err
-		}
+// PreviewLoss measures what [Client.SetTrash] with a setting would destroy now or within minutes,
+// or with nil what [Client.RemoveVolume] would remove. It fails where they would, and changes
+// nothing. It needs a master that is newer than release 0.3.0.
+func (c *Client) PreviewLoss(ctx context.Context, name string, trash *pb.TrashSetting) (*pb.PreviewLossReply, error) {
+	op := "set the trash of"
+	if trash == nil {
+		op = "remove"
 	}
+	reply, err := callWithPath(ctx, c, op, name, func(ctx context.Context, who *pb.Caller, path []byte) (*pb.PreviewLossReply, error) {
+		return pb.NewPreviewsClient(c.conn).PreviewLoss(ctx, &pb.PreviewLossRequest{Caller: who, Path: path, Trash: trash})
+	})
+	if e, ok := errors.AsType[*proto.Error](err); ok {
+		e.Op, e.Subject = op, name
+	}
+	return reply, err
 }
 
 // pathFromTop turns a path below the client's root, which may be that of an export, into one that the

@@ -2,6 +2,7 @@ package client
 
 import (
 	"context"
+	"strings"
 
 	"github.com/distrifs/distrifs/client/internal/session"
 	"github.com/distrifs/distrifs/proto"
@@ -16,15 +17,21 @@ import (
 // The lock survives a failover and a rename of dir, and ends with the client's session, which
 // expires after one lease time of silence. unlock then fails with [proto.SessionExpired].
 func (c *Client) LockVolume(ctx context.Context, dir string) (unlock func(context.Context) error, err error) {
-	return c.lockVolume(ctx, dir, false)
+	return c.lockVolume(ctx, dir, false, "")
 }
 
-func (c *Client) lockVolume(ctx context.Context, dir string, mirror bool) (unlock func(context.Context) error, err error) {
+// LockVolumeToRestore is LockVolume, and has the events and the audit log say that the caller is
+// about to restore a snapshot.
+func (c *Client) LockVolumeToRestore(ctx context.Context, dir, snapshot string) (unlock func(context.Context) error, err error) {
+	return c.lockVolume(ctx, dir, false, strings.ToValidUTF8(snapshot, "\uFFFD"))
+}
+
+func (c *Client) lockVolume(ctx context.Context, dir string, mirror bool, restores string) (unlock func(context.Context) error, err error) {
 	api := pb.NewSnapshotAdminClient(c.conn)
 	var holder uint64
 	locked, err := callWithPath(ctx, c, "lock", dir, func(ctx context.Context, who *pb.Caller, path []byte) (*pb.LockVolumeReply, error) {
 		holder = who.Session
-		return api.LockVolume(ctx, &pb.LockVolumeRequest{Caller: who, Path: path, Mirror: mirror})
+		return api.LockVolume(ctx, &pb.LockVolumeRequest{Caller: who, Path: path, Mirror: mirror, Restores: restores})
 	})
 	if err != nil {
 		return nil, err

@@ -28,6 +28,7 @@
 //     because the kernel does not pass it on.
 //   - Under a keeper, a successor can continue from the store whenever this process is killed, and
 //     keeps its locks and reports what was lost (succession.go, marks.go).
+//   - A call that is relayed for a user gets its identity from the kernel alone (relay.go).
 //   - SQLite never trusts a wal-index that may have lost stores (walindex.go).
 //
 // # Locks

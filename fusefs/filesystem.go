@@ -14,6 +14,7 @@ import (
 	"github.com/distrifs/distrifs/fusefs/internal/backend"
 	"github.com/distrifs/distrifs/fusefs/internal/coherence"
 	"github.com/distrifs/distrifs/fusefs/internal/procfs"
+	"github.com/distrifs/distrifs/internal/relay"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -41,6 +42,7 @@ type fileSystem struct {
 	lookedIn lookedIn
 	unlocks  releasing
 	indexes  walIndexes
+	relays   *relay.Server
 
 	// For restarts; see succession.go.
 	marker       marker
@@ -94,6 +96,7 @@ func newFileSystem(b backend.Backend, t threads, now func() time.Time, log *slog
 		log:           log,
 		ioErrorLog:    rate.NewLimiter(rate.Every(time.Second), 10),
 		remounted:     func() {},
+		relays:        relay.NewServer(),
 	}
 }
 

@@ -8,6 +8,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/distrifs/distrifs/internal/posix"
+	"github.com/distrifs/distrifs/internal/relay"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -33,6 +34,8 @@ const (
 // Ioctl implements fuse.RawFileSystem.
 func (s *fileSystem) Ioctl(cancel <-chan struct{}, in *fuse.IoctlIn, inbuf []byte, _ *fuse.IoctlOut, outbuf []byte) fuse.Status {
 	switch cmd := in.Cmd & ioctlMask; {
+	case in.Cmd == relay.Ioctl:
+		return s.relayFrame(cancel, in, inbuf, outbuf)
 	case cmd == ioctlGetFlags && len(outbuf) >= 4:
 		return s.getFlags(cancel, in, outbuf, 0)
 	case cmd == ioctlGetFSXattr && len(outbuf) == fsxattrSize:

@@ -14,6 +14,7 @@ import (
 	"github.com/distrifs/distrifs/client"
 	"github.com/distrifs/distrifs/fusefs/internal/backend"
 	"github.com/distrifs/distrifs/proto"
+	"github.com/distrifs/distrifs/proto/pb"
 )
 
 // memory is a backend that holds a filesystem in memory: what the translation
@@ -173,6 +174,10 @@ func (m *memory) GetAttr(ctx context.Context, ino proto.InodeID) (client.Attr, e
 	}
 	defer m.mu.Unlock()
 	return n.stat(), nil
+}
+
+func (m *memory) Relay(context.Context, client.Cred, proto.InodeID, *pb.RelayRequest) (*pb.RelayReply, error) {
+	return nil, proto.NotSupported
 }
 
 func (m *memory) SetFlags(ctx context.Context, cred client.Cred, ino proto.InodeID, flags proto.InodeFlags) error {

@@ -9,6 +9,7 @@ import (
 	"github.com/distrifs/distrifs/client"
 	"github.com/distrifs/distrifs/internal/acl"
 	"github.com/distrifs/distrifs/internal/mounts"
+	"github.com/distrifs/distrifs/internal/relay"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -76,6 +77,9 @@ func fill(dest []byte, value string) (uint32, fuse.Status) {
 
 // SetXAttr implements fuse.RawFileSystem.
 func (s *fileSystem) SetXAttr(cancel <-chan struct{}, in *fuse.SetXAttrIn, name string, value []byte) fuse.Status {
+	if name == relay.PermitXattr {
+		return s.status(s.relays.Permit(senderOf(&in.InHeader), value))
+	}
 	ctx := s.begin(cancel, &in.InHeader)
 	defer ctx.end()
 	ino := s.inode(in.NodeId)

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/hanwen/go-fuse/v2/fuse"
+	"golang.org/x/sys/unix"
 
 	"github.com/distrifs/distrifs/client"
 	"github.com/distrifs/distrifs/fusefs/internal/procfs"
@@ -19,6 +20,20 @@ func (a *Authorizer) Cred(caller *fuse.Caller, umask uint32) client.Cred {
 		return cred
 	}
 	return withStatus(cred, a.threads.of(caller))
+}
+
+// ExactCred is Cred for a request that the kernel has not checked, so it claims no privilege. exact
+// is false if the master would still grant more than the kernel: the caller's groups, which can
+// also deny, are unknown, or it has the user 0 without root's capabilities.
+func (a *Authorizer) ExactCred(caller *fuse.Caller) (cred client.Cred, exact bool) {
+	const ofRoot = procfs.CapFOwner | 1<<unix.CAP_DAC_OVERRIDE
+	cred = client.Cred{UID: caller.Uid, GID: caller.Gid}
+	status := a.threads.refresh(caller)
+	if status == nil {
+		return cred, false
+	}
+	cred.Groups = status.Groups
+	return cred, caller.Uid != 0 || status.Capabilities&ofRoot == ofRoot && status.Namespace == nil
 }
 
 // KeepsSetIDs reports whether a caller's write leaves the set-ID bits in place.

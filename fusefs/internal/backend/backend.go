@@ -7,6 +7,7 @@ import (
 	"github.com/distrifs/distrifs/client"
 	"github.com/distrifs/distrifs/internal/fileid"
 	"github.com/distrifs/distrifs/proto"
+	"github.com/distrifs/distrifs/proto/pb"
 )
 
 // Entry is a name in a directory.
@@ -69,6 +70,7 @@ type Backend interface {
 	SetAtime(mode client.Atime)
 	SetDirAtime(on bool)
 	StatFSAt(ctx context.Context, ino proto.InodeID) (client.FSStat, error)
+	Relay(ctx context.Context, cred client.Cred, top proto.InodeID, req *pb.RelayRequest) (*pb.RelayReply, error)
 
 	OpenInode(ctx context.Context, cred client.Cred, ino proto.InodeID, flags uint32) (File, error)
 	CreateInode(ctx context.Context, cred client.Cred, parent proto.InodeID, name string, mode, flags uint32) (File, error)

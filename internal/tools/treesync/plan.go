@@ -64,12 +64,12 @@ func newPlan(ctx context.Context, s *syncer, changes Changes) (*plan, error) {
 	return p, p.phase(ctx, func(ctx context.Context) error {
 		for ino, name := range affected {
 			if ctx.Err() == nil {
-				p.workers.Go(func() error { return about(name, p.inspect(ctx, ino, described[ino])) })
+				p.workers.Go(func() error { return p.refuse(about(name, p.inspect(ctx, ino, described[ino]))) })
 			}
 		}
 		for _, n := range p.stale.all {
 			if n.isDir && n.vanishes && p.remote == nil && ctx.Err() == nil {
-				p.workers.Go(func() error { return about(n.path, checkNoVolume(ctx, p.c, n)) })
+				p.workers.Go(func() error { return p.refuse(about(n.path, checkNoVolume(ctx, p.c, n))) })
 			}
 		}
 		return context.Cause(ctx)
@@ -84,7 +84,7 @@ func (p *plan) inspect(ctx context.Context, ino proto.InodeID, described bool) e
 	case err != nil:
 		return err
 	case attr.Flags != 0 && p.flags == nil:
-		return errors.New("it is immutable or append-only; clear that with 'chattr -ia' first")
+		err = errFlagged // a dry run goes on, and needs the charge
 	case attr.Flags != 0:
 		p.flags.obstructs(ino)
 	}
@@ -96,8 +96,10 @@ func (p *plan) inspect(ctx context.Context, ino proto.InodeID, described bool) e
 		defer p.mu.Unlock()
 		p.live[ino] = chargeOf(&attr, attr.Volume)
 	}
-	return nil
+	return err
 }
+
+var errFlagged = errors.New("it is immutable or append-only; clear that with 'chattr -ia' first")
 
 // ErrNestedVolume is the refusal of checkNoVolume.
 var ErrNestedVolume = errors.New("this volume would be removed; move it away, or remove it with 'distrifs volume remove'")

@@ -24,12 +24,13 @@ type Changes = iter.Seq2[client.SnapshotChange, error]
 
 type syncer struct {
 	c        *client.Client
-	from     *client.Client // reads the snapshot
-	remote   *Transfer      // nil: the snapshot is in the same cluster
-	steps    *ledger        // nil likewise
-	flags    *flagSet       // nil: flags are not copied, and stop the work
-	salt     uuid.UUID      // of temporary names
-	progress func()         // called for each name, from any goroutine
+	from     *client.Client    // reads the snapshot
+	remote   *Transfer         // nil: the snapshot is in the same cluster
+	steps    *ledger           // nil likewise
+	flags    *flagSet          // nil: flags are not copied, and stop the work
+	salt     uuid.UUID         // of temporary names
+	progress func()            // called for each name, from any goroutine
+	refuse   func(error) error // sees the outcome of each check of a plan, from any goroutine
 	workers  *errgroup.Group
 
 	inodes map[uint32]proto.InodeID    // in the live tree, by the file's number in the snapshot
@@ -63,6 +64,7 @@ func newSyncer(c *client.Client, progress func()) *syncer {
 	}
 	return &syncer{
 		c: c, from: c, salt: uuid.New(), progress: progress, stale: newStaleNames(), fresh: map[proto.InodeID]bool{},
+		refuse: func(err error) error { return err },
 		inodes: map[uint32]proto.InodeID{}, dirs: map[proto.InodeID]directory{}, added: map[entry]bool{},
 	}
 }

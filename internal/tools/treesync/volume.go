@@ -4,7 +4,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strconv"
+	"strings"
+	"sync"
 	"time"
 
 	"github.com/distrifs/distrifs/client"
@@ -31,7 +34,7 @@ func Restore(ctx context.Context, c *client.Client, dir, name string, progress P
 	if progress == nil {
 		progress = silent{}
 	}
-	unlock, err := c.LockVolume(ctx, dir)
+	unlock, err := c.LockVolumeToRestore(ctx, dir, name)
 	if err != nil {
 		return "", err
 	}
@@ -70,6 +73,37 @@ func Restore(ctx context.Context, c *client.Client, dir, name string, progress P
 		err = errors.Join(err, c.DeleteSnapshot(ctx, dir, safety))
 	}
 	return "", err
+}
+
+// CheckRestore makes the checks of Restore on the live tree, and changes nothing. changes is the
+// diff from proto.LiveTree to the snapshot. It returns everything for which the restore would be
+// refused.
+func CheckRestore(ctx context.Context, c *client.Client, dir string, changes Changes) (refusals []error, err error) {
+	mirrors, err := c.MirrorEnd(dir).Records(ctx, false)
+	if err != nil {
+		return nil, err
+	}
+	isTarget := func(m *pb.Mirror) bool { return m.Role == pb.Mirror_TARGET || m.Role == pb.Mirror_PROMOTING }
+	if mirrors.InTarget || slices.ContainsFunc(mirrors.Mirrors, isTarget) {
+		refusals = append(refusals, errors.New("it belongs to the target of a mirror; promote that first"))
+	}
+	var mu sync.Mutex
+	s := newSyncer(c, nil)
+	s.refuse = func(err error) error {
+		if !errors.Is(err, errFlagged) && !errors.Is(err, ErrNestedVolume) && proto.KindOf(err) != proto.QuotaExceeded {
+			return err
+		}
+		mu.Lock()
+		defer mu.Unlock()
+		refusals = append(refusals, err)
+		return nil
+	}
+	p, err := newPlan(ctx, s, changes)
+	if err == nil {
+		err = s.refuse(checkQuotas(ctx, p, dir))
+	}
+	slices.SortFunc(refusals, func(a, b error) int { return strings.Compare(a.Error(), b.Error()) })
+	return refusals, err
 }
 
 func checkQuotas(ctx context.Context, p *plan, dir string) error {

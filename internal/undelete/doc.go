@@ -1,4 +1,5 @@
-// Package undelete plans a restore from the trash. It does no I/O of its own.
+// Package undelete plans a restore from the trash and carries it out (restore.go), on the Tree of a
+// client or of a mount. It does no I/O of its own.
 //
 // The trash has every name that was removed, including earlier files of the same name and temporary
 // ones. A restore must bring back one state of a tree. For a given time that is well defined. Without
