@@ -10,7 +10,7 @@ import (
 // may import only packages of earlier rows, and never the package that wires them together.
 var layers = map[string][][]string{
 	"client": {
-		{"budget", "expiring", "wire", "window", "retry", "stride", "commit", "kernelcache", "undelete"},
+		{"budget", "expiring", "wire", "window", "retry", "stride", "commit", "kernelcache"},
 		{"session", "chunkmap", "atime"},
 		{"credit", "writeback", "filelock", "replica", "readahead", "datacache", "unsynced"},
 		{"metacache", "openfile"},
@@ -27,9 +27,10 @@ var layers = map[string][][]string{
 		{"agent", "chunktest"},
 	},
 	"cmd/distrifs": {
-		{"output", "login", "proc", "logfile", "mountpoint"},
+		{"accounts"},
+		{"output", "login", "proc", "logfile", "mountpoint", "confirm"},
 		{"control", "render", "clusterdir"},
-		{"remote"},
+		{"remote", "selfservice"},
 		{"endpoint", "localauth", "volumepath"},
 		{"supervisor"},
 		{"volume", "local", "files", "transfer", "inspect", "admin", "security", "backup", "policy", "fsck", "bench", "snapshot", "trash", "mirror"},

@@ -42,6 +42,8 @@ func TestMirrorCommand(t *testing.T) {
 		fails 1 swapped mirror verify $B:/copy $A:/v
 		DISTRIFS_EVERY=5m distrifs mirror $A:/v $B:/copy/ --once --json
 		distrifs mirror status --json $A:/v $B:/copy
+		distrifs --master $A mirror status | grep "target *$B:/copy"
+		(! echo n | script -qec "`+cluster.Binary(t, "distrifs")+` mirror v $M/copy --once --keep 1" /dev/null) | grep 'at least 1 of the 2 rounds'
 		distrifs mirror verify --json v $M/copy
 		distrifs mirror promote $M/copy
 		touch $M/copy/new

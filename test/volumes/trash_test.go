@@ -192,9 +192,9 @@ func TestALowerLimitSaysWhatItDeletes(t *testing.T) {
 		head -c 2M /dev/zero >v/large; rm v/large; sync v
 		fails "give a unit" distrifs trash set v --keep 1h --max 10; says large distrifs trash list v
 		test -z "$(distrifs trash set v --keep 1h --max 2M 2>&1 >/dev/null)"
-		says "warning: the trash had 2.0 MiB" distrifs trash set v --keep 1h --max 1M
+		says "warning: this setting deletes 1 name (2.0 MiB)" distrifs trash set v --keep 1h --max 1M
 		mkdir w; distrifs trash set w --keep 1h; touch w/f; rm w/f; sync w
-		says "warning: the trash had 1 name" distrifs trash set w --keep 0
+		says "warning: this setting deletes 1 name" distrifs trash set w --keep 0
 		says "changed the trash of /w" distrifs events`)
 }
 

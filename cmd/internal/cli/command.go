@@ -95,6 +95,9 @@ func configure(root *cobra.Command) {
 		if c.Args == nil {
 			c.Args = Args(0, 0)
 		}
+		if !c.HasSubCommands() {
+			c.ValidArgsFunction = completeKeywords
+		}
 	}
 	// Declared here so that subcommands inherit them, and so that cobra does not claim -v.
 	root.PersistentFlags().Bool("help", false, "print this help and exit")

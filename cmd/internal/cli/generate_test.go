@@ -44,3 +44,25 @@ func TestCompletion(t *testing.T) {
 		}
 	}
 }
+
+func TestCompletionOfActions(t *testing.T) {
+	for _, c := range [][3]string{
+		{"trash set|list|restore PATH", "", "set list restore"},
+		{"trash set|list|restore PATH", "r", "restore"},
+		{"trash set|list|restore PATH", "set ", ""},
+		{"token create | list | revoke ID", "", "create list revoke"},
+		{"mirror [status|verify] SOURCE TARGET", "s", "status"},
+		{"maintenance NODE on|off", "1 o", "on off"},
+		{"join [TOKEN | FILE | -]", "", ""},
+	} {
+		root, leaf := &cobra.Command{Use: "tool"}, &cobra.Command{Use: c[0], Run: func(*cobra.Command, []string) {}}
+		root.AddCommand(leaf)
+		var out strings.Builder
+		args := append([]string{cobra.ShellCompNoDescRequestCmd, leaf.Name()}, strings.Split(c[1], " ")...)
+		err := Execute(t.Context(), root, args, &out, func(string) (string, bool) { return "", false })
+		words, directive, _ := strings.Cut(out.String(), ":")
+		if got := strings.Join(strings.Fields(words), " "); err != nil || got != c[2] || (directive == "0\n") != (got == "") {
+			t.Errorf("%q after %q: %q, %v", c[0], c[1], &out, err)
+		}
+	}
+}

@@ -15,6 +15,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/distrifs/distrifs/client"
+	"github.com/distrifs/distrifs/cmd/distrifs/internal/confirm"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/login"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/output"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/remote"
@@ -32,14 +33,14 @@ type action struct {
 
 var actions = []action{
 	{"", "SOURCE TARGET", 2, 2, run},
-	{"status", "[SOURCE] TARGET", 1, 2, status},
+	{"status", "[[SOURCE] TARGET]", 0, 2, status},
 	{"verify", "SOURCE TARGET", 2, 2, verify},
 	{"promote", "TARGET", 1, 1, promote},
 	{"forget", "PATH [PEER]", 1, 2, forget},
 }
 
 // runFlags apply only to running the mirror.
-var runFlags = []string{"once", "every", "keep", "rate", "undo-promotion", "force-failback"}
+var runFlags = []string{"once", "every", "keep", "rate", "undo-promotion", "force-failback", "yes"}
 
 // The flags that name credentials.
 const sourceFlag, targetFlag = "source-credentials", "target-credentials"
@@ -58,6 +59,7 @@ type invocation struct {
 	rate  *cli.Size
 	undo  bool
 	force bool
+	yes   *bool
 	typed []string // the flags of the command line, which override the environment
 }
 
@@ -70,7 +72,7 @@ func Command(master *string) *cobra.Command {
 Each round ends with a snapshot under TARGET/.snapshots that equals one of SOURCE. An
 interrupted round is resumed. Only the mirror can change TARGET until it is promoted.
 
-  status [SOURCE] TARGET   shows the lag; with one path, of either end
+  status [SOURCE] TARGET   shows the lag; with one path, of either end; with none, of all
   verify SOURCE TARGET     reads and compares the last round at both ends
   promote TARGET           returns TARGET to its last round and makes it writable
   forget PATH [PEER]       ends a mirror at its source, or at a promoted target, and releases
@@ -96,6 +98,7 @@ distrifs mirror promote offsite:/projects`,
 	cli.CommandLineOnly(c.Flags().Lookup("undo-promotion"))
 	c.Flags().BoolVar(&v.force, "force-failback", false, "roll back a former source that is in use; a snapshot keeps its changes")
 	cli.CommandLineOnly(c.Flags().Lookup("force-failback"))
+	v.yes = confirm.Flag(c.Flags())
 	var chosen action
 	c.Args = func(c *cobra.Command, args []string) error {
 		if len(args) == 0 {
@@ -150,6 +153,15 @@ func (v *invocation) options() (opts mirror.Options, err error) {
 // withEnd calls use with a client of its own for a path. Only one that locks a target has leases:
 // they end the lock of a dead process, but at a source they would delay the writers.
 func (v *invocation) withEnd(ctx context.Context, text, flag string, locks bool, use func(mirror.End) error) error {
+	return v.withLocation(ctx, text, flag, locks, func(end mirror.End, _ remote.Location) error { return use(end) })
+}
+
+func nameOf(master, path string) string {
+	return output.Printable(master + ":" + remote.DisplayPath(path))
+}
+
+// withLocation is withEnd for a caller that also needs the location.
+func (v *invocation) withLocation(ctx context.Context, text, flag string, locks bool, use func(mirror.End, remote.Location) error) error {
 	parsed, err := remote.ParseAll([]string{text}, v.master, remote.Inspect|remote.Follow)
 	if err != nil {
 		return err
@@ -161,7 +173,7 @@ func (v *invocation) withEnd(ctx context.Context, text, flag string, locks bool,
 		},
 		func(c *client.Client, at remote.Location) error {
 			connected = true
-			err := use(mirror.End{Client: c, Path: at.Path, Name: output.Printable(at.Master + ":" + remote.DisplayPath(at.Path))})
+			err := use(mirror.End{Client: c, Path: at.Path, Name: nameOf(at.Master, at.Path)}, at)
 			return volumepath.ExplainOldMaster("mirror", at, err)
 		})
 	// The advice must name the flag that is in effect, and not apply to both clusters.
@@ -185,11 +197,15 @@ func (v *invocation) withBoth(ctx context.Context, locks bool, use func(source, 
 
 // withOne connects to the first operand, which may be either end.
 func (v *invocation) withOne(ctx context.Context, use func(mirror.End) error) error {
+	return v.withEither(ctx, v.args[0], func(end mirror.End, _ remote.Location) error { return use(end) })
+}
+
+func (v *invocation) withEither(ctx context.Context, text string, use func(mirror.End, remote.Location) error) error {
 	switch {
 	case v.credentials(targetFlag) == "":
-		return v.withEnd(ctx, v.args[0], sourceFlag, false, use)
+		return v.withLocation(ctx, text, sourceFlag, false, use)
 	case v.credentials(sourceFlag) == "":
-		return v.withEnd(ctx, v.args[0], targetFlag, false, use)
+		return v.withLocation(ctx, text, targetFlag, false, use)
 	}
 	return cli.Usagef("one path needs only one directory of credentials; give it with --credentials")
 }

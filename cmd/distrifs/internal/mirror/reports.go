@@ -2,6 +2,7 @@ package mirror
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"strings"
 	"time"
@@ -9,6 +10,8 @@ import (
 	"github.com/dustin/go-humanize"
 
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/output"
+	"github.com/distrifs/distrifs/cmd/distrifs/internal/remote"
+	"github.com/distrifs/distrifs/cmd/distrifs/internal/volumepath"
 	"github.com/distrifs/distrifs/cmd/internal/cli"
 	"github.com/distrifs/distrifs/internal/diagnosis"
 	"github.com/distrifs/distrifs/internal/tools/mirror"
@@ -21,35 +24,60 @@ const (
 	maxDifferences = 100 // that verify lists
 )
 
-func status(ctx context.Context, v *invocation) error {
-	show := func(at mirror.End, list []mirror.Status, err error) error {
-		if err != nil {
-			return err
-		}
-		if v.asJSON {
-			return output.WriteJSON(v.out, statusRows(at, list))
-		}
-		table := output.Table(v.out)
-		for i, s := range list {
-			if i > 0 {
-				fmt.Fprintln(table)
-			}
-			for _, line := range statusLines(at, s) {
-				fmt.Fprintf(table, "%s\t%s\n", line[0], output.Printable(line[1]))
+// endStatus is a mirror as one of its ends knows it.
+type endStatus struct {
+	mirror.Status
+	at mirror.End
+}
+
+func status(ctx context.Context, v *invocation) (err error) {
+	var all []endStatus
+	add := func(at mirror.End, list []mirror.Status, err error) error {
+		for _, s := range list {
+			if err == nil {
+				all = append(all, endStatus{s, at})
 			}
 		}
-		return table.Flush()
+		return err
 	}
-	if len(v.args) == 1 {
-		return v.withOne(ctx, func(at mirror.End) error {
-			list, err := mirror.StatusOf(ctx, at)
-			return show(at, list, err)
+	addAll := func(at mirror.End) error {
+		list, err := mirror.StatusOf(ctx, at)
+		return add(at, list, err)
+	}
+	switch len(v.args) {
+	case 0:
+		err = v.withEither(ctx, ":/", func(top mirror.End, at remote.Location) error {
+			return volumepath.EachVolume(ctx, top.Client, top.Client.Export().Path, (*pb.VolumeFeatures).GetMirrors, func(dir string) error {
+				if err := addAll(mirror.End{Client: top.Client, Path: dir, Name: nameOf(at.Master, dir)}); !mirror.IsRefusal(err) {
+					return err
+				}
+				return nil // it has no mirror
+			})
+		})
+	case 1:
+		err = v.withOne(ctx, addAll)
+	default:
+		err = v.withBoth(ctx, false, func(source, target mirror.End) error {
+			list, err := mirror.PairStatus(ctx, source, target)
+			return add(target, list, err)
 		})
 	}
-	return v.withBoth(ctx, false, func(source, target mirror.End) error {
-		list, err := mirror.PairStatus(ctx, source, target)
-		return show(target, list, err)
-	})
+	if v.asJSON || len(all) == 0 && err != nil {
+		return output.FinishJSON(v.out, v.asJSON, statusRows(all), err)
+	}
+	table := output.Table(v.out)
+	if len(all) == 0 {
+		fmt.Fprintln(table, "no volume has a mirror")
+	}
+	for i, s := range all {
+		if i > 0 {
+			fmt.Fprintln(table)
+		}
+		for _, line := range statusLines(s.at, s.Status) {
+			fmt.Fprintf(table, "%s\t%s\n", line[0], output.Printable(line[1]))
+		}
+	}
+	return errors.Join(err, table.Flush())
 }
 
 func ends(at mirror.End, s mirror.Status) (source, target string) {
@@ -59,9 +87,9 @@ func ends(at mirror.End, s mirror.Status) (source, target string) {
 	return s.Peer, at.Name
 }
 
-func statusRows(at mirror.End, list []mirror.Status) (rows []map[string]any) {
+func statusRows(list []endStatus) (rows []map[string]any) {
 	for _, s := range list {
-		source, target := ends(at, s)
+		source, target := ends(s.at, s.Status)
 		rows = append(rows, map[string]any{
 			"source": source, "target": target, "role": strings.ToLower(s.Role.String()), "snapshot": s.Snapshot,
 			"time": time.Unix(0, s.UnixNs).UTC(), "lag_seconds": float64(s.LagMs) / 1000, "late": diagnosis.MirrorIsLate(s.Mirror),

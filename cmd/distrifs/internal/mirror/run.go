@@ -4,11 +4,14 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/dustin/go-humanize"
 
+	"github.com/distrifs/distrifs/cmd/distrifs/internal/confirm"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/output"
+	"github.com/distrifs/distrifs/cmd/distrifs/internal/remote"
 	"github.com/distrifs/distrifs/cmd/internal/cli"
 	"github.com/distrifs/distrifs/internal/tools/mirror"
 )
@@ -18,6 +21,9 @@ const refused = cli.ExitStatus(2)
 
 func run(ctx context.Context, v *invocation) error {
 	opts, err := v.options()
+	if err == nil && opts.Keep > 0 {
+		err = v.confirmKeep(ctx)
+	}
 	if err != nil {
 		return err
 	}
@@ -41,6 +47,24 @@ func run(ctx context.Context, v *invocation) error {
 		return fmt.Errorf("%w; run it again to resume", context.Cause(ctx))
 	}
 	return nil // a signal is how it normally ends
+}
+
+// confirmKeep says how many rounds a smaller --keep deletes. If it cannot reach the target, the
+// mirror reports that and keeps trying, as a service must.
+func (v *invocation) confirmKeep(ctx context.Context) (refusal error) {
+	_ = v.withLocation(ctx, v.args[1], targetFlag, false, func(target mirror.End, at remote.Location) error {
+		list, err := mirror.StatusOf(ctx, target)
+		i := slices.IndexFunc(list, func(s mirror.Status) bool { return v.keep < s.Keep && s.Rounds > int(v.keep) })
+		if err != nil || i < 0 {
+			return err
+		}
+		if refusal = remote.RefuseSymlink(ctx, target.Client, at); refusal == nil {
+			refusal = confirm.Destruction(ctx, *v.yes, fmt.Sprintf("--keep %d deletes at least %d of the %s that %s has, for good",
+				v.keep, list[i].Rounds-int(v.keep), output.Counted(uint64(list[i].Rounds), "round"), target.Name))
+		}
+		return nil
+	})
+	return refusal
 }
 
 // printRound ignores errors, because a mirror must go on without its log.

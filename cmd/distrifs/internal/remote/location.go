@@ -21,6 +21,9 @@ type Location struct {
 
 func (l Location) IsRemote() bool { return l.Master != "" }
 
+// IsInMount reports whether it is a local path that its mount allows the command to use.
+func (l Location) IsInMount() bool { return l.anchor != nil && l.anchor.err == nil }
+
 func (l Location) String() string { return l.Text }
 
 // Base returns the name that a copy or move into a directory takes.

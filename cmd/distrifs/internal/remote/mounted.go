@@ -44,12 +44,14 @@ type anchor struct {
 	guess string // the directory's probable path in the cluster
 	rest  string // the path below the directory; may be empty
 	err   error  // why the path cannot be used
+
+	endsInSymlink bool
 }
 
 // InMount returns the cluster location of a local path, if the path is inside a DistriFS mount.
 // Its Path is set by Connections.Open.
 func InMount(l Location, use Use) (Location, bool) {
-	name := l.Text
+	name, endsInSymlink := l.Text, isLocalSymlink(l.Text)
 	if link, err := os.Lstat(name); err == nil && link.Mode()&fs.ModeSymlink != 0 && use&(Follow|FollowDir) != 0 {
 		if target, err := os.Stat(name); err == nil && (use&Follow != 0 || target.IsDir()) {
 			if name, err = filepath.EvalSymlinks(name); err != nil {
@@ -70,6 +72,7 @@ func InMount(l Location, use Use) (Location, bool) {
 	}
 	source := Parse(m.source, "")
 	a := &anchor{mount: m, dir: fileid.Local(dir, info), inode: proto.InodeID(info.Sys().(*syscall.Stat_t).Ino), rest: rest, err: err}
+	a.endsInSymlink = endsInSymlink || name != l.Text
 	a.guess = path.Join(source.Path, pathBelow(m.path, dir))
 	switch link, err := os.Lstat(strings.TrimRight(name, "/")); {
 	case use&Modify != 0 && m.readOnly:

@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/output"
+	"github.com/distrifs/distrifs/cmd/distrifs/internal/remote"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/volumepath"
 	"github.com/distrifs/distrifs/cmd/internal/cli"
 	"github.com/distrifs/distrifs/proto/pb"
@@ -35,7 +36,7 @@ func access(ctx context.Context, v *invocation) error {
 	if v.asJSON {
 		return output.WriteJSON(v.out, map[string]any{"path": volumepath.Name(v.at), "users": usersOf(list), "inherited": list.ClosedAbove})
 	}
-	_, err = fmt.Fprintln(v.out, v.describeAccess(list))
+	_, err = fmt.Fprintln(v.out, describeAccess(v.at, list))
 	return err
 }
 
@@ -46,8 +47,8 @@ func usersOf(list *pb.ListSnapshotsReply) string {
 	return usersRead
 }
 
-func (v *invocation) describeAccess(list *pb.ListSnapshotsReply) string {
-	subject := "the snapshots of " + volumepath.Name(v.at)
+func describeAccess(at remote.Location, list *pb.ListSnapshotsReply) string {
+	subject := "the snapshots of " + volumepath.Name(at)
 	switch {
 	case list.ClosedAbove:
 		return subject + " are closed to users, because those of a volume around it are; only root can read them"

@@ -2,12 +2,11 @@ package snapshot
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"os"
-	"path"
+	"slices"
 	"time"
-
-	"github.com/dustin/go-humanize"
 
 	"github.com/distrifs/distrifs/client"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/output"
@@ -47,15 +46,35 @@ func create(ctx context.Context, v *invocation) error {
 	return err
 }
 
+// remove deletes nothing unless all names exist, and then goes on after a failure, as rm does. Its
+// JSON is an object for one name, and a list for several.
 func remove(ctx context.Context, v *invocation) error {
-	if err := v.client.DeleteSnapshot(ctx, v.at.Path, v.args[0]); err != nil {
+	var names []string
+	for _, name := range v.args {
+		if !slices.Contains(names, name) {
+			names = append(names, name)
+		}
+	}
+	if _, err := findAll(ctx, v, names); err != nil {
 		return err
 	}
-	if v.asJSON {
-		return output.WriteJSON(v.out, map[string]any{"name": v.args[0], "path": pathOf(v.at, v.args[0])})
+	var rows []map[string]any
+	var errs []error
+	for _, name := range names {
+		err := v.client.DeleteSnapshot(ctx, v.at.Path, name)
+		if err == nil && v.asJSON {
+			rows = append(rows, map[string]any{"name": name, "path": pathOf(v.at, name)})
+		} else if err == nil {
+			_, err = fmt.Fprintf(v.out, "deleted %s\n", output.Printable(pathOf(v.at, name)))
+		}
+		if errs = append(errs, err); ctx.Err() != nil || proto.KindOf(err) == proto.Unavailable {
+			break
+		}
 	}
-	_, err := fmt.Fprintf(v.out, "deleted %s\n", output.Printable(pathOf(v.at, v.args[0])))
-	return err
+	if len(v.args) == 1 && len(rows) == 1 {
+		return output.WriteJSON(v.out, rows[0])
+	}
+	return output.FinishJSON(v.out, v.asJSON, rows, errors.Join(errs...))
 }
 
 // pathOf returns where a snapshot is in the cluster.
@@ -68,49 +87,4 @@ func row(at remote.Location, s *pb.SnapshotEntry) map[string]any {
 	delete(object, "unix_ns")
 	object["time"], object["path"] = time.Unix(0, s.UnixNs).UTC().Format(time.RFC3339Nano), pathOf(at, s.Name)
 	return object
-}
-
-func list(ctx context.Context, v *invocation) error {
-	reply, err := v.client.Snapshots(ctx, v.at.Path, true)
-	if err != nil {
-		return err
-	}
-	if v.asJSON {
-		rows := []map[string]any{}
-		for _, s := range reply.Snapshots {
-			rows = append(rows, row(v.at, s))
-			rows[len(rows)-1]["users"] = usersOf(reply)
-		}
-		return output.WriteJSON(v.out, rows)
-	}
-	if len(reply.Snapshots) == 0 {
-		_, err := fmt.Fprintf(v.out, "%s has no snapshots%s\n", volumepath.Name(v.at), v.coveringHint(ctx))
-		return err
-	}
-	table := output.Table(v.out)
-	fmt.Fprintln(table, "NAME\tTAKEN\tFREES\tSCHEDULE")
-	for _, s := range reply.Snapshots {
-		by := "-"
-		if s.Schedule == proto.MirrorSchedule {
-			by = s.Schedule
-		} else if s.Schedule != "" {
-			by = "every " + output.Printable(s.Schedule)
-		}
-		fmt.Fprintf(table, "%s\t%s\t%s\t%s\n", output.Printable(s.Name), time.Unix(0, s.UnixNs).Format(time.DateTime), humanize.IBytes(s.ExclusiveBytes), by)
-	}
-	if usersOf(reply) == usersNone {
-		fmt.Fprintln(table, v.describeAccess(reply))
-	}
-	return table.Flush()
-}
-
-// coveringHint names the nearest directory above the path that has snapshots, if there is one.
-func (v *invocation) coveringHint(ctx context.Context) string {
-	for dir := path.Clean("/" + v.at.Path); dir != "/"; {
-		dir = path.Dir(dir)
-		if reply, err := v.client.Snapshots(ctx, dir, false); err == nil && len(reply.Snapshots) > 0 {
-			return " of its own; see those of " + output.Printable(dir)
-		}
-	}
-	return ""
 }

@@ -12,10 +12,12 @@ import (
 
 	"github.com/dustin/go-humanize"
 
+	"github.com/distrifs/distrifs/cmd/distrifs/internal/confirm"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/output"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/remote"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/volumepath"
 	"github.com/distrifs/distrifs/internal/posix"
+	"github.com/distrifs/distrifs/internal/undelete"
 	"github.com/distrifs/distrifs/proto/pb"
 )
 
@@ -27,23 +29,6 @@ func (v *invocation) report(text string, object map[string]any) error {
 	}
 	_, err := fmt.Fprintln(v.out, text)
 	return err
-}
-
-func set(ctx context.Context, v *invocation) error {
-	before, _ := v.client.Volume(ctx, v.path.Path) // SetTrash reports what is wrong with the path
-	reply, err := v.client.SetTrash(ctx, v.path.Path, v.keep, uint64(v.max))
-	if err != nil {
-		return err
-	}
-	switch held := before.GetVolume(); {
-	case !before.GetIsRoot():
-	case v.keep == 0 && held.TrashNames > 0:
-		fmt.Fprintf(os.Stderr, "warning: the trash had %s, now deleted for good\n", output.Counted(held.TrashNames, "name"))
-	case v.max > 0 && held.TrashBytes > uint64(v.max):
-		fmt.Fprintf(os.Stderr, "warning: the trash had %s, so its oldest files are deleted for good\n", humanize.IBytes(held.TrashBytes))
-	}
-	volumepath.Announce(v.path, reply.Made)
-	return v.report(v.describe(v.keep, uint64(v.max)), map[string]any{"keep_seconds": v.keep.Seconds(), "max_bytes": uint64(v.max)})
 }
 
 func (v *invocation) describe(keep time.Duration, maxBytes uint64) string {
@@ -112,7 +97,7 @@ func (t *table) add(r row) error {
 func list(ctx context.Context, v *invocation) error {
 	out, rows := bufio.NewWriter(v.out), []row{}
 	text := table{out: out, users: output.UserNames{}}
-	setting, err := v.client.ListTrash(ctx, v.path.Path, func(e *pb.TrashEntry) error {
+	setting, err := v.listTrash(ctx, func(e *pb.TrashEntry) error {
 		if v.asJSON {
 			rows = append(rows, rowOf(e))
 			return nil
@@ -122,7 +107,7 @@ func list(ctx context.Context, v *invocation) error {
 	if err = cmp.Or(err, out.Flush()); err != nil {
 		return err
 	}
-	_, missing := v.client.Lstat(ctx, v.path.Path)
+	missing := v.checkExists(ctx)
 	switch summary := output.Counted(text.count, "name"); {
 	case missing != nil && text.count == 0 && len(rows) == 0:
 		return notInTrash(missing)
@@ -141,16 +126,53 @@ func notInTrash(missing error) error {
 	return fmt.Errorf("%w, and nothing of it is in the trash", missing)
 }
 
+func (v *invocation) listTrash(ctx context.Context, fn func(*pb.TrashEntry) error) (*pb.TrashSetting, error) {
+	if v.mount != nil {
+		return undelete.List(ctx, v.mount, v.path.Path, fn)
+	}
+	return v.client.ListTrash(ctx, v.path.Path, fn)
+}
+
+func (v *invocation) checkExists(ctx context.Context) (err error) {
+	if v.mount != nil {
+		_, _, err = v.mount.Lstat(ctx, v.path.Path)
+	} else {
+		_, err = v.client.Lstat(ctx, v.path.Path)
+	}
+	return err
+}
+
 func purge(ctx context.Context, v *invocation) error {
+	if err := v.confirmPurge(ctx); err != nil {
+		return err
+	}
 	progress := output.NewProgress(false)
 	purged, err := v.client.PurgeTrash(ctx, v.path.Path, progress.Counting("purged"))
 	if progress.End(); err != nil {
 		return err
 	}
 	if purged == 0 {
-		if _, missing := v.client.Lstat(ctx, v.path.Path); missing != nil {
+		if missing := v.checkExists(ctx); missing != nil {
 			return notInTrash(missing)
 		}
 	}
 	return v.report("purged "+output.Counted(purged, "name"), map[string]any{"purged": purged})
+}
+
+func (v *invocation) confirmPurge(ctx context.Context) error {
+	if err := remote.RefuseFollowing(ctx, v.client, v.path); err != nil {
+		return err
+	}
+	var names, bytes uint64
+	_, err := v.listTrash(ctx, func(e *pb.TrashEntry) error {
+		if names++; e.Mode&posix.TypeMask == posix.TypeRegular {
+			bytes += e.Size
+		}
+		return nil
+	})
+	if err != nil || names == 0 {
+		return err
+	}
+	return confirm.Destruction(ctx, v.yes, fmt.Sprintf("this deletes %s (%s) from the trash of %s for good",
+		output.Counted(names, "name"), humanize.IBytes(bytes), volumepath.Name(v.path)))
 }

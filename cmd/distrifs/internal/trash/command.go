@@ -12,8 +12,10 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/distrifs/distrifs/client"
+	"github.com/distrifs/distrifs/cmd/distrifs/internal/confirm"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/output"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/remote"
+	"github.com/distrifs/distrifs/cmd/distrifs/internal/selfservice"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/volumepath"
 	"github.com/distrifs/distrifs/cmd/internal/cli"
 	"github.com/distrifs/distrifs/proto"
@@ -21,31 +23,35 @@ import (
 
 // action is a subcommand. Its only operand is PATH.
 type action struct {
-	name  string
-	use   remote.Use
-	flags []string // that apply to it, besides --json
-	run   func(context.Context, *invocation) error
+	name     string
+	use      remote.Use
+	flags    []string // that apply to it, besides --json
+	forUsers bool     // it works through a mount, without credentials
+	run      func(context.Context, *invocation) error
 }
 
 var actions = []action{
-	{"set", remote.Modify, []string{"keep", "max"}, set},
-	{"list", remote.Inspect, nil, list},
-	{"restore", remote.Modify, []string{"at", "to", "yes"}, restore},
-	{"purge", remote.Modify, nil, purge},
+	{"set", remote.Modify, []string{"keep", "max", "yes"}, false, set},
+	{"list", remote.Inspect, nil, true, list},
+	{"restore", remote.Modify, []string{"at", "to", "yes", "dry-run"}, true, restore},
+	{"purge", remote.Modify, []string{"yes"}, false, purge},
 }
 
 // invocation is one run of an action.
 type invocation struct {
-	client *client.Client
-	path   remote.Location
-	out    io.Writer
-	asJSON bool
+	client   *client.Client
+	mount    *selfservice.Mount // instead of client, for a user without credentials
+	operands []remote.Location  // PATH, and that of --to
+	path     remote.Location
+	out      io.Writer
+	asJSON   bool
 
-	keep time.Duration
-	max  cli.Size
-	at   time.Time
-	to   string // a path in the same cluster
-	yes  bool
+	keep   time.Duration
+	max    cli.Size
+	at     time.Time
+	to     string // a path in the same cluster
+	yes    bool
+	dryRun bool
 }
 
 // Command returns 'distrifs trash'.
@@ -64,8 +70,10 @@ not count in quotas. The oldest go early at --max, and when the cluster is full.
                  it adds to a directory that has files, and fails if anything is missing
   purge PATH     deletes for good what 'list' shows
 
-You see and restore what you removed, what you own, and what was in your directories.
-TIME is a time as 'list' shows it, 14:30 for today, RFC 3339, or an age such as 2h.`,
+At a terminal, 'purge' and a setting that keeps less say what they would delete, and ask first.
+You see and restore what you removed, what you own, and what was in your directories. On a path
+in a mount, 'list' and 'restore' need no credentials.
+TIME is a time as 'list', 'stat' or date(1) prints it, 14:30 for today, or an age such as 2h.`,
 		Example: `distrifs trash set :/ --keep 24h
 distrifs trash list /mnt/distrifs/projects
 distrifs trash restore /mnt/distrifs/projects/site
@@ -81,8 +89,9 @@ distrifs trash restore :/notes.txt --at 14:30 --to :/notes.old`,
 		flags.String(f[0], "", f[1])
 		cli.CommandLineOnly(flags.Lookup(f[0]))
 	}
-	yes := flags.BoolP("yes", "y", false, "restore into a directory that has files without asking")
-	cli.CommandLineOnly(flags.Lookup("yes"))
+	yes := confirm.Flag(flags)
+	dryRun := flags.Bool("dry-run", false, "list what a restore would bring back and what it could not, and change nothing")
+	cli.CommandLineOnly(flags.Lookup("dry-run"))
 	var chosen action
 	c.Args = func(c *cobra.Command, args []string) (err error) {
 		if len(args) == 0 {
@@ -92,7 +101,7 @@ distrifs trash restore :/notes.txt --at 14:30 --to :/notes.old`,
 		return err
 	}
 	c.RunE = cli.Run(func(ctx context.Context, args []string) error {
-		v := &invocation{out: output.Stdout(ctx), asJSON: *asJSON, yes: *yes}
+		v := &invocation{out: output.Stdout(ctx), asJSON: *asJSON, yes: *yes, dryRun: *dryRun}
 		if err := v.parse(flags, time.Now()); err != nil {
 			return err
 		}
@@ -103,15 +112,31 @@ distrifs trash restore :/notes.txt --at 14:30 --to :/notes.old`,
 		if flags.Changed("to") {
 			paths = append(paths, flags.Lookup("to").Value.String())
 		}
-		locations, err := remote.ParseAll(paths, *master, chosen.use)
-		if err != nil {
+		var err error
+		if v.operands, err = remote.ParseAll(paths, *master, chosen.use); err != nil {
 			return err
 		}
-		return remote.WithConnections("trash", func(conns *remote.Connections) error {
-			if err := v.open(ctx, conns, locations); err != nil {
+		verb := "trash"
+		if v.dryRun {
+			verb = "trash restore --dry-run"
+		}
+		return remote.WithConnections("trash", func(conns *remote.Connections) (err error) {
+			v.client, v.path, err = conns.Open(ctx, v.operands[0])
+			if err != nil && chosen.forUsers {
+				return volumepath.ThroughMount(ctx, verb, v.path, false, err, func(m *selfservice.Mount, at remote.Location) error {
+					if err := v.useMount(m, at); err != nil {
+						return err
+					}
+					return chosen.run(ctx, v)
+				})
+			}
+			if err == nil {
+				err = v.openDestination(ctx, conns)
+			}
+			if err != nil {
 				return err
 			}
-			return volumepath.ExplainOldMaster("trash", v.path, chosen.run(ctx, v))
+			return volumepath.ExplainOldMaster(verb, v.path, chosen.run(ctx, v))
 		})
 	})
 	return c
@@ -131,7 +156,9 @@ func choose(flags *pflag.FlagSet, args []string) (a action, err error) {
 	}
 	for _, other := range actions {
 		for _, name := range other.flags {
-			if flags.Changed(name) && other.name != a.name {
+			if flags.Changed(name) && name == "yes" && !slices.Contains(a.flags, name) {
+				return a, cli.Usagef("--yes does not apply to 'trash %s'", a.name)
+			} else if flags.Changed(name) && !slices.Contains(a.flags, name) {
 				return a, cli.Usagef("--%s applies only to 'trash %s'", name, other.name)
 			}
 		}
@@ -162,12 +189,24 @@ func (v *invocation) parse(flags *pflag.FlagSet, now time.Time) (err error) {
 	return err
 }
 
-// open connects to the cluster of PATH. A second location is that of --to.
-func (v *invocation) open(ctx context.Context, conns *remote.Connections, locations []remote.Location) (err error) {
-	if v.client, v.path, err = conns.Open(ctx, locations[0]); err != nil || len(locations) == 1 {
-		return err
+// useMount makes the action run through a mount.
+func (v *invocation) useMount(m *selfservice.Mount, at remote.Location) (err error) {
+	if v.client, v.mount, v.path = nil, m, at; len(v.operands) == 1 {
+		return nil
 	}
-	other, to, err := conns.Open(ctx, locations[1])
+	if to := v.operands[1]; !to.IsInMount() {
+		return cli.Usagef("--to %s: without credentials, it must be a writable path in the same mount", to)
+	}
+	v.to, err = m.Resolve(v.operands[1].Text)
+	return err
+}
+
+// openDestination resolves --to, if it is given.
+func (v *invocation) openDestination(ctx context.Context, conns *remote.Connections) error {
+	if len(v.operands) == 1 {
+		return nil
+	}
+	other, to, err := conns.Open(ctx, v.operands[1])
 	if err == nil && (other.Cluster() != v.client.Cluster() || other.Root() != v.client.Root()) {
 		return cli.Usagef("%s and %s are in different clusters or exports", v.path, to)
 	}

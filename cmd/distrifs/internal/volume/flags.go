@@ -1,9 +1,8 @@
 package volume
 
 import (
+	"errors"
 	"fmt"
-	"math"
-	"os/user"
 	"regexp"
 	"strconv"
 	"strings"
@@ -11,6 +10,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/distrifs/distrifs/client"
+	"github.com/distrifs/distrifs/cmd/distrifs/internal/accounts"
 	"github.com/distrifs/distrifs/cmd/internal/cli"
 	"github.com/distrifs/distrifs/proto/pb"
 )
@@ -102,17 +102,13 @@ func parseCount(text string) (uint64, error) {
 
 // idOf resolves the number or name of a user or group.
 func idOf(scope, text string) (uint32, error) {
-	number := text
-	if strings.Trim(text, "0123456789") != "" {
-		if u, err := user.Lookup(text); err == nil && scope == "user" {
-			number = u.Uid
-		} else if g, err := user.LookupGroup(text); err == nil && scope == "group" {
-			number = g.Gid
-		}
+	database := accounts.Users
+	if scope == "group" {
+		database = accounts.Groups
 	}
-	id, err := strconv.ParseUint(number, 10, 32)
-	if err != nil || id == math.MaxUint32 {
+	id, err := database.ID(text)
+	if errors.Is(err, accounts.ErrUnknown) {
 		return 0, cli.Usagef("--%s %.40q: no such %s on this machine; give a name or a number below 4294967295", scope, text, scope)
 	}
-	return uint32(id), nil
+	return id, err
 }

@@ -28,6 +28,7 @@ before replication. A plain directory becomes a volume with its first quota.
   get PATH      shows the quotas that apply in PATH, with their use
   list [PATH]   shows the quotas at or below PATH, or all
 
+On a path in a mount, 'get' needs no credentials, and then shows only your own quotas.
 A limit below the present use is allowed: nothing can be added until enough is deleted.
 Sizes are binary, so 10G and 10GB are both 10 GiB. Counts are decimal.
 Clients of releases without quotas cannot write where a quota applies.`,
@@ -92,7 +93,7 @@ func (f *quotaFlags) limited(volumes []*pb.VolumeInfo) []accountRow {
 
 // get starts with the selected account of the path's volume, even if that has no limit.
 func (f *quotaFlags) get(ctx context.Context, v *invocation) error {
-	reply, err := v.enclosing(ctx)
+	reply, err := f.quotasAt(ctx, v)
 	if err != nil {
 		return err
 	}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/dustin/go-humanize"
 
+	"github.com/distrifs/distrifs/cmd/distrifs/internal/accounts"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/output"
 	"github.com/distrifs/distrifs/proto/pb"
 )
@@ -85,6 +86,12 @@ func (a accountRow) subject() string {
 }
 
 func printAccounts(out io.Writer, rows []accountRow) error {
+	ids := map[string][]uint32{}
+	for _, row := range rows {
+		ids[row.Scope] = append(ids[row.Scope], row.ID)
+	}
+	accounts.Users.Prefetch(ids["user"])
+	accounts.Groups.Prefetch(ids["group"])
 	table := output.RightAlignedTable(out)
 	fmt.Fprintln(table, "Used\tLimit\tInodes\tLimit\t  Of")
 	for _, row := range rows {

@@ -13,8 +13,10 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/distrifs/distrifs/client"
+	"github.com/distrifs/distrifs/cmd/distrifs/internal/confirm"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/output"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/remote"
+	"github.com/distrifs/distrifs/cmd/distrifs/internal/selfservice"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/volumepath"
 	"github.com/distrifs/distrifs/cmd/internal/cli"
 	"github.com/distrifs/distrifs/proto"
@@ -34,6 +36,8 @@ type invocation struct {
 	at     remote.Location
 	out    io.Writer
 	asJSON bool
+	yes    bool
+	mount  *selfservice.Mount // instead of client, for a user without credentials
 }
 
 // dispatch makes a command run the action that its first operand names. check may refuse the flags.
@@ -60,12 +64,21 @@ func dispatch(c *cobra.Command, master *string, actions []action, check func(act
 	}
 	c.RunE = cli.Run(func(ctx context.Context, args []string) error {
 		a, path := actions[slices.Index(names, args[0])], cli.OrDefault(args[1:], ":/")[0]
-		return volumepath.With(ctx, c.Name(), path, *master, a.use, func(open *client.Client, at remote.Location) error {
-			if len(args) == 1 {
-				at.Path = open.Export().Path
+		v := &invocation{out: output.Stdout(ctx), asJSON: *asJSON}
+		v.yes, _ = c.Flags().GetBool("yes") // false if the command has no such flag
+		var viaMount func(*selfservice.Mount, remote.Location) error
+		if a.name == "get" {
+			viaMount = func(m *selfservice.Mount, at remote.Location) error {
+				v.mount, v.at = m, at
+				return a.run(ctx, v)
 			}
-			return a.run(ctx, &invocation{open, at, output.Stdout(ctx), *asJSON})
-		})
+		}
+		return volumepath.WithOrThroughMount(ctx, c.Name(), path, *master, a.use, func(open *client.Client, at remote.Location) error {
+			if v.client, v.at = open, at; len(args) == 1 {
+				v.at.Path = open.Export().Path
+			}
+			return a.run(ctx, v)
+		}, viaMount)
 	})
 }
 
@@ -81,11 +94,13 @@ rename and link across the boundary of a volume fail with EXDEV, so mv copies.
   create PATH   makes a new directory, or an existing one, a volume
   list [PATH]   shows the volumes at or below PATH, or all
   info PATH     shows the usage of the volume that PATH is in, by user and group
-  remove PATH   removes a volume without snapshots, and everything in it`,
+  remove PATH   removes a volume without snapshots, and everything in it; at a terminal
+                it says how much that is, and asks first`,
 		Example: `distrifs volume create :/projects
 distrifs volume list
 distrifs volume info /mnt/distrifs/projects`,
 	}
+	confirm.Flag(c.Flags())
 	dispatch(c, master, []action{
 		{"create", remote.Modify, create},
 		{"list", remote.Inspect, list},
@@ -131,6 +146,9 @@ func (v *invocation) enclosing(ctx context.Context) (*pb.VolumeReply, error) {
 }
 
 func remove(ctx context.Context, v *invocation) error {
+	if err := v.confirmRemoval(ctx); err != nil {
+		return err
+	}
 	progress, removed := output.NewProgress(false), uint64(0)
 	err := v.client.RemoveVolume(ctx, v.at.Path, func(n uint64) {
 		removed = n

@@ -14,9 +14,7 @@ import (
 // With calls fn with a client of the cluster of a path, which is remote or inside a mount. use is
 // remote.Modify for a command that changes something, and otherwise remote.Inspect.
 func With(ctx context.Context, verb, path, master string, use remote.Use, fn func(*client.Client, remote.Location) error) error {
-	return remote.Each(ctx, verb, []string{path}, master, use|remote.Follow, func(c *client.Client, at remote.Location) error {
-		return ExplainOldMaster(verb, at, fn(c, at))
-	})
+	return WithOrThroughMount(ctx, verb, path, master, use, fn, nil)
 }
 
 // ExplainOldMaster replaces the error of a master that does not know a command.

@@ -1,0 +1,161 @@
+package snapshot
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path"
+	"strings"
+	"time"
+
+	"github.com/dustin/go-humanize"
+
+	"github.com/distrifs/distrifs/cmd/distrifs/internal/output"
+	"github.com/distrifs/distrifs/cmd/distrifs/internal/remote"
+	"github.com/distrifs/distrifs/cmd/distrifs/internal/volumepath"
+	"github.com/distrifs/distrifs/proto"
+	"github.com/distrifs/distrifs/proto/pb"
+)
+
+// maxNamedVolumes bounds the volumes that a note names.
+const maxNamedVolumes = 5
+
+// listing is what one volume has.
+type listing struct {
+	*pb.ListSnapshotsReply
+	at remote.Location
+}
+
+func (v *invocation) snapshots(ctx context.Context, dir string, space bool) (*pb.ListSnapshotsReply, error) {
+	if v.mount != nil {
+		return v.mount.Snapshots(ctx, dir, space)
+	}
+	return v.client.Snapshots(ctx, dir, space)
+}
+
+// listings returns that of PATH, or without one those of all volumes that have snapshots or
+// schedules.
+func (v *invocation) listings(ctx context.Context, space bool) (all []listing, err error) {
+	add := func(dir string) error {
+		reply, err := v.snapshots(ctx, dir, space)
+		if err == nil && (!v.everywhere || len(reply.Snapshots)+len(reply.Schedules) > 0) {
+			all = append(all, listing{reply, remote.Location{Path: dir}})
+		}
+		return err
+	}
+	if v.everywhere {
+		err = volumepath.EachVolume(ctx, v.client, v.at.Path, func(f *pb.VolumeFeatures) bool { return f.Snapshots || f.Schedules }, add)
+	} else {
+		err = add(v.at.Path)
+	}
+	return all, err
+}
+
+// volumeCell is the first column of a table that covers the cluster.
+func (v *invocation) volumeCell(text string) string {
+	if !v.everywhere {
+		return ""
+	}
+	return text + "\t"
+}
+
+func list(ctx context.Context, v *invocation) error {
+	all, err := v.listings(ctx, true)
+	if len(all) == 0 && err != nil {
+		return err
+	}
+	if v.asJSON {
+		rows := []map[string]any{}
+		for _, l := range all {
+			for _, s := range l.Snapshots {
+				object := row(l.at, s)
+				if object["users"], rows = usersOf(l.ListSnapshotsReply), append(rows, object); v.everywhere {
+					object["volume"] = l.at.Path
+				}
+			}
+		}
+		return errors.Join(err, output.WriteJSON(v.out, rows))
+	}
+	count, err2 := v.printSnapshots(all)
+	if err = errors.Join(err, err2); v.everywhere {
+		if count == 0 {
+			fmt.Fprintf(v.out, "no volume at or below %s has snapshots\n", volumepath.Name(v.at))
+		}
+		return errors.Join(err, v.printRules(all, "\n"))
+	}
+	switch below := v.hintBelow(ctx); {
+	case count == 0 && below != "":
+		_, err = fmt.Fprintf(v.out, "%s has no snapshots%s; %s\n", volumepath.Name(v.at), v.coveringHint(ctx), below)
+	case count == 0:
+		_, err = fmt.Fprintf(v.out, "%s has no snapshots%s\n", volumepath.Name(v.at), v.coveringHint(ctx))
+	case below != "":
+		fmt.Fprintf(os.Stderr, "note: %s\n", below)
+	}
+	return err
+}
+
+func (v *invocation) printSnapshots(all []listing) (count int, err error) {
+	table := output.Table(v.out)
+	for _, l := range all {
+		for _, s := range l.Snapshots {
+			if count++; count == 1 {
+				fmt.Fprintln(table, v.volumeCell("VOLUME")+"NAME\tTAKEN\tFREES\tSCHEDULE")
+			}
+			by := "-"
+			if s.Schedule == proto.MirrorSchedule {
+				by = s.Schedule
+			} else if s.Schedule != "" {
+				by = "every " + output.Printable(s.Schedule)
+			}
+			fmt.Fprintf(table, "%s%s\t%s\t%s\t%s\n", v.volumeCell(volumepath.Name(l.at)), output.Printable(s.Name),
+				time.Unix(0, s.UnixNs).Format(time.DateTime), humanize.IBytes(s.ExclusiveBytes), by)
+		}
+	}
+	for _, l := range all {
+		if len(l.Snapshots) > 0 && usersOf(l.ListSnapshotsReply) == usersNone {
+			fmt.Fprintln(table, describeAccess(l.at, l.ListSnapshotsReply))
+		}
+	}
+	return count, table.Flush()
+}
+
+// coveringHint names the nearest directory above the path that has snapshots, if there is one.
+func (v *invocation) coveringHint(ctx context.Context) string {
+	for dir := path.Clean("/" + v.at.Path); dir != "/"; {
+		dir = path.Dir(dir)
+		if reply, err := v.snapshots(ctx, dir, false); err == nil && len(reply.Snapshots) > 0 {
+			return " of its own; see those of " + output.Printable(dir)
+		}
+	}
+	return ""
+}
+
+// hintBelow names volumes below the path that have snapshots. A mount does not list volumes for its
+// users, and a hint is not worth an error.
+func (v *invocation) hintBelow(ctx context.Context) string {
+	if v.mount != nil {
+		return ""
+	}
+	own, err := v.client.Volume(ctx, v.at.Path)
+	if err != nil {
+		return ""
+	}
+	var names []string
+	_ = volumepath.EachVolume(ctx, v.client, v.at.Path, (*pb.VolumeFeatures).GetSnapshots, func(dir string) error {
+		if len(names) > maxNamedVolumes || dir == string(own.Volume.Path) {
+			return nil
+		}
+		reply, err := v.snapshots(ctx, dir, false)
+		if len(reply.GetSnapshots()) > 0 {
+			names = append(names, output.Printable(dir))
+		}
+		return err
+	})
+	if len(names) == 0 {
+		return ""
+	} else if len(names) > maxNamedVolumes {
+		names[maxNamedVolumes] = "and more"
+	}
+	return "volumes below it have snapshots: " + strings.Join(names, ", ") + " ('distrifs snapshot list' shows all)"
+}

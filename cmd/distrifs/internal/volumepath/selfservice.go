@@ -1,0 +1,55 @@
+package volumepath
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+
+	"github.com/distrifs/distrifs/client"
+	"github.com/distrifs/distrifs/cmd/distrifs/internal/login"
+	"github.com/distrifs/distrifs/cmd/distrifs/internal/remote"
+	"github.com/distrifs/distrifs/cmd/distrifs/internal/selfservice"
+	"github.com/distrifs/distrifs/internal/auth"
+	"github.com/distrifs/distrifs/proto"
+)
+
+// WithOrThroughMount is With for a command that a user without credentials can run through a mount.
+// viaMount may be nil.
+func WithOrThroughMount(ctx context.Context, verb, path, master string, use remote.Use,
+	fn func(*client.Client, remote.Location) error, viaMount func(*selfservice.Mount, remote.Location) error) error {
+	locations, err := remote.ParseAll([]string{path}, master, use|remote.Follow)
+	if err != nil {
+		return err
+	}
+	return remote.WithConnections(verb, func(conns *remote.Connections) error {
+		c, at, err := conns.Open(ctx, locations[0])
+		if err == nil {
+			return ExplainOldMaster(verb, at, fn(c, at))
+		} else if viaMount == nil {
+			return err
+		}
+		return ThroughMount(ctx, verb, at, true, err, viaMount)
+	})
+}
+
+// ThroughMount calls fn with the mount that a location is in, after the command has failed to get
+// there itself. It returns that failure if the mount is no remedy: the cluster is down, or the user
+// has named credentials that do not work.
+func ThroughMount(ctx context.Context, verb string, at remote.Location, follow bool, failure error,
+	fn func(*selfservice.Mount, remote.Location) error) error {
+	named, kind := login.From(ctx).Dir, proto.KindOf(failure)
+	if !at.IsInMount() || ctx.Err() != nil || kind == proto.Unavailable || kind == proto.Timeout ||
+		named != "" && named != auth.None && !errors.Is(failure, fs.ErrPermission) {
+		return failure
+	}
+	m, path, err := selfservice.Open(ctx, at.Text, follow)
+	if errors.Is(err, selfservice.ErrOldMount) {
+		return fmt.Errorf("%w; %v", failure, err)
+	}
+	if at.Path = path; err == nil {
+		defer m.Close()
+		err = fn(m, at)
+	}
+	return ExplainOldMaster(verb+" without credentials", at, err)
+}

@@ -1,0 +1,63 @@
+package volumes
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"testing"
+
+	"github.com/distrifs/distrifs/internal/auth"
+	"github.com/distrifs/distrifs/proto/pb"
+	"github.com/distrifs/distrifs/test/cluster"
+	"github.com/distrifs/distrifs/test/internal/expect"
+)
+
+func TestUsersHelpThemselvesThroughAMount(t *testing.T) {
+	cluster.NeedsRoot(t, "to act as several users")
+	s := newScene(t, cluster.Options{Secure: true, Chunkservers: 1})
+	whole := s.Mount()
+	s.Shell(whole.Path, "mkdir -m 700 private; mkdir -m 777 private/home; cp "+cluster.Binary(t, "distrifs")+" .")
+	home := s.NewMount("-o", "inode32")
+	home.Args[len(home.Args)-2] += ":/private/home"
+	squashed := s.NewMount("--credentials", s.Join("squashed", auth.RoleClient, &pb.Export{Path: "/private/home", RootSquash: true}))
+	for _, m := range []*cluster.Mount{home, squashed} {
+		m.Launch()
+		m.WaitReady()
+	}
+	expect.NoError(t, os.Chmod(s.Dir, 0o755), os.Chmod(filepath.Dir(s.Dir), 0o755))
+	sh := func(script string) {
+		t.Helper()
+		s.Shell(home.Path, fmt.Sprintf("export PATH=%q:$PATH WHOLE=%[1]q SQUASHED=%q\n", whole.Path, squashed.Path)+trashFunctions+`
+			user() { setpriv --reuid $1 --regid $1 --groups $2 env -i PATH=$PATH "${@:3}"; }
+			ann() { user 1001 50 "$@"; }; bob() { user 1002 60 "$@"; }
+			`+script)
+	}
+	sh(`
+		distrifs trash set . --keep 1h; distrifs snapshot create . monday
+		distrifs quota set . --user 1001 --bytes 3M; distrifs quota set . --user 1002 --bytes 5M; distrifs quota set . --group 50 --bytes 7M
+		out=$(ann distrifs quota get .); [[ $out = *"3.0 MiB"*"7.0 MiB"* && $out != *"5.0 MiB"* ]]
+		fails "only your own" ann distrifs quota get . --user 1002
+		says monday ann distrifs snapshot list .; distrifs snapshot access . --users=none
+		fails "closed to users" ann distrifs snapshot list .
+		fails credentials ann distrifs trash purge .; fails credentials ann distrifs quota set . --user 1001 --bytes 1T
+
+		mkdir -m 770 team; chgrp 50 team
+		ann bash -c 'mkdir -p team/d/e; cd team; touch d/e/{1..300}$(printf %0200d 0); echo text >d/f; chmod 0 d/e; echo 1 >g; rm g'
+		before=$(describe team/d); rm -r team/d
+		says "304 names" ann distrifs trash list .; test "$(bob distrifs trash list . --json)" = "[]"
+		test "$(user 1001 60 distrifs trash list . --json)" = "[]"
+		fails "not in the trash" ann distrifs trash restore absent; fails "permission denied" ann distrifs trash list $WHOLE/private/home
+		says "would restore 303 names" ann distrifs trash restore team/d --dry-run; test ! -e team/d
+		export -f user ann; fails read-only unshare -m bash -c 'mount -o remount,bind,ro . && ann distrifs trash restore team/d'
+		says "restored 303 names" ann distrifs trash restore team/d; test "$(describe team/d)" = "$before"
+		mkdir roots; fails "permission denied" ann distrifs trash restore team/g --to roots/g
+		test $(grep UntrashBelow $WHOLE/../master/audit.log | grep -c '"path":"/private/home/team/d"') = 1
+
+		echo secret >roots/f; rm roots/f; anonymous() { env -i PATH=$PATH DISTRIFS_CREDENTIALS=none "$@"; }
+		says roots/f anonymous distrifs trash list .; test "$(anonymous distrifs trash list $SQUASHED --json)" = "[]"
+		fails "cannot tell the rights" anonymous setpriv --bounding-set -all distrifs trash list .`)
+	if out, err := home.Restart(); err != nil {
+		t.Fatal(out, err)
+	}
+	sh(`cd team; ann distrifs trash restore g --to d/g; test $(cat d/g) = 1`)
+}
