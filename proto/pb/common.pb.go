@@ -288,12 +288,13 @@ type Attr struct {
 	Policy    uint32                 `protobuf:"varint,20,opt,name=policy,proto3" json:"policy,omitempty"` // of a directory: the number of the storage policy that new files get
 	// st_blocks of a file with a block map; 0: it has none, and `blocks` applies. That field keeps its
 	// meaning because clients derive from it how many chunks an fsync must find.
-	UsedBlocks    uint64 `protobuf:"varint,21,opt,name=used_blocks,json=usedBlocks,proto3" json:"used_blocks,omitempty"`
-	BlockMap      []byte `protobuf:"bytes,22,opt,name=block_map,json=blockMap,proto3" json:"block_map,omitempty"` // see internal/blockset; only with an exclusive lease, and not always
-	Flags         uint32 `protobuf:"varint,23,opt,name=flags,proto3" json:"flags,omitempty"`                      // a proto.InodeFlags
-	Revived       bool   `protobuf:"varint,24,opt,name=revived,proto3" json:"revived,omitempty"`                  // of a directory: it changes with each restore from the trash
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	UsedBlocks     uint64 `protobuf:"varint,21,opt,name=used_blocks,json=usedBlocks,proto3" json:"used_blocks,omitempty"`
+	BlockMap       []byte `protobuf:"bytes,22,opt,name=block_map,json=blockMap,proto3" json:"block_map,omitempty"`                     // see internal/blockset; only with an exclusive lease, and not always
+	Flags          uint32 `protobuf:"varint,23,opt,name=flags,proto3" json:"flags,omitempty"`                                          // a proto.InodeFlags
+	Revived        bool   `protobuf:"varint,24,opt,name=revived,proto3" json:"revived,omitempty"`                                      // of a directory: it changes with each restore from the trash
+	LiveGeneration uint32 `protobuf:"varint,110,opt,name=live_generation,json=liveGeneration,proto3" json:"live_generation,omitempty"` // in a snapshot: the generation of the inode's id in the live tree
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *Attr) Reset() {
@@ -492,6 +493,13 @@ func (x *Attr) GetRevived() bool {
 		return x.Revived
 	}
 	return false
+}
+
+func (x *Attr) GetLiveGeneration() uint32 {
+	if x != nil {
+		return x.LiveGeneration
+	}
+	return 0
 }
 
 // Replica is one chunkserver of a chain.
@@ -1018,7 +1026,7 @@ const file_common_proto_rawDesc = "" +
 	"\n" +
 	"privileges\x18\b \x01(\rR\n" +
 	"privileges\x12%\n" +
-	"\x0equotas_checked\x18\t \x01(\bR\rquotasChecked\"\xe6\x04\n" +
+	"\x0equotas_checked\x18\t \x01(\bR\rquotasChecked\"\x8f\x05\n" +
 	"\x04Attr\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x12\n" +
 	"\x04mode\x18\x02 \x01(\rR\x04mode\x12\x14\n" +
@@ -1049,7 +1057,8 @@ const file_common_proto_rawDesc = "" +
 	"usedBlocks\x12\x1b\n" +
 	"\tblock_map\x18\x16 \x01(\fR\bblockMap\x12\x14\n" +
 	"\x05flags\x18\x17 \x01(\rR\x05flags\x12\x18\n" +
-	"\arevived\x18\x18 \x01(\bR\arevived\"7\n" +
+	"\arevived\x18\x18 \x01(\bR\arevived\x12'\n" +
+	"\x0flive_generation\x18n \x01(\rR\x0eliveGeneration\"7\n" +
 	"\aReplica\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\rR\x04node\x12\x18\n" +
 	"\aaddress\x18\x02 \x01(\tR\aaddress\"\xca\x02\n" +

@@ -358,6 +358,56 @@ func (ChangeBehind_Kind) EnumDescriptor() ([]byte, []int) {
 	return file_master_proto_rawDescGZIP(), []int{26, 0}
 }
 
+// Reflinks says whether files on the disk can share blocks.
+type DiskStatus_Reflinks int32
+
+const (
+	DiskStatus_REFLINKS_UNKNOWN DiskStatus_Reflinks = 0 // up to 0.3.0
+	DiskStatus_REFLINKS_NO      DiskStatus_Reflinks = 1
+	DiskStatus_REFLINKS_YES     DiskStatus_Reflinks = 2
+)
+
+// Enum value maps for DiskStatus_Reflinks.
+var (
+	DiskStatus_Reflinks_name = map[int32]string{
+		0: "REFLINKS_UNKNOWN",
+		1: "REFLINKS_NO",
+		2: "REFLINKS_YES",
+	}
+	DiskStatus_Reflinks_value = map[string]int32{
+		"REFLINKS_UNKNOWN": 0,
+		"REFLINKS_NO":      1,
+		"REFLINKS_YES":     2,
+	}
+)
+
+func (x DiskStatus_Reflinks) Enum() *DiskStatus_Reflinks {
+	p := new(DiskStatus_Reflinks)
+	*p = x
+	return p
+}
+
+func (x DiskStatus_Reflinks) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (DiskStatus_Reflinks) Descriptor() protoreflect.EnumDescriptor {
+	return file_master_proto_enumTypes[6].Descriptor()
+}
+
+func (DiskStatus_Reflinks) Type() protoreflect.EnumType {
+	return &file_master_proto_enumTypes[6]
+}
+
+func (x DiskStatus_Reflinks) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use DiskStatus_Reflinks.Descriptor instead.
+func (DiskStatus_Reflinks) EnumDescriptor() ([]byte, []int) {
+	return file_master_proto_rawDescGZIP(), []int{99, 0}
+}
+
 type SessionRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Types that are valid to be assigned to Request:
@@ -3573,16 +3623,17 @@ type Entries struct {
 	Volumes    []uint32 `protobuf:"varint,29,rep,packed,name=volumes,proto3" json:"volumes,omitempty"`
 	UsedBlocks []uint64 `protobuf:"varint,31,rep,packed,name=used_blocks,json=usedBlocks,proto3" json:"used_blocks,omitempty"`
 	// Where the chunk of index 0 is, of files that were told.
-	Chunks        []uint64 `protobuf:"varint,40,rep,packed,name=chunks,proto3" json:"chunks,omitempty"` // 0: there is none, it cannot be read at present, or it was not asked for
-	Versions      []uint64 `protobuf:"varint,41,rep,packed,name=versions,proto3" json:"versions,omitempty"`
-	Shared        []bool   `protobuf:"varint,42,rep,packed,name=shared,proto3" json:"shared,omitempty"`
-	Chains        []uint32 `protobuf:"varint,43,rep,packed,name=chains,proto3" json:"chains,omitempty"`                   // places in ReadDirReply.chains
-	ReadTokens    []byte   `protobuf:"bytes,44,opt,name=read_tokens,json=readTokens,proto3" json:"read_tokens,omitempty"` // a proto.ChunkToken for every entry, zero without a chunk; or empty
-	Policies      []uint32 `protobuf:"varint,45,rep,packed,name=policies,proto3" json:"policies,omitempty"`
-	Flags         []uint32 `protobuf:"varint,46,rep,packed,name=flags,proto3" json:"flags,omitempty"`
-	Revived       []bool   `protobuf:"varint,47,rep,packed,name=revived,proto3" json:"revived,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Chunks          []uint64 `protobuf:"varint,40,rep,packed,name=chunks,proto3" json:"chunks,omitempty"` // 0: there is none, it cannot be read at present, or it was not asked for
+	Versions        []uint64 `protobuf:"varint,41,rep,packed,name=versions,proto3" json:"versions,omitempty"`
+	Shared          []bool   `protobuf:"varint,42,rep,packed,name=shared,proto3" json:"shared,omitempty"`
+	Chains          []uint32 `protobuf:"varint,43,rep,packed,name=chains,proto3" json:"chains,omitempty"`                   // places in ReadDirReply.chains
+	ReadTokens      []byte   `protobuf:"bytes,44,opt,name=read_tokens,json=readTokens,proto3" json:"read_tokens,omitempty"` // a proto.ChunkToken for every entry, zero without a chunk; or empty
+	Policies        []uint32 `protobuf:"varint,45,rep,packed,name=policies,proto3" json:"policies,omitempty"`
+	Flags           []uint32 `protobuf:"varint,46,rep,packed,name=flags,proto3" json:"flags,omitempty"`
+	Revived         []bool   `protobuf:"varint,47,rep,packed,name=revived,proto3" json:"revived,omitempty"`
+	LiveGenerations []uint32 `protobuf:"varint,110,rep,packed,name=live_generations,json=liveGenerations,proto3" json:"live_generations,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *Entries) Reset() {
@@ -3856,6 +3907,13 @@ func (x *Entries) GetFlags() []uint32 {
 func (x *Entries) GetRevived() []bool {
 	if x != nil {
 		return x.Revived
+	}
+	return nil
+}
+
+func (x *Entries) GetLiveGenerations() []uint32 {
+	if x != nil {
+		return x.LiveGenerations
 	}
 	return nil
 }
@@ -6890,48 +6948,49 @@ func (*StatusRequest) Descriptor() ([]byte, []int) {
 }
 
 type StatusReply struct {
-	state            protoimpl.MessageState `protogen:"open.v1"`
-	Cluster          string                 `protobuf:"bytes,1,opt,name=cluster,proto3" json:"cluster,omitempty"`
-	Address          string                 `protobuf:"bytes,2,opt,name=address,proto3" json:"address,omitempty"`
-	Version          string                 `protobuf:"bytes,3,opt,name=version,proto3" json:"version,omitempty"`
-	Epoch            uint64                 `protobuf:"varint,4,opt,name=epoch,proto3" json:"epoch,omitempty"`
-	LogIndex         uint64                 `protobuf:"varint,5,opt,name=log_index,json=logIndex,proto3" json:"log_index,omitempty"`
-	CheckpointIndex  uint64                 `protobuf:"varint,6,opt,name=checkpoint_index,json=checkpointIndex,proto3" json:"checkpoint_index,omitempty"`
-	UptimeSeconds    uint64                 `protobuf:"varint,7,opt,name=uptime_seconds,json=uptimeSeconds,proto3" json:"uptime_seconds,omitempty"`
-	MemoryBytes      uint64                 `protobuf:"varint,8,opt,name=memory_bytes,json=memoryBytes,proto3" json:"memory_bytes,omitempty"` // live heap of the master
-	Nodes            []*NodeStatus          `protobuf:"bytes,9,rep,name=nodes,proto3" json:"nodes,omitempty"`
-	Files            uint64                 `protobuf:"varint,10,opt,name=files,proto3" json:"files,omitempty"`
-	Directories      uint64                 `protobuf:"varint,11,opt,name=directories,proto3" json:"directories,omitempty"`
-	OtherInodes      uint64                 `protobuf:"varint,12,opt,name=other_inodes,json=otherInodes,proto3" json:"other_inodes,omitempty"` // symlinks, devices, FIFOs, sockets
-	Chunks           *ChunkStatus           `protobuf:"bytes,13,opt,name=chunks,proto3" json:"chunks,omitempty"`
-	TotalBytes       uint64                 `protobuf:"varint,14,opt,name=total_bytes,json=totalBytes,proto3" json:"total_bytes,omitempty"` // raw, of live chunkservers
-	FreeBytes        uint64                 `protobuf:"varint,15,opt,name=free_bytes,json=freeBytes,proto3" json:"free_bytes,omitempty"`
-	Usable           *UsableSpace           `protobuf:"bytes,40,opt,name=usable,proto3" json:"usable,omitempty"` // under the default policy; absent while chunkservers are awaited
-	Replicas         uint32                 `protobuf:"varint,16,opt,name=replicas,proto3" json:"replicas,omitempty"`
-	MinReplicas      uint32                 `protobuf:"varint,17,opt,name=min_replicas,json=minReplicas,proto3" json:"min_replicas,omitempty"`
-	ChunkSize        uint64                 `protobuf:"varint,18,opt,name=chunk_size,json=chunkSize,proto3" json:"chunk_size,omitempty"`
-	Sessions         []*SessionStatus       `protobuf:"bytes,19,rep,name=sessions,proto3" json:"sessions,omitempty"`
-	SafeMode         bool                   `protobuf:"varint,20,opt,name=safe_mode,json=safeMode,proto3" json:"safe_mode,omitempty"` // too few chunks have reported: no repair, no deletion
-	Leases           uint64                 `protobuf:"varint,21,opt,name=leases,proto3" json:"leases,omitempty"`                     // held by clients
-	Claims           uint64                 `protobuf:"varint,22,opt,name=claims,proto3" json:"claims,omitempty"`                     // requests that wait for leases to be given back
-	Recalls          uint64                 `protobuf:"varint,23,opt,name=recalls,proto3" json:"recalls,omitempty"`                   // sent since the start
-	Repair           *RepairStatus          `protobuf:"bytes,24,opt,name=repair,proto3" json:"repair,omitempty"`
-	Rebalancing      bool                   `protobuf:"varint,25,opt,name=rebalancing,proto3" json:"rebalancing,omitempty"`          // chunks move to where there is more room
-	LogFault         string                 `protobuf:"bytes,26,opt,name=log_fault,json=logFault,proto3" json:"log_fault,omitempty"` // why the master's log takes no changes at present; empty: it does
-	Refused          []*RefusedNode         `protobuf:"bytes,27,rep,name=refused,proto3" json:"refused,omitempty"`
-	FeatureLevel     uint32                 `protobuf:"varint,28,opt,name=feature_level,json=featureLevel,proto3" json:"feature_level,omitempty"`      // of the cluster; 0 means 1
-	Levels           *LevelRange            `protobuf:"bytes,29,opt,name=levels,proto3" json:"levels,omitempty"`                                       // of the master
-	StaleDirectory   string                 `protobuf:"bytes,30,opt,name=stale_directory,json=staleDirectory,proto3" json:"stale_directory,omitempty"` // why the master refuses to serve; empty: it serves
-	Backup           *BackupStatus          `protobuf:"bytes,31,opt,name=backup,proto3" json:"backup,omitempty"`
-	Restore          *RestoreStatus         `protobuf:"bytes,32,opt,name=restore,proto3" json:"restore,omitempty"`
-	Masters          []*MasterStatus        `protobuf:"bytes,33,rep,name=masters,proto3" json:"masters,omitempty"`
-	Security         *SecurityStatus        `protobuf:"bytes,34,opt,name=security,proto3" json:"security,omitempty"`
-	Policies         *PolicyStatus          `protobuf:"bytes,35,opt,name=policies,proto3" json:"policies,omitempty"`
-	Quotas           *QuotaStatus           `protobuf:"bytes,45,opt,name=quotas,proto3" json:"quotas,omitempty"`
-	FailingSchedules []*SnapshotSchedule    `protobuf:"bytes,50,rep,name=failing_schedules,json=failingSchedules,proto3" json:"failing_schedules,omitempty"` // at most 100
-	Mirrors          []*Mirror              `protobuf:"bytes,55,rep,name=mirrors,proto3" json:"mirrors,omitempty"`
-	unknownFields    protoimpl.UnknownFields
-	sizeCache        protoimpl.SizeCache
+	state             protoimpl.MessageState `protogen:"open.v1"`
+	Cluster           string                 `protobuf:"bytes,1,opt,name=cluster,proto3" json:"cluster,omitempty"`
+	Address           string                 `protobuf:"bytes,2,opt,name=address,proto3" json:"address,omitempty"`
+	Version           string                 `protobuf:"bytes,3,opt,name=version,proto3" json:"version,omitempty"`
+	Epoch             uint64                 `protobuf:"varint,4,opt,name=epoch,proto3" json:"epoch,omitempty"`
+	LogIndex          uint64                 `protobuf:"varint,5,opt,name=log_index,json=logIndex,proto3" json:"log_index,omitempty"`
+	CheckpointIndex   uint64                 `protobuf:"varint,6,opt,name=checkpoint_index,json=checkpointIndex,proto3" json:"checkpoint_index,omitempty"`
+	UptimeSeconds     uint64                 `protobuf:"varint,7,opt,name=uptime_seconds,json=uptimeSeconds,proto3" json:"uptime_seconds,omitempty"`
+	MemoryBytes       uint64                 `protobuf:"varint,8,opt,name=memory_bytes,json=memoryBytes,proto3" json:"memory_bytes,omitempty"` // live heap of the master
+	Nodes             []*NodeStatus          `protobuf:"bytes,9,rep,name=nodes,proto3" json:"nodes,omitempty"`
+	Files             uint64                 `protobuf:"varint,10,opt,name=files,proto3" json:"files,omitempty"`
+	Directories       uint64                 `protobuf:"varint,11,opt,name=directories,proto3" json:"directories,omitempty"`
+	OtherInodes       uint64                 `protobuf:"varint,12,opt,name=other_inodes,json=otherInodes,proto3" json:"other_inodes,omitempty"` // symlinks, devices, FIFOs, sockets
+	Chunks            *ChunkStatus           `protobuf:"bytes,13,opt,name=chunks,proto3" json:"chunks,omitempty"`
+	TotalBytes        uint64                 `protobuf:"varint,14,opt,name=total_bytes,json=totalBytes,proto3" json:"total_bytes,omitempty"` // raw, of live chunkservers
+	FreeBytes         uint64                 `protobuf:"varint,15,opt,name=free_bytes,json=freeBytes,proto3" json:"free_bytes,omitempty"`
+	Usable            *UsableSpace           `protobuf:"bytes,40,opt,name=usable,proto3" json:"usable,omitempty"` // under the default policy; absent while chunkservers are awaited
+	Replicas          uint32                 `protobuf:"varint,16,opt,name=replicas,proto3" json:"replicas,omitempty"`
+	MinReplicas       uint32                 `protobuf:"varint,17,opt,name=min_replicas,json=minReplicas,proto3" json:"min_replicas,omitempty"`
+	ChunkSize         uint64                 `protobuf:"varint,18,opt,name=chunk_size,json=chunkSize,proto3" json:"chunk_size,omitempty"`
+	Sessions          []*SessionStatus       `protobuf:"bytes,19,rep,name=sessions,proto3" json:"sessions,omitempty"`
+	SafeMode          bool                   `protobuf:"varint,20,opt,name=safe_mode,json=safeMode,proto3" json:"safe_mode,omitempty"` // too few chunks have reported: no repair, no deletion
+	Leases            uint64                 `protobuf:"varint,21,opt,name=leases,proto3" json:"leases,omitempty"`                     // held by clients
+	Claims            uint64                 `protobuf:"varint,22,opt,name=claims,proto3" json:"claims,omitempty"`                     // requests that wait for leases to be given back
+	Recalls           uint64                 `protobuf:"varint,23,opt,name=recalls,proto3" json:"recalls,omitempty"`                   // sent since the start
+	Repair            *RepairStatus          `protobuf:"bytes,24,opt,name=repair,proto3" json:"repair,omitempty"`
+	Rebalancing       bool                   `protobuf:"varint,25,opt,name=rebalancing,proto3" json:"rebalancing,omitempty"`          // chunks move to where there is more room
+	LogFault          string                 `protobuf:"bytes,26,opt,name=log_fault,json=logFault,proto3" json:"log_fault,omitempty"` // why the master's log takes no changes at present; empty: it does
+	Refused           []*RefusedNode         `protobuf:"bytes,27,rep,name=refused,proto3" json:"refused,omitempty"`
+	FeatureLevel      uint32                 `protobuf:"varint,28,opt,name=feature_level,json=featureLevel,proto3" json:"feature_level,omitempty"`      // of the cluster; 0 means 1
+	Levels            *LevelRange            `protobuf:"bytes,29,opt,name=levels,proto3" json:"levels,omitempty"`                                       // of the master
+	StaleDirectory    string                 `protobuf:"bytes,30,opt,name=stale_directory,json=staleDirectory,proto3" json:"stale_directory,omitempty"` // why the master refuses to serve; empty: it serves
+	Backup            *BackupStatus          `protobuf:"bytes,31,opt,name=backup,proto3" json:"backup,omitempty"`
+	Restore           *RestoreStatus         `protobuf:"bytes,32,opt,name=restore,proto3" json:"restore,omitempty"`
+	Masters           []*MasterStatus        `protobuf:"bytes,33,rep,name=masters,proto3" json:"masters,omitempty"`
+	Security          *SecurityStatus        `protobuf:"bytes,34,opt,name=security,proto3" json:"security,omitempty"`
+	Policies          *PolicyStatus          `protobuf:"bytes,35,opt,name=policies,proto3" json:"policies,omitempty"`
+	Quotas            *QuotaStatus           `protobuf:"bytes,45,opt,name=quotas,proto3" json:"quotas,omitempty"`
+	FailingSchedules  []*SnapshotSchedule    `protobuf:"bytes,50,rep,name=failing_schedules,json=failingSchedules,proto3" json:"failing_schedules,omitempty"` // at most 100
+	Mirrors           []*Mirror              `protobuf:"bytes,55,rep,name=mirrors,proto3" json:"mirrors,omitempty"`
+	SnapshotSchedules uint32                 `protobuf:"varint,110,opt,name=snapshot_schedules,json=snapshotSchedules,proto3" json:"snapshot_schedules,omitempty"`
+	unknownFields     protoimpl.UnknownFields
+	sizeCache         protoimpl.SizeCache
 }
 
 func (x *StatusReply) Reset() {
@@ -7235,6 +7294,13 @@ func (x *StatusReply) GetMirrors() []*Mirror {
 		return x.Mirrors
 	}
 	return nil
+}
+
+func (x *StatusReply) GetSnapshotSchedules() uint32 {
+	if x != nil {
+		return x.SnapshotSchedules
+	}
+	return 0
 }
 
 // SecurityStatus says whether the cluster authenticates its peers.
@@ -8823,6 +8889,8 @@ type DiskStatus struct {
 	Quarantined    uint64                 `protobuf:"varint,14,opt,name=quarantined,proto3" json:"quarantined,omitempty"`                             // files in its quarantine directory
 	ReadLatencyUs  uint64                 `protobuf:"varint,25,opt,name=read_latency_us,json=readLatencyUs,proto3" json:"read_latency_us,omitempty"`  // how long a read that reaches the disk takes; 0: not known
 	UnlinkingBytes uint64                 `protobuf:"varint,20,opt,name=unlinking_bytes,json=unlinkingBytes,proto3" json:"unlinking_bytes,omitempty"` // of deleted replicas; not in free_bytes yet, but a writer gets them
+	Reflinks       DiskStatus_Reflinks    `protobuf:"varint,110,opt,name=reflinks,proto3,enum=distrifs.DiskStatus_Reflinks" json:"reflinks,omitempty"`
+	ClonedBytes    uint64                 `protobuf:"varint,111,opt,name=cloned_bytes,json=clonedBytes,proto3" json:"cloned_bytes,omitempty"` // copied within the last day for writes to shared chunks, for lack of reflinks
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -8965,6 +9033,20 @@ func (x *DiskStatus) GetReadLatencyUs() uint64 {
 func (x *DiskStatus) GetUnlinkingBytes() uint64 {
 	if x != nil {
 		return x.UnlinkingBytes
+	}
+	return 0
+}
+
+func (x *DiskStatus) GetReflinks() DiskStatus_Reflinks {
+	if x != nil {
+		return x.Reflinks
+	}
+	return DiskStatus_REFLINKS_UNKNOWN
+}
+
+func (x *DiskStatus) GetClonedBytes() uint64 {
+	if x != nil {
+		return x.ClonedBytes
 	}
 	return 0
 }
@@ -9606,7 +9688,7 @@ const file_master_proto_rawDesc = "" +
 	"\x06change\x18\x05 \x01(\x04R\x06change\x12'\n" +
 	"\x06chains\x18\x06 \x03(\v2\x0f.distrifs.ChainR\x06chains\x12\x14\n" +
 	"\x05inode\x18\a \x01(\x04R\x05inode\x12*\n" +
-	"\x04also\x18\b \x03(\v2\x16.distrifs.ReadDirReplyR\x04also\"\xa2\a\n" +
+	"\x04also\x18\b \x03(\v2\x16.distrifs.ReadDirReplyR\x04also\"\xcd\a\n" +
 	"\aEntries\x12\x14\n" +
 	"\x05count\x18\x01 \x01(\rR\x05count\x12\x14\n" +
 	"\x05names\x18\x02 \x01(\fR\x05names\x12\x1d\n" +
@@ -9654,7 +9736,8 @@ const file_master_proto_rawDesc = "" +
 	"readTokens\x12\x1a\n" +
 	"\bpolicies\x18- \x03(\rR\bpolicies\x12\x14\n" +
 	"\x05flags\x18. \x03(\rR\x05flags\x12\x18\n" +
-	"\arevived\x18/ \x03(\bR\arevived\"6\n" +
+	"\arevived\x18/ \x03(\bR\arevived\x12)\n" +
+	"\x10live_generations\x18n \x03(\rR\x0fliveGenerations\"6\n" +
 	"\x05Chain\x12-\n" +
 	"\breplicas\x18\x01 \x03(\v2\x11.distrifs.ReplicaR\breplicas\"Q\n" +
 	"\x0fReadLinkRequest\x12(\n" +
@@ -9885,7 +9968,7 @@ const file_master_proto_rawDesc = "" +
 	"\x04node\x18\x04 \x01(\rR\x04node\x12\x16\n" +
 	"\x06reason\x18\x05 \x01(\tR\x06reason\"\x14\n" +
 	"\x12ReportCorruptReply\"\x0f\n" +
-	"\rStatusRequest\"\xe1\v\n" +
+	"\rStatusRequest\"\x90\f\n" +
 	"\vStatusReply\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\tR\acluster\x12\x18\n" +
 	"\aaddress\x18\x02 \x01(\tR\aaddress\x12\x18\n" +
@@ -9929,7 +10012,8 @@ const file_master_proto_rawDesc = "" +
 	"\bpolicies\x18# \x01(\v2\x16.distrifs.PolicyStatusR\bpolicies\x12-\n" +
 	"\x06quotas\x18- \x01(\v2\x15.distrifs.QuotaStatusR\x06quotas\x12G\n" +
 	"\x11failing_schedules\x182 \x03(\v2\x1a.distrifs.SnapshotScheduleR\x10failingSchedules\x12*\n" +
-	"\amirrors\x187 \x03(\v2\x10.distrifs.MirrorR\amirrors\"\x91\x01\n" +
+	"\amirrors\x187 \x03(\v2\x10.distrifs.MirrorR\amirrors\x12-\n" +
+	"\x12snapshot_schedules\x18n \x01(\rR\x11snapshotSchedules\"\x91\x01\n" +
 	"\x0eSecurityStatus\x12\x12\n" +
 	"\x04mode\x18\x01 \x01(\tR\x04mode\x12\x1e\n" +
 	"\n" +
@@ -10082,7 +10166,7 @@ const file_master_proto_rawDesc = "" +
 	"\n" +
 	"open_files\x18\x04 \x01(\rR\topenFiles\x12,\n" +
 	"\x06levels\x18\x05 \x01(\v2\x14.distrifs.LevelRangeR\x06levels\x12\x1a\n" +
-	"\bidentity\x18\x06 \x01(\tR\bidentity\"\x88\x04\n" +
+	"\bidentity\x18\x06 \x01(\tR\bidentity\"\xab\x05\n" +
 	"\n" +
 	"DiskStatus\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\tR\x04path\x12\x1f\n" +
@@ -10110,7 +10194,13 @@ const file_master_proto_rawDesc = "" +
 	"canReclaim\x12 \n" +
 	"\vquarantined\x18\x0e \x01(\x04R\vquarantined\x12&\n" +
 	"\x0fread_latency_us\x18\x19 \x01(\x04R\rreadLatencyUs\x12'\n" +
-	"\x0funlinking_bytes\x18\x14 \x01(\x04R\x0eunlinkingBytes\"\xe5\x01\n" +
+	"\x0funlinking_bytes\x18\x14 \x01(\x04R\x0eunlinkingBytes\x129\n" +
+	"\breflinks\x18n \x01(\x0e2\x1d.distrifs.DiskStatus.ReflinksR\breflinks\x12!\n" +
+	"\fcloned_bytes\x18o \x01(\x04R\vclonedBytes\"C\n" +
+	"\bReflinks\x12\x14\n" +
+	"\x10REFLINKS_UNKNOWN\x10\x00\x12\x0f\n" +
+	"\vREFLINKS_NO\x10\x01\x12\x10\n" +
+	"\fREFLINKS_YES\x10\x02\"\xe5\x01\n" +
 	"\x10CopyRangeRequest\x12(\n" +
 	"\x06caller\x18\x01 \x01(\v2\x10.distrifs.CallerR\x06caller\x12\x12\n" +
 	"\x04from\x18\x02 \x01(\x04R\x04from\x12\x0e\n" +
@@ -10223,7 +10313,7 @@ func file_master_proto_rawDescGZIP() []byte {
 	return file_master_proto_rawDescData
 }
 
-var file_master_proto_enumTypes = make([]protoimpl.EnumInfo, 6)
+var file_master_proto_enumTypes = make([]protoimpl.EnumInfo, 7)
 var file_master_proto_msgTypes = make([]protoimpl.MessageInfo, 104)
 var file_master_proto_goTypes = []any{
 	(OpenUse)(0),                      // 0: distrifs.OpenUse
@@ -10232,350 +10322,352 @@ var file_master_proto_goTypes = []any{
 	(FsckKind)(0),                     // 3: distrifs.FsckKind
 	(Move)(0),                         // 4: distrifs.Move
 	(ChangeBehind_Kind)(0),            // 5: distrifs.ChangeBehind.Kind
-	(*SessionRequest)(nil),            // 6: distrifs.SessionRequest
-	(*Hello)(nil),                     // 7: distrifs.Hello
-	(*Opening)(nil),                   // 8: distrifs.Opening
-	(*LevelRange)(nil),                // 9: distrifs.LevelRange
-	(*LogPosition)(nil),               // 10: distrifs.LogPosition
-	(*OpenCount)(nil),                 // 11: distrifs.OpenCount
-	(*KeepAlive)(nil),                 // 12: distrifs.KeepAlive
-	(*SessionEvent)(nil),              // 13: distrifs.SessionEvent
-	(*Welcome)(nil),                   // 14: distrifs.Welcome
-	(*Alive)(nil),                     // 15: distrifs.Alive
-	(*Expired)(nil),                   // 16: distrifs.Expired
-	(*LockTurn)(nil),                  // 17: distrifs.LockTurn
-	(*Grants)(nil),                    // 18: distrifs.Grants
-	(*ChunkLease)(nil),                // 19: distrifs.ChunkLease
-	(*RangeLease)(nil),                // 20: distrifs.RangeLease
-	(*WriteRange)(nil),                // 21: distrifs.WriteRange
-	(*ByteRange)(nil),                 // 22: distrifs.ByteRange
-	(*DataVersion)(nil),               // 23: distrifs.DataVersion
-	(*DataChanges)(nil),               // 24: distrifs.DataChanges
-	(*Recall)(nil),                    // 25: distrifs.Recall
-	(*Returned)(nil),                  // 26: distrifs.Returned
-	(*AcquireRequest)(nil),            // 27: distrifs.AcquireRequest
-	(*AcquireReply)(nil),              // 28: distrifs.AcquireReply
-	(*ReserveRequest)(nil),            // 29: distrifs.ReserveRequest
-	(*ReserveReply)(nil),              // 30: distrifs.ReserveReply
-	(*ChangesBehind)(nil),             // 31: distrifs.ChangesBehind
-	(*ChangeBehind)(nil),              // 32: distrifs.ChangeBehind
-	(*DurableBehind)(nil),             // 33: distrifs.DurableBehind
-	(*LookupRequest)(nil),             // 34: distrifs.LookupRequest
-	(*GetAttrRequest)(nil),            // 35: distrifs.GetAttrRequest
-	(*AttrReply)(nil),                 // 36: distrifs.AttrReply
-	(*BlockMapPatch)(nil),             // 37: distrifs.BlockMapPatch
-	(*SetAttrRequest)(nil),            // 38: distrifs.SetAttrRequest
-	(*TimeChange)(nil),                // 39: distrifs.TimeChange
-	(*ReadDirRequest)(nil),            // 40: distrifs.ReadDirRequest
-	(*ReadDirReply)(nil),              // 41: distrifs.ReadDirReply
-	(*Entries)(nil),                   // 42: distrifs.Entries
-	(*Chain)(nil),                     // 43: distrifs.Chain
-	(*ReadLinkRequest)(nil),           // 44: distrifs.ReadLinkRequest
-	(*ReadLinkReply)(nil),             // 45: distrifs.ReadLinkReply
-	(*CreateRequest)(nil),             // 46: distrifs.CreateRequest
-	(*CreateUnnamedRequest)(nil),      // 47: distrifs.CreateUnnamedRequest
-	(*CreateReply)(nil),               // 48: distrifs.CreateReply
-	(*MkdirRequest)(nil),              // 49: distrifs.MkdirRequest
-	(*MknodRequest)(nil),              // 50: distrifs.MknodRequest
-	(*SymlinkRequest)(nil),            // 51: distrifs.SymlinkRequest
-	(*LinkRequest)(nil),               // 52: distrifs.LinkRequest
-	(*UnlinkRequest)(nil),             // 53: distrifs.UnlinkRequest
-	(*UnlinkReply)(nil),               // 54: distrifs.UnlinkReply
-	(*RenameRequest)(nil),             // 55: distrifs.RenameRequest
-	(*RenameWhiteout)(nil),            // 56: distrifs.RenameWhiteout
-	(*RenameReply)(nil),               // 57: distrifs.RenameReply
-	(*GetXattrRequest)(nil),           // 58: distrifs.GetXattrRequest
-	(*GetXattrReply)(nil),             // 59: distrifs.GetXattrReply
-	(*ListXattrReply)(nil),            // 60: distrifs.ListXattrReply
-	(*SetXattrRequest)(nil),           // 61: distrifs.SetXattrRequest
-	(*RemoveXattrRequest)(nil),        // 62: distrifs.RemoveXattrRequest
-	(*StatFSRequest)(nil),             // 63: distrifs.StatFSRequest
-	(*StatFSReply)(nil),               // 64: distrifs.StatFSReply
-	(*OpenRequest)(nil),               // 65: distrifs.OpenRequest
-	(*OpenReply)(nil),                 // 66: distrifs.OpenReply
-	(*ReleaseRequest)(nil),            // 67: distrifs.ReleaseRequest
-	(*Access)(nil),                    // 68: distrifs.Access
-	(*ReleaseReply)(nil),              // 69: distrifs.ReleaseReply
-	(*Lock)(nil),                      // 70: distrifs.Lock
-	(*SetLockRequest)(nil),            // 71: distrifs.SetLockRequest
-	(*SetLockReply)(nil),              // 72: distrifs.SetLockReply
-	(*LockPeers)(nil),                 // 73: distrifs.LockPeers
-	(*HandLocksRequest)(nil),          // 74: distrifs.HandLocksRequest
-	(*HandLocksReply)(nil),            // 75: distrifs.HandLocksReply
-	(*TestLockRequest)(nil),           // 76: distrifs.TestLockRequest
-	(*TestLockReply)(nil),             // 77: distrifs.TestLockReply
-	(*GetChunkLocationRequest)(nil),   // 78: distrifs.GetChunkLocationRequest
-	(*ChunkLocations)(nil),            // 79: distrifs.ChunkLocations
-	(*AssignChunkRequest)(nil),        // 80: distrifs.AssignChunkRequest
-	(*CommitRequest)(nil),             // 81: distrifs.CommitRequest
-	(*FallocateRequest)(nil),          // 82: distrifs.FallocateRequest
-	(*ReportChainFailureRequest)(nil), // 83: distrifs.ReportChainFailureRequest
-	(*ReportCorruptRequest)(nil),      // 84: distrifs.ReportCorruptRequest
-	(*ReportCorruptReply)(nil),        // 85: distrifs.ReportCorruptReply
-	(*StatusRequest)(nil),             // 86: distrifs.StatusRequest
-	(*StatusReply)(nil),               // 87: distrifs.StatusReply
-	(*SecurityStatus)(nil),            // 88: distrifs.SecurityStatus
-	(*MasterStatus)(nil),              // 89: distrifs.MasterStatus
-	(*BackupStatus)(nil),              // 90: distrifs.BackupStatus
-	(*RestoreStatus)(nil),             // 91: distrifs.RestoreStatus
-	(*RefusedNode)(nil),               // 92: distrifs.RefusedNode
-	(*RepairStatus)(nil),              // 93: distrifs.RepairStatus
-	(*NodeStatus)(nil),                // 94: distrifs.NodeStatus
-	(*FsckRequest)(nil),               // 95: distrifs.FsckRequest
-	(*ComparisonSummary)(nil),         // 96: distrifs.ComparisonSummary
-	(*ComparisonStatus)(nil),          // 97: distrifs.ComparisonStatus
-	(*FsckFinding)(nil),               // 98: distrifs.FsckFinding
-	(*FsckSummary)(nil),               // 99: distrifs.FsckSummary
-	(*OperateRequest)(nil),            // 100: distrifs.OperateRequest
-	(*OperateReply)(nil),              // 101: distrifs.OperateReply
-	(*ChunkStatus)(nil),               // 102: distrifs.ChunkStatus
-	(*CodingStatus)(nil),              // 103: distrifs.CodingStatus
-	(*SessionStatus)(nil),             // 104: distrifs.SessionStatus
-	(*DiskStatus)(nil),                // 105: distrifs.DiskStatus
-	(*CopyRangeRequest)(nil),          // 106: distrifs.CopyRangeRequest
-	(*CopyRangeReply)(nil),            // 107: distrifs.CopyRangeReply
-	(*ReclaimRequest)(nil),            // 108: distrifs.ReclaimRequest
-	(*ReclaimReply)(nil),              // 109: distrifs.ReclaimReply
-	(*CreditRecall)(nil),              // 110: distrifs.CreditRecall
-	(*SecurityState)(nil),             // 111: distrifs.SecurityState
-	(*Export)(nil),                    // 112: distrifs.Export
-	(*Caller)(nil),                    // 113: distrifs.Caller
-	(*Attr)(nil),                      // 114: distrifs.Attr
-	(*ChunkLocation)(nil),             // 115: distrifs.ChunkLocation
-	(*Replica)(nil),                   // 116: distrifs.Replica
-	(*UsableSpace)(nil),               // 117: distrifs.UsableSpace
-	(*PolicyStatus)(nil),              // 118: distrifs.PolicyStatus
-	(*QuotaStatus)(nil),               // 119: distrifs.QuotaStatus
-	(*SnapshotSchedule)(nil),          // 120: distrifs.SnapshotSchedule
-	(*Mirror)(nil),                    // 121: distrifs.Mirror
+	(DiskStatus_Reflinks)(0),          // 6: distrifs.DiskStatus.Reflinks
+	(*SessionRequest)(nil),            // 7: distrifs.SessionRequest
+	(*Hello)(nil),                     // 8: distrifs.Hello
+	(*Opening)(nil),                   // 9: distrifs.Opening
+	(*LevelRange)(nil),                // 10: distrifs.LevelRange
+	(*LogPosition)(nil),               // 11: distrifs.LogPosition
+	(*OpenCount)(nil),                 // 12: distrifs.OpenCount
+	(*KeepAlive)(nil),                 // 13: distrifs.KeepAlive
+	(*SessionEvent)(nil),              // 14: distrifs.SessionEvent
+	(*Welcome)(nil),                   // 15: distrifs.Welcome
+	(*Alive)(nil),                     // 16: distrifs.Alive
+	(*Expired)(nil),                   // 17: distrifs.Expired
+	(*LockTurn)(nil),                  // 18: distrifs.LockTurn
+	(*Grants)(nil),                    // 19: distrifs.Grants
+	(*ChunkLease)(nil),                // 20: distrifs.ChunkLease
+	(*RangeLease)(nil),                // 21: distrifs.RangeLease
+	(*WriteRange)(nil),                // 22: distrifs.WriteRange
+	(*ByteRange)(nil),                 // 23: distrifs.ByteRange
+	(*DataVersion)(nil),               // 24: distrifs.DataVersion
+	(*DataChanges)(nil),               // 25: distrifs.DataChanges
+	(*Recall)(nil),                    // 26: distrifs.Recall
+	(*Returned)(nil),                  // 27: distrifs.Returned
+	(*AcquireRequest)(nil),            // 28: distrifs.AcquireRequest
+	(*AcquireReply)(nil),              // 29: distrifs.AcquireReply
+	(*ReserveRequest)(nil),            // 30: distrifs.ReserveRequest
+	(*ReserveReply)(nil),              // 31: distrifs.ReserveReply
+	(*ChangesBehind)(nil),             // 32: distrifs.ChangesBehind
+	(*ChangeBehind)(nil),              // 33: distrifs.ChangeBehind
+	(*DurableBehind)(nil),             // 34: distrifs.DurableBehind
+	(*LookupRequest)(nil),             // 35: distrifs.LookupRequest
+	(*GetAttrRequest)(nil),            // 36: distrifs.GetAttrRequest
+	(*AttrReply)(nil),                 // 37: distrifs.AttrReply
+	(*BlockMapPatch)(nil),             // 38: distrifs.BlockMapPatch
+	(*SetAttrRequest)(nil),            // 39: distrifs.SetAttrRequest
+	(*TimeChange)(nil),                // 40: distrifs.TimeChange
+	(*ReadDirRequest)(nil),            // 41: distrifs.ReadDirRequest
+	(*ReadDirReply)(nil),              // 42: distrifs.ReadDirReply
+	(*Entries)(nil),                   // 43: distrifs.Entries
+	(*Chain)(nil),                     // 44: distrifs.Chain
+	(*ReadLinkRequest)(nil),           // 45: distrifs.ReadLinkRequest
+	(*ReadLinkReply)(nil),             // 46: distrifs.ReadLinkReply
+	(*CreateRequest)(nil),             // 47: distrifs.CreateRequest
+	(*CreateUnnamedRequest)(nil),      // 48: distrifs.CreateUnnamedRequest
+	(*CreateReply)(nil),               // 49: distrifs.CreateReply
+	(*MkdirRequest)(nil),              // 50: distrifs.MkdirRequest
+	(*MknodRequest)(nil),              // 51: distrifs.MknodRequest
+	(*SymlinkRequest)(nil),            // 52: distrifs.SymlinkRequest
+	(*LinkRequest)(nil),               // 53: distrifs.LinkRequest
+	(*UnlinkRequest)(nil),             // 54: distrifs.UnlinkRequest
+	(*UnlinkReply)(nil),               // 55: distrifs.UnlinkReply
+	(*RenameRequest)(nil),             // 56: distrifs.RenameRequest
+	(*RenameWhiteout)(nil),            // 57: distrifs.RenameWhiteout
+	(*RenameReply)(nil),               // 58: distrifs.RenameReply
+	(*GetXattrRequest)(nil),           // 59: distrifs.GetXattrRequest
+	(*GetXattrReply)(nil),             // 60: distrifs.GetXattrReply
+	(*ListXattrReply)(nil),            // 61: distrifs.ListXattrReply
+	(*SetXattrRequest)(nil),           // 62: distrifs.SetXattrRequest
+	(*RemoveXattrRequest)(nil),        // 63: distrifs.RemoveXattrRequest
+	(*StatFSRequest)(nil),             // 64: distrifs.StatFSRequest
+	(*StatFSReply)(nil),               // 65: distrifs.StatFSReply
+	(*OpenRequest)(nil),               // 66: distrifs.OpenRequest
+	(*OpenReply)(nil),                 // 67: distrifs.OpenReply
+	(*ReleaseRequest)(nil),            // 68: distrifs.ReleaseRequest
+	(*Access)(nil),                    // 69: distrifs.Access
+	(*ReleaseReply)(nil),              // 70: distrifs.ReleaseReply
+	(*Lock)(nil),                      // 71: distrifs.Lock
+	(*SetLockRequest)(nil),            // 72: distrifs.SetLockRequest
+	(*SetLockReply)(nil),              // 73: distrifs.SetLockReply
+	(*LockPeers)(nil),                 // 74: distrifs.LockPeers
+	(*HandLocksRequest)(nil),          // 75: distrifs.HandLocksRequest
+	(*HandLocksReply)(nil),            // 76: distrifs.HandLocksReply
+	(*TestLockRequest)(nil),           // 77: distrifs.TestLockRequest
+	(*TestLockReply)(nil),             // 78: distrifs.TestLockReply
+	(*GetChunkLocationRequest)(nil),   // 79: distrifs.GetChunkLocationRequest
+	(*ChunkLocations)(nil),            // 80: distrifs.ChunkLocations
+	(*AssignChunkRequest)(nil),        // 81: distrifs.AssignChunkRequest
+	(*CommitRequest)(nil),             // 82: distrifs.CommitRequest
+	(*FallocateRequest)(nil),          // 83: distrifs.FallocateRequest
+	(*ReportChainFailureRequest)(nil), // 84: distrifs.ReportChainFailureRequest
+	(*ReportCorruptRequest)(nil),      // 85: distrifs.ReportCorruptRequest
+	(*ReportCorruptReply)(nil),        // 86: distrifs.ReportCorruptReply
+	(*StatusRequest)(nil),             // 87: distrifs.StatusRequest
+	(*StatusReply)(nil),               // 88: distrifs.StatusReply
+	(*SecurityStatus)(nil),            // 89: distrifs.SecurityStatus
+	(*MasterStatus)(nil),              // 90: distrifs.MasterStatus
+	(*BackupStatus)(nil),              // 91: distrifs.BackupStatus
+	(*RestoreStatus)(nil),             // 92: distrifs.RestoreStatus
+	(*RefusedNode)(nil),               // 93: distrifs.RefusedNode
+	(*RepairStatus)(nil),              // 94: distrifs.RepairStatus
+	(*NodeStatus)(nil),                // 95: distrifs.NodeStatus
+	(*FsckRequest)(nil),               // 96: distrifs.FsckRequest
+	(*ComparisonSummary)(nil),         // 97: distrifs.ComparisonSummary
+	(*ComparisonStatus)(nil),          // 98: distrifs.ComparisonStatus
+	(*FsckFinding)(nil),               // 99: distrifs.FsckFinding
+	(*FsckSummary)(nil),               // 100: distrifs.FsckSummary
+	(*OperateRequest)(nil),            // 101: distrifs.OperateRequest
+	(*OperateReply)(nil),              // 102: distrifs.OperateReply
+	(*ChunkStatus)(nil),               // 103: distrifs.ChunkStatus
+	(*CodingStatus)(nil),              // 104: distrifs.CodingStatus
+	(*SessionStatus)(nil),             // 105: distrifs.SessionStatus
+	(*DiskStatus)(nil),                // 106: distrifs.DiskStatus
+	(*CopyRangeRequest)(nil),          // 107: distrifs.CopyRangeRequest
+	(*CopyRangeReply)(nil),            // 108: distrifs.CopyRangeReply
+	(*ReclaimRequest)(nil),            // 109: distrifs.ReclaimRequest
+	(*ReclaimReply)(nil),              // 110: distrifs.ReclaimReply
+	(*CreditRecall)(nil),              // 111: distrifs.CreditRecall
+	(*SecurityState)(nil),             // 112: distrifs.SecurityState
+	(*Export)(nil),                    // 113: distrifs.Export
+	(*Caller)(nil),                    // 114: distrifs.Caller
+	(*Attr)(nil),                      // 115: distrifs.Attr
+	(*ChunkLocation)(nil),             // 116: distrifs.ChunkLocation
+	(*Replica)(nil),                   // 117: distrifs.Replica
+	(*UsableSpace)(nil),               // 118: distrifs.UsableSpace
+	(*PolicyStatus)(nil),              // 119: distrifs.PolicyStatus
+	(*QuotaStatus)(nil),               // 120: distrifs.QuotaStatus
+	(*SnapshotSchedule)(nil),          // 121: distrifs.SnapshotSchedule
+	(*Mirror)(nil),                    // 122: distrifs.Mirror
 }
 var file_master_proto_depIdxs = []int32{
-	7,   // 0: distrifs.SessionRequest.hello:type_name -> distrifs.Hello
-	12,  // 1: distrifs.SessionRequest.keep_alive:type_name -> distrifs.KeepAlive
-	26,  // 2: distrifs.SessionRequest.returned:type_name -> distrifs.Returned
-	11,  // 3: distrifs.Hello.open:type_name -> distrifs.OpenCount
-	70,  // 4: distrifs.Hello.locks:type_name -> distrifs.Lock
-	9,   // 5: distrifs.Hello.levels:type_name -> distrifs.LevelRange
-	8,   // 6: distrifs.Hello.opening:type_name -> distrifs.Opening
-	19,  // 7: distrifs.Hello.chunk_leases:type_name -> distrifs.ChunkLease
-	20,  // 8: distrifs.Hello.range_leases:type_name -> distrifs.RangeLease
+	8,   // 0: distrifs.SessionRequest.hello:type_name -> distrifs.Hello
+	13,  // 1: distrifs.SessionRequest.keep_alive:type_name -> distrifs.KeepAlive
+	27,  // 2: distrifs.SessionRequest.returned:type_name -> distrifs.Returned
+	12,  // 3: distrifs.Hello.open:type_name -> distrifs.OpenCount
+	71,  // 4: distrifs.Hello.locks:type_name -> distrifs.Lock
+	10,  // 5: distrifs.Hello.levels:type_name -> distrifs.LevelRange
+	9,   // 6: distrifs.Hello.opening:type_name -> distrifs.Opening
+	20,  // 7: distrifs.Hello.chunk_leases:type_name -> distrifs.ChunkLease
+	21,  // 8: distrifs.Hello.range_leases:type_name -> distrifs.RangeLease
 	0,   // 9: distrifs.OpenCount.use:type_name -> distrifs.OpenUse
-	14,  // 10: distrifs.SessionEvent.welcome:type_name -> distrifs.Welcome
-	15,  // 11: distrifs.SessionEvent.alive:type_name -> distrifs.Alive
-	16,  // 12: distrifs.SessionEvent.expired:type_name -> distrifs.Expired
-	17,  // 13: distrifs.SessionEvent.lock_turn:type_name -> distrifs.LockTurn
-	25,  // 14: distrifs.SessionEvent.recall:type_name -> distrifs.Recall
-	10,  // 15: distrifs.SessionEvent.position:type_name -> distrifs.LogPosition
-	110, // 16: distrifs.SessionEvent.credit_recall:type_name -> distrifs.CreditRecall
-	111, // 17: distrifs.Welcome.security:type_name -> distrifs.SecurityState
-	112, // 18: distrifs.Welcome.export:type_name -> distrifs.Export
-	111, // 19: distrifs.Alive.security:type_name -> distrifs.SecurityState
-	19,  // 20: distrifs.Grants.chunks:type_name -> distrifs.ChunkLease
-	20,  // 21: distrifs.Grants.ranges:type_name -> distrifs.RangeLease
-	23,  // 22: distrifs.DataChanges.version:type_name -> distrifs.DataVersion
-	22,  // 23: distrifs.DataChanges.modified:type_name -> distrifs.ByteRange
+	15,  // 10: distrifs.SessionEvent.welcome:type_name -> distrifs.Welcome
+	16,  // 11: distrifs.SessionEvent.alive:type_name -> distrifs.Alive
+	17,  // 12: distrifs.SessionEvent.expired:type_name -> distrifs.Expired
+	18,  // 13: distrifs.SessionEvent.lock_turn:type_name -> distrifs.LockTurn
+	26,  // 14: distrifs.SessionEvent.recall:type_name -> distrifs.Recall
+	11,  // 15: distrifs.SessionEvent.position:type_name -> distrifs.LogPosition
+	111, // 16: distrifs.SessionEvent.credit_recall:type_name -> distrifs.CreditRecall
+	112, // 17: distrifs.Welcome.security:type_name -> distrifs.SecurityState
+	113, // 18: distrifs.Welcome.export:type_name -> distrifs.Export
+	112, // 19: distrifs.Alive.security:type_name -> distrifs.SecurityState
+	20,  // 20: distrifs.Grants.chunks:type_name -> distrifs.ChunkLease
+	21,  // 21: distrifs.Grants.ranges:type_name -> distrifs.RangeLease
+	24,  // 22: distrifs.DataChanges.version:type_name -> distrifs.DataVersion
+	23,  // 23: distrifs.DataChanges.modified:type_name -> distrifs.ByteRange
 	1,   // 24: distrifs.Recall.keep:type_name -> distrifs.LeaseMode
 	1,   // 25: distrifs.Returned.keep:type_name -> distrifs.LeaseMode
-	11,  // 26: distrifs.Returned.uses:type_name -> distrifs.OpenCount
-	113, // 27: distrifs.AcquireRequest.caller:type_name -> distrifs.Caller
+	12,  // 26: distrifs.Returned.uses:type_name -> distrifs.OpenCount
+	114, // 27: distrifs.AcquireRequest.caller:type_name -> distrifs.Caller
 	1,   // 28: distrifs.AcquireRequest.mode:type_name -> distrifs.LeaseMode
-	19,  // 29: distrifs.AcquireRequest.chunks:type_name -> distrifs.ChunkLease
-	23,  // 30: distrifs.AcquireRequest.since:type_name -> distrifs.DataVersion
-	21,  // 31: distrifs.AcquireRequest.write:type_name -> distrifs.WriteRange
-	114, // 32: distrifs.AcquireReply.attr:type_name -> distrifs.Attr
-	18,  // 33: distrifs.AcquireReply.grants:type_name -> distrifs.Grants
-	24,  // 34: distrifs.AcquireReply.changes:type_name -> distrifs.DataChanges
-	113, // 35: distrifs.ReserveRequest.caller:type_name -> distrifs.Caller
-	115, // 36: distrifs.ReserveReply.chunks:type_name -> distrifs.ChunkLocation
-	18,  // 37: distrifs.ReserveReply.grants:type_name -> distrifs.Grants
-	32,  // 38: distrifs.ChangesBehind.changes:type_name -> distrifs.ChangeBehind
+	20,  // 29: distrifs.AcquireRequest.chunks:type_name -> distrifs.ChunkLease
+	24,  // 30: distrifs.AcquireRequest.since:type_name -> distrifs.DataVersion
+	22,  // 31: distrifs.AcquireRequest.write:type_name -> distrifs.WriteRange
+	115, // 32: distrifs.AcquireReply.attr:type_name -> distrifs.Attr
+	19,  // 33: distrifs.AcquireReply.grants:type_name -> distrifs.Grants
+	25,  // 34: distrifs.AcquireReply.changes:type_name -> distrifs.DataChanges
+	114, // 35: distrifs.ReserveRequest.caller:type_name -> distrifs.Caller
+	116, // 36: distrifs.ReserveReply.chunks:type_name -> distrifs.ChunkLocation
+	19,  // 37: distrifs.ReserveReply.grants:type_name -> distrifs.Grants
+	33,  // 38: distrifs.ChangesBehind.changes:type_name -> distrifs.ChangeBehind
 	5,   // 39: distrifs.ChangeBehind.kind:type_name -> distrifs.ChangeBehind.Kind
-	39,  // 40: distrifs.ChangeBehind.atime:type_name -> distrifs.TimeChange
-	39,  // 41: distrifs.ChangeBehind.mtime:type_name -> distrifs.TimeChange
-	22,  // 42: distrifs.ChangeBehind.modified:type_name -> distrifs.ByteRange
-	113, // 43: distrifs.LookupRequest.caller:type_name -> distrifs.Caller
-	113, // 44: distrifs.GetAttrRequest.caller:type_name -> distrifs.Caller
-	114, // 45: distrifs.AttrReply.attr:type_name -> distrifs.Attr
-	18,  // 46: distrifs.AttrReply.grants:type_name -> distrifs.Grants
-	115, // 47: distrifs.AttrReply.first:type_name -> distrifs.ChunkLocation
-	114, // 48: distrifs.AttrReply.parent:type_name -> distrifs.Attr
-	37,  // 49: distrifs.AttrReply.block_map_patch:type_name -> distrifs.BlockMapPatch
-	113, // 50: distrifs.SetAttrRequest.caller:type_name -> distrifs.Caller
-	39,  // 51: distrifs.SetAttrRequest.atime:type_name -> distrifs.TimeChange
-	39,  // 52: distrifs.SetAttrRequest.mtime:type_name -> distrifs.TimeChange
-	113, // 53: distrifs.ReadDirRequest.caller:type_name -> distrifs.Caller
-	42,  // 54: distrifs.ReadDirReply.entries:type_name -> distrifs.Entries
-	18,  // 55: distrifs.ReadDirReply.grants:type_name -> distrifs.Grants
-	43,  // 56: distrifs.ReadDirReply.chains:type_name -> distrifs.Chain
-	41,  // 57: distrifs.ReadDirReply.also:type_name -> distrifs.ReadDirReply
-	116, // 58: distrifs.Chain.replicas:type_name -> distrifs.Replica
-	113, // 59: distrifs.ReadLinkRequest.caller:type_name -> distrifs.Caller
-	18,  // 60: distrifs.ReadLinkReply.grants:type_name -> distrifs.Grants
-	113, // 61: distrifs.CreateRequest.caller:type_name -> distrifs.Caller
-	113, // 62: distrifs.CreateUnnamedRequest.caller:type_name -> distrifs.Caller
-	114, // 63: distrifs.CreateReply.attr:type_name -> distrifs.Attr
-	115, // 64: distrifs.CreateReply.chunk:type_name -> distrifs.ChunkLocation
-	18,  // 65: distrifs.CreateReply.grants:type_name -> distrifs.Grants
-	114, // 66: distrifs.CreateReply.parent:type_name -> distrifs.Attr
-	113, // 67: distrifs.MkdirRequest.caller:type_name -> distrifs.Caller
-	113, // 68: distrifs.MknodRequest.caller:type_name -> distrifs.Caller
-	113, // 69: distrifs.SymlinkRequest.caller:type_name -> distrifs.Caller
-	113, // 70: distrifs.LinkRequest.caller:type_name -> distrifs.Caller
-	113, // 71: distrifs.UnlinkRequest.caller:type_name -> distrifs.Caller
-	114, // 72: distrifs.UnlinkReply.parent:type_name -> distrifs.Attr
-	113, // 73: distrifs.RenameRequest.caller:type_name -> distrifs.Caller
-	56,  // 74: distrifs.RenameRequest.whiteout:type_name -> distrifs.RenameWhiteout
-	114, // 75: distrifs.RenameReply.parent:type_name -> distrifs.Attr
-	114, // 76: distrifs.RenameReply.new_parent:type_name -> distrifs.Attr
-	36,  // 77: distrifs.RenameReply.moved:type_name -> distrifs.AttrReply
-	113, // 78: distrifs.GetXattrRequest.caller:type_name -> distrifs.Caller
-	113, // 79: distrifs.SetXattrRequest.caller:type_name -> distrifs.Caller
-	113, // 80: distrifs.RemoveXattrRequest.caller:type_name -> distrifs.Caller
-	113, // 81: distrifs.StatFSRequest.caller:type_name -> distrifs.Caller
-	113, // 82: distrifs.OpenRequest.caller:type_name -> distrifs.Caller
-	114, // 83: distrifs.OpenReply.attr:type_name -> distrifs.Attr
-	115, // 84: distrifs.OpenReply.chunks:type_name -> distrifs.ChunkLocation
-	18,  // 85: distrifs.OpenReply.grants:type_name -> distrifs.Grants
-	113, // 86: distrifs.ReleaseRequest.caller:type_name -> distrifs.Caller
-	11,  // 87: distrifs.ReleaseRequest.closed:type_name -> distrifs.OpenCount
-	68,  // 88: distrifs.ReleaseRequest.accessed:type_name -> distrifs.Access
+	40,  // 40: distrifs.ChangeBehind.atime:type_name -> distrifs.TimeChange
+	40,  // 41: distrifs.ChangeBehind.mtime:type_name -> distrifs.TimeChange
+	23,  // 42: distrifs.ChangeBehind.modified:type_name -> distrifs.ByteRange
+	114, // 43: distrifs.LookupRequest.caller:type_name -> distrifs.Caller
+	114, // 44: distrifs.GetAttrRequest.caller:type_name -> distrifs.Caller
+	115, // 45: distrifs.AttrReply.attr:type_name -> distrifs.Attr
+	19,  // 46: distrifs.AttrReply.grants:type_name -> distrifs.Grants
+	116, // 47: distrifs.AttrReply.first:type_name -> distrifs.ChunkLocation
+	115, // 48: distrifs.AttrReply.parent:type_name -> distrifs.Attr
+	38,  // 49: distrifs.AttrReply.block_map_patch:type_name -> distrifs.BlockMapPatch
+	114, // 50: distrifs.SetAttrRequest.caller:type_name -> distrifs.Caller
+	40,  // 51: distrifs.SetAttrRequest.atime:type_name -> distrifs.TimeChange
+	40,  // 52: distrifs.SetAttrRequest.mtime:type_name -> distrifs.TimeChange
+	114, // 53: distrifs.ReadDirRequest.caller:type_name -> distrifs.Caller
+	43,  // 54: distrifs.ReadDirReply.entries:type_name -> distrifs.Entries
+	19,  // 55: distrifs.ReadDirReply.grants:type_name -> distrifs.Grants
+	44,  // 56: distrifs.ReadDirReply.chains:type_name -> distrifs.Chain
+	42,  // 57: distrifs.ReadDirReply.also:type_name -> distrifs.ReadDirReply
+	117, // 58: distrifs.Chain.replicas:type_name -> distrifs.Replica
+	114, // 59: distrifs.ReadLinkRequest.caller:type_name -> distrifs.Caller
+	19,  // 60: distrifs.ReadLinkReply.grants:type_name -> distrifs.Grants
+	114, // 61: distrifs.CreateRequest.caller:type_name -> distrifs.Caller
+	114, // 62: distrifs.CreateUnnamedRequest.caller:type_name -> distrifs.Caller
+	115, // 63: distrifs.CreateReply.attr:type_name -> distrifs.Attr
+	116, // 64: distrifs.CreateReply.chunk:type_name -> distrifs.ChunkLocation
+	19,  // 65: distrifs.CreateReply.grants:type_name -> distrifs.Grants
+	115, // 66: distrifs.CreateReply.parent:type_name -> distrifs.Attr
+	114, // 67: distrifs.MkdirRequest.caller:type_name -> distrifs.Caller
+	114, // 68: distrifs.MknodRequest.caller:type_name -> distrifs.Caller
+	114, // 69: distrifs.SymlinkRequest.caller:type_name -> distrifs.Caller
+	114, // 70: distrifs.LinkRequest.caller:type_name -> distrifs.Caller
+	114, // 71: distrifs.UnlinkRequest.caller:type_name -> distrifs.Caller
+	115, // 72: distrifs.UnlinkReply.parent:type_name -> distrifs.Attr
+	114, // 73: distrifs.RenameRequest.caller:type_name -> distrifs.Caller
+	57,  // 74: distrifs.RenameRequest.whiteout:type_name -> distrifs.RenameWhiteout
+	115, // 75: distrifs.RenameReply.parent:type_name -> distrifs.Attr
+	115, // 76: distrifs.RenameReply.new_parent:type_name -> distrifs.Attr
+	37,  // 77: distrifs.RenameReply.moved:type_name -> distrifs.AttrReply
+	114, // 78: distrifs.GetXattrRequest.caller:type_name -> distrifs.Caller
+	114, // 79: distrifs.SetXattrRequest.caller:type_name -> distrifs.Caller
+	114, // 80: distrifs.RemoveXattrRequest.caller:type_name -> distrifs.Caller
+	114, // 81: distrifs.StatFSRequest.caller:type_name -> distrifs.Caller
+	114, // 82: distrifs.OpenRequest.caller:type_name -> distrifs.Caller
+	115, // 83: distrifs.OpenReply.attr:type_name -> distrifs.Attr
+	116, // 84: distrifs.OpenReply.chunks:type_name -> distrifs.ChunkLocation
+	19,  // 85: distrifs.OpenReply.grants:type_name -> distrifs.Grants
+	114, // 86: distrifs.ReleaseRequest.caller:type_name -> distrifs.Caller
+	12,  // 87: distrifs.ReleaseRequest.closed:type_name -> distrifs.OpenCount
+	69,  // 88: distrifs.ReleaseRequest.accessed:type_name -> distrifs.Access
 	2,   // 89: distrifs.Lock.mode:type_name -> distrifs.LockMode
-	113, // 90: distrifs.SetLockRequest.caller:type_name -> distrifs.Caller
-	70,  // 91: distrifs.SetLockRequest.lock:type_name -> distrifs.Lock
-	114, // 92: distrifs.SetLockReply.attr:type_name -> distrifs.Attr
-	18,  // 93: distrifs.SetLockReply.grants:type_name -> distrifs.Grants
-	115, // 94: distrifs.SetLockReply.first:type_name -> distrifs.ChunkLocation
-	73,  // 95: distrifs.SetLockReply.peers:type_name -> distrifs.LockPeers
-	113, // 96: distrifs.HandLocksRequest.caller:type_name -> distrifs.Caller
-	70,  // 97: distrifs.HandLocksRequest.locks:type_name -> distrifs.Lock
-	113, // 98: distrifs.TestLockRequest.caller:type_name -> distrifs.Caller
-	70,  // 99: distrifs.TestLockRequest.lock:type_name -> distrifs.Lock
-	70,  // 100: distrifs.TestLockReply.lock:type_name -> distrifs.Lock
-	73,  // 101: distrifs.TestLockReply.peers:type_name -> distrifs.LockPeers
-	113, // 102: distrifs.GetChunkLocationRequest.caller:type_name -> distrifs.Caller
-	115, // 103: distrifs.ChunkLocations.chunks:type_name -> distrifs.ChunkLocation
-	18,  // 104: distrifs.ChunkLocations.grants:type_name -> distrifs.Grants
-	113, // 105: distrifs.AssignChunkRequest.caller:type_name -> distrifs.Caller
-	113, // 106: distrifs.CommitRequest.caller:type_name -> distrifs.Caller
-	39,  // 107: distrifs.CommitRequest.mtime:type_name -> distrifs.TimeChange
-	22,  // 108: distrifs.CommitRequest.modified:type_name -> distrifs.ByteRange
-	113, // 109: distrifs.FallocateRequest.caller:type_name -> distrifs.Caller
-	113, // 110: distrifs.ReportChainFailureRequest.caller:type_name -> distrifs.Caller
-	113, // 111: distrifs.ReportCorruptRequest.caller:type_name -> distrifs.Caller
-	94,  // 112: distrifs.StatusReply.nodes:type_name -> distrifs.NodeStatus
-	102, // 113: distrifs.StatusReply.chunks:type_name -> distrifs.ChunkStatus
-	117, // 114: distrifs.StatusReply.usable:type_name -> distrifs.UsableSpace
-	104, // 115: distrifs.StatusReply.sessions:type_name -> distrifs.SessionStatus
-	93,  // 116: distrifs.StatusReply.repair:type_name -> distrifs.RepairStatus
-	92,  // 117: distrifs.StatusReply.refused:type_name -> distrifs.RefusedNode
-	9,   // 118: distrifs.StatusReply.levels:type_name -> distrifs.LevelRange
-	90,  // 119: distrifs.StatusReply.backup:type_name -> distrifs.BackupStatus
-	91,  // 120: distrifs.StatusReply.restore:type_name -> distrifs.RestoreStatus
-	89,  // 121: distrifs.StatusReply.masters:type_name -> distrifs.MasterStatus
-	88,  // 122: distrifs.StatusReply.security:type_name -> distrifs.SecurityStatus
-	118, // 123: distrifs.StatusReply.policies:type_name -> distrifs.PolicyStatus
-	119, // 124: distrifs.StatusReply.quotas:type_name -> distrifs.QuotaStatus
-	120, // 125: distrifs.StatusReply.failing_schedules:type_name -> distrifs.SnapshotSchedule
-	121, // 126: distrifs.StatusReply.mirrors:type_name -> distrifs.Mirror
-	90,  // 127: distrifs.MasterStatus.backup:type_name -> distrifs.BackupStatus
-	9,   // 128: distrifs.MasterStatus.levels:type_name -> distrifs.LevelRange
-	105, // 129: distrifs.NodeStatus.disks:type_name -> distrifs.DiskStatus
-	9,   // 130: distrifs.NodeStatus.levels:type_name -> distrifs.LevelRange
+	114, // 90: distrifs.SetLockRequest.caller:type_name -> distrifs.Caller
+	71,  // 91: distrifs.SetLockRequest.lock:type_name -> distrifs.Lock
+	115, // 92: distrifs.SetLockReply.attr:type_name -> distrifs.Attr
+	19,  // 93: distrifs.SetLockReply.grants:type_name -> distrifs.Grants
+	116, // 94: distrifs.SetLockReply.first:type_name -> distrifs.ChunkLocation
+	74,  // 95: distrifs.SetLockReply.peers:type_name -> distrifs.LockPeers
+	114, // 96: distrifs.HandLocksRequest.caller:type_name -> distrifs.Caller
+	71,  // 97: distrifs.HandLocksRequest.locks:type_name -> distrifs.Lock
+	114, // 98: distrifs.TestLockRequest.caller:type_name -> distrifs.Caller
+	71,  // 99: distrifs.TestLockRequest.lock:type_name -> distrifs.Lock
+	71,  // 100: distrifs.TestLockReply.lock:type_name -> distrifs.Lock
+	74,  // 101: distrifs.TestLockReply.peers:type_name -> distrifs.LockPeers
+	114, // 102: distrifs.GetChunkLocationRequest.caller:type_name -> distrifs.Caller
+	116, // 103: distrifs.ChunkLocations.chunks:type_name -> distrifs.ChunkLocation
+	19,  // 104: distrifs.ChunkLocations.grants:type_name -> distrifs.Grants
+	114, // 105: distrifs.AssignChunkRequest.caller:type_name -> distrifs.Caller
+	114, // 106: distrifs.CommitRequest.caller:type_name -> distrifs.Caller
+	40,  // 107: distrifs.CommitRequest.mtime:type_name -> distrifs.TimeChange
+	23,  // 108: distrifs.CommitRequest.modified:type_name -> distrifs.ByteRange
+	114, // 109: distrifs.FallocateRequest.caller:type_name -> distrifs.Caller
+	114, // 110: distrifs.ReportChainFailureRequest.caller:type_name -> distrifs.Caller
+	114, // 111: distrifs.ReportCorruptRequest.caller:type_name -> distrifs.Caller
+	95,  // 112: distrifs.StatusReply.nodes:type_name -> distrifs.NodeStatus
+	103, // 113: distrifs.StatusReply.chunks:type_name -> distrifs.ChunkStatus
+	118, // 114: distrifs.StatusReply.usable:type_name -> distrifs.UsableSpace
+	105, // 115: distrifs.StatusReply.sessions:type_name -> distrifs.SessionStatus
+	94,  // 116: distrifs.StatusReply.repair:type_name -> distrifs.RepairStatus
+	93,  // 117: distrifs.StatusReply.refused:type_name -> distrifs.RefusedNode
+	10,  // 118: distrifs.StatusReply.levels:type_name -> distrifs.LevelRange
+	91,  // 119: distrifs.StatusReply.backup:type_name -> distrifs.BackupStatus
+	92,  // 120: distrifs.StatusReply.restore:type_name -> distrifs.RestoreStatus
+	90,  // 121: distrifs.StatusReply.masters:type_name -> distrifs.MasterStatus
+	89,  // 122: distrifs.StatusReply.security:type_name -> distrifs.SecurityStatus
+	119, // 123: distrifs.StatusReply.policies:type_name -> distrifs.PolicyStatus
+	120, // 124: distrifs.StatusReply.quotas:type_name -> distrifs.QuotaStatus
+	121, // 125: distrifs.StatusReply.failing_schedules:type_name -> distrifs.SnapshotSchedule
+	122, // 126: distrifs.StatusReply.mirrors:type_name -> distrifs.Mirror
+	91,  // 127: distrifs.MasterStatus.backup:type_name -> distrifs.BackupStatus
+	10,  // 128: distrifs.MasterStatus.levels:type_name -> distrifs.LevelRange
+	106, // 129: distrifs.NodeStatus.disks:type_name -> distrifs.DiskStatus
+	10,  // 130: distrifs.NodeStatus.levels:type_name -> distrifs.LevelRange
 	3,   // 131: distrifs.FsckFinding.kind:type_name -> distrifs.FsckKind
-	99,  // 132: distrifs.FsckFinding.summary:type_name -> distrifs.FsckSummary
-	96,  // 133: distrifs.FsckSummary.comparison:type_name -> distrifs.ComparisonSummary
+	100, // 132: distrifs.FsckFinding.summary:type_name -> distrifs.FsckSummary
+	97,  // 133: distrifs.FsckSummary.comparison:type_name -> distrifs.ComparisonSummary
 	4,   // 134: distrifs.OperateRequest.move:type_name -> distrifs.Move
-	103, // 135: distrifs.ChunkStatus.coding:type_name -> distrifs.CodingStatus
-	97,  // 136: distrifs.ChunkStatus.comparison:type_name -> distrifs.ComparisonStatus
-	9,   // 137: distrifs.SessionStatus.levels:type_name -> distrifs.LevelRange
-	113, // 138: distrifs.CopyRangeRequest.caller:type_name -> distrifs.Caller
-	114, // 139: distrifs.CopyRangeReply.from:type_name -> distrifs.Attr
-	114, // 140: distrifs.CopyRangeReply.to:type_name -> distrifs.Attr
-	18,  // 141: distrifs.CopyRangeReply.grants:type_name -> distrifs.Grants
-	113, // 142: distrifs.ReclaimRequest.caller:type_name -> distrifs.Caller
-	6,   // 143: distrifs.Master.Session:input_type -> distrifs.SessionRequest
-	34,  // 144: distrifs.Master.Lookup:input_type -> distrifs.LookupRequest
-	35,  // 145: distrifs.Master.GetAttr:input_type -> distrifs.GetAttrRequest
-	38,  // 146: distrifs.Master.SetAttr:input_type -> distrifs.SetAttrRequest
-	40,  // 147: distrifs.Master.ReadDir:input_type -> distrifs.ReadDirRequest
-	44,  // 148: distrifs.Master.ReadLink:input_type -> distrifs.ReadLinkRequest
-	46,  // 149: distrifs.Master.Create:input_type -> distrifs.CreateRequest
-	47,  // 150: distrifs.Master.CreateUnnamed:input_type -> distrifs.CreateUnnamedRequest
-	49,  // 151: distrifs.Master.Mkdir:input_type -> distrifs.MkdirRequest
-	50,  // 152: distrifs.Master.Mknod:input_type -> distrifs.MknodRequest
-	51,  // 153: distrifs.Master.Symlink:input_type -> distrifs.SymlinkRequest
-	52,  // 154: distrifs.Master.Link:input_type -> distrifs.LinkRequest
-	53,  // 155: distrifs.Master.Unlink:input_type -> distrifs.UnlinkRequest
-	53,  // 156: distrifs.Master.Rmdir:input_type -> distrifs.UnlinkRequest
-	55,  // 157: distrifs.Master.Rename:input_type -> distrifs.RenameRequest
-	58,  // 158: distrifs.Master.GetXattr:input_type -> distrifs.GetXattrRequest
-	35,  // 159: distrifs.Master.ListXattr:input_type -> distrifs.GetAttrRequest
-	61,  // 160: distrifs.Master.SetXattr:input_type -> distrifs.SetXattrRequest
-	62,  // 161: distrifs.Master.RemoveXattr:input_type -> distrifs.RemoveXattrRequest
-	63,  // 162: distrifs.Master.StatFS:input_type -> distrifs.StatFSRequest
-	65,  // 163: distrifs.Master.Open:input_type -> distrifs.OpenRequest
-	67,  // 164: distrifs.Master.Release:input_type -> distrifs.ReleaseRequest
-	71,  // 165: distrifs.Master.SetLock:input_type -> distrifs.SetLockRequest
-	76,  // 166: distrifs.Master.TestLock:input_type -> distrifs.TestLockRequest
-	74,  // 167: distrifs.Master.HandLocks:input_type -> distrifs.HandLocksRequest
-	27,  // 168: distrifs.Master.Acquire:input_type -> distrifs.AcquireRequest
-	29,  // 169: distrifs.Master.Reserve:input_type -> distrifs.ReserveRequest
-	31,  // 170: distrifs.Master.ChangeBehind:input_type -> distrifs.ChangesBehind
-	78,  // 171: distrifs.Master.GetChunkLocation:input_type -> distrifs.GetChunkLocationRequest
-	80,  // 172: distrifs.Master.AssignChunk:input_type -> distrifs.AssignChunkRequest
-	81,  // 173: distrifs.Master.Commit:input_type -> distrifs.CommitRequest
-	82,  // 174: distrifs.Master.Fallocate:input_type -> distrifs.FallocateRequest
-	83,  // 175: distrifs.Master.ReportChainFailure:input_type -> distrifs.ReportChainFailureRequest
-	84,  // 176: distrifs.Master.ReportCorrupt:input_type -> distrifs.ReportCorruptRequest
-	86,  // 177: distrifs.Master.Status:input_type -> distrifs.StatusRequest
-	100, // 178: distrifs.Master.Operate:input_type -> distrifs.OperateRequest
-	95,  // 179: distrifs.Master.Fsck:input_type -> distrifs.FsckRequest
-	106, // 180: distrifs.Master.CopyRange:input_type -> distrifs.CopyRangeRequest
-	108, // 181: distrifs.Recovery.Reclaim:input_type -> distrifs.ReclaimRequest
-	13,  // 182: distrifs.Master.Session:output_type -> distrifs.SessionEvent
-	36,  // 183: distrifs.Master.Lookup:output_type -> distrifs.AttrReply
-	36,  // 184: distrifs.Master.GetAttr:output_type -> distrifs.AttrReply
-	36,  // 185: distrifs.Master.SetAttr:output_type -> distrifs.AttrReply
-	41,  // 186: distrifs.Master.ReadDir:output_type -> distrifs.ReadDirReply
-	45,  // 187: distrifs.Master.ReadLink:output_type -> distrifs.ReadLinkReply
-	48,  // 188: distrifs.Master.Create:output_type -> distrifs.CreateReply
-	48,  // 189: distrifs.Master.CreateUnnamed:output_type -> distrifs.CreateReply
-	36,  // 190: distrifs.Master.Mkdir:output_type -> distrifs.AttrReply
-	36,  // 191: distrifs.Master.Mknod:output_type -> distrifs.AttrReply
-	36,  // 192: distrifs.Master.Symlink:output_type -> distrifs.AttrReply
-	36,  // 193: distrifs.Master.Link:output_type -> distrifs.AttrReply
-	54,  // 194: distrifs.Master.Unlink:output_type -> distrifs.UnlinkReply
-	54,  // 195: distrifs.Master.Rmdir:output_type -> distrifs.UnlinkReply
-	57,  // 196: distrifs.Master.Rename:output_type -> distrifs.RenameReply
-	59,  // 197: distrifs.Master.GetXattr:output_type -> distrifs.GetXattrReply
-	60,  // 198: distrifs.Master.ListXattr:output_type -> distrifs.ListXattrReply
-	36,  // 199: distrifs.Master.SetXattr:output_type -> distrifs.AttrReply
-	36,  // 200: distrifs.Master.RemoveXattr:output_type -> distrifs.AttrReply
-	64,  // 201: distrifs.Master.StatFS:output_type -> distrifs.StatFSReply
-	66,  // 202: distrifs.Master.Open:output_type -> distrifs.OpenReply
-	69,  // 203: distrifs.Master.Release:output_type -> distrifs.ReleaseReply
-	72,  // 204: distrifs.Master.SetLock:output_type -> distrifs.SetLockReply
-	77,  // 205: distrifs.Master.TestLock:output_type -> distrifs.TestLockReply
-	75,  // 206: distrifs.Master.HandLocks:output_type -> distrifs.HandLocksReply
-	28,  // 207: distrifs.Master.Acquire:output_type -> distrifs.AcquireReply
-	30,  // 208: distrifs.Master.Reserve:output_type -> distrifs.ReserveReply
-	33,  // 209: distrifs.Master.ChangeBehind:output_type -> distrifs.DurableBehind
-	79,  // 210: distrifs.Master.GetChunkLocation:output_type -> distrifs.ChunkLocations
-	79,  // 211: distrifs.Master.AssignChunk:output_type -> distrifs.ChunkLocations
-	36,  // 212: distrifs.Master.Commit:output_type -> distrifs.AttrReply
-	36,  // 213: distrifs.Master.Fallocate:output_type -> distrifs.AttrReply
-	115, // 214: distrifs.Master.ReportChainFailure:output_type -> distrifs.ChunkLocation
-	85,  // 215: distrifs.Master.ReportCorrupt:output_type -> distrifs.ReportCorruptReply
-	87,  // 216: distrifs.Master.Status:output_type -> distrifs.StatusReply
-	101, // 217: distrifs.Master.Operate:output_type -> distrifs.OperateReply
-	98,  // 218: distrifs.Master.Fsck:output_type -> distrifs.FsckFinding
-	107, // 219: distrifs.Master.CopyRange:output_type -> distrifs.CopyRangeReply
-	109, // 220: distrifs.Recovery.Reclaim:output_type -> distrifs.ReclaimReply
-	182, // [182:221] is the sub-list for method output_type
-	143, // [143:182] is the sub-list for method input_type
-	143, // [143:143] is the sub-list for extension type_name
-	143, // [143:143] is the sub-list for extension extendee
-	0,   // [0:143] is the sub-list for field type_name
+	104, // 135: distrifs.ChunkStatus.coding:type_name -> distrifs.CodingStatus
+	98,  // 136: distrifs.ChunkStatus.comparison:type_name -> distrifs.ComparisonStatus
+	10,  // 137: distrifs.SessionStatus.levels:type_name -> distrifs.LevelRange
+	6,   // 138: distrifs.DiskStatus.reflinks:type_name -> distrifs.DiskStatus.Reflinks
+	114, // 139: distrifs.CopyRangeRequest.caller:type_name -> distrifs.Caller
+	115, // 140: distrifs.CopyRangeReply.from:type_name -> distrifs.Attr
+	115, // 141: distrifs.CopyRangeReply.to:type_name -> distrifs.Attr
+	19,  // 142: distrifs.CopyRangeReply.grants:type_name -> distrifs.Grants
+	114, // 143: distrifs.ReclaimRequest.caller:type_name -> distrifs.Caller
+	7,   // 144: distrifs.Master.Session:input_type -> distrifs.SessionRequest
+	35,  // 145: distrifs.Master.Lookup:input_type -> distrifs.LookupRequest
+	36,  // 146: distrifs.Master.GetAttr:input_type -> distrifs.GetAttrRequest
+	39,  // 147: distrifs.Master.SetAttr:input_type -> distrifs.SetAttrRequest
+	41,  // 148: distrifs.Master.ReadDir:input_type -> distrifs.ReadDirRequest
+	45,  // 149: distrifs.Master.ReadLink:input_type -> distrifs.ReadLinkRequest
+	47,  // 150: distrifs.Master.Create:input_type -> distrifs.CreateRequest
+	48,  // 151: distrifs.Master.CreateUnnamed:input_type -> distrifs.CreateUnnamedRequest
+	50,  // 152: distrifs.Master.Mkdir:input_type -> distrifs.MkdirRequest
+	51,  // 153: distrifs.Master.Mknod:input_type -> distrifs.MknodRequest
+	52,  // 154: distrifs.Master.Symlink:input_type -> distrifs.SymlinkRequest
+	53,  // 155: distrifs.Master.Link:input_type -> distrifs.LinkRequest
+	54,  // 156: distrifs.Master.Unlink:input_type -> distrifs.UnlinkRequest
+	54,  // 157: distrifs.Master.Rmdir:input_type -> distrifs.UnlinkRequest
+	56,  // 158: distrifs.Master.Rename:input_type -> distrifs.RenameRequest
+	59,  // 159: distrifs.Master.GetXattr:input_type -> distrifs.GetXattrRequest
+	36,  // 160: distrifs.Master.ListXattr:input_type -> distrifs.GetAttrRequest
+	62,  // 161: distrifs.Master.SetXattr:input_type -> distrifs.SetXattrRequest
+	63,  // 162: distrifs.Master.RemoveXattr:input_type -> distrifs.RemoveXattrRequest
+	64,  // 163: distrifs.Master.StatFS:input_type -> distrifs.StatFSRequest
+	66,  // 164: distrifs.Master.Open:input_type -> distrifs.OpenRequest
+	68,  // 165: distrifs.Master.Release:input_type -> distrifs.ReleaseRequest
+	72,  // 166: distrifs.Master.SetLock:input_type -> distrifs.SetLockRequest
+	77,  // 167: distrifs.Master.TestLock:input_type -> distrifs.TestLockRequest
+	75,  // 168: distrifs.Master.HandLocks:input_type -> distrifs.HandLocksRequest
+	28,  // 169: distrifs.Master.Acquire:input_type -> distrifs.AcquireRequest
+	30,  // 170: distrifs.Master.Reserve:input_type -> distrifs.ReserveRequest
+	32,  // 171: distrifs.Master.ChangeBehind:input_type -> distrifs.ChangesBehind
+	79,  // 172: distrifs.Master.GetChunkLocation:input_type -> distrifs.GetChunkLocationRequest
+	81,  // 173: distrifs.Master.AssignChunk:input_type -> distrifs.AssignChunkRequest
+	82,  // 174: distrifs.Master.Commit:input_type -> distrifs.CommitRequest
+	83,  // 175: distrifs.Master.Fallocate:input_type -> distrifs.FallocateRequest
+	84,  // 176: distrifs.Master.ReportChainFailure:input_type -> distrifs.ReportChainFailureRequest
+	85,  // 177: distrifs.Master.ReportCorrupt:input_type -> distrifs.ReportCorruptRequest
+	87,  // 178: distrifs.Master.Status:input_type -> distrifs.StatusRequest
+	101, // 179: distrifs.Master.Operate:input_type -> distrifs.OperateRequest
+	96,  // 180: distrifs.Master.Fsck:input_type -> distrifs.FsckRequest
+	107, // 181: distrifs.Master.CopyRange:input_type -> distrifs.CopyRangeRequest
+	109, // 182: distrifs.Recovery.Reclaim:input_type -> distrifs.ReclaimRequest
+	14,  // 183: distrifs.Master.Session:output_type -> distrifs.SessionEvent
+	37,  // 184: distrifs.Master.Lookup:output_type -> distrifs.AttrReply
+	37,  // 185: distrifs.Master.GetAttr:output_type -> distrifs.AttrReply
+	37,  // 186: distrifs.Master.SetAttr:output_type -> distrifs.AttrReply
+	42,  // 187: distrifs.Master.ReadDir:output_type -> distrifs.ReadDirReply
+	46,  // 188: distrifs.Master.ReadLink:output_type -> distrifs.ReadLinkReply
+	49,  // 189: distrifs.Master.Create:output_type -> distrifs.CreateReply
+	49,  // 190: distrifs.Master.CreateUnnamed:output_type -> distrifs.CreateReply
+	37,  // 191: distrifs.Master.Mkdir:output_type -> distrifs.AttrReply
+	37,  // 192: distrifs.Master.Mknod:output_type -> distrifs.AttrReply
+	37,  // 193: distrifs.Master.Symlink:output_type -> distrifs.AttrReply
+	37,  // 194: distrifs.Master.Link:output_type -> distrifs.AttrReply
+	55,  // 195: distrifs.Master.Unlink:output_type -> distrifs.UnlinkReply
+	55,  // 196: distrifs.Master.Rmdir:output_type -> distrifs.UnlinkReply
+	58,  // 197: distrifs.Master.Rename:output_type -> distrifs.RenameReply
+	60,  // 198: distrifs.Master.GetXattr:output_type -> distrifs.GetXattrReply
+	61,  // 199: distrifs.Master.ListXattr:output_type -> distrifs.ListXattrReply
+	37,  // 200: distrifs.Master.SetXattr:output_type -> distrifs.AttrReply
+	37,  // 201: distrifs.Master.RemoveXattr:output_type -> distrifs.AttrReply
+	65,  // 202: distrifs.Master.StatFS:output_type -> distrifs.StatFSReply
+	67,  // 203: distrifs.Master.Open:output_type -> distrifs.OpenReply
+	70,  // 204: distrifs.Master.Release:output_type -> distrifs.ReleaseReply
+	73,  // 205: distrifs.Master.SetLock:output_type -> distrifs.SetLockReply
+	78,  // 206: distrifs.Master.TestLock:output_type -> distrifs.TestLockReply
+	76,  // 207: distrifs.Master.HandLocks:output_type -> distrifs.HandLocksReply
+	29,  // 208: distrifs.Master.Acquire:output_type -> distrifs.AcquireReply
+	31,  // 209: distrifs.Master.Reserve:output_type -> distrifs.ReserveReply
+	34,  // 210: distrifs.Master.ChangeBehind:output_type -> distrifs.DurableBehind
+	80,  // 211: distrifs.Master.GetChunkLocation:output_type -> distrifs.ChunkLocations
+	80,  // 212: distrifs.Master.AssignChunk:output_type -> distrifs.ChunkLocations
+	37,  // 213: distrifs.Master.Commit:output_type -> distrifs.AttrReply
+	37,  // 214: distrifs.Master.Fallocate:output_type -> distrifs.AttrReply
+	116, // 215: distrifs.Master.ReportChainFailure:output_type -> distrifs.ChunkLocation
+	86,  // 216: distrifs.Master.ReportCorrupt:output_type -> distrifs.ReportCorruptReply
+	88,  // 217: distrifs.Master.Status:output_type -> distrifs.StatusReply
+	102, // 218: distrifs.Master.Operate:output_type -> distrifs.OperateReply
+	99,  // 219: distrifs.Master.Fsck:output_type -> distrifs.FsckFinding
+	108, // 220: distrifs.Master.CopyRange:output_type -> distrifs.CopyRangeReply
+	110, // 221: distrifs.Recovery.Reclaim:output_type -> distrifs.ReclaimReply
+	183, // [183:222] is the sub-list for method output_type
+	144, // [144:183] is the sub-list for method input_type
+	144, // [144:144] is the sub-list for extension type_name
+	144, // [144:144] is the sub-list for extension extendee
+	0,   // [0:144] is the sub-list for field type_name
 }
 
 func init() { file_master_proto_init() }
@@ -10610,7 +10702,7 @@ func file_master_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_master_proto_rawDesc), len(file_master_proto_rawDesc)),
-			NumEnums:      6,
+			NumEnums:      7,
 			NumMessages:   104,
 			NumExtensions: 0,
 			NumServices:   2,

@@ -2118,9 +2118,12 @@ type CopyChunk struct {
 	Rebuild bool `protobuf:"varint,9,opt,name=rebuild,proto3" json:"rebuild,omitempty"`
 	// From feature level 9: the blocks that the replica is to have reserved (internal/blockset).
 	// Absent: a replica that is there keeps its own.
-	Reserved      []byte    `protobuf:"bytes,20,opt,name=reserved,proto3" json:"reserved,omitempty"`
-	Tag           *CloneTag `protobuf:"bytes,30,opt,name=tag,proto3" json:"tag,omitempty"` // that a new replica is to have
-	Agreement     Agreement `protobuf:"varint,21,opt,name=agreement,proto3,enum=distrifs.Agreement" json:"agreement,omitempty"`
+	Reserved  []byte    `protobuf:"bytes,20,opt,name=reserved,proto3" json:"reserved,omitempty"`
+	Tag       *CloneTag `protobuf:"bytes,30,opt,name=tag,proto3" json:"tag,omitempty"` // that a new replica is to have
+	Agreement Agreement `protobuf:"varint,21,opt,name=agreement,proto3,enum=distrifs.Agreement" json:"agreement,omitempty"`
+	// Chunks on this chunkserver that probably have most blocks in common with this one, the most
+	// similar first. A new replica shares those blocks with them if the disk can.
+	Relatives     []uint64 `protobuf:"varint,110,rep,packed,name=relatives,proto3" json:"relatives,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2237,6 +2240,13 @@ func (x *CopyChunk) GetAgreement() Agreement {
 		return x.Agreement
 	}
 	return Agreement_AGREEMENT_UNKNOWN
+}
+
+func (x *CopyChunk) GetRelatives() []uint64 {
+	if x != nil {
+		return x.Relatives
+	}
+	return nil
 }
 
 // ReserveBlocks durably allocates blocks of a replica, which stay allocated until ReleaseBlocks.
@@ -3509,7 +3519,7 @@ const file_node_proto_rawDesc = "" +
 	"\aunclean\x18\x05 \x01(\bR\aunclean\x12\x16\n" +
 	"\x06verify\x18\x06 \x01(\bR\x06verify\x12\x12\n" +
 	"\x04sync\x18\a \x01(\bR\x04sync\x12$\n" +
-	"\x03tag\x18\x1e \x01(\v2\x12.distrifs.CloneTagR\x03tag\"\x85\x03\n" +
+	"\x03tag\x18\x1e \x01(\v2\x12.distrifs.CloneTagR\x03tag\"\xa3\x03\n" +
 	"\tCopyChunk\x12\x14\n" +
 	"\x05chunk\x18\x01 \x01(\x04R\x05chunk\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\x12+\n" +
@@ -3523,7 +3533,8 @@ const file_node_proto_rawDesc = "" +
 	"\arebuild\x18\t \x01(\bR\arebuild\x12\x1a\n" +
 	"\breserved\x18\x14 \x01(\fR\breserved\x12$\n" +
 	"\x03tag\x18\x1e \x01(\v2\x12.distrifs.CloneTagR\x03tag\x121\n" +
-	"\tagreement\x18\x15 \x01(\x0e2\x13.distrifs.AgreementR\tagreement\"o\n" +
+	"\tagreement\x18\x15 \x01(\x0e2\x13.distrifs.AgreementR\tagreement\x12\x1c\n" +
+	"\trelatives\x18n \x03(\x04R\trelatives\"o\n" +
 	"\rReserveBlocks\x12\x14\n" +
 	"\x05chunk\x18\x01 \x01(\x04R\x05chunk\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\x12\x16\n" +
