@@ -150,7 +150,7 @@ func (s *fileSystem) Statx(cancel <-chan struct{}, in *fuse.StatxIn, out *fuse.S
 		Uid:       attr.UID,
 		Gid:       attr.GID,
 		Mode:      uint16(shownMode(&attr)),
-		Ino:       s.number(attr.Inode),
+		Ino:       s.number(attr.Inode, attr.LiveGeneration),
 		Size:      attr.Size,
 		Blocks:    attr.Blocks,
 		Atime:     statxTime(attr.Atime),

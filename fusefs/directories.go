@@ -116,7 +116,11 @@ func (s *fileSystem) ReadDirPlus(cancel <-chan struct{}, in *fuse.ReadIn, out *f
 		if err != nil {
 			return s.status(err)
 		}
-		if full := s.send(h, rest[:min(room, len(rest))], offset, &reply); full || reply.sent > 0 || h.page.End {
+		rest = rest[:min(room, len(rest))]
+		if reply.generations, err = s.liveGenerations(ctx, h, rest, offset < cookieDotDot); err != nil {
+			return s.status(err)
+		}
+		if full := s.send(h, rest, offset, &reply); full || reply.sent > 0 || h.page.End {
 			return fuse.OK
 		}
 	}
@@ -135,6 +139,8 @@ type dirReply struct {
 	sent    int       // entries in it
 
 	entryTTL, attrTTL time.Duration // of names and attributes
+
+	generations map[proto.InodeID]uint32 // see liveGenerations
 }
 
 // add appends an entry to a reply. It returns false if that is full.
@@ -187,6 +193,9 @@ func (s *fileSystem) load(ctx context.Context, h *dirHandle, offset uint64) erro
 		s.lookedIn.forget(h.ino)
 	}
 	want := h.wants()
+	if s.showsLive(h.ino) { // the inode numbers are among the attributes
+		want = client.AllAttrs
+	}
 	fetched, changes := s.now(), s.changes.Load()
 	page, err := s.backend.ReadDir(ctx, backend.Privileged, h.ino, from, want)
 	if err != nil {
@@ -217,9 +226,10 @@ func (h *dirHandle) lastCookie() uint64 {
 // reply is full.
 func (s *fileSystem) send(h *dirHandle, entries []client.DirEntry, offset uint64, reply *dirReply) (full bool) {
 	reply.now = s.now()
+	number := func(ino proto.InodeID) uint64 { return s.number(ino, reply.generations[ino]) }
 	dots := [...]fuse.DirEntry{
-		{Name: ".", Ino: s.number(h.ino), Mode: fuse.S_IFDIR, Off: cookieDot},
-		{Name: "..", Ino: s.number(s.parent(h)), Mode: fuse.S_IFDIR, Off: cookieDotDot},
+		{Name: ".", Ino: number(h.ino), Mode: fuse.S_IFDIR, Off: cookieDot},
+		{Name: "..", Ino: number(s.parent(h)), Mode: fuse.S_IFDIR, Off: cookieDotDot},
 	}
 	for i := min(offset, cookieDotDot); i < cookieDotDot; i++ {
 		if !s.add(reply, dots[i], nil) {
@@ -237,7 +247,7 @@ func (s *fileSystem) send(h *dirHandle, entries []client.DirEntry, offset uint64
 		if !e.Kept || reply.entryTTL == 0 {
 			attr = nil
 		}
-		if !s.add(reply, fuse.DirEntry{Name: e.Name, Ino: s.number(e.Inode), Mode: e.Type, Off: h.offsets.next(e.Cookie)}, attr) {
+		if !s.add(reply, fuse.DirEntry{Name: e.Name, Ino: number(e.Inode), Mode: e.Type, Off: h.offsets.next(e.Cookie)}, attr) {
 			return true
 		}
 	}

@@ -63,6 +63,7 @@ type settings struct {
 	localLocks   bool
 	syncMount    bool
 	inode32      bool
+	liveNumbers  bool // see inodenumbers.go
 	strictDirect bool
 	aclVerdicts  bool // the kernel says whether setting an ACL clears the set-group-ID bit
 }
@@ -148,7 +149,7 @@ func (s *fileSystem) fillEntryFor(out *fuse.EntryOut, attr *client.Attr, entryTT
 
 func (s *fileSystem) fillAttr(out *fuse.Attr, attr *client.Attr) {
 	*out = fuse.Attr{
-		Ino:     s.number(attr.Inode),
+		Ino:     s.number(attr.Inode, attr.LiveGeneration),
 		Size:    attr.Size,
 		Blocks:  attr.Blocks,
 		Mode:    shownMode(attr),

@@ -10,14 +10,6 @@ import (
 // A 32-bit program without large-file support gets EOVERFLOW for an inode number above 32 bits or a
 // directory offset above 31. Options.Inode32 narrows both.
 
-// number returns st_ino. The slot of an inode is unique among those that exist, but is reused.
-func (s *fileSystem) number(ino proto.InodeID) uint64 {
-	if s.inode32 {
-		return uint64(ino.Slot())
-	}
-	return uint64(ino)
-}
-
 // hides reports whether an inode is the list of a volume's snapshots and must not be shown. All
 // versions of a file would get one number, so that cp and diff would take them for one file. A single
 // snapshot can be mounted.

@@ -80,6 +80,7 @@ func newServer(b backend.Backend, t threads, path string, opts *Options) *Server
 	fs.settings = settings{
 		description: opts.Description, rootSquash: opts.rootSquash, localLocks: opts.LocalLocks,
 		syncMount: opts.Sync, inode32: opts.Inode32, strictDirect: opts.StrictDirect,
+		liveNumbers: fs.root.Snapshot() != 0,
 	}
 	return &Server{mountpoint: path, ended: make(chan struct{}), fs: fs}
 }

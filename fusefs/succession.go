@@ -43,6 +43,7 @@ func (k *Succession) Mount(dir string, opts Options, deposit func(device int) er
 		k.keep(s, nil)
 		err = errors.Join(deposit(fd), k.Store.Kernel.Store(succession.Kernel{
 			Mountpoint: s.mountpoint, Device: s.device, PIDNamespace: pidNamespace(), Init: offered.Request, InitReply: offered.Reply,
+			LiveNumbers: s.fs.liveNumbers,
 		}))
 	}
 	if err != nil {
@@ -77,7 +78,7 @@ func (k *Succession) Inherit(fd int, from *succession.Handover, opts Options, be
 		threads = procfs.Hidden
 	}
 	s := newServer(backendOf(k.Client.Client(), &opts), threads(), kernel.Mountpoint, &opts)
-	s.device = kernel.Device
+	s.device, s.fs.liveNumbers = kernel.Device, kernel.LiveNumbers
 	registerCrashes(opts.Metrics, kernel.Crashes)
 	if err := s.open(fd, &opts, k.Store); err != nil {
 		return nil, err

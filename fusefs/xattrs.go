@@ -8,6 +8,7 @@ import (
 
 	"github.com/distrifs/distrifs/client"
 	"github.com/distrifs/distrifs/internal/acl"
+	"github.com/distrifs/distrifs/internal/fileid"
 	"github.com/distrifs/distrifs/internal/mounts"
 	"github.com/distrifs/distrifs/internal/relay"
 	"github.com/distrifs/distrifs/proto"
@@ -21,7 +22,11 @@ func (s *fileSystem) getXattr(ctx context.Context, cred client.Cred, ino proto.I
 	if client.ReadByAll(name) && s.noXattrs.has(ino, s.now()) {
 		return nil, proto.NoAttr
 	}
-	return s.backend.GetXattr(ctx, cred, ino, name)
+	value, err := s.backend.GetXattr(ctx, cred, ino, name)
+	if name == fileid.ClusterXattr && s.showsLive(ino) {
+		value = fileid.AppendSnapshot(value, ino.Snapshot())
+	}
+	return value, err
 }
 
 // GetXAttr implements fuse.RawFileSystem. An empty buffer asks for the size.

@@ -33,6 +33,10 @@ type Attr struct {
 	Policy                     uint32 // of a directory: identifies the storage policy of its new files
 	Flags                      proto.InodeFlags
 
+	// LiveGeneration is set in a snapshot. Together with Inode.FileNumber it is the id that the
+	// inode has, or had, in the live tree. Masters up to 0.3.0 leave it 0.
+	LiveGeneration uint32
+
 	lease    Lease
 	blockMap *blockMap // nil: the file has none
 }
@@ -67,7 +71,8 @@ type TimeSet struct {
 type FSStat struct {
 	TotalBytes, FreeBytes uint64
 	Inodes, FreeInodes    uint64
-	// UnavailableBytes is the part of a quota's FreeBytes that the cluster or an outer quota lacks.
+	// UnavailableBytes is the part of FreeBytes that one new file could not take: what the cluster
+	// or an outer quota lacks, and what the replicas need besides their data.
 	UnavailableBytes uint64
 }
 

@@ -2,6 +2,8 @@ package fileid
 
 import (
 	"io/fs"
+	"strconv"
+	"strings"
 	"syscall"
 	"time"
 
@@ -12,6 +14,13 @@ import (
 
 // ClusterXattr is an unlisted extended attribute of every file on a mount: the id of its cluster.
 const ClusterXattr = "system.distrifs.cluster"
+
+// AppendSnapshot completes the ClusterXattr of a mount that shows a snapshot with the inode numbers
+// of the live tree. Programs that do not know of that then see another cluster, and so never take
+// such a file for the live one.
+func AppendSnapshot(cluster []byte, id proto.SnapshotID) []byte {
+	return strconv.AppendUint(append(cluster, '@'), uint64(id), 10)
+}
 
 // ID identifies a file. Compare IDs with Same.
 type ID struct {
@@ -44,11 +53,15 @@ func Same(a, b ID) bool {
 	switch {
 	case a.path != "" && b.path != "":
 		return a.inode == b.inode && a.device == b.device
-	case a.inode != b.inode && !a.isSlotOf(b) && !b.isSlotOf(a):
+	case proto.InodeID(a.inode).FileNumber() != proto.InodeID(b.inode).FileNumber():
 		return false
 	}
-	if first, second := a.Cluster(), b.Cluster(); first != "" && second != "" {
-		return first == second
+	a, b = a.resolved(), b.resolved()
+	if a.inode != b.inode && !a.isSlotOf(b) && !b.isSlotOf(a) {
+		return false
+	}
+	if a.cluster != "" && b.cluster != "" {
+		return a.cluster == b.cluster
 	}
 	// An older mount or an NFS export of a mount names no cluster. Unrelated files do not share
 	// both the inode number and the nanosecond of their last change.
@@ -61,9 +74,15 @@ func (id ID) isSlotOf(remote ID) bool {
 }
 
 // Cluster returns the ID of the file's cluster, or "" for a local file that names no cluster.
-func (id ID) Cluster() string {
+func (id ID) Cluster() string { return id.resolved().cluster }
+
+// Inode returns the ID that the file has in its cluster, unless it is on a mount with inode32.
+func (id ID) Inode() proto.InodeID { return proto.InodeID(id.resolved().inode) }
+
+// resolved adds what its mount says of a local file.
+func (id ID) resolved() ID {
 	if id.path == "" {
-		return id.cluster
+		return id
 	}
 	get := unix.Getxattr
 	if id.symlink {
@@ -72,7 +91,12 @@ func (id ID) Cluster() string {
 	var value [64]byte
 	n, err := get(id.path, ClusterXattr, value[:])
 	if err != nil {
-		return ""
+		return id
 	}
-	return string(value[:n])
+	cluster, suffix, _ := strings.Cut(string(value[:n]), "@")
+	if snapshot, err := strconv.ParseUint(suffix, 10, 32); err == nil {
+		id.inode = uint64(proto.SnapshotInode(proto.InodeID(id.inode), proto.SnapshotID(snapshot)))
+	}
+	id.cluster = cluster
+	return id
 }

@@ -39,6 +39,10 @@ type Kernel struct {
 	Init         []byte // the INIT request, which comes only once
 	InitReply    []byte
 	Crashes      uint64 // of workers so far
+
+	// LiveNumbers says that a snapshot is shown with the inode numbers of the live tree. A mount
+	// that 0.3.0 has made keeps the numbers that programs have seen.
+	LiveNumbers bool
 }
 
 // Session describes the latest session at the master.

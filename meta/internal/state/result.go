@@ -46,6 +46,8 @@ type Attr struct {
 	// A slot keeps neither of these.
 	Flags   proto.InodeFlags
 	Revived bool // of a directory: it changes with each restore from the trash
+
+	LiveGeneration uint32 // in a snapshot: that of the id which the inode has, or had, in the live tree
 }
 
 // Chunk is a chunk as the log knows it: who may be trusted at which version.

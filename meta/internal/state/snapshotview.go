@@ -77,12 +77,23 @@ func (v view) attr() Attr {
 		a.Flags = 0
 	}
 	a.Inode, a.Atime, a.Change, a.Volume, a.Policy = v.id(v.slot), a.Mtime, 1, v.snapshot.Volume, 0
+	a.LiveGeneration = v.t.lastGeneration(v.slot)
 	if v.version != nil {
 		if a.Nlink = v.version.nlink; v.t.inodes.get(v.data).isDir() {
 			a.Size = uint64(v.version.entries)
 		}
 	}
 	return a
+}
+
+// lastGeneration returns that of a slot's inode, which may have been freed. While a snapshot sees
+// an inode, its slot gets no other.
+func (t *tables) lastGeneration(slot uint32) uint32 {
+	n := t.inodes.get(slot)
+	if n.mode == 0 {
+		return n.generation - 1
+	}
+	return n.generation
 }
 
 func (s *State) snapshotAttr(ino proto.InodeID) (Attr, proto.Kind) {

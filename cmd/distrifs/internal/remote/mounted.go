@@ -40,7 +40,6 @@ type mount struct {
 type anchor struct {
 	mount
 	dir   fileid.ID
-	inode proto.InodeID
 	guess string // the directory's probable path in the cluster
 	rest  string // the path below the directory; may be empty
 	err   error  // why the path cannot be used
@@ -71,7 +70,7 @@ func InMount(l Location, use Use) (Location, bool) {
 		m.source += ":/"
 	}
 	source := Parse(m.source, "")
-	a := &anchor{mount: m, dir: fileid.Local(dir, info), inode: proto.InodeID(info.Sys().(*syscall.Stat_t).Ino), rest: rest, err: err}
+	a := &anchor{mount: m, dir: fileid.Local(dir, info), rest: rest, err: err}
 	a.endsInSymlink = endsInSymlink || name != l.Text
 	a.guess = path.Join(source.Path, pathBelow(m.path, dir))
 	switch link, err := os.Lstat(strings.TrimRight(name, "/")); {
@@ -131,7 +130,7 @@ func (a *anchor) resolve(ctx context.Context, c *client.Client) (string, error) 
 	dir := a.guess
 	if !a.isAt(ctx, c, dir) {
 		var err error
-		if dir, err = directoryPath(ctx, c, a.inode); proto.KindOf(err) == proto.Stale {
+		if dir, err = directoryPath(ctx, c, a.dir.Inode()); proto.KindOf(err) == proto.Stale {
 			return "", proto.E(proto.NotFound, "", "", "the directory has been removed; give its full path")
 		} else if err != nil {
 			return "", err
