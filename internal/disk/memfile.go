@@ -1,10 +1,12 @@
 package disk
 
 import (
+	"bytes"
 	"errors"
 	"io"
 	"io/fs"
 	"maps"
+	"slices"
 	"syscall"
 	"time"
 )
@@ -274,6 +276,56 @@ func (f *memFile) reflink(from File, n int64) error {
 }
 
 func (f *memFile) unshare(int64, int64) error { return nil }
+
+func (f *memFile) dedupe(from File, off, n int64) (same bool, err error) {
+	source, ok := from.(*memFile)
+	if !ok || source.mem != f.mem || !f.mem.allowsReflinks() {
+		return false, errors.ErrUnsupported
+	}
+	if err := f.begin(OpReflink, off%pageSize != 0 || n%pageSize != 0 || n > MaxDedupe || !f.writable); err != nil {
+		return false, err
+	}
+	defer f.mem.mu.Unlock()
+	mine, theirs := make([]byte, n), make([]byte, n)
+	f.node.live.readAt(mine, off)
+	source.node.live.readAt(theirs, off)
+	if !bytes.Equal(mine, theirs) {
+		return false, nil
+	}
+	for index := off / pageSize; index < (off+n)/pageSize; index++ {
+		if source.node.live.pages[index] != nil {
+			f.node.live.share(&source.node.live, index)
+		}
+	}
+	return true, nil
+}
+
+// sharedBytes counts the pages that another named file has at the same offset.
+func (f *memFile) sharedBytes(n int64) (shared int64, err error) {
+	f.mem.mu.Lock()
+	defer f.mem.mu.Unlock()
+	files := f.mem.root.files()
+	for index, pg := range f.node.live.pages {
+		has := func(other *node) bool { return other != f.node && other.live.pages[index] == pg }
+		if index*pageSize < n && pg != zeroPage && slices.ContainsFunc(files, has) {
+			shared += pageSize
+		}
+	}
+	return shared, nil
+}
+
+// files lists the files in a tree.
+func (n *node) files() (list []*node) {
+	if !n.mode.IsDir() {
+		return []*node{n}
+	}
+	for _, child := range n.entries {
+		list = append(list, child.files()...)
+	}
+	return list
+}
+
+func (f *memFile) traits() Traits { return Traits{Reflinks: f.mem.allowsReflinks()} }
 
 // AllowReflinks makes Reflink work from now on.
 func (m *Mem) AllowReflinks() {

@@ -134,9 +134,10 @@ func (f compactFile) Size() (int64, error) {
 	return size - BlockSize, err
 }
 
-// Allocate gives an empty file the size of its format. It allocates the block of the footer and, in
-// format 1, the table's first entries, so that ext4 does not reserve megabytes for a small file.
-func (l Layout) Allocate(file disk.File, compact bool) error {
+// Allocate gives an empty file the size of its format. It calls allocate for the block of the
+// footer and, in format 1, the table's first entries, so that ext4 does not reserve megabytes for a
+// small file.
+func (l Layout) Allocate(file disk.File, compact bool, allocate func(file disk.File, off, n int64) error) error {
 	size, from, n := l.FileSize(), l.FooterAt(), min(FooterPageSize+BlockSize, l.FileSize()-l.FooterAt())
 	if compact {
 		size, from, n = l.CompactSize(), 0, BlockSize
@@ -144,5 +145,5 @@ func (l Layout) Allocate(file disk.File, compact bool) error {
 	if err := file.Truncate(size); err != nil {
 		return err
 	}
-	return file.Allocate(from, n)
+	return allocate(file, from, n)
 }

@@ -30,6 +30,7 @@ type Dir struct {
 	lock     io.Closer
 	pin      io.Closer // keeps fs on the directory that was locked
 	lockFile disk.File // always open, so that syncfs on it reports every write-back error
+	traits   disk.Traits
 
 	freeDescriptors func() bool                          // see Lock
 	beforeSave      func(saved, next uint64, clean bool) // see OnIncarnationChange
@@ -76,7 +77,8 @@ type Dir struct {
 	latency  slowDetector
 	reads    readDetector
 	scrub    scrubProgress
-	absences int // consecutive checks that did not find the superblock
+	cloned   dailyCount // see CountCloned
+	absences int        // consecutive checks that did not find the superblock
 }
 
 // Lock locks a data directory, creating it if necessary (L15). The directory calls
@@ -102,9 +104,10 @@ func Lock(fsys disk.FS, path string, log *slog.Logger, freeDescriptors func() bo
 	if d.lock, err = d.fs.Lock(filepath.Join(path, lockName)); err != nil {
 		return nil, errors.Join(fmt.Errorf("open data directory: %w", err), d.pin.Close())
 	}
-	if d.lockFile, err = d.fs.OpenFile(filepath.Join(path, lockName), os.O_RDONLY, 0); err != nil {
+	if d.lockFile, err = d.fs.OpenFile(filepath.Join(path, lockName), os.O_RDWR, 0); err != nil {
 		return nil, errors.Join(fmt.Errorf("open data directory: %w", err), d.lock.Close(), d.pin.Close())
 	}
+	d.traits = disk.TraitsOf(d.lockFile)
 	return d, nil
 }
 

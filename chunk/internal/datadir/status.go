@@ -16,7 +16,10 @@ func (d *Dir) Status() *pb.DiskStatus {
 		LatencyUs: uint64(d.latency.median().Microseconds()), Sick: !d.Is(Healthy),
 		TotalInodes: d.info.Inodes, FreeInodes: d.info.FreeInodes, Filesystem: d.filesystemID(), CanReclaim: true,
 		Quarantined: d.quarantined.Load(), ReadLatencyUs: uint64(d.reads.last.Microseconds()),
-		UnlinkingBytes: d.queued,
+		UnlinkingBytes: d.queued, Reflinks: pb.DiskStatus_REFLINKS_NO, ClonedBytes: d.cloned.sum(time.Now()),
+	}
+	if d.traits.Reflinks {
+		st.Reflinks = pb.DiskStatus_REFLINKS_YES
 	}
 	if !d.scrub.finished.IsZero() {
 		st.ScrubFinished = d.scrub.finished.Unix()

@@ -147,6 +147,22 @@ func (d *Dir) Measure() {
 	d.Refresh()
 }
 
+// MakeRoom performs deferred unlinks until so many bytes are free, or none is left.
+func (d *Dir) MakeRoom(bytes uint64) {
+	for {
+		d.mu.Lock()
+		enough := d.free >= bytes || d.queued == 0
+		d.mu.Unlock()
+		if enough {
+			return
+		}
+		_, unlinked := d.UnlinkNext()
+		if d.Refresh(); !unlinked {
+			return
+		}
+	}
+}
+
 // Reclaim performs deferred unlinks until ctx ends, then measures the disk. Busy: some remain.
 func (d *Dir) Reclaim(ctx context.Context) error {
 	defer d.Refresh()

@@ -66,6 +66,9 @@ func (s *Set) copy(ctx context.Context, id proto.ChunkID, v proto.Version, read 
 		return err
 	}
 	if err = d.fill(ctx, read, reserved); err == nil {
+		err = d.shareWithRelatives(ctx)
+	}
+	if err == nil {
 		err = s.install(d)
 	}
 	if d.state != present {

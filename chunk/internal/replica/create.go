@@ -72,7 +72,7 @@ func (s *Set) openTemp(r *Replica) error {
 // Needs mu for writing.
 func (r *Replica) chooseFormat(length int64) error {
 	r.compact = length <= chunkfile.MaxCompact && r.volume.AllowsCompact()
-	if err := r.layout().Allocate(r.file, r.compact); err != nil {
+	if err := r.layout().Allocate(r.file, r.compact, r.volume.AllocateEarly); err != nil {
 		return r.volume.Failed("create", r.subject(), err)
 	}
 	r.file = r.view(r.file)

@@ -42,8 +42,8 @@
 //	the mutexes of cache, dirtySet, backlog, damageList and ChangeQueue, which are leaves
 //
 // A replica that is being created or copied is locked before it enters the map. Only then is a
-// second Replica.mu taken, that of the replica it replaces or reflinks; a write that moves its
-// replica takes them in the other order. The cache may try a replica's lock while it holds its
-// own, but never waits for it. Syncs run without Replica.mu, on a pinned file, so that reads and
-// writes continue.
+// second Replica.mu taken, that of the replica it replaces or shares blocks with (relatives.go); a
+// write that moves its replica takes them in the other order. The cache may try a replica's lock
+// while it holds its own, but never waits for it. Syncs run without Replica.mu, on a pinned file,
+// so that reads and writes continue.
 package replica

@@ -57,10 +57,10 @@ func (r *Replica) expandFor(end int64) error {
 // writeExpanded fills an empty file with the replica in format 1.
 func (r *Replica) writeExpanded(s *scratch, file disk.File, data []byte) error {
 	l := r.layout()
-	if err := l.Allocate(file, false); err != nil {
+	if err := l.Allocate(file, false, r.volume.AllocateEarly); err != nil {
 		return err
 	}
-	if err := file.Allocate(0, r.length); err != nil { // see Replica.put
+	if err := r.volume.AllocateEarly(file, 0, r.length); err != nil { // see Replica.put
 		return err
 	}
 	f := chunkfile.Footer{Flags: r.flags, Chunk: r.UUID(), Version: r.version, Length: r.length, Capacity: int64(l)}

@@ -22,7 +22,7 @@ import (
 // second file may remain after an error, writes are refused until the version has been raised.
 
 // Move moves an idle replica from one volume to another, while it serves requests. moved is false
-// if it is not there, not in good order, or was written meanwhile.
+// if it is not there, not in good order, shares its blocks, or was written meanwhile.
 func (s *Set) Move(ctx context.Context, id proto.ChunkID, from, to *Volume) (moved bool, err error) {
 	r := s.Find(id)
 	if r == nil {
@@ -66,7 +66,7 @@ func (s *Set) Move(ctx context.Context, id proto.ChunkID, from, to *Volume) (mov
 func (r *Replica) beginMove(from *Volume) (at syncPoint, reserved blockset.Set, ok bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.volume != from || !r.movable() || !r.atRest() || r.open() != nil {
+	if r.volume != from || !r.movable() || !r.atRest() || r.open() != nil || r.sharesBlocks() {
 		return at, nil, false
 	}
 	reserved, err := r.reservation()

@@ -42,7 +42,7 @@ const copySlotPoll = 50 * time.Millisecond
 // the best volume may change while it waits.
 func (s *Set) acquireVolume(ctx context.Context, old *Replica) (vol *Volume, err error) {
 	for {
-		if vol, err = s.volumeForCopy(old); err != nil {
+		if vol, err = s.volumeForCopy(ctx, old); err != nil {
 			return nil, err
 		}
 		if vol.TryCopySlot() {
@@ -55,16 +55,23 @@ func (s *Set) acquireVolume(ctx context.Context, old *Replica) (vol *Volume, err
 }
 
 // volumeForCopy prefers the volume of the replica to be replaced, so that the rename replaces its
-// file. If that volume is slow or short of space, it picks the best.
-func (s *Set) volumeForCopy(old *Replica) (*Volume, error) {
+// file, and then that of a relative. If those are slow or short of space, it picks the best.
+func (s *Set) volumeForCopy(ctx context.Context, old *Replica) (*Volume, error) {
 	if old != nil {
-		old.mu.RLock()
-		defer old.mu.RUnlock()
-		if vol := old.volume; old.state == present && vol.Available() > 0 && vol.Is(datadir.Healthy) {
-			if _, free := vol.Space(); free >= uint64(old.layout()) || s.volumeWithSpace(vol, free) == nil {
-				return vol, nil
-			}
+		if at := old.Locate(); at.Present && s.suitsCopy(at.Volume) {
+			return at.Volume, nil
+		}
+	}
+	for _, id := range relativesOf(ctx) {
+		if vol := s.TryVolume(id); vol != nil && vol.HasReflinks() && s.suitsCopy(vol) {
+			return vol, nil
 		}
 	}
 	return s.chooseVolume()
+}
+
+// suitsCopy reports whether a volume is healthy, and has space for a whole chunk or as much as any.
+func (s *Set) suitsCopy(vol *Volume) bool {
+	_, free := vol.Space()
+	return vol.Available() > 0 && vol.Is(datadir.Healthy) && (free >= uint64(s.identity.Layout()) || s.volumeWithSpace(vol, free) == nil)
 }

@@ -120,7 +120,7 @@ func (r *Replica) put(off int64, data []byte, sums []uint32) error {
 		return err
 	}
 	if r.length == 0 {
-		if err := r.file.Allocate(off, int64(len(data))); err != nil {
+		if err := r.volume.AllocateEarly(r.file, off, int64(len(data))); err != nil {
 			return r.volume.Failed("write to", r.subject(), err)
 		}
 	}

@@ -78,7 +78,7 @@ func (s *Store) evenOut(ctx context.Context, from, to diskUse, rate uint64) (mov
 		if ctx.Err() != nil || proto.KindOf(err) == proto.NoSpace {
 			return moved, cmp.Or(ctx.Err(), err)
 		}
-		if !ok { // it is in use, was deleted, or has been reported as damaged
+		if !ok { // it is in use, shares its blocks, was deleted, or has been reported as damaged
 			continue
 		}
 		moved, left = moved+1, left-space

@@ -9,11 +9,19 @@ import (
 	"github.com/distrifs/distrifs/proto"
 )
 
+// reservingAtOnce is how many chunks the master has reserved side by side for two files.
+const reservingAtOnce = 64
+
 // Reserve durably allocates blocks of a replica, so that writes to them do not fail for space. With
 // create, an absent replica is created at version v. The next heartbeat shows the space as taken.
 func (s *Store) Reserve(id proto.ChunkID, v proto.Version, blocks blockset.Set, create bool) error {
 	if err := s.maySetVersion(id); err != nil {
 		return err
+	}
+	for _, vol := range s.volumes {
+		if vol.Is(datadir.Healthy) { // df counts the files that wait to be unlinked as free
+			vol.MakeRoom(reservingAtOnce * uint64(s.identity.Layout()))
+		}
 	}
 	defer s.refreshHealthy()
 	return s.replicas.Reserve(id, v, blocks, create)

@@ -23,6 +23,7 @@ import (
 // Copy executes a copy command. It tries the sources in order, this server's own replica first.
 // copied is false after an error, and when a shard that was here proved right.
 func (w *Worker) Copy(ctx context.Context, id proto.ChunkID, cmd *pb.CopyChunk) (copied bool, err error) {
+	ctx = replica.WithRelatives(ctx, cmd.Relatives)
 	if cmd.Coded != nil {
 		return w.copyCoded(ctx, id, cmd)
 	}
@@ -38,13 +39,17 @@ func (w *Worker) Copy(ctx context.Context, id proto.ChunkID, cmd *pb.CopyChunk) 
 		if from == nil {
 			continue
 		}
-		if _, here := from.(*local); here && len(cmd.Reserved) == 0 &&
+		_, here := from.(*local)
+		if here && len(cmd.Reserved) == 0 &&
 			w.store.Replicas().Reflink(ctx, id, version, proto.ChunkID(cmd.OfChunk), proto.Version(cmd.OfVersion)) {
 			return true, nil
 		}
 		err := w.copyFrom(ctx, id, version, throttle(from, cmd.Rate), cmd)
 		from.Close()
 		if err == nil {
+			if here {
+				w.store.Replicas().CountClone(id)
+			}
 			w.log.Debug("replica copied at the master's request", "chunk", id, "version", version, "of", proto.ChunkID(cmd.OfChunk), "from", source.Address)
 			return true, nil
 		}

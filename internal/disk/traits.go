@@ -1,0 +1,17 @@
+package disk
+
+// Traits are what the filesystem of a file does with its blocks.
+type Traits struct {
+	Reflinks bool // files can share blocks
+	// Compresses says that it may compress a file, but never one that has had Allocate, as on
+	// btrfs.
+	Compresses bool
+}
+
+// TraitsOf probes the filesystem of a file that is open for writing. It changes nothing.
+func TraitsOf(file File) Traits {
+	if f, ok := file.(interface{ traits() Traits }); ok {
+		return f.traits()
+	}
+	return Traits{}
+}
