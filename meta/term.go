@@ -329,6 +329,7 @@ func (t *term) buildMaintenance(cfg *Config) {
 		ScanEvery: cfg.RepairEvery, DeadAfter: cfg.DeadAfter, Delay: cfg.RepairDelay, Quiet: cfg.Quiet,
 		Heartbeat: cfg.Heartbeat, Streams: cfg.RepairStreams, Rate: cfg.RepairRate,
 	})
+	t.commands.Relatives = t.repairs.Relatives
 	t.policies = policy.New(policy.Config{
 		Store: t.store, Nodes: t.nodes, Leases: t.leases, Repair: t.repairs, RepairWake: t.repairWake, Log: cfg.Logger,
 		CommonLevel: t.sessions.CommonLevel, LogSites: t.datanodes.LogSites,

@@ -106,6 +106,10 @@ type Copies struct {
 	CanWait bool
 	// UsesReserve allows the copies to take space that is kept for writers.
 	UsesReserve bool
+	// HasRelatives says that the chunk can share blocks with others, so that a chunkserver with
+	// reflinks is better. One of Relatives has such a chunk, and is worth waiting for.
+	HasRelatives bool
+	Relatives    []proto.NodeID
 }
 
 func (req *Copies) admits(n *node) bool {
@@ -153,6 +157,8 @@ func (r *Registry) candidates(req Copies) (candidates []candidate) {
 		c, held := r.candidate(n), n.strays[req.Chunk]
 		c.has = held.Version != 0 && !held.Corrupt && !held.Accused && !held.Slow && !held.Failing
 		c.preferred = !absent && slices.Contains(req.Prefer, n.id)
+		c.related = !absent && !n.suspect && slices.Contains(req.Relatives, n.id)
+		c.sharing = req.HasRelatives && n.hasReflinks()
 		c.busy = absent || n.suspect && !c.preferred || req.Busy(n.id) || !spare.minus(charges.on(n)).holds(need)
 		c.tight = !absent && held.Version == 0 && n.room() <= req.Bytes
 		candidates = append(candidates, c)
@@ -210,6 +216,8 @@ type candidate struct {
 	*node
 	tight     bool // the chunk fits only if it is sparse
 	preferred bool
+	related   bool // the copy would share blocks with a replica that it has
+	sharing   bool // later copies would share blocks with this one
 	busy      bool
 	has       bool // an older replica of the chunk
 	crowd     int  // copies of the chunk on its host
@@ -239,10 +247,14 @@ func better(a, b candidate) int {
 		return first(b.rackFull)
 	case a.preferred != b.preferred:
 		return first(a.preferred)
+	case a.related != b.related:
+		return first(a.related)
 	case a.busy != b.busy:
 		return first(b.busy)
 	case a.has != b.has:
 		return first(a.has)
+	case a.sharing != b.sharing:
+		return first(a.sharing)
 	}
 	return cmp.Or(cmp.Compare(a.inRack, b.inRack), cmp.Compare(a.load, b.load), cmp.Compare(b.free, a.free), cmp.Compare(a.picked, b.picked), cmp.Compare(a.id, b.id))
 }

@@ -15,8 +15,8 @@ import (
 	"github.com/distrifs/distrifs/proto/pb"
 )
 
-// Sender sends commands for one term of leadership. All fields but Agreement are required, and none
-// changes once a command has been sent.
+// Sender sends commands for one term of leadership. All fields but the last two are required, and
+// none changes once a command has been sent.
 type Sender struct {
 	Nodes       *registry.Registry
 	Cluster     state.Config
@@ -28,6 +28,8 @@ type Sender struct {
 
 	// Agreement tells whether a chunk's replicas are known to be equal, or to differ.
 	Agreement func(proto.ChunkID) pb.Agreement
+	// Relatives returns the chunks on a chunkserver that a copy there may share blocks with.
+	Relatives func(proto.ChunkID, proto.NodeID) []uint64
 }
 
 // Subject names a chunk in errors.
@@ -152,6 +154,9 @@ func (s *Sender) Clone(ctx context.Context, node proto.NodeID, clone, original s
 
 func (s *Sender) copy(ctx context.Context, node proto.NodeID, sources []proto.NodeID, command *pb.CopyChunk) error {
 	command.Tag = s.TagOf(proto.ChunkID(command.Chunk)).Wire()
+	if s.Relatives != nil {
+		command.Relatives = s.Relatives(proto.ChunkID(command.Chunk), node)
+	}
 	command.Sources = s.Nodes.Sources(proto.ChunkID(cmp.Or(command.OfChunk, command.Chunk)), sources)
 	_, err := s.send(ctx, s.copyTimeout(command.Rate), node, proto.ChunkID(command.Chunk), &pb.NodeCommand{Command: &pb.NodeCommand_Copy{Copy: command}})
 	return err

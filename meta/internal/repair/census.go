@@ -56,7 +56,7 @@ func (s *Scheduler) Judge(t *registry.Topology, st *state.State, c state.Chunk, 
 			return Unlabeled
 		}
 		return Misplaced
-	case len(c.Chain) > replicas(c) && st.HasPolicies(), st.WantsShards(c):
+	case len(c.Chain) > replicas(c) && st.HasPolicies(), s.wantsShards(st, c):
 		return Converting
 	}
 	return Meets
@@ -99,12 +99,12 @@ func (n *Census) of(p proto.Policy) *PolicyCensus {
 
 // requested reports whether only a policy explains a chunk's verdict. Writes during an outage also
 // leave chains short, though not below min-replicas, and every move makes one too long.
-func requested(v Verdict, st *state.State, c state.Chunk, good int) bool {
+func (s *Scheduler) requested(v Verdict, st *state.State, c state.Chunk, good int) bool {
 	switch v {
 	case Short:
 		return len(c.Chain) < int(c.Policy.MinReplicas)
 	case Converting:
-		return c.Coded() || good > replicas(c) || st.WantsShards(c)
+		return c.Coded() || good > replicas(c) || s.wantsShards(st, c)
 	}
 	return v.IsConversion()
 }
@@ -134,7 +134,7 @@ func (s *Scheduler) Count(n *Census, t *registry.Topology, st *state.State, c st
 	if own.Chunks++; v != Meets && v != Missing {
 		own.Unmet++
 	}
-	if requested(v, st, c, good) {
+	if s.requested(v, st, c, good) {
 		own.Converting++
 		n.Converting++
 		n.ConvertingBytes += s.Length(st, c)

@@ -24,6 +24,9 @@ func (sc *scan) examineCoding(st *state.State, c state.Chunk) (it item, ok bool)
 		return it, false
 	}
 	need := sc.coding.Examine(st, c)
+	if need.Task == coding.Encode && !sc.wantsShards(st, c) {
+		return it, false
+	}
 	it = item{chunk: c.ID, task: need.Task, good: max(0, need.Margin+1), bytes: sc.Length(st, c)}
 	if c.Coded() && need.Task != coding.Decode {
 		it.bytes = coding.ShardBytes(c)

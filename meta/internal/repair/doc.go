@@ -26,6 +26,7 @@
 //     only after it has been copied.
 //   - A replica newer than the log is never overwritten.
 //   - A chunk whose replicas differ (package scrub) is repaired, but not moved or encoded.
+//   - Copies and moves keep the versions of a chunk that snapshots hold together (families.go).
 //
 // # Locks and blocking
 //

@@ -32,6 +32,9 @@ func (s *Scheduler) dispatch(ctx context.Context, jobs *sync.WaitGroup) {
 		if active == maxJobs || blocked == maxBlocked || ctx.Err() != nil {
 			return
 		}
+		if s.queue.awaitsRelative(it) {
+			continue
+		}
 		switch j := s.start(ctx, it, jobs); {
 		case j.run != nil:
 			active, blocked = active+1, 0
@@ -51,7 +54,7 @@ func (s *Scheduler) start(ctx context.Context, it item, jobs *sync.WaitGroup) (j
 	}
 	c, live := s.cfg.Store.Chunk(it.chunk)
 	switch {
-	case !live || !c.Committed && !it.leaving || s.queue.isActive(c.ID):
+	case !live || !c.Committed && !it.leaving || s.queue.isActive(c.ID) || s.keepsReplicas(c, it):
 	case it.task != coding.None || c.Coded():
 		j = s.codingJob(c, it)
 	case it.isMove():
@@ -311,7 +314,9 @@ func (s *Scheduler) place(c state.Chunk, it item, keep, refill []proto.NodeID, w
 	if it.usesReserve { // for no more than the shortest chain that has a second copy
 		want = min(want, max(1, int(c.Policy.MinReplicas)-len(keep)))
 	}
-	return s.cfg.Nodes.PlaceCopies(s.copies(c, it, keep, refill, want))
+	req := s.copies(c, it, keep, refill, want)
+	req.HasRelatives, req.Relatives = it.family != state.Family{}, s.holdersOfRelatives(it)
+	return s.cfg.Nodes.PlaceCopies(req)
 }
 
 func (s *Scheduler) copies(c state.Chunk, it item, keep, refill []proto.NodeID, want int) registry.Copies {

@@ -8,6 +8,7 @@ import (
 	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/meta/internal/coding"
 	"github.com/distrifs/distrifs/meta/internal/health"
+	"github.com/distrifs/distrifs/meta/internal/state"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
@@ -23,6 +24,8 @@ type item struct {
 	usesReserve bool // it is down to its last copy, and only the reserves have space
 
 	task coding.Task // if not None, package coding plans the job
+
+	family state.Family // if it has relatives; see families.go
 
 	leaving     bool           // some members must give it up
 	materialize bool           // it is leaving, uncommitted, and not all members have a replica
@@ -107,6 +110,21 @@ func (q *queue) isActive(id proto.ChunkID) bool {
 	defer q.mu.Unlock()
 	_, active := q.active[id]
 	return active
+}
+
+// awaitsRelative reports whether a job on a relative of the item is running.
+func (q *queue) awaitsRelative(it item) bool {
+	if it.family == (state.Family{}) {
+		return false
+	}
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	for _, other := range q.active {
+		if other.family == it.family {
+			return true
+		}
+	}
+	return false
 }
 
 func (q *queue) toMove(node proto.NodeID) (chunks uint64, known bool) {

@@ -29,6 +29,7 @@ type imbalance struct {
 	excess uint64 // bytes to move
 	to     []registry.Use
 	share  float64 // of from that is used
+	used   uint64  // bytes on from
 }
 
 // findImbalance returns false if the chunkservers are balanced.
@@ -56,16 +57,18 @@ func findImbalance(uses []registry.Use) (b imbalance, ok bool) {
 	}
 	slices.SortStableFunc(b.to, func(a, b registry.Use) int { return cmp.Compare(a.Share(), b.Share()) })
 	b.from, b.share, b.excess = fullest.Node, fullest.Share(), uint64((fullest.Share()-mean)*float64(fullest.Total)/2)
+	b.used = fullest.Used
 	return b, true
 }
 
 // rebalancer is the progress of a rebalance.
 type rebalancer struct {
-	nextBatch    time.Time      // when heartbeats will show the effect of the last batch
-	repaired     uint64         // the queue's count at the last scan
-	lastProgress time.Time      // when that count changed, or rebalancing began
-	pinned       []proto.NodeID // nothing can move from these; the others are still balanced
-	paused       []item         // the next batch, which would take reserves
+	nextBatch    time.Time         // when heartbeats will show the effect of the last batch
+	repaired     uint64            // the queue's count at the last scan
+	lastProgress time.Time         // when that count changed, or rebalancing began
+	pinned       []proto.NodeID    // nothing can move from these; the others are still balanced
+	paused       []item            // the next batch, which would take reserves
+	kept         map[familyOn]bool // families that have moved, or cannot
 }
 
 // rebalanceBatch returns the rest of the current batch, or the next one if it is due.
@@ -122,6 +125,9 @@ func (s *Scheduler) rebalanceBatch(ctx context.Context) []item {
 		return nil
 	}
 	r.nextBatch = reported
+	for _, it := range batch {
+		r.keep(it.family, it.to[0])
+	}
 	return batch
 }
 
@@ -141,8 +147,10 @@ func (s *Scheduler) endRebalance(why string) {
 
 // movable lists the candidates for a batch, largest chunks first so that few have to move. more
 // reports that other chunks may become movable later.
-func (s *Scheduler) movable(ctx context.Context, b imbalance) (batch []item, more bool) {
+func (s *Scheduler) movable(ctx context.Context, b imbalance) (candidates []candidate, more bool) {
 	topology := s.cfg.Nodes.Topology()
+	var batch []item
+	var held uint64 // bytes of the replicas on b.from, as if none shared a block
 	s.cfg.Store.EachChunk(ctx, func(st *state.State, c state.Chunk) bool {
 		var it item
 		switch {
@@ -151,9 +159,12 @@ func (s *Scheduler) movable(ctx context.Context, b imbalance) (batch []item, mor
 		case !c.IsShard():
 			it = s.replicaToBalance(topology, st, c, b)
 		}
+		if !c.IsShard() && slices.Contains(c.Chain, b.from) {
+			held += s.Length(st, c)
+		}
 		switch {
 		case it.bytes == 0 || it.bytes > 2*b.excess: // useless, or it would reverse the imbalance
-		case s.holdsBack(st, c, it):
+		case s.holdsBack(st, c, it), s.rebalance.kept[familyOn{s.probableFamily(st, c), b.from}]:
 		case s.cfg.Nodes.Recent(c.ID) || !s.cfg.Nodes.Complete(c):
 			more = true
 		default:
@@ -163,15 +174,16 @@ func (s *Scheduler) movable(ctx context.Context, b imbalance) (batch []item, mor
 		}
 		return true
 	})
-	return largest(batch), more
+	candidates, later := s.withRelatives(ctx, topology, b, largest(batch), min(1, float64(b.used)/float64(max(1, held))))
+	return candidates, more || later
 }
 
 // assign makes a batch of candidates. It gives each the target that is then the emptiest for its
 // size, provided that this stays emptier than the source was.
-func (b imbalance) assign(candidates []item, keepReserve bool) (batch []item) {
+func (b imbalance) assign(candidates []candidate, keepReserve bool) (batch []item) {
 	targets, left := slices.Clone(b.to), b.excess
 	for _, it := range candidates {
-		if len(batch) > 0 && it.bytes > left {
+		if len(batch) > 0 && it.bytes > left || len(batch) >= maxBatch {
 			break
 		}
 		var best *registry.Use
@@ -186,8 +198,11 @@ func (b imbalance) assign(candidates []item, keepReserve bool) (batch []item) {
 			continue
 		}
 		best.Used, best.Spare = best.Used+it.bytes, best.Spare-min(best.Spare, it.bytes)
-		it.to = []proto.NodeID{best.Node}
-		batch, left = append(batch, it), left-min(left, it.bytes)
+		left -= min(left, it.bytes)
+		for _, move := range it.items {
+			move.to = []proto.NodeID{best.Node}
+			batch = append(batch, move)
+		}
 	}
 	return batch
 }

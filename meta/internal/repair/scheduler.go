@@ -62,6 +62,7 @@ type Scheduler struct {
 	queue       *queue
 	relocations chain.Backoffs
 	disks       *diskBalancer
+	families    *knownFamilies
 
 	// These belong to the goroutine of Run.
 	hot        hotChunks
@@ -71,7 +72,7 @@ type Scheduler struct {
 
 // New returns a Scheduler that does nothing until Run is called.
 func New(cfg Config) *Scheduler {
-	return &Scheduler{cfg: cfg, chunkSize: cfg.Store.Config().ChunkSize, queue: newQueue(cfg.Streams), disks: newDiskBalancer()}
+	return &Scheduler{cfg: cfg, chunkSize: cfg.Store.Config().ChunkSize, queue: newQueue(cfg.Streams), disks: newDiskBalancer(), families: newKnownFamilies()}
 }
 
 func replicas(c state.Chunk) int { return int(c.Policy.Replicas) }
@@ -126,6 +127,7 @@ func (s *Scheduler) Scan(ctx context.Context) {
 		items = append(items, it)
 		total.add(it)
 	}
+	s.findFamilies(ctx, items)
 	for _, it := range s.rebalance.paused {
 		total.paused.add(it)
 	}
