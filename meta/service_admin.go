@@ -52,6 +52,7 @@ func (s *adminService) completeStatus(reply *pb.StatusReply) *pb.StatusReply {
 	reply.Refused, reply.StaleDirectory = s.datanodes.Rejected(), s.freshness.StaleReason()
 	reply.Policies.Jobs, reply.Quotas = s.policies.Jobs(), s.volumes.Status()
 	reply.FailingSchedules = s.snapshots.Failing()
+	s.store.Read(func(st *state.State) { reply.SnapshotSchedules = uint32(len(st.Schedules())) })
 	reply.Mirrors = s.mirrors.Describe(func(*state.Mirror) bool { return true })
 	s.reconciler.AddStatus(reply.Nodes)
 	reply.Backup, reply.Restore = s.schedule.Status(), s.reconciler.Status()

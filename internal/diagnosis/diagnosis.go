@@ -70,6 +70,7 @@ func Of(s *pb.StatusReply, now time.Time) Verdict {
 	j.quotas()
 	j.schedules()
 	j.mirrors()
+	j.reflinks()
 	j.security(now)
 	j.moves()
 	j.conversions()
