@@ -31,7 +31,7 @@ func (t *term) collect(s metrics.Scrape, addOwn func(*pb.StatusReply) *pb.Status
 	inodes := stats.Named() + stats.Directories + stats.Others
 	if !capacity.Starting { // or a failover would look like a full cluster
 		s.Gauge("distrifs_cluster_size_bytes", "Space for file data after replication, as df shows it.", float64(capacity.TotalBytes))
-		s.Gauge("distrifs_cluster_free_bytes", "Free space for file data after replication.", float64(capacity.FreeBytes))
+		s.Gauge("distrifs_cluster_free_bytes", "Free space for file data after replication.", float64(capacity.AvailableBytes))
 		s.Gauge("distrifs_cluster_free_inodes", "Files that can still be created, as df -i shows it.", float64(freeInodes(inodes, capacity.FreeChunks)))
 		s.Flag("distrifs_cluster_writable", "Whether enough chunkservers are alive for a write.", !capacity.Degraded)
 	}

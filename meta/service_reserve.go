@@ -31,12 +31,13 @@ type reservation struct {
 	blocks     blockset.Run
 	first, end uint64 // indexes of its chunks
 	last       *state.Fallocate
+	tight      bool // the rest of it takes most of the space that is available
 }
 
 // reserve takes a fallocate one step further. After the last one it logs c.
 func (s *dataService) reserve(ctx context.Context, r *request, req *pb.FallocateRequest, c *state.Fallocate) (*pb.AttrReply, error) {
 	size := s.cluster.ChunkSize
-	v := reservation{s, r, c.Inode, c.Allocated, req.Offset / size, (req.Offset+req.Length-1)/size + 1, c}
+	v := reservation{s, r, c.Inode, c.Allocated, req.Offset / size, (req.Offset+req.Length-1)/size + 1, c, false}
 	var repeated bool
 	if s.store.Read(func(st *state.State) { _, repeated = r.LoggedReply(st) }); !repeated {
 		next, err := v.advance(ctx, v.first+min(req.ReservedChunks, v.end-v.first-1))
@@ -69,7 +70,11 @@ func (v *reservation) advance(ctx context.Context, from uint64) (next uint64, er
 			return 0, err
 		}
 	}
-	count, err := v.unshareFirst(ctx, v.r, v.ino, from, int(min(reserveStep, v.end-from)))
+	step, rest := uint64(reserveStep), v.end-from
+	if v.tight = 2*rest > v.nodes.Capacity(asWritten(v.policyOf(v.ino))).AvailableBytes/v.cluster.ChunkSize; v.tight {
+		step = min(step, (rest+3)/4) // replicas that race for the last space of a disk could all fail
+	}
+	count, err := v.unshareFirst(ctx, v.r, v.ino, from, int(min(step, rest)))
 	if err != nil {
 		return 0, err
 	}
@@ -140,11 +145,34 @@ func (v *reservation) assign(ctx context.Context, from uint64, count int) error 
 	if err != nil || len(existing) == count {
 		return err
 	}
+	if v.tight {
+		existing = v.placeTightly(from, count, existing)
+	}
 	chains, err := v.placeMissing(ctx, v.ino, from, count, existing)
 	if err == nil {
 		_, err = v.store.Propose(&state.AssignChunks{Header: v.header(), Inode: v.ino, First: from, Chains: chains})
 	}
 	return v.r.Wrap(err)
+}
+
+// placeTightly returns the existing chains, and those for the other chunks that surely fit.
+func (v *reservation) placeTightly(from uint64, count int, existing map[uint64][]proto.NodeID) map[uint64][]proto.NodeID {
+	sizes, chains := make([]uint64, count), make([][]proto.NodeID, count)
+	v.store.Read(func(st *state.State) {
+		for i := range count {
+			in := v.cluster.ChunkBlocks(from + uint64(i))
+			sizes[i] = blockset.Of(v.blocks).Inside(in).Minus(st.BlocksWithin(v.ino, in)).Count() * proto.BlockSize
+			chains[i] = existing[from+uint64(i)]
+		}
+	})
+	v.nodes.PlaceAll(v.policyOf(v.ino), sizes, chains)
+	placed := map[uint64][]proto.NodeID{}
+	for i, chain := range chains {
+		if chain != nil {
+			placed[from+uint64(i)] = chain
+		}
+	}
+	return placed
 }
 
 // allocate has the replicas of count chunks reserve their parts of the range.

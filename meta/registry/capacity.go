@@ -13,6 +13,7 @@ import (
 // Capacity is how much file data the cluster can place, after replication.
 type Capacity struct {
 	TotalBytes, FreeBytes uint64
+	AvailableBytes        uint64 // of FreeBytes, what one file can take; see allocation.go
 	FreeChunks            uint64 // limited by the disks' inodes
 	Degraded              bool   // fewer chunkservers are in service than a write needs
 	Starting              bool   // Degraded, and chunkservers have yet to register with this master
@@ -30,7 +31,6 @@ func (r *Registry) Capacity(p proto.Policy) (c Capacity) {
 	defer r.mu.Unlock()
 	now := r.opts.Now()
 	var nodes []*node
-	sharers := map[string]uint64{} // data directories on each filesystem
 	unregistered := false
 	for _, n := range r.ordered {
 		if !n.site.Offers(p.Label) {
@@ -41,12 +41,8 @@ func (r *Registry) Capacity(p proto.Policy) (c Capacity) {
 			continue
 		}
 		nodes = append(nodes, n)
-		for _, d := range n.disks {
-			if d.Filesystem != "" && inService(d) {
-				sharers[d.Filesystem]++
-			}
-		}
 	}
+	sharers := sharers(nodes)
 	total, free, inodes := make([]uint64, len(nodes)), make([]uint64, len(nodes)), make([]uint64, len(nodes))
 	for i, n := range nodes {
 		for _, d := range n.disks {
@@ -74,7 +70,11 @@ func (r *Registry) Capacity(p proto.Policy) (c Capacity) {
 	c.TotalBytes = placeable(total, replicas, max(1, min(least, len(nodes))))
 	c.FreeBytes = min(placeable(free, replicas, least), c.TotalBytes)
 	c.FreeChunks = placeable(inodes, replicas, least)
-	c.TotalBytes, c.FreeBytes = max(c.TotalBytes, codedTotal), max(c.FreeBytes, codedFree)
+	c.AvailableBytes = min(r.available(nodes, sharers, replicas, least), c.FreeBytes)
+	if c.FreeChunks <= c.AvailableBytes/max(1, r.opts.ChunkSize) {
+		c.AvailableBytes = c.FreeChunks * r.opts.ChunkSize
+	}
+	c.TotalBytes, c.FreeBytes, c.AvailableBytes = max(c.TotalBytes, codedTotal), max(c.FreeBytes, codedFree), max(c.AvailableBytes, codedFree)
 	return c
 }
 

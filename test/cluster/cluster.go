@@ -31,6 +31,7 @@ type Options struct {
 	Memory       bool     // stores on /dev/shm and not on the disk: for speed, not for durability
 	Plain        bool     // under test/run, programs without the race detector: for tests of sheer volume
 	DiskBytes    int64    // if not 0, each chunkserver has a file system of its own, of that size; needs root
+	DiskType     string   // with DiskBytes, a type and mount options such as "xfs" or "btrfs,compress"; tmpfs if empty
 	Network      *Network // if not nil, each server and mount is on a host of its own
 	SharedHosts  bool     // with a Network, each master is on the host of the chunkserver with its number
 	Site         string   // with a Network, if not empty, the one host of all servers; clusters can then share the Network
@@ -169,7 +170,9 @@ func (c *Cluster) AddChunkserver() *Process {
 	} else if c.background != nil && c.o.Network == nil { // each shard needs a host
 		p.Args = append([]string{"--host", name}, p.Args...)
 	}
-	if c.o.DiskBytes != 0 {
+	if c.o.DiskType != "" {
+		c.loopDisk(p.Dir, c.o.DiskBytes, c.o.DiskType)
+	} else if c.o.DiskBytes != 0 {
 		c.OwnDisk(p.Dir, c.o.DiskBytes)
 	}
 	c.enroll(name, auth.RoleChunkserver)

@@ -31,7 +31,7 @@ func (s *Service) policyStatus(policies []proto.Policy, census repair.Census) *p
 	for _, p := range policies {
 		use := &pb.PolicyInUse{Policy: p.Wire(), Unplaceable: topology.Lacks(p, 0)}
 		if capacity := s.cfg.Nodes.Capacity(p); !capacity.Starting {
-			use.Usable = &pb.UsableSpace{TotalBytes: capacity.TotalBytes, FreeBytes: capacity.FreeBytes}
+			use.Usable = &pb.UsableSpace{TotalBytes: capacity.TotalBytes, FreeBytes: capacity.AvailableBytes}
 		}
 		if own := census.ByPolicy[p]; own != nil {
 			if use.Chunks = own.Chunks; anySet && own.Unmet > 0 && use.Unplaceable != "" {

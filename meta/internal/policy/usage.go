@@ -35,7 +35,7 @@ func (s *Service) Get(ctx context.Context, by state.Cred, target Target, req *pb
 		}
 	})
 	capacity, topology := s.cfg.Nodes.Capacity(policy), s.cfg.Nodes.Topology()
-	reply.TotalBytes, reply.FreeBytes, reply.Unplaceable = capacity.TotalBytes, capacity.FreeBytes, topology.Lacks(policy, 0)
+	reply.TotalBytes, reply.FreeBytes, reply.Unplaceable = capacity.TotalBytes, capacity.AvailableBytes, topology.Lacks(policy, 0)
 	if req.SkipUsage {
 		return reply
 	}

@@ -22,12 +22,13 @@ func DfCommand(master *string) *cobra.Command {
 		Use:   "df [PATH...]",
 		Short: "Show used and free space",
 		Args:  cli.Args(0, -1),
-		Long: `Show space in terms of file data, after replication. The available space is what can be
-placed on at least the minimum number of replicas. 'distrifs status' shows raw capacity.
+		Long: `Show space in terms of file data, after replication. The available space is what one new file
+can take with at least the minimum number of replicas. 'distrifs status' shows raw capacity.
 
 Each PATH selects a cluster and a storage policy: the figures say how much would fit if all
-data were stored like that of PATH. In a volume with a quota, they show the quota. The default
-is the root of the cluster at --master.`,
+data were stored like that of PATH. Under erasure coding the available space counts replicas,
+because data is written that way. In a volume with a quota, the figures show the quota. The
+default is the root of the cluster at --master.`,
 		Example: `distrifs df
 distrifs df localhost:9420:/
 distrifs df :/scratch :/archive`,
