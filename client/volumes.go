@@ -14,10 +14,24 @@ func (c *Client) MakeVolume(ctx context.Context, name string) (*pb.VolumeReply, 
 	})
 }
 
+// DissolveVolume makes the root of a volume a plain directory, unless it is one. The files stay, and
+// the reply says which settings have ended. With dryRun it only says so.
+func (c *Client) DissolveVolume(ctx context.Context, name string, dryRun bool) (*pb.DissolveVolumeReply, error) {
+	return callWithPath(ctx, c, "dissolve", name, func(ctx context.Context, who *pb.Caller, path []byte) (*pb.DissolveVolumeReply, error) {
+		return pb.NewDissolutionsClient(c.conn).DissolveVolume(ctx, &pb.DissolveVolumeRequest{Caller: who, Path: path, DryRun: dryRun})
+	})
+}
+
 // Volume returns the usage and the quotas of the volume that a directory is in. It takes no walk.
 func (c *Client) Volume(ctx context.Context, name string) (*pb.VolumeReply, error) {
+	return c.VolumeFor(ctx, name)
+}
+
+// VolumeFor is Volume, and includes the accounts of up to 16 users wherever the quota for every user
+// limits them.
+func (c *Client) VolumeFor(ctx context.Context, name string, users ...uint32) (*pb.VolumeReply, error) {
 	return callWithPath(ctx, c, "get the volume of", name, func(ctx context.Context, who *pb.Caller, path []byte) (*pb.VolumeReply, error) {
-		return pb.NewVolumesClient(c.conn).GetVolume(ctx, &pb.VolumeRequest{Caller: who, Path: path})
+		return pb.NewVolumesClient(c.conn).GetVolume(ctx, &pb.VolumeRequest{Caller: who, Path: path, Users: users})
 	})
 }
 

@@ -2,6 +2,7 @@ package meta
 
 import (
 	"context"
+	"fmt"
 	"path"
 
 	"github.com/distrifs/distrifs/meta/internal/access"
@@ -27,12 +28,15 @@ func clusterPath(ctx context.Context, req pathRequest) string {
 
 // mayManage refuses a caller that may not change the settings of volumes, and a cluster whose
 // feature level has none.
-func (t *term) mayManage(r *session.Call) error {
+func (t *term) mayManage(r *session.Call) error { return t.mayManageAt(r, proto.FeatureLevel10) }
+
+// mayManageAt is mayManage for a setting of a later feature level.
+func (t *term) mayManageAt(r *session.Call, level proto.FeatureLevel) error {
 	if err := r.Peer.MayManage(r.Op, r.Subject); err != nil {
 		return err
 	}
-	if t.store.FeatureLevel() < proto.FeatureLevel10 {
-		return r.Fail(proto.NotSupported, "this needs feature level 10; raise it with 'distrifs feature-level 10'")
+	if t.store.FeatureLevel() < level {
+		return r.Fail(proto.NotSupported, fmt.Sprintf("this needs feature level %d; raise it with 'distrifs feature-level %[1]d'", level))
 	}
 	return nil
 }

@@ -94,6 +94,13 @@ func (t *term) collectRepair(s metrics.Scrape) {
 func collectQuotas(s metrics.Scrape, q *pb.QuotaStatus) {
 	s.Gauge("distrifs_cluster_quotas", "Volumes, users and groups that have a quota.", float64(q.Quotas))
 	s.Gauge("distrifs_cluster_quotas_near_limit", "Quotas that are at least 90% used.", float64(q.NearLimit))
+	volumes := 0
+	for _, use := range q.Fullest {
+		if diagnosis.QuotaSeverity(use.Account) != diagnosis.OK {
+			volumes++
+		}
+	}
+	s.Gauge("distrifs_cluster_volume_quotas_near_limit", "Those of whole volumes among them, up to 100.", float64(volumes))
 	for _, use := range q.Fullest {
 		s.With("volume", strconv.Itoa(int(use.Volume))).With("of", diagnosis.QuotaSubject(use.Account)).
 			Gauge("distrifs_cluster_quota_used_ratio", "The used share of the tighter limit, for the 100 fullest quotas.", proto.QuotaFill(use.Account))

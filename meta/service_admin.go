@@ -3,6 +3,7 @@ package meta
 import (
 	"context"
 
+	"github.com/distrifs/distrifs/internal/diagnosis"
 	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/meta/backup"
 	"github.com/distrifs/distrifs/meta/internal/admin"
@@ -14,6 +15,7 @@ import (
 	"github.com/distrifs/distrifs/meta/internal/quota"
 	"github.com/distrifs/distrifs/meta/internal/reconcile"
 	"github.com/distrifs/distrifs/meta/internal/snapshot"
+	"github.com/distrifs/distrifs/meta/internal/space"
 	"github.com/distrifs/distrifs/meta/internal/state"
 	"github.com/distrifs/distrifs/meta/internal/timeouts"
 	"github.com/distrifs/distrifs/meta/internal/wire"
@@ -35,6 +37,7 @@ type adminService struct {
 	snapshots  *snapshot.Service
 	volumes    *quota.Reporter
 	mirrors    *mirror.Service
+	space      *space.Reporter
 }
 
 func (s *adminService) Status() (*pb.StatusReply, error) {
@@ -43,7 +46,9 @@ func (s *adminService) Status() (*pb.StatusReply, error) {
 		return nil, wire.Stopping("status")
 	}
 	s.store.Read(func(st *state.State) { reply.Sessions = s.sessions.Status(st) })
-	s.levels.AddStatus(reply)
+	if s.levels.AddStatus(reply); diagnosis.LacksSpace(reply) {
+		reply.Space = s.space.Status()
+	}
 	return s.completeStatus(reply), nil
 }
 

@@ -27,9 +27,9 @@ func (s *requests) admitCost(ctx context.Context, r *request, c state.Command) (
 func (s *requests) checkKnowsQuotas(r *request, ino proto.InodeID) (err error) {
 	if s.quotas.Enabled() {
 		s.store.Read(func(st *state.State) {
-			switch {
+			switch v, _ := st.VolumeOf(ino); {
 			case !r.PredatesQuotaOn(st, ino):
-			case s.sessions.Predates(r.SessionID(), proto.FeatureLevel10):
+			case s.sessions.Predates(r.SessionID(), st.QuotaLevel(v.ID)):
 				err = r.Fail(proto.ReadOnly, "this volume has a quota; upgrade the client to write to it")
 			default:
 				err = r.Fail(proto.Unavailable, "the session has not stated its feature levels to this leader; try again")

@@ -38,7 +38,7 @@ func (t *term) inspect(ctx context.Context, r *request, req *pb.InspectRequest) 
 		Inode:   uint64(attr.Inode), Directory: attr.Mode&posix.TypeMask == posix.TypeDir,
 	}
 	if req.Volume {
-		if reply.Volume, err = t.describeVolume(ctx, r, v, v.Root == attr.Inode, false); err != nil {
+		if reply.Volume, err = t.describeVolume(ctx, r, v, v.Root == attr.Inode, false, r.Cred.UID); err != nil {
 			return nil, err
 		}
 		if r.Cred.UID != 0 {

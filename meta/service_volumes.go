@@ -22,7 +22,7 @@ func (t *term) getVolume(ctx context.Context, r *request, req *pb.VolumeRequest)
 	if err != nil {
 		return nil, err
 	}
-	return t.describeVolume(ctx, r, v, isRoot, false)
+	return t.describeVolume(ctx, r, v, isRoot, false, req.Users...)
 }
 
 // settleUsage waits briefly until the counters of a volume have every closed file, and no removed one.
@@ -31,9 +31,9 @@ func (t *term) settleUsage(ctx context.Context, volume uint32) {
 	t.collector.AwaitDeletions(ctx, volume)
 }
 
-func (t *term) describeVolume(ctx context.Context, r *request, v state.Volume, isRoot, made bool) (*pb.VolumeReply, error) {
+func (t *term) describeVolume(ctx context.Context, r *request, v state.Volume, isRoot, made bool, users ...uint32) (*pb.VolumeReply, error) {
 	t.settleUsage(ctx, v.ID)
-	reply := t.volumes.Describe(v, r.Peer.Export)
+	reply := t.volumes.Describe(v, r.Peer.Export, users)
 	reply.IsRoot, reply.Made = isRoot, made
 	return reply, nil
 }
@@ -57,7 +57,7 @@ func (t *term) setQuota(ctx context.Context, r *request, req *pb.SetQuotaRequest
 	if !c.Valid() || pb.QuotaScope(c.Scope) != req.Scope || !c.SetInodes && !c.SetBytes {
 		return nil, r.Fail(proto.Invalid, "a quota needs a known scope, and limits below 2^63")
 	}
-	if err := t.mayManage(&r.Call); err != nil {
+	if err := t.mayManageAt(&r.Call, c.Level()); err != nil {
 		return nil, err
 	}
 	v, isRoot, err := t.findVolume(ctx, &r.Call, string(req.Path))
@@ -65,7 +65,7 @@ func (t *term) setQuota(ctx context.Context, r *request, req *pb.SetQuotaRequest
 	case err == nil && removes && !isRoot: // that makes no volume
 		return t.describeVolume(ctx, r, v, false, false)
 	case err == nil && !removes:
-		err = t.checkClientsKnowQuotas(r, v.ID)
+		err = t.checkClientsKnowQuotas(r, v.ID, c.Scope)
 	}
 	if err != nil {
 		return nil, err
@@ -76,7 +76,7 @@ func (t *term) setQuota(ctx context.Context, r *request, req *pb.SetQuotaRequest
 	}
 	var old state.Usage
 	c.Volume = v.ID
-	t.store.Read(func(st *state.State) { old = st.Limit(c.Account) })
+	t.store.Read(func(st *state.State) { old = st.OwnLimit(c.Account) })
 	if c.After(old) != old { // a retry must not start the wait below again
 		if _, err := t.store.Propose(c); proto.KindOf(err) == proto.NoSpace {
 			return nil, r.Fail(proto.NoSpace, fmt.Sprintf("the master's disk is full, or the cluster has %d quotas", state.MaxQuotas))
@@ -89,14 +89,21 @@ func (t *term) setQuota(ctx context.Context, r *request, req *pb.SetQuotaRequest
 	if err := t.quotas.AwaitSettled(ctx, &r.Call); err != nil {
 		return nil, err
 	}
+	if c.Scope == state.ScopeUser {
+		return t.describeVolume(ctx, r, v, true, made, c.ID)
+	}
 	return t.describeVolume(ctx, r, v, true, made)
 }
 
 // checkClientsKnowQuotas refuses a limit in a volume where a client could have buffered writes
-// without credit. None can where a quota applies already.
-func (t *term) checkClientsKnowQuotas(r *request, volume uint32) error {
+// without credit. None can where such a quota applies already.
+func (t *term) checkClientsKnowQuotas(r *request, volume uint32, scope state.Scope) error {
+	level, what := proto.FeatureLevel10, "quotas"
+	if scope == state.ScopeTotal {
+		level, what = proto.FeatureLevel13, "total quotas"
+	}
 	var limited bool
-	if t.store.Read(func(st *state.State) { limited = st.UnderQuota(volume) }); limited {
+	if t.store.Read(func(st *state.State) { limited = st.QuotaLevel(volume) >= level }); limited {
 		return nil
 	}
 	if !t.sessions.GraceOver() {
@@ -106,8 +113,8 @@ func (t *term) checkClientsKnowQuotas(r *request, volume uint32) error {
 	var sessions []*pb.SessionStatus
 	t.store.Read(func(st *state.State) { sessions = t.sessions.Status(st) })
 	for _, s := range sessions {
-		if t.sessions.Predates(proto.SessionID(s.Session), proto.FeatureLevel10) {
-			return r.Fail(proto.NotSupported, fmt.Sprintf("session %d (%q) predates quotas; upgrade or unmount it first", s.Session, s.Client))
+		if t.sessions.Predates(proto.SessionID(s.Session), level) {
+			return r.Fail(proto.NotSupported, fmt.Sprintf("session %d (%q) predates %s; upgrade or unmount it first", s.Session, s.Client, what))
 		}
 	}
 	return nil

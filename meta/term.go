@@ -218,7 +218,7 @@ func (t *term) applied(st *state.State, c state.Command, before []state.Chunk, r
 		t.leases.Forget(effects.Reaps)
 	}
 	if effects.ChangesQuotas {
-		t.quotas.QuotasChanged()
+		t.quotas.QuotasChanged(st)
 	}
 	if effects.ChangesPolicy {
 		t.capacity.SetDefault(st.DefaultPolicy())
@@ -307,7 +307,9 @@ func (t *term) buildCoherence(cfg *Config) {
 	})
 	t.locks = coherence.NewLocks(t.leases)
 	t.footprints = coherence.NewFootprints(t.leases, t.locks)
-	t.quotas = quota.New(quota.Config{Store: t.store, Sessions: t.sessions, AwaitDeletions: t.settleUsage, Stopping: t.tasks.Done()})
+	t.quotas = quota.New(quota.Config{
+		Store: t.store, Sessions: t.sessions, AwaitDeletions: t.settleUsage, YieldTrash: t.collector.YieldToQuota, Stopping: t.tasks.Done(),
+	})
 	t.volumes = quota.NewReporter(t.store)
 	t.writeback = writeback.New(t.store, t.sessions, t.leases, t.quotas.CheckPrepaid, t.chains.TouchAt, t.tasks.Done())
 }
@@ -324,7 +326,7 @@ func (t *term) buildMaintenance(cfg *Config) {
 	})
 	t.repairs = repair.New(repair.Config{
 		Store: t.store, Nodes: t.nodes, Commands: t.commands, Locks: &t.chunkLocks, Chains: t.chains,
-		Coding: t.coding, Scrub: t.scrub, Log: cfg.Logger, Now: cfg.Now, Wake: t.repairWake,
+		Coding: t.coding, Scrub: t.scrub, Trash: t.collector, Log: cfg.Logger, Now: cfg.Now, Wake: t.repairWake,
 		InSafeMode: t.inSafeMode, IsOpen: t.sessions.IsOpen, Recall: t.leases.Recall,
 		ScanEvery: cfg.RepairEvery, DeadAfter: cfg.DeadAfter, Delay: cfg.RepairDelay, Quiet: cfg.Quiet,
 		Heartbeat: cfg.Heartbeat, Streams: cfg.RepairStreams, Rate: cfg.RepairRate,
@@ -356,13 +358,13 @@ func (t *term) buildServices(cfg *Config, cluster state.Config, p process) {
 	}
 	t.backupService = newBackupService(t.store, t.freshness, t.reconciler, t.commands, t.tasks.Done(), cfg)
 	t.adminService = adminService{
-		snapshots: t.snapshots, mirrors: t.mirrors,
+		snapshots: t.snapshots, mirrors: t.mirrors, space: t.newSpaceReporter(cfg),
 		reconciler: t.reconciler, schedule: p.schedule, timeouts: t.timeouts, policies: t.policies, volumes: t.volumes,
 		requests: clients, tasks: t.tasks, freshness: t.freshness, levels: t.levels, datanodes: t.datanodes,
 		admin: admin.New(admin.Config{
-			Store: t.store, Nodes: t.nodes, Locks: &t.chunkLocks, Chains: t.chains, Repair: t.repairs,
+			Store: t.store, Nodes: t.nodes, Commands: t.commands, Locks: &t.chunkLocks, Chains: t.chains, Repair: t.repairs,
 			Collector: t.collector, Log: cfg.Logger, Now: cfg.Now, RepairWake: t.repairWake,
-			InSafeMode: t.inSafeMode, Coding: t.coding, Scrub: t.scrub,
+			InSafeMode: t.inSafeMode, Coding: t.coding, Scrub: t.scrub, LevelsOf: t.levels.OfNode,
 			IsOpen: t.sessions.IsOpen, Recall: t.leases.Recall,
 		}),
 	}

@@ -83,7 +83,11 @@ func (s pageSource) IsOpen() bool                 { return s.master.security.IsO
 func (s pageSource) Check(holder auth.Peer) error { return s.master.security.Check(holder) }
 
 func (s pageSource) Status() (*pb.StatusReply, error) {
-	return s.master.Status(context.Background(), &pb.StatusRequest{})
+	status, err := s.master.Status(context.Background(), &pb.StatusRequest{})
+	if err == nil && status.Space == nil {
+		err = inTerm(s.master, func(t *term) error { status.Space = t.space.Status(); return nil })
+	}
+	return status, err
 }
 
 func (s pageSource) Activity() (a webpage.Activity, err error) {

@@ -80,11 +80,11 @@ groups:
           summary: "{{ $labels.job }} can take only {{ $value }} more files."
           description: "Delete files or add disks. Each replica takes one inode of its disk."
       - alert: DistriFSQuotaNearLimit
-        expr: distrifs_cluster_quotas_near_limit > 0
+        expr: distrifs_cluster_volume_quotas_near_limit > 0
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $value }} quotas of {{ $labels.job }} are at least 90% used."
+          summary: "{{ $value }} volume quotas of {{ $labels.job }} are at least 90% used."
           description: "'distrifs health' names them. Delete files there, or raise the limits."
 
   # Every problem that 'distrifs health' reports has an alert: its own, or one of these.

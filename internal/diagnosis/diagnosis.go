@@ -203,7 +203,7 @@ func (j *judge) repairRemedy(coded bool) string {
 	case r.GetWaiting()+r.GetActive() > 0:
 		return "Wait: repair is running. Stop no chunkserver meanwhile."
 	case r.GetPaused() > 0:
-		return freeSpace
+		return j.freeSpace()
 	case slices.ContainsFunc(j.Nodes, func(n *pb.NodeStatus) bool { return n.Maintenance != 0 && !n.Alive }):
 		return "Start the chunkservers in maintenance, or end it with 'distrifs maintenance NODE off' to have their chunks copied."
 	case Writable(j.StatusReply) < j.Replicas:
@@ -223,7 +223,7 @@ func (j *judge) writes() {
 	const more = "Start or add chunkservers, end a maintenance, or free space."
 	switch stay := filter(offering(j.Nodes, label), staying); {
 	case writable < j.MinReplicas && len(stay) >= int(j.MinReplicas) && slices.ContainsFunc(stay, hasFullDisk):
-		j.add(Critical, "cluster_full", "The cluster is full.", "Delete files, or add disks or chunkservers.")
+		j.add(Critical, "cluster_full", "The cluster is full.", j.makeSpace())
 		return
 	case writable < j.MinReplicas:
 		j.add(Critical, "writes_blocked", fmt.Sprintf("%sa write needs %d.", few, j.MinReplicas), more)
@@ -231,13 +231,10 @@ func (j *judge) writes() {
 	case writable < j.Replicas:
 		j.add(Warning, "too_few_chunkservers", fmt.Sprintf("%seach chunk should have %d replicas.", few, j.Replicas), more)
 	}
-	// An older master reports only raw space.
-	if space := cmp.Or(j.Usable, &pb.UsableSpace{TotalBytes: j.TotalBytes, FreeBytes: j.FreeBytes}); isLow(space) {
-		j.add(Warning, "low_space", "Only "+FreeText(space)+" is free.", makeSpace)
+	if space := usable(j.StatusReply); isLow(space) {
+		j.add(Warning, "low_space", "Only "+FreeText(space)+" is free.", j.makeSpace())
 	}
 }
-
-const makeSpace = "Delete files, or add disks or chunkservers; 'distrifs du' shows what takes the space."
 
 func isLow(space *pb.UsableSpace) bool { return space.GetFreeBytes() < space.GetTotalBytes()/lowSpace }
 
@@ -270,7 +267,7 @@ func (j *judge) chunkservers() {
 func (j *judge) disks() {
 	var failed, full, sick, inodes []string
 	var quarantined uint64
-	makeRoom := makeSpace
+	makeRoom := j.makeSpace()
 	for _, n := range filter(j.Nodes, func(n *pb.NodeStatus) bool { return n.Alive && !Emptied(n) }) {
 		for _, d := range n.Disks {
 			name := func() string { return d.Path + " on " + nodeName(n) }

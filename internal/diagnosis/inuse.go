@@ -95,7 +95,7 @@ func (j *judge) policies() {
 	remedy := j.placementRemedy() + " Or end a maintenance, free space, or set another policy."
 	report(Critical, "policy_unwritable", "is not writable", remedy)
 	report(Warning, "policy_unplaceable", "cannot be met", remedy)
-	report(Warning, "low_space", "is short of space", makeSpace)
+	report(Warning, "low_space", "is short of space", j.makeSpace())
 }
 
 func hasOneReplica(use *pb.PolicyInUse) bool { return proto.PolicyOf(use.Policy).Survives() == 0 }

@@ -2,7 +2,7 @@ package diagnosis
 
 import "github.com/distrifs/distrifs/proto/pb"
 
-const freeSpace = "Delete files, or add disks or chunkservers; the work then resumes by itself."
+func (j *judge) freeSpace() string { return j.makeSpace() + " The work then resumes by itself." }
 
 // pauseText describes the background work that waits for space, or returns "".
 func pauseText(r *pb.RepairStatus) string {
@@ -14,6 +14,6 @@ func pauseText(r *pb.RepairStatus) string {
 
 func (j *judge) reserve() {
 	if text := pauseText(j.Repair); text != "" {
-		j.add(Warning, "repair_paused", "Background work is "+text+".", freeSpace)
+		j.add(Warning, "repair_paused", "Background work is "+text+".", j.freeSpace())
 	}
 }

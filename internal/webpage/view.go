@@ -26,6 +26,7 @@ type clusterView struct {
 	Repair     repairView  `json:"repair"`
 	Masters    table       `json:"masters"`
 	Policies   table       `json:"policies"`
+	Space      table       `json:"space"`
 	Quotas     table       `json:"quotas"`
 	Mirrors    table       `json:"mirrors"`
 	Storage    storageView `json:"storage"`
@@ -73,7 +74,7 @@ func newClusterView(s *pb.StatusReply, a *pb.ActivityReply, filter string) *clus
 	v := &clusterView{
 		Title: fmt.Sprintf("cluster %.8s · %s · %s", s.Cluster, cmp.Or(s.Security.GetMode(), "open"), s.Version),
 		Facts: facts(s), Repair: repair(s), Masters: masters(s), Storage: storage(s.Nodes, filter),
-		Policies: policies(s), Quotas: quotas(s.Quotas), Mirrors: mirrors(s.Mirrors), Clients: clients(s, a), Events: []eventView{},
+		Policies: policies(s), Space: space(s.Space), Quotas: quotas(s.Quotas), Mirrors: mirrors(s.Mirrors), Clients: clients(s, a), Events: []eventView{},
 	}
 	for _, e := range a.Events[:min(len(a.Events), maxEvents)] {
 		v.Events = append(v.Events, eventView{e.UnixMs, e.Level, e.Message, e.Detail, e.Count})
@@ -156,6 +157,22 @@ func policies(s *pb.StatusReply) table {
 	if len(inUse) > maxPolicies {
 		t.Note = count(len(inUse)-maxPolicies) + " more; see 'distrifs status'."
 	}
+	return t
+}
+
+func space(r *pb.SpaceReport) table {
+	t := table{Columns: []string{"Volume", "Files", "Snapshots", "Trash", "Deleting", "Stored"}, Rows: []row{}}
+	if r == nil {
+		t.Note = "The master is still counting."
+		return t
+	}
+	size := humanize.IBytes
+	for _, v := range append([]*pb.VolumeSpace{r.All}, r.Volumes...) {
+		t.Rows = append(t.Rows, row{Cells: []string{
+			string(v.Path), size(v.FileBytes), size(v.SnapshotBytes), size(v.TrashBytes), size(v.DeletingBytes), size(v.StoredBytes),
+		}})
+	}
+	t.Note = strings.Join(diagnosis.SpaceNotes(r), " ")
 	return t
 }
 

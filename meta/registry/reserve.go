@@ -184,6 +184,23 @@ func (r *Registry) OnlyReserve(req Copies) (only bool) {
 	return only
 }
 
+// Cramped lists the chunkservers outside holders that could take a copy if they had the space beside
+// their reserve. It returns none if one has it.
+func (r *Registry) Cramped(rule Rule, chunk proto.ChunkID, holders []proto.NodeID, bytes uint64) (list []proto.NodeID) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for _, n := range r.ordered {
+		if !r.serves(n) || !n.reachable() || !rule.admits(&n.position) || slices.Contains(holders, n.id) || !slices.ContainsFunc(n.disks, inService) {
+			continue
+		}
+		if r.takes(n) && r.spare(n).holds(n.need(chunk, bytes)) {
+			return nil
+		}
+		list = append(list, n.id)
+	}
+	return list
+}
+
 // spareBytes is the size below which a new replica leaves the reserve alone. It needs mu.
 func (r *Registry) spareBytes(n *node) uint64 {
 	if a := r.spare(n); a.holds(1) {

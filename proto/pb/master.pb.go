@@ -1159,6 +1159,7 @@ type Welcome struct {
 	Security      *SecurityState         `protobuf:"bytes,14,opt,name=security,proto3" json:"security,omitempty"`                              // absent in an open cluster
 	Export        *Export                `protobuf:"bytes,15,opt,name=export,proto3" json:"export,omitempty"`                                  // absent: the client is not limited
 	Quotas        bool                   `protobuf:"varint,20,opt,name=quotas,proto3" json:"quotas,omitempty"`                                 // writes and local creations need credit, as after any CreditRecall
+	Totals        bool                   `protobuf:"varint,100,opt,name=totals,proto3" json:"totals,omitempty"`                                // as in CreditRecall
 	KeptLocks     bool                   `protobuf:"varint,50,opt,name=kept_locks,json=keptLocks,proto3" json:"kept_locks,omitempty"`          // with Hello.replaces: its locks are held, and were without a gap
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1302,6 +1303,13 @@ func (x *Welcome) GetExport() *Export {
 func (x *Welcome) GetQuotas() bool {
 	if x != nil {
 		return x.Quotas
+	}
+	return false
+}
+
+func (x *Welcome) GetTotals() bool {
+	if x != nil {
+		return x.Totals
 	}
 	return false
 }
@@ -6986,6 +6994,7 @@ type StatusReply struct {
 	Security          *SecurityStatus        `protobuf:"bytes,34,opt,name=security,proto3" json:"security,omitempty"`
 	Policies          *PolicyStatus          `protobuf:"bytes,35,opt,name=policies,proto3" json:"policies,omitempty"`
 	Quotas            *QuotaStatus           `protobuf:"bytes,45,opt,name=quotas,proto3" json:"quotas,omitempty"`
+	Space             *SpaceReport           `protobuf:"bytes,100,opt,name=space,proto3" json:"space,omitempty"`                                              // only while space is short
 	FailingSchedules  []*SnapshotSchedule    `protobuf:"bytes,50,rep,name=failing_schedules,json=failingSchedules,proto3" json:"failing_schedules,omitempty"` // at most 100
 	Mirrors           []*Mirror              `protobuf:"bytes,55,rep,name=mirrors,proto3" json:"mirrors,omitempty"`
 	SnapshotSchedules uint32                 `protobuf:"varint,110,opt,name=snapshot_schedules,json=snapshotSchedules,proto3" json:"snapshot_schedules,omitempty"`
@@ -7278,6 +7287,13 @@ func (x *StatusReply) GetPolicies() *PolicyStatus {
 func (x *StatusReply) GetQuotas() *QuotaStatus {
 	if x != nil {
 		return x.Quotas
+	}
+	return nil
+}
+
+func (x *StatusReply) GetSpace() *SpaceReport {
+	if x != nil {
+		return x.Space
 	}
 	return nil
 }
@@ -8338,6 +8354,7 @@ type FsckSummary struct {
 	Misplaced       uint64                 `protobuf:"varint,9,opt,name=misplaced,proto3" json:"misplaced,omitempty"`
 	Diverged        uint64                 `protobuf:"varint,10,opt,name=diverged,proto3" json:"diverged,omitempty"`
 	Comparison      *ComparisonSummary     `protobuf:"bytes,11,opt,name=comparison,proto3" json:"comparison,omitempty"` // present if the request had compare or resolve
+	Space           *SpaceCheck            `protobuf:"bytes,100,opt,name=space,proto3" json:"space,omitempty"`
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -8445,6 +8462,13 @@ func (x *FsckSummary) GetDiverged() uint64 {
 func (x *FsckSummary) GetComparison() *ComparisonSummary {
 	if x != nil {
 		return x.Comparison
+	}
+	return nil
+}
+
+func (x *FsckSummary) GetSpace() *SpaceCheck {
+	if x != nil {
+		return x.Space
 	}
 	return nil
 }
@@ -9391,7 +9415,7 @@ var File_master_proto protoreflect.FileDescriptor
 
 const file_master_proto_rawDesc = "" +
 	"\n" +
-	"\fmaster.proto\x12\bdistrifs\x1a\fcommon.proto\x1a\fmirror.proto\x1a\fpolicy.proto\x1a\x13snapshotadmin.proto\x1a\fvolume.proto\"\xac\x01\n" +
+	"\fmaster.proto\x12\bdistrifs\x1a\fcommon.proto\x1a\fmirror.proto\x1a\fpolicy.proto\x1a\x13snapshotadmin.proto\x1a\vspace.proto\x1a\fvolume.proto\"\xac\x01\n" +
 	"\x0eSessionRequest\x12'\n" +
 	"\x05hello\x18\x01 \x01(\v2\x0f.distrifs.HelloH\x00R\x05hello\x124\n" +
 	"\n" +
@@ -9446,7 +9470,7 @@ const file_master_proto_rawDesc = "" +
 	"\bposition\x18\x06 \x01(\v2\x15.distrifs.LogPositionH\x00R\bposition\x12\x14\n" +
 	"\x04full\x18\a \x01(\bH\x00R\x04full\x12=\n" +
 	"\rcredit_recall\x18\x14 \x01(\v2\x16.distrifs.CreditRecallH\x00R\fcreditRecallB\a\n" +
-	"\x05event\"\x81\x04\n" +
+	"\x05event\"\x99\x04\n" +
 	"\aWelcome\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12\x18\n" +
 	"\acluster\x18\x02 \x01(\tR\acluster\x12\x14\n" +
@@ -9466,7 +9490,8 @@ const file_master_proto_rawDesc = "" +
 	"\x04full\x18\r \x01(\bR\x04full\x123\n" +
 	"\bsecurity\x18\x0e \x01(\v2\x17.distrifs.SecurityStateR\bsecurity\x12(\n" +
 	"\x06export\x18\x0f \x01(\v2\x10.distrifs.ExportR\x06export\x12\x16\n" +
-	"\x06quotas\x18\x14 \x01(\bR\x06quotas\x12\x1d\n" +
+	"\x06quotas\x18\x14 \x01(\bR\x06quotas\x12\x16\n" +
+	"\x06totals\x18d \x01(\bR\x06totals\x12\x1d\n" +
 	"\n" +
 	"kept_locks\x182 \x01(\bR\tkeptLocks\"[\n" +
 	"\x05Alive\x12\x1d\n" +
@@ -9968,7 +9993,7 @@ const file_master_proto_rawDesc = "" +
 	"\x04node\x18\x04 \x01(\rR\x04node\x12\x16\n" +
 	"\x06reason\x18\x05 \x01(\tR\x06reason\"\x14\n" +
 	"\x12ReportCorruptReply\"\x0f\n" +
-	"\rStatusRequest\"\x90\f\n" +
+	"\rStatusRequest\"\xbd\f\n" +
 	"\vStatusReply\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\tR\acluster\x12\x18\n" +
 	"\aaddress\x18\x02 \x01(\tR\aaddress\x12\x18\n" +
@@ -10010,7 +10035,8 @@ const file_master_proto_rawDesc = "" +
 	"\amasters\x18! \x03(\v2\x16.distrifs.MasterStatusR\amasters\x124\n" +
 	"\bsecurity\x18\" \x01(\v2\x18.distrifs.SecurityStatusR\bsecurity\x122\n" +
 	"\bpolicies\x18# \x01(\v2\x16.distrifs.PolicyStatusR\bpolicies\x12-\n" +
-	"\x06quotas\x18- \x01(\v2\x15.distrifs.QuotaStatusR\x06quotas\x12G\n" +
+	"\x06quotas\x18- \x01(\v2\x15.distrifs.QuotaStatusR\x06quotas\x12+\n" +
+	"\x05space\x18d \x01(\v2\x15.distrifs.SpaceReportR\x05space\x12G\n" +
 	"\x11failing_schedules\x182 \x03(\v2\x1a.distrifs.SnapshotScheduleR\x10failingSchedules\x12*\n" +
 	"\amirrors\x187 \x03(\v2\x10.distrifs.MirrorR\amirrors\x12-\n" +
 	"\x12snapshot_schedules\x18n \x01(\rR\x11snapshotSchedules\"\x91\x01\n" +
@@ -10112,7 +10138,7 @@ const file_master_proto_rawDesc = "" +
 	"\x06detail\x18\x06 \x01(\tR\x06detail\x12\x16\n" +
 	"\x06remedy\x18\a \x01(\tR\x06remedy\x12/\n" +
 	"\asummary\x18\b \x01(\v2\x15.distrifs.FsckSummaryR\asummary\x12\x18\n" +
-	"\akept_by\x18\x82\x01 \x01(\tR\x06keptBy\"\xdd\x02\n" +
+	"\akept_by\x18\x82\x01 \x01(\tR\x06keptBy\"\x89\x03\n" +
 	"\vFsckSummary\x12\x14\n" +
 	"\x05files\x18\x01 \x01(\x04R\x05files\x12 \n" +
 	"\vdirectories\x18\x02 \x01(\x04R\vdirectories\x12\x16\n" +
@@ -10127,7 +10153,8 @@ const file_master_proto_rawDesc = "" +
 	" \x01(\x04R\bdiverged\x12;\n" +
 	"\n" +
 	"comparison\x18\v \x01(\v2\x1b.distrifs.ComparisonSummaryR\n" +
-	"comparison\"\x97\x01\n" +
+	"comparison\x12*\n" +
+	"\x05space\x18d \x01(\v2\x14.distrifs.SpaceCheckR\x05space\"\x97\x01\n" +
 	"\x0eOperateRequest\x12\"\n" +
 	"\x04move\x18\x01 \x01(\x0e2\x0e.distrifs.MoveR\x04move\x12\x12\n" +
 	"\x04node\x18\x02 \x01(\rR\x04node\x12\x0e\n" +
@@ -10437,8 +10464,10 @@ var file_master_proto_goTypes = []any{
 	(*UsableSpace)(nil),               // 118: distrifs.UsableSpace
 	(*PolicyStatus)(nil),              // 119: distrifs.PolicyStatus
 	(*QuotaStatus)(nil),               // 120: distrifs.QuotaStatus
-	(*SnapshotSchedule)(nil),          // 121: distrifs.SnapshotSchedule
-	(*Mirror)(nil),                    // 122: distrifs.Mirror
+	(*SpaceReport)(nil),               // 121: distrifs.SpaceReport
+	(*SnapshotSchedule)(nil),          // 122: distrifs.SnapshotSchedule
+	(*Mirror)(nil),                    // 123: distrifs.Mirror
+	(*SpaceCheck)(nil),                // 124: distrifs.SpaceCheck
 }
 var file_master_proto_depIdxs = []int32{
 	8,   // 0: distrifs.SessionRequest.hello:type_name -> distrifs.Hello
@@ -10566,108 +10595,110 @@ var file_master_proto_depIdxs = []int32{
 	89,  // 122: distrifs.StatusReply.security:type_name -> distrifs.SecurityStatus
 	119, // 123: distrifs.StatusReply.policies:type_name -> distrifs.PolicyStatus
 	120, // 124: distrifs.StatusReply.quotas:type_name -> distrifs.QuotaStatus
-	121, // 125: distrifs.StatusReply.failing_schedules:type_name -> distrifs.SnapshotSchedule
-	122, // 126: distrifs.StatusReply.mirrors:type_name -> distrifs.Mirror
-	91,  // 127: distrifs.MasterStatus.backup:type_name -> distrifs.BackupStatus
-	10,  // 128: distrifs.MasterStatus.levels:type_name -> distrifs.LevelRange
-	106, // 129: distrifs.NodeStatus.disks:type_name -> distrifs.DiskStatus
-	10,  // 130: distrifs.NodeStatus.levels:type_name -> distrifs.LevelRange
-	3,   // 131: distrifs.FsckFinding.kind:type_name -> distrifs.FsckKind
-	100, // 132: distrifs.FsckFinding.summary:type_name -> distrifs.FsckSummary
-	97,  // 133: distrifs.FsckSummary.comparison:type_name -> distrifs.ComparisonSummary
-	4,   // 134: distrifs.OperateRequest.move:type_name -> distrifs.Move
-	104, // 135: distrifs.ChunkStatus.coding:type_name -> distrifs.CodingStatus
-	98,  // 136: distrifs.ChunkStatus.comparison:type_name -> distrifs.ComparisonStatus
-	10,  // 137: distrifs.SessionStatus.levels:type_name -> distrifs.LevelRange
-	6,   // 138: distrifs.DiskStatus.reflinks:type_name -> distrifs.DiskStatus.Reflinks
-	114, // 139: distrifs.CopyRangeRequest.caller:type_name -> distrifs.Caller
-	115, // 140: distrifs.CopyRangeReply.from:type_name -> distrifs.Attr
-	115, // 141: distrifs.CopyRangeReply.to:type_name -> distrifs.Attr
-	19,  // 142: distrifs.CopyRangeReply.grants:type_name -> distrifs.Grants
-	114, // 143: distrifs.ReclaimRequest.caller:type_name -> distrifs.Caller
-	7,   // 144: distrifs.Master.Session:input_type -> distrifs.SessionRequest
-	35,  // 145: distrifs.Master.Lookup:input_type -> distrifs.LookupRequest
-	36,  // 146: distrifs.Master.GetAttr:input_type -> distrifs.GetAttrRequest
-	39,  // 147: distrifs.Master.SetAttr:input_type -> distrifs.SetAttrRequest
-	41,  // 148: distrifs.Master.ReadDir:input_type -> distrifs.ReadDirRequest
-	45,  // 149: distrifs.Master.ReadLink:input_type -> distrifs.ReadLinkRequest
-	47,  // 150: distrifs.Master.Create:input_type -> distrifs.CreateRequest
-	48,  // 151: distrifs.Master.CreateUnnamed:input_type -> distrifs.CreateUnnamedRequest
-	50,  // 152: distrifs.Master.Mkdir:input_type -> distrifs.MkdirRequest
-	51,  // 153: distrifs.Master.Mknod:input_type -> distrifs.MknodRequest
-	52,  // 154: distrifs.Master.Symlink:input_type -> distrifs.SymlinkRequest
-	53,  // 155: distrifs.Master.Link:input_type -> distrifs.LinkRequest
-	54,  // 156: distrifs.Master.Unlink:input_type -> distrifs.UnlinkRequest
-	54,  // 157: distrifs.Master.Rmdir:input_type -> distrifs.UnlinkRequest
-	56,  // 158: distrifs.Master.Rename:input_type -> distrifs.RenameRequest
-	59,  // 159: distrifs.Master.GetXattr:input_type -> distrifs.GetXattrRequest
-	36,  // 160: distrifs.Master.ListXattr:input_type -> distrifs.GetAttrRequest
-	62,  // 161: distrifs.Master.SetXattr:input_type -> distrifs.SetXattrRequest
-	63,  // 162: distrifs.Master.RemoveXattr:input_type -> distrifs.RemoveXattrRequest
-	64,  // 163: distrifs.Master.StatFS:input_type -> distrifs.StatFSRequest
-	66,  // 164: distrifs.Master.Open:input_type -> distrifs.OpenRequest
-	68,  // 165: distrifs.Master.Release:input_type -> distrifs.ReleaseRequest
-	72,  // 166: distrifs.Master.SetLock:input_type -> distrifs.SetLockRequest
-	77,  // 167: distrifs.Master.TestLock:input_type -> distrifs.TestLockRequest
-	75,  // 168: distrifs.Master.HandLocks:input_type -> distrifs.HandLocksRequest
-	28,  // 169: distrifs.Master.Acquire:input_type -> distrifs.AcquireRequest
-	30,  // 170: distrifs.Master.Reserve:input_type -> distrifs.ReserveRequest
-	32,  // 171: distrifs.Master.ChangeBehind:input_type -> distrifs.ChangesBehind
-	79,  // 172: distrifs.Master.GetChunkLocation:input_type -> distrifs.GetChunkLocationRequest
-	81,  // 173: distrifs.Master.AssignChunk:input_type -> distrifs.AssignChunkRequest
-	82,  // 174: distrifs.Master.Commit:input_type -> distrifs.CommitRequest
-	83,  // 175: distrifs.Master.Fallocate:input_type -> distrifs.FallocateRequest
-	84,  // 176: distrifs.Master.ReportChainFailure:input_type -> distrifs.ReportChainFailureRequest
-	85,  // 177: distrifs.Master.ReportCorrupt:input_type -> distrifs.ReportCorruptRequest
-	87,  // 178: distrifs.Master.Status:input_type -> distrifs.StatusRequest
-	101, // 179: distrifs.Master.Operate:input_type -> distrifs.OperateRequest
-	96,  // 180: distrifs.Master.Fsck:input_type -> distrifs.FsckRequest
-	107, // 181: distrifs.Master.CopyRange:input_type -> distrifs.CopyRangeRequest
-	109, // 182: distrifs.Recovery.Reclaim:input_type -> distrifs.ReclaimRequest
-	14,  // 183: distrifs.Master.Session:output_type -> distrifs.SessionEvent
-	37,  // 184: distrifs.Master.Lookup:output_type -> distrifs.AttrReply
-	37,  // 185: distrifs.Master.GetAttr:output_type -> distrifs.AttrReply
-	37,  // 186: distrifs.Master.SetAttr:output_type -> distrifs.AttrReply
-	42,  // 187: distrifs.Master.ReadDir:output_type -> distrifs.ReadDirReply
-	46,  // 188: distrifs.Master.ReadLink:output_type -> distrifs.ReadLinkReply
-	49,  // 189: distrifs.Master.Create:output_type -> distrifs.CreateReply
-	49,  // 190: distrifs.Master.CreateUnnamed:output_type -> distrifs.CreateReply
-	37,  // 191: distrifs.Master.Mkdir:output_type -> distrifs.AttrReply
-	37,  // 192: distrifs.Master.Mknod:output_type -> distrifs.AttrReply
-	37,  // 193: distrifs.Master.Symlink:output_type -> distrifs.AttrReply
-	37,  // 194: distrifs.Master.Link:output_type -> distrifs.AttrReply
-	55,  // 195: distrifs.Master.Unlink:output_type -> distrifs.UnlinkReply
-	55,  // 196: distrifs.Master.Rmdir:output_type -> distrifs.UnlinkReply
-	58,  // 197: distrifs.Master.Rename:output_type -> distrifs.RenameReply
-	60,  // 198: distrifs.Master.GetXattr:output_type -> distrifs.GetXattrReply
-	61,  // 199: distrifs.Master.ListXattr:output_type -> distrifs.ListXattrReply
-	37,  // 200: distrifs.Master.SetXattr:output_type -> distrifs.AttrReply
-	37,  // 201: distrifs.Master.RemoveXattr:output_type -> distrifs.AttrReply
-	65,  // 202: distrifs.Master.StatFS:output_type -> distrifs.StatFSReply
-	67,  // 203: distrifs.Master.Open:output_type -> distrifs.OpenReply
-	70,  // 204: distrifs.Master.Release:output_type -> distrifs.ReleaseReply
-	73,  // 205: distrifs.Master.SetLock:output_type -> distrifs.SetLockReply
-	78,  // 206: distrifs.Master.TestLock:output_type -> distrifs.TestLockReply
-	76,  // 207: distrifs.Master.HandLocks:output_type -> distrifs.HandLocksReply
-	29,  // 208: distrifs.Master.Acquire:output_type -> distrifs.AcquireReply
-	31,  // 209: distrifs.Master.Reserve:output_type -> distrifs.ReserveReply
-	34,  // 210: distrifs.Master.ChangeBehind:output_type -> distrifs.DurableBehind
-	80,  // 211: distrifs.Master.GetChunkLocation:output_type -> distrifs.ChunkLocations
-	80,  // 212: distrifs.Master.AssignChunk:output_type -> distrifs.ChunkLocations
-	37,  // 213: distrifs.Master.Commit:output_type -> distrifs.AttrReply
-	37,  // 214: distrifs.Master.Fallocate:output_type -> distrifs.AttrReply
-	116, // 215: distrifs.Master.ReportChainFailure:output_type -> distrifs.ChunkLocation
-	86,  // 216: distrifs.Master.ReportCorrupt:output_type -> distrifs.ReportCorruptReply
-	88,  // 217: distrifs.Master.Status:output_type -> distrifs.StatusReply
-	102, // 218: distrifs.Master.Operate:output_type -> distrifs.OperateReply
-	99,  // 219: distrifs.Master.Fsck:output_type -> distrifs.FsckFinding
-	108, // 220: distrifs.Master.CopyRange:output_type -> distrifs.CopyRangeReply
-	110, // 221: distrifs.Recovery.Reclaim:output_type -> distrifs.ReclaimReply
-	183, // [183:222] is the sub-list for method output_type
-	144, // [144:183] is the sub-list for method input_type
-	144, // [144:144] is the sub-list for extension type_name
-	144, // [144:144] is the sub-list for extension extendee
-	0,   // [0:144] is the sub-list for field type_name
+	121, // 125: distrifs.StatusReply.space:type_name -> distrifs.SpaceReport
+	122, // 126: distrifs.StatusReply.failing_schedules:type_name -> distrifs.SnapshotSchedule
+	123, // 127: distrifs.StatusReply.mirrors:type_name -> distrifs.Mirror
+	91,  // 128: distrifs.MasterStatus.backup:type_name -> distrifs.BackupStatus
+	10,  // 129: distrifs.MasterStatus.levels:type_name -> distrifs.LevelRange
+	106, // 130: distrifs.NodeStatus.disks:type_name -> distrifs.DiskStatus
+	10,  // 131: distrifs.NodeStatus.levels:type_name -> distrifs.LevelRange
+	3,   // 132: distrifs.FsckFinding.kind:type_name -> distrifs.FsckKind
+	100, // 133: distrifs.FsckFinding.summary:type_name -> distrifs.FsckSummary
+	97,  // 134: distrifs.FsckSummary.comparison:type_name -> distrifs.ComparisonSummary
+	124, // 135: distrifs.FsckSummary.space:type_name -> distrifs.SpaceCheck
+	4,   // 136: distrifs.OperateRequest.move:type_name -> distrifs.Move
+	104, // 137: distrifs.ChunkStatus.coding:type_name -> distrifs.CodingStatus
+	98,  // 138: distrifs.ChunkStatus.comparison:type_name -> distrifs.ComparisonStatus
+	10,  // 139: distrifs.SessionStatus.levels:type_name -> distrifs.LevelRange
+	6,   // 140: distrifs.DiskStatus.reflinks:type_name -> distrifs.DiskStatus.Reflinks
+	114, // 141: distrifs.CopyRangeRequest.caller:type_name -> distrifs.Caller
+	115, // 142: distrifs.CopyRangeReply.from:type_name -> distrifs.Attr
+	115, // 143: distrifs.CopyRangeReply.to:type_name -> distrifs.Attr
+	19,  // 144: distrifs.CopyRangeReply.grants:type_name -> distrifs.Grants
+	114, // 145: distrifs.ReclaimRequest.caller:type_name -> distrifs.Caller
+	7,   // 146: distrifs.Master.Session:input_type -> distrifs.SessionRequest
+	35,  // 147: distrifs.Master.Lookup:input_type -> distrifs.LookupRequest
+	36,  // 148: distrifs.Master.GetAttr:input_type -> distrifs.GetAttrRequest
+	39,  // 149: distrifs.Master.SetAttr:input_type -> distrifs.SetAttrRequest
+	41,  // 150: distrifs.Master.ReadDir:input_type -> distrifs.ReadDirRequest
+	45,  // 151: distrifs.Master.ReadLink:input_type -> distrifs.ReadLinkRequest
+	47,  // 152: distrifs.Master.Create:input_type -> distrifs.CreateRequest
+	48,  // 153: distrifs.Master.CreateUnnamed:input_type -> distrifs.CreateUnnamedRequest
+	50,  // 154: distrifs.Master.Mkdir:input_type -> distrifs.MkdirRequest
+	51,  // 155: distrifs.Master.Mknod:input_type -> distrifs.MknodRequest
+	52,  // 156: distrifs.Master.Symlink:input_type -> distrifs.SymlinkRequest
+	53,  // 157: distrifs.Master.Link:input_type -> distrifs.LinkRequest
+	54,  // 158: distrifs.Master.Unlink:input_type -> distrifs.UnlinkRequest
+	54,  // 159: distrifs.Master.Rmdir:input_type -> distrifs.UnlinkRequest
+	56,  // 160: distrifs.Master.Rename:input_type -> distrifs.RenameRequest
+	59,  // 161: distrifs.Master.GetXattr:input_type -> distrifs.GetXattrRequest
+	36,  // 162: distrifs.Master.ListXattr:input_type -> distrifs.GetAttrRequest
+	62,  // 163: distrifs.Master.SetXattr:input_type -> distrifs.SetXattrRequest
+	63,  // 164: distrifs.Master.RemoveXattr:input_type -> distrifs.RemoveXattrRequest
+	64,  // 165: distrifs.Master.StatFS:input_type -> distrifs.StatFSRequest
+	66,  // 166: distrifs.Master.Open:input_type -> distrifs.OpenRequest
+	68,  // 167: distrifs.Master.Release:input_type -> distrifs.ReleaseRequest
+	72,  // 168: distrifs.Master.SetLock:input_type -> distrifs.SetLockRequest
+	77,  // 169: distrifs.Master.TestLock:input_type -> distrifs.TestLockRequest
+	75,  // 170: distrifs.Master.HandLocks:input_type -> distrifs.HandLocksRequest
+	28,  // 171: distrifs.Master.Acquire:input_type -> distrifs.AcquireRequest
+	30,  // 172: distrifs.Master.Reserve:input_type -> distrifs.ReserveRequest
+	32,  // 173: distrifs.Master.ChangeBehind:input_type -> distrifs.ChangesBehind
+	79,  // 174: distrifs.Master.GetChunkLocation:input_type -> distrifs.GetChunkLocationRequest
+	81,  // 175: distrifs.Master.AssignChunk:input_type -> distrifs.AssignChunkRequest
+	82,  // 176: distrifs.Master.Commit:input_type -> distrifs.CommitRequest
+	83,  // 177: distrifs.Master.Fallocate:input_type -> distrifs.FallocateRequest
+	84,  // 178: distrifs.Master.ReportChainFailure:input_type -> distrifs.ReportChainFailureRequest
+	85,  // 179: distrifs.Master.ReportCorrupt:input_type -> distrifs.ReportCorruptRequest
+	87,  // 180: distrifs.Master.Status:input_type -> distrifs.StatusRequest
+	101, // 181: distrifs.Master.Operate:input_type -> distrifs.OperateRequest
+	96,  // 182: distrifs.Master.Fsck:input_type -> distrifs.FsckRequest
+	107, // 183: distrifs.Master.CopyRange:input_type -> distrifs.CopyRangeRequest
+	109, // 184: distrifs.Recovery.Reclaim:input_type -> distrifs.ReclaimRequest
+	14,  // 185: distrifs.Master.Session:output_type -> distrifs.SessionEvent
+	37,  // 186: distrifs.Master.Lookup:output_type -> distrifs.AttrReply
+	37,  // 187: distrifs.Master.GetAttr:output_type -> distrifs.AttrReply
+	37,  // 188: distrifs.Master.SetAttr:output_type -> distrifs.AttrReply
+	42,  // 189: distrifs.Master.ReadDir:output_type -> distrifs.ReadDirReply
+	46,  // 190: distrifs.Master.ReadLink:output_type -> distrifs.ReadLinkReply
+	49,  // 191: distrifs.Master.Create:output_type -> distrifs.CreateReply
+	49,  // 192: distrifs.Master.CreateUnnamed:output_type -> distrifs.CreateReply
+	37,  // 193: distrifs.Master.Mkdir:output_type -> distrifs.AttrReply
+	37,  // 194: distrifs.Master.Mknod:output_type -> distrifs.AttrReply
+	37,  // 195: distrifs.Master.Symlink:output_type -> distrifs.AttrReply
+	37,  // 196: distrifs.Master.Link:output_type -> distrifs.AttrReply
+	55,  // 197: distrifs.Master.Unlink:output_type -> distrifs.UnlinkReply
+	55,  // 198: distrifs.Master.Rmdir:output_type -> distrifs.UnlinkReply
+	58,  // 199: distrifs.Master.Rename:output_type -> distrifs.RenameReply
+	60,  // 200: distrifs.Master.GetXattr:output_type -> distrifs.GetXattrReply
+	61,  // 201: distrifs.Master.ListXattr:output_type -> distrifs.ListXattrReply
+	37,  // 202: distrifs.Master.SetXattr:output_type -> distrifs.AttrReply
+	37,  // 203: distrifs.Master.RemoveXattr:output_type -> distrifs.AttrReply
+	65,  // 204: distrifs.Master.StatFS:output_type -> distrifs.StatFSReply
+	67,  // 205: distrifs.Master.Open:output_type -> distrifs.OpenReply
+	70,  // 206: distrifs.Master.Release:output_type -> distrifs.ReleaseReply
+	73,  // 207: distrifs.Master.SetLock:output_type -> distrifs.SetLockReply
+	78,  // 208: distrifs.Master.TestLock:output_type -> distrifs.TestLockReply
+	76,  // 209: distrifs.Master.HandLocks:output_type -> distrifs.HandLocksReply
+	29,  // 210: distrifs.Master.Acquire:output_type -> distrifs.AcquireReply
+	31,  // 211: distrifs.Master.Reserve:output_type -> distrifs.ReserveReply
+	34,  // 212: distrifs.Master.ChangeBehind:output_type -> distrifs.DurableBehind
+	80,  // 213: distrifs.Master.GetChunkLocation:output_type -> distrifs.ChunkLocations
+	80,  // 214: distrifs.Master.AssignChunk:output_type -> distrifs.ChunkLocations
+	37,  // 215: distrifs.Master.Commit:output_type -> distrifs.AttrReply
+	37,  // 216: distrifs.Master.Fallocate:output_type -> distrifs.AttrReply
+	116, // 217: distrifs.Master.ReportChainFailure:output_type -> distrifs.ChunkLocation
+	86,  // 218: distrifs.Master.ReportCorrupt:output_type -> distrifs.ReportCorruptReply
+	88,  // 219: distrifs.Master.Status:output_type -> distrifs.StatusReply
+	102, // 220: distrifs.Master.Operate:output_type -> distrifs.OperateReply
+	99,  // 221: distrifs.Master.Fsck:output_type -> distrifs.FsckFinding
+	108, // 222: distrifs.Master.CopyRange:output_type -> distrifs.CopyRangeReply
+	110, // 223: distrifs.Recovery.Reclaim:output_type -> distrifs.ReclaimReply
+	185, // [185:224] is the sub-list for method output_type
+	146, // [146:185] is the sub-list for method input_type
+	146, // [146:146] is the sub-list for extension type_name
+	146, // [146:146] is the sub-list for extension extendee
+	0,   // [0:146] is the sub-list for field type_name
 }
 
 func init() { file_master_proto_init() }
@@ -10679,6 +10710,7 @@ func file_master_proto_init() {
 	file_mirror_proto_init()
 	file_policy_proto_init()
 	file_snapshotadmin_proto_init()
+	file_space_proto_init()
 	file_volume_proto_init()
 	file_master_proto_msgTypes[0].OneofWrappers = []any{
 		(*SessionRequest_Hello)(nil),

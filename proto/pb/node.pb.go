@@ -1401,6 +1401,7 @@ type NodeCommand struct {
 	//	*NodeCommand_Compare
 	//	*NodeCommand_FindTails
 	//	*NodeCommand_Trim
+	//	*NodeCommand_Measure
 	Command isNodeCommand_Command `protobuf_oneof:"command"`
 	// For a chunkserver with credentials: on the first command of a stream, and after each change.
 	Security *NodeSecurity `protobuf:"bytes,13,opt,name=security,proto3" json:"security,omitempty"`
@@ -1632,6 +1633,15 @@ func (x *NodeCommand) GetTrim() *TrimReplica {
 	return nil
 }
 
+func (x *NodeCommand) GetMeasure() *MeasureReplicas {
+	if x != nil {
+		if x, ok := x.Command.(*NodeCommand_Measure); ok {
+			return x.Measure
+		}
+	}
+	return nil
+}
+
 func (x *NodeCommand) GetSecurity() *NodeSecurity {
 	if x != nil {
 		return x.Security
@@ -1726,6 +1736,10 @@ type NodeCommand_Trim struct {
 	Trim *TrimReplica `protobuf:"bytes,131,opt,name=trim,proto3,oneof"` // likewise
 }
 
+type NodeCommand_Measure struct {
+	Measure *MeasureReplicas `protobuf:"bytes,100,opt,name=measure,proto3,oneof"` // only if the registration stated level 13
+}
+
 func (*NodeCommand_SetVersion) isNodeCommand_Command() {}
 
 func (*NodeCommand_Copy) isNodeCommand_Command() {}
@@ -1763,6 +1777,8 @@ func (*NodeCommand_Compare) isNodeCommand_Command() {}
 func (*NodeCommand_FindTails) isNodeCommand_Command() {}
 
 func (*NodeCommand_Trim) isNodeCommand_Command() {}
+
+func (*NodeCommand_Measure) isNodeCommand_Command() {}
 
 // QueryReplica changes nothing. Its result has the replica's state, or none if there is no replica.
 type QueryReplica struct {
@@ -1934,6 +1950,120 @@ func (x *CompareReplicas) GetRate() uint64 {
 	return 0
 }
 
+// MeasureReplicas adds up the space that the files of the replicas take. It changes nothing.
+type MeasureReplicas struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Buckets       uint32                 `protobuf:"varint,1,opt,name=buckets,proto3" json:"buckets,omitempty"`             // it goes through so many, as in a block report
+	WaitMs        uint32                 `protobuf:"varint,2,opt,name=wait_ms,json=waitMs,proto3" json:"wait_ms,omitempty"` // and stops after this time
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *MeasureReplicas) Reset() {
+	*x = MeasureReplicas{}
+	mi := &file_node_proto_msgTypes[18]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *MeasureReplicas) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*MeasureReplicas) ProtoMessage() {}
+
+func (x *MeasureReplicas) ProtoReflect() protoreflect.Message {
+	mi := &file_node_proto_msgTypes[18]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use MeasureReplicas.ProtoReflect.Descriptor instead.
+func (*MeasureReplicas) Descriptor() ([]byte, []int) {
+	return file_node_proto_rawDescGZIP(), []int{18}
+}
+
+func (x *MeasureReplicas) GetBuckets() uint32 {
+	if x != nil {
+		return x.Buckets
+	}
+	return 0
+}
+
+func (x *MeasureReplicas) GetWaitMs() uint32 {
+	if x != nil {
+		return x.WaitMs
+	}
+	return 0
+}
+
+// ReplicaSpace is the result of MeasureReplicas.
+type ReplicaSpace struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Buckets       uint32                 `protobuf:"varint,1,opt,name=buckets,proto3" json:"buckets,omitempty"` // the first so many were measured
+	Replicas      uint64                 `protobuf:"varint,2,opt,name=replicas,proto3" json:"replicas,omitempty"`
+	Bytes         uint64                 `protobuf:"varint,3,opt,name=bytes,proto3" json:"bytes,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReplicaSpace) Reset() {
+	*x = ReplicaSpace{}
+	mi := &file_node_proto_msgTypes[19]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReplicaSpace) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReplicaSpace) ProtoMessage() {}
+
+func (x *ReplicaSpace) ProtoReflect() protoreflect.Message {
+	mi := &file_node_proto_msgTypes[19]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReplicaSpace.ProtoReflect.Descriptor instead.
+func (*ReplicaSpace) Descriptor() ([]byte, []int) {
+	return file_node_proto_rawDescGZIP(), []int{19}
+}
+
+func (x *ReplicaSpace) GetBuckets() uint32 {
+	if x != nil {
+		return x.Buckets
+	}
+	return 0
+}
+
+func (x *ReplicaSpace) GetReplicas() uint64 {
+	if x != nil {
+		return x.Replicas
+	}
+	return 0
+}
+
+func (x *ReplicaSpace) GetBytes() uint64 {
+	if x != nil {
+		return x.Bytes
+	}
+	return 0
+}
+
 // ReplicaDifference is the result of CompareReplicas.
 type ReplicaDifference struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -1946,7 +2076,7 @@ type ReplicaDifference struct {
 
 func (x *ReplicaDifference) Reset() {
 	*x = ReplicaDifference{}
-	mi := &file_node_proto_msgTypes[18]
+	mi := &file_node_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1958,7 +2088,7 @@ func (x *ReplicaDifference) String() string {
 func (*ReplicaDifference) ProtoMessage() {}
 
 func (x *ReplicaDifference) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[18]
+	mi := &file_node_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1971,7 +2101,7 @@ func (x *ReplicaDifference) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaDifference.ProtoReflect.Descriptor instead.
 func (*ReplicaDifference) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{18}
+	return file_node_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *ReplicaDifference) GetBlocks() uint32 {
@@ -2012,7 +2142,7 @@ type SetVersion struct {
 
 func (x *SetVersion) Reset() {
 	*x = SetVersion{}
-	mi := &file_node_proto_msgTypes[19]
+	mi := &file_node_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2024,7 +2154,7 @@ func (x *SetVersion) String() string {
 func (*SetVersion) ProtoMessage() {}
 
 func (x *SetVersion) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[19]
+	mi := &file_node_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2037,7 +2167,7 @@ func (x *SetVersion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetVersion.ProtoReflect.Descriptor instead.
 func (*SetVersion) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{19}
+	return file_node_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *SetVersion) GetChunk() uint64 {
@@ -2130,7 +2260,7 @@ type CopyChunk struct {
 
 func (x *CopyChunk) Reset() {
 	*x = CopyChunk{}
-	mi := &file_node_proto_msgTypes[20]
+	mi := &file_node_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2142,7 +2272,7 @@ func (x *CopyChunk) String() string {
 func (*CopyChunk) ProtoMessage() {}
 
 func (x *CopyChunk) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[20]
+	mi := &file_node_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2155,7 +2285,7 @@ func (x *CopyChunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopyChunk.ProtoReflect.Descriptor instead.
 func (*CopyChunk) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{20}
+	return file_node_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *CopyChunk) GetChunk() uint64 {
@@ -2263,7 +2393,7 @@ type ReserveBlocks struct {
 
 func (x *ReserveBlocks) Reset() {
 	*x = ReserveBlocks{}
-	mi := &file_node_proto_msgTypes[21]
+	mi := &file_node_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2275,7 +2405,7 @@ func (x *ReserveBlocks) String() string {
 func (*ReserveBlocks) ProtoMessage() {}
 
 func (x *ReserveBlocks) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[21]
+	mi := &file_node_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2288,7 +2418,7 @@ func (x *ReserveBlocks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReserveBlocks.ProtoReflect.Descriptor instead.
 func (*ReserveBlocks) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{21}
+	return file_node_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *ReserveBlocks) GetChunk() uint64 {
@@ -2331,7 +2461,7 @@ type ReleaseBlocks struct {
 
 func (x *ReleaseBlocks) Reset() {
 	*x = ReleaseBlocks{}
-	mi := &file_node_proto_msgTypes[22]
+	mi := &file_node_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2343,7 +2473,7 @@ func (x *ReleaseBlocks) String() string {
 func (*ReleaseBlocks) ProtoMessage() {}
 
 func (x *ReleaseBlocks) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[22]
+	mi := &file_node_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2356,7 +2486,7 @@ func (x *ReleaseBlocks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseBlocks.ProtoReflect.Descriptor instead.
 func (*ReleaseBlocks) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{22}
+	return file_node_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *ReleaseBlocks) GetChunk() uint64 {
@@ -2385,7 +2515,7 @@ type FindTails struct {
 
 func (x *FindTails) Reset() {
 	*x = FindTails{}
-	mi := &file_node_proto_msgTypes[23]
+	mi := &file_node_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2397,7 +2527,7 @@ func (x *FindTails) String() string {
 func (*FindTails) ProtoMessage() {}
 
 func (x *FindTails) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[23]
+	mi := &file_node_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2410,7 +2540,7 @@ func (x *FindTails) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FindTails.ProtoReflect.Descriptor instead.
 func (*FindTails) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{23}
+	return file_node_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *FindTails) GetChunks() []uint64 {
@@ -2440,7 +2570,7 @@ type TrimReplica struct {
 
 func (x *TrimReplica) Reset() {
 	*x = TrimReplica{}
-	mi := &file_node_proto_msgTypes[24]
+	mi := &file_node_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2452,7 +2582,7 @@ func (x *TrimReplica) String() string {
 func (*TrimReplica) ProtoMessage() {}
 
 func (x *TrimReplica) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[24]
+	mi := &file_node_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2465,7 +2595,7 @@ func (x *TrimReplica) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TrimReplica.ProtoReflect.Descriptor instead.
 func (*TrimReplica) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{24}
+	return file_node_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *TrimReplica) GetChunk() uint64 {
@@ -2505,7 +2635,7 @@ type EncodeChunk struct {
 
 func (x *EncodeChunk) Reset() {
 	*x = EncodeChunk{}
-	mi := &file_node_proto_msgTypes[25]
+	mi := &file_node_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2517,7 +2647,7 @@ func (x *EncodeChunk) String() string {
 func (*EncodeChunk) ProtoMessage() {}
 
 func (x *EncodeChunk) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[25]
+	mi := &file_node_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2530,7 +2660,7 @@ func (x *EncodeChunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EncodeChunk.ProtoReflect.Descriptor instead.
 func (*EncodeChunk) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{25}
+	return file_node_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *EncodeChunk) GetChunk() uint64 {
@@ -2574,7 +2704,7 @@ type MendChunk struct {
 
 func (x *MendChunk) Reset() {
 	*x = MendChunk{}
-	mi := &file_node_proto_msgTypes[26]
+	mi := &file_node_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2586,7 +2716,7 @@ func (x *MendChunk) String() string {
 func (*MendChunk) ProtoMessage() {}
 
 func (x *MendChunk) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[26]
+	mi := &file_node_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2599,7 +2729,7 @@ func (x *MendChunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MendChunk.ProtoReflect.Descriptor instead.
 func (*MendChunk) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{26}
+	return file_node_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *MendChunk) GetChunk() uint64 {
@@ -2636,7 +2766,7 @@ type DeleteChunk struct {
 
 func (x *DeleteChunk) Reset() {
 	*x = DeleteChunk{}
-	mi := &file_node_proto_msgTypes[27]
+	mi := &file_node_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2648,7 +2778,7 @@ func (x *DeleteChunk) String() string {
 func (*DeleteChunk) ProtoMessage() {}
 
 func (x *DeleteChunk) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[27]
+	mi := &file_node_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2661,7 +2791,7 @@ func (x *DeleteChunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteChunk.ProtoReflect.Descriptor instead.
 func (*DeleteChunk) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{27}
+	return file_node_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *DeleteChunk) GetChunk() uint64 {
@@ -2708,7 +2838,7 @@ type DeleteFreed struct {
 
 func (x *DeleteFreed) Reset() {
 	*x = DeleteFreed{}
-	mi := &file_node_proto_msgTypes[28]
+	mi := &file_node_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2720,7 +2850,7 @@ func (x *DeleteFreed) String() string {
 func (*DeleteFreed) ProtoMessage() {}
 
 func (x *DeleteFreed) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[28]
+	mi := &file_node_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2733,7 +2863,7 @@ func (x *DeleteFreed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteFreed.ProtoReflect.Descriptor instead.
 func (*DeleteFreed) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{28}
+	return file_node_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *DeleteFreed) GetChunks() []uint64 {
@@ -2773,7 +2903,7 @@ type DeleteQuarantined struct {
 
 func (x *DeleteQuarantined) Reset() {
 	*x = DeleteQuarantined{}
-	mi := &file_node_proto_msgTypes[29]
+	mi := &file_node_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2785,7 +2915,7 @@ func (x *DeleteQuarantined) String() string {
 func (*DeleteQuarantined) ProtoMessage() {}
 
 func (x *DeleteQuarantined) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[29]
+	mi := &file_node_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2798,7 +2928,7 @@ func (x *DeleteQuarantined) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteQuarantined.ProtoReflect.Descriptor instead.
 func (*DeleteQuarantined) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{29}
+	return file_node_proto_rawDescGZIP(), []int{31}
 }
 
 // BalanceDisks moves replicas between the chunkserver's own disks, for some seconds. Busy: it has
@@ -2812,7 +2942,7 @@ type BalanceDisks struct {
 
 func (x *BalanceDisks) Reset() {
 	*x = BalanceDisks{}
-	mi := &file_node_proto_msgTypes[30]
+	mi := &file_node_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2824,7 +2954,7 @@ func (x *BalanceDisks) String() string {
 func (*BalanceDisks) ProtoMessage() {}
 
 func (x *BalanceDisks) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[30]
+	mi := &file_node_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2837,7 +2967,7 @@ func (x *BalanceDisks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BalanceDisks.ProtoReflect.Descriptor instead.
 func (*BalanceDisks) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{30}
+	return file_node_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *BalanceDisks) GetRate() uint64 {
@@ -2859,7 +2989,7 @@ type Acknowledge struct {
 
 func (x *Acknowledge) Reset() {
 	*x = Acknowledge{}
-	mi := &file_node_proto_msgTypes[31]
+	mi := &file_node_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2871,7 +3001,7 @@ func (x *Acknowledge) String() string {
 func (*Acknowledge) ProtoMessage() {}
 
 func (x *Acknowledge) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[31]
+	mi := &file_node_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2884,7 +3014,7 @@ func (x *Acknowledge) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Acknowledge.ProtoReflect.Descriptor instead.
 func (*Acknowledge) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{31}
+	return file_node_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *Acknowledge) GetTypicalLatencyUs() uint64 {
@@ -2923,7 +3053,7 @@ type RegisterAgain struct {
 
 func (x *RegisterAgain) Reset() {
 	*x = RegisterAgain{}
-	mi := &file_node_proto_msgTypes[32]
+	mi := &file_node_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2935,7 +3065,7 @@ func (x *RegisterAgain) String() string {
 func (*RegisterAgain) ProtoMessage() {}
 
 func (x *RegisterAgain) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[32]
+	mi := &file_node_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2948,7 +3078,7 @@ func (x *RegisterAgain) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterAgain.ProtoReflect.Descriptor instead.
 func (*RegisterAgain) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{32}
+	return file_node_proto_rawDescGZIP(), []int{34}
 }
 
 type CommandResult struct {
@@ -2962,13 +3092,14 @@ type CommandResult struct {
 	Pending       []*ReplicaState        `protobuf:"bytes,21,rep,name=pending,proto3" json:"pending,omitempty"`                            // ConfirmFence: chunk and version of unfinished or broken writes
 	Difference    *ReplicaDifference     `protobuf:"bytes,22,opt,name=difference,proto3" json:"difference,omitempty"`                      // CompareReplicas succeeded
 	Tails         []uint64               `protobuf:"varint,130,rep,packed,name=tails,proto3" json:"tails,omitempty"`                       // FindTails succeeded: the chunks that have one
+	Space         *ReplicaSpace          `protobuf:"bytes,100,opt,name=space,proto3" json:"space,omitempty"`                               // MeasureReplicas succeeded
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *CommandResult) Reset() {
 	*x = CommandResult{}
-	mi := &file_node_proto_msgTypes[33]
+	mi := &file_node_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2980,7 +3111,7 @@ func (x *CommandResult) String() string {
 func (*CommandResult) ProtoMessage() {}
 
 func (x *CommandResult) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[33]
+	mi := &file_node_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2993,7 +3124,7 @@ func (x *CommandResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CommandResult.ProtoReflect.Descriptor instead.
 func (*CommandResult) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{33}
+	return file_node_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *CommandResult) GetId() uint64 {
@@ -3059,6 +3190,13 @@ func (x *CommandResult) GetTails() []uint64 {
 	return nil
 }
 
+func (x *CommandResult) GetSpace() *ReplicaSpace {
+	if x != nil {
+		return x.Space
+	}
+	return nil
+}
+
 type BlockReportRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Node          uint32                 `protobuf:"varint,1,opt,name=node,proto3" json:"node,omitempty"`
@@ -3072,7 +3210,7 @@ type BlockReportRequest struct {
 
 func (x *BlockReportRequest) Reset() {
 	*x = BlockReportRequest{}
-	mi := &file_node_proto_msgTypes[34]
+	mi := &file_node_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3084,7 +3222,7 @@ func (x *BlockReportRequest) String() string {
 func (*BlockReportRequest) ProtoMessage() {}
 
 func (x *BlockReportRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[34]
+	mi := &file_node_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3097,7 +3235,7 @@ func (x *BlockReportRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BlockReportRequest.ProtoReflect.Descriptor instead.
 func (*BlockReportRequest) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{34}
+	return file_node_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *BlockReportRequest) GetNode() uint32 {
@@ -3145,7 +3283,7 @@ type Bucket struct {
 
 func (x *Bucket) Reset() {
 	*x = Bucket{}
-	mi := &file_node_proto_msgTypes[35]
+	mi := &file_node_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3157,7 +3295,7 @@ func (x *Bucket) String() string {
 func (*Bucket) ProtoMessage() {}
 
 func (x *Bucket) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[35]
+	mi := &file_node_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3170,7 +3308,7 @@ func (x *Bucket) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Bucket.ProtoReflect.Descriptor instead.
 func (*Bucket) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{35}
+	return file_node_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *Bucket) GetBucket() uint32 {
@@ -3196,7 +3334,7 @@ type BlockReportReply struct {
 
 func (x *BlockReportReply) Reset() {
 	*x = BlockReportReply{}
-	mi := &file_node_proto_msgTypes[36]
+	mi := &file_node_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3208,7 +3346,7 @@ func (x *BlockReportReply) String() string {
 func (*BlockReportReply) ProtoMessage() {}
 
 func (x *BlockReportReply) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[36]
+	mi := &file_node_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3221,7 +3359,7 @@ func (x *BlockReportReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BlockReportReply.ProtoReflect.Descriptor instead.
 func (*BlockReportReply) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{36}
+	return file_node_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *BlockReportReply) GetWanted() []uint32 {
@@ -3241,7 +3379,7 @@ type NodeSecurity_TokenKey struct {
 
 func (x *NodeSecurity_TokenKey) Reset() {
 	*x = NodeSecurity_TokenKey{}
-	mi := &file_node_proto_msgTypes[37]
+	mi := &file_node_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3253,7 +3391,7 @@ func (x *NodeSecurity_TokenKey) String() string {
 func (*NodeSecurity_TokenKey) ProtoMessage() {}
 
 func (x *NodeSecurity_TokenKey) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[37]
+	mi := &file_node_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3293,7 +3431,7 @@ type MendChunk_Holder struct {
 
 func (x *MendChunk_Holder) Reset() {
 	*x = MendChunk_Holder{}
-	mi := &file_node_proto_msgTypes[38]
+	mi := &file_node_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3305,7 +3443,7 @@ func (x *MendChunk_Holder) String() string {
 func (*MendChunk_Holder) ProtoMessage() {}
 
 func (x *MendChunk_Holder) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[38]
+	mi := &file_node_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3318,7 +3456,7 @@ func (x *MendChunk_Holder) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MendChunk_Holder.ProtoReflect.Descriptor instead.
 func (*MendChunk_Holder) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{26, 0}
+	return file_node_proto_rawDescGZIP(), []int{28, 0}
 }
 
 func (x *MendChunk_Holder) GetReplica() *Replica {
@@ -3466,7 +3604,7 @@ const file_node_proto_rawDesc = "" +
 	"\x06broken\x18\a \x01(\bR\x06broken\x12\x12\n" +
 	"\x04slow\x18\b \x01(\bR\x04slow\x12\x18\n" +
 	"\afailing\x18\t \x01(\bR\afailing\x12$\n" +
-	"\x03tag\x18\x1e \x01(\v2\x12.distrifs.CloneTagR\x03tag\"\xa4\t\n" +
+	"\x03tag\x18\x1e \x01(\v2\x12.distrifs.CloneTagR\x03tag\"\xdb\t\n" +
 	"\vNodeCommand\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x127\n" +
@@ -3491,7 +3629,8 @@ const file_node_proto_rawDesc = "" +
 	"\acompare\x18\x1b \x01(\v2\x19.distrifs.CompareReplicasH\x00R\acompare\x125\n" +
 	"\n" +
 	"find_tails\x18\x82\x01 \x01(\v2\x13.distrifs.FindTailsH\x00R\tfindTails\x12,\n" +
-	"\x04trim\x18\x83\x01 \x01(\v2\x15.distrifs.TrimReplicaH\x00R\x04trim\x122\n" +
+	"\x04trim\x18\x83\x01 \x01(\v2\x15.distrifs.TrimReplicaH\x00R\x04trim\x125\n" +
+	"\ameasure\x18d \x01(\v2\x19.distrifs.MeasureReplicasH\x00R\ameasure\x122\n" +
 	"\bsecurity\x18\r \x01(\v2\x16.distrifs.NodeSecurityR\bsecurity\x12-\n" +
 	"\x05phase\x18\x0e \x01(\x0e2\x17.distrifs.SecurityPhaseR\x05phaseB\t\n" +
 	"\acommand\"$\n" +
@@ -3505,7 +3644,14 @@ const file_node_proto_rawDesc = "" +
 	"\x05chunk\x18\x01 \x01(\x04R\x05chunk\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\x12+\n" +
 	"\amembers\x18\x03 \x03(\v2\x11.distrifs.ReplicaR\amembers\x12\x12\n" +
-	"\x04rate\x18\x04 \x01(\x04R\x04rate\"j\n" +
+	"\x04rate\x18\x04 \x01(\x04R\x04rate\"D\n" +
+	"\x0fMeasureReplicas\x12\x18\n" +
+	"\abuckets\x18\x01 \x01(\rR\abuckets\x12\x17\n" +
+	"\await_ms\x18\x02 \x01(\rR\x06waitMs\"Z\n" +
+	"\fReplicaSpace\x12\x18\n" +
+	"\abuckets\x18\x01 \x01(\rR\abuckets\x12\x1a\n" +
+	"\breplicas\x18\x02 \x01(\x04R\breplicas\x12\x14\n" +
+	"\x05bytes\x18\x03 \x01(\x04R\x05bytes\"j\n" +
 	"\x11ReplicaDifference\x12\x16\n" +
 	"\x06blocks\x18\x01 \x01(\rR\x06blocks\x12!\n" +
 	"\ffirst_offset\x18\x02 \x01(\x04R\vfirstOffset\x12\x1a\n" +
@@ -3581,7 +3727,7 @@ const file_node_proto_rawDesc = "" +
 	"\x17typical_read_latency_us\x18\n" +
 	" \x01(\x04R\x14typicalReadLatencyUs\x12*\n" +
 	"\x05fence\x18\v \x01(\v2\x14.distrifs.WriteFenceR\x05fence\"\x0f\n" +
-	"\rRegisterAgain\"\xeb\x02\n" +
+	"\rRegisterAgain\"\x99\x03\n" +
 	"\rCommandResult\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12+\n" +
 	"\afailure\x18\x02 \x01(\v2\x11.distrifs.FailureR\afailure\x12,\n" +
@@ -3593,7 +3739,8 @@ const file_node_proto_rawDesc = "" +
 	"\n" +
 	"difference\x18\x16 \x01(\v2\x1b.distrifs.ReplicaDifferenceR\n" +
 	"difference\x12\x15\n" +
-	"\x05tails\x18\x82\x01 \x03(\x04R\x05tails\"\xac\x01\n" +
+	"\x05tails\x18\x82\x01 \x03(\x04R\x05tails\x12,\n" +
+	"\x05space\x18d \x01(\v2\x16.distrifs.ReplicaSpaceR\x05space\"\xac\x01\n" +
 	"\x12BlockReportRequest\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\rR\x04node\x12 \n" +
 	"\vincarnation\x18\x02 \x01(\x04R\vincarnation\x12\x1a\n" +
@@ -3628,7 +3775,7 @@ func file_node_proto_rawDescGZIP() []byte {
 }
 
 var file_node_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_node_proto_msgTypes = make([]protoimpl.MessageInfo, 39)
+var file_node_proto_msgTypes = make([]protoimpl.MessageInfo, 41)
 var file_node_proto_goTypes = []any{
 	(Agreement)(0),                  // 0: distrifs.Agreement
 	(Reconciliation_Step)(0),        // 1: distrifs.Reconciliation.Step
@@ -3650,40 +3797,42 @@ var file_node_proto_goTypes = []any{
 	(*QueryReplica)(nil),            // 17: distrifs.QueryReplica
 	(*ProbePeer)(nil),               // 18: distrifs.ProbePeer
 	(*CompareReplicas)(nil),         // 19: distrifs.CompareReplicas
-	(*ReplicaDifference)(nil),       // 20: distrifs.ReplicaDifference
-	(*SetVersion)(nil),              // 21: distrifs.SetVersion
-	(*CopyChunk)(nil),               // 22: distrifs.CopyChunk
-	(*ReserveBlocks)(nil),           // 23: distrifs.ReserveBlocks
-	(*ReleaseBlocks)(nil),           // 24: distrifs.ReleaseBlocks
-	(*FindTails)(nil),               // 25: distrifs.FindTails
-	(*TrimReplica)(nil),             // 26: distrifs.TrimReplica
-	(*EncodeChunk)(nil),             // 27: distrifs.EncodeChunk
-	(*MendChunk)(nil),               // 28: distrifs.MendChunk
-	(*DeleteChunk)(nil),             // 29: distrifs.DeleteChunk
-	(*DeleteFreed)(nil),             // 30: distrifs.DeleteFreed
-	(*DeleteQuarantined)(nil),       // 31: distrifs.DeleteQuarantined
-	(*BalanceDisks)(nil),            // 32: distrifs.BalanceDisks
-	(*Acknowledge)(nil),             // 33: distrifs.Acknowledge
-	(*RegisterAgain)(nil),           // 34: distrifs.RegisterAgain
-	(*CommandResult)(nil),           // 35: distrifs.CommandResult
-	(*BlockReportRequest)(nil),      // 36: distrifs.BlockReportRequest
-	(*Bucket)(nil),                  // 37: distrifs.Bucket
-	(*BlockReportReply)(nil),        // 38: distrifs.BlockReportReply
-	(*NodeSecurity_TokenKey)(nil),   // 39: distrifs.NodeSecurity.TokenKey
-	(*MendChunk_Holder)(nil),        // 40: distrifs.MendChunk.Holder
-	(*DiskStatus)(nil),              // 41: distrifs.DiskStatus
-	(*LevelRange)(nil),              // 42: distrifs.LevelRange
-	(*LogPosition)(nil),             // 43: distrifs.LogPosition
-	(*SecurityState)(nil),           // 44: distrifs.SecurityState
-	(*Coding)(nil),                  // 45: distrifs.Coding
-	(SecurityPhase)(0),              // 46: distrifs.SecurityPhase
-	(*Replica)(nil),                 // 47: distrifs.Replica
-	(*Failure)(nil),                 // 48: distrifs.Failure
+	(*MeasureReplicas)(nil),         // 20: distrifs.MeasureReplicas
+	(*ReplicaSpace)(nil),            // 21: distrifs.ReplicaSpace
+	(*ReplicaDifference)(nil),       // 22: distrifs.ReplicaDifference
+	(*SetVersion)(nil),              // 23: distrifs.SetVersion
+	(*CopyChunk)(nil),               // 24: distrifs.CopyChunk
+	(*ReserveBlocks)(nil),           // 25: distrifs.ReserveBlocks
+	(*ReleaseBlocks)(nil),           // 26: distrifs.ReleaseBlocks
+	(*FindTails)(nil),               // 27: distrifs.FindTails
+	(*TrimReplica)(nil),             // 28: distrifs.TrimReplica
+	(*EncodeChunk)(nil),             // 29: distrifs.EncodeChunk
+	(*MendChunk)(nil),               // 30: distrifs.MendChunk
+	(*DeleteChunk)(nil),             // 31: distrifs.DeleteChunk
+	(*DeleteFreed)(nil),             // 32: distrifs.DeleteFreed
+	(*DeleteQuarantined)(nil),       // 33: distrifs.DeleteQuarantined
+	(*BalanceDisks)(nil),            // 34: distrifs.BalanceDisks
+	(*Acknowledge)(nil),             // 35: distrifs.Acknowledge
+	(*RegisterAgain)(nil),           // 36: distrifs.RegisterAgain
+	(*CommandResult)(nil),           // 37: distrifs.CommandResult
+	(*BlockReportRequest)(nil),      // 38: distrifs.BlockReportRequest
+	(*Bucket)(nil),                  // 39: distrifs.Bucket
+	(*BlockReportReply)(nil),        // 40: distrifs.BlockReportReply
+	(*NodeSecurity_TokenKey)(nil),   // 41: distrifs.NodeSecurity.TokenKey
+	(*MendChunk_Holder)(nil),        // 42: distrifs.MendChunk.Holder
+	(*DiskStatus)(nil),              // 43: distrifs.DiskStatus
+	(*LevelRange)(nil),              // 44: distrifs.LevelRange
+	(*LogPosition)(nil),             // 45: distrifs.LogPosition
+	(*SecurityState)(nil),           // 46: distrifs.SecurityState
+	(*Coding)(nil),                  // 47: distrifs.Coding
+	(SecurityPhase)(0),              // 48: distrifs.SecurityPhase
+	(*Replica)(nil),                 // 49: distrifs.Replica
+	(*Failure)(nil),                 // 50: distrifs.Failure
 }
 var file_node_proto_depIdxs = []int32{
-	41, // 0: distrifs.RegisterDataNodeRequest.disks:type_name -> distrifs.DiskStatus
-	42, // 1: distrifs.RegisterDataNodeRequest.levels:type_name -> distrifs.LevelRange
-	43, // 2: distrifs.RegisterDataNodeRequest.position:type_name -> distrifs.LogPosition
+	43, // 0: distrifs.RegisterDataNodeRequest.disks:type_name -> distrifs.DiskStatus
+	44, // 1: distrifs.RegisterDataNodeRequest.levels:type_name -> distrifs.LevelRange
+	45, // 2: distrifs.RegisterDataNodeRequest.position:type_name -> distrifs.LogPosition
 	7,  // 3: distrifs.RegisterDataNodeRequest.restored:type_name -> distrifs.RestoreMark
 	13, // 4: distrifs.RegisterDataNodeRequest.inventory:type_name -> distrifs.Inventory
 	8,  // 5: distrifs.RegisterDataNodeReply.reconciliation:type_name -> distrifs.Reconciliation
@@ -3691,72 +3840,74 @@ var file_node_proto_depIdxs = []int32{
 	6,  // 7: distrifs.RegisterDataNodeReply.security:type_name -> distrifs.NodeSecurity
 	4,  // 8: distrifs.RegisterDataNodeReply.fence:type_name -> distrifs.WriteFence
 	4,  // 9: distrifs.ConfirmFence.fence:type_name -> distrifs.WriteFence
-	44, // 10: distrifs.NodeSecurity.state:type_name -> distrifs.SecurityState
-	39, // 11: distrifs.NodeSecurity.token_keys:type_name -> distrifs.NodeSecurity.TokenKey
+	46, // 10: distrifs.NodeSecurity.state:type_name -> distrifs.SecurityState
+	41, // 11: distrifs.NodeSecurity.token_keys:type_name -> distrifs.NodeSecurity.TokenKey
 	1,  // 12: distrifs.Reconciliation.step:type_name -> distrifs.Reconciliation.Step
 	7,  // 13: distrifs.Reconciliation.mark:type_name -> distrifs.RestoreMark
 	12, // 14: distrifs.Reconciliation.rename:type_name -> distrifs.ShardRenaming
 	10, // 15: distrifs.Reconciliation.rename_clones:type_name -> distrifs.CloneRenaming
-	45, // 16: distrifs.FoundShard.coding:type_name -> distrifs.Coding
+	47, // 16: distrifs.FoundShard.coding:type_name -> distrifs.Coding
 	9,  // 17: distrifs.FoundShard.tag:type_name -> distrifs.CloneTag
 	1,  // 18: distrifs.Inventory.step:type_name -> distrifs.Reconciliation.Step
 	15, // 19: distrifs.Inventory.replicas:type_name -> distrifs.ReplicaState
 	11, // 20: distrifs.Inventory.shards:type_name -> distrifs.FoundShard
-	41, // 21: distrifs.HeartbeatRequest.disks:type_name -> distrifs.DiskStatus
+	43, // 21: distrifs.HeartbeatRequest.disks:type_name -> distrifs.DiskStatus
 	15, // 22: distrifs.HeartbeatRequest.changed:type_name -> distrifs.ReplicaState
-	35, // 23: distrifs.HeartbeatRequest.results:type_name -> distrifs.CommandResult
+	37, // 23: distrifs.HeartbeatRequest.results:type_name -> distrifs.CommandResult
 	9,  // 24: distrifs.ReplicaState.tag:type_name -> distrifs.CloneTag
-	21, // 25: distrifs.NodeCommand.set_version:type_name -> distrifs.SetVersion
-	22, // 26: distrifs.NodeCommand.copy:type_name -> distrifs.CopyChunk
-	29, // 27: distrifs.NodeCommand.delete:type_name -> distrifs.DeleteChunk
-	33, // 28: distrifs.NodeCommand.acknowledge:type_name -> distrifs.Acknowledge
-	34, // 29: distrifs.NodeCommand.register:type_name -> distrifs.RegisterAgain
-	28, // 30: distrifs.NodeCommand.mend:type_name -> distrifs.MendChunk
-	30, // 31: distrifs.NodeCommand.delete_freed:type_name -> distrifs.DeleteFreed
-	43, // 32: distrifs.NodeCommand.position:type_name -> distrifs.LogPosition
-	31, // 33: distrifs.NodeCommand.delete_quarantined:type_name -> distrifs.DeleteQuarantined
+	23, // 25: distrifs.NodeCommand.set_version:type_name -> distrifs.SetVersion
+	24, // 26: distrifs.NodeCommand.copy:type_name -> distrifs.CopyChunk
+	31, // 27: distrifs.NodeCommand.delete:type_name -> distrifs.DeleteChunk
+	35, // 28: distrifs.NodeCommand.acknowledge:type_name -> distrifs.Acknowledge
+	36, // 29: distrifs.NodeCommand.register:type_name -> distrifs.RegisterAgain
+	30, // 30: distrifs.NodeCommand.mend:type_name -> distrifs.MendChunk
+	32, // 31: distrifs.NodeCommand.delete_freed:type_name -> distrifs.DeleteFreed
+	45, // 32: distrifs.NodeCommand.position:type_name -> distrifs.LogPosition
+	33, // 33: distrifs.NodeCommand.delete_quarantined:type_name -> distrifs.DeleteQuarantined
 	17, // 34: distrifs.NodeCommand.query:type_name -> distrifs.QueryReplica
-	27, // 35: distrifs.NodeCommand.encode:type_name -> distrifs.EncodeChunk
-	32, // 36: distrifs.NodeCommand.balance_disks:type_name -> distrifs.BalanceDisks
+	29, // 35: distrifs.NodeCommand.encode:type_name -> distrifs.EncodeChunk
+	34, // 36: distrifs.NodeCommand.balance_disks:type_name -> distrifs.BalanceDisks
 	18, // 37: distrifs.NodeCommand.probe:type_name -> distrifs.ProbePeer
-	23, // 38: distrifs.NodeCommand.reserve:type_name -> distrifs.ReserveBlocks
-	24, // 39: distrifs.NodeCommand.release:type_name -> distrifs.ReleaseBlocks
+	25, // 38: distrifs.NodeCommand.reserve:type_name -> distrifs.ReserveBlocks
+	26, // 39: distrifs.NodeCommand.release:type_name -> distrifs.ReleaseBlocks
 	5,  // 40: distrifs.NodeCommand.confirm_fence:type_name -> distrifs.ConfirmFence
 	19, // 41: distrifs.NodeCommand.compare:type_name -> distrifs.CompareReplicas
-	25, // 42: distrifs.NodeCommand.find_tails:type_name -> distrifs.FindTails
-	26, // 43: distrifs.NodeCommand.trim:type_name -> distrifs.TrimReplica
-	6,  // 44: distrifs.NodeCommand.security:type_name -> distrifs.NodeSecurity
-	46, // 45: distrifs.NodeCommand.phase:type_name -> distrifs.SecurityPhase
-	47, // 46: distrifs.ProbePeer.peer:type_name -> distrifs.Replica
-	47, // 47: distrifs.CompareReplicas.members:type_name -> distrifs.Replica
-	9,  // 48: distrifs.SetVersion.tag:type_name -> distrifs.CloneTag
-	47, // 49: distrifs.CopyChunk.sources:type_name -> distrifs.Replica
-	45, // 50: distrifs.CopyChunk.coded:type_name -> distrifs.Coding
-	9,  // 51: distrifs.CopyChunk.tag:type_name -> distrifs.CloneTag
-	0,  // 52: distrifs.CopyChunk.agreement:type_name -> distrifs.Agreement
-	45, // 53: distrifs.EncodeChunk.coding:type_name -> distrifs.Coding
-	40, // 54: distrifs.MendChunk.holders:type_name -> distrifs.MendChunk.Holder
-	0,  // 55: distrifs.DeleteChunk.agreement:type_name -> distrifs.Agreement
-	4,  // 56: distrifs.Acknowledge.fence:type_name -> distrifs.WriteFence
-	48, // 57: distrifs.CommandResult.failure:type_name -> distrifs.Failure
-	15, // 58: distrifs.CommandResult.state:type_name -> distrifs.ReplicaState
-	45, // 59: distrifs.CommandResult.encoded:type_name -> distrifs.Coding
-	15, // 60: distrifs.CommandResult.pending:type_name -> distrifs.ReplicaState
-	20, // 61: distrifs.CommandResult.difference:type_name -> distrifs.ReplicaDifference
-	37, // 62: distrifs.BlockReportRequest.buckets:type_name -> distrifs.Bucket
-	15, // 63: distrifs.Bucket.replicas:type_name -> distrifs.ReplicaState
-	47, // 64: distrifs.MendChunk.Holder.replica:type_name -> distrifs.Replica
-	2,  // 65: distrifs.DataNodes.RegisterDataNode:input_type -> distrifs.RegisterDataNodeRequest
-	14, // 66: distrifs.DataNodes.Heartbeat:input_type -> distrifs.HeartbeatRequest
-	36, // 67: distrifs.DataNodes.BlockReport:input_type -> distrifs.BlockReportRequest
-	3,  // 68: distrifs.DataNodes.RegisterDataNode:output_type -> distrifs.RegisterDataNodeReply
-	16, // 69: distrifs.DataNodes.Heartbeat:output_type -> distrifs.NodeCommand
-	38, // 70: distrifs.DataNodes.BlockReport:output_type -> distrifs.BlockReportReply
-	68, // [68:71] is the sub-list for method output_type
-	65, // [65:68] is the sub-list for method input_type
-	65, // [65:65] is the sub-list for extension type_name
-	65, // [65:65] is the sub-list for extension extendee
-	0,  // [0:65] is the sub-list for field type_name
+	27, // 42: distrifs.NodeCommand.find_tails:type_name -> distrifs.FindTails
+	28, // 43: distrifs.NodeCommand.trim:type_name -> distrifs.TrimReplica
+	20, // 44: distrifs.NodeCommand.measure:type_name -> distrifs.MeasureReplicas
+	6,  // 45: distrifs.NodeCommand.security:type_name -> distrifs.NodeSecurity
+	48, // 46: distrifs.NodeCommand.phase:type_name -> distrifs.SecurityPhase
+	49, // 47: distrifs.ProbePeer.peer:type_name -> distrifs.Replica
+	49, // 48: distrifs.CompareReplicas.members:type_name -> distrifs.Replica
+	9,  // 49: distrifs.SetVersion.tag:type_name -> distrifs.CloneTag
+	49, // 50: distrifs.CopyChunk.sources:type_name -> distrifs.Replica
+	47, // 51: distrifs.CopyChunk.coded:type_name -> distrifs.Coding
+	9,  // 52: distrifs.CopyChunk.tag:type_name -> distrifs.CloneTag
+	0,  // 53: distrifs.CopyChunk.agreement:type_name -> distrifs.Agreement
+	47, // 54: distrifs.EncodeChunk.coding:type_name -> distrifs.Coding
+	42, // 55: distrifs.MendChunk.holders:type_name -> distrifs.MendChunk.Holder
+	0,  // 56: distrifs.DeleteChunk.agreement:type_name -> distrifs.Agreement
+	4,  // 57: distrifs.Acknowledge.fence:type_name -> distrifs.WriteFence
+	50, // 58: distrifs.CommandResult.failure:type_name -> distrifs.Failure
+	15, // 59: distrifs.CommandResult.state:type_name -> distrifs.ReplicaState
+	47, // 60: distrifs.CommandResult.encoded:type_name -> distrifs.Coding
+	15, // 61: distrifs.CommandResult.pending:type_name -> distrifs.ReplicaState
+	22, // 62: distrifs.CommandResult.difference:type_name -> distrifs.ReplicaDifference
+	21, // 63: distrifs.CommandResult.space:type_name -> distrifs.ReplicaSpace
+	39, // 64: distrifs.BlockReportRequest.buckets:type_name -> distrifs.Bucket
+	15, // 65: distrifs.Bucket.replicas:type_name -> distrifs.ReplicaState
+	49, // 66: distrifs.MendChunk.Holder.replica:type_name -> distrifs.Replica
+	2,  // 67: distrifs.DataNodes.RegisterDataNode:input_type -> distrifs.RegisterDataNodeRequest
+	14, // 68: distrifs.DataNodes.Heartbeat:input_type -> distrifs.HeartbeatRequest
+	38, // 69: distrifs.DataNodes.BlockReport:input_type -> distrifs.BlockReportRequest
+	3,  // 70: distrifs.DataNodes.RegisterDataNode:output_type -> distrifs.RegisterDataNodeReply
+	16, // 71: distrifs.DataNodes.Heartbeat:output_type -> distrifs.NodeCommand
+	40, // 72: distrifs.DataNodes.BlockReport:output_type -> distrifs.BlockReportReply
+	70, // [70:73] is the sub-list for method output_type
+	67, // [67:70] is the sub-list for method input_type
+	67, // [67:67] is the sub-list for extension type_name
+	67, // [67:67] is the sub-list for extension extendee
+	0,  // [0:67] is the sub-list for field type_name
 }
 
 func init() { file_node_proto_init() }
@@ -3786,6 +3937,7 @@ func file_node_proto_init() {
 		(*NodeCommand_Compare)(nil),
 		(*NodeCommand_FindTails)(nil),
 		(*NodeCommand_Trim)(nil),
+		(*NodeCommand_Measure)(nil),
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
@@ -3793,7 +3945,7 @@ func file_node_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_node_proto_rawDesc), len(file_node_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   39,
+			NumMessages:   41,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

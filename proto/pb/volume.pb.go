@@ -29,6 +29,9 @@ const (
 	QuotaScope_QUOTA_VOLUME QuotaScope = 0
 	QuotaScope_QUOTA_USER   QuotaScope = 1
 	QuotaScope_QUOTA_GROUP  QuotaScope = 2
+	// These need feature level 13.
+	QuotaScope_QUOTA_TOTAL      QuotaScope = 3 // the bytes of files, extended attributes, snapshots and trash
+	QuotaScope_QUOTA_EVERY_USER QuotaScope = 4 // the limits of each user who has none of their own
 )
 
 // Enum value maps for QuotaScope.
@@ -37,11 +40,15 @@ var (
 		0: "QUOTA_VOLUME",
 		1: "QUOTA_USER",
 		2: "QUOTA_GROUP",
+		3: "QUOTA_TOTAL",
+		4: "QUOTA_EVERY_USER",
 	}
 	QuotaScope_value = map[string]int32{
-		"QUOTA_VOLUME": 0,
-		"QUOTA_USER":   1,
-		"QUOTA_GROUP":  2,
+		"QUOTA_VOLUME":     0,
+		"QUOTA_USER":       1,
+		"QUOTA_GROUP":      2,
+		"QUOTA_TOTAL":      3,
+		"QUOTA_EVERY_USER": 4,
 	}
 )
 
@@ -76,6 +83,7 @@ type VolumeRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Caller        *Caller                `protobuf:"bytes,1,opt,name=caller,proto3" json:"caller,omitempty"`
 	Path          []byte                 `protobuf:"bytes,2,opt,name=path,proto3" json:"path,omitempty"`
+	Users         []uint32               `protobuf:"varint,100,rep,packed,name=users,proto3" json:"users,omitempty"` // at most 16, whose accounts the reply has wherever they have a limit
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -120,6 +128,13 @@ func (x *VolumeRequest) GetCaller() *Caller {
 func (x *VolumeRequest) GetPath() []byte {
 	if x != nil {
 		return x.Path
+	}
+	return nil
+}
+
+func (x *VolumeRequest) GetUsers() []uint32 {
+	if x != nil {
+		return x.Users
 	}
 	return nil
 }
@@ -206,8 +221,13 @@ type VolumeInfo struct {
 	// That of the whole volume, and then those of users and groups that have a quota.
 	Accounts []*Account `protobuf:"bytes,8,rep,name=accounts,proto3" json:"accounts,omitempty"`
 	// What is in the trash; only in VolumeReply.volume.
-	TrashNames    uint64          `protobuf:"varint,20,opt,name=trash_names,json=trashNames,proto3" json:"trash_names,omitempty"`
-	TrashBytes    uint64          `protobuf:"varint,21,opt,name=trash_bytes,json=trashBytes,proto3" json:"trash_bytes,omitempty"`
+	TrashNames uint64 `protobuf:"varint,20,opt,name=trash_names,json=trashNames,proto3" json:"trash_names,omitempty"`
+	TrashBytes uint64 `protobuf:"varint,21,opt,name=trash_bytes,json=trashBytes,proto3" json:"trash_bytes,omitempty"`
+	// The accounts of the scopes that 0.3.0 does not know. The second is absent without a limit.
+	Total         *Account        `protobuf:"bytes,100,opt,name=total,proto3" json:"total,omitempty"`
+	EveryUser     *Account        `protobuf:"bytes,101,opt,name=every_user,json=everyUser,proto3" json:"every_user,omitempty"`
+	SnapshotBytes uint64          `protobuf:"varint,102,opt,name=snapshot_bytes,json=snapshotBytes,proto3" json:"snapshot_bytes,omitempty"` // that neither files nor the trash have
+	XattrBytes    uint64          `protobuf:"varint,103,opt,name=xattr_bytes,json=xattrBytes,proto3" json:"xattr_bytes,omitempty"`
 	Features      *VolumeFeatures `protobuf:"bytes,120,opt,name=features,proto3" json:"features,omitempty"` // only in ListVolumesReply; absent: the master does not say
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -313,6 +333,34 @@ func (x *VolumeInfo) GetTrashBytes() uint64 {
 	return 0
 }
 
+func (x *VolumeInfo) GetTotal() *Account {
+	if x != nil {
+		return x.Total
+	}
+	return nil
+}
+
+func (x *VolumeInfo) GetEveryUser() *Account {
+	if x != nil {
+		return x.EveryUser
+	}
+	return nil
+}
+
+func (x *VolumeInfo) GetSnapshotBytes() uint64 {
+	if x != nil {
+		return x.SnapshotBytes
+	}
+	return 0
+}
+
+func (x *VolumeInfo) GetXattrBytes() uint64 {
+	if x != nil {
+		return x.XattrBytes
+	}
+	return 0
+}
+
 func (x *VolumeInfo) GetFeatures() *VolumeFeatures {
 	if x != nil {
 		return x.Features
@@ -390,6 +438,8 @@ type Account struct {
 	Inodes        uint64                 `protobuf:"varint,4,opt,name=inodes,proto3" json:"inodes,omitempty"`
 	MaxBytes      uint64                 `protobuf:"varint,5,opt,name=max_bytes,json=maxBytes,proto3" json:"max_bytes,omitempty"` // 0: no limit
 	MaxInodes     uint64                 `protobuf:"varint,6,opt,name=max_inodes,json=maxInodes,proto3" json:"max_inodes,omitempty"`
+	TrashBytes    uint64                 `protobuf:"varint,100,opt,name=trash_bytes,json=trashBytes,proto3" json:"trash_bytes,omitempty"` // of a total: the part of bytes that gives way to writes
+	ByDefault     bool                   `protobuf:"varint,101,opt,name=by_default,json=byDefault,proto3" json:"by_default,omitempty"`    // of a user: all its limits are those for every user
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -464,6 +514,20 @@ func (x *Account) GetMaxInodes() uint64 {
 		return x.MaxInodes
 	}
 	return 0
+}
+
+func (x *Account) GetTrashBytes() uint64 {
+	if x != nil {
+		return x.TrashBytes
+	}
+	return 0
+}
+
+func (x *Account) GetByDefault() bool {
+	if x != nil {
+		return x.ByDefault
+	}
+	return false
 }
 
 type ListVolumesRequest struct {
@@ -805,6 +869,7 @@ type BorrowRequest struct {
 	// Granted in addition, as far as there is room.
 	WantBytes     uint64 `protobuf:"varint,8,opt,name=want_bytes,json=wantBytes,proto3" json:"want_bytes,omitempty"`
 	WantInodes    uint64 `protobuf:"varint,9,opt,name=want_inodes,json=wantInodes,proto3" json:"want_inodes,omitempty"`
+	Overwrites    bool   `protobuf:"varint,100,opt,name=overwrites,proto3" json:"overwrites,omitempty"` // the write also needs room for copies of the chunks that snapshots share
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -902,6 +967,13 @@ func (x *BorrowRequest) GetWantInodes() uint64 {
 	return 0
 }
 
+func (x *BorrowRequest) GetOverwrites() bool {
+	if x != nil {
+		return x.Overwrites
+	}
+	return false
+}
+
 // BorrowReply grants need_bytes, unless it has again.
 type BorrowReply struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
@@ -913,6 +985,7 @@ type BorrowReply struct {
 	// The additional credit. 2^64-1: there is no limit until a CreditRecall says changed.
 	Bytes         uint64 `protobuf:"varint,6,opt,name=bytes,proto3" json:"bytes,omitempty"`
 	Inodes        uint64 `protobuf:"varint,7,opt,name=inodes,proto3" json:"inodes,omitempty"`
+	Capped        bool   `protobuf:"varint,100,opt,name=capped,proto3" json:"capped,omitempty"` // a total quota applies
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -996,12 +1069,20 @@ func (x *BorrowReply) GetInodes() uint64 {
 	return 0
 }
 
+func (x *BorrowReply) GetCapped() bool {
+	if x != nil {
+		return x.Capped
+	}
+	return false
+}
+
 // CreditRecall asks for all credit of a session. It is repeated when the session resumes.
 type CreditRecall struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Epoch         uint64                 `protobuf:"varint,1,opt,name=epoch,proto3" json:"epoch,omitempty"`
 	Number        uint64                 `protobuf:"varint,2,opt,name=number,proto3" json:"number,omitempty"`
 	Changed       bool                   `protobuf:"varint,3,opt,name=changed,proto3" json:"changed,omitempty"` // quotas have been set, or the master does not know what the session holds
+	Totals        bool                   `protobuf:"varint,100,opt,name=totals,proto3" json:"totals,omitempty"` // there may be total quotas, which count overwrites and extended attributes
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1053,6 +1134,13 @@ func (x *CreditRecall) GetNumber() uint64 {
 func (x *CreditRecall) GetChanged() bool {
 	if x != nil {
 		return x.Changed
+	}
+	return false
+}
+
+func (x *CreditRecall) GetTotals() bool {
+	if x != nil {
+		return x.Totals
 	}
 	return false
 }
@@ -1149,15 +1237,16 @@ var File_volume_proto protoreflect.FileDescriptor
 
 const file_volume_proto_rawDesc = "" +
 	"\n" +
-	"\fvolume.proto\x12\bdistrifs\x1a\fcommon.proto\"M\n" +
+	"\fvolume.proto\x12\bdistrifs\x1a\fcommon.proto\"c\n" +
 	"\rVolumeRequest\x12(\n" +
 	"\x06caller\x18\x01 \x01(\v2\x10.distrifs.CallerR\x06caller\x12\x12\n" +
-	"\x04path\x18\x02 \x01(\fR\x04path\"\x9c\x01\n" +
+	"\x04path\x18\x02 \x01(\fR\x04path\x12\x14\n" +
+	"\x05users\x18d \x03(\rR\x05users\"\x9c\x01\n" +
 	"\vVolumeReply\x12,\n" +
 	"\x06volume\x18\x01 \x01(\v2\x14.distrifs.VolumeInfoR\x06volume\x12\x17\n" +
 	"\ais_root\x18\x02 \x01(\bR\x06isRoot\x12\x12\n" +
 	"\x04made\x18\x03 \x01(\bR\x04made\x122\n" +
-	"\tenclosing\x18\x04 \x03(\v2\x14.distrifs.VolumeInfoR\tenclosing\"\xe4\x02\n" +
+	"\tenclosing\x18\x04 \x03(\v2\x14.distrifs.VolumeInfoR\tenclosing\"\x87\x04\n" +
 	"\n" +
 	"VolumeInfo\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\rR\x02id\x12\x16\n" +
@@ -1171,12 +1260,18 @@ const file_volume_proto_rawDesc = "" +
 	"\vtrash_names\x18\x14 \x01(\x04R\n" +
 	"trashNames\x12\x1f\n" +
 	"\vtrash_bytes\x18\x15 \x01(\x04R\n" +
-	"trashBytes\x124\n" +
+	"trashBytes\x12'\n" +
+	"\x05total\x18d \x01(\v2\x11.distrifs.AccountR\x05total\x120\n" +
+	"\n" +
+	"every_user\x18e \x01(\v2\x11.distrifs.AccountR\teveryUser\x12%\n" +
+	"\x0esnapshot_bytes\x18f \x01(\x04R\rsnapshotBytes\x12\x1f\n" +
+	"\vxattr_bytes\x18g \x01(\x04R\n" +
+	"xattrBytes\x124\n" +
 	"\bfeatures\x18x \x01(\v2\x18.distrifs.VolumeFeaturesR\bfeatures\"f\n" +
 	"\x0eVolumeFeatures\x12\x1c\n" +
 	"\tsnapshots\x18\x01 \x01(\bR\tsnapshots\x12\x1c\n" +
 	"\tschedules\x18\x02 \x01(\bR\tschedules\x12\x18\n" +
-	"\amirrors\x18\x03 \x01(\bR\amirrors\"\xaf\x01\n" +
+	"\amirrors\x18\x03 \x01(\bR\amirrors\"\xef\x01\n" +
 	"\aAccount\x12*\n" +
 	"\x05scope\x18\x01 \x01(\x0e2\x14.distrifs.QuotaScopeR\x05scope\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\rR\x02id\x12\x14\n" +
@@ -1184,7 +1279,11 @@ const file_volume_proto_rawDesc = "" +
 	"\x06inodes\x18\x04 \x01(\x04R\x06inodes\x12\x1b\n" +
 	"\tmax_bytes\x18\x05 \x01(\x04R\bmaxBytes\x12\x1d\n" +
 	"\n" +
-	"max_inodes\x18\x06 \x01(\x04R\tmaxInodes\"\x87\x01\n" +
+	"max_inodes\x18\x06 \x01(\x04R\tmaxInodes\x12\x1f\n" +
+	"\vtrash_bytes\x18d \x01(\x04R\n" +
+	"trashBytes\x12\x1d\n" +
+	"\n" +
+	"by_default\x18e \x01(\bR\tbyDefault\"\x87\x01\n" +
 	"\x12ListVolumesRequest\x12(\n" +
 	"\x06caller\x18\x01 \x01(\v2\x10.distrifs.CallerR\x06caller\x12\x12\n" +
 	"\x04from\x18\x02 \x01(\rR\x04from\x12\x1f\n" +
@@ -1213,7 +1312,7 @@ const file_volume_proto_rawDesc = "" +
 	"\bQuotaUse\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\tR\x04path\x12\x16\n" +
 	"\x06volume\x18\x02 \x01(\rR\x06volume\x12+\n" +
-	"\aaccount\x18\x03 \x01(\v2\x11.distrifs.AccountR\aaccount\"\x90\x02\n" +
+	"\aaccount\x18\x03 \x01(\v2\x11.distrifs.AccountR\aaccount\"\xb0\x02\n" +
 	"\rBorrowRequest\x12(\n" +
 	"\x06caller\x18\x01 \x01(\v2\x10.distrifs.CallerR\x06caller\x12\x14\n" +
 	"\x05inode\x18\x02 \x01(\x04R\x05inode\x12\x10\n" +
@@ -1227,7 +1326,10 @@ const file_volume_proto_rawDesc = "" +
 	"\n" +
 	"want_bytes\x18\b \x01(\x04R\twantBytes\x12\x1f\n" +
 	"\vwant_inodes\x18\t \x01(\x04R\n" +
-	"wantInodes\"\xa8\x01\n" +
+	"wantInodes\x12\x1e\n" +
+	"\n" +
+	"overwrites\x18d \x01(\bR\n" +
+	"overwrites\"\xc0\x01\n" +
 	"\vBorrowReply\x12\x14\n" +
 	"\x05again\x18\x01 \x01(\bR\x05again\x12\x16\n" +
 	"\x06volume\x18\x02 \x01(\rR\x06volume\x12\x10\n" +
@@ -1235,21 +1337,25 @@ const file_volume_proto_rawDesc = "" +
 	"\x03gid\x18\x04 \x01(\rR\x03gid\x12\x19\n" +
 	"\bby_owner\x18\x05 \x01(\bR\abyOwner\x12\x14\n" +
 	"\x05bytes\x18\x06 \x01(\x04R\x05bytes\x12\x16\n" +
-	"\x06inodes\x18\a \x01(\x04R\x06inodes\"V\n" +
+	"\x06inodes\x18\a \x01(\x04R\x06inodes\x12\x16\n" +
+	"\x06capped\x18d \x01(\bR\x06capped\"n\n" +
 	"\fCreditRecall\x12\x14\n" +
 	"\x05epoch\x18\x01 \x01(\x04R\x05epoch\x12\x16\n" +
 	"\x06number\x18\x02 \x01(\x04R\x06number\x12\x18\n" +
-	"\achanged\x18\x03 \x01(\bR\achanged\"o\n" +
+	"\achanged\x18\x03 \x01(\bR\achanged\x12\x16\n" +
+	"\x06totals\x18d \x01(\bR\x06totals\"o\n" +
 	"\x13ReturnCreditRequest\x12(\n" +
 	"\x06caller\x18\x01 \x01(\v2\x10.distrifs.CallerR\x06caller\x12.\n" +
 	"\x06recall\x18\x02 \x01(\v2\x16.distrifs.CreditRecallR\x06recall\"\x13\n" +
-	"\x11ReturnCreditReply*?\n" +
+	"\x11ReturnCreditReply*f\n" +
 	"\n" +
 	"QuotaScope\x12\x10\n" +
 	"\fQUOTA_VOLUME\x10\x00\x12\x0e\n" +
 	"\n" +
 	"QUOTA_USER\x10\x01\x12\x0f\n" +
-	"\vQUOTA_GROUP\x10\x022\x8b\x02\n" +
+	"\vQUOTA_GROUP\x10\x02\x12\x0f\n" +
+	"\vQUOTA_TOTAL\x10\x03\x12\x14\n" +
+	"\x10QUOTA_EVERY_USER\x10\x042\x8b\x02\n" +
 	"\aVolumes\x12<\n" +
 	"\n" +
 	"MakeVolume\x12\x17.distrifs.VolumeRequest\x1a\x15.distrifs.VolumeReply\x12;\n" +
@@ -1298,34 +1404,36 @@ var file_volume_proto_depIdxs = []int32{
 	3,  // 1: distrifs.VolumeReply.volume:type_name -> distrifs.VolumeInfo
 	3,  // 2: distrifs.VolumeReply.enclosing:type_name -> distrifs.VolumeInfo
 	5,  // 3: distrifs.VolumeInfo.accounts:type_name -> distrifs.Account
-	4,  // 4: distrifs.VolumeInfo.features:type_name -> distrifs.VolumeFeatures
-	0,  // 5: distrifs.Account.scope:type_name -> distrifs.QuotaScope
-	16, // 6: distrifs.ListVolumesRequest.caller:type_name -> distrifs.Caller
-	3,  // 7: distrifs.ListVolumesReply.volumes:type_name -> distrifs.VolumeInfo
-	16, // 8: distrifs.SetQuotaRequest.caller:type_name -> distrifs.Caller
-	0,  // 9: distrifs.SetQuotaRequest.scope:type_name -> distrifs.QuotaScope
-	10, // 10: distrifs.QuotaStatus.fullest:type_name -> distrifs.QuotaUse
-	5,  // 11: distrifs.QuotaUse.account:type_name -> distrifs.Account
-	16, // 12: distrifs.BorrowRequest.caller:type_name -> distrifs.Caller
-	16, // 13: distrifs.ReturnCreditRequest.caller:type_name -> distrifs.Caller
-	13, // 14: distrifs.ReturnCreditRequest.recall:type_name -> distrifs.CreditRecall
-	1,  // 15: distrifs.Volumes.MakeVolume:input_type -> distrifs.VolumeRequest
-	1,  // 16: distrifs.Volumes.GetVolume:input_type -> distrifs.VolumeRequest
-	6,  // 17: distrifs.Volumes.ListVolumes:input_type -> distrifs.ListVolumesRequest
-	8,  // 18: distrifs.Volumes.SetQuota:input_type -> distrifs.SetQuotaRequest
-	11, // 19: distrifs.Credit.Borrow:input_type -> distrifs.BorrowRequest
-	14, // 20: distrifs.Credit.Return:input_type -> distrifs.ReturnCreditRequest
-	2,  // 21: distrifs.Volumes.MakeVolume:output_type -> distrifs.VolumeReply
-	2,  // 22: distrifs.Volumes.GetVolume:output_type -> distrifs.VolumeReply
-	7,  // 23: distrifs.Volumes.ListVolumes:output_type -> distrifs.ListVolumesReply
-	2,  // 24: distrifs.Volumes.SetQuota:output_type -> distrifs.VolumeReply
-	12, // 25: distrifs.Credit.Borrow:output_type -> distrifs.BorrowReply
-	15, // 26: distrifs.Credit.Return:output_type -> distrifs.ReturnCreditReply
-	21, // [21:27] is the sub-list for method output_type
-	15, // [15:21] is the sub-list for method input_type
-	15, // [15:15] is the sub-list for extension type_name
-	15, // [15:15] is the sub-list for extension extendee
-	0,  // [0:15] is the sub-list for field type_name
+	5,  // 4: distrifs.VolumeInfo.total:type_name -> distrifs.Account
+	5,  // 5: distrifs.VolumeInfo.every_user:type_name -> distrifs.Account
+	4,  // 6: distrifs.VolumeInfo.features:type_name -> distrifs.VolumeFeatures
+	0,  // 7: distrifs.Account.scope:type_name -> distrifs.QuotaScope
+	16, // 8: distrifs.ListVolumesRequest.caller:type_name -> distrifs.Caller
+	3,  // 9: distrifs.ListVolumesReply.volumes:type_name -> distrifs.VolumeInfo
+	16, // 10: distrifs.SetQuotaRequest.caller:type_name -> distrifs.Caller
+	0,  // 11: distrifs.SetQuotaRequest.scope:type_name -> distrifs.QuotaScope
+	10, // 12: distrifs.QuotaStatus.fullest:type_name -> distrifs.QuotaUse
+	5,  // 13: distrifs.QuotaUse.account:type_name -> distrifs.Account
+	16, // 14: distrifs.BorrowRequest.caller:type_name -> distrifs.Caller
+	16, // 15: distrifs.ReturnCreditRequest.caller:type_name -> distrifs.Caller
+	13, // 16: distrifs.ReturnCreditRequest.recall:type_name -> distrifs.CreditRecall
+	1,  // 17: distrifs.Volumes.MakeVolume:input_type -> distrifs.VolumeRequest
+	1,  // 18: distrifs.Volumes.GetVolume:input_type -> distrifs.VolumeRequest
+	6,  // 19: distrifs.Volumes.ListVolumes:input_type -> distrifs.ListVolumesRequest
+	8,  // 20: distrifs.Volumes.SetQuota:input_type -> distrifs.SetQuotaRequest
+	11, // 21: distrifs.Credit.Borrow:input_type -> distrifs.BorrowRequest
+	14, // 22: distrifs.Credit.Return:input_type -> distrifs.ReturnCreditRequest
+	2,  // 23: distrifs.Volumes.MakeVolume:output_type -> distrifs.VolumeReply
+	2,  // 24: distrifs.Volumes.GetVolume:output_type -> distrifs.VolumeReply
+	7,  // 25: distrifs.Volumes.ListVolumes:output_type -> distrifs.ListVolumesReply
+	2,  // 26: distrifs.Volumes.SetQuota:output_type -> distrifs.VolumeReply
+	12, // 27: distrifs.Credit.Borrow:output_type -> distrifs.BorrowReply
+	15, // 28: distrifs.Credit.Return:output_type -> distrifs.ReturnCreditReply
+	23, // [23:29] is the sub-list for method output_type
+	17, // [17:23] is the sub-list for method input_type
+	17, // [17:17] is the sub-list for extension type_name
+	17, // [17:17] is the sub-list for extension extendee
+	0,  // [0:17] is the sub-list for field type_name
 }
 
 func init() { file_volume_proto_init() }

@@ -35,7 +35,7 @@ var rpcTable = map[string]string{
 		Master/Reserve Master/ChangeBehind Master/GetChunkLocation Master/AssignChunk Master/Commit
 		Master/Fallocate Master/ReportChainFailure Master/ReportCorrupt Master/CopyRange Recovery/Reclaim
 		Policies/SetPolicy Policies/GetPolicy Calls/Carry
-		Volumes/GetVolume Volumes/ListVolumes Volumes/SetQuota Credit/Borrow Credit/Return
+		Volumes/GetVolume Volumes/ListVolumes Spaces/ReportSpace Volumes/SetQuota Credit/Borrow Credit/Return
 		Trash/ListTrash Trash/Untrash Trees/RemoveTree Flags/SetFlags
 		SnapshotAdmin/ListSnapshots Previews/PreviewLoss Previews/PreviewUntrash
 		SelfService/Inspect SelfService/UntrashBelow
@@ -47,7 +47,7 @@ var rpcTable = map[string]string{
 		Volumes/MakeVolume Trash/SetTrash Trash/PurgeTrash SnapshotDiff/DiffSnapshots
 		SnapshotAdmin/CreateSnapshot SnapshotAdmin/DeleteSnapshot SnapshotAdmin/SetSchedule
 		SnapshotAccess/SetSnapshotAccess Restores/CheckQuotas Restores/CopyPolicy
-		Mirrors/LocatePaths Mirrors/DiffChunks Schedules/SetScheduleAt`,
+		Mirrors/LocatePaths Mirrors/DiffChunks Schedules/SetScheduleAt Dissolutions/DissolveVolume`,
 	"admin master": `Security/CreateToken Security/ListTokens Security/RevokeToken Security/ListIdentities
 		Security/RevokeIdentity Security/RotateCA Security/ContinueSecuring`,
 	"master":                                 `Masters/Join Peers/Exchange Peers/Install Handover/Follow`,

@@ -89,6 +89,7 @@ type inventory interface {
 	HasTail(id proto.ChunkID, length uint64) bool
 	State(id proto.ChunkID) *pb.ReplicaState
 	StateWithin(ctx context.Context, id proto.ChunkID) (state *pb.ReplicaState, busy bool)
+	Measure(ctx context.Context, buckets uint32) *pb.ReplicaSpace
 	Digests(buckets uint32) []uint64
 	BucketStates(number, buckets uint32) []*pb.ReplicaState
 	NewestChunks() []uint64

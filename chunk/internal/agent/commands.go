@@ -63,6 +63,12 @@ func (s *session) execute(ctx context.Context, command *pb.NodeCommand) *pb.Comm
 		result.Failure = proto.ToFailure(err)
 		return result
 	}
+	if measure := command.GetMeasure(); measure != nil { // likewise
+		ctx, cancel := context.WithTimeout(ctx, time.Duration(measure.WaitMs)*time.Millisecond)
+		defer cancel()
+		result.Space = s.replicas.Measure(ctx, measure.Buckets)
+		return result
+	}
 	chunk, err := s.dispatch(ctx, command, result)
 	unfinished := command.GetBalanceDisks() != nil && proto.KindOf(err) == proto.Busy
 	if err != nil && ctx.Err() == nil && !unfinished {

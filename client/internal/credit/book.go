@@ -91,7 +91,10 @@ func (b *balance) recall() {
 	}
 }
 
-type account struct{ bytes, inodes balance }
+type account struct {
+	bytes, inodes balance
+	capped        bool // by a total quota
+}
 
 // Book is the credit of a client. It is safe for concurrent use. A nil Book needs no credit.
 type Book struct {
@@ -103,6 +106,7 @@ type Book struct {
 	mu       sync.Mutex
 	changed  chan struct{} // closed and replaced when a recall begins or ends, or a round does
 	enforced bool
+	totals   bool            // some quota may count snapshots and extended attributes
 	byOwner  map[uint32]bool // of the volumes that the master has described
 	accounts map[Payer]*account
 	fetching map[Payer]bool
@@ -194,6 +198,31 @@ type Write struct {
 	Payer
 	Inode                proto.InodeID
 	FirstBlock, EndBlock uint64
+	Overwrites           bool // it may copy a chunk that a snapshot shares, whose cost only the master knows
+}
+
+// Capped reports whether a total quota may apply to a payer.
+func (b *Book) Capped(p Payer) bool {
+	if b == nil {
+		return false
+	}
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.capped(p)
+}
+
+// TryXattr pays for an extended attribute. If it cannot, it borrows for the next one.
+func (b *Book) TryXattr(p Payer, file proto.InodeID, bytes uint64) (Ticket, bool) {
+	if b == nil {
+		return Ticket{}, true
+	}
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.capped(p) && !b.take(b.find(p), Write{Payer: p, Inode: file}, bytes) {
+		b.fetch(p, file)
+		return Ticket{}, false
+	}
+	return b.ticket(), true
 }
 
 // TryWrite pays for the bytes that need returns, if there is credit. need is called only if there
@@ -217,12 +246,12 @@ func (b *Book) TryWrite(w Write, need func() uint64) (_ Ticket, lacking uint64) 
 	return b.ticket(), 0
 }
 
-// Spend pays for a write that TryWrite could not.
+// Spend pays for a write that TryWrite could not, or that overwrites.
 func (b *Book) Spend(ctx context.Context, w Write, bytes uint64) (Ticket, error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	for delays := retry.Backoff(); ; {
-		if !b.enforced || b.take(b.find(w.Payer), w, bytes) {
+		if !b.enforced || !w.Overwrites && b.take(b.find(w.Payer), w, bytes) {
 			return b.ticket(), nil
 		}
 		if b.recall != nil {
@@ -235,7 +264,7 @@ func (b *Book) Spend(ctx context.Context, w Write, bytes uint64) (Ticket, error)
 			continue
 		}
 		req := b.request(w.Payer, w.Inode, bytes)
-		req.FirstBlock, req.EndBlock = w.FirstBlock, w.EndBlock
+		req.FirstBlock, req.EndBlock, req.Overwrites = w.FirstBlock, w.EndBlock, w.Overwrites
 		t, resets := b.ticket(), b.resets
 		b.mu.Unlock()
 		granted, err := b.borrow(ctx, req, resets)
@@ -273,8 +302,9 @@ func (b *Book) borrow(ctx context.Context, req *pb.BorrowRequest, resets uint64)
 	b.byOwner[reply.Volume] = reply.ByOwner
 	key := b.key(Payer{reply.Volume, reply.Uid, reply.Gid})
 	if b.accounts[key] == nil {
-		b.accounts[key] = &account{balance{window: req.WantBytes}, balance{window: req.WantInodes}}
+		b.accounts[key] = &account{bytes: balance{window: req.WantBytes}, inodes: balance{window: req.WantInodes}}
 	}
+	b.accounts[key].capped = reply.Capped
 	b.accounts[key].bytes.add(reply.Bytes)
 	b.accounts[key].inodes.add(reply.Inodes)
 	return true, nil
@@ -284,7 +314,7 @@ func (b *Book) borrow(ctx context.Context, req *pb.BorrowRequest, resets uint64)
 func (b *Book) Established(w *pb.Welcome, resumed bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if b.enforced, b.refusal = w.Quotas, nil; !resumed {
+	if b.enforced, b.totals, b.refusal = w.Quotas, w.Totals, nil; !resumed {
 		b.forget()
 		b.resets++
 	}
@@ -302,7 +332,7 @@ func (b *Book) Refused(err error) {
 func (b *Book) Recall(r *pb.CreditRecall) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.enforced, b.recall = true, r
+	b.enforced, b.totals, b.recall = true, r.Totals, r
 	b.resets++
 	if r.Changed {
 		b.forget()
@@ -384,6 +414,14 @@ func (b *Book) key(p Payer) Payer {
 }
 
 func (b *Book) find(p Payer) *account { return b.accounts[b.key(p)] }
+
+func (b *Book) capped(p Payer) bool {
+	if !b.totals {
+		return false
+	}
+	a := b.find(p)
+	return a == nil || a.capped
+}
 
 // forget drops all credit, which the master counts until the next recall.
 func (b *Book) forget() {

@@ -8,6 +8,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/distrifs/distrifs/client/fstypes"
+	"github.com/distrifs/distrifs/client/internal/credit"
 	"github.com/distrifs/distrifs/internal/acl"
 	"github.com/distrifs/distrifs/internal/posix"
 	"github.com/distrifs/distrifs/proto"
@@ -109,6 +110,11 @@ func (c *Cache) SetXattr(cred fstypes.Cred, ino proto.InodeID, name string, valu
 	if _, exists := l.xattrs[name]; exists && flags&unix.XATTR_CREATE != 0 || !exists && flags&unix.XATTR_REPLACE != 0 {
 		return Applied{}, false
 	}
+	ticket, paid := c.cfg.Credit.TryXattr(credit.Payer{Volume: l.attr.Volume, UID: l.attr.UID, GID: l.attr.GID}, ino, uint64(len(name)+len(value)))
+	if !paid {
+		return Applied{}, false
+	}
+	defer ticket.Done()
 	value = bytes.Clone(value)
 	switch name {
 	case proto.CapabilityXattr, acl.DefaultXattr:

@@ -93,6 +93,7 @@ func (i *Inode) expire() *pb.ReclaimRequest {
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	i.fenceHandles()
+	i.ownChunks = nil
 	i.Chunks.Invalidate(i.id, 0, chunkmap.End)
 	if !i.isDirty() || i.masterRecoversAll() {
 		i.discardWrites()

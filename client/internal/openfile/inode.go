@@ -59,6 +59,7 @@ type Inode struct {
 	end        int64              // of dirty and uncommitted data; 0: there is none
 	ackedEnd   int64              // of the part that whole chains have acknowledged
 	written    blockset.Set       // blocks of such data that may be new to the file
+	ownChunks  blockset.Set       // indexes that a total quota has been paid for under this write lease
 	modified   commit.Range       // covers the writes since the last commit
 	mtime      time.Time          // of the last write
 	mtimeDirty bool

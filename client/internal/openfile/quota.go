@@ -18,7 +18,8 @@ func (i *Inode) payer() credit.Payer {
 	return credit.Payer{Volume: i.attr.Volume, UID: i.attr.UID, GID: i.attr.GID}
 }
 
-// pay spends credit on the blocks that n bytes at off add to the file. The writing token is held.
+// pay spends credit on the blocks that n bytes at off add to the file, and under a total quota on the
+// chunks that they take from snapshots. The writing token is held.
 func (i *Inode) pay(ctx context.Context, off int64, n int) (credit.Ticket, error) {
 	if !i.Cache.Enabled() && i.Credit.Enforced() { // no lease keeps the payer current
 		if err := i.refresh(ctx); err != nil {
@@ -28,13 +29,31 @@ func (i *Inode) pay(ctx context.Context, off int64, n int) (credit.Ticket, error
 	r := blockset.Covering(uint64(off), uint64(off)+uint64(n))
 	i.mu.Lock()
 	w := credit.Write{Payer: i.payer(), Inode: i.id, FirstBlock: r.Start, EndBlock: r.End}
-	ticket, lacking := i.Credit.TryWrite(w, func() uint64 { return i.newBlocks(r) * proto.BlockSize })
-	if i.mu.Unlock(); lacking == 0 {
+	chunks := blockset.Run{Start: uint64(off / i.chunkSize), End: uint64((off+int64(n)-1)/i.chunkSize) + 1}
+	if n > 0 && i.Credit.Capped(w.Payer) && !i.ownChunks.Contains(chunks) {
+		// Under a range lease, other clients may have made the file longer.
+		if w.Overwrites = !i.writesLeased || chunks.Start*uint64(i.chunkSize) < i.attr.Size; !w.Overwrites {
+			i.ownChunks = i.ownChunks.Add(chunks).Bounded()
+		}
+	}
+	var ticket credit.Ticket
+	var lacking uint64
+	if w.Overwrites {
+		lacking = i.newBlocks(r) * proto.BlockSize
+	} else {
+		ticket, lacking = i.Credit.TryWrite(w, func() uint64 { return i.newBlocks(r) * proto.BlockSize })
+	}
+	if i.mu.Unlock(); lacking == 0 && !w.Overwrites {
 		return ticket, nil
 	}
 	budget := retry.Start(ctx, i.IOTimeout)
 	defer budget.End()
 	ticket, err := i.Credit.Spend(budget.Context(), w, lacking)
+	if err == nil && w.Overwrites && i.Cache.Enabled() {
+		i.mu.Lock()
+		i.ownChunks = i.ownChunks.Add(chunks).Bounded()
+		i.mu.Unlock()
+	}
 	if err != nil && budget.Context().Err() != nil {
 		err = budget.Exhausted("write", i.name(), err)
 	}
@@ -96,7 +115,7 @@ func (t *Table) CommitNewBlocks(ctx context.Context, limited func(credit.Payer) 
 		if changed && !i.Cache.Enabled() && !i.attrAt.IsZero() {
 			i.attrAt = i.attrAt.Add(-i.AttrTTL)
 		}
-		return len(i.written) > 0 && limited(i.payer())
+		return (len(i.written) > 0 || len(i.ownChunks) > 0 && i.isDirty()) && limited(i.payer())
 	}) {
 		group.Go(func() error {
 			defer i.Release()

@@ -251,6 +251,7 @@ func (t *Table) WriteBack(id proto.InodeID) {
 		err := i.flush(t.cfg.Background, commit.Flush)
 		i.mu.Lock()
 		done := i.lost != nil || !i.isDirty()
+		i.ownChunks = nil // a snapshot may follow
 		i.mu.Unlock()
 		if done || delays.Wait(t.cfg.Background) != nil {
 			return

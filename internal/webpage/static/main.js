@@ -52,6 +52,7 @@ function showCluster(c) {
   update('facts', c.facts, views.facts);
   update('masters', c.masters, views.table);
   update('policies', c.policies, views.table);
+  update('space', c.space, views.table);
   update('quotas', c.quotas, views.table);
   byId('quotas-card').hidden = c.quotas.rows.length === 0;
   update('mirrors', c.mirrors, views.table);

@@ -23,6 +23,7 @@
  * @property {Repair} repair
  * @property {Table} masters
  * @property {Table} policies
+ * @property {Table} space
  * @property {Table} quotas
  * @property {Table} mirrors
  * @property {{racks: Rack[], hosts: Host[], note: string}} storage

@@ -106,9 +106,9 @@ func (f *fsck) repairRemedy(h health.Chain) string {
 	case slices.ContainsFunc(h.Members, func(m registry.Member) bool { return m.Holds.Version > c.Version }):
 		return "repair does not overwrite the newer replicas, which may hold later writes: " + seeSalvaging
 	case f.waitsForSpace(c, p):
-		return "no chunkserver has space to repair it: delete files or add chunkservers; nothing is lost"
+		return "no chunkserver has space to repair it: free space (see 'distrifs space') or add chunkservers; nothing is lost"
 	case f.cfg.Repair.IsPaused(f.tree, c):
-		return "repair is paused to leave the last space to writers: delete files or add chunkservers; nothing is lost"
+		return "repair is paused to leave the last space to writers: free space (see 'distrifs space') or add chunkservers; nothing is lost"
 	case p.Needed():
 		return "it is being repaired; nothing is lost"
 	}

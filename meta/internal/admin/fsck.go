@@ -82,6 +82,11 @@ func (s *Service) Fsck(ctx context.Context, repair bool, send func(*pb.FsckFindi
 	if err := f.sendUnreaped(orphans); err != nil {
 		return err
 	}
+	if s.cfg.Commands != nil {
+		if err := f.checkSpace(); err != nil {
+			return err
+		}
+	}
 	syncx.Notify(s.cfg.RepairWake)
 	return send(&pb.FsckFinding{Summary: f.summary})
 }

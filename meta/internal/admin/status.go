@@ -11,6 +11,7 @@ import (
 	"github.com/distrifs/distrifs/meta/internal/chain"
 	"github.com/distrifs/distrifs/meta/internal/chunklock"
 	"github.com/distrifs/distrifs/meta/internal/coding"
+	"github.com/distrifs/distrifs/meta/internal/command"
 	"github.com/distrifs/distrifs/meta/internal/repair"
 	"github.com/distrifs/distrifs/meta/internal/scrub"
 	"github.com/distrifs/distrifs/meta/internal/state"
@@ -30,6 +31,7 @@ type Collector interface {
 type Config struct {
 	Store      *store.Store
 	Nodes      *registry.Registry
+	Commands   *command.Sender // nil: fsck does not check space
 	Locks      *chunklock.Table
 	Chains     *chain.Manager
 	Coding     *coding.Manager
@@ -39,6 +41,7 @@ type Config struct {
 	Log        *slog.Logger
 	Now        func() time.Time
 	InSafeMode func() bool
+	LevelsOf   func(proto.NodeID) *pb.LevelRange
 	RepairWake chan<- struct{}          // requests a repair scan
 	IsOpen     func(proto.InodeID) bool // called inside Store.Read
 	// Recall asks for the leases on the inodes without waiting. It returns those that have none.
@@ -85,7 +88,7 @@ func (s *Service) Summary(counts repair.Census) *pb.StatusReply {
 		stats, named, rebalancing, policies = st.Stats(), st.Named(), st.Rebalancing(), st.PoliciesInUse()
 	})
 	policy, log, nodes := policies[0], s.cfg.Store.Status(), s.cfg.Nodes.Status()
-	total, free := rawSpace(nodes)
+	disks := DiskSpace(nodes)
 	encoded, decoded := s.cfg.Repair.Converted()
 	reply := &pb.StatusReply{
 		Cluster: s.cluster.Cluster.String(), Epoch: uint64(s.cluster.Epoch),
@@ -93,7 +96,7 @@ func (s *Service) Summary(counts repair.Census) *pb.StatusReply {
 		LogIndex: log.LastIndex, CheckpointIndex: log.CheckpointIndex,
 		UptimeSeconds: uint64(s.cfg.Now().Sub(s.started).Seconds()), MemoryBytes: liveHeap(),
 		Files: named.Files, Directories: named.Directories, OtherInodes: named.Others,
-		Nodes: nodes, TotalBytes: total, FreeBytes: free,
+		Nodes: nodes, TotalBytes: disks.TotalBytes, FreeBytes: disks.TotalBytes - disks.UsedBytes,
 		SafeMode: s.cfg.InSafeMode(), Repair: s.cfg.Repair.Status(), Rebalancing: rebalancing,
 		Policies: s.policyStatus(policies, counts),
 		Chunks: &pb.ChunkStatus{
@@ -118,19 +121,22 @@ func (s *Service) Summary(counts repair.Census) *pb.StatusReply {
 	return reply
 }
 
-// rawSpace adds up the working disks of live chunkservers. Like df, it counts a filesystem once,
+// DiskSpace adds up the working disks of live chunkservers. Like df, it counts a filesystem once,
 // however many data directories share it.
-func rawSpace(nodes []*pb.NodeStatus) (total, free uint64) {
-	seen := map[string]bool{}
+func DiskSpace(nodes []*pb.NodeStatus) *pb.DiskSpace {
+	sum, seen := &pb.DiskSpace{}, map[string]bool{}
 	for _, n := range nodes {
 		for _, d := range n.Disks {
-			if n.Alive && (d.Fault == "" || d.Fault == proto.DiskFull) && !seen[d.Filesystem] {
-				total, free = total+d.TotalBytes, free+d.FreeBytes
+			if !n.Alive || d.Fault != "" && d.Fault != proto.DiskFull {
+				continue
+			}
+			if sum.UnlinkingBytes += d.UnlinkingBytes; !seen[d.Filesystem] {
+				sum.TotalBytes, sum.UsedBytes = sum.TotalBytes+d.TotalBytes, sum.UsedBytes+d.TotalBytes-min(d.TotalBytes, d.FreeBytes)
 				seen[d.Filesystem] = d.Filesystem != ""
 			}
 		}
 	}
-	return total, free
+	return sum
 }
 
 func liveHeap() uint64 {

@@ -33,6 +33,8 @@ func (m *Manager) BeginScan(topology *registry.Topology, mayCopy bool) *Scan {
 type Need struct {
 	Task   Task
 	Margin int // of a coded chunk: how many more shards it can lose
+	// Beside lists the holders of the other shards if one is to be rebuilt, even if it has no target.
+	Beside []proto.NodeID
 }
 
 // Examine returns what can be done now for a committed chunk on which no job is running. It runs
@@ -63,7 +65,11 @@ func (sc *Scan) examineCoded(c state.Chunk) Need {
 	h := m.cfg.Chains.Shards(c)
 	need.Margin = h.Margin()
 	for i := range h.Members {
-		switch task := m.repairOf(h, i); {
+		task := m.repairOf(h, i)
+		if task == Rebuild && need.Beside == nil && need.Margin >= 0 {
+			need.Beside = h.Others(i)
+		}
+		switch {
 		case task == None || !sc.due(&m.repairs, c):
 		case task == Verify:
 			need.Task = max(need.Task, Verify)

@@ -1,9 +1,12 @@
 package event
 
 import (
+	"cmp"
 	"context"
 	"log/slog"
 	"time"
+
+	"github.com/dustin/go-humanize"
 
 	"github.com/distrifs/distrifs/proto"
 )
@@ -80,6 +83,12 @@ func SafeModeOver(log *slog.Logger, chunks, confirmed uint64, after time.Duratio
 // BackgroundWorkPaused logs that some work waits for free space.
 func BackgroundWorkPaused(log *slog.Logger, what string) {
 	log.WarnContext(says("{what}"), "background work is paused", "what", what)
+}
+
+// TrashGaveWay logs that files have left the trash of a volume before their time.
+func TrashGaveWay(log *slog.Logger, path string, bytes uint64, why string) {
+	log.WarnContext(says("the trash of {path} has dropped its oldest {size}"),
+		"trash gave way", "path", cmp.Or(path, "/"), "size", humanize.IBytes(bytes), "why", why)
 }
 
 // PolicyApplied logs that a whole tree has a new storage policy.

@@ -13,7 +13,8 @@
 //   - An orphan is reaped only when no client has it open, holds a lease on it, owes one, or may
 //     reclaim it, and no absent session may hold it.
 //   - No round of the Reaper overlaps the restore of one of its orphans from the trash (spare.go).
-//   - The trash loses entries only when they are due, or to a request that lacks space (trash.go).
+//   - The trash loses entries only when they are due, or to a request or repair that lacks space
+//     or quota (trash.go).
 //
 // # Locks and blocking
 //

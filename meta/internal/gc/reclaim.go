@@ -52,7 +52,19 @@ func (g *Collector) AfterReclaim(ctx context.Context, try func() error) error {
 
 func (g *Collector) afterReclaim(ctx context.Context, short *uint64, try func() error) error {
 	round := g.yielding.round()
+	drained := g.Drain(ctx)
+	err := try()
+	if proto.KindOf(err) == proto.NoSpace && (!drained || g.yieldTrash(ctx, round, *short)) {
+		return proto.E(proto.Unavailable, "", "", "the space of deleted files is still being freed; try again")
+	}
+	return err
+}
+
+// Drain frees all deleted data and has the chunkservers report their space. It returns false if some
+// is left.
+func (g *Collector) Drain(ctx context.Context) bool {
 	drained := g.awaitOrphans(ctx, g.orphansWithData(), releaseGrace, orphanWait)
+	drained = g.awaitSnapshots(ctx, 0) && drained
 	f, _ := g.queue.requestFlush(true)
 	select {
 	case <-f.done:
@@ -63,15 +75,31 @@ func (g *Collector) afterReclaim(ctx context.Context, short *uint64, try func() 
 		drained = false
 	}
 	g.cfg.UpdateCapacity()
-	err := try()
-	if proto.KindOf(err) == proto.NoSpace && (!drained || g.yieldTrash(ctx, round, *short)) {
-		return proto.E(proto.Unavailable, "", "", "the space of deleted files is still being freed; try again")
-	}
-	return err
+	return drained
 }
 
-// AwaitDeletions waits briefly until the unlinked and closed inodes of a volume count no more.
+// awaitSnapshots waits briefly until the deleted snapshots in and around a volume are freed.
+func (g *Collector) awaitSnapshots(ctx context.Context, volume uint32) (freed bool) {
+	var deleted []proto.SnapshotID
+	g.cfg.Store.Read(func(st *state.State) {
+		for _, s := range st.Snapshots() {
+			if s.Phase >= state.SnapshotDeleted && (st.Encloses(volume, s.Volume) || st.Encloses(s.Volume, volume)) {
+				deleted = append(deleted, s.ID)
+			}
+		}
+	})
+	for began := time.Now(); len(deleted) > 0 && time.Since(began) < orphanWait && g.wait(ctx, nil, orphanPoll); {
+		g.cfg.Store.Read(func(st *state.State) {
+			deleted = slices.DeleteFunc(deleted, func(id proto.SnapshotID) bool { _, left := st.SnapshotByID(id); return !left })
+		})
+	}
+	return len(deleted) == 0
+}
+
+// AwaitDeletions waits briefly until the unlinked and closed inodes of a volume count no more, nor
+// its deleted snapshots.
 func (g *Collector) AwaitDeletions(ctx context.Context, volume uint32) {
+	g.awaitSnapshots(ctx, volume)
 	var orphans []proto.InodeID
 	g.cfg.Store.Read(func(st *state.State) {
 		st.EachOrphan(func(ino proto.InodeID) bool {

@@ -3,6 +3,7 @@ package quota
 import (
 	"context"
 	"fmt"
+	"maps"
 	"math"
 	"slices"
 
@@ -48,6 +49,15 @@ func room(limit, used state.Usage) state.Usage {
 	return left
 }
 
+// firmUsage is the usage of an account without the trash, which gives way.
+func firmUsage(st *state.State, a state.Account) state.Usage {
+	used := st.Usage(a)
+	if a.Scope == state.ScopeTotal {
+		used.Bytes -= st.Retained(a.Volume).Trash
+	}
+	return used
+}
+
 // free returns the room of an account that is promised to nobody. It needs mu.
 func (l *Lender) free(st *state.State, a state.Account) state.Usage {
 	n := uint64(l.unknown)
@@ -65,15 +75,17 @@ type needs map[state.Account]state.Usage
 type shortage struct {
 	account state.Account
 	why     string // empty: it may have room once promises have ended
+	need    uint64 // bytes for which the trash may give way
 }
 
 // findShortage returns nil if everything fits. It needs mu.
 func (l *Lender) findShortage(st *state.State, all needs) (short *shortage) {
 	for a, need := range all {
 		if left := room(st.Limit(a), st.Usage(a)); !fits(need, left) {
-			return &shortage{a, describe(a, st.Limit(a), need.Inodes > left.Inodes)}
-		}
-		if !fits(need, l.free(st, a)) {
+			if short = (&shortage{a, describe(a, st.Limit(a), need.Inodes > left.Inodes), need.Bytes}); a.Scope != state.ScopeTotal {
+				return short // before a total, whose trash would go in vain
+			}
+		} else if short == nil && !fits(need, l.free(st, a)) {
 			short = &shortage{account: a}
 		}
 	}
@@ -81,6 +93,9 @@ func (l *Lender) findShortage(st *state.State, all needs) (short *shortage) {
 }
 
 func describe(a state.Account, limit state.Usage, inodes bool) string {
+	if a.Scope == state.ScopeTotal {
+		return fmt.Sprintf("the volume is limited to %d bytes with its snapshots and trash; see 'distrifs quota get'", limit.Bytes)
+	}
 	who := [...]string{"the volume", fmt.Sprint("user ", a.ID), fmt.Sprint("group ", a.ID)}[a.Scope]
 	if inodes {
 		return fmt.Sprintf("%s is limited to %d inodes; see 'distrifs quota get'", who, limit.Inodes)
@@ -121,7 +136,9 @@ func (l *Lender) obtain(ctx context.Context, call *session.Call, try func(*state
 		case short == nil:
 			return nil
 		case short.why != "" && reaped:
-			return call.Fail(proto.QuotaExceeded, short.why)
+			if short.account.Scope != state.ScopeTotal || short.need == 0 || !l.cfg.YieldTrash(ctx, short.account, short.need) {
+				return call.Fail(proto.QuotaExceeded, short.why)
+			}
 		case short.why != "":
 			l.cfg.AwaitDeletions(ctx, short.account.Volume)
 			reaped = true
@@ -144,7 +161,7 @@ func (l *Lender) Admit(ctx context.Context, call *session.Call, costs func(*stat
 	}
 	var held needs
 	err = l.obtain(ctx, call, func(st *state.State) *shortage {
-		held = needsOf(st, slices.DeleteFunc(costs(st), func(c state.Cost) bool { return call.IsExempt(st, c.Volume) }))
+		held = needsOf(st, slices.DeleteFunc(costs(st), func(c state.Cost) bool { return isExempt(st, call, c.Volume) }))
 		short := l.findShortage(st, held)
 		if short == nil {
 			for a, need := range held {
@@ -166,6 +183,40 @@ func (l *Lender) Admit(ctx context.Context, call *session.Call, costs func(*stat
 	}, nil
 }
 
+// isExempt is Call.IsExempt, but only up to twice a total. A restore adds no more than a snapshot
+// had, and a tenant may claim to run one.
+func isExempt(st *state.State, call *session.Call, volume uint32) bool {
+	return call.IsExempt(st, volume) && !slices.ContainsFunc(totalsOver(st, volume), func(a state.Account) bool {
+		return st.Usage(a).Bytes/2 > st.Limit(a).Bytes
+	})
+}
+
+// totalsOver returns the totals with a limit that a volume counts in.
+func totalsOver(st *state.State, volume uint32) []state.Account {
+	accounts, _ := st.Limited(state.Payer{Volume: volume})
+	return slices.DeleteFunc(accounts, func(a state.Account) bool { return a.Scope != state.ScopeTotal })
+}
+
+// snapshotRoom is what a total must have left for a snapshot: the largest write, or a tenth.
+func snapshotRoom(limit state.Usage) state.Usage {
+	return state.Usage{Bytes: max(1, min(1<<20, limit.Bytes/10))}
+}
+
+// CheckSnapshot refuses a snapshot of a volume that is at a total quota, or inside such a volume.
+func (l *Lender) CheckSnapshot(ctx context.Context, volume uint32) error {
+	if !l.Totals() {
+		return nil
+	}
+	return l.obtain(ctx, &session.Call{}, func(st *state.State) *shortage {
+		for _, a := range totalsOver(st, volume) {
+			if need := snapshotRoom(st.Limit(a)); !fits(need, room(st.Limit(a), st.Usage(a))) {
+				return &shortage{a, describe(a, st.Limit(a), false), need.Bytes}
+			}
+		}
+		return nil
+	})
+}
+
 func needsOf(st *state.State, costs []state.Cost) (all needs) {
 	for _, cost := range costs {
 		var paid []state.Account
@@ -174,11 +225,11 @@ func needsOf(st *state.State, costs []state.Cost) (all needs) {
 		}
 		accounts, _ := st.Limited(cost.Payer)
 		for _, a := range accounts {
-			if cost.Usage != (state.Usage{}) && !slices.Contains(paid, a) {
+			if cost.On(a) != (state.Usage{}) && !slices.Contains(paid, a) {
 				if all == nil {
 					all = needs{}
 				}
-				all[a] = sum(all[a], cost.Usage)
+				all[a] = sum(all[a], cost.On(a))
 			}
 		}
 	}
@@ -187,7 +238,8 @@ func needsOf(st *state.State, costs []state.Cost) (all needs) {
 
 // Borrow lends credit to the caller's session.
 func (l *Lender) Borrow(ctx context.Context, call *session.Call, req *pb.BorrowRequest) (*pb.BorrowReply, error) {
-	if req.NeedBytes > MaxCredit.Bytes || req.FirstBlock > req.EndBlock || req.EndBlock > blockset.Limit {
+	if req.NeedBytes > MaxCredit.Bytes || req.FirstBlock > req.EndBlock || req.EndBlock > blockset.Limit ||
+		req.Overwrites && req.EndBlock-req.FirstBlock > MaxCredit.Bytes/proto.BlockSize {
 		return nil, call.Fail(proto.Invalid, "the write is out of range")
 	}
 	var reply *pb.BorrowReply
@@ -199,7 +251,7 @@ func (l *Lender) Borrow(ctx context.Context, call *session.Call, req *pb.BorrowR
 			kind = proto.SessionExpired
 		}
 		if kind == proto.OK {
-			reply, short = l.lend(st, h, payer, req, call.IsExempt(st, payer.Volume))
+			reply, short = l.lend(st, h, payer, req, isExempt(st, call, payer.Volume))
 		}
 		return short
 	})
@@ -232,19 +284,33 @@ func (l *Lender) lend(st *state.State, h *holder, payer state.Payer, req *pb.Bor
 		return masked
 	}
 	need, want := limited(state.Usage{Bytes: req.NeedBytes}), limited(state.Usage{Inodes: req.WantInodes, Bytes: req.WantBytes})
-	if !fits(sum(need, least(want, share(MaxCredit, 2))), less(MaxCredit, h.total)) && len(h.loans) > 0 {
+	blocks, totals, copies := blockset.Run{Start: req.FirstBlock, End: req.EndBlock}, totalsOver(st, payer.Volume), state.Usage{}
+	if req.Overwrites && len(totals) > 0 && !exempt {
+		copies.Bytes = st.CopyCost(proto.InodeID(req.Inode), blocks)
+	}
+	if !fits(sum(sum(need, copies), least(want, share(MaxCredit, 2))), less(MaxCredit, h.total)) && len(h.loans) > 0 {
 		l.recall(h)
 	}
 	if h.recall != 0 {
 		return &pb.BorrowReply{Again: true}, nil
 	}
-	short := l.findShortage(st, sameFor(accounts, need))
-	if short != nil && !exempt { // only a holder of the whole file's lease knows for sure which blocks are new
-		blocks := blockset.Run{Start: req.FirstBlock, End: req.EndBlock}
-		if st.BlocksWithin(proto.InodeID(req.Inode), blocks).Count() < blocks.End-blocks.Start {
+	all := func() needs {
+		all := sameFor(accounts, need)
+		maps.Copy(all, sameFor(totals, sum(need, copies)))
+		return all
+	}
+	if short := l.findShortage(st, all()); short != nil && !exempt {
+		// Only a holder of the whole file's lease knows for sure which blocks are new.
+		if st.BlocksWithin(proto.InodeID(req.Inode), blocks).Count() == blocks.End-blocks.Start {
+			need = state.Usage{}
+			short = l.findShortage(st, all())
+		}
+		if short != nil {
 			return nil, short
 		}
-		need = state.Usage{}
+	}
+	if loan := least(copies, less(MaxCredit, sum(h.total, need))); loan != (state.Usage{}) {
+		l.addLoan(h, totals, loan)
 	}
 	extra := least(want, less(MaxCredit, sum(h.total, need)))
 	for _, a := range accounts {
@@ -252,10 +318,12 @@ func (l *Lender) lend(st *state.State, h *holder, payer state.Payer, req *pb.Bor
 	}
 	extra.Bytes -= extra.Bytes % proto.BlockSize
 	if loan := sum(need, extra); loan != (state.Usage{}) {
-		l.assertLoan(st, h, accounts, loan)
+		if !exempt {
+			l.assertLoan(st, h, accounts, loan)
+		}
 		l.addLoan(h, accounts, loan)
 	}
-	reply := &pb.BorrowReply{Volume: payer.Volume, Uid: payer.UID, Gid: payer.GID, ByOwner: byOwner, Inodes: unlimited, Bytes: unlimited}
+	reply := &pb.BorrowReply{Volume: payer.Volume, Uid: payer.UID, Gid: payer.GID, ByOwner: byOwner, Capped: len(totals) > 0, Inodes: unlimited, Bytes: unlimited}
 	has := limited(state.Usage{Inodes: 1, Bytes: 1})
 	if has.Inodes != 0 {
 		reply.Inodes = extra.Inodes
@@ -308,14 +376,22 @@ func (l *Lender) addLoan(h *holder, accounts []state.Account, loan state.Usage) 
 // It runs inside store.Read.
 func (l *Lender) CheckUnasked(st *state.State, id proto.SessionID, volume uint32, inode bool) error {
 	accounts, _ := st.Limited(state.Payer{Volume: volume})
+	return l.checkUnasked(st, id, accounts, inode)
+}
+
+func (l *Lender) checkUnasked(st *state.State, id proto.SessionID, accounts []state.Account, inode bool) error {
 	for _, a := range accounts {
 		limit, used := st.Limit(a), st.Usage(a)
 		full := inode && limit.Inodes != 0 && used.Inodes >= limit.Inodes || !inode && limit.Bytes != 0 && used.Bytes >= limit.Bytes
-		if a.Scope == state.ScopeVolume && full && !l.demandLoan(id, a) {
+		if isWhole(a) && full && !l.demandLoan(id, a) {
 			return proto.E(proto.QuotaExceeded, "", "", describe(a, limit, inode))
 		}
 	}
 	return nil
+}
+
+func isWhole(a state.Account) bool {
+	return a.Scope == state.ScopeVolume || a.Scope == state.ScopeTotal
 }
 
 // demandLoan reports whether a session may hold credit of an account, and recalls it.
@@ -345,6 +421,8 @@ func (l *Lender) CheckPrepaid(c state.Command) (err error) {
 		for _, cost := range st.Costs(c) {
 			if cost.Inodes > 0 && cost.From == nil {
 				err = l.CheckUnasked(st, state.SessionOf(c), cost.Volume, true)
+			} else if cost.Retains > 0 {
+				err = l.checkUnasked(st, state.SessionOf(c), totalsOver(st, cost.Volume), false)
 			}
 		}
 	})

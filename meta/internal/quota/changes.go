@@ -23,10 +23,12 @@ func (l *Lender) CheckChanges(ctx context.Context, call *session.Call, changes [
 	return l.obtain(ctx, call, func(st *state.State) *shortage {
 		all := growthOf(st, changes)
 		for _, a := range slices.SortedFunc(maps.Keys(all), state.Account.Compare) {
-			if !fits(all[a], room(st.Limit(a), st.Usage(a))) {
-				return &shortage{a, describeGrowth(st, a, all[a], export)}
+			if !fits(all[a], room(st.Limit(a), firmUsage(st, a))) {
+				return &shortage{account: a, why: describeGrowth(st, a, all[a], export)}
 			}
 		}
+		// A check takes nothing from the trash, so that still fills the totals.
+		maps.DeleteFunc(all, func(a state.Account, _ state.Usage) bool { return a.Scope == state.ScopeTotal })
 		return l.findShortage(st, all)
 	})
 }
@@ -37,7 +39,9 @@ func growthOf(st *state.State, changes []*pb.UsageChange) needs {
 	for _, c := range changes {
 		accounts, _ := st.Limited(state.Payer{Volume: c.Volume, UID: c.Uid, GID: c.Gid})
 		for _, a := range accounts {
-			sums[a] = net{sums[a].inodes + c.Inodes, sums[a].bytes + c.Bytes}
+			if a.Scope != state.ScopeTotal || c.Bytes > 0 { // a snapshot keeps what a restore removes
+				sums[a] = net{sums[a].inodes + c.Inodes, sums[a].bytes + c.Bytes}
+			}
 		}
 	}
 	all := needs{}
@@ -51,11 +55,11 @@ func growthOf(st *state.State, changes []*pb.UsageChange) needs {
 
 func describeGrowth(st *state.State, a state.Account, need state.Usage, export *pb.Export) string {
 	where := "a volume around the export"
-	if path := pathOf(st, a.Volume, export); path != "" {
+	if path := PathOf(st, a.Volume, export); path != "" {
 		where = fmt.Sprintf("the volume %.300q", path)
 	}
-	who := [...]string{"", fmt.Sprintf("user %d in ", a.ID), fmt.Sprintf("group %d in ", a.ID)}[a.Scope] + where
-	limit, used := st.Limit(a), st.Usage(a)
+	who := [...]string{"", fmt.Sprintf("user %d in ", a.ID), fmt.Sprintf("group %d in ", a.ID), "with its snapshots and trash, "}[a.Scope] + where
+	limit, used := st.Limit(a), firmUsage(st, a)
 	if need.Inodes > room(limit, used).Inodes {
 		return fmt.Sprintf("%s uses %d of %d inodes, and would need %d more", who, used.Inodes, limit.Inodes, need.Inodes)
 	}

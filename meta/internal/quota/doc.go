@@ -13,7 +13,7 @@
 //   - A grant keeps usage, loans and holds within the limit of every account that it concerns. The
 //     exception is a restore, whose net change CheckChanges has allowed (session.Call.IsExempt).
 //   - QuotaExceeded is the answer only if the usage alone leaves no room, after deleted files are
-//     freed.
+//     freed. For a total, the volume's trash goes first, unless that would not be enough.
 //   - A session holds at most MaxCredit. Loans are not logged: one whose loans are unknown, after a
 //     failover or a change of quotas, is taken to hold that much of every account until it returns
 //     its credit.

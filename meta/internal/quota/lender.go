@@ -26,7 +26,9 @@ type Config struct {
 	Sessions *session.Table
 	// AwaitDeletions waits briefly until the unlinked and closed files of a volume are freed.
 	AwaitDeletions func(ctx context.Context, volume uint32)
-	Stopping       <-chan struct{} // closed when the term ends
+	// YieldTrash frees the trash for a total, and reports whether it may have room for need now.
+	YieldTrash func(ctx context.Context, total state.Account, need uint64) bool
+	Stopping   <-chan struct{} // closed when the term ends
 }
 
 // Lender keeps the credit of one term.
@@ -34,6 +36,7 @@ type Lender struct {
 	cfg     Config
 	epoch   uint64
 	enabled atomic.Bool // there has been a quota in this term
+	totals  atomic.Bool // likewise, a total
 
 	mu       sync.Mutex
 	changed  chan struct{} // closed and replaced when credit or holds end, or a recall begins
@@ -75,7 +78,7 @@ func New(cfg Config) *Lender {
 			}
 		}
 		if st.QuotaCount() > 0 {
-			l.QuotasChanged()
+			l.QuotasChanged(st)
 		}
 	})
 	return l
@@ -84,11 +87,19 @@ func New(cfg Config) *Lender {
 // Enabled reports whether there may be quotas.
 func (l *Lender) Enabled() bool { return l.enabled.Load() }
 
-// QuotasChanged recalls all credit. It runs inside Apply, after a SetQuota.
-func (l *Lender) QuotasChanged() {
+// Totals reports whether there may be total quotas.
+func (l *Lender) Totals() bool { return l.totals.Load() }
+
+// QuotasChanged recalls all credit. It runs inside Apply, after a change of the limits or of what
+// they cover.
+func (l *Lender) QuotasChanged(st *state.State) {
+	if st.QuotaCount() == 0 && !l.Enabled() {
+		return
+	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.enabled.Store(true)
+	l.totals.Store(st.TotalCount() > 0)
 	for _, h := range l.holders {
 		l.doubt(h)
 	}
@@ -167,7 +178,7 @@ func (l *Lender) Recall(id proto.SessionID) *pb.CreditRecall {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if h := l.holders[id]; h != nil && h.recall != 0 {
-		return &pb.CreditRecall{Epoch: l.epoch, Number: h.recall, Changed: h.unknown}
+		return &pb.CreditRecall{Epoch: l.epoch, Number: h.recall, Changed: h.unknown, Totals: l.Totals()}
 	}
 	return nil
 }

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/distrifs/distrifs/internal/diagnosis"
 	"github.com/distrifs/distrifs/meta/internal/state"
 	"github.com/distrifs/distrifs/meta/internal/store"
 	"github.com/distrifs/distrifs/proto"
@@ -14,6 +15,7 @@ import (
 const (
 	pageSize    = 512  // volumes in one reply
 	maxAccounts = 1000 // without a quota, in the description of one volume
+	maxUsers    = 16   // that a request names
 	maxFullest  = 100  // quotas in the status
 )
 
@@ -25,23 +27,50 @@ func NewReporter(st *store.Store) *Reporter { return &Reporter{st} }
 
 func account(st *state.State, a state.Account) *pb.Account {
 	used, limit := st.Usage(a), st.Limit(a)
-	return &pb.Account{
-		Scope: pb.QuotaScope(a.Scope), Id: a.ID,
+	out := &pb.Account{
+		Scope: pb.QuotaScope(a.Scope), Id: a.ID, ByDefault: limit != state.Usage{} && st.OwnLimit(a) == state.Usage{},
 		Bytes: used.Bytes, Inodes: used.Inodes, MaxBytes: limit.Bytes, MaxInodes: limit.Inodes,
 	}
+	if a.Scope == state.ScopeTotal {
+		out.TrashBytes = st.Retained(a.Volume).Trash
+	}
+	return out
+}
+
+// limitedAccounts lists the quotas of a volume. That for every user stands for those whom it limits.
+func limitedAccounts(st *state.State, volume uint32) []state.Account {
+	accounts := slices.Collect(st.QuotasOf(volume))
+	if st.OwnLimit(state.Account{Volume: volume, Scope: state.ScopeEveryUser}) == (state.Usage{}) {
+		return accounts
+	}
+	for _, a := range largestAccounts(st, volume) {
+		if a.Scope == state.ScopeUser && st.OwnLimit(a) == (state.Usage{}) {
+			accounts = append(accounts, a)
+		}
+	}
+	return accounts
 }
 
 // info describes a volume with its quotas and some further accounts.
 func info(st *state.State, v state.Volume, export *pb.Export, further []state.Account) *pb.VolumeInfo {
 	tree := st.Tree(v.ID)
 	out := &pb.VolumeInfo{
-		Id: v.ID, Parent: v.Parent, Path: []byte(pathOf(st, v.ID, export)),
+		Id: v.ID, Parent: v.Parent, Path: []byte(PathOf(st, v.ID, export)),
 		Files: tree.Files, Directories: tree.Directories, Bytes: tree.Bytes, ApparentBytes: tree.ApparentBytes,
 	}
+	retained := st.Retained(v.ID)
+	out.SnapshotBytes, out.XattrBytes = retained.Snapshots, retained.Xattrs
+	out.Total = account(st, state.Account{Volume: v.ID, Scope: state.ScopeTotal})
 	accounts := slices.AppendSeq(append(further, state.Account{Volume: v.ID}), st.QuotasOf(v.ID))
 	slices.SortFunc(accounts, state.Account.Compare)
 	for _, a := range slices.Compact(accounts) {
-		out.Accounts = append(out.Accounts, account(st, a))
+		switch a.Scope {
+		case state.ScopeTotal:
+		case state.ScopeEveryUser:
+			out.EveryUser = account(st, a)
+		default:
+			out.Accounts = append(out.Accounts, account(st, a))
+		}
 	}
 	return out
 }
@@ -66,11 +95,20 @@ func hasQuota(st *state.State, volume uint32) bool {
 	return false
 }
 
-// Describe reports on a volume for a caller with an export, which may be nil.
-func (r *Reporter) Describe(v state.Volume, export *pb.Export) *pb.VolumeReply {
+// Describe reports on a volume for a caller with an export, which may be nil. The reply has the
+// accounts of some users wherever they have a limit, however small they are.
+func (r *Reporter) Describe(v state.Volume, export *pb.Export, users []uint32) *pb.VolumeReply {
 	reply := &pb.VolumeReply{}
 	r.store.Read(func(st *state.State) {
-		reply.Volume = info(st, v, export, largestAccounts(st, v.ID))
+		ofUser := func(volume uint32) (own []state.Account) {
+			for _, uid := range users[:min(len(users), maxUsers)] {
+				if a := (state.Account{Volume: volume, Scope: state.ScopeUser, ID: uid}); st.Limit(a) != (state.Usage{}) {
+					own = append(own, a)
+				}
+			}
+			return own
+		}
+		reply.Volume = info(st, v, export, append(ofUser(v.ID), largestAccounts(st, v.ID)...))
 		names, kept := st.TrashUsage(v.ID)
 		reply.Volume.TrashNames, reply.Volume.TrashBytes = names, kept.Bytes
 		for outer := v; outer.ID != 0; {
@@ -78,10 +116,13 @@ func (r *Reporter) Describe(v state.Volume, export *pb.Export) *pb.VolumeReply {
 				continue
 			}
 			if st.Encloses(export.GetVolume(), outer.ID) {
-				reply.Enclosing = append(reply.Enclosing, info(st, outer, export, nil))
+				reply.Enclosing = append(reply.Enclosing, info(st, outer, export, ofUser(outer.ID)))
 			} else {
-				whole := account(st, state.Account{Volume: outer.ID})
-				reply.Enclosing = append(reply.Enclosing, &pb.VolumeInfo{Id: outer.ID, Accounts: []*pb.Account{whole}})
+				hidden := &pb.VolumeInfo{Id: outer.ID, Accounts: []*pb.Account{account(st, state.Account{Volume: outer.ID})}}
+				if total := account(st, state.Account{Volume: outer.ID, Scope: state.ScopeTotal}); total.MaxBytes != 0 {
+					hidden.Total = total
+				}
+				reply.Enclosing = append(reply.Enclosing, hidden)
 			}
 		}
 	})
@@ -112,7 +153,13 @@ func (r *Reporter) Status() *pb.QuotaStatus {
 	var all []*pb.QuotaUse
 	r.store.Read(func(st *state.State) {
 		for a := range st.Quotas() {
-			all = append(all, &pb.QuotaUse{Volume: a.Volume, Account: account(st, a)})
+			accounts := []state.Account{a}
+			if a.Scope == state.ScopeEveryUser {
+				accounts = slices.DeleteFunc(limitedAccounts(st, a.Volume), func(a state.Account) bool { return st.OwnLimit(a) != state.Usage{} })
+			}
+			for _, a := range accounts {
+				all = append(all, &pb.QuotaUse{Volume: a.Volume, Account: account(st, a)})
+			}
 		}
 	})
 	for _, use := range all {
@@ -120,12 +167,17 @@ func (r *Reporter) Status() *pb.QuotaStatus {
 			status.NearLimit++
 		}
 	}
-	slices.SortFunc(all, func(x, y *pb.QuotaUse) int {
+	fuller := func(x, y *pb.QuotaUse) int {
 		a, b := x.Account, y.Account
 		return cmp.Or(cmp.Compare(proto.QuotaFill(b), proto.QuotaFill(a)),
 			cmp.Compare(x.Volume, y.Volume), cmp.Compare(a.Scope, b.Scope), cmp.Compare(a.Id, b.Id))
+	}
+	// Many full users must not hide a full volume.
+	slices.SortFunc(all, func(x, y *pb.QuotaUse) int {
+		return cmp.Or(cmp.Compare(diagnosis.QuotaSeverity(y.Account), diagnosis.QuotaSeverity(x.Account)), fuller(x, y))
 	})
 	status.Fullest = all[:min(len(all), maxFullest)]
+	slices.SortFunc(status.Fullest, fuller)
 	for _, use := range status.Fullest {
 		use.Path = strings.ToValidUTF8(r.Path(use.Volume, nil), "\uFFFD") // as protobuf requires
 	}
@@ -135,11 +187,12 @@ func (r *Reporter) Status() *pb.QuotaStatus {
 // Path returns the path of a volume's root in the cluster, or "" if the volume has been removed.
 // With an export, it starts with the export's path. It must not run inside store.Read.
 func (r *Reporter) Path(volume uint32, export *pb.Export) (path string) {
-	r.store.Read(func(st *state.State) { path = pathOf(st, volume, export) })
+	r.store.Read(func(st *state.State) { path = PathOf(st, volume, export) })
 	return path
 }
 
-func pathOf(st *state.State, volume uint32, export *pb.Export) string {
+// PathOf is Reporter.Path inside store.Read.
+func PathOf(st *state.State, volume uint32, export *pb.Export) string {
 	top, prefix := proto.RootInode, ""
 	if export.GetVolume() != 0 {
 		top, prefix = proto.InodeID(export.Root), export.Path
@@ -158,10 +211,10 @@ func LimitStatFS(st *state.State, ino proto.InodeID, reply *pb.StatFSReply) {
 	accounts, _ := st.Limited(state.Payer{Volume: v.ID})
 	available := state.Usage{Inodes: reply.FreeInodes, Bytes: reply.FreeBytes}
 	for _, a := range slices.Backward(accounts) {
-		if a.Scope != state.ScopeVolume {
+		if !isWhole(a) {
 			continue
 		}
-		limit, used := st.Limit(a), st.Usage(a)
+		limit, used := st.Limit(a), firmUsage(st, a)
 		left := room(limit, used)
 		if available = least(available, left); limit.Bytes != 0 {
 			reply.TotalBytes, reply.FreeBytes = limit.Bytes, left.Bytes

@@ -31,6 +31,9 @@ func (sc *scan) examineCoding(st *state.State, c state.Chunk) (it item, ok bool)
 	if c.Coded() && need.Task != coding.Decode {
 		it.bytes = coding.ShardBytes(c)
 	}
+	if need.Beside != nil {
+		sc.noteStarved(c, need.Beside, coding.ShardBytes(c))
+	}
 	if len(sc.atReserve) > 0 && sc.coding.NeedsReserve(c, need.Task, sc.Length(st, c)) {
 		return it, sc.admit(&it, need.Task == coding.Rebuild && need.Margin == 0)
 	}

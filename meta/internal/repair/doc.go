@@ -22,6 +22,7 @@
 //     length. Rebalancing, relocation and trimming never cost a chunk a label, host or rack that it
 //     needs.
 //   - Copies leave every chunkserver its reserve, except the second copy of a chunk with only one.
+//   - The trash gives way only to a repair that some chunkserver would take if it had space.
 //   - A sole source is verified before other members are dropped for it. Absent ones are dropped
 //     only after it has been copied.
 //   - A replica newer than the log is never overwritten.

@@ -62,6 +62,7 @@ type backlog struct {
 	census               *Census                 // nil before the first scan
 	paused               pausedWork              // not among the above
 	pauseReason          string
+	starved              starved
 }
 
 func (b *backlog) add(it item) {

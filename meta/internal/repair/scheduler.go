@@ -5,6 +5,7 @@ import (
 	"log/slog"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/distrifs/distrifs/meta/internal/chain"
@@ -29,7 +30,15 @@ const (
 	maxBlocked = 64      // chunks in a row whose chunkservers are busy, before dispatch gives up
 )
 
-// Config holds the dependencies and settings of a Scheduler. Only Scrub, Rate and Delay may be zero.
+// Trash gives way to repair; see gc.Collector.
+type Trash interface {
+	TrashBytes() uint64
+	Drain(context.Context) (complete bool)
+	YieldToRepair(ctx context.Context, nodes []proto.NodeID, bytes uint64) (freed bool)
+}
+
+// Config holds the dependencies and settings of a Scheduler. Only Scrub, Trash, Rate and Delay may
+// be zero.
 type Config struct {
 	Store      *store.Store
 	Nodes      *registry.Registry
@@ -38,6 +47,7 @@ type Config struct {
 	Chains     *chain.Manager
 	Coding     *coding.Manager
 	Scrub      *scrub.Service
+	Trash      Trash
 	Log        *slog.Logger
 	Now        func() time.Time
 	Wake       chan struct{} // of capacity one; requests a scan
@@ -63,10 +73,13 @@ type Scheduler struct {
 	relocations chain.Backoffs
 	disks       *diskBalancer
 	families    *knownFamilies
+	makingRoom  atomic.Bool // see makeRoom
+	drained     atomic.Bool
 
 	// These belong to the goroutine of Run.
 	hot        hotChunks
 	rebalance  rebalancer
+	starved    starved
 	lastPaused time.Time // when a scan last paused work; zero: it has resumed
 }
 
@@ -110,7 +123,9 @@ func (s *Scheduler) Run(ctx context.Context) {
 			rested = time.After(restUntil.Sub(began))
 		} else if scanDue {
 			scanned = repaired
+			mayMakeRoom := !s.makingRoom.Load()
 			s.Scan(ctx)
+			s.makeRoom(ctx, &jobs, mayMakeRoom)
 			s.balanceDisks(ctx, &jobs)
 			ended := s.cfg.Now()
 			scanDue, restUntil = false, ended.Add(restFactor*ended.Sub(began))
@@ -132,7 +147,7 @@ func (s *Scheduler) Scan(ctx context.Context) {
 		total.paused.add(it)
 	}
 	if ctx.Err() == nil { // a partial scan would show a decommissioned chunkserver as empty
-		total.pauseReason = s.explainPause(total.paused)
+		total.pauseReason, s.starved = s.explainPause(total.paused), total.starved
 		s.queue.replace(items, total)
 	}
 }
@@ -249,6 +264,9 @@ func (sc *scan) examine(st *state.State, c state.Chunk) (it item, ok bool) {
 	var p health.RepairPlan
 	if !it.isMove() {
 		p = sc.Plan(c)
+		if verdict == Degraded && len(p.Sources) > 0 && len(p.Resync) == 0 && sc.assess(c).PlanRepair(replicas(c), int(c.Policy.MinReplicas)).Needed() {
+			sc.noteStarved(c, p.Keep, sc.Length(st, c))
+		}
 		if len(p.Patch) > 0 {
 			sc.patches++
 		}

@@ -168,3 +168,19 @@ func (p *Policy) revokeTokens(c *change, match func(*pb.TokenRecord) bool) {
 		}
 	}
 }
+
+// Exporter names an identity or a join token that is limited to a volume, or returns "".
+func (s *Service) Exporter(volume uint32) string {
+	p := s.keeper.Policy()
+	for _, id := range slices.Sorted(maps.Keys(p.identities)) {
+		if record := p.identities[id]; record.Revoked == 0 && record.Export.GetVolume() == volume {
+			return fmt.Sprintf("the identity %q", record.Name)
+		}
+	}
+	for _, key := range slices.Sorted(maps.Keys(p.tokens)) {
+		if token := p.tokens[key]; spent(token, time.Now()) == "" && token.Info.GetExport().GetVolume() == volume {
+			return "the join token " + token.Info.Id
+		}
+	}
+	return ""
+}

@@ -89,7 +89,7 @@ func (c *Call) SessionID() proto.SessionID {
 
 // IsExempt reports whether no quota refuses the call in a volume. That is so for a restore that has
 // checked its outcome and holds the volume's lock. Whoever may lock a volume could as well keep any
-// amount of data in its snapshots.
+// amount of data in its snapshots, unless it has a total quota; see quota.isExempt.
 func (c *Call) IsExempt(st *state.State, volume uint32) bool {
 	return c.quotasChecked && slices.ContainsFunc(st.VolumeLocks(), func(l state.SetVolumeLock) bool {
 		return l.Session == c.SessionID() && st.Encloses(l.Volume, volume)

@@ -44,6 +44,8 @@ type Config struct {
 	PathOf func(volume uint32) string
 	// IsLive reports whether a session exists.
 	IsLive func(proto.SessionID) bool
+	// CheckQuota refuses a snapshot of a volume that is at its total quota.
+	CheckQuota func(ctx context.Context, volume uint32) error
 	// MayChange waits until the term may log changes of its own accord.
 	MayChange func(context.Context) error
 	Log       *slog.Logger

@@ -91,6 +91,11 @@ func (s *Service) attempt(term, ctx context.Context, j *job) (taken []*state.Sna
 	if err := s.prepare(ctx, volumes, j.await); err != nil {
 		return nil, err
 	}
+	for volume := range volumes { // now that the clients have written back
+		if err := s.cfg.CheckQuota(ctx, volume); err != nil {
+			return nil, err
+		}
+	}
 	s.setRunning(j, true)
 	defer s.setRunning(j, false)
 	var ids []proto.SnapshotID

@@ -20,7 +20,7 @@
 // command such as Untrash coordinates a part with an editor.
 //
 //	volumeTree     volumes.go    how volumes nest
-//	usageTable     usage.go      the counters of volumes, users and groups
+//	usageTable     usage.go      the counters of volumes, users and groups; see also retained.go
 //	quotaTable     quotas.go     their limits
 //	snapshotTable  snapshots.go  snapshots, and the versions of inodes (versions.go)
 //	mirrorTable    mirrors.go    the records of mirrors

@@ -72,9 +72,17 @@ func (t *tables) chunkAt(content uint32, index uint64) uint32 {
 	return 0
 }
 
+// noteSharing accompanies the attaching or detaching of a chunk, which a snapshot may have too.
+func (e editor) noteSharing(chunk uint32) {
+	if e.t.chunks.get(chunk).reference() {
+		retention{e.t}.noteChange(e.slot, true)
+	}
+}
+
 // attach hangs a chunk on a file that has none at its index.
 func (e editor) attach(chunk uint32, index uint64) {
 	n := e.record()
+	e.noteSharing(chunk)
 	switch {
 	case n.content == 0:
 		n.content = chunk
@@ -95,6 +103,7 @@ func (e editor) attach(chunk uint32, index uint64) {
 // detach takes the chunk at an index off its file, before it is freed.
 func (e editor) detach(index uint64) {
 	n := e.record()
+	e.noteSharing(e.t.chunkAt(n.content, index))
 	if n.content&nodeBit == 0 {
 		n.content = 0
 		return
@@ -116,6 +125,7 @@ func (e editor) truncateChunks(from uint64, freed []Chunk) []Chunk {
 		slot := content &^ nodeBit
 		e.record().content = 0
 		e.t.chunkTrie().clear(e.t.maps.get(slot).root, func(chunk uint32) {
+			e.noteSharing(chunk)
 			freed = e.t.freeChunk(chunk, freed)
 		})
 		e.t.maps.release(slot)

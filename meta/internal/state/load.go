@@ -89,6 +89,8 @@ func Load(r io.Reader) (*State, error) {
 	if l.err != nil {
 		return nil, l.err
 	}
+	versions := retention{&l.tables}
+	versions.eachVersion(func(i uint32, _ *version) { versions.recount(i) })
 	l.usage.counters = l.countUsage()
 	return l.State, nil
 }

@@ -41,7 +41,7 @@ var operations = [256]operation{
 	OpRenameWhiteout: describe[Rename](level(5), needsRoom, refusable, (*Rename).costs, (*Rename).effects),
 	OpReap:           describe[Reap](level(1), noRoom, essential, free, (*Reap).effects),
 	OpSetAttr:        describe[SetAttr](level(1), noRoom, refusable, (*SetAttr).costs, noEffects),
-	OpSetXattr:       describe[SetXattr](level(1), needsRoom, refusable, free, noEffects),
+	OpSetXattr:       describe[SetXattr](level(1), needsRoom, refusable, (*SetXattr).costs, noEffects),
 	OpRemoveXattr:    describe[RemoveXattr](level(1), noRoom, refusable, free, noEffects),
 	OpAccess:         describe[Access](level(1), needsRoom, refusable, free, noEffects),
 	OpSetFlags:       describe[SetFlags](level(10), roomInApply, refusable, free, noEffects),
@@ -77,6 +77,7 @@ var operations = [256]operation{
 
 	// Volumes.
 	OpMakeVolume:        describe[MakeVolume](level(5), needsRoom, refusable, free, noEffects),
+	OpDissolveVolume:    describe[DissolveVolume](level(13), noRoom, refusable, free, (*DissolveVolume).effects),
 	OpSetQuota:          describe[SetQuota](level(10), noRoom, refusable, free, (*SetQuota).effects),
 	OpSetVolumeLock:     describe[SetVolumeLock](level(10), noRoom, essential, free, noEffects),
 	OpSetMirror:         describe[SetMirror](level(11), noRoom, essential, free, noEffects),
@@ -232,7 +233,7 @@ func (s *State) Costs(c Command) []Cost {
 
 // execute carries out a command that no slot answers.
 func (s *State) execute(c Command) Result {
-	defer s.usage.settle()
+	defer retention{&s.tables}.settle()
 	op := c.Op()
 	row := &operations[op]
 	known, ok := c.(command)

@@ -35,7 +35,16 @@ func (a Account) Compare(b Account) int {
 
 // Valid reports whether the scope, id and limits are in range.
 func (c *SetQuota) Valid() bool {
-	return c.Scope <= ScopeGroup && (c.Scope != ScopeVolume || c.ID == 0) && max(c.Limit.Inodes, c.Limit.Bytes) <= MaxLimit
+	return c.Scope <= ScopeEveryUser && (c.Scope == ScopeUser || c.Scope == ScopeGroup || c.ID == 0) &&
+		max(c.Limit.Inodes, c.Limit.Bytes) <= MaxLimit && (c.Scope != ScopeTotal || c.Limit.Inodes == 0)
+}
+
+// Level returns the feature level that the command needs.
+func (c *SetQuota) Level() proto.FeatureLevel {
+	if c.Scope > ScopeGroup {
+		return proto.FeatureLevel13
+	}
+	return proto.FeatureLevel10
 }
 
 // After returns the limits that the command makes of earlier ones.
@@ -55,6 +64,7 @@ type quotaTable struct {
 
 	limits   map[Account]Usage
 	byVolume map[uint32]map[Account]struct{} // an index; not in a frozen copy
+	totals   int                             // limits of ScopeTotal; likewise
 }
 
 func newQuotaTable() quotaTable {
@@ -64,6 +74,9 @@ func newQuotaTable() quotaTable {
 func (t *quotaTable) freeze() quotaTable { return quotaTable{limits: maps.Clone(t.limits)} }
 
 func (t *quotaTable) put(a Account, limit Usage) {
+	if a.Scope == ScopeTotal {
+		t.totals += int(min(limit.Bytes, 1)) - int(min(t.limits[a].Bytes, 1))
+	}
 	if limit == (Usage{}) {
 		delete(t.limits, a)
 		if delete(t.byVolume[a.Volume], a); len(t.byVolume[a.Volume]) == 0 {
@@ -99,7 +112,12 @@ func (c *SetQuota) fields(f codec) codec {
 	return f.account(&c.Account).flag(&c.SetInodes).u64(&c.Limit.Inodes).flag(&c.SetBytes).u64(&c.Limit.Bytes)
 }
 
-func (c *SetQuota) apply(s *State) Result { return Result{Kind: s.quotas.set(c)} }
+func (c *SetQuota) apply(s *State) Result {
+	if s.level < c.Level() {
+		return Result{Kind: proto.Invalid}
+	}
+	return Result{Kind: s.quotas.set(c)}
+}
 
 func (t *quotaTable) set(c *SetQuota) proto.Kind {
 	old, exists := t.limits[c.Account]
@@ -119,8 +137,21 @@ func (t *quotaTable) set(c *SetQuota) proto.Kind {
 // QuotaCount returns how many accounts have a limit.
 func (s *State) QuotaCount() int { return len(s.quotas.limits) }
 
-// Limit returns the limits of an account; 0 is none.
-func (s *State) Limit(a Account) Usage { return s.quotas.limits[a] }
+// TotalCount returns how many volumes have a limit on their total.
+func (s *State) TotalCount() int { return s.quotas.totals }
+
+// OwnLimit returns the limits that were set on an account; 0 is none.
+func (s *State) OwnLimit(a Account) Usage { return s.quotas.limits[a] }
+
+// Limit returns the limits that apply to an account: its own, or else those for every user.
+func (s *State) Limit(a Account) Usage {
+	limit := s.quotas.limits[a]
+	if a.Scope == ScopeUser {
+		every := s.quotas.limits[Account{Volume: a.Volume, Scope: ScopeEveryUser}]
+		limit = Usage{cmp.Or(limit.Inodes, every.Inodes), cmp.Or(limit.Bytes, every.Bytes)}
+	}
+	return limit
+}
 
 // Quotas yields all accounts that have a limit, in no order.
 func (s *State) Quotas() iter.Seq2[Account, Usage] { return maps.All(s.quotas.limits) }
@@ -137,36 +168,62 @@ func (s *State) Limited(p Payer) (accounts []Account, byOwner bool) { return s.q
 func (t *quotaTable) limited(p Payer) (accounts []Account, byOwner bool) {
 	for id := range t.volumes.outward(p.Volume) {
 		set := t.byVolume[id]
-		if _, whole := set[Account{Volume: id}]; len(set) > 1 || len(set) == 1 && !whole {
-			byOwner = true
+		if len(set) == 0 {
+			continue
 		}
-		for _, a := range [...]Account{{Volume: id}, {id, ScopeUser, p.UID}, {id, ScopeGroup, p.GID}} {
-			if _, ok := set[a]; ok {
+		has := func(a Account) bool { _, ok := set[a]; return ok }
+		whole := len(accounts)
+		for _, a := range [...]Account{{Volume: id}, {Volume: id, Scope: ScopeTotal}} {
+			if has(a) {
 				accounts = append(accounts, a)
 			}
+		}
+		byOwner = byOwner || len(set) > len(accounts)-whole
+		if user := (Account{id, ScopeUser, p.UID}); has(user) || has(Account{Volume: id, Scope: ScopeEveryUser}) {
+			accounts = append(accounts, user)
+		}
+		if group := (Account{id, ScopeGroup, p.GID}); has(group) {
+			accounts = append(accounts, group)
 		}
 	}
 	return accounts, byOwner
 }
 
-// UnderQuota reports whether a volume, or one that encloses it, has any quota.
-func (s *State) UnderQuota(volume uint32) bool { return s.quotas.covers(volume) }
-
-func (t *quotaTable) covers(volume uint32) bool {
-	for id := range t.volumes.outward(volume) {
-		if len(t.byVolume[id]) > 0 {
-			return true
+// QuotaLevel returns the feature level that a client needs to respect the quotas on a volume and
+// those around it, or 0 if there are none.
+func (s *State) QuotaLevel(volume uint32) (level proto.FeatureLevel) {
+	for id := range s.volumes.outward(volume) {
+		if _, capped := s.quotas.limits[Account{Volume: id, Scope: ScopeTotal}]; capped {
+			return proto.FeatureLevel13
+		} else if len(s.quotas.byVolume[id]) > 0 {
+			level = proto.FeatureLevel10
 		}
 	}
-	return false
+	return level
 }
+
+// UnderQuota reports whether a volume, or one that encloses it, has any quota.
+func (s *State) UnderQuota(volume uint32) bool { return s.QuotaLevel(volume) != 0 }
 
 // Cost is the most that a command adds to the usage of Payer. Accounts that From counts in too, if it
 // is set, have the bytes and the inode already.
 type Cost struct {
 	Payer
 	Usage
-	From *Payer
+	From     *Payer
+	Retains  uint64 // further bytes, which only a total counts
+	Retained bool   // a total has the bytes of Usage already
+}
+
+// On returns what the cost adds to an account of its payer.
+func (c Cost) On(a Account) Usage {
+	switch {
+	case a.Scope != ScopeTotal:
+		return c.Usage
+	case c.Retained:
+		return Usage{Bytes: c.Retains}
+	}
+	return Usage{Bytes: c.Bytes + c.Retains}
 }
 
 // AddsBlocks reports whether a commit would make blocks count that do not yet.

@@ -68,10 +68,13 @@ func (f *freeing) dispose(i uint32) {
 		return
 	}
 	if v.copy != 0 {
-		frozen := f.open(v.copy)
+		frozen, counts := f.open(v.copy), retention{f.tables}
+		defer counts.recount(f.snapshots.copyUpTo(v.slot, v.snapshot-1))
 		if f.passEntries(i); !f.freeChunks(frozen) {
+			counts.recount(i)
 			return
 		}
+		counts.setHeld(i, 0, false)
 		frozen.releaseContent(nil)
 		frozen.releaseSlot()
 		f.snapshots.copies--

@@ -116,11 +116,11 @@ func newTables() tables {
 // connect gives each part what it needs of the others. It must run once the tables have their final
 // address, also on a frozen copy.
 func (t *tables) connect() {
-	t.usage.volumes, t.usage.inodes = &t.volumes, t
+	t.usage.volumes, t.usage.inodes = &t.volumes, retention{t}
 	t.quotas.volumes = &t.volumes
 	t.snapshots.arena, t.snapshots.volumes = &t.arena, &t.volumes
 	t.mirrors.volumes, t.mirrors.snapshots = &t.volumes, &t.snapshots
-	t.trash.arena, t.trash.volumes, t.trash.host = &t.arena, &t.volumes, t
+	t.trash.arena, t.trash.volumes, t.trash.host = &t.arena, &t.volumes, retention{t}
 	t.sessions.arena, t.tags.arena = &t.arena, &t.arena
 }
 

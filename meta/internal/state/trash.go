@@ -28,7 +28,7 @@ import (
 //	parent mtime  8 bytes  stamp, from before the removal
 //	inode         4 bytes  slot
 //	uid           4 bytes  of the caller
-//	volume        4 bytes  of the inode at the time; selects the queue
+//	volume        4 bytes  selects the queue: that of the inode at the time, or see adopt
 //	marks         1 byte
 //	length        1 byte   of the name
 //	name
@@ -75,6 +75,7 @@ type trashHost interface {
 	volume(slot uint32) uint32
 	times(slot uint32) times
 	chargedBytes(slot uint32) uint64
+	freedWith(slot uint32, on []proto.NodeID) uint64
 
 	atLevel(proto.FeatureLevel) bool
 	room(spare int) bool

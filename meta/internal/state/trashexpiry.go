@@ -1,6 +1,7 @@
 package state
 
 import (
+	"cmp"
 	"maps"
 	"slices"
 	"time"
@@ -57,9 +58,9 @@ func (t *trashTable) due(now time.Time) []TrashID {
 	case entries == 0:
 		return nil
 	case entries > MaxTrashEntries:
-		return t.oldest(0, entries-MaxTrashEntries, 0)
+		return t.surplus(entries - MaxTrashEntries)
 	case !t.host.room(0):
-		return t.oldest(0, entries, 0)
+		return t.surplus(entries)
 	}
 	if expired := t.expired(now); len(expired) > 0 {
 		return expired
@@ -103,23 +104,25 @@ func (t *trashTable) excess() []TrashID {
 	}
 	for _, id := range slices.Sorted(maps.Keys(bytes)) {
 		if limit := t.settings[id].Max; bytes[id] > limit {
-			return t.oldest(id, 0, bytes[id]-limit)
+			return t.oldest(t.within(id), 0, bytes[id]-limit)
 		}
 	}
 	return nil
 }
 
-// OldestTrash returns the oldest entries of a volume and those nested in it, until it has so many
-// entries and their inodes occupy so many bytes. With several entries, an inode is freed only by
-// the last, so the caller asks again until it is satisfied.
-func (s *State) OldestTrash(volume uint32, entries, bytes uint64) []TrashID {
-	return s.trash.oldest(volume, entries, bytes)
+func (t *trashTable) within(volume uint32) func(uint32) bool {
+	return func(id uint32) bool { return t.volumes.encloses(volume, id) }
 }
 
-func (t *trashTable) oldest(volume uint32, entries, bytes uint64) []TrashID {
+func only(volume uint32) func(uint32) bool { return func(id uint32) bool { return id == volume } }
+
+// oldest returns the oldest entries of some queues, until it has so many entries and their inodes
+// occupy so many bytes. With several entries, an inode is freed only by the last, so the caller asks
+// again until it is satisfied.
+func (t *trashTable) oldest(queues func(volume uint32) bool, entries, bytes uint64) []TrashID {
 	oldest := t.newDropList()
 	var freed uint64
-	for entry := range t.entries(0, func(id uint32) bool { return t.volumes.encloses(volume, id) }) {
+	for entry := range t.entries(0, queues) {
 		if n := len(oldest.ids); n == MaxTrashBatch || uint64(n) >= entries && freed >= bytes {
 			break
 		}
@@ -129,4 +132,86 @@ func (t *trashTable) oldest(volume uint32, entries, bytes uint64) []TrashID {
 		}
 	}
 	return oldest.ids
+}
+
+// byWeight orders the queues in a volume, the heaviest first. It compares whole volumes before those
+// nested in them, so that nobody gains by spreading removals over many.
+func (t *trashTable) byWeight(top uint32, weight func(trashQueue) uint64) (order []uint32) {
+	total, nested := map[uint32]uint64{}, map[uint32][]uint32{}
+	for volume, q := range t.queues {
+		if weight(q) == 0 || !t.volumes.encloses(top, volume) {
+			continue
+		}
+		nested[volume] = append(nested[volume], volume) // stands for its own queue
+		for id := range t.volumes.outward(volume) {
+			isNew := total[id] == 0
+			if total[id] += weight(q); id == top {
+				break
+			} else if parent := t.volumes.info(id).Parent; isNew {
+				nested[parent] = append(nested[parent], id)
+			}
+		}
+	}
+	var visit func(uint32)
+	visit = func(volume uint32) {
+		total[volume] = weight(t.queues[volume])
+		slices.SortFunc(nested[volume], func(a, b uint32) int { return cmp.Or(cmp.Compare(total[b], total[a]), cmp.Compare(a, b)) })
+		for _, id := range nested[volume] {
+			if id == volume {
+				order = append(order, id)
+			} else {
+				visit(id)
+			}
+		}
+	}
+	visit(top)
+	return order
+}
+
+// surplus returns up to so many entries of the volume that has the most.
+func (t *trashTable) surplus(entries uint64) []TrashID {
+	most := t.byWeight(0, func(q trashQueue) uint64 { return q.entries })
+	if ids := t.oldest(only(most[0]), entries, 0); len(ids) > 0 {
+		return ids
+	}
+	return t.oldest(t.within(0), entries, 0) // the entries of other volumes lead through its own
+}
+
+// Eviction asks the trash for space.
+type Eviction struct {
+	Volume uint32 // only what counts in this one
+	Bytes  uint64
+	On     []proto.NodeID // only data on these chunkservers; nil: any
+}
+
+// maxUseless bounds the entries that one search for an Eviction passes over in a queue.
+const maxUseless = 1 << 16
+
+// Evict returns the next entries to drop for an eviction: the oldest of the volume that keeps the
+// most. It passes over files whose removal would not help, because snapshots have them too or their
+// data is elsewhere. freed is what dropping the entries frees at most.
+func (s *State) Evict(e Eviction) (ids []TrashID, from uint32, freed uint64) {
+	t := &s.trash
+	for _, volume := range t.byWeight(e.Volume, func(q trashQueue) uint64 { return q.kept.Bytes + q.entries }) {
+		list, useless := t.newDropList(), 0
+		t.queueTrie().walk(t.queues[volume].root, 0, func(entry uint32) bool {
+			r, before, gain := t.record(entry), len(list.ids), uint64(0)
+			if t.isKept(r.slot) && t.volumes.encloses(e.Volume, t.host.volume(r.slot)) {
+				gain = t.host.freedWith(r.slot, e.On)
+			}
+			if gain > 0 || t.host.chargedBytes(r.slot) == 0 {
+				list.add(&r)
+			}
+			if len(list.ids) > before {
+				freed += gain
+			} else {
+				useless++
+			}
+			return freed < e.Bytes && len(list.ids) < MaxTrashBatch && useless < maxUseless
+		})
+		if freed > 0 || len(list.ids) == MaxTrashBatch && t.queues[volume].kept.Bytes > 0 {
+			return list.ids, t.volumes.innermostLive(volume), freed
+		}
+	}
+	return nil, 0, 0
 }

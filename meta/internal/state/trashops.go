@@ -1,6 +1,7 @@
 package state
 
 import (
+	"cmp"
 	"errors"
 	"maps"
 	"slices"
@@ -30,7 +31,8 @@ const (
 
 func (f codec) trashID(v *TrashID) codec { return f.inode(&v.Inode).u64(&v.Sequence) }
 
-// SetTrash replaces the setting of a volume. NotFound: the volume has been removed.
+// SetTrash replaces the setting of a volume. From feature level 13 on, the setting also applies to
+// all that has left the volume's tree before. NotFound: the volume has been removed.
 type SetTrash struct {
 	Volume uint32
 	TrashSetting
@@ -48,7 +50,12 @@ func (c *SetTrash) apply(s *State) Result {
 	if !s.volumes.isLive(c.Volume) {
 		return Result{Kind: proto.NotFound}
 	}
-	s.trash.set(c.Volume, c.TrashSetting)
+	before, _ := s.trash.setting(c.Volume)
+	if s.trash.set(c.Volume, c.TrashSetting); s.level >= proto.FeatureLevel13 {
+		if s.trash.adopt(c.Volume); c.Keep != before.Keep {
+			s.trash.overrule(c.Volume)
+		}
+	}
 	return Result{}
 }
 
@@ -57,6 +64,36 @@ func (t *trashTable) set(volume uint32, setting TrashSetting) {
 	maps.Copy(settings, t.settings)
 	settings[volume] = setting
 	t.settings = settings
+}
+
+// adopt moves the entries that were removed below a volume's root before it was one into its queues.
+// Their inodes stay in their volume, or an export would get to see what was removed before it began.
+func (t *trashTable) adopt(volume uint32) {
+	outside := func(id uint32) bool {
+		return !t.volumes.encloses(volume, id) && t.volumes.encloses(t.volumes.innermostLive(id), volume)
+	}
+	adopted := map[uint32]uint32{} // the new queues of directories, which are newer than their entries
+	for _, entry := range slices.Backward(slices.Collect(t.entries(0, outside))) {
+		r := t.record(entry)
+		dir, ok := t.inodeOrKept(r.parent)
+		if !ok {
+			continue
+		}
+		if queue := cmp.Or(adopted[dir], t.host.volume(dir)); t.volumes.encloses(volume, queue) {
+			r.name, r.volume, adopted[r.slot] = slices.Clone(r.name), queue, queue
+			t.remove(entry)
+			t.add(&r)
+		}
+	}
+}
+
+// overrule drops the settings of removed volumes in favor of that of a live one, because nobody
+// could change them otherwise. It follows set, so the map is not shared.
+func (t *trashTable) overrule(volume uint32) {
+	maps.DeleteFunc(t.settings, func(id uint32, _ TrashSetting) bool {
+		_, of := t.setting(t.volumes.innermostLive(id))
+		return !t.volumes.isLive(id) && of == volume
+	})
 }
 
 // DropTrash removes entries, and frees the kept inodes that lose their last one. It skips entries
@@ -164,7 +201,7 @@ func (c *Untrash) costs(t *tables) []Cost {
 	}
 	slot := t.trash.record(entry).slot
 	owner := t.owner(t.inodes.get(slot))
-	cost := Cost{Payer: Payer{t.volume(l.dir), owner.uid, owner.gid}, Usage: t.trash.keptUsage(slot)}
+	cost := Cost{Payer: Payer{t.volume(l.dir), owner.uid, owner.gid}, Usage: t.trash.keptUsage(slot), Retained: true}
 	if !t.trash.isKept(slot) {
 		cost.From = &Payer{owner.volume, owner.uid, owner.gid}
 	}
@@ -309,7 +346,7 @@ func (s *State) TrashCost(id TrashID, dir proto.InodeID) Cost {
 		return Cost{}
 	}
 	owner := s.perms(id.Inode.Slot())
-	return Cost{Payer: Payer{v.ID, owner.UID, owner.GID}, Usage: s.trash.keptUsage(id.Inode.Slot())}
+	return Cost{Payer: Payer{v.ID, owner.UID, owner.GID}, Usage: s.trash.keptUsage(id.Inode.Slot()), Retained: true}
 }
 
 func (w *checkpointWriter) trash(t *tables) {

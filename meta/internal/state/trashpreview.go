@@ -24,8 +24,8 @@ func (sn *Snapshot) TrashLoss(dir proto.InodeID, setting TrashSetting, deadline 
 			if v.nlink(r.slot) == 0 && v.trash.entryOf(r.slot) == entry { // once for all its names
 				size = v.chargedBytes(r.slot)
 			}
-			present, _ := v.trash.setting(v.volume(r.slot))
-			_, of := v.trash.setting(v.volumes.innermostLive(v.volume(r.slot))) // it overrules a removed volume's
+			present, _ := v.trash.setting(r.volume)
+			_, of := v.trash.setting(v.volumes.innermostLive(r.volume)) // it overrules a removed volume's
 			at := r.at.time()
 			fn(v.volumes.encloses(of, volume) && setting.Keep < present.Keep &&
 				(setting.Keep == 0 || deadline.Sub(time.Unix(at.Sec, int64(at.Nsec))) >= setting.Keep), size)

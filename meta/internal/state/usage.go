@@ -28,13 +28,15 @@ const (
 	ScopeVolume Scope = iota // all of them
 	ScopeUser
 	ScopeGroup
+	ScopeTotal     // their bytes, and what the volume retains; from feature level 13
+	ScopeEveryUser // counts nothing, but gives its limits to the users who have none; likewise
 )
 
 // Account names a counter, and the quota on it.
 type Account struct {
 	Volume uint32
 	Scope  Scope
-	ID     uint32 // of the user or group; 0 for ScopeVolume
+	ID     uint32 // of the user or group; otherwise 0
 }
 
 // Payer is the volume, user and group that an inode is charged to.
@@ -56,51 +58,59 @@ func (t *Tree) add(u Tree, sign int64) {
 type charge struct {
 	Payer
 	Usage
-	tree Tree
+	tree     Tree
+	retained Retained
 }
 
 func (c *charge) add(d charge, sign int64) {
 	c.Usage = c.plus(Usage{uint64(sign) * d.Inodes, uint64(sign) * d.Bytes})
 	c.tree.add(d.tree, sign)
+	c.retained.add(d.retained, sign)
 }
 
 // volumeUsage holds the counters of a volume. Its maps have no zero values.
 type volumeUsage struct {
 	total         Usage
 	tree          Tree
+	retained      Retained
 	users, groups map[uint32]Usage
 }
+
+func (v *volumeUsage) isEmpty() bool { return v.total == Usage{} && v.retained == Retained{} }
 
 // usageTable owns the counters. It is not part of a frozen copy.
 type usageTable struct {
 	volumes *volumeTree
-	inodes  interface{ chargeOf(slot uint32) charge }
+	inodes  interface {
+		chargeOf(slot uint32) charge
+		noteChange(slot uint32, lost bool)
+	}
 
 	counters map[uint32]*volumeUsage // by volume, except empty ones; nil while a checkpoint is loaded
 	metered  uint32                  // slot of the inode whose charge may have changed; 0: none
 	before   charge                  // what the counters have of it
+	changed  []changedFile           // by the present command
 }
 
 func newUsageTable() usageTable { return usageTable{counters: map[uint32]*volumeUsage{}} }
 
-// isUncounted reports whether an inode is kept only for a snapshot or the trash.
-func (t *tables) isUncounted(slot uint32) bool {
-	return t.inodes.get(slot).frozen() || t.trash.isKept(slot)
-}
-
 // chargeOf returns an inode's charge. One that never had a name counts only with its bytes, so
-// that reserved inodes are free.
+// that reserved inodes are free. A frozen copy counts through its version.
 func (t *tables) chargeOf(slot uint32) charge {
 	n := t.inodes.get(slot)
-	if n.mode == 0 || t.isUncounted(slot) {
+	if n.mode == 0 || n.frozen() {
 		return charge{}
 	}
 	owner := t.owner(n)
 	c := charge{Payer: Payer{owner.volume, owner.uid, owner.gid}}
-	if n.nlink != unnamed {
+	bytes, xattrs := t.chargedBytes(slot), retention{t}.xattrBytes(slot)
+	if t.trash.isKept(slot) {
+		c.retained.Trash = bytes + xattrs
+		return c
+	}
+	if c.Bytes, c.retained.Xattrs = bytes, xattrs; n.nlink != unnamed {
 		c.Inodes = 1
 	}
-	c.Bytes = t.chargedBytes(slot)
 	switch {
 	case t.nlink(slot) == 0:
 	case n.isDir():
@@ -137,6 +147,9 @@ func (t *usageTable) settle() {
 		return
 	}
 	change := t.inodes.chargeOf(t.metered)
+	if is, was := change.Bytes+change.retained.Trash, t.before.Bytes+t.before.retained.Trash; is != was {
+		t.inodes.noteChange(t.metered, is < was)
+	}
 	if t.metered = 0; change.Payer != t.before.Payer {
 		t.add(t.counters, change)
 		change = charge{Payer: t.before.Payer}
@@ -151,12 +164,14 @@ func (t *usageTable) add(to map[uint32]*volumeUsage, c charge) {
 	}
 	for id := range t.volumes.outward(c.Volume) {
 		v := needUsage(to, id)
-		if v.tree.add(c.tree, 1); c.Usage == (Usage{}) {
-			continue
+		v.tree.add(c.tree, 1)
+		v.retained.add(c.retained, 1)
+		if c.Usage != (Usage{}) {
+			addTo(v.users, c.UID, c.Usage)
+			addTo(v.groups, c.GID, c.Usage)
+			v.total = v.total.plus(c.Usage)
 		}
-		addTo(v.users, c.UID, c.Usage)
-		addTo(v.groups, c.GID, c.Usage)
-		if v.total = v.total.plus(c.Usage); v.total == (Usage{}) {
+		if v.isEmpty() {
 			delete(to, id)
 		}
 	}
@@ -189,6 +204,7 @@ func (t *usageTable) nest(outer, inner uint32) {
 	to := needUsage(t.counters, outer)
 	to.total = to.total.plus(from.total)
 	to.tree.add(from.tree, 1)
+	to.retained.add(from.retained, 1)
 	for id, u := range from.users {
 		addTo(to.users, id, u)
 	}
@@ -205,22 +221,23 @@ func (t *usageTable) unnest(outer, inner uint32) {
 		return
 	}
 	to.tree.add(from.tree, -1)
+	to.retained.add(from.retained, -1)
 	for id, u := range from.users {
 		addTo(to.users, id, Usage{-u.Inodes, -u.Bytes})
 	}
 	for id, u := range from.groups {
 		addTo(to.groups, id, Usage{-u.Inodes, -u.Bytes})
 	}
-	if to.total = to.total.plus(Usage{-from.total.Inodes, -from.total.Bytes}); to.total == (Usage{}) {
+	if to.total = to.total.plus(Usage{-from.total.Inodes, -from.total.Bytes}); to.isEmpty() {
 		delete(t.counters, outer)
 	}
 }
 
-// countUsage computes the counters from the inodes.
+// countUsage computes the counters from the inodes and their versions.
 func (t *tables) countUsage() map[uint32]*volumeUsage {
 	byOwner := make([]charge, t.owners.length)
 	for slot := uint32(1); slot < t.inodes.length; slot++ {
-		if c := t.chargeOf(slot); c.Usage != (Usage{}) {
+		if c := t.chargeOf(slot); c != (charge{Payer: c.Payer}) {
 			sum := &byOwner[t.ownerNumber(t.inodes.get(slot))]
 			sum.Payer = c.Payer
 			sum.add(c, 1)
@@ -230,6 +247,10 @@ func (t *tables) countUsage() map[uint32]*volumeUsage {
 	for _, sum := range byOwner {
 		t.usage.add(counters, sum)
 	}
+	retention{t}.eachVersion(func(_ uint32, v *version) {
+		held, _ := retention{t}.heldBy(v)
+		t.usage.add(counters, heldCharge(v, held))
+	})
 	return counters
 }
 
@@ -238,8 +259,10 @@ func (s *State) Usage(a Account) Usage { return s.usage.of(a) }
 
 func (t *usageTable) of(a Account) Usage {
 	switch v := t.counters[a.Volume]; {
-	case v == nil:
+	case v == nil || a.Scope == ScopeEveryUser:
 		return Usage{}
+	case a.Scope == ScopeTotal:
+		return Usage{Bytes: v.total.Bytes + v.retained.Sum()}
 	case a.Scope == ScopeUser:
 		return v.users[a.ID]
 	case a.Scope == ScopeGroup:
@@ -293,7 +316,7 @@ func (s *State) Charge(ino proto.InodeID) (Payer, Usage, proto.Kind) {
 func (s *State) AuditedSnapshot() (*Snapshot, func(loaded *State) error) {
 	kept := make(map[uint32]*volumeUsage, len(s.usage.counters))
 	for id, v := range s.usage.counters {
-		kept[id] = &volumeUsage{v.total, v.tree, maps.Clone(v.users), maps.Clone(v.groups)}
+		kept[id] = &volumeUsage{v.total, v.tree, v.retained, maps.Clone(v.users), maps.Clone(v.groups)}
 	}
 	checkTrash := s.trash.audit()
 	return s.Snapshot(), func(loaded *State) error {
@@ -314,6 +337,8 @@ func compareUsage(kept, counted map[uint32]*volumeUsage) error {
 		switch k := kept[id]; {
 		case k == nil || k.total != c.total || k.tree != c.tree:
 			return fmt.Errorf("the usage of volume %d is counted wrongly: it has %d inodes and %d bytes", id, c.total.Inodes, c.total.Bytes)
+		case k.retained != c.retained:
+			return fmt.Errorf("volume %d is counted to retain %+v bytes, but retains %+v", id, k.retained, c.retained)
 		case !maps.Equal(k.users, c.users) || !maps.Equal(k.groups, c.groups):
 			return fmt.Errorf("the usage of a user or group in volume %d is counted wrongly", id)
 		}

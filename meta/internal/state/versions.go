@@ -28,6 +28,9 @@ type version struct {
 	entries, parent uint32 // of a directory
 	cookie          uint64 // likewise
 	changed         uint32 // trie of entries as in directories.go; inode 0: there was none
+
+	partial bool   // these two are derived; see retention.heldBy
+	held    uint64 // what the counters have of it
 }
 
 func (v *version) freeLink() *uint32 { return &v.slot }
@@ -174,7 +177,7 @@ func (e editor) addFrozenVersion(id proto.SnapshotID, nlink uint32) {
 			v.cookie = d.cookie
 		}
 	}
-	e.t.snapshots.addVersion(v)
+	retention{e.t}.recount(e.t.snapshots.addVersion(v))
 }
 
 // newFrozenCopy copies the inode without its entries, and returns the slot of the copy.

@@ -12,7 +12,7 @@ import (
 // an inode is in the tree. Volume 0 is the whole filesystem. Volumes nest. A volume ends with
 // its root directory, but its record stays, because open files may be in it. No id is used twice.
 // All names of an inode are in one volume, and an inode only ever moves to a volume that is nested
-// in its present one, or from the trash out of one that has been removed: what a live volume
+// in its present one, or out of one that has been removed or dissolved: what a live volume
 // contains, it contains for good.
 
 // Limits of volumes.

@@ -59,6 +59,7 @@ func (e editor) linkXattr(before, r ref) {
 
 // addXattr adds an attribute behind the block that findXattr gave, and gives its own.
 func (e editor) addXattr(before ref, name, value []byte) ref {
+	e.meter()
 	blob := e.t.arena.newBlob(value)
 	next := e.t.xattrs(e.slot)
 	if before != 0 {
@@ -81,6 +82,7 @@ func (e editor) putXattr(name, value []byte) {
 		e.addXattr(before, name, value)
 		return
 	}
+	e.meter()
 	x := e.t.arena.mut(found)
 	e.t.arena.freeBlob(xattrValue(x))
 	binary.LittleEndian.PutUint32(x[4:], e.t.arena.newBlob(value))
@@ -92,6 +94,7 @@ func (e editor) dropXattr(name []byte) bool {
 	if found == 0 {
 		return false
 	}
+	e.meter()
 	x := e.t.arena.block(found)
 	next, value := xattrNext(x), xattrValue(x)
 	e.linkXattr(before, next)
@@ -149,6 +152,21 @@ func (c *SetXattr) Encode(dst []byte) []byte { return encode(c, dst) }
 
 func (c *SetXattr) fields(f codec) codec {
 	return f.header(&c.Header).inode(&c.Inode).bytes(&c.Name).bytes(&c.Value).flag(&c.Create).flag(&c.Replace)
+}
+
+func (c *SetXattr) costs(t *tables) []Cost {
+	slot, ok := t.inode(c.Inode)
+	if !ok {
+		return nil
+	}
+	growth := len(c.Name) + len(c.Value)
+	if _, found := t.findXattr(slot, c.Name); found != 0 {
+		growth = len(c.Value) - t.arena.blobLen(xattrValue(t.arena.block(found)))
+	}
+	if growth <= 0 {
+		return nil
+	}
+	return []Cost{{Payer: t.chargeOf(slot).Payer, Retains: uint64(growth)}}
 }
 
 func (c *SetXattr) apply(s *State) Result {

@@ -234,7 +234,7 @@ func (s *Service) checkNeeds(ctx context.Context, r *session.Call, needs []*pb.U
 			dir, id := proto.InodeID(need.Directory), state.TrashID{Inode: proto.InodeID(need.Inode), Sequence: need.Sequence}
 			if v, ok := st.VolumeOf(dir); ok && id.Inode == 0 {
 				payer := state.Payer{Volume: v.ID, UID: need.Uid, GID: need.Gid}
-				costs = append(costs, state.Cost{Payer: payer, Usage: state.Usage{Inodes: need.Inodes, Bytes: need.Bytes}})
+				costs = append(costs, state.Cost{Payer: payer, Usage: state.Usage{Inodes: need.Inodes, Bytes: need.Bytes}, Retained: true})
 			} else if ok && st.MayUseTrash(id, r.Cred, r.Peer.Export.GetVolume()) {
 				costs = append(costs, st.TrashCost(id, dir))
 			}

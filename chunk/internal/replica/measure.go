@@ -1,0 +1,37 @@
+package replica
+
+import (
+	"context"
+
+	"github.com/distrifs/distrifs/internal/disk"
+	"github.com/distrifs/distrifs/proto/pb"
+)
+
+// Measure adds up the space of the replicas' files, one report bucket after another until ctx ends.
+func (s *Set) Measure(ctx context.Context, buckets uint32) *pb.ReplicaSpace {
+	space := &pb.ReplicaSpace{}
+	var list []*Replica
+	for ; space.Buckets < buckets; space.Buckets++ {
+		var bytes uint64
+		list = s.appendBucket(list[:0], space.Buckets, buckets)
+		for _, r := range list {
+			if ctx.Err() != nil {
+				return space
+			}
+			bytes += r.space()
+		}
+		space.Bytes, space.Replicas = space.Bytes+bytes, space.Replicas+uint64(len(list))
+	}
+	return space
+}
+
+// space holds no lock while it waits for the disk.
+func (r *Replica) space() uint64 {
+	if r = r.rlock(); r.state != present {
+		r.mu.RUnlock()
+		return 0
+	}
+	fsys, path := r.volume.FS(), r.path()
+	r.mu.RUnlock()
+	return disk.SpaceOf(fsys, path)
+}

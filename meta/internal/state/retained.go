@@ -1,0 +1,248 @@
+package state
+
+import (
+	"math"
+	"slices"
+
+	"github.com/distrifs/distrifs/internal/blockset"
+	"github.com/distrifs/distrifs/proto"
+)
+
+// Retained is what a volume keeps beside the data of its files, in bytes before replication. A
+// version of a file counts the data that neither a later version nor the file itself has, so data
+// that is both in the trash and in a snapshot counts for the trash. As in Usage, a reflinked copy
+// counts in full.
+type Retained struct{ Xattrs, Snapshots, Trash uint64 }
+
+// Sum adds up the parts.
+func (r Retained) Sum() uint64 { return r.Xattrs + r.Snapshots + r.Trash }
+
+func (r *Retained) add(other Retained, sign int64) {
+	n := uint64(sign)
+	*r = Retained{r.Xattrs + n*other.Xattrs, r.Snapshots + n*other.Snapshots, r.Trash + n*other.Trash}
+}
+
+// Retained returns the counters of a volume and those nested in it.
+func (s *State) Retained(volume uint32) Retained {
+	if v := s.usage.counters[volume]; v != nil {
+		return v.retained
+	}
+	return Retained{}
+}
+
+// retention computes Retained from the tables.
+type retention struct{ *tables }
+
+// xattrBytes adds up the names and values of an inode's extended attributes.
+func (t retention) xattrBytes(slot uint32) (bytes uint64) {
+	for r := t.xattrs(slot); r != 0; {
+		x := t.arena.block(r)
+		bytes += uint64(len(xattrName(x)) + t.arena.blobLen(xattrValue(x)))
+		r = xattrNext(x)
+	}
+	return bytes
+}
+
+// fileData is a regular file or its frozen copy, with its block map decoded.
+type fileData struct {
+	t       *tables
+	content uint32
+	blocks  blockset.Set // that count, if they are in a committed chunk
+}
+
+// data returns a fileData without chunks for slot 0, a free slot, or another type of inode.
+func (t retention) data(slot uint32) fileData {
+	if slot == 0 || t.inodes.get(slot).kind() != typeFile {
+		return fileData{t: t.tables}
+	}
+	n := t.inodes.get(slot)
+	if t.findBlockMap(slot) != 0 {
+		return fileData{t.tables, n.content, t.countedBlocks(slot)}
+	}
+	return fileData{t.tables, n.content, blockset.Of(blockset.Covering(0, t.size(n)))}
+}
+
+// each calls fn with the slot, index and bytes of each committed chunk.
+func (f fileData) each(fn func(chunk uint32, index, bytes uint64)) {
+	for index := uint64(0); index <= f.t.config.LastChunk(); index++ {
+		place := f.t.chunkFrom(f.content, index)
+		if place == 0 {
+			return
+		}
+		index = f.t.chunks.get(place).index()
+		if chunk := f.chunkOf(place); chunk != 0 {
+			fn(chunk, index, f.bytesAt(index))
+		}
+	}
+}
+
+// chunkOf returns the committed chunk in a place, or 0.
+func (f fileData) chunkOf(place uint32) uint32 {
+	if place == 0 {
+		return 0
+	}
+	switch c := f.t.chunks.get(place); {
+	case !c.committed():
+		return 0
+	case c.reference():
+		return c.target()
+	}
+	return place
+}
+
+func (f fileData) bytesAt(index uint64) uint64 {
+	return f.blocks.Inside(f.t.config.ChunkBlocks(index)).Count() * proto.BlockSize
+}
+
+// bytesOf returns what the file has of a chunk at an index.
+func (f fileData) bytesOf(chunk uint32, index uint64) uint64 {
+	if f.chunkOf(f.t.chunkAt(f.content, index)) != chunk {
+		return 0
+	}
+	return f.bytesAt(index)
+}
+
+// copyUpTo returns an inode's last version with a frozen copy up to a snapshot, or 0.
+func (t *snapshotTable) copyUpTo(slot uint32, upTo proto.SnapshotID) (last uint32) {
+	t.eachVersion(slot, 0, func(i uint32, v *version) bool {
+		if v.snapshot <= upTo && v.copy != 0 {
+			last = i
+		}
+		return v.snapshot < upTo
+	})
+	return last
+}
+
+// newestCopy returns the frozen copy that precedes a live inode, or 0.
+func (t *snapshotTable) newestCopy(slot uint32) uint32 {
+	if i := t.copyUpTo(slot, math.MaxUint32); i != 0 {
+		return t.version(i).copy
+	}
+	return 0
+}
+
+// heldBy returns what a version counts. partial reports that its successor has only a part of one
+// of its chunks, so that even the successor's growth may change the result.
+func (t retention) heldBy(v *version) (held uint64, partial bool) {
+	if v.copy == 0 {
+		return 0, false
+	}
+	successor := v.slot
+	t.snapshots.eachVersion(v.slot, v.snapshot, func(_ uint32, later *version) bool {
+		if later.snapshot > v.snapshot && later.copy != 0 {
+			successor = later.copy
+		}
+		return successor == v.slot
+	})
+	held = t.xattrBytes(v.copy)
+	next := t.data(successor)
+	t.data(v.copy).each(func(chunk uint32, index, bytes uint64) {
+		if next.chunkOf(t.chunkAt(next.content, index)) != chunk {
+			held += bytes
+		} else if has := next.bytesAt(index); has < bytes {
+			held, partial = held+bytes-has, true
+		}
+	})
+	return held, partial
+}
+
+// recount brings a version and the counters up to date. i may be 0. It takes time by the chunks of
+// the file, so it does not follow a commit that only adds blocks.
+func (t retention) recount(i uint32) {
+	if i != 0 {
+		held, partial := t.heldBy(t.snapshots.version(i))
+		t.setHeld(i, held, partial)
+	}
+}
+
+func (t retention) setHeld(i uint32, held uint64, partial bool) {
+	v := t.snapshots.versions.mut(i)
+	if t.usage.counters != nil {
+		t.usage.add(t.usage.counters, heldCharge(v, held-v.held))
+	}
+	v.held, v.partial = held, partial
+}
+
+func heldCharge(v *version, held uint64) charge {
+	return charge{Payer: Payer{Volume: v.volume}, retained: Retained{Snapshots: held}}
+}
+
+// changedFile is a file whose newest version may have to be counted again.
+type changedFile struct {
+	slot uint32
+	lost bool // it may have given up data; otherwise it has only grown
+}
+
+// noteChange has a file's newest version counted again when the command ends.
+func (t retention) noteChange(slot uint32, lost bool) {
+	if t.snapshots.byInode == 0 || t.usage.counters == nil || t.inodes.get(slot).frozen() {
+		return
+	}
+	// A reflink alternates between two files.
+	f, list := changedFile{slot, lost}, t.usage.changed
+	if !slices.Contains(list[max(0, len(list)-4):], f) {
+		t.usage.changed = append(list, f)
+	}
+}
+
+// settle ends a command.
+func (t retention) settle() {
+	t.usage.settle()
+	for _, f := range t.usage.changed {
+		if i := t.snapshots.copyUpTo(f.slot, math.MaxUint32); i != 0 && (f.lost || t.snapshots.version(i).partial) {
+			t.recount(i)
+		}
+	}
+	t.usage.changed = t.usage.changed[:0]
+}
+
+func (t retention) eachVersion(fn func(i uint32, v *version)) {
+	t.snapshots.versionsByInode().walk(t.snapshots.byInode, 0, func(i uint32) bool {
+		fn(i, t.snapshots.version(i))
+		return true
+	})
+}
+
+// CopyCost returns what a write to some blocks of a file adds to the snapshots, because it replaces
+// chunks that they share with the file.
+func (s *State) CopyCost(ino proto.InodeID, blocks blockset.Run) (bytes uint64) {
+	slot, kind := s.regularFile(ino)
+	if kind != proto.OK || blocks.End <= blocks.Start || !s.snapshots.preserves() {
+		return 0
+	}
+	t, perChunk := retention{&s.tables}, s.config.ChunkSize/proto.BlockSize
+	file := t.data(slot)
+	older := file
+	if !s.snapshotted(slot) {
+		older = t.data(s.snapshots.newestCopy(slot))
+	}
+	for index := blocks.Start / perChunk; index <= (blocks.End-1)/perChunk; index++ {
+		if chunk := file.chunkOf(s.chunkAt(file.content, index)); chunk != 0 {
+			bytes += min(file.bytesAt(index), older.bytesOf(chunk, index))
+		}
+	}
+	return bytes
+}
+
+// freedWith returns the bytes of a kept inode that no snapshot has too. If on is not nil, it counts
+// only the chunks with a replica or shard on one of those chunkservers.
+func (t retention) freedWith(slot uint32, on []proto.NodeID) (bytes uint64) {
+	if on == nil {
+		bytes = t.xattrBytes(slot)
+	}
+	older := t.data(t.snapshots.newestCopy(slot))
+	t.data(slot).each(func(chunk uint32, index, has uint64) {
+		if on == nil || slices.ContainsFunc(t.holders(chunk), func(n proto.NodeID) bool { return slices.Contains(on, n) }) {
+			bytes += has - min(has, older.bytesOf(chunk, index))
+		}
+	})
+	return bytes
+}
+
+func (t retention) holders(chunk uint32) []proto.NodeID {
+	c := t.chunks.get(chunk)
+	if c.chainless() {
+		return t.coding(chunk).Nodes()
+	}
+	return t.appendChain(nil, c)
+}
