@@ -29,7 +29,7 @@ const (
 )
 
 // reports are the commands that find their cluster from the working directory.
-var reports = []string{"df", "ls", "status", "health", "top", "events"}
+var reports = []string{"df", "space", "ls", "status", "health", "top", "events"}
 
 func main() { cli.Main(rootCommand()) }
 
@@ -79,6 +79,7 @@ distrifs down`,
 	group(volumeGroup,
 		volume.Command(master),
 		volume.QuotaCommand(master),
+		volume.SpaceCommand(master),
 		snapshot.Command(master),
 		trash.Command(master),
 		mirror.Command(master),

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/dustin/go-humanize"
 	"github.com/dustin/go-humanize/english"
 	"github.com/spf13/cobra"
 
@@ -28,7 +29,8 @@ func Command(master *string) *cobra.Command {
 		Use:   "fsck",
 		Short: "Check a cluster for lost or damaged data",
 		Long: `Check the namespace against the chunk table, and the chunk table against the chunkservers'
-reports. The cluster stays online. Each problem is printed on one line with the file, the
+reports, and the space that 'distrifs space' counts against the replicas' files. The
+cluster stays online. Each problem is printed on one line with the file, the
 kind (lost, diverged, under-replicated, misplaced, stale, orphaned or damaged) and the
 remedy, including any data that the remedy would lose. The exit status is 0 if there are
 no problems, otherwise 1.
@@ -116,6 +118,14 @@ func fsck(ctx context.Context, m master, repair bool) error {
 	}
 	if n := summary.Comparison.GetCompared(); n > 0 {
 		fmt.Printf("compared the replicas of %s\n", output.Chunks(n))
+	}
+	if space := summary.Space; space.GetChunkservers() > 0 {
+		sample := ""
+		if space.Sampled {
+			sample = "a sample of "
+		}
+		fmt.Printf("space: %s accounted for, %s found in %sthe replicas on %s\n", humanize.IBytes(space.CountedBytes),
+			humanize.IBytes(space.FoundBytes), sample, output.Counted(uint64(space.Chunkservers), "chunkserver"))
 	}
 	fmt.Printf("%s, %s, %s: %s lost, %s under-replicated, %s stale, %s orphaned%s\n",
 		output.Counted(summary.Files, "file"), output.Counted(summary.Directories, "directory"), output.Chunks(summary.Chunks),

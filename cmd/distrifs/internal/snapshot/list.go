@@ -84,6 +84,7 @@ func list(ctx context.Context, v *invocation) error {
 		}
 		return errors.Join(err, v.printRules(all, "\n"))
 	}
+	v.noteSharedData(ctx, all[0])
 	switch below := v.hintBelow(ctx); {
 	case count == 0 && below != "":
 		_, err = fmt.Fprintf(v.out, "%s has no snapshots%s; %s\n", volumepath.Name(v.at), v.coveringHint(ctx), below)
@@ -118,6 +119,21 @@ func (v *invocation) printSnapshots(all []listing) (count int, err error) {
 		}
 	}
 	return count, table.Flush()
+}
+
+// noteSharedData mentions what no single snapshot would free. A note is not worth an error.
+func (v *invocation) noteSharedData(ctx context.Context, l listing) {
+	if v.mount != nil || len(l.Snapshots) == 0 {
+		return
+	}
+	var exclusive uint64
+	for _, s := range l.Snapshots {
+		exclusive += s.ExclusiveBytes
+	}
+	if reply, _ := v.client.Volume(ctx, v.at.Path); reply.GetVolume().GetSnapshotBytes() > exclusive+reply.GetVolume().GetXattrBytes() {
+		fmt.Fprintf(os.Stderr, "note: together, snapshots hold %s of %s; see 'distrifs space'\n",
+			humanize.IBytes(reply.Volume.SnapshotBytes), volumepath.Name(v.at))
+	}
 }
 
 // coveringHint names the nearest directory above the path that has snapshots, if there is one.

@@ -17,9 +17,10 @@ import (
 
 // quotaFlags are the flags of 'distrifs quota'.
 type quotaFlags struct {
-	flags                      *pflag.FlagSet
-	bytes, inodes, user, group string
-	quota                      client.Quota // what parse makes of them
+	flags                             *pflag.FlagSet
+	bytes, inodes, total, user, group string
+	everyUser                         bool
+	quota, totalQuota                 client.Quota // what parse makes of them
 }
 
 func newQuotaFlags(flags *pflag.FlagSet) *quotaFlags {
@@ -28,7 +29,9 @@ func newQuotaFlags(flags *pflag.FlagSet) *quotaFlags {
 	flags.StringVar(&f.inodes, "inodes", "", "limit files and directories to this `number`; 1M is 1,000,000")
 	flags.StringVar(&f.user, "user", "", "only the files of this `user`: a name on this machine, or a number")
 	flags.StringVar(&f.group, "group", "", "only the files of this `group`")
-	for _, name := range []string{"bytes", "inodes", "user", "group"} {
+	flags.StringVar(&f.total, "total", "", "limit files, extended attributes, snapshots and trash together to this `size`")
+	flags.BoolVar(&f.everyUser, "every-user", false, "the default limits of each user who has none")
+	for _, name := range []string{"bytes", "inodes", "total", "user", "group", "every-user"} {
 		cli.CommandLineOnly(flags.Lookup(name))
 	}
 	return f
@@ -36,13 +39,19 @@ func newQuotaFlags(flags *pflag.FlagSet) *quotaFlags {
 
 func (f *quotaFlags) parse(action string) (err error) {
 	given := f.flags.Changed
-	switch limits := given("bytes") || given("inodes"); {
+	switch limits := given("bytes") || given("inodes") || given("total"); {
 	case action == "set" && !limits:
-		return cli.Usagef("missing limit: give --bytes or --inodes")
+		return cli.Usagef("missing limit: give --bytes, --inodes or --total")
 	case action != "set" && limits:
-		return cli.Usagef("--bytes and --inodes apply only to 'quota set'")
+		return cli.Usagef("--bytes, --inodes and --total apply only to 'quota set'")
 	case given("user") && given("group"):
 		return cli.Usagef("--user and --group exclude each other")
+	case f.everyUser && (given("user") || given("group")):
+		return cli.Usagef("--every-user excludes --user and --group")
+	case given("total") && (f.everyUser || given("user") || given("group")):
+		return cli.Usagef("--total limits a whole volume; use --bytes for a user or group")
+	case f.everyUser:
+		f.quota.Scope = pb.QuotaScope_QUOTA_EVERY_USER
 	case given("user"):
 		f.quota.Scope = pb.QuotaScope_QUOTA_USER
 		f.quota.ID, err = idOf("user", f.user)
@@ -55,6 +64,9 @@ func (f *quotaFlags) parse(action string) (err error) {
 	}
 	if err == nil && given("inodes") {
 		f.quota.Inodes, err = parseLimit("inodes", f.inodes, parseCount)
+	}
+	if f.totalQuota.Scope = pb.QuotaScope_QUOTA_TOTAL; err == nil && given("total") {
+		f.totalQuota.Bytes, err = parseLimit("total", f.total, parseBytes)
 	}
 	return err
 }

@@ -5,13 +5,16 @@ import (
 	"fmt"
 	"os"
 	"slices"
+	"strings"
 
 	"github.com/dustin/go-humanize"
 	"github.com/spf13/cobra"
 
+	"github.com/distrifs/distrifs/client"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/output"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/remote"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/volumepath"
+	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
 
@@ -24,6 +27,9 @@ func QuotaCommand(master *string) *cobra.Command {
 it. The call that would exceed a limit fails with EDQUOT, also for root. Bytes count as in du,
 before replication. A plain directory becomes a volume with its first quota.
 
+--total also counts extended attributes, snapshots and the trash. At that limit the volume's
+trash gives way first; then writes and new snapshots are refused.
+
   set PATH      changes the limits that are given; 0 or none removes one
   get PATH      shows the quotas that apply in PATH, with their use
   list [PATH]   shows the quotas at or below PATH, or all
@@ -34,6 +40,8 @@ Sizes are binary, so 10G and 10GB are both 10 GiB. Counts are decimal.
 Clients of releases without quotas cannot write where a quota applies.`,
 		Example: `distrifs quota set :/projects --bytes 1T --inodes 1M
 distrifs quota set :/home --user alice --bytes 50G
+distrifs quota set :/home --every-user --bytes 10G
+distrifs quota set :/tenants/red --total 2T
 distrifs quota set :/projects --inodes none
 distrifs quota get /mnt/distrifs/projects`,
 	}
@@ -47,16 +55,37 @@ distrifs quota get /mnt/distrifs/projects`,
 }
 
 func (f *quotaFlags) set(ctx context.Context, v *invocation) error {
-	reply, err := v.client.SetQuota(ctx, v.at.Path, f.quota)
+	var rows []accountRow
+	for _, q := range []client.Quota{f.totalQuota, f.quota} { // an old cluster refuses the first
+		if q.Bytes == nil && q.Inodes == nil {
+			continue
+		}
+		row, err := v.setQuota(ctx, q)
+		if err != nil {
+			return err
+		}
+		rows = slices.Insert(rows, 0, row)
+	}
+	return v.printQuotas(rows)
+}
+
+func (v *invocation) setQuota(ctx context.Context, q client.Quota) (accountRow, error) {
+	reply, err := v.client.SetQuota(ctx, v.at.Path, q)
+	if proto.KindOf(err) == proto.Invalid && q.Scope > pb.QuotaScope_QUOTA_GROUP && strings.Contains(err.Error(), "known scope") {
+		err = fmt.Errorf("the master at %s predates --total and --every-user; upgrade it first", v.at.Master)
+	}
 	if err != nil {
-		return err
+		return accountRow{}, err
 	}
 	volumepath.Announce(v.at, reply.Made)
-	row := f.own(reply.Volume)
+	row := selected(reply.Volume, q)
 	if !reply.IsRoot { // only removing a limit leaves a directory plain
-		return fmt.Errorf("%s has no quota of its own: it is a plain directory in the volume %s", volumepath.Name(v.at), output.Printable(row.Path))
+		return row, fmt.Errorf("%s has no quota of its own: it is a plain directory in the volume %s", volumepath.Name(v.at), output.Printable(row.Path))
 	}
-	if row.MaxBytes != 0 && row.Bytes > row.MaxBytes {
+	if row.MaxBytes != 0 && row.Bytes > row.MaxBytes && row.Trash > 0 {
+		fmt.Fprintf(os.Stderr, "warning: the trash of %s holds %s, whose oldest files give way to the next write\n", volumepath.Name(v.at), humanize.IBytes(row.Trash))
+	}
+	if row.MaxBytes != 0 && row.Bytes-row.Trash > row.MaxBytes {
 		fmt.Fprintf(os.Stderr, "warning: %s already uses %s, above the limit of %s; no data can be added until some is deleted\n",
 			row.subject(), humanize.IBytes(row.Bytes), humanize.IBytes(row.MaxBytes))
 	}
@@ -64,18 +93,27 @@ func (f *quotaFlags) set(ctx context.Context, v *invocation) error {
 		fmt.Fprintf(os.Stderr, "warning: %s already has %s, above the limit of %s; no file can be created until some are deleted\n",
 			row.subject(), output.Counted(row.Inodes, "inode"), output.Count(row.MaxInodes))
 	}
-	return v.printQuotas([]accountRow{row})
+	return row, nil
 }
 
-// own returns the account that the flags select in a volume, which may be unused.
-func (f *quotaFlags) own(volume *pb.VolumeInfo) accountRow {
-	selected := &pb.VolumeInfo{Path: volume.Path, Accounts: []*pb.Account{{Scope: f.quota.Scope, Id: f.quota.ID}}}
-	for _, a := range volume.Accounts {
-		if a.Scope == f.quota.Scope && a.Id == f.quota.ID {
-			selected.Accounts[0] = a
+// selected returns the account of a quota in a volume, which may be unused.
+func selected(volume *pb.VolumeInfo, q client.Quota) accountRow {
+	for _, a := range append(accountsOf(volume), volume.Total) {
+		if a != nil && a.Scope == q.Scope && a.Id == q.ID {
+			return accountRowOf(volume, a)
 		}
 	}
-	return accountRowsOf(selected)[0]
+	return accountRowOf(volume, &pb.Account{Scope: q.Scope, Id: q.ID})
+}
+
+func (f *quotaFlags) own(volume *pb.VolumeInfo) accountRow { return selected(volume, f.quota) }
+
+// users returns the user that the flags select, if any.
+func (f *quotaFlags) users() []uint32 {
+	if f.quota.Scope != pb.QuotaScope_QUOTA_USER {
+		return nil
+	}
+	return []uint32{f.quota.ID}
 }
 
 // limited returns the quotas of some volumes, or only those of the user or group in the flags.
@@ -84,8 +122,10 @@ func (f *quotaFlags) limited(volumes []*pb.VolumeInfo) []accountRow {
 	for _, volume := range volumes {
 		if f.quota.Scope == pb.QuotaScope_QUOTA_VOLUME {
 			rows = append(rows, accountRowsOf(volume)...)
-		} else {
-			rows = append(rows, f.own(volume))
+		} else if own := f.own(volume); own.hasLimit() || f.quota.Scope != pb.QuotaScope_QUOTA_USER || volume.EveryUser == nil {
+			rows = append(rows, own)
+		} else { // a listing lacks the users who have only the default
+			rows = append(rows, accountRowOf(volume, volume.EveryUser))
 		}
 	}
 	return slices.DeleteFunc(rows, func(row accountRow) bool { return !row.hasLimit() })

@@ -12,7 +12,7 @@ import (
 // of others, which must not be shown as unused.
 func (f *quotaFlags) quotasAt(ctx context.Context, v *invocation) (*pb.VolumeReply, error) {
 	if v.mount == nil {
-		return v.enclosing(ctx)
+		return v.enclosing(ctx, f.users()...)
 	}
 	reply, own, err := v.mount.Volume(ctx, v.at.Path)
 	if id := f.quota.ID; own != nil && (f.quota.Scope == pb.QuotaScope_QUOTA_USER && id != own.Uid ||

@@ -86,16 +86,17 @@ func dispatch(c *cobra.Command, master *string, actions []action, check func(act
 func Command(master *string) *cobra.Command {
 	c := &cobra.Command{
 		Use:   "volume",
-		Short: "Create, list, describe and remove volumes",
+		Short: "Create, list, describe, dissolve and remove volumes",
 		Long: `A volume is a directory tree whose usage the master counts, and which can have quotas,
 snapshots and a trash. :/ is a volume, and volumes may be nested. As between filesystems,
 rename and link across the boundary of a volume fail with EXDEV, so mv copies.
 
-  create PATH   makes a new directory, or an existing one, a volume
-  list [PATH]   shows the volumes at or below PATH, or all
-  info PATH     shows the usage of the volume that PATH is in, by user and group
-  remove PATH   removes a volume without snapshots, and everything in it; at a terminal
-                it says how much that is, and asks first`,
+  create PATH     makes a new directory, or an existing one, a volume
+  list [PATH]     shows the volumes at or below PATH, or all
+  info PATH       shows the usage of the volume that PATH is in, by user and group
+  dissolve PATH   makes a volume without snapshots a plain directory, and keeps its files
+  remove PATH     removes a volume without snapshots, and everything in it; at a terminal
+                  it says how much that is, and asks first`,
 		Example: `distrifs volume create :/projects
 distrifs volume list
 distrifs volume info /mnt/distrifs/projects`,
@@ -105,6 +106,7 @@ distrifs volume info /mnt/distrifs/projects`,
 		{"create", remote.Modify, create},
 		{"list", remote.Inspect, list},
 		{"info", remote.Inspect, info},
+		{"dissolve", remote.Modify, dissolve},
 		{"remove", remote.Modify, remove},
 	}, func(string) error { return nil })
 	return c
@@ -138,11 +140,11 @@ func create(ctx context.Context, v *invocation) error {
 }
 
 // enclosing describes the volume that a directory or file is in.
-func (v *invocation) enclosing(ctx context.Context) (*pb.VolumeReply, error) {
+func (v *invocation) enclosing(ctx context.Context, users ...uint32) (*pb.VolumeReply, error) {
 	if attr, err := v.client.Stat(ctx, v.at.Path); err == nil && !attr.IsDir() {
-		return v.client.Volume(ctx, remote.Parent(v.at.Path))
+		return v.client.VolumeFor(ctx, remote.Parent(v.at.Path), users...)
 	}
-	return v.client.Volume(ctx, v.at.Path)
+	return v.client.VolumeFor(ctx, v.at.Path, users...)
 }
 
 func remove(ctx context.Context, v *invocation) error {
@@ -198,8 +200,12 @@ func info(ctx context.Context, v *invocation) error {
 			Accounts   []accountRow `json:"accounts"`
 		}{row, reply.Volume.TrashNames, reply.Volume.TrashBytes, accounts})
 	}
-	fmt.Fprintf(v.out, "Volume       %s\nID           %d\nFiles        %s\nDirectories  %s\nApparent     %s\nTrash        %s, %s\n\n",
+	fmt.Fprintf(v.out, "Volume       %s\nID           %d\nFiles        %s\nDirectories  %s\nApparent     %s\nTrash        %s, %s\n",
 		output.Printable(row.Path), row.ID, output.Count(row.Files), output.Count(row.Directories), humanize.IBytes(row.ApparentBytes),
 		humanize.IBytes(reply.Volume.TrashBytes), output.Counted(reply.Volume.TrashNames, "name"))
+	if reply.Volume.Total != nil { // a master of 0.3.0 counts neither
+		fmt.Fprintf(v.out, "Snapshots    %s\nAttributes   %s\n", humanize.IBytes(row.SnapshotBytes), humanize.IBytes(row.XattrBytes))
+	}
+	fmt.Fprintln(v.out)
 	return printAccounts(v.out, accounts)
 }
