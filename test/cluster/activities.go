@@ -25,7 +25,7 @@ func (b *background) clones(ctx context.Context, n int) {
 	name := fmt.Sprint("cloned-", n)
 	if b.run(ctx, "snapshot", "create", ":/", name) {
 		if b.run(ctx, "snapshot", "clone", ":/", name, clonePath) {
-			b.count("clones", b.run(ctx, "rm", "-r", clonePath))
+			b.count("clones", b.run(ctx, "space") && b.run(ctx, "volume", "dissolve", clonePath) && b.run(ctx, "rm", "-r", clonePath))
 		}
 		b.run(ctx, "snapshot", "delete", ":/", name)
 	}
@@ -38,7 +38,7 @@ func (b *background) backups(ctx context.Context, n int) {
 // quotas removes the quota for a moment, because clients begin and end their accounting with it.
 func (b *background) quotas(ctx context.Context, _ int) {
 	for _, limits := range [][2]string{{"2P", "2G"}, {"none", "none"}, {"1P", "1G"}} {
-		b.count("quota changes", b.run(ctx, "quota", "set", ":/", "--bytes", limits[0], "--inodes", limits[1]))
+		b.count("quota changes", b.run(ctx, "quota", "set", ":/", "--bytes", limits[0], "--inodes", limits[1], "--total", limits[0]))
 	}
 }
 

@@ -66,7 +66,7 @@ func (b *background) start() {
 	c := b.c
 	b.addSpares()
 	b.masters = c.MasterList()
-	c.Tool("quota", "set", ":/", "--bytes", "1P", "--inodes", "1G").Must()
+	c.Tool("quota", "set", ":/", "--bytes", "1P", "--inodes", "1G", "--total", "1P").Must()
 	c.Tool("trash", "set", ":/", "--keep", "1m", "--max", "64M").Must()
 	c.Tool("snapshot", "create", ":/", snapshotName(0)).Must()
 	b.repeat(b.ctx, b.snapshots)

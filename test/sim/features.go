@@ -52,10 +52,14 @@ func (f *features) activities() []activity {
 	}
 }
 
-// turnFeaturesOn sets a quota that is never reached and a trash, on the workers' volume or the root.
+// turnFeaturesOn sets quotas that are never reached and a trash, on the workers' volume or the root.
 func (c *cluster) turnFeaturesOn() (*features, error) {
 	ctx, operator := context.Background(), c.mounts[0].client
 	if _, err := operator.SetQuota(ctx, oneOf(c.random, "/", workPath), client.Quota{Bytes: new(uint64(1 << 50)), Inodes: new(uint64(1 << 30))}); err != nil {
+		return nil, err
+	}
+	more := client.Quota{Scope: oneOf(c.random, pb.QuotaScope_QUOTA_TOTAL, pb.QuotaScope_QUOTA_EVERY_USER), Bytes: new(uint64(1 << 50))}
+	if _, err := operator.SetQuota(ctx, "/", more); err != nil {
 		return nil, err
 	}
 	if _, err := operator.SetTrash(ctx, oneOf(c.random, "/", workPath), oneOf(c.random, time.Minute, 24*time.Hour), 0); err != nil {
@@ -121,7 +125,7 @@ func (f *features) readBySnapshot(file string) (name string, err error) {
 	return s.name, err
 }
 
-// clone copies a snapshot, compares the two, and removes the copy.
+// clone copies a snapshot, compares the two, and dissolves and removes the copy.
 func (f *features) clone(snapshot string) error {
 	ctx, c, from := context.Background(), f.operator.client, path.Join(workPath, ".snapshots", snapshot)
 	list, err := c.Snapshots(ctx, workPath, false)
@@ -143,6 +147,12 @@ func (f *features) clone(snapshot string) error {
 	f.history.count("clones of the workers' files")
 	if err := f.operator.compareTrees(from, "/"+to); err != nil {
 		return err
+	}
+	if err := f.asOperator(func(*client.Client) error {
+		_, err := c.DissolveVolume(ctx, "/"+to, false)
+		return err
+	}); err != nil {
+		return fmt.Errorf("dissolve the clone: %w", err)
 	}
 	return f.withSpace(func() error { return c.RemoveTree(ctx, "/"+to, nil) })
 }

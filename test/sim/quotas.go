@@ -60,8 +60,12 @@ func (r *round) fillQuota(random *rand.Rand) error {
 	if err := r.withSpace(func() (err error) { dir, err = first.Mkdir(ctx, root, proto.RootInode, name, 0o777); return err }); err != nil {
 		return err
 	}
-	req := &pb.SetQuotaRequest{Path: []byte("/" + name), Scope: pb.QuotaScope(random.IntN(3))} // root owns everything
-	if coin(random) {
+	req := &pb.SetQuotaRequest{Path: []byte("/" + name), Scope: pb.QuotaScope(random.IntN(5))} // root owns everything
+	// A total counts what the snapshots around it keep, so it is reached exactly only without them.
+	if req.Scope == pb.QuotaScope_QUOTA_TOTAL && slices.Contains(r.faults, snapshots) {
+		req.Scope = pb.QuotaScope_QUOTA_VOLUME
+	}
+	if req.Scope == pb.QuotaScope_QUOTA_TOTAL || coin(random) {
 		req.MaxBytes = new((8 + random.Uint64N(60)) * proto.BlockSize)
 	} else {
 		req.MaxInodes = new(4 + random.Uint64N(20))

@@ -77,6 +77,22 @@ var levelScripts = []struct {
 		fi
 		distrifs snapshot access $HERE/closed | grep 'closed to users'; test $(stat -c %a closed/.snapshots) = 500
 		`},
+	{proto.FeatureLevel13, `
+		mkdir capped shared timed dissolved
+		distrifs quota set $HERE/capped --total 64K
+		head -c 32K /dev/zero >capped/file; distrifs snapshot create $HERE/capped s; rm capped/file
+		distrifs quota set $HERE/shared --every-user --inodes 2
+		distrifs snapshot schedule $HERE/timed --every 3650d --at '02:30 Europe/Berlin' --keep 2
+		distrifs trash set $HERE/dissolved --keep 3650d
+		echo kept | tee dissolved/{file,removed}; rm dissolved/removed
+		distrifs volume dissolve $HERE/dissolved`, `
+		refused 'quota exceeded' fallocate -l 36K capped/new
+		touch shared/a; refused 'quota exceeded' touch shared/b
+		distrifs snapshot schedule $HERE/timed | grep 'at 02:30 Europe/Berlin'
+		ln dissolved/file linked
+		if [ "$(find linked -mtime -3649)" ]; then
+			distrifs trash restore $HERE/dissolved/removed; test $(<dissolved/removed) = kept
+		fi`},
 }
 
 // scriptsUpTo joins the scripts of a level and of all lower ones.
