@@ -126,6 +126,9 @@ func (d *disaster) backUp(m *mount) {
 func (d *disaster) copyMaster() {
 	d.Helper()
 	d.source = d.c.master.copyDisk(d.random.Uint64())
+	if _, err := d.source.Stat("/source"); err == nil { // of an earlier restore
+		d.must(d.source.Rename("/source", fmt.Sprint("/source-", d.random.Uint64())))
+	}
 	d.must(d.source.Rename("/master", "/source"))
 	d.must(d.source.SyncDir("/"))
 }
