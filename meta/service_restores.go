@@ -27,6 +27,9 @@ func (t *term) checkQuotas(ctx context.Context, r *request, req *pb.CheckQuotasR
 	if outside {
 		return nil, r.Fail(proto.Invalid, "a change is not in its volume")
 	}
+	if err := t.quotas.CheckSnapshot(ctx, v.ID); err != nil { // a restore begins with one
+		return nil, r.Named(err)
+	}
 	return &pb.CheckQuotasReply{}, t.quotas.CheckChanges(ctx, &r.Call, req.Changes, r.Peer.Export)
 }
 

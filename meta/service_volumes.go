@@ -62,6 +62,8 @@ func (t *term) setQuota(ctx context.Context, r *request, req *pb.SetQuotaRequest
 	}
 	v, isRoot, err := t.findVolume(ctx, &r.Call, string(req.Path))
 	switch removes := c.Limit == (state.Usage{}); {
+	case err == nil && isRoot && c.Scope == state.ScopeTotal && v.ID != 0 && v.ID == r.Peer.Export.GetVolume():
+		return nil, r.Fail(proto.NotPermitted, "the total of an export caps its clients, so only an administrator can change it")
 	case err == nil && removes && !isRoot: // that makes no volume
 		return t.describeVolume(ctx, r, v, false, false)
 	case err == nil && !removes:

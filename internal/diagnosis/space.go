@@ -37,7 +37,7 @@ type holder struct {
 
 var holders = []holder{
 	{"Files take", "Delete files; 'distrifs du' finds the largest.", (*pb.VolumeSpace).GetFileBytes},
-	{"Snapshots take", "Delete the oldest with 'distrifs snapshot delete'.", func(v *pb.VolumeSpace) uint64 {
+	{"Snapshots take", "Delete the oldest; 'distrifs snapshot list' shows which volumes have them.", func(v *pb.VolumeSpace) uint64 {
 		return v.GetSnapshotBytes() + v.GetTrashInSnapshotsBytes()
 	}},
 	{"The trash takes", "It gives way to writes and repair, or at once with 'distrifs trash purge'.", func(v *pb.VolumeSpace) uint64 {
@@ -54,7 +54,7 @@ func (j *judge) makeSpace() string {
 	all := j.Space.All
 	var advice []string
 	if foreign := ForeignBytes(j.Space); foreign > int64(all.GetStoredBytes()) {
-		advice = append(advice, fmt.Sprintf("%s on the disks is not the cluster's data.", humanize.IBytes(uint64(foreign))))
+		advice = append(advice, fmt.Sprintf("%s of raw disk space is not the cluster's data.", humanize.IBytes(uint64(foreign))))
 	}
 	data := all.GetFileBytes() + all.GetSnapshotBytes() + all.GetTrashBytes() + all.GetDeletingBytes()
 	for _, h := range slices.SortedStableFunc(slices.Values(holders), func(a, b holder) int { return cmp.Compare(b.bytes(all), a.bytes(all)) }) {

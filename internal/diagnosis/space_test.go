@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
 
@@ -19,7 +20,7 @@ func TestAdviceNamesTheHolders(t *testing.T) {
 	}
 	remedy := Of(s, time.Now()).Problems[0].Remedy
 	rest := remedy
-	for _, phrase := range []string{"140 GiB on the disks is not", `Snapshots take 38 GiB, mostly in "/a/b".`, "The trash takes 20 GiB."} {
+	for _, phrase := range []string{"140 GiB of raw disk space is not", `Snapshots take 38 GiB, mostly in "/a/b".`, "The trash takes 20 GiB."} {
 		var found bool
 		if _, rest, found = strings.Cut(rest, phrase); !found {
 			t.Fatalf("%q lacks %q, or has it too early", remedy, phrase)
@@ -42,7 +43,7 @@ func TestOnlyAFullVolumeIsAWarning(t *testing.T) {
 		{&pb.Account{Scope: pb.QuotaScope_QUOTA_TOTAL, Bytes: 10, MaxBytes: 10, TrashBytes: 5}, OK},
 	} {
 		s := healthy(3)
-		s.Quotas = &pb.QuotaStatus{Quotas: 1, NearLimit: 1, Fullest: []*pb.QuotaUse{{Path: "/v", Account: c.account}}}
+		s.Quotas = &pb.QuotaStatus{Quotas: 1, NearLimit: uint32(proto.QuotaFill(c.account)), Fullest: []*pb.QuotaUse{{Path: "/v", Account: c.account}}}
 		if got := Of(s, time.Now()).Severity; got != c.want {
 			t.Errorf("%v is %v, want %v", c.account, got, c.want)
 		}

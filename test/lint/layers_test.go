@@ -45,7 +45,7 @@ var layers = map[string][][]string{
 		{"activity", "wire", "store", "peer", "health", "chunklock", "command", "watch"},
 		{"access"},
 		{"security", "membership", "session", "feature", "timeouts", "freshness", "chain", "gc", "datanode", "reconcile", "reach", "nodetest"},
-		{"coding", "quota", "fence", "scrub"},
+		{"coding", "quota", "fence", "scrub", "space"},
 		{"trim"},
 		{"coherence", "writeback", "repair"},
 		{"admin", "policy"},

@@ -9,6 +9,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/distrifs/distrifs/internal/auth"
+	"github.com/distrifs/distrifs/proto/pb"
 	"github.com/distrifs/distrifs/test/cluster"
 	"github.com/distrifs/distrifs/test/internal/expect"
 )
@@ -107,6 +109,8 @@ func TestATotalCapsATenant(t *testing.T) {
 	s.refuses("snapshot create :/v/tenant more", "limited to 8388608 bytes with its snapshots and trash")
 	s.exceeds(v, "setfattr -n user.a -v 1 data", "echo >new")
 	s.says("snapshot create :/ all")
+	s.exceeds(v, "fallocate -p -o 4096 -l 4096 data")
+	s.expect("a dry run", s.Tool("snapshot", "restore", ":/v/tenant", "s1", "--dry-run"), false, []string{"with its snapshots and trash"})
 	s.says("snapshot delete :/ all")
 	s.expect("health", s.Tool("health"), false, []string{`"/v" (total) at 100%`, "Delete files or snapshots"})
 
@@ -203,4 +207,18 @@ func TestADissolvedVolumeKeepsItsFiles(t *testing.T) {
 	s.says("volume list", "/v/nested")
 	s.says("events", "dissolved the volume /v")
 	s.says("fsck")
+}
+
+func TestATenantCannotRaiseItsTotal(t *testing.T) {
+	s := newQuotaScene(t, cluster.Options{Secure: true})
+	s.says("volume create :/red")
+	s.says("quota set :/red --total 8M")
+	tenant := " --credentials " + s.Join("red", auth.RoleClient, &pb.Export{Path: "/red", Manage: true})
+	s.refuses("quota set :/red --total none"+tenant, "only an administrator")
+	s.says("volume create :/red/own" + tenant)
+	s.says("quota set :/red/own --total 1M" + tenant)
+	s.refuses("volume dissolve :/red", `it is the export of the identity "red"`)
+	if report := s.says("space" + tenant); !strings.Contains(report, "/red") || strings.Contains(report, "disks") {
+		t.Errorf("the tenant sees\n%s", report)
+	}
 }

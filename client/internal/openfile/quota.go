@@ -21,6 +21,20 @@ func (i *Inode) payer() credit.Payer {
 // pay spends credit on the blocks that n bytes at off add to the file, and under a total quota on the
 // chunks that they take from snapshots. The writing token is held.
 func (i *Inode) pay(ctx context.Context, off int64, n int) (credit.Ticket, error) {
+	return i.payFor(ctx, off, n, i.newBlocks)
+}
+
+// payForZeros is pay for zeros in a chunk, which add no blocks.
+func (i *Inode) payForZeros(ctx context.Context, index uint64) (credit.Ticket, error) {
+	i.mu.Lock()
+	capped := i.Credit.Capped(i.payer())
+	if i.mu.Unlock(); !capped {
+		return credit.Ticket{}, nil
+	}
+	return i.payFor(ctx, int64(index)*i.chunkSize, 1, func(blockset.Run) uint64 { return 0 })
+}
+
+func (i *Inode) payFor(ctx context.Context, off int64, n int, newBlocks func(blockset.Run) uint64) (credit.Ticket, error) {
 	if !i.Cache.Enabled() && i.Credit.Enforced() { // no lease keeps the payer current
 		if err := i.refresh(ctx); err != nil {
 			return credit.Ticket{}, err
@@ -39,9 +53,9 @@ func (i *Inode) pay(ctx context.Context, off int64, n int) (credit.Ticket, error
 	var ticket credit.Ticket
 	var lacking uint64
 	if w.Overwrites {
-		lacking = i.newBlocks(r) * proto.BlockSize
+		lacking = newBlocks(r) * proto.BlockSize
 	} else {
-		ticket, lacking = i.Credit.TryWrite(w, func() uint64 { return i.newBlocks(r) * proto.BlockSize })
+		ticket, lacking = i.Credit.TryWrite(w, func() uint64 { return newBlocks(r) * proto.BlockSize })
 	}
 	if i.mu.Unlock(); lacking == 0 && !w.Overwrites {
 		return ticket, nil

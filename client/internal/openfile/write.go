@@ -331,6 +331,13 @@ func (i *Inode) sealAll(sync, inline bool) (last uint64) {
 
 // submitZeros queues an extent of zeros for a chunk. The writing token is held.
 func (i *Inode) submitZeros(ctx context.Context, index uint64, zeros *extent) error {
+	if !zeros.optional { // otherwise the chunk is not shared
+		ticket, err := i.payForZeros(ctx, index)
+		if err != nil {
+			return err
+		}
+		defer ticket.Done()
+	}
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	if err := session.Check(ctx); err != nil {

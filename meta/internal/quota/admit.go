@@ -203,14 +203,15 @@ func snapshotRoom(limit state.Usage) state.Usage {
 }
 
 // CheckSnapshot refuses a snapshot of a volume that is at a total quota, or inside such a volume.
+// The trash does not count, and stays: only later writes need its room.
 func (l *Lender) CheckSnapshot(ctx context.Context, volume uint32) error {
 	if !l.Totals() {
 		return nil
 	}
 	return l.obtain(ctx, &session.Call{}, func(st *state.State) *shortage {
 		for _, a := range totalsOver(st, volume) {
-			if need := snapshotRoom(st.Limit(a)); !fits(need, room(st.Limit(a), st.Usage(a))) {
-				return &shortage{a, describe(a, st.Limit(a), false), need.Bytes}
+			if !fits(snapshotRoom(st.Limit(a)), room(st.Limit(a), firmUsage(st, a))) {
+				return &shortage{account: a, why: describe(a, st.Limit(a), false)}
 			}
 		}
 		return nil

@@ -79,7 +79,7 @@ const (
 func (s *State) Indissoluble(volume uint32) Obstacle {
 	closed, _ := s.SnapshotAccess(volume)
 	switch {
-	case s.TargetAround(volume) != nil, slices.ContainsFunc(s.mirrors.list, func(m Mirror) bool { return m.Volume == volume }):
+	case s.TargetAround(volume) != nil, s.mirrors.has(volume):
 		return InMirror
 	case s.VolumeLockedAgainst(volume, 0):
 		return Locked
@@ -87,7 +87,7 @@ func (s *State) Indissoluble(volume uint32) Obstacle {
 		return HasSnapshots
 	case closed:
 		return SnapshotsClosed
-	case slices.ContainsFunc(s.snapshots.list, func(info *SnapshotInfo) bool { return info.Volume == volume }):
+	case slices.ContainsFunc(s.Snapshots(), func(info *SnapshotInfo) bool { return info.Volume == volume }):
 		return FreeingSnapshots
 	}
 	return NoObstacle

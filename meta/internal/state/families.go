@@ -66,7 +66,7 @@ type FamilyWalk struct {
 // Step does a bounded part of the walk. fn may get a chunk more than once.
 func (w *FamilyWalk) Step(s *State, fn func(proto.ChunkID, Family)) (done bool) {
 	for range s.limits.snapshotBatch {
-		i, key := s.snapshots.versionsByInode().ceil(s.snapshots.byInode, min(w.key, math.MaxInt64))
+		i, key := s.snapshots.versionAtKey(min(w.key, math.MaxInt64))
 		if i == 0 {
 			return true
 		}
@@ -92,4 +92,4 @@ func (w *FamilyWalk) Step(s *State, fn func(proto.ChunkID, Family)) (done bool) 
 }
 
 // HasVersions reports whether anything has changed since a snapshot that still exists.
-func (s *State) HasVersions() bool { return s.snapshots.byInode != 0 }
+func (s *State) HasVersions() bool { return s.snapshots.hasVersions() }

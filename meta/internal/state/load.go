@@ -90,7 +90,7 @@ func Load(r io.Reader) (*State, error) {
 		return nil, l.err
 	}
 	versions := retention{&l.tables}
-	versions.eachVersion(func(i uint32, _ *version) { versions.recount(i) })
+	l.snapshots.allVersions(func(i uint32, _ *version) { versions.recount(i) })
 	l.usage.counters = l.countUsage()
 	return l.State, nil
 }

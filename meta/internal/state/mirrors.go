@@ -209,6 +209,10 @@ func (t *mirrorTable) markRestored() {
 	t.replace(list)
 }
 
+func (t *mirrorTable) has(volume uint32) bool {
+	return slices.ContainsFunc(t.list, func(m Mirror) bool { return m.Volume == volume })
+}
+
 func (t *mirrorTable) forget(volume uint32) {
 	t.replace(slices.DeleteFunc(slices.Clone(t.list), func(m Mirror) bool { return m.Volume == volume }))
 }

@@ -22,14 +22,6 @@ func (r *Retained) add(other Retained, sign int64) {
 	*r = Retained{r.Xattrs + n*other.Xattrs, r.Snapshots + n*other.Snapshots, r.Trash + n*other.Trash}
 }
 
-// Retained returns the counters of a volume and those nested in it.
-func (s *State) Retained(volume uint32) Retained {
-	if v := s.usage.counters[volume]; v != nil {
-		return v.retained
-	}
-	return Retained{}
-}
-
 // retention computes Retained from the tables.
 type retention struct{ *tables }
 
@@ -156,51 +148,28 @@ func (t retention) recount(i uint32) {
 }
 
 func (t retention) setHeld(i uint32, held uint64, partial bool) {
-	v := t.snapshots.versions.mut(i)
-	if t.usage.counters != nil {
-		t.usage.add(t.usage.counters, heldCharge(v, held-v.held))
-	}
-	v.held, v.partial = held, partial
+	t.usage.count(heldCharge(t.snapshots.version(i), t.snapshots.setHeld(i, held, partial)))
 }
 
 func heldCharge(v *version, held uint64) charge {
 	return charge{Payer: Payer{Volume: v.volume}, retained: Retained{Snapshots: held}}
 }
 
-// changedFile is a file whose newest version may have to be counted again.
-type changedFile struct {
-	slot uint32
-	lost bool // it may have given up data; otherwise it has only grown
-}
-
 // noteChange has a file's newest version counted again when the command ends.
 func (t retention) noteChange(slot uint32, lost bool) {
-	if t.snapshots.byInode == 0 || t.usage.counters == nil || t.inodes.get(slot).frozen() {
-		return
-	}
-	// A reflink alternates between two files.
-	f, list := changedFile{slot, lost}, t.usage.changed
-	if !slices.Contains(list[max(0, len(list)-4):], f) {
-		t.usage.changed = append(list, f)
+	if t.snapshots.hasVersions() && !t.inodes.get(slot).frozen() {
+		t.usage.noteChange(changedFile{slot, lost})
 	}
 }
 
 // settle ends a command.
 func (t retention) settle() {
 	t.usage.settle()
-	for _, f := range t.usage.changed {
+	for _, f := range t.usage.takeChanges() {
 		if i := t.snapshots.copyUpTo(f.slot, math.MaxUint32); i != 0 && (f.lost || t.snapshots.version(i).partial) {
 			t.recount(i)
 		}
 	}
-	t.usage.changed = t.usage.changed[:0]
-}
-
-func (t retention) eachVersion(fn func(i uint32, v *version)) {
-	t.snapshots.versionsByInode().walk(t.snapshots.byInode, 0, func(i uint32) bool {
-		fn(i, t.snapshots.version(i))
-		return true
-	})
 }
 
 // CopyCost returns what a write to some blocks of a file adds to the snapshots, because it replaces

@@ -60,7 +60,7 @@ func TestInodesChangeOnlyThroughOpen(t *testing.T) {
 		{`\.(preserve|preserveAbsence|preserveEntry|meter)$`, `^(editor\.|tables\.open$)`},
 		// No snapshot shows what these change.
 		{`\.openUnseen$`, `^(tables\.(open|sealChunk)|` +
-			`(Access|AnnounceWrite|CopyChunks|DropAssigned|MakeVolume|Restamp|SetPolicy|Unseal)\.apply)$`},
+			`(Access|AnnounceWrite|CopyChunks|DissolveVolume|DropAssigned|MakeVolume|Restamp|SetPolicy|Unseal)\.apply)$`},
 	} {
 		pattern, only, seen := regexp.MustCompile(rule.use), regexp.MustCompile(rule.only), false
 		eachUse(t, func(file, function, use string) {

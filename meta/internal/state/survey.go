@@ -68,19 +68,12 @@ func (sn *Snapshot) Survey(ctx context.Context, stored StoredFunc) map[uint32]*S
 		}
 	}
 	s.endPass(ByFiles)
-	s.set(s.trash.kept, ByTrash)
+	s.set(s.trash.keptSet(), ByTrash)
 	s.endPass(ByTrash)
-	visible := s.snapshots // in which a deleted snapshot covers nothing
-	visible.preserving = map[uint32][]proto.SnapshotID{}
-	for _, info := range visible.list {
-		if info.Phase <= SnapshotReady {
-			visible.preserving[info.Volume] = append(visible.preserving[info.Volume], info.ID)
-		}
-	}
+	needed := s.snapshots.needed()
 	for _, holder := range []Holder{BySnapshots, ByDeleting} {
-		s.eachVersion(func(i uint32, v *version) {
-			id := visible.newestCovering(v.volume, v.snapshot)
-			if seen := id != 0 && visible.versionFrom(v.slot, id) == i; v.copy != 0 && seen == (holder == BySnapshots) {
+		s.snapshots.allVersions(func(i uint32, v *version) {
+			if v.copy != 0 && needed(i) == (holder == BySnapshots) {
 				s.file(v.copy, holder)
 			}
 		})

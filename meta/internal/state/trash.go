@@ -201,6 +201,8 @@ func (t *trashTable) find(id TrashID) ref {
 
 func (t *trashTable) keptTrie() trie { return trie{t.arena, inodeSlots{}} }
 
+func (t *trashTable) keptSet() (root uint32) { return t.kept }
+
 func (t *trashTable) inKept(slot uint32) bool {
 	leaf, _ := t.keptTrie().ceil(t.kept, uint64(slot))
 	return leaf == slot

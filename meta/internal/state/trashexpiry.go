@@ -110,6 +110,14 @@ func (t *trashTable) excess() []TrashID {
 	return nil
 }
 
+// OldestTrash returns the oldest entries of a volume and those nested in it, until it has so many
+// entries and their inodes occupy so many bytes.
+//
+// Deprecated: Evict chooses what gives way. This stays for programs that were written for 0.3.0.
+func (s *State) OldestTrash(volume uint32, entries, bytes uint64) []TrashID {
+	return s.trash.oldest(s.trash.within(volume), entries, bytes)
+}
+
 func (t *trashTable) within(volume uint32) func(uint32) bool {
 	return func(id uint32) bool { return t.volumes.encloses(volume, id) }
 }

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"iter"
 	"maps"
+	"slices"
 
 	"github.com/distrifs/distrifs/proto"
 )
@@ -158,6 +159,32 @@ func (t *usageTable) settle() {
 	t.add(t.counters, change)
 }
 
+// changedFile is a file whose newest version may have to be counted again.
+type changedFile struct {
+	slot uint32
+	lost bool // it may have given up data; otherwise it has only grown
+}
+
+func (t *usageTable) noteChange(f changedFile) {
+	// A reflink alternates between two files.
+	if t.counters != nil && !slices.Contains(t.changed[max(0, len(t.changed)-4):], f) {
+		t.changed = append(t.changed, f)
+	}
+}
+
+// takeChanges returns the changed files, which stay valid until the next is noted.
+func (t *usageTable) takeChanges() (changed []changedFile) {
+	changed, t.changed = t.changed, t.changed[:0]
+	return changed
+}
+
+// count adds a charge that belongs to no inode.
+func (t *usageTable) count(c charge) {
+	if t.counters != nil {
+		t.add(t.counters, c)
+	}
+}
+
 func (t *usageTable) add(to map[uint32]*volumeUsage, c charge) {
 	if c == (charge{Payer: c.Payer}) {
 		return
@@ -247,7 +274,7 @@ func (t *tables) countUsage() map[uint32]*volumeUsage {
 	for _, sum := range byOwner {
 		t.usage.add(counters, sum)
 	}
-	retention{t}.eachVersion(func(_ uint32, v *version) {
+	t.snapshots.allVersions(func(_ uint32, v *version) {
 		held, _ := retention{t}.heldBy(v)
 		t.usage.add(counters, heldCharge(v, held))
 	})
@@ -278,6 +305,14 @@ func (s *State) Tree(volume uint32) Tree {
 		return v.tree
 	}
 	return Tree{}
+}
+
+// Retained returns what a volume and those nested in it keep beside their files' data.
+func (s *State) Retained(volume uint32) Retained {
+	if v := s.usage.counters[volume]; v != nil {
+		return v.retained
+	}
+	return Retained{}
 }
 
 // Accounts yields the counters of a volume that are not zero, in no order.

@@ -71,6 +71,44 @@ func (t *snapshotTable) versionFrom(slot uint32, id proto.SnapshotID) uint32 {
 	return 0
 }
 
+func (t *snapshotTable) hasVersions() bool { return t.byInode != 0 }
+
+// versionAtKey returns the first version whose inodeKey is not below key, or 0.
+func (t *snapshotTable) versionAtKey(key uint64) (i uint32, found uint64) {
+	return t.versionsByInode().ceil(t.byInode, key)
+}
+
+func (t *snapshotTable) allVersions(fn func(i uint32, v *version)) {
+	t.versionsByInode().walk(t.byInode, 0, func(i uint32) bool {
+		fn(i, t.version(i))
+		return true
+	})
+}
+
+// setHeld returns by how much a version's count has changed, which may wrap around.
+func (t *snapshotTable) setHeld(i uint32, held uint64, partial bool) (change uint64) {
+	v := t.versions.mut(i)
+	change, v.held, v.partial = held-v.held, held, partial
+	return change
+}
+
+// needed returns a test for whether a snapshot that is not deleted sees a version. It also works in
+// a frozen copy.
+func (t *snapshotTable) needed() func(i uint32) bool {
+	visible := *t
+	visible.preserving = map[uint32][]proto.SnapshotID{}
+	for _, info := range t.list {
+		if info.Phase <= SnapshotReady {
+			visible.preserving[info.Volume] = append(visible.preserving[info.Volume], info.ID)
+		}
+	}
+	return func(i uint32) bool {
+		v := t.version(i)
+		id := visible.newestCovering(v.volume, v.snapshot)
+		return id != 0 && t.versionFrom(v.slot, id) == i
+	}
+}
+
 // eachVersion calls fn for an inode's versions from a snapshot on, until it returns false.
 func (t *snapshotTable) eachVersion(slot uint32, from proto.SnapshotID, fn func(i uint32, v *version) bool) {
 	t.versionsByInode().walk(t.byInode, inodeKey(slot, from), func(i uint32) bool {

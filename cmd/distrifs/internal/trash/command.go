@@ -59,8 +59,8 @@ func Command(master *string) *cobra.Command {
 	c := &cobra.Command{
 		Use:   "trash set|list|restore|purge PATH",
 		Short: "Keep removed files for a while, and bring them back",
-		Long: `With the trash on, a volume keeps the files that are removed, or replaced by a rename. They do
-not count in quotas. The oldest go early at --max, and when the cluster is full.
+		Long: `With the trash on, a volume keeps the files that are removed, or replaced by a rename. Of the
+quotas, they count only in a total. The oldest go early at --max, and when space is short.
 
   set PATH       keeps them for --keep, and makes a plain directory a volume; --keep 0 turns
                  the trash off and empties it
