@@ -26,6 +26,9 @@ type site struct {
 func typed(sites map[string]*site, line string) *cluster.Job {
 	line, _, _ = strings.Cut(line, "#")
 	args := strings.Fields(line)[1:]
+	if args[0] == "--master" {
+		return sites[args[1]].Tool(args[2:]...)
+	}
 	var named []*site
 	for i, arg := range args {
 		if name, ok := strings.CutSuffix(arg, ":/db"); ok {
