@@ -77,7 +77,7 @@ func TestTheReportFollowsTheChunkservers(t *testing.T) {
 	if report := s.space(":/v"); report.Files == 0 || report.Snapshots == 0 || report.Trash == 0 {
 		t.Errorf("the history has left only %+v", report)
 	}
-	s.says("fsck", "accounted for", "found in the replicas on 3 chunkservers")
+	s.says("fsck", "MiB accounted for", "MiB found in the replicas")
 }
 
 func TestATotalCapsATenant(t *testing.T) {

@@ -124,8 +124,7 @@ func fsck(ctx context.Context, m master, repair bool) error {
 		if space.Sampled {
 			sample = "a sample of "
 		}
-		fmt.Printf("space: %s accounted for, %s found in %sthe replicas on %s\n", humanize.IBytes(space.CountedBytes),
-			humanize.IBytes(space.FoundBytes), sample, output.Counted(uint64(space.Chunkservers), "chunkserver"))
+		fmt.Printf("space: %s accounted for, %s found in %sthe replicas\n", humanize.IBytes(space.CountedBytes), humanize.IBytes(space.FoundBytes), sample)
 	}
 	fmt.Printf("%s, %s, %s: %s lost, %s under-replicated, %s stale, %s orphaned%s\n",
 		output.Counted(summary.Files, "file"), output.Counted(summary.Directories, "directory"), output.Chunks(summary.Chunks),
