@@ -98,6 +98,11 @@ var levelScripts = []struct {
 		distrifs status | grep "$disk decommission"
 		distrifs decommission $node --disk $disk --cancel; test -z "$(distrifs status | grep $disk)"
 		distrifs decommission $node --disk $disk`},
+	{proto.FeatureLevel15, `
+		mkdir -p spread/{1..40}; touch spread/{1..40}/file; distrifs snapshot create $HERE/spread s
+		`, `
+		rm -r spread/{1..40}; test $(ls spread/.snapshots/s/*/file | wc -l) = 40
+		`},
 }
 
 // spareDisk is a second disk of the first chunkserver, from level 14 on.

@@ -14,7 +14,7 @@ import (
 // A checkpoint is the whole state in a stream of bytes. Parts are written as in
 // codec.go (little-endian, nothing padded); name is u8 length and so many bytes.
 //
-//	header  8 bytes "DFSCHECK", u32 format (17), u64 log index applied last,
+//	header  8 bytes "DFSCHECK", u32 format (18), u64 log index applied last,
 //	        u32 CRC-32C of the 20 bytes before
 //	block   u8 section, u32 length (1 to 2^20), u32 CRC-32C of the 5 bytes before and
 //	        the payload, payload
@@ -83,7 +83,8 @@ import (
 // can be derived (tries, parents, orphans, counters, which chunks a file has) is not
 // written, so it cannot contradict.
 //
-// Format 16, of level 12, is the same without the sections from 68 on, and has fewer scopes of quotas.
+// Format 17, of levels 13 and 14, is the same without the sections from 80 on.
+// Format 16, of level 12, also lacks the sections from 68 on, and has fewer scopes of quotas.
 // Format 15, of level 11, also lacks the sections from 57 on.
 // Format 14, of level 10, also lacks section 56.
 // Format 13, of level 9, also lacks the sections from 29 on.
@@ -96,7 +97,7 @@ import (
 // without forms 3 and 4 of chunks.
 const (
 	checkpointMagic  = "DFSCHECK"
-	checkpointFormat = 17
+	checkpointFormat = 18
 	checkpointHead   = 8 + 4 + 8 + 4
 	blockHeader      = 1 + 4 + 4
 	maxBlockPayload  = 1 << 20
@@ -115,6 +116,7 @@ const (
 	checkpointFormatLevel10 = 14
 	checkpointFormatLevel11 = 15
 	checkpointFormatLevel12 = 16
+	checkpointFormatLevel13 = 17
 )
 
 const (

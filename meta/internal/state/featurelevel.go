@@ -59,6 +59,8 @@ func checkpointFormatAt(level proto.FeatureLevel) uint32 {
 		return checkpointFormatLevel11
 	case proto.FeatureLevel12:
 		return checkpointFormatLevel12
+	case proto.FeatureLevel13, proto.FeatureLevel14:
+		return checkpointFormatLevel13
 	}
 	return checkpointFormat
 }
