@@ -83,6 +83,33 @@ func TestTheKernelForgetsNamesBeforeOthersChangeThem(t *testing.T) { // G4
 	}
 }
 
+// Otherwise every path walk would look the name up again, for as long as the leases last.
+func TestTheKernelKeepsANameThatOutlastedARecall(t *testing.T) { // G4
+	a, b, kernel := toldOf(t)
+	close(kernel.locked)
+	must(t, b.MkdirAll(t.Context(), "/dir", 0o755))
+	_, err := a.Lookup(t.Context(), root, a.root, "dir")
+	must(t, err)
+	must(t, create(t, b, "/other").Close())
+	_, err = a.GetAttr(t.Context(), a.root)
+	must(t, err)
+	attr, err := a.Lookup(t.Context(), root, a.root, "dir")
+	must(t, err)
+	if a.EntryTTL(a.root, "dir", attr.Inode) <= 0 {
+		t.Fatal("the kernel may not keep the name")
+	}
+	if ttl := a.EntryTTL(a.root, "dir", attr.Inode+1); ttl != 0 {
+		t.Errorf("a name may be kept for %v that stands for something else", ttl)
+	}
+	kernel.mu.Lock()
+	kernel.dropped = nil
+	kernel.mu.Unlock()
+	must(t, b.RenamePath(t.Context(), "/dir", "/moved"))
+	if kernel.has("dir") {
+		t.Error("the kernel has a name that was changed")
+	}
+}
+
 // The kernel's lock may be held by a call that waits for the change of the other.
 func TestAKernelThatCannotForgetNamesIsWaitedFor(t *testing.T) { // G4
 	_, b, kernel := toldOf(t)

@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"github.com/distrifs/distrifs/client/fstypes"
+	"github.com/distrifs/distrifs/internal/boottime"
 	"github.com/distrifs/distrifs/internal/posix"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
@@ -201,9 +202,15 @@ func (c *Cache) resolve(dir *lease, name string) (ino proto.InodeID, known bool)
 	return e.ino, had || dir.dir.complete && !dir.dir.dropped.mayHave(name)
 }
 
+// resolvesTo reports whether a name refers to ino, by either lease that can cover it. A name that the
+// inode's lease covers is never looked up again, so the directory's new lease would not learn it.
 func (c *Cache) resolvesTo(dir *lease, name string, ino proto.InodeID) bool {
-	found, known := c.resolve(dir, name)
-	return known && found == ino
+	if found, known := c.resolve(dir, name); known {
+		return found == ino
+	}
+	l := c.named[Key{dir.ino, name}]
+	return l != nil && l.ino == ino && !l.ending() && c.quiet(l) && c.valid(l, boottime.Now()) &&
+		dir.mutations == 0 && c.dirs.unlinking[*l.name] == 0
 }
 
 // Found is the result of a lookup in the cache.
