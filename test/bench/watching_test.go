@@ -3,6 +3,7 @@ package bench
 import (
 	"flag"
 	"fmt"
+	"maps"
 	"os"
 	"path/filepath"
 	"slices"
@@ -82,8 +83,11 @@ func BenchmarkWatching(b *testing.B) {
 	for name, m := range mounts {
 		c.Shell(m.Path, fmt.Sprintf("mkdir %s; head -c 4M /dev/urandom >%[1]s/file", name))
 	}
+	order := slices.Sorted(maps.Keys(mounts))
 	for range *watchingRounds {
-		for name := range mounts {
+		measure("warm-up", "idle") // or the first mount would meet rested processors
+		slices.Reverse(order)
+		for _, name := range order {
 			measure(name, name)
 		}
 		top := c.Tool("top", "--by", "process", "--count", "0")
