@@ -38,7 +38,7 @@ GIVE_BIN_TO_OWNER = mkdir -p bin && chown -h $(OWNER) bin
 endif
 endif
 
-.PHONY: build up down test test-full test-short test-background soak test-upgrade test-kernels test-emulated test-automount test-gateways test-kubernetes fuzz chaos chaos-databases bench bench-failover bench-secure bench-erasure bench-snapshots bench-mirror bench-restart bench-mount-restart bench-watching bench-peers lint lint-source proto install install-helpers uninstall dist clean
+.PHONY: build up down test test-full test-short test-background soak test-upgrade test-kernels test-emulated test-automount test-gateways test-kubernetes fuzz chaos chaos-databases bench bench-failover bench-scale bench-secure bench-erasure bench-snapshots bench-mirror bench-restart bench-mount-restart bench-watching bench-peers lint lint-source proto install install-helpers uninstall dist clean
 
 build:
 	@command -v $(GO) >/dev/null || { echo 'cannot find $(GO); install Go, or pass on your PATH: sudo env "PATH=$$PATH" make' >&2; exit 1; }
@@ -147,6 +147,15 @@ bench:
 bench-failover:
 	test/deps test
 	$(GO) test -run '^$$' -bench Failover -benchtime 1x -timeout 0 ./test/bench -failover.files $(or $(FILES),1000000) -failover.rounds $(or $(ROUNDS),20)
+
+# Three masters with TLS, at a tenth of these sizes and then at all of them: FILES=3000000 on
+# CHUNKSERVERS=100 simulated ones, CLIENTS=1000 and MOUNTS=100. ONLY=Files, Clients or Mounts selects one
+# table. Each million files needs 0.6 GB of memory, and 0.6 GB in TMPDIR.
+bench-scale:
+	test/deps test
+	$(GO) test -run '^$$' -bench '$(or $(ONLY),.)' -benchtime 1x -timeout 0 ./test/scale $(SCALEFLAGS) \
+		$(if $(FILES),-scale.files $(FILES)) $(if $(CHUNKSERVERS),-scale.chunkservers $(CHUNKSERVERS)) \
+		$(if $(CLIENTS),-scale.clients $(CLIENTS)) $(if $(MOUNTS),-scale.mounts $(MOUNTS))
 
 # How soon a chunkserver with CHUNKS=1000000 serves, with cold caches. Needs root and 5 KB a chunk.
 bench-restart: build

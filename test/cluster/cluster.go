@@ -24,7 +24,7 @@ import (
 // each chunk, and the program's default for everything else.
 type Options struct {
 	Masters      int      // 1 if 0
-	Chunkservers int      // 3 if 0
+	Chunkservers int      // 3 if 0; none if negative, and then Replicas is required
 	Replicas     int      // 3, or the number of chunkservers if less, if 0
 	MinReplicas  int      // 2, or Replicas if less, if 0
 	ChunkSize    int64    // bytes; the program's default if 0
