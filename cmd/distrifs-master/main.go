@@ -7,7 +7,6 @@ import (
 	"log/slog"
 	"net"
 	"os"
-	"runtime/debug"
 	"strconv"
 	"syscall"
 	"time"
@@ -25,10 +24,6 @@ import (
 	"github.com/distrifs/distrifs/meta"
 	"github.com/distrifs/distrifs/proto"
 )
-
-// gcPercent lets the heap grow little beyond the tables, which hardly change: they
-// are most of it, and there is nothing in them to collect.
-const gcPercent = 50
 
 // minLifetime leaves time to renew a certificate, whose validity is in whole seconds.
 const minLifetime = 4 * time.Second
@@ -148,9 +143,7 @@ func (o *options) run(ctx context.Context) error {
 	if err := o.formatting.Check(storage, o.dir); err != nil {
 		return err
 	}
-	if os.Getenv("GOGC") == "" { // GOMEMLIMIT is heeded by the runtime
-		debug.SetGCPercent(gcPercent)
-	}
+	tuneCollector(ctx)
 	// The port comes first: a refused start changes nothing in the folder.
 	listener, err := listen(o.listen)
 	if err != nil {
