@@ -10,6 +10,9 @@ import (
 // strictDirect is the mount option with which an O_DIRECT write waits for the replicas.
 const strictDirect = "strict-direct"
 
+// hostDir stands for a directory of the client's own in -mount-options, such as that of a cache.
+const hostDir = "%d"
+
 func distrifs(name string, masters int, secure bool) *system {
 	return &system{
 		name: name, ours: true,
@@ -135,7 +138,13 @@ func (c distrifsCluster) mount(h *host, dir, options string) error {
 		return err
 	}
 	args := c.program("distrifs-mount", h.name, "-f", c.masters(), dir)
-	if options != "" {
+	if strings.Contains(c.extraOptions, hostDir) {
+		if err := c.makeDirs(h.name + "/local"); err != nil {
+			return err
+		}
+	}
+	extra := strings.ReplaceAll(c.extraOptions, hostDir, c.path(h.name, "local"))
+	if options = strings.Trim(extra+","+options, ","); options != "" {
 		args = append(args, "-o", options)
 	}
 	return c.daemon(h, h.name, args...)

@@ -15,6 +15,9 @@
 // With -baseline, another build of DistriFS stands for the peers. All systems then run at once, and
 // take turns in each workload.
 //
+// With -programs, the workloads are real programs that share files between two clients. A local
+// directory runs them too, and is no peer. Their run with -delay leads the README's table.
+//
 // A full run in memory is followed by a run of sequential I/O on links of 1 Gbit/s, which compares
 // DistriFS with the link and not with the peers. The option -rate starts only that run.
 //

@@ -23,12 +23,13 @@ const copies = 3
 
 // lab is one running system: its hosts, servers and mounts.
 type lab struct {
-	system *system
-	dir    string // for stores, settings, logs and mount points
-	bin    string
-	delay  time.Duration
-	rate   int // Mbit/s
-	env    []string
+	system       *system
+	dir          string // for stores, settings, logs and mount points
+	bin          string
+	extraOptions string // of every mount of DistriFS
+	delay        time.Duration
+	rate         int // Mbit/s
+	env          []string
 
 	ctx     context.Context // when it ends, the processes are killed
 	cancel  context.CancelCauseFunc
@@ -47,7 +48,7 @@ type lab struct {
 
 // startLab starts a system with one client. The caller must call stop, even after an error.
 func startLab(ctx context.Context, s *system, o *options, dir string) (l *lab, err error) {
-	l = &lab{system: s, dir: dir, bin: cmp.Or(s.baseline, o.bin), delay: o.delay, rate: o.rate, killed: make(chan struct{})}
+	l = &lab{system: s, dir: dir, bin: cmp.Or(s.baseline, o.bin), extraOptions: o.mountOptions, delay: o.delay, rate: o.rate, killed: make(chan struct{})}
 	l.ctx, l.cancel = context.WithCancelCause(ctx)
 	context.AfterFunc(l.ctx, func() {
 		l.kill()

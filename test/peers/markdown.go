@@ -14,6 +14,9 @@ func (r *results) markdown() string {
 	if r.Kind == kindLink {
 		return paragraphs(wrap(r.conditions(), ""), r.linkTable(), r.failureNote())
 	}
+	if isProgramsKind(r.Kind) {
+		return paragraphs(wrap(r.conditions(), ""), r.comparison("Real programs", r.measured(workload.Everyday)), r.failureNote())
+	}
 	single, shared := r.measured(singleClient...), r.measured(workload.Shared)
 	return paragraphs(
 		wrap(r.conditions(), ""),
@@ -94,14 +97,19 @@ func (r *results) conditions() string {
 	}
 	text := fmt.Sprintf("Measured on %s with %d cores, Linux %s and stores %s. Rounds: %d. Largest file: %d MiB.",
 		r.Date, r.Cores, r.Kernel, store, r.Rounds, r.SizeMiB)
-	if r.Kind != kindLink {
+	if isProgramsKind(r.Kind) {
+		text += fmt.Sprintf(" Pause before a repeat: %g s. The ratio is that of %s; above 1 is faster.", r.Seconds, r.subject())
+	} else if r.Kind != kindLink {
 		text += fmt.Sprintf(" Timed workloads: %g s.", r.Seconds)
 	}
-	if trip := r.cell(reference, roundTripRow); r.DelayMs > 0 && trip.valid() {
+	if trip := r.cell(r.subject(), roundTripRow); r.DelayMs > 0 && trip.valid() {
 		text += fmt.Sprintf(" Delay: %d ms each way, for an idle round trip of %.1f ms.", r.DelayMs, trip.Value)
 	}
 	if r.RateMbit > 0 {
 		text += fmt.Sprintf(" Links: %s each way, which carries %.0f MB/s of TCP payload.", r.rateText(), r.linkCapacity())
+	}
+	if r.MountOptions != "" {
+		text += " Mount options: `" + r.MountOptions + "`."
 	}
 	var versions []string // the raw results also have the commit of DistriFS
 	for _, s := range r.Systems {
@@ -146,7 +154,7 @@ func (r *results) comparison(title string, list []*workload.Workload) string {
 		rows, labels := r.rowsOf(w)
 		hasStrict = hasStrict || len(rows) > 1
 		for i, row := range rows {
-			table += tableRow(line(labels[i], w.Unit, r.cells(row, figure), ratioText(r.ratio(reference, row, w)))...)
+			table += tableRow(line(labels[i], w.Unit, r.cells(row, figure), ratioText(r.ratio(r.subject(), row, w)))...)
 		}
 		if w.Name == syncWorkload && r.has(syncsRow) {
 			table += tableRow(line("… syncs every copy?", "calls", r.cells(syncsRow, syncVerdict), "")...)
@@ -160,9 +168,9 @@ func (r *results) comparison(title string, list []*workload.Workload) string {
 			}
 			return mean(system)
 		})
-		return tableRow(line(label, "", cells, bold(mean(reference)))...)
+		return tableRow(line(label, "", cells, bold(mean(r.subject())))...)
 	}
-	if r.mean(reference, list, false) > 0 {
+	if r.mean(r.subject(), list, false) > 0 {
 		table += means("**Geometric mean of the ratios**", false)
 		if hasStrict {
 			table += means("… with `"+strictDirect+"`", true)
@@ -197,7 +205,7 @@ func (r *results) failureNote() string {
 	var notes []string
 	for _, system := range r.Systems {
 		var failures []string
-		for _, w := range r.measured(append([]string{workload.Shared, workload.Scaling}, singleClient...)...) {
+		for _, w := range r.measured(append([]string{workload.Shared, workload.Scaling, workload.Everyday}, singleClient...)...) {
 			for _, row := range []string{w.Name, strictRow(w.Name)} {
 				c, reason := r.cell(system.Name, row), "an error"
 				if c.stale == c.failed {

@@ -21,6 +21,9 @@ const (
 	kindDelay  = "delay"
 	kindDisk   = "disk"
 	kindLink   = "link"
+
+	kindPrograms      = "programs"
+	kindProgramsDelay = "programs-delay"
 )
 
 // defaultRate is the speed, in Mbit/s, of the links in the run that follows a full run in memory.
@@ -38,11 +41,16 @@ var presets = map[string]struct {
 	kindDelay:  {"", "shared,rand_write_4k_direct", 1, 2},
 	kindDisk:   {"", "seq_write,seq_read_cold,fsync_write_4k,small_write_4k_1p,sqlite", 2, 20},
 	kindLink:   {reference + "," + production, "seq", 2, 40},
+
+	kindPrograms:      {"", "", 1.2, 25},
+	kindProgramsDelay: {"", "", 1.2, 6},
 }
 
 type options struct {
 	store, bin, out string
 	baseline        string // directory of the build to compare with, if any
+	mountOptions    string // added to each mount of DistriFS
+	programs        bool   // run the everyday workloads, and no others
 	delay           time.Duration
 	rate            int // of every link in Mbit/s, or 0 for no limit
 	rounds          int
@@ -63,14 +71,16 @@ func parseOptions(args []string, output io.Writer) (*options, error) {
 	flags.SetOutput(output)
 	flags.StringVar(&o.store, "store", "/dev/shm", "`directory` in which the servers keep their data")
 	flags.DurationVar(&o.delay, "delay", 0, "one-way delay of each client's link, in whole milliseconds")
+	flags.BoolVar(&o.programs, "programs", false, "measure real programs instead of single operations, beside a local directory")
+	flags.StringVar(&o.mountOptions, "mount-options", "", "comma-separated `list` of further options for the mounts of DistriFS; "+hostDir+" stands for a directory of the client's own")
 	flags.IntVar(&o.rate, "rate", 0, "limit every link to this many `Mbit/s`, and measure only sequential I/O on DistriFS")
 	flags.StringVar(&o.bin, "bin", "bin", "`directory` of the DistriFS programs")
 	flags.StringVar(&o.baseline, "baseline", "", "compare with the build of DistriFS in this `directory` instead of the peers, taking turns in each workload")
 	flags.IntVar(&o.rounds, "rounds", 3, "number of rounds; the tables have medians")
 	names := flags.String("systems", "", "comma-separated `list` of systems (default: all; no peers with -rate)")
 	only := flags.String("only", "", "comma-separated `list` of workload groups and name prefixes (default: by kind of run)")
-	seconds := flags.Float64("seconds", 0, "length of the timed workloads (default 2; 1 with -delay)")
-	scale := flags.Int("scale", 0, "size of the other workloads, in `percent` of a 1 GiB file (default 20; 2 with -delay; 40 with -rate)")
+	seconds := flags.Float64("seconds", 0, "length of the timed workloads (default 2; 1 with -delay); with -programs, the pause before a repeat (default 1.2)")
+	scale := flags.Int("scale", 0, "size of the other workloads, in `percent` of a 1 GiB file (default 20; 2 with -delay; 40 with -rate; 25 with -programs, and 6 with its -delay)")
 	flags.StringVar(&o.out, "out", "", "`file` for the raw results (default bin/bench-peers-KIND-TIME.json)")
 	flags.BoolVar(&o.render, "render", false, "do not measure; print the tables of the given result files, or without any rewrite the manual from docs/bench")
 	flags.BoolVar(&o.publish, "publish", false, "copy the results to docs/bench and rewrite the manual (default: true for a run with the default systems, workloads and sizes)")
@@ -92,7 +102,7 @@ func parseOptions(args []string, output io.Writer) (*options, error) {
 	}
 	given := map[string]bool{}
 	flags.Visit(func(f *flag.Flag) { given[f.Name] = true })
-	full := !slices.ContainsFunc([]string{"systems", "only", "rounds", "seconds", "scale", "dir", "bin", "baseline"}, func(name string) bool { return given[name] })
+	full := !slices.ContainsFunc([]string{"systems", "only", "rounds", "seconds", "scale", "dir", "bin", "baseline", "mount-options"}, func(name string) bool { return given[name] })
 	if !given["publish"] {
 		o.publish = full
 	}
@@ -126,22 +136,31 @@ func parseOptions(args []string, output io.Writer) (*options, error) {
 		return nil, errors.New("-delay must be a whole number of milliseconds")
 	case o.rate < 0:
 		return nil, errors.New("-rate must be positive")
-	case o.rate > 0 && (o.delay > 0 || len(external) > 0):
-		return nil, errors.New("-rate cannot be combined with -delay or -dir")
+	case o.rate > 0 && (o.delay > 0 || len(external) > 0 || o.programs):
+		return nil, errors.New("-rate cannot be combined with -delay, -dir or -programs")
+	case o.mountOptions != "" && o.publish:
+		return nil, errors.New("-mount-options cannot be combined with -publish")
 	case o.baseline != "" && (o.publish || len(external) > 0):
 		return nil, errors.New("-baseline cannot be combined with -publish or -dir")
 	case o.baseline != "" && !exists(filepath.Join(o.baseline, "distrifs-master")):
 		return nil, fmt.Errorf("-baseline: %s has no distrifs-master", o.baseline)
 	}
 	o.config = workload.Config{Duration: time.Duration(*seconds * float64(time.Second)), Size: int64(*scale) * 1024 / 100 << 20}
-	if o.workloads, err = workload.Select(workload.All(o.config), *only); err != nil {
+	list := workload.All
+	if o.programs {
+		list = workload.EverydayWorkloads
+	}
+	if o.workloads, err = workload.Select(list(o.config), *only); err != nil {
 		return nil, fmt.Errorf("-only: %w", err)
 	}
 	if o.out == "" {
 		o.out = fmt.Sprintf("bin/bench-peers-%s-%s.json", o.kind, time.Now().Format("20060102-150405"))
 	}
-	if o.systems, err = selectSystems(*names, external); err != nil {
+	if o.systems, err = selectSystems(*names, o.store, external); err != nil {
 		return nil, err
+	}
+	if o.programs && *names == "" {
+		o.systems = append(o.systems, localDirectory(o.store))
 	}
 	if o.baseline != "" {
 		if i := slices.IndexFunc(o.systems, func(s *system) bool { return !s.ours }); i >= 0 {
@@ -162,6 +181,10 @@ func (o *options) kindOfRun() (string, error) {
 		return "", fmt.Errorf("-store %s: %w", o.store, err)
 	case o.rate > 0:
 		return kindLink, nil
+	case o.programs && o.delay > 0:
+		return kindProgramsDelay, nil
+	case o.programs:
+		return kindPrograms, nil
 	case o.delay > 0:
 		return kindDelay, nil
 	case inMemory:

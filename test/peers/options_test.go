@@ -25,6 +25,9 @@ func TestInvalidOptions(t *testing.T) {
 		"-rate -1":                    "must be positive",
 		"-rate 1000 -delay 1ms":       "cannot be combined",
 		"-rate 1000 -dir nfs=/mnt":    "cannot be combined",
+		"-rate 1000 -programs":        "cannot be combined",
+		"-mount-options ro -publish":  "cannot be combined",
+		"-programs -only seq":         "such as python, or one of the groups everyday",
 		"-baseline /absent":           "has no distrifs-master",
 		"-baseline . -publish":        "cannot be combined",
 		"-store /absent":              "no such file",
@@ -40,6 +43,7 @@ func TestOnlyFullRunsArePublished(t *testing.T) {
 	for args, want := range map[string]bool{
 		"": true, "-delay 1ms": true, "-store .": true, "-scripts x": true, "-publish=false": false,
 		"-rate 1000": true, "-rate 1000 -rounds 1": false,
+		"-programs -delay 1ms": true, "-programs -mount-options no-leases": false,
 		"-only seq": false, "-rounds 1": false, "-systems distrifs": false, "-scale 50 -publish": true,
 	} {
 		if o, err := parse(args); err != nil || o.publish != want {
@@ -70,6 +74,20 @@ func TestTheLinkRunNeedsNoPeers(t *testing.T) {
 	}
 	if got := namesOf(o.systems); !slices.Equal(got, []string{reference, production}) || len(o.workloads) != 4 {
 		t.Errorf("it runs %d workloads on %v", len(o.workloads), got)
+	}
+}
+
+func TestProgramsRunBesideALocalDirectory(t *testing.T) {
+	o, err := parse("-programs -delay 1ms")
+	if err != nil {
+		t.Fatal(err)
+	}
+	r := newResults(o)
+	if last := r.Systems[len(r.Systems)-1]; !last.Local || last.isPeer() || r.subject() != production || r.Kind != kindProgramsDelay {
+		t.Errorf("%+v", r)
+	}
+	if tasks := tasksFor(o.systems[len(o.systems)-1], o.workloads); len(tasks) != 10 || o.next != nil {
+		t.Errorf("%d tasks, followed by %+v", len(tasks), o.next)
 	}
 }
 

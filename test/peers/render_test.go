@@ -103,6 +103,24 @@ func TestHeadlineSaysWhatWasCompared(t *testing.T) {
 		"| Open, one master | 4.00 | 3.00 | | 3.00 |")
 }
 
+func examplePrograms() *results {
+	r := &results{Kind: kindProgramsDelay, Complete: true, DelayMs: 1, Systems: []column{
+		{Name: reference, Ours: true}, {Name: production, Ours: true}, {Name: "moosefs", Version: "3.0"}, {Name: local, Local: true},
+	}}
+	for i, seconds := range []float64{1, 2, 6, 0.5} {
+		r.Samples = append(r.Samples, sample{Round: 1, System: r.Systems[i].Name, Row: "dataset_again", Result: workload.Result{Value: seconds}})
+	}
+	return r
+}
+
+func TestRealProgramsLeadTheHeadline(t *testing.T) {
+	all := published{kindMemory: exampleResults(), kindProgramsDelay: examplePrograms()}
+	mustContain(t, unwrapped(all.headline()), "a delay of 1 ms each way, beside MooseFS 3.0.",
+		"| Set-up | Real programs, slower network |", "--:| | Three masters with TLS, as in the guide | 3.00 | 4.00 |")
+	mustContain(t, all.summary(), "| Real programs, slower network | 1 | 6.00 | 3.00 |")
+	mustContain(t, examplePrograms().markdown(), "| dataset_again | s | 1.00 | 2.00 | 6.00 | 0.500 | 3.00 |") // local is no peer
+}
+
 func unwrapped(text string) string { return strings.Join(strings.Fields(text), " ") }
 
 func TestOnlyAFullLinkIsCalledFull(t *testing.T) {
@@ -143,6 +161,13 @@ func TestPublish(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+	programs := examplePrograms()
+	for _, programs.Kind = range []string{kindPrograms, kindProgramsDelay} {
+		if err := publish(root, programs); err != nil {
+			t.Fatal(err)
+		}
+	}
+	mustContain(t, read(resultsPage), programs.markdown())
 	link := exampleLinkResults(117)
 	if err := publish(root, link); err != nil {
 		t.Fatal(err)

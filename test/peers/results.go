@@ -41,6 +41,8 @@ type results struct {
 	DelayMs  int64   `json:"delay_ms"`
 	RateMbit int     `json:"rate_mbit,omitempty"`
 
+	MountOptions string `json:"mount_options,omitempty"`
+
 	Systems []column `json:"systems"`
 	Samples []sample `json:"samples"`
 }
@@ -49,7 +51,10 @@ type column struct {
 	Name    string `json:"name"`
 	Ours    bool   `json:"ours"`
 	Version string `json:"version"`
+	Local   bool   `json:"local,omitempty"`
 }
+
+func (c column) isPeer() bool { return !c.Ours && !c.Local }
 
 type sample struct {
 	Round  int    `json:"round"`
@@ -70,10 +75,10 @@ func newResults(o *options) *results {
 		Kind: o.kind, Date: time.Now().Format(time.DateOnly),
 		Cores: runtime.NumCPU(), Kernel: versionNumber.FindString(unix.ByteSliceToString(name.Release[:])), InMemory: inMemory,
 		Rounds: o.rounds, Seconds: o.config.Duration.Seconds(), SizeMiB: o.config.Size >> 20, DelayMs: o.delay.Milliseconds(),
-		RateMbit: o.rate,
+		RateMbit: o.rate, MountOptions: o.mountOptions,
 	}
 	for _, s := range o.systems {
-		c := column{Name: s.name, Ours: s.ours && s.baseline == ""}
+		c := column{Name: s.name, Ours: s.ours && s.baseline == "", Local: s.local}
 		if s.version != nil {
 			out, _ := exec.Command(s.version[0], s.version[1:]...).Output() // the version is optional
 			c.Version = versionNumber.FindString(string(bytes.TrimSpace(out)))

@@ -69,7 +69,7 @@ func (r *results) speed(system, row string, w *workload.Workload) float64 {
 func (r *results) ratio(system, row string, w *workload.Workload) float64 {
 	best := 0.0
 	for _, peer := range r.Systems {
-		if !peer.Ours {
+		if peer.isPeer() {
 			best = max(best, r.speed(peer.Name, w.Name, w))
 		}
 	}
@@ -100,7 +100,7 @@ var singleClient = []string{workload.Data, workload.Metadata, workload.Programs}
 
 // measured returns the workloads of some groups that have samples.
 func (r *results) measured(groups ...string) []*workload.Workload {
-	return slices.DeleteFunc(workload.All(workload.Config{}), func(w *workload.Workload) bool {
+	return slices.DeleteFunc(allWorkloads(workload.Config{}), func(w *workload.Workload) bool {
 		return !slices.ContainsFunc(groups, w.In) || !r.has(w.Name)
 	})
 }

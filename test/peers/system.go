@@ -23,6 +23,7 @@ type system struct {
 	lingers bool
 
 	external []string // set instead of the above for directories that are mounted already
+	local    bool     // they are a local directory, which is no peer
 }
 
 // The two set-ups of DistriFS.
@@ -42,11 +43,11 @@ var retired = map[string]string{
 	"cubefs":       "mount it yourself, and pass -dir cubefs=DIR",
 }
 
-func selectSystems(names string, external []*system) ([]*system, error) {
+func selectSystems(names, store string, external []*system) ([]*system, error) {
 	all := allSystems()
 	selected := all
 	if names != "" {
-		all, selected = append(all, distrifsWithQuota()), nil
+		all, selected = append(all, distrifsWithQuota(), localDirectory(store)), nil
 		for name := range strings.SplitSeq(names, ",") {
 			i := slices.IndexFunc(all, func(s *system) bool { return s.name == name })
 			if advice, ok := retired[name]; ok {

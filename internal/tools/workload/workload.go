@@ -9,12 +9,13 @@ import (
 	"time"
 )
 
-// Groups of workloads. The first four do not overlap.
+// Groups of workloads. The first five do not overlap.
 const (
 	Data        = "data"
 	Metadata    = "metadata"
 	Programs    = "programs"
 	Shared      = "shared"
+	Everyday    = "everyday"
 	Scaling     = "scaling"      // measured with two and with ManyMounts mounts
 	DirectWrite = "direct-write" // writes with O_DIRECT
 )
@@ -24,7 +25,7 @@ const MinSize = 2 << 20
 
 // Config sets the amount of work.
 type Config struct {
-	Duration time.Duration // of the workloads that run for a fixed time
+	Duration time.Duration // of the workloads that run for a fixed time, and of the pause before a repeat
 	Size     int64         // of the largest file; the numbers of small files are proportional
 }
 
@@ -83,8 +84,12 @@ func Select(all []*Workload, only string) ([]*Workload, error) {
 			}
 		}
 		if !found {
-			return nil, fmt.Errorf("no workload matches %q: expected the start of a name, such as seq or create, or one of the groups %s",
-				term, strings.Join([]string{Data, Metadata, Programs, Shared, Scaling, DirectWrite}, ", "))
+			groups := slices.DeleteFunc([]string{Data, Metadata, Programs, Shared, Everyday, Scaling, DirectWrite}, func(group string) bool {
+				return !slices.ContainsFunc(all, func(w *Workload) bool { return w.In(group) })
+			})
+			example, _, _ := strings.Cut(all[0].Name, "_")
+			return nil, fmt.Errorf("no workload matches %q: expected the start of a name, such as %s, or one of the groups %s",
+				term, example, strings.Join(groups, ", "))
 		}
 	}
 	return slices.DeleteFunc(slices.Clone(all), func(w *Workload) bool { return !selected[w] }), nil

@@ -33,7 +33,7 @@ func TestSpaceCountsSharedFilesOnce(t *testing.T) {
 }
 
 func TestEachWorkloadRunsAlone(t *testing.T) {
-	for _, w := range All(tiny) {
+	for _, w := range append(All(tiny), EverydayWorkloads(tiny)...) {
 		// Starting fio is slow, so it runs one section with each kind of report.
 		if w.program == "fio" && w.Name != "seq_read_4j_cold" && w.Name != "fsync_write_4k" {
 			continue
@@ -80,6 +80,20 @@ func TestSharedWorkloadsDetectStaleData(t *testing.T) {
 				}
 			})
 		})
+	}
+}
+
+// Each input is damaged between its preparation and the measurement.
+func TestEverydayWorkloadsDetectStaleData(t *testing.T) {
+	for name, spoil := range map[string]func(dir string) error{
+		"dataset_first": func(dir string) error { return os.WriteFile(samplePath(dir+"/dataset", 1), block(1), 0) },
+		"model_first":   func(dir string) error { return os.Truncate(dir+"/model"+modelFile, modelPiece/2) },
+	} {
+		list, _ := Select(EverydayWorkloads(tiny), name)
+		dir := t.TempDir()
+		if result, err := list[0].Measure(t.Context(), []string{dir, dir}, func() error { return spoil(dir) }); !errors.Is(err, ErrStale) {
+			t.Errorf("%s: %+v, %v", name, result, err)
+		}
 	}
 }
 

@@ -1,0 +1,40 @@
+package main
+
+import (
+	"slices"
+
+	"github.com/distrifs/distrifs/internal/tools/workload"
+)
+
+// local is the directory of the stores itself. It shows the least time that a workload can take.
+const local = "local"
+
+func localDirectory(store string) *system {
+	return &system{name: local, external: []string{store, store}, local: true}
+}
+
+// allWorkloads returns the workloads of every kind of run.
+func allWorkloads(c workload.Config) []*workload.Workload {
+	return slices.Concat(workload.All(c), workload.EverydayWorkloads(c))
+}
+
+func isProgramsKind(kind string) bool { return kind == kindPrograms || kind == kindProgramsDelay }
+
+// subject returns the set-up that the Ratio column is about. Real programs are judged on the set-up
+// that people run.
+func (r *results) subject() string {
+	if isProgramsKind(r.Kind) && slices.Contains(r.titles(), production) {
+		return production
+	}
+	return reference
+}
+
+// peerNames names the peers of a run as they were measured.
+func (r *results) peerNames() (names []string) {
+	for _, s := range r.Systems {
+		if s.isPeer() {
+			names = append(names, s.productName())
+		}
+	}
+	return names
+}
