@@ -2,7 +2,6 @@ package coherence
 
 import (
 	"bytes"
-	"cmp"
 	"slices"
 
 	"golang.org/x/sys/unix"
@@ -19,10 +18,6 @@ import (
 // capabilities before it copies anything. That request waits for the cut. A write that was past
 // this point is refused with EINTR if it has a zero where the cut goes, and so is one that cannot
 // wait because the thread is not visible.
-//
-// Since Linux 7.3, a buffered write that starts beyond the kernel's size cuts too: it zeroes the page
-// up to its offset, although another client may have appended there (fuse_perform_write). So the
-// size does not grow between that request and the WRITE, which then drops the page.
 
 var errCut = proto.E(proto.Interrupted, "write", "", "another client resized the file during the write")
 
@@ -51,7 +46,7 @@ func (t *nodeTable) noteCutter(ctx *Request, id uint64, attr *client.Attr) {
 		p.cut = &cut{size: attr.Size, thread: ctx.Thread, hidden: !t.threads.Visible(ctx.Thread) && p.readers > 0}
 	}
 	if cuts || attr.Size < n.maxSize || len(p.cutters) > 0 {
-		p.addCutter(ctx)
+		p.addCutter(ctx.Thread, ctx.Number)
 	}
 }
 
@@ -136,46 +131,10 @@ func (n *nodeState) pendingCut() *cut {
 	return n.pages.cut
 }
 
-// BeforeBufferedWrite precedes the reply to the GETXATTR that may announce a buffered write.
-func (s *Tracker) BeforeBufferedWrite(ctx *Request, node uint64) {
-	s.awaitCut(ctx, node, false)
-	s.poll(ctx, func() (announced bool) {
-		announced = true
-		s.nodes.with(node, func(n *nodeState) {
-			if announced = !n.inPageCache() || len(n.pages.growths) == 0; announced && n.inPageCache() {
-				n.pages.addCutter(ctx)
-				n.pages.grownFrom = 0
-			}
-		})
-		return announced
-	})
-}
-
 // addCutter replaces the reply that a thread got earlier. nodeTable.mu is held.
-func (p *pageState) addCutter(ctx *Request) {
-	p.cutters = slices.DeleteFunc(p.cutters, func(r *reply) bool { return r.thread == ctx.Thread })
+func (p *pageState) addCutter(thread uint32, request uint64) {
+	p.cutters = slices.DeleteFunc(p.cutters, func(r *reply) bool { return r.thread == thread })
 	if len(p.cutters) < maxCutters {
-		p.cutters = append(p.cutters, &reply{thread: ctx.Thread, request: ctx.Number})
+		p.cutters = append(p.cutters, &reply{thread: thread, request: request})
 	}
-}
-
-// repairGap handles a buffered WRITE that starts beyond the size that the kernel may have
-// had. It returns the range to drop afterwards, and keeps its zeros from being written back.
-func (s *Tracker) repairGap(ctx *Request, h *Handle, off uint64) (gap span) {
-	certain := false
-	s.nodes.with(h.node, func(n *nodeState) {
-		p := s.nodes.pagesOf(h.node)
-		if size := cmp.Or(p.grownFrom, n.maxSize); off > size && p.used {
-			gap, certain = span{h.node, size, off}, size == n.maxSize
-		}
-		p.addCutter(ctx) // its next write may come unannounced
-		p.grownFrom = 0
-	})
-	if gap == (span{}) || h.file.Attr().Size <= gap.start {
-		return span{}
-	}
-	if certain {
-		s.bases.Zeroed(h.node, gap.start, min(gap.end, pageStart(gap.start+uint64(kernelPage)-1)), false)
-	}
-	return gap
 }

@@ -13,6 +13,7 @@
 //   - A recall ends only when the pages read under the lease are gone (revoke.go).
 //   - The kernel's size grows only after the zero-padded last page is dropped (filesize.go).
 //   - A buffered write waits for the threads that would zero its page, or is refused (cuts.go).
+//   - Another client's append is reported only when no known writer can still zero it (gaps.go).
 //   - A READ that ends below the kernel's size is repeated until its count lowers that (shortread.go).
 //   - No page with older data outlasts a WRITE, and no write-back undoes one (writes.go).
 //   - A page that may be dirty has a base or the exclusive lease (mappings.go).

@@ -76,11 +76,12 @@ func (s *Tracker) fitPages(ctx *Request, attr *client.Attr, reported bool) (yiel
 	node := s.Node(attr.Inode)
 	var p *pageState
 	var g *growth
-	var cached bool
+	var cached, appended bool
 	s.afterShortReads(node, nil, func(n *nodeState) {
 		cached = n.inPageCache()
 		// The notifications cancel this reply too, and with it new permissions.
 		grows := n.growsTo(ctx, attr) && (cached || n.isOpen() && attr.Size > n.written) && (!reported || n.access == accessOf(attr))
+		appended = grows && cached && attr.Size > n.written // by another client
 		if grows || cached && n.pages.dropped < n.pages.stale {
 			p, g = n.pages, &growth{size: attr.Size, since: s.nodes.clock.Add(1)}
 			p.growths = append(p.growths, g)
@@ -91,18 +92,28 @@ func (s *Tracker) fitPages(ctx *Request, attr *client.Attr, reported bool) (yiel
 	}
 	s.kernel.WillBlock(ctx.Number)
 	s.awaitUnapplied(ctx, node)
-	if cached {
-		if _, yielded = s.awaitCuttersOrYield(ctx, node, ctx.leased); !yielded {
-			s.dropAll(node)
-		}
+	if appended {
+		s.nodes.expectWriters(node)
 	}
+	yielded = cached && s.dropAfterCutters(ctx, node)
 	extended := !yielded && s.extend(ctx, attr, g)
+	if extended && appended && s.nodes.expectWriters(node) {
+		yielded = s.dropAfterCutters(ctx, node)
+	}
 	s.nodes.with(node, func(n *nodeState) {
 		p.growths = slices.DeleteFunc(p.growths, func(other *growth) bool { return other == g })
-		if extended && n.growsTo(ctx, attr) {
+		if extended && !yielded && n.growsTo(ctx, attr) {
 			n.size = max(n.size, g.size)
 		}
 	})
+	return yielded
+}
+
+// dropAfterCutters drops the pages once no thread is about to zero them, unless it yields to a recall.
+func (s *Tracker) dropAfterCutters(ctx *Request, node uint64) (yielded bool) {
+	if _, yielded = s.awaitCuttersOrYield(ctx, node, ctx.leased); !yielded {
+		s.dropAll(node)
+	}
 	return yielded
 }
 

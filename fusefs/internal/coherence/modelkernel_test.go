@@ -41,6 +41,7 @@ type modelKernel struct {
 	sizeUnstable bool // FUSE_I_SIZE_UNSTABLE
 	noSec        bool // S_NOSEC
 	inodeLocked  bool
+	stored       bool // to a mapping, ever
 	noWrite      bool // fuse_set_nowrite
 	writeBacks   int
 	// blindSpots counts how often a buffered write has left zeros in a page before any request showed it.
@@ -61,6 +62,8 @@ type thread struct {
 	id       uint32 // 0 if it is not visible
 	number   uint32 // unique
 	activity procfs.Activity
+
+	hasWritten bool // through the page cache
 }
 
 func (k *modelKernel) newThread() *thread {
@@ -378,15 +381,9 @@ func (k *modelKernel) writePage(t *thread, h *Handle, off uint64, data []byte) (
 	}()
 	k.preempt(t)
 	k.sizeUnstable = off+uint64(len(data)) > k.size
-	if size := k.size; off > size && size != pageStart(size) { // truncate_pagecache_range, since Linux 7.3
-		if p := k.lockPage(t, pageStart(size), false); p != nil {
-			if k.trace(t, "zero the gap", size, off); !announced {
-				k.blindSpots++
-			}
-			clear(p.data[size-pageStart(size) : min(off-pageStart(size), uint64(kernelPage))])
-			p.locked = false
-		}
-	}
+	// The WRITE does not wait for the drop of a dirty page, which a read in progress may then find.
+	k.zeroGap(t, k.size, off, announced || t.hasWritten && !k.stored)
+	t.hasWritten = t.id != 0
 	p := k.lockPage(t, pageStart(off), true)
 	inPage := p.data[off-pageStart(off):][:len(data)]
 	copy(inPage, data)
@@ -399,6 +396,21 @@ func (k *modelKernel) writePage(t *thread, h *Handle, off uint64, data []byte) (
 	p.uptodate = p.uptodate && (err == nil || p.dirty)
 	p.locked = p.locked && !keepsLock
 	return err
+}
+
+// zeroGap is truncate_pagecache_range, which a write beyond the size calls since Linux 7.3. expected
+// says that the mount can know of the thread.
+func (k *modelKernel) zeroGap(t *thread, from, to uint64, expected bool) {
+	for off := pageStart(from); from < to && off < to; off += uint64(kernelPage) {
+		k.preempt(t)
+		if p := k.lockPage(t, off, false); p != nil {
+			if k.trace(t, "zero the gap", from, to); !expected {
+				k.blindSpots++
+			}
+			clear(p.data[max(from, off)-off : min(to-off, uint64(kernelPage))])
+			p.locked = false
+		}
+	}
 }
 
 // truncate is fuse_do_setattr.
@@ -432,7 +444,7 @@ func (k *modelKernel) store(t *thread, h *Handle, off uint64, value byte) error 
 		}
 		if k.sleep(t, onPage, func() bool { return !p.locked }); k.pages[0] == p && p.uptodate {
 			k.trace(t, "store", off, value)
-			p.data[off], p.dirty = value, true
+			p.data[off], p.dirty, k.stored = value, true, true
 			return nil
 		}
 	}

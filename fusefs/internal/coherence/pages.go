@@ -25,7 +25,8 @@ type pageState struct {
 	recentReads []recentRead
 	growths     []*growth
 
-	// See cuts.go.
+	// See cuts.go and gaps.go.
+	writers   []writer // the latest last
 	cutters   []*reply // whose threads may still be cutting the pages to a new size
 	cut       *cut     // may be nil
 	grownFrom uint64   // the size before the extensions since the last announced write, or 0
