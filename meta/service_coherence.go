@@ -96,7 +96,7 @@ func (s *coherenceService) SetLock(ctx context.Context, r *request, req *pb.SetL
 	if queued || err != nil || req.Lock.Mode == 0 {
 		return reply, err
 	}
-	if err := r.DowngradeIfReclaimable(ctx, ino); delegated || err != nil {
+	if err := r.DowngradeIfMustAsk(ctx, ino); delegated || err != nil {
 		return reply, err
 	}
 	reply.Peers = s.locks.Peers(r.Session, ino)

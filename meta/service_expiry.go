@@ -208,6 +208,11 @@ func (s *sessionService) reclaimInode(ctx context.Context, r *request, t *sessio
 	if kind != proto.OK {
 		return r.Fail(kind, "")
 	}
+	if req.Open { // it has data to write
+		if err := r.OutdateOffers(ino, true); err != nil {
+			return err
+		}
+	}
 	if leased { // it commits before it returns the lease, and a recall would only wait for that
 		r.Give(footprint.Written, req.Inode)
 		s.tombstones.Settle(r.Session, ino)

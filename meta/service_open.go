@@ -1,6 +1,7 @@
 package meta
 
 import (
+	"cmp"
 	"context"
 	"syscall"
 
@@ -61,6 +62,7 @@ func (s *openService) Create(ctx context.Context, r *request, req *pb.CreateRequ
 func (s *openService) createExisting(ctx context.Context, r *request, req *pb.CreateRequest) (*pb.CreateReply, error) {
 	parent := proto.InodeID(req.Parent)
 	var attr state.Attr
+	r.NoOffers = true
 	err := r.AdmitRead(ctx, func(st *state.State) (kind proto.Kind) {
 		if attr, kind = st.Lookup(parent, req.Name, r.Cred); kind == proto.NotFound && namesSnapshots(st, parent, req.Name) {
 			return proto.IsDir
@@ -150,7 +152,7 @@ func (s *openService) locateFirstNew(r *request, created state.Result) (location
 
 func (s *openService) Open(ctx context.Context, r *request, req *pb.OpenRequest) (*pb.OpenReply, error) {
 	ino, truncate := proto.InodeID(req.Inode), req.Flags&syscall.O_TRUNC != 0
-	if forWriting(req.Flags) {
+	if r.NoOffers = forWriting(req.Flags); r.NoOffers {
 		if err := s.checkKnowsQuotas(r, ino); err != nil {
 			return nil, err
 		}
@@ -241,7 +243,7 @@ func (s *openService) addOpen(ctx context.Context, r *request, ino proto.InodeID
 	}
 	if writable {
 		s.chains.FenceIfSuspect(ino)
-		if err := r.DowngradeIfReclaimable(ctx, ino); err != nil {
+		if err := cmp.Or(r.DowngradeIfMustAsk(ctx, ino), r.AnnounceIfUnleased(ctx, ino)); err != nil {
 			return attr, err
 		}
 	}

@@ -76,6 +76,9 @@ func (s *sessionService) serve(stream sessionStream) error {
 	if err != nil {
 		return err
 	}
+	if err := s.guardDiskCaches(stream.Context(), client, hello); err != nil {
+		return proto.E(proto.Unavailable, "open session", wire.SessionName(client.ID), err.Error())
+	}
 	s.quotas.Resuming(client.ID)
 	if err := s.footprints.OpenSession(client); client.Ended() {
 		return errExpired
@@ -334,6 +337,8 @@ func (s *sessionService) keepAlive(stream sessionStream, client *session.Session
 		return nil
 	case !s.sessions.KeepAlive(client):
 		return errExpired
+	case client.HasDiskCache():
+		_ = s.leases.PrepareOffers(client) // the next keepalive tries again
 	}
 	return stream.Send(&pb.SessionEvent{Event: &pb.SessionEvent_Alive{Alive: &pb.Alive{UnixNanos: s.cfg.Now().UnixNano(), Mount: control}}})
 }

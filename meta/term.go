@@ -221,6 +221,7 @@ func (t *term) applied(st *state.State, c state.Command, before []state.Chunk, r
 	t.scrub.Applied(st, c)
 	t.sessions.Applied(c, r)
 	effects := state.EffectsOf(c)
+	t.leases.Applied(st, &effects)
 	if len(effects.Reaps) > 0 {
 		t.leases.Forget(effects.Reaps)
 	}
@@ -315,6 +316,7 @@ func (t *term) buildCoherence(cfg *Config) {
 	t.leases = coherence.NewLeases(coherence.LeaseConfig{
 		Store: t.store, Sessions: t.sessions, Lengths: t.chains, Period: cfg.LeaseTime, Stopping: t.tasks.Done(),
 		Tombstones: t.tombstones, Inherited: t.timeouts.Inherited().Lease, JournalSeed: rand.Uint64(),
+		Random: rand.Uint64, Fencing: t.chains.IsFencing,
 	})
 	t.locks = coherence.NewLocks(t.leases)
 	t.footprints = coherence.NewFootprints(t.leases, t.locks)

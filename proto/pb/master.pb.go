@@ -547,6 +547,7 @@ type Hello struct {
 	// Hello without this flag, other sessions wait for locks on the files that it has locked or open for writing.
 	WritingBack   bool `protobuf:"varint,52,opt,name=writing_back,json=writingBack,proto3" json:"writing_back,omitempty"`
 	ReportsLocks  bool `protobuf:"varint,220,opt,name=reports_locks,json=reportsLocks,proto3" json:"reports_locks,omitempty"` // it answers a LockQuery
+	DiskCache     bool `protobuf:"varint,230,opt,name=disk_cache,json=diskCache,proto3" json:"disk_cache,omitempty"`          // it wants Grants.cache_epoch
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -703,6 +704,13 @@ func (x *Hello) GetWritingBack() bool {
 func (x *Hello) GetReportsLocks() bool {
 	if x != nil {
 		return x.ReportsLocks
+	}
+	return false
+}
+
+func (x *Hello) GetDiskCache() bool {
+	if x != nil {
+		return x.DiskCache
 	}
 	return false
 }
@@ -1634,9 +1642,14 @@ type Grants struct {
 	Entry bool `protobuf:"varint,6,opt,name=entry,proto3" json:"entry,omitempty"`
 	// Those of shared and exclusive that another session has open for writing. The client asks the
 	// master to open them, so that it learns OpenReply.write_shared.
-	WriteShared   []uint64    `protobuf:"varint,7,rep,packed,name=write_shared,json=writeShared,proto3" json:"write_shared,omitempty"`
-	Ranges        *RangeLease `protobuf:"bytes,50,opt,name=ranges,proto3" json:"ranges,omitempty"`    // in addition to those that the session holds
-	Private       bool        `protobuf:"varint,51,opt,name=private,proto3" json:"private,omitempty"` // no other session has an inode of exclusive open
+	WriteShared []uint64    `protobuf:"varint,7,rep,packed,name=write_shared,json=writeShared,proto3" json:"write_shared,omitempty"`
+	Ranges      *RangeLease `protobuf:"bytes,50,opt,name=ranges,proto3" json:"ranges,omitempty"`    // in addition to those that the session holds
+	Private     bool        `protobuf:"varint,51,opt,name=private,proto3" json:"private,omitempty"` // no other session has an inode of exclusive open
+	// Unless 0, the files of shared and exclusive are offered to the client's disk cache, except those
+	// in withheld: a file has the same data whenever it is offered with this epoch and the Attr.change
+	// of this reply. Only with Hello.disk_cache.
+	CacheEpoch    uint64   `protobuf:"fixed64,60,opt,name=cache_epoch,json=cacheEpoch,proto3" json:"cache_epoch,omitempty"`
+	Withheld      []uint64 `protobuf:"varint,61,rep,packed,name=withheld,proto3" json:"withheld,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1732,6 +1745,20 @@ func (x *Grants) GetPrivate() bool {
 		return x.Private
 	}
 	return false
+}
+
+func (x *Grants) GetCacheEpoch() uint64 {
+	if x != nil {
+		return x.CacheEpoch
+	}
+	return 0
+}
+
+func (x *Grants) GetWithheld() []uint64 {
+	if x != nil {
+		return x.Withheld
+	}
+	return nil
 }
 
 // ChunkLease is the right to buffer writes to the chunks at first <= index < end of a file that has
@@ -9701,7 +9728,7 @@ const file_master_proto_rawDesc = "" +
 	"\breturned\x18\x03 \x01(\v2\x12.distrifs.ReturnedH\x00R\breturned\x128\n" +
 	"\vlock_report\x18\xdc\x01 \x01(\v2\x14.distrifs.LockReportH\x00R\n" +
 	"lockReportB\t\n" +
-	"\arequest\"\xf6\x04\n" +
+	"\arequest\"\x96\x05\n" +
 	"\x05Hello\x12\x16\n" +
 	"\x06client\x18\x01 \x01(\tR\x06client\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\tR\aversion\x12\x16\n" +
@@ -9722,7 +9749,9 @@ const file_master_proto_rawDesc = "" +
 	"\frange_leases\x182 \x03(\v2\x14.distrifs.RangeLeaseR\vrangeLeases\x12\x1a\n" +
 	"\breplaces\x183 \x01(\x04R\breplaces\x12!\n" +
 	"\fwriting_back\x184 \x01(\bR\vwritingBack\x12$\n" +
-	"\rreports_locks\x18\xdc\x01 \x01(\bR\freportsLocks\"9\n" +
+	"\rreports_locks\x18\xdc\x01 \x01(\bR\freportsLocks\x12\x1e\n" +
+	"\n" +
+	"disk_cache\x18\xe6\x01 \x01(\bR\tdiskCache\"9\n" +
 	"\aOpening\x12\x14\n" +
 	"\x05nonce\x18\x01 \x01(\x06R\x05nonce\x12\x18\n" +
 	"\aattempt\x18\x02 \x01(\x04R\aattempt\"0\n" +
@@ -9796,7 +9825,7 @@ const file_master_proto_rawDesc = "" +
 	"\awaiting\x18\x02 \x01(\bR\awaiting\x12\x15\n" +
 	"\x06age_ms\x18\x03 \x01(\x04R\x05ageMs\x12!\n" +
 	"\fprocess_name\x18\x04 \x01(\tR\vprocessName\x12%\n" +
-	"\x0eprocess_exited\x18\x05 \x01(\bR\rprocessExited\"\x9f\x02\n" +
+	"\x0eprocess_exited\x18\x05 \x01(\bR\rprocessExited\"\xdc\x02\n" +
 	"\x06Grants\x12\x18\n" +
 	"\arecalls\x18\x01 \x01(\x04R\arecalls\x12\x16\n" +
 	"\x06shared\x18\x02 \x03(\x04R\x06shared\x12\x1c\n" +
@@ -9806,7 +9835,10 @@ const file_master_proto_rawDesc = "" +
 	"\x05entry\x18\x06 \x01(\bR\x05entry\x12!\n" +
 	"\fwrite_shared\x18\a \x03(\x04R\vwriteShared\x12,\n" +
 	"\x06ranges\x182 \x01(\v2\x14.distrifs.RangeLeaseR\x06ranges\x12\x18\n" +
-	"\aprivate\x183 \x01(\bR\aprivate\"J\n" +
+	"\aprivate\x183 \x01(\bR\aprivate\x12\x1f\n" +
+	"\vcache_epoch\x18< \x01(\x06R\n" +
+	"cacheEpoch\x12\x1a\n" +
+	"\bwithheld\x18= \x03(\x04R\bwithheld\"J\n" +
 	"\n" +
 	"ChunkLease\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x14\n" +

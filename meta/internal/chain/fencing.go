@@ -38,6 +38,7 @@ type fenceQueue struct {
 
 	mu     sync.Mutex
 	queued map[proto.ChunkID]queuedFence
+	files  map[proto.InodeID]int      // how many chunks of each are queued
 	hidden map[proto.ChunkID]int      // during a resync or a seal, which may nest
 	fenced map[proto.InodeID]struct{} // files queued since SuspectAllFiles; nil before that
 }
@@ -70,12 +71,31 @@ func (q *fenceQueue) fileOf(id proto.ChunkID) proto.InodeID {
 	return q.queued[id].file
 }
 
+// put needs mu.
+func (q *fenceQueue) put(id proto.ChunkID, f queuedFence) {
+	if q.remove(id); q.files == nil {
+		q.files = map[proto.InodeID]int{}
+	}
+	q.queued[id] = f
+	q.files[f.file]++
+}
+
+// remove needs mu.
+func (q *fenceQueue) remove(id proto.ChunkID) {
+	if f, queued := q.queued[id]; queued {
+		delete(q.queued, id)
+		if q.files[f.file]--; q.files[f.file] == 0 {
+			delete(q.files, f.file)
+		}
+	}
+}
+
 // addFailed queues a chunk that is known to be out of reach, unless it is queued.
 func (q *fenceQueue) addFailed(file proto.InodeID, id proto.ChunkID) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if _, queued := q.queued[id]; !queued && len(q.queued) < maxFenceQueue {
-		q.queued[id] = queuedFence{file, true}
+		q.put(id, queuedFence{file, true})
 	}
 }
 
@@ -98,7 +118,7 @@ func (q *fenceQueue) add(file proto.InodeID, chunks []proto.ChunkID) {
 	defer q.mu.Unlock()
 	for _, id := range chunks {
 		if len(q.queued) < maxFenceQueue {
-			q.queued[id] = queuedFence{file: file}
+			q.put(id, queuedFence{file: file})
 		}
 	}
 	syncx.Notify(q.wake)
@@ -117,7 +137,7 @@ func (q *fenceQueue) finish(id proto.ChunkID, failed bool) {
 	if f, queued := q.queued[id]; queued && failed {
 		q.queued[id] = queuedFence{f.file, true}
 	} else {
-		delete(q.queued, id)
+		q.remove(id)
 	}
 }
 
@@ -185,6 +205,13 @@ func (m *Manager) FenceIfSuspect(ino proto.InodeID) {
 	if m.fencing.takeSuspect(ino) {
 		m.FenceFile(ino)
 	}
+}
+
+// IsFencing reports whether a chunk of a file is waiting to be fenced.
+func (m *Manager) IsFencing(ino proto.InodeID) bool {
+	m.fencing.mu.Lock()
+	defer m.fencing.mu.Unlock()
+	return m.fencing.files[ino] > 0
 }
 
 // AllFenced reports whether no chunk is waiting to be fenced.

@@ -9,9 +9,10 @@ import (
 )
 
 // A session that has a file open for writing and leased exclusively can overwrite and sync it
-// without telling the master. While an expired session may reclaim the file, a session gets that
-// far only by asking for the lease in order to write, and the master logs that write first. An open
-// alone must not be logged, because it would discard the expired session's work for no reason.
+// without telling the master. While an expired session may reclaim the file, or a disk cache may hold
+// it (offers.go), a session gets that far only by asking for the lease in order to write, and the
+// master logs that write first. An open alone must not be logged, because it would discard the
+// expired session's work for no reason.
 
 // Tombstones tells which files expired sessions may reclaim. It is called inside store.Read.
 type Tombstones interface {
@@ -19,22 +20,26 @@ type Tombstones interface {
 	Reclaimable(*state.State, proto.InodeID) bool
 }
 
-// MustAsk reports whether the session must not have an exclusive lease that it did not ask for.
-func (c *Claim) MustAsk(st *state.State, ino proto.InodeID) bool {
-	cfg := &c.leases.cfg
-	return cfg.Tombstones.Reclaimable(st, ino) && cfg.Sessions.HasWritable(c.call.Session, ino)
+// mustAnnounce reports whether somebody relies on a file's change counter to reveal the next write.
+func (l *Leases) mustAnnounce(st *state.State, ino proto.InodeID) bool {
+	return l.cfg.Tombstones.Reclaimable(st, ino) || l.mayBeCached(st, ino)
 }
 
-// announce logs the write that the request asks a lease for.
-func (c *Claim) announce() error {
-	_, err := c.leases.cfg.Store.Propose(&state.AnnounceWrite{Inode: c.inodes[0]})
+// MustAsk reports whether the session must not have an exclusive lease that it did not ask for.
+func (c *Claim) MustAsk(st *state.State, ino proto.InodeID) bool {
+	return c.leases.mustAnnounce(st, ino) && c.leases.cfg.Sessions.HasWritable(c.call.Session, ino)
+}
+
+// announce logs the write that the request prepares.
+func (c *Claim) announce(ino proto.InodeID) error {
+	_, err := c.leases.cfg.Store.Propose(&state.AnnounceWrite{Inode: ino})
 	return c.call.Wrap(err)
 }
 
-// DowngradeIfReclaimable makes the session share a reclaimable file that it has open for writing,
-// so that it asks before it writes. Call it after an open is counted, and after a lock is granted:
-// a session without leases may have expired while this one held the exclusive lease.
-func (c *Claim) DowngradeIfReclaimable(ctx context.Context, ino proto.InodeID) error {
+// DowngradeIfMustAsk makes the session share a file that it has open for writing, if it has to ask
+// before it writes. Call it after an open is counted, and after a lock is granted: a session without
+// leases may have expired while this one held the exclusive lease.
+func (c *Claim) DowngradeIfMustAsk(ctx context.Context, ino proto.InodeID) error {
 	var downgrade bool
 	c.leases.cfg.Store.Read(func(st *state.State) {
 		if c.MustAsk(st, ino) {

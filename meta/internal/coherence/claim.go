@@ -43,6 +43,8 @@ type Claim struct {
 	EntryIn proto.InodeID
 	// OpensForWriting lets WantExclusive ignore the opens of sessions that have no lease.
 	OpensForWriting bool
+	// NoOffers is set by a request that prepares a change, which would outdate them; see offers.go.
+	NoOffers bool
 	// Listing is set by a request that returns directory entries.
 	Listing Listing
 	// Grants is the result, to be sent with the reply. It is nil if nothing was granted.
@@ -154,7 +156,7 @@ func (c *Claim) StillAdmitted(check Check) (ok bool) {
 
 // Acquire runs check, which covers one inode, and recalls whatever prevents a lease on it.
 func (c *Claim) Acquire(ctx context.Context, exclusive bool, check Check) error {
-	c.NeedLength = true
+	c.NeedLength, c.NoOffers = true, exclusive
 	switch {
 	case !c.leases.granting():
 		return c.admit(ctx, leases.Read, check)
@@ -169,6 +171,7 @@ func (c *Claim) Acquire(ctx context.Context, exclusive bool, check Check) error 
 // requests did meanwhile. It does not wait.
 func (c *Claim) Grant(read func(st *state.State)) {
 	l := c.leases
+	c.NoOffers = true
 	l.cfg.Store.Read(func(st *state.State) {
 		c.count, c.st = 0, st
 		read(st)
@@ -247,7 +250,7 @@ func (c *Claim) admit(ctx context.Context, want leases.Want, check Check) error 
 		case unrecovered != 0:
 			err = c.recoverLength(ctx, unrecovered)
 		case c.unannounced:
-			err = c.announce()
+			err = c.announce(c.inodes[0])
 		case c.tail.due:
 			c.checkTail(ctx)
 		default:
@@ -325,7 +328,7 @@ func (c *Claim) tryAcquire(t *leases.Table, want leases.Want) (ready bool) {
 	}
 	switch ready = c.queued.IsGranted(); {
 	case !ready || c.growing[0]: // the length is recovered first, and admit tries again
-	case c.WillWrite && !owns && c.leases.cfg.Tombstones.Reclaimable(c.st, ino):
+	case c.WillWrite && !owns && c.leases.mustAnnounce(c.st, ino):
 		c.unannounced = true
 	case !c.leasable(ino):
 	case c.queued.Covers(ino, want):
@@ -363,9 +366,14 @@ func (c *Claim) grant(t *leases.Table) {
 			g.Private = (g.Private || len(g.Exclusive) == 0) && sessions.IsOpenOnlyBy(c.call.Session, ino)
 			g.Exclusive = append(g.Exclusive, uint64(ino))
 		}
-		if got != leases.None && sessions.WriteShared(c.call.Session, ino, false) {
+		if got == leases.None {
+			return got
+		}
+		writeShared := sessions.WriteShared(c.call.Session, ino, false)
+		if writeShared {
 			g.WriteShared = append(g.WriteShared, uint64(ino))
 		}
+		c.offer(t, g, ino, writeShared)
 		return got
 	}
 	mode := func(ino proto.InodeID, exclusive bool) leases.Mode {

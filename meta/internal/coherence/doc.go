@@ -23,6 +23,8 @@
 //     length is recovered.
 //   - A file that an expired session may reclaim is overwritten under a lease only after its change
 //     counter was raised (announce.go).
+//   - A file that was offered to a disk cache is overwritten only after its change counter was raised
+//     or the cache epoch replaced (offers.go).
 //   - A session that others wait for expires one lease time after its last answered keepalive
 //     (L8). If it keeps sending keepalives but ignores a recall, they are no longer answered.
 //   - An inode in a snapshot gets only shared leases, and no write is admitted (snapshots.go).
@@ -32,14 +34,14 @@
 //
 // # Locks
 //
-// In order: the store's lock, a footprint's mutex, Locks.mu, Leases.mu, then those of package
-// session. A footprint's logging token comes before them all. A claim is waited for with the
+// In order: the store's lock, a footprint's mutex, Locks.mu, Leases.mu, offers.mu, then those of
+// packages session and chain. A footprint's logging token comes before them all. A claim is waited for with the
 // request's slot held, never with a chunk lock: length recovery takes one while the claim is held.
 //
 // # What blocks
 //
 // The Admit methods, Acquire, Revoke, Locks.Set and Locks.Test wait for recalls, for absent
 // sessions and for length recovery, and Acquire also for the log and for chunkservers. They return
-// when their context, session or term ends. DowngradeIfReclaimable waits for a recall until its context or term ends.
+// when their context, session or term ends. DowngradeIfMustAsk waits for a recall until its context or term ends.
 // Footprints.Cover and Footprints.OpenSession may wait for the log.
 package coherence

@@ -47,12 +47,16 @@ type LeaseConfig struct {
 	Stopping  <-chan struct{} // closed when the term ends
 	// JournalSeed is random, so that journal IDs differ from those of other terms.
 	JournalSeed uint64
+	Random      func() uint64 // for cache epochs
+	// Fencing reports whether a dead writer may still change the replicas of a file.
+	Fencing func(proto.InodeID) bool
 }
 
 // Leases is the lease table of one term.
 type Leases struct {
 	*Journal
 	mutations mutations
+	offers    offers
 
 	cfg       LeaseConfig
 	graceOver chan struct{} // closed when all leases of earlier terms are known or void

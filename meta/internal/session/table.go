@@ -41,6 +41,7 @@ type Session struct {
 	leased   atomic.Bool
 	identity atomic.Uint64
 	evicted  atomic.Bool
+	caches   atomic.Bool
 
 	slotsMu sync.Mutex
 	slots   []*slot // by number, allocated on first use: many sessions change nothing
@@ -71,6 +72,12 @@ func (s *Session) EnableLeases() { s.leased.Store(true) }
 
 // UsesLeases reports whether EnableLeases was called.
 func (s *Session) UsesLeases() bool { return s.leased.Load() }
+
+// SetDiskCache records whether the client keeps file data on its disk.
+func (s *Session) SetDiskCache(has bool) { s.caches.Store(has) }
+
+// HasDiskCache returns the last value of SetDiskCache.
+func (s *Session) HasDiskCache() bool { return s.caches.Load() }
 
 // NewTable returns a table in which every logged session is absent.
 func NewTable(st *store.Store, clock *Clock) *Table {

@@ -76,6 +76,7 @@ import (
 //	60 closed      see snapshotaccess.go
 //	63, 64         see clonetags.go
 //	66, 67         see comparison.go
+//	90 cache epoch see cacheepoch.go
 //	255 end        u64 XXH64 of all payloads before, in order: the state's hash
 //
 // stamp is u64: 34 bits of seconds since -2^31, shifted by 30, and nanoseconds below 1e9; time
@@ -350,6 +351,7 @@ func (w *checkpointWriter) contents(t *tables) {
 	w.comparison(t) // sections 66 and 67
 	w.timedSchedules(t)
 	w.unfenced(t) // sections 74 and 75
+	w.cacheEpoch(t)
 }
 
 func (w *checkpointWriter) inodeSet(section uint8, t *tables, root uint32) {

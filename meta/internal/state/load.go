@@ -85,6 +85,9 @@ func Load(r io.Reader) (*State, error) {
 		l.each(sectionTimedSchedules, l.loadTimedSchedule)
 		l.loadUnfenced()
 	}
+	if l.level >= proto.FeatureLevel15 {
+		l.each(sectionCacheEpoch, l.loadCacheEpoch)
+	}
 	l.end()
 	if l.err != nil {
 		return nil, l.err

@@ -54,6 +54,7 @@ var operations = [256]operation{
 	OpDropAssigned:     describe[DropAssigned](level(1), noRoom, essential, free, noEffects),
 	OpRecoverLength:    describe[RecoverLength](level(8), noRoom, essential, free, noEffects),
 	OpAnnounceWrite:    describe[AnnounceWrite](level(8), noRoom, essential, free, (*AnnounceWrite).effects),
+	OpSetCacheEpoch:    describe[SetCacheEpoch](level(15), noRoom, essential, free, noEffects),
 	OpFallocate:        describe[Fallocate](level(1), noRoom, refusable, (*Fallocate).costs, noEffects),
 	OpFallocateCounted: describe[Fallocate](levelInApply(6), noRoom, refusable, (*Fallocate).costs, noEffects),
 	OpMarkReserving:    describe[MarkReserving](levelInApply(9), needsRoom, refusable, free, noEffects),

@@ -48,6 +48,7 @@ func (c *Restore) apply(s *State) Result {
 			s.tags.noteRestore(s.restore)
 		}
 		s.mirrors.markRestored()
+		s.cacheEpoch = 0 // change counters will repeat
 	}
 	s.restore = *c
 	s.sessions.last = max(s.sessions.last, proto.SessionID(c.Epoch.Start()*sessionsPerStart))

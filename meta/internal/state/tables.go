@@ -18,6 +18,7 @@ type tables struct {
 	epochs      []proto.Epoch // the last ones, ascending; see epochs.go
 	restore     Restore
 	timeouts    Timeouts
+	cacheEpoch  uint64
 	fence       SetFence
 	schedules   []SetSchedule   // replaced by a change
 	volumeLocks []SetVolumeLock // likewise
