@@ -227,7 +227,11 @@ func (e editor) written(cred *Cred) {
 
 // setSize sets the size alone.
 func (e editor) setSize(size uint64) {
-	e.t.counts.bytes += size - e.t.size(e.t.inodes.get(e.slot))
+	before := e.t.size(e.t.inodes.get(e.slot))
+	if size > before && e.t.policy(e.t.policyNumber(e.slot)).Coded() { // they may no longer be small
+		e.t.touchChunks(e.slot, before/e.t.config.ChunkSize, size/e.t.config.ChunkSize)
+	}
+	e.t.counts.bytes += size - before
 	e.putSize(size)
 }
 

@@ -50,7 +50,7 @@ func (t *tables) looseChunk(inode uint32, index uint64, chain []proto.NodeID) ui
 		indexLow: uint32(index), word: uint16(index>>32) | chunkLive,
 	}
 	t.setChain(slot, chain)
-	t.counts.assigned++
+	t.setAssigned(slot, true)
 	return slot
 }
 
@@ -64,7 +64,7 @@ func (t *tables) freeChunk(slot uint32, freed []Chunk) []Chunk {
 	t.setChain(slot, nil)
 	t.tags.drop(slot)
 	if !t.chunks.get(slot).committed() {
-		t.counts.assigned--
+		t.setAssigned(slot, false)
 	}
 	t.releaseChunk(slot)
 	return freed

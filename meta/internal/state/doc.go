@@ -28,6 +28,9 @@
 //	sessionTable   sessions.go   sessions and the answers in their slots
 //	cloneTags      clonetags.go  the tags of clones
 //
+// For the leader's background work, outlines.go reports changes to chunks, and transient.go indexes
+// uncommitted chunks and orphans.
+//
 // # Words
 //
 //   - slab: a table of records of one type in pages without pointers. A record is

@@ -29,6 +29,7 @@ func (e editor) meter() { e.t.usage.meter(e.slot) }
 // record meters the inode and returns its record. Write to it before editing another inode.
 func (e editor) record() *inode {
 	e.meter()
+	e.t.noteUse(e.slot)
 	return e.t.inodes.mut(e.slot)
 }
 

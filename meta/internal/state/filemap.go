@@ -46,7 +46,7 @@ func (t *tables) oneIfCommitted(chunk uint32) uint32 {
 func (e editor) setCommitted(chunk uint32) {
 	e.meter()
 	e.t.chunks.mut(chunk).word |= chunkCommitted
-	e.t.counts.assigned--
+	e.t.setAssigned(chunk, false)
 	if content := e.t.inodes.get(e.slot).content; content&nodeBit != 0 {
 		e.t.maps.mut(content&^nodeBit).committed++
 	}

@@ -84,7 +84,7 @@ func (t *tables) newInode(mode uint32, owner ownerKey, now Time) editor {
 
 // freeInode frees an orphan and all it has, and appends its chunks to freed.
 func (e editor) freeInode(freed []Chunk) []Chunk {
-	e.t.orphans, _ = e.t.inodeTrie().remove(e.t.orphans, uint64(e.slot))
+	e.t.setOrphan(e.slot, false)
 	n := e.t.inodes.get(e.slot)
 	if n.kind() == typeFile {
 		e.t.counts.bytes -= e.t.size(n)

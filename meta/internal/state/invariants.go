@@ -71,6 +71,7 @@ func (s *State) auditAfter(c Command) {
 	s.auditInodes(fail)
 	s.auditChunks(fail)
 	s.auditSnapshots(fail)
+	TransientsOf(s).audit(fail)
 	a.credit, a.commands = 0, 0
 }
 

@@ -13,6 +13,8 @@ func TestMain(m *testing.M) { invarianttest.Main(m) }
 func TestAuditFindsBrokenInvariants(t *testing.T) {
 	for want, damage := range map[string]func(s *State, file, chunk uint32){
 		"usage of volume 0":            func(s *State, _, _ uint32) { s.usage.counters[0].total.Bytes++ },
+		"index of uncommitted chunks":  func(s *State, _, chunk uint32) { s.transient.uncommitted.put(chunk, true) },
+		"index of used orphans":        func(s *State, file, _ uint32) { s.transient.usedOrphans.put(file, true) },
 		"link count says 2":            func(s *State, file, _ uint32) { s.inodes.mut(file).nlink++ },
 		"generation of inode":          func(s *State, file, _ uint32) { s.auditor.inodes[file].generation++ },
 		"change counter of inode":      func(s *State, file, _ uint32) { s.openUnseen(file).putChange(1) },

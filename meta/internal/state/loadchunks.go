@@ -96,7 +96,7 @@ func (l *loader) putOwned(slot uint32, r *chunkRecord) string {
 	if r.form == formCommitted {
 		c.word |= chunkCommitted
 	} else {
-		l.counts.assigned++
+		l.setAssigned(slot, true)
 	}
 	l.setChain(slot, r.chain)
 	if isClone {

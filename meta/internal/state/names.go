@@ -362,7 +362,7 @@ func (inodeSlots) key(slot uint32) uint64 { return uint64(slot) }
 func (t *tables) inodeTrie() trie { return trie{&t.arena, inodeSlots{}} }
 
 func (t *tables) addOrphan(slot uint32) {
-	t.orphans = t.inodeTrie().insert(t.orphans, uint64(slot), slot)
+	t.setOrphan(slot, true)
 	t.counts.countOrphan(t.inodes.get(slot).kind(), 1)
 }
 

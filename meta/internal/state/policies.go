@@ -223,19 +223,24 @@ func (e editor) stampPolicy(number uint32) {
 			}
 		}
 	}
+	e.t.touchChunks(e.slot, 0, e.t.config.LastChunk())
 	key.policy = number
 	e.putOwner(key)
 }
 
 // chunkPolicy returns the policy of a chunk that is not a reference. A shard has one replica.
 func (t *tables) chunkPolicy(c *chunk) proto.Policy {
-	switch {
-	case c.shard():
+	if c.shard() {
 		return shardPolicy
-	case c.shared():
-		return t.policy(c.indexLow &^ frozenClaim)
 	}
-	return t.policy(t.policyNumber(c.inode))
+	return t.policy(t.chunkPolicyNumber(c))
+}
+
+func (t *tables) chunkPolicyNumber(c *chunk) uint32 {
+	if c.shared() {
+		return c.indexLow &^ frozenClaim
+	}
+	return t.policyNumber(c.inode)
 }
 
 // suits reports whether a new chunk under a policy may be written to a valid chain.

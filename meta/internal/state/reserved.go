@@ -67,6 +67,7 @@ func (c *Reserve) apply(s *State) Result {
 		if len(chain) > 0 {
 			r.Chunks = append(r.Chunks, s.chunkInfo(e.newChunk(0, chain)))
 		}
+		s.transient.usedOrphans.put(e.slot, !s.isReserved(e.slot))
 	}
 	return r
 }

@@ -44,7 +44,8 @@ type tables struct {
 	policyJobs []PolicyJob
 	claims     map[uint32][]claim // by slot of a shared chunk; see policyclaims.go
 
-	flagged flagSets
+	flagged   flagSets
+	transient transient
 
 	tombstones      []*Tombstone // oldest first; elements are appended, never overwritten
 	tombstoneInodes int          // in all of them
@@ -56,7 +57,7 @@ type tables struct {
 	owners owners
 	colds  slab[cold, *cold]
 	dirs   slab[directory, *directory]
-	chunks slab[chunk, *chunk]
+	chunks chunkTable
 	maps   slab[fileMap, *fileMap]
 	nodes  slab[node, *node]
 	arena  arena
@@ -95,7 +96,7 @@ func newTables() tables {
 		owners:   newOwners(),
 		colds:    newSlab[cold](11), // 32 B: 64 KiB
 		dirs:     newSlab[directory](12),
-		chunks:   newSlab[chunk](11), // 24 B: 48 KiB
+		chunks:   chunkTable{slab: newSlab[chunk](11)}, // 24 B: 48 KiB
 		maps:     newSlab[fileMap](13),
 		sessions: sessionTable{slab: newSlab[session](8), slots: newSlab[slotRecord](12)},
 		nodes:    newSlab[node](8),
@@ -129,7 +130,7 @@ func (t *tables) connect() {
 func (t *tables) freeze() tables {
 	f := *t
 	f.inodes, f.owners, f.colds, f.dirs = t.inodes.freeze(), t.owners.freeze(), t.colds.freeze(), t.dirs.freeze()
-	f.chunks, f.maps = t.chunks.freeze(), t.maps.freeze()
+	f.chunks, f.maps, f.transient = chunkTable{slab: t.chunks.freeze()}, t.maps.freeze(), transient{}
 	f.sessions, f.nodes = t.sessions.freeze(), t.nodes.freeze()
 	f.volumes, f.usage, f.quotas = volumeTree{t.volumes.freeze()}, usageTable{}, t.quotas.freeze()
 	f.snapshots = t.snapshots.freeze()

@@ -148,7 +148,7 @@ func (s *State) reapOrphan(slot uint32, freed []Chunk) []Chunk {
 // as orphans.
 func (e editor) setKept(kept bool) {
 	e.meter()
-	e.t.putInSet(&e.t.orphans, e.slot, !kept)
+	e.t.setOrphan(e.slot, !kept)
 	e.t.trash.setKept(e.slot, kept)
 }
 
@@ -309,7 +309,7 @@ func (t *tables) untrash(entry ref, l *location, now Time) {
 		e.putVolume(t.volume(l.dir))
 	}
 	if t.nlink(slot) == 0 {
-		t.putInSet(&t.orphans, slot, false)
+		t.setOrphan(slot, false)
 		t.counts.countOrphan(t.inodes.get(slot).kind(), -1)
 	}
 	e.addName(l.dir)

@@ -58,7 +58,7 @@ func (c *MakeUnnamed) apply(s *State) Result {
 
 // adopt makes an unnamed file one with 0 names that is about to get its first.
 func (e editor) adopt() {
-	e.t.orphans, _ = e.t.inodeTrie().remove(e.t.orphans, uint64(e.slot))
+	e.t.setOrphan(e.slot, false)
 	e.t.counts.countOrphan(typeFile, -1)
 	e.record().nlink = 0
 }

@@ -87,7 +87,16 @@ type Observer func(st *state.State, c state.Command, before []state.Chunk, r *st
 func (s *Store) Observe(o Observer) {
 	s.machine.mu.Lock()
 	defer s.machine.mu.Unlock()
-	s.machine.observer = o
+	if s.machine.observer = o; o == nil {
+		state.OutlinesOf(s.machine.st).Watch(nil)
+	}
+}
+
+// WatchChunks is state.Outlines.Watch. It lasts until the observer is removed. fn runs as an Observer.
+func (s *Store) WatchChunks(fn func(slot uint32)) {
+	s.machine.mu.Lock()
+	defer s.machine.mu.Unlock()
+	state.OutlinesOf(s.machine.st).Watch(fn)
 }
 
 // Propose makes a command durable and applies it. A result whose Kind is not OK is returned with
