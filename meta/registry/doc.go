@@ -20,12 +20,15 @@
 //     told a client says nothing of the present one.
 //   - doubt: a replica that counts as held and that a report lacks which may be older.
 //   - unreachable: alive, but other chunkservers cannot exchange data with it (package reach).
+//   - regular: a chunk whose members call for no attention (sift.go).
 //   - order: a command to a chunkserver that waits for its result.
 //
 // # Invariants
 //
 //   - For each chunkserver and bucket, digest and count are those of exactly the
 //     replicas in presence and strays, so a report that agrees changes nothing.
+//   - A replica counts only on the word of its chunkserver or its writer. A digest that equals the one
+//     that the log implies is such a word (infer.go).
 //   - A message that is not newer than what is known changes nothing (L5): it is
 //     compared by incarnation, sequence, and for reports bucket by bucket.
 //   - A chunkserver is placed upon, and given orders, only while its stream stands.
@@ -41,6 +44,6 @@
 // # Locks and blocking
 //
 // Registry.mu protects everything and is a leaf: nothing is called with it held but
-// the Chunks view that a caller passes in, which must not take locks. Only Order
-// blocks, until the result is there, its context ends or the stream breaks.
+// the Chunks view that a caller passes in, which must not take locks, and the watcher. Only
+// Order blocks, until the result is there, its context ends or the stream breaks.
 package registry

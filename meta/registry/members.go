@@ -1,6 +1,7 @@
 package registry
 
 import (
+	"math"
 	"slices"
 	"time"
 
@@ -179,8 +180,10 @@ func (r *Registry) Roomy(id proto.NodeID) bool {
 }
 
 // takes tells whether a chunkserver may be given a chunk.
-func (r *Registry) takes(n *node) bool {
-	return r.serves(n) && n.reachable() && n.room() >= r.opts.MinRoom
+func (r *Registry) takes(n *node) bool { return r.takesAt(n, r.opts.Now()) }
+
+func (r *Registry) takesAt(n *node, now time.Time) bool {
+	return n.serves(now) && n.reachable() && n.room() >= r.opts.MinRoom
 }
 
 // serves tells whether a chunkserver is there, and is meant to stay.
@@ -204,10 +207,19 @@ func (r *Registry) Others(chain []proto.NodeID) (count int) { return r.OthersFor
 
 // OthersFor is Others among the chunkservers that a rule admits.
 func (r *Registry) OthersFor(rule Rule, chain []proto.NodeID) (count int) {
+	return r.OthersUpTo(math.MaxInt, rule, chain)
+}
+
+// OthersUpTo is OthersFor that stops counting at a limit.
+func (r *Registry) OthersUpTo(limit int, rule Rule, chain []proto.NodeID) (count int) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+	now := r.opts.Now()
 	for _, n := range r.ordered {
-		if r.takes(n) && rule.admits(&n.position) && !slices.Contains(chain, n.id) {
+		if count == limit {
+			break
+		}
+		if r.takesAt(n, now) && rule.admits(&n.position) && !slices.Contains(chain, n.id) {
 			count++
 		}
 	}

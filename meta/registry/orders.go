@@ -174,6 +174,7 @@ func (r *Registry) finish(n *node, result *pb.CommandResult, view Chunks, sequen
 	}
 	if p != nil && p.query && err == nil {
 		n.noteQueried(p.chunk)
+		r.notify(r.live(view, p.chunk))
 		n.noteLength(p.chunk, result.State.GetLength())
 	}
 	if p != nil {

@@ -144,7 +144,7 @@ func (r *Registry) candidates(req Copies) (candidates []candidate) {
 	now, charges := r.opts.Now(), r.charges()
 	for _, n := range r.ordered {
 		absent := req.CanWait && !n.leaving && (now.Before(n.away) || r.awaits(n, now))
-		if !absent && !r.takes(n) || !req.admits(n) {
+		if !absent && !r.takesAt(n, now) || !req.admits(n) {
 			continue
 		}
 		spare, need := r.spare(n), n.need(req.Chunk, req.Bytes)

@@ -50,6 +50,7 @@ func (r *Registry) set(n *node, id proto.ChunkID, c *state.Chunk, now Replica) {
 	if before == now {
 		return
 	}
+	r.notify(c)
 	r.put(n, id, c, Replica{})
 	bucket := proto.BucketOf(id, Buckets)
 	if before.Version != 0 {
@@ -89,10 +90,13 @@ func (r *Registry) stray(n *node, id proto.ChunkID, now Replica) bool {
 	}
 	_, there := n.strays[id]
 	delete(n.lengths, id)
+	delete(n.corrupt, id)
 	switch {
 	case now.Version == 0:
 		if there {
-			delete(n.strays, id)
+			if delete(n.strays, id); len(n.strays) == 0 {
+				n.strays = nil // an emptied map keeps its memory, and the cost of iterating over it
+			}
 			if r.strayed[id]--; r.strayed[id] == 0 {
 				delete(r.strayed, id)
 			}
@@ -103,7 +107,12 @@ func (r *Registry) stray(n *node, id proto.ChunkID, now Replica) bool {
 	case !there:
 		r.strayed[id]++
 	}
-	n.strays[id] = now
+	if n.strays == nil {
+		n.strays = map[proto.ChunkID]Replica{}
+	}
+	if n.strays[id] = now; now.Corrupt || now.Accused {
+		n.corrupt[id] = struct{}{}
+	}
 	return true
 }
 
@@ -322,6 +331,38 @@ func (r *Registry) Strays(limit int, want func(Stray) bool) (list []Stray) {
 			if list = append(list, s); len(list) == limit {
 				return list
 			}
+		}
+	}
+	return list
+}
+
+// SampleStrays lists the strays of connected chunkservers, or about limit random ones if there are more.
+func (r *Registry) SampleStrays(limit int) (list []Stray) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	holders := slices.DeleteFunc(slices.Clone(r.ordered), func(n *node) bool { return len(n.strays) == 0 || !n.takesOrders() })
+	slices.SortStableFunc(holders, func(a, b *node) int { return len(a.strays) - len(b.strays) })
+	for i, n := range holders {
+		until := len(list) + max(1, (limit-len(list))/(len(holders)-i))
+		for id, held := range n.strays {
+			if list = append(list, Stray{Node: n.id, Alive: true, Chunk: id, Replica: held}); len(list) == until {
+				break
+			}
+		}
+	}
+	return list
+}
+
+// Corrupt lists the replicas on live chunkservers that are corrupt or accused.
+func (r *Registry) Corrupt() (list []Stray) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for _, n := range r.ordered {
+		for id := range n.corrupt {
+			if !n.alive {
+				break
+			}
+			list = append(list, Stray{Node: n.id, Alive: true, Chunk: id, Replica: n.strays[id]})
 		}
 	}
 	return list

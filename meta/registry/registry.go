@@ -56,7 +56,9 @@ type Registry struct {
 	arrivals uint64 // starts of chunkservers that have registered
 	picks    uint64 // placements so far, for round-robin
 	started  time.Time
+	learned  time.Time // when a first report last brought new replicas
 	latency  latency
+	watch    func(slot uint32) // may be nil
 }
 
 // node is one chunkserver.
@@ -100,6 +102,7 @@ type node struct {
 	counts  []uint32 // by bucket
 	touched []uint64 // by bucket: sequence of the last heartbeat that changed something there
 	strays  map[proto.ChunkID]Replica
+	corrupt map[proto.ChunkID]struct{} // the strays that are corrupt or accused
 	wanted  map[uint32]struct{}        // buckets asked for and not yet received
 	doubts  map[proto.ChunkID]struct{} // counted as held, and missing in a report: see forgetOthers
 	known   bool
@@ -128,7 +131,7 @@ func (r *Registry) add(id proto.NodeID, instance, address string) *node {
 	n := &node{
 		id: id, instance: instance, heard: r.started,
 		digests: make([]uint64, Buckets), counts: make([]uint32, Buckets), touched: make([]uint64, Buckets),
-		strays: map[proto.ChunkID]Replica{}, wanted: map[uint32]struct{}{}, doubts: map[proto.ChunkID]struct{}{},
+		corrupt: map[proto.ChunkID]struct{}{}, wanted: map[uint32]struct{}{}, doubts: map[proto.ChunkID]struct{}{},
 	}
 	r.setAddress(n, address)
 	r.nodes[id] = n

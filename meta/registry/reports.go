@@ -68,7 +68,11 @@ func (r *Registry) Report(req *pb.BlockReportRequest, view Chunks) (wanted []uin
 			wanted = append(wanted, bucket.Bucket) // a heartbeat has overtaken it
 			continue
 		}
+		before := n.counts[bucket.Bucket]
 		some, doubtful := r.bucket(n, bucket, view)
+		if !n.reported && n.counts[bucket.Bucket] > before {
+			r.learned = n.heard
+		}
 		homeless = append(homeless, some...)
 		if doubtful {
 			wanted = append(wanted, bucket.Bucket)

@@ -106,6 +106,8 @@ type Topology struct {
 	hosts   [][]*location
 	uniform bool // all chunkservers share one host, or none do
 
+	standings []standing // by id
+
 	keepsReserve bool // see KeepingReserve
 }
 
@@ -135,10 +137,23 @@ func (r *Registry) Topology() *Topology {
 		if r.takes(n) {
 			s.free, s.spare = n.room(), r.spareBytes(n)
 		}
+		t.standings = append(t.standings, make([]standing, int(n.id)+1-len(t.standings))...)
+		t.standings[n.id] = standing{n, n.alive && n.reachable() && n.stays(now), n.alive && n.queryable && !n.reported}
 		t.byID[n.id], t.ordered, t.hosts[n.host] = s, append(t.ordered, s), append(t.hosts[n.host], s)
 	}
 	return t
 }
+
+// Nodes lists all chunkservers.
+func (t *Topology) Nodes() (ids []proto.NodeID) {
+	for _, s := range t.ordered {
+		ids = append(ids, s.id)
+	}
+	return ids
+}
+
+// InService reports whether one of them is not decommissioned.
+func (t *Topology) InService(id proto.NodeID) bool { return t.byID[id].inService }
 
 // position gives a chunkserver that registered after the snapshot domains of its own.
 func (t *Topology) position(id proto.NodeID) position {

@@ -14,4 +14,5 @@
 // Capacity's mutex comes before the registry's; the others are leaves. Register waits for the log
 // and for commands to rival processes. Heartbeat lasts as long as its stream or the term. A block
 // report holds the store's read lock in short pieces, one piece of one chunkserver at a time.
+// The first reports of a term share one pass over the chunk table, in such pieces too (infer.go).
 package datanode

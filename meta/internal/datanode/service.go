@@ -1,6 +1,7 @@
 package datanode
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"log/slog"
@@ -83,6 +84,7 @@ type Service struct {
 	// reporting admits one piece of a block report at a time. Otherwise every chunkserver would
 	// queue for the registry inside Store.Read, ahead of all requests and of the next Apply.
 	reporting chan struct{}
+	inferrer  inferrer
 }
 
 // New returns a Service. Run must be started for silent chunkservers to be declared dead.
@@ -193,6 +195,11 @@ const (
 
 // BlockReport compares what a chunkserver holds with what the registry knows.
 func (s *Service) BlockReport(req *pb.BlockReportRequest) (*pb.BlockReportReply, error) {
+	if s.cfg.Nodes.IsFirst(req) {
+		if err := s.infer(req); err != nil {
+			return nil, err
+		}
+	}
 	reply := &pb.BlockReportReply{}
 	piece := &pb.BlockReportRequest{Node: req.Node, Incarnation: req.Incarnation, Sequence: req.Sequence, Digests: req.Digests}
 	for rest := req.Buckets; ; {
@@ -204,14 +211,8 @@ func (s *Service) BlockReport(req *pb.BlockReportRequest) (*pb.BlockReportReply,
 		var wanted []uint32
 		var orphaned []registry.Stray
 		var err error
-		select {
-		case s.reporting <- struct{}{}:
-		case <-s.cfg.Tasks.Done():
-			return nil, wire.Stopping("block report")
-		}
-		s.cfg.Store.Read(func(st *state.State) { wanted, orphaned, err = s.cfg.Nodes.Report(piece, st) })
-		<-s.reporting
-		if err != nil {
+		stopped := s.inTurn(func(st *state.State) { wanted, orphaned, err = s.cfg.Nodes.Report(piece, st) })
+		if err = cmp.Or(stopped, err); err != nil {
 			return nil, err
 		}
 		s.cfg.Orphaned(orphaned)

@@ -28,7 +28,7 @@ type SafeMode struct {
 	over    atomic.Bool
 }
 
-// NewSafeMode begins a safe mode that lasts for at most limit.
+// NewSafeMode begins a safe mode that lasts for at most limit, or while first reports make progress.
 func NewSafeMode(s *store.Store, nodes *registry.Registry, log *slog.Logger, now func() time.Time, limit time.Duration) *SafeMode {
 	return &SafeMode{store: s, nodes: nodes, log: log, now: now, started: now(), limit: limit}
 }
@@ -41,7 +41,7 @@ func (s *SafeMode) Active() bool {
 	var stats state.Stats
 	s.store.Read(func(st *state.State) { stats = st.Stats() })
 	committed, confirmed, waited := stats.Chunks-stats.Assigned-stats.Coded+stats.Shards, s.nodes.Held(), s.now().Sub(s.started)
-	if confirmed*1000 < committed*safePermille && waited < s.limit {
+	if confirmed*1000 < committed*safePermille && (waited < s.limit || s.nodes.ReportsAdvance(s.limit)) {
 		return true
 	}
 	if !s.over.Swap(true) {

@@ -198,6 +198,35 @@ func (c *Cluster) AddChunk(size uint64, chain ...proto.NodeID) state.Chunk {
 	return c.Chunk(id)
 }
 
+// AddChunks is AddChunk for many chunks, in few files. chain is called with the number of each.
+func (c *Cluster) AddChunks(count int, chain func(i int) []proto.NodeID) (ids []proto.ChunkID) {
+	c.t.Helper()
+	for len(ids) < count {
+		c.files++
+		assign := &state.AssignChunks{Inode: storetest.AddFile(c.t, c.Store, fmt.Sprint("f", c.files)).Inode}
+		for i := range min(count-len(ids), state.MaxAssign) {
+			assign.Chains = append(assign.Chains, chain(len(ids)+i))
+		}
+		commit, held := &state.Commit{Inode: assign.Inode, Size: 1}, map[proto.NodeID][]*pb.ReplicaState{}
+		for _, chunk := range storetest.Apply(c.t, c.Store, assign).Chunks {
+			commit.Chunks = append(commit.Chunks, chunk.ID)
+			for _, node := range chunk.Chain {
+				held[node] = append(held[node], &pb.ReplicaState{Chunk: uint64(chunk.ID), Version: 1})
+			}
+		}
+		for node, replicas := range held {
+			c.beat(node, func(s *server, req *pb.HeartbeatRequest) {
+				for _, replica := range replicas {
+					s.replicas[replica.Chunk], req.Changed = replica, append(req.Changed, replica)
+				}
+			})
+		}
+		storetest.Apply(c.t, c.Store, commit)
+		ids = append(ids, commit.Chunks...)
+	}
+	return ids
+}
+
 // Chunk returns a chunk that must be live.
 func (c *Cluster) Chunk(id proto.ChunkID) state.Chunk {
 	c.t.Helper()

@@ -196,7 +196,8 @@ func (r *Reconciler) SafeMode() (active, applies bool) {
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	active = r.cfg.Now().Sub(r.finished) < r.cfg.SafeMode && slices.ContainsFunc(r.cfg.Nodes.Status(), func(n *pb.NodeStatus) bool {
+	patient := r.cfg.Now().Sub(r.finished) < r.cfg.SafeMode || r.cfg.Nodes.ReportsAdvance(r.cfg.SafeMode)
+	active = patient && slices.ContainsFunc(r.cfg.Nodes.Status(), func(n *pb.NodeStatus) bool {
 		return r.reports[proto.NodeID(n.Node)].isComplete() && (!n.Alive || n.Reporting)
 	})
 	if !active {
