@@ -8,8 +8,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"golang.org/x/sync/errgroup"
-
 	"github.com/distrifs/distrifs/internal/footprint"
 	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/meta/internal/chunklock"
@@ -23,7 +21,7 @@ import (
 
 const (
 	deleteEvery     = 200 * time.Millisecond
-	maxSurplus      = 1 << 10 // replicas deleted in a round
+	maxSurplus      = 1 << 12 // strays examined in a round
 	parallelSurplus = 32
 )
 
@@ -78,7 +76,12 @@ func (g *Collector) AwaitsOrphans() <-chan struct{} { return g.reapNow }
 func (g *Collector) Run(ctx context.Context) {
 	var surplus sync.WaitGroup
 	defer surplus.Wait()
-	surplus.Go(func() { syncx.Every(ctx, g.cfg.SurplusEvery, nil, func() { g.surplusRound(ctx) }) })
+	surplus.Go(func() {
+		syncx.Every(ctx, g.cfg.SurplusEvery, nil, func() {
+			for ctx.Err() == nil && g.surplusRound(ctx) >= maxSurplus/4 {
+			}
+		})
+	})
 	syncx.Every(ctx, deleteEvery, g.queue.wake, func() {
 		if f := g.queue.takeFlush(); f != nil {
 			f.complete = g.flush(ctx, f.unlink)
@@ -161,29 +164,25 @@ func (g *Collector) deleteBatch(ctx context.Context, node proto.NodeID) {
 }
 
 // surplusRound deletes the replicas that repairs, moves and returning chunkservers leave behind.
-func (g *Collector) surplusRound(ctx context.Context) {
+// It returns how many are gone.
+func (g *Collector) surplusRound(ctx context.Context) int64 {
 	if g.cfg.InSafeMode() {
-		return
+		return 0
 	}
-	var surplus []registry.Stray
+	var c state.Chunk
+	surplus := g.cfg.Nodes.SampleStrays(maxSurplus)
 	g.cfg.Store.Read(func(st *state.State) {
-		surplus = g.cfg.Nodes.Strays(maxSurplus, func(s registry.Stray) bool {
-			c, live := st.Chunk(s.Chunk)
-			deletable := s.Alive && !s.Replica.Failing
-			return live && deletable && s.Replica.Version <= c.Version && !slices.Contains(c.Chain, s.Node)
+		surplus = slices.DeleteFunc(surplus, func(s registry.Stray) bool {
+			return !st.ChunkInto(s.Chunk, &c) || s.Replica.Failing || s.Replica.Version > c.Version || slices.Contains(c.Chain, s.Node)
 		})
 	})
-	var group errgroup.Group
-	group.SetLimit(parallelSurplus)
-	for _, s := range surplus {
-		group.Go(func() error {
-			if ctx.Err() == nil {
-				g.DeleteSurplus(ctx, s)
-			}
-			return nil
-		})
-	}
-	_ = group.Wait() // failures are logged
+	var gone atomic.Int64
+	syncx.Each(surplus, parallelSurplus, func(_ int, s registry.Stray) {
+		if ctx.Err() == nil && g.DeleteSurplus(ctx, s) && g.cfg.Nodes.Holds(s.Node, state.Chunk{ID: s.Chunk}).Version == 0 {
+			gone.Add(1)
+		}
+	})
+	return gone.Load()
 }
 
 // DeleteSurplus deletes a replica outside its chunk's chain, unless it may still be needed. The

@@ -1,7 +1,8 @@
 // Package gc frees what nothing refers to any more. The Reaper removes orphaned inodes and unused
 // chunk assignments from the log. The Collector deletes the replicas of freed chunks and surplus
 // replicas of live ones. Both keep only soft state and live for one term of leadership: whatever
-// they forget is found again by a scan or a block report.
+// they forget is found again in the state or a block report. Neither scans the chunk table, and a
+// round takes only a sample of the reserved inodes or stray replicas if there are many.
 //
 // # Invariants
 //

@@ -4,7 +4,9 @@ import (
 	"cmp"
 	"context"
 	"log/slog"
+	"maps"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"github.com/distrifs/distrifs/internal/footprint"
@@ -18,7 +20,9 @@ import (
 const (
 	reapEvery  = time.Second
 	reapBatch  = 512     // inodes per command
-	maxOrphans = 1 << 16 // examined per round
+	maxOrphans = 1 << 16 // used ones examined per round
+	maxPatrol  = 1 << 13 // orphans of any kind, so that reserved ones get their turn
+	readBatch  = 1 << 10 // orphans or chunks examined in one Store.Read
 	maxDrops   = 1 << 12 // chunks dropped per round
 	maxUnused  = 1 << 20 // uncommitted chunks whose grace period is tracked
 
@@ -64,7 +68,9 @@ type Reaper struct {
 	Grace      time.Duration   // how long an unused uncommitted chunk is kept
 	Hurry      <-chan struct{} // requests a round
 
-	spared spared
+	spared  spared
+	patrol  uint32        // the slot where the next round goes on through all orphans
+	visited atomic.Uint64 // orphans and chunks
 }
 
 // keptForAbsent reports whether a session that has not restated its opens in this term may need an
@@ -87,7 +93,7 @@ func (r *Reaper) Run(ctx context.Context) {
 	syncx.Every(ctx, reapEvery, r.Hurry, func() {
 		now := r.Now()
 		orphans = r.reapRound(orphans)
-		due := now.Sub(lastDrop) >= r.Grace/4 // less often, because it scans every chunk
+		due := now.Sub(lastDrop) >= r.Grace/4 // less often, because reserved inodes have such chunks
 		if due && r.Sessions.GraceOver() && !r.Store.LastRestore().Pending {
 			lastDrop, unused = now, r.dropRound(ctx, unused)
 		}
@@ -101,14 +107,16 @@ func (r *Reaper) reapRound(previous map[proto.InodeID]time.Time) map[proto.Inode
 	spared, end := r.spared.beginRound()
 	defer end()
 	var orphans []proto.InodeID
-	r.Store.Read(func(st *state.State) {
-		st.EachOrphan(func(ino proto.InodeID) bool {
-			if spared[ino] == 0 && !keptForAbsent(r.Sessions, st, ino) && !r.Sessions.IsOpen(ino) && !r.Tombstones.RetainsReserved(st, ino) {
-				orphans = append(orphans, ino)
+	for batch := range slices.Chunk(r.candidates(previous), readBatch) {
+		r.visited.Add(uint64(len(batch)))
+		r.Store.Read(func(st *state.State) {
+			for _, ino := range batch {
+				if state.TransientsOf(st).IsOrphan(ino) && spared[ino] == 0 && !keptForAbsent(r.Sessions, st, ino) && !r.Sessions.IsOpen(ino) && !r.Tombstones.RetainsReserved(st, ino) {
+					orphans = append(orphans, ino)
+				}
 			}
-			return len(orphans) < maxOrphans
 		})
-	})
+	}
 	now, seen := r.Now(), make(map[proto.InodeID]time.Time, len(orphans))
 	for _, ino := range orphans {
 		seen[ino] = cmp.Or(previous[ino], now)
@@ -120,6 +128,7 @@ func (r *Reaper) reapRound(previous map[proto.InodeID]time.Time) map[proto.Inode
 			delete(seen, ino)
 		}
 	}
+	maps.DeleteFunc(seen, func(proto.InodeID, time.Time) bool { return len(seen) > maxPatrol+maxOrphans })
 	for batch := range slices.Chunk(r.Sessions.Doom(due), reapBatch) {
 		if _, err := r.Store.Propose(&state.Reap{Inodes: batch}); err != nil {
 			r.Log.Warn("cannot free orphaned inodes", "error", err)
@@ -129,10 +138,28 @@ func (r *Reaper) reapRound(previous map[proto.InodeID]time.Time) map[proto.Inode
 	return seen
 }
 
+// candidates lists the orphans for a round, in order of slots. Every mount keeps hundreds of reserved
+// inodes, which hold no data, so a round takes only some of those.
+func (r *Reaper) candidates(previous map[proto.InodeID]time.Time) (list []proto.InodeID) {
+	r.Store.Read(func(st *state.State) {
+		list, r.patrol = state.TransientsOf(st).OrphansFrom(r.patrol, maxPatrol)
+		state.TransientsOf(st).EachUsedOrphan(func(ino proto.InodeID) bool {
+			list = append(list, ino)
+			return len(list) < maxPatrol+maxOrphans
+		})
+	})
+	list = slices.AppendSeq(list, maps.Keys(previous))
+	slices.SortFunc(list, func(a, b proto.InodeID) int { return cmp.Or(cmp.Compare(a.Slot(), b.Slot()), cmp.Compare(a, b)) })
+	return slices.Compact(list)
+}
+
+// Visited counts the orphans and chunks that the Reaper has examined.
+func (r *Reaper) Visited() uint64 { return r.visited.Load() }
+
 // dropRound drops the uncommitted chunks whose grace period is over, and returns since when the
 // others have been unused.
 func (r *Reaper) dropRound(ctx context.Context, since map[proto.ChunkID]time.Time) map[proto.ChunkID]time.Time {
-	due, unused := graceOver(r.unusedChunks(ctx), since, r.Now(), r.Grace)
+	due, unused := graceOver(r.unusedChunks(), since, r.Now(), r.Grace)
 	for _, c := range due {
 		if err := r.drop(ctx, c); err != nil && proto.KindOf(err) != proto.Stale {
 			r.Log.Warn("cannot drop an unused chunk", "chunk", c.ID, "error", err)
@@ -171,18 +198,20 @@ func graceOver(chunks []state.Chunk, since map[proto.ChunkID]time.Time, now time
 	return due, unused
 }
 
-func (r *Reaper) unusedChunks(ctx context.Context) (chunks []state.Chunk) {
-	var uncommitted uint64
-	r.Store.Read(func(st *state.State) { uncommitted = st.Stats().Assigned })
-	if uncommitted == 0 {
-		return nil
+func (r *Reaper) unusedChunks() (chunks []state.Chunk) {
+	var ids []proto.ChunkID
+	r.Store.Read(func(st *state.State) { ids = state.TransientsOf(st).Uncommitted(maxUnused) })
+	slices.SortFunc(ids, func(a, b proto.ChunkID) int { return cmp.Compare(a.Slot(), b.Slot()) })
+	for batch := range slices.Chunk(ids, readBatch) {
+		r.visited.Add(uint64(len(batch)))
+		r.Store.Read(func(st *state.State) {
+			for _, id := range batch {
+				if c, live := st.Chunk(id); live && !c.Committed && !r.Sessions.IsOpen(c.Inode) && !r.retainsChunk(c) {
+					chunks = append(chunks, c)
+				}
+			}
+		})
 	}
-	r.Store.EachChunk(ctx, func(_ *state.State, c state.Chunk) bool {
-		if !c.Committed && !c.IsShard() && !r.Sessions.IsOpen(c.Inode) && !r.retainsChunk(c) {
-			chunks = append(chunks, c)
-		}
-		return len(chunks) < maxUnused
-	})
 	return chunks
 }
 

@@ -102,7 +102,7 @@ func (g *Collector) AwaitDeletions(ctx context.Context, volume uint32) {
 	g.awaitSnapshots(ctx, volume)
 	var orphans []proto.InodeID
 	g.cfg.Store.Read(func(st *state.State) {
-		st.EachOrphan(func(ino proto.InodeID) bool {
+		state.TransientsOf(st).EachUsedOrphan(func(ino proto.InodeID) bool {
 			if payer, used, _ := st.Charge(ino); used != (state.Usage{}) && st.Encloses(volume, payer.Volume) {
 				orphans = append(orphans, ino)
 			}
@@ -144,7 +144,7 @@ func (g *Collector) awaitOrphans(ctx context.Context, orphans []proto.InodeID, g
 func (g *Collector) orphansWithData() (orphans []proto.InodeID) {
 	g.cfg.Store.Read(func(st *state.State) {
 		maxChunks := int(st.Config().LastChunk())
-		st.EachOrphan(func(ino proto.InodeID) bool {
+		state.TransientsOf(st).EachUsedOrphan(func(ino proto.InodeID) bool {
 			if st.Reserved(ino) {
 				return true
 			}
