@@ -7,16 +7,17 @@ import (
 
 	"github.com/distrifs/distrifs/internal/diagnosis"
 	"github.com/distrifs/distrifs/internal/metrics"
+	"github.com/distrifs/distrifs/meta/internal/repair"
 	"github.com/distrifs/distrifs/meta/internal/state"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
 
-// collect reports the cluster's totals. It takes the counts of chunks from the last repair scan.
+// collect reports the cluster's totals.
 func (t *term) collect(s metrics.Scrape, addOwn func(*pb.StatusReply) *pb.StatusReply) {
 	var stats state.Stats
 	t.store.Read(func(st *state.State) { stats = st.Stats() })
-	census, _ := t.repairs.Census()
+	census, _ := t.repairs.Census(t.tasks.Context())
 	status := addOwn(t.completeStatus(t.admin.Summary(census)))
 	collectVerdict(s, diagnosis.Of(status, time.Now()))
 	for kind, count := range map[string]uint64{"file": status.Files, "directory": status.Directories, "other": status.OtherInodes} {
@@ -45,7 +46,7 @@ func (t *term) collect(s metrics.Scrape, addOwn func(*pb.StatusReply) *pb.Status
 	s.Gauge("distrifs_cluster_snapshots", "Snapshots that can be read.", float64(ready))
 	s.Gauge("distrifs_cluster_snapshots_deleting", "Deleted snapshots whose space is still being freed.", float64(deleting))
 	s.Gauge("distrifs_cluster_snapshot_schedules_failing", "Snapshot schedules whose last attempt failed, up to 100.", float64(len(status.FailingSchedules)))
-	t.collectRepair(s)
+	t.collectRepair(s, census)
 	collectQuotas(s, status.Quotas)
 	collectMirrors(s, status.Mirrors)
 	collectChunkservers(s, status.Nodes)
@@ -63,8 +64,8 @@ func collectVerdict(s metrics.Scrape, v diagnosis.Verdict) {
 	}
 }
 
-func (t *term) collectRepair(s metrics.Scrape) {
-	if census, known := t.repairs.Census(); known {
+func (t *term) collectRepair(s metrics.Scrape, census repair.Census) {
+	if t.repairs.Counted() {
 		s.Gauge("distrifs_cluster_chunks_under_replicated", "Chunks with too few good replicas or shards.", float64(census.UnderReplicated))
 		s.Gauge("distrifs_cluster_chunks_missing", "Chunks without a good replica, or with too few shards to decode.", float64(census.Missing))
 		s.Gauge("distrifs_cluster_chunks_misplaced", "Chunks on too few hosts or racks, or without their label.", float64(census.Misplaced))

@@ -5,7 +5,6 @@ import (
 	"log/slog"
 	"runtime/metrics"
 	"slices"
-	"sync"
 	"time"
 
 	"github.com/distrifs/distrifs/meta/internal/chain"
@@ -53,10 +52,6 @@ type Service struct {
 	cfg     Config
 	cluster state.Config
 	started time.Time
-
-	mu      sync.Mutex // held while counting, so that one scan serves all callers
-	counted time.Time
-	census  repair.Census
 }
 
 // New returns a Service.
@@ -65,20 +60,15 @@ func New(cfg Config) *Service {
 }
 
 // Status describes the log, the namespace, the chunks and the chunkservers. The caller adds what it
-// knows of sessions and peers. Because a canceled scan would leave wrong counts for later callers,
-// term must be the context of the term, not of a request. Discard the result if it has ended.
-func (s *Service) Status(term context.Context) *pb.StatusReply {
-	reply := s.Summary(s.countChunks(term))
-	for _, n := range reply.Nodes {
-		if _, known := s.cfg.Repair.ToMove(proto.NodeID(n.Node)); n.Decommissioned && !known {
-			n.ToMove = s.chunksOn(term, proto.NodeID(n.Node), false).Chunks
-		}
-	}
+// knows of sessions and peers. Discard the result if ctx has ended.
+func (s *Service) Status(ctx context.Context) *pb.StatusReply {
+	census, _ := s.cfg.Repair.Census(ctx)
+	reply := s.Summary(census)
 	s.findPaths(reply.Policies.InUse)
 	return reply
 }
 
-// Summary is Status from counts that are at hand, and without paths. It scans no chunks or files.
+// Summary is Status from counts that are at hand, and without paths.
 func (s *Service) Summary(counts repair.Census) *pb.StatusReply {
 	var stats state.Stats
 	var named state.Named
@@ -116,7 +106,10 @@ func (s *Service) Summary(counts repair.Census) *pb.StatusReply {
 	}
 	reply.Usable = reply.Policies.InUse[0].Usable
 	for _, n := range reply.Nodes {
-		n.ToMove, _ = s.cfg.Repair.ToMove(proto.NodeID(n.Node))
+		var known bool
+		if n.ToMove, known = s.cfg.Repair.ToMove(proto.NodeID(n.Node)); n.Decommissioned && !known {
+			n.ToMove = max(n.ToMove, n.Chunks, 1) // it must not look empty
+		}
 	}
 	return reply
 }
@@ -145,49 +138,22 @@ func liveHeap() uint64 {
 	return sample[0].Value.Uint64()
 }
 
-// Counting scans every chunk, so a large cluster reuses the result for a while.
-const (
-	cacheCountsFrom = 1 << 18 // chunks
-	cacheCountsFor  = 5 * time.Second
-)
-
-// AnyMissing reports whether the cluster may have missing chunks. term is as for Status.
-func (s *Service) AnyMissing(term context.Context) bool {
-	return s.countChunks(term).Missing > 0 || term.Err() != nil
-}
-
-func (s *Service) countChunks(ctx context.Context) repair.Census {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	var total uint64
-	s.cfg.Store.Read(func(st *state.State) { total = st.Stats().Chunks })
-	now := s.cfg.Now()
-	if total >= cacheCountsFrom && now.Sub(s.counted) < cacheCountsFor {
-		return s.census
-	}
-	var census repair.Census
-	topology := s.cfg.Nodes.Topology()
-	s.cfg.Store.EachChunk(ctx, func(st *state.State, c state.Chunk) bool {
-		s.cfg.Repair.Count(&census, topology, st, c, s.cfg.Nodes.Good(c))
-		return true
-	})
-	census.Finish(ctx, s.cfg.Store)
-	s.census, s.counted = census, now
-	return census
+// AnyMissing reports whether the cluster may have missing chunks.
+func (s *Service) AnyMissing(ctx context.Context) bool {
+	census, current := s.cfg.Repair.Census(ctx)
+	return census.Missing > 0 || !current || ctx.Err() != nil
 }
 
 // countCorrupt counts the corrupt replicas that await replacement. One on a failed disk cannot be
 // deleted, so it stops counting when it has left the chain.
 func (s *Service) countCorrupt() (count uint64) {
 	s.cfg.Store.Read(func(st *state.State) {
-		s.cfg.Nodes.Strays(1, func(stray registry.Stray) bool {
-			if held := stray.Replica; stray.Alive && (held.Corrupt || held.Accused) {
-				if c, live := st.Chunk(stray.Chunk); live && (!held.Failing || slices.Contains(c.Chain, stray.Node)) {
-					count++
-				}
+		var c state.Chunk
+		for _, stray := range s.cfg.Nodes.Corrupt() {
+			if st.ChunkInto(stray.Chunk, &c) && (!stray.Replica.Failing || slices.Contains(c.Chain, stray.Node)) {
+				count++
 			}
-			return false
-		})
+		}
 	})
 	return count
 }

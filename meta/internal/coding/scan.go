@@ -10,7 +10,8 @@ import (
 // maxAbandoned bounds the unfinished encodings that one scan ends.
 const maxAbandoned = 1 << 10
 
-// Scan is one pass over all chunks. Only one may run at a time, and no job may start meanwhile.
+// Scan examines some chunks. Only one may run at a time. If it is to be finished, no job may start
+// meanwhile.
 type Scan struct {
 	m          *Manager
 	topology   *registry.Topology
@@ -28,6 +29,9 @@ func (m *Manager) BeginScan(topology *registry.Topology, mayCopy bool) *Scan {
 		mayConvert: mayCopy && m.cfg.Sessions.GraceOver() && !m.cfg.Store.Full(),
 	}
 }
+
+// MayConvert reports whether conversions may start.
+func (sc *Scan) MayConvert() bool { return sc.mayConvert }
 
 // Need is the next job on a chunk.
 type Need struct {
@@ -91,8 +95,10 @@ func (sc *Scan) due(b *chain.Backoffs, c state.Chunk) bool { return b.Due(c.ID, 
 
 // Finish frees the shards of encodings that an earlier term or a failed log left unfinished.
 func (sc *Scan) Finish() {
-	sc.m.idle.sweep()
 	for _, id := range sc.abandoned {
 		sc.m.dropShards(id)
 	}
 }
+
+// ForgetUnexamined forgets the idle times of the chunks that no scan has examined since its last call.
+func (m *Manager) ForgetUnexamined() { m.idle.sweep() }

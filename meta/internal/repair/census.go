@@ -2,9 +2,10 @@ package repair
 
 import (
 	"context"
+	"time"
 
+	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/meta/internal/state"
-	"github.com/distrifs/distrifs/meta/internal/store"
 	"github.com/distrifs/distrifs/meta/registry"
 	"github.com/distrifs/distrifs/proto"
 )
@@ -80,31 +81,12 @@ type Census struct {
 	MissingKept                         uint64 // of Missing: only snapshots or the trash have them
 	Coded                               CodedCensus
 	ByPolicy                            map[proto.Policy]*PolicyCensus
-
-	last    *PolicyCensus   // spares most chunks a lookup
-	missing []proto.ChunkID // shared ones, until Finish
 }
 
 // PolicyCensus counts the committed chunks of one policy.
 type PolicyCensus struct {
 	Chunks, Converting uint64
 	Unmet              uint64 // readable, but not as the policy asks
-
-	policy proto.Policy
-}
-
-func (n *Census) of(p proto.Policy) *PolicyCensus {
-	if n.last != nil && n.last.policy == p {
-		return n.last
-	}
-	if n.ByPolicy == nil {
-		n.ByPolicy = map[proto.Policy]*PolicyCensus{}
-	}
-	if n.last = n.ByPolicy[p]; n.last == nil {
-		n.last = &PolicyCensus{policy: p}
-		n.ByPolicy[p] = n.last
-	}
-	return n.last
 }
 
 // requested reports whether only a policy explains a chunk's verdict. Writes during an outage also
@@ -119,70 +101,143 @@ func (s *Scheduler) requested(v Verdict, st *state.State, c state.Chunk, good in
 	return v.IsConversion()
 }
 
-// Count judges a chunk and adds it to a census. It passes over uncommitted chunks and shards.
-func (s *Scheduler) Count(n *Census, t *registry.Topology, st *state.State, c state.Chunk, good int) Verdict {
-	if !c.Committed || c.IsShard() {
+// count judges a chunk that is no shard, and adds it to the region's findings.
+func (sc *scan) count(st *state.State, c state.Chunk, policy uint32, good int) Verdict {
+	if !c.Committed {
 		return Meets
 	}
-	v := s.Judge(t, st, c, good)
-	switch v {
-	case Misplaced:
-		n.Misplaced++
-	case Unlabeled:
-		n.Misplaced++
-		n.Unlabeled++
-	case Short, Degraded:
-		n.UnderReplicated++
-	case Missing:
-		n.Missing++
-		n.noteMissing(st, c)
+	f, v := &sc.findings, sc.Judge(sc.topology, st, c, good)
+	if v == Meets {
+		return v
 	}
-	if c.Coded() {
-		n.Coded.add(v)
+	if f.add(chunksOfVerdict, uint32(v), 1); c.Coded() {
+		f.add(codedOfVerdict, uint32(v), 1)
 	}
-	own := n.of(c.Policy)
-	if own.Chunks++; v != Meets && v != Missing {
-		own.Unmet++
+	switch {
+	case v != Missing:
+		f.add(unmetOfPolicy, policy, 1)
+	case c.References > 0:
+		sc.missingShared = append(sc.missingShared, c.ID)
+	case isKept(st, c.ID, nil):
+		f.add(missingKept, 0, 1)
 	}
-	if s.requested(v, st, c, good) {
-		own.Converting++
-		n.Converting++
-		n.ConvertingBytes += s.Length(st, c)
+	if sc.requested(v, st, c, good) {
+		f.add(convertingOfPolicy, policy, 1)
+		f.add(convertingBytes, 0, sc.Length(st, c))
 	}
 	return v
 }
 
-// maxMissing bounds Census.missing. Further chunks count as those of live files.
-const maxMissing = 1 << 16
-
-func (n *Census) noteMissing(st *state.State, c state.Chunk) {
-	if c.References == 0 {
-		n.countKept(st, c.ID, nil)
-	} else if len(n.missing) < maxMissing {
-		n.missing = append(n.missing, c.ID)
-	}
+func isKept(st *state.State, id proto.ChunkID, places []state.Place) bool {
+	use, known := st.UseOf(id, places)
+	return known && len(use.Files) == 0
 }
 
-func (n *Census) countKept(st *state.State, id proto.ChunkID, places []state.Place) {
-	if use, known := st.UseOf(id, places); known && len(use.Files) == 0 {
-		n.MissingKept++
-	}
+// Only a scan of the whole table finds the files of a shared chunk, so that is done seldom. Until
+// then, and beyond maxMissing, missing shared chunks count as those of live files.
+const (
+	maxMissing   = 1 << 16
+	keptInterval = time.Microsecond // for each slot of the table
+)
+
+// keptCount is how many missing shared chunks no live file has.
+type keptCount struct {
+	chunks  uint64
+	changes uint64 // ledger.missingChanges when it was taken
+	at      time.Time
 }
 
-// Finish follows the last Count. It scans the chunk table if shared chunks are missing.
-func (n *Census) Finish(ctx context.Context, s *store.Store) {
-	for id, places := range s.Places(ctx, n.missing) {
-		s.Read(func(st *state.State) { n.countKept(st, id, places) })
+// countKept renews that count if it is due.
+func (s *Scheduler) countKept(ctx context.Context) {
+	v := &s.survey
+	var ids []proto.ChunkID
+	v.mu.Lock()
+	count := keptCount{changes: v.missingChanges, at: s.cfg.Now()}
+	if regions := len(v.regions); regions <= smallRegions || count.at.Sub(v.kept.at) >= time.Duration(regions)*regionSlots*keptInterval {
+		for _, some := range v.missingShared {
+			if ids = append(ids, some...); len(ids) >= maxMissing {
+				break
+			}
+		}
 	}
-	n.missing = nil
+	if v.mu.Unlock(); len(ids) == 0 {
+		return
+	}
+	for id, places := range s.cfg.Store.Places(ctx, ids) {
+		s.cfg.Store.Read(func(st *state.State) {
+			if isKept(st, id, places) {
+				count.chunks++
+			}
+		})
+	}
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	v.kept = count
 }
 
-// Census returns the counts of the latest scan, if one has finished in this term.
-func (s *Scheduler) Census() (census Census, known bool) {
-	s.queue.mu.Lock()
-	defer s.queue.mu.Unlock()
-	if s.queue.backlog.census == nil {
-		return Census{}, false
+// Census counts the chunks, with a bounded effort. Its counts are current unless more has just
+// changed than that covers; scans then complete them, and until then they lag.
+func (s *Scheduler) Census(ctx context.Context) (census Census, current bool) {
+	v, mayCopy := &s.survey, !s.cfg.InSafeMode()
+	v.mu.Lock()
+	sc := s.beginScan(mayCopy)
+	if v.irregular.count+v.awaiting.count <= smallRegions {
+		v.stale.addAll(&v.irregular)
+		v.stale.addAll(&v.awaiting)
 	}
-	return *s.queue.backlog.census, true
+	sc.catchUp()
+	if v.mu.Unlock(); sc.regions <= smallRegions {
+		s.countKept(ctx)
+	}
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	s.cfg.Store.Read(func(st *state.State) { census = v.census(st) })
+	if current = !v.behind(); !current {
+		syncx.Notify(s.cfg.Wake)
+	}
+	return census, current
+}
+
+// Counted reports whether scans have been through all chunks in this term.
+func (s *Scheduler) Counted() bool {
+	s.survey.mu.Lock()
+	defer s.survey.mu.Unlock()
+	return s.survey.at >= oneLap
+}
+
+func (v *survey) census(st *state.State) Census {
+	with := func(verdict Verdict) uint64 { return v.total(chunksOfVerdict, uint32(verdict)) }
+	n := Census{
+		UnderReplicated: with(Short) + with(Degraded), Missing: with(Missing), MissingKept: v.total(missingKept, 0),
+		Misplaced: with(Misplaced) + with(Unlabeled), Unlabeled: with(Unlabeled), ConvertingBytes: v.total(convertingBytes, 0),
+		Coded:    CodedCensus{st.Stats().Coded, v.total(codedOfVerdict, uint32(Degraded)), v.total(codedOfVerdict, uint32(Missing))},
+		ByPolicy: map[proto.Policy]*PolicyCensus{},
+	}
+	if v.kept.changes == v.missingChanges {
+		n.MissingKept += v.kept.chunks
+	}
+	for c, chunks := range v.totals {
+		if c.kind != chunksOfPolicy {
+			continue
+		}
+		p, _ := st.PolicyByNumber(c.of)
+		if n.ByPolicy[p] == nil {
+			n.ByPolicy[p] = &PolicyCensus{}
+		}
+		own, converting := n.ByPolicy[p], v.total(convertingOfPolicy, c.of)
+		own.Chunks, own.Unmet, own.Converting = own.Chunks+chunks, own.Unmet+v.total(unmetOfPolicy, c.of), own.Converting+converting
+		n.Converting += converting
+	}
+	return n
+}
+
+// ToMove returns how many chunks still have to leave a chunkserver. For a decommissioned one, that
+// is known only when scans have been through all chunks since the request.
+func (s *Scheduler) ToMove(node proto.NodeID) (chunks uint64, known bool) {
+	v := &s.survey
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	chunks = v.total(chunksToLeave, uint32(node))
+	until, leaving := v.leaving[node]
+	return chunks, leaving && v.at >= until
 }

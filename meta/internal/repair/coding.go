@@ -92,16 +92,6 @@ func (s *Scheduler) judgeCoded(t *registry.Topology, c state.Chunk) Verdict {
 // ones among Census.Missing.
 type CodedCensus struct{ Chunks, Degraded, Lost uint64 }
 
-func (n *CodedCensus) add(v Verdict) {
-	n.Chunks++
-	switch v {
-	case Degraded:
-		n.Degraded++
-	case Missing:
-		n.Lost++
-	}
-}
-
 // Converted returns how many chunks have been encoded and decoded in this term.
 func (s *Scheduler) Converted() (encoded, decoded uint64) { return s.cfg.Coding.Converted() }
 

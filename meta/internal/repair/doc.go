@@ -2,7 +2,7 @@
 // that are in the wrong place. A Scheduler lives for one term of leadership; what operators have
 // requested is in the log, so the next term resumes it.
 //
-// A scan of all chunks queues those that can be helped, the ones with the fewest good replicas
+// Scans queue the chunks that can be helped, the ones with the fewest good replicas
 // first, then those whose policy has been raised, and moves last. A job on one chunk is one of these:
 //
 //   - A resync of lagging members, or block-level repair if all replicas are corrupt. These run in
@@ -14,6 +14,22 @@
 //   - A move: a copy, after which the old members leave the chain. Package gc deletes their
 //     replicas.
 //   - A conversion, or work on shards, which package coding plans.
+//
+// # Scans
+//
+// No periodic work costs by the size of the chunk table. The table is divided into regions, and a
+// ledger keeps the counts of each region and their sums, which answer Census. A scan visits regions
+// for these reasons, each with a bounded effort (survey.go):
+//
+//   - The state or the registry has reported a change to one of its chunks.
+//   - A chunkserver has come, gone or changed its site. That begins a sweep of all regions.
+//   - It has work of the highest rank, with which the queue is refilled.
+//   - It has unsettled chunks, whose work may depend on time, clients or free space.
+//   - It is one of the few that each periodic scan patrols.
+//
+// A chunk is settled if its members are regular (registry.Sift) and it is as its policy wants it.
+// A visit passes over those quickly. Whatever can unsettle a chunk must be reported as a change, or
+// make topologies differ; while invariants are checked, the patrol fails if it was not.
 //
 // # Invariants
 //
@@ -32,6 +48,7 @@
 // # Locks and blocking
 //
 // A job holds its chunk's lock, except for a pre-copy and those of package coding. The scheduler skips a locked chunk rather
-// than wait. The queue's mutex is a leaf, taken inside Store.Read and the registry's lock. Only Run
-// blocks.
+// than wait. The survey's mutex comes before the store's lock, and is held for one scan's visits. The
+// mutexes of the queue and of the changes are leaves, taken inside the store's and the registry's
+// locks. Only Run and Scan block.
 package repair

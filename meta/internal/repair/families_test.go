@@ -172,7 +172,7 @@ func TestRelativesAreEncodedOnlyIfThatSavesSpace(t *testing.T) {
 						t.Errorf("chunk %v was to be encoded: %v", id, ok)
 					}
 				}
-				if census, _ := s.Census(); census.Converting > 0 != test.encoded {
+				if census, _ := s.Census(t.Context()); census.Converting > 0 != test.encoded {
 					t.Errorf("%d chunks count as converting", census.Converting)
 				}
 			})

@@ -27,22 +27,20 @@ type job struct {
 
 // dispatch starts jobs from the queue while chunkservers have free streams.
 func (s *Scheduler) dispatch(ctx context.Context, jobs *sync.WaitGroup) {
-	_, waiting, active := s.queue.snapshot()
-	blocked := 0
-	for _, it := range waiting {
-		if active == maxJobs || blocked == maxBlocked || ctx.Err() != nil {
+	for next, blocked := 0, 0; blocked < maxBlocked && ctx.Err() == nil; {
+		it, index, ok := s.queue.startable(next)
+		if !ok {
 			return
-		}
-		if s.queue.awaitsRelative(it) {
-			continue
 		}
 		switch j := s.start(ctx, it, jobs); {
 		case j.run != nil:
-			active, blocked = active+1, 0
+			next, blocked = index, 0
 		case j.blocked:
-			blocked++
+			next, blocked = index+1, blocked+1
 		default:
+			next = index
 			s.queue.skip(it)
+			s.survey.changes.add(it.chunk.Slot())
 		}
 	}
 }
@@ -70,6 +68,7 @@ func (s *Scheduler) start(ctx context.Context, it item, jobs *sync.WaitGroup) (j
 		return j
 	}
 	s.queue.begin(it, j.nodes)
+	s.survey.changes.add(c.ID.Slot())
 	began := s.cfg.Now()
 	endCharge := s.cfg.Nodes.Charge(j.targets, j.bytes)
 	jobs.Go(func() {
@@ -82,6 +81,8 @@ func (s *Scheduler) start(ctx context.Context, it item, jobs *sync.WaitGroup) (j
 			unlock()
 		}
 		s.queue.end(it, j.nodes, copies, began, s.cfg.Now())
+		s.survey.changes.add(c.ID.Slot()) // after end, or a scan would pass over it as active
+		syncx.Notify(s.queue.finished)
 	})
 	return j
 }
@@ -128,9 +129,12 @@ func (s *Scheduler) repairJob(c state.Chunk, it item) job {
 	case p.Fence:
 		return s.inPlace(c, "resync after a broken write", s.cfg.Chains.Fence)
 	}
-	targets := s.place(c, it, p.Keep, p.Refill, len(p.Refill)+p.Add)
 	sources := s.queue.byLoad(p.Sources)
-	if len(targets) == 0 || s.queue.isBusy(sources[0]) {
+	if s.queue.isBusy(sources[0]) {
+		return job{blocked: true}
+	}
+	targets := s.place(c, it, p.Keep, p.Refill, len(p.Refill)+p.Add)
+	if len(targets) == 0 {
 		return job{blocked: true}
 	}
 	if j, ok := s.measureJob(c, it, targets); ok {
@@ -195,13 +199,16 @@ func (s *Scheduler) moveJob(c state.Chunk, it item) job {
 		return job{}
 	}
 	p.Add = min(p.Add, health.MaxReplicas-len(p.Keep)-len(p.Leaving))
-	targets := s.place(c, it, p.Keep, p.Refill, p.Add)
 	sources := s.queue.byLoad(slices.Concat(p.Keep, p.Leaving))
 	verifies := p.Add == 0 && len(p.Keep) == 1 // which reads as much as a copy does
 	if verifies {
 		sources = p.Keep
 	}
-	if p.Add > 0 && len(targets) == 0 || (p.Add > 0 || verifies) && s.queue.isBusy(sources[0]) {
+	if (p.Add > 0 || verifies) && s.queue.isBusy(sources[0]) {
+		return job{blocked: true}
+	}
+	targets := s.place(c, it, p.Keep, p.Refill, p.Add)
+	if p.Add > 0 && len(targets) == 0 {
 		return job{blocked: true}
 	}
 	if !permitsMove(topology, rule(c), it, p, targets) {

@@ -5,7 +5,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/meta/internal/coding"
 	"github.com/distrifs/distrifs/meta/internal/health"
 	"github.com/distrifs/distrifs/meta/internal/state"
@@ -19,6 +18,7 @@ type item struct {
 	good  int    // replicas
 	bytes uint64 // in the chunk
 	hot   bool   // it is being written, so writers wait for the copy
+	patch bool   // all its replicas are corrupt
 	short bool   // it has lost nothing, but its policy wants more replicas
 
 	usesReserve bool // it is down to its last copy, and only the reserves have space
@@ -55,14 +55,11 @@ func (it item) rank() int {
 	return it.good
 }
 
-// backlog counts all the work that a scan found, queued or not.
+// backlog counts all the work that scans have found, queued or not.
 type backlog struct {
 	chunks, moves, bytes uint64
-	toMove               map[proto.NodeID]uint64 // chunks that have to leave each chunkserver
-	census               *Census                 // nil before the first scan
-	paused               pausedWork              // not among the above
+	paused               pausedWork // not among the above
 	pauseReason          string
-	starved              starved
 }
 
 func (b *backlog) add(it item) {
@@ -83,6 +80,8 @@ type queue struct {
 	backlog  backlog // of the last scan, less what has left the queue
 	active   map[proto.ChunkID]item
 	load     map[proto.NodeID]int // streams in use
+	inPlace  int                  // active jobs without a stream
+	families map[state.Family]int // of the active jobs
 	meter    meter
 	repaired uint64 // chunks copied in this term
 }
@@ -90,7 +89,7 @@ type queue struct {
 func newQueue(streams int) *queue {
 	return &queue{
 		streams: streams, finished: make(chan struct{}, 1),
-		active: map[proto.ChunkID]item{}, load: map[proto.NodeID]int{},
+		active: map[proto.ChunkID]item{}, load: map[proto.NodeID]int{}, families: map[state.Family]int{},
 	}
 }
 
@@ -106,33 +105,30 @@ func (q *queue) snapshot() (repaired uint64, waiting []item, active int) {
 	return q.repaired, slices.Clone(q.waiting), len(q.active)
 }
 
+func (q *queue) progress() (repaired uint64, waiting int) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return q.repaired, len(q.waiting)
+}
+
+// startable returns the first waiting item from an index on that no job on a relative holds up. It
+// returns false at the end of the queue, and if no further job may start.
+func (q *queue) startable(from int) (it item, index int, ok bool) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	for i := from; i < len(q.waiting) && len(q.active) < maxJobs && q.inPlace < maxInPlace; i++ {
+		if q.families[q.waiting[i].family] == 0 {
+			return q.waiting[i], i, true
+		}
+	}
+	return item{}, 0, false
+}
+
 func (q *queue) isActive(id proto.ChunkID) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	_, active := q.active[id]
 	return active
-}
-
-// awaitsRelative reports whether a job on a relative of the item is running.
-func (q *queue) awaitsRelative(it item) bool {
-	if it.family == (state.Family{}) {
-		return false
-	}
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	for _, other := range q.active {
-		if other.family == it.family {
-			return true
-		}
-	}
-	return false
-}
-
-func (q *queue) toMove(node proto.NodeID) (chunks uint64, known bool) {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	chunks, known = q.backlog.toMove[node]
-	return chunks, known
 }
 
 func (q *queue) isBusy(node proto.NodeID) bool {
@@ -154,8 +150,23 @@ func (q *queue) begin(it item, nodes []proto.NodeID) {
 	defer q.mu.Unlock()
 	q.removeLocked(it)
 	q.active[it.chunk] = it
+	q.countLocked(it, nodes, 1)
+}
+
+// countLocked adds 1 or -1 to what a job occupies.
+func (q *queue) countLocked(it item, nodes []proto.NodeID, by int) {
 	for _, node := range nodes {
-		q.load[node]++
+		if q.load[node] += by; q.load[node] == 0 {
+			delete(q.load, node)
+		}
+	}
+	if len(nodes) == 0 {
+		q.inPlace += by
+	}
+	if it.family != (state.Family{}) {
+		if q.families[it.family] += by; q.families[it.family] == 0 {
+			delete(q.families, it.family)
+		}
 	}
 }
 
@@ -167,7 +178,11 @@ func (q *queue) skip(it item) {
 }
 
 func (q *queue) removeLocked(it item) {
-	q.waiting = slices.DeleteFunc(q.waiting, func(other item) bool { return other.chunk == it.chunk })
+	// It is near the front, so the items before it move.
+	if i := slices.IndexFunc(q.waiting, func(other item) bool { return other.chunk == it.chunk }); i >= 0 {
+		copy(q.waiting[1:], q.waiting[:i])
+		q.waiting = q.waiting[1:]
+	}
 	b := &q.backlog
 	b.chunks -= min(b.chunks, 1)
 	b.bytes -= min(b.bytes, it.bytes)
@@ -180,25 +195,21 @@ func (q *queue) end(it item, nodes []proto.NodeID, copies int, began, now time.T
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	delete(q.active, it.chunk)
-	for _, node := range nodes {
-		if q.load[node]--; q.load[node] == 0 {
-			delete(q.load, node)
-		}
-	}
+	q.countLocked(it, nodes, -1)
 	if copies > 0 {
 		q.meter.add(sample{began, now, it.bytes * uint64(copies)})
 		q.repaired++
 	}
-	syncx.Notify(q.finished)
 }
 
 func (q *queue) status(now time.Time, limit uint64) *pb.RepairStatus {
 	q.mu.Lock()
 	defer q.mu.Unlock()
+	paused, _ := q.backlog.paused.sum()
 	st := &pb.RepairStatus{
 		Waiting: q.backlog.chunks, Moving: q.backlog.moves, Active: uint64(len(q.active)), Repaired: q.repaired,
 		BytesLeft: q.backlog.bytes, BytesPerSecond: q.meter.rate(now), Limit: limit, Streams: uint64(q.streams),
-		Paused: q.backlog.paused.chunks, PauseReason: q.backlog.pauseReason,
+		Paused: paused, PauseReason: q.backlog.pauseReason,
 	}
 	for _, it := range q.active {
 		st.BytesLeft += it.bytes

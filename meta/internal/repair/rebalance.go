@@ -19,8 +19,9 @@ import (
 // are waited for, but only while something is still being copied.
 const (
 	tolerance    = proto.BalanceTolerance
-	maxBatch     = 1 << 10 // chunks
-	maxTargets   = 16      // that are considered for one chunk, the emptiest first
+	maxBatch     = 1 << 15      // chunks
+	maxLooked    = 4 * maxBatch // chunks on the source that a batch is chosen from
+	maxTargets   = 16           // that are considered for one chunk, the emptiest first
 	stalledAfter = time.Minute
 )
 
@@ -69,6 +70,7 @@ type rebalancer struct {
 	lastProgress time.Time         // when that count changed, or rebalancing began
 	pinned       []proto.NodeID    // nothing can move from these; the others are still balanced
 	paused       []item            // the next batch, which would take reserves
+	cursor       uint32            // the slot where the search for the next batch begins
 	kept         map[familyOn]bool // families that have moved, or cannot
 }
 
@@ -129,6 +131,7 @@ func (s *Scheduler) rebalanceBatch(ctx context.Context) []item {
 	for _, it := range batch {
 		r.keep(it.family, it.to[0])
 	}
+	s.findFamilies(ctx, batch)
 	return batch
 }
 
@@ -153,15 +156,16 @@ func (s *Scheduler) movable(ctx context.Context, b imbalance) (candidates []cand
 	topology := s.cfg.Nodes.Topology()
 	var batch []item
 	var held uint64 // bytes of the replicas on b.from, as if none shared a block
-	s.cfg.Store.EachChunk(ctx, func(st *state.State, c state.Chunk) bool {
+	looked := 0
+	share := s.eachChunkOn(ctx, b.from, func(st *state.State, c state.Chunk) bool {
 		var it item
 		switch {
 		case c.Coded():
 			it = shardToBalance(topology, c, b)
-		case !c.IsShard():
+		default:
 			it = s.replicaToBalance(topology, st, c, b)
 		}
-		if !c.IsShard() && slices.Contains(c.Chain, b.from) {
+		if !c.Coded() {
 			held += s.Length(st, c)
 		}
 		switch {
@@ -170,14 +174,44 @@ func (s *Scheduler) movable(ctx context.Context, b imbalance) (candidates []cand
 		case s.cfg.Nodes.Recent(c.ID) || !s.cfg.Nodes.Complete(c):
 			more = true
 		default:
+			looked++
 			if batch = append(batch, it); len(batch) == 2*maxBatch {
 				batch = largest(batch)
 			}
 		}
-		return true
+		return looked < maxLooked
 	})
-	candidates, later := s.withRelatives(ctx, topology, b, largest(batch), min(1, float64(b.used)/float64(max(1, held))))
+	candidates, later := s.withRelatives(ctx, topology, b, largest(batch), min(1, share*float64(b.used)/float64(max(1, held))))
 	return candidates, more || later
+}
+
+// eachChunkOn calls fn, inside Store.Read, for the chunks that have a replica or shard on a
+// chunkserver. It goes once round the table from where the last call has stopped, or until fn returns
+// false, and returns the part of the table that it has covered.
+func (s *Scheduler) eachChunkOn(ctx context.Context, node proto.NodeID, fn func(*state.State, state.Chunk) bool) (share float64) {
+	var outlines []state.Outline
+	var chain []proto.NodeID
+	var slots, covered uint32
+	r := &s.rebalance
+	s.cfg.Store.Read(func(st *state.State) { slots = state.OutlinesOf(st).Slots() })
+	for more := true; more && covered < slots && ctx.Err() == nil; {
+		count := min(regionSlots, slots-r.cursor, slots-covered)
+		s.cfg.Store.Read(func(st *state.State) {
+			outlines = state.OutlinesOf(st).Append(outlines[:0], r.cursor, count)
+			for i := range outlines {
+				o := &outlines[i]
+				chain = o.AppendChain(chain[:0])
+				if o.IsShard || len(chain) > 0 && !slices.Contains(chain, node) {
+					continue
+				}
+				if c, _ := st.Chunk(o.ID); !c.Coded() || slices.Contains(c.Coding.Nodes(), node) {
+					more = fn(st, c) && more
+				}
+			}
+		})
+		r.cursor, covered = (r.cursor+count)%slots, covered+count
+	}
+	return float64(covered) / float64(slots)
 }
 
 // assign makes a batch of candidates. It gives each the target that is then the emptiest for its

@@ -24,13 +24,12 @@ import (
 // reserve, every deletion lets a few copies pass.
 const resumedAfter = 30 * time.Second
 
-// pausedWork is the work that waits for space.
-type pausedWork struct {
-	chunks uint64
-	kinds  []string
-}
+// pausedWork counts the chunks that wait for space, by kind of work.
+type pausedWork [len(pauseKinds)]uint64
 
-func (p *pausedWork) add(it item) {
+var pauseKinds = [...]string{"conversion", "rebalancing", "relocation", "repair"}
+
+func pauseKindOf(it item) int {
 	kind := "repair"
 	switch {
 	case it.from != 0:
@@ -40,15 +39,22 @@ func (p *pausedWork) add(it item) {
 	case it.isMove():
 		kind = "relocation"
 	}
-	if p.chunks++; !slices.Contains(p.kinds, kind) {
-		p.kinds = append(p.kinds, kind)
+	return slices.Index(pauseKinds[:], kind)
+}
+
+func (p pausedWork) sum() (chunks uint64, kinds []string) {
+	for kind, count := range p {
+		if chunks += count; count > 0 {
+			kinds = append(kinds, pauseKinds[kind])
+		}
 	}
+	return chunks, kinds
 }
 
 // admit decides on an item that needs the reserve, and reports whether it may have it.
 func (sc *scan) admit(it *item, lastCopy bool) bool {
 	if it.usesReserve = lastCopy; !lastCopy {
-		sc.total.paused.add(*it)
+		sc.findings.add(pausedOfKind, uint32(pauseKindOf(*it)), 1)
 	}
 	return lastCopy
 }
@@ -96,7 +102,8 @@ func (s *Scheduler) measureJob(c state.Chunk, it item, targets []proto.NodeID) (
 // explainPause returns the reason for the status, and logs when work pauses or resumes.
 func (s *Scheduler) explainPause(p pausedWork) (reason string) {
 	now := s.cfg.Now()
-	if p.chunks == 0 {
+	chunks, kinds := p.sum()
+	if chunks == 0 {
 		if !s.lastPaused.IsZero() && now.Sub(s.lastPaused) >= resumedAfter {
 			s.lastPaused = time.Time{}
 			s.cfg.Log.InfoContext(event.Recurs("repair, moves and conversions continue"),
@@ -113,8 +120,7 @@ func (s *Scheduler) explainPause(p pausedWork) (reason string) {
 	if len(nodes) > most {
 		names = append(names, fmt.Sprintf("and %d more", len(nodes)-most))
 	}
-	slices.Sort(p.kinds)
-	if reason = english.WordSeries(p.kinds, "and") + " would take the last free space from writers"; len(names) > 0 {
+	if reason = english.WordSeries(kinds, "and") + " would take the last free space from writers"; len(names) > 0 {
 		reason += " on " + strings.Join(names, ", ")
 	}
 	if s.lastPaused.IsZero() {

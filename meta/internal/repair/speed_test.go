@@ -5,6 +5,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/meta/internal/nodetest"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
@@ -37,8 +38,9 @@ func TestSecondCopyFollowsAtOnce(t *testing.T) {
 		s.cfg.Wake <- struct{}{}
 		time.Sleep(copyTime / 2)
 		s.queue.end(item{}, []proto.NodeID{5, 6}, 0, time.Now(), time.Now())
+		syncx.Notify(s.queue.finished)
 		time.Sleep(4 * copyTime)
-		if census, _ := s.Census(); census.UnderReplicated != 0 || s.Status().Repaired != 4 {
+		if census, _ := s.Census(t.Context()); census.UnderReplicated != 0 || s.Status().Repaired != 4 {
 			t.Errorf("%d chunks lack replicas after %d jobs", census.UnderReplicated, s.Status().Repaired)
 		}
 	})

@@ -27,7 +27,8 @@ func (sc *scan) noteStarved(c state.Chunk, holders []proto.NodeID, bytes uint64)
 	if len(cramped) == 0 {
 		return
 	}
-	s := &sc.total.starved
+	sc.findings.add(starvedChunks, 0, 1)
+	s := &sc.starved
 	if s.bytes += max(bytes, 1); s.nodes == nil {
 		s.nodes = map[proto.NodeID]bool{}
 	}
@@ -40,11 +41,11 @@ func (sc *scan) noteStarved(c state.Chunk, holders []proto.NodeID, bytes uint64)
 // after all deleted data was freed may cause that, so the first one only waits for those deletions.
 func (s *Scheduler) makeRoom(ctx context.Context, jobs *sync.WaitGroup, mayStart bool) {
 	need := s.starved
-	if need.bytes == 0 {
+	if !s.anyStarved {
 		s.drained.Store(false)
 		return
 	}
-	if !mayStart || s.cfg.Trash == nil || s.cfg.Trash.TrashBytes() == 0 {
+	if need.bytes == 0 || !mayStart || s.cfg.Trash == nil || s.cfg.Trash.TrashBytes() == 0 {
 		return
 	}
 	s.makingRoom.Store(true)

@@ -40,6 +40,11 @@ func New(c *nodetest.Cluster) *chain.Manager {
 			live.Origin.Session = LiveSession
 			command = &live
 		}
+		if assigned, ok := command.(*state.AssignChunks); ok && assigned.Origin.Session == 0 {
+			live := *assigned
+			live.Origin.Session = LiveSession
+			command = &live
+		}
 		m.Applied(command, before, r)
 	})
 	c.Tasks.Go(m.Run)
