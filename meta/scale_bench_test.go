@@ -145,3 +145,10 @@ func BenchmarkSessions(b *testing.B) {
 	b.ReportMetric(float64(held-idle)/clients/each, "bytes/lease")
 	b.ReportMetric(float64((cputime.Thread()-began).Nanoseconds())/float64(rounds)/clients, "keepalive-cpu-ns")
 }
+
+func heap() uint64 {
+	runtime.GC()
+	var m runtime.MemStats
+	runtime.ReadMemStats(&m)
+	return m.HeapAlloc
+}

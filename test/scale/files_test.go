@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/distrifs/distrifs/client"
+	"github.com/distrifs/distrifs/internal/cputime"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 	"github.com/distrifs/distrifs/test/cluster"
@@ -106,9 +107,13 @@ func measureFiles(t testing.TB, results *column, servers int, idle time.Duration
 	}
 }
 
-// say shows the progress of a benchmark, which takes minutes.
+// say shows the progress of a benchmark, which takes minutes, and the CPU time that each process has
+// used so far.
 func (r *filesRun) say(format string, args ...any) {
-	line := fmt.Sprintf("%6.1f s  %s", time.Since(r.began).Seconds(), fmt.Sprintf(format, args...))
+	line := fmt.Sprintf("%6.1f s  %-52s CPU: benchmark %.1f s", time.Since(r.began).Seconds(), fmt.Sprintf(format, args...), cputime.Process().Seconds())
+	for _, p := range r.Others(nil) {
+		line += fmt.Sprintf(", %s %.1f s", p.Name, p.ProcessorTime().Seconds())
+	}
 	if _, ok := r.t.(*testing.B); ok {
 		fmt.Println(line)
 	} else {
@@ -191,7 +196,7 @@ func (r *filesRun) setUp() {
 	}
 	r.farm.reset(r.layout)
 
-	r.say("starting the masters")
+	r.say("starting the first master")
 	// No command asks for a checkpoint. So the master that is to be killed takes them often: every 30 s
 	// at 30 million files.
 	every := max(time.Duration(r.layout.files)*time.Microsecond, 200*time.Millisecond)
@@ -200,6 +205,7 @@ func (r *filesRun) setUp() {
 	r.launch(r.Master)
 	r.admin = r.ClientWith(remote)
 	r.results.record(startTime, time.Since(began).Seconds(), nil)
+	r.say("adding two masters")
 	for range 2 {
 		r.launch(r.NewMaster())
 	}
@@ -251,7 +257,7 @@ func (r *filesRun) longestCall(step func() error) (seconds float64, err error) {
 
 // useFeatures gives the volume a quota, the trash and a snapshot, and removes one file in a thousand.
 func (r *filesRun) useFeatures() {
-	r.say("setting a quota and the trash, and taking a snapshot")
+	r.say("adding a quota, the trash and a snapshot")
 	sets := max(1, r.layout.files/1000/filesPerSet)
 	r.trashed = sets * filesPerSet
 	longest, err := r.longestCall(func() error {
@@ -360,6 +366,7 @@ func (r *filesRun) rest(idle time.Duration) {
 	time.Sleep(idle)
 	r.results.record(idleLoad, 100*(leader.ProcessorTime()-before).Seconds()/time.Since(began).Seconds(), nil)
 	expect.NoError(r.t, holder.Close())
+	r.say("running status and health")
 
 	for command, result := range map[string]row{"status": statusTime, "health": healthTime} {
 		var slowest time.Duration
