@@ -25,7 +25,7 @@ import (
 type farm struct {
 	t       testing.TB
 	servers []*server
-	copies  atomic.Int64 // that have succeeded
+	copies  atomic.Int64 // that have made a new replica
 }
 
 // startFarm registers empty chunkservers one by one, so that their ids are those of nodeOf.

@@ -238,8 +238,9 @@ func (s *server) copy(c *pb.CopyChunk) error {
 	}
 	for _, source := range c.Sources {
 		if s.farm.servers[source.Node-1].version(from) == fromVersion {
+			isNew := s.version(id) == 0 // a resync is a copy too
 			err := s.raise(id, v, true)
-			if err == nil {
+			if err == nil && isNew {
 				s.farm.copies.Add(1)
 			}
 			return err
