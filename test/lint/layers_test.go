@@ -10,7 +10,7 @@ import (
 // may import only packages of earlier rows, and never the package that wires them together.
 var layers = map[string][][]string{
 	"client": {
-		{"budget", "expiring", "wire", "window", "retry", "stride", "commit", "kernelcache"},
+		{"budget", "expiring", "wire", "window", "retry", "stride", "commit", "kernelcache", "diskcache"},
 		{"session", "chunkmap", "atime"},
 		{"credit", "writeback", "filelock", "replica", "readahead", "datacache", "unsynced"},
 		{"metacache", "openfile", "claim"},
