@@ -15,6 +15,7 @@ import (
 	"github.com/distrifs/distrifs/client/internal/credit"
 	"github.com/distrifs/distrifs/client/internal/datarpc"
 	"github.com/distrifs/distrifs/client/internal/dirprefetch"
+	"github.com/distrifs/distrifs/client/internal/diskcache"
 	"github.com/distrifs/distrifs/client/internal/filelock"
 	"github.com/distrifs/distrifs/client/internal/metacache"
 	"github.com/distrifs/distrifs/client/internal/openfile"
@@ -61,6 +62,7 @@ type Client struct {
 	locker   *filelock.Manager
 	chunks   *chunkmap.Map
 	replicas *replica.Reader
+	disk     *diskcache.Cache // may be nil
 	files    *openfile.Table
 	view     *view.View
 	prefetch *dirprefetch.Prefetcher
@@ -99,7 +101,10 @@ func build(master string, opts Options, welcomed func(*pb.Welcome)) (*Client, er
 		}
 	}
 	opts.setDefaults()
-	var err error
+	err := opts.checkDiskCache()
+	if err != nil {
+		return nil, err
+	}
 	if opts.source, err = opts.openCredentials(master); err != nil {
 		return nil, err
 	}
@@ -149,21 +154,26 @@ func newClient(opts Options, conn *leader.Conn, welcomed func(*pb.Welcome)) *Cli
 	queue, locks := writeback.New(opts.IOTimeout, log), filelock.NewTable()
 	sessions := session.New(session.Config{
 		Conn: conn, Name: opts.Name, Leases: !opts.NoLeases, Timeout: opts.IOTimeout, Barrier: queue.Drain, Logger: log,
-		Announce: opts.source.Announce, Adopt: opts.source.AdoptAfter, Welcomed: welcomed,
+		Announce: opts.source.Announce, Adopt: opts.source.AdoptAfter, Welcomed: welcomed, DiskCache: opts.CacheDir != "",
 	})
 	atimes := atime.New(sessions.Now)
 	atimes.SetMode(opts.Atime)
 	book := credit.New(background, credit.NewMaster(sessions, conn), workers.Go)
+	rpc := &datarpc.Master{Sessions: sessions, Atimes: atimes, Cred: opts.Cred}
+	chunks, disk := chunkmap.New(rpc, log), opts.openDiskCache()
+	var newLease func(proto.InodeID)
+	if disk != nil { // without a lease, a writer may have replaced a chunk and died before its commit
+		newLease = chunks.Forget
+	}
 	cache := metacache.New(background, metacache.Config{
 		Leases: !opts.NoLeases, WriteBack: opts.NamesBehind, MaxLeases: opts.maxLeases,
 		AcquireTimeout: opts.IOTimeout, DoubtTime: session.AttemptTimeout + 5*time.Second,
-		Master: sessions, Queue: queue, Locks: locks, Credit: book, Now: sessions.Now, Go: workers.Go,
+		Master: sessions, Queue: queue, Locks: locks, Credit: book, Now: sessions.Now, Go: workers.Go, NewLease: newLease,
 	})
+	rpc.Cache = cache
 	locker := filelock.New(filelock.Config{
 		Table: locks, Sessions: sessions, Delegator: cache, Background: background, Go: workers.Go,
 	})
-	rpc := &datarpc.Master{Sessions: sessions, Cache: cache, Atimes: atimes, Cred: opts.Cred}
-	chunks := chunkmap.New(rpc, log)
 	replicas := replica.New(replica.Config{
 		Transport: data, Cluster: sessions, Master: rpc, Leases: cache, OpenLocal: opts.openLocal(),
 		Background: background, Go: workers.Go, Logger: log,
@@ -172,7 +182,7 @@ func newClient(opts Options, conn *leader.Conn, welcomed func(*pb.Welcome)) *Cli
 		ReadAhead: opts.ReadAhead, ReadBuffer: opts.ReadBuffer, WriteBuffer: opts.WriteBuffer,
 		IOTimeout: opts.IOTimeout, AttrTTL: metacache.UnleasedTTL, KeepSetIDs: opts.KeepSetIDs,
 		Session: sessions, Master: rpc, Cache: cache, Queue: queue, Locks: locks,
-		Chains: data, Chunks: chunks, Replicas: replicas, Atimes: atimes, Credit: book,
+		Chains: data, Chunks: chunks, Replicas: replicas, Atimes: atimes, Credit: book, Disk: disk, Offer: cache.Offers.Key,
 		Background: background, Go: workers.Go, Logger: log,
 	})
 	metadata := &view.View{Sessions: sessions, RPC: rpc, Cache: cache, Chunks: chunks, Files: files, Atimes: atimes}
@@ -182,7 +192,7 @@ func newClient(opts Options, conn *leader.Conn, welcomed func(*pb.Welcome)) *Cli
 	return &Client{
 		opts: opts, cred: opts.Cred, conn: conn, master: sessions.Master(), data: data,
 		queue: queue, sessions: sessions, locks: locks, atimes: atimes, credit: book, cache: cache, locker: locker,
-		chunks: chunks, replicas: replicas, files: files, view: metadata, prefetch: prefetch,
+		chunks: chunks, replicas: replicas, disk: disk, files: files, view: metadata, prefetch: prefetch,
 		background: background, stop: stop, workers: workers, releaseNow: make(chan chan struct{}),
 	}
 }
@@ -271,6 +281,9 @@ func (c *Client) shutDown() error {
 	c.data.Close()
 	c.workers.Wait()
 	c.replicas.Close()
+	if c.disk != nil {
+		c.disk.Close()
+	}
 	if err := c.conn.Close(); err != nil {
 		return &proto.Error{Kind: proto.IO, Op: "close connection to master", Err: err}
 	}

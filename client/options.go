@@ -16,6 +16,7 @@ import (
 	"github.com/distrifs/distrifs/client/internal/metacache"
 	"github.com/distrifs/distrifs/internal/auth"
 	"github.com/distrifs/distrifs/internal/backoff"
+	"github.com/distrifs/distrifs/internal/disk"
 	"github.com/distrifs/distrifs/pipeline/loan"
 	"github.com/distrifs/distrifs/proto"
 )
@@ -62,6 +63,13 @@ type Options struct {
 	// WriteBuffer is the most bytes of writes that chunkservers have yet to acknowledge, for all files
 	// together. Default: 64 MiB. Minimum: 4 MiB.
 	WriteBuffer int64
+	// CacheDir is a directory on a local disk that keeps the data read, also for later clients. It
+	// needs Linux and leases. Default: no disk cache.
+	CacheDir string
+	// CacheSize is the most bytes that CacheDir takes. Default: 10 GiB. Minimum: 16 MiB.
+	CacheSize int64
+	// CacheFS is the filesystem of CacheDir, for this module's simulation. Default: the host's.
+	CacheFS disk.FS
 	// MemoryLimit is the bytes that the process may use, or 0. Below 1 GiB it shrinks the metadata
 	// cache and the defaults of ReadBuffer and WriteBuffer in proportion, and the buffer pools, which all
 	// clients of the process share.

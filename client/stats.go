@@ -35,6 +35,8 @@ type Stats struct {
 	LocalReads, RemoteReads uint64
 	// HedgedReads counts reads that also went to a second replica because the first was slow.
 	HedgedReads uint64
+	// DiskCache describes [Options.CacheDir].
+	DiskCache DiskCacheStats
 }
 
 // Stats returns the current counters. It does not contact any server.
@@ -47,6 +49,9 @@ func (c *Client) Stats() Stats {
 	}
 	s.EntryWaits, s.ExpiryWaits, s.TurnWaits = c.cache.TimerWaits()
 	s.LocalReads, s.RemoteReads, s.HedgedReads = c.replicas.Counts()
+	if c.disk != nil {
+		s.DiskCache = c.disk.Stats()
+	}
 	if own := c.opts.source.Credentials(); own != nil {
 		s.CertificateExpires = own.Peer.Expires
 	}

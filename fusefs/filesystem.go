@@ -45,6 +45,7 @@ type fileSystem struct {
 	unlocks  releasing
 	indexes  walIndexes
 	relays   *relay.Server
+	client   *client.Client // behind backend; nil in tests with a fake
 
 	limits     limit.Limiter
 	saveLimits func(limit.Amounts) // for a successor; may be nil

@@ -9,6 +9,7 @@ import (
 
 	"github.com/distrifs/distrifs/internal/posix"
 	"github.com/distrifs/distrifs/internal/relay"
+	"github.com/distrifs/distrifs/internal/warmup"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -36,6 +37,8 @@ func (s *fileSystem) Ioctl(cancel <-chan struct{}, in *fuse.IoctlIn, inbuf []byt
 	switch cmd := in.Cmd & ioctlMask; {
 	case in.Cmd == relay.Ioctl:
 		return s.relayFrame(cancel, in, inbuf, outbuf)
+	case in.Cmd == warmup.Ioctl:
+		return s.warmUp(cancel, in, inbuf, outbuf)
 	case cmd == ioctlGetFlags && len(outbuf) >= 4:
 		return s.getFlags(cancel, in, outbuf, 0)
 	case cmd == ioctlGetFSXattr && len(outbuf) == fsxattrSize:

@@ -32,7 +32,20 @@ func registerClient(r prometheus.Registerer, c *client.Client) {
 		}
 		s.Counter("distrifs_mount_sessions_expired_total", "Sessions that the master has ended.", stats.SessionsExpired)
 		s.Gauge("distrifs_mount_dirty_bytes", "Written data that chunkservers have yet to acknowledge.", float64(stats.DirtyBytes))
+		if stats.DiskCache.Size > 0 {
+			scrapeDiskCache(s, &stats.DiskCache)
+		}
 	}))
+}
+
+func scrapeDiskCache(s metrics.Scrape, stats *client.DiskCacheStats) {
+	s.Counter("distrifs_mount_disk_cache_hit_bytes_total", "File data that the disk cache has supplied.", stats.Hits)
+	s.Counter("distrifs_mount_disk_cache_miss_bytes_total", "File data that came from chunkservers instead.", stats.Misses)
+	s.Counter("distrifs_mount_disk_cache_dropped_bytes_total", "File data that the cache disk did not take.", stats.Dropped)
+	s.Counter("distrifs_mount_disk_cache_evicted_bytes_total", "Space that was freed for newer data.", stats.Evicted)
+	s.Counter("distrifs_mount_disk_cache_errors_total", "Failed, damaged and overdue operations of the cache disk.", stats.Errors)
+	s.Gauge("distrifs_mount_disk_cache_used_bytes", "Space that the disk cache takes.", float64(stats.Used))
+	s.Gauge("distrifs_mount_disk_cache_size_bytes", "Space that it may take.", float64(stats.Size))
 }
 
 // registerCrashes exports how many earlier workers of the mount have crashed, unless r is nil.

@@ -80,6 +80,7 @@ func mount(b backend.Backend, dir string, opts Options) (*Server, error) {
 func newServer(b backend.Backend, t threads, path string, opts *Options) *Server {
 	opts.setDefaults()
 	fs := newFileSystem(b, t, time.Now, opts.Logger)
+	fs.client = opts.client
 	fs.settings = settings{
 		description: opts.Description, rootSquash: opts.rootSquash, localLocks: opts.LocalLocks,
 		syncMount: opts.Sync, inode32: opts.Inode32, strictDirect: opts.StrictDirect,

@@ -19,6 +19,7 @@
 //	commit       the pure decision what to commit of a file, and when
 //	chunkmap     chunk locations and chain replacement
 //	kernelcache  what the kernel caches, and its invalidation
+//	diskcache    file data on the local disk
 //	metacache    leases, the metadata cached under them, and local mutations
 //	dirprefetch  which directory entries to read ahead
 //	replica      reads from chunkservers: choice of replica, hedging, short-circuit reads

@@ -76,6 +76,9 @@ func (s *settings) workerArgs(source string, p plan) (args []string, err error) 
 	if *s.credentials != "" {
 		args = append(args, "-o", "credentials="+escape(s.credentials.String()))
 	}
+	if *s.cacheDir != "" {
+		args = append(args, "-o", "cache-dir="+escape(s.cacheDir.String()))
+	}
 	if *s.logFile != "" {
 		*s.logFile, err = filepath.Abs(*s.logFile) // for stderrForNext too
 		args = append(args, "-o", "log-file="+escape(*s.logFile))

@@ -58,6 +58,8 @@ Mount options (-o):
   local_locks          keep file locks local to this mount
   no-leases            cache metadata for 1s instead of holding leases
   no-short-circuit     use TCP even for servers on this host
+  cache-dir=DIR, cache-size=SIZE
+                       keep the data that is read on a local disk; see 'distrifs warmup'
   cache-new-files      faster reads, slower writes on the descriptor that created a file
   strict-direct        an O_DIRECT write returns only when every replica has it
   credentials=DIR      the credentials for a secure cluster, from 'distrifs join'

@@ -11,6 +11,7 @@ import (
 
 	"github.com/spf13/pflag"
 
+	"github.com/distrifs/distrifs/client"
 	"github.com/distrifs/distrifs/cmd/internal/cli"
 	"github.com/distrifs/distrifs/cmd/internal/monitor"
 	"github.com/distrifs/distrifs/fusefs"
@@ -31,6 +32,8 @@ type settings struct {
 	readAhead   *cli.Size
 	writeBuffer *cli.Size
 	memoryLimit *cli.Size
+	cacheDir    *cachePath
+	cacheSize   *cli.Size
 	readLimit   *cli.RateLimit
 	writeLimit  *cli.RateLimit
 	opsLimit    *cli.OpsLimit
@@ -51,7 +54,11 @@ func newSettings(flags *pflag.FlagSet) *settings {
 	flags.Var(readLimit, "read-limit", "bytes per second that programs may read; 0 is no limit")
 	flags.Var(writeLimit, "write-limit", "bytes per second that programs may write; 0 is no limit")
 	flags.Var(opsLimit, "ops-limit", "calls per second that programs may make; 0 is no limit")
+	cacheDir := new(cachePath)
+	flags.Var(cacheDir, "cache-dir", "keep the data that is read in this `directory` on a local disk")
 	return &settings{
+		cacheDir:    cacheDir,
+		cacheSize:   cli.SizeFlag(flags, "cache-size", client.DefaultCacheSize, "maximum space of --cache-dir"),
 		readLimit:   readLimit,
 		writeLimit:  writeLimit,
 		opsLimit:    opsLimit,
@@ -189,7 +196,7 @@ func (s *settings) describe(source string, opts *fusefs.Options) string {
 				list = append(list, "hard")
 			}
 		case f.Name == "pprof" && value == "false", f.Name == "memory-limit" && *s.memoryLimit == 0,
-			strings.HasSuffix(f.Name, "-limit") && value == "0":
+			strings.HasSuffix(f.Name, "-limit") && value == "0", f.Name == "cache-size" && *s.cacheDir == "":
 			// an older mount helper would refuse to remount
 		case value != "":
 			list = append(list, f.Name+"="+escape(value))
@@ -225,5 +232,5 @@ func (s *settings) plan(from, mountpoint string) (p plan, err error) {
 	if p.mountpoint, err = filepath.Abs(mountpoint); err != nil {
 		return plan{}, fmt.Errorf("mountpoint: %w", err)
 	}
-	return p, nil
+	return p, s.checkCache(&p)
 }

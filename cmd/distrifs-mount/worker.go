@@ -213,6 +213,7 @@ func (w *worker) prove(ctx context.Context) error {
 	}
 	opts := w.clientOptions()
 	opts.Subfolder, opts.NoLeases = "", true // the directory may have been renamed
+	opts.CacheDir, opts.CacheSize = "", 0
 	trial, err := client.NewSuccession(w.plan.from.master, opts, store)
 	if err == nil {
 		err = trial.Connect(ctx)
@@ -276,6 +277,8 @@ func (w *worker) clientOptions() client.Options {
 		ReadAhead:      int64(*w.readAhead),
 		WriteBuffer:    w.effectiveWriteBuffer(),
 		MemoryLimit:    p.options.MemoryLimit,
+		CacheDir:       w.cacheDir.String(),
+		CacheSize:      w.effectiveCacheSize(),
 		KeepSetIDs:     true, // the kernel says which writes take them away
 		NoLeases:       p.options.NoLeases,
 		NamesBehind:    !p.options.DirSync,

@@ -21,6 +21,7 @@ import (
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/transfer"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/trash"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/volume"
+	"github.com/distrifs/distrifs/cmd/distrifs/internal/warm"
 	"github.com/distrifs/distrifs/cmd/internal/cli"
 )
 
@@ -96,5 +97,8 @@ distrifs down`,
 		transfer.CopyCommand(master), files.ListCommand(master), transfer.CatCommand(master),
 		files.RemoveCommand(master), files.MkdirCommand(master), files.MoveCommand(master),
 		files.StatCommand(master), files.DuCommand(master))
+	warmUp := warm.Command() // it asks the mount, and so needs no credentials
+	warmUp.GroupID = fileGroup
+	root.AddCommand(warmUp)
 	return root
 }

@@ -1,6 +1,7 @@
 package linearizable
 
 import (
+	"errors"
 	"fmt"
 	"os"
 	"slices"
@@ -55,19 +56,16 @@ func registers(choices ...access) func(*round) error {
 		}
 		err := r.withHandles(filled(registerFileSize), anyOf(choices...), func(h *handle) error {
 			value := byte(h.id * callsPerThread)
-			return h.repeat(callsPerThread, func() error {
-				if err := h.sometimesReopen(); err != nil {
+			read := func(offset int) error {
+				start, began := offset/pageSize*pageSize, r.now()
+				data, err := h.readFull(start, min(pageSize, registerFileSize-start))
+				if err != nil {
 					return err
 				}
-				offset, began := pick(h.rand, registerOffsets), r.now()
-				if h.rand.IntN(5) < 3 {
-					start := offset / pageSize * pageSize
-					data, err := h.readFull(start, min(pageSize, registerFileSize-start))
-					if err != nil {
-						return err
-					}
-					return recordRead(h.thread, began, h.access, start, data)
-				}
+				return recordRead(h.thread, began, h.access, start, data)
+			}
+			write := func(h *handle, offset int) error {
+				began := r.now()
 				value++
 				if err := h.write(offset, []byte{value}); err != nil {
 					return err
@@ -75,6 +73,25 @@ func registers(choices ...access) func(*round) error {
 				err := h.publish()
 				record(h.thread, began, r.now(), byteCall{write: true, offset: offset, value: value, access: h.access})
 				return err
+			}
+			return h.repeat(callsPerThread, func() error {
+				if err := h.sometimesReopen(); err != nil {
+					return err
+				}
+				switch offset := pick(h.rand, registerOffsets); {
+				case h.access == directReadOnly && h.rand.IntN(8) == 0: // no disk cache has a file while it is open for writing
+					w := &handle{thread: h.thread, choices: []access{writeOnly, direct, mapped}, fd: -1}
+					if err := w.reopen(); err != nil {
+						return err
+					}
+					return errors.Join(write(w, offset), w.close())
+				case h.access == directReadOnly:
+					return h.repeat(4, func() error { return read(offset) })
+				case h.rand.IntN(5) < 3:
+					return read(offset)
+				default:
+					return write(h, offset)
+				}
 			})
 		})
 		if err != nil {

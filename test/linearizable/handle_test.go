@@ -28,6 +28,7 @@ var (
 	direct          = access{"direct", unix.O_RDWR | unix.O_DIRECT}
 	mapped          = access{"mapped", unix.O_RDWR}
 	readOnly        = access{"read-only", unix.O_RDONLY}
+	directReadOnly  = access{"direct read-only", unix.O_RDONLY | unix.O_DIRECT}
 	writeOnly       = access{"write-only", unix.O_WRONLY}
 	appending       = access{"appending", unix.O_WRONLY | unix.O_APPEND}
 	appendingRDWR   = access{"read-write appending", unix.O_RDWR | unix.O_APPEND}

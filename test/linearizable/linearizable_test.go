@@ -34,12 +34,18 @@ type workload struct {
 	run    func(*round) error
 }
 
+// cachedWorkload always runs on mounts with disk caches.
+const cachedWorkload = "bytes-disk-cache"
+
+var cachesFlag = flag.Bool("disk-caches", false, "give the mounts disk caches in every workload")
+
 var workloads = []workload{
 	{"names-files", 10, names(fileCalls)},
 	{"names-links", 10, names(linkCalls)},
 	{"names-directories", 10, names(directoryCalls)},
 	{"bytes", 6, registers(buffered, direct)},
 	{"bytes-mapped", 6, registers(buffered, direct, mapped)},
+	{cachedWorkload, 4, registers(directReadOnly)},
 	{"disjoint-stores", 6, disjointStores},
 	{"stripes", 6, stripes},
 	{"counter", 4, counter(onFile, buffered, direct)},
@@ -56,7 +62,13 @@ func TestMounts(t *testing.T) { // G3, G4
 	cluster.NeedsLeases(t)
 	eachWorkload(t, func(t *testing.T, p plan) {
 		c := cluster.Start(t, cluster.Options{Masters: 3, ChunkSize: 1 << 20, Memory: true})
-		p.Mounts = [mounts]string{c.Mount().Path, c.Mount().Path, c.MountInPIDNamespace().Path}
+		cache := func(name string) []string {
+			if p.Workload != cachedWorkload && !*cachesFlag {
+				return nil
+			}
+			return []string{"--cache-dir", filepath.Join(c.Dir, "cache", name)}
+		}
+		p.Mounts = [mounts]string{c.Mount(cache("a")...).Path, c.Mount(cache("b")...).Path, c.MountInPIDNamespace(cache("c")...).Path}
 		p.Failovers, p.Signs = *failoversFlag, t.TempDir()
 		job := p.start(t, c)
 		kinds := []cluster.Failover{cluster.KillLeader, cluster.TransferLeader}
@@ -72,6 +84,9 @@ func TestMounts(t *testing.T) { // G3, G4
 			undo()
 		}
 		p.finish(t, job)
+		if stored, _ := filepath.Glob(c.Dir + "/cache/*/*/*/*-*"); p.Workload == cachedWorkload && len(stored) == 0 {
+			t.Error("the disk caches were not used")
+		}
 	})
 }
 

@@ -33,7 +33,7 @@ var layers = map[string][][]string{
 		{"remote", "selfservice"},
 		{"endpoint", "localauth", "volumepath"},
 		{"supervisor"},
-		{"volume", "local", "files", "transfer", "inspect", "inquiry", "admin", "security", "backup", "policy", "fsck", "bench", "snapshot", "trash", "mirror"},
+		{"volume", "local", "files", "transfer", "inspect", "inquiry", "admin", "security", "backup", "policy", "fsck", "bench", "snapshot", "trash", "mirror", "warm"},
 	},
 	"fusefs": {
 		{"backend", "procfs", "mountpoint", "transport", "mapped", "limit"},

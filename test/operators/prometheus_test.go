@@ -103,7 +103,11 @@ func TestPrometheusSeesAChunkserverDie(t *testing.T) {
 		MasterArgs: []string{http, "--backup-dir", filepath.Join(t.TempDir(), secret), "--backup-every=2s"},
 		ChunkdArgs: []string{http, "--scrub-period=1s"},
 	})
-	writer, reader := c.Mount("-o", "http=127.0.0.1:0"), c.Mount(http, "-o", "no-short-circuit,io-timeout=3s")
+	withCache := "http=127.0.0.1:0"
+	if !cluster.WithoutLeases() {
+		withCache += ",cache-dir=" + filepath.Join(t.TempDir(), secret)
+	}
+	writer, reader := c.Mount("-o", withCache), c.Mount(http, "-o", "no-short-circuit,io-timeout=3s")
 	var targets []string
 	for _, p := range append([]*cluster.Process{c.Master, writer.Process, reader.Process}, c.Chunkservers...) {
 		targets = append(targets, httpAddress(t, p))

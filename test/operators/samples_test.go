@@ -53,6 +53,16 @@ func TestSamplesOfSnapshots(t *testing.T) {
 	r.follows("docs/SNAPSHOTS.md#schedules")
 }
 
+func TestSamplesOfTheDiskCache(t *testing.T) {
+	t.Parallel()
+	cluster.NeedsLeases(t)
+	r := newReader(t, cluster.Options{Chunkservers: 1})
+	r.prepare("mkdir dataset; head -c 3M /dev/urandom | split -b 1M - dataset/")
+	r.mount.Remount()
+	r.names = []string{"/mnt/distrifs", r.Mount("--cache-dir", t.TempDir()).Path}
+	r.follows("docs/DISK-CACHE.md#warming-up")
+}
+
 func TestSamplesOfTheTrash(t *testing.T) {
 	t.Parallel()
 	cluster.NeedsRoot(t, "to remove files as root")

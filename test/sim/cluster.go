@@ -68,6 +68,7 @@ type shape struct {
 	checkpointEvery time.Duration
 	level           proto.FeatureLevel // 0: the highest
 	chunkBytes      uint64             // 0: chunkSize, which the workers assume
+	diskCaches      bool               // the mounts have them
 	racks           bool               // chunkservers state racks and labels, and simulate makes an archive
 
 	masters      int   // at the start of simulate
@@ -91,6 +92,7 @@ func randomShape(seed uint64) shape {
 		retainBytes: oneOf[int64](random, 1, 4<<10, 32<<10, 0), keepJoin: random.IntN(4) == 0,
 	}
 	s.racks = s.hosts() > replicas && coin(random)
+	s.diskCaches = coin(random)
 	return s
 }
 
@@ -209,7 +211,11 @@ func (c *cluster) admitted(dial func() (*mount, error)) error {
 // dial starts a client with the options of distrifs-mount.
 func (c *cluster) dial(ctx context.Context, host string, timeout time.Duration) (*mount, error) {
 	p := &process{host: host, network: c.network}
-	connection, err := client.Dial(ctx, c.group.addresses(nil), c.clientOptions(p, timeout))
+	opts := c.clientOptions(p, timeout)
+	if c.diskCaches {
+		opts = cacheOn(disk.NewMem(), p, opts)
+	}
+	connection, err := client.Dial(ctx, c.group.addresses(nil), opts)
 	if err != nil {
 		p.kill()
 		return nil, err

@@ -24,6 +24,8 @@
 //     no write to a file that nobody else changed, whichever other client dies (pausescripts.go).
 //   - What fallocate has reserved can be written on full disks, after all faults (reservations.go).
 //   - Freeing the tail of a chunk takes nothing that is written there meanwhile (trims.go).
+//   - A disk cache is never stale, whether or not its client is mounted and the writer lives to
+//     commit (diskcache.go). In every other run, all mounts have one.
 //   - Clients that race towards a quota reach it exactly, and keep what was accepted (quotas.go).
 //   - A removed tree comes back from the trash whole, and an immutable file stays as it is (trash.go).
 //   - A snapshot shows a chain of dependent changes by two clients at one point between its request

@@ -190,6 +190,9 @@ func (s *site) recordLevel(level proto.FeatureLevel, script, archive string) {
 		s.runLevelScript(m, cluster.Binary(s.t, "distrifs"), dir, script)
 		s.write("manifest", s.manifest(m))
 		m.Stop()
+		if level >= proto.FeatureLevel15 { // the master logs a cache epoch
+			s.Mount("--cache-dir", s.t.TempDir()).Stop()
+		}
 	}
 	s.Master.Kill()
 	s.Stop()

@@ -146,6 +146,15 @@ func (m *Map) Invalidate(ino proto.InodeID, first, end uint64) {
 	f.since = m.clock
 }
 
+// Forget removes the cached locations of a file, and leaves the replies in flight alone.
+func (m *Map) Forget(ino proto.InodeID) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if f, ok := m.files.Peek(ino); ok {
+		m.total -= f.drop(0, End)
+	}
+}
+
 // Observe records a file's change counter from a reply, and reports whether it is the one seen
 // last. A higher one means that another client changed the file: its locations are dropped, as are
 // replies requested before this one.

@@ -108,6 +108,7 @@ func (c *Cache) tryPin(ino proto.InodeID, mapped bool, w stride.Write) fstypes.P
 	}
 	c.lru.MoveToFront(l.elem)
 	l.turn.wrote()
+	l.offer = nil
 	return fstypes.Pin{Release: c.unpinner(&l.pins), Held: true}
 }
 

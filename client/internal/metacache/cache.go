@@ -15,6 +15,7 @@ import (
 	"github.com/distrifs/distrifs/client/fstypes"
 	"github.com/distrifs/distrifs/client/internal/chunkmap"
 	"github.com/distrifs/distrifs/client/internal/credit"
+	"github.com/distrifs/distrifs/client/internal/diskcache"
 	"github.com/distrifs/distrifs/client/internal/expiring"
 	"github.com/distrifs/distrifs/client/internal/kernelcache"
 	"github.com/distrifs/distrifs/client/internal/writeback"
@@ -108,10 +109,14 @@ type Config struct {
 	Credit *credit.Book
 	Now    func() time.Time // the master's wall clock
 	Go     func(func())     // starts a background task
+	// NewLease, if set, is called with the cache's mutex held before a new lease covers anything.
+	NewLease func(proto.InodeID)
 }
 
 // Cache is the table of leases and what is cached under them. It is safe for concurrent use.
 type Cache struct {
+	Offers Offers
+
 	cfg      Config
 	ctx      context.Context // of background work
 	kernel   *kernelcache.Tracker
@@ -186,6 +191,7 @@ type lease struct {
 	xattrs xattrs          // all that exist, if knowsXattrs
 	first  *chunkmap.First // of a file that has not been opened since
 	target *string         // of a symlink
+	offer  *diskcache.Key  // see offers.go
 	dir    *directory
 	turn   *turn // nil unless the lease was acquired for a write, or follows an interrupted read
 	name   *Key  // in Cache.named
@@ -209,7 +215,7 @@ func New(ctx context.Context, cfg Config) *Cache {
 		sharing:     map[*acquisition]proto.InodeID{},
 		hints:       newHints(),
 	}
-	c.changed.L = &c.mu
+	c.changed.L, c.Offers.cache = &c.mu, c
 	c.searchable, _ = simplelru.NewLRU[proto.InodeID, fstypes.Attr](maxSearchLeases, nil) // the size is valid
 	return c
 }
@@ -303,6 +309,9 @@ func (c *Cache) insert(ino proto.InodeID, since uint64) *lease {
 	l.elem = c.lru.PushFront(l)
 	c.held[ino] = l
 	c.searchable.Remove(ino)
+	if c.cfg.NewLease != nil {
+		c.cfg.NewLease(ino)
+	}
 	return l
 }
 
@@ -310,6 +319,9 @@ func (c *Cache) insert(ino proto.InodeID, since uint64) *lease {
 func (c *Cache) admit(began uint64, g *pb.Grants) {
 	if g == nil || !c.Enabled() || began < c.session.oldest {
 		return
+	}
+	if g.CacheEpoch != 0 {
+		c.Offers.seen.Store(true)
 	}
 	for _, ino := range g.Shared {
 		c.grant(began, proto.InodeID(ino), shared, g)
@@ -361,7 +373,7 @@ func (c *Cache) grant(began uint64, ino proto.InodeID, mode pb.LeaseMode, g *pb.
 	}
 	// Only its own reply pins: until then the request may be queued behind a recall of this lease.
 	if a != nil && a.grants == g && !a.pin.Held && l.exclusive() {
-		a.pin, l.turn = fstypes.Pin{Release: c.unpinner(&l.pins), Held: true}, newTurn()
+		a.pin, l.turn, l.offer = fstypes.Pin{Release: c.unpinner(&l.pins), Held: true}, newTurn(), nil
 	}
 }
 

@@ -49,8 +49,8 @@ func (l *lease) grantedBy(g *pb.Grants) bool { return g != nil && l.grants == g 
 func (r Reply) PutAttr(attr *fstypes.Attr) {
 	r.c.mu.Lock()
 	defer r.c.mu.Unlock()
-	if l := r.lease(attr.Inode); l != nil {
-		l.putAttr(attr)
+	if l := r.lease(attr.Inode); l != nil && l.putAttr(attr) {
+		l.putOffer(attr, r.grants)
 	}
 	r.putSearchable(attr)
 }
@@ -60,10 +60,10 @@ func (r Reply) PutFiles(attrs []fstypes.Attr, firsts []chunkmap.First) {
 	r.c.mu.Lock()
 	defer r.c.mu.Unlock()
 	for i := range attrs {
-		l := r.lease(attrs[i].Inode)
-		if l != nil && l.putAttr(&attrs[i]) && firsts[i].Chunk != 0 && len(firsts[i].Chain) > 0 {
-			first := firsts[i] // a copy, so that one lease does not retain the slice
-			l.first = &first
+		if l := r.lease(attrs[i].Inode); l != nil && l.putAttr(&attrs[i]) {
+			if l.putOffer(&attrs[i], r.grants); firsts[i].Chunk != 0 && len(firsts[i].Chain) > 0 {
+				l.first = new(firsts[i]) // a copy, so that one lease does not retain the slice
+			}
 		}
 		r.putSearchable(&attrs[i])
 	}

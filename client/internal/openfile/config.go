@@ -12,6 +12,7 @@ import (
 	"github.com/distrifs/distrifs/client/internal/chunkmap"
 	"github.com/distrifs/distrifs/client/internal/commit"
 	"github.com/distrifs/distrifs/client/internal/credit"
+	"github.com/distrifs/distrifs/client/internal/diskcache"
 	"github.com/distrifs/distrifs/client/internal/filelock"
 	"github.com/distrifs/distrifs/client/internal/readahead"
 	"github.com/distrifs/distrifs/client/internal/replica"
@@ -42,6 +43,9 @@ type Config struct {
 	Replicas *replica.Reader
 	Atimes   *atime.Tracker
 	Credit   *credit.Book
+	Disk     *diskcache.Cache // may be nil
+	// Offer returns the key of a file's present data for Disk, or whether to ask for one.
+	Offer func(proto.InodeID) (key *diskcache.Key, ask bool)
 
 	Background context.Context // of work that no caller waits for
 	Go         func(func())    // starts such work

@@ -75,6 +75,7 @@ type Inode struct {
 	content    uint64          // incremented whenever the data may differ from what was read before
 	prefetched *readahead.File // read before the open; nil: nothing
 	retention  retention
+	askedAt    time.Time // for an offer
 
 	// Write heuristics.
 	writes      int

@@ -12,6 +12,7 @@ import (
 
 	"github.com/distrifs/distrifs/client/fstypes"
 	"github.com/distrifs/distrifs/client/internal/chunkmap"
+	"github.com/distrifs/distrifs/client/internal/diskcache"
 	"github.com/distrifs/distrifs/client/internal/readahead"
 	"github.com/distrifs/distrifs/client/internal/replica"
 	"github.com/distrifs/distrifs/client/internal/retry"
@@ -141,15 +142,33 @@ func (i *Inode) Load(ctx context.Context, p []byte, off int64) error {
 	if done, err := i.readDirty(ctx, p, off); done || err != nil {
 		return err
 	}
-	if i.frameSize(off, len(p)) == len(p) {
+	if i.Disk != nil {
+		return i.loadThroughDisk(ctx, p, off)
+	}
+	return i.fetch(ctx, p, off)
+}
+
+// fetch fills p from the chunkservers.
+func (i *Inode) fetch(ctx context.Context, p []byte, off int64) error {
+	if i.frameSize(off, len(p)) == len(p) { // spares the closures
 		return i.readFrame(ctx, p, off)
+	}
+	return eachFrame(ctx, off, len(p), i.frameSize, func(ctx context.Context, at int64, n int) error {
+		return i.readFrame(ctx, p[at-off:][:n], at)
+	})
+}
+
+// eachFrame divides n bytes at off into parts as size says, and reads them in parallel.
+func eachFrame(ctx context.Context, off int64, n int, size func(int64, int) int, read func(context.Context, int64, int) error) error {
+	if n > 0 && size(off, n) == n {
+		return read(ctx, off, n)
 	}
 	group, ctx := errgroup.WithContext(ctx)
 	group.SetLimit(readParallel)
-	for len(p) > 0 {
-		frame, at := p[:i.frameSize(off, len(p))], off
-		group.Go(func() error { return i.readFrame(ctx, frame, at) })
-		p, off = p[len(frame):], off+int64(len(frame))
+	for n > 0 {
+		at, part := off, size(off, n)
+		group.Go(func() error { return read(ctx, at, part) })
+		off, n = off+int64(part), n-part
 	}
 	return group.Wait()
 }
@@ -159,8 +178,10 @@ func (i *Inode) frameSize(off int64, n int) int {
 	if n <= pieceSize && off/i.chunkSize == (off+int64(n)-1)/i.chunkSize {
 		return n
 	}
-	return int(min(int64(n), pieceEnd(off)-off))
+	return withinPiece(off, n)
 }
+
+func withinPiece(off int64, n int) int { return int(min(int64(n), pieceEnd(off)-off)) }
 
 // readDirty serves a read from an extent that holds all of it. Otherwise it waits until the dirty
 // data in the range is on the replicas or has failed.
@@ -341,9 +362,9 @@ func (t *Table) Listed(dir proto.InodeID, cookie uint64, entries []fstypes.DirEn
 
 // PrefetchAfter fetches the small files that will probably be opened after this one.
 func (t *Table) PrefetchAfter(opened proto.InodeID) {
-	var files []*readahead.File
-	var chunks []chunkmap.Location
+	var files []prefetch
 	for _, c := range t.predictor.Opened(opened) {
+		key := t.prefetchKey(c) // before the location, which must be no older than its lease
 		if c.First.Chunk != 0 { // only the map knows whether a write has replaced that chunk
 			t.cfg.Chunks.FillFirst(c.Inode, c.First)
 		}
@@ -355,20 +376,37 @@ func (t *Table) PrefetchAfter(opened proto.InodeID) {
 		t.mu.RLock()
 		if t.inodes[c.Inode] == nil {
 			if f := t.prefetched.Add(c); f != nil {
-				files, chunks = append(files, f), append(chunks, loc)
+				files = append(files, prefetch{f, loc, key})
 			}
 		}
 		t.mu.RUnlock()
 	}
-	if len(files) == 0 {
-		return
+	if len(files) > 0 {
+		t.cfg.Go(func() { t.prefetch(files) })
 	}
-	t.cfg.Go(func() {
-		into := make([][]byte, len(files))
-		for k, f := range files {
-			into[k] = f.Data()
+}
+
+// prefetch is a small file to be fetched.
+type prefetch struct {
+	*readahead.File
+	chunk chunkmap.Location
+	key   *diskcache.Key // nil: the disk cache is not used
+}
+
+func (t *Table) prefetch(files []prefetch) {
+	remote, chunks, into := files[:0], make([]chunkmap.Location, 0, len(files)), make([][]byte, 0, len(files))
+	for _, f := range files {
+		if data := f.Data(); f.key != nil && t.cfg.Disk.Read(t.cfg.Background, f.key, data, 0) {
+			f.Fetched(true)
+		} else {
+			remote, chunks, into = append(remote, f), append(chunks, f.chunk), append(into, data)
 		}
-		t.cfg.Replicas.ReadBatch(t.cfg.Background, chunks, into, func(k int, ok bool) { files[k].Fetched(ok) })
+	}
+	t.cfg.Replicas.ReadBatch(t.cfg.Background, chunks, into, func(k int, ok bool) {
+		if ok && t.cfg.Disk != nil {
+			t.keepPrefetched(remote[k].key, into[k])
+		}
+		remote[k].Fetched(ok)
 	})
 }
 

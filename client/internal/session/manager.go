@@ -22,10 +22,11 @@ import (
 
 // Config holds the dependencies and settings of a Manager.
 type Config struct {
-	Conn    *leader.Conn  // to the masters
-	Name    string        // of this client, for operators
-	Leases  bool          // ask the master for leases
-	Timeout time.Duration // how long a call retries
+	Conn      *leader.Conn  // to the masters
+	Name      string        // of this client, for operators
+	Leases    bool          // ask the master for leases
+	DiskCache bool          // and for offers to a disk cache
+	Timeout   time.Duration // how long a call retries
 	// Barrier waits until the master has applied every operation that was completed locally.
 	Barrier func(context.Context) error
 	Logger  *slog.Logger

@@ -412,7 +412,7 @@ func (s *stream) hello(exclusive []uint64, chunks []*pb.ChunkLease, ranges []*pb
 	hello := &pb.Hello{
 		Client: m.cfg.Name, Version: softwareVersion, Leases: m.cfg.Leases, Levels: proto.SupportedLevels().Wire(),
 		Cluster: m.cluster, Epoch: m.epoch, LogIndex: m.logIndex, WritingBack: m.writingBack,
-		ReportsLocks: s.ReportLocks != nil,
+		ReportsLocks: s.ReportLocks != nil, DiskCache: m.cfg.DiskCache,
 	}
 	for ino, count := range m.opens { // a new session has only inherited ones
 		hello.Open = append(hello.Open, &pb.OpenCount{Inode: uint64(ino), Count: count, Use: m.use(ino)})

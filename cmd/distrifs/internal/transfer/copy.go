@@ -38,7 +38,7 @@ type copier struct {
 	verbose   bool
 
 	src, dst side
-	progress *progress
+	progress *output.Bar
 	failures failures
 	created  map[string]fileid.ID             // the source of each destination named so far, directories aside
 	linked   map[endpoint.InodeKey]*firstCopy // sources with several names, for archive
@@ -142,8 +142,8 @@ func (cp *copier) run(ctx context.Context, conns *remote.Connections, args []str
 	if err != nil {
 		return err
 	}
-	cp.progress = newProgress(os.Stderr, !cp.verbose)
-	defer cp.progress.finish()
+	cp.progress = output.NewBar(os.Stderr, "copying", !cp.verbose)
+	defer cp.progress.Finish()
 	for _, src := range sources {
 		if cp.stopped(ctx) {
 			break
@@ -162,7 +162,7 @@ func (cp *copier) run(ctx context.Context, conns *remote.Connections, args []str
 // report prints the failure of one file, unless the command was interrupted.
 func (cp *copier) report(ctx context.Context, err error) {
 	if err != nil && ctx.Err() == nil {
-		cp.progress.clear()
+		cp.progress.Clear()
 		cp.failures.add(err)
 	}
 }
@@ -222,8 +222,8 @@ func (cp *copier) source(ctx context.Context, src, dst remote.Location, into boo
 	case !i.IsDir():
 		cp.created[to] = i.ID
 	}
-	if cp.progress.shown() {
-		cp.progress.expect(cp.total(ctx, src.Path, i))
+	if cp.progress.Shown() {
+		cp.progress.Expect(cp.total(ctx, src.Path, i))
 	}
 	cp.finish, cp.top = nil, nil
 	err = cp.tree(ctx, src.Path, to, i)
@@ -437,7 +437,7 @@ func (cp *copier) hardLink(ctx context.Context, from, first, to string) error {
 }
 
 func (cp *copier) file(ctx context.Context, from, to string, i endpoint.Info) error {
-	advance := cp.progress.file()
+	advance := cp.progress.File()
 	options := client.TransferOptions{Parallel: parallelParts, Progress: func(done, _ int64) { advance(min(done, i.Size)) }}
 	var err error
 	switch {

@@ -1,4 +1,4 @@
-package transfer
+package output
 
 import (
 	"os"
@@ -9,19 +9,20 @@ import (
 	"golang.org/x/term"
 )
 
-// progress is the bar of a copy. Its methods may be called from any goroutine.
-type progress struct {
+// Bar is a progress bar of bytes. Its methods may be called from any goroutine.
+type Bar struct {
 	bar   *progressbar.ProgressBar // nil: not on a terminal
 	total int64
 }
 
-func newProgress(out *os.File, wanted bool) *progress {
+// NewBar returns a bar that is drawn only if it is wanted and out is a terminal.
+func NewBar(out *os.File, verb string, wanted bool) *Bar {
 	if !wanted || !term.IsTerminal(int(out.Fd())) {
-		return &progress{}
+		return &Bar{}
 	}
-	return &progress{bar: progressbar.NewOptions64(0,
+	return &Bar{bar: progressbar.NewOptions64(0,
 		progressbar.OptionSetWriter(out),
-		progressbar.OptionSetDescription("copying"),
+		progressbar.OptionSetDescription(verb),
 		progressbar.OptionShowBytes(true),
 		progressbar.OptionUseIECUnits(true),
 		progressbar.OptionFullWidth(),
@@ -30,17 +31,18 @@ func newProgress(out *os.File, wanted bool) *progress {
 	)}
 }
 
-func (p *progress) shown() bool { return p.bar != nil }
+// Shown reports whether the bar is drawn.
+func (p *Bar) Shown() bool { return p.bar != nil }
 
-// expect raises the number of bytes to come. It is called before any of them.
-func (p *progress) expect(bytes int64) {
+// Expect raises the number of bytes to come. It is called before any of them, and only if Shown.
+func (p *Bar) Expect(bytes int64) {
 	p.total += bytes
 	p.bar.ChangeMax64(p.total)
 }
 
-// file returns a function that records how many bytes of one file are done. One goroutine at a time
+// File returns a function that records how many bytes of one file are done. One goroutine at a time
 // may call it, and a lower count is ignored.
-func (p *progress) file() func(done int64) {
+func (p *Bar) File() func(done int64) {
 	if p.bar == nil {
 		return func(int64) {}
 	}
@@ -53,14 +55,15 @@ func (p *progress) file() func(done int64) {
 	}
 }
 
-// clear erases the bar before a message. The next update redraws it.
-func (p *progress) clear() {
+// Clear erases the bar before a message. The next update redraws it.
+func (p *Bar) Clear() {
 	if p.bar != nil {
 		p.bar.Clear()
 	}
 }
 
-func (p *progress) finish() {
+// Finish erases the bar for good.
+func (p *Bar) Finish() {
 	if p.bar != nil {
 		p.bar.Finish()
 	}

@@ -1,0 +1,188 @@
+package warm
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"sync"
+	"syscall"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/distrifs/distrifs/cmd/distrifs/internal/output"
+	"github.com/distrifs/distrifs/cmd/internal/cli"
+	"github.com/distrifs/distrifs/internal/warmup"
+)
+
+const (
+	parallelFiles = 8
+	// rangeSize is what the mount fetches in parallel. The Go runtime's signals interrupt an ioctl,
+	// which then starts again, so it should be short.
+	rangeSize = 8 << 20
+)
+
+// trees are files and directories of one mount.
+type trees struct {
+	roots  []string
+	device uint64
+}
+
+func deviceOf(info fs.FileInfo) uint64 { return uint64(info.Sys().(*syscall.Stat_t).Dev) }
+
+// newTrees checks the paths, and returns the state of their mount's cache.
+func newTrees(paths []string) (t trees, cache warmup.Reply, err error) {
+	for i, path := range paths {
+		info, err := os.Stat(path)
+		switch {
+		case err != nil:
+		case !info.IsDir() && !info.Mode().IsRegular():
+			err = errors.New("neither a file nor a directory")
+		case i == 0:
+			t.device = deviceOf(info)
+			cache, err = describe(path)
+		case deviceOf(info) != t.device:
+			err = fmt.Errorf("not in the same mount as %s", output.Printable(paths[0]))
+		}
+		if err != nil {
+			return t, cache, about(path, err)
+		}
+		if info.IsDir() {
+			path += "/" // so that the walk follows a symbolic link here
+		} else if path, err = filepath.EvalSymlinks(path); err != nil {
+			return t, cache, about(paths[i], err)
+		}
+		t.roots = append(t.roots, path)
+	}
+	return t, cache, nil
+}
+
+func describe(path string) (warmup.Reply, error) {
+	f, err := os.Open(path)
+	if err != nil {
+		return warmup.Reply{}, err
+	}
+	defer f.Close()
+	if !onFUSE(f) {
+		return warmup.Reply{}, errNoMount
+	}
+	reply, err := ask(f, warmup.Request{})
+	switch {
+	case err == syscall.ENOTTY || err == syscall.ENOSYS:
+		err = errNoMount
+	case err == nil && reply.Outcome != warmup.OK:
+		err = errors.New(reply.Message)
+	}
+	return reply, err
+}
+
+func about(path string, err error) error {
+	if e, ok := errors.AsType[*fs.PathError](err); ok {
+		err = e.Err
+	}
+	return fmt.Errorf("%s: %w", output.Printable(path), err)
+}
+
+// pass says what a walk does.
+type pass struct {
+	ask, load bool               // the mount, about each file; to load it
+	limit     uint64             // bytes after which it asks no more, which would only evict the first
+	found     func(files uint64) // may be nil
+	bar       *output.Bar        // with load
+}
+
+// totals are the result of a pass.
+type totals struct {
+	files, bytes uint64 // owned by the walk
+
+	mu                       sync.Mutex
+	cached, fetched, evicted uint64
+	failed                   uint64
+}
+
+// pass fails if the cache does, or ctx ends. A loading pass prints and counts the other errors.
+func (t trees) pass(ctx context.Context, p pass) (*totals, error) {
+	sum := new(totals)
+	group, ctx := errgroup.WithContext(ctx)
+	group.SetLimit(parallelFiles)
+	visit := func(path string, entry fs.DirEntry, err error) error {
+		var info fs.FileInfo
+		if err == nil && (entry.IsDir() || entry.Type().IsRegular()) {
+			info, err = entry.Info()
+		}
+		switch {
+		case ctx.Err() != nil:
+			return context.Cause(ctx)
+		case err != nil:
+			p.fail(sum, path, err)
+		case info == nil:
+		case deviceOf(info) != t.device && info.IsDir():
+			return filepath.SkipDir
+		case deviceOf(info) == t.device && info.Mode().IsRegular():
+			size := min(uint64(info.Size()), p.limit-min(sum.bytes, p.limit))
+			sum.files, sum.bytes = sum.files+1, sum.bytes+uint64(info.Size())
+			if p.found != nil {
+				p.found(sum.files)
+			}
+			if p.ask && size > 0 {
+				group.Go(func() error { return p.file(ctx, sum, path, int64(size)) })
+			}
+		}
+		return nil
+	}
+	var err error
+	for _, root := range t.roots {
+		if err == nil {
+			err = filepath.WalkDir(root, visit)
+		}
+	}
+	if failure := group.Wait(); failure != nil {
+		err = failure
+	}
+	return sum, err
+}
+
+func (p pass) file(ctx context.Context, sum *totals, path string, size int64) error {
+	f, err := os.OpenFile(path, os.O_RDONLY|syscall.O_NOFOLLOW|syscall.O_NONBLOCK, 0) // it may have been replaced
+	if err != nil {
+		p.fail(sum, path, err)
+		return nil
+	}
+	defer f.Close()
+	advance := func(int64) {}
+	if p.bar != nil {
+		advance = p.bar.File()
+	}
+	defer advance(size)
+	for off := int64(0); off < size && ctx.Err() == nil; off += rangeSize {
+		advance(off)
+		reply, err := ask(f, warmup.Request{Offset: off, Length: uint32(min(rangeSize, size-off)), Load: p.load})
+		sum.mu.Lock()
+		sum.cached, sum.fetched, sum.evicted = sum.cached+reply.Cached, sum.fetched+reply.Fetched, max(sum.evicted, reply.Evicted)
+		sum.mu.Unlock()
+		switch {
+		case reply.Outcome == warmup.CacheFailed:
+			return errors.New(reply.Message)
+		case reply.Outcome != warmup.OK:
+			err = errors.New(reply.Message)
+		}
+		if err != nil {
+			p.fail(sum, path, err)
+			break
+		}
+	}
+	return context.Cause(ctx)
+}
+
+func (p pass) fail(sum *totals, path string, err error) {
+	if !p.load {
+		return
+	}
+	sum.mu.Lock()
+	defer sum.mu.Unlock()
+	sum.failed++
+	p.bar.Clear()
+	cli.PrintError(about(path, err))
+}

@@ -1,0 +1,188 @@
+package mounting
+
+import (
+	"bytes"
+	"encoding/json"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/distrifs/distrifs/test/cluster"
+)
+
+// cacheScene is a scene in which a has a disk cache.
+type cacheScene struct {
+	*scene
+	dir string
+}
+
+func newCacheScene(t *testing.T) *cacheScene {
+	cluster.NeedsLeases(t)
+	dir := filepath.Join(t.TempDir(), "with, comma")
+	options := "cache-size=16MiB,cache-dir=" + strings.ReplaceAll(dir, ",", `\,`)
+	o := cluster.Options{Memory: true, ChunkSize: 1 << 20, MasterArgs: longLeases, Background: -1}
+	return &cacheScene{newSceneOf(t, o, "-o", options), dir}
+}
+
+type warmUp struct {
+	Files, Bytes, Failed int
+	Cached               int `json:"cached_bytes"`
+	Fetched              int `json:"fetched_bytes"`
+}
+
+func (s *cacheScene) warmUp(name string) (w warmUp) {
+	s.t.Helper()
+	s.must(json.Unmarshal([]byte(s.Tool("warmup", "--json", filepath.Join(s.a.Path, name)).Must()), &w))
+	return w
+}
+
+func (s *cacheScene) refuses(message string, args ...string) {
+	s.t.Helper()
+	if out, err := s.Tool(args...).Wait(cluster.JobLimit); err == nil || !strings.Contains(out, message) {
+		s.t.Errorf("distrifs %v: %v: %s; want %q", args, err, out, message)
+	}
+}
+
+// wantCached reads a file past the page cache, before and after it is in the disk cache again.
+func (s *cacheScene) wantCached(name string, want []byte) {
+	s.t.Helper()
+	for range 2 {
+		got := s.Shell(s.a.Path, fmt.Sprintf("dd if=%s iflag=direct bs=1M status=none | od -An -tx1 | md5sum", name))
+		s.must(os.WriteFile(filepath.Join(s.Dir, "want"), want, 0o600))
+		if s.Shell(s.Dir, "od -An -tx1 <want | md5sum") != got {
+			s.t.Fatalf("%s has other bytes than it should", name)
+		}
+		cluster.Until(s.t, cluster.StartLimit, name+" is cached", func() error { // the master hears late of a close
+			_, err := s.Tool("warmup", filepath.Join(s.a.Path, name)).Wait(cluster.JobLimit)
+			return err
+		})
+	}
+}
+
+func TestDiskCacheFollowsEveryKindOfChange(t *testing.T) { // G3
+	s := newCacheScene(t)
+	const size = 1 << 20
+	want := bytes.Repeat([]byte{'a'}, size)
+	s.Shell(s.b.Path, "mkdir v; head -c 1M /dev/zero | tr '\\0' r >v/other")
+	s.must(os.WriteFile(filepath.Join(s.b.Path, "v/f"), want, 0o644))
+	s.Tool("snapshot", "create", ":/v", "first").Must()
+	first := bytes.Clone(want)
+	through := func(m *cluster.Mount, change func(f *os.File)) {
+		f := s.open(m, "v/f", unix.O_RDWR)
+		change(f)
+		s.must(f.Close())
+	}
+	s.wantCached("v/f", want)
+
+	through(s.b, func(f *os.File) {
+		memory, err := unix.Mmap(int(f.Fd()), 0, size, unix.PROT_READ|unix.PROT_WRITE, unix.MAP_SHARED)
+		s.must(err)
+		memory[5000], want[5000] = 'm', 'm'
+		s.must(unix.Msync(memory, unix.MS_SYNC))
+		s.must(unix.Munmap(memory))
+	})
+	s.wantCached("v/f", want)
+
+	through(s.b, func(f *os.File) {
+		s.must(unix.Fallocate(int(f.Fd()), unix.FALLOC_FL_PUNCH_HOLE|unix.FALLOC_FL_KEEP_SIZE, 8192, 8192))
+		clear(want[8192:16384])
+	})
+	s.wantCached("v/f", want)
+
+	through(s.Mount("-o", "no-leases"), func(f *os.File) { s.write(f, 1, "u"); want[1] = 'u' })
+	s.wantCached("v/f", want)
+
+	through(s.a, func(f *os.File) { s.write(f, 2, "o"); want[2] = 'o' })
+	s.wantCached("v/f", want)
+
+	through(s.b, func(f *os.File) {
+		from := s.open(s.b, "v/other", unix.O_RDONLY)
+		_, err := unix.CopyFileRange(int(from.Fd()), nil, int(f.Fd()), nil, size, 0)
+		s.must(err)
+		s.must(from.Close())
+		want = bytes.Repeat([]byte{'r'}, size)
+	})
+	s.wantCached("v/f", want)
+
+	s.Tool("mirror", "--once", ":/v", ":/mirrored").Must()
+	s.Tool("snapshot", "clone", ":/v", "first", ":/clone").Must()
+	s.wantCached("mirrored/f", want)
+	s.wantCached("clone/f", first)
+
+	s.Tool("snapshot", "restore", ":/v", "first").Must()
+	s.wantCached("v/f", first)
+	s.Shell(s.b.Path, "printf c | dd of=clone/f conv=notrunc status=none; printf w | dd of=v/f conv=notrunc status=none")
+	s.Tool("mirror", "--once", ":/v", ":/mirrored").Must()
+	s.wantCached("clone/f", append([]byte{'c'}, first[1:]...))
+	s.wantCached("mirrored/f", append([]byte{'w'}, first[1:]...))
+}
+
+func TestDiskCacheOutlastsItsMount(t *testing.T) {
+	s := newCacheScene(t)
+	s.Shell(s.b.Path, "mkdir -p d/e; head -c 5000000 /dev/urandom >d/large; echo small >d/e/small; touch d/empty; ln -s large d/link; mkfifo d/fifo")
+	s.b.Remount() // so that the master knows the files to be closed
+	all := warmUp{Files: 3, Bytes: 5000006, Cached: 5000006, Fetched: 5000006}
+	for _, step := range []func(){func() {}, s.restart, s.a.Crash, s.a.Remount} {
+		step()
+		if got := s.warmUp("d"); got != all {
+			t.Errorf("got %+v, want %+v", got, all)
+		}
+		all.Fetched = 0
+	}
+	sum := s.Shell(s.b.Path, "cat d/large d/e/small | md5sum")
+	for _, p := range s.Chunkservers {
+		p.Kill()
+	}
+	if got := s.Shell(s.a.Path, "cat d/large d/e/small | md5sum"); got != sum {
+		t.Error("without chunkservers it reads other bytes")
+	}
+}
+
+func TestWarmUpSaysWhatIsWrong(t *testing.T) {
+	s := newCacheScene(t)
+	s.Shell(s.b.Path, "truncate -s 20M large; echo data >open; echo data >small")
+	s.b.Remount()
+	s.refuses("does not fit", "warmup", filepath.Join(s.a.Path, "large"))
+	if used := s.Shell(s.dir, "find . -type f -printf '%b\\n' | awk '{n += $1} END {print (n * 512 <= 16 * 2^20 + 8192 && n * 512 > 8 * 2^20)}'"); strings.TrimSpace(used) != "1" {
+		t.Errorf("the cache takes %s", s.Shell(s.dir, "du -sh"))
+	}
+	s.write(s.open(s.b, "open", unix.O_WRONLY), 0, "x")
+	s.refuses("open for writing", "warmup", filepath.Join(s.a.Path, "open"))
+	s.refuses("no disk cache", "warmup", s.b.Path)
+	s.refuses("not in a DistriFS mount", "warmup", s.dir)
+	s.refuses("no such file", "warmup", filepath.Join(s.a.Path, "absent"))
+	s.refuses("not in the same mount", "warmup", s.a.Path, s.b.Path)
+
+	second := s.Mount("--cache-dir", s.dir)
+	s.refuses("held by process", "warmup", filepath.Join(second.Path, "small"))
+	s.holds(second, "small", "data\n")
+	unusable := s.Mount("--cache-dir", "/dev/null/cache")
+	s.refuses("not a directory", "warmup", filepath.Join(unusable.Path, "small"))
+	s.holds(unusable, "small", "data\n")
+}
+
+func TestBadCacheOptions(t *testing.T) {
+	t.Parallel()
+	c := cluster.Bare(t)
+	for options, want := range map[string]string{
+		"cache-size=1G":                     "cache-size needs cache-dir",
+		"cache-dir=":                        "missing value",
+		"cache-dir=/c,cache-size=lots":      "is not a size",
+		"cache-dir=/c,cache-size=-1G":       "is not a size",
+		"cache-dir=/c,cache-size=0":         "at least 16MiB",
+		"cache-dir=/c,no-leases":            "needs leases",
+		"cache-dir=" + c.Dir + "/mnt/cache": "inside the mount point",
+		"cache-dir=" + c.Dir + "/mnt":       "inside the mount point",
+	} {
+		options = strings.Replace(options, "=/c,", "="+c.Dir+"/cache,", 1)
+		master := fmt.Sprint("127.0.0.1:", cluster.FreePort(t))
+		out, err := c.Command("/", cluster.Binary(t, "distrifs-mount"), "-o", options, master, c.Dir+"/mnt").Wait(cluster.JobLimit)
+		if err == nil || !strings.Contains(out, want) {
+			t.Errorf("-o %s: %v: %s; want %q", options, err, out, want)
+		}
+	}
+}
