@@ -38,7 +38,7 @@ GIVE_BIN_TO_OWNER = mkdir -p bin && chown -h $(OWNER) bin
 endif
 endif
 
-.PHONY: build up down test test-full test-short test-background soak test-upgrade test-kernels test-emulated test-automount test-gateways test-kubernetes fuzz chaos chaos-databases bench bench-failover bench-scale bench-secure bench-erasure bench-snapshots bench-mirror bench-restart bench-mount-restart bench-watching bench-peers lint lint-source proto install install-helpers uninstall dist clean
+.PHONY: build up down test test-full test-short test-background soak test-upgrade test-kernels test-emulated test-automount test-gateways test-kubernetes fuzz chaos chaos-databases bench bench-failover bench-scale bench-secure bench-erasure bench-snapshots bench-mirror bench-cache bench-restart bench-mount-restart bench-watching bench-peers lint lint-source proto install install-helpers uninstall dist clean
 
 build:
 	@command -v $(GO) >/dev/null || { echo 'cannot find $(GO); install Go, or pass on your PATH: sudo env "PATH=$$PATH" make' >&2; exit 1; }
@@ -141,7 +141,7 @@ chaos-databases:
 bench:
 	test/deps test
 	$(GO) test -run '^$$' -bench . -benchmem $(BENCHFLAGS) $$($(GO) list ./... | grep -v /test/)
-	$(GO) test -run '^$$' -bench . -skip 'Failover|Secure|Erasure|Mirror|MountRestart|Snapshot' -benchtime 1x -timeout 30m ./test/bench
+	$(GO) test -run '^$$' -bench . -skip 'DiskCache|Failover|Secure|Erasure|Mirror|MountRestart|Snapshot' -benchtime 1x -timeout 30m ./test/bench
 
 # The longest call that a writer sees during each kind of failover: FILES=1000000 ROUNDS=20.
 bench-failover:
@@ -192,6 +192,13 @@ bench-snapshots:
 bench-mirror:
 	test/deps full
 	$(GO) test -v -run '^$$' -bench Mirror -benchtime 1x -timeout 60m ./test/bench $(MIRROR)
+
+# Two passes through a disk cache in DISK=/var/tmp, over a 1 Gbit/s link; needs root. Large files of
+# MIB=1024 together, FILES=10000 small ones, and ROUNDS=3.
+bench-cache:
+	test/deps test
+	$(GO) test -run '^$$' -bench DiskCache -benchtime 1x -timeout 30m ./test/bench -cache.disk $(or $(DISK),/var/tmp) \
+		-cache.mib $(or $(MIB),1024) -cache.files $(or $(FILES),10000) -cache.rounds $(or $(ROUNDS),3)
 
 # DistriFS beside MooseFS, GlusterFS and CephFS, across network namespaces; needs root. Rewrites the
 # figures in README.md and docs/, unless options such as PEERS="-only seq" narrow it.

@@ -22,6 +22,9 @@
 // deleting a snapshot delays clients, and the copy of a chunk on ext4 and XFS. Their flags are
 // -snapshot.files and -snapshot.rounds.
 //
+// BenchmarkDiskCache (`make bench-cache`) measures two passes through a disk cache. Its flags are
+// -cache.mib, -cache.files, -cache.rounds and -cache.disk.
+//
 // BenchmarkCeiling measures the operations a second that the master serves to 64 SDK clients. Its
 // flags are -ceiling.clients, -ceiling.time and -ceiling.disk.
 //
