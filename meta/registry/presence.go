@@ -116,12 +116,7 @@ func (r *Registry) stray(n *node, id proto.ChunkID, now Replica) bool {
 	return true
 }
 
-func (r *Registry) bits(id proto.ChunkID) uint8 {
-	if slot := id.Slot(); int(slot) < len(r.presence) {
-		return r.presence[slot]
-	}
-	return 0
-}
+func (r *Registry) bits(id proto.ChunkID) uint8 { return r.presence.Get(id.Slot()) }
 
 // setBits stores a chunk's presence and its marked replicas.
 func (r *Registry) setBits(id proto.ChunkID, mask, marked uint8) {
@@ -140,10 +135,7 @@ func (r *Registry) setBits(id proto.ChunkID, mask, marked uint8) {
 	if before == mask {
 		return
 	}
-	if int(slot) >= len(r.presence) {
-		r.presence = append(r.presence, make([]uint8, int(slot)+1-len(r.presence))...)
-	}
-	r.presence[slot] = mask
+	r.presence.Set(slot, mask)
 }
 
 // Held is the number of chunks of which some chunkserver, alive or not, confirmed a

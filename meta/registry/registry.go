@@ -6,6 +6,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/distrifs/distrifs/meta/internal/slots"
 	"github.com/distrifs/distrifs/meta/internal/state"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
@@ -46,7 +47,7 @@ type Registry struct {
 	ordered  []*node // by id
 	hosts    domains // cached by groupDomains; a nil list is out of date
 	racks    domains
-	presence []uint8               // by chunk slot
+	presence slots.Table[uint8]    // by chunk slot
 	strayed  map[proto.ChunkID]int // how many nodes have a stray of the chunk
 	looked   *state.Chunk          // by live
 	marked   map[uint32]uint8      // like presence, for the strays that are sound and current

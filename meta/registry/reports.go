@@ -138,12 +138,9 @@ func (r *Registry) forgetOthers(n *node, bucket uint32, listed map[proto.ChunkID
 			r.set(n, id, r.live(view, id), Replica{})
 		}
 	}
-	for slot := uint64(bucket); slot < uint64(len(r.presence)); slot += Buckets {
-		if r.presence[slot] == 0 {
-			continue
-		}
-		view.EachChunk(uint32(slot), func(c state.Chunk) bool {
-			if _, is := listed[c.ID]; is || uint64(c.ID.Slot()) != slot {
+	for slot := range r.presence.Every(bucket, Buckets) {
+		view.EachChunk(slot, func(c state.Chunk) bool {
+			if _, is := listed[c.ID]; is || c.ID.Slot() != slot {
 				return false
 			}
 			if _, before := n.doubts[c.ID]; r.recent.has(c.ID) && !before && r.holds(n, c.ID, &c).Version != 0 {

@@ -14,6 +14,7 @@ import (
 	"github.com/distrifs/distrifs/internal/posix"
 	"github.com/distrifs/distrifs/meta/internal/paths"
 	"github.com/distrifs/distrifs/meta/internal/repair"
+	"github.com/distrifs/distrifs/meta/internal/slots"
 	"github.com/distrifs/distrifs/meta/internal/state"
 	"github.com/distrifs/distrifs/meta/internal/wire"
 	"github.com/distrifs/distrifs/meta/registry"
@@ -328,32 +329,24 @@ func copyState(m registry.Member, good bool) string {
 
 // slotSet is a set of chunks with one bit for each slot of the table.
 type slotSet struct {
-	words []uint64
+	words slots.Table[uint64]
 	count int
 }
 
-func (s *slotSet) word(i int) uint64 {
-	if i < len(s.words) {
-		return s.words[i]
-	}
-	return 0
-}
-
-func (s *slotSet) has(id proto.ChunkID) bool { return s.word(int(id.Slot()/64))>>(id.Slot()%64)&1 != 0 }
+func (s *slotSet) has(id proto.ChunkID) bool { return s.words.Get(id.Slot()/64)>>(id.Slot()%64)&1 != 0 }
 
 func (s *slotSet) add(id proto.ChunkID) {
-	if i := int(id.Slot() / 64); !s.has(id) {
-		s.words = append(s.words, make([]uint64, max(0, i+1-len(s.words)))...)
-		s.words[i] |= 1 << (id.Slot() % 64)
+	if i := id.Slot() / 64; !s.has(id) {
+		s.words.Set(i, s.words.Get(i)|1<<(id.Slot()%64))
 		s.count++
 	}
 }
 
 func (s *slotSet) without(other slotSet) iter.Seq[uint32] {
 	return func(yield func(uint32) bool) {
-		for i, word := range s.words {
-			for word &^= other.word(i); word != 0; word &= word - 1 {
-				if !yield(uint32(i*64 + bits.TrailingZeros64(word))) {
+		for i, word := range s.words.Every(0, 1) {
+			for word &^= other.words.Get(i); word != 0; word &= word - 1 {
+				if !yield(i*64 + uint32(bits.TrailingZeros64(word))) {
 					return
 				}
 			}

@@ -44,9 +44,13 @@ func (s *Service) infer(req *pb.BlockReportRequest) error {
 
 func (in *inferrer) step(st *state.State, nodes *registry.Registry) {
 	slots, first := state.OutlinesOf(st).Slots(), uint32(in.done%registry.Buckets)
-	count := min(max(1, inferSlots*registry.Buckets/slots), registry.Buckets-first)
+	gap, skipped := state.OutlinesOf(st).Gap()
+	count := min(max(1, inferSlots*registry.Buckets/(slots-skipped)), registry.Buckets-first)
 	in.outlines = in.outlines[:0]
 	for from := first; from < slots; from += registry.Buckets {
+		if from-gap < skipped { // to the last round that begins in it
+			from += (gap + skipped - 1 - from) / registry.Buckets * registry.Buckets
+		}
 		in.outlines = state.OutlinesOf(st).Append(in.outlines, from, count)
 	}
 	nodes.Infer(in.waiting, first, count, in.outlines)

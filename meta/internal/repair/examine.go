@@ -14,10 +14,11 @@ import (
 type scan struct {
 	*Scheduler
 	conditions
-	topology *registry.Topology
-	coding   *coding.Scan
-	regions  uint32 // in the table
-	effort   int    // so far
+	topology    *registry.Topology
+	coding      *coding.Scan
+	regions     uint32 // in the table
+	gap, gapEnd uint32 // the regions in which its gap begins and ends
+	effort      int    // so far
 
 	found    map[uint32][]item // the work in each visited region
 	reserved []proto.InodeID   // reserved inodes whose chunks are badly placed

@@ -73,6 +73,8 @@ func (s *Scheduler) beginScan(mayCopy bool) *scan {
 	}
 	s.cfg.Store.Read(func(st *state.State) {
 		sc.policies, sc.regions = st.HasPolicies(), (state.OutlinesOf(st).Slots()+regionSlots-1)/regionSlots
+		first, count := state.OutlinesOf(st).Gap()
+		sc.gap, sc.gapEnd = first/regionSlots, (first+count)/regionSlots
 	})
 	decommissioned := map[proto.NodeID]position{}
 	for _, m := range nodes.Members(state.Chunk{Chain: sc.topology.Nodes()}) {
@@ -122,6 +124,8 @@ func (sc *scan) advance() uint32 {
 	region := uint32(v.at % oneLap)
 	if v.at++; region+1 >= sc.regions {
 		v.at += oneLap - v.at%oneLap
+	} else if region == sc.gap && sc.gapEnd > region {
+		v.at += position(sc.gapEnd - region - 1)
 	}
 	return region
 }

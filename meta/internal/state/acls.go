@@ -25,7 +25,7 @@ func (t *tables) acl(slot uint32, name string) acl.List {
 	if found == 0 {
 		return nil
 	}
-	list, _ := acl.Parse(t.arena.blob(nil, xattrValue(t.arena.block(found))))
+	list, _ := acl.Parse(t.arenaOf(slot).xattrValue(nil, found))
 	return list
 }
 

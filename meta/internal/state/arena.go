@@ -1,191 +1,146 @@
 package state
 
-import (
-	"encoding/binary"
-	"slices"
-	"sort"
-)
+import "encoding/binary"
 
-// The arena keeps blocks of bytes in pages of 64 KiB. All blocks of a page have one
-// size, its class; a page without a block in use changes class. Blocks are named by
-// the unit of 8 bytes they begin at.
-const (
-	pageBytes = 1 << 16
-	unitShift = 3
-	pageUnits = pageBytes >> unitShift
-	// maxBlock is the largest block in bytes; longer contents are chained (blob).
-	maxBlock = 4096
-	// maxArenaPages keeps a ref below 2^31: the top bit is the trie's.
-	maxArenaPages = 1 << 31 / pageUnits
-)
-
-// ref names a block of the arena; 0 is none.
-type ref = uint32
-
-// classUnits are the sizes of blocks in units: every one up to the largest trie
-// node (64 children), then in steps that waste at most a third.
-var classUnits = func() []int {
-	var sizes []int
-	for u := 1; u <= 34; u++ {
-		sizes = append(sizes, u)
-	}
-	return append(sizes, 40, 48, 56, 64, 80, 96, 128, 160, 192, 256, 341, 512)
-}()
-
-// classOf gives the class for a number of units.
-var classOf = func() (table [maxBlock>>unitShift + 1]uint8) {
-	for u := range table {
-		table[u] = uint8(sort.SearchInts(classUnits, u))
-	}
-	return table
-}()
-
-// page says how the blocks of a page are used. Pages of a class that have a free block
-// form a doubly linked list. Free blocks are linked through their first two bytes.
-type page struct {
-	next, prev uint32 // page number + 1; 0: none
-	live       uint16 // blocks in use
-	fresh      uint16 // blocks handed out ever since the page has its class
-	free       uint16 // block number + 1 of the first free one; 0: none
-	class      uint8
-	listed     bool // in its class's list
-}
-
+// An arena is an address space for blocks. A ref has 31 bits, because the top one is the trie's, so
+// an arena ends at 16 GiB. Wider refs would cost memory for every file, so a state has many arenas,
+// and a block's owner says which one it is in.
+//
+// The lowest GiB of all arenas is one common region, which is filled first. Otherwise a small state
+// would begin a page for each class in each arena. Which region a block is in depends on the history
+// of the process. Which arena it is in, and so arena.units, depends only on the state.
 type arena struct {
-	pages [][]byte
-	meta  []page     // none in a frozen copy
-	lists [64]uint32 // page number + 1 of the first page of a class with a free block
-	empty []uint32   // pages without a block in use
-	units int64      // of the blocks in use; a checkpoint load does not change it
-	shares
+	common *region
+	own    *region // nil until the common region is full
+	units  int64   // of the blocks in use
 }
 
-func newArena() arena { return arena{shares: newShares()} }
+const (
+	maxArenaPages = 1 << 31 / pageUnits
+	commonUnits   = 1 << 30 >> unitShift
+)
+
+// commonPages is the size of the common region; less in tests.
+var commonPages = commonUnits / pageUnits
+
+// The arenas. Each table that can grow with the number of files has one to itself.
+const (
+	generalArena  = iota // sessions, nodes, the trash, sets of inodes and far times
+	fileMapArena         // the tries of files with several chunks
+	blockMapArena        // blockmap.go
+	groupArena           // coding.go
+	tagArena             // clonetags.go
+	versionArena         // the trie of versions by inode
+	listingArena         // and that by snapshot
+
+	// The slot of an inode selects one of the rest for its entries, attributes or target, and that of
+	// a chunk for its long chain. The choice is part of the log's meaning, because room depends on it.
+	firstSlotArena
+	slotArenaBits = 5
+	arenaCount    = firstSlotArena + 1<<slotArenaBits
+)
+
+// slotArena hashes the slot, because directories are often made at regular distances.
+func slotArena(slot uint32) uint32 { return firstSlotArena + slot*0x9E3779B1>>(32-slotArenaBits) }
+
+// arenaOf returns the arena for the blocks of an inode.
+func (t *tables) arenaOf(slot uint32) *arena { return &t.arenas[slotArena(slot)] }
+
+type arenas [arenaCount]arena
+
+func newArenas() (all arenas) {
+	common := newRegion(commonPages)
+	for i := range all {
+		all[i].common = common
+	}
+	return all
+}
+
+// eachRegion calls fn once for each region.
+func (all *arenas) eachRegion(fn func(*region)) {
+	fn(all[0].common)
+	for i := range all {
+		if own := all[i].own; own != nil {
+			fn(own)
+		}
+	}
+}
+
+func (all *arenas) pages() (n int) {
+	all.eachRegion(func(g *region) { n += len(g.pages) })
+	return n
+}
+
+func (all *arenas) units() (n int64) {
+	for i := range all {
+		n += all[i].units
+	}
+	return n
+}
+
+// freeze gives copies that share all pages and can only be read.
+func (all *arenas) freeze() arenas {
+	frozen, common := *all, all[0].common.freeze()
+	for i := range frozen {
+		a := &frozen[i]
+		if a.common = common; a.own != nil {
+			a.own = a.own.freeze()
+		}
+	}
+	return frozen
+}
+
+// thaw ends a frozen copy.
+func (all *arenas) thaw() { all.eachRegion((*region).thaw) }
+
+// locate returns the region of a block, and its ref there.
+func (a *arena) locate(r ref) (*region, ref) {
+	if r < commonUnits {
+		return a.common, r
+	}
+	return a.own, r - commonUnits
+}
 
 // block gives the bytes of a block from its beginning to the end of its page, to read.
 func (a *arena) block(r ref) []byte {
-	return a.pages[r/pageUnits][r%pageUnits<<unitShift:]
+	g, r := a.locate(r)
+	return g.pages[r/pageUnits][r%pageUnits<<unitShift:]
 }
 
 // mut is block for writing.
 func (a *arena) mut(r ref) []byte {
-	p := r / pageUnits
-	if a.shared(p) {
-		a.pages[p] = slices.Clone(a.pages[p])
-		a.own(p)
-	}
-	return a.pages[p][r%pageUnits<<unitShift:]
+	g, r := a.locate(r)
+	return g.mut(r)
+}
+
+func classFor(bytes int) uint8 { return classOf[(bytes+1<<unitShift-1)>>unitShift] }
+
+func (a *arena) class(r ref) uint8 {
+	g, r := a.locate(r)
+	return g.meta[r/pageUnits].class
 }
 
 // fits says whether n bytes belong into the block's class: neither more nor fewer.
-func (a *arena) fits(r ref, n int) bool {
-	return a.meta[r/pageUnits].class == classOf[(n+1<<unitShift-1)>>unitShift]
-}
+func (a *arena) fits(r ref, n int) bool { return a.class(r) == classFor(n) }
 
-// alloc gives a block of at least n bytes, 1 <= n <= maxBlock. Its content is whatever
-// was there.
+// alloc gives a block of at least n bytes, 1 <= n <= maxBlock. Its content is whatever was there.
 func (a *arena) alloc(n int) ref {
-	class := classOf[(n+1<<unitShift-1)>>unitShift]
-	if a.lists[class] == 0 {
-		a.addPage(class)
+	class := classFor(n)
+	a.units += int64(classUnits[class])
+	if a.common.hasRoom(class) {
+		return a.common.alloc(class)
 	}
-	number := a.lists[class] - 1
-	m := &a.meta[number]
-	units := uint32(classUnits[class])
-	var block uint32
-	if m.free != 0 {
-		block = uint32(m.free - 1)
-		m.free = binary.LittleEndian.Uint16(a.block(number*pageUnits + block*units))
-	} else {
-		block = uint32(m.fresh)
-		m.fresh++
+	if a.own == nil {
+		a.own = newRegion(maxArenaPages - commonUnits/pageUnits)
 	}
-	m.live++
-	a.units += int64(units)
-	if m.free == 0 && int(m.fresh) == blocksOf(class) {
-		a.unlist(number)
-	}
-	return number*pageUnits + block*units
+	return commonUnits + a.own.alloc(class)
 }
-
-func blocksOf(class uint8) int { return pageUnits / classUnits[class] }
 
 // release frees a block.
 func (a *arena) release(r ref) {
-	number := r / pageUnits
-	m := &a.meta[number]
-	block := uint16(r % pageUnits / uint32(classUnits[m.class]))
-	binary.LittleEndian.PutUint16(a.mut(r), m.free)
-	m.free = block + 1
-	m.live--
-	a.units -= int64(classUnits[m.class])
-	if !m.listed {
-		a.list(number)
-	}
-	if m.live == 0 {
-		a.unlist(number)
-		*m = page{}
-		a.empty = append(a.empty, number)
-	}
-}
-
-// addPage gives a class a page with free blocks. The very first block of the arena
-// is never handed out: its ref would be 0.
-func (a *arena) addPage(class uint8) {
-	var number uint32
-	if n := len(a.empty); n > 0 {
-		number = a.empty[n-1]
-		a.empty = a.empty[:n-1]
-	} else {
-		number = uint32(len(a.pages))
-		if number == maxArenaPages {
-			panic("state: arena is full") // tables.room keeps commands from getting here
-		}
-		a.pages = append(a.pages, make([]byte, pageBytes))
-		a.meta = append(a.meta, page{})
-		a.added()
-	}
-	a.meta[number] = page{class: class}
-	if number == 0 {
-		a.meta[0].fresh = 1
-	}
-	a.list(number)
-}
-
-func (a *arena) list(number uint32) {
-	m := &a.meta[number]
-	head := &a.lists[m.class]
-	m.next, m.prev, m.listed = *head, 0, true
-	if *head != 0 {
-		a.meta[*head-1].prev = number + 1
-	}
-	*head = number + 1
-}
-
-func (a *arena) unlist(number uint32) {
-	m := &a.meta[number]
-	if m.prev != 0 {
-		a.meta[m.prev-1].next = m.next
-	} else {
-		a.lists[m.class] = m.next
-	}
-	if m.next != 0 {
-		a.meta[m.next-1].prev = m.prev
-	}
-	m.next, m.prev, m.listed = 0, 0, false
-}
-
-func (a *arena) memory() uint64 { return uint64(len(a.pages)) * pageBytes }
-
-// freeze gives a copy that shares all pages and can only be read.
-func (a *arena) freeze() arena {
-	return arena{pages: slices.Clone(a.pages), shares: a.pin()}
-}
-
-// thaw ends a frozen copy.
-func (a *arena) thaw() {
-	a.pages = nil
-	a.unpin()
+	a.units -= int64(classUnits[a.class(r)])
+	g, r := a.locate(r)
+	g.release(r)
 }
 
 // A blob is content of any length up to 4 GiB in a chain of blocks. The first begins

@@ -26,10 +26,10 @@ const blockMapBytes = 16
 type blockMapKeys tables
 
 func (k *blockMapKeys) key(leaf uint32) uint64 {
-	return uint64(binary.LittleEndian.Uint32(k.arena.block(leaf)))
+	return uint64(binary.LittleEndian.Uint32(k.arenas[blockMapArena].block(leaf)))
 }
 
-func (t *tables) blockMapTrie() trie { return trie{&t.arena, (*blockMapKeys)(t)} }
+func (t *tables) blockMapTrie() trie { return trie{&t.arenas[blockMapArena], (*blockMapKeys)(t)} }
 
 // findBlockMap returns the leaf of a file's map, or 0.
 func (t *tables) findBlockMap(slot uint32) ref {
@@ -44,13 +44,13 @@ func (t *tables) findBlockMap(slot uint32) ref {
 }
 
 func (t *tables) blockMapBlob(leaf ref) ref {
-	return binary.LittleEndian.Uint32(t.arena.block(leaf)[4:])
+	return binary.LittleEndian.Uint32(t.arenas[blockMapArena].block(leaf)[4:])
 }
 
 // usedBlocks returns st_blocks of a file with a map, and 0 for any other.
 func (t *tables) usedBlocks(slot uint32) uint64 {
 	if leaf := t.findBlockMap(slot); leaf != 0 {
-		return binary.LittleEndian.Uint64(t.arena.block(leaf)[8:])
+		return binary.LittleEndian.Uint64(t.arenas[blockMapArena].block(leaf)[8:])
 	}
 	return 0
 }
@@ -59,7 +59,7 @@ func (t *tables) usedBlocks(slot uint32) uint64 {
 func (s *State) BlockMap(ino proto.InodeID) []byte {
 	if slot, ok := s.readable(ino); ok {
 		if leaf := s.findBlockMap(slot); leaf != 0 {
-			return s.arena.blob(nil, s.blockMapBlob(leaf))
+			return s.arenas[blockMapArena].blob(nil, s.blockMapBlob(leaf))
 		}
 	}
 	return nil
@@ -90,14 +90,14 @@ func (t *tables) blocksNear(buffer *[]byte, slot uint32, r blockset.Run) blockse
 	if leaf == 0 {
 		return blockset.Excerpt{Runs: t.countedBlocks(slot)}
 	}
-	*buffer = t.arena.blob((*buffer)[:0], t.blockMapBlob(leaf))
+	*buffer = t.arenas[blockMapArena].blob((*buffer)[:0], t.blockMapBlob(leaf))
 	return blockset.Cut(*buffer, r)
 }
 
 // countedBlocks returns the blocks that count for a file, whether or not it has a map.
 func (t *tables) countedBlocks(slot uint32) blockset.Set {
 	if leaf := t.findBlockMap(slot); leaf != 0 {
-		set, _ := blockset.Decode(t.arena.blob(nil, t.blockMapBlob(leaf))) // it was validated
+		set, _ := blockset.Decode(t.arenas[blockMapArena].blob(nil, t.blockMapBlob(leaf))) // it was validated
 		return set
 	}
 	n := t.inodes.get(slot)
@@ -139,8 +139,9 @@ func (e editor) setCountedBlocks(set blockset.Set) {
 
 func (e editor) addBlockMap(encoded []byte, used uint64) {
 	e.meter()
-	blob, leaf := e.t.arena.newBlob(encoded), e.t.arena.alloc(blockMapBytes)
-	b := e.t.arena.mut(leaf)
+	a := &e.t.arenas[blockMapArena]
+	blob, leaf := a.newBlob(encoded), a.alloc(blockMapBytes)
+	b := a.mut(leaf)
 	binary.LittleEndian.PutUint32(b, e.slot)
 	binary.LittleEndian.PutUint32(b[4:], blob)
 	binary.LittleEndian.PutUint64(b[8:], used)
@@ -151,8 +152,8 @@ func (e editor) dropBlockMap() {
 	e.meter()
 	if leaf := e.t.findBlockMap(e.slot); leaf != 0 {
 		e.t.blockMaps, _ = e.t.blockMapTrie().remove(e.t.blockMaps, uint64(e.slot))
-		e.t.arena.freeBlob(e.t.blockMapBlob(leaf))
-		e.t.arena.release(leaf)
+		e.t.arenas[blockMapArena].freeBlob(e.t.blockMapBlob(leaf))
+		e.t.arenas[blockMapArena].release(leaf)
 	}
 }
 
@@ -316,7 +317,7 @@ func (w *checkpointWriter) blockMaps(t *tables) {
 	maps := t.blockMapTrie()
 	maps.walk(t.blockMaps, 0, func(leaf uint32) bool {
 		w.u32(uint32(maps.key(leaf)))
-		w.blob(t, t.blockMapBlob(leaf))
+		w.blob(&t.arenas[blockMapArena], t.blockMapBlob(leaf))
 		w.next()
 		return true
 	})

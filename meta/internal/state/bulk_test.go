@@ -81,10 +81,17 @@ func (b *bulk) tableBytes() float64 {
 	return float64(m.Inodes + m.Directories + m.Chunks + m.FileMaps + m.Arena)
 }
 
+func useWholeCommonRegion(t *testing.T) {
+	before := commonPages
+	commonPages = commonUnits / pageUnits
+	t.Cleanup(func() { commonPages = before })
+}
+
 // What a file of one chunk with a name of 16 bytes takes at most of the tables, when there
 // are enough of them that pages which are only begun do not count.
 func TestBytesPerFile(t *testing.T) {
 	const fewer, more = 20_000, 100_000
+	useWholeCommonRegion(t)
 	b := newBulk(fewer)
 	before := b.tableBytes()
 	b.grow(more)

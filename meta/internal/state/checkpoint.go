@@ -84,7 +84,7 @@ import (
 // can be derived (tries, parents, orphans, counters, which chunks a file has) is not
 // written, so it cannot contradict.
 //
-// Format 17, of levels 13 and 14, is the same without the sections from 80 on.
+// Format 17, of levels 13 and 14, is the same without the sections from 80 on and gaps (gap.go).
 // Format 16, of level 12, also lacks the sections from 68 on, and has fewer scopes of quotas.
 // Format 15, of level 11, also lacks the sections from 57 on.
 // Format 14, of level 10, also lacks section 56.
@@ -195,6 +195,9 @@ func (sn *Snapshot) Release() { sn.thaw() }
 // WriteTo writes the checkpoint and lets go of pages as soon as they are written: it
 // can be called once. It writes in pieces of about 256 KiB.
 func (sn *Snapshot) WriteTo(w io.Writer) (int64, error) {
+	if sn.hollow {
+		return 0, errHollow
+	}
 	cw := &checkpointWriter{w: w}
 	cw.header(&sn.tables)
 	cw.names(&sn.tables)
@@ -415,20 +418,20 @@ func (w *checkpointWriter) nodes(t *tables) {
 	for i := uint32(1); i < t.nodes.length; i++ {
 		n := t.nodes.get(i)
 		w.uuid(n.instance)
-		w.blob(t, n.address)
+		w.blob(t.arena, n.address)
 		w.next()
 	}
 }
 
 // blob appends the content of a blob as bytes.
-func (w *checkpointWriter) blob(t *tables, r ref) {
-	w.u32(uint32(t.arena.blobLen(r)))
-	w.put = t.arena.blob(w.put, r)
+func (w *checkpointWriter) blob(a *arena, r ref) {
+	w.u32(uint32(a.blobLen(r)))
+	w.put = a.blob(w.put, r)
 }
 
 func (w *checkpointWriter) inodes(t *tables) {
 	w.begin(sectionInodes)
-	for i := uint32(1); i < t.inodes.length; i++ {
+	for i := range w.slots(t.inodes.length, t.inodes.gap) {
 		n := t.inodes.get(i)
 		if n.mode == 0 {
 			w.u8(formFree)
@@ -513,10 +516,10 @@ func (w *checkpointWriter) freeInodes(t *tables) {
 
 func (w *checkpointWriter) symlinks(t *tables) {
 	w.begin(sectionSymlinks)
-	for i := uint32(1); i < t.inodes.length; i++ {
+	for i := uint32(1); i < t.inodes.length && w.err == nil; i = t.inodes.next(i) {
 		if n := t.inodes.get(i); n.kind() == typeLink {
 			w.u32(i)
-			w.blob(t, n.content)
+			w.blob(t.arenaOf(i), n.content)
 			w.next()
 		}
 	}
@@ -524,15 +527,15 @@ func (w *checkpointWriter) symlinks(t *tables) {
 
 func (w *checkpointWriter) xattrs(t *tables) {
 	w.begin(sectionXattrs)
-	for i := uint32(1); i < t.inodes.length; i++ {
+	for i := uint32(1); i < t.inodes.length && w.err == nil; i = t.inodes.next(i) {
 		if n := t.inodes.get(i); n.mode == 0 || n.cold == 0 {
 			continue
 		}
 		for r := t.xattrs(i); r != 0; {
-			x := t.arena.block(r)
+			x := t.arenaOf(i).block(r)
 			w.u32(i)
 			w.name(xattrName(x))
-			w.blob(t, xattrValue(x))
+			w.blob(t.arenaOf(i), xattrValue(x))
 			w.next()
 			r = xattrNext(x)
 		}
@@ -541,7 +544,7 @@ func (w *checkpointWriter) xattrs(t *tables) {
 
 func (w *checkpointWriter) entries(t *tables) {
 	w.begin(sectionEntries)
-	for i := uint32(1); i < t.inodes.length; i++ {
+	for i := uint32(1); i < t.inodes.length && w.err == nil; i = t.inodes.next(i) {
 		if !t.inodes.get(i).isDir() {
 			continue
 		}
@@ -552,13 +555,14 @@ func (w *checkpointWriter) entries(t *tables) {
 		w.u32(i)
 		w.u32(d.entries)
 		w.next()
-		t.entryTrie().walk(d.root, 0, func(entry uint32) bool {
-			e := t.arena.block(entry)
+		entries := t.entryTrie(i)
+		entries.walk(d.root, 0, func(entry uint32) bool {
+			e := entries.block(entry)
 			w.u32(entryInode(e))
 			w.u8(e[4])
 			w.name(entryName(e))
 			w.next()
-			return true
+			return w.err == nil
 		})
 	}
 }
@@ -566,7 +570,7 @@ func (w *checkpointWriter) entries(t *tables) {
 func (w *checkpointWriter) chunks(t *tables) {
 	w.begin(sectionChunks)
 	var chain []proto.NodeID
-	for i := uint32(1); i < t.chunks.length; i++ {
+	for i := range w.slots(t.chunks.length, t.chunks.gap) {
 		c := t.chunks.get(i)
 		switch {
 		case !c.live():
@@ -622,14 +626,14 @@ func (w *checkpointWriter) sessions(t *tables) {
 	t.sessions.trie().walk(t.sessions.root, 0, func(i uint32) bool {
 		s := t.sessions.get(i)
 		w.u64(s.id)
-		w.blob(t, s.client)
+		w.blob(t.arena, s.client)
 		w.u32(s.count)
 		w.next()
 		return t.sessions.slotTrie().walk(s.slots, 0, func(slot uint32) bool {
 			r := t.sessions.slots.get(slot)
 			w.u32(r.number)
 			w.u64(r.sequence)
-			w.blob(t, r.answer)
+			w.blob(t.arena, r.answer)
 			w.next()
 			return true
 		})

@@ -319,7 +319,7 @@ func TestSnapshotsStandStill(t *testing.T) {
 	for _, s := range shots {
 		check(s)
 	}
-	if pins := len(m.f.arena.pins.epochs) + len(m.f.inodes.pins.epochs); pins != 0 {
+	if pins := len(m.f.arena.common.pins.epochs) + len(m.f.inodes.pins.epochs); pins != 0 {
 		t.Errorf("%d pins are left", pins)
 	}
 }

@@ -17,7 +17,7 @@ type chunk struct {
 	version    uint32
 	indexLow   uint32
 	word       uint16    // the index's bits 32-42, and the flags below
-	chain      [3]uint16 // node ids; with chunkLong the ref of a block: length, ids
+	chain      [3]uint16 // node ids; with chunkLong the ref and arena of a block: length, ids
 }
 
 const (
@@ -85,7 +85,7 @@ func (t *tables) releaseChunk(slot uint32) {
 func (t *tables) setChain(slot uint32, chain []proto.NodeID) {
 	c := t.chunks.mut(slot)
 	if c.word&chunkLong != 0 {
-		t.arena.release(c.long())
+		t.arenas[c.chain[2]].release(c.long())
 	}
 	c.word &^= chunkLong | chunkLength
 	if len(chain) <= len(c.chain) {
@@ -95,14 +95,15 @@ func (t *tables) setChain(slot uint32, chain []proto.NodeID) {
 		}
 		return
 	}
-	r := t.arena.alloc(2 + 2*len(chain))
-	block := t.arena.mut(r)
+	a := slotArena(slot)
+	r := t.arenas[a].alloc(2 + 2*len(chain))
+	block := t.arenas[a].mut(r)
 	binary.LittleEndian.PutUint16(block, uint16(len(chain)))
 	for i, node := range chain {
 		binary.LittleEndian.PutUint16(block[2+2*i:], uint16(node))
 	}
 	c.word |= chunkLong
-	c.chain = [3]uint16{uint16(r), uint16(r >> 16)}
+	c.chain = [3]uint16{uint16(r), uint16(r >> 16), uint16(a)}
 }
 
 // appendChain appends the chain to dst.
@@ -113,7 +114,7 @@ func (t *tables) appendChain(dst []proto.NodeID, c *chunk) []proto.NodeID {
 		}
 		return dst
 	}
-	block := t.arena.block(c.long())
+	block := t.arenas[c.chain[2]].block(c.long())
 	for i := range int(binary.LittleEndian.Uint16(block)) {
 		dst = append(dst, proto.NodeID(binary.LittleEndian.Uint16(block[2+2*i:])))
 	}
@@ -229,7 +230,7 @@ func (s *State) Fate(id proto.ChunkID) Fate {
 // EachChunk calls fn for the live chunks in slots >= from, in order, until it answers
 // false. A shared chunk comes once.
 func (s *State) EachChunk(from uint32, fn func(Chunk) bool) {
-	for slot := max(from, 1); slot < s.chunks.length; slot++ {
+	for slot := max(from, 1); slot < s.chunks.length; slot = s.chunks.next(slot) {
 		if c := s.chunks.get(slot); c.live() && !c.reference() && !fn(s.chunkInfo(slot)) {
 			return
 		}

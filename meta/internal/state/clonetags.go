@@ -211,7 +211,7 @@ func (w *checkpointWriter) cloneTags(t *tables) {
 	}
 	w.begin(sectionCloneTags)
 	t.tags.slotTrie().walk(t.tags.bySlot, 0, func(r ref) bool {
-		w.put = append(w.put, t.arena.block(r)[:tagBlock]...)
+		w.put = append(w.put, t.tags.arena.block(r)[:tagBlock]...)
 		w.next()
 		return true
 	})

@@ -130,10 +130,10 @@ func (c *chunk) chainless() bool { return c.word&(chunkLong|chunkLength) == 0 }
 type groupKeys tables
 
 func (k *groupKeys) key(group ref) uint64 {
-	return uint64(binary.LittleEndian.Uint32(k.arena.block(group))) << indexShift
+	return uint64(binary.LittleEndian.Uint32(k.arenas[groupArena].block(group))) << indexShift
 }
 
-func (t *tables) groupTrie() trie { return trie{&t.arena, (*groupKeys)(t)} }
+func (t *tables) groupTrie() trie { return trie{&t.arenas[groupArena], (*groupKeys)(t)} }
 
 // group finds the group of a chunk; 0: none.
 func (t *tables) group(slot uint32) ref {
@@ -156,7 +156,7 @@ func (t *tables) coding(slot uint32) *Coding {
 	if group == 0 {
 		return nil
 	}
-	b := t.arena.block(group)
+	b := t.arenas[groupArena].block(group)
 	c := &Coding{
 		Layout: Layout{Data: b[12], Parity: b[13], Cell: 1 << b[14], Matrix: b[15]},
 		Length: uint64(binary.LittleEndian.Uint32(b[4:])), Version: proto.Version(binary.LittleEndian.Uint32(b[8:])),
@@ -179,9 +179,9 @@ func (t *tables) putGroup(slot uint32, c *Coding) {
 	group := t.group(slot)
 	isNew := group == 0
 	if isNew {
-		group = t.arena.alloc(groupHead + groupEntry*len(c.Shards))
+		group = t.arenas[groupArena].alloc(groupHead + groupEntry*len(c.Shards))
 	}
-	b := t.arena.mut(group)
+	b := t.arenas[groupArena].mut(group)
 	binary.LittleEndian.PutUint32(b, slot)
 	binary.LittleEndian.PutUint32(b[4:], uint32(c.Length))
 	binary.LittleEndian.PutUint32(b[8:], uint32(c.Version))
@@ -252,7 +252,7 @@ func (t *tables) freeShards(slot uint32, freed []Chunk) []Chunk {
 	}
 	var group ref
 	t.groups, group = t.groupTrie().remove(t.groups, uint64(slot)<<indexShift)
-	t.arena.release(group)
+	t.arenas[groupArena].release(group)
 	return freed
 }
 

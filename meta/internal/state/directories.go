@@ -10,7 +10,7 @@ import (
 	"github.com/distrifs/distrifs/proto"
 )
 
-// A directory entry is a block of the arena:
+// A directory entry is a block in the directory's arena:
 //
 //	inode          4 bytes  slot
 //	discriminator  1 byte   low 8 bits of the cookie
@@ -39,20 +39,27 @@ func (t *tables) cookieBase(name []byte) uint64 {
 	return max(t.hash(t.config.Seed, name)>>9, 1) << 8
 }
 
-// entryKeys are the keys of entries in a directory's trie: their cookies.
-type entryKeys tables
+// entryKeys are the keys of the entries in one arena: their cookies.
+type entryKeys struct {
+	t     *tables
+	arena *arena
+}
 
 func (k *entryKeys) key(entry uint32) uint64 {
 	e := k.arena.block(entry)
-	return (*tables)(k).cookieBase(entryName(e)) | uint64(e[4])
+	return k.t.cookieBase(entryName(e)) | uint64(e[4])
 }
 
-func (t *tables) entryTrie() trie { return trie{&t.arena, (*entryKeys)(t)} }
+// entryTrie is for the entries of a directory, and the changed ones of its versions.
+func (t *tables) entryTrie(dir uint32) trie {
+	keys := &t.entryKeys[slotArena(dir)]
+	return trie{keys.arena, keys}
+}
 
 // findEntry looks a name up. Without such an entry, cookie is the one it would get;
 // 0: there are 256 names with the same hash.
 func (t *tables) findEntry(dir uint32, name []byte) (entry ref, cookie uint64) {
-	tr, root := t.entryTrie(), t.directory(dir).root
+	tr, root := t.entryTrie(dir), t.directory(dir).root
 	base := t.cookieBase(name)
 	vacant := base
 	for at := base; ; {
@@ -60,7 +67,7 @@ func (t *tables) findEntry(dir uint32, name []byte) (entry ref, cookie uint64) {
 		if found == 0 || key>>8 != base>>8 {
 			break
 		}
-		if bytes.Equal(entryName(t.arena.block(found)), name) {
+		if bytes.Equal(entryName(tr.block(found)), name) {
 			return found, key
 		}
 		if key == vacant {
@@ -83,9 +90,9 @@ func (e editor) addEntry(name []byte, cookie uint64, child editor) {
 // addTypedEntry adds an entry without preserving it. It takes the child's mode, which saves the
 // loader a cache miss.
 func (e editor) addTypedEntry(name []byte, cookie uint64, child editor, mode uint16) {
-	entry := e.t.newEntry(name, cookie, child.slot, mode)
+	entry := e.t.newEntry(e.slot, name, cookie, child.slot, mode)
 	d := e.directory()
-	d.root = e.t.entryTrie().insert(d.root, cookie, entry)
+	d.root = e.t.entryTrie(e.slot).insert(d.root, cookie, entry)
 	d.entries++
 	child.noteCookie(mode, cookie)
 }
@@ -96,9 +103,10 @@ func (e editor) noteCookie(mode uint16, cookie uint64) {
 	}
 }
 
-func (t *tables) newEntry(name []byte, cookie uint64, inode uint32, mode uint16) ref {
-	entry := t.arena.alloc(entryHead + len(name))
-	e := t.arena.mut(entry)
+func (t *tables) newEntry(dir uint32, name []byte, cookie uint64, inode uint32, mode uint16) ref {
+	a := t.arenaOf(dir)
+	entry := a.alloc(entryHead + len(name))
+	e := a.mut(entry)
 	e[4], e[6] = byte(cookie), byte(len(name))
 	copy(e[entryHead:], name)
 	putEntryInode(e, inode, mode)
@@ -109,7 +117,7 @@ func (t *tables) newEntry(name []byte, cookie uint64, inode uint32, mode uint16)
 func (e editor) pointEntry(l *location, child editor) {
 	mode := e.t.inodes.get(child.slot).mode
 	e.preserveEntry(l.cookie, l.name)
-	putEntryInode(e.t.arena.mut(l.entry), child.slot, mode)
+	putEntryInode(e.arena().mut(l.entry), child.slot, mode)
 	child.noteCookie(mode, l.cookie)
 }
 
@@ -121,10 +129,10 @@ func putEntryInode(e []byte, inode uint32, mode uint16) {
 func (e editor) removeEntry(cookie uint64) {
 	e.preserveEntry(cookie, nil)
 	d := e.directory()
-	root, entry := e.t.entryTrie().remove(d.root, cookie)
+	root, entry := e.t.entryTrie(e.slot).remove(d.root, cookie)
 	d.root = root
 	d.entries--
-	e.t.arena.release(entry)
+	e.arena().release(entry)
 }
 
 // dirSlot finds a directory that the caller may search. Stale, NotDir, Access.
@@ -167,7 +175,7 @@ func (s *State) Lookup(parent proto.InodeID, name []byte, cred Cred) (Attr, prot
 	if entry == 0 {
 		return Attr{}, proto.NotFound
 	}
-	return s.attr(entryInode(s.arena.block(entry))), proto.OK
+	return s.attr(entryInode(s.arenaOf(dir).block(entry))), proto.OK
 }
 
 // Parent is the inode of "..": the root's is the root, a removed directory's is itself.
@@ -194,9 +202,9 @@ func (s *State) ReadDir(ino proto.InodeID, cookie uint64, fn func(DirEntry) bool
 		return kind
 	}
 	if cookie < 1<<63-1 {
-		tr := s.entryTrie()
+		tr := s.entryTrie(dir)
 		tr.walk(s.directory(dir).root, cookie+1, func(entry uint32) bool {
-			e := s.arena.block(entry)
+			e := tr.block(entry)
 			return fn(DirEntry{Name: entryName(e), Inode: s.inodeID(entryInode(e)), Type: uint32(e[5]) << 12, Cookie: tr.key(entry)})
 		})
 	}

@@ -36,7 +36,8 @@
 //   - slab: a table of records of one type in pages without pointers. A record is
 //     named by its slot, a 32-bit index; slot 0 is never used.
 //   - arena: blocks of bytes in pages, for what varies in size: directory entries,
-//     trie nodes, symlink targets, attribute values, addresses, answers.
+//     trie nodes, symlink targets, attribute values, addresses, answers. There are several
+//     (arena.go), and a ref means something only in its own.
 //   - trie: a path-compressed radix trie of 64-way nodes that are as large as their
 //     children are many. It orders 63-bit keys: the entries of a directory by
 //     cookie, the chunks of a file by index, sessions, slots and orphans by number.
@@ -71,6 +72,7 @@
 //   - What a snapshot shows never changes: an inode is preserved before it is changed.
 //   - A new chunk is assigned only to a chain that has its policy's min-replicas and label, and no
 //     chain shrinks below min-replicas. A shared chunk has the strongest policy among its files.
+//   - No table overflows, and all masters refuse the same command for lack of room (room.go).
 //   - Only Apply changes anything.
 //
 // # Memory

@@ -37,3 +37,6 @@ func (e editor) record() *inode {
 func (e editor) directory() *directory { return e.t.dirs.mut(e.t.inodes.get(e.slot).content) }
 
 func (e editor) isDir() bool { return e.t.inodes.get(e.slot).isDir() }
+
+// arena has the entries, attributes or target of the inode.
+func (e editor) arena() *arena { return e.t.arenaOf(e.slot) }

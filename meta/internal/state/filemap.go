@@ -21,7 +21,7 @@ type chunkKeys tables
 
 func (k *chunkKeys) key(slot uint32) uint64 { return k.chunks.get(slot).index() << indexShift }
 
-func (t *tables) chunkTrie() trie { return trie{&t.arena, (*chunkKeys)(t)} }
+func (t *tables) chunkTrie() trie { return trie{&t.arenas[fileMapArena], (*chunkKeys)(t)} }
 
 // committedCount is how many chunks of a file are committed.
 func (t *tables) committedCount(content uint32) uint32 {
@@ -96,6 +96,7 @@ func (e editor) attach(chunk uint32, index uint64) {
 		m := e.t.maps.mut(n.content &^ nodeBit)
 		m.root = e.t.chunkTrie().insert(m.root, index<<indexShift, chunk)
 		m.count++
+		e.countHuge(m.count-1, m.count)
 		m.committed += e.t.oneIfCommitted(chunk)
 	}
 }
@@ -113,6 +114,7 @@ func (e editor) detach(index uint64) {
 	m := e.t.maps.mut(slot)
 	m.committed -= e.t.oneIfCommitted(chunk)
 	m.root, _ = e.t.chunkTrie().remove(m.root, index<<indexShift)
+	e.countHuge(m.count, m.count-1)
 	if m.count--; m.count == 1 {
 		n.content = m.root
 		e.t.maps.release(slot)
@@ -124,6 +126,7 @@ func (e editor) truncateChunks(from uint64, freed []Chunk) []Chunk {
 	if content := e.t.inodes.get(e.slot).content; from == 0 && content&nodeBit != 0 {
 		slot := content &^ nodeBit
 		e.record().content = 0
+		e.countHuge(e.t.maps.get(slot).count, 0)
 		e.t.chunkTrie().clear(e.t.maps.get(slot).root, func(chunk uint32) {
 			e.noteSharing(chunk)
 			freed = e.t.freeChunk(chunk, freed)

@@ -2,6 +2,7 @@ package state
 
 import (
 	"bytes"
+	"errors"
 	"testing"
 
 	"github.com/google/uuid"
@@ -104,11 +105,13 @@ func checkpointOf(t testing.TB, s *State) []byte {
 	return b.Bytes()
 }
 
-// liveBlocks counts the blocks of the arena that are in use.
-func (a *arena) liveBlocks() (n int) {
-	for _, m := range a.meta {
-		n += int(m.live)
-	}
+// liveBlocks counts the blocks that are in use.
+func (all *arenas) liveBlocks() (n int) {
+	all.eachRegion(func(g *region) {
+		for _, m := range g.meta {
+			n += int(m.live)
+		}
+	})
 	return n
 }
 
@@ -143,8 +146,21 @@ func reload(t testing.TB, s *State) *State {
 			t.Fatalf("volume %+v, after a checkpoint %+v", was, is)
 		}
 	}
-	if a, b := s.arena.liveBlocks(), loaded.arena.liveBlocks(); a != b {
+	if a, b := s.arenas.liveBlocks(), loaded.arenas.liveBlocks(); a != b {
 		t.Fatalf("%d blocks in use, %d needed", a, b)
+	}
+	for i := range s.arenas {
+		if a, b := s.arenas[i].units, loaded.arenas[i].units; a != b {
+			t.Fatalf("arena %d has %d units, and after a checkpoint %d", i, a, b)
+		}
+	}
+	if a, b := s.fills(true, 0), loaded.fills(true, 0); a[0].Used != b[0].Used || a[1].Used != b[1].Used {
+		t.Fatalf("the tables are filled to %v, and after a checkpoint to %v", a, b)
+	}
+	frozen := Freeze(s)
+	defer frozen.Release()
+	if err := errors.Join(frozen.CheckNames(), frozen.CheckCounters()); err != nil {
+		t.Fatal(err)
 	}
 	for _, live := range [][2]uint32{
 		{s.inodes.live, loaded.inodes.live}, {s.dirs.live, loaded.dirs.live}, {s.chunks.live, loaded.chunks.live},

@@ -112,13 +112,13 @@ func (e editor) releaseContent(freed []Chunk) []Chunk {
 	case typeDir:
 		e.t.dirs.release(n.content)
 	case typeLink:
-		e.t.arena.freeBlob(n.content)
+		e.arena().freeBlob(n.content)
 	}
 	e.forgetFlags()
 	e.t.owners.drop(e.t.ownerNumber(n))
 	if n.cold != 0 {
 		c := e.t.colds.get(n.cold)
-		e.t.freeXattrs(c.xattrs)
+		e.freeXattrs(c.xattrs)
 		e.t.freeFar(c.atime)
 		e.t.colds.release(n.cold)
 	}

@@ -79,23 +79,23 @@ type failFunc func(format string, args ...any)
 
 // auditNames compares link counts with the entries of the directories.
 func (s *State) auditNames(fail failFunc) {
-	names := make([]uint32, s.inodes.length)
-	for dir := uint32(1); dir < s.inodes.length; dir++ {
+	names := make([]uint32, s.inodes.size())
+	for dir := uint32(1); dir < s.inodes.length; dir = s.inodes.next(dir) {
 		if !s.inodes.get(dir).isDir() {
 			continue
 		}
-		s.entryTrie().walk(s.directory(dir).root, 0, func(entry uint32) bool {
-			names[entryInode(s.arena.block(entry))]++
+		s.entryTrie(dir).walk(s.directory(dir).root, 0, func(entry uint32) bool {
+			names[s.inodes.index(entryInode(s.arenaOf(dir).block(entry)))]++
 			return true
 		})
 	}
-	for slot := proto.RootInode.Slot() + 1; slot < s.inodes.length; slot++ {
+	for slot := proto.RootInode.Slot() + 1; slot < s.inodes.length; slot = s.inodes.next(slot) {
 		want := s.nlink(slot)
 		if s.inodes.get(slot).isDir() {
 			want = min(want, 1)
 		}
-		if names[slot] != want {
-			fail("inode %v has %d names, but its link count says %d", s.inodeID(slot), names[slot], want)
+		if has := names[s.inodes.index(slot)]; has != want {
+			fail("inode %v has %d names, but its link count says %d", s.inodeID(slot), has, want)
 		}
 	}
 }
@@ -103,7 +103,7 @@ func (s *State) auditNames(fail failFunc) {
 // auditInodes checks that no id is used again, and that the change counter reveals every change.
 func (s *State) auditInodes(fail failFunc) {
 	marks := extended(&s.auditor.inodes, s.inodes.length)
-	for slot := uint32(1); slot < s.inodes.length; slot++ {
+	for slot := uint32(1); slot < s.inodes.length; slot = s.inodes.next(slot) {
 		n, was := s.inodes.get(slot), marks[slot]
 		is := inodeMark{generation: n.generation}
 		if n.mode != 0 && !n.frozen() && n.nlink != unnamed {
@@ -129,7 +129,7 @@ func (s *State) auditChunks(fail failFunc) {
 	marks := extended(&s.auditor.chunks, s.chunks.length)
 	references := make([]uint32, s.chunks.length)
 	var chain []proto.NodeID
-	for slot := uint32(1); slot < s.chunks.length; slot++ {
+	for slot := uint32(1); slot < s.chunks.length; slot = s.chunks.next(slot) {
 		c, was := s.chunks.get(slot), marks[slot]
 		is := chunkMark{generation: c.generation}
 		if c.live() && c.reference() {
@@ -150,7 +150,7 @@ func (s *State) auditChunks(fail failFunc) {
 			fail("the chain of chunk %v changed, but its version is still %d", s.chunkID(slot), is.version)
 		}
 	}
-	for slot := uint32(1); slot < s.chunks.length; slot++ {
+	for slot := uint32(1); slot < s.chunks.length; slot = s.chunks.next(slot) {
 		if c := s.chunks.get(slot); !c.shard() && references[slot] != c.references() {
 			fail("chunk %v has %d references, but counts %d", s.chunkID(slot), references[slot], c.references())
 		}
@@ -173,7 +173,7 @@ func (s *State) auditSnapshots(fail failFunc) {
 		}
 		digests, known := before[info.ID]
 		a.snapshots[info.ID] = extended(&digests, s.inodes.length)
-		for slot := uint32(1); slot < s.inodes.length; slot++ {
+		for slot := uint32(1); slot < s.inodes.length; slot = s.inodes.next(slot) {
 			var digest uint64
 			if v, ok := s.viewIn(info, slot); ok {
 				scratch = v.appendTo(scratch[:0])
@@ -205,9 +205,10 @@ func (v view) appendTo(b []byte) []byte {
 	if t.level >= proto.FeatureLevel11 {
 		add(uint64(t.flags(v.data)))
 	}
-	for r := t.xattrs(v.data); r != 0; r = xattrNext(t.arena.block(r)) {
-		x := t.arena.block(r)
-		b = t.arena.blob(append(b, xattrName(x)...), xattrValue(x))
+	a := t.arenaOf(v.data)
+	for r := t.xattrs(v.data); r != 0; r = xattrNext(a.block(r)) {
+		x := a.block(r)
+		b = a.blob(append(b, xattrName(x)...), xattrValue(x))
 	}
 	switch n.kind() {
 	case typeFile:
@@ -225,14 +226,14 @@ func (v view) appendTo(b []byte) []byte {
 			}
 		}
 	case typeDir:
-		t.eachEntry(v.layers(), 1, math.MaxInt64, func(e []byte, _ uint64) bool {
+		t.eachEntry(v.slot, v.layers(), 1, math.MaxInt64, func(e []byte, _ uint64) bool {
 			if entryInode(e) != 0 {
 				b = append(b, e[:entryHead+len(entryName(e))]...)
 			}
 			return true
 		})
 	case typeLink:
-		b = t.arena.blob(b, n.content)
+		b = a.blob(b, n.content)
 	default:
 		add(uint64(n.content))
 	}

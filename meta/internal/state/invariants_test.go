@@ -1,13 +1,19 @@
 package state
 
 import (
+	"flag"
 	"testing"
 
 	"github.com/distrifs/distrifs/internal/invariant/invarianttest"
 	"github.com/distrifs/distrifs/proto"
 )
 
-func TestMain(m *testing.M) { invarianttest.Main(m) }
+func TestMain(m *testing.M) {
+	if flag.Parse(); flag.Lookup("test.bench").Value.String() == "" {
+		commonPages = 2 // so that a block that is looked for in the wrong arena is not found
+	}
+	invarianttest.Main(m)
+}
 
 // Each case changes the state as a faulty command might, and the next audit must notice.
 func TestAuditFindsBrokenInvariants(t *testing.T) {
@@ -27,7 +33,7 @@ func TestAuditFindsBrokenInvariants(t *testing.T) {
 		"slot 2 changed in snapshot":   func(s *State, file, _ uint32) { s.openUnseen(file).truncateChunks(0, nil) },
 		"slot 1 changed in snapshot": func(s *State, _, _ uint32) {
 			entry, _ := s.findEntry(proto.RootInode.Slot(), []byte("file"))
-			s.arena.mut(entry)[entryHead] = 'p'
+			s.arenaOf(proto.RootInode.Slot()).mut(entry)[entryHead] = 'p'
 		},
 	} {
 		t.Run(want, func(t *testing.T) {

@@ -114,10 +114,11 @@ type loader struct {
 	format     uint32
 	configured bool
 	instances  map[uuid.UUID]bool // of nodes
-	names      []uint32           // by inode slot: names found; 1 for a free slot found in the free list
-	freeChunks []bool             // by slot: found in the free list
+	names      []uint32           // by index of an inode: names found; 1 for a free slot found in the free list
+	freeChunks []bool             // by index: found in the free list
 	last       uint32             // slot of the record before, where records are in order
 	counted    uint32             // records so far, where there is one for each slot
+	skipped    bool               // they include a gap
 	symlinks   int                // without a target yet
 	tail       xattrTail
 	dir        dirGroup
@@ -173,7 +174,7 @@ func (l *loader) after(f func()) {
 // countSlot counts a slot of a section.
 func (l *loader) countSlot(tooMany string) {
 	l.counted++
-	l.check(l.counted < l.limits.slots, tooMany)
+	l.check(l.counted < maxSlots, tooMany)
 }
 
 // read fills b from the stream.
@@ -357,7 +358,7 @@ func (l *loader) loadGrowing() {
 
 // afterInodes looks at the root, without which there is nothing.
 func (l *loader) afterInodes() {
-	l.names = make([]uint32, l.inodes.length)
+	l.names = make([]uint32, l.inodes.size())
 	if l.config == (Config{}) {
 		return
 	}
@@ -369,18 +370,18 @@ func (l *loader) afterInodes() {
 func (l *loader) loadFreeInode() {
 	slot := l.u32()
 	ok := slot != 0 && slot < l.inodes.length && l.inodes.get(slot).mode == 0 &&
-		l.inodes.get(slot).generation != retired && l.names[slot] == 0
+		l.inodes.get(slot).generation != retired && l.names[l.inodes.index(slot)] == 0
 	l.check(ok, "the inode free list contains an inode in use")
 	if l.err == nil {
-		l.names[slot] = 1
+		l.names[l.inodes.index(slot)] = 1
 		l.inodes.appendFree(slot, l.last)
 		l.last = slot
 	}
 }
 
 func (l *loader) afterFreeInodes() {
-	for slot := uint32(1); slot < l.inodes.length; slot++ {
-		if n := l.inodes.get(slot); n.mode == 0 && n.generation != retired && l.names[slot] == 0 {
+	for slot := uint32(1); slot < l.inodes.length; slot = l.inodes.next(slot) {
+		if n := l.inodes.get(slot); n.mode == 0 && n.generation != retired && l.names[l.inodes.index(slot)] == 0 {
 			l.check(l.level >= proto.FeatureLevel10, "a free inode is not in the free list")
 			l.keptSlots = append(l.keptSlots, slot)
 		}
@@ -397,7 +398,7 @@ func (l *loader) loadSymlink() {
 	ok := n.kind() == typeLink && uint64(len(target)) == l.size(n) && bytes.IndexByte(target, 0) < 0
 	l.check(ok, "target of a symlink out of range")
 	if l.err == nil {
-		n.content = l.arena.newBlob(target)
+		n.content = l.arenaOf(slot).newBlob(target)
 		l.symlinks--
 	}
 }

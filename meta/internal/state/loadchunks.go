@@ -6,7 +6,7 @@ import "github.com/distrifs/distrifs/proto"
 type chunkRecord struct {
 	form                uint8
 	marks               uint16 // of a shared chunk
-	generation, version uint32
+	generation, version uint32 // the first may be the length of a gap
 	file                uint32 // slot; of a chunk that is shared none
 	target              uint32 // of a reference
 	index               uint64
@@ -15,6 +15,10 @@ type chunkRecord struct {
 
 func (l *loader) decodeChunk(r *chunkRecord) {
 	r.form, r.generation = l.u8(), l.u32()
+	if r.form == formGap {
+		l.decodeGap(r.generation)
+		return
+	}
 	l.check(r.form <= formCommitted || r.form <= formReference && l.format > 1 || r.form <= formShard+chunkMarks && l.level >= proto.FeatureLevel6,
 		"unknown chunk record type")
 	l.countSlot("too many chunks")
@@ -54,6 +58,10 @@ func (l *loader) checkPlace(file uint32, index uint64) {
 }
 
 func (l *loader) putChunk(r *chunkRecord) string {
+	if r.form == formGap {
+		l.skipChunks(r.generation)
+		return ""
+	}
 	slot := l.chunks.extend()
 	c := l.chunks.mut(slot)
 	c.generation = r.generation
@@ -128,12 +136,12 @@ func (l *loader) putReference(slot uint32, r *chunkRecord) string {
 
 func (l *loader) afterChunks() {
 	l.countReferences()
-	l.freeChunks = make([]bool, l.chunks.length)
+	l.freeChunks = make([]bool, l.chunks.size())
 }
 
 // countReferences looks at every reference once all chunks are there.
 func (l *loader) countReferences() {
-	for slot := uint32(1); slot < l.chunks.length && l.err == nil; slot++ {
+	for slot := uint32(1); slot < l.chunks.length && l.err == nil; slot = l.chunks.next(slot) {
 		c := l.chunks.get(slot)
 		if !c.reference() {
 			continue
@@ -145,7 +153,7 @@ func (l *loader) countReferences() {
 			l.chunks.mut(target).inode++
 		}
 	}
-	for slot := uint32(1); slot < l.chunks.length; slot++ {
+	for slot := uint32(1); slot < l.chunks.length; slot = l.chunks.next(slot) {
 		c := l.chunks.get(slot)
 		l.check(!c.shared() || c.references() > 0, "a shared chunk without references")
 		l.check(!c.sealed() || c.references() == 1 || l.snapshots.copyCount() > 0, "a sealed chunk with several references")
@@ -155,18 +163,18 @@ func (l *loader) countReferences() {
 func (l *loader) loadFreeChunk() {
 	slot := l.u32()
 	ok := slot != 0 && slot < l.chunks.length && !l.chunks.get(slot).live() &&
-		l.chunks.get(slot).generation != retired && !l.freeChunks[slot]
+		l.chunks.get(slot).generation != retired && !l.freeChunks[l.chunks.index(slot)]
 	l.check(ok, "the chunk free list contains a chunk in use")
 	if l.err == nil {
-		l.freeChunks[slot] = true
+		l.freeChunks[l.chunks.index(slot)] = true
 		l.chunks.appendFree(slot, l.last)
 		l.last = slot
 	}
 }
 
 func (l *loader) afterFreeChunks() {
-	for slot := uint32(1); slot < l.chunks.length; slot++ {
-		if c := l.chunks.get(slot); !c.live() && c.generation != retired && !l.freeChunks[slot] {
+	for slot := uint32(1); slot < l.chunks.length; slot = l.chunks.next(slot) {
+		if c := l.chunks.get(slot); !c.live() && c.generation != retired && !l.freeChunks[l.chunks.index(slot)] {
 			l.check(false, "a free chunk is not in the free list")
 			return
 		}

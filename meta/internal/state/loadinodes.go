@@ -7,7 +7,7 @@ type inodeRecord struct {
 	form           uint8
 	frozen         bool
 	mode           uint16
-	generation     uint32
+	generation     uint32 // or the length of a gap
 	nlink          uint32
 	uid, gid, rdev uint32
 	volume, policy uint32
@@ -17,6 +17,10 @@ type inodeRecord struct {
 
 func (l *loader) decodeInode(r *inodeRecord) {
 	r.form, r.generation = l.u8(), l.u32()
+	if r.form == formGap {
+		l.decodeGap(r.generation)
+		return
+	}
 	l.check(r.form <= formInodeFar, "unknown inode record type")
 	l.countSlot("too many inodes")
 	if r.form == formFree {
@@ -79,6 +83,10 @@ func (l *loader) checkContent(r *inodeRecord, kind uint32) {
 }
 
 func (l *loader) putInode(r *inodeRecord) string {
+	if r.form == formGap {
+		l.skipInodes(r.generation)
+		return ""
+	}
 	e := l.open(l.inodes.extend())
 	n := e.record()
 	if r.form == formFree {

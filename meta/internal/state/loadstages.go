@@ -37,7 +37,7 @@ func (l *loader) more(section uint8) bool { return l.err == nil && l.section == 
 // at nothing that put changes. put says what is wrong with a record, or nothing.
 func inStages[R any](l *loader, section uint8, decode func(*R), check func([]R), put func(*R) string) {
 	const batches = 4
-	l.last, l.counted = 0, 0
+	l.last, l.counted, l.skipped = 0, 0, false
 	empty, full := make(chan *batch[R], batches), make(chan *batch[R], batches)
 	for range batches {
 		empty <- new(batch[R])

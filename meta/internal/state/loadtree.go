@@ -47,13 +47,14 @@ func (l *loader) checkChildren(entries []entryRecord) {
 		for i := range some {
 			r := &some[i]
 			r.mode = l.inodes.get(r.child).mode
-			l.names[r.child]++
+			l.names[l.inodes.index(r.child)]++
 		}
 		for i := range some {
 			if r := &some[i]; r.child != 0 {
+				names := l.names[l.inodes.index(r.child)]
 				l.check(r.mode != 0, noSuchInode)
-				l.check(!r.isDir() || l.names[r.child] == 1, "a directory with two parent entries")
-				l.check(r.isDir() || l.names[r.child] <= l.nlink(r.child), "an inode with more entries than its link count")
+				l.check(!r.isDir() || names == 1, "a directory with two parent entries")
+				l.check(r.isDir() || names <= l.nlink(r.child), "an inode with more entries than its link count")
 			}
 		}
 	}
@@ -102,12 +103,12 @@ func (l *loader) afterEntries() {
 	}
 	root := proto.RootInode.Slot()
 	l.open(root).directory().parent = root
-	subdirs := make([]uint32, l.inodes.length)
-	for slot := uint32(1); slot < l.inodes.length; slot++ {
+	subdirs := make([]uint32, l.inodes.size())
+	for slot := uint32(1); slot < l.inodes.length; slot = l.inodes.next(slot) {
 		if n := l.inodes.get(slot); n.mode != 0 {
 			l.checkNames(slot, n)
 			if n.isDir() && slot != root {
-				subdirs[l.directory(slot).parent]++
+				subdirs[l.inodes.index(l.directory(slot).parent)]++
 			}
 		}
 	}
@@ -119,12 +120,12 @@ func (l *loader) afterEntries() {
 
 // checkNames checks the names of one inode and makes it an orphan if it has none.
 func (l *loader) checkNames(slot uint32, n *inode) {
-	nlink := l.nlink(slot)
+	nlink, names := l.nlink(slot), l.names[l.inodes.index(slot)]
 	switch {
 	case slot == proto.RootInode.Slot():
 		return
 	case nlink == 0:
-		l.check(l.names[slot] == 0, "an entry for an unlinked inode")
+		l.check(names == 0, "an entry for an unlinked inode")
 		if n.isDir() {
 			l.open(slot).directory().parent = slot
 		}
@@ -132,25 +133,25 @@ func (l *loader) checkNames(slot uint32, n *inode) {
 			l.addOrphan(slot)
 		}
 	case n.isDir():
-		l.check(l.names[slot] == 1, "a directory without a parent entry")
+		l.check(names == 1, "a directory without a parent entry")
 	default:
-		l.check(l.names[slot] == nlink, "an inode with fewer entries than its link count")
+		l.check(names == nlink, "an inode with fewer entries than its link count")
 	}
 }
 
 // checkTree checks the link counts of directories, and that each leads to the root.
 func (l *loader) checkTree(subdirs []uint32) {
 	root := proto.RootInode.Slot()
-	good := make([]bool, l.inodes.length)
+	good := make([]bool, l.inodes.size())
 	good[root] = true
 	var path []uint32
-	for slot := uint32(1); slot < l.inodes.length; slot++ {
+	for slot := uint32(1); slot < l.inodes.length; slot = l.inodes.next(slot) {
 		if !l.inodes.get(slot).isDir() || l.nlink(slot) == 0 {
 			continue
 		}
-		l.check(l.nlink(slot) == 2+subdirs[slot], "wrong link count of a directory")
+		l.check(l.nlink(slot) == 2+subdirs[l.inodes.index(slot)], "wrong link count of a directory")
 		path = path[:0]
-		for at := slot; !good[at]; at = l.directory(at).parent {
+		for at := slot; !good[l.inodes.index(at)]; at = l.directory(at).parent {
 			if len(path) > int(l.dirs.length) {
 				l.check(false, "a directory cycle")
 				return
@@ -158,7 +159,7 @@ func (l *loader) checkTree(subdirs []uint32) {
 			path = append(path, at)
 		}
 		for _, at := range path {
-			good[at] = true
+			good[l.inodes.index(at)] = true
 		}
 	}
 }

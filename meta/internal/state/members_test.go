@@ -38,8 +38,8 @@ func TestMembersAgreeAcrossCheckpoints(t *testing.T) {
 			if !bytes.Equal(checkpointOf(t, replayed), checkpointOf(t, loaded)) {
 				t.Fatalf("seed %d, round %d: the checkpoints differ", seed, round)
 			}
-			if replayed.arena.units != loaded.arena.units {
-				t.Fatalf("seed %d, round %d: %d units, and after a load %d", seed, round, replayed.arena.units, loaded.arena.units)
+			if replayed.arenas.units() != loaded.arenas.units() {
+				t.Fatalf("seed %d, round %d: %d units, and after a load %d", seed, round, replayed.arenas.units(), loaded.arenas.units())
 			}
 			if round%3 == 0 {
 				loaded = reload(t, loaded)
@@ -61,7 +61,7 @@ func TestRoomDoesNotDependOnFragmentation(t *testing.T) {
 		}
 	}
 	loaded := reload(t, f.State)
-	f.limits.pages, loaded.limits.pages = len(f.arena.pages), len(f.arena.pages)
+	f.limits.pages, loaded.limits.pages = f.arenas.pages(), f.arenas.pages()
 	for i := 5000; ; i++ {
 		fragmented, compact := f.Apply(0, create(i)).Kind, loaded.Apply(0, create(i)).Kind
 		if fragmented != compact || i == 5000 && compact != proto.OK {

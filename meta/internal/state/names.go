@@ -28,7 +28,7 @@ func (t *tables) locate(parent proto.InodeID, name []byte, cred *Cred) (location
 		return l, proto.OK
 	}
 	if l.entry, l.cookie = t.findEntry(dir, name); l.entry != 0 {
-		l.inode = entryInode(t.arena.block(l.entry))
+		l.inode = entryInode(t.arenaOf(dir).block(l.entry))
 	}
 	return l, proto.OK
 }
@@ -161,7 +161,7 @@ func (s *State) makeOf(c *Make, reserved uint32) Result {
 	case typeDir:
 		e.makeDirectory()
 	case typeLink:
-		e.record().content = s.arena.newBlob(c.Target)
+		e.record().content = e.arena().newBlob(c.Target)
 		e.putSize(uint64(len(c.Target)))
 	case typeChar, typeBlock:
 		e.record().content = c.Rdev
@@ -359,7 +359,7 @@ type inodeSlots struct{}
 
 func (inodeSlots) key(slot uint32) uint64 { return uint64(slot) }
 
-func (t *tables) inodeTrie() trie { return trie{&t.arena, inodeSlots{}} }
+func (t *tables) inodeTrie() trie { return trie{t.arena, inodeSlots{}} }
 
 func (t *tables) addOrphan(slot uint32) {
 	t.setOrphan(slot, true)
@@ -381,5 +381,5 @@ func (s *State) ReadLink(ino proto.InodeID) ([]byte, proto.Kind) {
 	if n.kind() != typeLink {
 		return nil, proto.Invalid
 	}
-	return s.arena.blob(nil, n.content), proto.OK
+	return s.arenaOf(slot).blob(nil, n.content), proto.OK
 }

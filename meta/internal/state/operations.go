@@ -12,14 +12,14 @@ var operations = [256]operation{
 	OpRaiseFeatureLevel: describe[RaiseFeatureLevel](level(1), noRoom, refusable, free, noEffects),
 	OpSetTimeouts:       describe[Timeouts](level(4), noRoom, essential, free, noEffects),
 	OpPutRecords:        describe[PutRecords](level(5), noRoom, pinned, free, noEffects),
-	OpRegisterNode:      describe[RegisterNode](level(1), needsRoom, essential, free, noEffects),
+	OpRegisterNode:      describe[RegisterNode](level(1), peerRoom, essential, free, noEffects),
 	OpOperate:           describe[Operate](level(1), noRoom, refusable, free, (*Operate).effects),
 	OpSetSite:           describe[SetSite](level(6), noRoom, essential, free, noEffects),
 	OpRestore:           describe[Restore](level(3), noRoom, refusable, free, (*Restore).effects),
-	OpRestoreNode:       describe[RestoreNode](level(3), needsRoom, refusable, free, noEffects),
+	OpRestoreNode:       describe[RestoreNode](level(3), peerRoom, refusable, free, noEffects),
 
 	// Sessions.
-	OpOpenSession:    describe[OpenSession](level(1), needsRoom, essential, free, (*OpenSession).effects),
+	OpOpenSession:    describe[OpenSession](level(1), peerRoom, essential, free, (*OpenSession).effects),
 	OpEndSession:     describe[EndSession](level(1), noRoom, essential, free, (*EndSession).effects),
 	OpSetSilence:     describe[SetSilence](level(4), noRoom, essential, free, noEffects),
 	OpBindSession:    describe[BindSession](level(5), noRoom, essential, free, noEffects),
@@ -34,33 +34,33 @@ var operations = [256]operation{
 	OpReserve:        describe[Reserve](level(1), needsRoom, refusable, free, (*Reserve).effects),
 	OpReserveIn:      describe[Reserve](level(5), needsRoom, refusable, free, (*Reserve).effects),
 	OpReserveFor:     describe[Reserve](level(6), needsRoom, refusable, free, (*Reserve).effects),
-	OpMakeReserved:   describe[MakeReserved](level(1), noRoom, refusable, (*MakeReserved).costs, (*MakeReserved).effects),
+	OpMakeReserved:   describe[MakeReserved](level(1), copyRoom, refusable, (*MakeReserved).costs, (*MakeReserved).effects),
 	OpLink:           describe[Link](level(1), needsRoom, refusable, (*Link).costs, (*Link).effects),
-	OpUnlink:         describe[Unlink](level(1), noRoom, refusable, free, (*Unlink).effects),
+	OpUnlink:         describe[Unlink](level(1), copyRoom, refusable, free, (*Unlink).effects),
 	OpRename:         describe[Rename](level(1), needsRoomUnlessStreamed, refusable, (*Rename).costs, (*Rename).effects),
 	OpRenameWhiteout: describe[Rename](level(5), needsRoom, refusable, (*Rename).costs, (*Rename).effects),
 	OpReap:           describe[Reap](level(1), noRoom, essential, free, (*Reap).effects),
-	OpSetAttr:        describe[SetAttr](level(1), noRoom, refusable, (*SetAttr).costs, noEffects),
+	OpSetAttr:        describe[SetAttr](level(1), copyRoom, refusable, (*SetAttr).costs, noEffects),
 	OpSetXattr:       describe[SetXattr](level(1), needsRoom, refusable, (*SetXattr).costs, noEffects),
-	OpRemoveXattr:    describe[RemoveXattr](level(1), noRoom, refusable, free, noEffects),
+	OpRemoveXattr:    describe[RemoveXattr](level(1), copyRoom, refusable, free, noEffects),
 	OpAccess:         describe[Access](level(1), needsRoom, refusable, free, noEffects),
 	OpSetFlags:       describe[SetFlags](level(10), roomInApply, refusable, free, noEffects),
 
 	// File data.
 	OpAssignChunks:     describe[AssignChunks](level(1), needsRoom, essential, free, (*AssignChunks).effects),
-	OpCommit:           describe[Commit](level(1), noRoom, essential, free, (*Commit).effects),
-	OpCommitGrowing:    describe[Commit](level(1), noRoom, essential, free, (*Commit).effects),
-	OpCommitBlocks:     describe[Commit](levelInApply(6), noRoom, essential, free, (*Commit).effects),
+	OpCommit:           describe[Commit](level(1), copyRoom, essential, free, (*Commit).effects),
+	OpCommitGrowing:    describe[Commit](level(1), copyRoom, essential, free, (*Commit).effects),
+	OpCommitBlocks:     describe[Commit](levelInApply(6), copyRoom, essential, free, (*Commit).effects),
 	OpDropAssigned:     describe[DropAssigned](level(1), noRoom, essential, free, noEffects),
-	OpRecoverLength:    describe[RecoverLength](level(8), noRoom, essential, free, noEffects),
-	OpAnnounceWrite:    describe[AnnounceWrite](level(8), noRoom, essential, free, (*AnnounceWrite).effects),
+	OpRecoverLength:    describe[RecoverLength](level(8), copyRoom, essential, free, noEffects),
+	OpAnnounceWrite:    describe[AnnounceWrite](level(8), copyRoom, essential, free, (*AnnounceWrite).effects),
 	OpSetCacheEpoch:    describe[SetCacheEpoch](level(15), noRoom, essential, free, noEffects),
-	OpFallocate:        describe[Fallocate](level(1), noRoom, refusable, (*Fallocate).costs, noEffects),
-	OpFallocateCounted: describe[Fallocate](levelInApply(6), noRoom, refusable, (*Fallocate).costs, noEffects),
+	OpFallocate:        describe[Fallocate](level(1), copyRoom, refusable, (*Fallocate).costs, noEffects),
+	OpFallocateCounted: describe[Fallocate](levelInApply(6), copyRoom, refusable, (*Fallocate).costs, noEffects),
 	OpMarkReserving:    describe[MarkReserving](levelInApply(9), needsRoom, refusable, free, noEffects),
 	OpCopyChunks:       describe[CopyChunks](level(1), needsRoom, refusable, (*CopyChunks).costs, noEffects),
 	OpMarkUnfenced:     describe[MarkUnfenced](level(13), noRoom, essential, free, noEffects),
-	OpTakeClone:        describe[TakeClone](level(1), noRoom, essential, free, (*TakeClone).effects),
+	OpTakeClone:        describe[TakeClone](level(1), copyRoom, essential, free, (*TakeClone).effects),
 	OpAdoptClone:       describe[AdoptClone](level(12), roomInApply, refusable, free, noEffects),
 
 	// Replicas and shards.
@@ -163,6 +163,8 @@ const (
 	needsRoom
 	needsRoomUnlessStreamed // a client has already reported a streamed one as done
 	roomInApply             // apply calls tables.room after its other checks
+	copyRoom                // like noRoom, but it opens inodes, which snapshots may need copies of
+	peerRoom                // it adds a client or a chunkserver
 )
 
 // priority says how the log treats a command when its disk is full.
@@ -245,7 +247,7 @@ func (s *State) execute(c Command) Result {
 		return Result{Kind: proto.Invalid}
 	case !ok || row.create == nil:
 		return Result{Kind: proto.NotSupported}
-	case !s.hasRoomFor(c, row.room):
+	case !s.hasRoomFor(c, row):
 		return Result{Kind: proto.NoSpace}
 	case s.level < row.level.first && !row.level.inApply:
 		return Result{Kind: proto.Invalid}
@@ -253,15 +255,20 @@ func (s *State) execute(c Command) Result {
 	return known.apply(s)
 }
 
-func (s *State) hasRoomFor(c Command, rule roomRule) bool {
-	switch {
-	case rule == noRoom || rule == roomInApply:
+func (s *State) hasRoomFor(c Command, row *operation) bool {
+	if row.room == noRoom || row.room == roomInApply {
 		return true
-	case originOf(c).Slot != StreamSlot:
-		return s.room(0)
 	}
-	// Its client reported it as done before it heard of Result.Full, so it may use spare pages.
-	return rule == needsRoomUnlessStreamed || s.room(sparePages/2)
+	// The client of a streamed command reported it as done before it heard of Result.Full.
+	switch streamed := originOf(c).Slot == StreamSlot; {
+	case row.room == peerRoom:
+		return s.roomForPeers()
+	case row.room == copyRoom, row.room == needsRoomUnlessStreamed && streamed:
+		return s.roomForCopies(streamed || row.priority >= essential)
+	case streamed:
+		return s.room(sparePages / 2)
+	}
+	return s.room(0)
 }
 
 func encode(c command, dst []byte) []byte { return c.fields(codec{data: dst, op: c.Op()}).data }

@@ -58,6 +58,9 @@ func (v Outlines) Watch(fn func(slot uint32)) { v.t.chunks.watch = fn }
 // Slots is above the slot of every chunk.
 func (v Outlines) Slots() uint32 { return v.t.chunks.length }
 
+// Gap returns a run of slots that hold nothing and need no visit. It is empty except in tests.
+func (v Outlines) Gap() (first, count uint32) { return v.t.chunks.gap.first, v.t.chunks.gap.count }
+
 // Outline is what the table itself says of a chunk.
 type Outline struct {
 	ID        proto.ChunkID
@@ -88,7 +91,7 @@ func (o *Outline) AppendChain(dst []proto.NodeID) []proto.NodeID {
 
 // Append appends the live chunks and shards in count slots from a slot on.
 func (v Outlines) Append(dst []Outline, from, count uint32) []Outline {
-	for slot, end := max(from, 1), min(from+count, v.t.chunks.length); slot < end; slot++ {
+	for slot, end := max(from, 1), min(from+count, v.t.chunks.length); slot < end; slot = v.t.chunks.next(slot) {
 		c := v.t.chunks.get(slot)
 		if !c.live() || c.reference() {
 			continue

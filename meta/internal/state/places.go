@@ -18,8 +18,8 @@ func PlaceOf(id proto.ChunkID) Place { return Place(id.Slot()) }
 // EachReference calls fn for the places of shared chunks among count records from a slot on. It
 // returns the slot to continue at, or 0.
 func (s *State) EachReference(from, count uint32, fn func(proto.ChunkID, Place)) (next uint32) {
-	for slot := max(from, 1); slot < s.chunks.length && s.counts.references > 0; slot++ {
-		if slot-from == count {
+	for slot := max(from, 1); slot < s.chunks.length && s.counts.references > 0; slot = s.chunks.next(slot) {
+		if slot-from >= count {
 			return slot
 		}
 		if c := s.chunks.get(slot); c.reference() {

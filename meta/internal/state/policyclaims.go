@@ -81,11 +81,12 @@ func compareStrength(a, b proto.Policy) int {
 
 // deriveClaims counts the claims while none has been counted.
 func (t *tables) deriveClaims() {
-	counted := make([]uint32, t.chunks.length)
-	for slot := uint32(1); slot < t.chunks.length; slot++ {
+	counted := make([]uint32, t.chunks.size())
+	for slot := uint32(1); slot < t.chunks.length; slot = t.chunks.next(slot) {
 		if c := t.chunks.get(slot); c.reference() {
-			t.countClaims(c.target(), counted[c.target()], claim{t.claimOf(c.inode), 1}, claim{})
-			counted[c.target()]++
+			n := &counted[t.chunks.index(c.target())]
+			t.countClaims(c.target(), *n, claim{t.claimOf(c.inode), 1}, claim{})
+			*n++
 		}
 	}
 }

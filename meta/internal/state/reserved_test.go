@@ -110,7 +110,7 @@ func TestStreamIntoFullTables(t *testing.T) {
 	if f.ok(set(Origin{Session: session, Slot: StreamSlot, Sequence: 1})).Full {
 		t.Error("full from the start")
 	}
-	f.limits.pages = len(f.arena.pages)
+	f.limits.pages = f.arenas.pages()
 	f.want(proto.NoSpace, set(Origin{}))
 	if !f.ok(set(Origin{Session: session, Slot: StreamSlot, Sequence: 2})).Full {
 		t.Error("the client does not hear that the tables are full")

@@ -104,10 +104,10 @@ func (s *State) HighestGeneration() uint32 {
 			highest = max(highest, generation)
 		}
 	}
-	for slot := uint32(1); slot < s.inodes.length; slot++ {
+	for slot := uint32(1); slot < s.inodes.length; slot = s.inodes.next(slot) {
 		note(s.inodes.get(slot).generation)
 	}
-	for slot := uint32(1); slot < s.chunks.length; slot++ {
+	for slot := uint32(1); slot < s.chunks.length; slot = s.chunks.next(slot) {
 		note(s.chunks.get(slot).generation)
 	}
 	return highest

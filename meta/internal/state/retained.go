@@ -28,8 +28,8 @@ type retention struct{ *tables }
 // xattrBytes adds up the names and values of an inode's extended attributes.
 func (t retention) xattrBytes(slot uint32) (bytes uint64) {
 	for r := t.xattrs(slot); r != 0; {
-		x := t.arena.block(r)
-		bytes += uint64(len(xattrName(x)) + t.arena.blobLen(xattrValue(x)))
+		x := t.arenaOf(slot).block(r)
+		bytes += uint64(len(xattrName(x)) + t.arenaOf(slot).blobLen(xattrValue(x)))
 		r = xattrNext(x)
 	}
 	return bytes

@@ -29,6 +29,8 @@ type slab[T any, P record[T]] struct {
 	length uint32 // slots handed out ever, and slot 0
 	free   uint32 // first free slot; 0: none
 	live   uint32 // slots in use
+	vacant uint32 // slots in the free list
+	gap    gap
 	shares
 }
 
@@ -54,6 +56,7 @@ func (s *slab[T, P]) alloc() uint32 {
 	s.live++
 	if slot := s.free; slot != 0 {
 		s.free = *s.mut(slot).freeLink()
+		s.vacant--
 		return slot
 	}
 	return s.extend()
@@ -78,14 +81,18 @@ func (s *slab[T, P]) release(slot uint32) {
 	*s.mut(slot).freeLink() = s.free
 	s.free = slot
 	s.live--
+	s.vacant++
 }
 
 // retire takes a slot out of use for ever.
 func (s *slab[T, P]) retire() { s.live-- }
 
+// taken counts the slots that cannot be handed out: those in use, the retired ones and slot 0.
+func (s *slab[T, P]) taken() uint32 { return s.size() - s.vacant }
+
 func (s *slab[T, P]) memory() uint64 {
 	var r T
-	return uint64(len(s.pages)) << s.shift * uint64(unsafe.Sizeof(r))
+	return uint64(len(s.pages)-int(s.gap.count>>s.shift)) << s.shift * uint64(unsafe.Sizeof(r))
 }
 
 // freeze gives a copy that shares all pages and is read only.
@@ -109,6 +116,7 @@ type shares struct {
 	epoch  uint32   // the present one; of a frozen copy, the one it pinned
 	epochs []uint32 // of each page; nil in a frozen copy
 	pins   *pins
+	frozen bool
 }
 
 func newShares() shares { return shares{epoch: 1, pins: &pins{}} }
@@ -117,9 +125,13 @@ func (s *shares) shared(page uint32) bool { return s.epochs[page] <= s.pins.newe
 func (s *shares) own(page uint32)         { s.epochs[page] = s.epoch }
 func (s *shares) added()                  { s.epochs = append(s.epochs, s.epoch) }
 
+// pin returns the shares of a frozen copy. A copy of a frozen copy pins nothing, and must end first.
 func (s *shares) pin() shares {
+	if s.frozen {
+		return shares{pins: &pins{}, frozen: true}
+	}
 	s.pins.add(s.epoch)
-	frozen := shares{epoch: s.epoch, pins: s.pins}
+	frozen := shares{epoch: s.epoch, pins: s.pins, frozen: true}
 	s.epoch++
 	return frozen
 }
@@ -161,4 +173,5 @@ func (s *slab[T, P]) appendFree(slot, last uint32) {
 		*s.mut(last).freeLink() = slot
 	}
 	*s.mut(slot).freeLink() = 0
+	s.vacant++
 }

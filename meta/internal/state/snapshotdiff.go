@@ -179,8 +179,8 @@ func (f *differ) visit() (done bool) {
 		candidates = slices.Concat(wasLayers, isLayers)
 	}
 	done = true
-	f.eachEntry(candidates, f.Cookie, math.MaxInt64, func(_ []byte, cookie uint64) bool {
-		a, b := f.entryAt(wasLayers, cookie), f.entryAt(isLayers, cookie)
+	f.eachEntry(f.Slot, candidates, f.Cookie, math.MaxInt64, func(_ []byte, cookie uint64) bool {
+		a, b := f.entryAt(f.Slot, wasLayers, cookie), f.entryAt(f.Slot, isLayers, cookie)
 		if a == nil || b == nil || entryInode(a) != entryInode(b) || !bytes.Equal(entryName(a), entryName(b)) {
 			f.emitEntry(Removed, was, a)
 			f.emitEntry(Added, is, b)
@@ -202,7 +202,7 @@ func (f *differ) walk() (done bool, kind proto.Kind) {
 		} else if !f.isDir(dir) {
 			return false, proto.Invalid
 		}
-		f.eachEntry(dir.layers(), f.Cookie, math.MaxInt64, func(e []byte, cookie uint64) bool {
+		f.eachEntry(dir.slot, dir.layers(), f.Cookie, math.MaxInt64, func(e []byte, cookie uint64) bool {
 			f.Cookie, f.budget = cookie+1, f.budget-1
 			if entryInode(e) != 0 {
 				f.meet(dir, e)
@@ -328,9 +328,10 @@ func (t *tables) committedFrom(file uint32, index uint64) (slot uint32, at uint6
 
 func (t *tables) sameXattrs(a, b uint32) bool {
 	x, y := t.xattrs(a), t.xattrs(b)
+	first, second := t.arenaOf(a), t.arenaOf(b)
 	for x != 0 && y != 0 {
-		p, q := t.arena.block(x), t.arena.block(y)
-		if !bytes.Equal(xattrName(p), xattrName(q)) || !bytes.Equal(t.arena.blob(nil, xattrValue(p)), t.arena.blob(nil, xattrValue(q))) {
+		p, q := first.block(x), second.block(y)
+		if !bytes.Equal(xattrName(p), xattrName(q)) || !bytes.Equal(first.xattrValue(nil, x), second.xattrValue(nil, y)) {
 			return false
 		}
 		x, y = xattrNext(p), xattrNext(q)
@@ -348,7 +349,7 @@ func (f *differ) path(dir view) string {
 	for ; dir.slot != f.root; f.budget-- {
 		parent, cookie := dir.place()
 		dir = f.find(dir.snapshot, parent)
-		names = append(names, entryName(f.entryAt(dir.layers(), cookie)))
+		names = append(names, entryName(f.entryAt(dir.slot, dir.layers(), cookie)))
 	}
 	if slices.Reverse(names); len(names) == 0 {
 		return "."

@@ -95,7 +95,8 @@ func (f *freeing) passEntries(i uint32) {
 	if f.snapshots.version(i).changed == 0 {
 		return
 	}
-	tr, v := f.entryTrie(), f.snapshots.versions.mut(i)
+	v := f.snapshots.versions.mut(i)
+	tr := f.entryTrie(v.slot)
 	var previous *version
 	if p := f.snapshots.lastVersion(v.slot, 0, v.snapshot-1); p != 0 && f.snapshots.version(p).copy != 0 {
 		previous = f.snapshots.versions.mut(p)
@@ -109,7 +110,7 @@ func (f *freeing) passEntries(i uint32) {
 				continue
 			}
 		}
-		f.arena.release(entry)
+		tr.release(entry)
 	}
 }
 

@@ -56,8 +56,8 @@ func (w *checkpointWriter) snapshots(t *tables) {
 			w.u64(v.cookie)
 		}
 		w.next()
-		return t.entryTrie().walk(v.changed, 0, func(entry uint32) bool {
-			e := t.arena.block(entry)
+		return t.entryTrie(v.slot).walk(v.changed, 0, func(entry uint32) bool {
+			e := t.arenaOf(v.slot).block(entry)
 			w.u8(recordChangedEntry)
 			w.u32(entryInode(e))
 			w.u8(e[4])
@@ -111,7 +111,7 @@ func (l *loader) loadSnapshots() {
 	})
 	v := &versionLoader{loader: l}
 	if l.snapshots.copies > 0 {
-		v.used = make([]bool, l.inodes.length)
+		v.used = make([]bool, l.inodes.size())
 	}
 	l.each(sectionVersions, v.load)
 	l.after(v.checkInodes)
@@ -155,10 +155,10 @@ func (l *versionLoader) loadVersion() {
 }
 
 func (l *versionLoader) checkCopy(v, before *version) {
-	if l.check(v.copy < l.inodes.length && l.inodes.get(v.copy).frozen() && !l.used[v.copy], "a version without a frozen copy of its own"); l.err != nil {
+	if l.check(v.copy < l.inodes.length && l.inodes.get(v.copy).frozen() && !l.used[l.inodes.index(v.copy)], "a version without a frozen copy of its own"); l.err != nil {
 		return
 	}
-	l.used[v.copy] = true
+	l.used[l.inodes.index(v.copy)] = true
 	l.found++
 	n, live := l.inodes.get(v.copy), l.inodes.get(v.slot)
 	sameType := (live.mode == 0 || live.kind() == n.kind()) &&
@@ -181,8 +181,9 @@ func (l *versionLoader) loadChangedEntry() {
 	if l.check(cookie > l.cookie, "entries out of order"); l.bad || l.err != nil {
 		return
 	}
-	entry, v := l.newEntry(name, cookie, child, uint16(kind)<<12), l.snapshots.versions.mut(l.previous)
-	v.changed, l.cookie = l.entryTrie().insert(v.changed, cookie, entry), cookie
+	v := l.snapshots.versions.mut(l.previous)
+	entry := l.newEntry(v.slot, name, cookie, child, uint16(kind)<<12)
+	v.changed, l.cookie = l.entryTrie(v.slot).insert(v.changed, cookie, entry), cookie
 }
 
 // checkInodes checks that each frozen copy and each slot that is kept free belongs to a version.
@@ -216,8 +217,8 @@ func (l *versionLoader) checkEntries() {
 			parent, ok := l.viewIn(snapshot, v.parent)
 			l.check(ok && l.inodes.get(parent.data).isDir(), "a directory whose parent its snapshot lacks")
 		}
-		return snapshot.Phase == SnapshotFreeing || l.entryTrie().walk(v.changed, 0, func(entry uint32) bool {
-			if e := l.arena.block(entry); entryInode(e) != 0 {
+		return snapshot.Phase == SnapshotFreeing || l.entryTrie(v.slot).walk(v.changed, 0, func(entry uint32) bool {
+			if e := l.arenaOf(v.slot).block(entry); entryInode(e) != 0 {
 				child, ok := l.viewIn(snapshot, entryInode(e))
 				l.check(ok && l.inodes.get(child.data).kind() == uint32(e[5])<<12, "an entry for an inode that its snapshot lacks")
 			}
@@ -232,15 +233,15 @@ func (l *versionLoader) checkChunks() {
 	if l.snapshots.copies == 0 {
 		return
 	}
-	inLiveFile := make([]bool, l.chunks.length)
-	for slot := uint32(1); slot < l.chunks.length; slot++ {
+	inLiveFile := make([]bool, l.chunks.size())
+	for slot := uint32(1); slot < l.chunks.length; slot = l.chunks.next(slot) {
 		switch c := l.chunks.get(slot); {
 		case !c.live() || c.shared():
 		case l.inodes.get(c.inode).frozen():
 			l.check(c.reference() && c.clone() == 0, "a frozen copy with a chunk of its own")
 		case c.reference() && l.chunks.get(c.target()).sealed():
-			l.check(!inLiveFile[c.target()], "a sealed chunk with several references")
-			inLiveFile[c.target()] = true
+			l.check(!inLiveFile[l.chunks.index(c.target())], "a sealed chunk with several references")
+			inLiveFile[l.chunks.index(c.target())] = true
 		}
 	}
 }

@@ -52,14 +52,13 @@ type SnapshotInfo struct {
 
 // snapshotTable holds the snapshots and what they preserve.
 type snapshotTable struct {
-	arena   *arena
+	arenas  *arenas
 	volumes *volumeTree
 
 	last proto.SnapshotID
 	list []*SnapshotInfo // by id; a change replaces it, so a frozen copy can share it
 
-	// preserving has the ids of each volume's snapshots that are not being freed, in order. A frozen
-	// copy does not read it.
+	// preserving has the ids of each volume's snapshots that are not being freed, in order.
 	preserving map[uint32][]proto.SnapshotID
 
 	versions   slab[version, *version]
@@ -76,7 +75,10 @@ func newSnapshotTable() snapshotTable {
 
 func (t *snapshotTable) freeze() snapshotTable {
 	frozen := *t
-	frozen.versions, frozen.preserving = t.versions.freeze(), nil
+	frozen.versions, frozen.preserving = t.versions.freeze(), make(map[uint32][]proto.SnapshotID, len(t.preserving))
+	for volume, ids := range t.preserving {
+		frozen.preserving[volume] = slices.Clone(ids)
+	}
 	return frozen
 }
 
@@ -141,7 +143,7 @@ func (c *CreateSnapshot) apply(s *State) Result {
 	short, lengthsKnown := s.shortFiles(c.Volume)
 	switch {
 	case len(table.list) >= MaxSnapshots, len(table.preserving[c.Volume]) >= MaxVolumeSnapshots,
-		last == math.MaxUint32, !s.roomFor(2, 0):
+		last == math.MaxUint32, !s.roomWith(true, 0):
 		return Result{Kind: proto.NoSpace}
 	case !lengthsKnown, c.Rule != MirrorRule && s.MidRound(c.Volume):
 		return Result{Kind: proto.Busy}

@@ -218,10 +218,11 @@ func (v view) place() (parent uint32, cookie uint64) {
 }
 
 // entryAt returns the entry with a cookie, or nil.
-func (t *tables) entryAt(layers []uint32, cookie uint64) []byte {
+func (t *tables) entryAt(dir uint32, layers []uint32, cookie uint64) []byte {
+	tr := t.entryTrie(dir)
 	for _, root := range layers {
-		if entry, key := t.entryTrie().ceil(root, cookie); entry != 0 && key == cookie {
-			if e := t.arena.block(entry); entryInode(e) != 0 {
+		if entry, key := tr.ceil(root, cookie); entry != 0 && key == cookie {
+			if e := tr.block(entry); entryInode(e) != 0 {
 				return e
 			}
 			break
@@ -253,7 +254,7 @@ func (s *State) snapshotLookup(parent proto.InodeID, name []byte, cred *Cred) (A
 		}
 	default:
 		base := s.cookieBase(name)
-		s.eachEntry(dir.layers(), base, base|0xff, func(e []byte, _ uint64) bool {
+		s.eachEntry(dir.slot, dir.layers(), base, base|0xff, func(e []byte, _ uint64) bool {
 			if entryInode(e) != 0 && bytes.Equal(entryName(e), name) {
 				found = dir.id(entryInode(e))
 			}
@@ -281,7 +282,7 @@ func (s *State) snapshotReadDir(ino proto.InodeID, after uint64, fn func(DirEntr
 	}
 	dir, kind := s.dirView(ino, &Cred{})
 	if kind == proto.OK && after < math.MaxInt64 {
-		s.eachEntry(dir.layers(), after+1, math.MaxInt64, func(e []byte, cookie uint64) bool {
+		s.eachEntry(dir.slot, dir.layers(), after+1, math.MaxInt64, func(e []byte, cookie uint64) bool {
 			return entryInode(e) == 0 ||
 				fn(DirEntry{Name: entryName(e), Inode: dir.id(entryInode(e)), Type: uint32(e[5]) << 12, Cookie: cookie})
 		})
@@ -304,14 +305,14 @@ func (v view) layers() (roots []uint32) {
 	return roots
 }
 
-// eachEntry merges layers. It calls fn for the cookies from first to last, also those that a layer
+// eachEntry merges a directory's layers. It calls fn for the cookies from first to last, also those that a layer
 // marks as absent, until it returns false.
-func (t *tables) eachEntry(layers []uint32, first, last uint64, fn func(e []byte, cookie uint64) bool) {
-	tr := t.entryTrie()
+func (t *tables) eachEntry(dir uint32, layers []uint32, first, last uint64, fn func(e []byte, cookie uint64) bool) {
+	tr := t.entryTrie(dir)
 	if len(layers) == 1 {
 		tr.walk(layers[0], first, func(entry uint32) bool {
 			cookie := tr.key(entry)
-			return cookie <= last && fn(t.arena.block(entry), cookie)
+			return cookie <= last && fn(tr.block(entry), cookie)
 		})
 		return
 	}
@@ -336,7 +337,7 @@ func (t *tables) eachEntry(layers []uint32, first, last uint64, fn func(e []byte
 				lowest = h
 			}
 		}
-		if lowest == nil || !fn(t.arena.block(lowest.entry), lowest.cookie) {
+		if lowest == nil || !fn(tr.block(lowest.entry), lowest.cookie) {
 			return
 		}
 		at = lowest.cookie + 1

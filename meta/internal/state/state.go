@@ -130,7 +130,7 @@ func (s *State) Stats() Stats {
 			FileMaps:    s.maps.memory(),
 			Sessions:    s.sessions.memory(),
 			Nodes:       s.nodes.memory(),
-			Arena:       s.arena.memory(),
+			Arena:       uint64(s.arenas.pages()) * pageBytes,
 		},
 	}
 }

@@ -46,8 +46,8 @@ type survey struct {
 	stored  StoredFunc
 	volumes map[uint32]*Space // without nested ones
 
-	claimed  []uint32           // by slot of a shared chunk: 0, or one more than its counted blocks
-	inTrash  map[uint32]portion // likewise, what the trash was given of it
+	claimed  []uint32           // by index of a shared chunk: 0, or one more than its counted blocks
+	inTrash  map[uint32]portion // by its slot, what the trash was given of it
 	deferred []portion          // of reflinked chunks, in the present pass
 	chain    []proto.NodeID
 }
@@ -62,7 +62,7 @@ type portion struct {
 // its result is incomplete if ctx ends. stored may be nil.
 func (sn *Snapshot) Survey(ctx context.Context, stored StoredFunc) map[uint32]*Space {
 	s := &survey{retention: retention{&sn.tables}, ctx: ctx, stored: stored, volumes: map[uint32]*Space{}, inTrash: map[uint32]portion{}}
-	for slot := uint32(1); slot < s.inodes.length; slot++ {
+	for slot := uint32(1); slot < s.inodes.length; slot = s.inodes.next(slot) {
 		if n := s.inodes.get(slot); n.kind() == typeFile && n.content != 0 && (n.nlink == unnamed || s.nlink(slot) > 0) {
 			s.file(slot, ByFiles)
 		}
@@ -136,12 +136,13 @@ func (s *survey) claim(p portion, holder Holder) {
 	first := true
 	if s.chunks.get(p.chunk).references() > 1 {
 		if s.claimed == nil {
-			s.claimed = make([]uint32, s.chunks.length)
+			s.claimed = make([]uint32, s.chunks.size())
 		}
-		if first = s.claimed[p.chunk] == 0; !first {
-			before = uint64(s.claimed[p.chunk]-1) * proto.BlockSize
+		claimed := &s.claimed[s.chunks.index(p.chunk)]
+		if first = *claimed == 0; !first {
+			before = uint64(*claimed-1) * proto.BlockSize
 		}
-		s.claimed[p.chunk] = uint32(max(before, p.bytes)/proto.BlockSize) + 1
+		*claimed = uint32(max(before, p.bytes)/proto.BlockSize) + 1
 		if trashed, ok := s.inTrash[p.chunk]; ok && holder == BySnapshots {
 			spaceIn(s.volumes, trashed.volume).TrashInSnapshots += min(trashed.bytes, p.bytes)
 			delete(s.inTrash, p.chunk)

@@ -27,6 +27,7 @@ type tables struct {
 	unfenced    []UnfencedChunk // likewise
 	records     *Records
 	shrinks     uint64 // see State.Shrinks
+	hollow      bool   // see Hollow
 
 	// Each of these parts owns its state; see connect.
 	volumes   volumeTree
@@ -60,7 +61,11 @@ type tables struct {
 	chunks chunkTable
 	maps   slab[fileMap, *fileMap]
 	nodes  slab[node, *node]
-	arena  arena
+	arenas arenas
+
+	// These two point into the tables; see connect.
+	arena     *arena // the general one
+	entryKeys [arenaCount]entryKeys
 
 	orphans   uint32 // trie of orphans by slot
 	growing   uint32 // likewise, of growing files
@@ -76,7 +81,7 @@ type tables struct {
 // limits end the growth of the tables; lower in tests.
 type limits struct {
 	slots uint32 // of each slab
-	pages int    // of the arena
+	pages int    // of each arena
 
 	volumeInodes, snapshotBatch int
 
@@ -103,7 +108,7 @@ func newTables() tables {
 		volumes:  volumeTree{newSlab[volumeRecord](10)},
 		usage:    newUsageTable(),
 		quotas:   newQuotaTable(),
-		arena:    newArena(),
+		arenas:   newArenas(),
 		hash:     hashName,
 		limits: limits{
 			slots: MaxInodes, pages: maxArenaPages - sparePages, volumeInodes: MaxVolumeInodes,
@@ -118,12 +123,16 @@ func newTables() tables {
 // connect gives each part what it needs of the others. It must run once the tables have their final
 // address, also on a frozen copy.
 func (t *tables) connect() {
+	t.arena = &t.arenas[generalArena]
+	for i := range t.arenas {
+		t.entryKeys[i] = entryKeys{t, &t.arenas[i]}
+	}
 	t.usage.volumes, t.usage.inodes = &t.volumes, retention{t}
 	t.quotas.volumes = &t.volumes
-	t.snapshots.arena, t.snapshots.volumes = &t.arena, &t.volumes
+	t.snapshots.arenas, t.snapshots.volumes = &t.arenas, &t.volumes
 	t.mirrors.volumes, t.mirrors.snapshots = &t.volumes, &t.snapshots
-	t.trash.arena, t.trash.volumes, t.trash.host = &t.arena, &t.volumes, retention{t}
-	t.sessions.arena, t.tags.arena = &t.arena, &t.arena
+	t.trash.arena, t.trash.volumes, t.trash.host = t.arena, &t.volumes, retention{t}
+	t.sessions.arena, t.tags.arena = t.arena, &t.arenas[tagArena]
 }
 
 // freeze copies the tables, sharing every page.
@@ -134,7 +143,7 @@ func (t *tables) freeze() tables {
 	f.sessions, f.nodes = t.sessions.freeze(), t.nodes.freeze()
 	f.volumes, f.usage, f.quotas = volumeTree{t.volumes.freeze()}, usageTable{}, t.quotas.freeze()
 	f.snapshots = t.snapshots.freeze()
-	f.arena = t.arena.freeze()
+	f.arenas = t.arenas.freeze()
 	f.footprints = maps.Clone(t.footprints)
 	f.trash = t.trash.freeze()
 	return f
@@ -152,47 +161,7 @@ func (t *tables) thaw() {
 	t.nodes.thaw()
 	t.volumes.thaw()
 	t.snapshots.thaw()
-	t.arena.thaw()
-}
-
-// spare is more than any one command takes of a slab (slots) or of the arena (pages).
-const (
-	spareSlots = 2 * MaxAssign
-	sparePages = 256
-)
-
-// MaxInodes is the most inodes that a cluster can hold.
-const MaxInodes = maxSlots - spareSlots
-
-// room says whether any command that makes something can be carried out: slots of
-// 31 bits, since a trie's leaf may be no more, and pages for refs of 31 bits, of which
-// it may take so many spare ones.
-//
-// From feature level 4 on, members must give the same answer whether or not they have loaded a
-// checkpoint, which compacts the arena. So only the blocks in use count, and a quarter of the arena
-// is left for fragmentation. No slab that is left out can outgrow that of the inodes.
-//
-// Commands that must not fail may copy all that a snapshot covers, so with snapshots it counts twice.
-func (t *tables) room(spare int) bool {
-	if t.snapshots.preserves() {
-		return t.roomFor(2, spare)
-	}
-	if t.level >= proto.FeatureLevel4 {
-		return t.roomFor(1, spare)
-	}
-	most := max(t.inodes.length, t.chunks.length, t.colds.length, t.dirs.length, t.maps.length, t.sessions.slots.length)
-	return most < t.limits.slots && len(t.arena.pages) < t.limits.pages+spare
-}
-
-// roomFor is room from feature level 4 on, for a multiple of what there is.
-func (t *tables) roomFor(times uint32, spare int) bool {
-	most := max(t.inodes.length, t.chunks.length, t.sessions.slots.live, t.snapshots.versionCount())
-	return most < t.limits.slots/times && int(t.arena.units/pageUnits)*int(times) < t.limits.pages*3/4+spare
-}
-
-// hasSparePages reports whether a quarter of the spare pages is not used up yet.
-func (t *tables) hasSparePages() bool {
-	return int(t.arena.units/pageUnits) < t.limits.pages*3/4+sparePages/4
+	t.arenas.thaw()
 }
 
 func (t *tables) atLevel(level proto.FeatureLevel) bool { return t.level >= level }
@@ -203,6 +172,8 @@ type counts struct {
 
 	coded, shards, committedShards uint64
 	orphanDirs, orphanOthers       uint64 // of the orphans
+
+	huge uint64 // chunks of huge files; see room.go
 }
 
 // add counts an inode of a type; n is 1 or -1.

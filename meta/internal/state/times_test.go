@@ -13,7 +13,7 @@ func TestTimesOf64Bits(t *testing.T) {
 	far := []Time{{first - 1, 999_999_999}, {last + 1, 0}, {math.MinInt64, 5}, {math.MaxInt64, 999_999_999}}
 	f := newFixture(t)
 	ino := f.make(root, top, "f", typeFile|0o644)
-	blocks := f.arena.liveBlocks()
+	blocks := f.arenas.liveBlocks()
 	all := append(near, far...)
 	for _, atime := range all {
 		for _, mtime := range all {
@@ -25,7 +25,7 @@ func TestTimesOf64Bits(t *testing.T) {
 		reload(t, f.State)
 	}
 	f.ok(&SetAttr{Header: f.header(root), Inode: ino, Set: SetAtime | SetMtime, Atime: near[0], Mtime: near[1]})
-	if n := f.arena.liveBlocks(); n != blocks {
+	if n := f.arenas.liveBlocks(); n != blocks {
 		t.Errorf("%d blocks in use, %d before", n, blocks)
 	}
 	f.now = far[1] // a master's clock may be as wrong as any

@@ -434,3 +434,23 @@ func (t *trashTable) audit() func(loaded *trashTable) error {
 		return nil
 	}
 }
+
+// recounted returns a trash that has only counters, computed from the entries and the kept inodes.
+func (t *trashTable) recounted() *trashTable {
+	counted := &trashTable{}
+	t.inodeTrie().walk(t.byInode, 0, func(entry uint32) bool {
+		volume := t.record(entry).volume
+		q := counted.queues[volume]
+		q.entries++
+		counted.putQueue(volume, q)
+		return true
+	})
+	t.keptTrie().walk(t.kept, 0, func(slot uint32) bool {
+		volume := t.host.volume(slot)
+		q := counted.queues[volume]
+		q.kept = q.kept.plus(t.keptUsage(slot))
+		counted.putQueue(volume, q)
+		return true
+	})
+	return counted
+}

@@ -191,8 +191,8 @@ func (v *trashView) enter(parent *trashDir, slot uint32) *trashDir {
 	if entry := v.trash.entryOf(slot); entry != 0 {
 		d.name = string(v.trash.record(entry).name)
 	} else {
-		entry, _ := v.entryTrie().ceil(v.directory(parent.slot).root, v.directory(slot).cookie)
-		d.name = string(entryName(v.arena.block(entry)))
+		entry, _ := v.entryTrie(parent.slot).ceil(v.directory(parent.slot).root, v.directory(slot).cookie)
+		d.name = string(entryName(v.arenaOf(parent.slot).block(entry)))
 	}
 	// Below the path, a user learns only the names of directories that it could have listed.
 	if !v.onPath(parent, d.name) || parent.depth >= len(v.Path) && parent.slot != 0 && !v.knowsNames && !v.mayOrOwns(parent.slot, posix.Read) {

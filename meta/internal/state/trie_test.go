@@ -29,9 +29,10 @@ func trieKeys(r *rand.Rand) uint64 {
 func TestTrieAgainstSortedList(t *testing.T) {
 	for seed := range uint64(20) {
 		r := rand.New(rand.NewPCG(seed, 1))
-		a := newArena()
+		all := newArenas()
+		a := &all[0]
 		keys := keyList{0}
-		tr := trie{&a, &keys}
+		tr := trie{a, &keys}
 		leafOf := map[uint64]uint32{}
 		var sorted []uint64
 		root := uint32(0)
@@ -85,7 +86,7 @@ func TestTrieAgainstSortedList(t *testing.T) {
 			t.Fatal("the walk gives other keys")
 		}
 		tr.clear(root, func(uint32) {})
-		if n := a.liveBlocks(); n != 0 {
+		if n := all.liveBlocks(); n != 0 {
 			t.Fatalf("%d blocks are left", n)
 		}
 	}
@@ -93,7 +94,8 @@ func TestTrieAgainstSortedList(t *testing.T) {
 
 func TestArenaBlocksDoNotOverlap(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 2))
-	a := newArena()
+	all := newArenas()
+	a := &all[0]
 	type block struct {
 		r    ref
 		n    int
@@ -127,19 +129,22 @@ func TestArenaBlocksDoNotOverlap(t *testing.T) {
 		}
 		blocks = append(blocks, b)
 	}
-	if got := a.liveBlocks(); got != len(blocks) {
+	if got := all.liveBlocks(); got != len(blocks) {
 		t.Fatalf("%d blocks in use, want %d", got, len(blocks))
 	}
 	for _, b := range blocks {
 		a.release(b.r)
 	}
-	if pages := len(a.pages); len(a.empty) != pages {
-		t.Fatalf("%d of %d pages are empty", len(a.empty), pages)
-	}
+	all.eachRegion(func(g *region) {
+		if len(g.empty) != len(g.pages) {
+			t.Fatalf("%d of %d pages are empty", len(g.empty), len(g.pages))
+		}
+	})
 }
 
 func TestBlobs(t *testing.T) {
-	a := newArena()
+	all := newArenas()
+	a := &all[0]
 	for _, n := range []int{0, 1, 16, blobRest - 1, blobRest, blobRest + 1, 3*blobRest + 5, MaxXattrValue} {
 		content := make([]byte, n)
 		for i := range content {
@@ -151,7 +156,7 @@ func TestBlobs(t *testing.T) {
 		}
 		a.freeBlob(r)
 	}
-	if n := a.liveBlocks(); n != 0 {
+	if n := all.liveBlocks(); n != 0 {
 		t.Errorf("%d blocks are left", n)
 	}
 }

@@ -263,7 +263,7 @@ func (t *usageTable) unnest(outer, inner uint32) {
 // countUsage computes the counters from the inodes and their versions.
 func (t *tables) countUsage() map[uint32]*volumeUsage {
 	byOwner := make([]charge, t.owners.length)
-	for slot := uint32(1); slot < t.inodes.length; slot++ {
+	for slot := uint32(1); slot < t.inodes.length; slot = t.inodes.next(slot) {
 		if c := t.chargeOf(slot); c != (charge{Payer: c.Payer}) {
 			sum := &byOwner[t.ownerNumber(t.inodes.get(slot))]
 			sum.Payer = c.Payer
@@ -349,19 +349,28 @@ func (s *State) Charge(ino proto.InodeID) (Payer, Usage, proto.Kind) {
 // AuditedSnapshot is Snapshot, and also returns a check that the counters were right at that moment.
 // The check takes the state that was loaded from the snapshot, which has counted afresh.
 func (s *State) AuditedSnapshot() (*Snapshot, func(loaded *State) error) {
-	kept := make(map[uint32]*volumeUsage, len(s.usage.counters))
-	for id, v := range s.usage.counters {
-		kept[id] = &volumeUsage{v.total, v.tree, v.retained, maps.Clone(v.users), maps.Clone(v.groups)}
-	}
-	checkTrash := s.trash.audit()
+	kept, checkTrash := s.usage.cloneCounters(), s.trash.audit()
 	return s.Snapshot(), func(loaded *State) error {
 		return errors.Join(compareUsage(kept, loaded.usage.counters), checkTrash(&loaded.trash))
 	}
 }
 
-// auditUsage compares the counters that quotas rely on with a fresh count.
+func (t *usageTable) cloneCounters() map[uint32]*volumeUsage {
+	clone := make(map[uint32]*volumeUsage, len(t.counters))
+	for id, v := range t.counters {
+		clone[id] = &volumeUsage{v.total, v.tree, v.retained, maps.Clone(v.users), maps.Clone(v.groups)}
+	}
+	return clone
+}
+
+// adopt gives the table of a frozen copy the counters of the original.
+func (t *usageTable) adopt(original *usageTable) { t.counters = original.cloneCounters() }
+
+// checkUsage compares the counters that quotas rely on with a fresh count.
+func (t *tables) checkUsage() error { return compareUsage(t.usage.counters, t.countUsage()) }
+
 func (s *State) auditUsage(fail failFunc) {
-	if err := compareUsage(s.usage.counters, s.countUsage()); err != nil {
+	if err := s.checkUsage(); err != nil {
 		fail("%v", err)
 	}
 }

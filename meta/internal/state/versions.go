@@ -58,8 +58,13 @@ func (k *versionSnapshotKeys) key(i uint32) uint64 {
 	return snapshotKey(v.snapshot, v.slot)
 }
 
-func (t *snapshotTable) versionsByInode() trie    { return trie{t.arena, (*versionInodeKeys)(t)} }
-func (t *snapshotTable) versionsBySnapshot() trie { return trie{t.arena, (*versionSnapshotKeys)(t)} }
+func (t *snapshotTable) versionsByInode() trie {
+	return trie{&t.arenas[versionArena], (*versionInodeKeys)(t)}
+}
+
+func (t *snapshotTable) versionsBySnapshot() trie {
+	return trie{&t.arenas[listingArena], (*versionSnapshotKeys)(t)}
+}
 
 func (t *snapshotTable) version(i uint32) *version { return t.versions.get(i) }
 
@@ -233,9 +238,8 @@ func (e editor) newFrozenCopy() uint32 {
 	if t.level >= proto.FeatureLevel11 {
 		frozen.putFlags(t.flags(e.slot))
 	}
-	for r, last := t.xattrs(e.slot), ref(0); r != 0; r = xattrNext(t.arena.block(r)) {
-		x := t.arena.block(r)
-		last = frozen.addXattr(last, xattrName(x), t.arena.blob(nil, xattrValue(x)))
+	for r, last := t.xattrs(e.slot), ref(0); r != 0; r = xattrNext(e.arena().block(r)) {
+		last = frozen.addXattr(last, xattrName(e.arena().block(r)), e.arena().xattrValue(nil, r))
 	}
 	switch source.kind() {
 	case typeFile:
@@ -243,7 +247,7 @@ func (e editor) newFrozenCopy() uint32 {
 	case typeDir:
 		frozen.makeDirectory()
 	case typeLink:
-		n.content = t.arena.newBlob(t.arena.blob(nil, source.content))
+		n.content = frozen.arena().newBlob(e.arena().blob(nil, source.content))
 	default:
 		n.content = source.content
 	}
@@ -269,7 +273,7 @@ func (e editor) shareWithCopy(frozen editor) {
 		}
 	}
 	if leaf := t.findBlockMap(file); leaf != 0 {
-		frozen.addBlockMap(t.arena.blob(nil, t.blockMapBlob(leaf)), t.usedBlocks(file))
+		frozen.addBlockMap(t.arenas[blockMapArena].blob(nil, t.blockMapBlob(leaf)), t.usedBlocks(file))
 	}
 }
 
@@ -288,20 +292,20 @@ func (e editor) preserveEntry(cookie uint64, name []byte) {
 	if e.t.snapshots.version(i).copy == 0 {
 		return
 	}
-	v, tr := e.t.snapshots.versions.mut(i), e.t.entryTrie()
+	v, tr := e.t.snapshots.versions.mut(i), e.t.entryTrie(e.slot)
 	if kept, key := tr.ceil(v.changed, cookie); key == cookie {
-		if name == nil && entryInode(e.t.arena.block(kept)) == 0 { // a temporary name leaves no trace
+		if name == nil && entryInode(tr.block(kept)) == 0 { // a temporary name leaves no trace
 			v.changed, _ = tr.remove(v.changed, cookie)
-			e.t.arena.release(kept)
+			tr.release(kept)
 		}
 		return
 	}
 	var old ref
 	if live, key := tr.ceil(e.t.directory(e.slot).root, cookie); key == cookie {
-		entry := e.t.arena.block(live)
-		old = e.t.newEntry(entryName(entry), cookie, entryInode(entry), uint16(entry[5])<<12)
+		entry := tr.block(live)
+		old = e.t.newEntry(e.slot, entryName(entry), cookie, entryInode(entry), uint16(entry[5])<<12)
 	} else {
-		old = e.t.newEntry(name, cookie, 0, 0)
+		old = e.t.newEntry(e.slot, name, cookie, 0, 0)
 	}
 	v.changed = tr.insert(v.changed, cookie, old)
 }

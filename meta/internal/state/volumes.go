@@ -162,8 +162,8 @@ func (s *State) PathBelow(top, dir proto.InodeID) (path string, ok bool) {
 		if d.parent == slot || s.nlink(slot) == 0 {
 			return "", false
 		}
-		entry, _ := s.entryTrie().ceil(s.directory(d.parent).root, d.cookie)
-		slot, names = d.parent, append(names, "/"+string(entryName(s.arena.block(entry))))
+		entry, _ := s.entryTrie(d.parent).ceil(s.directory(d.parent).root, d.cookie)
+		slot, names = d.parent, append(names, "/"+string(entryName(s.arenaOf(d.parent).block(entry))))
 	}
 	slices.Reverse(names)
 	return strings.Join(names, ""), true
@@ -176,8 +176,8 @@ func (t *tables) walkVolume(top uint32, fn func(dir, slot uint32, name []byte) (
 	for stack := []uint32{top}; more && len(stack) > 0; {
 		dir := stack[len(stack)-1]
 		stack = stack[:len(stack)-1]
-		t.entryTrie().walk(t.directory(dir).root, 0, func(entry uint32) bool {
-			e := t.arena.block(entry)
+		t.entryTrie(dir).walk(t.directory(dir).root, 0, func(entry uint32) bool {
+			e := t.arenaOf(dir).block(entry)
 			slot, enter := entryInode(e), false
 			if enter, more = fn(dir, slot, entryName(e)); enter && t.inodes.get(slot).isDir() {
 				stack = append(stack, slot)

@@ -9,7 +9,7 @@ import (
 	"github.com/distrifs/distrifs/proto"
 )
 
-// The extended attributes of an inode are a list, in order of names, of blocks:
+// The extended attributes of an inode are a list, in order of names, of blocks in its arena:
 //
 //	next    4 bytes  block of the next attribute; 0: the last
 //	value   4 bytes  its blob
@@ -24,6 +24,9 @@ func xattrNext(x []byte) ref    { return binary.LittleEndian.Uint32(x) }
 func xattrValue(x []byte) ref   { return binary.LittleEndian.Uint32(x[4:]) }
 func xattrName(x []byte) []byte { return x[xattrHead : xattrHead+int(x[8])] }
 
+// xattrValue appends the value of an attribute to dst.
+func (a *arena) xattrValue(dst []byte, r ref) []byte { return a.blob(dst, xattrValue(a.block(r))) }
+
 // xattrs gives the first block of an inode's list.
 func (t *tables) xattrs(slot uint32) ref {
 	if n := t.inodes.get(slot); n.cold != 0 {
@@ -36,7 +39,7 @@ func (t *tables) xattrs(slot uint32) ref {
 // that name, before where it would stand.
 func (t *tables) findXattr(slot uint32, name []byte) (before, found ref) {
 	for r := t.xattrs(slot); r != 0; {
-		x := t.arena.block(r)
+		x := t.arenaOf(slot).block(r)
 		switch order := bytes.Compare(xattrName(x), name); {
 		case order == 0:
 			return before, r
@@ -51,7 +54,7 @@ func (t *tables) findXattr(slot uint32, name []byte) (before, found ref) {
 // linkXattr makes r follow the block before, or the first.
 func (e editor) linkXattr(before, r ref) {
 	if before != 0 {
-		binary.LittleEndian.PutUint32(e.t.arena.mut(before), r)
+		binary.LittleEndian.PutUint32(e.arena().mut(before), r)
 		return
 	}
 	e.t.colds.mut(e.needCold()).xattrs = r
@@ -60,13 +63,13 @@ func (e editor) linkXattr(before, r ref) {
 // addXattr adds an attribute behind the block that findXattr gave, and gives its own.
 func (e editor) addXattr(before ref, name, value []byte) ref {
 	e.meter()
-	blob := e.t.arena.newBlob(value)
+	blob := e.arena().newBlob(value)
 	next := e.t.xattrs(e.slot)
 	if before != 0 {
-		next = xattrNext(e.t.arena.block(before))
+		next = xattrNext(e.arena().block(before))
 	}
-	r := e.t.arena.alloc(xattrHead + len(name))
-	x := e.t.arena.mut(r)
+	r := e.arena().alloc(xattrHead + len(name))
+	x := e.arena().mut(r)
 	binary.LittleEndian.PutUint32(x, next)
 	binary.LittleEndian.PutUint32(x[4:], blob)
 	x[8] = byte(len(name))
@@ -83,9 +86,9 @@ func (e editor) putXattr(name, value []byte) {
 		return
 	}
 	e.meter()
-	x := e.t.arena.mut(found)
-	e.t.arena.freeBlob(xattrValue(x))
-	binary.LittleEndian.PutUint32(x[4:], e.t.arena.newBlob(value))
+	x := e.arena().mut(found)
+	e.arena().freeBlob(xattrValue(x))
+	binary.LittleEndian.PutUint32(x[4:], e.arena().newBlob(value))
 }
 
 // dropXattr takes an attribute away; false: there was none.
@@ -95,21 +98,21 @@ func (e editor) dropXattr(name []byte) bool {
 		return false
 	}
 	e.meter()
-	x := e.t.arena.block(found)
+	x := e.arena().block(found)
 	next, value := xattrNext(x), xattrValue(x)
 	e.linkXattr(before, next)
-	e.t.arena.freeBlob(value)
-	e.t.arena.release(found)
+	e.arena().freeBlob(value)
+	e.arena().release(found)
 	return true
 }
 
 // freeXattrs frees a list.
-func (t *tables) freeXattrs(r ref) {
+func (e editor) freeXattrs(r ref) {
 	for r != 0 {
-		x := t.arena.block(r)
+		x := e.arena().block(r)
 		next, value := xattrNext(x), xattrValue(x)
-		t.arena.freeBlob(value)
-		t.arena.release(r)
+		e.arena().freeBlob(value)
+		e.arena().release(r)
 		r = next
 	}
 }
@@ -128,10 +131,10 @@ func (t *tables) checkXattr(slot uint32, name []byte, cred *Cred, mask uint32) p
 func (t *tables) xattrRoom(slot uint32, except ref, name, value int) bool {
 	names, values := name+1, value
 	for r := t.xattrs(slot); r != 0; {
-		x := t.arena.block(r)
+		x := t.arenaOf(slot).block(r)
 		if r != except {
 			names += len(xattrName(x)) + 1
-			values += t.arena.blobLen(xattrValue(x))
+			values += t.arenaOf(slot).blobLen(xattrValue(x))
 		}
 		r = xattrNext(x)
 	}
@@ -161,7 +164,7 @@ func (c *SetXattr) costs(t *tables) []Cost {
 	}
 	growth := len(c.Name) + len(c.Value)
 	if _, found := t.findXattr(slot, c.Name); found != 0 {
-		growth = len(c.Value) - t.arena.blobLen(xattrValue(t.arena.block(found)))
+		growth = len(c.Value) - t.arenaOf(slot).blobLen(xattrValue(t.arenaOf(slot).block(found)))
 	}
 	if growth <= 0 {
 		return nil
@@ -255,7 +258,7 @@ func (s *State) GetXattr(ino proto.InodeID, name []byte, cred Cred) ([]byte, pro
 	if found == 0 {
 		return nil, proto.NoAttr
 	}
-	return s.arena.blob([]byte{}, xattrValue(s.arena.block(found))), proto.OK
+	return s.arenaOf(slot).xattrValue([]byte{}, found), proto.OK
 }
 
 // ListXattr gives the names of the extended attributes that cred may know of, sorted.
@@ -270,7 +273,7 @@ func (s *State) ListXattr(ino proto.InodeID, cred Cred) ([][]byte, proto.Kind) {
 	}
 	var names [][]byte
 	for r := s.xattrs(slot); r != 0; {
-		x := s.arena.block(r)
+		x := s.arenaOf(slot).block(r)
 		if name := xattrName(x); posix.ListsXattr(&cred, name) {
 			names = append(names, bytes.Clone(name))
 		}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/distrifs/distrifs/internal/backoff"
 	"github.com/distrifs/distrifs/internal/syncx"
+	"github.com/distrifs/distrifs/meta/internal/slots"
 	"github.com/distrifs/distrifs/meta/internal/state"
 	"github.com/distrifs/distrifs/meta/internal/store"
 	"github.com/distrifs/distrifs/proto"
@@ -74,20 +75,17 @@ func (t *Trimmer) pass(ctx context.Context) (complete bool) {
 
 // sharedLengths returns the bytes that each shared chunk needs, by its slot. The state changes
 // meanwhile, so these are estimates.
-func (t *Trimmer) sharedLengths(ctx context.Context) (lengths []uint32) {
+func (t *Trimmer) sharedLengths(ctx context.Context) *slots.Table[uint32] {
+	lengths := &slots.Table[uint32]{}
 	t.cfg.Store.EachReference(ctx, func(st *state.State, id proto.ChunkID, p state.Place) {
-		slot := int(id.Slot())
-		if slot >= len(lengths) {
-			lengths = append(lengths, make([]uint32, slot+1-len(lengths))...)
-		}
-		lengths[slot] = max(lengths[slot], uint32(st.LengthAt(p)))
+		lengths.Set(id.Slot(), max(lengths.Get(id.Slot()), uint32(st.LengthAt(p))))
 	})
 	return lengths
 }
 
 // list returns the chunks of one step that are not needed whole, and the slot of the next step or 0.
 // known is false if one has become shared since sharedLengths.
-func (t *Trimmer) list(from uint32, shared []uint32) (batch []candidate, next uint32, known bool) {
+func (t *Trimmer) list(from uint32, shared *slots.Table[uint32]) (batch []candidate, next uint32, known bool) {
 	known = true
 	t.cfg.Store.Read(func(st *state.State) {
 		count, size := 0, st.Config().ChunkSize
@@ -102,8 +100,8 @@ func (t *Trimmer) list(from uint32, shared []uint32) (batch []candidate, next ui
 				return true
 			case c.References == 0:
 				c.length = st.LengthAt(state.PlaceOf(c.ID))
-			case int(slot) < len(shared):
-				c.length = uint64(shared[slot])
+			default:
+				c.length = uint64(shared.Get(slot))
 			}
 			if known = known && c.length > 0; c.length > 0 && c.limit() < size {
 				batch = append(batch, c)
