@@ -86,7 +86,7 @@ type Config struct {
 	CheckpointBytes int64         // bytes of log; default: the log's
 	SegmentBytes    int64         // of each log file; default: the log's
 	RetainBytes     int64         // of log, for masters that lag; default: the log's
-	AuditEvery      time.Duration // between comparisons of the masters' states; default 10 min
+	AuditEvery      time.Duration // between comparisons of the masters' states, for each GiB of them; default 10 min
 
 	Now func() time.Time // default: time.Now
 	// RaftClock drives elections and heartbeats; default: the system's.

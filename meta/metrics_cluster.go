@@ -7,6 +7,7 @@ import (
 
 	"github.com/distrifs/distrifs/internal/diagnosis"
 	"github.com/distrifs/distrifs/internal/metrics"
+	"github.com/distrifs/distrifs/meta/internal/admin"
 	"github.com/distrifs/distrifs/meta/internal/repair"
 	"github.com/distrifs/distrifs/meta/internal/state"
 	"github.com/distrifs/distrifs/proto"
@@ -27,6 +28,9 @@ func (t *term) collect(s metrics.Scrape, addOwn func(*pb.StatusReply) *pb.Status
 	s.Gauge("distrifs_cluster_chunks", "Chunks that hold file data, each counted once.", float64(status.Chunks.Committed))
 	s.Gauge("distrifs_cluster_sessions", "Client sessions.", float64(stats.Sessions))
 	s.Gauge("distrifs_cluster_feature_level", "The cluster's feature level.", float64(t.store.FeatureLevel()))
+	var fullest *pb.TableFill
+	t.store.Read(func(st *state.State) { fullest = admin.FullestTable(st) })
+	s.Gauge("distrifs_cluster_table_used_ratio", "The used share of the master's fullest table.", fullest.Share)
 
 	capacity := t.capacity.Measure()
 	inodes := stats.Named() + stats.Directories + stats.Others

@@ -66,6 +66,7 @@ func Of(s *pb.StatusReply, now time.Time) Verdict {
 	j.singleReplicas()
 	j.disks()
 	j.masters()
+	j.tables()
 	j.backups()
 	j.quotas()
 	j.schedules()
@@ -104,7 +105,7 @@ func (j *judge) headline(worst Severity) string {
 		return "No live file is missing data, but some data in snapshots or the trash is unavailable."
 	case j.has("missing_chunks"):
 		return "Some data is unavailable."
-	case j.has("log_fault", "writes_blocked", "cluster_full"):
+	case j.has("log_fault", "writes_blocked", "cluster_full", "table_full"):
 		return "Your data can be read, but writes are failing."
 	case j.has("policy_unwritable"):
 		return "Your data can be read, but some writes are failing."

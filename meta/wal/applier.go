@@ -1,6 +1,7 @@
 package wal
 
 import (
+	"io"
 	"path/filepath"
 
 	"github.com/cespare/xxhash/v2"
@@ -160,15 +161,28 @@ func (g *Group) audit(index uint64) {
 		defer func() { <-g.auditing }()
 		digest := xxhash.New()
 		if err == nil {
-			_, err = snapshot.WriteTo(digest)
+			_, err = snapshot.WriteTo(untilClosed{digest, g.quit})
 			snapshot.Release()
 		}
-		if err != nil {
+		if err == nil {
+			g.Retire(g.node.Audited(index, digest.Sum64()))
+		} else if !syncx.IsClosed(g.quit) {
 			g.opts.Logger.Warn("cannot hash the state", "index", index, "error", err)
-			return
 		}
-		g.Retire(g.node.Audited(index, digest.Sum64()))
 	})
+}
+
+// untilClosed keeps Close from waiting for the hash of a large state.
+type untilClosed struct {
+	io.Writer
+	quit <-chan struct{}
+}
+
+func (w untilClosed) Write(p []byte) (int, error) {
+	if syncx.IsClosed(w.quit) {
+		return 0, errClosed
+	}
+	return w.Writer.Write(p)
 }
 
 // nudge wakes the checkpointer when it has work.

@@ -11,14 +11,17 @@ import (
 	"github.com/distrifs/distrifs/meta/internal/event"
 )
 
-// retryAfter is how long after a failed checkpoint none is tried of itself.
-const retryAfter = time.Minute
+const (
+	defaultEvery = 10 * time.Minute
+	// retryAfter is how long after a failed checkpoint none is tried of itself.
+	retryAfter = time.Minute
+)
 
 // checkpointAll is the checkpointer.
 func (g *Group) checkpointAll() {
 	var tick <-chan time.Time // nil: never
-	if g.opts.CheckpointEvery > 0 {
-		ticker := time.NewTicker(g.opts.CheckpointEvery)
+	if g.opts.CheckpointEvery >= 0 {
+		ticker := time.NewTicker(cmp.Or(g.opts.CheckpointEvery, defaultEvery))
 		defer ticker.Stop()
 		tick = ticker.C
 	}
@@ -30,6 +33,9 @@ func (g *Group) checkpointAll() {
 			return
 		case asked = <-g.requests:
 		case <-tick:
+			if g.opts.CheckpointEvery == 0 && !g.worthwhile() {
+				continue
+			}
 		case <-g.commitDue:
 			g.saveCommit()
 			continue
@@ -56,9 +62,15 @@ func (g *Group) checkpointAll() {
 // due says whether enough was logged. A large checkpoint is worth more log: to
 // replay that much takes no longer than to load it.
 func (g *Group) due() bool {
-	g.files <- struct{}{}
-	defer func() { <-g.files }()
-	return g.Status().LogBytes >= max(g.opts.CheckpointBytes, g.newest.length/2)
+	s := g.Status()
+	return s.LogBytes >= max(g.opts.CheckpointBytes, s.CheckpointSize/2)
+}
+
+// worthwhile says whether the default timer takes a checkpoint. A large one waits for a sixteenth of
+// its size in log, so that the disk's wear follows the changes and not the size of the state.
+func (g *Group) worthwhile() bool {
+	s := g.Status()
+	return s.CheckpointSize <= g.opts.CheckpointBytes || s.LogBytes >= s.CheckpointSize/16 || s.CheckpointError != nil
 }
 
 // takeCheckpoint writes a checkpoint of what is applied by now and removes what
@@ -90,7 +102,7 @@ func (g *Group) takeCheckpoint() error {
 	g.older, g.newest = g.newest.index, checkpointInfo{id.index, length}
 	g.setRetention()
 	g.mu.Lock()
-	g.status.CheckpointIndex = id.index
+	g.status.CheckpointIndex, g.status.CheckpointSize = id.index, length
 	g.status.CheckpointTime = began
 	g.status.LogBytes -= logBytes
 	g.mu.Unlock()
@@ -98,9 +110,10 @@ func (g *Group) takeCheckpoint() error {
 	return g.clean()
 }
 
-// setRetention keeps as much log for other members as is cheaper to send than a snapshot.
+// setRetention keeps enough log in memory for other members to cover the transfer and load of a
+// snapshot, which are many times faster than logging.
 func (g *Group) setRetention() {
-	g.node.SetRetention(cmp.Or(g.opts.RetainBytes, max(consensus.DefaultRetention, g.newest.length/2)))
+	g.node.SetRetention(cmp.Or(g.opts.RetainBytes, max(consensus.DefaultRetention, g.newest.length/8)))
 }
 
 // saveCommit lets the next start apply the log up to here.

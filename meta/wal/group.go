@@ -138,7 +138,7 @@ func newGroup(r *recovery, lock io.Closer) *Group {
 		wake: one(), applyDue: one(), kick: one(), commitDue: one(), installed: one(),
 		founded: one(), appended: one(), drained: one(), hurry: one(), failed: one(), quit: one(),
 		calls: make(chan func()), requests: make(chan chan error),
-		status: Status{LastIndex: r.last, Term: r.term, CheckpointIndex: r.newest.index, LogBytes: r.replayed},
+		status: Status{LastIndex: r.last, Term: r.term, CheckpointIndex: r.newest.index, CheckpointSize: r.newest.length, LogBytes: r.replayed},
 	}
 	waiting := waitingFS{r.opts.FS, g}
 	g.log.fsys, g.log.file = waiting, waitingFile{g.log.file, waiting}

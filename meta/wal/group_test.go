@@ -299,6 +299,28 @@ func TestCheckpointsAreTakenByTime(t *testing.T) {
 	})
 }
 
+func TestLargeCheckpointsWaitForEnoughLog(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		opts := tiny(disk.NewMem())
+		opts.CheckpointEvery, opts.CheckpointBytes = 0, 1<<10
+		g, err := Open(opts, &bulky{size: 32 << 10})
+		must(t, err)
+		wantAfterADay := func(index uint64) {
+			t.Helper()
+			if time.Sleep(24 * time.Hour); g.Status().CheckpointIndex != index {
+				t.Errorf("want a checkpoint of record %d: %+v", index, g.Status())
+			}
+		}
+		propose(t, g, "the first is not known to be large")
+		wantAfterADay(1)
+		propose(t, g, "little")
+		wantAfterADay(1)
+		propose(t, g, string(make([]byte, 2<<10)))
+		wantAfterADay(3)
+		must(t, g.Close())
+	})
+}
+
 // bulky has snapshots of many bytes.
 type bulky struct {
 	journal

@@ -92,6 +92,7 @@ func (g *Group) install(s *consensus.Snapshot) error {
 	g.setRetention()
 	g.mu.Lock()
 	g.status.LastIndex, g.status.CheckpointIndex, g.status.LogBytes = s.Index, s.Index, 0
+	g.status.CheckpointSize = loaded.length
 	g.mu.Unlock()
 	g.opts.Logger.InfoContext(event.Says("master {self} has replaced its state with a copy from the leader"),
 		"installed a snapshot from the leader", "index", s.Index, "bytes", loaded.length)

@@ -26,9 +26,9 @@ type Machine interface {
 	// Snapshot holds the state as it is now. It is short: the group waits for it.
 	Snapshot() (Snapshot, error)
 
-	// Restore replaces the state by one that a Snapshot wrote. After an error the
-	// state is as it was before. Errors of the reader are to be returned as they
-	// are, or wrapped.
+	// Restore replaces the state by one that a Snapshot wrote. After an error, a state to which
+	// nothing had been applied is as it was before. Any other may be lost: the group then fails.
+	// Errors of the reader are to be returned as they are, or wrapped.
 	Restore(io.Reader) error
 }
 

@@ -17,15 +17,15 @@ type Options struct {
 	SegmentSize     int64         // bytes of log in a file, 4 KiB to 1 GiB; default 64 MiB
 	QueueBytes      int64         // bytes of proposals under way, beyond which Propose waits; default 16 MiB
 	CheckpointBytes int64         // take a checkpoint after so many bytes of log; default 64 MiB
-	CheckpointEvery time.Duration // and after so much time, if anything changed; default 10 minutes; negative: never
+	CheckpointEvery time.Duration // and after so much time, if anything changed; default 10 minutes, more for a large state; negative: never
 	CheckpointRate  int64         // bytes/s at which one is written while serving; default 256 MiB/s; negative: unlimited
 
 	// Replicated allows more members. It reserves op code 255, which the Machine never sees, so the
 	// indexes that it is given have gaps. A record that the Machine refuses then fails the group.
 	Replicated bool
 	Version    string // of the software, for the other members
-	// RetainBytes is the memory for records that other members lack; default 64 MiB, or half the
-	// size of a checkpoint. A member that needs more gets a snapshot.
+	// RetainBytes is the memory for records that other members lack; default 64 MiB, or an eighth
+	// of the size of a checkpoint. A member that needs more gets a snapshot.
 	RetainBytes int64
 	// Renumber lists the members that have new addresses, as OLD=NEW pairs separated by commas.
 	Renumber string
@@ -62,9 +62,6 @@ func (o *Options) setDefaults() error {
 	set(&o.QueueBytes, 16<<20)
 	set(&o.CheckpointBytes, 64<<20)
 	set(&o.CheckpointRate, 256<<20)
-	if o.CheckpointEvery == 0 {
-		o.CheckpointEvery = 10 * time.Minute
-	}
 	if o.Clock == nil {
 		o.Clock = systemClock{}
 	}
@@ -87,6 +84,7 @@ type Status struct {
 	AppliedIndex    uint64    // of the newest record applied
 	Term            uint64    // current
 	CheckpointIndex uint64    // of the newest checkpoint; 0: none yet
+	CheckpointSize  int64     // of its content, in bytes
 	CheckpointTime  time.Time // when it was taken; zero: before this start, or never
 	CheckpointError error     // why the last attempt failed; nil when it did not
 	LogBytes        int64     // of records appended since the newest checkpoint

@@ -405,7 +405,7 @@ func (x DiskStatus_Reflinks) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use DiskStatus_Reflinks.Descriptor instead.
 func (DiskStatus_Reflinks) EnumDescriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{101, 0}
+	return file_master_proto_rawDescGZIP(), []int{102, 0}
 }
 
 type SessionRequest struct {
@@ -7187,6 +7187,7 @@ type StatusReply struct {
 	FailingSchedules  []*SnapshotSchedule    `protobuf:"bytes,50,rep,name=failing_schedules,json=failingSchedules,proto3" json:"failing_schedules,omitempty"` // at most 100
 	Mirrors           []*Mirror              `protobuf:"bytes,55,rep,name=mirrors,proto3" json:"mirrors,omitempty"`
 	SnapshotSchedules uint32                 `protobuf:"varint,110,opt,name=snapshot_schedules,json=snapshotSchedules,proto3" json:"snapshot_schedules,omitempty"`
+	FullestTable      *TableFill             `protobuf:"bytes,111,opt,name=fullest_table,json=fullestTable,proto3" json:"fullest_table,omitempty"`
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
 }
@@ -7508,6 +7509,74 @@ func (x *StatusReply) GetSnapshotSchedules() uint32 {
 	return 0
 }
 
+func (x *StatusReply) GetFullestTable() *TableFill {
+	if x != nil {
+		return x.FullestTable
+	}
+	return nil
+}
+
+// TableFill says how close one of the master's tables is to its limit.
+type TableFill struct {
+	state              protoimpl.MessageState `protogen:"open.v1"`
+	Table              string                 `protobuf:"bytes,1,opt,name=table,proto3" json:"table,omitempty"`   // what it holds, such as "inodes"
+	Share              float64                `protobuf:"fixed64,2,opt,name=share,proto3" json:"share,omitempty"` // from 1 on, creating files fails
+	LoweredBySnapshots bool                   `protobuf:"varint,3,opt,name=lowered_by_snapshots,json=loweredBySnapshots,proto3" json:"lowered_by_snapshots,omitempty"`
+	unknownFields      protoimpl.UnknownFields
+	sizeCache          protoimpl.SizeCache
+}
+
+func (x *TableFill) Reset() {
+	*x = TableFill{}
+	mi := &file_master_proto_msgTypes[84]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TableFill) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TableFill) ProtoMessage() {}
+
+func (x *TableFill) ProtoReflect() protoreflect.Message {
+	mi := &file_master_proto_msgTypes[84]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TableFill.ProtoReflect.Descriptor instead.
+func (*TableFill) Descriptor() ([]byte, []int) {
+	return file_master_proto_rawDescGZIP(), []int{84}
+}
+
+func (x *TableFill) GetTable() string {
+	if x != nil {
+		return x.Table
+	}
+	return ""
+}
+
+func (x *TableFill) GetShare() float64 {
+	if x != nil {
+		return x.Share
+	}
+	return 0
+}
+
+func (x *TableFill) GetLoweredBySnapshots() bool {
+	if x != nil {
+		return x.LoweredBySnapshots
+	}
+	return false
+}
+
 // SecurityStatus says whether the cluster authenticates its peers.
 type SecurityStatus struct {
 	state              protoimpl.MessageState `protogen:"open.v1"`
@@ -7521,7 +7590,7 @@ type SecurityStatus struct {
 
 func (x *SecurityStatus) Reset() {
 	*x = SecurityStatus{}
-	mi := &file_master_proto_msgTypes[84]
+	mi := &file_master_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7533,7 +7602,7 @@ func (x *SecurityStatus) String() string {
 func (*SecurityStatus) ProtoMessage() {}
 
 func (x *SecurityStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[84]
+	mi := &file_master_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7546,7 +7615,7 @@ func (x *SecurityStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SecurityStatus.ProtoReflect.Descriptor instead.
 func (*SecurityStatus) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{84}
+	return file_master_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *SecurityStatus) GetMode() string {
@@ -7599,7 +7668,7 @@ type MasterStatus struct {
 
 func (x *MasterStatus) Reset() {
 	*x = MasterStatus{}
-	mi := &file_master_proto_msgTypes[85]
+	mi := &file_master_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7611,7 +7680,7 @@ func (x *MasterStatus) String() string {
 func (*MasterStatus) ProtoMessage() {}
 
 func (x *MasterStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[85]
+	mi := &file_master_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7624,7 +7693,7 @@ func (x *MasterStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MasterStatus.ProtoReflect.Descriptor instead.
 func (*MasterStatus) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{85}
+	return file_master_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *MasterStatus) GetAddress() string {
@@ -7733,7 +7802,7 @@ type BackupStatus struct {
 
 func (x *BackupStatus) Reset() {
 	*x = BackupStatus{}
-	mi := &file_master_proto_msgTypes[86]
+	mi := &file_master_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7745,7 +7814,7 @@ func (x *BackupStatus) String() string {
 func (*BackupStatus) ProtoMessage() {}
 
 func (x *BackupStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[86]
+	mi := &file_master_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7758,7 +7827,7 @@ func (x *BackupStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupStatus.ProtoReflect.Descriptor instead.
 func (*BackupStatus) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{86}
+	return file_master_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *BackupStatus) GetDir() string {
@@ -7815,7 +7884,7 @@ type RestoreStatus struct {
 
 func (x *RestoreStatus) Reset() {
 	*x = RestoreStatus{}
-	mi := &file_master_proto_msgTypes[87]
+	mi := &file_master_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7827,7 +7896,7 @@ func (x *RestoreStatus) String() string {
 func (*RestoreStatus) ProtoMessage() {}
 
 func (x *RestoreStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[87]
+	mi := &file_master_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7840,7 +7909,7 @@ func (x *RestoreStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreStatus.ProtoReflect.Descriptor instead.
 func (*RestoreStatus) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{87}
+	return file_master_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *RestoreStatus) GetTime() int64 {
@@ -7875,7 +7944,7 @@ type RefusedNode struct {
 
 func (x *RefusedNode) Reset() {
 	*x = RefusedNode{}
-	mi := &file_master_proto_msgTypes[88]
+	mi := &file_master_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7887,7 +7956,7 @@ func (x *RefusedNode) String() string {
 func (*RefusedNode) ProtoMessage() {}
 
 func (x *RefusedNode) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[88]
+	mi := &file_master_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7900,7 +7969,7 @@ func (x *RefusedNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RefusedNode.ProtoReflect.Descriptor instead.
 func (*RefusedNode) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{88}
+	return file_master_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *RefusedNode) GetAddress() string {
@@ -7937,7 +8006,7 @@ type RepairStatus struct {
 
 func (x *RepairStatus) Reset() {
 	*x = RepairStatus{}
-	mi := &file_master_proto_msgTypes[89]
+	mi := &file_master_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7949,7 +8018,7 @@ func (x *RepairStatus) String() string {
 func (*RepairStatus) ProtoMessage() {}
 
 func (x *RepairStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[89]
+	mi := &file_master_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7962,7 +8031,7 @@ func (x *RepairStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RepairStatus.ProtoReflect.Descriptor instead.
 func (*RepairStatus) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{89}
+	return file_master_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *RepairStatus) GetWaiting() uint64 {
@@ -8069,7 +8138,7 @@ type NodeStatus struct {
 
 func (x *NodeStatus) Reset() {
 	*x = NodeStatus{}
-	mi := &file_master_proto_msgTypes[90]
+	mi := &file_master_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8081,7 +8150,7 @@ func (x *NodeStatus) String() string {
 func (*NodeStatus) ProtoMessage() {}
 
 func (x *NodeStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[90]
+	mi := &file_master_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8094,7 +8163,7 @@ func (x *NodeStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeStatus.ProtoReflect.Descriptor instead.
 func (*NodeStatus) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{90}
+	return file_master_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *NodeStatus) GetNode() uint32 {
@@ -8234,16 +8303,18 @@ type FsckRequest struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Repair bool                   `protobuf:"varint,1,opt,name=repair,proto3" json:"repair,omitempty"` // heal what nothing is lost by
 	// Masters up to 0.3.0 ignore the rest, and send no FsckSummary.comparison.
-	Compare       bool   `protobuf:"varint,2,opt,name=compare,proto3" json:"compare,omitempty"` // first compare the replicas of every chunk
-	Resolve       uint64 `protobuf:"varint,3,opt,name=resolve,proto3" json:"resolve,omitempty"` // first give all replicas of this diverged chunk the bytes of
-	Keep          uint32 `protobuf:"varint,4,opt,name=keep,proto3" json:"keep,omitempty"`       // this chunkserver's
+	Compare bool   `protobuf:"varint,2,opt,name=compare,proto3" json:"compare,omitempty"` // first compare the replicas of every chunk
+	Resolve uint64 `protobuf:"varint,3,opt,name=resolve,proto3" json:"resolve,omitempty"` // first give all replicas of this diverged chunk the bytes of
+	Keep    uint32 `protobuf:"varint,4,opt,name=keep,proto3" json:"keep,omitempty"`       // this chunkserver's
+	// Also load a copy of the metadata as a start does. Masters up to 0.3.0 always do.
+	Reload        bool `protobuf:"varint,5,opt,name=reload,proto3" json:"reload,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *FsckRequest) Reset() {
 	*x = FsckRequest{}
-	mi := &file_master_proto_msgTypes[91]
+	mi := &file_master_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8255,7 +8326,7 @@ func (x *FsckRequest) String() string {
 func (*FsckRequest) ProtoMessage() {}
 
 func (x *FsckRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[91]
+	mi := &file_master_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8268,7 +8339,7 @@ func (x *FsckRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FsckRequest.ProtoReflect.Descriptor instead.
 func (*FsckRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{91}
+	return file_master_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *FsckRequest) GetRepair() bool {
@@ -8299,6 +8370,13 @@ func (x *FsckRequest) GetKeep() uint32 {
 	return 0
 }
 
+func (x *FsckRequest) GetReload() bool {
+	if x != nil {
+		return x.Reload
+	}
+	return false
+}
+
 // ComparisonSummary is the result of FsckRequest.compare.
 type ComparisonSummary struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -8311,7 +8389,7 @@ type ComparisonSummary struct {
 
 func (x *ComparisonSummary) Reset() {
 	*x = ComparisonSummary{}
-	mi := &file_master_proto_msgTypes[92]
+	mi := &file_master_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8323,7 +8401,7 @@ func (x *ComparisonSummary) String() string {
 func (*ComparisonSummary) ProtoMessage() {}
 
 func (x *ComparisonSummary) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[92]
+	mi := &file_master_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8336,7 +8414,7 @@ func (x *ComparisonSummary) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ComparisonSummary.ProtoReflect.Descriptor instead.
 func (*ComparisonSummary) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{92}
+	return file_master_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *ComparisonSummary) GetCompared() uint64 {
@@ -8372,7 +8450,7 @@ type ComparisonStatus struct {
 
 func (x *ComparisonStatus) Reset() {
 	*x = ComparisonStatus{}
-	mi := &file_master_proto_msgTypes[93]
+	mi := &file_master_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8384,7 +8462,7 @@ func (x *ComparisonStatus) String() string {
 func (*ComparisonStatus) ProtoMessage() {}
 
 func (x *ComparisonStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[93]
+	mi := &file_master_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8397,7 +8475,7 @@ func (x *ComparisonStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ComparisonStatus.ProtoReflect.Descriptor instead.
 func (*ComparisonStatus) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{93}
+	return file_master_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *ComparisonStatus) GetDiverged() uint64 {
@@ -8439,7 +8517,7 @@ type FsckFinding struct {
 
 func (x *FsckFinding) Reset() {
 	*x = FsckFinding{}
-	mi := &file_master_proto_msgTypes[94]
+	mi := &file_master_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8451,7 +8529,7 @@ func (x *FsckFinding) String() string {
 func (*FsckFinding) ProtoMessage() {}
 
 func (x *FsckFinding) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[94]
+	mi := &file_master_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8464,7 +8542,7 @@ func (x *FsckFinding) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FsckFinding.ProtoReflect.Descriptor instead.
 func (*FsckFinding) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{94}
+	return file_master_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *FsckFinding) GetPath() string {
@@ -8550,7 +8628,7 @@ type FsckSummary struct {
 
 func (x *FsckSummary) Reset() {
 	*x = FsckSummary{}
-	mi := &file_master_proto_msgTypes[95]
+	mi := &file_master_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8562,7 +8640,7 @@ func (x *FsckSummary) String() string {
 func (*FsckSummary) ProtoMessage() {}
 
 func (x *FsckSummary) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[95]
+	mi := &file_master_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8575,7 +8653,7 @@ func (x *FsckSummary) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FsckSummary.ProtoReflect.Descriptor instead.
 func (*FsckSummary) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{95}
+	return file_master_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *FsckSummary) GetFiles() uint64 {
@@ -8676,7 +8754,7 @@ type OperateRequest struct {
 
 func (x *OperateRequest) Reset() {
 	*x = OperateRequest{}
-	mi := &file_master_proto_msgTypes[96]
+	mi := &file_master_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8688,7 +8766,7 @@ func (x *OperateRequest) String() string {
 func (*OperateRequest) ProtoMessage() {}
 
 func (x *OperateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[96]
+	mi := &file_master_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8701,7 +8779,7 @@ func (x *OperateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OperateRequest.ProtoReflect.Descriptor instead.
 func (*OperateRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{96}
+	return file_master_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *OperateRequest) GetMove() Move {
@@ -8750,7 +8828,7 @@ type OperateReply struct {
 
 func (x *OperateReply) Reset() {
 	*x = OperateReply{}
-	mi := &file_master_proto_msgTypes[97]
+	mi := &file_master_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8762,7 +8840,7 @@ func (x *OperateReply) String() string {
 func (*OperateReply) ProtoMessage() {}
 
 func (x *OperateReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[97]
+	mi := &file_master_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8775,7 +8853,7 @@ func (x *OperateReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OperateReply.ProtoReflect.Descriptor instead.
 func (*OperateReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{97}
+	return file_master_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *OperateReply) GetChunks() uint64 {
@@ -8818,7 +8896,7 @@ type ChunkStatus struct {
 
 func (x *ChunkStatus) Reset() {
 	*x = ChunkStatus{}
-	mi := &file_master_proto_msgTypes[98]
+	mi := &file_master_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8830,7 +8908,7 @@ func (x *ChunkStatus) String() string {
 func (*ChunkStatus) ProtoMessage() {}
 
 func (x *ChunkStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[98]
+	mi := &file_master_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8843,7 +8921,7 @@ func (x *ChunkStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChunkStatus.ProtoReflect.Descriptor instead.
 func (*ChunkStatus) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{98}
+	return file_master_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *ChunkStatus) GetTotal() uint64 {
@@ -8937,7 +9015,7 @@ type CodingStatus struct {
 
 func (x *CodingStatus) Reset() {
 	*x = CodingStatus{}
-	mi := &file_master_proto_msgTypes[99]
+	mi := &file_master_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8949,7 +9027,7 @@ func (x *CodingStatus) String() string {
 func (*CodingStatus) ProtoMessage() {}
 
 func (x *CodingStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[99]
+	mi := &file_master_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8962,7 +9040,7 @@ func (x *CodingStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CodingStatus.ProtoReflect.Descriptor instead.
 func (*CodingStatus) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{99}
+	return file_master_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *CodingStatus) GetCoded() uint64 {
@@ -9015,7 +9093,7 @@ type SessionStatus struct {
 
 func (x *SessionStatus) Reset() {
 	*x = SessionStatus{}
-	mi := &file_master_proto_msgTypes[100]
+	mi := &file_master_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9027,7 +9105,7 @@ func (x *SessionStatus) String() string {
 func (*SessionStatus) ProtoMessage() {}
 
 func (x *SessionStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[100]
+	mi := &file_master_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9040,7 +9118,7 @@ func (x *SessionStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SessionStatus.ProtoReflect.Descriptor instead.
 func (*SessionStatus) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{100}
+	return file_master_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *SessionStatus) GetSession() uint64 {
@@ -9122,7 +9200,7 @@ type DiskStatus struct {
 
 func (x *DiskStatus) Reset() {
 	*x = DiskStatus{}
-	mi := &file_master_proto_msgTypes[101]
+	mi := &file_master_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9134,7 +9212,7 @@ func (x *DiskStatus) String() string {
 func (*DiskStatus) ProtoMessage() {}
 
 func (x *DiskStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[101]
+	mi := &file_master_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9147,7 +9225,7 @@ func (x *DiskStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiskStatus.ProtoReflect.Descriptor instead.
 func (*DiskStatus) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{101}
+	return file_master_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *DiskStatus) GetPath() string {
@@ -9326,7 +9404,7 @@ type CopyRangeRequest struct {
 
 func (x *CopyRangeRequest) Reset() {
 	*x = CopyRangeRequest{}
-	mi := &file_master_proto_msgTypes[102]
+	mi := &file_master_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9338,7 +9416,7 @@ func (x *CopyRangeRequest) String() string {
 func (*CopyRangeRequest) ProtoMessage() {}
 
 func (x *CopyRangeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[102]
+	mi := &file_master_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9351,7 +9429,7 @@ func (x *CopyRangeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopyRangeRequest.ProtoReflect.Descriptor instead.
 func (*CopyRangeRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{102}
+	return file_master_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *CopyRangeRequest) GetCaller() *Caller {
@@ -9421,7 +9499,7 @@ type CopyRangeReply struct {
 
 func (x *CopyRangeReply) Reset() {
 	*x = CopyRangeReply{}
-	mi := &file_master_proto_msgTypes[103]
+	mi := &file_master_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9433,7 +9511,7 @@ func (x *CopyRangeReply) String() string {
 func (*CopyRangeReply) ProtoMessage() {}
 
 func (x *CopyRangeReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[103]
+	mi := &file_master_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9446,7 +9524,7 @@ func (x *CopyRangeReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopyRangeReply.ProtoReflect.Descriptor instead.
 func (*CopyRangeReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{103}
+	return file_master_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *CopyRangeReply) GetFrom() *Attr {
@@ -9491,7 +9569,7 @@ type ReclaimRequest struct {
 
 func (x *ReclaimRequest) Reset() {
 	*x = ReclaimRequest{}
-	mi := &file_master_proto_msgTypes[104]
+	mi := &file_master_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9503,7 +9581,7 @@ func (x *ReclaimRequest) String() string {
 func (*ReclaimRequest) ProtoMessage() {}
 
 func (x *ReclaimRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[104]
+	mi := &file_master_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9516,7 +9594,7 @@ func (x *ReclaimRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReclaimRequest.ProtoReflect.Descriptor instead.
 func (*ReclaimRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{104}
+	return file_master_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *ReclaimRequest) GetCaller() *Caller {
@@ -9605,7 +9683,7 @@ type ReclaimReply struct {
 
 func (x *ReclaimReply) Reset() {
 	*x = ReclaimReply{}
-	mi := &file_master_proto_msgTypes[105]
+	mi := &file_master_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9617,7 +9695,7 @@ func (x *ReclaimReply) String() string {
 func (*ReclaimReply) ProtoMessage() {}
 
 func (x *ReclaimReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[105]
+	mi := &file_master_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9630,7 +9708,7 @@ func (x *ReclaimReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReclaimReply.ProtoReflect.Descriptor instead.
 func (*ReclaimReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{105}
+	return file_master_proto_rawDescGZIP(), []int{106}
 }
 
 func (x *ReclaimReply) GetApplied() uint64 {
@@ -9653,7 +9731,7 @@ type LockReport_Entry struct {
 
 func (x *LockReport_Entry) Reset() {
 	*x = LockReport_Entry{}
-	mi := &file_master_proto_msgTypes[106]
+	mi := &file_master_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9665,7 +9743,7 @@ func (x *LockReport_Entry) String() string {
 func (*LockReport_Entry) ProtoMessage() {}
 
 func (x *LockReport_Entry) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[106]
+	mi := &file_master_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10322,7 +10400,7 @@ const file_master_proto_rawDesc = "" +
 	"\x04node\x18\x04 \x01(\rR\x04node\x12\x16\n" +
 	"\x06reason\x18\x05 \x01(\tR\x06reason\"\x14\n" +
 	"\x12ReportCorruptReply\"\x0f\n" +
-	"\rStatusRequest\"\xbd\f\n" +
+	"\rStatusRequest\"\xf7\f\n" +
 	"\vStatusReply\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\tR\acluster\x12\x18\n" +
 	"\aaddress\x18\x02 \x01(\tR\aaddress\x12\x18\n" +
@@ -10368,7 +10446,12 @@ const file_master_proto_rawDesc = "" +
 	"\x05space\x18d \x01(\v2\x15.distrifs.SpaceReportR\x05space\x12G\n" +
 	"\x11failing_schedules\x182 \x03(\v2\x1a.distrifs.SnapshotScheduleR\x10failingSchedules\x12*\n" +
 	"\amirrors\x187 \x03(\v2\x10.distrifs.MirrorR\amirrors\x12-\n" +
-	"\x12snapshot_schedules\x18n \x01(\rR\x11snapshotSchedules\"\x91\x01\n" +
+	"\x12snapshot_schedules\x18n \x01(\rR\x11snapshotSchedules\x128\n" +
+	"\rfullest_table\x18o \x01(\v2\x13.distrifs.TableFillR\ffullestTable\"i\n" +
+	"\tTableFill\x12\x14\n" +
+	"\x05table\x18\x01 \x01(\tR\x05table\x12\x14\n" +
+	"\x05share\x18\x02 \x01(\x01R\x05share\x120\n" +
+	"\x14lowered_by_snapshots\x18\x03 \x01(\bR\x12loweredBySnapshots\"\x91\x01\n" +
 	"\x0eSecurityStatus\x12\x12\n" +
 	"\x04mode\x18\x01 \x01(\tR\x04mode\x12\x1e\n" +
 	"\n" +
@@ -10444,12 +10527,13 @@ const file_master_proto_rawDesc = "" +
 	"\x04rack\x18\x0f \x01(\tR\x04rack\x12\x12\n" +
 	"\x04host\x18\x10 \x01(\tR\x04host\x12\x16\n" +
 	"\x06labels\x18\x11 \x03(\tR\x06labels\x12 \n" +
-	"\vunreachable\x18\x19 \x01(\bR\vunreachable\"m\n" +
+	"\vunreachable\x18\x19 \x01(\bR\vunreachable\"\x85\x01\n" +
 	"\vFsckRequest\x12\x16\n" +
 	"\x06repair\x18\x01 \x01(\bR\x06repair\x12\x18\n" +
 	"\acompare\x18\x02 \x01(\bR\acompare\x12\x18\n" +
 	"\aresolve\x18\x03 \x01(\x04R\aresolve\x12\x12\n" +
-	"\x04keep\x18\x04 \x01(\rR\x04keep\"a\n" +
+	"\x04keep\x18\x04 \x01(\rR\x04keep\x12\x16\n" +
+	"\x06reload\x18\x05 \x01(\bR\x06reload\"a\n" +
 	"\x11ComparisonSummary\x12\x1a\n" +
 	"\bcompared\x18\x01 \x01(\x04R\bcompared\x12\x18\n" +
 	"\askipped\x18\x02 \x01(\x04R\askipped\x12\x16\n" +
@@ -10675,7 +10759,7 @@ func file_master_proto_rawDescGZIP() []byte {
 }
 
 var file_master_proto_enumTypes = make([]protoimpl.EnumInfo, 7)
-var file_master_proto_msgTypes = make([]protoimpl.MessageInfo, 107)
+var file_master_proto_msgTypes = make([]protoimpl.MessageInfo, 108)
 var file_master_proto_goTypes = []any{
 	(OpenUse)(0),                      // 0: distrifs.OpenUse
 	(LeaseMode)(0),                    // 1: distrifs.LeaseMode
@@ -10768,48 +10852,49 @@ var file_master_proto_goTypes = []any{
 	(*ReportCorruptReply)(nil),        // 88: distrifs.ReportCorruptReply
 	(*StatusRequest)(nil),             // 89: distrifs.StatusRequest
 	(*StatusReply)(nil),               // 90: distrifs.StatusReply
-	(*SecurityStatus)(nil),            // 91: distrifs.SecurityStatus
-	(*MasterStatus)(nil),              // 92: distrifs.MasterStatus
-	(*BackupStatus)(nil),              // 93: distrifs.BackupStatus
-	(*RestoreStatus)(nil),             // 94: distrifs.RestoreStatus
-	(*RefusedNode)(nil),               // 95: distrifs.RefusedNode
-	(*RepairStatus)(nil),              // 96: distrifs.RepairStatus
-	(*NodeStatus)(nil),                // 97: distrifs.NodeStatus
-	(*FsckRequest)(nil),               // 98: distrifs.FsckRequest
-	(*ComparisonSummary)(nil),         // 99: distrifs.ComparisonSummary
-	(*ComparisonStatus)(nil),          // 100: distrifs.ComparisonStatus
-	(*FsckFinding)(nil),               // 101: distrifs.FsckFinding
-	(*FsckSummary)(nil),               // 102: distrifs.FsckSummary
-	(*OperateRequest)(nil),            // 103: distrifs.OperateRequest
-	(*OperateReply)(nil),              // 104: distrifs.OperateReply
-	(*ChunkStatus)(nil),               // 105: distrifs.ChunkStatus
-	(*CodingStatus)(nil),              // 106: distrifs.CodingStatus
-	(*SessionStatus)(nil),             // 107: distrifs.SessionStatus
-	(*DiskStatus)(nil),                // 108: distrifs.DiskStatus
-	(*CopyRangeRequest)(nil),          // 109: distrifs.CopyRangeRequest
-	(*CopyRangeReply)(nil),            // 110: distrifs.CopyRangeReply
-	(*ReclaimRequest)(nil),            // 111: distrifs.ReclaimRequest
-	(*ReclaimReply)(nil),              // 112: distrifs.ReclaimReply
-	(*LockReport_Entry)(nil),          // 113: distrifs.LockReport.Entry
-	(*MountState)(nil),                // 114: distrifs.MountState
-	(*CreditRecall)(nil),              // 115: distrifs.CreditRecall
-	(*SecurityState)(nil),             // 116: distrifs.SecurityState
-	(*Export)(nil),                    // 117: distrifs.Export
-	(*MountControl)(nil),              // 118: distrifs.MountControl
-	(*Caller)(nil),                    // 119: distrifs.Caller
-	(*Attr)(nil),                      // 120: distrifs.Attr
-	(*ChunkLocation)(nil),             // 121: distrifs.ChunkLocation
-	(*Replica)(nil),                   // 122: distrifs.Replica
-	(*BlockingClient)(nil),            // 123: distrifs.BlockingClient
-	(*UsableSpace)(nil),               // 124: distrifs.UsableSpace
-	(*PolicyStatus)(nil),              // 125: distrifs.PolicyStatus
-	(*QuotaStatus)(nil),               // 126: distrifs.QuotaStatus
-	(*SpaceReport)(nil),               // 127: distrifs.SpaceReport
-	(*SnapshotSchedule)(nil),          // 128: distrifs.SnapshotSchedule
-	(*Mirror)(nil),                    // 129: distrifs.Mirror
-	(*SpaceCheck)(nil),                // 130: distrifs.SpaceCheck
-	(*MountLimits)(nil),               // 131: distrifs.MountLimits
-	(*DiskCounters)(nil),              // 132: distrifs.DiskCounters
+	(*TableFill)(nil),                 // 91: distrifs.TableFill
+	(*SecurityStatus)(nil),            // 92: distrifs.SecurityStatus
+	(*MasterStatus)(nil),              // 93: distrifs.MasterStatus
+	(*BackupStatus)(nil),              // 94: distrifs.BackupStatus
+	(*RestoreStatus)(nil),             // 95: distrifs.RestoreStatus
+	(*RefusedNode)(nil),               // 96: distrifs.RefusedNode
+	(*RepairStatus)(nil),              // 97: distrifs.RepairStatus
+	(*NodeStatus)(nil),                // 98: distrifs.NodeStatus
+	(*FsckRequest)(nil),               // 99: distrifs.FsckRequest
+	(*ComparisonSummary)(nil),         // 100: distrifs.ComparisonSummary
+	(*ComparisonStatus)(nil),          // 101: distrifs.ComparisonStatus
+	(*FsckFinding)(nil),               // 102: distrifs.FsckFinding
+	(*FsckSummary)(nil),               // 103: distrifs.FsckSummary
+	(*OperateRequest)(nil),            // 104: distrifs.OperateRequest
+	(*OperateReply)(nil),              // 105: distrifs.OperateReply
+	(*ChunkStatus)(nil),               // 106: distrifs.ChunkStatus
+	(*CodingStatus)(nil),              // 107: distrifs.CodingStatus
+	(*SessionStatus)(nil),             // 108: distrifs.SessionStatus
+	(*DiskStatus)(nil),                // 109: distrifs.DiskStatus
+	(*CopyRangeRequest)(nil),          // 110: distrifs.CopyRangeRequest
+	(*CopyRangeReply)(nil),            // 111: distrifs.CopyRangeReply
+	(*ReclaimRequest)(nil),            // 112: distrifs.ReclaimRequest
+	(*ReclaimReply)(nil),              // 113: distrifs.ReclaimReply
+	(*LockReport_Entry)(nil),          // 114: distrifs.LockReport.Entry
+	(*MountState)(nil),                // 115: distrifs.MountState
+	(*CreditRecall)(nil),              // 116: distrifs.CreditRecall
+	(*SecurityState)(nil),             // 117: distrifs.SecurityState
+	(*Export)(nil),                    // 118: distrifs.Export
+	(*MountControl)(nil),              // 119: distrifs.MountControl
+	(*Caller)(nil),                    // 120: distrifs.Caller
+	(*Attr)(nil),                      // 121: distrifs.Attr
+	(*ChunkLocation)(nil),             // 122: distrifs.ChunkLocation
+	(*Replica)(nil),                   // 123: distrifs.Replica
+	(*BlockingClient)(nil),            // 124: distrifs.BlockingClient
+	(*UsableSpace)(nil),               // 125: distrifs.UsableSpace
+	(*PolicyStatus)(nil),              // 126: distrifs.PolicyStatus
+	(*QuotaStatus)(nil),               // 127: distrifs.QuotaStatus
+	(*SpaceReport)(nil),               // 128: distrifs.SpaceReport
+	(*SnapshotSchedule)(nil),          // 129: distrifs.SnapshotSchedule
+	(*Mirror)(nil),                    // 130: distrifs.Mirror
+	(*SpaceCheck)(nil),                // 131: distrifs.SpaceCheck
+	(*MountLimits)(nil),               // 132: distrifs.MountLimits
+	(*DiskCounters)(nil),              // 133: distrifs.DiskCounters
 }
 var file_master_proto_depIdxs = []int32{
 	8,   // 0: distrifs.SessionRequest.hello:type_name -> distrifs.Hello
@@ -10823,7 +10908,7 @@ var file_master_proto_depIdxs = []int32{
 	22,  // 8: distrifs.Hello.chunk_leases:type_name -> distrifs.ChunkLease
 	23,  // 9: distrifs.Hello.range_leases:type_name -> distrifs.RangeLease
 	0,   // 10: distrifs.OpenCount.use:type_name -> distrifs.OpenUse
-	114, // 11: distrifs.KeepAlive.mount:type_name -> distrifs.MountState
+	115, // 11: distrifs.KeepAlive.mount:type_name -> distrifs.MountState
 	15,  // 12: distrifs.SessionEvent.welcome:type_name -> distrifs.Welcome
 	16,  // 13: distrifs.SessionEvent.alive:type_name -> distrifs.Alive
 	17,  // 14: distrifs.SessionEvent.expired:type_name -> distrifs.Expired
@@ -10831,12 +10916,12 @@ var file_master_proto_depIdxs = []int32{
 	19,  // 16: distrifs.SessionEvent.lock_query:type_name -> distrifs.LockQuery
 	28,  // 17: distrifs.SessionEvent.recall:type_name -> distrifs.Recall
 	11,  // 18: distrifs.SessionEvent.position:type_name -> distrifs.LogPosition
-	115, // 19: distrifs.SessionEvent.credit_recall:type_name -> distrifs.CreditRecall
-	116, // 20: distrifs.Welcome.security:type_name -> distrifs.SecurityState
-	117, // 21: distrifs.Welcome.export:type_name -> distrifs.Export
-	116, // 22: distrifs.Alive.security:type_name -> distrifs.SecurityState
-	118, // 23: distrifs.Alive.mount:type_name -> distrifs.MountControl
-	113, // 24: distrifs.LockReport.entries:type_name -> distrifs.LockReport.Entry
+	116, // 19: distrifs.SessionEvent.credit_recall:type_name -> distrifs.CreditRecall
+	117, // 20: distrifs.Welcome.security:type_name -> distrifs.SecurityState
+	118, // 21: distrifs.Welcome.export:type_name -> distrifs.Export
+	117, // 22: distrifs.Alive.security:type_name -> distrifs.SecurityState
+	119, // 23: distrifs.Alive.mount:type_name -> distrifs.MountControl
+	114, // 24: distrifs.LockReport.entries:type_name -> distrifs.LockReport.Entry
 	22,  // 25: distrifs.Grants.chunks:type_name -> distrifs.ChunkLease
 	23,  // 26: distrifs.Grants.ranges:type_name -> distrifs.RangeLease
 	26,  // 27: distrifs.DataChanges.version:type_name -> distrifs.DataVersion
@@ -10844,212 +10929,213 @@ var file_master_proto_depIdxs = []int32{
 	1,   // 29: distrifs.Recall.keep:type_name -> distrifs.LeaseMode
 	1,   // 30: distrifs.Returned.keep:type_name -> distrifs.LeaseMode
 	12,  // 31: distrifs.Returned.uses:type_name -> distrifs.OpenCount
-	119, // 32: distrifs.AcquireRequest.caller:type_name -> distrifs.Caller
+	120, // 32: distrifs.AcquireRequest.caller:type_name -> distrifs.Caller
 	1,   // 33: distrifs.AcquireRequest.mode:type_name -> distrifs.LeaseMode
 	22,  // 34: distrifs.AcquireRequest.chunks:type_name -> distrifs.ChunkLease
 	26,  // 35: distrifs.AcquireRequest.since:type_name -> distrifs.DataVersion
 	24,  // 36: distrifs.AcquireRequest.write:type_name -> distrifs.WriteRange
-	120, // 37: distrifs.AcquireReply.attr:type_name -> distrifs.Attr
+	121, // 37: distrifs.AcquireReply.attr:type_name -> distrifs.Attr
 	21,  // 38: distrifs.AcquireReply.grants:type_name -> distrifs.Grants
 	27,  // 39: distrifs.AcquireReply.changes:type_name -> distrifs.DataChanges
-	119, // 40: distrifs.ReserveRequest.caller:type_name -> distrifs.Caller
-	121, // 41: distrifs.ReserveReply.chunks:type_name -> distrifs.ChunkLocation
+	120, // 40: distrifs.ReserveRequest.caller:type_name -> distrifs.Caller
+	122, // 41: distrifs.ReserveReply.chunks:type_name -> distrifs.ChunkLocation
 	21,  // 42: distrifs.ReserveReply.grants:type_name -> distrifs.Grants
 	35,  // 43: distrifs.ChangesBehind.changes:type_name -> distrifs.ChangeBehind
 	5,   // 44: distrifs.ChangeBehind.kind:type_name -> distrifs.ChangeBehind.Kind
 	42,  // 45: distrifs.ChangeBehind.atime:type_name -> distrifs.TimeChange
 	42,  // 46: distrifs.ChangeBehind.mtime:type_name -> distrifs.TimeChange
 	25,  // 47: distrifs.ChangeBehind.modified:type_name -> distrifs.ByteRange
-	119, // 48: distrifs.LookupRequest.caller:type_name -> distrifs.Caller
-	119, // 49: distrifs.GetAttrRequest.caller:type_name -> distrifs.Caller
-	120, // 50: distrifs.AttrReply.attr:type_name -> distrifs.Attr
+	120, // 48: distrifs.LookupRequest.caller:type_name -> distrifs.Caller
+	120, // 49: distrifs.GetAttrRequest.caller:type_name -> distrifs.Caller
+	121, // 50: distrifs.AttrReply.attr:type_name -> distrifs.Attr
 	21,  // 51: distrifs.AttrReply.grants:type_name -> distrifs.Grants
-	121, // 52: distrifs.AttrReply.first:type_name -> distrifs.ChunkLocation
-	120, // 53: distrifs.AttrReply.parent:type_name -> distrifs.Attr
+	122, // 52: distrifs.AttrReply.first:type_name -> distrifs.ChunkLocation
+	121, // 53: distrifs.AttrReply.parent:type_name -> distrifs.Attr
 	40,  // 54: distrifs.AttrReply.block_map_patch:type_name -> distrifs.BlockMapPatch
-	119, // 55: distrifs.SetAttrRequest.caller:type_name -> distrifs.Caller
+	120, // 55: distrifs.SetAttrRequest.caller:type_name -> distrifs.Caller
 	42,  // 56: distrifs.SetAttrRequest.atime:type_name -> distrifs.TimeChange
 	42,  // 57: distrifs.SetAttrRequest.mtime:type_name -> distrifs.TimeChange
-	119, // 58: distrifs.ReadDirRequest.caller:type_name -> distrifs.Caller
+	120, // 58: distrifs.ReadDirRequest.caller:type_name -> distrifs.Caller
 	45,  // 59: distrifs.ReadDirReply.entries:type_name -> distrifs.Entries
 	21,  // 60: distrifs.ReadDirReply.grants:type_name -> distrifs.Grants
 	46,  // 61: distrifs.ReadDirReply.chains:type_name -> distrifs.Chain
 	44,  // 62: distrifs.ReadDirReply.also:type_name -> distrifs.ReadDirReply
-	122, // 63: distrifs.Chain.replicas:type_name -> distrifs.Replica
-	119, // 64: distrifs.ReadLinkRequest.caller:type_name -> distrifs.Caller
+	123, // 63: distrifs.Chain.replicas:type_name -> distrifs.Replica
+	120, // 64: distrifs.ReadLinkRequest.caller:type_name -> distrifs.Caller
 	21,  // 65: distrifs.ReadLinkReply.grants:type_name -> distrifs.Grants
-	119, // 66: distrifs.CreateRequest.caller:type_name -> distrifs.Caller
-	119, // 67: distrifs.CreateUnnamedRequest.caller:type_name -> distrifs.Caller
-	120, // 68: distrifs.CreateReply.attr:type_name -> distrifs.Attr
-	121, // 69: distrifs.CreateReply.chunk:type_name -> distrifs.ChunkLocation
+	120, // 66: distrifs.CreateRequest.caller:type_name -> distrifs.Caller
+	120, // 67: distrifs.CreateUnnamedRequest.caller:type_name -> distrifs.Caller
+	121, // 68: distrifs.CreateReply.attr:type_name -> distrifs.Attr
+	122, // 69: distrifs.CreateReply.chunk:type_name -> distrifs.ChunkLocation
 	21,  // 70: distrifs.CreateReply.grants:type_name -> distrifs.Grants
-	120, // 71: distrifs.CreateReply.parent:type_name -> distrifs.Attr
-	119, // 72: distrifs.MkdirRequest.caller:type_name -> distrifs.Caller
-	119, // 73: distrifs.MknodRequest.caller:type_name -> distrifs.Caller
-	119, // 74: distrifs.SymlinkRequest.caller:type_name -> distrifs.Caller
-	119, // 75: distrifs.LinkRequest.caller:type_name -> distrifs.Caller
-	119, // 76: distrifs.UnlinkRequest.caller:type_name -> distrifs.Caller
-	120, // 77: distrifs.UnlinkReply.parent:type_name -> distrifs.Attr
-	119, // 78: distrifs.RenameRequest.caller:type_name -> distrifs.Caller
+	121, // 71: distrifs.CreateReply.parent:type_name -> distrifs.Attr
+	120, // 72: distrifs.MkdirRequest.caller:type_name -> distrifs.Caller
+	120, // 73: distrifs.MknodRequest.caller:type_name -> distrifs.Caller
+	120, // 74: distrifs.SymlinkRequest.caller:type_name -> distrifs.Caller
+	120, // 75: distrifs.LinkRequest.caller:type_name -> distrifs.Caller
+	120, // 76: distrifs.UnlinkRequest.caller:type_name -> distrifs.Caller
+	121, // 77: distrifs.UnlinkReply.parent:type_name -> distrifs.Attr
+	120, // 78: distrifs.RenameRequest.caller:type_name -> distrifs.Caller
 	59,  // 79: distrifs.RenameRequest.whiteout:type_name -> distrifs.RenameWhiteout
-	120, // 80: distrifs.RenameReply.parent:type_name -> distrifs.Attr
-	120, // 81: distrifs.RenameReply.new_parent:type_name -> distrifs.Attr
+	121, // 80: distrifs.RenameReply.parent:type_name -> distrifs.Attr
+	121, // 81: distrifs.RenameReply.new_parent:type_name -> distrifs.Attr
 	39,  // 82: distrifs.RenameReply.moved:type_name -> distrifs.AttrReply
-	119, // 83: distrifs.GetXattrRequest.caller:type_name -> distrifs.Caller
-	119, // 84: distrifs.SetXattrRequest.caller:type_name -> distrifs.Caller
-	119, // 85: distrifs.RemoveXattrRequest.caller:type_name -> distrifs.Caller
-	119, // 86: distrifs.StatFSRequest.caller:type_name -> distrifs.Caller
-	119, // 87: distrifs.OpenRequest.caller:type_name -> distrifs.Caller
-	120, // 88: distrifs.OpenReply.attr:type_name -> distrifs.Attr
-	121, // 89: distrifs.OpenReply.chunks:type_name -> distrifs.ChunkLocation
+	120, // 83: distrifs.GetXattrRequest.caller:type_name -> distrifs.Caller
+	120, // 84: distrifs.SetXattrRequest.caller:type_name -> distrifs.Caller
+	120, // 85: distrifs.RemoveXattrRequest.caller:type_name -> distrifs.Caller
+	120, // 86: distrifs.StatFSRequest.caller:type_name -> distrifs.Caller
+	120, // 87: distrifs.OpenRequest.caller:type_name -> distrifs.Caller
+	121, // 88: distrifs.OpenReply.attr:type_name -> distrifs.Attr
+	122, // 89: distrifs.OpenReply.chunks:type_name -> distrifs.ChunkLocation
 	21,  // 90: distrifs.OpenReply.grants:type_name -> distrifs.Grants
-	119, // 91: distrifs.ReleaseRequest.caller:type_name -> distrifs.Caller
+	120, // 91: distrifs.ReleaseRequest.caller:type_name -> distrifs.Caller
 	12,  // 92: distrifs.ReleaseRequest.closed:type_name -> distrifs.OpenCount
 	71,  // 93: distrifs.ReleaseRequest.accessed:type_name -> distrifs.Access
 	2,   // 94: distrifs.Lock.mode:type_name -> distrifs.LockMode
-	119, // 95: distrifs.SetLockRequest.caller:type_name -> distrifs.Caller
+	120, // 95: distrifs.SetLockRequest.caller:type_name -> distrifs.Caller
 	73,  // 96: distrifs.SetLockRequest.lock:type_name -> distrifs.Lock
-	120, // 97: distrifs.SetLockReply.attr:type_name -> distrifs.Attr
+	121, // 97: distrifs.SetLockReply.attr:type_name -> distrifs.Attr
 	21,  // 98: distrifs.SetLockReply.grants:type_name -> distrifs.Grants
-	121, // 99: distrifs.SetLockReply.first:type_name -> distrifs.ChunkLocation
+	122, // 99: distrifs.SetLockReply.first:type_name -> distrifs.ChunkLocation
 	76,  // 100: distrifs.SetLockReply.peers:type_name -> distrifs.LockPeers
-	123, // 101: distrifs.SetLockReply.holder:type_name -> distrifs.BlockingClient
-	119, // 102: distrifs.HandLocksRequest.caller:type_name -> distrifs.Caller
+	124, // 101: distrifs.SetLockReply.holder:type_name -> distrifs.BlockingClient
+	120, // 102: distrifs.HandLocksRequest.caller:type_name -> distrifs.Caller
 	73,  // 103: distrifs.HandLocksRequest.locks:type_name -> distrifs.Lock
-	119, // 104: distrifs.TestLockRequest.caller:type_name -> distrifs.Caller
+	120, // 104: distrifs.TestLockRequest.caller:type_name -> distrifs.Caller
 	73,  // 105: distrifs.TestLockRequest.lock:type_name -> distrifs.Lock
 	73,  // 106: distrifs.TestLockReply.lock:type_name -> distrifs.Lock
 	76,  // 107: distrifs.TestLockReply.peers:type_name -> distrifs.LockPeers
-	119, // 108: distrifs.GetChunkLocationRequest.caller:type_name -> distrifs.Caller
-	121, // 109: distrifs.ChunkLocations.chunks:type_name -> distrifs.ChunkLocation
+	120, // 108: distrifs.GetChunkLocationRequest.caller:type_name -> distrifs.Caller
+	122, // 109: distrifs.ChunkLocations.chunks:type_name -> distrifs.ChunkLocation
 	21,  // 110: distrifs.ChunkLocations.grants:type_name -> distrifs.Grants
-	119, // 111: distrifs.AssignChunkRequest.caller:type_name -> distrifs.Caller
-	119, // 112: distrifs.CommitRequest.caller:type_name -> distrifs.Caller
+	120, // 111: distrifs.AssignChunkRequest.caller:type_name -> distrifs.Caller
+	120, // 112: distrifs.CommitRequest.caller:type_name -> distrifs.Caller
 	42,  // 113: distrifs.CommitRequest.mtime:type_name -> distrifs.TimeChange
 	25,  // 114: distrifs.CommitRequest.modified:type_name -> distrifs.ByteRange
-	119, // 115: distrifs.FallocateRequest.caller:type_name -> distrifs.Caller
-	119, // 116: distrifs.ReportChainFailureRequest.caller:type_name -> distrifs.Caller
-	119, // 117: distrifs.ReportCorruptRequest.caller:type_name -> distrifs.Caller
-	97,  // 118: distrifs.StatusReply.nodes:type_name -> distrifs.NodeStatus
-	105, // 119: distrifs.StatusReply.chunks:type_name -> distrifs.ChunkStatus
-	124, // 120: distrifs.StatusReply.usable:type_name -> distrifs.UsableSpace
-	107, // 121: distrifs.StatusReply.sessions:type_name -> distrifs.SessionStatus
-	96,  // 122: distrifs.StatusReply.repair:type_name -> distrifs.RepairStatus
-	95,  // 123: distrifs.StatusReply.refused:type_name -> distrifs.RefusedNode
+	120, // 115: distrifs.FallocateRequest.caller:type_name -> distrifs.Caller
+	120, // 116: distrifs.ReportChainFailureRequest.caller:type_name -> distrifs.Caller
+	120, // 117: distrifs.ReportCorruptRequest.caller:type_name -> distrifs.Caller
+	98,  // 118: distrifs.StatusReply.nodes:type_name -> distrifs.NodeStatus
+	106, // 119: distrifs.StatusReply.chunks:type_name -> distrifs.ChunkStatus
+	125, // 120: distrifs.StatusReply.usable:type_name -> distrifs.UsableSpace
+	108, // 121: distrifs.StatusReply.sessions:type_name -> distrifs.SessionStatus
+	97,  // 122: distrifs.StatusReply.repair:type_name -> distrifs.RepairStatus
+	96,  // 123: distrifs.StatusReply.refused:type_name -> distrifs.RefusedNode
 	10,  // 124: distrifs.StatusReply.levels:type_name -> distrifs.LevelRange
-	93,  // 125: distrifs.StatusReply.backup:type_name -> distrifs.BackupStatus
-	94,  // 126: distrifs.StatusReply.restore:type_name -> distrifs.RestoreStatus
-	92,  // 127: distrifs.StatusReply.masters:type_name -> distrifs.MasterStatus
-	91,  // 128: distrifs.StatusReply.security:type_name -> distrifs.SecurityStatus
-	125, // 129: distrifs.StatusReply.policies:type_name -> distrifs.PolicyStatus
-	126, // 130: distrifs.StatusReply.quotas:type_name -> distrifs.QuotaStatus
-	127, // 131: distrifs.StatusReply.space:type_name -> distrifs.SpaceReport
-	128, // 132: distrifs.StatusReply.failing_schedules:type_name -> distrifs.SnapshotSchedule
-	129, // 133: distrifs.StatusReply.mirrors:type_name -> distrifs.Mirror
-	93,  // 134: distrifs.MasterStatus.backup:type_name -> distrifs.BackupStatus
-	10,  // 135: distrifs.MasterStatus.levels:type_name -> distrifs.LevelRange
-	108, // 136: distrifs.NodeStatus.disks:type_name -> distrifs.DiskStatus
-	10,  // 137: distrifs.NodeStatus.levels:type_name -> distrifs.LevelRange
-	3,   // 138: distrifs.FsckFinding.kind:type_name -> distrifs.FsckKind
-	102, // 139: distrifs.FsckFinding.summary:type_name -> distrifs.FsckSummary
-	99,  // 140: distrifs.FsckSummary.comparison:type_name -> distrifs.ComparisonSummary
-	130, // 141: distrifs.FsckSummary.space:type_name -> distrifs.SpaceCheck
-	4,   // 142: distrifs.OperateRequest.move:type_name -> distrifs.Move
-	106, // 143: distrifs.ChunkStatus.coding:type_name -> distrifs.CodingStatus
-	100, // 144: distrifs.ChunkStatus.comparison:type_name -> distrifs.ComparisonStatus
-	10,  // 145: distrifs.SessionStatus.levels:type_name -> distrifs.LevelRange
-	131, // 146: distrifs.SessionStatus.limits:type_name -> distrifs.MountLimits
-	132, // 147: distrifs.DiskStatus.counters:type_name -> distrifs.DiskCounters
-	6,   // 148: distrifs.DiskStatus.reflinks:type_name -> distrifs.DiskStatus.Reflinks
-	119, // 149: distrifs.CopyRangeRequest.caller:type_name -> distrifs.Caller
-	120, // 150: distrifs.CopyRangeReply.from:type_name -> distrifs.Attr
-	120, // 151: distrifs.CopyRangeReply.to:type_name -> distrifs.Attr
-	21,  // 152: distrifs.CopyRangeReply.grants:type_name -> distrifs.Grants
-	119, // 153: distrifs.ReclaimRequest.caller:type_name -> distrifs.Caller
-	73,  // 154: distrifs.LockReport.Entry.lock:type_name -> distrifs.Lock
-	7,   // 155: distrifs.Master.Session:input_type -> distrifs.SessionRequest
-	37,  // 156: distrifs.Master.Lookup:input_type -> distrifs.LookupRequest
-	38,  // 157: distrifs.Master.GetAttr:input_type -> distrifs.GetAttrRequest
-	41,  // 158: distrifs.Master.SetAttr:input_type -> distrifs.SetAttrRequest
-	43,  // 159: distrifs.Master.ReadDir:input_type -> distrifs.ReadDirRequest
-	47,  // 160: distrifs.Master.ReadLink:input_type -> distrifs.ReadLinkRequest
-	49,  // 161: distrifs.Master.Create:input_type -> distrifs.CreateRequest
-	50,  // 162: distrifs.Master.CreateUnnamed:input_type -> distrifs.CreateUnnamedRequest
-	52,  // 163: distrifs.Master.Mkdir:input_type -> distrifs.MkdirRequest
-	53,  // 164: distrifs.Master.Mknod:input_type -> distrifs.MknodRequest
-	54,  // 165: distrifs.Master.Symlink:input_type -> distrifs.SymlinkRequest
-	55,  // 166: distrifs.Master.Link:input_type -> distrifs.LinkRequest
-	56,  // 167: distrifs.Master.Unlink:input_type -> distrifs.UnlinkRequest
-	56,  // 168: distrifs.Master.Rmdir:input_type -> distrifs.UnlinkRequest
-	58,  // 169: distrifs.Master.Rename:input_type -> distrifs.RenameRequest
-	61,  // 170: distrifs.Master.GetXattr:input_type -> distrifs.GetXattrRequest
-	38,  // 171: distrifs.Master.ListXattr:input_type -> distrifs.GetAttrRequest
-	64,  // 172: distrifs.Master.SetXattr:input_type -> distrifs.SetXattrRequest
-	65,  // 173: distrifs.Master.RemoveXattr:input_type -> distrifs.RemoveXattrRequest
-	66,  // 174: distrifs.Master.StatFS:input_type -> distrifs.StatFSRequest
-	68,  // 175: distrifs.Master.Open:input_type -> distrifs.OpenRequest
-	70,  // 176: distrifs.Master.Release:input_type -> distrifs.ReleaseRequest
-	74,  // 177: distrifs.Master.SetLock:input_type -> distrifs.SetLockRequest
-	79,  // 178: distrifs.Master.TestLock:input_type -> distrifs.TestLockRequest
-	77,  // 179: distrifs.Master.HandLocks:input_type -> distrifs.HandLocksRequest
-	30,  // 180: distrifs.Master.Acquire:input_type -> distrifs.AcquireRequest
-	32,  // 181: distrifs.Master.Reserve:input_type -> distrifs.ReserveRequest
-	34,  // 182: distrifs.Master.ChangeBehind:input_type -> distrifs.ChangesBehind
-	81,  // 183: distrifs.Master.GetChunkLocation:input_type -> distrifs.GetChunkLocationRequest
-	83,  // 184: distrifs.Master.AssignChunk:input_type -> distrifs.AssignChunkRequest
-	84,  // 185: distrifs.Master.Commit:input_type -> distrifs.CommitRequest
-	85,  // 186: distrifs.Master.Fallocate:input_type -> distrifs.FallocateRequest
-	86,  // 187: distrifs.Master.ReportChainFailure:input_type -> distrifs.ReportChainFailureRequest
-	87,  // 188: distrifs.Master.ReportCorrupt:input_type -> distrifs.ReportCorruptRequest
-	89,  // 189: distrifs.Master.Status:input_type -> distrifs.StatusRequest
-	103, // 190: distrifs.Master.Operate:input_type -> distrifs.OperateRequest
-	98,  // 191: distrifs.Master.Fsck:input_type -> distrifs.FsckRequest
-	109, // 192: distrifs.Master.CopyRange:input_type -> distrifs.CopyRangeRequest
-	111, // 193: distrifs.Recovery.Reclaim:input_type -> distrifs.ReclaimRequest
-	14,  // 194: distrifs.Master.Session:output_type -> distrifs.SessionEvent
-	39,  // 195: distrifs.Master.Lookup:output_type -> distrifs.AttrReply
-	39,  // 196: distrifs.Master.GetAttr:output_type -> distrifs.AttrReply
-	39,  // 197: distrifs.Master.SetAttr:output_type -> distrifs.AttrReply
-	44,  // 198: distrifs.Master.ReadDir:output_type -> distrifs.ReadDirReply
-	48,  // 199: distrifs.Master.ReadLink:output_type -> distrifs.ReadLinkReply
-	51,  // 200: distrifs.Master.Create:output_type -> distrifs.CreateReply
-	51,  // 201: distrifs.Master.CreateUnnamed:output_type -> distrifs.CreateReply
-	39,  // 202: distrifs.Master.Mkdir:output_type -> distrifs.AttrReply
-	39,  // 203: distrifs.Master.Mknod:output_type -> distrifs.AttrReply
-	39,  // 204: distrifs.Master.Symlink:output_type -> distrifs.AttrReply
-	39,  // 205: distrifs.Master.Link:output_type -> distrifs.AttrReply
-	57,  // 206: distrifs.Master.Unlink:output_type -> distrifs.UnlinkReply
-	57,  // 207: distrifs.Master.Rmdir:output_type -> distrifs.UnlinkReply
-	60,  // 208: distrifs.Master.Rename:output_type -> distrifs.RenameReply
-	62,  // 209: distrifs.Master.GetXattr:output_type -> distrifs.GetXattrReply
-	63,  // 210: distrifs.Master.ListXattr:output_type -> distrifs.ListXattrReply
-	39,  // 211: distrifs.Master.SetXattr:output_type -> distrifs.AttrReply
-	39,  // 212: distrifs.Master.RemoveXattr:output_type -> distrifs.AttrReply
-	67,  // 213: distrifs.Master.StatFS:output_type -> distrifs.StatFSReply
-	69,  // 214: distrifs.Master.Open:output_type -> distrifs.OpenReply
-	72,  // 215: distrifs.Master.Release:output_type -> distrifs.ReleaseReply
-	75,  // 216: distrifs.Master.SetLock:output_type -> distrifs.SetLockReply
-	80,  // 217: distrifs.Master.TestLock:output_type -> distrifs.TestLockReply
-	78,  // 218: distrifs.Master.HandLocks:output_type -> distrifs.HandLocksReply
-	31,  // 219: distrifs.Master.Acquire:output_type -> distrifs.AcquireReply
-	33,  // 220: distrifs.Master.Reserve:output_type -> distrifs.ReserveReply
-	36,  // 221: distrifs.Master.ChangeBehind:output_type -> distrifs.DurableBehind
-	82,  // 222: distrifs.Master.GetChunkLocation:output_type -> distrifs.ChunkLocations
-	82,  // 223: distrifs.Master.AssignChunk:output_type -> distrifs.ChunkLocations
-	39,  // 224: distrifs.Master.Commit:output_type -> distrifs.AttrReply
-	39,  // 225: distrifs.Master.Fallocate:output_type -> distrifs.AttrReply
-	121, // 226: distrifs.Master.ReportChainFailure:output_type -> distrifs.ChunkLocation
-	88,  // 227: distrifs.Master.ReportCorrupt:output_type -> distrifs.ReportCorruptReply
-	90,  // 228: distrifs.Master.Status:output_type -> distrifs.StatusReply
-	104, // 229: distrifs.Master.Operate:output_type -> distrifs.OperateReply
-	101, // 230: distrifs.Master.Fsck:output_type -> distrifs.FsckFinding
-	110, // 231: distrifs.Master.CopyRange:output_type -> distrifs.CopyRangeReply
-	112, // 232: distrifs.Recovery.Reclaim:output_type -> distrifs.ReclaimReply
-	194, // [194:233] is the sub-list for method output_type
-	155, // [155:194] is the sub-list for method input_type
-	155, // [155:155] is the sub-list for extension type_name
-	155, // [155:155] is the sub-list for extension extendee
-	0,   // [0:155] is the sub-list for field type_name
+	94,  // 125: distrifs.StatusReply.backup:type_name -> distrifs.BackupStatus
+	95,  // 126: distrifs.StatusReply.restore:type_name -> distrifs.RestoreStatus
+	93,  // 127: distrifs.StatusReply.masters:type_name -> distrifs.MasterStatus
+	92,  // 128: distrifs.StatusReply.security:type_name -> distrifs.SecurityStatus
+	126, // 129: distrifs.StatusReply.policies:type_name -> distrifs.PolicyStatus
+	127, // 130: distrifs.StatusReply.quotas:type_name -> distrifs.QuotaStatus
+	128, // 131: distrifs.StatusReply.space:type_name -> distrifs.SpaceReport
+	129, // 132: distrifs.StatusReply.failing_schedules:type_name -> distrifs.SnapshotSchedule
+	130, // 133: distrifs.StatusReply.mirrors:type_name -> distrifs.Mirror
+	91,  // 134: distrifs.StatusReply.fullest_table:type_name -> distrifs.TableFill
+	94,  // 135: distrifs.MasterStatus.backup:type_name -> distrifs.BackupStatus
+	10,  // 136: distrifs.MasterStatus.levels:type_name -> distrifs.LevelRange
+	109, // 137: distrifs.NodeStatus.disks:type_name -> distrifs.DiskStatus
+	10,  // 138: distrifs.NodeStatus.levels:type_name -> distrifs.LevelRange
+	3,   // 139: distrifs.FsckFinding.kind:type_name -> distrifs.FsckKind
+	103, // 140: distrifs.FsckFinding.summary:type_name -> distrifs.FsckSummary
+	100, // 141: distrifs.FsckSummary.comparison:type_name -> distrifs.ComparisonSummary
+	131, // 142: distrifs.FsckSummary.space:type_name -> distrifs.SpaceCheck
+	4,   // 143: distrifs.OperateRequest.move:type_name -> distrifs.Move
+	107, // 144: distrifs.ChunkStatus.coding:type_name -> distrifs.CodingStatus
+	101, // 145: distrifs.ChunkStatus.comparison:type_name -> distrifs.ComparisonStatus
+	10,  // 146: distrifs.SessionStatus.levels:type_name -> distrifs.LevelRange
+	132, // 147: distrifs.SessionStatus.limits:type_name -> distrifs.MountLimits
+	133, // 148: distrifs.DiskStatus.counters:type_name -> distrifs.DiskCounters
+	6,   // 149: distrifs.DiskStatus.reflinks:type_name -> distrifs.DiskStatus.Reflinks
+	120, // 150: distrifs.CopyRangeRequest.caller:type_name -> distrifs.Caller
+	121, // 151: distrifs.CopyRangeReply.from:type_name -> distrifs.Attr
+	121, // 152: distrifs.CopyRangeReply.to:type_name -> distrifs.Attr
+	21,  // 153: distrifs.CopyRangeReply.grants:type_name -> distrifs.Grants
+	120, // 154: distrifs.ReclaimRequest.caller:type_name -> distrifs.Caller
+	73,  // 155: distrifs.LockReport.Entry.lock:type_name -> distrifs.Lock
+	7,   // 156: distrifs.Master.Session:input_type -> distrifs.SessionRequest
+	37,  // 157: distrifs.Master.Lookup:input_type -> distrifs.LookupRequest
+	38,  // 158: distrifs.Master.GetAttr:input_type -> distrifs.GetAttrRequest
+	41,  // 159: distrifs.Master.SetAttr:input_type -> distrifs.SetAttrRequest
+	43,  // 160: distrifs.Master.ReadDir:input_type -> distrifs.ReadDirRequest
+	47,  // 161: distrifs.Master.ReadLink:input_type -> distrifs.ReadLinkRequest
+	49,  // 162: distrifs.Master.Create:input_type -> distrifs.CreateRequest
+	50,  // 163: distrifs.Master.CreateUnnamed:input_type -> distrifs.CreateUnnamedRequest
+	52,  // 164: distrifs.Master.Mkdir:input_type -> distrifs.MkdirRequest
+	53,  // 165: distrifs.Master.Mknod:input_type -> distrifs.MknodRequest
+	54,  // 166: distrifs.Master.Symlink:input_type -> distrifs.SymlinkRequest
+	55,  // 167: distrifs.Master.Link:input_type -> distrifs.LinkRequest
+	56,  // 168: distrifs.Master.Unlink:input_type -> distrifs.UnlinkRequest
+	56,  // 169: distrifs.Master.Rmdir:input_type -> distrifs.UnlinkRequest
+	58,  // 170: distrifs.Master.Rename:input_type -> distrifs.RenameRequest
+	61,  // 171: distrifs.Master.GetXattr:input_type -> distrifs.GetXattrRequest
+	38,  // 172: distrifs.Master.ListXattr:input_type -> distrifs.GetAttrRequest
+	64,  // 173: distrifs.Master.SetXattr:input_type -> distrifs.SetXattrRequest
+	65,  // 174: distrifs.Master.RemoveXattr:input_type -> distrifs.RemoveXattrRequest
+	66,  // 175: distrifs.Master.StatFS:input_type -> distrifs.StatFSRequest
+	68,  // 176: distrifs.Master.Open:input_type -> distrifs.OpenRequest
+	70,  // 177: distrifs.Master.Release:input_type -> distrifs.ReleaseRequest
+	74,  // 178: distrifs.Master.SetLock:input_type -> distrifs.SetLockRequest
+	79,  // 179: distrifs.Master.TestLock:input_type -> distrifs.TestLockRequest
+	77,  // 180: distrifs.Master.HandLocks:input_type -> distrifs.HandLocksRequest
+	30,  // 181: distrifs.Master.Acquire:input_type -> distrifs.AcquireRequest
+	32,  // 182: distrifs.Master.Reserve:input_type -> distrifs.ReserveRequest
+	34,  // 183: distrifs.Master.ChangeBehind:input_type -> distrifs.ChangesBehind
+	81,  // 184: distrifs.Master.GetChunkLocation:input_type -> distrifs.GetChunkLocationRequest
+	83,  // 185: distrifs.Master.AssignChunk:input_type -> distrifs.AssignChunkRequest
+	84,  // 186: distrifs.Master.Commit:input_type -> distrifs.CommitRequest
+	85,  // 187: distrifs.Master.Fallocate:input_type -> distrifs.FallocateRequest
+	86,  // 188: distrifs.Master.ReportChainFailure:input_type -> distrifs.ReportChainFailureRequest
+	87,  // 189: distrifs.Master.ReportCorrupt:input_type -> distrifs.ReportCorruptRequest
+	89,  // 190: distrifs.Master.Status:input_type -> distrifs.StatusRequest
+	104, // 191: distrifs.Master.Operate:input_type -> distrifs.OperateRequest
+	99,  // 192: distrifs.Master.Fsck:input_type -> distrifs.FsckRequest
+	110, // 193: distrifs.Master.CopyRange:input_type -> distrifs.CopyRangeRequest
+	112, // 194: distrifs.Recovery.Reclaim:input_type -> distrifs.ReclaimRequest
+	14,  // 195: distrifs.Master.Session:output_type -> distrifs.SessionEvent
+	39,  // 196: distrifs.Master.Lookup:output_type -> distrifs.AttrReply
+	39,  // 197: distrifs.Master.GetAttr:output_type -> distrifs.AttrReply
+	39,  // 198: distrifs.Master.SetAttr:output_type -> distrifs.AttrReply
+	44,  // 199: distrifs.Master.ReadDir:output_type -> distrifs.ReadDirReply
+	48,  // 200: distrifs.Master.ReadLink:output_type -> distrifs.ReadLinkReply
+	51,  // 201: distrifs.Master.Create:output_type -> distrifs.CreateReply
+	51,  // 202: distrifs.Master.CreateUnnamed:output_type -> distrifs.CreateReply
+	39,  // 203: distrifs.Master.Mkdir:output_type -> distrifs.AttrReply
+	39,  // 204: distrifs.Master.Mknod:output_type -> distrifs.AttrReply
+	39,  // 205: distrifs.Master.Symlink:output_type -> distrifs.AttrReply
+	39,  // 206: distrifs.Master.Link:output_type -> distrifs.AttrReply
+	57,  // 207: distrifs.Master.Unlink:output_type -> distrifs.UnlinkReply
+	57,  // 208: distrifs.Master.Rmdir:output_type -> distrifs.UnlinkReply
+	60,  // 209: distrifs.Master.Rename:output_type -> distrifs.RenameReply
+	62,  // 210: distrifs.Master.GetXattr:output_type -> distrifs.GetXattrReply
+	63,  // 211: distrifs.Master.ListXattr:output_type -> distrifs.ListXattrReply
+	39,  // 212: distrifs.Master.SetXattr:output_type -> distrifs.AttrReply
+	39,  // 213: distrifs.Master.RemoveXattr:output_type -> distrifs.AttrReply
+	67,  // 214: distrifs.Master.StatFS:output_type -> distrifs.StatFSReply
+	69,  // 215: distrifs.Master.Open:output_type -> distrifs.OpenReply
+	72,  // 216: distrifs.Master.Release:output_type -> distrifs.ReleaseReply
+	75,  // 217: distrifs.Master.SetLock:output_type -> distrifs.SetLockReply
+	80,  // 218: distrifs.Master.TestLock:output_type -> distrifs.TestLockReply
+	78,  // 219: distrifs.Master.HandLocks:output_type -> distrifs.HandLocksReply
+	31,  // 220: distrifs.Master.Acquire:output_type -> distrifs.AcquireReply
+	33,  // 221: distrifs.Master.Reserve:output_type -> distrifs.ReserveReply
+	36,  // 222: distrifs.Master.ChangeBehind:output_type -> distrifs.DurableBehind
+	82,  // 223: distrifs.Master.GetChunkLocation:output_type -> distrifs.ChunkLocations
+	82,  // 224: distrifs.Master.AssignChunk:output_type -> distrifs.ChunkLocations
+	39,  // 225: distrifs.Master.Commit:output_type -> distrifs.AttrReply
+	39,  // 226: distrifs.Master.Fallocate:output_type -> distrifs.AttrReply
+	122, // 227: distrifs.Master.ReportChainFailure:output_type -> distrifs.ChunkLocation
+	88,  // 228: distrifs.Master.ReportCorrupt:output_type -> distrifs.ReportCorruptReply
+	90,  // 229: distrifs.Master.Status:output_type -> distrifs.StatusReply
+	105, // 230: distrifs.Master.Operate:output_type -> distrifs.OperateReply
+	102, // 231: distrifs.Master.Fsck:output_type -> distrifs.FsckFinding
+	111, // 232: distrifs.Master.CopyRange:output_type -> distrifs.CopyRangeReply
+	113, // 233: distrifs.Recovery.Reclaim:output_type -> distrifs.ReclaimReply
+	195, // [195:234] is the sub-list for method output_type
+	156, // [156:195] is the sub-list for method input_type
+	156, // [156:156] is the sub-list for extension type_name
+	156, // [156:156] is the sub-list for extension extendee
+	0,   // [0:156] is the sub-list for field type_name
 }
 
 func init() { file_master_proto_init() }
@@ -11090,7 +11176,7 @@ func file_master_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_master_proto_rawDesc), len(file_master_proto_rawDesc)),
 			NumEnums:      7,
-			NumMessages:   107,
+			NumMessages:   108,
 			NumExtensions: 0,
 			NumServices:   2,
 		},

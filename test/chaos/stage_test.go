@@ -358,7 +358,7 @@ func (s *stage) redundant() {
 		s.t.Fatalf("%s chunks are under-replicated in the end", n)
 	}
 	s.until("fsck finds nothing", func() error { // what was deleted last is freed within seconds
-		if out, err := s.c.Tool("fsck").Wait(cluster.JobLimit); err != nil {
+		if out, err := s.c.Tool("fsck", "--reload").Wait(cluster.JobLimit); err != nil {
 			return fmt.Errorf("%w: %s", err, out)
 		}
 		return nil

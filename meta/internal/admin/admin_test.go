@@ -50,7 +50,7 @@ func TestStatusAndFsckAgree(t *testing.T) {
 		}
 		var got []string
 		var summary *pb.FsckSummary
-		err := s.Fsck(t.Context(), true, func(f *pb.FsckFinding) error {
+		err := s.Fsck(t.Context(), &pb.FsckRequest{Repair: true}, func(f *pb.FsckFinding) error {
 			if summary = f.Summary; summary == nil {
 				got = append(got, fmt.Sprint(f.Path, " ", f.Kind))
 			}
@@ -59,6 +59,33 @@ func TestStatusAndFsckAgree(t *testing.T) {
 		want := []string{"/f1 FSCK_STALE", "/f2 FSCK_UNDER_REPLICATED", "/f3 FSCK_LOST"}
 		if err != nil || !slices.Equal(got, want) || summary.GetFiles() != 3 || summary.GetHealed() != 1 {
 			t.Errorf("fsck: %v, %v, %v", got, summary, err)
+		}
+	})
+}
+
+func TestFsckBoundsWhatWaitsForPaths(t *testing.T) {
+	defer func(before int) { maxNamed = before }(maxNamed)
+	maxNamed = 2
+	synctest.Test(t, func(t *testing.T) {
+		c := nodetest.New(t, 3)
+		for range 5 {
+			c.AddChunk(1, 1, 2, 3)
+		}
+		c.AddChunk(1, 1, 2)
+		c.Kill(1)
+		c.Kill(2)
+		s := newService(c)
+		time.Sleep(time.Minute)
+		var paths []string
+		var summary *pb.FsckSummary
+		err := s.Fsck(t.Context(), &pb.FsckRequest{}, func(f *pb.FsckFinding) error {
+			if summary = f.Summary; summary == nil && f.Inode != 0 {
+				paths = append(paths, f.Path)
+			}
+			return nil
+		})
+		if slices.Sort(paths); err != nil || !slices.Equal(paths, []string{"", "", "", "/f1", "/f2", "/f6"}) || summary.UnderReplicated != 5 || summary.Lost != 1 {
+			t.Errorf("fsck: %q, %v, %v", paths, summary, err)
 		}
 	})
 }

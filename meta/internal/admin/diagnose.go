@@ -17,12 +17,15 @@ const seeSalvaging = `see "Salvaging a file" in docs/OPERATIONS.md`
 
 const labelRemedy = "no chunkserver with that label can take it now: restart one with that --label, bring one back, or add space to one; nothing is lost"
 
-// checkChunks checks every committed chunk of the snapshot that is still live. It gives up if the
+// checkChunks checks every committed chunk of the frozen state that is still live. It gives up if the
 // verdict on one depends on a block report that is under way.
-func (f *fsck) checkChunks() (complete bool) {
+func (f *fsck) checkChunks() (complete bool, err error) {
 	complete = true
 	topology := f.cfg.Nodes.Topology()
 	f.tree.EachChunk(1, func(c state.Chunk) bool {
+		if err = f.sendExcessFindings(); err != nil {
+			return false
+		}
 		if now, live := f.cfg.Store.Chunk(c.ID); live && c.Committed && !c.IsShard() {
 			f.summary.Chunks++
 			f.checkDivergence(now)
@@ -42,7 +45,7 @@ func (f *fsck) checkChunks() (complete bool) {
 		}
 		return f.ctx.Err() == nil
 	})
-	return complete
+	return complete, err
 }
 
 func (f *fsck) addMisplaced(t *registry.Topology, c state.Chunk) {

@@ -9,6 +9,6 @@
 // # Locks and blocking
 //
 // The mutex of the chunk counts is held across a scan, so it comes before the store's lock. Status
-// and Operate scan all chunks: do not call them at a high rate. Fsck takes as much memory as the
-// state, may pause for a few seconds, and skips chunks whose lock is taken.
+// and Operate scan all chunks: do not call them at a high rate. Fsck holds a frozen state,
+// may pause for a few seconds, and skips chunks whose lock is taken.
 package admin

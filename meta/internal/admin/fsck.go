@@ -9,11 +9,14 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
+	"github.com/distrifs/distrifs/internal/invariant"
 	"github.com/distrifs/distrifs/internal/posix"
 	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/meta/internal/paths"
+	"github.com/distrifs/distrifs/meta/internal/slots"
 	"github.com/distrifs/distrifs/meta/internal/state"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
@@ -21,6 +24,10 @@ import (
 
 // collectWithin is the time in which garbage collection makes visible progress.
 const collectWithin = 3 * time.Second
+
+// maxNamed is how many chunks with findings wait in memory for the walk that gives them paths. As many
+// again may be lost or have diverged. It is a variable for tests.
+var maxNamed = 1 << 19
 
 var errSafeMode = proto.E(proto.Unavailable, "fsck", "", "too few chunkservers have reported since the master started; try again in a minute")
 
@@ -30,38 +37,44 @@ type fsck struct {
 	ctx      context.Context
 	out      func(*pb.FsckFinding) error
 	repair   bool
-	tree     *state.State                        // a snapshot
+	tree     *state.State                        // frozen
 	findings map[proto.ChunkID][]*pb.FsckFinding // without path and index until they are sent
+	excess   []*pb.FsckFinding                   // beyond maxNamed, to be sent without a path
 	summary  *pb.FsckSummary
 }
 
 // Fsck checks the namespace against the chunk table, and the table against the reported replicas.
-// It sends the findings in the order of a tree walk, and then a summary. It works on a snapshot
-// that is reloaded like a checkpoint, which checks every reference while the master keeps serving.
-// Garbage that is being collected is not a finding.
+// It sends the findings in the order of a tree walk, and then a summary. It works on a frozen state
+// while the master keeps serving. Garbage that is being collected is not a finding.
 //
-// With repair it deletes the surplus replicas of fully replicated chunks. For any other finding it
+// With Repair it deletes the surplus replicas of fully replicated chunks. For any other finding it
 // only names the remedy and what that would lose.
-func (s *Service) Fsck(ctx context.Context, repair bool, send func(*pb.FsckFinding) error) error {
+func (s *Service) Fsck(ctx context.Context, req *pb.FsckRequest, send func(*pb.FsckFinding) error) error {
 	if s.cfg.InSafeMode() {
 		return errSafeMode
 	}
-	f := &fsck{Service: s, ctx: ctx, out: send, repair: repair, findings: map[proto.ChunkID][]*pb.FsckFinding{}, summary: &pb.FsckSummary{}}
-	var err error
-	snapshot, checkUsage := s.cfg.Store.AuditedSnapshot()
-	if f.tree, err = reload(snapshot); err != nil {
+	frozen := s.cfg.Store.Freeze()
+	defer frozen.Release()
+	f := &fsck{
+		Service: s, ctx: ctx, out: send, repair: req.Repair, tree: frozen.State,
+		findings: map[proto.ChunkID][]*pb.FsckFinding{}, summary: &pb.FsckSummary{},
+	}
+	miscounted, err := checkTables(frozen, req.Reload || invariant.Enabled())
+	if err != nil {
 		return errors.Join(f.send(&pb.FsckFinding{
 			Kind: pb.FsckKind_FSCK_DAMAGED, Detail: fmt.Sprintf("the metadata is inconsistent: %v", err),
 			Remedy: "preserve the master's directory and start from the last checkpoint that loads",
 		}), send(&pb.FsckFinding{Summary: f.summary}))
 	}
-	if wrong := checkUsage(f.tree); wrong != nil {
-		err := f.send(&pb.FsckFinding{Kind: pb.FsckKind_FSCK_DAMAGED, Detail: wrong.Error(), Remedy: "restart the masters, which count again; nothing is lost"})
+	if miscounted != nil {
+		err := f.send(&pb.FsckFinding{Kind: pb.FsckKind_FSCK_DAMAGED, Detail: miscounted.Error(), Remedy: "restart the masters, which count again; nothing is lost"})
 		if err != nil {
 			return err
 		}
 	}
-	if !f.checkChunks() {
+	if complete, err := f.checkChunks(); err != nil {
+		return err
+	} else if !complete {
 		return proto.E(proto.Unavailable, "fsck", "", "chunkservers are still reporting their chunks to a new master; try again in a minute")
 	}
 	surplus, orphans := f.checkStrays(), f.orphans(f.tree)
@@ -71,6 +84,9 @@ func (s *Service) Fsck(ctx context.Context, repair bool, send func(*pb.FsckFindi
 		}
 	}
 	f.checkSurplus(surplus)
+	if err := f.sendExcessFindings(); err != nil {
+		return err
+	}
 	if err := f.walk(); err != nil {
 		return err
 	}
@@ -92,21 +108,56 @@ func (s *Service) Fsck(ctx context.Context, repair bool, send func(*pb.FsckFindi
 	return send(&pb.FsckFinding{Summary: f.summary})
 }
 
+// checkTables checks the link counts and the usage counters. With reloading, it also checks every
+// reference, which takes as much memory as the state.
+func checkTables(frozen state.Frozen, reloading bool) (miscounted, damage error) {
+	if err := frozen.CheckNames(); err != nil {
+		return nil, err
+	}
+	miscounted = frozen.CheckCounters()
+	if !reloading {
+		return miscounted, nil
+	}
+	snapshot, checkUsage := frozen.AuditedSnapshot()
+	loaded, err := reload(snapshot)
+	if err != nil {
+		return nil, err
+	}
+	return cmp.Or(miscounted, checkUsage(loaded)), nil
+}
+
 // reload returns a copy of the state that has passed all checks of a start.
 func reload(snapshot *state.Snapshot) (*state.State, error) {
 	r, w := io.Pipe()
-	go func() {
+	var writer sync.WaitGroup
+	defer writer.Wait() // its pages are pinned only as long as the frozen state's
+	writer.Go(func() {
 		_, err := snapshot.WriteTo(w)
 		snapshot.Release()
 		_ = w.CloseWithError(err) // never fails
-	}()
+	})
 	loaded, err := state.Load(r)
 	return loaded, errors.Join(err, r.Close())
 }
 
 func (f *fsck) add(c state.Chunk, kind pb.FsckKind, detail, remedy string) {
 	finding := &pb.FsckFinding{Inode: uint64(c.Inode), Chunk: uint64(c.ID), Kind: kind, Detail: detail, Remedy: remedy}
+	if n := len(f.findings); f.findings[c.ID] == nil && n >= maxNamed && (n >= 2*maxNamed || !isDamage(finding)) {
+		finding.Index = c.Index
+		f.excess = append(f.excess, finding)
+		return
+	}
 	f.findings[c.ID] = append(f.findings[c.ID], finding)
+}
+
+func (f *fsck) sendExcessFindings() error {
+	for _, finding := range f.excess {
+		if err := f.send(finding); err != nil {
+			return err
+		}
+	}
+	f.excess = f.excess[:0]
+	return nil
 }
 
 func (f *fsck) send(finding *pb.FsckFinding) error {
@@ -129,15 +180,15 @@ func (f *fsck) send(finding *pb.FsckFinding) error {
 
 // walk sends the findings about the chunks of each file in the tree.
 func (f *fsck) walk() (err error) {
-	linked := map[proto.InodeID]bool{} // a file counts once, whatever its number of names
+	var linked slots.Table[bool] // a file counts once, whatever its number of names
 	q := paths.Query{
 		Entry: func(st *state.State, ino proto.InodeID, fileType uint32) paths.Choice {
 			if fileType == posix.TypeDir {
 				f.summary.Directories++
-			} else if fileType == posix.TypeRegular && !linked[ino] {
+			} else if fileType == posix.TypeRegular && !linked.Get(ino.Slot()) {
 				f.summary.Files++
 				if attr, _ := st.Attr(ino); attr.Nlink > 1 {
-					linked[ino] = true
+					linked.Set(ino.Slot(), true)
 				}
 			}
 			return paths.ByChunks

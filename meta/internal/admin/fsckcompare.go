@@ -25,7 +25,7 @@ func (s *Service) CompareAndFsck(ctx context.Context, req *pb.FsckRequest, send 
 	if err != nil {
 		return err
 	}
-	return s.Fsck(ctx, req.Repair, func(finding *pb.FsckFinding) error {
+	return s.Fsck(ctx, req, func(finding *pb.FsckFinding) error {
 		if finding.Summary != nil {
 			if ctx.Err() != nil { // the check was cut short
 				return ctx.Err()

@@ -74,8 +74,10 @@ func (s *Service) Summary(counts repair.Census) *pb.StatusReply {
 	var named state.Named
 	var rebalancing bool
 	var policies []proto.Policy
+	var fullest *pb.TableFill
 	s.cfg.Store.Read(func(st *state.State) {
 		stats, named, rebalancing, policies = st.Stats(), st.Named(), st.Rebalancing(), st.PoliciesInUse()
+		fullest = FullestTable(st)
 	})
 	policy, log, nodes := policies[0], s.cfg.Store.Status(), s.cfg.Nodes.Status()
 	disks := DiskSpace(nodes)
@@ -88,7 +90,7 @@ func (s *Service) Summary(counts repair.Census) *pb.StatusReply {
 		Files: named.Files, Directories: named.Directories, OtherInodes: named.Others,
 		Nodes: nodes, TotalBytes: disks.TotalBytes, FreeBytes: disks.TotalBytes - disks.UsedBytes,
 		SafeMode: s.cfg.InSafeMode(), Repair: s.cfg.Repair.Status(), Rebalancing: rebalancing,
-		Policies: s.policyStatus(policies, counts),
+		Policies: s.policyStatus(policies, counts), FullestTable: fullest,
 		Chunks: &pb.ChunkStatus{
 			Total: stats.Chunks, Committed: stats.Chunks - stats.Assigned, Assigned: stats.Assigned,
 			ToDelete: s.cfg.Collector.Pending(), Misplaced: counts.Misplaced, MissingKept: counts.MissingKept,
@@ -112,6 +114,12 @@ func (s *Service) Summary(counts repair.Census) *pb.StatusReply {
 		}
 	}
 	return reply
+}
+
+// FullestTable describes the table that is closest to its limit.
+func FullestTable(st *state.State) *pb.TableFill {
+	fill, snapshots := state.Fullest(st)
+	return &pb.TableFill{Table: fill.Table, Share: fill.Share(), LoweredBySnapshots: snapshots}
 }
 
 // DiskSpace adds up the working disks of live chunkservers. Like df, it counts a filesystem once,

@@ -233,7 +233,8 @@ func (s *Service) find(address string) (consensus.MemberState, error) {
 func (s *Service) Run(ctx context.Context) {
 	audits := time.NewTicker(s.cfg.AuditEvery)
 	defer audits.Stop()
-	for audited := uint64(0); ; {
+	var audited uint64 // the log index after the last one
+	for intervals := int64(0); ; {
 		changed, view := s.node.Changed(), s.node.View()
 		var again <-chan time.Time
 		if len(view.Membership.Voters()) < len(view.Members) {
@@ -244,7 +245,9 @@ func (s *Service) Run(ctx context.Context) {
 		case <-again:
 			audit = s.exclusively(ctx, s.promote) == nil
 		case <-audits.C:
-			audit = len(view.Members) > 1 && s.cfg.Group.Status().AppliedIndex > audited
+			log := s.cfg.Group.Status()
+			intervals++
+			audit = len(view.Members) > 1 && auditDue(log.CheckpointSize, intervals, log.AppliedIndex-audited)
 		case <-changed:
 		case <-ctx.Done():
 			return
@@ -252,9 +255,15 @@ func (s *Service) Run(ctx context.Context) {
 		if audit {
 			// It fails with the leadership or on a full disk. There will be another.
 			_, _ = s.cfg.Lead.Append(ctx, consensus.Record{Kind: consensus.Audit})
-			audited = s.cfg.Group.Status().AppliedIndex
+			audited, intervals = s.cfg.Group.Status().AppliedIndex, 0
 		}
 	}
+}
+
+// auditDue says whether the members compare states of a size in bytes. Each hashes all of its own, so
+// that waits for an interval for each GiB and for a record for each MiB beyond the first 64.
+func auditDue(size, intervals int64, records uint64) bool {
+	return intervals > size>>30 && int64(records) > max(size>>20-64, 0)
 }
 
 // promote gives a vote to one learner that has caught up. NotFound: there is none.

@@ -29,7 +29,9 @@ const (
 
 	snapshotPiece = 1 << 20
 	snapshotStall = time.Minute
-	snapshotLoad  = 30 * time.Minute // for the receiver to load what it has stored
+	// The receiver has this long to load what it has stored, and a second for each loadRate bytes.
+	snapshotLoad = 30 * time.Minute
+	loadRate     = 16 << 20
 	// Every attempt serializes the whole state, so failures are retried slowly.
 	snapshotRetry = 2 * time.Second
 )
@@ -238,14 +240,15 @@ func (t *Transport) sendSnapshot(ctx context.Context, client pb.PeersClient, lin
 	if err == nil {
 		err = errors.Join(send(stream, t.hello(link)), send(stream, announcement))
 	}
+	var size int64
 	if err == nil {
-		_, err = content.WriteTo(&snapshotWriter{stream, watchdog})
+		size, err = content.WriteTo(&snapshotWriter{stream, watchdog})
 	}
 	content.Release()
 	if err != nil {
 		return err
 	}
-	watchdog.Reset(snapshotLoad)
+	watchdog.Reset(snapshotLoad + time.Duration(size/loadRate)*time.Second)
 	_, err = stream.CloseAndRecv()
 	return proto.FromStatus(err)
 }

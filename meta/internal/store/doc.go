@@ -6,6 +6,8 @@
 //
 //   - The state changes only by applying a committed log record.
 //   - Nothing is logged that a replay would refuse to decode.
+//   - While a follower loads the leader's snapshot, its state is hollow (state.Hollow). No term runs
+//     then, and nothing can save that state.
 //   - The Observer sees each change before any reader does.
 //
 // # Locks

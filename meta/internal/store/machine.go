@@ -73,7 +73,15 @@ func (m *machine) freeze() *state.Snapshot {
 	return m.st.Snapshot()
 }
 
+// Restore gives up the old state first, so that a follower needs no memory for two. The group fails
+// if it cannot load the leader's snapshot, and a start then recovers the old state from the disk.
 func (m *machine) Restore(r io.Reader) error {
+	m.mu.Lock()
+	// Recovery may go on with an empty state, and a term that is still ending must not see files vanish.
+	if m.st.Config().ChunkSize != 0 && m.observer == nil {
+		m.st = state.Hollow(m.st)
+	}
+	m.mu.Unlock()
 	st, err := state.Load(r)
 	if err != nil {
 		return err

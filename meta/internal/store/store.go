@@ -237,11 +237,11 @@ func (s *Store) EachChunk(ctx context.Context, fn func(*state.State, state.Chunk
 // Snapshot returns a copy-on-write view of the state. The caller must release it.
 func (s *Store) Snapshot() *state.Snapshot { return s.machine.freeze() }
 
-// AuditedSnapshot is Snapshot with a check of the usage counters; see state.AuditedSnapshot.
-func (s *Store) AuditedSnapshot() (*state.Snapshot, func(loaded *state.State) error) {
+// Freeze is Snapshot for those who need the queries of a State.
+func (s *Store) Freeze() state.Frozen {
 	s.machine.mu.Lock()
 	defer s.machine.mu.Unlock()
-	return s.machine.st.AuditedSnapshot()
+	return state.Freeze(s.machine.st)
 }
 
 // LastRestore returns the zero value if the cluster was never restored.

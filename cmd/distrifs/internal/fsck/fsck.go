@@ -40,6 +40,9 @@ the background scrub; 'distrifs status --disks' shows its progress.
 
 --repair applies the repairs that cannot lose data, waits for them and checks again.
 
+--reload also loads a copy of the metadata, as a start of the master does, which checks every
+reference in it. That doubles the master's memory for a while.
+
 --compare first reads all replicas of every chunk and compares them with each other, as the
 scrub does once in 14 days. A chunk whose replicas differ is reported as diverged until
 --resolve gives all of them the bytes of the chunkserver that --keep names. The replicas
@@ -50,6 +53,7 @@ distrifs fsck --compare
 distrifs fsck --resolve 000000010000002a --keep 2`,
 	}
 	repair := c.Flags().Bool("repair", false, "apply repairs that cannot lose data")
+	reload := c.Flags().Bool("reload", false, "also check that a checkpoint would load; doubles the master's memory")
 	compare := c.Flags().Bool("compare", false, "read all replicas and compare them with each other")
 	resolve := c.Flags().String("resolve", "", "`ID` of a diverged chunk whose replicas are to be made equal")
 	keep := c.Flags().Uint32("keep", 0, "number of the chunkserver (`NODE`) whose replica --resolve keeps")
@@ -59,6 +63,7 @@ distrifs fsck --resolve 000000010000002a --keep 2`,
 		if err != nil {
 			return err
 		}
+		first.Reload = *reload
 		return remote.WithClient(ctx, "fsck", *master, func(c *client.Client) error {
 			m := &comparingMaster{Client: c, first: first}
 			if *asJSON {
