@@ -33,11 +33,16 @@ func populate(args []string) error {
 	if err != nil {
 		return err
 	}
+	return rewrite(dir, func(b *builder) error { return b.addFiles(layout{files, len(b.Nodes())}) })
+}
+
+// rewrite changes the state in the directory of a stopped master.
+func rewrite(dir string, change func(*builder) error) error {
 	b := &builder{State: state.New(), dirs: map[string]proto.InodeID{"/": proto.RootInode}}
 	if err := wal.Replay(wal.Options{FS: disk.OS, Dir: dir, Replicated: true}, b); err != nil {
 		return err
 	}
-	if err := b.addFiles(layout{files, len(b.Nodes())}); err != nil {
+	if err := change(b); err != nil {
 		return err
 	}
 	if err := os.RemoveAll(dir); err != nil {
