@@ -42,7 +42,7 @@ var layers = map[string][][]string{
 	"meta": {
 		{"event", "state"},
 		{"consensus"},
-		{"activity", "wire", "store", "peer", "health", "chunklock", "command", "watch"},
+		{"activity", "wire", "store", "peer", "health", "chunklock", "command", "watch", "slots"},
 		{"access", "paths"},
 		{"security", "membership", "session", "feature", "timeouts", "freshness", "chain", "gc", "datanode", "reconcile", "reach", "nodetest"},
 		{"coding", "quota", "fence", "scrub", "space"},

@@ -154,7 +154,7 @@ func reload(t testing.TB, s *State) *State {
 			t.Fatalf("arena %d has %d units, and after a checkpoint %d", i, a, b)
 		}
 	}
-	if a, b := s.fills(true, 0), loaded.fills(true, 0); a[0].Used != b[0].Used || a[1].Used != b[1].Used {
+	if a, b := (capacity{&s.tables}).fills(true, 0), (capacity{&loaded.tables}).fills(true, 0); a[0].Used != b[0].Used || a[1].Used != b[1].Used {
 		t.Fatalf("the tables are filled to %v, and after a checkpoint to %v", a, b)
 	}
 	frozen := Freeze(s)

@@ -247,7 +247,7 @@ func (s *State) execute(c Command) Result {
 		return Result{Kind: proto.Invalid}
 	case !ok || row.create == nil:
 		return Result{Kind: proto.NotSupported}
-	case !s.hasRoomFor(c, row):
+	case !(capacity{&s.tables}).hasRoomFor(c, row):
 		return Result{Kind: proto.NoSpace}
 	case s.level < row.level.first && !row.level.inApply:
 		return Result{Kind: proto.Invalid}
@@ -255,20 +255,20 @@ func (s *State) execute(c Command) Result {
 	return known.apply(s)
 }
 
-func (s *State) hasRoomFor(c Command, row *operation) bool {
+func (t capacity) hasRoomFor(c Command, row *operation) bool {
 	if row.room == noRoom || row.room == roomInApply {
 		return true
 	}
 	// The client of a streamed command reported it as done before it heard of Result.Full.
 	switch streamed := originOf(c).Slot == StreamSlot; {
 	case row.room == peerRoom:
-		return s.roomForPeers()
+		return t.roomForPeers()
 	case row.room == copyRoom, row.room == needsRoomUnlessStreamed && streamed:
-		return s.roomForCopies(streamed || row.priority >= essential)
+		return t.roomForCopies(streamed || row.priority >= essential)
 	case streamed:
-		return s.room(sparePages / 2)
+		return t.room(sparePages / 2)
 	}
-	return s.room(0)
+	return t.room(0)
 }
 
 func encode(c command, dst []byte) []byte { return c.fields(codec{data: dst, op: c.Op()}).data }

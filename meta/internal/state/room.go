@@ -65,13 +65,16 @@ var arenaNames = [firstSlotArena + 1]string{
 	listingArena: "snapshot versions", firstSlotArena: "names and attributes",
 }
 
+// capacity compares the tables with their limits.
+type capacity struct{ *tables }
+
 // arenaLimit is in bytes.
-func (t *tables) arenaLimit(spare int) uint64 {
+func (t capacity) arenaLimit(spare int) uint64 {
 	return uint64(max(t.limits.pages*3/4+spare, 0)) * pageBytes
 }
 
 // fills describes the slabs and the fullest arena, with the limits of their whole share.
-func (t *tables) fills(snapshots bool, spare int) [4]Fill {
+func (t capacity) fills(snapshots bool, spare int) [4]Fill {
 	var copies uint64
 	if snapshots {
 		copies = t.counts.huge
@@ -91,7 +94,7 @@ func (t *tables) fills(snapshots bool, spare int) [4]Fill {
 }
 
 // limitFills describes the tables with the limits at which creating stops. It may take spare pages.
-func (t *tables) limitFills(snapshots bool, spare int) [4]Fill {
+func (t capacity) limitFills(snapshots bool, spare int) [4]Fill {
 	switch {
 	case t.level < proto.FeatureLevel15:
 		return t.singleArenaFills(snapshots, spare)
@@ -103,7 +106,7 @@ func (t *tables) limitFills(snapshots bool, spare int) [4]Fill {
 	return t.shareFills(creatingShare)
 }
 
-func (t *tables) shareFills(share uint64) [4]Fill {
+func (t capacity) shareFills(share uint64) [4]Fill {
 	fills := t.fills(true, 0)
 	for i := range fills {
 		fills[i].Limit = fills[i].Limit * share / wholeShare
@@ -114,7 +117,7 @@ func (t *tables) shareFills(share uint64) [4]Fill {
 // singleArenaFills has the limits below feature level 15, which masters with one arena can hold. A
 // slot counts even if it is free again, and with snapshots everything counts twice. Below level 4,
 // there is one master, which counts its pages.
-func (t *tables) singleArenaFills(snapshots bool, spare int) [4]Fill {
+func (t capacity) singleArenaFills(snapshots bool, spare int) [4]Fill {
 	times := uint64(1)
 	if snapshots {
 		times = 2
@@ -143,15 +146,17 @@ func hasRoom(fills [4]Fill) bool {
 
 // room says whether a command that makes something can be carried out. One that a client has reported
 // as done may take spare pages.
-func (t *tables) room(spare int) bool { return t.roomWith(t.snapshots.preserves(), spare) }
+func (t *tables) room(spare int) bool {
+	return capacity{t}.roomWith(t.snapshots.preserves(), spare)
+}
 
 // roomWith is room as it would be with snapshots, or without.
-func (t *tables) roomWith(snapshots bool, spare int) bool {
+func (t capacity) roomWith(snapshots bool, spare int) bool {
 	return hasRoom(t.limitFills(snapshots, spare))
 }
 
 // roomForCopies says whether a command that makes nothing but frozen copies can be carried out.
-func (t *tables) roomForCopies(promised bool) bool {
+func (t capacity) roomForCopies(promised bool) bool {
 	switch {
 	case t.level < proto.FeatureLevel15 || !t.snapshots.preserves():
 		return true
@@ -163,7 +168,7 @@ func (t *tables) roomForCopies(promised bool) bool {
 
 // roomForPeers says whether a client or chunkserver can be added. Other tables do not keep it out,
 // because it takes a client to make room in them.
-func (t *tables) roomForPeers() bool {
+func (t capacity) roomForPeers() bool {
 	if t.level < proto.FeatureLevel15 {
 		return t.room(0)
 	}
@@ -176,14 +181,14 @@ func (t *tables) hasSparePages() bool {
 	if t.level < proto.FeatureLevel15 {
 		units = t.arenas.units()
 	}
-	return uint64(units)<<unitShift < t.arenaLimit(sparePages/4)
+	return uint64(units)<<unitShift < capacity{t}.arenaLimit(sparePages/4)
 }
 
 // Fullest describes the table that is closest to refusing new files, and says whether snapshots have
 // lowered its limit.
 func Fullest(s *State) (fullest Fill, snapshots bool) {
 	snapshots = s.snapshots.preserves()
-	for _, f := range s.limitFills(snapshots, 0) {
+	for _, f := range (capacity{&s.tables}).limitFills(snapshots, 0) {
 		if f.Share() >= fullest.Share() {
 			fullest = f
 		}

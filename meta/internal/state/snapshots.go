@@ -143,7 +143,7 @@ func (c *CreateSnapshot) apply(s *State) Result {
 	short, lengthsKnown := s.shortFiles(c.Volume)
 	switch {
 	case len(table.list) >= MaxSnapshots, len(table.preserving[c.Volume]) >= MaxVolumeSnapshots,
-		last == math.MaxUint32, !s.roomWith(true, 0):
+		last == math.MaxUint32, !(capacity{&s.tables}).roomWith(true, 0):
 		return Result{Kind: proto.NoSpace}
 	case !lengthsKnown, c.Rule != MirrorRule && s.MidRound(c.Volume):
 		return Result{Kind: proto.Busy}
