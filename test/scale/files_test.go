@@ -322,11 +322,12 @@ func (r *filesRun) failOver() {
 	expect.NoError(r.t, err, r.awaitStatus(settled))
 }
 
-// join replaces the killed master.
+// join replaces the killed master by an empty one at its address, which all chunkservers keep dialing.
 func (r *filesRun) join() {
 	r.say("adding a master")
 	expect.NoError(r.t, r.tool("masters", "remove", r.Master.Address), os.RemoveAll(r.Master.Dir))
-	master, began := r.NewMaster(), time.Now()
+	master, began := r.Master, time.Now()
+	master.Args = []string{"--dir", master.Dir, "--listen", master.Address, "--join", r.Others(nil)[0].Address}
 	longest, err := r.longestCall(func() error {
 		r.launch(master)
 		return r.awaitStatus(r.grouped)
