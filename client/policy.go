@@ -16,6 +16,14 @@ func (c *Client) SetPolicy(ctx context.Context, name string, policy *proto.Polic
 	if policy != nil {
 		wire = policy.Wire()
 	}
+	if wire.GetColdLabel() != "" { // an older master would ignore it
+		if now, err := c.Policy(ctx, name); err != nil {
+			return nil, err
+		} else if !now.AcceptsTiers {
+			return nil, proto.E(proto.NotSupported, "set the policy of", name,
+				"a cold label needs feature level 15; upgrade the cluster, and raise it with 'distrifs feature-level 15'")
+		}
+	}
 	return callWithPath(ctx, c, "set the policy of", name, func(ctx context.Context, who *pb.Caller, path []byte) (*pb.SetPolicyReply, error) {
 		return pb.NewPoliciesClient(c.conn).SetPolicy(ctx, &pb.SetPolicyRequest{Caller: who, Path: path, Policy: wire, Recursive: recursive})
 	})

@@ -71,7 +71,7 @@ func (v *reservation) advance(ctx context.Context, from uint64) (next uint64, er
 		}
 	}
 	step, rest := uint64(reserveStep), v.end-from
-	if v.tight = 2*rest > v.nodes.Capacity(asWritten(v.policyOf(v.ino))).AvailableBytes/v.cluster.ChunkSize; v.tight {
+	if v.tight = 2*rest > v.nodes.Capacity(v.policyOf(v.ino).Replicated()).AvailableBytes/v.cluster.ChunkSize; v.tight {
 		step = min(step, (rest+3)/4) // replicas that race for the last space of a disk could all fail
 	}
 	count, err := v.unshareFirst(ctx, v.r, v.ino, from, int(min(step, rest)))

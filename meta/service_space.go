@@ -38,17 +38,11 @@ func (s *dataService) StatFS(ctx context.Context, r *request, req *pb.StatFSRequ
 		Inodes: inodes, FreeInodes: freeInodes(inodes, capacity.FreeChunks),
 	}
 	s.store.Read(func(st *state.State) { quota.LimitStatFS(st, cmp.Or(proto.InodeID(req.Inode), r.Peer.Root()), reply) })
-	if policy.Coded() {
-		capacity = s.nodes.Capacity(asWritten(policy))
+	if policy.Coded() { // all of a file may be written before any is encoded
+		capacity = s.nodes.Capacity(policy.Replicated())
 	}
 	reply.UnavailableBytes = max(reply.UnavailableBytes, reply.FreeBytes-min(reply.FreeBytes, capacity.AvailableBytes))
 	return reply, nil
-}
-
-// asWritten is a policy without erasure coding: all of a file may be written before any is encoded.
-func asWritten(p proto.Policy) proto.Policy {
-	p.Data, p.Parity = 0, 0
-	return p
 }
 
 func (s *dataService) Fallocate(ctx context.Context, r *request, req *pb.FallocateRequest) (reply *pb.AttrReply, err error) {
@@ -117,13 +111,13 @@ func (s *dataService) checkSpace(st *state.State, ino proto.InodeID, offset, len
 // trash would have to give up. No amount is sure to help a file with a label of its own.
 func (s *dataService) checkFree(st *state.State, ino proto.InodeID, missing uint64) (short uint64, kind proto.Kind) {
 	policy, _ := st.PolicyOf(ino)
-	capacity := s.nodes.Capacity(asWritten(policy))
+	capacity := s.nodes.Capacity(policy.Replicated())
 	switch {
 	case missing <= capacity.FreeBytes && missing/s.cluster.ChunkSize <= capacity.FreeChunks:
 		return 0, proto.OK
 	case capacity.Degraded || s.nodes.Awaits(nil):
 		return 0, proto.TooFewReplicas
-	case missing <= capacity.FreeBytes || policy.Label != st.DefaultPolicy().Label:
+	case missing <= capacity.FreeBytes || policy.Label != st.DefaultPolicy().Label || policy.ColdLabel != st.DefaultPolicy().ColdLabel:
 		return math.MaxUint64, proto.NoSpace
 	}
 	return missing - capacity.FreeBytes, proto.NoSpace

@@ -222,6 +222,9 @@ func (t *term) applied(st *state.State, c state.Command, before []state.Chunk, r
 	t.sessions.Applied(c, r)
 	effects := state.EffectsOf(c)
 	t.leases.Applied(st, &effects)
+	if effects.Commit != nil && st.HasPolicies() {
+		t.repairs.NoteWrites(st, effects.Commit)
+	}
 	if len(effects.Reaps) > 0 {
 		t.leases.Forget(effects.Reaps)
 	}

@@ -60,12 +60,51 @@ type Policy struct {
 	Spread      Spread
 	Data        uint8         // shards; 0: no erasure coding
 	Parity      uint8         // shards
-	After       time.Duration // that a chunk must be idle before it is encoded
+	After       time.Duration // that a chunk must be idle before it is encoded or moved to ColdLabel
 	Label       string        // that every chunkserver must have; empty: any will do
+	// ColdLabel, if set, is the label of the chunkservers for idle chunks, and Label that of the
+	// chunkservers for new ones. Each of the two tiers takes the replicas that the other cannot.
+	ColdLabel string
 }
 
 // Coded reports whether idle chunks are erasure-coded.
 func (p Policy) Coded() bool { return p.Data != 0 }
+
+// Tiered reports whether idle chunks move to other chunkservers.
+func (p Policy) Tiered() bool { return p.ColdLabel != "" }
+
+// Replicated returns the policy without erasure coding.
+func (p Policy) Replicated() Policy {
+	if p.Data, p.Parity = 0, 0; !p.Tiered() {
+		p.After = 0
+	}
+	return p
+}
+
+// FastTier returns the policy without tiers that describes new data.
+func (p Policy) FastTier() Policy {
+	p.ColdLabel = ""
+	return p.Replicated()
+}
+
+// ColdTier returns the policy without tiers that describes idle data.
+func (p Policy) ColdTier() Policy {
+	if p.Label, p.ColdLabel = cmp.Or(p.ColdLabel, p.Label), ""; !p.Coded() {
+		p.After = 0
+	}
+	return p
+}
+
+// Tiers returns FastTier and ColdTier, or only the policy itself if it has no tiers.
+func (p Policy) Tiers() []Policy {
+	if !p.Tiered() {
+		return []Policy{p}
+	}
+	return []Policy{p.FastTier(), p.ColdTier()}
+}
+
+// Allows reports whether a chunkserver may hold replicas under the policy.
+func (p Policy) Allows(s Site) bool { return s.Offers(p.Label) || p.Tiered() && s.Offers(p.ColdLabel) }
 
 // Survives is the number of failures that a chunk survives once it meets the policy.
 func (p Policy) Survives() int {
@@ -103,11 +142,15 @@ func (p Policy) Validate() error {
 	case coded && p.Replicas <= p.Parity:
 		return invalidf("%d+%d needs at least %d replicas, so that new data survives %d failures too", p.Data, p.Parity, p.Parity+1, p.Parity)
 	case p.After < 0:
-		return invalidf("the idle time before encoding must not be negative")
-	case p.After != 0 && !coded:
-		return invalidf("an idle time applies only to erasure coding")
+		return invalidf("the idle time must not be negative")
+	case p.After != 0 && !coded && !p.Tiered():
+		return invalidf("an idle time applies only to erasure coding or a cold label")
 	case p.Spread > SpreadRack:
 		return invalidf("the spread must be host, rack or auto")
+	case p.Tiered() && (p.Label == "" || p.Label == p.ColdLabel):
+		return invalidf("a cold label needs a different label for new data")
+	case p.Tiered():
+		return cmp.Or(checkSiteName("label", p.Label), checkSiteName("cold label", p.ColdLabel))
 	case p.Label != "":
 		return checkSiteName("label", p.Label)
 	}
@@ -122,6 +165,12 @@ func (p Policy) String() string {
 	}
 	if p.Label != "" {
 		text += fmt.Sprintf(", label %q", p.Label)
+	}
+	if p.Tiered() {
+		text += fmt.Sprintf(", cold-label %q", p.ColdLabel)
+	}
+	if p.Tiered() && !p.Coded() {
+		text += " after " + FormatDuration(p.After)
 	}
 	if p.Spread != SpreadAuto {
 		text += ", spread " + p.Spread.String()
@@ -143,7 +192,7 @@ func FormatDuration(d time.Duration) string {
 func (p Policy) Wire() *pb.Policy {
 	return &pb.Policy{
 		Replicas: uint32(p.Replicas), MinReplicas: uint32(p.MinReplicas), Spread: uint32(p.Spread),
-		Data: uint32(p.Data), Parity: uint32(p.Parity), AfterNs: int64(p.After), Label: p.Label,
+		Data: uint32(p.Data), Parity: uint32(p.Parity), AfterNs: int64(p.After), Label: p.Label, ColdLabel: p.ColdLabel,
 	}
 }
 
@@ -153,6 +202,7 @@ func PolicyOf(w *pb.Policy) Policy {
 	return Policy{
 		Replicas: narrow(w.GetReplicas()), MinReplicas: narrow(w.GetMinReplicas()), Spread: Spread(narrow(w.GetSpread())),
 		Data: narrow(w.GetData()), Parity: narrow(w.GetParity()), After: time.Duration(w.GetAfterNs()), Label: w.GetLabel(),
+		ColdLabel: w.GetColdLabel(),
 	}
 }
 

@@ -23,7 +23,9 @@ func TestPolicyDefaultsAndLimits(t *testing.T) {
 		{&pb.Policy{Parity: 2}, "1 to 4 parity shards"},
 		{&pb.Policy{Data: 4, Parity: 2, Replicas: 2}, "survives 2 failures too"},
 		{&pb.Policy{Data: 4, Parity: 2, AfterNs: -1}, "must not be negative"},
-		{&pb.Policy{AfterNs: 1}, "only to erasure coding"},
+		{&pb.Policy{AfterNs: 1}, "only to erasure coding or a cold label"},
+		{&pb.Policy{Label: "a", ColdLabel: "b", AfterNs: 1e9}, `label "a", cold-label "b" after 1s`},
+		{&pb.Policy{Label: "a", ColdLabel: "a"}, "a different label for new data"},
 		{&pb.Policy{Spread: 256}, "host, rack or auto"},
 		{&pb.Policy{Label: "a,b"}, "beginning with a letter or digit"},
 	} {

@@ -38,7 +38,7 @@ storageClass:
   name: distrifs
   default: false
   reclaimPolicy: Delete
-  # directory, replicas, minReplicas, label, spread, erasure, after, inodes, and mode in quotes
+  # directory, replicas, minReplicas, label, coldLabel, spread, erasure, after, inodes, and mode in quotes
   parameters: {}
   # As for distrifs-mount -o.
   mountOptions: []

@@ -219,10 +219,10 @@ func (j *judge) repairRemedy(coded bool) string {
 
 func (j *judge) writes() {
 	writable := Writable(j.StatusReply)
-	label := j.Policies.GetDefaultPolicy().GetLabel()
-	few := takeChunks(writable, label) + ", but "
+	policy := j.Policies.GetDefaultPolicy()
+	few := takeChunks(writable, policy) + ", but "
 	const more = "Start or add chunkservers, end a maintenance, or free space."
-	switch stay := filter(offering(j.Nodes, label), staying); {
+	switch stay := filter(offering(j.Nodes, policy), staying); {
 	case writable < j.MinReplicas && len(stay) >= int(j.MinReplicas) && slices.ContainsFunc(stay, hasFullDisk):
 		j.add(Critical, "cluster_full", "The cluster is full.", j.makeSpace())
 		return

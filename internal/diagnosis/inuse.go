@@ -1,6 +1,7 @@
 package diagnosis
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -43,6 +44,9 @@ func PolicyState(s *pb.StatusReply, use *pb.PolicyInUse) (string, Severity) {
 	if _, lack, severity := shortfall(s, use); lack != "" {
 		return lack, severity
 	}
+	if note := cmp.Or(TierNote(use.Tiers, 0), TierNote(use.Tiers, 1)); note != "" {
+		return note, Warning
+	}
 	if hasOneReplica(use) {
 		return "no redundancy", OK
 	}
@@ -52,23 +56,26 @@ func PolicyState(s *pb.StatusReply, use *pb.PolicyInUse) (string, Severity) {
 // shortfall says what the cluster lacks for a policy, if anything, and the code of that problem.
 func shortfall(s *pb.StatusReply, use *pb.PolicyInUse) (code, lack string, severity Severity) {
 	p := use.Policy
-	switch n := writable(s, p.GetLabel()); {
+	switch n := writable(s, p); {
 	case n < p.GetMinReplicas():
-		return "policy_unwritable", fmt.Sprintf("%s, but a write needs %d", takeChunks(n, p.Label), p.MinReplicas), Critical
-	case use.Unplaceable != "":
+		return "policy_unwritable", fmt.Sprintf("%s, but a write needs %d", takeChunks(n, p), p.MinReplicas), Critical
+	case use.Unplaceable != "" && len(use.Tiers) == 0: // tiers have problems of their own
 		return "policy_unplaceable", use.Unplaceable, Warning
 	case n < p.GetReplicas():
-		return "policy_unplaceable", fmt.Sprintf("%s, but each should have %d replicas", takeChunks(n, p.Label), p.Replicas), Warning
+		return "policy_unplaceable", fmt.Sprintf("%s, but each should have %d replicas", takeChunks(n, p), p.Replicas), Warning
 	case isLow(use.Usable):
 		return "low_space", "only " + FreeText(use.Usable) + " is free", Warning
 	}
 	return "", "", OK
 }
 
-func takeChunks(servers uint32, label string) string {
+func takeChunks(servers uint32, p *pb.Policy) string {
 	with := ""
-	if label != "" {
-		with = fmt.Sprintf(" with the label %q", label)
+	if p.GetLabel() != "" {
+		with = fmt.Sprintf(" with the label %q", p.Label)
+	}
+	if p.GetColdLabel() != "" {
+		with += fmt.Sprintf(" or %q", p.ColdLabel)
 	}
 	return counted(uint64(servers), "chunkserver"+with+" takes", "chunkservers"+with+" take") + " new chunks"
 }
@@ -83,7 +90,8 @@ func (j *judge) policies() {
 	found := map[string][]string{}
 	for _, use := range j.Policies.GetInUse() {
 		code, lack, _ := shortfall(j.StatusReply, use)
-		if code != "" && !(said[code] && use.Policy.GetLabel() == j.Policies.DefaultPolicy.GetLabel()) {
+		sameServers := use.Policy.GetLabel() == j.Policies.DefaultPolicy.GetLabel() && use.Policy.GetColdLabel() == j.Policies.DefaultPolicy.GetColdLabel()
+		if code != "" && !(said[code] && sameServers) {
 			found[code] = append(found[code], PolicyName(use)+": "+lack)
 		}
 	}
@@ -96,6 +104,7 @@ func (j *judge) policies() {
 	report(Critical, "policy_unwritable", "is not writable", remedy)
 	report(Warning, "policy_unplaceable", "cannot be met", remedy)
 	report(Warning, "low_space", "is short of space", j.makeSpace())
+	j.tiers()
 }
 
 func hasOneReplica(use *pb.PolicyInUse) bool { return proto.PolicyOf(use.Policy).Survives() == 0 }

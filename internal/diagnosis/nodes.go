@@ -30,14 +30,14 @@ func Emptied(n *pb.NodeStatus) bool { return n.Decommissioned && n.ToMove == 0 }
 func staying(n *pb.NodeStatus) bool { return n.Alive && !n.Decommissioned && n.Maintenance == 0 }
 
 // Writable counts the chunkservers that can be given new chunks under the default policy.
-func Writable(s *pb.StatusReply) uint32 { return writable(s, s.Policies.GetDefaultPolicy().GetLabel()) }
+func Writable(s *pb.StatusReply) uint32 { return writable(s, s.Policies.GetDefaultPolicy()) }
 
-func offering(nodes []*pb.NodeStatus, label string) []*pb.NodeStatus {
-	return filter(nodes, func(n *pb.NodeStatus) bool { return proto.Site{Labels: n.Labels}.Offers(label) })
+func offering(nodes []*pb.NodeStatus, policy *pb.Policy) []*pb.NodeStatus {
+	return filter(nodes, func(n *pb.NodeStatus) bool { return proto.PolicyOf(policy).Allows(proto.Site{Labels: n.Labels}) })
 }
 
-func writable(s *pb.StatusReply, label string) uint32 {
-	return uint32(len(filter(offering(s.Nodes, label), func(n *pb.NodeStatus) bool {
+func writable(s *pb.StatusReply, policy *pb.Policy) uint32 {
+	return uint32(len(filter(offering(s.Nodes, policy), func(n *pb.NodeStatus) bool {
 		return staying(n) && !n.Unreachable && slices.ContainsFunc(n.Disks, func(d *pb.DiskStatus) bool { return d.Fault == "" })
 	})))
 }

@@ -163,6 +163,9 @@ func policies(s *pb.StatusReply) table {
 		if use.Usable != nil {
 			free = humanize.IBytes(use.Usable.FreeBytes)
 		}
+		for _, tier := range use.Tiers {
+			free += ", " + humanize.IBytes(tier.Usable.GetFreeBytes()) + " on " + tier.Label
+		}
 		state, severity := diagnosis.PolicyState(s, use)
 		t.Rows = append(t.Rows, row{Severity: severity, Cells: []string{
 			cmp.Or(strings.Join(use.Paths, ", "), "-"), proto.PolicyOf(use.Policy).String(), count(use.Chunks), free, state,

@@ -24,7 +24,8 @@ const unlimitedInodes = math.MaxUint32
 
 // Capacity counts the chunkservers that get new chunks. Like Place it assumes the policy's replicas
 // of each chunk while that many have space, and then fewer, down to its min-replicas. Under erasure
-// coding it assumes that all data is encoded, unless too few hosts are left for that.
+// coding it assumes that all data is encoded, unless too few hosts are left for that. Two tiers
+// count together.
 func (r *Registry) Capacity(p proto.Policy) (c Capacity) {
 	replicas, least := int(p.Replicas), int(p.MinReplicas)
 	r.mu.Lock()
@@ -33,7 +34,7 @@ func (r *Registry) Capacity(p proto.Policy) (c Capacity) {
 	var nodes []*node
 	unregistered := false
 	for _, n := range r.ordered {
-		if !n.site.Offers(p.Label) {
+		if !p.Allows(n.site) {
 			continue
 		}
 		if !n.alive || !n.stays(now) {

@@ -37,7 +37,13 @@ func (r *Registry) Place(want, least int, exclude ...proto.NodeID) ([]proto.Node
 func (r *Registry) Extend(rule Rule, keep []proto.NodeID, want, least int, exclude ...proto.NodeID) ([]proto.NodeID, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	candidates, connected, trusted, awaited := r.sample(rule, slices.Concat(keep, exclude))
+	var s sampled
+	if exclude = slices.Concat(keep, exclude); rule.Fallback == "" {
+		s = r.sample(rule, exclude, rule.admits)
+	} else {
+		s = r.sampleTiers(rule, exclude, want)
+	}
+	candidates, connected, trusted, awaited := s.candidates, s.connected, s.trusted, s.awaited
 	switch {
 	case connected < least:
 		return nil, proto.E(proto.TooFewReplicas, "place chunk", "",
@@ -55,16 +61,23 @@ func (r *Registry) Extend(rule Rule, keep []proto.NodeID, want, least int, exclu
 	return r.chooseHead(r.pick(rule, candidates, want, keep, false)), nil
 }
 
-// sample collects candidates domain by domain, so that one large host cannot fill the sample. It
-// counts the chunkservers it saw that are connected, unsuspected candidates, or expected back.
-func (r *Registry) sample(rule Rule, exclude []proto.NodeID) (candidates []candidate, connected, trusted, awaited int) {
+// sampled has the candidates of a sample. It counts the chunkservers seen that are connected,
+// unsuspected candidates, or expected back.
+type sampled struct {
+	candidates                  []candidate
+	connected, trusted, awaited int
+}
+
+// sample collects candidates domain by domain, so that one large host cannot fill the sample.
+func (r *Registry) sample(rule Rule, exclude []proto.NodeID, admits func(*position) bool) sampled {
+	var connected, trusted, awaited int
 	r.groupDomains()
 	kind := &r.hosts
 	if rule.PerRack > 0 {
 		kind = &r.racks
 	}
 	now, domains := r.opts.Now(), kind.list
-	candidates = make([]candidate, 0, min(manyCandidates, len(r.ordered)))
+	candidates := make([]candidate, 0, min(manyCandidates, len(r.ordered)))
 	for i := 0; i < len(domains) && trusted < manyCandidates; i++ {
 		d := &domains[kind.turn%len(domains)]
 		kind.turn = (kind.turn + 1) % len(domains)
@@ -73,7 +86,7 @@ func (r *Registry) sample(rule Rule, exclude []proto.NodeID) (candidates []candi
 			n := d.nodes[d.next]
 			d.next = (d.next + 1) % len(d.nodes)
 			switch {
-			case slices.Contains(exclude, n.id), !rule.admits(&n.position):
+			case slices.Contains(exclude, n.id), !admits(&n.position):
 			case r.awaits(n, now):
 				awaited++
 			case n.serves(now):
@@ -88,7 +101,7 @@ func (r *Registry) sample(rule Rule, exclude []proto.NodeID) (candidates []candi
 			}
 		}
 	}
-	return candidates, connected, trusted, awaited
+	return sampled{candidates, connected, trusted, awaited}
 }
 
 // Copies describes the further replicas or shards that a chunk needs.
@@ -176,6 +189,11 @@ func (r *Registry) PlaceBeside(want int, id proto.ChunkID, chain []proto.NodeID,
 // the rule. It consumes candidates.
 func (r *Registry) pick(rule Rule, candidates []candidate, want int, keep []proto.NodeID, strict bool) []proto.NodeID {
 	r.groupDomains()
+	if rule.Fallback != "" {
+		for i := range candidates {
+			candidates[i].fallback = !rule.Wants(candidates[i].site)
+		}
+	}
 	occupy := func(n *node) {
 		for i := range candidates {
 			c := &candidates[i]
@@ -192,7 +210,7 @@ func (r *Registry) pick(rule Rule, candidates []candidate, want int, keep []prot
 		})
 	}
 	for _, id := range keep {
-		if n := r.nodes[id]; n != nil && n.site.Offers(rule.Label) {
+		if n := r.nodes[id]; n != nil && rule.Allows(n.site) {
 			occupy(n)
 		}
 	}
@@ -214,7 +232,8 @@ func (r *Registry) pick(rule Rule, candidates []candidate, want int, keep []prot
 // servers that are much alike take turns.
 type candidate struct {
 	*node
-	tight     bool // the chunk fits only if it is sparse
+	tight     bool // the chunk fits only if it is sparse, or only in the reserve of a tier
+	fallback  bool // it is on the other tier
 	preferred bool
 	related   bool // the copy would share blocks with a replica that it has
 	sharing   bool // later copies would share blocks with this one
@@ -241,6 +260,8 @@ func better(a, b candidate) int {
 	switch {
 	case a.tight != b.tight:
 		return first(b.tight)
+	case a.fallback != b.fallback:
+		return first(b.fallback)
 	case a.crowd != b.crowd:
 		return first(a.crowd < b.crowd)
 	case a.rackFull != b.rackFull:

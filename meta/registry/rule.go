@@ -1,6 +1,7 @@
 package registry
 
 import (
+	"cmp"
 	"fmt"
 
 	"github.com/distrifs/distrifs/proto"
@@ -10,17 +11,21 @@ import (
 // distinct hosts, and with at most PerRack in a rack.
 //
 // Replicas share a host or rack when there is no other, because that is safer than no replica. So
-// does a rebuilt shard, up to Parity on a host. Nothing is ever placed without the label.
+// does a rebuilt shard, up to Parity on a host. Nothing is ever placed without the label or the
+// fallback.
 type Rule struct {
 	Copies  int // replicas or shards
 	Parity  int // 0 for replicas
 	PerRack int // 0: racks do not matter
 	Label   string
+	// Fallback is the label of the policy's other tier. It takes the replicas that Label cannot.
+	Fallback string
+	Mixed    bool // a replica on the other tier is as well placed
 }
 
-// ReplicaRule returns the rule for the replicas of a chunk.
+// ReplicaRule returns the rule for the replicas of a new chunk.
 func ReplicaRule(p proto.Policy) Rule {
-	rule := Rule{Copies: int(p.Replicas), Label: p.Label}
+	rule := Rule{Copies: int(p.Replicas), Label: p.Label, Fallback: p.ColdLabel}
 	if p.Spread == proto.SpreadRack {
 		rule.PerRack = 1
 	}
@@ -29,14 +34,24 @@ func ReplicaRule(p proto.Policy) Rule {
 
 // ShardRule returns the rule for so many shards, which need not be the policy's numbers.
 func ShardRule(p proto.Policy, data, parity int) Rule {
-	rule := ReplicaRule(p)
+	rule := ReplicaRule(p.ColdTier())
 	rule.Copies, rule.Parity, rule.PerRack = data+parity, parity, rule.PerRack*parity
 	return rule
 }
 
+// Wants reports whether a copy on a chunkserver has the right label.
+func (rule Rule) Wants(site proto.Site) bool {
+	return site.Offers(rule.Label) || rule.Mixed && site.Offers(rule.Fallback)
+}
+
+// Allows is Wants, but also true of the other tier.
+func (rule Rule) Allows(site proto.Site) bool {
+	return site.Offers(rule.Label) || rule.Fallback != "" && site.Offers(rule.Fallback)
+}
+
 // admits reports whether the rule allows a new copy on a chunkserver.
 func (rule Rule) admits(at *position) bool {
-	return at.site.Offers(rule.Label) && (rule.Parity == 0 || !at.noShards)
+	return rule.Allows(at.site) && (rule.Parity == 0 || !at.noShards)
 }
 
 func (rule Rule) rackFull(copies int) bool { return rule.PerRack > 0 && copies >= rule.PerRack }
@@ -46,12 +61,18 @@ func (rule Rule) servers() string {
 	if rule.Label == "" {
 		return "chunkservers"
 	}
+	if rule.Fallback != "" {
+		return fmt.Sprintf("chunkservers with the label %q or %q", rule.Label, rule.Fallback)
+	}
 	return fmt.Sprintf("chunkservers with the label %q", rule.Label)
 }
 
 // Lacks says what the cluster lacks to meet a policy, or returns "". It counts the chunkservers that
 // are neither dead nor decommissioned, full or not, except without.
 func (t *Topology) Lacks(p proto.Policy, without proto.NodeID) string {
+	if p.Tiered() {
+		return cmp.Or(t.Lacks(p.FastTier(), without), t.Lacks(p.ColdTier(), without))
+	}
 	counts := func(s *location) bool { return s.available && s.id != without }
 	if p.Coded() {
 		rule := ShardRule(p, int(p.Data), int(p.Parity))

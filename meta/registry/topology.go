@@ -2,7 +2,6 @@ package registry
 
 import (
 	"cmp"
-	"math"
 	"net"
 	"net/netip"
 	"slices"
@@ -206,7 +205,7 @@ func (y *tally) add(at *position, rule Rule) {
 
 func (t *Topology) tally(nodes []proto.NodeID, rule Rule) (y tally) {
 	for _, id := range nodes {
-		if at := t.position(id); at.site.Offers(rule.Label) {
+		if at := t.position(id); rule.Wants(at.site) {
 			y.add(&at, rule)
 		}
 	}
@@ -218,7 +217,7 @@ func (t *Topology) tally(nodes []proto.NodeID, rule Rule) (y tally) {
 func (t *Topology) gain(y tally, nodes []proto.NodeID, rule Rule, enough int, eligible func(*location) bool) score {
 	for i := 0; i < len(t.hosts) && y.fitting < enough; i++ {
 		for _, s := range t.hosts[i] {
-			if eligible(s) && rule.admits(&s.position) && !slices.Contains(nodes, s.id) {
+			if eligible(s) && rule.Wants(s.site) && rule.admits(&s.position) && !slices.Contains(nodes, s.id) {
 				if y.add(&s.position, rule); y.servers >= enough {
 					break
 				}
@@ -283,22 +282,27 @@ func (t *Topology) Improves(nodes, targets []proto.NodeID, rule Rule) bool {
 // Choose returns count of the candidates to hold copies beside keep, each the first one that suits
 // the rule best.
 func (t *Topology) Choose(keep, candidates []proto.NodeID, count int, rule Rule) (chosen []proto.NodeID) {
-	onHost, inRack := map[int]int{}, map[int]int{}
+	type crowd struct{ onHost, inRack map[int]int }
+	wanted, all := crowd{map[int]int{}, map[int]int{}}, crowd{map[int]int{}, map[int]int{}}
 	occupy := func(id proto.NodeID) {
-		if at := t.position(id); at.site.Offers(rule.Label) {
-			onHost[at.host]++
-			inRack[at.rack]++
+		at := t.position(id)
+		all.onHost[at.host]++
+		all.inRack[at.rack]++
+		if rule.Wants(at.site) {
+			wanted.onHost[at.host]++
+			wanted.inRack[at.rack]++
 		}
 	}
-	cost := func(id proto.NodeID) int {
-		switch at := t.position(id); {
-		case !at.site.Offers(rule.Label):
-			return math.MaxInt
-		case rule.rackFull(inRack[at.rack]):
-			return 2*onHost[at.host] + 1
-		default:
-			return 2 * onHost[at.host]
+	// Chunkservers with another label come last, but they too protect against the loss of a host.
+	cost := func(id proto.NodeID) (cost int) {
+		at, among := t.position(id), wanted
+		if !rule.Wants(at.site) {
+			cost, among = 1<<16, all
 		}
+		if rule.rackFull(among.inRack[at.rack]) {
+			cost++
+		}
+		return cost + 2*among.onHost[at.host]
 	}
 	for _, id := range keep {
 		occupy(id)

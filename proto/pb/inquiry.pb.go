@@ -591,6 +591,7 @@ type FoundChunk struct {
 	State         string                 `protobuf:"bytes,4,opt,name=state,proto3" json:"state,omitempty"`                              // "ok", "degraded", "lost" or "uncommitted"
 	DataShards    uint32                 `protobuf:"varint,5,opt,name=data_shards,json=dataShards,proto3" json:"data_shards,omitempty"` // 0: it is replicated
 	Copies        []*FoundCopy           `protobuf:"bytes,6,rep,name=copies,proto3" json:"copies,omitempty"`                            // the replicas in chain order, or the shards in theirs
+	Tier          string                 `protobuf:"bytes,7,opt,name=tier,proto3" json:"tier,omitempty"`                                // "fast", "cold" or "mixed"; empty: its policy has no cold label
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -665,6 +666,13 @@ func (x *FoundChunk) GetCopies() []*FoundCopy {
 		return x.Copies
 	}
 	return nil
+}
+
+func (x *FoundChunk) GetTier() string {
+	if x != nil {
+		return x.Tier
+	}
+	return ""
 }
 
 type FoundCopy struct {
@@ -885,7 +893,7 @@ const file_inquiry_proto_rawDesc = "" +
 	"\x05inode\x18\x02 \x01(\x04R\x05inode\x12\x17\n" +
 	"\akept_by\x18\x03 \x01(\tR\x06keptBy\x12\x12\n" +
 	"\x04size\x18\x04 \x01(\x04R\x04size\x12,\n" +
-	"\x06chunks\x18\x05 \x03(\v2\x14.distrifs.FoundChunkR\x06chunks\"\xb6\x01\n" +
+	"\x06chunks\x18\x05 \x03(\v2\x14.distrifs.FoundChunkR\x06chunks\"\xca\x01\n" +
 	"\n" +
 	"FoundChunk\x12\x14\n" +
 	"\x05index\x18\x01 \x01(\x04R\x05index\x12\x14\n" +
@@ -894,7 +902,8 @@ const file_inquiry_proto_rawDesc = "" +
 	"\x05state\x18\x04 \x01(\tR\x05state\x12\x1f\n" +
 	"\vdata_shards\x18\x05 \x01(\rR\n" +
 	"dataShards\x12+\n" +
-	"\x06copies\x18\x06 \x03(\v2\x13.distrifs.FoundCopyR\x06copies\"e\n" +
+	"\x06copies\x18\x06 \x03(\v2\x13.distrifs.FoundCopyR\x06copies\x12\x12\n" +
+	"\x04tier\x18\a \x01(\tR\x04tier\"e\n" +
 	"\tFoundCopy\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\rR\x04node\x12\x18\n" +
 	"\aaddress\x18\x02 \x01(\tR\aaddress\x12\x14\n" +

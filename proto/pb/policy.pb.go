@@ -31,8 +31,9 @@ type Policy struct {
 	Spread        uint32                 `protobuf:"varint,3,opt,name=spread,proto3" json:"spread,omitempty"`                              // a proto.Spread
 	Data          uint32                 `protobuf:"varint,4,opt,name=data,proto3" json:"data,omitempty"`                                  // shards; 0: no erasure coding
 	Parity        uint32                 `protobuf:"varint,5,opt,name=parity,proto3" json:"parity,omitempty"`
-	AfterNs       int64                  `protobuf:"varint,6,opt,name=after_ns,json=afterNs,proto3" json:"after_ns,omitempty"` // the idle time before encoding
+	AfterNs       int64                  `protobuf:"varint,6,opt,name=after_ns,json=afterNs,proto3" json:"after_ns,omitempty"` // the idle time before encoding, or before the move to cold_label
 	Label         string                 `protobuf:"bytes,7,opt,name=label,proto3" json:"label,omitempty"`
+	ColdLabel     string                 `protobuf:"bytes,8,opt,name=cold_label,json=coldLabel,proto3" json:"cold_label,omitempty"` // needs feature level 15; an older master ignores it
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -112,6 +113,13 @@ func (x *Policy) GetAfterNs() int64 {
 func (x *Policy) GetLabel() string {
 	if x != nil {
 		return x.Label
+	}
+	return ""
+}
+
+func (x *Policy) GetColdLabel() string {
+	if x != nil {
+		return x.ColdLabel
 	}
 	return ""
 }
@@ -381,7 +389,9 @@ type GetPolicyReply struct {
 	FreeBytes     uint64                 `protobuf:"varint,4,opt,name=free_bytes,json=freeBytes,proto3" json:"free_bytes,omitempty"`
 	Unplaceable   string                 `protobuf:"bytes,5,opt,name=unplaceable,proto3" json:"unplaceable,omitempty"` // what the cluster lacks for the policy now; empty: nothing
 	Usage         *PolicyUsage           `protobuf:"bytes,6,opt,name=usage,proto3" json:"usage,omitempty"`
-	Job           *PolicyJob             `protobuf:"bytes,7,opt,name=job,proto3" json:"job,omitempty"` // one that covers the path and has not finished
+	Job           *PolicyJob             `protobuf:"bytes,7,opt,name=job,proto3" json:"job,omitempty"`                                        // one that covers the path and has not finished
+	Tiers         []*TierStatus          `protobuf:"bytes,8,rep,name=tiers,proto3" json:"tiers,omitempty"`                                    // with a cold label: the fast tier and the cold one
+	AcceptsTiers  bool                   `protobuf:"varint,9,opt,name=accepts_tiers,json=acceptsTiers,proto3" json:"accepts_tiers,omitempty"` // the cluster's feature level allows a cold label
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -465,6 +475,81 @@ func (x *GetPolicyReply) GetJob() *PolicyJob {
 	return nil
 }
 
+func (x *GetPolicyReply) GetTiers() []*TierStatus {
+	if x != nil {
+		return x.Tiers
+	}
+	return nil
+}
+
+func (x *GetPolicyReply) GetAcceptsTiers() bool {
+	if x != nil {
+		return x.AcceptsTiers
+	}
+	return false
+}
+
+// TierStatus describes the chunkservers with one of a policy's two labels.
+type TierStatus struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Label         string                 `protobuf:"bytes,1,opt,name=label,proto3" json:"label,omitempty"`
+	Usable        *UsableSpace           `protobuf:"bytes,2,opt,name=usable,proto3" json:"usable,omitempty"`
+	Unavailable   string                 `protobuf:"bytes,3,opt,name=unavailable,proto3" json:"unavailable,omitempty"` // why it cannot take a whole chunk now; empty: it can
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TierStatus) Reset() {
+	*x = TierStatus{}
+	mi := &file_policy_proto_msgTypes[6]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TierStatus) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TierStatus) ProtoMessage() {}
+
+func (x *TierStatus) ProtoReflect() protoreflect.Message {
+	mi := &file_policy_proto_msgTypes[6]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TierStatus.ProtoReflect.Descriptor instead.
+func (*TierStatus) Descriptor() ([]byte, []int) {
+	return file_policy_proto_rawDescGZIP(), []int{6}
+}
+
+func (x *TierStatus) GetLabel() string {
+	if x != nil {
+		return x.Label
+	}
+	return ""
+}
+
+func (x *TierStatus) GetUsable() *UsableSpace {
+	if x != nil {
+		return x.Usable
+	}
+	return nil
+}
+
+func (x *TierStatus) GetUnavailable() string {
+	if x != nil {
+		return x.Unavailable
+	}
+	return ""
+}
+
 // PolicyUsage describes the committed data of the files at or below a path. Each chunk is in exactly
 // one of the amounts from `meeting` to `other_policy`, or in `lost`. A reflinked chunk counts for each
 // of its files.
@@ -482,13 +567,14 @@ type PolicyUsage struct {
 	Denied        uint64                 `protobuf:"varint,10,opt,name=denied,proto3" json:"denied,omitempty"`                             // directories that the caller may not list
 	Partial       bool                   `protobuf:"varint,11,opt,name=partial,proto3" json:"partial,omitempty"`                           // the walk ended at its time limit
 	Lost          *PolicyAmount          `protobuf:"bytes,12,opt,name=lost,proto3" json:"lost,omitempty"`                                  // it has no good replica, or too few shards to decode
+	Cold          *PolicyAmount          `protobuf:"bytes,13,opt,name=cold,proto3" json:"cold,omitempty"`                                  // of total: entirely on the cold tier
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *PolicyUsage) Reset() {
 	*x = PolicyUsage{}
-	mi := &file_policy_proto_msgTypes[6]
+	mi := &file_policy_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -500,7 +586,7 @@ func (x *PolicyUsage) String() string {
 func (*PolicyUsage) ProtoMessage() {}
 
 func (x *PolicyUsage) ProtoReflect() protoreflect.Message {
-	mi := &file_policy_proto_msgTypes[6]
+	mi := &file_policy_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -513,7 +599,7 @@ func (x *PolicyUsage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PolicyUsage.ProtoReflect.Descriptor instead.
 func (*PolicyUsage) Descriptor() ([]byte, []int) {
-	return file_policy_proto_rawDescGZIP(), []int{6}
+	return file_policy_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *PolicyUsage) GetFiles() uint64 {
@@ -600,6 +686,13 @@ func (x *PolicyUsage) GetLost() *PolicyAmount {
 	return nil
 }
 
+func (x *PolicyUsage) GetCold() *PolicyAmount {
+	if x != nil {
+		return x.Cold
+	}
+	return nil
+}
+
 type PolicyAmount struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Chunks        uint64                 `protobuf:"varint,1,opt,name=chunks,proto3" json:"chunks,omitempty"`
@@ -610,7 +703,7 @@ type PolicyAmount struct {
 
 func (x *PolicyAmount) Reset() {
 	*x = PolicyAmount{}
-	mi := &file_policy_proto_msgTypes[7]
+	mi := &file_policy_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -622,7 +715,7 @@ func (x *PolicyAmount) String() string {
 func (*PolicyAmount) ProtoMessage() {}
 
 func (x *PolicyAmount) ProtoReflect() protoreflect.Message {
-	mi := &file_policy_proto_msgTypes[7]
+	mi := &file_policy_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -635,7 +728,7 @@ func (x *PolicyAmount) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PolicyAmount.ProtoReflect.Descriptor instead.
 func (*PolicyAmount) Descriptor() ([]byte, []int) {
-	return file_policy_proto_rawDescGZIP(), []int{7}
+	return file_policy_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *PolicyAmount) GetChunks() uint64 {
@@ -668,7 +761,7 @@ type PolicyStatus struct {
 
 func (x *PolicyStatus) Reset() {
 	*x = PolicyStatus{}
-	mi := &file_policy_proto_msgTypes[8]
+	mi := &file_policy_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -680,7 +773,7 @@ func (x *PolicyStatus) String() string {
 func (*PolicyStatus) ProtoMessage() {}
 
 func (x *PolicyStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_policy_proto_msgTypes[8]
+	mi := &file_policy_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -693,7 +786,7 @@ func (x *PolicyStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PolicyStatus.ProtoReflect.Descriptor instead.
 func (*PolicyStatus) Descriptor() ([]byte, []int) {
-	return file_policy_proto_rawDescGZIP(), []int{8}
+	return file_policy_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *PolicyStatus) GetDefaultPolicy() *Policy {
@@ -753,13 +846,14 @@ type PolicyInUse struct {
 	Chunks        uint64                 `protobuf:"varint,3,opt,name=chunks,proto3" json:"chunks,omitempty"`          // committed
 	Usable        *UsableSpace           `protobuf:"bytes,4,opt,name=usable,proto3" json:"usable,omitempty"`           // absent while its chunkservers are awaited
 	Unplaceable   string                 `protobuf:"bytes,5,opt,name=unplaceable,proto3" json:"unplaceable,omitempty"` // as in GetPolicyReply
+	Tiers         []*TierStatus          `protobuf:"bytes,6,rep,name=tiers,proto3" json:"tiers,omitempty"`             // likewise
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *PolicyInUse) Reset() {
 	*x = PolicyInUse{}
-	mi := &file_policy_proto_msgTypes[9]
+	mi := &file_policy_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -771,7 +865,7 @@ func (x *PolicyInUse) String() string {
 func (*PolicyInUse) ProtoMessage() {}
 
 func (x *PolicyInUse) ProtoReflect() protoreflect.Message {
-	mi := &file_policy_proto_msgTypes[9]
+	mi := &file_policy_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -784,7 +878,7 @@ func (x *PolicyInUse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PolicyInUse.ProtoReflect.Descriptor instead.
 func (*PolicyInUse) Descriptor() ([]byte, []int) {
-	return file_policy_proto_rawDescGZIP(), []int{9}
+	return file_policy_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *PolicyInUse) GetPolicy() *Policy {
@@ -822,6 +916,13 @@ func (x *PolicyInUse) GetUnplaceable() string {
 	return ""
 }
 
+func (x *PolicyInUse) GetTiers() []*TierStatus {
+	if x != nil {
+		return x.Tiers
+	}
+	return nil
+}
+
 // UsableSpace is how much file data fits under a policy, as df shows it.
 type UsableSpace struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -833,7 +934,7 @@ type UsableSpace struct {
 
 func (x *UsableSpace) Reset() {
 	*x = UsableSpace{}
-	mi := &file_policy_proto_msgTypes[10]
+	mi := &file_policy_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -845,7 +946,7 @@ func (x *UsableSpace) String() string {
 func (*UsableSpace) ProtoMessage() {}
 
 func (x *UsableSpace) ProtoReflect() protoreflect.Message {
-	mi := &file_policy_proto_msgTypes[10]
+	mi := &file_policy_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -858,7 +959,7 @@ func (x *UsableSpace) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UsableSpace.ProtoReflect.Descriptor instead.
 func (*UsableSpace) Descriptor() ([]byte, []int) {
-	return file_policy_proto_rawDescGZIP(), []int{10}
+	return file_policy_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *UsableSpace) GetTotalBytes() uint64 {
@@ -879,7 +980,7 @@ var File_policy_proto protoreflect.FileDescriptor
 
 const file_policy_proto_rawDesc = "" +
 	"\n" +
-	"\fpolicy.proto\x12\bdistrifs\x1a\fcommon.proto\"\xbc\x01\n" +
+	"\fpolicy.proto\x12\bdistrifs\x1a\fcommon.proto\"\xdb\x01\n" +
 	"\x06Policy\x12\x1a\n" +
 	"\breplicas\x18\x01 \x01(\rR\breplicas\x12!\n" +
 	"\fmin_replicas\x18\x02 \x01(\rR\vminReplicas\x12\x16\n" +
@@ -887,7 +988,9 @@ const file_policy_proto_rawDesc = "" +
 	"\x04data\x18\x04 \x01(\rR\x04data\x12\x16\n" +
 	"\x06parity\x18\x05 \x01(\rR\x06parity\x12\x19\n" +
 	"\bafter_ns\x18\x06 \x01(\x03R\aafterNs\x12\x14\n" +
-	"\x05label\x18\a \x01(\tR\x05label\"\x98\x01\n" +
+	"\x05label\x18\a \x01(\tR\x05label\x12\x1d\n" +
+	"\n" +
+	"cold_label\x18\b \x01(\tR\tcoldLabel\"\x98\x01\n" +
 	"\x10SetPolicyRequest\x12(\n" +
 	"\x06caller\x18\x01 \x01(\v2\x10.distrifs.CallerR\x06caller\x12\x12\n" +
 	"\x04path\x18\x02 \x01(\fR\x04path\x12(\n" +
@@ -906,7 +1009,7 @@ const file_policy_proto_rawDesc = "" +
 	"\x06caller\x18\x01 \x01(\v2\x10.distrifs.CallerR\x06caller\x12\x12\n" +
 	"\x04path\x18\x02 \x01(\fR\x04path\x12\x1d\n" +
 	"\n" +
-	"skip_usage\x18\x03 \x01(\bR\tskipUsage\"\x8f\x02\n" +
+	"skip_usage\x18\x03 \x01(\bR\tskipUsage\"\xe0\x02\n" +
 	"\x0eGetPolicyReply\x12(\n" +
 	"\x06policy\x18\x01 \x01(\v2\x10.distrifs.PolicyR\x06policy\x12\x1d\n" +
 	"\n" +
@@ -917,7 +1020,14 @@ const file_policy_proto_rawDesc = "" +
 	"free_bytes\x18\x04 \x01(\x04R\tfreeBytes\x12 \n" +
 	"\vunplaceable\x18\x05 \x01(\tR\vunplaceable\x12+\n" +
 	"\x05usage\x18\x06 \x01(\v2\x15.distrifs.PolicyUsageR\x05usage\x12%\n" +
-	"\x03job\x18\a \x01(\v2\x13.distrifs.PolicyJobR\x03job\"\x8f\x04\n" +
+	"\x03job\x18\a \x01(\v2\x13.distrifs.PolicyJobR\x03job\x12*\n" +
+	"\x05tiers\x18\b \x03(\v2\x14.distrifs.TierStatusR\x05tiers\x12#\n" +
+	"\raccepts_tiers\x18\t \x01(\bR\facceptsTiers\"s\n" +
+	"\n" +
+	"TierStatus\x12\x14\n" +
+	"\x05label\x18\x01 \x01(\tR\x05label\x12-\n" +
+	"\x06usable\x18\x02 \x01(\v2\x15.distrifs.UsableSpaceR\x06usable\x12 \n" +
+	"\vunavailable\x18\x03 \x01(\tR\vunavailable\"\xbb\x04\n" +
 	"\vPolicyUsage\x12\x14\n" +
 	"\x05files\x18\x01 \x01(\x04R\x05files\x12,\n" +
 	"\x05total\x18\x02 \x01(\v2\x16.distrifs.PolicyAmountR\x05total\x120\n" +
@@ -933,7 +1043,8 @@ const file_policy_proto_rawDesc = "" +
 	"\x06denied\x18\n" +
 	" \x01(\x04R\x06denied\x12\x18\n" +
 	"\apartial\x18\v \x01(\bR\apartial\x12*\n" +
-	"\x04lost\x18\f \x01(\v2\x16.distrifs.PolicyAmountR\x04lost\"<\n" +
+	"\x04lost\x18\f \x01(\v2\x16.distrifs.PolicyAmountR\x04lost\x12*\n" +
+	"\x04cold\x18\r \x01(\v2\x16.distrifs.PolicyAmountR\x04cold\"<\n" +
 	"\fPolicyAmount\x12\x16\n" +
 	"\x06chunks\x18\x01 \x01(\x04R\x06chunks\x12\x14\n" +
 	"\x05bytes\x18\x02 \x01(\x04R\x05bytes\"\xb0\x02\n" +
@@ -946,13 +1057,14 @@ const file_policy_proto_rawDesc = "" +
 	"\ablocked\x18\x04 \x01(\x04R\ablocked\x12 \n" +
 	"\vunplaceable\x18\x05 \x01(\tR\vunplaceable\x12\x1c\n" +
 	"\tunlabeled\x18\x06 \x01(\x04R\tunlabeled\x12,\n" +
-	"\x06in_use\x18\a \x03(\v2\x15.distrifs.PolicyInUseR\x05inUse\"\xb6\x01\n" +
+	"\x06in_use\x18\a \x03(\v2\x15.distrifs.PolicyInUseR\x05inUse\"\xe2\x01\n" +
 	"\vPolicyInUse\x12(\n" +
 	"\x06policy\x18\x01 \x01(\v2\x10.distrifs.PolicyR\x06policy\x12\x14\n" +
 	"\x05paths\x18\x02 \x03(\tR\x05paths\x12\x16\n" +
 	"\x06chunks\x18\x03 \x01(\x04R\x06chunks\x12-\n" +
 	"\x06usable\x18\x04 \x01(\v2\x15.distrifs.UsableSpaceR\x06usable\x12 \n" +
-	"\vunplaceable\x18\x05 \x01(\tR\vunplaceable\"M\n" +
+	"\vunplaceable\x18\x05 \x01(\tR\vunplaceable\x12*\n" +
+	"\x05tiers\x18\x06 \x03(\v2\x14.distrifs.TierStatusR\x05tiers\"M\n" +
 	"\vUsableSpace\x12\x1f\n" +
 	"\vtotal_bytes\x18\x01 \x01(\x04R\n" +
 	"totalBytes\x12\x1d\n" +
@@ -974,7 +1086,7 @@ func file_policy_proto_rawDescGZIP() []byte {
 	return file_policy_proto_rawDescData
 }
 
-var file_policy_proto_msgTypes = make([]protoimpl.MessageInfo, 11)
+var file_policy_proto_msgTypes = make([]protoimpl.MessageInfo, 12)
 var file_policy_proto_goTypes = []any{
 	(*Policy)(nil),           // 0: distrifs.Policy
 	(*SetPolicyRequest)(nil), // 1: distrifs.SetPolicyRequest
@@ -982,46 +1094,51 @@ var file_policy_proto_goTypes = []any{
 	(*PolicyJob)(nil),        // 3: distrifs.PolicyJob
 	(*GetPolicyRequest)(nil), // 4: distrifs.GetPolicyRequest
 	(*GetPolicyReply)(nil),   // 5: distrifs.GetPolicyReply
-	(*PolicyUsage)(nil),      // 6: distrifs.PolicyUsage
-	(*PolicyAmount)(nil),     // 7: distrifs.PolicyAmount
-	(*PolicyStatus)(nil),     // 8: distrifs.PolicyStatus
-	(*PolicyInUse)(nil),      // 9: distrifs.PolicyInUse
-	(*UsableSpace)(nil),      // 10: distrifs.UsableSpace
-	(*Caller)(nil),           // 11: distrifs.Caller
+	(*TierStatus)(nil),       // 6: distrifs.TierStatus
+	(*PolicyUsage)(nil),      // 7: distrifs.PolicyUsage
+	(*PolicyAmount)(nil),     // 8: distrifs.PolicyAmount
+	(*PolicyStatus)(nil),     // 9: distrifs.PolicyStatus
+	(*PolicyInUse)(nil),      // 10: distrifs.PolicyInUse
+	(*UsableSpace)(nil),      // 11: distrifs.UsableSpace
+	(*Caller)(nil),           // 12: distrifs.Caller
 }
 var file_policy_proto_depIdxs = []int32{
-	11, // 0: distrifs.SetPolicyRequest.caller:type_name -> distrifs.Caller
+	12, // 0: distrifs.SetPolicyRequest.caller:type_name -> distrifs.Caller
 	0,  // 1: distrifs.SetPolicyRequest.policy:type_name -> distrifs.Policy
 	0,  // 2: distrifs.SetPolicyReply.policy:type_name -> distrifs.Policy
 	3,  // 3: distrifs.SetPolicyReply.job:type_name -> distrifs.PolicyJob
 	0,  // 4: distrifs.PolicyJob.policy:type_name -> distrifs.Policy
-	11, // 5: distrifs.GetPolicyRequest.caller:type_name -> distrifs.Caller
+	12, // 5: distrifs.GetPolicyRequest.caller:type_name -> distrifs.Caller
 	0,  // 6: distrifs.GetPolicyReply.policy:type_name -> distrifs.Policy
-	6,  // 7: distrifs.GetPolicyReply.usage:type_name -> distrifs.PolicyUsage
+	7,  // 7: distrifs.GetPolicyReply.usage:type_name -> distrifs.PolicyUsage
 	3,  // 8: distrifs.GetPolicyReply.job:type_name -> distrifs.PolicyJob
-	7,  // 9: distrifs.PolicyUsage.total:type_name -> distrifs.PolicyAmount
-	7,  // 10: distrifs.PolicyUsage.meeting:type_name -> distrifs.PolicyAmount
-	7,  // 11: distrifs.PolicyUsage.converting:type_name -> distrifs.PolicyAmount
-	7,  // 12: distrifs.PolicyUsage.misplaced:type_name -> distrifs.PolicyAmount
-	7,  // 13: distrifs.PolicyUsage.degraded:type_name -> distrifs.PolicyAmount
-	7,  // 14: distrifs.PolicyUsage.other_policy:type_name -> distrifs.PolicyAmount
-	7,  // 15: distrifs.PolicyUsage.coded:type_name -> distrifs.PolicyAmount
-	7,  // 16: distrifs.PolicyUsage.lost:type_name -> distrifs.PolicyAmount
-	0,  // 17: distrifs.PolicyStatus.default_policy:type_name -> distrifs.Policy
-	3,  // 18: distrifs.PolicyStatus.jobs:type_name -> distrifs.PolicyJob
-	7,  // 19: distrifs.PolicyStatus.converting:type_name -> distrifs.PolicyAmount
-	9,  // 20: distrifs.PolicyStatus.in_use:type_name -> distrifs.PolicyInUse
-	0,  // 21: distrifs.PolicyInUse.policy:type_name -> distrifs.Policy
-	10, // 22: distrifs.PolicyInUse.usable:type_name -> distrifs.UsableSpace
-	1,  // 23: distrifs.Policies.SetPolicy:input_type -> distrifs.SetPolicyRequest
-	4,  // 24: distrifs.Policies.GetPolicy:input_type -> distrifs.GetPolicyRequest
-	2,  // 25: distrifs.Policies.SetPolicy:output_type -> distrifs.SetPolicyReply
-	5,  // 26: distrifs.Policies.GetPolicy:output_type -> distrifs.GetPolicyReply
-	25, // [25:27] is the sub-list for method output_type
-	23, // [23:25] is the sub-list for method input_type
-	23, // [23:23] is the sub-list for extension type_name
-	23, // [23:23] is the sub-list for extension extendee
-	0,  // [0:23] is the sub-list for field type_name
+	6,  // 9: distrifs.GetPolicyReply.tiers:type_name -> distrifs.TierStatus
+	11, // 10: distrifs.TierStatus.usable:type_name -> distrifs.UsableSpace
+	8,  // 11: distrifs.PolicyUsage.total:type_name -> distrifs.PolicyAmount
+	8,  // 12: distrifs.PolicyUsage.meeting:type_name -> distrifs.PolicyAmount
+	8,  // 13: distrifs.PolicyUsage.converting:type_name -> distrifs.PolicyAmount
+	8,  // 14: distrifs.PolicyUsage.misplaced:type_name -> distrifs.PolicyAmount
+	8,  // 15: distrifs.PolicyUsage.degraded:type_name -> distrifs.PolicyAmount
+	8,  // 16: distrifs.PolicyUsage.other_policy:type_name -> distrifs.PolicyAmount
+	8,  // 17: distrifs.PolicyUsage.coded:type_name -> distrifs.PolicyAmount
+	8,  // 18: distrifs.PolicyUsage.lost:type_name -> distrifs.PolicyAmount
+	8,  // 19: distrifs.PolicyUsage.cold:type_name -> distrifs.PolicyAmount
+	0,  // 20: distrifs.PolicyStatus.default_policy:type_name -> distrifs.Policy
+	3,  // 21: distrifs.PolicyStatus.jobs:type_name -> distrifs.PolicyJob
+	8,  // 22: distrifs.PolicyStatus.converting:type_name -> distrifs.PolicyAmount
+	10, // 23: distrifs.PolicyStatus.in_use:type_name -> distrifs.PolicyInUse
+	0,  // 24: distrifs.PolicyInUse.policy:type_name -> distrifs.Policy
+	11, // 25: distrifs.PolicyInUse.usable:type_name -> distrifs.UsableSpace
+	6,  // 26: distrifs.PolicyInUse.tiers:type_name -> distrifs.TierStatus
+	1,  // 27: distrifs.Policies.SetPolicy:input_type -> distrifs.SetPolicyRequest
+	4,  // 28: distrifs.Policies.GetPolicy:input_type -> distrifs.GetPolicyRequest
+	2,  // 29: distrifs.Policies.SetPolicy:output_type -> distrifs.SetPolicyReply
+	5,  // 30: distrifs.Policies.GetPolicy:output_type -> distrifs.GetPolicyReply
+	29, // [29:31] is the sub-list for method output_type
+	27, // [27:29] is the sub-list for method input_type
+	27, // [27:27] is the sub-list for extension type_name
+	27, // [27:27] is the sub-list for extension extendee
+	0,  // [0:27] is the sub-list for field type_name
 }
 
 func init() { file_policy_proto_init() }
@@ -1036,7 +1153,7 @@ func file_policy_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_policy_proto_rawDesc), len(file_policy_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   11,
+			NumMessages:   12,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -156,7 +156,8 @@ func (f *features) mirror(ctx context.Context, _ int) error {
 // changePolicy converts the programs' files. Every policy survives the loss of a rack.
 func (f *features) changePolicy(ctx context.Context, n int) error {
 	policies := []*proto.Policy{
-		{Data: 2, Parity: 2, Spread: proto.SpreadRack}, {Replicas: 4, Spread: proto.SpreadRack}, {Data: 4, Parity: 2, Spread: proto.SpreadRack}, nil,
+		{Data: 2, Parity: 2, Spread: proto.SpreadRack}, {Label: "ssd", ColdLabel: "hdd", After: 4 * time.Second, Spread: proto.SpreadRack},
+		{Replicas: 4, Spread: proto.SpreadRack}, {Data: 4, Parity: 2, Spread: proto.SpreadRack}, nil,
 	}
 	_, err := f.client.SetPolicy(ctx, programsDir, policies[n%len(policies)], true)
 	if kind := proto.KindOf(err); n > 0 && (kind == proto.Invalid || kind == proto.Busy) {

@@ -16,6 +16,7 @@ const archiveChunks = 4
 // conversions are the policies that the last worker's files get in turn.
 var conversions = []string{
 	"--erasure 3+2 --after 0s --spread rack",
+	"--label ssd --cold-label hdd --after 4s --spread rack",
 	"--erasure 2+2 --after 1s --spread rack",
 	"--default",
 	"--erasure 4+2 --after 0s --spread rack",

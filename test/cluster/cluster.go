@@ -36,6 +36,7 @@ type Options struct {
 	SharedHosts  bool     // with a Network, each master is on the host of the chunkserver with its number
 	Site         string   // with a Network, if not empty, the one host of all servers; clusters can then share the Network
 	Racks        int      // if not 0, chunkserver i has its name as --host and is in rack i % Racks
+	Labels       []string // the chunkservers get these in turn
 	Secure       bool     // every process has an identity with its name; see also SecureEvery
 	Open         bool     // never secure, whatever SecureEvery and the environment say
 	MasterArgs   []string
@@ -169,6 +170,9 @@ func (c *Cluster) AddChunkserver() *Process {
 		p.Args = append(p.Args, "--host", name, "--rack", fmt.Sprintf("rack-%d", len(c.Chunkservers)%c.o.Racks))
 	} else if c.background != nil && c.o.Network == nil { // each shard needs a host
 		p.Args = append([]string{"--host", name}, p.Args...)
+	}
+	if n := len(c.o.Labels); n > 0 {
+		p.Args = append(p.Args, "--label", c.o.Labels[len(c.Chunkservers)%n])
 	}
 	if c.o.DiskType != "" {
 		c.loopDisk(p.Dir, c.o.DiskBytes, c.o.DiskType)

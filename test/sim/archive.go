@@ -43,7 +43,10 @@ func (s shape) placeablePolicies() (list []proto.Policy) {
 			list = append(list, proto.Policy{Data: data, Parity: 2, Spread: spread})
 		}
 	}
-	return append(list,
+	if s.hosts() > replicas {
+		list = append(list, proto.Policy{Data: 2, Parity: 2, Label: coldTier, ColdLabel: fastLabel, After: time.Second})
+	}
+	return append(list, proto.Policy{Replicas: 3, Label: fastTier, ColdLabel: coldTier, After: 8 * time.Second},
 		proto.Policy{Replicas: 3, Spread: proto.SpreadRack}, proto.Policy{Replicas: 3, Label: fastLabel}, proto.Policy{Replicas: 4})
 }
 
@@ -221,6 +224,9 @@ func (a *archive) finish(random *rand.Rand, flipped bool) error {
 	}
 	if usage.Coded.GetChunks() > 0 {
 		a.history.count("runs that end with coded chunks")
+	}
+	if usage.Cold.GetChunks() > 0 {
+		a.history.count("runs that end with chunks on a cold tier")
 	}
 	reader, err := a.visitor("reader")
 	if err != nil {

@@ -11,11 +11,13 @@ import (
 )
 
 // The chunkservers stand in racks two by two, in the order of shape.chunkservers. All but the
-// first have a label.
+// first have fastLabel. Two tiers have three hosts each, and one chunkserver in common.
 const (
 	perRack   = replicas - 1
 	rackCount = (chunkServers + perRack - 1) / perRack
 	fastLabel = "ssd"
+	fastTier  = "nvme"
+	coldTier  = "hdd"
 )
 
 func (s shape) site(name string) (site proto.Site) {
@@ -25,6 +27,12 @@ func (s shape) site(name string) (site proto.Site) {
 	}
 	if i > 0 && s.racks {
 		site.Labels = []string{fastLabel}
+	}
+	if slices.Contains([]int{0, 2, 3}, i) && s.racks {
+		site.Labels = append(site.Labels, coldTier)
+	}
+	if slices.Contains([]int{1, 2, 4}, i) && s.racks {
+		site.Labels = append(site.Labels, fastTier)
 	}
 	return site
 }

@@ -100,8 +100,10 @@ var levelScripts = []struct {
 		distrifs decommission $node --disk $disk`},
 	{proto.FeatureLevel15, `
 		mkdir -p spread/{1..40}; touch spread/{1..40}/file; distrifs snapshot create $HERE/spread s
+		echo idle >tiered; sync tiered; distrifs policy set $HERE/tiered --replicas 2 --label ssd --cold-label hdd --after 7d
 		`, `
 		rm -r spread/{1..40}; test $(ls spread/.snapshots/s/*/file | wc -l) = 40
+		distrifs policy get $HERE/tiered | grep 'cold-label "hdd" after 7d'; echo more >>tiered; sync tiered
 		`},
 }
 
@@ -113,10 +115,17 @@ const (
 			jq -r '.nodes[] | "\(.node) \(.disks[].path | select(endswith("` + spareDisk + `")))"')`
 )
 
-func (s *site) addSpareDisk(level proto.FeatureLevel) {
+// equip gives the chunkservers the disks and labels that the scripts of a level need.
+func (s *site) equip(level proto.FeatureLevel) {
 	if first := s.Chunkservers[0]; level >= proto.FeatureLevel14 {
 		first.Args = append(first.Args, "--dir", s.path(spareDisk))
 		adoptOrigin(s.t, s.path(spareDisk+"/origin"))
+	}
+	if level >= proto.FeatureLevel15 { // two chunkservers for each tier
+		for i, label := range []string{"ssd", "ssd", "hdd", "hdd"} {
+			p := s.Chunkservers[i%len(s.Chunkservers)]
+			p.Args = append(p.Args, "--label", label)
+		}
 	}
 }
 
@@ -168,7 +177,7 @@ func TestEachLevelOpensWhole(t *testing.T) {
 				blankSite(t, loopbackLayout).recordLevel(l.level, store, archive)
 			}
 			s := unpackedSite(t, loopbackLayout, archive)
-			s.addSpareDisk(l.level)
+			s.equip(l.level)
 			s.Restart()
 			s.wantLevel(l.level)
 			m := s.mount("client")
@@ -183,7 +192,7 @@ func TestEachLevelOpensWhole(t *testing.T) {
 // recordLevel runs the script before and after a checkpoint, so that both formats hold its result.
 func (s *site) recordLevel(level proto.FeatureLevel, script, archive string) {
 	s.Master.Args = append(s.Master.Args, "--initial-feature-level", fmt.Sprint(level), "--lease-time", "2s", "--dead-after", "4s")
-	s.addSpareDisk(level)
+	s.equip(level)
 	for _, dir := range []string{"checkpointed", "logged"} {
 		s.Restart()
 		m := s.mount("client")

@@ -31,13 +31,17 @@ type class struct {
 // String is stored in records, so its form must not change.
 func (c class) String() string {
 	p := c.policy
-	return fmt.Sprintf("replicas=%d minReplicas=%d spread=%d erasure=%d+%d after=%d label=%s inodes=%d mode=%o",
+	text := fmt.Sprintf("replicas=%d minReplicas=%d spread=%d erasure=%d+%d after=%d label=%s inodes=%d mode=%o",
 		p.Replicas, p.MinReplicas, p.Spread, p.Data, p.Parity, p.After, p.Label, c.inodes, c.mode)
+	if p.Tiered() {
+		text += " coldLabel=" + p.ColdLabel
+	}
+	return text
 }
 
 func parseClass(parameters map[string]string) (class, error) {
 	c := class{mode: 0o777}
-	if parameters["erasure"] != "" {
+	if parameters["erasure"] != "" || parameters["coldLabel"] != "" {
 		c.policy.After = proto.DefaultEncodeAfter
 	}
 	for _, key := range slices.Sorted(maps.Keys(parameters)) {
@@ -65,6 +69,8 @@ func (c *class) set(key, value string) (err error) {
 		c.policy.MinReplicas, err = parseCount(value, proto.MaxReplicas)
 	case "label":
 		c.policy.Label = value
+	case "coldLabel":
+		c.policy.ColdLabel = value
 	case "spread":
 		if c.policy.Spread, err = proto.ParseSpread(value); err != nil {
 			return errors.New("expected host or rack")
@@ -92,7 +98,7 @@ func (c *class) set(key, value string) (err error) {
 		}
 	default:
 		if !strings.HasPrefix(key, sidecarPrefix) { // never accept and ignore (L14)
-			return errors.New("unknown; there are directory, replicas, minReplicas, label, spread, erasure, after, inodes and mode")
+			return errors.New("unknown; there are directory, replicas, minReplicas, label, coldLabel, spread, erasure, after, inodes and mode")
 		}
 	}
 	return err

@@ -12,6 +12,8 @@ import (
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+
+	"github.com/distrifs/distrifs/proto"
 )
 
 func TestSlowCreationOutlastsItsCalls(t *testing.T) {
@@ -45,6 +47,10 @@ func TestSlowCreationOutlastsItsCalls(t *testing.T) {
 
 // A controller must recognize the volumes of its predecessor.
 func TestStoredForms(t *testing.T) {
+	tiered, err := parseClass(map[string]string{"label": "ssd", "coldLabel": "hdd"})
+	if p := tiered.policy; err != nil || p.After != proto.DefaultEncodeAfter || !strings.HasSuffix(tiered.String(), " coldLabel=hdd") {
+		t.Errorf("a class with tiers: %v, %v", tiered, err)
+	}
 	c, err := parseClass(map[string]string{"erasure": "4+2", "spread": "rack", "label": "ssd", "inodes": "1000", "mode": "0770"})
 	if err != nil {
 		t.Fatal(err)

@@ -49,11 +49,11 @@ func (f *fsck) checkChunks() (complete bool, err error) {
 }
 
 func (f *fsck) addMisplaced(t *registry.Topology, c state.Chunk) {
-	rule, problem, target := registry.ReplicaRule(c.Policy), "replicas share a host", "other host"
+	rule, problem, target := registry.ChunkRule(c), "replicas share a host", "other host"
 	unlabeled := !t.Labeled(c.Chain, rule)
 	var addresses []string
 	for _, member := range f.cfg.Nodes.Members(c) {
-		if member.Good(c.Version) && !(unlabeled && t.Offers(member.Node, rule.Label)) {
+		if member.Good(c.Version) && !(unlabeled && rule.Wants(f.cfg.Nodes.Site(member.Node))) {
 			addresses = append(addresses, member.Address)
 		}
 	}

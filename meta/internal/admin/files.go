@@ -289,7 +289,7 @@ func (f *finder) stateOf(st *state.State, c state.Chunk) string {
 }
 
 func (f *finder) describe(st *state.State, c state.Chunk, index uint64) *pb.FoundChunk {
-	found := &pb.FoundChunk{Index: index, Chunk: uint64(c.ID), Version: uint64(c.Version), State: f.stateOf(st, c)}
+	found := &pb.FoundChunk{Index: index, Chunk: uint64(c.ID), Version: uint64(c.Version), State: f.stateOf(st, c), Tier: c.Tier.String()}
 	add := func(m registry.Member, id proto.ChunkID, good bool) {
 		found.Copies = append(found.Copies, &pb.FoundCopy{Node: uint32(m.Node), Address: m.Address, State: copyState(m, good), Chunk: uint64(id)})
 	}

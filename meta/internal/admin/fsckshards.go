@@ -83,8 +83,8 @@ func (f *fsck) addMisplacedShards(t *registry.Topology, h health.Shards, verdict
 	named := holders
 	switch {
 	case verdict == repair.Unlabeled:
-		problem = fmt.Sprintf("shards are on chunkservers without the label %q", c.Policy.Label)
-		named = slices.DeleteFunc(slices.Clone(holders), func(id proto.NodeID) bool { return t.Offers(id, c.Policy.Label) })
+		problem = fmt.Sprintf("shards are on chunkservers without the label %q", coding.Rule(c).Label)
+		named = slices.DeleteFunc(slices.Clone(holders), func(id proto.NodeID) bool { return t.Offers(id, coding.Rule(c).Label) })
 		remedy = labelRemedy
 	case t.Spread(holders) == len(holders):
 		problem = fmt.Sprintf("more than %d shards share a rack", c.Coding.Parity)

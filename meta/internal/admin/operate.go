@@ -82,8 +82,10 @@ func (s *Service) needed(ctx context.Context, node proto.NodeID) string {
 	})
 	topology, site := s.cfg.Nodes.Topology(), s.cfg.Nodes.Site(node)
 	for _, p := range policies {
-		if lacks := topology.Lacks(p, node); lacks != "" && site.Offers(p.Label) {
-			return fmt.Sprintf("the policy (%v) needs it, so add chunkservers or change the policy first. Without it, %s", p, lacks)
+		for _, tier := range p.Tiers() {
+			if lacks := topology.Lacks(tier, node); lacks != "" && site.Offers(tier.Label) {
+				return fmt.Sprintf("the policy (%v) needs it, so add chunkservers or change the policy first. Without it, %s", p, lacks)
+			}
 		}
 	}
 	return ""

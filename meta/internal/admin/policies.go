@@ -32,6 +32,7 @@ func (s *Service) policyStatus(policies []proto.Policy, census repair.Census) *p
 		use := &pb.PolicyInUse{Policy: p.Wire(), Unplaceable: topology.Lacks(p, 0)}
 		if capacity := s.cfg.Nodes.Capacity(p); !capacity.Starting {
 			use.Usable = &pb.UsableSpace{TotalBytes: capacity.TotalBytes, FreeBytes: capacity.AvailableBytes}
+			use.Tiers = s.cfg.Nodes.Tiers(topology, p)
 		}
 		if own := census.ByPolicy[p]; own != nil {
 			if use.Chunks = own.Chunks; anySet && own.Unmet > 0 && use.Unplaceable != "" {

@@ -244,9 +244,9 @@ func stranded(h health.Chain, survivors []proto.NodeID) bool {
 
 func minReplicas(c state.Chunk) int { return int(c.Policy.MinReplicas) }
 
-// labeled returns the nodes that have the rule's label.
+// labeled returns the nodes that have a label that the rule allows.
 func (m *Manager) labeled(nodes []proto.NodeID, rule registry.Rule) []proto.NodeID {
-	return health.Filter(nodes, func(node proto.NodeID) bool { return m.cfg.Nodes.Site(node).Offers(rule.Label) })
+	return health.Filter(nodes, func(node proto.NodeID) bool { return rule.Allows(m.cfg.Nodes.Site(node)) })
 }
 
 // recordAccuser keeps the predecessor of the first suspect that has one, for the chunk's next failure.

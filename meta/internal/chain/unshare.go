@@ -156,7 +156,7 @@ func (m *Manager) cloneShards(ctx context.Context, shared state.Chunk, p proto.P
 // placeClone places a clone on the holders of the original, which can copy locally. Other
 // chunkservers stand in for holders that are missing, full, leaving or without the policy's label.
 // Otherwise a chunk that is cloned after each snapshot would pass its shortage on faster than repair
-// could end it.
+// could end it. A clone on the cold tier moves up after its first write, as any chunk does.
 func (m *Manager) placeClone(p proto.Policy, sources []proto.NodeID) ([]proto.NodeID, error) {
 	rule, least, topology := registry.ReplicaRule(p), int(p.MinReplicas), m.cfg.Nodes.Topology()
 	want := max(least, rule.Copies)

@@ -62,17 +62,29 @@ func (t *idleTimes) sweep() {
 	}
 }
 
-// isIdle reports whether a chunk that wants shards has been left alone for long enough.
+// isIdle is IsIdle for a chunk that wants shards. Its file must have a name, and no writer that
+// cannot be made to commit.
 func (m *Manager) isIdle(st *state.State, c state.Chunk) bool {
+	if c.References == 0 {
+		attr, _ := st.Attr(c.Inode)
+		if _, unleased := m.cfg.Sessions.Writers(c.Inode); unleased || attr.Nlink == 0 {
+			return false
+		}
+	}
+	return m.IsIdle(st, c)
+}
+
+// IsIdle reports whether a chunk has been left alone for as long as its policy says. Call it inside
+// Store.Read, whenever a scan examines the chunk.
+func (m *Manager) IsIdle(st *state.State, c state.Chunk) bool {
 	now, required := m.cfg.Now(), c.Policy.After
 	if c.References > 0 {
 		return c.Sealed || m.idle.observe(c.ID, now) >= required
 	}
 	attr, _ := st.Attr(c.Inode)
-	open, unleased := m.cfg.Sessions.Writers(c.Inode)
-	if open {
+	if open, _ := m.cfg.Sessions.Writers(c.Inode); open {
 		required = max(required, m.cfg.OpenIdle)
 	}
 	changed := time.Unix(attr.Ctime.Sec, int64(attr.Ctime.Nsec))
-	return attr.Nlink > 0 && !unleased && (now.Sub(changed) >= required || m.idle.observe(c.ID, now) >= required)
+	return now.Sub(changed) >= required || m.idle.observe(c.ID, now) >= required
 }

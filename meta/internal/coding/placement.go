@@ -26,6 +26,7 @@ func neverBusy(proto.NodeID) bool { return false }
 // canPlace reports whether the cluster can take a chunk in the form that a policy asks for. A
 // conversion waits until then, and does not settle for a worse placement.
 func (sc *Scan) canPlace(p proto.Policy) bool {
+	p = p.ColdTier()
 	can, known := sc.placeable[p]
 	if !known {
 		can = sc.topology.Lacks(p, 0) == "" && (!p.Coded() || sc.topology.CanPlace(policyRule(p), sc.m.chunkSize/uint64(p.Data)))
@@ -40,7 +41,7 @@ func (m *Manager) placeShards(p proto.Policy, bytes uint64) []proto.NodeID {
 
 // placeReplicas returns nil unless all replicas of a coded chunk can be placed well now.
 func (m *Manager) placeReplicas(c state.Chunk, busy func(proto.NodeID) bool) []proto.NodeID {
-	rule, short := registry.ReplicaRule(c.Policy), m.cfg.Nodes.ShortOf(c.Coding.Length)
+	rule, short := registry.ReplicaRule(c.Policy.ColdTier()), m.cfg.Nodes.ShortOf(c.Coding.Length)
 	targets := m.cfg.Nodes.PlaceCopies(registry.Copies{
 		Rule: rule, Chunk: c.ID, Bytes: c.Coding.Length, Want: rule.Copies, Busy: busy,
 		Allowed: func(node proto.NodeID) bool { return !slices.Contains(short, node) },

@@ -16,7 +16,7 @@ func (sc *Scan) NeedsReserve(c state.Chunk, task Task, bytes uint64) bool {
 	case Encode:
 		return sc.topology.NeedsReserve(policyRule(c.Policy), bytes/uint64(c.Policy.Data))
 	case Decode:
-		return sc.topology.NeedsReserve(registry.ReplicaRule(c.Policy), bytes)
+		return sc.topology.NeedsReserve(registry.ReplicaRule(c.Policy.ColdTier()), bytes)
 	}
 	return false
 }

@@ -162,6 +162,8 @@ func (s *Service) check(c *state.SetPolicy, target Target) error {
 		_, covered = st.CoveringJob(target.dir())
 	})
 	switch {
+	case kind == proto.NotSupported && c.Policy.Tiered():
+		return refuse(kind, "a cold label needs feature level 15; raise it with 'distrifs feature-level 15'")
 	case kind == proto.NotSupported:
 		return refuse(kind, "policies need feature level 6; raise it with 'distrifs feature-level 6'")
 	case kind == proto.NotPermitted:

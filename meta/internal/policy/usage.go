@@ -36,12 +36,14 @@ func (s *Service) Get(ctx context.Context, by state.Cred, target Target, req *pb
 	})
 	capacity, topology := s.cfg.Nodes.Capacity(policy), s.cfg.Nodes.Topology()
 	reply.TotalBytes, reply.FreeBytes, reply.Unplaceable = capacity.TotalBytes, capacity.AvailableBytes, topology.Lacks(policy, 0)
+	reply.Tiers, reply.AcceptsTiers = s.cfg.Nodes.Tiers(topology, policy), s.cfg.Store.FeatureLevel() >= proto.FeatureLevel15
 	if req.SkipUsage {
 		return reply
 	}
 	reply.Usage = &pb.PolicyUsage{
 		Total: &pb.PolicyAmount{}, Meeting: &pb.PolicyAmount{}, Converting: &pb.PolicyAmount{}, Misplaced: &pb.PolicyAmount{},
 		Degraded: &pb.PolicyAmount{}, Lost: &pb.PolicyAmount{}, OtherPolicy: &pb.PolicyAmount{}, Coded: &pb.PolicyAmount{},
+		Cold: &pb.PolicyAmount{},
 	}
 	m := &meter{Service: s, usage: reply.Usage, policy: policy, topology: topology, linked: map[proto.InodeID]bool{}}
 	m.measure(ctx, by, target)
@@ -147,6 +149,9 @@ func (m *meter) count(st *state.State, c state.Chunk, own proto.Policy, bytes ui
 	if u.StoredBytes += bytes * uint64(len(c.Chain)); c.Coded() {
 		add(u.Coded)
 		u.StoredBytes += bytes * uint64(len(c.Coding.Shards)) / uint64(c.Coding.Data)
+	}
+	if c.Tier == state.Cold {
+		add(u.Cold)
 	}
 	switch verdict := m.cfg.Repair.Judge(m.topology, st, c, m.cfg.Nodes.Good(c)); {
 	case verdict == repair.Missing:

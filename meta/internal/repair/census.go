@@ -17,7 +17,7 @@ type Verdict uint8
 // The verdicts, from best to worst. A chunk gets the worst that applies.
 const (
 	Meets      Verdict = iota
-	Converting         // it is to be trimmed, encoded or decoded
+	Converting         // it is to be trimmed, encoded, decoded or moved to another tier
 	Misplaced          // its copies share a failure domain
 	Unlabeled          // it is on chunkservers without the label
 	Short              // its policy wants more replicas than it has members, all of which are good
@@ -57,7 +57,7 @@ func (s *Scheduler) Judge(t *registry.Topology, st *state.State, c state.Chunk, 
 			return Unlabeled
 		}
 		return Misplaced
-	case len(c.Chain) > replicas(c) && st.HasPolicies(), s.wantsShards(st, c):
+	case len(c.Chain) > replicas(c) && st.HasPolicies(), s.wantsShards(st, c), s.changesTier(t, st, c):
 		return Converting
 	}
 	return Meets
@@ -91,12 +91,12 @@ type PolicyCensus struct {
 
 // requested reports whether only a policy explains a chunk's verdict. Writes during an outage also
 // leave chains short, though not below min-replicas, and every move makes one too long.
-func (s *Scheduler) requested(v Verdict, st *state.State, c state.Chunk, good int) bool {
+func (s *Scheduler) requested(v Verdict, t *registry.Topology, st *state.State, c state.Chunk, good int) bool {
 	switch v {
 	case Short:
 		return len(c.Chain) < int(c.Policy.MinReplicas)
 	case Converting:
-		return c.Coded() || good > replicas(c) || s.wantsShards(st, c)
+		return c.Coded() || good > replicas(c) || s.wantsShards(st, c) || s.changesTier(t, st, c)
 	}
 	return v.IsConversion()
 }
@@ -121,7 +121,7 @@ func (sc *scan) count(st *state.State, c state.Chunk, policy uint32, good int) V
 	case isKept(st, c.ID, nil):
 		f.add(missingKept, 0, 1)
 	}
-	if sc.requested(v, st, c, good) {
+	if sc.requested(v, sc.topology, st, c, good) {
 		f.add(convertingOfPolicy, policy, 1)
 		f.add(convertingBytes, 0, sc.Length(st, c))
 	}

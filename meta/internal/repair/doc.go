@@ -15,6 +15,8 @@
 //     replicas.
 //   - A conversion, or work on shards, which package coding plans.
 //
+// A change of tier is a move (tiers.go).
+//
 // # Scans
 //
 // No periodic work costs by the size of the chunk table. The table is divided into regions, and a

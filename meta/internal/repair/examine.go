@@ -56,7 +56,12 @@ func (sc *scan) examineRegion(st *state.State, region uint32) {
 		}
 		sc.chain = o.AppendChain(sc.chain[:0])
 		regular := sc.regular[i] && (!o.Committed || len(sc.chain) >= placement.Copies)
-		settled := regular && (!o.Committed || len(sc.chain) == placement.Copies) && !sc.topology.Misplaced(sc.chain, placement)
+		settled := regular && (!o.Committed || len(sc.chain) == placement.Copies)
+		if o.Committed && policy.Tiered() {
+			settled = settled && sc.restsOnColdTier(o.ID, policy)
+		} else {
+			settled = settled && !sc.topology.Misplaced(sc.chain, placement)
+		}
 		if o.Committed && (o.MayHaveShards || policy.Coded()) {
 			sc.effort += codingEffort
 			if c, _ := st.Chunk(o.ID); c.Coded() {
@@ -131,6 +136,9 @@ func (sc *scan) examine(st *state.State, c state.Chunk, policy uint32) (it item,
 		it.materialize, it.leaving = !it.leaving, true
 	}
 	if it.good >= replicas(c) && !it.leaving {
+		if verdict != Meets {
+			c = sc.bound(sc.topology, st, c)
+		}
 		// A surplus member that lags is resynced first, because no move starts until then.
 		it.relocate = (verdict != Meets || len(c.Chain) > replicas(c)) && sc.needsRelocation(sc.topology, st, c)
 		if !it.relocate && it.good == len(c.Chain) {

@@ -193,6 +193,7 @@ func (s *Scheduler) moveJob(c state.Chunk, it item) job {
 	}
 	topology, p := s.cfg.Nodes.Topology(), s.planLeaving(c, it.from)
 	if it.relocate {
+		c = s.boundNow(topology, c)
 		p = s.planRelocation(topology.KeepingReserve(), c, it.bytes)
 	}
 	if !p.Needed() || s.cfg.InSafeMode() {
@@ -329,7 +330,7 @@ func (s *Scheduler) place(c state.Chunk, it item, keep, refill []proto.NodeID, w
 
 func (s *Scheduler) copies(c state.Chunk, it item, keep, refill []proto.NodeID, want int) registry.Copies {
 	return registry.Copies{
-		Rule: rule(c), Chunk: c.ID, Bytes: it.bytes, Want: want, Keep: keep, Prefer: refill, Busy: s.queue.isBusy, CanWait: it.leaving,
+		Rule: ruleBeside(c, keep), Chunk: c.ID, Bytes: it.bytes, Want: want, Keep: keep, Prefer: refill, Busy: s.queue.isBusy, CanWait: it.leaving,
 		Allowed: func(node proto.NodeID) bool {
 			return slices.Contains(refill, node) || !slices.Contains(c.Chain, node) && (it.from == 0 || slices.Contains(it.to, node))
 		},

@@ -246,7 +246,7 @@ func (b imbalance) assign(candidates []candidate, keepReserve bool) (batch []ite
 // replicaToBalance is shardToBalance for a chunk with a chain.
 func (s *Scheduler) replicaToBalance(topology *registry.Topology, st *state.State, c state.Chunk, b imbalance) item {
 	to := b.targets(topology, c.Chain, rule(c))
-	if !c.Committed || len(to) == 0 {
+	if !c.Committed || len(to) == 0 || c.Tier == state.Mixed { // whose rule would let it change tiers
 		return item{}
 	}
 	return item{chunk: c.ID, good: replicas(c), bytes: s.Length(st, c), from: b.from, to: to}

@@ -75,6 +75,7 @@ type Scheduler struct {
 	relocations chain.Backoffs
 	disks       *diskBalancer
 	families    *knownFamilies
+	written     *writeTimes
 	survey      survey
 	makingRoom  atomic.Bool // see makeRoom
 	drained     atomic.Bool
@@ -92,7 +93,7 @@ type Scheduler struct {
 func New(cfg Config) *Scheduler {
 	s := &Scheduler{
 		cfg: cfg, chunkSize: cfg.Store.Config().ChunkSize, queue: newQueue(cfg.Streams), disks: newDiskBalancer(), families: newKnownFamilies(),
-		refillAt: -1,
+		refillAt: -1, written: newWriteTimes(),
 	}
 	s.survey.ledger, s.survey.hot = newLedger(), hotChunks{limit: hotPeriods * cfg.Quiet}
 	s.survey.hot.forgetOthers()
@@ -103,7 +104,7 @@ func New(cfg Config) *Scheduler {
 
 func replicas(c state.Chunk) int { return int(c.Policy.Replicas) }
 
-func rule(c state.Chunk) registry.Rule { return registry.ReplicaRule(c.Policy) }
+func rule(c state.Chunk) registry.Rule { return registry.ChunkRule(c) }
 
 // Run scans and starts jobs until ctx ends. It returns when its jobs have.
 func (s *Scheduler) Run(ctx context.Context) {
@@ -223,11 +224,11 @@ func (s *Scheduler) Plan(c state.Chunk) health.RepairPlan {
 	// A member that has just disconnected, or is unreachable, may count as good but is no source.
 	p.Sources = health.Filter(p.Sources, s.cfg.Nodes.Reachable)
 	refill := health.Filter(p.Refill, func(node proto.NodeID) bool {
-		return s.cfg.Nodes.Roomy(node) && s.cfg.Nodes.Site(node).Offers(c.Policy.Label)
+		return s.cfg.Nodes.Roomy(node) && ruleBeside(c, p.Keep).Allows(s.cfg.Nodes.Site(node))
 	})
 	p.Refill, p.Add = refill, p.Add+len(p.Refill)-len(refill) // other servers stand in for full ones
 	if p.Add > 0 {
-		p.Add = s.cfg.Nodes.OthersUpTo(p.Add, rule(c), c.Chain)
+		p.Add = s.cfg.Nodes.OthersUpTo(p.Add, ruleBeside(c, p.Keep), c.Chain)
 	}
 	return p
 }

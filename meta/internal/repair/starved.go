@@ -23,7 +23,7 @@ func (sc *scan) noteStarved(c state.Chunk, holders []proto.NodeID, bytes uint64)
 	if !sc.mayCopy {
 		return
 	}
-	cramped := sc.cfg.Nodes.Cramped(rule(c), c.ID, holders, bytes)
+	cramped := sc.cfg.Nodes.Cramped(ruleBeside(c, holders), c.ID, holders, bytes)
 	if len(cramped) == 0 {
 		return
 	}

@@ -108,7 +108,7 @@ func judgeAll(t *testing.T, s *Scheduler) Census {
 				*counter++
 			}
 		}
-		if s.requested(v, st, c, good) {
+		if s.requested(v, topology, st, c, good) {
 			own.Converting, n.Converting, n.ConvertingBytes = own.Converting+1, n.Converting+1, n.ConvertingBytes+s.Length(st, c)
 		}
 		return true

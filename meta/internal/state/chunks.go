@@ -158,6 +158,9 @@ func (t *tables) describe(slot uint32, info *Chunk) {
 	if c.shared() {
 		info.Coding, info.Sealed = t.coding(slot), c.sealed() && c.references() == 1
 	}
+	if info.Policy.Tiered() {
+		info.Tier = t.tierOf(info)
+	}
 	if !place.shared() {
 		if c.committed() && t.snapshotted(place.inode) {
 			info.Snapshotted, info.Sealed = true, false

@@ -15,6 +15,7 @@ func allSamples() []Command {
 	return slices.Concat(samples(), quotaSamples(), blockMapSamples(), snapshotSamples(), trashSamples(), fenceSamples(), mirrorSamples(), []Command{
 		&MarkReserving{Inode: 2},
 		timedSchedule(),
+		tieredPolicy(),
 		&DissolveVolume{Volume: 1},
 		&SetSnapshotAccess{Volume: 1, Closed: true},
 		&AdoptClone{Tag: clonetag.Tag{Inode: 2, Index: 3, Serial: 4}, Replaces: 5, Version: 6, Chain: abc},

@@ -13,7 +13,8 @@ import (
 // only when the file itself is stamped again.
 //
 // A policy is encoded as u8 replicas, u8 min-replicas, u8 spread, u8 data shards, u8 parity shards,
-// i64 idle time in ns, bytes label. All commands here need feature level 6.
+// i64 idle time in ns, bytes label. All commands here need feature level 6. For the cold label see
+// tiers.go.
 
 // The operation codes of storage policies.
 const (
@@ -148,7 +149,7 @@ func (s *State) CheckSetPolicy(c *SetPolicy) proto.Kind {
 	}
 	n := s.inodes.get(slot)
 	switch {
-	case s.level < proto.FeatureLevel6:
+	case s.level < policyLevel(c.Policy):
 		return proto.NotSupported
 	case !n.isDir() && n.kind() != typeFile, len(c.Path) > MaxAddress, c.Policy != proto.Policy{} && c.Policy.Validate() != nil:
 		return proto.Invalid
@@ -179,12 +180,23 @@ type SetPolicy struct {
 	Path      string // names the job; at most MaxAddress bytes
 }
 
-func (*SetPolicy) Op() Op                     { return OpSetPolicy }
 func (c *SetPolicy) Encode(dst []byte) []byte { return encode(c, dst) }
 func (c *SetPolicy) effects() Effects         { return Effects{ChangesPolicy: true} }
 
+func (c *SetPolicy) Op() Op {
+	if c.Policy.Tiered() {
+		return OpSetTieredPolicy
+	}
+	return OpSetPolicy
+}
+
 func (c *SetPolicy) fields(f codec) codec {
-	return f.header(&c.Header).inode(&c.Inode).inode(&c.Parent).policy(&c.Policy).flag(&c.Recursive).text(&c.Path)
+	f = f.header(&c.Header).inode(&c.Inode).inode(&c.Parent).policy(&c.Policy).flag(&c.Recursive).text(&c.Path)
+	if f.op != OpSetTieredPolicy {
+		return f
+	}
+	f = f.text(&c.Policy.ColdLabel)
+	return f.require(c.Policy.Tiered())
 }
 
 func (c *SetPolicy) apply(s *State) Result {
@@ -247,7 +259,7 @@ func (t *tables) chunkPolicyNumber(c *chunk) uint32 {
 func (t *tables) suits(chain []proto.NodeID, number uint32) bool {
 	p := t.policy(number)
 	return len(chain) >= int(p.MinReplicas) &&
-		!slices.ContainsFunc(chain, func(node proto.NodeID) bool { return !t.sites[node].Offers(p.Label) })
+		!slices.ContainsFunc(chain, func(node proto.NodeID) bool { return !p.Allows(t.sites[node]) })
 }
 
 // checkNewChain is checkChain for a new chunk under a policy.
@@ -271,14 +283,14 @@ func (e editor) assignFirst(chain []proto.NodeID) []Chunk {
 func (w *checkpointWriter) policies(t *tables) {
 	w.begin(sectionPolicies)
 	for _, p := range t.policies {
-		w.put = writing(w.put).policy(&p).data
+		w.put = writing(w.put).storedPolicy(&p).data
 		w.next()
 	}
 }
 
 func (l *loader) loadPolicy() {
-	p := loadValue(l, codec.policy)
-	ok := l.level >= proto.FeatureLevel6 && len(l.policies) < MaxPolicies && p.Validate() == nil
+	p := loadValue(l, codec.storedPolicy)
+	ok := l.level >= policyLevel(p) && len(l.policies) < MaxPolicies && p.Validate() == nil
 	l.check(ok && !slices.Contains(l.policies, p), "a policy out of range")
 	l.policies = append(l.policies, p)
 }

@@ -72,11 +72,13 @@ func (t *tables) countClaims(shared, references uint32, add, drop claim) {
 }
 
 // compareStrength orders policies by the failures they survive, then by failure domain. Among equals
-// replicas beat shards and a label beats none, because they are what somebody has paid extra for.
+// replicas beat shards, a label beats none, and staying there beats moving to a cold tier, because they
+// are what somebody has paid extra for.
 func compareStrength(a, b proto.Policy) int {
 	return cmp.Or(
 		cmp.Compare(a.Survives(), b.Survives()), cmp.Compare(a.Spread/proto.SpreadRack, b.Spread/proto.SpreadRack),
-		cmp.Compare(b.Data, a.Data), cmp.Compare(min(len(a.Label), 1), min(len(b.Label), 1)))
+		cmp.Compare(b.Data, a.Data), cmp.Compare(min(len(a.Label), 1), min(len(b.Label), 1)),
+		cmp.Compare(min(len(b.ColdLabel), 1), min(len(a.ColdLabel), 1)))
 }
 
 // deriveClaims counts the claims while none has been counted.

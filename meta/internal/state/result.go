@@ -68,6 +68,7 @@ type Chunk struct {
 	// Policy is that of its file, or the strongest among those that share it. It is zero in the
 	// Result of a command that a slot keeps.
 	Policy proto.Policy
+	Tier   Tier // likewise
 
 	// Sealed marks a shared chunk that was never reflinked and that no snapshot holds. No other file,
 	// and no backup of one, has seen it, so Unseal may make it writable again.

@@ -47,7 +47,7 @@ func (s *State) Apply(index uint64, c Command) Result {
 	}
 	r := s.execute(c)
 	for i := range r.Chunks {
-		r.Chunks[i].Policy = proto.Policy{} // the slot does not keep it
+		r.Chunks[i].Policy, r.Chunks[i].Tier = proto.Policy{}, Untiered // the slot does not keep them
 	}
 	s.scratch = encodeResult(s.scratch[:0], &r)
 	s.sessions.setSlot(s.sessions.find(origin.Session), origin.Slot, origin.Sequence, s.scratch)

@@ -120,6 +120,9 @@ func printChunks(w io.Writer, name string, f *pb.FoundFile) {
 		if c.DataShards > 0 {
 			form = fmt.Sprintf("%d+%d shards", c.DataShards, len(c.Copies)-int(c.DataShards))
 		}
+		if c.Tier != "" {
+			form += ", " + output.Printable(c.Tier)
+		}
 		var places []string
 		for _, at := range c.Copies {
 			place := fmt.Sprintf("%d (%s)", at.Node, output.Printable(at.Address))
@@ -143,6 +146,7 @@ func fileJSON(f *pb.FoundFile) map[string]any {
 		}
 		chunks = append(chunks, map[string]any{
 			"index": c.Index, "chunk": proto.ChunkID(c.Chunk).String(), "version": c.Version, "state": c.State, "data_shards": c.DataShards, "copies": copies,
+			"tier": c.Tier,
 		})
 	}
 	return map[string]any{"path": string(f.Path), "inode": f.Inode, "kept_by": f.KeptBy, "size": f.Size, "state": worstState(f), "chunks": chunks}

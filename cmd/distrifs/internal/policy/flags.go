@@ -18,12 +18,13 @@ type policyFlags struct {
 	flags                 *pflag.FlagSet
 	replicas, minReplicas int
 	labels                []string
+	coldLabel             string
 	spread, erasure       string
 	recursive, toDefault  bool
 }
 
 // settingFlags make up a policy.
-var settingFlags = []string{"replicas", "min-replicas", "label", "spread", "erasure", "after"}
+var settingFlags = []string{"replicas", "min-replicas", "label", "cold-label", "spread", "erasure", "after"}
 
 // setFlags are all the flags of 'set'.
 var setFlags = append([]string{"recursive", "default"}, settingFlags...)
@@ -34,9 +35,10 @@ func newPolicyFlags(flags *pflag.FlagSet) *policyFlags {
 	flags.IntVar(&f.replicas, "replicas", 0, "`number` of replicas of each chunk, 1 to 8 (default 3, or M+1 with --erasure)")
 	flags.IntVar(&f.minReplicas, "min-replicas", 0, "`number` of replicas that a write must reach (default 2, or 1 with one replica)")
 	flags.StringArrayVar(&f.labels, "label", nil, "use only the chunkservers with this `label`")
+	flags.StringVar(&f.coldLabel, "cold-label", "", "move idle chunks to the chunkservers with this `label`; --label then names those for new data")
 	flags.StringVar(&f.spread, "spread", "", "`domain` whose loss the data must survive: host or rack (default: as many hosts as there are)")
 	flags.StringVar(&f.erasure, "erasure", "", "store idle chunks as `K+M` shards: 2 to 16 of data and 1 to 4 of parity")
-	flags.Duration("after", proto.DefaultEncodeAfter, "how long a chunk must be idle before it is erasure-coded; 0s: as soon as possible")
+	flags.Duration("after", proto.DefaultEncodeAfter, "how long a chunk must be idle before it is erasure-coded or moved to --cold-label; 0s: as soon as possible")
 	flags.BoolVar(&f.toDefault, "default", false, "return PATH to the cluster's default policy; on :/, to that of its first start")
 	for _, name := range setFlags {
 		flag := flags.Lookup(name)
@@ -88,8 +90,12 @@ func (f *policyFlags) policy() (*proto.Policy, error) {
 		return nil, nil
 	case given == "":
 		return nil, cli.Usagef("missing policy: give --replicas, --erasure, --label, --spread or --default")
-	case f.flags.Changed("after") && !f.flags.Changed("erasure"):
-		return nil, cli.Usagef("--after needs --erasure")
+	case f.flags.Changed("after") && f.given("erasure", "cold-label") == "":
+		return nil, cli.Usagef("--after needs --erasure or --cold-label")
+	case f.flags.Changed("cold-label") && f.coldLabel == "":
+		return nil, cli.Usagef("--cold-label must not be empty")
+	case f.coldLabel != "" && (len(f.labels) == 0 || f.labels[0] == f.coldLabel):
+		return nil, cli.Usagef("--cold-label needs a different --label, for new data")
 	case len(f.labels) > 1:
 		return nil, cli.Usagef("a policy takes one --label, not %d", len(f.labels))
 	case len(f.labels) == 1 && f.labels[0] == "":
@@ -103,12 +109,14 @@ func (f *policyFlags) policy() (*proto.Policy, error) {
 			return nil, cli.Usagef("--%s %d: must be between 1 and %d", count.name, count.value, proto.MaxReplicas)
 		}
 	}
-	p := proto.Policy{Replicas: uint8(f.replicas), MinReplicas: uint8(f.minReplicas), Label: strings.Join(f.labels, "")}
+	p := proto.Policy{Replicas: uint8(f.replicas), MinReplicas: uint8(f.minReplicas), Label: strings.Join(f.labels, ""), ColdLabel: f.coldLabel}
 	var err error
 	if f.flags.Changed("erasure") {
 		if p.Data, p.Parity, err = parseErasure(f.erasure); err != nil {
 			return nil, err
 		}
+	}
+	if p.Coded() || p.Tiered() {
 		if p.After, err = f.flags.GetDuration("after"); err != nil {
 			return nil, err
 		}

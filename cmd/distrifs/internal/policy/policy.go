@@ -38,9 +38,14 @@ the rate of repair. A policy that the cluster cannot place is refused. The flags
 With --erasure K+M, data is written as replicas. An idle chunk of 1 MiB or more then becomes
 K+M shards on as many hosts, of which any M may be lost. The files stay writable.
 
+With --cold-label, new data goes to the chunkservers with --label, and idle chunks move to
+those with --cold-label. A chunk that is written again moves back. While the fast
+chunkservers are full or down, new data goes to the cold ones.
+
 'get' shows the policy, and how much of the data at or below PATH meets it.`,
 		Example: `distrifs policy set :/scratch --replicas 2 --min-replicas 1 --label ssd
 distrifs policy set -r :/archive --erasure 4+2 --after 7d
+distrifs policy set -r :/projects --label ssd --cold-label hdd --after 7d
 distrifs policy set -r :/ --replicas 3 --spread rack
 distrifs policy set -r :/scratch --default
 distrifs policy get :/archive`,
@@ -194,7 +199,7 @@ func printPolicy(w io.Writer, name string, reply *pb.GetPolicyReply) error {
 	u := reply.Usage
 	row("path", output.Printable(name))
 	row("policy", render.Policy(reply))
-	if reply.Unplaceable != "" {
+	if reply.Unplaceable != "" && len(reply.Tiers) == 0 {
 		row("CANNOT BE PLACED", output.Printable(reply.Unplaceable), "  <---")
 	}
 	if reply.Job != nil {
@@ -213,6 +218,7 @@ func printPolicy(w io.Writer, name string, reply *pb.GetPolicyReply) error {
 		{"  lost", u.GetLost(), ", which cannot be read; see 'distrifs fsck'  <---"},
 		{"  other policy", u.GetOtherPolicy(), "; 'distrifs policy set -r' converts them"},
 		{"erasure-coded", u.GetCoded(), ""},
+		{"on the cold tier", u.GetCold(), ""},
 	} {
 		if part.amount.GetChunks() > 0 {
 			row(part.title, amountText(part.amount), part.note)
@@ -222,6 +228,13 @@ func printPolicy(w io.Writer, name string, reply *pb.GetPolicyReply) error {
 		row("stored", fmt.Sprintf("%s, %.2f times the data", humanize.IBytes(u.StoredBytes), float64(u.StoredBytes)/float64(data)))
 	}
 	row("available", humanize.IBytes(reply.FreeBytes), " under this policy")
+	for i, tier := range reply.Tiers {
+		note := diagnosis.TierNote(reply.Tiers, i)
+		if note != "" {
+			note = "; " + output.Printable(note) + "  <---"
+		}
+		row("  on "+output.Printable(tier.Label), humanize.IBytes(tier.Usable.GetFreeBytes()), note)
+	}
 	if u.GetDenied() > 0 {
 		row("not counted", output.Counted(u.Denied, "directory"), " that you may not list")
 	}

@@ -1,0 +1,32 @@
+package diagnosis
+
+import (
+	"github.com/distrifs/distrifs/proto/pb"
+)
+
+// tierProblems are by index into the tiers of a policy: the fast one, and then the cold one.
+var tierProblems = [...]struct{ code, state, effect string }{
+	{"fast_tier_unavailable", "cannot use the fast tier", "new data goes to the cold tier"},
+	{"cold_tier_unavailable", "cannot use the cold tier", "idle data stays on the fast tier"},
+}
+
+// TierNote says what follows from a tier that cannot take data, and why it cannot. It is empty
+// for one that can.
+func TierNote(tiers []*pb.TierStatus, i int) string {
+	if i >= min(len(tiers), len(tierProblems)) || tiers[i].Unavailable == "" {
+		return ""
+	}
+	return tierProblems[i].effect + ", because " + tiers[i].Unavailable
+}
+
+// tiers reports each tier that cannot take data. Writes go on while either can.
+func (j *judge) tiers() {
+	for i, problem := range tierProblems {
+		affected := filter(j.Policies.GetInUse(), func(use *pb.PolicyInUse) bool { return TierNote(use.Tiers, i) != "" })
+		if len(affected) > 0 {
+			describe := func(use *pb.PolicyInUse) string { return PolicyName(use) + ": " + TierNote(use.Tiers, i) }
+			j.add(Warning, problem.code, listed(affected, "policy "+problem.state, "policies "+problem.state, describe),
+				"Nothing is lost. Start or add chunkservers with the label, free space on them, or change the policy's --after.")
+		}
+	}
+}
