@@ -21,6 +21,7 @@ type File struct {
 	h           *openfile.Handle
 	unchanged   bool
 	writeShared bool
+	inPlace     bool
 	closed      atomic.Bool
 
 	posMu sync.Mutex
@@ -48,6 +49,11 @@ func (f *File) KeepCache() bool { return f.unchanged }
 // writer that has opened the file since that lease was granted and has not yet written. With a
 // master of release 0.2.0 or earlier it is always false.
 func (f *File) WriteShared() bool { return f.writeShared }
+
+// WrittenInPlace reports whether the file was WriteShared when it was opened, and all its writers had
+// opened it with O_RDWR and without O_APPEND, as databases do. It is a hint, and false with a
+// master of release 0.3.0 or earlier.
+func (f *File) WrittenInPlace() bool { return f.inPlace }
 
 // Read implements io.Reader.
 func (f *File) Read(p []byte) (int, error) {

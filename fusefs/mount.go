@@ -163,6 +163,7 @@ func (s *Server) adopt(offered transport.Features, opts *Options) {
 		ExpiresEntries: offered.Has(fuse.CAP_HAS_EXPIRE_ONLY),
 		NoDirectMmap:   !offered.Has(fuse.CAP_DIRECT_IO_ALLOW_MMAP),
 		BypassNewFiles: !opts.CacheNewFiles && offered.BypassesNewFiles(),
+		CacheInPlace:   opts.CacheInPlace,
 		WeakExpiry:     s.quirks.WeakExpiry,
 		FragileCounts:  s.quirks.FragileCounts,
 	})

@@ -42,6 +42,10 @@ type Options struct {
 	// CacheNewFiles has the descriptor that makes a file use the page cache like any other.
 	CacheNewFiles bool
 
+	// CacheInPlace keeps the page cache for a file that other mounts update in place, such as a
+	// database. It is the option cache-shared=in-place; see docs/CACHING.md.
+	CacheInPlace bool
+
 	// StrictDirect makes an O_DIRECT write return only when every replica has its data.
 	StrictDirect bool
 
@@ -81,6 +85,13 @@ func (o *Options) Parse(list string, other func(name, value string) (known bool,
 		name, value, hasValue := strings.Cut(strings.TrimLeft(option, " \t"), "=")
 		if set, ok := valueOptions[name]; ok && value != "" {
 			set(o, value)
+			continue
+		}
+		if name == "cache-shared" {
+			if value != "in-place" && value != "never" {
+				return badOption(option, "expected in-place or never")
+			}
+			o.CacheInPlace = value == "in-place"
 			continue
 		}
 		if set, ok := wordOptions[name]; ok {

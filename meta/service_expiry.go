@@ -2,6 +2,7 @@ package meta
 
 import (
 	"context"
+	"syscall"
 	"time"
 
 	"github.com/distrifs/distrifs/internal/footprint"
@@ -203,7 +204,7 @@ func (s *sessionService) reclaimInode(ctx context.Context, r *request, t *sessio
 		return r.Fail(proto.Stale, "another client has locked it")
 	}
 	if kind == proto.OK && req.Open && !s.sessions.HasOpen(r.Session, ino) {
-		kind = s.sessions.AddOpen(&r.Call, ino, true, true)
+		kind = s.sessions.AddOpen(&r.Call, ino, syscall.O_WRONLY, true)
 	}
 	if kind != proto.OK {
 		return r.Fail(kind, "")

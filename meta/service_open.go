@@ -48,7 +48,7 @@ func (s *openService) Create(ctx context.Context, r *request, req *pb.CreateRequ
 	// The logged reply may be that of truncateOnce, which has advanced the change time.
 	reply := &pb.CreateReply{Created: result.Attr.Btime == result.Attr.Ctime, Chunk: s.locateFirstNew(r, result)}
 	if req.Open {
-		if _, err := s.addOpen(ctx, r, result.Attr.Inode, forWriting(req.Flags)); err != nil {
+		if _, err := s.addOpen(ctx, r, result.Attr.Inode, req.Flags); err != nil {
 			return nil, err
 		}
 		r.WantExclusive = result.Attr.Inode
@@ -78,7 +78,7 @@ func (s *openService) createExisting(ctx context.Context, r *request, req *pb.Cr
 		return nil, r.Fail(proto.Unavailable, "the name is being removed and recreated; try again")
 	}
 	if err == nil && req.Open {
-		attr, err = s.addOpen(ctx, r, attr.Inode, forWriting(req.Flags))
+		attr, err = s.addOpen(ctx, r, attr.Inode, req.Flags)
 	}
 	if err == nil && req.Truncate && isRegular(&attr) {
 		attr, err = s.truncateOnce(ctx, r, attr.Inode)
@@ -91,9 +91,10 @@ func (s *openService) createExisting(ctx context.Context, r *request, req *pb.Cr
 	}
 	entry := r.entryReply(parent, req.Name, attr)
 	s.addBlockMap(r, entry.Attr)
+	shared := req.Open && s.sessions.WriteShared(r.Session, attr.Inode, forWriting(req.Flags))
 	return &pb.CreateReply{
 		Attr: entry.Attr, Grants: entry.Grants, ParentChange: entry.ParentChange, Parent: entry.Parent,
-		WriteShared: req.Open && s.sessions.WriteShared(r.Session, attr.Inode, forWriting(req.Flags)),
+		WriteShared: shared, InPlace: shared && s.sessions.InPlace(attr.Inode),
 	}, nil
 }
 
@@ -122,7 +123,7 @@ func (s *openService) CreateUnnamed(ctx context.Context, r *request, req *pb.Cre
 	}
 	// For a moment it is an orphan that is not open. The reaper needs two rounds to free one.
 	ino := result.Attr.Inode
-	if kind := s.sessions.AddOpen(&r.Call, ino, forWriting(req.Flags), false); kind != proto.OK {
+	if kind := s.sessions.AddOpen(&r.Call, ino, req.Flags, false); kind != proto.OK {
 		return nil, r.Fail(kind, "")
 	}
 	r.WantExclusive = ino
@@ -168,7 +169,7 @@ func (s *openService) Open(ctx context.Context, r *request, req *pb.OpenRequest)
 	if err != nil {
 		return nil, err
 	}
-	attr, err := s.addOpen(ctx, r, ino, forWriting(req.Flags))
+	attr, err := s.addOpen(ctx, r, ino, req.Flags)
 	if err == nil && truncate && isRegular(&attr) {
 		_, err = s.truncateOnce(ctx, r, ino)
 	}
@@ -195,6 +196,7 @@ func (s *openService) Open(ctx context.Context, r *request, req *pb.OpenRequest)
 		reply.Chunks = nil // its first read asks for them
 	}
 	reply.Grants, reply.WriteShared = r.Grants, s.sessions.WriteShared(r.Session, ino, forWriting(req.Flags))
+	reply.InPlace = reply.WriteShared && s.sessions.InPlace(ino)
 	reply.Alone = err == nil && s.locks.Delegable(&r.Claim, ino)
 	s.addBlockMap(r, reply.Attr)
 	return reply, err
@@ -231,17 +233,17 @@ func mayOpen(st *state.State, attr state.Attr, cred state.Cred, flags uint32, tr
 }
 
 // addOpen counts an open, which keeps the inode from being reaped, and returns its attributes.
-func (s *openService) addOpen(ctx context.Context, r *request, ino proto.InodeID, writable bool) (attr state.Attr, err error) {
+func (s *openService) addOpen(ctx context.Context, r *request, ino proto.InodeID, flags uint32) (attr state.Attr, err error) {
 	var kind proto.Kind
 	s.store.Read(func(st *state.State) {
 		if attr, kind = st.Attr(ino); kind == proto.OK {
-			kind = s.sessions.AddOpen(&r.Call, ino, writable, attr.Nlink == 0)
+			kind = s.sessions.AddOpen(&r.Call, ino, flags, attr.Nlink == 0)
 		}
 	})
 	if kind != proto.OK {
 		return attr, r.Fail(kind, "")
 	}
-	if writable {
+	if forWriting(flags) {
 		s.chains.FenceIfSuspect(ino)
 		if err := cmp.Or(r.DowngradeIfMustAsk(ctx, ino), r.AnnounceIfUnleased(ctx, ino)); err != nil {
 			return attr, err

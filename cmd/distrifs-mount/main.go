@@ -61,6 +61,8 @@ Mount options (-o):
   cache-dir=DIR, cache-size=SIZE
                        keep the data that is read on a local disk; see 'distrifs warmup'
   cache-new-files      faster reads, slower writes on the descriptor that created a file
+  cache-shared=in-place
+                       use the page cache for databases that another mount writes (default: never)
   strict-direct        an O_DIRECT write returns only when every replica has it
   credentials=DIR      the credentials for a secure cluster, from 'distrifs join'
   fsname=NAME, subtype=NAME

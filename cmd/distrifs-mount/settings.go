@@ -182,6 +182,9 @@ func (s *settings) describe(source string, opts *fusefs.Options) string {
 	if opts.CacheNewFiles {
 		list = append(list, "cache-new-files")
 	}
+	if opts.CacheInPlace {
+		list = append(list, "cache-shared=in-place")
+	}
 	if opts.StrictDirect {
 		list = append(list, "strict-direct")
 	}

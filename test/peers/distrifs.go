@@ -10,6 +10,9 @@ import (
 // strictDirect is the mount option with which an O_DIRECT write waits for the replicas.
 const strictDirect = "strict-direct"
 
+// cacheShared is the mount option that keeps the page cache beside a remote writer.
+const cacheShared = "cache-shared=in-place"
+
 // hostDir stands for a directory of the client's own in -mount-options, such as that of a cache.
 const hostDir = "%d"
 

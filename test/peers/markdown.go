@@ -128,6 +128,9 @@ func (r *results) conditions() string {
 
 // rowsOf returns the rows that a workload has, and their labels.
 func (r *results) rowsOf(w *workload.Workload) (rows, labels []string) {
+	if r.has(cacheSharedRow(w.Name)) {
+		return []string{w.Name, cacheSharedRow(w.Name)}, []string{w.Name, "… with `" + cacheShared + "`"}
+	}
 	if !w.In(workload.DirectWrite) {
 		return []string{w.Name}, []string{w.Name}
 	}
@@ -149,10 +152,12 @@ func (r *results) comparison(title string, list []*workload.Workload) string {
 		return slices.Concat([]string{label, unit}, cells, []string{ratio})
 	}
 	table := tableHead(2, line(title, "Unit", r.titles(), "Ratio")...)
-	hasStrict := false
+	option := "" // of the further rows
 	for _, w := range list {
 		rows, labels := r.rowsOf(w)
-		hasStrict = hasStrict || len(rows) > 1
+		if len(rows) > 1 {
+			option = labels[1]
+		}
 		for i, row := range rows {
 			table += tableRow(line(labels[i], w.Unit, r.cells(row, figure), ratioText(r.ratio(r.subject(), row, w)))...)
 		}
@@ -160,10 +165,10 @@ func (r *results) comparison(title string, list []*workload.Workload) string {
 			table += tableRow(line("… syncs every copy?", "calls", r.cells(syncsRow, syncVerdict), "")...)
 		}
 	}
-	means := func(label string, strict bool) string {
-		mean := func(system string) string { return ratioText(r.mean(system, list, strict)) }
+	means := func(label string, withOptions bool) string {
+		mean := func(system string) string { return ratioText(r.mean(system, list, withOptions)) }
 		cells := r.perSystem(func(system string) string {
-			if strict && !slices.ContainsFunc(r.Systems, func(c column) bool { return c.Name == system && c.Ours }) {
+			if withOptions && !slices.ContainsFunc(r.Systems, func(c column) bool { return c.Name == system && c.Ours }) {
 				return ""
 			}
 			return mean(system)
@@ -172,8 +177,8 @@ func (r *results) comparison(title string, list []*workload.Workload) string {
 	}
 	if r.mean(r.subject(), list, false) > 0 {
 		table += means("**Geometric mean of the ratios**", false)
-		if hasStrict {
-			table += means("… with `"+strictDirect+"`", true)
+		if option != "" {
+			table += means(option, true)
 		}
 	}
 	return table
@@ -206,7 +211,7 @@ func (r *results) failureNote() string {
 	for _, system := range r.Systems {
 		var failures []string
 		for _, w := range r.measured(append([]string{workload.Shared, workload.Scaling, workload.Everyday}, singleClient...)...) {
-			for _, row := range []string{w.Name, strictRow(w.Name)} {
+			for _, row := range []string{w.Name, strictRow(w.Name), cacheSharedRow(w.Name)} {
 				c, reason := r.cell(system.Name, row), "an error"
 				if c.stale == c.failed {
 					reason = workload.ErrStale.Error()

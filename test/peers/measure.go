@@ -24,6 +24,9 @@ func (t task) row() string {
 	if t.options == strictDirect {
 		return strictRow(t.Name)
 	}
+	if t.options == cacheShared {
+		return cacheSharedRow(t.Name)
+	}
 	return t.Name
 }
 
@@ -37,6 +40,9 @@ func tasksFor(s *system, list []*workload.Workload) []task {
 		}
 		if supported {
 			plain = append(plain, task{w, ""})
+		}
+		if s.ours && s.baseline == "" && w.Name == workload.SQLiteReader {
+			plain = append(plain, task{w, cacheShared})
 		}
 		if s.ours && w.In(workload.DirectWrite) {
 			strict = append(strict, task{w, strictDirect})

@@ -121,6 +121,18 @@ func TestRealProgramsLeadTheHeadline(t *testing.T) {
 	mustContain(t, examplePrograms().markdown(), "| dataset_again | s | 1.00 | 2.00 | 6.00 | 0.500 | 3.00 |") // local is no peer
 }
 
+func TestTheReaderIsShownWithAndWithoutItsOption(t *testing.T) {
+	r := examplePrograms()
+	for _, s := range []sample{
+		{System: production, Row: workload.SQLiteReader, Result: workload.Result{Value: 3}},
+		{System: production, Row: cacheSharedRow(workload.SQLiteReader), Result: workload.Result{Value: 1}},
+		{System: "moosefs", Row: workload.SQLiteReader, Result: workload.Result{Value: 1}},
+	} {
+		r.Samples = append(r.Samples, s)
+	}
+	mustContain(t, r.markdown(), "| … with `cache-shared=in-place` | s |  | 1.00 |  |  | 1.00 |", "| **1.00** |", "| **1.73** |")
+}
+
 func unwrapped(text string) string { return strings.Join(strings.Fields(text), " ") }
 
 func TestOnlyAFullLinkIsCalledFull(t *testing.T) {

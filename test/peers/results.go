@@ -24,6 +24,8 @@ const (
 
 func strictRow(name string) string { return name + "_strict" }
 
+func cacheSharedRow(name string) string { return name + "_cache_shared" }
+
 // results is everything that is known about a run.
 type results struct {
 	Kind     string  `json:"kind"`

@@ -80,13 +80,15 @@ func (r *results) ratio(system, row string, w *workload.Workload) float64 {
 }
 
 // mean is the geometric mean of a system's ratios, without the workloads in which it has none. With
-// strict, direct writes count with their strict-direct figures.
-func (r *results) mean(system string, list []*workload.Workload, strict bool) float64 {
+// withOptions, a workload that also runs with a mount option counts with that figure.
+func (r *results) mean(system string, list []*workload.Workload, withOptions bool) float64 {
 	var ratios []float64
 	for _, w := range list {
 		row := w.Name
-		if strict && w.In(workload.DirectWrite) {
+		if withOptions && w.In(workload.DirectWrite) {
 			row = strictRow(row)
+		} else if withOptions && w.Name == workload.SQLiteReader {
+			row = cacheSharedRow(row)
 		}
 		if ratio := r.ratio(system, row, w); ratio > 0 {
 			ratios = append(ratios, ratio)

@@ -415,7 +415,7 @@ func (s *stream) hello(exclusive []uint64, chunks []*pb.ChunkLease, ranges []*pb
 		ReportsLocks: s.ReportLocks != nil, DiskCache: m.cfg.DiskCache,
 	}
 	for ino, count := range m.opens { // a new session has only inherited ones
-		hello.Open = append(hello.Open, &pb.OpenCount{Inode: uint64(ino), Count: count, Use: m.use(ino)})
+		hello.Open = append(hello.Open, m.stateUse(ino, count))
 	}
 	if m.current != nil {
 		hello.Resume = uint64(m.current.ID())

@@ -7,13 +7,14 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/distrifs/distrifs/client"
+	"github.com/distrifs/distrifs/fusefs/internal/mapped"
 )
 
 // The kernel changes a file's size and its pages without excluding readers and writers, so a handle
 // uses the page cache only where those races are unlikely and the mount can order them. These
 // handles bypass it (FOPEN_DIRECT_IO), if the kernel can still map them:
 //
-//   - Those of a file that is shared with a writer on another mount.
+//   - Those of a file that is shared with a writer on another mount, unless cachesShared.
 //   - Those of a caller that /proc does not show, because the mount could not wait for its threads.
 //   - Those with O_APPEND, whose data the kernel may cache at the wrong offset, or O_DIRECT.
 //   - Write-only handles, and those that create a file. The next read would drop their pages anyway,
@@ -26,6 +27,7 @@ type File interface {
 	Attr() client.Attr
 	KeepCache() bool
 	WriteShared() bool
+	WrittenInPlace() bool
 	Generation() client.LeaseGeneration
 	ReadAtContext(ctx context.Context, p []byte, off int64) (int, error)
 	ReadWithin(ctx context.Context, p []byte, off, window int64) (int, error)
@@ -75,7 +77,7 @@ func (s *Tracker) addHandle(ctx *Request, node uint64, file File, flags uint32, 
 	case s.noDirectMmap && access != unix.O_WRONLY:
 	case flags&(unix.O_APPEND|unix.O_DIRECT) != 0:
 		h.OpenFlags |= fuse.FOPEN_DIRECT_IO | fuse.FOPEN_PARALLEL_DIRECT_WRITES
-	case file.WriteShared(), !s.threads.Visible(ctx.Thread), s.strictAtime.Load(),
+	case file.WriteShared() && !s.cachesShared(file, access), !s.threads.Visible(ctx.Thread), s.strictAtime.Load(),
 		s.bypassNewFiles && (access == unix.O_WRONLY || access == unix.O_RDWR && created):
 		h.OpenFlags |= fuse.FOPEN_DIRECT_IO
 	}
@@ -84,6 +86,18 @@ func (s *Tracker) addHandle(ctx *Request, node uint64, file File, flags uint32, 
 	}
 	s.nodes.countHandle(h, 1)
 	return h
+}
+
+// cachesShared reports whether a handle of a write-shared file may use the page cache. The races come
+// from the zeros that pad a last page and from truncations, so they spare a file that keeps whole
+// pages and does not shrink. Only the writers' flags suggest that it will, hence the option.
+func (s *Tracker) cachesShared(file File, access uint32) bool {
+	if !s.cacheInPlace || !file.WrittenInPlace() {
+		return false
+	}
+	size := file.Attr().Size
+	// To read more pages than can have bases, an O_RDWR handle would take the writer's lease.
+	return size > 0 && size == pageStart(size) && (access == unix.O_RDONLY || size/uint64(kernelPage) <= mapped.MaxFilePages)
 }
 
 // Release ends a handle.

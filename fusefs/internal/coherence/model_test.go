@@ -26,6 +26,7 @@ var (
 
 const (
 	maxModelSize = 3 << 12
+	modelSteps   = 30
 	// The file begins with bytes that a mapping stores to, and as many that another client writes.
 	slots      = 8
 	headerSize = 2 * slots
@@ -39,6 +40,9 @@ type scenario struct {
 	lostLeases  bool
 	shared      bool // the handles are opened after the file is shared
 	hidden      bool // the callers are outside the mount's PID namespace
+	// wholePages is for how many changes the file keeps whole pages and does not shrink. The mount then
+	// has cache-shared=in-place.
+	wholePages int
 }
 
 // A read returns only bytes that the file had during the call, and does not fail. A write that
@@ -54,6 +58,8 @@ func TestKernelModel(t *testing.T) {
 		"lost leases":        {mapping: true, truncations: true, lostLeases: true},
 		"opened when shared": {truncations: true, localWrites: true, mapping: true, lostLeases: true, shared: true},
 		"hidden callers":     {truncations: true, localWrites: true, mapping: true, lostLeases: true, hidden: true},
+		"whole pages":        {localWrites: true, mapping: true, lostLeases: true, shared: true, wholePages: modelSteps},
+		"leaves whole pages": {truncations: true, localWrites: true, mapping: true, lostLeases: true, shared: true, wholePages: 10},
 	} {
 		t.Run(name, func(t *testing.T) {
 			for seed := *modelSeed; seed < *modelSeed+*modelSeeds; seed++ {
@@ -70,6 +76,8 @@ type model struct {
 	programs int  // that are running
 	done     bool // the writer is
 
+	leftWholePages bool
+
 	completed   int    // the index in the history of the last change that has returned
 	blindBefore int    // blindSpots then
 	localChange []byte // the contents after the local write in progress, or nil
@@ -81,12 +89,15 @@ func newModel(t *testing.T, s scenario, seed uint64) *model {
 	sched := &schedule{seed: seed}
 	sched.changed.L = &sched.mu
 	initial := bytes.Repeat([]byte{1}, kernelPage-100)
+	if s.wholePages > 0 {
+		initial = bytes.Repeat([]byte{1}, kernelPage)
+	}
 	file := &modelFile{schedule: sched, t: t, history: [][]byte{initial}, shared: s.shared}
 	k := &modelKernel{
 		schedule: sched, file: file, size: uint64(len(initial)), mtime: 1,
 		threads: map[uint32]*thread{}, inFlight: map[uint64]bool{}, pages: map[uint64]*page{},
 	}
-	k.tracker = New(Config{Kernel: k, Threads: k, Leases: file, Now: time.Now, Log: slog.New(slog.DiscardHandler), BypassNewFiles: true})
+	k.tracker = New(Config{Kernel: k, Threads: k, Leases: file, Now: time.Now, Log: slog.New(slog.DiscardHandler), BypassNewFiles: true, CacheInPlace: s.wholePages > 0})
 	file.tracker = k.tracker
 	k.tracker.ReplyEntry(new(k.tracker.Begin(t.Context(), &fuse.InHeader{})), FromLookup, backend.Entry{}, new(file.attr()))
 	return &model{modelKernel: k, scenario: s, header: [headerSize]byte(initial)}
@@ -130,6 +141,9 @@ func (m *model) start(flags uint32, step func(*thread, *Handle, *rand.Rand)) {
 	if m.call(t, func(r *Request) { h = m.tracker.Open(r, modelNode, m.file, flags) }); flags == unix.O_RDWR {
 		m.backHandle = h
 	}
+	if m.wholePages > 0 && h.bypasses {
+		m.fail("a file of whole pages is not cached")
+	}
 	if h.OpenFlags&fuse.FOPEN_KEEP_CACHE == 0 { // fuse_open
 		m.invalidate(t, 0, maxModelSize)
 	}
@@ -167,7 +181,7 @@ func (m *model) readTheEnd(t *thread, h *Handle, random *rand.Rand) {
 	}
 	for i, c := range got {
 		at := int(off) + i
-		if c == 0 && (besideTruncation || m.blindSpots > blind) {
+		if c == 0 && (m.wholePages == 0 || m.leftWholePages) && (besideTruncation || m.blindSpots > blind) {
 			continue
 		}
 		if !slices.ContainsFunc(candidates, func(s []byte) bool { return at < len(s) && s[at] == c }) {
@@ -178,9 +192,10 @@ func (m *model) readTheEnd(t *thread, h *Handle, random *rand.Rand) {
 }
 
 // mayFail reports whether a READ that finds another client's truncation may fail in place of showing
-// zeros. That takes a handle from before the file was shared, and an empty page or a lost lease.
+// zeros. That takes a handle from before the file was shared or left whole pages, and an empty page
+// or a lost lease.
 func (m *model) mayFail(err error) bool {
-	return m.truncations && !m.shared && !m.hidden && (err == errOnlyAttempt || m.lostLeases)
+	return m.truncations && (!m.shared || m.leftWholePages) && !m.hidden && (err == errOnlyAttempt || m.lostLeases)
 }
 
 func (m *model) storeToHeader(t *thread, h *Handle, random *rand.Rand) {
@@ -195,12 +210,19 @@ func (m *model) storeToHeader(t *thread, h *Handle, random *rand.Rand) {
 
 // modify makes one change at a time, here or elsewhere, so that the file has no holes and no zeros.
 func (m *model) modify(t *thread, h *Handle, random *rand.Rand) {
-	for step := 2; step < 30 && !m.done; step++ {
+	for step := 2; step < modelSteps && !m.done; step++ {
 		size := uint64(len(m.file.data()))
 		off := size - uint64(random.IntN(2)*random.IntN(100))
 		data := bytes.Repeat([]byte{byte(step)}, min(1+random.IntN(120), kernelPage-int(off-pageStart(off))))
 		shorter, lost := size-1-uint64(random.IntN(250)), m.lostLeases && random.IntN(3) == 0
 		local, truncate := m.localWrites && random.IntN(2) == 0, m.truncations && random.IntN(3) == 0
+		if step >= m.wholePages {
+			m.leftWholePages = m.wholePages > 0
+		} else if truncate = false; size < maxModelSize-uint64(kernelPage) && random.IntN(6) == 0 {
+			off, data = size, bytes.Repeat(data[:1], kernelPage)
+		} else {
+			off = size - uint64(len(data)+random.IntN(200))
+		}
 		switch {
 		case local && truncate:
 			m.truncated++

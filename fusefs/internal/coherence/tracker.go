@@ -66,6 +66,7 @@ type Config struct {
 	ExpiresEntries bool // FUSE_HAS_EXPIRE_ONLY
 	NoDirectMmap   bool // the kernel refuses shared mappings of FOPEN_DIRECT_IO handles
 	BypassNewFiles bool // see handles.go
+	CacheInPlace   bool // likewise
 	WeakExpiry     bool // entry notifications act only on positive dentries; see dirlock.go
 	FragileCounts  bool // other inodes can cancel a short count; see shortread.go
 }
@@ -80,10 +81,10 @@ type Tracker struct {
 	log     *slog.Logger
 	root    proto.InodeID
 
-	carriesMounts                         func() bool
-	expires, noDirectMmap, bypassNewFiles bool
-	weakExpiry, fragileCounts             bool
-	readWindow                            int64 // see SetReadWindow
+	carriesMounts                           func() bool
+	expires, noDirectMmap, bypassNewFiles   bool
+	weakExpiry, fragileCounts, cacheInPlace bool
+	readWindow                              int64 // see SetReadWindow
 
 	nodes       nodeTable
 	pending     pendingReplies
@@ -104,7 +105,7 @@ func New(cfg Config) *Tracker {
 		root: cfg.Leases.Root(), carriesMounts: cfg.CarriesMounts,
 		expires: cfg.ExpiresEntries && !cfg.WeakExpiry, noDirectMmap: cfg.NoDirectMmap, bypassNewFiles: cfg.BypassNewFiles,
 		// Without FUSE_EXPIRE_ONLY, notifying a real name would detach mounts. Such kernels always lock.
-		weakExpiry: cfg.ExpiresEntries && cfg.WeakExpiry, fragileCounts: cfg.FragileCounts,
+		weakExpiry: cfg.ExpiresEntries && cfg.WeakExpiry, fragileCounts: cfg.FragileCounts, cacheInPlace: cfg.CacheInPlace,
 		nodes:   newNodeTable(cfg.Threads),
 		pending: pendingReplies{byThread: map[uint32]*reply{}},
 		decoys:  decoyTable{byNode: map[uint64]decoy{}},

@@ -22,6 +22,9 @@ const (
 	maxSumBlocks   = 32768 // of 4 KiB each, for 64 GiB of pages
 )
 
+// MaxFilePages is how many pages of one file can have copies.
+const MaxFilePages = maxCopies / 2
+
 // A sum has a hash of the page in its high half, because different pages often share a CRC-32C. The
 // low half has that CRC, which is all that older programs exchange in a restart, or one of these.
 const (

@@ -71,9 +71,10 @@ func (t *Table) addDelegated(s *Session, inodes []uint64) {
 	}
 }
 
-// AddOpen counts an open, once per request. It fails with NoSpace at the limit. An orphan may be
-// opened, by a caller that looked it up before it lost its name, unless it is being reaped (Stale).
-func (t *Table) AddOpen(c *Call, ino proto.InodeID, writable, orphan bool) proto.Kind {
+// AddOpen counts an open with these flags, once per request. It fails with NoSpace at the limit. An
+// orphan may be opened, by a caller that looked it up before it lost its name, unless it is being
+// reaped (Stale).
+func (t *Table) AddOpen(c *Call, ino proto.InodeID, flags uint32, orphan bool) proto.Kind {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	s := c.Session
@@ -90,13 +91,9 @@ func (t *Table) AddOpen(c *Call, ino proto.InodeID, writable, orphan bool) proto
 	if !known && len(s.opens) >= maxOpens {
 		return proto.NoSpace
 	}
-	s.opens[ino] = open{count: o.count + 1, writable: o.writable || writable, use: o.use}
+	s.opens[ino] = open{count: o.count + 1, writable: o.writable || useFor(flags) > reading, use: o.use}
 	t.opens[ino]++
-	if writable {
-		t.setUse(s, ino, writing)
-	} else {
-		t.setUse(s, ino, max(o.use, reading))
-	}
+	t.setUse(s, ino, max(o.use, useFor(flags)))
 	return proto.OK
 }
 
@@ -165,7 +162,7 @@ func (t *Table) RestoreOpens(s *Session, hello *pb.Hello) {
 		o, known := before[ino]
 		s.opens[ino] = open{count: stated.Count, writable: o.writable || !known}
 		t.opens[ino] += stated.Count
-		t.setUse(s, ino, useOf(stated.Use))
+		t.setUse(s, ino, useOf(stated))
 	}
 }
 
@@ -189,7 +186,7 @@ func (t *Table) ReportDelegated(s *Session, from *Feed, answer *pb.Returned) {
 		}
 	}
 	for _, stated := range answer.Uses {
-		t.setUse(s, proto.InodeID(stated.GetInode()), useOf(stated.GetUse()))
+		t.setUse(s, proto.InodeID(stated.GetInode()), useOf(stated))
 	}
 }
 

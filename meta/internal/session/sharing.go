@@ -1,6 +1,9 @@
 package session
 
 import (
+	"syscall"
+
+	"github.com/distrifs/distrifs/internal/posix"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
@@ -14,28 +17,46 @@ type use uint8
 const (
 	unused use = iota
 	reading
+	updating // all its writable descriptors write in place; see posix.WritesInPlace
 	writing
 )
 
-func useOf(stated pb.OpenUse) use {
-	switch stated {
+// useFor returns the use of an open with these flags.
+func useFor(flags uint32) use {
+	switch {
+	case flags&syscall.O_ACCMODE == syscall.O_RDONLY:
+		return reading
+	case posix.WritesInPlace(flags):
+		return updating
+	}
+	return writing
+}
+
+func useOf(stated *pb.OpenCount) use {
+	switch stated.GetUse() {
 	case pb.OpenUse_USE_NONE:
 		return unused
 	case pb.OpenUse_USE_WRITE:
+		if stated.InPlace {
+			return updating
+		}
 		return writing
 	}
 	return reading
 }
 
 // users counts the uses of an inode. A session's delegated open counts apart from its other opens.
-type users struct{ all, writers int32 }
+type users struct{ all, writers, updaters int32 }
 
 func (u *users) add(what use, n int32) {
 	if what != unused {
 		u.all += n
 	}
-	if what == writing {
+	if what >= updating {
 		u.writers += n
+	}
+	if what == updating {
+		u.updaters += n
 	}
 }
 
@@ -78,6 +99,13 @@ func (t *Table) WriteShared(s *Session, ino proto.InodeID, writes bool) bool {
 	return others.writers > 0 || writes && others.all > 0
 }
 
+// InPlace reports whether all writers of an inode write in place. It is a hint.
+func (t *Table) InPlace(ino proto.InodeID) bool {
+	t.mu.RLock()
+	defer t.mu.RUnlock()
+	return t.users[ino].writers == t.users[ino].updaters
+}
+
 // Writing lists the inodes for which each session has a writable descriptor, as far as it has said.
 func (t *Table) Writing() map[proto.SessionID][]proto.InodeID {
 	t.mu.RLock()
@@ -85,7 +113,7 @@ func (t *Table) Writing() map[proto.SessionID][]proto.InodeID {
 	files := map[proto.SessionID][]proto.InodeID{}
 	for id, s := range t.byID {
 		for ino, o := range s.opens {
-			if o.use == writing {
+			if o.use >= updating {
 				files[id] = append(files[id], ino)
 			}
 		}

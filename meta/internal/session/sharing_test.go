@@ -16,7 +16,7 @@ func TestUsesAreOnlyHints(t *testing.T) {
 		t.Error("an open whose use an older client does not state must count as its read")
 	}
 	feed := table.Attach(a)
-	table.AddOpen(&Call{Session: a}, 8, false, false)
+	table.AddOpen(&Call{Session: a}, 8, 0, false)
 	table.ReportDelegated(a, feed, &pb.Returned{Uses: []*pb.OpenCount{
 		{Inode: 7, Use: pb.OpenUse_USE_NONE}, {Inode: 8, Use: pb.OpenUse_USE_WRITE}, {Inode: 9, Use: pb.OpenUse_USE_WRITE},
 	}})

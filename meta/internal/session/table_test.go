@@ -100,7 +100,7 @@ func TestRetransmissionWaitsForItsSlotAndCountsOnce(t *testing.T) {
 			}
 			return err
 		}
-		open := func(c *Call) { table.AddOpen(c, 7, false, false) }
+		open := func(c *Call) { table.AddOpen(c, 7, 0, false) }
 		retried := make(chan error, 1)
 		err := run(2, func(c *Call) {
 			go func() { retried <- run(2, open) }()
@@ -139,11 +139,11 @@ func TestKeepAlivePreventsAPendingRemoval(t *testing.T) {
 func TestDoomedOrphanCannotBeOpened(t *testing.T) {
 	table := NewTable(storetest.New(t), NewClock(time.Now))
 	call := &Call{Session: mustOpen(t, table)}
-	table.AddOpen(call, 7, false, true)
+	table.AddOpen(call, 7, 0, true)
 	if doomed := table.Doom([]proto.InodeID{7, 8}); !slices.Equal(doomed, []proto.InodeID{8}) {
 		t.Errorf("doomed %v", doomed)
 	}
-	if open, doomed := table.AddOpen(call, 7, false, true), table.AddOpen(call, 8, false, true); open != proto.OK || doomed != proto.Stale {
+	if open, doomed := table.AddOpen(call, 7, 0, true), table.AddOpen(call, 8, 0, true); open != proto.OK || doomed != proto.Stale {
 		t.Errorf("opening an open orphan: %v; a doomed one: %v", open, doomed)
 	}
 }
