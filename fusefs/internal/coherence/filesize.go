@@ -49,8 +49,9 @@ func (s *Tracker) leaseAttr(ctx *Request, r *pageRequest, attr *client.Attr) {
 		return
 	}
 	if lease, _ := s.leases.LeasePages(ctx.Context, attr.Inode); lease != 0 {
+		asked := s.nodes.clock.Load()
 		if leased, err := s.leases.GetAttr(ctx.Context, attr.Inode); err == nil {
-			*attr, ctx.leased = leased, true
+			*attr, ctx.leased, ctx.leasedAt = leased, true, asked
 		}
 	}
 }
@@ -151,7 +152,7 @@ func (n *nodeState) mayReach(size uint64) {
 
 // growsTo tells whether attributes have a larger size than the kernel, and are still the latest.
 func (n *nodeState) growsTo(ctx *Request, attr *client.Attr) bool {
-	return attr.Size > n.size && attr.Change >= n.change && n.truncations == 0 && n.changedAt <= ctx.began
+	return attr.Size > n.size && attr.Change >= n.change && n.truncations == 0 && n.changedAt <= max(ctx.began, ctx.leasedAt)
 }
 
 // resize records the size in a reply. The kernel may ignore that without a sign, because it samples

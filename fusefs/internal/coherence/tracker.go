@@ -142,9 +142,10 @@ type Request struct {
 	Number uint64
 	Thread uint32 // 0: the caller is outside the mount's PID namespace
 
-	began  uint64 // nodeTable.clock
-	leased bool   // a recall waits for its attributes
-	finish func() // may be nil
+	began    uint64 // nodeTable.clock
+	leased   bool   // a recall waits for its attributes
+	leasedAt uint64 // the clock when those were asked for
+	finish   func() // may be nil
 
 	nodes    *nodeTable
 	changing []*dirState // directories whose locks its caller holds
