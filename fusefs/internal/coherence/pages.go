@@ -70,6 +70,7 @@ type pageRequest struct {
 	phase    pagePhase
 	write    *write        // nil for a READ
 	admitted chan struct{} // closed when it stops being held
+	doubted  bool          // its lease may have been lost while it fetched; see doubtReads
 
 	// When a READ began to fetch its data: the clock, and the size that the kernel may have had.
 	admittedAt, expected uint64
@@ -147,6 +148,26 @@ func (t *nodeTable) setPhase(r *pageRequest, phase pagePhase) {
 	r.phase = phase
 }
 
+// doubtReads marks the READs that are fetching when a lease is lost. No pass waits for their pages,
+// so they must not bring old data: a reader that has new attributes may be waiting for those pages.
+func (t *nodeTable) doubtReads(id uint64) {
+	t.with(id, func(n *nodeState) {
+		if n.pages != nil {
+			for _, r := range n.pages.requests {
+				r.doubted = r.doubted || r.phase == phaseReading
+			}
+		}
+	})
+}
+
+// endFetch reports whether a READ was marked during its fetch. From now on a pass waits for it.
+func (t *nodeTable) endFetch(r *pageRequest) (doubted bool) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	doubted, r.doubted, r.phase = r.doubted, false, phaseReplying
+	return doubted
+}
+
 // admit lets a READ fetch its data, once no recall holds it back.
 func (t *nodeTable) admit(ctx context.Context, r *pageRequest) error {
 	t.mu.Lock()
@@ -186,6 +207,8 @@ func (s *Tracker) Read(ctx *Request, h *Handle, in *fuse.ReadIn, buf []byte) (in
 			s.nodes.setPhase(r, phaseQueued)
 			s.poll(ctx, func() bool { return !s.nodes.truncating(r.node) })
 			err = ctx.Err()
+		case s.nodes.endFetch(r) && h.file.Generation() != lease:
+			s.nodes.setPhase(r, phaseQueued)
 		case !s.recordBases(r, buf, n, lease, attempt):
 			s.nodes.setPhase(r, phaseQueued)
 			err = s.leases.OwnPages(ctx.Context, s.Inode(r.node))
@@ -214,7 +237,6 @@ func (s *Tracker) fetch(ctx *Request, h *Handle, r *pageRequest, buf []byte) (n 
 }
 
 func (s *Tracker) finishRead(ctx *Request, h *Handle, r *pageRequest, n int, lease client.LeaseGeneration) error {
-	s.nodes.setPhase(r, phaseReplying)
 	if end := r.start + uint64(n); end < r.end {
 		if err := s.reachedEnd(ctx, r, end); err != nil {
 			return err
