@@ -215,7 +215,7 @@ func TestFsckWaitsForReportsThatOutlastSafeMode(t *testing.T) {
 		if s := c.status(); s.SafeMode || s.Chunks.Missing != 0 {
 			c.t.Errorf("safe mode %v, chunks %v", s.SafeMode, s.Chunks)
 		}
-		err := c.master.term.admin.Fsck(c.t.Context(), false, func(finding *pb.FsckFinding) error {
+		err := c.master.term.admin.Fsck(c.t.Context(), &pb.FsckRequest{}, func(finding *pb.FsckFinding) error {
 			c.t.Errorf("fsck found %v", finding)
 			return nil
 		})
@@ -276,7 +276,7 @@ func TestChunkOfThePreviousTermIsReadableOnceCommitted(t *testing.T) {
 		if s := c.status().Chunks; s.Missing+s.UnderReplicated != 0 {
 			t.Errorf("chunks %v", s)
 		}
-		if err := c.master.term.admin.Fsck(t.Context(), false, func(finding *pb.FsckFinding) error {
+		if err := c.master.term.admin.Fsck(t.Context(), &pb.FsckRequest{}, func(finding *pb.FsckFinding) error {
 			if finding.Summary == nil {
 				t.Errorf("fsck found %v", finding)
 			}
