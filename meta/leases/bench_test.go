@@ -1,6 +1,7 @@
 package leases
 
 import (
+	"fmt"
 	"runtime"
 	"testing"
 	"time"
@@ -50,5 +51,31 @@ func BenchmarkClaim(b *testing.B) {
 			b.Fatal("it waits")
 		}
 		t.Release(&c)
+	}
+}
+
+// BenchmarkSharedInode has many sessions lease one inode, and recalls it from all for a change.
+func BenchmarkSharedInode(b *testing.B) {
+	for _, sessions := range []proto.SessionID{100, 1000, 10_000} {
+		b.Run(fmt.Sprint(uint64(sessions)), func(b *testing.B) {
+			t := New(roomy, time.Now)
+			for id := range sessions {
+				t.Open(id + 1)
+			}
+			for b.Loop() {
+				for id := range sessions {
+					t.Grant(id+1, 7, Shared)
+				}
+				c := claims(t, 0, Write, 7)
+				for _, id := range t.News() {
+					answers(t, id)
+				}
+				if !c.IsGranted() {
+					b.Fatal("it waits")
+				}
+				t.Release(c)
+			}
+			b.ReportMetric(float64(b.Elapsed())/float64(b.N)/float64(sessions), "ns/holder")
+		})
 	}
 }

@@ -55,6 +55,7 @@ type item struct {
 	want       Want
 	scope      Scope
 	clear      bool // nothing stands in its way, nor will
+	demanded   bool // all leases that were in its way have been recalled
 	prev, next *item
 }
 
@@ -360,17 +361,28 @@ func (t *Table) blocked(p *point, it *item, exceptWriteBack bool) bool {
 // demand recalls the leases that stand in an item's way, and tells whether there are
 // any. A session that owes an answer for the inode gives it before it gets another
 // lease: so no answer is ever taken for one about a later lease.
+//
+// It runs again after each answer. Then one outstanding recall is enough to know that the item
+// must go on waiting, and its answer brings the next look.
 func (t *Table) demand(it *item) (any bool) {
-	keep := it.want.keep()
-	for place := t.byInode[it.inode]; place != 0; {
+	if it.want == Own || it.want == Share {
+		l := t.find(it.claim.Session, it.inode)
+		any = l != nil && l.has(bitOwed)
+	}
+	again := it.demanded
+	it.demanded = true
+	for place := t.byInode[it.inode].first; place != 0; {
 		l := t.leases.at(place)
 		a := t.places[l.account()]
 		switch own := a.id == it.claim.Session; {
 		case t.conflicts(it, place, own):
-			t.charge(a, l, keep)
-			any = true
-		case own && (it.want == Own || it.want == Share) && l.has(bitOwed):
-			any = true
+			outstanding := l.has(bitOwed)
+			t.charge(a, l, it.want.keep())
+			if any = true; again && outstanding {
+				return true
+			}
+		case !own && l.mode() == Shared: // those that follow are no stronger
+			return any
 		}
 		place = l.next
 	}

@@ -43,6 +43,6 @@
 //
 // A Table has no goroutine and no lock: its owner calls it from one goroutine at a time,
 // delivers the recalls, and ends sessions that do not answer. Nothing here blocks. A call
-// costs time in proportion to the leases and claims on the inodes it is about; in the
-// common case that is one lease, and it allocates nothing.
+// costs time in proportion to the claims on the inodes it is about, and to the leases that it
+// recalls. Other sessions' shared leases cost it nothing (holders.go); range leases do.
 package leases

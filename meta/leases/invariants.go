@@ -17,7 +17,7 @@ func (t *Table) assertCompatible(id proto.SessionID, ino proto.InodeID) {
 	if own == nil {
 		return
 	}
-	for place := t.byInode[ino]; place != 0; place = t.leases.at(place).next {
+	for place := t.byInode[ino].first; place != 0; place = t.leases.at(place).next {
 		other := t.leases.at(place)
 		switch holder := t.places[other.account()].id; {
 		case other == own:

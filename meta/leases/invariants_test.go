@@ -23,8 +23,8 @@ func TestIncompatibleLeasesAreNoticed(t *testing.T) {
 			table.addRanges(b, table.insertRanges(b, ino), bytes, false)
 		},
 		"two leases": func(table *Table, a, _ *account) {
-			table.insert(a, ino, Shared)
-			table.insert(a, ino, Shared)
+			table.insert(a, ino, Shared, 0)
+			table.insert(a, ino, Shared, 0)
 			table.assertCompatible(a.id, ino)
 		},
 	} {

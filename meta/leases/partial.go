@@ -41,7 +41,7 @@ func (t *Table) conflicts(it *item, place uint32, own bool) bool {
 
 // any reports whether match holds for some lease on an inode.
 func (t *Table) any(ino proto.InodeID, match func(l *lease, holder proto.SessionID) bool) bool {
-	for place := t.byInode[ino]; place != 0; {
+	for place := t.byInode[ino].first; place != 0; {
 		l := t.leases.at(place)
 		if match(l, t.places[l.account()].id) {
 			return true
@@ -53,7 +53,17 @@ func (t *Table) any(ino proto.InodeID, match func(l *lease, holder proto.Session
 
 // CachedByOthers reports whether another session has a lease on all of an inode.
 func (t *Table) CachedByOthers(id proto.SessionID, ino proto.InodeID) bool {
-	return t.any(ino, func(l *lease, holder proto.SessionID) bool { return holder != id && !l.has(bitPartial) })
+	for place := t.byInode[ino].first; place != 0; {
+		l := t.leases.at(place)
+		if l.has(bitPartial) { // as are all that follow
+			break
+		}
+		if t.places[l.account()].id != id {
+			return true
+		}
+		place = l.next
+	}
+	return false
 }
 
 // GrantSearch gives a session a search lease on a directory, if nobody has to wait for that. It
@@ -78,7 +88,7 @@ func (t *Table) GrantSearch(id proto.SessionID, dir proto.InodeID) bool {
 	if !t.Free(id, dir, Shared) || !t.room(a, t.limits) {
 		return false
 	}
-	t.leases.at(t.insert(a, dir, Shared)).who |= bitPartial
+	t.insert(a, dir, Shared, bitPartial)
 	t.assertCompatible(id, dir)
 	return true
 }
@@ -88,7 +98,10 @@ func (t *Table) widen(a *account, l *lease, mode Mode, claimed bool) Mode {
 	if l.isRanges() || !claimed && t.contested(a.id, l.inode, Shared) {
 		return None
 	}
+	place := t.placeOf(l)
+	t.removeHolder(place)
 	l.who &^= bitPartial
+	t.addHolder(place)
 	l.stamp = a.sent
 	return t.grant(a, l.inode, mode, t.limits, claimed)
 }

@@ -65,7 +65,7 @@ func (t *Table) AddRange(c *Claim, ino proto.InodeID, bytes byterange.Range, gap
 // granted. It must then be made again.
 func (t *Table) Outdated(c *Claim) bool {
 	it := &c.items[0]
-	for place := t.byInode[it.inode]; place != 0; place = t.leases.at(place).next {
+	for place := t.byInode[it.inode].first; place != 0; place = t.leases.at(place).next {
 		if t.conflicts(it, place, t.places[t.leases.at(place).account()].id == c.Session) {
 			return true
 		}
@@ -98,7 +98,7 @@ func (t *Table) AcquireRanges(c *Claim, needed byterange.Range, extra byterange.
 	if !t.roomForRanges(a) {
 		extra = nil
 	}
-	for place := t.byInode[ino]; place != 0 && len(extra) > 0; place = t.leases.at(place).next {
+	for place := t.byInode[ino].first; place != 0 && len(extra) > 0; place = t.leases.at(place).next {
 		if place != own {
 			extra = extra.Minus(t.ranges[place].bytes)
 		}
@@ -134,7 +134,7 @@ func (t *Table) roomForRanges(a *account) bool {
 
 // taken reports whether a lease, other than the one at a place, covers any of a file's bytes.
 func (t *Table) taken(ino proto.InodeID, bytes byterange.Set, except uint32) bool {
-	for place := t.byInode[ino]; place != 0; place = t.leases.at(place).next {
+	for place := t.byInode[ino].first; place != 0; place = t.leases.at(place).next {
 		if place != except && (!t.leases.at(place).isRanges() || slices.ContainsFunc(bytes, t.ranges[place].bytes.Overlaps)) {
 			return true
 		}
@@ -143,8 +143,7 @@ func (t *Table) taken(ino proto.InodeID, bytes byterange.Set, except uint32) boo
 }
 
 func (t *Table) insertRanges(a *account, ino proto.InodeID) (place uint32) {
-	place = t.insert(a, ino, Exclusive)
-	t.leases.at(place).who |= bitPartial
+	place = t.insert(a, ino, Exclusive, bitPartial)
 	t.ranges[place] = &rangeLease{}
 	return place
 }
@@ -166,17 +165,15 @@ func (t *Table) removeRanges(a *account, place uint32) {
 	a.rangeCount -= len(t.ranges[place].bytes)
 	t.rangeCount -= len(t.ranges[place].bytes)
 	delete(t.ranges, place)
-	if ino := t.leases.at(place).inode; t.byInode[ino] == 0 {
+	if ino := t.leases.at(place).inode; t.byInode[ino].first == 0 {
 		delete(t.zeroTail, ino)
 	}
 }
 
 // finalizeRanges keeps the range leases on a file from growing.
 func (t *Table) finalizeRanges(ino proto.InodeID) {
-	for place := t.byInode[ino]; place != 0; place = t.leases.at(place).next {
-		if r := t.ranges[place]; r != nil {
-			r.final = true
-		}
+	for place := t.byInode[ino].first; t.ranges[place] != nil; place = t.leases.at(place).next {
+		t.ranges[place].final = true
 	}
 }
 
@@ -187,7 +184,7 @@ func (t *Table) RestoreRanges(id proto.SessionID, ino proto.InodeID, bytes byter
 		return a != nil
 	}
 	// Leases grow beyond the bounds on ranges while their recalls are outstanding, hence the margin.
-	full := t.held >= t.limits.Held || a.held >= t.limits.HeldBySession ||
+	full := t.held >= maxRestored || a.held >= t.limits.HeldBySession ||
 		len(bytes) > 1 && (t.rangeCount >= 2*maxTableRanges || a.rangeCount >= 2*maxSessionRanges)
 	// During the grace period, only the holders of range leases have claims on such a file.
 	if full || len(bytes) == 0 || len(bytes) > maxLeaseRanges || t.taken(ino, bytes, 0) {

@@ -55,10 +55,10 @@ func (t *Table) Ask(inodes []proto.InodeID) (leased []proto.InodeID) {
 		return owes
 	}
 	for _, ino := range inodes {
-		if t.byInode[ino] != 0 || slices.ContainsFunc(debtors, func(a *account) bool { return owed(a, ino) }) {
+		if t.byInode[ino].first != 0 || slices.ContainsFunc(debtors, func(a *account) bool { return owed(a, ino) }) {
 			leased = append(leased, ino)
 		}
-		for place := t.byInode[ino]; place != 0; {
+		for place := t.byInode[ino].first; place != 0; {
 			l := t.leases.at(place)
 			if a := t.places[l.account()]; !owed(a, ino) {
 				a.debts[ino] = debt{keep: None, since: t.now(), unnamed: true}
@@ -73,7 +73,7 @@ func (t *Table) Ask(inodes []proto.InodeID) (leased []proto.InodeID) {
 
 // AskOthers recalls what other sessions have of an inode beyond keep, before anybody waits for it.
 func (t *Table) AskOthers(id proto.SessionID, ino proto.InodeID, keep Mode) {
-	for place := t.byInode[ino]; place != 0; {
+	for place := t.byInode[ino].first; place != 0; {
 		l := t.leases.at(place)
 		if a := t.places[l.account()]; a.id != id && l.mode() > keep {
 			t.charge(a, l, keep)
@@ -208,15 +208,6 @@ func (t *Table) giveBack(a *account, l *lease, keep Mode) {
 		}
 	}
 	t.settle(ino)
-}
-
-// placeOf finds the place of a lease among those of its inode.
-func (t *Table) placeOf(l *lease) uint32 {
-	place := t.byInode[l.inode]
-	for t.leases.at(place) != l {
-		place = t.leases.at(place).next
-	}
-	return place
 }
 
 // Owing lists the sessions that owe answers which others wait for.

@@ -13,13 +13,18 @@ type Limits struct {
 	HeldBySession int
 }
 
+// maxRestored replaces Limits.Held for leases from before the table was made. Their holders may
+// have unwritten changes, and the master that granted them may have had a higher limit.
+const maxRestored = 64 << 20
+
 // Table knows who holds which lease, who claims what, and who owes what.
 type Table struct {
 	limits   Limits
 	now      func() time.Time
 	leases   slab
 	held     int
-	byInode  map[proto.InodeID]uint32 // place of a lease; the others are linked by next
+	byInode  map[proto.InodeID]holders
+	before   map[holding]uint32 // for each lease but the first on its inode, the place of the one before
 	points   map[proto.InodeID]*point
 	spare    *point // points to be used again, linked
 	accounts map[proto.SessionID]*account
@@ -43,7 +48,8 @@ func New(limits Limits, now func() time.Time) *Table {
 	return &Table{
 		limits: limits, now: now, ranges: map[uint32]*rangeLease{}, zeroTail: map[proto.InodeID]bool{},
 		inSnapshot: map[proto.SnapshotID]int{},
-		byInode:    map[proto.InodeID]uint32{}, points: map[proto.InodeID]*point{}, accounts: map[proto.SessionID]*account{},
+		byInode:    map[proto.InodeID]holders{}, before: map[holding]uint32{},
+		points: map[proto.InodeID]*point{}, accounts: map[proto.SessionID]*account{},
 	}
 }
 
@@ -57,18 +63,6 @@ type Stats struct {
 // Stats counts.
 func (t *Table) Stats() Stats { return Stats{t.held, t.waiting, t.recalls} }
 
-// find gives the session's lease on an inode; nil: none.
-func (t *Table) find(id proto.SessionID, ino proto.InodeID) *lease {
-	for place := t.byInode[ino]; place != 0; {
-		l := t.leases.at(place)
-		if t.places[l.account()].id == id {
-			return l
-		}
-		place = l.next
-	}
-	return nil
-}
-
 // Holds tells in which mode a session has a lease, recalled or not. A partial one counts as None.
 func (t *Table) Holds(id proto.SessionID, ino proto.InodeID) Mode {
 	if l := t.find(id, ino); l != nil && !l.has(bitPartial) {
@@ -80,7 +74,7 @@ func (t *Table) Holds(id proto.SessionID, ino proto.InodeID) Mode {
 // Free tells whether no other session has a lease on an inode beyond the mode. A range
 // lease counts even if it is the session's own.
 func (t *Table) Free(id proto.SessionID, ino proto.InodeID, beyond Mode) bool {
-	for place := t.byInode[ino]; place != 0; {
+	for place := t.byInode[ino].first; place != 0; {
 		l := t.leases.at(place)
 		if l.mode() > beyond && (t.places[l.account()].id != id || l.isRanges()) {
 			return false
@@ -146,7 +140,7 @@ func (t *Table) grant(a *account, ino proto.InodeID, mode Mode, limits Limits, c
 	if !t.room(a, limits) {
 		return None
 	}
-	t.insert(a, ino, mode)
+	t.insert(a, ino, mode, 0)
 	t.assertCompatible(a.id, ino)
 	return mode
 }
@@ -186,10 +180,11 @@ func (t *Table) room(a *account, limits Limits) bool {
 // share is how many of its leases a session is asked for at once.
 func share(held int) int { return held/16 + 1 }
 
-func (t *Table) insert(a *account, ino proto.InodeID, mode Mode) (place uint32) {
+// insert adds a lease. bits is 0 or bitPartial.
+func (t *Table) insert(a *account, ino proto.InodeID, mode Mode, bits uint32) (place uint32) {
 	place = t.leases.alloc()
-	*t.leases.at(place) = lease{inode: ino, stamp: a.sent, next: t.byInode[ino], who: a.place<<accountBits | uint32(mode)}
-	t.byInode[ino] = place
+	*t.leases.at(place) = lease{inode: ino, stamp: a.sent, who: a.place<<accountBits | bits | uint32(mode)}
+	t.addHolder(place)
 	t.append(a, place)
 	a.held++
 	t.held++
@@ -201,17 +196,7 @@ func (t *Table) insert(a *account, ino proto.InodeID, mode Mode) (place uint32) 
 func (t *Table) remove(place uint32) {
 	l := t.leases.at(place)
 	a, ino := t.places[l.account()], l.inode
-	if first := t.byInode[ino]; first != place {
-		before := t.leases.at(first)
-		for before.next != place {
-			before = t.leases.at(before.next)
-		}
-		before.next = l.next
-	} else if l.next != 0 {
-		t.byInode[ino] = l.next
-	} else {
-		delete(t.byInode, ino)
-	}
+	t.removeHolder(place)
 	if l.has(bitOwed) {
 		delete(a.debts, ino)
 	}
@@ -232,8 +217,8 @@ func (t *Table) Restore(id proto.SessionID, ino proto.InodeID) bool {
 	if a == nil || t.find(id, ino) != nil {
 		return a != nil
 	}
-	if !ino.InSnapshot() && t.Free(id, ino, None) && !t.contested(id, ino, Exclusive) && t.held < t.limits.Held && a.held < t.limits.HeldBySession {
-		t.insert(a, ino, Exclusive)
+	if !ino.InSnapshot() && t.Free(id, ino, None) && !t.contested(id, ino, Exclusive) && t.held < maxRestored && a.held < t.limits.HeldBySession {
+		t.insert(a, ino, Exclusive, 0)
 		t.assertCompatible(id, ino)
 		return true
 	}
@@ -249,7 +234,7 @@ func (t *Table) refuse(a *account, ino proto.InodeID) {
 
 // Forget drops the leases on an inode that is no more.
 func (t *Table) Forget(ino proto.InodeID) {
-	for place := t.byInode[ino]; place != 0; place = t.byInode[ino] {
+	for place := t.byInode[ino].first; place != 0; place = t.byInode[ino].first {
 		t.remove(place)
 	}
 	t.settle(ino)
