@@ -22,7 +22,7 @@ func (c *Client) SetAtime(mode Atime) { c.atimes.SetMode(mode) }
 // SetDirAtime selects whether listing a directory counts as a read for SetAtime. It does by default.
 func (c *Client) SetDirAtime(on bool) { c.atimes.SkipDirs(!on) }
 
-// releaseLoop reports closed files and access times to the master, in batches.
+// releaseLoop reports closed files, access times and unused reserved inodes to the master, in batches.
 func (c *Client) releaseLoop() {
 	ticker := time.NewTicker(atimeDelay)
 	defer ticker.Stop()
@@ -33,6 +33,7 @@ func (c *Client) releaseLoop() {
 			_ = syncx.Sleep(c.background, releaseDelay) // release notices the end
 		case done = <-c.releaseNow:
 		case <-ticker.C:
+			c.cache.ShrinkPool()
 		case <-c.background.Done():
 			return
 		}

@@ -217,7 +217,7 @@ func (c *Cache) acquireShared(ctx context.Context, files Refresher, ino proto.In
 	c.unlocked(func() { ctx, cancel = context.WithCancel(ctx) })
 	defer cancel()
 	go func() {
-		got, err := c.requestShared(ctx, ino, evicted)
+		got, err := requestShared(ctx, c.cfg.Master, ino, evicted)
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		if err == nil {
@@ -234,14 +234,14 @@ func (c *Cache) acquireShared(ctx context.Context, files Refresher, ino proto.In
 	return c.held[ino] != nil || reply.GetGrants() != nil, failure
 }
 
-// requestShared needs no lock. After an eviction it waits until the master has processed that.
-func (c *Cache) requestShared(ctx context.Context, ino proto.InodeID, evicted bool) (*pb.AcquireReply, error) {
+// requestShared asks for a lease. After an eviction it first waits until the master has processed that.
+func requestShared(ctx context.Context, master Master, ino proto.InodeID, evicted bool) (*pb.AcquireReply, error) {
 	if evicted {
-		if err := c.cfg.Master.AwaitReturned(ctx); err != nil {
+		if err := master.AwaitReturned(ctx); err != nil {
 			return nil, err
 		}
 	}
-	return c.cfg.Master.Acquire(ctx, ino, shared)
+	return master.Acquire(ctx, ino, shared)
 }
 
 // vouched reports whether a request that followed every eviction of an inode has brought the grants.

@@ -1,6 +1,7 @@
 package metacache
 
 import (
+	"cmp"
 	"context"
 	"maps"
 	"slices"
@@ -11,7 +12,11 @@ import (
 	"github.com/distrifs/distrifs/proto/pb"
 )
 
-var poolWindow = window.Doubling[uint32]{Min: 128, Max: 512} // inodes of each kind
+// A refill brings up to so many inodes of each kind: firstPool at first, then twice as many each time,
+// and fewer again when they are not used.
+const firstPool = 128
+
+var poolWindow = window.Doubling[uint32]{Min: 16, Max: 512}
 
 // maxPooledPolicies bounds the storage policies that the pool has files for.
 const maxPooledPolicies = 8
@@ -22,7 +27,8 @@ const maxPooledPolicies = 8
 type pool struct {
 	files   map[uint32][]reserved // by the storage policy that their first chunks were placed for
 	others  []reserved
-	target  uint32 // of the last request
+	target  uint32 // size of the last refill, or what shrink has left; 0 before the first
+	taken   uint32 // since the last shrink
 	filling bool
 }
 
@@ -40,17 +46,47 @@ func (p *pool) take(file bool, policy uint32) (r reserved, ok bool) {
 	default:
 		return r, false
 	}
+	p.taken++
 	return r, true
 }
 
 // refill returns a request if the pool is running low and none is in flight.
 func (p *pool) refill(policy uint32) *pb.ReserveRequest {
-	target, files, others := poolWindow.Next(p.target), uint32(len(p.files[policy])), uint32(len(p.others))
-	if p.filling || min(files, others) > target/2 {
+	files, others := uint32(len(p.files[policy])), uint32(len(p.others))
+	if p.filling || min(files, others) > p.target/2 {
 		return nil
 	}
+	target := poolWindow.Next(cmp.Or(p.target, firstPool/2))
+	request := func(held uint32) uint32 {
+		if held <= p.target/2 { // this kind is being used
+			return target
+		}
+		return target - min(target, held)
+	}
+	req := &pb.ReserveRequest{Files: request(files), Others: request(others), Policy: &policy}
 	p.target, p.filling = target, true
-	return &pb.ReserveRequest{Files: target - min(target, files), Others: target - min(target, others), Policy: &policy}
+	return req
+}
+
+// shrink removes and returns the inodes beyond twice what was taken since its last call.
+func (p *pool) shrink() (unused []proto.InodeID) {
+	keep := max(2*min(p.taken, poolWindow.Max), poolWindow.Min)
+	if p.taken = 0; p.filling || keep > p.target {
+		return nil
+	}
+	p.target = keep
+	cut := func(list []reserved) []reserved {
+		n := min(len(list), int(keep))
+		for _, r := range list[n:] {
+			unused = append(unused, r.ino)
+		}
+		return slices.Clone(list[:n])
+	}
+	for policy, files := range p.files {
+		p.files[policy] = cut(files)
+	}
+	p.others = cut(p.others)
+	return unused
 }
 
 // stock adds the usable inodes of a reply. It returns the rest, and any that had to make room.
@@ -146,6 +182,14 @@ func (c *Cache) reserve(req *pb.ReserveRequest) {
 		usable[ino] = current && !c.session.recalls.voids(proto.InodeID(ino), reply.Grants.Recalls)
 	}
 	c.unreserve(c.pool.stock(req.GetPolicy(), reply, usable))
+}
+
+// ShrinkPool gives back the reserved inodes that the client has had no use for since the last call.
+// Each costs the master an orphan and a lease, and lengthens the Hello after a failover.
+func (c *Cache) ShrinkPool() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.unreserve(c.pool.shrink())
 }
 
 // AvoidHead gives back the reserved files whose chains start at a chunkserver that this client has
