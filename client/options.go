@@ -15,8 +15,8 @@ import (
 
 	"github.com/distrifs/distrifs/client/internal/metacache"
 	"github.com/distrifs/distrifs/internal/auth"
-	"github.com/distrifs/distrifs/internal/backoff"
 	"github.com/distrifs/distrifs/internal/disk"
+	"github.com/distrifs/distrifs/internal/leader"
 	"github.com/distrifs/distrifs/pipeline/loan"
 	"github.com/distrifs/distrifs/proto"
 )
@@ -171,7 +171,7 @@ func (o *Options) grpcOptions() []grpc.DialOption {
 		grpc.WithDefaultCallOptions(grpc.WaitForReady(true), grpc.MaxCallRecvMsgSize(maxMessage), grpc.MaxCallSendMsgSize(maxMessage)),
 		grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: 10 * time.Second, Timeout: 4 * time.Second, PermitWithoutStream: true}),
 		grpc.WithConnectParams(grpc.ConnectParams{
-			Backoff:           backoff.Dial,
+			Backoff:           leader.Backoff,
 			MinConnectTimeout: 3 * time.Second,
 		}),
 	}

@@ -14,6 +14,7 @@ import (
 	"google.golang.org/grpc/status"
 	protobuf "google.golang.org/protobuf/proto"
 
+	"github.com/distrifs/distrifs/internal/backoff"
 	"github.com/distrifs/distrifs/internal/callstream"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
@@ -49,6 +50,8 @@ type Conn struct {
 	updated    chan struct{}           // closed by the next update; nil unless Contact waits
 	learned    func(Group)             // see Remember; may be nil
 	published  Group                   // its last argument
+	redialing  bool                    // a timer of keepRedialing is set
+	redials    backoff.Backoff
 }
 
 // route is a period during which calls go to one member, or to none.
@@ -76,7 +79,7 @@ func DialAs(self *pb.WatchMastersRequest, addresses string, opts ...grpc.DialOpt
 	if err != nil {
 		return nil, err
 	}
-	c := &Conn{given: strings.Join(given, ","), self: self, cluster: self.Cluster, contacted: make(chan struct{})}
+	c := &Conn{given: strings.Join(given, ","), self: self, cluster: self.Cluster, contacted: make(chan struct{}), redials: backoff.Reconnect.Start()}
 	c.options = append(slices.Clip(opts), grpc.WithChainUnaryInterceptor(transmit))
 	c.ctx, c.stop = context.WithCancel(context.Background())
 	c.route.Store(c.newRoute(nil, nil))

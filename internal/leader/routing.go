@@ -32,6 +32,11 @@ func (c *Conn) update(change func()) {
 	if refusal == nil {
 		leader = c.choose()
 	}
+	if leader == nil {
+		c.keepRedialing()
+	} else {
+		c.redials.Reset()
+	}
 	if leader != nil && c.cluster == "" {
 		c.cluster = leader.view.Cluster
 	}
