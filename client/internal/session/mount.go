@@ -3,6 +3,7 @@ package session
 import (
 	"time"
 
+	"github.com/distrifs/distrifs/internal/boottime"
 	"github.com/distrifs/distrifs/internal/loadreport"
 	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/proto/pb"
@@ -49,9 +50,15 @@ func (s *stream) control(c *pb.MountControl) (begun bool) {
 	return begun
 }
 
+// keepAliveSlots divide the interval between keepalives.
+const keepAliveSlots = 16
+
+// untilKeepAlive ends an interval at the start of a slot on the master's clock, and so never late.
+// The master then wakes once for many clients; waking costs it more than answering.
 func (s *stream) untilKeepAlive() time.Duration {
 	if s.watched {
 		return min(s.interval, loadreport.Interval)
 	}
-	return s.interval
+	due := s.m.clock.at(boottime.Now(), time.Now()).Add(s.interval)
+	return s.interval - due.Sub(due.Truncate(s.interval/keepAliveSlots))
 }

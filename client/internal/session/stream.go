@@ -269,7 +269,7 @@ func (s *stream) loop() (err error) {
 					return err
 				}
 				m.update(func() { m.confirmed = s.helloSent.Add(s.timeout) })
-				tick.Reset(s.interval)
+				tick.Reset(s.untilKeepAlive())
 				m.announce(e.Welcome.Security)
 				m.announceMount()
 			case *pb.SessionEvent_Alive:
