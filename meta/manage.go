@@ -35,8 +35,13 @@ func (t *term) mayManageAt(r *session.Call, level proto.FeatureLevel) error {
 	if err := r.Peer.MayManage(r.Op, r.Subject); err != nil {
 		return err
 	}
+	return t.requireLevel(r, "this", level)
+}
+
+// requireLevel refuses a request if the cluster's feature level is too low for what it asks.
+func (t *term) requireLevel(r *session.Call, what string, level proto.FeatureLevel) error {
 	if t.store.FeatureLevel() < level {
-		return r.Fail(proto.NotSupported, fmt.Sprintf("this needs feature level %d; raise it with 'distrifs feature-level %[1]d'", level))
+		return r.Fail(proto.NotSupported, fmt.Sprintf("%s needs feature level %d; raise it with 'distrifs feature-level %[2]d'", what, level))
 	}
 	return nil
 }

@@ -11,11 +11,8 @@ import (
 )
 
 func (t *term) setSnapshotAccess(ctx context.Context, r *request, req *pb.SetSnapshotAccessRequest) (*pb.SetSnapshotAccessReply, error) {
-	if err := r.Peer.MayManage(r.Op, r.Subject); err != nil {
+	if err := t.mayManageAt(&r.Call, proto.FeatureLevel12); err != nil {
 		return nil, err
-	}
-	if t.store.FeatureLevel() < proto.FeatureLevel12 {
-		return nil, r.Fail(proto.NotSupported, "this needs feature level 12; raise it with 'distrifs feature-level 12'")
 	}
 	var v state.Volume
 	var err error

@@ -127,8 +127,8 @@ func (t *term) setScheduleAt(ctx context.Context, r *request, req *pb.SetSchedul
 	}
 	rule := state.SetSchedule{Seconds: req.Rule.GetEverySeconds(), Keep: req.Rule.GetKeep()}
 	if req.Rule.GetAt() != "" || req.Rule.GetZone() != "" {
-		if t.store.FeatureLevel() < proto.FeatureLevel13 {
-			return nil, r.Fail(proto.NotSupported, "a time of day needs feature level 13; raise it with 'distrifs feature-level 13'")
+		if err := t.requireLevel(&r.Call, "a time of day", proto.FeatureLevel13); err != nil {
+			return nil, err
 		}
 		if rule, err = snapshot.WithTimeOfDay(rule, req.Rule.At, req.Rule.Zone); err != nil {
 			return nil, r.Named(err)

@@ -55,7 +55,7 @@ func locks(list *pb.ListLocksReply, administrator bool) table {
 		if administrator && l.ProcessName != "" {
 			process += " " + l.ProcessName
 		}
-		r := row{Cells: []string{file, lockState(l), age(time.Duration(l.AgeMs) * time.Millisecond), lockRange(l.Lock), l.Client, process}}
+		r := row{Cells: []string{file, lockState(l), age(time.Duration(l.AgeMs) * time.Millisecond), diagnosis.LockRange(l.Lock), l.Client, process}}
 		if l.Waiting {
 			r.Severity = diagnosis.Warning
 		}
@@ -77,15 +77,4 @@ func lockState(l *pb.ListedLock) string {
 		return state + "read lock"
 	}
 	return state + "write lock"
-}
-
-func lockRange(l *pb.Lock) string {
-	const end = 1<<63 - 1
-	switch {
-	case l.GetEnd() != end:
-		return fmt.Sprintf("%d-%d", l.GetStart(), l.GetEnd())
-	case l.Start > 0:
-		return fmt.Sprintf("%d-end", l.Start)
-	}
-	return "all"
 }

@@ -14,6 +14,7 @@ import (
 
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/output"
 	"github.com/distrifs/distrifs/cmd/internal/cli"
+	"github.com/distrifs/distrifs/internal/diagnosis"
 	"github.com/distrifs/distrifs/internal/leader"
 	"github.com/distrifs/distrifs/proto/pb"
 )
@@ -107,16 +108,6 @@ func locksJSON(all *pb.ListLocksReply) map[string]any {
 	return map[string]any{"locks": rows, "omitted": all.Omitted, "unanswered": unanswered}
 }
 
-func (r lockRow) bytes() string {
-	switch {
-	case r.End != nil:
-		return fmt.Sprintf("%d-%d", r.Start, *r.End)
-	case r.Start > 0:
-		return fmt.Sprintf("%d-end", r.Start)
-	}
-	return "all"
-}
-
 func (r lockRow) process() string {
 	switch {
 	case r.PID == 0:
@@ -138,7 +129,7 @@ func printLocks(w, warnings io.Writer, all *pb.ListLocksReply) error {
 	}
 	for _, l := range all.Locks {
 		r := rowOf(l)
-		fmt.Fprintf(table, "%s\t%s\t%s\t%s\t%s\t%d\t%s\t%s\t%v\n", displayName(r.Path, r.Inode), r.State, r.Type, r.Mode, r.bytes(),
+		fmt.Fprintf(table, "%s\t%s\t%s\t%s\t%s\t%d\t%s\t%s\t%v\n", displayName(r.Path, r.Inode), r.State, r.Type, r.Mode, diagnosis.LockRange(l.Lock),
 			r.Session, output.Printable(r.Host), r.process(), (time.Duration(l.AgeMs) * time.Millisecond).Round(time.Second))
 	}
 	err := table.Flush()
