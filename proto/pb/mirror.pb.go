@@ -89,7 +89,7 @@ type Mirror struct {
 	Peer         string                 `protobuf:"bytes,6,opt,name=peer,proto3" json:"peer,omitempty"`                                       // the other end as its operator named it
 	Base         uint32                 `protobuf:"varint,7,opt,name=base,proto3" json:"base,omitempty"`                                      // the common snapshot, which cannot be deleted; 0: none yet
 	Next         uint32                 `protobuf:"varint,8,opt,name=next,proto3" json:"next,omitempty"`                                      // at the source: that of the round in progress, likewise
-	SourceUuid   string                 `protobuf:"bytes,9,opt,name=source_uuid,json=sourceUuid,proto3" json:"source_uuid,omitempty"`         // at the target: of the source's snapshot that equals base
+	SourceUuid   string                 `protobuf:"bytes,9,opt,name=source_uuid,json=sourceUuid,proto3" json:"source_uuid,omitempty"`         // of the other end's snapshot that equals base, so at the source it is one of the target's
 	UnixNs       int64                  `protobuf:"varint,10,opt,name=unix_ns,json=unixNs,proto3" json:"unix_ns,omitempty"`                   // the instant that base shows, or else when the mirror began
 	EverySeconds uint32                 `protobuf:"varint,11,opt,name=every_seconds,json=everySeconds,proto3" json:"every_seconds,omitempty"` // 0: the last run was a single round
 	Keep         uint32                 `protobuf:"varint,12,opt,name=keep,proto3" json:"keep,omitempty"`                                     // how many rounds the volume keeps while it is the target
