@@ -35,7 +35,8 @@ func (s pageSource) Inventory() (in webpage.Inventory, err error) {
 				counts[info.Volume]++
 				if in.AllSnapshots++; len(in.Snapshots) < webpage.MaxRows {
 					in.Snapshots = append(in.Snapshots, webpage.Snapshot{
-						Volume: quota.PathOf(st, info.Volume, nil), Name: info.Name, Rule: info.Rule, Age: s.master.cfg.Now().Sub(time.Unix(info.Time.Sec, 0)),
+						VolumeID: info.Volume, Volume: quota.PathOf(st, info.Volume, nil),
+						Name: info.Name, Rule: info.Rule, Age: s.master.cfg.Now().Sub(time.Unix(info.Time.Sec, 0)),
 					})
 				}
 			}
@@ -43,7 +44,7 @@ func (s pageSource) Inventory() (in webpage.Inventory, err error) {
 				tree := st.Tree(id)
 				trash, _ := st.TrashSetting(id)
 				in.Volumes = append(in.Volumes, webpage.Volume{
-					Path: quota.PathOf(st, id, nil), Files: tree.Files, Bytes: tree.Bytes, Snapshots: counts[id], TrashKeep: trash.Keep,
+					ID: id, Path: quota.PathOf(st, id, nil), Files: tree.Files, Bytes: tree.Bytes, Snapshots: counts[id], TrashKeep: trash.Keep,
 				})
 			}
 		})

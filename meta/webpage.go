@@ -97,11 +97,6 @@ func (s pageSource) Activity() (a webpage.Activity, err error) {
 	if a.Latest, err = (monitorServer{master: s.master}).Activity(context.Background(), &pb.ActivityRequest{}); err != nil {
 		return a, err
 	}
-	for _, e := range a.Latest.Events {
-		if e.HasPaths && s.IsOpen() {
-			e.Detail = "'distrifs events' shows the details, which name files"
-		}
-	}
 	err = inTerm(s.master, func(t *term) error { a.Recent.Loads = t.meter.History(); return nil })
 	return a, err
 }

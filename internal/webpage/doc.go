@@ -11,7 +11,8 @@
 //     are kept, in memory, and the masters share those of tokens.
 //   - A token is no cookie, so no other port or site can make use of it.
 //   - A reply lists every host in brief, but a bounded number of servers, clients and events.
-//   - The paths of locked files and the names of processes reach only an administrator's login.
+//   - The paths of locked files and the names of processes reach only an administrator's login. Without
+//     a login, no path in the filesystem but the root's is shown (paths.go).
 //   - However many browsers poll, the status scan and the listing of locks each take at most about a
 //     tenth of one core.
 //

@@ -125,8 +125,8 @@ type state struct {
 
 func (p *Page) serveState(w http.ResponseWriter, r *http.Request) {
 	activity, err := p.cluster.Activity()
-	administrator := false
-	if err == nil && !p.cluster.IsOpen() {
+	open, administrator := p.cluster.IsOpen(), false
+	if err == nil && !open {
 		holder, ok := p.tokens.find(bearer(r), false)
 		if !ok || p.cluster.Check(holder) != nil {
 			unauthorized(w, "log in with 'distrifs web login'")
@@ -144,6 +144,9 @@ func (p *Page) serveState(w http.ResponseWriter, r *http.Request) {
 	}
 	query := r.URL.Query()
 	width, _ := strconv.Atoi(query.Get("width")) // 0 if invalid
+	if open {
+		found, activity.Latest = found.withoutPaths(), eventsWithoutPaths(activity.Latest)
+	}
 	view := newClusterView(found, activity.Latest, query.Get("filter"))
 	view.Locks = locks(p.locks.get(p.cluster.Locks), administrator)
 	history := activity.Recent

@@ -26,6 +26,7 @@ type Inventory struct {
 
 // Volume is a row of the table of volumes.
 type Volume struct {
+	ID           uint32
 	Path         string
 	Files, Bytes uint64
 	Snapshots    int
@@ -34,6 +35,7 @@ type Volume struct {
 
 // Snapshot is a row of the table of snapshots.
 type Snapshot struct {
+	VolumeID     uint32
 	Volume, Name string
 	Rule         string // as in pb.SnapshotEntry.Schedule
 	Age          time.Duration

@@ -738,8 +738,9 @@ type SnapshotSchedule struct {
 	state        protoimpl.MessageState `protogen:"open.v1"`
 	EverySeconds uint32                 `protobuf:"varint,1,opt,name=every_seconds,json=everySeconds,proto3" json:"every_seconds,omitempty"`
 	Keep         uint32                 `protobuf:"varint,2,opt,name=keep,proto3" json:"keep,omitempty"`
-	Fault        string                 `protobuf:"bytes,3,opt,name=fault,proto3" json:"fault,omitempty"` // why this leader's last attempt failed; empty: it did not
-	Path         string                 `protobuf:"bytes,4,opt,name=path,proto3" json:"path,omitempty"`   // of the volume; only in StatusReply
+	Fault        string                 `protobuf:"bytes,3,opt,name=fault,proto3" json:"fault,omitempty"`    // why this leader's last attempt failed; empty: it did not
+	Path         string                 `protobuf:"bytes,4,opt,name=path,proto3" json:"path,omitempty"`      // of the volume; only in StatusReply
+	Volume       uint32                 `protobuf:"varint,5,opt,name=volume,proto3" json:"volume,omitempty"` // likewise
 	// If they are not empty, the interval is of whole days, which begin at this time in this zone.
 	At            string `protobuf:"bytes,120,opt,name=at,proto3" json:"at,omitempty"`     // "02:30"
 	Zone          string `protobuf:"bytes,121,opt,name=zone,proto3" json:"zone,omitempty"` // "Europe/Berlin"
@@ -803,6 +804,13 @@ func (x *SnapshotSchedule) GetPath() string {
 		return x.Path
 	}
 	return ""
+}
+
+func (x *SnapshotSchedule) GetVolume() uint32 {
+	if x != nil {
+		return x.Volume
+	}
+	return 0
 }
 
 func (x *SnapshotSchedule) GetAt() string {
@@ -1186,12 +1194,13 @@ const file_snapshotadmin_proto_rawDesc = "" +
 	"\x04more\x18\x02 \x01(\bR\x04more\x128\n" +
 	"\tschedules\x18\x03 \x03(\v2\x1a.distrifs.SnapshotScheduleR\tschedules\x12\x16\n" +
 	"\x06closed\x18\x04 \x01(\bR\x06closed\x12!\n" +
-	"\fclosed_above\x18\x05 \x01(\bR\vclosedAbove\"\x99\x01\n" +
+	"\fclosed_above\x18\x05 \x01(\bR\vclosedAbove\"\xb1\x01\n" +
 	"\x10SnapshotSchedule\x12#\n" +
 	"\revery_seconds\x18\x01 \x01(\rR\feverySeconds\x12\x12\n" +
 	"\x04keep\x18\x02 \x01(\rR\x04keep\x12\x14\n" +
 	"\x05fault\x18\x03 \x01(\tR\x05fault\x12\x12\n" +
-	"\x04path\x18\x04 \x01(\tR\x04path\x12\x0e\n" +
+	"\x04path\x18\x04 \x01(\tR\x04path\x12\x16\n" +
+	"\x06volume\x18\x05 \x01(\rR\x06volume\x12\x0e\n" +
 	"\x02at\x18x \x01(\tR\x02at\x12\x12\n" +
 	"\x04zone\x18y \x01(\tR\x04zone\"\x8b\x01\n" +
 	"\x12SetScheduleRequest\x12(\n" +

@@ -117,13 +117,13 @@ func TestPageFollowsAFailureAndItsRepair(t *testing.T) {
 	b.sees("#masters", " ago")
 	b.sees("#policies", "replicas 3")
 	b.sees("#volumes", "keeps 2h")
-	b.until("/projects\\s+1.0 MiB/.test($('#space').innerText)", "true")
+	b.until("/volume \\d+\\s+1.0 MiB/.test($('#space').innerText)", "true")
 	b.sees("#snapshots", "the schedule 1h")
 	b.sees("#schedules", "active")
 	b.sees("#locks", "holds a write lock")
 	b.until("/[1-9][0-9.]* [KM]iB.s/.test($('#disk_load').innerText)", "true")
-	if b.eval("document.body.textContent.includes('/projects/plan')") != "false" {
-		t.Error("an open page names a locked file")
+	if b.eval("document.body.textContent.includes('/projects')") != "false" {
+		t.Error("an open page names a volume or a locked file")
 	}
 	b.checkNamesStayText()
 	b.check("healthy")
@@ -186,7 +186,7 @@ func TestFollowerLinksToTheLeader(t *testing.T) {
 type large struct{ name string }
 
 func (large) Leader() *pb.MasterStatus { return nil }
-func (large) IsOpen() bool             { return true }
+func (large) IsOpen() bool             { return false }
 func (large) Check(auth.Peer) error    { return nil }
 
 func (l large) Status() (*pb.StatusReply, error) {
@@ -252,11 +252,12 @@ func (l large) Activity() (webpage.Activity, error) {
 
 func TestPageOfAThousandChunkservers(t *testing.T) {
 	t.Parallel()
-	server := httptest.NewServer(webpage.New(large{hostile}))
+	page := webpage.New(large{hostile})
+	server := httptest.NewServer(page)
 	t.Cleanup(server.Close)
 	b := newBrowser(t)
 	b.emulate(1200, true)
-	b.open(server.URL)
+	b.open(server.URL + "/#code=" + page.NewCode(auth.Peer{ID: 1, Role: auth.RoleAdmin}))
 	b.until("$$('.tiles button').length + ' hosts in ' + $$('.rack').length", "1000 hosts in 26")
 	b.sees(".host", "node78")
 	b.sees("#hosts", markup)

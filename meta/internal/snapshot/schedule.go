@@ -226,7 +226,7 @@ func (s *Service) Schedules(most int) (list []*pb.SnapshotSchedule, all int) {
 	}
 	for _, rule := range append(failing, others...)[:min(len(logged), most)] {
 		described := s.rules.describe(rule)
-		described.Path = strings.ToValidUTF8(s.cfg.PathOf(rule.Volume), "\uFFFD")
+		described.Volume, described.Path = rule.Volume, strings.ToValidUTF8(s.cfg.PathOf(rule.Volume), "\uFFFD")
 		list = append(list, described)
 	}
 	return list, len(logged)
