@@ -70,6 +70,7 @@ type shape struct {
 	chunkBytes      uint64             // 0: chunkSize, which the workers assume
 	diskCaches      bool               // the mounts have them
 	racks           bool               // chunkservers state racks and labels, and simulate makes an archive
+	twoDisks        bool               // chunkservers have a second directory, which is drained; only in simulate
 
 	masters      int   // at the start of simulate
 	segmentBytes int64 // small, so that the log has several files
@@ -120,7 +121,9 @@ func (s shape) start(seed uint64, log *slog.Logger) *cluster {
 	}
 	for _, name := range s.chunkservers {
 		m := c.machine(name, c.openChunkServer)
-		c.chunks = append(c.chunks, m)
+		if c.chunks = append(c.chunks, m); s.twoDisks {
+			m.limits.device = uint64(len(c.chunks))
+		}
 		m.start()
 	}
 	return c
@@ -132,7 +135,7 @@ func (c *cluster) machine(name string, open func(*machine, *process) (server, er
 
 func (c *cluster) openChunkServer(m *machine, p *process) (server, error) {
 	return chunk.Open(chunk.Config{
-		Dirs: []string{"/disk"}, Master: c.group.addresses(nil), FS: m.view(p), Dial: p.dial, Boot: m.bootName(),
+		Dirs: c.dataDirs(), Master: c.group.addresses(nil), FS: m.view(p), Dial: p.dial, Boot: m.bootName(),
 		Logger: slog.New(indexWatcher{c.log.Handler(), c.history}).With("on", m.name), Together: 2, OpenChunks: c.openChunks, IndexAfter: indexAfter,
 		CredentialsSearch: m.search, Site: c.site(m.name),
 	})

@@ -15,7 +15,7 @@ import (
 func (m *machine) flipBit(random *rand.Rand) (file string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	files := chunkFiles(m.disk, "/disk")
+	files := append(chunkFiles(m.disk, "/disk"), chunkFiles(m.disk, secondDisk)...)
 	if len(files) == 0 {
 		return ""
 	}

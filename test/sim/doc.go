@@ -37,6 +37,8 @@
 //     loses acknowledged changes, so it has its own runs: go test ./test/sim -run Restore -restores N
 //   - The cluster heals after each round. Repair ends with replicas on distinct hosts, and
 //     rebalancing keeps them there (placement.go).
+//   - In one run of three, chunkservers have two disks. One is drained during the faults, and in the
+//     end all of those must drain completely (drains.go).
 //   - In a nearly full cluster, background work leaves every chunkserver its reserve (crowded.go).
 //   - The verdict of 'distrifs health' matches what is true, during and after each round (verdict.go).
 //   - In one run of four, chunkservers stand in racks, and files under changing storage policies are

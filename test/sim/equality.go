@@ -26,6 +26,9 @@ func (c *cluster) compareReplicas() error {
 			return fmt.Errorf("sync %s: %w", m.process.host, err)
 		}
 	}
+	if err := c.drainSecondDisks(); err != nil {
+		return err
+	}
 	conn, err := leader.Dial(c.group.addresses(nil), c.dialOptions("inspector")...)
 	if err != nil {
 		return err

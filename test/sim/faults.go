@@ -33,6 +33,7 @@ const (
 	rollbacks    fault = "rollback"  // a chunkserver restarts from an old copy of its directory
 	descriptors  fault = "emfile"    // servers run out of file descriptors
 	rebalances   fault = "rebalance" // the operator rebalances, or decommissions for a while
+	drains       fault = "drain"     // the operator drains one of a chunkserver's two disks for a while
 	slowDisks    fault = "slowdisk"  // chunkservers' disks take long to sync
 
 	reserves fault = "reserve" // a client calls fallocate; at the end, all disks are full and it writes
@@ -99,7 +100,7 @@ func (f fault) needsSecurity() bool { return f == conversions || slices.Contains
 var allFaults = slices.Concat([]fault{
 	breaks, slows, parts, mtus, kills, powers, flips, sick, blackouts,
 	remounts, crowds, pauses, fullLogs, staleMasters, clones, rollbacks, descriptors, rebalances, policies, racks,
-	quotas, reserves, trashes, slowDisks, snapshots, workers, trims, caches,
+	quotas, reserves, trashes, slowDisks, snapshots, workers, trims, caches, drains,
 }, masterFaults, groupFaults, securityFaults, []fault{conversions})
 
 // parseFaults reads a list of faults; "all" is all of them, "none" none.
@@ -146,7 +147,7 @@ func (c *cluster) newRound(load *workload, of []fault) *round {
 	members := c.group.members()
 	r.other = oneOf(c.random, members...)
 	r.faults = someOf(c.random, 1+c.random.IntN(4), slices.DeleteFunc(slices.Clone(of), func(f fault) bool {
-		return f.hitsMasters() || f.needsSecurity() || f == policies || f == snapshots || f == racks && !c.racks
+		return f.hitsMasters() || f.needsSecurity() || f == policies || f == snapshots || f == drains || f == racks && !c.racks
 	}))
 	if c.archive != nil && slices.Contains(of, policies) && c.random.IntN(4) > 0 {
 		r.faults = append(r.faults, policies)
@@ -156,6 +157,9 @@ func (c *cluster) newRound(load *workload, of []fault) *round {
 	}
 	if c.hasFeatures() && slices.Contains(of, rebalances) && !slices.Contains(r.faults, rebalances) && c.random.IntN(4) == 0 {
 		r.faults = append(r.faults, rebalances)
+	}
+	if c.twoDisks && slices.Contains(of, drains) && (len(r.faults) == 0 || coin(c.random)) {
+		r.faults = append(r.faults, drains)
 	}
 	stale := slices.Contains(r.faults, staleMasters)
 	count, kinds := oneOf(c.random, 1, 1, 2, 3), slices.Concat(masterFaults, groupFaults)
@@ -276,6 +280,8 @@ func (r *round) happen(f fault) {
 		r.episode(f, r.rollBackChunkserver)
 	case rebalances:
 		r.episode(f, r.moveReplicas)
+	case drains:
+		r.episode(f, r.drainDisk)
 	case quotas:
 		r.episode(f, r.fillQuota)
 	case workers:

@@ -30,6 +30,8 @@ type process struct {
 
 // limits are the resources that a machine lacks. They outlast its processes.
 type limits struct {
+	device uint64 // tells the master that its directories share their space; 0: unknown
+
 	noDescriptors atomic.Int32  // faults in force that make every open, dial and accept fail
 	ballast       atomic.Uint64 // percent of the disk that other data takes
 	usable        atomic.Uint64 // bytes of a crowded disk that other data leaves; 0: it is not crowded
@@ -182,6 +184,10 @@ func (f *processFS) Usage(dir string) (total, free uint64, err error) {
 		return crowdedDisk, usable - min(usable, total-free), err
 	}
 	return total, free - min(free, total/100*f.process.limits.ballast.Load()), err
+}
+
+func (f *processFS) Describe(string) (disk.FSInfo, error) {
+	return disk.FSInfo{Device: f.process.limits.device}, nil
 }
 
 func (f *processFS) Lock(name string) (lock io.Closer, err error) {

@@ -209,7 +209,7 @@ func runSeed(t *testing.T, seed uint64, faults []fault, credentials string, tota
 	var wrong []string
 	synctest.Test(t, func(*testing.T) {
 		shape := randomShape(seed)
-		shape.masters = cmp.Or(*mastersFlag, shape.masters)
+		shape.masters, shape.twoDisks = cmp.Or(*mastersFlag, shape.masters), seed%3 == 0
 		if *racksFlag && !shape.racks {
 			shape.racks, shape.chunkservers = true, layouts[0]
 		}

@@ -20,7 +20,7 @@ const (
 // sparing lists the faults that cut no chunkserver but the round's victims off from the leader.
 var sparing = []fault{
 	kills, powers, flips, sick, pauses, fullLogs, clones, rollbacks, rebalances, policies, racks,
-	crashes, restarts, transfers, lags, revocations, strangers, exports, snapshots,
+	crashes, restarts, transfers, lags, revocations, strangers, exports, snapshots, drains,
 }
 
 // running returns nil while the machine has no process that serves.
