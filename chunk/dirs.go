@@ -4,8 +4,10 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"path/filepath"
 	"slices"
+	"strings"
 	"sync"
 
 	"github.com/distrifs/distrifs/chunk/internal/replica"
@@ -22,6 +24,16 @@ func (s *Server) SetDirs(dirs []string) error {
 		return proto.E(proto.Unavailable, "change the data directories", "", "the chunkserver is closed")
 	}
 	return <-done
+}
+
+// ReportReload tells the cluster's operators why new settings were not applied, until it is called
+// with nil.
+func (s *Server) ReportReload(refusal error) {
+	var why string
+	if refusal != nil {
+		why = strings.ToValidUTF8(fmt.Sprintf("%.300s", refusal), "\uFFFD") // as protobuf requires
+	}
+	s.refusedReload.Store(&why)
 }
 
 func (s *Server) setDirs(dirs []string) error {

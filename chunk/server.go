@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"net"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -23,6 +24,7 @@ import (
 	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/pipeline"
 	"github.com/distrifs/distrifs/proto"
+	"github.com/distrifs/distrifs/proto/pb"
 )
 
 // Config configures a chunkserver.
@@ -46,6 +48,8 @@ type Config struct {
 	OpenChunks int   // chunk files kept open; 0: 4096
 	TableBytes int64 // memory for checksums of open chunks; 0: 256 MiB
 	Together   int   // see StoreOptions
+
+	MaxConnections int // of clients and other chunkservers; 0: 4096
 
 	ScrubPeriod time.Duration // in which every replica is verified once; 0: 14 days; negative: never
 	IndexAfter  time.Duration // idle time after which a replica is added to the index; 0: 30 s
@@ -76,6 +80,8 @@ type Server struct {
 
 	changingDirs sync.Mutex                 // held across I/O, and before mu; protects volumeTasks
 	volumeTasks  map[*replica.Volume]func() // ends them
+
+	refusedReload atomic.Pointer[string] // see ReportReload
 
 	mu     sync.Mutex // protects closed; nothing is added to group once it is set
 	closed bool
@@ -112,7 +118,9 @@ func Open(c Config) (*Server, error) {
 	s := &Server{config: c, source: source, store: st, lease: lease.New(), shortCircuit: borrow, volumeTasks: map[*replica.Volume]func(){}}
 	s.guard = dataauth.NewGuard(source, s.lease.Valid, c.Logger)
 	s.client = pipeline.NewClient(pipeline.ClientOptions{Dial: dialer.Data, Outdated: source.Changed, Logger: c.Logger, Levels: proto.SupportedLevels()})
-	s.plane = pipeline.NewServer(s.measure(s.lease.Guard(st)), s.client, pipeline.ServerOptions{Logger: c.Logger, Broken: st.NoteBroken, Lags: st.SuspectHang, Node: st.Identity().Node, Guard: s.guard})
+	s.plane = pipeline.NewServer(s.measure(s.lease.Guard(st)), s.client, pipeline.ServerOptions{
+		Logger: c.Logger, Broken: st.NoteBroken, Lags: st.SuspectHang, Node: st.Identity().Node, Guard: s.guard, MaxConnections: c.MaxConnections,
+	})
 	s.ctx, s.stop = context.WithCancel(context.Background())
 	return s, nil
 }
@@ -131,7 +139,7 @@ func (s *Server) Serve(listener net.Listener) error {
 		Lease: s.lease, Source: s.source, Guard: s.guard, Plane: s.plane,
 		Master: s.config.Master, Address: address, Version: s.config.Version, Site: s.config.Site, Dial: s.config.Dial,
 		Network: transfer.Network{Peers: s.client, Writer: s.client, ShortCircuit: s.shortCircuit, TrackWrites: s.plane.TrackWrites},
-		Forget:  s.plane.Forget, Probe: s.probe, Log: s.config.Logger,
+		Forget:  s.plane.Forget, Probe: s.probe, Process: s.process, Log: s.config.Logger,
 	})
 	s.startVolumes()
 	var run []func()
@@ -157,6 +165,15 @@ func (s *Server) Serve(listener net.Listener) error {
 	case <-s.ctx.Done():
 		return nil
 	}
+}
+
+func (s *Server) process() *pb.NodeProcess {
+	count, limit := s.plane.Connections()
+	p := &pb.NodeProcess{Connections: uint32(count), MaxConnections: uint32(limit)}
+	if why := s.refusedReload.Load(); why != nil {
+		p.RefusedReload = *why
+	}
+	return p
 }
 
 // serveSameHost returns a function that serves the data plane to processes on this host until

@@ -1,6 +1,7 @@
 package meta
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"log/slog"
@@ -78,6 +79,9 @@ type Config struct {
 	RepairRate    uint64 // bytes a second that copies read and write at one chunkserver; 0: unlimited
 	RepairStreams int    // copies that one chunkserver takes part in at a time; default 4
 
+	Memory         int64 // bytes that the process may use; above 5 GiB it raises the limit on leases
+	MaxConnections int   // of clients, chunkservers and other masters; default 65,536
+
 	// Dial connects to a chunkserver, to learn whether its process is gone, or to another master;
 	// default: TCP.
 	Dial func(ctx context.Context, address string) (net.Conn, error)
@@ -99,6 +103,7 @@ func (c *Config) setDefaults() error {
 			*value = standard
 		}
 	}
+	c.MaxConnections = cmp.Or(c.MaxConnections, 1<<16)
 	set(&c.SessionTimeout, 30*time.Second)
 	c.LeaseTime = min(c.LeaseTime, c.SessionTimeout)
 	set(&c.ReclaimTime, 24*time.Hour)

@@ -67,6 +67,7 @@ func (m *Master) startSecurity() error {
 	m.security = security.NewKeeper(security.KeeperConfig{
 		Store: m.store, Cluster: m.cluster, Source: m.source, Audit: m.audit, Lifetime: m.cfg.CertificateLifetime,
 		Log: m.cfg.Logger, Dial: m.cfg.Dial, Leads: m.leads, Others: m.otherMasters, Contacts: m.contacts,
+		MaxConnections: m.cfg.MaxConnections,
 	})
 	if err := m.security.CheckStart(m.cfg.Dir, len(m.node.View().Members) == 1); err != nil {
 		return err

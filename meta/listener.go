@@ -24,15 +24,18 @@ func (s *shortage) active() bool {
 // hardToReach reports whether the silence of clients may be this master's fault.
 func (m *Master) hardToReach() bool { return m.shortage.active() || m.node.CutOff() }
 
+func (m *Master) atConnectionLimit() bool { return m.security.Gate().Count() >= m.cfg.MaxConnections }
+
 // watchedListener records shortages.
 type watchedListener struct {
 	net.Listener
 	shortage *shortage
+	full     func() bool // the gate admits no further connection
 }
 
 func (l watchedListener) Accept() (net.Conn, error) {
 	conn, err := l.Listener.Accept()
-	if disk.IsExhausted(err) {
+	if disk.IsExhausted(err) || err == nil && l.full() {
 		l.shortage.last.Store(new(time.Now()))
 	}
 	return conn, err

@@ -232,7 +232,7 @@ func (m *Master) Serve(l net.Listener) error {
 		m.address.Store(new(l.Addr().String()))
 	}
 	served := make(chan error, 1)
-	go func() { served <- m.server.Serve(watchedListener{l, &m.shortage}) }()
+	go func() { served <- m.server.Serve(watchedListener{l, &m.shortage, m.atConnectionLimit}) }()
 	select {
 	case err := <-served:
 		select {

@@ -6,7 +6,10 @@ import (
 	"time"
 
 	"github.com/distrifs/distrifs/internal/syncx"
+	"github.com/distrifs/distrifs/meta/internal/coherence"
 	"github.com/distrifs/distrifs/meta/internal/membership"
+	"github.com/distrifs/distrifs/meta/internal/session"
+	"github.com/distrifs/distrifs/meta/internal/state"
 	"github.com/distrifs/distrifs/proto/pb"
 )
 
@@ -22,6 +25,11 @@ func (m *Master) addOwnStatus(reply *pb.StatusReply) *pb.StatusReply {
 		}
 	}
 	reply.Security = m.security.Status()
+	reply.Connections = uint32(m.security.Gate().Count())
+	reply.ClientLimits = &pb.ClientLimits{
+		Connections: uint32(m.cfg.MaxConnections), Leases: uint64(coherence.MaxLeases(m.cfg.Memory)),
+		Sessions: state.MaxSessions, SessionsPerIdentity: session.MaxPerIdentity,
+	}
 	if address := m.address.Load(); address != nil {
 		reply.Address = *address
 	}

@@ -319,7 +319,7 @@ func (t *term) buildCoherence(cfg *Config) {
 	t.leases = coherence.NewLeases(coherence.LeaseConfig{
 		Store: t.store, Sessions: t.sessions, Lengths: t.chains, Period: cfg.LeaseTime, Stopping: t.tasks.Done(),
 		Tombstones: t.tombstones, Inherited: t.timeouts.Inherited().Lease, JournalSeed: rand.Uint64(),
-		Random: rand.Uint64, Fencing: t.chains.IsFencing,
+		Random: rand.Uint64, Fencing: t.chains.IsFencing, Memory: cfg.Memory,
 	})
 	t.locks = coherence.NewLocks(t.leases)
 	t.footprints = coherence.NewFootprints(t.leases, t.locks)

@@ -1,6 +1,7 @@
 package pipeline
 
 import (
+	"cmp"
 	"fmt"
 
 	"github.com/google/uuid"
@@ -70,15 +71,15 @@ func (c *clientConn) finishHandshake(h *header) error {
 	return checkLevels(c.client.options.Levels, levels)
 }
 
-// negotiate answers r if it is the handshake or follows a failed one, and reports whether it did.
+// negotiate answers r if it is the handshake or its connection is refused, and reports whether it did.
 func (c *serverConn) negotiate(r *request) bool {
 	switch {
 	case r.isHandshake():
-		c.incompatible = checkLevels(unpackLevels(uint64(r.version)), proto.SupportedLevels())
+		c.refusal = cmp.Or(c.refusal, checkLevels(unpackLevels(uint64(r.version)), proto.SupportedLevels()))
 		r.offset = packLevels(proto.SupportedLevels())
 		r.answer(nil, 0)
-	case c.incompatible != nil:
-		r.answer(c.incompatible, 0)
+	case c.refusal != nil:
+		r.answer(c.refusal, 0)
 	default:
 		return false
 	}

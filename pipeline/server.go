@@ -3,13 +3,16 @@ package pipeline
 import (
 	"context"
 	"errors"
+	"fmt"
 	"log/slog"
 	"net"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"golang.org/x/sync/semaphore"
+	"golang.org/x/time/rate"
 
 	"github.com/google/uuid"
 
@@ -71,6 +74,13 @@ const (
 	classCount = classProbe + 1
 )
 
+// A few connections beyond MaxConnections are kept for a moment, to tell their peers why they are
+// not served.
+const (
+	maxExcess  = 256
+	excessLife = time.Second
+)
+
 // Server serves the data plane of one chunkserver.
 type Server struct {
 	store    Store
@@ -87,9 +97,15 @@ type Server struct {
 
 	clientFence, forwardedFence atomic.Uint32 // see SetFence
 
+	warnFull rate.Sometimes
+
 	mu        sync.Mutex
 	listeners map[net.Listener]struct{}
 	conns     map[*serverConn]struct{}
+	excess    int // those of conns beyond MaxConnections
+
+	servingMu sync.Mutex    // a leaf
+	serving   []*serverConn // for the watchdog: those that have served a request since its last look
 }
 
 // NewServer makes a server that keeps chunks in store and forwards through client,
@@ -100,6 +116,7 @@ func NewServer(store Store, client *Client, options ServerOptions) *Server {
 		client:    client,
 		options:   options.withDefaults(),
 		watchdog:  watchdog.New(),
+		warnFull:  rate.Sometimes{Interval: 10 * time.Second},
 		listeners: map[net.Listener]struct{}{},
 		conns:     map[*serverConn]struct{}{},
 	}
@@ -166,21 +183,40 @@ func (s *Server) accept(conn net.Conn) {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.draining.Load() || len(s.conns) >= s.options.MaxConnections {
-		s.options.Logger.Warn("data connection refused", "peer", conn.RemoteAddr().String(), "connections", len(s.conns))
+	full := len(s.conns)-s.excess >= s.options.MaxConnections
+	if full {
+		s.warnFull.Do(func() {
+			s.options.Logger.Warn("data connection refused: at the limit", "peer", conn.RemoteAddr().String(), "limit", s.options.MaxConnections)
+		})
+	}
+	if s.draining.Load() || full && s.excess >= maxExcess {
 		conn.Close()
 		peer.Leave()
 		return
 	}
 	c := s.newConn(conn, peer)
+	if c.excess = full; full {
+		s.excess++
+		c.refusal = proto.E(proto.Unavailable, "", "", fmt.Sprintf("the chunkserver is at its limit of %d connections", s.options.MaxConnections))
+		time.AfterFunc(excessLife, func() { c.fail(context.Canceled) })
+	}
 	s.conns[c] = struct{}{}
 	c.start()
+}
+
+// Connections returns how many connections are served, and how many may be.
+func (s *Server) Connections() (count, limit int) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return len(s.conns) - s.excess, s.options.MaxConnections
 }
 
 func (s *Server) remove(c *serverConn) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	delete(s.conns, c)
+	if delete(s.conns, c); c.excess {
+		s.excess--
+	}
 }
 
 // watch looks after the progress of the connections.
@@ -198,16 +234,29 @@ func (s *Server) watch() {
 	}
 }
 
-// takeOver looks at each connection, and says whether any serves a request.
-func (s *Server) takeOver() (busy bool) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	for c := range s.conns {
-		if c.takeOver() {
-			busy = true
-		}
+// noteServing brings a connection that has begun to serve a request before the watchdog.
+func (s *Server) noteServing(c *serverConn) {
+	if !c.watched.Load() && c.watched.CompareAndSwap(false, true) {
+		s.servingMu.Lock()
+		s.serving = append(s.serving, c)
+		s.servingMu.Unlock()
 	}
-	return busy
+	s.watchdog.Touch()
+}
+
+// takeOver looks at the connections that may be serving a request, and says whether any does. It
+// runs every millisecond, so it must not visit the idle ones.
+func (s *Server) takeOver() (busy bool) {
+	s.servingMu.Lock()
+	defer s.servingMu.Unlock()
+	s.serving = slices.DeleteFunc(s.serving, func(c *serverConn) bool {
+		if c.takeOver() {
+			return false
+		}
+		c.watched.Store(false) // first, so that a request which the next line misses lists it again
+		return c.serving.Load() == 0 || !c.watched.CompareAndSwap(false, true)
+	})
+	return len(s.serving) > 0
 }
 
 // each calls f for every connection, without the lock.

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"io"
 	"net"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -208,12 +209,35 @@ func TestASilentConnectionIsKept(t *testing.T) {
 }
 
 func TestConnectionsAreBounded(t *testing.T) {
-	_, server := startServer(t, ServerOptions{MaxConnections: 1})
-	here, there := net.Pipe()
-	server.accept(there)
-	if _, err := here.Read(make([]byte, 1)); err != io.EOF {
-		t.Error(err)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		first, server := startServer(t, ServerOptions{MaxConnections: 1})
+		client := NewClient(ClientOptions{Levels: proto.SupportedLevels(), Dial: func(context.Context, string) (net.Conn, error) {
+			here, there := net.Pipe()
+			server.accept(there)
+			return here, nil
+		}})
+		defer client.Close()
+		read := func() error {
+			_, err := client.Read(t.Context(), ReadRequest{Chunk: uuid.UUID{1}, Version: 1, From: Hop{1, "server:1"}}, make([]byte, 1))
+			return err
+		}
+		if err := read(); proto.KindOf(err) != proto.Unavailable || !strings.Contains(err.Error(), "limit of 1 connections") {
+			t.Errorf("beyond the limit: %v", err)
+		}
+		for range maxExcess + 10 {
+			_, there := net.Pipe()
+			server.accept(there)
+		}
+		if count, limit := server.Connections(); count != 1 || limit != 1 || len(server.conns) != 1+maxExcess {
+			t.Errorf("it serves %d of %d, and keeps %d", count, limit, len(server.conns))
+		}
+		first.Close()
+		time.Sleep(excessLife)
+		synctest.Wait()
+		if err := read(); err == nil || !strings.Contains(err.Error(), "no such replica") || len(server.conns) != 1 {
+			t.Errorf("with room again, it keeps %d: %v", len(server.conns), err)
+		}
+	})
 }
 
 // countingConn counts the writes to it.

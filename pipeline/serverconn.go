@@ -34,6 +34,7 @@ type serverConn struct {
 	inflight atomic.Int64 // requests without reply
 
 	serving   atomic.Uint64 // ticket of the request that is being served with the role; 0: none
+	watched   atomic.Bool   // it is in Server.serving
 	aliveSent atomic.Bool   // an alive frame is queued
 
 	// Of who has the reading role.
@@ -41,7 +42,8 @@ type serverConn struct {
 	average time.Duration // of serving a request
 	flushes []*sender     // of the next hops, to be flushed before blocking
 
-	incompatible error // why the handshake failed; belongs to the reading role
+	excess  bool  // it is beyond MaxConnections
+	refusal error // why none of its requests is served; belongs to the reading role
 
 	// Of the watchdog and the watch.
 	lastSeen          uint64
@@ -126,7 +128,7 @@ func (c *serverConn) serve(r *request, ticket uint64) bool {
 		return false
 	}
 	c.serving.Store(ticket)
-	c.server.watchdog.Touch()
+	c.server.noteServing(c)
 	start := time.Now()
 	c.server.serve(r)
 	took := time.Since(start)

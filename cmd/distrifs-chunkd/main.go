@@ -13,6 +13,7 @@ import (
 
 	"github.com/distrifs/distrifs/chunk"
 	"github.com/distrifs/distrifs/cmd/internal/cli"
+	"github.com/distrifs/distrifs/cmd/internal/machine"
 	"github.com/distrifs/distrifs/cmd/internal/monitor"
 	"github.com/distrifs/distrifs/cmd/internal/service"
 	"github.com/distrifs/distrifs/cmd/internal/version"
@@ -71,7 +72,8 @@ file names the data directories, SIGHUP also adds new ones and lets go of draine
 		if err := config.Site.Validate(); err != nil {
 			return cli.Usagef("%v", err)
 		}
-		config.OpenChunks, config.CredentialsSearch = withinLimit(config.OpenChunks), auth.SearchPath("")
+		config.OpenChunks, config.MaxConnections = machine.Descriptors(config.OpenChunks), machine.Connections()
+		config.CredentialsSearch = auth.SearchPath("")
 		if formatting.Requested {
 			return storage.Format(os.Stdout, chunk.Format, config.Dirs...)
 		}
@@ -85,15 +87,6 @@ file names the data directories, SIGHUP also adds new ones and lets go of draine
 		})
 	}
 	cli.Main(cmd)
-}
-
-// withinLimit leaves a quarter of the files that the process may have open to connections and all else.
-func withinLimit(openChunks int) int {
-	var files syscall.Rlimit
-	if err := syscall.Getrlimit(syscall.RLIMIT_NOFILE, &files); err != nil {
-		return openChunks
-	}
-	return int(max(min(uint64(openChunks), files.Cur/4*3), 1))
 }
 
 // serve runs the chunkserver until ctx ends.

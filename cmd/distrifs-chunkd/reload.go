@@ -33,7 +33,8 @@ func (r *reloader) start(ctx context.Context, server *chunk.Server, log *slog.Lo
 			case <-ctx.Done():
 				return
 			}
-			if err := r.reload(server); err != nil {
+			err := r.reload(server)
+			if server.ReportReload(err); err != nil {
 				log.Error("cannot apply the data directories of the settings file", "error", err)
 			}
 		}

@@ -15,6 +15,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/distrifs/distrifs/cmd/internal/cli"
+	"github.com/distrifs/distrifs/cmd/internal/machine"
 	"github.com/distrifs/distrifs/cmd/internal/monitor"
 	"github.com/distrifs/distrifs/cmd/internal/service"
 	"github.com/distrifs/distrifs/cmd/internal/sysmon"
@@ -212,6 +213,7 @@ func (o *options) config(log *slog.Logger) meta.Config {
 		InitialFeatureLevel: proto.FeatureLevel(o.level),
 		BackupDir:           o.backups, BackupEvery: o.interval, BackupKeep: o.keep,
 		RootUID: o.root.uid, RootGID: o.root.gid,
+		Memory: machine.Memory(), MaxConnections: machine.Connections(),
 	}
 	if o.flags.Changed("chunk-size") {
 		c.ChunkSize = uint64(*o.chunkSize)

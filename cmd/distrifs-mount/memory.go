@@ -3,7 +3,6 @@ package main
 import (
 	"fmt"
 	"log/slog"
-	"math"
 	"os"
 	"reflect"
 	"runtime"
@@ -13,6 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/distrifs/distrifs/cmd/internal/cli"
+	"github.com/distrifs/distrifs/cmd/internal/machine"
 )
 
 // The live heap of a mount is usually small, and its garbage is large buffers that are pooled until
@@ -34,7 +34,7 @@ func (s *settings) effectiveMemoryLimit() (int64, error) {
 	} else if given != 0 {
 		return 0, cli.Usagef("memory-limit is %v, but must be at least 64MiB", s.memoryLimit)
 	}
-	if limit := cgroupLimit(os.DirFS("/")); limit < ram() {
+	if limit := machine.Memory(); limit < machine.RAM() {
 		return limit, nil
 	}
 	return 0, nil
@@ -51,7 +51,7 @@ func (s *settings) effectiveWriteBuffer() int64 {
 // tuneMemory paces the collector where the environment does not. The caller keeps the ballast alive.
 // It is never touched, so it takes no memory, but it would distort a user's GOGC or GOMEMLIMIT.
 func tuneMemory(limit int64, log *slog.Logger) (ballast []byte) {
-	heap := min(maxHeap, ram()/4)
+	heap := min(maxHeap, machine.RAM()/4)
 	if limit > 0 {
 		// The other half is for the program, sockets, and peaks of live data.
 		heap = min(heap, limit/2)
@@ -129,13 +129,4 @@ func programRanges(smaps string, code uintptr) [][2]uintptr {
 		}
 	}
 	return clean[program]
-}
-
-// ram is the machine's memory in bytes.
-func ram() int64 {
-	var info unix.Sysinfo_t
-	if err := unix.Sysinfo(&info); err != nil {
-		return math.MaxInt64
-	}
-	return int64(info.Totalram) * int64(info.Unit)
 }

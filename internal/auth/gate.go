@@ -10,6 +10,7 @@ import (
 	"net"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -24,7 +25,7 @@ const (
 	// address. The oldest makes room, so idle connections cannot lock others out.
 	MaxPending        = 1024
 	MaxPendingPerHost = 256
-	// MaxPerIdentity bounds the admitted connections of one identity.
+	// MaxPerIdentity is the default bound on the admitted connections of one identity.
 	MaxPerIdentity = 4096
 )
 
@@ -39,6 +40,8 @@ type GateConfig struct {
 	Audit *Audit
 	// MaxConnections bounds the admitted connections; 0 means no limit.
 	MaxConnections int
+	// MaxPerIdentity replaces the constant, unless it is 0.
+	MaxPerIdentity int
 }
 
 // Gate authenticates a server's incoming connections. It is safe for concurrent use.
@@ -66,6 +69,9 @@ type Entry struct {
 	host    string
 	chain   []*x509.Certificate
 	usesTLS bool
+	// verified are the roots that chain was found to lead to. A Recheck of thousands of connections
+	// would take a second if it verified the signatures again.
+	verified atomic.Pointer[x509.CertPool]
 }
 
 // NewGate returns a Gate. Its owner calls Recheck when the Source or its own verdicts change.
@@ -73,6 +79,7 @@ func NewGate(cfg GateConfig) *Gate {
 	if cfg.Check == nil {
 		cfg.Check = func(Peer) error { return nil }
 	}
+	cfg.MaxPerIdentity = cmp.Or(cfg.MaxPerIdentity, MaxPerIdentity)
 	return &Gate{cfg: cfg, admitted: map[*Entry]struct{}{}, byIdentity: map[uint64]int{}}
 }
 
@@ -241,9 +248,10 @@ func (g *Gate) verdict(e *Entry) error {
 	if err := g.cfg.Check(*e.Claimed); err != nil {
 		return err
 	}
-	if !signedBy(e.chain, own.roots) {
+	if e.verified.Load() != own.roots && !signedBy(e.chain, own.roots) {
 		return proto.E(proto.Unavailable, "", "", "the certificate is not from a current CA and must be renewed")
 	}
+	e.verified.Store(own.roots)
 	return nil
 }
 
@@ -273,8 +281,8 @@ func (g *Gate) admit(e *Entry) error {
 	case limit > 0 && len(g.admitted) >= limit:
 		e.Refusal = proto.E(proto.Unavailable, "", "", fmt.Sprintf("the server is at its limit of %d connections", limit))
 		return nil
-	case e.Claimed != nil && g.byIdentity[e.Claimed.ID] >= MaxPerIdentity:
-		e.Refusal = proto.E(proto.Unavailable, "", "", fmt.Sprintf("the identity is at its limit of %d connections", MaxPerIdentity))
+	case e.Claimed != nil && g.byIdentity[e.Claimed.ID] >= g.cfg.MaxPerIdentity:
+		e.Refusal = proto.E(proto.Unavailable, "", "", fmt.Sprintf("the identity is at its limit of %d connections", g.cfg.MaxPerIdentity))
 		return nil
 	}
 	g.remove(e)
@@ -283,6 +291,13 @@ func (g *Gate) admit(e *Entry) error {
 		e.Conn.(*Conn).Peer = *e.Peer
 	}
 	return nil
+}
+
+// Count returns the number of admitted connections.
+func (g *Gate) Count() int {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return len(g.admitted)
 }
 
 // Admitted lists the admitted connections.

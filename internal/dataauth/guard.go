@@ -12,6 +12,10 @@ import (
 	"github.com/distrifs/distrifs/proto/pb"
 )
 
+// maxPerIdentity lets as many clients share an identity as a master admits. A busy one has up to
+// four connections to a chunkserver.
+const maxPerIdentity = 4 * auth.MaxPerIdentity
+
 // Guard authenticates and authorizes the peers of one chunkserver. A nil Guard admits everybody. It
 // is safe for concurrent use.
 type Guard struct {
@@ -33,7 +37,7 @@ type rules struct {
 func NewGuard(source *auth.Source, current func() bool, log *slog.Logger) *Guard {
 	g := &Guard{source: source, current: current, audit: auth.NewAudit(log)}
 	g.rules.Store(new(rules))
-	g.gate = auth.NewGate(auth.GateConfig{Source: source, Open: g.isOpen, Check: g.check, Audit: g.audit})
+	g.gate = auth.NewGate(auth.GateConfig{Source: source, Open: g.isOpen, Check: g.check, Audit: g.audit, MaxPerIdentity: maxPerIdentity})
 	return g
 }
 

@@ -67,6 +67,7 @@ func Of(s *pb.StatusReply, now time.Time) Verdict {
 	j.disks()
 	j.masters()
 	j.tables()
+	j.clients()
 	j.backups()
 	j.quotas()
 	j.schedules()
@@ -262,6 +263,11 @@ func (j *judge) chunkservers() {
 	if len(j.Refused) > 0 {
 		j.add(Warning, "refused_chunkservers", listed(j.Refused, "chunkserver is refused", "chunkservers are refused",
 			func(r *pb.RefusedNode) string { return r.Address + " (" + r.Reason + ")" }), "Remove the stated cause, or stop the chunkserver.")
+	}
+	if stale := filter(j.Nodes, func(n *pb.NodeStatus) bool { return n.Alive && n.Process.GetRefusedReload() != "" }); len(stale) > 0 {
+		j.add(Warning, "refused_reload", listed(stale, "chunkserver has refused its new settings", "chunkservers have refused their new settings",
+			func(n *pb.NodeStatus) string { return nodeName(n) + ": " + n.Process.RefusedReload }),
+			"Remove the stated cause, or undo the change to the settings file. Then reload the chunkserver again.")
 	}
 }
 

@@ -30,6 +30,15 @@ func each(change func(*pb.NodeStatus), first int) func(*status) {
 	}
 }
 
+func sessions(limits *pb.ClientLimits, identities ...string) func(*status) {
+	return func(s *status) {
+		s.ClientLimits = limits
+		for _, name := range identities {
+			s.Sessions = append(s.Sessions, &pb.SessionStatus{Identity: name})
+		}
+	}
+}
+
 func die(n *pb.NodeStatus) { n.Alive = false }
 
 func TestVerdicts(t *testing.T) {
@@ -58,6 +67,14 @@ func TestVerdicts(t *testing.T) {
 		{each(func(n *pb.NodeStatus) { n.Disks[0].Quarantined = 1 }, 1), OK, "quarantine", true},
 		{func(s *status) { s.Quotas = &pb.QuotaStatus{Quotas: 2} }, OK, "", true},
 		{func(s *status) { s.Quotas = &pb.QuotaStatus{Quotas: 2, NearLimit: 1} }, Warning, "quota_near_limit", true},
+		{each(func(n *pb.NodeStatus) { n.Process = &pb.NodeProcess{Connections: 79, MaxConnections: 100} }, 1), OK, "", true},
+		{each(func(n *pb.NodeStatus) { n.Process = &pb.NodeProcess{Connections: 80, MaxConnections: 100} }, 1), Warning, "many_connections", true},
+		{each(func(n *pb.NodeStatus) { n.Process = &pb.NodeProcess{RefusedReload: "no such directory"} }, 1), Warning, "refused_reload", true},
+		{func(s *status) { s.Connections, s.ClientLimits = 8, &pb.ClientLimits{Connections: 10} }, Warning, "many_connections", true},
+		{func(s *status) { s.Leases, s.ClientLimits = 8, &pb.ClientLimits{Leases: 10} }, OK, "many_leases", true},
+		{sessions(&pb.ClientLimits{Sessions: 5}, "a", "b", "c", ""), Warning, "many_sessions", true},
+		{sessions(&pb.ClientLimits{Sessions: 9, SessionsPerIdentity: 2}, "a", "b", "", ""), OK, "", true},
+		{sessions(&pb.ClientLimits{Sessions: 9, SessionsPerIdentity: 2}, "a", "b", "a"), Warning, "many_sessions", true},
 		{func(s *status) { s.FreeBytes = 99 }, Warning, "low_space", true},
 		{func(s *status) { s.Chunks.UnderReplicated = 1 }, Warning, "under_replicated", false},
 		{func(s *status) { s.Chunks.Missing, s.SafeMode = 1, true }, Critical, "missing_chunks safe_mode", false},

@@ -129,7 +129,7 @@ func (r *Registry) Status() []*pb.NodeStatus {
 		list[i] = &pb.NodeStatus{
 			Node: uint32(n.id), Address: n.address, Alive: n.alive, LastHeardMs: uint64(now.Sub(n.heard).Milliseconds()),
 			TotalBytes: total, FreeBytes: free, Chunks: n.chunks, Version: n.version, Disks: n.disks,
-			Host: n.hostName(), Rack: n.site.Rack, Labels: n.site.Labels,
+			Host: n.hostName(), Rack: n.site.Rack, Labels: n.site.Labels, Process: n.process,
 			Unreachable: n.alive && !n.reachable(), Decommissioned: n.leaving, Reporting: n.alive && (!n.known || len(n.doubts) > 0),
 		}
 		list[i].Awaited = !n.alive && n.incarnation == 0 && now.Sub(n.heard) < r.opts.DeadAfter

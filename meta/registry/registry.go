@@ -87,6 +87,7 @@ type node struct {
 	disks   []*pb.DiskStatus
 	chunks  uint64
 	load    uint32
+	process *pb.NodeProcess
 	full    bool      // it had no room for a write since that heartbeat
 	suspect bool      // a client could not reach it since that heartbeat
 	leaving bool      // decommissioned

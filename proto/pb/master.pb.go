@@ -405,7 +405,7 @@ func (x DiskStatus_Reflinks) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use DiskStatus_Reflinks.Descriptor instead.
 func (DiskStatus_Reflinks) EnumDescriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{102, 0}
+	return file_master_proto_rawDescGZIP(), []int{103, 0}
 }
 
 type SessionRequest struct {
@@ -7212,6 +7212,8 @@ type StatusReply struct {
 	Mirrors           []*Mirror              `protobuf:"bytes,55,rep,name=mirrors,proto3" json:"mirrors,omitempty"`
 	SnapshotSchedules uint32                 `protobuf:"varint,110,opt,name=snapshot_schedules,json=snapshotSchedules,proto3" json:"snapshot_schedules,omitempty"`
 	FullestTable      *TableFill             `protobuf:"bytes,111,opt,name=fullest_table,json=fullestTable,proto3" json:"fullest_table,omitempty"`
+	Connections       uint32                 `protobuf:"varint,140,opt,name=connections,proto3" json:"connections,omitempty"` // to this master
+	ClientLimits      *ClientLimits          `protobuf:"bytes,141,opt,name=client_limits,json=clientLimits,proto3" json:"client_limits,omitempty"`
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
 }
@@ -7540,6 +7542,89 @@ func (x *StatusReply) GetFullestTable() *TableFill {
 	return nil
 }
 
+func (x *StatusReply) GetConnections() uint32 {
+	if x != nil {
+		return x.Connections
+	}
+	return 0
+}
+
+func (x *StatusReply) GetClientLimits() *ClientLimits {
+	if x != nil {
+		return x.ClientLimits
+	}
+	return nil
+}
+
+// ClientLimits bound what clients take of the leader.
+type ClientLimits struct {
+	state               protoimpl.MessageState `protogen:"open.v1"`
+	Connections         uint32                 `protobuf:"varint,1,opt,name=connections,proto3" json:"connections,omitempty"`
+	Sessions            uint32                 `protobuf:"varint,2,opt,name=sessions,proto3" json:"sessions,omitempty"`
+	SessionsPerIdentity uint32                 `protobuf:"varint,3,opt,name=sessions_per_identity,json=sessionsPerIdentity,proto3" json:"sessions_per_identity,omitempty"`
+	Leases              uint64                 `protobuf:"varint,4,opt,name=leases,proto3" json:"leases,omitempty"` // beyond it, the oldest are recalled
+	unknownFields       protoimpl.UnknownFields
+	sizeCache           protoimpl.SizeCache
+}
+
+func (x *ClientLimits) Reset() {
+	*x = ClientLimits{}
+	mi := &file_master_proto_msgTypes[84]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ClientLimits) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ClientLimits) ProtoMessage() {}
+
+func (x *ClientLimits) ProtoReflect() protoreflect.Message {
+	mi := &file_master_proto_msgTypes[84]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ClientLimits.ProtoReflect.Descriptor instead.
+func (*ClientLimits) Descriptor() ([]byte, []int) {
+	return file_master_proto_rawDescGZIP(), []int{84}
+}
+
+func (x *ClientLimits) GetConnections() uint32 {
+	if x != nil {
+		return x.Connections
+	}
+	return 0
+}
+
+func (x *ClientLimits) GetSessions() uint32 {
+	if x != nil {
+		return x.Sessions
+	}
+	return 0
+}
+
+func (x *ClientLimits) GetSessionsPerIdentity() uint32 {
+	if x != nil {
+		return x.SessionsPerIdentity
+	}
+	return 0
+}
+
+func (x *ClientLimits) GetLeases() uint64 {
+	if x != nil {
+		return x.Leases
+	}
+	return 0
+}
+
 // TableFill says how close one of the master's tables is to its limit.
 type TableFill struct {
 	state              protoimpl.MessageState `protogen:"open.v1"`
@@ -7552,7 +7637,7 @@ type TableFill struct {
 
 func (x *TableFill) Reset() {
 	*x = TableFill{}
-	mi := &file_master_proto_msgTypes[84]
+	mi := &file_master_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7564,7 +7649,7 @@ func (x *TableFill) String() string {
 func (*TableFill) ProtoMessage() {}
 
 func (x *TableFill) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[84]
+	mi := &file_master_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7577,7 +7662,7 @@ func (x *TableFill) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TableFill.ProtoReflect.Descriptor instead.
 func (*TableFill) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{84}
+	return file_master_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *TableFill) GetTable() string {
@@ -7614,7 +7699,7 @@ type SecurityStatus struct {
 
 func (x *SecurityStatus) Reset() {
 	*x = SecurityStatus{}
-	mi := &file_master_proto_msgTypes[85]
+	mi := &file_master_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7626,7 +7711,7 @@ func (x *SecurityStatus) String() string {
 func (*SecurityStatus) ProtoMessage() {}
 
 func (x *SecurityStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[85]
+	mi := &file_master_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7639,7 +7724,7 @@ func (x *SecurityStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SecurityStatus.ProtoReflect.Descriptor instead.
 func (*SecurityStatus) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{85}
+	return file_master_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *SecurityStatus) GetMode() string {
@@ -7692,7 +7777,7 @@ type MasterStatus struct {
 
 func (x *MasterStatus) Reset() {
 	*x = MasterStatus{}
-	mi := &file_master_proto_msgTypes[86]
+	mi := &file_master_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7704,7 +7789,7 @@ func (x *MasterStatus) String() string {
 func (*MasterStatus) ProtoMessage() {}
 
 func (x *MasterStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[86]
+	mi := &file_master_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7717,7 +7802,7 @@ func (x *MasterStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MasterStatus.ProtoReflect.Descriptor instead.
 func (*MasterStatus) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{86}
+	return file_master_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *MasterStatus) GetAddress() string {
@@ -7826,7 +7911,7 @@ type BackupStatus struct {
 
 func (x *BackupStatus) Reset() {
 	*x = BackupStatus{}
-	mi := &file_master_proto_msgTypes[87]
+	mi := &file_master_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7838,7 +7923,7 @@ func (x *BackupStatus) String() string {
 func (*BackupStatus) ProtoMessage() {}
 
 func (x *BackupStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[87]
+	mi := &file_master_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7851,7 +7936,7 @@ func (x *BackupStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupStatus.ProtoReflect.Descriptor instead.
 func (*BackupStatus) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{87}
+	return file_master_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *BackupStatus) GetDir() string {
@@ -7908,7 +7993,7 @@ type RestoreStatus struct {
 
 func (x *RestoreStatus) Reset() {
 	*x = RestoreStatus{}
-	mi := &file_master_proto_msgTypes[88]
+	mi := &file_master_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7920,7 +8005,7 @@ func (x *RestoreStatus) String() string {
 func (*RestoreStatus) ProtoMessage() {}
 
 func (x *RestoreStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[88]
+	mi := &file_master_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7933,7 +8018,7 @@ func (x *RestoreStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreStatus.ProtoReflect.Descriptor instead.
 func (*RestoreStatus) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{88}
+	return file_master_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *RestoreStatus) GetTime() int64 {
@@ -7968,7 +8053,7 @@ type RefusedNode struct {
 
 func (x *RefusedNode) Reset() {
 	*x = RefusedNode{}
-	mi := &file_master_proto_msgTypes[89]
+	mi := &file_master_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7980,7 +8065,7 @@ func (x *RefusedNode) String() string {
 func (*RefusedNode) ProtoMessage() {}
 
 func (x *RefusedNode) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[89]
+	mi := &file_master_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7993,7 +8078,7 @@ func (x *RefusedNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RefusedNode.ProtoReflect.Descriptor instead.
 func (*RefusedNode) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{89}
+	return file_master_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *RefusedNode) GetAddress() string {
@@ -8030,7 +8115,7 @@ type RepairStatus struct {
 
 func (x *RepairStatus) Reset() {
 	*x = RepairStatus{}
-	mi := &file_master_proto_msgTypes[90]
+	mi := &file_master_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8042,7 +8127,7 @@ func (x *RepairStatus) String() string {
 func (*RepairStatus) ProtoMessage() {}
 
 func (x *RepairStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[90]
+	mi := &file_master_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8055,7 +8140,7 @@ func (x *RepairStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RepairStatus.ProtoReflect.Descriptor instead.
 func (*RepairStatus) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{90}
+	return file_master_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *RepairStatus) GetWaiting() uint64 {
@@ -8156,13 +8241,14 @@ type NodeStatus struct {
 	Host           string                 `protobuf:"bytes,16,opt,name=host,proto3" json:"host,omitempty"`                      // as stated, or that of its address
 	Labels         []string               `protobuf:"bytes,17,rep,name=labels,proto3" json:"labels,omitempty"`
 	Unreachable    bool                   `protobuf:"varint,25,opt,name=unreachable,proto3" json:"unreachable,omitempty"` // its heartbeats arrive, but other chunkservers cannot exchange data with it
+	Process        *NodeProcess           `protobuf:"bytes,40,opt,name=process,proto3" json:"process,omitempty"`          // absent: not stated
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
 
 func (x *NodeStatus) Reset() {
 	*x = NodeStatus{}
-	mi := &file_master_proto_msgTypes[91]
+	mi := &file_master_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8174,7 +8260,7 @@ func (x *NodeStatus) String() string {
 func (*NodeStatus) ProtoMessage() {}
 
 func (x *NodeStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[91]
+	mi := &file_master_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8187,7 +8273,7 @@ func (x *NodeStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeStatus.ProtoReflect.Descriptor instead.
 func (*NodeStatus) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{91}
+	return file_master_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *NodeStatus) GetNode() uint32 {
@@ -8323,6 +8409,13 @@ func (x *NodeStatus) GetUnreachable() bool {
 	return false
 }
 
+func (x *NodeStatus) GetProcess() *NodeProcess {
+	if x != nil {
+		return x.Process
+	}
+	return nil
+}
+
 type FsckRequest struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Repair bool                   `protobuf:"varint,1,opt,name=repair,proto3" json:"repair,omitempty"` // heal what nothing is lost by
@@ -8338,7 +8431,7 @@ type FsckRequest struct {
 
 func (x *FsckRequest) Reset() {
 	*x = FsckRequest{}
-	mi := &file_master_proto_msgTypes[92]
+	mi := &file_master_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8350,7 +8443,7 @@ func (x *FsckRequest) String() string {
 func (*FsckRequest) ProtoMessage() {}
 
 func (x *FsckRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[92]
+	mi := &file_master_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8363,7 +8456,7 @@ func (x *FsckRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FsckRequest.ProtoReflect.Descriptor instead.
 func (*FsckRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{92}
+	return file_master_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *FsckRequest) GetRepair() bool {
@@ -8413,7 +8506,7 @@ type ComparisonSummary struct {
 
 func (x *ComparisonSummary) Reset() {
 	*x = ComparisonSummary{}
-	mi := &file_master_proto_msgTypes[93]
+	mi := &file_master_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8425,7 +8518,7 @@ func (x *ComparisonSummary) String() string {
 func (*ComparisonSummary) ProtoMessage() {}
 
 func (x *ComparisonSummary) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[93]
+	mi := &file_master_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8438,7 +8531,7 @@ func (x *ComparisonSummary) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ComparisonSummary.ProtoReflect.Descriptor instead.
 func (*ComparisonSummary) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{93}
+	return file_master_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *ComparisonSummary) GetCompared() uint64 {
@@ -8474,7 +8567,7 @@ type ComparisonStatus struct {
 
 func (x *ComparisonStatus) Reset() {
 	*x = ComparisonStatus{}
-	mi := &file_master_proto_msgTypes[94]
+	mi := &file_master_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8486,7 +8579,7 @@ func (x *ComparisonStatus) String() string {
 func (*ComparisonStatus) ProtoMessage() {}
 
 func (x *ComparisonStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[94]
+	mi := &file_master_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8499,7 +8592,7 @@ func (x *ComparisonStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ComparisonStatus.ProtoReflect.Descriptor instead.
 func (*ComparisonStatus) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{94}
+	return file_master_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *ComparisonStatus) GetDiverged() uint64 {
@@ -8541,7 +8634,7 @@ type FsckFinding struct {
 
 func (x *FsckFinding) Reset() {
 	*x = FsckFinding{}
-	mi := &file_master_proto_msgTypes[95]
+	mi := &file_master_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8553,7 +8646,7 @@ func (x *FsckFinding) String() string {
 func (*FsckFinding) ProtoMessage() {}
 
 func (x *FsckFinding) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[95]
+	mi := &file_master_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8566,7 +8659,7 @@ func (x *FsckFinding) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FsckFinding.ProtoReflect.Descriptor instead.
 func (*FsckFinding) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{95}
+	return file_master_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *FsckFinding) GetPath() string {
@@ -8652,7 +8745,7 @@ type FsckSummary struct {
 
 func (x *FsckSummary) Reset() {
 	*x = FsckSummary{}
-	mi := &file_master_proto_msgTypes[96]
+	mi := &file_master_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8664,7 +8757,7 @@ func (x *FsckSummary) String() string {
 func (*FsckSummary) ProtoMessage() {}
 
 func (x *FsckSummary) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[96]
+	mi := &file_master_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8677,7 +8770,7 @@ func (x *FsckSummary) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FsckSummary.ProtoReflect.Descriptor instead.
 func (*FsckSummary) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{96}
+	return file_master_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *FsckSummary) GetFiles() uint64 {
@@ -8778,7 +8871,7 @@ type OperateRequest struct {
 
 func (x *OperateRequest) Reset() {
 	*x = OperateRequest{}
-	mi := &file_master_proto_msgTypes[97]
+	mi := &file_master_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8790,7 +8883,7 @@ func (x *OperateRequest) String() string {
 func (*OperateRequest) ProtoMessage() {}
 
 func (x *OperateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[97]
+	mi := &file_master_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8803,7 +8896,7 @@ func (x *OperateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OperateRequest.ProtoReflect.Descriptor instead.
 func (*OperateRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{97}
+	return file_master_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *OperateRequest) GetMove() Move {
@@ -8852,7 +8945,7 @@ type OperateReply struct {
 
 func (x *OperateReply) Reset() {
 	*x = OperateReply{}
-	mi := &file_master_proto_msgTypes[98]
+	mi := &file_master_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8864,7 +8957,7 @@ func (x *OperateReply) String() string {
 func (*OperateReply) ProtoMessage() {}
 
 func (x *OperateReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[98]
+	mi := &file_master_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8877,7 +8970,7 @@ func (x *OperateReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OperateReply.ProtoReflect.Descriptor instead.
 func (*OperateReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{98}
+	return file_master_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *OperateReply) GetChunks() uint64 {
@@ -8920,7 +9013,7 @@ type ChunkStatus struct {
 
 func (x *ChunkStatus) Reset() {
 	*x = ChunkStatus{}
-	mi := &file_master_proto_msgTypes[99]
+	mi := &file_master_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8932,7 +9025,7 @@ func (x *ChunkStatus) String() string {
 func (*ChunkStatus) ProtoMessage() {}
 
 func (x *ChunkStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[99]
+	mi := &file_master_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8945,7 +9038,7 @@ func (x *ChunkStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChunkStatus.ProtoReflect.Descriptor instead.
 func (*ChunkStatus) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{99}
+	return file_master_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *ChunkStatus) GetTotal() uint64 {
@@ -9039,7 +9132,7 @@ type CodingStatus struct {
 
 func (x *CodingStatus) Reset() {
 	*x = CodingStatus{}
-	mi := &file_master_proto_msgTypes[100]
+	mi := &file_master_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9051,7 +9144,7 @@ func (x *CodingStatus) String() string {
 func (*CodingStatus) ProtoMessage() {}
 
 func (x *CodingStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[100]
+	mi := &file_master_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9064,7 +9157,7 @@ func (x *CodingStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CodingStatus.ProtoReflect.Descriptor instead.
 func (*CodingStatus) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{100}
+	return file_master_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *CodingStatus) GetCoded() uint64 {
@@ -9117,7 +9210,7 @@ type SessionStatus struct {
 
 func (x *SessionStatus) Reset() {
 	*x = SessionStatus{}
-	mi := &file_master_proto_msgTypes[101]
+	mi := &file_master_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9129,7 +9222,7 @@ func (x *SessionStatus) String() string {
 func (*SessionStatus) ProtoMessage() {}
 
 func (x *SessionStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[101]
+	mi := &file_master_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9142,7 +9235,7 @@ func (x *SessionStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SessionStatus.ProtoReflect.Descriptor instead.
 func (*SessionStatus) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{101}
+	return file_master_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *SessionStatus) GetSession() uint64 {
@@ -9224,7 +9317,7 @@ type DiskStatus struct {
 
 func (x *DiskStatus) Reset() {
 	*x = DiskStatus{}
-	mi := &file_master_proto_msgTypes[102]
+	mi := &file_master_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9236,7 +9329,7 @@ func (x *DiskStatus) String() string {
 func (*DiskStatus) ProtoMessage() {}
 
 func (x *DiskStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[102]
+	mi := &file_master_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9249,7 +9342,7 @@ func (x *DiskStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiskStatus.ProtoReflect.Descriptor instead.
 func (*DiskStatus) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{102}
+	return file_master_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *DiskStatus) GetPath() string {
@@ -9428,7 +9521,7 @@ type CopyRangeRequest struct {
 
 func (x *CopyRangeRequest) Reset() {
 	*x = CopyRangeRequest{}
-	mi := &file_master_proto_msgTypes[103]
+	mi := &file_master_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9440,7 +9533,7 @@ func (x *CopyRangeRequest) String() string {
 func (*CopyRangeRequest) ProtoMessage() {}
 
 func (x *CopyRangeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[103]
+	mi := &file_master_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9453,7 +9546,7 @@ func (x *CopyRangeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopyRangeRequest.ProtoReflect.Descriptor instead.
 func (*CopyRangeRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{103}
+	return file_master_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *CopyRangeRequest) GetCaller() *Caller {
@@ -9523,7 +9616,7 @@ type CopyRangeReply struct {
 
 func (x *CopyRangeReply) Reset() {
 	*x = CopyRangeReply{}
-	mi := &file_master_proto_msgTypes[104]
+	mi := &file_master_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9535,7 +9628,7 @@ func (x *CopyRangeReply) String() string {
 func (*CopyRangeReply) ProtoMessage() {}
 
 func (x *CopyRangeReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[104]
+	mi := &file_master_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9548,7 +9641,7 @@ func (x *CopyRangeReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopyRangeReply.ProtoReflect.Descriptor instead.
 func (*CopyRangeReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{104}
+	return file_master_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *CopyRangeReply) GetFrom() *Attr {
@@ -9593,7 +9686,7 @@ type ReclaimRequest struct {
 
 func (x *ReclaimRequest) Reset() {
 	*x = ReclaimRequest{}
-	mi := &file_master_proto_msgTypes[105]
+	mi := &file_master_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9605,7 +9698,7 @@ func (x *ReclaimRequest) String() string {
 func (*ReclaimRequest) ProtoMessage() {}
 
 func (x *ReclaimRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[105]
+	mi := &file_master_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9618,7 +9711,7 @@ func (x *ReclaimRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReclaimRequest.ProtoReflect.Descriptor instead.
 func (*ReclaimRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{105}
+	return file_master_proto_rawDescGZIP(), []int{106}
 }
 
 func (x *ReclaimRequest) GetCaller() *Caller {
@@ -9707,7 +9800,7 @@ type ReclaimReply struct {
 
 func (x *ReclaimReply) Reset() {
 	*x = ReclaimReply{}
-	mi := &file_master_proto_msgTypes[106]
+	mi := &file_master_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9719,7 +9812,7 @@ func (x *ReclaimReply) String() string {
 func (*ReclaimReply) ProtoMessage() {}
 
 func (x *ReclaimReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[106]
+	mi := &file_master_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9732,7 +9825,7 @@ func (x *ReclaimReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReclaimReply.ProtoReflect.Descriptor instead.
 func (*ReclaimReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{106}
+	return file_master_proto_rawDescGZIP(), []int{107}
 }
 
 func (x *ReclaimReply) GetApplied() uint64 {
@@ -9740,6 +9833,67 @@ func (x *ReclaimReply) GetApplied() uint64 {
 		return x.Applied
 	}
 	return 0
+}
+
+// NodeProcess is what operators need to know of a chunkserver's process.
+type NodeProcess struct {
+	state          protoimpl.MessageState `protogen:"open.v1"`
+	Connections    uint32                 `protobuf:"varint,1,opt,name=connections,proto3" json:"connections,omitempty"` // on its data plane
+	MaxConnections uint32                 `protobuf:"varint,2,opt,name=max_connections,json=maxConnections,proto3" json:"max_connections,omitempty"`
+	RefusedReload  string                 `protobuf:"bytes,3,opt,name=refused_reload,json=refusedReload,proto3" json:"refused_reload,omitempty"` // why it did not apply its settings at the last SIGHUP; empty: it did
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
+}
+
+func (x *NodeProcess) Reset() {
+	*x = NodeProcess{}
+	mi := &file_master_proto_msgTypes[108]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *NodeProcess) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*NodeProcess) ProtoMessage() {}
+
+func (x *NodeProcess) ProtoReflect() protoreflect.Message {
+	mi := &file_master_proto_msgTypes[108]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use NodeProcess.ProtoReflect.Descriptor instead.
+func (*NodeProcess) Descriptor() ([]byte, []int) {
+	return file_master_proto_rawDescGZIP(), []int{108}
+}
+
+func (x *NodeProcess) GetConnections() uint32 {
+	if x != nil {
+		return x.Connections
+	}
+	return 0
+}
+
+func (x *NodeProcess) GetMaxConnections() uint32 {
+	if x != nil {
+		return x.MaxConnections
+	}
+	return 0
+}
+
+func (x *NodeProcess) GetRefusedReload() string {
+	if x != nil {
+		return x.RefusedReload
+	}
+	return ""
 }
 
 type LockReport_Entry struct {
@@ -9755,7 +9909,7 @@ type LockReport_Entry struct {
 
 func (x *LockReport_Entry) Reset() {
 	*x = LockReport_Entry{}
-	mi := &file_master_proto_msgTypes[107]
+	mi := &file_master_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9767,7 +9921,7 @@ func (x *LockReport_Entry) String() string {
 func (*LockReport_Entry) ProtoMessage() {}
 
 func (x *LockReport_Entry) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[107]
+	mi := &file_master_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10427,7 +10581,7 @@ const file_master_proto_rawDesc = "" +
 	"\x04node\x18\x04 \x01(\rR\x04node\x12\x16\n" +
 	"\x06reason\x18\x05 \x01(\tR\x06reason\"\x14\n" +
 	"\x12ReportCorruptReply\"\x0f\n" +
-	"\rStatusRequest\"\xf7\f\n" +
+	"\rStatusRequest\"\xd8\r\n" +
 	"\vStatusReply\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\tR\acluster\x12\x18\n" +
 	"\aaddress\x18\x02 \x01(\tR\aaddress\x12\x18\n" +
@@ -10474,7 +10628,14 @@ const file_master_proto_rawDesc = "" +
 	"\x11failing_schedules\x182 \x03(\v2\x1a.distrifs.SnapshotScheduleR\x10failingSchedules\x12*\n" +
 	"\amirrors\x187 \x03(\v2\x10.distrifs.MirrorR\amirrors\x12-\n" +
 	"\x12snapshot_schedules\x18n \x01(\rR\x11snapshotSchedules\x128\n" +
-	"\rfullest_table\x18o \x01(\v2\x13.distrifs.TableFillR\ffullestTable\"i\n" +
+	"\rfullest_table\x18o \x01(\v2\x13.distrifs.TableFillR\ffullestTable\x12!\n" +
+	"\vconnections\x18\x8c\x01 \x01(\rR\vconnections\x12<\n" +
+	"\rclient_limits\x18\x8d\x01 \x01(\v2\x16.distrifs.ClientLimitsR\fclientLimits\"\x98\x01\n" +
+	"\fClientLimits\x12 \n" +
+	"\vconnections\x18\x01 \x01(\rR\vconnections\x12\x1a\n" +
+	"\bsessions\x18\x02 \x01(\rR\bsessions\x122\n" +
+	"\x15sessions_per_identity\x18\x03 \x01(\rR\x13sessionsPerIdentity\x12\x16\n" +
+	"\x06leases\x18\x04 \x01(\x04R\x06leases\"i\n" +
 	"\tTableFill\x12\x14\n" +
 	"\x05table\x18\x01 \x01(\tR\x05table\x12\x14\n" +
 	"\x05share\x18\x02 \x01(\x01R\x05share\x120\n" +
@@ -10530,7 +10691,7 @@ const file_master_proto_rawDesc = "" +
 	"\brepaired\x18\b \x01(\x04R\brepaired\x12\x16\n" +
 	"\x06moving\x18\t \x01(\x04R\x06moving\x12\x16\n" +
 	"\x06paused\x18\x14 \x01(\x04R\x06paused\x12!\n" +
-	"\fpause_reason\x18\x15 \x01(\tR\vpauseReason\"\xbd\x04\n" +
+	"\fpause_reason\x18\x15 \x01(\tR\vpauseReason\"\xee\x04\n" +
 	"\n" +
 	"NodeStatus\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\rR\x04node\x12\x18\n" +
@@ -10554,7 +10715,8 @@ const file_master_proto_rawDesc = "" +
 	"\x04rack\x18\x0f \x01(\tR\x04rack\x12\x12\n" +
 	"\x04host\x18\x10 \x01(\tR\x04host\x12\x16\n" +
 	"\x06labels\x18\x11 \x03(\tR\x06labels\x12 \n" +
-	"\vunreachable\x18\x19 \x01(\bR\vunreachable\"\x85\x01\n" +
+	"\vunreachable\x18\x19 \x01(\bR\vunreachable\x12/\n" +
+	"\aprocess\x18( \x01(\v2\x15.distrifs.NodeProcessR\aprocess\"\x85\x01\n" +
 	"\vFsckRequest\x12\x16\n" +
 	"\x06repair\x18\x01 \x01(\bR\x06repair\x12\x18\n" +
 	"\acompare\x18\x02 \x01(\bR\acompare\x12\x18\n" +
@@ -10702,7 +10864,11 @@ const file_master_proto_rawDesc = "" +
 	" \x01(\bR\x04done\x12!\n" +
 	"\fcommit_mtime\x18\v \x01(\x03R\vcommitMtime\"(\n" +
 	"\fReclaimReply\x12\x18\n" +
-	"\aapplied\x18\x01 \x01(\x04R\aapplied*4\n" +
+	"\aapplied\x18\x01 \x01(\x04R\aapplied\"\x7f\n" +
+	"\vNodeProcess\x12 \n" +
+	"\vconnections\x18\x01 \x01(\rR\vconnections\x12'\n" +
+	"\x0fmax_connections\x18\x02 \x01(\rR\x0emaxConnections\x12%\n" +
+	"\x0erefused_reload\x18\x03 \x01(\tR\rrefusedReload*4\n" +
 	"\aOpenUse\x12\f\n" +
 	"\bUSE_READ\x10\x00\x12\r\n" +
 	"\tUSE_WRITE\x10\x01\x12\f\n" +
@@ -10786,7 +10952,7 @@ func file_master_proto_rawDescGZIP() []byte {
 }
 
 var file_master_proto_enumTypes = make([]protoimpl.EnumInfo, 7)
-var file_master_proto_msgTypes = make([]protoimpl.MessageInfo, 108)
+var file_master_proto_msgTypes = make([]protoimpl.MessageInfo, 110)
 var file_master_proto_goTypes = []any{
 	(OpenUse)(0),                      // 0: distrifs.OpenUse
 	(LeaseMode)(0),                    // 1: distrifs.LeaseMode
@@ -10879,49 +11045,51 @@ var file_master_proto_goTypes = []any{
 	(*ReportCorruptReply)(nil),        // 88: distrifs.ReportCorruptReply
 	(*StatusRequest)(nil),             // 89: distrifs.StatusRequest
 	(*StatusReply)(nil),               // 90: distrifs.StatusReply
-	(*TableFill)(nil),                 // 91: distrifs.TableFill
-	(*SecurityStatus)(nil),            // 92: distrifs.SecurityStatus
-	(*MasterStatus)(nil),              // 93: distrifs.MasterStatus
-	(*BackupStatus)(nil),              // 94: distrifs.BackupStatus
-	(*RestoreStatus)(nil),             // 95: distrifs.RestoreStatus
-	(*RefusedNode)(nil),               // 96: distrifs.RefusedNode
-	(*RepairStatus)(nil),              // 97: distrifs.RepairStatus
-	(*NodeStatus)(nil),                // 98: distrifs.NodeStatus
-	(*FsckRequest)(nil),               // 99: distrifs.FsckRequest
-	(*ComparisonSummary)(nil),         // 100: distrifs.ComparisonSummary
-	(*ComparisonStatus)(nil),          // 101: distrifs.ComparisonStatus
-	(*FsckFinding)(nil),               // 102: distrifs.FsckFinding
-	(*FsckSummary)(nil),               // 103: distrifs.FsckSummary
-	(*OperateRequest)(nil),            // 104: distrifs.OperateRequest
-	(*OperateReply)(nil),              // 105: distrifs.OperateReply
-	(*ChunkStatus)(nil),               // 106: distrifs.ChunkStatus
-	(*CodingStatus)(nil),              // 107: distrifs.CodingStatus
-	(*SessionStatus)(nil),             // 108: distrifs.SessionStatus
-	(*DiskStatus)(nil),                // 109: distrifs.DiskStatus
-	(*CopyRangeRequest)(nil),          // 110: distrifs.CopyRangeRequest
-	(*CopyRangeReply)(nil),            // 111: distrifs.CopyRangeReply
-	(*ReclaimRequest)(nil),            // 112: distrifs.ReclaimRequest
-	(*ReclaimReply)(nil),              // 113: distrifs.ReclaimReply
-	(*LockReport_Entry)(nil),          // 114: distrifs.LockReport.Entry
-	(*MountState)(nil),                // 115: distrifs.MountState
-	(*CreditRecall)(nil),              // 116: distrifs.CreditRecall
-	(*SecurityState)(nil),             // 117: distrifs.SecurityState
-	(*Export)(nil),                    // 118: distrifs.Export
-	(*MountControl)(nil),              // 119: distrifs.MountControl
-	(*Caller)(nil),                    // 120: distrifs.Caller
-	(*Attr)(nil),                      // 121: distrifs.Attr
-	(*ChunkLocation)(nil),             // 122: distrifs.ChunkLocation
-	(*Replica)(nil),                   // 123: distrifs.Replica
-	(*BlockingClient)(nil),            // 124: distrifs.BlockingClient
-	(*UsableSpace)(nil),               // 125: distrifs.UsableSpace
-	(*PolicyStatus)(nil),              // 126: distrifs.PolicyStatus
-	(*QuotaStatus)(nil),               // 127: distrifs.QuotaStatus
-	(*SpaceReport)(nil),               // 128: distrifs.SpaceReport
-	(*SnapshotSchedule)(nil),          // 129: distrifs.SnapshotSchedule
-	(*Mirror)(nil),                    // 130: distrifs.Mirror
-	(*SpaceCheck)(nil),                // 131: distrifs.SpaceCheck
-	(*MountLimits)(nil),               // 132: distrifs.MountLimits
-	(*DiskCounters)(nil),              // 133: distrifs.DiskCounters
+	(*ClientLimits)(nil),              // 91: distrifs.ClientLimits
+	(*TableFill)(nil),                 // 92: distrifs.TableFill
+	(*SecurityStatus)(nil),            // 93: distrifs.SecurityStatus
+	(*MasterStatus)(nil),              // 94: distrifs.MasterStatus
+	(*BackupStatus)(nil),              // 95: distrifs.BackupStatus
+	(*RestoreStatus)(nil),             // 96: distrifs.RestoreStatus
+	(*RefusedNode)(nil),               // 97: distrifs.RefusedNode
+	(*RepairStatus)(nil),              // 98: distrifs.RepairStatus
+	(*NodeStatus)(nil),                // 99: distrifs.NodeStatus
+	(*FsckRequest)(nil),               // 100: distrifs.FsckRequest
+	(*ComparisonSummary)(nil),         // 101: distrifs.ComparisonSummary
+	(*ComparisonStatus)(nil),          // 102: distrifs.ComparisonStatus
+	(*FsckFinding)(nil),               // 103: distrifs.FsckFinding
+	(*FsckSummary)(nil),               // 104: distrifs.FsckSummary
+	(*OperateRequest)(nil),            // 105: distrifs.OperateRequest
+	(*OperateReply)(nil),              // 106: distrifs.OperateReply
+	(*ChunkStatus)(nil),               // 107: distrifs.ChunkStatus
+	(*CodingStatus)(nil),              // 108: distrifs.CodingStatus
+	(*SessionStatus)(nil),             // 109: distrifs.SessionStatus
+	(*DiskStatus)(nil),                // 110: distrifs.DiskStatus
+	(*CopyRangeRequest)(nil),          // 111: distrifs.CopyRangeRequest
+	(*CopyRangeReply)(nil),            // 112: distrifs.CopyRangeReply
+	(*ReclaimRequest)(nil),            // 113: distrifs.ReclaimRequest
+	(*ReclaimReply)(nil),              // 114: distrifs.ReclaimReply
+	(*NodeProcess)(nil),               // 115: distrifs.NodeProcess
+	(*LockReport_Entry)(nil),          // 116: distrifs.LockReport.Entry
+	(*MountState)(nil),                // 117: distrifs.MountState
+	(*CreditRecall)(nil),              // 118: distrifs.CreditRecall
+	(*SecurityState)(nil),             // 119: distrifs.SecurityState
+	(*Export)(nil),                    // 120: distrifs.Export
+	(*MountControl)(nil),              // 121: distrifs.MountControl
+	(*Caller)(nil),                    // 122: distrifs.Caller
+	(*Attr)(nil),                      // 123: distrifs.Attr
+	(*ChunkLocation)(nil),             // 124: distrifs.ChunkLocation
+	(*Replica)(nil),                   // 125: distrifs.Replica
+	(*BlockingClient)(nil),            // 126: distrifs.BlockingClient
+	(*UsableSpace)(nil),               // 127: distrifs.UsableSpace
+	(*PolicyStatus)(nil),              // 128: distrifs.PolicyStatus
+	(*QuotaStatus)(nil),               // 129: distrifs.QuotaStatus
+	(*SpaceReport)(nil),               // 130: distrifs.SpaceReport
+	(*SnapshotSchedule)(nil),          // 131: distrifs.SnapshotSchedule
+	(*Mirror)(nil),                    // 132: distrifs.Mirror
+	(*SpaceCheck)(nil),                // 133: distrifs.SpaceCheck
+	(*MountLimits)(nil),               // 134: distrifs.MountLimits
+	(*DiskCounters)(nil),              // 135: distrifs.DiskCounters
 }
 var file_master_proto_depIdxs = []int32{
 	8,   // 0: distrifs.SessionRequest.hello:type_name -> distrifs.Hello
@@ -10935,7 +11103,7 @@ var file_master_proto_depIdxs = []int32{
 	22,  // 8: distrifs.Hello.chunk_leases:type_name -> distrifs.ChunkLease
 	23,  // 9: distrifs.Hello.range_leases:type_name -> distrifs.RangeLease
 	0,   // 10: distrifs.OpenCount.use:type_name -> distrifs.OpenUse
-	115, // 11: distrifs.KeepAlive.mount:type_name -> distrifs.MountState
+	117, // 11: distrifs.KeepAlive.mount:type_name -> distrifs.MountState
 	15,  // 12: distrifs.SessionEvent.welcome:type_name -> distrifs.Welcome
 	16,  // 13: distrifs.SessionEvent.alive:type_name -> distrifs.Alive
 	17,  // 14: distrifs.SessionEvent.expired:type_name -> distrifs.Expired
@@ -10943,12 +11111,12 @@ var file_master_proto_depIdxs = []int32{
 	19,  // 16: distrifs.SessionEvent.lock_query:type_name -> distrifs.LockQuery
 	28,  // 17: distrifs.SessionEvent.recall:type_name -> distrifs.Recall
 	11,  // 18: distrifs.SessionEvent.position:type_name -> distrifs.LogPosition
-	116, // 19: distrifs.SessionEvent.credit_recall:type_name -> distrifs.CreditRecall
-	117, // 20: distrifs.Welcome.security:type_name -> distrifs.SecurityState
-	118, // 21: distrifs.Welcome.export:type_name -> distrifs.Export
-	117, // 22: distrifs.Alive.security:type_name -> distrifs.SecurityState
-	119, // 23: distrifs.Alive.mount:type_name -> distrifs.MountControl
-	114, // 24: distrifs.LockReport.entries:type_name -> distrifs.LockReport.Entry
+	118, // 19: distrifs.SessionEvent.credit_recall:type_name -> distrifs.CreditRecall
+	119, // 20: distrifs.Welcome.security:type_name -> distrifs.SecurityState
+	120, // 21: distrifs.Welcome.export:type_name -> distrifs.Export
+	119, // 22: distrifs.Alive.security:type_name -> distrifs.SecurityState
+	121, // 23: distrifs.Alive.mount:type_name -> distrifs.MountControl
+	116, // 24: distrifs.LockReport.entries:type_name -> distrifs.LockReport.Entry
 	22,  // 25: distrifs.Grants.chunks:type_name -> distrifs.ChunkLease
 	23,  // 26: distrifs.Grants.ranges:type_name -> distrifs.RangeLease
 	26,  // 27: distrifs.DataChanges.version:type_name -> distrifs.DataVersion
@@ -10956,213 +11124,215 @@ var file_master_proto_depIdxs = []int32{
 	1,   // 29: distrifs.Recall.keep:type_name -> distrifs.LeaseMode
 	1,   // 30: distrifs.Returned.keep:type_name -> distrifs.LeaseMode
 	12,  // 31: distrifs.Returned.uses:type_name -> distrifs.OpenCount
-	120, // 32: distrifs.AcquireRequest.caller:type_name -> distrifs.Caller
+	122, // 32: distrifs.AcquireRequest.caller:type_name -> distrifs.Caller
 	1,   // 33: distrifs.AcquireRequest.mode:type_name -> distrifs.LeaseMode
 	22,  // 34: distrifs.AcquireRequest.chunks:type_name -> distrifs.ChunkLease
 	26,  // 35: distrifs.AcquireRequest.since:type_name -> distrifs.DataVersion
 	24,  // 36: distrifs.AcquireRequest.write:type_name -> distrifs.WriteRange
-	121, // 37: distrifs.AcquireReply.attr:type_name -> distrifs.Attr
+	123, // 37: distrifs.AcquireReply.attr:type_name -> distrifs.Attr
 	21,  // 38: distrifs.AcquireReply.grants:type_name -> distrifs.Grants
 	27,  // 39: distrifs.AcquireReply.changes:type_name -> distrifs.DataChanges
-	120, // 40: distrifs.ReserveRequest.caller:type_name -> distrifs.Caller
-	122, // 41: distrifs.ReserveReply.chunks:type_name -> distrifs.ChunkLocation
+	122, // 40: distrifs.ReserveRequest.caller:type_name -> distrifs.Caller
+	124, // 41: distrifs.ReserveReply.chunks:type_name -> distrifs.ChunkLocation
 	21,  // 42: distrifs.ReserveReply.grants:type_name -> distrifs.Grants
 	35,  // 43: distrifs.ChangesBehind.changes:type_name -> distrifs.ChangeBehind
 	5,   // 44: distrifs.ChangeBehind.kind:type_name -> distrifs.ChangeBehind.Kind
 	42,  // 45: distrifs.ChangeBehind.atime:type_name -> distrifs.TimeChange
 	42,  // 46: distrifs.ChangeBehind.mtime:type_name -> distrifs.TimeChange
 	25,  // 47: distrifs.ChangeBehind.modified:type_name -> distrifs.ByteRange
-	120, // 48: distrifs.LookupRequest.caller:type_name -> distrifs.Caller
-	120, // 49: distrifs.GetAttrRequest.caller:type_name -> distrifs.Caller
-	121, // 50: distrifs.AttrReply.attr:type_name -> distrifs.Attr
+	122, // 48: distrifs.LookupRequest.caller:type_name -> distrifs.Caller
+	122, // 49: distrifs.GetAttrRequest.caller:type_name -> distrifs.Caller
+	123, // 50: distrifs.AttrReply.attr:type_name -> distrifs.Attr
 	21,  // 51: distrifs.AttrReply.grants:type_name -> distrifs.Grants
-	122, // 52: distrifs.AttrReply.first:type_name -> distrifs.ChunkLocation
-	121, // 53: distrifs.AttrReply.parent:type_name -> distrifs.Attr
+	124, // 52: distrifs.AttrReply.first:type_name -> distrifs.ChunkLocation
+	123, // 53: distrifs.AttrReply.parent:type_name -> distrifs.Attr
 	40,  // 54: distrifs.AttrReply.block_map_patch:type_name -> distrifs.BlockMapPatch
-	120, // 55: distrifs.SetAttrRequest.caller:type_name -> distrifs.Caller
+	122, // 55: distrifs.SetAttrRequest.caller:type_name -> distrifs.Caller
 	42,  // 56: distrifs.SetAttrRequest.atime:type_name -> distrifs.TimeChange
 	42,  // 57: distrifs.SetAttrRequest.mtime:type_name -> distrifs.TimeChange
-	120, // 58: distrifs.ReadDirRequest.caller:type_name -> distrifs.Caller
+	122, // 58: distrifs.ReadDirRequest.caller:type_name -> distrifs.Caller
 	45,  // 59: distrifs.ReadDirReply.entries:type_name -> distrifs.Entries
 	21,  // 60: distrifs.ReadDirReply.grants:type_name -> distrifs.Grants
 	46,  // 61: distrifs.ReadDirReply.chains:type_name -> distrifs.Chain
 	44,  // 62: distrifs.ReadDirReply.also:type_name -> distrifs.ReadDirReply
-	123, // 63: distrifs.Chain.replicas:type_name -> distrifs.Replica
-	120, // 64: distrifs.ReadLinkRequest.caller:type_name -> distrifs.Caller
+	125, // 63: distrifs.Chain.replicas:type_name -> distrifs.Replica
+	122, // 64: distrifs.ReadLinkRequest.caller:type_name -> distrifs.Caller
 	21,  // 65: distrifs.ReadLinkReply.grants:type_name -> distrifs.Grants
-	120, // 66: distrifs.CreateRequest.caller:type_name -> distrifs.Caller
-	120, // 67: distrifs.CreateUnnamedRequest.caller:type_name -> distrifs.Caller
-	121, // 68: distrifs.CreateReply.attr:type_name -> distrifs.Attr
-	122, // 69: distrifs.CreateReply.chunk:type_name -> distrifs.ChunkLocation
+	122, // 66: distrifs.CreateRequest.caller:type_name -> distrifs.Caller
+	122, // 67: distrifs.CreateUnnamedRequest.caller:type_name -> distrifs.Caller
+	123, // 68: distrifs.CreateReply.attr:type_name -> distrifs.Attr
+	124, // 69: distrifs.CreateReply.chunk:type_name -> distrifs.ChunkLocation
 	21,  // 70: distrifs.CreateReply.grants:type_name -> distrifs.Grants
-	121, // 71: distrifs.CreateReply.parent:type_name -> distrifs.Attr
-	120, // 72: distrifs.MkdirRequest.caller:type_name -> distrifs.Caller
-	120, // 73: distrifs.MknodRequest.caller:type_name -> distrifs.Caller
-	120, // 74: distrifs.SymlinkRequest.caller:type_name -> distrifs.Caller
-	120, // 75: distrifs.LinkRequest.caller:type_name -> distrifs.Caller
-	120, // 76: distrifs.UnlinkRequest.caller:type_name -> distrifs.Caller
-	121, // 77: distrifs.UnlinkReply.parent:type_name -> distrifs.Attr
-	120, // 78: distrifs.RenameRequest.caller:type_name -> distrifs.Caller
+	123, // 71: distrifs.CreateReply.parent:type_name -> distrifs.Attr
+	122, // 72: distrifs.MkdirRequest.caller:type_name -> distrifs.Caller
+	122, // 73: distrifs.MknodRequest.caller:type_name -> distrifs.Caller
+	122, // 74: distrifs.SymlinkRequest.caller:type_name -> distrifs.Caller
+	122, // 75: distrifs.LinkRequest.caller:type_name -> distrifs.Caller
+	122, // 76: distrifs.UnlinkRequest.caller:type_name -> distrifs.Caller
+	123, // 77: distrifs.UnlinkReply.parent:type_name -> distrifs.Attr
+	122, // 78: distrifs.RenameRequest.caller:type_name -> distrifs.Caller
 	59,  // 79: distrifs.RenameRequest.whiteout:type_name -> distrifs.RenameWhiteout
-	121, // 80: distrifs.RenameReply.parent:type_name -> distrifs.Attr
-	121, // 81: distrifs.RenameReply.new_parent:type_name -> distrifs.Attr
+	123, // 80: distrifs.RenameReply.parent:type_name -> distrifs.Attr
+	123, // 81: distrifs.RenameReply.new_parent:type_name -> distrifs.Attr
 	39,  // 82: distrifs.RenameReply.moved:type_name -> distrifs.AttrReply
-	120, // 83: distrifs.GetXattrRequest.caller:type_name -> distrifs.Caller
-	120, // 84: distrifs.SetXattrRequest.caller:type_name -> distrifs.Caller
-	120, // 85: distrifs.RemoveXattrRequest.caller:type_name -> distrifs.Caller
-	120, // 86: distrifs.StatFSRequest.caller:type_name -> distrifs.Caller
-	120, // 87: distrifs.OpenRequest.caller:type_name -> distrifs.Caller
-	121, // 88: distrifs.OpenReply.attr:type_name -> distrifs.Attr
-	122, // 89: distrifs.OpenReply.chunks:type_name -> distrifs.ChunkLocation
+	122, // 83: distrifs.GetXattrRequest.caller:type_name -> distrifs.Caller
+	122, // 84: distrifs.SetXattrRequest.caller:type_name -> distrifs.Caller
+	122, // 85: distrifs.RemoveXattrRequest.caller:type_name -> distrifs.Caller
+	122, // 86: distrifs.StatFSRequest.caller:type_name -> distrifs.Caller
+	122, // 87: distrifs.OpenRequest.caller:type_name -> distrifs.Caller
+	123, // 88: distrifs.OpenReply.attr:type_name -> distrifs.Attr
+	124, // 89: distrifs.OpenReply.chunks:type_name -> distrifs.ChunkLocation
 	21,  // 90: distrifs.OpenReply.grants:type_name -> distrifs.Grants
-	120, // 91: distrifs.ReleaseRequest.caller:type_name -> distrifs.Caller
+	122, // 91: distrifs.ReleaseRequest.caller:type_name -> distrifs.Caller
 	12,  // 92: distrifs.ReleaseRequest.closed:type_name -> distrifs.OpenCount
 	71,  // 93: distrifs.ReleaseRequest.accessed:type_name -> distrifs.Access
 	2,   // 94: distrifs.Lock.mode:type_name -> distrifs.LockMode
-	120, // 95: distrifs.SetLockRequest.caller:type_name -> distrifs.Caller
+	122, // 95: distrifs.SetLockRequest.caller:type_name -> distrifs.Caller
 	73,  // 96: distrifs.SetLockRequest.lock:type_name -> distrifs.Lock
-	121, // 97: distrifs.SetLockReply.attr:type_name -> distrifs.Attr
+	123, // 97: distrifs.SetLockReply.attr:type_name -> distrifs.Attr
 	21,  // 98: distrifs.SetLockReply.grants:type_name -> distrifs.Grants
-	122, // 99: distrifs.SetLockReply.first:type_name -> distrifs.ChunkLocation
+	124, // 99: distrifs.SetLockReply.first:type_name -> distrifs.ChunkLocation
 	76,  // 100: distrifs.SetLockReply.peers:type_name -> distrifs.LockPeers
-	124, // 101: distrifs.SetLockReply.holder:type_name -> distrifs.BlockingClient
-	120, // 102: distrifs.HandLocksRequest.caller:type_name -> distrifs.Caller
+	126, // 101: distrifs.SetLockReply.holder:type_name -> distrifs.BlockingClient
+	122, // 102: distrifs.HandLocksRequest.caller:type_name -> distrifs.Caller
 	73,  // 103: distrifs.HandLocksRequest.locks:type_name -> distrifs.Lock
-	120, // 104: distrifs.TestLockRequest.caller:type_name -> distrifs.Caller
+	122, // 104: distrifs.TestLockRequest.caller:type_name -> distrifs.Caller
 	73,  // 105: distrifs.TestLockRequest.lock:type_name -> distrifs.Lock
 	73,  // 106: distrifs.TestLockReply.lock:type_name -> distrifs.Lock
 	76,  // 107: distrifs.TestLockReply.peers:type_name -> distrifs.LockPeers
-	120, // 108: distrifs.GetChunkLocationRequest.caller:type_name -> distrifs.Caller
-	122, // 109: distrifs.ChunkLocations.chunks:type_name -> distrifs.ChunkLocation
+	122, // 108: distrifs.GetChunkLocationRequest.caller:type_name -> distrifs.Caller
+	124, // 109: distrifs.ChunkLocations.chunks:type_name -> distrifs.ChunkLocation
 	21,  // 110: distrifs.ChunkLocations.grants:type_name -> distrifs.Grants
-	120, // 111: distrifs.AssignChunkRequest.caller:type_name -> distrifs.Caller
-	120, // 112: distrifs.CommitRequest.caller:type_name -> distrifs.Caller
+	122, // 111: distrifs.AssignChunkRequest.caller:type_name -> distrifs.Caller
+	122, // 112: distrifs.CommitRequest.caller:type_name -> distrifs.Caller
 	42,  // 113: distrifs.CommitRequest.mtime:type_name -> distrifs.TimeChange
 	25,  // 114: distrifs.CommitRequest.modified:type_name -> distrifs.ByteRange
-	120, // 115: distrifs.FallocateRequest.caller:type_name -> distrifs.Caller
-	120, // 116: distrifs.ReportChainFailureRequest.caller:type_name -> distrifs.Caller
-	120, // 117: distrifs.ReportCorruptRequest.caller:type_name -> distrifs.Caller
-	98,  // 118: distrifs.StatusReply.nodes:type_name -> distrifs.NodeStatus
-	106, // 119: distrifs.StatusReply.chunks:type_name -> distrifs.ChunkStatus
-	125, // 120: distrifs.StatusReply.usable:type_name -> distrifs.UsableSpace
-	108, // 121: distrifs.StatusReply.sessions:type_name -> distrifs.SessionStatus
-	97,  // 122: distrifs.StatusReply.repair:type_name -> distrifs.RepairStatus
-	96,  // 123: distrifs.StatusReply.refused:type_name -> distrifs.RefusedNode
+	122, // 115: distrifs.FallocateRequest.caller:type_name -> distrifs.Caller
+	122, // 116: distrifs.ReportChainFailureRequest.caller:type_name -> distrifs.Caller
+	122, // 117: distrifs.ReportCorruptRequest.caller:type_name -> distrifs.Caller
+	99,  // 118: distrifs.StatusReply.nodes:type_name -> distrifs.NodeStatus
+	107, // 119: distrifs.StatusReply.chunks:type_name -> distrifs.ChunkStatus
+	127, // 120: distrifs.StatusReply.usable:type_name -> distrifs.UsableSpace
+	109, // 121: distrifs.StatusReply.sessions:type_name -> distrifs.SessionStatus
+	98,  // 122: distrifs.StatusReply.repair:type_name -> distrifs.RepairStatus
+	97,  // 123: distrifs.StatusReply.refused:type_name -> distrifs.RefusedNode
 	10,  // 124: distrifs.StatusReply.levels:type_name -> distrifs.LevelRange
-	94,  // 125: distrifs.StatusReply.backup:type_name -> distrifs.BackupStatus
-	95,  // 126: distrifs.StatusReply.restore:type_name -> distrifs.RestoreStatus
-	93,  // 127: distrifs.StatusReply.masters:type_name -> distrifs.MasterStatus
-	92,  // 128: distrifs.StatusReply.security:type_name -> distrifs.SecurityStatus
-	126, // 129: distrifs.StatusReply.policies:type_name -> distrifs.PolicyStatus
-	127, // 130: distrifs.StatusReply.quotas:type_name -> distrifs.QuotaStatus
-	128, // 131: distrifs.StatusReply.space:type_name -> distrifs.SpaceReport
-	129, // 132: distrifs.StatusReply.failing_schedules:type_name -> distrifs.SnapshotSchedule
-	130, // 133: distrifs.StatusReply.mirrors:type_name -> distrifs.Mirror
-	91,  // 134: distrifs.StatusReply.fullest_table:type_name -> distrifs.TableFill
-	94,  // 135: distrifs.MasterStatus.backup:type_name -> distrifs.BackupStatus
-	10,  // 136: distrifs.MasterStatus.levels:type_name -> distrifs.LevelRange
-	109, // 137: distrifs.NodeStatus.disks:type_name -> distrifs.DiskStatus
-	10,  // 138: distrifs.NodeStatus.levels:type_name -> distrifs.LevelRange
-	3,   // 139: distrifs.FsckFinding.kind:type_name -> distrifs.FsckKind
-	103, // 140: distrifs.FsckFinding.summary:type_name -> distrifs.FsckSummary
-	100, // 141: distrifs.FsckSummary.comparison:type_name -> distrifs.ComparisonSummary
-	131, // 142: distrifs.FsckSummary.space:type_name -> distrifs.SpaceCheck
-	4,   // 143: distrifs.OperateRequest.move:type_name -> distrifs.Move
-	107, // 144: distrifs.ChunkStatus.coding:type_name -> distrifs.CodingStatus
-	101, // 145: distrifs.ChunkStatus.comparison:type_name -> distrifs.ComparisonStatus
-	10,  // 146: distrifs.SessionStatus.levels:type_name -> distrifs.LevelRange
-	132, // 147: distrifs.SessionStatus.limits:type_name -> distrifs.MountLimits
-	133, // 148: distrifs.DiskStatus.counters:type_name -> distrifs.DiskCounters
-	6,   // 149: distrifs.DiskStatus.reflinks:type_name -> distrifs.DiskStatus.Reflinks
-	120, // 150: distrifs.CopyRangeRequest.caller:type_name -> distrifs.Caller
-	121, // 151: distrifs.CopyRangeReply.from:type_name -> distrifs.Attr
-	121, // 152: distrifs.CopyRangeReply.to:type_name -> distrifs.Attr
-	21,  // 153: distrifs.CopyRangeReply.grants:type_name -> distrifs.Grants
-	120, // 154: distrifs.ReclaimRequest.caller:type_name -> distrifs.Caller
-	73,  // 155: distrifs.LockReport.Entry.lock:type_name -> distrifs.Lock
-	7,   // 156: distrifs.Master.Session:input_type -> distrifs.SessionRequest
-	37,  // 157: distrifs.Master.Lookup:input_type -> distrifs.LookupRequest
-	38,  // 158: distrifs.Master.GetAttr:input_type -> distrifs.GetAttrRequest
-	41,  // 159: distrifs.Master.SetAttr:input_type -> distrifs.SetAttrRequest
-	43,  // 160: distrifs.Master.ReadDir:input_type -> distrifs.ReadDirRequest
-	47,  // 161: distrifs.Master.ReadLink:input_type -> distrifs.ReadLinkRequest
-	49,  // 162: distrifs.Master.Create:input_type -> distrifs.CreateRequest
-	50,  // 163: distrifs.Master.CreateUnnamed:input_type -> distrifs.CreateUnnamedRequest
-	52,  // 164: distrifs.Master.Mkdir:input_type -> distrifs.MkdirRequest
-	53,  // 165: distrifs.Master.Mknod:input_type -> distrifs.MknodRequest
-	54,  // 166: distrifs.Master.Symlink:input_type -> distrifs.SymlinkRequest
-	55,  // 167: distrifs.Master.Link:input_type -> distrifs.LinkRequest
-	56,  // 168: distrifs.Master.Unlink:input_type -> distrifs.UnlinkRequest
-	56,  // 169: distrifs.Master.Rmdir:input_type -> distrifs.UnlinkRequest
-	58,  // 170: distrifs.Master.Rename:input_type -> distrifs.RenameRequest
-	61,  // 171: distrifs.Master.GetXattr:input_type -> distrifs.GetXattrRequest
-	38,  // 172: distrifs.Master.ListXattr:input_type -> distrifs.GetAttrRequest
-	64,  // 173: distrifs.Master.SetXattr:input_type -> distrifs.SetXattrRequest
-	65,  // 174: distrifs.Master.RemoveXattr:input_type -> distrifs.RemoveXattrRequest
-	66,  // 175: distrifs.Master.StatFS:input_type -> distrifs.StatFSRequest
-	68,  // 176: distrifs.Master.Open:input_type -> distrifs.OpenRequest
-	70,  // 177: distrifs.Master.Release:input_type -> distrifs.ReleaseRequest
-	74,  // 178: distrifs.Master.SetLock:input_type -> distrifs.SetLockRequest
-	79,  // 179: distrifs.Master.TestLock:input_type -> distrifs.TestLockRequest
-	77,  // 180: distrifs.Master.HandLocks:input_type -> distrifs.HandLocksRequest
-	30,  // 181: distrifs.Master.Acquire:input_type -> distrifs.AcquireRequest
-	32,  // 182: distrifs.Master.Reserve:input_type -> distrifs.ReserveRequest
-	34,  // 183: distrifs.Master.ChangeBehind:input_type -> distrifs.ChangesBehind
-	81,  // 184: distrifs.Master.GetChunkLocation:input_type -> distrifs.GetChunkLocationRequest
-	83,  // 185: distrifs.Master.AssignChunk:input_type -> distrifs.AssignChunkRequest
-	84,  // 186: distrifs.Master.Commit:input_type -> distrifs.CommitRequest
-	85,  // 187: distrifs.Master.Fallocate:input_type -> distrifs.FallocateRequest
-	86,  // 188: distrifs.Master.ReportChainFailure:input_type -> distrifs.ReportChainFailureRequest
-	87,  // 189: distrifs.Master.ReportCorrupt:input_type -> distrifs.ReportCorruptRequest
-	89,  // 190: distrifs.Master.Status:input_type -> distrifs.StatusRequest
-	104, // 191: distrifs.Master.Operate:input_type -> distrifs.OperateRequest
-	99,  // 192: distrifs.Master.Fsck:input_type -> distrifs.FsckRequest
-	110, // 193: distrifs.Master.CopyRange:input_type -> distrifs.CopyRangeRequest
-	112, // 194: distrifs.Recovery.Reclaim:input_type -> distrifs.ReclaimRequest
-	14,  // 195: distrifs.Master.Session:output_type -> distrifs.SessionEvent
-	39,  // 196: distrifs.Master.Lookup:output_type -> distrifs.AttrReply
-	39,  // 197: distrifs.Master.GetAttr:output_type -> distrifs.AttrReply
-	39,  // 198: distrifs.Master.SetAttr:output_type -> distrifs.AttrReply
-	44,  // 199: distrifs.Master.ReadDir:output_type -> distrifs.ReadDirReply
-	48,  // 200: distrifs.Master.ReadLink:output_type -> distrifs.ReadLinkReply
-	51,  // 201: distrifs.Master.Create:output_type -> distrifs.CreateReply
-	51,  // 202: distrifs.Master.CreateUnnamed:output_type -> distrifs.CreateReply
-	39,  // 203: distrifs.Master.Mkdir:output_type -> distrifs.AttrReply
-	39,  // 204: distrifs.Master.Mknod:output_type -> distrifs.AttrReply
-	39,  // 205: distrifs.Master.Symlink:output_type -> distrifs.AttrReply
-	39,  // 206: distrifs.Master.Link:output_type -> distrifs.AttrReply
-	57,  // 207: distrifs.Master.Unlink:output_type -> distrifs.UnlinkReply
-	57,  // 208: distrifs.Master.Rmdir:output_type -> distrifs.UnlinkReply
-	60,  // 209: distrifs.Master.Rename:output_type -> distrifs.RenameReply
-	62,  // 210: distrifs.Master.GetXattr:output_type -> distrifs.GetXattrReply
-	63,  // 211: distrifs.Master.ListXattr:output_type -> distrifs.ListXattrReply
-	39,  // 212: distrifs.Master.SetXattr:output_type -> distrifs.AttrReply
-	39,  // 213: distrifs.Master.RemoveXattr:output_type -> distrifs.AttrReply
-	67,  // 214: distrifs.Master.StatFS:output_type -> distrifs.StatFSReply
-	69,  // 215: distrifs.Master.Open:output_type -> distrifs.OpenReply
-	72,  // 216: distrifs.Master.Release:output_type -> distrifs.ReleaseReply
-	75,  // 217: distrifs.Master.SetLock:output_type -> distrifs.SetLockReply
-	80,  // 218: distrifs.Master.TestLock:output_type -> distrifs.TestLockReply
-	78,  // 219: distrifs.Master.HandLocks:output_type -> distrifs.HandLocksReply
-	31,  // 220: distrifs.Master.Acquire:output_type -> distrifs.AcquireReply
-	33,  // 221: distrifs.Master.Reserve:output_type -> distrifs.ReserveReply
-	36,  // 222: distrifs.Master.ChangeBehind:output_type -> distrifs.DurableBehind
-	82,  // 223: distrifs.Master.GetChunkLocation:output_type -> distrifs.ChunkLocations
-	82,  // 224: distrifs.Master.AssignChunk:output_type -> distrifs.ChunkLocations
-	39,  // 225: distrifs.Master.Commit:output_type -> distrifs.AttrReply
-	39,  // 226: distrifs.Master.Fallocate:output_type -> distrifs.AttrReply
-	122, // 227: distrifs.Master.ReportChainFailure:output_type -> distrifs.ChunkLocation
-	88,  // 228: distrifs.Master.ReportCorrupt:output_type -> distrifs.ReportCorruptReply
-	90,  // 229: distrifs.Master.Status:output_type -> distrifs.StatusReply
-	105, // 230: distrifs.Master.Operate:output_type -> distrifs.OperateReply
-	102, // 231: distrifs.Master.Fsck:output_type -> distrifs.FsckFinding
-	111, // 232: distrifs.Master.CopyRange:output_type -> distrifs.CopyRangeReply
-	113, // 233: distrifs.Recovery.Reclaim:output_type -> distrifs.ReclaimReply
-	195, // [195:234] is the sub-list for method output_type
-	156, // [156:195] is the sub-list for method input_type
-	156, // [156:156] is the sub-list for extension type_name
-	156, // [156:156] is the sub-list for extension extendee
-	0,   // [0:156] is the sub-list for field type_name
+	95,  // 125: distrifs.StatusReply.backup:type_name -> distrifs.BackupStatus
+	96,  // 126: distrifs.StatusReply.restore:type_name -> distrifs.RestoreStatus
+	94,  // 127: distrifs.StatusReply.masters:type_name -> distrifs.MasterStatus
+	93,  // 128: distrifs.StatusReply.security:type_name -> distrifs.SecurityStatus
+	128, // 129: distrifs.StatusReply.policies:type_name -> distrifs.PolicyStatus
+	129, // 130: distrifs.StatusReply.quotas:type_name -> distrifs.QuotaStatus
+	130, // 131: distrifs.StatusReply.space:type_name -> distrifs.SpaceReport
+	131, // 132: distrifs.StatusReply.failing_schedules:type_name -> distrifs.SnapshotSchedule
+	132, // 133: distrifs.StatusReply.mirrors:type_name -> distrifs.Mirror
+	92,  // 134: distrifs.StatusReply.fullest_table:type_name -> distrifs.TableFill
+	91,  // 135: distrifs.StatusReply.client_limits:type_name -> distrifs.ClientLimits
+	95,  // 136: distrifs.MasterStatus.backup:type_name -> distrifs.BackupStatus
+	10,  // 137: distrifs.MasterStatus.levels:type_name -> distrifs.LevelRange
+	110, // 138: distrifs.NodeStatus.disks:type_name -> distrifs.DiskStatus
+	10,  // 139: distrifs.NodeStatus.levels:type_name -> distrifs.LevelRange
+	115, // 140: distrifs.NodeStatus.process:type_name -> distrifs.NodeProcess
+	3,   // 141: distrifs.FsckFinding.kind:type_name -> distrifs.FsckKind
+	104, // 142: distrifs.FsckFinding.summary:type_name -> distrifs.FsckSummary
+	101, // 143: distrifs.FsckSummary.comparison:type_name -> distrifs.ComparisonSummary
+	133, // 144: distrifs.FsckSummary.space:type_name -> distrifs.SpaceCheck
+	4,   // 145: distrifs.OperateRequest.move:type_name -> distrifs.Move
+	108, // 146: distrifs.ChunkStatus.coding:type_name -> distrifs.CodingStatus
+	102, // 147: distrifs.ChunkStatus.comparison:type_name -> distrifs.ComparisonStatus
+	10,  // 148: distrifs.SessionStatus.levels:type_name -> distrifs.LevelRange
+	134, // 149: distrifs.SessionStatus.limits:type_name -> distrifs.MountLimits
+	135, // 150: distrifs.DiskStatus.counters:type_name -> distrifs.DiskCounters
+	6,   // 151: distrifs.DiskStatus.reflinks:type_name -> distrifs.DiskStatus.Reflinks
+	122, // 152: distrifs.CopyRangeRequest.caller:type_name -> distrifs.Caller
+	123, // 153: distrifs.CopyRangeReply.from:type_name -> distrifs.Attr
+	123, // 154: distrifs.CopyRangeReply.to:type_name -> distrifs.Attr
+	21,  // 155: distrifs.CopyRangeReply.grants:type_name -> distrifs.Grants
+	122, // 156: distrifs.ReclaimRequest.caller:type_name -> distrifs.Caller
+	73,  // 157: distrifs.LockReport.Entry.lock:type_name -> distrifs.Lock
+	7,   // 158: distrifs.Master.Session:input_type -> distrifs.SessionRequest
+	37,  // 159: distrifs.Master.Lookup:input_type -> distrifs.LookupRequest
+	38,  // 160: distrifs.Master.GetAttr:input_type -> distrifs.GetAttrRequest
+	41,  // 161: distrifs.Master.SetAttr:input_type -> distrifs.SetAttrRequest
+	43,  // 162: distrifs.Master.ReadDir:input_type -> distrifs.ReadDirRequest
+	47,  // 163: distrifs.Master.ReadLink:input_type -> distrifs.ReadLinkRequest
+	49,  // 164: distrifs.Master.Create:input_type -> distrifs.CreateRequest
+	50,  // 165: distrifs.Master.CreateUnnamed:input_type -> distrifs.CreateUnnamedRequest
+	52,  // 166: distrifs.Master.Mkdir:input_type -> distrifs.MkdirRequest
+	53,  // 167: distrifs.Master.Mknod:input_type -> distrifs.MknodRequest
+	54,  // 168: distrifs.Master.Symlink:input_type -> distrifs.SymlinkRequest
+	55,  // 169: distrifs.Master.Link:input_type -> distrifs.LinkRequest
+	56,  // 170: distrifs.Master.Unlink:input_type -> distrifs.UnlinkRequest
+	56,  // 171: distrifs.Master.Rmdir:input_type -> distrifs.UnlinkRequest
+	58,  // 172: distrifs.Master.Rename:input_type -> distrifs.RenameRequest
+	61,  // 173: distrifs.Master.GetXattr:input_type -> distrifs.GetXattrRequest
+	38,  // 174: distrifs.Master.ListXattr:input_type -> distrifs.GetAttrRequest
+	64,  // 175: distrifs.Master.SetXattr:input_type -> distrifs.SetXattrRequest
+	65,  // 176: distrifs.Master.RemoveXattr:input_type -> distrifs.RemoveXattrRequest
+	66,  // 177: distrifs.Master.StatFS:input_type -> distrifs.StatFSRequest
+	68,  // 178: distrifs.Master.Open:input_type -> distrifs.OpenRequest
+	70,  // 179: distrifs.Master.Release:input_type -> distrifs.ReleaseRequest
+	74,  // 180: distrifs.Master.SetLock:input_type -> distrifs.SetLockRequest
+	79,  // 181: distrifs.Master.TestLock:input_type -> distrifs.TestLockRequest
+	77,  // 182: distrifs.Master.HandLocks:input_type -> distrifs.HandLocksRequest
+	30,  // 183: distrifs.Master.Acquire:input_type -> distrifs.AcquireRequest
+	32,  // 184: distrifs.Master.Reserve:input_type -> distrifs.ReserveRequest
+	34,  // 185: distrifs.Master.ChangeBehind:input_type -> distrifs.ChangesBehind
+	81,  // 186: distrifs.Master.GetChunkLocation:input_type -> distrifs.GetChunkLocationRequest
+	83,  // 187: distrifs.Master.AssignChunk:input_type -> distrifs.AssignChunkRequest
+	84,  // 188: distrifs.Master.Commit:input_type -> distrifs.CommitRequest
+	85,  // 189: distrifs.Master.Fallocate:input_type -> distrifs.FallocateRequest
+	86,  // 190: distrifs.Master.ReportChainFailure:input_type -> distrifs.ReportChainFailureRequest
+	87,  // 191: distrifs.Master.ReportCorrupt:input_type -> distrifs.ReportCorruptRequest
+	89,  // 192: distrifs.Master.Status:input_type -> distrifs.StatusRequest
+	105, // 193: distrifs.Master.Operate:input_type -> distrifs.OperateRequest
+	100, // 194: distrifs.Master.Fsck:input_type -> distrifs.FsckRequest
+	111, // 195: distrifs.Master.CopyRange:input_type -> distrifs.CopyRangeRequest
+	113, // 196: distrifs.Recovery.Reclaim:input_type -> distrifs.ReclaimRequest
+	14,  // 197: distrifs.Master.Session:output_type -> distrifs.SessionEvent
+	39,  // 198: distrifs.Master.Lookup:output_type -> distrifs.AttrReply
+	39,  // 199: distrifs.Master.GetAttr:output_type -> distrifs.AttrReply
+	39,  // 200: distrifs.Master.SetAttr:output_type -> distrifs.AttrReply
+	44,  // 201: distrifs.Master.ReadDir:output_type -> distrifs.ReadDirReply
+	48,  // 202: distrifs.Master.ReadLink:output_type -> distrifs.ReadLinkReply
+	51,  // 203: distrifs.Master.Create:output_type -> distrifs.CreateReply
+	51,  // 204: distrifs.Master.CreateUnnamed:output_type -> distrifs.CreateReply
+	39,  // 205: distrifs.Master.Mkdir:output_type -> distrifs.AttrReply
+	39,  // 206: distrifs.Master.Mknod:output_type -> distrifs.AttrReply
+	39,  // 207: distrifs.Master.Symlink:output_type -> distrifs.AttrReply
+	39,  // 208: distrifs.Master.Link:output_type -> distrifs.AttrReply
+	57,  // 209: distrifs.Master.Unlink:output_type -> distrifs.UnlinkReply
+	57,  // 210: distrifs.Master.Rmdir:output_type -> distrifs.UnlinkReply
+	60,  // 211: distrifs.Master.Rename:output_type -> distrifs.RenameReply
+	62,  // 212: distrifs.Master.GetXattr:output_type -> distrifs.GetXattrReply
+	63,  // 213: distrifs.Master.ListXattr:output_type -> distrifs.ListXattrReply
+	39,  // 214: distrifs.Master.SetXattr:output_type -> distrifs.AttrReply
+	39,  // 215: distrifs.Master.RemoveXattr:output_type -> distrifs.AttrReply
+	67,  // 216: distrifs.Master.StatFS:output_type -> distrifs.StatFSReply
+	69,  // 217: distrifs.Master.Open:output_type -> distrifs.OpenReply
+	72,  // 218: distrifs.Master.Release:output_type -> distrifs.ReleaseReply
+	75,  // 219: distrifs.Master.SetLock:output_type -> distrifs.SetLockReply
+	80,  // 220: distrifs.Master.TestLock:output_type -> distrifs.TestLockReply
+	78,  // 221: distrifs.Master.HandLocks:output_type -> distrifs.HandLocksReply
+	31,  // 222: distrifs.Master.Acquire:output_type -> distrifs.AcquireReply
+	33,  // 223: distrifs.Master.Reserve:output_type -> distrifs.ReserveReply
+	36,  // 224: distrifs.Master.ChangeBehind:output_type -> distrifs.DurableBehind
+	82,  // 225: distrifs.Master.GetChunkLocation:output_type -> distrifs.ChunkLocations
+	82,  // 226: distrifs.Master.AssignChunk:output_type -> distrifs.ChunkLocations
+	39,  // 227: distrifs.Master.Commit:output_type -> distrifs.AttrReply
+	39,  // 228: distrifs.Master.Fallocate:output_type -> distrifs.AttrReply
+	124, // 229: distrifs.Master.ReportChainFailure:output_type -> distrifs.ChunkLocation
+	88,  // 230: distrifs.Master.ReportCorrupt:output_type -> distrifs.ReportCorruptReply
+	90,  // 231: distrifs.Master.Status:output_type -> distrifs.StatusReply
+	106, // 232: distrifs.Master.Operate:output_type -> distrifs.OperateReply
+	103, // 233: distrifs.Master.Fsck:output_type -> distrifs.FsckFinding
+	112, // 234: distrifs.Master.CopyRange:output_type -> distrifs.CopyRangeReply
+	114, // 235: distrifs.Recovery.Reclaim:output_type -> distrifs.ReclaimReply
+	197, // [197:236] is the sub-list for method output_type
+	158, // [158:197] is the sub-list for method input_type
+	158, // [158:158] is the sub-list for extension type_name
+	158, // [158:158] is the sub-list for extension extendee
+	0,   // [0:158] is the sub-list for field type_name
 }
 
 func init() { file_master_proto_init() }
@@ -11203,7 +11373,7 @@ func file_master_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_master_proto_rawDesc), len(file_master_proto_rawDesc)),
 			NumEnums:      7,
-			NumMessages:   108,
+			NumMessages:   110,
 			NumExtensions: 0,
 			NumServices:   2,
 		},

@@ -1135,6 +1135,7 @@ type HeartbeatRequest struct {
 	Probes           bool                   `protobuf:"varint,20,opt,name=probes,proto3" json:"probes,omitempty"`                                             // it understands ProbePeer
 	Compares         bool                   `protobuf:"varint,21,opt,name=compares,proto3" json:"compares,omitempty"`                                         // it understands CompareReplicas and Agreement
 	Trims            bool                   `protobuf:"varint,130,opt,name=trims,proto3" json:"trims,omitempty"`                                              // it understands FindTails and TrimReplica
+	Process          *NodeProcess           `protobuf:"bytes,140,opt,name=process,proto3" json:"process,omitempty"`
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
 }
@@ -1265,6 +1266,13 @@ func (x *HeartbeatRequest) GetTrims() bool {
 		return x.Trims
 	}
 	return false
+}
+
+func (x *HeartbeatRequest) GetProcess() *NodeProcess {
+	if x != nil {
+		return x.Process
+	}
+	return nil
 }
 
 // ReplicaState is one replica as a chunkserver has it.
@@ -3735,7 +3743,7 @@ const file_node_proto_rawDesc = "" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x122\n" +
 	"\breplicas\x18\x03 \x03(\v2\x16.distrifs.ReplicaStateR\breplicas\x12\x12\n" +
 	"\x04last\x18\x04 \x01(\bR\x04last\x12,\n" +
-	"\x06shards\x18\x05 \x03(\v2\x14.distrifs.FoundShardR\x06shards\"\xcc\x03\n" +
+	"\x06shards\x18\x05 \x03(\v2\x14.distrifs.FoundShardR\x06shards\"\xfe\x03\n" +
 	"\x10HeartbeatRequest\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\rR\x04node\x12 \n" +
 	"\vincarnation\x18\x02 \x01(\x04R\vincarnation\x12\x1a\n" +
@@ -3750,7 +3758,8 @@ const file_node_proto_rawDesc = "" +
 	"\aunix_ms\x18\x10 \x01(\x03R\x06unixMs\x12\x16\n" +
 	"\x06probes\x18\x14 \x01(\bR\x06probes\x12\x1a\n" +
 	"\bcompares\x18\x15 \x01(\bR\bcompares\x12\x15\n" +
-	"\x05trims\x18\x82\x01 \x01(\bR\x05trims\"\x92\x02\n" +
+	"\x05trims\x18\x82\x01 \x01(\bR\x05trims\x120\n" +
+	"\aprocess\x18\x8c\x01 \x01(\v2\x15.distrifs.NodeProcessR\aprocess\"\x92\x02\n" +
 	"\fReplicaState\x12\x14\n" +
 	"\x05chunk\x18\x01 \x01(\x04R\x05chunk\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\x12\x16\n" +
@@ -3995,9 +4004,10 @@ var file_node_proto_goTypes = []any{
 	(*LogPosition)(nil),             // 47: distrifs.LogPosition
 	(*SecurityState)(nil),           // 48: distrifs.SecurityState
 	(*Coding)(nil),                  // 49: distrifs.Coding
-	(SecurityPhase)(0),              // 50: distrifs.SecurityPhase
-	(*Replica)(nil),                 // 51: distrifs.Replica
-	(*Failure)(nil),                 // 52: distrifs.Failure
+	(*NodeProcess)(nil),             // 50: distrifs.NodeProcess
+	(SecurityPhase)(0),              // 51: distrifs.SecurityPhase
+	(*Replica)(nil),                 // 52: distrifs.Replica
+	(*Failure)(nil),                 // 53: distrifs.Failure
 }
 var file_node_proto_depIdxs = []int32{
 	45, // 0: distrifs.RegisterDataNodeRequest.disks:type_name -> distrifs.DiskStatus
@@ -4024,62 +4034,63 @@ var file_node_proto_depIdxs = []int32{
 	45, // 21: distrifs.HeartbeatRequest.disks:type_name -> distrifs.DiskStatus
 	15, // 22: distrifs.HeartbeatRequest.changed:type_name -> distrifs.ReplicaState
 	39, // 23: distrifs.HeartbeatRequest.results:type_name -> distrifs.CommandResult
-	9,  // 24: distrifs.ReplicaState.tag:type_name -> distrifs.CloneTag
-	23, // 25: distrifs.NodeCommand.set_version:type_name -> distrifs.SetVersion
-	24, // 26: distrifs.NodeCommand.copy:type_name -> distrifs.CopyChunk
-	31, // 27: distrifs.NodeCommand.delete:type_name -> distrifs.DeleteChunk
-	37, // 28: distrifs.NodeCommand.acknowledge:type_name -> distrifs.Acknowledge
-	38, // 29: distrifs.NodeCommand.register:type_name -> distrifs.RegisterAgain
-	30, // 30: distrifs.NodeCommand.mend:type_name -> distrifs.MendChunk
-	32, // 31: distrifs.NodeCommand.delete_freed:type_name -> distrifs.DeleteFreed
-	47, // 32: distrifs.NodeCommand.position:type_name -> distrifs.LogPosition
-	33, // 33: distrifs.NodeCommand.delete_quarantined:type_name -> distrifs.DeleteQuarantined
-	17, // 34: distrifs.NodeCommand.query:type_name -> distrifs.QueryReplica
-	29, // 35: distrifs.NodeCommand.encode:type_name -> distrifs.EncodeChunk
-	34, // 36: distrifs.NodeCommand.balance_disks:type_name -> distrifs.BalanceDisks
-	18, // 37: distrifs.NodeCommand.probe:type_name -> distrifs.ProbePeer
-	25, // 38: distrifs.NodeCommand.reserve:type_name -> distrifs.ReserveBlocks
-	26, // 39: distrifs.NodeCommand.release:type_name -> distrifs.ReleaseBlocks
-	5,  // 40: distrifs.NodeCommand.confirm_fence:type_name -> distrifs.ConfirmFence
-	19, // 41: distrifs.NodeCommand.compare:type_name -> distrifs.CompareReplicas
-	27, // 42: distrifs.NodeCommand.find_tails:type_name -> distrifs.FindTails
-	28, // 43: distrifs.NodeCommand.trim:type_name -> distrifs.TrimReplica
-	20, // 44: distrifs.NodeCommand.measure:type_name -> distrifs.MeasureReplicas
-	35, // 45: distrifs.NodeCommand.drain_disk:type_name -> distrifs.DrainDisk
-	36, // 46: distrifs.NodeCommand.list_disk:type_name -> distrifs.ListDisk
-	6,  // 47: distrifs.NodeCommand.security:type_name -> distrifs.NodeSecurity
-	50, // 48: distrifs.NodeCommand.phase:type_name -> distrifs.SecurityPhase
-	51, // 49: distrifs.ProbePeer.peer:type_name -> distrifs.Replica
-	51, // 50: distrifs.CompareReplicas.members:type_name -> distrifs.Replica
-	9,  // 51: distrifs.SetVersion.tag:type_name -> distrifs.CloneTag
-	51, // 52: distrifs.CopyChunk.sources:type_name -> distrifs.Replica
-	49, // 53: distrifs.CopyChunk.coded:type_name -> distrifs.Coding
-	9,  // 54: distrifs.CopyChunk.tag:type_name -> distrifs.CloneTag
-	0,  // 55: distrifs.CopyChunk.agreement:type_name -> distrifs.Agreement
-	49, // 56: distrifs.EncodeChunk.coding:type_name -> distrifs.Coding
-	44, // 57: distrifs.MendChunk.holders:type_name -> distrifs.MendChunk.Holder
-	0,  // 58: distrifs.DeleteChunk.agreement:type_name -> distrifs.Agreement
-	4,  // 59: distrifs.Acknowledge.fence:type_name -> distrifs.WriteFence
-	52, // 60: distrifs.CommandResult.failure:type_name -> distrifs.Failure
-	15, // 61: distrifs.CommandResult.state:type_name -> distrifs.ReplicaState
-	49, // 62: distrifs.CommandResult.encoded:type_name -> distrifs.Coding
-	15, // 63: distrifs.CommandResult.pending:type_name -> distrifs.ReplicaState
-	22, // 64: distrifs.CommandResult.difference:type_name -> distrifs.ReplicaDifference
-	21, // 65: distrifs.CommandResult.space:type_name -> distrifs.ReplicaSpace
-	41, // 66: distrifs.BlockReportRequest.buckets:type_name -> distrifs.Bucket
-	15, // 67: distrifs.Bucket.replicas:type_name -> distrifs.ReplicaState
-	51, // 68: distrifs.MendChunk.Holder.replica:type_name -> distrifs.Replica
-	2,  // 69: distrifs.DataNodes.RegisterDataNode:input_type -> distrifs.RegisterDataNodeRequest
-	14, // 70: distrifs.DataNodes.Heartbeat:input_type -> distrifs.HeartbeatRequest
-	40, // 71: distrifs.DataNodes.BlockReport:input_type -> distrifs.BlockReportRequest
-	3,  // 72: distrifs.DataNodes.RegisterDataNode:output_type -> distrifs.RegisterDataNodeReply
-	16, // 73: distrifs.DataNodes.Heartbeat:output_type -> distrifs.NodeCommand
-	42, // 74: distrifs.DataNodes.BlockReport:output_type -> distrifs.BlockReportReply
-	72, // [72:75] is the sub-list for method output_type
-	69, // [69:72] is the sub-list for method input_type
-	69, // [69:69] is the sub-list for extension type_name
-	69, // [69:69] is the sub-list for extension extendee
-	0,  // [0:69] is the sub-list for field type_name
+	50, // 24: distrifs.HeartbeatRequest.process:type_name -> distrifs.NodeProcess
+	9,  // 25: distrifs.ReplicaState.tag:type_name -> distrifs.CloneTag
+	23, // 26: distrifs.NodeCommand.set_version:type_name -> distrifs.SetVersion
+	24, // 27: distrifs.NodeCommand.copy:type_name -> distrifs.CopyChunk
+	31, // 28: distrifs.NodeCommand.delete:type_name -> distrifs.DeleteChunk
+	37, // 29: distrifs.NodeCommand.acknowledge:type_name -> distrifs.Acknowledge
+	38, // 30: distrifs.NodeCommand.register:type_name -> distrifs.RegisterAgain
+	30, // 31: distrifs.NodeCommand.mend:type_name -> distrifs.MendChunk
+	32, // 32: distrifs.NodeCommand.delete_freed:type_name -> distrifs.DeleteFreed
+	47, // 33: distrifs.NodeCommand.position:type_name -> distrifs.LogPosition
+	33, // 34: distrifs.NodeCommand.delete_quarantined:type_name -> distrifs.DeleteQuarantined
+	17, // 35: distrifs.NodeCommand.query:type_name -> distrifs.QueryReplica
+	29, // 36: distrifs.NodeCommand.encode:type_name -> distrifs.EncodeChunk
+	34, // 37: distrifs.NodeCommand.balance_disks:type_name -> distrifs.BalanceDisks
+	18, // 38: distrifs.NodeCommand.probe:type_name -> distrifs.ProbePeer
+	25, // 39: distrifs.NodeCommand.reserve:type_name -> distrifs.ReserveBlocks
+	26, // 40: distrifs.NodeCommand.release:type_name -> distrifs.ReleaseBlocks
+	5,  // 41: distrifs.NodeCommand.confirm_fence:type_name -> distrifs.ConfirmFence
+	19, // 42: distrifs.NodeCommand.compare:type_name -> distrifs.CompareReplicas
+	27, // 43: distrifs.NodeCommand.find_tails:type_name -> distrifs.FindTails
+	28, // 44: distrifs.NodeCommand.trim:type_name -> distrifs.TrimReplica
+	20, // 45: distrifs.NodeCommand.measure:type_name -> distrifs.MeasureReplicas
+	35, // 46: distrifs.NodeCommand.drain_disk:type_name -> distrifs.DrainDisk
+	36, // 47: distrifs.NodeCommand.list_disk:type_name -> distrifs.ListDisk
+	6,  // 48: distrifs.NodeCommand.security:type_name -> distrifs.NodeSecurity
+	51, // 49: distrifs.NodeCommand.phase:type_name -> distrifs.SecurityPhase
+	52, // 50: distrifs.ProbePeer.peer:type_name -> distrifs.Replica
+	52, // 51: distrifs.CompareReplicas.members:type_name -> distrifs.Replica
+	9,  // 52: distrifs.SetVersion.tag:type_name -> distrifs.CloneTag
+	52, // 53: distrifs.CopyChunk.sources:type_name -> distrifs.Replica
+	49, // 54: distrifs.CopyChunk.coded:type_name -> distrifs.Coding
+	9,  // 55: distrifs.CopyChunk.tag:type_name -> distrifs.CloneTag
+	0,  // 56: distrifs.CopyChunk.agreement:type_name -> distrifs.Agreement
+	49, // 57: distrifs.EncodeChunk.coding:type_name -> distrifs.Coding
+	44, // 58: distrifs.MendChunk.holders:type_name -> distrifs.MendChunk.Holder
+	0,  // 59: distrifs.DeleteChunk.agreement:type_name -> distrifs.Agreement
+	4,  // 60: distrifs.Acknowledge.fence:type_name -> distrifs.WriteFence
+	53, // 61: distrifs.CommandResult.failure:type_name -> distrifs.Failure
+	15, // 62: distrifs.CommandResult.state:type_name -> distrifs.ReplicaState
+	49, // 63: distrifs.CommandResult.encoded:type_name -> distrifs.Coding
+	15, // 64: distrifs.CommandResult.pending:type_name -> distrifs.ReplicaState
+	22, // 65: distrifs.CommandResult.difference:type_name -> distrifs.ReplicaDifference
+	21, // 66: distrifs.CommandResult.space:type_name -> distrifs.ReplicaSpace
+	41, // 67: distrifs.BlockReportRequest.buckets:type_name -> distrifs.Bucket
+	15, // 68: distrifs.Bucket.replicas:type_name -> distrifs.ReplicaState
+	52, // 69: distrifs.MendChunk.Holder.replica:type_name -> distrifs.Replica
+	2,  // 70: distrifs.DataNodes.RegisterDataNode:input_type -> distrifs.RegisterDataNodeRequest
+	14, // 71: distrifs.DataNodes.Heartbeat:input_type -> distrifs.HeartbeatRequest
+	40, // 72: distrifs.DataNodes.BlockReport:input_type -> distrifs.BlockReportRequest
+	3,  // 73: distrifs.DataNodes.RegisterDataNode:output_type -> distrifs.RegisterDataNodeReply
+	16, // 74: distrifs.DataNodes.Heartbeat:output_type -> distrifs.NodeCommand
+	42, // 75: distrifs.DataNodes.BlockReport:output_type -> distrifs.BlockReportReply
+	73, // [73:76] is the sub-list for method output_type
+	70, // [70:73] is the sub-list for method input_type
+	70, // [70:70] is the sub-list for extension type_name
+	70, // [70:70] is the sub-list for extension extendee
+	0,  // [0:70] is the sub-list for field type_name
 }
 
 func init() { file_node_proto_init() }

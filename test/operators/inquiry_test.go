@@ -223,6 +223,7 @@ func TestReplacingADiskThatWorks(t *testing.T) {
 		}
 		return nil
 	})
+	untilShown(t, c, "it stays in use until", "health")
 	untilShown(t, c, "which holds 4 chunks", "decommission", server.Address, "--disk", server.Dir+"/")
 	untilShown(t, c, "for other chunkservers to take", "status", "--disks")
 	untilShown(t, c, "waiting for space to drain to", "health")
@@ -244,6 +245,17 @@ func TestReplacingADiskThatWorks(t *testing.T) {
 	setDirs(fresh)
 	server.Signal(syscall.SIGHUP)
 	untilShown(t, c, "has let go of "+server.Dir, "events")
+	setDirs(fresh, filepath.Join(c.Dir, "misspelled"))
+	server.Signal(syscall.SIGHUP)
+	untilShown(t, c, `misspelled": it does not exist`, "health")
+	setDirs(fresh)
+	server.Signal(syscall.SIGHUP)
+	cluster.Until(t, time.Minute, "health no longer reports the refusal", func() error {
+		if out, _ := c.Tool("health", "--json").Wait(webLimit); !strings.Contains(out, "headline") || strings.Contains(out, "refused_reload") {
+			return fmt.Errorf("it printed:\n%s", out)
+		}
+		return nil
+	})
 	c.WaitHealthy(time.Minute)
 	c.Chunkservers[1].Kill()
 	if out := tool(t, c, 0, "", "cat", ":/data"); out != strings.Repeat("x", 4<<20) {

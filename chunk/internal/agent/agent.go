@@ -54,6 +54,8 @@ type Options struct {
 
 	// Probe tests the network path to another chunkserver; nil: the master is not offered that.
 	Probe func(context.Context, pipeline.Hop) error
+	// Process is sent with each heartbeat, unless it is nil. It must not block.
+	Process func() *pb.NodeProcess
 }
 
 // storage is what the agent needs of the store: its disks, and the commands on single replicas.

@@ -134,6 +134,9 @@ func (s *session) compose(ctx context.Context) (request *pb.HeartbeatRequest, mo
 
 		SavedIncarnation: s.identity.SavedIncarnation(),
 	}
+	if s.Process != nil {
+		request.Process = s.Process()
+	}
 	s.mu.Lock()
 	n := min(len(s.results), maxResults)
 	request.Results, s.results = s.results[:n:n], s.results[n:]

@@ -43,7 +43,7 @@ func (l *Leases) Awaited() []*session.Session {
 // restore enters an exclusive lease that a resuming session states. It needs mu.
 func (l *Leases) restore(id proto.SessionID, ino proto.InodeID) {
 	l.table.Restore(id, ino)
-	if l.restated == nil || len(l.restated) >= leaseLimits.Held || l.table.Holds(id, ino) != leases.Exclusive {
+	if l.restated == nil || len(l.restated) >= MaxLeases(l.cfg.Memory) || l.table.Holds(id, ino) != leases.Exclusive {
 		return
 	}
 	l.restated[ino] = true

@@ -15,10 +15,13 @@ import (
 	"github.com/distrifs/distrifs/proto/pb"
 )
 
-// leaseLimits bound the memory for leases to about 300 MB.
-var leaseLimits = leases.Limits{Held: 4 << 20, HeldBySession: 256 << 10}
+// MaxLeases is the limit on all leases for a master with so many bytes of memory. They may take a
+// sixteenth of it, within bounds.
+func MaxLeases(memory int64) int { return int(min(max(memory/16/leaseBytes, 4<<20), 32<<20)) }
 
 const (
+	leaseBytes       = 80 // of memory, with its map entry
+	maxSessionLeases = 256 << 10
 	// RecallTimeout is how long a session that still sends keepalives may ignore a recall.
 	RecallTimeout = time.Minute
 	// batchSize is how many inodes are processed before the table's lock is released.
@@ -45,6 +48,7 @@ type LeaseConfig struct {
 	// Inherited is the Period of earlier terms. With a Period of 0 their leases are still honored.
 	Inherited time.Duration
 	Stopping  <-chan struct{} // closed when the term ends
+	Memory    int64           // see MaxLeases
 	// JournalSeed is random, so that journal IDs differ from those of other terms.
 	JournalSeed uint64
 	Random      func() uint64 // for cache epochs
@@ -81,9 +85,10 @@ type Leases struct {
 
 // NewLeases returns an empty table, in its grace period if any session is absent.
 func NewLeases(cfg LeaseConfig) *Leases {
+	limits := leases.Limits{Held: MaxLeases(cfg.Memory), HeldBySession: maxSessionLeases}
 	l := &Leases{
 		Journal: newJournal(cfg.JournalSeed), cfg: cfg, graceOver: make(chan struct{}),
-		table: leases.New(leaseLimits, cfg.Sessions.Now), contention: newContention(cfg.Sessions.Now),
+		table: leases.New(limits, cfg.Sessions.Now), contention: newContention(cfg.Sessions.Now),
 		changers: map[proto.InodeID]*Claim{},
 	}
 	if cfg.Store.FeatureLevel() >= proto.FeatureLevel9 {
@@ -132,7 +137,7 @@ func (l *Leases) OpenSession(s *session.Session, hello *pb.Hello) {
 		t.Open(s.ID)
 		if l.cfg.Sessions.IsAbsent(s) {
 			exclusive := hello.GetExclusive()
-			for _, ino := range exclusive[:min(len(exclusive), leaseLimits.HeldBySession)] {
+			for _, ino := range exclusive[:min(len(exclusive), maxSessionLeases)] {
 				l.restore(s.ID, proto.InodeID(ino))
 			}
 			restoreRanges(t, s.ID, hello, chunkSize)

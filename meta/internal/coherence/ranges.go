@@ -127,11 +127,11 @@ func (w *Write) ranges(st *state.State, ino proto.InodeID) (needed byterange.Ran
 // restoreRanges enters the chunk leases and range leases that a resuming session states.
 func restoreRanges(t *leases.Table, id proto.SessionID, hello *pb.Hello, chunkSize uint64) {
 	chunks, ranges := hello.GetChunkLeases(), hello.GetRangeLeases()
-	for _, l := range chunks[:min(len(chunks), leaseLimits.HeldBySession)] {
+	for _, l := range chunks[:min(len(chunks), maxSessionLeases)] {
 		r := byterange.Chunks(l.GetFirst(), l.GetEnd(), chunkSize)
 		t.RestoreChunks(id, proto.InodeID(l.GetInode()), leases.Span{First: r.Start, End: r.End})
 	}
-	for _, l := range ranges[:min(len(ranges), leaseLimits.HeldBySession)] {
+	for _, l := range ranges[:min(len(ranges), maxSessionLeases)] {
 		t.RestoreRanges(id, proto.InodeID(l.GetInode()), byterange.Decode(l.GetRanges()), l.GetZeroTail())
 	}
 }

@@ -16,9 +16,6 @@ import (
 	"github.com/distrifs/distrifs/proto/pb"
 )
 
-// MaxConnections bounds a master's admitted connections. A process needs one.
-const MaxConnections = 1 << 16
-
 // KeeperConfig holds the dependencies of a Keeper. All fields are required.
 type KeeperConfig struct {
 	Store    *store.Store
@@ -28,6 +25,8 @@ type KeeperConfig struct {
 	Lifetime time.Duration // of the certificates that it issues
 	Log      *slog.Logger
 	Dial     auth.DialFunc
+	// MaxConnections bounds the admitted connections. A process needs one.
+	MaxConnections int
 	// Leads reports whether this master's state is current. It waits while that is in doubt.
 	Leads func() bool
 	// Others returns the addresses of the other masters.
@@ -49,7 +48,7 @@ type Keeper struct {
 // NewKeeper returns a Keeper. Run must be started for it to react to changes.
 func NewKeeper(cfg KeeperConfig) *Keeper {
 	k := &Keeper{cfg: cfg, nodes: map[proto.NodeID]int{}}
-	k.gate = auth.NewGate(auth.GateConfig{Source: cfg.Source, Open: k.IsOpen, Check: k.Check, Audit: cfg.Audit, MaxConnections: MaxConnections})
+	k.gate = auth.NewGate(auth.GateConfig{Source: cfg.Source, Open: k.IsOpen, Check: k.Check, Audit: cfg.Audit, MaxConnections: cfg.MaxConnections})
 	return k
 }
 

@@ -1,6 +1,7 @@
 package session
 
 import (
+	"fmt"
 	"maps"
 	"slices"
 	"sync"
@@ -113,7 +114,9 @@ func (t *Table) Now() time.Time { return t.clock.Now() }
 func (t *Table) Open(hello *pb.Hello) (*Session, error) {
 	name := loggedName(hello)
 	result, err := t.store.Propose(&state.OpenSession{Client: name, Now: store.Time(t.clock.Wall())})
-	if err != nil {
+	if proto.KindOf(err) == proto.NoSpace && len(logged(t.store)) >= state.MaxSessions {
+		return nil, proto.E(proto.NoSpace, "open session", hello.Client, fmt.Sprintf("the cluster is at its limit of %d sessions", state.MaxSessions))
+	} else if err != nil {
 		return nil, &proto.Error{Kind: proto.KindOf(err), Op: "open session", Subject: hello.Client, Err: err}
 	}
 	return t.add(result.Session, name), nil
