@@ -259,11 +259,9 @@ func (w *Worker) Keep() error {
 }
 
 const (
-	// followPoll is how soon a worker follows its keeper into a stop, for busyPolls after it got
-	// work.
+	// followPoll is how soon a worker follows its keeper into a stop while it keeps getting work.
 	followPoll = 25 * time.Millisecond
-	busyPolls  = 40
-	// restPoll is the same while it has none. It looks again before it takes any.
+	// restPoll is what that grows to while it gets none. It looks again before it takes any.
 	restPoll = time.Second
 )
 
@@ -283,21 +281,19 @@ func (w *Worker) Follow() {
 		}
 		check()
 	}
-	for {
-		for range busyPolls {
-			poll()
-			time.Sleep(followPoll)
-		}
+	for poll(); ; {
+		time.Sleep(followPoll)
 		busy := make(chan struct{})
 		activity.BeforeNext(func() {
 			check()
 			close(busy)
 		})
-		for resting := true; resting; poll() {
+		for delay, resting := followPoll, true; resting; delay = min(2*delay, restPoll) {
+			poll()
 			select {
 			case <-busy:
 				resting = false
-			case <-time.After(restPoll):
+			case <-time.After(delay):
 			}
 		}
 	}
