@@ -258,6 +258,32 @@ func TestFootprintShrinksAfterARecallAndWhenIdle(t *testing.T) {
 	})
 }
 
+func TestFootprintStaysWhileItsSessionWaitsForAnotherTurn(t *testing.T) {
+	inCluster(t, 0, withLeases, func(c *cluster) {
+		file, one, other := c.someFiles(1)[0], c.holder(), c.holder()
+		defer one.vanish()
+		defer other.vanish()
+		uses["write"](one, file)
+		othersTurn := later(func() { uses["write"](other, file) })
+		recall := one.recall()
+		nextTurn := later(func() { uses["write"](one, file) })
+		synctest.Wait()
+		one.answers(recall)
+		<-othersTurn
+		recall = other.recall()
+		time.Sleep(time.Second)
+		if f := one.footprint(); !f.Covers(footprint.Written, proto.InodeID(file)) {
+			t.Errorf("while it waits: %v", f)
+		}
+		other.answers(recall)
+		<-nextTurn
+		time.Sleep(time.Second)
+		if f := other.footprint(); f.Covers(footprint.Written, proto.InodeID(file)) {
+			t.Errorf("without a further request: %v", f)
+		}
+	})
+}
+
 func TestSessionFromBeforeLevel9MayHoldAnythingUntilItIsTrimmed(t *testing.T) {
 	for _, pause := range []time.Duration{0, time.Second} {
 		inCluster(t, 0, Config{LeaseTime: 10 * time.Second, InitialFeatureLevel: proto.FeatureLevel8}, func(c *cluster) {

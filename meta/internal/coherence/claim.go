@@ -440,6 +440,8 @@ func (c *Claim) wait(ctx context.Context) error {
 	var ended <-chan struct{}
 	if c.call.Session != nil {
 		ended = c.call.Session.Done()
+		c.leases.countWaiting(c.call.Session.ID, 1)
+		defer c.leases.countWaiting(c.call.Session.ID, -1)
 	}
 	notes := newRecallNotes()
 	defer notes.end(ctx)
@@ -459,6 +461,21 @@ func (c *Claim) wait(ctx context.Context) error {
 			return c.call.Fail(proto.Interrupted, "while recalling the leases of other clients")
 		}
 	}
+}
+
+func (l *Leases) countWaiting(id proto.SessionID, change int) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.waiting[id] += change; l.waiting[id] == 0 {
+		delete(l.waiting, id)
+	}
+}
+
+// isWaiting reports whether a request of a session waits for other sessions.
+func (l *Leases) isWaiting(id proto.SessionID) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.waiting[id] > 0
 }
 
 // The holder of an exclusive lease may mark a file as under construction (state/growing.go) and

@@ -71,6 +71,7 @@ type Leases struct {
 	mu         sync.Mutex // protects the fields below
 	table      *leases.Table
 	contention contention
+	waiting    map[proto.SessionID]int  // requests in Claim.wait; no entry is 0
 	changers   map[proto.InodeID]*Claim // the last claim that had to wait to change it (changers.go)
 	// orphans were not open in the reaper's last round. They are leased only to sessions that have
 	// them open; otherwise repeated lookups could keep one alive forever.
@@ -89,7 +90,7 @@ func NewLeases(cfg LeaseConfig) *Leases {
 	l := &Leases{
 		Journal: newJournal(cfg.JournalSeed), cfg: cfg, graceOver: make(chan struct{}),
 		table: leases.New(limits, cfg.Sessions.Now), contention: newContention(cfg.Sessions.Now),
-		changers: map[proto.InodeID]*Claim{},
+		changers: map[proto.InodeID]*Claim{}, waiting: map[proto.SessionID]int{},
 	}
 	if cfg.Store.FeatureLevel() >= proto.FeatureLevel9 {
 		l.restated, l.watched = map[proto.InodeID]bool{}, map[proto.InodeID]chan struct{}{}
