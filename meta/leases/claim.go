@@ -369,7 +369,10 @@ func (t *Table) demand(it *item) (any bool) {
 		l := t.find(it.claim.Session, it.inode)
 		any = l != nil && l.has(bitOwed)
 	}
-	again := it.demanded
+	keep, again := it.want.keep(), it.demanded
+	if t.points[it.inode].wants[Own] > 0 { // it would take a second recall, which all the queue waits for
+		keep = None
+	}
 	it.demanded = true
 	for place := t.byInode[it.inode].first; place != 0; {
 		l := t.leases.at(place)
@@ -377,7 +380,7 @@ func (t *Table) demand(it *item) (any bool) {
 		switch own := a.id == it.claim.Session; {
 		case t.conflicts(it, place, own):
 			outstanding := l.has(bitOwed)
-			t.charge(a, l, it.want.keep())
+			t.charge(a, l, keep)
 			if any = true; again && outstanding {
 				return true
 			}

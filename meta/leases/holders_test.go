@@ -75,3 +75,19 @@ func TestRestoreExceedsTheLimitOfAll(t *testing.T) {
 		t.Error("a lease with unwritten changes was refused")
 	}
 }
+
+// A holder is asked once for all that a reader, and a writer after it, need of it.
+func TestOneRecallServesTheQueue(t *testing.T) {
+	x := newTable(4)
+	x.Grant(1, 7, Exclusive)
+	next, reader, last := claims(x, 2, Own, 7), claims(x, 3, Read, 7), claims(x, 4, Own, 7)
+	answers(x, 1)
+	x.Acquire(next)
+	x.Release(next)
+	if recalls := answers(x, 2); len(recalls) != 1 || recalls[0].Keep != None || !reader.IsGranted() {
+		t.Fatalf("recalls %v; the reader may go on: %v", recalls, reader.IsGranted())
+	}
+	if x.Release(reader); !last.IsGranted() {
+		t.Error("the writer still waits")
+	}
+}
