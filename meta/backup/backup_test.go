@@ -404,3 +404,28 @@ func TestSchedule(t *testing.T) {
 		}
 	})
 }
+
+func TestLargeBackupsAreReadAgainSeldom(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		d, st := disk.NewMem(), sample(t, 1, proto.FeatureLevel2)
+		defer func(before int64) { rereadBytes = before }(rereadBytes)
+		rereadBytes = int64(len(encode(t, st, taken))) / 5 // five hours
+		var log bytes.Buffer
+		s := NewSchedule(ScheduleConfig{
+			FS: d, Dir: "/b", Keep: 2, Cluster: st.Config().Cluster, Log: slog.New(slog.NewTextHandler(&log, nil)), Now: time.Now,
+			Write: func(_ context.Context, w io.Writer) error { return Write(w, st.Snapshot(), time.Now()) },
+		})
+		trusted := trust{}
+		for _, pause := range []time.Duration{time.Hour, time.Hour, time.Hour, 6 * time.Hour} {
+			if file := s.Status().File; file != "" {
+				must(t, disk.ReplaceFile(d, file, []byte("damaged"), 0o600))
+			}
+			time.Sleep(pause)
+			_, err := s.take(t.Context(), trusted)
+			must(t, err)
+			if noticed := strings.Contains(log.String(), "cannot be verified"); noticed != (pause > 5*time.Hour) {
+				t.Errorf("after %v, the log has\n%s", pause, &log)
+			}
+		}
+	})
+}

@@ -7,6 +7,7 @@ import (
 	"io"
 	"io/fs"
 	"log/slog"
+	"maps"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -26,6 +27,17 @@ const (
 	// retryAfter bounds the wait after a failed attempt.
 	retryAfter = time.Minute
 )
+
+// Pruning reads a kept backup again once an hour has passed for each so many bytes of it. Otherwise
+// each round would read them all, which takes hours for a billion files. It is a variable for tests.
+var rereadBytes int64 = 256 << 20
+
+// trust says until when each backup counts as sound without being read.
+type trust map[string]time.Time
+
+func (t trust) add(path string, info Info, now time.Time) {
+	t[path] = now.Add(time.Duration(info.Size/rereadBytes) * time.Hour)
+}
 
 // ScheduleConfig holds the settings of a Schedule.
 type ScheduleConfig struct {
@@ -63,6 +75,7 @@ func (s *Schedule) Run(ctx context.Context) {
 		return
 	}
 	var wait time.Duration
+	trusted := trust{}
 	backups, _, _ := s.list() // the first attempt reports a bad directory
 	for _, path := range backups {
 		if info, ok := s.verified(ctx, path); ok {
@@ -76,7 +89,7 @@ func (s *Schedule) Run(ctx context.Context) {
 			return
 		}
 		wait = s.cfg.Every
-		if saved, err := s.take(ctx); err != nil && ctx.Err() == nil {
+		if saved, err := s.take(ctx, trusted); err != nil && ctx.Err() == nil {
 			s.cfg.Log.ErrorContext(event.Recurs("master {self} could not write to {dir}"),
 				"scheduled backup failed", "dir", s.cfg.Dir, "error", err)
 			s.record("", time.Time{}, err)
@@ -88,7 +101,7 @@ func (s *Schedule) Run(ctx context.Context) {
 }
 
 // take saves a backup and then prunes.
-func (s *Schedule) take(ctx context.Context) (saved bool, err error) {
+func (s *Schedule) take(ctx context.Context, trusted trust) (saved bool, err error) {
 	// Missing parents are not created: they are more likely a disk that is not mounted.
 	if err = s.cfg.FS.Mkdir(s.cfg.Dir, disk.PrivateDir); err == nil {
 		err = s.cfg.FS.SyncDir(filepath.Dir(s.cfg.Dir))
@@ -110,18 +123,24 @@ func (s *Schedule) take(ctx context.Context) (saved bool, err error) {
 	}
 	s.record(path, info.Taken, nil)
 	event.BackupTaken(s.cfg.Log, path, "bytes", info.Size, "record", info.Index)
-	return true, s.prune(ctx, slices.DeleteFunc(older, func(other string) bool { return other == path }))
+	trusted.add(path, info, s.cfg.Now())
+	return true, s.prune(ctx, trusted, slices.DeleteFunc(older, func(other string) bool { return other == path }))
 }
 
 // prune deletes the older backups beyond the limit. A damaged one neither counts nor is deleted.
-func (s *Schedule) prune(ctx context.Context, older []string) error {
+func (s *Schedule) prune(ctx context.Context, trusted trust, older []string) error {
+	maps.DeleteFunc(trusted, func(_ string, until time.Time) bool { return !s.cfg.Now().Before(until) })
 	if len(older) < s.cfg.Keep {
 		return nil
 	}
 	kept := 1
 	for _, path := range older {
-		if _, ok := s.verified(ctx, path); !ok {
-			continue
+		if _, known := trusted[path]; !known {
+			info, ok := s.verified(ctx, path)
+			if !ok {
+				continue
+			}
+			trusted.add(path, info, s.cfg.Now())
 		}
 		if kept++; kept > s.cfg.Keep {
 			if err := s.cfg.FS.Remove(path); err != nil {

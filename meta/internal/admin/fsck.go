@@ -244,10 +244,9 @@ func (f *fsck) sendUnreachable() error {
 // sendUnreaped reports the orphans if the reaper has freed none of them meanwhile. It leaves out
 // those with a lease, whose holder may have them open.
 func (f *fsck) sendUnreaped(orphans map[proto.InodeID]bool) error {
-	var still map[proto.InodeID]bool
-	f.cfg.Store.Read(func(st *state.State) { still = f.orphans(st) })
 	for ino := range orphans {
-		if !still[ino] {
+		var still bool
+		if f.cfg.Store.Read(func(st *state.State) { still = state.TransientsOf(st).IsOrphan(ino) && f.isUnused(st, ino) }); !still {
 			return nil
 		}
 	}
@@ -266,10 +265,14 @@ func (f *fsck) sendUnreaped(orphans map[proto.InodeID]bool) error {
 func (f *fsck) orphans(st *state.State) map[proto.InodeID]bool {
 	orphans := map[proto.InodeID]bool{}
 	st.EachOrphan(func(ino proto.InodeID) bool {
-		if !f.cfg.IsOpen(ino) && !st.Reserved(ino) {
+		if f.isUnused(st, ino) {
 			orphans[ino] = true
 		}
 		return true
 	})
 	return orphans
+}
+
+func (f *fsck) isUnused(st *state.State, ino proto.InodeID) bool {
+	return !st.Reserved(ino) && !f.cfg.IsOpen(ino)
 }

@@ -200,7 +200,7 @@ func tryImage(t *testing.T, image []byte) bool {
 		return true
 	}
 	var dirs []proto.InodeID
-	for slot := uint32(1); slot < s.inodes.length; slot++ {
+	for slot := uint32(1); slot < s.inodes.length; slot = s.inodes.next(slot) {
 		if n := s.inodes.get(slot); n.mode != 0 {
 			s.attr(slot)
 			if n.isDir() {
@@ -282,6 +282,7 @@ func FuzzLoad(f *testing.F) {
 	f.Add(checkpointOf(f, withClosedVolume(&t).State))
 	f.Add(checkpointOf(f, withFootprints(&t).State))
 	f.Add(checkpointOf(f, withSnapshots(&t).State))
+	f.Add(checkpointOf(f, withShortGaps(&t).State))
 	f.Fuzz(func(t *testing.T, image []byte) {
 		tryImage(t, bytes.Clone(image))
 		reseal(image)

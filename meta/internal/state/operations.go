@@ -53,7 +53,7 @@ var operations = [256]operation{
 	OpCommitBlocks:     describe[Commit](levelInApply(6), copyRoom, essential, free, (*Commit).effects),
 	OpDropAssigned:     describe[DropAssigned](level(1), noRoom, essential, free, noEffects),
 	OpRecoverLength:    describe[RecoverLength](level(8), copyRoom, essential, free, noEffects),
-	OpAnnounceWrite:    describe[AnnounceWrite](level(8), copyRoom, essential, free, (*AnnounceWrite).effects),
+	OpAnnounceWrite:    describe[AnnounceWrite](level(8), noRoom, essential, free, (*AnnounceWrite).effects),
 	OpSetCacheEpoch:    describe[SetCacheEpoch](level(15), noRoom, essential, free, noEffects),
 	OpFallocate:        describe[Fallocate](level(1), copyRoom, refusable, (*Fallocate).costs, noEffects),
 	OpFallocateCounted: describe[Fallocate](levelInApply(6), copyRoom, refusable, (*Fallocate).costs, noEffects),

@@ -2,8 +2,10 @@ package state
 
 import (
 	"bytes"
+	"encoding/binary"
 	"fmt"
 	"io"
+	"math"
 	"slices"
 	"strings"
 	"testing"
@@ -81,6 +83,27 @@ func TestIdsNearTheLimit(t *testing.T) {
 	}
 	if _, kind := f.State.Attr(proto.InodeID(1 << 30)); kind != proto.Stale {
 		t.Errorf("an inode in the gap: %v", kind)
+	}
+}
+
+// withShortGaps has gaps of 7 inodes and 8 chunks.
+func withShortGaps(t *testing.T) *fixture {
+	f := newHighFixture(t, MaxInodes-9)
+	f.written("file", 1)
+	return f
+}
+
+func TestWrongGapsAreRefused(t *testing.T) {
+	good := checkpointOf(t, withShortGaps(t).State)
+	for _, record := range [][]byte{{formGap, 7, 0, 0, 0}, {formGap, 8, 0, 0, 0}} {
+		for _, count := range []uint32{0, 1, 9, MaxInodes, 1 << 31, math.MaxUint32} {
+			image := bytes.Replace(good, record, binary.LittleEndian.AppendUint32([]byte{formGap}, count), 1)
+			reseal(image)
+			harmless := record[1] == 8 && (count == 1 || count == 9) // the one chunk only gets another id
+			if loads := tryImage(t, image); loads != harmless {
+				t.Errorf("a gap of %d in place of %d loads: %v", count, record[1], loads)
+			}
+		}
 	}
 }
 

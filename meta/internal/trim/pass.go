@@ -18,8 +18,9 @@ import (
 )
 
 const (
-	stepEvery = time.Second   // a pass takes store.ScanBatch chunks in each step
-	passEvery = 6 * time.Hour // if nothing asks for one
+	stepEvery  = time.Second   // a pass takes store.ScanBatch chunks in each step
+	passEvery  = 6 * time.Hour // if nothing asks for one
+	restFactor = 10            // or so many times its duration, so that an idle cluster's work is bounded
 	// settleTime exceeds the interval at which clients commit open files, so that a file that is being
 	// appended to is seen to grow, and keeps its lease.
 	settleTime = 3 * time.Second
@@ -49,8 +50,9 @@ func (t *Trimmer) Run(ctx context.Context) {
 		if shrinks == seen && t.cfg.Now().Before(due) || !t.mayRun() {
 			return
 		}
+		began := t.cfg.Now()
 		if seen = shrinks; t.pass(ctx) {
-			due, failures = t.cfg.Now().Add(passEvery), 0
+			due, failures = t.cfg.Now().Add(max(passEvery, restFactor*t.cfg.Now().Sub(began))), 0
 		} else {
 			due, failures = t.cfg.Now().Add(retryDelay.Delay(failures)), failures+1
 		}
