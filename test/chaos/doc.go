@@ -19,6 +19,8 @@
 // The workers' mounts are restarted under them. The worker process of a third mount is killed, where a
 // program may get EIO, but loses nothing that it has synced (mounts_test.go).
 //
+// The workers' mounts have disk caches, whose files are damaged too (diskcache_test.go).
+//
 // Throughout, snapshots are taken of a directory in which two mounts make a chain of dependent
 // writes. Each must show one point of that chain, and never change (snapshots_test.go).
 //

@@ -73,6 +73,7 @@ var kinds = []*kind{
 	{"restart a mount", 0, 0, nothing, restartMount},
 	{"restart a mount and kill the master", 0, 2 * time.Second, nothing, restartInFailover},
 	{"kill a mount's worker", 0, 2 * time.Second, nothing, killWorker},
+	{"damage a disk cache", 0, 2 * time.Second, nothing, damageCache},
 	{"rotate the CA", 0, 2 * time.Second, identities, rotateCA},
 	{"revoke a client", 0, 2 * time.Second, identities, revokeClient},
 }

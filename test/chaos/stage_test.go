@@ -76,8 +76,8 @@ func newStage(t *testing.T, seed uint64) *stage {
 		s.say("no disk is filled: only root can make small ones")
 	}
 	s.c = cluster.Start(t, o)
-	s.c.Mount()
-	s.c.Mount()
+	s.mountWithCache()
+	s.mountWithCache()
 	s.setPolicies()
 	s.startFeatures()
 	s.startPrograms()
