@@ -61,6 +61,9 @@ controller:
 node:
   # The memory to which each mount limits itself. Deep I/O queues need the default or more.
   mountMemoryMiB: 256
+  # Volumes with the mount option cache-size keep their disk caches below this directory of the host.
+  # Default: stateDir.
+  cacheDir: ""
   priorityClassName: system-node-critical
   # A memory limit covers the mounts of all volumes on the node.
   resources: {}

@@ -56,6 +56,15 @@ env:
     type: DirectoryOrCreate
 {{- end }}
 
+{{- define "distrifs.cacheVolume" -}}
+{{- if .Values.node.cacheDir -}}
+- name: cache
+  hostPath:
+    path: {{ printf "%s/%s" .Values.node.cacheDir .Values.driverName | quote }}
+    type: DirectoryOrCreate
+{{- end }}
+{{- end }}
+
 {{- define "distrifs.tokenVolume" -}}
 {{- if not .Values.open -}}
 - name: token

@@ -34,6 +34,9 @@ spec:
           resources: {{ toJson .Values.keeper.resources }}
           volumeMounts:
             - {name: state, mountPath: /state}
+            {{- if .Values.node.cacheDir }}
+            - {name: cache, mountPath: /state/cache}
+            {{- end }}
             - name: kubelet
               mountPath: {{ .Values.kubeletDir | quote }}
               mountPropagation: Bidirectional
@@ -63,3 +66,4 @@ spec:
             path: {{ printf "%s/plugins_registry" .Values.kubeletDir | quote }}
             type: Directory
         {{- include "distrifs.stateVolume" . | nindent 8 }}
+        {{- include "distrifs.cacheVolume" . | nindent 8 }}

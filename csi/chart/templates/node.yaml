@@ -48,6 +48,9 @@ spec:
           volumeMounts:
             - {name: socket, mountPath: /csi}
             - {name: state, mountPath: /state}
+            {{- if .Values.node.cacheDir }}
+            - {name: cache, mountPath: /state/cache}
+            {{- end }}
             - {name: run, mountPath: /run/distrifs-csi}
             - name: kubelet
               mountPath: {{ .Values.kubeletDir | quote }}
@@ -67,4 +70,5 @@ spec:
         - name: run
           emptyDir: {}
         {{- include "distrifs.stateVolume" . | nindent 8 }}
+        {{- include "distrifs.cacheVolume" . | nindent 8 }}
         {{- include "distrifs.tokenVolume" . | nindent 8 }}

@@ -9,6 +9,7 @@ import (
 	"net"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"time"
 
 	"github.com/container-storage-interface/spec/lib/go/csi"
@@ -95,7 +96,9 @@ func runNode(ctx context.Context, s *settings, log *slog.Logger) error {
 		return err
 	}
 	server := newServer(s.driverName, log)
-	csi.RegisterNodeServer(server, node.New(s.nodeName, cluster, peer))
+	service := node.New(s.nodeName, cluster, peer, filepath.Join(s.stateDir, "cache")) // the chart may mount a disk there
+	csi.RegisterNodeServer(server, service)
+	go service.SweepCaches(ctx, log)
 	socket := &sharedSocket{path: s.socket, server: server}
 	if err := socket.claim(); err != nil {
 		return errors.Join(err, peer.Leave())

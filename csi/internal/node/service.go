@@ -31,14 +31,15 @@ type Mounter interface {
 // Service implements csi.NodeServer. Its errors need backend.Status.
 type Service struct {
 	csi.UnimplementedNodeServer
-	name    string
-	cluster *backend.Cluster
-	mounter Mounter
+	name     string
+	cluster  *backend.Cluster
+	mounter  Mounter
+	cacheDir string
 }
 
-// New returns the service of the node with the given name.
-func New(name string, cluster *backend.Cluster, mounter Mounter) *Service {
-	return &Service{name: name, cluster: cluster, mounter: mounter}
+// New returns the service of the node with the given name. Its volumes' disk caches go into cacheDir.
+func New(name string, cluster *backend.Cluster, mounter Mounter, cacheDir string) *Service {
+	return &Service{name: name, cluster: cluster, mounter: mounter, cacheDir: cacheDir}
 }
 
 // NodeGetInfo names the node.

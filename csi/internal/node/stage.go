@@ -111,6 +111,7 @@ func (s *Service) mount(ctx context.Context, id, path string, capability *csi.Vo
 	if readOnly || dir.Inode.InSnapshot() {
 		kind += ",ro"
 	}
+	kind += s.cacheOption(id, capability.GetMount().GetMountFlags())
 	last := [driverOptions]string{"fsname=" + escape(source), kind, "credentials=" + escape(s.cluster.Credentials())}
 	if err := unmount(path, unix.MNT_DETACH); err != nil {
 		return err

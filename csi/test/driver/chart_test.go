@@ -18,6 +18,7 @@ func TestChart(t *testing.T) {
 	for values, want := range map[string]string{
 		"masters={a,b:1},token=x":                                      `"--masters=a,b:1"`,
 		"masters=a,open=true,controller.priorityClassName=mine":        `values: ["system-node-critical"]`,
+		"masters=a,open=true,node.cacheDir=/ssd":                       `path: "/ssd/csi.distrifs.io"`,
 		"masters=a,tokenSecret=mine,snapshots=true":                    "kind: VolumeSnapshotClass",
 		"masters=a,open=true,storageClass.parameters.inodes=1000000":   `"inodes": "1000000"`,
 		"masters=a,open=true,snapshots=true,storageClass.create=false": "kind: VolumeSnapshotClass",
