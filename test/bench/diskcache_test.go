@@ -34,7 +34,7 @@ type cacheStage struct {
 }
 
 // pass is one reading of a set of files.
-type pass struct{ seconds, received float64 }
+type pass struct{ seconds, received, cpuSeconds float64 }
 
 // BenchmarkDiskCache reads sets of files over a 1 Gbit/s link. No pass finds any data in the page
 // cache, as if the set exceeded that: the mount is new, and the pages of the cache's files are dropped.
@@ -55,7 +55,7 @@ func BenchmarkDiskCache(b *testing.B) {
 	s.plain.Host, s.cached.Host = host, host
 
 	table := tabwriter.NewWriter(os.Stdout, 0, 0, 2, ' ', 0)
-	fmt.Fprintln(table, "\nset\tpass\tMB/s\ttimes no cache\tfrom the network")
+	fmt.Fprintln(table, "\nset\tpass\tMB/s\ttimes no cache\tfrom the network\tCPU s/GB of the mount")
 	for _, set := range []struct {
 		name  string
 		bytes float64
@@ -74,7 +74,8 @@ func BenchmarkDiskCache(b *testing.B) {
 		}
 		for _, row := range rows {
 			p := middle(row)
-			fmt.Fprintf(table, "%s\t%s\t%.0f\t%.2f\t%.2f%%\n", set.name, row, set.bytes/p.seconds/1e6, middle(rows[0]).seconds/p.seconds, 100*p.received/set.bytes)
+			fmt.Fprintf(table, "%s\t%s\t%.0f\t%.2f\t%.2f%%\t%.1f\n", set.name, row, set.bytes/p.seconds/1e6,
+				middle(rows[0]).seconds/p.seconds, 100*p.received/set.bytes, p.cpuSeconds/set.bytes*1e9)
 		}
 	}
 	table.Flush()
@@ -85,9 +86,9 @@ func (s *cacheStage) read(m *cluster.Mount, set string) pass {
 	m.Launch()
 	m.WaitReady()
 	defer m.Stop()
-	before := m.Host.Received(s)
+	before, spent := m.Host.Received(s), m.ProcessorTime()
 	seconds := s.cat(filepath.Join(m.Path, set), "")
-	return pass{seconds, float64(m.Host.Received(s) - before)}
+	return pass{seconds, float64(m.Host.Received(s) - before), (m.ProcessorTime() - spent).Seconds()}
 }
 
 // readDisk reads the cache's own files, several at a time as a mount's read-ahead does.

@@ -2,11 +2,13 @@ package openfile
 
 import (
 	"context"
+	"slices"
 	"sync/atomic"
 	"time"
 
 	"github.com/distrifs/distrifs/client/internal/diskcache"
 	"github.com/distrifs/distrifs/client/internal/readahead"
+	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/pipeline"
 	"github.com/distrifs/distrifs/proto"
 )
@@ -97,6 +99,17 @@ func (t *Table) prefetchKey(c readahead.Candidate) *diskcache.Key {
 		return key
 	}
 	return nil
+}
+
+// prefetchFromDisk fetches the files that the disk cache has, and returns the others.
+func (t *Table) prefetchFromDisk(files []prefetch) []prefetch {
+	syncx.Each(files, readParallel, func(k int, f prefetch) {
+		if f.key != nil && t.cfg.Disk.Read(t.cfg.Background, f.key, f.data, 0) {
+			f.Fetched(true)
+			files[k].File = nil
+		}
+	})
+	return slices.DeleteFunc(files, func(f prefetch) bool { return f.File == nil })
 }
 
 // keepPrefetched stores a small file that was prefetched from a chunkserver. key may be nil.

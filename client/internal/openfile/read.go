@@ -376,7 +376,7 @@ func (t *Table) PrefetchAfter(opened proto.InodeID) {
 		t.mu.RLock()
 		if t.inodes[c.Inode] == nil {
 			if f := t.prefetched.Add(c); f != nil {
-				files = append(files, prefetch{f, loc, key})
+				files = append(files, prefetch{File: f, chunk: loc, key: key})
 			}
 		}
 		t.mu.RUnlock()
@@ -391,22 +391,25 @@ type prefetch struct {
 	*readahead.File
 	chunk chunkmap.Location
 	key   *diskcache.Key // nil: the disk cache is not used
+	data  []byte
 }
 
 func (t *Table) prefetch(files []prefetch) {
-	remote, chunks, into := files[:0], make([]chunkmap.Location, 0, len(files)), make([][]byte, 0, len(files))
-	for _, f := range files {
-		if data := f.Data(); f.key != nil && t.cfg.Disk.Read(t.cfg.Background, f.key, data, 0) {
-			f.Fetched(true)
-		} else {
-			remote, chunks, into = append(remote, f), append(chunks, f.chunk), append(into, data)
-		}
+	for k := range files {
+		files[k].data = files[k].Data()
+	}
+	if t.cfg.Disk != nil {
+		files = t.prefetchFromDisk(files)
+	}
+	chunks, into := make([]chunkmap.Location, len(files)), make([][]byte, len(files))
+	for k, f := range files {
+		chunks[k], into[k] = f.chunk, f.data
 	}
 	t.cfg.Replicas.ReadBatch(t.cfg.Background, chunks, into, func(k int, ok bool) {
 		if ok && t.cfg.Disk != nil {
-			t.keepPrefetched(remote[k].key, into[k])
+			t.keepPrefetched(files[k].key, files[k].data)
 		}
-		remote[k].Fetched(ok)
+		files[k].Fetched(ok)
 	})
 }
 
