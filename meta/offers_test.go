@@ -210,6 +210,21 @@ func TestWriterWithoutLeasesOutdatesOffer(t *testing.T) {
 	}
 }
 
+// An exclusive lease excludes absent holders of leases, but no writer without them.
+func TestFileOfAnAbsentWriterIsWithheld(t *testing.T) {
+	inCluster(t, 3, withLeases, func(c *cluster) {
+		f, reader, writer := c.closedFile(), c.cacher(), c.connect(&pb.Hello{})
+		writer.openForWriting(f)
+		must[*pb.AcquireReply](c.t)(reader.acquire(f, pb.LeaseMode_LEASE_EXCLUSIVE))
+		reader.vanish()
+		writer.vanish()
+		c.crash(1)
+		reader = c.obliging(&pb.Hello{Leases: true, DiskCache: true, Resume: reader.welcome.Session, Exclusive: []uint64{f}})
+		defer reader.vanish()
+		reader.wantWithheld(f)
+	})
+}
+
 func (one *client) openUse(ino uint64, use pb.OpenUse) {
 	returned := &pb.Returned{Uses: []*pb.OpenCount{{Inode: ino, Use: use}}}
 	if err := one.send(&pb.SessionRequest{Request: &pb.SessionRequest_Returned{Returned: returned}}); err != nil {

@@ -239,22 +239,24 @@ func TestRestoreOutdatesDiskCache(t *testing.T) {
 // A reader that has lost its lease silently still knows a chunk that a writer has since replaced.
 func TestDiskCacheIsNotFilledFromAnOldLocation(t *testing.T) {
 	stageCached(t, func(c *cached) {
+		const first = "10000a 1038576. " // a lookup brings the location of this chunk anyway
 		writer := c.mount()
 		f := c.open(writer, c.ino)
-		c.write(f, 'b', 10, 0)
+		c.write(f, 'b', 10, chunkSize)
 		c.must(f.Sync(c.Context()))
 		c.snapshot("s")
-		if hits := c.read("10b 9990a") + c.read("10b 9990a"); hits > 0 {
+		if hits := c.read(first+"10b") + c.read(first+"10b"); hits > 0 {
 			c.Fatal("a write-shared file was offered")
 		}
 		c.part(c.reader.mount, true)
 		time.Sleep(away)
-		c.write(f, 'c', 10, 0)
+		c.write(f, 'c', 10, chunkSize)
 		c.must(f.SyncData(c.Context()))
 		writer.lose(c.c)
 		c.part(c.reader.mount, false)
-		time.Sleep(away)
-		c.wantCached("10c 9990a")
+		time.Sleep(2 * away)
+		c.must(second(c.reader.client.Stat(c.Context(), "/f")))
+		c.wantCached(first + "10c")
 	})
 }
 
