@@ -161,14 +161,11 @@ func newClient(opts Options, conn *leader.Conn, welcomed func(*pb.Welcome)) *Cli
 	book := credit.New(background, credit.NewMaster(sessions, conn), workers.Go)
 	rpc := &datarpc.Master{Sessions: sessions, Atimes: atimes, Cred: opts.Cred}
 	chunks, disk := chunkmap.New(rpc, log), opts.openDiskCache()
-	var newLease func(proto.InodeID)
-	if disk != nil { // without a lease, a writer may have replaced a chunk and died before its commit
-		newLease = chunks.Forget
-	}
 	cache := metacache.New(background, metacache.Config{
 		Leases: !opts.NoLeases, WriteBack: opts.NamesBehind, MaxLeases: opts.maxLeases,
 		AcquireTimeout: opts.IOTimeout, DoubtTime: session.AttemptTimeout + 5*time.Second,
-		Master: sessions, Queue: queue, Locks: locks, Credit: book, Now: sessions.Now, Go: workers.Go, NewLease: newLease,
+		Master: sessions, Queue: queue, Locks: locks, Credit: book, Now: sessions.Now, Go: workers.Go,
+		NewLease: chunks.Forget, // before it, a writer may have replaced a chunk and died without a commit
 	})
 	rpc.Cache = cache
 	locker := filelock.New(filelock.Config{

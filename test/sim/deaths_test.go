@@ -84,3 +84,23 @@ func TestSyncedWriteOfADeadClientIsNotOverwritten(t *testing.T) {
 		s.want(s.open(s.mount(), f.Inode()), "10a 90b 900a")
 	})
 }
+
+// A write after a snapshot replaces the chunk, and only its commit would raise the change counter.
+func TestNewLeaseFindsTheChunkOfADeadWriter(t *testing.T) {
+	stage(t, func(s *scene) {
+		const first = "10a 1048566. " // a lookup brings the location of this chunk anyway
+		reader, writer := s.mount(), s.mount()
+		f := s.open(writer, s.closedFile(writer, "f", 10).Inode())
+		s.write(f, 'b', 10, chunkSize)
+		s.must(f.Sync(s.Context()))
+		s.snapshot("s")
+		g := s.open(reader, f.Inode())
+		s.want(g, first+"10b")
+		s.crashMaster() // which ends the reader's lease without a recall
+		s.write(f, 'c', 10, chunkSize)
+		s.must(f.SyncData(s.Context()))
+		writer.lose(s.c)
+		time.Sleep(away)
+		s.want(g, first+"10c")
+	})
+}
