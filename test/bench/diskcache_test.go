@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"testing"
 	"text/tabwriter"
 	"time"
@@ -79,6 +80,11 @@ func BenchmarkDiskCache(b *testing.B) {
 		}
 	}
 	table.Flush()
+	for line := range strings.Lines(s.cached.Output()) { // why a second pass needed the network
+		if strings.Contains(line, "disk cache") && !strings.Contains(line, "dropped_bytes=0 errors=0") {
+			fmt.Print(line)
+		}
+	}
 }
 
 func (s *cacheStage) read(m *cluster.Mount, set string) pass {

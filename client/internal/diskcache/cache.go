@@ -1,8 +1,10 @@
 package diskcache
 
 import (
+	"bytes"
 	"context"
 	"errors"
+	"io"
 	"io/fs"
 	"log/slog"
 	"os"
@@ -28,7 +30,8 @@ const (
 	bypassTime   = 5 * time.Second
 	storeTimeout = time.Minute
 	closeTimeout = 2 * time.Second
-	maxQueued    = 1 << 12 // ranges
+	maxWholeRead = 72 << 10 // a file up to this size is read with one access, not one for its tags too
+	maxQueued    = 1 << 12  // ranges
 )
 
 var (
@@ -67,7 +70,7 @@ type Cache struct {
 	cfg    Config
 	root   string
 	reads  chan struct{} // a token for each read on the disk
-	queue  chan job
+	queue  chan *job
 	opened chan struct{} // closed after the first attempt to use the directory
 	done   chan struct{} // closed when the writer has ended
 	warn   rate.Sometimes
@@ -86,7 +89,7 @@ type Cache struct {
 func Open(cfg Config) *Cache {
 	c := &Cache{
 		cfg: cfg, root: filepath.Join(cfg.Dir, formatName),
-		reads: make(chan struct{}, maxReads), queue: make(chan job, maxQueued),
+		reads: make(chan struct{}, maxReads), queue: make(chan *job, maxQueued),
 		opened: make(chan struct{}), done: make(chan struct{}), warn: rate.Sometimes{Interval: 10 * time.Minute},
 	}
 	go (&writer{Cache: c}).run()
@@ -101,6 +104,8 @@ func (c *Cache) Close() {
 	close(c.queue)
 	c.mu.Unlock()
 	await(c.done, closeTimeout)
+	s := c.Stats()
+	c.cfg.Logger.Info("closed the disk cache", "hit_bytes", s.Hits, "miss_bytes", s.Misses, "dropped_bytes", s.Dropped, "errors", s.Errors)
 }
 
 func await(done <-chan struct{}, timeout time.Duration) {
@@ -233,7 +238,16 @@ func (c *Cache) readFile(s *segment, p []byte, off int64) error {
 		return err
 	}
 	defer f.Close()
-	return s.read(f, p, off)
+	if s.fileSize() > maxWholeRead {
+		return s.read(f, p, off)
+	}
+	whole := pipeline.GetBuffer(int(s.fileSize()))
+	defer whole.Release()
+	n, err := f.ReadAt(whole.Bytes, 0)
+	if err != nil && !errors.Is(err, io.EOF) {
+		return err
+	}
+	return s.read(bytes.NewReader(whole.Bytes[:n]), p, off)
 }
 
 // bypass keeps reads off the disk for a while, and counts those that are overdue.
@@ -256,9 +270,10 @@ func (c *Cache) failed(op, name string, err error) {
 
 // Put queues a range from Key.Align to be stored, and takes over its buffer.
 func (c *Cache) Put(key *Key, blocks *pipeline.Buffer, off int64) {
+	j := &job{segment: key.segmentAt(off), blocks: blocks, off: off}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if !c.enqueue(job{key: *key, blocks: blocks, off: off}) {
+	if !c.enqueue(j) {
 		c.stats.Dropped += uint64(len(blocks.Bytes))
 		blocks.Release()
 	}
@@ -266,7 +281,7 @@ func (c *Cache) Put(key *Key, blocks *pipeline.Buffer, off int64) {
 
 // Store is Put that waits until the range is stored, or says why it is not.
 func (c *Cache) Store(ctx context.Context, key *Key, blocks *pipeline.Buffer, off int64) error {
-	j := job{key: *key, blocks: blocks, off: off, result: make(chan error, 1)}
+	j := &job{segment: key.segmentAt(off), blocks: blocks, off: off, result: make(chan error, 1)}
 	ctx, cancel := context.WithTimeoutCause(ctx, storeTimeout, errSlow)
 	defer cancel()
 	for delay := storeDelays.Start(); ; {
@@ -290,7 +305,7 @@ func (c *Cache) Store(ctx context.Context, key *Key, blocks *pipeline.Buffer, of
 }
 
 // enqueue needs mu.
-func (c *Cache) enqueue(j job) bool {
+func (c *Cache) enqueue(j *job) bool {
 	memory := int64(cap(j.blocks.Bytes))
 	if c.closed || c.queued+memory > c.cfg.QueueSize || len(c.queue) == cap(c.queue) {
 		return false

@@ -288,6 +288,25 @@ func TestLimitsHold(t *testing.T) {
 	}
 }
 
+// Jobs of one batch displace each other, and must leave no file that the index lacks.
+func TestBatchLeavesNoStrayFile(t *testing.T) {
+	inMemory(t, func(t *testing.T, mem *disk.Mem) {
+		cfg := config(mem)
+		cfg.MaxFiles = 2
+		c := open(t, cfg)
+		mem.SetHook(func(disk.Op, string) error { time.Sleep(time.Millisecond); return nil })
+		for n := range 40 {
+			key := &Key{Epoch: 1, Inode: proto.InodeID(1 + n/2), Change: uint64(n), Size: 10}
+			c.Put(key, buffer(content(key, 0, 10)), 0)
+		}
+		time.Sleep(time.Minute)
+		if names, _ := segments(t, mem); len(names) != 2 {
+			t.Errorf("the files are %v", names)
+		}
+		want(t, c, &Key{Epoch: 1, Inode: 20, Change: 39, Size: 10}, true)
+	})
+}
+
 // scan reads files and stores what is missing. It returns the hits.
 func scan(t *testing.T, c *Cache, first, count int) (hits int) {
 	for ino := first; ino < first+count; ino++ {

@@ -54,7 +54,7 @@
 //   - The indexed files take at most Config.Size bytes, and number at most Config.MaxFiles.
 //   - Queued data never exceeds Config.QueueSize. More is dropped.
 //   - No caller of Read, Put or Close makes a system call on the disk, so a hung disk holds up only
-//     goroutines of this package: the writer, and at most maxReads others.
+//     goroutines of this package: at most maxBatch that write, and maxReads that read.
 //   - A pooled buffer has one owner (L12). That of an abandoned read stays with its goroutine.
 //
 // # Locking and blocking

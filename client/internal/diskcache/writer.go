@@ -7,10 +7,12 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"syscall"
 	"time"
 
 	"github.com/distrifs/distrifs/internal/disk"
+	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/pipeline"
 	"github.com/distrifs/distrifs/proto"
 )
@@ -21,14 +23,18 @@ const (
 	maxReserve   = 4 << 30
 )
 
+// maxBatch is how many ranges are written in parallel. One thread falls behind on a busy machine.
+const maxBatch = 16
+
 var errFull = errors.New("the cache disk is full")
 
 // job is a range to be stored.
 type job struct {
-	key    Key
+	segment
 	blocks *pipeline.Buffer
 	off    int64
 	result chan error // nil unless a caller waits
+	err    error
 }
 
 // writer is the goroutine that changes the directory. Only it replaces Cache.index, or adds and
@@ -48,35 +54,33 @@ func (w *writer) run() {
 	if err := w.attach(); proto.KindOf(err) != proto.InUse { // a predecessor may be about to exit
 		w.report(err)
 	}
-	for j := range w.queue {
-		err := w.storeOrReattach(j)
-		w.mu.Lock()
-		if w.queued -= int64(cap(j.blocks.Bytes)); err != nil {
-			w.stats.Dropped += uint64(len(j.blocks.Bytes))
+	for first := range w.queue {
+		batch := []*job{first}
+		for len(batch) < maxBatch && len(w.queue) > 0 {
+			batch = append(batch, <-w.queue)
 		}
-		w.mu.Unlock()
-		if j.blocks.Release(); j.result != nil {
-			j.result <- err
+		if w.store(batch); slices.ContainsFunc(batch, func(j *job) bool { return errors.Is(j.err, fs.ErrNotExist) }) {
+			w.detach() // somebody has removed the directory
+			w.store(batch)
+		}
+		for _, j := range batch {
+			w.finish(j)
 		}
 	}
 }
 
-// storeOrReattach starts afresh if somebody has removed the directory.
-func (w *writer) storeOrReattach(j job) (err error) {
-	for range 2 {
-		if err = w.attach(); err != nil {
-			w.report(err)
-			return err
-		}
-		if err = w.store(j); !errors.Is(err, fs.ErrNotExist) {
-			break
-		}
-		w.detach()
+func (w *writer) finish(j *job) {
+	if j.err != nil && j.err != errFull && j.err != w.refusal {
+		w.failed("write", j.path(), j.err)
 	}
-	if err != nil && err != errFull {
-		w.failed("write", "", err)
+	w.mu.Lock()
+	if w.queued -= int64(cap(j.blocks.Bytes)); j.err != nil {
+		w.stats.Dropped += uint64(len(j.blocks.Bytes))
 	}
-	return err
+	w.mu.Unlock()
+	if j.blocks.Release(); j.result != nil {
+		j.result <- j.err
+	}
 }
 
 func (w *writer) report(refusal error) {
@@ -182,50 +186,88 @@ func (w *writer) list() error {
 	return nil
 }
 
-func (w *writer) remove(id fileID) {
-	if err := w.cfg.FS.Remove(filepath.Join(w.root, id.path())); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		w.failed("remove", id.path(), err)
+func (w *writer) remove(files ...fileID) {
+	for _, id := range files {
+		if err := w.cfg.FS.Remove(filepath.Join(w.root, id.path())); err != nil && !errors.Is(err, fs.ErrNotExist) {
+			w.failed("remove", id.path(), err)
+		}
 	}
 }
 
-func (w *writer) store(j job) error {
-	total, free, err := w.cfg.FS.Usage(w.root)
-	if err != nil {
-		return err
+// store sets each job's err. Files are removed only while none is being written, so that no write
+// brings back a file that the index has dropped.
+func (w *writer) store(batch []*job) {
+	var bytes int64
+	for _, j := range batch {
+		bytes += roundUp(int64(len(j.blocks.Bytes)))
 	}
-	s, data := j.key.segmentAt(j.off), j.blocks.Bytes
-	// Some filesystems free space late, so the cache shrinks in steps rather than by all that lacks.
-	reserve, step := min(total/reserveShare, maxReserve), 2*roundUp(int64(len(data)))
-	if free < reserve+uint64(len(data)) {
-		if w.shrink(step); free < reserve/2+uint64(len(data)) {
-			return errFull
+	err := w.attach()
+	if w.report(err); err == nil {
+		err = w.keepReserve(bytes)
+	}
+	for _, j := range batch {
+		if j.err = err; err == nil {
+			w.remove(w.admit(j)...)
 		}
 	}
-	for _, id := range w.admit(&s, j) {
-		w.remove(id)
+	if err != nil {
+		return
 	}
-	f, err := w.cfg.FS.OpenFile(filepath.Join(w.root, s.path()), os.O_RDWR|os.O_CREATE, disk.PrivateFile)
-	if err == nil {
-		err = errors.Join(s.write(f, data, j.off), f.Close())
+	syncx.Each(batch, maxBatch, func(_ int, j *job) { j.err = w.write(j) })
+	full := false
+	for _, j := range batch {
+		if j.err != nil {
+			w.discard(j.fileID)
+		}
+		if disk.IsFull(j.err) {
+			j.err, full = errFull, true
+		}
 	}
-	if err == nil {
-		return nil
+	if full {
+		w.shrink(2 * bytes)
 	}
-	w.mu.Lock()
-	w.index.remove(s.place)
-	w.mu.Unlock()
-	if w.remove(s.fileID); disk.IsFull(err) {
-		w.shrink(step)
-		return errFull
+}
+
+// keepReserve precedes a write. Some filesystems free space late, so the cache shrinks in steps
+// rather than by all that lacks.
+func (w *writer) keepReserve(bytes int64) error {
+	total, free, err := w.cfg.FS.Usage(w.root)
+	if reserve := min(total/reserveShare, maxReserve); err == nil && free < reserve+uint64(bytes) {
+		if w.shrink(2 * bytes); free < reserve/2+uint64(bytes) {
+			return errFull
+		}
 	}
 	return err
 }
 
+// write skips a job that a later one of its batch has displaced.
+func (w *writer) write(j *job) error {
+	w.mu.Lock()
+	displaced := !w.index.has(j.fileID, j.off)
+	if w.mu.Unlock(); displaced {
+		return nil
+	}
+	f, err := w.cfg.FS.OpenFile(filepath.Join(w.root, j.path()), os.O_RDWR|os.O_CREATE, disk.PrivateFile)
+	if err != nil {
+		return err
+	}
+	return errors.Join(j.segment.write(f, j.blocks.Bytes, j.off), f.Close())
+}
+
+func (w *writer) discard(id fileID) {
+	w.mu.Lock()
+	if w.index.find(id.place) != nil {
+		w.index.remove(id.place)
+	}
+	w.mu.Unlock()
+	w.remove(id)
+}
+
 // admit accounts for a job in the index, and returns the files that must go to make room.
-func (w *writer) admit(s *segment, j job) (victims []fileID) {
+func (w *writer) admit(j *job) (victims []fileID) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	x := w.index
+	x, s := w.index, &j.segment
 	space, pieces := roundUp(tagBytes(s.length)), uint8(0)
 	switch old := x.find(s.place); {
 	case old == nil:
@@ -245,9 +287,7 @@ func (w *writer) shrink(n int64) {
 	w.mu.Lock()
 	victims := w.evict(w.index.used-n, place{}, false)
 	w.mu.Unlock()
-	for _, id := range victims {
-		w.remove(id)
-	}
+	w.remove(victims...)
 }
 
 // evict brings the index within size and the limit of files. It needs mu.
