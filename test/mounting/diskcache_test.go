@@ -165,6 +165,22 @@ func TestWarmUpSaysWhatIsWrong(t *testing.T) {
 	s.holds(unusable, "small", "data\n")
 }
 
+// A stopped mount stands for the disk.
+func TestHungCacheDiskBlocksNoRead(t *testing.T) {
+	cluster.NeedsLeases(t)
+	s := newScene(t)
+	s.Shell(s.a.Path, "mkdir d; echo cached >d/cached; echo new >d/new")
+	s.a.Remount()
+	reader := s.Mount("--cache-dir", filepath.Join(s.b.Path, "cache"))
+	s.Tool("warmup", filepath.Join(reader.Path, "d/cached")).Must()
+	s.Shell(reader.Path, "ls -l d")
+	s.b.Pause()
+	defer s.b.Resume()
+	if got := s.Shell(reader.Path, "cat d/cached d/new"); got != "cached\nnew\n" {
+		t.Errorf("read %q", got)
+	}
+}
+
 func TestBadCacheOptions(t *testing.T) {
 	t.Parallel()
 	c := cluster.Bare(t)
