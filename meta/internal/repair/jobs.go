@@ -52,8 +52,14 @@ func (s *Scheduler) start(ctx context.Context, it item, jobs *sync.WaitGroup) (j
 		return job{}
 	}
 	c, live := s.cfg.Store.Chunk(it.chunk)
+	if it.holders = c.Chain; c.Coded() {
+		it.holders = c.Coding.Nodes()
+	}
+	it.holders = health.Filter(it.holders, s.cfg.Nodes.Connected)
 	switch {
 	case !live || !c.Committed && !it.leaving || s.queue.isActive(c.ID) || s.keepsReplicas(c, it):
+	case s.queue.anyCrowded(it.holders):
+		j.blocked = true
 	case it.task != coding.None || c.Coded():
 		j = s.codingJob(c, it)
 	case it.isMove():

@@ -27,6 +27,8 @@ type item struct {
 
 	family state.Family // if it has relatives; see families.go
 
+	holders []proto.NodeID // the connected ones; set when its job starts
+
 	leaving     bool           // some members must give it up
 	materialize bool           // it is leaving, uncommitted, and not all members have a replica
 	relocate    bool           // it is misplaced or has surplus members
@@ -80,7 +82,7 @@ type queue struct {
 	backlog  backlog // of the last scan, less what has left the queue
 	active   map[proto.ChunkID]item
 	load     map[proto.NodeID]int // streams in use
-	inPlace  int                  // active jobs without a stream
+	holding  map[proto.NodeID]int // active jobs by item.holders
 	families map[state.Family]int // of the active jobs
 	meter    meter
 	repaired uint64 // chunks copied in this term
@@ -89,7 +91,7 @@ type queue struct {
 func newQueue(streams int) *queue {
 	return &queue{
 		streams: streams, finished: make(chan struct{}, 1),
-		active: map[proto.ChunkID]item{}, load: map[proto.NodeID]int{}, families: map[state.Family]int{},
+		active: map[proto.ChunkID]item{}, load: map[proto.NodeID]int{}, holding: map[proto.NodeID]int{}, families: map[state.Family]int{},
 	}
 }
 
@@ -116,7 +118,7 @@ func (q *queue) progress() (repaired uint64, waiting int) {
 func (q *queue) startable(from int) (it item, index int, ok bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	for i := from; i < len(q.waiting) && len(q.active) < maxJobs && q.inPlace < maxInPlace; i++ {
+	for i := from; i < len(q.waiting) && len(q.active) < maxJobs; i++ {
 		if q.families[q.waiting[i].family] == 0 {
 			return q.waiting[i], i, true
 		}
@@ -135,6 +137,13 @@ func (q *queue) isBusy(node proto.NodeID) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	return q.load[node] >= q.streams
+}
+
+// anyCrowded reports whether one of the holders has as many jobs on its chunks as it can serve.
+func (q *queue) anyCrowded(holders []proto.NodeID) bool {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return slices.ContainsFunc(holders, func(node proto.NodeID) bool { return q.holding[node] >= maxEach })
 }
 
 // byLoad returns the nodes with the least loaded first.
@@ -160,8 +169,10 @@ func (q *queue) countLocked(it item, nodes []proto.NodeID, by int) {
 			delete(q.load, node)
 		}
 	}
-	if len(nodes) == 0 {
-		q.inPlace += by
+	for _, node := range it.holders {
+		if q.holding[node] += by; q.holding[node] == 0 {
+			delete(q.holding, node)
+		}
 	}
 	if it.family != (state.Family{}) {
 		if q.families[it.family] += by; q.families[it.family] == 0 {

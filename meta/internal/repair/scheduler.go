@@ -24,7 +24,7 @@ import (
 
 const (
 	maxJobs     = 1 << 11 // running at a time; the streams usually allow fewer
-	maxInPlace  = 64      // of them that take no stream
+	maxEach     = 64      // on chunks that one chunkserver holds, whether or not they take its streams
 	minQueued   = 1 << 10 // chunks that one scan queues if it can
 	maxQueued   = 1 << 14
 	maxPatches  = 64 // queued by one scan, so that lost chunks do not starve the others
