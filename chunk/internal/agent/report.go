@@ -2,6 +2,7 @@ package agent
 
 import (
 	"context"
+	"sync/atomic"
 	"time"
 
 	"github.com/distrifs/distrifs/internal/syncx"
@@ -15,14 +16,19 @@ const (
 	// reportTimeout is long because a new master takes the reports of all chunkservers in turn. The
 	// heartbeat stream detects a silent master.
 	reportTimeout = 5 * time.Minute
+	// idleReportEach, times the replicas, is the longest wait between reports while no replica
+	// changes. A report looks at every replica, so this keeps its share of time constant.
+	idleReportEach = time.Millisecond
 )
 
-// reports sends a block report at once, and then every interval.
+// reports sends a block report at once, and then every interval, or less often while idle.
 func (s *session) reports(ctx context.Context) error {
 	ticker := time.NewTicker(s.report)
 	defer ticker.Stop()
 	for {
+		s.stirred.Store(false)
 		wanted, err := s.sendReport(ctx, &pb.BlockReportRequest{}, s.addDigests)
+		agreed := len(wanted) == 0
 		// Buckets that heartbeats have overtaken are asked for again.
 		for err == nil && len(wanted) > 0 {
 			if wanted, err = s.sendBuckets(ctx, wanted); err != nil || len(wanted) == 0 {
@@ -35,8 +41,24 @@ func (s *session) reports(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
+		idle := time.Duration(s.replicas.Count()) * idleReportEach
+		if !agreed {
+			idle = 0
+		}
+		if err := awaitReport(ctx, ticker.C, time.Now().Add(idle), &s.stirred); err != nil {
+			return err
+		}
+	}
+}
+
+// awaitReport waits for the first tick at which something has happened, or that is not before due.
+func awaitReport(ctx context.Context, ticks <-chan time.Time, due time.Time, stirred *atomic.Bool) error {
+	for {
 		select {
-		case <-ticker.C:
+		case <-ticks:
+			if stirred.Load() || !time.Now().Before(due) {
+				return nil
+			}
 		case <-ctx.Done():
 			return ctx.Err()
 		}

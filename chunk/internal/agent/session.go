@@ -31,6 +31,7 @@ type session struct {
 	running         atomic.Int64  // commands in progress
 	beats, acks     atomic.Uint64 // heartbeats begun, and acknowledged
 	copied, deleted atomic.Int64  // replicas since the last logCommands
+	stirred         atomic.Bool   // a replica has changed or a deletion was ordered since the last report
 
 	mu      sync.Mutex // protects all below
 	results []*pb.CommandResult
@@ -144,6 +145,9 @@ func (s *session) compose(ctx context.Context) (request *pb.HeartbeatRequest, mo
 	s.mu.Unlock()
 	request.Disks = s.store.Disks() // after the results, so that it shows their effect
 	ids, left := s.changes.Take(maxChanged)
+	if len(ids) > 0 {
+		s.stirred.Store(true)
+	}
 	ctx, cancel := context.WithTimeout(ctx, busyReplicaWait)
 	defer cancel()
 	for _, id := range ids {
@@ -192,6 +196,9 @@ func (s *session) receive(ctx context.Context) error {
 		case *pb.NodeCommand_Copy, *pb.NodeCommand_Encode, *pb.NodeCommand_Compare:
 			s.begin(ctx, s.copies, command)
 		default:
+			if len(command.GetDeleteFreed().GetChunks()) > 0 { // a report has the master repeat what fails
+				s.stirred.Store(true)
+			}
 			s.begin(ctx, s.commands, command)
 		}
 	}
