@@ -36,6 +36,7 @@
 // # Invariants
 //
 //   - A chunkserver takes part in at most Config.Streams copies, each at its share of Config.Rate.
+//     Copies of small chunks count for a fraction of one.
 //   - A move never lowers the number of good replicas, except by one in a chain of the maximum
 //     length. Rebalancing, relocation and trimming never cost a chunk a label, host or rack that it
 //     needs.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"slices"
 	"sync"
+	"time"
 
 	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/meta/internal/chain"
@@ -73,6 +74,7 @@ func (s *Scheduler) start(ctx context.Context, it item, jobs *sync.WaitGroup) (j
 	if j.run == nil {
 		return j
 	}
+	it.small = it.bytes > 0 && it.bytes <= s.chunkSize/smallDivisor && !it.hot && it.task == coding.None
 	s.queue.begin(it, j.nodes)
 	s.survey.changes.add(c.ID.Slot())
 	began := s.cfg.Now()
@@ -85,6 +87,10 @@ func (s *Scheduler) start(ctx context.Context, it item, jobs *sync.WaitGroup) (j
 		endCharge()
 		if !j.unlocked {
 			unlock()
+		}
+		if it.small && copies > 0 && s.cfg.Rate > 0 { // a chunkserver does not slow down so short a copy
+			due := time.Duration(float64(it.bytes) * sharesPerStream / float64(s.copyRate(false)) * float64(time.Second))
+			_ = syncx.Sleep(ctx, due-s.cfg.Now().Sub(began)) // the job ends either way
 		}
 		s.queue.end(it, j.nodes, copies, began, s.cfg.Now())
 		s.survey.changes.add(c.ID.Slot()) // after end, or a scan would pass over it as active

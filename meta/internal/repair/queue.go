@@ -19,6 +19,7 @@ type item struct {
 	bytes uint64 // in the chunk
 	hot   bool   // it is being written, so writers wait for the copy
 	patch bool   // all its replicas are corrupt
+	small bool   // it takes only one share of each stream; set when its job starts
 	short bool   // it has lost nothing, but its policy wants more replicas
 
 	usesReserve bool // it is down to its last copy, and only the reserves have space
@@ -38,6 +39,20 @@ type item struct {
 
 func (it item) isMove() bool {
 	return it.leaving || it.relocate || it.from != 0 || it.task >= coding.Move
+}
+
+// The copy of a small chunk mostly waits for the log and for round trips, so several share a stream.
+// Their commands and log records then travel in batches too.
+const (
+	sharesPerStream = 16
+	smallDivisor    = 256 // of the chunk size
+)
+
+func (it item) shares() int {
+	if it.small {
+		return 1
+	}
+	return sharesPerStream
 }
 
 // ranks is the number of values of item.rank.
@@ -81,7 +96,7 @@ type queue struct {
 	waiting  []item  // the most urgent first
 	backlog  backlog // of the last scan, less what has left the queue
 	active   map[proto.ChunkID]item
-	load     map[proto.NodeID]int // streams in use
+	load     map[proto.NodeID]int // shares in use
 	holding  map[proto.NodeID]int // active jobs by item.holders
 	families map[state.Family]int // of the active jobs
 	meter    meter
@@ -136,7 +151,7 @@ func (q *queue) isActive(id proto.ChunkID) bool {
 func (q *queue) isBusy(node proto.NodeID) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	return q.load[node] >= q.streams
+	return q.load[node] >= q.streams*sharesPerStream
 }
 
 // anyCrowded reports whether one of the holders has as many jobs on its chunks as it can serve.
@@ -165,7 +180,7 @@ func (q *queue) begin(it item, nodes []proto.NodeID) {
 // countLocked adds 1 or -1 to what a job occupies.
 func (q *queue) countLocked(it item, nodes []proto.NodeID, by int) {
 	for _, node := range nodes {
-		if q.load[node] += by; q.load[node] == 0 {
+		if q.load[node] += by * it.shares(); q.load[node] == 0 {
 			delete(q.load, node)
 		}
 	}
@@ -236,8 +251,8 @@ const meterWindow = 10 * time.Second
 
 // meter estimates throughput from finished jobs. The zero value is ready for use.
 type meter struct {
-	ring [64]sample
-	next int
+	ring [64]sample // each sums up the jobs that ended in one step
+	at   int
 	last sample
 }
 
@@ -247,8 +262,15 @@ type sample struct {
 }
 
 func (m *meter) add(s sample) {
-	m.ring[m.next], m.last = s, s
-	m.next = (m.next + 1) % len(m.ring)
+	if step := meterWindow / time.Duration(len(m.ring)-1); !s.ended.Truncate(step).Equal(m.last.ended.Truncate(step)) {
+		m.at = (m.at + 1) % len(m.ring)
+		m.ring[m.at] = sample{began: s.began}
+	}
+	sum := &m.ring[m.at]
+	if s.began.Before(sum.began) {
+		sum.began = s.began
+	}
+	sum.ended, sum.bytes, m.last = s.ended, sum.bytes+s.bytes, s
 }
 
 // rate returns bytes per second, or 0 if no job has ended recently.

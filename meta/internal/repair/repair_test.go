@@ -76,9 +76,9 @@ func TestNeediestFirst(t *testing.T) {
 		c := nodetest.New(t, 5)
 		worst := map[proto.ChunkID]bool{}
 		for range 4 {
-			c.AddChunk(100, 1, 3, 4)
-			worst[c.AddChunk(100, 1, 2, 3).ID] = true
-			c.AddChunk(100, 2, 3, 5)
+			c.AddChunk(1<<20, 1, 3, 4)
+			worst[c.AddChunk(1<<20, 1, 2, 3).ID] = true
+			c.AddChunk(1<<20, 2, 3, 5)
 		}
 		c.Intercept(func(_ proto.NodeID, cmd *pb.NodeCommand) proto.Kind {
 			if cmd.GetCopy() != nil {

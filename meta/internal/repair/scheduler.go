@@ -25,7 +25,7 @@ import (
 const (
 	maxJobs     = 1 << 11 // running at a time; the streams usually allow fewer
 	maxEach     = 64      // on chunks that one chunkserver holds, whether or not they take its streams
-	minQueued   = 1 << 10 // chunks that one scan queues if it can
+	minQueued   = 1 << 12 // chunks that one scan queues if it can
 	maxQueued   = 1 << 14
 	maxPatches  = 64 // queued by one scan, so that lost chunks do not starve the others
 	maxBlocked  = 64 // chunks in a row whose chunkservers are busy, before dispatch gives up

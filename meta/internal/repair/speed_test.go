@@ -17,8 +17,8 @@ func TestSecondCopyFollowsAtOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const copyTime = 100 * time.Millisecond
 		c := nodetest.New(t, 6)
-		c.AddChunk(100, 1, 2, 3)
-		c.AddChunk(100, 1, 2, 4)
+		c.AddChunk(1<<20, 1, 2, 3)
+		c.AddChunk(1<<20, 1, 2, 4)
 		for range 3 {
 			time.Sleep(nodetest.Quiet)
 			c.Nodes.Tick()
@@ -32,8 +32,8 @@ func TestSecondCopyFollowsAtOnce(t *testing.T) {
 		c.Kill(1)
 		c.Kill(2)
 		s := newScheduler(c, never)
-		s.queue.load[5], s.queue.load[6] = 1, 1   // other copies keep them busy
-		s.queue.load[3], s.queue.load[4] = -1, -1 // each has a stream as a source and one as a target
+		s.queue.load[5], s.queue.load[6] = sharesPerStream, sharesPerStream   // other copies keep them busy
+		s.queue.load[3], s.queue.load[4] = -sharesPerStream, -sharesPerStream // each has a stream as a source and one as a target
 		c.Tasks.Go(s.Run)
 		s.cfg.Wake <- struct{}{}
 		time.Sleep(copyTime / 2)
@@ -44,4 +44,37 @@ func TestSecondCopyFollowsAtOnce(t *testing.T) {
 			t.Errorf("%d chunks lack replicas after %d jobs", census.UnderReplicated, s.Status().Repaired)
 		}
 	})
+}
+
+func TestSmallChunksShareAStreamAndItsRate(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const size = 64 << 10
+		c := nodetest.New(t, 4)
+		for range 4 * sharesPerStream {
+			c.AddChunk(size, 1, 2, 3)
+		}
+		s := newScheduler(c, never)
+		s.cfg.Rate = sharesPerStream * size
+		c.Kill(1)
+		c.Tasks.Go(s.Run)
+		time.Sleep(time.Second + time.Second/2)
+		for second := range uint64(4) {
+			if now := s.Status(); now.Active != sharesPerStream || now.Repaired != second*sharesPerStream || second > 0 && now.BytesPerSecond != s.cfg.Rate {
+				t.Errorf("after %d s: %v", second, now)
+			}
+			time.Sleep(time.Second)
+		}
+	})
+}
+
+func TestMeterCountsAnyNumberOfJobs(t *testing.T) {
+	var m meter
+	now := time.Unix(1e9, 0)
+	for range 30_000 {
+		now = now.Add(time.Millisecond)
+		m.add(sample{now.Add(-time.Millisecond), now, 1000})
+	}
+	if got := m.rate(now); got < 990_000 || got > 1_010_000 {
+		t.Errorf("%d bytes a second", got)
+	}
 }

@@ -76,13 +76,13 @@ func TestRepairVisitsTheTableOnlyAFewTimes(t *testing.T) {
 func TestNeediestFirstAcrossRegions(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := nodetest.New(t, 5)
-		c.AddChunks(4*minQueued, func(int) []proto.NodeID { return []proto.NodeID{1, 3, 4} })
+		c.AddChunks(2*minQueued, func(int) []proto.NodeID { return []proto.NodeID{1, 3, 4} })
 		worst := c.AddChunk(100, 1, 2, 3)
 		c.Kill(1)
 		c.Kill(2)
 		s := newScheduler(c, never)
 		s.Scan(t.Context())
-		if _, waiting, _ := s.queue.snapshot(); waiting[0].chunk != worst.ID || s.Status().Waiting != 4*minQueued+1 {
+		if _, waiting, _ := s.queue.snapshot(); waiting[0].chunk != worst.ID || s.Status().Waiting != 2*minQueued+1 {
 			t.Errorf("%v comes first, and %d wait", waiting[0].chunk, s.Status().Waiting)
 		}
 	})
