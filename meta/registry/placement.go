@@ -154,8 +154,15 @@ func (r *Registry) PlaceShards(rule Rule, bytes uint64, busy func(proto.NodeID) 
 }
 
 func (r *Registry) candidates(req Copies) (candidates []candidate) {
-	now, charges := r.opts.Now(), r.charges()
-	for _, n := range r.ordered {
+	now, charges := r.opts.Now(), lazyCharges{r: r, all: r.allCharges()}
+	candidates = make([]candidate, 0, min(len(r.ordered), 2*enoughIdeal))
+	start, ideal, sampled := 0, 0, r.samplesFor(req)
+	if sampled {
+		r.groupDomains()
+		start = r.copyTurn
+	}
+	for i := 0; i < len(r.ordered) && ideal < enoughIdeal; i++ {
+		n := r.ordered[(start+i)%len(r.ordered)]
 		absent := req.CanWait && !n.leaving && (now.Before(n.away) || r.awaits(n, now))
 		if !absent && !r.takesAt(n, now) || !req.admits(n) {
 			continue
@@ -172,11 +179,30 @@ func (r *Registry) candidates(req Copies) (candidates []candidate) {
 		c.preferred = !absent && slices.Contains(req.Prefer, n.id)
 		c.related = !absent && !n.suspect && slices.Contains(req.Relatives, n.id)
 		c.sharing = req.HasRelatives && n.hasReflinks()
-		c.busy = absent || n.suspect && !c.preferred || req.Busy(n.id) || !spare.minus(charges.on(n)).holds(need)
+		c.busy = absent || n.suspect && !c.preferred || req.Busy(n.id) || !charges.leave(n, spare, need)
 		c.tight = !absent && held.Version == 0 && n.room() <= req.Bytes
-		candidates = append(candidates, c)
+		if candidates = append(candidates, c); sampled && r.isIdeal(req, c) {
+			ideal, r.copyTurn = ideal+1, (start+i+1)%len(r.ordered)
+		}
 	}
 	return candidates
+}
+
+// enoughIdeal candidates end the search for a copy's target, so that it costs the same in a cluster
+// of any size. Only load and free space could make another one better.
+const enoughIdeal = 16
+
+// samplesFor reports whether the cluster is large, and no particular chunkserver is best for a copy.
+func (r *Registry) samplesFor(req Copies) bool {
+	return len(r.ordered) > manyCandidates && req.Want == 1 && len(req.Prefer) == 0 && !req.HasRelatives && r.strayed[req.Chunk] == 0
+}
+
+// isIdeal reports whether a candidate can take the copy now, in a failure domain of its own.
+func (r *Registry) isIdeal(req Copies, c candidate) bool {
+	return !c.busy && !c.tight && !slices.ContainsFunc(req.Keep, func(id proto.NodeID) bool {
+		other := r.nodes[id]
+		return other != nil && (other.host == c.host || req.Rule.PerRack > 0 && other.rack == c.rack)
+	})
 }
 
 // PlaceBeside is PlaceCopies for a chunk of unknown size whose whole chain stays.

@@ -201,3 +201,26 @@ func TestPlacementCountsUnreportedChunks(t *testing.T) {
 		}
 	}
 }
+
+func TestCopiesAmongManyLookAtFew(t *testing.T) {
+	const crowded, others = 100, 200
+	var servers []server
+	for i := range crowded + others {
+		servers = append(servers, server{host: fmt.Sprint("host", max(0, i+1-crowded)), free: 900})
+	}
+	r, looked, chosen := registryOf(t, servers...), 0, map[proto.NodeID]bool{}
+	req := Copies{Want: 1, Keep: []proto.NodeID{1}, Allowed: func(proto.NodeID) bool { looked++; return true }, Busy: func(proto.NodeID) bool { return false }}
+	for range others {
+		target := r.PlaceCopies(req)[0]
+		if chosen[target] = true; target <= crowded {
+			t.Fatalf("chunkserver %d shares a host with the first replica", target)
+		}
+	}
+	if looked > others*2*enoughIdeal || len(chosen) < others*3/4 {
+		t.Errorf("%d copies went to %d chunkservers, after looking at %d", others, len(chosen), looked)
+	}
+	req.Busy = func(node proto.NodeID) bool { return node > crowded && node != 222 }
+	if got := r.PlaceCopies(req); !slices.Equal(got, []proto.NodeID{222}) {
+		t.Errorf("%v, not the only good place", got)
+	}
+}

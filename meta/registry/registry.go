@@ -56,6 +56,7 @@ type Registry struct {
 	orderID  uint64
 	arrivals uint64 // starts of chunkservers that have registered
 	picks    uint64 // placements so far, for round-robin
+	copyTurn int    // index into ordered where the next sample for a copy starts
 	started  time.Time
 	learned  time.Time // when a first report last brought new replicas
 	latency  latency

@@ -88,10 +88,9 @@ func (n *node) noteLength(id proto.ChunkID, length uint64) {
 func (r *Registry) Unmeasured(id proto.ChunkID, bytes uint64, targets []proto.NodeID) (list []proto.NodeID) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	charges := r.charges()
 	for _, target := range targets {
 		n := r.nodes[target]
-		if _, known := n.lengths[id]; !known && n.queryable && n.strays[id].Reusable() && !r.spare(n).minus(charges.on(n)).holds(bytes) {
+		if _, known := n.lengths[id]; !known && n.queryable && n.strays[id].Reusable() && !r.spare(n).minus(r.charges().on(n)).holds(bytes) {
 			list = append(list, target)
 		}
 	}
@@ -158,6 +157,33 @@ func (c charges) on(n *node) amount {
 		most = amount{max(most.bytes, c[d.Filesystem].bytes), max(most.files, c[d.Filesystem].files)}
 	}
 	return most
+}
+
+// allCharges is no less than the charges on any one chunkserver. It needs mu.
+func (r *Registry) allCharges() (sum amount) {
+	for _, n := range r.ordered {
+		sum = sum.plus(n.copies.sum())
+	}
+	return sum
+}
+
+// lazyCharges sums by filesystem only if space is so short that it matters.
+type lazyCharges struct {
+	r      *Registry
+	all    amount
+	exact  charges
+	summed bool
+}
+
+// leave reports whether the charges on a chunkserver leave so many bytes of its spare space.
+func (c *lazyCharges) leave(n *node, spare amount, bytes uint64) bool {
+	if spare.minus(c.all).holds(bytes) {
+		return true
+	}
+	if !c.summed {
+		c.exact, c.summed = c.r.charges(), true
+	}
+	return spare.minus(c.exact.on(n)).holds(bytes)
 }
 
 // Affords reports whether a chunkserver can take a copy now and keep its reserve.
