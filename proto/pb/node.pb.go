@@ -1136,6 +1136,7 @@ type HeartbeatRequest struct {
 	Compares         bool                   `protobuf:"varint,21,opt,name=compares,proto3" json:"compares,omitempty"`                                         // it understands CompareReplicas and Agreement
 	Trims            bool                   `protobuf:"varint,130,opt,name=trims,proto3" json:"trims,omitempty"`                                              // it understands FindTails and TrimReplica
 	Process          *NodeProcess           `protobuf:"bytes,140,opt,name=process,proto3" json:"process,omitempty"`
+	Batches          bool                   `protobuf:"varint,22,opt,name=batches,proto3" json:"batches,omitempty"` // it understands NodeCommand.more
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
 }
@@ -1273,6 +1274,13 @@ func (x *HeartbeatRequest) GetProcess() *NodeProcess {
 		return x.Process
 	}
 	return nil
+}
+
+func (x *HeartbeatRequest) GetBatches() bool {
+	if x != nil {
+		return x.Batches
+	}
+	return false
 }
 
 // ReplicaState is one replica as a chunkserver has it.
@@ -1424,7 +1432,9 @@ type NodeCommand struct {
 	// For a chunkserver with credentials: on the first command of a stream, and after each change.
 	Security *NodeSecurity `protobuf:"bytes,13,opt,name=security,proto3" json:"security,omitempty"`
 	// For one without: the phase, so that it looks for credentials.
-	Phase         SecurityPhase `protobuf:"varint,14,opt,name=phase,proto3,enum=distrifs.SecurityPhase" json:"phase,omitempty"`
+	Phase SecurityPhase `protobuf:"varint,14,opt,name=phase,proto3,enum=distrifs.SecurityPhase" json:"phase,omitempty"`
+	// Further commands, as if each had followed in a message of its own. Only if its heartbeats offer it.
+	More          []*NodeCommand `protobuf:"bytes,16,rep,name=more,proto3" json:"more,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1690,6 +1700,13 @@ func (x *NodeCommand) GetPhase() SecurityPhase {
 		return x.Phase
 	}
 	return SecurityPhase_PHASE_OPEN
+}
+
+func (x *NodeCommand) GetMore() []*NodeCommand {
+	if x != nil {
+		return x.More
+	}
+	return nil
 }
 
 type isNodeCommand_Command interface {
@@ -3743,7 +3760,7 @@ const file_node_proto_rawDesc = "" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x122\n" +
 	"\breplicas\x18\x03 \x03(\v2\x16.distrifs.ReplicaStateR\breplicas\x12\x12\n" +
 	"\x04last\x18\x04 \x01(\bR\x04last\x12,\n" +
-	"\x06shards\x18\x05 \x03(\v2\x14.distrifs.FoundShardR\x06shards\"\xfe\x03\n" +
+	"\x06shards\x18\x05 \x03(\v2\x14.distrifs.FoundShardR\x06shards\"\x98\x04\n" +
 	"\x10HeartbeatRequest\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\rR\x04node\x12 \n" +
 	"\vincarnation\x18\x02 \x01(\x04R\vincarnation\x12\x1a\n" +
@@ -3759,7 +3776,8 @@ const file_node_proto_rawDesc = "" +
 	"\x06probes\x18\x14 \x01(\bR\x06probes\x12\x1a\n" +
 	"\bcompares\x18\x15 \x01(\bR\bcompares\x12\x15\n" +
 	"\x05trims\x18\x82\x01 \x01(\bR\x05trims\x120\n" +
-	"\aprocess\x18\x8c\x01 \x01(\v2\x15.distrifs.NodeProcessR\aprocess\"\x92\x02\n" +
+	"\aprocess\x18\x8c\x01 \x01(\v2\x15.distrifs.NodeProcessR\aprocess\x12\x18\n" +
+	"\abatches\x18\x16 \x01(\bR\abatches\"\x92\x02\n" +
 	"\fReplicaState\x12\x14\n" +
 	"\x05chunk\x18\x01 \x01(\x04R\x05chunk\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\x12\x16\n" +
@@ -3770,7 +3788,7 @@ const file_node_proto_rawDesc = "" +
 	"\x06broken\x18\a \x01(\bR\x06broken\x12\x12\n" +
 	"\x04slow\x18\b \x01(\bR\x04slow\x12\x18\n" +
 	"\afailing\x18\t \x01(\bR\afailing\x12$\n" +
-	"\x03tag\x18\x1e \x01(\v2\x12.distrifs.CloneTagR\x03tag\"\xc6\n" +
+	"\x03tag\x18\x1e \x01(\v2\x12.distrifs.CloneTagR\x03tag\"\xf1\n" +
 	"\n" +
 	"\vNodeCommand\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x14\n" +
@@ -3802,7 +3820,8 @@ const file_node_proto_rawDesc = "" +
 	"drain_disk\x18\xdc\x01 \x01(\v2\x13.distrifs.DrainDiskH\x00R\tdrainDisk\x122\n" +
 	"\tlist_disk\x18\xdd\x01 \x01(\v2\x12.distrifs.ListDiskH\x00R\blistDisk\x122\n" +
 	"\bsecurity\x18\r \x01(\v2\x16.distrifs.NodeSecurityR\bsecurity\x12-\n" +
-	"\x05phase\x18\x0e \x01(\x0e2\x17.distrifs.SecurityPhaseR\x05phaseB\t\n" +
+	"\x05phase\x18\x0e \x01(\x0e2\x17.distrifs.SecurityPhaseR\x05phase\x12)\n" +
+	"\x04more\x18\x10 \x03(\v2\x15.distrifs.NodeCommandR\x04moreB\t\n" +
 	"\acommand\"$\n" +
 	"\fQueryReplica\x12\x14\n" +
 	"\x05chunk\x18\x01 \x01(\x04R\x05chunk\"Q\n" +
@@ -4060,37 +4079,38 @@ var file_node_proto_depIdxs = []int32{
 	36, // 47: distrifs.NodeCommand.list_disk:type_name -> distrifs.ListDisk
 	6,  // 48: distrifs.NodeCommand.security:type_name -> distrifs.NodeSecurity
 	51, // 49: distrifs.NodeCommand.phase:type_name -> distrifs.SecurityPhase
-	52, // 50: distrifs.ProbePeer.peer:type_name -> distrifs.Replica
-	52, // 51: distrifs.CompareReplicas.members:type_name -> distrifs.Replica
-	9,  // 52: distrifs.SetVersion.tag:type_name -> distrifs.CloneTag
-	52, // 53: distrifs.CopyChunk.sources:type_name -> distrifs.Replica
-	49, // 54: distrifs.CopyChunk.coded:type_name -> distrifs.Coding
-	9,  // 55: distrifs.CopyChunk.tag:type_name -> distrifs.CloneTag
-	0,  // 56: distrifs.CopyChunk.agreement:type_name -> distrifs.Agreement
-	49, // 57: distrifs.EncodeChunk.coding:type_name -> distrifs.Coding
-	44, // 58: distrifs.MendChunk.holders:type_name -> distrifs.MendChunk.Holder
-	0,  // 59: distrifs.DeleteChunk.agreement:type_name -> distrifs.Agreement
-	4,  // 60: distrifs.Acknowledge.fence:type_name -> distrifs.WriteFence
-	53, // 61: distrifs.CommandResult.failure:type_name -> distrifs.Failure
-	15, // 62: distrifs.CommandResult.state:type_name -> distrifs.ReplicaState
-	49, // 63: distrifs.CommandResult.encoded:type_name -> distrifs.Coding
-	15, // 64: distrifs.CommandResult.pending:type_name -> distrifs.ReplicaState
-	22, // 65: distrifs.CommandResult.difference:type_name -> distrifs.ReplicaDifference
-	21, // 66: distrifs.CommandResult.space:type_name -> distrifs.ReplicaSpace
-	41, // 67: distrifs.BlockReportRequest.buckets:type_name -> distrifs.Bucket
-	15, // 68: distrifs.Bucket.replicas:type_name -> distrifs.ReplicaState
-	52, // 69: distrifs.MendChunk.Holder.replica:type_name -> distrifs.Replica
-	2,  // 70: distrifs.DataNodes.RegisterDataNode:input_type -> distrifs.RegisterDataNodeRequest
-	14, // 71: distrifs.DataNodes.Heartbeat:input_type -> distrifs.HeartbeatRequest
-	40, // 72: distrifs.DataNodes.BlockReport:input_type -> distrifs.BlockReportRequest
-	3,  // 73: distrifs.DataNodes.RegisterDataNode:output_type -> distrifs.RegisterDataNodeReply
-	16, // 74: distrifs.DataNodes.Heartbeat:output_type -> distrifs.NodeCommand
-	42, // 75: distrifs.DataNodes.BlockReport:output_type -> distrifs.BlockReportReply
-	73, // [73:76] is the sub-list for method output_type
-	70, // [70:73] is the sub-list for method input_type
-	70, // [70:70] is the sub-list for extension type_name
-	70, // [70:70] is the sub-list for extension extendee
-	0,  // [0:70] is the sub-list for field type_name
+	16, // 50: distrifs.NodeCommand.more:type_name -> distrifs.NodeCommand
+	52, // 51: distrifs.ProbePeer.peer:type_name -> distrifs.Replica
+	52, // 52: distrifs.CompareReplicas.members:type_name -> distrifs.Replica
+	9,  // 53: distrifs.SetVersion.tag:type_name -> distrifs.CloneTag
+	52, // 54: distrifs.CopyChunk.sources:type_name -> distrifs.Replica
+	49, // 55: distrifs.CopyChunk.coded:type_name -> distrifs.Coding
+	9,  // 56: distrifs.CopyChunk.tag:type_name -> distrifs.CloneTag
+	0,  // 57: distrifs.CopyChunk.agreement:type_name -> distrifs.Agreement
+	49, // 58: distrifs.EncodeChunk.coding:type_name -> distrifs.Coding
+	44, // 59: distrifs.MendChunk.holders:type_name -> distrifs.MendChunk.Holder
+	0,  // 60: distrifs.DeleteChunk.agreement:type_name -> distrifs.Agreement
+	4,  // 61: distrifs.Acknowledge.fence:type_name -> distrifs.WriteFence
+	53, // 62: distrifs.CommandResult.failure:type_name -> distrifs.Failure
+	15, // 63: distrifs.CommandResult.state:type_name -> distrifs.ReplicaState
+	49, // 64: distrifs.CommandResult.encoded:type_name -> distrifs.Coding
+	15, // 65: distrifs.CommandResult.pending:type_name -> distrifs.ReplicaState
+	22, // 66: distrifs.CommandResult.difference:type_name -> distrifs.ReplicaDifference
+	21, // 67: distrifs.CommandResult.space:type_name -> distrifs.ReplicaSpace
+	41, // 68: distrifs.BlockReportRequest.buckets:type_name -> distrifs.Bucket
+	15, // 69: distrifs.Bucket.replicas:type_name -> distrifs.ReplicaState
+	52, // 70: distrifs.MendChunk.Holder.replica:type_name -> distrifs.Replica
+	2,  // 71: distrifs.DataNodes.RegisterDataNode:input_type -> distrifs.RegisterDataNodeRequest
+	14, // 72: distrifs.DataNodes.Heartbeat:input_type -> distrifs.HeartbeatRequest
+	40, // 73: distrifs.DataNodes.BlockReport:input_type -> distrifs.BlockReportRequest
+	3,  // 74: distrifs.DataNodes.RegisterDataNode:output_type -> distrifs.RegisterDataNodeReply
+	16, // 75: distrifs.DataNodes.Heartbeat:output_type -> distrifs.NodeCommand
+	42, // 76: distrifs.DataNodes.BlockReport:output_type -> distrifs.BlockReportReply
+	74, // [74:77] is the sub-list for method output_type
+	71, // [71:74] is the sub-list for method input_type
+	71, // [71:71] is the sub-list for extension type_name
+	71, // [71:71] is the sub-list for extension extendee
+	0,  // [0:71] is the sub-list for field type_name
 }
 
 func init() { file_node_proto_init() }

@@ -119,7 +119,7 @@ func (l *link) beat(ctx context.Context) error {
 	for {
 		request := &pb.HeartbeatRequest{
 			Node: l.terms.Node, Incarnation: incarnation, Sequence: l.sequence.Add(1), UnixMs: time.Now().UnixMilli(),
-			Chunks: uint64(l.len()), Disks: l.disks(), Probes: true, Compares: true, Trims: true,
+			Chunks: uint64(l.len()), Disks: l.disks(), Probes: true, Compares: true, Trims: true, Batches: true,
 		}
 		l.outbox.Lock()
 		request.Results, request.Removed, l.results, l.removed = l.results, l.removed, nil, nil
@@ -173,16 +173,22 @@ func (l *link) receive() error {
 			return err
 		case command.GetRegister() != nil:
 			return proto.E(proto.Unavailable, "heartbeat", l.address, "the master requested a new registration")
-		case command.Id == 0: // it needs no answer
-			continue
 		}
-		result := &pb.CommandResult{Id: command.Id}
-		id, err := l.execute(command, result)
-		result.Failure, result.State = proto.ToFailure(err), replicaState(id, l.version(id))
-		l.outbox.Lock()
-		l.results = append(l.results, result)
-		l.outbox.Unlock()
-		syncx.Notify(l.urgent)
+		var results []*pb.CommandResult
+		for _, one := range append([]*pb.NodeCommand{command}, command.More...) {
+			if one.Id != 0 { // the others need no answer
+				result := &pb.CommandResult{Id: one.Id}
+				id, err := l.execute(one, result)
+				result.Failure, result.State = proto.ToFailure(err), replicaState(id, l.version(id))
+				results = append(results, result)
+			}
+		}
+		if len(results) > 0 {
+			l.outbox.Lock()
+			l.results = append(l.results, results...)
+			l.outbox.Unlock()
+			syncx.Notify(l.urgent)
+		}
 	}
 }
 

@@ -132,6 +132,7 @@ func (s *session) compose(ctx context.Context) (request *pb.HeartbeatRequest, mo
 		Probes:      s.Probe != nil,
 		Compares:    s.Network.TrackWrites != nil,
 		Trims:       true,
+		Batches:     true,
 
 		SavedIncarnation: s.identity.SavedIncarnation(),
 	}
@@ -174,34 +175,44 @@ func (s *session) receive(ctx context.Context) error {
 		case s.answered <- struct{}{}:
 		default:
 		}
-		if s.applySecurity(command.Security, command.Phase) && command.Command == nil && command.Id == 0 {
-			continue
-		}
-		switch c := command.Command.(type) {
-		case *pb.NodeCommand_Acknowledge:
-			s.raiseFence(c.Acknowledge.Fence) // before the lease is renewed
-			s.acknowledged()
-			s.store.SetTypicalLatency(time.Duration(c.Acknowledge.TypicalLatencyUs) * time.Microsecond)
-			s.store.SetTypicalReadLatency(time.Duration(c.Acknowledge.TypicalReadLatencyUs) * time.Microsecond)
-			if s.identity.LearnLevel(proto.FeatureLevel(c.Acknowledge.FeatureLevel)) {
-				s.background.Go(s.identity.StoreLevel) // a disk may hang
+		for _, one := range append([]*pb.NodeCommand{command}, command.More...) {
+			if err := s.handle(ctx, one); err != nil {
+				return err
 			}
-		case *pb.NodeCommand_Position:
-			s.identity.AdvancePosition(c.Position)
-		case *pb.NodeCommand_Register:
-			return proto.E(proto.Unavailable, "heartbeat to", s.Master, "the master requested a new registration")
-		case *pb.NodeCommand_ConfirmFence:
-			s.raiseFence(c.ConfirmFence.Fence)
-			s.begin(ctx, s.commands, command)
-		case *pb.NodeCommand_Copy, *pb.NodeCommand_Encode, *pb.NodeCommand_Compare:
-			s.begin(ctx, s.copies, command)
-		default:
-			if len(command.GetDeleteFreed().GetChunks()) > 0 { // a report has the master repeat what fails
-				s.stirred.Store(true)
-			}
-			s.begin(ctx, s.commands, command)
 		}
 	}
+}
+
+// handle starts or carries out one command. An error ends the session.
+func (s *session) handle(ctx context.Context, command *pb.NodeCommand) error {
+	if s.applySecurity(command.Security, command.Phase) && command.Command == nil && command.Id == 0 {
+		return nil
+	}
+	switch c := command.Command.(type) {
+	case *pb.NodeCommand_Acknowledge:
+		s.raiseFence(c.Acknowledge.Fence) // before the lease is renewed
+		s.acknowledged()
+		s.store.SetTypicalLatency(time.Duration(c.Acknowledge.TypicalLatencyUs) * time.Microsecond)
+		s.store.SetTypicalReadLatency(time.Duration(c.Acknowledge.TypicalReadLatencyUs) * time.Microsecond)
+		if s.identity.LearnLevel(proto.FeatureLevel(c.Acknowledge.FeatureLevel)) {
+			s.background.Go(s.identity.StoreLevel) // a disk may hang
+		}
+	case *pb.NodeCommand_Position:
+		s.identity.AdvancePosition(c.Position)
+	case *pb.NodeCommand_Register:
+		return proto.E(proto.Unavailable, "heartbeat to", s.Master, "the master requested a new registration")
+	case *pb.NodeCommand_ConfirmFence:
+		s.raiseFence(c.ConfirmFence.Fence)
+		s.begin(ctx, s.commands, command)
+	case *pb.NodeCommand_Copy, *pb.NodeCommand_Encode, *pb.NodeCommand_Compare:
+		s.begin(ctx, s.copies, command)
+	default:
+		if len(command.GetDeleteFreed().GetChunks()) > 0 { // a report has the master repeat what fails
+			s.stirred.Store(true)
+		}
+		s.begin(ctx, s.commands, command)
+	}
+	return nil
 }
 
 // maxUnacknowledged bounds the heartbeats whose send times are remembered.

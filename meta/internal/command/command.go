@@ -40,7 +40,11 @@ func (s *Sender) Each(nodes []proto.NodeID, what string, c state.Chunk, send fun
 	errs := make([]error, len(nodes))
 	var group sync.WaitGroup
 	for i, node := range nodes {
-		group.Go(func() { errs[i] = send(node) })
+		if i < len(nodes)-1 {
+			group.Go(func() { errs[i] = send(node) })
+		} else {
+			errs[i] = send(node)
+		}
 	}
 	group.Wait()
 	for i, err := range errs {

@@ -141,3 +141,23 @@ func TestDescendsFrom(t *testing.T) {
 		}
 	}
 }
+
+func TestBatchesKeepTheOrderAndStaySmall(t *testing.T) {
+	waiting := make(chan *pb.NodeCommand, 2*maxBatch)
+	for id := range uint64(cap(waiting)) {
+		command := &pb.NodeCommand{Id: id, Command: &pb.NodeCommand_SetVersion{SetVersion: &pb.SetVersion{}}}
+		if id == 2 {
+			command.Command = &pb.NodeCommand_FindTails{FindTails: &pb.FindTails{}}
+		}
+		waiting <- command
+	}
+	var next uint64
+	for _, want := range []int{2, maxBatch, maxBatch - 5} {
+		first := withWaiting(<-waiting, waiting)
+		for _, command := range append([]*pb.NodeCommand{first}, first.More...) {
+			if next++; command.Id != next-1 || len(first.More) != want {
+				t.Fatalf("command %d is at %d, in a batch of %d more", command.Id, next-1, len(first.More))
+			}
+		}
+	}
+}

@@ -134,15 +134,19 @@ func (s *Service) serve(stream HeartbeatStream, conn *registry.Stream, first *pb
 	var logged atomic.Uint64
 	announce, unsubscribe := s.cfg.Freshness.Subscribe(0, s.cfg.Levels.OfNode(proto.NodeID(first.Node)))
 	defer unsubscribe()
+	send := stream.Send
+	if first.Batches {
+		send = func(command *pb.NodeCommand) error { return stream.Send(withWaiting(command, conn.Commands())) }
+	}
 	err := stream.Send(s.acknowledge(conn, first, &logged))
 	for err == nil {
 		select {
 		case beat := <-beats:
-			err = stream.Send(s.acknowledge(conn, beat, &logged))
+			err = send(s.acknowledge(conn, beat, &logged))
 		case <-announce:
 			err = s.announce(stream)
 		case command := <-conn.Commands():
-			err = stream.Send(command)
+			err = send(command)
 		case err := <-ended:
 			return wire.EndOfStream(err)
 		case <-conn.Done():
@@ -155,6 +159,22 @@ func (s *Service) serve(stream HeartbeatStream, conn *registry.Stream, first *pb
 		}
 	}
 	return err
+}
+
+// maxBatch bounds the commands that follow another in its message.
+const maxBatch = 256
+
+// withWaiting adds commands that are waiting already. A message costs more than the copy of a small
+// chunk. Other kinds of commands may be large, so each ends the batch.
+func withWaiting(first *pb.NodeCommand, waiting <-chan *pb.NodeCommand) *pb.NodeCommand {
+	small := func(c *pb.NodeCommand) bool {
+		return c.GetAcknowledge() != nil || c.GetSetVersion() != nil || c.GetDelete() != nil || c.GetCopy() != nil && len(c.GetCopy().Reserved) == 0
+	}
+	for last := first; small(last) && len(first.More) < maxBatch && len(waiting) > 0; {
+		last = <-waiting
+		first.More = append(first.More, last)
+	}
+	return first
 }
 
 // announce sends the log position, but not before the directory is confirmed: a chunkserver that
