@@ -56,6 +56,7 @@ func (c *cluster) redundant() {
 func TestDecommission(t *testing.T) {
 	inCluster(t, 5, Config{RepairStreams: 1}, func(c *cluster) {
 		one := c.connect(&pb.Hello{})
+		one.size = wholeStream
 		one.files(20)
 		time.Sleep(time.Minute)
 		for _, n := range c.nodes {
@@ -119,6 +120,7 @@ func TestDecommissionCutOffInMidCopy(t *testing.T) {
 // decommissioning begins to empty a chunkserver of a cluster with 20 files; a chunk takes a second.
 func (c *cluster) decommissioning(one *client) *fakeNode {
 	c.t.Helper()
+	one.size = wholeStream
 	one.files(20)
 	time.Sleep(time.Minute)
 	for _, n := range c.nodes {

@@ -141,6 +141,7 @@ func TestDataFollowsItsPolicy(t *testing.T) {
 
 func TestRepairsGoBeforeConversions(t *testing.T) {
 	atSites(t, "a1 a2 a3 a4", Config{RepairStreams: 1}, func(t *testing.T, c *cluster, one *client) {
+		one.size = wholeStream
 		kept := one.files(1)[0]
 		dir := one.mkdir(1, "d").Attr.Inode
 		c.applyPolicy("/d", &pb.Policy{Replicas: 1})
@@ -153,7 +154,7 @@ func TestRepairsGoBeforeConversions(t *testing.T) {
 			n.set(func() { n.copying = 10 * time.Second })
 		}
 		c.applyPolicy("/d", &pb.Policy{Replicas: 2})
-		if got, usage := c.status().Policies.Converting, c.policyAt("/d").Usage; got.Chunks != 30 || got.Bytes != 3000 || usage.Converting.Bytes != 3000 {
+		if got, usage := c.status().Policies.Converting, c.policyAt("/d").Usage; got.Chunks != 30 || got.Bytes != 30*wholeStream || usage.Converting.Bytes != 30*wholeStream {
 			t.Errorf("converting %v, usage %v", got, usage)
 		}
 		lost.kill()

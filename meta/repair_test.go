@@ -147,19 +147,23 @@ func TestBuryOnlyTheDead(t *testing.T) {
 	})
 }
 
+// wholeStream is the size of a file whose copy shares its stream with no other.
+const wholeStream = 1 << 20
+
 // A chunkserver takes part in few copies at a time, each at its share of the rate; the
 // status tells how far it is.
 func TestRepairIsBounded(t *testing.T) {
 	const streams, files = 2, 30
-	inCluster(t, 5, Config{RepairStreams: streams, RepairRate: 100}, func(c *cluster) {
+	inCluster(t, 5, Config{RepairStreams: streams, RepairRate: wholeStream}, func(c *cluster) {
 		one := c.connect(&pb.Hello{})
 		defer one.vanish()
+		one.size = wholeStream
 		one.files(files)
 		time.Sleep(time.Minute)
 		rates := map[uint64]int{}
 		for _, n := range c.nodes {
 			n.set(func() {
-				n.copying = 2 * time.Second // 100 bytes at half of the rate
+				n.copying = 2 * time.Second // a file at half of the rate
 				n.refuse = func(command *pb.NodeCommand) proto.Kind {
 					if order := command.GetCopy(); order != nil && n.replicas[proto.ChunkID(order.Chunk)] == nil {
 						c.mu.Lock()
@@ -177,7 +181,7 @@ func TestRepairIsBounded(t *testing.T) {
 		n.kill()
 		time.Sleep(5 * time.Second)
 		st := c.status().Repair
-		if st.Waiting == 0 || st.Active == 0 || st.BytesLeft != 100*(st.Waiting+st.Active) || st.BytesPerSecond == 0 || st.SecondsLeft == 0 || st.Limit != 100 || st.Streams != streams {
+		if st.Waiting == 0 || st.Active == 0 || st.BytesLeft != wholeStream*(st.Waiting+st.Active) || st.BytesPerSecond == 0 || st.SecondsLeft == 0 || st.Limit != wholeStream || st.Streams != streams {
 			t.Errorf("while it goes on: %v", st)
 		}
 		time.Sleep(time.Minute)
@@ -187,7 +191,7 @@ func TestRepairIsBounded(t *testing.T) {
 		if c.most != streams {
 			t.Errorf("a chunkserver took part in %d copies at a time", c.most)
 		}
-		if len(rates) != 1 || rates[50] != lost {
+		if len(rates) != 1 || rates[wholeStream/2] != lost {
 			t.Errorf("rates of the copies: %v", rates)
 		}
 	})

@@ -48,6 +48,7 @@ func TestFailingDiskIsEvacuated(t *testing.T) {
 	inCluster(t, 4, Config{RepairStreams: 1}, func(c *cluster) {
 		one := c.connect(&pb.Hello{})
 		defer one.vanish()
+		one.size = wholeStream
 		list := one.files(8)
 		time.Sleep(time.Minute)
 		for _, n := range c.nodes {
