@@ -199,7 +199,8 @@ func (r *Registry) samplesFor(req Copies) bool {
 
 // isIdeal reports whether a candidate can take the copy now, in a failure domain of its own.
 func (r *Registry) isIdeal(req Copies, c candidate) bool {
-	return !c.busy && !c.tight && !slices.ContainsFunc(req.Keep, func(id proto.NodeID) bool {
+	onTier := req.Rule.Fallback == "" || req.Rule.Wants(c.site)
+	return onTier && !c.busy && !c.tight && !slices.ContainsFunc(req.Keep, func(id proto.NodeID) bool {
 		other := r.nodes[id]
 		return other != nil && (other.host == c.host || req.Rule.PerRack > 0 && other.rack == c.rack)
 	})
