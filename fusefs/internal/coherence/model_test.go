@@ -40,6 +40,7 @@ type scenario struct {
 	lostLeases  bool
 	shared      bool // the handles are opened after the file is shared
 	hidden      bool // the callers are outside the mount's PID namespace
+	twoPages    bool // the end of the file is in another page than the header
 	// wholePages is for how many changes the file keeps whole pages and does not shrink. The mount then
 	// has cache-shared=in-place.
 	wholePages int
@@ -58,6 +59,7 @@ func TestKernelModel(t *testing.T) {
 		"lost leases":        {mapping: true, truncations: true, lostLeases: true},
 		"opened when shared": {truncations: true, localWrites: true, mapping: true, lostLeases: true, shared: true},
 		"hidden callers":     {truncations: true, localWrites: true, mapping: true, lostLeases: true, hidden: true},
+		"two pages":          {truncations: true, localWrites: true, mapping: true, lostLeases: true, twoPages: true},
 		"whole pages":        {localWrites: true, mapping: true, lostLeases: true, shared: true, wholePages: modelSteps},
 		"leaves whole pages": {truncations: true, localWrites: true, mapping: true, lostLeases: true, shared: true, wholePages: 10},
 	} {
@@ -91,6 +93,8 @@ func newModel(t *testing.T, s scenario, seed uint64) *model {
 	initial := bytes.Repeat([]byte{1}, kernelPage-100)
 	if s.wholePages > 0 {
 		initial = bytes.Repeat([]byte{1}, kernelPage)
+	} else if s.twoPages {
+		initial = bytes.Repeat([]byte{1}, 2*kernelPage-100)
 	}
 	file := &modelFile{schedule: sched, t: t, history: [][]byte{initial}, shared: s.shared}
 	k := &modelKernel{

@@ -66,6 +66,7 @@ func (s *span) overlaps(other *span) bool { return s.start < other.end && other.
 // empty span.
 type pageRequest struct {
 	span
+	number   uint64
 	pages    *pageState
 	phase    pagePhase
 	write    *write        // nil for a READ
@@ -111,7 +112,7 @@ func (t *nodeTable) beginPages(ctx *Request, at span, phase pagePhase, w *write)
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	p := t.pagesOf(at.node)
-	r = &pageRequest{span: at, pages: p, phase: phase, write: w}
+	r = &pageRequest{span: at, number: ctx.Number, pages: p, phase: phase, write: w}
 	for _, other := range p.requests {
 		switch o := other.write; {
 		case o == nil:

@@ -2,6 +2,7 @@ package coherence
 
 import (
 	"context"
+	"slices"
 	"sync/atomic"
 
 	"github.com/hanwen/go-fuse/v2/fuse"
@@ -21,7 +22,7 @@ import (
 // Such a page may be dirty, so until it is dropped its write-back waits for the WRITE and is merged.
 
 const (
-	maxRecentReads = 16 // per file; more are merged into one range
+	maxRecentReads = 16 // per file; the oldest are merged into one range
 	// maxDropping bounds the WRITEs that wait for pages. Each blocks a thread, and an asynchronous one
 	// holds one of the kernel's background slots, which reading or writing back a page needs too.
 	maxDropping = 96
@@ -30,16 +31,16 @@ const (
 // write is a WRITE in progress.
 type write struct {
 	span
-	file     File
-	data     []byte
-	back     bool           // a write-back of mapped pages
-	copied   bool           // the pages that it fills have bases
-	reread   bool           // its pages may have been read again before it took effect
-	lastRead uint64         // the last such READ
-	covered  span           // where write-backs must not undo it
-	gap      span           // see repairGap
-	spares   []mapped.Range // what the earlier WRITEs of a write-back cover
-	done     chan struct{}
+	file    File
+	data    []byte
+	back    bool           // a write-back of mapped pages
+	copied  bool           // the pages that it fills have bases
+	reread  bool           // its pages may have been read again before it took effect
+	reads   []uint64       // such READs, which may still have the pages locked
+	covered span           // where write-backs must not undo it
+	gap     span           // see repairGap
+	spares  []mapped.Range // what the earlier WRITEs of a write-back cover
+	done    chan struct{}
 }
 
 // recentRead is a READ since the last buffered WRITE.
@@ -61,7 +62,7 @@ func (s *Tracker) Write(ctx *Request, h *Handle, in *fuse.WriteIn, data []byte, 
 	} else {
 		w.gap = s.repairGap(ctx, h, w.start)
 		if err := s.nodes.checkUncut(ctx, w); err != nil {
-			s.dropReread(ctx, w.gap, 0)
+			s.dropReread(ctx, w.gap, nil)
 			return 0, err
 		}
 	}
@@ -136,11 +137,11 @@ func (s *Tracker) endWrite(ctx *Request, h *Handle, r *pageRequest) {
 		defer s.wrote(ctx, w.span, r)
 	}
 	if w.reread {
-		s.dropReread(ctx, w.span, w.lastRead)
+		s.dropReread(ctx, w.span, w.reads)
 	} else if covers {
 		s.dropPages(ctx, w.covered)
 	}
-	s.dropReread(ctx, w.gap, 0)
+	s.dropReread(ctx, w.gap, nil)
 }
 
 // withdrawWrite undoes wrote's announcement of a reply, and reports whether there was one. Recalls and
@@ -168,22 +169,27 @@ func await(ctx context.Context, writes []*write) {
 // noteRead needs nodeTable.mu.
 func (p *pageState) noteRead(ctx *Request, at span) {
 	p.read = true
-	if len(p.recentReads) < maxRecentReads {
-		p.recentReads = append(p.recentReads, recentRead{at, ctx.Thread, ctx.Number})
-		return
+	if len(p.recentReads) == maxRecentReads {
+		oldest, next := p.recentReads[0], &p.recentReads[1]
+		next.start, next.end = min(next.start, oldest.start), max(next.end, oldest.end)
+		if next.thread != oldest.thread {
+			next.thread = 0
+		}
+		p.recentReads = slices.Delete(p.recentReads, 0, 1)
 	}
-	last := &p.recentReads[maxRecentReads-1]
-	last.start, last.end = min(last.start, at.start), max(last.end, at.end)
-	if last.request = ctx.Number; last.thread != ctx.Thread {
-		last.thread = 0
-	}
+	p.recentReads = append(p.recentReads, recentRead{at, ctx.Thread, ctx.Number})
 }
 
 // checkReread finds out whether a buffered WRITE's pages may have been replaced. nodeTable.mu is held.
 func (p *pageState) checkReread(w *write, thread uint32) {
 	for _, r := range p.recentReads {
 		if r.overlaps(&w.span) && (r.thread != thread || thread == 0) {
-			w.reread, w.lastRead, w.covered = true, r.request, w.span
+			w.reread, w.reads, w.covered = true, append(w.reads, r.request), w.span
+		}
+	}
+	for _, r := range p.requests { // a slow READ may have been merged
+		if w.reread && r.write == nil && r.overlaps(&w.span) {
+			w.reads = append(w.reads, r.number)
 		}
 	}
 	p.recentReads = p.recentReads[:0]
@@ -216,8 +222,8 @@ func (s *Tracker) dropPages(ctx *Request, stale span) {
 
 // dropReread drops the pages of a buffered WRITE. A partly written last page stays locked until the
 // reply if it was not cached; then it has no data and needs no drop, but nothing says so. The WRITE
-// therefore stops waiting when the drop is asleep and the READ can no longer be the cause.
-func (s *Tracker) dropReread(ctx *Request, at span, read uint64) {
+// therefore stops waiting when the drop is asleep and no READ can be the cause.
+func (s *Tracker) dropReread(ctx *Request, at span, reads []uint64) {
 	if at == (span{}) {
 		return
 	}
@@ -241,7 +247,7 @@ func (s *Tracker) dropReread(ctx *Request, at span, read uint64) {
 		cancel()
 	}()
 	s.poll(limited, func() bool {
-		if read != 0 && s.kernel.InFlight(read) {
+		if slices.ContainsFunc(reads, s.kernel.InFlight) {
 			return false
 		}
 		sending, asleep := s.notifications(at.node)

@@ -117,3 +117,37 @@ func TestCopyRaisesTheSizeAndCancelsOlderAttributes(t *testing.T) { // G3
 		}
 	})
 }
+
+// The READ has fetched the page from before the write, and keeps it locked until its reply.
+func TestWriteWaitsForASlowReadAmongMany(t *testing.T) { // G3
+	withSharedFile(t, func(f *fixture, page uint64) {
+		const slowRead = 100
+		var replied atomic.Bool
+		f.kernel.inFlight = func(request uint64) bool { return request == slowRead && !replied.Load() }
+		read := func(thread uint32, off uint64) {
+			_, err := f.Read(f.request(thread), f.h, readIn(f.id, off, uint32(page), 0), make([]byte, page))
+			f.want("read", err, 0)
+		}
+		for range 2 * maxRecentReads {
+			read(8, 0)
+		}
+		read(slowRead, page)
+		read(8, 0)
+		unlocked := make(chan struct{})
+		f.kernel.before = func(int64) { <-unlocked }
+		f.activity = func(uint32) procfs.Activity { return procfs.Activity{Blocked: true} }
+		var written atomic.Bool
+		go func() {
+			f.writeBy(writeThread, page, "a", 0, 0)
+			written.Store(true)
+		}()
+		if time.Sleep(retryPatience / 2); written.Load() {
+			t.Error("the write returns while the READ brings older data")
+		}
+		replied.Store(true)
+		close(unlocked)
+		if time.Sleep(time.Second); !written.Load() {
+			t.Error("the write goes on waiting")
+		}
+	})
+}
