@@ -37,6 +37,7 @@ func (s mastersServer) Watch(req *pb.WatchMastersRequest, stream grpc.ServerStre
 		t, termChanged := m.currentTerm()
 		group := m.node.View()
 		view := &pb.MasterView{Cluster: m.cluster.String(), Addresses: membership.Addresses(group), Address: group.Find(group.Self).Address}
+		view.Leader = group.Find(group.Leader).Address
 		var again <-chan time.Time
 		if view.Serving = t != nil && !syncx.IsClosed(t.store.Leadership().Done()); view.Serving {
 			if view.Epoch = uint64(t.epoch); m.store.LastRestore().Pending {

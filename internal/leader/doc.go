@@ -13,6 +13,7 @@
 //   - A sole address whose member lists no others is always the route, whether or not it answers.
 //   - Apart from that, a member of another cluster is neither routed to nor learned from.
 //   - If the caller names no cluster and the addresses lead to two, there is no route.
+//   - A master that may lead is redialed soon, however long gRPC's backoff has grown (redial.go).
 //   - Given addresses are never dropped. Learned ones are dropped only while there is a route.
 //
 // Conn.mu is the only lock and is not held across I/O. Calls that succeed do not take it.

@@ -52,9 +52,7 @@ func (c *Conn) follow(ctx context.Context, m *member) {
 				m.answer = proto.ToFailure(proto.FromStatus(err)).Detail
 			}
 			m.view, m.refusal, m.dialError, m.tried = view, refusalOf(err), dialErrorOf(err), true
-			if view != nil {
-				c.redial()
-			}
+			c.seekLeader(view.GetLeader())
 		})
 	}
 	delays := backoff.Reconnect.Start()

@@ -13,6 +13,7 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 
 	"github.com/distrifs/distrifs/internal/backoff"
+	"github.com/distrifs/distrifs/proto/pb"
 )
 
 // dialGently connects with Backoff, and counts the dials of the masters that do not run.
@@ -44,7 +45,7 @@ func TestAMasterThatIsDownIsSeldomDialedWhileAnotherLeads(t *testing.T) {
 			t.Errorf("%d dials in a minute", refused.Load())
 		}
 		n.start("c").leads(2, abc...) // while a is silent, and still seems to lead
-		b.follows("c leads", abc...)
+		b.show(&pb.MasterView{Cluster: "ours", Address: "b", Addresses: abc, Leader: "c"})
 		expectRoute(t, c, "c")
 	})
 }

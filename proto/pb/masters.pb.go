@@ -101,6 +101,7 @@ type MasterView struct {
 	Addresses     []string `protobuf:"bytes,4,rep,name=addresses,proto3" json:"addresses,omitempty"` // of all members; empty if there has never been a second one
 	Address       string   `protobuf:"bytes,5,opt,name=address,proto3" json:"address,omitempty"`     // this member's entry in addresses
 	Reason        string   `protobuf:"bytes,6,opt,name=reason,proto3" json:"reason,omitempty"`       // if not serving: why, as one line for users
+	Leader        string   `protobuf:"bytes,7,opt,name=leader,proto3" json:"leader,omitempty"`       // its leader's entry in addresses; empty: none, or up to 0.3.0
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -173,6 +174,13 @@ func (x *MasterView) GetAddress() string {
 func (x *MasterView) GetReason() string {
 	if x != nil {
 		return x.Reason
+	}
+	return ""
+}
+
+func (x *MasterView) GetLeader() string {
+	if x != nil {
+		return x.Leader
 	}
 	return ""
 }
@@ -1010,7 +1018,7 @@ const file_masters_proto_rawDesc = "" +
 	"\vchunkserver\x18\x01 \x01(\bR\vchunkserver\x12\x18\n" +
 	"\acluster\x18\x02 \x01(\tR\acluster\x12\x12\n" +
 	"\x04node\x18\x03 \x01(\rR\x04node\x12\x1a\n" +
-	"\brestored\x18\x04 \x01(\x04R\brestored\"\xa6\x01\n" +
+	"\brestored\x18\x04 \x01(\x04R\brestored\"\xbe\x01\n" +
 	"\n" +
 	"MasterView\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\tR\acluster\x12\x18\n" +
@@ -1018,7 +1026,8 @@ const file_masters_proto_rawDesc = "" +
 	"\x05epoch\x18\x03 \x01(\x04R\x05epoch\x12\x1c\n" +
 	"\taddresses\x18\x04 \x03(\tR\taddresses\x12\x18\n" +
 	"\aaddress\x18\x05 \x01(\tR\aaddress\x12\x16\n" +
-	"\x06reason\x18\x06 \x01(\tR\x06reason\"\x14\n" +
+	"\x06reason\x18\x06 \x01(\tR\x06reason\x12\x16\n" +
+	"\x06leader\x18\a \x01(\tR\x06leader\"\x14\n" +
 	"\x12ListMastersRequest\"{\n" +
 	"\x10ListMastersReply\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\tR\acluster\x120\n" +
