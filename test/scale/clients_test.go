@@ -32,6 +32,7 @@ var (
 
 const (
 	sharedFile = "/shared/settings"
+	idlePool   = 16 // reserved files that an idle client keeps
 	// untimedAtOnce is how many clients work at once outside the measurements. A server takes only so
 	// many handshakes at a time from one address.
 	untimedAtOnce = 64
@@ -42,12 +43,16 @@ func BenchmarkClients(b *testing.B) {
 	if *clientCount < 10 {
 		b.Fatal("it needs at least 10 clients")
 	}
-	compare(b, "clients", *clientCount, clientRows, func(b *testing.B, results *column) { measureClients(b, results, *idleTime) })
+	compare(b, "clients", *clientCount, clientRows, func(b *testing.B, results *column) {
+		r := startClients(b, results)
+		r.settle()
+		r.measure(*idleTime)
+	})
 }
 
 func TestClients(t *testing.T) {
 	results := newColumn(t, 5)
-	measureClients(t, results, 100*time.Millisecond)
+	startClients(t, results).measure(100 * time.Millisecond)
 	if len(results.values) != len(clientRows) {
 		t.Errorf("results: %v", results.values)
 	}
@@ -113,9 +118,13 @@ type clientsRun struct {
 	members []*member
 }
 
-func measureClients(t testing.TB, results *column, idle time.Duration) {
+func startClients(t testing.TB, results *column) *clientsRun {
 	r := &clientsRun{t: t, results: results, Cluster: cluster.Start(t, cluster.Options{Masters: 3, Secure: true, Background: -1})}
 	r.setUp()
+	return r
+}
+
+func (r *clientsRun) measure(idle time.Duration) {
 	r.idle(idle)
 	r.replace()
 	r.snapshot()
@@ -153,6 +162,19 @@ func (r *clientsRun) setUp() {
 		})
 	})
 	expect.NoError(r.t, err)
+}
+
+// settle waits until the clients have given back the reserved files that they do not use, and the log
+// has come to rest.
+func (r *clientsRun) settle() {
+	var last uint64
+	cluster.Until(r.t, *stepLimit, "the clients are idle", func() error {
+		time.Sleep(2 * time.Second)
+		status, err := r.Status()
+		reserved, before := status.GetChunks().GetAssigned(), last
+		last = status.GetLogIndex()
+		return errors.Join(err, unless(reserved <= uint64(idlePool*len(r.members)), "%d files are reserved", reserved), unless(last == before, "the log grows"))
+	})
 }
 
 func (r *clientsRun) idle(span time.Duration) {

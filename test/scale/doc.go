@@ -11,6 +11,11 @@
 // Both derive names and placement from a file's number (layout_test.go), so a chunkserver stores only
 // what has changed since.
 //
+// # Clients and mounts
+//
+// These use real chunkservers. The SDK clients run in the benchmark's process (clients_test.go), and
+// the mounts in their own (mounts_test.go). With -v, each step logs who spent the processor time.
+//
 // # Invariants
 //
 //   - A result counts only once its effect is verified, on the chunkservers where it has one.
