@@ -97,7 +97,7 @@ type link struct {
 
 	outbox  sync.Mutex // protects the fields below
 	results []*pb.CommandResult
-	removed []uint64
+	touched []proto.ChunkID // their replicas have changed
 }
 
 func (s *server) serve(ctx context.Context, nodes pb.DataNodesClient, terms *pb.RegisterDataNodeReply) error {
@@ -122,8 +122,16 @@ func (l *link) beat(ctx context.Context) error {
 			Chunks: uint64(l.len()), Disks: l.disks(), Probes: true, Compares: true, Trims: true, Batches: true,
 		}
 		l.outbox.Lock()
-		request.Results, request.Removed, l.results, l.removed = l.results, l.removed, nil, nil
+		touched := l.touched
+		request.Results, l.results, l.touched = l.results, nil, nil
 		l.outbox.Unlock()
+		for _, id := range touched {
+			if state := replicaState(id, l.version(id)); state != nil {
+				request.Changed = append(request.Changed, state)
+			} else {
+				request.Removed = append(request.Removed, uint64(id))
+			}
+		}
 		if err := l.stream.Send(request); err != nil {
 			return proto.E(proto.Unavailable, "heartbeat", l.address, "the stream was closed")
 		}
@@ -223,8 +231,19 @@ func (l *link) execute(command *pb.NodeCommand, result *pb.CommandResult) (proto
 	return 0, nil
 }
 
-func (s *server) raise(id proto.ChunkID, to proto.Version, create bool) error {
-	return s.update(id, func(held proto.Version) (proto.Version, error) {
+// change is update that also tells the next heartbeat.
+func (l *link) change(id proto.ChunkID, decide func(proto.Version) (proto.Version, error)) error {
+	err := l.update(id, decide)
+	if err == nil {
+		l.outbox.Lock()
+		defer l.outbox.Unlock()
+		l.touched = append(l.touched, id)
+	}
+	return err
+}
+
+func (l *link) raise(id proto.ChunkID, to proto.Version, create bool) error {
+	return l.change(id, func(held proto.Version) (proto.Version, error) {
 		switch {
 		case held == 0 && !create:
 			return 0, proto.NoReplica
@@ -236,18 +255,18 @@ func (s *server) raise(id proto.ChunkID, to proto.Version, create bool) error {
 }
 
 // copy succeeds only if a source that runs has the version.
-func (s *server) copy(c *pb.CopyChunk) error {
+func (l *link) copy(c *pb.CopyChunk) error {
 	id, v := proto.ChunkID(c.Chunk), proto.Version(c.Version)
 	from, fromVersion := id, v
 	if c.OfChunk != 0 {
 		from, fromVersion = proto.ChunkID(c.OfChunk), proto.Version(c.OfVersion)
 	}
 	for _, source := range c.Sources {
-		if s.farm.servers[source.Node-1].version(from) == fromVersion {
-			isNew := s.version(id) == 0 // a resync is a copy too
-			err := s.raise(id, v, true)
+		if l.farm.servers[source.Node-1].version(from) == fromVersion {
+			isNew := l.version(id) == 0 // a resync is a copy too
+			err := l.raise(id, v, true)
 			if err == nil && isNew {
-				s.farm.copies.Add(1)
+				l.farm.copies.Add(1)
 			}
 			return err
 		}
@@ -256,16 +275,10 @@ func (s *server) copy(c *pb.CopyChunk) error {
 }
 
 func (l *link) remove(id, upTo uint64) error {
-	err := l.update(proto.ChunkID(id), func(held proto.Version) (proto.Version, error) {
+	return l.change(proto.ChunkID(id), func(held proto.Version) (proto.Version, error) {
 		if held > proto.Version(upTo) {
 			return 0, proto.WrongVersion
 		}
 		return 0, nil
 	})
-	if err == nil {
-		l.outbox.Lock()
-		defer l.outbox.Unlock()
-		l.removed = append(l.removed, id)
-	}
-	return err
 }
