@@ -63,9 +63,10 @@ func (t *Trimmer) Run(ctx context.Context) {
 func (t *Trimmer) pass(ctx context.Context) (complete bool) {
 	shared := t.sharedLengths(ctx)
 	complete = true
+	var buffer []candidate // some megabytes, which each step would otherwise grow under the store's lock
 	for from := uint32(1); ; {
-		batch, next, known := t.list(from, shared)
-		complete = t.trimAll(ctx, batch) && known && complete
+		batch, next, known := t.list(buffer[:0], from, shared)
+		buffer, complete = batch, t.trimAll(ctx, batch) && known && complete
 		if from = next; from == 0 {
 			return complete
 		}
@@ -85,9 +86,9 @@ func (t *Trimmer) sharedLengths(ctx context.Context) *slots.Table[uint32] {
 	return lengths
 }
 
-// list returns the chunks of one step that are not needed whole, and the slot of the next step or 0.
-// known is false if one has become shared since sharedLengths.
-func (t *Trimmer) list(from uint32, shared *slots.Table[uint32]) (batch []candidate, next uint32, known bool) {
+// list appends the chunks of one step that are not needed whole, and returns the slot of the next
+// step or 0. known is false if one has become shared since sharedLengths.
+func (t *Trimmer) list(batch []candidate, from uint32, shared *slots.Table[uint32]) (_ []candidate, next uint32, known bool) {
 	known = true
 	t.cfg.Store.Read(func(st *state.State) {
 		count, size := 0, st.Config().ChunkSize
