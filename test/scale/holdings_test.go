@@ -110,14 +110,24 @@ func (h *holdings) digestsOf(buckets uint32) []uint64 {
 // list returns as many of the wanted buckets as one message takes, and at least one.
 func (h *holdings) list(wanted []uint32, buckets uint32) (listed []*pb.Bucket) {
 	const perMessage = 20_000 // replicas, as in a real chunkserver
+	h.mu.Lock()
+	defer h.mu.Unlock()
 	byNumber := make([]*pb.Bucket, buckets)
-	fit := max(1, perMessage*int(buckets)/max(1, h.len()))
+	fit := max(1, perMessage*int(buckets)/max(1, h.count))
 	for _, number := range wanted[:min(len(wanted), fit)] {
-		byNumber[number] = &pb.Bucket{Bucket: number}
-		listed = append(listed, byNumber[number])
+		b := &pb.Bucket{Bucket: number}
+		for id := proto.ChunkID(number); id <= proto.ChunkID(h.layout.files); id += proto.ChunkID(buckets) {
+			if !h.layout.placed(h.index, id) {
+				continue
+			}
+			if _, differs := h.changed[id]; !differs {
+				b.Replicas = append(b.Replicas, replicaState(id, 1))
+			}
+		}
+		byNumber[number], listed = b, append(listed, b)
 	}
-	for id, v := range h.all() {
-		if b := byNumber[proto.BucketOf(id, buckets)]; b != nil {
+	for id, v := range h.changed {
+		if b := byNumber[proto.BucketOf(id, buckets)]; b != nil && v != 0 {
 			b.Replicas = append(b.Replicas, replicaState(id, v))
 		}
 	}
