@@ -11,7 +11,9 @@ import (
 	"strings"
 	"time"
 
+	"github.com/distrifs/distrifs/client/internal/metacache"
 	"github.com/distrifs/distrifs/client/internal/wire"
+	"github.com/distrifs/distrifs/internal/posix"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -256,7 +258,18 @@ func (o OS) Truncate(name string, size int64) error {
 	if size < 0 {
 		return osError("truncate", name, proto.Invalid)
 	}
-	return o.setAttr("truncate", name, followLast, SetAttr{Size: new(uint64(size))})
+	return o.withFile("truncate", name, followLast, func(attr Attr) error {
+		// The master lets a session truncate whatever it has open for writing, or has only just closed.
+		if attr.IsRegular() && !metacache.Permits(o.c.cred, &attr, posix.Write) {
+			f, err := o.c.OpenInode(o.ctx, o.c.cred, attr.Inode, uint32(os.O_WRONLY))
+			if err != nil {
+				return err
+			}
+			defer f.Close()
+		}
+		_, err := o.c.SetAttr(o.ctx, o.c.cred, attr.Inode, SetAttr{Size: new(uint64(size))})
+		return err
+	})
 }
 
 // Mkdir creates a directory.

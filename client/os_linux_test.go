@@ -337,6 +337,18 @@ func TestOSMatchesPackageOS(t *testing.T) {
 	})
 }
 
+func TestOSTruncateNeedsPermissionWhileTheFileIsOpen(t *testing.T) {
+	connect := newSDKCluster(t)
+	noError(t, connect(client.Options{}).OS(t.Context()).Chmod("/", 0o777))
+	s := connect(client.Options{Cred: client.Cred{UID: 4711, GID: 4712}}).OS(t.Context())
+	f, err := s.OpenFile("/f", os.O_WRONLY|os.O_CREATE, 0o444)
+	noError(t, err)
+	if err := s.Truncate("/f", 1); !errors.Is(err, fs.ErrPermission) {
+		t.Errorf("truncating by name: %v, want a permission error", err)
+	}
+	noError(t, f.Truncate(1), f.Close())
+}
+
 func TestOSArgumentsMatchPackageOS(t *testing.T) {
 	eachUser(t, func(w *twins) {
 		var calls []pathCall
