@@ -12,7 +12,8 @@ func (sc *scan) checkPatrolled(region uint32, differ bool) {
 	sc.cfg.Store.Read(func(st *state.State) {
 		st.EachChunk(region*regionSlots, func(c state.Chunk) bool {
 			inRegion := c.ID.Slot()/regionSlots == region
-			if inRegion && c.Committed && !c.IsShard() && sc.Judge(sc.topology, st, c, sc.cfg.Nodes.Good(c)) != Meets {
+			reporting, _ := sc.cfg.Nodes.Unreported(c) // Infer may confirm those in mid-judgement, and tells no watcher
+			if inRegion && reporting == 0 && c.Committed && !c.IsShard() && sc.Judge(sc.topology, st, c, sc.cfg.Nodes.Good(c)) != Meets {
 				unmet = c
 			}
 			return inRegion
