@@ -151,6 +151,7 @@ bench-failover:
 # Three masters with TLS, at a tenth of these sizes and then at all of them: FILES=3000000 on
 # CHUNKSERVERS=100 simulated ones, CLIENTS=1000 and MOUNTS=100. ONLY=Files, Clients or Mounts selects one
 # table. Each million files needs 0.6 GB of memory, and 0.6 GB in TMPDIR.
+# SCALEFLAGS=-scale.pprof serves the masters' profiles.
 bench-scale:
 	test/deps test
 	$(GO) test -run '^$$' -bench '$(or $(ONLY),.)' -benchtime 1x -timeout 0 ./test/scale $(SCALEFLAGS) \

@@ -8,7 +8,7 @@ import (
 	"github.com/distrifs/distrifs/test/cluster"
 )
 
-var stepLimit = flag.Duration("scale.limit", 4*time.Minute, "time after which a step is given up")
+var stepLimit = flag.Duration("scale.limit", 6*time.Minute, "time after which a step is given up")
 
 func init() { cluster.WithoutRaceDetector() }
 
