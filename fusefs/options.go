@@ -111,7 +111,13 @@ func (o *Options) Parse(list string, other func(name, value string) (known bool,
 				return badOption(option, err.Error())
 			}
 		}
-		if !known {
+		switch {
+		case known:
+		case value != "":
+			return badOption(option, "unknown option")
+		case hasValue:
+			return badOption(option, "missing value")
+		default:
 			return badOption(option, "unknown option or missing value")
 		}
 	}

@@ -153,7 +153,7 @@ func (j *judge) chunks() {
 	if !slices.ContainsFunc(j.Nodes, func(n *pb.NodeStatus) bool { return !n.Alive && !Emptied(n) }) {
 		bringBack = "No chunkserver is down, so the data is corrupt or its disks are gone. 'distrifs fsck' names the files and says what can be saved."
 	}
-	bringBack = j.keptMissing() + bringBack
+	bringBack = j.withKeptMissing(bringBack)
 	missing, few := j.Chunks.GetMissing(), j.Chunks.GetUnderReplicated()
 	if n := missing - min(missing, coding.GetLost()); n > 0 {
 		j.add(Critical, "missing_chunks", counted(n, "chunk has", "chunks have")+" no usable replica.", bringBack)
@@ -211,7 +211,7 @@ func (j *judge) repairRemedy(coded bool) string {
 	case Writable(j.StatusReply) < j.Replicas:
 		return fmt.Sprintf("Start or add chunkservers, or free space: repair needs %d that take new chunks.", j.Replicas)
 	case j.Policies.GetUnplaceable() != "":
-		return "A policy cannot be placed: " + j.Policies.Unplaceable + ". " + j.placementRemedy()
+		return "Repair begins when the chunks are idle, unless theirs is the policy that cannot be placed: " + j.Policies.Unplaceable + ". " + j.placementRemedy()
 	case coded && slices.ContainsFunc(j.Nodes, Dead):
 		return "Start the chunkservers that are down, or add hosts: each shard of a chunk needs a host of its own."
 	}

@@ -4,15 +4,15 @@ func (j *judge) onlyKeptMissing() bool {
 	return j.Chunks.GetMissingKept() > 0 && j.Chunks.GetMissingKept() >= j.Chunks.GetMissing()
 }
 
-// keptMissing begins the remedy for missing chunks, if some of them are in no live file.
-func (j *judge) keptMissing() string {
-	const removal = "'distrifs snapshot delete' or 'distrifs trash purge' removes what is not needed. "
+// withKeptMissing extends the remedy for missing chunks, if some of them are in no live file.
+func (j *judge) withKeptMissing(remedy string) string {
+	const removal = "'distrifs snapshot delete' or 'distrifs trash purge' removes what is not needed."
 	switch n := j.Chunks.GetMissingKept(); {
 	case n == 0:
-		return ""
+		return remedy
 	case j.onlyKeptMissing():
-		return "No live file is affected: the data is only in snapshots or the trash, and " + removal
+		return "No live file is affected: the data is only in snapshots or the trash, and " + removal + " " + remedy
 	default:
-		return counted(n, "missing chunk is", "missing chunks are") + " only in snapshots or the trash, and " + removal
+		return remedy + " Of all missing chunks, " + counted(n, "is", "are") + " only in snapshots or the trash, and " + removal
 	}
 }

@@ -26,7 +26,7 @@ func (j *judge) tiers() {
 		if len(affected) > 0 {
 			describe := func(use *pb.PolicyInUse) string { return PolicyName(use) + ": " + TierNote(use.Tiers, i) }
 			j.add(Warning, problem.code, listed(affected, "policy "+problem.state, "policies "+problem.state, describe),
-				"Nothing is lost. Start or add chunkservers with the label, free space on them, or change the policy's --after.")
+				"Nothing is lost. Check the labels in 'distrifs status'. Start or add chunkservers with the label, or free space on them.")
 		}
 	}
 }

@@ -103,7 +103,7 @@ func (r *Reader) Read(ctx context.Context, c Chunk, p []byte, off int64) (Result
 		order[0], order[k] = order[k], order[0]
 	}
 	if len(order) == 0 {
-		return Result{}, proto.E(proto.NoReplica, "read", "chunk "+c.Chunk.String(), "the master knows no replica of it")
+		return Result{}, proto.E(proto.NoReplica, "read", "chunk "+c.Chunk.String(), "no running chunkserver has it")
 	}
 	corrupt := len(order) == len(c.Chain)
 	for {

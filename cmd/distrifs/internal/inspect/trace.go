@@ -201,7 +201,7 @@ func causeText(c waits.Cause) string {
 func serversText(c waits.Cause) string {
 	var names []string
 	for _, s := range c.Servers {
-		names = append(names, fmt.Sprintf("%d (%s)", s.Node, s.Address))
+		names = append(names, fmt.Sprintf("%d (%s)", s.Node, cmp.Or(s.Address, "down")))
 	}
 	switch {
 	case c.Disk != "":

@@ -7,6 +7,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"strings"
 	"sync"
 	"syscall"
 
@@ -37,6 +38,8 @@ func newTrees(paths []string) (t trees, cache warmup.Reply, err error) {
 	for i, path := range paths {
 		info, err := os.Stat(path)
 		switch {
+		case err != nil && strings.HasPrefix(path, ":"):
+			err = errors.New("a cache belongs to one mount; give the path in that mount")
 		case err != nil:
 		case !info.IsDir() && !info.Mode().IsRegular():
 			err = errors.New("neither a file nor a directory")
