@@ -277,6 +277,13 @@ func TestFootprintStaysWhileItsSessionWaitsForAnotherTurn(t *testing.T) {
 		}
 		other.answers(recall)
 		<-nextTurn
+		read := later(func() { uses["read"](other, file) })
+		one.answers(one.recall())
+		<-read
+		time.Sleep(300 * time.Millisecond)
+		if f := one.footprint(); !f.Covers(footprint.Written, proto.InodeID(file)) {
+			t.Errorf("between two requests: %v", f)
+		}
 		time.Sleep(time.Second)
 		if f := other.footprint(); f.Covers(footprint.Written, proto.InodeID(file)) {
 			t.Errorf("without a further request: %v", f)

@@ -440,8 +440,8 @@ func (c *Claim) wait(ctx context.Context) error {
 	var ended <-chan struct{}
 	if c.call.Session != nil {
 		ended = c.call.Session.Done()
-		c.leases.countWaiting(c.call.Session.ID, 1)
-		defer c.leases.countWaiting(c.call.Session.ID, -1)
+		c.leases.countWaiting(c.call.Session, 1)
+		defer c.leases.countWaiting(c.call.Session, -1)
 	}
 	notes := newRecallNotes()
 	defer notes.end(ctx)
@@ -463,19 +463,25 @@ func (c *Claim) wait(ctx context.Context) error {
 	}
 }
 
-func (l *Leases) countWaiting(id proto.SessionID, change int) {
+// waitRecord counts a session's requests in Claim.wait.
+type waitRecord struct {
+	count   int
+	changed time.Time
+}
+
+func (l *Leases) countWaiting(s *session.Session, change int) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.waiting[id] += change; l.waiting[id] == 0 {
-		delete(l.waiting, id)
+	if !s.Ended() { // EndSession deletes the record
+		l.waiting[s.ID] = waitRecord{l.waiting[s.ID].count + change, l.cfg.Sessions.Now()}
 	}
 }
 
-// isWaiting reports whether a request of a session waits for other sessions.
-func (l *Leases) isWaiting(id proto.SessionID) bool {
+// waitedSince reports whether a request of a session has waited for other sessions after a moment.
+func (l *Leases) waitedSince(id proto.SessionID, moment time.Time) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.waiting[id] > 0
+	return l.waiting[id].count > 0 || l.waiting[id].changed.After(moment)
 }
 
 // The holder of an exclusive lease may mark a file as under construction (state/growing.go) and

@@ -303,8 +303,8 @@ func (f *Footprints) Run(ctx context.Context) {
 }
 
 // due lists the footprints to trim in a round, those that have waited longest first. One that would
-// at once grow back to everything is left alone. So, for a while, is that of a session which waits in
-// a queue: it may be taking turns at a file, and all others would wait for its footprint to grow back.
+// at once grow back to everything is left alone. So, for a while, is that of a session which has just
+// queued: it may be taking turns at a file, and all others would wait for its footprint to grow back.
 func (f *Footprints) due() (list []*tracker) {
 	now, trimmed := f.now(), map[*tracker]time.Time{}
 	f.mu.RLock()
@@ -315,7 +315,7 @@ func (f *Footprints) due() (list []*tracker) {
 		steps := t.steps(now)
 		if t.slack && steps < lastStep &&
 			(now.Sub(t.trimmed) >= trimBusy ||
-				(t.recalled && steps < promptSteps || now.Sub(t.granted) >= trimQuiet) && !f.leases.isWaiting(t.session.ID)) {
+				(t.recalled && steps < promptSteps || now.Sub(t.granted) >= trimQuiet) && !f.leases.waitedSince(t.session.ID, now.Add(-trimQuiet))) {
 			list, trimmed[t] = append(list, t), t.trimmed
 		}
 		t.mu.Unlock()

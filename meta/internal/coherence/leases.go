@@ -71,7 +71,7 @@ type Leases struct {
 	mu         sync.Mutex // protects the fields below
 	table      *leases.Table
 	contention contention
-	waiting    map[proto.SessionID]int  // requests in Claim.wait; no entry is 0
+	waiting    map[proto.SessionID]waitRecord
 	changers   map[proto.InodeID]*Claim // the last claim that had to wait to change it (changers.go)
 	// orphans were not open in the reaper's last round. They are leased only to sessions that have
 	// them open; otherwise repeated lookups could keep one alive forever.
@@ -90,7 +90,7 @@ func NewLeases(cfg LeaseConfig) *Leases {
 	l := &Leases{
 		Journal: newJournal(cfg.JournalSeed), cfg: cfg, graceOver: make(chan struct{}),
 		table: leases.New(limits, cfg.Sessions.Now), contention: newContention(cfg.Sessions.Now),
-		changers: map[proto.InodeID]*Claim{}, waiting: map[proto.SessionID]int{},
+		changers: map[proto.InodeID]*Claim{}, waiting: map[proto.SessionID]waitRecord{},
 	}
 	if cfg.Store.FeatureLevel() >= proto.FeatureLevel9 {
 		l.restated, l.watched = map[proto.InodeID]bool{}, map[proto.InodeID]chan struct{}{}
@@ -148,7 +148,10 @@ func (l *Leases) OpenSession(s *session.Session, hello *pb.Hello) {
 
 // EndSession frees the leases of a session whose end is logged.
 func (l *Leases) EndSession(s *session.Session) {
-	l.update(func(t *leases.Table) { t.End(s.ID) })
+	l.update(func(t *leases.Table) {
+		t.End(s.ID)
+		delete(l.waiting, s.ID)
+	})
 }
 
 // Exclusive lists the inodes on which a session holds an exclusive lease or a range lease.
