@@ -123,13 +123,11 @@ func TestRealProgramsLeadTheHeadline(t *testing.T) {
 
 func TestTheReaderIsShownWithAndWithoutItsOption(t *testing.T) {
 	r := examplePrograms()
-	for _, s := range []sample{
+	r.Samples = append(r.Samples, []sample{
 		{System: production, Row: workload.SQLiteReader, Result: workload.Result{Value: 3}},
 		{System: production, Row: cacheSharedRow(workload.SQLiteReader), Result: workload.Result{Value: 1}},
 		{System: "moosefs", Row: workload.SQLiteReader, Result: workload.Result{Value: 1}},
-	} {
-		r.Samples = append(r.Samples, s)
-	}
+	}...)
 	mustContain(t, r.markdown(), "| … with `cache-shared=in-place` | s |  | 1.00 |  |  | 1.00 |", "| **1.00** |", "| **1.73** |")
 }
 

@@ -104,7 +104,9 @@ func TestDiskCacheIsNeverStale(t *testing.T) {
 			time.Sleep(away)
 		}, overwritten},
 		"cut and extended": {func(c *cached) {
-			c.change(c.mount(), func(f *client.File) error { return errors.Join(f.Truncate(c.Context(), 10), f.Truncate(c.Context(), cachedSize)) })
+			c.change(c.mount(), func(f *client.File) error {
+				return errors.Join(f.Truncate(c.Context(), 10), f.Truncate(c.Context(), cachedSize))
+			})
 		}, "10a 9990."},
 		"hole punched by a writer that dies": {func(c *cached) {
 			m := c.mount()
