@@ -134,14 +134,24 @@ func (s *fileSystem) isForeignChown(caller *fuse.Caller, attr *client.Attr) bool
 		return false
 	}
 	status := s.backend.StatusOf(caller)
-	return status != nil && !isCapable(status, procfs.CapFOwner, attr) && !(status.Ambiguous && s.userOf(caller) == attr.UID)
+	return status != nil && !isCapable(status, procfs.CapFOwner, attr)
+}
+
+// mayBeOwner reports whether a caller that sees the filesystem with and without an ID mapping owns a
+// file without it.
+func (s *fileSystem) mayBeOwner(caller *fuse.Caller, attr *client.Attr) bool {
+	if !s.backend.Guesses() {
+		return false
+	}
+	status := s.backend.StatusOf(caller)
+	return status != nil && status.Ambiguous && s.userOf(caller) == attr.UID
 }
 
 // clearSetIDs clears the set-id bits for a request that the kernel has not checked. As on a local
 // filesystem, that takes the rights of the owner or, except for chown, of a writer.
 func (s *fileSystem) clearSetIDs(ctx context.Context, caller *fuse.Caller, attr *client.Attr) (client.Attr, error) {
 	set, cred := client.SetAttr{DropSetIDs: true}, s.backend.Cred(caller, 0)
-	owner := cred.UID == attr.UID
+	owner := cred.UID == attr.UID || s.mayBeOwner(caller, attr)
 	cred.Privileges = 0
 	switch cred = s.forSetGID(caller, cred, attr); {
 	case !losesSetID(attr, &cred), owner && !hasBareSetGID(attr):
