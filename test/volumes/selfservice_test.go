@@ -2,14 +2,11 @@ package volumes
 
 import (
 	"fmt"
-	"os"
-	"path/filepath"
 	"testing"
 
 	"github.com/distrifs/distrifs/internal/auth"
 	"github.com/distrifs/distrifs/proto/pb"
 	"github.com/distrifs/distrifs/test/cluster"
-	"github.com/distrifs/distrifs/test/internal/expect"
 )
 
 func TestUsersHelpThemselvesThroughAMount(t *testing.T) {
@@ -24,7 +21,6 @@ func TestUsersHelpThemselvesThroughAMount(t *testing.T) {
 		m.Launch()
 		m.WaitReady()
 	}
-	expect.NoError(t, os.Chmod(s.Dir, 0o755), os.Chmod(filepath.Dir(s.Dir), 0o755))
 	sh := func(script string) {
 		t.Helper()
 		s.Shell(home.Path, fmt.Sprintf("export PATH=%q:$PATH WHOLE=%[1]q SQUASHED=%q\n", whole.Path, squashed.Path)+trashFunctions+`
