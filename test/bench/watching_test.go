@@ -24,11 +24,11 @@ var (
 
 // BenchmarkWatching reports how much slower small calls are while 'distrifs top' is open, and, with
 // -watching.base, how much the mount's records of waits cost while nobody is watching. The figures are
-// medians over rounds in which the mounts take turns.
+// medians over pairs of short turns, because the machine's speed drifts within a second.
 func BenchmarkWatching(b *testing.B) {
-	const period = 500 * time.Millisecond
+	const period, turns = 20 * time.Millisecond, 15
 	c := cluster.Start(b, cluster.Options{Memory: true, Plain: true})
-	mounts := map[string]*cluster.Mount{"idle": c.Mount("-o", "no-short-circuit")}
+	mounts := map[string]*cluster.Mount{"new": c.Mount("-o", "no-short-circuit,noidmap")} // the base has no ID mapping
 	if *watchingBase != "" {
 		m := c.NewMount("-o", "no-short-circuit")
 		program := m.Install()
@@ -63,50 +63,55 @@ func BenchmarkWatching(b *testing.B) {
 			return f.Sync()
 		}},
 	}
-	rates := map[[2]string][]float64{}
-	measure := func(mode, mount string) {
-		dir := filepath.Join(mounts[mount].Path, mount)
-		f, err := os.OpenFile(dir+"/file", os.O_RDWR|unix.O_DIRECT, 0)
-		expect.NoError(b, err)
-		defer f.Close()
+	rates := map[[3]string][]float64{}
+	files := map[string]*os.File{}
+	order := slices.Sorted(maps.Keys(mounts))
+	measure := func(mode string) {
 		for _, w := range workloads {
-			calls, began := 0, time.Now()
-			for ; time.Since(began) < period; calls++ {
-				if err := w.call(dir, f); err != nil {
-					b.Fatal(err)
+			for range turns {
+				slices.Reverse(order)
+				for _, mount := range order {
+					dir, calls, began := filepath.Join(mounts[mount].Path, mount), 0, time.Now()
+					for ; time.Since(began) < period; calls++ {
+						if err := w.call(dir, files[mount]); err != nil {
+							b.Fatal(err)
+						}
+					}
+					key := [3]string{mode, mount, w.name}
+					rates[key] = append(rates[key], float64(calls)/time.Since(began).Seconds())
 				}
 			}
-			key := [2]string{mode, w.name}
-			rates[key] = append(rates[key], float64(calls)/time.Since(began).Seconds())
 		}
 	}
+	c.Shell(mounts["new"].Path, "mkdir new base") // first, so that no mount's lease on the root is recalled
 	for name, m := range mounts {
-		c.Shell(m.Path, fmt.Sprintf("mkdir %s; head -c 4M /dev/urandom >%[1]s/file", name))
+		c.Shell(m.Path, fmt.Sprintf("head -c 4M /dev/urandom >%s/file", name))
+		f, err := os.OpenFile(filepath.Join(m.Path, name, "file"), os.O_RDWR|unix.O_DIRECT, 0)
+		expect.NoError(b, err)
+		defer f.Close()
+		files[name] = f
 	}
-	order := slices.Sorted(maps.Keys(mounts))
 	for range *watchingRounds {
-		measure("warm-up", "idle") // or the first mount would meet rested processors
-		slices.Reverse(order)
-		for _, name := range order {
-			measure(name, name)
-		}
+		measure("unwatched")
 		top := c.Tool("top", "--by", "process", "--count", "0")
 		expect.Printed(b, top, time.Minute, "operations/s")
-		measure("top", "idle")
+		measure("top")
 		top.Kill()
 		time.Sleep(7 * time.Second) // the mounts count for some seconds more
 	}
-	slower := func(workload, mode, than string) {
-		var losses []float64
-		for i, rate := range rates[[2]string{than, workload}] {
-			losses = append(losses, 100*(1-rates[[2]string{mode, workload}][i]/rate))
-		}
-		if slices.Sort(losses); len(losses) > 0 {
-			b.ReportMetric(losses[len(losses)/2], workload+"-"+mode+"-%slower")
-		}
-	}
 	for _, w := range workloads {
-		slower(w.name, "idle", "base")
-		slower(w.name, "top", "idle")
+		slower := func(name string, rates, than []float64) {
+			var losses []float64
+			for i := range than {
+				losses = append(losses, 100*(1-rates[i]/than[i]))
+			}
+			if slices.Sort(losses); len(losses) > 0 {
+				b.ReportMetric(losses[len(losses)/2], w.name+"-"+name+"-%slower")
+			}
+		}
+		of := func(mode, mount string) []float64 { return rates[[3]string{mode, mount, w.name}] }
+		slower("unwatched-than-base", of("unwatched", "new"), of("unwatched", "base"))
+		slower("top-than-base", of("top", "new"), of("top", "base"))
+		slower("top-than-unwatched", of("top", "new"), of("unwatched", "new"))
 	}
 }
