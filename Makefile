@@ -168,10 +168,10 @@ bench-mount-restart:
 	$(GO) test -run '^$$' -bench MountRestart -benchtime 1x -timeout 30m ./test/bench -restart.files $(or $(FILES),100000)
 
 # What 'distrifs top' costs programs. With BASE=/path/to/an/older/distrifs-mount, also what the
-# mount's records cost while nobody is watching. ROUNDS=9.
+# mount's records cost while nobody is watching. ROUNDS=7.
 bench-watching:
 	test/deps test
-	$(GO) test -run '^$$' -bench Watching -benchtime 1x -timeout 30m ./test/bench -watching.base '$(abspath $(BASE))' -watching.rounds $(or $(ROUNDS),9)
+	$(GO) test -run '^$$' -bench Watching -benchtime 1x -timeout 30m ./test/bench -watching.base '$(abspath $(BASE))' -watching.rounds $(or $(ROUNDS),7)
 
 # A secure cluster beside an open one, across network namespaces; needs root. ROUNDS=3.
 bench-secure:

@@ -19,7 +19,7 @@ import (
 
 var (
 	watchingBase   = flag.String("watching.base", "", "a distrifs-mount from before 'top' and 'trace' to compare with")
-	watchingRounds = flag.Int("watching.rounds", 9, "rounds of each workload")
+	watchingRounds = flag.Int("watching.rounds", 7, "rounds of each workload")
 )
 
 // BenchmarkWatching reports how much slower small calls are while 'distrifs top' is open, and, with
