@@ -24,8 +24,9 @@ type Member struct {
 	Queryable bool // it can be asked about one chunk, which makes it Known for that chunk
 	Presumed  bool // it has registered, and has said nothing of the chunk in this term yet
 
-	Leaving     bool // it is to give its replica up, for it is decommissioned or the disk is slow
-	Maintenance bool // its silence is expected: it is not given up
+	Leaving        bool // it is to give its replica up, for it is decommissioned or the disk is slow
+	Decommissioned bool // an operator waits for that: for the chunkserver, or for a disk that overflows
+	Maintenance    bool // its silence is expected: it is not given up
 
 	// Unreachable is how long it has been alive but out of reach of other chunkservers; 0: it is not.
 	Unreachable time.Duration
@@ -55,6 +56,7 @@ func (r *Registry) Members(c state.Chunk) []Member {
 		}
 		members[i].Queryable, members[i].Presumed = n.queryable, n.presumed(c.ID, members[i].Holds)
 		members[i].Leaving = n.leaving || members[i].Holds.Slow
+		members[i].Decommissioned = n.leaving || members[i].Holds.Slow && slices.ContainsFunc(n.disks, (*pb.DiskStatus).GetDecommissioned)
 		if n.alive && !n.reachable() {
 			members[i].Unreachable = max(1, now.Sub(n.unreachable))
 		}

@@ -219,5 +219,5 @@ func (r *Reaper) unusedChunks() (chunks []state.Chunk) {
 // does not wait for a client that may never return.
 func (r *Reaper) retainsChunk(c state.Chunk) bool {
 	return r.Tombstones.Retains(c.Inode, !r.HasWriter(c.ID)) &&
-		!slices.ContainsFunc(r.Nodes.Members(c), func(m registry.Member) bool { return m.Leaving && !m.Holds.Slow })
+		!slices.ContainsFunc(r.Nodes.Members(c), func(m registry.Member) bool { return m.Decommissioned })
 }
