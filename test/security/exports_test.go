@@ -44,7 +44,7 @@ func TestRootSquashOnAMount(t *testing.T) {
 	root := newTerminal(t, c).with("A="+admin.Path+"/projects/a", "S="+squashed.Path, "LC_ALL=C")
 	user := root.with("HOME=/nonexistent", "PATH=/usr/bin:/bin")
 	user.user = &syscall.Credential{Uid: 1000, Gid: 1000}
-	root.ok(`chmod 755 . ..; cd $A; install -m 711 /bin/true exec-only; echo secret >secret; chmod 600 secret
+	root.ok(`chmod o+rx . ..; cd $A; install -m 711 /bin/true exec-only; echo secret >secret; chmod 600 secret
 		echo public >public; echo a >log; chmod 622 log; echo a >set-id; chmod 6777 set-id`)
 
 	t.Log("ordinary users work as anywhere else")

@@ -49,7 +49,7 @@ func (u terminal) path(name string) string { return filepath.Join(u.c.Dir, name)
 
 // nobody is a terminal of that user, who gets a copy of distrifs and no credentials. Needs root.
 func (u terminal) nobody() terminal {
-	u.ok(`chmod 755 . ..; mkdir -p public; cp "$(command -v distrifs)" public/`)
+	u.ok(`chmod o+rx . ..; mkdir -p public; cp "$(command -v distrifs)" public/`)
 	u.user = &syscall.Credential{Uid: 65534, Gid: 65534}
 	return u.with("PATH="+u.path("public")+":/usr/bin:/bin", "XDG_CONFIG_HOME="+u.path("public"))
 }
