@@ -8,7 +8,7 @@
 //
 // # Locks and blocking
 //
-// The mutex of the chunk counts is held across a scan, so it comes before the store's lock. Status
-// and Operate scan all chunks: do not call them at a high rate. Fsck holds a frozen state,
-// may pause for a few seconds, and skips chunks whose lock is taken.
+// Status takes its chunk counts from package repair. Operate scans all chunks: do not call it at a
+// high rate. Fsck holds a frozen state, may pause for a few seconds, and skips chunks whose lock is
+// taken.
 package admin
