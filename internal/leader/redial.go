@@ -5,6 +5,7 @@ import (
 	"time"
 
 	grpcbackoff "google.golang.org/grpc/backoff"
+	"google.golang.org/grpc/connectivity"
 )
 
 // Backoff suits the connections of a Conn whose caller is one of thousands. A master that is down then
@@ -14,10 +15,12 @@ import (
 // leader that is not connected, and again and again while it knows none.
 var Backoff = grpcbackoff.Config{BaseDelay: 500 * time.Millisecond, Multiplier: 2, Jitter: 0.3, MaxDelay: 2 * time.Second}
 
-// redial dials the unconnected members at once. It needs c.mu.
+// redial dials the members whose last dial failed at once. It needs c.mu.
 func (c *Conn) redial() {
 	for _, m := range c.members {
-		if m.view == nil {
+		// ResetConnectBackoff reads the channel's subchannels without its lock, which can crash while
+		// the channel is starting. One that has failed has its only subchannel already.
+		if m.conn.GetState() == connectivity.TransientFailure {
 			m.conn.ResetConnectBackoff()
 		}
 	}

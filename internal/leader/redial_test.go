@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"net"
+	"runtime"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -68,5 +69,26 @@ func TestMastersAreDialedOftenWhileNoneLeads(t *testing.T) {
 				expectRoute(t, conn, "a")
 			})
 		}
+	}
+}
+
+// The race detector finds a reset of the backoff beside the start of a gRPC channel.
+func TestRedialWhileAChannelStarts(t *testing.T) {
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(2))
+	for range 20 {
+		var dialed atomic.Bool
+		c, err := Dial("a", grpc.WithTransportCredentials(insecure.NewCredentials()),
+			grpc.WithContextDialer(func(context.Context, string) (net.Conn, error) {
+				dialed.Store(true)
+				return nil, errors.New("connection refused")
+			}))
+		if err != nil {
+			t.Fatal(err)
+		}
+		for !dialed.Load() {
+			c.update(c.redial)
+			runtime.Gosched()
+		}
+		c.Close()
 	}
 }
