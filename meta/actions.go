@@ -40,7 +40,7 @@ func recordAction(c auditedCall, by activity.Actor, a action, err error) {
 	_, aboutFiles := c.req.(clientRequest)
 	c.master.events.Record(activity.Action{
 		By: by, Sentence: auth.RedactTokens(fmt.Sprintf("%s %s %s", who, verb, a.object)), Err: err,
-		HasPaths: aboutFiles || token.GetExport() != nil,
+		HasPaths: aboutFiles || token.GetExport() != nil || err != nil, // an error may name anything
 	})
 }
 

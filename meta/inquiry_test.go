@@ -47,6 +47,8 @@ func TestOnlyAdministratorsGetPathsInEvents(t *testing.T) {
 		one := c.connect(&pb.Hello{})
 		defer one.vanish()
 		event.ReplicasResolved(c.master.cfg.Logger, proto.ChunkID(one.file("secret").Chunk.Chunk), 1)
+		event.SessionLost(c.master.cfg.Logger, 9, "host pid 1 mount /secret", "it fell silent")
+		event.CorruptReplica(c.master.cfg.Logger, 7, 1, 2, "host pid 1 mount /secret", "bad checksum")
 		req := &pb.SetPolicyRequest{Caller: one.asks(), Path: []byte("/secret"), Policy: &pb.Policy{Replicas: 3}}
 		must[*pb.SetPolicyReply](c.t)(pb.NewPoliciesClient(c.conn).SetPolicy(context.Background(), req))
 		named := must[*pb.ActivityReply](c.t)(pb.NewMonitorClient(c.conn).Activity(c.t.Context(), &pb.ActivityRequest{NameFiles: true}))

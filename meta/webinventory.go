@@ -35,7 +35,7 @@ func (s pageSource) Inventory() (in webpage.Inventory, err error) {
 				counts[info.Volume]++
 				if in.AllSnapshots++; len(in.Snapshots) < webpage.MaxRows {
 					in.Snapshots = append(in.Snapshots, webpage.Snapshot{
-						VolumeID: info.Volume, Volume: quota.PathOf(st, info.Volume, nil),
+						ID: uint64(info.ID), VolumeID: info.Volume, Volume: quota.PathOf(st, info.Volume, nil),
 						Name: info.Name, Rule: info.Rule, Age: s.master.cfg.Now().Sub(time.Unix(info.Time.Sec, 0)),
 					})
 				}

@@ -1,9 +1,11 @@
 package diagnosis
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 
 	"github.com/dustin/go-humanize"
 
@@ -55,4 +57,13 @@ func (j *judge) clients() {
 		j.add(OK, "many_leases", "Clients hold "+usedOf(j.Leases, limits.Leases)+" possible leases. At the limit, the oldest are recalled.",
 			"If clients then ask the master too often, give the masters more memory.")
 	}
+}
+
+// ClientHost returns the first word of a client's name, which is its host. The rest may name a
+// program or a mount point.
+func ClientHost(name string) string {
+	if end := strings.IndexAny(name, " :/"); end >= 0 {
+		return cmp.Or(name[:end], "a client")
+	}
+	return name
 }

@@ -12,7 +12,7 @@
 //   - A token is no cookie, so no other port or site can make use of it.
 //   - A reply lists every host in brief, but a bounded number of servers, clients and events.
 //   - The paths of locked files and the names of processes reach only an administrator's login. Without
-//     a login, no path in the filesystem but the root's is shown (paths.go).
+//     a login, what users have named is shown by its id, and a client by its host (names.go).
 //   - However many browsers poll, the status scan and the listing of locks each take at most about a
 //     tenth of one core.
 //

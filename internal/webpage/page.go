@@ -144,11 +144,12 @@ func (p *Page) serveState(w http.ResponseWriter, r *http.Request) {
 	}
 	query := r.URL.Query()
 	width, _ := strconv.Atoi(query.Get("width")) // 0 if invalid
+	held := p.locks.get(p.cluster.Locks)
 	if open {
-		found, activity.Latest = found.withoutPaths(), eventsWithoutPaths(activity.Latest)
+		found, activity.Latest, held = found.withoutNames(), activityWithoutNames(activity.Latest), locksWithoutNames(held)
 	}
 	view := newClusterView(found, activity.Latest, query.Get("filter"))
-	view.Locks = locks(p.locks.get(p.cluster.Locks), administrator)
+	view.Locks = locks(held, administrator)
 	history := activity.Recent
 	if query.Has("day") {
 		history = activity.Day

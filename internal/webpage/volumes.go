@@ -35,6 +35,7 @@ type Volume struct {
 
 // Snapshot is a row of the table of snapshots.
 type Snapshot struct {
+	ID           uint64
 	VolumeID     uint32
 	Volume, Name string
 	Rule         string // as in pb.SnapshotEntry.Schedule

@@ -52,7 +52,7 @@ func (r recorder) Handle(ctx context.Context, record slog.Record) error {
 	}
 	v := entry{at: record.Time, level: "info", message: cmp.Or(wording.Headline, record.Message), recurring: wording.Recurring}
 	v.hasPaths = slices.ContainsFunc(attrs, func(a slog.Attr) bool {
-		return a.Key == "path" || a.Key == "what" && wording.Headline == event.Refused && !strings.HasPrefix(a.Value.String(), "/distrifs.")
+		return a.Key == "path" || a.Key == "client" || a.Key == "what" && wording.Headline == event.Refused && !strings.HasPrefix(a.Value.String(), "/distrifs.")
 	})
 	if record.Level >= slog.LevelError {
 		v.level = "error"

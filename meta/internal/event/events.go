@@ -8,6 +8,7 @@ import (
 
 	"github.com/dustin/go-humanize"
 
+	"github.com/distrifs/distrifs/internal/diagnosis"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -142,8 +143,8 @@ func ChunksRepaired(log *slog.Logger, chunks, waiting uint64) {
 
 // CorruptReplica logs that a client has found a replica corrupt.
 func CorruptReplica(log *slog.Logger, chunk proto.ChunkID, version proto.Version, node uint32, client, reason string) {
-	log.WarnContext(Says("{by} read wrong bytes of chunk {chunk} from {node}"),
-		"corrupt replica reported", "chunk", chunk, "version", version, "node", node, "by", client, "reason", reason)
+	log.WarnContext(Says("{host} read wrong bytes of chunk {chunk} from {node}"),
+		"corrupt replica reported", "chunk", chunk, "version", version, "node", node, "by", client, "host", diagnosis.ClientHost(client), "reason", reason)
 }
 
 // ReplicasDiffer logs that the replicas of a chunk have different bytes.

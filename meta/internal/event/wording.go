@@ -20,7 +20,8 @@ type Wording struct {
 	// Headline replaces a message that means little outside the log.
 	Headline string
 	// Sentence has {key} for the value of an attribute, and {self} for this master. The attributes
-	// that give a cause are appended to it. A path in the filesystem has the key "path".
+	// that give a cause are appended to it. A path in the filesystem has the key "path", and a client's
+	// name the key "client". Either keeps the sentence off an open web page.
 	Sentence string
 }
 

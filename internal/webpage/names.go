@@ -6,11 +6,13 @@ import (
 
 	protobuf "google.golang.org/protobuf/proto"
 
+	"github.com/distrifs/distrifs/internal/diagnosis"
 	"github.com/distrifs/distrifs/proto/pb"
 )
 
-// Anybody who reaches the port sees the page of an open cluster. Its paths are removed from the data
-// before any text is made of that, so no table or verdict can let one through.
+// Anybody who reaches the port sees the page of an open cluster. Whatever users have named appears
+// there by its id, and a client by its host. The names are removed from the data before any text is
+// made of that, so no table or verdict can let one through. A test lists the text that stays.
 
 // volumeName stands for a volume's path. The root's gives nothing away.
 func volumeName[T string | []byte](id uint32, path T) T {
@@ -32,8 +34,8 @@ func hideSchedule(s *pb.SnapshotSchedule) {
 	hideFault(&s.Fault, "snapshot schedule")
 }
 
-// withoutPaths returns a copy that names volumes by their ids, and no other directory or file.
-func (s scan) withoutPaths() scan {
+// withoutNames returns a copy that names volumes and snapshots by their ids, and no other directory or file.
+func (s scan) withoutNames() scan {
 	s.status = protobuf.CloneOf(s.status)
 	for _, use := range s.status.Policies.GetInUse() {
 		use.Paths = slices.DeleteFunc(use.Paths, func(path string) bool { return path != "/" })
@@ -51,7 +53,12 @@ func (s scan) withoutPaths() scan {
 	}
 	for _, m := range s.status.Mirrors {
 		m.Path, m.Peer = volumeName(m.Volume, m.Path), fmt.Sprintf("volume %d of cluster %.8s", m.PeerVolume, m.PeerCluster)
+		m.Holder = diagnosis.ClientHost(m.Holder)
+		m.Round = make([]byte, min(len(m.Round), 1)) // the page asks only whether there is one
 		hideFault(&m.Fault, "mirror status")
+	}
+	for _, session := range s.status.Sessions {
+		session.Client = diagnosis.ClientHost(session.Client)
 	}
 	for _, schedule := range s.status.FailingSchedules {
 		hideSchedule(schedule)
@@ -64,6 +71,7 @@ func (s scan) withoutPaths() scan {
 	}
 	for i, snapshot := range in.Snapshots {
 		in.Snapshots[i].Volume = volumeName(snapshot.VolumeID, snapshot.Volume)
+		in.Snapshots[i].Name = fmt.Sprint("snapshot ", snapshot.ID)
 	}
 	for i, schedule := range in.Schedules {
 		in.Schedules[i] = protobuf.CloneOf(schedule)
@@ -72,12 +80,23 @@ func (s scan) withoutPaths() scan {
 	return s
 }
 
-func eventsWithoutPaths(a *pb.ActivityReply) *pb.ActivityReply {
+func activityWithoutNames(a *pb.ActivityReply) *pb.ActivityReply {
 	a = protobuf.CloneOf(a)
 	for _, e := range a.Events {
 		if e.HasPaths {
-			e.Detail = "'distrifs events' shows the details, which name files"
+			e.Detail = "'distrifs events' shows the details, which may have users' names"
 		}
 	}
+	for _, session := range a.Sessions {
+		session.Client = diagnosis.ClientHost(session.Client)
+	}
 	return a
+}
+
+func locksWithoutNames(list *pb.ListLocksReply) *pb.ListLocksReply {
+	list = protobuf.CloneOf(list)
+	for _, l := range list.GetLocks() {
+		l.Path, l.ProcessName, l.Client = nil, "", diagnosis.ClientHost(l.Client)
+	}
+	return list
 }
