@@ -43,7 +43,8 @@
 // fs.ErrClosed, the context errors and errnos such as syscall.ENOSPC. [OS] and [Client.FS] return
 // *fs.PathError or *os.LinkError. Client and File return a *[proto.Error] or a bare [proto.Kind].
 // [proto.KindOf] classifies any of them, and tells apart the cluster failures that all match
-// syscall.EIO. The end of a file is plain io.EOF.
+// syscall.EIO. The end of a file is plain io.EOF. The errors of a File name the path with which it
+// was opened, or else its inode.
 //
 // While servers are unreachable, a call retries for [Options.IOTimeout] or until its context ends.
 // A change that fails this way may or may not have been applied, but is never applied twice.

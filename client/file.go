@@ -4,12 +4,14 @@ import (
 	"context"
 	"crypto/sha256"
 	"io"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"syscall"
 
 	"github.com/distrifs/distrifs/client/internal/openfile"
 	"github.com/distrifs/distrifs/client/internal/wire"
+	"github.com/distrifs/distrifs/internal/errpaths"
 	"github.com/distrifs/distrifs/pipeline"
 	"github.com/distrifs/distrifs/proto"
 )
@@ -19,6 +21,7 @@ import (
 type File struct {
 	c           *Client
 	h           *openfile.Handle
+	path        string // as it was opened; empty: by inode
 	unchanged   bool
 	writeShared bool
 	inPlace     bool
@@ -27,6 +30,11 @@ type File struct {
 	posMu sync.Mutex
 	pos   int64 // of Read, Write and Seek
 }
+
+// named puts the file's path into an error. Every error of a method passes through it once.
+func (f *File) named(err error) error { return errpaths.Name(f.path, err) }
+
+func (f *File) counted(n int, err error) (int, error) { return n, f.named(err) }
 
 // Inode returns the file's inode number.
 func (f *File) Inode() proto.InodeID { return f.h.Inode() }
@@ -76,13 +84,13 @@ func (f *File) ReadAt(p []byte, off int64) (int, error) {
 
 // ReadAtContext is ReadAt with a context.
 func (f *File) ReadAtContext(ctx context.Context, p []byte, off int64) (int, error) {
-	return f.h.Read(ctx, p, off)
+	return f.counted(f.h.Read(ctx, p, off))
 }
 
 // ReadWithin is ReadAtContext for a caller that reads up to window bytes ahead itself. The client
 // adds no read-ahead unless [Options.ReadAhead] is larger.
 func (f *File) ReadWithin(ctx context.Context, p []byte, off, window int64) (int, error) {
-	return f.h.ReadWithin(ctx, p, off, window)
+	return f.counted(f.h.ReadWithin(ctx, p, off, window))
 }
 
 // Write implements io.Writer. With O_APPEND it writes at the end of the file, and moves the position
@@ -99,7 +107,7 @@ func (f *File) Write(p []byte) (int, error) {
 	if n > 0 {
 		f.pos = start + int64(n)
 	}
-	return n, err
+	return n, f.named(err)
 }
 
 func (f *File) appends() bool { return f.h.Flags()&syscall.O_APPEND != 0 }
@@ -113,47 +121,51 @@ func (f *File) WriteAt(p []byte, off int64) (int, error) {
 // stored, a later write, Sync, Flush or Close reports that, once per File. With O_SYNC or O_DSYNC it
 // also syncs. While the cluster is full it waits for the chunkservers, and so returns NoSpace itself.
 func (f *File) WriteAtContext(ctx context.Context, p []byte, off int64) (int, error) {
-	return f.h.Write(ctx, openfile.Write{Data: p, Offset: off, Append: f.appends()})
+	return f.counted(f.h.Write(ctx, openfile.Write{Data: p, Offset: off, Append: f.appends()}))
 }
 
 // PlaceAt writes at off even if the file was opened with O_APPEND, which fcntl(2) may have cleared.
 func (f *File) PlaceAt(ctx context.Context, p []byte, off int64) (int, error) {
-	return f.h.Write(ctx, openfile.Write{Data: p, Offset: off})
+	return f.counted(f.h.Write(ctx, openfile.Write{Data: p, Offset: off}))
 }
 
 // AppendContext writes at the end of the file, even without O_APPEND. found, unless nil, gets the
 // offset before the data becomes visible; it must not block.
 func (f *File) AppendContext(ctx context.Context, p []byte, found func(off int64)) (int, error) {
-	return f.h.Write(ctx, openfile.Write{Data: p, Append: true, Placed: found})
+	return f.counted(f.h.Write(ctx, openfile.Write{Data: p, Append: true, Placed: found}))
 }
 
 // PrepareWrite acquires the lease for a write of n bytes at off, or with appends at the end, if the
 // file has no lease. A caller that must read attributes first then finds them cached. If unprivileged
 // is true, the file has neither set-ID bits nor capabilities, and the caller should not ask.
 func (f *File) PrepareWrite(ctx context.Context, off int64, n int, appends bool) (unprivileged bool, err error) {
-	return f.h.PrepareWrite(ctx, off, n, appends)
+	unprivileged, err = f.h.PrepareWrite(ctx, off, n, appends)
+	return unprivileged, f.named(err)
 }
 
 // PinLease acquires the file's exclusive lease and delays its recall until release is called, once.
 // It lets a mount keep the parts of one append together. Other clients wait meanwhile, and so may
 // any write but AppendPinned, so the caller must bound the time.
-func (f *File) PinLease(ctx context.Context) (release func(), err error) { return f.h.PinLease(ctx) }
+func (f *File) PinLease(ctx context.Context) (release func(), err error) {
+	release, err = f.h.PinLease(ctx)
+	return release, f.named(err)
+}
 
 // AppendPinned is AppendContext for a caller of PinLease. It does not wait for a pending recall.
 func (f *File) AppendPinned(ctx context.Context, p []byte, found func(off int64)) (int, error) {
-	return f.h.Write(ctx, openfile.Write{Data: p, Append: true, Pinned: true, Placed: found})
+	return f.counted(f.h.Write(ctx, openfile.Write{Data: p, Append: true, Pinned: true, Placed: found}))
 }
 
 // WriteMappedAt is PlaceAt for pages that were changed through a mapping. It does not wait for a
 // recall, which may be what makes the kernel write them back.
 func (f *File) WriteMappedAt(ctx context.Context, p []byte, off int64) (int, error) {
-	return f.h.Write(ctx, openfile.Write{Data: p, Offset: off, Mapped: true})
+	return f.counted(f.h.Write(ctx, openfile.Write{Data: p, Offset: off, Mapped: true}))
 }
 
 // MergeMappedAt is WriteMappedAt for data that depends on the file's contents. merge returns it; it
 // runs under the exclusive lease, may read the file, and runs again if that lease is lost.
 func (f *File) MergeMappedAt(ctx context.Context, off int64, merge func(LeaseGeneration) ([]byte, error)) error {
-	return f.h.MergeMapped(ctx, off, merge)
+	return f.named(f.h.MergeMapped(ctx, off, merge))
 }
 
 // PieceSize is the size of the aligned ranges in which data travels to the chunkservers.
@@ -179,7 +191,7 @@ func (f *File) HandOver(ctx context.Context, piece *Piece, off int64) (int, erro
 	if n == 0 {
 		piece.Release()
 	}
-	return n, err
+	return n, f.named(err)
 }
 
 // Seek implements io.Seeker.
@@ -187,7 +199,7 @@ func (f *File) Seek(offset int64, whence int) (base int64, err error) {
 	f.posMu.Lock()
 	defer f.posMu.Unlock()
 	if err := f.h.CheckOpen("seek"); err != nil {
-		return 0, err
+		return 0, f.named(err)
 	}
 	switch whence {
 	case io.SeekStart:
@@ -195,13 +207,13 @@ func (f *File) Seek(offset int64, whence int) (base int64, err error) {
 		base = f.pos
 	case io.SeekEnd:
 		if base, err = f.h.Size(context.Background()); err != nil {
-			return 0, err
+			return 0, f.named(err)
 		}
 	default:
-		return 0, proto.E(proto.Invalid, "seek", wire.InodeName(f.Inode()), "invalid whence")
+		return 0, f.named(proto.E(proto.Invalid, "seek", wire.InodeName(f.Inode()), "invalid whence"))
 	}
 	if base+offset < 0 {
-		return 0, proto.E(proto.Invalid, "seek", wire.InodeName(f.Inode()), "before the start of the file")
+		return 0, f.named(proto.E(proto.Invalid, "seek", wire.InodeName(f.Inode()), "before the start of the file"))
 	}
 	f.pos = base + offset
 	return f.pos, nil
@@ -211,59 +223,64 @@ func (f *File) Seek(offset int64, whence int) (base int64, err error) {
 // lseek(2) does with SEEK_DATA. Holes are whole blocks, and buffered writes count as data. It fails
 // with NoData if there is none before the end of the file. It does not move the position.
 func (f *File) SeekData(ctx context.Context, off int64) (int64, error) {
-	return f.h.Seek(ctx, off, true)
+	next, err := f.h.Seek(ctx, off, true)
+	return next, f.named(err)
 }
 
 // SeekHole returns the first offset from off on that lies in a hole, or else the size. It fails with
 // NoData if off is not before the end of the file. It does not move the position.
 func (f *File) SeekHole(ctx context.Context, off int64) (int64, error) {
-	return f.h.Seek(ctx, off, false)
+	next, err := f.h.Seek(ctx, off, false)
+	return next, f.named(err)
 }
 
 // Hashes returns the SHA-256 of each block in n bytes at off, which must be a multiple of
 // [proto.BlockSize]. Zeros pad the last block. The chunkservers compute the hashes where they can, so
 // little crosses the network. It is for a file that no other client changes meanwhile.
 func (f *File) Hashes(ctx context.Context, off, n int64) ([][sha256.Size]byte, error) {
-	return f.h.Hashes(ctx, off, n)
+	hashes, err := f.h.Hashes(ctx, off, n)
+	return hashes, f.named(err)
 }
 
 // Truncate changes the size of the file.
 func (f *File) Truncate(ctx context.Context, size int64) error {
 	if err := f.h.CheckWritable("truncate"); err != nil {
-		return err
+		return f.named(err)
 	}
 	if size < 0 {
-		return proto.E(proto.Invalid, "truncate", wire.InodeName(f.Inode()), "negative size")
+		return f.named(proto.E(proto.Invalid, "truncate", wire.InodeName(f.Inode()), "negative size"))
 	}
 	_, err := f.h.Truncate(ctx, f.h.Cred(), SetAttr{Size: new(uint64(size))})
-	return err
+	return f.named(err)
 }
 
 // SetAttr is Client.SetAttr through an open file. A change of the size fails after a lock was lost.
 func (f *File) SetAttr(ctx context.Context, cred Cred, set SetAttr) (Attr, error) {
 	if set.Size == nil {
-		return f.c.SetAttr(ctx, cred, f.Inode(), set)
+		attr, err := f.c.SetAttr(ctx, cred, f.Inode(), set)
+		return attr, f.named(err)
 	}
-	return f.h.Truncate(ctx, f.c.effective(cred), set)
+	attr, err := f.h.Truncate(ctx, f.c.effective(cred), set)
+	return attr, f.named(err)
 }
 
 // Allocate reserves space for n bytes at off as fallocate(2) does, or fails with NoSpace. It extends
 // the file to off+n unless keepSize is set. The range counts in Attr.Blocks. Below feature level 9
 // it only checks for space, which other files may then take first.
 func (f *File) Allocate(ctx context.Context, off, n int64, keepSize bool) error {
-	return f.h.Allocate(ctx, off, n, keepSize)
+	return f.named(f.h.Allocate(ctx, off, n, keepSize))
 }
 
 // PunchHole makes n bytes at off read as zeros, and frees the whole blocks among them. The size does
 // not change.
 func (f *File) PunchHole(ctx context.Context, off, n int64) error {
-	return f.h.Zero(ctx, off, n, true, false)
+	return f.named(f.h.Zero(ctx, off, n, true, false))
 }
 
 // ZeroRange is PunchHole, but the range is allocated afterwards as by Allocate, and the file is
 // extended to off+n unless keepSize is set.
 func (f *File) ZeroRange(ctx context.Context, off, n int64, keepSize bool) error {
-	return f.h.Zero(ctx, off, n, keepSize, true)
+	return f.named(f.h.Zero(ctx, off, n, keepSize, true))
 }
 
 // CopyRange copies up to n bytes at off to dstOff of dst, as copy_file_range(2) does: it may copy
@@ -273,36 +290,49 @@ func (f *File) ZeroRange(ctx context.Context, off, n int64, keepSize bool) error
 // Errors: BadHandle if f is not open for reading or dst not for writing, Invalid if the ranges
 // overlap, CrossDevice if dst belongs to another Client.
 func (f *File) CopyRange(ctx context.Context, dst *File, off, dstOff, n int64) (int64, error) {
-	return f.h.CopyRange(ctx, dst.h, off, dstOff, n)
+	n, err := f.h.CopyRange(ctx, dst.h, off, dstOff, n)
+	return n, f.namedInCopy(dst, err)
+}
+
+// namedInCopy is named for a call on two files. The errors of the source have its inode.
+func (f *File) namedInCopy(dst *File, err error) error {
+	if e, ok := err.(*proto.Error); ok && strings.HasPrefix(e.Subject+" ", wire.InodeName(f.Inode())+" ") {
+		return f.named(err)
+	}
+	return dst.named(err)
 }
 
 // FlushData waits until every earlier write is on every replica, and so survives a crash of this
 // client. Unlike Flush, it contacts the master only if the file has grown or gained a chunk, or
 // has other writers.
-func (f *File) FlushData(ctx context.Context) error { return f.h.FlushData(ctx) }
+func (f *File) FlushData(ctx context.Context) error { return f.named(f.h.FlushData(ctx)) }
 
 // Flush does what close(2) waits for: every earlier write is on every replica, and the master has
 // the file's size and chunks.
-func (f *File) Flush(ctx context.Context) error { return f.h.Flush(ctx) }
+func (f *File) Flush(ctx context.Context) error { return f.named(f.h.Flush(ctx)) }
 
 // FlushFor is Flush for a close(2) by one of several processes that share the File. An error is also
 // reported to the other processes and by the next Sync, so that a forked child that closes its
 // descriptor does not take the error away from the writer.
-func (f *File) FlushFor(ctx context.Context, process uint64) error { return f.h.FlushFor(ctx, process) }
+func (f *File) FlushFor(ctx context.Context, process uint64) error {
+	return f.named(f.h.FlushFor(ctx, process))
+}
 
 // Sync is fsync(2): Flush, and the file is on stable storage on every replica.
-func (f *File) Sync(ctx context.Context) error { return f.h.Sync(ctx) }
+func (f *File) Sync(ctx context.Context) error { return f.named(f.h.Sync(ctx)) }
 
 // SyncData is fdatasync(2): Sync, except for the modification time.
-func (f *File) SyncData(ctx context.Context) error { return f.h.SyncData(ctx) }
+func (f *File) SyncData(ctx context.Context) error { return f.named(f.h.SyncData(ctx)) }
 
 // SyncAs syncs as O_SYNC or O_DSYNC in flags require after a write.
-func (f *File) SyncAs(ctx context.Context, flags uint32) error { return f.h.SyncAs(ctx, flags) }
+func (f *File) SyncAs(ctx context.Context, flags uint32) error {
+	return f.named(f.h.SyncAs(ctx, flags))
+}
 
 // Close flushes the file and closes it, even if the flush fails.
 func (f *File) Close() error {
 	if !f.closed.Swap(true) {
 		defer f.c.removeWriter(f.Inode(), f.h.Flags())
 	}
-	return f.h.Close()
+	return f.named(f.h.Close())
 }

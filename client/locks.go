@@ -20,7 +20,7 @@ import (
 // Errors: Conflict (only without wait), Deadlock (only with wait), NoLocks, Interrupted.
 func (f *File) SetLock(ctx context.Context, l Lock, wait bool) (seen Seen, err error) {
 	if l.Start > l.End || l.End > LockEnd || l.Mode > LockExclusive {
-		return SeenChanged, proto.E(proto.Invalid, "lock", wire.InodeName(f.Inode()), "invalid range or mode")
+		return SeenChanged, f.named(proto.E(proto.Invalid, "lock", wire.InodeName(f.Inode()), "invalid range or mode"))
 	}
 	if l.Mode != LockNone {
 		f.h.AddOwner(filelock.OwnerOf(l))
@@ -28,7 +28,7 @@ func (f *File) SetLock(ctx context.Context, l Lock, wait bool) (seen Seen, err e
 	if seen, err = f.c.locker.Set(ctx, lockedFile{f}, l, wait); err == nil && l.Mode != LockNone {
 		f.h.Locked(l)
 	}
-	return seen, err
+	return seen, f.named(err)
 }
 
 // lockedFile implements filelock.File. With one field, that takes no allocation.
@@ -64,7 +64,8 @@ func (f lockedFile) ExpectLease() (admit func(*pb.SetLockReply)) {
 // TestLock returns a lock that conflicts with l; ok is false if there is none. With LockNone it
 // returns a lock that l's owner holds in that range.
 func (f *File) TestLock(ctx context.Context, l Lock) (other Lock, ok bool, err error) {
-	return f.c.locker.Test(ctx, lockedFile{f}, l)
+	other, ok, err = f.c.locker.Test(ctx, lockedFile{f}, l)
+	return other, ok, f.named(err)
 }
 
 // Unlock releases all locks of one owner on the file. It sends nothing if there are none.

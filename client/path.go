@@ -80,7 +80,11 @@ func (c *Client) openResolved(ctx context.Context, name string, at resolved, fla
 			f, err = c.CreateInode(ctx, c.creator(), at.parent, at.name, mode, uint32(flags))
 		}
 	}
-	return f, pathError("open", name, err)
+	if err != nil {
+		return nil, pathError("open", name, err)
+	}
+	f.path = name
+	return f, nil
 }
 
 // Stat returns the attributes of a file, following symlinks. The empty path is the root.

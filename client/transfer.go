@@ -183,7 +183,7 @@ func (c *Client) Copy(ctx context.Context, from string, target *Client, to strin
 	for target == c && off < source.size {
 		n, err := src.h.Reflink(ctx, dst.h, off, off, source.size-off)
 		if err != nil {
-			return err
+			return src.namedInCopy(dst, err)
 		}
 		if n == 0 {
 			break
@@ -196,7 +196,10 @@ func (c *Client) Copy(ctx context.Context, from string, target *Client, to strin
 
 func (f *File) asSource() copySource {
 	attr := f.Attr()
-	source := copySource{size: int64(attr.Size), readAt: f.h.ReadDirect, sparse: true}
+	source := copySource{size: int64(attr.Size), sparse: true}
+	source.readAt = func(ctx context.Context, p []byte, off int64) (int, error) {
+		return f.counted(f.h.ReadDirect(ctx, p, off))
+	}
 	if min(attr.Blocks, fstypes.ChunkBlocks(&attr))*512 < attr.Size { // allocated space may be holes
 		source.seekData = func(ctx context.Context, off int64) int64 {
 			next, err := f.SeekData(ctx, off)

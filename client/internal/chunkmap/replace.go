@@ -52,7 +52,7 @@ func (m *Map) Replace(budget *retry.Budget, f Failure) (Location, error) {
 	var spent error
 	if budget.Replacements++; budget.Replacements > promptReplacements {
 		if budget.Replacements == warnAtReplacement && proto.KindOf(f.Cause) == proto.ChainBroken {
-			m.log.Warn("every new chain fails: "+retry.UnreachableHint, "chunk", f.Chunk, "error", f.Cause)
+			m.log.Warn("every new chain fails: "+retry.UnreachableHint, "inode", uint64(f.Inode), "chunk", f.Chunk, "error", f.Cause)
 		}
 		spent = syncx.Sleep(ctx, replacementDelay.Delay(budget.Replacements-promptReplacements-1))
 	}
@@ -66,7 +66,7 @@ func (m *Map) Replace(budget *retry.Budget, f Failure) (Location, error) {
 			if loc.Chunk != 0 {
 				m.Fill(stamp, f.Inode, f.Index, loc)
 			}
-			m.log.Info("chain replaced", "chunk", f.Chunk, "version", loc.Version, "was", f.Version, "took", time.Since(began), "cause", f.Cause)
+			m.log.Info("chain replaced", "inode", uint64(f.Inode), "chunk", f.Chunk, "version", loc.Version, "was", f.Version, "took", time.Since(began), "cause", f.Cause)
 			return loc, nil
 		}
 		if err != nil && !wire.Transient(err) {

@@ -8,6 +8,7 @@ import (
 
 	"github.com/distrifs/distrifs/client"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/remote"
+	"github.com/distrifs/distrifs/internal/errpaths"
 	"github.com/distrifs/distrifs/internal/fileid"
 	"github.com/distrifs/distrifs/proto"
 )
@@ -54,7 +55,8 @@ func (p Remote) ReadLink(ctx context.Context, name string) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	return p.Client.ReadLink(ctx, a.Inode)
+	target, err := p.Client.ReadLink(ctx, a.Inode)
+	return target, errpaths.Name(name, err)
 }
 
 // parent returns the directory that contains name.
@@ -68,7 +70,7 @@ func (p Remote) Symlink(ctx context.Context, target, name string) error {
 		return err
 	}
 	_, err = p.Client.Symlink(ctx, p.Cred, dir.Inode, path.Base(name), target)
-	return err
+	return errpaths.Name(name, err)
 }
 
 func (p Remote) Mkdir(ctx context.Context, name string, mode uint32) error {
@@ -80,7 +82,7 @@ func (p Remote) Mkdir(ctx context.Context, name string, mode uint32) error {
 	if proto.KindOf(err) == proto.Exists {
 		return proto.E(proto.Exists, "mkdir", name, "")
 	}
-	return err
+	return errpaths.Name(name, err)
 }
 
 func (p Remote) Remove(ctx context.Context, name string) error { return p.Client.Remove(ctx, name) }
@@ -91,7 +93,7 @@ func (p Remote) Chmod(ctx context.Context, name string, mode uint32) error {
 		return err
 	}
 	_, err = p.Client.SetAttr(ctx, p.Cred, a.Inode, client.SetAttr{Mode: &mode})
-	return err
+	return errpaths.Name(name, err)
 }
 
 func (p Remote) Link(ctx context.Context, existing, name string) error {
@@ -155,7 +157,7 @@ func (p Remote) Preserve(ctx context.Context, name string, i Info, attrs []Xattr
 			_, err = p.Client.SetAttr(ctx, p.Cred, a.Inode, client.SetAttr{GID: &i.GID})
 		}
 		if err != nil && !remote.IsNotPermitted(err) {
-			return err
+			return errpaths.Name(name, err)
 		}
 	}
 	if len(attrs) > 0 && !i.IsLink() && a.Mode&0o200 == 0 {
@@ -173,5 +175,5 @@ func (p Remote) Preserve(ctx context.Context, name string, i Info, attrs []Xattr
 		set.Mode = &perm
 	}
 	_, err = p.Client.SetAttr(ctx, p.Cred, a.Inode, set)
-	return cmp.Or(err, failed)
+	return cmp.Or(errpaths.Name(name, err), failed)
 }

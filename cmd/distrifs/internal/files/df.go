@@ -13,6 +13,7 @@ import (
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/output"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/remote"
 	"github.com/distrifs/distrifs/cmd/internal/cli"
+	"github.com/distrifs/distrifs/internal/errpaths"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -53,7 +54,7 @@ distrifs df :/scratch :/archive`,
 			}
 			s, err := c.StatFSAt(ctx, ino)
 			if err != nil {
-				return err
+				return errpaths.Name(name, err)
 			}
 			used := s.TotalBytes - min(s.FreeBytes, s.TotalBytes)
 			s.FreeBytes -= min(s.UnavailableBytes, s.FreeBytes)

@@ -17,6 +17,7 @@ import (
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/output"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/remote"
 	"github.com/distrifs/distrifs/cmd/internal/cli"
+	"github.com/distrifs/distrifs/internal/errpaths"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -178,7 +179,7 @@ func (l *lister) entries(ctx context.Context, c *client.Client, prefix string, e
 		if entry.Attr.Mode&syscall.S_IFMT == syscall.S_IFLNK {
 			target, err := c.ReadLink(ctx, entry.Inode)
 			if err != nil {
-				return err
+				return errpaths.Name(entry.Name, err)
 			}
 			name += " -> " + output.Printable(target)
 		}

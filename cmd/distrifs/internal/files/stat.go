@@ -18,6 +18,7 @@ import (
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/remote"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/render"
 	"github.com/distrifs/distrifs/cmd/internal/cli"
+	"github.com/distrifs/distrifs/internal/errpaths"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
@@ -130,6 +131,7 @@ func describeFile(ctx context.Context, c *client.Client, name string, a *client.
 	}
 	if a.Mode&syscall.S_IFMT == syscall.S_IFLNK {
 		file.Target, err = c.ReadLink(ctx, a.Inode)
+		err = errpaths.Name(file.Path, err)
 	}
 	return file, err
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/output"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/remote"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/volumepath"
+	"github.com/distrifs/distrifs/internal/errpaths"
 	"github.com/distrifs/distrifs/internal/hostflags"
 	"github.com/distrifs/distrifs/internal/tools/treesync"
 	"github.com/distrifs/distrifs/proto"
@@ -51,6 +52,7 @@ func clone(ctx context.Context, v *invocation) error {
 	progress.line.End()
 	if err == nil { // under the lock, or another clone could take the draft for a leftover
 		_, err = c.Rename(ctx, client.Cred{}, d.parent, d.name, d.parent, path.Base(dest.Path), hostflags.RenameNoReplace)
+		err = errpaths.Name(dest.Path, err)
 	}
 	if err != nil {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), treesync.CleanupTime)
@@ -112,6 +114,7 @@ func newDraft(ctx context.Context, c *client.Client, dest string, check func(ctx
 	}
 	if err == nil {
 		_, err = c.Mkdir(ctx, remote.OwnCred(), d.parent, d.name, 0o700)
+		err = errpaths.Name(dest, err)
 	}
 	if proto.KindOf(err) == proto.Exists {
 		return nil, errConcurrent
