@@ -48,7 +48,7 @@ file names the data directories, SIGHUP also adds new ones and lets go of draine
 	flags.StringVar(&config.Site.Rack, "rack", "", "`name` of this machine's rack, for policies with --spread rack")
 	flags.StringArrayVar(&config.Site.Labels, "label", nil, "`name` that a policy's --label can ask for, such as ssd; repeat for each")
 	flags.StringVar(&config.Credentials, "credentials", "", cli.CredentialsUsage)
-	flags.IntVar(&config.OpenChunks, "open-chunks", 16384, "maximum open chunk files; capped at 3/4 of the open file limit")
+	flags.IntVar(&config.OpenChunks, "open-chunks", 16384, "maximum open chunk files; they share 3/4 of the open file limit with connections")
 	tables := cli.Size(256 << 20)
 	flags.Var(&tables, "checksum-cache", "memory for caching the checksums of open chunks")
 	scrub := flags.Duration("scrub-period", 14*24*time.Hour, "verify every replica in the background once per this period; 0 disables scrubbing")
@@ -72,7 +72,7 @@ file names the data directories, SIGHUP also adds new ones and lets go of draine
 		if err := config.Site.Validate(); err != nil {
 			return cli.Usagef("%v", err)
 		}
-		config.OpenChunks, config.MaxConnections = machine.Descriptors(config.OpenChunks), machine.Connections()
+		config.OpenChunks, config.MaxConnections = machine.Descriptors(config.OpenChunks)
 		config.CredentialsSearch = auth.SearchPath("")
 		if formatting.Requested {
 			return storage.Format(os.Stdout, chunk.Format, config.Dirs...)

@@ -23,7 +23,8 @@ func usedOf[T uint32 | uint64](used, limit T) string {
 
 // clients warns of the limits that a growing number of clients reaches.
 func (j *judge) clients() {
-	const raise = "Raise the open file limit (LimitNOFILE) and restart it: a server admits three quarters of that, up to 65,536."
+	const raise = "Raise the open file limit (LimitNOFILE) and restart it: a server admits three quarters of that, " +
+		"less a chunkserver's --open-chunks, and at most 65,536."
 	limits := j.ClientLimits
 	if n := uint32(len(j.Sessions)); crowded(n, limits.GetSessions()) {
 		j.add(Warning, "many_sessions", "The cluster has "+usedOf(n, limits.Sessions)+" possible sessions.",
