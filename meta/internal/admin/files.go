@@ -6,7 +6,6 @@ import (
 	"context"
 	"fmt"
 	"iter"
-	"math/bits"
 	"slices"
 
 	protobuf "google.golang.org/protobuf/proto"
@@ -103,10 +102,10 @@ func (f *finder) onNode(node proto.NodeID, disk string) error {
 	if _, err := f.findDisk(opFind, node, disk); err != nil {
 		return err
 	}
-	var selected slotSet
+	var selected slots.Set
 	err := f.cfg.Commands.ListDisk(f.ctx, node, disk, func(id proto.ChunkID) {
 		if c, live := f.cfg.Store.Chunk(id); live {
-			selected.add(cmp.Or(c.ShardOf, c.ID))
+			selected.Put(cmp.Or(c.ShardOf, c.ID).Slot(), true)
 		}
 	})
 	if err != nil {
@@ -126,9 +125,9 @@ func (f *finder) ofChunk(id proto.ChunkID, name []byte) error {
 	case !live:
 		return proto.E(proto.NotFound, opFind, subject, "this cluster has never had such a chunk")
 	}
-	var selected slotSet
+	var selected slots.Set
 	whole := cmp.Or(c.ShardOf, c.ID)
-	selected.add(whole)
+	selected.Put(whole.Slot(), true)
 	return f.withChunks(selected, func(_ *state.State, c state.Chunk) bool { return c.ID == whole })
 }
 
@@ -180,10 +179,10 @@ func (f *finder) inSnapshot(ino proto.InodeID) (kept proto.InodeID) {
 }
 
 // scan returns the chunks that match. Shards count as their chunk.
-func (f *finder) scan(match func(*state.State, state.Chunk) bool) (selected slotSet) {
+func (f *finder) scan(match func(*state.State, state.Chunk) bool) (selected slots.Set) {
 	f.cfg.Store.EachChunk(f.ctx, func(st *state.State, c state.Chunk) bool {
 		if !c.IsShard() && match(st, c) {
-			selected.add(c.ID)
+			selected.Put(c.ID.Slot(), true)
 		}
 		return true
 	})
@@ -191,17 +190,17 @@ func (f *finder) scan(match func(*state.State, state.Chunk) bool) (selected slot
 }
 
 // withChunks sends the files that have a selected chunk which still matches.
-func (f *finder) withChunks(selected slotSet, match func(*state.State, state.Chunk) bool) error {
-	if selected.count == 0 {
+func (f *finder) withChunks(selected slots.Set, match func(*state.State, state.Chunk) bool) error {
+	if selected.Len() == 0 {
 		return nil
 	}
-	var live, named slotSet
-	wanted := func(st *state.State, c state.Chunk) bool { return selected.has(c.ID) && match(st, c) }
+	var live, named slots.Set
+	wanted := func(st *state.State, c state.Chunk) bool { return selected.Has(c.ID.Slot()) && match(st, c) }
 	send := func(matches iter.Seq[paths.Match]) error {
 		for m := range matches {
 			for _, c := range m.Chunks {
-				if named.add(c.ID); m.KeptBy == "" {
-					live.add(c.ID)
+				if named.Put(c.ID.Slot(), true); m.KeptBy == "" {
+					live.Put(c.ID.Slot(), true)
 				}
 			}
 			if err := f.send(m); err != nil {
@@ -214,10 +213,13 @@ func (f *finder) withChunks(selected slotSet, match func(*state.State, state.Chu
 	if err == nil {
 		err = send(paths.Trash(f.ctx, f.cfg.Store, paths.Query{Chunk: wanted}))
 	}
-	if err == nil && live.count < selected.count {
-		err = send(paths.Snapshots(f.ctx, f.cfg.Store, func(st *state.State, c state.Chunk) bool { return !live.has(c.ID) && wanted(st, c) }))
+	if err == nil && live.Len() < selected.Len() {
+		err = send(paths.Snapshots(f.ctx, f.cfg.Store, func(st *state.State, c state.Chunk) bool { return !live.Has(c.ID.Slot()) && wanted(st, c) }))
 	}
-	for slot := range selected.without(named) {
+	for slot := range selected.All() {
+		if named.Has(slot) {
+			continue
+		}
 		if err != nil || f.ctx.Err() != nil {
 			break
 		}
@@ -325,31 +327,4 @@ func copyState(m registry.Member, good bool) string {
 		return "leaving"
 	}
 	return "ok"
-}
-
-// slotSet is a set of chunks with one bit for each slot of the table.
-type slotSet struct {
-	words slots.Table[uint64]
-	count int
-}
-
-func (s *slotSet) has(id proto.ChunkID) bool { return s.words.Get(id.Slot()/64)>>(id.Slot()%64)&1 != 0 }
-
-func (s *slotSet) add(id proto.ChunkID) {
-	if i := id.Slot() / 64; !s.has(id) {
-		s.words.Set(i, s.words.Get(i)|1<<(id.Slot()%64))
-		s.count++
-	}
-}
-
-func (s *slotSet) without(other slotSet) iter.Seq[uint32] {
-	return func(yield func(uint32) bool) {
-		for i, word := range s.words.Every(0, 1) {
-			for word &^= other.words.Get(i); word != 0; word &= word - 1 {
-				if !yield(i*64 + uint32(bits.TrailingZeros64(word))) {
-					return
-				}
-			}
-		}
-	}
 }

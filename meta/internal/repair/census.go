@@ -181,7 +181,7 @@ func (s *Scheduler) Census(ctx context.Context) (census Census, current bool) {
 	v, mayCopy := &s.survey, !s.cfg.InSafeMode()
 	v.mu.Lock()
 	sc := s.beginScan(mayCopy)
-	if v.irregular.count+v.awaiting.count <= smallRegions {
+	if v.irregular.Len()+v.awaiting.Len() <= smallRegions {
 		v.stale.addAll(&v.irregular)
 		v.stale.addAll(&v.awaiting)
 	}

@@ -87,7 +87,7 @@ func (l *ledger) setOf(c counter) *regionSet {
 
 // settled reports whether a region's findings stay as they are until a change is reported.
 func (l *ledger) settled(region uint32) bool {
-	return int(region) < len(l.regions) && !l.irregular.has(region) && !l.awaiting.has(region)
+	return int(region) < len(l.regions) && !l.irregular.Has(region) && !l.awaiting.Has(region)
 }
 
 // record replaces a region's findings with copies of these, and reports whether they differ.
@@ -107,13 +107,13 @@ func (l *ledger) record(region uint32, found findings, missingShared []proto.Chu
 			delete(l.totals, e.counter)
 		}
 		if set := l.setOf(e.counter); set != nil {
-			set.put(region, false)
+			set.Put(region, false)
 		}
 	}
 	for _, e := range found {
 		l.totals[e.counter] += e.amount
 		if set := l.setOf(e.counter); set != nil {
-			set.put(region, true)
+			set.Put(region, true)
 		}
 	}
 	l.regions[region] = slices.Clone(found)

@@ -104,7 +104,7 @@ func (s *Scheduler) beginScan(mayCopy bool) *scan {
 }
 
 // behind reports whether some findings are known to be outdated.
-func (v *survey) behind() bool { return v.stale.count > 0 || v.at < v.until }
+func (v *survey) behind() bool { return v.stale.Len() > 0 || v.at < v.until }
 
 // catchUp visits outdated regions, up to a limit.
 func (sc *scan) catchUp() {
@@ -112,7 +112,7 @@ func (sc *scan) catchUp() {
 	for limit := sc.effort + stepEffort; v.at < v.until && sc.effort < limit; {
 		sc.visit(sc.advance())
 	}
-	for limit := sc.effort + stepEffort; v.stale.count > 0 && sc.effort < limit; {
+	for limit := sc.effort + stepEffort; v.stale.Len() > 0 && sc.effort < limit; {
 		region, _ := v.stale.cycle()
 		sc.visit(region)
 	}
@@ -201,7 +201,7 @@ func (sc *scan) mostUrgent(limit int) (items []item) {
 
 // visit examines a region unless this scan has, and reports whether its findings have changed.
 func (sc *scan) visit(region uint32) (differ bool) {
-	sc.survey.stale.put(region, false)
+	sc.survey.stale.Put(region, false)
 	if _, visited := sc.found[region]; visited {
 		return false
 	}

@@ -3,5 +3,7 @@
 // A Table grows by pages. So it never copies its values, which would hold up its owner's lock for
 // long in a large cluster, and a page in which nothing was set takes no memory.
 //
-// It has no lock: its owner serializes the calls.
+// A Set has one bit for each slot, or for each group of slots. It is small enough to grow by copying.
+//
+// Neither has a lock: the owner serializes the calls.
 package slots

@@ -14,7 +14,7 @@ type transient struct {
 	usedOrphans slotSet // all orphans that are not reserved, and perhaps some that are
 }
 
-// slotSet is a sparse bitmap.
+// slotSet is a sparse bitmap. Unlike a slots.Set, it takes memory and time only for its few members.
 type slotSet map[uint32]uint64
 
 func (s slotSet) has(slot uint32) bool { return s[slot/64]>>(slot%64)&1 != 0 }
