@@ -73,10 +73,10 @@ func (s *settings) workerArgs(source string, p plan) (args []string, err error) 
 	for _, list := range *s.options {
 		args = append(args, "-o", list)
 	}
-	if *s.credentials != "" {
+	if s.credentials.path != "" {
 		args = append(args, "-o", "credentials="+escape(s.credentials.String()))
 	}
-	if *s.cacheDir != "" {
+	if s.cacheDir.path != "" {
 		args = append(args, "-o", "cache-dir="+escape(s.cacheDir.String()))
 	}
 	if *s.logFile != "" {

@@ -32,12 +32,12 @@ type settings struct {
 	readAhead   *cli.Size
 	writeBuffer *cli.Size
 	memoryLimit *cli.Size
-	cacheDir    *cachePath
+	cacheDir    *absolutePath
 	cacheSize   *cli.Size
 	readLimit   *cli.RateLimit
 	writeLimit  *cli.RateLimit
 	opsLimit    *cli.OpsLimit
-	credentials *credentialsPath
+	credentials *absolutePath
 	logFile     *string
 	http        *monitor.Flags
 	logging     *cli.Logging
@@ -48,13 +48,13 @@ type settings struct {
 }
 
 func newSettings(flags *pflag.FlagSet) *settings {
-	credentials := new(credentialsPath)
+	credentials := &absolutePath{keyword: auth.None}
 	flags.Var(credentials, "credentials", cli.CredentialsUsage)
 	readLimit, writeLimit, opsLimit := new(cli.RateLimit), new(cli.RateLimit), new(cli.OpsLimit)
 	flags.Var(readLimit, "read-limit", "bytes per second that programs may read; 0 is no limit")
 	flags.Var(writeLimit, "write-limit", "bytes per second that programs may write; 0 is no limit")
 	flags.Var(opsLimit, "ops-limit", "calls per second that programs may make; 0 is no limit")
-	cacheDir := new(cachePath)
+	cacheDir := new(absolutePath)
 	flags.Var(cacheDir, "cache-dir", "keep the data that is read in this `directory` on a local disk")
 	return &settings{
 		cacheDir:    cacheDir,
@@ -80,18 +80,20 @@ func newSettings(flags *pflag.FlagSet) *settings {
 	}
 }
 
-// credentialsPath is absolute from the start, because a background mount changes its directory and
-// a remount compares it.
-type credentialsPath string
+// absolutePath is absolute from the start, because a background mount changes its directory and a
+// remount compares it.
+type absolutePath struct {
+	path    string
+	keyword string // a value that is no path
+}
 
-func (p *credentialsPath) String() string { return string(*p) }
-func (p *credentialsPath) Type() string   { return "string" }
+func (p *absolutePath) String() string { return p.path }
+func (p *absolutePath) Type() string   { return "string" }
 
-func (p *credentialsPath) Set(text string) (err error) {
-	if text != "" && text != auth.None {
-		text, err = filepath.Abs(text)
+func (p *absolutePath) Set(text string) (err error) {
+	if p.path = text; text != "" && text != p.keyword {
+		p.path, err = filepath.Abs(text)
 	}
-	*p = credentialsPath(text)
 	return err
 }
 
@@ -199,7 +201,7 @@ func (s *settings) describe(source string, opts *fusefs.Options) string {
 				list = append(list, "hard")
 			}
 		case f.Name == "pprof" && value == "false", f.Name == "memory-limit" && *s.memoryLimit == 0,
-			strings.HasSuffix(f.Name, "-limit") && value == "0", f.Name == "cache-size" && *s.cacheDir == "":
+			strings.HasSuffix(f.Name, "-limit") && value == "0", f.Name == "cache-size" && s.cacheDir.path == "":
 			// an older mount helper would refuse to remount
 		case value != "":
 			list = append(list, f.Name+"="+escape(value))
