@@ -71,7 +71,7 @@ func collectVerdict(s metrics.Scrape, v diagnosis.Verdict) {
 func (t *term) collectRepair(s metrics.Scrape, census repair.Census) {
 	if t.repairs.Counted() {
 		s.Gauge("distrifs_cluster_chunks_under_replicated", "Chunks with too few good replicas or shards.", float64(census.UnderReplicated))
-		s.Gauge("distrifs_cluster_chunks_missing", "Chunks without a good replica, or with too few shards to decode.", float64(census.Missing))
+		s.Gauge("distrifs_cluster_chunks_missing", "Chunks without an intact replica, or with too few shards to decode.", float64(census.Missing))
 		s.Gauge("distrifs_cluster_chunks_misplaced", "Chunks on too few hosts or racks, or without their label.", float64(census.Misplaced))
 		s.Gauge("distrifs_cluster_coded_chunks", "Erasure-coded chunks.", float64(census.Coded.Chunks))
 		s.Gauge("distrifs_cluster_coded_chunks_degraded", "Coded chunks that lack shards but can be read.", float64(census.Coded.Degraded))

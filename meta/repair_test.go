@@ -59,6 +59,32 @@ func TestRefusedPortIsDeath(t *testing.T) {
 	}
 }
 
+// A repair logs the next version before any replica has it. The chunk is not missing meanwhile.
+func TestAChunkUnderRepairIsNeverMissing(t *testing.T) {
+	inCluster(t, 4, Config{}, func(c *cluster) {
+		one := c.connect(&pb.Hello{})
+		defer one.vanish()
+		f := one.file("f")
+		one.write(f)
+		time.Sleep(time.Minute)
+		for _, n := range c.nodes {
+			n.set(func() { n.latency = 300 * time.Millisecond })
+		}
+		dead := c.chainOf(f.Chunk)[0]
+		dead.set(func() { dead.refuses = true })
+		dead.kill()
+		for range 50 {
+			time.Sleep(100 * time.Millisecond)
+			if chunks := c.status().Chunks; chunks.Missing > 0 {
+				t.Fatalf("with two intact replicas: %v", chunks)
+			}
+		}
+		if got := show(one.locate(f)); got != "2: 2 3 4" {
+			t.Errorf("location %s", got)
+		}
+	})
+}
+
 // A chunk that is written to without end has its redundancy back all the same.
 func TestHotChunkIsRepaired(t *testing.T) {
 	inCluster(t, 4, Config{}, func(c *cluster) {

@@ -158,6 +158,18 @@ func (h Chain) Recoverable() bool {
 	return slices.Contains(h.Status, Lagging) || h.lastResort() >= 0
 }
 
+// WillServe reports whether a member is good, or will be after a resync. Every change of version
+// passes through a moment without a good member. A failed disk cannot take part in a resync.
+func (h Chain) WillServe() bool {
+	lastResort := h.lastResort()
+	for i, m := range h.Members {
+		if h.Status[i] == Good || (h.Status[i] == Lagging || i == lastResort) && !m.Holds.Failing {
+			return true
+		}
+	}
+	return false
+}
+
 // Readable says for each member whether clients may use it. A newly assigned chunk has no
 // replicas yet: its first write creates them.
 func (h Chain) Readable() []bool {

@@ -21,8 +21,8 @@ const (
 	Misplaced          // its copies share a failure domain
 	Unlabeled          // it is on chunkservers without the label
 	Short              // its policy wants more replicas than it has members, all of which are good
-	Degraded           // it has lost replicas
-	Missing
+	Degraded           // it has lost replicas, or they await a resync
+	Missing            // no running chunkserver has its data
 )
 
 // IsConversion reports whether the verdict is what a change of policy leaves behind.
@@ -42,7 +42,7 @@ func (s *Scheduler) Judge(t *registry.Topology, st *state.State, c state.Chunk, 
 			good = max(good, s.cfg.Nodes.Good(c))
 		}
 		switch {
-		case good+reporting+expected == 0:
+		case good+reporting+expected == 0 && !s.cfg.Chains.Health(c).WillServe():
 			return Missing
 		case good+reporting >= wanted:
 			return Meets
