@@ -23,6 +23,20 @@ import (
 
 func main() {
 	cli.FitBuffers()
+	cli.Main(newCommand(start))
+}
+
+// settings are what the command line, the environment and the settings files say together.
+type settings struct {
+	config     chunk.Config
+	listen     string
+	formatting *service.Formatting
+	http       *monitor.Flags
+	logging    *cli.Logging
+}
+
+// newCommand returns a command that checks the settings and passes them to run.
+func newCommand(run func(*cobra.Command, settings) error) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "distrifs-chunkd",
 		Long: `Run a DistriFS chunkserver. It stores chunk replicas as plain files in its data directories,
@@ -56,7 +70,7 @@ file names the data directories, SIGHUP also adds new ones and lets go of draine
 	http := monitor.NewFlags(flags, "chunkserver", cli.ChunkserverHTTPPort)
 	logging := cli.LogFlags(flags)
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		config.TableBytes, config.Logger = int64(tables), logging.DaemonLogger(os.Stderr)
+		config.TableBytes = int64(tables)
 		if config.ScrubPeriod = *scrub; *scrub <= 0 {
 			config.ScrubPeriod = -1
 		}
@@ -72,21 +86,35 @@ file names the data directories, SIGHUP also adds new ones and lets go of draine
 		if err := config.Site.Validate(); err != nil {
 			return cli.Usagef("%v", err)
 		}
-		config.OpenChunks, config.MaxConnections = machine.Descriptors(config.OpenChunks)
-		config.CredentialsSearch = auth.SearchPath("")
-		if formatting.Requested {
-			return storage.Format(os.Stdout, chunk.Format, config.Dirs...)
+		if config.Advertise != "" {
+			if _, err := cli.ParseAddress(config.Advertise, cli.ChunkserverPort); err != nil {
+				return cli.Usagef("--advertise: %v", err)
+			}
 		}
-		if err := formatting.Check(storage, config.Dirs...); err != nil {
+		if _, err := http.Address(); err != nil {
 			return err
 		}
-		return serve(cmd.Context(), config, *listen, http, &reloader{
-			read:  func() ([]string, error) { return cli.Reread(cmd, "dir") },
-			check: func(dir string) error { return formatting.Check(storage, dir) },
-			inUse: config.Dirs,
-		})
+		return run(cmd, settings{config, *listen, formatting, http, logging})
 	}
-	cli.Main(cmd)
+	return cmd
+}
+
+func start(cmd *cobra.Command, s settings) error {
+	config := s.config
+	config.Logger = s.logging.DaemonLogger(os.Stderr)
+	config.OpenChunks, config.MaxConnections = machine.Descriptors(config.OpenChunks)
+	config.CredentialsSearch = auth.SearchPath("")
+	if s.formatting.Requested {
+		return storage.Format(os.Stdout, chunk.Format, config.Dirs...)
+	}
+	if err := s.formatting.Check(storage, config.Dirs...); err != nil {
+		return err
+	}
+	return serve(cmd.Context(), config, s.listen, s.http, &reloader{
+		read:  func() ([]string, error) { return rereadDirs(cmd.Context(), os.Args[1:], config.Logger) },
+		check: func(dir string) error { return s.formatting.Check(storage, dir) },
+		inUse: config.Dirs,
+	})
 }
 
 // serve runs the chunkserver until ctx ends.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"log/slog"
 	"os"
@@ -13,7 +14,10 @@ import (
 	"strings"
 	"syscall"
 
+	"github.com/spf13/cobra"
+
 	"github.com/distrifs/distrifs/chunk"
+	"github.com/distrifs/distrifs/cmd/internal/cli"
 )
 
 // reloader gives the server the data directories of its settings files at each SIGHUP.
@@ -35,7 +39,7 @@ func (r *reloader) start(ctx context.Context, server *chunk.Server, log *slog.Lo
 			}
 			err := r.reload(server)
 			if server.ReportReload(err); err != nil {
-				log.Error("cannot apply the data directories of the settings file", "error", err)
+				log.Error("cannot apply the settings file", "error", err)
 			}
 		}
 	}()
@@ -61,6 +65,33 @@ func (r *reloader) reload(server *chunk.Server) error {
 	}
 	r.inUse = dirs
 	return err
+}
+
+// rereadDirs parses all settings as a start with args would, and so refuses the same ones. It returns
+// the data directories if the settings files decide them.
+func rereadDirs(ctx context.Context, args []string, log *slog.Logger) (dirs []string, err error) {
+	cmd := newCommand(func(cmd *cobra.Command, s settings) error {
+		if cli.FromFiles(cmd, "dir") {
+			dirs = s.config.Dirs
+			return nil
+		}
+		ignored, err := cli.FileValues(cmd, "dir")
+		if len(ignored) > 0 && !slices.Equal(dirSet(ignored), dirSet(s.config.Dirs)) {
+			log.Warn("ignoring the data directories of the settings file, because --dir or the environment overrides them",
+				"ignored", ignored, "used", s.config.Dirs)
+		}
+		return err
+	})
+	err = cli.Execute(ctx, cmd, args, io.Discard, os.LookupEnv)
+	return dirs, err
+}
+
+func dirSet(dirs []string) (set []string) {
+	for _, dir := range dirs {
+		set = append(set, filepath.Clean(dir))
+	}
+	slices.Sort(set)
+	return set
 }
 
 // checkAdded refuses a new directory that is probably a mistake: one that does not exist, or that

@@ -75,13 +75,15 @@ func LoadConfig(c *cobra.Command, paths ...string) error {
 
 const fromFileAnnotation = "from-file"
 
-// Reread returns the values that the settings files now give a repeatable flag. It returns none if
-// the flag was not set by those files, because they would not count at the next start either.
-func Reread(c *cobra.Command, name string) (values []string, err error) {
+// FromFiles reports whether the settings files have set a flag.
+func FromFiles(c *cobra.Command, name string) bool {
+	return c.Flags().Lookup(name).Annotations[fromFileAnnotation] != nil
+}
+
+// FileValues returns the values that the settings files give a repeatable flag, even if the command
+// line or the environment overrides them.
+func FileValues(c *cobra.Command, name string) (values []string, err error) {
 	f := c.Flags().Lookup(name)
-	if f.Annotations[fromFileAnnotation] == nil {
-		return nil, nil
-	}
 	paths, err := c.Flags().GetStringArray(configFlag)
 	if err != nil {
 		return nil, err
@@ -100,7 +102,7 @@ func Reread(c *cobra.Command, name string) (values []string, err error) {
 			return values, nil
 		}
 	}
-	return nil, fmt.Errorf("the settings files no longer have %s", variableName(name))
+	return nil, nil
 }
 
 // settingNames returns the flags of c and its subcommands that a file can set.

@@ -38,17 +38,26 @@ func NewFlags(flags *pflag.FlagSet, role string, defaultPort int) *Flags {
 	return f
 }
 
-// Listen opens the port. It returns nil without --http.
-func (f *Flags) Listen() (net.Listener, error) {
+// Address checks the flags, and returns the address to listen on. It is empty without --http.
+func (f *Flags) Address() (string, error) {
 	if f.isOff() {
 		if f.pprof {
-			return nil, cli.Usagef("--pprof needs --http")
+			return "", cli.Usagef("--pprof needs --http")
 		}
-		return nil, nil
+		return "", nil
 	}
 	address, err := cli.ParseAddress(f.address, f.defaultPort)
 	if err != nil {
-		return nil, cli.Usagef("--http: %v", err)
+		return "", cli.Usagef("--http: %v", err)
+	}
+	return address, nil
+}
+
+// Listen opens the port. It returns nil without --http.
+func (f *Flags) Listen() (net.Listener, error) {
+	address, err := f.Address()
+	if address == "" {
+		return nil, err
 	}
 	listener, err := net.Listen("tcp", address)
 	for try := 0; try < listenRetries && errors.Is(err, syscall.EADDRINUSE); try++ {
