@@ -52,7 +52,7 @@ func limitSession(ctx context.Context, conn *leader.Conn, id uint64, change *pb.
 	case err != nil:
 		return err
 	case !reply.Confirmed:
-		return fmt.Errorf("the mount of session %d does not answer; the change applies when it does, unless the leader changes first", id)
+		return fmt.Errorf("the mount of session %d does not answer; the change applies when it does, unless the session expires or the leader changes first", id)
 	case asJSON:
 		return output.WriteJSON(os.Stdout, map[string]any{"session": id, "limits": output.Object(reply.Limits.ProtoReflect())})
 	}
