@@ -144,6 +144,9 @@ func describeUnlock(c auditedCall, req *pb.UnlockVolumeRequest) action {
 }
 
 func describeDrain(c auditedCall, req *pb.DecommissionDiskRequest) action {
+	if noteOf(c.ctx).noChange {
+		return action{}
+	}
 	object := fmt.Sprintf("the decommissioning of the disk %.300s of %s", req.Path, c.master.chunkserverNames(req.Node))
 	if req.On {
 		return action{"start", "started", object}

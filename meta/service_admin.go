@@ -2,7 +2,6 @@ package meta
 
 import (
 	"context"
-	"slices"
 
 	"github.com/distrifs/distrifs/internal/diagnosis"
 	"github.com/distrifs/distrifs/internal/syncx"
@@ -77,11 +76,7 @@ func (s *adminService) Operate(ctx context.Context, req *pb.OperateRequest) (*pb
 		}
 		return &pb.OperateReply{}, s.timeouts.Sync()
 	}
-	if req.Move == pb.Move_MOVE_DECOMMISSION && !req.On {
-		s.store.Read(func(st *state.State) {
-			noteOf(ctx).noChange = slices.ContainsFunc(st.Nodes(), func(n state.NodeInfo) bool { return uint32(n.ID) == req.Node && !n.Decommissioned })
-		})
-	}
+	noteOf(ctx).noChange = s.admin.CancelsNothing(req)
 	reply, err := s.admin.Operate(s.tasks.Context(), req)
 	if err == nil && s.tasks.Context().Err() != nil { // the counts are incomplete; a retry is harmless
 		return nil, wire.Stopping("operate")

@@ -144,5 +144,6 @@ func compareLocks(a, b *pb.ListedLock) int {
 }
 
 func (t *term) decommissionDisk(ctx context.Context, req *pb.DecommissionDiskRequest) (*pb.DecommissionDiskReply, error) {
+	noteOf(ctx).noChange = t.admin.CancelsNoDrain(req)
 	return t.admin.DecommissionDisk(ctx, req)
 }

@@ -231,9 +231,14 @@ func TestReplacingADiskThatWorks(t *testing.T) {
 	if out := tool(t, c, 0, "add --disk "+server.Dir, "decommission", server.Address, "--cancel"); strings.Contains(out, "cancelled") {
 		t.Errorf("the drain goes on, but it says:\n%s", out)
 	}
-	if out := tool(t, c, 0, "started the decommissioning", "events"); strings.Contains(out, "ended the decommissioning") {
+	tool(t, c, 0, "nothing to cancel", "decommission", server.Address, "--disk", fresh, "--cancel")
+	tool(t, c, 0, "nothing to cancel", "rebalance", "--cancel")
+	tool(t, c, 0, "nothing to end", "maintenance", server.Address, "off")
+	if out := tool(t, c, 0, "started the decommissioning", "events"); strings.Contains(out, " ended ") {
 		t.Errorf("the drain goes on, but the events are:\n%s", out)
 	}
+	tool(t, c, 0, "cancelled; it keeps", "decommission", server.Address, "--disk", server.Dir, "--cancel")
+	tool(t, c, 0, "ended the decommissioning", "events")
 	tool(t, c, 0, `"decommissioned": false`, "decommission", server.Address, "--disk", server.Dir, "--cancel", "--json")
 	tool(t, c, 0, "", "decommission", server.Address, "--disk", server.Dir)
 

@@ -48,6 +48,12 @@ func (s *Service) DecommissionDisk(ctx context.Context, req *pb.DecommissionDisk
 	return &pb.DecommissionDiskReply{Disk: disk}, err
 }
 
+// CancelsNoDrain reports whether a request is a cancellation for a disk that is not decommissioned.
+func (s *Service) CancelsNoDrain(req *pb.DecommissionDiskRequest) bool {
+	disk, err := s.findDisk("decommission", proto.NodeID(req.Node), req.Path)
+	return !req.On && err == nil && !disk.Decommissioned
+}
+
 func (s *Service) knowsNode(node proto.NodeID) (known bool) {
 	s.cfg.Store.Read(func(st *state.State) {
 		known = slices.ContainsFunc(st.Nodes(), func(n state.NodeInfo) bool { return n.ID == node })

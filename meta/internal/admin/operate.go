@@ -60,6 +60,25 @@ func (s *Service) Operate(ctx context.Context, req *pb.OperateRequest) (*pb.Oper
 	return reply, nil
 }
 
+// CancelsNothing reports whether a request ends something that is not going on.
+func (s *Service) CancelsNothing(req *pb.OperateRequest) (idle bool) {
+	if req.On {
+		return false
+	}
+	now := s.cfg.Now().Unix()
+	s.cfg.Store.Read(func(st *state.State) {
+		if req.Move == pb.Move_MOVE_REBALANCE {
+			idle = !st.Rebalancing()
+			return
+		}
+		idle = slices.ContainsFunc(st.Nodes(), func(n state.NodeInfo) bool {
+			return uint32(n.ID) == req.Node && (req.Move == pb.Move_MOVE_DECOMMISSION && !n.Decommissioned ||
+				req.Move == pb.Move_MOVE_MAINTENANCE && n.Maintenance.Sec <= now)
+		})
+	})
+	return idle
+}
+
 // needed says why the cluster cannot do without a chunkserver, or returns "": the default policy, or
 // that of a chunk there, could not be met.
 func (s *Service) needed(ctx context.Context, node proto.NodeID) string {

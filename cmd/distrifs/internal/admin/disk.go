@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"os"
+	"slices"
 	"time"
 
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/control"
@@ -34,11 +35,14 @@ func decommissionDisk(ctx context.Context, master, name, dir string, on, asJSON 
 		}
 		path, replicas := reply.Disk.GetPath(), reply.Disk.GetReplicas()
 		disk := fmt.Sprintf("%s on chunkserver %d", output.Printable(path), node)
+		wasInService := func(d *pb.DiskStatus) bool { return d.Path == path && !d.Decommissioned }
 		switch {
 		case asJSON:
 			return output.WriteJSON(os.Stdout, map[string]any{"node": node, "disk": path, "decommissioned": on, "chunks": replicas})
+		case !on && slices.ContainsFunc(statusOf(status.Nodes, node).GetDisks(), wasInService):
+			_, err = fmt.Printf("nothing to cancel: %s was not being decommissioned\n", disk)
 		case !on:
-			_, err = fmt.Printf("%s is not being decommissioned; it keeps %s\n", disk, output.Chunks(replicas))
+			_, err = fmt.Printf("decommissioning of %s cancelled; it keeps %s\n", disk, output.Chunks(replicas))
 		case replicas == 0:
 			_, err = fmt.Printf("%s is decommissioned and holds no chunks: it is safe to remove\n", disk)
 		default:
@@ -59,15 +63,13 @@ func statusOf(nodes []*pb.NodeStatus, node uint32) *pb.NodeStatus {
 }
 
 // warnOfDrains names the disks that a cancellation for their chunkserver leaves decommissioned.
-func warnOfDrains(n *pb.NodeStatus) (found bool) {
+func warnOfDrains(n *pb.NodeStatus) {
 	for _, d := range n.GetDisks() {
 		if d.Decommissioned {
-			found = true
-			fmt.Fprintf(os.Stderr, "warning: its disk %s is still decommissioned; to cancel that, add --disk %s\n",
+			fmt.Fprintf(os.Stderr, "warning: the disk %s is still decommissioned; to cancel that, add --disk %s\n",
 				output.Printable(d.Path), output.ShellWord(d.Path))
 		}
 	}
-	return found
 }
 
 // diskLimit bounds the wait for the chunkserver, and for the scan that a last disk takes.

@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"os"
@@ -138,24 +139,18 @@ distrifs rebalance --cancel`,
 // result.
 func operate(ctx context.Context, master, name string, req *pb.OperateRequest, asJSON bool, describe func(node uint32, r *pb.OperateReply) string) error {
 	return remote.WithClient(ctx, "operate", master, func(c *client.Client) error {
-		if name != "" {
+		var idle string
+		if name != "" || !req.On {
 			status, err := c.Status(ctx)
+			if err == nil && name != "" {
+				req.Node, err = control.FindNode(status.Nodes, name)
+			}
 			if err != nil {
 				return err
 			}
-			if req.Node, err = control.FindNode(status.Nodes, name); err != nil {
-				return err
-			}
+			idle = nothingToCancel(status, req)
 			if req.Move == pb.Move_MOVE_DECOMMISSION && !req.On {
-				n := statusOf(status.Nodes, req.Node)
-				if !n.GetDecommissioned() {
-					fmt.Fprintf(os.Stderr, "warning: chunkserver %d was not being decommissioned\n", req.Node)
-				}
-				if warnOfDrains(n) && !n.Decommissioned {
-					describe = func(node uint32, _ *pb.OperateReply) string {
-						return fmt.Sprintf("nothing has changed on chunkserver %d", node)
-					}
-				}
+				warnOfDrains(statusOf(status.Nodes, req.Node))
 			}
 		}
 		reply, err := c.Operate(ctx, req)
@@ -164,12 +159,14 @@ func operate(ctx context.Context, master, name string, req *pb.OperateRequest, a
 		}
 		warnings := os.Stdout
 		if asJSON { // only for decommissioning
-			warnings = os.Stderr
+			if warnings = os.Stderr; idle != "" {
+				fmt.Fprintln(warnings, "warning:", idle)
+			}
 			if err := output.WriteJSON(os.Stdout, map[string]any{"node": req.Node, "disk": "", "decommissioned": req.On, "chunks": reply.Chunks - reply.Assigned}); err != nil {
 				return err
 			}
 		} else {
-			fmt.Println(describe(req.Node, reply))
+			fmt.Println(cmp.Or(idle, describe(req.Node, reply)))
 		}
 		if name == "" || !req.On {
 			return nil
@@ -181,6 +178,20 @@ func operate(ctx context.Context, master, name string, req *pb.OperateRequest, a
 		fmt.Fprint(warnings, writesWarning(status, req))
 		return nil
 	})
+}
+
+// nothingToCancel describes a request to end something that is not going on, or returns "".
+func nothingToCancel(s *pb.StatusReply, req *pb.OperateRequest) string {
+	switch n := statusOf(s.Nodes, req.Node); {
+	case req.On:
+	case req.Move == pb.Move_MOVE_DECOMMISSION && !n.GetDecommissioned():
+		return fmt.Sprintf("nothing to cancel: chunkserver %d was not being decommissioned", req.Node)
+	case req.Move == pb.Move_MOVE_MAINTENANCE && n.GetMaintenance() == 0:
+		return fmt.Sprintf("nothing to end: chunkserver %d was not in maintenance", req.Node)
+	case req.Move == pb.Move_MOVE_REBALANCE && !s.Rebalancing:
+		return "nothing to cancel: the cluster was not rebalancing"
+	}
+	return ""
 }
 
 // writesWarning warns if too few chunkservers still accept new chunks.
