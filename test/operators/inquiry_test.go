@@ -211,7 +211,7 @@ func TestReplacingADiskThatWorks(t *testing.T) {
 	c.WaitAlive()
 	one := dial(t, c, "sdk")
 	write(t, one, "/data", 4<<20)
-	tool(t, c, 1, "last working disk", "decommission", server.Address, "--disk", server.Dir)
+	tool(t, c, 1, "last working disk, and 1 chunkserver would remain for 2 replicas: first add a disk", "decommission", server.Address, "--disk", server.Dir)
 
 	c.OwnDisk(fresh, 4<<20) // too small for all
 	setDirs(fresh)

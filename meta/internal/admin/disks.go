@@ -35,10 +35,10 @@ func (s *Service) DecommissionDisk(ctx context.Context, req *pb.DecommissionDisk
 	case disk.Failed:
 		return refuse(proto.Invalid, `it has failed, so its chunks are copied from other chunkservers; see "A disk fails" in docs/OPERATIONS.md`)
 	case !slices.ContainsFunc(s.cfg.Nodes.Disks(node), takesOver):
-		if why := s.needed(ctx, node); ctx.Err() != nil { // the scan was partial
+		if why, _ := s.needed(ctx, node); ctx.Err() != nil { // the scan was partial
 			return nil, wire.Stopping(op)
 		} else if why != "" {
-			return refuse(proto.Busy, "it is the chunkserver's last working disk, so add another one; without it, "+why)
+			return refuse(proto.Busy, "it is the chunkserver's last working disk, and "+why+": first add a disk or a chunkserver to take its place")
 		}
 	}
 	if err := s.cfg.Commands.DrainDisk(ctx, node, disk.Path, req.On); err != nil {

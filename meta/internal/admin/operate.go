@@ -42,8 +42,8 @@ func (s *Service) Operate(ctx context.Context, req *pb.OperateRequest) (*pb.Oper
 		}
 		c.Until = state.Time{Sec: s.cfg.Now().Add(time.Duration(req.Seconds) * time.Second).Unix()}
 	case req.Move == pb.Move_MOVE_DECOMMISSION && req.On:
-		if why := s.needed(ctx, node); why != "" {
-			return refuse(proto.Busy, why)
+		if why, advice := s.needed(ctx, node); why != "" {
+			return refuse(proto.Busy, why+": "+advice)
 		} else if ctx.Err() != nil { // the scan was partial
 			return nil, wire.Stopping(operationNames[req.Move])
 		}
@@ -81,16 +81,16 @@ func (s *Service) CancelsNothing(req *pb.OperateRequest) (idle bool) {
 
 // needed says why the cluster cannot do without a chunkserver, or returns "": the default policy, or
 // that of a chunk there, could not be met.
-func (s *Service) needed(ctx context.Context, node proto.NodeID) string {
+func (s *Service) needed(ctx context.Context, node proto.NodeID) (why, advice string) {
 	var policies []proto.Policy
 	var several bool
 	s.cfg.Store.Read(func(st *state.State) { policies, several = append(policies, st.DefaultPolicy()), st.HasPolicies() })
 	if left, p := s.cfg.Nodes.Staying(node), policies[0]; left < int(p.Replicas) {
-		return fmt.Sprintf("%s would remain for %s: add chunkservers first",
-			english.Plural(left, "chunkserver", ""), english.Plural(int(p.Replicas), "replica", ""))
+		return fmt.Sprintf("%s would remain for %s",
+			english.Plural(left, "chunkserver", ""), english.Plural(int(p.Replicas), "replica", "")), "add chunkservers first"
 	}
 	if !several {
-		return ""
+		return "", ""
 	}
 	s.cfg.Store.EachChunk(ctx, func(_ *state.State, c state.Chunk) bool {
 		here := !c.IsShard() && slices.Contains(c.Chain, node) || c.Coded() && slices.Contains(c.Coding.Nodes(), node)
@@ -103,11 +103,11 @@ func (s *Service) needed(ctx context.Context, node proto.NodeID) string {
 	for _, p := range policies {
 		for _, tier := range p.Tiers() {
 			if lacks := topology.Lacks(tier, node); lacks != "" && site.Offers(tier.Label) {
-				return fmt.Sprintf("the policy (%v) needs it, so add chunkservers or change the policy first. Without it, %s", p, lacks)
+				return fmt.Sprintf("the policy (%v) needs this chunkserver", p), "add others or change the policy first. Without it, " + lacks
 			}
 		}
 	}
-	return ""
+	return "", ""
 }
 
 // chunksOn counts the chunks that have the node in their chain. For maintenance it also counts the
