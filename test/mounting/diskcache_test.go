@@ -155,6 +155,9 @@ func TestWarmUpSaysWhatIsWrong(t *testing.T) {
 	s.refuses("no disk cache", "warmup", s.b.Path)
 	s.refuses("not in a DistriFS mount", "warmup", s.dir)
 	s.refuses("no such file", "warmup", filepath.Join(s.a.Path, "absent"))
+	for _, want := range []string{"absent: no such file", "cached 5 B of 5 B in 1 file", "1 path could not be loaded"} {
+		s.refuses(want, "warmup", filepath.Join(s.a.Path, "absent"), filepath.Join(s.a.Path, "small"))
+	}
 	s.refuses("not in the same mount", "warmup", s.a.Path, s.b.Path)
 
 	second := s.Mount("--cache-dir", s.dir)

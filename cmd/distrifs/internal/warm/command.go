@@ -88,7 +88,7 @@ func run(ctx context.Context, paths []string) (r report, err error) {
 	if err != nil {
 		return r, err
 	}
-	r = report{loaded.files, loaded.bytes, loaded.cached, loaded.fetched, before.Size, loaded.failed}
+	r = report{loaded.files, loaded.bytes, loaded.cached, loaded.fetched, before.Size, t.skipped + loaded.failed}
 	if loaded.evicted > before.Evicted { // perhaps some of this data
 		left, err := t.pass(ctx, pass{ask: true, limit: before.Size})
 		if err != nil {

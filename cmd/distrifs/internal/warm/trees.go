@@ -27,39 +27,59 @@ const (
 
 // trees are files and directories of one mount.
 type trees struct {
-	roots  []string
-	device uint64
+	roots   []string
+	device  uint64
+	first   string // the first root, as it was given
+	skipped uint64 // bad paths
 }
 
 func deviceOf(info fs.FileInfo) uint64 { return uint64(info.Sys().(*syscall.Stat_t).Dev) }
 
-// newTrees checks the paths, and returns the state of their mount's cache.
+// cacheError is a failure of the mount's cache, which concerns all paths.
+type cacheError struct{ error }
+
+// newTrees checks the paths, and returns the state of their mount's cache. It prints and counts the
+// bad paths. It fails if the cache does, or if no path is left.
 func newTrees(paths []string) (t trees, cache warmup.Reply, err error) {
 	for i, path := range paths {
-		info, err := os.Stat(path)
-		switch {
-		case err != nil && strings.HasPrefix(path, ":"):
-			err = errors.New("a cache belongs to one mount; give the path in that mount")
-		case err != nil:
-		case !info.IsDir() && !info.Mode().IsRegular():
-			err = errors.New("neither a file nor a directory")
-		case i == 0:
-			t.device = deviceOf(info)
-			cache, err = describe(path)
-		case deviceOf(info) != t.device:
-			err = fmt.Errorf("not in the same mount as %s", output.Printable(paths[0]))
+		err := t.add(path, &cache)
+		if err == nil {
+			continue
 		}
-		if err != nil {
+		if _, fatal := errors.AsType[cacheError](err); fatal || i == len(paths)-1 && len(t.roots) == 0 {
 			return t, cache, about(path, err)
 		}
-		if info.IsDir() {
-			path += "/" // so that the walk follows a symbolic link here
-		} else if path, err = filepath.EvalSymlinks(path); err != nil {
-			return t, cache, about(paths[i], err)
-		}
-		t.roots = append(t.roots, path)
+		cli.PrintError(about(path, err))
+		t.skipped++
 	}
 	return t, cache, nil
+}
+
+// add takes one more path. The first good one decides the mount, and sets cache.
+func (t *trees) add(path string, cache *warmup.Reply) error {
+	info, err := os.Stat(path)
+	switch {
+	case err != nil && strings.HasPrefix(path, ":"):
+		err = errors.New("a cache belongs to one mount; give the path in that mount")
+	case err != nil:
+	case !info.IsDir() && !info.Mode().IsRegular():
+		err = errors.New("neither a file nor a directory")
+	case len(t.roots) == 0:
+		t.first, t.device = path, deviceOf(info)
+		*cache, err = describe(path)
+	case deviceOf(info) != t.device:
+		err = fmt.Errorf("not in the same mount as %s", output.Printable(t.first))
+	}
+	if err != nil {
+		return err
+	}
+	if info.IsDir() {
+		path += "/" // so that the walk follows a symbolic link here
+	} else if path, err = filepath.EvalSymlinks(path); err != nil {
+		return err
+	}
+	t.roots = append(t.roots, path)
+	return nil
 }
 
 func describe(path string) (warmup.Reply, error) {
@@ -76,7 +96,7 @@ func describe(path string) (warmup.Reply, error) {
 	case err == syscall.ENOTTY || err == syscall.ENOSYS:
 		err = errNoMount
 	case err == nil && reply.Outcome != warmup.OK:
-		err = errors.New(reply.Message)
+		err = cacheError{errors.New(reply.Message)}
 	}
 	return reply, err
 }
