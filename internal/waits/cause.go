@@ -3,7 +3,9 @@ package waits
 import (
 	"slices"
 	"strings"
+	"unicode/utf8"
 
+	"github.com/distrifs/distrifs/internal/printable"
 	"github.com/distrifs/distrifs/proto/pb"
 )
 
@@ -59,11 +61,14 @@ const (
 	MaxPath = 512
 )
 
-// Text makes a name fit a report: bytes that are not UTF-8 become U+FFFD, and of a text that is longer
-// than limit bytes the end is kept. Whoever prints it must escape it.
+// Text makes a name fit a report, which holds only UTF-8: any other name is escaped, as in \xff. Of a
+// text that is longer than limit bytes the end is kept. Whoever prints it must escape it.
 func Text(name string, limit int) string {
 	const ellipsis = "..."
-	text := string([]rune(name[max(0, len(name)-2*limit):]))
+	text := name
+	if !utf8.ValidString(name) {
+		text = printable.Escape(name[max(0, len(name)-2*limit):])
+	}
 	if len(text) <= limit {
 		return text
 	}

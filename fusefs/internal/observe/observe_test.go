@@ -28,7 +28,7 @@ type fixture struct {
 	asked      []uint32
 }
 
-const hostile, reported = "\x1b[2J\xff\n", "\x1b[2J\ufffd\n"
+const hostile, reported = "\x1b[2J\xff\n", `\x1b[2J\xff\n`
 
 func (*fixture) Inode(node uint64) proto.InodeID { return proto.InodeID(node) }
 func (*fixture) DirectoryOf(uint64) uint64       { return 2 }

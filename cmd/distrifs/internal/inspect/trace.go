@@ -67,7 +67,7 @@ distrifs trace /mnt/distrifs --slower 1s --pid 4711`,
 			return output.WriteJSON(output.Stdout(ctx), report)
 		}
 		var text bytes.Buffer
-		printCalls(&text, report, *slower, time.Now())
+		printCalls(&text, report, *slower, *pid, time.Now())
 		_, err = text.WriteTo(output.Stdout(ctx))
 		return err
 	})
@@ -111,9 +111,13 @@ func findMount(given string) (mounts.Mount, error) {
 
 func isFUSE(m mounts.Mount) bool { return strings.HasPrefix(m.Type, "fuse.") } // the subtype is an option
 
-func printCalls(w io.Writer, report calltrace.Report, slower time.Duration, now time.Time) {
+func printCalls(w io.Writer, report calltrace.Report, slower time.Duration, pid uint32, now time.Time) {
 	if len(report.Calls) == 0 {
-		fmt.Fprintf(w, "no call has taken %v or more\n", slower)
+		whose := ""
+		if pid != 0 {
+			whose = fmt.Sprint(" of process ", pid)
+		}
+		fmt.Fprintf(w, "no call%s has taken %v or more\n", whose, slower)
 		return
 	}
 	// The unfinished calls come last, where a long list ends on the screen.
