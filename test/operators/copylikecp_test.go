@@ -57,3 +57,12 @@ func TestCopyLikeCp(t *testing.T) {
 		c.Shell(t.TempDir(), withTool(t, c)+fmt.Sprintf("umask 022; mnt=%q\n", m.Path)+script)
 	}
 }
+
+func TestCopyExplainsAHardLinkAcrossVolumes(t *testing.T) {
+	t.Parallel()
+	c := cluster.Start(t, cluster.Options{Chunkservers: 2, Memory: true, Background: -1})
+	dir := t.TempDir()
+	c.Shell(dir, "mkdir v; touch a; ln a v/b")
+	tool(t, c, 0, "", "volume", "create", ":/v")
+	tool(t, c, 1, "is in a different volume", "cp", "-a", "-T", dir, ":/")
+}

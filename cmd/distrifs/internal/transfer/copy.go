@@ -433,7 +433,12 @@ func (cp *copier) hardLink(ctx context.Context, from, first, to string) error {
 	if err := cp.removeDestination(ctx, from, to); err != nil {
 		return err
 	}
-	return cp.dst.endpoint.Link(ctx, first, to)
+	err = cp.dst.endpoint.Link(ctx, first, to)
+	if errors.Is(err, syscall.EXDEV) {
+		return fmt.Errorf("%w: its other name %s is in a different volume or filesystem; keep both in one, or copy this name separately",
+			err, output.Printable(first))
+	}
+	return err
 }
 
 func (cp *copier) file(ctx context.Context, from, to string, i endpoint.Info) error {
