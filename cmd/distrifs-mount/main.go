@@ -97,6 +97,9 @@ umount /mnt/distrifs`,
 			return restart(cmd, names[0])
 		}
 		p, err := s.plan(names[0], names[1])
+		if err == nil {
+			err = s.refuseCacheInCluster()
+		}
 		if err != nil {
 			return failBackground(err)
 		}

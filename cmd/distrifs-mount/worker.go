@@ -101,6 +101,7 @@ func (w *worker) run(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	w.warnOfRemoteCache(w.log)
 	c := w.mount.Client.Client()
 	if err := sysmon.Relax(ctx); err != nil {
 		w.log.Debug("cannot set timer slack", "error", err)

@@ -174,13 +174,25 @@ func TestHungCacheDiskBlocksNoRead(t *testing.T) {
 	s := newScene(t)
 	s.Shell(s.a.Path, "mkdir d; echo cached >d/cached; echo new >d/new")
 	s.a.Remount()
-	reader := s.Mount("--cache-dir", filepath.Join(s.b.Path, "cache"))
+	disk := s.Mount("-o", "subtype=disk")
+	reader := s.Mount("--cache-dir", filepath.Join(disk.Path, "cache"))
 	s.Tool("warmup", filepath.Join(reader.Path, "d/cached")).Must()
 	s.Shell(reader.Path, "ls -l d")
-	s.b.Pause()
-	defer s.b.Resume()
+	disk.Pause()
+	defer disk.Resume()
 	if got := s.Shell(reader.Path, "cat d/cached d/new"); got != "cached\nnew\n" {
 		t.Errorf("read %q", got)
+	}
+	if log := reader.Output(); !strings.Contains(log, "on a FUSE or network filesystem") {
+		t.Errorf("no warning in the log:\n%s", log)
+	}
+}
+
+func TestACacheInADistriFSMountIsRefused(t *testing.T) {
+	s := newScene(t)
+	out, err := s.Command("/", cluster.Binary(t, "distrifs-mount"), "--cache-dir", s.b.Path+"/cache", s.Master.Address, s.Dir+"/absent").Wait(cluster.JobLimit)
+	if want := "is in the DistriFS mount " + s.b.Path; err == nil || !strings.Contains(out, want) {
+		t.Errorf("%v: %s; want %q", err, out, want)
 	}
 }
 
