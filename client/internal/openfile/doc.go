@@ -15,7 +15,8 @@
 //   - Every byte that a write accepted is in an extent, or on every replica of its chain, or else
 //     an error is pending on every open handle of the inode.
 //   - The extents of a chunk reach its chain in the order in which they were sealed, also after the
-//     chain was replaced.
+//     chain was replaced. A write changes a sealed extent only if that was never sent, and no later
+//     one has any of those bytes.
 //   - No frame is sent to a reflinked chunk.
 //   - A commit names only data and chunks that whole chains have acknowledged.
 //   - A committed chunk with unsynced writes has a stream or is in the unsynced table. A sync never

@@ -33,7 +33,10 @@ type extent struct {
 	seq      uint64 // order among the inode's sealed extents
 	sync     bool   // ask every replica for fdatasync
 	optional bool   // it only frees space, so a failure loses no data
+	sent     bool   // to any chain
 	acked    bool   // by the whole chain
+
+	older *extent // the one before it in its piece, while it waits; see rewrite.go
 }
 
 // newExtent returns an empty extent. The caller has reserved its memory.

@@ -35,6 +35,7 @@ type stream struct {
 	filling  *extent   // may still grow; nil: none
 	queue    []*extent // sealed, in order
 	next     int       // queue[:next] has been sent to the current chain
+	backlog  backlog   // finds the extents that were never sent
 	inflight int       // frames without a reply
 	inWindow int64     // their bytes
 	working  bool      // a goroutine is sending or recovering
@@ -95,6 +96,7 @@ func (st *stream) submit(e *extent) {
 func (st *stream) enqueue(e *extent) {
 	st.ino.sealed++
 	e.seq = st.ino.sealed
+	st.noteWaiting(e)
 	st.queue = append(st.queue, e)
 	st.ino.broadcast()
 }
@@ -197,6 +199,7 @@ func (st *stream) send() {
 	} else {
 		w.Zero = uint64(e.n)
 	}
+	st.backlog.remove(e)
 	st.next++
 	st.inflight++
 	st.inWindow += e.n
@@ -500,7 +503,7 @@ func (i *Inode) free(e *extent) {
 	if e.mem != nil {
 		size := int64(len(e.buf))
 		e.mem.Release()
-		e.mem, e.buf = nil, nil
+		e.mem, e.buf, e.older = nil, nil, nil
 		i.table.dirty.Release(&i.account, size)
 	}
 }

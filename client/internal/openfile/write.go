@@ -213,6 +213,9 @@ func (i *Inode) copyIn(ctx context.Context, p []byte, off int64) (int, error) {
 	if err := session.Check(ctx); err != nil {
 		return 0, err
 	}
+	if i.rewrite(p, off) {
+		return len(p), nil
+	}
 	st := i.streams[index]
 	if st == nil || st.filling == nil || !st.filling.accepts(at, len(p)) || !i.grow(st.filling, at+int64(len(p))) {
 		size := bufferSize(int64(len(p)))
@@ -241,6 +244,10 @@ func (i *Inode) adopt(ctx context.Context, piece *pipeline.Buffer, n int, off in
 	if err := session.Check(ctx); err != nil {
 		return err
 	}
+	if i.rewrite(piece.Bytes[:n], off) {
+		piece.Release()
+		return nil
+	}
 	if err := i.reserve(ctx, pieceSize); err != nil {
 		return err
 	}
@@ -251,8 +258,8 @@ func (i *Inode) adopt(ctx context.Context, piece *pipeline.Buffer, n int, off in
 	return nil
 }
 
-// wrote follows a write from off to end into the extent that st is filling. i.mu is held.
-func (i *Inode) wrote(st *stream, off, end int64) {
+// noteWrite records a buffered write from off to end. i.mu is held.
+func (i *Inode) noteWrite(off, end int64) {
 	i.noteBlocks(off, end)
 	i.end, i.lastEnd, i.modified = max(i.end, end), end, i.modified.With(off, end)
 	i.retention.changedHere()
@@ -261,7 +268,11 @@ func (i *Inode) wrote(st *stream, off, end int64) {
 	}
 	i.mtimeDirty = true
 	i.content++
-	if st.filling.full() {
+}
+
+// wrote follows a write from off to end into the extent that st is filling. i.mu is held.
+func (i *Inode) wrote(st *stream, off, end int64) {
+	if i.noteWrite(off, end); st.filling.full() {
 		st.seal()
 	} else if !i.timerArmed {
 		i.timerArmed = true

@@ -1,0 +1,66 @@
+package openfile
+
+// A write to bytes that still wait to be sent replaces them, as in a page cache. A program that
+// rewrites a range faster than the network carries it then costs one transfer, not one for each write.
+
+// maxRewriteSearch bounds the extents that one write looks at.
+const maxRewriteSearch = 64
+
+// backlog finds a stream's sealed extents by piece. It has the newest of each, and extent.older links
+// the others. It is nil until an extent has to wait; those that it lacks are older than all it has.
+type backlog map[int64]*extent
+
+// noteWaiting precedes the queueing of an extent.
+func (st *stream) noteWaiting(e *extent) {
+	switch {
+	case e.buf == nil: // zeros may cover many pieces
+		st.backlog = nil
+		return
+	case st.backlog == nil && st.next == len(st.queue):
+		return
+	case st.backlog == nil:
+		st.backlog = backlog{}
+	}
+	piece := e.off / pieceSize
+	e.older, st.backlog[piece] = st.backlog[piece], e
+}
+
+// remove precedes the sending of an extent, which must not change from then on. The older ones have
+// been sent before it.
+func (b backlog) remove(e *extent) {
+	if e.sent, e.older = true, nil; b[e.off/pieceSize] == e {
+		delete(b, e.off/pieceSize)
+	}
+}
+
+// rewritable returns the unsent extent that has the newest bytes of a whole range, or nil. The range
+// lies within one piece. st may be nil.
+func (st *stream) rewritable(off, n int64) *extent {
+	if st == nil || st.backlog == nil || st.filling != nil && st.filling.overlaps(off, n) {
+		return nil
+	}
+	e := st.backlog[off/pieceSize]
+	for range maxRewriteSearch {
+		switch {
+		case e == nil || e.sent || e.buf == nil: // without a buffer, it was dropped
+			return nil
+		case e.covers(off, n):
+			return e
+		case e.overlaps(off, n):
+			return nil
+		}
+		e = e.older
+	}
+	return nil
+}
+
+// rewrite puts a write within one piece into an unsent extent, if it can. i.mu is held.
+func (i *Inode) rewrite(p []byte, off int64) bool {
+	at := off % i.chunkSize
+	e := i.streams[uint64(off/i.chunkSize)].rewritable(at, int64(len(p)))
+	if e != nil {
+		e.put(p, at)
+		i.noteWrite(off, off+int64(len(p)))
+	}
+	return e != nil
+}
