@@ -1,6 +1,7 @@
 package coherence
 
 import (
+	"cmp"
 	"context"
 	"time"
 
@@ -15,12 +16,14 @@ import (
 // noteDelay is the time until each look. Later ones find the holder that does not answer.
 var noteDelay = backoff.Policy{Min: 4 * time.Millisecond, Max: time.Second}
 
-// recallNotes follows one wait of a claim.
+// recallNotes follows one wait of a claim. A holder is reported during the wait only if two looks in
+// a row find it. Otherwise each client in a moving queue would be woken for every look.
 type recallNotes struct {
 	*time.Timer
 	began  time.Time
 	delays backoff.Backoff
-	holder *pb.BlockingClient // of the last note; nil: there was none
+	seen   *pb.BlockingClient // at the last look that found one
+	stuck  *pb.BlockingClient // of the last note
 }
 
 func newRecallNotes() *recallNotes {
@@ -31,16 +34,20 @@ func newRecallNotes() *recallNotes {
 
 // look is called when the timer has fired.
 func (n *recallNotes) look(ctx context.Context, c *Claim) {
-	if id := c.awaitedSession(); id != 0 && uint64(id) != n.holder.GetSession() {
-		n.holder = c.describeHolder(id, 0)
-		callstream.NoteRecall(ctx, &pb.RecallWait{Holder: n.holder, WaitedNs: int64(time.Since(n.began))})
+	switch id := c.awaitedSession(); uint64(id) {
+	case 0, n.stuck.GetSession():
+	case n.seen.GetSession():
+		n.stuck = n.seen
+		callstream.NoteRecall(ctx, &pb.RecallWait{Holder: n.stuck, WaitedNs: int64(time.Since(n.began))})
+	default:
+		n.seen = c.describeHolder(id, 0)
 	}
 	n.Reset(n.delays.Next())
 }
 
 func (n *recallNotes) end(ctx context.Context) {
-	if n.Stop(); n.holder != nil {
-		callstream.NoteRecall(ctx, &pb.RecallWait{Holder: n.holder, WaitedNs: int64(time.Since(n.began)), Over: true})
+	if n.Stop(); n.seen != nil {
+		callstream.NoteRecall(ctx, &pb.RecallWait{Holder: cmp.Or(n.stuck, n.seen), WaitedNs: int64(time.Since(n.began)), Over: true})
 	}
 }
 
