@@ -1,6 +1,7 @@
 package keeper
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -8,7 +9,6 @@ import (
 	"os"
 	"os/signal"
 	"runtime"
-	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -272,24 +272,18 @@ func (w *Worker) Follow() {
 		w.awaitKeeperExit()
 		_ = unix.Kill(os.Getpid(), unix.SIGKILL)
 	}()
-	runtime.LockOSThread() // the parent-death signal belongs to the thread
-	keeper, tied := w.KeeperPID(), false
+	keeper := w.KeeperPID()
+	go dieWithParent(keeper)
 	check := w.stopper(keeper)
-	poll := func() {
-		if !tied && os.Getppid() == keeper { // this works even while the worker is stopped
-			tied = unix.Prctl(unix.PR_SET_PDEATHSIG, uintptr(unix.SIGKILL), 0, 0, 0) == nil
-		}
-		check()
-	}
-	for poll(); ; {
+	for check(); ; {
 		time.Sleep(followPoll)
 		busy := make(chan struct{})
 		activity.BeforeNext(func() {
 			check()
 			close(busy)
 		})
-		for delay, resting := followPoll, true; resting; delay = min(2*delay, restPoll) {
-			poll()
+		for delay, resting := 4*followPoll, true; resting; delay = min(4*delay, restPoll) {
+			check()
 			select {
 			case <-busy:
 				resting = false
@@ -299,13 +293,28 @@ func (w *Worker) Follow() {
 	}
 }
 
+// dieWithParent has the kernel kill this process when the keeper dies, which works even while it is
+// stopped. The keeper may become its parent only later. It never returns.
+func dieWithParent(keeper int) {
+	runtime.LockOSThread() // the parent-death signal belongs to the thread
+	for delay := followPoll; os.Getppid() != keeper || unix.Prctl(unix.PR_SET_PDEATHSIG, uintptr(unix.SIGKILL), 0, 0, 0) != nil; {
+		time.Sleep(delay)
+		delay = min(2*delay, restPoll)
+	}
+	select {}
+}
+
 // stopper returns a function that stops this process if the keeper is stopped.
 func (w *Worker) stopper(keeper int) func() {
 	var one sync.Mutex // a second stop could come after paused was cleared
+	var stat [128]byte // the state follows the process ID and a short name
+	// Unlike the file of the process, that of its first thread does not add up all threads.
+	fd, _ := unix.Open(fmt.Sprintf("/proc/%d/task/%[1]d/stat", keeper), unix.O_RDONLY|unix.O_CLOEXEC, 0)
 	return func() {
 		one.Lock()
 		defer one.Unlock()
-		if stat := readStat("/proc/" + strconv.Itoa(keeper)); len(stat) > 0 && stat[0] == "T" {
+		n, err := unix.Pread(fd, stat[:], 0)
+		if err == nil && bytes.HasPrefix(stat[bytes.LastIndexByte(stat[:n], ')')+1:n], []byte(" T")) {
 			runtime.LockOSThread()
 			defer runtime.UnlockOSThread()
 			w.paused.Store(1)
