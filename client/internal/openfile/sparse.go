@@ -8,6 +8,7 @@ import (
 	"github.com/distrifs/distrifs/client/fstypes"
 	"github.com/distrifs/distrifs/client/internal/chunkmap"
 	"github.com/distrifs/distrifs/client/internal/commit"
+	"github.com/distrifs/distrifs/client/internal/replica"
 	"github.com/distrifs/distrifs/client/internal/writeback"
 	"github.com/distrifs/distrifs/internal/posix"
 	"github.com/distrifs/distrifs/proto"
@@ -202,7 +203,7 @@ func (s *seeker) find(ctx context.Context, off int64, data bool) (int64, error) 
 		}
 		off = max(off, base)
 		length := min(s.chunkSize, s.fileSize-base)
-		start, end, err := s.Replicas.Extent(ctx, chunk.Location, off-base, length)
+		start, end, err := s.Replicas.Extent(ctx, replica.Chunk{Inode: s.id, Index: chunk.Index, Location: chunk.Location}, off-base, length)
 		switch {
 		case err != nil:
 			return 0, err

@@ -20,17 +20,18 @@ import (
 // health table and hedging budget as reads of replicas.
 type shardSource struct {
 	reader *Reader
+	inode  proto.InodeID
 	coding *chunkmap.Coding
 
 	hedgeDelay atomic.Int64 // a time.Duration
 	degraded   atomic.Bool
 }
 
-func (r *Reader) readCoded(ctx context.Context, coding *chunkmap.Coding, p []byte, off int64) (Result, error) {
+func (r *Reader) readCoded(ctx context.Context, inode proto.InodeID, coding *chunkmap.Coding, p []byte, off int64) (Result, error) {
 	if coding.Err != nil {
 		return Result{Corrupt: true}, coding.Err
 	}
-	source := &shardSource{reader: r, coding: coding}
+	source := &shardSource{reader: r, inode: inode, coding: coding}
 	n, err := coding.Layout.Read(ctx, source, p, off)
 	if err != nil {
 		return Result{Corrupt: proto.KindOf(err) == proto.DataCorrupt && ctx.Err() == nil}, err
@@ -61,7 +62,7 @@ func (s *shardSource) Read(ctx context.Context, shard int, buffers [][]byte, off
 		err = proto.E(proto.DataCorrupt, "read", "shard "+loc.Chunk.String(), fmt.Sprintf("it ends at %d", off+int64(n)))
 	}
 	if proto.KindOf(err) == proto.DataCorrupt {
-		r.reportCorrupt(loc, hop, err)
+		r.reportCorrupt(Chunk{Inode: s.inode, Location: loc}, hop, err)
 	}
 	if err != nil {
 		s.degraded.Store(true)
@@ -70,7 +71,7 @@ func (s *shardSource) Read(ctx context.Context, shard int, buffers [][]byte, off
 	if took := time.Since(start); err != nil && errors.Is(context.Cause(ctx), erasure.ErrSlow) && took >= time.Duration(s.hedgeDelay.Load()) {
 		r.health.end(hop.Node, failed, 0, took)
 	} else {
-		r.record(ctx, loc, hop, n, start, err)
+		r.record(ctx, Chunk{Inode: s.inode, Location: loc}, hop, n, start, err)
 	}
 	return err
 }
@@ -106,7 +107,7 @@ func (s *shardSource) AllowHedge() bool {
 }
 
 // codedExtent is Extent for a coded chunk. The cells of a shard that does not answer count as data.
-func (r *Reader) codedExtent(ctx context.Context, coding *chunkmap.Coding, from, to int64) (start, end int64, err error) {
+func (r *Reader) codedExtent(ctx context.Context, inode proto.InodeID, coding *chunkmap.Coding, from, to int64) (start, end int64, err error) {
 	if coding.Err != nil {
 		return from, to, nil
 	}
@@ -122,7 +123,7 @@ func (r *Reader) codedExtent(ctx context.Context, coding *chunkmap.Coding, from,
 		loc := shard.Location()
 		loc.Chain = []pipeline.Hop{shard.Hop}
 		group.Go(func() (err error) {
-			starts[k], ends[k], err = r.Extent(ctx, loc, first, last)
+			starts[k], ends[k], err = r.Extent(ctx, Chunk{Inode: inode, Location: loc}, first, last)
 			return err
 		})
 	}

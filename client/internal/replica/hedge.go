@@ -50,7 +50,7 @@ type hedge struct {
 
 // readHedged reads from order[0], and also from order[1] if the first is slow. It returns the
 // errors of the replicas that it asked, in order. The read succeeded if one of them is nil.
-func (r *Reader) readHedged(ctx context.Context, loc chunkmap.Location, order []pipeline.Hop, p []byte, off int64) (n int, errs []error) {
+func (r *Reader) readHedged(ctx context.Context, c Chunk, order []pipeline.Hop, p []byte, off int64) (n int, errs []error) {
 	start, delay := time.Now(), r.health.hedgeDelay(order, len(p))
 	h := &hedge{primary: attempt{lazyctx.WithTimeout(ctx, readTimeout), start.Add(delay)}}
 	defer h.primary.End()
@@ -59,12 +59,12 @@ func (r *Reader) readHedged(ctx context.Context, loc chunkmap.Location, order []
 		h.running.Add(1)
 		timer = time.AfterFunc(delay, func() {
 			defer h.running.Done()
-			r.sendHedge(ctx, h, loc, order[1], len(p), off)
+			r.sendHedge(ctx, h, c, order[1], len(p), off)
 		})
 	}
 	r.health.begin(order[0].Node)
 	wait := chunkmap.BeginWait(ctx, order[0])
-	n, err := r.cfg.Transport.Read(&h.primary, r.request(loc, order[0], off), p)
+	n, err := r.cfg.Transport.Read(&h.primary, r.request(c.Location, order[0], off), p)
 	wait.End()
 	if timer != nil && !timer.Stop() {
 		h.finish(err == nil)
@@ -80,11 +80,11 @@ func (r *Reader) readHedged(ctx context.Context, loc chunkmap.Location, order []
 			}
 		}
 	}
-	r.record(ctx, loc, order[0], n, start, verdict)
+	r.record(ctx, c, order[0], n, start, verdict)
 	return n, errs
 }
 
-func (r *Reader) sendHedge(ctx context.Context, h *hedge, loc chunkmap.Location, hop pipeline.Hop, size int, off int64) {
+func (r *Reader) sendHedge(ctx context.Context, h *hedge, c Chunk, hop pipeline.Hop, size int, off int64) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	h.mu.Lock()
@@ -99,8 +99,8 @@ func (r *Reader) sendHedge(ctx context.Context, h *hedge, loc chunkmap.Location,
 	h.buffer = pipeline.GetBuffer(size)
 	start := time.Now()
 	r.health.begin(hop.Node)
-	h.n, h.err = r.cfg.Transport.Read(limited, r.request(loc, hop, off), h.buffer.Bytes)
-	r.record(ctx, loc, hop, h.n, start, h.err)
+	h.n, h.err = r.cfg.Transport.Read(limited, r.request(c.Location, hop, off), h.buffer.Bytes)
+	r.record(ctx, c, hop, h.n, start, h.err)
 	if h.err == nil {
 		h.primary.cancel()
 	}
@@ -117,14 +117,14 @@ func (h *hedge) finish(succeeded bool) {
 }
 
 // record updates a replica's health after a read on behalf of ctx.
-func (r *Reader) record(ctx context.Context, loc chunkmap.Location, hop pipeline.Hop, n int, start time.Time, err error) {
+func (r *Reader) record(ctx context.Context, c Chunk, hop pipeline.Hop, n int, start time.Time, err error) {
 	how := succeeded
 	switch {
 	case ctx.Err() != nil, proto.KindOf(err) == proto.TokenRefused: // not the replica's fault
 		how = abandoned
 	case err != nil:
 		how = failed
-		r.logFailure(loc, hop, err)
+		r.logFailure(c, hop, err)
 	}
 	r.health.end(hop.Node, how, n, time.Since(start))
 }

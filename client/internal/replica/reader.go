@@ -91,7 +91,7 @@ type Result struct {
 // Read fills p, which is not empty, from offset off of the chunk. It tries each replica once.
 func (r *Reader) Read(ctx context.Context, c Chunk, p []byte, off int64) (Result, error) {
 	if c.Coding != nil {
-		return r.readCoded(ctx, c.Coding, p, off)
+		return r.readCoded(ctx, c.Inode, c.Coding, p, off)
 	}
 	done, suspect := r.readLocal(c, p, off)
 	if done {
@@ -107,10 +107,10 @@ func (r *Reader) Read(ctx context.Context, c Chunk, p []byte, off int64) (Result
 	}
 	corrupt := len(order) == len(c.Chain)
 	for {
-		n, errs := r.readHedged(ctx, c.Location, order, p, off)
+		n, errs := r.readHedged(ctx, c, order, p, off)
 		for k, err := range errs {
 			if proto.KindOf(err) == proto.DataCorrupt {
-				r.reportCorrupt(c.Location, order[k], err)
+				r.reportCorrupt(c, order[k], err)
 			} else {
 				corrupt = false
 			}
@@ -156,9 +156,10 @@ func (r *Reader) ReadBatch(ctx context.Context, chunks []chunkmap.Location, into
 
 // Extent finds the first extent of data between the offsets from and to of a chunk. If no replica
 // answers, the whole range counts as data.
-func (r *Reader) Extent(ctx context.Context, loc chunkmap.Location, from, to int64) (start, end int64, err error) {
+func (r *Reader) Extent(ctx context.Context, c Chunk, from, to int64) (start, end int64, err error) {
+	loc := c.Location
 	if loc.Coding != nil {
-		return r.codedExtent(ctx, loc.Coding, from, to)
+		return r.codedExtent(ctx, c.Inode, loc.Coding, from, to)
 	}
 	block := from / proto.BlockSize * proto.BlockSize
 	for _, hop := range r.health.order(loc.Chain) {
@@ -174,7 +175,7 @@ func (r *Reader) Extent(ctx context.Context, loc chunkmap.Location, from, to int
 		if ctx.Err() != nil {
 			return 0, 0, wire.Interrupted(ctx, "seek")
 		}
-		r.logFailure(loc, hop, err)
+		r.logFailure(c, hop, err)
 	}
 	return from, to, nil
 }
@@ -199,27 +200,27 @@ func (r *Reader) request(loc chunkmap.Location, from pipeline.Hop, off int64) pi
 	return pipeline.ReadRequest{Chunk: r.cfg.Cluster.ChunkUUID(loc.Chunk), Version: loc.Version, Offset: uint64(off), From: from, Token: loc.ReadToken}
 }
 
-func (r *Reader) logFailure(loc chunkmap.Location, hop pipeline.Hop, err error) {
+func (r *Reader) logFailure(c Chunk, hop pipeline.Hop, err error) {
 	level := slog.LevelWarn
 	if kind := proto.KindOf(err); kind == proto.NoReplica || kind == proto.WrongVersion || kind == proto.TokenRefused {
 		level = slog.LevelDebug // a chunk that moved or got a new version or token is routine
 	}
 	r.cfg.Logger.Log(context.Background(), level, "replica failed; trying another",
-		"chunk", loc.Chunk.String(), "node", uint32(hop.Node), "address", hop.Address, "error", err)
+		"inode", uint64(c.Inode), "chunk", c.Chunk.String(), "node", uint32(hop.Node), "address", hop.Address, "error", err)
 }
 
 // reportCorrupt tells the master in the background, so that the reader does not wait.
-func (r *Reader) reportCorrupt(loc chunkmap.Location, hop pipeline.Hop, cause error) {
+func (r *Reader) reportCorrupt(c Chunk, hop pipeline.Hop, cause error) {
 	if !r.reports.TryAcquire(1) {
 		return // the chunkserver and the next reader report it too
 	}
 	r.cfg.Go(func() {
 		defer r.reports.Release(1)
 		err := r.cfg.Master.ReportCorrupt(r.cfg.Background, &pb.ReportCorruptRequest{
-			Chunk: uint64(loc.Chunk), Version: uint64(loc.Version), Node: uint32(hop.Node), Reason: cause.Error(),
+			Chunk: uint64(c.Chunk), Version: uint64(c.Version), Node: uint32(hop.Node), Reason: cause.Error(),
 		})
 		if err != nil {
-			r.cfg.Logger.Warn("cannot report a corrupt replica", "chunk", loc.Chunk.String(), "error", err)
+			r.cfg.Logger.Warn("cannot report a corrupt replica", "inode", uint64(c.Inode), "chunk", c.Chunk.String(), "error", err)
 		}
 	})
 }
