@@ -55,6 +55,13 @@ func (t Threads) IsUmount(thread uint32) bool {
 	if !t.Visible(thread) {
 		return false
 	}
-	name, _ := os.ReadFile("/proc/" + strconv.FormatUint(uint64(thread), 10) + "/comm")
-	return string(name) == "umount\n"
+	// Each statfs asks this, and os.ReadFile would make twice the system calls.
+	fd, err := unix.Open("/proc/"+strconv.FormatUint(uint64(thread), 10)+"/comm", unix.O_RDONLY|unix.O_CLOEXEC, 0)
+	if err != nil {
+		return false
+	}
+	defer unix.Close(fd)
+	var name [16]byte
+	n, err := unix.Read(fd, name[:])
+	return err == nil && string(name[:n]) == "umount\n"
 }
