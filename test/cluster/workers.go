@@ -29,12 +29,20 @@ func (p *Process) worker() int {
 	paths, _ := filepath.Glob("/proc/[0-9]*/stat")
 	for _, path := range paths {
 		// State, parent and process group. The unmounter of auto_unmount has a group of its own.
-		if stat, _ := readStat(path); len(stat) > 2 && stat[0] != "Z" && stat[1] == strconv.Itoa(pid) && stat[2] == stat[1] {
+		if stat, _ := readStat(path); len(stat) > 2 && stat[1] == strconv.Itoa(pid) && stat[2] == stat[1] && !isKilled(stat) {
 			child, _ := strconv.Atoi(strings.Split(path, "/")[2])
 			return child
 		}
 	}
 	return pid
+}
+
+// isKilled also knows a worker whose first thread cannot exit, because it waits in a notification for a
+// page that only a successor can write back.
+func isKilled(stat []string) bool {
+	const pendingSignals = 28
+	pending, _ := strconv.ParseUint(stat[pendingSignals], 10, 64)
+	return stat[0] == "Z" || pending&(1<<(syscall.SIGKILL-1)) != 0
 }
 
 func hasEnded(pid int) error {
