@@ -96,7 +96,7 @@ func FuzzIndex(f *testing.F) {
 			t.Errorf("header %+v has another encoding", h)
 		}
 		for _, e := range entries {
-			if e.Version == 0 || e.Length > testCapacity || e.Flags&^chunkfile.FlagUnclean != 0 || !bytes.Contains(data[:h.end()], e.appendTo(nil)) {
+			if e.Version == 0 || e.Length > testCapacity || e.Flags&^(chunkfile.FlagUnclean|chunkfile.FlagReserved|chunkfile.FlagTagged) != 0 || !bytes.Contains(data[:h.end()], e.appendTo(nil)) {
 				t.Errorf("accepted %+v", e)
 			}
 		}
