@@ -3,8 +3,9 @@ package openfile
 // A write to bytes that still wait to be sent replaces them, as in a page cache. A program that
 // rewrites a range faster than the network carries it then costs one transfer, not one for each write.
 
-// maxRewriteSearch bounds the extents that one write looks at.
-const maxRewriteSearch = 64
+// maxRewriteSearch bounds the extents that one write looks at. Small random writes leave many in each
+// piece and seldom repeat, so a longer search would only slow them.
+const maxRewriteSearch = 8
 
 // backlog finds a stream's sealed extents by piece. It has the newest of each, and extent.older links
 // the others. It is nil until an extent has to wait; those that it lacks are older than all it has.
