@@ -3,8 +3,6 @@ package client
 import (
 	"context"
 
-	"github.com/distrifs/distrifs/client/fstypes"
-	"github.com/distrifs/distrifs/client/internal/chunkmap"
 	"github.com/distrifs/distrifs/client/internal/filelock"
 	"github.com/distrifs/distrifs/client/internal/wire"
 	"github.com/distrifs/distrifs/proto"
@@ -51,13 +49,7 @@ func (f lockedFile) ExpectLease() (admit func(*pb.SetLockReply)) {
 	}
 	began := c.cache.Begin()
 	return func(reply *pb.SetLockReply) {
-		attr := wire.Attr(reply.Attr)
-		c.files.Refresh(attr)     // before any writer relies on the lease
-		stamp := c.chunks.Stamp() // from here on, its recall invalidates the location
-		c.cache.Admit(began, reply.Grants).PutAttr(&attr)
-		if c.files.Refresh(attr); fstypes.LeaseOf(&attr) != nil && reply.First != nil {
-			c.chunks.FillFirst(attr.Inode, chunkmap.First{Change: attr.Change, Stamp: stamp, Location: chunkmap.FromWire(reply.First)})
-		}
+		c.files.TakeLease(wire.Attr(reply.Attr), reply.First, func(attr *Attr) { c.cache.Admit(began, reply.Grants).PutAttr(attr) })
 	}
 }
 

@@ -75,6 +75,11 @@ func (l *locator) locateFirst(st *state.State, attr *state.Attr) *pb.ChunkLocati
 	if !firstChunk(st, attr, &c) {
 		return nil
 	}
+	return l.locateIntact(c)
+}
+
+// locateIntact locates a committed chunk of replicas, or returns nil unless every one is readable.
+func (l *locator) locateIntact(c state.Chunk) *pb.ChunkLocation {
 	if readers := l.chains.Readers(c); allReadable(readers) {
 		return chain.Location(c, readers)
 	}

@@ -73,6 +73,10 @@ func lockChunks(i access.Issuer, _ *pb.SetLockRequest, r *pb.SetLockReply) {
 	i.File(r.GetAttr().GetInode(), r.GetFirst())
 }
 
+func acquiredChunks(i access.Issuer, q *pb.AcquireRequest, r *pb.AcquireReply) {
+	i.File(q.Inode, r.GetChunk())
+}
+
 func createChunks[Q any](i access.Issuer, _ Q, r *pb.CreateReply) {
 	i.File(r.GetAttr().GetInode(), r.GetChunk())
 }

@@ -109,7 +109,7 @@ var rpcs = map[string]rpc{
 	pb.Master_HandLocks_FullMethodName: {forFiles, notAudited,
 		clientCall((*term).HandLocks, inSession, "hand over locks", noSubject, noChunks, access.Scope.HandLocks)},
 	pb.Master_Acquire_FullMethodName: {forFiles, notAudited,
-		termCall((*term).Acquire, noChunks, access.Scope.Acquire)},
+		termCall((*term).Acquire, acquiredChunks, access.Scope.Acquire)},
 	pb.Master_Reserve_FullMethodName: {forFiles, notAudited,
 		clientCall((*term).Reserve, inSession, "reserve",
 			func(_ context.Context, q *pb.ReserveRequest) string {

@@ -3,6 +3,7 @@ package meta
 import (
 	"context"
 	"log/slog"
+	"slices"
 
 	"github.com/distrifs/distrifs/internal/footprint"
 	"github.com/distrifs/distrifs/internal/posix"
@@ -61,9 +62,39 @@ func (s *coherenceService) Acquire(ctx context.Context, req *pb.AcquireRequest) 
 			s.chains.FenceIfSuspect(ino)
 		}
 	}
-	reply.Grants = r.Grants
+	if reply.Grants = r.Grants; err == nil {
+		reply.Chunk = s.locateNext(req, reply)
+	}
 	s.addBlockMap(r, reply.Attr)
 	return covered(s.footprints, r, reply, err)
+}
+
+// locateNext locates the chunk that the caller of Acquire is about to use, or returns nil. That saves a
+// round trip, for which the clients that share the file would wait too. It follows FenceIfSuspect.
+func (s *coherenceService) locateNext(req *pb.AcquireRequest, reply *pb.AcquireReply) *pb.ChunkLocation {
+	ino, modified := proto.InodeID(req.Inode), reply.Changes.GetModified()
+	switch {
+	case !req.IfFree && slices.Contains(reply.Grants.GetExclusive(), req.Inode):
+		if req.Write != nil {
+			return s.locateAt(ino, req.Write.Start)
+		}
+		return s.locateAt(ino, reply.Attr.Size)
+	case len(modified) > 0:
+		return s.locateAt(ino, modified[0].Start)
+	}
+	return nil
+}
+
+func (s *coherenceService) locateAt(ino proto.InodeID, offset uint64) (location *pb.ChunkLocation) {
+	s.store.Read(func(st *state.State) {
+		st.FileChunks(ino, offset/uint64(s.cluster.ChunkSize), 1, func(c state.Chunk) bool {
+			if c.Committed && !c.Coded() {
+				location = s.locateIntact(c)
+			}
+			return false
+		})
+	})
+	return location
 }
 
 // allowsRangeLeases reports whether a file has neither set-ID bits nor capabilities. A write must clear

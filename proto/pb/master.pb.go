@@ -2432,6 +2432,7 @@ type AcquireReply struct {
 	Attr          *Attr                  `protobuf:"bytes,1,opt,name=attr,proto3" json:"attr,omitempty"`     // as of the grant
 	Grants        *Grants                `protobuf:"bytes,2,opt,name=grants,proto3" json:"grants,omitempty"` // empty: granted for the moment only; ask again before the next use
 	Changes       *DataChanges           `protobuf:"bytes,3,opt,name=changes,proto3" json:"changes,omitempty"`
+	Chunk         *ChunkLocation         `protobuf:"bytes,4,opt,name=chunk,proto3" json:"chunk,omitempty"` // with an exclusive lease: where the write goes, or an append; may be absent
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2483,6 +2484,13 @@ func (x *AcquireReply) GetGrants() *Grants {
 func (x *AcquireReply) GetChanges() *DataChanges {
 	if x != nil {
 		return x.Changes
+	}
+	return nil
+}
+
+func (x *AcquireReply) GetChunk() *ChunkLocation {
+	if x != nil {
+		return x.Chunk
 	}
 	return nil
 }
@@ -10151,11 +10159,12 @@ const file_master_proto_rawDesc = "" +
 	"\aif_free\x18\x04 \x01(\bR\x06ifFree\x12,\n" +
 	"\x06chunks\x18\x05 \x01(\v2\x14.distrifs.ChunkLeaseR\x06chunks\x12+\n" +
 	"\x05since\x18\x06 \x01(\v2\x15.distrifs.DataVersionR\x05since\x12*\n" +
-	"\x05write\x182 \x01(\v2\x14.distrifs.WriteRangeR\x05write\"\x8d\x01\n" +
+	"\x05write\x182 \x01(\v2\x14.distrifs.WriteRangeR\x05write\"\xbc\x01\n" +
 	"\fAcquireReply\x12\"\n" +
 	"\x04attr\x18\x01 \x01(\v2\x0e.distrifs.AttrR\x04attr\x12(\n" +
 	"\x06grants\x18\x02 \x01(\v2\x10.distrifs.GrantsR\x06grants\x12/\n" +
-	"\achanges\x18\x03 \x01(\v2\x15.distrifs.DataChangesR\achanges\"\x90\x01\n" +
+	"\achanges\x18\x03 \x01(\v2\x15.distrifs.DataChangesR\achanges\x12-\n" +
+	"\x05chunk\x18\x04 \x01(\v2\x17.distrifs.ChunkLocationR\x05chunk\"\x90\x01\n" +
 	"\x0eReserveRequest\x12(\n" +
 	"\x06caller\x18\x01 \x01(\v2\x10.distrifs.CallerR\x06caller\x12\x14\n" +
 	"\x05files\x18\x02 \x01(\rR\x05files\x12\x16\n" +
@@ -11132,207 +11141,208 @@ var file_master_proto_depIdxs = []int32{
 	123, // 37: distrifs.AcquireReply.attr:type_name -> distrifs.Attr
 	21,  // 38: distrifs.AcquireReply.grants:type_name -> distrifs.Grants
 	27,  // 39: distrifs.AcquireReply.changes:type_name -> distrifs.DataChanges
-	122, // 40: distrifs.ReserveRequest.caller:type_name -> distrifs.Caller
-	124, // 41: distrifs.ReserveReply.chunks:type_name -> distrifs.ChunkLocation
-	21,  // 42: distrifs.ReserveReply.grants:type_name -> distrifs.Grants
-	35,  // 43: distrifs.ChangesBehind.changes:type_name -> distrifs.ChangeBehind
-	5,   // 44: distrifs.ChangeBehind.kind:type_name -> distrifs.ChangeBehind.Kind
-	42,  // 45: distrifs.ChangeBehind.atime:type_name -> distrifs.TimeChange
-	42,  // 46: distrifs.ChangeBehind.mtime:type_name -> distrifs.TimeChange
-	25,  // 47: distrifs.ChangeBehind.modified:type_name -> distrifs.ByteRange
-	122, // 48: distrifs.LookupRequest.caller:type_name -> distrifs.Caller
-	122, // 49: distrifs.GetAttrRequest.caller:type_name -> distrifs.Caller
-	123, // 50: distrifs.AttrReply.attr:type_name -> distrifs.Attr
-	21,  // 51: distrifs.AttrReply.grants:type_name -> distrifs.Grants
-	124, // 52: distrifs.AttrReply.first:type_name -> distrifs.ChunkLocation
-	123, // 53: distrifs.AttrReply.parent:type_name -> distrifs.Attr
-	40,  // 54: distrifs.AttrReply.block_map_patch:type_name -> distrifs.BlockMapPatch
-	122, // 55: distrifs.SetAttrRequest.caller:type_name -> distrifs.Caller
-	42,  // 56: distrifs.SetAttrRequest.atime:type_name -> distrifs.TimeChange
-	42,  // 57: distrifs.SetAttrRequest.mtime:type_name -> distrifs.TimeChange
-	122, // 58: distrifs.ReadDirRequest.caller:type_name -> distrifs.Caller
-	45,  // 59: distrifs.ReadDirReply.entries:type_name -> distrifs.Entries
-	21,  // 60: distrifs.ReadDirReply.grants:type_name -> distrifs.Grants
-	46,  // 61: distrifs.ReadDirReply.chains:type_name -> distrifs.Chain
-	44,  // 62: distrifs.ReadDirReply.also:type_name -> distrifs.ReadDirReply
-	125, // 63: distrifs.Chain.replicas:type_name -> distrifs.Replica
-	122, // 64: distrifs.ReadLinkRequest.caller:type_name -> distrifs.Caller
-	21,  // 65: distrifs.ReadLinkReply.grants:type_name -> distrifs.Grants
-	122, // 66: distrifs.CreateRequest.caller:type_name -> distrifs.Caller
-	122, // 67: distrifs.CreateUnnamedRequest.caller:type_name -> distrifs.Caller
-	123, // 68: distrifs.CreateReply.attr:type_name -> distrifs.Attr
-	124, // 69: distrifs.CreateReply.chunk:type_name -> distrifs.ChunkLocation
-	21,  // 70: distrifs.CreateReply.grants:type_name -> distrifs.Grants
-	123, // 71: distrifs.CreateReply.parent:type_name -> distrifs.Attr
-	122, // 72: distrifs.MkdirRequest.caller:type_name -> distrifs.Caller
-	122, // 73: distrifs.MknodRequest.caller:type_name -> distrifs.Caller
-	122, // 74: distrifs.SymlinkRequest.caller:type_name -> distrifs.Caller
-	122, // 75: distrifs.LinkRequest.caller:type_name -> distrifs.Caller
-	122, // 76: distrifs.UnlinkRequest.caller:type_name -> distrifs.Caller
-	123, // 77: distrifs.UnlinkReply.parent:type_name -> distrifs.Attr
-	122, // 78: distrifs.RenameRequest.caller:type_name -> distrifs.Caller
-	59,  // 79: distrifs.RenameRequest.whiteout:type_name -> distrifs.RenameWhiteout
-	123, // 80: distrifs.RenameReply.parent:type_name -> distrifs.Attr
-	123, // 81: distrifs.RenameReply.new_parent:type_name -> distrifs.Attr
-	39,  // 82: distrifs.RenameReply.moved:type_name -> distrifs.AttrReply
-	122, // 83: distrifs.GetXattrRequest.caller:type_name -> distrifs.Caller
-	122, // 84: distrifs.SetXattrRequest.caller:type_name -> distrifs.Caller
-	122, // 85: distrifs.RemoveXattrRequest.caller:type_name -> distrifs.Caller
-	122, // 86: distrifs.StatFSRequest.caller:type_name -> distrifs.Caller
-	122, // 87: distrifs.OpenRequest.caller:type_name -> distrifs.Caller
-	123, // 88: distrifs.OpenReply.attr:type_name -> distrifs.Attr
-	124, // 89: distrifs.OpenReply.chunks:type_name -> distrifs.ChunkLocation
-	21,  // 90: distrifs.OpenReply.grants:type_name -> distrifs.Grants
-	122, // 91: distrifs.ReleaseRequest.caller:type_name -> distrifs.Caller
-	12,  // 92: distrifs.ReleaseRequest.closed:type_name -> distrifs.OpenCount
-	71,  // 93: distrifs.ReleaseRequest.accessed:type_name -> distrifs.Access
-	2,   // 94: distrifs.Lock.mode:type_name -> distrifs.LockMode
-	122, // 95: distrifs.SetLockRequest.caller:type_name -> distrifs.Caller
-	73,  // 96: distrifs.SetLockRequest.lock:type_name -> distrifs.Lock
-	123, // 97: distrifs.SetLockReply.attr:type_name -> distrifs.Attr
-	21,  // 98: distrifs.SetLockReply.grants:type_name -> distrifs.Grants
-	124, // 99: distrifs.SetLockReply.first:type_name -> distrifs.ChunkLocation
-	76,  // 100: distrifs.SetLockReply.peers:type_name -> distrifs.LockPeers
-	126, // 101: distrifs.SetLockReply.holder:type_name -> distrifs.BlockingClient
-	122, // 102: distrifs.HandLocksRequest.caller:type_name -> distrifs.Caller
-	73,  // 103: distrifs.HandLocksRequest.locks:type_name -> distrifs.Lock
-	122, // 104: distrifs.TestLockRequest.caller:type_name -> distrifs.Caller
-	73,  // 105: distrifs.TestLockRequest.lock:type_name -> distrifs.Lock
-	73,  // 106: distrifs.TestLockReply.lock:type_name -> distrifs.Lock
-	76,  // 107: distrifs.TestLockReply.peers:type_name -> distrifs.LockPeers
-	122, // 108: distrifs.GetChunkLocationRequest.caller:type_name -> distrifs.Caller
-	124, // 109: distrifs.ChunkLocations.chunks:type_name -> distrifs.ChunkLocation
-	21,  // 110: distrifs.ChunkLocations.grants:type_name -> distrifs.Grants
-	122, // 111: distrifs.AssignChunkRequest.caller:type_name -> distrifs.Caller
-	122, // 112: distrifs.CommitRequest.caller:type_name -> distrifs.Caller
-	42,  // 113: distrifs.CommitRequest.mtime:type_name -> distrifs.TimeChange
-	25,  // 114: distrifs.CommitRequest.modified:type_name -> distrifs.ByteRange
-	122, // 115: distrifs.FallocateRequest.caller:type_name -> distrifs.Caller
-	122, // 116: distrifs.ReportChainFailureRequest.caller:type_name -> distrifs.Caller
-	122, // 117: distrifs.ReportCorruptRequest.caller:type_name -> distrifs.Caller
-	99,  // 118: distrifs.StatusReply.nodes:type_name -> distrifs.NodeStatus
-	107, // 119: distrifs.StatusReply.chunks:type_name -> distrifs.ChunkStatus
-	127, // 120: distrifs.StatusReply.usable:type_name -> distrifs.UsableSpace
-	109, // 121: distrifs.StatusReply.sessions:type_name -> distrifs.SessionStatus
-	98,  // 122: distrifs.StatusReply.repair:type_name -> distrifs.RepairStatus
-	97,  // 123: distrifs.StatusReply.refused:type_name -> distrifs.RefusedNode
-	10,  // 124: distrifs.StatusReply.levels:type_name -> distrifs.LevelRange
-	95,  // 125: distrifs.StatusReply.backup:type_name -> distrifs.BackupStatus
-	96,  // 126: distrifs.StatusReply.restore:type_name -> distrifs.RestoreStatus
-	94,  // 127: distrifs.StatusReply.masters:type_name -> distrifs.MasterStatus
-	93,  // 128: distrifs.StatusReply.security:type_name -> distrifs.SecurityStatus
-	128, // 129: distrifs.StatusReply.policies:type_name -> distrifs.PolicyStatus
-	129, // 130: distrifs.StatusReply.quotas:type_name -> distrifs.QuotaStatus
-	130, // 131: distrifs.StatusReply.space:type_name -> distrifs.SpaceReport
-	131, // 132: distrifs.StatusReply.failing_schedules:type_name -> distrifs.SnapshotSchedule
-	132, // 133: distrifs.StatusReply.mirrors:type_name -> distrifs.Mirror
-	92,  // 134: distrifs.StatusReply.fullest_table:type_name -> distrifs.TableFill
-	91,  // 135: distrifs.StatusReply.client_limits:type_name -> distrifs.ClientLimits
-	95,  // 136: distrifs.MasterStatus.backup:type_name -> distrifs.BackupStatus
-	10,  // 137: distrifs.MasterStatus.levels:type_name -> distrifs.LevelRange
-	110, // 138: distrifs.NodeStatus.disks:type_name -> distrifs.DiskStatus
-	10,  // 139: distrifs.NodeStatus.levels:type_name -> distrifs.LevelRange
-	115, // 140: distrifs.NodeStatus.process:type_name -> distrifs.NodeProcess
-	3,   // 141: distrifs.FsckFinding.kind:type_name -> distrifs.FsckKind
-	104, // 142: distrifs.FsckFinding.summary:type_name -> distrifs.FsckSummary
-	101, // 143: distrifs.FsckSummary.comparison:type_name -> distrifs.ComparisonSummary
-	133, // 144: distrifs.FsckSummary.space:type_name -> distrifs.SpaceCheck
-	4,   // 145: distrifs.OperateRequest.move:type_name -> distrifs.Move
-	108, // 146: distrifs.ChunkStatus.coding:type_name -> distrifs.CodingStatus
-	102, // 147: distrifs.ChunkStatus.comparison:type_name -> distrifs.ComparisonStatus
-	10,  // 148: distrifs.SessionStatus.levels:type_name -> distrifs.LevelRange
-	134, // 149: distrifs.SessionStatus.limits:type_name -> distrifs.MountLimits
-	135, // 150: distrifs.DiskStatus.counters:type_name -> distrifs.DiskCounters
-	6,   // 151: distrifs.DiskStatus.reflinks:type_name -> distrifs.DiskStatus.Reflinks
-	122, // 152: distrifs.CopyRangeRequest.caller:type_name -> distrifs.Caller
-	123, // 153: distrifs.CopyRangeReply.from:type_name -> distrifs.Attr
-	123, // 154: distrifs.CopyRangeReply.to:type_name -> distrifs.Attr
-	21,  // 155: distrifs.CopyRangeReply.grants:type_name -> distrifs.Grants
-	122, // 156: distrifs.ReclaimRequest.caller:type_name -> distrifs.Caller
-	73,  // 157: distrifs.LockReport.Entry.lock:type_name -> distrifs.Lock
-	7,   // 158: distrifs.Master.Session:input_type -> distrifs.SessionRequest
-	37,  // 159: distrifs.Master.Lookup:input_type -> distrifs.LookupRequest
-	38,  // 160: distrifs.Master.GetAttr:input_type -> distrifs.GetAttrRequest
-	41,  // 161: distrifs.Master.SetAttr:input_type -> distrifs.SetAttrRequest
-	43,  // 162: distrifs.Master.ReadDir:input_type -> distrifs.ReadDirRequest
-	47,  // 163: distrifs.Master.ReadLink:input_type -> distrifs.ReadLinkRequest
-	49,  // 164: distrifs.Master.Create:input_type -> distrifs.CreateRequest
-	50,  // 165: distrifs.Master.CreateUnnamed:input_type -> distrifs.CreateUnnamedRequest
-	52,  // 166: distrifs.Master.Mkdir:input_type -> distrifs.MkdirRequest
-	53,  // 167: distrifs.Master.Mknod:input_type -> distrifs.MknodRequest
-	54,  // 168: distrifs.Master.Symlink:input_type -> distrifs.SymlinkRequest
-	55,  // 169: distrifs.Master.Link:input_type -> distrifs.LinkRequest
-	56,  // 170: distrifs.Master.Unlink:input_type -> distrifs.UnlinkRequest
-	56,  // 171: distrifs.Master.Rmdir:input_type -> distrifs.UnlinkRequest
-	58,  // 172: distrifs.Master.Rename:input_type -> distrifs.RenameRequest
-	61,  // 173: distrifs.Master.GetXattr:input_type -> distrifs.GetXattrRequest
-	38,  // 174: distrifs.Master.ListXattr:input_type -> distrifs.GetAttrRequest
-	64,  // 175: distrifs.Master.SetXattr:input_type -> distrifs.SetXattrRequest
-	65,  // 176: distrifs.Master.RemoveXattr:input_type -> distrifs.RemoveXattrRequest
-	66,  // 177: distrifs.Master.StatFS:input_type -> distrifs.StatFSRequest
-	68,  // 178: distrifs.Master.Open:input_type -> distrifs.OpenRequest
-	70,  // 179: distrifs.Master.Release:input_type -> distrifs.ReleaseRequest
-	74,  // 180: distrifs.Master.SetLock:input_type -> distrifs.SetLockRequest
-	79,  // 181: distrifs.Master.TestLock:input_type -> distrifs.TestLockRequest
-	77,  // 182: distrifs.Master.HandLocks:input_type -> distrifs.HandLocksRequest
-	30,  // 183: distrifs.Master.Acquire:input_type -> distrifs.AcquireRequest
-	32,  // 184: distrifs.Master.Reserve:input_type -> distrifs.ReserveRequest
-	34,  // 185: distrifs.Master.ChangeBehind:input_type -> distrifs.ChangesBehind
-	81,  // 186: distrifs.Master.GetChunkLocation:input_type -> distrifs.GetChunkLocationRequest
-	83,  // 187: distrifs.Master.AssignChunk:input_type -> distrifs.AssignChunkRequest
-	84,  // 188: distrifs.Master.Commit:input_type -> distrifs.CommitRequest
-	85,  // 189: distrifs.Master.Fallocate:input_type -> distrifs.FallocateRequest
-	86,  // 190: distrifs.Master.ReportChainFailure:input_type -> distrifs.ReportChainFailureRequest
-	87,  // 191: distrifs.Master.ReportCorrupt:input_type -> distrifs.ReportCorruptRequest
-	89,  // 192: distrifs.Master.Status:input_type -> distrifs.StatusRequest
-	105, // 193: distrifs.Master.Operate:input_type -> distrifs.OperateRequest
-	100, // 194: distrifs.Master.Fsck:input_type -> distrifs.FsckRequest
-	111, // 195: distrifs.Master.CopyRange:input_type -> distrifs.CopyRangeRequest
-	113, // 196: distrifs.Recovery.Reclaim:input_type -> distrifs.ReclaimRequest
-	14,  // 197: distrifs.Master.Session:output_type -> distrifs.SessionEvent
-	39,  // 198: distrifs.Master.Lookup:output_type -> distrifs.AttrReply
-	39,  // 199: distrifs.Master.GetAttr:output_type -> distrifs.AttrReply
-	39,  // 200: distrifs.Master.SetAttr:output_type -> distrifs.AttrReply
-	44,  // 201: distrifs.Master.ReadDir:output_type -> distrifs.ReadDirReply
-	48,  // 202: distrifs.Master.ReadLink:output_type -> distrifs.ReadLinkReply
-	51,  // 203: distrifs.Master.Create:output_type -> distrifs.CreateReply
-	51,  // 204: distrifs.Master.CreateUnnamed:output_type -> distrifs.CreateReply
-	39,  // 205: distrifs.Master.Mkdir:output_type -> distrifs.AttrReply
-	39,  // 206: distrifs.Master.Mknod:output_type -> distrifs.AttrReply
-	39,  // 207: distrifs.Master.Symlink:output_type -> distrifs.AttrReply
-	39,  // 208: distrifs.Master.Link:output_type -> distrifs.AttrReply
-	57,  // 209: distrifs.Master.Unlink:output_type -> distrifs.UnlinkReply
-	57,  // 210: distrifs.Master.Rmdir:output_type -> distrifs.UnlinkReply
-	60,  // 211: distrifs.Master.Rename:output_type -> distrifs.RenameReply
-	62,  // 212: distrifs.Master.GetXattr:output_type -> distrifs.GetXattrReply
-	63,  // 213: distrifs.Master.ListXattr:output_type -> distrifs.ListXattrReply
-	39,  // 214: distrifs.Master.SetXattr:output_type -> distrifs.AttrReply
-	39,  // 215: distrifs.Master.RemoveXattr:output_type -> distrifs.AttrReply
-	67,  // 216: distrifs.Master.StatFS:output_type -> distrifs.StatFSReply
-	69,  // 217: distrifs.Master.Open:output_type -> distrifs.OpenReply
-	72,  // 218: distrifs.Master.Release:output_type -> distrifs.ReleaseReply
-	75,  // 219: distrifs.Master.SetLock:output_type -> distrifs.SetLockReply
-	80,  // 220: distrifs.Master.TestLock:output_type -> distrifs.TestLockReply
-	78,  // 221: distrifs.Master.HandLocks:output_type -> distrifs.HandLocksReply
-	31,  // 222: distrifs.Master.Acquire:output_type -> distrifs.AcquireReply
-	33,  // 223: distrifs.Master.Reserve:output_type -> distrifs.ReserveReply
-	36,  // 224: distrifs.Master.ChangeBehind:output_type -> distrifs.DurableBehind
-	82,  // 225: distrifs.Master.GetChunkLocation:output_type -> distrifs.ChunkLocations
-	82,  // 226: distrifs.Master.AssignChunk:output_type -> distrifs.ChunkLocations
-	39,  // 227: distrifs.Master.Commit:output_type -> distrifs.AttrReply
-	39,  // 228: distrifs.Master.Fallocate:output_type -> distrifs.AttrReply
-	124, // 229: distrifs.Master.ReportChainFailure:output_type -> distrifs.ChunkLocation
-	88,  // 230: distrifs.Master.ReportCorrupt:output_type -> distrifs.ReportCorruptReply
-	90,  // 231: distrifs.Master.Status:output_type -> distrifs.StatusReply
-	106, // 232: distrifs.Master.Operate:output_type -> distrifs.OperateReply
-	103, // 233: distrifs.Master.Fsck:output_type -> distrifs.FsckFinding
-	112, // 234: distrifs.Master.CopyRange:output_type -> distrifs.CopyRangeReply
-	114, // 235: distrifs.Recovery.Reclaim:output_type -> distrifs.ReclaimReply
-	197, // [197:236] is the sub-list for method output_type
-	158, // [158:197] is the sub-list for method input_type
-	158, // [158:158] is the sub-list for extension type_name
-	158, // [158:158] is the sub-list for extension extendee
-	0,   // [0:158] is the sub-list for field type_name
+	124, // 40: distrifs.AcquireReply.chunk:type_name -> distrifs.ChunkLocation
+	122, // 41: distrifs.ReserveRequest.caller:type_name -> distrifs.Caller
+	124, // 42: distrifs.ReserveReply.chunks:type_name -> distrifs.ChunkLocation
+	21,  // 43: distrifs.ReserveReply.grants:type_name -> distrifs.Grants
+	35,  // 44: distrifs.ChangesBehind.changes:type_name -> distrifs.ChangeBehind
+	5,   // 45: distrifs.ChangeBehind.kind:type_name -> distrifs.ChangeBehind.Kind
+	42,  // 46: distrifs.ChangeBehind.atime:type_name -> distrifs.TimeChange
+	42,  // 47: distrifs.ChangeBehind.mtime:type_name -> distrifs.TimeChange
+	25,  // 48: distrifs.ChangeBehind.modified:type_name -> distrifs.ByteRange
+	122, // 49: distrifs.LookupRequest.caller:type_name -> distrifs.Caller
+	122, // 50: distrifs.GetAttrRequest.caller:type_name -> distrifs.Caller
+	123, // 51: distrifs.AttrReply.attr:type_name -> distrifs.Attr
+	21,  // 52: distrifs.AttrReply.grants:type_name -> distrifs.Grants
+	124, // 53: distrifs.AttrReply.first:type_name -> distrifs.ChunkLocation
+	123, // 54: distrifs.AttrReply.parent:type_name -> distrifs.Attr
+	40,  // 55: distrifs.AttrReply.block_map_patch:type_name -> distrifs.BlockMapPatch
+	122, // 56: distrifs.SetAttrRequest.caller:type_name -> distrifs.Caller
+	42,  // 57: distrifs.SetAttrRequest.atime:type_name -> distrifs.TimeChange
+	42,  // 58: distrifs.SetAttrRequest.mtime:type_name -> distrifs.TimeChange
+	122, // 59: distrifs.ReadDirRequest.caller:type_name -> distrifs.Caller
+	45,  // 60: distrifs.ReadDirReply.entries:type_name -> distrifs.Entries
+	21,  // 61: distrifs.ReadDirReply.grants:type_name -> distrifs.Grants
+	46,  // 62: distrifs.ReadDirReply.chains:type_name -> distrifs.Chain
+	44,  // 63: distrifs.ReadDirReply.also:type_name -> distrifs.ReadDirReply
+	125, // 64: distrifs.Chain.replicas:type_name -> distrifs.Replica
+	122, // 65: distrifs.ReadLinkRequest.caller:type_name -> distrifs.Caller
+	21,  // 66: distrifs.ReadLinkReply.grants:type_name -> distrifs.Grants
+	122, // 67: distrifs.CreateRequest.caller:type_name -> distrifs.Caller
+	122, // 68: distrifs.CreateUnnamedRequest.caller:type_name -> distrifs.Caller
+	123, // 69: distrifs.CreateReply.attr:type_name -> distrifs.Attr
+	124, // 70: distrifs.CreateReply.chunk:type_name -> distrifs.ChunkLocation
+	21,  // 71: distrifs.CreateReply.grants:type_name -> distrifs.Grants
+	123, // 72: distrifs.CreateReply.parent:type_name -> distrifs.Attr
+	122, // 73: distrifs.MkdirRequest.caller:type_name -> distrifs.Caller
+	122, // 74: distrifs.MknodRequest.caller:type_name -> distrifs.Caller
+	122, // 75: distrifs.SymlinkRequest.caller:type_name -> distrifs.Caller
+	122, // 76: distrifs.LinkRequest.caller:type_name -> distrifs.Caller
+	122, // 77: distrifs.UnlinkRequest.caller:type_name -> distrifs.Caller
+	123, // 78: distrifs.UnlinkReply.parent:type_name -> distrifs.Attr
+	122, // 79: distrifs.RenameRequest.caller:type_name -> distrifs.Caller
+	59,  // 80: distrifs.RenameRequest.whiteout:type_name -> distrifs.RenameWhiteout
+	123, // 81: distrifs.RenameReply.parent:type_name -> distrifs.Attr
+	123, // 82: distrifs.RenameReply.new_parent:type_name -> distrifs.Attr
+	39,  // 83: distrifs.RenameReply.moved:type_name -> distrifs.AttrReply
+	122, // 84: distrifs.GetXattrRequest.caller:type_name -> distrifs.Caller
+	122, // 85: distrifs.SetXattrRequest.caller:type_name -> distrifs.Caller
+	122, // 86: distrifs.RemoveXattrRequest.caller:type_name -> distrifs.Caller
+	122, // 87: distrifs.StatFSRequest.caller:type_name -> distrifs.Caller
+	122, // 88: distrifs.OpenRequest.caller:type_name -> distrifs.Caller
+	123, // 89: distrifs.OpenReply.attr:type_name -> distrifs.Attr
+	124, // 90: distrifs.OpenReply.chunks:type_name -> distrifs.ChunkLocation
+	21,  // 91: distrifs.OpenReply.grants:type_name -> distrifs.Grants
+	122, // 92: distrifs.ReleaseRequest.caller:type_name -> distrifs.Caller
+	12,  // 93: distrifs.ReleaseRequest.closed:type_name -> distrifs.OpenCount
+	71,  // 94: distrifs.ReleaseRequest.accessed:type_name -> distrifs.Access
+	2,   // 95: distrifs.Lock.mode:type_name -> distrifs.LockMode
+	122, // 96: distrifs.SetLockRequest.caller:type_name -> distrifs.Caller
+	73,  // 97: distrifs.SetLockRequest.lock:type_name -> distrifs.Lock
+	123, // 98: distrifs.SetLockReply.attr:type_name -> distrifs.Attr
+	21,  // 99: distrifs.SetLockReply.grants:type_name -> distrifs.Grants
+	124, // 100: distrifs.SetLockReply.first:type_name -> distrifs.ChunkLocation
+	76,  // 101: distrifs.SetLockReply.peers:type_name -> distrifs.LockPeers
+	126, // 102: distrifs.SetLockReply.holder:type_name -> distrifs.BlockingClient
+	122, // 103: distrifs.HandLocksRequest.caller:type_name -> distrifs.Caller
+	73,  // 104: distrifs.HandLocksRequest.locks:type_name -> distrifs.Lock
+	122, // 105: distrifs.TestLockRequest.caller:type_name -> distrifs.Caller
+	73,  // 106: distrifs.TestLockRequest.lock:type_name -> distrifs.Lock
+	73,  // 107: distrifs.TestLockReply.lock:type_name -> distrifs.Lock
+	76,  // 108: distrifs.TestLockReply.peers:type_name -> distrifs.LockPeers
+	122, // 109: distrifs.GetChunkLocationRequest.caller:type_name -> distrifs.Caller
+	124, // 110: distrifs.ChunkLocations.chunks:type_name -> distrifs.ChunkLocation
+	21,  // 111: distrifs.ChunkLocations.grants:type_name -> distrifs.Grants
+	122, // 112: distrifs.AssignChunkRequest.caller:type_name -> distrifs.Caller
+	122, // 113: distrifs.CommitRequest.caller:type_name -> distrifs.Caller
+	42,  // 114: distrifs.CommitRequest.mtime:type_name -> distrifs.TimeChange
+	25,  // 115: distrifs.CommitRequest.modified:type_name -> distrifs.ByteRange
+	122, // 116: distrifs.FallocateRequest.caller:type_name -> distrifs.Caller
+	122, // 117: distrifs.ReportChainFailureRequest.caller:type_name -> distrifs.Caller
+	122, // 118: distrifs.ReportCorruptRequest.caller:type_name -> distrifs.Caller
+	99,  // 119: distrifs.StatusReply.nodes:type_name -> distrifs.NodeStatus
+	107, // 120: distrifs.StatusReply.chunks:type_name -> distrifs.ChunkStatus
+	127, // 121: distrifs.StatusReply.usable:type_name -> distrifs.UsableSpace
+	109, // 122: distrifs.StatusReply.sessions:type_name -> distrifs.SessionStatus
+	98,  // 123: distrifs.StatusReply.repair:type_name -> distrifs.RepairStatus
+	97,  // 124: distrifs.StatusReply.refused:type_name -> distrifs.RefusedNode
+	10,  // 125: distrifs.StatusReply.levels:type_name -> distrifs.LevelRange
+	95,  // 126: distrifs.StatusReply.backup:type_name -> distrifs.BackupStatus
+	96,  // 127: distrifs.StatusReply.restore:type_name -> distrifs.RestoreStatus
+	94,  // 128: distrifs.StatusReply.masters:type_name -> distrifs.MasterStatus
+	93,  // 129: distrifs.StatusReply.security:type_name -> distrifs.SecurityStatus
+	128, // 130: distrifs.StatusReply.policies:type_name -> distrifs.PolicyStatus
+	129, // 131: distrifs.StatusReply.quotas:type_name -> distrifs.QuotaStatus
+	130, // 132: distrifs.StatusReply.space:type_name -> distrifs.SpaceReport
+	131, // 133: distrifs.StatusReply.failing_schedules:type_name -> distrifs.SnapshotSchedule
+	132, // 134: distrifs.StatusReply.mirrors:type_name -> distrifs.Mirror
+	92,  // 135: distrifs.StatusReply.fullest_table:type_name -> distrifs.TableFill
+	91,  // 136: distrifs.StatusReply.client_limits:type_name -> distrifs.ClientLimits
+	95,  // 137: distrifs.MasterStatus.backup:type_name -> distrifs.BackupStatus
+	10,  // 138: distrifs.MasterStatus.levels:type_name -> distrifs.LevelRange
+	110, // 139: distrifs.NodeStatus.disks:type_name -> distrifs.DiskStatus
+	10,  // 140: distrifs.NodeStatus.levels:type_name -> distrifs.LevelRange
+	115, // 141: distrifs.NodeStatus.process:type_name -> distrifs.NodeProcess
+	3,   // 142: distrifs.FsckFinding.kind:type_name -> distrifs.FsckKind
+	104, // 143: distrifs.FsckFinding.summary:type_name -> distrifs.FsckSummary
+	101, // 144: distrifs.FsckSummary.comparison:type_name -> distrifs.ComparisonSummary
+	133, // 145: distrifs.FsckSummary.space:type_name -> distrifs.SpaceCheck
+	4,   // 146: distrifs.OperateRequest.move:type_name -> distrifs.Move
+	108, // 147: distrifs.ChunkStatus.coding:type_name -> distrifs.CodingStatus
+	102, // 148: distrifs.ChunkStatus.comparison:type_name -> distrifs.ComparisonStatus
+	10,  // 149: distrifs.SessionStatus.levels:type_name -> distrifs.LevelRange
+	134, // 150: distrifs.SessionStatus.limits:type_name -> distrifs.MountLimits
+	135, // 151: distrifs.DiskStatus.counters:type_name -> distrifs.DiskCounters
+	6,   // 152: distrifs.DiskStatus.reflinks:type_name -> distrifs.DiskStatus.Reflinks
+	122, // 153: distrifs.CopyRangeRequest.caller:type_name -> distrifs.Caller
+	123, // 154: distrifs.CopyRangeReply.from:type_name -> distrifs.Attr
+	123, // 155: distrifs.CopyRangeReply.to:type_name -> distrifs.Attr
+	21,  // 156: distrifs.CopyRangeReply.grants:type_name -> distrifs.Grants
+	122, // 157: distrifs.ReclaimRequest.caller:type_name -> distrifs.Caller
+	73,  // 158: distrifs.LockReport.Entry.lock:type_name -> distrifs.Lock
+	7,   // 159: distrifs.Master.Session:input_type -> distrifs.SessionRequest
+	37,  // 160: distrifs.Master.Lookup:input_type -> distrifs.LookupRequest
+	38,  // 161: distrifs.Master.GetAttr:input_type -> distrifs.GetAttrRequest
+	41,  // 162: distrifs.Master.SetAttr:input_type -> distrifs.SetAttrRequest
+	43,  // 163: distrifs.Master.ReadDir:input_type -> distrifs.ReadDirRequest
+	47,  // 164: distrifs.Master.ReadLink:input_type -> distrifs.ReadLinkRequest
+	49,  // 165: distrifs.Master.Create:input_type -> distrifs.CreateRequest
+	50,  // 166: distrifs.Master.CreateUnnamed:input_type -> distrifs.CreateUnnamedRequest
+	52,  // 167: distrifs.Master.Mkdir:input_type -> distrifs.MkdirRequest
+	53,  // 168: distrifs.Master.Mknod:input_type -> distrifs.MknodRequest
+	54,  // 169: distrifs.Master.Symlink:input_type -> distrifs.SymlinkRequest
+	55,  // 170: distrifs.Master.Link:input_type -> distrifs.LinkRequest
+	56,  // 171: distrifs.Master.Unlink:input_type -> distrifs.UnlinkRequest
+	56,  // 172: distrifs.Master.Rmdir:input_type -> distrifs.UnlinkRequest
+	58,  // 173: distrifs.Master.Rename:input_type -> distrifs.RenameRequest
+	61,  // 174: distrifs.Master.GetXattr:input_type -> distrifs.GetXattrRequest
+	38,  // 175: distrifs.Master.ListXattr:input_type -> distrifs.GetAttrRequest
+	64,  // 176: distrifs.Master.SetXattr:input_type -> distrifs.SetXattrRequest
+	65,  // 177: distrifs.Master.RemoveXattr:input_type -> distrifs.RemoveXattrRequest
+	66,  // 178: distrifs.Master.StatFS:input_type -> distrifs.StatFSRequest
+	68,  // 179: distrifs.Master.Open:input_type -> distrifs.OpenRequest
+	70,  // 180: distrifs.Master.Release:input_type -> distrifs.ReleaseRequest
+	74,  // 181: distrifs.Master.SetLock:input_type -> distrifs.SetLockRequest
+	79,  // 182: distrifs.Master.TestLock:input_type -> distrifs.TestLockRequest
+	77,  // 183: distrifs.Master.HandLocks:input_type -> distrifs.HandLocksRequest
+	30,  // 184: distrifs.Master.Acquire:input_type -> distrifs.AcquireRequest
+	32,  // 185: distrifs.Master.Reserve:input_type -> distrifs.ReserveRequest
+	34,  // 186: distrifs.Master.ChangeBehind:input_type -> distrifs.ChangesBehind
+	81,  // 187: distrifs.Master.GetChunkLocation:input_type -> distrifs.GetChunkLocationRequest
+	83,  // 188: distrifs.Master.AssignChunk:input_type -> distrifs.AssignChunkRequest
+	84,  // 189: distrifs.Master.Commit:input_type -> distrifs.CommitRequest
+	85,  // 190: distrifs.Master.Fallocate:input_type -> distrifs.FallocateRequest
+	86,  // 191: distrifs.Master.ReportChainFailure:input_type -> distrifs.ReportChainFailureRequest
+	87,  // 192: distrifs.Master.ReportCorrupt:input_type -> distrifs.ReportCorruptRequest
+	89,  // 193: distrifs.Master.Status:input_type -> distrifs.StatusRequest
+	105, // 194: distrifs.Master.Operate:input_type -> distrifs.OperateRequest
+	100, // 195: distrifs.Master.Fsck:input_type -> distrifs.FsckRequest
+	111, // 196: distrifs.Master.CopyRange:input_type -> distrifs.CopyRangeRequest
+	113, // 197: distrifs.Recovery.Reclaim:input_type -> distrifs.ReclaimRequest
+	14,  // 198: distrifs.Master.Session:output_type -> distrifs.SessionEvent
+	39,  // 199: distrifs.Master.Lookup:output_type -> distrifs.AttrReply
+	39,  // 200: distrifs.Master.GetAttr:output_type -> distrifs.AttrReply
+	39,  // 201: distrifs.Master.SetAttr:output_type -> distrifs.AttrReply
+	44,  // 202: distrifs.Master.ReadDir:output_type -> distrifs.ReadDirReply
+	48,  // 203: distrifs.Master.ReadLink:output_type -> distrifs.ReadLinkReply
+	51,  // 204: distrifs.Master.Create:output_type -> distrifs.CreateReply
+	51,  // 205: distrifs.Master.CreateUnnamed:output_type -> distrifs.CreateReply
+	39,  // 206: distrifs.Master.Mkdir:output_type -> distrifs.AttrReply
+	39,  // 207: distrifs.Master.Mknod:output_type -> distrifs.AttrReply
+	39,  // 208: distrifs.Master.Symlink:output_type -> distrifs.AttrReply
+	39,  // 209: distrifs.Master.Link:output_type -> distrifs.AttrReply
+	57,  // 210: distrifs.Master.Unlink:output_type -> distrifs.UnlinkReply
+	57,  // 211: distrifs.Master.Rmdir:output_type -> distrifs.UnlinkReply
+	60,  // 212: distrifs.Master.Rename:output_type -> distrifs.RenameReply
+	62,  // 213: distrifs.Master.GetXattr:output_type -> distrifs.GetXattrReply
+	63,  // 214: distrifs.Master.ListXattr:output_type -> distrifs.ListXattrReply
+	39,  // 215: distrifs.Master.SetXattr:output_type -> distrifs.AttrReply
+	39,  // 216: distrifs.Master.RemoveXattr:output_type -> distrifs.AttrReply
+	67,  // 217: distrifs.Master.StatFS:output_type -> distrifs.StatFSReply
+	69,  // 218: distrifs.Master.Open:output_type -> distrifs.OpenReply
+	72,  // 219: distrifs.Master.Release:output_type -> distrifs.ReleaseReply
+	75,  // 220: distrifs.Master.SetLock:output_type -> distrifs.SetLockReply
+	80,  // 221: distrifs.Master.TestLock:output_type -> distrifs.TestLockReply
+	78,  // 222: distrifs.Master.HandLocks:output_type -> distrifs.HandLocksReply
+	31,  // 223: distrifs.Master.Acquire:output_type -> distrifs.AcquireReply
+	33,  // 224: distrifs.Master.Reserve:output_type -> distrifs.ReserveReply
+	36,  // 225: distrifs.Master.ChangeBehind:output_type -> distrifs.DurableBehind
+	82,  // 226: distrifs.Master.GetChunkLocation:output_type -> distrifs.ChunkLocations
+	82,  // 227: distrifs.Master.AssignChunk:output_type -> distrifs.ChunkLocations
+	39,  // 228: distrifs.Master.Commit:output_type -> distrifs.AttrReply
+	39,  // 229: distrifs.Master.Fallocate:output_type -> distrifs.AttrReply
+	124, // 230: distrifs.Master.ReportChainFailure:output_type -> distrifs.ChunkLocation
+	88,  // 231: distrifs.Master.ReportCorrupt:output_type -> distrifs.ReportCorruptReply
+	90,  // 232: distrifs.Master.Status:output_type -> distrifs.StatusReply
+	106, // 233: distrifs.Master.Operate:output_type -> distrifs.OperateReply
+	103, // 234: distrifs.Master.Fsck:output_type -> distrifs.FsckFinding
+	112, // 235: distrifs.Master.CopyRange:output_type -> distrifs.CopyRangeReply
+	114, // 236: distrifs.Recovery.Reclaim:output_type -> distrifs.ReclaimReply
+	198, // [198:237] is the sub-list for method output_type
+	159, // [159:198] is the sub-list for method input_type
+	159, // [159:159] is the sub-list for extension type_name
+	159, // [159:159] is the sub-list for extension extendee
+	0,   // [0:159] is the sub-list for field type_name
 }
 
 func init() { file_master_proto_init() }

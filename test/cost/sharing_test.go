@@ -220,6 +220,23 @@ func TestCostOfTakingTurnsOnAnOpenFile(t *testing.T) {
 	})
 }
 
+func TestCostOfAppendingByTurns(t *testing.T) {
+	run(t, func(t *testing.T, c *cluster) {
+		mounts := c.mounts(2)
+		content := noise(0, chunkSize+small) // so that the end is not in the first chunk
+		writeFile(t, mounts[0], "/f", content)
+		files := []*client.File{open(t, mounts[0], "/f", os.O_WRONLY|os.O_APPEND), open(t, mounts[1], "/f", os.O_WRONLY|os.O_APPEND)}
+		limit := counts{"Acquire": rounds, "Commit": rounds, recalls: rounds}
+		c.inSteadyState("append", limit.plusSmallWrites(rounds), func(round int) {
+			line := noise(1+round, small)
+			_, err := files[round%2].AppendContext(t.Context(), line, nil)
+			expect.NoError(t, err)
+			content = append(content, line...)
+		})
+		wantBytes(t, open(t, c.mount(), "/f", os.O_RDONLY), content, 0)
+	})
+}
+
 func TestCostOfWritingOwnChunks(t *testing.T) {
 	// Adjacent writes grow the file, and may be merged. Those with gaps take a frame each.
 	for _, test := range []struct{ writers, stride int }{{2, small}, {8, small}, {2, 2 * small}, {8, 2 * small}} {
@@ -265,7 +282,7 @@ func TestCostOfReadingAFileThatChanges(t *testing.T) {
 			}
 		}
 		limit := counts{
-			"Acquire": 2 * rounds, "AssignChunk": rounds, "Commit": rounds, "GetAttr": rounds, "GetChunkLocation": rounds,
+			"Acquire": 2 * rounds, "Commit": rounds, "GetAttr": rounds,
 			recalls: 2 * rounds, reads: rounds, bytesRead: rounds * cell,
 		}.plusSmallWrites(rounds)
 		c.inSteadyState("after an append", limit, func(round int) { change(round, len(content)) })

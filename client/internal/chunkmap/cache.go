@@ -116,13 +116,19 @@ func (m *Map) Fill(stamp Stamp, ino proto.InodeID, index uint64, loc Location) {
 	m.fill(stamp, m.use(ino), index, loc)
 }
 
-// FillFirst caches a piggybacked location, unless a later state of the file has been seen.
+// FillFirst is FillAsOf for the first chunk.
 func (m *Map) FillFirst(ino proto.InodeID, first First) {
+	m.FillAsOf(first.Change, first.Stamp, ino, 0, first.Location)
+}
+
+// FillAsOf is Fill for a location that came with a change counter. It does nothing if a later state
+// of the file has been seen.
+func (m *Map) FillAsOf(change uint64, stamp Stamp, ino proto.InodeID, index uint64, loc Location) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	f := m.use(ino)
-	if m.observe(f, first.Change, first.Stamp); f.change == first.Change {
-		m.fill(first.Stamp, f, 0, first.Location)
+	if m.observe(f, change, stamp); f.change == change {
+		m.fill(stamp, f, index, loc)
 	}
 }
 

@@ -37,18 +37,18 @@ func (a *acquisition) vouchesFor(g *pb.Grants) bool { return a != nil && a.settl
 // No other client can write while the lease is held, so without it a write waits, and then fails.
 // Only if leases are off, or the file has no name and is about to be freed, is held false. The write
 // must then be committed at once.
-func (c *Cache) Pin(ctx context.Context, files Refresher, ino proto.InodeID, mapped bool) (release func(), held bool, err error) {
+func (c *Cache) Pin(ctx context.Context, files LeaseTaker, ino proto.InodeID, mapped bool) (release func(), held bool, err error) {
 	p, err := c.pin(ctx, files, ino, mapped, stride.Write{})
 	return p.Release, p.Held, err
 }
 
 // PinRange is Pin for one write. If other clients write to the file too, it may pin a range lease.
-func (c *Cache) PinRange(ctx context.Context, files Refresher, ino proto.InodeID, w stride.Write) (fstypes.Pin, error) {
+func (c *Cache) PinRange(ctx context.Context, files LeaseTaker, ino proto.InodeID, w stride.Write) (fstypes.Pin, error) {
 	return c.pin(ctx, files, ino, false, w)
 }
 
 // pin locks c.mu itself.
-func (c *Cache) pin(ctx context.Context, files Refresher, ino proto.InodeID, mapped bool, w stride.Write) (fstypes.Pin, error) {
+func (c *Cache) pin(ctx context.Context, files LeaseTaker, ino proto.InodeID, mapped bool, w stride.Write) (fstypes.Pin, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if p := c.tryPin(ino, mapped, w); p.Held {
@@ -144,7 +144,7 @@ func (c *Cache) awaitRecall(ctx context.Context, l *lease) {
 
 // acquireExclusive sends one request. Nothing is pinned if the lease was refused, or was recalled
 // before it arrived.
-func (c *Cache) acquireExclusive(ctx context.Context, files Refresher, ino proto.InodeID, w stride.Write) (_ *acquisition, reply *pb.AcquireReply, err error) {
+func (c *Cache) acquireExclusive(ctx context.Context, files LeaseTaker, ino proto.InodeID, w stride.Write) (_ *acquisition, reply *pb.AcquireReply, err error) {
 	a, began := &acquisition{write: w}, c.clock
 	var request *pb.AcquireRequest
 	if w != (stride.Write{}) {
@@ -168,10 +168,7 @@ func (c *Cache) acquireExclusive(ctx context.Context, files Refresher, ino proto
 	})
 	if err == nil {
 		a.grants = reply.Grants
-		c.unlocked(func() {
-			files.Refresh(wire.Attr(reply.Attr)) // before any writer relies on the lease
-			c.acquired(files, began, reply)
-		})
+		c.unlocked(func() { c.acquired(files, began, reply) })
 	}
 	delete(c.acquiring, ino)
 	c.changed.Broadcast()
@@ -182,15 +179,13 @@ func (c *Cache) acquireExclusive(ctx context.Context, files Refresher, ino proto
 }
 
 // acquired caches the reply to Acquire. c.mu is not held.
-func (c *Cache) acquired(files Refresher, began uint64, reply *pb.AcquireReply) {
-	attr := wire.Attr(reply.Attr)
-	c.Admit(Ticket(began), reply.Grants).PutAttr(&attr)
-	files.Refresh(attr)
+func (c *Cache) acquired(files LeaseTaker, began uint64, reply *pb.AcquireReply) {
+	files.TakeLease(wire.Attr(reply.Attr), reply.Chunk, func(attr *fstypes.Attr) { c.Admit(Ticket(began), reply.Grants).PutAttr(attr) })
 }
 
 // AcquireShared is PageGeneration, but queues for a shared lease if none is held. An ordinary read
 // gets no lease while a writer is waiting, or soon after an eviction.
-func (c *Cache) AcquireShared(ctx context.Context, files Refresher, ino proto.InodeID) (fstypes.LeaseGeneration, error) {
+func (c *Cache) AcquireShared(ctx context.Context, files LeaseTaker, ino proto.InodeID) (fstypes.LeaseGeneration, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for range maxShareAttempts {
@@ -206,7 +201,7 @@ func (c *Cache) AcquireShared(ctx context.Context, files Refresher, ino proto.In
 
 // acquireShared sends one request. It returns early when another reply brings a lease, because its
 // own request may be queued after a recall of that lease, which waits for the caller.
-func (c *Cache) acquireShared(ctx context.Context, files Refresher, ino proto.InodeID) (bool, error) {
+func (c *Cache) acquireShared(ctx context.Context, files LeaseTaker, ino proto.InodeID) (bool, error) {
 	var reply *pb.AcquireReply
 	var failure error
 	var cancel context.CancelFunc

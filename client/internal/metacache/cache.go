@@ -61,9 +61,11 @@ type Master interface {
 	AwaitReturned(ctx context.Context) error
 }
 
-// Refresher is told the attributes that come with an acquired lease. It is an alias so that callers
-// can declare Pin without importing this package.
-type Refresher = interface{ Refresh(fstypes.Attr) }
+// LeaseTaker is told the attributes and the location that come with an acquired lease. It is an alias
+// so that callers can declare Pin without importing this package.
+type LeaseTaker = interface {
+	TakeLease(attr fstypes.Attr, chunk *pb.ChunkLocation, admit func(*fstypes.Attr))
+}
 
 // Files is the owner of file data, which leases cover too.
 type Files interface {

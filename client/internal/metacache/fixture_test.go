@@ -83,7 +83,6 @@ func (f *fakes) AwaitReturned(context.Context) error {
 
 func (f *fakes) IsOpen(proto.InodeID) bool   { return false }
 func (f *fakes) SendReturned()               {}
-func (f *fakes) Refresh(fstypes.Attr)        {}
 func (f *fakes) WriteBack(proto.InodeID)     { f.log("write back") }
 func (f *fakes) Relocate(proto.InodeID)      { f.log("relocate") }
 func (f *fakes) InUse(proto.InodeID) bool    { return false }
@@ -195,4 +194,8 @@ func (f *fixture) wantCalls(want ...string) {
 func (f *fixture) hasAttr(ino proto.InodeID) bool {
 	_, ok := f.Attr(ino)
 	return ok
+}
+
+func (f *fakes) TakeLease(attr fstypes.Attr, _ *pb.ChunkLocation, admit func(*fstypes.Attr)) {
+	admit(&attr)
 }

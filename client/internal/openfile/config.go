@@ -78,9 +78,9 @@ type Cache interface {
 	// Pin acquires the exclusive lease and delays its recall until release is called. If the master
 	// grants none, held is false and writes must be committed at once. With duringRecall it does
 	// not wait for a recall that is itself waiting for the caller.
-	Pin(ctx context.Context, files interface{ Refresh(fstypes.Attr) }, ino proto.InodeID, duringRecall bool) (release func(), held bool, err error)
+	Pin(ctx context.Context, files leaseTaker, ino proto.InodeID, duringRecall bool) (release func(), held bool, err error)
 	// PinRange is Pin for one write. It may pin a range lease.
-	PinRange(ctx context.Context, files interface{ Refresh(fstypes.Attr) }, ino proto.InodeID, w stride.Write) (fstypes.Pin, error)
+	PinRange(ctx context.Context, files leaseTaker, ino proto.InodeID, w stride.Write) (fstypes.Pin, error)
 	// BeginRead lets a recall wait briefly for a read of data, which lasts until end is called.
 	BeginRead(proto.InodeID) (end func())
 	// WriteLease describes the lease that a write would find.
@@ -109,4 +109,9 @@ type Cache interface {
 type Chains interface {
 	StartWrite(w *pipeline.WriteRequest, done func(error))
 	SyncFenced(ctx context.Context, chunk uuid.UUID, version proto.Version, chain []pipeline.Hop, token proto.ChunkToken, fence proto.Fence) error
+}
+
+// leaseTaker is the Table, as package metacache declares it.
+type leaseTaker = interface {
+	TakeLease(attr fstypes.Attr, chunk *pb.ChunkLocation, admit func(*fstypes.Attr))
 }

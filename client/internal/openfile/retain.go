@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"github.com/distrifs/distrifs/client/fstypes"
+	"github.com/distrifs/distrifs/client/internal/chunkmap"
 	"github.com/distrifs/distrifs/client/internal/datacache"
 	"github.com/distrifs/distrifs/proto/pb"
 )
@@ -107,9 +108,13 @@ func (i *Inode) validate(ctx context.Context, r *retained, lease fstypes.Lease, 
 	if !i.unchanged(lease, content) { // a later read may have validated it already
 		return 0, false
 	}
-	changes, err := i.Session.DataChanges(ctx, i.id, r.version)
+	stamp := i.Chunks.Stamp()
+	changes, chunk, err := i.Session.DataChanges(ctx, i.id, r.version)
 	if err != nil {
 		return 0, false
+	}
+	if chunk != nil {
+		i.Chunks.Fill(stamp, i.id, chunk.Index, chunkmap.FromWire(chunk))
 	}
 	r.epoch = r.data.Invalidate(func(start, end uint64) bool {
 		for _, m := range changes.GetModified() {

@@ -22,6 +22,7 @@ import (
 	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/internal/waits"
 	"github.com/distrifs/distrifs/proto"
+	"github.com/distrifs/distrifs/proto/pb"
 )
 
 // A program may write to a file for days without syncing or closing it. Uncommitted data is lost if
@@ -189,8 +190,16 @@ func (t *Table) Merge(attr fstypes.Attr) fstypes.Attr {
 	return attr
 }
 
-// Refresh is Merge for a caller that needs no result.
-func (t *Table) Refresh(attr fstypes.Attr) { t.Merge(attr) }
+// TakeLease takes in a reply that may grant a lease. admit caches the attributes, and marks them if
+// the grant holds. chunk may be nil.
+func (t *Table) TakeLease(attr fstypes.Attr, chunk *pb.ChunkLocation, admit func(*fstypes.Attr)) {
+	t.Merge(attr)                 // before any writer relies on the lease
+	stamp := t.cfg.Chunks.Stamp() // from here on, its recall invalidates the location
+	admit(&attr)
+	if t.Merge(attr); fstypes.LeaseOf(&attr) != nil && chunk != nil {
+		t.cfg.Chunks.FillAsOf(attr.Change, stamp, attr.Inode, chunk.Index, chunkmap.FromWire(chunk))
+	}
+}
 
 // Among returns the attributes of those inodes that have state, so that Merge may change them.
 func (t *Table) Among(attrs iter.Seq[*fstypes.Attr]) (open []*fstypes.Attr) {

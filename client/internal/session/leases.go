@@ -19,10 +19,11 @@ func (m *Manager) AcquireRange(ctx context.Context, req *pb.AcquireRequest) (*pb
 	return m.acquire(ctx, req)
 }
 
-// DataChanges asks how a file differs from an earlier version. An older master returns nil.
-func (m *Manager) DataChanges(ctx context.Context, ino proto.InodeID, since *pb.DataVersion) (*pb.DataChanges, error) {
+// DataChanges asks how a file differs from an earlier version. An older master returns nil. The
+// location, if any, is that of the first change.
+func (m *Manager) DataChanges(ctx context.Context, ino proto.InodeID, since *pb.DataVersion) (*pb.DataChanges, *pb.ChunkLocation, error) {
 	reply, err := m.acquire(ctx, &pb.AcquireRequest{Inode: uint64(ino), Mode: pb.LeaseMode_LEASE_SHARED, IfFree: true, Since: since})
-	return reply.GetChanges(), err
+	return reply.GetChanges(), reply.GetChunk(), err
 }
 
 // TryAcquire requests an exclusive lease, unless another client is using the inode.
