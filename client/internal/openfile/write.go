@@ -133,7 +133,7 @@ func (h *Handle) buffer(ctx context.Context, w Write, pin fstypes.Pin) (n int, e
 	if n > 0 {
 		h.strides.Add(bytesAt(off, n))
 	}
-	if i.writes++; i.writes == 1 && int64(n) == i.size() && i.table.singleWrites.Load() {
+	if i.writes++; i.writes == 1 && (w.Append || int64(n) == i.size()) && i.table.singleWrites.Load() {
 		i.sealAll(false, true)
 	}
 	return n, nil
