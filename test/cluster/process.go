@@ -7,12 +7,13 @@ import (
 	"os/exec"
 	"path/filepath"
 	"runtime"
-	"strconv"
 	"strings"
 	"sync"
 	"syscall"
 	"testing"
 	"time"
+
+	"golang.org/x/sys/unix"
 
 	"github.com/distrifs/distrifs/internal/auth"
 )
@@ -136,22 +137,20 @@ func readStat(path string) (fields []string, err error) {
 	return strings.Fields(string(stat[bytes.LastIndexByte(stat, ')')+1:])), nil
 }
 
-// ProcessorTime is what the run under way has spent so far, in the kernel as well, to 10 ms.
-func (p *Process) ProcessorTime() time.Duration {
-	p.t.Helper()
-	fields, err := readStat(fmt.Sprintf("/proc/%d/stat", p.Worker()))
-	if err != nil {
-		p.t.Fatal(err)
-	}
-	var ticks int
-	for _, field := range fields[11:13] { // utime, stime
-		n, err := strconv.Atoi(field)
-		if err != nil {
-			p.t.Fatal(err)
+// ProcessorTime is what the run under way has spent so far, in the kernel as well.
+func (p *Process) ProcessorTime() time.Duration { return p.ProcessorClock()() }
+
+// ProcessorClock returns a quick ProcessorTime for the present run and worker.
+func (p *Process) ProcessorClock() func() time.Duration {
+	const scheduled = 2                        // CPUCLOCK_SCHED; /proc would round to 10 ms
+	clock := ^int32(p.Worker())<<3 | scheduled // as clock_getcpuclockid(3)
+	return func() time.Duration {
+		var spent unix.Timespec
+		if err := unix.ClockGettime(clock, &spent); err != nil {
+			p.t.Fatalf("the processor time of %s: %v", p.Name, err)
 		}
-		ticks += n
+		return time.Duration(spent.Nano())
 	}
-	return time.Duration(ticks) * (time.Second / 100)
 }
 
 // Kill ends the process as a crash would (SIGKILL), and returns when it is gone.

@@ -14,15 +14,27 @@ import (
 // usage is the processor time that the processes of a cluster have spent.
 type usage map[*cluster.Process]time.Duration
 
-func usageOf(c *cluster.Cluster) usage {
-	spent := usage{}
+// meters read the processor times of a cluster. Finding a mount's worker is slow, and all processes
+// would meanwhile add their idle time to the step.
+type meters map[*cluster.Process]func() time.Duration
+
+func metersOf(c *cluster.Cluster) meters {
+	all := meters{}
 	for _, p := range slices.Concat(c.Masters, c.Chunkservers) {
-		if p.Running() {
-			spent[p] = p.ProcessorTime()
-		}
+		all[p] = p.ProcessorTime
 	}
 	for _, m := range c.Mounts {
-		spent[m.Process] = m.ProcessorTime()
+		all[m.Process] = m.ProcessorClock()
+	}
+	return all
+}
+
+func (m meters) read() usage {
+	spent := usage{}
+	for p, read := range m {
+		if p.Running() {
+			spent[p] = read()
+		}
 	}
 	return spent
 }
@@ -36,16 +48,17 @@ type cost struct {
 
 // costOf runs a step, and logs who spent how much.
 func costOf(t testing.TB, c *cluster.Cluster, name string, step func() error) (cost, error) {
-	before, own, began := usageOf(c), cputime.Process(), time.Now()
+	meters := metersOf(c)
+	before, own, began := meters.read(), cputime.Process(), time.Now()
 	err := step()
-	result := cost{elapsed: time.Since(began), total: cputime.Process() - own, each: usageOf(c)}
+	result := cost{elapsed: time.Since(began), total: cputime.Process() - own, each: meters.read()}
 	details := []string{fmt.Sprint("this process ", result.total.Round(time.Millisecond))}
 	for p := range result.each {
 		result.each[p] -= before[p]
 		result.total += result.each[p]
 	}
 	for _, p := range slices.Concat(c.Masters, c.Chunkservers) {
-		details = append(details, fmt.Sprint(p.Name, " ", result.each[p]))
+		details = append(details, fmt.Sprint(p.Name, " ", result.each[p].Round(time.Millisecond)))
 	}
 	t.Logf("%s: %v, with %v of processor time: %s", name, result.elapsed.Round(time.Millisecond), result.total.Round(time.Millisecond), strings.Join(details, ", "))
 	return result, err
