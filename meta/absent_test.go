@@ -1,6 +1,7 @@
 package meta
 
 import (
+	"context"
 	"fmt"
 	"math/rand/v2"
 	"sync"
@@ -287,6 +288,32 @@ func TestFootprintStaysWhileItsSessionWaitsForAnotherTurn(t *testing.T) {
 		time.Sleep(time.Second)
 		if f := other.footprint(); f.Covers(footprint.Written, proto.InodeID(file)) {
 			t.Errorf("without a further request: %v", f)
+		}
+	})
+}
+
+func TestFootprintGrowsWhileAWriterIsQueued(t *testing.T) {
+	inCluster(t, 0, withLeases, func(c *cluster) {
+		file, holder, next := c.someFiles(1)[0], c.holder(), c.holder()
+		defer holder.vanish()
+		defer next.vanish()
+		covered := func() bool {
+			synctest.Wait()
+			f := next.footprint()
+			return f.Covers(footprint.Written, proto.InodeID(file))
+		}
+		uses["write"](holder, file)
+		ctx, cancel := context.WithCancel(c.t.Context())
+		gaveUp := later(func() {
+			_, _ = next.api().Acquire(ctx, &pb.AcquireRequest{Caller: next.asks(), Inode: file, Mode: pb.LeaseMode_LEASE_EXCLUSIVE})
+		})
+		if holder.recall(); !covered() {
+			t.Errorf("while it is queued: %v", next.footprint())
+		}
+		cancel()
+		<-gaveUp
+		if time.Sleep(time.Second); covered() {
+			t.Errorf("after it has given up: %v", next.footprint())
 		}
 	})
 }

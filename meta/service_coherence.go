@@ -46,6 +46,7 @@ func (s *coherenceService) Acquire(ctx context.Context, req *pb.AcquireRequest) 
 			if err := s.checkKnowsQuotas(r, ino); err != nil {
 				return nil, err
 			}
+			r.WhileQueued = func() { s.footprints.ExpectWriter(r.Session, ino) }
 		}
 		r.WillWrite = exclusive
 		err = r.Acquire(ctx, exclusive, func(st *state.State) proto.Kind {

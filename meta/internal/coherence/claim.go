@@ -45,6 +45,8 @@ type Claim struct {
 	OpensForWriting bool
 	// NoOffers is set by a request that prepares a change, which would outdate them; see offers.go.
 	NoOffers bool
+	// WhileQueued, if set, is called each time a valid request begins to wait in a queue.
+	WhileQueued func()
 	// Listing is set by a request that returns directory entries.
 	Listing Listing
 	// Grants is the result, to be sent with the reply. It is nil if nothing was granted.
@@ -246,6 +248,9 @@ func (c *Claim) admit(ctx context.Context, want leases.Want, check Check) error 
 		case locked:
 			return c.call.Fail(proto.ReadOnly, lockedVolume)
 		case !ready:
+			if c.WhileQueued != nil && kind == proto.OK && c.absent == nil {
+				c.WhileQueued()
+			}
 			err = c.wait(ctx)
 		case unrecovered != 0:
 			err = c.recoverLength(ctx, unrecovered)

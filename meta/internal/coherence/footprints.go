@@ -165,6 +165,23 @@ func (f *Footprints) Cover(c *Claim) error {
 	return c.call.Wrap(f.cover(t, missing, c.reserved))
 }
 
+// ExpectWriter grows a footprint for an exclusive lease that is still queued. Otherwise all who are queued
+// after it would wait for the log too. It is only a head start: Cover must follow, and reports errors.
+func (f *Footprints) ExpectWriter(s *session.Session, ino proto.InodeID) {
+	t := f.find(s)
+	if t == nil {
+		return
+	}
+	t.mu.Lock()
+	covered := t.covers(footprint.Written, ino)
+	t.granted = f.now()
+	t.mu.Unlock()
+	if !covered {
+		_ = f.cover(t, holdings{footprint.Written: {ino}}, false)
+		f.Released(s) // the lease may never be granted
+	}
+}
+
 // covers reports whether the log covers an inode, whether or not a pending trim is applied. It needs
 // mu.
 func (t *tracker) covers(hold footprint.Hold, ino proto.InodeID) bool {
