@@ -223,3 +223,24 @@ func TestNobodyWaitsForASlowDisk(t *testing.T) {
 		c.onlyOn(one, list, 3)
 	})
 }
+
+// A failed disk cannot take part in a resync, so nothing will make such a replica good.
+func TestStatusAndFsckAgreeOnALaggingReplicaOfAFailedDisk(t *testing.T) {
+	inCluster(t, 3, Config{}, func(c *cluster) {
+		one := c.connect(&pb.Hello{})
+		defer one.vanish()
+		f := one.file("f")
+		one.write(f)
+		time.Sleep(time.Minute)
+		for _, n := range c.nodes {
+			n.sicken(false, true)
+			n.hold(&pb.ReplicaState{Chunk: f.Chunk.Chunk, Version: 1, Unclean: true, Complete: true, Failing: true}, true)
+		}
+		time.Sleep(time.Minute)
+		lines, _ := c.fsck(false)
+		found := strings.Join(lines, "\n")
+		if missing := c.status().Chunks.Missing; missing != 1 || !strings.Contains(found, "FSCK_LOST") || !strings.Contains(found, "keep the file") {
+			t.Errorf("status has %d missing chunks, and fsck finds\n%s", missing, found)
+		}
+	})
+}

@@ -85,7 +85,7 @@ func (f *fsck) checkDegraded(id proto.ChunkID) {
 		return
 	}
 	good, h := f.cfg.Nodes.Good(c), f.cfg.Chains.Health(c)
-	recoverable, replicas := good > 0 || h.Recoverable(), int(c.Policy.Replicas)
+	recoverable, replicas := good > 0 || h.WillServe(), int(c.Policy.Replicas)
 	var detail string
 	switch {
 	case good >= replicas || recoverable && (!locked || f.cfg.Repair.Active(id)):

@@ -153,11 +153,6 @@ func (h Chain) lastResort() int {
 // Hopeless reports whether no member has the chunk's data or can still turn out to have it.
 func (h Chain) Hopeless() bool { return h.allLost() && h.lastResort() < 0 }
 
-// Recoverable reports whether a replica that is not good becomes good with a resync.
-func (h Chain) Recoverable() bool {
-	return slices.Contains(h.Status, Lagging) || h.lastResort() >= 0
-}
-
 // WillServe reports whether a member is good, or will be after a resync. Every change of version
 // passes through a moment without a good member. A failed disk cannot take part in a resync.
 func (h Chain) WillServe() bool {
