@@ -406,6 +406,12 @@ func TestSchedule(t *testing.T) {
 }
 
 func TestLargeBackupsAreReadAgainSeldom(t *testing.T) {
+	t.Run("damaged in place", func(t *testing.T) { noticesDamage(t, 0, 5*time.Hour) })
+	t.Run("cut short", func(t *testing.T) { noticesDamage(t, 1, 0) })
+}
+
+// noticesDamage overwrites each backup with zeros, and makes it cut bytes shorter.
+func noticesDamage(t *testing.T, cut int64, after time.Duration) {
 	synctest.Test(t, func(t *testing.T) {
 		d, st := disk.NewMem(), sample(t, 1, proto.FeatureLevel2)
 		defer func(before int64) { rereadBytes = before }(rereadBytes)
@@ -416,14 +422,16 @@ func TestLargeBackupsAreReadAgainSeldom(t *testing.T) {
 			Write: func(_ context.Context, w io.Writer) error { return Write(w, st.Snapshot(), time.Now()) },
 		})
 		trusted := trust{}
-		for _, pause := range []time.Duration{time.Hour, time.Hour, time.Hour, 6 * time.Hour} {
+		for round, pause := range []time.Duration{time.Hour, time.Hour, time.Hour, 6 * time.Hour} {
 			if file := s.Status().File; file != "" {
-				must(t, disk.ReplaceFile(d, file, []byte("damaged"), 0o600))
+				info, err := d.Stat(file)
+				must(t, err)
+				must(t, disk.ReplaceFile(d, file, make([]byte, info.Size()-cut), 0o600))
 			}
 			time.Sleep(pause)
 			_, err := s.take(t.Context(), trusted)
 			must(t, err)
-			if noticed := strings.Contains(log.String(), "cannot be verified"); noticed != (pause > 5*time.Hour) {
+			if noticed := strings.Contains(log.String(), "cannot be verified"); noticed != (round >= 2 && pause > after) {
 				t.Errorf("after %v, the log has\n%s", pause, &log)
 			}
 		}

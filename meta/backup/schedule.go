@@ -32,11 +32,16 @@ const (
 // each round would read them all, which takes hours for a billion files. It is a variable for tests.
 var rereadBytes int64 = 256 << 20
 
-// trust says until when each backup counts as sound without being read.
-type trust map[string]time.Time
+// trust says until when each backup counts as sound without being read, if it keeps its size.
+type trust map[string]verification
+
+type verification struct {
+	until time.Time
+	size  int64
+}
 
 func (t trust) add(path string, info Info, now time.Time) {
-	t[path] = now.Add(time.Duration(info.Size/rereadBytes) * time.Hour)
+	t[path] = verification{now.Add(time.Duration(info.Size/rereadBytes) * time.Hour), info.Size}
 }
 
 // ScheduleConfig holds the settings of a Schedule.
@@ -129,7 +134,10 @@ func (s *Schedule) take(ctx context.Context, trusted trust) (saved bool, err err
 
 // prune deletes the older backups beyond the limit. A damaged one neither counts nor is deleted.
 func (s *Schedule) prune(ctx context.Context, trusted trust, older []string) error {
-	maps.DeleteFunc(trusted, func(_ string, until time.Time) bool { return !s.cfg.Now().Before(until) })
+	maps.DeleteFunc(trusted, func(path string, v verification) bool {
+		file, err := s.cfg.FS.Stat(path)
+		return err != nil || file.Size() != v.size || !s.cfg.Now().Before(v.until)
+	})
 	if len(older) < s.cfg.Keep {
 		return nil
 	}
