@@ -100,8 +100,11 @@ type thread struct {
 // readStat returns the fields of a thread from its state on (proc_pid_stat(5)).
 func readStat(dir string) []string {
 	stat, _ := os.ReadFile(dir + "/stat")
-	return strings.Fields(string(stat[bytes.LastIndexByte(stat, ')')+1:]))
+	return strings.Fields(string(afterName(stat)))
 }
+
+// afterName skips a stat file's second field, which may contain any byte.
+func afterName(stat []byte) []byte { return stat[bytes.LastIndexByte(stat, ')')+1:] }
 
 func readThread(dir string) (t thread) {
 	const flagsField, exiting = 6, 0x4 // PF_EXITING

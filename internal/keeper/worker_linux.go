@@ -18,6 +18,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/distrifs/distrifs/internal/activity"
+	"github.com/distrifs/distrifs/internal/backoff"
 	"github.com/distrifs/distrifs/internal/succession"
 )
 
@@ -297,9 +298,9 @@ func (w *Worker) Follow() {
 // stopped. The keeper may become its parent only later. It never returns.
 func dieWithParent(keeper int) {
 	runtime.LockOSThread() // the parent-death signal belongs to the thread
-	for delay := followPoll; os.Getppid() != keeper || unix.Prctl(unix.PR_SET_PDEATHSIG, uintptr(unix.SIGKILL), 0, 0, 0) != nil; {
-		time.Sleep(delay)
-		delay = min(2*delay, restPoll)
+	delays := backoff.Policy{Min: followPoll, Max: restPoll}.Start()
+	for os.Getppid() != keeper || unix.Prctl(unix.PR_SET_PDEATHSIG, uintptr(unix.SIGKILL), 0, 0, 0) != nil {
+		time.Sleep(delays.Next())
 	}
 	select {}
 }
@@ -314,7 +315,7 @@ func (w *Worker) stopper(keeper int) func() {
 		one.Lock()
 		defer one.Unlock()
 		n, err := unix.Pread(fd, stat[:], 0)
-		if err == nil && bytes.HasPrefix(stat[bytes.LastIndexByte(stat[:n], ')')+1:n], []byte(" T")) {
+		if err == nil && bytes.HasPrefix(afterName(stat[:n]), []byte(" T")) {
 			runtime.LockOSThread()
 			defer runtime.UnlockOSThread()
 			w.paused.Store(1)
