@@ -24,6 +24,7 @@
 //     no write to a file that nobody else changed, whichever other client dies (pausescripts.go).
 //   - What fallocate has reserved can be written on full disks, after all faults (reservations.go).
 //   - Freeing the tail of a chunk takes nothing that is written there meanwhile (trims.go).
+//   - The last write wins where writes replace data that is waiting to be sent (rewrites.go).
 //   - A disk cache is never stale, whether or not its client is mounted and the writer lives to
 //     commit (diskcache.go). In every other run, all mounts have one.
 //   - Clients that race towards a quota reach it exactly, and keep what was accepted (quotas.go).

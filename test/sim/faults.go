@@ -39,6 +39,7 @@ const (
 	reserves fault = "reserve" // a client calls fallocate; at the end, all disks are full and it writes
 	trashes  fault = "trash"   // a tree is removed and restored, and a file is made immutable
 	trims    fault = "trim"    // a file is truncated, and grows again as the master frees its tail
+	rewrites fault = "rewrite" // two clients in turn overwrite data that is still waiting to be sent
 	workers  fault = "worker"  // a mount's worker hands over, or crashes and is replaced
 	caches   fault = "cache"   // a file in a disk cache is overwritten, also by a writer that dies
 	quotas   fault = "quota"   // two clients race towards a new quota
@@ -100,7 +101,7 @@ func (f fault) needsSecurity() bool { return f == conversions || slices.Contains
 var allFaults = slices.Concat([]fault{
 	breaks, slows, parts, mtus, kills, powers, flips, sick, blackouts,
 	remounts, crowds, pauses, fullLogs, staleMasters, clones, rollbacks, descriptors, rebalances, policies, racks,
-	quotas, reserves, trashes, slowDisks, snapshots, workers, trims, caches, drains,
+	quotas, reserves, trashes, slowDisks, snapshots, workers, trims, caches, drains, rewrites,
 }, masterFaults, groupFaults, securityFaults, []fault{conversions})
 
 // parseFaults reads a list of faults; "all" is all of them, "none" none.
@@ -290,6 +291,8 @@ func (r *round) happen(f fault) {
 		r.episode(f, r.useTrash)
 	case trims:
 		r.episode(f, r.cutAndRegrow)
+	case rewrites:
+		r.episode(f, r.rewriteInBursts)
 	case caches:
 		r.episode(f, r.overwriteCachedFile)
 	case reserves:
