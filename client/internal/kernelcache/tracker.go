@@ -22,6 +22,7 @@ const (
 	entryLifetime = EntryTTL + EntrySlack + tickRounding
 
 	parallelDiscards = 64
+	minRecords       = 16 // that the log has room for
 )
 
 // Tracker is the client's record of the kernel's caches. It is safe for concurrent use.
@@ -32,6 +33,7 @@ type Tracker struct {
 	mu         sync.Mutex
 	kernel     fstypes.KernelCaches
 	log        []reply                 // of the last entryLifetime, oldest first
+	memory     []reply                 // the array of log, from its start
 	latest     map[proto.InodeID]stamp // the newest in log, by directory
 	replies    uint64                  // logged so far
 	staleAttrs []proto.InodeID         // queued for invalidation
@@ -93,15 +95,32 @@ func (t *Tracker) add(r reply) {
 	t.replies++
 	r.stamp = stamp{time.Now(), t.replies}
 	t.trim(r.at)
+	if len(t.log) == cap(t.log) {
+		t.makeRoom()
+	}
 	t.log = append(t.log, r)
 	t.latest[r.dir] = r.stamp
+}
+
+// makeRoom reuses the space of trimmed records. Otherwise the log would be a tenth of a busy mount's
+// garbage.
+func (t *Tracker) makeRoom() {
+	n := len(t.log)
+	if size := len(t.memory); size < 2*n || size > 8*n+minRecords || size == 0 {
+		t.memory = make([]reply, 3*n+minRecords)
+	}
+	copy(t.memory, t.log)
+	clear(t.log) // it does not overlap the copy
+	t.log = t.memory[:n]
 }
 
 // Trim frees the records of entries that have timed out.
 func (t *Tracker) Trim() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.trim(time.Now())
+	if t.trim(time.Now()); len(t.log) == 0 {
+		t.log, t.memory = nil, nil
+	}
 }
 
 func (t *Tracker) trim(now time.Time) {

@@ -3,6 +3,7 @@ package kernelcache
 import (
 	"context"
 	"slices"
+	"strconv"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -144,6 +145,28 @@ func TestNaturalExpiryIsCountedApart(t *testing.T) {
 			if waits, natural := tracker.TimerWaits(), tracker.NaturalExpiries(); waits != 1 || natural != uint64(i) {
 				t.Errorf("after an entry of age %v: %d waits and %d natural expiries", age, waits, natural)
 			}
+		}
+	})
+}
+
+func TestASteadyLogKeepsItsEntriesAndItsMemory(t *testing.T) {
+	run(t, func(tracker *Tracker, _ *fakeKernel) {
+		const live = 30
+		var names []string
+		var first *reply
+		for i := range 20 * live {
+			names = append(names, strconv.Itoa(i))
+			tracker.AddEntry(1, names[i], 0)
+			if got, want := tracker.cached(1).Names(), names[max(0, i+1-live):]; !slices.Equal(got, want) {
+				t.Fatalf("cached %v, want %v", got, want)
+			}
+			if i == 5*live {
+				first = &tracker.memory[0]
+			}
+			time.Sleep(entryLifetime / live)
+		}
+		if first != &tracker.memory[0] {
+			t.Error("the log was allocated again")
 		}
 	})
 }
