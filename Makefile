@@ -141,7 +141,7 @@ chaos-databases:
 bench:
 	test/deps test
 	$(GO) test -run '^$$' -bench . -benchmem $(BENCHFLAGS) $$($(GO) list ./... | grep -v /test/)
-	$(GO) test -run '^$$' -bench . -skip 'DiskCache|Failover|Secure|Erasure|Mirror|MountRestart|Snapshot' -benchtime 1x -timeout 30m ./test/bench
+	$(GO) test -run '^$$' -bench . -skip 'DiskCache|Failover|Secure|Erasure|Mirror|MountRestart|Snapshot|Watching' -benchtime 1x -timeout 30m ./test/bench
 
 # The longest call that a writer sees during each kind of failover: FILES=1000000 ROUNDS=20.
 bench-failover:
@@ -168,10 +168,10 @@ bench-mount-restart:
 	$(GO) test -run '^$$' -bench MountRestart -benchtime 1x -timeout 30m ./test/bench -restart.files $(or $(FILES),100000)
 
 # What 'distrifs top' costs programs. With BASE=/path/to/an/older/distrifs-mount, also what the
-# mount's records cost while nobody is watching. ROUNDS=7.
+# mount's records cost while nobody is watching. ROUNDS=30.
 bench-watching:
 	test/deps test
-	$(GO) test -run '^$$' -bench Watching -benchtime 1x -timeout 30m ./test/bench -watching.base '$(abspath $(BASE))' -watching.rounds $(or $(ROUNDS),7)
+	$(GO) test -run '^$$' -bench Watching -benchtime 1x -timeout 30m ./test/bench -watching.base '$(abspath $(BASE))' -watching.rounds $(or $(ROUNDS),30)
 
 # A secure cluster beside an open one, across network namespaces; needs root. ROUNDS=3.
 bench-secure:

@@ -3,12 +3,14 @@ package bench
 import (
 	"flag"
 	"fmt"
-	"maps"
+	"math"
+	"math/rand/v2"
 	"os"
 	"path/filepath"
-	"slices"
+	"reflect"
 	"strconv"
 	"testing"
+	"text/tabwriter"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -19,99 +21,159 @@ import (
 
 var (
 	watchingBase   = flag.String("watching.base", "", "a distrifs-mount from before 'top' and 'trace' to compare with")
-	watchingRounds = flag.Int("watching.rounds", 7, "rounds of each workload")
+	watchingRounds = flag.Int("watching.rounds", 30, "rounds while nobody is watching; 'top' gets a third as many")
 )
 
-// BenchmarkWatching reports how much slower small calls are while 'distrifs top' is open, and, with
-// -watching.base, how much the mount's records of waits cost while nobody is watching. The figures are
-// medians over pairs of short turns, because the machine's speed drifts within a second.
+// The machine's speed drifts within a fraction of a second, so the mounts take many short turns.
+const (
+	turnTime      = 5 * time.Millisecond
+	turnsPerRound = 150
+)
+
+// contender is a mount, with a directory and a file of its own.
+type contender struct {
+	*cluster.Mount
+	dir    string
+	file   *os.File
+	serial int
+}
+
+var smallBlock = make([]byte, 4096)
+
+var smallCalls = []struct {
+	name string
+	call func(*contender) error
+}{
+	{"lookup", func(c *contender) error { // the mount answers it without waiting
+		if err := unix.Access(c.dir+"/"+strconv.Itoa(c.serial), 0); err != unix.ENOENT {
+			return fmt.Errorf("a missing file: %v", err)
+		}
+		return nil
+	}},
+	{"statfs", func(c *contender) error { return unix.Statfs(c.dir, new(unix.Statfs_t)) }},
+	{"read", func(c *contender) error {
+		_, err := c.file.ReadAt(smallBlock, int64(c.serial*61%200)*5*4096)
+		return err
+	}},
+	{"write", func(c *contender) error { _, err := c.file.WriteAt(smallBlock, 0); return err }},
+	{"fsync", func(c *contender) error {
+		if _, err := c.file.WriteAt(smallBlock, 0); err != nil {
+			return err
+		}
+		return c.file.Sync()
+	}},
+}
+
+// BenchmarkWatching reports how much slower small calls are while 'distrifs top' is open, beside a
+// cluster that nobody watches. With -watching.base, it reports what the mount's records of waits cost
+// while nobody is watching. A twin of the mount shows what the method takes for a difference.
 func BenchmarkWatching(b *testing.B) {
-	const period, turns = 20 * time.Millisecond, 15
-	c := cluster.Start(b, cluster.Options{Memory: true, Plain: true})
-	mounts := map[string]*cluster.Mount{"new": c.Mount("-o", "no-short-circuit,noidmap")} // the base has no ID mapping
+	const options = "no-short-circuit,noidmap" // the base has no ID mapping
+	start := func() *cluster.Cluster { return cluster.Start(b, cluster.Options{Memory: true, Plain: true}) }
+	c, elsewhere := start(), start()
+	subject := newContender(c, c.Mount("-o", options))
+	unwatched := []*contender{subject, newContender(c, c.Mount("-o", options))}
+	watched := []*contender{subject, newContender(elsewhere, elsewhere.Mount("-o", options))}
 	if *watchingBase != "" {
 		m := c.NewMount("-o", "no-short-circuit")
 		program := m.Install()
 		expect.NoError(b, os.Remove(program), os.Symlink(*watchingBase, program))
 		m.Launch()
 		m.WaitReady()
-		mounts["base"] = m
+		base := newContender(c, m)
+		unwatched, watched = append(unwatched, base), append(watched, base)
 	}
-	block, serial := make([]byte, 4096), 0
-	workloads := []struct {
-		name string
-		call func(dir string, file *os.File) error
-	}{
-		{"lookup", func(dir string, _ *os.File) error { // the mount answers it without waiting
-			serial++
-			if err := unix.Access(dir+"/"+strconv.Itoa(serial), 0); err != unix.ENOENT {
-				return fmt.Errorf("a missing file: %v", err)
-			}
-			return nil
-		}},
-		{"statfs", func(dir string, _ *os.File) error { return unix.Statfs(dir, new(unix.Statfs_t)) }},
-		{"read", func(_ string, f *os.File) error {
-			_, err := f.ReadAt(block, int64(serial%200)*5*4096)
-			serial += 61
-			return err
-		}},
-		{"write", func(_ string, f *os.File) error { _, err := f.WriteAt(block, 0); return err }},
-		{"fsync", func(_ string, f *os.File) error {
-			if _, err := f.WriteAt(block, 0); err != nil {
-				return err
-			}
-			return f.Sync()
-		}},
+
+	table := tabwriter.NewWriter(os.Stdout, 0, 0, 2, ' ', 0)
+	defer table.Flush()
+	fmt.Fprint(table, "\n% slower, with its standard error")
+	for _, w := range smallCalls {
+		fmt.Fprint(table, "\t", w.name)
 	}
-	rates := map[[3]string][]float64{}
-	files := map[string]*os.File{}
-	order := slices.Sorted(maps.Keys(mounts))
-	measure := func(mode string) {
-		for _, w := range workloads {
-			for range turns {
-				slices.Reverse(order)
-				for _, mount := range order {
-					dir, calls, began := filepath.Join(mounts[mount].Path, mount), 0, time.Now()
-					for ; time.Since(began) < period; calls++ {
-						if err := w.call(dir, files[mount]); err != nil {
-							b.Fatal(err)
-						}
-					}
-					key := [3]string{mode, mount, w.name}
-					rates[key] = append(rates[key], float64(calls)/time.Since(began).Seconds())
+	fmt.Fprintln(table, "\tall")
+	report := func(losses [][][]float64, titles ...string) {
+		for i, byCall := range losses {
+			fmt.Fprint(table, titles[i])
+			all := make([]float64, len(byCall[0]))
+			for _, byRound := range byCall {
+				fmt.Fprint(table, "\t", meanAndError(byRound))
+				for round, loss := range byRound {
+					all[round] += loss / float64(len(byCall))
 				}
 			}
+			fmt.Fprintln(table, "\t"+meanAndError(all))
 		}
 	}
-	c.Shell(mounts["new"].Path, "mkdir new base") // first, so that no mount's lease on the root is recalled
-	for name, m := range mounts {
-		c.Shell(m.Path, fmt.Sprintf("head -c 4M /dev/urandom >%s/file", name))
-		f, err := os.OpenFile(filepath.Join(m.Path, name, "file"), os.O_RDWR|unix.O_DIRECT, 0)
-		expect.NoError(b, err)
-		defer f.Close()
-		files[name] = f
-	}
-	for range *watchingRounds {
-		measure("unwatched")
-		top := c.Tool("top", "--by", "process", "--count", "0")
+	report(compareMounts(b, unwatched, *watchingRounds, func() {}), "unwatched, than its twin", "unwatched, than the base")
+	var top *cluster.Job
+	report(compareMounts(b, watched, max(*watchingRounds/3, 2), func() {
+		if top != nil {
+			top.Kill()
+		}
+		top = c.Tool("top", "--by", "process", "--count", "0")
 		expect.Printed(b, top, time.Minute, "operations/s")
-		measure("top")
-		top.Kill()
-		time.Sleep(7 * time.Second) // the mounts count for some seconds more
+	}), "with top, than unwatched", "with top, than the base")
+	top.Kill()
+}
+
+func newContender(c *cluster.Cluster, m *cluster.Mount) *contender {
+	c.Shell(m.Path, fmt.Sprintf("mkdir %s; head -c 4M /dev/urandom >%[1]s/file", m.Name))
+	return &contender{Mount: m, dir: filepath.Join(m.Path, m.Name)}
+}
+
+// compareMounts returns the percent by which the first mount is slower, by other mount, call and
+// round. Processes of one program differ in speed too, so each round starts new ones, and then calls begin.
+func compareMounts(b *testing.B, mounts []*contender, rounds int, begin func()) (losses [][][]float64) {
+	for range mounts[1:] {
+		losses = append(losses, make([][]float64, len(smallCalls)))
 	}
-	for _, w := range workloads {
-		slower := func(name string, rates, than []float64) {
-			var losses []float64
-			for i := range than {
-				losses = append(losses, 100*(1-rates[i]/than[i]))
+	random, order := rand.New(rand.NewPCG(1, 1)), append([]*contender{}, mounts...)
+	for range rounds {
+		for _, m := range order {
+			var err error
+			m.Remount()
+			m.file, err = os.OpenFile(m.dir+"/file", os.O_RDWR|unix.O_DIRECT, 0)
+			expect.NoError(b, err)
+		}
+		begin()
+		for i, w := range smallCalls {
+			rates := map[*contender]float64{}
+			for range turnsPerRound {
+				random.Shuffle(len(order), reflect.Swapper(order))
+				for _, m := range order {
+					rates[m] += m.takeTurn(b, w.call)
+				}
 			}
-			if slices.Sort(losses); len(losses) > 0 {
-				b.ReportMetric(losses[len(losses)/2], w.name+"-"+name+"-%slower")
+			for k, other := range mounts[1:] {
+				losses[k][i] = append(losses[k][i], 100*(1-rates[mounts[0]]/rates[other]))
 			}
 		}
-		of := func(mode, mount string) []float64 { return rates[[3]string{mode, mount, w.name}] }
-		slower("unwatched-than-base", of("unwatched", "new"), of("unwatched", "base"))
-		slower("top-than-base", of("top", "new"), of("top", "base"))
-		slower("top-than-unwatched", of("top", "new"), of("unwatched", "new"))
+		for _, m := range order {
+			expect.NoError(b, m.file.Close())
+		}
 	}
+	return losses
+}
+
+// takeTurn returns calls a second.
+func (c *contender) takeTurn(b *testing.B, call func(*contender) error) float64 {
+	first, began := c.serial, time.Now()
+	for ; time.Since(began) < turnTime; c.serial++ {
+		if err := call(c); err != nil {
+			b.Fatal(err)
+		}
+	}
+	return float64(c.serial-first) / time.Since(began).Seconds()
+}
+
+func meanAndError(values []float64) string {
+	var mean, squares float64
+	n := float64(len(values))
+	for _, v := range values {
+		mean += v / n
+	}
+	for _, v := range values {
+		squares += (v - mean) * (v - mean)
+	}
+	return fmt.Sprintf("%.1f ± %.1f", mean, math.Sqrt(squares/(n-1)/n))
 }
