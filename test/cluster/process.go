@@ -9,6 +9,7 @@ import (
 	"runtime"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
@@ -36,6 +37,8 @@ type Process struct {
 	user    *syscall.Credential // nil: that of the test
 
 	background *background // of its cluster, or nil
+
+	timed atomic.Int32 // the process that ProcessorTime has last read
 
 	mu       sync.Mutex // protects what follows
 	run      *run       // under way, or the last; nil before the first
@@ -137,20 +140,20 @@ func readStat(path string) (fields []string, err error) {
 	return strings.Fields(string(stat[bytes.LastIndexByte(stat, ')')+1:])), nil
 }
 
-// ProcessorTime is what the run under way has spent so far, in the kernel as well.
-func (p *Process) ProcessorTime() time.Duration { return p.ProcessorClock()() }
-
-// ProcessorClock returns a quick ProcessorTime for the present run and worker.
-func (p *Process) ProcessorClock() func() time.Duration {
-	const scheduled = 2                        // CPUCLOCK_SCHED; /proc would round to 10 ms
-	clock := ^int32(p.Worker())<<3 | scheduled // as clock_getcpuclockid(3)
-	return func() time.Duration {
-		var spent unix.Timespec
-		if err := unix.ClockGettime(clock, &spent); err != nil {
+// ProcessorTime is what the run under way has spent so far, in the kernel as well. Only the first call
+// for a mount's worker is slow.
+func (p *Process) ProcessorTime() time.Duration {
+	p.t.Helper()
+	const scheduled = 2 // CPUCLOCK_SCHED; /proc would round to 10 ms
+	var spent unix.Timespec
+	read := func(pid int32) error { return unix.ClockGettime(^pid<<3|scheduled, &spent) } // as clock_getcpuclockid(3)
+	if pid := p.timed.Load(); pid == 0 || read(pid) != nil {
+		p.timed.Store(int32(p.Worker()))
+		if err := read(p.timed.Load()); err != nil {
 			p.t.Fatalf("the processor time of %s: %v", p.Name, err)
 		}
-		return time.Duration(spent.Nano())
 	}
+	return time.Duration(spent.Nano())
 }
 
 // Kill ends the process as a crash would (SIGKILL), and returns when it is gone.

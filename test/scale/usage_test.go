@@ -14,27 +14,15 @@ import (
 // usage is the processor time that the processes of a cluster have spent.
 type usage map[*cluster.Process]time.Duration
 
-// meters read the processor times of a cluster. Finding a mount's worker is slow, and all processes
-// would meanwhile add their idle time to the step.
-type meters map[*cluster.Process]func() time.Duration
-
-func metersOf(c *cluster.Cluster) meters {
-	all := meters{}
+func usageOf(c *cluster.Cluster) usage {
+	spent := usage{}
 	for _, p := range slices.Concat(c.Masters, c.Chunkservers) {
-		all[p] = p.ProcessorTime
+		if p.Running() {
+			spent[p] = p.ProcessorTime()
+		}
 	}
 	for _, m := range c.Mounts {
-		all[m.Process] = m.ProcessorClock()
-	}
-	return all
-}
-
-func (m meters) read() usage {
-	spent := usage{}
-	for p, read := range m {
-		if p.Running() {
-			spent[p] = read()
-		}
+		spent[m.Process] = m.ProcessorTime()
 	}
 	return spent
 }
@@ -48,10 +36,10 @@ type cost struct {
 
 // costOf runs a step, and logs who spent how much.
 func costOf(t testing.TB, c *cluster.Cluster, name string, step func() error) (cost, error) {
-	meters := metersOf(c)
-	before, own, began := meters.read(), cputime.Process(), time.Now()
+	usageOf(c) // it finds the mounts' workers, while all processes would add their idle time
+	before, own, began := usageOf(c), cputime.Process(), time.Now()
 	err := step()
-	result := cost{elapsed: time.Since(began), total: cputime.Process() - own, each: meters.read()}
+	result := cost{elapsed: time.Since(began), total: cputime.Process() - own, each: usageOf(c)}
 	details := []string{fmt.Sprint("this process ", result.total.Round(time.Millisecond))}
 	for p := range result.each {
 		result.each[p] -= before[p]
