@@ -247,7 +247,7 @@ func (f *fsck) checkSurplus(surplus []registry.Stray) {
 // removeSurplus deletes a surplus replica if repair was requested, and returns the remedy.
 func (f *fsck) removeSurplus(c state.Chunk, s registry.Stray) string {
 	switch {
-	case !f.cfg.Nodes.Complete(c):
+	case !health.Superseded(s.Replica, c, f.cfg.Nodes.Complete(c)):
 		return "it is kept until the chunk has all its replicas"
 	case f.repair && f.cfg.Collector.DeleteSurplus(f.ctx, s):
 		f.summary.Healed++

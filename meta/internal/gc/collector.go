@@ -12,6 +12,7 @@ import (
 	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/meta/internal/chunklock"
 	"github.com/distrifs/distrifs/meta/internal/command"
+	"github.com/distrifs/distrifs/meta/internal/health"
 	"github.com/distrifs/distrifs/meta/internal/state"
 	"github.com/distrifs/distrifs/meta/internal/store"
 	"github.com/distrifs/distrifs/meta/registry"
@@ -194,7 +195,7 @@ func (g *Collector) DeleteSurplus(ctx context.Context, s registry.Stray) (delete
 	}
 	defer unlock()
 	c, live := g.cfg.Store.Chunk(s.Chunk)
-	if !live || slices.Contains(c.Chain, s.Node) || !g.cfg.Nodes.Complete(c) || g.cfg.Nodes.Recent(c.ID) {
+	if !live || slices.Contains(c.Chain, s.Node) || !health.Superseded(s.Replica, c, g.cfg.Nodes.Complete(c)) || g.cfg.Nodes.Recent(c.ID) {
 		return false
 	}
 	if err := g.cfg.Commands.Delete(ctx, s.Node, c.ID, s.Replica.Version, "not in the chain"); err != nil {

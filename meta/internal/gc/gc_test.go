@@ -112,6 +112,32 @@ func TestOnlyProvablySurplusReplicasAreDeleted(t *testing.T) {
 	})
 }
 
+// Nothing repairs an uncommitted chunk, and the disk of such a replica could never be drained.
+func TestOlderReplicaOfAShortUncommittedChunkIsDeleted(t *testing.T) {
+	for _, committed := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			c, w := nodetest.New(t, 4), &world{}
+			w.Store(open) // or the chunk would be dropped
+			start(c, w)
+			file := storetest.AddFile(t, c.Store, "f", 1, 2, 3)
+			id := file.Chunks[0].ID
+			storetest.Apply(t, c.Store, &state.SetChain{Chunk: id, From: 1, To: 2, Chain: []proto.NodeID{1, 2}})
+			if committed {
+				storetest.Apply(t, c.Store, &state.Commit{Inode: file.Inode, Size: 1, Chunks: []proto.ChunkID{id}})
+			}
+			for node, version := range map[proto.NodeID]uint64{1: 2, 2: 2, 3: 1, 4: 2} {
+				c.Put(node, id, &pb.ReplicaState{Version: version, Length: 1})
+			}
+			time.Sleep(time.Minute)
+			for node, want := range map[proto.NodeID]bool{1: true, 2: true, 3: committed, 4: true} {
+				if kept := c.Replica(node, id) != nil; kept != want {
+					t.Errorf("committed: %v; chunkserver %d has kept its replica: %v", committed, node, kept)
+				}
+			}
+		})
+	}
+}
+
 func TestSettleDeletesWhatIsFreeAndWaitsForNothingElse(t *testing.T) {
 	for condition, limit := range map[int32]time.Duration{nothing: 2 * minOrphanAge, open: 0, inGrace: 0, safeMode: 2 * minOrphanAge, leased: stalledAfter} {
 		synctest.Test(t, func(t *testing.T) {

@@ -73,6 +73,12 @@ func UpToDate(held registry.Replica, c state.Chunk) bool {
 	return held.Version != 0 && (held.Version == c.Version || held.Version.Precedes(c.Version))
 }
 
+// Superseded reports whether a chunk can do without a replica outside its chain. An uncommitted chunk
+// is not repaired, so it may never become complete; an older replica of it has nothing durable to add.
+func Superseded(stray registry.Replica, c state.Chunk, complete bool) bool {
+	return complete || !c.Committed && stray.Version < c.Version
+}
+
 // Eligible reports whether a member is connected and its replica could become authoritative.
 func Eligible(m registry.Member, c state.Chunk) bool {
 	return m.Connected && UpToDate(m.Holds, c) && !m.Holds.Corrupt
