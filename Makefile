@@ -153,6 +153,8 @@ bench-failover:
 # table. Each million files needs 0.6 GB of memory, and 0.6 GB in TMPDIR.
 # SCALEFLAGS=-scale.pprof serves the masters' profiles.
 bench-scale:
+	@case '$(ONLY)' in '' | Files | Clients | Mounts) ;; *) echo 'ONLY must be Files, Clients or Mounts' >&2; exit 1 ;; esac
+	@$(foreach size,FILES CHUNKSERVERS CLIENTS MOUNTS,case '$($(size))' in (*[!0-9]*) echo '$(size) must be a whole number' >&2; exit 1 ;; esac;)
 	test/deps test
 	$(GO) test -run '^$$' -bench '$(or $(ONLY),.)' -benchtime 1x -timeout 0 ./test/scale $(SCALEFLAGS) \
 		$(if $(FILES),-scale.files $(FILES)) $(if $(CHUNKSERVERS),-scale.chunkservers $(CHUNKSERVERS)) \

@@ -32,7 +32,7 @@ func init() { cluster.Register("append-everywhere", appendEverywhere) }
 // BenchmarkMounts measures how real mounts take turns at one file.
 func BenchmarkMounts(b *testing.B) {
 	if *mountCount < 20 {
-		b.Fatal("it needs at least 20 mounts")
+		b.Fatal("MOUNTS must be at least 20")
 	}
 	compare(b, "mounts", *mountCount, mountRows, func(b *testing.B, results *column) { measureMounts(b, results) })
 }
