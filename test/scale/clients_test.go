@@ -41,7 +41,7 @@ const (
 // BenchmarkClients measures what the number of clients costs.
 func BenchmarkClients(b *testing.B) {
 	if *clientCount < 10 {
-		b.Fatal("it needs at least 10 clients")
+		b.Fatal("CLIENTS must be at least 10")
 	}
 	compare(b, "clients", *clientCount, clientRows, func(b *testing.B, results *column) {
 		r := startClients(b, results)

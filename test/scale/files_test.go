@@ -54,7 +54,7 @@ var (
 // BenchmarkFiles measures what the number of files costs the masters.
 func BenchmarkFiles(b *testing.B) {
 	if *fileCount < 20*filesPerSet || *serverCount <= replicas {
-		b.Fatalf("it needs at least %d files and %d chunkservers", 20*filesPerSet, replicas+1)
+		b.Fatalf("FILES must be at least %d, and CHUNKSERVERS at least %d", 20*filesPerSet, replicas+1)
 	}
 	compare(b, "files", *fileCount, fileRows, func(b *testing.B, results *column) {
 		measureFiles(b, results, *serverCount, *idleTime)
