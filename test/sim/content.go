@@ -105,6 +105,16 @@ func (c content) part(off, n int64) (part content) {
 	return part
 }
 
+// overwrite returns the content after a write, which may leave a hole before it.
+func (c content) overwrite(off int64, written run) content {
+	after := c.part(0, off)
+	after = after.add(off-after.size(), 0).add(written.n, written.number)
+	for _, r := range c.part(off+written.n, c.size()) {
+		after = after.add(r.n, r.number)
+	}
+	return after
+}
+
 func (c content) String() string {
 	var b strings.Builder
 	for i, r := range c {

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"math"
 	"math/rand/v2"
 	"slices"
 	"sync"
@@ -127,12 +126,7 @@ func (r *relay) plan(m *mount, state relayState, number uint8) (what string, cha
 		return "sync " + name, r.onFile(m, name, func(f *client.File) error { return f.Sync(ctx) })
 	}
 	off, w := oneOf(r.random, old.size(), r.random.Int64N(old.size()+100)), run{1 + r.random.Int64N(3000), number}
-	written := old.part(0, off)
-	written = written.add(off-written.size(), 0).add(w.n, w.number)
-	for _, rest := range old.part(off+w.n, math.MaxInt32) {
-		written = written.add(rest.n, rest.number)
-	}
-	state[name] = written
+	state[name] = old.overwrite(off, w)
 	return fmt.Sprintf("write %v at %d of %s", content{w}, off, name), r.onFile(m, name, func(f *client.File) error { return writeRun(f, w, off) })
 }
 

@@ -61,12 +61,3 @@ func (r *round) rewriteInBursts(random *rand.Rand) error {
 	}
 	return nil
 }
-
-// overwrite returns the content after a write that ends within it.
-func (c content) overwrite(off int64, written run) content {
-	after := c.part(0, off).add(written.n, written.number)
-	for _, r := range c.part(off+written.n, c.size()) {
-		after = after.add(r.n, r.number)
-	}
-	return after
-}
