@@ -45,7 +45,7 @@ type Claim struct {
 	OpensForWriting bool
 	// NoOffers is set by a request that prepares a change, which would outdate them; see offers.go.
 	NoOffers bool
-	// WhileQueued, if set, is called each time a valid request begins to wait in a queue.
+	// WhileQueued, if set, is called each time a valid request begins to wait in a queue. It may block.
 	WhileQueued func()
 	// Listing is set by a request that returns directory entries.
 	Listing Listing
