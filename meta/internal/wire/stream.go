@@ -15,7 +15,7 @@ type Receiver[T any] interface {
 }
 
 // Receive lets a handler select on a stream. Its goroutine ends when the stream breaks, which gRPC
-// ensures once the handler has returned.
+// ensures once the handler has returned. It always reports that on broken.
 func Receive[T any](stream Receiver[T]) (messages <-chan *T, broken <-chan error) {
 	received, failed := make(chan *T), make(chan error, 1)
 	go func() {
@@ -28,6 +28,7 @@ func Receive[T any](stream Receiver[T]) (messages <-chan *T, broken <-chan error
 			select {
 			case received <- message:
 			case <-stream.Context().Done():
+				failed <- stream.Context().Err()
 				return
 			}
 		}
