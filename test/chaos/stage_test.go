@@ -201,7 +201,7 @@ func (s *stage) until(what string, probe func() error) {
 		}
 		if time.Now().After(end) {
 			s.say("FAILED: it did not heal")
-			s.t.Fatalf("waited %v until %s: %v", healLimit, what, err)
+			s.t.Fatalf("waited %v until %s: %v\n%s", healLimit, what, err, s.diagnose())
 		}
 		if time.Now().After(news) {
 			fmt.Printf("          %v\n", err)
@@ -209,6 +209,15 @@ func (s *stage) until(what string, probe func() error) {
 		}
 		cluster.Pace(began)
 	}
+}
+
+// diagnose returns what an operator would look at.
+func (s *stage) diagnose() (text string) {
+	for _, command := range []string{"status", "health", "fsck"} {
+		out, _ := s.c.Tool(command).Wait(cluster.JobLimit) // they fail if they find something
+		text += "$ distrifs " + command + "\n" + out
+	}
+	return text
 }
 
 // whole is nil when nothing is missing, anywhere.
