@@ -197,6 +197,34 @@ func TestHotMisplacedChunkMoves(t *testing.T) {
 	})
 }
 
+// writeClones shares a file's chunk before each write, as frequent snapshots do. No chunk lasts
+// until repair would move it.
+func (one *client) writeClones(f *pb.CreateReply, writes int) {
+	one.c.t.Helper()
+	for range writes {
+		must[*pb.CopyRangeReply](one.c.t)(one.copyRange(f, one.file(fmt.Sprint("copy", one.sequence))))
+		f.Chunk = must[[]*pb.ChunkLocation](one.c.t)(one.assign(f, 1))[0]
+		one.commitFirst(f)
+		time.Sleep(2 * time.Second)
+	}
+}
+
+func TestHotChunkThatIsClonedOftenMoves(t *testing.T) {
+	onHosts(t, "aaa", func(c *cluster, one *client) {
+		f := one.files(1)[0]
+		one.writeClones(f, 1)
+		c.addHosts("bc")
+		one.writeClones(f, 10)
+		hosts := map[byte]bool{}
+		for _, n := range c.chainOf(one.locate(f)) {
+			hosts[n.address[0]] = n.has(f.Chunk.Chunk) != 0
+		}
+		if !hosts['a'] || !hosts['b'] || !hosts['c'] {
+			c.t.Errorf("the chunk is at %s", show(one.locate(f)))
+		}
+	})
+}
+
 func TestFailingRelocationBacksOff(t *testing.T) {
 	onHosts(t, "aab", func(c *cluster, one *client) {
 		f := one.files(1)[0]

@@ -120,6 +120,22 @@ func setFree(nodes []*fakeNode, free uint64) {
 	time.Sleep(5 * time.Second)
 }
 
+func TestHotChunkThatIsClonedOftenMovesUp(t *testing.T) {
+	inTiers(t, 4, Config{}, ssdThenHDD, func(c *tiers) {
+		f := c.closed("f", 1)[0]
+		c.reach(onHDD, f)
+		time.Sleep(time.Minute)
+		f.Chunk = c.one.locate(f)
+		c.one.writeClones(f, 1)
+		if got := c.where(f); got != onHDD { // where the clone needs no transfer
+			c.t.Errorf("the first write waited for a move to %s", got)
+		}
+		if c.one.writeClones(f, 10); c.where(f) != onSSD {
+			c.t.Errorf("the chunk is on %s", c.where(f))
+		}
+	})
+}
+
 func TestIdleDataMovesDownAndWrittenDataUp(t *testing.T) {
 	inTiers(t, 4, Config{}, ssdThenHDD, func(c *tiers) {
 		files := c.closed("f", 6)

@@ -455,6 +455,7 @@ func (c *Cluster) keepAlive(stream pb.Master_SessionServer, s *session) error {
 			select {
 			case requests <- request:
 			case <-stream.Context().Done():
+				broken <- stream.Context().Err()
 				return
 			}
 		}

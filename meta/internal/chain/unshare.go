@@ -2,6 +2,7 @@ package chain
 
 import (
 	"context"
+	"slices"
 	"sync/atomic"
 
 	"github.com/distrifs/distrifs/meta/internal/command"
@@ -136,6 +137,9 @@ func (m *Manager) cloneReplicas(ctx context.Context, shared state.Chunk, p proto
 		return nil, nil, proto.E(proto.TooFewReplicas, "", command.Subject(shared), "too few replicas are available to copy it")
 	}
 	members, err := m.placeClone(p, sources)
+	if err == nil && m.cfg.Nodes.Hot(shared.ID) {
+		members = m.relocateClone(registry.ReplicaRule(p), members)
+	}
 	return members, func(node proto.NodeID, clone state.Chunk) error {
 		return m.cfg.Commands.Clone(ctx, node, clone, shared, sources)
 	}, err
@@ -161,18 +165,39 @@ func (m *Manager) placeClone(p proto.Policy, sources []proto.NodeID) ([]proto.No
 	rule, least, topology := registry.ReplicaRule(p), int(p.MinReplicas), m.cfg.Nodes.Topology()
 	want := max(least, rule.Copies)
 	holders := m.labeled(sources, rule)
-	best := func(nodes []proto.NodeID) []proto.NodeID { // in chain order
-		return health.Without(nodes, health.Without(nodes, topology.Choose(nil, nodes, want, rule)...)...)
-	}
-	keep := best(health.Filter(holders, m.cfg.Nodes.Roomy))
+	keep := bestOf(topology, health.Filter(holders, m.cfg.Nodes.Roomy), want, rule)
 	if len(keep) == want {
 		return keep, nil
 	}
 	others, err := m.cfg.Nodes.Extend(rule, keep, want-len(keep), least-len(keep))
 	if err != nil && len(holders) >= least {
-		return best(holders), nil
+		return bestOf(topology, holders, want, rule), nil
 	}
 	return append(keep, others...), err
+}
+
+// relocateClone replaces the members that share a host or rack, or are on the cold tier, if there
+// are better ones. Repair postpones that for a hot chunk, and would start over with each clone.
+// One member always stays, so that the copy does not depend on the network alone.
+func (m *Manager) relocateClone(rule registry.Rule, members []proto.NodeID) []proto.NodeID {
+	topology := m.cfg.Nodes.Topology().KeepingReserve()
+	count := min(topology.Relocatable(members, rule, m.chunkSize), len(members)-1)
+	if count == 0 {
+		return members
+	}
+	keep := bestOf(topology, members, len(members)-count, rule)
+	others, err := m.cfg.Nodes.Extend(rule, keep, count, count, members...)
+	better := append(keep, others...)
+	if err != nil || len(others) < count || !topology.Improves(members, others, rule) || !topology.Preserves(members, better, rule) {
+		return members
+	}
+	return better
+}
+
+// bestOf returns the count nodes that suit a rule best, in their order.
+func bestOf(t *registry.Topology, nodes []proto.NodeID, count int, rule registry.Rule) []proto.NodeID {
+	chosen := t.Choose(nil, nodes, count, rule)
+	return health.Filter(nodes, func(node proto.NodeID) bool { return slices.Contains(chosen, node) })
 }
 
 // fillClone is steps 2 and 3 of Unshare.
