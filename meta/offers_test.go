@@ -33,10 +33,18 @@ func (c *cluster) cacher() *client { return c.obliging(&pb.Hello{Leases: true, D
 func (one *client) offerOf(ino uint64) offer {
 	one.c.t.Helper()
 	reply := must[*pb.AcquireReply](one.c.t)(one.acquire(ino, pb.LeaseMode_LEASE_SHARED))
-	if g := reply.Grants; g.GetCacheEpoch() != 0 && !slices.Contains(g.Withheld, ino) {
-		return offer{g.CacheEpoch, reply.Attr.Change}
+	if o := offerIn(reply.Grants, reply.Attr); o != (offer{}) {
+		return o
 	}
-	return offer{}
+	again := must[*pb.AttrReply](one.c.t)(one.api().GetAttr(one.c.t.Context(), &pb.GetAttrRequest{Caller: one.asks(), Inode: ino})) // as a client does
+	return offerIn(again.Grants, again.Attr)
+}
+
+func offerIn(g *pb.Grants, attr *pb.Attr) offer {
+	if g.GetCacheEpoch() == 0 || slices.Contains(g.Withheld, attr.Inode) || !slices.Contains(slices.Concat(g.Shared, g.Exclusive), attr.Inode) {
+		return offer{}
+	}
+	return offer{g.CacheEpoch, attr.Change}
 }
 
 func (one *client) mustOffer(ino uint64) offer {
@@ -280,6 +288,37 @@ func TestFileIsWithheldUntilItsDeadWriterIsFenced(t *testing.T) {
 		time.Sleep(2 * time.Minute)
 		reader.mustOffer(f)
 	})
+}
+
+// Until then, a late write or a resync could change the data under the key.
+func TestFileOfAWriterThatDiedWithTheMasterIsFencedBeforeAnOffer(t *testing.T) {
+	for name, failovers := range map[string]int{"in the term of the expiry": 1, "in a later term": 2} {
+		t.Run(name, func(t *testing.T) {
+			inCluster(t, 3, withLeases, func(c *cluster) {
+				f := &pb.CreateReply{Attr: &pb.Attr{Inode: c.closedFile()}}
+				c.cacher().leave()
+				writer := c.obliging(&pb.Hello{Leases: true})
+				writer.prepareWrite(f.Attr.Inode)
+				written := writer.locate(f).Version
+				writer.vanish()
+				for i := range failovers {
+					c.crash(uint64(1 + i))
+					time.Sleep(2 * time.Minute)
+				}
+				reader := c.cacher()
+				defer reader.vanish()
+				reply := must[*pb.AcquireReply](c.t)(reader.acquire(f.Attr.Inode, pb.LeaseMode_LEASE_SHARED))
+				if o := offerIn(reply.Grants, reply.Attr); o != (offer{}) {
+					c.t.Errorf("offered as %v at version %d", o, reader.locate(f).Version)
+				}
+				for range 2 {
+					if reader.mustOffer(f.Attr.Inode); reader.locate(f).Version != written+1 {
+						c.t.Errorf("written at version %d, and offered at %d", written, reader.locate(f).Version)
+					}
+				}
+			})
+		})
+	}
 }
 
 // In such a term, a file that is open already is written without any request.

@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/distrifs/distrifs/internal/footprint"
 	"github.com/distrifs/distrifs/proto/pb"
 )
 
@@ -56,7 +57,7 @@ func TestRetriedRequestsKeepTheirChunks(t *testing.T) {
 		must[*pb.ChunkLocations](t)(one.api().AssignChunk(t.Context(), assign))
 		one.vanish()
 		c.nextTerm()
-		c.master.term.chains.SuspectAllFiles() // another client has died
+		c.master.term.chains.SuspectAllFiles(footprint.Everything()) // another client has died
 		one = one.resume()
 		defer one.vanish()
 		again := must[*pb.CreateReply](t)(one.api().Create(t.Context(), create))

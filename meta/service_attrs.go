@@ -16,6 +16,9 @@ type attrService struct {
 }
 
 func (s *attrService) GetAttr(ctx context.Context, r *request, req *pb.GetAttrRequest) (*pb.AttrReply, error) {
+	if r.Session != nil && r.Session.HasDiskCache() { // it asks this way for an offer that was withheld
+		s.chains.Settle(ctx, proto.InodeID(req.Inode))
+	}
 	var attr state.Attr
 	err := r.AdmitRead(ctx, func(st *state.State) (kind proto.Kind) {
 		if attr, kind = st.Attr(proto.InodeID(req.Inode)); kind == proto.OK {

@@ -73,7 +73,7 @@ func (s *sessionService) expireSessions(ctx context.Context) {
 //
 // It returns false if step 2 fails.
 func (s *sessionService) endSession(client *session.Session, why endReason) bool {
-	writable, absent := s.sessions.Writable(client), s.sessions.IsAbsentWriter(client)
+	writable, absent := s.sessions.Writable(client), s.sessions.AbsentWriter(client)
 	if !s.sessions.Remove(client, why.idle, why.unrenewed) {
 		return true
 	}
@@ -86,7 +86,7 @@ func (s *sessionService) endSession(client *session.Session, why endReason) bool
 		if client.UsesLeases() {
 			changeable = s.leases.Exclusive(client)
 		}
-		err = s.tombstones.LogExpiry(client, changeable, absent)
+		err = s.tombstones.LogExpiry(client, changeable, absent != nil)
 		s.fenceWrites(writable, absent)
 	}
 	if err != nil { // the log has failed or is closing
@@ -94,7 +94,7 @@ func (s *sessionService) endSession(client *session.Session, why endReason) bool
 		return false
 	}
 	if why != goodbye {
-		s.fenceWrites(s.leases.Exclusive(client), false)
+		s.fenceWrites(s.leases.Exclusive(client), nil)
 		s.leases.ForgetChanges() // it may have overwritten data without a commit
 	}
 	s.leases.EndSession(client)
@@ -113,12 +113,12 @@ func (s *sessionService) endSession(client *session.Session, why endReason) bool
 
 // fenceWrites queues new versions for the chunks of an expired session's files. The files of an
 // absent session are unknown, so every file that others write to is suspect.
-func (s *sessionService) fenceWrites(files []proto.InodeID, absent bool) {
+func (s *sessionService) fenceWrites(files []proto.InodeID, absent *footprint.Footprint) {
 	for _, ino := range files {
 		s.chains.FenceFile(ino)
 	}
-	if absent {
-		s.chains.SuspectAllFiles()
+	if absent != nil {
+		s.chains.SuspectAllFiles(*absent)
 		for _, ino := range s.sessions.AllWritable() {
 			s.chains.FenceIfSuspect(ino)
 		}

@@ -6,6 +6,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/distrifs/distrifs/internal/footprint"
 	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/meta/backup"
 	"github.com/distrifs/distrifs/meta/internal/activity"
@@ -294,18 +295,19 @@ func (t *term) buildChunks(cfg *Config, cluster state.Config) {
 	t.chains = chain.New(chain.Config{
 		Store: t.store, Tasks: t.tasks, Nodes: t.nodes, Commands: t.commands, Locks: &t.chunkLocks,
 		Sessions: t.sessions, Reclaimer: t.collector, Log: cfg.Logger, Now: cfg.Now,
-		RepairWake: t.repairWake, RecoveryOrigin: t.tombstones.RecoveryOrigin, Expose: t.prober.Expose,
+		RepairWake: t.repairWake, RecoveryOrigin: t.tombstones.RecoveryOrigin, MayReclaim: t.tombstones.MayReclaim, Expose: t.prober.Expose,
 		DeadAfter: cfg.DeadAfter, RepairDelay: cfg.RepairDelay, RetryEvery: cfg.RepairEvery,
 	})
 	t.scrub = scrub.New(scrub.Config{
 		Store: t.store, Nodes: t.nodes, Commands: t.commands, Locks: &t.chunkLocks, Chains: t.chains,
 		Log: cfg.Logger, Now: cfg.Now, InSafeMode: t.inSafeMode, Rate: cfg.RepairRate,
+		EmptyDiskCaches: func() error { return t.leases.EmptyDiskCaches() }, // built later
 	})
 	t.commands.Agreement = t.scrub.Agreement
 	// The previous term may not have fenced the writes of expired sessions, and a restore ends
 	// sessions without fencing them.
 	if t.tombstones.Inherited() || t.store.LastRestore().Epoch.FencesWriters(cfg.Now()) {
-		t.chains.SuspectAllFiles()
+		t.chains.SuspectAllFiles(footprint.Everything())
 	}
 	t.datanodes = datanode.New(datanode.Config{
 		Store: t.store, Tasks: t.tasks, Nodes: t.nodes, Commands: t.commands, Capacity: t.capacity,
@@ -319,7 +321,7 @@ func (t *term) buildCoherence(cfg *Config) {
 	t.leases = coherence.NewLeases(coherence.LeaseConfig{
 		Store: t.store, Sessions: t.sessions, Lengths: t.chains, Period: cfg.LeaseTime, Stopping: t.tasks.Done(),
 		Tombstones: t.tombstones, Inherited: t.timeouts.Inherited().Lease, JournalSeed: rand.Uint64(),
-		Random: rand.Uint64, Fencing: t.chains.IsFencing, Memory: cfg.Memory,
+		Random: rand.Uint64, Fencing: t.chains.MayStillChange, Memory: cfg.Memory,
 	})
 	t.locks = coherence.NewLocks(t.leases)
 	t.footprints = coherence.NewFootprints(t.leases, t.locks)

@@ -89,6 +89,29 @@ func TestDivergedReplicasAreReportedUntilResolved(t *testing.T) { // G3
 	}
 }
 
+func TestDiskCacheFollowsAResolvedDivergence(t *testing.T) {
+	c, content, right := divergedCluster(t, cluster.Options{})
+	cache := filepath.Join(t.TempDir(), "cache")
+	read := func() []byte {
+		m := c.Mount("--cache-dir", cache)
+		defer m.Stop()
+		c.Tool("warmup", m.Path).Must()
+		return []byte(c.Shell(m.Path, "cat file"))
+	}
+	cached, keep := read(), right
+	for _, r := range c.ChunkFiles()[right.UUID] {
+		if bytes.Equal(cached, content) && r.Server != right.Server {
+			keep = r
+		}
+	}
+	chunk := failing(t, c, divergedFinding, "fsck", "--compare")[1]
+	c.Tool("fsck", "--resolve", chunk, "--keep", nodeOf(t, c, keep.Server)).Must()
+	kept, err := os.ReadFile(keep.Path)
+	if got := read(); err != nil || bytes.Equal(got, cached) || !bytes.Equal(got, kept[:len(content)]) {
+		t.Errorf("a new mount does not read the chosen bytes: %v", err)
+	}
+}
+
 // Right after an upgrade nothing is known yet, and nothing can be logged.
 func TestMovesKeepAnUnknownDivergence(t *testing.T) { // L2
 	c, content, right := divergedCluster(t, cluster.Options{Chunkservers: 4, MasterArgs: []string{"--initial-feature-level", "11"}})

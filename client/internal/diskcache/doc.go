@@ -21,8 +21,11 @@
 //   - Truncation, reflinks and length recovery are logged commands that raise the counter. Clones,
 //     snapshot restores and mirrors are clients that use those and write like any other.
 //   - A new leader does not know what was offered, so it assumes that everything was.
-//   - A dead writer's file is not offered until its chunks are fenced. If the writer returns to
-//     reclaim its data, the counter must not move, so the epoch is replaced instead.
+//   - A dead writer's file is not offered until its chunks are fenced. If it died with a master, that
+//     holds for every file that it may have been writing, while the master keeps its tombstone
+//     (meta/internal/chain/suspects.go). If the writer returns to reclaim its data, the counter must
+//     not move, so the epoch is replaced instead.
+//   - An operator's choice between replicas that differ replaces the epoch too.
 //   - A restore from a backup makes counters repeat, and ends the epoch. Epochs are random, so they
 //     repeat neither then nor in another cluster.
 //   - An inode ID contains a generation, or the ID of a snapshot, and is never used again.
@@ -37,10 +40,8 @@
 // same one, so a disk that returns an older version of such a block would go unnoticed. Nothing is
 // synced, because a block or tag that is torn, lost or misplaced fails this check.
 //
-// The cache holds what a replica returned, so it shares the limits of replicas. Where those may
-// disagree or go back with no command in the log, it keeps the bytes that it read until the file's
-// next change: unacknowledged bytes of a writer that died with the master or with its session
-// expired, and unsynced bytes that a whole chain lost with its power.
+// Replicas can still go back with no command in the log, when a whole chain loses unsynced bytes with
+// its power. The cache then keeps what was written, until the file's next change.
 //
 // # The directory
 //

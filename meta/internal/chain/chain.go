@@ -64,6 +64,8 @@ type Config struct {
 	// RecoveryOrigin returns the origin under which the recovery of a file's length is logged below
 	// feature level 8.
 	RecoveryOrigin func(proto.InodeID) state.Origin
+	// MayReclaim reports whether an expired session may still commit its writes to a file.
+	MayReclaim func(proto.InodeID) bool
 	// Expose probes a chunkserver, and reports whether it has just been found unreachable.
 	Expose func(context.Context, proto.NodeID) bool
 

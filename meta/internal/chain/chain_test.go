@@ -6,6 +6,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/distrifs/distrifs/internal/footprint"
 	"github.com/distrifs/distrifs/meta/internal/chain"
 	"github.com/distrifs/distrifs/meta/internal/chain/chaintest"
 	"github.com/distrifs/distrifs/meta/internal/nodetest"
@@ -146,7 +147,7 @@ func TestSuspectFilesAreFencedOnce(t *testing.T) {
 	run(t, func(t *testing.T, f fixture) {
 		f.FenceIfSuspect(f.chunk.Inode)
 		f.expect("1: 1 2 3")
-		f.SuspectAllFiles()
+		f.SuspectAllFiles(footprint.Everything())
 		for range 2 {
 			f.FenceIfSuspect(f.chunk.Inode)
 			f.expect("2: 1 2 3")
@@ -177,7 +178,7 @@ func TestAbandonedChunks(t *testing.T) {
 		if f.Abandoned(unknown) {
 			t.Error("abandoned although no session has expired")
 		}
-		f.SuspectAllFiles()
+		f.SuspectAllFiles(footprint.Everything())
 		f.AddWriter(written.ID, chaintest.LiveSession+1)
 		if !f.Abandoned(unknown) || !f.Abandoned(written) {
 			t.Error("not abandoned although no writer is alive")

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/distrifs/distrifs/internal/backoff"
+	"github.com/distrifs/distrifs/internal/footprint"
 	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/meta/internal/health"
 	"github.com/distrifs/distrifs/meta/internal/state"
@@ -20,10 +21,6 @@ import (
 // slow. Every chunk that it may have been writing is fenced: its late writes are then refused, and
 // the replicas agree on its unacknowledged bytes. The chunk's location is hidden until the first
 // attempt ends.
-//
-// If a session of an earlier term expires without resuming, its files are unknown. Every file is
-// then fenced once, when it is open for writing. That is enough: late writes do harm only where
-// another client writes, and replicas that differ report it themselves (unclean, broken).
 
 const (
 	maxFenceQueue  = 1 << 20 // chunks
@@ -38,9 +35,11 @@ type fenceQueue struct {
 
 	mu     sync.Mutex
 	queued map[proto.ChunkID]queuedFence
-	files  map[proto.InodeID]int      // how many chunks of each are queued
-	hidden map[proto.ChunkID]int      // during a resync or a seal, which may nest
-	fenced map[proto.InodeID]struct{} // files queued since SuspectAllFiles; nil before that
+	files  map[proto.InodeID]int // how many chunks of each are queued
+	hidden map[proto.ChunkID]int // during a resync or a seal, which may nest
+
+	fenced  map[proto.InodeID]struct{} // files queued since SuspectAllFiles; nil before that
+	written footprint.Footprint        // of the sessions that caused those calls
 }
 
 type queuedFence struct {
@@ -141,33 +140,17 @@ func (q *fenceQueue) finish(id proto.ChunkID, failed bool) {
 	}
 }
 
-func (q *fenceQueue) suspectsAll() bool {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	return q.fenced != nil
-}
-
-// takeSuspect returns true once for each file after SuspectAllFiles.
-func (q *fenceQueue) takeSuspect(ino proto.InodeID) bool {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	if _, done := q.fenced[ino]; done || q.fenced == nil {
-		return false
-	}
-	if len(q.fenced) >= maxFenceQueue {
-		clear(q.fenced) // fencing twice does no harm
-	}
-	q.fenced[ino] = struct{}{}
-	return true
-}
-
 // FenceFile queues the chunks of a file that an expired session may have been writing.
 func (m *Manager) FenceFile(ino proto.InodeID) { m.queueFile(ino) }
 
 // FenceFileNow is FenceFile that waits for the first attempt at each chunk. After a failed one, the
 // chunk stays queued.
 func (m *Manager) FenceFileNow(ctx context.Context, ino proto.InodeID) error {
-	for _, id := range m.queueFile(ino) {
+	return m.awaitFirstAttempts(ctx, m.queueFile(ino))
+}
+
+func (m *Manager) awaitFirstAttempts(ctx context.Context, chunks []proto.ChunkID) error {
+	for _, id := range chunks {
 		for retry := fencePolls.Start(); m.fencing.untried(id); {
 			if retry.Wait(ctx) != nil || m.cfg.Tasks.Context().Err() != nil {
 				return proto.E(proto.Unavailable, "", "", "the file's chunks are still being fenced; try again")
@@ -190,28 +173,6 @@ func (m *Manager) queueFile(ino proto.InodeID) (chunks []proto.ChunkID) {
 		m.fencing.add(ino, chunks)
 	}
 	return chunks
-}
-
-// SuspectAllFiles records that an expired session may have been writing any file.
-func (m *Manager) SuspectAllFiles() {
-	m.fencing.mu.Lock()
-	defer m.fencing.mu.Unlock()
-	m.fencing.fenced = map[proto.InodeID]struct{}{}
-}
-
-// FenceIfSuspect fences a file once after SuspectAllFiles. Call it when a client has the file open
-// for writing, before the client learns any location.
-func (m *Manager) FenceIfSuspect(ino proto.InodeID) {
-	if m.fencing.takeSuspect(ino) {
-		m.FenceFile(ino)
-	}
-}
-
-// IsFencing reports whether a chunk of a file is waiting to be fenced.
-func (m *Manager) IsFencing(ino proto.InodeID) bool {
-	m.fencing.mu.Lock()
-	defer m.fencing.mu.Unlock()
-	return m.fencing.files[ino] > 0
 }
 
 // AllFenced reports whether no chunk is waiting to be fenced.

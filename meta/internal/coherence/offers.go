@@ -125,6 +125,16 @@ func (l *Leases) PrepareOffers(s *session.Session) error {
 	return nil
 }
 
+// EmptyDiskCaches ends all offers so far. Holders of leases keep theirs while the lease lasts, as
+// they keep their page cache.
+func (l *Leases) EmptyDiskCaches() error {
+	var epoch uint64
+	if l.cfg.Store.Read(func(st *state.State) { epoch = st.CacheEpoch() }); epoch == 0 {
+		return nil
+	}
+	return l.beginCacheEpoch()
+}
+
 func (l *Leases) beginCacheEpoch() error {
 	_, err := l.cfg.Store.Propose(&state.SetCacheEpoch{Epoch: l.cfg.Random() | 1})
 	return err

@@ -1,6 +1,7 @@
 package scrub
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"log/slog"
@@ -31,6 +32,8 @@ type Config struct {
 	Now        func() time.Time
 	InSafeMode func() bool
 	Rate       uint64 // bytes per second of one comparison; 0 is unlimited
+	// EmptyDiskCaches follows a change of data that no change counter shows.
+	EmptyDiskCaches func() error
 }
 
 // Service compares replicas, and keeps what it has found.
@@ -263,7 +266,8 @@ func (s *Service) Resolve(ctx context.Context, id proto.ChunkID, keep proto.Node
 	case len(s.members(c)) < len(c.Chain):
 		return fail(proto.TooFewReplicas, "all of the chunkservers %v must be up, newer than 0.3.0 and have a good replica; try again after repair", c.Chain)
 	}
-	if err := s.cfg.Chains.Overrule(ctx, c, keep); err != nil {
+	// Even a failure may have changed some replicas.
+	if err := cmp.Or(s.cfg.Chains.Overrule(ctx, c, keep), s.cfg.EmptyDiskCaches()); err != nil {
 		return err
 	}
 	event.ReplicasResolved(s.cfg.Log, id, keep)

@@ -149,12 +149,15 @@ func (t *Table) IsAbsent(s *Session) bool {
 	return s.absent
 }
 
-// IsAbsentWriter reports whether a session is absent and may have been changing any inode.
-func (t *Table) IsAbsentWriter(s *Session) bool {
+// AbsentWriter returns the footprint of a session that is absent and may have been changing any
+// inode, or nil.
+func (t *Table) AbsentWriter(s *Session) *footprint.Footprint {
 	t.mu.RLock()
 	defer t.mu.RUnlock()
-	a := t.absent[s.ID]
-	return a != nil && len(a.footprint[footprint.Written]) > 0
+	if a := t.absent[s.ID]; a != nil && len(a.footprint[footprint.Written]) > 0 {
+		return new(a.footprint)
+	}
+	return nil
 }
 
 // GraceOver reports whether all opens, leases and locks are known, because every session of an
