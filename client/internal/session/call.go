@@ -3,12 +3,14 @@ package session
 import (
 	"context"
 	"errors"
+	"io/fs"
 	"time"
 
 	"github.com/distrifs/distrifs/client/fstypes"
 	"github.com/distrifs/distrifs/client/internal/retry"
 	"github.com/distrifs/distrifs/client/internal/wire"
 	"github.com/distrifs/distrifs/internal/lazyctx"
+	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/internal/waits"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
@@ -109,6 +111,9 @@ func mutate[R any](ctx context.Context, m *Manager, cred fstypes.Cred, op, subje
 			unknown = true
 			if budget.PauseUnless(rerouted) != nil {
 				return none, s, budget.Exhausted(op, subject, last)
+			}
+			if syncx.IsClosed(m.done) { // so is rerouted, for good
+				return none, s, budget.Exhausted(op, subject, errors.Join(last, fs.ErrClosed))
 			}
 			continue
 		}

@@ -50,6 +50,22 @@ func TestMutationIsAppliedOnce(t *testing.T) {
 	})
 }
 
+func TestMutationEndsWithItsClient(t *testing.T) {
+	run(t, func(t *testing.T, cluster *clienttest.Cluster, m *session.Manager, _ *session.Session) {
+		cluster.Hook(func(method string, _ any, _ bool) error {
+			if method == "Mkdir" {
+				return proto.Unavailable
+			}
+			return nil
+		})
+		began := time.Now()
+		time.AfterFunc(time.Second, m.Goodbye)
+		if err := mkdir(t.Context(), m, "d"); proto.KindOf(err) != proto.BadHandle || time.Since(began) > 5*time.Second {
+			t.Errorf("after %v: %v", time.Since(began), err)
+		}
+	})
+}
+
 func TestSuccessorOutwaitsAStranger(t *testing.T) {
 	run(t, func(t *testing.T, cluster *clienttest.Cluster, first *session.Manager, s *session.Session) {
 		first.Goodbye()
