@@ -3,6 +3,7 @@ package meta
 import (
 	"context"
 	"errors"
+	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -217,14 +218,7 @@ func TestACloneThatOneMemberCannotMake(t *testing.T) {
 		defer one.vanish()
 		from, to := one.shared()
 		bad := c.node(from.Chunk.Chain[1].Node)
-		bad.set(func() {
-			bad.refuse = func(o *pb.NodeCommand) proto.Kind {
-				if o.GetCopy() != nil {
-					return proto.NoSpace
-				}
-				return proto.OK
-			}
-		})
+		bad.set(func() { bad.refuse = refuseCopies })
 		chunks, err := one.assign(to, 1)
 		if err != nil || len(chunks[0].Chain) != 2 || chunks[0].Version != 2 || chunks[0].Shared {
 			t.Fatalf("assigned %v, %v", chunks, err)
@@ -235,6 +229,42 @@ func TestACloneThatOneMemberCannotMake(t *testing.T) {
 			t.Errorf("not repaired: %s", show(l))
 		}
 	})
+}
+
+// The holders report some space, but the copy does not fit.
+func TestACloneThatNoHolderHasSpaceFor(t *testing.T) {
+	for others := range 4 {
+		inCluster(t, 3+others, Config{}, func(c *cluster) {
+			one := c.connect(&pb.Hello{})
+			defer one.vanish()
+			from, to := one.shared()
+			holders := c.chainOf(from.Chunk)
+			for _, n := range holders {
+				n.set(func() { n.refuse = refuseCopies })
+			}
+			chunks, err := one.assign(to, 1)
+			switch {
+			case others < 2: // min-replicas
+				if proto.KindOf(proto.FromStatus(err)) != proto.NoSpace {
+					c.t.Errorf("with %d other chunkservers: %v, %v", others, chunks, err)
+				}
+			case err != nil:
+				c.t.Errorf("with %d other chunkservers: %v", others, err)
+			case len(chunks[0].Chain) != others || slices.ContainsFunc(holders, func(n *fakeNode) bool { return n.has(chunks[0].Chunk) != 0 }):
+				c.t.Errorf("with %d other chunkservers, the clone is at %s", others, show(chunks[0]))
+			}
+			if s := c.status().Chunks; s.Assigned != 0 {
+				c.t.Errorf("counted %v", s)
+			}
+		})
+	}
+}
+
+func refuseCopies(o *pb.NodeCommand) proto.Kind {
+	if o.GetCopy() != nil {
+		return proto.NoSpace
+	}
+	return proto.OK
 }
 
 // The clone of an attempt that died with the master is gone on with, once.
@@ -283,10 +313,10 @@ func TestAnUnusedCloneIsDropped(t *testing.T) {
 		defer one.vanish()
 		_, to := one.shared()
 		for _, n := range c.nodes {
-			n.set(func() { n.refuse = func(*pb.NodeCommand) proto.Kind { return proto.NoSpace } })
+			n.set(func() { n.refuse = func(*pb.NodeCommand) proto.Kind { return proto.IO } })
 		}
 		_, err := one.assign(to, 1)
-		wantKind(t, err, proto.NoSpace)
+		wantKind(t, err, proto.Unavailable)
 		if s := c.status().Chunks; s.Assigned != 1 {
 			t.Errorf("while it is wanted: %v", s)
 		}

@@ -136,6 +136,18 @@ func TestHotChunkThatIsClonedOftenMovesUp(t *testing.T) {
 	})
 }
 
+func TestCloneThatDoesNotFitTheFastTierGoesToTheColdOne(t *testing.T) {
+	inTiers(t, 3, Config{}, ssdThenHDD, func(c *tiers) {
+		f := c.closed("f", 1)[0]
+		for _, n := range c.ssd {
+			n.set(func() { n.refuse = refuseCopies })
+		}
+		if c.one.writeClones(f, 3); c.where(f) != onHDD {
+			c.t.Errorf("the chunk is on %s", c.where(f))
+		}
+	})
+}
+
 func TestIdleDataMovesDownAndWrittenDataUp(t *testing.T) {
 	inTiers(t, 4, Config{}, ssdThenHDD, func(c *tiers) {
 		files := c.closed("f", 6)

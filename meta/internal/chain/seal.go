@@ -75,7 +75,7 @@ func (m *Manager) unsealedChain(ctx context.Context, c state.Chunk) ([]proto.Nod
 		return c.Chain, nil
 	}
 	ctx, full := command.TrackFull(ctx)
-	members, fill, err := m.cloneShards(ctx, c, c.Policy)
+	members, fill, err := m.cloneShards(ctx, c, c.Policy, nil)
 	if err != nil {
 		return nil, err
 	}

@@ -1,7 +1,9 @@
 package chain
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"slices"
 	"sync/atomic"
 
@@ -18,7 +20,7 @@ import (
 //  1. It logs the copy as an assigned chunk on the holders of the original.
 //  2. Each holder copies its own replica, or another one's if its own is corrupt. A coded chunk has
 //     no holders: its copy is placed like a new chunk, and decoded from the shards.
-//  3. Members that fail are replaced as in any chain.
+//  3. Members that fail are replaced as in any chain. If all are full, it starts over without them.
 //  4. It logs that the copy takes the index. The original is freed with its last reference.
 //
 // A chunk that is only sealed needs no copy: see unseal.
@@ -71,20 +73,37 @@ func (m *Manager) copyOnWrite(ctx context.Context, by state.Cred, ino proto.Inod
 	if shared.Coded() {
 		plan = m.cloneShards
 	}
-	members, fill, err := plan(ctx, shared, policy)
-	if err != nil {
-		return err
+	for full := []proto.NodeID(nil); ; {
+		members, fill, err := plan(ctx, shared, policy, full)
+		if err != nil {
+			if len(full) > 0 && ctx.Err() == nil { // the others are too few
+				err = proto.E(proto.NoSpace, "", command.Subject(shared), "too few chunkservers have space for a copy of the shared chunk")
+			}
+			return err
+		}
+		result, err := m.cfg.Store.Propose(&state.AssignChunks{
+			Header: state.Header{Cred: by, Now: store.Time(m.cfg.Now())}, Inode: ino, First: index, Chains: [][]proto.NodeID{members},
+		})
+		if err != nil {
+			return err
+		}
+		clone := result.Chunks[0]
+		if clone.Committed { // the last snapshot of it has just been deleted, so it is writable again
+			return nil
+		}
+		if err = m.makeClone(ctx, shared, clone, fill); err != errAllFull {
+			return err
+		}
+		full = append(full, clone.Chain...)
 	}
-	result, err := m.cfg.Store.Propose(&state.AssignChunks{
-		Header: state.Header{Cred: by, Now: store.Time(m.cfg.Now())}, Inode: ino, First: index, Chains: [][]proto.NodeID{members},
-	})
-	if err != nil {
-		return err
-	}
-	clone := result.Chunks[0]
-	if clone.Committed { // the last snapshot of it has just been deleted, so it is writable again
-		return nil
-	}
+}
+
+// errAllFull says that no member had space for a clone, which has been dropped.
+var errAllFull = errors.New("all members are full")
+
+// makeClone is steps 2 to 4 of Unshare.
+func (m *Manager) makeClone(ctx context.Context, shared, clone state.Chunk, fill filler) error {
+	ino, index := clone.Inode, clone.Index
 	unlock, err := m.cfg.Locks.Lock(ctx, clone.ID)
 	if err != nil {
 		return proto.Unavailable
@@ -129,15 +148,16 @@ func (m *Manager) FollowClones(c *state.Commit) (followed bool) {
 // filler creates a member's replica of a clone.
 type filler func(node proto.NodeID, clone state.Chunk) error
 
-// cloneReplicas returns the chain for the clone of a replicated chunk, and how to fill it.
-func (m *Manager) cloneReplicas(ctx context.Context, shared state.Chunk, p proto.Policy) ([]proto.NodeID, filler, error) {
+// cloneReplicas returns the chain for the clone of a replicated chunk, and how to fill it. The chain
+// has none of full.
+func (m *Manager) cloneReplicas(ctx context.Context, shared state.Chunk, p proto.Policy, full []proto.NodeID) ([]proto.NodeID, filler, error) {
 	m.query(ctx, shared, nil)
 	sources := m.Health(shared).Sources()
 	if len(sources) < min(int(p.MinReplicas), len(shared.Chain)) {
 		return nil, nil, proto.E(proto.TooFewReplicas, "", command.Subject(shared), "too few replicas are available to copy it")
 	}
-	members, err := m.placeClone(p, sources)
-	if err == nil && m.cfg.Nodes.Hot(shared.ID) {
+	members, err := m.placeClone(p, sources, full)
+	if err == nil && len(full) == 0 && m.cfg.Nodes.Hot(shared.ID) {
 		members = m.relocateClone(registry.ReplicaRule(p), members)
 	}
 	return members, func(node proto.NodeID, clone state.Chunk) error {
@@ -146,12 +166,12 @@ func (m *Manager) cloneReplicas(ctx context.Context, shared state.Chunk, p proto
 }
 
 // cloneShards is cloneReplicas for a coded chunk. All members decode it at once.
-func (m *Manager) cloneShards(ctx context.Context, shared state.Chunk, p proto.Policy) ([]proto.NodeID, filler, error) {
+func (m *Manager) cloneShards(ctx context.Context, shared state.Chunk, p proto.Policy, full []proto.NodeID) ([]proto.NodeID, filler, error) {
 	h := m.Shards(shared)
 	if h.Count(func(i int) bool { return h.Readable(i) || h.Members[i].Presumed }) < int(shared.Coding.Data) {
 		return nil, nil, proto.E(proto.TooFewReplicas, "", command.Subject(shared), "too few shards are available to decode it")
 	}
-	members, err := m.cfg.Nodes.Extend(registry.ReplicaRule(p), nil, int(p.Replicas), int(p.MinReplicas))
+	members, err := m.cfg.Nodes.Extend(registry.ReplicaRule(p), nil, int(p.Replicas), int(p.MinReplicas), full...)
 	return members, func(node proto.NodeID, clone state.Chunk) error {
 		return m.cfg.Commands.Decode(ctx, node, clone, DescribeShards(h), 0)
 	}, err
@@ -161,15 +181,15 @@ func (m *Manager) cloneShards(ctx context.Context, shared state.Chunk, p proto.P
 // chunkservers stand in for holders that are missing, full, leaving or without the policy's label.
 // Otherwise a chunk that is cloned after each snapshot would pass its shortage on faster than repair
 // could end it. A clone on the cold tier moves up after its first write, as any chunk does.
-func (m *Manager) placeClone(p proto.Policy, sources []proto.NodeID) ([]proto.NodeID, error) {
+func (m *Manager) placeClone(p proto.Policy, sources, full []proto.NodeID) ([]proto.NodeID, error) {
 	rule, least, topology := registry.ReplicaRule(p), int(p.MinReplicas), m.cfg.Nodes.Topology()
 	want := max(least, rule.Copies)
-	holders := m.labeled(sources, rule)
+	holders := m.labeled(health.Without(sources, full...), rule)
 	keep := bestOf(topology, health.Filter(holders, m.cfg.Nodes.Roomy), want, rule)
 	if len(keep) == want {
 		return keep, nil
 	}
-	others, err := m.cfg.Nodes.Extend(rule, keep, want-len(keep), least-len(keep))
+	others, err := m.cfg.Nodes.Extend(rule, keep, want-len(keep), least-len(keep), full...)
 	if err != nil && len(holders) >= least {
 		return bestOf(topology, holders, want, rule), nil
 	}
@@ -216,7 +236,8 @@ func (m *Manager) fillClone(ctx context.Context, clone state.Chunk, fill filler)
 	case len(failed) < len(clone.Chain):
 		return m.replace(ctx, clone, failure{suspects: failed, full: full})
 	case full:
-		return clone, proto.E(proto.NoSpace, "", command.Subject(clone), "no chunkserver of the shared chunk has space for a copy")
+		_, err := m.cfg.Store.Propose(&state.DropAssigned{Inode: clone.Inode, Chunks: []proto.ChunkID{clone.ID}})
+		return clone, cmp.Or(err, errAllFull)
 	}
 	return clone, proto.E(proto.Unavailable, "", command.Subject(clone), "no chunkserver could copy the shared chunk; try again")
 }
