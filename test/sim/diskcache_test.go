@@ -12,6 +12,7 @@ import (
 
 	"github.com/distrifs/distrifs/client"
 	"github.com/distrifs/distrifs/internal/disk"
+	"github.com/distrifs/distrifs/internal/warmup"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -218,6 +219,53 @@ func TestReclaimedWriteOutdatesDiskCache(t *testing.T) {
 		c.must(f.Close())
 		time.Sleep(time.Second)
 		c.wantCached("10b 9990a")
+	})
+}
+
+// A write is still on its way when the writer and the master die, and arrives after the file is cached.
+func TestLateWriteCannotOutdateDiskCache(t *testing.T) {
+	stageCached(t, func(c *cached) {
+		writer, err := c.c.visitor("late")
+		c.must(err)
+		f := c.open(writer, c.ino)
+		c.write(f, 'a', 10, 0)
+		c.must(f.Sync(c.Context()))
+		for _, server := range c.c.chunks {
+			c.c.network.slowDown(link{writer.process.host, server.name}, 2*away)
+		}
+		c.part(writer, true)
+		c.write(f, 'b', 10, 0)
+		c.c.ghosts.Go(func() { _ = f.SyncData(c.Context()) })
+		time.Sleep(100 * time.Millisecond)
+		writer.lose(c.c)
+		c.crashMaster()
+		time.Sleep(away)
+		c.wantCached("10000a")
+		time.Sleep(2 * away)
+		c.must(c.mount().with(c.ino, unix.O_RDONLY, func(f *client.File) error { c.want(f, "10000a"); return nil }))
+		c.wantHit("10000a")
+	})
+}
+
+func TestWarmUpWaitsUntilADeadWriterIsFenced(t *testing.T) {
+	stageCached(t, func(c *cached) {
+		writer := c.mount()
+		f := c.open(writer, c.ino)
+		c.write(f, 'b', 10, 0)
+		c.must(f.SyncData(c.Context()))
+		writer.lose(c.c)
+		c.crashMaster()
+		for _, server := range c.c.chunks {
+			c.c.network.slowDown(link{c.c.master.name, server.name}, 100*time.Millisecond)
+		}
+		c.must(c.reader.with(c.ino, unix.O_RDONLY, func(f *client.File) error {
+			reply := client.MountLink{Client: c.reader.client}.WarmUp(c.Context(), f, warmup.Request{Length: cachedSize, Load: true})
+			if reply.Outcome != warmup.OK || reply.Cached != cachedSize {
+				c.Errorf("%+v", reply)
+			}
+			return nil
+		}))
+		c.wantHit("10b 9990a")
 	})
 }
 

@@ -263,7 +263,7 @@ func (c *Cache) failed(op, name string, err error) {
 	c.stats.Errors++
 	c.mu.Unlock()
 	c.warn.Do(func() {
-		c.cfg.Logger.Warn("the disk cache has failed; reads go to the chunkservers instead",
+		c.cfg.Logger.Warn("an operation of the disk cache has failed; the data concerned comes from the chunkservers",
 			"operation", op, "file", filepath.Join(c.root, name), "error", err)
 	})
 }

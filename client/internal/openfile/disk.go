@@ -1,6 +1,7 @@
 package openfile
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"sync/atomic"
@@ -121,6 +122,32 @@ func (t *Table) keepPrefetched(key *diskcache.Key, data []byte) {
 	}
 }
 
+// How long WarmUp waits for an offer. After a failover there is no lease until the session has
+// resumed and absent writers are back. An offer is withheld briefly while a dead writer is fenced.
+const (
+	leasePatience = 15 * time.Second
+	offerPatience = 500 * time.Millisecond
+	offerPoll     = 100 * time.Millisecond
+)
+
+// awaitOffer is offer for a caller that cannot do without.
+func (i *Inode) awaitOffer(ctx context.Context) (*diskcache.Key, error) {
+	for left := leasePatience; ; left -= offerPoll {
+		if key := i.offer(ctx, 0); key != nil || left <= 0 || !i.Cache.Enabled() {
+			return key, nil
+		}
+		if i.Cache.Lease(i.id) != nil {
+			left = min(left, offerPatience)
+		}
+		if err := syncx.Sleep(ctx, offerPoll); err != nil {
+			return nil, err
+		}
+		if _, err := i.freshSize(ctx); err != nil { // which asks for a lease
+			return nil, err
+		}
+	}
+}
+
 // WarmUp brings a range into the disk cache, and returns how much of it is there and how much of that
 // was fetched. Without load it only counts what was not evicted since. It fails with Busy if the
 // file is not offered, and with NoSpace for any failure of the cache.
@@ -133,12 +160,12 @@ func (h *Handle) WarmUp(ctx context.Context, off, n int64, load bool) (cached, f
 		return 0, 0, err
 	}
 	changing := proto.E(proto.Busy, "", "", "it is open for writing, or being changed")
-	key := i.offer(ctx, 0)
+	key, err := i.awaitOffer(ctx)
 	if key == nil {
-		return 0, 0, changing
+		return 0, 0, cmp.Or(err, error(changing))
 	}
 	var present, added atomic.Int64
-	err = eachFrame(ctx, off, int(min(n, key.Size-off)), withinPiece, func(ctx context.Context, at int64, n int) error {
+	err = eachFrame(ctx, off, int(max(0, min(n, key.Size-off))), withinPiece, func(ctx context.Context, at int64, n int) error {
 		switch {
 		case !load && !i.Disk.Has(key, at):
 			return nil
