@@ -33,18 +33,16 @@ func (c *cluster) cacher() *client { return c.obliging(&pb.Hello{Leases: true, D
 func (one *client) offerOf(ino uint64) offer {
 	one.c.t.Helper()
 	reply := must[*pb.AcquireReply](one.c.t)(one.acquire(ino, pb.LeaseMode_LEASE_SHARED))
-	if o := offerIn(reply.Grants, reply.Attr); o != (offer{}) {
-		return o
+	if g := reply.Grants; g.GetCacheEpoch() != 0 && !slices.Contains(g.Withheld, ino) {
+		return offer{g.CacheEpoch, reply.Attr.Change}
 	}
-	again := must[*pb.AttrReply](one.c.t)(one.api().GetAttr(one.c.t.Context(), &pb.GetAttrRequest{Caller: one.asks(), Inode: ino})) // as a client does
-	return offerIn(again.Grants, again.Attr)
+	return offer{}
 }
 
-func offerIn(g *pb.Grants, attr *pb.Attr) offer {
-	if g.GetCacheEpoch() == 0 || slices.Contains(g.Withheld, attr.Inode) || !slices.Contains(slices.Concat(g.Shared, g.Exclusive), attr.Inode) {
-		return offer{}
-	}
-	return offer{g.CacheEpoch, attr.Change}
+// askForOffer does what a client does before it reads a file whose offer was withheld.
+func (one *client) askForOffer(ino uint64) {
+	one.c.t.Helper()
+	must[*pb.AttrReply](one.c.t)(one.api().GetAttr(one.c.t.Context(), &pb.GetAttrRequest{Caller: one.asks(), Inode: ino}))
 }
 
 func (one *client) mustOffer(ino uint64) offer {
@@ -114,6 +112,10 @@ func TestDeadWriterOutdatesOffer(t *testing.T) {
 				time.Sleep(2 * time.Minute)
 				reader = c.cacher()
 				defer reader.vanish()
+				if failover.after {
+					reader.wantWithheld(f)
+					reader.askForOffer(f)
+				}
 				reader.wantOutdated(f, old)
 			})
 		})
@@ -307,11 +309,9 @@ func TestFileOfAWriterThatDiedWithTheMasterIsFencedBeforeAnOffer(t *testing.T) {
 				}
 				reader := c.cacher()
 				defer reader.vanish()
-				reply := must[*pb.AcquireReply](c.t)(reader.acquire(f.Attr.Inode, pb.LeaseMode_LEASE_SHARED))
-				if o := offerIn(reply.Grants, reply.Attr); o != (offer{}) {
-					c.t.Errorf("offered as %v at version %d", o, reader.locate(f).Version)
-				}
+				reader.wantWithheld(f.Attr.Inode)
 				for range 2 {
+					reader.askForOffer(f.Attr.Inode)
 					if reader.mustOffer(f.Attr.Inode); reader.locate(f).Version != written+1 {
 						c.t.Errorf("written at version %d, and offered at %d", written, reader.locate(f).Version)
 					}
