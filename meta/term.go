@@ -297,11 +297,11 @@ func (t *term) buildChunks(cfg *Config, cluster state.Config) {
 		Sessions: t.sessions, Reclaimer: t.collector, Log: cfg.Logger, Now: cfg.Now,
 		RepairWake: t.repairWake, RecoveryOrigin: t.tombstones.RecoveryOrigin, MayReclaim: t.tombstones.MayReclaim, Expose: t.prober.Expose,
 		DeadAfter: cfg.DeadAfter, RepairDelay: cfg.RepairDelay, RetryEvery: cfg.RepairEvery,
+		EmptyDiskCaches: func() error { return t.leases.EmptyDiskCaches() }, // built later
 	})
 	t.scrub = scrub.New(scrub.Config{
 		Store: t.store, Nodes: t.nodes, Commands: t.commands, Locks: &t.chunkLocks, Chains: t.chains,
 		Log: cfg.Logger, Now: cfg.Now, InSafeMode: t.inSafeMode, Rate: cfg.RepairRate,
-		EmptyDiskCaches: func() error { return t.leases.EmptyDiskCaches() }, // built later
 	})
 	t.commands.Agreement = t.scrub.Agreement
 	// The previous term may not have fenced the writes of expired sessions, and a restore ends

@@ -247,6 +247,25 @@ func TestLateWriteCannotOutdateDiskCache(t *testing.T) {
 	})
 }
 
+// The replicas may or may not have kept the unsynced write.
+func TestPowerLossOfAChainOutdatesDiskCache(t *testing.T) {
+	stageCached(t, func(c *cached) {
+		c.change(c.mount(), overwrite)
+		time.Sleep(100 * time.Millisecond)
+		c.must(c.reader.with(c.ino, unix.O_RDONLY, func(f *client.File) error { c.want(f, "10b 9990a"); return nil }))
+		time.Sleep(100 * time.Millisecond)
+		c.must(c.reader.stop())
+		c.c.losePower(c.c.chunks, 100*time.Millisecond)
+		time.Sleep(away)
+		c.must(c.reader.start())
+		kept, err := c.mount().readAll(c.ino)
+		c.must(errors.Join(err, c.reader.expect(c.ino, kept)))
+		if hits := c.reader.client.Stats().DiskCache.Hits; hits > 0 {
+			c.Errorf("%d bytes came from the disk cache", hits)
+		}
+	})
+}
+
 func TestWarmUpWaitsUntilADeadWriterIsFenced(t *testing.T) {
 	stageCached(t, func(c *cached) {
 		writer := c.mount()

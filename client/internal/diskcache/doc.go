@@ -25,7 +25,8 @@
 //     holds for every file that it may have been writing, while the master keeps its tombstone
 //     (meta/internal/chain/suspects.go). If the writer returns to reclaim its data, the counter must
 //     not move, so the epoch is replaced instead.
-//   - An operator's choice between replicas that differ replaces the epoch too.
+//   - An operator's choice between replicas that differ replaces the epoch too. So does a chain
+//     that goes on after all its members may have lost unsynced bytes with their power.
 //   - A restore from a backup makes counters repeat, and ends the epoch. Epochs are random, so they
 //     repeat neither then nor in another cluster.
 //   - An inode ID contains a generation, or the ID of a snapshot, and is never used again.
@@ -39,9 +40,6 @@
 // a 128-bit tag over all three. A CRC would not do: all blocks that end with their own CRC have the
 // same one, so a disk that returns an older version of such a block would go unnoticed. Nothing is
 // synced, because a block or tag that is torn, lost or misplaced fails this check.
-//
-// Replicas can still go back with no command in the log, when a whole chain loses unsynced bytes with
-// its power. The cache then keeps what was written, until the file's next change.
 //
 // # The directory
 //

@@ -66,6 +66,8 @@ type Config struct {
 	RecoveryOrigin func(proto.InodeID) state.Origin
 	// MayReclaim reports whether an expired session may still commit its writes to a file.
 	MayReclaim func(proto.InodeID) bool
+	// EmptyDiskCaches accompanies a change of data that no change counter shows.
+	EmptyDiskCaches func() error
 	// Expose probes a chunkserver, and reports whether it has just been found unreachable.
 	Expose func(context.Context, proto.NodeID) bool
 
@@ -195,6 +197,11 @@ func (m *Manager) Set(c state.Chunk, chain []proto.NodeID, why Reason) (state.Ch
 		m.cfg.Log.WarnContext(event.Says("chunk {chunk} continues with what one replica has kept"),
 			"all replicas were being written when their machines stopped: unsynced data may be lost",
 			"chunk", c.ID, "version", to)
+		if c.Committed { // a cache may have what was lost
+			if err := m.cfg.EmptyDiskCaches(); err != nil {
+				return c, &proto.Error{Kind: proto.KindOf(err), Op: "change chain", Subject: command.Subject(c), Err: err}
+			}
+		}
 	}
 	result, err := m.cfg.Store.Propose(&state.SetChain{Chunk: c.ID, From: c.Version, To: to, Chain: chain})
 	if err != nil {

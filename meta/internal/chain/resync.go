@@ -1,6 +1,7 @@
 package chain
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -101,9 +102,10 @@ func (m *Manager) Fence(ctx context.Context, c state.Chunk) error {
 
 // Overrule gives all members the bytes of one, at the next version. All must be good. The caller
 // holds the chunk's lock.
-func (m *Manager) Overrule(ctx context.Context, c state.Chunk, source proto.NodeID) error {
+func (m *Manager) Overrule(ctx context.Context, c state.Chunk, source proto.NodeID) (err error) {
 	defer m.fencing.hide(c.ID)()
-	c, err := m.Set(c, c.Chain, "an operator has chosen a replica")
+	defer func() { err = cmp.Or(err, m.cfg.EmptyDiskCaches()) }() // even a failure may have changed some replicas
+	c, err = m.Set(c, c.Chain, "an operator has chosen a replica")
 	if err != nil {
 		return err
 	}

@@ -1,7 +1,6 @@
 package scrub
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"log/slog"
@@ -32,8 +31,6 @@ type Config struct {
 	Now        func() time.Time
 	InSafeMode func() bool
 	Rate       uint64 // bytes per second of one comparison; 0 is unlimited
-	// EmptyDiskCaches follows a change of data that no change counter shows.
-	EmptyDiskCaches func() error
 }
 
 // Service compares replicas, and keeps what it has found.
@@ -266,8 +263,7 @@ func (s *Service) Resolve(ctx context.Context, id proto.ChunkID, keep proto.Node
 	case len(s.members(c)) < len(c.Chain):
 		return fail(proto.TooFewReplicas, "all of the chunkservers %v must be up, newer than 0.3.0 and have a good replica; try again after repair", c.Chain)
 	}
-	// Even a failure may have changed some replicas.
-	if err := cmp.Or(s.cfg.Chains.Overrule(ctx, c, keep), s.cfg.EmptyDiskCaches()); err != nil {
+	if err := s.cfg.Chains.Overrule(ctx, c, keep); err != nil {
 		return err
 	}
 	event.ReplicasResolved(s.cfg.Log, id, keep)

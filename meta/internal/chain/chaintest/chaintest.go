@@ -30,6 +30,7 @@ func (noGarbage) Deleted() uint64                                        { retur
 // New returns a running Manager that observes the cluster's store.
 func New(c *nodetest.Cluster) *chain.Manager {
 	m := chain.New(chain.Config{
+		MayReclaim: func(proto.InodeID) bool { return true }, EmptyDiskCaches: func() error { return nil },
 		Store: c.Store, Tasks: c.Tasks, Nodes: c.Nodes, Commands: c.Commands, Locks: c.Locks, Log: c.Log, Now: time.Now,
 		Sessions: sessions{}, Reclaimer: noGarbage{}, RecoveryOrigin: func(proto.InodeID) (none state.Origin) { return },
 		DeadAfter: nodetest.DeadAfter, RetryEvery: time.Second,
