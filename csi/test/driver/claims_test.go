@@ -51,7 +51,6 @@ func TestReadWriteOnceLastsAsLongAsItsMount(t *testing.T) {
 			old := plugin
 			plugin = a.startPlugin().ready()
 			old.terminate().exits()
-			a.NodeClient = csi.NewNodeClient(a.dial("csi.sock"))
 		}},
 		{"a crash of the worker", func() { check(t, syscall.Kill(load.Children(plugin.pid)[0], syscall.SIGKILL)) }},
 		{"a crash of the master", func() { s.Master.Kill(); s.Master.Launch() }},

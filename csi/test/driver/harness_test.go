@@ -89,7 +89,7 @@ func newSite(t *testing.T, masterArgs ...string) *site {
 	s.tokenFile = s.newToken("--manage", "--uses", "10")
 	s.home = s.newHost("home")
 	s.startController()
-	s.ControllerClient = csi.NewControllerClient(s.home.dial("controller.sock"))
+	s.ControllerClient = csi.NewControllerClient(endpoint(s.home.path("controller.sock")))
 	return s
 }
 
@@ -172,7 +172,7 @@ func (s *site) newHost(name string) *host {
 	check(s.t, err)
 	check(s.t, os.Chmod(dir, 0o755))
 	h := &host{site: s, name: name, dir: dir}
-	h.NodeClient = csi.NewNodeClient(h.dial("csi.sock"))
+	h.NodeClient = csi.NewNodeClient(endpoint(h.path("csi.sock")))
 	s.t.Cleanup(func() {
 		for _, p := range h.pods {
 			if !p.job.Done() {
@@ -199,13 +199,24 @@ func (s *site) newNode(name string) (h *host, keeper, plugin *pod) {
 
 func (h *host) path(name string) string { return filepath.Join(h.dir, name) }
 
-func (h *host) dial(socket string) *grpc.ClientConn {
+// endpoint is the path of a driver's socket. Each call has its own connection, as the kubelet's do.
+// gRPC notices in the background that a process has ended, so a kept connection could still take a
+// call that is meant for the successor.
+type endpoint string
+
+func (e endpoint) Invoke(ctx context.Context, method string, req, reply any, opts ...grpc.CallOption) error {
 	soon := backoff.Config{BaseDelay: 20 * time.Millisecond, Multiplier: 1, MaxDelay: 20 * time.Millisecond}
-	conn, err := grpc.NewClient("unix://"+h.path(socket), grpc.WithTransportCredentials(insecure.NewCredentials()),
+	conn, err := grpc.NewClient("unix://"+string(e), grpc.WithTransportCredentials(insecure.NewCredentials()),
 		grpc.WithDefaultCallOptions(grpc.WaitForReady(true)), grpc.WithConnectParams(grpc.ConnectParams{Backoff: soon, MinConnectTimeout: time.Minute}))
-	check(h.site.t, err)
-	h.site.t.Cleanup(func() { conn.Close() })
-	return conn
+	if err != nil {
+		return err
+	}
+	defer conn.Close()
+	return conn.Invoke(ctx, method, req, reply, opts...)
+}
+
+func (endpoint) NewStream(context.Context, *grpc.StreamDesc, string, ...grpc.CallOption) (grpc.ClientStream, error) {
+	return nil, status.Error(codes.Unimplemented, "the driver has no streaming RPCs")
 }
 
 func (h *host) clusterFlags(socket string) []string {

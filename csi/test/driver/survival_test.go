@@ -101,7 +101,6 @@ func TestApplicationsOutliveTheDriver(t *testing.T) {
 				t.Error("the broken plugin is ready")
 			}
 			broken.terminate().exits()
-			h.NodeClient = csi.NewNodeClient(h.dial("csi.sock"))
 			check(t, h.bind(ids[0], "pod0", false)) // the old plugin has its socket back
 		}},
 		{"an upgrade while the master is down", false, func() {
@@ -225,7 +224,6 @@ func TestDriverFollowsReplacedMasters(t *testing.T) {
 	s.startController()
 	h.startPlugin().ready()
 	plugin.terminate().exits()
-	h.NodeClient = csi.NewNodeClient(h.dial("csi.sock"))
 	s.expect(h.publish(s.create(fromVolume(request("second", mib), first)), "second", false), "cat f", "kept")
 	s.Shell(running, "echo new >f; sync f")
 }

@@ -107,7 +107,6 @@ func TestEachPersistentVolumeHasItsOwnOptions(t *testing.T) {
 	next := h.startPlugin("--mount-memory", "128").ready()
 	plugin.terminate().exits()
 	s.expect(h.path("other"), settings, "1 io-timeout=7s memory-limit=128MiB")
-	h.NodeClient = csi.NewNodeClient(h.dial("csi.sock"))
 	h.release(id, "reader", "writer", "other", "reader2")
 	next.serves(0)
 }
