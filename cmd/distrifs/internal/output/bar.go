@@ -1,6 +1,7 @@
 package output
 
 import (
+	"io"
 	"os"
 	"sync/atomic"
 	"time"
@@ -20,6 +21,10 @@ func NewBar(out *os.File, verb string, wanted bool) *Bar {
 	if !wanted || !term.IsTerminal(int(out.Fd())) {
 		return &Bar{}
 	}
+	return shownBar(out, verb)
+}
+
+func shownBar(out io.Writer, verb string) *Bar {
 	return &Bar{bar: progressbar.NewOptions64(0,
 		progressbar.OptionSetWriter(out),
 		progressbar.OptionSetDescription(verb),
@@ -46,6 +51,7 @@ func (p *Bar) File() func(done int64) {
 	if p.bar == nil {
 		return func(int64) {}
 	}
+	p.bar.StartWithoutRender() // or the first bytes would seem to have taken no time
 	var shown atomic.Int64
 	return func(done int64) {
 		if before := shown.Load(); done > before {
