@@ -34,9 +34,13 @@ type warmUp struct {
 	Fetched              int `json:"fetched_bytes"`
 }
 
-func (s *cacheScene) warmUp(name string) (w warmUp) {
+func (s *cacheScene) warmUp(names ...string) (w warmUp) {
 	s.t.Helper()
-	s.must(json.Unmarshal([]byte(s.Tool("warmup", "--json", filepath.Join(s.a.Path, name)).Must()), &w))
+	args := []string{"warmup", "--json"}
+	for _, name := range names {
+		args = append(args, filepath.Join(s.a.Path, name))
+	}
+	s.must(json.Unmarshal([]byte(s.Tool(args...).Must()), &w))
 	return w
 }
 
@@ -142,6 +146,20 @@ func TestDiskCacheOutlastsItsMount(t *testing.T) {
 	}
 }
 
+// Counted twice, the large file would not fit.
+func TestWarmUpCountsEachFileOnce(t *testing.T) {
+	s := newCacheScene(t)
+	s.Shell(s.b.Path, "mkdir -p d/e; head -c 9000000 /dev/urandom >d/large; ln d/large d/e/link; echo small >d/e/small; ln -s d alias")
+	s.b.Remount()
+	all := warmUp{Files: 2, Bytes: 9000006, Cached: 9000006, Fetched: 9000006}
+	for _, names := range [][]string{{"d"}, {"d", "d"}, {"alias", "d"}, {"d", "d/e", "d/e/small"}, {"d/e/small", "d/e", "d"}} {
+		if got := s.warmUp(names...); got != all {
+			t.Errorf("%v: got %+v, want %+v", names, got, all)
+		}
+		all.Fetched = 0
+	}
+}
+
 func TestWarmUpSaysWhatIsWrong(t *testing.T) {
 	s := newCacheScene(t)
 	s.Shell(s.b.Path, "truncate -s 20M large; echo data >open; echo data >small")
@@ -165,6 +183,7 @@ func TestWarmUpSaysWhatIsWrong(t *testing.T) {
 	s.holds(second, "small", "data\n")
 	unusable := s.Mount("--cache-dir", "/dev/null/cache")
 	s.refuses("not a directory", "warmup", filepath.Join(unusable.Path, "small"))
+	s.refuses("cached 0 B of 20 MiB in 2 files", "warmup", filepath.Join(unusable.Path, "small"), filepath.Join(unusable.Path, "large"))
 	s.holds(unusable, "small", "data\n")
 }
 

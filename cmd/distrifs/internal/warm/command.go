@@ -22,6 +22,8 @@ type report struct {
 	Fetched   uint64 `json:"fetched_bytes"`
 	CacheSize uint64 `json:"cache_size"`
 	Failed    uint64 `json:"failed"`
+
+	cacheErr error
 }
 
 // Command returns 'distrifs warmup'.
@@ -58,6 +60,8 @@ distrifs warmup --json /mnt/distrifs/models/*.safetensors`,
 
 func (r *report) verdict() error {
 	switch {
+	case r.cacheErr != nil:
+		return r.cacheErr
 	case r.Failed > 0:
 		return fmt.Errorf("%s could not be loaded", output.Counted(r.Failed, "path"))
 	case r.Cached >= r.Bytes:
@@ -88,13 +92,13 @@ func run(ctx context.Context, paths []string) (r report, err error) {
 	if err != nil {
 		return r, err
 	}
-	r = report{loaded.files, loaded.bytes, loaded.cached, loaded.fetched, before.Size, t.skipped + loaded.failed}
+	r = report{loaded.files, loaded.bytes, loaded.cached, loaded.fetched, before.Size, t.skipped + loaded.failed, loaded.cacheErr}
 	if loaded.evicted > before.Evicted { // perhaps some of this data
 		left, err := t.pass(ctx, pass{ask: true, limit: before.Size})
 		if err != nil {
 			return r, err
 		}
-		r.Cached = min(r.Cached, left.cached)
+		r.Cached, r.cacheErr = min(r.Cached, left.cached), cmp.Or(r.cacheErr, left.cacheErr)
 	}
 	return r, nil
 }

@@ -28,6 +28,7 @@ const (
 // trees are files and directories of one mount.
 type trees struct {
 	roots   []string
+	inodes  map[uint64]bool // of the roots
 	device  uint64
 	first   string // the first root, as it was given
 	skipped uint64 // bad paths
@@ -35,12 +36,15 @@ type trees struct {
 
 func deviceOf(info fs.FileInfo) uint64 { return uint64(info.Sys().(*syscall.Stat_t).Dev) }
 
+func inodeOf(info fs.FileInfo) uint64 { return info.Sys().(*syscall.Stat_t).Ino }
+
 // cacheError is a failure of the mount's cache, which concerns all paths.
 type cacheError struct{ error }
 
 // newTrees checks the paths, and returns the state of their mount's cache. It prints and counts the
 // bad paths. It fails if the cache does, or if no path is left.
 func newTrees(paths []string) (t trees, cache warmup.Reply, err error) {
+	t.inodes = map[uint64]bool{}
 	for i, path := range paths {
 		err := t.add(path, &cache)
 		if err == nil {
@@ -78,8 +82,21 @@ func (t *trees) add(path string, cache *warmup.Reply) error {
 	} else if path, err = filepath.EvalSymlinks(path); err != nil {
 		return err
 	}
-	t.roots = append(t.roots, path)
+	t.roots, t.inodes[inodeOf(info)] = append(t.roots, path), true
 	return nil
+}
+
+// enter reports whether a file or directory is in the mount, and new to a walk. Only roots and hard
+// links can come up twice, so seen holds no others.
+func (t trees) enter(info fs.FileInfo, seen map[uint64]bool) bool {
+	ino := inodeOf(info)
+	if deviceOf(info) != t.device || seen[ino] {
+		return false
+	}
+	if t.inodes[ino] || !info.IsDir() && info.Sys().(*syscall.Stat_t).Nlink > 1 {
+		seen[ino] = true
+	}
+	return true
 }
 
 func describe(path string) (warmup.Reply, error) {
@@ -123,12 +140,15 @@ type totals struct {
 	mu                       sync.Mutex
 	cached, fetched, evicted uint64
 	failed                   uint64
+
+	cacheErr error // why the pass stopped asking
 }
 
-// pass fails if the cache does, or ctx ends. A loading pass prints and counts the other errors.
+// pass fails only if ctx ends. Once the cache has failed, it just counts the remaining files. A
+// loading pass prints and counts the other errors.
 func (t trees) pass(ctx context.Context, p pass) (*totals, error) {
-	sum := new(totals)
-	group, ctx := errgroup.WithContext(ctx)
+	sum, seen := new(totals), map[uint64]bool{}
+	group, asking := errgroup.WithContext(ctx)
 	group.SetLimit(parallelFiles)
 	visit := func(path string, entry fs.DirEntry, err error) error {
 		var info fs.FileInfo
@@ -141,32 +161,32 @@ func (t trees) pass(ctx context.Context, p pass) (*totals, error) {
 		case err != nil:
 			p.fail(sum, path, err)
 		case info == nil:
-		case deviceOf(info) != t.device && info.IsDir():
-			return filepath.SkipDir
-		case deviceOf(info) == t.device && info.Mode().IsRegular():
+		case !t.enter(info, seen):
+			if entry.IsDir() {
+				return filepath.SkipDir
+			}
+		case info.Mode().IsRegular():
 			size := min(uint64(info.Size()), p.limit-min(sum.bytes, p.limit))
 			sum.files, sum.bytes = sum.files+1, sum.bytes+uint64(info.Size())
 			if p.found != nil {
 				p.found(sum.files)
 			}
-			if p.ask && size > 0 {
-				group.Go(func() error { return p.file(ctx, sum, path, int64(size)) })
+			if p.ask && size > 0 && asking.Err() == nil {
+				group.Go(func() error { return p.file(asking, sum, path, int64(size)) })
 			}
 		}
 		return nil
 	}
-	var err error
 	for _, root := range t.roots {
-		if err == nil {
-			err = filepath.WalkDir(root, visit)
+		if filepath.WalkDir(root, visit) != nil { // ctx has ended
+			break
 		}
 	}
-	if failure := group.Wait(); failure != nil {
-		err = failure
-	}
-	return sum, err
+	sum.cacheErr = group.Wait()
+	return sum, context.Cause(ctx)
 }
 
+// file fails only if the cache does.
 func (p pass) file(ctx context.Context, sum *totals, path string, size int64) error {
 	f, err := os.OpenFile(path, os.O_RDONLY|syscall.O_NOFOLLOW|syscall.O_NONBLOCK, 0) // it may have been replaced
 	if err != nil {
@@ -196,7 +216,7 @@ func (p pass) file(ctx context.Context, sum *totals, path string, size int64) er
 			break
 		}
 	}
-	return context.Cause(ctx)
+	return nil
 }
 
 func (p pass) fail(sum *totals, path string, err error) {
