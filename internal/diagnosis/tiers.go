@@ -1,6 +1,8 @@
 package diagnosis
 
 import (
+	"slices"
+
 	"github.com/distrifs/distrifs/proto/pb"
 )
 
@@ -19,14 +21,17 @@ func TierNote(tiers []*pb.TierStatus, i int) string {
 	return tierProblems[i].effect + ", because " + tiers[i].Unavailable
 }
 
-// tiers reports each tier that cannot take data. Writes go on while either can.
+// tiers reports each tier that cannot take data, once for each reason. Writes go on while either can.
 func (j *judge) tiers() {
 	for i, problem := range tierProblems {
 		affected := filter(j.Policies.GetInUse(), func(use *pb.PolicyInUse) bool { return TierNote(use.Tiers, i) != "" })
-		if len(affected) > 0 {
-			describe := func(use *pb.PolicyInUse) string { return PolicyName(use) + ": " + TierNote(use.Tiers, i) }
-			j.add(Warning, problem.code, listed(affected, "policy "+problem.state, "policies "+problem.state, describe),
+		for len(affected) > 0 {
+			note := TierNote(affected[0].Tiers, i)
+			alike := func(use *pb.PolicyInUse) bool { return TierNote(use.Tiers, i) == note }
+			policies := listed(filter(affected, alike), "policy "+problem.state, "policies "+problem.state, PolicyName)
+			j.add(Warning, problem.code, policies+" For now, "+note+".",
 				"Nothing is lost. Check the labels in 'distrifs status'. Start or add chunkservers with the label, or free space on them.")
+			affected = slices.DeleteFunc(affected, alike)
 		}
 	}
 }
