@@ -27,7 +27,12 @@ type kernelState struct {
 	attrs   bool
 	dirty   bool // its pages may be dirty, and have no other protection than this lease
 	written bool // it has written to the file since, and so distrusts size and times by itself
+
+	suspended bool // Suspend has begun to invalidate it all, and nothing was added since
 }
+
+// expose records that the kernel may cache something more.
+func (k *kernelState) expose() { k.any, k.suspended = true, false }
 
 // AttachKernel sets the caches to invalidate before a lease ends.
 func (c *Cache) AttachKernel(caches fstypes.Caches) {
@@ -124,7 +129,8 @@ func exposeAttr(attr *fstypes.Attr) bool {
 	if l == nil || l.ending() || l.hasAttr && l.attr.Change > attr.Change {
 		return false
 	}
-	l.kernel.any, l.kernel.attrs, l.kernel.written = true, true, false
+	l.kernel.expose()
+	l.kernel.attrs, l.kernel.written = true, false
 	return true
 }
 
@@ -136,7 +142,7 @@ func (c *Cache) exposeDir(dir proto.InodeID, subdir bool) (l *lease, ttl time.Du
 	if l == nil || ttl <= 0 || l.ending() || c.hints.volatile.Has(dir) && (!subdir || l.since > l.generation) {
 		return nil, 0
 	}
-	l.kernel.any = true
+	l.kernel.expose()
 	return l, ttl
 }
 
@@ -227,7 +233,7 @@ func (c *Cache) coversEntries(dir proto.InodeID) bool {
 
 // exposeMoved records that the kernel may cache a renamed entry under its directory's lease.
 func (c *Cache) exposeMoved(key Key, ino proto.InodeID) {
-	c.held[key.Dir].kernel.any = true
+	c.held[key.Dir].kernel.expose()
 	c.kernel.AddEntry(key.Dir, key.Name, ino)
 }
 
@@ -254,7 +260,7 @@ func (c *Cache) pageGeneration(ino proto.InodeID) fstypes.LeaseGeneration {
 	if l == nil {
 		return 0
 	}
-	l.kernel.any = true
+	l.kernel.expose()
 	return fstypes.LeaseGeneration(l.generation)
 }
 

@@ -411,3 +411,28 @@ func TestRecallNumberOfAnOldMasterIsNotSentToTheNext(t *testing.T) {
 		}
 	})
 }
+
+func TestRepeatedHelloInvalidatesOnlyWhatIsNew(t *testing.T) {
+	run(t, func(f *fixture) {
+		f.give(shared, file(7))
+		f.give(exclusive, file(8))
+		f.PageGeneration(7)
+		f.PageGeneration(8)
+		f.Suspend()
+		f.wantCalls("discard")
+		if f.PageGeneration(7) != 0 {
+			t.Error("the kernel may cache under a shared lease before the Welcome")
+		}
+		f.Suspend()
+		f.wantCalls()
+
+		f.recall(shared, 8) // the next Hello no longer claims it
+		f.calls = nil
+		f.Suspend()
+		f.wantCalls("discard")
+
+		f.welcome(1, true)
+		f.Suspend()
+		f.wantCalls("discard", "discard")
+	})
+}

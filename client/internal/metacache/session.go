@@ -40,7 +40,8 @@ func (c *Cache) Suspend() (claims []uint64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	s := &c.session
-	if !s.resuming {
+	retry := s.resuming
+	if !retry {
 		s.lostAt = time.Now()
 	}
 	s.resuming, s.claimed = true, map[proto.InodeID]bool{}
@@ -64,7 +65,15 @@ func (c *Cache) Suspend() (claims []uint64) {
 	}
 	c.searchable.Purge()
 	c.pool.each(claim)
-	c.discardKernel(func(l *lease) bool { return !l.exclusive() })
+	// A master may refuse Hellos faster than the kernel drops its caches, so retries must not add
+	// the same work again.
+	c.discardKernel(func(l *lease) bool {
+		if l.exclusive() || retry && l.kernel.suspended {
+			return false
+		}
+		l.kernel.suspended = true
+		return true
+	})
 	return claims
 }
 
