@@ -18,6 +18,9 @@ func TierNote(tiers []*pb.TierStatus, i int) string {
 	if i >= min(len(tiers), len(tierProblems)) || tiers[i].Unavailable == "" {
 		return ""
 	}
+	if !slices.ContainsFunc(tiers, func(t *pb.TierStatus) bool { return t.Unavailable == "" }) {
+		return "neither tier meets the policy: " + tiers[i].Unavailable
+	}
 	return tierProblems[i].effect + ", because " + tiers[i].Unavailable
 }
 
@@ -30,7 +33,7 @@ func (j *judge) tiers() {
 			alike := func(use *pb.PolicyInUse) bool { return TierNote(use.Tiers, i) == note }
 			policies := listed(filter(affected, alike), "policy "+problem.state, "policies "+problem.state, PolicyName)
 			j.add(Warning, problem.code, policies+" For now, "+note+".",
-				"Nothing is lost. Check the labels in 'distrifs status'. Start or add chunkservers with the label, or free space on them.")
+				"Check the labels in 'distrifs status'. Start or add chunkservers with the label, or free space on them.")
 			affected = slices.DeleteFunc(affected, alike)
 		}
 	}

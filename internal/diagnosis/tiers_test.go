@@ -30,3 +30,18 @@ func TestTierWarningGivesEachReasonOnce(t *testing.T) {
 		}
 	}
 }
+
+func TestTierNoteNamesOnlyAUsableFallback(t *testing.T) {
+	up, down := &pb.TierStatus{}, &pb.TierStatus{Unavailable: "it is down"}
+	const neither = "neither tier meets the policy: it is down"
+	for tiers, want := range map[[2]*pb.TierStatus][2]string{
+		{up, up}:     {},
+		{down, up}:   {"new data goes to the cold tier, because it is down", ""},
+		{up, down}:   {"", "idle data stays on the fast tier, because it is down"},
+		{down, down}: {neither, neither},
+	} {
+		if got := [2]string{TierNote(tiers[:], 0), TierNote(tiers[:], 1)}; got != want {
+			t.Errorf("%v: got %q, want %q", tiers, got, want)
+		}
+	}
+}
