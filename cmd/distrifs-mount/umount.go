@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"runtime"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -114,11 +113,7 @@ const silentWait = 2 * time.Second
 func awaitSaved(ctx context.Context, mountpoint string) error {
 	saved := make(chan error, 1)
 	go func() {
-		// A signal that the kernel gives to this thread would not be handled before the mount replies.
-		runtime.LockOSThread() // and never unlocked, because of its mask
-		var blocked unix.Sigset_t
-		blocked.Val[0] = 1<<(unix.SIGHUP-1) | 1<<(unix.SIGINT-1) | 1<<(unix.SIGTERM-1)
-		_ = unix.PthreadSigmask(unix.SIG_BLOCK, &blocked, nil) // fails only for bad arguments
+		defer cli.DivertSignals()()
 		saved <- saveAll(mountpoint)
 	}()
 	for explain := time.After(silentWait); ; {

@@ -3,6 +3,7 @@ package mounting
 import (
 	"bytes"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -157,6 +158,26 @@ func TestWarmUpCountsEachFileOnce(t *testing.T) {
 			t.Errorf("%v: got %+v, want %+v", names, got, all)
 		}
 		all.Fetched = 0
+	}
+}
+
+// The limit would delay the call for over an hour.
+func TestWarmUpEndsAtASignal(t *testing.T) {
+	s := newCacheScene(t)
+	s.Shell(s.b.Path, "head -c 4M /dev/urandom >f")
+	s.b.Remount()
+	dir := filepath.Join(s.Dir, "cache")
+	limited := s.Mount("--cache-dir", dir, "-o", "read-limit=1KiB/s")
+	job := s.Tool("warmup", filepath.Join(limited.Path, "f"))
+	cluster.Until(t, cluster.StartLimit, "warmup waits for the limit", func() error {
+		if s.Shell(s.Dir, "find cache -type f -size +512k 2>/dev/null || true") == "" {
+			return errors.New("it has fetched nothing")
+		}
+		return nil
+	})
+	job.Signal(unix.SIGINT)
+	if out, err := job.Wait(cluster.StopLimit); err == nil || !strings.Contains(out, "interrupted by a signal") {
+		t.Errorf("got %v: %s", err, out)
 	}
 }
 

@@ -32,9 +32,9 @@ func Command() *cobra.Command {
 		Use:   "warmup PATH...",
 		Short: "Load files into the disk cache of a mount",
 		Args:  cli.Args(1, -1),
-		Long: `Load files and trees into the disk cache of the mount that they are in, which needs the mount
-option cache-dir. Data that is cached already is verified, not fetched. Symbolic links and other
-filesystems inside a tree are skipped. A progress bar is shown on a terminal.
+		Long: `Load files and trees into the disk cache of their mount. All paths must be in one mount, which
+needs the option cache-dir. Data that is cached already is verified, not fetched. Symbolic links and
+other filesystems inside a tree are skipped. A progress bar is shown on a terminal.
 
 The command fails unless all the data is in the cache at the end. If the cache is too small, it
 loads as much as fits.`,
@@ -73,13 +73,32 @@ func (r *report) verdict() error {
 		humanize.IBytes(r.CacheSize))
 }
 
-func run(ctx context.Context, paths []string) (r report, err error) {
+// run does not wait for load after a signal. A limit or an outage can block the calls of other
+// threads for long, and only the exit of the process interrupts those.
+func run(ctx context.Context, paths []string) (report, error) {
+	bar := output.NewBar(os.Stderr, "loading", true)
+	defer bar.Finish()
+	var r report
+	done := make(chan error, 1)
+	go func() {
+		defer cli.DivertSignals()()
+		var err error
+		r, err = load(ctx, paths, bar)
+		done <- err
+	}()
+	select {
+	case err := <-done:
+		return r, err
+	case <-ctx.Done():
+		return report{}, context.Cause(ctx)
+	}
+}
+
+func load(ctx context.Context, paths []string, bar *output.Bar) (r report, err error) {
 	t, before, err := newTrees(paths)
 	if err != nil {
 		return r, err
 	}
-	bar := output.NewBar(os.Stderr, "loading", true)
-	defer bar.Finish()
 	if bar.Shown() {
 		counting := output.NewProgress(true)
 		counted, err := t.pass(ctx, pass{found: counting.Counting("counted")})

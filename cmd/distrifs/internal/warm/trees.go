@@ -20,8 +20,7 @@ import (
 
 const (
 	parallelFiles = 8
-	// rangeSize is what the mount fetches in parallel. The Go runtime's signals interrupt an ioctl,
-	// which then starts again, so it should be short.
+	// rangeSize is what the mount fetches in parallel. It is also the step of the progress bar.
 	rangeSize = 8 << 20
 )
 
@@ -188,6 +187,7 @@ func (t trees) pass(ctx context.Context, p pass) (*totals, error) {
 
 // file fails only if the cache does.
 func (p pass) file(ctx context.Context, sum *totals, path string, size int64) error {
+	defer cli.DivertSignals()()
 	f, err := os.OpenFile(path, os.O_RDONLY|syscall.O_NOFOLLOW|syscall.O_NONBLOCK, 0) // it may have been replaced
 	if err != nil {
 		p.fail(sum, path, err)
