@@ -103,6 +103,9 @@ func (c *counts) restart() {
 
 // Count implements transport.Observer.
 func (o *Observer) Count(r transport.Request, took time.Duration, read, written int) {
+	if !r.IsCall() {
+		return
+	}
 	c, who, node := &o.counts, caller{uid: o.userOf(r), thread: r.Thread}, r.Node
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -157,7 +160,9 @@ func (o *Observer) takeReport(unfinished []*transport.Blocked) *pb.CallReport {
 	c.mu.Unlock()
 
 	for _, b := range unfinished {
-		o.noteUnfinished(&p, b, now.Sub(b.Began))
+		if b.IsCall() {
+			o.noteUnfinished(&p, b, now.Sub(b.Began))
+		}
 	}
 	var total tally
 	users := map[caller]*tally{}

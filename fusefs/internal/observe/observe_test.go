@@ -129,6 +129,21 @@ func TestAnUnfinishedCallHasItsRows(t *testing.T) {
 	})
 }
 
+func TestReleasesAreNotChargedToRoot(t *testing.T) {
+	run(t, func(t *testing.T, f *fixture) {
+		const release, releaseDir = 18, 29
+		f.Control(&pb.MountControl{Watched: true})
+		for _, r := range []transport.Request{{Op: read, Node: 100, UID: 5, Thread: 7}, {Op: release, Node: 100}, {Op: releaseDir, Node: 2}} {
+			f.Count(r, time.Millisecond, 0, 0)
+		}
+		f.unfinished = []*transport.Blocked{{Request: transport.Request{Op: release, Node: 100}, Began: time.Now()}}
+		time.Sleep(time.Second)
+		if r := f.state().Report; r.Total.Calls != 1 || len(r.Users) != 1 || r.Users[0].Uid != 5 || len(r.Processes) != 1 {
+			t.Errorf("report %v", r)
+		}
+	})
+}
+
 func TestTheCountsAreBoundedAndLoseNoCall(t *testing.T) {
 	run(t, func(t *testing.T, f *fixture) {
 		f.Control(&pb.MountControl{Watched: true})

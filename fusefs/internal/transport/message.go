@@ -45,9 +45,11 @@ func (m message) size(at int) int {
 const (
 	opRead        = 15 // fuse_opcode
 	opWrite       = 16
+	opRelease     = 18
 	opGetXattr    = 22
 	opListXattr   = 23
 	opInit        = 26
+	opReleaseDir  = 29
 	opSetLkw      = 33
 	opInterrupt   = 36
 	opIoctl       = 39

@@ -53,6 +53,10 @@ type Blocked struct {
 // IsRead reports whether the request is a READ.
 func (r Request) IsRead() bool { return r.Op == opRead }
 
+// IsCall reports whether the request counts as a program's call. The kernel sends a release in the
+// background after the last close, and without credentials (fuse_prepare_release).
+func (r Request) IsCall() bool { return r.Op != opRelease && r.Op != opReleaseDir }
+
 const headerUID, headerThread = 24, 32
 
 // nameOffsets says where the arguments of a request have the name of an entry (fuse.h).

@@ -133,10 +133,10 @@ func (d *Device) repeatInherited() {
 // repeatable reports whether a request may be handled twice. Setting or releasing a lock again
 // changes nothing, and a predecessor that has handed over leaves only requests that have had no effect.
 func (m message) repeatable() bool {
-	const lookup, getAttr, readLink, open, statFS, release, fsync, flush, openDir, releaseDir = 1, 3, 5, 14, 17, 18, 20, 25, 27, 29
+	const lookup, getAttr, readLink, open, statFS, fsync, flush, openDir = 1, 3, 5, 14, 17, 20, 25, 27
 	const fsyncDir, getLk, setLk, access, destroy, poll, lseek, syncFS, statx = 30, 31, 32, 34, 38, 40, 46, 50, 52
 	switch m.op() {
-	case lookup, getAttr, readLink, opRead, statFS, release, fsync, opGetXattr, opListXattr, flush, openDir, releaseDir,
+	case lookup, getAttr, readLink, opRead, statFS, opRelease, fsync, opGetXattr, opListXattr, flush, openDir, opReleaseDir,
 		fsyncDir, getLk, setLk, opSetLkw, access, destroy, poll, opReadDirPlus, lseek, syncFS, statx:
 		return true
 	case open:
