@@ -3,6 +3,7 @@ package output
 import (
 	"fmt"
 	"os"
+	"sync"
 	"time"
 
 	"golang.org/x/term"
@@ -15,10 +16,13 @@ const (
 )
 
 // Progress shows how far a long job is on standard error: in one changing line on a terminal, and
-// otherwise in an occasional one.
+// otherwise in an occasional one. Its methods may be called from any goroutine.
 type Progress struct {
-	terminal, silent, drawn bool
-	last                    time.Time
+	terminal, silent bool
+
+	mu    sync.Mutex
+	drawn bool
+	last  time.Time
 }
 
 // NewProgress begins a job. With terminalOnly it writes nothing to a file or pipe.
@@ -29,6 +33,8 @@ func NewProgress(terminalOnly bool) *Progress {
 
 // Show may print a line.
 func (p *Progress) Show(text string) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
 	switch since := time.Since(p.last); {
 	case p.terminal && since >= terminalProgress:
 		fmt.Fprintf(os.Stderr, "\r%s\033[K", text)
@@ -46,6 +52,8 @@ func (p *Progress) Counting(verb string) func(uint64) {
 
 // End erases the line on a terminal.
 func (p *Progress) End() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
 	if p.drawn {
 		fmt.Fprint(os.Stderr, "\r\033[K")
 		p.drawn = false

@@ -76,14 +76,15 @@ func (r *report) verdict() error {
 // run does not wait for load after a signal. A limit or an outage can block the calls of other
 // threads for long, and only the exit of the process interrupts those.
 func run(ctx context.Context, paths []string) (report, error) {
-	bar := output.NewBar(os.Stderr, "loading", true)
+	counting, bar := output.NewProgress(true), output.NewBar(os.Stderr, "loading", true)
+	defer counting.End()
 	defer bar.Finish()
 	var r report
 	done := make(chan error, 1)
 	go func() {
 		defer cli.DivertSignals()()
 		var err error
-		r, err = load(ctx, paths, bar)
+		r, err = load(ctx, paths, counting, bar)
 		done <- err
 	}()
 	select {
@@ -94,13 +95,12 @@ func run(ctx context.Context, paths []string) (report, error) {
 	}
 }
 
-func load(ctx context.Context, paths []string, bar *output.Bar) (r report, err error) {
+func load(ctx context.Context, paths []string, counting *output.Progress, bar *output.Bar) (r report, err error) {
 	t, before, err := newTrees(paths)
 	if err != nil {
 		return r, err
 	}
 	if bar.Shown() {
-		counting := output.NewProgress(true)
 		counted, err := t.pass(ctx, pass{found: counting.Counting("counted")})
 		if counting.End(); err != nil {
 			return r, err
