@@ -222,7 +222,7 @@ func TestChainFailure(t *testing.T) {
 
 			master -> 2: copy version 4 from [1] = ok
 
-			client <- version 4: 1 2 after 500ms`},
+			client <- version 4: 1 2 after 400ms`},
 		{"but stays when the successor's disk has failed, of which the master has not heard (L4)", 0, blamesBoth(func(f *pb.CreateReply, last *fakeNode) {
 			last.replicas[proto.ChunkID(f.Chunk.Chunk)].Failing = true
 		}), `

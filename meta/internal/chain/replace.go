@@ -15,8 +15,9 @@ import (
 	"github.com/distrifs/distrifs/proto/pb"
 )
 
-// suspectTimeout is how long a suspect may take to show that it is alive.
-const suspectTimeout = 500 * time.Millisecond
+// suspectTimeout is how long a suspect may take to show that it is alive. A writer should stall for
+// at most 2.5 s, of which it takes up to 2 s to notice a silence and 0.1 s to replace the chain.
+const suspectTimeout = 400 * time.Millisecond
 
 // failure is why a chain must be replaced.
 type failure struct {

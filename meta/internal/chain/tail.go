@@ -5,6 +5,7 @@ import (
 	"math"
 	"slices"
 	"sync/atomic"
+	"time"
 
 	"github.com/distrifs/distrifs/meta/internal/state"
 	"github.com/distrifs/distrifs/meta/registry"
@@ -13,6 +14,9 @@ import (
 
 // maxTailChunks bounds the chunks that TailIsZero examines. Only fallocate makes more than one.
 const maxTailChunks = 64
+
+// tailTimeout bounds the wait for the replicas' lengths.
+const tailTimeout = 500 * time.Millisecond
 
 // TailIsZero reports whether no committed chunk stores anything beyond the end of a file, as a
 // truncation or a dead writer can leave it. It is false in any doubt. Nobody may be writing to the file.
@@ -29,7 +33,7 @@ func (m *Manager) TailIsZero(ctx context.Context, ino proto.InodeID) bool {
 			return len(tail) <= maxTailChunks
 		})
 	})
-	ctx, cancel := context.WithTimeout(ctx, suspectTimeout)
+	ctx, cancel := context.WithTimeout(ctx, tailTimeout)
 	defer cancel()
 	return len(tail) <= maxTailChunks && !slices.ContainsFunc(tail, func(c state.Chunk) bool {
 		return c.Shared() || !m.endsBy(ctx, c, size-min(size, c.Index*m.chunkSize))
