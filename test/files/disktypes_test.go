@@ -73,7 +73,7 @@ func TestBtrfsCompressesReplicas(t *testing.T) {
 	t.Parallel()
 	c := cluster.Start(t, cluster.Options{Chunkservers: 1, Memory: true, DiskBytes: 160 << 20, DiskType: "btrfs,compress-force=zstd"})
 	m, server := c.Mount(), c.Chunkservers[0]
-	const text = "text() { yes 'a request was served in time' | head -c 20M || true; }\n"
+	const text = "text() { head -c 20M < <(yes 'a request was served in time'); }\n"
 	step := func(script string, least, most int) {
 		t.Helper()
 		before := usedMiB(t, c, server)
@@ -90,7 +90,7 @@ func TestBtrfsCompressesReplicas(t *testing.T) {
 	c.Shell(m.Path, `[[ $(LC_ALL=C dd if=/dev/urandom of=filler bs=1M count=200 conv=fsync 2>&1) = *"No space left"* ]]`)
 	c.Shell(c.Mount().Path, text+"text | cmp - large; rm filler; df .")
 	cluster.Until(t, time.Minute, "a write succeeds", func() error {
-		_, err := c.Command(m.Path, "bash", "-c", text+"text >again && sync again").Wait(cluster.JobLimit)
+		_, err := c.Command(m.Path, "bash", "-c", text+"text >again && sync again && text | cmp - again").Wait(cluster.JobLimit)
 		return err
 	})
 	step("text >last; sync last; text | cmp - last", -200, 3)
