@@ -60,6 +60,7 @@ type generation struct {
 	lease   client.LeaseGeneration    // 0: its pages must be merged under any lease
 	copies  map[uint64][]byte         // by page index
 	records map[uint64]succession.Ref // of the copies
+	written map[uint64][]byte         // some of the copies, with buffered writes that their pages may lack
 	sums    map[uint64]*[sumsPerBlock]uint64
 	holds   int  // by write-backs in progress
 	sealed  bool // a drop has begun
@@ -68,9 +69,10 @@ type generation struct {
 
 // base is what is known of one page. gen is nil if that is nothing.
 type base struct {
-	gen  *generation
-	copy []byte
-	sum  *uint64
+	gen     *generation
+	copy    []byte
+	written []byte // see generation; the same slice as copy if there are no such writes
+	sum     *uint64
 }
 
 // Open counts a handle that can be mapped for writing. For the first one, the caller must drop the
@@ -119,7 +121,7 @@ func (t *Table) free(f *file, g *generation) {
 	for _, r := range g.records {
 		t.records.Free(r)
 	}
-	g.copies, g.records, g.sums = nil, nil, nil
+	g.copies, g.records, g.written, g.sums = nil, nil, nil, nil
 }
 
 // BeginDrop is called before all pages of a file are dropped, and completed after that.
@@ -225,8 +227,10 @@ func (t *Table) set(f *file, off uint64, page []byte, lease client.LeaseGenerati
 		f.generations = append(f.generations, &generation{lease: lease, copies: map[uint64][]byte{}})
 	}
 	g, index := f.generations[len(f.generations)-1], off/pageSize
-	if older := f.find(off).gen; older != nil && older != g {
-		t.records.Set(older.records[index], succession.BasePage, 0)
+	if older := f.find(off).gen; older != nil {
+		if delete(older.written, index); older != g {
+			t.records.Set(older.records[index], succession.BasePage, 0)
+		}
 	}
 	switch {
 	case g.copies[index] != nil:
@@ -276,7 +280,11 @@ func (f *file) find(off uint64) base {
 
 func (g *generation) find(index uint64) base {
 	if page := g.copies[index]; page != nil {
-		return base{gen: g, copy: page}
+		written := g.written[index]
+		if written == nil {
+			written = page
+		}
+		return base{gen: g, copy: page, written: written}
 	}
 	if sums := g.sums[index/sumsPerBlock]; sums != nil && sums[index%sumsPerBlock] != noSum {
 		return base{gen: g, sum: &sums[index%sumsPerBlock]}
@@ -293,6 +301,18 @@ func (b base) distrust() {
 	if b.copy != nil {
 		b.gen.lease = 0
 	}
+}
+
+// mayHave records a buffered write to a page with a copy, which the page may or may not have.
+func (g *generation) mayHave(off uint64, data []byte) {
+	index := off / pageSize
+	if g.written == nil {
+		g.written = map[uint64][]byte{}
+	}
+	if g.written[index] == nil {
+		g.written[index] = slices.Clone(g.copies[index])
+	}
+	copy(g.written[index][off%pageSize:], data)
 }
 
 // byPage splits data that starts at off at page boundaries.
@@ -315,12 +335,14 @@ func (t *Table) Wrote(node, off uint64, data []byte, lease client.LeaseGeneratio
 	t.with(node, func(f *file) {
 		for at, part := range byPage(off, data) {
 			switch b := f.find(at); {
-			case reread && b.copy != nil: // a merge is right whether the page has the data or not
+			case reread && b.copy != nil:
+				b.gen.mayHave(at, part)
 				b.distrust()
 			case uint64(len(part)) == pageSize:
 				copied = t.set(f, at, part, lease) && copied
 			case b.copy != nil:
 				copy(b.copy[at%pageSize:], part)
+				copy(b.written[at%pageSize:], part)
 			case b.sum != nil:
 				*b.sum = unknownSum
 			}
@@ -337,6 +359,7 @@ func (t *Table) WroteBack(node, off uint64, data []byte) {
 				*b.sum = sumOf(page)
 			} else {
 				copy(b.copy, page)
+				copy(b.written, page)
 			}
 		}
 	})
@@ -349,7 +372,9 @@ func (t *Table) Zeroed(node, start, end uint64, inFile bool) {
 		for _, off := range []uint64{start - start%pageSize, end - end%pageSize} {
 			b := f.find(off)
 			if b.copy != nil {
-				clear(b.copy[max(start, off)-off : min(end-off, pageSize)])
+				from, to := max(start, off)-off, min(end-off, pageSize)
+				clear(b.copy[from:to])
+				clear(b.written[from:to])
 			}
 			if !inFile {
 				b.distrust()
@@ -385,7 +410,7 @@ func (t *Table) Merge(node, off uint64, data, current []byte, lease client.Lease
 				conflict = true
 			case b.copy != nil && (lacks || b.outlived(lease)):
 				for i, c := range ours {
-					if c != b.copy[i] {
+					if c != b.copy[i] && c != b.written[i] {
 						theirs[i] = c
 					}
 				}

@@ -50,6 +50,35 @@ func TestMergeKeepsAWriteThatThePageLacks(t *testing.T) { // G3
 	}
 }
 
+// A buffered write has taken effect, and another client has overwritten it. The page may or may not
+// have that write.
+func TestMergeDoesNotRepeatABufferedWrite(t *testing.T) { // G3
+	for _, c := range []struct {
+		name       string
+		then       func(*Table)
+		ours, want string
+	}{
+		{"the page has it", func(*Table) {}, "owN!", "XYZ!"},
+		{"the page lacks it", func(*Table) {}, "old!", "XYZ!"},
+		{"a store over it", func(*Table) {}, "oSN.", "XSZ."},
+		{"a second one", func(b *Table) { b.Wrote(1, 0, []byte("2"), 5, true) }, "2wN!", "XYZ!"},
+		{"stored after another write", func(b *Table) { b.Wrote(1, 1, []byte("22"), 5, false) }, "owN.", "XwN."},
+		{"stored after zeroing", func(b *Table) { b.Zeroed(1, 1, 3, true) }, "owN.", "XwN."},
+		{"stored after a write-back", func(b *Table) { b.WroteBack(1, 0, []byte("oSS.")) }, "owN.", "XwN."},
+		{"stored after a read", func(b *Table) { b.Fill(1, 0, page("oRR."), 0, false) }, "owN.", "XwN."},
+	} {
+		var b Table
+		b.Open(1)
+		b.Fill(1, 0, page("old."), 5, false)
+		b.Wrote(1, 1, []byte("wN"), 5, true)
+		c.then(&b)
+		current := []byte("XYZ.")
+		if conflict := b.Merge(1, 0, []byte(c.ours), current, 6, nil); conflict || string(current) != c.want {
+			t.Errorf("%s: %q, conflict %v; want %q", c.name, current, conflict, c.want)
+		}
+	}
+}
+
 func TestPagesBeyondTheLimitNeedTheExclusiveLease(t *testing.T) {
 	var b Table
 	b.Open(1)

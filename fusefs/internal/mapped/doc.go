@@ -10,6 +10,9 @@
 //
 //   - Copies take at most maxCopies pages. Beyond that a base is only a checksum, and the caller
 //     must keep the exclusive lease until the page is dropped. No merge is needed then, at any size.
+//   - A buffered write is no store: merged again, it would undo later writes of other clients. If a
+//     page may lack one, its copy gets a second version with it, and a store differs from both.
+//     That version does not pass to a successor.
 //   - A page with only a checksum outlives its lease only if the session expires. It is still
 //     written if no other client has changed that page.
 //   - A base outlasts its page, because before Linux 6.16 a drop does not wait for a write-back. It
