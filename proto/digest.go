@@ -31,6 +31,9 @@ type ReplicaFlags uint64
 const (
 	ReplicaUnclean  ReplicaFlags = 1
 	ReplicaCorrupt  ReplicaFlags = 2
+	ReplicaOutdated ReplicaFlags = 1 << 57
+	ReplicaCopied   ReplicaFlags = 1 << 58
+	ReplicaTorn     ReplicaFlags = 1 << 59
 	ReplicaFailing  ReplicaFlags = 1 << 60
 	ReplicaSlow     ReplicaFlags = 1 << 61
 	ReplicaComplete ReplicaFlags = 1 << 62
@@ -57,6 +60,20 @@ func (f ReplicaFlags) OnDisk(slow, failing bool) ReplicaFlags {
 	}
 	if failing {
 		f |= ReplicaFailing
+	}
+	return f
+}
+
+// InDoubt adds what is said of an unclean replica.
+func (f ReplicaFlags) InDoubt(torn, copied, outdated bool) ReplicaFlags {
+	if torn {
+		f |= ReplicaTorn
+	}
+	if copied {
+		f |= ReplicaCopied
+	}
+	if outdated {
+		f |= ReplicaOutdated
 	}
 	return f
 }

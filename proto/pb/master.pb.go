@@ -2428,11 +2428,13 @@ func (x *AcquireRequest) GetWrite() *WriteRange {
 }
 
 type AcquireReply struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Attr          *Attr                  `protobuf:"bytes,1,opt,name=attr,proto3" json:"attr,omitempty"`     // as of the grant
-	Grants        *Grants                `protobuf:"bytes,2,opt,name=grants,proto3" json:"grants,omitempty"` // empty: granted for the moment only; ask again before the next use
-	Changes       *DataChanges           `protobuf:"bytes,3,opt,name=changes,proto3" json:"changes,omitempty"`
-	Chunk         *ChunkLocation         `protobuf:"bytes,4,opt,name=chunk,proto3" json:"chunk,omitempty"` // with an exclusive lease: where the write goes, or an append; may be absent
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Attr    *Attr                  `protobuf:"bytes,1,opt,name=attr,proto3" json:"attr,omitempty"`     // as of the grant
+	Grants  *Grants                `protobuf:"bytes,2,opt,name=grants,proto3" json:"grants,omitempty"` // empty: granted for the moment only; ask again before the next use
+	Changes *DataChanges           `protobuf:"bytes,3,opt,name=changes,proto3" json:"changes,omitempty"`
+	// The chunk that the caller is likely to need next; may be absent. With an exclusive lease it is that
+	// of the write, or of the file's end. With changes it is that of the first.
+	Chunk         *ChunkLocation `protobuf:"bytes,4,opt,name=chunk,proto3" json:"chunk,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -8432,7 +8434,9 @@ type FsckRequest struct {
 	Resolve uint64 `protobuf:"varint,3,opt,name=resolve,proto3" json:"resolve,omitempty"` // first give all replicas of this diverged chunk the bytes of
 	Keep    uint32 `protobuf:"varint,4,opt,name=keep,proto3" json:"keep,omitempty"`       // this chunkserver's
 	// Also load a copy of the metadata as a start does. Masters up to 0.3.0 always do.
-	Reload        bool `protobuf:"varint,5,opt,name=reload,proto3" json:"reload,omitempty"`
+	Reload bool `protobuf:"varint,5,opt,name=reload,proto3" json:"reload,omitempty"`
+	// Continue each lost chunk from the best replica that was withheld as an old copy or as torn.
+	Accept        bool `protobuf:"varint,6,opt,name=accept,proto3" json:"accept,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -8498,6 +8502,13 @@ func (x *FsckRequest) GetKeep() uint32 {
 func (x *FsckRequest) GetReload() bool {
 	if x != nil {
 		return x.Reload
+	}
+	return false
+}
+
+func (x *FsckRequest) GetAccept() bool {
+	if x != nil {
+		return x.Accept
 	}
 	return false
 }
@@ -10725,13 +10736,14 @@ const file_master_proto_rawDesc = "" +
 	"\x04host\x18\x10 \x01(\tR\x04host\x12\x16\n" +
 	"\x06labels\x18\x11 \x03(\tR\x06labels\x12 \n" +
 	"\vunreachable\x18\x19 \x01(\bR\vunreachable\x12/\n" +
-	"\aprocess\x18( \x01(\v2\x15.distrifs.NodeProcessR\aprocess\"\x85\x01\n" +
+	"\aprocess\x18( \x01(\v2\x15.distrifs.NodeProcessR\aprocess\"\x9d\x01\n" +
 	"\vFsckRequest\x12\x16\n" +
 	"\x06repair\x18\x01 \x01(\bR\x06repair\x12\x18\n" +
 	"\acompare\x18\x02 \x01(\bR\acompare\x12\x18\n" +
 	"\aresolve\x18\x03 \x01(\x04R\aresolve\x12\x12\n" +
 	"\x04keep\x18\x04 \x01(\rR\x04keep\x12\x16\n" +
-	"\x06reload\x18\x05 \x01(\bR\x06reload\"a\n" +
+	"\x06reload\x18\x05 \x01(\bR\x06reload\x12\x16\n" +
+	"\x06accept\x18\x06 \x01(\bR\x06accept\"a\n" +
 	"\x11ComparisonSummary\x12\x1a\n" +
 	"\bcompared\x18\x01 \x01(\x04R\bcompared\x12\x18\n" +
 	"\askipped\x18\x02 \x01(\x04R\askipped\x12\x16\n" +

@@ -36,6 +36,8 @@ const (
 	Agreement_AGREEMENT_DIVERGED Agreement = 2
 	// An operator has chosen the source. A replica that differs from it goes to the quarantine first.
 	Agreement_AGREEMENT_OVERRULED Agreement = 3
+	// Nothing proves that the source is right. As OVERRULED, while the disk has space to spare.
+	Agreement_AGREEMENT_GUESSED Agreement = 4
 )
 
 // Enum value maps for Agreement.
@@ -45,12 +47,14 @@ var (
 		1: "AGREEMENT_VERIFIED",
 		2: "AGREEMENT_DIVERGED",
 		3: "AGREEMENT_OVERRULED",
+		4: "AGREEMENT_GUESSED",
 	}
 	Agreement_value = map[string]int32{
 		"AGREEMENT_UNKNOWN":   0,
 		"AGREEMENT_VERIFIED":  1,
 		"AGREEMENT_DIVERGED":  2,
 		"AGREEMENT_OVERRULED": 3,
+		"AGREEMENT_GUESSED":   4,
 	}
 )
 
@@ -1285,17 +1289,21 @@ func (x *HeartbeatRequest) GetBatches() bool {
 
 // ReplicaState is one replica as a chunkserver has it.
 type ReplicaState struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Chunk         uint64                 `protobuf:"varint,1,opt,name=chunk,proto3" json:"chunk,omitempty"`
-	Version       uint64                 `protobuf:"varint,2,opt,name=version,proto3" json:"version,omitempty"`
-	Length        uint64                 `protobuf:"varint,3,opt,name=length,proto3" json:"length,omitempty"`
-	Unclean       bool                   `protobuf:"varint,4,opt,name=unclean,proto3" json:"unclean,omitempty"`   // was being written at an unclean stop
-	Corrupt       bool                   `protobuf:"varint,5,opt,name=corrupt,proto3" json:"corrupt,omitempty"`   // a block does not match its checksum
-	Complete      bool                   `protobuf:"varint,6,opt,name=complete,proto3" json:"complete,omitempty"` // unclean, yet nothing that it acknowledged can be missing: only its process died
-	Broken        bool                   `protobuf:"varint,7,opt,name=broken,proto3" json:"broken,omitempty"`     // a write of this version was applied here and failed elsewhere in the chain
-	Slow          bool                   `protobuf:"varint,8,opt,name=slow,proto3" json:"slow,omitempty"`         // it is on a disk that is far slower than others: it is to move elsewhere
-	Failing       bool                   `protobuf:"varint,9,opt,name=failing,proto3" json:"failing,omitempty"`   // it is on a disk that has failed: nothing can be written to it any more
-	Tag           *CloneTag              `protobuf:"bytes,30,opt,name=tag,proto3" json:"tag,omitempty"`           // only in an Inventory
+	state    protoimpl.MessageState `protogen:"open.v1"`
+	Chunk    uint64                 `protobuf:"varint,1,opt,name=chunk,proto3" json:"chunk,omitempty"`
+	Version  uint64                 `protobuf:"varint,2,opt,name=version,proto3" json:"version,omitempty"`
+	Length   uint64                 `protobuf:"varint,3,opt,name=length,proto3" json:"length,omitempty"`
+	Unclean  bool                   `protobuf:"varint,4,opt,name=unclean,proto3" json:"unclean,omitempty"`   // was being written at an unclean stop
+	Corrupt  bool                   `protobuf:"varint,5,opt,name=corrupt,proto3" json:"corrupt,omitempty"`   // a block does not match its checksum
+	Complete bool                   `protobuf:"varint,6,opt,name=complete,proto3" json:"complete,omitempty"` // unclean, yet nothing that it acknowledged can be missing: only its process died
+	Broken   bool                   `protobuf:"varint,7,opt,name=broken,proto3" json:"broken,omitempty"`     // a write of this version was applied here and failed elsewhere in the chain
+	Slow     bool                   `protobuf:"varint,8,opt,name=slow,proto3" json:"slow,omitempty"`         // it is on a disk that is far slower than others: it is to move elsewhere
+	Failing  bool                   `protobuf:"varint,9,opt,name=failing,proto3" json:"failing,omitempty"`   // it is on a disk that has failed: nothing can be written to it any more
+	// The next three say more about an unclean replica.
+	Torn          bool      `protobuf:"varint,10,opt,name=torn,proto3" json:"torn,omitempty"`         // some blocks do not match their checksums: unfinished writes, or damage
+	Copied        bool      `protobuf:"varint,11,opt,name=copied,proto3" json:"copied,omitempty"`     // it is from a copy of a data directory, which may lack synced writes
+	Outdated      bool      `protobuf:"varint,12,opt,name=outdated,proto3" json:"outdated,omitempty"` // the master's log shows that the copy is older than its original
+	Tag           *CloneTag `protobuf:"bytes,30,opt,name=tag,proto3" json:"tag,omitempty"`            // only in an Inventory
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1389,6 +1397,27 @@ func (x *ReplicaState) GetSlow() bool {
 func (x *ReplicaState) GetFailing() bool {
 	if x != nil {
 		return x.Failing
+	}
+	return false
+}
+
+func (x *ReplicaState) GetTorn() bool {
+	if x != nil {
+		return x.Torn
+	}
+	return false
+}
+
+func (x *ReplicaState) GetCopied() bool {
+	if x != nil {
+		return x.Copied
+	}
+	return false
+}
+
+func (x *ReplicaState) GetOutdated() bool {
+	if x != nil {
+		return x.Outdated
 	}
 	return false
 }
@@ -2759,10 +2788,13 @@ func (x *EncodeChunk) GetRate() uint64 {
 // MendChunk puts a replica right that does not match its checksums, and has `version`: each damaged block
 // is taken from whoever has one that does match. One of an older version must also be nearly equal to it.
 type MendChunk struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Chunk         uint64                 `protobuf:"varint,1,opt,name=chunk,proto3" json:"chunk,omitempty"`
-	Version       uint64                 `protobuf:"varint,2,opt,name=version,proto3" json:"version,omitempty"`
-	Holders       []*MendChunk_Holder    `protobuf:"bytes,3,rep,name=holders,proto3" json:"holders,omitempty"`
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Chunk   uint64                 `protobuf:"varint,1,opt,name=chunk,proto3" json:"chunk,omitempty"`
+	Version uint64                 `protobuf:"varint,2,opt,name=version,proto3" json:"version,omitempty"`
+	Holders []*MendChunk_Holder    `protobuf:"bytes,3,rep,name=holders,proto3" json:"holders,omitempty"`
+	// Instead, check the torn blocks of an unclean replica against the holders, which have every synced
+	// write. The replica stays unclean, and is still torn if they could not settle every block.
+	Torn          bool `protobuf:"varint,4,opt,name=torn,proto3" json:"torn,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2816,6 +2848,13 @@ func (x *MendChunk) GetHolders() []*MendChunk_Holder {
 		return x.Holders
 	}
 	return nil
+}
+
+func (x *MendChunk) GetTorn() bool {
+	if x != nil {
+		return x.Torn
+	}
+	return false
 }
 
 // DeleteChunk removes a replica of at most `version`.
@@ -3605,6 +3644,7 @@ type MendChunk_Holder struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Replica       *Replica               `protobuf:"bytes,1,opt,name=replica,proto3" json:"replica,omitempty"`
 	Version       uint64                 `protobuf:"varint,2,opt,name=version,proto3" json:"version,omitempty"`
+	Incomplete    bool                   `protobuf:"varint,3,opt,name=incomplete,proto3" json:"incomplete,omitempty"` // with `torn`: it may lack acknowledged writes that the replica has
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3651,6 +3691,13 @@ func (x *MendChunk_Holder) GetVersion() uint64 {
 		return x.Version
 	}
 	return 0
+}
+
+func (x *MendChunk_Holder) GetIncomplete() bool {
+	if x != nil {
+		return x.Incomplete
+	}
+	return false
 }
 
 var File_node_proto protoreflect.FileDescriptor
@@ -3777,7 +3824,7 @@ const file_node_proto_rawDesc = "" +
 	"\bcompares\x18\x15 \x01(\bR\bcompares\x12\x15\n" +
 	"\x05trims\x18\x82\x01 \x01(\bR\x05trims\x120\n" +
 	"\aprocess\x18\x8c\x01 \x01(\v2\x15.distrifs.NodeProcessR\aprocess\x12\x18\n" +
-	"\abatches\x18\x16 \x01(\bR\abatches\"\x92\x02\n" +
+	"\abatches\x18\x16 \x01(\bR\abatches\"\xda\x02\n" +
 	"\fReplicaState\x12\x14\n" +
 	"\x05chunk\x18\x01 \x01(\x04R\x05chunk\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\x12\x16\n" +
@@ -3787,7 +3834,11 @@ const file_node_proto_rawDesc = "" +
 	"\bcomplete\x18\x06 \x01(\bR\bcomplete\x12\x16\n" +
 	"\x06broken\x18\a \x01(\bR\x06broken\x12\x12\n" +
 	"\x04slow\x18\b \x01(\bR\x04slow\x12\x18\n" +
-	"\afailing\x18\t \x01(\bR\afailing\x12$\n" +
+	"\afailing\x18\t \x01(\bR\afailing\x12\x12\n" +
+	"\x04torn\x18\n" +
+	" \x01(\bR\x04torn\x12\x16\n" +
+	"\x06copied\x18\v \x01(\bR\x06copied\x12\x1a\n" +
+	"\boutdated\x18\f \x01(\bR\boutdated\x12$\n" +
 	"\x03tag\x18\x1e \x01(\v2\x12.distrifs.CloneTagR\x03tag\"\xf1\n" +
 	"\n" +
 	"\vNodeCommand\x12\x0e\n" +
@@ -3889,14 +3940,18 @@ const file_node_proto_rawDesc = "" +
 	"\x05chunk\x18\x01 \x01(\x04R\x05chunk\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\x12(\n" +
 	"\x06coding\x18\x03 \x01(\v2\x10.distrifs.CodingR\x06coding\x12\x12\n" +
-	"\x04rate\x18\x04 \x01(\x04R\x04rate\"\xc2\x01\n" +
+	"\x04rate\x18\x04 \x01(\x04R\x04rate\"\xf6\x01\n" +
 	"\tMendChunk\x12\x14\n" +
 	"\x05chunk\x18\x01 \x01(\x04R\x05chunk\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\x124\n" +
-	"\aholders\x18\x03 \x03(\v2\x1a.distrifs.MendChunk.HolderR\aholders\x1aO\n" +
+	"\aholders\x18\x03 \x03(\v2\x1a.distrifs.MendChunk.HolderR\aholders\x12\x12\n" +
+	"\x04torn\x18\x04 \x01(\bR\x04torn\x1ao\n" +
 	"\x06Holder\x12+\n" +
 	"\areplica\x18\x01 \x01(\v2\x11.distrifs.ReplicaR\areplica\x12\x18\n" +
-	"\aversion\x18\x02 \x01(\x04R\aversion\"\x88\x01\n" +
+	"\aversion\x18\x02 \x01(\x04R\aversion\x12\x1e\n" +
+	"\n" +
+	"incomplete\x18\x03 \x01(\bR\n" +
+	"incomplete\"\x88\x01\n" +
 	"\vDeleteChunk\x12\x14\n" +
 	"\x05chunk\x18\x01 \x01(\x04R\x05chunk\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\x12\x16\n" +
@@ -3947,12 +4002,13 @@ const file_node_proto_rawDesc = "" +
 	"\x06bucket\x18\x01 \x01(\rR\x06bucket\x122\n" +
 	"\breplicas\x18\x02 \x03(\v2\x16.distrifs.ReplicaStateR\breplicas\"*\n" +
 	"\x10BlockReportReply\x12\x16\n" +
-	"\x06wanted\x18\x01 \x03(\rR\x06wanted*k\n" +
+	"\x06wanted\x18\x01 \x03(\rR\x06wanted*\x82\x01\n" +
 	"\tAgreement\x12\x15\n" +
 	"\x11AGREEMENT_UNKNOWN\x10\x00\x12\x16\n" +
 	"\x12AGREEMENT_VERIFIED\x10\x01\x12\x16\n" +
 	"\x12AGREEMENT_DIVERGED\x10\x02\x12\x17\n" +
-	"\x13AGREEMENT_OVERRULED\x10\x032\xf0\x01\n" +
+	"\x13AGREEMENT_OVERRULED\x10\x03\x12\x15\n" +
+	"\x11AGREEMENT_GUESSED\x10\x042\xf0\x01\n" +
 	"\tDataNodes\x12V\n" +
 	"\x10RegisterDataNode\x12!.distrifs.RegisterDataNodeRequest\x1a\x1f.distrifs.RegisterDataNodeReply\x12B\n" +
 	"\tHeartbeat\x12\x1a.distrifs.HeartbeatRequest\x1a\x15.distrifs.NodeCommand(\x010\x01\x12G\n" +
