@@ -545,9 +545,12 @@ type Hello struct {
 	Replaces uint64 `protobuf:"varint,51,opt,name=replaces,proto3" json:"replaces,omitempty"`
 	// The client is still writing back what was stored to mappings under its predecessor. Until a
 	// Hello without this flag, other sessions wait for locks on the files that it has locked or open for writing.
-	WritingBack   bool `protobuf:"varint,52,opt,name=writing_back,json=writingBack,proto3" json:"writing_back,omitempty"`
-	ReportsLocks  bool `protobuf:"varint,220,opt,name=reports_locks,json=reportsLocks,proto3" json:"reports_locks,omitempty"` // it answers a LockQuery
-	DiskCache     bool `protobuf:"varint,230,opt,name=disk_cache,json=diskCache,proto3" json:"disk_cache,omitempty"`          // it wants Grants.cache_epoch
+	WritingBack  bool `protobuf:"varint,52,opt,name=writing_back,json=writingBack,proto3" json:"writing_back,omitempty"`
+	ReportsLocks bool `protobuf:"varint,220,opt,name=reports_locks,json=reportsLocks,proto3" json:"reports_locks,omitempty"` // it answers a LockQuery
+	DiskCache    bool `protobuf:"varint,230,opt,name=disk_cache,json=diskCache,proto3" json:"disk_cache,omitempty"`          // it wants Grants.cache_epoch
+	// The highest log index of `epoch` that a reply has reflected. A master whose log lacks it refuses
+	// this client, whose change counters and inode ids would be issued again.
+	SeenIndex     uint64 `protobuf:"varint,231,opt,name=seen_index,json=seenIndex,proto3" json:"seen_index,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -713,6 +716,13 @@ func (x *Hello) GetDiskCache() bool {
 		return x.DiskCache
 	}
 	return false
+}
+
+func (x *Hello) GetSeenIndex() uint64 {
+	if x != nil {
+		return x.SeenIndex
+	}
+	return 0
 }
 
 // Opening lets the master end the sessions of earlier Hellos whose Welcome was lost.
@@ -1222,25 +1232,27 @@ func (*SessionEvent_CreditRecall) isSessionEvent_Event() {}
 func (*SessionEvent_Poll) isSessionEvent_Event() {}
 
 type Welcome struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Session       uint64                 `protobuf:"varint,1,opt,name=session,proto3" json:"session,omitempty"`
-	Cluster       string                 `protobuf:"bytes,2,opt,name=cluster,proto3" json:"cluster,omitempty"`                       // UUID
-	Epoch         uint64                 `protobuf:"varint,3,opt,name=epoch,proto3" json:"epoch,omitempty"`                          // a start of the master, see proto.Epoch
-	TimeoutMs     uint32                 `protobuf:"varint,4,opt,name=timeout_ms,json=timeoutMs,proto3" json:"timeout_ms,omitempty"` // silence after which the session is ended
-	Slots         uint32                 `protobuf:"varint,5,opt,name=slots,proto3" json:"slots,omitempty"`                          // changes the session may have under way at once
-	ChunkSize     uint64                 `protobuf:"varint,6,opt,name=chunk_size,json=chunkSize,proto3" json:"chunk_size,omitempty"` // bytes
-	Replicas      uint32                 `protobuf:"varint,7,opt,name=replicas,proto3" json:"replicas,omitempty"`
-	MinReplicas   uint32                 `protobuf:"varint,8,opt,name=min_replicas,json=minReplicas,proto3" json:"min_replicas,omitempty"`
-	Root          uint64                 `protobuf:"varint,9,opt,name=root,proto3" json:"root,omitempty"`                                      // inode of "/"
-	LeaseMs       uint32                 `protobuf:"varint,10,opt,name=lease_ms,json=leaseMs,proto3" json:"lease_ms,omitempty"`                // how long leases outlive the last KeepAlive that was answered; 0: none are granted
-	LogIndex      uint64                 `protobuf:"varint,11,opt,name=log_index,json=logIndex,proto3" json:"log_index,omitempty"`             // of the newest durable record
-	FeatureLevel  uint32                 `protobuf:"varint,12,opt,name=feature_level,json=featureLevel,proto3" json:"feature_level,omitempty"` // of the cluster; 0 means 1
-	Full          bool                   `protobuf:"varint,13,opt,name=full,proto3" json:"full,omitempty"`                                     // no new chunk can be placed: clients write through
-	Security      *SecurityState         `protobuf:"bytes,14,opt,name=security,proto3" json:"security,omitempty"`                              // absent in an open cluster
-	Export        *Export                `protobuf:"bytes,15,opt,name=export,proto3" json:"export,omitempty"`                                  // absent: the client is not limited
-	Quotas        bool                   `protobuf:"varint,20,opt,name=quotas,proto3" json:"quotas,omitempty"`                                 // writes and local creations need credit, as after any CreditRecall
-	Totals        bool                   `protobuf:"varint,100,opt,name=totals,proto3" json:"totals,omitempty"`                                // as in CreditRecall
-	KeptLocks     bool                   `protobuf:"varint,50,opt,name=kept_locks,json=keptLocks,proto3" json:"kept_locks,omitempty"`          // with Hello.replaces: its locks are held, and were without a gap
+	state        protoimpl.MessageState `protogen:"open.v1"`
+	Session      uint64                 `protobuf:"varint,1,opt,name=session,proto3" json:"session,omitempty"`
+	Cluster      string                 `protobuf:"bytes,2,opt,name=cluster,proto3" json:"cluster,omitempty"`                       // UUID
+	Epoch        uint64                 `protobuf:"varint,3,opt,name=epoch,proto3" json:"epoch,omitempty"`                          // a start of the master, see proto.Epoch
+	TimeoutMs    uint32                 `protobuf:"varint,4,opt,name=timeout_ms,json=timeoutMs,proto3" json:"timeout_ms,omitempty"` // silence after which the session is ended
+	Slots        uint32                 `protobuf:"varint,5,opt,name=slots,proto3" json:"slots,omitempty"`                          // changes the session may have under way at once
+	ChunkSize    uint64                 `protobuf:"varint,6,opt,name=chunk_size,json=chunkSize,proto3" json:"chunk_size,omitempty"` // bytes
+	Replicas     uint32                 `protobuf:"varint,7,opt,name=replicas,proto3" json:"replicas,omitempty"`
+	MinReplicas  uint32                 `protobuf:"varint,8,opt,name=min_replicas,json=minReplicas,proto3" json:"min_replicas,omitempty"`
+	Root         uint64                 `protobuf:"varint,9,opt,name=root,proto3" json:"root,omitempty"`                                      // inode of "/"
+	LeaseMs      uint32                 `protobuf:"varint,10,opt,name=lease_ms,json=leaseMs,proto3" json:"lease_ms,omitempty"`                // how long leases outlive the last KeepAlive that was answered; 0: none are granted
+	LogIndex     uint64                 `protobuf:"varint,11,opt,name=log_index,json=logIndex,proto3" json:"log_index,omitempty"`             // of the newest durable record
+	FeatureLevel uint32                 `protobuf:"varint,12,opt,name=feature_level,json=featureLevel,proto3" json:"feature_level,omitempty"` // of the cluster; 0 means 1
+	Full         bool                   `protobuf:"varint,13,opt,name=full,proto3" json:"full,omitempty"`                                     // no new chunk can be placed: clients write through
+	Security     *SecurityState         `protobuf:"bytes,14,opt,name=security,proto3" json:"security,omitempty"`                              // absent in an open cluster
+	Export       *Export                `protobuf:"bytes,15,opt,name=export,proto3" json:"export,omitempty"`                                  // absent: the client is not limited
+	Quotas       bool                   `protobuf:"varint,20,opt,name=quotas,proto3" json:"quotas,omitempty"`                                 // writes and local creations need credit, as after any CreditRecall
+	Totals       bool                   `protobuf:"varint,100,opt,name=totals,proto3" json:"totals,omitempty"`                                // as in CreditRecall
+	KeptLocks    bool                   `protobuf:"varint,50,opt,name=kept_locks,json=keptLocks,proto3" json:"kept_locks,omitempty"`          // with Hello.replaces: its locks are held, and were without a gap
+	// The last record of each recent epoch before this one, oldest first. Only with Hello.disk_cache.
+	EpochEnds     []*LogPosition `protobuf:"bytes,230,rep,name=epoch_ends,json=epochEnds,proto3" json:"epoch_ends,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1399,6 +1411,13 @@ func (x *Welcome) GetKeptLocks() bool {
 		return x.KeptLocks
 	}
 	return false
+}
+
+func (x *Welcome) GetEpochEnds() []*LogPosition {
+	if x != nil {
+		return x.EpochEnds
+	}
+	return nil
 }
 
 type Alive struct {
@@ -1656,8 +1675,11 @@ type Grants struct {
 	// Unless 0, the files of shared and exclusive are offered to the client's disk cache, except those
 	// in withheld: a file has the same data whenever it is offered with this epoch and the Attr.change
 	// of this reply. Only with Hello.disk_cache.
-	CacheEpoch    uint64   `protobuf:"fixed64,60,opt,name=cache_epoch,json=cacheEpoch,proto3" json:"cache_epoch,omitempty"`
-	Withheld      []uint64 `protobuf:"varint,61,rep,packed,name=withheld,proto3" json:"withheld,omitempty"`
+	CacheEpoch uint64   `protobuf:"fixed64,60,opt,name=cache_epoch,json=cacheEpoch,proto3" json:"cache_epoch,omitempty"`
+	Withheld   []uint64 `protobuf:"varint,61,rep,packed,name=withheld,proto3" json:"withheld,omitempty"`
+	// The state that the reply reflects, from feature level 16. Two offers of one key name the same
+	// data only if one log contains both positions: a rollback of the disks makes keys repeat.
+	Position      *LogPosition `protobuf:"bytes,62,opt,name=position,proto3" json:"position,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1765,6 +1787,13 @@ func (x *Grants) GetCacheEpoch() uint64 {
 func (x *Grants) GetWithheld() []uint64 {
 	if x != nil {
 		return x.Withheld
+	}
+	return nil
+}
+
+func (x *Grants) GetPosition() *LogPosition {
+	if x != nil {
+		return x.Position
 	}
 	return nil
 }
@@ -3228,6 +3257,7 @@ type AttrReply struct {
 	Parent         *Attr                  `protobuf:"bytes,6,opt,name=parent,proto3" json:"parent,omitempty"`                                        // after a mutation, as of parent_change
 	BlockMapPatch  *BlockMapPatch         `protobuf:"bytes,7,opt,name=block_map_patch,json=blockMapPatch,proto3" json:"block_map_patch,omitempty"`   // in place of attr.block_map, if the request has knows_block_map
 	ReservedChunks uint64                 `protobuf:"varint,8,opt,name=reserved_chunks,json=reservedChunks,proto3" json:"reserved_chunks,omitempty"` // see FallocateRequest
+	Position       *LogPosition           `protobuf:"bytes,230,opt,name=position,proto3" json:"position,omitempty"`                                  // as in Grants, if there are none
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -3316,6 +3346,13 @@ func (x *AttrReply) GetReservedChunks() uint64 {
 		return x.ReservedChunks
 	}
 	return 0
+}
+
+func (x *AttrReply) GetPosition() *LogPosition {
+	if x != nil {
+		return x.Position
+	}
+	return nil
 }
 
 // BlockMapPatch turns a file's block map from before a mutation into that after it. The blocks
@@ -5711,9 +5748,10 @@ type OpenReply struct {
 	Chunks []*ChunkLocation       `protobuf:"bytes,2,rep,name=chunks,proto3" json:"chunks,omitempty"`
 	Grants *Grants                `protobuf:"bytes,3,opt,name=grants,proto3" json:"grants,omitempty"` // exclusive, if it was opened for writing and nobody else has a lease
 	// A hint: another session has the file open for writing, or at all if this open is for writing.
-	WriteShared   bool `protobuf:"varint,4,opt,name=write_shared,json=writeShared,proto3" json:"write_shared,omitempty"`
-	InPlace       bool `protobuf:"varint,5,opt,name=in_place,json=inPlace,proto3" json:"in_place,omitempty"` // a hint: it is write-shared, and all its writers are as in OpenCount.in_place
-	Alone         bool `protobuf:"varint,50,opt,name=alone,proto3" json:"alone,omitempty"`                   // as in SetLockReply, under the exclusive lease in grants
+	WriteShared   bool         `protobuf:"varint,4,opt,name=write_shared,json=writeShared,proto3" json:"write_shared,omitempty"`
+	InPlace       bool         `protobuf:"varint,5,opt,name=in_place,json=inPlace,proto3" json:"in_place,omitempty"` // a hint: it is write-shared, and all its writers are as in OpenCount.in_place
+	Alone         bool         `protobuf:"varint,50,opt,name=alone,proto3" json:"alone,omitempty"`                   // as in SetLockReply, under the exclusive lease in grants
+	Position      *LogPosition `protobuf:"bytes,230,opt,name=position,proto3" json:"position,omitempty"`             // as in Grants, if there are none
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5788,6 +5826,13 @@ func (x *OpenReply) GetAlone() bool {
 		return x.Alone
 	}
 	return false
+}
+
+func (x *OpenReply) GetPosition() *LogPosition {
+	if x != nil {
+		return x.Position
+	}
+	return nil
 }
 
 type ReleaseRequest struct {
@@ -10003,7 +10048,7 @@ const file_master_proto_rawDesc = "" +
 	"\breturned\x18\x03 \x01(\v2\x12.distrifs.ReturnedH\x00R\breturned\x128\n" +
 	"\vlock_report\x18\xdc\x01 \x01(\v2\x14.distrifs.LockReportH\x00R\n" +
 	"lockReportB\t\n" +
-	"\arequest\"\x96\x05\n" +
+	"\arequest\"\xb6\x05\n" +
 	"\x05Hello\x12\x16\n" +
 	"\x06client\x18\x01 \x01(\tR\x06client\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\tR\aversion\x12\x16\n" +
@@ -10026,7 +10071,9 @@ const file_master_proto_rawDesc = "" +
 	"\fwriting_back\x184 \x01(\bR\vwritingBack\x12$\n" +
 	"\rreports_locks\x18\xdc\x01 \x01(\bR\freportsLocks\x12\x1e\n" +
 	"\n" +
-	"disk_cache\x18\xe6\x01 \x01(\bR\tdiskCache\"9\n" +
+	"disk_cache\x18\xe6\x01 \x01(\bR\tdiskCache\x12\x1e\n" +
+	"\n" +
+	"seen_index\x18\xe7\x01 \x01(\x04R\tseenIndex\"9\n" +
 	"\aOpening\x12\x14\n" +
 	"\x05nonce\x18\x01 \x01(\x06R\x05nonce\x12\x18\n" +
 	"\aattempt\x18\x02 \x01(\x04R\aattempt\"0\n" +
@@ -10060,7 +10107,7 @@ const file_master_proto_rawDesc = "" +
 	"\x04full\x18\a \x01(\bH\x00R\x04full\x12=\n" +
 	"\rcredit_recall\x18\x14 \x01(\v2\x16.distrifs.CreditRecallH\x00R\fcreditRecall\x12\x15\n" +
 	"\x04poll\x18\xc8\x01 \x01(\bH\x00R\x04pollB\a\n" +
-	"\x05event\"\x99\x04\n" +
+	"\x05event\"\xd0\x04\n" +
 	"\aWelcome\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12\x18\n" +
 	"\acluster\x18\x02 \x01(\tR\acluster\x12\x14\n" +
@@ -10083,7 +10130,9 @@ const file_master_proto_rawDesc = "" +
 	"\x06quotas\x18\x14 \x01(\bR\x06quotas\x12\x16\n" +
 	"\x06totals\x18d \x01(\bR\x06totals\x12\x1d\n" +
 	"\n" +
-	"kept_locks\x182 \x01(\bR\tkeptLocks\"\x8a\x01\n" +
+	"kept_locks\x182 \x01(\bR\tkeptLocks\x125\n" +
+	"\n" +
+	"epoch_ends\x18\xe6\x01 \x03(\v2\x15.distrifs.LogPositionR\tepochEnds\"\x8a\x01\n" +
 	"\x05Alive\x12\x1d\n" +
 	"\n" +
 	"unix_nanos\x18\x01 \x01(\x03R\tunixNanos\x123\n" +
@@ -10101,7 +10150,7 @@ const file_master_proto_rawDesc = "" +
 	"\awaiting\x18\x02 \x01(\bR\awaiting\x12\x15\n" +
 	"\x06age_ms\x18\x03 \x01(\x04R\x05ageMs\x12!\n" +
 	"\fprocess_name\x18\x04 \x01(\tR\vprocessName\x12%\n" +
-	"\x0eprocess_exited\x18\x05 \x01(\bR\rprocessExited\"\xdc\x02\n" +
+	"\x0eprocess_exited\x18\x05 \x01(\bR\rprocessExited\"\x8f\x03\n" +
 	"\x06Grants\x12\x18\n" +
 	"\arecalls\x18\x01 \x01(\x04R\arecalls\x12\x16\n" +
 	"\x06shared\x18\x02 \x03(\x04R\x06shared\x12\x1c\n" +
@@ -10114,7 +10163,8 @@ const file_master_proto_rawDesc = "" +
 	"\aprivate\x183 \x01(\bR\aprivate\x12\x1f\n" +
 	"\vcache_epoch\x18< \x01(\x06R\n" +
 	"cacheEpoch\x12\x1a\n" +
-	"\bwithheld\x18= \x03(\x04R\bwithheld\"J\n" +
+	"\bwithheld\x18= \x03(\x04R\bwithheld\x121\n" +
+	"\bposition\x18> \x01(\v2\x15.distrifs.LogPositionR\bposition\"J\n" +
 	"\n" +
 	"ChunkLease\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x14\n" +
@@ -10258,7 +10308,7 @@ const file_master_proto_rawDesc = "" +
 	"\tsnapshots\x18\x06 \x01(\bR\tsnapshots\"P\n" +
 	"\x0eGetAttrRequest\x12(\n" +
 	"\x06caller\x18\x01 \x01(\v2\x10.distrifs.CallerR\x06caller\x12\x14\n" +
-	"\x05inode\x18\x02 \x01(\x04R\x05inode\"\xe2\x02\n" +
+	"\x05inode\x18\x02 \x01(\x04R\x05inode\"\x96\x03\n" +
 	"\tAttrReply\x12\"\n" +
 	"\x04attr\x18\x01 \x01(\v2\x0e.distrifs.AttrR\x04attr\x12(\n" +
 	"\x06grants\x18\x02 \x01(\v2\x10.distrifs.GrantsR\x06grants\x12#\n" +
@@ -10267,7 +10317,8 @@ const file_master_proto_rawDesc = "" +
 	"\fclient_level\x18\x05 \x01(\rR\vclientLevel\x12&\n" +
 	"\x06parent\x18\x06 \x01(\v2\x0e.distrifs.AttrR\x06parent\x12?\n" +
 	"\x0fblock_map_patch\x18\a \x01(\v2\x17.distrifs.BlockMapPatchR\rblockMapPatch\x12'\n" +
-	"\x0freserved_chunks\x18\b \x01(\x04R\x0ereservedChunks\"O\n" +
+	"\x0freserved_chunks\x18\b \x01(\x04R\x0ereservedChunks\x122\n" +
+	"\bposition\x18\xe6\x01 \x01(\v2\x15.distrifs.LogPositionR\bposition\"O\n" +
 	"\rBlockMapPatch\x12\x14\n" +
 	"\x05start\x18\x01 \x01(\x04R\x05start\x12\x10\n" +
 	"\x03end\x18\x02 \x01(\x04R\x03end\x12\x16\n" +
@@ -10490,14 +10541,15 @@ const file_master_proto_rawDesc = "" +
 	"\x06caller\x18\x01 \x01(\v2\x10.distrifs.CallerR\x06caller\x12\x14\n" +
 	"\x05inode\x18\x02 \x01(\x04R\x05inode\x12\x14\n" +
 	"\x05flags\x18\x03 \x01(\rR\x05flags\x12\x1c\n" +
-	"\tlocations\x18\x04 \x01(\rR\tlocations\"\xde\x01\n" +
+	"\tlocations\x18\x04 \x01(\rR\tlocations\"\x92\x02\n" +
 	"\tOpenReply\x12\"\n" +
 	"\x04attr\x18\x01 \x01(\v2\x0e.distrifs.AttrR\x04attr\x12/\n" +
 	"\x06chunks\x18\x02 \x03(\v2\x17.distrifs.ChunkLocationR\x06chunks\x12(\n" +
 	"\x06grants\x18\x03 \x01(\v2\x10.distrifs.GrantsR\x06grants\x12!\n" +
 	"\fwrite_shared\x18\x04 \x01(\bR\vwriteShared\x12\x19\n" +
 	"\bin_place\x18\x05 \x01(\bR\ainPlace\x12\x14\n" +
-	"\x05alone\x182 \x01(\bR\x05alone\"\x95\x01\n" +
+	"\x05alone\x182 \x01(\bR\x05alone\x122\n" +
+	"\bposition\x18\xe6\x01 \x01(\v2\x15.distrifs.LogPositionR\bposition\"\x95\x01\n" +
 	"\x0eReleaseRequest\x12(\n" +
 	"\x06caller\x18\x01 \x01(\v2\x10.distrifs.CallerR\x06caller\x12+\n" +
 	"\x06closed\x18\x02 \x03(\v2\x13.distrifs.OpenCountR\x06closed\x12,\n" +
@@ -11135,226 +11187,230 @@ var file_master_proto_depIdxs = []int32{
 	118, // 19: distrifs.SessionEvent.credit_recall:type_name -> distrifs.CreditRecall
 	119, // 20: distrifs.Welcome.security:type_name -> distrifs.SecurityState
 	120, // 21: distrifs.Welcome.export:type_name -> distrifs.Export
-	119, // 22: distrifs.Alive.security:type_name -> distrifs.SecurityState
-	121, // 23: distrifs.Alive.mount:type_name -> distrifs.MountControl
-	116, // 24: distrifs.LockReport.entries:type_name -> distrifs.LockReport.Entry
-	22,  // 25: distrifs.Grants.chunks:type_name -> distrifs.ChunkLease
-	23,  // 26: distrifs.Grants.ranges:type_name -> distrifs.RangeLease
-	26,  // 27: distrifs.DataChanges.version:type_name -> distrifs.DataVersion
-	25,  // 28: distrifs.DataChanges.modified:type_name -> distrifs.ByteRange
-	1,   // 29: distrifs.Recall.keep:type_name -> distrifs.LeaseMode
-	1,   // 30: distrifs.Returned.keep:type_name -> distrifs.LeaseMode
-	12,  // 31: distrifs.Returned.uses:type_name -> distrifs.OpenCount
-	122, // 32: distrifs.AcquireRequest.caller:type_name -> distrifs.Caller
-	1,   // 33: distrifs.AcquireRequest.mode:type_name -> distrifs.LeaseMode
-	22,  // 34: distrifs.AcquireRequest.chunks:type_name -> distrifs.ChunkLease
-	26,  // 35: distrifs.AcquireRequest.since:type_name -> distrifs.DataVersion
-	24,  // 36: distrifs.AcquireRequest.write:type_name -> distrifs.WriteRange
-	123, // 37: distrifs.AcquireReply.attr:type_name -> distrifs.Attr
-	21,  // 38: distrifs.AcquireReply.grants:type_name -> distrifs.Grants
-	27,  // 39: distrifs.AcquireReply.changes:type_name -> distrifs.DataChanges
-	124, // 40: distrifs.AcquireReply.chunk:type_name -> distrifs.ChunkLocation
-	122, // 41: distrifs.ReserveRequest.caller:type_name -> distrifs.Caller
-	124, // 42: distrifs.ReserveReply.chunks:type_name -> distrifs.ChunkLocation
-	21,  // 43: distrifs.ReserveReply.grants:type_name -> distrifs.Grants
-	35,  // 44: distrifs.ChangesBehind.changes:type_name -> distrifs.ChangeBehind
-	5,   // 45: distrifs.ChangeBehind.kind:type_name -> distrifs.ChangeBehind.Kind
-	42,  // 46: distrifs.ChangeBehind.atime:type_name -> distrifs.TimeChange
-	42,  // 47: distrifs.ChangeBehind.mtime:type_name -> distrifs.TimeChange
-	25,  // 48: distrifs.ChangeBehind.modified:type_name -> distrifs.ByteRange
-	122, // 49: distrifs.LookupRequest.caller:type_name -> distrifs.Caller
-	122, // 50: distrifs.GetAttrRequest.caller:type_name -> distrifs.Caller
-	123, // 51: distrifs.AttrReply.attr:type_name -> distrifs.Attr
-	21,  // 52: distrifs.AttrReply.grants:type_name -> distrifs.Grants
-	124, // 53: distrifs.AttrReply.first:type_name -> distrifs.ChunkLocation
-	123, // 54: distrifs.AttrReply.parent:type_name -> distrifs.Attr
-	40,  // 55: distrifs.AttrReply.block_map_patch:type_name -> distrifs.BlockMapPatch
-	122, // 56: distrifs.SetAttrRequest.caller:type_name -> distrifs.Caller
-	42,  // 57: distrifs.SetAttrRequest.atime:type_name -> distrifs.TimeChange
-	42,  // 58: distrifs.SetAttrRequest.mtime:type_name -> distrifs.TimeChange
-	122, // 59: distrifs.ReadDirRequest.caller:type_name -> distrifs.Caller
-	45,  // 60: distrifs.ReadDirReply.entries:type_name -> distrifs.Entries
-	21,  // 61: distrifs.ReadDirReply.grants:type_name -> distrifs.Grants
-	46,  // 62: distrifs.ReadDirReply.chains:type_name -> distrifs.Chain
-	44,  // 63: distrifs.ReadDirReply.also:type_name -> distrifs.ReadDirReply
-	125, // 64: distrifs.Chain.replicas:type_name -> distrifs.Replica
-	122, // 65: distrifs.ReadLinkRequest.caller:type_name -> distrifs.Caller
-	21,  // 66: distrifs.ReadLinkReply.grants:type_name -> distrifs.Grants
-	122, // 67: distrifs.CreateRequest.caller:type_name -> distrifs.Caller
-	122, // 68: distrifs.CreateUnnamedRequest.caller:type_name -> distrifs.Caller
-	123, // 69: distrifs.CreateReply.attr:type_name -> distrifs.Attr
-	124, // 70: distrifs.CreateReply.chunk:type_name -> distrifs.ChunkLocation
-	21,  // 71: distrifs.CreateReply.grants:type_name -> distrifs.Grants
-	123, // 72: distrifs.CreateReply.parent:type_name -> distrifs.Attr
-	122, // 73: distrifs.MkdirRequest.caller:type_name -> distrifs.Caller
-	122, // 74: distrifs.MknodRequest.caller:type_name -> distrifs.Caller
-	122, // 75: distrifs.SymlinkRequest.caller:type_name -> distrifs.Caller
-	122, // 76: distrifs.LinkRequest.caller:type_name -> distrifs.Caller
-	122, // 77: distrifs.UnlinkRequest.caller:type_name -> distrifs.Caller
-	123, // 78: distrifs.UnlinkReply.parent:type_name -> distrifs.Attr
-	122, // 79: distrifs.RenameRequest.caller:type_name -> distrifs.Caller
-	59,  // 80: distrifs.RenameRequest.whiteout:type_name -> distrifs.RenameWhiteout
-	123, // 81: distrifs.RenameReply.parent:type_name -> distrifs.Attr
-	123, // 82: distrifs.RenameReply.new_parent:type_name -> distrifs.Attr
-	39,  // 83: distrifs.RenameReply.moved:type_name -> distrifs.AttrReply
-	122, // 84: distrifs.GetXattrRequest.caller:type_name -> distrifs.Caller
-	122, // 85: distrifs.SetXattrRequest.caller:type_name -> distrifs.Caller
-	122, // 86: distrifs.RemoveXattrRequest.caller:type_name -> distrifs.Caller
-	122, // 87: distrifs.StatFSRequest.caller:type_name -> distrifs.Caller
-	122, // 88: distrifs.OpenRequest.caller:type_name -> distrifs.Caller
-	123, // 89: distrifs.OpenReply.attr:type_name -> distrifs.Attr
-	124, // 90: distrifs.OpenReply.chunks:type_name -> distrifs.ChunkLocation
-	21,  // 91: distrifs.OpenReply.grants:type_name -> distrifs.Grants
-	122, // 92: distrifs.ReleaseRequest.caller:type_name -> distrifs.Caller
-	12,  // 93: distrifs.ReleaseRequest.closed:type_name -> distrifs.OpenCount
-	71,  // 94: distrifs.ReleaseRequest.accessed:type_name -> distrifs.Access
-	2,   // 95: distrifs.Lock.mode:type_name -> distrifs.LockMode
-	122, // 96: distrifs.SetLockRequest.caller:type_name -> distrifs.Caller
-	73,  // 97: distrifs.SetLockRequest.lock:type_name -> distrifs.Lock
-	123, // 98: distrifs.SetLockReply.attr:type_name -> distrifs.Attr
-	21,  // 99: distrifs.SetLockReply.grants:type_name -> distrifs.Grants
-	124, // 100: distrifs.SetLockReply.first:type_name -> distrifs.ChunkLocation
-	76,  // 101: distrifs.SetLockReply.peers:type_name -> distrifs.LockPeers
-	126, // 102: distrifs.SetLockReply.holder:type_name -> distrifs.BlockingClient
-	122, // 103: distrifs.HandLocksRequest.caller:type_name -> distrifs.Caller
-	73,  // 104: distrifs.HandLocksRequest.locks:type_name -> distrifs.Lock
-	122, // 105: distrifs.TestLockRequest.caller:type_name -> distrifs.Caller
-	73,  // 106: distrifs.TestLockRequest.lock:type_name -> distrifs.Lock
-	73,  // 107: distrifs.TestLockReply.lock:type_name -> distrifs.Lock
-	76,  // 108: distrifs.TestLockReply.peers:type_name -> distrifs.LockPeers
-	122, // 109: distrifs.GetChunkLocationRequest.caller:type_name -> distrifs.Caller
-	124, // 110: distrifs.ChunkLocations.chunks:type_name -> distrifs.ChunkLocation
-	21,  // 111: distrifs.ChunkLocations.grants:type_name -> distrifs.Grants
-	122, // 112: distrifs.AssignChunkRequest.caller:type_name -> distrifs.Caller
-	122, // 113: distrifs.CommitRequest.caller:type_name -> distrifs.Caller
-	42,  // 114: distrifs.CommitRequest.mtime:type_name -> distrifs.TimeChange
-	25,  // 115: distrifs.CommitRequest.modified:type_name -> distrifs.ByteRange
-	122, // 116: distrifs.FallocateRequest.caller:type_name -> distrifs.Caller
-	122, // 117: distrifs.ReportChainFailureRequest.caller:type_name -> distrifs.Caller
-	122, // 118: distrifs.ReportCorruptRequest.caller:type_name -> distrifs.Caller
-	99,  // 119: distrifs.StatusReply.nodes:type_name -> distrifs.NodeStatus
-	107, // 120: distrifs.StatusReply.chunks:type_name -> distrifs.ChunkStatus
-	127, // 121: distrifs.StatusReply.usable:type_name -> distrifs.UsableSpace
-	109, // 122: distrifs.StatusReply.sessions:type_name -> distrifs.SessionStatus
-	98,  // 123: distrifs.StatusReply.repair:type_name -> distrifs.RepairStatus
-	97,  // 124: distrifs.StatusReply.refused:type_name -> distrifs.RefusedNode
-	10,  // 125: distrifs.StatusReply.levels:type_name -> distrifs.LevelRange
-	95,  // 126: distrifs.StatusReply.backup:type_name -> distrifs.BackupStatus
-	96,  // 127: distrifs.StatusReply.restore:type_name -> distrifs.RestoreStatus
-	94,  // 128: distrifs.StatusReply.masters:type_name -> distrifs.MasterStatus
-	93,  // 129: distrifs.StatusReply.security:type_name -> distrifs.SecurityStatus
-	128, // 130: distrifs.StatusReply.policies:type_name -> distrifs.PolicyStatus
-	129, // 131: distrifs.StatusReply.quotas:type_name -> distrifs.QuotaStatus
-	130, // 132: distrifs.StatusReply.space:type_name -> distrifs.SpaceReport
-	131, // 133: distrifs.StatusReply.failing_schedules:type_name -> distrifs.SnapshotSchedule
-	132, // 134: distrifs.StatusReply.mirrors:type_name -> distrifs.Mirror
-	92,  // 135: distrifs.StatusReply.fullest_table:type_name -> distrifs.TableFill
-	91,  // 136: distrifs.StatusReply.client_limits:type_name -> distrifs.ClientLimits
-	95,  // 137: distrifs.MasterStatus.backup:type_name -> distrifs.BackupStatus
-	10,  // 138: distrifs.MasterStatus.levels:type_name -> distrifs.LevelRange
-	110, // 139: distrifs.NodeStatus.disks:type_name -> distrifs.DiskStatus
-	10,  // 140: distrifs.NodeStatus.levels:type_name -> distrifs.LevelRange
-	115, // 141: distrifs.NodeStatus.process:type_name -> distrifs.NodeProcess
-	3,   // 142: distrifs.FsckFinding.kind:type_name -> distrifs.FsckKind
-	104, // 143: distrifs.FsckFinding.summary:type_name -> distrifs.FsckSummary
-	101, // 144: distrifs.FsckSummary.comparison:type_name -> distrifs.ComparisonSummary
-	133, // 145: distrifs.FsckSummary.space:type_name -> distrifs.SpaceCheck
-	4,   // 146: distrifs.OperateRequest.move:type_name -> distrifs.Move
-	108, // 147: distrifs.ChunkStatus.coding:type_name -> distrifs.CodingStatus
-	102, // 148: distrifs.ChunkStatus.comparison:type_name -> distrifs.ComparisonStatus
-	10,  // 149: distrifs.SessionStatus.levels:type_name -> distrifs.LevelRange
-	134, // 150: distrifs.SessionStatus.limits:type_name -> distrifs.MountLimits
-	135, // 151: distrifs.DiskStatus.counters:type_name -> distrifs.DiskCounters
-	6,   // 152: distrifs.DiskStatus.reflinks:type_name -> distrifs.DiskStatus.Reflinks
-	122, // 153: distrifs.CopyRangeRequest.caller:type_name -> distrifs.Caller
-	123, // 154: distrifs.CopyRangeReply.from:type_name -> distrifs.Attr
-	123, // 155: distrifs.CopyRangeReply.to:type_name -> distrifs.Attr
-	21,  // 156: distrifs.CopyRangeReply.grants:type_name -> distrifs.Grants
-	122, // 157: distrifs.ReclaimRequest.caller:type_name -> distrifs.Caller
-	73,  // 158: distrifs.LockReport.Entry.lock:type_name -> distrifs.Lock
-	7,   // 159: distrifs.Master.Session:input_type -> distrifs.SessionRequest
-	37,  // 160: distrifs.Master.Lookup:input_type -> distrifs.LookupRequest
-	38,  // 161: distrifs.Master.GetAttr:input_type -> distrifs.GetAttrRequest
-	41,  // 162: distrifs.Master.SetAttr:input_type -> distrifs.SetAttrRequest
-	43,  // 163: distrifs.Master.ReadDir:input_type -> distrifs.ReadDirRequest
-	47,  // 164: distrifs.Master.ReadLink:input_type -> distrifs.ReadLinkRequest
-	49,  // 165: distrifs.Master.Create:input_type -> distrifs.CreateRequest
-	50,  // 166: distrifs.Master.CreateUnnamed:input_type -> distrifs.CreateUnnamedRequest
-	52,  // 167: distrifs.Master.Mkdir:input_type -> distrifs.MkdirRequest
-	53,  // 168: distrifs.Master.Mknod:input_type -> distrifs.MknodRequest
-	54,  // 169: distrifs.Master.Symlink:input_type -> distrifs.SymlinkRequest
-	55,  // 170: distrifs.Master.Link:input_type -> distrifs.LinkRequest
-	56,  // 171: distrifs.Master.Unlink:input_type -> distrifs.UnlinkRequest
-	56,  // 172: distrifs.Master.Rmdir:input_type -> distrifs.UnlinkRequest
-	58,  // 173: distrifs.Master.Rename:input_type -> distrifs.RenameRequest
-	61,  // 174: distrifs.Master.GetXattr:input_type -> distrifs.GetXattrRequest
-	38,  // 175: distrifs.Master.ListXattr:input_type -> distrifs.GetAttrRequest
-	64,  // 176: distrifs.Master.SetXattr:input_type -> distrifs.SetXattrRequest
-	65,  // 177: distrifs.Master.RemoveXattr:input_type -> distrifs.RemoveXattrRequest
-	66,  // 178: distrifs.Master.StatFS:input_type -> distrifs.StatFSRequest
-	68,  // 179: distrifs.Master.Open:input_type -> distrifs.OpenRequest
-	70,  // 180: distrifs.Master.Release:input_type -> distrifs.ReleaseRequest
-	74,  // 181: distrifs.Master.SetLock:input_type -> distrifs.SetLockRequest
-	79,  // 182: distrifs.Master.TestLock:input_type -> distrifs.TestLockRequest
-	77,  // 183: distrifs.Master.HandLocks:input_type -> distrifs.HandLocksRequest
-	30,  // 184: distrifs.Master.Acquire:input_type -> distrifs.AcquireRequest
-	32,  // 185: distrifs.Master.Reserve:input_type -> distrifs.ReserveRequest
-	34,  // 186: distrifs.Master.ChangeBehind:input_type -> distrifs.ChangesBehind
-	81,  // 187: distrifs.Master.GetChunkLocation:input_type -> distrifs.GetChunkLocationRequest
-	83,  // 188: distrifs.Master.AssignChunk:input_type -> distrifs.AssignChunkRequest
-	84,  // 189: distrifs.Master.Commit:input_type -> distrifs.CommitRequest
-	85,  // 190: distrifs.Master.Fallocate:input_type -> distrifs.FallocateRequest
-	86,  // 191: distrifs.Master.ReportChainFailure:input_type -> distrifs.ReportChainFailureRequest
-	87,  // 192: distrifs.Master.ReportCorrupt:input_type -> distrifs.ReportCorruptRequest
-	89,  // 193: distrifs.Master.Status:input_type -> distrifs.StatusRequest
-	105, // 194: distrifs.Master.Operate:input_type -> distrifs.OperateRequest
-	100, // 195: distrifs.Master.Fsck:input_type -> distrifs.FsckRequest
-	111, // 196: distrifs.Master.CopyRange:input_type -> distrifs.CopyRangeRequest
-	113, // 197: distrifs.Recovery.Reclaim:input_type -> distrifs.ReclaimRequest
-	14,  // 198: distrifs.Master.Session:output_type -> distrifs.SessionEvent
-	39,  // 199: distrifs.Master.Lookup:output_type -> distrifs.AttrReply
-	39,  // 200: distrifs.Master.GetAttr:output_type -> distrifs.AttrReply
-	39,  // 201: distrifs.Master.SetAttr:output_type -> distrifs.AttrReply
-	44,  // 202: distrifs.Master.ReadDir:output_type -> distrifs.ReadDirReply
-	48,  // 203: distrifs.Master.ReadLink:output_type -> distrifs.ReadLinkReply
-	51,  // 204: distrifs.Master.Create:output_type -> distrifs.CreateReply
-	51,  // 205: distrifs.Master.CreateUnnamed:output_type -> distrifs.CreateReply
-	39,  // 206: distrifs.Master.Mkdir:output_type -> distrifs.AttrReply
-	39,  // 207: distrifs.Master.Mknod:output_type -> distrifs.AttrReply
-	39,  // 208: distrifs.Master.Symlink:output_type -> distrifs.AttrReply
-	39,  // 209: distrifs.Master.Link:output_type -> distrifs.AttrReply
-	57,  // 210: distrifs.Master.Unlink:output_type -> distrifs.UnlinkReply
-	57,  // 211: distrifs.Master.Rmdir:output_type -> distrifs.UnlinkReply
-	60,  // 212: distrifs.Master.Rename:output_type -> distrifs.RenameReply
-	62,  // 213: distrifs.Master.GetXattr:output_type -> distrifs.GetXattrReply
-	63,  // 214: distrifs.Master.ListXattr:output_type -> distrifs.ListXattrReply
-	39,  // 215: distrifs.Master.SetXattr:output_type -> distrifs.AttrReply
-	39,  // 216: distrifs.Master.RemoveXattr:output_type -> distrifs.AttrReply
-	67,  // 217: distrifs.Master.StatFS:output_type -> distrifs.StatFSReply
-	69,  // 218: distrifs.Master.Open:output_type -> distrifs.OpenReply
-	72,  // 219: distrifs.Master.Release:output_type -> distrifs.ReleaseReply
-	75,  // 220: distrifs.Master.SetLock:output_type -> distrifs.SetLockReply
-	80,  // 221: distrifs.Master.TestLock:output_type -> distrifs.TestLockReply
-	78,  // 222: distrifs.Master.HandLocks:output_type -> distrifs.HandLocksReply
-	31,  // 223: distrifs.Master.Acquire:output_type -> distrifs.AcquireReply
-	33,  // 224: distrifs.Master.Reserve:output_type -> distrifs.ReserveReply
-	36,  // 225: distrifs.Master.ChangeBehind:output_type -> distrifs.DurableBehind
-	82,  // 226: distrifs.Master.GetChunkLocation:output_type -> distrifs.ChunkLocations
-	82,  // 227: distrifs.Master.AssignChunk:output_type -> distrifs.ChunkLocations
-	39,  // 228: distrifs.Master.Commit:output_type -> distrifs.AttrReply
-	39,  // 229: distrifs.Master.Fallocate:output_type -> distrifs.AttrReply
-	124, // 230: distrifs.Master.ReportChainFailure:output_type -> distrifs.ChunkLocation
-	88,  // 231: distrifs.Master.ReportCorrupt:output_type -> distrifs.ReportCorruptReply
-	90,  // 232: distrifs.Master.Status:output_type -> distrifs.StatusReply
-	106, // 233: distrifs.Master.Operate:output_type -> distrifs.OperateReply
-	103, // 234: distrifs.Master.Fsck:output_type -> distrifs.FsckFinding
-	112, // 235: distrifs.Master.CopyRange:output_type -> distrifs.CopyRangeReply
-	114, // 236: distrifs.Recovery.Reclaim:output_type -> distrifs.ReclaimReply
-	198, // [198:237] is the sub-list for method output_type
-	159, // [159:198] is the sub-list for method input_type
-	159, // [159:159] is the sub-list for extension type_name
-	159, // [159:159] is the sub-list for extension extendee
-	0,   // [0:159] is the sub-list for field type_name
+	11,  // 22: distrifs.Welcome.epoch_ends:type_name -> distrifs.LogPosition
+	119, // 23: distrifs.Alive.security:type_name -> distrifs.SecurityState
+	121, // 24: distrifs.Alive.mount:type_name -> distrifs.MountControl
+	116, // 25: distrifs.LockReport.entries:type_name -> distrifs.LockReport.Entry
+	22,  // 26: distrifs.Grants.chunks:type_name -> distrifs.ChunkLease
+	23,  // 27: distrifs.Grants.ranges:type_name -> distrifs.RangeLease
+	11,  // 28: distrifs.Grants.position:type_name -> distrifs.LogPosition
+	26,  // 29: distrifs.DataChanges.version:type_name -> distrifs.DataVersion
+	25,  // 30: distrifs.DataChanges.modified:type_name -> distrifs.ByteRange
+	1,   // 31: distrifs.Recall.keep:type_name -> distrifs.LeaseMode
+	1,   // 32: distrifs.Returned.keep:type_name -> distrifs.LeaseMode
+	12,  // 33: distrifs.Returned.uses:type_name -> distrifs.OpenCount
+	122, // 34: distrifs.AcquireRequest.caller:type_name -> distrifs.Caller
+	1,   // 35: distrifs.AcquireRequest.mode:type_name -> distrifs.LeaseMode
+	22,  // 36: distrifs.AcquireRequest.chunks:type_name -> distrifs.ChunkLease
+	26,  // 37: distrifs.AcquireRequest.since:type_name -> distrifs.DataVersion
+	24,  // 38: distrifs.AcquireRequest.write:type_name -> distrifs.WriteRange
+	123, // 39: distrifs.AcquireReply.attr:type_name -> distrifs.Attr
+	21,  // 40: distrifs.AcquireReply.grants:type_name -> distrifs.Grants
+	27,  // 41: distrifs.AcquireReply.changes:type_name -> distrifs.DataChanges
+	124, // 42: distrifs.AcquireReply.chunk:type_name -> distrifs.ChunkLocation
+	122, // 43: distrifs.ReserveRequest.caller:type_name -> distrifs.Caller
+	124, // 44: distrifs.ReserveReply.chunks:type_name -> distrifs.ChunkLocation
+	21,  // 45: distrifs.ReserveReply.grants:type_name -> distrifs.Grants
+	35,  // 46: distrifs.ChangesBehind.changes:type_name -> distrifs.ChangeBehind
+	5,   // 47: distrifs.ChangeBehind.kind:type_name -> distrifs.ChangeBehind.Kind
+	42,  // 48: distrifs.ChangeBehind.atime:type_name -> distrifs.TimeChange
+	42,  // 49: distrifs.ChangeBehind.mtime:type_name -> distrifs.TimeChange
+	25,  // 50: distrifs.ChangeBehind.modified:type_name -> distrifs.ByteRange
+	122, // 51: distrifs.LookupRequest.caller:type_name -> distrifs.Caller
+	122, // 52: distrifs.GetAttrRequest.caller:type_name -> distrifs.Caller
+	123, // 53: distrifs.AttrReply.attr:type_name -> distrifs.Attr
+	21,  // 54: distrifs.AttrReply.grants:type_name -> distrifs.Grants
+	124, // 55: distrifs.AttrReply.first:type_name -> distrifs.ChunkLocation
+	123, // 56: distrifs.AttrReply.parent:type_name -> distrifs.Attr
+	40,  // 57: distrifs.AttrReply.block_map_patch:type_name -> distrifs.BlockMapPatch
+	11,  // 58: distrifs.AttrReply.position:type_name -> distrifs.LogPosition
+	122, // 59: distrifs.SetAttrRequest.caller:type_name -> distrifs.Caller
+	42,  // 60: distrifs.SetAttrRequest.atime:type_name -> distrifs.TimeChange
+	42,  // 61: distrifs.SetAttrRequest.mtime:type_name -> distrifs.TimeChange
+	122, // 62: distrifs.ReadDirRequest.caller:type_name -> distrifs.Caller
+	45,  // 63: distrifs.ReadDirReply.entries:type_name -> distrifs.Entries
+	21,  // 64: distrifs.ReadDirReply.grants:type_name -> distrifs.Grants
+	46,  // 65: distrifs.ReadDirReply.chains:type_name -> distrifs.Chain
+	44,  // 66: distrifs.ReadDirReply.also:type_name -> distrifs.ReadDirReply
+	125, // 67: distrifs.Chain.replicas:type_name -> distrifs.Replica
+	122, // 68: distrifs.ReadLinkRequest.caller:type_name -> distrifs.Caller
+	21,  // 69: distrifs.ReadLinkReply.grants:type_name -> distrifs.Grants
+	122, // 70: distrifs.CreateRequest.caller:type_name -> distrifs.Caller
+	122, // 71: distrifs.CreateUnnamedRequest.caller:type_name -> distrifs.Caller
+	123, // 72: distrifs.CreateReply.attr:type_name -> distrifs.Attr
+	124, // 73: distrifs.CreateReply.chunk:type_name -> distrifs.ChunkLocation
+	21,  // 74: distrifs.CreateReply.grants:type_name -> distrifs.Grants
+	123, // 75: distrifs.CreateReply.parent:type_name -> distrifs.Attr
+	122, // 76: distrifs.MkdirRequest.caller:type_name -> distrifs.Caller
+	122, // 77: distrifs.MknodRequest.caller:type_name -> distrifs.Caller
+	122, // 78: distrifs.SymlinkRequest.caller:type_name -> distrifs.Caller
+	122, // 79: distrifs.LinkRequest.caller:type_name -> distrifs.Caller
+	122, // 80: distrifs.UnlinkRequest.caller:type_name -> distrifs.Caller
+	123, // 81: distrifs.UnlinkReply.parent:type_name -> distrifs.Attr
+	122, // 82: distrifs.RenameRequest.caller:type_name -> distrifs.Caller
+	59,  // 83: distrifs.RenameRequest.whiteout:type_name -> distrifs.RenameWhiteout
+	123, // 84: distrifs.RenameReply.parent:type_name -> distrifs.Attr
+	123, // 85: distrifs.RenameReply.new_parent:type_name -> distrifs.Attr
+	39,  // 86: distrifs.RenameReply.moved:type_name -> distrifs.AttrReply
+	122, // 87: distrifs.GetXattrRequest.caller:type_name -> distrifs.Caller
+	122, // 88: distrifs.SetXattrRequest.caller:type_name -> distrifs.Caller
+	122, // 89: distrifs.RemoveXattrRequest.caller:type_name -> distrifs.Caller
+	122, // 90: distrifs.StatFSRequest.caller:type_name -> distrifs.Caller
+	122, // 91: distrifs.OpenRequest.caller:type_name -> distrifs.Caller
+	123, // 92: distrifs.OpenReply.attr:type_name -> distrifs.Attr
+	124, // 93: distrifs.OpenReply.chunks:type_name -> distrifs.ChunkLocation
+	21,  // 94: distrifs.OpenReply.grants:type_name -> distrifs.Grants
+	11,  // 95: distrifs.OpenReply.position:type_name -> distrifs.LogPosition
+	122, // 96: distrifs.ReleaseRequest.caller:type_name -> distrifs.Caller
+	12,  // 97: distrifs.ReleaseRequest.closed:type_name -> distrifs.OpenCount
+	71,  // 98: distrifs.ReleaseRequest.accessed:type_name -> distrifs.Access
+	2,   // 99: distrifs.Lock.mode:type_name -> distrifs.LockMode
+	122, // 100: distrifs.SetLockRequest.caller:type_name -> distrifs.Caller
+	73,  // 101: distrifs.SetLockRequest.lock:type_name -> distrifs.Lock
+	123, // 102: distrifs.SetLockReply.attr:type_name -> distrifs.Attr
+	21,  // 103: distrifs.SetLockReply.grants:type_name -> distrifs.Grants
+	124, // 104: distrifs.SetLockReply.first:type_name -> distrifs.ChunkLocation
+	76,  // 105: distrifs.SetLockReply.peers:type_name -> distrifs.LockPeers
+	126, // 106: distrifs.SetLockReply.holder:type_name -> distrifs.BlockingClient
+	122, // 107: distrifs.HandLocksRequest.caller:type_name -> distrifs.Caller
+	73,  // 108: distrifs.HandLocksRequest.locks:type_name -> distrifs.Lock
+	122, // 109: distrifs.TestLockRequest.caller:type_name -> distrifs.Caller
+	73,  // 110: distrifs.TestLockRequest.lock:type_name -> distrifs.Lock
+	73,  // 111: distrifs.TestLockReply.lock:type_name -> distrifs.Lock
+	76,  // 112: distrifs.TestLockReply.peers:type_name -> distrifs.LockPeers
+	122, // 113: distrifs.GetChunkLocationRequest.caller:type_name -> distrifs.Caller
+	124, // 114: distrifs.ChunkLocations.chunks:type_name -> distrifs.ChunkLocation
+	21,  // 115: distrifs.ChunkLocations.grants:type_name -> distrifs.Grants
+	122, // 116: distrifs.AssignChunkRequest.caller:type_name -> distrifs.Caller
+	122, // 117: distrifs.CommitRequest.caller:type_name -> distrifs.Caller
+	42,  // 118: distrifs.CommitRequest.mtime:type_name -> distrifs.TimeChange
+	25,  // 119: distrifs.CommitRequest.modified:type_name -> distrifs.ByteRange
+	122, // 120: distrifs.FallocateRequest.caller:type_name -> distrifs.Caller
+	122, // 121: distrifs.ReportChainFailureRequest.caller:type_name -> distrifs.Caller
+	122, // 122: distrifs.ReportCorruptRequest.caller:type_name -> distrifs.Caller
+	99,  // 123: distrifs.StatusReply.nodes:type_name -> distrifs.NodeStatus
+	107, // 124: distrifs.StatusReply.chunks:type_name -> distrifs.ChunkStatus
+	127, // 125: distrifs.StatusReply.usable:type_name -> distrifs.UsableSpace
+	109, // 126: distrifs.StatusReply.sessions:type_name -> distrifs.SessionStatus
+	98,  // 127: distrifs.StatusReply.repair:type_name -> distrifs.RepairStatus
+	97,  // 128: distrifs.StatusReply.refused:type_name -> distrifs.RefusedNode
+	10,  // 129: distrifs.StatusReply.levels:type_name -> distrifs.LevelRange
+	95,  // 130: distrifs.StatusReply.backup:type_name -> distrifs.BackupStatus
+	96,  // 131: distrifs.StatusReply.restore:type_name -> distrifs.RestoreStatus
+	94,  // 132: distrifs.StatusReply.masters:type_name -> distrifs.MasterStatus
+	93,  // 133: distrifs.StatusReply.security:type_name -> distrifs.SecurityStatus
+	128, // 134: distrifs.StatusReply.policies:type_name -> distrifs.PolicyStatus
+	129, // 135: distrifs.StatusReply.quotas:type_name -> distrifs.QuotaStatus
+	130, // 136: distrifs.StatusReply.space:type_name -> distrifs.SpaceReport
+	131, // 137: distrifs.StatusReply.failing_schedules:type_name -> distrifs.SnapshotSchedule
+	132, // 138: distrifs.StatusReply.mirrors:type_name -> distrifs.Mirror
+	92,  // 139: distrifs.StatusReply.fullest_table:type_name -> distrifs.TableFill
+	91,  // 140: distrifs.StatusReply.client_limits:type_name -> distrifs.ClientLimits
+	95,  // 141: distrifs.MasterStatus.backup:type_name -> distrifs.BackupStatus
+	10,  // 142: distrifs.MasterStatus.levels:type_name -> distrifs.LevelRange
+	110, // 143: distrifs.NodeStatus.disks:type_name -> distrifs.DiskStatus
+	10,  // 144: distrifs.NodeStatus.levels:type_name -> distrifs.LevelRange
+	115, // 145: distrifs.NodeStatus.process:type_name -> distrifs.NodeProcess
+	3,   // 146: distrifs.FsckFinding.kind:type_name -> distrifs.FsckKind
+	104, // 147: distrifs.FsckFinding.summary:type_name -> distrifs.FsckSummary
+	101, // 148: distrifs.FsckSummary.comparison:type_name -> distrifs.ComparisonSummary
+	133, // 149: distrifs.FsckSummary.space:type_name -> distrifs.SpaceCheck
+	4,   // 150: distrifs.OperateRequest.move:type_name -> distrifs.Move
+	108, // 151: distrifs.ChunkStatus.coding:type_name -> distrifs.CodingStatus
+	102, // 152: distrifs.ChunkStatus.comparison:type_name -> distrifs.ComparisonStatus
+	10,  // 153: distrifs.SessionStatus.levels:type_name -> distrifs.LevelRange
+	134, // 154: distrifs.SessionStatus.limits:type_name -> distrifs.MountLimits
+	135, // 155: distrifs.DiskStatus.counters:type_name -> distrifs.DiskCounters
+	6,   // 156: distrifs.DiskStatus.reflinks:type_name -> distrifs.DiskStatus.Reflinks
+	122, // 157: distrifs.CopyRangeRequest.caller:type_name -> distrifs.Caller
+	123, // 158: distrifs.CopyRangeReply.from:type_name -> distrifs.Attr
+	123, // 159: distrifs.CopyRangeReply.to:type_name -> distrifs.Attr
+	21,  // 160: distrifs.CopyRangeReply.grants:type_name -> distrifs.Grants
+	122, // 161: distrifs.ReclaimRequest.caller:type_name -> distrifs.Caller
+	73,  // 162: distrifs.LockReport.Entry.lock:type_name -> distrifs.Lock
+	7,   // 163: distrifs.Master.Session:input_type -> distrifs.SessionRequest
+	37,  // 164: distrifs.Master.Lookup:input_type -> distrifs.LookupRequest
+	38,  // 165: distrifs.Master.GetAttr:input_type -> distrifs.GetAttrRequest
+	41,  // 166: distrifs.Master.SetAttr:input_type -> distrifs.SetAttrRequest
+	43,  // 167: distrifs.Master.ReadDir:input_type -> distrifs.ReadDirRequest
+	47,  // 168: distrifs.Master.ReadLink:input_type -> distrifs.ReadLinkRequest
+	49,  // 169: distrifs.Master.Create:input_type -> distrifs.CreateRequest
+	50,  // 170: distrifs.Master.CreateUnnamed:input_type -> distrifs.CreateUnnamedRequest
+	52,  // 171: distrifs.Master.Mkdir:input_type -> distrifs.MkdirRequest
+	53,  // 172: distrifs.Master.Mknod:input_type -> distrifs.MknodRequest
+	54,  // 173: distrifs.Master.Symlink:input_type -> distrifs.SymlinkRequest
+	55,  // 174: distrifs.Master.Link:input_type -> distrifs.LinkRequest
+	56,  // 175: distrifs.Master.Unlink:input_type -> distrifs.UnlinkRequest
+	56,  // 176: distrifs.Master.Rmdir:input_type -> distrifs.UnlinkRequest
+	58,  // 177: distrifs.Master.Rename:input_type -> distrifs.RenameRequest
+	61,  // 178: distrifs.Master.GetXattr:input_type -> distrifs.GetXattrRequest
+	38,  // 179: distrifs.Master.ListXattr:input_type -> distrifs.GetAttrRequest
+	64,  // 180: distrifs.Master.SetXattr:input_type -> distrifs.SetXattrRequest
+	65,  // 181: distrifs.Master.RemoveXattr:input_type -> distrifs.RemoveXattrRequest
+	66,  // 182: distrifs.Master.StatFS:input_type -> distrifs.StatFSRequest
+	68,  // 183: distrifs.Master.Open:input_type -> distrifs.OpenRequest
+	70,  // 184: distrifs.Master.Release:input_type -> distrifs.ReleaseRequest
+	74,  // 185: distrifs.Master.SetLock:input_type -> distrifs.SetLockRequest
+	79,  // 186: distrifs.Master.TestLock:input_type -> distrifs.TestLockRequest
+	77,  // 187: distrifs.Master.HandLocks:input_type -> distrifs.HandLocksRequest
+	30,  // 188: distrifs.Master.Acquire:input_type -> distrifs.AcquireRequest
+	32,  // 189: distrifs.Master.Reserve:input_type -> distrifs.ReserveRequest
+	34,  // 190: distrifs.Master.ChangeBehind:input_type -> distrifs.ChangesBehind
+	81,  // 191: distrifs.Master.GetChunkLocation:input_type -> distrifs.GetChunkLocationRequest
+	83,  // 192: distrifs.Master.AssignChunk:input_type -> distrifs.AssignChunkRequest
+	84,  // 193: distrifs.Master.Commit:input_type -> distrifs.CommitRequest
+	85,  // 194: distrifs.Master.Fallocate:input_type -> distrifs.FallocateRequest
+	86,  // 195: distrifs.Master.ReportChainFailure:input_type -> distrifs.ReportChainFailureRequest
+	87,  // 196: distrifs.Master.ReportCorrupt:input_type -> distrifs.ReportCorruptRequest
+	89,  // 197: distrifs.Master.Status:input_type -> distrifs.StatusRequest
+	105, // 198: distrifs.Master.Operate:input_type -> distrifs.OperateRequest
+	100, // 199: distrifs.Master.Fsck:input_type -> distrifs.FsckRequest
+	111, // 200: distrifs.Master.CopyRange:input_type -> distrifs.CopyRangeRequest
+	113, // 201: distrifs.Recovery.Reclaim:input_type -> distrifs.ReclaimRequest
+	14,  // 202: distrifs.Master.Session:output_type -> distrifs.SessionEvent
+	39,  // 203: distrifs.Master.Lookup:output_type -> distrifs.AttrReply
+	39,  // 204: distrifs.Master.GetAttr:output_type -> distrifs.AttrReply
+	39,  // 205: distrifs.Master.SetAttr:output_type -> distrifs.AttrReply
+	44,  // 206: distrifs.Master.ReadDir:output_type -> distrifs.ReadDirReply
+	48,  // 207: distrifs.Master.ReadLink:output_type -> distrifs.ReadLinkReply
+	51,  // 208: distrifs.Master.Create:output_type -> distrifs.CreateReply
+	51,  // 209: distrifs.Master.CreateUnnamed:output_type -> distrifs.CreateReply
+	39,  // 210: distrifs.Master.Mkdir:output_type -> distrifs.AttrReply
+	39,  // 211: distrifs.Master.Mknod:output_type -> distrifs.AttrReply
+	39,  // 212: distrifs.Master.Symlink:output_type -> distrifs.AttrReply
+	39,  // 213: distrifs.Master.Link:output_type -> distrifs.AttrReply
+	57,  // 214: distrifs.Master.Unlink:output_type -> distrifs.UnlinkReply
+	57,  // 215: distrifs.Master.Rmdir:output_type -> distrifs.UnlinkReply
+	60,  // 216: distrifs.Master.Rename:output_type -> distrifs.RenameReply
+	62,  // 217: distrifs.Master.GetXattr:output_type -> distrifs.GetXattrReply
+	63,  // 218: distrifs.Master.ListXattr:output_type -> distrifs.ListXattrReply
+	39,  // 219: distrifs.Master.SetXattr:output_type -> distrifs.AttrReply
+	39,  // 220: distrifs.Master.RemoveXattr:output_type -> distrifs.AttrReply
+	67,  // 221: distrifs.Master.StatFS:output_type -> distrifs.StatFSReply
+	69,  // 222: distrifs.Master.Open:output_type -> distrifs.OpenReply
+	72,  // 223: distrifs.Master.Release:output_type -> distrifs.ReleaseReply
+	75,  // 224: distrifs.Master.SetLock:output_type -> distrifs.SetLockReply
+	80,  // 225: distrifs.Master.TestLock:output_type -> distrifs.TestLockReply
+	78,  // 226: distrifs.Master.HandLocks:output_type -> distrifs.HandLocksReply
+	31,  // 227: distrifs.Master.Acquire:output_type -> distrifs.AcquireReply
+	33,  // 228: distrifs.Master.Reserve:output_type -> distrifs.ReserveReply
+	36,  // 229: distrifs.Master.ChangeBehind:output_type -> distrifs.DurableBehind
+	82,  // 230: distrifs.Master.GetChunkLocation:output_type -> distrifs.ChunkLocations
+	82,  // 231: distrifs.Master.AssignChunk:output_type -> distrifs.ChunkLocations
+	39,  // 232: distrifs.Master.Commit:output_type -> distrifs.AttrReply
+	39,  // 233: distrifs.Master.Fallocate:output_type -> distrifs.AttrReply
+	124, // 234: distrifs.Master.ReportChainFailure:output_type -> distrifs.ChunkLocation
+	88,  // 235: distrifs.Master.ReportCorrupt:output_type -> distrifs.ReportCorruptReply
+	90,  // 236: distrifs.Master.Status:output_type -> distrifs.StatusReply
+	106, // 237: distrifs.Master.Operate:output_type -> distrifs.OperateReply
+	103, // 238: distrifs.Master.Fsck:output_type -> distrifs.FsckFinding
+	112, // 239: distrifs.Master.CopyRange:output_type -> distrifs.CopyRangeReply
+	114, // 240: distrifs.Recovery.Reclaim:output_type -> distrifs.ReclaimReply
+	202, // [202:241] is the sub-list for method output_type
+	163, // [163:202] is the sub-list for method input_type
+	163, // [163:163] is the sub-list for extension type_name
+	163, // [163:163] is the sub-list for extension extendee
+	0,   // [0:163] is the sub-list for field type_name
 }
 
 func init() { file_master_proto_init() }
