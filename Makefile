@@ -38,7 +38,7 @@ GIVE_BIN_TO_OWNER = mkdir -p bin && chown -h $(OWNER) bin
 endif
 endif
 
-.PHONY: build up down test test-full test-short test-background soak test-upgrade test-kernels test-emulated test-automount test-gateways test-kubernetes fuzz chaos chaos-databases bench bench-failover bench-scale bench-secure bench-erasure bench-snapshots bench-mirror bench-cache bench-restart bench-mount-restart bench-watching bench-peers lint lint-source proto install install-helpers uninstall dist clean
+.PHONY: build up down test test-full test-short test-background soak test-upgrade test-kernels test-emulated test-automount test-gateways test-kubernetes test-power fuzz chaos chaos-databases bench bench-failover bench-scale bench-secure bench-erasure bench-snapshots bench-mirror bench-cache bench-restart bench-mount-restart bench-watching bench-peers lint lint-source proto install install-helpers uninstall dist clean
 
 build:
 	@command -v $(GO) >/dev/null || { echo 'cannot find $(GO); install Go, or pass on your PATH: sudo env "PATH=$$PATH" make' >&2; exit 1; }
@@ -120,6 +120,12 @@ test-kubernetes:
 test-upgrade:
 	test/deps test
 	GO=$(GO) UPGRADEFLAGS="$(UPGRADEFLAGS)" test/upgrade/run $(RELEASE)
+
+# Cuts the power of whole sites on ext4 and XFS: CUTS=200 in all, at SITES=6 side by side, from SEED=1.
+# Needs root.
+test-power:
+	test/deps full
+	$(GO) test -count=1 -timeout 0 ./test/power -v -power.cuts $(or $(CUTS),3) -power.sites $(or $(SITES),6) -power.seed $(or $(SEED),1)
 
 # Every fuzz target, for 30 s or as T=5m says; what failed is in its package's testdata/fuzz then.
 fuzz:

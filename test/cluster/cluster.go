@@ -42,6 +42,10 @@ type Options struct {
 	MasterArgs   []string
 	ChunkdArgs   []string
 
+	// MountDisk, if not nil, creates each new server's data directory and mounts a filesystem there.
+	// The cluster unmounts it at the end.
+	MountDisk func(dir string)
+
 	// Background is the pause between the commands of the background activity. With 0, it is that of
 	// DISTRIFS_TEST_BACKGROUND, if any. A test that counts requests or waits turns it off with -1.
 	Background time.Duration
@@ -190,6 +194,10 @@ func (c *Cluster) server(name, program, host string, port int, args ...string) *
 	c.t.Helper()
 	p := c.process(name, program)
 	p.Dir = filepath.Join(c.Dir, name)
+	if c.o.MountDisk != nil {
+		c.o.MountDisk(p.Dir)
+		c.disks = append(c.disks, p.Dir)
+	}
 	if c.o.Site != "" {
 		host, port = c.o.Site, 9420+len(c.Masters)+len(c.Chunkservers)
 	}
