@@ -297,7 +297,7 @@ const (
 	ChangeBehind_RMDIR        ChangeBehind_Kind = 3 // likewise
 	ChangeBehind_RENAME       ChangeBehind_Kind = 4 // inode, parent, name, new_parent, new_name, replaced
 	ChangeBehind_SET_ATTR     ChangeBehind_Kind = 5 // inode, set, mode, uid, gid, atime, mtime
-	ChangeBehind_COMMIT       ChangeBehind_Kind = 6 // inode, size, chunks, mtime, growing, written, modified
+	ChangeBehind_COMMIT       ChangeBehind_Kind = 6 // inode, size, chunks, mtime, growing, written, modified, sync
 	ChangeBehind_LINK         ChangeBehind_Kind = 7 // inode, parent, name
 	ChangeBehind_SET_XATTR    ChangeBehind_Kind = 8 // inode, name, value
 	ChangeBehind_REMOVE_XATTR ChangeBehind_Kind = 9 // inode, name
@@ -405,7 +405,7 @@ func (x DiskStatus_Reflinks) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use DiskStatus_Reflinks.Descriptor instead.
 func (DiskStatus_Reflinks) EnumDescriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{103, 0}
+	return file_master_proto_rawDescGZIP(), []int{104, 0}
 }
 
 type SessionRequest struct {
@@ -2794,6 +2794,7 @@ type ChangeBehind struct {
 	Value         []byte                 `protobuf:"bytes,25,opt,name=value,proto3" json:"value,omitempty"`
 	Written       []byte                 `protobuf:"bytes,40,opt,name=written,proto3" json:"written,omitempty"`
 	Modified      *ByteRange             `protobuf:"bytes,41,opt,name=modified,proto3" json:"modified,omitempty"`
+	Sync          *CommitSync            `protobuf:"bytes,42,opt,name=sync,proto3" json:"sync,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3013,6 +3014,13 @@ func (x *ChangeBehind) GetWritten() []byte {
 func (x *ChangeBehind) GetModified() *ByteRange {
 	if x != nil {
 		return x.Modified
+	}
+	return nil
+}
+
+func (x *ChangeBehind) GetSync() *CommitSync {
+	if x != nil {
+		return x.Sync
 	}
 	return nil
 }
@@ -6761,6 +6769,7 @@ type CommitRequest struct {
 	Written       []byte                 `protobuf:"bytes,6,opt,name=written,proto3" json:"written,omitempty"`                                     // the blocks (internal/blockset); absent: the chunks count whole
 	Modified      *ByteRange             `protobuf:"bytes,7,opt,name=modified,proto3" json:"modified,omitempty"`                                   // covers all writes since the caller's last commit; absent: unknown
 	KnowsBlockMap bool                   `protobuf:"varint,8,opt,name=knows_block_map,json=knowsBlockMap,proto3" json:"knows_block_map,omitempty"` // see AttrReply.block_map_patch
+	Sync          *CommitSync            `protobuf:"bytes,9,opt,name=sync,proto3" json:"sync,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6851,6 +6860,83 @@ func (x *CommitRequest) GetKnowsBlockMap() bool {
 	return false
 }
 
+func (x *CommitRequest) GetSync() *CommitSync {
+	if x != nil {
+		return x.Sync
+	}
+	return nil
+}
+
+// CommitSync says which of a file's data is on stable storage. It counts from feature level 16.
+// After a commit without it, the master assumes that all of the file may have been synced.
+type CommitSync struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Unsynced      bool                   `protobuf:"varint,1,opt,name=unsynced,proto3" json:"unsynced,omitempty"`                          // the commit's chunks have writes that were not synced
+	FollowsSync   bool                   `protobuf:"varint,2,opt,name=follows_sync,json=followsSync,proto3" json:"follows_sync,omitempty"` // the next two fields are a SyncedFile; otherwise only the size counts
+	Size          uint64                 `protobuf:"varint,3,opt,name=size,proto3" json:"size,omitempty"`                                  // a sync has covered the file up to here
+	Change        uint64                 `protobuf:"varint,4,opt,name=change,proto3" json:"change,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CommitSync) Reset() {
+	*x = CommitSync{}
+	mi := &file_master_proto_msgTypes[78]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CommitSync) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CommitSync) ProtoMessage() {}
+
+func (x *CommitSync) ProtoReflect() protoreflect.Message {
+	mi := &file_master_proto_msgTypes[78]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CommitSync.ProtoReflect.Descriptor instead.
+func (*CommitSync) Descriptor() ([]byte, []int) {
+	return file_master_proto_rawDescGZIP(), []int{78}
+}
+
+func (x *CommitSync) GetUnsynced() bool {
+	if x != nil {
+		return x.Unsynced
+	}
+	return false
+}
+
+func (x *CommitSync) GetFollowsSync() bool {
+	if x != nil {
+		return x.FollowsSync
+	}
+	return false
+}
+
+func (x *CommitSync) GetSize() uint64 {
+	if x != nil {
+		return x.Size
+	}
+	return 0
+}
+
+func (x *CommitSync) GetChange() uint64 {
+	if x != nil {
+		return x.Change
+	}
+	return 0
+}
+
 // FallocateRequest changes what space a file has. As a hole the range reads zero
 // afterwards: the caller has made the parts of chunks at both its ends zero, and the
 // chunks wholly within it are taken from the file. Otherwise the range is to be
@@ -6875,7 +6961,7 @@ type FallocateRequest struct {
 
 func (x *FallocateRequest) Reset() {
 	*x = FallocateRequest{}
-	mi := &file_master_proto_msgTypes[78]
+	mi := &file_master_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6887,7 +6973,7 @@ func (x *FallocateRequest) String() string {
 func (*FallocateRequest) ProtoMessage() {}
 
 func (x *FallocateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[78]
+	mi := &file_master_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6900,7 +6986,7 @@ func (x *FallocateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FallocateRequest.ProtoReflect.Descriptor instead.
 func (*FallocateRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{78}
+	return file_master_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *FallocateRequest) GetCaller() *Caller {
@@ -6991,7 +7077,7 @@ type ReportChainFailureRequest struct {
 
 func (x *ReportChainFailureRequest) Reset() {
 	*x = ReportChainFailureRequest{}
-	mi := &file_master_proto_msgTypes[79]
+	mi := &file_master_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7003,7 +7089,7 @@ func (x *ReportChainFailureRequest) String() string {
 func (*ReportChainFailureRequest) ProtoMessage() {}
 
 func (x *ReportChainFailureRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[79]
+	mi := &file_master_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7016,7 +7102,7 @@ func (x *ReportChainFailureRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportChainFailureRequest.ProtoReflect.Descriptor instead.
 func (*ReportChainFailureRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{79}
+	return file_master_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *ReportChainFailureRequest) GetCaller() *Caller {
@@ -7088,7 +7174,7 @@ type ReportCorruptRequest struct {
 
 func (x *ReportCorruptRequest) Reset() {
 	*x = ReportCorruptRequest{}
-	mi := &file_master_proto_msgTypes[80]
+	mi := &file_master_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7100,7 +7186,7 @@ func (x *ReportCorruptRequest) String() string {
 func (*ReportCorruptRequest) ProtoMessage() {}
 
 func (x *ReportCorruptRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[80]
+	mi := &file_master_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7113,7 +7199,7 @@ func (x *ReportCorruptRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportCorruptRequest.ProtoReflect.Descriptor instead.
 func (*ReportCorruptRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{80}
+	return file_master_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *ReportCorruptRequest) GetCaller() *Caller {
@@ -7159,7 +7245,7 @@ type ReportCorruptReply struct {
 
 func (x *ReportCorruptReply) Reset() {
 	*x = ReportCorruptReply{}
-	mi := &file_master_proto_msgTypes[81]
+	mi := &file_master_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7171,7 +7257,7 @@ func (x *ReportCorruptReply) String() string {
 func (*ReportCorruptReply) ProtoMessage() {}
 
 func (x *ReportCorruptReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[81]
+	mi := &file_master_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7184,7 +7270,7 @@ func (x *ReportCorruptReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportCorruptReply.ProtoReflect.Descriptor instead.
 func (*ReportCorruptReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{81}
+	return file_master_proto_rawDescGZIP(), []int{82}
 }
 
 type StatusRequest struct {
@@ -7195,7 +7281,7 @@ type StatusRequest struct {
 
 func (x *StatusRequest) Reset() {
 	*x = StatusRequest{}
-	mi := &file_master_proto_msgTypes[82]
+	mi := &file_master_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7207,7 +7293,7 @@ func (x *StatusRequest) String() string {
 func (*StatusRequest) ProtoMessage() {}
 
 func (x *StatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[82]
+	mi := &file_master_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7220,7 +7306,7 @@ func (x *StatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatusRequest.ProtoReflect.Descriptor instead.
 func (*StatusRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{82}
+	return file_master_proto_rawDescGZIP(), []int{83}
 }
 
 type StatusReply struct {
@@ -7275,7 +7361,7 @@ type StatusReply struct {
 
 func (x *StatusReply) Reset() {
 	*x = StatusReply{}
-	mi := &file_master_proto_msgTypes[83]
+	mi := &file_master_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7287,7 +7373,7 @@ func (x *StatusReply) String() string {
 func (*StatusReply) ProtoMessage() {}
 
 func (x *StatusReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[83]
+	mi := &file_master_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7300,7 +7386,7 @@ func (x *StatusReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatusReply.ProtoReflect.Descriptor instead.
 func (*StatusReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{83}
+	return file_master_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *StatusReply) GetCluster() string {
@@ -7624,7 +7710,7 @@ type ClientLimits struct {
 
 func (x *ClientLimits) Reset() {
 	*x = ClientLimits{}
-	mi := &file_master_proto_msgTypes[84]
+	mi := &file_master_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7636,7 +7722,7 @@ func (x *ClientLimits) String() string {
 func (*ClientLimits) ProtoMessage() {}
 
 func (x *ClientLimits) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[84]
+	mi := &file_master_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7649,7 +7735,7 @@ func (x *ClientLimits) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClientLimits.ProtoReflect.Descriptor instead.
 func (*ClientLimits) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{84}
+	return file_master_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *ClientLimits) GetConnections() uint32 {
@@ -7692,7 +7778,7 @@ type TableFill struct {
 
 func (x *TableFill) Reset() {
 	*x = TableFill{}
-	mi := &file_master_proto_msgTypes[85]
+	mi := &file_master_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7704,7 +7790,7 @@ func (x *TableFill) String() string {
 func (*TableFill) ProtoMessage() {}
 
 func (x *TableFill) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[85]
+	mi := &file_master_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7717,7 +7803,7 @@ func (x *TableFill) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TableFill.ProtoReflect.Descriptor instead.
 func (*TableFill) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{85}
+	return file_master_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *TableFill) GetTable() string {
@@ -7754,7 +7840,7 @@ type SecurityStatus struct {
 
 func (x *SecurityStatus) Reset() {
 	*x = SecurityStatus{}
-	mi := &file_master_proto_msgTypes[86]
+	mi := &file_master_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7766,7 +7852,7 @@ func (x *SecurityStatus) String() string {
 func (*SecurityStatus) ProtoMessage() {}
 
 func (x *SecurityStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[86]
+	mi := &file_master_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7779,7 +7865,7 @@ func (x *SecurityStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SecurityStatus.ProtoReflect.Descriptor instead.
 func (*SecurityStatus) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{86}
+	return file_master_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *SecurityStatus) GetMode() string {
@@ -7832,7 +7918,7 @@ type MasterStatus struct {
 
 func (x *MasterStatus) Reset() {
 	*x = MasterStatus{}
-	mi := &file_master_proto_msgTypes[87]
+	mi := &file_master_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7844,7 +7930,7 @@ func (x *MasterStatus) String() string {
 func (*MasterStatus) ProtoMessage() {}
 
 func (x *MasterStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[87]
+	mi := &file_master_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7857,7 +7943,7 @@ func (x *MasterStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MasterStatus.ProtoReflect.Descriptor instead.
 func (*MasterStatus) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{87}
+	return file_master_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *MasterStatus) GetAddress() string {
@@ -7966,7 +8052,7 @@ type BackupStatus struct {
 
 func (x *BackupStatus) Reset() {
 	*x = BackupStatus{}
-	mi := &file_master_proto_msgTypes[88]
+	mi := &file_master_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7978,7 +8064,7 @@ func (x *BackupStatus) String() string {
 func (*BackupStatus) ProtoMessage() {}
 
 func (x *BackupStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[88]
+	mi := &file_master_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7991,7 +8077,7 @@ func (x *BackupStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupStatus.ProtoReflect.Descriptor instead.
 func (*BackupStatus) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{88}
+	return file_master_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *BackupStatus) GetDir() string {
@@ -8048,7 +8134,7 @@ type RestoreStatus struct {
 
 func (x *RestoreStatus) Reset() {
 	*x = RestoreStatus{}
-	mi := &file_master_proto_msgTypes[89]
+	mi := &file_master_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8060,7 +8146,7 @@ func (x *RestoreStatus) String() string {
 func (*RestoreStatus) ProtoMessage() {}
 
 func (x *RestoreStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[89]
+	mi := &file_master_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8073,7 +8159,7 @@ func (x *RestoreStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreStatus.ProtoReflect.Descriptor instead.
 func (*RestoreStatus) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{89}
+	return file_master_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *RestoreStatus) GetTime() int64 {
@@ -8108,7 +8194,7 @@ type RefusedNode struct {
 
 func (x *RefusedNode) Reset() {
 	*x = RefusedNode{}
-	mi := &file_master_proto_msgTypes[90]
+	mi := &file_master_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8120,7 +8206,7 @@ func (x *RefusedNode) String() string {
 func (*RefusedNode) ProtoMessage() {}
 
 func (x *RefusedNode) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[90]
+	mi := &file_master_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8133,7 +8219,7 @@ func (x *RefusedNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RefusedNode.ProtoReflect.Descriptor instead.
 func (*RefusedNode) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{90}
+	return file_master_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *RefusedNode) GetAddress() string {
@@ -8170,7 +8256,7 @@ type RepairStatus struct {
 
 func (x *RepairStatus) Reset() {
 	*x = RepairStatus{}
-	mi := &file_master_proto_msgTypes[91]
+	mi := &file_master_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8182,7 +8268,7 @@ func (x *RepairStatus) String() string {
 func (*RepairStatus) ProtoMessage() {}
 
 func (x *RepairStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[91]
+	mi := &file_master_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8195,7 +8281,7 @@ func (x *RepairStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RepairStatus.ProtoReflect.Descriptor instead.
 func (*RepairStatus) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{91}
+	return file_master_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *RepairStatus) GetWaiting() uint64 {
@@ -8303,7 +8389,7 @@ type NodeStatus struct {
 
 func (x *NodeStatus) Reset() {
 	*x = NodeStatus{}
-	mi := &file_master_proto_msgTypes[92]
+	mi := &file_master_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8315,7 +8401,7 @@ func (x *NodeStatus) String() string {
 func (*NodeStatus) ProtoMessage() {}
 
 func (x *NodeStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[92]
+	mi := &file_master_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8328,7 +8414,7 @@ func (x *NodeStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeStatus.ProtoReflect.Descriptor instead.
 func (*NodeStatus) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{92}
+	return file_master_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *NodeStatus) GetNode() uint32 {
@@ -8488,7 +8574,7 @@ type FsckRequest struct {
 
 func (x *FsckRequest) Reset() {
 	*x = FsckRequest{}
-	mi := &file_master_proto_msgTypes[93]
+	mi := &file_master_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8500,7 +8586,7 @@ func (x *FsckRequest) String() string {
 func (*FsckRequest) ProtoMessage() {}
 
 func (x *FsckRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[93]
+	mi := &file_master_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8513,7 +8599,7 @@ func (x *FsckRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FsckRequest.ProtoReflect.Descriptor instead.
 func (*FsckRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{93}
+	return file_master_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *FsckRequest) GetRepair() bool {
@@ -8570,7 +8656,7 @@ type ComparisonSummary struct {
 
 func (x *ComparisonSummary) Reset() {
 	*x = ComparisonSummary{}
-	mi := &file_master_proto_msgTypes[94]
+	mi := &file_master_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8582,7 +8668,7 @@ func (x *ComparisonSummary) String() string {
 func (*ComparisonSummary) ProtoMessage() {}
 
 func (x *ComparisonSummary) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[94]
+	mi := &file_master_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8595,7 +8681,7 @@ func (x *ComparisonSummary) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ComparisonSummary.ProtoReflect.Descriptor instead.
 func (*ComparisonSummary) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{94}
+	return file_master_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *ComparisonSummary) GetCompared() uint64 {
@@ -8631,7 +8717,7 @@ type ComparisonStatus struct {
 
 func (x *ComparisonStatus) Reset() {
 	*x = ComparisonStatus{}
-	mi := &file_master_proto_msgTypes[95]
+	mi := &file_master_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8643,7 +8729,7 @@ func (x *ComparisonStatus) String() string {
 func (*ComparisonStatus) ProtoMessage() {}
 
 func (x *ComparisonStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[95]
+	mi := &file_master_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8656,7 +8742,7 @@ func (x *ComparisonStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ComparisonStatus.ProtoReflect.Descriptor instead.
 func (*ComparisonStatus) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{95}
+	return file_master_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *ComparisonStatus) GetDiverged() uint64 {
@@ -8698,7 +8784,7 @@ type FsckFinding struct {
 
 func (x *FsckFinding) Reset() {
 	*x = FsckFinding{}
-	mi := &file_master_proto_msgTypes[96]
+	mi := &file_master_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8710,7 +8796,7 @@ func (x *FsckFinding) String() string {
 func (*FsckFinding) ProtoMessage() {}
 
 func (x *FsckFinding) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[96]
+	mi := &file_master_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8723,7 +8809,7 @@ func (x *FsckFinding) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FsckFinding.ProtoReflect.Descriptor instead.
 func (*FsckFinding) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{96}
+	return file_master_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *FsckFinding) GetPath() string {
@@ -8809,7 +8895,7 @@ type FsckSummary struct {
 
 func (x *FsckSummary) Reset() {
 	*x = FsckSummary{}
-	mi := &file_master_proto_msgTypes[97]
+	mi := &file_master_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8821,7 +8907,7 @@ func (x *FsckSummary) String() string {
 func (*FsckSummary) ProtoMessage() {}
 
 func (x *FsckSummary) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[97]
+	mi := &file_master_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8834,7 +8920,7 @@ func (x *FsckSummary) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FsckSummary.ProtoReflect.Descriptor instead.
 func (*FsckSummary) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{97}
+	return file_master_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *FsckSummary) GetFiles() uint64 {
@@ -8935,7 +9021,7 @@ type OperateRequest struct {
 
 func (x *OperateRequest) Reset() {
 	*x = OperateRequest{}
-	mi := &file_master_proto_msgTypes[98]
+	mi := &file_master_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8947,7 +9033,7 @@ func (x *OperateRequest) String() string {
 func (*OperateRequest) ProtoMessage() {}
 
 func (x *OperateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[98]
+	mi := &file_master_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8960,7 +9046,7 @@ func (x *OperateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OperateRequest.ProtoReflect.Descriptor instead.
 func (*OperateRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{98}
+	return file_master_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *OperateRequest) GetMove() Move {
@@ -9009,7 +9095,7 @@ type OperateReply struct {
 
 func (x *OperateReply) Reset() {
 	*x = OperateReply{}
-	mi := &file_master_proto_msgTypes[99]
+	mi := &file_master_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9021,7 +9107,7 @@ func (x *OperateReply) String() string {
 func (*OperateReply) ProtoMessage() {}
 
 func (x *OperateReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[99]
+	mi := &file_master_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9034,7 +9120,7 @@ func (x *OperateReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OperateReply.ProtoReflect.Descriptor instead.
 func (*OperateReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{99}
+	return file_master_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *OperateReply) GetChunks() uint64 {
@@ -9077,7 +9163,7 @@ type ChunkStatus struct {
 
 func (x *ChunkStatus) Reset() {
 	*x = ChunkStatus{}
-	mi := &file_master_proto_msgTypes[100]
+	mi := &file_master_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9089,7 +9175,7 @@ func (x *ChunkStatus) String() string {
 func (*ChunkStatus) ProtoMessage() {}
 
 func (x *ChunkStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[100]
+	mi := &file_master_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9102,7 +9188,7 @@ func (x *ChunkStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChunkStatus.ProtoReflect.Descriptor instead.
 func (*ChunkStatus) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{100}
+	return file_master_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *ChunkStatus) GetTotal() uint64 {
@@ -9196,7 +9282,7 @@ type CodingStatus struct {
 
 func (x *CodingStatus) Reset() {
 	*x = CodingStatus{}
-	mi := &file_master_proto_msgTypes[101]
+	mi := &file_master_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9208,7 +9294,7 @@ func (x *CodingStatus) String() string {
 func (*CodingStatus) ProtoMessage() {}
 
 func (x *CodingStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[101]
+	mi := &file_master_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9221,7 +9307,7 @@ func (x *CodingStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CodingStatus.ProtoReflect.Descriptor instead.
 func (*CodingStatus) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{101}
+	return file_master_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *CodingStatus) GetCoded() uint64 {
@@ -9274,7 +9360,7 @@ type SessionStatus struct {
 
 func (x *SessionStatus) Reset() {
 	*x = SessionStatus{}
-	mi := &file_master_proto_msgTypes[102]
+	mi := &file_master_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9286,7 +9372,7 @@ func (x *SessionStatus) String() string {
 func (*SessionStatus) ProtoMessage() {}
 
 func (x *SessionStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[102]
+	mi := &file_master_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9299,7 +9385,7 @@ func (x *SessionStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SessionStatus.ProtoReflect.Descriptor instead.
 func (*SessionStatus) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{102}
+	return file_master_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *SessionStatus) GetSession() uint64 {
@@ -9381,7 +9467,7 @@ type DiskStatus struct {
 
 func (x *DiskStatus) Reset() {
 	*x = DiskStatus{}
-	mi := &file_master_proto_msgTypes[103]
+	mi := &file_master_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9393,7 +9479,7 @@ func (x *DiskStatus) String() string {
 func (*DiskStatus) ProtoMessage() {}
 
 func (x *DiskStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[103]
+	mi := &file_master_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9406,7 +9492,7 @@ func (x *DiskStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiskStatus.ProtoReflect.Descriptor instead.
 func (*DiskStatus) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{103}
+	return file_master_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *DiskStatus) GetPath() string {
@@ -9585,7 +9671,7 @@ type CopyRangeRequest struct {
 
 func (x *CopyRangeRequest) Reset() {
 	*x = CopyRangeRequest{}
-	mi := &file_master_proto_msgTypes[104]
+	mi := &file_master_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9597,7 +9683,7 @@ func (x *CopyRangeRequest) String() string {
 func (*CopyRangeRequest) ProtoMessage() {}
 
 func (x *CopyRangeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[104]
+	mi := &file_master_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9610,7 +9696,7 @@ func (x *CopyRangeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopyRangeRequest.ProtoReflect.Descriptor instead.
 func (*CopyRangeRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{104}
+	return file_master_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *CopyRangeRequest) GetCaller() *Caller {
@@ -9680,7 +9766,7 @@ type CopyRangeReply struct {
 
 func (x *CopyRangeReply) Reset() {
 	*x = CopyRangeReply{}
-	mi := &file_master_proto_msgTypes[105]
+	mi := &file_master_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9692,7 +9778,7 @@ func (x *CopyRangeReply) String() string {
 func (*CopyRangeReply) ProtoMessage() {}
 
 func (x *CopyRangeReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[105]
+	mi := &file_master_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9705,7 +9791,7 @@ func (x *CopyRangeReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopyRangeReply.ProtoReflect.Descriptor instead.
 func (*CopyRangeReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{105}
+	return file_master_proto_rawDescGZIP(), []int{106}
 }
 
 func (x *CopyRangeReply) GetFrom() *Attr {
@@ -9729,6 +9815,170 @@ func (x *CopyRangeReply) GetGrants() *Grants {
 	return nil
 }
 
+type SyncedFile struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Inode         uint64                 `protobuf:"varint,1,opt,name=inode,proto3" json:"inode,omitempty"`
+	Size          uint64                 `protobuf:"varint,2,opt,name=size,proto3" json:"size,omitempty"`     // the sync has covered the file up to here
+	Change        uint64                 `protobuf:"varint,3,opt,name=change,proto3" json:"change,omitempty"` // and all commits up to this Attr.change; 0: unknown
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SyncedFile) Reset() {
+	*x = SyncedFile{}
+	mi := &file_master_proto_msgTypes[107]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SyncedFile) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SyncedFile) ProtoMessage() {}
+
+func (x *SyncedFile) ProtoReflect() protoreflect.Message {
+	mi := &file_master_proto_msgTypes[107]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SyncedFile.ProtoReflect.Descriptor instead.
+func (*SyncedFile) Descriptor() ([]byte, []int) {
+	return file_master_proto_rawDescGZIP(), []int{107}
+}
+
+func (x *SyncedFile) GetInode() uint64 {
+	if x != nil {
+		return x.Inode
+	}
+	return 0
+}
+
+func (x *SyncedFile) GetSize() uint64 {
+	if x != nil {
+		return x.Size
+	}
+	return 0
+}
+
+func (x *SyncedFile) GetChange() uint64 {
+	if x != nil {
+		return x.Change
+	}
+	return 0
+}
+
+type ReportSyncsRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Caller        *Caller                `protobuf:"bytes,1,opt,name=caller,proto3" json:"caller,omitempty"`
+	Files         []*SyncedFile          `protobuf:"bytes,2,rep,name=files,proto3" json:"files,omitempty"`  // at most 4096
+	Freed         uint64                 `protobuf:"varint,3,opt,name=freed,proto3" json:"freed,omitempty"` // a chunk that left its file before the caller could sync it
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReportSyncsRequest) Reset() {
+	*x = ReportSyncsRequest{}
+	mi := &file_master_proto_msgTypes[108]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReportSyncsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReportSyncsRequest) ProtoMessage() {}
+
+func (x *ReportSyncsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_master_proto_msgTypes[108]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReportSyncsRequest.ProtoReflect.Descriptor instead.
+func (*ReportSyncsRequest) Descriptor() ([]byte, []int) {
+	return file_master_proto_rawDescGZIP(), []int{108}
+}
+
+func (x *ReportSyncsRequest) GetCaller() *Caller {
+	if x != nil {
+		return x.Caller
+	}
+	return nil
+}
+
+func (x *ReportSyncsRequest) GetFiles() []*SyncedFile {
+	if x != nil {
+		return x.Files
+	}
+	return nil
+}
+
+func (x *ReportSyncsRequest) GetFreed() uint64 {
+	if x != nil {
+		return x.Freed
+	}
+	return 0
+}
+
+type ReportSyncsReply struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Discarded     bool                   `protobuf:"varint,1,opt,name=discarded,proto3" json:"discarded,omitempty"` // that chunk was lost to a power cut, and not removed by a client
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReportSyncsReply) Reset() {
+	*x = ReportSyncsReply{}
+	mi := &file_master_proto_msgTypes[109]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReportSyncsReply) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReportSyncsReply) ProtoMessage() {}
+
+func (x *ReportSyncsReply) ProtoReflect() protoreflect.Message {
+	mi := &file_master_proto_msgTypes[109]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReportSyncsReply.ProtoReflect.Descriptor instead.
+func (*ReportSyncsReply) Descriptor() ([]byte, []int) {
+	return file_master_proto_rawDescGZIP(), []int{109}
+}
+
+func (x *ReportSyncsReply) GetDiscarded() bool {
+	if x != nil {
+		return x.Discarded
+	}
+	return false
+}
+
 // ReclaimRequest is sent first without an inode, then for each inode, and last with done. A session
 // that uses leases gets the exclusive lease on the inode.
 type ReclaimRequest struct {
@@ -9750,7 +10000,7 @@ type ReclaimRequest struct {
 
 func (x *ReclaimRequest) Reset() {
 	*x = ReclaimRequest{}
-	mi := &file_master_proto_msgTypes[106]
+	mi := &file_master_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9762,7 +10012,7 @@ func (x *ReclaimRequest) String() string {
 func (*ReclaimRequest) ProtoMessage() {}
 
 func (x *ReclaimRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[106]
+	mi := &file_master_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9775,7 +10025,7 @@ func (x *ReclaimRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReclaimRequest.ProtoReflect.Descriptor instead.
 func (*ReclaimRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{106}
+	return file_master_proto_rawDescGZIP(), []int{110}
 }
 
 func (x *ReclaimRequest) GetCaller() *Caller {
@@ -9864,7 +10114,7 @@ type ReclaimReply struct {
 
 func (x *ReclaimReply) Reset() {
 	*x = ReclaimReply{}
-	mi := &file_master_proto_msgTypes[107]
+	mi := &file_master_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9876,7 +10126,7 @@ func (x *ReclaimReply) String() string {
 func (*ReclaimReply) ProtoMessage() {}
 
 func (x *ReclaimReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[107]
+	mi := &file_master_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9889,7 +10139,7 @@ func (x *ReclaimReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReclaimReply.ProtoReflect.Descriptor instead.
 func (*ReclaimReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{107}
+	return file_master_proto_rawDescGZIP(), []int{111}
 }
 
 func (x *ReclaimReply) GetApplied() uint64 {
@@ -9911,7 +10161,7 @@ type NodeProcess struct {
 
 func (x *NodeProcess) Reset() {
 	*x = NodeProcess{}
-	mi := &file_master_proto_msgTypes[108]
+	mi := &file_master_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9923,7 +10173,7 @@ func (x *NodeProcess) String() string {
 func (*NodeProcess) ProtoMessage() {}
 
 func (x *NodeProcess) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[108]
+	mi := &file_master_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9936,7 +10186,7 @@ func (x *NodeProcess) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeProcess.ProtoReflect.Descriptor instead.
 func (*NodeProcess) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{108}
+	return file_master_proto_rawDescGZIP(), []int{112}
 }
 
 func (x *NodeProcess) GetConnections() uint32 {
@@ -9973,7 +10223,7 @@ type LockReport_Entry struct {
 
 func (x *LockReport_Entry) Reset() {
 	*x = LockReport_Entry{}
-	mi := &file_master_proto_msgTypes[109]
+	mi := &file_master_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9985,7 +10235,7 @@ func (x *LockReport_Entry) String() string {
 func (*LockReport_Entry) ProtoMessage() {}
 
 func (x *LockReport_Entry) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[109]
+	mi := &file_master_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10244,7 +10494,7 @@ const file_master_proto_rawDesc = "" +
 	"\x05first\x18\x02 \x01(\x04R\x05first\x120\n" +
 	"\achanges\x18\x03 \x03(\v2\x16.distrifs.ChangeBehindR\achanges\x12#\n" +
 	"\rtell_received\x18\x04 \x01(\bR\ftellReceived\x12!\n" +
-	"\ftell_durable\x18\x05 \x01(\bR\vtellDurable\"\xf0\x06\n" +
+	"\ftell_durable\x18\x05 \x01(\bR\vtellDurable\"\x9a\a\n" +
 	"\fChangeBehind\x12/\n" +
 	"\x04kind\x18\x01 \x01(\x0e2\x1b.distrifs.ChangeBehind.KindR\x04kind\x12\x1d\n" +
 	"\n" +
@@ -10276,7 +10526,8 @@ const file_master_proto_rawDesc = "" +
 	"\agrowing\x18\x18 \x01(\bR\agrowing\x12\x14\n" +
 	"\x05value\x18\x19 \x01(\fR\x05value\x12\x18\n" +
 	"\awritten\x18( \x01(\fR\awritten\x12/\n" +
-	"\bmodified\x18) \x01(\v2\x13.distrifs.ByteRangeR\bmodified\"\x82\x01\n" +
+	"\bmodified\x18) \x01(\v2\x13.distrifs.ByteRangeR\bmodified\x12(\n" +
+	"\x04sync\x18* \x01(\v2\x14.distrifs.CommitSyncR\x04sync\"\x82\x01\n" +
 	"\x04Kind\x12\b\n" +
 	"\x04NONE\x10\x00\x12\b\n" +
 	"\x04MAKE\x10\x01\x12\n" +
@@ -10615,7 +10866,7 @@ const file_master_proto_rawDesc = "" +
 	"\x06caller\x18\x01 \x01(\v2\x10.distrifs.CallerR\x06caller\x12\x14\n" +
 	"\x05inode\x18\x02 \x01(\x04R\x05inode\x12\x14\n" +
 	"\x05first\x18\x03 \x01(\x04R\x05first\x12\x14\n" +
-	"\x05count\x18\x04 \x01(\rR\x05count\"\x9a\x02\n" +
+	"\x05count\x18\x04 \x01(\rR\x05count\"\xc4\x02\n" +
 	"\rCommitRequest\x12(\n" +
 	"\x06caller\x18\x01 \x01(\v2\x10.distrifs.CallerR\x06caller\x12\x14\n" +
 	"\x05inode\x18\x02 \x01(\x04R\x05inode\x12\x12\n" +
@@ -10624,7 +10875,14 @@ const file_master_proto_rawDesc = "" +
 	"\x05mtime\x18\x05 \x01(\v2\x14.distrifs.TimeChangeR\x05mtime\x12\x18\n" +
 	"\awritten\x18\x06 \x01(\fR\awritten\x12/\n" +
 	"\bmodified\x18\a \x01(\v2\x13.distrifs.ByteRangeR\bmodified\x12&\n" +
-	"\x0fknows_block_map\x18\b \x01(\bR\rknowsBlockMap\"\xaf\x02\n" +
+	"\x0fknows_block_map\x18\b \x01(\bR\rknowsBlockMap\x12(\n" +
+	"\x04sync\x18\t \x01(\v2\x14.distrifs.CommitSyncR\x04sync\"w\n" +
+	"\n" +
+	"CommitSync\x12\x1a\n" +
+	"\bunsynced\x18\x01 \x01(\bR\bunsynced\x12!\n" +
+	"\ffollows_sync\x18\x02 \x01(\bR\vfollowsSync\x12\x12\n" +
+	"\x04size\x18\x03 \x01(\x04R\x04size\x12\x16\n" +
+	"\x06change\x18\x04 \x01(\x04R\x06change\"\xaf\x02\n" +
 	"\x10FallocateRequest\x12(\n" +
 	"\x06caller\x18\x01 \x01(\v2\x10.distrifs.CallerR\x06caller\x12\x14\n" +
 	"\x05inode\x18\x02 \x01(\x04R\x05inode\x12\x16\n" +
@@ -10922,7 +11180,18 @@ const file_master_proto_rawDesc = "" +
 	"\x0eCopyRangeReply\x12\"\n" +
 	"\x04from\x18\x01 \x01(\v2\x0e.distrifs.AttrR\x04from\x12\x1e\n" +
 	"\x02to\x18\x02 \x01(\v2\x0e.distrifs.AttrR\x02to\x12(\n" +
-	"\x06grants\x18\x03 \x01(\v2\x10.distrifs.GrantsR\x06grants\"\xaf\x02\n" +
+	"\x06grants\x18\x03 \x01(\v2\x10.distrifs.GrantsR\x06grants\"N\n" +
+	"\n" +
+	"SyncedFile\x12\x14\n" +
+	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x12\n" +
+	"\x04size\x18\x02 \x01(\x04R\x04size\x12\x16\n" +
+	"\x06change\x18\x03 \x01(\x04R\x06change\"\x80\x01\n" +
+	"\x12ReportSyncsRequest\x12(\n" +
+	"\x06caller\x18\x01 \x01(\v2\x10.distrifs.CallerR\x06caller\x12*\n" +
+	"\x05files\x18\x02 \x03(\v2\x14.distrifs.SyncedFileR\x05files\x12\x14\n" +
+	"\x05freed\x18\x03 \x01(\x04R\x05freed\"0\n" +
+	"\x10ReportSyncsReply\x12\x1c\n" +
+	"\tdiscarded\x18\x01 \x01(\bR\tdiscarded\"\xaf\x02\n" +
 	"\x0eReclaimRequest\x12(\n" +
 	"\x06caller\x18\x01 \x01(\v2\x10.distrifs.CallerR\x06caller\x12\x18\n" +
 	"\aexpired\x18\x02 \x01(\x04R\aexpired\x12\x1a\n" +
@@ -11008,7 +11277,9 @@ const file_master_proto_rawDesc = "" +
 	"\x06Status\x12\x17.distrifs.StatusRequest\x1a\x15.distrifs.StatusReply\x12;\n" +
 	"\aOperate\x12\x18.distrifs.OperateRequest\x1a\x16.distrifs.OperateReply\x126\n" +
 	"\x04Fsck\x12\x15.distrifs.FsckRequest\x1a\x15.distrifs.FsckFinding0\x01\x12A\n" +
-	"\tCopyRange\x12\x1a.distrifs.CopyRangeRequest\x1a\x18.distrifs.CopyRangeReply2G\n" +
+	"\tCopyRange\x12\x1a.distrifs.CopyRangeRequest\x1a\x18.distrifs.CopyRangeReply2P\n" +
+	"\x05Syncs\x12G\n" +
+	"\vReportSyncs\x12\x1c.distrifs.ReportSyncsRequest\x1a\x1a.distrifs.ReportSyncsReply2G\n" +
 	"\bRecovery\x12;\n" +
 	"\aReclaim\x12\x18.distrifs.ReclaimRequest\x1a\x16.distrifs.ReclaimReplyB'Z%github.com/distrifs/distrifs/proto/pbb\x06proto3"
 
@@ -11025,7 +11296,7 @@ func file_master_proto_rawDescGZIP() []byte {
 }
 
 var file_master_proto_enumTypes = make([]protoimpl.EnumInfo, 7)
-var file_master_proto_msgTypes = make([]protoimpl.MessageInfo, 110)
+var file_master_proto_msgTypes = make([]protoimpl.MessageInfo, 114)
 var file_master_proto_goTypes = []any{
 	(OpenUse)(0),                      // 0: distrifs.OpenUse
 	(LeaseMode)(0),                    // 1: distrifs.LeaseMode
@@ -11112,57 +11383,61 @@ var file_master_proto_goTypes = []any{
 	(*ChunkLocations)(nil),            // 82: distrifs.ChunkLocations
 	(*AssignChunkRequest)(nil),        // 83: distrifs.AssignChunkRequest
 	(*CommitRequest)(nil),             // 84: distrifs.CommitRequest
-	(*FallocateRequest)(nil),          // 85: distrifs.FallocateRequest
-	(*ReportChainFailureRequest)(nil), // 86: distrifs.ReportChainFailureRequest
-	(*ReportCorruptRequest)(nil),      // 87: distrifs.ReportCorruptRequest
-	(*ReportCorruptReply)(nil),        // 88: distrifs.ReportCorruptReply
-	(*StatusRequest)(nil),             // 89: distrifs.StatusRequest
-	(*StatusReply)(nil),               // 90: distrifs.StatusReply
-	(*ClientLimits)(nil),              // 91: distrifs.ClientLimits
-	(*TableFill)(nil),                 // 92: distrifs.TableFill
-	(*SecurityStatus)(nil),            // 93: distrifs.SecurityStatus
-	(*MasterStatus)(nil),              // 94: distrifs.MasterStatus
-	(*BackupStatus)(nil),              // 95: distrifs.BackupStatus
-	(*RestoreStatus)(nil),             // 96: distrifs.RestoreStatus
-	(*RefusedNode)(nil),               // 97: distrifs.RefusedNode
-	(*RepairStatus)(nil),              // 98: distrifs.RepairStatus
-	(*NodeStatus)(nil),                // 99: distrifs.NodeStatus
-	(*FsckRequest)(nil),               // 100: distrifs.FsckRequest
-	(*ComparisonSummary)(nil),         // 101: distrifs.ComparisonSummary
-	(*ComparisonStatus)(nil),          // 102: distrifs.ComparisonStatus
-	(*FsckFinding)(nil),               // 103: distrifs.FsckFinding
-	(*FsckSummary)(nil),               // 104: distrifs.FsckSummary
-	(*OperateRequest)(nil),            // 105: distrifs.OperateRequest
-	(*OperateReply)(nil),              // 106: distrifs.OperateReply
-	(*ChunkStatus)(nil),               // 107: distrifs.ChunkStatus
-	(*CodingStatus)(nil),              // 108: distrifs.CodingStatus
-	(*SessionStatus)(nil),             // 109: distrifs.SessionStatus
-	(*DiskStatus)(nil),                // 110: distrifs.DiskStatus
-	(*CopyRangeRequest)(nil),          // 111: distrifs.CopyRangeRequest
-	(*CopyRangeReply)(nil),            // 112: distrifs.CopyRangeReply
-	(*ReclaimRequest)(nil),            // 113: distrifs.ReclaimRequest
-	(*ReclaimReply)(nil),              // 114: distrifs.ReclaimReply
-	(*NodeProcess)(nil),               // 115: distrifs.NodeProcess
-	(*LockReport_Entry)(nil),          // 116: distrifs.LockReport.Entry
-	(*MountState)(nil),                // 117: distrifs.MountState
-	(*CreditRecall)(nil),              // 118: distrifs.CreditRecall
-	(*SecurityState)(nil),             // 119: distrifs.SecurityState
-	(*Export)(nil),                    // 120: distrifs.Export
-	(*MountControl)(nil),              // 121: distrifs.MountControl
-	(*Caller)(nil),                    // 122: distrifs.Caller
-	(*Attr)(nil),                      // 123: distrifs.Attr
-	(*ChunkLocation)(nil),             // 124: distrifs.ChunkLocation
-	(*Replica)(nil),                   // 125: distrifs.Replica
-	(*BlockingClient)(nil),            // 126: distrifs.BlockingClient
-	(*UsableSpace)(nil),               // 127: distrifs.UsableSpace
-	(*PolicyStatus)(nil),              // 128: distrifs.PolicyStatus
-	(*QuotaStatus)(nil),               // 129: distrifs.QuotaStatus
-	(*SpaceReport)(nil),               // 130: distrifs.SpaceReport
-	(*SnapshotSchedule)(nil),          // 131: distrifs.SnapshotSchedule
-	(*Mirror)(nil),                    // 132: distrifs.Mirror
-	(*SpaceCheck)(nil),                // 133: distrifs.SpaceCheck
-	(*MountLimits)(nil),               // 134: distrifs.MountLimits
-	(*DiskCounters)(nil),              // 135: distrifs.DiskCounters
+	(*CommitSync)(nil),                // 85: distrifs.CommitSync
+	(*FallocateRequest)(nil),          // 86: distrifs.FallocateRequest
+	(*ReportChainFailureRequest)(nil), // 87: distrifs.ReportChainFailureRequest
+	(*ReportCorruptRequest)(nil),      // 88: distrifs.ReportCorruptRequest
+	(*ReportCorruptReply)(nil),        // 89: distrifs.ReportCorruptReply
+	(*StatusRequest)(nil),             // 90: distrifs.StatusRequest
+	(*StatusReply)(nil),               // 91: distrifs.StatusReply
+	(*ClientLimits)(nil),              // 92: distrifs.ClientLimits
+	(*TableFill)(nil),                 // 93: distrifs.TableFill
+	(*SecurityStatus)(nil),            // 94: distrifs.SecurityStatus
+	(*MasterStatus)(nil),              // 95: distrifs.MasterStatus
+	(*BackupStatus)(nil),              // 96: distrifs.BackupStatus
+	(*RestoreStatus)(nil),             // 97: distrifs.RestoreStatus
+	(*RefusedNode)(nil),               // 98: distrifs.RefusedNode
+	(*RepairStatus)(nil),              // 99: distrifs.RepairStatus
+	(*NodeStatus)(nil),                // 100: distrifs.NodeStatus
+	(*FsckRequest)(nil),               // 101: distrifs.FsckRequest
+	(*ComparisonSummary)(nil),         // 102: distrifs.ComparisonSummary
+	(*ComparisonStatus)(nil),          // 103: distrifs.ComparisonStatus
+	(*FsckFinding)(nil),               // 104: distrifs.FsckFinding
+	(*FsckSummary)(nil),               // 105: distrifs.FsckSummary
+	(*OperateRequest)(nil),            // 106: distrifs.OperateRequest
+	(*OperateReply)(nil),              // 107: distrifs.OperateReply
+	(*ChunkStatus)(nil),               // 108: distrifs.ChunkStatus
+	(*CodingStatus)(nil),              // 109: distrifs.CodingStatus
+	(*SessionStatus)(nil),             // 110: distrifs.SessionStatus
+	(*DiskStatus)(nil),                // 111: distrifs.DiskStatus
+	(*CopyRangeRequest)(nil),          // 112: distrifs.CopyRangeRequest
+	(*CopyRangeReply)(nil),            // 113: distrifs.CopyRangeReply
+	(*SyncedFile)(nil),                // 114: distrifs.SyncedFile
+	(*ReportSyncsRequest)(nil),        // 115: distrifs.ReportSyncsRequest
+	(*ReportSyncsReply)(nil),          // 116: distrifs.ReportSyncsReply
+	(*ReclaimRequest)(nil),            // 117: distrifs.ReclaimRequest
+	(*ReclaimReply)(nil),              // 118: distrifs.ReclaimReply
+	(*NodeProcess)(nil),               // 119: distrifs.NodeProcess
+	(*LockReport_Entry)(nil),          // 120: distrifs.LockReport.Entry
+	(*MountState)(nil),                // 121: distrifs.MountState
+	(*CreditRecall)(nil),              // 122: distrifs.CreditRecall
+	(*SecurityState)(nil),             // 123: distrifs.SecurityState
+	(*Export)(nil),                    // 124: distrifs.Export
+	(*MountControl)(nil),              // 125: distrifs.MountControl
+	(*Caller)(nil),                    // 126: distrifs.Caller
+	(*Attr)(nil),                      // 127: distrifs.Attr
+	(*ChunkLocation)(nil),             // 128: distrifs.ChunkLocation
+	(*Replica)(nil),                   // 129: distrifs.Replica
+	(*BlockingClient)(nil),            // 130: distrifs.BlockingClient
+	(*UsableSpace)(nil),               // 131: distrifs.UsableSpace
+	(*PolicyStatus)(nil),              // 132: distrifs.PolicyStatus
+	(*QuotaStatus)(nil),               // 133: distrifs.QuotaStatus
+	(*SpaceReport)(nil),               // 134: distrifs.SpaceReport
+	(*SnapshotSchedule)(nil),          // 135: distrifs.SnapshotSchedule
+	(*Mirror)(nil),                    // 136: distrifs.Mirror
+	(*SpaceCheck)(nil),                // 137: distrifs.SpaceCheck
+	(*MountLimits)(nil),               // 138: distrifs.MountLimits
+	(*DiskCounters)(nil),              // 139: distrifs.DiskCounters
 }
 var file_master_proto_depIdxs = []int32{
 	8,   // 0: distrifs.SessionRequest.hello:type_name -> distrifs.Hello
@@ -11176,7 +11451,7 @@ var file_master_proto_depIdxs = []int32{
 	22,  // 8: distrifs.Hello.chunk_leases:type_name -> distrifs.ChunkLease
 	23,  // 9: distrifs.Hello.range_leases:type_name -> distrifs.RangeLease
 	0,   // 10: distrifs.OpenCount.use:type_name -> distrifs.OpenUse
-	117, // 11: distrifs.KeepAlive.mount:type_name -> distrifs.MountState
+	121, // 11: distrifs.KeepAlive.mount:type_name -> distrifs.MountState
 	15,  // 12: distrifs.SessionEvent.welcome:type_name -> distrifs.Welcome
 	16,  // 13: distrifs.SessionEvent.alive:type_name -> distrifs.Alive
 	17,  // 14: distrifs.SessionEvent.expired:type_name -> distrifs.Expired
@@ -11184,13 +11459,13 @@ var file_master_proto_depIdxs = []int32{
 	19,  // 16: distrifs.SessionEvent.lock_query:type_name -> distrifs.LockQuery
 	28,  // 17: distrifs.SessionEvent.recall:type_name -> distrifs.Recall
 	11,  // 18: distrifs.SessionEvent.position:type_name -> distrifs.LogPosition
-	118, // 19: distrifs.SessionEvent.credit_recall:type_name -> distrifs.CreditRecall
-	119, // 20: distrifs.Welcome.security:type_name -> distrifs.SecurityState
-	120, // 21: distrifs.Welcome.export:type_name -> distrifs.Export
+	122, // 19: distrifs.SessionEvent.credit_recall:type_name -> distrifs.CreditRecall
+	123, // 20: distrifs.Welcome.security:type_name -> distrifs.SecurityState
+	124, // 21: distrifs.Welcome.export:type_name -> distrifs.Export
 	11,  // 22: distrifs.Welcome.epoch_ends:type_name -> distrifs.LogPosition
-	119, // 23: distrifs.Alive.security:type_name -> distrifs.SecurityState
-	121, // 24: distrifs.Alive.mount:type_name -> distrifs.MountControl
-	116, // 25: distrifs.LockReport.entries:type_name -> distrifs.LockReport.Entry
+	123, // 23: distrifs.Alive.security:type_name -> distrifs.SecurityState
+	125, // 24: distrifs.Alive.mount:type_name -> distrifs.MountControl
+	120, // 25: distrifs.LockReport.entries:type_name -> distrifs.LockReport.Entry
 	22,  // 26: distrifs.Grants.chunks:type_name -> distrifs.ChunkLease
 	23,  // 27: distrifs.Grants.ranges:type_name -> distrifs.RangeLease
 	11,  // 28: distrifs.Grants.position:type_name -> distrifs.LogPosition
@@ -11199,218 +11474,224 @@ var file_master_proto_depIdxs = []int32{
 	1,   // 31: distrifs.Recall.keep:type_name -> distrifs.LeaseMode
 	1,   // 32: distrifs.Returned.keep:type_name -> distrifs.LeaseMode
 	12,  // 33: distrifs.Returned.uses:type_name -> distrifs.OpenCount
-	122, // 34: distrifs.AcquireRequest.caller:type_name -> distrifs.Caller
+	126, // 34: distrifs.AcquireRequest.caller:type_name -> distrifs.Caller
 	1,   // 35: distrifs.AcquireRequest.mode:type_name -> distrifs.LeaseMode
 	22,  // 36: distrifs.AcquireRequest.chunks:type_name -> distrifs.ChunkLease
 	26,  // 37: distrifs.AcquireRequest.since:type_name -> distrifs.DataVersion
 	24,  // 38: distrifs.AcquireRequest.write:type_name -> distrifs.WriteRange
-	123, // 39: distrifs.AcquireReply.attr:type_name -> distrifs.Attr
+	127, // 39: distrifs.AcquireReply.attr:type_name -> distrifs.Attr
 	21,  // 40: distrifs.AcquireReply.grants:type_name -> distrifs.Grants
 	27,  // 41: distrifs.AcquireReply.changes:type_name -> distrifs.DataChanges
-	124, // 42: distrifs.AcquireReply.chunk:type_name -> distrifs.ChunkLocation
-	122, // 43: distrifs.ReserveRequest.caller:type_name -> distrifs.Caller
-	124, // 44: distrifs.ReserveReply.chunks:type_name -> distrifs.ChunkLocation
+	128, // 42: distrifs.AcquireReply.chunk:type_name -> distrifs.ChunkLocation
+	126, // 43: distrifs.ReserveRequest.caller:type_name -> distrifs.Caller
+	128, // 44: distrifs.ReserveReply.chunks:type_name -> distrifs.ChunkLocation
 	21,  // 45: distrifs.ReserveReply.grants:type_name -> distrifs.Grants
 	35,  // 46: distrifs.ChangesBehind.changes:type_name -> distrifs.ChangeBehind
 	5,   // 47: distrifs.ChangeBehind.kind:type_name -> distrifs.ChangeBehind.Kind
 	42,  // 48: distrifs.ChangeBehind.atime:type_name -> distrifs.TimeChange
 	42,  // 49: distrifs.ChangeBehind.mtime:type_name -> distrifs.TimeChange
 	25,  // 50: distrifs.ChangeBehind.modified:type_name -> distrifs.ByteRange
-	122, // 51: distrifs.LookupRequest.caller:type_name -> distrifs.Caller
-	122, // 52: distrifs.GetAttrRequest.caller:type_name -> distrifs.Caller
-	123, // 53: distrifs.AttrReply.attr:type_name -> distrifs.Attr
-	21,  // 54: distrifs.AttrReply.grants:type_name -> distrifs.Grants
-	124, // 55: distrifs.AttrReply.first:type_name -> distrifs.ChunkLocation
-	123, // 56: distrifs.AttrReply.parent:type_name -> distrifs.Attr
-	40,  // 57: distrifs.AttrReply.block_map_patch:type_name -> distrifs.BlockMapPatch
-	11,  // 58: distrifs.AttrReply.position:type_name -> distrifs.LogPosition
-	122, // 59: distrifs.SetAttrRequest.caller:type_name -> distrifs.Caller
-	42,  // 60: distrifs.SetAttrRequest.atime:type_name -> distrifs.TimeChange
-	42,  // 61: distrifs.SetAttrRequest.mtime:type_name -> distrifs.TimeChange
-	122, // 62: distrifs.ReadDirRequest.caller:type_name -> distrifs.Caller
-	45,  // 63: distrifs.ReadDirReply.entries:type_name -> distrifs.Entries
-	21,  // 64: distrifs.ReadDirReply.grants:type_name -> distrifs.Grants
-	46,  // 65: distrifs.ReadDirReply.chains:type_name -> distrifs.Chain
-	44,  // 66: distrifs.ReadDirReply.also:type_name -> distrifs.ReadDirReply
-	125, // 67: distrifs.Chain.replicas:type_name -> distrifs.Replica
-	122, // 68: distrifs.ReadLinkRequest.caller:type_name -> distrifs.Caller
-	21,  // 69: distrifs.ReadLinkReply.grants:type_name -> distrifs.Grants
-	122, // 70: distrifs.CreateRequest.caller:type_name -> distrifs.Caller
-	122, // 71: distrifs.CreateUnnamedRequest.caller:type_name -> distrifs.Caller
-	123, // 72: distrifs.CreateReply.attr:type_name -> distrifs.Attr
-	124, // 73: distrifs.CreateReply.chunk:type_name -> distrifs.ChunkLocation
-	21,  // 74: distrifs.CreateReply.grants:type_name -> distrifs.Grants
-	123, // 75: distrifs.CreateReply.parent:type_name -> distrifs.Attr
-	122, // 76: distrifs.MkdirRequest.caller:type_name -> distrifs.Caller
-	122, // 77: distrifs.MknodRequest.caller:type_name -> distrifs.Caller
-	122, // 78: distrifs.SymlinkRequest.caller:type_name -> distrifs.Caller
-	122, // 79: distrifs.LinkRequest.caller:type_name -> distrifs.Caller
-	122, // 80: distrifs.UnlinkRequest.caller:type_name -> distrifs.Caller
-	123, // 81: distrifs.UnlinkReply.parent:type_name -> distrifs.Attr
-	122, // 82: distrifs.RenameRequest.caller:type_name -> distrifs.Caller
-	59,  // 83: distrifs.RenameRequest.whiteout:type_name -> distrifs.RenameWhiteout
-	123, // 84: distrifs.RenameReply.parent:type_name -> distrifs.Attr
-	123, // 85: distrifs.RenameReply.new_parent:type_name -> distrifs.Attr
-	39,  // 86: distrifs.RenameReply.moved:type_name -> distrifs.AttrReply
-	122, // 87: distrifs.GetXattrRequest.caller:type_name -> distrifs.Caller
-	122, // 88: distrifs.SetXattrRequest.caller:type_name -> distrifs.Caller
-	122, // 89: distrifs.RemoveXattrRequest.caller:type_name -> distrifs.Caller
-	122, // 90: distrifs.StatFSRequest.caller:type_name -> distrifs.Caller
-	122, // 91: distrifs.OpenRequest.caller:type_name -> distrifs.Caller
-	123, // 92: distrifs.OpenReply.attr:type_name -> distrifs.Attr
-	124, // 93: distrifs.OpenReply.chunks:type_name -> distrifs.ChunkLocation
-	21,  // 94: distrifs.OpenReply.grants:type_name -> distrifs.Grants
-	11,  // 95: distrifs.OpenReply.position:type_name -> distrifs.LogPosition
-	122, // 96: distrifs.ReleaseRequest.caller:type_name -> distrifs.Caller
-	12,  // 97: distrifs.ReleaseRequest.closed:type_name -> distrifs.OpenCount
-	71,  // 98: distrifs.ReleaseRequest.accessed:type_name -> distrifs.Access
-	2,   // 99: distrifs.Lock.mode:type_name -> distrifs.LockMode
-	122, // 100: distrifs.SetLockRequest.caller:type_name -> distrifs.Caller
-	73,  // 101: distrifs.SetLockRequest.lock:type_name -> distrifs.Lock
-	123, // 102: distrifs.SetLockReply.attr:type_name -> distrifs.Attr
-	21,  // 103: distrifs.SetLockReply.grants:type_name -> distrifs.Grants
-	124, // 104: distrifs.SetLockReply.first:type_name -> distrifs.ChunkLocation
-	76,  // 105: distrifs.SetLockReply.peers:type_name -> distrifs.LockPeers
-	126, // 106: distrifs.SetLockReply.holder:type_name -> distrifs.BlockingClient
-	122, // 107: distrifs.HandLocksRequest.caller:type_name -> distrifs.Caller
-	73,  // 108: distrifs.HandLocksRequest.locks:type_name -> distrifs.Lock
-	122, // 109: distrifs.TestLockRequest.caller:type_name -> distrifs.Caller
-	73,  // 110: distrifs.TestLockRequest.lock:type_name -> distrifs.Lock
-	73,  // 111: distrifs.TestLockReply.lock:type_name -> distrifs.Lock
-	76,  // 112: distrifs.TestLockReply.peers:type_name -> distrifs.LockPeers
-	122, // 113: distrifs.GetChunkLocationRequest.caller:type_name -> distrifs.Caller
-	124, // 114: distrifs.ChunkLocations.chunks:type_name -> distrifs.ChunkLocation
-	21,  // 115: distrifs.ChunkLocations.grants:type_name -> distrifs.Grants
-	122, // 116: distrifs.AssignChunkRequest.caller:type_name -> distrifs.Caller
-	122, // 117: distrifs.CommitRequest.caller:type_name -> distrifs.Caller
-	42,  // 118: distrifs.CommitRequest.mtime:type_name -> distrifs.TimeChange
-	25,  // 119: distrifs.CommitRequest.modified:type_name -> distrifs.ByteRange
-	122, // 120: distrifs.FallocateRequest.caller:type_name -> distrifs.Caller
-	122, // 121: distrifs.ReportChainFailureRequest.caller:type_name -> distrifs.Caller
-	122, // 122: distrifs.ReportCorruptRequest.caller:type_name -> distrifs.Caller
-	99,  // 123: distrifs.StatusReply.nodes:type_name -> distrifs.NodeStatus
-	107, // 124: distrifs.StatusReply.chunks:type_name -> distrifs.ChunkStatus
-	127, // 125: distrifs.StatusReply.usable:type_name -> distrifs.UsableSpace
-	109, // 126: distrifs.StatusReply.sessions:type_name -> distrifs.SessionStatus
-	98,  // 127: distrifs.StatusReply.repair:type_name -> distrifs.RepairStatus
-	97,  // 128: distrifs.StatusReply.refused:type_name -> distrifs.RefusedNode
-	10,  // 129: distrifs.StatusReply.levels:type_name -> distrifs.LevelRange
-	95,  // 130: distrifs.StatusReply.backup:type_name -> distrifs.BackupStatus
-	96,  // 131: distrifs.StatusReply.restore:type_name -> distrifs.RestoreStatus
-	94,  // 132: distrifs.StatusReply.masters:type_name -> distrifs.MasterStatus
-	93,  // 133: distrifs.StatusReply.security:type_name -> distrifs.SecurityStatus
-	128, // 134: distrifs.StatusReply.policies:type_name -> distrifs.PolicyStatus
-	129, // 135: distrifs.StatusReply.quotas:type_name -> distrifs.QuotaStatus
-	130, // 136: distrifs.StatusReply.space:type_name -> distrifs.SpaceReport
-	131, // 137: distrifs.StatusReply.failing_schedules:type_name -> distrifs.SnapshotSchedule
-	132, // 138: distrifs.StatusReply.mirrors:type_name -> distrifs.Mirror
-	92,  // 139: distrifs.StatusReply.fullest_table:type_name -> distrifs.TableFill
-	91,  // 140: distrifs.StatusReply.client_limits:type_name -> distrifs.ClientLimits
-	95,  // 141: distrifs.MasterStatus.backup:type_name -> distrifs.BackupStatus
-	10,  // 142: distrifs.MasterStatus.levels:type_name -> distrifs.LevelRange
-	110, // 143: distrifs.NodeStatus.disks:type_name -> distrifs.DiskStatus
-	10,  // 144: distrifs.NodeStatus.levels:type_name -> distrifs.LevelRange
-	115, // 145: distrifs.NodeStatus.process:type_name -> distrifs.NodeProcess
-	3,   // 146: distrifs.FsckFinding.kind:type_name -> distrifs.FsckKind
-	104, // 147: distrifs.FsckFinding.summary:type_name -> distrifs.FsckSummary
-	101, // 148: distrifs.FsckSummary.comparison:type_name -> distrifs.ComparisonSummary
-	133, // 149: distrifs.FsckSummary.space:type_name -> distrifs.SpaceCheck
-	4,   // 150: distrifs.OperateRequest.move:type_name -> distrifs.Move
-	108, // 151: distrifs.ChunkStatus.coding:type_name -> distrifs.CodingStatus
-	102, // 152: distrifs.ChunkStatus.comparison:type_name -> distrifs.ComparisonStatus
-	10,  // 153: distrifs.SessionStatus.levels:type_name -> distrifs.LevelRange
-	134, // 154: distrifs.SessionStatus.limits:type_name -> distrifs.MountLimits
-	135, // 155: distrifs.DiskStatus.counters:type_name -> distrifs.DiskCounters
-	6,   // 156: distrifs.DiskStatus.reflinks:type_name -> distrifs.DiskStatus.Reflinks
-	122, // 157: distrifs.CopyRangeRequest.caller:type_name -> distrifs.Caller
-	123, // 158: distrifs.CopyRangeReply.from:type_name -> distrifs.Attr
-	123, // 159: distrifs.CopyRangeReply.to:type_name -> distrifs.Attr
-	21,  // 160: distrifs.CopyRangeReply.grants:type_name -> distrifs.Grants
-	122, // 161: distrifs.ReclaimRequest.caller:type_name -> distrifs.Caller
-	73,  // 162: distrifs.LockReport.Entry.lock:type_name -> distrifs.Lock
-	7,   // 163: distrifs.Master.Session:input_type -> distrifs.SessionRequest
-	37,  // 164: distrifs.Master.Lookup:input_type -> distrifs.LookupRequest
-	38,  // 165: distrifs.Master.GetAttr:input_type -> distrifs.GetAttrRequest
-	41,  // 166: distrifs.Master.SetAttr:input_type -> distrifs.SetAttrRequest
-	43,  // 167: distrifs.Master.ReadDir:input_type -> distrifs.ReadDirRequest
-	47,  // 168: distrifs.Master.ReadLink:input_type -> distrifs.ReadLinkRequest
-	49,  // 169: distrifs.Master.Create:input_type -> distrifs.CreateRequest
-	50,  // 170: distrifs.Master.CreateUnnamed:input_type -> distrifs.CreateUnnamedRequest
-	52,  // 171: distrifs.Master.Mkdir:input_type -> distrifs.MkdirRequest
-	53,  // 172: distrifs.Master.Mknod:input_type -> distrifs.MknodRequest
-	54,  // 173: distrifs.Master.Symlink:input_type -> distrifs.SymlinkRequest
-	55,  // 174: distrifs.Master.Link:input_type -> distrifs.LinkRequest
-	56,  // 175: distrifs.Master.Unlink:input_type -> distrifs.UnlinkRequest
-	56,  // 176: distrifs.Master.Rmdir:input_type -> distrifs.UnlinkRequest
-	58,  // 177: distrifs.Master.Rename:input_type -> distrifs.RenameRequest
-	61,  // 178: distrifs.Master.GetXattr:input_type -> distrifs.GetXattrRequest
-	38,  // 179: distrifs.Master.ListXattr:input_type -> distrifs.GetAttrRequest
-	64,  // 180: distrifs.Master.SetXattr:input_type -> distrifs.SetXattrRequest
-	65,  // 181: distrifs.Master.RemoveXattr:input_type -> distrifs.RemoveXattrRequest
-	66,  // 182: distrifs.Master.StatFS:input_type -> distrifs.StatFSRequest
-	68,  // 183: distrifs.Master.Open:input_type -> distrifs.OpenRequest
-	70,  // 184: distrifs.Master.Release:input_type -> distrifs.ReleaseRequest
-	74,  // 185: distrifs.Master.SetLock:input_type -> distrifs.SetLockRequest
-	79,  // 186: distrifs.Master.TestLock:input_type -> distrifs.TestLockRequest
-	77,  // 187: distrifs.Master.HandLocks:input_type -> distrifs.HandLocksRequest
-	30,  // 188: distrifs.Master.Acquire:input_type -> distrifs.AcquireRequest
-	32,  // 189: distrifs.Master.Reserve:input_type -> distrifs.ReserveRequest
-	34,  // 190: distrifs.Master.ChangeBehind:input_type -> distrifs.ChangesBehind
-	81,  // 191: distrifs.Master.GetChunkLocation:input_type -> distrifs.GetChunkLocationRequest
-	83,  // 192: distrifs.Master.AssignChunk:input_type -> distrifs.AssignChunkRequest
-	84,  // 193: distrifs.Master.Commit:input_type -> distrifs.CommitRequest
-	85,  // 194: distrifs.Master.Fallocate:input_type -> distrifs.FallocateRequest
-	86,  // 195: distrifs.Master.ReportChainFailure:input_type -> distrifs.ReportChainFailureRequest
-	87,  // 196: distrifs.Master.ReportCorrupt:input_type -> distrifs.ReportCorruptRequest
-	89,  // 197: distrifs.Master.Status:input_type -> distrifs.StatusRequest
-	105, // 198: distrifs.Master.Operate:input_type -> distrifs.OperateRequest
-	100, // 199: distrifs.Master.Fsck:input_type -> distrifs.FsckRequest
-	111, // 200: distrifs.Master.CopyRange:input_type -> distrifs.CopyRangeRequest
-	113, // 201: distrifs.Recovery.Reclaim:input_type -> distrifs.ReclaimRequest
-	14,  // 202: distrifs.Master.Session:output_type -> distrifs.SessionEvent
-	39,  // 203: distrifs.Master.Lookup:output_type -> distrifs.AttrReply
-	39,  // 204: distrifs.Master.GetAttr:output_type -> distrifs.AttrReply
-	39,  // 205: distrifs.Master.SetAttr:output_type -> distrifs.AttrReply
-	44,  // 206: distrifs.Master.ReadDir:output_type -> distrifs.ReadDirReply
-	48,  // 207: distrifs.Master.ReadLink:output_type -> distrifs.ReadLinkReply
-	51,  // 208: distrifs.Master.Create:output_type -> distrifs.CreateReply
-	51,  // 209: distrifs.Master.CreateUnnamed:output_type -> distrifs.CreateReply
-	39,  // 210: distrifs.Master.Mkdir:output_type -> distrifs.AttrReply
-	39,  // 211: distrifs.Master.Mknod:output_type -> distrifs.AttrReply
-	39,  // 212: distrifs.Master.Symlink:output_type -> distrifs.AttrReply
-	39,  // 213: distrifs.Master.Link:output_type -> distrifs.AttrReply
-	57,  // 214: distrifs.Master.Unlink:output_type -> distrifs.UnlinkReply
-	57,  // 215: distrifs.Master.Rmdir:output_type -> distrifs.UnlinkReply
-	60,  // 216: distrifs.Master.Rename:output_type -> distrifs.RenameReply
-	62,  // 217: distrifs.Master.GetXattr:output_type -> distrifs.GetXattrReply
-	63,  // 218: distrifs.Master.ListXattr:output_type -> distrifs.ListXattrReply
-	39,  // 219: distrifs.Master.SetXattr:output_type -> distrifs.AttrReply
-	39,  // 220: distrifs.Master.RemoveXattr:output_type -> distrifs.AttrReply
-	67,  // 221: distrifs.Master.StatFS:output_type -> distrifs.StatFSReply
-	69,  // 222: distrifs.Master.Open:output_type -> distrifs.OpenReply
-	72,  // 223: distrifs.Master.Release:output_type -> distrifs.ReleaseReply
-	75,  // 224: distrifs.Master.SetLock:output_type -> distrifs.SetLockReply
-	80,  // 225: distrifs.Master.TestLock:output_type -> distrifs.TestLockReply
-	78,  // 226: distrifs.Master.HandLocks:output_type -> distrifs.HandLocksReply
-	31,  // 227: distrifs.Master.Acquire:output_type -> distrifs.AcquireReply
-	33,  // 228: distrifs.Master.Reserve:output_type -> distrifs.ReserveReply
-	36,  // 229: distrifs.Master.ChangeBehind:output_type -> distrifs.DurableBehind
-	82,  // 230: distrifs.Master.GetChunkLocation:output_type -> distrifs.ChunkLocations
-	82,  // 231: distrifs.Master.AssignChunk:output_type -> distrifs.ChunkLocations
-	39,  // 232: distrifs.Master.Commit:output_type -> distrifs.AttrReply
-	39,  // 233: distrifs.Master.Fallocate:output_type -> distrifs.AttrReply
-	124, // 234: distrifs.Master.ReportChainFailure:output_type -> distrifs.ChunkLocation
-	88,  // 235: distrifs.Master.ReportCorrupt:output_type -> distrifs.ReportCorruptReply
-	90,  // 236: distrifs.Master.Status:output_type -> distrifs.StatusReply
-	106, // 237: distrifs.Master.Operate:output_type -> distrifs.OperateReply
-	103, // 238: distrifs.Master.Fsck:output_type -> distrifs.FsckFinding
-	112, // 239: distrifs.Master.CopyRange:output_type -> distrifs.CopyRangeReply
-	114, // 240: distrifs.Recovery.Reclaim:output_type -> distrifs.ReclaimReply
-	202, // [202:241] is the sub-list for method output_type
-	163, // [163:202] is the sub-list for method input_type
-	163, // [163:163] is the sub-list for extension type_name
-	163, // [163:163] is the sub-list for extension extendee
-	0,   // [0:163] is the sub-list for field type_name
+	85,  // 51: distrifs.ChangeBehind.sync:type_name -> distrifs.CommitSync
+	126, // 52: distrifs.LookupRequest.caller:type_name -> distrifs.Caller
+	126, // 53: distrifs.GetAttrRequest.caller:type_name -> distrifs.Caller
+	127, // 54: distrifs.AttrReply.attr:type_name -> distrifs.Attr
+	21,  // 55: distrifs.AttrReply.grants:type_name -> distrifs.Grants
+	128, // 56: distrifs.AttrReply.first:type_name -> distrifs.ChunkLocation
+	127, // 57: distrifs.AttrReply.parent:type_name -> distrifs.Attr
+	40,  // 58: distrifs.AttrReply.block_map_patch:type_name -> distrifs.BlockMapPatch
+	11,  // 59: distrifs.AttrReply.position:type_name -> distrifs.LogPosition
+	126, // 60: distrifs.SetAttrRequest.caller:type_name -> distrifs.Caller
+	42,  // 61: distrifs.SetAttrRequest.atime:type_name -> distrifs.TimeChange
+	42,  // 62: distrifs.SetAttrRequest.mtime:type_name -> distrifs.TimeChange
+	126, // 63: distrifs.ReadDirRequest.caller:type_name -> distrifs.Caller
+	45,  // 64: distrifs.ReadDirReply.entries:type_name -> distrifs.Entries
+	21,  // 65: distrifs.ReadDirReply.grants:type_name -> distrifs.Grants
+	46,  // 66: distrifs.ReadDirReply.chains:type_name -> distrifs.Chain
+	44,  // 67: distrifs.ReadDirReply.also:type_name -> distrifs.ReadDirReply
+	129, // 68: distrifs.Chain.replicas:type_name -> distrifs.Replica
+	126, // 69: distrifs.ReadLinkRequest.caller:type_name -> distrifs.Caller
+	21,  // 70: distrifs.ReadLinkReply.grants:type_name -> distrifs.Grants
+	126, // 71: distrifs.CreateRequest.caller:type_name -> distrifs.Caller
+	126, // 72: distrifs.CreateUnnamedRequest.caller:type_name -> distrifs.Caller
+	127, // 73: distrifs.CreateReply.attr:type_name -> distrifs.Attr
+	128, // 74: distrifs.CreateReply.chunk:type_name -> distrifs.ChunkLocation
+	21,  // 75: distrifs.CreateReply.grants:type_name -> distrifs.Grants
+	127, // 76: distrifs.CreateReply.parent:type_name -> distrifs.Attr
+	126, // 77: distrifs.MkdirRequest.caller:type_name -> distrifs.Caller
+	126, // 78: distrifs.MknodRequest.caller:type_name -> distrifs.Caller
+	126, // 79: distrifs.SymlinkRequest.caller:type_name -> distrifs.Caller
+	126, // 80: distrifs.LinkRequest.caller:type_name -> distrifs.Caller
+	126, // 81: distrifs.UnlinkRequest.caller:type_name -> distrifs.Caller
+	127, // 82: distrifs.UnlinkReply.parent:type_name -> distrifs.Attr
+	126, // 83: distrifs.RenameRequest.caller:type_name -> distrifs.Caller
+	59,  // 84: distrifs.RenameRequest.whiteout:type_name -> distrifs.RenameWhiteout
+	127, // 85: distrifs.RenameReply.parent:type_name -> distrifs.Attr
+	127, // 86: distrifs.RenameReply.new_parent:type_name -> distrifs.Attr
+	39,  // 87: distrifs.RenameReply.moved:type_name -> distrifs.AttrReply
+	126, // 88: distrifs.GetXattrRequest.caller:type_name -> distrifs.Caller
+	126, // 89: distrifs.SetXattrRequest.caller:type_name -> distrifs.Caller
+	126, // 90: distrifs.RemoveXattrRequest.caller:type_name -> distrifs.Caller
+	126, // 91: distrifs.StatFSRequest.caller:type_name -> distrifs.Caller
+	126, // 92: distrifs.OpenRequest.caller:type_name -> distrifs.Caller
+	127, // 93: distrifs.OpenReply.attr:type_name -> distrifs.Attr
+	128, // 94: distrifs.OpenReply.chunks:type_name -> distrifs.ChunkLocation
+	21,  // 95: distrifs.OpenReply.grants:type_name -> distrifs.Grants
+	11,  // 96: distrifs.OpenReply.position:type_name -> distrifs.LogPosition
+	126, // 97: distrifs.ReleaseRequest.caller:type_name -> distrifs.Caller
+	12,  // 98: distrifs.ReleaseRequest.closed:type_name -> distrifs.OpenCount
+	71,  // 99: distrifs.ReleaseRequest.accessed:type_name -> distrifs.Access
+	2,   // 100: distrifs.Lock.mode:type_name -> distrifs.LockMode
+	126, // 101: distrifs.SetLockRequest.caller:type_name -> distrifs.Caller
+	73,  // 102: distrifs.SetLockRequest.lock:type_name -> distrifs.Lock
+	127, // 103: distrifs.SetLockReply.attr:type_name -> distrifs.Attr
+	21,  // 104: distrifs.SetLockReply.grants:type_name -> distrifs.Grants
+	128, // 105: distrifs.SetLockReply.first:type_name -> distrifs.ChunkLocation
+	76,  // 106: distrifs.SetLockReply.peers:type_name -> distrifs.LockPeers
+	130, // 107: distrifs.SetLockReply.holder:type_name -> distrifs.BlockingClient
+	126, // 108: distrifs.HandLocksRequest.caller:type_name -> distrifs.Caller
+	73,  // 109: distrifs.HandLocksRequest.locks:type_name -> distrifs.Lock
+	126, // 110: distrifs.TestLockRequest.caller:type_name -> distrifs.Caller
+	73,  // 111: distrifs.TestLockRequest.lock:type_name -> distrifs.Lock
+	73,  // 112: distrifs.TestLockReply.lock:type_name -> distrifs.Lock
+	76,  // 113: distrifs.TestLockReply.peers:type_name -> distrifs.LockPeers
+	126, // 114: distrifs.GetChunkLocationRequest.caller:type_name -> distrifs.Caller
+	128, // 115: distrifs.ChunkLocations.chunks:type_name -> distrifs.ChunkLocation
+	21,  // 116: distrifs.ChunkLocations.grants:type_name -> distrifs.Grants
+	126, // 117: distrifs.AssignChunkRequest.caller:type_name -> distrifs.Caller
+	126, // 118: distrifs.CommitRequest.caller:type_name -> distrifs.Caller
+	42,  // 119: distrifs.CommitRequest.mtime:type_name -> distrifs.TimeChange
+	25,  // 120: distrifs.CommitRequest.modified:type_name -> distrifs.ByteRange
+	85,  // 121: distrifs.CommitRequest.sync:type_name -> distrifs.CommitSync
+	126, // 122: distrifs.FallocateRequest.caller:type_name -> distrifs.Caller
+	126, // 123: distrifs.ReportChainFailureRequest.caller:type_name -> distrifs.Caller
+	126, // 124: distrifs.ReportCorruptRequest.caller:type_name -> distrifs.Caller
+	100, // 125: distrifs.StatusReply.nodes:type_name -> distrifs.NodeStatus
+	108, // 126: distrifs.StatusReply.chunks:type_name -> distrifs.ChunkStatus
+	131, // 127: distrifs.StatusReply.usable:type_name -> distrifs.UsableSpace
+	110, // 128: distrifs.StatusReply.sessions:type_name -> distrifs.SessionStatus
+	99,  // 129: distrifs.StatusReply.repair:type_name -> distrifs.RepairStatus
+	98,  // 130: distrifs.StatusReply.refused:type_name -> distrifs.RefusedNode
+	10,  // 131: distrifs.StatusReply.levels:type_name -> distrifs.LevelRange
+	96,  // 132: distrifs.StatusReply.backup:type_name -> distrifs.BackupStatus
+	97,  // 133: distrifs.StatusReply.restore:type_name -> distrifs.RestoreStatus
+	95,  // 134: distrifs.StatusReply.masters:type_name -> distrifs.MasterStatus
+	94,  // 135: distrifs.StatusReply.security:type_name -> distrifs.SecurityStatus
+	132, // 136: distrifs.StatusReply.policies:type_name -> distrifs.PolicyStatus
+	133, // 137: distrifs.StatusReply.quotas:type_name -> distrifs.QuotaStatus
+	134, // 138: distrifs.StatusReply.space:type_name -> distrifs.SpaceReport
+	135, // 139: distrifs.StatusReply.failing_schedules:type_name -> distrifs.SnapshotSchedule
+	136, // 140: distrifs.StatusReply.mirrors:type_name -> distrifs.Mirror
+	93,  // 141: distrifs.StatusReply.fullest_table:type_name -> distrifs.TableFill
+	92,  // 142: distrifs.StatusReply.client_limits:type_name -> distrifs.ClientLimits
+	96,  // 143: distrifs.MasterStatus.backup:type_name -> distrifs.BackupStatus
+	10,  // 144: distrifs.MasterStatus.levels:type_name -> distrifs.LevelRange
+	111, // 145: distrifs.NodeStatus.disks:type_name -> distrifs.DiskStatus
+	10,  // 146: distrifs.NodeStatus.levels:type_name -> distrifs.LevelRange
+	119, // 147: distrifs.NodeStatus.process:type_name -> distrifs.NodeProcess
+	3,   // 148: distrifs.FsckFinding.kind:type_name -> distrifs.FsckKind
+	105, // 149: distrifs.FsckFinding.summary:type_name -> distrifs.FsckSummary
+	102, // 150: distrifs.FsckSummary.comparison:type_name -> distrifs.ComparisonSummary
+	137, // 151: distrifs.FsckSummary.space:type_name -> distrifs.SpaceCheck
+	4,   // 152: distrifs.OperateRequest.move:type_name -> distrifs.Move
+	109, // 153: distrifs.ChunkStatus.coding:type_name -> distrifs.CodingStatus
+	103, // 154: distrifs.ChunkStatus.comparison:type_name -> distrifs.ComparisonStatus
+	10,  // 155: distrifs.SessionStatus.levels:type_name -> distrifs.LevelRange
+	138, // 156: distrifs.SessionStatus.limits:type_name -> distrifs.MountLimits
+	139, // 157: distrifs.DiskStatus.counters:type_name -> distrifs.DiskCounters
+	6,   // 158: distrifs.DiskStatus.reflinks:type_name -> distrifs.DiskStatus.Reflinks
+	126, // 159: distrifs.CopyRangeRequest.caller:type_name -> distrifs.Caller
+	127, // 160: distrifs.CopyRangeReply.from:type_name -> distrifs.Attr
+	127, // 161: distrifs.CopyRangeReply.to:type_name -> distrifs.Attr
+	21,  // 162: distrifs.CopyRangeReply.grants:type_name -> distrifs.Grants
+	126, // 163: distrifs.ReportSyncsRequest.caller:type_name -> distrifs.Caller
+	114, // 164: distrifs.ReportSyncsRequest.files:type_name -> distrifs.SyncedFile
+	126, // 165: distrifs.ReclaimRequest.caller:type_name -> distrifs.Caller
+	73,  // 166: distrifs.LockReport.Entry.lock:type_name -> distrifs.Lock
+	7,   // 167: distrifs.Master.Session:input_type -> distrifs.SessionRequest
+	37,  // 168: distrifs.Master.Lookup:input_type -> distrifs.LookupRequest
+	38,  // 169: distrifs.Master.GetAttr:input_type -> distrifs.GetAttrRequest
+	41,  // 170: distrifs.Master.SetAttr:input_type -> distrifs.SetAttrRequest
+	43,  // 171: distrifs.Master.ReadDir:input_type -> distrifs.ReadDirRequest
+	47,  // 172: distrifs.Master.ReadLink:input_type -> distrifs.ReadLinkRequest
+	49,  // 173: distrifs.Master.Create:input_type -> distrifs.CreateRequest
+	50,  // 174: distrifs.Master.CreateUnnamed:input_type -> distrifs.CreateUnnamedRequest
+	52,  // 175: distrifs.Master.Mkdir:input_type -> distrifs.MkdirRequest
+	53,  // 176: distrifs.Master.Mknod:input_type -> distrifs.MknodRequest
+	54,  // 177: distrifs.Master.Symlink:input_type -> distrifs.SymlinkRequest
+	55,  // 178: distrifs.Master.Link:input_type -> distrifs.LinkRequest
+	56,  // 179: distrifs.Master.Unlink:input_type -> distrifs.UnlinkRequest
+	56,  // 180: distrifs.Master.Rmdir:input_type -> distrifs.UnlinkRequest
+	58,  // 181: distrifs.Master.Rename:input_type -> distrifs.RenameRequest
+	61,  // 182: distrifs.Master.GetXattr:input_type -> distrifs.GetXattrRequest
+	38,  // 183: distrifs.Master.ListXattr:input_type -> distrifs.GetAttrRequest
+	64,  // 184: distrifs.Master.SetXattr:input_type -> distrifs.SetXattrRequest
+	65,  // 185: distrifs.Master.RemoveXattr:input_type -> distrifs.RemoveXattrRequest
+	66,  // 186: distrifs.Master.StatFS:input_type -> distrifs.StatFSRequest
+	68,  // 187: distrifs.Master.Open:input_type -> distrifs.OpenRequest
+	70,  // 188: distrifs.Master.Release:input_type -> distrifs.ReleaseRequest
+	74,  // 189: distrifs.Master.SetLock:input_type -> distrifs.SetLockRequest
+	79,  // 190: distrifs.Master.TestLock:input_type -> distrifs.TestLockRequest
+	77,  // 191: distrifs.Master.HandLocks:input_type -> distrifs.HandLocksRequest
+	30,  // 192: distrifs.Master.Acquire:input_type -> distrifs.AcquireRequest
+	32,  // 193: distrifs.Master.Reserve:input_type -> distrifs.ReserveRequest
+	34,  // 194: distrifs.Master.ChangeBehind:input_type -> distrifs.ChangesBehind
+	81,  // 195: distrifs.Master.GetChunkLocation:input_type -> distrifs.GetChunkLocationRequest
+	83,  // 196: distrifs.Master.AssignChunk:input_type -> distrifs.AssignChunkRequest
+	84,  // 197: distrifs.Master.Commit:input_type -> distrifs.CommitRequest
+	86,  // 198: distrifs.Master.Fallocate:input_type -> distrifs.FallocateRequest
+	87,  // 199: distrifs.Master.ReportChainFailure:input_type -> distrifs.ReportChainFailureRequest
+	88,  // 200: distrifs.Master.ReportCorrupt:input_type -> distrifs.ReportCorruptRequest
+	90,  // 201: distrifs.Master.Status:input_type -> distrifs.StatusRequest
+	106, // 202: distrifs.Master.Operate:input_type -> distrifs.OperateRequest
+	101, // 203: distrifs.Master.Fsck:input_type -> distrifs.FsckRequest
+	112, // 204: distrifs.Master.CopyRange:input_type -> distrifs.CopyRangeRequest
+	115, // 205: distrifs.Syncs.ReportSyncs:input_type -> distrifs.ReportSyncsRequest
+	117, // 206: distrifs.Recovery.Reclaim:input_type -> distrifs.ReclaimRequest
+	14,  // 207: distrifs.Master.Session:output_type -> distrifs.SessionEvent
+	39,  // 208: distrifs.Master.Lookup:output_type -> distrifs.AttrReply
+	39,  // 209: distrifs.Master.GetAttr:output_type -> distrifs.AttrReply
+	39,  // 210: distrifs.Master.SetAttr:output_type -> distrifs.AttrReply
+	44,  // 211: distrifs.Master.ReadDir:output_type -> distrifs.ReadDirReply
+	48,  // 212: distrifs.Master.ReadLink:output_type -> distrifs.ReadLinkReply
+	51,  // 213: distrifs.Master.Create:output_type -> distrifs.CreateReply
+	51,  // 214: distrifs.Master.CreateUnnamed:output_type -> distrifs.CreateReply
+	39,  // 215: distrifs.Master.Mkdir:output_type -> distrifs.AttrReply
+	39,  // 216: distrifs.Master.Mknod:output_type -> distrifs.AttrReply
+	39,  // 217: distrifs.Master.Symlink:output_type -> distrifs.AttrReply
+	39,  // 218: distrifs.Master.Link:output_type -> distrifs.AttrReply
+	57,  // 219: distrifs.Master.Unlink:output_type -> distrifs.UnlinkReply
+	57,  // 220: distrifs.Master.Rmdir:output_type -> distrifs.UnlinkReply
+	60,  // 221: distrifs.Master.Rename:output_type -> distrifs.RenameReply
+	62,  // 222: distrifs.Master.GetXattr:output_type -> distrifs.GetXattrReply
+	63,  // 223: distrifs.Master.ListXattr:output_type -> distrifs.ListXattrReply
+	39,  // 224: distrifs.Master.SetXattr:output_type -> distrifs.AttrReply
+	39,  // 225: distrifs.Master.RemoveXattr:output_type -> distrifs.AttrReply
+	67,  // 226: distrifs.Master.StatFS:output_type -> distrifs.StatFSReply
+	69,  // 227: distrifs.Master.Open:output_type -> distrifs.OpenReply
+	72,  // 228: distrifs.Master.Release:output_type -> distrifs.ReleaseReply
+	75,  // 229: distrifs.Master.SetLock:output_type -> distrifs.SetLockReply
+	80,  // 230: distrifs.Master.TestLock:output_type -> distrifs.TestLockReply
+	78,  // 231: distrifs.Master.HandLocks:output_type -> distrifs.HandLocksReply
+	31,  // 232: distrifs.Master.Acquire:output_type -> distrifs.AcquireReply
+	33,  // 233: distrifs.Master.Reserve:output_type -> distrifs.ReserveReply
+	36,  // 234: distrifs.Master.ChangeBehind:output_type -> distrifs.DurableBehind
+	82,  // 235: distrifs.Master.GetChunkLocation:output_type -> distrifs.ChunkLocations
+	82,  // 236: distrifs.Master.AssignChunk:output_type -> distrifs.ChunkLocations
+	39,  // 237: distrifs.Master.Commit:output_type -> distrifs.AttrReply
+	39,  // 238: distrifs.Master.Fallocate:output_type -> distrifs.AttrReply
+	128, // 239: distrifs.Master.ReportChainFailure:output_type -> distrifs.ChunkLocation
+	89,  // 240: distrifs.Master.ReportCorrupt:output_type -> distrifs.ReportCorruptReply
+	91,  // 241: distrifs.Master.Status:output_type -> distrifs.StatusReply
+	107, // 242: distrifs.Master.Operate:output_type -> distrifs.OperateReply
+	104, // 243: distrifs.Master.Fsck:output_type -> distrifs.FsckFinding
+	113, // 244: distrifs.Master.CopyRange:output_type -> distrifs.CopyRangeReply
+	116, // 245: distrifs.Syncs.ReportSyncs:output_type -> distrifs.ReportSyncsReply
+	118, // 246: distrifs.Recovery.Reclaim:output_type -> distrifs.ReclaimReply
+	207, // [207:247] is the sub-list for method output_type
+	167, // [167:207] is the sub-list for method input_type
+	167, // [167:167] is the sub-list for extension type_name
+	167, // [167:167] is the sub-list for extension extendee
+	0,   // [0:167] is the sub-list for field type_name
 }
 
 func init() { file_master_proto_init() }
@@ -11451,9 +11732,9 @@ func file_master_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_master_proto_rawDesc), len(file_master_proto_rawDesc)),
 			NumEnums:      7,
-			NumMessages:   110,
+			NumMessages:   114,
 			NumExtensions: 0,
-			NumServices:   2,
+			NumServices:   3,
 		},
 		GoTypes:           file_master_proto_goTypes,
 		DependencyIndexes: file_master_proto_depIdxs,

@@ -1555,6 +1555,116 @@ var Master_ServiceDesc = grpc.ServiceDesc{
 }
 
 const (
+	Syncs_ReportSyncs_FullMethodName = "/distrifs.Syncs/ReportSyncs"
+)
+
+// SyncsClient is the client API for Syncs service.
+//
+// For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
+//
+// Syncs is served by the master, beside Master.
+type SyncsClient interface {
+	// ReportSyncs tells the master what the caller has synced, so that it is not discarded after a
+	// power cut. A client calls it before it acknowledges a sync, unless a commit has said the same.
+	ReportSyncs(ctx context.Context, in *ReportSyncsRequest, opts ...grpc.CallOption) (*ReportSyncsReply, error)
+}
+
+type syncsClient struct {
+	cc grpc.ClientConnInterface
+}
+
+func NewSyncsClient(cc grpc.ClientConnInterface) SyncsClient {
+	return &syncsClient{cc}
+}
+
+func (c *syncsClient) ReportSyncs(ctx context.Context, in *ReportSyncsRequest, opts ...grpc.CallOption) (*ReportSyncsReply, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ReportSyncsReply)
+	err := c.cc.Invoke(ctx, Syncs_ReportSyncs_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+// SyncsServer is the server API for Syncs service.
+// All implementations must embed UnimplementedSyncsServer
+// for forward compatibility.
+//
+// Syncs is served by the master, beside Master.
+type SyncsServer interface {
+	// ReportSyncs tells the master what the caller has synced, so that it is not discarded after a
+	// power cut. A client calls it before it acknowledges a sync, unless a commit has said the same.
+	ReportSyncs(context.Context, *ReportSyncsRequest) (*ReportSyncsReply, error)
+	mustEmbedUnimplementedSyncsServer()
+}
+
+// UnimplementedSyncsServer must be embedded to have
+// forward compatible implementations.
+//
+// NOTE: this should be embedded by value instead of pointer to avoid a nil
+// pointer dereference when methods are called.
+type UnimplementedSyncsServer struct{}
+
+func (UnimplementedSyncsServer) ReportSyncs(context.Context, *ReportSyncsRequest) (*ReportSyncsReply, error) {
+	return nil, status.Error(codes.Unimplemented, "method ReportSyncs not implemented")
+}
+func (UnimplementedSyncsServer) mustEmbedUnimplementedSyncsServer() {}
+func (UnimplementedSyncsServer) testEmbeddedByValue()               {}
+
+// UnsafeSyncsServer may be embedded to opt out of forward compatibility for this service.
+// Use of this interface is not recommended, as added methods to SyncsServer will
+// result in compilation errors.
+type UnsafeSyncsServer interface {
+	mustEmbedUnimplementedSyncsServer()
+}
+
+func RegisterSyncsServer(s grpc.ServiceRegistrar, srv SyncsServer) {
+	// If the following call panics, it indicates UnimplementedSyncsServer was
+	// embedded by pointer and is nil.  This will cause panics if an
+	// unimplemented method is ever invoked, so we test this at initialization
+	// time to prevent it from happening at runtime later due to I/O.
+	if t, ok := srv.(interface{ testEmbeddedByValue() }); ok {
+		t.testEmbeddedByValue()
+	}
+	s.RegisterService(&Syncs_ServiceDesc, srv)
+}
+
+func _Syncs_ReportSyncs_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ReportSyncsRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(SyncsServer).ReportSyncs(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Syncs_ReportSyncs_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(SyncsServer).ReportSyncs(ctx, req.(*ReportSyncsRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+// Syncs_ServiceDesc is the grpc.ServiceDesc for Syncs service.
+// It's only intended for direct use with grpc.RegisterService,
+// and not to be introspected or modified (even as a copy)
+var Syncs_ServiceDesc = grpc.ServiceDesc{
+	ServiceName: "distrifs.Syncs",
+	HandlerType: (*SyncsServer)(nil),
+	Methods: []grpc.MethodDesc{
+		{
+			MethodName: "ReportSyncs",
+			Handler:    _Syncs_ReportSyncs_Handler,
+		},
+	},
+	Streams:  []grpc.StreamDesc{},
+	Metadata: "master.proto",
+}
+
+const (
 	Recovery_Reclaim_FullMethodName = "/distrifs.Recovery/Reclaim"
 )
 

@@ -154,6 +154,7 @@ type RegisterDataNodeRequest struct {
 	Host          string                 `protobuf:"bytes,17,opt,name=host,proto3" json:"host,omitempty"`                                             // this and the next two are a proto.Site
 	Rack          string                 `protobuf:"bytes,18,opt,name=rack,proto3" json:"rack,omitempty"`
 	Labels        []string               `protobuf:"bytes,19,rep,name=labels,proto3" json:"labels,omitempty"`
+	LostPower     bool                   `protobuf:"varint,240,opt,name=lost_power,json=lostPower,proto3" json:"lost_power,omitempty"` // before this start, a disk may have lost unsynced writes
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -312,6 +313,13 @@ func (x *RegisterDataNodeRequest) GetLabels() []string {
 		return x.Labels
 	}
 	return nil
+}
+
+func (x *RegisterDataNodeRequest) GetLostPower() bool {
+	if x != nil {
+		return x.LostPower
+	}
+	return false
 }
 
 type RegisterDataNodeReply struct {
@@ -1457,6 +1465,7 @@ type NodeCommand struct {
 	//	*NodeCommand_Measure
 	//	*NodeCommand_DrainDisk
 	//	*NodeCommand_ListDisk
+	//	*NodeCommand_Sync
 	Command isNodeCommand_Command `protobuf_oneof:"command"`
 	// For a chunkserver with credentials: on the first command of a stream, and after each change.
 	Security *NodeSecurity `protobuf:"bytes,13,opt,name=security,proto3" json:"security,omitempty"`
@@ -1717,6 +1726,15 @@ func (x *NodeCommand) GetListDisk() *ListDisk {
 	return nil
 }
 
+func (x *NodeCommand) GetSync() *SyncReplicas {
+	if x != nil {
+		if x, ok := x.Command.(*NodeCommand_Sync); ok {
+			return x.Sync
+		}
+	}
+	return nil
+}
+
 func (x *NodeCommand) GetSecurity() *NodeSecurity {
 	if x != nil {
 		return x.Security
@@ -1830,6 +1848,10 @@ type NodeCommand_ListDisk struct {
 	ListDisk *ListDisk `protobuf:"bytes,221,opt,name=list_disk,json=listDisk,proto3,oneof"` // releases up to 0.3.0 answer NotSupported
 }
 
+type NodeCommand_Sync struct {
+	Sync *SyncReplicas `protobuf:"bytes,240,opt,name=sync,proto3,oneof"` // releases up to 0.4.0 answer NotSupported
+}
+
 func (*NodeCommand_SetVersion) isNodeCommand_Command() {}
 
 func (*NodeCommand_Copy) isNodeCommand_Command() {}
@@ -1873,6 +1895,8 @@ func (*NodeCommand_Measure) isNodeCommand_Command() {}
 func (*NodeCommand_DrainDisk) isNodeCommand_Command() {}
 
 func (*NodeCommand_ListDisk) isNodeCommand_Command() {}
+
+func (*NodeCommand_Sync) isNodeCommand_Command() {}
 
 // QueryReplica changes nothing. Its result has the replica's state, or none if there is no replica.
 type QueryReplica struct {
@@ -1919,6 +1943,59 @@ func (x *QueryReplica) GetChunk() uint64 {
 	return 0
 }
 
+// SyncReplicas makes replicas durable. Those on one disk may share a flush.
+type SyncReplicas struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Chunks        []uint64               `protobuf:"varint,1,rep,packed,name=chunks,proto3" json:"chunks,omitempty"`
+	Versions      []uint64               `protobuf:"varint,2,rep,packed,name=versions,proto3" json:"versions,omitempty"` // as many
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SyncReplicas) Reset() {
+	*x = SyncReplicas{}
+	mi := &file_node_proto_msgTypes[16]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SyncReplicas) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SyncReplicas) ProtoMessage() {}
+
+func (x *SyncReplicas) ProtoReflect() protoreflect.Message {
+	mi := &file_node_proto_msgTypes[16]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SyncReplicas.ProtoReflect.Descriptor instead.
+func (*SyncReplicas) Descriptor() ([]byte, []int) {
+	return file_node_proto_rawDescGZIP(), []int{16}
+}
+
+func (x *SyncReplicas) GetChunks() []uint64 {
+	if x != nil {
+		return x.Chunks
+	}
+	return nil
+}
+
+func (x *SyncReplicas) GetVersions() []uint64 {
+	if x != nil {
+		return x.Versions
+	}
+	return nil
+}
+
 // ProbePeer has a chunkserver send a large frame to another's data port and fetch one, on new TCP
 // connections. It touches no disk. Timeout: that failed, for whatever reason, or took too long.
 type ProbePeer struct {
@@ -1931,7 +2008,7 @@ type ProbePeer struct {
 
 func (x *ProbePeer) Reset() {
 	*x = ProbePeer{}
-	mi := &file_node_proto_msgTypes[16]
+	mi := &file_node_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1943,7 +2020,7 @@ func (x *ProbePeer) String() string {
 func (*ProbePeer) ProtoMessage() {}
 
 func (x *ProbePeer) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[16]
+	mi := &file_node_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1956,7 +2033,7 @@ func (x *ProbePeer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ProbePeer.ProtoReflect.Descriptor instead.
 func (*ProbePeer) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{16}
+	return file_node_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *ProbePeer) GetPeer() *Replica {
@@ -1988,7 +2065,7 @@ type CompareReplicas struct {
 
 func (x *CompareReplicas) Reset() {
 	*x = CompareReplicas{}
-	mi := &file_node_proto_msgTypes[17]
+	mi := &file_node_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2000,7 +2077,7 @@ func (x *CompareReplicas) String() string {
 func (*CompareReplicas) ProtoMessage() {}
 
 func (x *CompareReplicas) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[17]
+	mi := &file_node_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2013,7 +2090,7 @@ func (x *CompareReplicas) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CompareReplicas.ProtoReflect.Descriptor instead.
 func (*CompareReplicas) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{17}
+	return file_node_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *CompareReplicas) GetChunk() uint64 {
@@ -2055,7 +2132,7 @@ type MeasureReplicas struct {
 
 func (x *MeasureReplicas) Reset() {
 	*x = MeasureReplicas{}
-	mi := &file_node_proto_msgTypes[18]
+	mi := &file_node_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2067,7 +2144,7 @@ func (x *MeasureReplicas) String() string {
 func (*MeasureReplicas) ProtoMessage() {}
 
 func (x *MeasureReplicas) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[18]
+	mi := &file_node_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2080,7 +2157,7 @@ func (x *MeasureReplicas) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MeasureReplicas.ProtoReflect.Descriptor instead.
 func (*MeasureReplicas) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{18}
+	return file_node_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *MeasureReplicas) GetBuckets() uint32 {
@@ -2109,7 +2186,7 @@ type ReplicaSpace struct {
 
 func (x *ReplicaSpace) Reset() {
 	*x = ReplicaSpace{}
-	mi := &file_node_proto_msgTypes[19]
+	mi := &file_node_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2121,7 +2198,7 @@ func (x *ReplicaSpace) String() string {
 func (*ReplicaSpace) ProtoMessage() {}
 
 func (x *ReplicaSpace) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[19]
+	mi := &file_node_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2134,7 +2211,7 @@ func (x *ReplicaSpace) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaSpace.ProtoReflect.Descriptor instead.
 func (*ReplicaSpace) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{19}
+	return file_node_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *ReplicaSpace) GetBuckets() uint32 {
@@ -2170,7 +2247,7 @@ type ReplicaDifference struct {
 
 func (x *ReplicaDifference) Reset() {
 	*x = ReplicaDifference{}
-	mi := &file_node_proto_msgTypes[20]
+	mi := &file_node_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2182,7 +2259,7 @@ func (x *ReplicaDifference) String() string {
 func (*ReplicaDifference) ProtoMessage() {}
 
 func (x *ReplicaDifference) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[20]
+	mi := &file_node_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2195,7 +2272,7 @@ func (x *ReplicaDifference) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaDifference.ProtoReflect.Descriptor instead.
 func (*ReplicaDifference) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{20}
+	return file_node_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *ReplicaDifference) GetBlocks() uint32 {
@@ -2236,7 +2313,7 @@ type SetVersion struct {
 
 func (x *SetVersion) Reset() {
 	*x = SetVersion{}
-	mi := &file_node_proto_msgTypes[21]
+	mi := &file_node_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2248,7 +2325,7 @@ func (x *SetVersion) String() string {
 func (*SetVersion) ProtoMessage() {}
 
 func (x *SetVersion) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[21]
+	mi := &file_node_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2261,7 +2338,7 @@ func (x *SetVersion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetVersion.ProtoReflect.Descriptor instead.
 func (*SetVersion) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{21}
+	return file_node_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *SetVersion) GetChunk() uint64 {
@@ -2354,7 +2431,7 @@ type CopyChunk struct {
 
 func (x *CopyChunk) Reset() {
 	*x = CopyChunk{}
-	mi := &file_node_proto_msgTypes[22]
+	mi := &file_node_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2366,7 +2443,7 @@ func (x *CopyChunk) String() string {
 func (*CopyChunk) ProtoMessage() {}
 
 func (x *CopyChunk) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[22]
+	mi := &file_node_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2379,7 +2456,7 @@ func (x *CopyChunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopyChunk.ProtoReflect.Descriptor instead.
 func (*CopyChunk) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{22}
+	return file_node_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *CopyChunk) GetChunk() uint64 {
@@ -2487,7 +2564,7 @@ type ReserveBlocks struct {
 
 func (x *ReserveBlocks) Reset() {
 	*x = ReserveBlocks{}
-	mi := &file_node_proto_msgTypes[23]
+	mi := &file_node_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2499,7 +2576,7 @@ func (x *ReserveBlocks) String() string {
 func (*ReserveBlocks) ProtoMessage() {}
 
 func (x *ReserveBlocks) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[23]
+	mi := &file_node_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2512,7 +2589,7 @@ func (x *ReserveBlocks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReserveBlocks.ProtoReflect.Descriptor instead.
 func (*ReserveBlocks) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{23}
+	return file_node_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *ReserveBlocks) GetChunk() uint64 {
@@ -2555,7 +2632,7 @@ type ReleaseBlocks struct {
 
 func (x *ReleaseBlocks) Reset() {
 	*x = ReleaseBlocks{}
-	mi := &file_node_proto_msgTypes[24]
+	mi := &file_node_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2567,7 +2644,7 @@ func (x *ReleaseBlocks) String() string {
 func (*ReleaseBlocks) ProtoMessage() {}
 
 func (x *ReleaseBlocks) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[24]
+	mi := &file_node_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2580,7 +2657,7 @@ func (x *ReleaseBlocks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseBlocks.ProtoReflect.Descriptor instead.
 func (*ReleaseBlocks) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{24}
+	return file_node_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *ReleaseBlocks) GetChunk() uint64 {
@@ -2609,7 +2686,7 @@ type FindTails struct {
 
 func (x *FindTails) Reset() {
 	*x = FindTails{}
-	mi := &file_node_proto_msgTypes[25]
+	mi := &file_node_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2621,7 +2698,7 @@ func (x *FindTails) String() string {
 func (*FindTails) ProtoMessage() {}
 
 func (x *FindTails) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[25]
+	mi := &file_node_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2634,7 +2711,7 @@ func (x *FindTails) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FindTails.ProtoReflect.Descriptor instead.
 func (*FindTails) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{25}
+	return file_node_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *FindTails) GetChunks() []uint64 {
@@ -2664,7 +2741,7 @@ type TrimReplica struct {
 
 func (x *TrimReplica) Reset() {
 	*x = TrimReplica{}
-	mi := &file_node_proto_msgTypes[26]
+	mi := &file_node_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2676,7 +2753,7 @@ func (x *TrimReplica) String() string {
 func (*TrimReplica) ProtoMessage() {}
 
 func (x *TrimReplica) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[26]
+	mi := &file_node_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2689,7 +2766,7 @@ func (x *TrimReplica) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TrimReplica.ProtoReflect.Descriptor instead.
 func (*TrimReplica) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{26}
+	return file_node_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *TrimReplica) GetChunk() uint64 {
@@ -2729,7 +2806,7 @@ type EncodeChunk struct {
 
 func (x *EncodeChunk) Reset() {
 	*x = EncodeChunk{}
-	mi := &file_node_proto_msgTypes[27]
+	mi := &file_node_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2741,7 +2818,7 @@ func (x *EncodeChunk) String() string {
 func (*EncodeChunk) ProtoMessage() {}
 
 func (x *EncodeChunk) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[27]
+	mi := &file_node_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2754,7 +2831,7 @@ func (x *EncodeChunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EncodeChunk.ProtoReflect.Descriptor instead.
 func (*EncodeChunk) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{27}
+	return file_node_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *EncodeChunk) GetChunk() uint64 {
@@ -2801,7 +2878,7 @@ type MendChunk struct {
 
 func (x *MendChunk) Reset() {
 	*x = MendChunk{}
-	mi := &file_node_proto_msgTypes[28]
+	mi := &file_node_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2813,7 +2890,7 @@ func (x *MendChunk) String() string {
 func (*MendChunk) ProtoMessage() {}
 
 func (x *MendChunk) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[28]
+	mi := &file_node_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2826,7 +2903,7 @@ func (x *MendChunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MendChunk.ProtoReflect.Descriptor instead.
 func (*MendChunk) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{28}
+	return file_node_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *MendChunk) GetChunk() uint64 {
@@ -2870,7 +2947,7 @@ type DeleteChunk struct {
 
 func (x *DeleteChunk) Reset() {
 	*x = DeleteChunk{}
-	mi := &file_node_proto_msgTypes[29]
+	mi := &file_node_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2882,7 +2959,7 @@ func (x *DeleteChunk) String() string {
 func (*DeleteChunk) ProtoMessage() {}
 
 func (x *DeleteChunk) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[29]
+	mi := &file_node_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2895,7 +2972,7 @@ func (x *DeleteChunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteChunk.ProtoReflect.Descriptor instead.
 func (*DeleteChunk) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{29}
+	return file_node_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *DeleteChunk) GetChunk() uint64 {
@@ -2942,7 +3019,7 @@ type DeleteFreed struct {
 
 func (x *DeleteFreed) Reset() {
 	*x = DeleteFreed{}
-	mi := &file_node_proto_msgTypes[30]
+	mi := &file_node_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2954,7 +3031,7 @@ func (x *DeleteFreed) String() string {
 func (*DeleteFreed) ProtoMessage() {}
 
 func (x *DeleteFreed) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[30]
+	mi := &file_node_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2967,7 +3044,7 @@ func (x *DeleteFreed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteFreed.ProtoReflect.Descriptor instead.
 func (*DeleteFreed) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{30}
+	return file_node_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *DeleteFreed) GetChunks() []uint64 {
@@ -3007,7 +3084,7 @@ type DeleteQuarantined struct {
 
 func (x *DeleteQuarantined) Reset() {
 	*x = DeleteQuarantined{}
-	mi := &file_node_proto_msgTypes[31]
+	mi := &file_node_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3019,7 +3096,7 @@ func (x *DeleteQuarantined) String() string {
 func (*DeleteQuarantined) ProtoMessage() {}
 
 func (x *DeleteQuarantined) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[31]
+	mi := &file_node_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3032,7 +3109,7 @@ func (x *DeleteQuarantined) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteQuarantined.ProtoReflect.Descriptor instead.
 func (*DeleteQuarantined) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{31}
+	return file_node_proto_rawDescGZIP(), []int{32}
 }
 
 // BalanceDisks moves replicas between the chunkserver's own disks, for some seconds. Busy: it has
@@ -3046,7 +3123,7 @@ type BalanceDisks struct {
 
 func (x *BalanceDisks) Reset() {
 	*x = BalanceDisks{}
-	mi := &file_node_proto_msgTypes[32]
+	mi := &file_node_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3058,7 +3135,7 @@ func (x *BalanceDisks) String() string {
 func (*BalanceDisks) ProtoMessage() {}
 
 func (x *BalanceDisks) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[32]
+	mi := &file_node_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3071,7 +3148,7 @@ func (x *BalanceDisks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BalanceDisks.ProtoReflect.Descriptor instead.
 func (*BalanceDisks) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{32}
+	return file_node_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *BalanceDisks) GetRate() uint64 {
@@ -3093,7 +3170,7 @@ type DrainDisk struct {
 
 func (x *DrainDisk) Reset() {
 	*x = DrainDisk{}
-	mi := &file_node_proto_msgTypes[33]
+	mi := &file_node_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3105,7 +3182,7 @@ func (x *DrainDisk) String() string {
 func (*DrainDisk) ProtoMessage() {}
 
 func (x *DrainDisk) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[33]
+	mi := &file_node_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3118,7 +3195,7 @@ func (x *DrainDisk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainDisk.ProtoReflect.Descriptor instead.
 func (*DrainDisk) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{33}
+	return file_node_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *DrainDisk) GetPath() string {
@@ -3146,7 +3223,7 @@ type ListDisk struct {
 
 func (x *ListDisk) Reset() {
 	*x = ListDisk{}
-	mi := &file_node_proto_msgTypes[34]
+	mi := &file_node_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3158,7 +3235,7 @@ func (x *ListDisk) String() string {
 func (*ListDisk) ProtoMessage() {}
 
 func (x *ListDisk) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[34]
+	mi := &file_node_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3171,7 +3248,7 @@ func (x *ListDisk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListDisk.ProtoReflect.Descriptor instead.
 func (*ListDisk) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{34}
+	return file_node_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *ListDisk) GetPath() string {
@@ -3200,7 +3277,7 @@ type Acknowledge struct {
 
 func (x *Acknowledge) Reset() {
 	*x = Acknowledge{}
-	mi := &file_node_proto_msgTypes[35]
+	mi := &file_node_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3212,7 +3289,7 @@ func (x *Acknowledge) String() string {
 func (*Acknowledge) ProtoMessage() {}
 
 func (x *Acknowledge) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[35]
+	mi := &file_node_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3225,7 +3302,7 @@ func (x *Acknowledge) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Acknowledge.ProtoReflect.Descriptor instead.
 func (*Acknowledge) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{35}
+	return file_node_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *Acknowledge) GetTypicalLatencyUs() uint64 {
@@ -3264,7 +3341,7 @@ type RegisterAgain struct {
 
 func (x *RegisterAgain) Reset() {
 	*x = RegisterAgain{}
-	mi := &file_node_proto_msgTypes[36]
+	mi := &file_node_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3276,7 +3353,7 @@ func (x *RegisterAgain) String() string {
 func (*RegisterAgain) ProtoMessage() {}
 
 func (x *RegisterAgain) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[36]
+	mi := &file_node_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3289,7 +3366,7 @@ func (x *RegisterAgain) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterAgain.ProtoReflect.Descriptor instead.
 func (*RegisterAgain) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{36}
+	return file_node_proto_rawDescGZIP(), []int{37}
 }
 
 type CommandResult struct {
@@ -3305,13 +3382,14 @@ type CommandResult struct {
 	Tails         []uint64               `protobuf:"varint,130,rep,packed,name=tails,proto3" json:"tails,omitempty"`                       // FindTails succeeded: the chunks that have one
 	Space         *ReplicaSpace          `protobuf:"bytes,100,opt,name=space,proto3" json:"space,omitempty"`                               // MeasureReplicas succeeded
 	Listed        []uint64               `protobuf:"varint,220,rep,packed,name=listed,proto3" json:"listed,omitempty"`                     // ListDisk succeeded; empty: there are no more
+	Synced        []uint64               `protobuf:"varint,240,rep,packed,name=synced,proto3" json:"synced,omitempty"`                     // SyncReplicas: the chunks that serve their version, and are durable
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *CommandResult) Reset() {
 	*x = CommandResult{}
-	mi := &file_node_proto_msgTypes[37]
+	mi := &file_node_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3323,7 +3401,7 @@ func (x *CommandResult) String() string {
 func (*CommandResult) ProtoMessage() {}
 
 func (x *CommandResult) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[37]
+	mi := &file_node_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3336,7 +3414,7 @@ func (x *CommandResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CommandResult.ProtoReflect.Descriptor instead.
 func (*CommandResult) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{37}
+	return file_node_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *CommandResult) GetId() uint64 {
@@ -3416,6 +3494,13 @@ func (x *CommandResult) GetListed() []uint64 {
 	return nil
 }
 
+func (x *CommandResult) GetSynced() []uint64 {
+	if x != nil {
+		return x.Synced
+	}
+	return nil
+}
+
 type BlockReportRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Node          uint32                 `protobuf:"varint,1,opt,name=node,proto3" json:"node,omitempty"`
@@ -3429,7 +3514,7 @@ type BlockReportRequest struct {
 
 func (x *BlockReportRequest) Reset() {
 	*x = BlockReportRequest{}
-	mi := &file_node_proto_msgTypes[38]
+	mi := &file_node_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3441,7 +3526,7 @@ func (x *BlockReportRequest) String() string {
 func (*BlockReportRequest) ProtoMessage() {}
 
 func (x *BlockReportRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[38]
+	mi := &file_node_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3454,7 +3539,7 @@ func (x *BlockReportRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BlockReportRequest.ProtoReflect.Descriptor instead.
 func (*BlockReportRequest) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{38}
+	return file_node_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *BlockReportRequest) GetNode() uint32 {
@@ -3502,7 +3587,7 @@ type Bucket struct {
 
 func (x *Bucket) Reset() {
 	*x = Bucket{}
-	mi := &file_node_proto_msgTypes[39]
+	mi := &file_node_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3514,7 +3599,7 @@ func (x *Bucket) String() string {
 func (*Bucket) ProtoMessage() {}
 
 func (x *Bucket) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[39]
+	mi := &file_node_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3527,7 +3612,7 @@ func (x *Bucket) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Bucket.ProtoReflect.Descriptor instead.
 func (*Bucket) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{39}
+	return file_node_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *Bucket) GetBucket() uint32 {
@@ -3553,7 +3638,7 @@ type BlockReportReply struct {
 
 func (x *BlockReportReply) Reset() {
 	*x = BlockReportReply{}
-	mi := &file_node_proto_msgTypes[40]
+	mi := &file_node_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3565,7 +3650,7 @@ func (x *BlockReportReply) String() string {
 func (*BlockReportReply) ProtoMessage() {}
 
 func (x *BlockReportReply) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[40]
+	mi := &file_node_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3578,7 +3663,7 @@ func (x *BlockReportReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BlockReportReply.ProtoReflect.Descriptor instead.
 func (*BlockReportReply) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{40}
+	return file_node_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *BlockReportReply) GetWanted() []uint32 {
@@ -3598,7 +3683,7 @@ type NodeSecurity_TokenKey struct {
 
 func (x *NodeSecurity_TokenKey) Reset() {
 	*x = NodeSecurity_TokenKey{}
-	mi := &file_node_proto_msgTypes[41]
+	mi := &file_node_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3610,7 +3695,7 @@ func (x *NodeSecurity_TokenKey) String() string {
 func (*NodeSecurity_TokenKey) ProtoMessage() {}
 
 func (x *NodeSecurity_TokenKey) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[41]
+	mi := &file_node_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3651,7 +3736,7 @@ type MendChunk_Holder struct {
 
 func (x *MendChunk_Holder) Reset() {
 	*x = MendChunk_Holder{}
-	mi := &file_node_proto_msgTypes[42]
+	mi := &file_node_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3663,7 +3748,7 @@ func (x *MendChunk_Holder) String() string {
 func (*MendChunk_Holder) ProtoMessage() {}
 
 func (x *MendChunk_Holder) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[42]
+	mi := &file_node_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3676,7 +3761,7 @@ func (x *MendChunk_Holder) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MendChunk_Holder.ProtoReflect.Descriptor instead.
 func (*MendChunk_Holder) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{28, 0}
+	return file_node_proto_rawDescGZIP(), []int{29, 0}
 }
 
 func (x *MendChunk_Holder) GetReplica() *Replica {
@@ -3705,7 +3790,7 @@ var File_node_proto protoreflect.FileDescriptor
 const file_node_proto_rawDesc = "" +
 	"\n" +
 	"\n" +
-	"node.proto\x12\bdistrifs\x1a\fcommon.proto\x1a\fmaster.proto\"\xdd\x04\n" +
+	"node.proto\x12\bdistrifs\x1a\fcommon.proto\x1a\fmaster.proto\"\xfd\x04\n" +
 	"\x17RegisterDataNodeRequest\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\tR\acluster\x12\x12\n" +
 	"\x04node\x18\x02 \x01(\rR\x04node\x12 \n" +
@@ -3725,7 +3810,9 @@ const file_node_proto_rawDesc = "" +
 	"\tinventory\x18\x10 \x01(\v2\x13.distrifs.InventoryR\tinventory\x12\x12\n" +
 	"\x04host\x18\x11 \x01(\tR\x04host\x12\x12\n" +
 	"\x04rack\x18\x12 \x01(\tR\x04rack\x12\x16\n" +
-	"\x06labels\x18\x13 \x03(\tR\x06labelsJ\x04\b\r\x10\x0e\"\xaa\x04\n" +
+	"\x06labels\x18\x13 \x03(\tR\x06labels\x12\x1e\n" +
+	"\n" +
+	"lost_power\x18\xf0\x01 \x01(\bR\tlostPowerJ\x04\b\r\x10\x0e\"\xaa\x04\n" +
 	"\x15RegisterDataNodeReply\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\tR\acluster\x12\x12\n" +
 	"\x04node\x18\x02 \x01(\rR\x04node\x12\x14\n" +
@@ -3839,8 +3926,7 @@ const file_node_proto_rawDesc = "" +
 	" \x01(\bR\x04torn\x12\x16\n" +
 	"\x06copied\x18\v \x01(\bR\x06copied\x12\x1a\n" +
 	"\boutdated\x18\f \x01(\bR\boutdated\x12$\n" +
-	"\x03tag\x18\x1e \x01(\v2\x12.distrifs.CloneTagR\x03tag\"\xf1\n" +
-	"\n" +
+	"\x03tag\x18\x1e \x01(\v2\x12.distrifs.CloneTagR\x03tag\"\xa0\v\n" +
 	"\vNodeCommand\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x127\n" +
@@ -3869,13 +3955,17 @@ const file_node_proto_rawDesc = "" +
 	"\ameasure\x18d \x01(\v2\x19.distrifs.MeasureReplicasH\x00R\ameasure\x125\n" +
 	"\n" +
 	"drain_disk\x18\xdc\x01 \x01(\v2\x13.distrifs.DrainDiskH\x00R\tdrainDisk\x122\n" +
-	"\tlist_disk\x18\xdd\x01 \x01(\v2\x12.distrifs.ListDiskH\x00R\blistDisk\x122\n" +
+	"\tlist_disk\x18\xdd\x01 \x01(\v2\x12.distrifs.ListDiskH\x00R\blistDisk\x12-\n" +
+	"\x04sync\x18\xf0\x01 \x01(\v2\x16.distrifs.SyncReplicasH\x00R\x04sync\x122\n" +
 	"\bsecurity\x18\r \x01(\v2\x16.distrifs.NodeSecurityR\bsecurity\x12-\n" +
 	"\x05phase\x18\x0e \x01(\x0e2\x17.distrifs.SecurityPhaseR\x05phase\x12)\n" +
 	"\x04more\x18\x10 \x03(\v2\x15.distrifs.NodeCommandR\x04moreB\t\n" +
 	"\acommand\"$\n" +
 	"\fQueryReplica\x12\x14\n" +
-	"\x05chunk\x18\x01 \x01(\x04R\x05chunk\"Q\n" +
+	"\x05chunk\x18\x01 \x01(\x04R\x05chunk\"B\n" +
+	"\fSyncReplicas\x12\x16\n" +
+	"\x06chunks\x18\x01 \x03(\x04R\x06chunks\x12\x1a\n" +
+	"\bversions\x18\x02 \x03(\x04R\bversions\"Q\n" +
 	"\tProbePeer\x12%\n" +
 	"\x04peer\x18\x01 \x01(\v2\x11.distrifs.ReplicaR\x04peer\x12\x1d\n" +
 	"\n" +
@@ -3977,7 +4067,7 @@ const file_node_proto_rawDesc = "" +
 	"\x17typical_read_latency_us\x18\n" +
 	" \x01(\x04R\x14typicalReadLatencyUs\x12*\n" +
 	"\x05fence\x18\v \x01(\v2\x14.distrifs.WriteFenceR\x05fence\"\x0f\n" +
-	"\rRegisterAgain\"\xb2\x03\n" +
+	"\rRegisterAgain\"\xcb\x03\n" +
 	"\rCommandResult\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12+\n" +
 	"\afailure\x18\x02 \x01(\v2\x11.distrifs.FailureR\afailure\x12,\n" +
@@ -3991,7 +4081,8 @@ const file_node_proto_rawDesc = "" +
 	"difference\x12\x15\n" +
 	"\x05tails\x18\x82\x01 \x03(\x04R\x05tails\x12,\n" +
 	"\x05space\x18d \x01(\v2\x16.distrifs.ReplicaSpaceR\x05space\x12\x17\n" +
-	"\x06listed\x18\xdc\x01 \x03(\x04R\x06listed\"\xac\x01\n" +
+	"\x06listed\x18\xdc\x01 \x03(\x04R\x06listed\x12\x17\n" +
+	"\x06synced\x18\xf0\x01 \x03(\x04R\x06synced\"\xac\x01\n" +
 	"\x12BlockReportRequest\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\rR\x04node\x12 \n" +
 	"\vincarnation\x18\x02 \x01(\x04R\vincarnation\x12\x1a\n" +
@@ -4027,7 +4118,7 @@ func file_node_proto_rawDescGZIP() []byte {
 }
 
 var file_node_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_node_proto_msgTypes = make([]protoimpl.MessageInfo, 43)
+var file_node_proto_msgTypes = make([]protoimpl.MessageInfo, 44)
 var file_node_proto_goTypes = []any{
 	(Agreement)(0),                  // 0: distrifs.Agreement
 	(Reconciliation_Step)(0),        // 1: distrifs.Reconciliation.Step
@@ -4047,47 +4138,48 @@ var file_node_proto_goTypes = []any{
 	(*ReplicaState)(nil),            // 15: distrifs.ReplicaState
 	(*NodeCommand)(nil),             // 16: distrifs.NodeCommand
 	(*QueryReplica)(nil),            // 17: distrifs.QueryReplica
-	(*ProbePeer)(nil),               // 18: distrifs.ProbePeer
-	(*CompareReplicas)(nil),         // 19: distrifs.CompareReplicas
-	(*MeasureReplicas)(nil),         // 20: distrifs.MeasureReplicas
-	(*ReplicaSpace)(nil),            // 21: distrifs.ReplicaSpace
-	(*ReplicaDifference)(nil),       // 22: distrifs.ReplicaDifference
-	(*SetVersion)(nil),              // 23: distrifs.SetVersion
-	(*CopyChunk)(nil),               // 24: distrifs.CopyChunk
-	(*ReserveBlocks)(nil),           // 25: distrifs.ReserveBlocks
-	(*ReleaseBlocks)(nil),           // 26: distrifs.ReleaseBlocks
-	(*FindTails)(nil),               // 27: distrifs.FindTails
-	(*TrimReplica)(nil),             // 28: distrifs.TrimReplica
-	(*EncodeChunk)(nil),             // 29: distrifs.EncodeChunk
-	(*MendChunk)(nil),               // 30: distrifs.MendChunk
-	(*DeleteChunk)(nil),             // 31: distrifs.DeleteChunk
-	(*DeleteFreed)(nil),             // 32: distrifs.DeleteFreed
-	(*DeleteQuarantined)(nil),       // 33: distrifs.DeleteQuarantined
-	(*BalanceDisks)(nil),            // 34: distrifs.BalanceDisks
-	(*DrainDisk)(nil),               // 35: distrifs.DrainDisk
-	(*ListDisk)(nil),                // 36: distrifs.ListDisk
-	(*Acknowledge)(nil),             // 37: distrifs.Acknowledge
-	(*RegisterAgain)(nil),           // 38: distrifs.RegisterAgain
-	(*CommandResult)(nil),           // 39: distrifs.CommandResult
-	(*BlockReportRequest)(nil),      // 40: distrifs.BlockReportRequest
-	(*Bucket)(nil),                  // 41: distrifs.Bucket
-	(*BlockReportReply)(nil),        // 42: distrifs.BlockReportReply
-	(*NodeSecurity_TokenKey)(nil),   // 43: distrifs.NodeSecurity.TokenKey
-	(*MendChunk_Holder)(nil),        // 44: distrifs.MendChunk.Holder
-	(*DiskStatus)(nil),              // 45: distrifs.DiskStatus
-	(*LevelRange)(nil),              // 46: distrifs.LevelRange
-	(*LogPosition)(nil),             // 47: distrifs.LogPosition
-	(*SecurityState)(nil),           // 48: distrifs.SecurityState
-	(*Coding)(nil),                  // 49: distrifs.Coding
-	(*NodeProcess)(nil),             // 50: distrifs.NodeProcess
-	(SecurityPhase)(0),              // 51: distrifs.SecurityPhase
-	(*Replica)(nil),                 // 52: distrifs.Replica
-	(*Failure)(nil),                 // 53: distrifs.Failure
+	(*SyncReplicas)(nil),            // 18: distrifs.SyncReplicas
+	(*ProbePeer)(nil),               // 19: distrifs.ProbePeer
+	(*CompareReplicas)(nil),         // 20: distrifs.CompareReplicas
+	(*MeasureReplicas)(nil),         // 21: distrifs.MeasureReplicas
+	(*ReplicaSpace)(nil),            // 22: distrifs.ReplicaSpace
+	(*ReplicaDifference)(nil),       // 23: distrifs.ReplicaDifference
+	(*SetVersion)(nil),              // 24: distrifs.SetVersion
+	(*CopyChunk)(nil),               // 25: distrifs.CopyChunk
+	(*ReserveBlocks)(nil),           // 26: distrifs.ReserveBlocks
+	(*ReleaseBlocks)(nil),           // 27: distrifs.ReleaseBlocks
+	(*FindTails)(nil),               // 28: distrifs.FindTails
+	(*TrimReplica)(nil),             // 29: distrifs.TrimReplica
+	(*EncodeChunk)(nil),             // 30: distrifs.EncodeChunk
+	(*MendChunk)(nil),               // 31: distrifs.MendChunk
+	(*DeleteChunk)(nil),             // 32: distrifs.DeleteChunk
+	(*DeleteFreed)(nil),             // 33: distrifs.DeleteFreed
+	(*DeleteQuarantined)(nil),       // 34: distrifs.DeleteQuarantined
+	(*BalanceDisks)(nil),            // 35: distrifs.BalanceDisks
+	(*DrainDisk)(nil),               // 36: distrifs.DrainDisk
+	(*ListDisk)(nil),                // 37: distrifs.ListDisk
+	(*Acknowledge)(nil),             // 38: distrifs.Acknowledge
+	(*RegisterAgain)(nil),           // 39: distrifs.RegisterAgain
+	(*CommandResult)(nil),           // 40: distrifs.CommandResult
+	(*BlockReportRequest)(nil),      // 41: distrifs.BlockReportRequest
+	(*Bucket)(nil),                  // 42: distrifs.Bucket
+	(*BlockReportReply)(nil),        // 43: distrifs.BlockReportReply
+	(*NodeSecurity_TokenKey)(nil),   // 44: distrifs.NodeSecurity.TokenKey
+	(*MendChunk_Holder)(nil),        // 45: distrifs.MendChunk.Holder
+	(*DiskStatus)(nil),              // 46: distrifs.DiskStatus
+	(*LevelRange)(nil),              // 47: distrifs.LevelRange
+	(*LogPosition)(nil),             // 48: distrifs.LogPosition
+	(*SecurityState)(nil),           // 49: distrifs.SecurityState
+	(*Coding)(nil),                  // 50: distrifs.Coding
+	(*NodeProcess)(nil),             // 51: distrifs.NodeProcess
+	(SecurityPhase)(0),              // 52: distrifs.SecurityPhase
+	(*Replica)(nil),                 // 53: distrifs.Replica
+	(*Failure)(nil),                 // 54: distrifs.Failure
 }
 var file_node_proto_depIdxs = []int32{
-	45, // 0: distrifs.RegisterDataNodeRequest.disks:type_name -> distrifs.DiskStatus
-	46, // 1: distrifs.RegisterDataNodeRequest.levels:type_name -> distrifs.LevelRange
-	47, // 2: distrifs.RegisterDataNodeRequest.position:type_name -> distrifs.LogPosition
+	46, // 0: distrifs.RegisterDataNodeRequest.disks:type_name -> distrifs.DiskStatus
+	47, // 1: distrifs.RegisterDataNodeRequest.levels:type_name -> distrifs.LevelRange
+	48, // 2: distrifs.RegisterDataNodeRequest.position:type_name -> distrifs.LogPosition
 	7,  // 3: distrifs.RegisterDataNodeRequest.restored:type_name -> distrifs.RestoreMark
 	13, // 4: distrifs.RegisterDataNodeRequest.inventory:type_name -> distrifs.Inventory
 	8,  // 5: distrifs.RegisterDataNodeReply.reconciliation:type_name -> distrifs.Reconciliation
@@ -4095,78 +4187,79 @@ var file_node_proto_depIdxs = []int32{
 	6,  // 7: distrifs.RegisterDataNodeReply.security:type_name -> distrifs.NodeSecurity
 	4,  // 8: distrifs.RegisterDataNodeReply.fence:type_name -> distrifs.WriteFence
 	4,  // 9: distrifs.ConfirmFence.fence:type_name -> distrifs.WriteFence
-	48, // 10: distrifs.NodeSecurity.state:type_name -> distrifs.SecurityState
-	43, // 11: distrifs.NodeSecurity.token_keys:type_name -> distrifs.NodeSecurity.TokenKey
+	49, // 10: distrifs.NodeSecurity.state:type_name -> distrifs.SecurityState
+	44, // 11: distrifs.NodeSecurity.token_keys:type_name -> distrifs.NodeSecurity.TokenKey
 	1,  // 12: distrifs.Reconciliation.step:type_name -> distrifs.Reconciliation.Step
 	7,  // 13: distrifs.Reconciliation.mark:type_name -> distrifs.RestoreMark
 	12, // 14: distrifs.Reconciliation.rename:type_name -> distrifs.ShardRenaming
 	10, // 15: distrifs.Reconciliation.rename_clones:type_name -> distrifs.CloneRenaming
-	49, // 16: distrifs.FoundShard.coding:type_name -> distrifs.Coding
+	50, // 16: distrifs.FoundShard.coding:type_name -> distrifs.Coding
 	9,  // 17: distrifs.FoundShard.tag:type_name -> distrifs.CloneTag
 	1,  // 18: distrifs.Inventory.step:type_name -> distrifs.Reconciliation.Step
 	15, // 19: distrifs.Inventory.replicas:type_name -> distrifs.ReplicaState
 	11, // 20: distrifs.Inventory.shards:type_name -> distrifs.FoundShard
-	45, // 21: distrifs.HeartbeatRequest.disks:type_name -> distrifs.DiskStatus
+	46, // 21: distrifs.HeartbeatRequest.disks:type_name -> distrifs.DiskStatus
 	15, // 22: distrifs.HeartbeatRequest.changed:type_name -> distrifs.ReplicaState
-	39, // 23: distrifs.HeartbeatRequest.results:type_name -> distrifs.CommandResult
-	50, // 24: distrifs.HeartbeatRequest.process:type_name -> distrifs.NodeProcess
+	40, // 23: distrifs.HeartbeatRequest.results:type_name -> distrifs.CommandResult
+	51, // 24: distrifs.HeartbeatRequest.process:type_name -> distrifs.NodeProcess
 	9,  // 25: distrifs.ReplicaState.tag:type_name -> distrifs.CloneTag
-	23, // 26: distrifs.NodeCommand.set_version:type_name -> distrifs.SetVersion
-	24, // 27: distrifs.NodeCommand.copy:type_name -> distrifs.CopyChunk
-	31, // 28: distrifs.NodeCommand.delete:type_name -> distrifs.DeleteChunk
-	37, // 29: distrifs.NodeCommand.acknowledge:type_name -> distrifs.Acknowledge
-	38, // 30: distrifs.NodeCommand.register:type_name -> distrifs.RegisterAgain
-	30, // 31: distrifs.NodeCommand.mend:type_name -> distrifs.MendChunk
-	32, // 32: distrifs.NodeCommand.delete_freed:type_name -> distrifs.DeleteFreed
-	47, // 33: distrifs.NodeCommand.position:type_name -> distrifs.LogPosition
-	33, // 34: distrifs.NodeCommand.delete_quarantined:type_name -> distrifs.DeleteQuarantined
+	24, // 26: distrifs.NodeCommand.set_version:type_name -> distrifs.SetVersion
+	25, // 27: distrifs.NodeCommand.copy:type_name -> distrifs.CopyChunk
+	32, // 28: distrifs.NodeCommand.delete:type_name -> distrifs.DeleteChunk
+	38, // 29: distrifs.NodeCommand.acknowledge:type_name -> distrifs.Acknowledge
+	39, // 30: distrifs.NodeCommand.register:type_name -> distrifs.RegisterAgain
+	31, // 31: distrifs.NodeCommand.mend:type_name -> distrifs.MendChunk
+	33, // 32: distrifs.NodeCommand.delete_freed:type_name -> distrifs.DeleteFreed
+	48, // 33: distrifs.NodeCommand.position:type_name -> distrifs.LogPosition
+	34, // 34: distrifs.NodeCommand.delete_quarantined:type_name -> distrifs.DeleteQuarantined
 	17, // 35: distrifs.NodeCommand.query:type_name -> distrifs.QueryReplica
-	29, // 36: distrifs.NodeCommand.encode:type_name -> distrifs.EncodeChunk
-	34, // 37: distrifs.NodeCommand.balance_disks:type_name -> distrifs.BalanceDisks
-	18, // 38: distrifs.NodeCommand.probe:type_name -> distrifs.ProbePeer
-	25, // 39: distrifs.NodeCommand.reserve:type_name -> distrifs.ReserveBlocks
-	26, // 40: distrifs.NodeCommand.release:type_name -> distrifs.ReleaseBlocks
+	30, // 36: distrifs.NodeCommand.encode:type_name -> distrifs.EncodeChunk
+	35, // 37: distrifs.NodeCommand.balance_disks:type_name -> distrifs.BalanceDisks
+	19, // 38: distrifs.NodeCommand.probe:type_name -> distrifs.ProbePeer
+	26, // 39: distrifs.NodeCommand.reserve:type_name -> distrifs.ReserveBlocks
+	27, // 40: distrifs.NodeCommand.release:type_name -> distrifs.ReleaseBlocks
 	5,  // 41: distrifs.NodeCommand.confirm_fence:type_name -> distrifs.ConfirmFence
-	19, // 42: distrifs.NodeCommand.compare:type_name -> distrifs.CompareReplicas
-	27, // 43: distrifs.NodeCommand.find_tails:type_name -> distrifs.FindTails
-	28, // 44: distrifs.NodeCommand.trim:type_name -> distrifs.TrimReplica
-	20, // 45: distrifs.NodeCommand.measure:type_name -> distrifs.MeasureReplicas
-	35, // 46: distrifs.NodeCommand.drain_disk:type_name -> distrifs.DrainDisk
-	36, // 47: distrifs.NodeCommand.list_disk:type_name -> distrifs.ListDisk
-	6,  // 48: distrifs.NodeCommand.security:type_name -> distrifs.NodeSecurity
-	51, // 49: distrifs.NodeCommand.phase:type_name -> distrifs.SecurityPhase
-	16, // 50: distrifs.NodeCommand.more:type_name -> distrifs.NodeCommand
-	52, // 51: distrifs.ProbePeer.peer:type_name -> distrifs.Replica
-	52, // 52: distrifs.CompareReplicas.members:type_name -> distrifs.Replica
-	9,  // 53: distrifs.SetVersion.tag:type_name -> distrifs.CloneTag
-	52, // 54: distrifs.CopyChunk.sources:type_name -> distrifs.Replica
-	49, // 55: distrifs.CopyChunk.coded:type_name -> distrifs.Coding
-	9,  // 56: distrifs.CopyChunk.tag:type_name -> distrifs.CloneTag
-	0,  // 57: distrifs.CopyChunk.agreement:type_name -> distrifs.Agreement
-	49, // 58: distrifs.EncodeChunk.coding:type_name -> distrifs.Coding
-	44, // 59: distrifs.MendChunk.holders:type_name -> distrifs.MendChunk.Holder
-	0,  // 60: distrifs.DeleteChunk.agreement:type_name -> distrifs.Agreement
-	4,  // 61: distrifs.Acknowledge.fence:type_name -> distrifs.WriteFence
-	53, // 62: distrifs.CommandResult.failure:type_name -> distrifs.Failure
-	15, // 63: distrifs.CommandResult.state:type_name -> distrifs.ReplicaState
-	49, // 64: distrifs.CommandResult.encoded:type_name -> distrifs.Coding
-	15, // 65: distrifs.CommandResult.pending:type_name -> distrifs.ReplicaState
-	22, // 66: distrifs.CommandResult.difference:type_name -> distrifs.ReplicaDifference
-	21, // 67: distrifs.CommandResult.space:type_name -> distrifs.ReplicaSpace
-	41, // 68: distrifs.BlockReportRequest.buckets:type_name -> distrifs.Bucket
-	15, // 69: distrifs.Bucket.replicas:type_name -> distrifs.ReplicaState
-	52, // 70: distrifs.MendChunk.Holder.replica:type_name -> distrifs.Replica
-	2,  // 71: distrifs.DataNodes.RegisterDataNode:input_type -> distrifs.RegisterDataNodeRequest
-	14, // 72: distrifs.DataNodes.Heartbeat:input_type -> distrifs.HeartbeatRequest
-	40, // 73: distrifs.DataNodes.BlockReport:input_type -> distrifs.BlockReportRequest
-	3,  // 74: distrifs.DataNodes.RegisterDataNode:output_type -> distrifs.RegisterDataNodeReply
-	16, // 75: distrifs.DataNodes.Heartbeat:output_type -> distrifs.NodeCommand
-	42, // 76: distrifs.DataNodes.BlockReport:output_type -> distrifs.BlockReportReply
-	74, // [74:77] is the sub-list for method output_type
-	71, // [71:74] is the sub-list for method input_type
-	71, // [71:71] is the sub-list for extension type_name
-	71, // [71:71] is the sub-list for extension extendee
-	0,  // [0:71] is the sub-list for field type_name
+	20, // 42: distrifs.NodeCommand.compare:type_name -> distrifs.CompareReplicas
+	28, // 43: distrifs.NodeCommand.find_tails:type_name -> distrifs.FindTails
+	29, // 44: distrifs.NodeCommand.trim:type_name -> distrifs.TrimReplica
+	21, // 45: distrifs.NodeCommand.measure:type_name -> distrifs.MeasureReplicas
+	36, // 46: distrifs.NodeCommand.drain_disk:type_name -> distrifs.DrainDisk
+	37, // 47: distrifs.NodeCommand.list_disk:type_name -> distrifs.ListDisk
+	18, // 48: distrifs.NodeCommand.sync:type_name -> distrifs.SyncReplicas
+	6,  // 49: distrifs.NodeCommand.security:type_name -> distrifs.NodeSecurity
+	52, // 50: distrifs.NodeCommand.phase:type_name -> distrifs.SecurityPhase
+	16, // 51: distrifs.NodeCommand.more:type_name -> distrifs.NodeCommand
+	53, // 52: distrifs.ProbePeer.peer:type_name -> distrifs.Replica
+	53, // 53: distrifs.CompareReplicas.members:type_name -> distrifs.Replica
+	9,  // 54: distrifs.SetVersion.tag:type_name -> distrifs.CloneTag
+	53, // 55: distrifs.CopyChunk.sources:type_name -> distrifs.Replica
+	50, // 56: distrifs.CopyChunk.coded:type_name -> distrifs.Coding
+	9,  // 57: distrifs.CopyChunk.tag:type_name -> distrifs.CloneTag
+	0,  // 58: distrifs.CopyChunk.agreement:type_name -> distrifs.Agreement
+	50, // 59: distrifs.EncodeChunk.coding:type_name -> distrifs.Coding
+	45, // 60: distrifs.MendChunk.holders:type_name -> distrifs.MendChunk.Holder
+	0,  // 61: distrifs.DeleteChunk.agreement:type_name -> distrifs.Agreement
+	4,  // 62: distrifs.Acknowledge.fence:type_name -> distrifs.WriteFence
+	54, // 63: distrifs.CommandResult.failure:type_name -> distrifs.Failure
+	15, // 64: distrifs.CommandResult.state:type_name -> distrifs.ReplicaState
+	50, // 65: distrifs.CommandResult.encoded:type_name -> distrifs.Coding
+	15, // 66: distrifs.CommandResult.pending:type_name -> distrifs.ReplicaState
+	23, // 67: distrifs.CommandResult.difference:type_name -> distrifs.ReplicaDifference
+	22, // 68: distrifs.CommandResult.space:type_name -> distrifs.ReplicaSpace
+	42, // 69: distrifs.BlockReportRequest.buckets:type_name -> distrifs.Bucket
+	15, // 70: distrifs.Bucket.replicas:type_name -> distrifs.ReplicaState
+	53, // 71: distrifs.MendChunk.Holder.replica:type_name -> distrifs.Replica
+	2,  // 72: distrifs.DataNodes.RegisterDataNode:input_type -> distrifs.RegisterDataNodeRequest
+	14, // 73: distrifs.DataNodes.Heartbeat:input_type -> distrifs.HeartbeatRequest
+	41, // 74: distrifs.DataNodes.BlockReport:input_type -> distrifs.BlockReportRequest
+	3,  // 75: distrifs.DataNodes.RegisterDataNode:output_type -> distrifs.RegisterDataNodeReply
+	16, // 76: distrifs.DataNodes.Heartbeat:output_type -> distrifs.NodeCommand
+	43, // 77: distrifs.DataNodes.BlockReport:output_type -> distrifs.BlockReportReply
+	75, // [75:78] is the sub-list for method output_type
+	72, // [72:75] is the sub-list for method input_type
+	72, // [72:72] is the sub-list for extension type_name
+	72, // [72:72] is the sub-list for extension extendee
+	0,  // [0:72] is the sub-list for field type_name
 }
 
 func init() { file_node_proto_init() }
@@ -4199,6 +4292,7 @@ func file_node_proto_init() {
 		(*NodeCommand_Measure)(nil),
 		(*NodeCommand_DrainDisk)(nil),
 		(*NodeCommand_ListDisk)(nil),
+		(*NodeCommand_Sync)(nil),
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
@@ -4206,7 +4300,7 @@ func file_node_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_node_proto_rawDesc), len(file_node_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   43,
+			NumMessages:   44,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -14,7 +14,7 @@ import (
 // A checkpoint is the whole state in a stream of bytes. Parts are written as in
 // codec.go (little-endian, nothing padded); name is u8 length and so many bytes.
 //
-//	header  8 bytes "DFSCHECK", u32 format (18), u64 log index applied last,
+//	header  8 bytes "DFSCHECK", u32 format (19), u64 log index applied last,
 //	        u32 CRC-32C of the 20 bytes before
 //	block   u8 section, u32 length (1 to 2^20), u32 CRC-32C of the 5 bytes before and
 //	        the payload, payload
@@ -77,6 +77,7 @@ import (
 //	63, 64         see clonetags.go
 //	66, 67         see comparison.go
 //	90 cache epoch see cacheepoch.go
+//	96 to 98       see unsynced.go
 //	255 end        u64 XXH64 of all payloads before, in order: the state's hash
 //
 // stamp is u64: 34 bits of seconds since -2^31, shifted by 30, and nanoseconds below 1e9; time
@@ -84,7 +85,8 @@ import (
 // can be derived (tries, parents, orphans, counters, which chunks a file has) is not
 // written, so it cannot contradict.
 //
-// Format 17, of levels 13 and 14, is the same without the sections from 80 on and gaps (gap.go).
+// Format 18, of level 15, is the same without the sections from 96 on.
+// Format 17, of levels 13 and 14, also lacks the sections from 80 on and gaps (gap.go).
 // Format 16, of level 12, also lacks the sections from 68 on, and has fewer scopes of quotas.
 // Format 15, of level 11, also lacks the sections from 57 on.
 // Format 14, of level 10, also lacks section 56.
@@ -98,7 +100,7 @@ import (
 // without forms 3 and 4 of chunks.
 const (
 	checkpointMagic  = "DFSCHECK"
-	checkpointFormat = 18
+	checkpointFormat = 19
 	checkpointHead   = 8 + 4 + 8 + 4
 	blockHeader      = 1 + 4 + 4
 	maxBlockPayload  = 1 << 20
@@ -118,6 +120,7 @@ const (
 	checkpointFormatLevel11 = 15
 	checkpointFormatLevel12 = 16
 	checkpointFormatLevel13 = 17
+	checkpointFormatLevel15 = 18
 )
 
 const (
@@ -355,6 +358,7 @@ func (w *checkpointWriter) contents(t *tables) {
 	w.timedSchedules(t)
 	w.unfenced(t) // sections 74 and 75
 	w.cacheEpoch(t)
+	w.unsynced(&t.unsynced)
 }
 
 func (w *checkpointWriter) inodeSet(section uint8, t *tables, root uint32) {

@@ -314,12 +314,17 @@ type Commit struct {
 	// Otherwise the chunks count whole.
 	Exact   bool
 	Written blockset.Set
+
+	Sync CommitSync // needs feature level 16 if it is tracked
 }
 
 func (c *Commit) Encode(dst []byte) []byte { return encode(c, dst) }
 func (c *Commit) effects() Effects         { return Effects{Commit: c} }
 
 func (c *Commit) Op() Op {
+	if c.Sync.Tracked {
+		return OpCommitTracked
+	}
 	if c.Exact {
 		return OpCommitBlocks
 	}
@@ -331,6 +336,13 @@ func (c *Commit) Op() Op {
 
 func (c *Commit) fields(f codec) codec {
 	f = f.header(&c.Header).inode(&c.Inode).u64(&c.Size).chunks(&c.Chunks).time(&c.Mtime)
+	if sync := &c.Sync; f.op == OpCommitTracked {
+		f = f.impliedBy(OpCommitTracked, &sync.Tracked).flags(&c.Growing, &c.Exact, &sync.Unsynced, &sync.FollowsSync)
+		if f = f.u64(&sync.Size).u64(&sync.Change); c.Exact {
+			f = f.blockSet(&c.Written)
+		}
+		return f
+	}
 	if f.op == OpCommitBlocks {
 		return f.impliedBy(OpCommitBlocks, &c.Exact).flag(&c.Growing).blockSet(&c.Written)
 	}
@@ -353,7 +365,7 @@ func (c *Commit) apply(s *State) Result {
 		return Result{Kind: proto.NotFound}
 	}
 	e := s.open(slot)
-	blocks := e.beginCommitBlocks(c)
+	blocks, unsynced := e.beginCommitBlocks(c), UnsyncedOf(s).beginCommit(slot, c)
 	for _, id := range c.Chunks {
 		if !s.chunks.get(id.Slot()).committed() {
 			e.setCommitted(id.Slot())
@@ -366,6 +378,7 @@ func (c *Commit) apply(s *State) Result {
 	s.setGrowing(slot, c.Growing && s.mayGrow(slot))
 	e.written(&c.Cred)
 	e.setTimes(s.times(slot).committed(c.Mtime, c.Now))
+	UnsyncedOf(s).endCommit(unsynced, c)
 	return Result{Inode: c.Inode, Attr: s.attr(slot)}
 }
 

@@ -61,6 +61,8 @@ func checkpointFormatAt(level proto.FeatureLevel) uint32 {
 		return checkpointFormatLevel12
 	case proto.FeatureLevel13, proto.FeatureLevel14:
 		return checkpointFormatLevel13
+	case proto.FeatureLevel15:
+		return checkpointFormatLevel15
 	}
 	return checkpointFormat
 }

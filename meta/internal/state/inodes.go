@@ -105,6 +105,7 @@ func (e editor) releaseContent(freed []Chunk) []Chunk {
 	switch n.kind() {
 	case typeFile:
 		e.t.setGrowing(e.slot, false)
+		e.t.unsynced.put(e.t.inodeID(e.slot), UnsyncedFile{})
 		e.t.putInSet(&e.t.recovered, e.slot, false)
 		e.t.putInSet(&e.t.reserving, e.slot, false)
 		e.dropBlockMap()

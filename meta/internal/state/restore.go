@@ -48,7 +48,8 @@ func (c *Restore) apply(s *State) Result {
 			s.tags.noteRestore(s.restore)
 		}
 		s.mirrors.markRestored()
-		s.cacheEpoch = 0 // change counters will repeat
+		s.unsynced.files, s.unsynced.chunks = nil, 0 // it may have been synced after the backup
+		s.cacheEpoch = 0                             // change counters will repeat
 	}
 	s.restore = *c
 	s.sessions.last = max(s.sessions.last, proto.SessionID(c.Epoch.Start()*sessionsPerStart))

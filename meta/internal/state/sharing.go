@@ -237,6 +237,7 @@ func (c *CopyChunks) apply(s *State) Result {
 	e.dropXattr(capabilityName)
 	e.written(&c.Cred)
 	e.modified(c.Now)
+	UnsyncedOf(s).reflinked(c, to)
 	r.Attr = s.attr(to)
 	return r
 }

@@ -25,6 +25,7 @@ type tables struct {
 	comparison  SetComparison
 	divergences divergenceList  // replaced by a change
 	unfenced    []UnfencedChunk // likewise
+	unsynced    unsyncedTable
 	records     *Records
 	shrinks     uint64 // see State.Shrinks
 	hollow      bool   // see Hollow
@@ -144,7 +145,7 @@ func (t *tables) freeze() tables {
 	f.volumes, f.usage, f.quotas = volumeTree{t.volumes.freeze()}, usageTable{}, t.quotas.freeze()
 	f.snapshots = t.snapshots.freeze()
 	f.arenas = t.arenas.freeze()
-	f.footprints = maps.Clone(t.footprints)
+	f.footprints, f.unsynced.files = maps.Clone(t.footprints), maps.Clone(t.unsynced.files)
 	f.trash = t.trash.freeze()
 	return f
 }
