@@ -61,6 +61,7 @@ type Options struct {
 // storage is what the agent needs of the store: its disks, and the commands on single replicas.
 type storage interface {
 	InFlight() int64
+	Volumes() []*replica.Volume
 	Disks() []*pb.DiskStatus
 	SetTypicalLatency(typical time.Duration)
 	SetTypicalReadLatency(typical time.Duration)
@@ -91,6 +92,7 @@ type storage interface {
 type inventory interface {
 	Preserve(id proto.ChunkID) error
 	Count() int
+	SyncListed(versions map[proto.ChunkID]proto.Version) []uint64
 	HasTail(id proto.ChunkID, length uint64) bool
 	State(id proto.ChunkID) *pb.ReplicaState
 	StateWithin(ctx context.Context, id proto.ChunkID) (state *pb.ReplicaState, busy bool)

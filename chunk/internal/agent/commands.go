@@ -93,6 +93,10 @@ func (s *session) dispatch(ctx context.Context, command *pb.NodeCommand, result 
 	if query := command.GetQuery(); query != nil { // needs no disk, and is safe under any epoch
 		return proto.ChunkID(query.Chunk), nil
 	}
+	if list := command.GetSync(); list != nil {
+		result.Synced, err = s.syncReplicas(list)
+		return 0, err
+	}
 	if query := command.GetFindTails(); query != nil {
 		result.Tails, err = s.findTails(query)
 		return 0, err

@@ -40,6 +40,7 @@ func (a *agent) register(ctx context.Context, conn *leader.Conn) (terms, error) 
 		NewestChunks: a.replicas.NewestChunks(),
 		Starts:       a.identity.UnregisteredStarts(),
 		Restored:     a.store.RestoreMark(),
+		LostPower:    a.lostPower(),
 	}
 	if m := a.identity.Membership(); m != nil {
 		request.Cluster, request.Node, request.Epoch = m.Cluster.String(), uint32(m.Node), uint64(m.Epoch)
