@@ -2,11 +2,13 @@ package meta
 
 import (
 	"context"
+	"slices"
 
 	"github.com/distrifs/distrifs/internal/blockset"
 	"github.com/distrifs/distrifs/internal/posix"
 	"github.com/distrifs/distrifs/meta/internal/access"
 	"github.com/distrifs/distrifs/meta/internal/coherence"
+	"github.com/distrifs/distrifs/meta/internal/durability"
 	"github.com/distrifs/distrifs/meta/internal/quota"
 	"github.com/distrifs/distrifs/meta/internal/session"
 	"github.com/distrifs/distrifs/meta/internal/state"
@@ -23,6 +25,7 @@ type requests struct {
 	leases     *coherence.Leases
 	footprints *coherence.Footprints
 	quotas     *quota.Lender
+	durability *durability.Service
 	names      nameLocks
 }
 
@@ -88,17 +91,30 @@ func (s *requests) policyOf(ino proto.InodeID) (p proto.Policy) {
 }
 
 // mutate logs a client's command once no other session has a lease on what check covers. A
-// retransmission gets the logged reply, and a command that fails check costs no log record.
+// retransmission gets the logged reply, and a command that fails check costs no log record. A file
+// gets a new name only once its data is durable.
 func (s *requests) mutate(ctx context.Context, r *request, c state.Command, check coherence.Check) (state.Result, error) {
 	var result state.Result
 	var repeated bool
+	var synced []proto.InodeID
 	for names := namesOf(c); ; {
+		var unsynced []proto.InodeID
 		err := r.AdmitWrite(ctx, func(st *state.State) proto.Kind {
 			if result, repeated = r.LoggedReply(st); repeated {
 				return result.Kind
 			}
+			unsynced = state.UnsyncedOf(st).NamedBy(c)
 			return check(st)
 		})
+		unsynced = slices.DeleteFunc(unsynced, func(ino proto.InodeID) bool { return slices.Contains(synced, ino) })
+		if !repeated && err == nil && len(unsynced) > 0 {
+			r.Release() // other clients must not wait for chunkservers
+			if err := s.durability.SyncFile(ctx, unsynced[0]); err != nil {
+				return result, r.Wrap(err)
+			}
+			synced = append(synced, unsynced[0]) // later writes are concurrent with the request
+			continue
+		}
 		if !repeated && err == nil {
 			err = s.admitCost(ctx, r, c)
 		}

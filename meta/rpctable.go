@@ -140,6 +140,8 @@ var rpcs = map[string]rpc{
 	pb.Master_CopyRange_FullMethodName: {forFiles, notAudited,
 		clientCall((*term).CopyRange, atMostOnce, "copy chunks to", targetSubject, noChunks,
 			func(s scope, q *pb.CopyRangeRequest) use { return s.Inode(&q.From).Inode(&q.To).Writes() })},
+	pb.Syncs_ReportSyncs_FullMethodName: {forFiles, notAudited,
+		clientCall((*term).reportSyncs, anonymous, "report syncs", noSubject, noChunks, access.Scope.ReportSyncs)},
 	pb.Recovery_Reclaim_FullMethodName: {forFiles, notAudited,
 		clientCall((*term).Reclaim, inSession, "reclaim",
 			func(_ context.Context, q *pb.ReclaimRequest) string {

@@ -144,6 +144,7 @@ var checkedLater = map[string]string{
 	"Acquire.chunks.inode": "the handler reads only the range",
 	"Commit.chunks":        "the state checks that they are the file's",
 	"Reclaim.chunks":       "the session only becomes a writer of uncommitted chunks, and gets no token",
+	"ReportSyncs.freed":    "the reply says only whether a power cut has discarded that chunk",
 	"RemoveTree.inode":     "the handler only compares it with the entry",
 	"Untrash.items.inode":  "State.MayUseTrash checks the export",
 	"Untrash.needs.inode":  "State.MayUseTrash checks the export",

@@ -249,6 +249,7 @@ func (s *dataService) Commit(ctx context.Context, r *request, req *pb.CommitRequ
 	if kind := cmp.Or(wire.FillCommit(c, req.Chunks, req.Mtime), wire.FillWritten(c, req.Written, s.store.FeatureLevel)); kind != proto.OK {
 		return nil, r.Fail(kind, "")
 	}
+	wire.FillSync(c, req.Sync, s.store.FeatureLevel)
 	if err := s.quotas.CheckPrepaid(c); err != nil {
 		return nil, r.Fail(proto.QuotaExceeded, proto.ToFailure(err).Detail)
 	}

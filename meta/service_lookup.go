@@ -75,7 +75,7 @@ func (s *lookupService) ReadDir(ctx context.Context, r *request, req *pb.ReadDir
 			r.WantExclusive = ino
 		}
 		p := &pager{
-			st: st, cred: r.Cred, root: r.Peer.Root(), req: req, firsts: firstChunks{chains: s.chains},
+			st: st, leases: s.leases, cred: r.Cred, root: r.Peer.Root(), req: req, firsts: firstChunks{chains: s.chains},
 			entries: limit(req.MaxEntries, maxDirEntries), bytes: limit(req.MaxBytes, maxDirBytes),
 		}
 		if reply, kind = p.page(ino, req.Cookie); kind != proto.OK {
@@ -111,6 +111,7 @@ func limit(requested uint32, largest int) int {
 // pager fills one ReadDir reply.
 type pager struct {
 	st             *state.State
+	leases         *coherence.Leases
 	cred           state.Cred
 	root           proto.InodeID // of the caller's export
 	req            *pb.ReadDirRequest
@@ -185,7 +186,7 @@ func (p *pager) entry(e state.DirEntry) (entry listing.Entry, size int) {
 	if !p.req.Attrs {
 		return entry, size
 	}
-	if _, growing := p.st.Growing(e.Inode); growing { // only a request for the file finds its length
+	if _, growing := p.st.Growing(e.Inode); growing || p.leases.InDoubt(p.st, e.Inode) { // only a request for the file finds its length
 		return entry, size
 	}
 	if attr, kind := p.st.Attr(e.Inode); kind == proto.OK {

@@ -79,6 +79,11 @@ func (s *sessionService) serve(stream sessionStream) error {
 	if err := s.guardDiskCaches(stream.Context(), client, hello); err != nil {
 		return proto.E(proto.Unavailable, "open session", wire.SessionName(client.ID), err.Error())
 	}
+	leave, err := s.durability.AdmitClient(proto.LevelRangeOf(hello.Levels))
+	if err != nil {
+		return proto.E(proto.Unavailable, "open session", wire.SessionName(client.ID), err.Error())
+	}
+	defer leave()
 	s.quotas.Resuming(client.ID)
 	if err := s.footprints.OpenSession(client); client.Ended() {
 		return errExpired

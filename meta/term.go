@@ -17,6 +17,7 @@ import (
 	"github.com/distrifs/distrifs/meta/internal/coherence"
 	"github.com/distrifs/distrifs/meta/internal/command"
 	"github.com/distrifs/distrifs/meta/internal/datanode"
+	"github.com/distrifs/distrifs/meta/internal/durability"
 	"github.com/distrifs/distrifs/meta/internal/event"
 	"github.com/distrifs/distrifs/meta/internal/feature"
 	"github.com/distrifs/distrifs/meta/internal/fence"
@@ -87,6 +88,7 @@ type term struct {
 	collector  *gc.Collector
 	prober     *reach.Prober
 	chains     *chain.Manager
+	durability *durability.Service
 	datanodes  *datanode.Service
 	leases     *coherence.Leases
 	locks      *coherence.Locks
@@ -179,6 +181,7 @@ func newTerm(st *store.Store, cfg *Config, p process) (*term, error) {
 
 	st.Observe(t.applied)
 	t.tasks.Go(t.prober.Run)
+	t.tasks.Go(t.durability.Run)
 	t.tasks.Go(t.scrub.Run)
 	t.tasks.Go(t.newTrimmer(cfg).Run)
 	t.tasks.Go(t.snapshots.Free)
@@ -318,8 +321,15 @@ func (t *term) buildChunks(cfg *Config, cluster state.Config) {
 }
 
 func (t *term) buildCoherence(cfg *Config) {
+	t.durability = durability.New(durability.Config{
+		Store: t.store, Tasks: t.tasks, Nodes: t.nodes, Commands: t.commands, Locks: &t.chunkLocks, Chains: t.chains,
+		Log: cfg.Logger, Now: cfg.Now,
+		Revoke: func(ctx context.Context, op string, ino proto.InodeID) (func(), error) {
+			return t.leases.Revoke(ctx, op, ino)
+		},
+	})
 	t.leases = coherence.NewLeases(coherence.LeaseConfig{
-		Store: t.store, Sessions: t.sessions, Lengths: t.chains, Period: cfg.LeaseTime, Stopping: t.tasks.Done(),
+		Store: t.store, Sessions: t.sessions, Lengths: t.chains, Unsynced: t.durability, Period: cfg.LeaseTime, Stopping: t.tasks.Done(),
 		Tombstones: t.tombstones, Inherited: t.timeouts.Inherited().Lease, JournalSeed: rand.Uint64(),
 		Random: rand.Uint64, Fencing: t.chains.MayStillChange, Memory: cfg.Memory,
 	})
@@ -329,7 +339,7 @@ func (t *term) buildCoherence(cfg *Config) {
 		Store: t.store, Sessions: t.sessions, AwaitDeletions: t.settleUsage, YieldTrash: t.collector.YieldToQuota, Stopping: t.tasks.Done(),
 	})
 	t.volumes = quota.NewReporter(t.store)
-	t.writeback = writeback.New(t.store, t.sessions, t.leases, t.quotas.CheckPrepaid, t.chains.TouchAt, t.tasks.Done())
+	t.writeback = writeback.New(t.store, t.sessions, t.leases, t.durability, t.quotas.CheckPrepaid, t.chains.TouchAt, t.tasks.Done())
 }
 
 func (t *term) buildMaintenance(cfg *Config) {
@@ -357,7 +367,7 @@ func (t *term) buildMaintenance(cfg *Config) {
 }
 
 func (t *term) buildServices(cfg *Config, cluster state.Config, p process) {
-	clients := &requests{store: t.store, sessions: t.sessions, leases: t.leases, footprints: t.footprints, quotas: t.quotas}
+	clients := &requests{store: t.store, sessions: t.sessions, leases: t.leases, footprints: t.footprints, quotas: t.quotas, durability: t.durability}
 	chunks := &locator{cluster: cluster, nodes: t.nodes, chains: t.chains}
 	t.buildVolumeServices(cfg, clients)
 	t.lookupService = lookupService{clients, chunks}

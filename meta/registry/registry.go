@@ -111,6 +111,7 @@ type node struct {
 	known   bool
 	// queried holds the chunks that it has answered a query about while it is not known.
 	queried   map[proto.ChunkID]struct{}
+	lostPower bool // see Identity
 	queryable bool // it understands QueryReplica
 	// claims holds the chunks that were committed after its last heartbeat, and after the one before,
 	// and of which it has said nothing. The first heartbeat after a commit may predate the write.
@@ -154,6 +155,7 @@ type Identity struct {
 	Version     string
 	Queryable   bool        // it understands QueryReplica
 	NoShards    bool        // it does not support erasure coding
+	LostPower   bool        // its start has followed an unclean stop
 	Site        *proto.Site // nil: unchanged
 }
 
@@ -179,6 +181,7 @@ func (r *Registry) Register(who Identity, disks []*pb.DiskStatus, chunks uint64)
 	}
 	n.close()
 	n.queryable, n.noShards, n.probes, n.compares, n.trims = who.Queryable, who.NoShards, false, false, false
+	n.lostPower = who.LostPower
 	if who.Site != nil {
 		r.setSite(n, *who.Site)
 	}

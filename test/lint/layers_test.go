@@ -46,7 +46,7 @@ var layers = map[string][][]string{
 		{"access", "paths"},
 		{"security", "membership", "session", "feature", "timeouts", "freshness", "chain", "gc", "datanode", "reconcile", "reach", "nodetest"},
 		{"coding", "quota", "fence", "scrub", "space"},
-		{"trim"},
+		{"trim", "durability"},
 		{"coherence", "writeback", "repair"},
 		{"admin", "policy"},
 		{"snapshot", "trash", "treeremoval", "mirror"},

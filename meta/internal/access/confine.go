@@ -143,6 +143,12 @@ func (s Scope) HandLocks(req *pb.HandLocksRequest) Use {
 	return s.Reads()
 }
 
+// ReportSyncs drops the files outside the export. A reader may sync a file too.
+func (s Scope) ReportSyncs(req *pb.ReportSyncsRequest) Use {
+	req.Files = keepInside(&s, req.Files)
+	return s.Reads()
+}
+
 // Reclaim counts as a change if it names an inode.
 func (s Scope) Reclaim(req *pb.ReclaimRequest) Use {
 	if req.Inode == 0 {

@@ -48,6 +48,9 @@ func (m *Manager) isLost(h health.Chain) bool {
 	return h.Hopeless() && (!h.Chunk.Committed || len(h.Patchable()) == 0 || m.patches.failed(h.Chunk.ID))
 }
 
+// IsLost reports whether a chain has nothing left to resync or repair from.
+func (m *Manager) IsLost(h health.Chain) bool { return m.isLost(h) }
+
 var retryPolicy = backoff.Policy{Min: time.Second, Max: time.Minute}
 
 // maxBackoffs bounds a Backoffs table. Further chunks are retried without delay.

@@ -61,7 +61,9 @@ type Claim struct {
 	entriesOnly   [maxCovered]bool // which are directories whose own permissions stay
 	count         int
 	unknownLength []proto.InodeID // length recovery has failed for these
-	unannounced   bool            // the lease is free, but the write must be logged first
+	doubted       []proto.InodeID // see doubt.go
+	ignoresDoubt  bool
+	unannounced   bool // the lease is free, but the write must be logged first
 	tail          tailCheck
 	queued        leases.Claim
 	absent        <-chan struct{} // the absence or pause that it waits for rather than for queued, or nil
@@ -214,7 +216,7 @@ func (c *Claim) admit(ctx context.Context, want leases.Want, check Check) error 
 	l := c.leases
 	for {
 		var kind proto.Kind
-		var unrecovered proto.InodeID
+		var unrecovered, doubtful proto.InodeID
 		ready, locked := true, false
 		l.cfg.Store.Read(func(st *state.State) {
 			c.count, c.st, c.unannounced, c.tail.due = 0, st, false, false
@@ -225,9 +227,14 @@ func (c *Claim) admit(ctx context.Context, want leases.Want, check Check) error 
 				kind = proto.NotPermitted
 			}
 			c.noteGrowing(st)
+			if kind == proto.OK {
+				doubtful = c.doubtful(st)
+			}
 			switch {
 			case kind == proto.OK && !c.passesLocks(st, want):
 				locked = true
+				return
+			case doubtful != 0:
 				return
 			case c.count == 0 || l.disabled() || kind == proto.Stale:
 			case kind != proto.OK: // an exclusive holder may have a pending change that cures it
@@ -247,11 +254,16 @@ func (c *Claim) admit(ctx context.Context, want leases.Want, check Check) error 
 		switch {
 		case locked:
 			return c.call.Fail(proto.ReadOnly, lockedVolume)
+		case doubtful != 0:
+			c.resolveDoubt(ctx, doubtful)
 		case !ready:
 			if c.WhileQueued != nil && kind == proto.OK && c.absent == nil {
 				c.WhileQueued()
 			}
-			err = c.wait(ctx)
+			afterAbsence := c.absent != nil
+			if err = c.wait(ctx); afterAbsence {
+				c.doubted = nil // chunkservers may have returned meanwhile
+			}
 		case unrecovered != 0:
 			err = c.recoverLength(ctx, unrecovered)
 		case c.unannounced:
@@ -392,7 +404,7 @@ func (c *Claim) grant(t *leases.Table) {
 	for i, ino := range c.covered() {
 		contended, mayCache := c.leases.contention.read(ino, id)
 		switch {
-		case slices.Contains(c.unknownLength, ino):
+		case slices.Contains(c.unknownLength, ino), c.withholds(ino):
 		case !contended || !sessions.Supports(c.call.Session, proto.FeatureLevel7):
 			if want := mode(ino, ino == c.WantExclusive && !c.growing[i]); add(ino, want) < want && c.Listing.Recall {
 				c.recallForListing(t, ino, want)

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/distrifs/distrifs/meta/internal/session"
+	"github.com/distrifs/distrifs/meta/internal/state"
 	"github.com/distrifs/distrifs/meta/internal/store"
 	"github.com/distrifs/distrifs/meta/internal/wire"
 	"github.com/distrifs/distrifs/meta/leases"
@@ -38,11 +39,18 @@ type LengthRecoverer interface {
 	TailIsZero(ctx context.Context, ino proto.InodeID) bool
 }
 
+// UnsyncedData is durability.Service.
+type UnsyncedData interface {
+	InDoubt(*state.State, proto.InodeID) bool
+	Resolve(context.Context, proto.InodeID)
+}
+
 // LeaseConfig holds the dependencies of Leases.
 type LeaseConfig struct {
 	Store      *store.Store
 	Sessions   *session.Table
 	Lengths    LengthRecoverer
+	Unsynced   UnsyncedData // may be nil
 	Tombstones Tombstones
 	Period     time.Duration // how long leases outlive an answered keepalive; 0 disables them
 	// Inherited is the Period of earlier terms. With a Period of 0 their leases are still honored.
@@ -249,6 +257,7 @@ func (l *Leases) RecallOrphans(orphans []proto.InodeID) (unleased []proto.InodeI
 // It is AdmitWrite for the master's own work.
 func (l *Leases) Revoke(ctx context.Context, op string, ino proto.InodeID) (release func(), err error) {
 	c := l.NewClaim(&session.Call{Op: op, Subject: wire.InodeName(ino)})
+	c.ignoresDoubt = true
 	if err := c.AdmitWrite(ctx, c.Exists(ino)); err != nil {
 		c.Release()
 		return nil, err

@@ -111,6 +111,7 @@ func (s *Service) register(ctx context.Context, req *pb.RegisterDataNodeRequest)
 func (s *Service) admit(node proto.NodeID, req *pb.RegisterDataNodeRequest) (*pb.RegisterDataNodeReply, error) {
 	who := registry.Identity{Node: node, Instance: req.Instance, Incarnation: req.Incarnation, Address: req.Address, Version: req.Version}
 	who.Queryable = proto.LevelRangeOf(req.Levels).Max >= proto.FeatureLevel4
+	who.LostPower = req.LostPower
 	site := siteOf(req)
 	who.Site, who.NoShards = &site, proto.LevelRangeOf(req.Levels).Max < proto.FeatureLevel6
 	if err := s.logSite(node, site); err != nil {

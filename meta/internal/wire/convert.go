@@ -120,6 +120,13 @@ func FillWritten(c *state.Commit, written []byte, level func() proto.FeatureLeve
 	return proto.OK
 }
 
+// FillSync adds to a commit what its client says about stable storage, if that can be logged.
+func FillSync(c *state.Commit, sync *pb.CommitSync, level func() proto.FeatureLevel) {
+	if sync != nil && level() >= state.SyncTrackingLevel {
+		c.Sync = state.CommitSync{Tracked: true, Unsynced: sync.Unsynced, FollowsSync: sync.FollowsSync, Size: sync.Size, Change: sync.Change}
+	}
+}
+
 // InodeName names an inode as the subject of an error.
 func InodeName[ID ~uint64](ino ID) string { return fmt.Sprintf("inode %d", uint64(ino)) }
 

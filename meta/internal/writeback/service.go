@@ -41,6 +41,7 @@ type Service struct {
 	store    *store.Store
 	sessions *session.Table
 	leases   Leases
+	syncer   Syncer
 	admit    func(state.Command) error
 	touch    func(ino proto.InodeID, offset uint64)
 	stopping <-chan struct{}
@@ -51,9 +52,9 @@ type Service struct {
 
 // New returns a service whose streams end when stopping is closed. admit may refuse an operation that
 // no correct client sends. touch is told where a file is being overwritten, if a commit names no chunk.
-func New(st *store.Store, sessions *session.Table, leases Leases, admit func(state.Command) error,
+func New(st *store.Store, sessions *session.Table, leases Leases, syncer Syncer, admit func(state.Command) error,
 	touch func(ino proto.InodeID, offset uint64), stopping <-chan struct{}) *Service {
-	return &Service{store: st, sessions: sessions, leases: leases, admit: admit, touch: touch, stopping: stopping, queues: map[proto.SessionID]*queue{}}
+	return &Service{store: st, sessions: sessions, leases: leases, syncer: syncer, admit: admit, touch: touch, stopping: stopping, queues: map[proto.SessionID]*queue{}}
 }
 
 // Serve handles one stream. The goroutine that receives operations also submits and acknowledges
@@ -114,7 +115,8 @@ func (w *Service) queueOf(who *access.Caller, id proto.SessionID) *queue {
 	return w.queues[id]
 }
 
-// Drain waits until everything that a removed session has submitted is applied.
+// Drain waits until everything that a removed session has submitted is applied, or dropped because
+// it follows a rename whose data cannot be synced.
 func (w *Service) Drain(s *session.Session) {
 	w.mu.Lock()
 	q := w.queues[s.ID]
@@ -125,7 +127,8 @@ func (w *Service) Drain(s *session.Session) {
 	}
 }
 
-// Flush waits until what has been received so far is applied, unless the log takes no commands.
+// Flush waits until what has been received so far is applied, unless it is held back or the log takes
+// no commands.
 func (w *Service) Flush() {
 	w.mu.Lock()
 	queues := slices.Collect(maps.Values(w.queues))
@@ -186,7 +189,7 @@ func (w *Service) submitBatch(s *stream, batch *pb.ChangesBehind) (reply bool) {
 		return false
 	}
 	for i, change := range batch.Changes {
-		if err := w.submit(s, batch.First+uint64(i), change); err != nil {
+		if err := w.accept(s, batch.First+uint64(i), change); err != nil {
 			w.leases.ForgetChanges()
 			s.refuse(batch.First+uint64(i), proto.KindOf(err), err.Error())
 			s.queue.done(count - i)
@@ -195,12 +198,14 @@ func (w *Service) submitBatch(s *stream, batch *pb.ChangesBehind) (reply bool) {
 		}
 	}
 	if batch.TellDurable {
+		s.queue.expedite()
 		w.store.Hurry()
 	}
 	return s.submitted(count, batch)
 }
 
-func (w *Service) submit(s *stream, sequence uint64, change *pb.ChangeBehind) error {
+// accept checks an operation and passes it on.
+func (w *Service) accept(s *stream, sequence uint64, change *pb.ChangeBehind) error {
 	if s.peer.Restricted() {
 		var err error
 		if w.store.Read(func(st *state.State) { err = s.peer.CheckChange(st, change) }); err != nil {
@@ -224,8 +229,14 @@ func (w *Service) submit(s *stream, sequence uint64, change *pb.ChangeBehind) er
 	if change.Kind == pb.ChangeBehind_COMMIT && len(change.Chunks) == 0 {
 		w.touch(proto.InodeID(change.Inode), change.Modified.GetStart())
 	}
-	return w.store.Submit(c, func(r state.Result, err error) {
+	return w.enqueue(operation{stream: s, sequence: sequence, change: change, command: c})
+}
+
+func (w *Service) submit(o operation) error {
+	s, sequence, change := o.stream, o.sequence, o.change
+	return w.store.Submit(o.command, func(r state.Result, err error) {
 		if change.Kind == pb.ChangeBehind_COMMIT {
+			s.queue.committed(proto.InodeID(change.Inode), sequence)
 			w.leases.Committed(proto.InodeID(change.Inode), change.Modified, &r, err)
 		}
 		if err == nil && r.Kind != proto.OK {

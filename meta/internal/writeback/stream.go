@@ -1,6 +1,7 @@
 package writeback
 
 import (
+	"context"
 	"sync"
 	"time"
 
@@ -27,10 +28,15 @@ type queue struct {
 	idle    sync.Cond // signaled when pending reaches 0
 	pending int
 	current *stream // the one that may submit, or nil
+
+	held      []operation // see hold.go
+	unapplied map[proto.InodeID]commits
+	hurry     chan struct{}      // ends the gathering of held operations
+	abandon   context.CancelFunc // drops them
 }
 
 func newQueue(s *session.Session) *queue {
-	q := &queue{session: s}
+	q := &queue{session: s, unapplied: map[proto.InodeID]commits{}, hurry: make(chan struct{}, 1)}
 	q.idle.L = &q.mu
 	return q
 }
@@ -67,8 +73,21 @@ func (q *queue) detach(s *stream) {
 func (q *queue) drain() {
 	q.mu.Lock()
 	defer q.mu.Unlock()
+	if len(q.held) > 0 {
+		syncx.Notify(q.hurry)
+		defer time.AfterFunc(lastChance, q.abandon).Stop()
+	}
 	for q.pending > 0 {
 		q.idle.Wait()
+	}
+}
+
+// expedite has the held operations synced without further delay.
+func (q *queue) expedite() {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if len(q.held) > 0 {
+		syncx.Notify(q.hurry)
 	}
 }
 

@@ -76,7 +76,7 @@ func withFixture(t *testing.T, test func(f *fixture)) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		test(&fixture{New(st, table, fakeLeases{}, func(state.Command) error { return nil }, func(proto.InodeID, uint64) {}, stop), t, s, stop})
+		test(&fixture{New(st, table, fakeLeases{}, nil, func(state.Command) error { return nil }, func(proto.InodeID, uint64) {}, stop), t, s, stop})
 	})
 }
 

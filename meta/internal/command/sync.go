@@ -1,0 +1,35 @@
+package command
+
+import (
+	"context"
+
+	"github.com/distrifs/distrifs/meta/internal/state"
+	"github.com/distrifs/distrifs/proto"
+	"github.com/distrifs/distrifs/proto/pb"
+)
+
+// SyncReplicas has a node make its replicas of chunks durable, and returns those for which it did.
+func (s *Sender) SyncReplicas(ctx context.Context, node proto.NodeID, chunks []state.Chunk) (synced []proto.ChunkID) {
+	ctx, cancel := context.WithTimeout(ctx, s.CopyTimeout)
+	defer cancel()
+	list := &pb.SyncReplicas{}
+	for _, c := range chunks {
+		list.Chunks, list.Versions = append(list.Chunks, uint64(c.ID)), append(list.Versions, uint64(c.Version))
+	}
+	result, err := s.Nodes.Execute(ctx, node, 0, &pb.NodeCommand{Epoch: uint64(s.Cluster.Epoch), Command: &pb.NodeCommand_Sync{Sync: list}})
+	for _, id := range result.GetSynced() {
+		synced = append(synced, proto.ChunkID(id))
+	}
+	if proto.KindOf(err) != proto.NotSupported {
+		return synced
+	}
+	for _, c := range chunks { // a chunkserver of 0.4.0 or older
+		if s.Nodes.Holds(node, c).Version != c.Version { // the command would raise it without a resync
+			continue
+		}
+		if _, err := s.SetVersion(ctx, node, c, VersionOptions{Sync: true}); err == nil {
+			synced = append(synced, c.ID)
+		}
+	}
+	return synced
+}

@@ -1,0 +1,145 @@
+package durability
+
+import (
+	"context"
+	"log/slog"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/distrifs/distrifs/meta/internal/chain"
+	"github.com/distrifs/distrifs/meta/internal/event"
+	"github.com/distrifs/distrifs/meta/internal/state"
+	"github.com/distrifs/distrifs/meta/internal/store"
+	"github.com/distrifs/distrifs/meta/internal/wire"
+	"github.com/distrifs/distrifs/meta/registry"
+	"github.com/distrifs/distrifs/proto"
+)
+
+const (
+	// resolveWait bounds how long a request waits for Resolve, which may be recalling the caller's lease.
+	resolveWait = 2 * time.Second
+
+	maxNamed     = 16 // files in the event; the log has all
+	reportRounds = 20 // that the event waits for files that are still in doubt
+)
+
+// InDoubt reports whether a power cut may have taken unsynced data of a file, or has.
+func (s *Service) InDoubt(st *state.State, ino proto.InodeID) bool {
+	f, _ := state.UnsyncedOf(st).File(ino)
+	return slices.ContainsFunc(f.Chunks, func(u state.UnsyncedChunk) bool {
+		c, live := st.Chunk(u.Chunk)
+		return live && (c.Version.Age() > u.Version.Age() || !c.Coded() && !s.hasGoodReplica(&c))
+	})
+}
+
+// Resolve tries to end the doubt about a file. The work continues if it takes long. The caller must
+// not have a claim on the file.
+func (s *Service) Resolve(ctx context.Context, ino proto.InodeID) {
+	done := make(chan struct{})
+	running, joined := s.resolving.LoadOrStore(ino, done)
+	if !joined {
+		s.cfg.Tasks.Go(func(term context.Context) {
+			defer close(done)
+			defer s.resolving.Delete(ino)
+			_ = s.resolve(term, ino) // the file stays in doubt, and the next round tries again
+		})
+	}
+	ctx, cancel := context.WithTimeout(ctx, resolveWait)
+	defer cancel()
+	select {
+	case <-running.(chan struct{}):
+	case <-ctx.Done():
+	}
+}
+
+func (s *Service) resolve(ctx context.Context, ino proto.InodeID) error {
+	ctx, cancel := context.WithTimeout(ctx, chain.RequestTimeout)
+	defer cancel()
+	for _, u := range s.unsynced(ino).Chunks {
+		s.catchUp(ctx, u.Chunk)
+	}
+	switch v := s.judge(ino); {
+	case v.aged || len(v.missing) > 0:
+	case v.lostOtherwise: // health reports it, and no rename or request should wait for it
+		return s.MarkSynced([]state.SyncedFile{state.WhollySynced(ino)})
+	default:
+		return nil
+	}
+	release, err := s.cfg.Revoke(ctx, "discard the unsynced data of", ino)
+	if err == nil {
+		defer release()
+	} else if proto.KindOf(err) != proto.Stale { // nobody has a lease on a file in the trash
+		return err
+	}
+	result, err := s.cfg.Store.Propose(&state.DiscardUnsynced{Inode: ino, Missing: s.judge(ino).missing, Now: store.Time(s.cfg.Now())})
+	if result.Inode != 0 && s.cfg.Store.Attr(ino).Nlink > 0 {
+		event.Routine(s.cfg.Log, "discarded data that was never synced", "inode", uint64(ino), "size", s.cfg.Store.Attr(ino).Size)
+		s.losses.add(ino)
+	}
+	return err
+}
+
+func (s *Service) unsynced(ino proto.InodeID) (f state.UnsyncedFile) {
+	s.cfg.Store.Read(func(st *state.State) { f, _ = state.UnsyncedOf(st).File(ino) })
+	return f
+}
+
+// verdict is what has become of a file's unsynced chunks.
+type verdict struct {
+	aged          bool            // one has lost unsynced writes on all its members
+	missing       []proto.ChunkID // never synced, and taken by a power cut
+	lostOtherwise bool            // one is missing without that excuse
+}
+
+func (s *Service) judge(ino proto.InodeID) (v verdict) {
+	keptPower := func(m registry.Member) bool { return !m.LostPower || !m.Connected }
+	for _, u := range s.unsynced(ino).Chunks {
+		switch c, live := s.cfg.Store.Chunk(u.Chunk); {
+		case !live:
+		case !s.missing(c):
+			v.aged = v.aged || c.Version.Age() > u.Version.Age()
+		case u.NeverSynced && !slices.ContainsFunc(s.cfg.Nodes.Members(c), keptPower):
+			v.missing = append(v.missing, c.ID)
+		default:
+			v.lostOtherwise = true
+		}
+	}
+	return v
+}
+
+// losses gathers the files that one power cut has shortened, for one event.
+type losses struct {
+	mu     sync.Mutex
+	count  int
+	names  []string // of the first
+	rounds int      // since the first
+}
+
+func (l *losses) add(ino proto.InodeID) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.count++; len(l.names) < maxNamed {
+		l.names = append(l.names, wire.InodeName(ino))
+	}
+}
+
+// report logs the event, unless more files may soon follow.
+func (l *losses) report(log *slog.Logger, more bool) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.count == 0 {
+		return
+	}
+	if l.rounds++; more && l.rounds < reportRounds {
+		return
+	}
+	if rest := l.count - len(l.names); rest > 0 {
+		l.names = append(l.names, "and "+strconv.Itoa(rest)+" more in the master's log")
+	}
+	log.WarnContext(event.Says("these files end before the data that was never synced: {files}"),
+		"a power cut has shortened files", "count", l.count, "files", strings.Join(l.names, ", "))
+	l.count, l.names, l.rounds = 0, nil, 0
+}
