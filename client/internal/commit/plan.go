@@ -49,6 +49,7 @@ type Chunk struct {
 	Acked     bool // it has acknowledged data that no commit has named yet
 	Committed bool // it was part of the file when it was located
 	Stale     bool // it may have been removed from the file since
+	Unsynced  bool // some of its acknowledged data may not be on stable storage
 }
 
 // Growth tracks whether the master can recover a file's size from the replicas.
@@ -87,7 +88,8 @@ const (
 type Plan struct {
 	Action Action
 	Request
-	Syncs int // the new Growth.Syncs
+	Syncs int  // the new Growth.Syncs
+	Adds  bool // the request may add chunks or length
 }
 
 // Decide plans the next commit. If the request is not Final, the caller decides again afterwards.
@@ -98,6 +100,7 @@ func Decide(s *State, why Reason) Plan {
 	p := Plan{Request: s.request(), Syncs: s.Growth.Syncs}
 	syncing := why != Flush
 	onlyMtime := p.Final && p.allCommitted && s.Lease.Exclusive && p.Size <= s.Lease.Size
+	p.Adds = !onlyMtime
 	switch {
 	case why == DataSync && onlyMtime:
 	case syncing && s.Growth.Marked && s.Lease.Exclusive &&

@@ -23,9 +23,21 @@ type Request struct {
 	Growing  bool   // marks the file as under construction; only the write-back queue carries it
 	Final    bool   // no acknowledged chunk is left for another request
 
+	Unsynced    bool // a chunk has writes that were not synced
+	FollowsSync bool // Synced is the result of a sync just now; otherwise only its size counts
+	Synced      Synced
+
 	chunkSize    uint64
 	allCommitted bool
 	anyStale     bool
+}
+
+// Synced says that a sync has covered a file up to a size, and its commits up to a change counter.
+type Synced struct{ Size, Change uint64 }
+
+// WireSync encodes what the request says about stable storage.
+func (r *Request) WireSync() *pb.CommitSync {
+	return &pb.CommitSync{Unsynced: r.Unsynced, FollowsSync: r.FollowsSync, Size: r.Synced.Size, Change: r.Synced.Change}
 }
 
 // Range is the bytes at Start <= offset < End. The zero value is empty.
@@ -50,6 +62,7 @@ func (r *Request) WireModified(size uint64) *pb.ByteRange {
 func (r *Request) add(c Chunk) {
 	r.Chunks, r.Indexes = append(r.Chunks, uint64(c.ID)), append(r.Indexes, c.Index)
 	r.allCommitted, r.anyStale = r.allCommitted && c.Committed, r.anyStale || c.Stale
+	r.Unsynced = r.Unsynced || c.Unsynced
 }
 
 // addsNoChunk reports whether all chunks of the request are known to be part of the file.

@@ -101,7 +101,7 @@ func (m *Master) Commit(ctx context.Context, ino proto.InodeID, req *commit.Requ
 		}
 		return m.Sessions.Master().Commit(ctx, &pb.CommitRequest{
 			Caller: who, Inode: uint64(ino), Size: req.Size, Chunks: req.Chunks, Mtime: wire.Time(req.Mtime),
-			Written: req.Written.Encode(nil), Modified: req.WireModified(0), KnowsBlockMap: blocks.known,
+			Written: req.Written.Encode(nil), Modified: req.WireModified(0), KnowsBlockMap: blocks.known, Sync: req.WireSync(),
 		})
 	})
 	if proto.KindOf(err) == proto.SessionExpired {

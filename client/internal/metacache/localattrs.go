@@ -118,6 +118,6 @@ func (c *Cache) Commit(ino proto.InodeID, req *commit.Request) (attr fstypes.Att
 	l.attr.Mtime = mtime
 	op := newOp(pb.ChangeBehind_COMMIT, req.Writer, ino, now)
 	op.Size, op.Chunks, op.Mtime, op.Growing = req.Size, req.Chunks, wire.Time(mtime), req.Growing
-	op.Written, op.Modified = written, req.WireModified(l.attr.Size)
+	op.Written, op.Modified, op.Sync = written, req.WireModified(l.attr.Size), req.WireSync()
 	return l.attr, c.enqueue(op), true
 }

@@ -22,6 +22,8 @@
 //   - A committed chunk with unsynced writes has a stream or is in the unsynced table. A sync never
 //     succeeds for data that a power loss of the whole chain may have taken; the age of the chunk's
 //     version reveals that.
+//   - A sync succeeds only once the master knows of it, if the master could discard that data after a
+//     power cut (syncreport.go).
 //   - The size of a file is the greater of the master's and the end of its dirty data. Nothing is
 //     read beyond it.
 //   - With leases, data is dirty only under an exclusive lease or a range lease.

@@ -56,7 +56,8 @@ func (i *Inode) isDirty() bool {
 
 // isUnsynced reports whether some data may not be on stable storage. i.mu is held.
 func (i *Inode) isUnsynced() bool {
-	return !i.durable || i.table.unsynced.Has(i.id) || i.anyStream((*stream).isUnsynced)
+	_, unreported := i.table.reports.get(i.id)
+	return unreported || i.exposed || !i.durable || i.table.unsynced.Has(i.id) || i.anyStream((*stream).isUnsynced)
 }
 
 func (i *Inode) anyStream(is func(*stream) bool) bool {
@@ -78,15 +79,22 @@ func (i *Inode) writeOut(ctx context.Context, why commit.Reason) error {
 		return err
 	}
 	defer i.committing.release()
-	if sync {
-		if err := i.syncChunks(ctx); err != nil {
+	if !sync {
+		return i.commit(ctx, why, nil)
+	}
+	synced, err := i.cover(ctx, i.syncChunks)
+	if err == nil {
+		err = i.commit(ctx, why, synced)
+	}
+	if err != nil {
+		return err
+	}
+	if shared { // only the commit's reply tells what other writers have added
+		if _, err := i.cover(ctx, i.syncOlder); err != nil {
 			return err
 		}
 	}
-	if err := i.commit(ctx, why); err != nil || !shared {
-		return err
-	}
-	return i.syncOlder(ctx) // only the commit's reply tells what other writers have added
+	return i.table.reportSyncs(ctx, i.id)
 }
 
 // Drain waits until all earlier writes are acknowledged or have failed. It commits nothing.
@@ -119,6 +127,10 @@ func (i *Inode) plan(why commit.Reason) *plan {
 		p.streams = append(p.streams, i.streams[index])
 	}
 	i.growth.Syncs = p.Syncs
+	if i.growth.Marked {
+		p.Synced.Size = i.growth.syncedSize
+	}
+	i.exposed = i.exposed || p.Action == commit.Send && p.Unsynced && p.Adds
 	return p
 }
 
@@ -134,6 +146,7 @@ func (i *Inode) commitState() commit.State {
 		if st.isDirty() {
 			s.Chunks = append(s.Chunks, commit.Chunk{
 				Index: st.index, ID: st.loc.Chunk, Acked: st.uncommitted, Committed: st.loc.Committed, Stale: st.stale,
+				Unsynced: st.durableSeq < st.ackedSeq,
 			})
 		}
 	}
@@ -173,12 +186,15 @@ func (i *Inode) commitEarly() {
 }
 
 // commit tells the master about acknowledged data. It returns only interruptions; failures go to
-// the handles. The committing token is held.
-func (i *Inode) commit(ctx context.Context, why commit.Reason) error {
+// the handles. synced is what a sync has just covered, or nil. The committing token is held.
+func (i *Inode) commit(ctx context.Context, why commit.Reason, synced *commit.Synced) error {
 	// The shortcuts for syncs hold only for the state before the first request.
 	for ; ; why = commit.Flush {
 		i.mu.Lock()
 		p := i.plan(why)
+		if synced != nil {
+			p.Synced, p.FollowsSync = *synced, true
+		}
 		switch p.Action {
 		case commit.Recoverable:
 			for _, st := range p.streams {
@@ -247,6 +263,9 @@ func (i *Inode) checkPlan(p *plan) error {
 
 // applied takes in the result of a successful commit.
 func (i *Inode) applied(p *plan, attr fstypes.Attr, mark writeback.Mark) {
+	if p.FollowsSync {
+		i.table.reports.remove(i.id, p.Synced)
+	}
 	i.mu.Lock()
 	if p.Action == commit.SendEarly {
 		i.markBlocksCommitted(p)

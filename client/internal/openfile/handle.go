@@ -241,5 +241,6 @@ func (h *Handle) Close() error {
 	i.mu.Unlock()
 	i.Release()
 	i.table.unsynced.Trim(i.Background)
+	_ = i.table.reportAllSyncs(i.Background, reportBatch) // those of Trim; they stay pending after an error
 	return err
 }

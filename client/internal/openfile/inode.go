@@ -70,6 +70,7 @@ type Inode struct {
 	growth     growth
 	wasDirty   bool // at the last periodic check
 	durable    bool // all data outside the streams is on stable storage
+	exposed    bool // the master may have data for unsynced that a power cut would discard
 
 	// Reading.
 	content    uint64          // incremented whenever the data may differ from what was read before
@@ -103,6 +104,7 @@ type Inode struct {
 type growth struct {
 	commit.Growth
 	recoverable uint64 // the master can recover the extents up to this sequence number
+	syncedSize  uint64 // at the last sync, which may have bypassed the master
 }
 
 // newInode needs t.mu, so that no prefetch of the file starts meanwhile.

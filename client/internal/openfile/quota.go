@@ -166,5 +166,5 @@ func (i *Inode) flushNewBlocks(ctx context.Context) error {
 		return ctx.Err()
 	}
 	defer i.committing.release()
-	return i.commit(ctx, commit.Flush)
+	return i.commit(ctx, commit.Flush, nil)
 }

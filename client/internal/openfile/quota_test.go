@@ -26,7 +26,7 @@ func TestCreditRecallDoesNotWaitForACommittedFile(t *testing.T) {
 		if synctest.Wait(); len(answered) > 0 {
 			t.Fatal("answered before the commit")
 		}
-		must(t, h.ino.commit(ctx, commit.Flush))
+		must(t, h.ino.commit(ctx, commit.Flush, nil))
 		must(t, <-answered)
 	})
 }

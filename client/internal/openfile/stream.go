@@ -409,12 +409,21 @@ func (st *stream) recover() {
 func (st *stream) moveTo(loc chunkmap.Location) {
 	switch {
 	case loc.Chunk != st.loc.Chunk:
+		st.leave(loc)
 		st.created = loc.Committed
 	case loc.Version < st.loc.Version:
 		return
 	}
 	st.checkAge(loc)
 	st.loc, st.syncedSeq = loc, 0
+}
+
+// leave precedes the change to another chunk. Unless that is a copy, the next sync asks why the old
+// one has left the file with this client's unsynced data.
+func (st *stream) leave(next chunkmap.Location) {
+	if st.ino.streams[st.index] == st && !next.Committed && st.loc.Committed && st.durableSeq < st.ackedSeq {
+		st.ino.table.unsynced.Add(st.unsyncedChunk())
+	}
 }
 
 // checkAge fails the handles if the version has aged: the whole chain lost power, and acknowledged

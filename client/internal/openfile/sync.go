@@ -8,6 +8,7 @@ import (
 
 	"github.com/distrifs/distrifs/client/fstypes"
 	"github.com/distrifs/distrifs/client/internal/chunkmap"
+	"github.com/distrifs/distrifs/client/internal/commit"
 	"github.com/distrifs/distrifs/client/internal/retry"
 	"github.com/distrifs/distrifs/client/internal/unsynced"
 	"github.com/distrifs/distrifs/client/internal/wire"
@@ -96,6 +97,7 @@ func (i *Inode) syncOlder(ctx context.Context) error {
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	i.durable = true // or a failure has been recorded, to be reported once
+	i.exposed = i.exposed || attr.Size > 0
 	return nil
 }
 
@@ -139,6 +141,7 @@ func (st *stream) sync(ctx context.Context) error {
 			i.fail(writeError(err, st.subject()))
 			return nil
 		case next.Chunk != loc.Chunk:
+			st.leave(next)
 			st.checkAge(next)
 			st.markSynced(target)
 		default:
@@ -150,11 +153,8 @@ func (st *stream) sync(ctx context.Context) error {
 
 // syncReleased syncs a chunk that has no stream, following it through changes of its chain.
 func (t *Table) syncReleased(ctx context.Context, c unsynced.Chunk) error {
-	if t.closing.Load() {
-		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, closingSyncWait)
-		defer cancel()
-	}
+	ctx, cancel := t.limitWhileClosing(ctx)
+	defer cancel()
 	budget := retry.Start(ctx, t.cfg.IOTimeout)
 	defer budget.End()
 	for loc, inherited := c.Location, !c.Committed; ; inherited = false {
@@ -168,6 +168,7 @@ func (t *Table) syncReleased(ctx context.Context, c unsynced.Chunk) error {
 		}
 		switch kind := proto.KindOf(err); {
 		case synced:
+			t.reports.add(c.Inode, commit.Synced{Size: (c.Index + 1) * uint64(t.cfg.Session.ChunkSize())})
 			return nil
 		case kind == proto.Stale || kind == proto.NotFound:
 			return nil // it was freed
@@ -175,11 +176,18 @@ func (t *Table) syncReleased(ctx context.Context, c unsynced.Chunk) error {
 			return writeError(err, wire.InodeName(c.Inode))
 		case next.Version.Age() > c.Version.Age():
 			return proto.E(proto.IO, "sync", wire.InodeName(c.Inode), powerLoss)
-		case next.Chunk != c.Chunk:
-			return nil // it was freed, or replaced by a durable copy
+		case next.Chunk != c.Chunk: // it was freed, or replaced by a durable copy
+			return t.checkFreed(ctx, c.Inode, c.Chunk)
 		}
 		loc = next
 	}
+}
+
+func (t *Table) limitWhileClosing(ctx context.Context) (context.Context, context.CancelFunc) {
+	if t.closing.Load() {
+		return context.WithTimeout(ctx, closingSyncWait)
+	}
+	return ctx, func() {}
 }
 
 // locateCommitted asks the master for a chunk of a file. A hole is the zero Location.

@@ -18,6 +18,7 @@ import (
 	"github.com/distrifs/distrifs/client/internal/readahead"
 	"github.com/distrifs/distrifs/client/internal/retry"
 	"github.com/distrifs/distrifs/client/internal/unsynced"
+	"github.com/distrifs/distrifs/client/internal/wire"
 	"github.com/distrifs/distrifs/client/internal/writeback"
 	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/internal/waits"
@@ -40,6 +41,7 @@ type Table struct {
 	prefetched *readahead.Table
 	predictor  *readahead.Predictor
 	unsynced   *unsynced.Table
+	reports    syncReports
 	retained   *datacache.Cache
 
 	// singleWrites says that the last file flushed was written with one call and not synced.
@@ -294,7 +296,13 @@ func (t *Table) Sync(ctx context.Context) error {
 }
 
 // SyncClosed syncs the data that closed files left unsynced.
-func (t *Table) SyncClosed(ctx context.Context) error { return t.unsynced.SyncAll(ctx) }
+func (t *Table) SyncClosed(ctx context.Context) error {
+	err := t.unsynced.SyncAll(ctx)
+	if wire.Transient(err) {
+		return err
+	}
+	return cmp.Or(err, t.reportAllSyncs(ctx, 0))
+}
 
 // CloseAll closes the handles that the application left open, and returns the first error. Later
 // syncs of closed files wait only briefly for a cluster that is down.

@@ -38,6 +38,18 @@ func (m *Manager) acquire(ctx context.Context, req *pb.AcquireRequest) (*pb.Acqu
 	})
 }
 
+// ReportSyncs tells the master what has been synced. An older master, which need not know, returns nil.
+func (m *Manager) ReportSyncs(ctx context.Context, req *pb.ReportSyncsRequest) (*pb.ReportSyncsReply, error) {
+	reply, err := Call(ctx, m, fstypes.Cred{}, "report syncs", "", func(ctx context.Context, who *pb.Caller) (*pb.ReportSyncsReply, error) {
+		req.Caller = who
+		return pb.NewSyncsClient(m.cfg.Conn).ReportSyncs(ctx, req)
+	})
+	if proto.KindOf(err) == proto.NotSupported {
+		return nil, nil
+	}
+	return reply, err
+}
+
 // HandLocks gives delegated locks of session id back to the master. If that session has expired,
 // the locks ended with it and nothing is sent.
 func (m *Manager) HandLocks(ctx context.Context, id proto.SessionID, ino proto.InodeID, locks []*pb.Lock) error {
