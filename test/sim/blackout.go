@@ -11,6 +11,10 @@ import (
 // can survive without losing what was not synced. It may fail again while they heal. What was synced, and
 // every name, has to be there when the power is back: it is looked at through a new client.
 func (c *cluster) blackout(load *workload, closed closedFiles, id int) error {
+	replaced, err := c.replaceFile(fork(c.random))
+	if err != nil {
+		return fmt.Errorf("replace a file: %w", err)
+	}
 	all := c.random.IntN(2) == 0
 	var victims []*machine
 	for _, m := range append(machinesOf(c.group.members()), c.chunks...) {
@@ -39,7 +43,7 @@ func (c *cluster) blackout(load *workload, closed closedFiles, id int) error {
 		return fmt.Errorf("open files after the blackout: %w", err)
 	}
 	load.worker(id, operator).lookAfterwards()
-	return errors.Join(closed.verify(operator), c.archive.verify(operator), c.verifySnapshots())
+	return errors.Join(closed.verify(operator), replaced.verify(operator), c.archive.verify(operator), c.verifySnapshots())
 }
 
 // losePower is a power loss of machines, which have it back one after the other within so long each.

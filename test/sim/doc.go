@@ -19,7 +19,8 @@
 //     (equality.go). Checksums cannot tell: the blocks of the archive and of one shared file all have
 //     the same, and that file is overwritten while chunkservers are away (pages.go, resident.go).
 //   - Synced data survives a blackout (G1, G2), also in files that were closed before their client
-//     synced (closed.go). Closed files survive a full master disk (fulllog.go).
+//     synced (closed.go). Every file can be read afterwards, and one that was replaced by a rename has
+//     its old or its new content (replaced.go). Closed files survive a full master disk (fulllog.go).
 //   - A client that was away overwrites nothing newer, cannot write under a lost lock, and loses
 //     no write to a file that nobody else changed, whichever other client dies (pausescripts.go).
 //   - What fallocate has reserved can be written on full disks, after all faults (reservations.go).

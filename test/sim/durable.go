@@ -35,7 +35,7 @@ func checkDurable(operations []porcupine.Operation, left content) error {
 		}
 		seen, _ := inCell(look, off, end)
 		if !changesOf(operations, off, end).mayLeave(max(seen.value, 0)) {
-			return fmt.Errorf("bytes %d to %d are #%d: something that was synced is missing", off, end, seen.value)
+			return fmt.Errorf("bytes %d to %d are #%d: they are unreadable, or something that was synced is missing", off, end, seen.value)
 		}
 	}
 	return nil
@@ -63,32 +63,13 @@ func changesOf(operations []porcupine.Operation, off, end int64) (list changes) 
 // mayLeave tells whether the cell may have a value, 0 for nothing, after a blackout.
 func (list changes) mayLeave(value int) bool {
 	if value == unreadable {
-		return !list.holdsSynced()
+		return false
 	}
 	if value == 0 && !list.replaced(0) {
 		return true // as it was at first
 	}
 	for _, c := range list {
 		if c.set && max(c.value, 0) == value && !list.replaced(c.ended) {
-			return true
-		}
-	}
-	return false
-}
-
-// holdsSynced tells whether the cell has bytes that were synced: then its chunk is there.
-func (list changes) holdsSynced() bool {
-	for _, c := range list {
-		if c.firm && c.set && c.value != absent && !list.cutSince(c.began) {
-			return true
-		}
-	}
-	return false
-}
-
-func (list changes) cutSince(since int64) bool {
-	for _, c := range list {
-		if c.set && c.value == absent && c.ended > since {
 			return true
 		}
 	}
@@ -121,6 +102,9 @@ func checkLogDurable(operations []porcupine.Operation, left content) error {
 	has := map[uint8]int64{}
 	for _, r := range left {
 		has[r.number] += r.n
+	}
+	if has[unreadable] > 0 {
+		return fmt.Errorf("%d bytes are unreadable", has[unreadable])
 	}
 	for _, op := range operations {
 		c := op.Input.(fileCall)

@@ -16,7 +16,7 @@ func TestCheckOfDurabilityBites(t *testing.T) {
 		"synced and unreadable":             {false, []fileCall{write(1), sync}, unreadable},
 		"not synced":                        {true, []fileCall{write(1)}, 1},
 		"not synced and missing":            {true, []fileCall{write(1)}, 0},
-		"not synced and unreadable":         {true, []fileCall{write(1)}, unreadable},
+		"not synced and unreadable":         {false, []fileCall{write(1)}, unreadable},
 		"overwritten":                       {true, []fileCall{write(1), sync, write(2)}, 2},
 		"overwritten, which was not synced": {true, []fileCall{write(1), sync, write(2)}, 1},
 		"overwritten, which was synced":     {false, []fileCall{write(1), sync, write(2), sync}, 1},

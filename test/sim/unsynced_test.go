@@ -1,0 +1,250 @@
+package sim
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"math/rand/v2"
+	"strings"
+	"testing"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/distrifs/distrifs/client"
+	"github.com/distrifs/distrifs/proto"
+)
+
+// create makes a file of n equal bytes, and leaves it open.
+func (s *scene) create(m *mount, name string, b byte, n int) *client.File {
+	s.Helper()
+	f, err := m.client.CreateInode(s.Context(), root, proto.RootInode, name, 0o666, unix.O_RDWR)
+	s.must(err)
+	s.write(f, b, n, 0)
+	return f
+}
+
+func (s *scene) rename(m *mount, from, to string) {
+	s.Helper()
+	_, err := m.client.Rename(s.Context(), root, proto.RootInode, from, proto.RootInode, to, 0)
+	s.must(err)
+}
+
+// cutChunkservers cuts their power. With wipe, no replica is left on any disk.
+func (s *scene) cutChunkservers(wipe bool) {
+	for _, m := range s.c.chunks {
+		m.lose(s.c.random.Uint64())
+	}
+	for _, m := range s.c.chunks {
+		if wipe {
+			s.removeReplicas(m)
+		}
+		m.power(rand.New(rand.NewPCG(s.c.random.Uint64(), 0)))
+	}
+}
+
+// cutSite cuts the power of everything once the master's log is synced, and returns a new mount.
+func (s *scene) cutSite(wipe bool) *mount {
+	time.Sleep(time.Second)
+	for _, m := range s.c.mounts {
+		m.lose(s.c)
+	}
+	s.c.losePower([]*machine{s.c.master}, time.Millisecond)
+	s.cutChunkservers(wipe)
+	return s.mount()
+}
+
+func (s *scene) wantNamed(m *mount, name, want string) {
+	s.Helper()
+	attr, err := m.client.Stat(s.Context(), name)
+	s.must(err)
+	if want == "" {
+		if attr.Size != 0 {
+			s.Errorf("%s has %d bytes, want none", name, attr.Size)
+		}
+		return
+	}
+	s.want(s.open(m, attr.Inode), want)
+}
+
+func TestRenameWaitsForItsData(t *testing.T) {
+	for what, replace := range map[string]func(s *scene, m *mount){
+		"closed": func(s *scene, m *mount) {
+			s.must(s.create(m, "new", 'n', 9000).Close())
+			s.rename(m, "new", "f")
+		},
+		"still open": func(s *scene, m *mount) {
+			s.create(m, "new", 'n', 9000)
+			s.rename(m, "new", "f")
+		},
+		"overwritten": func(s *scene, m *mount) {
+			f := s.create(m, "new", 'x', 9000)
+			s.must(f.Sync(s.Context()))
+			s.write(f, 'n', 9000, 0)
+			s.must(f.Close())
+			s.rename(m, "new", "f")
+		},
+		"by another mount": func(s *scene, m *mount) {
+			s.create(m, "new", 'n', 9000)
+			s.rename(s.mount(), "new", "f")
+		},
+		"exchanged": func(s *scene, m *mount) {
+			s.create(m, "new", 'n', 9000)
+			_, err := m.client.Rename(s.Context(), root, proto.RootInode, "f", proto.RootInode, "new", unix.RENAME_EXCHANGE)
+			s.must(err)
+		},
+		"linked": func(s *scene, m *mount) {
+			f := s.create(m, "new", 'n', 9000)
+			s.must(m.client.Unlink(s.Context(), root, proto.RootInode, "f"))
+			_, err := m.client.Link(s.Context(), root, f.Inode(), proto.RootInode, "f")
+			s.must(err)
+		},
+	} {
+		t.Run(what, func(t *testing.T) {
+			stage(t, func(s *scene) {
+				m := s.mount()
+				old := s.create(m, "f", 'o', 5000)
+				s.must(errors.Join(old.Sync(s.Context()), old.Close()))
+				replace(s, m)
+				after := s.cutSite(false)
+				s.wantNamed(after, "f", "9000n")
+				s.must(s.c.healed(after, true))
+			})
+		})
+	}
+}
+
+// The master and the mount survive, and the rename is still waiting when its data is lost.
+func TestRenameOfLostDataFails(t *testing.T) {
+	stage(t, func(s *scene) {
+		m := s.mount()
+		old := s.create(m, "f", 'o', 5000)
+		s.must(errors.Join(old.Sync(s.Context()), old.Close()))
+		time.Sleep(20 * time.Second)
+		s.must(s.create(m, "new", 'n', 9000).Close())
+		s.cutChunkservers(false)
+		if _, err := m.client.Rename(s.Context(), root, proto.RootInode, "new", proto.RootInode, "f", 0); err == nil && m.client.SyncDir(s.Context(), proto.RootInode) == nil {
+			s.Error("nobody has reported that the rename failed")
+		}
+		s.wantNamed(s.mount(), "f", "5000o")
+	})
+}
+
+func TestUnsyncedDataIsDiscardedAfterAPowerCut(t *testing.T) {
+	for _, wipe := range []bool{false, true} {
+		t.Run(fmt.Sprint("wipe=", wipe), func(t *testing.T) {
+			stage(t, func(s *scene) {
+				m := s.mount()
+				s.must(s.create(m, "small", 'a', 100).Close())
+				s.must(s.create(m, "large", 'a', 2*chunkSize+5).Close())
+				sparse := s.create(m, "sparse", 'a', 0)
+				s.truncate(m, sparse, 9000)
+				s.must(sparse.Sync(s.Context()))
+				s.write(sparse, 'a', 100, 0)
+				s.must(sparse.Close())
+				after := s.cutSite(wipe)
+				s.wantNamed(after, "small", "") // before health has seen the files
+				s.wantNamed(after, "large", "")
+				if wipe {
+					s.wantNamed(after, "sparse", "9000.")
+				}
+				s.must(s.c.healed(after, true))
+			})
+		})
+	}
+}
+
+// Each way of syncing must reach the master: the data survives a cut, and if the disks lose it all
+// the same, that is an error and not an empty file.
+func TestSyncedDataIsNeverTakenForUnsynced(t *testing.T) {
+	for what, sync := range map[string]func(s *scene, m *mount, f *client.File){
+		"fsync": func(s *scene, _ *mount, f *client.File) { s.must(f.Sync(s.Context())) },
+		"fdatasync after a commit": func(s *scene, _ *mount, f *client.File) {
+			s.must(errors.Join(f.Flush(s.Context()), f.SyncData(s.Context())))
+		},
+		"fsync after a close": func(s *scene, m *mount, f *client.File) {
+			s.must(f.Close())
+			s.must(s.open(m, f.Inode()).Sync(s.Context()))
+		},
+		"fsync by another mount": func(s *scene, _ *mount, f *client.File) {
+			s.must(f.Close())
+			s.must(s.open(s.mount(), f.Inode()).Sync(s.Context()))
+		},
+		"sync of the mount": func(s *scene, m *mount, f *client.File) { s.must(errors.Join(f.Close(), m.client.Sync(s.Context()))) },
+		"rename": func(s *scene, m *mount, _ *client.File) {
+			s.rename(m, "f", "g")
+			s.rename(m, "g", "f")
+		},
+		"idle": func(s *scene, _ *mount, f *client.File) {
+			s.must(f.Close())
+			time.Sleep(10 * time.Second)
+		},
+	} {
+		for _, wipe := range []bool{false, true} {
+			t.Run(fmt.Sprint(what, ",wipe=", wipe), func(t *testing.T) {
+				stage(t, func(s *scene) {
+					m := s.mount()
+					f := s.create(m, "f", 'a', 9000)
+					sync(s, m, f)
+					after := s.cutSite(wipe)
+					if time.Sleep(away); !wipe {
+						s.wantNamed(after, "f", "9000a")
+						return
+					}
+					if n, err := s.open(after, f.Inode()).ReadAt(make([]byte, 9000), 0); err == nil || errors.Is(err, io.EOF) {
+						s.Errorf("read %d bytes of lost data: %v", n, err)
+					}
+				})
+			})
+		}
+	}
+}
+
+// The last commit is the periodic one, and the syncs before it have bypassed the master.
+func TestLogEndsAtItsLastSync(t *testing.T) {
+	stage(t, func(s *scene) {
+		m := s.mount()
+		f := s.log(m, 5)
+		s.write(f, 'u', 9000, 1500)
+		s.must(f.Flush(s.Context()))
+		s.wantNamed(s.cutSite(false), "log", "1500a")
+	})
+}
+
+// A mount that has survived its chunkservers' power cut must learn of the loss (G1).
+func TestSyncFailsForDiscardedData(t *testing.T) {
+	for _, wipe := range []bool{false, true} {
+		t.Run(fmt.Sprint("wipe=", wipe), func(t *testing.T) {
+			stage(t, func(s *scene) {
+				m := s.mount()
+				open := s.create(m, "open", 'a', 9000)
+				s.must(errors.Join(open.Flush(s.Context()), s.create(m, "closed", 'a', 9000).Close()))
+				s.cutChunkservers(wipe)
+				time.Sleep(away)
+				s.must(s.c.healed(s.mount(), true))
+				s.wantNamed(m, "closed", "")
+				if open.Sync(s.Context()) == nil || m.client.Sync(s.Context()) == nil {
+					s.Error("a sync has succeeded for data that is gone")
+				}
+			})
+		})
+	}
+}
+
+// removeReplicas durably deletes the chunk files of a machine that is down.
+func (s *scene) removeReplicas(m *machine) {
+	s.Helper()
+	var walk func(dir string)
+	walk = func(dir string) {
+		entries, err := m.disk.ReadDir(dir)
+		s.must(err)
+		for _, e := range entries {
+			if path := strings.TrimSuffix(dir, "/") + "/" + e.Name(); e.IsDir() {
+				walk(path)
+			} else if strings.HasPrefix(e.Name(), "chunk-") {
+				s.must(errors.Join(m.disk.Remove(path), m.disk.SyncDir(dir)))
+			}
+		}
+	}
+	walk("/")
+}
