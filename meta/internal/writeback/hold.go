@@ -70,7 +70,7 @@ func (w *Service) enqueue(o operation) error {
 	if hold {
 		if q.held = append(q.held, o); len(q.held) == 1 {
 			ctx, cancel := context.WithCancel(context.Background())
-			q.abandon = cancel
+			q.stopSync = cancel
 			go w.release(ctx, cancel, q)
 		}
 	}

@@ -32,7 +32,7 @@ type queue struct {
 	held      []operation // see hold.go
 	unapplied map[proto.InodeID]commits
 	hurry     chan struct{}      // ends the gathering of held operations
-	abandon   context.CancelFunc // drops them
+	stopSync  context.CancelFunc // drops them; may be nil
 }
 
 func newQueue(s *session.Session) *queue {
@@ -73,12 +73,20 @@ func (q *queue) detach(s *stream) {
 func (q *queue) drain() {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if len(q.held) > 0 {
+	if q.pending > 0 {
 		syncx.Notify(q.hurry)
 		defer time.AfterFunc(lastChance, q.abandon).Stop()
 	}
 	for q.pending > 0 {
 		q.idle.Wait()
+	}
+}
+
+func (q *queue) abandon() {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if q.stopSync != nil {
+		q.stopSync()
 	}
 }
 
