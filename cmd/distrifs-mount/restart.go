@@ -27,6 +27,7 @@ const restartNotice = 2 * time.Second
 func restart(cmd *cobra.Command, mountpoint string) error {
 	name, done := cli.OneLine(mountpoint), make(chan error, 1)
 	go func() {
+		defer cli.DivertSignals()()
 		program, err := fusefs.Restart(mountpoint)
 		if err == nil {
 			_, err = fmt.Fprintf(cmd.OutOrStdout(), "%s now runs %s\n", name, cli.OneLine(program))

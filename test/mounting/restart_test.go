@@ -1,10 +1,13 @@
 package mounting
 
 import (
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 
@@ -218,6 +221,7 @@ func TestRestartSaysThatItWaitsAndCanBeInterrupted(t *testing.T) {
 	s.Master.Pause()
 	job := s.Command("/", cluster.Binary(t, "distrifs-mount"), "--restart", s.a.Path)
 	expect.Printed(t, job, cluster.StartLimit, "waiting for")
+	requireDivertedInterrupt(t, job)
 	job.Signal(unix.SIGINT)
 	if out, err := job.Wait(cluster.StopLimit); err == nil || !strings.Contains(out, "interrupted") {
 		t.Errorf("%v: %s", err, out)
@@ -227,6 +231,26 @@ func TestRestartSaysThatItWaitsAndCanBeInterrupted(t *testing.T) {
 	if now, _ := fusefs.ServingPID(s.a.Path); now != worker {
 		t.Errorf("process %d serves in place of %d", now, worker)
 	}
+}
+
+// requireDivertedInterrupt checks that the thread which waits for the mount blocks SIGINT. The kernel
+// may otherwise give it the signal, whose handler then runs only after the reply.
+func requireDivertedInterrupt(t *testing.T, job *cluster.Job) {
+	t.Helper()
+	blocked := regexp.MustCompile(`SigBlk:\s*([0-9a-f]+)`)
+	cluster.Until(t, cluster.StartLimit, "the waiting thread blocks SIGINT", func() error {
+		threads, _ := filepath.Glob(fmt.Sprintf("/proc/%d/task/*", job.Pid()))
+		for _, thread := range threads {
+			call, _ := os.ReadFile(thread + "/syscall")
+			status, _ := os.ReadFile(thread + "/status")
+			if match := blocked.FindSubmatch(status); match != nil && strings.HasPrefix(string(call), fmt.Sprint(unix.SYS_GETXATTR, " ")) {
+				if mask, _ := strconv.ParseUint(string(match[1]), 16, 64); mask&(1<<(unix.SIGINT-1)) != 0 {
+					return nil
+				}
+			}
+		}
+		return errors.New("no thread in getxattr does")
+	})
 }
 
 func TestRestartRefusesBadInput(t *testing.T) {
