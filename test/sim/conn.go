@@ -187,8 +187,13 @@ func (c *conn) Write(p []byte) (n int, err error) {
 	for len(p) > 0 {
 		switch room := window - s.unread; {
 		case s.broken != nil:
-			c.in.end(s.broken) // also if what says so cannot arrive: who writes to a socket that is reset reads no more
-			return n, s.broken
+			// A reset socket reads no more, also if the reset cannot arrive. The peer's Write locks the
+			// two streams in the other order, so never hold both.
+			err := s.broken
+			s.mu.Unlock()
+			c.in.end(err)
+			s.mu.Lock()
+			return n, err
 		case c.late(&c.writes):
 			return n, os.ErrDeadlineExceeded
 		case room > 0:
