@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/distrifs/distrifs/client/clienttest"
+	"github.com/distrifs/distrifs/internal/testsize"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
@@ -274,6 +275,7 @@ func TestACopyOfUnknownFate(t *testing.T) {
 
 // Random copies among two files against a model.
 func TestCopiesAgainstModel(t *testing.T) {
+	testsize.Exhaustive(t)
 	eachCluster(t, clienttest.Options{}, testCopiesAgainstModel)
 }
 

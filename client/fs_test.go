@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/distrifs/distrifs/client"
+	"github.com/distrifs/distrifs/internal/testsize"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -133,6 +134,7 @@ func TestOSFollowsItsContext(t *testing.T) {
 }
 
 func TestOSDifferencesFromPackageOS(t *testing.T) {
+	testsize.Exhaustive(t)
 	c := newSDKCluster(t)(client.Options{})
 	o := c.OS(t.Context())
 	_, err := c.Mknod(t.Context(), client.Cred{}, c.Root(), "fifo", syscall.S_IFIFO|0o666, 0)

@@ -15,6 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/distrifs/distrifs/client/clienttest"
+	"github.com/distrifs/distrifs/internal/testsize"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -75,6 +76,7 @@ func closeOpened(f io.Closer, err error) error {
 func errorOf(_ any, err error) error { return err }
 
 func TestPathCallsMatchPackageOS(t *testing.T) {
+	testsize.Exhaustive(t)
 	eachCluster(t, clienttest.Options{}, testPathCallsMatchPackageOS)
 }
 
@@ -151,6 +153,7 @@ func testDefaultCredFollowsTheUmask(t *testing.T, cluster servers) {
 }
 
 func TestAppendPositionMatchesPackageOS(t *testing.T) {
+	testsize.Exhaustive(t)
 	eachCluster(t, clienttest.Options{}, testAppendPositionMatchesPackageOS)
 }
 

@@ -19,6 +19,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/distrifs/distrifs/client"
+	"github.com/distrifs/distrifs/internal/testsize"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -185,7 +186,7 @@ func eachUser(t *testing.T, test func(w *twins)) {
 		test(&twins{t: t, cluster: clusterCalls(connect(opts).OS(t.Context())), base: base, uid: uid, gid: gid})
 	}
 	t.Run("current user", func(t *testing.T) { run(t, os.Geteuid(), os.Getegid(), client.Options{}) })
-	if os.Geteuid() == 0 && !testing.Short() { // slow: every path component is a round trip
+	if os.Geteuid() == 0 {
 		cred := client.Cred{UID: 4711, GID: 4712, Umask: 0o027}
 		t.Run("unprivileged", func(t *testing.T) { run(t, 4711, 4712, client.Options{Cred: cred, NamesBehind: true}) })
 	}
@@ -329,6 +330,8 @@ func (w *twins) runOnSamples(calls []pathCall, names []string, other string) {
 }
 
 func TestOSMatchesPackageOS(t *testing.T) {
+	testsize.Exhaustive(t)
+	testsize.Long(t)
 	eachUser(t, func(w *twins) {
 		calls := w.pathCalls()
 		w.runOnSamples(calls, samplePaths, "f")
@@ -350,6 +353,8 @@ func TestOSTruncateNeedsPermissionWhileTheFileIsOpen(t *testing.T) {
 }
 
 func TestOSArgumentsMatchPackageOS(t *testing.T) {
+	testsize.Exhaustive(t)
+	testsize.Long(t)
 	eachUser(t, func(w *twins) {
 		var calls []pathCall
 		add := func(name string, fn func(s osCalls, name string) error) {
@@ -373,6 +378,7 @@ func TestOSArgumentsMatchPackageOS(t *testing.T) {
 }
 
 func TestOSFileMatchesPackageOS(t *testing.T) {
+	testsize.Exhaustive(t)
 	read := func(f osFile, n int) string {
 		p := make([]byte, n)
 		n, err := f.Read(p)
@@ -431,6 +437,8 @@ func TestOSFileMatchesPackageOS(t *testing.T) {
 }
 
 func TestRandomOSCallsMatchPackageOS(t *testing.T) {
+	testsize.Exhaustive(t)
+	testsize.Long(t)
 	eachUser(t, func(w *twins) {
 		// RemoveAll leaves different remains when it fails, and a foreign owner brings in the
 		// fs.protected_hardlinks and fs.protected_regular settings of the host.

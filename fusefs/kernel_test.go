@@ -20,6 +20,7 @@ import (
 
 	"github.com/distrifs/distrifs/fusefs/internal/mountpoint"
 	"github.com/distrifs/distrifs/internal/mounts"
+	"github.com/distrifs/distrifs/internal/testsize"
 	"github.com/distrifs/distrifs/test/kernels"
 )
 
@@ -79,20 +80,9 @@ func (s *served) line() string {
 	return strings.TrimSuffix(line, "\n")
 }
 
-// needFUSE skips a test that mounts only under -short. Otherwise a missing device is a failure.
-func needFUSE(t testing.TB) {
-	t.Helper()
-	if testing.Short() {
-		t.Skip("mounts a filesystem")
-	}
-	if _, err := os.Stat(mountpoint.Device); err != nil {
-		t.Fatalf("these tests mount: %v: load the module (modprobe fuse), or give the container this device", err)
-	}
-}
-
 func startServing(t testing.TB, dir, options string) *served {
 	t.Helper()
-	needFUSE(t)
+	testsize.RequireMount(t)
 	cmd := exec.Command(os.Args[0])
 	cmd.Env = append(os.Environ(), serveVariable+"="+dir, "FUSEFS_TEST_OPTIONS="+options)
 	cmd.Stderr = os.Stderr

@@ -11,13 +11,14 @@ import (
 
 	"github.com/distrifs/distrifs/fusefs/internal/mountpoint"
 	"github.com/distrifs/distrifs/internal/mounts"
+	"github.com/distrifs/distrifs/internal/testsize"
 	"github.com/distrifs/distrifs/proto"
 )
 
 const emulationVariable = "DISTRIFS_TEST_KERNEL"
 
 func TestProbeFindsWhatAKernelLacks(t *testing.T) {
-	needFUSE(t)
+	testsize.RequireMount(t)
 	native, err := ProbeKernel()
 	noError(t, err)
 	t.Logf("this kernel lacks %v", native)
@@ -39,7 +40,7 @@ func TestProbeFindsWhatAKernelLacks(t *testing.T) {
 }
 
 func TestBothPrivateMountsAgreeAndLeaveNothing(t *testing.T) {
-	needFUSE(t)
+	testsize.RequireMount(t)
 	temp, log := t.TempDir(), slog.New(slog.DiscardHandler)
 	t.Setenv("TMPDIR", temp)
 	got, want := findQuirks(mountpoint.PrivateByTempDir, log), findQuirks(anyPrivateMount, log)
@@ -64,7 +65,7 @@ func TestKernelThatCannotBeProbedHasAllQuirks(t *testing.T) {
 }
 
 func TestKernelWithoutARequiredFeatureIsRefused(t *testing.T) {
-	needFUSE(t)
+	testsize.RequireMount(t)
 	t.Setenv(emulationVariable, "5.10")
 	dir := t.TempDir()
 	_, probed := ProbeKernel()

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/distrifs/distrifs/internal/footprint"
+	"github.com/distrifs/distrifs/internal/testsize"
 	"github.com/distrifs/distrifs/meta/internal/state"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/listing"
@@ -385,6 +386,7 @@ func TestLoggedFootprintCoversEveryLeaseAtAllTimes(t *testing.T) {
 }
 
 func TestFootprintCostsFewLogRecords(t *testing.T) {
+	testsize.Exhaustive(t)
 	inCluster(t, 0, withLeases, func(c *cluster) {
 		files, one := c.someFiles(3000), c.holder()
 		defer one.vanish()

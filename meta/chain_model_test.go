@@ -10,6 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/distrifs/distrifs/internal/testsize"
 	"github.com/distrifs/distrifs/meta/internal/state"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
@@ -235,6 +236,7 @@ func (p predicament) wanted() string {
 
 // Each state of a member counts once as the best there is.
 func TestChainRecovers(t *testing.T) { // G7, L1
+	testsize.Exhaustive(t)
 	for _, members := range [][3]holding{
 		{current, current, current},
 		{currentUnclean, beforeUnclean, current},
@@ -267,6 +269,7 @@ func TestChainRecovers(t *testing.T) { // G7, L1
 
 // The same for chains at random.
 func TestAnyChainRecovers(t *testing.T) { // G7, L1
+	testsize.Exhaustive(t)
 	random := rand.New(rand.NewPCG(4, 7))
 	for range *chainRounds {
 		p := predicament{version: 1 + random.Uint64N(2)}

@@ -8,6 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/distrifs/distrifs/internal/testsize"
 	"github.com/distrifs/distrifs/meta/internal/session"
 	"github.com/distrifs/distrifs/meta/internal/state"
 	"github.com/distrifs/distrifs/proto"
@@ -225,6 +226,7 @@ var conversions = map[string]struct {
 
 // The master crashes during each command to a chunkserver, and so after each log record.
 func TestCrashAtEveryStepOfAConversion(t *testing.T) {
+	testsize.Exhaustive(t)
 	const latency = 10 * time.Millisecond
 	for name, test := range conversions {
 		t.Run(name, func(t *testing.T) {

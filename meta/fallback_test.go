@@ -6,6 +6,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/distrifs/distrifs/internal/testsize"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
@@ -49,6 +50,7 @@ func TestWhoWasGivenUpIsGoneBackTo(t *testing.T) { // G1
 
 // Two members are away for a while, and what the third has is damaged, which nobody has noticed: it is not relied on.
 func TestNobodyIsGivenUpForADamagedReplica(t *testing.T) { // G1
+	testsize.Exhaustive(t)
 	inCluster(t, 5, Config{}, func(c *cluster) {
 		one := c.connect(&pb.Hello{})
 		defer one.vanish()
@@ -93,6 +95,7 @@ func TestNobodyIsGivenUpForADamagedReplica(t *testing.T) { // G1
 // One member is away for a while, and both others are damaged in the same block, which nobody has noticed. The first one
 // is given up, but its older replica has the block: with it another is put right.
 func TestWhatOnlyAnOlderReplicaHasIsFetched(t *testing.T) { // G1
+	testsize.Exhaustive(t)
 	inCluster(t, 5, Config{}, func(c *cluster) {
 		one := c.connect(&pb.Hello{})
 		defer one.vanish()

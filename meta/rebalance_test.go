@@ -5,6 +5,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/distrifs/distrifs/internal/testsize"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
@@ -134,6 +135,8 @@ func TestRebalanceGoesOnWithItsBatch(t *testing.T) {
 // A file that is written to without end, or chunkservers that take nothing, do not keep it from
 // ending.
 func TestRebalanceEndsWhereNothingCanBeMoved(t *testing.T) {
+	testsize.Exhaustive(t)
+	testsize.Long(t)
 	for _, why := range []string{"written to", "refused"} {
 		t.Run(why, func(t *testing.T) {
 			inCluster(t, 3, Config{}, func(c *cluster) {

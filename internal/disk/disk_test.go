@@ -14,6 +14,7 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/distrifs/distrifs/internal/testsize"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -95,6 +96,7 @@ func TestNames(t *testing.T) {
 
 // The same random calls leave the same bytes in both filesystems and in a slice.
 func TestFileAgainstSlice(t *testing.T) {
+	testsize.Exhaustive(t)
 	implementations(t, func(t *testing.T, fsys FS, dir string) {
 		const limit = 40_000
 		random := rand.New(rand.NewPCG(1, 2))

@@ -19,6 +19,7 @@ import (
 
 	"github.com/cespare/xxhash/v2"
 
+	"github.com/distrifs/distrifs/internal/testsize"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
@@ -189,6 +190,7 @@ func TestGoldenShards(t *testing.T) {
 // With up to m shards lost, every read and rebuild is right. With more, it is right or fails.
 // The geometry does not depend on the size of a cell, so a small one stands in for 64 KiB.
 func TestEveryLossPattern(t *testing.T) {
+	testsize.Exhaustive(t)
 	const cell = 64
 	random := rand.New(rand.NewPCG(1, 2))
 	for _, l := range []Layout{{4, 2, cell, 0}, {6, 3, cell, 0}, {2, 4, cell, 0}} {

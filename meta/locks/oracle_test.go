@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/distrifs/distrifs/internal/ranges"
+	"github.com/distrifs/distrifs/internal/testsize"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -199,6 +200,7 @@ func (o *oracle) compare(table *Table) error {
 
 // A table does what the oracle does, in every answer, turn and byte.
 func TestAgainstOracle(t *testing.T) {
+	testsize.Exhaustive(t)
 	answers := map[string]int{}
 	for seed := range uint64(100) {
 		random := rand.New(rand.NewPCG(seed, 1))

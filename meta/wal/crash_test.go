@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	"github.com/distrifs/distrifs/internal/disk"
+	"github.com/distrifs/distrifs/internal/testsize"
 )
 
 // storm is proposers at work on one group, and the list of what they were told.
@@ -164,6 +165,8 @@ func exactlyOnce(t *testing.T, list []string) {
 // starting, proposing, taking a checkpoint and closing. What was acknowledged is
 // there after the next start, and after a power cut.
 func TestEveryCallFailsInTurn(t *testing.T) {
+	testsize.Exhaustive(t)
+	testsize.Long(t)
 	ops := []disk.Op{disk.OpOpen, disk.OpMkdir, disk.OpRemove, disk.OpRename, disk.OpReadDir, disk.OpStat,
 		disk.OpSyncDir, disk.OpLock, disk.OpRead, disk.OpWrite, disk.OpSync, disk.OpTruncate}
 	base := withCheckpoints(t)

@@ -15,6 +15,7 @@ import (
 	"testing"
 
 	"github.com/distrifs/distrifs/internal/disk"
+	"github.com/distrifs/distrifs/internal/testsize"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -106,6 +107,7 @@ func (c *replayCounter) Apply(r Record) any {
 
 // G8: every byte of the newer checkpoint may be damaged; the older one serves.
 func TestRecoveryFromTheOlderCheckpoint(t *testing.T) {
+	testsize.Exhaustive(t)
 	m := withCheckpoints(t)
 	newest := checkpointName(40)
 	good := read(t, m, newest)
@@ -208,6 +210,8 @@ func TestLogThatEndsBeforeTheCheckpoint(t *testing.T) {
 
 // A log may be cut anywhere, or end in zeros anywhere: what is left of it counts.
 func TestTornTailAtEveryByte(t *testing.T) {
+	testsize.Exhaustive(t)
+	testsize.Long(t)
 	m := written(t, tiny(nil), 8)
 	name := segmentName(1)
 	good := read(t, m, name)
@@ -251,6 +255,8 @@ func recordEnds(t testing.TB, segment []byte) (ends []int) {
 
 // G8: after any flipped bit the log is cut at its tail or refused, never skipped.
 func TestBitFlipAtEveryByte(t *testing.T) {
+	testsize.Exhaustive(t)
+	testsize.Long(t)
 	const entries = 60
 	m := written(t, tiny(nil), entries)
 	names := segmentFiles(t, m)

@@ -18,6 +18,8 @@ import (
 
 	"golang.org/x/exp/apidiff"
 	"golang.org/x/tools/txtar"
+
+	"github.com/distrifs/distrifs/internal/testsize"
 )
 
 const module = "github.com/distrifs/distrifs/"
@@ -120,6 +122,7 @@ func recordRelease(t *testing.T, dir string) {
 }
 
 func TestReleasedAPIIsKept(t *testing.T) {
+	testsize.Long(t)
 	if *recordFrom != "" {
 		recordRelease(t, *recordFrom)
 	}

@@ -10,7 +10,10 @@ import (
 	"github.com/distrifs/distrifs/test/cluster"
 )
 
-func TestMain(m *testing.M) { cluster.Main(m) }
+func TestMain(m *testing.M) {
+	cluster.ShippedTimers()
+	cluster.Main(m)
+}
 
 // stage is what the workloads share.
 type stage struct {

@@ -9,6 +9,9 @@
 // prints a timeline: when what happens to whom, how long it takes until all replicas are there
 // again, the longest system call of a program meanwhile, and how many bytes were verified so far.
 //
+// Without -chaos.time, a run has a fixed number of faults: those of identities and policies, and then
+// -chaos.faults of the plan. It prints the kinds that it left out.
+//
 // With -chaos.masters 3, as in make chaos, each master shares a host with a chunkserver, "the
 // master" is the leader, and the faults of masters_test.go are added.
 //

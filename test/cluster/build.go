@@ -7,6 +7,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"runtime/debug"
 	"strconv"
 	"strings"
 	"sync"
@@ -106,8 +107,8 @@ func NeedsProgram(t testing.TB, name string) {
 // Binary gives the path of one of our programs.
 func Binary(t testing.TB, name string) string {
 	t.Helper()
-	if testing.Short() {
-		t.Skip("runs real processes")
+	if testing.Short() && inSystemSuite() {
+		t.Skip("a system test; run it without -short")
 	}
 	if !binaries.main {
 		t.Fatal("the package needs: func TestMain(m *testing.M) { cluster.Main(m) }")
@@ -130,6 +131,13 @@ func Binary(t testing.TB, name string) string {
 	return path
 }
 
+// inSystemSuite reports whether the tested package is below a directory named test. test/run runs
+// those without -short, and all others only with it.
+func inSystemSuite() bool {
+	info, ok := debug.ReadBuildInfo()
+	return ok && strings.Contains(info.Path, "/test/")
+}
+
 // find takes the programs from the directory built, or builds them if that is empty.
 func (p *programs) find(built string, race bool) {
 	if built != "" {
@@ -143,6 +151,7 @@ func (p *programs) find(built string, race bool) {
 	p.err = build(p.dir, race)
 }
 
+// build builds programs that check their invariants, unless benchmarks are to run them.
 func build(dir string, race bool) error {
 	root, err := ModuleRoot()
 	if err != nil {
@@ -151,6 +160,8 @@ func build(dir string, race bool) error {
 	args := []string{"build", "-o", dir + "/"}
 	if race {
 		args = append(args, "-race")
+	} else if flag.Lookup("test.bench").Value.String() == "" {
+		args = append(args, "-tags", "invariants")
 	}
 	cmd := exec.Command("go", append(args, "./cmd/...")...)
 	cmd.Dir = root

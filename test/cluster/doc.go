@@ -25,9 +25,12 @@
 // Nothing waits for a fixed time. Everything waits for a condition, with a limit
 // that only a fault reaches.
 //
-// test/run builds the programs under test once for all packages. They have the race detector in
-// make test-full, unless a package wants none (WithoutRaceDetector, WithRaceDetector). Without
-// test/run a test binary builds its own, with the race detector if it has that itself.
+// Leases and sessions last long by default, so that a busy machine changes no verdict (timers.go).
+// A test that needs short timers sets them in MasterArgs, and calls testsize.Timers.
+//
+// test/run builds the programs under test once for all packages, and they check their invariants.
+// Its race steps repeat some tests with the race detector (RaceEvery, WithRaceDetector). Without
+// test/run a test binary builds its own programs, with the race detector if it has that itself.
 // A data race or a panic in any log fails the test. Every process is ended at the end of
 // its test, by its own pid; if the test binary itself is killed they die with it.
 //

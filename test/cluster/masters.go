@@ -34,6 +34,9 @@ func (c *Cluster) masterArgs() []string {
 	if WithoutLeases() {
 		return append([]string{"--lease-time", "0"}, c.o.MasterArgs...)
 	}
+	if c.wantsLongTimers() {
+		return slices.Concat(longTimers, c.o.MasterArgs)
+	}
 	return c.o.MasterArgs
 }
 

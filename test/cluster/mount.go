@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/distrifs/distrifs/internal/auth"
+	"github.com/distrifs/distrifs/internal/testsize"
 )
 
 // fuseMagic is the type that statfs(2) gives for FUSE, as stat(1) prints it.
@@ -36,12 +37,7 @@ func (c *Cluster) Mount(args ...string) *Mount {
 // NewMount prepares a mount and leaves it to the test to Launch it.
 func (c *Cluster) NewMount(args ...string) *Mount {
 	c.t.Helper()
-	f, err := os.OpenFile("/dev/fuse", os.O_RDWR, 0)
-	if err != nil {
-		// No skip: a run that mounts nothing would prove nothing.
-		c.t.Fatalf("these tests mount: %v: load the module (modprobe fuse), or give the container --device /dev/fuse --cap-add SYS_ADMIN", err)
-	}
-	f.Close()
+	testsize.RequireMount(c.t)
 	name := fmt.Sprintf("mount-%d", len(c.Mounts))
 	m := &Mount{Process: c.process(name, "distrifs-mount"), Path: filepath.Join(c.Dir, name), c: c}
 	m.Address, m.Host = m.Path, c.o.Network.Host(c.t, name)

@@ -12,6 +12,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/distrifs/distrifs/internal/testsize"
 	"github.com/distrifs/distrifs/test/cluster"
 	"github.com/distrifs/distrifs/test/internal/expect"
 )
@@ -165,6 +166,7 @@ func counted(dir string) (int, error) {
 // left behind after the lease time: what it had not sent by then is lost, and it says so.
 // G2, G4
 func TestNamesBehindInAStorm(t *testing.T) {
+	testsize.Timers(t)
 	c, a, b := two(t, "--lease-time", "2s")
 	for round := range 2 {
 		stops := round == 1

@@ -17,6 +17,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/distrifs/distrifs/internal/testsize"
 	"github.com/distrifs/distrifs/test/cluster"
 	"github.com/distrifs/distrifs/test/internal/expect"
 	"github.com/distrifs/distrifs/test/kernels"
@@ -196,6 +197,7 @@ func sharedNames(args []string) error {
 // An entry may time out by itself just while it is being invalidated. The mount counts that apart, and
 // it may happen in one round of ten. A wait that a workload causes would be in every round.
 func TestSharingADirectoryWaitsForNoTimer(t *testing.T) {
+	testsize.Timers(t)
 	c, a, b, addresses := measured(t)
 	var last map[string]int
 	run := func(name string) {
@@ -276,6 +278,7 @@ func total(counts map[string]int) (sum int) {
 // those, 5 lookups of the file, and 10 requests for its create, write, rename, open, read, unlink and
 // two closes. Of the calls to the master, 2 are the kernel's lookups of the two new names.
 func TestBudgetsOfAContendedDirectory(t *testing.T) {
+	testsize.Timers(t)
 	c, a, b, addresses := measured(t)
 	for name, budget := range map[string][2]int{"handoff": {24, 6}, "lock by mkdir": {8, 3}, "handoff of a directory": {28, 6}} {
 		lines := strings.Split(c.Job("name budget", append([]string{name, a.Path, b.Path}, addresses...)...).Must(), "\n")

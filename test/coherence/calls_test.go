@@ -12,6 +12,7 @@ import (
 
 	"github.com/distrifs/distrifs/client"
 	"github.com/distrifs/distrifs/internal/acl"
+	"github.com/distrifs/distrifs/internal/testsize"
 	"github.com/distrifs/distrifs/proto/pb"
 	"github.com/distrifs/distrifs/test/cluster"
 	"github.com/distrifs/distrifs/test/internal/expect"
@@ -123,6 +124,7 @@ func TestNamesBehindCostNoCalls(t *testing.T) {
 // Who removes all files of a directory that another client has filled does not wait for the master's log at each, however
 // many there are, and in whatever order. Any call waits for it: the removals before have to be durable.
 func TestRemovingManyFilesWaitsForFew(t *testing.T) {
+	testsize.Long(t)
 	const files = 30_000
 	cluster.NeedsLeases(t)
 	c := cluster.Start(t, cluster.Options{Background: -1, Plain: true, Memory: true})
@@ -226,6 +228,7 @@ func TestCommitsCostNoCalls(t *testing.T) {
 
 // A listing takes a call for a thousand names, also where nothing may be kept of what it tells.
 func TestALongListingTakesFewCalls(t *testing.T) {
+	testsize.Long(t)
 	const names = 5000
 	for name, args := range map[string][]string{"leases": nil, "no leases": {"--lease-time", "0"}} {
 		t.Run(name, func(t *testing.T) {

@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/distrifs/distrifs/internal/testsize"
 	"github.com/distrifs/distrifs/test/cluster"
 	"github.com/distrifs/distrifs/test/internal/expect"
 )
@@ -153,6 +154,7 @@ const leaseTime = 2 * time.Second
 // A mount that is stopped delays others for the time of a lease at most, and shows
 // nothing old when it goes on. One that is killed, likewise.
 func TestAStoppedMountDelaysOthersForALease(t *testing.T) {
+	testsize.Timers(t)
 	c, a, b := two(t, "--lease-time", leaseTime.String(), "--session-timeout", "60s")
 	c.Shell(a.Path, "mkdir dir; echo 1 >dir/counter; ls dir/absent 2>/dev/null || true")
 	c.Shell(b.Path, "grep 1 dir/counter; ! ls dir/absent 2>/dev/null")
@@ -173,6 +175,7 @@ func TestAStoppedMountDelaysOthersForALease(t *testing.T) {
 
 // The master is started anew while two mounts work on one file.
 func TestARestartOfTheMaster(t *testing.T) {
+	testsize.Timers(t)
 	c, a, b := two(t, "--lease-time", leaseTime.String())
 	c.Shell(a.Path, "echo 0 >counter; head -c 98304 /dev/zero >file")
 	watcher := c.Job("watch", filepath.Join(b.Path, "counter"), "60")

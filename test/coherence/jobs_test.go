@@ -268,6 +268,7 @@ func overwrite(args []string) error {
 	writers, _ := strconv.Atoi(args[3])
 	millis, _ := strconv.Atoi(args[4])
 	const block, blocks = 4096, 24
+	const minRounds = 20 // however slow the machine is
 	flags := os.O_RDWR | os.O_CREATE
 	if how == "direct" {
 		flags |= unix.O_DIRECT
@@ -291,7 +292,7 @@ func overwrite(args []string) error {
 	}
 	end := time.Now().Add(time.Duration(millis) * time.Millisecond)
 	rounds := 0
-	for ; time.Now().Before(end); rounds++ {
+	for ; rounds < minRounds || time.Now().Before(end); rounds++ {
 		for k := mine; k < blocks; k += writers {
 			off := int64(k * block)
 			for i := range p {

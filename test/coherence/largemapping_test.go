@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sync/errgroup"
 	"golang.org/x/sys/unix"
 
+	"github.com/distrifs/distrifs/internal/testsize"
 	"github.com/distrifs/distrifs/test/cluster"
 	"github.com/distrifs/distrifs/test/internal/expect"
 )
@@ -62,9 +63,7 @@ func TestLargeMappingKeepsItsStores(t *testing.T) {
 }
 
 func TestHugeSparseMappingKeepsItsStores(t *testing.T) { // G3
-	if testing.Short() {
-		t.Skip("reads more than 2 GiB through a mapping")
-	}
+	testsize.Long(t)
 	for _, event := range []string{"chmod", "masters transfer"} {
 		t.Run(event, func(t *testing.T) { checkLargeMapping(t, event, "sparse", (*cluster.Cluster).Mount) })
 	}
@@ -176,6 +175,7 @@ func readRange(dir, name string, offset int64, n int) []byte {
 // Two mounts fill alternate batches of rows of an 80 MB array through mappings. Batches share
 // pages, but no byte has two writers. Only the first mount calls msync. G3
 func TestMappedRowsOfTwoMountsAreAllStored(t *testing.T) {
+	testsize.Long(t)
 	t.Parallel()
 	cluster.NeedsLeases(t)
 	c := cluster.Start(t, oneReplica)

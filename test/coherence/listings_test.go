@@ -15,6 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/distrifs/distrifs/client"
+	"github.com/distrifs/distrifs/internal/testsize"
 	"github.com/distrifs/distrifs/test/cluster"
 	"github.com/distrifs/distrifs/test/internal/expect"
 )
@@ -92,6 +93,7 @@ func keepAdding(t *testing.T, c *client.Client, dir string, atMost int64) (added
 // The creator still has exclusive leases on the files, and the directory is contended. Each stat
 // checks the directory's permissions with one GetAttr, and needs no other call.
 func TestListingABusyDirectoryTakesFewCalls(t *testing.T) {
+	testsize.Timers(t)
 	t.Parallel()
 	cluster.NeedsRoot(t, "to see the callers' system calls")
 	const files = 1500

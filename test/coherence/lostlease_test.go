@@ -10,6 +10,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/distrifs/distrifs/internal/testsize"
 	"github.com/distrifs/distrifs/test/cluster"
 	"github.com/distrifs/distrifs/test/internal/expect"
 )
@@ -19,6 +20,7 @@ func init() { cluster.Register("map across a fault", mapAcrossFault) }
 // A mapping has a clean and a dirty page when its mount loses the lease, and another mount writes to
 // both. The mapping's stores and the other mount's writes all survive. G3
 func TestMappingAfterLostLease(t *testing.T) {
+	testsize.Timers(t)
 	for name, during := range map[string]func(c *cluster.Cluster, a *cluster.Mount, write func()){
 		"recall": func(_ *cluster.Cluster, _ *cluster.Mount, write func()) { write() },
 		"master restart": func(c *cluster.Cluster, _ *cluster.Mount, write func()) {

@@ -10,6 +10,7 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/distrifs/distrifs/internal/testsize"
 	"github.com/distrifs/distrifs/test/cluster"
 )
 
@@ -55,6 +56,7 @@ func mkdirMoved(args []string) error {
 
 // A folder that one mount has moved is there for the other, whatever that one renames meanwhile.
 func TestMovedFoldersAreFoundAmongRenames(t *testing.T) { // G4
+	testsize.Long(t)
 	c, a, b := two(t)
 	c.Job("moved", a.Path, b.Path).Must()
 }

@@ -9,6 +9,7 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/distrifs/distrifs/internal/testsize"
 	"github.com/distrifs/distrifs/test/cluster"
 )
 
@@ -19,6 +20,7 @@ func init() {
 // Files that are read one behind the other are fetched before they are opened: never with bytes that
 // were overwritten before that, by the other mount or by this one. G3
 func TestFilesOfARowAreNeverStale(t *testing.T) {
+	testsize.Long(t)
 	c, a, b := two(t)
 	if out, err := c.Job("rows", a.Path, b.Path).Wait(cluster.JobLimit); err != nil {
 		t.Errorf("%v: %s", err, out)

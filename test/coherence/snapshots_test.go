@@ -67,7 +67,7 @@ func TestLockedVolumeRefusesOpenDescriptorsOfAllMounts(t *testing.T) {
 	unlock, err := c.Client().LockVolume(t.Context(), "/v")
 	expect.NoError(t, err)
 	writeAll(syscall.EROFS)
-	c.Shell(a.Path, `test $(cat v/a v/b) = xx; cp v/b copy; (touch v/c 2>&1 || true) | grep -q Read-only`)
+	c.Shell(a.Path, `test $(cat v/a v/b) = xx; cp v/b copy; (touch v/c 2>&1 || true) | grep Read-only >/dev/null`)
 	expect.NoError(t, unlock(t.Context()))
 	writeAll(nil)
 	c.Shell(b.Path, `test $(cat v/a v/b) = xxxx`)

@@ -33,17 +33,18 @@ var stressWorkloads = map[string]func(*stress){
 }
 
 // Concurrent readers, mappings and writers on three mounts check what they see, while some of them
-// are starved and the master restarts. DISTRIFS_STRESS sets the time per workload. G3, G4
+// are starved and the master restarts. DISTRIFS_STRESS sets the rough time per workload. G3, G4
 func TestCachesUnderStress(t *testing.T) {
 	length, err := time.ParseDuration(cmp.Or(os.Getenv("DISTRIFS_STRESS"), "3s"))
 	expect.NoError(t, err)
+	restarts := int(length / (1500 * time.Millisecond)) // a count, so that a slow machine has as many
 	c, a, b := two(t)
 	third := c.Mount()
 	for name := range stressWorkloads {
 		t.Run(name, func(t *testing.T) {
 			job := c.Job("stress", name, a.Path, b.Path, third.Path)
 			expect.PrintedOrEnded(t, job, cluster.JobLimit, "running")
-			for end := time.Now().Add(length); time.Until(end) > time.Second && !job.Done(); {
+			for i := 0; i < restarts && !job.Done(); i++ {
 				time.Sleep(time.Second/2 + rand.N(time.Second/2))
 				c.Master.Kill()
 				c.Master.Launch()

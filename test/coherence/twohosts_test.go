@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sync/errgroup"
 	"golang.org/x/sys/unix"
 
+	"github.com/distrifs/distrifs/internal/testsize"
 	"github.com/distrifs/distrifs/test/cluster"
 )
 
@@ -80,7 +81,10 @@ func appendPositions(mounts []string) error {
 }
 
 // Two mounts take turns extending a file without zeros, while readers on both follow its end.
-func TestTailOfTwoWritersHasNoZeros(t *testing.T) { inBothNamespaces(t, "tail of two writers") } // G3
+func TestTailOfTwoWritersHasNoZeros(t *testing.T) { // G3
+	testsize.Timers(t)
+	inBothNamespaces(t, "tail of two writers")
+}
 
 func tailOfTwoWriters(mounts []string) error {
 	const records, recordSize, readersPerMount = 450, 60, 3

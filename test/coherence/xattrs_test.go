@@ -11,6 +11,7 @@ import (
 
 	"github.com/distrifs/distrifs/client"
 	"github.com/distrifs/distrifs/internal/acl"
+	"github.com/distrifs/distrifs/internal/testsize"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 	"github.com/distrifs/distrifs/test/cluster"
@@ -33,6 +34,7 @@ var (
 // Random calls about extended attributes go to two inodes: one of a client that answers what it can, one of
 // a client that always asks the master. Both are answered alike, and the master comes to hold what was answered. G2, G4
 func TestXattrsHereAreTheMasters(t *testing.T) {
+	testsize.Long(t)
 	const inodes, calls = 300, 12
 	cluster.NeedsLeases(t)
 	c := cluster.Start(t, cluster.Options{Memory: true})

@@ -14,6 +14,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/distrifs/distrifs/internal/testsize"
 	"github.com/distrifs/distrifs/test/cluster"
 	"github.com/distrifs/distrifs/test/internal/expect"
 )
@@ -21,9 +22,21 @@ import (
 // quickDeath makes the master give up a silent chunkserver, and repair, sooner than by default.
 var quickDeath = []string{"--dead-after", "2s", "--repair-delay", "1s"}
 
+// The shortest proof of fault tolerance, for make test. No timer has to expire.
+func TestDataOutlivesAChunkserver(t *testing.T) { // G1, G6
+	t.Parallel()
+	c := cluster.Start(t, cluster.Options{ChunkSize: 1 << 20})
+	m := c.Mount()
+	c.Shell(m.Path, "seq 400000 >before; sync before")
+	c.Chunkservers[0].Kill()
+	c.Shell(m.Path, "seq 400000 >after; sync after")
+	c.Shell(c.Mount().Path, "seq 400000 | cmp - before; cmp before after")
+}
+
 // Each chunkserver in turn is killed under a writer and a reader. Neither sees an
 // error, every byte is right, and the cluster gets back to three replicas.
 func TestChunkserverKilledUnderLoad(t *testing.T) { // G1, G3, G6, G7
+	testsize.Timers(t)
 	t.Parallel()
 	c := cluster.Start(t, cluster.Options{ChunkSize: 1 << 20, MasterArgs: quickDeath})
 	m := c.Mount()
@@ -120,6 +133,7 @@ func writeUntil(args []string) error {
 // A flipped byte in a chunk file is never returned: another replica answers, and
 // the bad one is replaced.
 func TestFlippedByteIsNeverReturned(t *testing.T) { // G5
+	testsize.Timers(t)
 	t.Parallel()
 	c := cluster.Start(t, cluster.Options{ChunkSize: 1 << 20, MasterArgs: quickDeath})
 	m := c.Mount()
@@ -145,6 +159,7 @@ func TestFlippedByteIsNeverReturned(t *testing.T) { // G5
 // Every replica of a file is damaged, each in another block: all of it can be read, and the replicas are put right with
 // each other's blocks.
 func TestEveryReplicaIsDamagedSomewhere(t *testing.T) { // G1, G5
+	testsize.Timers(t)
 	t.Parallel()
 	c := cluster.Start(t, cluster.Options{ChunkSize: 1 << 20, MasterArgs: quickDeath})
 	m := c.Mount()
@@ -168,6 +183,7 @@ func TestEveryReplicaIsDamagedSomewhere(t *testing.T) { // G1, G5
 // With fewer live chunkservers than replicas, writes go on down to min-replicas;
 // below, they are refused and never acknowledged.
 func TestWritesNeedMinReplicas(t *testing.T) { // G6
+	testsize.Timers(t)
 	t.Parallel()
 	c := cluster.Start(t, cluster.Options{ChunkSize: 1 << 20, MasterArgs: quickDeath})
 	m := c.Mount("--io-timeout", "5s")
@@ -187,6 +203,7 @@ func TestWritesNeedMinReplicas(t *testing.T) { // G6
 
 // A file system that is full says ENOSPC, and deleting makes room again.
 func TestFullChunkservers(t *testing.T) {
+	testsize.Timers(t)
 	cluster.NeedsRoot(t, "to mount a small disk")
 	t.Parallel()
 	store := filepath.Join(t.TempDir(), "small")
@@ -214,6 +231,7 @@ func TestFullChunkservers(t *testing.T) {
 // When all chunkservers die at once, what was acknowledged is read as soon as they
 // are back, and who was writing goes on as if nothing had been.
 func TestAllChunkserversKilled(t *testing.T) { // G1, G3
+	testsize.Timers(t)
 	t.Parallel()
 	c := cluster.Start(t, cluster.Options{ChunkSize: 1 << 20, MasterArgs: quickDeath})
 	m := c.Mount()

@@ -8,12 +8,14 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/distrifs/distrifs/internal/testsize"
 	"github.com/distrifs/distrifs/test/cluster"
 	"github.com/distrifs/distrifs/test/internal/expect"
 )
 
 // A strict O_DIRECT write survives its mount, whether it overwrites, extends or starts a chunk.
 func TestStrictDirectWritesOutliveTheMount(t *testing.T) {
+	testsize.Timers(t)
 	t.Parallel()
 	const chunk = 1 << 20
 	c := cluster.Start(t, cluster.Options{ChunkSize: chunk, MasterArgs: []string{"--lease-time", "1s"}})

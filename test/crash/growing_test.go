@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"testing"
 
+	"github.com/distrifs/distrifs/internal/testsize"
 	"github.com/distrifs/distrifs/test/cluster"
 	"github.com/distrifs/distrifs/test/internal/expect"
 )
@@ -47,6 +48,7 @@ func keepLog(args []string) error {
 // The master hears seldom of a file that is appended to and synced. Its writer's machine dies, alone, with the master, or with
 // a chunkserver: all that was synced is there, and nothing but what was written. G1, G7, G8
 func TestALogOutlivesItsWriter(t *testing.T) {
+	testsize.Timers(t)
 	t.Parallel()
 	c := cluster.Start(t, cluster.Options{ChunkSize: 1 << 20, MasterArgs: []string{"--lease-time", "1s"}})
 	look := c.Mount()

@@ -8,10 +8,14 @@ import (
 	"testing"
 	"time"
 
+	"github.com/distrifs/distrifs/internal/testsize"
 	"github.com/distrifs/distrifs/test/cluster"
 )
 
-func TestMain(m *testing.M) { cluster.Main(m) }
+func TestMain(m *testing.M) {
+	cluster.ShippedTimers()
+	cluster.Main(m)
+}
 
 func init() { cluster.RaceEvery(3) }
 
@@ -25,6 +29,7 @@ var oneNode = cluster.Options{Chunkservers: 1}
 // make namespace calls. Every call that returned 0 is there afterwards, none is
 // there twice, and no call fails.
 func TestMasterKilledUnderAStorm(t *testing.T) { // G2, G4, G8
+	testsize.Long(t)
 	t.Parallel()
 	o := oneNode
 	o.MasterArgs = []string{"--checkpoint-bytes", "64KiB"}

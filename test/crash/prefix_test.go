@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/distrifs/distrifs/internal/testsize"
 	"github.com/distrifs/distrifs/test/cluster"
 	"github.com/distrifs/distrifs/test/internal/expect"
 )
@@ -50,6 +51,7 @@ func namesInOrder(args []string) error {
 // A mount is killed while it makes names faster than they are durable. What is left is a
 // prefix of what it did, with every file that was closed, and its bytes. G1, G2
 func TestKilledMountLeavesAPrefix(t *testing.T) {
+	testsize.Timers(t)
 	t.Parallel()
 	c := cluster.Start(t, cluster.Options{ChunkSize: 1 << 20, MasterArgs: []string{"--lease-time", "1s"}})
 	look := c.Mount()

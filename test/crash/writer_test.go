@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/distrifs/distrifs/internal/testsize"
 	"github.com/distrifs/distrifs/test/cluster"
 	"github.com/distrifs/distrifs/test/internal/expect"
 )
@@ -18,6 +19,7 @@ import (
 // replicas have what others lack. Afterwards all replicas are equal, byte by byte, and
 // they hold nothing but what was written.
 func TestWriterKilledInMidWrite(t *testing.T) { // G3, G7
+	testsize.Timers(t)
 	const chunk, size = 1 << 20, 2 << 20
 	c := cluster.Start(t, cluster.Options{ChunkSize: chunk, MasterArgs: append([]string{"--session-timeout", "3s", "--lease-time", "2s"}, quickDeath...)})
 	m := c.Mount()

@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/distrifs/distrifs/internal/testsize"
 	"github.com/distrifs/distrifs/test/cluster"
 	"github.com/distrifs/distrifs/test/internal/expect"
 )
@@ -153,6 +154,7 @@ func flip(t *testing.T, path string) byte {
 // A master that was stopped for longer than anybody may be silent has heard nobody, and
 // holds that against nobody: what a program writes meanwhile arrives.
 func TestMasterIsStoppedForLong(t *testing.T) {
+	testsize.Timers(t)
 	c := cluster.Start(t, cluster.Options{MasterArgs: []string{"--dead-after", "3s", "--session-timeout", "3s", "--lease-time", "2s"}})
 	m := c.Mount()
 	resumed := filepath.Join(t.TempDir(), "resumed")

@@ -10,5 +10,6 @@ import (
 func TestMain(m *testing.M) {
 	flag.Set("test.parallel", "6") // the tests mostly wait for timeouts
 	cluster.WithoutRaceDetector()
+	cluster.ShippedTimers()
 	cluster.Main(m)
 }

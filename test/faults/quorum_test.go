@@ -12,12 +12,14 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/distrifs/distrifs/client"
+	"github.com/distrifs/distrifs/internal/testsize"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/test/cluster"
 )
 
 // Requests wait in the socket of a paused leader. When it resumes, they are the first thing it sees.
 func TestResumedLeaderAnswersNothingStale(t *testing.T) {
+	testsize.Timers(t)
 	cluster.WithRaceDetector(t)
 	t.Parallel()
 	c := cluster.Start(t, group("--lease-time", "3s"))
@@ -62,6 +64,7 @@ func TestResumedLeaderAnswersNothingStale(t *testing.T) {
 }
 
 func TestPartitionedLeaderAnswersNothingStale(t *testing.T) {
+	testsize.Timers(t)
 	cluster.WithRaceDetector(t)
 	cluster.NeedsLeases(t)
 	t.Parallel()

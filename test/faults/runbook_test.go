@@ -8,6 +8,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/distrifs/distrifs/internal/testsize"
 	"github.com/distrifs/distrifs/test/cluster"
 	"github.com/distrifs/distrifs/test/internal/expect"
 )
@@ -33,6 +34,7 @@ func TestRunbookRollingRestart(t *testing.T) {
 }
 
 func TestRunbookRestoreAfterLosingTheMajority(t *testing.T) {
+	testsize.Timers(t)
 	cluster.WithRaceDetector(t)
 	t.Parallel()
 	// Each function runs while the group is whole, and returns how to get the source after the loss.

@@ -164,6 +164,6 @@ func TestACLsOnTwoMounts(t *testing.T) { // G2, G8
 	obeys("the master was killed and started again", a, b)
 	c.Shell(b.Path, `
 		umask 0; touch dir/new
-		getfacl -n dir/new | grep -q '^user:1001:rwx'
+		getfacl -n dir/new | grep '^user:1001:rwx' >/dev/null
 		test "$(stat -c %a dir/new)" = 660`)
 }

@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/distrifs/distrifs/client"
+	"github.com/distrifs/distrifs/internal/testsize"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/test/cluster"
 	"github.com/distrifs/distrifs/test/internal/expect"
@@ -20,6 +21,7 @@ const block = proto.BlockSize
 
 // The scenarios share a cluster, whose start takes longer than they do.
 func TestSpaceIsAccounted(t *testing.T) {
+	testsize.Timers(t)
 	c := cluster.Start(t, cluster.Options{ChunkSize: 1 << 20, Memory: true, MasterArgs: []string{"--lease-time", "1s"}})
 	blocksAgainstModel(t, c)
 	m, other := c.Mount(), c.Mount()

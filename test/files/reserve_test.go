@@ -10,6 +10,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/distrifs/distrifs/internal/testsize"
 	"github.com/distrifs/distrifs/test/cluster"
 	"github.com/distrifs/distrifs/test/internal/expect"
 )
@@ -119,6 +120,7 @@ func TestDfFollowsReservations(t *testing.T) {
 }
 
 func TestDeadWriterLeavesNothingInReservedChunks(t *testing.T) {
+	testsize.Timers(t)
 	t.Parallel()
 	c := cluster.Start(t, cluster.Options{ChunkSize: 1 << 20, Memory: true, MasterArgs: []string{"--lease-time", "1s"}})
 	m, other := c.Mount(), c.Mount()

@@ -83,7 +83,7 @@ func TestPrivilegesGoWithWriting(t *testing.T) {
 		"a write by somebody": `setpriv --reuid=1001 --regid=1001 --clear-groups --inh-caps=-all tee -a program </dev/stdin <<<more >/dev/null`,
 	} {
 		t.Setenv("CASE", name) // a name of its own: the other mount may remember an old one for a second
-		c.Shell(a.Path, `mkdir "$CASE"; cd "$CASE"; cp /bin/true program; chmod 777 program; setcap cap_net_raw+ep program; getcap program | grep -q net_raw`)
+		c.Shell(a.Path, `mkdir "$CASE"; cd "$CASE"; cp /bin/true program; chmod 777 program; setcap cap_net_raw+ep program; getcap program | grep net_raw >/dev/null`)
 		c.Shell(b.Path, `cd "$CASE"; `+change)
 		for _, m := range []*cluster.Mount{b, a} {
 			if out := c.Shell(m.Path, `getcap "$CASE/program"`); out != "" {

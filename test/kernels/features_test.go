@@ -5,13 +5,13 @@ import (
 	"testing"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/distrifs/distrifs/internal/testsize"
 )
 
 // With -v this lists what the kernel lacks.
 func TestProbesReachAVerdict(t *testing.T) {
-	if testing.Short() {
-		t.Skip("mounts a filesystem")
-	}
+	testsize.RequireMount(t)
 	for _, f := range []*Feature{FUSEStatx, FUSETmpfile, FUSEEntryExpiry, NoAppend, TmpfsDirectIO, TmpfsUserXattrs, TmpfsFineTimes, SecurityXattrCheck} {
 		present, err := f.probe()
 		if err != nil {

@@ -21,7 +21,10 @@ var (
 	failoversFlag = flag.Int("failovers", 1, "failovers per workload")
 )
 
-func TestMain(m *testing.M) { cluster.Main(m) }
+func TestMain(m *testing.M) {
+	cluster.ShippedTimers()
+	cluster.Main(m)
+}
 
 func init() {
 	cluster.WithoutRaceDetector()

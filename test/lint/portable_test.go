@@ -11,14 +11,14 @@ import (
 	"testing"
 
 	gopackages "golang.org/x/tools/go/packages"
+
+	"github.com/distrifs/distrifs/internal/testsize"
 )
 
 // Type-checking from source finds what a cross build would, without compiling the standard library
 // and gRPC once per platform.
 func TestOtherPlatformsTypeCheck(t *testing.T) {
-	if testing.Short() {
-		t.Skip("loads every dependency from source")
-	}
+	testsize.Long(t)
 	root, err := filepath.Abs("../..")
 	if err != nil {
 		t.Fatal(err)

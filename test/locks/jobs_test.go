@@ -13,7 +13,10 @@ import (
 	"github.com/distrifs/distrifs/test/cluster"
 )
 
-func TestMain(m *testing.M) { cluster.Main(m) }
+func TestMain(m *testing.M) {
+	cluster.ShippedTimers()
+	cluster.Main(m)
+}
 
 func init() {
 	cluster.Register("count", countJob)

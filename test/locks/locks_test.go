@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/distrifs/distrifs/internal/testsize"
 	"github.com/distrifs/distrifs/test/cluster"
 	"github.com/distrifs/distrifs/test/internal/expect"
 )
@@ -126,6 +127,7 @@ func TestDeadlockBetweenMounts(t *testing.T) {
 
 // A mount that is killed loses its locks when its session has expired.
 func TestKilledMountUnlocks(t *testing.T) {
+	testsize.Timers(t)
 	t.Parallel()
 	c, files := two(t)
 	hold(t, c, "fcntl", files[0])
@@ -138,6 +140,7 @@ func TestKilledMountUnlocks(t *testing.T) {
 // A lock outlives a crash of the master, a waiter goes on waiting, and nobody gets
 // between them.
 func TestMasterRestartKeepsLocks(t *testing.T) {
+	testsize.Timers(t)
 	t.Parallel()
 	c, files := two(t)
 	for kind := range lockers {
@@ -175,6 +178,7 @@ func TestLocalLocks(t *testing.T) {
 
 // Nor does it lose the locks of a mount that has had the file to itself, and kept them.
 func TestMasterRestartKeepsLocksOfAMountAlone(t *testing.T) {
+	testsize.Timers(t)
 	t.Parallel()
 	c, files := two(t)
 	kinds := []string{"flock", "fcntl"}

@@ -11,6 +11,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/distrifs/distrifs/internal/testsize"
 	"github.com/distrifs/distrifs/test/cluster"
 	"github.com/distrifs/distrifs/test/internal/expect"
 )
@@ -53,6 +54,7 @@ func writeJob(args []string) error {
 // A mount that the master has not heard of for too long has lost its locks (L8), and who
 // goes on writing under one is told.
 func TestASilentMountIsToldOfItsLostLocks(t *testing.T) {
+	testsize.Timers(t)
 	t.Parallel()
 	c, files := two(t)
 	goOn := filepath.Join(c.Dir, "go-on")
@@ -169,6 +171,7 @@ func (f *lostLock) check() error {
 
 // L8: nothing changes a file through a descriptor whose lock was lost, until it is locked again.
 func TestEveryModificationFailsAfterALostLock(t *testing.T) {
+	testsize.Timers(t)
 	t.Parallel()
 	c, _ := two(t)
 	c.Job("modify after losing locks", c.Mounts[0].Path, c.Mounts[1].Path, strconv.Itoa(c.Mounts[0].Worker())).Must()

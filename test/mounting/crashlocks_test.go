@@ -10,6 +10,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/distrifs/distrifs/internal/testsize"
 	"github.com/distrifs/distrifs/test/cluster"
 )
 
@@ -145,6 +146,7 @@ func init() {
 
 // An fcntl lock covers all descriptors of its process, and a flock only its own.
 func TestLocksThatHaveExpiredAreNotTakenBackAfterACrash(t *testing.T) {
+	testsize.Timers(t)
 	cluster.NeedsLeases(t)
 	s := newSceneOf(t, cluster.Options{Memory: true, MasterArgs: []string{"--lease-time", "2s"}})
 	holder := s.create("flock", "")

@@ -8,6 +8,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/distrifs/distrifs/internal/testsize"
 	"github.com/distrifs/distrifs/test/cluster"
 )
 
@@ -50,6 +51,7 @@ func TestCrashDuringTheWriteBackOfAMapping(t *testing.T) {
 
 // The lock is on another file than the mapping.
 func TestStoresBeforeAnUnlockOutliveTheMount(t *testing.T) {
+	testsize.Timers(t)
 	s := newSceneOf(t, cluster.Options{Memory: true, MasterArgs: []string{"--lease-time", "2s", "--session-timeout", "4s"}})
 	s.Shell(s.b.Path, "printf 0 >counter")
 	survivor := s.open(s.b, "counter", unix.O_RDWR)

@@ -18,12 +18,12 @@ func TestMountAndUmountByType(t *testing.T) {
 			echo hello >$dir/file # the mount answers as soon as mount has returned
 			test "$(findmnt -no SOURCE,FSTYPE $dir | xargs)" = "$master fuse.distrifs"
 			for option in rw noatime nosuid allow_other default_permissions; do
-				findmnt -no OPTIONS $dir | tr , '\n' | grep -qx "$option" || { echo "no $option"; exit 1; }
+				findmnt -no OPTIONS $dir | tr , '\n' | grep -x "$option" >/dev/null || { echo "no $option"; exit 1; }
 			done
 			umount $dir
 			! findmnt $dir; test -z "$(ls $dir)"`)
 	}
-	s.run(`mount -v -t distrifs -o ro,fsname=name,subtype=sub $master:/ $dir | grep -q "mounted on"
+	s.run(`mount -v -t distrifs -o ro,fsname=name,subtype=sub $master:/ $dir | grep "mounted on" >/dev/null
 		test "$(findmnt -no SOURCE,FSTYPE $dir | xargs)" = "name fuse.sub"
 		! touch $dir/new 2>$work/error; grep -q Read-only $work/error
 		umount -i $dir`)

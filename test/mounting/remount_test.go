@@ -15,8 +15,8 @@ func TestRemount(t *testing.T) {
 		! touch file 2>$work/error; grep -q Read-only $work/error
 		grep -q hello file
 		mount -o remount,rw $dir; echo more >>file
-		mount -o remount,noatime $dir; findmnt -no OPTIONS $dir | grep -q noatime
-		mount -o remount,io-timeout=30s,strictatime $dir; ! findmnt -no OPTIONS $dir | grep -q atime`)
+		mount -o remount,noatime $dir; findmnt -no OPTIONS $dir | grep noatime >/dev/null
+		mount -o remount,io-timeout=30s,strictatime $dir; ! findmnt -no OPTIONS $dir | grep atime >/dev/null`)
 	for _, c := range []struct{ option, word string }{
 		{"io-timeout=31s", "io-timeout is 30s and cannot be changed"},
 		{"hard", "hard is false and cannot be changed"},

@@ -8,11 +8,13 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/distrifs/distrifs/internal/testsize"
 	"github.com/distrifs/distrifs/test/cluster"
 )
 
 // The runbook of docs/BACKUP.md.
 func TestRestoreRunbook(t *testing.T) {
+	testsize.Timers(t)
 	scheduled := filepath.Join(t.TempDir(), "scheduled")
 	c := cluster.Start(t, cluster.Options{ChunkSize: 1 << 20, Memory: true, MasterArgs: []string{
 		"--lease-time", "2s", "--dead-after", "3s", "--backup-dir", scheduled,

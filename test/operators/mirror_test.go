@@ -37,7 +37,7 @@ func TestMirrorCommand(t *testing.T) {
 
 		script -qec "`+cluster.Binary(t, "distrifs")+` mirror v $M/copy --once --rate 4M --keep 2" /dev/null
 		cmp v/file $M/copy/.snapshots/mirror-*/file
-		(! touch $M/copy/new) 2>&1 | grep -q Read-only
+		(! touch $M/copy/new) 2>&1 | grep Read-only >/dev/null
 		fails 2 swapped mirror $B:/copy $A:/v
 		fails 1 swapped mirror verify $B:/copy $A:/v
 		fails 1 swapped mirror verify --repair $B:/copy $A:/v

@@ -11,11 +11,13 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/distrifs/distrifs/internal/testsize"
 	"github.com/distrifs/distrifs/test/cluster"
 	"github.com/distrifs/distrifs/test/internal/expect"
 )
 
 func TestReadinessThroughTheLossOfMasters(t *testing.T) {
+	testsize.Timers(t)
 	cluster.WithRaceDetector(t)
 	t.Parallel()
 	const http = "--http=127.0.0.1:0"

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/distrifs/distrifs/client"
+	"github.com/distrifs/distrifs/internal/testsize"
 	"github.com/distrifs/distrifs/test/cluster"
 	"github.com/distrifs/distrifs/test/internal/expect"
 )
@@ -64,6 +65,7 @@ func TestReportingCommands(t *testing.T) {
 }
 
 func TestEndingASessionFreesItsLocks(t *testing.T) {
+	testsize.Timers(t)
 	t.Parallel()
 	c := cluster.Start(t, cluster.Options{Chunkservers: 1, Memory: true, MasterArgs: []string{"--lease-time", "2s", "--session-timeout", "6s"}})
 	lock := func(one *client.Client) error {

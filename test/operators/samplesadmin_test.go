@@ -28,11 +28,12 @@ func TestSamplesOfAHealthyCluster(t *testing.T) {
 
 func TestSamplesOfDecommissioning(t *testing.T) {
 	t.Parallel()
-	r := newReader(t, cluster.Options{Chunkservers: 2, MinReplicas: 1})
+	// At full speed, the disk could be empty before the command has printed how many chunks it holds.
+	r := newReader(t, cluster.Options{Chunkservers: 2, MinReplicas: 1, MasterArgs: []string{"--repair-rate", "4KiB/s"}})
 	server := r.Chunkservers[0]
 	r.alias("decommission 4", "decommission "+server.Address)
 	r.alias("/srv/disk2", server.Dir)
-	r.prepare("echo data | tee a b; sync .")
+	r.prepare("seq 13000 | tee a b c d >/dev/null; sync a b c d")
 	server.Stop()
 	server.Args = append(server.Args, "--dir", r.Dir+"/new-disk")
 	server.Launch()

@@ -14,7 +14,7 @@ func TestTiers(t *testing.T) {
 	const helpers = `tier() { distrifs files --json :/projects/$1 | jq -r '[.files[].chunks[].tier] | unique | join(" ")'; }
 		on() { test "$(tier $1)" = $2; }
 		await() { for _ in $(seq 300); do "$@" && return; sleep 0.2; done; distrifs files :/projects; false; }
-		warns() { (distrifs health --json || true) | grep -q $1; }
+		warns() { (distrifs health --json || true) | grep $1 >/dev/null; }
 		tiers() { distrifs policy set -r :/projects --replicas 2 --label ssd --cold-label hdd --after $1; }
 		`
 	r.prepare(helpers + `mkdir projects; distrifs policy set :/projects --replicas 2 --label hdd

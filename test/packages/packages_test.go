@@ -7,6 +7,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/distrifs/distrifs/internal/testsize"
 )
 
 const (
@@ -38,7 +40,8 @@ func TestPackagedCluster(t *testing.T) {
 	if runtime.GOARCH != "amd64" {
 		t.Skip("installs the packages for amd64")
 	}
-	if testing.Short() || os.Geteuid() != 0 {
+	testsize.Long(t)
+	if os.Geteuid() != 0 {
 		t.Skip("needs root, to boot containers")
 	}
 	dist := t.TempDir()
@@ -92,7 +95,7 @@ func checkContents(t *testing.T, hosts []*host) {
 	}
 	h.run(t, "man distrifs >page; grep -F 'distrifs token create' page; man mount.distrifs >page; grep -F io-timeout page")
 	h.run(t, "grep -F google.golang.org/grpc/LICENSE /usr/share/doc/distrifs/THIRD-PARTY-LICENSES; test -s /usr/share/distrifs/monitoring/dashboard.json")
-	h.expect(t, "distrifs __completeNoDesc decomm 2>/dev/null | sed 1q", "decommission")
+	h.expect(t, "distrifs __completeNoDesc decomm 2>/dev/null | sed -n 1p", "decommission")
 
 	// Every setting that the files mention exists, with a valid value.
 	for _, name := range []string{"master", "chunkd"} {

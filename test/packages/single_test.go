@@ -16,6 +16,7 @@ import (
 func TestMain(m *testing.M) {
 	patience = 10 * time.Minute
 	cluster.WithoutRaceDetector()
+	cluster.ShippedTimers()
 	cluster.Main(m)
 }
 

@@ -18,6 +18,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/distrifs/distrifs/client"
+	"github.com/distrifs/distrifs/internal/testsize"
 	"github.com/distrifs/distrifs/test/cluster"
 	"github.com/distrifs/distrifs/test/internal/expect"
 )
@@ -36,6 +37,7 @@ func init() {
 
 // TestBigFolder lists a folder while names come and go through another mount (L17).
 func TestBigFolder(t *testing.T) {
+	testsize.Long(t)
 	c := cluster.Start(t, cluster.Options{Memory: true})
 	one, two := c.Mount(), c.Mount()
 	n := strconv.Itoa(*folderEntries)

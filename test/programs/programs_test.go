@@ -13,7 +13,10 @@ import (
 
 func init() { cluster.WithoutRaceDetector() }
 
-func TestMain(m *testing.M) { cluster.Main(m) }
+func TestMain(m *testing.M) {
+	cluster.ShippedTimers()
+	cluster.Main(m)
+}
 
 // limit ends a program that hangs, and reaches no other.
 const limit = 10 * time.Minute

@@ -11,6 +11,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/distrifs/distrifs/internal/testsize"
 	"github.com/distrifs/distrifs/test/cluster"
 	"github.com/distrifs/distrifs/test/internal/expect"
 )
@@ -99,6 +100,7 @@ func (c *connection) close() {
 }
 
 func TestWALSurvivesACrashOfTheWorker(t *testing.T) {
+	testsize.Timers(t)
 	s := newWALScene(t)
 	a, b := s.Mount(), s.Mount()
 	for name, other := range map[string]*cluster.Mount{"same": a, "other": b} {
@@ -117,6 +119,7 @@ func TestWALSurvivesACrashOfTheWorker(t *testing.T) {
 
 // A new leader knows that a session has expired, but not that its locks have passed to a successor.
 func TestWALReadersPassAWriterAfterACrashAndAFailover(t *testing.T) {
+	testsize.Timers(t)
 	s := newWALScene(t)
 	a, b := s.Mount(), s.Mount()
 	reader, writer := s.connect(b, "db"), s.connect(a, "db")
@@ -144,6 +147,7 @@ func setLock(f *os.File, mode int16, start, length int64) error {
 }
 
 func TestWALRebuildThatWaitsForAWriterIsBusy(t *testing.T) {
+	testsize.Timers(t)
 	s := newWALScene(t)
 	a, b := s.Mount(), s.Mount()
 	reader, writer := s.connect(b, "db"), s.connect(a, "db")
@@ -161,6 +165,7 @@ func TestWALRebuildThatWaitsForAWriterIsBusy(t *testing.T) {
 
 // The holder of the read marks stands for a host that has died, and whose session has yet to expire.
 func TestWALReaderOutlastsAStalledHost(t *testing.T) {
+	testsize.Timers(t)
 	const sqliteGivesUp = 10 * time.Second
 	s := newWALScene(t)
 	a, b := s.Mount(), s.Mount()
@@ -173,6 +178,7 @@ func TestWALReaderOutlastsAStalledHost(t *testing.T) {
 }
 
 func TestLocksLikeSQLitesOnAnotherFileAreExact(t *testing.T) {
+	testsize.Timers(t)
 	s := newWALScene(t)
 	a, b := s.Mount(), s.Mount()
 	expect.NoError(t, os.WriteFile(filepath.Join(a.Path, "records-shm"), make([]byte, 200), 0o644))
@@ -188,6 +194,7 @@ func TestLocksLikeSQLitesOnAnotherFileAreExact(t *testing.T) {
 // Commits that are not synced may be lost, but the index must not go on naming them. The writer
 // works from cached pages while all chunkservers are stopped, and a mount's restart would drop those.
 func TestWALSurvivesTheLossOfUnsyncedCommits(t *testing.T) {
+	testsize.Timers(t)
 	s := newWALSceneAmid(t, -1)
 	a := s.Mount()
 	survivor, writer := s.connect(a, "db"), s.connect(a, "db")
@@ -205,6 +212,7 @@ func TestWALSurvivesTheLossOfUnsyncedCommits(t *testing.T) {
 }
 
 func TestWALSurvivesTheDeathOfAMount(t *testing.T) {
+	testsize.Timers(t)
 	s := newWALScene(t)
 	a, b := s.Mount(), s.Mount()
 	idle, reader, closer := s.connect(b, "idle"), s.connect(b, "reader"), s.connect(b, "closer")
@@ -229,6 +237,7 @@ func TestWALSurvivesTheDeathOfAMount(t *testing.T) {
 }
 
 func TestWALRefusesAWriterWhoseSessionHasExpired(t *testing.T) {
+	testsize.Timers(t)
 	s := newWALScene(t)
 	a, b := s.Mount(), s.Mount()
 	survivor, stale, alone := s.connect(b, "db"), s.connect(a, "db"), s.connect(a, "alone")

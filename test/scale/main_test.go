@@ -12,4 +12,7 @@ var stepLimit = flag.Duration("scale.limit", 6*time.Minute, "time after which a 
 
 func init() { cluster.WithoutRaceDetector() }
 
-func TestMain(m *testing.M) { cluster.Main(m) }
+func TestMain(m *testing.M) {
+	cluster.ShippedTimers()
+	cluster.Main(m)
+}

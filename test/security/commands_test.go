@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	"github.com/distrifs/distrifs/internal/auth"
+	"github.com/distrifs/distrifs/internal/testsize"
 	"github.com/distrifs/distrifs/test/cluster"
 	"github.com/distrifs/distrifs/test/internal/expect"
 )
@@ -217,6 +218,7 @@ func TestRekeyRefusesAMemberOfAGroup(t *testing.T) {
 }
 
 func TestRevokedMountFailsAndUnmounts(t *testing.T) {
+	testsize.Timers(t)
 	t.Parallel()
 	c := cluster.Start(t, cluster.Options{Secure: true, Chunkservers: 1, Memory: true, MasterArgs: []string{"--lease-time", "1s"}})
 	u, m := newTerminal(t, c), c.Mount("-o", "hard")

@@ -5,12 +5,14 @@ import (
 	"testing"
 
 	"github.com/distrifs/distrifs/internal/auth"
+	"github.com/distrifs/distrifs/internal/testsize"
 	"github.com/distrifs/distrifs/test/cluster"
 	"github.com/distrifs/distrifs/test/internal/expect"
 )
 
 // An operator follows what `secure` prints. No process restarts, and no writer sees an error.
 func TestConvertByHand(t *testing.T) {
+	testsize.Timers(t)
 	t.Parallel()
 	c := cluster.Start(t, cluster.Options{Open: true, Masters: 3, ChunkSize: 1 << 20, Memory: true, MasterArgs: []string{"--lease-time", "4s"}})
 	u, load := newTerminal(t, c), c.Load(c.Mount(), c.Mount())

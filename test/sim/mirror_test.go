@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/distrifs/distrifs/client"
+	"github.com/distrifs/distrifs/internal/testsize"
 	"github.com/distrifs/distrifs/internal/tools/mirror"
 	"github.com/distrifs/distrifs/internal/tools/treesync"
 	"github.com/distrifs/distrifs/proto"
@@ -339,6 +340,7 @@ func (h *mirrorHistory) reverse() {
 
 // The property: whatever is killed and whenever, each snapshot of the target equals one of the source.
 func TestMirrorSurvivesKills(t *testing.T) {
+	testsize.Long(t)
 	counts := map[string]int{}
 	for seed := range uint64(*mirrorSeeds) {
 		t.Run(fmt.Sprint("seed", seed+1), func(t *testing.T) {

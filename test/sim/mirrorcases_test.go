@@ -16,6 +16,7 @@ import (
 
 	"github.com/distrifs/distrifs/client"
 	"github.com/distrifs/distrifs/internal/diagnosis"
+	"github.com/distrifs/distrifs/internal/testsize"
 	"github.com/distrifs/distrifs/internal/tools/mirror"
 	"github.com/distrifs/distrifs/internal/tools/treesync"
 	"github.com/distrifs/distrifs/proto"
@@ -515,6 +516,7 @@ func (s *site) loseChunks(content []byte) {
 }
 
 func TestLostSourceChunkFailsTheRound(t *testing.T) {
+	testsize.Long(t)
 	twoSites(t, func(a, b *site) {
 		spoil := func(name string) {
 			content := bytes.Repeat([]byte(name), 2000)

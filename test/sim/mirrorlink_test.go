@@ -10,6 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/distrifs/distrifs/client"
+	"github.com/distrifs/distrifs/internal/testsize"
 	"github.com/distrifs/distrifs/internal/tools/mirror"
 	"github.com/distrifs/distrifs/proto"
 )
@@ -52,6 +53,7 @@ func (s *site) reflink(from, to string, off int64) {
 
 // The link works for 15 s at a time, which is less than a round needs.
 func TestMirrorOutageRepeatsAFewSeconds(t *testing.T) {
+	testsize.Long(t)
 	const rate, size, uptime, repeated = 256 << 10, 6 << 20, 15 * time.Second, 5 // seconds
 	fill := func(files int64) func(*site) {
 		return func(a *site) {

@@ -13,7 +13,10 @@ import (
 	"github.com/distrifs/distrifs/test/internal/expect"
 )
 
-func TestMain(m *testing.M) { cluster.Main(m) }
+func TestMain(m *testing.M) {
+	cluster.ShippedTimers()
+	cluster.Main(m)
+}
 
 func init() { cluster.WithoutRaceDetector() }
 

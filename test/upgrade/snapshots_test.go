@@ -26,7 +26,7 @@ func TestReleasedClientBesideSnapshots(t *testing.T) {
 	s.Shell(old.Path, `
 		test "$(xargs <file)" = "before more after"
 		for change in 'echo x >file' 'echo x >>file' 'echo x 1<>file' 'touch new' 'rm file' 'mkdir dir'; do
-			( (eval "$change") 2>&1 || true) | grep -q Read-only || { echo "not refused: $change"; exit 1; }
+			( (eval "$change") 2>&1 || true) | grep Read-only >/dev/null || { echo "not refused: $change"; exit 1; }
 		done`)
 	s.Shell(current.Path, `test "$(cat .snapshots/s/file file | xargs)" = "before more before more after"`)
 }

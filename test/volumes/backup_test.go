@@ -5,11 +5,13 @@ import (
 	"path/filepath"
 	"testing"
 
+	"github.com/distrifs/distrifs/internal/testsize"
 	"github.com/distrifs/distrifs/test/cluster"
 )
 
 // The table in docs/BACKUP.md, after snapshots, a clone and mirror rounds.
 func TestMasterBackupRestoresAfterSnapshots(t *testing.T) {
+	testsize.Timers(t)
 	cluster.WithRaceDetector(t)
 	cluster.NeedsRoot(t, "to mirror owners")
 	t.Parallel()

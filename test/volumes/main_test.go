@@ -11,6 +11,7 @@ import (
 
 func TestMain(m *testing.M) {
 	cluster.WithoutRaceDetector()
+	cluster.ShippedTimers()
 	cluster.Main(m)
 }
 

@@ -44,7 +44,7 @@ func TestRestoreReportsWhatIsMissing(t *testing.T) {
 	s.sh(`
 		distrifs trash set :/ --keep 1h --max 1M; chmod 777 .; cp $(which distrifs) .
 		mkdir -p d/sub; touch d/sub/{a,b}; head -c 2M /dev/zero >d/large; rm -r d; distrifs trash purge d/sub/a
-		while distrifs trash list d | grep -q large; do sleep 0.2; done`)
+		while distrifs trash list d | grep large >/dev/null; do sleep 0.2; done`)
 	leader := s.Leader()
 	leader.Kill()
 	leader.Launch()

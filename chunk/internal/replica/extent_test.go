@@ -9,11 +9,13 @@ import (
 	"github.com/distrifs/distrifs/chunk/internal/chunkfile"
 	. "github.com/distrifs/distrifs/chunk/internal/chunktest"
 	"github.com/distrifs/distrifs/internal/disk"
+	"github.com/distrifs/distrifs/internal/testsize"
 	"github.com/distrifs/distrifs/proto"
 )
 
 // Random writes and holes: extents tell the blocks that are not zero, and no others.
 func TestExtentsAgainstOracle(t *testing.T) {
+	testsize.Exhaustive(t)
 	s := OpenJoined(t, DirOptions(disk.NewMem(), "/d"))
 	rnd := rand.New(rand.NewPCG(1, 2))
 	want := make([]byte, Capacity)

@@ -25,6 +25,7 @@ import (
 	"github.com/distrifs/distrifs/chunk/internal/store"
 	"github.com/distrifs/distrifs/internal/disk"
 	"github.com/distrifs/distrifs/internal/syncx"
+	"github.com/distrifs/distrifs/internal/testsize"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -482,6 +483,7 @@ func (l *indexLife) run() {
 }
 
 func TestIndexNeverContradictsTheFiles(t *testing.T) {
+	testsize.Exhaustive(t)
 	entries := 0
 	for seed := range *indexSeeds {
 		l := &indexLife{t: t, random: rand.New(rand.NewPCG(seed, 35)), mem: disk.NewMem()}

@@ -13,6 +13,7 @@ import (
 	. "github.com/distrifs/distrifs/chunk/internal/chunktest"
 	"github.com/distrifs/distrifs/chunk/internal/store"
 	"github.com/distrifs/distrifs/internal/disk"
+	"github.com/distrifs/distrifs/internal/testsize"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -37,6 +38,7 @@ func (f lateErrorFile) Sync() error {
 // G1, L9: whatever write-back fails, and whichever call the kernel reports it to, the bytes of a
 // successful Sync are on the disk.
 func TestRandomWriteBackErrorsAreNeverHidden(t *testing.T) {
+	testsize.Exhaustive(t)
 	const chunks = 6
 	confirmed, refused := 0, 0
 	for seed := range uint64(200) {

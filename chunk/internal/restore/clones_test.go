@@ -11,6 +11,7 @@ import (
 	"github.com/distrifs/distrifs/chunk/internal/store"
 	"github.com/distrifs/distrifs/internal/clonetag"
 	"github.com/distrifs/distrifs/internal/disk"
+	"github.com/distrifs/distrifs/internal/testsize"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
@@ -47,6 +48,7 @@ func wantTag(t *testing.T, s *store.Store, id proto.ChunkID) {
 }
 
 func TestRenamingACloneSurvivesPowerLoss(t *testing.T) {
+	testsize.Exhaustive(t)
 	mem, content := disk.NewMem(), Model(RandomContent(100))
 	s := CompactStore(t, DirOptions(mem, "/data"))
 	defer Abandon(s)

@@ -16,6 +16,7 @@ import (
 	. "github.com/distrifs/distrifs/chunk/internal/chunktest"
 	"github.com/distrifs/distrifs/chunk/internal/store"
 	"github.com/distrifs/distrifs/internal/disk"
+	"github.com/distrifs/distrifs/internal/testsize"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -32,6 +33,7 @@ func scrubFor(t *testing.T, s *store.Store, period, length time.Duration) *scrub
 // L13: the scrub finds every kind of damage to a chunk's file, whether the file is
 // open or not, and nothing else; the master is told at once.
 func TestScrubFindsDamage(t *testing.T) {
+	testsize.Exhaustive(t)
 	const length = 600_000 // more than one piece
 	l := chunkfile.Layout(Capacity)
 	change := func(name string, do func(f disk.File) error) func(*testing.T, *disk.Mem) {

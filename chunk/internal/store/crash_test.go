@@ -15,6 +15,7 @@ import (
 	. "github.com/distrifs/distrifs/chunk/internal/chunktest"
 	"github.com/distrifs/distrifs/chunk/internal/store"
 	"github.com/distrifs/distrifs/internal/disk"
+	"github.com/distrifs/distrifs/internal/testsize"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -22,6 +23,7 @@ import (
 // block that a read returns after it matches its checksum. Blocks that were not
 // written since the last sync hold what was synced.
 func TestPowerCut(t *testing.T) {
+	testsize.Exhaustive(t)
 	for seed := range uint64(80) {
 		random := rand.New(rand.NewPCG(seed, 9))
 		mem := disk.NewMem()
@@ -136,6 +138,7 @@ func checkSynced(t *testing.T, s *store.Store, seed uint64, chunk uuid.UUID, m M
 
 // A power cut within any single operation: the hook takes the clone there.
 func TestPowerCutWithinAWrite(t *testing.T) {
+	testsize.Exhaustive(t)
 	for at := range 30 {
 		for seed := range uint64(6) {
 			mem := disk.NewMem()
@@ -315,6 +318,7 @@ func faultScript(t *testing.T, mem *disk.Mem, what string) {
 }
 
 func TestEveryOperationFailsInTurn(t *testing.T) {
+	testsize.Exhaustive(t)
 	for _, fault := range []struct {
 		err     error
 		partial bool

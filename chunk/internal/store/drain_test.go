@@ -14,6 +14,7 @@ import (
 	. "github.com/distrifs/distrifs/chunk/internal/chunktest"
 	"github.com/distrifs/distrifs/chunk/internal/store"
 	"github.com/distrifs/distrifs/internal/disk"
+	"github.com/distrifs/distrifs/internal/testsize"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
@@ -59,6 +60,7 @@ func TestDrainSurvivesARestartAndCanBeCancelled(t *testing.T) {
 
 // The replica is in a dirty interval, which keeps a rebalance from moving it.
 func TestDrainOfABusyReplicaSurvivesPowerLoss(t *testing.T) {
+	testsize.Exhaustive(t)
 	synctest.Test(t, func(t *testing.T) {
 		disks, old := NewTwoDisks(8<<20, 8<<20), RandomContent(20_000)
 		s := withAddedDisk(t, disks, 2, old)

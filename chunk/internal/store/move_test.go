@@ -11,6 +11,7 @@ import (
 	. "github.com/distrifs/distrifs/chunk/internal/chunktest"
 	"github.com/distrifs/distrifs/chunk/internal/store"
 	"github.com/distrifs/distrifs/internal/disk"
+	"github.com/distrifs/distrifs/internal/testsize"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -64,6 +65,7 @@ func TestWriteMovesItsReplicaOffAFullDisk(t *testing.T) {
 
 // A power loss at any step of a move and of the next write keeps what was synced.
 func TestMoveSurvivesPowerLoss(t *testing.T) {
+	testsize.Exhaustive(t)
 	disks, old := NewTwoDisks(8<<20, 8<<20), RandomContent(20_000)
 	s := withAddedDisk(t, disks, 1, old)
 	defer Abandon(s)
@@ -99,6 +101,7 @@ func TestMoveSurvivesPowerLoss(t *testing.T) {
 
 // Whichever call of a move fails, no later start prefers a file that lacks a synced write.
 func TestFailedMoveLeavesNoStaleTwin(t *testing.T) {
+	testsize.Exhaustive(t)
 	for _, op := range []disk.Op{disk.OpWrite, disk.OpSync, disk.OpRename, disk.OpSyncDir, disk.OpRemove, disk.OpTruncate} {
 		for _, onTarget := range []bool{false, true} {
 			t.Run(fmt.Sprint(op, " on the target: ", onTarget), func(t *testing.T) {

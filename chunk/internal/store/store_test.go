@@ -15,6 +15,7 @@ import (
 	"github.com/distrifs/distrifs/chunk/internal/datadir"
 	"github.com/distrifs/distrifs/chunk/internal/store"
 	"github.com/distrifs/distrifs/internal/disk"
+	"github.com/distrifs/distrifs/internal/testsize"
 	"github.com/distrifs/distrifs/pipeline"
 	"github.com/distrifs/distrifs/proto"
 )
@@ -22,6 +23,7 @@ import (
 var _ pipeline.Store = (*store.Store)(nil)
 
 func TestStoreAgainstModel(t *testing.T) {
+	testsize.Exhaustive(t)
 	for _, c := range []struct {
 		name string
 		fs   disk.FS

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/distrifs/distrifs/internal/testsize"
 	"github.com/distrifs/distrifs/pipeline"
 	"github.com/distrifs/distrifs/proto"
 )
@@ -66,6 +67,7 @@ func TestExtentAccepts(t *testing.T) {
 // Random writes are coalesced into extents as copyIn does. Replaying the extents in order must give
 // the result of the writes.
 func TestCoalescingKeepsOrder(t *testing.T) {
+	testsize.Exhaustive(t)
 	for seed := range uint64(10) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			rnd := rand.New(rand.NewPCG(seed, 1))

@@ -43,6 +43,7 @@ const printer = `package main
 import (
 	"fmt"
 
+	"github.com/distrifs/distrifs/internal/testsize"
 	"github.com/distrifs/distrifs/cmd/internal/version"
 )
 
@@ -66,8 +67,9 @@ func shell(t *testing.T, dir, script string) string {
 
 // The test builds a program from a small repository that holds this package and packaging/build.
 func TestVersionOfEachKindOfSource(t *testing.T) {
-	if _, err := exec.LookPath("git"); err != nil || testing.Short() {
-		t.Skip("builds programs, and needs git")
+	testsize.Long(t)
+	if _, err := exec.LookPath("git"); err != nil {
+		t.Skip("needs git, which is not installed")
 	}
 	origin := t.TempDir()
 	t.Setenv("ORIGIN", origin)

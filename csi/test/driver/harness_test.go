@@ -35,7 +35,10 @@ func init() {
 	cluster.Register("load", load.Run)
 }
 
-func TestMain(m *testing.M) { cluster.Main(m) }
+func TestMain(m *testing.M) {
+	cluster.ShippedTimers()
+	cluster.Main(m)
+}
 
 // built is in bin/, so that the tests need not remove it.
 var built = sync.OnceValues(func() (string, error) {

@@ -35,7 +35,10 @@ func init() {
 	cluster.Register("load", load.Run)
 }
 
-func TestMain(m *testing.M) { cluster.Main(m) }
+func TestMain(m *testing.M) {
+	cluster.ShippedTimers()
+	cluster.Main(m)
+}
 
 // lab is a Kubernetes cluster of one node.
 type lab struct {

@@ -17,6 +17,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/distrifs/distrifs/fusefs/internal/backend"
+	"github.com/distrifs/distrifs/internal/testsize"
 )
 
 var (
@@ -49,6 +50,7 @@ type scenario struct {
 // A read returns only bytes that the file had during the call, and does not fail. A write that
 // succeeds is stored, and so is a store to a mapping. G1, G3
 func TestKernelModel(t *testing.T) {
+	testsize.Exhaustive(t)
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1)) // goroutines that wake together then run in order
 	for name, s := range map[string]scenario{
 		"appends":            {},

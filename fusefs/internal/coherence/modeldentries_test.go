@@ -15,6 +15,7 @@ import (
 
 	"github.com/distrifs/distrifs/client"
 	"github.com/distrifs/distrifs/fusefs/internal/backend"
+	"github.com/distrifs/distrifs/internal/testsize"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -205,6 +206,7 @@ func (m *dentryModel) renameElsewhere(from, to string) error {
 
 // Two mounts claim a job by the same rename, and exactly one succeeds. G4
 func TestDentryModel(t *testing.T) {
+	testsize.Exhaustive(t)
 	t.Run("ordinary", func(t *testing.T) { claimJob(t, false) })
 	t.Run("weak expiry", func(t *testing.T) { claimJob(t, true) })
 }

@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"github.com/hanwen/go-fuse/v2/fuse"
+
+	"github.com/distrifs/distrifs/internal/testsize"
 )
 
 func TestARequestWaitsForThoseSentBefore(t *testing.T) {
@@ -77,7 +79,7 @@ func (n *numbers) Lookup(_ <-chan struct{}, in *fuse.InHeader, _ string, _ *fuse
 
 // What arrivals builds on: it would wait in vain if the kernel numbered otherwise.
 func TestTheKernelNumbersItsRequestsTwoApart(t *testing.T) {
-	needFUSE(t)
+	testsize.RequireMount(t)
 	dir := t.TempDir()
 	fs := &numbers{RawFileSystem: fuse.NewDefaultRawFileSystem()}
 	server, err := fuse.NewServer(fs, dir, &fuse.MountOptions{DirectMount: true})

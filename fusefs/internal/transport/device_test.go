@@ -18,6 +18,7 @@ import (
 
 	"github.com/distrifs/distrifs/client"
 	"github.com/distrifs/distrifs/fusefs/internal/mountpoint"
+	"github.com/distrifs/distrifs/internal/testsize"
 	"github.com/distrifs/distrifs/internal/watchdog"
 )
 
@@ -70,7 +71,7 @@ func mountPatient(t *testing.T) (p *patient, dir string, served chan struct{}) {
 // mountDevice mounts a filesystem, which hears of its device first.
 func mountDevice(t *testing.T, fs fuse.RawFileSystem, hear func(*Device)) (dir string, served chan struct{}) {
 	t.Helper()
-	needFUSE(t)
+	testsize.RequireMount(t)
 	dir = t.TempDir()
 	fd, err := mountpoint.Attach(dir, &mountpoint.Options{Source: "test", Subtype: "test", Data: "default_permissions", Helper: "default_permissions"})
 	noError(t, err)

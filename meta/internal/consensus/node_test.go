@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/distrifs/distrifs/internal/testsize"
 	"github.com/distrifs/distrifs/proto/pb"
 	"go.etcd.io/raft/v3"
 )
@@ -228,6 +229,7 @@ func (g *group) hasChosen(text string) bool {
 }
 
 func TestLeasesNeverOverlapAndLogsAgree(t *testing.T) {
+	testsize.Exhaustive(t)
 	for seed := range uint64(40) {
 		g := newGroup(t, 3+2*int(seed%2))
 		g.random = rand.New(rand.NewPCG(seed, 0))

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/distrifs/distrifs/internal/testsize"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -17,6 +18,8 @@ var folderEntries = flag.Int("folder.entries", 250_000, "names in the folder of 
 // between them: each that is there throughout comes exactly once (L17), and a page takes
 // no memory that grows with the folder.
 func TestBigFolder(t *testing.T) {
+	testsize.Exhaustive(t)
+	testsize.Long(t)
 	const page = 4096
 	entries := *folderEntries
 	f := newFixture(t)

@@ -7,6 +7,7 @@ import (
 
 	"github.com/google/uuid"
 
+	"github.com/distrifs/distrifs/internal/testsize"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -90,6 +91,7 @@ func useWholeCommonRegion(t *testing.T) {
 // What a file of one chunk with a name of 16 bytes takes at most of the tables, when there
 // are enough of them that pages which are only begun do not count.
 func TestBytesPerFile(t *testing.T) {
+	testsize.Exhaustive(t)
 	const fewer, more = 20_000, 100_000
 	useWholeCommonRegion(t)
 	b := newBulk(fewer)

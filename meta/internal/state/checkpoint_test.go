@@ -15,6 +15,7 @@ import (
 	"github.com/cespare/xxhash/v2"
 	"github.com/google/uuid"
 
+	"github.com/distrifs/distrifs/internal/testsize"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -110,6 +111,7 @@ func TestGoingOnFromACheckpoint(t *testing.T) {
 }
 
 func TestDamagedCheckpointsAreRefused(t *testing.T) {
+	testsize.Exhaustive(t)
 	image := checkpointOf(t, everything(t).State)
 	load := func(b []byte) proto.Kind {
 		_, err := Load(bytes.NewReader(b))
@@ -233,6 +235,8 @@ func tryImage(t *testing.T, image []byte) bool {
 // Every byte is changed, with checksums that hold: references that lead nowhere are
 // found by looking at them.
 func TestWrongContentUnderRightChecksums(t *testing.T) {
+	testsize.Exhaustive(t)
+	testsize.Long(t)
 	image := checkpointOf(t, everything(t).State)
 	refused := 0
 	for i := checkpointHead; i < len(image); i++ {
@@ -356,6 +360,7 @@ func TestSnapshotIsWrittenBesideApply(t *testing.T) {
 // Sections of many blocks are loaded in stages that run beside each other: what is wrong
 // in one of them ends them all.
 func TestCheckpointOfManyBlocks(t *testing.T) {
+	testsize.Exhaustive(t)
 	s := newBulk(30_000).State
 	image := checkpointOf(t, s)
 	if loaded, err := Load(bytes.NewReader(image)); err != nil || loaded.Hash() != s.Hash() {
@@ -398,6 +403,7 @@ func TestCheckpointOfManyBlocks(t *testing.T) {
 // What is refused when it is put into the state is the first that is wrong, also if the
 // blocks behind it have been decoded.
 func TestTwoChunksAtOneIndexFarFromTheEnd(t *testing.T) {
+	testsize.Exhaustive(t)
 	s := newBulk(30_000)
 	s.chunks.mut(10).inode = s.chunks.get(9).inode
 	for slot := uint32(20_000); slot < s.chunks.length; slot++ {

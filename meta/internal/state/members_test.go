@@ -6,6 +6,7 @@ import (
 	"reflect"
 	"testing"
 
+	"github.com/distrifs/distrifs/internal/testsize"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -49,6 +50,7 @@ func TestMembersAgreeAcrossCheckpoints(t *testing.T) {
 }
 
 func TestRoomDoesNotDependOnFragmentation(t *testing.T) {
+	testsize.Exhaustive(t)
 	f := newFixture(t)
 	f.ok(&RaiseFeatureLevel{Level: proto.FeatureLevel4})
 	create := func(i int) Command { return &Make{Parent: top, Name: fmt.Appendf(nil, "%0200d", i)} }

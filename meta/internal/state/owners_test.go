@@ -3,10 +3,13 @@ package state
 import (
 	"fmt"
 	"testing"
+
+	"github.com/distrifs/distrifs/internal/testsize"
 )
 
 // More pairs of user and group than an inode's own record can number.
 func TestOwnersBeyond16Bits(t *testing.T) {
+	testsize.Exhaustive(t)
 	f := newFixture(t)
 	for f.owners.length < 1<<16-50 {
 		f.owners.extend()

@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/distrifs/distrifs/internal/blockset"
+	"github.com/distrifs/distrifs/internal/testsize"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -234,6 +235,7 @@ var usageSeeds = flag.Uint64("usage.seeds", 10, "how many histories TestUsageOfR
 
 // The counters equal the sums of the attributes, and grow by no more than Costs has announced.
 func TestUsageOfRandomHistories(t *testing.T) {
+	testsize.Exhaustive(t)
 	for seed := range *usageSeeds {
 		h := &usageHistory{fixture: withQuotas(t), r: rand.New(rand.NewPCG(seed, 10)), dirs: []proto.InodeID{top}}
 		h.ok(&SetAttr{Header: h.header(root), Inode: top, Set: SetMode, Mode: 0o777})

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/distrifs/distrifs/internal/testsize"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -55,6 +56,7 @@ func numbered(i int) []byte { return fmt.Append(nil, i) }
 func newFile(i int) Command { return &Make{Parent: top, Name: numbered(i), Mode: typeFile} }
 
 func TestIdsNearTheLimit(t *testing.T) {
+	testsize.Exhaustive(t)
 	f := newHighFixture(t, 100)
 	dir := f.make(root, top, "dir", typeDir)
 	f.make(root, dir, "link", typeLink)
@@ -108,6 +110,7 @@ func TestWrongGapsAreRefused(t *testing.T) {
 }
 
 func TestSlotsRunOutAndComeBack(t *testing.T) {
+	testsize.Exhaustive(t)
 	f := newHighFixture(t, 100)
 	if n := f.untilFull(newFile); n != 100 || f.lookup(top, "99").Slot() != MaxInodes-1 {
 		t.Fatalf("%d files, the last is %v", n, f.lookup(top, "99"))
@@ -130,6 +133,7 @@ func TestSlotsRunOutAndComeBack(t *testing.T) {
 
 // A copy takes two more slots for each chunk, so a change of all files does not fit.
 func TestSnapshotsStopCommandsInStages(t *testing.T) {
+	testsize.Exhaustive(t)
 	const slots, files = 1600, 1000
 	f := newHighFixture(t, slots-1)
 	var inodes []proto.InodeID
@@ -159,6 +163,7 @@ func TestSnapshotsStopCommandsInStages(t *testing.T) {
 }
 
 func TestCopiesOfHugeFilesCountInAdvance(t *testing.T) {
+	testsize.Exhaustive(t)
 	f := newHighFixture(t, 4*hugeFile-1)
 	ino := f.make(root, top, "huge", typeFile)
 	chains := slices.Repeat([][]proto.NodeID{{1, 2}}, MaxAssign)
@@ -184,6 +189,7 @@ func TestCopiesOfHugeFilesCountInAdvance(t *testing.T) {
 }
 
 func TestLevel15SpreadsBlocksOverArenas(t *testing.T) {
+	testsize.Exhaustive(t)
 	long := strings.Repeat("x", 200)
 	for name, command := range map[string]func(dir proto.InodeID, i int) Command{
 		"names": func(dir proto.InodeID, i int) Command {

@@ -13,6 +13,7 @@ import (
 
 	"github.com/distrifs/distrifs/internal/blockset"
 	"github.com/distrifs/distrifs/internal/posix"
+	"github.com/distrifs/distrifs/internal/testsize"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -450,6 +451,7 @@ func aclForUser(uid uint32) []byte {
 
 // A load checks every reference, as fsck does.
 func TestSnapshotsNeverChange(t *testing.T) {
+	testsize.Exhaustive(t)
 	for seed := range *snapshotSeeds {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			h := newHistory(t, seed)

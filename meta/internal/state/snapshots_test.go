@@ -9,6 +9,7 @@ import (
 
 	"github.com/google/uuid"
 
+	"github.com/distrifs/distrifs/internal/testsize"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -75,6 +76,7 @@ func withSnapshots(t *testing.T) *fixture {
 }
 
 func TestSnapshotFormats(t *testing.T) {
+	testsize.Exhaustive(t)
 	var records []byte
 	for _, c := range snapshotSamples() {
 		records = fmt.Appendf(records, "%d %x\n", c.Op(), c.Encode(nil))
@@ -91,6 +93,7 @@ func TestSnapshotFormats(t *testing.T) {
 }
 
 func TestSnapshotCommandsRefuseBadInput(t *testing.T) {
+	testsize.Exhaustive(t)
 	newFixture(t).want(proto.Invalid, &CreateSnapshot{Name: "early"})
 	f := newSnapshotFixture(t)
 	for _, name := range []string{"", ".", "..", "a/b", "a\x00", string(make([]byte, 256))} {

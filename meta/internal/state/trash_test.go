@@ -14,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/distrifs/distrifs/internal/testsize"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -257,6 +258,7 @@ func (m *trashModel) removeTree(dir proto.InodeID) (undo []*Untrash) {
 }
 
 func TestTrashAgainstAModel(t *testing.T) {
+	testsize.Exhaustive(t)
 	restored := 0
 	for seed := range *trashSeeds {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {

@@ -24,9 +24,8 @@ const (
 )
 
 var (
-	// lacking matches the reasons for a skip that blame the machine. test/run passes -short only
-	// where it cannot mount, so the reasons given under that flag count too.
-	lacking = regexp.MustCompile(`\b(root|FUSE|not installed|namespace|iproute2|mounts a filesystem|real processes)\b`)
+	// lacking matches the reasons for a skip that blame the machine.
+	lacking = regexp.MustCompile(`\b(root|FUSE|not installed|namespace|iproute2)\b`)
 
 	logPrefix = regexp.MustCompile(`^\s*\S+\.go:\d+: `)
 
