@@ -275,6 +275,7 @@ func TestACopyOfUnknownFate(t *testing.T) {
 
 // Random copies among two files against a model.
 func TestCopiesAgainstModel(t *testing.T) {
+	testsize.Long(t)
 	testsize.Exhaustive(t)
 	eachCluster(t, clienttest.Options{}, testCopiesAgainstModel)
 }

@@ -15,6 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/distrifs/distrifs/client/clienttest"
+	"github.com/distrifs/distrifs/internal/testsize"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -103,6 +104,7 @@ func TestReadGivesUpAfterTheBudget(t *testing.T) {
 // TestWriteSurvives breaks something in mid-write: the application sees no
 // error, and the bytes are right (G6, G7).
 func TestWriteSurvives(t *testing.T) {
+	testsize.Long(t)
 	type hurt = func(c *clienttest.Cluster, op string, n int) error
 	broken := proto.E(proto.IO, "write", "", "the disk of the test")
 	for name, at := range map[string]struct {

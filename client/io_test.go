@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/distrifs/distrifs/client/clienttest"
+	"github.com/distrifs/distrifs/internal/testsize"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -71,7 +72,7 @@ func TestSyncReachesEveryDisk(t *testing.T) {
 // TestOracle compares a random history of two files open of one inode with a
 // byte slice.
 func TestOracle(t *testing.T) {
-	for seed := range uint64(6) {
+	for seed := range uint64(testsize.Seeds(t, 1, 6)) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			t.Parallel()
 			fake := clienttest.New(t, clienttest.Options{})

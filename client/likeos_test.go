@@ -76,6 +76,7 @@ func closeOpened(f io.Closer, err error) error {
 func errorOf(_ any, err error) error { return err }
 
 func TestPathCallsMatchPackageOS(t *testing.T) {
+	testsize.Long(t)
 	testsize.Exhaustive(t)
 	eachCluster(t, clienttest.Options{}, testPathCallsMatchPackageOS)
 }

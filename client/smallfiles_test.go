@@ -11,6 +11,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/distrifs/distrifs/internal/testsize"
 	"github.com/distrifs/distrifs/pipeline"
 	"github.com/distrifs/distrifs/proto"
 )
@@ -164,6 +165,7 @@ func TestFilesInTheOrderOfNamesAreReadAhead(t *testing.T) {
 }
 
 func TestNoRowNothingAhead(t *testing.T) {
+	testsize.Long(t)
 	const files, step = 500, 31 // who is opened within 64 of one another is far away in the row
 	_, b, data := rowOfFiles(t, files)
 	for k := range files {

@@ -386,6 +386,7 @@ func TestLoggedFootprintCoversEveryLeaseAtAllTimes(t *testing.T) {
 }
 
 func TestFootprintCostsFewLogRecords(t *testing.T) {
+	testsize.Long(t)
 	testsize.Exhaustive(t)
 	inCluster(t, 0, withLeases, func(c *cluster) {
 		files, one := c.someFiles(3000), c.holder()

@@ -236,6 +236,7 @@ func (p predicament) wanted() string {
 
 // Each state of a member counts once as the best there is.
 func TestChainRecovers(t *testing.T) { // G7, L1
+	testsize.Long(t)
 	testsize.Exhaustive(t)
 	for _, members := range [][3]holding{
 		{current, current, current},
@@ -271,7 +272,7 @@ func TestChainRecovers(t *testing.T) { // G7, L1
 func TestAnyChainRecovers(t *testing.T) { // G7, L1
 	testsize.Exhaustive(t)
 	random := rand.New(rand.NewPCG(4, 7))
-	for range *chainRounds {
+	for range testsize.Seeds(t, 5, *chainRounds) {
 		p := predicament{version: 1 + random.Uint64N(2)}
 		for i := range p.members {
 			p.members[i] = holding(random.IntN(int(holdings)))

@@ -50,6 +50,7 @@ func TestWhoWasGivenUpIsGoneBackTo(t *testing.T) { // G1
 
 // Two members are away for a while, and what the third has is damaged, which nobody has noticed: it is not relied on.
 func TestNobodyIsGivenUpForADamagedReplica(t *testing.T) { // G1
+	testsize.Long(t)
 	testsize.Exhaustive(t)
 	inCluster(t, 5, Config{}, func(c *cluster) {
 		one := c.connect(&pb.Hello{})
@@ -95,6 +96,7 @@ func TestNobodyIsGivenUpForADamagedReplica(t *testing.T) { // G1
 // One member is away for a while, and both others are damaged in the same block, which nobody has noticed. The first one
 // is given up, but its older replica has the block: with it another is put right.
 func TestWhatOnlyAnOlderReplicaHasIsFetched(t *testing.T) { // G1
+	testsize.Long(t)
 	testsize.Exhaustive(t)
 	inCluster(t, 5, Config{}, func(c *cluster) {
 		one := c.connect(&pb.Hello{})

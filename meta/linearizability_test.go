@@ -13,6 +13,7 @@ import (
 	"github.com/anishathalye/porcupine"
 
 	"github.com/distrifs/distrifs/internal/posix"
+	"github.com/distrifs/distrifs/internal/testsize"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
@@ -24,7 +25,7 @@ var linearRuns = flag.Int("linear.runs", 12, "runs of the test of caches")
 // of a file, with whatever they have cached, while messages and answers take random
 // times and overtake each other; the history must be that of one filesystem.
 func TestCachesBehaveAsOne(t *testing.T) {
-	for seed := range *linearRuns {
+	for seed := range testsize.Seeds(t, 4, *linearRuns) {
 		inCluster(t, 0, withLeases, func(c *cluster) {
 			h := &history{}
 			var file uint64

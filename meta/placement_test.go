@@ -81,6 +81,7 @@ func (c *cluster) startMove(move pb.Move, node uint32) {
 // While three hosts can take replicas, no sequence of operations leaves a chunk on fewer at any
 // moment. After the outage of a host every chunk returns to three.
 func TestPlacementProperty(t *testing.T) {
+	testsize.Long(t)
 	testsize.Exhaustive(t)
 	for seed := range uint64(12) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
@@ -139,6 +140,7 @@ func (c *cluster) hostOutage(host string, during func()) {
 }
 
 func TestRebalanceKeepsHostsDistinct(t *testing.T) {
+	testsize.Long(t)
 	testsize.Exhaustive(t)
 	// With a second chunkserver on host b, the fullest ones cannot give up anything.
 	for _, added := range []string{"ddd", "b"} {

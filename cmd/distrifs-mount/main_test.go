@@ -19,6 +19,7 @@ func TestMain(m *testing.M) {
 	if os.Getenv("MOUNT_TEST_MAIN") != "" {
 		main()
 	}
+	cluster.ShippedTimers()
 	cluster.Main(m)
 }
 

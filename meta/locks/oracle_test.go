@@ -200,6 +200,7 @@ func (o *oracle) compare(table *Table) error {
 
 // A table does what the oracle does, in every answer, turn and byte.
 func TestAgainstOracle(t *testing.T) {
+	testsize.Long(t)
 	testsize.Exhaustive(t)
 	answers := map[string]int{}
 	for seed := range uint64(100) {

@@ -66,7 +66,7 @@ var seeds = flag.Uint64("seeds", 150, "crash tests, of four power cuts each")
 // checkpointer work and while recovery does: all that was acknowledged is there, in
 // order, exactly once.
 func TestCrashesLoseNothingAcknowledged(t *testing.T) {
-	for seed := range *seeds {
+	for seed := range uint64(testsize.Seeds(t, 20, int(*seeds))) {
 		crashes(t, seed)
 		if t.Failed() {
 			t.Fatalf("seed %d", seed)

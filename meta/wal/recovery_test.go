@@ -107,6 +107,7 @@ func (c *replayCounter) Apply(r Record) any {
 
 // G8: every byte of the newer checkpoint may be damaged; the older one serves.
 func TestRecoveryFromTheOlderCheckpoint(t *testing.T) {
+	testsize.Long(t)
 	testsize.Exhaustive(t)
 	m := withCheckpoints(t)
 	newest := checkpointName(40)

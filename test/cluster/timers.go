@@ -7,7 +7,7 @@ import (
 
 // longTimers keep a process that a busy machine has starved from losing its leases or its session.
 // The lease stays below the mounts' --io-timeout, so that waiting for its expiry fails no call.
-var longTimers = []string{"--lease-time", "40s", "--session-timeout", "2m", "--dead-after", "40s"}
+var longTimers = []string{"--lease-time", "40s", "--session-timeout", "2m"}
 
 // shippedTimers is set by ShippedTimers.
 var shippedTimers bool
@@ -16,7 +16,7 @@ var shippedTimers bool
 // wait for failures to be noticed calls it from init.
 func ShippedTimers() { shippedTimers = true }
 
-// wantsLongTimers is false also for a cluster that sets a timer itself, and for one that is made for
+// wantsLongTimers is false also for a cluster that sets one of them itself, and for one that is made for
 // failovers or partitions.
 func (c *Cluster) wantsLongTimers() bool {
 	setsTimer := slices.ContainsFunc(c.o.MasterArgs, func(arg string) bool {

@@ -10,7 +10,7 @@ func TestLongTimersAreTheDefault(t *testing.T) {
 		{Options{}, true},
 		{Options{MasterArgs: []string{"--repair-delay", "2m"}}, true},
 		{Options{MasterArgs: []string{"--lease-time", "1s"}}, false},
-		{Options{MasterArgs: []string{"--dead-after=3s"}}, false},
+		{Options{MasterArgs: []string{"--session-timeout=3s"}}, false},
 		{Options{Masters: 3}, false},
 	} {
 		if got := (&Cluster{o: c.o}).wantsLongTimers(); got != c.long {

@@ -21,6 +21,9 @@ func init() {
 	cluster.RaceEvery(4)
 }
 
+// shippedLease is for tests that kill a process, after which a mount may wait out a lease.
+var shippedLease = []string{"--lease-time", "10s"}
+
 // two is a cluster with two mounts.
 func two(t *testing.T, masterArgs ...string) (c *cluster.Cluster, a, b *cluster.Mount) {
 	t.Helper()

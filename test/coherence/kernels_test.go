@@ -31,7 +31,9 @@ func mountEmulating(c *cluster.Cluster, kernel string) *cluster.Mount {
 // worker of a mount must know that. G4
 func TestWeakEntryNotifications(t *testing.T) {
 	cluster.NeedsLeases(t)
-	c := cluster.Start(t, oneReplica)
+	options := oneReplica
+	options.MasterArgs = shippedLease
+	c := cluster.Start(t, options)
 	a, b := mountEmulating(c, "6.19"), mountEmulating(c, "6.19")
 	c.Job("awaited files", a.Path, b.Path, "first").Must()
 	_, err := b.Restart()

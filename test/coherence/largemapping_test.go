@@ -76,6 +76,7 @@ func checkLargeMapping(t *testing.T, event, layout string, mount mounter) {
 	if event == "masters transfer" {
 		options.Masters = 3
 	}
+	options.MasterArgs = shippedLease
 	c := cluster.Start(t, options)
 	a, b := mount(c), c.Mount()
 	job := c.Job("store across an event", a.Path, b.Path, layout, event)

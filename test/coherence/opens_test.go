@@ -21,7 +21,7 @@ func init() {
 // in whatever way its last name goes, with the mount stopped meanwhile, and over a
 // restart of the master.
 func TestOpenFilesStay(t *testing.T) {
-	c, a, b := two(t)
+	c, a, b := two(t, shippedLease...)
 	signs := t.TempDir()
 	is := func(sign string) string { return filepath.Join(signs, sign) }
 	job := c.Job("hold", b.Path, a.Path, signs)

@@ -38,7 +38,7 @@ func TestCachesUnderStress(t *testing.T) {
 	length, err := time.ParseDuration(cmp.Or(os.Getenv("DISTRIFS_STRESS"), "3s"))
 	expect.NoError(t, err)
 	restarts := int(length / (1500 * time.Millisecond)) // a count, so that a slow machine has as many
-	c, a, b := two(t)
+	c, a, b := two(t, shippedLease...)
 	third := c.Mount()
 	for name := range stressWorkloads {
 		t.Run(name, func(t *testing.T) {

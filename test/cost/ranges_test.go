@@ -9,6 +9,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/distrifs/distrifs/client"
+	"github.com/distrifs/distrifs/internal/testsize"
 	"github.com/distrifs/distrifs/proto/pb"
 	"github.com/distrifs/distrifs/test/internal/expect"
 )
@@ -60,6 +61,7 @@ func (c *cluster) calls() (n int) {
 }
 
 func TestCostOfWritingOwnRanges(t *testing.T) {
+	testsize.Long(t)
 	const warmUp, records = 12, 400
 	// at places a rank's record, in units of one record.
 	striped := func(ranks, rank, k int) int { return k*ranks + rank }

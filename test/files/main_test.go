@@ -8,5 +8,6 @@ import (
 
 func TestMain(m *testing.M) {
 	cluster.WithoutRaceDetector()
+	cluster.ShippedTimers()
 	cluster.Main(m)
 }

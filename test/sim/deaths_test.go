@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/distrifs/distrifs/internal/testsize"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -31,6 +32,7 @@ func eachExpiry(t *testing.T, act func(s *scene, expire, aftermath func())) {
 }
 
 func TestDeathOfAnotherClientDiscardsNothing(t *testing.T) {
+	testsize.Long(t)
 	for _, opens := range []bool{false, true} {
 		t.Run(fmt.Sprint("it has the file open: ", opens), func(t *testing.T) {
 			eachExpiry(t, func(s *scene, expire, aftermath func()) {
@@ -63,6 +65,7 @@ func TestDeathOfAnotherClientDiscardsNothing(t *testing.T) {
 
 // The other client's fdatasync needs no commit, so only the announcement shows that it wrote.
 func TestSyncedWriteOfADeadClientIsNotOverwritten(t *testing.T) {
+	testsize.Long(t)
 	eachExpiry(t, func(s *scene, expire, aftermath func()) {
 		a, err := s.c.visitor("hard") // its write must not time out
 		s.must(err)

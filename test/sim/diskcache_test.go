@@ -12,6 +12,7 @@ import (
 
 	"github.com/distrifs/distrifs/client"
 	"github.com/distrifs/distrifs/internal/disk"
+	"github.com/distrifs/distrifs/internal/testsize"
 	"github.com/distrifs/distrifs/internal/warmup"
 	"github.com/distrifs/distrifs/proto"
 )
@@ -77,6 +78,7 @@ func (c *cached) change(m *mount, change func(f *client.File) error) {
 func overwrite(f *client.File) error { return second(f.WriteAt([]byte("bbbbbbbbbb"), 0)) }
 
 func TestDiskCacheIsNeverStale(t *testing.T) {
+	testsize.Long(t)
 	const overwritten = "10b 9990a"
 	for name, test := range map[string]struct {
 		change func(c *cached)
@@ -224,6 +226,7 @@ func TestReclaimedWriteOutdatesDiskCache(t *testing.T) {
 
 // A write is still on its way when the writer and the master die, and arrives after the file is cached.
 func TestLateWriteCannotOutdateDiskCache(t *testing.T) {
+	testsize.Long(t)
 	stageCached(t, func(c *cached) {
 		writer, err := c.c.visitor("late")
 		c.must(err)
@@ -307,6 +310,7 @@ func TestRestoreOutdatesDiskCache(t *testing.T) {
 
 // A reader that has lost its lease silently still knows a chunk that a writer has since replaced.
 func TestDiskCacheIsNotFilledFromAnOldLocation(t *testing.T) {
+	testsize.Long(t)
 	stageCached(t, func(c *cached) {
 		const first = "10000a 1038576. " // a lookup brings the location of this chunk anyway
 		writer := c.mount()
@@ -352,6 +356,7 @@ func TestOvertakenReadIsNotStored(t *testing.T) {
 }
 
 func TestBadCacheDiskCostsOnlyTime(t *testing.T) {
+	testsize.Long(t)
 	for name, fail := range map[string]func(*disk.Mem) (cure func()){
 		"failing": func(m *disk.Mem) func() { return m.Inject(disk.Fault{}) },
 		"full":    func(m *disk.Mem) func() { return m.Inject(disk.Fault{Op: disk.OpWrite, Err: syscall.ENOSPC}) },

@@ -10,11 +10,13 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/distrifs/distrifs/client"
+	"github.com/distrifs/distrifs/internal/testsize"
 	"github.com/distrifs/distrifs/meta"
 )
 
 // G1, G2: a file that grew, and was synced, is as long as it was, and no longer, after the death of who wrote it.
 func TestWhereAFileEndsAfterACrash(t *testing.T) {
+	testsize.Long(t)
 	for what, act := range map[string]func(s *scene){
 		"somebody else goes on appending": func(s *scene) {
 			a, b := s.mount(), s.mount()
@@ -123,6 +125,7 @@ func TestWhereAFileEndsAfterACrash(t *testing.T) {
 
 // What failed to be written is not in the file afterwards.
 func TestEndAfterAFailedWrite(t *testing.T) {
+	testsize.Long(t)
 	for alive := range chunkServers {
 		t.Run(fmt.Sprint(alive), func(t *testing.T) {
 			stage(t, func(s *scene) {

@@ -67,6 +67,7 @@ func killAfter(from, to *site, bytes uint64) uint64 {
 }
 
 func TestMirrorSendsOnlyWhatChanged(t *testing.T) {
+	testsize.Long(t)
 	twoSites(t, func(a, b *site) {
 		a.must(a.user.MkdirAll(a.Context(), "/v/dir", 0o755))
 		a.put(".snapshots", 0, 0) // a real entry, which hides the snapshots
@@ -128,6 +129,7 @@ func catchUpLarge(from, to *site) uint64 {
 }
 
 func TestMirrorResumes(t *testing.T) {
+	testsize.Long(t)
 	const size, slack = 6 << 20, 2<<20 + 200<<10 // the position moves in pieces of 1 MiB, and is saved late
 	for name, fill := range map[string]func(*site){
 		"a large file": func(a *site) { a.put("large", 0, size) },
@@ -154,6 +156,7 @@ func TestMirrorResumes(t *testing.T) {
 
 // After a failback or an undone promotion, the target can have volumes that the source does not.
 func TestMirrorCopiesAcrossTheTargetsOwnVolumes(t *testing.T) {
+	testsize.Long(t)
 	twoSites(t, func(a, b *site) {
 		a.must(cmp.Or(a.files().MkdirAll("/v/in/dir/sub", 0o755), a.files().Mkdir("/v/out", 0o755)))
 		a.put("in/dir/sub/large", 0, 2<<20)
@@ -183,6 +186,7 @@ func TestMirrorCopiesAcrossTheTargetsOwnVolumes(t *testing.T) {
 }
 
 func TestRoundsAndRestoresFitAQuotaThatBothTreesFit(t *testing.T) {
+	testsize.Long(t)
 	twoSites(t, func(a, b *site) {
 		const files, size = 40, 8192
 		ctx, trees := a.Context(), map[string]string{}
@@ -208,6 +212,7 @@ func TestRoundsAndRestoresFitAQuotaThatBothTreesFit(t *testing.T) {
 }
 
 func TestOnlyTheMirrorWritesToItsTarget(t *testing.T) {
+	testsize.Long(t)
 	twoSites(t, func(a, b *site) {
 		ctx := a.Context()
 		a.must(cmp.Or(a.files().Mkdir("/v/nested", 0o777), second(a.user.MakeVolume(ctx, "/v/nested"))))
@@ -256,6 +261,7 @@ func TestOnlyTheMirrorWritesToItsTarget(t *testing.T) {
 }
 
 func TestMirrorRefusesBadInput(t *testing.T) {
+	testsize.Long(t)
 	twoSites(t, func(a, b *site) {
 		ctx := a.Context()
 		a.must(cmp.Or(a.files().MkdirAll("/v/sub", 0o755), a.files().MkdirAll("/other/empty", 0o755), b.files().MkdirAll("/full/x", 0o755)))
@@ -318,6 +324,7 @@ func TestMirrorsMayCrossWithoutALoop(t *testing.T) {
 }
 
 func TestStatusNamesTheLastRoundAfterARollback(t *testing.T) {
+	testsize.Long(t)
 	twoSites(t, func(a, b *site) {
 		catchUp(a, b)
 		want := b.rounds()[0]
@@ -332,6 +339,7 @@ func TestStatusNamesTheLastRoundAfterARollback(t *testing.T) {
 }
 
 func TestPromotionCanBeUndone(t *testing.T) {
+	testsize.Long(t)
 	twoSites(t, func(a, b *site) {
 		a.put("file", 0, 1<<20)
 		catchUp(a, b)
@@ -351,6 +359,7 @@ func TestPromotionCanBeUndone(t *testing.T) {
 }
 
 func TestSourceCannotRemoveTheTargetsHistory(t *testing.T) {
+	testsize.Long(t)
 	twoSites(t, func(a, b *site) {
 		ctx := a.Context()
 		a.put("file", 0, 1000)
@@ -389,6 +398,7 @@ func TestSourceCannotRemoveTheTargetsHistory(t *testing.T) {
 }
 
 func TestFailuresDoNotHastenRounds(t *testing.T) {
+	testsize.Long(t)
 	twoSites(t, func(a, b *site) {
 		running := startMirror(a, b, mirror.Options{Every: time.Minute})
 		failures := 0
@@ -407,6 +417,7 @@ func TestFailuresDoNotHastenRounds(t *testing.T) {
 }
 
 func TestMirrorKeepsItsRetentionAndTheTargetsSchedules(t *testing.T) {
+	testsize.Long(t)
 	twoSites(t, func(a, b *site) {
 		a.put("file", 0, 10)
 		a.must(second(mirrorOnce(a, b, mirror.Options{Keep: 2})))
@@ -438,6 +449,7 @@ func TestMirrorKeepsItsRetentionAndTheTargetsSchedules(t *testing.T) {
 }
 
 func TestFullTargetFailsTheRound(t *testing.T) {
+	testsize.Long(t)
 	twoSites(t, func(a, b *site) {
 		limit := func(bytes uint64) { a.must(second(b.user.SetQuota(a.Context(), b.path, client.Quota{Bytes: &bytes}))) }
 		a.must(b.files().Mkdir(b.path, 0o755))
@@ -548,6 +560,7 @@ func TestLostSourceChunkFailsTheRound(t *testing.T) {
 // A power cut can take every replica of a chunk that is committed but not synced. Nobody but the mirror
 // could remove its file.
 func TestTargetGetsOverALostChunkOfAnUnfinishedRound(t *testing.T) {
+	testsize.Long(t)
 	for _, name := range []string{"new", "sparse"} {
 		for _, promote := range []bool{false, true} {
 			t.Run(fmt.Sprint(name, promote), func(t *testing.T) {
@@ -576,6 +589,7 @@ func TestTargetGetsOverALostChunkOfAnUnfinishedRound(t *testing.T) {
 }
 
 func TestMirrorReportsItsLagAndOutlivesAnOutage(t *testing.T) {
+	testsize.Long(t)
 	twoSites(t, func(a, b *site) {
 		running := startMirror(a, b, mirror.Options{Every: 10 * time.Second, Keep: 2})
 		time.Sleep(25 * time.Second)

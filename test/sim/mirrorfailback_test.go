@@ -9,6 +9,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/distrifs/distrifs/client"
+	"github.com/distrifs/distrifs/internal/testsize"
 	"github.com/distrifs/distrifs/internal/tools/mirror"
 	"github.com/distrifs/distrifs/proto/pb"
 )
@@ -77,6 +78,7 @@ func TestFailbackSparesASourceInUse(t *testing.T) {
 }
 
 func TestPromotionIgnoresTheTargetsQuota(t *testing.T) {
+	testsize.Long(t)
 	twoSites(t, func(a, b *site) {
 		a.put("removed", 0, 1<<20)
 		catchUp(a, b)
@@ -92,6 +94,7 @@ func TestPromotionIgnoresTheTargetsQuota(t *testing.T) {
 }
 
 func TestFailbackNeedsNoFlagAfterAWriterHasDied(t *testing.T) {
+	testsize.Long(t)
 	twoSites(t, func(a, b *site) {
 		catchUp(a, b)
 		writer := a.mount()

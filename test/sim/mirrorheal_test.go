@@ -16,6 +16,7 @@ import (
 	protobuf "google.golang.org/protobuf/proto"
 
 	"github.com/distrifs/distrifs/client"
+	"github.com/distrifs/distrifs/internal/testsize"
 	"github.com/distrifs/distrifs/internal/tools/mirror"
 	"github.com/distrifs/distrifs/internal/tools/treesync"
 	"github.com/distrifs/distrifs/proto"
@@ -113,6 +114,7 @@ func (s *site) keepOneReplica() {
 }
 
 func TestOneRepairMendsAllSilentCorruption(t *testing.T) {
+	testsize.Long(t)
 	twoSites(t, func(a, b *site) {
 		a.keepOneReplica()
 		b.keepOneReplica()
@@ -224,6 +226,7 @@ func TestComparisonRenamesNestedVolumes(t *testing.T) {
 }
 
 func TestRoundSendsWhatTheTargetHasLost(t *testing.T) {
+	testsize.Long(t)
 	twoSites(t, func(a, b *site) {
 		a.put("large", 0, 6*chunkSize+5000) // the target's chunks are twice as large
 		a.put("whole", 0, 3*chunkSize)
@@ -246,6 +249,7 @@ func TestRoundSendsWhatTheTargetHasLost(t *testing.T) {
 }
 
 func TestRoundSendsTheCodedChunksThatTheTargetHasLost(t *testing.T) {
+	testsize.Long(t)
 	twoSites(t, func(a, b *site) {
 		a.put("file", 0, 2*chunkSize)
 		catchUp(a, b)
@@ -276,6 +280,7 @@ func TestRoundSendsTheCodedChunksThatTheTargetHasLost(t *testing.T) {
 
 // Each end has the only copy of one file, and neither has a third.
 func TestFailbackAndReversalHealBothEnds(t *testing.T) {
+	testsize.Long(t)
 	twoSites(t, func(a, b *site) {
 		atA, atB, atBoth := a.mark("x", 0, "x"), a.mark("y", 0, "y"), a.mark("z", 0, "z")
 		catchUp(a, b)
@@ -306,6 +311,7 @@ func TestFailbackAndReversalHealBothEnds(t *testing.T) {
 }
 
 func TestRepairGivesTheSourceWhatItHasLost(t *testing.T) {
+	testsize.Long(t)
 	twoSites(t, func(a, b *site) {
 		a.put("large", 0, 3*chunkSize+5000)
 		pages := [][]byte{a.mark("large", chunkSize, "middle"), a.mark("large", 3*chunkSize, "last"), a.mark("rewritten", 0, "old")}
@@ -339,6 +345,7 @@ func TestRepairGivesTheSourceWhatItHasLost(t *testing.T) {
 
 // Only the holder of the target's lock could make it differ so.
 func TestRepairMendsAnyDifference(t *testing.T) {
+	testsize.Long(t)
 	for seed := range uint64(*mirrorSeeds) {
 		t.Run(fmt.Sprint("seed", seed+1), func(t *testing.T) {
 			twoSites(t, func(a, b *site) {
@@ -369,6 +376,7 @@ func TestRepairMendsAnyDifference(t *testing.T) {
 }
 
 func TestRepairSendsOnlyTheWrongBlockThroughARunningMirror(t *testing.T) {
+	testsize.Long(t)
 	twoSites(t, func(a, b *site) {
 		a.put("file", 0, 3*chunkSize)
 		catchUp(a, b)
@@ -388,6 +396,7 @@ func TestRepairSendsOnlyTheWrongBlockThroughARunningMirror(t *testing.T) {
 }
 
 func TestInterruptedComparisonSendsNothingTwice(t *testing.T) {
+	testsize.Long(t)
 	twoSites(t, func(a, b *site) {
 		const size, lost, unsynced = 6 << 20, 2 * chunkSize, 1<<20 + 200<<10
 		catchUp(a, b)

@@ -115,6 +115,7 @@ func TestMirrorOutageRepeatsAFewSeconds(t *testing.T) {
 
 // The time is fake, so it counts the round trips.
 func TestMirrorPipelinesNames(t *testing.T) {
+	testsize.Long(t)
 	const names, roundTrip = 150, 100 * time.Millisecond
 	twoSites(t, func(a, b *site) {
 		ctx, files := a.Context(), a.files()
@@ -169,6 +170,7 @@ func TestMirrorPipelinesNames(t *testing.T) {
 
 // The target's chunks are twice as large as the source's.
 func TestMirrorKeepsCopiesShared(t *testing.T) {
+	testsize.Long(t)
 	const size = 2*chunkSize + 5000
 	twoSites(t, func(a, b *site) {
 		ctx, files := a.Context(), a.files()
@@ -219,6 +221,7 @@ func TestMirrorKeepsCopiesShared(t *testing.T) {
 }
 
 func TestMirrorSendsNoZeros(t *testing.T) {
+	testsize.Long(t)
 	twoSites(t, func(a, b *site) {
 		ctx := a.Context()
 		wantSent := func(what string, want uint64) {
@@ -247,6 +250,7 @@ func TestMirrorSendsNoZeros(t *testing.T) {
 }
 
 func TestMirrorReturnsSoonAfterALongOutage(t *testing.T) {
+	testsize.Long(t)
 	twoSites(t, func(a, b *site) {
 		a.put("file", 0, 1<<20)
 		b.farAway(0, 256<<10)

@@ -7,11 +7,13 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/distrifs/distrifs/client"
+	"github.com/distrifs/distrifs/internal/testsize"
 	"github.com/distrifs/distrifs/proto"
 )
 
 // G4: whether a call fails depends on the changes that another client has not written back yet.
 func TestCallsSeePendingChangesOfTheirDirectory(t *testing.T) {
+	testsize.Long(t)
 	type call func(*scene, *client.Client, proto.InodeID) error
 	user := client.Cred{UID: 1000, GID: 1000}
 	chmod := func(mode uint32) call {

@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/distrifs/distrifs/client"
+	"github.com/distrifs/distrifs/internal/testsize"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -20,6 +21,7 @@ var strideFlag = flag.Int("stride", 37, "TestPowerLossAtEveryStepOfAConversion t
 // A step is a change to any server's disk. Wherever the power fails, the data survives the loss of
 // two more chunkservers, the conversion resumes, and no file of it is left behind.
 func TestPowerLossAtEveryStepOfAConversion(t *testing.T) {
+	testsize.Long(t)
 	plain, small, wide := proto.Policy{Replicas: 3}, proto.Policy{Data: 2, Parity: 2}, proto.Policy{Data: 3, Parity: 2}
 	for name, c := range map[string]struct {
 		from, to proto.Policy

@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/distrifs/distrifs/client"
+	"github.com/distrifs/distrifs/internal/testsize"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
@@ -65,6 +66,7 @@ func (s *scene) changeAtRandom(m *mount, random *rand.Rand) (what string, err er
 
 // Leases, credit and commits wait for each other here. No call may get stuck, and no limit be passed.
 func TestSharedFilesAtTheirQuotas(t *testing.T) {
+	testsize.Long(t)
 	for seed := range *quotaSeeds {
 		stage(t, func(s *scene) {
 			operator := s.mount().client

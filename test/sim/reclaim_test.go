@@ -8,6 +8,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/distrifs/distrifs/client"
+	"github.com/distrifs/distrifs/internal/testsize"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -119,6 +120,7 @@ func (s *scene) wantEntry(m *mount, dir proto.InodeID, name, want string) {
 }
 
 func TestNewSessionReplaysPendingOperations(t *testing.T) {
+	testsize.Long(t)
 	for name, absence := range absences {
 		t.Run(name, func(t *testing.T) {
 			atBothLevels(t, func(s *scene) {

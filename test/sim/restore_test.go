@@ -17,6 +17,7 @@ import (
 
 	"github.com/distrifs/distrifs/client"
 	"github.com/distrifs/distrifs/internal/disk"
+	"github.com/distrifs/distrifs/internal/testsize"
 	"github.com/distrifs/distrifs/meta/backup"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
@@ -284,7 +285,7 @@ func (d *disaster) cutPower(servers []*machine) {
 
 // G1, G10: a restore keeps files whole unless they were cut, mixes no files and deletes nothing.
 func TestRestore(t *testing.T) {
-	for i := range uint64(*restoresFlag) {
+	for i := range uint64(testsize.Seeds(t, 1, *restoresFlag)) {
 		seed := max(*seedFlag, 1) + i
 		t.Run(fmt.Sprint(seed), func(t *testing.T) { stage(t, func(s *scene) { newDisaster(s, seed).run() }) })
 	}
@@ -389,6 +390,7 @@ func TestRestoreFencesOldMounts(t *testing.T) {
 
 // The only replicas of a chunk are newer than the backup and return after they were written off.
 func TestRestoreAdoptsLateReplicas(t *testing.T) {
+	testsize.Long(t)
 	stage(t, func(s *scene) {
 		d, user := newDisaster(s, 1), s.mount()
 		for range 8 {

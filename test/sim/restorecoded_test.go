@@ -13,12 +13,14 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/distrifs/distrifs/client"
+	"github.com/distrifs/distrifs/internal/testsize"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
 
 // G1, G10: a restore keeps a file whole that was converted, moved or overwritten after the backup.
 func TestRestoreAcrossConversions(t *testing.T) {
+	testsize.Long(t)
 	plain, small, wide := proto.Policy{Replicas: 3}, proto.Policy{Data: 2, Parity: 2}, proto.Policy{Data: 3, Parity: 2}
 	for name, test := range map[string]struct {
 		before, after proto.Policy

@@ -7,6 +7,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/distrifs/distrifs/internal/testsize"
 	"github.com/distrifs/distrifs/internal/tools/mirror"
 )
 
@@ -45,6 +46,7 @@ func (s *site) wantFilled(dir, want string) {
 }
 
 func TestMirrorSendsWhatARestoredSourceHasGained(t *testing.T) {
+	testsize.Long(t)
 	twoSites(t, func(a, b *site) {
 		a.fill('a')
 		catchUp(a, b)
@@ -61,6 +63,7 @@ func TestMirrorSendsWhatARestoredSourceHasGained(t *testing.T) {
 
 // Without its snapshot, a file is overwritten in place. The restored snapshot has the new bytes too.
 func TestMirrorMendsACommonSnapshotThatARestoreHasChanged(t *testing.T) {
+	testsize.Long(t)
 	twoSites(t, func(a, b *site) {
 		a.fill('a')
 		catchUp(a, b)
@@ -75,6 +78,7 @@ func TestMirrorMendsACommonSnapshotThatARestoreHasChanged(t *testing.T) {
 }
 
 func TestRestoredTargetIsPromotedToARound(t *testing.T) {
+	testsize.Long(t)
 	twoSites(t, func(a, b *site) {
 		a.fill('a')
 		catchUp(a, b)
@@ -93,6 +97,7 @@ func TestRestoredTargetIsPromotedToARound(t *testing.T) {
 }
 
 func TestMirrorGoesOnToARestoredTarget(t *testing.T) {
+	testsize.Long(t)
 	twoSites(t, func(a, b *site) {
 		a.fill('a')
 		catchUp(a, b)
@@ -107,6 +112,7 @@ func TestMirrorGoesOnToARestoredTarget(t *testing.T) {
 
 // Rounds have completed since the backup, so the two have no snapshot in common.
 func TestMirrorGoesOnAfterARestore(t *testing.T) {
+	testsize.Long(t)
 	for _, restored := range []string{"source", "target", "source before a failback"} {
 		t.Run(restored, func(t *testing.T) {
 			twoSites(t, func(a, b *site) {
@@ -143,6 +149,7 @@ func TestMirrorGoesOnAfterARestore(t *testing.T) {
 
 // The chunks of files that were deleted or replaced after the backup are only in an older round.
 func TestRestoredSourceGetsItsFilesFromAnOlderRound(t *testing.T) {
+	testsize.Long(t)
 	for _, roundsFirst := range []int{0, 2} {
 		twoSites(t, func(a, b *site) {
 			a.put("deleted", 0, 3*chunkSize+10)
@@ -170,6 +177,7 @@ func TestRestoredSourceGetsItsFilesFromAnOlderRound(t *testing.T) {
 }
 
 func TestMirrorGoesOnWithASourceThatHasForgottenIt(t *testing.T) {
+	testsize.Long(t)
 	for _, reverse := range []bool{false, true} {
 		twoSites(t, func(a, b *site) {
 			a.put("large", 0, 1<<20)
@@ -195,6 +203,7 @@ func TestMirrorGoesOnWithASourceThatHasForgottenIt(t *testing.T) {
 }
 
 func TestMirrorGoesOnBetweenTwoSources(t *testing.T) {
+	testsize.Long(t)
 	twoSites(t, func(a, b *site) {
 		a.fill('a')
 		catchUp(a, b)

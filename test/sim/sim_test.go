@@ -23,6 +23,7 @@ import (
 
 	"github.com/distrifs/distrifs/internal/auth"
 	"github.com/distrifs/distrifs/internal/invariant"
+	"github.com/distrifs/distrifs/internal/testsize"
 )
 
 var (
@@ -57,12 +58,12 @@ func init() {
 // The default is a count, not a time, so that a pass means the same on a slow machine.
 const (
 	usualSeeds = 40
-	shortSeeds = 12
+	shortSeeds = 5
 )
 
 // G1 to G8: whatever happens, the cluster is one filesystem.
 func TestSimulation(t *testing.T) {
-	all := work{first: 1, count: usualSeeds}
+	all := work{first: 1, count: testsize.Seeds(t, shortSeeds, usualSeeds)}
 	switch {
 	case *seedsFlag != 0:
 		all = work{first: max(1, *seedFlag), count: *seedsFlag, budget: *forFlag}
@@ -70,8 +71,6 @@ func TestSimulation(t *testing.T) {
 		all = work{first: *seedFlag, count: 1}
 	case *forFlag != 0:
 		all = work{first: uint64(time.Now().UnixNano()), count: math.MaxInt, budget: *forFlag}
-	case testing.Short():
-		all.count = shortSeeds
 	}
 	if *mastersFlag < 0 || *mastersFlag > maxMasters {
 		t.Fatalf("-masters must be between 1 and %d", maxMasters)

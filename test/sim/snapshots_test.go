@@ -7,6 +7,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/distrifs/distrifs/client"
+	"github.com/distrifs/distrifs/internal/testsize"
 )
 
 func (s *scene) snapshot(name string) {
@@ -104,6 +105,7 @@ func TestSnapshotSurvivesABlackout(t *testing.T) {
 }
 
 func TestSnapshotSurvivesACrashOfTheMasterAtAnyStep(t *testing.T) {
+	testsize.Long(t)
 	const steps = 16
 	var takes time.Duration // without a crash
 	for step := range time.Duration(steps + 1) {

@@ -13,6 +13,7 @@ import (
 
 	"github.com/distrifs/distrifs/client"
 	"github.com/distrifs/distrifs/internal/leader"
+	"github.com/distrifs/distrifs/internal/testsize"
 	"github.com/distrifs/distrifs/proto/pb"
 	"github.com/distrifs/distrifs/test/internal/expect"
 )
@@ -28,6 +29,7 @@ const (
 // TestStalls: whatever of its chain dies or falls silent, and when the master is started again, a
 // writer that syncs goes on soon, and nothing fails.
 func TestStalls(t *testing.T) {
+	testsize.Long(t)
 	log := slog.New(slog.DiscardHandler)
 	if *logFlag {
 		log = slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelDebug}))

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/distrifs/distrifs/client"
+	"github.com/distrifs/distrifs/internal/testsize"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -46,6 +47,7 @@ func (s *scene) closedFile(m *mount, name string, n int) *client.File {
 }
 
 func TestTailsAreFreed(t *testing.T) {
+	testsize.Long(t)
 	const long, block = chunkSize - 100<<10, proto.BlockSize
 	snapshotted := func(s *scene, m *mount) *client.File {
 		f := s.closedFile(m, "f", long)
@@ -156,6 +158,7 @@ func TestUncommittedAppendsAreNoTail(t *testing.T) {
 }
 
 func TestPowerLossAtEveryStepOfATrim(t *testing.T) {
+	testsize.Long(t)
 	for step, hit := int32(1), true; hit; step++ {
 		stage(t, func(s *scene) {
 			m := s.mount()

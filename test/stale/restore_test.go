@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/distrifs/distrifs/internal/disk"
+	"github.com/distrifs/distrifs/internal/testsize"
 	"github.com/distrifs/distrifs/test/internal/expect"
 )
 
@@ -18,6 +19,7 @@ func (c *cluster) startRestored() {
 
 // Without leases, a client sends its writes without asking the master.
 func TestClientWithoutLeasesCannotWriteAfterARestore(t *testing.T) {
+	testsize.Long(t)
 	inCluster(t, func(c *cluster) {
 		c.noLeases = true
 		c.startMaster(c.masterDisk)

@@ -485,7 +485,7 @@ func (l *indexLife) run() {
 func TestIndexNeverContradictsTheFiles(t *testing.T) {
 	testsize.Exhaustive(t)
 	entries := 0
-	for seed := range *indexSeeds {
+	for seed := range uint64(testsize.Seeds(t, 5, int(*indexSeeds))) {
 		l := &indexLife{t: t, random: rand.New(rand.NewPCG(seed, 35)), mem: disk.NewMem()}
 		Must(t, OpenJoined(t, l.options(l.mem)).Close())
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {

@@ -23,6 +23,7 @@ import (
 // block that a read returns after it matches its checksum. Blocks that were not
 // written since the last sync hold what was synced.
 func TestPowerCut(t *testing.T) {
+	testsize.Long(t)
 	testsize.Exhaustive(t)
 	for seed := range uint64(80) {
 		random := rand.New(rand.NewPCG(seed, 9))
@@ -318,6 +319,7 @@ func faultScript(t *testing.T, mem *disk.Mem, what string) {
 }
 
 func TestEveryOperationFailsInTurn(t *testing.T) {
+	testsize.Long(t)
 	testsize.Exhaustive(t)
 	for _, fault := range []struct {
 		err     error

@@ -65,6 +65,7 @@ func TestWriteMovesItsReplicaOffAFullDisk(t *testing.T) {
 
 // A power loss at any step of a move and of the next write keeps what was synced.
 func TestMoveSurvivesPowerLoss(t *testing.T) {
+	testsize.Long(t)
 	testsize.Exhaustive(t)
 	disks, old := NewTwoDisks(8<<20, 8<<20), RandomContent(20_000)
 	s := withAddedDisk(t, disks, 1, old)
@@ -101,6 +102,7 @@ func TestMoveSurvivesPowerLoss(t *testing.T) {
 
 // Whichever call of a move fails, no later start prefers a file that lacks a synced write.
 func TestFailedMoveLeavesNoStaleTwin(t *testing.T) {
+	testsize.Long(t)
 	testsize.Exhaustive(t)
 	for _, op := range []disk.Op{disk.OpWrite, disk.OpSync, disk.OpRename, disk.OpSyncDir, disk.OpRemove, disk.OpTruncate} {
 		for _, onTarget := range []bool{false, true} {

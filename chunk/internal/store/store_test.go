@@ -23,6 +23,7 @@ import (
 var _ pipeline.Store = (*store.Store)(nil)
 
 func TestStoreAgainstModel(t *testing.T) {
+	testsize.Long(t)
 	testsize.Exhaustive(t)
 	for _, c := range []struct {
 		name string

@@ -67,6 +67,7 @@ func TestExtentAccepts(t *testing.T) {
 // Random writes are coalesced into extents as copyIn does. Replaying the extents in order must give
 // the result of the writes.
 func TestCoalescingKeepsOrder(t *testing.T) {
+	testsize.Long(t)
 	testsize.Exhaustive(t)
 	for seed := range uint64(10) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {

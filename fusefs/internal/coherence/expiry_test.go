@@ -12,6 +12,7 @@ import (
 
 	"github.com/hanwen/go-fuse/v2/fuse"
 
+	"github.com/distrifs/distrifs/internal/testsize"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -90,7 +91,7 @@ func (m *dentryModel) renameDuring(meanwhile func()) {
 
 // A recall ends while a call holds the directory's lock, and no later walk uses an old entry. G4
 func TestFenceModel(t *testing.T) {
-	for seed := *modelSeed; seed < *modelSeed+*modelSeeds; seed++ {
+	for seed := *modelSeed; seed < *modelSeed+uint64(testsize.Seeds(t, 10, int(*modelSeeds))); seed++ {
 		synctest.Test(t, func(t *testing.T) {
 			m, found := fencedModel(t, seed), []uint64{}
 			m.locked(func() {

@@ -66,7 +66,7 @@ func TestKernelModel(t *testing.T) {
 		"leaves whole pages": {truncations: true, localWrites: true, mapping: true, lostLeases: true, shared: true, wholePages: 10},
 	} {
 		t.Run(name, func(t *testing.T) {
-			for seed := *modelSeed; seed < *modelSeed+*modelSeeds; seed++ {
+			for seed := *modelSeed; seed < *modelSeed+uint64(testsize.Seeds(t, 3, int(*modelSeeds))); seed++ {
 				t.Run(fmt.Sprint(seed), func(t *testing.T) { synctest.Test(t, func(t *testing.T) { newModel(t, s, seed).run() }) })
 			}
 		})

@@ -207,12 +207,13 @@ func (m *dentryModel) renameElsewhere(from, to string) error {
 // Two mounts claim a job by the same rename, and exactly one succeeds. G4
 func TestDentryModel(t *testing.T) {
 	testsize.Exhaustive(t)
-	t.Run("ordinary", func(t *testing.T) { claimJob(t, false) })
-	t.Run("weak expiry", func(t *testing.T) { claimJob(t, true) })
+	seeds := 10 * uint64(testsize.Seeds(t, 3, int(*modelSeeds)))
+	t.Run("ordinary", func(t *testing.T) { claimJob(t, seeds, false) })
+	t.Run("weak expiry", func(t *testing.T) { claimJob(t, seeds, true) })
 }
 
-func claimJob(t *testing.T, weak bool) {
-	for seed := *modelSeed; seed < *modelSeed+10**modelSeeds; seed++ {
+func claimJob(t *testing.T, seeds uint64, weak bool) {
+	for seed := *modelSeed; seed < *modelSeed+seeds; seed++ {
 		synctest.Test(t, func(t *testing.T) {
 			random := rand.New(rand.NewPCG(seed, 0))
 			k := newModel(t, scenario{}, seed).modelKernel

@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"testing"
 	"time"
+
+	"github.com/distrifs/distrifs/internal/testsize"
 )
 
 // slowDown gives a member's syncs a duration, which it reports unless it is to be secret.
@@ -29,6 +31,7 @@ func (g *group) leadersDuring(d time.Duration, each func()) (count int) {
 }
 
 func TestElectionsEndOnSlowDisks(t *testing.T) {
+	testsize.Long(t)
 	for _, sync := range []time.Duration{300 * time.Millisecond, 600 * time.Millisecond, 2 * time.Second} {
 		for _, c := range []struct{ size, fast, down int }{{3, 0, 0}, {3, 1, 0}, {3, 1, 1}, {5, 2, 0}} {
 			for _, secret := range []bool{false, true} {
@@ -100,6 +103,7 @@ func TestSlowLeaderHandsOverOnlyToAFasterMajority(t *testing.T) {
 }
 
 func TestLoadThatSlowsEveryLeaderRarelyMovesIt(t *testing.T) {
+	testsize.Long(t)
 	g := newGroup(t, 3)
 	g.settled()
 	slowLeader := func() {

@@ -229,6 +229,7 @@ func (g *group) hasChosen(text string) bool {
 }
 
 func TestLeasesNeverOverlapAndLogsAgree(t *testing.T) {
+	testsize.Long(t)
 	testsize.Exhaustive(t)
 	for seed := range uint64(40) {
 		g := newGroup(t, 3+2*int(seed%2))

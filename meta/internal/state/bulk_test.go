@@ -91,6 +91,7 @@ func useWholeCommonRegion(t *testing.T) {
 // What a file of one chunk with a name of 16 bytes takes at most of the tables, when there
 // are enough of them that pages which are only begun do not count.
 func TestBytesPerFile(t *testing.T) {
+	testsize.Long(t)
 	testsize.Exhaustive(t)
 	const fewer, more = 20_000, 100_000
 	useWholeCommonRegion(t)

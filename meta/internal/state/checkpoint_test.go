@@ -111,6 +111,7 @@ func TestGoingOnFromACheckpoint(t *testing.T) {
 }
 
 func TestDamagedCheckpointsAreRefused(t *testing.T) {
+	testsize.Long(t)
 	testsize.Exhaustive(t)
 	image := checkpointOf(t, everything(t).State)
 	load := func(b []byte) proto.Kind {
@@ -360,6 +361,7 @@ func TestSnapshotIsWrittenBesideApply(t *testing.T) {
 // Sections of many blocks are loaded in stages that run beside each other: what is wrong
 // in one of them ends them all.
 func TestCheckpointOfManyBlocks(t *testing.T) {
+	testsize.Long(t)
 	testsize.Exhaustive(t)
 	s := newBulk(30_000).State
 	image := checkpointOf(t, s)
@@ -403,6 +405,7 @@ func TestCheckpointOfManyBlocks(t *testing.T) {
 // What is refused when it is put into the state is the first that is wrong, also if the
 // blocks behind it have been decoded.
 func TestTwoChunksAtOneIndexFarFromTheEnd(t *testing.T) {
+	testsize.Long(t)
 	testsize.Exhaustive(t)
 	s := newBulk(30_000)
 	s.chunks.mut(10).inode = s.chunks.get(9).inode

@@ -12,6 +12,7 @@ import (
 
 // One member applies every command. The other loads a checkpoint now and then.
 func TestMembersAgreeAcrossCheckpoints(t *testing.T) {
+	testsize.Long(t)
 	for seed := range uint64(2) {
 		m := newModel(t, seed)
 		m.f.ok(&RaiseFeatureLevel{Level: proto.FeatureLevel4})
@@ -50,6 +51,7 @@ func TestMembersAgreeAcrossCheckpoints(t *testing.T) {
 }
 
 func TestRoomDoesNotDependOnFragmentation(t *testing.T) {
+	testsize.Long(t)
 	testsize.Exhaustive(t)
 	f := newFixture(t)
 	f.ok(&RaiseFeatureLevel{Level: proto.FeatureLevel4})

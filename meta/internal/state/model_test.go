@@ -742,6 +742,7 @@ func (m *model) compareDir(o *oracle) {
 }
 
 func TestAgainstOracle(t *testing.T) {
+	testsize.Long(t)
 	testsize.Exhaustive(t)
 	for seed := range uint64(6) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {

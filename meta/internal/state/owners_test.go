@@ -9,6 +9,7 @@ import (
 
 // More pairs of user and group than an inode's own record can number.
 func TestOwnersBeyond16Bits(t *testing.T) {
+	testsize.Long(t)
 	testsize.Exhaustive(t)
 	f := newFixture(t)
 	for f.owners.length < 1<<16-50 {

@@ -78,6 +78,7 @@ func TestQuotasSurviveACheckpoint(t *testing.T) {
 }
 
 func TestSetQuota(t *testing.T) {
+	testsize.Long(t)
 	old := newLevel8(t)
 	old.want(proto.Invalid, limitOf(Account{}, 1, 1))
 
@@ -231,12 +232,12 @@ func (h *usageHistory) statAll() (map[Account]Usage, Tree) {
 	return all, tree
 }
 
-var usageSeeds = flag.Uint64("usage.seeds", 10, "how many histories TestUsageOfRandomHistories runs")
+var usageSeeds = flag.Uint64("usage.seeds", 20, "how many histories TestUsageOfRandomHistories runs")
 
 // The counters equal the sums of the attributes, and grow by no more than Costs has announced.
 func TestUsageOfRandomHistories(t *testing.T) {
 	testsize.Exhaustive(t)
-	for seed := range *usageSeeds {
+	for seed := range uint64(testsize.Seeds(t, 2, int(*usageSeeds))) {
 		h := &usageHistory{fixture: withQuotas(t), r: rand.New(rand.NewPCG(seed, 10)), dirs: []proto.InodeID{top}}
 		h.ok(&SetAttr{Header: h.header(root), Inode: top, Set: SetMode, Mode: 0o777})
 		h.files = append(h.files, h.make(root, top, "first", typeFile|0o666))

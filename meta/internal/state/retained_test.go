@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/distrifs/distrifs/internal/blockset"
+	"github.com/distrifs/distrifs/internal/testsize"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -94,6 +95,7 @@ func TestAReflinkedChunkCountsForTheOldestVolume(t *testing.T) {
 
 // The history compares the counters with a fresh count after each command.
 func TestSpaceOfRandomHistories(t *testing.T) {
+	testsize.Long(t)
 	for seed := range uint64(4) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			h, r := newHistory(t, 100+seed), rand.New(rand.NewPCG(seed, 67))

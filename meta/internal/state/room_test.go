@@ -56,6 +56,7 @@ func numbered(i int) []byte { return fmt.Append(nil, i) }
 func newFile(i int) Command { return &Make{Parent: top, Name: numbered(i), Mode: typeFile} }
 
 func TestIdsNearTheLimit(t *testing.T) {
+	testsize.Long(t)
 	testsize.Exhaustive(t)
 	f := newHighFixture(t, 100)
 	dir := f.make(root, top, "dir", typeDir)
@@ -110,6 +111,7 @@ func TestWrongGapsAreRefused(t *testing.T) {
 }
 
 func TestSlotsRunOutAndComeBack(t *testing.T) {
+	testsize.Long(t)
 	testsize.Exhaustive(t)
 	f := newHighFixture(t, 100)
 	if n := f.untilFull(newFile); n != 100 || f.lookup(top, "99").Slot() != MaxInodes-1 {
@@ -133,6 +135,7 @@ func TestSlotsRunOutAndComeBack(t *testing.T) {
 
 // A copy takes two more slots for each chunk, so a change of all files does not fit.
 func TestSnapshotsStopCommandsInStages(t *testing.T) {
+	testsize.Long(t)
 	testsize.Exhaustive(t)
 	const slots, files = 1600, 1000
 	f := newHighFixture(t, slots-1)
@@ -163,6 +166,7 @@ func TestSnapshotsStopCommandsInStages(t *testing.T) {
 }
 
 func TestCopiesOfHugeFilesCountInAdvance(t *testing.T) {
+	testsize.Long(t)
 	testsize.Exhaustive(t)
 	f := newHighFixture(t, 4*hugeFile-1)
 	ino := f.make(root, top, "huge", typeFile)
@@ -189,6 +193,7 @@ func TestCopiesOfHugeFilesCountInAdvance(t *testing.T) {
 }
 
 func TestLevel15SpreadsBlocksOverArenas(t *testing.T) {
+	testsize.Long(t)
 	testsize.Exhaustive(t)
 	long := strings.Repeat("x", 200)
 	for name, command := range map[string]func(dir proto.InodeID, i int) Command{

@@ -17,7 +17,7 @@ import (
 	"github.com/distrifs/distrifs/proto"
 )
 
-var snapshotSeeds = flag.Uint64("snapshot.seeds", 6, "how many histories TestSnapshotsNeverChange runs")
+var snapshotSeeds = flag.Uint64("snapshot.seeds", 8, "how many histories TestSnapshotsNeverChange runs")
 
 // picture is all that a reader can see of a tree, by path.
 type picture map[string]pictured
@@ -452,7 +452,7 @@ func aclForUser(uid uint32) []byte {
 // A load checks every reference, as fsck does.
 func TestSnapshotsNeverChange(t *testing.T) {
 	testsize.Exhaustive(t)
-	for seed := range *snapshotSeeds {
+	for seed := range uint64(testsize.Seeds(t, 1, int(*snapshotSeeds))) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			h := newHistory(t, seed)
 			for range 1000 {

@@ -260,7 +260,7 @@ func (m *trashModel) removeTree(dir proto.InodeID) (undo []*Untrash) {
 func TestTrashAgainstAModel(t *testing.T) {
 	testsize.Exhaustive(t)
 	restored := 0
-	for seed := range *trashSeeds {
+	for seed := range uint64(testsize.Seeds(t, 5, int(*trashSeeds))) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			m := &trashModel{
 				fixture: newTrashFixture(t), random: rand.New(rand.NewPCG(seed, 0)),
