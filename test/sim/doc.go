@@ -35,6 +35,8 @@
 //   - Each snapshot of a mirror's target equals one of its source, through kills, promotions and failing
 //     back. That needs two clusters, so it has its own runs: go test ./test/sim -run Mirror -mirrors N
 //   - A server started from a copied directory serves no old data and harms nothing (copies.go).
+//   - After an outage of the whole site, restored disks and garbled sectors replace no better data,
+//     in any order of return. These have their own runs: go test ./test/sim -run SiteOutage
 //   - A restore from a backup mixes no files and keeps untouched ones whole (restore_test.go). It
 //     loses acknowledged changes, so it has its own runs: go test ./test/sim -run Restore -restores N
 //   - The cluster heals after each round. Repair ends with replicas on distinct hosts, and

@@ -142,9 +142,8 @@ func (c *cluster) chooseSnapshots(faults []fault) []fault {
 	return slices.DeleteFunc(slices.Clone(faults), func(f fault) bool { return f == without })
 }
 
-// apart keeps power losses and flipped bits apart: of a replica that was being written when its
-// machine lost its power nothing tells a flipped bit from a write that was torn, and if all
-// replicas lost their power, the first one's bytes stand.
+// apart keeps power losses and flipped bits apart: together they can hit the same block of every
+// replica, which leaves only a guess. outage_test.go combines them, in different blocks.
 func (c *cluster) apart(faults []fault) []fault {
 	if !slices.Contains(faults, flips) {
 		return faults
