@@ -102,6 +102,8 @@ func (c auditedCall) path() string {
 
 func describeFsck(_ auditedCall, req *pb.FsckRequest) action {
 	switch {
+	case req.Accept:
+		return action{"start", "started", "fsck --accept"}
 	case req.Resolve != 0:
 		return action{"start", "started", fmt.Sprintf("fsck --resolve %016x --keep %d", req.Resolve, req.Keep)}
 	case req.Repair:

@@ -13,7 +13,8 @@ package pipeline
 //	 6  2  hops: replicas of the chain behind the receiver, 0 to 15
 //	 8  8  request id, chosen by the sender of the request; its reply repeats it
 //	16 16  chunk, as a UUID's bytes
-//	32  8  version of the chunk's chain
+//	32  8  version of the chunk's chain. In a read or sums between chunkservers, bit 63 asks an
+//	       unclean replica for the blocks that match their checksums
 //	40  8  offset in the chunk
 //	48  8  length in bytes; offset + length is at most 1 GiB (proto.MaxChunkSize)
 //	56  4  node: in a request the receiver, in a failed reply the node that failed

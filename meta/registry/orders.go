@@ -233,7 +233,10 @@ func (r *Registry) learn(n *node, s *pb.ReplicaState, view Chunks, sequence uint
 
 // replicaOf is what a chunkserver says of a replica.
 func replicaOf(s *pb.ReplicaState) Replica {
-	return Replica{Version: proto.Version(s.Version), Unclean: s.Unclean, Corrupt: s.Corrupt, Complete: s.Complete, Broken: s.Broken, Slow: s.Slow, Failing: s.Failing}
+	return Replica{
+		Version: proto.Version(s.Version), Unclean: s.Unclean, Corrupt: s.Corrupt, Complete: s.Complete, Broken: s.Broken,
+		Torn: s.Torn, Copied: s.Copied, Outdated: s.Outdated, Slow: s.Slow, Failing: s.Failing,
+	}
 }
 
 func nodeName(id proto.NodeID) string { return fmt.Sprintf("chunkserver %d", id) }

@@ -14,6 +14,9 @@ type Replica struct {
 	Unclean  bool // was being written at an unclean stop
 	Corrupt  bool // its chunkserver found a block that does not match
 	Complete bool // unclean, and nothing that it acknowledged can be missing
+	Torn     bool // unclean, and some blocks do not match their checksums
+	Copied   bool // unclean, and from a copy of its directory: it may lack synced writes
+	Outdated bool // likewise, and the log shows that the copy is older than its original
 	Broken   bool // a write of its version failed behind it: the chain may differ in bytes never acknowledged
 	Accused  bool // a reader got bytes that do not match; the chunkserver has not confirmed it
 	Slow     bool // its disk is far slower than others: it is to move elsewhere
@@ -27,8 +30,12 @@ func (h Replica) Sound() bool { return !h.Unclean && !h.Corrupt && !h.Accused }
 // from others in bytes that nobody has acknowledged, no more.
 func (h Replica) Whole() bool { return !h.Corrupt && !h.Accused && (!h.Unclean || h.Complete) }
 
+// IsCopy tells whether the replica comes from a copy of its directory.
+func (h Replica) IsCopy() bool { return h.Copied || h.Outdated }
+
 func (h Replica) digest(id proto.ChunkID) uint64 {
-	return proto.ReplicaDigest(id, h.Version, proto.FlagsOf(h.Unclean, h.Corrupt, h.Complete, h.Broken).OnDisk(h.Slow, h.Failing))
+	flags := proto.FlagsOf(h.Unclean, h.Corrupt, h.Complete, h.Broken).OnDisk(h.Slow, h.Failing)
+	return proto.ReplicaDigest(id, h.Version, flags.InDoubt(h.Torn, h.Copied, h.Outdated))
 }
 
 // holds gives what n holds of a chunk; c is the chunk, or nil when it is not live.

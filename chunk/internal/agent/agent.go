@@ -102,7 +102,7 @@ type inventory interface {
 	NewestChunks() []uint64
 	TryVolume(id proto.ChunkID) *replica.Volume
 	AcquireSlot(ctx context.Context, id proto.ChunkID) (release func(), err error)
-	MarkAllUnclean(vol *replica.Volume) error
+	MarkAllUnclean(vol *replica.Volume, why replica.Doubt) error
 	SetTag(id proto.ChunkID, v proto.Version, tag clonetag.Tag) error
 }
 

@@ -17,6 +17,7 @@ import (
 
 	"github.com/distrifs/distrifs/chunk/internal/chunkfile"
 	. "github.com/distrifs/distrifs/chunk/internal/chunktest"
+	"github.com/distrifs/distrifs/chunk/internal/replica"
 	"github.com/distrifs/distrifs/chunk/internal/store"
 	"github.com/distrifs/distrifs/chunk/internal/transfer"
 	"github.com/distrifs/distrifs/internal/blockhash/crctest"
@@ -277,7 +278,7 @@ func TestADoubtedShardIsVerifiedOrRebuilt(t *testing.T) {
 	r := newCodingRig(t, 2, 2, RandomContent(30_000))
 	r.encode()
 	good, alone := r.stored(1, FirstShard, 1), r.without(1, 2, 3)
-	Must(t, r.stores[1].Replicas().MarkAllUnclean(nil))
+	Must(t, r.stores[1].Replicas().MarkAllUnclean(nil, replica.Outdated))
 	Must(t, r.rebuild(1, 0, 2, alone))
 	if state := r.stores[1].Replicas().State(FirstShard); state.Unclean || state.Version != 2 {
 		t.Errorf("a verified shard is %v", state)
@@ -354,7 +355,7 @@ func TestEncodingKeepsItsRate(t *testing.T) {
 func TestAnUncleanShardCannotBeDeclaredGood(t *testing.T) {
 	r := newCodingRig(t, 2, 1, nil)
 	Must(t, Write(r.stores[1], Chunk(FirstShard), proto.FirstShardVersion, 0, []byte("part"), true))
-	Must(t, r.stores[1].Replicas().MarkAllUnclean(nil))
+	Must(t, r.stores[1].Replicas().MarkAllUnclean(nil, replica.Outdated))
 	cmd := &pb.SetVersion{Chunk: FirstShard, Version: uint64(proto.FirstShardVersion.Next()), Stands: true}
 	result := r.command(1, &pb.NodeCommand{Command: &pb.NodeCommand_SetVersion{SetVersion: cmd}})
 	if WantKind(t, "stands", proto.FromFailure(result.Failure), proto.Invalid); !result.State.Unclean {

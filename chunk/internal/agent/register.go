@@ -5,6 +5,7 @@ import (
 	"errors"
 	"time"
 
+	"github.com/distrifs/distrifs/chunk/internal/replica"
 	"github.com/distrifs/distrifs/internal/boottime"
 	"github.com/distrifs/distrifs/internal/leader"
 	"github.com/distrifs/distrifs/proto"
@@ -54,6 +55,7 @@ func (a *agent) register(ctx context.Context, conn *leader.Conn) (terms, error) 
 		return terms{}, a.reconcile(ctx, nodes, request, r)
 	}
 	if reply.Newest != 0 {
+		a.identity.LearnLevel(proto.FeatureLevel(reply.FeatureLevel)) // the copy may predate the level
 		return terms{}, a.handleRollback(reply.Newest)
 	}
 	cluster, err := proto.ParseClusterID(reply.Cluster)
@@ -100,7 +102,7 @@ func (a *agent) refused(why error) error {
 	if !errors.Is(why, proto.InUse) || a.joined || a.cloned {
 		return why
 	}
-	err := a.replicas.MarkAllUnclean(nil)
+	err := a.replicas.MarkAllUnclean(nil, replica.Copied)
 	a.cloned = err == nil
 	return errors.Join(why, err)
 }

@@ -25,8 +25,8 @@ import (
 //
 //	 0   8   magic "DFSCHUNK"
 //	 8   4   format: 1
-//	12   4   flags: bit 0 being written, bit 1 unclean, bit 2 reserved, bit 3 tagged; any
-//	         other: a newer format
+//	12   4   flags: bit 0 being written, bit 1 unclean, bit 2 reserved, bit 3 tagged;
+//	         from feature level 16, bit 4 copied and bit 5 outdated; any other: a newer format
 //	16  16   chunk UUID, as in the file's name
 //	32   8   version, at least 1
 //	40   8   length: bytes of the chunk that exist, at most C
@@ -54,7 +54,10 @@ const (
 	FlagReserved = 1 << 2                    // the page has a bitmap of reserved blocks
 	FlagTagged   = 1 << 3                    // the page has the tag of a clone
 	FlagsOfPage  = FlagReserved | FlagTagged // a file keeps these for life
-	flagsDefined = FlagWriting | FlagUnclean | FlagsOfPage
+	FlagCopied   = 1 << 4                    // unclean, and from a copy of a data directory: it may lack synced writes
+	FlagOutdated = 1 << 5                    // likewise, and the master has seen a later state of the original
+	FlagsOfCopy  = FlagCopied | FlagOutdated
+	flagsDefined = FlagWriting | FlagUnclean | FlagsOfPage | FlagsOfCopy
 
 	BlockSize = proto.BlockSize
 	EntrySize = 4

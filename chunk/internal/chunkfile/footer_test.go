@@ -23,15 +23,19 @@ var goldenFooter = chunkfile.Footer{
 }
 
 func TestFooterGolden(t *testing.T) {
-	golden, err := os.ReadFile("testdata/footer")
-	if err != nil {
-		t.Fatal(err)
-	}
-	if got := FooterPage(goldenFooter); !bytes.Equal(got, golden) {
-		t.Errorf("encoded % x\nwant    % x", got[:chunkfile.FooterUsed], golden[:chunkfile.FooterUsed])
-	}
-	if got, err := chunkfile.DecodeFooter(golden, false); err != nil || got != goldenFooter {
-		t.Errorf("decoded %+v, %v", got, err)
+	ofCopy := goldenFooter
+	ofCopy.Flags = chunkfile.FlagUnclean | chunkfile.FlagCopied | chunkfile.FlagOutdated
+	for name, want := range map[string]chunkfile.Footer{"footer": goldenFooter, "footer-copy": ofCopy} {
+		golden, err := os.ReadFile("testdata/" + name)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got := FooterPage(want); !bytes.Equal(got, golden) {
+			t.Errorf("encoded % x\nwant    % x", got[:chunkfile.FooterUsed], golden[:chunkfile.FooterUsed])
+		}
+		if got, err := chunkfile.DecodeFooter(golden, false); err != nil || got != want {
+			t.Errorf("%s: decoded %+v, %v", name, got, err)
+		}
 	}
 }
 
@@ -112,7 +116,7 @@ func TestEntryOfZerosIsZero(t *testing.T) {
 }
 
 func TestUnknownFooterFlagIsNewerFormat(t *testing.T) {
-	for bit := 4; bit < 32; bit++ {
+	for bit := 6; bit < 32; bit++ {
 		f, page := goldenFooter, make([]byte, chunkfile.FooterPageSize)
 		f.Flags |= 1 << bit
 		f.Encode(page)

@@ -121,7 +121,7 @@ func (m *FakeMaster) BlockReport(_ context.Context, r *pb.BlockReportRequest) (*
 		digests := make([]uint64, Buckets)
 		for _, s := range m.Replicas {
 			id := proto.ChunkID(s.Chunk)
-			digests[proto.BucketOf(id, Buckets)] += proto.ReplicaDigest(id, proto.Version(s.Version), proto.FlagsOf(s.Unclean, s.Corrupt, s.Complete, s.Broken).OnDisk(s.Slow, s.Failing))
+			digests[proto.BucketOf(id, Buckets)] += proto.ReplicaDigest(id, proto.Version(s.Version), proto.FlagsOf(s.Unclean, s.Corrupt, s.Complete, s.Broken).OnDisk(s.Slow, s.Failing).InDoubt(s.Torn, s.Copied, s.Outdated))
 		}
 		for b, digest := range r.Digests {
 			if digest != digests[b] {

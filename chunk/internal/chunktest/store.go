@@ -1,6 +1,7 @@
 package chunktest
 
 import (
+	"flag"
 	"fmt"
 	"log/slog"
 	"os"
@@ -13,6 +14,7 @@ import (
 	"github.com/distrifs/distrifs/chunk/internal/replica"
 	"github.com/distrifs/distrifs/chunk/internal/store"
 	"github.com/distrifs/distrifs/internal/disk"
+	"github.com/distrifs/distrifs/internal/invariant"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -127,8 +129,12 @@ func VolumeOf(s *store.Store, id proto.ChunkID) *replica.Volume {
 	return s.Replicas().Find(id).Locate().Volume
 }
 
-// RunTests is the TestMain of every package whose tests use a store.
+// RunTests is the TestMain of every package whose tests use a store. It checks invariants, unless
+// benchmarks are run too.
 func RunTests(m *testing.M) {
+	if flag.Parse(); flag.Lookup("test.bench").Value.String() == "" {
+		invariant.Enable()
+	}
 	code := m.Run()
 	if err := replica.CheckIdleState(); err != nil {
 		fmt.Println("FAIL:", err)

@@ -53,7 +53,7 @@ func TestSuperblockRefusesEveryFlippedBit(t *testing.T) {
 }
 
 func TestSuperblockOfNewerFormat(t *testing.T) {
-	_, err := decodeSuperblock([]byte(SuperblockPrefix + "3\nwhatever comes\n"))
+	_, err := decodeSuperblock([]byte(SuperblockPrefix + "4\nwhatever comes\n"))
 	if !errors.Is(err, proto.NewerFormat) {
 		t.Fatalf("got %v", err)
 	}
@@ -62,6 +62,7 @@ func TestSuperblockOfNewerFormat(t *testing.T) {
 func FuzzSuperblock(f *testing.F) {
 	f.Add(goldenSuperblock.encode())
 	f.Add((&Superblock{Instance: goldenSuperblock.Instance, Dir: goldenSuperblock.Dir}).encode())
+	f.Add((&Superblock{Instance: goldenSuperblock.Instance, Dir: goldenSuperblock.Dir, Compact: true, CopyFlags: true}).encode())
 	f.Add([]byte(SuperblockPrefix + "99\n"))
 	f.Add([]byte(strings.Repeat("\n", 5000)))
 	f.Fuzz(func(t *testing.T, text []byte) {
@@ -75,17 +76,19 @@ func FuzzSuperblock(f *testing.F) {
 	})
 }
 
-func TestSuperblockFormat2Golden(t *testing.T) {
-	golden, err := os.ReadFile("testdata/superblock2")
-	if err != nil {
-		t.Fatal(err)
-	}
-	want := goldenSuperblock
-	want.Compact = true
-	if got := want.encode(); !bytes.Equal(got, golden) {
-		t.Errorf("encoded\n%s\nwant\n%s", got, golden)
-	}
-	if got, err := decodeSuperblock(golden); err != nil || got != want {
-		t.Errorf("decoded %+v, %v", got, err)
+func TestSuperblockLaterFormatsGolden(t *testing.T) {
+	for name, copyFlags := range map[string]bool{"superblock2": false, "superblock3": true} {
+		golden, err := os.ReadFile("testdata/" + name)
+		if err != nil {
+			t.Fatal(err)
+		}
+		want := goldenSuperblock
+		want.Compact, want.CopyFlags = true, copyFlags
+		if got := want.encode(); !bytes.Equal(got, golden) {
+			t.Errorf("encoded\n%s\nwant\n%s", got, golden)
+		}
+		if got, err := decodeSuperblock(golden); err != nil || got != want {
+			t.Errorf("%s: decoded %+v, %v", name, got, err)
+		}
 	}
 }

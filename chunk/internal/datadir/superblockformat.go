@@ -34,12 +34,13 @@ import (
 //	clean        the last stop left no replica being written
 //
 // Format 2 has the same fields. It says that the directory may hold chunk files of format 2.
+// Format 3 adds that their footers may have the flags "copied" and "outdated".
 //
 // Later formats keep the first line's wording. The file is replaced whole; on a disk
 // without space for a new one it is overwritten, as one sector, which a crash leaves old or new.
 const (
 	SuperblockName   = "superblock"
-	superblockFormat = 2 // the newest
+	superblockFormat = 3 // the newest
 	SuperblockPrefix = "distrifs data folder, format "
 	superblockSize   = 512  // bytes written
 	SuperblockLimit  = 4096 // bytes read
@@ -56,7 +57,8 @@ type Superblock struct {
 	Epoch       proto.Epoch  `json:"epoch"`
 	Clean       bool         `json:"clean"`
 
-	Compact bool `json:"-"` // format 2
+	Compact   bool `json:"-"` // format 2 or later
+	CopyFlags bool `json:"-"` // format 3
 }
 
 // ClusterText encodes a cluster id as JSON text.
@@ -79,7 +81,9 @@ func (sb *Superblock) encode() []byte {
 		panic(fmt.Sprintf("superblock %+v: %v", sb, err)) // fixed fields: cannot fail
 	}
 	first := SuperblockPrefix + "1"
-	if sb.Compact {
+	if sb.CopyFlags {
+		first = SuperblockPrefix + "3"
+	} else if sb.Compact {
 		first = SuperblockPrefix + "2"
 	}
 	const last = len("crc32c 01234567\n")
@@ -103,7 +107,7 @@ func decodeSuperblock(text []byte) (Superblock, error) {
 	if want := fmt.Sprintf("crc32c %08x\n", crc32.Checksum(covered, chunkfile.Castagnoli)); last != want || format == 0 {
 		return Superblock{}, chunkfile.Damaged("checksum mismatch")
 	}
-	sb := Superblock{Compact: format == 2}
+	sb := Superblock{Compact: format >= 2, CopyFlags: format >= 3}
 	decoder := json.NewDecoder(bytes.NewReader([]byte(body)))
 	decoder.DisallowUnknownFields()
 	if err := decoder.Decode(&sb); err != nil {

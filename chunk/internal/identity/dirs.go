@@ -33,9 +33,9 @@ func (s *Identity) Recognize(d *datadir.Dir) error {
 // without a lock, so that a new disk that hangs delays nothing else, and again if that was outdated.
 func (s *Identity) Add(d *datadir.Dir) error {
 	for added := false; !added; {
-		m, incarnation, compact := s.Membership(), s.SavedIncarnation(), s.wantsCompact.Load()
+		m, incarnation, level := s.Membership(), s.SavedIncarnation(), s.featureLevel()
 		err := d.UpdateSuperblock(func(sb *datadir.Superblock) {
-			m.putInto(sb, compact)
+			m.putInto(sb, level)
 			sb.Instance, sb.Incarnation, sb.Clean = s.instance, incarnation, false
 		})
 		if err == nil {
@@ -48,7 +48,7 @@ func (s *Identity) Add(d *datadir.Dir) error {
 			return d.Refuse(err)
 		}
 		s.changeDirs(func(dirs []*datadir.Dir) []*datadir.Dir {
-			if added = m == s.Membership() && incarnation == s.SavedIncarnation() && compact == s.wantsCompact.Load(); added {
+			if added = m == s.Membership() && incarnation == s.SavedIncarnation() && level == s.featureLevel(); added {
 				return append(dirs, d)
 			}
 			return dirs

@@ -27,10 +27,10 @@ type Identity struct {
 	written     atomic.Bool   // a replica changed since the incarnation last advanced
 	stepping    chan struct{} // a lock, held while a new incarnation is written
 
-	joining      sync.Mutex                 // serializes changes of membership; held across I/O
-	membership   atomic.Pointer[Membership] // nil: has joined no cluster yet
-	wantsCompact atomic.Bool                // the feature level allows format 2; see level.go
-	position     positionTracker
+	joining    sync.Mutex                 // serializes changes of membership; held across I/O
+	membership atomic.Pointer[Membership] // nil: has joined no cluster yet
+	level      atomic.Uint32              // the highest feature level that a master has stated; see level.go
+	position   positionTracker
 }
 
 // New returns an identity without directories. Adopt gives it some.

@@ -1,16 +1,30 @@
 package identity
 
-import "github.com/distrifs/distrifs/proto"
+import (
+	"github.com/distrifs/distrifs/chunk/internal/datadir"
+	"github.com/distrifs/distrifs/proto"
+)
 
-// From feature level 6 on, each data directory gets a superblock of format 2, which older
-// chunkservers refuse. Only then may it hold compact replicas, which they would take for damaged.
+// At each of these levels the superblock gets a new format, which older chunkservers refuse.
+const (
+	compactLevel   = proto.FeatureLevel6  // compact replicas, which they would take for damaged
+	copyFlagsLevel = proto.FeatureLevel16 // footers that mark the replicas of a copied directory
+)
+
+func (s *Identity) featureLevel() proto.FeatureLevel { return proto.FeatureLevel(s.level.Load()) }
+
+// AllowsCopyFlags reports whether the footers in a directory may have chunkfile.FlagsOfCopy.
+func (s *Identity) AllowsCopyFlags(d *datadir.Dir) bool {
+	return s.featureLevel() >= copyFlagsLevel || d.Superblock().CopyFlags
+}
 
 // LearnLevel notes the cluster's feature level. If it returns true, StoreLevel must follow.
 func (s *Identity) LearnLevel(level proto.FeatureLevel) (isNew bool) {
-	return level >= proto.FeatureLevel6 && !s.wantsCompact.Swap(true)
+	known := s.featureLevel()
+	return level >= compactLevel && level > known && s.level.CompareAndSwap(uint32(known), uint32(level))
 }
 
-// StoreLevel updates the superblocks. A directory that fails goes on with format 1, and tries
+// StoreLevel updates the superblocks. A directory that fails keeps its format, and tries
 // again at the next registration.
 func (s *Identity) StoreLevel() {
 	s.joining.Lock()

@@ -107,7 +107,7 @@ func (s *Identity) saveMembership(m *Membership) error {
 	dirs := s.directories()
 	results := make(chan error, len(dirs))
 	for _, d := range dirs {
-		go func() { results <- saveMembershipIn(d, m, s.wantsCompact.Load()) }()
+		go func() { results <- saveMembershipIn(d, m, s.featureLevel()) }()
 	}
 	var errs []error
 	var enough <-chan time.Time
@@ -134,19 +134,19 @@ func (s *Identity) saveMembership(m *Membership) error {
 	return nil
 }
 
-// saveMembershipIn writes a membership into a directory's superblock. With compact, it also selects
-// format 2.
-func saveMembershipIn(d *datadir.Dir, m *Membership, compact bool) error {
+// saveMembershipIn writes a membership into a directory's superblock. It also selects the format
+// that the feature level allows.
+func saveMembershipIn(d *datadir.Dir, m *Membership, level proto.FeatureLevel) error {
 	if err := d.Writable(); err != nil { // the path may now be an empty mount point
 		return err
 	}
-	if err := d.UpdateSuperblock(func(sb *datadir.Superblock) { m.putInto(sb, compact) }); err != nil {
+	if err := d.UpdateSuperblock(func(sb *datadir.Superblock) { m.putInto(sb, level) }); err != nil {
 		return d.Failed("write superblock", d.Path(), err)
 	}
 	return nil
 }
 
-func (m *Membership) putInto(sb *datadir.Superblock, compact bool) {
+func (m *Membership) putInto(sb *datadir.Superblock, level proto.FeatureLevel) {
 	sb.Cluster, sb.Node, sb.ChunkSize, sb.Epoch = datadir.ClusterText(m.Cluster), m.Node, int64(m.Layout), max(sb.Epoch, m.Epoch)
-	sb.Compact = sb.Compact || compact
+	sb.Compact, sb.CopyFlags = sb.Compact || level >= compactLevel, sb.CopyFlags || level >= copyFlagsLevel
 }

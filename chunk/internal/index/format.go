@@ -30,7 +30,7 @@ import (
 //	 0  8  chunk id
 //	 8  8  version; 0 revokes the chunk's entry, and the other fields are then 0 too
 //	16  4  length, at most the chunk size
-//	20  4  footer flags: only "unclean", "reserved" and "tagged" may be set
+//	20  4  footer flags: any but "being written"
 //
 // A chunk's last record is its entry. It says that the chunk's file, if there is one, has a
 // durable footer of either format with these values. It does not say that the file exists.
@@ -126,7 +126,7 @@ func readLog(file io.ReaderAt, h header, chunkSize int64) (*recordLog, error) {
 				proto.ChunkID(binary.LittleEndian.Uint64(raw)), proto.Version(binary.LittleEndian.Uint64(raw[8:])),
 				binary.LittleEndian.Uint32(raw[16:]), binary.LittleEndian.Uint32(raw[20:]),
 			}
-			if int64(r.Length) > chunkSize || r.Flags&^(chunkfile.FlagUnclean|chunkfile.FlagsOfPage) != 0 || r.Version == 0 && r.Length|r.Flags != 0 {
+			if int64(r.Length) > chunkSize || r.Flags&^(chunkfile.FlagUnclean|chunkfile.FlagsOfPage|chunkfile.FlagsOfCopy) != 0 || r.Version == 0 && r.Length|r.Flags != 0 {
 				return nil, chunkfile.Damaged("invalid record for chunk %v", r.Id)
 			}
 			log[uint8(r.Id)] = append(log[uint8(r.Id)], r)

@@ -23,13 +23,14 @@ type activity struct {
 	syncs, compactSyncs datadir.SyncGate // every sync of the named file goes through one: see gate
 	neverSynced         atomic.Bool      // created by this process, and no sync of it has begun
 
-	temp      string                  // path of its temporary file; empty once it has its name
-	file      disk.File               // nil: not open
-	replaced  disk.File               // its compact file after an expansion, while that is pinned
-	table     chunkfile.ChecksumTable // while open; correct even when stale
-	withheld  chunkfile.ChecksumTable // not nil: the file lacks entries from recovery; the table while closed
-	charged   int64                   // bytes of the table that the cache counts
-	verifiers int                     // verifications and moves, which rely on writes never being reset
+	temp       string                  // path of its temporary file; empty once it has its name
+	file       disk.File               // nil: not open
+	replaced   disk.File               // its compact file after an expansion, while that is pinned
+	table      chunkfile.ChecksumTable // while open; correct even when stale
+	withheld   chunkfile.ChecksumTable // not nil: the file lacks entries from recovery; the table while closed
+	mismatches []mismatch              // the torn blocks, in order; see torn.go
+	charged    int64                   // bytes of the table that the cache counts
+	verifiers  int                     // verifications and moves, which rely on writes never being reset
 
 	stale          bool          // the table or footer on disk lags memory: a write of it failed
 	torn           bool          // recovery has to run when the file is opened

@@ -31,8 +31,9 @@ type comparison struct {
 // those of a source of version v with these checksums. preserve.go explains the agreements.
 func (r *Replica) compare(ctx context.Context, from Source, v proto.Version, length int64, sums []uint32) (differ []int64, err error) {
 	c, agreement := comparison{replica: r, source: from}, agreementOf(from)
-	if agreement == pb.Agreement_AGREEMENT_DIVERGED && !r.isComplete(v) || agreement == pb.Agreement_AGREEMENT_OVERRULED && r.end() > length {
-		if err := r.set.Preserve(r.id); err != nil {
+	overruled := agreement >= pb.Agreement_AGREEMENT_OVERRULED
+	if agreement == pb.Agreement_AGREEMENT_DIVERGED && !r.isComplete(v) || overruled && r.end() > length {
+		if err := r.set.preserveFor(agreement, r.id); err != nil {
 			return nil, err
 		}
 	}
@@ -42,7 +43,7 @@ func (r *Replica) compare(ctx context.Context, from Source, v proto.Version, len
 		}
 	}
 	// An operator's choice must not be mixed with blocks of the replica that it overrules.
-	c.complete = r.isComplete(v) && agreement != pb.Agreement_AGREEMENT_OVERRULED
+	c.complete = r.isComplete(v) && !overruled
 	if err := c.compareChecksums(sums); err != nil {
 		return nil, err
 	}
@@ -55,8 +56,8 @@ func (r *Replica) compare(ctx context.Context, from Source, v proto.Version, len
 		}
 	}
 	switch {
-	case agreement == pb.Agreement_AGREEMENT_OVERRULED && slices.Contains(c.differs, true):
-		if err := r.set.Preserve(r.id); err != nil {
+	case overruled && slices.Contains(c.differs, true):
+		if err := r.set.preserveFor(agreement, r.id); err != nil {
 			return nil, err
 		}
 	case agreement == pb.Agreement_AGREEMENT_UNKNOWN && c.complete && !slices.Equal(c.differs, byChecksums),

@@ -41,7 +41,7 @@ func (s *Set) CopyFrom(ctx context.Context, id proto.ChunkID, v proto.Version, f
 		if done, err := s.FindConfirmed(id).Supersedes(v); done || err != nil {
 			return err
 		}
-		if err := s.Preserve(id); err != nil {
+		if err := s.preserveFor(agreementOf(from), id); err != nil {
 			return err
 		}
 	}

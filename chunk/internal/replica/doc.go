@@ -11,7 +11,10 @@
 // An unclean replica was in a dirty interval when the process or the machine died, or has a version
 // at which other replicas may hold other bytes (AdoptUnclean). It serves no request until it is
 // resynced or the master declares it authoritative. It is complete if only the process died and the
-// page cache has provably kept every acknowledged write (pagecache.go).
+// page cache has provably kept every acknowledged write (pagecache.go). It is torn while some of its
+// blocks do not match the checksums in its file (torn.go). It is copied or outdated if it comes from a
+// copy of its directory, and may then lack synced writes too (unclean.go). All of this survives any
+// number of restarts, because the master chooses between unclean replicas by it.
 //
 // A broken replica applied a write that failed elsewhere in the chain. It is reported, and counts
 // as unclean after a restart.

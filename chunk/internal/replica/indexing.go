@@ -198,5 +198,5 @@ func (r *Replica) confirm() (changed bool, err error) {
 	r.version, r.length, r.flags = f.Version, f.Length, f.Flags
 	r.unclean, r.incomplete, r.torn = true, true, f.Flags&chunkfile.FlagWriting != 0
 	r.set.changes.Note(r.id, true)
-	return true, r.markUncleanLocked()
+	return true, r.markUncleanLocked(Copied | Doubt(f.Flags&chunkfile.FlagsOfCopy))
 }

@@ -254,7 +254,7 @@ func TestFileOverwrittenByHandOverridesItsEntry(t *testing.T) {
 			WantKind(t, "copy", s.Copy(t.Context(), 1, 2, SourceOf(s, 2)), proto.WrongVersion)
 		},
 		"scrub": func(t *testing.T, s *store.Store) { Must(t, s.Verify(t.Context(), 1)) },
-		"doubt": func(t *testing.T, s *store.Store) { Must(t, s.Replicas().MarkAllUnclean(nil)) },
+		"doubt": func(t *testing.T, s *store.Store) { Must(t, s.Replicas().MarkAllUnclean(nil, replica.Outdated)) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			other := disk.NewMem()
@@ -408,7 +408,7 @@ func (l *indexLife) step(s *store.Store) {
 		_ = s.Copy(l.t.Context(), id, v+1, func(context.Context, uint64, []byte, []uint32) (int, error) { return 0, nil })
 	case 6:
 		if r := s.Replicas().Find(id); r != nil {
-			_ = r.MarkUnclean()
+			_ = r.MarkUnclean(replica.Copied)
 		}
 	case 7:
 		_ = s.Replicas().Quarantine(id, 1<<60, false)

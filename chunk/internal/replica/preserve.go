@@ -50,6 +50,27 @@ func (s *Set) Preserve(id proto.ChunkID) error {
 	return r.preserve(fmt.Sprintf("version-%d", r.Locate().Version))
 }
 
+// guessReserve is the share of a disk that the losers of guesses leave free: one part in so many.
+const guessReserve = 10
+
+// preserveFor is Preserve before a resync. One power loss can lead to many guesses, so their losers
+// neither fill the disk nor keep a full one from being repaired.
+func (s *Set) preserveFor(agreement pb.Agreement, id proto.ChunkID) error {
+	r := s.FindConfirmed(id)
+	if r == nil || agreement != pb.Agreement_AGREEMENT_GUESSED {
+		return s.Preserve(id)
+	}
+	vol, length := r.Locate().Volume, r.end()
+	if total, _ := vol.Space(); vol.Available() >= total/guessReserve+uint64(length) {
+		vol.NotePlacement(length)
+		if err := s.Preserve(id); proto.KindOf(err) != proto.NoSpace {
+			return err
+		}
+	}
+	vol.Log().Warn("too little space to keep a replica that differs from the chosen one", "chunk", id)
+	return nil
+}
+
 func (r *Replica) preserve(suffix string) error {
 	r = r.lock()
 	defer r.mu.Unlock()

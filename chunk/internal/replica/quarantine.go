@@ -22,7 +22,7 @@ func (s *Set) Quarantine(id proto.ChunkID, epoch uint64, markUnclean bool) error
 		return nil
 	}
 	if markUnclean {
-		if err := r.MarkUnclean(); err != nil && r.lost.Load() == nil {
+		if err := r.MarkUnclean(Unsynced); err != nil && r.lost.Load() == nil {
 			return err
 		}
 	}
@@ -132,7 +132,7 @@ func (s *Set) Reinstate(id proto.ChunkID, q Quarantined) error {
 		return err
 	}
 	if r := s.Find(id); r.describe().GetUnclean() { // the machine may have stopped since it was written
-		return r.MarkUnclean()
+		return r.MarkUnclean(Unsynced)
 	}
 	return nil
 }

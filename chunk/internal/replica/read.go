@@ -16,16 +16,20 @@ import (
 // Read fills dst with verified bytes from off, and sums with the CRC-32C of each part of them that
 // lies within one block. n < len(dst) means that the replica ends there.
 func (r *Replica) Read(v proto.Version, off uint64, dst []byte, sums []uint32) (n int, err error) {
-	r, exclusive, err := r.lockForRead("read", v)
+	r, exclusive, err := r.lockIf((*Replica).servesOrTestifies, "read", v)
 	if err != nil {
 		return 0, err
 	}
 	defer r.unlock(exclusive)
+	r.checkServed(v)
 	r.used.Store(true)
 	if off >= uint64(r.length) {
 		return 0, nil
 	}
 	dst = dst[:min(int64(len(dst)), r.length-int64(off))]
+	if r.isTorn(int64(off), int64(len(dst))) {
+		return 0, r.fail(proto.DataCorrupt, "read", "the range has a torn block", nil)
+	}
 	defer r.volume.BeginRequest().End(len(dst), 0)
 	return len(dst), r.get(int64(off), dst, sums)
 }
@@ -48,7 +52,7 @@ func (r *Replica) Extent(v proto.Version, off, n uint64) (start, end uint64, err
 
 // Sums appends the CRC-32C of each zero-padded block within n bytes from the block boundary off.
 func (r *Replica) Sums(v proto.Version, off, n uint64, dst []uint32) (length uint64, sums []uint32, err error) {
-	r, exclusive, err := r.lockForRead("sums", v)
+	r, exclusive, err := r.lockIf((*Replica).servesOrTestifies, "sums", v)
 	if err != nil {
 		return 0, nil, err
 	}
@@ -96,8 +100,13 @@ func (r *Replica) next(data bool, off, limit uint64) (uint64, error) {
 // lockForRead opens, locks and returns the replica, or its successor if it has moved. The lock is
 // shared, or exclusive if the file had to be opened.
 func (r *Replica) lockForRead(op string, v proto.Version) (_ *Replica, exclusive bool, err error) {
+	return r.lockIf((*Replica).serves, op, v)
+}
+
+// lockIf is lockForRead with the given check of the request.
+func (r *Replica) lockIf(admit func(*Replica, string, proto.Version) error, op string, v proto.Version) (_ *Replica, exclusive bool, err error) {
 	r = r.rlock()
-	err = r.serves(op, v)
+	err = admit(r, op, v)
 	if err == nil && r.file != nil {
 		return r, false, nil
 	}
@@ -106,7 +115,7 @@ func (r *Replica) lockForRead(op string, v proto.Version) (_ *Replica, exclusive
 		return r, false, err
 	}
 	r = r.lock()
-	if err = r.serves(op, v); err == nil {
+	if err = admit(r, op, v); err == nil {
 		err = r.open()
 	}
 	if err != nil {

@@ -12,15 +12,16 @@ import (
 // write that was never acknowledged or, after a power loss, never synced. The flag "being written"
 // stays until the next sync. Needs mu for writing, and an open file.
 //
-// Such a block may also have rotted, and a short-circuit reader may still have the file from the last
-// process. So the file gets the new entries only when the replica is resynced or gets a version (G5).
+// Such a block may also be damaged (torn.go). The file therefore gets the new entries only when the
+// replica becomes clean: until then, every later start and every short-circuit reader that still has
+// the file from the last process finds the mismatch (G5).
 func (r *Replica) recover() error {
-	r.unclean, r.fresh, r.withheld = true, true, nil
+	r.unclean, r.fresh, r.withheld, r.mismatches = true, true, nil, nil
 	r.set.dirty.add(r)
 	kept := r.keptWrites()
 	cacheOnly := !kept && !r.volume.Rebooted() // a failed write-back leaves pages that look stored
 	if r.incomplete = r.incomplete || !kept; r.incomplete && r.flags&chunkfile.FlagUnclean == 0 {
-		if err := r.writeFooter(r.flags | chunkfile.FlagUnclean); err != nil { // a later start of this boot must know
+		if err := r.writeFooter(r.flags | r.uncleanFlags()); err != nil { // a later start of this boot must know
 			return err
 		}
 	}
@@ -39,37 +40,44 @@ func (r *Replica) recover() error {
 	if err := r.erase(blocks*chunkfile.BlockSize, int64(r.layout()), cacheOnly); err != nil { // invariant 4
 		return err
 	}
-	if torn > 0 || end > r.length {
-		r.set.log.Warn("chunk has torn writes from the unclean shutdown; keeping the data on disk", "chunk", r.id, "version", r.version, "dir", r.volume.Path(), "blocks", torn)
+	if len(torn) > 0 || end > r.length {
+		r.set.log.Warn("chunk has torn writes from the unclean shutdown; keeping the data on disk", "chunk", r.id, "version", r.version, "dir", r.volume.Path(), "blocks", len(torn))
 	} else if !cacheOnly {
 		return nil
 	}
-	if torn > 0 && !r.volume.Rebooted() {
-		r.withheld = slices.Clone(r.table)
-	}
 	r.length = max(r.length, end)
+	used := chunkfile.BlocksOf(r.length)
+	r.mismatches = slices.DeleteFunc(torn, func(m mismatch) bool { return m.block >= used })
+	if len(r.mismatches) == 0 {
+		return r.rewrite()
+	}
+	r.withheld = slices.Clone(r.table)
+	// Entries beyond the length are no evidence, and a resync would leave them in the file.
+	if _, err := r.file.WriteAt(make([]byte, (blocks-used)*chunkfile.EntrySize), r.layout().TableAt()+used*chunkfile.EntrySize); err != nil {
+		return r.volume.Failed("write checksum table of", r.path(), err)
+	}
 	return r.rewrite()
 }
 
-// rescan gives every block the entry of its bytes. It returns how many had another entry, and the
-// end of the last byte that is not zero.
-func (r *Replica) rescan(blocks int64, redirty bool) (torn int, end int64, err error) {
+// rescan gives every block the entry of its bytes. It returns those that had another entry, and
+// the end of the last byte that is not zero.
+func (r *Replica) rescan(blocks int64, redirty bool) (torn []mismatch, end int64, err error) {
 	buffer := make([]byte, min(CopyPiece, blocks*chunkfile.BlockSize))
 	for off := int64(0); off < blocks*chunkfile.BlockSize; off += int64(len(buffer)) {
 		buffer = buffer[:min(int64(len(buffer)), blocks*chunkfile.BlockSize-off)]
 		if n, err := r.file.ReadAt(buffer, off); n < len(buffer) {
-			return 0, 0, r.volume.Failed("read", r.path(), err)
+			return nil, 0, r.volume.Failed("read", r.path(), err)
 		}
 		if redirty {
 			if err := r.redirty(buffer, off); err != nil {
-				return 0, 0, err
+				return nil, 0, err
 			}
 		}
 		for i, sum := range pipeline.AppendSums(nil, 0, buffer) {
 			block := off/chunkfile.BlockSize + int64(i)
 			if entry := chunkfile.EntryOf(sum); r.table[block] != entry {
+				torn = append(torn, mismatch{block, r.table[block]})
 				r.table[block] = entry
-				torn++
 			}
 			if sum != chunkfile.ZeroSum || !chunkfile.IsZero(buffer[i*chunkfile.BlockSize:(i+1)*chunkfile.BlockSize]) {
 				end = block*chunkfile.BlockSize + lastByte(buffer[i*chunkfile.BlockSize:(i+1)*chunkfile.BlockSize])

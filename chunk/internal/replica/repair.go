@@ -21,8 +21,8 @@ import (
 // outdatedSource is a Source that may have missed writes.
 type outdatedSource struct{ Source }
 
-// Outdated tells Repair that a source may have missed writes.
-func Outdated(from Source) Source { return outdatedSource{from} }
+// Lagging tells Repair or MendTorn that a source may have missed writes.
+func Lagging(from Source) Source { return outdatedSource{from} }
 
 // differInOneSpot reports whether two blocks differ only within four adjacent bytes. No change of
 // that size keeps a block's CRC-32C.

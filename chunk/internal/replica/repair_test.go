@@ -36,7 +36,7 @@ func newHolder(t *testing.T, v proto.Version, content []byte, flips ...int64) *h
 func (h *holder) source() replica.Source {
 	from := transfer.LocalSource(h.Store, Chunk(1), h.version)
 	if h.version < 3 {
-		return replica.Outdated(from)
+		return replica.Lagging(from)
 	}
 	return from
 }

@@ -31,11 +31,12 @@ type Replica struct {
 	version     proto.Version
 	length      int64 // bytes
 	state       lifeState
-	unclean     bool // it may differ from other replicas of its version; see doc.go
-	incomplete  bool // unclean, and may lack acknowledged writes; stored in the footer
-	inherited   bool // clients from before a restore may know this version: see FenceInherited
-	unconfirmed bool // it was loaded from the index, and its footer has not been read yet
-	compact     bool // its file has format 2; false while unconfirmed
+	unclean     bool  // it may differ from other replicas of its version; see doc.go
+	incomplete  bool  // unclean, and may lack acknowledged writes; stored in the footer
+	copyFlags   uint8 // of chunkfile.FlagsOfCopy; not 0: incomplete, and may lack synced writes too
+	inherited   bool  // clients from before a restore may know this version: see FenceInherited
+	unconfirmed bool  // it was loaded from the index, and its footer has not been read yet
+	compact     bool  // its file has format 2; false while unconfirmed
 	indexing    indexState
 	*activity
 }
@@ -242,6 +243,7 @@ func (r *Replica) close() {
 // writeFooter writes the footer with the current version and length and the given flags. Needs mu
 // for writing, and an open file.
 func (r *Replica) writeFooter(flags uint32) error {
+	r.checkFooter(flags)
 	if r.state == present {
 		r.reindex()
 		if err := r.volume.index.Await(r.id); err != nil {
@@ -278,7 +280,7 @@ func (r *Replica) syncFooter() error {
 func (r *Replica) ownFlags() uint32 {
 	flags := r.flags & chunkfile.FlagsOfPage
 	if r.incomplete {
-		flags |= chunkfile.FlagUnclean
+		flags |= r.uncleanFlags()
 	}
 	return flags
 }

@@ -69,6 +69,7 @@ func (r *Replica) describeLocked() *pb.ReplicaState {
 func (r *Replica) describeInto(st *pb.ReplicaState) {
 	st.Chunk, st.Version, st.Length = uint64(r.id), uint64(max(r.version, 1)), uint64(r.length)
 	st.Unclean, st.Complete = r.unclean, r.unclean && !r.incomplete
+	st.Torn, st.Copied, st.Outdated = len(r.mismatches) > 0, Doubt(r.copyFlags)&Copied != 0, Doubt(r.copyFlags)&Outdated != 0
 	st.Broken, st.Corrupt = r.broken == r.version, r.knownBad()
 	st.Slow, st.Failing = r.volume.Is(datadir.Slow), r.volume.Is(datadir.Failing)
 }
@@ -108,7 +109,7 @@ func (s *Set) Digests(buckets uint32) []uint64 {
 			if r.state == present {
 				r.describeInto(&st)
 				flags := proto.FlagsOf(st.Unclean, st.Corrupt, st.Complete, st.Broken).OnDisk(st.Slow, st.Failing)
-				digests[number] += proto.ReplicaDigest(r.id, proto.Version(st.Version), flags)
+				digests[number] += proto.ReplicaDigest(r.id, proto.Version(st.Version), flags.InDoubt(st.Torn, st.Copied, st.Outdated))
 			}
 			r.mu.RUnlock()
 		}

@@ -54,7 +54,7 @@ func (s *Set) resyncInPlace(ctx context.Context, r *Replica, v proto.Version, fr
 	}
 	s.changes.Note(r.id, false)
 	// Other resyncs of a member fetch only writes that nobody has synced yet.
-	if durable && agreementOf(from) != pb.Agreement_AGREEMENT_OVERRULED {
+	if durable && agreementOf(from) < pb.Agreement_AGREEMENT_OVERRULED {
 		return nil
 	}
 	return r.flush(false)

@@ -78,7 +78,8 @@ func (vol *Volume) loadEntry(entry index.Record) bool {
 	unclean := entry.Flags&chunkfile.FlagUnclean != 0
 	added := vol.set.insert(&Replica{
 		set: vol.set, id: entry.Id, volume: vol, version: entry.Version, length: int64(entry.Length), flags: entry.Flags,
-		state: present, unclean: unclean, incomplete: unclean, unconfirmed: true, indexing: indexed, activity: noActivity,
+		state: present, unclean: unclean, incomplete: unclean, copyFlags: uint8(entry.Flags & chunkfile.FlagsOfCopy),
+		unconfirmed: true, indexing: indexed, activity: noActivity,
 	})
 	if added {
 		vol.replicas.Add(1)
@@ -159,7 +160,10 @@ func (r *Replica) adoptFooter(file disk.File) error {
 		return err
 	}
 	r.version, r.length, r.flags, r.compact = f.Version, f.Length, f.Flags, f.Compact
-	r.incomplete = r.incomplete || f.Flags&chunkfile.FlagUnclean != 0 || r.volume.Outdated()
+	if r.copyFlags |= uint8(f.Flags & chunkfile.FlagsOfCopy); r.volume.Outdated() {
+		r.copyFlags |= chunkfile.FlagCopied
+	}
+	r.incomplete = r.incomplete || f.Flags&chunkfile.FlagUnclean != 0 || r.copyFlags != 0
 	r.unclean = r.incomplete
 	return nil
 }
@@ -204,10 +208,12 @@ func (r *Replica) trust() int {
 	switch {
 	case r.lost.Load() != nil:
 		return 0
-	case r.volume.Outdated():
+	case r.copyFlags != 0 || r.volume.Outdated():
 		return 1
-	case r.unclean:
+	case len(r.mismatches) > 0:
 		return 2
+	case r.unclean:
+		return 3
 	}
-	return 3
+	return 4
 }

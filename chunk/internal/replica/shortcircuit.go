@@ -27,6 +27,7 @@ func (r *Replica) ShortCircuit(v proto.Version) (loan.File, loan.Geometry, error
 	if r.volume.Is(datadir.Slow) { // nothing would hedge the reads
 		return nil, g, r.fail(proto.Unavailable, "short-circuit read", "the disk is slow", nil)
 	}
+	r.checkServed(v)
 	r.used.Store(true)
 	file, err := r.openRaw(os.O_RDONLY)
 	if err != nil {

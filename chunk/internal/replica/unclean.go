@@ -11,15 +11,25 @@ import (
 
 const maxMarkers = 16 // replicas at once
 
+// Doubt is what an unclean replica may lack.
+type Doubt uint8
+
+// The values are flags of the footer.
+const (
+	Unsynced Doubt = 0                      // unsynced writes, as after a power loss
+	Copied   Doubt = chunkfile.FlagCopied   // any write: its directory is a copy
+	Outdated Doubt = chunkfile.FlagOutdated // any write: the master knows that the copy is old
+)
+
 // MarkAllUnclean marks the replicas of one volume as unclean, or those of all if vol is nil. It
 // stops at an error.
-func (s *Set) MarkAllUnclean(vol *Volume) error {
+func (s *Set) MarkAllUnclean(vol *Volume, why Doubt) error {
 	group, ctx := errgroup.WithContext(context.Background())
 	group.SetLimit(maxMarkers)
 	for _, r := range s.filter(func(proto.ChunkID) bool { return true }) {
 		if ctx.Err() == nil && (vol == nil || r.IsIn(vol)) {
 			group.Go(func() error {
-				if err := r.MarkUnclean(); r.lost.Load() == nil {
+				if err := r.MarkUnclean(why); r.lost.Load() == nil {
 					return err
 				}
 				return nil
@@ -31,16 +41,16 @@ func (s *Set) MarkAllUnclean(vol *Volume) error {
 
 // MarkUnclean durably marks the replica as unclean and incomplete. One that is lost, or gets lost
 // in the attempt, is replaced anyway.
-func (r *Replica) MarkUnclean() error {
+func (r *Replica) MarkUnclean(why Doubt) error {
 	r = r.lock()
 	defer r.mu.Unlock()
-	if changed, err := r.confirm(); changed {
+	if changed, err := r.confirm(); changed && err != nil {
 		return err
 	}
-	return r.markUncleanLocked()
+	return r.markUncleanLocked(why)
 }
 
-func (r *Replica) markUncleanLocked() error {
+func (r *Replica) markUncleanLocked(why Doubt) error {
 	if r.state != present || r.lost.Load() != nil {
 		return nil
 	}
@@ -48,8 +58,18 @@ func (r *Replica) markUncleanLocked() error {
 		return r.loseUnlessShortage(err)
 	}
 	r.unclean, r.incomplete = true, true
-	if err := r.writeFooter(r.flags | chunkfile.FlagUnclean); err != nil {
+	r.copyFlags |= uint8(why)
+	if err := r.writeFooter(r.flags | r.uncleanFlags()); err != nil {
 		return r.loseUnlessShortage(err)
 	}
 	return r.syncFooter()
+}
+
+// uncleanFlags returns the footer flags of an incomplete replica. Below the feature level for
+// them, only this process remembers that it is a copy. Needs mu.
+func (r *Replica) uncleanFlags() uint32 {
+	if r.copyFlags != 0 && r.set.identity.AllowsCopyFlags(r.volume.Dir) {
+		return chunkfile.FlagUnclean | uint32(r.copyFlags)
+	}
+	return chunkfile.FlagUnclean
 }

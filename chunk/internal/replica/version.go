@@ -74,7 +74,7 @@ func (r *Replica) setVersion(v proto.Version, authoritative bool) error {
 	footerOnly := authoritative && v == r.version.Next() && !r.unclean && !r.fresh && !r.stale
 	before, unclean, incomplete := r.version, r.unclean, r.incomplete
 	r.version, r.unclean, r.incomplete = v, !authoritative, incomplete && !authoritative
-	flags := r.flags &^ chunkfile.FlagUnclean
+	flags := r.flags &^ (chunkfile.FlagUnclean | chunkfile.FlagsOfCopy)
 	if !authoritative {
 		flags = r.flags | chunkfile.FlagWriting
 		r.set.dirty.add(r)
@@ -85,8 +85,10 @@ func (r *Replica) setVersion(v proto.Version, authoritative bool) error {
 			return err
 		}
 	}
-	if r.withheld != nil { // the caller's sync writes the table
-		r.withheld, r.stale = nil, true
+	if authoritative {
+		r.copyFlags = 0
+		r.stale = r.stale || r.withheld != nil // the caller's sync writes the table
+		r.withheld, r.mismatches = nil, nil
 	}
 	r.inherited = r.inherited && v == before
 	if footerOnly {

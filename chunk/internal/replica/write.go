@@ -47,6 +47,7 @@ func (s *Set) change(op string, id proto.ChunkID, v proto.Version, off, n uint64
 	if err := r.admitWrite(op); err != nil {
 		return err
 	}
+	r.checkServed(v)
 	defer r.volume.BeginRequest().End(0, bytes)
 	if err = r.modify(func() error { return write(r) }); proto.KindOf(err) != proto.NoSpace {
 		return err
@@ -190,6 +191,7 @@ func (r *Replica) mergedEntry(s *scratch, block int64, within int, piece []byte,
 // putEntries writes s.new to the table, in memory and on disk, and saves the previous entries in
 // s.old. If it fails, the table is unchanged.
 func (r *Replica) putEntries(s *scratch, first int64) error {
+	r.checkWrite()
 	end := first + int64(len(s.new))
 	r.table = r.table.Grown(end)
 	s.old = append(s.old[:0], r.table[first:end]...)

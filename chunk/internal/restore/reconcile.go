@@ -105,7 +105,7 @@ func (c *Reconciler) Step(ctx context.Context, cmd *pb.Reconciliation, send Page
 	for _, vol := range volumes {
 		err := vol.SyncQuarantine()
 		if err == nil && cmd.Doubt {
-			err = c.replicas.MarkAllUnclean(vol)
+			err = c.replicas.MarkAllUnclean(vol, replica.Unsynced)
 		}
 		if err != nil {
 			return "", err

@@ -129,7 +129,7 @@ func (s *Store) finishStart() error {
 // catchUp writes what a volume still has to record before it takes data.
 func (s *Store) catchUp(vol *replica.Volume) error {
 	if vol.Outdated() {
-		if err := s.replicas.MarkAllUnclean(vol); err != nil {
+		if err := s.replicas.MarkAllUnclean(vol, replica.Copied); err != nil {
 			return err
 		}
 		vol.ClearOutdated()

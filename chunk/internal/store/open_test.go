@@ -48,8 +48,8 @@ func TestFoldersRefused(t *testing.T) {
 		}, []string{"/a", "/b"}, proto.InUse, "chunkserver 2"},
 		{"newer format", func(t *testing.T, mem *disk.Mem) {
 			member(t, mem, "/a", Cluster, 1)
-			PutFile(t, mem, "/a/superblock", datadir.SuperblockPrefix+"3\n")
-		}, []string{"/a"}, proto.NewerFormat, "format 3"},
+			PutFile(t, mem, "/a/superblock", datadir.SuperblockPrefix+"4\n")
+		}, []string{"/a"}, proto.NewerFormat, "format 4"},
 		{"damaged superblock", func(t *testing.T, mem *disk.Mem) {
 			member(t, mem, "/a", Cluster, 1)
 			Flip(t, mem, "/a/superblock", 60)

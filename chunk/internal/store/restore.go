@@ -16,12 +16,12 @@ import (
 // Data directories can be rolled back, from a backup or with a snapshot of the machine. Their
 // replicas then match their checksums and many have the right version, but they lack later writes.
 // Only the incarnation shows it: the master's log has one that these directories have not seen. So
-// before any replica is reported, all are treated like those that a power loss leaves: each is
-// resynced from another server, or becomes authoritative if there is no better one.
+// before any replica is reported, all are marked as outdated: each is resynced from another server,
+// and becomes authoritative only at an operator's request.
 func (s *Store) HandleRollback(newest uint64) error {
 	s.log.Error("the data directories are an older copy; their replicas will be compared with others before use",
 		"incarnation", s.identity.Incarnation(), "newest", newest, "replicas", s.replicas.Count())
-	if err := s.replicas.MarkAllUnclean(nil); err != nil {
+	if err := s.replicas.MarkAllUnclean(nil, replica.Outdated); err != nil {
 		return err
 	}
 	return s.identity.RestartAfter(max(newest, s.identity.Incarnation()))

@@ -83,21 +83,28 @@ func (w *Worker) copyFrom(ctx context.Context, id proto.ChunkID, version proto.V
 	return w.store.Resync(ctx, id, version, from)
 }
 
-// Repair repairs a replica's damaged blocks from the holders that the command names.
+// Repair repairs a replica's damaged or torn blocks from the holders that the command names.
 func (w *Worker) Repair(ctx context.Context, id proto.ChunkID, cmd *pb.MendChunk) error {
 	var others []replica.Source
 	for _, holder := range cmd.Holders {
 		if holder.Replica == nil {
 			continue
 		}
-		if other := w.sourceOf(holder.Replica, id, &pb.CopyChunk{Version: holder.Version}); other != nil {
+		version, lagging := holder.Version, holder.Version < cmd.Version
+		if cmd.Torn {
+			version, lagging = version|uint64(replica.AsWitness), holder.Incomplete
+		}
+		if other := w.sourceOf(holder.Replica, id, &pb.CopyChunk{Version: version}); other != nil {
 			defer other.Close()
-			if holder.Version < cmd.Version {
-				others = append(others, replica.Outdated(other))
+			if lagging {
+				others = append(others, replica.Lagging(other))
 			} else {
 				others = append(others, other)
 			}
 		}
+	}
+	if cmd.Torn {
+		return w.store.Replicas().MendTorn(ctx, id, proto.Version(cmd.Version), others)
 	}
 	return w.store.Repair(ctx, id, proto.Version(cmd.Version), others)
 }

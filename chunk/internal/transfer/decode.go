@@ -207,7 +207,7 @@ func (w *Worker) keepShard(ctx context.Context, set *shardSet, shard int, v prot
 	default:
 		w.log.Warn("shard failed verification; rebuilding it", "chunk", id, "error", err)
 		defer w.store.Replicas().Changes().Note(id, true)
-		if err := r.MarkUnclean(); err != nil && !r.IsLost() {
+		if err := r.MarkUnclean(replica.Unsynced); err != nil && !r.IsLost() {
 			return false, err
 		}
 	}

@@ -97,6 +97,9 @@ func (f *fsck) checkDegraded(id proto.ChunkID) {
 		detail = fmt.Sprintf("%d of %d replicas are good", good, replicas)
 	case recoverable:
 		detail = "no replica has confirmed the latest version yet"
+	case f.accept && locked && f.cfg.Chains.Accept(f.ctx, c):
+		f.summary.Healed++
+		return
 	default:
 		f.addLost(h)
 		return
@@ -169,6 +172,9 @@ func (f *fsck) addLost(h health.Chain) {
 	default:
 		remedy = "bring its disks back, or look for " + name + " on all chunkservers" + keep
 	}
+	if _, ok := h.Withheld(); ok {
+		remedy += "; or give up what the remaining replicas lack with 'distrifs fsck --accept'"
+	}
 	f.add(c, pb.FsckKind_FSCK_LOST, "no replica is good: "+strings.Join(have, ", "), remedy)
 }
 
@@ -176,6 +182,10 @@ func condition(r registry.Replica) string {
 	switch {
 	case r.Corrupt || r.Accused:
 		return ", corrupt"
+	case r.IsCopy():
+		return ", from an old copy of its disk"
+	case r.Torn:
+		return ", torn: it was being written when its chunkserver died, and fails its checksums"
 	case r.Unclean:
 		return ", unclean: it was being written when its chunkserver died"
 	}

@@ -37,6 +37,7 @@ type fsck struct {
 	ctx      context.Context
 	out      func(*pb.FsckFinding) error
 	repair   bool
+	accept   bool
 	tree     *state.State                        // frozen
 	findings map[proto.ChunkID][]*pb.FsckFinding // without path and index until they are sent
 	excess   []*pb.FsckFinding                   // beyond maxNamed, to be sent without a path
@@ -56,7 +57,7 @@ func (s *Service) Fsck(ctx context.Context, req *pb.FsckRequest, send func(*pb.F
 	frozen := s.cfg.Store.Freeze()
 	defer frozen.Release()
 	f := &fsck{
-		Service: s, ctx: ctx, out: send, repair: req.Repair, tree: frozen.State,
+		Service: s, ctx: ctx, out: send, repair: req.Repair, accept: req.Accept, tree: frozen.State,
 		findings: map[proto.ChunkID][]*pb.FsckFinding{}, summary: &pb.FsckSummary{},
 	}
 	miscounted, err := checkTables(frozen, req.Reload || invariant.Enabled())

@@ -153,12 +153,13 @@ func (s *Service) AnyMissing(ctx context.Context) bool {
 }
 
 // countCorrupt counts the corrupt replicas that await replacement. One on a failed disk cannot be
-// deleted, so it stops counting when it has left the chain.
+// deleted, so it stops counting when it has left the chain. An uncommitted chunk is not repaired: it
+// holds no file's data yet, and a power loss often leaves its replicas without a footer.
 func (s *Service) countCorrupt() (count uint64) {
 	s.cfg.Store.Read(func(st *state.State) {
 		var c state.Chunk
 		for _, stray := range s.cfg.Nodes.Corrupt() {
-			if st.ChunkInto(stray.Chunk, &c) && (!stray.Replica.Failing || slices.Contains(c.Chain, stray.Node)) {
+			if st.ChunkInto(stray.Chunk, &c) && (c.Committed || c.IsShard()) && (!stray.Replica.Failing || slices.Contains(c.Chain, stray.Node)) {
 				count++
 			}
 		}

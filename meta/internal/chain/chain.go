@@ -88,6 +88,8 @@ type Manager struct {
 	patches      Backoffs
 	fencing      fenceQueue
 	fenceLog     rate.Sometimes
+	lossEvents   *rate.Limiter // one power loss affects many chunks
+	guessEvents  *rate.Limiter
 	writers      writers
 	checks       *semaphore.Weighted
 	decoded      atomic.Uint64
@@ -109,6 +111,7 @@ func New(cfg Config) *Manager {
 		}
 	})
 	m.fenceLog.Interval = 10 * time.Second
+	m.lossEvents, m.guessEvents = rate.NewLimiter(rate.Every(time.Minute), 3), rate.NewLimiter(rate.Every(time.Minute), 30)
 	m.checks = semaphore.NewWeighted(maxChecks)
 	m.writers.of = map[proto.ChunkID]assignment{}
 	return m
@@ -191,10 +194,15 @@ const (
 // Set logs the next version of a chunk with a new chain. The caller holds the chunk's lock, and
 // a member of the new chain must have adopted the current version.
 func (m *Manager) Set(c state.Chunk, chain []proto.NodeID, why Reason) (state.Chunk, error) {
+	return m.set(c, chain, why, m.Health(c).MayLoseWrites(chain))
+}
+
+// set is Set. lossy says that the next version may lack acknowledged bytes.
+func (m *Manager) set(c state.Chunk, chain []proto.NodeID, why Reason, lossy bool) (state.Chunk, error) {
 	to := c.Version.Next()
-	if m.Health(c).MayLoseWrites(chain) {
+	if lossy {
 		to = c.Version.NextAge()
-		m.cfg.Log.WarnContext(event.Says("chunk {chunk} continues with what one replica has kept"),
+		m.cfg.Log.WarnContext(event.Rationed(m.lossEvents, "chunk {chunk} continues with what one replica has kept"),
 			"all replicas were being written when their machines stopped: unsynced data may be lost",
 			"chunk", c.ID, "version", to)
 		if c.Committed { // a cache may have what was lost

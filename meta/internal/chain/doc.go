@@ -16,6 +16,7 @@
 //   - Clients may be sent to a replica that is only presumed, but no chain is built on one.
 //   - A shared chunk is neither shown nor cloned while its replicas may differ (unfenced.go).
 //   - A change that may lose acknowledged bytes raises the age of the version.
+//   - A replica that may be damaged or old becomes authoritative only by the rules of doubt.go.
 //   - The space of deleted data is reclaimed before a writer is told that chunkservers are full.
 //
 // # Locks and blocking

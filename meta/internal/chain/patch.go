@@ -14,15 +14,18 @@ import (
 	"github.com/distrifs/distrifs/proto"
 )
 
-// Patch is block-level repair for a chunk whose replicas are all corrupt. The chunk survives if
+// Patch is block-level repair for a chunk whose replicas are all corrupt or torn. It survives if
 // each block is intact somewhere. A dropped replica of an older version helps only against damage
 // of a few bytes, because the rest of the block must show that it missed no write. The members try
 // in turn to fetch blocks that match their own checksums; ordinary repair then copies the result.
 // Nothing is logged, because contents and version stay. The caller holds the chunk's lock.
 func (m *Manager) Patch(ctx context.Context, c state.Chunk, members []proto.NodeID) {
 	holders := m.cfg.Nodes.StraysOf(c.ID)
-	patched := false
-	for _, node := range members {
+	torn, patched := m.Health(c).Torn(), false
+	if len(torn) > 0 && m.mendTorn(ctx, c) == nil && m.Health(c).WillServe() {
+		members, patched = nil, true
+	}
+	for _, node := range health.Without(members, torn...) {
 		if err := m.cfg.Commands.Patch(ctx, node, c, holders); err != nil {
 			m.cfg.Log.WarnContext(event.Says("{node} keeps a damaged replica of chunk {chunk}"),
 				"block-level repair failed", "chunk", c.ID, "version", c.Version, "node", node, "error", err)

@@ -133,7 +133,10 @@ func (m *Manager) recoverChain(ctx context.Context, c state.Chunk, f failure, ou
 		empty := m.Health(c).Select(func(x registry.Member) bool { return x.Connected && x.Known && x.Holds.Version == 0 })
 		m.cfg.Commands.SetVersions(ctx, empty, "confirm version", c, command.VersionOptions{})
 	}
-	c, err := m.resyncLagging(ctx, c)
+	c, err := m.resolveDoubt(ctx, c)
+	if err == nil {
+		c, err = m.resyncLagging(ctx, c)
+	}
 	if err == nil && (!outdated || slices.Contains(m.Health(c).Readable(), false)) {
 		c, err = m.replaceOrReclaim(ctx, c, f)
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/distrifs/distrifs/meta/internal/state"
 	"github.com/distrifs/distrifs/meta/registry"
 	"github.com/distrifs/distrifs/proto"
+	"github.com/distrifs/distrifs/proto/pb"
 )
 
 // Members of a chain agree on every acknowledged byte. They may differ in other bytes after a write
@@ -42,7 +43,11 @@ func (m *Manager) resync(ctx context.Context, c state.Chunk, nodes []proto.NodeI
 	if source.Node == 0 || source.Holds.Version == 0 && !unwritten {
 		return nodes // a disconnected member may have the data
 	}
-	source = m.sourceThatFits(ctx, c, source, nodes)
+	return m.resyncFrom(ctx, c, m.sourceThatFits(ctx, c, source, nodes), nodes)
+}
+
+// resyncFrom is resync with a given source.
+func (m *Manager) resyncFrom(ctx context.Context, c state.Chunk, source registry.Member, nodes []proto.NodeID) (failed []proto.NodeID) {
 	from := []proto.NodeID{source.Node}
 	if !source.Good(c.Version) {
 		defer m.fencing.hide(c.ID)()
@@ -51,7 +56,12 @@ func (m *Manager) resync(ctx context.Context, c state.Chunk, nodes []proto.NodeI
 			return failed
 		}
 	}
-	return m.cfg.Commands.Copy(ctx, health.Without(nodes, source.Node), c, from, 0)
+	others := health.Without(nodes, source.Node)
+	if source.Holds.Torn || source.Holds.IsCopy() {
+		m.reportGuess(c, source)
+		return m.cfg.Commands.Overrule(ctx, others, c, source.Node, pb.Agreement_AGREEMENT_GUESSED)
+	}
+	return m.cfg.Commands.Copy(ctx, others, c, from, 0)
 }
 
 // resyncLagging resyncs the lagging members at the logged version. If no good member is connected
@@ -81,7 +91,11 @@ func (m *Manager) resyncLagging(ctx context.Context, c state.Chunk) (state.Chunk
 // those bytes. The caller holds the chunk's lock.
 func (m *Manager) CatchUp(ctx context.Context, c state.Chunk) (err error) {
 	m.query(ctx, c, nil)
-	if h := m.Health(c); h.MayLoseWrites(c.Chain) && !slices.Contains(h.Status, health.Pending) {
+	if next, err := m.resolveDoubt(ctx, c); err != nil || next.Version != c.Version {
+		return err
+	}
+	h := m.Health(c)
+	if _, ok := h.LastResort(); ok && h.MayLoseWrites(c.Chain) {
 		_, err = m.raise(ctx, c, h.Select(func(x registry.Member) bool { return health.Eligible(x, c) }), "power loss")
 	} else {
 		_, err = m.resyncLagging(ctx, c)
@@ -93,7 +107,10 @@ func (m *Manager) CatchUp(ctx context.Context, c state.Chunk) (err error) {
 // and the replicas agree on every byte. The caller holds the chunk's lock.
 func (m *Manager) Fence(ctx context.Context, c state.Chunk) error {
 	m.query(ctx, c, nil)
-	c, err := m.resyncLagging(ctx, c)
+	c, err := m.resolveDoubt(ctx, c)
+	if err == nil {
+		c, err = m.resyncLagging(ctx, c)
+	}
 	if err == nil {
 		_, err = m.replace(ctx, c, failure{})
 	}
@@ -111,7 +128,7 @@ func (m *Manager) Overrule(ctx context.Context, c state.Chunk, source proto.Node
 	}
 	failed := m.cfg.Commands.SetVersions(ctx, []proto.NodeID{source}, "set version", c, command.VersionOptions{})
 	if len(failed) == 0 {
-		failed = m.cfg.Commands.Overrule(ctx, health.Without(c.Chain, source), c, source)
+		failed = m.cfg.Commands.Overrule(ctx, health.Without(c.Chain, source), c, source, pb.Agreement_AGREEMENT_OVERRULED)
 	}
 	if len(failed) > 0 {
 		return proto.E(proto.IO, "resync", command.Subject(c), fmt.Sprintf("it failed on the chunkservers %v; 'distrifs events' has the cause", failed))

@@ -190,6 +190,19 @@ func (s *Sender) Patch(ctx context.Context, node proto.NodeID, c state.Chunk, ho
 	return err
 }
 
+// MendTorn has a member check its torn blocks against the replicas of witnesses.
+func (s *Sender) MendTorn(ctx context.Context, c state.Chunk, torn registry.Member, witnesses []registry.Member) error {
+	command := &pb.MendChunk{Chunk: uint64(c.ID), Version: uint64(torn.Holds.Version), Torn: true}
+	for _, w := range witnesses {
+		command.Holders = append(command.Holders, &pb.MendChunk_Holder{
+			Replica: s.replica(w.Node), Version: uint64(w.Holds.Version),
+			Incomplete: torn.Holds.Complete && w.Holds.Unclean && !w.Holds.Complete,
+		})
+	}
+	_, err := s.send(ctx, s.CopyTimeout, torn.Node, c.ID, &pb.NodeCommand{Command: &pb.NodeCommand_Mend{Mend: command}})
+	return err
+}
+
 // Delete has a node remove its replica of a live chunk, unless that is newer than version.
 func (s *Sender) Delete(ctx context.Context, node proto.NodeID, chunk proto.ChunkID, version proto.Version, reason string) error {
 	_, err := s.send(ctx, s.Timeout, node, chunk, &pb.NodeCommand{Command: &pb.NodeCommand_Delete{

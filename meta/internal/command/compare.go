@@ -33,11 +33,11 @@ func (s *Sender) Compare(ctx context.Context, c state.Chunk, members []proto.Nod
 	return result.Difference, nil
 }
 
-// Overrule is Copy from the source that an operator has chosen among differing replicas.
-func (s *Sender) Overrule(ctx context.Context, targets []proto.NodeID, c state.Chunk, source proto.NodeID) (failed []proto.NodeID) {
+// Overrule is Copy from the source that an operator or a guess has chosen among differing replicas.
+func (s *Sender) Overrule(ctx context.Context, targets []proto.NodeID, c state.Chunk, source proto.NodeID, why pb.Agreement) (failed []proto.NodeID) {
 	return s.Each(targets, "copy", c, func(node proto.NodeID) error {
 		return s.copyReserved(ctx, node, c, []proto.NodeID{source}, &pb.CopyChunk{
-			Chunk: uint64(c.ID), Version: uint64(c.Version), Agreement: pb.Agreement_AGREEMENT_OVERRULED,
+			Chunk: uint64(c.ID), Version: uint64(c.Version), Agreement: why,
 		})
 	})
 }

@@ -95,7 +95,7 @@ func (s *Service) register(ctx context.Context, req *pb.RegisterDataNodeRequest)
 				"a chunkserver returned with an older copy of its data directories: all its replicas will be resynced",
 				"address", p.address, "incarnation", p.incarnation, "newest", newest)
 		}
-		return &pb.RegisterDataNodeReply{Newest: uint64(newest)}, nil
+		return &pb.RegisterDataNodeReply{Newest: uint64(newest), FeatureLevel: uint32(s.cfg.Store.FeatureLevel())}, nil
 	}
 	node := known.ID
 	if !logged { // only a logged start lets the next one be told from an older copy

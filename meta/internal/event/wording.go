@@ -3,6 +3,8 @@ package event
 import (
 	"context"
 	"log/slog"
+
+	"golang.org/x/time/rate"
 )
 
 // The headlines of an operator's action, and of a refusal.
@@ -49,6 +51,14 @@ func Recurs(sentence string) context.Context {
 }
 
 var routine = Wording{Routine: true}.in(context.Background())
+
+// Rationed is Says while a limiter allows it. Further lines are logged, but make no event.
+func Rationed(limit *rate.Limiter, sentence string) context.Context {
+	if !limit.Allow() {
+		return routine
+	}
+	return Says(sentence)
+}
 
 // Routine logs an informational line that belongs to normal running, or repeats another event.
 func Routine(log *slog.Logger, message string, attrs ...any) {

@@ -16,8 +16,7 @@
 // While a good replica can be reached, a member that other chunkservers cannot reach is treated like
 // a disconnected one: it is pending, and then lost. While only lagging ones can, it stays pending.
 //
-// If all members are lost, the last resort is the first replica in chain order that has the current
-// version, or else the previous one, and is not corrupt. After a power loss on all members, that
-// makes the head authoritative. The age of the next version tells clients that acknowledged bytes
+// If all members are lost, the one with the best evidence is the last resort, unless using it could
+// destroy better data (choice.go). The age of the next version tells clients that acknowledged bytes
 // may be missing.
 package health

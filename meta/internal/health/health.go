@@ -79,9 +79,10 @@ func Superseded(stray registry.Replica, c state.Chunk, complete bool) bool {
 	return complete || !c.Committed && stray.Version < c.Version
 }
 
-// Eligible reports whether a member is connected and its replica could become authoritative.
+// Eligible reports whether a member is connected and its replica could become authoritative
+// through a resync. A copy cannot: a new version would hide how old it is.
 func Eligible(m registry.Member, c state.Chunk) bool {
-	return m.Connected && UpToDate(m.Holds, c) && !m.Holds.Corrupt
+	return m.Connected && UpToDate(m.Holds, c) && !m.Holds.Corrupt && !m.Holds.IsCopy()
 }
 
 // Select lists the members that satisfy a condition, in chain order.
@@ -137,25 +138,6 @@ func (h Chain) allLost() bool {
 	return !slices.ContainsFunc(h.Status, func(s Status) bool { return s != Lost })
 }
 
-// lastResort returns the position of the last resort, or -1 if there is none or a better replica
-// may still appear.
-func (h Chain) lastResort() int {
-	if !h.allLost() {
-		return -1
-	}
-	previous := -1
-	for i, m := range h.Members {
-		switch {
-		case !m.Alive || m.Holds.Corrupt:
-		case m.Holds.Version == h.Chunk.Version:
-			return i
-		case previous < 0 && UpToDate(m.Holds, h.Chunk):
-			previous = i
-		}
-	}
-	return previous
-}
-
 // Hopeless reports whether no member has the chunk's data or can still turn out to have it.
 func (h Chain) Hopeless() bool { return h.allLost() && h.lastResort() < 0 }
 
@@ -200,7 +182,7 @@ func (h Chain) usable(unwritten bool) []bool {
 		ok[i] = ok[i] && (unwritten || m.Holds.Version != 0)
 	}
 	if i := h.lastResort(); i >= 0 {
-		ok[i] = true
+		ok[i] = !h.Members[i].Holds.IsCopy()
 	}
 	return ok
 }
@@ -234,32 +216,4 @@ func (h Chain) Refillable(unwritten bool, suspects []proto.NodeID) (nodes []prot
 		}
 	}
 	return nodes
-}
-
-// ResyncSource chooses the member that the others are resynced from: one that already has the
-// version, or else the most trusted of nodes. Among equals it avoids slow disks and networks,
-// because all others wait for the source. It returns the zero Member if none of nodes is connected.
-func (h Chain) ResyncSource(nodes []proto.NodeID) registry.Member {
-	c := h.Chunk
-	if c.Shared() && c.Fence != 0 { // a head that missed the fence may have a write that the snapshot lacks
-		h.Members = slices.Clone(h.Members)
-		slices.Reverse(h.Members)
-	}
-	given := func(m registry.Member) bool { return m.Connected && slices.Contains(nodes, m.Node) }
-	for _, fits := range []func(registry.Member) bool{
-		func(m registry.Member) bool { return m.Connected && m.Good(c.Version) },
-		func(m registry.Member) bool { return given(m) && UpToDate(m.Holds, c) && m.Holds.Sound() },
-		func(m registry.Member) bool { return given(m) && UpToDate(m.Holds, c) && m.Holds.Whole() },
-		func(m registry.Member) bool { return given(m) && m.Holds.Version == c.Version },
-		func(m registry.Member) bool { return given(m) && UpToDate(m.Holds, c) },
-		given,
-	} {
-		if i := slices.IndexFunc(h.Members, func(m registry.Member) bool { return fits(m) && !m.Holds.Slow && m.Unreachable == 0 }); i >= 0 {
-			return h.Members[i]
-		}
-		if i := slices.IndexFunc(h.Members, fits); i >= 0 {
-			return h.Members[i]
-		}
-	}
-	return registry.Member{}
 }

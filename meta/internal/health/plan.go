@@ -12,7 +12,7 @@ import (
 type RepairPlan struct {
 	Resync []proto.NodeID // lagging members, or the last resort
 	Fence  bool           // a write failed in mid-chain: resync all members at the next version
-	Patch  []proto.NodeID // every replica is corrupt: these may be repaired block by block
+	Patch  []proto.NodeID // every replica is corrupt or torn: these may be repaired block by block
 
 	Keep    []proto.NodeID // members that stay, in chain order
 	Sources []proto.NodeID // those of Keep that can be copied from
@@ -59,7 +59,7 @@ func (h Chain) PlanRepair(replicas, minReplicas int) (p RepairPlan) {
 	}
 	switch {
 	case len(p.Sources) == 0:
-		return RepairPlan{Patch: h.Patchable()}
+		return RepairPlan{Patch: append(h.Patchable(), h.Torn()...)}
 	case len(p.Keep) > len(p.Sources) && len(p.Sources) >= minReplicas:
 		return RepairPlan{}
 	}

@@ -46,7 +46,11 @@ reference in it. That doubles the master's memory for a while.
 --compare first reads all replicas of every chunk and compares them with each other, as the
 scrub does once in 14 days. A chunk whose replicas differ is reported as diverged until
 --resolve gives all of them the bytes of the chunkserver that --keep names. The replicas
-that this changes are first copied to the quarantine.`,
+that this changes are first copied to the quarantine.
+
+--accept continues each lost chunk from a replica that the master will not use by itself: one
+from an old copy of a disk, or one with torn blocks that no other replica can confirm. Newer
+data on chunkservers that are down is lost for good, so bring those back first if you can.`,
 		Example: `distrifs fsck
 distrifs fsck --repair
 distrifs fsck --compare
@@ -57,13 +61,14 @@ distrifs fsck --resolve 000000010000002a --keep 2`,
 	compare := c.Flags().Bool("compare", false, "read all replicas and compare them with each other")
 	resolve := c.Flags().String("resolve", "", "`ID` of a diverged chunk whose replicas are to be made equal")
 	keep := c.Flags().Uint32("keep", 0, "number of the chunkserver (`NODE`) whose replica --resolve keeps")
+	accept := c.Flags().Bool("accept", false, "continue lost chunks from old or torn replicas; may lose synced data")
 	asJSON := output.JSONFlag(c)
 	c.RunE = cli.Run(func(ctx context.Context, _ []string) error {
 		first, err := firstRequest(*compare, *resolve, *keep)
 		if err != nil {
 			return err
 		}
-		first.Reload = *reload
+		first.Reload, first.Accept = *reload, *accept
 		return remote.WithClient(ctx, "fsck", *master, func(c *client.Client) error {
 			m := &comparingMaster{Client: c, first: first}
 			if *asJSON {

@@ -1,0 +1,168 @@
+package replica
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"hash/crc32"
+	"slices"
+
+	"github.com/distrifs/distrifs/chunk/internal/chunkfile"
+	"github.com/distrifs/distrifs/proto"
+)
+
+// After a crash, a torn block is either an unfinished write or damage to synced data, and its own
+// replica cannot tell which. The master prefers a replica without such blocks. If there is none, it
+// has one replica settle its torn blocks with the others as witnesses. Each witness has every synced
+// write, so a block is settled if
+//
+//   - it is intact on a witness, whose bytes then replace it,
+//   - a witness ends before the block does, so that the rest was never synced and is cut off, or
+//   - a witness has the same bytes, which damage to two disks would not produce.
+
+// AsWitness in the version of a read or of a request for checksums admits it to an unclean replica.
+// The checksums are those of the present bytes, and a read of a torn block fails.
+const AsWitness proto.Version = 1 << 63
+
+// mismatch is a torn block, and the entry that the file has for it.
+type mismatch struct {
+	block  int64
+	stored uint32
+}
+
+// servesOrTestifies is serves for a request that may have AsWitness. Needs mu.
+func (r *Replica) servesOrTestifies(op string, v proto.Version) error {
+	if v == r.version|AsWitness && r.copyFlags == 0 {
+		return r.exists(op)
+	}
+	return r.serves(op, v)
+}
+
+// isTorn reports whether n bytes at off touch a torn block. Needs mu.
+func (r *Replica) isTorn(off, n int64) bool {
+	i, _ := slices.BinarySearchFunc(r.mismatches, off/chunkfile.BlockSize, func(m mismatch, block int64) int { return cmp.Compare(m.block, block) })
+	return i < len(r.mismatches) && r.mismatches[i].block*chunkfile.BlockSize < off+n
+}
+
+// witness is another replica, with its length and the checksums of its present bytes.
+type witness struct {
+	Source
+	length int64
+	sums   []uint32
+	// lagging says that it may lack acknowledged writes that the torn replica has. It can then only
+	// confirm that replica's bytes or its stored checksum.
+	lagging bool
+}
+
+func (w witness) has(block int64, entry uint32) bool {
+	return block < int64(len(w.sums)) && chunkfile.EntryOf(w.sums[block]) == entry
+}
+
+// cannotTestify reports whether asking a witness again would not help. Any other error ends the
+// attempt, so that a network failure does not force a guess.
+func cannotTestify(err error) bool {
+	kind := proto.KindOf(err)
+	return kind == proto.DataCorrupt || kind == proto.IO || kind == proto.NoReplica || kind == proto.WrongVersion
+}
+
+// MendTorn settles the torn blocks of an unclean replica of version v, as far as the others allow.
+// They must be read with AsWitness. The replica stays unclean, so a crash only repeats the work.
+func (s *Set) MendTorn(ctx context.Context, id proto.ChunkID, v proto.Version, others []Source) error {
+	r := s.FindConfirmed(id)
+	if r == nil {
+		return proto.E(proto.NoReplica, "mend", fmt.Sprintf("chunk %v", id), "")
+	}
+	var witnesses []witness
+	for _, other := range others {
+		length, sums, err := other.Sums(ctx)
+		if _, lagging := other.(outdatedSource); err == nil {
+			witnesses = append(witnesses, witness{other, int64(length), sums, lagging})
+		} else if !cannotTestify(err) {
+			return err
+		}
+	}
+	r.mu.RLock()
+	torn := slices.Clone(r.mismatches)
+	r.mu.RUnlock()
+	var open []mismatch
+	for _, m := range torn {
+		if settled, err := r.settle(ctx, v, m, witnesses); err != nil {
+			return err
+		} else if !settled {
+			open = append(open, m)
+		}
+	}
+	return r.whileTorn(v, func() error {
+		r.mismatches = open
+		s.changes.Note(id, false)
+		return nil
+	})
+}
+
+// whileTorn runs do with the replica locked and open, unless a later command has resolved it.
+func (r *Replica) whileTorn(v proto.Version, do func() error) error {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if err := cmp.Or(r.exists("mend"), r.volume.Writable()); err != nil || len(r.mismatches) == 0 {
+		return err
+	}
+	if r.version != v {
+		return r.check("mend", v)
+	}
+	if err := r.open(); err != nil {
+		return err
+	}
+	return do()
+}
+
+// settle decides one torn block, and reports whether the witnesses allowed that.
+func (r *Replica) settle(ctx context.Context, v proto.Version, m mismatch, witnesses []witness) (settled bool, err error) {
+	off := m.block * chunkfile.BlockSize
+	var size int64
+	var present uint32
+	err = r.whileTorn(v, func() error {
+		size, present = min(chunkfile.BlockSize, r.length-off), r.table.Entry(m.block)
+		return nil
+	})
+	if err != nil || size <= 0 {
+		return true, err
+	}
+	confirmed := slices.ContainsFunc(witnesses, func(w witness) bool { return w.has(m.block, present) })
+	// The witnesses that keep the most come first: the same bytes, then the longest.
+	witnesses = slices.Clone(witnesses)
+	keeps := func(w witness) int64 {
+		if w.has(m.block, present) {
+			return chunkfile.BlockSize + 1
+		}
+		return min(size, w.length-off)
+	}
+	slices.SortStableFunc(witnesses, func(a, b witness) int { return cmp.Compare(keeps(b), keeps(a)) })
+	if confirmed && witnesses[len(witnesses)-1].has(m.block, present) {
+		return true, nil // no witness has other bytes to offer
+	}
+	s := getScratch()
+	defer s.release()
+	for _, w := range witnesses {
+		if w.lagging && !w.has(m.block, present) && !w.has(m.block, m.stored) {
+			continue
+		}
+		var sum [1]uint32
+		n, err := w.Read(ctx, uint64(off), s.block[:], sum[:])
+		if cannotTestify(err) {
+			continue
+		} else if err != nil || w.has(m.block, present) {
+			return true, err
+		}
+		clear(s.block[n:])
+		return true, r.whileTorn(v, func() error {
+			return r.modify(func() error {
+				sum[0] = crc32.Checksum(s.block[:size], chunkfile.Castagnoli)
+				if err := r.put(off, s.block[:size], sum[:]); err != nil || int64(n) >= size || w.lagging {
+					return err
+				}
+				return r.shorten(off + int64(n))
+			})
+		})
+	}
+	return confirmed, nil
+}
