@@ -11,12 +11,14 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/distrifs/distrifs/fusefs"
+	"github.com/distrifs/distrifs/internal/testsize"
 	"github.com/distrifs/distrifs/test/cluster"
 )
 
 // The tests here mount a whole cluster of real processes.
 
 func TestInTheBackground(t *testing.T) {
+	testsize.RequireMount(t)
 	c := cluster.Start(t, cluster.Options{})
 	dir := filepath.Join(c.Dir, "folder with space")
 	if err := os.Mkdir(dir, 0o755); err != nil {
