@@ -17,8 +17,9 @@ import (
 // write, so a block is settled if
 //
 //   - it is intact on a witness, whose bytes then replace it,
-//   - a witness ends before the block does, so that the rest was never synced and is cut off, or
-//   - a witness has the same bytes, which damage to two disks would not produce.
+//   - a witness ends before the block does, so that the rest was never synced and is cut off,
+//   - a witness has the same bytes, which damage to two disks would not produce, or
+//   - a witness has zeros where the stored checksum says so: the block's first write was not synced.
 
 // AsWitness in the version of a read or of a request for checksums admits it to an unclean replica.
 // The checksums are those of the present bytes, and a read of a torn block fails.
@@ -154,15 +155,22 @@ func (r *Replica) settle(ctx context.Context, v proto.Version, m mismatch, witne
 			return true, err
 		}
 		clear(s.block[n:])
-		return true, r.whileTorn(v, func() error {
-			return r.modify(func() error {
-				sum[0] = crc32.Checksum(s.block[:size], chunkfile.Castagnoli)
-				if err := r.put(off, s.block[:size], sum[:]); err != nil || int64(n) >= size || w.lagging {
-					return err
-				}
-				return r.shorten(off + int64(n))
-			})
-		})
+		return true, r.replaceTorn(v, off, s.block[:size], int64(n), int64(n) < size && !w.lagging)
+	}
+	if !confirmed && m.stored == 0 && slices.ContainsFunc(witnesses, func(w witness) bool { return w.has(m.block, 0) }) {
+		return true, r.replaceTorn(v, off, chunkfile.ZeroBlock[:size], size, false)
 	}
 	return confirmed, nil
+}
+
+// replaceTorn overwrites the block at off. With cut, the replica then ends after n bytes of it.
+func (r *Replica) replaceTorn(v proto.Version, off int64, block []byte, n int64, cut bool) error {
+	return r.whileTorn(v, func() error {
+		return r.modify(func() error {
+			if err := r.put(off, block, []uint32{crc32.Checksum(block, chunkfile.Castagnoli)}); err != nil || !cut {
+				return err
+			}
+			return r.shorten(off + n)
+		})
+	})
 }

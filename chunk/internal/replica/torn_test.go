@@ -123,6 +123,18 @@ func TestMendTorn(t *testing.T) {
 	}
 }
 
+// Of a block's first write, one disk has kept only the data and the other only the checksum.
+func TestMendTornUndoesAFirstWrite(t *testing.T) {
+	holes := append(make([]byte, 8192), 1)
+	written := bytes.Clone(holes)
+	written[5000] = 1
+	h, other := newHolder(t, 3, holes).reboot(t, 5000), newHolder(t, 3, written).reboot(t, 5000)
+	Must(t, h.Replicas().MendTorn(t.Context(), 1, 3, []replica.Source{other.witness()}))
+	if st := h.state(); st.Torn || !bytes.Equal(MustRead(t, AcceptUnclean(t, h.Store), 3), holes) {
+		t.Errorf("the block is not a hole again: %v", st)
+	}
+}
+
 func TestOldCopyIsRememberedUntilItIsResynced(t *testing.T) {
 	content := RandomContent(50_000)
 	h := newHolder(t, 3, content[:20_000])
