@@ -39,10 +39,10 @@ func (r *Replica) servesOrTestifies(op string, v proto.Version) error {
 	return r.serves(op, v)
 }
 
-// isTorn reports whether n bytes at off touch a torn block. Needs mu.
-func (r *Replica) isTorn(off, n int64) bool {
-	i, _ := slices.BinarySearchFunc(r.mismatches, off/chunkfile.BlockSize, func(m mismatch, block int64) int { return cmp.Compare(m.block, block) })
-	return i < len(r.mismatches) && r.mismatches[i].block*chunkfile.BlockSize < off+n
+// touchesTorn reports whether n bytes at off touch one of the blocks, which are in order.
+func touchesTorn(torn []mismatch, off, n int64) bool {
+	i, _ := slices.BinarySearchFunc(torn, off/chunkfile.BlockSize, func(m mismatch, block int64) int { return cmp.Compare(m.block, block) })
+	return i < len(torn) && torn[i].block*chunkfile.BlockSize < off+n
 }
 
 // witness is another replica, with its length and the checksums of its present bytes.
@@ -66,18 +66,24 @@ func cannotTestify(err error) bool {
 	return kind == proto.DataCorrupt || kind == proto.IO || kind == proto.NoReplica || kind == proto.WrongVersion
 }
 
+// mending is the state of one call of MendTorn.
+type mending struct {
+	*Replica
+	expected  proto.Version
+	witnesses []witness
+}
+
 // MendTorn settles the torn blocks of an unclean replica of version v, as far as the others allow.
 // They must be read with AsWitness. The replica stays unclean, so a crash only repeats the work.
 func (s *Set) MendTorn(ctx context.Context, id proto.ChunkID, v proto.Version, others []Source) error {
-	r := s.FindConfirmed(id)
-	if r == nil {
+	r := mending{Replica: s.FindConfirmed(id), expected: v}
+	if r.Replica == nil {
 		return proto.E(proto.NoReplica, "mend", fmt.Sprintf("chunk %v", id), "")
 	}
-	var witnesses []witness
 	for _, other := range others {
 		length, sums, err := other.Sums(ctx)
 		if _, lagging := other.(outdatedSource); err == nil {
-			witnesses = append(witnesses, witness{other, int64(length), sums, lagging})
+			r.witnesses = append(r.witnesses, witness{other, int64(length), sums, lagging})
 		} else if !cannotTestify(err) {
 			return err
 		}
@@ -87,13 +93,13 @@ func (s *Set) MendTorn(ctx context.Context, id proto.ChunkID, v proto.Version, o
 	r.mu.RUnlock()
 	var open []mismatch
 	for _, m := range torn {
-		if settled, err := r.settle(ctx, v, m, witnesses); err != nil {
+		if settled, err := r.settle(ctx, m); err != nil {
 			return err
 		} else if !settled {
 			open = append(open, m)
 		}
 	}
-	return r.whileTorn(v, func() error {
+	return r.whileTorn(func() error {
 		r.mismatches = open
 		s.changes.Note(id, false)
 		return nil
@@ -101,14 +107,14 @@ func (s *Set) MendTorn(ctx context.Context, id proto.ChunkID, v proto.Version, o
 }
 
 // whileTorn runs do with the replica locked and open, unless a later command has resolved it.
-func (r *Replica) whileTorn(v proto.Version, do func() error) error {
+func (r mending) whileTorn(do func() error) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if err := cmp.Or(r.exists("mend"), r.volume.Writable()); err != nil || len(r.mismatches) == 0 {
 		return err
 	}
-	if r.version != v {
-		return r.check("mend", v)
+	if r.version != r.expected {
+		return r.check("mend", r.expected)
 	}
 	if err := r.open(); err != nil {
 		return err
@@ -117,20 +123,20 @@ func (r *Replica) whileTorn(v proto.Version, do func() error) error {
 }
 
 // settle decides one torn block, and reports whether the witnesses allowed that.
-func (r *Replica) settle(ctx context.Context, v proto.Version, m mismatch, witnesses []witness) (settled bool, err error) {
+func (r mending) settle(ctx context.Context, m mismatch) (settled bool, err error) {
 	off := m.block * chunkfile.BlockSize
 	var size int64
 	var present uint32
-	err = r.whileTorn(v, func() error {
+	err = r.whileTorn(func() error {
 		size, present = min(chunkfile.BlockSize, r.length-off), r.table.Entry(m.block)
 		return nil
 	})
 	if err != nil || size <= 0 {
 		return true, err
 	}
+	witnesses := slices.Clone(r.witnesses)
 	confirmed := slices.ContainsFunc(witnesses, func(w witness) bool { return w.has(m.block, present) })
 	// The witnesses that keep the most come first: the same bytes, then the longest.
-	witnesses = slices.Clone(witnesses)
 	keeps := func(w witness) int64 {
 		if w.has(m.block, present) {
 			return chunkfile.BlockSize + 1
@@ -155,17 +161,17 @@ func (r *Replica) settle(ctx context.Context, v proto.Version, m mismatch, witne
 			return true, err
 		}
 		clear(s.block[n:])
-		return true, r.replaceTorn(v, off, s.block[:size], int64(n), int64(n) < size && !w.lagging)
+		return true, r.replaceTorn(off, s.block[:size], int64(n), int64(n) < size && !w.lagging)
 	}
 	if !confirmed && m.stored == 0 && slices.ContainsFunc(witnesses, func(w witness) bool { return w.has(m.block, 0) }) {
-		return true, r.replaceTorn(v, off, chunkfile.ZeroBlock[:size], size, false)
+		return true, r.replaceTorn(off, chunkfile.ZeroBlock[:size], size, false)
 	}
 	return confirmed, nil
 }
 
 // replaceTorn overwrites the block at off. With cut, the replica then ends after n bytes of it.
-func (r *Replica) replaceTorn(v proto.Version, off int64, block []byte, n int64, cut bool) error {
-	return r.whileTorn(v, func() error {
+func (r mending) replaceTorn(off int64, block []byte, n int64, cut bool) error {
+	return r.whileTorn(func() error {
 		return r.modify(func() error {
 			if err := r.put(off, block, []uint32{crc32.Checksum(block, chunkfile.Castagnoli)}); err != nil || !cut {
 				return err
