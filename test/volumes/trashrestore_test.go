@@ -4,11 +4,13 @@ import (
 	"testing"
 
 	"github.com/distrifs/distrifs/client"
+	"github.com/distrifs/distrifs/internal/testsize"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/test/cluster"
 )
 
 func TestRestoreHarmsNoDatabaseOrRepository(t *testing.T) {
+	testsize.Timers(t) // a restore takes a pause between removals for the end of an rm -rf
 	cluster.NeedsProgram(t, "sqlite3")
 	cluster.NeedsProgram(t, "git")
 	s := newTrashScene(t, cluster.Options{})
