@@ -6,6 +6,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/distrifs/distrifs/cmd/internal/cli"
+	"github.com/distrifs/distrifs/cmd/internal/login"
 	"github.com/distrifs/distrifs/internal/keeper"
 )
 
@@ -104,6 +105,9 @@ umount /mnt/distrifs`,
 			return failBackground(err)
 		}
 		noteProgram()
+		if !inBackground() { // a warning still reaches the terminal
+			login.Leave(cmd.Context(), p.mountpoint)
+		}
 		if *s.foreground || inBackground() {
 			return s.keep(cmd.Context(), names[0], p)
 		}

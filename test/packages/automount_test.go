@@ -8,11 +8,6 @@ import (
 	"testing"
 )
 
-// worker expands to the PID of the process that serves a mount.
-func worker(dir string) string {
-	return "$(getfattr --absolute-names --only-values -n system.distrifs.process " + dir + " | cut -d' ' -f1)"
-}
-
 // checkOutOfMemory has the kernel kill the worker of a unit with a limit of 256 MiB.
 func checkOutOfMemory(t *testing.T, h *host, unit, dir string) {
 	h.expect(t, `journalctl -u `+unit+` | grep -c limit=256MiB >/dev/null

@@ -1,20 +1,13 @@
-//go:build slow
-
 package packages
 
 import (
 	"path/filepath"
 	"testing"
-	"time"
 
 	"github.com/distrifs/distrifs/test/cluster"
 )
 
-// The tests with this tag need further software or a kernel in QEMU: see make test-gateways and make
-// test-automount.
-
 func TestMain(m *testing.M) {
-	patience = 10 * time.Minute
 	cluster.WithoutRaceDetector()
 	cluster.ShippedTimers()
 	cluster.Main(m)
@@ -35,4 +28,9 @@ func singleHost(t *testing.T) *host {
 // addToFstab adds the nth fstab line of docs/MOUNTING.md.
 func (h *host) addToFstab(t *testing.T, n int) {
 	h.run(t, "cat >>/etc/fstab <<END\n"+codeBlocks(t, "MOUNTING.md", "fstab")[n]+"END\nsystemctl daemon-reload")
+}
+
+// worker expands to the PID of the process that serves a mount.
+func worker(dir string) string {
+	return "$(getfattr --absolute-names --only-values -n system.distrifs.process " + dir + " | cut -d' ' -f1)"
 }

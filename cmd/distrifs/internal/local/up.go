@@ -25,6 +25,7 @@ import (
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/render"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/supervisor"
 	"github.com/distrifs/distrifs/cmd/internal/cli"
+	"github.com/distrifs/distrifs/cmd/internal/login"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -103,6 +104,9 @@ func (o *upOptions) run(ctx context.Context) error {
 	}
 	if o.mount != "" && mountpoint.WouldHide(o.mount) {
 		cli.PrintError(fmt.Errorf("warning: %s is not empty; the mount hides its files until 'distrifs down'", o.mount))
+	}
+	if o.mount != "" { // the mount ends with the supervisor
+		login.Leave(ctx, o.mount)
 	}
 	if o.detach {
 		return o.detached(ctx)
