@@ -18,6 +18,9 @@ func TestReleasedDataOpensWhole(t *testing.T) {
 		want := s.read("manifest")
 		s.Restart()
 		s.wantLevel(f.level)
+		if f.hasTiersAndCache() {
+			s.wantCacheWorks(want, !f.killed) // a power cut may empty all caches
+		}
 		m := s.mount("client")
 		s.wantManifest(m, want)
 		s.wantReports(f)
@@ -38,6 +41,9 @@ func TestReleasedDataOpensWhole(t *testing.T) {
 			m = s.mount("client")
 			s.wantManifest(m, want)
 		}
+		if f.hasTiersAndCache() {
+			s.wantCacheWorks(want, false)
+		}
 		s.Shell(m.Path, `cmp tree/large new
 			echo more >>tree/journal; test "$(tail -n 2 tree/journal | xargs)" = "record 19 more"`)
 		if f.hasPolicies() {
@@ -48,6 +54,20 @@ func TestReleasedDataOpensWhole(t *testing.T) {
 		s.useLevels(m, f.level)
 		s.untilSuccess("fsck")
 	})
+}
+
+// wantCacheWorks reads through the release's disk cache, in which one file is outdated.
+func (s *site) wantCacheWorks(manifest string, warm bool) {
+	s.t.Helper()
+	m := s.newCachingMount()
+	m.Launch()
+	m.WaitReady()
+	if warm {
+		out := s.Tool("warmup", m.Path+"/tree/large", m.Path+"/tree/tiered").Must()
+		expect.Contains(s.t, "warmup", out, "fetched 0 B")
+	}
+	s.wantManifest(m, manifest)
+	m.Stop()
 }
 
 // wantDegradedReads reads a coded file without each chunkserver in turn, which checks the parity

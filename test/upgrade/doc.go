@@ -7,6 +7,7 @@
 // or "group" for a secure one with three. END is "clean" or "killed". From 0.2.0 on, a fixture also
 // has erasure-coded files, the JSON output of some commands and, if clean, a metadata backup.
 // From 0.3.0 on, it has what levelScripts store up to its level: snapshots, quotas, trash, a mirror.
+// From 0.4.0 on, that includes a total quota, and it has data on the cold tier and a warm disk cache.
 // Fixtures are never regenerated.
 //
 // A group's addresses are part of its state, so fixtures from 0.2.0 on run in network namespaces,

@@ -55,6 +55,8 @@ func (f fixture) archive() string { return filepath.Join("testdata", f.String()+
 
 func (f fixture) hasPolicies() bool { return f.level >= proto.FeatureLevel6 }
 
+func (f fixture) hasTiersAndCache() bool { return f.level >= proto.FeatureLevel15 }
+
 func (f fixture) hasBackup() bool { return f.level >= proto.FeatureLevel3 && !f.killed }
 
 func fixtures(t *testing.T) (all []fixture) {
@@ -80,7 +82,9 @@ func withFixtures(t *testing.T, selected func(fixture) bool, test func(*testing.
 	for _, f := range list {
 		t.Run(f.String(), func(t *testing.T) {
 			t.Parallel()
-			test(t, f, unpackedSite(t, f.layout, f.archive()))
+			s := unpackedSite(t, f.layout, f.archive())
+			s.equip(f.level)
+			test(t, f, s)
 		})
 	}
 }
@@ -123,6 +127,12 @@ func (f fixture) reports() map[string][]string {
 		for _, dir := range []string{"checkpointed", "logged"} {
 			reports["snapshots-"+dir+".json"] = []string{"snapshot", "list", "--json", ":/tree/" + dir + "/snapped"}
 			reports["quotas-"+dir+".json"] = []string{"quota", "list", "--json", ":/tree/" + dir + "/limited"}
+		}
+	}
+	if f.hasTiersAndCache() {
+		reports["policy-tiered.json"] = []string{"policy", "get", "--json", ":/tree/tiered"}
+		for _, dir := range []string{"checkpointed", "logged"} {
+			reports["total-"+dir+".json"] = []string{"volume", "info", "--json", ":/tree/" + dir + "/capped"}
 		}
 	}
 	if f.layout.group {

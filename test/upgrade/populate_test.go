@@ -46,6 +46,9 @@ sync . coded/* pair/* exported/*`
 const modifyPolicies = `set -e; cd tree
 printf '%4000d\n' $(seq 3001 3270) >coded/later; sync coded/later`
 
+const populateTiers = `set -e; cd tree/tiered
+printf '%4000d\n' $(seq 4001 4550) >large; echo cold >small; sync . large small`
+
 func init() {
 	// Leaves a synced, growing file and an unlinked file open.
 	cluster.Register("journal", func(args []string) error {

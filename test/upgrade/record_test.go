@@ -42,6 +42,9 @@ func (s *site) record(f fixture) {
 	}
 	m := s.populate()
 	s.wantLevel(f.level)
+	if f.hasTiersAndCache() {
+		s.recordCache(m)
+	}
 	if s.group {
 		s.recordIdentities()
 	}
@@ -72,6 +75,18 @@ func (s *site) record(f fixture) {
 	s.write("manifest", s.manifest(s.releasedMount()))
 	s.Shell(s.Dir, tar+" -rf data.tar manifest && gzip -9n data.tar")
 	s.Command(".", "cp", s.path("data.tar.gz"), f.archive()).Must()
+}
+
+// recordCache warms a disk cache. While no mount has it, the writer then outdates one of its files.
+func (s *site) recordCache(writer *cluster.Mount) {
+	s.Shell(writer.Path, "echo old >tree/outdated; sync tree/outdated")
+	m := s.newCachingMount()
+	m.UseBinaries(*releaseDir)
+	m.Launch()
+	m.WaitReady()
+	s.releasedTool("warmup", m.Path+"/tree/large", m.Path+"/tree/tiered", m.Path+"/tree/outdated")
+	m.Stop()
+	s.Shell(writer.Path, "echo new 1<>tree/outdated; sync tree/outdated")
 }
 
 // recordIdentities adds a rotation of the CA, a revoked identity and tokens in every state.

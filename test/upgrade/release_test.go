@@ -4,6 +4,7 @@ package upgrade
 
 import (
 	"flag"
+	"fmt"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -90,6 +91,8 @@ func (s *site) foundGroup() {
 // populate starts a released site and writes a tree that is partly in a checkpoint and partly in
 // the log. Only an isolated site has the three hosts that erasure coding needs.
 func (s *site) populate() *cluster.Mount {
+	level := releaseLevel(s.t)
+	s.equip(level)
 	if s.group {
 		s.foundGroup()
 	} else {
@@ -104,6 +107,9 @@ func (s *site) populate() *cluster.Mount {
 		s.Shell(m.Path, populatePolicies)
 		s.waitCoded(m, 3)
 	}
+	if s.isolated && level >= proto.FeatureLevel15 {
+		s.populateTiers(m)
+	}
 	if s.group {
 		s.releasedJoin("limited", s.credentials("limited"), "client", "--export", "/tree/exported", "--read-only", "--root-squash")
 	}
@@ -116,6 +122,22 @@ func (s *site) populate() *cluster.Mount {
 		s.waitCoded(m, 4)
 	}
 	return m
+}
+
+// populateTiers leaves the three chunks of two files on the cold tier.
+func (s *site) populateTiers(m *cluster.Mount) {
+	s.t.Helper()
+	s.Shell(m.Path, "mkdir tree/tiered; sync tree")
+	s.releasedTool("policy", "set", ":/tree/tiered", "--replicas", "2", "--label", "ssd", "--cold-label", "hdd", "--after", "1s")
+	s.Shell(m.Path, populateTiers)
+	m.Remount()
+	cluster.Until(s.t, cluster.JobLimit, "the files are on the cold tier", func() error {
+		reply, err := s.Policy("/tree/tiered")
+		if err == nil && reply.GetUsage().GetCold().GetChunks() != 3 {
+			return fmt.Errorf("they are not: %v", reply)
+		}
+		return cluster.PolicyMet(reply, err)
+	})
 }
 
 // storeLevels uses the features of levelScripts that the release has.

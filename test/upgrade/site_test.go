@@ -96,10 +96,15 @@ func (s *site) credentials(identity string) string {
 }
 
 // newMount prepares a mount that uses the identity if the cluster is secure.
-func (s *site) newMount(identity string) *cluster.Mount {
-	m := s.NewMount()
+func (s *site) newMount(identity string, args ...string) *cluster.Mount {
+	m := s.NewMount(args...)
 	m.Credentials = s.credentials(identity)
 	return m
+}
+
+// newCachingMount prepares a mount whose disk cache is part of a fixture.
+func (s *site) newCachingMount() *cluster.Mount {
+	return s.newMount("client", "--cache-dir", s.path("cache"))
 }
 
 func (s *site) mount(identity string) *cluster.Mount {
