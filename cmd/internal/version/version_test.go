@@ -8,6 +8,8 @@ import (
 	"runtime/debug"
 	"strings"
 	"testing"
+
+	"github.com/distrifs/distrifs/internal/testsize"
 )
 
 func TestBuildVersion(t *testing.T) {
@@ -43,7 +45,6 @@ const printer = `package main
 import (
 	"fmt"
 
-	"github.com/distrifs/distrifs/internal/testsize"
 	"github.com/distrifs/distrifs/cmd/internal/version"
 )
 
