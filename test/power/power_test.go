@@ -133,16 +133,18 @@ func (w *workload) work(steps int, stop bool) map[string]*cluster.Job {
 		jobs[name] = w.start("work", name, order{Seed: w.random.Uint64(), Steps: limit})
 		w.jobs = append(w.jobs, jobs[name])
 	}
-	cluster.Until(w.t, cluster.JobLimit, "the programs have made their steps", func() (err error) {
-		for name, job := range jobs {
-			if job.Done() {
-				job.Must()
-			} else if done := strings.Count(job.Output(), finished+" "); stop || done < steps {
-				err = fmt.Errorf("%s has made %d of %d", name, done, steps)
+	for step := 1; step <= steps; step++ { // the limit is for one step
+		cluster.Until(w.t, cluster.JobLimit, "the programs have made their next step", func() (err error) {
+			for name, job := range jobs {
+				if job.Done() {
+					job.Must()
+				} else if done := strings.Count(job.Output(), finished+" "); done < step || stop && step == steps {
+					err = fmt.Errorf("%s has made %d of %d", name, done, steps)
+				}
 			}
-		}
-		return err
-	})
+			return err
+		})
+	}
 	return jobs
 }
 
