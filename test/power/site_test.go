@@ -61,7 +61,7 @@ func (s *site) cut() {
 	for _, p := range processes {
 		expect.NoError(s.t, syscall.Kill(-p.Pid(), syscall.SIGSTOP)) // with a mount's worker
 	}
-	for _, p := range processes {
+	for _, p := range s.servers() { // a thread of a mount may wait in the kernel for the mount itself
 		p.Pause()
 	}
 	for _, d := range s.disks {
@@ -76,17 +76,20 @@ func (s *site) cut() {
 		}
 	}
 	for _, p := range processes {
-		p.Kill()
+		expect.NoError(s.t, syscall.Kill(-p.Pid(), syscall.SIGKILL))
+	}
+	for _, m := range s.Mounts { // this aborts the requests that such a thread waits for
+		if slices.Contains(processes, m.Process) {
+			expect.NoError(s.t, unix.Unmount(m.Path, unix.MNT_FORCE|unix.MNT_DETACH))
+		}
+	}
+	for _, p := range processes {
+		p.Wait(cluster.StopLimit)
 	}
 	for _, j := range s.jobs {
 		j.Kill()
 	}
 	s.jobs = nil
-	for _, m := range s.Mounts {
-		if slices.Contains(processes, m.Process) {
-			expect.NoError(s.t, unix.Unmount(m.Path, unix.MNT_FORCE|unix.MNT_DETACH))
-		}
-	}
 	for _, d := range s.disks {
 		d.reboot()
 	}
