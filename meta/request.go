@@ -71,6 +71,12 @@ func covered[R any](f *coherence.Footprints, r *request, reply *R, err error) (*
 	if err != nil {
 		return nil, err
 	}
+	switch reply := any(reply).(type) {
+	case *pb.AttrReply:
+		reply.Position = r.Position()
+	case *pb.OpenReply:
+		reply.Position = r.Position()
+	}
 	return reply, nil
 }
 

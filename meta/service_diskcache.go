@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"github.com/distrifs/distrifs/meta/internal/session"
+	"github.com/distrifs/distrifs/meta/internal/state"
 	"github.com/distrifs/distrifs/meta/internal/wire"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
@@ -26,4 +27,17 @@ func (s *sessionService) guardDiskCaches(ctx context.Context, client *session.Se
 		}
 	}
 	return nil
+}
+
+// epochEnds lets a disk cache tell which of its blocks were stored in this history.
+func (s *sessionService) epochEnds(client *session.Session) (ends []*pb.LogPosition) {
+	if !client.HasDiskCache() {
+		return nil
+	}
+	s.store.Read(func(st *state.State) {
+		for _, end := range state.HistoryOf(st).Ends {
+			ends = append(ends, &pb.LogPosition{Epoch: uint64(end.Epoch), Index: end.Index})
+		}
+	})
+	return ends
 }

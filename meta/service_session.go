@@ -355,7 +355,7 @@ func (s *sessionService) welcome(who *access.Caller, client *session.Session, fu
 		ChunkSize: s.cluster.ChunkSize, Replicas: uint32(s.capacity.Default().Replicas), MinReplicas: uint32(s.capacity.Default().MinReplicas),
 		LogIndex: s.store.Applied(), FeatureLevel: uint32(s.store.FeatureLevel()),
 		Slots: session.Slots, Root: uint64(who.Root()), Export: who.Export, Full: full, Quotas: s.quotas.Enabled(), Totals: s.quotas.Totals(),
-		KeptLocks: keptLocks,
+		KeptLocks: keptLocks, EpochEnds: s.epochEnds(client),
 	}}}
 }
 

@@ -178,7 +178,10 @@ func TestOnlyStoredBlocksHit(t *testing.T) {
 func TestEveryPartOfAKeyCounts(t *testing.T) {
 	old := file(1, 2*blockSize)
 	for name, key := range map[string]*Key{
-		"epoch": {2, 1, 1, old.Size}, "generation": {1, 1<<32 | 1, 1, old.Size}, "change": {1, 1, 2, old.Size}, "size": {1, 1, 1, old.Size + 1},
+		"epoch":      {Epoch: 2, Inode: 1, Change: 1, Size: old.Size},
+		"generation": {Epoch: 1, Inode: 1<<32 | 1, Change: 1, Size: old.Size},
+		"change":     {Epoch: 1, Inode: 1, Change: 2, Size: old.Size},
+		"size":       {Epoch: 1, Inode: 1, Change: 1, Size: old.Size + 1},
 	} {
 		t.Run(name, func(t *testing.T) {
 			inMemory(t, func(t *testing.T, mem *disk.Mem) {

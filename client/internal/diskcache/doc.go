@@ -3,7 +3,7 @@
 //
 // # Why it is never stale
 //
-// Data is stored under a Key: cache epoch, inode, change counter and size. Three steps make a hit
+// Data is stored under a Key: cache epoch, inode, change counter and size. Four steps make a hit
 // right, each in its own place.
 //
 // 1. A key names one content (meta/internal/coherence/offers.go). The master offers a key with a
@@ -40,6 +40,12 @@
 // a 128-bit tag over all three. A CRC would not do: all blocks that end with their own CRC have the
 // same one, so a disk that returns an older version of such a block would go unnoticed. Nothing is
 // synced, because a block or tag that is torn, lost or misplaced fails this check.
+//
+// 4. Step 1 holds along one log. When all servers go back to a copy of their disks, nothing tells
+// them so, and they offer the same keys for other bytes. So a block's tag also holds the log position
+// of its offer, and the block is returned only if the present log has that position: the master lists
+// where its recent epochs ended (meta/internal/state/epochends.go). A lost position stays lost, because
+// every start begins a new, partly random epoch. Blocks from before the copy stay valid.
 //
 // # The directory
 //

@@ -8,13 +8,14 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"strconv"
 	"strings"
 
 	"github.com/distrifs/distrifs/proto"
 )
 
-// Format 1. A file's data is divided into segments of 4 MiB, and those into blocks of 4 KiB. The
+// Formats 1 and 2. A file's data is divided into segments of 4 MiB, and those into blocks of 4 KiB. The
 // last of each may be shorter. Numbers are little-endian.
 //
 //	DIR/distrifs-cache-1/
@@ -29,13 +30,18 @@ import (
 // and size. Its first 16 bytes are an AES key, and the next 8 are VERSION. A tag is the GMAC of the
 // block under that key; the nonce is the block's offset in the whole file as u64, and four zeros.
 //
-// Another format gets another directory.
+// That is all below feature level 16. From then on an offer has a log position, and a segment
+// differs in two ways: the digest begins with "distrifs-cache-2", and a tag has 32 bytes. It is the
+// position (u64 epoch, u64 index) sealed with AES-GCM under the same key and nonce, with the block as
+// additional data. Both kinds of segment share the directory, so that each evicts the other.
 const (
-	formatName  = "distrifs-cache-1"
-	segmentSize = 4 << 20
-	blockSize   = 4096
-	tagSize     = 16
-	fanOut      = 64
+	formatName   = "distrifs-cache-1"
+	format2Name  = "distrifs-cache-2"
+	segmentSize  = 4 << 20
+	blockSize    = 4096
+	tagSize      = 16 // without a position
+	positionSize = 16
+	fanOut       = 64
 
 	lockName   = "lock"
 	markerName = "CACHEDIR.TAG"
@@ -47,12 +53,33 @@ var (
 	errDamaged = errors.New("a block does not match its tag")
 )
 
-// Key names one content of a file.
+// Position is a place in the master's log. It is zero below feature level 16.
+type Position struct{ Epoch, Index uint64 }
+
+// History maps the master's earlier epochs to their last log index. It is immutable.
+type History map[uint64]uint64
+
+// Key names one content of a file, within one history of the cluster.
 type Key struct {
 	Epoch  uint64
 	Inode  proto.InodeID
 	Change uint64
 	Size   int64
+
+	At      Position // of the offer
+	History History  // before At.Epoch
+}
+
+// Repeats reports whether two offers differ only in their log index.
+func (k *Key) Repeats(o *Key) bool {
+	return k.Epoch == o.Epoch && k.Inode == o.Inode && k.Change == o.Change && k.Size == o.Size &&
+		k.At.Epoch == o.At.Epoch && len(k.History) == len(o.History)
+}
+
+// trusts reports whether the log that has this offer also has an earlier or later one at p.
+func (k *Key) trusts(p Position) bool {
+	end, known := k.History[p.Epoch]
+	return p.Epoch == k.At.Epoch || known && p.Index <= end
 }
 
 // Align widens a range within the file to whole blocks.
@@ -61,8 +88,6 @@ func (k *Key) Align(off int64, n int) (start, end int64) {
 }
 
 func roundUp(n int64) int64 { return (n + blockSize - 1) / blockSize * blockSize }
-
-func tagBytes(data int64) int64 { return roundUp(data) / blockSize * tagSize }
 
 // place is a segment of an inode, of which the cache has at most one version.
 type place struct {
@@ -99,49 +124,61 @@ func parsePath(path string) (id fileID, ok bool) {
 // segment reads and writes the blocks of one segment's file.
 type segment struct {
 	fileID
+	key           *Key
+	tagSize       int
 	start, length int64 // in the whole file
 	secret        [16]byte
 }
 
 // segmentAt returns the segment with an offset, which is below k.Size.
 func (k *Key) segmentAt(off int64) segment {
-	text := []byte(formatName)
+	text, tag := []byte(formatName), tagSize
+	if k.At != (Position{}) {
+		text, tag = []byte(format2Name), positionSize+tagSize
+	}
 	for _, n := range []uint64{k.Epoch, uint64(k.Inode), k.Change, uint64(k.Size)} {
 		text = binary.LittleEndian.AppendUint64(text, n)
 	}
 	digest, start := sha256.Sum256(text), off-off%segmentSize
 	return segment{
 		fileID: fileID{place{k.Inode, uint64(off / segmentSize)}, binary.LittleEndian.Uint64(digest[16:])},
-		start:  start, length: min(segmentSize, k.Size-start), secret: [16]byte(digest[:16]),
+		key:    k, tagSize: tag, start: start, length: min(segmentSize, k.Size-start), secret: [16]byte(digest[:16]),
 	}
 }
 
 // fileSize is that of the file with all blocks.
-func (s *segment) fileSize() int64 { return s.length + tagBytes(s.length) }
+func (s *segment) fileSize() int64 { return s.length + s.tagBytes(s.length) }
 
-func (s *segment) tagOffset(off int64) int64 { return s.length + tagBytes(off-s.start) }
+func (s *segment) tagBytes(data int64) int64 { return roundUp(data) / blockSize * int64(s.tagSize) }
 
-// tags returns the tags of the blocks in p, which begin at off.
-func (s *segment) tags(p []byte, off int64) ([]byte, error) {
-	block, err := aes.NewCipher(s.secret[:])
+func (s *segment) tagOffset(off int64) int64 { return s.length + s.tagBytes(off-s.start) }
+
+// eachBlock calls fn for the blocks in p, which begin at off, until it fails.
+func (s *segment) eachBlock(p []byte, off int64, fn func(gcm cipher.AEAD, nonce, block []byte) error) error {
+	secret, err := aes.NewCipher(s.secret[:])
 	if err != nil {
-		return nil, err
+		return err
 	}
-	gcm, err := cipher.NewGCM(block)
+	gcm, err := cipher.NewGCM(secret)
 	if err != nil {
-		return nil, err
+		return err
 	}
-	tags, nonce := make([]byte, 0, tagBytes(int64(len(p)))), make([]byte, gcm.NonceSize())
-	for at := 0; at < len(p); at += blockSize {
+	nonce := make([]byte, gcm.NonceSize())
+	for at := 0; at < len(p) && err == nil; at += blockSize {
 		binary.LittleEndian.PutUint64(nonce, uint64(off)+uint64(at))
-		tags = gcm.Seal(tags, nonce, nil, p[at:min(at+blockSize, len(p))])
+		err = fn(gcm, nonce, p[at:min(at+blockSize, len(p))])
 	}
-	return tags, nil
+	return err
 }
 
 // write stores whole blocks. The tags come last, so that a concurrent read finds no damage.
 func (s *segment) write(f io.WriterAt, p []byte, off int64) error {
-	tags, err := s.tags(p, off)
+	position := binary.LittleEndian.AppendUint64(binary.LittleEndian.AppendUint64(nil, s.key.At.Epoch), s.key.At.Index)
+	tags := make([]byte, 0, s.tagBytes(int64(len(p))))
+	err := s.eachBlock(p, off, func(gcm cipher.AEAD, nonce, block []byte) error {
+		tags = gcm.Seal(tags, nonce, position[:s.tagSize-tagSize], block)
+		return nil
+	})
 	if err == nil {
 		_, err = f.WriteAt(p, off-s.start)
 	}
@@ -151,25 +188,32 @@ func (s *segment) write(f io.WriterAt, p []byte, off int64) error {
 	return err
 }
 
-// read fills p with whole blocks, or fails. The content of p is then undefined.
+// read fills p with whole blocks, or fails. The content of p is then undefined. A block from another
+// history is absent.
 func (s *segment) read(f io.ReaderAt, p []byte, off int64) error {
-	stored := make([]byte, tagBytes(int64(len(p))))
-	if err := readFull(f, stored, s.tagOffset(off)); err != nil {
+	tags := make([]byte, s.tagBytes(int64(len(p))))
+	if err := readFull(f, tags, s.tagOffset(off)); err != nil {
 		return err
 	}
-	for at := 0; at < len(stored); at += tagSize {
-		if [tagSize]byte(stored[at:]) == [tagSize]byte{} {
+	for tag := range slices.Chunk(tags, s.tagSize) {
+		if [tagSize]byte(tag[s.tagSize-tagSize:]) == [tagSize]byte{} {
 			return errAbsent
 		}
 	}
 	if err := readFull(f, p, off-s.start); err != nil {
 		return err
 	}
-	tags, err := s.tags(p, off)
-	if err == nil && string(tags) != string(stored) {
-		return errDamaged
-	}
-	return err
+	position := make([]byte, positionSize) // stays zero in format 1
+	return s.eachBlock(p, off, func(gcm cipher.AEAD, nonce, block []byte) error {
+		if _, err := gcm.Open(position[:0], nonce, tags[:s.tagSize], block); err != nil {
+			return errDamaged
+		}
+		if !s.key.trusts(Position{binary.LittleEndian.Uint64(position), binary.LittleEndian.Uint64(position[8:])}) {
+			return errAbsent
+		}
+		tags = tags[s.tagSize:]
+		return nil
+	})
 }
 
 func readFull(f io.ReaderAt, p []byte, off int64) error {

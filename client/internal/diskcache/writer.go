@@ -268,7 +268,7 @@ func (w *writer) admit(j *job) (victims []fileID) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	x, s := w.index, &j.segment
-	space, pieces := roundUp(tagBytes(s.length)), uint8(0)
+	space, pieces := roundUp(s.tagBytes(s.length)), uint8(0)
 	switch old := x.find(s.place); {
 	case old == nil:
 	case old.version == s.version:

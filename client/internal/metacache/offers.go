@@ -19,14 +19,26 @@ type Offers struct {
 }
 
 // putOffer follows putAttr of the same reply.
-func (l *lease) putOffer(attr *fstypes.Attr, g *pb.Grants) {
+func (l *lease) putOffer(attr *fstypes.Attr, g *pb.Grants, session *validity) {
 	if g.CacheEpoch == 0 || !attr.IsRegular() || l.pins > 0 || slices.Contains(g.Withheld, uint64(l.ino)) {
 		return
 	}
 	key := diskcache.Key{Epoch: g.CacheEpoch, Inode: l.ino, Change: attr.Change, Size: int64(attr.Size)}
-	if l.offer == nil || *l.offer != key {
+	key.At = diskcache.Position{Epoch: g.Position.GetEpoch(), Index: g.Position.GetIndex()}
+	if key.At.Epoch == session.epoch {
+		key.History = session.history
+	}
+	if l.offer == nil || !l.offer.Repeats(&key) {
 		l.offer = new(key)
 	}
+}
+
+func historyOf(w *pb.Welcome) diskcache.History {
+	history := make(diskcache.History, len(w.EpochEnds))
+	for _, end := range w.EpochEnds {
+		history[end.GetEpoch()] = end.GetIndex()
+	}
+	return history
 }
 
 // Key returns the key of a file's present data, or nil. If two calls return the same pointer,

@@ -50,7 +50,7 @@ func (r Reply) PutAttr(attr *fstypes.Attr) {
 	r.c.mu.Lock()
 	defer r.c.mu.Unlock()
 	if l := r.lease(attr.Inode); l != nil && l.putAttr(attr) {
-		l.putOffer(attr, r.grants)
+		l.putOffer(attr, r.grants, &r.c.session)
 	}
 	r.putSearchable(attr)
 }
@@ -61,7 +61,7 @@ func (r Reply) PutFiles(attrs []fstypes.Attr, firsts []chunkmap.First) {
 	defer r.c.mu.Unlock()
 	for i := range attrs {
 		if l := r.lease(attrs[i].Inode); l != nil && l.putAttr(&attrs[i]) {
-			if l.putOffer(&attrs[i], r.grants); firsts[i].Chunk != 0 && len(firsts[i].Chain) > 0 {
+			if l.putOffer(&attrs[i], r.grants, &r.c.session); firsts[i].Chunk != 0 && len(firsts[i].Chain) > 0 {
 				l.first = new(firsts[i]) // a copy, so that one lease does not retain the slice
 			}
 		}

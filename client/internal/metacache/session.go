@@ -3,6 +3,7 @@ package metacache
 import (
 	"time"
 
+	"github.com/distrifs/distrifs/client/internal/diskcache"
 	"github.com/distrifs/distrifs/client/internal/session"
 	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/proto"
@@ -21,6 +22,7 @@ type validity struct {
 	leaseTime  time.Duration // 0 if the master grants no leases
 	validUntil time.Time     // boottime
 	chunkSize  uint64
+	history    diskcache.History // before epoch
 
 	resuming bool                   // a Hello is in flight
 	lostAt   time.Time              // when the invalidations began that this Hello waits for
@@ -98,7 +100,7 @@ func (c *Cache) Established(w *pb.Welcome, sent time.Time, resumed bool) {
 	defer c.mu.Unlock()
 	s := &c.session
 	s.leaseTime, s.refusal = time.Duration(w.LeaseMs)*time.Millisecond, nil
-	s.chunkSize = w.ChunkSize
+	s.chunkSize, s.history = w.ChunkSize, historyOf(w)
 	c.enabled.Store(c.cfg.Leases && s.leaseTime > 0)
 	c.blockMaps.Store(proto.FeatureLevel(w.FeatureLevel) >= proto.FeatureLevel6)
 	c.reserves.Store(proto.FeatureLevel(w.FeatureLevel) >= proto.FeatureLevel9)

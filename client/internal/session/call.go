@@ -49,6 +49,7 @@ func Call[R any](ctx context.Context, m *Manager, cred fstypes.Cred, op, subject
 		reply, err := send(attempt, m.caller(s, cred))
 		attempt.End()
 		if err == nil {
+			m.notePosition(reply)
 			return reply, nil
 		}
 		if last = m.checkRefusal(proto.FromStatus(err)); !wire.Transient(last) {
@@ -100,6 +101,7 @@ func mutate[R any](ctx context.Context, m *Manager, cred fstypes.Cred, op, subje
 		rerouted := m.Rerouted()
 		reply, err := attemptMutation(budget.Context(), who, send)
 		if err == nil {
+			m.notePosition(reply)
 			return reply, s, nil
 		}
 		last := m.checkRefusal(proto.FromStatus(err))
@@ -142,6 +144,26 @@ func attemptMutation[R any](ctx context.Context, who *pb.Caller, send func(conte
 	attempt := lazyctx.WithGrace(ctx, AttemptTimeout, InterruptGrace)
 	defer attempt.End()
 	return send(attempt, who)
+}
+
+// notePosition remembers how much of the log a reply reflects, so that a master that was rolled back
+// refuses this client. The next Welcome covers a reply from another epoch.
+func (m *Manager) notePosition(reply any) {
+	var p *pb.LogPosition
+	if r, ok := reply.(interface{ GetGrants() *pb.Grants }); ok {
+		p = r.GetGrants().GetPosition()
+	}
+	if r, ok := reply.(interface{ GetPosition() *pb.LogPosition }); ok && p == nil {
+		p = r.GetPosition()
+	}
+	if p == nil {
+		return
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if p.Epoch == m.epoch {
+		m.seenIndex = max(m.seenIndex, p.Index)
+	}
 }
 
 // describe adds the operation to a permanent error from the master.

@@ -105,6 +105,7 @@ type Manager struct {
 	cluster   string        // from the first Welcome
 	epoch     uint64        // from the last Welcome
 	logIndex  uint64        // the highest that the master announced in that epoch
+	seenIndex uint64        // the highest of that epoch that a reply has reflected
 	hellos    Ticket        // Hellos built
 	nonce     uint64        // of the Hellos that open the next session; 0 before the first
 	welcomes  uint64        // Hellos answered

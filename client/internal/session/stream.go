@@ -411,7 +411,7 @@ func (s *stream) hello(exclusive []uint64, chunks []*pb.ChunkLease, ranges []*pb
 	m.helloAnswered = make(chan struct{})
 	hello := &pb.Hello{
 		Client: m.cfg.Name, Version: softwareVersion, Leases: m.cfg.Leases, Levels: proto.SupportedLevels().Wire(),
-		Cluster: m.cluster, Epoch: m.epoch, LogIndex: m.logIndex, WritingBack: m.writingBack,
+		Cluster: m.cluster, Epoch: m.epoch, LogIndex: m.logIndex, SeenIndex: m.seenIndex, WritingBack: m.writingBack,
 		ReportsLocks: s.ReportLocks != nil, DiskCache: m.cfg.DiskCache,
 	}
 	for ino, count := range m.opens { // a new session has only inherited ones
@@ -469,6 +469,9 @@ func (s *stream) adopt(w *pb.Welcome) error {
 		m.learnCluster(w)
 	} else if m.cluster != w.Cluster {
 		return proto.E(proto.WrongCluster, "resume session", w.Cluster, "this client belongs to "+m.cluster)
+	}
+	if m.epoch != w.Epoch {
+		m.seenIndex = 0
 	}
 	m.epoch, m.logIndex = w.Epoch, w.LogIndex
 	if m.replaces != 0 && !w.KeptLocks { // before a successor can take them for this session's

@@ -1,7 +1,6 @@
 package coherence
 
 import (
-	"cmp"
 	"context"
 	"slices"
 	"sync/atomic"
@@ -361,6 +360,7 @@ func (c *Claim) tryAcquire(t *leases.Table, want leases.Want) (ready bool) {
 func (c *Claim) grant(t *leases.Table) {
 	sessions, id := c.leases.cfg.Sessions, c.call.SessionID()
 	var g *pb.Grants
+	newGrants := func() *pb.Grants { return &pb.Grants{Recalls: t.Sent(id), Position: positionOf(c.st)} }
 	readable := func(ino proto.InodeID) bool {
 		return t.Free(id, ino, leases.Shared) && !c.leases.absentConflict(id, ino, leases.Read)
 	}
@@ -374,7 +374,7 @@ func (c *Claim) grant(t *leases.Table) {
 		}
 		got = t.Grant(id, ino, mode)
 		if g == nil && got != leases.None {
-			g = &pb.Grants{Recalls: t.Sent(id)}
+			g = newGrants()
 		}
 		switch got {
 		case leases.Shared:
@@ -411,7 +411,9 @@ func (c *Claim) grant(t *leases.Table) {
 			}
 		case (mayCache || t.Holds(id, ino) != leases.None) && add(ino, leases.Shared) != leases.None,
 			grantable(ino) && t.GrantSearch(id, ino):
-			g = cmp.Or(g, &pb.Grants{Recalls: t.Sent(id)})
+			if g == nil {
+				g = newGrants()
+			}
 			g.Search = append(g.Search, uint64(ino))
 			g.Entry = g.Entry || ino == c.EntryIn // whoever removes or replaces it recalls its inode
 		}

@@ -14,6 +14,9 @@
 //   - confirmed: a majority knew nothing newer, or file data now depends on this log.
 //   - stale: a peer knew something newer. The master serves only Status until it is stopped.
 //
+// A client that has only read what the log lacks is refused alone: it must not go on, because the
+// change counters and inode ids that it knows will be issued again.
+//
 // An operator who has lost the newest directory restores an older one (meta/backup). That begins
 // an epoch above all earlier ones. What peers know of those is then no evidence: such clients are
 // refused, and such chunkservers are left to package reconcile.

@@ -93,6 +93,13 @@ func (g *Guard) remembers(epoch uint64) (known bool) {
 	return known
 }
 
+// lost reports whether the log is known to lack a record of an earlier epoch.
+func (g *Guard) lost(epoch, index uint64) (lost bool) {
+	p := state.Position{Epoch: proto.Epoch(epoch), Index: index}
+	g.store.Read(func(st *state.State) { lost = state.HistoryOf(st).Lost(p) })
+	return lost
+}
+
 // abandoned reports whether an epoch precedes the latest restore.
 func (g *Guard) abandoned(epoch uint64) bool { return Abandoned(epoch, g.restored) }
 

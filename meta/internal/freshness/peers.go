@@ -40,6 +40,9 @@ func (g *Guard) CheckClient(hello *pb.Hello) error {
 			": if this is an older copy, start the master with the newest; otherwise mount again")
 	case hello.Epoch != 0 && g.StaleReason() != "":
 		return refuse(g.StaleReason())
+	case g.lost(hello.Epoch, hello.SeenIndex):
+		return refuse("the client has read changes that this master lacks" +
+			": if this is an older copy, start the master with the newest; otherwise mount again")
 	}
 	return nil
 }

@@ -77,6 +77,7 @@ import (
 //	63, 64         see clonetags.go
 //	66, 67         see comparison.go
 //	90 cache epoch see cacheepoch.go
+//	91 epoch ends  see epochends.go
 //	96 to 98       see unsynced.go
 //	255 end        u64 XXH64 of all payloads before, in order: the state's hash
 //
@@ -85,7 +86,7 @@ import (
 // can be derived (tries, parents, orphans, counters, which chunks a file has) is not
 // written, so it cannot contradict.
 //
-// Format 18, of level 15, is the same without the sections from 96 on.
+// Format 18, of level 15, is the same without the sections from 91 on.
 // Format 17, of levels 13 and 14, also lacks the sections from 80 on and gaps (gap.go).
 // Format 16, of level 12, also lacks the sections from 68 on, and has fewer scopes of quotas.
 // Format 15, of level 11, also lacks the sections from 57 on.
@@ -358,6 +359,7 @@ func (w *checkpointWriter) contents(t *tables) {
 	w.timedSchedules(t)
 	w.unfenced(t) // sections 74 and 75
 	w.cacheEpoch(t)
+	w.epochEnds(t)
 	w.unsynced(&t.unsynced)
 }
 

@@ -23,6 +23,7 @@ func (c *BeginEpoch) apply(s *State) Result {
 	if c.Epoch <= s.config.Epoch {
 		return Result{Kind: proto.OldEpoch}
 	}
+	s.epochEnds = HistoryOf(s).endedAt(s.previous)
 	s.config.Epoch = c.Epoch
 	s.sessions.last += proto.SessionID(c.Epoch.Chance())
 	s.epochs = append(s.epochs, c.Epoch)

@@ -88,6 +88,9 @@ func Load(r io.Reader) (*State, error) {
 	if l.level >= proto.FeatureLevel15 {
 		l.each(sectionCacheEpoch, l.loadCacheEpoch)
 	}
+	if l.level >= epochEndsLevel {
+		l.each(sectionEpochEnds, l.loadEpochEnd)
+	}
 	if l.level >= SyncTrackingLevel {
 		l.loadUnsynced()
 	}

@@ -12,8 +12,9 @@ import (
 // State is the master's metadata. See the package for who may call what when.
 type State struct {
 	tables
-	scratch []byte // for encoding answers
-	auditor auditor
+	scratch  []byte // for encoding answers
+	auditor  auditor
+	previous uint64 // the index applied before the present command
 }
 
 // New gives a state that is empty until Init is applied.
@@ -26,6 +27,7 @@ func New() *State {
 // Apply carries a command out. index is its log index; one that was applied already
 // changes nothing and answers Repeated (G8). Index 0 is a command that is in no log.
 func (s *State) Apply(index uint64, c Command) Result {
+	s.previous = s.applied
 	if index != 0 {
 		if index <= s.applied {
 			return Result{Repeated: true}

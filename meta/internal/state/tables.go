@@ -16,6 +16,7 @@ type tables struct {
 	counts      counts
 	rebalancing bool
 	epochs      []proto.Epoch // the last ones, ascending; see epochs.go
+	epochEnds   []Position    // likewise; see epochends.go
 	restore     Restore
 	timeouts    Timeouts
 	cacheEpoch  uint64
