@@ -75,6 +75,12 @@ func (s *Succession) OnFenced(fenced func()) {
 	s.fenced = fenced
 }
 
+// OnFlush sets a function to call before each flush of a file, whatever its cause. Its result, unless
+// nil, is called once the writes before would survive a crash, and before anybody learns of that.
+func (s *Succession) OnFlush(begin func(proto.InodeID) (saved func())) {
+	s.c.files.ObserveFlushes(begin)
+}
+
 // Client returns the client.
 func (s *Succession) Client() *Client { return s.c }
 

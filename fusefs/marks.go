@@ -14,9 +14,12 @@ import (
 )
 
 // A crash takes a handle's buffered data. So before the reply to a write, the handle gets a mark in the
-// succession.Store, and keeps it until there is nothing to lose. A successor breaks the marked handles:
-// they fail with EIO until they are closed, but keep their locks. Handles with locks are marked too,
-// because a worker of 0.3.0 neither leaves its locks to a successor nor takes them over.
+// succession.Store, and keeps it until there is nothing to lose. Any flush of the file removes the mark
+// before it returns, so no program can know that data is safe while its handle is marked. A successor
+// breaks the marked handles: they fail with EIO until they are closed, but keep their locks.
+//
+// Handles with locks are marked too, because a worker of 0.3.0 neither leaves its locks to a
+// successor nor takes them over.
 
 // recheckDelay is how often handles are checked whose data is being saved in the background.
 const recheckDelay = 250 * time.Millisecond
@@ -48,7 +51,7 @@ type marker struct {
 	losses losses
 
 	mu      sync.Mutex
-	unsaved map[*fileHandle]struct{}
+	unsaved map[proto.InodeID][]*fileHandle
 	armed   bool // recheck will run
 }
 
@@ -102,11 +105,14 @@ func (m *marker) set(h *fileHandle, bit uint64, on bool) {
 	if bit != succession.MarkUnsaved {
 		return
 	}
+	ino := h.clientFile().Inode()
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if !on {
-		delete(m.unsaved, h)
-	} else if m.unsaved[h] = struct{}{}; !m.armed {
+		if m.unsaved[ino] = slices.DeleteFunc(m.unsaved[ino], func(o *fileHandle) bool { return o == h }); len(m.unsaved[ino]) == 0 {
+			delete(m.unsaved, ino)
+		}
+	} else if m.unsaved[ino] = append(m.unsaved[ino], h); !m.armed {
 		m.armed = true
 		time.AfterFunc(recheckDelay, m.recheck)
 	}
@@ -129,8 +135,37 @@ func (m *marker) wrote(h *fileHandle) {
 	m.with(h, func() {
 		h.marks.writes++
 		m.set(h, succession.MarkWritten, true)
-		m.set(h, succession.MarkUnsaved, true)
+		m.set(h, succession.MarkUnsaved, !m.client.Saved(h.clientFile()) || m.owesError(h))
 	})
+}
+
+// owesError reports whether a crash could keep an error from the handle's program. h.marks.mu is held.
+func (m *marker) owesError(h *fileHandle) bool {
+	return h.marks.owed || m.client.OwesError(h.clientFile())
+}
+
+// flushing precedes the client's flush of a file, such as for another descriptor, a sync of the mount
+// or a recall. The result unmarks the handles that have not written since.
+func (m *marker) flushing(ino proto.InodeID) (saved func()) {
+	m.mu.Lock()
+	handles := slices.Clone(m.unsaved[ino])
+	m.mu.Unlock()
+	if len(handles) == 0 {
+		return nil
+	}
+	writes := make([]uint64, len(handles))
+	for i, h := range handles {
+		m.with(h, func() { writes[i] = h.marks.writes })
+	}
+	return func() {
+		for i, h := range handles {
+			m.with(h, func() {
+				if writes[i] == h.marks.writes && !m.owesError(h) {
+					m.set(h, succession.MarkUnsaved, false)
+				}
+			})
+		}
+	}
 }
 
 // saving runs a flush or a sync.
@@ -139,7 +174,7 @@ func (m *marker) saving(h *fileHandle, save func() error) error {
 	m.with(h, func() { writes, h.marks.owed = h.marks.writes, true })
 	err := save()
 	m.with(h, func() {
-		if h.marks.owed = err != nil; err == nil && writes == h.marks.writes {
+		if h.marks.owed = err != nil && proto.KindOf(err) != proto.Interrupted; err == nil && writes == h.marks.writes {
 			m.set(h, succession.MarkUnsaved, false)
 		}
 	})
@@ -149,11 +184,11 @@ func (m *marker) saving(h *fileHandle, save func() error) error {
 // recheck unmarks the handles whose data the client has saved by itself.
 func (m *marker) recheck() {
 	m.mu.Lock()
-	handles := slices.Collect(maps.Keys(m.unsaved))
+	handles := slices.Concat(slices.Collect(maps.Values(m.unsaved))...)
 	m.mu.Unlock()
 	for _, h := range handles {
 		m.with(h, func() {
-			if f := h.clientFile(); !h.marks.owed && m.client.Saved(f) && !m.client.OwesError(f) {
+			if m.client.Saved(h.clientFile()) && !m.owesError(h) {
 				m.set(h, succession.MarkUnsaved, false)
 			}
 		})

@@ -146,7 +146,8 @@ func (k *Succession) keep(s *Server, from *succession.Handover) {
 	k.fs, k.device = fs, s.kernel
 	fs.caches.Keep(k.Store, from)
 	fs.files.last, fs.dirs.last = k.Store.FirstNumber(), k.Store.FirstNumber()
-	fs.marker = marker{handles: k.Store.Handles, owners: k.Store.Owners, client: k.Client, unsaved: map[*fileHandle]struct{}{}}
+	fs.marker = marker{handles: k.Store.Handles, owners: k.Store.Owners, client: k.Client, unsaved: map[proto.InodeID][]*fileHandle{}}
+	k.Client.OnFlush(fs.marker.flushing)
 	fs.marker.losses.keep(k.Store.Lost, fs.log)
 	k.Client.OnFenced(func() {
 		for _, h := range fs.files.all() {

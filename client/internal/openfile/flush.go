@@ -33,8 +33,15 @@ func (i *Inode) flushFully(ctx context.Context, why commit.Reason) error {
 
 // flush waits until all earlier writes are on their whole chains, syncs the chains unless the reason
 // is Flush, and commits. It returns only errors that may pass; the handles report write errors.
-func (i *Inode) flush(ctx context.Context, why commit.Reason) error {
+func (i *Inode) flush(ctx context.Context, why commit.Reason) (err error) {
+	saved := i.table.beginFlush(i.id)
 	i.mu.Lock()
+	failures := i.failures
+	defer func() {
+		if saved != nil && err == nil && i.failureSince(failures) == nil {
+			saved()
+		}
+	}()
 	needed := i.isDirty() || why != commit.Flush && i.isUnsynced()
 	if needed {
 		// A file that is synced is better written and synced with one frame.

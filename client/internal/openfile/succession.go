@@ -19,6 +19,21 @@ import (
 // Keep mirrors the unsynced chunks in a store, and takes over those of a predecessor.
 func (t *Table) Keep(store *succession.Store) { t.unsynced.Keep(store.Unsynced) }
 
+// FlushObserver is called before each flush of a file, whatever its cause. Its result, unless nil, is
+// called once all earlier writes would survive a crash of this process, and before the flush returns.
+// Neither call holds a mutex of the client.
+type FlushObserver func(proto.InodeID) (saved func())
+
+// ObserveFlushes sets the observer.
+func (t *Table) ObserveFlushes(observer FlushObserver) { t.observer.Store(&observer) }
+
+func (t *Table) beginFlush(id proto.InodeID) (saved func()) {
+	if observer := t.observer.Load(); observer != nil {
+		return (*observer)(id)
+	}
+	return nil
+}
+
 // Inherit returns a handle for a file that a predecessor had open. Its attributes are unknown until
 // Size is called.
 func (t *Table) Inherit(id proto.InodeID, cred fstypes.Cred, flags uint32) *Handle {
@@ -75,15 +90,14 @@ func (h *Handle) LockMarks() (marks uint64) {
 func (h *Handle) Saved() bool { return h.ino.saved() }
 
 func (i *Inode) saved() bool {
-	if !i.committing.try() {
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	if i.anyStream((*stream).isBuffering) || !i.committing.try() { // trying cannot violate the lock order
 		return false
 	}
 	defer i.committing.release()
-	i.mu.Lock()
-	defer i.mu.Unlock()
 	state := i.commitState()
-	overwritten := state.InPlace() && !i.anyStream((*stream).isBuffering)
-	return !i.isDirty() || overwritten || i.masterRecoversAll()
+	return !i.isDirty() || state.InPlace() || i.masterRecoversAll()
 }
 
 // Save flushes an open file unless it is Saved. Write errors stay with its handles.

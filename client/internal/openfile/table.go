@@ -48,6 +48,7 @@ type Table struct {
 	singleWrites atomic.Bool
 	closing      atomic.Bool
 	lastFailure  atomic.Pointer[waits.Cause] // of any file; see Inode.noteFailure
+	observer     atomic.Pointer[FlushObserver]
 
 	mu     sync.RWMutex
 	inodes map[proto.InodeID]*Inode
