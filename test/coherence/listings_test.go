@@ -90,8 +90,36 @@ func keepAdding(t *testing.T, c *client.Client, dir string, atMost int64) (added
 	return added, func() { cancel(); <-done }
 }
 
-// The creator still has exclusive leases on the files, and the directory is contended. Each stat
-// checks the directory's permissions with one GetAttr, and needs no other call.
+// Each stat checks the permissions of the directory, whose lease every change recalls. The test takes
+// turns with the writer, so that the number of changes does not depend on the machine's speed.
+func TestStatsInABusyDirectoryTakeOneCallPerChange(t *testing.T) {
+	t.Parallel()
+	const changes, statsPerChange, probe = 60, 20, 10
+	c := startMeteredMaster(t)
+	lister, writer := c.Mount(), c.Client()
+	c.Shell(lister.Path, "mkdir spool; touch spool/old; sync .")
+	spool, err := writer.Stat(t.Context(), "spool")
+	expect.NoError(t, err)
+	before, limit, last := c.served()["GetAttr"], changes+3*probe, time.Now()
+	for i := range changes {
+		_, err := writer.Mknod(t.Context(), client.Cred{}, spool.Inode, fmt.Sprint("new", i), unix.S_IFREG|0o644, 0)
+		expect.NoError(t, err)
+		for range statsPerChange {
+			expect.NoError(t, unix.Lstat(lister.Path+"/spool/old", new(unix.Stat_t)))
+		}
+		if time.Since(last) > 400*time.Millisecond { // two such rounds may make the master start over
+			limit += statsPerChange
+		}
+		last = time.Now()
+	}
+	calls := c.served()["GetAttr"] - before
+	if t.Logf("%d calls of GetAttr for %d changes", calls, changes); calls > limit {
+		t.Errorf("want at most %d", limit)
+	}
+}
+
+// The creator still has exclusive leases on the files, and the directory is contended. A stat checks
+// the directory's permissions with at most one GetAttr, and needs no other call.
 func TestListingABusyDirectoryTakesFewCalls(t *testing.T) {
 	testsize.Timers(t)
 	t.Parallel()

@@ -18,6 +18,7 @@ const (
 	contentionGap  = time.Second // without a change; then the directory starts over
 	cacheAfter     = 8           // reads between two changes, or changes in a row, before a lease pays
 	soloAfter      = 32          // changes with no request of another session end the contention
+	heavyFor       = 64          // changes; then a heavy reader must show again that leases pay
 )
 
 // contention decides which directories are contended. Leases.mu guards it.
@@ -35,6 +36,10 @@ type dirUse struct {
 	streak    int                     // its changes in a row
 	solo      int                     // those of them since another session's last request
 	reads     map[proto.SessionID]int // since the last change
+	// heavy holds the sessions that have exceeded cacheAfter, and for how many more changes they get a
+	// lease at their first read. Each stat below a directory reads it, so a long listing would
+	// otherwise pay cacheAfter requests for every change.
+	heavy map[proto.SessionID]int
 }
 
 func newContention(now func() time.Time) contention {
@@ -58,7 +63,7 @@ func (c *contention) changed(dir proto.InodeID, by proto.SessionID, conflict boo
 	case d == nil && !conflict:
 		return false
 	case d == nil:
-		d = &dirUse{reads: map[proto.SessionID]int{}}
+		d = &dirUse{reads: map[proto.SessionID]int{}, heavy: map[proto.SessionID]int{}}
 	case d.writer != by:
 		d.streak, d.solo = 0, 0
 	}
@@ -71,6 +76,11 @@ func (c *contention) changed(dir proto.InodeID, by proto.SessionID, conflict boo
 		return false
 	}
 	clear(d.reads)
+	for reader := range d.heavy {
+		if d.heavy[reader]--; d.heavy[reader] < 0 || reader == by {
+			delete(d.heavy, reader)
+		}
+	}
 	c.dirs.Add(dir, d)
 	return d.conflicts >= contendedAfter
 }
@@ -105,6 +115,9 @@ func (c *contention) read(ino proto.InodeID, by proto.SessionID) (contended, may
 	if by != d.writer {
 		d.solo = 0
 	}
-	d.reads[by]++
-	return true, d.reads[by] > cacheAfter || by == d.writer && d.streak > cacheAfter
+	if d.reads[by]++; d.reads[by] > cacheAfter {
+		d.heavy[by] = heavyFor
+	}
+	_, heavy := d.heavy[by]
+	return true, heavy || by == d.writer && d.streak > cacheAfter
 }

@@ -36,6 +36,38 @@ func TestContentionBeginsAndEnds(t *testing.T) {
 	}
 }
 
+func TestHeavyReaderOfAContendedDirectoryAsksOncePerChange(t *testing.T) {
+	const dir, writer, reader, changes = 7, 1, 2, 3 * heavyFor
+	c := newContention(func() time.Time { return time.Unix(1000, 0) })
+	// round makes a change and some reads, and returns how many of those needed a request.
+	round := func(by proto.SessionID, reads int) (requests int, leased bool) {
+		c.changed(dir, by, true)
+		for ; requests < reads && !leased; requests++ {
+			_, leased = c.read(dir, reader)
+		}
+		return requests, leased
+	}
+	round(writer, 0)
+	total := 0
+	for range changes {
+		requests, _ := round(writer, 100)
+		total += requests
+	}
+	if limit := changes + 3*cacheAfter; total > limit {
+		t.Errorf("%d requests for %d changes, want at most %d", total, changes, limit)
+	}
+	for range heavyFor {
+		round(writer, 1)
+	}
+	if _, leased := round(writer, 1); leased {
+		t.Error("a reader that has slowed down still costs the writer a recall")
+	}
+	round(writer, 100)
+	if _, leased := round(reader, 1); leased {
+		t.Error("a session that changes the directory too still gets a lease at once")
+	}
+}
+
 // G3: a reader keeps its data only if commits account for every change.
 func TestJournalKnowsOnlyUnbrokenHistory(t *testing.T) {
 	commit := func(j *Journal, change uint64) {
