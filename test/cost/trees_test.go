@@ -88,3 +88,30 @@ func TestCostOfCreatingWhileAnotherClientLists(t *testing.T) {
 		})
 	})
 }
+
+// The kernel asks for a directory's attributes in each stat below it, as in ls -l.
+func TestCostOfReadingADirectoryThatAnotherClientFills(t *testing.T) {
+	const changes, readsPerChange = 50, 30
+	run(t, func(t *testing.T, c *cluster) {
+		writer, lister := c.mount(), c.mount()
+		dir := mkdir(t, writer, proto.RootInode, "spool")
+		round := func(i int) {
+			_, err := writer.Mknod(t.Context(), root, dir, fmt.Sprint(i), syscall.S_IFREG|0o644, 0)
+			expect.NoError(t, err)
+			for range readsPerChange {
+				if attr, err := lister.GetAttr(t.Context(), dir); err != nil || attr.Size != uint64(i+1) {
+					t.Fatalf("the size is %d after %d changes: %v", attr.Size, i+1, err)
+				}
+			}
+		}
+		const warmUp = 5 // until it is contended
+		for i := range warmUp {
+			round(i)
+		}
+		c.costs("reads beside creates", counts{"Mknod": changes, "GetAttr": changes, recalls: changes}, func() {
+			for i := range changes {
+				round(warmUp + i)
+			}
+		})
+	})
+}

@@ -224,6 +224,7 @@ func TestRevokedMountFailsAndUnmounts(t *testing.T) {
 	u, m := newTerminal(t, c), c.Mount("-o", "hard")
 	u.ok("echo hello >mount-0/file; distrifs identities list", "mount-0")
 	u.ok("distrifs identities revoke mount-0; distrifs identities list", "REVOKED")
+	u.ok("distrifs events | grep 'revoked the identity'", "mount-0")
 	// A hard mount would wait forever for servers that are merely unreachable.
 	u.eventually("! cat mount-0/file")
 	u.ok("! touch mount-0/new 2>&1", "Permission denied")

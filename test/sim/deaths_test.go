@@ -107,3 +107,27 @@ func TestNewLeaseFindsTheChunkOfADeadWriter(t *testing.T) {
 		s.want(g, first+"10c")
 	})
 }
+
+// A writer sleeps through a restart of the master, while another appends and leaves. Nobody is left
+// to contradict the lease that it then claims.
+func TestLeaseFromBeforeARestartOverwritesNoAppend(t *testing.T) {
+	atBothLevels(t, func(s *scene) {
+		a, err := s.c.visitor("sleeper")
+		s.must(err)
+		defer a.close()
+		f := s.log(a, 0)
+		s.isolate(a, true)
+		s.crashMaster()
+		b, err := s.c.visitor("appender")
+		s.must(err)
+		g := s.open(b, f.Inode())
+		s.must(second(g.AppendContext(s.Context(), []byte("bbb"), nil)))
+		s.must(g.Sync(s.Context()))
+		s.must(b.close())
+		s.isolate(a, false)
+		time.Sleep(2 * time.Second)
+		s.must(second(f.AppendContext(s.Context(), []byte("cc"), nil)))
+		s.must(f.Sync(s.Context()))
+		s.want(s.open(s.mount(), f.Inode()), "1000a 3b 2c")
+	})
+}

@@ -162,3 +162,12 @@ func TestAnEvictedInodeIsCacheableOnceTheMasterHasRecalledIt(t *testing.T) {
 		}
 	})
 }
+
+// rm and find read 100,000 entries before they work on the first. If the cache had evicted some by
+// then, each of those would cost a round trip.
+func TestTheDefaultLimitsHoldWhatRmListsAtOnce(t *testing.T) {
+	const batch = 100_000
+	if DefaultMaxLeases-DefaultMaxLeases/evictShare <= batch || maxDirEntries <= batch {
+		t.Errorf("%d leases and %d entries of a directory are too few", DefaultMaxLeases, maxDirEntries)
+	}
+}
