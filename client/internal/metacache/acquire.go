@@ -14,8 +14,13 @@ import (
 	"github.com/distrifs/distrifs/proto/pb"
 )
 
-// maxShareAttempts is for a shared lease that is recalled before it arrives.
-const maxShareAttempts = 4
+const (
+	// maxShareAttempts is for replies whose grants bring no shared lease.
+	maxShareAttempts = 4
+	// maxOvertakenShares is for those that a recall has overtaken, which is common among busy writers.
+	// Without a lease, a mapping can show a page after another client has changed it.
+	maxOvertakenShares = 64
+)
 
 // refusalDelay paces the requests to a master whose lease table is full.
 var refusalDelay = backoff.Policy{Min: 10 * time.Millisecond, Max: 500 * time.Millisecond}
@@ -188,12 +193,18 @@ func (c *Cache) acquired(files LeaseTaker, began uint64, reply *pb.AcquireReply)
 func (c *Cache) AcquireShared(ctx context.Context, files LeaseTaker, ino proto.InodeID) (fstypes.LeaseGeneration, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	for range maxShareAttempts {
+	for failed, overtaken := 0, 0; failed < maxShareAttempts && overtaken < maxOvertakenShares; {
 		if !c.Enabled() || c.held[ino] != nil || c.unanswered.Has(ino) {
 			break
 		}
+		lastRecall := c.session.recalls.last[ino]
 		if granted, err := c.acquireShared(ctx, files, ino); !granted {
 			return 0, err
+		}
+		if c.session.recalls.last[ino] > lastRecall {
+			overtaken++
+		} else {
+			failed++
 		}
 	}
 	return c.pageGeneration(ino), nil

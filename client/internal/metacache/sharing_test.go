@@ -184,3 +184,22 @@ func TestWhatEndsAnEntryUnderItsInodesLease(t *testing.T) {
 		})
 	}
 }
+
+func TestSharedLeaseIsRequestedAgainWhileRecallsOvertakeIt(t *testing.T) { // G3
+	for overtaking, wantLease := range map[uint64]bool{4 * maxShareAttempts: true, maxOvertakenShares: false} {
+		run(t, func(f *fixture) {
+			var recalls uint64
+			f.acquire = func(_ context.Context, ino proto.InodeID) (*pb.AcquireReply, error) {
+				g := &pb.Grants{Shared: []uint64{uint64(ino)}, Recalls: recalls}
+				if recalls < overtaking {
+					recalls++
+					f.Recall(&pb.Recall{Number: recalls, Inodes: g.Shared})
+				}
+				return &pb.AcquireReply{Attr: &pb.Attr{Inode: uint64(ino)}, Grants: g}, nil
+			}
+			if lease, err := f.AcquireShared(f.t.Context(), &f.fakes, 5); err != nil || (lease != 0) != wantLease {
+				f.t.Errorf("after %d recalls: lease %d, %v", overtaking, lease, err)
+			}
+		})
+	}
+}
