@@ -30,6 +30,7 @@ func (s *fileSystem) CopyFileRange(cancel <-chan struct{}, in *fuse.CopyFileRang
 		if err := s.marker.ready(ctx, from); err != nil {
 			return err
 		}
+		s.caches.AwaitDeferred(&ctx.req, from.node)
 		defer s.marker.wrote(to)
 		copied, err = s.backend.CopyRange(ctx, from.file, to.file, int64(in.OffIn), int64(in.OffOut), int64(min(in.Len, mostCopied)))
 		if copied > 0 {

@@ -93,7 +93,8 @@ func (s *fileSystem) FsyncDir(cancel <-chan struct{}, in *fuse.FsyncIn) fuse.Sta
 }
 
 // sync makes everything durable that was written through the mount.
-func (s *fileSystem) sync(ctx context.Context) error {
+func (s *fileSystem) sync(ctx *call) error {
+	s.caches.AwaitDeferred(&ctx.req, coherence.AllNodes)
 	return cmp.Or(s.backend.Sync(ctx), s.marker.losses.takeAll())
 }
 

@@ -174,6 +174,9 @@ func (s *fileSystem) Write(cancel <-chan struct{}, in *fuse.WriteIn, data []byte
 			s.changes.Add(1)
 			return uint32(n), s.status(err)
 		}
+		if !s.writeThrough.Load() && !h.marks.broken {
+			ctx.req.Defer = func() func() { return s.marker.deferring(h) }
+		}
 	} else {
 		s.guard(h, in.Pid)
 	}
@@ -209,7 +212,7 @@ func (s *fileSystem) afterWrite(ctx context.Context, h *fileHandle, in *fuse.Wri
 func (s *fileSystem) Flush(cancel <-chan struct{}, in *fuse.FlushIn) fuse.Status {
 	return s.withHandle(cancel, &in.InHeader, in.Fh, func(ctx *call, h *fileHandle) error {
 		unlocking := s.beforeUnlock(&ctx.req, h)
-		err := cmp.Or(s.marker.saving(h, func() error { return h.file.FlushFor(ctx, in.LockOwner) }), unlocking)
+		err := cmp.Or(s.marker.saving(h, func() error { return h.file.FlushFor(ctx, in.LockOwner) }), unlocking, s.caches.DeferredError(h.caches))
 		s.closedBy(ctx, h, in.LockOwner)
 		switch {
 		case !h.marks.broken:
@@ -230,7 +233,7 @@ func (s *fileSystem) Fsync(cancel <-chan struct{}, in *fuse.FsyncIn) fuse.Status
 	return s.write(cancel, &in.InHeader, in.Fh, func(ctx *call, h *fileHandle) error {
 		s.guard(h, in.Pid)
 		err := s.marker.saving(h, func() error { return h.file.SyncAs(ctx, how) })
-		return cmp.Or(s.marker.losses.take(h.node), err)
+		return cmp.Or(s.marker.losses.take(h.node), err, s.caches.DeferredError(h.caches))
 	})
 }
 
@@ -254,6 +257,7 @@ func (s *fileSystem) withHandle(cancel <-chan struct{}, header *fuse.InHeader, f
 	}
 	ctx := s.begin(cancel, header)
 	defer ctx.end()
+	s.caches.AwaitDeferred(&ctx.req, h.node)
 	return s.changed(ctx, how(ctx, h))
 }
 
@@ -263,6 +267,7 @@ func (s *fileSystem) Release(cancel <-chan struct{}, in *fuse.ReleaseIn) {
 	defer s.unlocks.end(in.NodeId)
 	s.requests.Arrived(in.Unique)
 	if h, ok := s.files.remove(in.Fh); ok {
+		s.caches.AwaitDeferred(&coherence.Request{Number: in.Unique}, h.node)
 		s.unlockReleased(h, in)
 		s.indexes.remove(h)
 		s.caches.Release(h.caches)

@@ -185,6 +185,7 @@ func (s *Server) serve(opts *Options) {
 	go func() {
 		defer close(s.ended)
 		s.kernel.Serve()
+		_ = s.fs.caches.DrainDeferred(context.Background()) // fails only when its context ends
 		stopWatching()
 		stopDiagnosis()
 	}()

@@ -60,6 +60,7 @@ func (s *fileSystem) Lseek(cancel <-chan struct{}, in *fuse.LseekIn, out *fuse.L
 	if err := s.marker.ready(ctx, h); err != nil {
 		return s.status(err)
 	}
+	s.caches.AwaitDeferred(&ctx.req, h.node)
 	seek := backend.File.SeekHole
 	switch in.Whence {
 	case unix.SEEK_DATA:

@@ -282,8 +282,13 @@ func (k *Succession) rest(ctx context.Context, limit time.Duration) (*succession
 	defer cancel()
 	s := k.fs
 	s.lockWaits.interrupt()
-	if k.device.Drain(ctx) != nil {
+	if k.device.Drain(ctx) != nil || s.caches.DrainDeferred(ctx) != nil {
 		return nil, proto.E(proto.Busy, "finish", "the requests in progress", "they wait for a server or for other requests")
+	}
+	for _, h := range s.files.all() {
+		if err := s.caches.RenewBases(ctx, h.caches); err != nil {
+			return nil, proto.E(proto.Busy, "read", "partly written pages", "there are too many for the pause, or a server is slow")
+		}
 	}
 	to := &succession.Handover{Owners: map[uint64][]succession.Owner{}, Offsets: map[uint64][]succession.Offset{}}
 	if err := k.Client.HandOver(ctx, to); err != nil {

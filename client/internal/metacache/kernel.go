@@ -281,6 +281,14 @@ func (c *Cache) OwnsPages(ino proto.InodeID, generation fstypes.LeaseGeneration)
 	return true
 }
 
+// KernelCaches reports whether a recall of an inode's lease must invalidate anything in a kernel.
+func (c *Cache) KernelCaches(ino proto.InodeID) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	l := c.held[ino]
+	return l != nil && l.kernel.any
+}
+
 // Private reports whether a file is leased exclusively and no other client has it open. None can
 // open it without a recall.
 func (c *Cache) Private(ino proto.InodeID) bool {

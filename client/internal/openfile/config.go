@@ -85,6 +85,8 @@ type Cache interface {
 	BeginRead(proto.InodeID) (end func())
 	// WriteLease describes the lease that a write would find.
 	WriteLease(proto.InodeID) (whole, ranges bool)
+	HoldsExclusive(ino proto.InodeID) bool
+	KernelCaches(ino proto.InodeID) bool
 	// Lease returns the valid lease on an inode, or nil.
 	Lease(proto.InodeID) fstypes.Lease
 	// PageGeneration identifies the lease under which the kernel may cache a file's pages.

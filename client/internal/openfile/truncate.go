@@ -93,7 +93,8 @@ func (i *Inode) tryTruncate(ctx context.Context, cred fstypes.Cred, set fstypes.
 	size, leased := int64(*set.Size), false
 	var release func()
 	if size > 0 {
-		release, leased, err = i.pin(ctx, false)
+		// A kernel writes no page back during a truncation, so a recall may be waiting for this one.
+		release, leased, err = i.pin(ctx, i.Cache.KernelCaches(i.id))
 	} else {
 		release, err = i.beginWholeFile(ctx)
 	}

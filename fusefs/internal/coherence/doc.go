@@ -17,6 +17,7 @@
 //   - A READ that ends below the kernel's size is repeated until its count lowers that (shortread.go).
 //   - No page with older data outlasts a WRITE, and no write-back undoes one (writes.go).
 //   - A page that may be dirty has a base or the exclusive lease (mappings.go).
+//   - A write-back that waits for a recall is answered early, and precedes later requests (deferred.go).
 //   - A lock orders stores to mappings and the positions of appends (locks.go).
 //   - The kernel never takes the source and target of a rename for one file by mistake (samefile.go).
 //   - A directory's lock counts as free only when a notification has had it (dirlock.go).
@@ -26,6 +27,7 @@
 //
 // # Locks
 //
-// pendingReplies.listings comes first. Succession reads the bases under nodeTable.mu. All other mutexes are leaves. None is held during a
-// notification that can block, or during a call to the client that can.
+// pendingReplies.listings and pageState.saving come first. Succession reads the bases under
+// nodeTable.mu. All other mutexes are leaves. None is held during a notification that can block, and
+// only pageState.saving during a call to the client that can.
 package coherence

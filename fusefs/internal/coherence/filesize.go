@@ -215,7 +215,8 @@ func (t *nodeTable) truncating(id uint64) (is bool) {
 // preparePages from restoring the size that the truncation takes away.
 func (s *Tracker) BeginTruncate(ctx *Request, id, size uint64) (end func()) {
 	t := &s.nodes
-	t.with(id, func(n *nodeState) { n.truncations++ })
+	t.with(id, func(n *nodeState) { n.truncations, n.emptying = n.truncations+1, size == 0 })
+	s.AwaitDeferred(ctx, id)
 	s.awaitNotifications(ctx, id) // an extension must not take effect afterwards
 	return func() {
 		t.with(id, func(n *nodeState) {

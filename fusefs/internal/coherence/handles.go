@@ -39,12 +39,13 @@ type File interface {
 	AppendPinned(ctx context.Context, p []byte, found func(off int64)) (int, error)
 }
 
-// Handle is how an open file uses the page cache. It does not change after the open.
+// Handle is how an open file uses the page cache. Only failures changes after the open.
 type Handle struct {
 	node     uint64
 	file     File
 	flags    uint32 // of open(2)
 	bypasses bool   // the page cache
+	failures uint64 // pageState.failures when it last reported one; guarded by nodeTable.mu
 
 	// OpenFlags are the FOPEN flags for the reply.
 	OpenFlags uint32
@@ -97,10 +98,10 @@ func (s *Tracker) cachesShared(file File, access uint32) bool {
 	}
 	size := file.Attr().Size
 	// To read more pages than can have bases, an O_RDWR handle would take the writer's lease.
-	return size > 0 && size == pageStart(size) && (access == unix.O_RDONLY || size/uint64(kernelPage) <= mapped.MaxFilePages)
+	return size > 0 && size == pageStart(size) && (access == unix.O_RDONLY || size <= mapped.MaxFileBytes)
 }
 
-// Release ends a handle.
+// Release ends a handle. It follows AwaitDeferred.
 func (s *Tracker) Release(h *Handle) {
 	if pin, ok := s.appendPins.Load(h.node); ok && pin.(*appendPin).handle == h {
 		s.unpin(pin.(*appendPin))
@@ -124,6 +125,7 @@ func (t *nodeTable) countHandle(h *Handle, delta int) {
 		return
 	}
 	p := t.pagesOf(h.node)
+	h.failures = p.failures
 	if p.handles = max(0, p.handles+delta); p.handles == 0 {
 		delete(t.unowned, h.node)
 		delete(t.buffered, h.node)

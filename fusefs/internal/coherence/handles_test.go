@@ -19,7 +19,7 @@ func (f sharedFile) Attr() client.Attr    { return client.Attr{Size: uint64(f.si
 func (f sharedFile) WrittenInPlace() bool { return f.inPlace }
 
 func TestWhichSharedFilesAreCached(t *testing.T) {
-	large := (mapped.MaxFilePages + 1) * kernelPage
+	large := mapped.MaxFileBytes + kernelPage
 	for _, c := range []struct {
 		file         sharedFile
 		access       uint32

@@ -44,6 +44,7 @@ func (s *Tracker) Unlocking(ctx *Request, exclusive bool) error {
 	}
 	s.nodes.mu.Unlock()
 	s.dropEach(ctx, nodes)
+	s.AwaitDeferred(ctx, AllNodes)
 	s.nodes.mu.Lock()
 	buffered := maps.Clone(s.nodes.buffered)
 	s.nodes.mu.Unlock()

@@ -17,6 +17,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/distrifs/distrifs/fusefs/internal/backend"
+	"github.com/distrifs/distrifs/internal/invariant/invarianttest"
 	"github.com/distrifs/distrifs/internal/testsize"
 )
 
@@ -32,6 +33,8 @@ const (
 	slots      = 8
 	headerSize = 2 * slots
 )
+
+func TestMain(m *testing.M) { invarianttest.Main(m) }
 
 // scenario says what happens to the file while readers follow its end.
 type scenario struct {
@@ -90,17 +93,21 @@ type model struct {
 }
 
 func newModel(t *testing.T, s scenario, seed uint64) *model {
-	sched := &schedule{seed: seed}
-	sched.changed.L = &sched.mu
 	initial := bytes.Repeat([]byte{1}, kernelPage-100)
 	if s.wholePages > 0 {
 		initial = bytes.Repeat([]byte{1}, kernelPage)
 	} else if s.twoPages {
 		initial = bytes.Repeat([]byte{1}, 2*kernelPage-100)
 	}
+	return newModelOf(t, s, seed, initial)
+}
+
+func newModelOf(t *testing.T, s scenario, seed uint64, initial []byte) *model {
+	sched := &schedule{seed: seed}
+	sched.changed.L = &sched.mu
 	file := &modelFile{schedule: sched, t: t, history: [][]byte{initial}, shared: s.shared}
 	k := &modelKernel{
-		schedule: sched, file: file, size: uint64(len(initial)), mtime: 1,
+		schedule: sched, file: file, size: uint64(len(initial)), mtime: 1, maxSize: max(maxModelSize, uint64(len(initial))),
 		threads: map[uint32]*thread{}, inFlight: map[uint64]bool{}, pages: map[uint64]*page{},
 	}
 	k.tracker = New(Config{Kernel: k, Threads: k, Leases: file, Now: time.Now, Log: slog.New(slog.DiscardHandler), BypassNewFiles: true, CacheInPlace: s.wholePages > 0})
@@ -119,12 +126,19 @@ func (m *model) run() {
 		}
 		m.start(unix.O_RDWR, m.modify)
 		m.until(func() bool { return m.programs == 0 })
-		m.invalidate(&thread{}, 0, maxModelSize) // munmap
+		m.unmap()
 		if got := m.file.data()[:headerSize]; !bytes.Equal(got, m.header[:]) {
 			m.fail("the header is %v after the stores and writes %v", got, m.header)
 		}
 	})
 	time.Sleep(time.Minute) // for background invalidations
+}
+
+// unmap is munmap and close.
+func (m *model) unmap() {
+	t := m.newThread()
+	m.invalidate(t, 0, m.maxSize)
+	m.sync(t, m.backHandle, 0, 0)
 }
 
 func (m *model) fail(format string, args ...any) {
@@ -151,7 +165,7 @@ func (m *model) start(flags uint32, step func(*thread, *Handle, *rand.Rand)) {
 		m.fail("a file of whole pages is not cached")
 	}
 	if h.OpenFlags&fuse.FOPEN_KEEP_CACHE == 0 { // fuse_open
-		m.invalidate(t, 0, maxModelSize)
+		m.invalidate(t, 0, m.maxSize)
 	}
 	go m.locked(func() {
 		for !m.done {

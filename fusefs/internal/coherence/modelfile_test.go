@@ -23,6 +23,7 @@ type modelFile struct {
 	t       *testing.T
 	tracker *Tracker
 	shared  bool // for WriteShared
+	inPlace bool // the file is too large for a history of its contents, and does not grow
 
 	history [][]byte // every state; the last is the present one
 
@@ -50,6 +51,11 @@ func (f *modelFile) attr() client.Attr {
 }
 
 func (f *modelFile) put(off uint64, p []byte) {
+	if f.inPlace {
+		copy(f.data()[off:], p)
+		f.history = append(f.history, f.data())
+		return
+	}
 	next := append(slices.Clone(f.data()), make([]byte, max(0, int(off)+len(p)-len(f.data())))...)
 	copy(next[off:], p)
 	f.history = append(f.history, next)
@@ -109,7 +115,7 @@ func (f *modelFile) changeElsewhere(lost bool, change func()) {
 }
 
 func (f *modelFile) truncate(size uint64) (attr client.Attr) {
-	f.exclusively(false, func() {
+	f.exclusively(true, func() {
 		f.cutTo(size)
 		attr = f.attr()
 	})
@@ -152,6 +158,11 @@ func (f *modelFile) KeepsPages(proto.InodeID) (keeps bool) {
 func (f *modelFile) OwnsPages(_ proto.InodeID, lease client.LeaseGeneration) (owns bool) {
 	f.locked(func() { owns = f.exclusive && !f.sealed && f.lease == lease })
 	return owns
+}
+
+func (f *modelFile) OwnPages(context.Context, proto.InodeID) error {
+	f.exclusively(true, func() {})
+	return nil
 }
 
 func (f *modelFile) Private(proto.InodeID) bool { return false }

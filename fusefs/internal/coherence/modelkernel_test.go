@@ -50,12 +50,15 @@ type modelKernel struct {
 	unawaitedCuts [2]int           // the last that began during a buffered write
 	pages         map[uint64]*page // by offset
 	backHandle    *Handle          // for write-backs
+	maxSize       uint64
 }
 
 type page struct {
 	data                    []byte
 	locked, uptodate, dirty bool
 	attempted               bool // a READ
+	mapped                  bool // a load needs no fault
+	writeBack               bool // in progress
 }
 
 type thread struct {
@@ -71,7 +74,10 @@ func (k *modelKernel) newThread() *thread {
 	return &thread{number: k.started}
 }
 
-const modelNode = 2
+const (
+	modelNode = 2
+	readAhead = 8 // pages
+)
 
 // errOnlyAttempt is EINTR for a page that a buffered write or an extension has left empty. The kernel
 // does not read it ahead first (filemap_read_folio).
@@ -181,8 +187,13 @@ func (k *modelKernel) lockPage(t *thread, off uint64, create bool) *page {
 
 // invalidate is invalidate_inode_pages2_range.
 func (k *modelKernel) invalidate(t *thread, start, end uint64) {
-	for off := pageStart(start); off < min(end, maxModelSize); off += uint64(kernelPage) {
+	for off, p := range k.pages {
+		p.mapped = p.mapped && (off < pageStart(start) || off >= end)
+	}
+	for off := pageStart(start); off < min(end, k.maxSize); off += uint64(kernelPage) {
 		if p := k.lockPage(t, off, false); p != nil {
+			k.sleep(t, onPage, func() bool { return !p.writeBack })
+			p.mapped = false
 			k.launder(t, off, p)
 			p.locked = false
 			delete(k.pages, off)
@@ -194,18 +205,43 @@ func (k *modelKernel) invalidate(t *thread, start, end uint64) {
 
 // launder is fuse_launder_folio.
 func (k *modelKernel) launder(t *thread, off uint64, p *page) {
+	k.beginWriteBack(t, off, p)
+	k.sleep(t, onPage, func() bool { return !p.writeBack })
+}
+
+// beginWriteBack is fuse_writepage_locked.
+func (k *modelKernel) beginWriteBack(t *thread, off uint64, p *page) {
 	if !p.dirty {
 		return
 	}
 	k.sleep(t, onPage, func() bool { return !k.noWrite })
-	data, written := slices.Clone(p.data[:min(uint64(kernelPage), k.size-off)]), false
-	p.dirty = false
-	k.trace(t, "write back", data[:headerSize])
+	data, h := slices.Clone(p.data[:min(uint64(kernelPage), k.size-off)]), k.backHandle
+	p.dirty, p.writeBack = false, true
+	k.trace(t, "write back", off, data[:headerSize])
 	k.writeBacks++
 	k.send(&thread{}, func(r *Request) {
-		k.file.check(k.serveWrite(r, k.backHandle, off, data, fuse.WRITE_CACHE))
-	}, func() { written, k.writeBacks = true, k.writeBacks-1 })
-	k.sleep(t, onPage, func() bool { return written })
+		r.Defer = func() func() { return func() {} }
+		k.file.check(k.serveWrite(r, h, off, data, fuse.WRITE_CACHE))
+	}, func() { p.writeBack, k.writeBacks = false, k.writeBacks-1 })
+}
+
+// sync is fuse_fsync, for a range.
+func (k *modelKernel) sync(t *thread, h *Handle, start, end uint64) {
+	var writing []*page
+	for off := pageStart(start); off < end; off += uint64(kernelPage) {
+		if p := k.lockPage(t, off, false); p != nil {
+			k.sleep(t, onPage, func() bool { return !p.writeBack })
+			k.beginWriteBack(t, off, p)
+			p.locked, writing = false, append(writing, p)
+		}
+	}
+	for _, p := range writing {
+		k.sleep(t, onPage, func() bool { return !p.writeBack })
+	}
+	k.call(t, func(r *Request) {
+		k.tracker.AwaitDeferred(r, modelNode)
+		k.file.check(k.tracker.DeferredError(h))
+	})
 }
 
 // cut is truncate_pagecache.
@@ -213,7 +249,7 @@ func (k *modelKernel) cut(t *thread, size uint64) {
 	k.cuts++
 	number := k.cuts
 	k.preempt(t)
-	for off := pageStart(size); off < maxModelSize; off += uint64(kernelPage) {
+	for off := pageStart(size); off < k.maxSize; off += uint64(kernelPage) {
 		if p := k.lockPage(t, off, false); p != nil {
 			if p.locked = false; off < size {
 				k.trace(t, "zero from", size)
@@ -226,7 +262,7 @@ func (k *modelKernel) cut(t *thread, size uint64) {
 		}
 	}
 	k.preempt(t)
-	k.invalidate(t, 0, maxModelSize)
+	k.invalidate(t, 0, k.maxSize)
 }
 
 // getattr is fuse_update_get_attr and fuse_change_attributes. It returns what stat(2) shows.
@@ -250,7 +286,7 @@ func (k *modelKernel) getattr(t *thread) (size uint64) {
 		if oldSize != attr.Size {
 			k.cut(t, attr.Size)
 		} else if oldTime != attr.Change {
-			k.invalidate(t, 0, maxModelSize)
+			k.invalidate(t, 0, k.maxSize)
 		}
 	}
 	return attr.Size
@@ -292,7 +328,7 @@ func (k *modelKernel) getPage(t *thread, h *Handle, off uint64) (*page, error) {
 		switch {
 		case p == nil:
 			pages := []*page{k.lockPage(t, off, true)}
-			for next := off + uint64(kernelPage); next < k.size && k.pages[next] == nil; next += uint64(kernelPage) {
+			for next := off + uint64(kernelPage); next < k.size && k.pages[next] == nil && len(pages) < readAhead; next += uint64(kernelPage) {
 				pages = append(pages, k.lockPage(t, next, true))
 			}
 			handler, done := k.fill(h, off, pages...)
@@ -385,8 +421,10 @@ func (k *modelKernel) writePage(t *thread, h *Handle, off uint64, data []byte) (
 	k.zeroGap(t, k.size, off, announced || t.hasWritten && !k.stored)
 	t.hasWritten = t.id != 0
 	p := k.lockPage(t, pageStart(off), true)
+	k.sleep(t, onPage, func() bool { return !p.writeBack })
 	inPage := p.data[off-pageStart(off):][:len(data)]
 	copy(inPage, data)
+	p.uptodate = p.uptodate || len(data) == kernelPage
 	keepsLock := !p.uptodate
 	p.locked, p.attempted = keepsLock, false
 	k.call(t, func(r *Request) {
@@ -435,19 +473,44 @@ func (k *modelKernel) truncate(t *thread, size uint64) {
 	k.sizeUnstable = false
 }
 
-// store is a write fault (fuse_page_mkwrite) and a store to the first page.
-func (k *modelKernel) store(t *thread, h *Handle, off uint64, value byte) error {
+// fault is filemap_fault. It maps the page at an offset.
+func (k *modelKernel) fault(t *thread, h *Handle, off uint64) (*page, error) {
 	for {
-		p, err := k.getPage(t, h, 0)
+		p, err := k.getPage(t, h, pageStart(off))
 		if err != nil {
-			return err
+			return nil, err
 		}
-		if k.sleep(t, onPage, func() bool { return !p.locked }); k.pages[0] == p && p.uptodate {
-			k.trace(t, "store", off, value)
-			p.data[off], p.dirty, k.stored = value, true, true
-			return nil
+		k.sleep(t, onPage, func() bool { return !p.locked })
+		if k.pages[pageStart(off)] == p && p.uptodate {
+			p.mapped = true
+			return p, nil
 		}
 	}
+}
+
+// load reads a byte from a mapping.
+func (k *modelKernel) load(t *thread, h *Handle, off uint64) (value byte, err error) {
+	p := k.pages[pageStart(off)]
+	if p == nil || !p.mapped {
+		if p, err = k.fault(t, h, off); err != nil {
+			return 0, err
+		}
+	}
+	return p.data[off-pageStart(off)], nil
+}
+
+// store is a write fault and a store. fuse_page_mkwrite keeps the page locked while it waits for a
+// write-back.
+func (k *modelKernel) store(t *thread, h *Handle, off uint64, value byte) error {
+	p, err := k.fault(t, h, off)
+	if err != nil {
+		return err
+	}
+	p.locked = true
+	k.sleep(t, onPage, func() bool { return !p.writeBack })
+	k.trace(t, "store", off, value)
+	p.data[off-pageStart(off)], p.dirty, p.mapped, p.locked, k.stored = value, true, true, false, true
+	return nil
 }
 
 // notification runs fn on the calling thread of the mount.
@@ -471,7 +534,7 @@ func (k *modelKernel) InodeNotify(_ uint64, off, length int64) fuse.Status {
 		k.version, k.attrsUntil = k.version+1, time.Time{}
 		if off >= 0 {
 			k.preempt(t)
-			k.invalidate(t, uint64(off), uint64(off+cmp.Or(length, maxModelSize)))
+			k.invalidate(t, uint64(off), uint64(off)+cmp.Or(uint64(length), k.maxSize))
 		}
 	})
 	return fuse.OK

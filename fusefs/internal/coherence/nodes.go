@@ -20,10 +20,11 @@ type nodeTable struct {
 	threads Threads
 	records *succession.Table // of the nodes, for a successor; may be nil
 
-	mu      sync.Mutex
-	nodes   map[uint64]*nodeState
-	revoked map[uint64]int // nodes whose READs are held back until their lease is gone
-	bumps   uint64         // counts the events that advance the connection's attr_version
+	mu       sync.Mutex
+	nodes    map[uint64]*nodeState
+	revoked  map[uint64]int  // nodes whose READs are held back until their lease is gone
+	deferred map[*write]bool // see deferred.go
+	bumps    uint64          // counts the events that advance the connection's attr_version
 
 	// See samefile.go.
 	sweeping map[uint64]bool   // directories
@@ -63,6 +64,7 @@ type nodeState struct {
 	likelySize    uint64 // it is this, unless a reply was cancelled unseen
 	written       uint64 // and will reach this by local writes
 	truncations   int32  // in progress
+	emptying      bool   // the last of them is to size 0
 
 	names  []sighting  // the oldest first
 	dir    *dirState   // of a directory with entries; may be nil
@@ -80,7 +82,7 @@ const severalThreads = math.MaxUint32
 func newNodeTable(threads Threads) nodeTable {
 	return nodeTable{
 		threads: threads, nodes: map[uint64]*nodeState{fuse.FUSE_ROOT_ID: {lookups: 1}}, revoked: map[uint64]int{},
-		sweeping: map[uint64]bool{}, restarts: map[uint32]uint64{},
+		sweeping: map[uint64]bool{}, restarts: map[uint32]uint64{}, deferred: map[*write]bool{},
 		stale: map[uint64]bool{}, unowned: map[uint64]uint64{}, buffered: map[uint64]uint64{}, appenders: map[uint64]int{},
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"io"
 	"math"
 	"slices"
+	"sync"
 
 	"github.com/hanwen/go-fuse/v2/fuse"
 
@@ -14,7 +15,7 @@ import (
 	"github.com/distrifs/distrifs/internal/waits"
 )
 
-// pageState describes a file's page cache. It is guarded by nodeTable.mu.
+// pageState describes a file's page cache. It is guarded by nodeTable.mu, apart from saving.
 type pageState struct {
 	handles     int
 	readers     int  // open handles that read through the page cache
@@ -23,6 +24,7 @@ type pageState struct {
 	mapped      bool // some are known to be mapped
 	requests    []*pageRequest
 	recentReads []recentRead
+	spared      []*span // finished writes that a page may lack; see dropReread
 	growths     []*growth
 
 	// See cuts.go and gaps.go.
@@ -38,6 +40,12 @@ type pageState struct {
 	queries   []uint64   // the requests in progress that ask for the size
 	lastWrite *reply     // the last WRITE, until a READ has waited for it; may be nil
 	short     *shortRead // changes of the size wait for it; may be nil
+
+	// See mappings.go and deferred.go.
+	saving     sync.Mutex // orders saveBases against the writes that change bases
+	writeBacks uint64     // so far
+	failure    error      // of the last deferred one that failed
+	failures   uint64
 
 	// Pages without a lease may exist while dropped is less than stale.
 	stale, dropped uint64
@@ -77,7 +85,7 @@ type pageRequest struct {
 	admittedAt, expected uint64
 }
 
-func (r *pageRequest) locksPages() bool { return r.end > r.start && r.phase != phaseDirect }
+func (r *pageRequest) locksPages() bool { return r.end > r.start && r.phase < phaseDirect }
 
 type pagePhase int
 
@@ -88,6 +96,7 @@ const (
 	phaseReplying                  // a READ that has its data
 	phaseWriting                   // a WRITE, which may wait for the exclusive lease
 	phaseDirect                    // a WRITE that bypasses the page cache, or has taken effect
+	phaseDeferred                  // a write-back that has been answered, but has yet to take effect
 )
 
 // pagesOf needs t.mu.
@@ -126,6 +135,13 @@ func (t *nodeTable) beginPages(ctx *Request, at span, phase pagePhase, w *write)
 		p.noteRead(ctx, at)
 	} else if phase == phaseWriting && !w.back {
 		p.checkReread(w, ctx.Thread)
+	} else if phase == phaseWriting {
+		p.writeBacks, w.earlier = p.writeBacks+1, earlier
+		for _, s := range p.spared {
+			if s.overlaps(&at) {
+				w.spares = append(w.spares, mapped.Range{Start: s.start, End: s.end})
+			}
+		}
 	}
 	p.used, p.requests = p.used || r.locksPages(), append(p.requests, r)
 	return r, earlier
@@ -135,6 +151,9 @@ func (t *nodeTable) endPages(r *pageRequest) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	r.pages.requests = slices.DeleteFunc(r.pages.requests, func(other *pageRequest) bool { return other == r })
+	if r.write != nil {
+		r.write.earlier = nil
+	}
 	if r.end > r.start {
 		r.pages.filledAt = t.clock.Add(1)
 	}
@@ -191,6 +210,7 @@ func (t *nodeTable) admit(ctx context.Context, r *pageRequest) error {
 // Read serves a READ. At the end of the file it may return io.EOF with the bytes before it.
 func (s *Tracker) Read(ctx *Request, h *Handle, in *fuse.ReadIn, buf []byte) (int, error) {
 	if in.ReadFlags&fuse.READ_LOCKOWNER != 0 { // only direct reads name a lock owner
+		s.AwaitDeferred(ctx, in.NodeId)
 		return h.file.ReadAtContext(ctx.Context, buf, int64(in.Offset))
 	}
 	r, earlier := s.nodes.beginPages(ctx, spanOf(in.NodeId, in.Offset, len(buf)), phaseQueued, nil)
@@ -198,7 +218,9 @@ func (s *Tracker) Read(ctx *Request, h *Handle, in *fuse.ReadIn, buf []byte) (in
 	if h.bypasses {
 		s.nodes.with(r.node, func(*nodeState) { r.pages.mapped = true })
 	}
-	await(ctx, earlier)
+	if err := await(ctx, earlier); err != nil {
+		return 0, err
+	}
 	for attempt := 0; ; attempt++ {
 		n, lease, err := s.fetch(ctx, h, r, buf)
 		switch {

@@ -8,6 +8,9 @@ import (
 	"time"
 
 	"github.com/hanwen/go-fuse/v2/fuse"
+
+	"github.com/distrifs/distrifs/client"
+	"github.com/distrifs/distrifs/internal/syncx"
 )
 
 // A lease is returned only when the kernel has no page that was read under it. A pass over the file
@@ -15,15 +18,21 @@ import (
 //
 // A pass waits for locked pages, and a held READ keeps its pages locked. The first rounds therefore
 // let such READs finish and start over. Later rounds skip their pages, which have no data yet. So
-// they do with the pages of WRITEs that wait for the lease; package mapped makes those harmless.
+// they do with the pages that WRITEs keep locked while they wait for the lease. Write-backs keep none if
+// they can be deferred (deferred.go), and saveBases keeps the stores in the pages of all such WRITEs.
+//
+// Under the exclusive lease, a dirty page may have no other protection. Its write-back goes ahead during
+// the recall, and the recall goes on for as long as write-backs do.
 
 const (
 	drainRounds = 8
 	maxRounds   = 64 // each may leave a thread waiting for a page
 	passCheck   = 500 * time.Microsecond
-	// maxPassChecks ends a round with held READs that makes no progress: they may occupy the
+	// maxPassChecks ends a round with held READs that writes nothing back: they may occupy the
 	// request slots that the pass needs.
 	maxPassChecks = 500
+	// lockedPageTimeout ends the wait for a WRITE's page if /proc does not show that the drop is asleep.
+	lockedPageTimeout = 2 * time.Second
 )
 
 // revocation empties the kernel's caches of one node.
@@ -49,6 +58,12 @@ func (t *nodeTable) holdReads(id uint64) (resume func()) {
 	}
 }
 
+func (t *nodeTable) isRevoked(id uint64) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.revoked[id] > 0
+}
+
 func (n *nodeState) admitReads() { n.admitHeld(false) }
 
 func (n *nodeState) admitHeld(attributes bool) {
@@ -67,7 +82,7 @@ func (n *nodeState) admitHeld(attributes bool) {
 func (t *nodeTable) requestsIn(id uint64, phases ...pagePhase) (found []*pageRequest) {
 	t.with(id, func(*nodeState) {
 		for _, r := range t.pagesOf(id).requests {
-			if r.locksPages() && slices.Contains(phases, r.phase) {
+			if r.end > r.start && slices.Contains(phases, r.phase) {
 				found = append(found, r)
 			}
 		}
@@ -88,7 +103,10 @@ func (v revocation) run(ctx context.Context) {
 		v.invalidateAttrs(ctx, v.id)
 		return
 	}
-	for round := 0; round < maxRounds && ctx.Err() == nil; round++ {
+	if !v.leaseLost {
+		defer v.finishWriteBacks(ctx)
+	}
+	for round, failed := 0, 0; failed < maxRounds && ctx.Err() == nil; round++ {
 		draining := round < drainRounds && !v.leaseLost
 		if draining {
 			v.nodes.with(v.id, (*nodeState).admitReads)
@@ -101,12 +119,28 @@ func (v revocation) run(ctx context.Context) {
 		if draining && len(v.nodes.requestsIn(v.id, phaseHeld)) > 0 {
 			continue
 		}
-		if v.pass(ctx) {
+		result := v.pass(ctx)
+		if result == passComplete {
 			return
+		}
+		// Blocked requests stay so, which bounds the passes that they overtake.
+		if result == passStalled || v.ownedLease(ctx) == 0 {
+			failed++
 		}
 	}
 	v.dropLater(v.id)
 	v.invalidateAttrs(ctx, v.id)
+}
+
+// finishWriteBacks follows the passes, which wait neither for deferred write-backs nor, before Linux 6.16,
+// for those that the kernel began by itself.
+func (v revocation) finishWriteBacks(ctx context.Context) {
+	for _, r := range v.nodes.requestsIn(v.id, phaseWriting, phaseDeferred) {
+		for r.write.back && !syncx.IsClosed(r.write.done) && v.surveyWrites(ctx).flowing && ctx.Err() == nil {
+			time.Sleep(passCheck / 4)
+		}
+	}
+	v.saveBases(ctx, v.id)
 }
 
 // awaitAdmitted waits for the requests that are being answered under the lease. One for attributes
@@ -146,12 +180,58 @@ func (v revocation) writersWait() bool {
 	}
 }
 
-// blockedWrites returns the WRITEs that may be waiting for this revocation.
-func (v revocation) blockedWrites() []*pageRequest {
-	if !v.writersWait() {
-		return nil
+// ownedLease returns the exclusive lease if pages may be dirty under it, and otherwise 0. They may lack
+// copies, but can be written back during the recall.
+func (v revocation) ownedLease(ctx context.Context) client.LeaseGeneration {
+	if v.leaseLost || !v.bases.Writable(v.id) {
+		return 0
 	}
-	return v.nodes.requestsIn(v.id, phaseWriting)
+	lease, _ := v.leases.LeasePages(ctx, v.Inode(v.id)) // it is held, so this does not wait
+	if !v.leases.OwnsPages(v.Inode(v.id), lease) {
+		return 0
+	}
+	return lease
+}
+
+// writeState describes a file's WRITEs during a revocation.
+type writeState struct {
+	blocked    []*pageRequest // may be waiting for the revocation, and keep their pages
+	flowing    bool           // a write-back is in progress that does not wait for it
+	writeBacks uint64         // so far
+}
+
+// surveyWrites finds the WRITEs that may be waiting for this revocation, and has the write-backs among
+// them deferred where that is possible.
+func (v revocation) surveyWrites(ctx context.Context) (state writeState) {
+	lease, writersWait := v.ownedLease(ctx), v.writersWait()
+	v.nodes.with(v.id, func(*nodeState) {
+		p, waiting := v.nodes.pagesOf(v.id), map[*write]bool{}
+		state.writeBacks = p.writeBacks
+		for _, r := range p.requests { // the earlier ones first
+			w := r.write
+			if w == nil || syncx.IsClosed(w.done) {
+				continue
+			}
+			waits := writersWait
+			if w.back { // one that found no lease may have asked for it behind this recall
+				waits = lease == 0 || writersWait && w.lease != lease || slices.ContainsFunc(w.earlier, func(e *write) bool { return waiting[e] })
+			}
+			switch {
+			case !waits:
+				state.flowing = state.flowing || w.back
+				continue
+			case r.phase != phaseWriting:
+			case w.hurry != nil && !v.leaseLost:
+				syncx.Notify(w.hurry)
+			case writersWait:
+				state.blocked = append(state.blocked, r)
+			}
+			if lease != 0 {
+				waiting[w] = true
+			}
+		}
+	})
+	return state
 }
 
 // blockedReads returns the READs that may be waiting for this revocation.
@@ -159,19 +239,28 @@ func (v revocation) blockedReads() []*pageRequest {
 	return v.nodes.requestsIn(v.id, phaseQueued, phaseHeld, phaseReading)
 }
 
-// pass drops all pages but those of blocked requests. It gives up when another request blocks.
-func (v revocation) pass(ctx context.Context) (complete bool) {
+// passResult is how a pass ended.
+type passResult int
+
+const (
+	passComplete  passResult = iota
+	passOvertaken            // another request has blocked
+	passStalled
+)
+
+// pass drops all pages but those that blocked requests keep locked.
+func (v revocation) pass(ctx context.Context) passResult {
 	dropped := v.beginDrop(v.id) // first, so that all skipped requests end after it
-	writes := v.blockedWrites()
+	last := v.surveyWrites(ctx)
+	writes := last.blocked
 	skipped := append(v.blockedReads(), writes...)
-	slices.SortFunc(skipped, func(a, b *pageRequest) int { return cmp.Compare(a.start, b.start) })
 	var abandoned atomic.Bool
 	defer abandoned.Store(true)
 	done := make(chan fuse.Status, 1)
 	go func() { done <- v.dropAround(skipped, &abandoned) }()
 	ticker := time.NewTicker(passCheck)
 	defer ticker.Stop()
-	for checks := 0; ctx.Err() == nil; checks++ {
+	for idle := 0; ctx.Err() == nil; idle++ {
 		select {
 		case status := <-done:
 			if status == fuse.ENOENT {
@@ -182,27 +271,43 @@ func (v revocation) pass(ctx context.Context) (complete bool) {
 			} else {
 				dropped()
 			}
-			return true
+			return passComplete
 		case <-ticker.C:
 		}
+		now := v.surveyWrites(ctx)
+		if now.flowing || now.writeBacks != last.writeBacks {
+			idle, last = 0, now
+		}
 		isNew := func(r *pageRequest) bool { return !slices.Contains(skipped, r) }
-		if slices.ContainsFunc(append(v.blockedReads(), v.blockedWrites()...), isNew) {
-			return false
+		if slices.ContainsFunc(append(v.blockedReads(), now.blocked...), isNew) {
+			return passOvertaken
 		}
-		if checks >= maxPassChecks/maxRounds && v.nodes.truncating(v.id) {
-			return false // dirty pages wait for it, and it may wait for the master
+		if v.stalledByTruncation(ctx, idle) {
+			return passStalled
 		}
-		if checks >= maxPassChecks && slices.ContainsFunc(writes, v.mayBlockOtherPages) {
+		if idle >= maxPassChecks && slices.ContainsFunc(v.nodes.requestsIn(v.id, phaseWriting), v.mayBlockOtherPages) {
 			v.dropLater(v.id)
 			v.invalidateAttrs(ctx, v.id)
-			return true
+			return passComplete
 		}
-		if checks >= maxPassChecks && !v.leaseLost && len(v.nodes.requestsIn(v.id, phaseHeld)) > 0 {
+		if idle >= maxPassChecks && !v.leaseLost && len(v.nodes.requestsIn(v.id, phaseHeld)) > 0 {
 			v.nodes.with(v.id, (*nodeState).admitReads)
-			return false
+			return passStalled
 		}
 	}
-	return false
+	return passStalled
+}
+
+// stalledByTruncation reports whether a pass should stop waiting for a truncation, for which dirty pages
+// wait. Under the exclusive lease a truncation goes ahead, unless it is to size 0 and so leaves no stores
+// to protect. Any other may be waiting for the master.
+func (v revocation) stalledByTruncation(ctx context.Context, idleChecks int) bool {
+	truncating, emptying := false, false
+	v.nodes.with(v.id, func(n *nodeState) { truncating, emptying = n.truncations > 0, n.emptying })
+	if !truncating || idleChecks < maxPassChecks/maxRounds {
+		return false
+	}
+	return emptying || idleChecks >= maxPassChecks || v.ownedLease(ctx) == 0
 }
 
 // mayBlockOtherPages reports whether a request is a write-back that waits for the next lease. Before
@@ -212,19 +317,41 @@ func (v revocation) mayBlockOtherPages(r *pageRequest) bool {
 	return r.write.back && !v.leases.OwnsPages(v.Inode(v.id), r.write.file.Generation())
 }
 
-// dropAround drops the pages that none of the sorted requests touches.
+// dropAround drops the pages that none of the requests keeps locked.
 func (v revocation) dropAround(skipped []*pageRequest, abandoned *atomic.Bool) fuse.Status {
-	from := uint64(0)
+	var locked, doubtful []span
 	for _, r := range skipped {
-		if start := pageStart(r.start); start > from && !abandoned.Load() {
+		switch last := (span{v.id, pageStart(r.end - 1), r.end}); {
+		case r.write == nil || r.write.back || v.leaseLost:
+			locked = append(locked, r.span)
+		case r.end-max(r.start, last.start) < uint64(kernelPage): // see dropReread
+			doubtful = append(doubtful, last)
+		}
+	}
+	around := slices.Concat(locked, doubtful)
+	slices.SortFunc(around, func(a, b span) int { return cmp.Compare(a.start, b.start) })
+	from := uint64(0)
+	for _, at := range around {
+		if start := pageStart(at.start); start > from && !abandoned.Load() {
 			v.notify(v.id, int64(from), int64(start-from))
 		}
-		from = max(from, pageStart(r.end+uint64(kernelPage)-1))
+		from = max(from, pageStart(at.end+uint64(kernelPage)-1))
 	}
 	if abandoned.Load() {
 		return fuse.EINTR
 	}
-	return v.notify(v.id, int64(from), 0)
+	status := v.notify(v.id, int64(from), 0)
+	for _, at := range doubtful {
+		if !slices.ContainsFunc(locked, func(l span) bool { return l.overlaps(&at) }) {
+			v.dropUnlessLocked(at, lockedPageTimeout, func() bool { return v.nodes.writingBack(at) }, func() {})
+		}
+	}
+	return status
+}
+
+// writingBack reports whether the kernel waits for a write-back in a range.
+func (t *nodeTable) writingBack(at span) bool {
+	return slices.ContainsFunc(t.requestsIn(at.node, phaseWriting), func(r *pageRequest) bool { return r.write.back && r.overlaps(&at) })
 }
 
 func pageStart(off uint64) uint64 { return off &^ uint64(kernelPage-1) }

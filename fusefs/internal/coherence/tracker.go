@@ -96,6 +96,7 @@ type Tracker struct {
 	decoys      decoyTable
 	pruner      pruner
 	dropping    atomic.Int32 // WRITEs that wait for pages to be dropped
+	deferrable  atomic.Int64 // bytes of the write-backs that are deferred or may be
 }
 
 // New returns a Tracker for a kernel that knows only the root.
@@ -141,6 +142,10 @@ type Request struct {
 	context.Context
 	Number uint64
 	Thread uint32 // 0: the caller is outside the mount's PID namespace
+
+	// Defer, if set, allows a write-back to be answered before it takes effect; see deferred.go. It is
+	// called before such a reply, and done when the data has been written or has failed.
+	Defer func() (done func())
 
 	began    uint64 // nodeTable.clock
 	leased   bool   // a recall waits for its attributes

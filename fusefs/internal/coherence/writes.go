@@ -4,12 +4,14 @@ import (
 	"context"
 	"slices"
 	"sync/atomic"
+	"time"
 
 	"github.com/hanwen/go-fuse/v2/fuse"
 	"golang.org/x/sys/unix"
 
 	"github.com/distrifs/distrifs/client"
 	"github.com/distrifs/distrifs/fusefs/internal/mapped"
+	"github.com/distrifs/distrifs/proto"
 )
 
 // No page with older data may outlast the reply to a WRITE. Two kinds of WRITE can leave one:
@@ -33,13 +35,16 @@ type write struct {
 	span
 	file    File
 	data    []byte
-	back    bool           // a write-back of mapped pages
-	copied  bool           // the pages that it fills have bases
-	reread  bool           // its pages may have been read again before it took effect
-	reads   []uint64       // such READs, which may still have the pages locked
-	covered span           // where write-backs must not undo it
-	gap     span           // see repairGap
-	spares  []mapped.Range // what the earlier WRITEs of a write-back cover
+	back    bool                   // a write-back of mapped pages
+	copied  bool                   // the pages that it fills have copies
+	lease   client.LeaseGeneration // under which their bases were recorded; of a write-back, the exclusive one that it found
+	reread  bool                   // its pages may have been read again before it took effect
+	reads   []uint64               // such READs, which may still have the pages locked
+	covered span                   // where write-backs must not undo it
+	gap     span                   // see repairGap
+	spares  []mapped.Range         // what the earlier WRITEs of a write-back cover
+	earlier []*write               // what a write-back waits for
+	hurry   chan struct{}          // asks for an early reply; nil if there can be none. Guarded by nodeTable.mu
 	done    chan struct{}
 }
 
@@ -55,8 +60,9 @@ func (s *Tracker) Write(ctx *Request, h *Handle, in *fuse.WriteIn, data []byte, 
 	back, phase := in.WriteFlags&fuse.WRITE_CACHE != 0, phaseWriting
 	w := &write{span: spanOf(in.NodeId, in.Offset, len(data)), file: h.file, data: data, back: back, done: make(chan struct{})}
 	if back {
-		defer s.bases.Hold(w.node, w.start, data)()
-	} else if h.bypasses || in.WriteFlags&fuse.WRITE_LOCKOWNER != 0 { // only those name a lock owner
+		return len(data), s.serveWriteBack(ctx, h, w, prepare, finish)
+	}
+	if h.bypasses || in.WriteFlags&fuse.WRITE_LOCKOWNER != 0 { // only those name a lock owner
 		phase = phaseDirect
 		s.awaitCut(ctx, w.node, true)
 	} else {
@@ -68,13 +74,17 @@ func (s *Tracker) Write(ctx *Request, h *Handle, in *fuse.WriteIn, data []byte, 
 	}
 	r, earlier := s.nodes.beginPages(ctx, w.span, phase, w)
 	defer s.endWrite(ctx, h, r)
-	await(ctx, earlier)
-	if phase == phaseWriting && !back {
-		w.copied = s.bases.Wrote(w.node, w.start, data, h.file.Generation(), w.reread)
+	if err := await(ctx, earlier); err != nil {
+		return 0, err
 	}
-	if err = prepare(); err == nil && back {
-		return s.writeBack(ctx.Context, h, w, finish)
-	} else if err == nil {
+	if phase == phaseWriting {
+		end, err := s.recordWrite(ctx.Context, r)
+		if err != nil {
+			return 0, err
+		}
+		defer end()
+	}
+	if err = prepare(); err == nil {
 		n, err = s.writeData(ctx, h, r, in)
 	}
 	if err == nil {
@@ -88,7 +98,9 @@ func (s *Tracker) writeData(ctx *Request, h *Handle, r *pageRequest, in *fuse.Wr
 	w, off, direct := r.write, int64(in.Offset), r.phase == phaseDirect
 	appends := in.Flags&unix.O_APPEND != 0
 	if direct && !appends && s.nodes.hasPages(w.node) {
-		await(ctx, s.nodes.cover(r, off))
+		if err := await(ctx, s.nodes.cover(r, off)); err != nil {
+			return 0, err
+		}
 	}
 	var piece *client.Piece
 	if !appends && w.covered == (span{}) && client.FillsPiece(off, len(w.data)) {
@@ -127,6 +139,7 @@ func (s *Tracker) endWrite(ctx *Request, h *Handle, r *pageRequest) {
 			r.pages.short = nil
 		}
 		r.phase = phaseDirect
+		delete(s.nodes.deferred, w)
 	})
 	close(w.done)
 	covers := w.covered != span{} && s.nodes.hasPages(w.node)
@@ -156,19 +169,22 @@ func (s *Tracker) withdrawWrite(ctx *Request, node uint64) (announced bool) {
 	return announced
 }
 
-// await waits until WRITEs have taken effect, or ctx has ended.
-func await(ctx context.Context, writes []*write) {
+// await waits until WRITEs have taken effect. It fails if ctx ends first.
+func await(ctx context.Context, writes []*write) error {
 	for _, w := range writes {
 		select {
 		case <-w.done:
 		case <-ctx.Done():
+			return proto.E(proto.Interrupted, "wait for", "an earlier write", "the caller was killed")
 		}
 	}
+	return nil
 }
 
 // noteRead needs nodeTable.mu.
 func (p *pageState) noteRead(ctx *Request, at span) {
 	p.read = true
+	p.spared = slices.DeleteFunc(p.spared, at.overlaps)
 	if len(p.recentReads) == maxRecentReads {
 		oldest, next := p.recentReads[0], &p.recentReads[1]
 		next.start, next.end = min(next.start, oldest.start), max(next.end, oldest.end)
@@ -202,7 +218,7 @@ func (t *nodeTable) cover(r *pageRequest, off int64) (earlier []*write) {
 	defer t.mu.Unlock()
 	r.write.covered = spanOf(r.node, uint64(off), len(r.write.data))
 	for _, other := range r.pages.requests {
-		if other.phase == phaseWriting && other.overlaps(&r.write.covered) {
+		if (other.phase == phaseWriting || other.phase == phaseDeferred) && other.overlaps(&r.write.covered) {
 			earlier = append(earlier, other.write)
 		}
 	}
@@ -238,16 +254,39 @@ func (s *Tracker) dropReread(ctx *Request, at span, reads []uint64) {
 		return
 	}
 	s.kernel.WillBlock(ctx.Number)
-	limited, cancel := context.WithTimeout(context.Background(), retryPatience)
+	// The drop may also sleep for a write-back that has yet to arrive, which must not undo the write.
+	part := span{at.node, max(at.start, whole), at.end}
+	s.dropUnlessLocked(part, retryPatience, func() bool { return slices.ContainsFunc(reads, s.kernel.InFlight) }, s.nodes.spare(part))
+}
+
+// spare protects a range of one page from write-backs, until end is called or the page is read again.
+func (t *nodeTable) spare(at span) (end func()) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	p := t.pagesOf(at.node)
+	p.spared = append(p.spared, &at)
+	return func() {
+		t.mu.Lock()
+		defer t.mu.Unlock()
+		p.spared = slices.DeleteFunc(p.spared, func(other *span) bool { return other == &at })
+	}
+}
+
+// dropUnlessLocked drops a page that a buffered WRITE may keep locked. It stops waiting when the drop is
+// asleep, unless busy says that another request can be the cause. ended follows the drop.
+func (s *Tracker) dropUnlessLocked(at span, limit time.Duration, busy func() bool, ended func()) {
+	limited, cancel := context.WithTimeout(context.Background(), limit)
 	defer cancel()
-	var dropped atomic.Bool
+	var started, dropped atomic.Bool
 	go func() {
-		s.notify(at.node, int64(whole), 1)
+		started.Store(true)
+		s.notify(at.node, int64(pageStart(at.start)), 1)
+		ended()
 		dropped.Store(true)
 		cancel()
 	}()
 	s.poll(limited, func() bool {
-		if slices.ContainsFunc(reads, s.kernel.InFlight) {
+		if !started.Load() || busy() {
 			return false
 		}
 		sending, asleep := s.notifications(at.node)

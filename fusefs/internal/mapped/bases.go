@@ -1,6 +1,7 @@
 package mapped
 
 import (
+	"cmp"
 	"hash/crc32"
 	"iter"
 	"os"
@@ -10,20 +11,22 @@ import (
 	"github.com/cespare/xxhash/v2"
 
 	"github.com/distrifs/distrifs/client"
+	"github.com/distrifs/distrifs/internal/invariant"
 	"github.com/distrifs/distrifs/internal/succession"
 )
 
 // Limits of a Table.
 const (
-	maxCopies      = 16384 // pages: 64 MiB on most machines
-	smallFilePages = 256   // larger files leave half of maxCopies to the others
-	maxGenerations = 16    // per file, before dropped ones are retired
+	maxCopyBytes   = 64 << 20
+	reserveBytes   = 8 << 20 // of those, for the pages of writes that wait for a lease
+	smallFileBytes = 1 << 20 // larger files get no copies once MaxFileBytes are in use
+	maxGenerations = 16      // per file, before dropped ones are retired
 	sumsPerBlock   = 512
 	maxSumBlocks   = 32768 // of 4 KiB each, for 64 GiB of pages
 )
 
-// MaxFilePages is how many pages of one file can have copies.
-const MaxFilePages = maxCopies / 2
+// MaxFileBytes is how much of one file can have copies.
+const MaxFileBytes = maxCopyBytes / 2
 
 // A sum has a hash of the page in its high half, because different pages often share a CRC-32C. The
 // low half has that CRC, which is all that older programs exchange in a restart, or one of these.
@@ -34,12 +37,16 @@ const (
 
 var (
 	pageSize   = uint64(os.Getpagesize())
+	maxCopies  = maxCopyBytes / int(pageSize)
 	zeroPage   = make([]byte, pageSize)
 	castagnoli = crc32.MakeTable(crc32.Castagnoli)
 )
 
 // Table holds the bases of all files, by node. Its zero value is ready to use.
 type Table struct {
+	// Limit, if not 0, lowers the bytes that copies may take outside the reserve.
+	Limit int
+
 	mu             sync.Mutex
 	files          map[uint64]*file
 	copies, blocks int
@@ -61,6 +68,7 @@ type generation struct {
 	copies  map[uint64][]byte         // by page index
 	records map[uint64]succession.Ref // of the copies
 	written map[uint64][]byte         // some of the copies, with buffered writes that their pages may lack
+	saved   map[uint64]bool           // the copies that Save made, which may have writes that their pages lack
 	sums    map[uint64]*[sumsPerBlock]uint64
 	holds   int  // by write-backs in progress
 	sealed  bool // a drop has begun
@@ -73,6 +81,7 @@ type base struct {
 	copy    []byte
 	written []byte // see generation; the same slice as copy if there are no such writes
 	sum     *uint64
+	doubted bool // it is merged under any lease
 }
 
 // Open counts a handle that can be mapped for writing. For the first one, the caller must drop the
@@ -113,6 +122,9 @@ func (t *Table) with(node uint64, fn func(*file)) {
 	defer t.mu.Unlock()
 	if f := t.files[node]; f != nil {
 		fn(f)
+		if invariant.Enabled() {
+			t.check(f)
+		}
 	}
 }
 
@@ -121,7 +133,7 @@ func (t *Table) free(f *file, g *generation) {
 	for _, r := range g.records {
 		t.records.Free(r)
 	}
-	g.copies, g.records, g.written, g.sums = nil, nil, nil, nil
+	g.copies, g.records, g.written, g.saved, g.sums = nil, nil, nil, nil, nil
 }
 
 // BeginDrop is called before all pages of a file are dropped, and completed after that.
@@ -200,7 +212,10 @@ func (t *Table) Fill(node, off uint64, data []byte, lease client.LeaseGeneration
 		pages := len(data) / int(pageSize)
 		if ok = exclusive || t.hasRoom(f, pages); ok {
 			for at, page := range byPage(off, data) {
-				t.set(f, at, page, lease)
+				t.set(f, at, page, lease, false)
+				if !exclusive && invariant.Enabled() {
+					checkCopied(f, at)
+				}
 			}
 		}
 	})
@@ -215,19 +230,23 @@ func (t *Table) Overflows() bool {
 }
 
 func (t *Table) hasRoom(f *file, pages int) bool {
-	if f.copies+pages > smallFilePages {
-		return t.copies+pages <= maxCopies/2
+	limit := cmp.Or(t.Limit, maxCopyBytes-reserveBytes)
+	if (f.copies+pages)*int(pageSize) > smallFileBytes && !t.fits(pages, MaxFileBytes) {
+		return false
 	}
-	return t.copies+pages <= maxCopies
+	return t.fits(pages, limit)
 }
 
-// set records a whole page, and reports whether it has a copy.
-func (t *Table) set(f *file, off uint64, page []byte, lease client.LeaseGeneration) (copied bool) {
+func (t *Table) fits(pages, limit int) bool { return (t.copies+pages)*int(pageSize) <= limit }
+
+// set records a whole page, and reports whether it has a copy outside the reserve.
+func (t *Table) set(f *file, off uint64, page []byte, lease client.LeaseGeneration, useReserve bool) (copied bool) {
 	if n := len(f.generations); n == 0 || f.generations[n-1].lease != lease || f.generations[n-1].sealed {
 		f.generations = append(f.generations, &generation{lease: lease, copies: map[uint64][]byte{}})
 	}
 	g, index := f.generations[len(f.generations)-1], off/pageSize
 	if older := f.find(off).gen; older != nil {
+		delete(older.saved, index)
 		if delete(older.written, index); older != g {
 			t.records.Set(older.records[index], succession.BasePage, 0)
 		}
@@ -237,6 +256,9 @@ func (t *Table) set(f *file, off uint64, page []byte, lease client.LeaseGenerati
 		copy(g.copies[index], page)
 	case t.hasRoom(f, 1):
 		t.addCopy(f, g, index, page)
+	case useReserve && t.fits(1, maxCopyBytes):
+		t.addCopy(f, g, index, page)
+		return false
 	default:
 		t.setSum(g, index, sumOf(page))
 		return false
@@ -280,11 +302,10 @@ func (f *file) find(off uint64) base {
 
 func (g *generation) find(index uint64) base {
 	if page := g.copies[index]; page != nil {
-		written := g.written[index]
-		if written == nil {
-			written = page
+		if written := g.written[index]; written != nil {
+			return base{gen: g, copy: page, written: written, doubted: true}
 		}
-		return base{gen: g, copy: page, written: written}
+		return base{gen: g, copy: page, written: page}
 	}
 	if sums := g.sums[index/sumsPerBlock]; sums != nil && sums[index%sumsPerBlock] != noSum {
 		return base{gen: g, sum: &sums[index%sumsPerBlock]}
@@ -293,17 +314,11 @@ func (g *generation) find(index uint64) base {
 }
 
 func (b base) outlived(lease client.LeaseGeneration) bool {
-	return b.gen != nil && (b.gen.lease != lease || lease == 0)
+	return b.gen != nil && (b.gen.lease != lease || lease == 0 || b.doubted)
 }
 
-// distrust makes a page be merged under any lease.
-func (b base) distrust() {
-	if b.copy != nil {
-		b.gen.lease = 0
-	}
-}
-
-// mayHave records a buffered write to a page with a copy, which the page may or may not have.
+// mayHave records a buffered write to a page with a copy, which the page may or may not have. The page
+// is merged under any lease from now on.
 func (g *generation) mayHave(off uint64, data []byte) {
 	index := off / pageSize
 	if g.written == nil {
@@ -328,38 +343,129 @@ func byPage(off uint64, data []byte) iter.Seq2[uint64, []byte] {
 	}
 }
 
-// Wrote records a buffered write. If reread is set, its pages may have been replaced by ones that
-// lack the data. It reports whether all the pages that it created have copies.
-func (t *Table) Wrote(node, off uint64, data []byte, lease client.LeaseGeneration, reread bool) (copied bool) {
+// Write is a buffered write.
+type Write struct {
+	Off    uint64
+	Data   []byte
+	Lease  client.LeaseGeneration
+	Reread bool // its pages may have been replaced by ones that lack the data
+	Waits  bool // for an exclusive lease, so its pages may take copies from the reserve
+}
+
+// Wrote records a buffered write. It reports whether all the pages that it created have copies that
+// they may keep.
+func (t *Table) Wrote(node uint64, w Write) (copied bool) {
 	copied = true
 	t.with(node, func(f *file) {
-		for at, part := range byPage(off, data) {
-			switch b := f.find(at); {
-			case reread && b.copy != nil:
-				b.gen.mayHave(at, part)
-				b.distrust()
-			case uint64(len(part)) == pageSize:
-				copied = t.set(f, at, part, lease) && copied
-			case b.copy != nil:
-				copy(b.copy[at%pageSize:], part)
-				copy(b.written[at%pageSize:], part)
-			case b.sum != nil:
-				*b.sum = unknownSum
+		for at, part := range byPage(w.Off, w.Data) {
+			if b := f.find(at); uint64(len(part)) < pageSize || w.Reread && b.copy != nil {
+				b.patch(at, part, w.Reread)
+			} else {
+				copied = t.set(f, at, part, w.Lease, w.Waits && !w.Reread) && copied
 			}
 		}
 	})
 	return copied
 }
 
-// WroteBack records that pages are clean again.
-func (t *Table) WroteBack(node, off uint64, data []byte) {
+func (b base) patch(off uint64, part []byte, reread bool) {
+	switch {
+	case b.copy != nil && reread:
+		b.gen.mayHave(off, part)
+	case b.copy != nil:
+		copy(b.copy[off%pageSize:], part)
+		copy(b.written[off%pageSize:], part)
+	case b.sum != nil:
+		*b.sum = unknownSum
+	}
+}
+
+// Unsaved returns the part of a range from the first to the last page that has only a checksum.
+func (t *Table) Unsaved(node uint64, within Range) (r Range) {
+	t.with(node, func(f *file) {
+		for off := within.Start - within.Start%pageSize; off < within.End; off += pageSize {
+			if f.find(off).sum == nil {
+				continue
+			}
+			if r.End == 0 {
+				r.Start = off
+			}
+			r.End = off + pageSize
+		}
+	})
+	return r
+}
+
+// Save replaces checksums with copies from the reserve, for pages that are about to outlive a lease.
+// current is whole pages of the file, read under that lease.
+func (t *Table) Save(node, off uint64, current []byte, lease client.LeaseGeneration) {
+	t.with(node, func(f *file) {
+		for at, page := range byPage(off, current) {
+			b := f.find(at)
+			if b.sum == nil || b.gen == &f.retired || !t.fits(1, maxCopyBytes) {
+				continue
+			}
+			if *b.sum == unknownSum && !b.outlived(lease) || matches(*b.sum, page) {
+				if b.gen.saved == nil {
+					b.gen.saved = map[uint64]bool{}
+				}
+				*b.sum, b.gen.saved[at/pageSize] = noSum, true
+				t.addCopy(f, b.gen, at/pageSize, page)
+			}
+		}
+	})
+}
+
+// NeedsRenewal reports whether a page may be cached, and only its checksum can show that it is still
+// valid under a lease.
+func (t *Table) NeedsRenewal(node, off uint64, lease client.LeaseGeneration) (needs bool) {
+	t.with(node, func(f *file) {
+		b := f.find(off)
+		needs = b.sum != nil && *b.sum != unknownSum && b.outlived(lease) && !b.gen.dropped && b.gen != &f.retired
+	})
+	return needs
+}
+
+// Renew moves such a page to the exclusive lease under which current was read, if that has its checksum.
+func (t *Table) Renew(node, off uint64, current []byte, lease client.LeaseGeneration) {
+	t.with(node, func(f *file) {
+		if b := f.find(off); b.sum != nil && matches(*b.sum, current) {
+			t.set(f, off, current, lease, false)
+		}
+	})
+}
+
+// Unknown returns the offsets of the pages under a lease whose checksums partial writes have voided.
+// While the lease holds, the file has their bases, and WroteBack can take those.
+func (t *Table) Unknown(node uint64, lease client.LeaseGeneration) (offsets []uint64) {
+	t.with(node, func(f *file) {
+		for _, g := range f.generations {
+			if g.dropped || g.lease != lease {
+				continue
+			}
+			for block, sums := range g.sums {
+				for i, sum := range sums {
+					if off := (block*sumsPerBlock + uint64(i)) * pageSize; sum == unknownSum && f.find(off).gen == g {
+						offsets = append(offsets, off)
+					}
+				}
+			}
+		}
+	})
+	return offsets
+}
+
+// WroteBack records that pages are clean again. inFile is what the file has for them after the merge.
+func (t *Table) WroteBack(node, off uint64, data, inFile []byte) {
 	t.with(node, func(f *file) {
 		for at, page := range byPage(off, data) {
+			b := f.find(at)
+			copy(b.copy, page)
+			copy(b.written, page)
+		}
+		for at, page := range byPage(off, inFile) {
 			if b := f.find(at); b.sum != nil {
 				*b.sum = sumOf(page)
-			} else {
-				copy(b.copy, page)
-				copy(b.written, page)
 			}
 		}
 	})
@@ -370,14 +476,12 @@ func (t *Table) WroteBack(node, off uint64, data []byte) {
 func (t *Table) Zeroed(node, start, end uint64, inFile bool) {
 	t.with(node, func(f *file) {
 		for _, off := range []uint64{start - start%pageSize, end - end%pageSize} {
-			b := f.find(off)
-			if b.copy != nil {
-				from, to := max(start, off)-off, min(end-off, pageSize)
-				clear(b.copy[from:to])
-				clear(b.written[from:to])
+			b, from, to := f.find(off), max(start, off)-off, min(end-off, pageSize)
+			if from < to && (inFile || b.copy != nil) {
+				b.patch(off+from, zeroPage[from:to], false)
 			}
-			if !inFile {
-				b.distrust()
+			if !inFile && b.copy != nil {
+				b.gen.mayHave(off, nil)
 			}
 		}
 	})
@@ -405,6 +509,7 @@ func (t *Table) Merge(node, off uint64, data, current []byte, lease client.Lease
 		for at, theirs := range byPage(off, current) {
 			ours, end := data[at-off:][:len(theirs)], at+uint64(len(theirs))
 			lacks := slices.ContainsFunc(written, func(r Range) bool { return r.Start < end && at < r.End })
+			before := slices.Clone(theirs)
 			switch b := f.find(at); {
 			case b.gen == nil && f.lost:
 				conflict = true
@@ -414,16 +519,18 @@ func (t *Table) Merge(node, off uint64, data, current []byte, lease client.Lease
 						theirs[i] = c
 					}
 				}
-			case !b.outlived(lease), b.sum != nil && matches(*b.sum, theirs):
-				before := slices.Clone(theirs)
-				copy(theirs, ours)
-				for _, r := range written {
-					if from, to := max(r.Start, at), min(r.End, end); from < to {
-						copy(theirs[from-at:to-at], before[from-at:])
-					}
+				if !b.gen.saved[at/pageSize] {
+					continue
 				}
+			case !b.outlived(lease), b.sum != nil && matches(*b.sum, theirs):
+				copy(theirs, ours)
 			default:
 				conflict = true
+			}
+			for _, r := range written {
+				if from, to := max(r.Start, at), min(r.End, end); from < to {
+					copy(theirs[from-at:to-at], before[from-at:])
+				}
 			}
 		}
 	})

@@ -2,8 +2,10 @@ package mapped
 
 import (
 	"bytes"
+	"slices"
 	"testing"
 
+	"github.com/distrifs/distrifs/client"
 	"github.com/distrifs/distrifs/internal/blockhash/crctest"
 	"github.com/distrifs/distrifs/proto"
 )
@@ -61,16 +63,16 @@ func TestMergeDoesNotRepeatABufferedWrite(t *testing.T) { // G3
 		{"the page has it", func(*Table) {}, "owN!", "XYZ!"},
 		{"the page lacks it", func(*Table) {}, "old!", "XYZ!"},
 		{"a store over it", func(*Table) {}, "oSN.", "XSZ."},
-		{"a second one", func(b *Table) { b.Wrote(1, 0, []byte("2"), 5, true) }, "2wN!", "XYZ!"},
-		{"stored after another write", func(b *Table) { b.Wrote(1, 1, []byte("22"), 5, false) }, "owN.", "XwN."},
+		{"a second one", func(b *Table) { b.Wrote(1, Write{Data: []byte("2"), Lease: 5, Reread: true}) }, "2wN!", "XYZ!"},
+		{"stored after another write", func(b *Table) { b.Wrote(1, Write{Off: 1, Data: []byte("22"), Lease: 5}) }, "owN.", "XwN."},
 		{"stored after zeroing", func(b *Table) { b.Zeroed(1, 1, 3, true) }, "owN.", "XwN."},
-		{"stored after a write-back", func(b *Table) { b.WroteBack(1, 0, []byte("oSS.")) }, "owN.", "XwN."},
+		{"stored after a write-back", func(b *Table) { b.WroteBack(1, 0, []byte("oSS."), nil) }, "owN.", "XwN."},
 		{"stored after a read", func(b *Table) { b.Fill(1, 0, page("oRR."), 0, false) }, "owN.", "XwN."},
 	} {
 		var b Table
 		b.Open(1)
 		b.Fill(1, 0, page("old."), 5, false)
-		b.Wrote(1, 1, []byte("wN"), 5, true)
+		b.Wrote(1, Write{Off: 1, Data: []byte("wN"), Lease: 5, Reread: true})
 		c.then(&b)
 		current := []byte("XYZ.")
 		if conflict := b.Merge(1, 0, []byte(c.ours), current, 6, nil); conflict || string(current) != c.want {
@@ -86,10 +88,10 @@ func TestPagesBeyondTheLimitNeedTheExclusiveLease(t *testing.T) {
 	filled := uint64(0)
 	for ; b.Fill(1, filled*pageSize, zeroPage, 5, false); filled++ {
 	}
-	if filled != maxCopies/2 || !b.Fill(1, filled*pageSize, zeroPage, 5, true) {
+	if filled*pageSize != 32<<20 || !b.Fill(1, filled*pageSize, zeroPage, 5, true) {
 		t.Errorf("%d pages fit under a shared lease, want %d and any number under an exclusive one", filled, maxCopies/2)
 	}
-	if b.Wrote(1, (filled+1)*pageSize, zeroPage, 5, false) {
+	if b.Wrote(1, Write{Off: (filled + 1) * pageSize, Data: zeroPage, Lease: 5}) {
 		t.Error("a written page beyond the limit is said to have a copy")
 	}
 	if !b.Fill(2, 0, zeroPage, 5, false) {
@@ -172,5 +174,90 @@ func TestMergeSeesAChangeThatKeepsTheCRC(t *testing.T) { // G3
 		if current = crctest.Blocks('O', blocks); b.Merge(1, 0, ours, current, 6, nil) || !bytes.Equal(current, ours) {
 			t.Error("the stores to an unchanged page were left out")
 		}
+	}
+}
+
+// withoutCopies returns a table whose first page has only a checksum.
+func withoutCopies() *Table {
+	b := &Table{Limit: 1}
+	b.Open(1)
+	b.Fill(1, 0, page("old."), 5, true)
+	return b
+}
+
+func TestADoubtedPageLeavesTheOthersAlone(t *testing.T) { // G3
+	b := &Table{Limit: int(pageSize)}
+	b.Open(1)
+	b.Fill(1, 0, append(page("copy"), page("sum")...), 5, true)
+	b.Wrote(1, Write{Data: []byte("w"), Lease: 5, Reread: true})
+	if !b.NeedMerge(1, 0, zeroPage, 5) || b.NeedMerge(1, pageSize, zeroPage, 5) {
+		t.Error("exactly the page that may lack the write needs a merge under the same lease")
+	}
+}
+
+func TestSaveTakesTheBaseFromTheFile(t *testing.T) { // G3
+	write := Write{Data: []byte("w"), Lease: 5}
+	for _, c := range []struct {
+		name       string
+		wrote      bool
+		lease      client.LeaseGeneration
+		file, want string
+	}{
+		{"checksum", false, 6, "old.", "wNd!"},
+		{"another checksum", false, 6, "Old.", "XNd."},
+		{"voided checksum", true, 5, "old.", "XNd!"},
+		{"voided under another lease", true, 6, "old.", "XNd."},
+	} {
+		b := withoutCopies()
+		if c.wrote {
+			b.Wrote(1, write)
+		}
+		b.Save(1, 0, page(c.file), c.lease)
+		if c.wrote {
+			b.Wrote(1, write)
+		}
+		current := []byte("XNd.")
+		if conflict := b.Merge(1, 0, []byte("wld!"), current, 7, nil); string(current) != c.want || conflict != (c.want == "XNd.") {
+			t.Errorf("%s: %q, conflict %v; want %q", c.name, current, conflict, c.want)
+		}
+	}
+}
+
+func TestRenewedChecksumsPassToASuccessor(t *testing.T) { // G3
+	b, successor := withoutCopies(), new(Table)
+	b.Wrote(1, Write{Data: []byte("w"), Lease: 5})
+	if got := b.Unknown(1, 5); !slices.Equal(got, []uint64{0}) || b.Unknown(1, 6) != nil {
+		t.Fatalf("the voided checksums are at %v", got)
+	}
+	b.WroteBack(1, 0, page("wld."), page("wld."))
+	successor.Open(1)
+	successor.Import(1, b.Export(1))
+	if current := page("wld."); successor.Merge(1, 0, page("wld!"), current, 1, nil) || current[3] != '!' {
+		t.Error("the store is lost")
+	}
+}
+
+func TestRenewedPageTakesAPartialWrite(t *testing.T) { // G3
+	for file, wantMerge := range map[string]bool{"old.": false, "NEW.": true} {
+		b := withoutCopies()
+		if b.NeedsRenewal(1, 0, 5) || !b.NeedsRenewal(1, 0, 6) {
+			t.Error("a renewal is due exactly under another lease")
+		}
+		b.Renew(1, 0, page(file), 6)
+		b.Wrote(1, Write{Data: []byte("w"), Lease: 6})
+		if got := b.NeedMerge(1, 0, zeroPage, 6); got != wantMerge {
+			t.Errorf("the file has %q, and the page needs a merge: %v", file, got)
+		}
+	}
+}
+
+func TestCopiesAreBoundedInBytes(t *testing.T) {
+	var b Table
+	for node := range uint64(80) {
+		b.Open(node)
+		b.Wrote(node, Write{Data: make([]byte, 1<<20), Lease: 5, Waits: true})
+	}
+	if got := b.copies * int(pageSize); got != 64<<20 {
+		t.Errorf("the copies take %d bytes", got)
 	}
 }

@@ -8,13 +8,17 @@
 //
 // # Invariants
 //
-//   - Copies take at most maxCopies pages. Beyond that a base is only a checksum, and the caller
-//     must keep the exclusive lease until the page is dropped. No merge is needed then, at any size.
+//   - Copies take at most maxCopyBytes. Beyond that a base is only a checksum, and the caller must keep
+//     the exclusive lease until the page is dropped. No merge is needed then, at any size.
+//   - While that lease holds, the file itself has the base. So the few pages that a recall cannot write
+//     back, because a write to them waits for the recall, get copies from a reserve (Save).
 //   - A buffered write is no store: merged again, it would undo later writes of other clients. If a
 //     page may lack one, its copy gets a second version with it, and a store differs from both.
 //     That version does not pass to a successor.
-//   - A page with only a checksum outlives its lease only if the session expires. It is still
-//     written if no other client has changed that page.
+//   - A page with only a checksum outlives its lease only if the session expires or the mount restarts.
+//     It is still written if the file's page has that checksum. A partial write voids the checksum, so
+//     the caller computes those again before a restart (Unknown), and moves an older page to the present
+//     lease before it writes to part of it (Renew).
 //   - A base outlasts its page, because before Linux 6.16 a drop does not wait for a write-back. It
 //     is reduced to a checksum only when room is short, another drop has passed, and no write-back
 //     holds it. So even a write-back that is later than that cannot undo another client's write.
