@@ -72,6 +72,8 @@ type Files interface {
 	// WriteBack writes and commits a file's dirty data, retrying until that is done or has failed
 	// for good.
 	WriteBack(ino proto.InodeID)
+	// HasDirtyData reports whether WriteBack has left data to write or commit. Only checks call it.
+	HasDirtyData(ino proto.InodeID) bool
 	// Relocate invalidates a file's chunk locations, which other clients may now change.
 	Relocate(ino proto.InodeID)
 	// InUse reports whether a file or directory is open.

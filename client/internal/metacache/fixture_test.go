@@ -11,6 +11,7 @@ import (
 	"github.com/distrifs/distrifs/client/fstypes"
 	"github.com/distrifs/distrifs/client/internal/writeback"
 	"github.com/distrifs/distrifs/internal/boottime"
+	"github.com/distrifs/distrifs/internal/invariant/invarianttest"
 	"github.com/distrifs/distrifs/internal/posix"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
@@ -20,6 +21,8 @@ const (
 	leaseTime = 8 * time.Second
 	doubtTime = 2 * time.Second
 )
+
+func TestMain(m *testing.M) { invarianttest.Main(m) }
 
 var root fstypes.Cred
 
@@ -40,6 +43,7 @@ type fakes struct {
 	ops        []*pb.ChangeBehind
 	locks      []*pb.Lock
 	full       bool
+	dirty      bool
 }
 
 func (f *fakes) log(call string) {
@@ -81,15 +85,16 @@ func (f *fakes) AwaitReturned(context.Context) error {
 	return nil
 }
 
-func (f *fakes) IsOpen(proto.InodeID) bool   { return false }
-func (f *fakes) SendReturned()               {}
-func (f *fakes) WriteBack(proto.InodeID)     { f.log("write back") }
-func (f *fakes) Relocate(proto.InodeID)      { f.log("relocate") }
-func (f *fakes) InUse(proto.InodeID) bool    { return false }
-func (f *fakes) Deleted(proto.InodeID)       { f.log("deleted") }
-func (f *fakes) HasRoom() bool               { return !f.full }
-func (f *fakes) MasterFull() bool            { return false }
-func (f *fakes) Drain(context.Context) error { f.log("drain"); return nil }
+func (f *fakes) IsOpen(proto.InodeID) bool       { return false }
+func (f *fakes) SendReturned()                   {}
+func (f *fakes) WriteBack(proto.InodeID)         { f.log("write back") }
+func (f *fakes) Relocate(proto.InodeID)          { f.log("relocate") }
+func (f *fakes) HasDirtyData(proto.InodeID) bool { return f.dirty }
+func (f *fakes) InUse(proto.InodeID) bool        { return false }
+func (f *fakes) Deleted(proto.InodeID)           { f.log("deleted") }
+func (f *fakes) HasRoom() bool                   { return !f.full }
+func (f *fakes) MasterFull() bool                { return false }
+func (f *fakes) Drain(context.Context) error     { f.log("drain"); return nil }
 
 func (f *fakes) Expire() ([]*pb.ChangeBehind, uint64) { return f.ops, 0 }
 

@@ -59,10 +59,6 @@ func (c *Cache) validRanges(ino proto.InodeID) *rangeLease {
 	return nil
 }
 
-// unprivilegedFile reports whether a range lease proves that a file has neither set-ID bits nor
-// capabilities.
-func (c *Cache) unprivilegedFile(ino proto.InodeID) bool { return c.validRanges(ino) != nil }
-
 // WriteLease reports whether the client has any lease on all of a file, or a range lease. Either may
 // be invalid or being recalled.
 func (c *Cache) WriteLease(ino proto.InodeID) (whole, ranges bool) {

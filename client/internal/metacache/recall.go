@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"github.com/distrifs/distrifs/client/fstypes"
+	"github.com/distrifs/distrifs/internal/invariant"
 	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
@@ -138,6 +139,9 @@ func (c *Cache) process(files Files, l *lease) {
 			})
 			for !r.lost && c.handOverLocks(c.ctx, l) != nil && c.ctx.Err() == nil {
 			}
+		}
+		if invariant.Enabled() {
+			checkReturnable(c, files, l)
 		}
 		if r.keep == keep || c.ctx.Err() != nil { // otherwise the master has asked for more
 			break

@@ -5,6 +5,7 @@ import (
 
 	"github.com/distrifs/distrifs/client/internal/wire"
 	"github.com/distrifs/distrifs/client/internal/writeback"
+	"github.com/distrifs/distrifs/internal/invariant"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
@@ -16,6 +17,9 @@ import (
 // enqueue appends an operation that the cache already shows. c.mu is held.
 func (c *Cache) enqueue(op *pb.ChangeBehind) writeback.Mark {
 	return c.cfg.Queue.Append(op, writeback.ChangesOf(op, func(ino proto.InodeID) uint64 {
+		if invariant.Enabled() {
+			checkQueuable(ino, c.held[ino])
+		}
 		if l := c.held[ino]; l != nil {
 			return l.attr.Change
 		}

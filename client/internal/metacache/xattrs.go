@@ -67,7 +67,8 @@ func (c *Cache) Xattr(cred fstypes.Cred, ino proto.InodeID, name string, mask ui
 	l := c.usable(ino)
 	if l == nil {
 		dir, searchable := c.searchAttr(ino)
-		absent := searchable && dir.Plain && maskOf(name) != 0 || name == proto.CapabilityXattr && c.unprivilegedFile(ino)
+		// A file with capabilities gets no range lease.
+		absent := searchable && dir.Plain && maskOf(name) != 0 || name == proto.CapabilityXattr && c.validRanges(ino) != nil
 		return nil, false, mask == posix.Read && absent
 	}
 	if !l.permitsXattr(cred, name, mask) {

@@ -24,6 +24,7 @@ import (
 	"github.com/distrifs/distrifs/client/internal/wire"
 	"github.com/distrifs/distrifs/client/internal/writeback"
 	"github.com/distrifs/distrifs/internal/hostflags"
+	"github.com/distrifs/distrifs/internal/invariant/invarianttest"
 	"github.com/distrifs/distrifs/pipeline"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
@@ -31,7 +32,7 @@ import (
 
 func TestMain(m *testing.M) {
 	pipeline.PoisonBuffers(true) // a use after release then returns wrong bytes
-	os.Exit(m.Run())
+	invarianttest.Main(m)
 }
 
 // fixture is a Table without leases on an in-memory cluster. Nothing commits periodically.

@@ -10,6 +10,7 @@ import (
 	"github.com/distrifs/distrifs/client/internal/commit"
 	"github.com/distrifs/distrifs/client/internal/wire"
 	"github.com/distrifs/distrifs/client/internal/writeback"
+	"github.com/distrifs/distrifs/internal/invariant"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -132,6 +133,9 @@ func (i *Inode) plan(why commit.Reason) *plan {
 	p.Modified, p.complete = i.modified, !i.anyStream((*stream).isBuffering)
 	for _, index := range p.Indexes {
 		p.streams = append(p.streams, i.streams[index])
+	}
+	if invariant.Enabled() {
+		p.checkAcknowledged()
 	}
 	i.growth.Syncs = p.Syncs
 	if i.growth.Marked {

@@ -10,6 +10,7 @@ import (
 	"github.com/distrifs/distrifs/client/internal/unsynced"
 	"github.com/distrifs/distrifs/client/internal/window"
 	"github.com/distrifs/distrifs/internal/blockset"
+	"github.com/distrifs/distrifs/internal/invariant"
 	"github.com/distrifs/distrifs/pipeline"
 	"github.com/distrifs/distrifs/proto"
 )
@@ -185,6 +186,9 @@ func (st *stream) work() {
 // send passes the next extent to the chain. It releases the mutex meanwhile.
 func (st *stream) send() {
 	i, e, loc := st.ino, st.queue[st.next], st.loc
+	if invariant.Enabled() {
+		st.checkSendable()
+	}
 	if err := loc.Writable("write"); err != nil {
 		st.failure, st.failedAt = err, loc
 		return

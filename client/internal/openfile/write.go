@@ -11,6 +11,7 @@ import (
 	"github.com/distrifs/distrifs/client/internal/credit"
 	"github.com/distrifs/distrifs/client/internal/session"
 	"github.com/distrifs/distrifs/client/internal/wire"
+	"github.com/distrifs/distrifs/internal/invariant"
 	"github.com/distrifs/distrifs/pipeline"
 	"github.com/distrifs/distrifs/proto"
 )
@@ -112,6 +113,9 @@ func (h *Handle) buffer(ctx context.Context, w Write, pin fstypes.Pin) (n int, e
 	}
 	defer i.writing.release()
 	i.writesLeased = pin.Held && !pin.Partial
+	if pin.Held && invariant.Enabled() {
+		i.checkLeased(ctx)
+	}
 	off, err := h.place(ctx, w, pin)
 	if err != nil {
 		return 0, err
