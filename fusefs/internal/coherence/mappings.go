@@ -114,7 +114,7 @@ func (s *Tracker) saveBases(ctx context.Context, node uint64) {
 		w := r.write
 		at := mapped.Range{Start: w.start, End: w.end}
 		if !w.back { // its other pages are gone
-			at.Start = pageStart(w.end - 1)
+			at.Start = w.lastPage().start
 		}
 		r.pages.saving.Lock()
 		if at = s.bases.Unsaved(node, at); at.End > 0 {

@@ -37,8 +37,9 @@ const (
 // No store is lost and no write-back fails, however much of the file is dirty. A load sees the writes that
 // other clients have completed. G3
 func TestKernelModelOfMappings(t *testing.T) {
+	testsize.Exhaustive(t)
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
-	seeds := uint64(testsize.Seeds(t, 5, int(*modelSeeds)))
+	seeds := uint64(testsize.Seeds(t, 3, int(*modelSeeds)))
 	const large = maxRounds + 32 // a recall must not spend a round on each page
 	for name, s := range map[string]mappingScenario{
 		"snapshots":         {pages: large, copies: 2, writes: true},

@@ -319,16 +319,17 @@ func (v revocation) mayBlockOtherPages(r *pageRequest) bool {
 
 // dropAround drops the pages that none of the requests keeps locked.
 func (v revocation) dropAround(skipped []*pageRequest, abandoned *atomic.Bool) fuse.Status {
-	var locked, doubtful []span
+	var locked, around []span
+	var doubtful []*write
 	for _, r := range skipped {
-		switch last := (span{v.id, pageStart(r.end - 1), r.end}); {
+		switch last := r.lastPage(); {
 		case r.write == nil || r.write.back || v.leaseLost:
 			locked = append(locked, r.span)
 		case r.end-max(r.start, last.start) < uint64(kernelPage): // see dropReread
-			doubtful = append(doubtful, last)
+			doubtful, around = append(doubtful, r.write), append(around, last)
 		}
 	}
-	around := slices.Concat(locked, doubtful)
+	around = append(around, locked...)
 	slices.SortFunc(around, func(a, b span) int { return cmp.Compare(a.start, b.start) })
 	from := uint64(0)
 	for _, at := range around {
@@ -341,17 +342,17 @@ func (v revocation) dropAround(skipped []*pageRequest, abandoned *atomic.Bool) f
 		return fuse.EINTR
 	}
 	status := v.notify(v.id, int64(from), 0)
-	for _, at := range doubtful {
+	for _, w := range doubtful {
+		at := w.lastPage()
+		unlocked := func() (is bool) {
+			v.nodes.with(v.id, func(*nodeState) { is = w.unlocked })
+			return is
+		}
 		if !slices.ContainsFunc(locked, func(l span) bool { return l.overlaps(&at) }) {
-			v.dropUnlessLocked(at, lockedPageTimeout, func() bool { return v.nodes.writingBack(at) }, func() {})
+			v.dropUnlessLocked(at, lockedPageTimeout, unlocked, func() {})
 		}
 	}
 	return status
-}
-
-// writingBack reports whether the kernel waits for a write-back in a range.
-func (t *nodeTable) writingBack(at span) bool {
-	return slices.ContainsFunc(t.requestsIn(at.node, phaseWriting), func(r *pageRequest) bool { return r.write.back && r.overlaps(&at) })
 }
 
 func pageStart(off uint64) uint64 { return off &^ uint64(kernelPage-1) }

@@ -33,20 +33,29 @@ const (
 // write is a WRITE in progress.
 type write struct {
 	span
-	file    File
-	data    []byte
-	back    bool                   // a write-back of mapped pages
-	copied  bool                   // the pages that it fills have copies
-	lease   client.LeaseGeneration // under which their bases were recorded; of a write-back, the exclusive one that it found
-	reread  bool                   // its pages may have been read again before it took effect
-	reads   []uint64               // such READs, which may still have the pages locked
-	covered span                   // where write-backs must not undo it
-	gap     span                   // see repairGap
-	spares  []mapped.Range         // what the earlier WRITEs of a write-back cover
-	earlier []*write               // what a write-back waits for
-	hurry   chan struct{}          // asks for an early reply; nil if there can be none. Guarded by nodeTable.mu
-	done    chan struct{}
+	file     File
+	data     []byte
+	back     bool                   // a write-back of mapped pages
+	copied   bool                   // the pages that it fills have copies
+	lease    client.LeaseGeneration // under which their bases were recorded; of a write-back, the exclusive one that it found
+	reread   bool                   // its pages may have been read again before it took effect
+	unlocked bool                   // its last page is being written back, so it has not kept that locked. Guarded by nodeTable.mu
+	reads    []uint64               // such READs, which may still have the pages locked
+	covered  span                   // where write-backs must not undo it
+	gap      span                   // see repairGap
+	spares   []mapped.Range         // what the earlier WRITEs of a write-back cover
+	earlier  []*write               // what a write-back waits for
+	hurry    chan struct{}          // asks for an early reply; nil if there can be none. Guarded by nodeTable.mu
+	done     chan struct{}
 }
+
+// noteBeside records that the kernel waits for another WRITE too. nodeTable.mu is held.
+func (w *write) noteBeside(other *write) {
+	w.unlocked = w.unlocked || other.back && other.overlaps(new(w.lastPage()))
+}
+
+// lastPage returns the end of a range, from the start of the page.
+func (s *span) lastPage() span { return span{s.node, pageStart(s.end - 1), s.end} }
 
 // recentRead is a READ since the last buffered WRITE.
 type recentRead struct {
