@@ -4,7 +4,6 @@ import (
 	"context"
 	"slices"
 
-	"github.com/distrifs/distrifs/fusefs/internal/mapped"
 	"github.com/distrifs/distrifs/internal/syncx"
 )
 
@@ -16,16 +15,22 @@ import (
 // effect under the next lease. The kernel takes its data for written, so every request that could
 // notice waits for it. A failure is reported by the next fsync or close of each handle.
 
-// maxDeferredBytes is as much as a file can have dirty without the exclusive lease. Further
-// write-backs keep their pages.
-const maxDeferredBytes = mapped.MaxFileBytes
+const (
+	// Write-backs beyond these limits keep their pages. The kernel sends those of a recall one by one, so
+	// their number also bounds how long the first one waits.
+	maxDeferredBytes = 4 << 20
+	maxDeferred      = 256
+	// maxAcquiring is how many write-backs of a file ask for its lease at once. All would wake at each
+	// change of a lease, and time out together although the file makes progress.
+	maxAcquiring = 8
+)
 
 // AllNodes selects the write-backs of all files.
 const AllNodes = 0
 
 // serveWriteBack serves a WRITE of mapped pages.
 func (s *Tracker) serveWriteBack(ctx *Request, h *Handle, w *write, prepare, finish func() error) error {
-	hurry, size := make(chan struct{}, 1), int64(max(len(w.data), kernelPage))
+	hurry, size := make(chan struct{}, 1), int64(max(len(w.data), maxDeferredBytes/maxDeferred))
 	if s.deferrable.Add(size) <= maxDeferredBytes && ctx.Defer != nil {
 		w.hurry = hurry
 	}
@@ -71,6 +76,11 @@ func (s *Tracker) writeBackOrDefer(ctx *Request, h *Handle, r *pageRequest, earl
 	var done func() // set before the write-back is deferred
 	go func() {
 		awaitFully(earlier)
+		if w.lease == 0 {
+			slots := s.nodes.acquiringSlots(r.pages)
+			slots <- struct{}{}
+			defer func() { <-slots }()
+		}
 		err := s.writeBack(context.Background(), h, r, func() error {
 			if s.nodes.keepRequest(r) {
 				return finish()
@@ -95,6 +105,15 @@ func (s *Tracker) writeBackOrDefer(ctx *Request, h *Handle, r *pageRequest, earl
 	}
 	done()
 	return <-result
+}
+
+func (t *nodeTable) acquiringSlots(p *pageState) chan struct{} {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if p.acquiring == nil {
+		p.acquiring = make(chan struct{}, maxAcquiring)
+	}
+	return p.acquiring
 }
 
 // keepRequest rules out an early reply to a write-back. It returns false if there has been one.

@@ -42,9 +42,10 @@ type pageState struct {
 	short     *shortRead // changes of the size wait for it; may be nil
 
 	// See mappings.go and deferred.go.
-	saving     sync.Mutex // orders saveBases against the writes that change bases
-	writeBacks uint64     // so far
-	failure    error      // of the last deferred one that failed
+	saving     sync.Mutex    // orders saveBases against the writes that change bases
+	acquiring  chan struct{} // slots; see maxAcquiring
+	writeBacks uint64        // so far
+	failure    error         // of the last deferred one that failed
 	failures   uint64
 
 	// Pages without a lease may exist while dropped is less than stale.
