@@ -105,6 +105,11 @@ var levelScripts = []struct {
 		rm -r spread/{1..40}; test $(ls spread/.snapshots/s/*/file | wc -l) = 40
 		distrifs policy get $HERE/tiered | grep 'cold-label "hdd" after 7d'; echo more >>tiered; sync tiered
 		`},
+	{proto.FeatureLevel16, `
+		echo old >edited; sed -i s/old/new/ edited; echo closed >unsynced
+		`, `
+		test "$(cat edited unsynced | xargs)" = "new closed"; sed -i s/new/newer/ edited; sync .; grep -x newer edited
+		`},
 }
 
 // spareDisk is a second disk of the first chunkserver, from level 14 on.
