@@ -1466,6 +1466,7 @@ type NodeCommand struct {
 	//	*NodeCommand_DrainDisk
 	//	*NodeCommand_ListDisk
 	//	*NodeCommand_Sync
+	//	*NodeCommand_CheckFilled
 	Command isNodeCommand_Command `protobuf_oneof:"command"`
 	// For a chunkserver with credentials: on the first command of a stream, and after each change.
 	Security *NodeSecurity `protobuf:"bytes,13,opt,name=security,proto3" json:"security,omitempty"`
@@ -1735,6 +1736,15 @@ func (x *NodeCommand) GetSync() *SyncReplicas {
 	return nil
 }
 
+func (x *NodeCommand) GetCheckFilled() *CheckFilled {
+	if x != nil {
+		if x, ok := x.Command.(*NodeCommand_CheckFilled); ok {
+			return x.CheckFilled
+		}
+	}
+	return nil
+}
+
 func (x *NodeCommand) GetSecurity() *NodeSecurity {
 	if x != nil {
 		return x.Security
@@ -1852,6 +1862,10 @@ type NodeCommand_Sync struct {
 	Sync *SyncReplicas `protobuf:"bytes,240,opt,name=sync,proto3,oneof"` // releases up to 0.4.0 answer NotSupported
 }
 
+type NodeCommand_CheckFilled struct {
+	CheckFilled *CheckFilled `protobuf:"bytes,241,opt,name=check_filled,json=checkFilled,proto3,oneof"` // likewise
+}
+
 func (*NodeCommand_SetVersion) isNodeCommand_Command() {}
 
 func (*NodeCommand_Copy) isNodeCommand_Command() {}
@@ -1897,6 +1911,8 @@ func (*NodeCommand_DrainDisk) isNodeCommand_Command() {}
 func (*NodeCommand_ListDisk) isNodeCommand_Command() {}
 
 func (*NodeCommand_Sync) isNodeCommand_Command() {}
+
+func (*NodeCommand_CheckFilled) isNodeCommand_Command() {}
 
 // QueryReplica changes nothing. Its result has the replica's state, or none if there is no replica.
 type QueryReplica struct {
@@ -1996,6 +2012,76 @@ func (x *SyncReplicas) GetVersions() []uint64 {
 	return nil
 }
 
+// CheckFilled asks whether a replica shows no trace of a lost append between two offsets. Such an
+// append leaves the replica short, or leaves zeros up to the end of a sector. It changes nothing.
+type CheckFilled struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Chunk         uint64                 `protobuf:"varint,1,opt,name=chunk,proto3" json:"chunk,omitempty"`
+	Version       uint64                 `protobuf:"varint,2,opt,name=version,proto3" json:"version,omitempty"`
+	Start         uint64                 `protobuf:"varint,3,opt,name=start,proto3" json:"start,omitempty"`
+	End           uint64                 `protobuf:"varint,4,opt,name=end,proto3" json:"end,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CheckFilled) Reset() {
+	*x = CheckFilled{}
+	mi := &file_node_proto_msgTypes[17]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CheckFilled) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CheckFilled) ProtoMessage() {}
+
+func (x *CheckFilled) ProtoReflect() protoreflect.Message {
+	mi := &file_node_proto_msgTypes[17]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CheckFilled.ProtoReflect.Descriptor instead.
+func (*CheckFilled) Descriptor() ([]byte, []int) {
+	return file_node_proto_rawDescGZIP(), []int{17}
+}
+
+func (x *CheckFilled) GetChunk() uint64 {
+	if x != nil {
+		return x.Chunk
+	}
+	return 0
+}
+
+func (x *CheckFilled) GetVersion() uint64 {
+	if x != nil {
+		return x.Version
+	}
+	return 0
+}
+
+func (x *CheckFilled) GetStart() uint64 {
+	if x != nil {
+		return x.Start
+	}
+	return 0
+}
+
+func (x *CheckFilled) GetEnd() uint64 {
+	if x != nil {
+		return x.End
+	}
+	return 0
+}
+
 // ProbePeer has a chunkserver send a large frame to another's data port and fetch one, on new TCP
 // connections. It touches no disk. Timeout: that failed, for whatever reason, or took too long.
 type ProbePeer struct {
@@ -2008,7 +2094,7 @@ type ProbePeer struct {
 
 func (x *ProbePeer) Reset() {
 	*x = ProbePeer{}
-	mi := &file_node_proto_msgTypes[17]
+	mi := &file_node_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2020,7 +2106,7 @@ func (x *ProbePeer) String() string {
 func (*ProbePeer) ProtoMessage() {}
 
 func (x *ProbePeer) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[17]
+	mi := &file_node_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2033,7 +2119,7 @@ func (x *ProbePeer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ProbePeer.ProtoReflect.Descriptor instead.
 func (*ProbePeer) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{17}
+	return file_node_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *ProbePeer) GetPeer() *Replica {
@@ -2065,7 +2151,7 @@ type CompareReplicas struct {
 
 func (x *CompareReplicas) Reset() {
 	*x = CompareReplicas{}
-	mi := &file_node_proto_msgTypes[18]
+	mi := &file_node_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2077,7 +2163,7 @@ func (x *CompareReplicas) String() string {
 func (*CompareReplicas) ProtoMessage() {}
 
 func (x *CompareReplicas) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[18]
+	mi := &file_node_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2090,7 +2176,7 @@ func (x *CompareReplicas) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CompareReplicas.ProtoReflect.Descriptor instead.
 func (*CompareReplicas) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{18}
+	return file_node_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *CompareReplicas) GetChunk() uint64 {
@@ -2132,7 +2218,7 @@ type MeasureReplicas struct {
 
 func (x *MeasureReplicas) Reset() {
 	*x = MeasureReplicas{}
-	mi := &file_node_proto_msgTypes[19]
+	mi := &file_node_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2144,7 +2230,7 @@ func (x *MeasureReplicas) String() string {
 func (*MeasureReplicas) ProtoMessage() {}
 
 func (x *MeasureReplicas) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[19]
+	mi := &file_node_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2157,7 +2243,7 @@ func (x *MeasureReplicas) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MeasureReplicas.ProtoReflect.Descriptor instead.
 func (*MeasureReplicas) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{19}
+	return file_node_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *MeasureReplicas) GetBuckets() uint32 {
@@ -2186,7 +2272,7 @@ type ReplicaSpace struct {
 
 func (x *ReplicaSpace) Reset() {
 	*x = ReplicaSpace{}
-	mi := &file_node_proto_msgTypes[20]
+	mi := &file_node_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2198,7 +2284,7 @@ func (x *ReplicaSpace) String() string {
 func (*ReplicaSpace) ProtoMessage() {}
 
 func (x *ReplicaSpace) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[20]
+	mi := &file_node_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2211,7 +2297,7 @@ func (x *ReplicaSpace) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaSpace.ProtoReflect.Descriptor instead.
 func (*ReplicaSpace) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{20}
+	return file_node_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *ReplicaSpace) GetBuckets() uint32 {
@@ -2247,7 +2333,7 @@ type ReplicaDifference struct {
 
 func (x *ReplicaDifference) Reset() {
 	*x = ReplicaDifference{}
-	mi := &file_node_proto_msgTypes[21]
+	mi := &file_node_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2259,7 +2345,7 @@ func (x *ReplicaDifference) String() string {
 func (*ReplicaDifference) ProtoMessage() {}
 
 func (x *ReplicaDifference) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[21]
+	mi := &file_node_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2272,7 +2358,7 @@ func (x *ReplicaDifference) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaDifference.ProtoReflect.Descriptor instead.
 func (*ReplicaDifference) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{21}
+	return file_node_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *ReplicaDifference) GetBlocks() uint32 {
@@ -2313,7 +2399,7 @@ type SetVersion struct {
 
 func (x *SetVersion) Reset() {
 	*x = SetVersion{}
-	mi := &file_node_proto_msgTypes[22]
+	mi := &file_node_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2325,7 +2411,7 @@ func (x *SetVersion) String() string {
 func (*SetVersion) ProtoMessage() {}
 
 func (x *SetVersion) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[22]
+	mi := &file_node_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2338,7 +2424,7 @@ func (x *SetVersion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetVersion.ProtoReflect.Descriptor instead.
 func (*SetVersion) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{22}
+	return file_node_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *SetVersion) GetChunk() uint64 {
@@ -2431,7 +2517,7 @@ type CopyChunk struct {
 
 func (x *CopyChunk) Reset() {
 	*x = CopyChunk{}
-	mi := &file_node_proto_msgTypes[23]
+	mi := &file_node_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2443,7 +2529,7 @@ func (x *CopyChunk) String() string {
 func (*CopyChunk) ProtoMessage() {}
 
 func (x *CopyChunk) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[23]
+	mi := &file_node_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2456,7 +2542,7 @@ func (x *CopyChunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopyChunk.ProtoReflect.Descriptor instead.
 func (*CopyChunk) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{23}
+	return file_node_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *CopyChunk) GetChunk() uint64 {
@@ -2564,7 +2650,7 @@ type ReserveBlocks struct {
 
 func (x *ReserveBlocks) Reset() {
 	*x = ReserveBlocks{}
-	mi := &file_node_proto_msgTypes[24]
+	mi := &file_node_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2576,7 +2662,7 @@ func (x *ReserveBlocks) String() string {
 func (*ReserveBlocks) ProtoMessage() {}
 
 func (x *ReserveBlocks) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[24]
+	mi := &file_node_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2589,7 +2675,7 @@ func (x *ReserveBlocks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReserveBlocks.ProtoReflect.Descriptor instead.
 func (*ReserveBlocks) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{24}
+	return file_node_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *ReserveBlocks) GetChunk() uint64 {
@@ -2632,7 +2718,7 @@ type ReleaseBlocks struct {
 
 func (x *ReleaseBlocks) Reset() {
 	*x = ReleaseBlocks{}
-	mi := &file_node_proto_msgTypes[25]
+	mi := &file_node_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2644,7 +2730,7 @@ func (x *ReleaseBlocks) String() string {
 func (*ReleaseBlocks) ProtoMessage() {}
 
 func (x *ReleaseBlocks) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[25]
+	mi := &file_node_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2657,7 +2743,7 @@ func (x *ReleaseBlocks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseBlocks.ProtoReflect.Descriptor instead.
 func (*ReleaseBlocks) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{25}
+	return file_node_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *ReleaseBlocks) GetChunk() uint64 {
@@ -2686,7 +2772,7 @@ type FindTails struct {
 
 func (x *FindTails) Reset() {
 	*x = FindTails{}
-	mi := &file_node_proto_msgTypes[26]
+	mi := &file_node_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2698,7 +2784,7 @@ func (x *FindTails) String() string {
 func (*FindTails) ProtoMessage() {}
 
 func (x *FindTails) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[26]
+	mi := &file_node_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2711,7 +2797,7 @@ func (x *FindTails) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FindTails.ProtoReflect.Descriptor instead.
 func (*FindTails) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{26}
+	return file_node_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *FindTails) GetChunks() []uint64 {
@@ -2741,7 +2827,7 @@ type TrimReplica struct {
 
 func (x *TrimReplica) Reset() {
 	*x = TrimReplica{}
-	mi := &file_node_proto_msgTypes[27]
+	mi := &file_node_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2753,7 +2839,7 @@ func (x *TrimReplica) String() string {
 func (*TrimReplica) ProtoMessage() {}
 
 func (x *TrimReplica) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[27]
+	mi := &file_node_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2766,7 +2852,7 @@ func (x *TrimReplica) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TrimReplica.ProtoReflect.Descriptor instead.
 func (*TrimReplica) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{27}
+	return file_node_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *TrimReplica) GetChunk() uint64 {
@@ -2806,7 +2892,7 @@ type EncodeChunk struct {
 
 func (x *EncodeChunk) Reset() {
 	*x = EncodeChunk{}
-	mi := &file_node_proto_msgTypes[28]
+	mi := &file_node_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2818,7 +2904,7 @@ func (x *EncodeChunk) String() string {
 func (*EncodeChunk) ProtoMessage() {}
 
 func (x *EncodeChunk) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[28]
+	mi := &file_node_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2831,7 +2917,7 @@ func (x *EncodeChunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EncodeChunk.ProtoReflect.Descriptor instead.
 func (*EncodeChunk) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{28}
+	return file_node_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *EncodeChunk) GetChunk() uint64 {
@@ -2878,7 +2964,7 @@ type MendChunk struct {
 
 func (x *MendChunk) Reset() {
 	*x = MendChunk{}
-	mi := &file_node_proto_msgTypes[29]
+	mi := &file_node_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2890,7 +2976,7 @@ func (x *MendChunk) String() string {
 func (*MendChunk) ProtoMessage() {}
 
 func (x *MendChunk) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[29]
+	mi := &file_node_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2903,7 +2989,7 @@ func (x *MendChunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MendChunk.ProtoReflect.Descriptor instead.
 func (*MendChunk) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{29}
+	return file_node_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *MendChunk) GetChunk() uint64 {
@@ -2947,7 +3033,7 @@ type DeleteChunk struct {
 
 func (x *DeleteChunk) Reset() {
 	*x = DeleteChunk{}
-	mi := &file_node_proto_msgTypes[30]
+	mi := &file_node_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2959,7 +3045,7 @@ func (x *DeleteChunk) String() string {
 func (*DeleteChunk) ProtoMessage() {}
 
 func (x *DeleteChunk) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[30]
+	mi := &file_node_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2972,7 +3058,7 @@ func (x *DeleteChunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteChunk.ProtoReflect.Descriptor instead.
 func (*DeleteChunk) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{30}
+	return file_node_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *DeleteChunk) GetChunk() uint64 {
@@ -3019,7 +3105,7 @@ type DeleteFreed struct {
 
 func (x *DeleteFreed) Reset() {
 	*x = DeleteFreed{}
-	mi := &file_node_proto_msgTypes[31]
+	mi := &file_node_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3031,7 +3117,7 @@ func (x *DeleteFreed) String() string {
 func (*DeleteFreed) ProtoMessage() {}
 
 func (x *DeleteFreed) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[31]
+	mi := &file_node_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3044,7 +3130,7 @@ func (x *DeleteFreed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteFreed.ProtoReflect.Descriptor instead.
 func (*DeleteFreed) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{31}
+	return file_node_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *DeleteFreed) GetChunks() []uint64 {
@@ -3084,7 +3170,7 @@ type DeleteQuarantined struct {
 
 func (x *DeleteQuarantined) Reset() {
 	*x = DeleteQuarantined{}
-	mi := &file_node_proto_msgTypes[32]
+	mi := &file_node_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3096,7 +3182,7 @@ func (x *DeleteQuarantined) String() string {
 func (*DeleteQuarantined) ProtoMessage() {}
 
 func (x *DeleteQuarantined) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[32]
+	mi := &file_node_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3109,7 +3195,7 @@ func (x *DeleteQuarantined) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteQuarantined.ProtoReflect.Descriptor instead.
 func (*DeleteQuarantined) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{32}
+	return file_node_proto_rawDescGZIP(), []int{33}
 }
 
 // BalanceDisks moves replicas between the chunkserver's own disks, for some seconds. Busy: it has
@@ -3123,7 +3209,7 @@ type BalanceDisks struct {
 
 func (x *BalanceDisks) Reset() {
 	*x = BalanceDisks{}
-	mi := &file_node_proto_msgTypes[33]
+	mi := &file_node_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3135,7 +3221,7 @@ func (x *BalanceDisks) String() string {
 func (*BalanceDisks) ProtoMessage() {}
 
 func (x *BalanceDisks) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[33]
+	mi := &file_node_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3148,7 +3234,7 @@ func (x *BalanceDisks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BalanceDisks.ProtoReflect.Descriptor instead.
 func (*BalanceDisks) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{33}
+	return file_node_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *BalanceDisks) GetRate() uint64 {
@@ -3170,7 +3256,7 @@ type DrainDisk struct {
 
 func (x *DrainDisk) Reset() {
 	*x = DrainDisk{}
-	mi := &file_node_proto_msgTypes[34]
+	mi := &file_node_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3182,7 +3268,7 @@ func (x *DrainDisk) String() string {
 func (*DrainDisk) ProtoMessage() {}
 
 func (x *DrainDisk) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[34]
+	mi := &file_node_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3195,7 +3281,7 @@ func (x *DrainDisk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainDisk.ProtoReflect.Descriptor instead.
 func (*DrainDisk) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{34}
+	return file_node_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *DrainDisk) GetPath() string {
@@ -3223,7 +3309,7 @@ type ListDisk struct {
 
 func (x *ListDisk) Reset() {
 	*x = ListDisk{}
-	mi := &file_node_proto_msgTypes[35]
+	mi := &file_node_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3235,7 +3321,7 @@ func (x *ListDisk) String() string {
 func (*ListDisk) ProtoMessage() {}
 
 func (x *ListDisk) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[35]
+	mi := &file_node_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3248,7 +3334,7 @@ func (x *ListDisk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListDisk.ProtoReflect.Descriptor instead.
 func (*ListDisk) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{35}
+	return file_node_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *ListDisk) GetPath() string {
@@ -3277,7 +3363,7 @@ type Acknowledge struct {
 
 func (x *Acknowledge) Reset() {
 	*x = Acknowledge{}
-	mi := &file_node_proto_msgTypes[36]
+	mi := &file_node_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3289,7 +3375,7 @@ func (x *Acknowledge) String() string {
 func (*Acknowledge) ProtoMessage() {}
 
 func (x *Acknowledge) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[36]
+	mi := &file_node_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3302,7 +3388,7 @@ func (x *Acknowledge) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Acknowledge.ProtoReflect.Descriptor instead.
 func (*Acknowledge) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{36}
+	return file_node_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *Acknowledge) GetTypicalLatencyUs() uint64 {
@@ -3341,7 +3427,7 @@ type RegisterAgain struct {
 
 func (x *RegisterAgain) Reset() {
 	*x = RegisterAgain{}
-	mi := &file_node_proto_msgTypes[37]
+	mi := &file_node_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3353,7 +3439,7 @@ func (x *RegisterAgain) String() string {
 func (*RegisterAgain) ProtoMessage() {}
 
 func (x *RegisterAgain) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[37]
+	mi := &file_node_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3366,7 +3452,7 @@ func (x *RegisterAgain) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterAgain.ProtoReflect.Descriptor instead.
 func (*RegisterAgain) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{37}
+	return file_node_proto_rawDescGZIP(), []int{38}
 }
 
 type CommandResult struct {
@@ -3383,13 +3469,14 @@ type CommandResult struct {
 	Space         *ReplicaSpace          `protobuf:"bytes,100,opt,name=space,proto3" json:"space,omitempty"`                               // MeasureReplicas succeeded
 	Listed        []uint64               `protobuf:"varint,220,rep,packed,name=listed,proto3" json:"listed,omitempty"`                     // ListDisk succeeded; empty: there are no more
 	Synced        []uint64               `protobuf:"varint,240,rep,packed,name=synced,proto3" json:"synced,omitempty"`                     // SyncReplicas: the chunks that serve their version, and are durable
+	Filled        bool                   `protobuf:"varint,241,opt,name=filled,proto3" json:"filled,omitempty"`                            // CheckFilled
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *CommandResult) Reset() {
 	*x = CommandResult{}
-	mi := &file_node_proto_msgTypes[38]
+	mi := &file_node_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3401,7 +3488,7 @@ func (x *CommandResult) String() string {
 func (*CommandResult) ProtoMessage() {}
 
 func (x *CommandResult) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[38]
+	mi := &file_node_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3414,7 +3501,7 @@ func (x *CommandResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CommandResult.ProtoReflect.Descriptor instead.
 func (*CommandResult) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{38}
+	return file_node_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *CommandResult) GetId() uint64 {
@@ -3501,6 +3588,13 @@ func (x *CommandResult) GetSynced() []uint64 {
 	return nil
 }
 
+func (x *CommandResult) GetFilled() bool {
+	if x != nil {
+		return x.Filled
+	}
+	return false
+}
+
 type BlockReportRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Node          uint32                 `protobuf:"varint,1,opt,name=node,proto3" json:"node,omitempty"`
@@ -3514,7 +3608,7 @@ type BlockReportRequest struct {
 
 func (x *BlockReportRequest) Reset() {
 	*x = BlockReportRequest{}
-	mi := &file_node_proto_msgTypes[39]
+	mi := &file_node_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3526,7 +3620,7 @@ func (x *BlockReportRequest) String() string {
 func (*BlockReportRequest) ProtoMessage() {}
 
 func (x *BlockReportRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[39]
+	mi := &file_node_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3539,7 +3633,7 @@ func (x *BlockReportRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BlockReportRequest.ProtoReflect.Descriptor instead.
 func (*BlockReportRequest) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{39}
+	return file_node_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *BlockReportRequest) GetNode() uint32 {
@@ -3587,7 +3681,7 @@ type Bucket struct {
 
 func (x *Bucket) Reset() {
 	*x = Bucket{}
-	mi := &file_node_proto_msgTypes[40]
+	mi := &file_node_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3599,7 +3693,7 @@ func (x *Bucket) String() string {
 func (*Bucket) ProtoMessage() {}
 
 func (x *Bucket) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[40]
+	mi := &file_node_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3612,7 +3706,7 @@ func (x *Bucket) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Bucket.ProtoReflect.Descriptor instead.
 func (*Bucket) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{40}
+	return file_node_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *Bucket) GetBucket() uint32 {
@@ -3638,7 +3732,7 @@ type BlockReportReply struct {
 
 func (x *BlockReportReply) Reset() {
 	*x = BlockReportReply{}
-	mi := &file_node_proto_msgTypes[41]
+	mi := &file_node_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3650,7 +3744,7 @@ func (x *BlockReportReply) String() string {
 func (*BlockReportReply) ProtoMessage() {}
 
 func (x *BlockReportReply) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[41]
+	mi := &file_node_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3663,7 +3757,7 @@ func (x *BlockReportReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BlockReportReply.ProtoReflect.Descriptor instead.
 func (*BlockReportReply) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{41}
+	return file_node_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *BlockReportReply) GetWanted() []uint32 {
@@ -3683,7 +3777,7 @@ type NodeSecurity_TokenKey struct {
 
 func (x *NodeSecurity_TokenKey) Reset() {
 	*x = NodeSecurity_TokenKey{}
-	mi := &file_node_proto_msgTypes[42]
+	mi := &file_node_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3695,7 +3789,7 @@ func (x *NodeSecurity_TokenKey) String() string {
 func (*NodeSecurity_TokenKey) ProtoMessage() {}
 
 func (x *NodeSecurity_TokenKey) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[42]
+	mi := &file_node_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3736,7 +3830,7 @@ type MendChunk_Holder struct {
 
 func (x *MendChunk_Holder) Reset() {
 	*x = MendChunk_Holder{}
-	mi := &file_node_proto_msgTypes[43]
+	mi := &file_node_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3748,7 +3842,7 @@ func (x *MendChunk_Holder) String() string {
 func (*MendChunk_Holder) ProtoMessage() {}
 
 func (x *MendChunk_Holder) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[43]
+	mi := &file_node_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3761,7 +3855,7 @@ func (x *MendChunk_Holder) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MendChunk_Holder.ProtoReflect.Descriptor instead.
 func (*MendChunk_Holder) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{29, 0}
+	return file_node_proto_rawDescGZIP(), []int{30, 0}
 }
 
 func (x *MendChunk_Holder) GetReplica() *Replica {
@@ -3926,7 +4020,7 @@ const file_node_proto_rawDesc = "" +
 	" \x01(\bR\x04torn\x12\x16\n" +
 	"\x06copied\x18\v \x01(\bR\x06copied\x12\x1a\n" +
 	"\boutdated\x18\f \x01(\bR\boutdated\x12$\n" +
-	"\x03tag\x18\x1e \x01(\v2\x12.distrifs.CloneTagR\x03tag\"\xa0\v\n" +
+	"\x03tag\x18\x1e \x01(\v2\x12.distrifs.CloneTagR\x03tag\"\xdd\v\n" +
 	"\vNodeCommand\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x127\n" +
@@ -3956,7 +4050,8 @@ const file_node_proto_rawDesc = "" +
 	"\n" +
 	"drain_disk\x18\xdc\x01 \x01(\v2\x13.distrifs.DrainDiskH\x00R\tdrainDisk\x122\n" +
 	"\tlist_disk\x18\xdd\x01 \x01(\v2\x12.distrifs.ListDiskH\x00R\blistDisk\x12-\n" +
-	"\x04sync\x18\xf0\x01 \x01(\v2\x16.distrifs.SyncReplicasH\x00R\x04sync\x122\n" +
+	"\x04sync\x18\xf0\x01 \x01(\v2\x16.distrifs.SyncReplicasH\x00R\x04sync\x12;\n" +
+	"\fcheck_filled\x18\xf1\x01 \x01(\v2\x15.distrifs.CheckFilledH\x00R\vcheckFilled\x122\n" +
 	"\bsecurity\x18\r \x01(\v2\x16.distrifs.NodeSecurityR\bsecurity\x12-\n" +
 	"\x05phase\x18\x0e \x01(\x0e2\x17.distrifs.SecurityPhaseR\x05phase\x12)\n" +
 	"\x04more\x18\x10 \x03(\v2\x15.distrifs.NodeCommandR\x04moreB\t\n" +
@@ -3965,7 +4060,12 @@ const file_node_proto_rawDesc = "" +
 	"\x05chunk\x18\x01 \x01(\x04R\x05chunk\"B\n" +
 	"\fSyncReplicas\x12\x16\n" +
 	"\x06chunks\x18\x01 \x03(\x04R\x06chunks\x12\x1a\n" +
-	"\bversions\x18\x02 \x03(\x04R\bversions\"Q\n" +
+	"\bversions\x18\x02 \x03(\x04R\bversions\"e\n" +
+	"\vCheckFilled\x12\x14\n" +
+	"\x05chunk\x18\x01 \x01(\x04R\x05chunk\x12\x18\n" +
+	"\aversion\x18\x02 \x01(\x04R\aversion\x12\x14\n" +
+	"\x05start\x18\x03 \x01(\x04R\x05start\x12\x10\n" +
+	"\x03end\x18\x04 \x01(\x04R\x03end\"Q\n" +
 	"\tProbePeer\x12%\n" +
 	"\x04peer\x18\x01 \x01(\v2\x11.distrifs.ReplicaR\x04peer\x12\x1d\n" +
 	"\n" +
@@ -4067,7 +4167,7 @@ const file_node_proto_rawDesc = "" +
 	"\x17typical_read_latency_us\x18\n" +
 	" \x01(\x04R\x14typicalReadLatencyUs\x12*\n" +
 	"\x05fence\x18\v \x01(\v2\x14.distrifs.WriteFenceR\x05fence\"\x0f\n" +
-	"\rRegisterAgain\"\xcb\x03\n" +
+	"\rRegisterAgain\"\xe4\x03\n" +
 	"\rCommandResult\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12+\n" +
 	"\afailure\x18\x02 \x01(\v2\x11.distrifs.FailureR\afailure\x12,\n" +
@@ -4082,7 +4182,8 @@ const file_node_proto_rawDesc = "" +
 	"\x05tails\x18\x82\x01 \x03(\x04R\x05tails\x12,\n" +
 	"\x05space\x18d \x01(\v2\x16.distrifs.ReplicaSpaceR\x05space\x12\x17\n" +
 	"\x06listed\x18\xdc\x01 \x03(\x04R\x06listed\x12\x17\n" +
-	"\x06synced\x18\xf0\x01 \x03(\x04R\x06synced\"\xac\x01\n" +
+	"\x06synced\x18\xf0\x01 \x03(\x04R\x06synced\x12\x17\n" +
+	"\x06filled\x18\xf1\x01 \x01(\bR\x06filled\"\xac\x01\n" +
 	"\x12BlockReportRequest\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\rR\x04node\x12 \n" +
 	"\vincarnation\x18\x02 \x01(\x04R\vincarnation\x12\x1a\n" +
@@ -4118,7 +4219,7 @@ func file_node_proto_rawDescGZIP() []byte {
 }
 
 var file_node_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_node_proto_msgTypes = make([]protoimpl.MessageInfo, 44)
+var file_node_proto_msgTypes = make([]protoimpl.MessageInfo, 45)
 var file_node_proto_goTypes = []any{
 	(Agreement)(0),                  // 0: distrifs.Agreement
 	(Reconciliation_Step)(0),        // 1: distrifs.Reconciliation.Step
@@ -4139,47 +4240,48 @@ var file_node_proto_goTypes = []any{
 	(*NodeCommand)(nil),             // 16: distrifs.NodeCommand
 	(*QueryReplica)(nil),            // 17: distrifs.QueryReplica
 	(*SyncReplicas)(nil),            // 18: distrifs.SyncReplicas
-	(*ProbePeer)(nil),               // 19: distrifs.ProbePeer
-	(*CompareReplicas)(nil),         // 20: distrifs.CompareReplicas
-	(*MeasureReplicas)(nil),         // 21: distrifs.MeasureReplicas
-	(*ReplicaSpace)(nil),            // 22: distrifs.ReplicaSpace
-	(*ReplicaDifference)(nil),       // 23: distrifs.ReplicaDifference
-	(*SetVersion)(nil),              // 24: distrifs.SetVersion
-	(*CopyChunk)(nil),               // 25: distrifs.CopyChunk
-	(*ReserveBlocks)(nil),           // 26: distrifs.ReserveBlocks
-	(*ReleaseBlocks)(nil),           // 27: distrifs.ReleaseBlocks
-	(*FindTails)(nil),               // 28: distrifs.FindTails
-	(*TrimReplica)(nil),             // 29: distrifs.TrimReplica
-	(*EncodeChunk)(nil),             // 30: distrifs.EncodeChunk
-	(*MendChunk)(nil),               // 31: distrifs.MendChunk
-	(*DeleteChunk)(nil),             // 32: distrifs.DeleteChunk
-	(*DeleteFreed)(nil),             // 33: distrifs.DeleteFreed
-	(*DeleteQuarantined)(nil),       // 34: distrifs.DeleteQuarantined
-	(*BalanceDisks)(nil),            // 35: distrifs.BalanceDisks
-	(*DrainDisk)(nil),               // 36: distrifs.DrainDisk
-	(*ListDisk)(nil),                // 37: distrifs.ListDisk
-	(*Acknowledge)(nil),             // 38: distrifs.Acknowledge
-	(*RegisterAgain)(nil),           // 39: distrifs.RegisterAgain
-	(*CommandResult)(nil),           // 40: distrifs.CommandResult
-	(*BlockReportRequest)(nil),      // 41: distrifs.BlockReportRequest
-	(*Bucket)(nil),                  // 42: distrifs.Bucket
-	(*BlockReportReply)(nil),        // 43: distrifs.BlockReportReply
-	(*NodeSecurity_TokenKey)(nil),   // 44: distrifs.NodeSecurity.TokenKey
-	(*MendChunk_Holder)(nil),        // 45: distrifs.MendChunk.Holder
-	(*DiskStatus)(nil),              // 46: distrifs.DiskStatus
-	(*LevelRange)(nil),              // 47: distrifs.LevelRange
-	(*LogPosition)(nil),             // 48: distrifs.LogPosition
-	(*SecurityState)(nil),           // 49: distrifs.SecurityState
-	(*Coding)(nil),                  // 50: distrifs.Coding
-	(*NodeProcess)(nil),             // 51: distrifs.NodeProcess
-	(SecurityPhase)(0),              // 52: distrifs.SecurityPhase
-	(*Replica)(nil),                 // 53: distrifs.Replica
-	(*Failure)(nil),                 // 54: distrifs.Failure
+	(*CheckFilled)(nil),             // 19: distrifs.CheckFilled
+	(*ProbePeer)(nil),               // 20: distrifs.ProbePeer
+	(*CompareReplicas)(nil),         // 21: distrifs.CompareReplicas
+	(*MeasureReplicas)(nil),         // 22: distrifs.MeasureReplicas
+	(*ReplicaSpace)(nil),            // 23: distrifs.ReplicaSpace
+	(*ReplicaDifference)(nil),       // 24: distrifs.ReplicaDifference
+	(*SetVersion)(nil),              // 25: distrifs.SetVersion
+	(*CopyChunk)(nil),               // 26: distrifs.CopyChunk
+	(*ReserveBlocks)(nil),           // 27: distrifs.ReserveBlocks
+	(*ReleaseBlocks)(nil),           // 28: distrifs.ReleaseBlocks
+	(*FindTails)(nil),               // 29: distrifs.FindTails
+	(*TrimReplica)(nil),             // 30: distrifs.TrimReplica
+	(*EncodeChunk)(nil),             // 31: distrifs.EncodeChunk
+	(*MendChunk)(nil),               // 32: distrifs.MendChunk
+	(*DeleteChunk)(nil),             // 33: distrifs.DeleteChunk
+	(*DeleteFreed)(nil),             // 34: distrifs.DeleteFreed
+	(*DeleteQuarantined)(nil),       // 35: distrifs.DeleteQuarantined
+	(*BalanceDisks)(nil),            // 36: distrifs.BalanceDisks
+	(*DrainDisk)(nil),               // 37: distrifs.DrainDisk
+	(*ListDisk)(nil),                // 38: distrifs.ListDisk
+	(*Acknowledge)(nil),             // 39: distrifs.Acknowledge
+	(*RegisterAgain)(nil),           // 40: distrifs.RegisterAgain
+	(*CommandResult)(nil),           // 41: distrifs.CommandResult
+	(*BlockReportRequest)(nil),      // 42: distrifs.BlockReportRequest
+	(*Bucket)(nil),                  // 43: distrifs.Bucket
+	(*BlockReportReply)(nil),        // 44: distrifs.BlockReportReply
+	(*NodeSecurity_TokenKey)(nil),   // 45: distrifs.NodeSecurity.TokenKey
+	(*MendChunk_Holder)(nil),        // 46: distrifs.MendChunk.Holder
+	(*DiskStatus)(nil),              // 47: distrifs.DiskStatus
+	(*LevelRange)(nil),              // 48: distrifs.LevelRange
+	(*LogPosition)(nil),             // 49: distrifs.LogPosition
+	(*SecurityState)(nil),           // 50: distrifs.SecurityState
+	(*Coding)(nil),                  // 51: distrifs.Coding
+	(*NodeProcess)(nil),             // 52: distrifs.NodeProcess
+	(SecurityPhase)(0),              // 53: distrifs.SecurityPhase
+	(*Replica)(nil),                 // 54: distrifs.Replica
+	(*Failure)(nil),                 // 55: distrifs.Failure
 }
 var file_node_proto_depIdxs = []int32{
-	46, // 0: distrifs.RegisterDataNodeRequest.disks:type_name -> distrifs.DiskStatus
-	47, // 1: distrifs.RegisterDataNodeRequest.levels:type_name -> distrifs.LevelRange
-	48, // 2: distrifs.RegisterDataNodeRequest.position:type_name -> distrifs.LogPosition
+	47, // 0: distrifs.RegisterDataNodeRequest.disks:type_name -> distrifs.DiskStatus
+	48, // 1: distrifs.RegisterDataNodeRequest.levels:type_name -> distrifs.LevelRange
+	49, // 2: distrifs.RegisterDataNodeRequest.position:type_name -> distrifs.LogPosition
 	7,  // 3: distrifs.RegisterDataNodeRequest.restored:type_name -> distrifs.RestoreMark
 	13, // 4: distrifs.RegisterDataNodeRequest.inventory:type_name -> distrifs.Inventory
 	8,  // 5: distrifs.RegisterDataNodeReply.reconciliation:type_name -> distrifs.Reconciliation
@@ -4187,79 +4289,80 @@ var file_node_proto_depIdxs = []int32{
 	6,  // 7: distrifs.RegisterDataNodeReply.security:type_name -> distrifs.NodeSecurity
 	4,  // 8: distrifs.RegisterDataNodeReply.fence:type_name -> distrifs.WriteFence
 	4,  // 9: distrifs.ConfirmFence.fence:type_name -> distrifs.WriteFence
-	49, // 10: distrifs.NodeSecurity.state:type_name -> distrifs.SecurityState
-	44, // 11: distrifs.NodeSecurity.token_keys:type_name -> distrifs.NodeSecurity.TokenKey
+	50, // 10: distrifs.NodeSecurity.state:type_name -> distrifs.SecurityState
+	45, // 11: distrifs.NodeSecurity.token_keys:type_name -> distrifs.NodeSecurity.TokenKey
 	1,  // 12: distrifs.Reconciliation.step:type_name -> distrifs.Reconciliation.Step
 	7,  // 13: distrifs.Reconciliation.mark:type_name -> distrifs.RestoreMark
 	12, // 14: distrifs.Reconciliation.rename:type_name -> distrifs.ShardRenaming
 	10, // 15: distrifs.Reconciliation.rename_clones:type_name -> distrifs.CloneRenaming
-	50, // 16: distrifs.FoundShard.coding:type_name -> distrifs.Coding
+	51, // 16: distrifs.FoundShard.coding:type_name -> distrifs.Coding
 	9,  // 17: distrifs.FoundShard.tag:type_name -> distrifs.CloneTag
 	1,  // 18: distrifs.Inventory.step:type_name -> distrifs.Reconciliation.Step
 	15, // 19: distrifs.Inventory.replicas:type_name -> distrifs.ReplicaState
 	11, // 20: distrifs.Inventory.shards:type_name -> distrifs.FoundShard
-	46, // 21: distrifs.HeartbeatRequest.disks:type_name -> distrifs.DiskStatus
+	47, // 21: distrifs.HeartbeatRequest.disks:type_name -> distrifs.DiskStatus
 	15, // 22: distrifs.HeartbeatRequest.changed:type_name -> distrifs.ReplicaState
-	40, // 23: distrifs.HeartbeatRequest.results:type_name -> distrifs.CommandResult
-	51, // 24: distrifs.HeartbeatRequest.process:type_name -> distrifs.NodeProcess
+	41, // 23: distrifs.HeartbeatRequest.results:type_name -> distrifs.CommandResult
+	52, // 24: distrifs.HeartbeatRequest.process:type_name -> distrifs.NodeProcess
 	9,  // 25: distrifs.ReplicaState.tag:type_name -> distrifs.CloneTag
-	24, // 26: distrifs.NodeCommand.set_version:type_name -> distrifs.SetVersion
-	25, // 27: distrifs.NodeCommand.copy:type_name -> distrifs.CopyChunk
-	32, // 28: distrifs.NodeCommand.delete:type_name -> distrifs.DeleteChunk
-	38, // 29: distrifs.NodeCommand.acknowledge:type_name -> distrifs.Acknowledge
-	39, // 30: distrifs.NodeCommand.register:type_name -> distrifs.RegisterAgain
-	31, // 31: distrifs.NodeCommand.mend:type_name -> distrifs.MendChunk
-	33, // 32: distrifs.NodeCommand.delete_freed:type_name -> distrifs.DeleteFreed
-	48, // 33: distrifs.NodeCommand.position:type_name -> distrifs.LogPosition
-	34, // 34: distrifs.NodeCommand.delete_quarantined:type_name -> distrifs.DeleteQuarantined
+	25, // 26: distrifs.NodeCommand.set_version:type_name -> distrifs.SetVersion
+	26, // 27: distrifs.NodeCommand.copy:type_name -> distrifs.CopyChunk
+	33, // 28: distrifs.NodeCommand.delete:type_name -> distrifs.DeleteChunk
+	39, // 29: distrifs.NodeCommand.acknowledge:type_name -> distrifs.Acknowledge
+	40, // 30: distrifs.NodeCommand.register:type_name -> distrifs.RegisterAgain
+	32, // 31: distrifs.NodeCommand.mend:type_name -> distrifs.MendChunk
+	34, // 32: distrifs.NodeCommand.delete_freed:type_name -> distrifs.DeleteFreed
+	49, // 33: distrifs.NodeCommand.position:type_name -> distrifs.LogPosition
+	35, // 34: distrifs.NodeCommand.delete_quarantined:type_name -> distrifs.DeleteQuarantined
 	17, // 35: distrifs.NodeCommand.query:type_name -> distrifs.QueryReplica
-	30, // 36: distrifs.NodeCommand.encode:type_name -> distrifs.EncodeChunk
-	35, // 37: distrifs.NodeCommand.balance_disks:type_name -> distrifs.BalanceDisks
-	19, // 38: distrifs.NodeCommand.probe:type_name -> distrifs.ProbePeer
-	26, // 39: distrifs.NodeCommand.reserve:type_name -> distrifs.ReserveBlocks
-	27, // 40: distrifs.NodeCommand.release:type_name -> distrifs.ReleaseBlocks
+	31, // 36: distrifs.NodeCommand.encode:type_name -> distrifs.EncodeChunk
+	36, // 37: distrifs.NodeCommand.balance_disks:type_name -> distrifs.BalanceDisks
+	20, // 38: distrifs.NodeCommand.probe:type_name -> distrifs.ProbePeer
+	27, // 39: distrifs.NodeCommand.reserve:type_name -> distrifs.ReserveBlocks
+	28, // 40: distrifs.NodeCommand.release:type_name -> distrifs.ReleaseBlocks
 	5,  // 41: distrifs.NodeCommand.confirm_fence:type_name -> distrifs.ConfirmFence
-	20, // 42: distrifs.NodeCommand.compare:type_name -> distrifs.CompareReplicas
-	28, // 43: distrifs.NodeCommand.find_tails:type_name -> distrifs.FindTails
-	29, // 44: distrifs.NodeCommand.trim:type_name -> distrifs.TrimReplica
-	21, // 45: distrifs.NodeCommand.measure:type_name -> distrifs.MeasureReplicas
-	36, // 46: distrifs.NodeCommand.drain_disk:type_name -> distrifs.DrainDisk
-	37, // 47: distrifs.NodeCommand.list_disk:type_name -> distrifs.ListDisk
+	21, // 42: distrifs.NodeCommand.compare:type_name -> distrifs.CompareReplicas
+	29, // 43: distrifs.NodeCommand.find_tails:type_name -> distrifs.FindTails
+	30, // 44: distrifs.NodeCommand.trim:type_name -> distrifs.TrimReplica
+	22, // 45: distrifs.NodeCommand.measure:type_name -> distrifs.MeasureReplicas
+	37, // 46: distrifs.NodeCommand.drain_disk:type_name -> distrifs.DrainDisk
+	38, // 47: distrifs.NodeCommand.list_disk:type_name -> distrifs.ListDisk
 	18, // 48: distrifs.NodeCommand.sync:type_name -> distrifs.SyncReplicas
-	6,  // 49: distrifs.NodeCommand.security:type_name -> distrifs.NodeSecurity
-	52, // 50: distrifs.NodeCommand.phase:type_name -> distrifs.SecurityPhase
-	16, // 51: distrifs.NodeCommand.more:type_name -> distrifs.NodeCommand
-	53, // 52: distrifs.ProbePeer.peer:type_name -> distrifs.Replica
-	53, // 53: distrifs.CompareReplicas.members:type_name -> distrifs.Replica
-	9,  // 54: distrifs.SetVersion.tag:type_name -> distrifs.CloneTag
-	53, // 55: distrifs.CopyChunk.sources:type_name -> distrifs.Replica
-	50, // 56: distrifs.CopyChunk.coded:type_name -> distrifs.Coding
-	9,  // 57: distrifs.CopyChunk.tag:type_name -> distrifs.CloneTag
-	0,  // 58: distrifs.CopyChunk.agreement:type_name -> distrifs.Agreement
-	50, // 59: distrifs.EncodeChunk.coding:type_name -> distrifs.Coding
-	45, // 60: distrifs.MendChunk.holders:type_name -> distrifs.MendChunk.Holder
-	0,  // 61: distrifs.DeleteChunk.agreement:type_name -> distrifs.Agreement
-	4,  // 62: distrifs.Acknowledge.fence:type_name -> distrifs.WriteFence
-	54, // 63: distrifs.CommandResult.failure:type_name -> distrifs.Failure
-	15, // 64: distrifs.CommandResult.state:type_name -> distrifs.ReplicaState
-	50, // 65: distrifs.CommandResult.encoded:type_name -> distrifs.Coding
-	15, // 66: distrifs.CommandResult.pending:type_name -> distrifs.ReplicaState
-	23, // 67: distrifs.CommandResult.difference:type_name -> distrifs.ReplicaDifference
-	22, // 68: distrifs.CommandResult.space:type_name -> distrifs.ReplicaSpace
-	42, // 69: distrifs.BlockReportRequest.buckets:type_name -> distrifs.Bucket
-	15, // 70: distrifs.Bucket.replicas:type_name -> distrifs.ReplicaState
-	53, // 71: distrifs.MendChunk.Holder.replica:type_name -> distrifs.Replica
-	2,  // 72: distrifs.DataNodes.RegisterDataNode:input_type -> distrifs.RegisterDataNodeRequest
-	14, // 73: distrifs.DataNodes.Heartbeat:input_type -> distrifs.HeartbeatRequest
-	41, // 74: distrifs.DataNodes.BlockReport:input_type -> distrifs.BlockReportRequest
-	3,  // 75: distrifs.DataNodes.RegisterDataNode:output_type -> distrifs.RegisterDataNodeReply
-	16, // 76: distrifs.DataNodes.Heartbeat:output_type -> distrifs.NodeCommand
-	43, // 77: distrifs.DataNodes.BlockReport:output_type -> distrifs.BlockReportReply
-	75, // [75:78] is the sub-list for method output_type
-	72, // [72:75] is the sub-list for method input_type
-	72, // [72:72] is the sub-list for extension type_name
-	72, // [72:72] is the sub-list for extension extendee
-	0,  // [0:72] is the sub-list for field type_name
+	19, // 49: distrifs.NodeCommand.check_filled:type_name -> distrifs.CheckFilled
+	6,  // 50: distrifs.NodeCommand.security:type_name -> distrifs.NodeSecurity
+	53, // 51: distrifs.NodeCommand.phase:type_name -> distrifs.SecurityPhase
+	16, // 52: distrifs.NodeCommand.more:type_name -> distrifs.NodeCommand
+	54, // 53: distrifs.ProbePeer.peer:type_name -> distrifs.Replica
+	54, // 54: distrifs.CompareReplicas.members:type_name -> distrifs.Replica
+	9,  // 55: distrifs.SetVersion.tag:type_name -> distrifs.CloneTag
+	54, // 56: distrifs.CopyChunk.sources:type_name -> distrifs.Replica
+	51, // 57: distrifs.CopyChunk.coded:type_name -> distrifs.Coding
+	9,  // 58: distrifs.CopyChunk.tag:type_name -> distrifs.CloneTag
+	0,  // 59: distrifs.CopyChunk.agreement:type_name -> distrifs.Agreement
+	51, // 60: distrifs.EncodeChunk.coding:type_name -> distrifs.Coding
+	46, // 61: distrifs.MendChunk.holders:type_name -> distrifs.MendChunk.Holder
+	0,  // 62: distrifs.DeleteChunk.agreement:type_name -> distrifs.Agreement
+	4,  // 63: distrifs.Acknowledge.fence:type_name -> distrifs.WriteFence
+	55, // 64: distrifs.CommandResult.failure:type_name -> distrifs.Failure
+	15, // 65: distrifs.CommandResult.state:type_name -> distrifs.ReplicaState
+	51, // 66: distrifs.CommandResult.encoded:type_name -> distrifs.Coding
+	15, // 67: distrifs.CommandResult.pending:type_name -> distrifs.ReplicaState
+	24, // 68: distrifs.CommandResult.difference:type_name -> distrifs.ReplicaDifference
+	23, // 69: distrifs.CommandResult.space:type_name -> distrifs.ReplicaSpace
+	43, // 70: distrifs.BlockReportRequest.buckets:type_name -> distrifs.Bucket
+	15, // 71: distrifs.Bucket.replicas:type_name -> distrifs.ReplicaState
+	54, // 72: distrifs.MendChunk.Holder.replica:type_name -> distrifs.Replica
+	2,  // 73: distrifs.DataNodes.RegisterDataNode:input_type -> distrifs.RegisterDataNodeRequest
+	14, // 74: distrifs.DataNodes.Heartbeat:input_type -> distrifs.HeartbeatRequest
+	42, // 75: distrifs.DataNodes.BlockReport:input_type -> distrifs.BlockReportRequest
+	3,  // 76: distrifs.DataNodes.RegisterDataNode:output_type -> distrifs.RegisterDataNodeReply
+	16, // 77: distrifs.DataNodes.Heartbeat:output_type -> distrifs.NodeCommand
+	44, // 78: distrifs.DataNodes.BlockReport:output_type -> distrifs.BlockReportReply
+	76, // [76:79] is the sub-list for method output_type
+	73, // [73:76] is the sub-list for method input_type
+	73, // [73:73] is the sub-list for extension type_name
+	73, // [73:73] is the sub-list for extension extendee
+	0,  // [0:73] is the sub-list for field type_name
 }
 
 func init() { file_node_proto_init() }
@@ -4293,6 +4396,7 @@ func file_node_proto_init() {
 		(*NodeCommand_DrainDisk)(nil),
 		(*NodeCommand_ListDisk)(nil),
 		(*NodeCommand_Sync)(nil),
+		(*NodeCommand_CheckFilled)(nil),
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
@@ -4300,7 +4404,7 @@ func file_node_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_node_proto_rawDesc), len(file_node_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   44,
+			NumMessages:   45,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

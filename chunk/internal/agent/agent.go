@@ -92,6 +92,7 @@ type storage interface {
 type inventory interface {
 	Preserve(id proto.ChunkID) error
 	Count() int
+	Find(id proto.ChunkID) *replica.Replica
 	SyncListed(versions map[proto.ChunkID]proto.Version) []uint64
 	HasTail(id proto.ChunkID, length uint64) bool
 	State(id proto.ChunkID) *pb.ReplicaState

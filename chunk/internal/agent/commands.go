@@ -97,6 +97,10 @@ func (s *session) dispatch(ctx context.Context, command *pb.NodeCommand, result 
 		result.Synced, err = s.syncReplicas(list)
 		return 0, err
 	}
+	if query := command.GetCheckFilled(); query != nil {
+		result.Filled = s.isFilled(query)
+		return 0, nil
+	}
 	if query := command.GetFindTails(); query != nil {
 		result.Tails, err = s.findTails(query)
 		return 0, err

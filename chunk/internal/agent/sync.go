@@ -20,6 +20,29 @@ func (s *session) syncReplicas(cmd *pb.SyncReplicas) (synced []uint64, err error
 	return s.replicas.SyncListed(versions), nil
 }
 
+// isFilled answers CheckFilled. Data with zeros of its own may fail the test, but a gap never passes.
+func (s *session) isFilled(cmd *pb.CheckFilled) bool {
+	const sector, piece = 512, 256 << 10
+	r := s.replicas.Find(proto.ChunkID(cmd.Chunk))
+	if r == nil {
+		return false
+	}
+	buffer, sums := make([]byte, piece), make([]uint32, piece/proto.BlockSize)
+	for off := cmd.Start - cmd.Start%proto.BlockSize; off < cmd.End; off += piece {
+		data := buffer[:min(piece, cmd.End-off)]
+		n, err := r.Read(proto.Version(cmd.Version), off, data, sums)
+		if err != nil || n < len(data) || data[n-1] == 0 {
+			return false
+		}
+		for last := sector - 1; last < n; last += sector {
+			if data[last] == 0 && off+uint64(last) >= cmd.Start {
+				return false
+			}
+		}
+	}
+	return true
+}
+
 // lostPower reports whether the previous process may have left writes that never reached a disk.
 func (a *agent) lostPower() bool {
 	return slices.ContainsFunc(a.store.Volumes(), func(vol *replica.Volume) bool { return !vol.StoppedCleanly() })

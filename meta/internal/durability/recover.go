@@ -61,8 +61,11 @@ func (s *Service) resolve(ctx context.Context, ino proto.InodeID) error {
 	for _, u := range s.unsynced(ino).Chunks {
 		s.catchUp(ctx, u.Chunk)
 	}
+	var survived *state.SyncedFile
 	switch v := s.judge(ino); {
-	case v.aged || len(v.missing) > 0:
+	case len(v.missing) > 0:
+	case v.aged:
+		survived = s.syncIfWhole(ctx, ino)
 	case v.lostOtherwise: // health reports it, and no rename or request should wait for it
 		return s.MarkSynced([]state.SyncedFile{state.WhollySynced(ino)})
 	default:
@@ -74,12 +77,49 @@ func (s *Service) resolve(ctx context.Context, ino proto.InodeID) error {
 	} else if proto.KindOf(err) != proto.Stale { // nobody has a lease on a file in the trash
 		return err
 	}
+	if survived != nil { // only now: the holder's renames must fail, because overwrites may be lost
+		return s.MarkSynced([]state.SyncedFile{*survived})
+	}
 	result, err := s.cfg.Store.Propose(&state.DiscardUnsynced{Inode: ino, Missing: s.judge(ino).missing, Now: store.Time(s.cfg.Now())})
 	if result.Inode != 0 && s.cfg.Store.Attr(ino).Nlink > 0 {
 		event.Routine(s.cfg.Log, "discarded data that was never synced", "inode", uint64(ino), "size", s.cfg.Store.Attr(ino).Size)
 		s.losses.add(ino)
 	}
 	return err
+}
+
+// syncIfWhole syncs a file whose chunks have aged, if all that was appended to it has reached the
+// disks after all. It returns what it has synced, or nil.
+func (s *Service) syncIfWhole(ctx context.Context, ino proto.InodeID) *state.SyncedFile {
+	var f state.UnsyncedFile
+	var covered state.SyncedFile
+	s.cfg.Store.Read(func(st *state.State) {
+		f, _ = state.UnsyncedOf(st).File(ino)
+		_, covered = logged(st, ino)
+	})
+	if covered.Size == 0 { // it is in the trash, which hides its size
+		return nil
+	}
+	chunks := map[proto.ChunkID]state.Chunk{}
+	for _, u := range f.Chunks {
+		c, live := s.cfg.Store.Chunk(u.Chunk)
+		if !live {
+			continue
+		}
+		chunks[c.ID] = c
+		base := u.Index * s.chunkSize
+		start, end := max(f.SyncedSize, base), min(covered.Size, base+s.chunkSize)
+		if start >= end || c.Version.Age() <= u.Version.Age() {
+			continue
+		}
+		if sources := s.cfg.Chains.Health(c).Sources(); len(sources) == 0 || !s.cfg.Commands.IsFilled(ctx, sources[0], c, start-base, end-base) {
+			return nil
+		}
+	}
+	if len(s.syncChunks(ctx, chunks)) < len(chunks) {
+		return nil
+	}
+	return &covered
 }
 
 func (s *Service) unsynced(ino proto.InodeID) (f state.UnsyncedFile) {
