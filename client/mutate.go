@@ -125,7 +125,7 @@ func (c *Client) addEntry(ctx context.Context, cred Cred, op string, key metacac
 func (c *Client) Link(ctx context.Context, cred Cred, ino, parent proto.InodeID, name string) (Attr, error) {
 	cred = c.effective(cred)
 	key := metacache.Key{Dir: parent, Name: name}
-	if err := c.commitBeforeName(ctx, ino); err != nil {
+	if err := c.files.BeforeName(ctx, ino); err != nil {
 		return Attr{}, err
 	}
 	var applied metacache.Applied
@@ -191,8 +191,8 @@ func (c *Client) Rename(ctx context.Context, cred Cred, parent proto.InodeID, na
 	if flags&^(hostflags.RenameNoReplace|hostflags.RenameWhiteout) != 0 && !exchange {
 		return moved, proto.E(proto.Invalid, "rename", subject, "these flags are not supported")
 	}
-	if err = c.commitBeforeMove(ctx, cred, from); err == nil && exchange {
-		err = c.commitBeforeMove(ctx, cred, to)
+	if err = c.beforeMove(ctx, cred, from); err == nil && exchange {
+		err = c.beforeMove(ctx, cred, to)
 	}
 	if err != nil {
 		return moved, err
@@ -253,25 +253,16 @@ func (c *Client) Rename(ctx context.Context, cred Cred, parent proto.InodeID, na
 	return moved, nil
 }
 
-// commitBeforeName precedes a file's new name. The master syncs the file's data before it logs the
-// name, but it knows only the data that is committed.
-func (c *Client) commitBeforeName(ctx context.Context, ino proto.InodeID) error {
-	if !c.files.IsDirty(ino) {
-		return nil
-	}
-	return c.files.FlushInode(ctx, ino)
-}
-
-// commitBeforeMove is commitBeforeName for the file of an entry.
-func (c *Client) commitBeforeMove(ctx context.Context, cred Cred, key metacache.Key) error {
+// beforeMove is openfile.Table.BeforeName for the file of an entry.
+func (c *Client) beforeMove(ctx context.Context, cred Cred, key metacache.Key) error {
 	found, ok := c.cache.Lookup(key)
-	if !ok && c.files.AnyDirty() {
+	if !ok && c.files.MayPrecedeName() {
 		var err error
 		if found, err = c.lookup(ctx, cred, key); wire.Transient(err) { // the rename reports other errors
 			return err
 		}
 	}
-	return c.commitBeforeName(ctx, found.Attr.Inode)
+	return c.files.BeforeName(ctx, found.Attr.Inode)
 }
 
 // SyncDir is fsync(2) of a directory: it returns when all changes of its entries are durable. If

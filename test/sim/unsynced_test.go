@@ -124,21 +124,32 @@ func TestRenameWaitsForItsData(t *testing.T) {
 	}
 }
 
-// The master and the mount survive, and the rename is still waiting when its data is lost.
+// The master and the mount survive. The rename comes before or after the master has discarded the data.
 func TestRenameOfLostDataFails(t *testing.T) {
-	stage(t, func(s *scene) {
-		m := s.mount()
-		old := s.create(m, "f", 'o', 5000)
-		s.must(errors.Join(old.Sync(s.Context()), old.Close()))
-		time.Sleep(20 * time.Second)
-		s.must(s.create(m, "new", 'n', 9000).Close())
-		s.cutChunkservers(false)
-		if _, err := m.client.Rename(s.Context(), root, proto.RootInode, "new", proto.RootInode, "f", 0); err == nil && m.client.SyncDir(s.Context(), proto.RootInode) == nil {
-			s.wantNamed(s.mount(), "f", "9000n")
-			return
+	for _, delay := range []time.Duration{0, away} {
+		for _, closed := range []bool{true, false} {
+			t.Run(fmt.Sprint(delay, ",closed=", closed), func(t *testing.T) {
+				stage(t, func(s *scene) {
+					m := s.mount()
+					old := s.create(m, "f", 'o', 5000)
+					s.must(errors.Join(old.Sync(s.Context()), old.Close()))
+					time.Sleep(20 * time.Second)
+					f := s.create(m, "new", 'n', 200_000)
+					if s.must(f.Flush(s.Context())); closed {
+						s.must(f.Close())
+					}
+					s.cutChunkservers(false)
+					time.Sleep(delay)
+					_, err := m.client.Rename(s.Context(), root, proto.RootInode, "new", proto.RootInode, "f", 0)
+					if err == nil && m.client.SyncDir(s.Context(), proto.RootInode) == nil {
+						s.wantNamed(s.mount(), "f", "200000n")
+						return
+					}
+					s.wantNamed(s.mount(), "f", "5000o")
+				})
+			})
 		}
-		s.wantNamed(s.mount(), "f", "5000o")
-	})
+	}
 }
 
 func TestUnsyncedDataIsDiscardedAfterAPowerCut(t *testing.T) {

@@ -32,21 +32,6 @@ func changeOf(w Write, size int64) posix.Change {
 	return posix.Alter
 }
 
-// IsDirty reports whether a file has data that is not committed.
-func (t *Table) IsDirty(id proto.InodeID) (dirty bool) {
-	t.update(id, func(i *Inode) { dirty = i.isDirty() })
-	return dirty
-}
-
-// AnyDirty reports whether IsDirty is true of some file.
-func (t *Table) AnyDirty() (dirty bool) {
-	t.acquireAll(func(i *Inode) bool {
-		dirty = dirty || i.isDirty()
-		return false
-	})
-	return dirty
-}
-
 // FlushInode commits the dirty data of a file.
 func (t *Table) FlushInode(ctx context.Context, id proto.InodeID) error {
 	i := t.Acquire(id)

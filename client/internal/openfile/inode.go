@@ -70,6 +70,7 @@ type Inode struct {
 	growth     growth
 	wasDirty   bool // at the last periodic check
 	durable    bool // all data outside the streams is on stable storage
+	recalled   bool // the lease has ended since an unsynced write
 	exposed    bool // the master may have data for unsynced that a power cut would discard
 
 	// Reading.

@@ -133,6 +133,9 @@ func (st *stream) releaseUnsynced() {
 		i.durable = false
 		if st.loc.Committed && st.durableSeq < st.ackedSeq {
 			i.table.unsynced.Add(st.unsyncedChunk())
+			if i.recalled || !i.Cache.Enabled() {
+				i.table.unsynced.MarkRecalled(i.id)
+			}
 		}
 	}
 	st.ino.table.unsynced.Erase(&st.record)

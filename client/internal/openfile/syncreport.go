@@ -60,7 +60,7 @@ func (i *Inode) cover(ctx context.Context, sync func(context.Context) error) (*c
 	err := sync(ctx)
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	if err != nil || i.failures != failures {
+	if i.recalled = i.recalled && err != nil; err != nil || i.failures != failures {
 		return nil, err
 	}
 	if _, pending := i.table.reports.get(i.id); pending || i.exposed {

@@ -277,7 +277,11 @@ func (t *Table) WriteBack(id proto.InodeID) {
 // Relocate invalidates the locations of a file's chunks, which other clients may now change.
 func (t *Table) Relocate(id proto.InodeID) {
 	t.cfg.Chunks.Invalidate(id, 0, chunkmap.End)
-	t.update(id, (*Inode).doubtStreams)
+	t.update(id, func(i *Inode) {
+		i.recalled = i.recalled || i.anyStream((*stream).isUnsynced)
+		i.doubtStreams()
+	})
+	t.unsynced.MarkRecalled(id)
 }
 
 // Deleted reports that a file is gone, so that its chunks need no sync. It takes only a leaf lock.

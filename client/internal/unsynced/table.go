@@ -40,11 +40,12 @@ type Table struct {
 	log      *slog.Logger
 	trimming *semaphore.Weighted
 
-	mu      sync.Mutex
-	files   *simplelru.LRU[proto.InodeID, *file] // by time of the last write
-	count   int
-	serial  uint64
-	failure error // of a Trim
+	mu       sync.Mutex
+	files    *simplelru.LRU[proto.InodeID, *file] // by time of the last write
+	recalled map[proto.InodeID]bool               // a subset of files
+	count    int
+	serial   uint64
+	failure  error // of a Trim
 
 	records       *succession.Table // may be nil
 	failureRecord succession.Ref
@@ -57,7 +58,7 @@ type file struct {
 
 // New returns a Table for limit chunks. sync makes one durable; after a transient error it stays.
 func New(limit int, sync func(context.Context, Chunk) error, log *slog.Logger) *Table {
-	t := &Table{limit: limit, sync: sync, log: log, trimming: semaphore.NewWeighted(1)}
+	t := &Table{limit: limit, sync: sync, log: log, trimming: semaphore.NewWeighted(1), recalled: map[proto.InodeID]bool{}}
 	t.files, _ = simplelru.NewLRU[proto.InodeID, *file](math.MaxInt, nil) // never evicts; the size is valid
 	return t
 }
@@ -121,6 +122,18 @@ func (t *Table) MarkShared(ino proto.InodeID) {
 	})
 }
 
+// MarkRecalled records that a file's lease has ended, so that the master may discard its chunks.
+func (t *Table) MarkRecalled(ino proto.InodeID) {
+	t.edit(ino, func(*file) { t.recalled[ino] = true })
+}
+
+// Recalled reports whether a file has unsynced chunks and is marked, and whether some file is.
+func (t *Table) Recalled(ino proto.InodeID) (this, some bool) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.recalled[ino], len(t.recalled) > 0
+}
+
 // SyncFile syncs the chunks of one file.
 func (t *Table) SyncFile(ctx context.Context, ino proto.InodeID) error {
 	var chunks []Chunk
@@ -172,6 +185,7 @@ func (t *Table) edit(ino proto.InodeID, fn func(*file)) {
 	fn(f)
 	if t.count += len(f.chunks); len(f.chunks) == 0 {
 		t.files.Remove(ino)
+		delete(t.recalled, ino)
 	}
 }
 

@@ -81,8 +81,11 @@ func (s *Service) resolve(ctx context.Context, ino proto.InodeID) error {
 		return s.MarkSynced([]state.SyncedFile{*survived})
 	}
 	result, err := s.cfg.Store.Propose(&state.DiscardUnsynced{Inode: ino, Missing: s.judge(ino).missing, Now: store.Time(s.cfg.Now())})
-	if result.Inode != 0 && s.cfg.Store.Attr(ino).Nlink > 0 {
-		event.Routine(s.cfg.Log, "discarded data that was never synced", "inode", uint64(ino), "size", s.cfg.Store.Attr(ino).Size)
+	if result.Inode == 0 {
+		return err
+	}
+	event.Routine(s.cfg.Log, "discarded data that was never synced", "inode", uint64(ino))
+	if s.cfg.Store.Attr(ino).Nlink > 0 { // the event leaves out files that were removed
 		s.losses.add(ino)
 	}
 	return err
