@@ -13,6 +13,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/distrifs/distrifs/client"
+	"github.com/distrifs/distrifs/cmd/distrifs/internal/confirm"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/output"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/remote"
 	"github.com/distrifs/distrifs/cmd/internal/cli"
@@ -62,13 +63,19 @@ distrifs fsck --resolve 000000010000002a --keep 2`,
 	resolve := c.Flags().String("resolve", "", "`ID` of a diverged chunk whose replicas are to be made equal")
 	keep := c.Flags().Uint32("keep", 0, "number of the chunkserver (`NODE`) whose replica --resolve keeps")
 	accept := c.Flags().Bool("accept", false, "continue lost chunks from old or torn replicas; may lose synced data")
+	yes := confirm.Flag(c.Flags())
 	asJSON := output.JSONFlag(c)
 	c.RunE = cli.Run(func(ctx context.Context, _ []string) error {
 		first, err := firstRequest(*compare, *resolve, *keep)
 		if err != nil {
 			return err
 		}
-		first.Reload, first.Accept = *reload, *accept
+		if first.Reload, first.Accept = *reload, *accept; *accept {
+			const loss = "the files that 'distrifs fsck' lists as lost continue with older data or zeros; newer data on chunkservers that are down is lost for good"
+			if err := confirm.Destruction(ctx, *yes, loss); err != nil {
+				return err
+			}
+		}
 		return remote.WithClient(ctx, "fsck", *master, func(c *client.Client) error {
 			m := &comparingMaster{Client: c, first: first}
 			if *asJSON {
