@@ -33,7 +33,7 @@ func TestSamplesOfDecommissioning(t *testing.T) {
 	server := r.Chunkservers[0]
 	r.alias("decommission 4", "decommission "+server.Address)
 	r.alias("/srv/disk2", server.Dir)
-	r.prepare("seq 13000 | tee a b c d >/dev/null; sync a b c d")
+	r.prepare("seq 26000 | tee a b >/dev/null; sync a b") // more files would make the mount reserve chunks
 	server.Stop()
 	server.Args = append(server.Args, "--dir", r.Dir+"/new-disk")
 	server.Launch()
