@@ -247,8 +247,9 @@ func (s *session) removeFreed(ctx context.Context, cmd *pb.DeleteFreed, epoch pr
 				}
 				if err := s.remove(id, proto.Version(cmd.Versions[i]), epoch, "freed"); err != nil {
 					failed = err
-					s.changes.Note(id, false) // so the master learns the replica's state
 				}
+				// Also if there was none: a late result may have told the master of a deleted replica.
+				s.changes.Note(id, false)
 				done()
 			}
 			return failed

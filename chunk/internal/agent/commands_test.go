@@ -96,6 +96,8 @@ func TestFreedReplicasGoFolderByFolder(t *testing.T) {
 			cmd.Chunks, cmd.Versions = append(cmd.Chunks, id), append(cmd.Versions, 1)
 		}
 		cmd.Versions[0] = 0
+		const absent = 999 // the master must hear that it is gone
+		cmd.Chunks, cmd.Versions = append(cmd.Chunks, absent), append(cmd.Versions, 1)
 		now.begin(t.Context(), now.commands, &pb.NodeCommand{Id: 1, Epoch: 3, Command: &pb.NodeCommand_DeleteFreed{DeleteFreed: cmd}})
 		synctest.Wait()
 		if left := s.Replicas().Count(); left < there || left > there+1 || there == 0 || len(now.results) != 0 {
@@ -106,7 +108,7 @@ func TestFreedReplicasGoFolderByFolder(t *testing.T) {
 		if left := s.Replicas().Count(); left != 1 || s.Replicas().Find(1) == nil {
 			t.Errorf("%d replicas are left", left)
 		}
-		if told, _ := s.Replicas().Changes().Take(100); !slices.Contains(told, 1) {
+		if told, _ := s.Replicas().Changes().Take(100); !slices.Contains(told, 1) || !slices.Contains(told, absent) {
 			t.Errorf("the master will hear of %v", told)
 		}
 		WantKind(t, "answer", proto.FromFailure(now.results[0].Failure), proto.WrongVersion)
