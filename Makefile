@@ -29,6 +29,10 @@ export PATH := $(PATH):$(dir $(GO_FOUND))
 endif
 endif
 
+# With the same flags everywhere, the programs, the tests and other clones compile each package once.
+# Stack traces and profiles need no DWARF; for a debugger, use plain go build.
+export GOFLAGS := -trimpath -ldflags=-w -gcflags=all=-dwarf=false $(shell PATH="$(PATH)" $(GO) env GOFLAGS 2>/dev/null)
+
 # Root may work in a user's clone. It runs this file, so it trusts that user already; git, which Go
 # asks for the commit, knows that only from SUDO_UID.
 ifeq ($(shell id -u),0)
@@ -38,13 +42,17 @@ GIVE_BIN_TO_OWNER = mkdir -p bin && chown -h $(OWNER) bin
 endif
 endif
 
-.PHONY: build help up down test test-full test-release test-short test-background soak test-upgrade test-kernels test-emulated test-automount test-gateways test-kubernetes test-power fuzz chaos chaos-databases bench bench-failover bench-scale bench-secure bench-erasure bench-snapshots bench-mirror bench-cache bench-restart bench-mount-restart bench-watching bench-peers lint lint-source proto install install-helpers uninstall dist clean
+.PHONY: build goflags help up down test test-full test-release test-short test-background soak test-upgrade test-kernels test-emulated test-automount test-gateways test-kubernetes test-power fuzz chaos chaos-databases bench bench-failover bench-scale bench-secure bench-erasure bench-snapshots bench-mirror bench-cache bench-restart bench-mount-restart bench-watching bench-peers lint lint-source proto install install-helpers uninstall dist clean
 
 build: ## Build the programs into bin/
 	@command -v $(GO) >/dev/null || { echo 'cannot find $(GO); install Go, or pass on your PATH: sudo env "PATH=$$PATH" make' >&2; exit 1; }
 	@$(GIVE_BIN_TO_OWNER)
 	@[ -e bin/distrifs ] || echo 'The first build takes a few minutes; later ones take seconds.'
 	GOGC=400 $(GO) build -o bin/ ./cmd/...
+
+# For scripts that call go themselves.
+goflags:
+	@echo "$$GOFLAGS"
 
 # Prints each target with the text after its two number signs.
 help: ## List the targets

@@ -6,7 +6,8 @@ import (
 )
 
 var (
-	enabled bool
+	linked  string // set by the linker, which unlike a build tag compiles nothing again
+	enabled = linked != ""
 	hint    atomic.Value // a string
 )
 

@@ -161,7 +161,7 @@ func build(dir string, race bool) error {
 	if race {
 		args = append(args, "-race")
 	} else if flag.Lookup("test.bench").Value.String() == "" {
-		args = append(args, "-tags", "invariants")
+		args = append(args, "-ldflags", "-X github.com/distrifs/distrifs/internal/invariant.linked=on")
 	}
 	cmd := exec.Command("go", append(args, "./cmd/...")...)
 	cmd.Dir = root
