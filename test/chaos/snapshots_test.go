@@ -96,9 +96,11 @@ func (s *stage) startSnapshots() {
 		defer close(s.shots.ended)
 		for n := 0; ctx.Err() == nil && s.shots.err == nil; n++ {
 			time.Sleep(snapshotPause)
+			s.features.busy.RLock()
 			if s.shots.err = s.shots.take(s.t.Context(), strconv.Itoa(n)); s.shots.err == nil && n%restoreEvery == 0 {
 				s.shots.err = s.shots.undo(s.t.Context(), strconv.Itoa(n))
 			}
+			s.features.busy.RUnlock()
 		}
 	}()
 }
