@@ -47,6 +47,8 @@ func Pace(probeBegan time.Time) {
 // ports records the ports that this process has been given.
 var ports = struct {
 	sync.Mutex
+	claim   net.Listener // keeps other processes off the range
+	first   int
 	given   int
 	holders map[int]testing.TB // until the test ends
 }{holders: map[int]testing.TB{}}
@@ -66,9 +68,16 @@ func FreePort(t testing.TB) int {
 func FreePorts(t testing.TB, n int) (first int) {
 	t.Helper()
 	const lowest, processes, each = 10000, 200, 100
-	own := lowest + os.Getpid()%processes*each
 	ports.Lock()
 	defer ports.Unlock()
+	for i := 0; ports.claim == nil; i++ {
+		if i == processes {
+			t.Fatalf("other test processes have all %d ranges of ports", processes)
+		}
+		ports.first = lowest + (os.Getpid()+i)%processes*each
+		ports.claim, _ = net.Listen("unix", fmt.Sprint("@distrifs-test-ports-", ports.first)) // fails if it is taken
+	}
+	own := ports.first
 	for range each {
 		ports.given += n
 		first = own + ports.given%each - n + 1
