@@ -151,7 +151,7 @@ func (j *judge) chunks() {
 	coding := j.Chunks.GetCoding()
 	bringBack := "Start the chunkservers that are down, and do not erase their disks. 'distrifs fsck' names the files."
 	if !slices.ContainsFunc(j.Nodes, func(n *pb.NodeStatus) bool { return !n.Alive && !Emptied(n) }) {
-		bringBack = "No chunkserver is down, so the data is corrupt or its disks are gone. 'distrifs fsck' names the files and says what can be saved."
+		bringBack = "No chunkserver is down, so the data is corrupt, or its disks are gone or were restored from old copies. 'distrifs fsck' names the files and says what can be saved."
 	}
 	bringBack = j.withKeptMissing(bringBack)
 	missing, few := j.Chunks.GetMissing(), j.Chunks.GetUnderReplicated()
