@@ -194,6 +194,9 @@ func (w *workload) finish() {
 		w.t.Errorf("nothing is on the cold tier: %v", usage)
 	}
 	w.Tool("fsck", "--compare").Must()
+	if events := w.Tool("events").Must(); strings.Contains(events, "keeps a damaged replica") {
+		w.t.Errorf("data that was never synced is reported as damage:\n%s", events)
+	}
 	for _, name := range slices.Sorted(maps.Keys(w.ledgers)) {
 		w.t.Logf("%s: %d steps", name, w.ledgers[name][begun])
 	}

@@ -90,6 +90,7 @@ type Manager struct {
 	fenceLog     rate.Sometimes
 	lossEvents   *rate.Limiter // one power loss affects many chunks
 	guessEvents  *rate.Limiter
+	patchEvents  *rate.Limiter
 	writers      writers
 	checks       *semaphore.Weighted
 	decoded      atomic.Uint64
@@ -112,6 +113,7 @@ func New(cfg Config) *Manager {
 	})
 	m.fenceLog.Interval = 10 * time.Second
 	m.lossEvents, m.guessEvents = rate.NewLimiter(rate.Every(time.Minute), 3), rate.NewLimiter(rate.Every(time.Minute), 30)
+	m.patchEvents = rate.NewLimiter(rate.Every(time.Minute), 3)
 	m.checks = semaphore.NewWeighted(maxChecks)
 	m.writers.of = map[proto.ChunkID]assignment{}
 	return m

@@ -3,6 +3,7 @@ package chain
 import (
 	"context"
 	"maps"
+	"slices"
 	"sync"
 	"time"
 
@@ -27,7 +28,7 @@ func (m *Manager) Patch(ctx context.Context, c state.Chunk, members []proto.Node
 	}
 	for _, node := range health.Without(members, torn...) {
 		if err := m.cfg.Commands.Patch(ctx, node, c, holders); err != nil {
-			m.cfg.Log.WarnContext(event.Says("{node} keeps a damaged replica of chunk {chunk}"),
+			m.cfg.Log.WarnContext(m.patchFailure(c),
 				"block-level repair failed", "chunk", c.ID, "version", c.Version, "node", node, "error", err)
 			continue
 		}
@@ -40,6 +41,21 @@ func (m *Manager) Patch(ctx context.Context, c state.Chunk, members []proto.Node
 	}
 	m.patches.Record(c.ID, patched, m.cfg.Now())
 	syncx.Notify(m.cfg.RepairWake)
+}
+
+// patchFailure words the event of a failed Patch. A chunk that was never synced gets none: a power
+// cut leaves many such, and one event lists their files.
+func (m *Manager) patchFailure(c state.Chunk) context.Context {
+	var file state.UnsyncedFile
+	var live bool
+	m.cfg.Store.Read(func(st *state.State) {
+		_, live = st.Chunk(c.ID)
+		file, _ = state.UnsyncedOf(st).File(c.Inode)
+	})
+	if !live || slices.ContainsFunc(file.Chunks, func(u state.UnsyncedChunk) bool { return u.Chunk == c.ID && u.NeverSynced }) {
+		return event.None()
+	}
+	return event.Rationed(m.patchEvents, "{node} keeps a damaged replica of chunk {chunk}")
 }
 
 // PatchDue reports whether Patch should be tried now. It is retried after a failure, because a

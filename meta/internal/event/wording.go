@@ -52,6 +52,9 @@ func Recurs(sentence string) context.Context {
 
 var routine = Wording{Routine: true}.in(context.Background())
 
+// None returns the context for a log line that makes no event.
+func None() context.Context { return routine }
+
 // Rationed is Says while a limiter allows it. Further lines are logged, but make no event.
 func Rationed(limit *rate.Limiter, sentence string) context.Context {
 	if !limit.Allow() {
