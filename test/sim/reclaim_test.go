@@ -382,6 +382,7 @@ func TestOwnUnansweredCommitIsNoConflict(t *testing.T) {
 
 // The link comes back just long enough for a part of the recovery, in steps of half a round trip.
 func TestSessionExpiresDuringRecovery(t *testing.T) {
+	testsize.Long(t)
 	const latency = 100 * time.Millisecond
 	for step := range 14 {
 		atBothLevels(t, func(s *scene) {

@@ -14,6 +14,7 @@ import (
 
 	"github.com/distrifs/distrifs/client"
 	"github.com/distrifs/distrifs/internal/disk"
+	"github.com/distrifs/distrifs/internal/testsize"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
@@ -141,6 +142,7 @@ func (c *clonedFile) loseMaster(absent int) *disk.Mem {
 
 // G1, G10: a restore finds the newest clone of a chunk, in whatever form that is stored by then.
 func TestRestoreFindsClones(t *testing.T) {
+	testsize.Long(t)
 	plain, coded := proto.Policy{Replicas: 3}, proto.Policy{Data: 2, Parity: 2}
 	for name, test := range map[string]struct {
 		before, after proto.Policy

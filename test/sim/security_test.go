@@ -14,6 +14,7 @@ import (
 	"github.com/distrifs/distrifs/client"
 	"github.com/distrifs/distrifs/internal/auth"
 	"github.com/distrifs/distrifs/internal/leader"
+	"github.com/distrifs/distrifs/internal/testsize"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
@@ -97,6 +98,7 @@ func TestClientThatMissesTheConversionAdoptsCredentials(t *testing.T) {
 
 // Masters need current certificates to elect a leader, so they must get them without one.
 func TestMastersElectALeaderAfterARotation(t *testing.T) {
+	testsize.Long(t)
 	const lifetime = 2 * leaseTime
 	for name, c := range map[string]struct {
 		size      int
