@@ -50,6 +50,10 @@ func (s *fileSystem) markChecked(ctx *call, h *fileHandle, l client.Lock) {
 	if l.Mode != client.LockExclusive || !locksByte(l, indexWriter) {
 		return
 	}
+	if x := h.index.Load(); x != nil && !x.confirmed.Load() { // a new header is only in the mapping so far
+		s.requests.WillBlock(ctx.req.Number)
+		s.caches.DropPages(s.inode(h.node))
+	}
 	if ok, _ := h.isIndex(ctx); ok {
 		l.Start = indexChecked
 		if seen, err := h.file.SetLock(ctx, l, false); err == nil {

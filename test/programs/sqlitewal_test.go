@@ -135,6 +135,43 @@ func TestWALReadersPassAWriterAfterACrashAndAFailover(t *testing.T) {
 	reader.finds(11)
 }
 
+// The master cannot know which locks a mount had that died with it. That must not disturb a database
+// that was opened later, nor a writer at work.
+func TestWALIgnoresAnotherMountsOutage(t *testing.T) {
+	testsize.Timers(t)
+	s := newWALSceneAmid(t, -1)
+	m, snapshots := s.Mount(), 0
+	snapshot := func() {
+		snapshots++
+		s.Tool("snapshot", "create", ":/", fmt.Sprint("s", snapshots)).Must()
+	}
+	outage := func() {
+		dead := s.Mount()
+		s.Shell(dead.Path, "date >other; sync other")
+		s.Master.Kill()
+		dead.Kill()
+		s.Master.Launch()
+		snapshot() // waits for the dead session's end
+	}
+	s.connect(m, "db").close()
+	outage()
+	for rows, step := range []struct {
+		begin      string
+		endsLeases func()
+	}{
+		{"BEGIN; SELECT * FROM t WHERE 0 = k;", snapshot},
+		{"BEGIN IMMEDIATE;", snapshot},
+		{"BEGIN IMMEDIATE;", outage},
+	} {
+		c := s.start(m, "db")
+		c.expect(step.begin, "")
+		step.endsLeases()
+		c.expect(insertRow+"COMMIT;", "")
+		c.finds(rows + 1)
+		c.close()
+	}
+}
+
 func (s walScene) openIndex(m *cluster.Mount, name string) *os.File {
 	index, err := os.OpenFile(filepath.Join(m.Path, name+"-shm"), os.O_RDWR, 0)
 	expect.NoError(s.t, err)

@@ -6,6 +6,8 @@ import (
 	"slices"
 	"sync"
 
+	"github.com/hashicorp/golang-lru/v2/simplelru"
+
 	"github.com/distrifs/distrifs/internal/footprint"
 	"github.com/distrifs/distrifs/internal/ranges"
 	"github.com/distrifs/distrifs/meta/internal/session"
@@ -17,6 +19,8 @@ import (
 
 // lockLimits bound the memory for locks to about 100 MB.
 var lockLimits = locks.Limits{Held: 1 << 20, HeldBySession: 1 << 16, Waits: 1 << 16, WaitsOfSession: 1 << 13}
+
+const maxHandedOver = 1 << 16
 
 // Locks is the table of POSIX and flock locks of one term. No call waits for a lock: the caller is
 // queued, and its stream announces the grant.
@@ -35,12 +39,16 @@ type Locks struct {
 	writingBack map[proto.SessionID]map[proto.InodeID]bool
 	// lastAbsent is the last session that ended without stating which locks it held.
 	lastAbsent proto.SessionID
+	// handedOver has the files whose locks one session had alone in this term. No session that was lost
+	// in an earlier term can have held one since. Forgetting a file only makes Peers more cautious.
+	handedOver *simplelru.LRU[proto.InodeID, struct{}]
 }
 
 // NewLocks returns an empty table, in its grace period if any session is absent.
 func NewLocks(leases *Leases) *Locks {
 	l := &Locks{leases: leases, sessions: leases.cfg.Sessions, table: locks.New(lockLimits)}
 	l.writingBack = map[proto.SessionID]map[proto.InodeID]bool{}
+	l.handedOver, _ = simplelru.NewLRU[proto.InodeID, struct{}](maxHandedOver, nil) // the size is valid
 	l.CheckGrace()
 	return l
 }
@@ -133,9 +141,12 @@ func (l *Locks) awaitsWriteBack(asker proto.SessionID, ino proto.InodeID) bool {
 func (l *Locks) Peers(s *session.Session, ino proto.InodeID) *pb.LockPeers {
 	l.mu.Lock()
 	holders, abandoned := l.table.Peers(ino)
-	abandoned += l.lastAbsent
+	_, known := l.handedOver.Get(ino)
+	if !known {
+		abandoned += l.lastAbsent
+	}
 	l.mu.Unlock()
-	if cfg := &l.leases.cfg; abandoned == 0 && cfg.Tombstones.Inherited() {
+	if cfg := &l.leases.cfg; abandoned == 0 && !known && cfg.Tombstones.Inherited() {
 		cfg.Store.Read(func(st *state.State) { // of an earlier term, only the dead writers are known
 			if !cfg.Tombstones.Reclaimable(st, ino) {
 				return
@@ -160,19 +171,26 @@ func (l *Locks) Peers(s *session.Session, ino proto.InodeID) *pb.LockPeers {
 // cannot have. For any other session the table is authoritative.
 func (l *Locks) Restore(s *session.Session, held []*pb.Lock) (lost int) {
 	if l.sessions.IsAbsent(s) {
-		lost, _ = l.HandOver(context.Background(), s, held)
+		lost, _ = l.claim(context.Background(), s, held, false)
 	}
 	return lost
 }
 
-// HandOver enters locks that a session holds, and returns how many it cannot have. It waits for no
-// lease, because a recall is waiting for it.
+// HandOver enters locks that were delegated to a session, and returns how many it cannot have. It waits
+// for no lease, because a recall is waiting for it.
 func (l *Locks) HandOver(ctx context.Context, s *session.Session, held []*pb.Lock) (lost int, kind proto.Kind) {
+	return l.claim(ctx, s, held, true)
+}
+
+func (l *Locks) claim(ctx context.Context, s *session.Session, held []*pb.Lock, delegated bool) (lost int, kind proto.Kind) {
 	kind = l.updateFor(s, func(t *locks.Table) proto.Kind {
 		if ctx.Err() != nil { // the client has retried, and may have unlocked since
 			return proto.Interrupted
 		}
 		for _, stated := range held {
+			if ino := proto.InodeID(stated.GetInode()); delegated && !t.Knows(ino) {
+				l.handedOver.Add(ino, struct{}{})
+			}
 			if lock, ok := parseLock(stated, s); !ok || lock.Mode == 0 || t.Claim(lock) != proto.OK {
 				lost++
 			}
