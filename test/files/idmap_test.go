@@ -103,15 +103,21 @@ func TestIDMappedMounts(t *testing.T) {
 	}
 }
 
-// Overlayfs calls as the user who mounted it, which the request no longer says.
+// Overlayfs calls with the capabilities of the user who mounted it, which no request says.
 func TestUsersOfAnOverlay(t *testing.T) {
 	cluster.NeedsRoot(t, "to mount")
 	c := cluster.Start(t, cluster.Options{Chunkservers: 1, Memory: true})
-	c.Command(c.Mount().Path, "unshare", "--mount", "bash", "-ec", as+`
-		mkdir lower upper work merged; mkdir lower/dir; echo one | tee lower/dir/{theirs,mine}
-		chown 1002:2000 lower/dir{,/theirs}; chmod 3777 lower/dir; chmod 666 lower/dir/theirs; chown 1001 lower/dir/mine
+	const script = as + `
+		cd $(mktemp -dp .); chmod 755 .
+		mkdir lower upper work merged; mkdir -p lower/dir/sub; echo one | tee lower/dir/{theirs,mine}
+		chown 1002:2000 lower/dir{,/theirs}; chmod 3777 lower/dir; chmod 666 lower/dir/theirs; chown 1001 lower/dir/{mine,sub}
 		mount -t overlay overlay -o lowerdir=lower,upperdir=upper,workdir=work merged; cd merged/dir
 		as 1001 touch theirs; as 1001 mv mine moved; as 1001 mkdir new; chmod 700 new
 		if as 1001 rm -f theirs; then exit 1; fi
-		test "$(stat -c '%n %a %u:%g' . * | xargs)" = '. 3777 1002:2000 moved 644 1001:0 new 2700 1001:2000 theirs 666 1002:2000'`).Must()
+		test "$(stat -c '%n %a %u:%g' . * | xargs)" = '. 3777 1002:2000 moved 644 1001:0 new 2700 1001:2000 sub 755 1001:0 theirs 666 1002:2000'
+		as 1001 sh -ec 'echo two >mine; rm -r sub; mkdir sub'
+		test "$(stat -c %u mine sub | xargs) $(cat mine)" = '1001 1001 two'`
+	for _, m := range []*cluster.Mount{c.Mount(), c.Mount("-o", "noidmap")} {
+		c.Command(m.Path, "unshare", "--mount", "bash", "-ec", script).Must()
+	}
 }

@@ -23,6 +23,10 @@ import (
 // is unsafe: it refreshes attributes before it checks mode bits, but it checks ownership (chmod,
 // chown, utimes, ACLs, sticky directories) against the owner it has cached, however old. So a
 // refused request is repeated with the privileges that the caller has over the present owner.
+//
+// The thread's credentials may not be those that the kernel has checked: overlayfs calls with the
+// capabilities of its mounter, and not every ID mapping can be found. So the kernel's verdict stands
+// against a refusal, unless it may rest on a previous owner.
 type Authorizer struct {
 	backend.Backend
 	threads threadCache
@@ -43,11 +47,8 @@ func New(b backend.Backend, status func(thread uint32) (procfs.Status, error), o
 	return &Authorizer{Backend: b, owners: owners, threads: threadCache{now: now, read: status}}
 }
 
-// Identify prepares for requests that do not name their caller. It precedes all of them.
-//
-// The caller's IDs then come from its thread, which may not be the ones that the kernel has
-// checked: overlayfs calls with those of its mounter, and not every ID mapping can be found. So the
-// kernel's verdict stands against a refusal, unless it may rest on a previous owner.
+// Identify prepares for requests that do not name their caller. It precedes all of them. The
+// caller's IDs then come from its thread.
 func (a *Authorizer) Identify(by Identifier) { a.threads.identifier = by }
 
 // Guesses reports whether Identify was called.
@@ -102,7 +103,7 @@ func callerOf(ctx context.Context, cred *client.Cred) *fuse.Caller {
 // owners. Otherwise the error is Stale, on which the kernel resolves the path and checks again.
 func (a *Authorizer) capableOver(ctx context.Context, cred client.Cred, status *procfs.Status, check ownership) (bool, error) {
 	capable := status != nil && status.Capabilities&check.waivedBy == check.waivedBy
-	trusted := check.byKernel && a.Guesses()
+	trusted := check.byKernel
 	if status != nil && !capable && !trusted {
 		return false, nil
 	}
@@ -146,9 +147,7 @@ func (a *Authorizer) run(ctx context.Context, cred client.Cred, check ownership,
 	}
 	status := a.threads.refresh(callerOf(ctx, &cred))
 	raised := withStatus(cred, status)
-	if a.Guesses() {
-		raised.Privileges |= proto.PrivilegeAccess
-	}
+	raised.Privileges |= proto.PrivilegeAccess
 	if check.of != nil {
 		capable, err := a.capableOver(ctx, raised, status, check)
 		if err != nil {
@@ -185,6 +184,7 @@ func (a *Authorizer) mayKeepSetGID(ctx context.Context, cred client.Cred, mode u
 	}
 	status := a.threads.refresh(callerOf(ctx, &cred))
 	cred = withStatus(cred, status)
+	check.byKernel = check.byKernel && a.Guesses() // kernels without ID mapping may leave the bit unchecked
 	capable, err := a.capableOver(ctx, cred, status, check)
 	if capable {
 		cred.Privileges |= proto.PrivilegeSetID
