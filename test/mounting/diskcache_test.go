@@ -161,6 +161,20 @@ func TestWarmUpCountsEachFileOnce(t *testing.T) {
 	}
 }
 
+func TestWarmUpFollowsLinksToFiles(t *testing.T) {
+	s := newCacheScene(t)
+	s.Shell(s.b.Path, `mkdir blobs model; echo weights >blobs/1; echo unused >blobs/2; cd model; echo {} >config
+		ln -s ../blobs/1 weights; ln -s weights again; ln -s config before; ln -s config later
+		ln -s ../blobs directory; ln -s absent dangling; ln -s loop loop; ln -s /etc/passwd outside`)
+	s.b.Remount()
+	if got, want := s.warmUp("model"), (warmUp{Files: 2, Bytes: 11, Cached: 11, Fetched: 11}); got != want {
+		t.Errorf("the model: got %+v, want %+v", got, want)
+	}
+	if got := s.warmUp("blobs", "model"); got.Files != 3 || got.Bytes != 18 || got.Cached != 18 {
+		t.Errorf("with the blobs: got %+v, want 18 bytes in 3 files", got)
+	}
+}
+
 // The limit would delay the call for over an hour.
 func TestWarmUpEndsAtASignal(t *testing.T) {
 	s := newCacheScene(t)

@@ -33,8 +33,9 @@ func Command() *cobra.Command {
 		Short: "Load files into the disk cache of a mount",
 		Args:  cli.Args(1, -1),
 		Long: `Load files and trees into the disk cache of their mount. All paths must be in one mount, which
-needs the option cache-dir. Data that is cached already is verified, not fetched. Symbolic links and
-other filesystems inside a tree are skipped. A progress bar is shown on a terminal.
+needs the option cache-dir. Data that is cached already is verified, not fetched. Inside a tree,
+symbolic links to files of the mount are followed; other links and other filesystems are skipped.
+A progress bar is shown on a terminal.
 
 The command fails unless all the data is in the cache at the end. If the cache is too small, it
 loads as much as fits.`,

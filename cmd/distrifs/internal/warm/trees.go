@@ -16,6 +16,7 @@ import (
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/output"
 	"github.com/distrifs/distrifs/cmd/internal/cli"
 	"github.com/distrifs/distrifs/internal/warmup"
+	"github.com/distrifs/distrifs/proto"
 )
 
 const (
@@ -28,6 +29,7 @@ const (
 type trees struct {
 	roots   []string
 	inodes  map[uint64]bool // of the roots
+	dirs    map[string]bool // the real paths of the roots that are directories
 	device  uint64
 	first   string // the first root, as it was given
 	skipped uint64 // bad paths
@@ -43,7 +45,7 @@ type cacheError struct{ error }
 // newTrees checks the paths, and returns the state of their mount's cache. It prints and counts the
 // bad paths. It fails if the cache does, or if no path is left.
 func newTrees(paths []string) (t trees, cache warmup.Reply, err error) {
-	t.inodes = map[uint64]bool{}
+	t.inodes, t.dirs = map[uint64]bool{}, map[string]bool{}
 	for i, path := range paths {
 		err := t.add(path, &cache)
 		if err == nil {
@@ -77,6 +79,11 @@ func (t *trees) add(path string, cache *warmup.Reply) error {
 		return err
 	}
 	if info.IsDir() {
+		dir, err := realPath(path)
+		if err != nil {
+			return err
+		}
+		t.dirs[dir] = true
 		path += "/" // so that the walk follows a symbolic link here
 	} else if path, err = filepath.EvalSymlinks(path); err != nil {
 		return err
@@ -85,17 +92,50 @@ func (t *trees) add(path string, cache *warmup.Reply) error {
 	return nil
 }
 
-// enter reports whether a file or directory is in the mount, and new to a walk. Only roots and hard
-// links can come up twice, so seen holds no others.
-func (t trees) enter(info fs.FileInfo, seen map[uint64]bool) bool {
+// enter reports whether a file or directory is in the mount, and new to a walk. Only roots, hard
+// links and the targets of symbolic links can come up twice, so seen holds no others.
+func (t trees) enter(info fs.FileInfo, linked bool, seen map[uint64]bool) bool {
 	ino := inodeOf(info)
 	if deviceOf(info) != t.device || seen[ino] {
 		return false
 	}
-	if t.inodes[ino] || !info.IsDir() && info.Sys().(*syscall.Stat_t).Nlink > 1 {
+	if linked || t.inodes[ino] || !info.IsDir() && info.Sys().(*syscall.Stat_t).Nlink > 1 {
 		seen[ino] = true
 	}
 	return true
+}
+
+// follow returns the file that a symbolic link leads to. info is nil if that is no file, or if the
+// walk reaches it anyway.
+func (t trees) follow(link string) (target string, info fs.FileInfo, err error) {
+	info, err = os.Stat(link)
+	if err != nil || !info.Mode().IsRegular() || deviceOf(info) != t.device { // it may lead anywhere, or nowhere
+		if errors.Is(err, syscall.EIO) {
+			return link, nil, err
+		}
+		return link, nil, nil
+	}
+	if target, err = realPath(link); err != nil {
+		return link, nil, err
+	}
+	for dir := target; dir != "/" && filepath.Base(dir) != proto.SnapshotDir; { // no listing shows that directory
+		if dir = filepath.Dir(dir); t.dirs[dir] {
+			return link, nil, nil
+		}
+	}
+	return target, info, nil
+}
+
+// realPath returns the absolute path without symbolic links.
+func realPath(path string) (string, error) {
+	if !filepath.IsAbs(path) {
+		dir, err := os.Getwd()
+		if err != nil {
+			return "", err
+		}
+		path = dir + "/" + path // Join would resolve ".." before the links
+	}
+	return filepath.EvalSymlinks(path)
 }
 
 func describe(path string) (warmup.Reply, error) {
@@ -151,8 +191,12 @@ func (t trees) pass(ctx context.Context, p pass) (*totals, error) {
 	group.SetLimit(parallelFiles)
 	visit := func(path string, entry fs.DirEntry, err error) error {
 		var info fs.FileInfo
-		if err == nil && (entry.IsDir() || entry.Type().IsRegular()) {
+		switch {
+		case err != nil:
+		case entry.IsDir() || entry.Type().IsRegular():
 			info, err = entry.Info()
+		case entry.Type() == fs.ModeSymlink:
+			path, info, err = t.follow(path)
 		}
 		switch {
 		case ctx.Err() != nil:
@@ -160,7 +204,7 @@ func (t trees) pass(ctx context.Context, p pass) (*totals, error) {
 		case err != nil:
 			p.fail(sum, path, err)
 		case info == nil:
-		case !t.enter(info, seen):
+		case !t.enter(info, entry.Type() == fs.ModeSymlink, seen):
 			if entry.IsDir() {
 				return filepath.SkipDir
 			}
