@@ -43,7 +43,7 @@ func (m *Master) authorize(ctx context.Context, method string) (context.Context,
 	}
 	return access.With(ctx, access.Caller{
 		Identity: entry.Peer.ID, Name: entry.Peer.Name, Export: policy.Export(entry.Peer.ID),
-		Admin: entry.Peer.Role == auth.RoleAdmin, Keys: policy.Keys, AnySquashed: policy.AnySquashed,
+		Admin: entry.Peer.Role == auth.RoleAdmin, Keys: policy.Keys, AnySquashed: policy.AnySquashed, Exported: policy.Exported,
 		Refused: func(what string, why error) { m.audit.Refused(entry.Who(), what, why) },
 	}), nil
 }

@@ -106,7 +106,8 @@ func (s callerStream) Context() context.Context { return access.With(s.ServerStr
 func (e *exported) as(identity uint64, export *pb.Export) *cluster {
 	who := access.Caller{
 		Identity: identity, Name: fmt.Sprint("id", identity), Export: export, Keys: e.keys, AnySquashed: true,
-		Refused: func(string, error) { e.audited.Add(1) },
+		Exported: []uint32{1}, // "/in" is the first volume
+		Refused:  func(string, error) { e.audited.Add(1) },
 	}
 	server := grpc.NewServer(
 		grpc.UnaryInterceptor(func(ctx context.Context, req any, _ *grpc.UnaryServerInfo, handle grpc.UnaryHandler) (any, error) {

@@ -285,7 +285,7 @@ func (s *dataService) Commit(ctx context.Context, r *request, req *pb.CommitRequ
 // since: the command names the change counter that it is valid for.
 //
 // None of this is needed for a source in a snapshot, whose chunks the write fence has closed to
-// everybody. So it may be open anywhere, and the target may be in another volume.
+// everybody. So it may be open anywhere, and the target may be outside its export.
 func (s *dataService) CopyRange(ctx context.Context, r *request, req *pb.CopyRangeRequest) (*pb.CopyRangeReply, error) {
 	c := &state.CopyChunks{
 		Header: s.header(r), From: proto.InodeID(req.From), To: proto.InodeID(req.To),

@@ -2,6 +2,7 @@ package access
 
 import (
 	"context"
+	"slices"
 
 	protobuf "google.golang.org/protobuf/proto"
 
@@ -21,6 +22,7 @@ type Caller struct {
 	Export      *pb.Export                   // nil: it is not restricted
 	Keys        *auth.TokenKeys              // nil: replies carry no tokens
 	AnySquashed bool                         // some identity of the cluster is root-squashed
+	Exported    []uint32                     // the volumes of all writable exports of the cluster
 	Refused     func(what string, why error) // writes to the audit log; may be nil
 }
 
@@ -111,7 +113,13 @@ func (c *Caller) anyUserMay(st *state.State, ino proto.InodeID, mask uint32) boo
 func (c *Caller) MayReflink(st *state.State, from, to proto.InodeID) bool {
 	source, _ := st.Attr(from)
 	target, _ := st.Attr(to)
-	return source.Volume == target.Volume && (!c.AnySquashed || st.Access(to, posix.AnyUser, posix.Write) == proto.OK)
+	separates := func(export uint32) bool {
+		return st.Encloses(export, source.Volume) && !st.Encloses(export, target.Volume)
+	}
+	if source.Volume != target.Volume && slices.ContainsFunc(c.Exported, separates) {
+		return false
+	}
+	return !c.AnySquashed || st.Access(to, posix.AnyUser, posix.Write) == proto.OK
 }
 
 // refuse audits a refusal and returns it.

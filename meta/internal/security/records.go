@@ -62,6 +62,8 @@ type Policy struct {
 	Keys *auth.TokenKeys
 	// AnySquashed is set if some identity has, or had, root squashed.
 	AnySquashed bool
+	// Exported lists the volumes that some identity has, or had, as its writable export.
+	Exported []uint32
 }
 
 // parsePolicy fails closed: with an unreadable record, nobody is admitted.
@@ -85,6 +87,9 @@ func parsePolicy(records *state.Records, own *auth.Credentials) (*Policy, error)
 			p.Node.Revoked = append(p.Node.Revoked, id)
 		}
 		p.AnySquashed = p.AnySquashed || p.identities[id].Export.GetRootSquash()
+		if export := p.identities[id].Export; export.GetVolume() != 0 && !export.ReadOnly {
+			p.Exported = append(p.Exported, export.Volume)
+		}
 	}
 	if own != nil {
 		p.unseal(own)
