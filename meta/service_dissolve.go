@@ -25,7 +25,7 @@ func (t *term) dissolveVolume(ctx context.Context, r *request, req *pb.DissolveV
 	if err != nil || !isRoot {
 		return &pb.DissolveVolumeReply{}, err
 	}
-	reply, err := t.checkDissolution(r, v)
+	reply, err := t.checkDissolution(r, v, req.DryRun)
 	if err != nil || req.DryRun {
 		return reply, err
 	}
@@ -47,7 +47,7 @@ func (t *term) dissolveVolume(ctx context.Context, r *request, req *pb.DissolveV
 
 // checkDissolution returns what would end with a volume. A token that is made meanwhile gives
 // access to nothing, because no file is in its volume afterwards.
-func (t *term) checkDissolution(r *request, v state.Volume) (*pb.DissolveVolumeReply, error) {
+func (t *term) checkDissolution(r *request, v state.Volume, dryRun bool) (*pb.DissolveVolumeReply, error) {
 	if v.ID == 0 {
 		return nil, r.Fail(proto.Invalid, "the root is always a volume")
 	}
@@ -68,6 +68,9 @@ func (t *term) checkDissolution(r *request, v state.Volume) (*pb.DissolveVolumeR
 	case state.NoObstacle:
 		return reply, nil
 	case state.FreeingSnapshots:
+		if dryRun { // that ends by itself
+			return reply, nil
+		}
 		return nil, r.Fail(proto.Unavailable, "its deleted snapshots are still being freed; try again")
 	}
 	return nil, r.Fail(proto.NotPermitted, obstacles[obstacle])

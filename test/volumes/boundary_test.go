@@ -1,6 +1,7 @@
 package volumes
 
 import (
+	"strings"
 	"testing"
 
 	"github.com/distrifs/distrifs/internal/auth"
@@ -44,4 +45,31 @@ func TestCopiesAcrossABoundaryShareData(t *testing.T) {
 	}
 	s.exceeds(m.Path, copyRange+"copy outside limited/second") // the snapshot counts in the total
 	s.says("fsck")
+}
+
+func TestLastUseOfABoundarySaysHowToRemoveIt(t *testing.T) {
+	s := newScene(t, cluster.Options{Chunkservers: 1})
+	s.says("mkdir :/v")
+	for _, step := range []struct {
+		command string
+		last    bool
+	}{
+		{"snapshot create :/v a", false},
+		{"snapshot create :/v b", false},
+		{"snapshot delete :/v a", false},
+		{"snapshot delete :/v b", true},
+		{"quota set :/v --bytes 1G --inodes 100", false},
+		{"snapshot create :/v c", false},
+		{"snapshot delete :/v c", false},
+		{"quota set :/v --bytes none", false},
+		{"quota set :/v --inodes none", true},
+		{"trash set :/v --keep 1d", false},
+		{"trash set :/v --keep 0", true},
+		{"snapshot create :/ d", false},
+		{"snapshot delete :/ d", false},
+	} {
+		if out := s.says(step.command); strings.Contains(out, "distrifs volume dissolve") != step.last {
+			t.Errorf("%s, the last use: %v; it says %q", step.command, step.last, out)
+		}
+	}
 }

@@ -71,6 +71,9 @@ func remove(ctx context.Context, v *invocation) error {
 			break
 		}
 	}
+	if !v.asJSON && errors.Join(errs...) == nil {
+		volumepath.SuggestDissolving(ctx, v.client, v.at)
+	}
 	if len(v.args) == 1 && len(rows) == 1 {
 		return output.WriteJSON(v.out, rows[0])
 	}

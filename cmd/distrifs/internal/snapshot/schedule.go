@@ -145,6 +145,9 @@ func changeRule(ctx context.Context, v *invocation) error {
 		err = volumepath.ExplainOldMaster("snapshot schedule --at", v.at, err)
 	}
 	volumepath.Announce(v.at, reply.GetMade())
+	if err == nil && f.remove && !v.asJSON {
+		volumepath.SuggestDissolving(ctx, v.client, v.at)
+	}
 	return err
 }
 

@@ -25,6 +25,9 @@ func set(ctx context.Context, v *invocation) error {
 		return err
 	}
 	volumepath.Announce(v.path, reply.Made)
+	if v.keep == 0 && !reply.Made && !v.asJSON {
+		volumepath.SuggestDissolving(ctx, v.client, v.path)
+	}
 	return v.report(v.describe(v.keep, uint64(v.max)), map[string]any{"keep_seconds": v.keep.Seconds(), "max_bytes": uint64(v.max)})
 }
 

@@ -66,6 +66,9 @@ func (f *quotaFlags) set(ctx context.Context, v *invocation) error {
 		}
 		rows = slices.Insert(rows, 0, row)
 	}
+	if !v.asJSON && !slices.ContainsFunc(rows, accountRow.hasLimit) {
+		volumepath.SuggestDissolving(ctx, v.client, v.at)
+	}
 	return v.printQuotas(rows)
 }
 

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"os"
+	"time"
 
 	"github.com/distrifs/distrifs/client"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/control"
@@ -33,5 +34,15 @@ func Name(at remote.Location) string { return output.Printable(remote.DisplayPat
 func Announce(at remote.Location, made bool) {
 	if made {
 		fmt.Fprintf(os.Stderr, "note: %s is now a volume: rename and link across its boundary fail with EXDEV, so mv copies\n", Name(at))
+	}
+}
+
+// SuggestDissolving says how to remove a volume's boundary if nothing needs it any more. The command
+// has succeeded already, so a failure to find that out is no error.
+func SuggestDissolving(ctx context.Context, c *client.Client, at remote.Location) {
+	ctx, cancel := context.WithTimeout(ctx, 5*time.Second) // an older master answers only once snapshots are freed
+	defer cancel()
+	if ends, err := c.DissolveVolume(ctx, at.Path, true); err == nil && ends.WasVolume && ends.Quotas+ends.Schedules == 0 && !ends.Trash {
+		fmt.Fprintf(os.Stderr, "note: %s is still a volume; 'distrifs volume dissolve' removes its boundary\n", Name(at))
 	}
 }
