@@ -70,13 +70,17 @@ distrifs fsck --resolve 000000010000002a --keep 2`,
 		if err != nil {
 			return err
 		}
-		if first.Reload, first.Accept = *reload, *accept; *accept {
-			const loss = "the files that 'distrifs fsck' lists as lost continue with older data or zeros; newer data on chunkservers that are down is lost for good"
-			if err := confirm.Destruction(ctx, *yes, loss); err != nil {
-				return err
-			}
-		}
+		first.Reload = *reload
 		return remote.WithClient(ctx, "fsck", *master, func(c *client.Client) error {
+			if *accept {
+				loss, err := acceptedLoss(ctx, &comparingMaster{Client: c})
+				if first.Accept = loss != ""; first.Accept {
+					err = confirm.Destruction(ctx, *yes, loss)
+				}
+				if err != nil {
+					return err
+				}
+			}
 			m := &comparingMaster{Client: c, first: first}
 			if *asJSON {
 				return errors.Join(fsckJSON(ctx, m, *repair), m.skipped())
