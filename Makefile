@@ -87,7 +87,7 @@ test-release: ## Everything at full size, before a release
 	$(MAKE) soak
 
 # The unit tests, a few seeds of the simulation and the repository's rules. Needs neither root nor FUSE.
-test-short: ## The unit tests alone
+test-short: ## The unit tests and the simulation, without a mounted cluster
 	$(GO) test -short -vet=off $$($(GO) list ./... | grep -v /test/) ./test/sim ./test/cost ./test/lint ./test/api
 
 # The system tests of SUITES amid snapshots, mirror rounds and other activity, with PAUSE between commands.
