@@ -25,6 +25,8 @@ type Member struct {
 	Presumed  bool // it has registered, and has said nothing of the chunk in this term yet
 	LostPower bool // its start has followed an unclean stop
 
+	CopiedAt uint64 // see Identity
+
 	Leaving        bool // it is to give its replica up, for it is decommissioned or the disk is slow
 	Decommissioned bool // an operator waits for that: for the chunkserver, or for a disk that overflows
 	Maintenance    bool // its silence is expected: it is not given up
@@ -56,7 +58,7 @@ func (r *Registry) Members(c state.Chunk) []Member {
 			Known: n.knows(c.ID), Silence: r.silence(n, now), Gone: r.gone(n, now), Holds: r.holds(n, c.ID, &c),
 		}
 		members[i].Queryable, members[i].Presumed = n.queryable, n.presumed(c.ID, members[i].Holds)
-		members[i].LostPower = n.lostPower
+		members[i].LostPower, members[i].CopiedAt = n.lostPower, n.copiedAt
 		members[i].Leaving = n.leaving || members[i].Holds.Slow
 		members[i].Decommissioned = n.leaving || members[i].Holds.Slow && slices.ContainsFunc(n.disks, (*pb.DiskStatus).GetDecommissioned)
 		if n.alive && !n.reachable() {

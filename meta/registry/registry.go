@@ -111,8 +111,9 @@ type node struct {
 	known   bool
 	// queried holds the chunks that it has answered a query about while it is not known.
 	queried   map[proto.ChunkID]struct{}
-	lostPower bool // see Identity
-	queryable bool // it understands QueryReplica
+	lostPower bool   // see Identity
+	copiedAt  uint64 // likewise
+	queryable bool   // it understands QueryReplica
 	// claims holds the chunks that were committed after its last heartbeat, and after the one before,
 	// and of which it has said nothing. The first heartbeat after a commit may predate the write.
 	claims   [2]map[proto.ChunkID]struct{}
@@ -156,6 +157,7 @@ type Identity struct {
 	Queryable   bool        // it understands QueryReplica
 	NoShards    bool        // it does not support erasure coding
 	LostPower   bool        // its start has followed an unclean stop
+	CopiedAt    uint64      // the last log index that an old copy of its directories knew; 0: unknown
 	Site        *proto.Site // nil: unchanged
 }
 
@@ -181,7 +183,7 @@ func (r *Registry) Register(who Identity, disks []*pb.DiskStatus, chunks uint64)
 	}
 	n.close()
 	n.queryable, n.noShards, n.probes, n.compares, n.trims = who.Queryable, who.NoShards, false, false, false
-	n.lostPower = who.LostPower
+	n.lostPower, n.copiedAt = who.LostPower, who.CopiedAt
 	if who.Site != nil {
 		r.setSite(n, *who.Site)
 	}

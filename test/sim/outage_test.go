@@ -230,6 +230,27 @@ func TestOldCopiesWaitForTheOperator(t *testing.T) {
 	})
 }
 
+// Once a copy has registered, the disk that it replaced counts as a copy too.
+func TestLatestCopyIsAccepted(t *testing.T) {
+	for latest := range replicas {
+		stage(t, func(s *scene) {
+			o := s.beginOutage(uint64(latest))
+			holder, original := o.holders[latest], o.holders[latest].disk
+			for i, h := range o.holders {
+				h.disk = o.old[i]
+			}
+			o.power(s.site()...)
+			time.Sleep(time.Minute)
+			holder.lose(1)
+			holder.disk = original
+			o.power(holder)
+			time.Sleep(time.Minute)
+			o.accept()
+			o.wantHealed(outageFile, replicas-1)
+		})
+	}
+}
+
 func TestTornReplicaAloneWaitsForTheOperator(t *testing.T) {
 	stage(t, func(s *scene) {
 		o := s.beginOutage(1)

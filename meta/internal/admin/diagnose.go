@@ -173,7 +173,7 @@ func (f *fsck) addLost(h health.Chain) {
 		remedy = "bring its disks back, or look for " + name + " on all chunkservers" + keep
 	}
 	if _, ok := h.Withheld(); ok {
-		remedy += "; or give up what the remaining replicas lack with 'distrifs fsck --accept'"
+		remedy += "; or put back the newest disks that you have, and give up what they lack with 'distrifs fsck --accept'"
 	}
 	f.add(c, pb.FsckKind_FSCK_LOST, "no replica is good: "+strings.Join(have, ", "), remedy)
 }

@@ -204,9 +204,11 @@ func (m *Manager) set(c state.Chunk, chain []proto.NodeID, why Reason, lossy boo
 	to := c.Version.Next()
 	if lossy {
 		to = c.Version.NextAge()
-		m.cfg.Log.WarnContext(event.Rationed(m.lossEvents, "chunk {chunk} continues with what one replica has kept"),
-			"all replicas were being written when their machines stopped: unsynced data may be lost",
-			"chunk", c.ID, "version", to)
+		if why != inDoubt { // that has an event of its own
+			m.cfg.Log.WarnContext(event.Rationed(m.lossEvents, "chunk {chunk} continues with what one replica has kept"),
+				"all replicas were being written when their machines stopped: unsynced data may be lost",
+				"chunk", c.ID, "version", to)
+		}
 		if c.Committed { // a cache may have what was lost
 			if err := m.cfg.EmptyDiskCaches(); err != nil {
 				return c, &proto.Error{Kind: proto.KindOf(err), Op: "change chain", Subject: command.Subject(c), Err: err}

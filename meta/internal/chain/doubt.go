@@ -17,6 +17,8 @@ import (
 //
 // Every function in this file needs the chunk's lock.
 
+const inDoubt Reason = "no replica is beyond doubt"
+
 // resolveDoubt precedes any other change of a chain without a good member. It makes a guess while
 // all replicas are still members, so that none is dropped without being kept.
 func (m *Manager) resolveDoubt(ctx context.Context, c state.Chunk) (state.Chunk, error) {
@@ -64,7 +66,7 @@ func (m *Manager) continueFrom(ctx context.Context, c state.Chunk, source regist
 	if err := m.adoptVersion(ctx, c, holders); err != nil {
 		return c, err
 	}
-	c, err := m.set(c, c.Chain, "no replica is beyond doubt", true)
+	c, err := m.set(c, c.Chain, inDoubt, true)
 	if err != nil {
 		return c, err
 	}

@@ -95,6 +95,7 @@ func (s *Service) register(ctx context.Context, req *pb.RegisterDataNodeRequest)
 				"a chunkserver returned with an older copy of its data directories: all its replicas will be resynced",
 				"address", p.address, "incarnation", p.incarnation, "newest", newest)
 		}
+		s.copiedAt.Store(known.ID, req.Position.GetIndex())
 		return &pb.RegisterDataNodeReply{Newest: uint64(newest), FeatureLevel: uint32(s.cfg.Store.FeatureLevel())}, nil
 	}
 	node := known.ID
@@ -112,6 +113,9 @@ func (s *Service) admit(node proto.NodeID, req *pb.RegisterDataNodeRequest) (*pb
 	who := registry.Identity{Node: node, Instance: req.Instance, Incarnation: req.Incarnation, Address: req.Address, Version: req.Version}
 	who.Queryable = proto.LevelRangeOf(req.Levels).Max >= proto.FeatureLevel4
 	who.LostPower = req.LostPower
+	if index, ok := s.copiedAt.Load(node); ok {
+		who.CopiedAt = index.(uint64)
+	}
 	site := siteOf(req)
 	who.Site, who.NoShards = &site, proto.LevelRangeOf(req.Levels).Max < proto.FeatureLevel6
 	if err := s.logSite(node, site); err != nil {

@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"net"
 	"slices"
+	"sync"
 	"sync/atomic"
 	"syscall"
 	"time"
@@ -78,6 +79,7 @@ type Service struct {
 	cfg         Config
 	cluster     state.Config
 	registering instanceLocks
+	copiedAt    sync.Map // by proto.NodeID; see registry.Identity
 	clones      *lru.Cache[process, struct{}]
 	rejections  rejections
 	disks       diskWatch

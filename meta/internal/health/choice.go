@@ -47,6 +47,10 @@ func evidence(m registry.Member, v proto.Version) []uint64 {
 	if t == oldCopy {
 		age = held.Version
 	}
+	var copiedAt uint64 // overwrites raise no version, so the later copy may have more of them
+	if held.Outdated {
+		copiedAt = m.CopiedAt
+	}
 	unless := func(flaw bool) uint64 {
 		if flaw {
 			return 0
@@ -54,7 +58,7 @@ func evidence(m registry.Member, v proto.Version) []uint64 {
 		return 1
 	}
 	// A failed disk cannot take a version. All others wait for the source, so it should not be slow.
-	return []uint64{uint64(t), uint64(age), unless(held.Outdated), unless(held.Failing), unless(held.Torn), unless(held.Slow || m.Unreachable > 0)}
+	return []uint64{uint64(t), uint64(age), unless(held.Outdated), unless(held.Failing), copiedAt, unless(held.Torn), unless(held.Slow || m.Unreachable > 0)}
 }
 
 // Verdict says whether the best replica of a chunk may become authoritative.
