@@ -15,7 +15,12 @@ func (r *results) markdown() string {
 		return paragraphs(wrap(r.conditions(), ""), r.linkTable(), r.failureNote())
 	}
 	if isProgramsKind(r.Kind) {
-		return paragraphs(wrap(r.conditions(), ""), r.comparison("Real programs", r.measured(workload.Everyday)), r.failureNote())
+		return paragraphs(
+			wrap(r.conditions(), ""),
+			r.comparison("Real programs", r.measured(workload.Everyday)),
+			r.comparison("Trees", r.measured(workload.Trees)),
+			r.comparison("Databases", r.measured(workload.Databases)),
+			r.failureNote())
 	}
 	single, shared := r.measured(singleClient...), r.measured(workload.Shared)
 	return paragraphs(
@@ -210,7 +215,7 @@ func (r *results) failureNote() string {
 	var notes []string
 	for _, system := range r.Systems {
 		var failures []string
-		for _, w := range r.measured(append([]string{workload.Shared, workload.Scaling, workload.Everyday}, singleClient...)...) {
+		for _, w := range allWorkloads(workload.Config{}) {
 			for _, row := range []string{w.Name, strictRow(w.Name), cacheSharedRow(w.Name)} {
 				c, reason := r.cell(system.Name, row), "an error"
 				if c.stale == c.failed {

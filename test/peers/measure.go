@@ -167,7 +167,7 @@ func (r *runner) probe(l *lab) error {
 
 func (r *runner) measure(l *lab, t task) (workload.Result, error) {
 	limit := time.Minute*time.Duration(1+r.config.Size>>27) + 2*r.config.Duration // a minute per 128 MiB
-	if t.In(workload.Everyday) {
+	if slices.ContainsFunc(programGroups, t.In) {
 		limit *= 5 // for its preparation and its repeats
 	}
 	watchdog := time.AfterFunc(limit, func() { l.cancel(fmt.Errorf("no result within %v", limit)) })

@@ -50,7 +50,7 @@ type options struct {
 	store, bin, out string
 	baseline        string // directory of the build to compare with, if any
 	mountOptions    string // added to each mount of DistriFS
-	programs        bool   // run the everyday workloads, and no others
+	programs        bool   // run the workloads of programGroups, and no others
 	delay           time.Duration
 	rate            int // of every link in Mbit/s, or 0 for no limit
 	rounds          int
@@ -148,7 +148,7 @@ func parseOptions(args []string, output io.Writer) (*options, error) {
 	o.config = workload.Config{Duration: time.Duration(*seconds * float64(time.Second)), Size: int64(*scale) * 1024 / 100 << 20}
 	list := workload.All
 	if o.programs {
-		list = workload.EverydayWorkloads
+		list = programWorkloads
 	}
 	if o.workloads, err = workload.Select(list(o.config), *only); err != nil {
 		return nil, fmt.Errorf("-only: %w", err)

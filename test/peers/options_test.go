@@ -27,7 +27,7 @@ func TestInvalidOptions(t *testing.T) {
 		"-rate 1000 -dir nfs=/mnt":    "cannot be combined",
 		"-rate 1000 -programs":        "cannot be combined",
 		"-mount-options ro -publish":  "cannot be combined",
-		"-programs -only seq":         "such as python, or one of the groups everyday",
+		"-programs -only seq":         "such as python, or one of the groups everyday, trees, databases",
 		"-baseline /absent":           "has no distrifs-master",
 		"-baseline . -publish":        "cannot be combined",
 		"-store /absent":              "no such file",
@@ -86,7 +86,7 @@ func TestProgramsRunBesideALocalDirectory(t *testing.T) {
 	if last := r.Systems[len(r.Systems)-1]; !last.Local || last.isPeer() || r.subject() != production || r.Kind != kindProgramsDelay {
 		t.Errorf("%+v", r)
 	}
-	if tasks := tasksFor(o.systems[len(o.systems)-1], o.workloads); len(tasks) != 10 || o.next != nil {
+	if tasks := tasksFor(o.systems[len(o.systems)-1], o.workloads); len(tasks) != 19 || o.next != nil {
 		t.Errorf("%d tasks, followed by %+v", len(tasks), o.next)
 	}
 }

@@ -13,9 +13,16 @@ func localDirectory(store string) *system {
 	return &system{name: local, external: []string{store, store}, local: true}
 }
 
+// programGroups are the groups of a run with -programs. Only the first counts in the summaries.
+var programGroups = []string{workload.Everyday, workload.Trees, workload.Databases}
+
+func programWorkloads(c workload.Config) []*workload.Workload {
+	return slices.Concat(workload.EverydayWorkloads(c), workload.TreeWorkloads(c), workload.DatabaseWorkloads(c))
+}
+
 // allWorkloads returns the workloads of every kind of run.
 func allWorkloads(c workload.Config) []*workload.Workload {
-	return slices.Concat(workload.All(c), workload.EverydayWorkloads(c))
+	return slices.Concat(workload.All(c), programWorkloads(c))
 }
 
 func isProgramsKind(kind string) bool { return kind == kindPrograms || kind == kindProgramsDelay }

@@ -121,6 +121,16 @@ func TestRealProgramsLeadTheHeadline(t *testing.T) {
 	mustContain(t, examplePrograms().markdown(), "| dataset_again | s | 1.00 | 2.00 | 6.00 | 0.500 | 3.00 |") // local is no peer
 }
 
+func TestTreesAndDatabasesHaveTheirOwnMeans(t *testing.T) {
+	r := examplePrograms()
+	r.Samples = append(r.Samples, []sample{
+		{System: production, Row: "tree_rsync", Result: workload.Result{Value: 1}},
+		{System: "moosefs", Row: "tree_rsync", Result: workload.Result{Value: 7}},
+		{System: "moosefs", Row: "gdbm", Error: "no result"},
+	}...)
+	mustContain(t, r.markdown(), "**3.00** |\n\n| Trees |", "**7.00** |\n\n| Databases |", "moosefs failed gdbm")
+}
+
 func TestTheReaderIsShownWithAndWithoutItsOption(t *testing.T) {
 	r := examplePrograms()
 	r.Samples = append(r.Samples, []sample{

@@ -2,9 +2,9 @@
 // users run the same workloads as the published benchmark.
 //
 // A workload sees only directories: one for each mount, all leading to the same directory of the
-// filesystem. It changes nothing outside them, and leaves its files for later workloads to reuse.
-// The caller removes them. A workload creates the files that it needs if an earlier one has not, so
-// any selection works in the order of All.
+// filesystem. It leaves its files there for later workloads to reuse, and the caller removes them.
+// Elsewhere it writes only the temporary source of a tree. A workload creates the files that it
+// needs if an earlier one has not, so any selection works in the order of All.
 //
 // The data workloads are sections of the job files in fio/, which fio can also run directly.
 //

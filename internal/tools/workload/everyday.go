@@ -22,7 +22,7 @@ func EverydayWorkloads(c Config) []*Workload {
 	model := input{"model", "", int64(pieces) * modelPiece, func(ctx context.Context, dir string) error {
 		return saveModel(ctx, dir, pieces)
 	}}
-	save := input{"model_save", "", model.bytes, func(context.Context, string) error { return nil }}
+	save := input{"model_save", "", model.bytes, leaveEmpty}
 	python := new(python)
 	return slices.Concat(
 		c.firstAndAgain(input{"python_import", "python3", 16 << 20, python.install}, python.start),
@@ -46,6 +46,8 @@ type input struct {
 	write         func(ctx context.Context, dir string) error
 }
 
+func leaveEmpty(context.Context, string) error { return nil }
+
 // workload gives run the input's directory through the mount that wrote it, and through the other.
 func (in input) workload(suffix string, run func(ctx context.Context, writer, reader string) (Result, error)) *Workload {
 	return &Workload{
@@ -62,9 +64,16 @@ func (in input) workload(suffix string, run func(ctx context.Context, writer, re
 			return in.write(ctx, dir)
 		},
 		run: func(ctx context.Context, roots []string) (Result, error) {
-			return run(ctx, filepath.Join(roots[0], in.name), filepath.Join(roots[1], in.name))
+			return run(ctx, filepath.Join(roots[0], in.name), filepath.Join(roots[len(roots)-1], in.name))
 		},
 	}
+}
+
+// workloadIn gives run the input's directory through the last of its mounts.
+func (in input) workloadIn(group string, mounts int, run func(ctx context.Context, dir string) (Result, error)) *Workload {
+	w := in.workload("", func(ctx context.Context, _, dir string) (Result, error) { return run(ctx, dir) })
+	w.Groups, w.Mounts = []string{group}, mounts
+	return w
 }
 
 // firstAndAgain times the first use of an input, and the median of three later ones. A person

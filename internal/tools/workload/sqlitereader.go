@@ -15,27 +15,18 @@ import (
 const SQLiteReader = "sqlite_reader_scans"
 
 // sqliteReader queries a database that a service on the other mount keeps open, and changes five
-// times a second. The database exceeds SQLite's own cache.
+// times a second.
 func sqliteReader(scans int) *Workload {
-	const rows, rowSize = 20000, 400
-	fill := func(ctx context.Context, dir string) error {
-		return withSQLite(ctx, dir, func(ask query) error {
-			return ask(fmt.Sprintf("create table t(k integer primary key, v); with recursive n(i) as (values(1) union all "+
-				"select i+1 from n where i < %d) insert into t select i, zeroblob(%d) from n; select changes()", rows, rowSize), rows)
-		})
-	}
-	in := input{SQLiteReader, "sqlite3", 9 << 20, fill}
+	in := input{SQLiteReader, "sqlite3", sqliteBytes, fillSQLite}
 	return in.workload("", func(ctx context.Context, writer, reader string) (result Result, err error) {
 		err = withSQLite(ctx, writer, func(service query) error {
-			update := func(int) error {
-				return service(fmt.Sprintf("update t set v = randomblob(%d) where k = 1; select changes()", rowSize), 1)
-			}
+			update := func(int) error { return service.updateRow() }
 			if err := update(0); err != nil { // the service has the file open before the reader
 				return err
 			}
 			return withSQLite(ctx, reader, func(ask query) error {
 				speed, err := rateBeside(ctx, 200*time.Millisecond, update, func(ctx context.Context) (int, error) {
-					return times(ctx, scans, func(int) error { return ask("select sum(length(v)) from t", rows*rowSize) })
+					return times(ctx, scans, func(int) error { return ask.scan() })
 				})
 				result.Value = float64(scans) / speed.Value
 				return err
@@ -47,6 +38,26 @@ func sqliteReader(scans int) *Workload {
 
 // query runs statements that print one number, and checks it.
 type query func(statements string, want int) error
+
+// The table exceeds SQLite's own cache.
+const (
+	sqliteRows    = 20000
+	sqliteRowSize = 400
+	sqliteBytes   = 9 << 20
+)
+
+func fillSQLite(ctx context.Context, dir string) error {
+	return withSQLite(ctx, dir, func(ask query) error {
+		return ask(fmt.Sprintf("create table t(k integer primary key, v); with recursive n(i) as (values(1) union all "+
+			"select i+1 from n where i < %d) insert into t select i, zeroblob(%d) from n; select changes()", sqliteRows, sqliteRowSize), sqliteRows)
+	})
+}
+
+func (ask query) updateRow() error {
+	return ask(fmt.Sprintf("update t set v = randomblob(%d) where k = 1; select changes()", sqliteRowSize), 1)
+}
+
+func (ask query) scan() error { return ask("select sum(length(v)) from t", sqliteRows*sqliteRowSize) }
 
 // withSQLite keeps the database in dir open, in one process, while use runs.
 func withSQLite(ctx context.Context, dir string, use func(query) error) error {

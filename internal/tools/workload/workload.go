@@ -9,13 +9,15 @@ import (
 	"time"
 )
 
-// Groups of workloads. The first five do not overlap.
+// Groups of workloads. The first seven do not overlap.
 const (
 	Data        = "data"
 	Metadata    = "metadata"
 	Programs    = "programs"
 	Shared      = "shared"
 	Everyday    = "everyday"
+	Trees       = "trees"
+	Databases   = "databases"
 	Scaling     = "scaling"      // measured with two and with ManyMounts mounts
 	DirectWrite = "direct-write" // writes with O_DIRECT
 )
@@ -84,7 +86,7 @@ func Select(all []*Workload, only string) ([]*Workload, error) {
 			}
 		}
 		if !found {
-			groups := slices.DeleteFunc([]string{Data, Metadata, Programs, Shared, Everyday, Scaling, DirectWrite}, func(group string) bool {
+			groups := slices.DeleteFunc([]string{Data, Metadata, Programs, Shared, Everyday, Trees, Databases, Scaling, DirectWrite}, func(group string) bool {
 				return !slices.ContainsFunc(all, func(w *Workload) bool { return w.In(group) })
 			})
 			example, _, _ := strings.Cut(all[0].Name, "_")

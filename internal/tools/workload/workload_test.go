@@ -8,6 +8,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/distrifs/distrifs/internal/testsize"
 )
 
 var tiny = Config{Duration: 5 * time.Millisecond, Size: MinSize}
@@ -33,7 +35,16 @@ func TestSpaceCountsSharedFilesOnce(t *testing.T) {
 }
 
 func TestEachWorkloadRunsAlone(t *testing.T) {
-	for _, w := range append(All(tiny), EverydayWorkloads(tiny)...) {
+	runEachAlone(t, append(All(tiny), EverydayWorkloads(tiny)...))
+}
+
+func TestEachTreeAndDatabaseRunsAlone(t *testing.T) {
+	testsize.Long(t)
+	runEachAlone(t, append(TreeWorkloads(tiny), DatabaseWorkloads(tiny)...))
+}
+
+func runEachAlone(t *testing.T, list []*Workload) {
+	for _, w := range list {
 		// Starting fio is slow, so it runs one section with each kind of report.
 		if w.program == "fio" && w.Name != "seq_read_4j_cold" && w.Name != "fsync_write_4k" {
 			continue
