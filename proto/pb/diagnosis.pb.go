@@ -624,6 +624,7 @@ type MountState struct {
 	Report           *CallReport            `protobuf:"bytes,3,opt,name=report,proto3" json:"report,omitempty"`                                                     // about once a second while it is watched
 	SlowChunkservers []uint32               `protobuf:"varint,4,rep,packed,name=slow_chunkservers,json=slowChunkservers,proto3" json:"slow_chunkservers,omitempty"` // that calls have waited for,
 	SlowSinceMs      uint32                 `protobuf:"varint,5,opt,name=slow_since_ms,json=slowSinceMs,proto3" json:"slow_since_ms,omitempty"`                     // since so long ago
+	FailedCloses     uint32                 `protobuf:"varint,6,opt,name=failed_closes,json=failedCloses,proto3" json:"failed_closes,omitempty"`                    // files that have recently lost data after an asynchronous close
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
 }
@@ -689,6 +690,13 @@ func (x *MountState) GetSlowChunkservers() []uint32 {
 func (x *MountState) GetSlowSinceMs() uint32 {
 	if x != nil {
 		return x.SlowSinceMs
+	}
+	return 0
+}
+
+func (x *MountState) GetFailedCloses() uint32 {
+	if x != nil {
+		return x.FailedCloses
 	}
 	return 0
 }
@@ -1531,14 +1539,15 @@ const file_diagnosis_proto_rawDesc = "" +
 	"\x05calls\x18\x04 \x01(\x04H\x02R\x05calls\x88\x01\x01B\r\n" +
 	"\v_read_bytesB\x10\n" +
 	"\x0e_written_bytesB\b\n" +
-	"\x06_calls\"\xd4\x01\n" +
+	"\x06_calls\"\xf9\x01\n" +
 	"\n" +
 	"MountState\x12-\n" +
 	"\x06limits\x18\x01 \x01(\v2\x15.distrifs.MountLimitsR\x06limits\x12\x18\n" +
 	"\aapplied\x18\x02 \x01(\x06R\aapplied\x12,\n" +
 	"\x06report\x18\x03 \x01(\v2\x14.distrifs.CallReportR\x06report\x12+\n" +
 	"\x11slow_chunkservers\x18\x04 \x03(\rR\x10slowChunkservers\x12\"\n" +
-	"\rslow_since_ms\x18\x05 \x01(\rR\vslowSinceMs\"\x8a\x01\n" +
+	"\rslow_since_ms\x18\x05 \x01(\rR\vslowSinceMs\x12#\n" +
+	"\rfailed_closes\x18\x06 \x01(\rR\ffailedCloses\"\x8a\x01\n" +
 	"\fMountControl\x12\x18\n" +
 	"\awatched\x18\x01 \x01(\bR\awatched\x12-\n" +
 	"\x06change\x18\x02 \x01(\v2\x15.distrifs.LimitChangeR\x06change\x121\n" +

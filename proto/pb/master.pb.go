@@ -3615,14 +3615,15 @@ type ReadDirRequest struct {
 	Inode         uint64                 `protobuf:"varint,2,opt,name=inode,proto3" json:"inode,omitempty"`
 	Cookie        uint64                 `protobuf:"varint,3,opt,name=cookie,proto3" json:"cookie,omitempty"` // entries behind this one; 0: from the start
 	MaxEntries    uint32                 `protobuf:"varint,4,opt,name=max_entries,json=maxEntries,proto3" json:"max_entries,omitempty"`
-	MaxBytes      uint32                 `protobuf:"varint,5,opt,name=max_bytes,json=maxBytes,proto3" json:"max_bytes,omitempty"` // of the reply, about
-	Attrs         bool                   `protobuf:"varint,6,opt,name=attrs,proto3" json:"attrs,omitempty"`                       // send attributes too
-	First         bool                   `protobuf:"varint,7,opt,name=first,proto3" json:"first,omitempty"`                       // and of files, where their first chunks are
-	Alone         bool                   `protobuf:"varint,8,opt,name=alone,proto3" json:"alone,omitempty"`                       // grant the directory, and what the entries stand for, exclusive, where nobody else has a lease on it or has it open
-	Recall        bool                   `protobuf:"varint,9,opt,name=recall,proto3" json:"recall,omitempty"`                     // recall what of others' leases stands against the grants; the answer does not wait for it
-	Also          []uint64               `protobuf:"varint,10,rep,packed,name=also,proto3" json:"also,omitempty"`                 // at most 64 directories to be listed with this one, from the start, if nobody has them exclusive
-	Deep          uint32                 `protobuf:"varint,11,opt,name=deep,proto3" json:"deep,omitempty"`                        // then so many directories are listed with this one, at most 64: its own before those of also, and what is found in these
-	Wait          bool                   `protobuf:"varint,55,opt,name=wait,proto3" json:"wait,omitempty"`                        // with recall: the answer waits while the holders keep returning those leases; older masters ignore it
+	MaxBytes      uint32                 `protobuf:"varint,5,opt,name=max_bytes,json=maxBytes,proto3" json:"max_bytes,omitempty"`     // of the reply, about
+	Attrs         bool                   `protobuf:"varint,6,opt,name=attrs,proto3" json:"attrs,omitempty"`                           // send attributes too
+	First         bool                   `protobuf:"varint,7,opt,name=first,proto3" json:"first,omitempty"`                           // and of files, where their first chunks are
+	Alone         bool                   `protobuf:"varint,8,opt,name=alone,proto3" json:"alone,omitempty"`                           // grant the directory, and what the entries stand for, exclusive, where nobody else has a lease on it or has it open
+	Recall        bool                   `protobuf:"varint,9,opt,name=recall,proto3" json:"recall,omitempty"`                         // recall what of others' leases stands against the grants; the answer does not wait for it
+	Also          []uint64               `protobuf:"varint,10,rep,packed,name=also,proto3" json:"also,omitempty"`                     // at most 64 directories to be listed with this one, from the start, if nobody has them exclusive
+	Deep          uint32                 `protobuf:"varint,11,opt,name=deep,proto3" json:"deep,omitempty"`                            // then so many directories are listed with this one, at most 64: its own before those of also, and what is found in these
+	Wait          bool                   `protobuf:"varint,55,opt,name=wait,proto3" json:"wait,omitempty"`                            // with recall: the answer waits while the holders keep returning those leases; older masters ignore it
+	SpareOpen     bool                   `protobuf:"varint,56,opt,name=spare_open,json=spareOpen,proto3" json:"spare_open,omitempty"` // with recall: except for entries that another session has open, as always in also
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3737,6 +3738,13 @@ func (x *ReadDirRequest) GetDeep() uint32 {
 func (x *ReadDirRequest) GetWait() bool {
 	if x != nil {
 		return x.Wait
+	}
+	return false
+}
+
+func (x *ReadDirRequest) GetSpareOpen() bool {
+	if x != nil {
+		return x.SpareOpen
 	}
 	return false
 }
@@ -9354,6 +9362,7 @@ type SessionStatus struct {
 	Levels        *LevelRange            `protobuf:"bytes,5,opt,name=levels,proto3" json:"levels,omitempty"`     // absent: it has not connected since the master started
 	Identity      string                 `protobuf:"bytes,6,opt,name=identity,proto3" json:"identity,omitempty"` // empty: it has no credentials
 	Limits        *MountLimits           `protobuf:"bytes,200,opt,name=limits,proto3" json:"limits,omitempty"`
+	FailedCloses  uint32                 `protobuf:"varint,201,opt,name=failed_closes,json=failedCloses,proto3" json:"failed_closes,omitempty"` // as in MountState
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -9435,6 +9444,13 @@ func (x *SessionStatus) GetLimits() *MountLimits {
 		return x.Limits
 	}
 	return nil
+}
+
+func (x *SessionStatus) GetFailedCloses() uint32 {
+	if x != nil {
+		return x.FailedCloses
+	}
+	return 0
 }
 
 type DiskStatus struct {
@@ -9656,17 +9672,20 @@ func (x *DiskStatus) GetFailed() bool {
 // be one that both files end in. Busy: not possible now, because another session has
 // `from` open or changed it; copy the bytes instead.
 type CopyRangeRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Caller        *Caller                `protobuf:"bytes,1,opt,name=caller,proto3" json:"caller,omitempty"`
-	From          uint64                 `protobuf:"varint,2,opt,name=from,proto3" json:"from,omitempty"`
-	To            uint64                 `protobuf:"varint,3,opt,name=to,proto3" json:"to,omitempty"`
-	FromIndex     uint64                 `protobuf:"varint,4,opt,name=from_index,json=fromIndex,proto3" json:"from_index,omitempty"`
-	ToIndex       uint64                 `protobuf:"varint,5,opt,name=to_index,json=toIndex,proto3" json:"to_index,omitempty"`
-	Count         uint32                 `protobuf:"varint,6,opt,name=count,proto3" json:"count,omitempty"`                             // chunks, holes included, 1 to 1024
-	Size          uint64                 `protobuf:"varint,7,opt,name=size,proto3" json:"size,omitempty"`                               // the size of `to` grows to at least this
-	FromChange    uint64                 `protobuf:"varint,8,opt,name=from_change,json=fromChange,proto3" json:"from_change,omitempty"` // Attr.change of `from` as the caller knows it
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state      protoimpl.MessageState `protogen:"open.v1"`
+	Caller     *Caller                `protobuf:"bytes,1,opt,name=caller,proto3" json:"caller,omitempty"`
+	From       uint64                 `protobuf:"varint,2,opt,name=from,proto3" json:"from,omitempty"`
+	To         uint64                 `protobuf:"varint,3,opt,name=to,proto3" json:"to,omitempty"`
+	FromIndex  uint64                 `protobuf:"varint,4,opt,name=from_index,json=fromIndex,proto3" json:"from_index,omitempty"`
+	ToIndex    uint64                 `protobuf:"varint,5,opt,name=to_index,json=toIndex,proto3" json:"to_index,omitempty"`
+	Count      uint32                 `protobuf:"varint,6,opt,name=count,proto3" json:"count,omitempty"`                             // chunks, holes included, 1 to 1024
+	Size       uint64                 `protobuf:"varint,7,opt,name=size,proto3" json:"size,omitempty"`                               // the size of `to` grows to at least this
+	FromChange uint64                 `protobuf:"varint,8,opt,name=from_change,json=fromChange,proto3" json:"from_change,omitempty"` // Attr.change of `from` as the caller knows it
+	// From feature level 16: the caller has not pinned the exclusive lease on `from`, whose readers then
+	// keep their leases and caches. NotSupported: repeat the request with that lease.
+	SourceUnleased bool `protobuf:"varint,9,opt,name=source_unleased,json=sourceUnleased,proto3" json:"source_unleased,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *CopyRangeRequest) Reset() {
@@ -9753,6 +9772,13 @@ func (x *CopyRangeRequest) GetFromChange() uint64 {
 		return x.FromChange
 	}
 	return 0
+}
+
+func (x *CopyRangeRequest) GetSourceUnleased() bool {
+	if x != nil {
+		return x.SourceUnleased
+	}
+	return false
 }
 
 type CopyRangeReply struct {
@@ -10596,7 +10622,7 @@ const file_master_proto_rawDesc = "" +
 	"TimeChange\x12\x10\n" +
 	"\x03now\x18\x01 \x01(\bR\x03now\x12\x10\n" +
 	"\x03sec\x18\x02 \x01(\x03R\x03sec\x12\x12\n" +
-	"\x04nsec\x18\x03 \x01(\rR\x04nsec\"\xbc\x02\n" +
+	"\x04nsec\x18\x03 \x01(\rR\x04nsec\"\xdb\x02\n" +
 	"\x0eReadDirRequest\x12(\n" +
 	"\x06caller\x18\x01 \x01(\v2\x10.distrifs.CallerR\x06caller\x12\x14\n" +
 	"\x05inode\x18\x02 \x01(\x04R\x05inode\x12\x16\n" +
@@ -10611,7 +10637,9 @@ const file_master_proto_rawDesc = "" +
 	"\x04also\x18\n" +
 	" \x03(\x04R\x04also\x12\x12\n" +
 	"\x04deep\x18\v \x01(\rR\x04deep\x12\x12\n" +
-	"\x04wait\x187 \x01(\bR\x04wait\"\x92\x02\n" +
+	"\x04wait\x187 \x01(\bR\x04wait\x12\x1d\n" +
+	"\n" +
+	"spare_open\x188 \x01(\bR\tspareOpen\"\x92\x02\n" +
 	"\fReadDirReply\x12+\n" +
 	"\aentries\x18\x01 \x01(\v2\x11.distrifs.EntriesR\aentries\x12\x10\n" +
 	"\x03end\x18\x02 \x01(\bR\x03end\x12\x16\n" +
@@ -11118,7 +11146,7 @@ const file_master_proto_rawDesc = "" +
 	"\bdegraded\x18\x02 \x01(\x04R\bdegraded\x12\x12\n" +
 	"\x04lost\x18\x03 \x01(\x04R\x04lost\x12\x18\n" +
 	"\aencoded\x18\x04 \x01(\x04R\aencoded\x12\x18\n" +
-	"\adecoded\x18\x05 \x01(\x04R\adecoded\"\xfe\x01\n" +
+	"\adecoded\x18\x05 \x01(\x04R\adecoded\"\xa4\x02\n" +
 	"\rSessionStatus\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12\x16\n" +
 	"\x06client\x18\x02 \x01(\tR\x06client\x12\"\n" +
@@ -11127,7 +11155,8 @@ const file_master_proto_rawDesc = "" +
 	"open_files\x18\x04 \x01(\rR\topenFiles\x12,\n" +
 	"\x06levels\x18\x05 \x01(\v2\x14.distrifs.LevelRangeR\x06levels\x12\x1a\n" +
 	"\bidentity\x18\x06 \x01(\tR\bidentity\x12.\n" +
-	"\x06limits\x18\xc8\x01 \x01(\v2\x15.distrifs.MountLimitsR\x06limits\"\xbf\x06\n" +
+	"\x06limits\x18\xc8\x01 \x01(\v2\x15.distrifs.MountLimitsR\x06limits\x12$\n" +
+	"\rfailed_closes\x18\xc9\x01 \x01(\rR\ffailedCloses\"\xbf\x06\n" +
 	"\n" +
 	"DiskStatus\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\tR\x04path\x12\x1f\n" +
@@ -11165,7 +11194,7 @@ const file_master_proto_rawDesc = "" +
 	"\bReflinks\x12\x14\n" +
 	"\x10REFLINKS_UNKNOWN\x10\x00\x12\x0f\n" +
 	"\vREFLINKS_NO\x10\x01\x12\x10\n" +
-	"\fREFLINKS_YES\x10\x02\"\xe5\x01\n" +
+	"\fREFLINKS_YES\x10\x02\"\x8e\x02\n" +
 	"\x10CopyRangeRequest\x12(\n" +
 	"\x06caller\x18\x01 \x01(\v2\x10.distrifs.CallerR\x06caller\x12\x12\n" +
 	"\x04from\x18\x02 \x01(\x04R\x04from\x12\x0e\n" +
@@ -11176,7 +11205,8 @@ const file_master_proto_rawDesc = "" +
 	"\x05count\x18\x06 \x01(\rR\x05count\x12\x12\n" +
 	"\x04size\x18\a \x01(\x04R\x04size\x12\x1f\n" +
 	"\vfrom_change\x18\b \x01(\x04R\n" +
-	"fromChange\"~\n" +
+	"fromChange\x12'\n" +
+	"\x0fsource_unleased\x18\t \x01(\bR\x0esourceUnleased\"~\n" +
 	"\x0eCopyRangeReply\x12\"\n" +
 	"\x04from\x18\x01 \x01(\v2\x0e.distrifs.AttrR\x04from\x12\x1e\n" +
 	"\x02to\x18\x02 \x01(\v2\x0e.distrifs.AttrR\x02to\x12(\n" +
