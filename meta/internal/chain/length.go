@@ -7,6 +7,7 @@ import (
 	"sync"
 
 	"github.com/distrifs/distrifs/meta/internal/event"
+	"github.com/distrifs/distrifs/meta/internal/health"
 	"github.com/distrifs/distrifs/meta/internal/state"
 	"github.com/distrifs/distrifs/meta/internal/store"
 	"github.com/distrifs/distrifs/meta/internal/wire"
@@ -35,6 +36,15 @@ func (m *Manager) RecoverLength(ctx context.Context, ino proto.InodeID) (known b
 	if c, growing = m.lastChunk(ino); !growing { // another request has recovered it
 		return true, nil
 	}
+	if !c.Committed {
+		switch m.findAnnounced(ctx, c) {
+		case health.Pending:
+			return false, nil
+		case health.Lost:
+			_, err := m.cfg.Store.Propose(&state.RecoverLength{Inode: ino, Now: store.Time(m.cfg.Now())})
+			return err == nil, err
+		}
+	}
 	var fenceErr error
 	if !c.Coded() {
 		fenceErr = m.Fence(ctx, c)
@@ -45,6 +55,7 @@ func (m *Manager) RecoverLength(ctx context.Context, ino proto.InodeID) (known b
 	recovery := &state.RecoverLength{Inode: ino, Now: store.Time(m.cfg.Now())}
 	length, answered := m.commonLength(ctx, c)
 	switch h := m.Health(c); {
+	case !c.Committed && c.Version.Age() > 0: // a power cut may have left gaps in it
 	case answered:
 		recovery.Size = c.Index*m.chunkSize + length
 	case m.isLost(h):
@@ -69,7 +80,37 @@ func (m *Manager) RecoverLength(ctx context.Context, ino proto.InodeID) (known b
 	if result.Repeated || result.Kind == proto.SessionExpired { // the origin's slot is used or gone
 		return false, proto.Unavailable
 	}
+	if err == nil && !c.Committed && recovery.Size > 0 {
+		if m.writers.remove(c.ID); fenceErr != nil {
+			m.fencing.add(ino, []proto.ChunkID{c.ID})
+		}
+	}
 	return err == nil, err
+}
+
+// findAnnounced asks all members about an announced chunk, whose replicas may be newer than their
+// heartbeats. Lost means that its close has not returned, or that a power cut has taken the data.
+func (m *Manager) findAnnounced(ctx context.Context, c state.Chunk) health.Status {
+	m.query(ctx, c, nil)
+	connected := m.Health(c).Select(func(x registry.Member) bool { return x.Connected })
+	failed := m.cfg.Commands.Each(connected, "replica query", c, func(node proto.NodeID) error {
+		return m.cfg.Commands.Query(ctx, node, c.ID)
+	})
+	answered, silent, neverArrived := health.Without(connected, failed...), false, false
+	for _, x := range m.cfg.Nodes.Members(c) {
+		switch {
+		case !slices.Contains(answered, x.Node):
+			silent = silent || !x.Decommissioned
+		case health.Eligible(x, c) && x.Holds.Whole():
+			return health.Good
+		case x.Holds.Version == 0 && c.Version == health.FirstVersion && !x.LostPower:
+			neverArrived = true
+		}
+	}
+	if silent && !neverArrived {
+		return health.Pending
+	}
+	return health.Lost
 }
 
 // lastChunk returns the chunk that a file ends in, if the file is under construction.

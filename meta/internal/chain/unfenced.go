@@ -46,7 +46,7 @@ func (m *Manager) SecureUnfenced(ctx context.Context, volumes state.VolumeSet) e
 		}
 	})
 	for _, ino := range growing {
-		if c, ok := m.lastChunk(ino); ok && m.outOfReach(c) {
+		if c, ok := m.lastChunk(ino); ok && c.Committed && m.outOfReach(c) {
 			m.fencing.addFailed(ino, c.ID)
 		}
 	}

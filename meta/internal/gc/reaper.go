@@ -206,7 +206,9 @@ func (r *Reaper) unusedChunks() (chunks []state.Chunk) {
 		r.visited.Add(uint64(len(batch)))
 		r.Store.Read(func(st *state.State) {
 			for _, id := range batch {
-				if c, live := st.Chunk(id); live && !c.Committed && !r.Sessions.IsOpen(c.Inode) && !r.retainsChunk(c) {
+				c, live := st.Chunk(id)
+				announced, _ := st.Growing(c.Inode)
+				if live && !c.Committed && id != announced.ID && !r.Sessions.IsOpen(c.Inode) && !r.retainsChunk(c) {
 					chunks = append(chunks, c)
 				}
 			}

@@ -105,6 +105,9 @@ func (e editor) attach(chunk uint32, index uint64) {
 func (e editor) detach(index uint64) {
 	n := e.record()
 	e.noteSharing(e.t.chunkAt(n.content, index))
+	if index == 0 && e.t.isGrowing(e.slot) && e.t.size(n) == 0 { // the announced chunk
+		e.t.setGrowing(e.slot, false)
+	}
 	if n.content&nodeBit == 0 {
 		n.content = 0
 		return

@@ -6,6 +6,9 @@ import "github.com/distrifs/distrifs/proto"
 // tells the master so once (Commit.Growing) instead of each new size: from then on the file ends
 // where the replicas of its last chunk do, until the next Commit says where. The size that
 // is known here is what the file has at least.
+//
+// From feature level 16, an empty file may be marked too, while its first chunk is uncommitted. The
+// client announces that chunk while the data is in flight, so that close waits for one round trip.
 
 func (t *tables) setGrowing(slot uint32, growing bool) { t.putInSet(&t.growing, slot, growing) }
 
@@ -24,11 +27,27 @@ func (s *State) Growing(ino proto.InodeID) (end Chunk, growing bool) {
 	return s.chunkInfo(s.chunkAt(n.content, s.lastIndex(n))), true
 }
 
-// lastIndex is that of the chunk that a file ends in, which is not empty.
-func (t *tables) lastIndex(n *inode) uint64 { return (t.size(n) - 1) / t.config.ChunkSize }
+// Announced lists the files under construction whose first chunk is not committed yet.
+func (v Transients) Announced() (files []proto.InodeID) {
+	t := v.t
+	t.inodeTrie().walk(t.growing, 0, func(slot uint32) bool {
+		if t.size(t.inodes.get(slot)) == 0 {
+			files = append(files, t.inodeID(slot))
+		}
+		return true
+	})
+	return files
+}
+
+// lastIndex is that of the chunk that a file ends in, or 0 for an empty file.
+func (t *tables) lastIndex(n *inode) uint64 { return (max(t.size(n), 1) - 1) / t.config.ChunkSize }
 
 // mayGrow tells whether a file ends in a chunk that replicas may tell the end of.
 func (t *tables) mayGrow(slot uint32) bool {
+	if n := t.inodes.get(slot); t.size(n) == 0 {
+		first := t.chunkAt(n.content, 0)
+		return t.level >= proto.FeatureLevel16 && first != 0 && !t.chunks.get(first).committed()
+	}
 	chunk := t.lastCommitted(slot)
 	return chunk != 0 && !t.chunks.get(chunk).reference()
 }

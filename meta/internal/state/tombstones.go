@@ -160,7 +160,12 @@ func (c *RecoverLength) apply(s *State) Result {
 	if kind != proto.OK || !s.isGrowing(slot) {
 		return Result{Kind: kind}
 	}
-	r := c.AsCommit(s.attr(slot)).apply(s)
+	file := s.attr(slot)
+	commit := c.AsCommit(file)
+	if last, _ := s.Growing(c.Inode); !last.Committed && c.Size > 0 { // its announcement had the time
+		commit.Chunks, commit.Mtime, commit.Sync = []proto.ChunkID{last.ID}, file.Mtime, CommitSync{Tracked: true, Unsynced: true}
+	}
+	r := commit.apply(s)
 	if r.Kind == proto.OK {
 		s.putInSet(&s.recovered, slot, true)
 	}

@@ -91,7 +91,7 @@ func (s *State) IsUnfenced(c Chunk) bool {
 func (s *State) shortFiles(volume uint32) (short *ShortFiles, ok bool) {
 	files := s.GrowingIn(volume)
 	for _, ino := range files {
-		if last, _ := s.Growing(ino); !s.IsUnfenced(last) {
+		if last, _ := s.Growing(ino); last.Committed && !s.IsUnfenced(last) {
 			return nil, false
 		}
 	}
