@@ -8,8 +8,8 @@ import (
 	"github.com/distrifs/distrifs/proto"
 )
 
-// MountLink connects package fusefs to the session, for 'distrifs top', 'trace' and 'sessions
-// limit'. It uses internal types, so it is of no use to other programs.
+// MountLink connects package fusefs to the session, for 'distrifs top', 'trace', 'sessions limit'
+// and async-close. It uses internal types, so it is of no use to other programs.
 type MountLink struct{ Client *Client }
 
 // Attach has a mount take part in the keepalives.
@@ -22,3 +22,13 @@ func (l MountLink) Ping(ctx context.Context) error { return l.Client.sessions.Aw
 func (l MountLink) LocalReplica(ino proto.InodeID, off uint64) (waits.Cause, bool) {
 	return l.Client.replicas.LocalCause(ino, off/uint64(l.Client.ChunkSize()))
 }
+
+// StartFlush is File.FlushFor without the wait. If it returns false, the caller must use that. A write
+// error then goes to the next sync of the file or the client, and not to File.Close.
+func (MountLink) StartFlush(f *File) bool { return f.h.StartFlush() }
+
+// FailClosed records such an error for a file whose data a crash has taken.
+func (l MountLink) FailClosed(ino proto.InodeID, err error) { l.Client.files.FailClosed(ino, err) }
+
+// FailedCloses counts the files that have recently had one.
+func (l MountLink) FailedCloses() uint32 { return l.Client.files.FailedCloses() }

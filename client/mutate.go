@@ -262,11 +262,17 @@ func (c *Client) beforeMove(ctx context.Context, cred Cred, key metacache.Key) e
 			return err
 		}
 	}
+	if found.Attr.IsDir() { // any file may be below it
+		return c.files.AwaitCloses(ctx)
+	}
 	return c.files.BeforeName(ctx, found.Attr.Inode)
 }
 
 // SyncDir is fsync(2) of a directory: it returns when all changes of its entries are durable. If
 // some were lost, it reports that once.
 func (c *Client) SyncDir(ctx context.Context, dir proto.InodeID) error {
+	if err := c.files.AwaitCloses(ctx); err != nil {
+		return err
+	}
 	return c.queue.SyncDir(ctx, dir)
 }

@@ -13,6 +13,7 @@ import (
 // it from one goroutine.
 type mountAgent struct {
 	fs       *fileSystem
+	link     client.MountLink
 	observer *observe.Observer
 	applied  uint64 // the last change of the limits
 }
@@ -32,7 +33,7 @@ func (s *Server) startDiagnosis(c *client.Client) (stop func()) {
 		UserOf: s.fs.userOfThread,
 	})
 	s.kernel.Observe(observer)
-	link.Attach(&mountAgent{fs: s.fs, observer: observer})
+	link.Attach(&mountAgent{fs: s.fs, link: link, observer: observer})
 	stop, err := calltrace.Serve(s.device, observer.Report)
 	if err != nil {
 		s.fs.log.Warn("cannot listen for 'distrifs trace'", "error", err)
@@ -46,7 +47,7 @@ func (a *mountAgent) State() *pb.MountState {
 	limits := a.fs.limits.Limits()
 	state := &pb.MountState{
 		Limits:  &pb.MountLimits{ReadBytes: limits[limit.Read], WrittenBytes: limits[limit.Write], Calls: limits[limit.Calls]},
-		Applied: a.applied,
+		Applied: a.applied, FailedCloses: a.link.FailedCloses(),
 	}
 	a.observer.Describe(state)
 	return state

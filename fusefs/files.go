@@ -11,6 +11,7 @@ import (
 	"github.com/hanwen/go-fuse/v2/fuse"
 	"golang.org/x/sys/unix"
 
+	"github.com/distrifs/distrifs/client"
 	"github.com/distrifs/distrifs/fusefs/internal/backend"
 	"github.com/distrifs/distrifs/fusefs/internal/coherence"
 	"github.com/distrifs/distrifs/fusefs/internal/limit"
@@ -212,7 +213,7 @@ func (s *fileSystem) afterWrite(ctx context.Context, h *fileHandle, in *fuse.Wri
 func (s *fileSystem) Flush(cancel <-chan struct{}, in *fuse.FlushIn) fuse.Status {
 	return s.withHandle(cancel, &in.InHeader, in.Fh, func(ctx *call, h *fileHandle) error {
 		unlocking := s.beforeUnlock(&ctx.req, h)
-		err := cmp.Or(s.marker.saving(h, func() error { return h.file.FlushFor(ctx, in.LockOwner) }), unlocking, s.caches.DeferredError(h.caches))
+		err := cmp.Or(s.flush(ctx, h, in.LockOwner), unlocking, s.caches.DeferredError(h.caches))
 		s.closedBy(ctx, h, in.LockOwner)
 		switch {
 		case !h.marks.broken:
@@ -222,6 +223,14 @@ func (s *fileSystem) Flush(cancel <-chan struct{}, in *fuse.FlushIn) fuse.Status
 		}
 		return errBroken // for exit or execve, which ignore it
 	})
+}
+
+// flush saves a file for a close(2). With async-close, the handle keeps its mark and RELEASE waits.
+func (s *fileSystem) flush(ctx *call, h *fileHandle, process uint64) error {
+	if s.asyncClose && (client.MountLink{}).StartFlush(h.clientFile()) {
+		return nil
+	}
+	return s.marker.saving(h, func() error { return h.file.FlushFor(ctx, process) })
 }
 
 // Fsync implements fuse.RawFileSystem.

@@ -71,6 +71,7 @@ type settings struct {
 	inode32      bool
 	liveNumbers  bool // see inodenumbers.go
 	strictDirect bool
+	asyncClose   bool
 	aclVerdicts  bool // the kernel says whether setting an ACL clears the set-group-ID bit
 }
 

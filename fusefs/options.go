@@ -49,6 +49,9 @@ type Options struct {
 	// StrictDirect makes an O_DIRECT write return only when every replica has its data.
 	StrictDirect bool
 
+	// AsyncClose lets close(2) return before the data has reached the servers; see docs/GUARANTEES.md.
+	AsyncClose bool
+
 	// ReadLimit and WriteLimit are the bytes per second that programs may read and write, and OpsLimit
 	// the calls per second that they may make. 0 is no limit. 'distrifs sessions limit' changes them.
 	ReadLimit, WriteLimit, OpsLimit uint64
@@ -160,6 +163,7 @@ var wordOptions = map[string]func(*Options){
 	"no-leases":           func(o *Options) { o.NoLeases = true },
 	"dirsync":             func(o *Options) { o.DirSync = true },
 	"cache-new-files":     func(o *Options) { o.CacheNewFiles = true },
+	"async-close":         func(o *Options) { o.AsyncClose = true },
 	"strict-direct":       func(o *Options) { o.StrictDirect = true },
 	"no-short-circuit":    func(o *Options) { o.NoShortCircuit = true },
 	"default_permissions": func(o *Options) {}, // is always so

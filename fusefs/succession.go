@@ -193,7 +193,9 @@ func (k *Succession) inheritFile(r succession.Ref, recorded []succession.Ref, ha
 	h := &fileHandle{node: table.Get(r, succession.HandleNode), flags: uint32(table.Get(r, succession.HandleFlags))}
 	bits := table.Get(r, succession.HandleMarks)
 	if bits&succession.MarkUnsaved != 0 {
-		s.marker.losses.add(h.node, false)
+		if s.marker.losses.add(h.node, false); s.asyncClose { // its close may have returned
+			client.MountLink{Client: k.Client.Client()}.FailClosed(s.inode(h.node), errLost)
+		}
 	}
 	if bits&(succession.MarkUnsaved|succession.MarkLockLost) != 0 {
 		bits = bits&^succession.MarkUnsaved | succession.MarkBroken

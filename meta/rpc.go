@@ -197,7 +197,8 @@ func (m *Master) Status(context.Context, *pb.StatusRequest) (reply *pb.StatusRep
 	if err := inTerm(m, func(t *term) error {
 		reply, err = t.Status()
 		for _, s := range reply.GetSessions() {
-			s.Limits = t.mounts.Limits(proto.SessionID(s.Session))
+			id := proto.SessionID(s.Session)
+			s.Limits, s.FailedCloses = t.mounts.Limits(id), t.mounts.FailedCloses(id)
 		}
 		return err
 	}); err != nil {

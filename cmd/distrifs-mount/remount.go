@@ -50,7 +50,8 @@ func (m *mountCall) overlay(running fusefs.Options, source string) (fusefs.Optio
 	before := s.values()
 	wanted := fusefs.Options{FSName: running.FSName, Subtype: running.Subtype, Debug: started.Debug, LocalLocks: started.LocalLocks,
 		NoLeases: started.NoLeases, DirSync: started.DirSync, NoShortCircuit: started.NoShortCircuit, CacheNewFiles: started.CacheNewFiles,
-		CacheInPlace: started.CacheInPlace, Inode32: started.Inode32, StrictDirect: started.StrictDirect, IDMap: started.IDMap, NoIDMap: started.NoIDMap}
+		CacheInPlace: started.CacheInPlace, Inode32: started.Inode32, StrictDirect: started.StrictDirect, IDMap: started.IDMap, NoIDMap: started.NoIDMap,
+		AsyncClose: started.AsyncClose}
 	for _, list := range *m.options {
 		err := wanted.Parse(list, func(name, value string) (bool, error) {
 			if ofSuperblock(name) {
@@ -90,6 +91,8 @@ func (m *mountCall) overlay(running fusefs.Options, source string) (fusefs.Optio
 		return fusefs.Options{}, fixed("cache-new-files", "off")
 	case wanted.CacheInPlace != started.CacheInPlace:
 		return fusefs.Options{}, fixed("cache-shared", map[bool]string{false: "never", true: "in-place"}[started.CacheInPlace])
+	case wanted.AsyncClose != started.AsyncClose:
+		return fusefs.Options{}, fixed("async-close", "off")
 	case wanted.StrictDirect != started.StrictDirect:
 		return fusefs.Options{}, fixed("strict-direct", "off")
 	case wanted.LocalLocks != started.LocalLocks:

@@ -187,6 +187,9 @@ func (s *settings) describe(source string, opts *fusefs.Options) string {
 	if opts.CacheInPlace {
 		list = append(list, "cache-shared=in-place")
 	}
+	if opts.AsyncClose {
+		list = append(list, "async-close")
+	}
 	if opts.StrictDirect {
 		list = append(list, "strict-direct")
 	}
@@ -227,6 +230,9 @@ func (s *settings) plan(from, mountpoint string) (p plan, err error) {
 		if err := p.options.Parse(list, s.setOption); err != nil {
 			return plan{}, cli.Usagef("%v", err)
 		}
+	}
+	if p.options.AsyncClose && p.options.NoLeases {
+		return plan{}, cli.Usagef("async-close needs leases, so it cannot be combined with no-leases")
 	}
 	p.options.DirSync = p.options.DirSync || p.options.Sync
 	if p.options.MemoryLimit, err = s.effectiveMemoryLimit(); err != nil {

@@ -60,6 +60,15 @@ func (j *judge) clients() {
 	}
 }
 
+// failedCloses warns of write errors that came too late for close(2).
+func (j *judge) failedCloses() {
+	if mounts := filter(j.Sessions, func(s *pb.SessionStatus) bool { return s.FailedCloses > 0 }); len(mounts) > 0 {
+		j.add(Warning, "failed_closes", listed(mounts, "mount has lost data of closed files", "mounts have lost data of closed files",
+			func(s *pb.SessionStatus) string { return fmt.Sprintf("%s (%d)", ClientHost(s.Client), s.FailedCloses) }),
+			"The mount's log has the inodes and the cause; write those files again. The warning ends an hour after the last loss.")
+	}
+}
+
 // ClientHost returns the first word of a client's name, which is its host. The rest may name a
 // program or a mount point.
 func ClientHost(name string) string {

@@ -68,6 +68,7 @@ func Of(s *pb.StatusReply, now time.Time) Verdict {
 	j.masters()
 	j.tables()
 	j.clients()
+	j.failedCloses()
 	j.backups()
 	j.quotas()
 	j.schedules()

@@ -115,11 +115,21 @@ func (w *workload) round(n int) {
 	w.WaitAlive()
 	w.startMirror()
 	w.awaitHealth()
+	w.toggleAsyncClose()
 	w.mount.Launch()
 	w.mount.WaitReady()
 	w.check()
 	w.awaitHealth()
 	w.Tool("fsck").Must()
+}
+
+// toggleAsyncClose gives every other round that option. The programs expect the same with it.
+func (w *workload) toggleAsyncClose() {
+	options := &w.mount.Args[slices.Index(w.mount.Args, "-o")+1]
+	var had bool
+	if *options, had = strings.CutSuffix(*options, ",async-close"); !had {
+		*options += ",async-close"
+	}
 }
 
 // work returns when every program has made that many steps. Unless they are to stop there, they go on.

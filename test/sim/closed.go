@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 
+	"github.com/distrifs/distrifs/client"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -25,7 +26,7 @@ func (c *cluster) syncClosedFiles(random *rand.Rand) (closedFiles, error) {
 		if err == nil {
 			r := run{1 + random.Int64N(20_000), 1}
 			files[f.Inode()] = content{r}
-			err = errors.Join(writeRun(f, r, 0), f.Close())
+			err = errors.Join(writeRun(f, r, 0), c.closeSomehow(f, random))
 		}
 		if err != nil {
 			return nil, errors.Join(err, m.close())
@@ -38,6 +39,22 @@ func (c *cluster) syncClosedFiles(random *rand.Rand) (closedFiles, error) {
 	c.history.note("%s syncs, after closing %d files", m.process.host, len(files))
 	defer m.lose(c) // so that its Close cannot make up for Sync
 	return files, m.client.Sync(context.Background())
+}
+
+// closeSomehow closes a file as a mount does, with or without async-close.
+func (c *cluster) closeSomehow(f *client.File, random *rand.Rand) error {
+	if coin(random) {
+		return f.Close()
+	}
+	return c.closeAsync(f)
+}
+
+func (c *cluster) closeAsync(f *client.File) error {
+	if !(client.MountLink{}).StartFlush(f) {
+		return f.Close()
+	}
+	c.ghosts.Go(func() { f.Close() }) // the kernel's RELEASE
+	return nil
 }
 
 func (files closedFiles) verify(reader *mount) error {

@@ -24,5 +24,8 @@
 // truncated, discarded or zeroed beyond the end since. The lease must also still be valid once the
 // data is on stable storage, because the master asks the replicas when it ends.
 //
+// The close of a new file uses the same mark to announce its first chunk while the data is in flight.
+// It then waits for the chain and the master at the same time, and not for the commit that follows.
+//
 // The package has no state and never blocks.
 package commit

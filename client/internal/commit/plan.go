@@ -17,12 +17,13 @@ const (
 // Reason says why a commit is considered.
 type Reason int
 
-// Except for BeforeSync, the caller has waited for the chains first.
+// Except for BeforeSync and BeforeClose, the caller has waited for the chains first.
 const (
-	Flush      Reason = iota // a close, a recall, the periodic commit, or an operation that orders writes
-	Sync                     // fsync; the data is on stable storage
-	DataSync                 // fdatasync, which need not persist the modification time
-	BeforeSync               // fsync, before its data has reached the chains
+	Flush       Reason = iota // a close, a recall, the periodic commit, or an operation that orders writes
+	Sync                      // fsync; the data is on stable storage
+	DataSync                  // fdatasync, which need not persist the modification time
+	BeforeSync                // fsync, before its data has reached the chains
+	BeforeClose               // likewise a close, if the master takes announcements
 )
 
 // State is what a client knows about a file.
@@ -80,7 +81,7 @@ const (
 	Clean
 	// Send the request, through the write-back queue if possible.
 	Send
-	// SendEarly: queue the request if that needs no RPC. It commits only the time and the blocks.
+	// SendEarly: queue the request if that needs no RPC. It adds no chunk and no length.
 	SendEarly
 )
 
@@ -96,6 +97,9 @@ type Plan struct {
 func Decide(s *State, why Reason) Plan {
 	if why == BeforeSync {
 		return s.early()
+	}
+	if why == BeforeClose {
+		return s.announcement()
 	}
 	p := Plan{Request: s.request(), Syncs: s.Growth.Syncs}
 	syncing := why != Flush
@@ -160,6 +164,26 @@ func (s *State) early() Plan {
 		}
 	}
 	return p
+}
+
+// announcement plans to mark an empty file as under construction, if all its data is in its first chunk.
+func (s *State) announcement() Plan {
+	p := Plan{Syncs: s.Growth.Syncs}
+	if s.OnlyFirstChunk() && s.Lease.Size == 0 && !s.Growth.Marked {
+		p.Action = SendEarly
+		p.Request = Request{Writer: s.Writer, Mtime: s.KnownMtime, Growing: true, Final: true, chunkSize: uint64(s.ChunkSize), allCommitted: true}
+		if s.MtimeDirty {
+			p.Mtime = s.Mtime
+		}
+	}
+	return p
+}
+
+// OnlyFirstChunk reports whether all dirty data is in an uncommitted first chunk, whose replicas have
+// nothing else, and the lease under which it was written is still valid.
+func (s *State) OnlyFirstChunk() bool {
+	return len(s.Chunks) == 1 && s.Chunks[0].Index == 0 && s.Chunks[0].ID != 0 && !s.Chunks[0].Committed && !s.Chunks[0].Stale &&
+		s.Growth.Chunk == 1 && s.Lease.Exclusive && s.Lease.Generation != 0 && s.Lease.Generation == s.Growth.Generation
 }
 
 // endsInGrowingChunk reports whether a file of this size ends in the chunk whose replicas end with

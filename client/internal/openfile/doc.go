@@ -14,6 +14,8 @@
 //
 //   - Every byte that a write accepted is in an extent, or on every replica of its chain, or else
 //     an error is pending on every open handle of the inode.
+//   - After an asynchronous close, that error also waits for the next sync, and keeps the file from
+//     getting a new name (asyncclose.go).
 //   - The extents of a chunk reach its chain in the order in which they were sealed, also after the
 //     chain was replaced. A write changes a sealed extent only if that was never sent, and no later
 //     one has any of those bytes.

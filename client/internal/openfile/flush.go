@@ -17,6 +17,9 @@ import (
 // flushFully is flush, and waits until the master has received the file's queued mutations. For a
 // sync it waits until the whole queue is durable, because they depend on earlier ones.
 func (i *Inode) flushFully(ctx context.Context, why commit.Reason) error {
+	if why == commit.Flush {
+		i.announce()
+	}
 	if err := i.flush(ctx, why); err != nil {
 		return err
 	}
@@ -49,7 +52,7 @@ func (i *Inode) flush(ctx context.Context, why commit.Reason) (err error) {
 		i.table.singleWrites.Store(i.writes == 1 && why == commit.Flush)
 	}
 	if needed && why == commit.Sync {
-		i.commitEarly()
+		i.commitEarly(commit.BeforeSync, i.Queue.Expedite)
 	}
 	if i.mu.Unlock(); !needed {
 		return nil
@@ -122,8 +125,9 @@ type plan struct {
 	commit.Plan
 	streams  []*stream // of Plan.Indexes
 	content  uint64
-	complete bool   // no write was buffered, so readers will see all of Modified with this commit
-	discards uint64 // the plan is void if there are more
+	complete bool         // no write was buffered, so readers will see all of Modified with this commit
+	first    announcement // what the plan covers, if that is only a new first chunk
+	discards uint64       // the plan is void if there are more
 }
 
 // plan decides on the next commit. i.mu is held.
@@ -133,6 +137,9 @@ func (i *Inode) plan(why commit.Reason) *plan {
 	p.Modified, p.complete = i.modified, !i.anyStream((*stream).isBuffering)
 	for _, index := range p.Indexes {
 		p.streams = append(p.streams, i.streams[index])
+	}
+	if s.OnlyFirstChunk() && i.streams[0].loc.Version.Age() == 0 { // the master distrusts any other
+		p.first = announcement{i.streams[0].loc.Chunk, i.streams[0].loc.Version, i.content}
 	}
 	if invariant.Enabled() {
 		p.checkAcknowledged()
@@ -175,15 +182,15 @@ func (i *Inode) knownMtime() time.Time {
 	return i.attr.Mtime
 }
 
-// commitEarly queues the time of an overwrite before a sync waits for its data. i.mu is held, and
-// released meanwhile.
-func (i *Inode) commitEarly() {
+// commitEarly queues what the master can be told before the caller waits for its data, and calls send
+// if there is anything. i.mu is held, and released meanwhile.
+func (i *Inode) commitEarly(why commit.Reason, send func()) {
 	for _, st := range i.streams {
 		if st.isDirty() && !st.working {
 			st.takeCachedChunk()
 		}
 	}
-	p := i.plan(commit.BeforeSync)
+	p := i.plan(why)
 	if p.Action != commit.SendEarly || !i.committing.try() {
 		return
 	}
@@ -191,7 +198,7 @@ func (i *Inode) commitEarly() {
 	i.unlocked(func() {
 		if attr, mark, ok := i.Cache.Commit(i.id, &p.Request); ok {
 			i.applied(p, attr, mark)
-			i.Queue.Expedite()
+			send()
 		}
 	})
 }
@@ -280,8 +287,13 @@ func (i *Inode) applied(p *plan, attr fstypes.Attr, mark writeback.Mark) {
 	i.mu.Lock()
 	if p.Action == commit.SendEarly {
 		i.markBlocksCommitted(p)
-		i.markTimeCommitted(p, false)
+		i.markTimeCommitted(p, p.Growing)
+		i.growth.announced = p.first
 	} else {
+		if p.first.chunk != 0 && p.first == i.growth.announced {
+			mark = writeback.Mark{} // the master could do without it, so no close waits for it
+		}
+		i.growth.announced = announcement{}
 		i.markCommitted(p, nil)
 	}
 	if attr.Change > i.attr.Change+1 && i.hasRangeLease() { // other writers have committed too

@@ -29,6 +29,7 @@ type Handle struct {
 	reported uint64 // Inode.failures that this handle has reported, or that preceded it
 	closeErr error  // a write error that FlushFor reported; kept for the next sync
 	closedBy uint64 // the process that got closeErr
+	async    bool   // a close has returned without waiting, so nobody may see an error
 	locks    lockState
 	strides  stride.Predictor
 }
@@ -194,6 +195,9 @@ func (h *Handle) finish(ctx context.Context, why commit.Reason) error {
 			err = h.reportLostLock()
 		}
 	}
+	if why != commit.Flush {
+		err = cmp.Or(err, h.ino.Queue.TakeLostData(h.ino.id))
+	}
 	return cmp.Or(err, interrupted)
 }
 
@@ -227,13 +231,23 @@ func (h *Handle) takeError() error {
 	return h.ino.failure
 }
 
+// lastFlush does not wait for the master after StartFlush, so that many commits share a message.
+func (h *Handle) lastFlush(ctx context.Context) error {
+	h.ino.mu.Lock()
+	async := h.async
+	if h.ino.mu.Unlock(); async {
+		return h.ino.flush(ctx, commit.Flush)
+	}
+	return h.Flush(ctx)
+}
+
 // Close flushes the file and releases it, even if the flush fails.
 func (h *Handle) Close() error {
 	if h.closed.Swap(true) {
 		return h.CheckOpen("close")
 	}
 	i := h.ino
-	err := h.Flush(context.Background())
+	err := h.lastFlush(context.Background())
 	h.ahead.Close()
 	i.mu.Lock()
 	delete(i.handles, h)

@@ -53,7 +53,7 @@ type Inode struct {
 	attr       fstypes.Attr
 	attrAt     time.Time      // when attr arrived; zero: never
 	lease      fstypes.Lease  // the last one under which attr was current
-	lastQueued writeback.Mark // the last mutation of the file in the write-back queue
+	lastQueued writeback.Mark // the last mutation of the file in the write-back queue that a close waits for
 	createdAt  writeback.Mark // likewise its creation
 
 	// What it does not know yet.
@@ -104,8 +104,9 @@ type Inode struct {
 
 type growth struct {
 	commit.Growth
-	recoverable uint64 // the master can recover the extents up to this sequence number
-	syncedSize  uint64 // at the last sync, which may have bypassed the master
+	recoverable uint64       // the master can recover the extents up to this sequence number
+	syncedSize  uint64       // at the last sync, which may have bypassed the master
+	announced   announcement // until the next commit
 }
 
 // newInode needs t.mu, so that no prefetch of the file starts meanwhile.
@@ -223,6 +224,11 @@ func (i *Inode) fail(err error) {
 	i.failure = err
 	i.failures++
 	i.Logger.Error("write failed", "inode", uint64(i.id), "error", err)
+	for h := range i.handles {
+		if h.async {
+			i.table.FailClosed(i.id, err)
+		}
+	}
 	i.broadcast()
 }
 

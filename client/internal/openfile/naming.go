@@ -12,6 +12,10 @@ import (
 // it knows only the data that is committed. And while this client had no lease, it may have discarded
 // data that a power cut took; only a sync by the writer finds that out.
 func (t *Table) BeforeName(ctx context.Context, id proto.InodeID) error {
+	return cmp.Or(t.flushForName(ctx, id), t.cfg.Queue.LostData(id))
+}
+
+func (t *Table) flushForName(ctx context.Context, id proto.InodeID) error {
 	var dirty bool
 	doubtful, _ := t.unsynced.Recalled(id)
 	t.update(id, func(i *Inode) { dirty, doubtful = i.isDirty(), doubtful || i.recalled })
@@ -34,5 +38,5 @@ func (t *Table) MayPrecedeName() bool {
 		found = found || i.recalled || i.isDirty()
 		return false
 	})
-	return found
+	return found || t.cfg.Queue.HasLosses()
 }

@@ -117,8 +117,10 @@ func (t *Table) Save(ctx context.Context, id proto.InodeID) error {
 func (h *Handle) OwesError() bool {
 	h.ino.mu.Lock()
 	defer h.ino.mu.Unlock()
-	return h.reported != h.ino.failures || h.closeErr != nil
+	return h.owesError()
 }
+
+func (h *Handle) owesError() bool { return h.reported != h.ino.failures || h.closeErr != nil }
 
 // FlushAll commits the dirty data of all files. Write errors stay with their handles.
 func (t *Table) FlushAll(ctx context.Context) error {

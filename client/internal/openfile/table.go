@@ -42,6 +42,7 @@ type Table struct {
 	predictor  *readahead.Predictor
 	unsynced   *unsynced.Table
 	reports    syncReports
+	closes     asyncCloses
 	retained   *datacache.Cache
 
 	// singleWrites says that the last file flushed was written with one call and not synced.
@@ -63,6 +64,7 @@ func New(cfg Config) *Table {
 		retained: datacache.New(cfg.ReadBuffer / retainedShare),
 		inodes:   map[proto.InodeID]*Inode{}, dirs: map[proto.InodeID]int{},
 	}
+	t.closes.pending = map[chan struct{}]struct{}{}
 	t.unsynced = unsynced.New(maxUnsynced, t.syncReleased, cfg.Logger)
 	return t
 }

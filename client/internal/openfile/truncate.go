@@ -62,7 +62,9 @@ func (t *Table) setAttr(ctx context.Context, cred fstypes.Cred, id proto.InodeID
 	if set.Mtime != nil {
 		t.update(id, func(i *Inode) {
 			i.mtimeDirty = false // the explicit time wins over that of earlier writes
-			i.growth.Chunk = 0   // and recovering the size would set another
+			if attr.Size > 0 {   // recovering the size would set another, except for an announced chunk
+				i.growth.Chunk = 0
+			}
 		})
 	}
 	return t.MergeOwn(attr, mark), level, nil
@@ -249,6 +251,7 @@ func (i *Inode) overtake(ctx context.Context, op string, truncate func() error) 
 	}
 	if err == nil {
 		i.discardDirty()
+		_ = i.Queue.TakeLostData(i.id) // that data is no longer wanted
 		i.durable = true
 		i.unlocked(func() { i.truncated(0) })
 	}

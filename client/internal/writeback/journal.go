@@ -139,7 +139,7 @@ var ErrCrashed = proto.E(proto.IO, op, "", "the operation was lost before the mo
 func (q *Queue) Keep(store *succession.Store) {
 	q.journal.table, q.journal.failed, q.failed = store.Queued, store.Failed, map[proto.InodeID]loss{}
 	for r, dir := range store.Failed.All() {
-		q.failed[proto.InodeID(dir)] = loss{ErrCrashed, r}
+		q.failed[proto.InodeID(dir)] = loss{ErrCrashed, r, true}
 	}
 }
 

@@ -73,3 +73,5 @@ func FuzzJournal(f *testing.F) {
 		}
 	})
 }
+
+func (noFiles) LostCommit(proto.InodeID, error) {}

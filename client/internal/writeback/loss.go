@@ -10,13 +10,14 @@ import (
 
 const (
 	maxLogged = 16      // lost operations that are logged individually
-	maxFailed = 1 << 12 // directories that remember a loss
+	maxFailed = 1 << 12 // inodes that remember a loss
 )
 
-// loss is an error that a directory has yet to report.
+// loss is an error that a directory or a closed file has yet to report.
 type loss struct {
 	err    error
 	record succession.Ref
+	data   bool // if it is a file's, that may lack data
 }
 
 // Cache is the metadata cache, which already shows the effects of the queued operations.
@@ -31,6 +32,8 @@ type Files interface {
 	// Fail drops what is known of an inode after one of its operations was lost. If the inode is
 	// open, Fail makes each of its files report err and returns true.
 	Fail(ino proto.InodeID, err error) (open bool)
+	// LostCommit follows Fail if the operation was a commit.
+	LostCommit(ino proto.InodeID, err error)
 }
 
 // reject drops the first pending operation, which the master has rejected, and those that depend on
@@ -109,21 +112,69 @@ func (q *Queue) ReportLost(files Files, lost []*pb.ChangeBehind, err error) {
 		if open := files.Fail(proto.InodeID(op.Inode), err); !open && op.Parent == 0 { // for SyncAll
 			q.fail(op.Inode, err)
 		}
+		if op.Kind == pb.ChangeBehind_COMMIT {
+			files.LostCommit(proto.InodeID(op.Inode), err)
+		}
 	}
 }
 
-func (q *Queue) fail(ino uint64, err error) {
+func (q *Queue) fail(ino uint64, err error) { q.addLoss(proto.InodeID(ino), err, false) }
+
+// addLoss reports whether this is the first loss of the inode's data.
+func (q *Queue) addLoss(ino proto.InodeID, err error, data bool) (first bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if ino == 0 || len(q.failed) >= maxFailed {
-		return
+		return data
 	}
 	if q.failed == nil {
 		q.failed = map[proto.InodeID]loss{}
 	}
-	if _, known := q.failed[proto.InodeID(ino)]; !known {
-		q.failed[proto.InodeID(ino)] = loss{err, q.journal.failed.Add(ino)}
+	l, known := q.failed[ino]
+	if !known {
+		l = loss{err: err, record: q.journal.failed.Add(uint64(ino))}
 	}
+	first, l.data = data && !l.data, data || l.data
+	q.failed[ino] = l
+	return first
+}
+
+// LoseData keeps a closed file's write error for TakeLostData or SyncAll, and reports whether it is
+// the file's first.
+func (q *Queue) LoseData(file proto.InodeID, err error) (first bool) {
+	return q.addLoss(file, err, true)
+}
+
+// LostData returns the error of LoseData, if it is still kept.
+func (q *Queue) LostData(file proto.InodeID) error {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if l := q.failed[file]; l.data {
+		return l.err
+	}
+	return nil
+}
+
+// TakeLostData is LostData, and forgets the error.
+func (q *Queue) TakeLostData(file proto.InodeID) error {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if !q.failed[file].data {
+		return nil
+	}
+	return q.takeLoss(file)
+}
+
+// HasLosses reports whether any error waits for a sync.
+func (q *Queue) HasLosses() bool { return q.losses() > 0 }
+
+// HasRoomForLosses reports whether many more errors could be kept.
+func (q *Queue) HasRoomForLosses() bool { return q.losses() < maxFailed/2 }
+
+func (q *Queue) losses() int {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return len(q.failed)
 }
 
 // takeLoss needs q.mu.

@@ -90,3 +90,5 @@ func TestNewStreamResendsWhatIsNotDurable(t *testing.T) {
 		}
 	})
 }
+
+func (*owner) LostCommit(proto.InodeID, error) {}

@@ -19,10 +19,10 @@ import (
 )
 
 const (
-	maxPending = 1 << 13          // operations; further ones go to the master synchronously
-	maxBatch   = 512              // operations in one message
-	maxResent  = 64               // operations in flight after a rejection, as another may follow
-	batchDelay = time.Millisecond // before an operation that nobody waits for is sent
+	maxPending = 1 << 13              // operations; further ones go to the master synchronously
+	maxBatch   = 512                  // operations in one message
+	maxResent  = 64                   // operations in flight after a rejection, as another may follow
+	batchDelay = 5 * time.Millisecond // before an operation that nobody waits for is sent
 )
 
 // Mark is the position of an operation in the queue. The zero value means none.
@@ -120,6 +120,14 @@ func (q *Queue) Expedite() {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.request[durable] = true
+	q.flush()
+}
+
+// Send starts to send all operations, for a caller that is about to wait until they are received.
+func (q *Queue) Send() {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.request[received] = true
 	q.flush()
 }
 

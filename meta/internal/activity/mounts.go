@@ -45,6 +45,8 @@ type mount struct {
 	pending  *pb.LimitChange // nil: none
 	report   *pb.CallReport  // nil: none
 	reported time.Time
+
+	failedCloses uint32
 }
 
 // NewMounts returns a Mounts whose Prune must be called regularly.
@@ -63,6 +65,7 @@ func (m *Mounts) KeepAlive(id proto.SessionID, state *pb.MountState) (*pb.MountC
 		one = &mount{poll: make(chan struct{}, 1)}
 		m.byID[id] = one
 	}
+	one.failedCloses = state.FailedCloses
 	stated := state.Limits // copied, to leave unknown fields behind
 	one.limits = &pb.MountLimits{ReadBytes: stated.GetReadBytes(), WrittenBytes: stated.GetWrittenBytes(), Calls: stated.GetCalls()}
 	if one.pending.GetId() == state.Applied {
@@ -150,6 +153,16 @@ func (m *Mounts) Limits(id proto.SessionID) *pb.MountLimits {
 		return one.limits
 	}
 	return nil
+}
+
+// FailedCloses returns how many files a mount has recently failed to save after their close.
+func (m *Mounts) FailedCloses(id proto.SessionID) uint32 {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if one := m.byID[id]; one != nil {
+		return one.failedCloses
+	}
+	return 0
 }
 
 // Limit passes a change on to a mount, and waits for it to confirm that. It returns nil if the

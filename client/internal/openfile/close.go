@@ -1,0 +1,26 @@
+package openfile
+
+import (
+	"github.com/distrifs/distrifs/client/internal/commit"
+	"github.com/distrifs/distrifs/proto"
+)
+
+// announcement identifies the data of a new file at its close; see package commit.
+type announcement struct {
+	chunk   proto.ChunkID
+	version proto.Version
+	content uint64
+}
+
+// announce sends the data of an empty file, and tells the master where to find it if this client dies.
+func (i *Inode) announce() {
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	if i.attr.Size > 0 || !i.anyStream((*stream).isBuffering) {
+		return
+	}
+	i.sealAll(false, true)
+	if s := i.Session.Peek(false); s != nil && proto.FeatureLevel(s.Welcome().FeatureLevel) >= proto.FeatureLevel16 {
+		i.commitEarly(commit.BeforeClose, i.Queue.Send)
+	}
+}
