@@ -37,6 +37,9 @@ func (c *Client) releaseLoop() {
 		case <-c.background.Done():
 			return
 		}
+		if done == nil {
+			done = c.yieldToWriteBack()
+		}
 		for c.release(c.background) {
 		}
 		if done != nil {
@@ -67,6 +70,24 @@ func (c *Client) releaseAll(ctx context.Context) {
 	case <-done:
 	case <-ctx.Done():
 	}
+}
+
+// yieldToWriteBack waits briefly for the write-back queue to empty, because an RPC would force its
+// syncs early. It returns at once with a request from releaseNow.
+func (c *Client) yieldToWriteBack() (done chan struct{}) {
+	const maxYields = 12
+	for range maxYields {
+		if _, empty := c.queue.Sequence(); empty {
+			break
+		}
+		select {
+		case done = <-c.releaseNow:
+			return done
+		case <-time.After(releaseDelay):
+		case <-c.background.Done():
+		}
+	}
+	return nil
 }
 
 // reportLastReads sends the remaining access times before the session ends, unless that takes long.

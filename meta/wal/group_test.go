@@ -118,7 +118,7 @@ func TestWhatNobodyWaitsForIsGathered(t *testing.T) {
 			}
 			return nil
 		})
-		const changes, every = 200, time.Millisecond
+		const changes, every = 600, time.Millisecond
 		for i := range changes {
 			must(t, g.Submit(t.Context(), 1, fmt.Append(nil, i), func(any, error) {}))
 			time.Sleep(every)

@@ -36,7 +36,7 @@ func sizeOf(batch []*proposal) (bytes int64) {
 
 // gatherFor is how long proposals that nobody waits for are gathered at most, so that
 // they share the work of a batch.
-const gatherFor = 5 * time.Millisecond
+const gatherFor = 15 * time.Millisecond
 
 type outcome struct {
 	result any

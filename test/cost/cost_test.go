@@ -109,7 +109,7 @@ func TestCostOfChanges(t *testing.T) {
 		})
 		c.costs("create", counts{"Reserve": 1, operations: 1, messages: 1}, func() { writeFile(t, a, "/d/empty", nil) })
 		c.costs("small writes", counts{
-			operations: 3 * files, messages: files + 3, writes: replicas * files, bytesWritten: replicas * files * small,
+			operations: 3 * files, messages: files + 2, writes: replicas * files, bytesWritten: replicas * files * small,
 		}, func() { writeSmallFiles(t, a, "/d", files) })
 		c.costs("stat and read of own files", counts{reads: files, bytesRead: files * small}, func() {
 			statFiles(t, a, files)

@@ -18,7 +18,7 @@ import (
 
 // roundTrip is the delay of a distant client's messages. Nothing else takes fake time, so the time
 // that passes counts the round trips that the client waits for.
-const roundTrip = 20 * time.Millisecond
+const roundTrip = 4 * time.Millisecond
 
 // delayedConn delivers each write after roundTrip, in order.
 type delayedConn struct {

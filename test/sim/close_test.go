@@ -17,6 +17,8 @@ func (s *scene) writer() *mount {
 		s.must(s.create(m, fmt.Sprint("warm", i), 'w', 10).Close())
 	}
 	s.must(m.client.Sync(s.Context()))
+	time.Sleep(time.Second)
+	s.must(s.create(m, "last", 'w', 10).Close()) // the first close after an RPC announces nothing
 	return m
 }
 

@@ -13,10 +13,11 @@ type announcement struct {
 }
 
 // announce sends the data of an empty file, and tells the master where to find it if this client dies.
+// That gains nothing if RPCs come between closes, because the next one would wait for the commit.
 func (i *Inode) announce() {
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	if i.attr.Size > 0 || !i.anyStream((*stream).isBuffering) {
+	if i.attr.Size > 0 || !i.anyStream((*stream).isBuffering) || i.Queue.Drained() {
 		return
 	}
 	i.sealAll(false, true)

@@ -123,6 +123,13 @@ func (q *Queue) Expedite() {
 	q.flush()
 }
 
+// Drained reports whether an RPC, a recall or a sync has waited for the queue since the last close did.
+func (q *Queue) Drained() bool {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return q.drained
+}
+
 // Send starts to send all operations, for a caller that is about to wait until they are received.
 func (q *Queue) Send() {
 	q.mu.Lock()

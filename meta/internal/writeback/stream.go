@@ -15,7 +15,7 @@ import (
 
 const (
 	// ReportDelay is the longest delay of a progress report that the client is not waiting for.
-	ReportDelay = 10 * time.Millisecond
+	ReportDelay = 20 * time.Millisecond
 	// fullReportDelay replaces ReportDelay while the log's disk is full.
 	fullReportDelay = 500 * time.Millisecond
 )
