@@ -37,6 +37,10 @@ func (c *Client) CacheTTL() time.Duration {
 // are invalidated earlier. It is 0 if their lease has ended.
 func (c *Client) AttrTTL(attr *Attr) time.Duration { return c.cache.AttrTTL(attr) }
 
+// LeaseOf identifies the lease that covered attributes when the client returned them, or is nil. No
+// other client has changed the inode between two attributes with the same lease.
+func LeaseOf(attr *Attr) any { return fstypes.LeaseOf(attr) }
+
 // EntryTTL returns how long the caller may cache that a name refers to an inode, or with inode 0
 // that it is absent. It is 0 if no lease on the directory covers that.
 func (c *Client) EntryTTL(dir proto.InodeID, name string, ino proto.InodeID) time.Duration {

@@ -23,7 +23,8 @@ func TestWhichNewFilesBypassTheCache(t *testing.T) {
 	}{
 		{unix.O_WRONLY, true, true},
 		{unix.O_WRONLY | unix.O_EXCL, true, true},
-		{unix.O_RDWR, true, true},
+		{unix.O_RDWR | unix.O_TRUNC, true, true},
+		{unix.O_RDWR, true, false},
 		{unix.O_RDWR | unix.O_EXCL, true, false},
 		{unix.O_RDONLY, true, false},
 		{unix.O_WRONLY, false, false},
@@ -59,7 +60,7 @@ func TestAnOlderPageDoesNotUndoABypassingWrite(t *testing.T) {
 	f := newFixture(t)
 	kernel := &dirtyKernel{fakeKernel: f.kernel}
 	f.useKernel(coherence.Config{Kernel: kernel, BypassNewFiles: true})
-	node, fh := f.create("a", unix.O_RDWR)
+	node, fh := f.create("a", unix.O_RDWR|unix.O_TRUNC)
 	read := func(flags uint32) string {
 		buf := make([]byte, 8)
 		_, status := f.Read(nil, &fuse.ReadIn{InHeader: header(node), Fh: fh, Size: 8, ReadFlags: flags}, buf)

@@ -11,7 +11,8 @@ import (
 // with newer attributes.
 func (s *Tracker) ReplyAttr(ctx *Request, attr *client.Attr) time.Duration {
 	s.preparePages(ctx, attr)
-	if !s.nodes.report(ctx, s.Node(attr.Inode), attr) {
+	withheld := s.withholdMtime(ctx, attr, !ctx.sizeOnly)
+	if !s.nodes.report(ctx, s.Node(attr.Inode), attr) || withheld {
 		return 0
 	}
 	return s.leases.AttrTTL(attr)
@@ -31,7 +32,7 @@ func (s *Tracker) ReplySetAttr(ctx *Request, attr *client.Attr, truncated bool) 
 	s.nodes.notified(node)
 	ctx.began = s.nodes.clock.Load()
 	s.nodes.report(ctx, node, attr)
-	s.nodes.with(node, func(n *nodeState) { n.ownerMoved = false }) // the kernel holds the inode's lock
+	s.nodes.with(node, func(n *nodeState) { n.ownerMoved, n.modeMoved = false, false }) // the kernel holds the inode's lock
 	return s.leases.CacheTTL()
 }
 

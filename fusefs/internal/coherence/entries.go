@@ -27,11 +27,12 @@ func (s *Tracker) ReplyEntry(ctx *Request, source EntrySource, at backend.Entry,
 	isDir := attr.Mode&unix.S_IFMT == unix.S_IFDIR && at != (backend.Entry{})
 	s.preparePages(ctx, attr)
 	sleeps := s.nodes.mayDropPages(node, attr)
+	withheld := source == FromLookup && s.withholdMtime(ctx, attr, false)
 	known := s.addLookup(node)
 	if isDir {
 		s.nodes.noteDentry(node, at)
 	}
-	current := s.nodes.report(ctx, node, attr)
+	current := s.nodes.report(ctx, node, attr) && !withheld
 	entryTTL = s.leases.CacheTTL()
 	leased := entryTTL == 0
 

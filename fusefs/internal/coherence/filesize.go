@@ -77,9 +77,13 @@ func (s *Tracker) fitPages(ctx *Request, attr *client.Attr, reported bool) (yiel
 	node := s.Node(attr.Inode)
 	var p *pageState
 	var g *growth
-	var cached, appended bool
+	var cached, appended, intact bool
 	s.afterShortReads(node, nil, func(n *nodeState) {
 		cached = n.inPageCache()
+		intact = cached && n.grewByOwnWrites(attr)
+		if intact && ctx.Thread != 0 && n.pages.lastAppend == (appendBy{ctx.Thread, attr.Size}) {
+			n.size = max(n.size, attr.Size) // the thread has returned from that write
+		}
 		// The notifications cancel this reply too, and with it new permissions.
 		grows := n.growsTo(ctx, attr) && (cached || n.isOpen() && attr.Size > n.written) && (!reported || n.access == accessOf(attr))
 		appended = grows && cached && attr.Size > n.written // by another client
@@ -96,7 +100,7 @@ func (s *Tracker) fitPages(ctx *Request, attr *client.Attr, reported bool) (yiel
 	if appended {
 		s.nodes.expectWriters(node)
 	}
-	yielded = cached && s.dropAfterCutters(ctx, node)
+	yielded = cached && !intact && s.dropAfterCutters(ctx, node)
 	extended := !yielded && s.extend(ctx, attr, g)
 	if extended && appended && s.nodes.expectWriters(node) {
 		yielded = s.dropAfterCutters(ctx, node)
@@ -108,6 +112,28 @@ func (s *Tracker) fitPages(ctx *Request, attr *client.Attr, reported bool) (yiel
 		}
 	})
 	return yielded
+}
+
+// appendBy is a successful WRITE that has extended a file.
+type appendBy struct {
+	thread uint32
+	end    uint64
+}
+
+func (t *nodeTable) noteAppend(ctx *Request, w *write) {
+	t.with(w.node, func(n *nodeState) {
+		if w.end == n.written {
+			n.pages.lastAppend = appendBy{ctx.Thread, w.end}
+		}
+	})
+}
+
+// grewByOwnWrites reports whether the size in attr comes from WRITEs that have ended. Each has updated or
+// dropped its pages, so no padding hides data.
+func (n *nodeState) grewByOwnWrites(attr *client.Attr) bool {
+	p := n.pages
+	return attr.Size == n.written && p.mtime.sameLease(attr) && p.dropped == p.stale && p.cut == nil &&
+		!slices.ContainsFunc(p.requests, func(r *pageRequest) bool { return r.write != nil && r.end > n.size })
 }
 
 // dropAfterCutters drops the pages once no thread is about to zero them, unless it yields to a recall.
@@ -197,6 +223,7 @@ func (s *Tracker) Copied(ctx *Request, h *Handle, end uint64) {
 // Extended precedes the reply to a request other than WRITE that may extend a file to end. The kernel
 // may zero the page at its old size, which it must then read again.
 func (s *Tracker) Extended(ctx *Request, node, end uint64) {
+	s.nodes.revealMtime(node)
 	cached := false
 	s.nodes.with(node, func(n *nodeState) { cached = s.nodes.pagesOf(node).used && end > n.size })
 	if s.wrote(ctx, span{node, end, end}, nil); cached {

@@ -17,9 +17,8 @@ import (
 //   - Those of a file that is shared with a writer on another mount, unless cachesShared.
 //   - Those of a caller that /proc does not show, because the mount could not wait for its threads.
 //   - Those with O_APPEND, whose data the kernel may cache at the wrong offset, or O_DIRECT.
-//   - Write-only handles, and those that create a file. The next read would drop their pages anyway,
-//     because the modification time has changed, and allocating them is a quarter of a write's cost.
-//     Files from mkstemp(3) are exempt: they are usually read back.
+//   - Write-only handles, and those that create a file with O_TRUNC but not O_EXCL. They seldom read,
+//     and allocating pages is a quarter of a write's cost.
 //   - All under strictatime, because a read from the page cache sends no request.
 
 // File is an open file's data; see client.File.
@@ -64,7 +63,7 @@ func (s *Tracker) Open(ctx *Request, node uint64, file File, flags uint32) *Hand
 
 // Create is Open for CREATE, or for TMPFILE if the file is not named. It follows ReplyEntry.
 func (s *Tracker) Create(ctx *Request, node uint64, file File, flags uint32, named bool) *Handle {
-	return s.addHandle(ctx, node, file, flags, named && flags&unix.O_EXCL == 0)
+	return s.addHandle(ctx, node, file, flags, named && flags&(unix.O_EXCL|unix.O_TRUNC) == unix.O_TRUNC)
 }
 
 func (s *Tracker) addHandle(ctx *Request, node uint64, file File, flags uint32, created bool) *Handle {
@@ -86,6 +85,12 @@ func (s *Tracker) addHandle(ctx *Request, node uint64, file File, flags uint32, 
 		h.OpenFlags &^= fuse.FOPEN_KEEP_CACHE // at least the first read after each open counts
 	}
 	s.nodes.countHandle(h, 1)
+	attr := file.Attr()
+	s.nodes.with(node, func(*nodeState) {
+		if m := &s.nodes.pagesOf(node).mtime; !m.sameLease(&attr) {
+			m.set(&attr)
+		}
+	})
 	return h
 }
 

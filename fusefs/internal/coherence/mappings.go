@@ -187,6 +187,7 @@ func (s *Tracker) beginDrop(node uint64) (completed func()) {
 			}
 			if n.pages != nil {
 				n.pages.emptiedAt = max(n.pages.emptiedAt, began)
+				n.pages.mtime.refill, n.pages.mtime.credit = 0, 0
 			}
 		})
 	}
@@ -230,4 +231,7 @@ func (s *Tracker) writeBack(ctx context.Context, h *Handle, r *pageRequest, fini
 }
 
 // Zeroed precedes the reply to a FALLOCATE that zeroes a range.
-func (s *Tracker) Zeroed(node, off, length uint64) { s.bases.Zeroed(node, off, off+length, true) }
+func (s *Tracker) Zeroed(node, off, length uint64) {
+	s.bases.Zeroed(node, off, off+length, true)
+	s.nodes.revealMtime(node)
+}

@@ -40,6 +40,7 @@ func TestMain(m *testing.M) { invarianttest.Main(m) }
 type scenario struct {
 	truncations bool // by another client
 	localWrites bool
+	mostlyLocal bool // leases last for many writes, and the writer reads too
 	mapping     bool
 	lostLeases  bool
 	shared      bool // the handles are opened after the file is shared
@@ -59,6 +60,8 @@ func TestKernelModel(t *testing.T) {
 		"appends":            {},
 		"truncations":        {truncations: true},
 		"two writers":        {localWrites: true},
+		"own writes":         {localWrites: true, mostlyLocal: true, twoPages: true},
+		"own writes, mapped": {localWrites: true, mostlyLocal: true, truncations: true, mapping: true, lostLeases: true},
 		"two truncate":       {truncations: true, localWrites: true},
 		"mapping":            {mapping: true, localWrites: true},
 		"lost leases":        {mapping: true, truncations: true, lostLeases: true},
@@ -180,8 +183,11 @@ func (m *model) start(flags uint32, step func(*thread, *Handle, *rand.Rand)) {
 func (m *model) readTheEnd(t *thread, h *Handle, random *rand.Rand) {
 	first, truncated, blind := m.completed, m.truncated, m.blindBefore
 	if random.IntN(4) == 0 {
-		size := int(m.getattr(t))
-		if !slices.ContainsFunc(m.file.history[first:], func(s []byte) bool { return len(s) == size }) {
+		size, mtime := m.getattr(t, false)
+		if int(mtime) <= first && !m.mapping { // the model's write-backs invalidate no times
+			m.fail("stat shows the time of change %d after change %d", mtime, first+1)
+		}
+		if !slices.ContainsFunc(m.file.history[first:], func(s []byte) bool { return len(s) == int(size) }) {
 			m.fail("stat shows %d bytes, which the file did not have", size)
 		}
 		return
@@ -236,6 +242,10 @@ func (m *model) modify(t *thread, h *Handle, random *rand.Rand) {
 		data := bytes.Repeat([]byte{byte(step)}, min(1+random.IntN(120), kernelPage-int(off-pageStart(off))))
 		shorter, lost := size-1-uint64(random.IntN(250)), m.lostLeases && random.IntN(3) == 0
 		local, truncate := m.localWrites && random.IntN(2) == 0, m.truncations && random.IntN(3) == 0
+		if m.mostlyLocal && random.IntN(4) > 0 {
+			local, truncate = true, false
+			m.readTheEnd(t, h, random)
+		}
 		if step >= m.wholePages {
 			m.leftWholePages = m.wholePages > 0
 		} else if truncate = false; size < maxModelSize-uint64(kernelPage) && random.IntN(6) == 0 {

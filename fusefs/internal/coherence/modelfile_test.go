@@ -10,6 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/distrifs/distrifs/client"
+	"github.com/distrifs/distrifs/client/fstypes"
 	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/proto"
 )
@@ -47,7 +48,11 @@ func (f *modelFile) check(err error) {
 func (f *modelFile) data() []byte { return f.history[len(f.history)-1] }
 
 func (f *modelFile) attr() client.Attr {
-	return client.Attr{Inode: modelNode, Mode: unix.S_IFREG, Nlink: 1, Size: uint64(len(f.data())), Change: uint64(len(f.history))}
+	attr := client.Attr{Inode: modelNode, Mode: unix.S_IFREG, Nlink: 1, Size: uint64(len(f.data())), Change: uint64(len(f.history))}
+	if attr.Mtime = time.Unix(int64(attr.Change), 0); f.lease != 0 {
+		fstypes.SetLease(&attr, f.lease)
+	}
+	return attr
 }
 
 func (f *modelFile) put(off uint64, p []byte) {

@@ -266,30 +266,34 @@ func (k *modelKernel) cut(t *thread, size uint64) {
 }
 
 // getattr is fuse_update_get_attr and fuse_change_attributes. It returns what stat(2) shows.
-func (k *modelKernel) getattr(t *thread) (size uint64) {
+func (k *modelKernel) getattr(t *thread, forRead bool) (size, mtime uint64) {
 	if time.Now().Before(k.attrsUntil) {
-		return k.size
+		return k.size, k.mtime
 	}
 	var attr client.Attr
 	var ttl time.Duration
 	version := k.version
 	k.preempt(t)
 	k.call(t, func(r *Request) {
+		if forRead {
+			defer k.tracker.QuerySize(r, modelNode)()
+		}
 		attr, _ = k.file.GetAttr(r, modelNode)
 		ttl = k.tracker.ReplyAttr(r, &attr)
 	})
 	k.trace(t, "GETATTR of version", version, "gives", attr.Size, ttl)
+	mtime = uint64(attr.Mtime.Unix())
 	if k.version == version && !k.sizeUnstable {
 		oldSize, oldTime := k.size, k.mtime
 		k.version++
-		k.size, k.mtime, k.attrsUntil, k.noSec = attr.Size, attr.Change, time.Now().Add(ttl), false
+		k.size, k.mtime, k.attrsUntil, k.noSec = attr.Size, mtime, time.Now().Add(ttl), false
 		if oldSize != attr.Size {
 			k.cut(t, attr.Size)
-		} else if oldTime != attr.Change {
+		} else if oldTime != mtime {
 			k.invalidate(t, 0, k.maxSize)
 		}
 	}
-	return attr.Size
+	return attr.Size, mtime
 }
 
 // fill returns the handler of a READ for locked pages, and fuse_readpages_end with fuse_short_read.
@@ -356,7 +360,7 @@ func (k *modelKernel) read(t *thread, h *Handle, off uint64, size int) (data []b
 		k.call(t, func(r *Request) { n, _ = k.tracker.Read(r, h, in, data) })
 		return data[:n], nil
 	}
-	k.getattr(t)
+	k.getattr(t, true)
 	for k.preempt(t); len(data) < size && off < k.size; {
 		p, err := k.getPage(t, h, pageStart(off))
 		if err != nil || off >= k.size {

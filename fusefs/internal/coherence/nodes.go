@@ -59,6 +59,7 @@ type nodeState struct {
 	access     access
 	unchanged  bool // no write or notification came after them
 	ownerMoved bool // the kernel may have known another owner; see owners.go
+	modeMoved  bool // or another mode
 
 	size, maxSize uint64 // the kernel's i_size is between these
 	likelySize    uint64 // it is this, unless a reply was cancelled unseen
@@ -155,6 +156,9 @@ func (t *nodeTable) report(ctx *Request, id uint64, attr *client.Attr) (cacheabl
 			n.unapplied = &reply{thread: ctx.Thread, request: ctx.Number} // a permission check needs it
 		}
 		n.access, n.unchanged = accessOf(attr), true
+		if n.pages != nil {
+			n.pages.mtime.set(attr)
+		}
 		if latest || !n.inPageCache() {
 			n.resize(ctx, attr.Size)
 		} else { // the kernel may yet ignore it
@@ -181,7 +185,7 @@ func (t *nodeTable) notified(id uint64) {
 // mayDropPages tells whether applying attributes may make the kernel drop pages, and so sleep.
 func (t *nodeTable) mayDropPages(id uint64, attr *client.Attr) (may bool) {
 	t.with(id, func(n *nodeState) {
-		may = n.inPageCache() && (!n.unchanged || n.change != attr.Change || n.size != attr.Size)
+		may = n.inPageCache() && (!n.unchanged || n.change != attr.Change || n.size != attr.Size || !n.pages.mtime.time.Equal(attr.Mtime))
 	})
 	return may
 }

@@ -17,6 +17,7 @@ func (s *Tracker) KnowsOwner(attr *client.Attr) (current, settled bool) {
 
 // noteOwner precedes the update of n.access, which ignored says will not happen.
 func (n *nodeState) noteOwner(attr *client.Attr, ignored bool) {
+	n.modeMoved = n.modeMoved || n.access != access{} && n.access.mode != attr.Mode
 	if n.access == (access{}) {
 		n.ownerMoved = n.ownerMoved || ignored
 	} else if n.access.uid != attr.UID || n.access.gid != attr.GID {

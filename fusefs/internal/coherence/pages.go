@@ -26,6 +26,8 @@ type pageState struct {
 	recentReads []recentRead
 	spared      []*span // finished writes that a page may lack; see dropReread
 	growths     []*growth
+	lastAppend  appendBy
+	mtime       kernelMtime
 
 	// See cuts.go and gaps.go.
 	writers   []writer // the latest last
@@ -148,6 +150,7 @@ func (t *nodeTable) beginPages(ctx *Request, at span, phase pagePhase, w *write)
 			}
 		}
 	}
+	p.mtime.count(r, t.nodes[at.node].maxSize)
 	p.used, p.requests = p.used || r.locksPages(), append(p.requests, r)
 	return r, earlier
 }

@@ -162,6 +162,7 @@ func (s *Tracker) reachedEnd(ctx *Request, r *pageRequest, end uint64) error {
 // QuerySize is called for a GETATTR whose caller will use the kernel's size, and end after ReplyAttr.
 func (s *Tracker) QuerySize(ctx *Request, node uint64) (end func()) {
 	p := &pageState{}
+	ctx.sizeOnly = true
 	s.nodes.with(node, func(*nodeState) {
 		p = s.nodes.pagesOf(node)
 		p.queries = append(p.queries, ctx.Number)

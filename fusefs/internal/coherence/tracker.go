@@ -150,6 +150,7 @@ type Request struct {
 	began    uint64 // nodeTable.clock
 	leased   bool   // a recall waits for its attributes
 	leasedAt uint64 // the clock when those were asked for
+	sizeOnly bool   // no program sees its attributes; see QuerySize
 	finish   func() // may be nil
 
 	nodes    *nodeTable

@@ -99,6 +99,9 @@ func (s *Tracker) Write(ctx *Request, h *Handle, in *fuse.WriteIn, data []byte, 
 	if err == nil {
 		err = finish()
 	}
+	if err == nil {
+		s.nodes.noteAppend(ctx, w)
+	}
 	return n, err
 }
 
