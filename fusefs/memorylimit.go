@@ -1,7 +1,10 @@
 package fusefs
 
 import (
+	"bytes"
+	"fmt"
 	"math"
+	"os"
 
 	"github.com/distrifs/distrifs/fusefs/internal/transport"
 )
@@ -45,6 +48,16 @@ func (o *Options) maxBackground() int {
 		return math.MaxUint16
 	}
 	return int(min(max(o.MemoryLimit/4/maxWrite, minBackground), math.MaxUint16))
+}
+
+// mayOverflow reports whether further copies of mapped pages may take so many bytes. The kernel cannot
+// reclaim them, so they leave twice as much available.
+func (o *Options) mayOverflow(size int64) bool {
+	text, _ := os.ReadFile("/proc/meminfo") // without it, nothing counts as available
+	_, text, _ = bytes.Cut(text, []byte("MemAvailable:"))
+	var kib int64
+	_, _ = fmt.Sscan(string(text), &kib)
+	return size <= kib<<10/2 && (o.MemoryLimit <= 0 || size <= o.MemoryLimit/8)
 }
 
 // memoryPerNode is about sixteen times what the mount keeps for an inode that the kernel has cached.

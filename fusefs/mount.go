@@ -160,6 +160,7 @@ func (s *Server) adopt(offered transport.Features, opts *Options) {
 	s.fs.attach(s.kernel, coherence.Config{
 		Kernel:         s.kernel,
 		CarriesMounts:  func() bool { return mountpoint.CarriesMounts(s.mountpoint) },
+		MayOverflow:    opts.mayOverflow,
 		ExpiresEntries: offered.Has(fuse.CAP_HAS_EXPIRE_ONLY),
 		NoDirectMmap:   !offered.Has(fuse.CAP_DIRECT_IO_ALLOW_MMAP),
 		BypassNewFiles: !opts.CacheNewFiles && offered.BypassesNewFiles(),

@@ -93,6 +93,11 @@ func readIntoCache(fd, size int) {
 func checkResident(fd, size int) error {
 	memory := mapShared(fd, size, unix.PROT_READ)
 	defer unix.Munmap(memory)
+	return checkMappingResident(memory)
+}
+
+func checkMappingResident(memory []byte) error {
+	size := len(memory)
 	pages := make([]byte, size/os.Getpagesize())
 	_, _, errno := unix.Syscall(unix.SYS_MINCORE, uintptr(unsafe.Pointer(&memory[0])), uintptr(size), uintptr(unsafe.Pointer(&pages[0])))
 	if errno != 0 {

@@ -134,7 +134,7 @@ func (t *nodeTable) countHandle(h *Handle, delta int) {
 	if p.handles = max(0, p.handles+delta); p.handles == 0 {
 		delete(t.unowned, h.node)
 		delete(t.buffered, h.node)
-		p.writers = nil
+		p.writers, p.readShared = nil, false
 	}
 	if !h.bypasses && h.flags&unix.O_ACCMODE != unix.O_WRONLY {
 		p.readers = max(0, p.readers+delta)

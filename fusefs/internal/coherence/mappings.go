@@ -35,7 +35,7 @@ func (s *Tracker) recordBases(r *pageRequest, buf []byte, n int, lease client.Le
 	}
 	owned := s.leases.OwnsPages(s.Inode(r.node), lease)
 	clear(buf[n:])
-	if !s.bases.Fill(r.node, r.start, buf, lease, owned) {
+	if !s.bases.Fill(r.node, r.start, buf, lease, owned) && !s.fillShared(r, buf, lease) {
 		if attempt < maxOwnAttempts {
 			return false
 		}
@@ -44,6 +44,21 @@ func (s *Tracker) recordBases(r *pageRequest, buf []byte, n int, lease client.Le
 	}
 	s.noteDirtiable(r.node, owned)
 	return true
+}
+
+// ownPages takes the exclusive lease for a READ, which saves the memory for copies. If another client has
+// the file open and nothing was stored since the last time, READs leave that lease alone until a store.
+func (s *Tracker) ownPages(ctx *Request, r *pageRequest) error {
+	err := s.leases.OwnPages(ctx.Context, s.Inode(r.node))
+	p, private := r.pages, s.leases.Private(s.Inode(r.node))
+	s.nodes.with(r.node, func(*nodeState) { p.readShared, p.ownedAt = !private && p.ownedAt == p.writeBacks, p.writeBacks })
+	return err
+}
+
+// fillShared copies a READ's pages to overflow memory, if ownPages has chosen that.
+func (s *Tracker) fillShared(r *pageRequest, buf []byte, lease client.LeaseGeneration) (ok bool) {
+	s.nodes.with(r.node, func(*nodeState) { ok = r.pages.readShared && r.pages.ownedAt == r.pages.writeBacks })
+	return ok && s.bases.FillShared(r.node, r.start, buf, lease)
 }
 
 // recordWrite records the bases of a buffered WRITE's pages. end follows the write.

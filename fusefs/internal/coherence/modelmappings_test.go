@@ -21,6 +21,7 @@ type mappingScenario struct {
 	wholePages    bool // likewise, but they replace a page
 	truncations   bool // by this mount, of pages that nobody uses
 	syncs         bool
+	overflow      bool // further pages get copies too, as after a time without stores
 	elsewhere     bool // another client writes to the same pages; otherwise only snapshots recall the lease
 }
 
@@ -46,6 +47,7 @@ func TestKernelModelOfMappings(t *testing.T) {
 		"truncations":       {pages: large, copies: 2, writes: true, truncations: true, elsewhere: true},
 		"few pages":         {pages: 3, copies: 1, writes: true, syncs: true, elsewhere: true},
 		"whole pages":       {pages: 3, copies: 1, writes: true, wholePages: true, syncs: true},
+		"overflow":          {pages: 6, copies: 1, writes: true, syncs: true, elsewhere: true, overflow: true},
 		"shared":            {pages: 2, copies: large, syncs: true, elsewhere: true},
 		"shared and writes": {pages: 2, copies: large, writes: true, syncs: true, elsewhere: true},
 	} {
@@ -80,6 +82,7 @@ func runMappingModel(t *testing.T, s mappingScenario, seed uint64) {
 		want: make([][mappingSlots]byte, s.pages), replacing: make([]int, s.pages),
 	}
 	m.file.inPlace, m.tracker.bases.Limit = true, s.copies*kernelPage
+	m.tracker.bases.MayOverflow = func(int64) bool { return s.overflow }
 	for i := range m.want {
 		copy(m.want[i][:], m.file.data())
 	}
@@ -168,6 +171,7 @@ func (m *mappingModel) recallLeases(t *thread, _ *Handle, random *rand.Rand) {
 		t.activity = asleep
 		m.unlocked(func() { time.Sleep(time.Duration(random.Int64N(int64(20 * time.Millisecond)))) })
 		m.file.changeElsewhere(false, func() {
+			m.tracker.nodes.with(modelNode, func(n *nodeState) { n.pages.readShared, n.pages.ownedAt = true, n.pages.writeBacks })
 			for page := 0; page < m.with.pages && m.with.elsewhere; page++ {
 				m.want[page][remoteSlot]++
 				m.file.put(slotOffset(page, remoteSlot), m.want[page][remoteSlot:])

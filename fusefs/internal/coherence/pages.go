@@ -49,6 +49,8 @@ type pageState struct {
 	writeBacks uint64        // so far
 	failure    error         // of the last deferred one that failed
 	failures   uint64
+	ownedAt    uint64 // writeBacks when a READ last took the exclusive lease
+	readShared bool   // see ownPages
 
 	// Pages without a lease may exist while dropped is less than stale.
 	stale, dropped uint64
@@ -242,7 +244,7 @@ func (s *Tracker) Read(ctx *Request, h *Handle, in *fuse.ReadIn, buf []byte) (in
 			s.nodes.setPhase(r, phaseQueued)
 		case !s.recordBases(r, buf, n, lease, attempt):
 			s.nodes.setPhase(r, phaseQueued)
-			err = s.leases.OwnPages(ctx.Context, s.Inode(r.node))
+			err = s.ownPages(ctx, r)
 		default:
 			return n, s.finishRead(ctx, h, r, n, lease)
 		}

@@ -62,6 +62,8 @@ type Config struct {
 
 	// CarriesMounts reports whether anything is mounted below this mount.
 	CarriesMounts func() bool
+	// MayOverflow is that of mapped.Table.
+	MayOverflow func(bytes int64) bool
 
 	ExpiresEntries bool // FUSE_HAS_EXPIRE_ONLY
 	NoDirectMmap   bool // the kernel refuses shared mappings of FOPEN_DIRECT_IO handles
@@ -111,6 +113,7 @@ func New(cfg Config) *Tracker {
 		pending: pendingReplies{byThread: map[uint32]*reply{}},
 		decoys:  decoyTable{byNode: map[uint64]decoy{}},
 	}
+	s.bases.MayOverflow = cfg.MayOverflow
 	s.notifier = newNotifier(s.dropAll)
 	return s
 }

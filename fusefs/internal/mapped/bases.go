@@ -25,7 +25,7 @@ const (
 	maxSumBlocks   = 32768 // of 4 KiB each, for 64 GiB of pages
 )
 
-// MaxFileBytes is how much of one file can have copies.
+// MaxFileBytes is how much of one file can have copies without overflow memory.
 const MaxFileBytes = maxCopyBytes / 2
 
 // A sum has a hash of the page in its high half, because different pages often share a CRC-32C. The
@@ -46,10 +46,13 @@ var (
 type Table struct {
 	// Limit, if not 0, lowers the bytes that copies may take outside the reserve.
 	Limit int
+	// MayOverflow, if set, reports whether overflow memory may grow to so many bytes.
+	MayOverflow func(bytes int64) bool
 
 	mu             sync.Mutex
 	files          map[uint64]*file
 	copies, blocks int
+	segments       int               // of overflow memory
 	records        *succession.Table // has the memory of the copies, as far as it can; may be nil
 }
 
@@ -64,15 +67,16 @@ type file struct {
 
 // generation is the pages that the kernel got under one lease, between two drops.
 type generation struct {
-	lease   client.LeaseGeneration    // 0: its pages must be merged under any lease
-	copies  map[uint64][]byte         // by page index
-	records map[uint64]succession.Ref // of the copies
-	written map[uint64][]byte         // some of the copies, with buffered writes that their pages may lack
-	saved   map[uint64]bool           // the copies that Save made, which may have writes that their pages lack
-	sums    map[uint64]*[sumsPerBlock]uint64
-	holds   int  // by write-backs in progress
-	sealed  bool // a drop has begun
-	dropped bool // and ended
+	lease    client.LeaseGeneration    // 0: its pages must be merged under any lease
+	copies   map[uint64][]byte         // by page index
+	records  map[uint64]succession.Ref // of the copies outside overflow
+	overflow overflow
+	written  map[uint64][]byte // some of the copies, with buffered writes that their pages may lack
+	saved    map[uint64]bool   // the copies that Save made, which may have writes that their pages lack
+	sums     map[uint64]*[sumsPerBlock]uint64
+	holds    int  // by write-backs in progress
+	sealed   bool // a drop has begun
+	dropped  bool // and ended
 }
 
 // base is what is known of one page. gen is nil if that is nothing.
@@ -129,7 +133,8 @@ func (t *Table) with(node uint64, fn func(*file)) {
 }
 
 func (t *Table) free(f *file, g *generation) {
-	f.copies, t.copies, t.blocks = f.copies-len(g.copies), t.copies-len(g.copies), t.blocks-len(g.sums)
+	f.copies, t.copies, t.blocks = f.copies-len(g.records), t.copies-len(g.records), t.blocks-len(g.sums)
+	t.freeOverflow(&g.overflow)
 	for _, r := range g.records {
 		t.records.Free(r)
 	}
@@ -161,7 +166,7 @@ func (t *Table) BeginDrop(node uint64) (completed func()) {
 // short. Only an overflow frees those.
 func (t *Table) retire(f *file, dropped []*generation) {
 	overflows := t.blocks > maxSumBlocks
-	for overflows || t.copies > maxCopies/4 || len(f.generations) > maxGenerations {
+	for overflows || t.segments > 0 || t.copies > maxCopies/4 || len(f.generations) > maxGenerations {
 		if len(f.generations) == 0 || f.generations[0].holds > 0 || !slices.Contains(dropped, f.generations[0]) {
 			break
 		}
@@ -239,18 +244,29 @@ func (t *Table) hasRoom(f *file, pages int) bool {
 
 func (t *Table) fits(pages, limit int) bool { return (t.copies+pages)*int(pageSize) <= limit }
 
-// set records a whole page, and reports whether it has a copy outside the reserve.
-func (t *Table) set(f *file, off uint64, page []byte, lease client.LeaseGeneration, useReserve bool) (copied bool) {
+// current returns the generation of the pages that the kernel gets now.
+func (f *file) current(lease client.LeaseGeneration) *generation {
 	if n := len(f.generations); n == 0 || f.generations[n-1].lease != lease || f.generations[n-1].sealed {
 		f.generations = append(f.generations, &generation{lease: lease, copies: map[uint64][]byte{}})
 	}
-	g, index := f.generations[len(f.generations)-1], off/pageSize
+	return f.generations[len(f.generations)-1]
+}
+
+// supersede precedes a new base of a page in g.
+func (t *Table) supersede(f *file, g *generation, off uint64) {
+	index := off / pageSize
 	if older := f.find(off).gen; older != nil {
 		delete(older.saved, index)
 		if delete(older.written, index); older != g {
 			t.records.Set(older.records[index], succession.BasePage, 0)
 		}
 	}
+}
+
+// set records a whole page, and reports whether it has a copy outside the reserve.
+func (t *Table) set(f *file, off uint64, page []byte, lease client.LeaseGeneration, useReserve bool) (copied bool) {
+	g, index := f.current(lease), off/pageSize
+	t.supersede(f, g, off)
 	switch {
 	case g.copies[index] != nil:
 		copy(g.copies[index], page)

@@ -261,3 +261,21 @@ func TestCopiesAreBoundedInBytes(t *testing.T) {
 		t.Errorf("the copies take %d bytes", got)
 	}
 }
+
+func TestOverflowMemoryIsBoundedAndFreed(t *testing.T) { // G3
+	b := &Table{copies: maxCopies, MayOverflow: func(bytes int64) bool { return bytes <= segmentBytes }}
+	b.Open(1)
+	if !b.FillShared(1, 0, page("old."), 5) || b.FillShared(1, pageSize, make([]byte, segmentBytes), 5) {
+		t.Error("there is not room for exactly one segment")
+	}
+	if current := []byte("NEW."); b.Merge(1, 0, []byte("old!"), current, 6, nil) || string(current) != "NEW!" {
+		t.Errorf("the merge gives %q", current)
+	}
+	if exported := b.Export(1); len(exported.Copies) > 0 || exported.Sums[0][0] == noSum {
+		t.Error("a successor does not get checksums")
+	}
+	b.BeginDrop(1)()
+	if b.BeginDrop(1)(); b.segments != 0 || b.copies != maxCopies {
+		t.Errorf("%d segments and %d copies after two drops", b.segments, b.copies)
+	}
+}

@@ -10,8 +10,10 @@
 //
 //   - Copies take at most maxCopyBytes. Beyond that a base is only a checksum, and the caller must keep
 //     the exclusive lease until the page is dropped. No merge is needed then, at any size.
-//   - While that lease holds, the file itself has the base. So the few pages that a recall cannot write
-//     back, because a write to them waits for the recall, get copies from a reserve (Save).
+//   - Mounts that only read would take that lease from each other, so their further copies go to
+//     overflow memory (FillShared). A successor treats those as it does checksums.
+//   - Under the exclusive lease, the file itself has the base. So the few pages that a recall cannot
+//     write back, because a write to them waits for the recall, get copies from a reserve (Save).
 //   - A buffered write is no store: merged again, it would undo later writes of other clients. If a
 //     page may lack one, its copy gets a second version with it, and a store differs from both.
 //     That version does not pass to a successor.

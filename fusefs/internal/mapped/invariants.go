@@ -6,7 +6,7 @@ import "github.com/distrifs/distrifs/internal/invariant"
 func (t *Table) check(f *file) {
 	copies := 0
 	for _, g := range f.generations {
-		copies += len(g.copies)
+		copies += len(g.copies) - g.overflow.copies
 		if g.holds < 0 {
 			invariant.Fail("a write-back of node %d has released its bases twice", f.node)
 		}

@@ -7,7 +7,8 @@ import (
 )
 
 // Export returns the newest base of each page of a file, sharing the table's memory. Those of dropped
-// pages are reduced to checksums, because only a late write-back can need them.
+// pages are reduced to checksums, because only a late write-back can need them. So are those in
+// overflow memory, which would not fit.
 func (t *Table) Export(node uint64) (b succession.Bases) {
 	setSum := func(index uint64, sum uint64) {
 		if b.Sums[index/sumsPerBlock] == nil {
@@ -29,7 +30,8 @@ func (t *Table) Export(node uint64) (b succession.Bases) {
 				}
 			}
 			for index, page := range g.copies {
-				if b.Copies[index] = page; g.dropped {
+				_, fits := g.records[index]
+				if b.Copies[index] = page; g.dropped || !fits {
 					setSum(index, sumOf(page))
 				}
 			}
