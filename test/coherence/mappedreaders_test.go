@@ -11,6 +11,7 @@ import (
 
 func init() {
 	cluster.Register("mapped readers", mappedReaders)
+	cluster.Register("growing mapping", growingMapping)
 }
 
 // Two mounts both cache a large writable mapping that they only read. Later stores to one page are
@@ -43,5 +44,29 @@ func mappedReaders(mounts []string) error {
 	}
 	got := readRange(mounts[0], "array", size-2, 2)
 	c.that(string(got) == "ab", "the file ends in %q", got)
+	return c.err()
+}
+
+// A mapping can follow its header to pages that another mount has added, as LMDB's readers do.
+func TestMappingFollowsAGrowingFile(t *testing.T) {
+	t.Parallel()
+	cluster.NeedsLeases(t)
+	c := cluster.Start(t, undisturbed(oneReplica))
+	c.Job("growing mapping", c.Mount().Path, c.Mount().Path).Must()
+}
+
+func growingMapping(mounts []string) error {
+	const pages = 20
+	c, writer := &check{}, mustOpen(mounts[0], "db", unix.O_RDWR|unix.O_CREAT)
+	orPanic(unix.Ftruncate(writer, pageSize))
+	memory := mapShared(mustOpen(mounts[1], "db", unix.O_RDONLY), pages*pageSize, unix.PROT_READ)
+	for last := 1; last < pages; last++ {
+		for _, at := range []int{last, 0} {
+			_, err := unix.Pwrite(writer, bytes.Repeat([]byte{byte(last)}, pageSize), int64(at*pageSize))
+			orPanic(err)
+		}
+		got := memory[int(memory[0])*pageSize]
+		c.that(got == byte(last), "page %d has %d", last, got)
+	}
 	return c.err()
 }

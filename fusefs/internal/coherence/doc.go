@@ -12,6 +12,7 @@
 //   - No path walk that begins after a recall uses an entry from before it (expiry.go).
 //   - A recall ends only when the pages read under the lease are gone (revoke.go).
 //   - The kernel's size grows only after the zero-padded last page is dropped or written (filesize.go).
+//   - A READ raises the size for mappings only if that needs no drop (mappedsize.go).
 //   - The kernel keeps an old mtime only within one lease, and no program sees it (mtime.go).
 //   - A buffered write waits for the threads that would zero its page, or is refused (cuts.go).
 //   - Another client's append is reported only when no known writer can still zero it (gaps.go).

@@ -60,6 +60,11 @@ func (s *Tracker) leaseAttr(ctx *Request, r *pageRequest, attr *client.Attr) {
 type growth struct {
 	size  uint64
 	since uint64 // the clock when the size was known
+	sent  bool
+}
+
+func (p *pageState) endGrowth(g *growth) {
+	p.growths = slices.DeleteFunc(p.growths, func(other *growth) bool { return g == other })
 }
 
 // limitGrowth keeps the kernel's size from rising over the padding of a READ that knows better.
@@ -106,7 +111,7 @@ func (s *Tracker) fitPages(ctx *Request, attr *client.Attr, reported bool) (yiel
 		yielded = s.dropAfterCutters(ctx, node)
 	}
 	s.nodes.with(node, func(n *nodeState) {
-		p.growths = slices.DeleteFunc(p.growths, func(other *growth) bool { return other == g })
+		p.endGrowth(g)
 		if extended && !yielded && n.growsTo(ctx, attr) {
 			n.size = max(n.size, g.size)
 		}
@@ -153,7 +158,7 @@ func (s *Tracker) extend(ctx *Request, attr *client.Attr, g *growth) bool {
 		if !n.growsTo(ctx, attr) || g.size <= n.size {
 			return
 		}
-		size, sent = g.size, s.nodes.beginNotification(n)
+		size, sent, g.sent = g.size, s.nodes.beginNotification(n), true
 		n.pages.grownFrom = cmp.Or(n.pages.grownFrom, n.size)
 		n.mayReach(size)
 	})

@@ -42,6 +42,7 @@ type scenario struct {
 	localWrites bool
 	mostlyLocal bool // leases last for many writes, and the writer reads too
 	mapping     bool
+	follows     bool // a mapping reads the header and then the last byte
 	lostLeases  bool
 	shared      bool // the handles are opened after the file is shared
 	hidden      bool // the callers are outside the mount's PID namespace
@@ -69,6 +70,7 @@ func TestKernelModel(t *testing.T) {
 		"hidden callers":     {truncations: true, localWrites: true, mapping: true, lostLeases: true, hidden: true},
 		"two pages":          {truncations: true, localWrites: true, mapping: true, lostLeases: true, twoPages: true},
 		"whole pages":        {localWrites: true, mapping: true, lostLeases: true, shared: true, wholePages: modelSteps},
+		"growing pages":      {localWrites: true, mapping: true, shared: true, wholePages: 20, follows: true},
 		"leaves whole pages": {truncations: true, localWrites: true, mapping: true, lostLeases: true, shared: true, wholePages: 10},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -126,6 +128,9 @@ func (m *model) run() {
 		}
 		if m.mapping {
 			m.start(unix.O_RDWR, m.storeToHeader)
+		}
+		if m.follows {
+			m.start(unix.O_RDONLY, m.followHeader)
 		}
 		m.start(unix.O_RDWR, m.modify)
 		m.until(func() bool { return m.programs == 0 })
@@ -222,6 +227,14 @@ func (m *model) readTheEnd(t *thread, h *Handle, random *rand.Rand) {
 // or a lost lease.
 func (m *model) mayFail(err error) bool {
 	return m.truncations && (!m.shared || m.leftWholePages) && !m.hidden && (err == errOnlyAttempt || m.lostLeases)
+}
+
+// followHeader checks that a size which a READ has raised shows no padding.
+func (m *model) followHeader(t *thread, h *Handle, _ *rand.Rand) {
+	_, _ = m.load(t, h, 0) // only for its READ
+	if got, err := m.load(t, h, m.size-1); !m.leftWholePages && (err != nil || got == 0) {
+		m.fail("the last byte of the mapping is %d (%v)", got, err)
+	}
 }
 
 func (m *model) storeToHeader(t *thread, h *Handle, random *rand.Rand) {

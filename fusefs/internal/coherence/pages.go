@@ -26,6 +26,7 @@ type pageState struct {
 	recentReads []recentRead
 	spared      []*span // finished writes that a page may lack; see dropReread
 	growths     []*growth
+	grownFor    growthNotice
 	lastAppend  appendBy
 	mtime       kernelMtime
 
@@ -277,6 +278,8 @@ func (s *Tracker) finishRead(ctx *Request, h *Handle, r *pageRequest, n int, lea
 	}
 	if lease == 0 || h.file.Generation() != lease {
 		s.dropLater(r.node)
+	} else if r.start+uint64(n) == r.end {
+		s.growForMapping(ctx, h, r, lease)
 	}
 	return nil
 }
