@@ -15,12 +15,15 @@ import (
 // usualEntry is the size in bytes of an entry with a name of up to 40 bytes, in a reply.
 const usualEntry = leastEntry + 32
 
-// preferredIO returns st_blksize, a power of two. For files it exceeds the usual 128 KiB, so that
-// cp uses larger requests. The C library reads directories in pieces of this size, and the kernel
-// allocates as much for each reply, so it is no larger than the entries need.
+// fileBlockSize is st_blksize of files. Python reads that much after each seek, and gdbm takes it for its
+// bucket size. Less gains them little, and costs buffered writers more requests.
+const fileBlockSize = 64 << 10
+
+// preferredIO returns st_blksize, a power of two. The C library reads directories in pieces of this
+// size, and the kernel allocates as much for each reply, so it is no larger than the entries need.
 func preferredIO(attr *client.Attr) uint32 {
 	if attr.Mode&unix.S_IFMT != unix.S_IFDIR {
-		return maxWrite
+		return fileBlockSize
 	}
 	entries := min(attr.Size+2, maxWrite/usualEntry)               // with "." and ".."
 	return max(4<<10, uint32(1)<<bits.Len64(entries*usualEntry-1)) // Linux takes a page at least

@@ -14,7 +14,7 @@ func TestADirectoryIsReadInPiecesOfItsSize(t *testing.T) {
 			t.Errorf("%d entries: %d bytes, want %d", entries, got, want)
 		}
 	}
-	if got := preferredIO(&client.Attr{Mode: unix.S_IFREG | 0o644, Size: 10}); got != maxWrite {
+	if got := preferredIO(&client.Attr{Mode: unix.S_IFREG | 0o644, Size: 10}); got != 64<<10 {
 		t.Errorf("a file: %d bytes, want %d", got, maxWrite)
 	}
 }
