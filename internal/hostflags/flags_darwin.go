@@ -5,6 +5,7 @@ import "golang.org/x/sys/unix"
 // Open flags that not every host has. They are zero where they do not exist.
 const (
 	NoAtime = 0
+	Direct  = 0
 	Exec    = 0
 )
 

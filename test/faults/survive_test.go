@@ -111,13 +111,18 @@ func hold(args []string) error {
 	return err
 }
 
-// wantContent reads from the chunkservers, not from the page cache.
+// wantContent reads from the chunkservers, not from a cache.
 func wantContent(f *os.File, want []byte) error {
 	if err := errors.Join(f.Sync(), unix.Fadvise(int(f.Fd()), 0, 0, unix.FADV_DONTNEED)); err != nil {
 		return err
 	}
+	direct, err := os.OpenFile(fmt.Sprint("/proc/self/fd/", f.Fd()), os.O_RDONLY|unix.O_DIRECT, 0)
+	if err != nil {
+		return err
+	}
+	defer direct.Close()
 	got := make([]byte, len(want)+1)
-	if n, err := f.ReadAt(got, 0); !bytes.Equal(got[:n], want) {
+	if n, err := direct.ReadAt(got, 0); !bytes.Equal(got[:n], want) {
 		return fmt.Errorf("%s: read %d bytes (%v) that are not the %d written", f.Name(), n, err, len(want))
 	}
 	return nil

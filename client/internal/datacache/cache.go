@@ -117,16 +117,39 @@ func (f *File) Put(epoch Epoch, p []byte, off int64) {
 	}
 }
 
+// Update stores p, which the file now has at off. Apart from p, it has only zeros from size on. Offsets
+// beyond the cache's limit are left out, so that streaming a large file costs little.
+func (f *File) Update(p []byte, off, size int64) {
+	c := f.cache
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for n := 0; len(p) > 0 && f.cells != nil && off/cellSize < int64(c.maxCells); p, off = p[n:], off+int64(n) {
+		within := int(off % blockSize)
+		n = min(len(p), blockSize-within)
+		start, cl := off-int64(within), f.cells[off/cellSize]
+		if n == blockSize || start >= size || within == 0 && off+int64(n) >= size { // the whole block is known
+			if cl == nil {
+				cl = c.add(f, off/cellSize)
+			}
+			if cl.present |= 1 << (off % cellSize / blockSize); n < blockSize {
+				clear(cl.data[start%cellSize:][:blockSize])
+			}
+		}
+		if cl != nil {
+			copy(cl.data[off%cellSize:], p[:n])
+		}
+	}
+}
+
+// cellMemory keeps small files from making much garbage.
+var cellMemory = sync.Pool{New: func() any { return new([cellSize]byte) }}
+
 // add returns an empty cell of a file. c.mu is held.
 func (c *Cache) add(f *File, index int64) *cell {
-	cl := &cell{file: f, index: index}
-	if len(c.cells) < c.maxCells {
-		cl.data = new([cellSize]byte)
-	} else {
-		victim := c.cells[c.random.IntN(len(c.cells))]
-		c.remove(victim)
-		cl.data = victim.data
+	if len(c.cells) == c.maxCells {
+		c.remove(c.cells[c.random.IntN(len(c.cells))])
 	}
+	cl := &cell{file: f, index: index, data: cellMemory.Get().(*[cellSize]byte)}
 	cl.slot, c.cells, f.cells[index] = len(c.cells), append(c.cells, cl), cl
 	return cl
 }
@@ -137,4 +160,5 @@ func (c *Cache) remove(cl *cell) {
 	c.cells[last].slot, c.cells[cl.slot] = cl.slot, c.cells[last]
 	c.cells[last], c.cells = nil, c.cells[:last]
 	delete(cl.file.cells, cl.index)
+	cellMemory.Put(cl.data)
 }

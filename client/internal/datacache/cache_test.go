@@ -41,3 +41,29 @@ func TestAgainstAFile(t *testing.T) {
 		t.Errorf("%d bytes were served; %d are in use after Close", hits, c.Used())
 	}
 }
+
+func TestUpdateFollowsAGrowingFile(t *testing.T) {
+	random := rand.New(rand.NewPCG(1, 1))
+	content := bytes.Repeat([]byte{1}, cellSize+100)
+	f, hits := New(4*cellSize).Open(), 0
+	for step := range 3000 {
+		size := len(content)
+		off := random.IntN(size + 2*blockSize)
+		end := off + 1 + random.IntN(2*blockSize)
+		if random.IntN(3) == 0 {
+			content = append(content, make([]byte, max(0, end-size))...)
+			copy(content[off:], bytes.Repeat([]byte{byte(step)}, end-off))
+			f.Update(content[off:end], int64(off), int64(size))
+		} else if end = min(end, size); off < end {
+			p := make([]byte, end-off)
+			n := f.Read(0, p, int64(off))
+			if hits += n; !bytes.Equal(p[:n], content[off:off+n]) {
+				t.Fatalf("step %d: wrong bytes at %d", step, off)
+			}
+			f.Update(content[off:end], int64(off), int64(size))
+		}
+	}
+	if hits == 0 {
+		t.Error("nothing was served")
+	}
+}

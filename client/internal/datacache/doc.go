@@ -1,5 +1,5 @@
-// Package datacache holds clean file data in memory, so that a change by another client costs a
-// reader only the range that has changed.
+// Package datacache holds file data in memory, so that a change costs a reader at most the range that
+// has changed.
 //
 // The cache knows nothing of leases. Its caller invalidates ranges, which starts a new Epoch, and
 // names the epoch in which it began each read.
@@ -8,7 +8,8 @@
 //
 //   - Data is stored and served only in the file's current epoch, so a slow read cannot bring back
 //     what an invalidation has dropped.
-//   - Only whole blocks are stored, so the end of a file, which an append changes, never is.
+//   - Put stores only whole blocks, so never the end of a file, which an append changes. Update is for
+//     a caller that sees every write, and pads the end with zeros. A file uses only one of the two.
 //   - Memory is bounded. A full cache evicts at random: LRU would never hit in a repeated scan of a
 //     larger file.
 //

@@ -199,7 +199,7 @@ func (c *Cache) Create(cred fstypes.Cred, key Key, n Node) (a Applied, first chu
 		c.remove(old)
 	}
 	now, l := c.timestamp(dir), c.insert(r.ino, 0)
-	l.mode, l.since, l.hasAttr = exclusive, l.generation, true
+	l.mode, l.since, l.hasAttr, l.private = exclusive, l.generation, true, true
 	l.attr = fstypes.Attr{
 		Inode: r.ino, Mode: mode, Nlink: 1, UID: cred.UID, GID: gid, Size: uint64(len(n.Target)),
 		Atime: now, Mtime: now, Ctime: now, Btime: now, Change: 1, Plain: true, Volume: dir.attr.Volume,

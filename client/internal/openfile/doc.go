@@ -31,6 +31,7 @@
 //   - With leases, data is dirty only under an exclusive lease or a range lease.
 //   - While it may have a range lease, no holder of a token sends a request that would recall it.
 //   - A modification takes effect only in the session in which its lease and locks were checked.
+//   - A working copy is used only while its lease lasts and it has every change (working.go).
 //   - Dirty data never exceeds Config.WriteBuffer. A pooled buffer belongs to one extent.
 //
 // # Lock order

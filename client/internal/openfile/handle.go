@@ -42,6 +42,7 @@ func (i *Inode) Open(cred fstypes.Cred, flags uint32, attr fstypes.Attr, unchang
 	h := &Handle{ino: i, cred: cred, flags: flags, reported: i.failures, ahead: i.table.prefetched.NewStream(i, i.ReadAhead)}
 	i.handles[h] = struct{}{}
 	i.revalidate(attr, unchanged)
+	i.openWorking(flags)
 	return h
 }
 

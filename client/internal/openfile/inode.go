@@ -115,7 +115,7 @@ func newInode(t *Table, id proto.InodeID) *Inode {
 		Config: &t.cfg, table: t, id: id, chunkSize: t.cfg.Session.ChunkSize(),
 		writing: newToken(), committing: newToken(),
 		handles: map[*Handle]struct{}{}, streams: map[uint64]*stream{},
-		prefetched: t.prefetched.Take(id, t.cfg.Cache.StableGeneration),
+		prefetched: t.prefetched.Take(id, t.cfg.Cache.StableGeneration), retention: t.takeCopy(id),
 	}
 }
 

@@ -17,6 +17,7 @@ import (
 	"github.com/distrifs/distrifs/client/internal/replica"
 	"github.com/distrifs/distrifs/client/internal/retry"
 	"github.com/distrifs/distrifs/client/internal/wire"
+	"github.com/distrifs/distrifs/internal/hostflags"
 	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/proto"
 )
@@ -47,7 +48,11 @@ func (h *Handle) ReadWithin(ctx context.Context, p []byte, off, window int64) (i
 	if window >= h.ino.ReadAhead {
 		ahead = nil
 	}
-	n, err := h.ino.read(ctx, ahead, p, off)
+	read := (*Inode).readWorking
+	if h.flags&hostflags.Direct != 0 {
+		read = (*Inode).read
+	}
+	n, err := read(h.ino, ctx, ahead, p, off)
 	if err == nil || err == io.EOF {
 		h.accessed()
 	}

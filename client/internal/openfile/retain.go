@@ -20,6 +20,12 @@ type retention struct {
 	readEnd  int64 // of all reads since the last write
 	staleEnd int64 // readEnd when another client last changed the file
 	copy     *retained
+
+	// See working.go.
+	working  *workingCopy
+	closedAs uint64 // the change counter that working was closed with, until the next open
+	read     bool   // without O_DIRECT
+	updated  bool   // the file is both read and written
 }
 
 // retained is the copy of one file.
@@ -35,7 +41,10 @@ type retained struct {
 	supported  bool
 }
 
-func (r *retention) changedByOthers() { r.staleEnd = r.readEnd }
+func (r *retention) changedByOthers() {
+	r.staleEnd = r.readEnd
+	r.dropWorking()
+}
 
 // changedHere forgets the reads too, so that a client that reads and writes by turns retains nothing.
 func (r *retention) changedHere() {

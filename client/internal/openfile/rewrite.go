@@ -61,7 +61,7 @@ func (i *Inode) rewrite(p []byte, off int64) bool {
 	e := i.streams[uint64(off/i.chunkSize)].rewritable(at, int64(len(p)))
 	if e != nil {
 		e.put(p, at)
-		i.noteWrite(off, off+int64(len(p)))
+		i.noteWrite(p, off)
 	}
 	return e != nil
 }

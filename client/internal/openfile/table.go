@@ -54,6 +54,7 @@ type Table struct {
 	mu     sync.RWMutex
 	inodes map[proto.InodeID]*Inode
 	dirs   map[proto.InodeID]int // open count
+	closed []closedCopy          // the oldest first
 }
 
 // New returns an empty Table. The caller must run CommitPeriodically.
@@ -104,6 +105,7 @@ func (i *Inode) Release() {
 	for _, st := range i.streams {
 		st.releaseUnsynced() // its worker would do so only later, and a sync could come in between
 	}
+	i.closeWorking()
 	i.discardDirty()
 	i.dropPrefetched()
 	i.retention.drop()
@@ -333,6 +335,9 @@ func (t *Table) CloseAll() (failed error) {
 func (t *Table) CommitPeriodically() {
 	for syncx.Sleep(t.cfg.Background, commitInterval) == nil {
 		t.commitDue()
+		t.mu.Lock()
+		t.expireCopies()
+		t.mu.Unlock()
 	}
 }
 

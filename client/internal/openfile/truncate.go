@@ -170,7 +170,7 @@ func (i *Inode) truncated(size int64) fstypes.Attr {
 	i.invalidateStreams(freed, chunkmap.End)
 	i.table.unsynced.Truncate(i.id, freed)
 	i.durable, i.end, i.ackedEnd, i.written, i.growth = durable, 0, 0, nil, growth{}
-	i.content++
+	i.contentChanged(size, math.MaxInt64)
 	return i.overlay(i.attr)
 }
 

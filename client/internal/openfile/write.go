@@ -234,7 +234,7 @@ func (i *Inode) copyIn(ctx context.Context, p []byte, off int64) (int, error) {
 		st.filling = newExtent(at, size)
 	}
 	st.filling.put(p, at)
-	i.wrote(st, off, off+int64(len(p)))
+	i.wrote(st, p, off)
 	return len(p), nil
 }
 
@@ -258,12 +258,14 @@ func (i *Inode) adopt(ctx context.Context, piece *pipeline.Buffer, n int, off in
 	st := i.stream(uint64(off / i.chunkSize))
 	st.seal()
 	st.filling = e
-	i.wrote(st, off, off+e.n)
+	i.wrote(st, piece.Bytes[:n], off)
 	return nil
 }
 
-// noteWrite records a buffered write from off to end. i.mu is held.
-func (i *Inode) noteWrite(off, end int64) {
+// noteWrite records a buffered write. i.mu is held.
+func (i *Inode) noteWrite(p []byte, off int64) {
+	end := off + int64(len(p))
+	i.contentWritten(p, off)
 	i.noteBlocks(off, end)
 	i.end, i.lastEnd, i.modified = max(i.end, end), end, i.modified.With(off, end)
 	i.retention.changedHere()
@@ -271,12 +273,11 @@ func (i *Inode) noteWrite(off, end int64) {
 		i.mtime = i.attr.Ctime.Add(1) // the write must show even if this clock lags the master's
 	}
 	i.mtimeDirty = true
-	i.content++
 }
 
-// wrote follows a write from off to end into the extent that st is filling. i.mu is held.
-func (i *Inode) wrote(st *stream, off, end int64) {
-	if i.noteWrite(off, end); st.filling.full() {
+// wrote follows a write into the extent that st is filling. i.mu is held.
+func (i *Inode) wrote(st *stream, p []byte, off int64) {
+	if i.noteWrite(p, off); st.filling.full() {
 		st.seal()
 	} else if !i.timerArmed {
 		i.timerArmed = true
@@ -360,8 +361,8 @@ func (i *Inode) submitZeros(ctx context.Context, index uint64, zeros *extent) er
 	}
 	st := i.stream(index)
 	i.modified = i.modified.With(st.base()+zeros.off, st.base()+zeros.end())
+	i.contentChanged(st.base()+zeros.off, min(st.base()+zeros.end(), i.size()))
 	st.submit(zeros)
-	i.content++
 	return nil
 }
 

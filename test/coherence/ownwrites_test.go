@@ -1,0 +1,79 @@
+package coherence
+
+import (
+	"bytes"
+	"fmt"
+	"math/rand/v2"
+	"testing"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/distrifs/distrifs/test/cluster"
+)
+
+func init() { cluster.Register("own writes", ownWrites) }
+
+// A mount fetches nothing that it has written, stat shows each write, and other mounts' writes are
+// still seen. G3
+func TestOwnWritesAreNotFetchedAgain(t *testing.T) {
+	t.Parallel()
+	c, a, b, addresses := measured(t)
+	c.Job("own writes", a.Path, b.Path, addresses[0]).Must()
+}
+
+func ownWrites(args []string) error {
+	c, random := &check{}, rand.New(rand.NewPCG(1, 1))
+	fetches := func() int {
+		counts, err := countsOf("distrifs_mount_replica_reads_total", args[2])
+		orPanic(err)
+		return total(counts)
+	}
+	for name, flags := range map[string]int{"cached": 0, "bypassing": unix.O_TRUNC} {
+		before, fd := fetches(), mustOpen(args[0], name, unix.O_RDWR|unix.O_CREAT|flags)
+		var want []byte
+		write := func(fd, off, n int) {
+			want = append(want, make([]byte, max(0, off+n-len(want)))...)
+			copy(want[off:], bytes.Repeat([]byte{byte(1 + random.IntN(255))}, n))
+			_, err := unix.Pwrite(fd, want[off:off+n], int64(off))
+			orPanic(err)
+		}
+		read := func(off int) {
+			got := make([]byte, pageSize)
+			n, err := unix.Pread(fd, got, int64(off))
+			c.that(err == nil && bytes.Equal(got[:n], want[off:min(off+pageSize, len(want))]), "%s: wrong bytes at %d (%v)", name, off, err)
+		}
+		scan := func() {
+			for off := 0; off < len(want); off += pageSize {
+				read(off)
+			}
+		}
+		write(fd, 0, 2*mebibyte)
+		var last, now unix.Stat_t
+		for step := range 40 {
+			write(fd, []int{random.IntN(len(want)), len(want)}[step%2], 200)
+			read(random.IntN(len(want)))
+			orPanic(unix.Fstat(fd, &now))
+			c.that(now.Mtim != last.Mtim && now.Size == int64(len(want)), "%s: stat misses write %d", name, step)
+			if last = now; step%10 == 0 {
+				orPanic(unix.Fsync(fd))
+			}
+		}
+		if flags == 0 {
+			c.done(checkResident(fd, 2*mebibyte), name)
+		}
+		scan()
+		for _, access := range []int{unix.O_RDONLY, unix.O_RDWR} {
+			orPanic(unix.Close(fd))
+			fd = mustOpen(args[0], name, access)
+			scan()
+		}
+		if n := fetches() - before; n > 0 {
+			return fmt.Errorf("%s: %d reads from replicas", name, n)
+		}
+		write(fd, 0, 200)
+		write(mustOpen(args[1], name, unix.O_WRONLY), mebibyte, 200)
+		write(fd, 0, 200)
+		scan()
+	}
+	return c.err()
+}
