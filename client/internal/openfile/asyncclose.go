@@ -79,7 +79,9 @@ func (h *Handle) StartFlush() bool {
 	}
 	i.mu.Lock()
 	ok, dirty := !h.owesError() && len(h.locks.unreported) == 0, i.isDirty()
-	h.async = h.async || ok
+	if h.async = h.async || ok; ok && dirty {
+		i.closing.Add(1)
+	}
 	if i.mu.Unlock(); !ok || !dirty {
 		end()
 		return ok
@@ -88,6 +90,7 @@ func (h *Handle) StartFlush() bool {
 	i.Go(func() {
 		defer end()
 		defer i.Release()
+		defer i.closing.Add(-1)
 		_ = i.flush(i.Background, commit.Flush) // fails only when the client closes
 	})
 	return true

@@ -29,7 +29,7 @@ type Handle struct {
 	reported uint64 // Inode.failures that this handle has reported, or that preceded it
 	closeErr error  // a write error that FlushFor reported; kept for the next sync
 	closedBy uint64 // the process that got closeErr
-	async    bool   // a close has returned without waiting, so nobody may see an error
+	async    bool   // a close has returned without waiting
 	locks    lockState
 	strides  stride.Predictor
 }

@@ -38,6 +38,7 @@ type Inode struct {
 	reflinkInDoubt atomic.Bool  // a reflink of its chunks may still be in flight; set under the exclusive lease
 	wholeFileOps   atomic.Int32 // operations in progress that rule out range leases
 
+	closing  atomic.Int32   // asynchronous closes in progress
 	holes    atomic.Uint64  // holes and replica ends that reads have met
 	cuts     atomic.Uint64  // changes that may have freed a tail; see freeTail
 	retrying atomic.Int64   // reads that wait to be retried
@@ -224,10 +225,8 @@ func (i *Inode) fail(err error) {
 	i.failure = err
 	i.failures++
 	i.Logger.Error("write failed", "inode", uint64(i.id), "error", err)
-	for h := range i.handles {
-		if h.async {
-			i.table.FailClosed(i.id, err)
-		}
+	if i.closing.Load() > 0 {
+		i.table.FailClosed(i.id, err)
 	}
 	i.broadcast()
 }
