@@ -49,16 +49,26 @@ func (s *coherenceService) Acquire(ctx context.Context, req *pb.AcquireRequest) 
 			r.WhileQueued = func() { s.footprints.ExpectWriter(r.Session, ino) }
 		}
 		r.WillWrite = exclusive
-		err = r.Acquire(ctx, exclusive, func(st *state.State) proto.Kind {
+		var reflinked bool
+		check := func(st *state.State) proto.Kind {
 			kind := r.readAttr(ino, &reply.Attr)(st)
 			if kind == proto.OK && exclusive && !r.Peer.MayWrite(st, ino) {
 				return proto.Access
+			}
+			if reflinked = exclusive && state.UnannouncedReflink(st, ino) && !r.LockedOut(st, ino); reflinked {
+				return proto.Unavailable
 			}
 			if r.Write = (coherence.Write{}); kind == proto.OK && exclusive && reply.Attr.Flags == 0 && allowsRangeLeases(st, reply.Attr) {
 				r.Write = coherence.WriteOf(st, req, reply.Attr.Size)
 			}
 			return kind
-		})
+		}
+		if err = r.Acquire(ctx, exclusive, check); reflinked {
+			if err = r.AnnounceReflink(ctx, ino); err == nil {
+				r.Grants = nil // they were recalled
+				err = r.Acquire(ctx, exclusive, check)
+			}
+		}
 		if err == nil && exclusive { // truncation by path writes without an open
 			s.chains.FenceIfSuspect(ino)
 		}

@@ -284,6 +284,8 @@ func (s *dataService) Commit(ctx context.Context, r *request, req *pb.CommitRequ
 // If the requester has stopped waiting, the copy may still happen, unless it has changed the file
 // since: the command names the change counter that it is valid for.
 //
+// With SourceUnleased the source may have readers, who keep their caches; see coherence/reflinks.go.
+//
 // None of this is needed for a source in a snapshot, whose chunks the write fence has closed to
 // everybody. So it may be open anywhere, and the target may be outside its export.
 func (s *dataService) CopyRange(ctx context.Context, r *request, req *pb.CopyRangeRequest) (*pb.CopyRangeReply, error) {
@@ -293,8 +295,23 @@ func (s *dataService) CopyRange(ctx context.Context, r *request, req *pb.CopyRan
 	}
 	defer s.reflinks.Begin(c.From)()
 	r.NeedLength = true
-	result, err := s.mutate(ctx, r, c, func(st *state.State) proto.Kind {
-		if !c.From.InSnapshot() {
+	command, refusal := state.Command(c), proto.OK
+	deferred := req.SourceUnleased && !c.From.InSnapshot() && c.From != c.To
+	if deferred {
+		// The source must not be held during the wait for the target.
+		if err := r.AdmitWrite(ctx, func(*state.State) proto.Kind { r.Cover(c.To); return proto.OK }); err != nil {
+			return nil, err
+		}
+		var release func()
+		release, refusal = r.HoldReflinkSource(c.From)
+		defer release()
+		if command = (&state.CopyChunksDeferred{CopyChunks: *c}); s.store.FeatureLevel() < state.DeferredReflinkLevel {
+			refusal = proto.NotSupported
+		}
+		s.chains.FenceIfSuspect(c.From)
+	}
+	result, err := s.mutate(ctx, r, command, func(st *state.State) proto.Kind {
+		if !c.From.InSnapshot() && !deferred {
 			r.Cover(c.From)
 		}
 		r.Cover(c.To)
@@ -304,10 +321,10 @@ func (s *dataService) CopyRange(ctx context.Context, r *request, req *pb.CopyRan
 		if kind := s.mayWrite(st, r, c.To); kind != proto.OK {
 			return kind
 		}
-		if !c.From.InSnapshot() && (!s.sessions.IsOpenOnlyBy(r.Session, c.From) || !r.Peer.MayReflink(st, c.From, c.To) || r.LockedOut(st, c.From)) {
+		if !c.From.InSnapshot() && (!deferred && !s.sessions.IsOpenOnlyBy(r.Session, c.From) || !r.Peer.MayReflink(st, c.From, c.To) || r.LockedOut(st, c.From)) {
 			return proto.Busy
 		}
-		return proto.OK
+		return refusal
 	})
 	if err != nil {
 		return nil, err

@@ -254,7 +254,10 @@ func (s *openService) addOpen(ctx context.Context, r *request, ino proto.InodeID
 		<-done
 		attr = s.store.Attr(ino)
 	}
-	return attr, nil
+	if forWriting(flags) {
+		err = r.AnnounceReflink(ctx, ino)
+	}
+	return attr, err
 }
 
 // truncateOnce applies O_TRUNC once per request, also across terms: other clients may have written

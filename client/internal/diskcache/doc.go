@@ -18,7 +18,7 @@
 //   - A writer without leases raises the counter by opening the file, and the file is not offered
 //     again until it is closed. Such a write is acknowledged only with a commit, which raises the
 //     counter too. A master that runs without leases ends the epoch.
-//   - Truncation, reflinks and length recovery are logged commands that raise the counter. Clones,
+//   - Truncation, reflinks into a file and length recovery are logged and raise the counter. Clones,
 //     snapshot restores and mirrors are clients that use those and write like any other.
 //   - A new leader does not know what was offered, so it assumes that everything was.
 //   - A dead writer's file is not offered until its chunks are fenced. If it died with a master, that

@@ -2,6 +2,7 @@ package openfile
 
 import (
 	"context"
+	"errors"
 	"io"
 	"math"
 	"syscall"
@@ -102,7 +103,9 @@ func (h *Handle) copyBytes(ctx context.Context, dst *Handle, off, dstOff, n int6
 func (h *Handle) Reflink(ctx context.Context, dst *Handle, off, dstOff, n int64) (linked int64, err error) {
 	err = dst.ino.modify(ctx, dst, false, func(ctx context.Context) error {
 		if size := h.ino.chunkSize; off%size == 0 && dstOff%size == 0 {
-			linked, err = h.ino.reflink(ctx, dst, off, dstOff, n)
+			if linked, err = h.ino.reflink(ctx, dst, off, dstOff, n, h.ino.sparesReaders(dst.ino)); err == errNeedsLease {
+				linked, err = h.ino.reflink(ctx, dst, off, dstOff, n, false)
+			}
 			return err
 		}
 		return nil
@@ -110,7 +113,24 @@ func (h *Handle) Reflink(ctx context.Context, dst *Handle, off, dstOff, n int64)
 	return linked, err
 }
 
-func (i *Inode) reflink(ctx context.Context, dst *Handle, off, dstOff, n int64) (int64, error) {
+var errNeedsLease = errors.New("the reflink needs the source's exclusive lease")
+
+// sparesReaders reports whether to try a reflink without the source's exclusive lease, so that its
+// caches stay valid. If that lease is here already, only a disk cache has anything to lose.
+func (i *Inode) sparesReaders(to *Inode) bool {
+	if to == i || i.id.InSnapshot() || !i.Cache.DefersReflinks() || i.reflinkInDoubt.Load() {
+		return false
+	}
+	key, _ := i.Offer(i.id)
+	return key != nil || !i.Cache.HoldsExclusive(i.id)
+}
+
+func (i *Inode) reflink(ctx context.Context, dst *Handle, off, dstOff, n int64, unleased bool) (int64, error) {
+	if unleased { // this may wait for another client, so it precedes the pin
+		if _, err := i.getAttr(ctx); err != nil {
+			return 0, err
+		}
+	}
 	to := dst.ino
 	ordered := []*Inode{i, to}
 	if to == i {
@@ -119,7 +139,7 @@ func (i *Inode) reflink(ctx context.Context, dst *Handle, off, dstOff, n int64) 
 		ordered = []*Inode{to, i}
 	}
 	for _, ino := range ordered { // all leases before any token
-		if ino.id.InSnapshot() {
+		if ino.id.InSnapshot() || ino == i && unleased {
 			continue
 		}
 		release, _, err := ino.pin(ctx, false)
@@ -141,6 +161,9 @@ func (i *Inode) reflink(ctx context.Context, dst *Handle, off, dstOff, n int64) 
 		return 0, nil
 	}
 	for _, ino := range []*Inode{i, to} {
+		if ino == i && unleased { // the master checks that it has no writer, and has not changed
+			continue
+		}
 		if err := ino.quiesce(ctx); err != nil {
 			return 0, err
 		}
@@ -159,7 +182,7 @@ func (i *Inode) reflink(ctx context.Context, dst *Handle, off, dstOff, n int64) 
 	if err := to.flush(ctx, commit.Flush); err != nil {
 		return 0, err
 	}
-	return i.sendReflink(ctx, dst, off, dstOff, n)
+	return i.sendReflink(ctx, dst, off, dstOff, n, unleased)
 }
 
 // quiesce commits all earlier writes and gets current attributes. The writing token is held.
@@ -177,16 +200,19 @@ func (i *Inode) quiesce(ctx context.Context) error {
 }
 
 // sendReflink needs the writing tokens of both files, which have no dirty data.
-func (i *Inode) sendReflink(ctx context.Context, dst *Handle, off, dstOff, n int64) (int64, error) {
+func (i *Inode) sendReflink(ctx context.Context, dst *Handle, off, dstOff, n int64, unleased bool) (int64, error) {
 	to := dst.ino
 	first, dstFirst, count := uint64(off/i.chunkSize), uint64(dstOff/i.chunkSize), i.chunkCount(n)
 	i.mu.Lock()
 	change := i.attr.Change
 	i.mu.Unlock()
 	fromAttr, toAttr, err := i.Master.CopyRange(ctx, dst.writer(), &pb.CopyRangeRequest{
-		From: uint64(i.id), FromIndex: first, FromChange: change,
+		From: uint64(i.id), FromIndex: first, FromChange: change, SourceUnleased: unleased,
 		To: uint64(to.id), ToIndex: dstFirst, Count: uint32(count), Size: uint64(dstOff + n),
 	})
+	if unleased && proto.KindOf(err) == proto.NotSupported {
+		return 0, errNeedsLease
+	}
 	switch proto.KindOf(err) {
 	case proto.Busy, proto.NotSupported, proto.Access: // Access: only the open handle allows reading
 		i.reflinkRefusedAt = time.Now()
@@ -201,7 +227,11 @@ func (i *Inode) sendReflink(ctx context.Context, dst *Handle, off, dstOff, n int
 	if err != nil {
 		return 0, err
 	}
-	i.resized(fromAttr)
+	if unleased {
+		i.table.Merge(fromAttr)
+	} else {
+		i.resized(fromAttr)
+	}
 	to.resized(toAttr)
 	return n, nil
 }
@@ -234,4 +264,17 @@ func (i *Inode) reflinked(first, end uint64) {
 	i.table.unsynced.MarkShared(i.id)
 	i.content++
 	i.durable = false
+}
+
+// expectReflink forgets the locations before a write that no open for writing has preceded. Only such
+// an open is sure to reveal another client's reflink.
+func (i *Inode) expectReflink() {
+	i.mu.Lock()
+	writable := false
+	for h := range i.handles {
+		writable = writable || h.flags&syscall.O_ACCMODE != syscall.O_RDONLY
+	}
+	if i.mu.Unlock(); !writable {
+		i.table.Relocate(i.id)
+	}
 }

@@ -35,7 +35,7 @@ type Inode struct {
 	reflinkRefusedAt time.Time // when the master last refused one
 	writesLeased     bool      // the current write is under the exclusive lease
 
-	reflinkInDoubt atomic.Bool  // a reflink of its chunks may still be in flight; set under the exclusive lease
+	reflinkInDoubt atomic.Bool  // a reflink of its chunks may still be in flight; set under the writing token
 	wholeFileOps   atomic.Int32 // operations in progress that rule out range leases
 
 	closing  atomic.Int32   // asynchronous closes in progress

@@ -80,7 +80,7 @@ func (h *Handle) Truncate(ctx context.Context, cred fstypes.Cred, set fstypes.Se
 
 func (i *Inode) truncate(ctx context.Context, h *Handle, cred fstypes.Cred, set fstypes.SetAttr) (attr fstypes.Attr, err error) {
 	err = i.modify(ctx, h, false, func(ctx context.Context) error {
-		attr, err = i.tryTruncate(ctx, cred, set)
+		attr, err = i.tryTruncate(ctx, cred, set, h == nil)
 		return err
 	})
 	return attr, err
@@ -88,7 +88,7 @@ func (i *Inode) truncate(ctx context.Context, h *Handle, cred fstypes.Cred, set 
 
 // tryTruncate commits all earlier writes first, even those beyond the new end, because the master
 // may refuse the truncation.
-func (i *Inode) tryTruncate(ctx context.Context, cred fstypes.Cred, set fstypes.SetAttr) (attr fstypes.Attr, err error) {
+func (i *Inode) tryTruncate(ctx context.Context, cred fstypes.Cred, set fstypes.SetAttr, byPath bool) (attr fstypes.Attr, err error) {
 	if *set.Size > math.MaxInt64 {
 		return attr, proto.E(proto.FileTooBig, "truncate", i.name(), tooBig)
 	}
@@ -114,6 +114,9 @@ func (i *Inode) tryTruncate(ctx context.Context, cred fstypes.Cred, set fstypes.
 	}
 	defer i.writing.release()
 	if err = i.flushExisting(ctx); err == nil && size > 0 {
+		if byPath {
+			i.expectReflink()
+		}
 		err = i.extendTo(ctx, size)
 	}
 	if err == nil {

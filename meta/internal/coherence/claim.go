@@ -396,7 +396,7 @@ func (c *Claim) grant(t *leases.Table) {
 	mode := func(ino proto.InodeID, exclusive bool) leases.Mode {
 		if exclusive && !c.paused(ino) && !c.LockedOut(c.st, ino) && (c.OpensForWriting || sessions.IsOpenOnlyBy(c.call.Session, ino)) &&
 			c.call.Peer.MayWrite(c.st, ino) && !c.MustAsk(c.st, ino) && !c.leases.absentConflict(id, ino, leases.Own) &&
-			!c.PredatesQuotaOn(c.st, ino) && c.flagsAllowWriter(c.st, ino) {
+			!c.PredatesQuotaOn(c.st, ino) && c.flagsAllowWriter(c.st, ino) && !c.mayMissReflink(ino) {
 			return leases.Exclusive
 		}
 		return leases.Shared

@@ -25,6 +25,8 @@
 //     counter was raised (announce.go).
 //   - A file that was offered to a disk cache is overwritten only after its change counter was raised
 //     or the cache epoch replaced (offers.go).
+//   - A reflink's source is opened for writing only after a recall and a higher change counter have
+//     invalidated its chunk locations (reflinks.go).
 //   - A session that others wait for expires one lease time after its last answered keepalive
 //     (L8). If it keeps sending keepalives but ignores a recall, they are no longer answered.
 //   - An inode in a snapshot gets only shared leases, and no write is admitted (snapshots.go).

@@ -253,6 +253,8 @@ func (ts *Tombstones) Conflict(st *state.State, t *Tombstone, req *pb.ReclaimReq
 		return "it was removed"
 	case t.text != nil && ts.superseded(t, ino, req.Attempts):
 		return "another client may have written to it"
+	case (req.Open || len(req.Chunks) > 0) && state.UnannouncedReflink(st, ino): // its data would reach the copy
+		return "another client has copied it"
 	case req.CommitMtime != 0 && attr.Change == req.Change+1 && attr.Mtime.Sec*1e9+int64(attr.Mtime.Nsec) == req.CommitMtime:
 		// The one change that the client does not know of is its own commit.
 	case !st.Unchanged(ino, since) && !ts.recoveredInSlot(st, attr, since) && !namesFree(st, attr, req.Names):

@@ -107,6 +107,7 @@ func (e editor) releaseContent(freed []Chunk) []Chunk {
 		e.t.setGrowing(e.slot, false)
 		e.t.unsynced.put(e.t.inodeID(e.slot), UnsyncedFile{})
 		e.t.putInSet(&e.t.recovered, e.slot, false)
+		e.t.putInSet(&e.t.unannounced, e.slot, false)
 		e.t.putInSet(&e.t.reserving, e.slot, false)
 		e.dropBlockMap()
 		freed = e.truncateChunks(0, freed)

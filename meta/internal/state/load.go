@@ -93,6 +93,7 @@ func Load(r io.Reader) (*State, error) {
 	}
 	if l.level >= SyncTrackingLevel {
 		l.loadUnsynced()
+		l.each(sectionUnannounced, l.loadUnannounced)
 	}
 	l.end()
 	if l.err != nil {

@@ -63,9 +63,12 @@ var operations = [256]operation{
 	OpFallocateCounted: describe[Fallocate](levelInApply(6), copyRoom, refusable, (*Fallocate).costs, noEffects),
 	OpMarkReserving:    describe[MarkReserving](levelInApply(9), needsRoom, refusable, free, noEffects),
 	OpCopyChunks:       describe[CopyChunks](level(1), needsRoom, refusable, (*CopyChunks).costs, noEffects),
-	OpMarkUnfenced:     describe[MarkUnfenced](level(13), noRoom, essential, free, noEffects),
-	OpTakeClone:        describe[TakeClone](level(1), copyRoom, essential, free, (*TakeClone).effects),
-	OpAdoptClone:       describe[AdoptClone](level(12), roomInApply, refusable, free, noEffects),
+
+	OpCopyChunksDeferred: describe[CopyChunksDeferred](level(DeferredReflinkLevel), needsRoom, refusable, (*CopyChunksDeferred).costs, noEffects),
+
+	OpMarkUnfenced: describe[MarkUnfenced](level(13), noRoom, essential, free, noEffects),
+	OpTakeClone:    describe[TakeClone](level(1), copyRoom, essential, free, (*TakeClone).effects),
+	OpAdoptClone:   describe[AdoptClone](level(12), roomInApply, refusable, free, noEffects),
 
 	// Replicas and shards.
 	OpSetChain:        describe[SetChain](level(1), noRoom, essential, free, (*SetChain).effects),

@@ -198,7 +198,9 @@ func (c *CopyChunks) costs(t *tables) []Cost {
 	return costs
 }
 
-func (c *CopyChunks) apply(s *State) Result {
+func (c *CopyChunks) apply(s *State) Result { return c.reflink(s, false) }
+
+func (c *CopyChunks) reflink(s *State, deferred bool) Result {
 	from, kind := s.readableFile(c.From)
 	if kind != proto.OK {
 		return Result{Kind: kind}
@@ -227,7 +229,11 @@ func (c *CopyChunks) apply(s *State) Result {
 		r.Freed, more = e.copyChunk(source, c.FromIndex+i, c.ToIndex+i, r.Freed)
 		fresh = fresh || more
 	}
-	if fresh && from != to && !c.From.InSnapshot() { // who knew them as his to write to, knows too little now
+	switch {
+	case !fresh || from == to || c.From.InSnapshot():
+	case deferred:
+		s.putInSet(&s.unannounced, from, true)
+	default: // the higher change counter makes clients drop locations that they could write to
 		source.setTimes(s.times(from))
 	}
 	if c.Size > s.size(s.inodes.get(to)) {

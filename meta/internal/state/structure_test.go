@@ -59,8 +59,8 @@ func TestInodesChangeOnlyThroughOpen(t *testing.T) {
 		{`\.(inodes|dirs|colds|maps)\.mut$`, `^editor\.`},
 		{`\.(preserve|preserveAbsence|preserveEntry|meter)$`, `^(editor\.|tables\.open$)`},
 		// No snapshot shows what these change.
-		{`\.openUnseen$`, `^(tables\.(open|sealChunk)|` +
-			`(Access|AnnounceWrite|CopyChunks|DissolveVolume|DropAssigned|MakeVolume|Restamp|SetPolicy|Unseal)\.apply)$`},
+		{`\.openUnseen$`, `^(tables\.(open|sealChunk)|CopyChunks\.reflink|` +
+			`(Access|AnnounceWrite|DissolveVolume|DropAssigned|MakeVolume|Restamp|SetPolicy|Unseal)\.apply)$`},
 	} {
 		pattern, only, seen := regexp.MustCompile(rule.use), regexp.MustCompile(rule.only), false
 		eachUse(t, func(file, function, use string) {

@@ -72,9 +72,11 @@ type tables struct {
 	orphans   uint32 // trie of orphans by slot
 	growing   uint32 // likewise, of growing files
 	recovered uint32 // likewise, of files whose last change was a RecoverLength
-	reserving uint32 // likewise, of the files in reservations.go
-	blockMaps uint32 // trie of block maps by inode slot; see blockmap.go
-	groups    uint32 // trie of the groups of shards, by the slot of their chunk
+
+	unannounced uint32 // likewise; see UnannouncedReflink
+	reserving   uint32 // likewise, of the files in reservations.go
+	blockMaps   uint32 // trie of block maps by inode slot; see blockmap.go
+	groups      uint32 // trie of the groups of shards, by the slot of their chunk
 
 	hash   func(seed uint64, name []byte) uint64 // hashName; weaker in tests
 	limits limits

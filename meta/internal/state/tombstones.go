@@ -194,6 +194,7 @@ func (c *AnnounceWrite) apply(s *State) Result {
 	slot, kind := s.regularFile(c.Inode)
 	if kind == proto.OK {
 		s.openUnseen(slot).countChange()
+		s.putInSet(&s.unannounced, slot, false)
 	}
 	return Result{Kind: kind}
 }
