@@ -12,6 +12,7 @@ import (
 
 const (
 	releaseDelay = 20 * time.Millisecond // so that closes in quick succession share one Release
+	maxDelays    = 12                    // of those, while only access times gather
 	releaseWait  = 2 * time.Second       // that StatFS waits for it
 	atimeDelay   = 30 * time.Second      // after which reads of files that are still open are reported
 )
@@ -30,7 +31,7 @@ func (c *Client) releaseLoop() {
 		var done chan struct{}
 		select {
 		case <-c.sessions.ReleaseDue():
-			_ = syncx.Sleep(c.background, releaseDelay) // release notices the end
+			c.gatherReleases()
 		case done = <-c.releaseNow:
 		case <-ticker.C:
 			c.cache.ShrinkPool()
@@ -44,6 +45,21 @@ func (c *Client) releaseLoop() {
 		}
 		if done != nil {
 			close(done)
+		}
+	}
+}
+
+// gatherReleases waits for more closes. Each report of access times costs a log sync and nobody waits
+// for it, so those gather for longer while a program goes on reading files.
+func (c *Client) gatherReleases() {
+	for range maxDelays {
+		if syncx.Sleep(c.background, releaseDelay) != nil || c.sessions.AnyClosed() {
+			return
+		}
+		select {
+		case <-c.sessions.ReleaseDue():
+		default:
+			return
 		}
 	}
 }

@@ -85,7 +85,7 @@ func (s *lookupService) ReadDir(ctx context.Context, r *request, req *pb.ReadDir
 			reply.Also = p.prefetch(reply)
 		}
 		reply.Chains = p.firsts.table
-		r.Listing = coherence.Listing{Entries: reply.Entries, Also: reply.Also, Exclusive: req.Alone, Recall: req.Recall}
+		r.Listing = coherence.Listing{Entries: reply.Entries, Also: reply.Also, Exclusive: req.Alone, Recall: req.Recall, SpareOpen: req.SpareOpen}
 		return proto.OK
 	}
 	err := r.AdmitRead(ctx, list)

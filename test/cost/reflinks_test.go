@@ -44,7 +44,7 @@ func TestAReflinkKeepsTheCachesOfItsSource(t *testing.T) {
 		}
 		c.reflink(readers[0])
 		for _, r := range readers {
-			c.costs("read the source", counts{"Lookup": 1}, func() {
+			c.costs("read the source", counts{}, func() {
 				f := open(t, r, "/d/source", os.O_RDONLY)
 				if wantBytes(t, f, content, 0); !f.KeepCache() {
 					t.Error("the kernel would drop its pages")

@@ -8,7 +8,10 @@
 //     attributes, in batches that double with each further miss. If the directory is leased
 //     exclusively, so are the entries, which lets the client rename and remove them locally.
 //   - Tree walk (find, grep -r, git status). After the second subdirectory of a cached listing is
-//     read, the following ones are listed in the same request, and soon their descendants too.
+//     read, the following ones are listed in the same request, and soon their descendants too. Once
+//     the walk has looked up entries that another client held, its listings recall such leases.
+//   - Sweep (chown -R, chmod -R). After the attributes of four inodes were changed, the following
+//     entries of the tree are requested exclusively, so that their changes are written back.
 //   - Tree removal (rm -r). After three directories in quick succession were modified, the next are
 //     requested exclusively, together with their entries.
 //   - Long listing. While the caller processes one page, the next is fetched.

@@ -34,7 +34,7 @@ const (
 	walkSample     = 32            // prefetched listings before the hit rate is judged
 	acquireAfter   = 2             // mutations at the master before a directory is acquired
 	removalAfter   = 3             // modified directories before a tree removal is assumed
-	removalGap     = time.Second   // the longest pause within a tree removal
+	seriesGap      = time.Second   // the longest pause within a tree removal, a sweep or a walk
 )
 
 var (
@@ -63,6 +63,7 @@ type planner struct {
 	dirs    *simplelru.LRU[proto.InodeID, *history]
 	walk    walk
 	removal removal
+	sweep   sweep
 
 	entries, wastedEntries int // read by stat-ahead; of those, without the wanted lease
 }
@@ -95,6 +96,9 @@ type walk struct {
 	steps        int // subdirectories read from the master
 	size         int // directories prefetched with the last one
 	cached, used int // Cache.PrefetchedListings when the walk began
+
+	withheld int       // lookups of entries that a listing had brought without attributes
+	at       time.Time // of the last such lookup, or of a listing that recalled because of them
 }
 
 // removal detects a series of modified directories.
@@ -173,6 +177,9 @@ func (p *planner) missed(dir proto.InodeID, kind miss) *pb.ReadDirRequest {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	state := p.cache.Dir(dir)
+	if kind == missFound && state.Listed {
+		p.walk.withheld, p.walk.at = p.withheld()+1, p.now()
+	}
 	s := p.idleScan(dir, &state)
 	if s == nil || state.Single || kind == missMutation && !state.Exclusive || kind == missAbsent && !state.Cacheable {
 		return nil
@@ -215,24 +222,12 @@ func (p *planner) beforeRemove(dir proto.InodeID) *pb.ReadDirRequest {
 	p.removal.at = p.now()
 	*s = scan{inFlight: true, exclusive: true, takenOver: true}
 	req := &pb.ReadDirRequest{Inode: uint64(dir), MaxEntries: firstAttrPage, Attrs: true, Alone: true, Recall: true, Wait: true}
-	if p.addSiblings(req, state.Parent); len(req.Also) > 0 {
+	// As many directories as it has passed, so that a wrong guess at most doubles its cost.
+	p.removal.size = removalWindow.Next(p.removal.size)
+	if req.Also = p.notTakenOver(dir, p.removal.size, p.around); len(req.Also) > 0 {
 		req.MaxEntries = attrsPage
 	}
 	return req
-}
-
-// addSiblings adds the directories that a tree removal will probably reach next: as many as it has
-// passed, so that a wrong guess at most doubles its cost. p.mu is held.
-func (p *planner) addSiblings(req *pb.ReadDirRequest, parent proto.InodeID) {
-	r, siblings := &p.removal, p.cache.Dir(parent).Subdirs
-	r.size = removalWindow.Next(r.size)
-	at := slices.Index(siblings, proto.InodeID(req.Inode))
-	for i := 1; i < min(len(siblings), maxConsidered) && len(req.Also) < r.size; i++ {
-		dir := siblings[(at+i)%len(siblings)]
-		if state := p.cache.Dir(dir); state.Acquirable && !state.Exclusive {
-			req.Also = append(req.Also, uint64(dir))
-		}
-	}
 }
 
 // batchDone takes the outcome of a request from beforeLookup, missed or beforeRemove. missed is the
@@ -295,7 +290,7 @@ func (p *planner) removedLocally(dir proto.InodeID) {
 
 // removingTree needs p.mu.
 func (p *planner) removingTree() bool {
-	return p.removal.dirs >= removalAfter && p.now().Sub(p.removal.at) <= removalGap
+	return p.removal.dirs >= removalAfter && p.now().Sub(p.removal.at) <= seriesGap
 }
 
 // mutated handles a change of a directory's entries at the master, and reports whether to request
@@ -312,7 +307,7 @@ func (p *planner) mutated(dir proto.InodeID) (acquire bool) {
 		h.mutations, acquire = 0, true
 	}
 	r, now := &p.removal, p.now()
-	if now.Sub(r.at) > removalGap {
+	if now.Sub(r.at) > seriesGap {
 		r.dirs, r.size = 0, 0
 	}
 	if dir != r.last {
@@ -341,10 +336,25 @@ func (p *planner) list(dir proto.InodeID, cookie uint64, want fstypes.ListAttrs)
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	req.Alone = p.removingTree()
-	if !p.step(req, p.cache.Dir(dir).Parent) && attrs {
+	state := p.cache.Dir(dir)
+	switch walking := p.step(req, state.Parent); {
+	case !attrs:
+	case !walking:
 		req.MaxEntries = firstAttrPage
+	case !all && p.withheld() >= statAheadAfter: // the lookups would follow here too
+		req.Recall, req.Wait, req.SpareOpen = true, true, true
+		req.Alone = req.Alone && p.removal.size > 0 // creates alone justify no recall of readers
+		p.walk.at = p.now()
 	}
 	return req
+}
+
+// withheld counts the present walk's lookups of listed entries. p.mu is held.
+func (p *planner) withheld() int {
+	if p.now().Sub(p.walk.at) > seriesGap {
+		return 0
+	}
+	return p.walk.withheld
 }
 
 // nextPage returns the request for the page after one that a caller got.

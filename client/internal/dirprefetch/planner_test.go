@@ -199,7 +199,7 @@ func TestATreeRemovalTakesDirectoriesOver(t *testing.T) {
 		p.mutated(10 + dir)
 	}
 	for range 3 { // local removals keep it going
-		*now = now.Add(removalGap)
+		*now = now.Add(seriesGap)
 		p.removedLocally(10)
 	}
 	req := p.beforeRemove(1)
@@ -209,7 +209,7 @@ func TestATreeRemovalTakesDirectoriesOver(t *testing.T) {
 	if p.batchDone(1, "", &fstypes.DirPage{End: true}, nil); p.beforeRemove(1) != nil {
 		t.Error("took a directory over twice")
 	}
-	if *now = now.Add(removalGap + 1); p.beforeRemove(10) != nil {
+	if *now = now.Add(seriesGap + 1); p.beforeRemove(10) != nil {
 		t.Error("took over after a pause")
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/distrifs/distrifs/client/fstypes"
+	"github.com/distrifs/distrifs/client/internal/metacache"
 	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/internal/waits"
 	"github.com/distrifs/distrifs/proto"
@@ -105,6 +106,14 @@ func (p *Prefetcher) AfterLookup(ctx context.Context, dir proto.InodeID, name st
 // BeforeRemove is called when an entry cannot be removed locally. If it returns true, try again.
 func (p *Prefetcher) BeforeRemove(ctx context.Context, dir proto.InodeID) bool {
 	return p.readBatch(ctx, p.plan.beforeRemove(dir), "")
+}
+
+// BeforeSetAttr is called before the attributes of an inode are changed.
+func (p *Prefetcher) BeforeSetAttr(ctx context.Context, ino proto.InodeID, change metacache.AttrChange) {
+	if req := p.plan.beforeSetAttr(change); req != nil {
+		_, _ = p.source.ReadPage(ctx, fstypes.Cred{}, req)
+		p.plan.sweepDone(ino)
+	}
 }
 
 // AfterLocalRemove is called when an entry was removed locally.

@@ -185,6 +185,8 @@ type lease struct {
 	handOff     bool // another client will probably change it next, so a recall takes it all
 	writeShared bool // at the last grant, another client had the file open for writing
 	private     bool // at the last exclusive grant, no other client had the file open
+	taken       bool // a listing has brought it exclusively (sweep.go)
+	swept       bool // its attributes were changed here
 	hasAttr     bool
 	partial     bool // a directory's attr is valid except for size, links, times and change counter
 	locks       lockState
@@ -193,6 +195,7 @@ type lease struct {
 	kernel      kernelState
 
 	attr   fstypes.Attr
+	found  Position
 	xattrs xattrs          // all that exist, if knowsXattrs
 	first  *chunkmap.First // of a file that has not been opened since
 	target *string         // of a symlink

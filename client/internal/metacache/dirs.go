@@ -27,19 +27,21 @@ type dirIndex struct {
 	unlinking map[Key]int                     // entries that mutations in flight remove or replace
 	parents   map[proto.InodeID]proto.InodeID // of the subdirectories in cached listings
 
-	prefetched, prefetchedUsed int // listings
+	prefetched, prefetchedUsed int    // listings
+	taken                      uint64 // see AttrChange
 }
 
 // directory is what is cached of a directory's entries. Each entry records the directory's change
 // counter, so replies may arrive in any order.
 type directory struct {
-	entries  map[string]entry
-	complete bool        // all other names are absent,
-	change   uint64      // as of this change counter
-	counted  bool        // see completeByCount
-	dropped  *nameFilter // exceptions to complete (overflow.go); may be nil
-	listing  *listing
-	pending  *listing // a listing from the start whose last page has not come yet
+	entries   map[string]entry
+	complete  bool        // all other names are absent,
+	change    uint64      // as of this change counter
+	counted   bool        // see completeByCount
+	takenOver bool        // its last entries were listed under the exclusive lease
+	dropped   *nameFilter // exceptions to complete (overflow.go); may be nil
+	listing   *listing
+	pending   *listing // a listing from the start whose last page has not come yet
 }
 
 type entry struct {
@@ -160,6 +162,7 @@ func (c *Cache) putPage(l *lease, cookie uint64, reply *pb.ReadDirReply, entries
 	if l.dir != d { // it has too many entries, and was dropped
 		return
 	}
+	d.takenOver = reply.End && l.exclusive()
 	list := d.pending
 	d.pending = nil
 	if cookie == 0 {
@@ -310,6 +313,7 @@ type DirState struct {
 	Generation uint64 // of the lease, valid or not; 0 if there is none
 	Resets     uint32 // how often the entries were dropped under it
 	Exclusive  bool
+	TakenOver  bool // it was listed under the exclusive lease
 	HasEntries bool
 	Complete   bool // absent names are known too
 	Single     bool // it is complete with at most one entry
@@ -337,6 +341,7 @@ func (c *Cache) Dir(ino proto.InodeID) DirState {
 	s.Generation, s.Resets, s.Exclusive = l.generation, l.resets, l.exclusive()
 	s.HasEntries, s.Complete = l.dir != nil, l.dir != nil && l.dir.complete
 	s.Single, s.Counted = s.Complete && l.dir.weight() <= 1, s.Complete && l.dir.counted
+	s.TakenOver = s.HasEntries && l.dir.takenOver
 	if c.usable(ino) == nil {
 		return s
 	}

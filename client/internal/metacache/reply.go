@@ -77,8 +77,13 @@ func (r Reply) PutEntry(key Key, ino proto.InodeID, change uint64) {
 		r.c.putEntry(l, key.Name, ino, change)
 		l.completeByCount(change)
 	}
-	if l := r.lease(ino); l != nil && r.grants.Entry && key.Name != "." {
-		r.c.putName(l, key)
+	if l := r.lease(ino); l != nil && key.Name != "." {
+		if l.found.Dir != key.Dir {
+			l.found = Position{Dir: key.Dir}
+		}
+		if r.grants.Entry {
+			r.c.putName(l, key)
+		}
 	}
 }
 
@@ -87,6 +92,7 @@ func (r Reply) PutPage(dir proto.InodeID, cookie uint64, reply *pb.ReadDirReply,
 	page := fstypes.DirPage{Entries: entries, End: reply.End, Parent: proto.InodeID(reply.Parent)}
 	r.c.mu.Lock()
 	defer r.c.mu.Unlock()
+	r.c.notePositions(dir, entries)
 	if l := r.lease(dir); l != nil && reply.Change != 0 {
 		fstypes.SetVersion(&page, l.version())
 		r.c.putPage(l, cookie, reply, entries)

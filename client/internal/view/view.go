@@ -110,7 +110,7 @@ func (v *View) ReadPage(ctx context.Context, cred fstypes.Cred, req *pb.ReadDirR
 		return fstypes.DirPage{}, err
 	}
 	fill, chains := v.Cache.Admit(began, reply.Grants), chunkmap.Chains(reply.Chains)
-	decode := func(dir proto.InodeID, reply *pb.ReadDirReply) (fstypes.DirPage, error) {
+	decode := func(dir proto.InodeID, cookie uint64, reply *pb.ReadDirReply) (fstypes.DirPage, error) {
 		from, err := listing.Read(reply.Entries)
 		if err != nil {
 			return fstypes.DirPage{}, proto.E(proto.Malformed, "readdir", wire.InodeName(dir), "invalid reply from the master: "+err.Error())
@@ -132,14 +132,14 @@ func (v *View) ReadPage(ctx context.Context, cred fstypes.Cred, req *pb.ReadDirR
 		}
 		v.Atimes.OverlayAll(attrsIn(entries))
 		if req.First {
-			v.Files.Listed(dir, req.Cookie, entries)
+			v.Files.Listed(dir, cookie, entries)
 		}
-		return fill.PutPage(dir, req.Cookie, reply, entries), nil
+		return fill.PutPage(dir, cookie, reply, entries), nil
 	}
-	page, err := decode(ino, reply)
+	page, err := decode(ino, req.Cookie, reply)
 	for _, other := range reply.Also {
 		if err == nil {
-			_, err = decode(proto.InodeID(other.Inode), other)
+			_, err = decode(proto.InodeID(other.Inode), 0, other)
 		}
 	}
 	return page, err

@@ -86,6 +86,8 @@ type Listing struct {
 	Exclusive bool
 	// Recall starts recalls of the leases that were in the way.
 	Recall bool
+	// SpareOpen exempts the Entries that other sessions have open, like those of Also.
+	SpareOpen bool
 
 	recalled []recalledLease // see AwaitListing
 }
@@ -418,6 +420,9 @@ func (c *Claim) grant(t *leases.Table) {
 			g.Entry = g.Entry || ino == c.EntryIn // whoever removes or replaces it recalls its inode
 		}
 	}
+	spared := func(page *pb.Entries, ino proto.InodeID) bool {
+		return (page != c.Listing.Entries || c.Listing.SpareOpen) && !sessions.IsOpenOnlyBy(c.call.Session, ino)
+	}
 	pages := []*pb.Entries{c.Listing.Entries}
 	for _, dir := range c.Listing.Also {
 		ino := proto.InodeID(dir.Inode)
@@ -427,6 +432,12 @@ func (c *Claim) grant(t *leases.Table) {
 		}
 		if dir.End = got != leases.None; dir.End {
 			pages = append(pages, dir.Entries)
+		} else if c.Listing.Recall { // its entries too, or they would take another round
+			for i := range int(dir.Entries.Count) {
+				if entry := proto.InodeID(listing.Inode(dir.Entries, i)); !spared(dir.Entries, entry) {
+					c.recallForListing(t, entry, mode(entry, c.Listing.Exclusive))
+				}
+			}
 		}
 		if c.Listing.Recall && got < want {
 			c.recallForListing(t, ino, want)
@@ -439,7 +450,7 @@ func (c *Claim) grant(t *leases.Table) {
 			if keep = hasAttr && readable(ino); keep {
 				got = add(ino, want)
 			}
-			if c.Listing.Recall && got < want {
+			if c.Listing.Recall && got < want && !spared(page, ino) {
 				c.recallForListing(t, ino, want)
 			}
 			return keep
