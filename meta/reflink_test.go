@@ -125,6 +125,35 @@ func TestWhatOthersHaveOpenIsNotShared(t *testing.T) {
 	})
 }
 
+func TestAnUnleasedSourceMayHaveOnlyReaders(t *testing.T) {
+	inCluster(t, 3, Config{}, func(c *cluster) {
+		t := c.t
+		one, other := c.connect(&pb.Hello{}), c.connect(&pb.Hello{})
+		defer func() { one.vanish(); other.vanish() }()
+		from, to := one.file("from"), one.file("to")
+		one.write(from)
+		open := func(flags uint32) uint64 {
+			return must[*pb.OpenReply](t)(other.api().Open(t.Context(), &pb.OpenRequest{Caller: other.changes(), Inode: from.Attr.Inode, Flags: flags})).Attr.Change
+		}
+		reflink := func(change uint64) (*pb.CopyRangeReply, error) {
+			return one.api().CopyRange(t.Context(), &pb.CopyRangeRequest{
+				Caller: one.changes(), From: from.Attr.Inode, To: to.Attr.Inode, Count: 1, Size: 100, FromChange: change, SourceUnleased: true,
+			})
+		}
+		const readOnly, readWrite = 0, 2
+		before := open(readOnly)
+		_, err := reflink(before)
+		wantKind(t, err, proto.NotSupported) // the caller itself may write
+		must[*pb.ReleaseReply](t)(one.api().Release(t.Context(), &pb.ReleaseRequest{Caller: one.changes(), Closed: []*pb.OpenCount{{Inode: from.Attr.Inode, Count: 1}}}))
+		must[*pb.CopyRangeReply](t)(reflink(before))
+		if reader, writer := open(readOnly), open(readWrite); reader != before || writer != before+1 {
+			t.Errorf("the change counter was %d; a reader sees %d and a writer %d", before, reader, writer)
+		}
+		_, err = reflink(before + 1)
+		wantKind(t, err, proto.Busy)
+	})
+}
+
 // An open that comes while a file is being shared is answered as of afterwards.
 func TestAnOpenWaitsForTheSharing(t *testing.T) {
 	inCluster(t, 3, Config{}, func(c *cluster) {

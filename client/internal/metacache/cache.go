@@ -132,7 +132,6 @@ type Cache struct {
 
 	blockMaps atomic.Bool
 	reserves  atomic.Bool
-	reflinks  atomic.Bool // see DefersReflinks
 
 	mu      sync.Mutex
 	changed sync.Cond // a pin, an acquisition, a recall, the pool or the validity has changed

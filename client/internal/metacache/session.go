@@ -104,7 +104,6 @@ func (c *Cache) Established(w *pb.Welcome, sent time.Time, resumed bool) {
 	c.enabled.Store(c.cfg.Leases && s.leaseTime > 0)
 	c.blockMaps.Store(proto.FeatureLevel(w.FeatureLevel) >= proto.FeatureLevel6)
 	c.reserves.Store(proto.FeatureLevel(w.FeatureLevel) >= proto.FeatureLevel9)
-	c.reflinks.Store(proto.FeatureLevel(w.FeatureLevel) >= proto.FeatureLevel16)
 	switch {
 	case !resumed:
 		c.pool.clear()
@@ -121,9 +120,6 @@ func (c *Cache) Established(w *pb.Welcome, sent time.Time, resumed bool) {
 	s.id, s.epoch, s.resuming, s.claimed = proto.SessionID(w.Session), w.Epoch, false, nil
 	c.renew(sent)
 }
-
-// DefersReflinks reports whether a reflink needed no lease on its source when the session last connected.
-func (c *Cache) DefersReflinks() bool { return c.reflinks.Load() }
 
 // Refused fails the writers that wait for a lease, until the next Welcome.
 func (c *Cache) Refused(err error) {

@@ -75,8 +75,6 @@ type Cache interface {
 	BlockMaps() bool
 	// Reserves reports whether fallocate is known to reserve space.
 	Reserves() bool
-	// DefersReflinks reports whether a reflink is known to need no lease on its source.
-	DefersReflinks() bool
 	// Pin acquires the exclusive lease and delays its recall until release is called. If the master
 	// grants none, held is false and writes must be committed at once. With duringRecall it does
 	// not wait for a recall that is itself waiting for the caller.

@@ -118,7 +118,10 @@ var errNeedsLease = errors.New("the reflink needs the source's exclusive lease")
 // sparesReaders reports whether to try a reflink without the source's exclusive lease, so that its
 // caches stay valid. If that lease is here already, only a disk cache has anything to lose.
 func (i *Inode) sparesReaders(to *Inode) bool {
-	if to == i || i.id.InSnapshot() || !i.Cache.DefersReflinks() || i.reflinkInDoubt.Load() {
+	if s := i.Session.Peek(false); s == nil || proto.FeatureLevel(s.Welcome().FeatureLevel) < proto.FeatureLevel16 {
+		return false
+	}
+	if to == i || i.id.InSnapshot() || i.reflinkInDoubt.Load() {
 		return false
 	}
 	key, _ := i.Offer(i.id)

@@ -20,6 +20,7 @@ type CopyChunksDeferred struct{ CopyChunks }
 
 func (*CopyChunksDeferred) Op() Op                     { return OpCopyChunksDeferred }
 func (c *CopyChunksDeferred) Encode(dst []byte) []byte { return encode(c, dst) }
+func (c *CopyChunksDeferred) fields(f codec) codec     { return c.CopyChunks.fields(f) }
 func (c *CopyChunksDeferred) apply(s *State) Result    { return c.reflink(s, true) }
 
 // UnannouncedReflink reports whether clients may take shared chunks of a file for writable ones.
