@@ -21,7 +21,7 @@ const poolWaits = 8 // for reserved inodes, before a create goes to the master
 // client's buffered writes.
 func (c *Client) SetAttr(ctx context.Context, cred Cred, ino proto.InodeID, set SetAttr) (Attr, error) {
 	cred = c.effective(cred)
-	c.prefetch.BeforeSetAttr(ctx, ino, c.cache.NoteAttrChange(cred, ino, &set))
+	c.prefetch.BeforeSetAttr(ctx, ino, c.cache.Sweeps.NoteAttrChange(cred, ino, &set))
 	attr, err := c.files.SetAttr(ctx, cred, ino, set)
 	if err != nil {
 		return Attr{}, err

@@ -120,6 +120,7 @@ type Config struct {
 // Cache is the table of leases and what is cached under them. It is safe for concurrent use.
 type Cache struct {
 	Offers Offers
+	Sweeps Sweeps
 
 	cfg      Config
 	ctx      context.Context // of background work
@@ -222,7 +223,7 @@ func New(ctx context.Context, cfg Config) *Cache {
 		sharing:     map[*acquisition]proto.InodeID{},
 		hints:       newHints(),
 	}
-	c.changed.L, c.Offers.cache = &c.mu, c
+	c.changed.L, c.Offers.cache, c.Sweeps.cache = &c.mu, c, c
 	c.searchable, _ = simplelru.NewLRU[proto.InodeID, fstypes.Attr](maxSearchLeases, nil) // the size is valid
 	return c
 }

@@ -27,8 +27,7 @@ type dirIndex struct {
 	unlinking map[Key]int                     // entries that mutations in flight remove or replace
 	parents   map[proto.InodeID]proto.InodeID // of the subdirectories in cached listings
 
-	prefetched, prefetchedUsed int    // listings
-	taken                      uint64 // see AttrChange
+	prefetched, prefetchedUsed int // listings
 }
 
 // directory is what is cached of a directory's entries. Each entry records the directory's change

@@ -92,7 +92,7 @@ func (r Reply) PutPage(dir proto.InodeID, cookie uint64, reply *pb.ReadDirReply,
 	page := fstypes.DirPage{Entries: entries, End: reply.End, Parent: proto.InodeID(reply.Parent)}
 	r.c.mu.Lock()
 	defer r.c.mu.Unlock()
-	r.c.notePositions(dir, entries)
+	r.c.Sweeps.notePositions(dir, entries)
 	if l := r.lease(dir); l != nil && reply.Change != 0 {
 		fstypes.SetVersion(&page, l.version())
 		r.c.putPage(l, cookie, reply, entries)

@@ -6,6 +6,12 @@ import (
 	"github.com/distrifs/distrifs/proto"
 )
 
+// Sweeps tracks what package dirprefetch needs to recognize a series of attribute changes.
+type Sweeps struct {
+	cache *Cache
+	taken uint64 // see AttrChange; under the cache's mutex
+}
+
 // Position says where an inode was last found. It is a hint.
 type Position struct {
 	Dir   proto.InodeID
@@ -22,7 +28,8 @@ type AttrChange struct {
 }
 
 // NoteAttrChange precedes a change of attributes.
-func (c *Cache) NoteAttrChange(cred fstypes.Cred, ino proto.InodeID, set *fstypes.SetAttr) AttrChange {
+func (s *Sweeps) NoteAttrChange(cred fstypes.Cred, ino proto.InodeID, set *fstypes.SetAttr) AttrChange {
+	c := s.cache
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	l := c.held[ino]
@@ -35,19 +42,19 @@ func (c *Cache) NoteAttrChange(cred fstypes.Cred, ino proto.InodeID, set *fstype
 			return AttrChange{}
 		}
 	}
-	change := AttrChange{Position: l.found, Leased: l.exclusive(), First: !l.swept, Taken: c.dirs.taken}
+	change := AttrChange{Position: l.found, Leased: l.exclusive(), First: !l.swept, Taken: s.taken}
 	l.swept = true
 	return change
 }
 
 // notePositions records where a listing has found its entries.
-func (c *Cache) notePositions(dir proto.InodeID, entries []fstypes.DirEntry) {
+func (s *Sweeps) notePositions(dir proto.InodeID, entries []fstypes.DirEntry) {
 	for i := range entries {
 		if e := &entries[i]; e.Attr != nil {
 			if l := leaseOf(e.Attr); l != nil {
 				if l.found = (Position{dir, e.Cookie - 1}); l.exclusive() && !l.taken {
 					l.taken = true
-					c.dirs.taken++
+					s.taken++
 				}
 			}
 		}
