@@ -41,6 +41,7 @@ type fileSystem struct {
 	files    handleTable[*fileHandle]
 	dirs     handleTable[*dirHandle]
 	noXattrs noXattrsTable
+	noHoles  noHolesTable
 	lookedIn lookedIn
 	unlocks  releasing
 	indexes  walIndexes

@@ -61,15 +61,10 @@ func (s *fileSystem) Lseek(cancel <-chan struct{}, in *fuse.LseekIn, out *fuse.L
 		return s.status(err)
 	}
 	s.caches.AwaitDeferred(&ctx.req, h.node)
-	seek := backend.File.SeekHole
-	switch in.Whence {
-	case unix.SEEK_DATA:
-		seek = backend.File.SeekData
-	case unix.SEEK_HOLE:
-	default:
+	if in.Whence != unix.SEEK_DATA && in.Whence != unix.SEEK_HOLE {
 		return fuse.EINVAL
 	}
-	at, err := seek(h.file, ctx, int64(in.Offset))
+	at, err := s.seek(ctx, h.file, int64(in.Offset), in.Whence == unix.SEEK_DATA)
 	out.Offset = uint64(at)
 	return s.status(err)
 }
