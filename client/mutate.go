@@ -30,7 +30,7 @@ func (c *Client) SetAttr(ctx context.Context, cred Cred, ino proto.InodeID, set 
 }
 
 // tryLocally attempts a local mutation of a directory's entries. It tries again if only the
-// directory's attributes or reserved inodes were missing.
+// directory's attributes, its ACLs or reserved inodes were missing.
 func (c *Client) tryLocally(ctx context.Context, dir proto.InodeID, attempt func() bool) bool {
 	if !c.opts.NamesBehind {
 		return false
@@ -40,6 +40,10 @@ func (c *Client) tryLocally(ctx context.Context, dir proto.InodeID, attempt func
 	}
 	if c.cache.LacksAttr(dir) {
 		_, err := c.GetAttr(ctx, dir)
+		return err == nil && attempt()
+	}
+	if c.cache.BeginXattrQuery(dir).ShouldList && c.cache.HoldsExclusive(dir) {
+		_, err := c.ListXattr(ctx, Cred{}, dir)
 		return err == nil && attempt()
 	}
 	for range poolWaits { // other callers may empty the refilled pool first

@@ -17,18 +17,25 @@ import (
 // GetXattr reads an extended attribute. It fails with NoAttr if there is none of that name.
 func (c *Client) GetXattr(ctx context.Context, cred Cred, ino proto.InodeID, name string) ([]byte, error) {
 	cred = c.effective(cred)
-	switch value, exists, known := c.cache.Xattr(cred, ino, name, posix.Read); {
+	value, exists, known := c.cache.Xattr(cred, ino, name, posix.Read)
+	if !known && c.cache.BeginXattrQuery(ino).ShouldList {
+		if _, err := c.ListXattr(ctx, cred, ino); err != nil {
+			return nil, err
+		}
+		value, exists, known = c.cache.Xattr(cred, ino, name, posix.Read)
+	}
+	switch {
 	case exists:
 		return value, nil
 	case known:
 		return nil, proto.NoAttr
 	}
-	began := c.cache.Begin()
+	query := c.cache.BeginXattrQuery(ino)
 	reply, err := session.Call(ctx, c.sessions, cred, "getxattr", wire.InodeName(ino)+" "+name, func(ctx context.Context, who *pb.Caller) (*pb.GetXattrReply, error) {
 		return c.master.GetXattr(ctx, &pb.GetXattrRequest{Caller: who, Inode: uint64(ino), Name: []byte(name)})
 	})
 	if proto.KindOf(err) == proto.NoAttr {
-		c.cache.PutAbsentXattr(began, ino, name)
+		query.PutAbsent(name)
 	}
 	if err != nil {
 		return nil, err
@@ -42,12 +49,14 @@ func (c *Client) ListXattr(ctx context.Context, cred Cred, ino proto.InodeID) ([
 	if names, known := c.cache.XattrNames(cred, ino); known {
 		return names, nil
 	}
+	query := c.cache.BeginXattrQuery(ino)
 	reply, err := session.Call(ctx, c.sessions, cred, "listxattr", wire.InodeName(ino), func(ctx context.Context, who *pb.Caller) (*pb.ListXattrReply, error) {
 		return c.master.ListXattr(ctx, &pb.GetAttrRequest{Caller: who, Inode: uint64(ino)})
 	})
 	if err != nil {
 		return nil, err
 	}
+	query.PutList(reply)
 	names := make([]string, 0, len(reply.Names))
 	for _, name := range reply.Names {
 		names = append(names, string(name))

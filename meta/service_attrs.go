@@ -80,11 +80,33 @@ func (s *attrService) GetXattr(ctx context.Context, r *request, req *pb.GetXattr
 	return reply, nil
 }
 
+// maxListedValues bounds the bytes of values in a listing. A client caches no more.
+const maxListedValues = 4096
+
+// xattrValues returns ListXattrReply.Values. Access to a snapshot depends on more than the inode,
+// so a client could not check it.
+func xattrValues(st *state.State, ino proto.InodeID, cred state.Cred, names [][]byte) (values [][]byte) {
+	const maxNames = 64 // each lookup is a linear search
+	if all, _ := st.ListXattr(ino, state.Cred{}); len(all) != len(names) || len(names) > maxNames || ino.InSnapshot() {
+		return nil
+	}
+	size := 0
+	for _, name := range names {
+		value, kind := st.GetXattr(ino, name, cred)
+		if size += len(value); kind != proto.OK || size > maxListedValues {
+			return nil
+		}
+		values = append(values, value)
+	}
+	return values
+}
+
 func (s *attrService) ListXattr(ctx context.Context, r *request, req *pb.GetAttrRequest) (*pb.ListXattrReply, error) {
 	reply, ino := &pb.ListXattrReply{}, proto.InodeID(req.Inode)
 	err := r.AdmitRead(ctx, func(st *state.State) (kind proto.Kind) {
 		r.Cover(ino)
 		reply.Names, kind = st.ListXattr(ino, r.Cred)
+		reply.Values = xattrValues(st, ino, r.Cred, reply.Names)
 		return kind
 	})
 	if err != nil {

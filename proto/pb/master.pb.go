@@ -5374,8 +5374,11 @@ func (x *GetXattrReply) GetValue() []byte {
 }
 
 type ListXattrReply struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Names         [][]byte               `protobuf:"bytes,1,rep,name=names,proto3" json:"names,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Names [][]byte               `protobuf:"bytes,1,rep,name=names,proto3" json:"names,omitempty"`
+	// One for each name, if these are all that the inode has, the caller may read them, and they are
+	// small. Otherwise none.
+	Values        [][]byte `protobuf:"bytes,2,rep,name=values,proto3" json:"values,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5413,6 +5416,13 @@ func (*ListXattrReply) Descriptor() ([]byte, []int) {
 func (x *ListXattrReply) GetNames() [][]byte {
 	if x != nil {
 		return x.Names
+	}
+	return nil
+}
+
+func (x *ListXattrReply) GetValues() [][]byte {
+	if x != nil {
+		return x.Values
 	}
 	return nil
 }
@@ -10790,9 +10800,10 @@ const file_master_proto_rawDesc = "" +
 	"\x05inode\x18\x02 \x01(\x04R\x05inode\x12\x12\n" +
 	"\x04name\x18\x03 \x01(\fR\x04name\"%\n" +
 	"\rGetXattrReply\x12\x14\n" +
-	"\x05value\x18\x01 \x01(\fR\x05value\"&\n" +
+	"\x05value\x18\x01 \x01(\fR\x05value\">\n" +
 	"\x0eListXattrReply\x12\x14\n" +
-	"\x05names\x18\x01 \x03(\fR\x05names\"\xad\x01\n" +
+	"\x05names\x18\x01 \x03(\fR\x05names\x12\x16\n" +
+	"\x06values\x18\x02 \x03(\fR\x06values\"\xad\x01\n" +
 	"\x0fSetXattrRequest\x12(\n" +
 	"\x06caller\x18\x01 \x01(\v2\x10.distrifs.CallerR\x06caller\x12\x14\n" +
 	"\x05inode\x18\x02 \x01(\x04R\x05inode\x12\x12\n" +

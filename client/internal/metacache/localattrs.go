@@ -34,6 +34,7 @@ func (c *Cache) SetAttr(cred fstypes.Cred, ino proto.InodeID, set fstypes.SetAtt
 	if set.Mode != nil {
 		op.Set, op.Mode = op.Set|proto.BehindMode, *set.Mode
 		l.attr.Mode = l.attr.Mode&posix.TypeMask | *set.Mode&posix.PermMask
+		l.xattrs.chmod(l.attr.Mode)
 	}
 	if set.UID != nil {
 		op.Set, op.Uid, l.attr.UID = op.Set|proto.BehindUID, *set.UID, *set.UID

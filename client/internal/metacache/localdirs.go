@@ -8,6 +8,7 @@ import (
 	"github.com/distrifs/distrifs/client/internal/chunkmap"
 	"github.com/distrifs/distrifs/client/internal/credit"
 	"github.com/distrifs/distrifs/client/internal/writeback"
+	"github.com/distrifs/distrifs/internal/acl"
 	"github.com/distrifs/distrifs/internal/posix"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
@@ -42,7 +43,7 @@ func (c *Cache) mutable(ino proto.InodeID) *lease {
 	return nil
 }
 
-// mutableWithXattrs is mutable for an inode that is known to have no ACL and no capabilities.
+// mutableWithXattrs is mutable for an inode whose ACLs are known, and that has no capabilities.
 func (c *Cache) mutableWithXattrs(ino proto.InodeID) *lease {
 	if l := c.mutable(ino); l != nil && l.knowsXattrs() {
 		return l
@@ -58,7 +59,7 @@ func (c *Cache) mutableEntry(cred fstypes.Cred, key Key) (dir *lease, ino proto.
 	}
 	dir, who := c.mutableWithXattrs(key.Dir), unprivileged(cred)
 	if dir == nil || !dir.attr.IsDir() || dir.attr.Nlink == 0 || dir.attr.Nlink >= maxDirLinks ||
-		!who.May(inodeOf(&dir.attr), posix.Write|posix.Exec) {
+		!who.May(dir.inode(), posix.Write|posix.Exec) {
 		return nil, 0
 	}
 	ino, known := c.resolve(dir, key.Name)
@@ -109,8 +110,8 @@ func (c *Cache) timestamp(of ...*lease) time.Time {
 	return now
 }
 
-// newOp starts an operation. Of the caller's supplementary groups it carries only those of the
-// checked inodes, which have no ACL: the master reaches the same verdict, and the queue does not
+// newOp starts an operation. Of the caller's supplementary groups it carries only those that the
+// checked inodes or their ACLs name: the master reaches the same verdict, and the queue does not
 // grow with the number of groups.
 func newOp(kind pb.ChangeBehind_Kind, cred fstypes.Cred, ino proto.InodeID, now time.Time, checked ...*lease) *pb.ChangeBehind {
 	op := &pb.ChangeBehind{
@@ -120,6 +121,11 @@ func newOp(kind pb.ChangeBehind_Kind, cred fstypes.Cred, ino proto.InodeID, now 
 	for _, l := range checked {
 		if l.attr.GID != cred.GID && slices.Contains(cred.Groups, l.attr.GID) {
 			op.CallerGroups = append(op.CallerGroups, l.attr.GID)
+		}
+		for _, e := range l.xattrs.acl(acl.AccessXattr) {
+			if e.Tag == acl.Group && slices.Contains(cred.Groups, e.ID) {
+				op.CallerGroups = append(op.CallerGroups, e.ID)
+			}
 		}
 	}
 	return op
@@ -182,7 +188,10 @@ func (c *Cache) Create(cred fstypes.Cred, key Key, n Node) (a Applied, first chu
 	if dir == nil || existing != 0 {
 		return a, first, false
 	}
-	mode, gid := who.Inherit(inodeOf(&dir.attr), n.Mode, cred.Umask)
+	mode, gid, acls := dir.inherit(&who, n.Mode, cred.Umask)
+	if acls != nil && (!c.mayGrow() || !acls.fits("", nil)) {
+		return a, first, false
+	}
 	if mode&posix.TypeMask != posix.TypeDir && n.Mode&^mode&posix.SetGID != 0 {
 		return a, first, false // a privilege might keep the bit
 	}
@@ -200,9 +209,10 @@ func (c *Cache) Create(cred fstypes.Cred, key Key, n Node) (a Applied, first chu
 	}
 	now, l := c.timestamp(dir), c.insert(r.ino, 0)
 	l.mode, l.since, l.hasAttr, l.private = exclusive, l.generation, true, true
+	l.xattrs = acls
 	l.attr = fstypes.Attr{
 		Inode: r.ino, Mode: mode, Nlink: 1, UID: cred.UID, GID: gid, Size: uint64(len(n.Target)),
-		Atime: now, Mtime: now, Ctime: now, Btime: now, Change: 1, Plain: true, Volume: dir.attr.Volume,
+		Atime: now, Mtime: now, Ctime: now, Btime: now, Change: 1, Plain: acls == nil, Volume: dir.attr.Volume,
 	}
 	fstypes.SetLease(&l.attr, l)
 	switch mode & posix.TypeMask {

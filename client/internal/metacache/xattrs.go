@@ -15,9 +15,9 @@ import (
 	"github.com/distrifs/distrifs/proto/pb"
 )
 
-// The cache knows all extended attributes of an inode that had none, for as long as they change
-// only locally. It never holds an ACL or capabilities, to which the master gives a meaning. Of
-// other inodes it remembers only the absence of a few names.
+// The cache knows all extended attributes of an inode that had none, or whose listing came with the
+// values, for as long as they change only locally. It never holds capabilities, which the master
+// drops as a side effect. Of other inodes it remembers only the absence of a few names.
 
 const (
 	maxXattrBytes = proto.MaxSymlink // per inode, so that no lease is larger than a symlink's
@@ -26,6 +26,13 @@ const (
 
 // xattrs maps names to values, which are immutable.
 type xattrs map[string][]byte
+
+func (x *xattrs) set(name string, value []byte) {
+	if *x == nil {
+		*x = xattrs{}
+	}
+	(*x)[name] = value
+}
 
 // fits reports whether there is room to set a name to a value.
 func (x xattrs) fits(name string, value []byte) bool {
@@ -51,12 +58,12 @@ func maskOf(name string) xattrMask {
 	return 0
 }
 
-// knowsXattrs reports whether l.xattrs is complete. The mode alone then decides permissions.
+// knowsXattrs reports whether l.xattrs is complete.
 func (l *lease) knowsXattrs() bool { return l.hasAttr && (l.attr.Plain || len(l.xattrs) > 0) }
 
 func (l *lease) permitsXattr(cred fstypes.Cred, name string, mask uint32) bool {
 	who := unprivileged(cred)
-	return l.knowsXattrs() && posix.CheckXattr(&who, inodeOf(&l.attr), name, mask) == proto.OK
+	return l.knowsXattrs() && posix.CheckXattr(&who, l.inode(), name, mask) == proto.OK
 }
 
 // Xattr looks up an extended attribute for a caller that wants to read (posix.Read) or change it
@@ -78,12 +85,48 @@ func (c *Cache) Xattr(cred fstypes.Cred, ino proto.InodeID, name string, mask ui
 	return bytes.Clone(value), exists, true
 }
 
-// PutAbsentXattr caches the master's reply that an extended attribute does not exist.
-func (c *Cache) PutAbsentXattr(began Ticket, ino proto.InodeID, name string) {
+// XattrQuery caches the replies to requests for an inode's extended attributes.
+type XattrQuery struct {
+	c     *Cache
+	began Ticket
+	ino   proto.InodeID
+
+	ShouldList bool // a listing may let the cache answer all later requests
+}
+
+// BeginXattrQuery precedes such requests.
+func (c *Cache) BeginXattrQuery(ino proto.InodeID) XattrQuery {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if l := c.usable(ino); l != nil && l.recall == nil && l.unchangedSince(began) {
+	l := c.usable(ino)
+	unlisted := l != nil && c.quiet(l) && l.hasAttr && !l.attr.Plain && l.xattrs == nil
+	return XattrQuery{c, Ticket(c.clock), ino, unlisted && !ino.InSnapshot()}
+}
+
+// PutAbsent caches the master's reply that an extended attribute does not exist.
+func (q XattrQuery) PutAbsent(name string) {
+	c := q.c
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if l := c.usable(q.ino); l != nil && l.recall == nil && l.unchangedSince(q.began) {
 		l.absent |= maskOf(name)
+	}
+}
+
+// PutList caches a listing. One that is of no use leaves an empty map, which ends ShouldList.
+func (q XattrQuery) PutList(reply *pb.ListXattrReply) {
+	c, all := q.c, xattrs{}
+	for i, name := range reply.Names {
+		if i >= len(reply.Values) || string(name) == proto.CapabilityXattr || !all.fits(string(name), reply.Values[i]) {
+			all = xattrs{}
+			break
+		}
+		all[string(name)] = reply.Values[i]
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if l := c.usable(q.ino); l != nil && c.quiet(l) && l.unchangedSince(q.began) && len(l.xattrs) == 0 {
+		l.xattrs = all
 	}
 }
 
@@ -118,20 +161,14 @@ func (c *Cache) SetXattr(cred fstypes.Cred, ino proto.InodeID, name string, valu
 	defer ticket.Done()
 	value = bytes.Clone(value)
 	switch name {
-	case proto.CapabilityXattr, acl.DefaultXattr:
+	case proto.CapabilityXattr:
 		return Applied{}, false
-	case acl.AccessXattr: // a minimal ACL only sets the mode; cp -p sets one on every file
-		list, _ := acl.Parse(value)
-		if !list.Minimal() || l.attr.Mode&posix.SetGID != 0 {
+	case acl.AccessXattr, acl.DefaultXattr:
+		if !l.setACL(unprivileged(cred), name, value) {
 			return Applied{}, false
 		}
-		who := unprivileged(cred)
-		l.attr.Mode = who.ChmodByACL(inodeOf(&l.attr), list.Mode())
 	default:
-		if l.xattrs == nil {
-			l.xattrs = xattrs{}
-		}
-		l.xattrs[name] = value
+		l.xattrs.set(name, value)
 	}
 	return c.queueXattr(pb.ChangeBehind_SET_XATTR, cred, l, name, value), true
 }
