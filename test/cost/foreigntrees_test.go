@@ -30,6 +30,10 @@ type visitor func(dir proto.InodeID, name string, attr client.Attr) error
 
 // walkTree makes the calls of a mount under fts(3), and visits a directory after its entries.
 func walkTree(t *testing.T, c *client.Client, dir proto.InodeID, visit visitor) {
+	walkInOrder(t, c, dir, onlyStat, visit)
+}
+
+func walkInOrder(t *testing.T, c *client.Client, dir proto.InodeID, pre, post visitor) {
 	var entries []client.DirEntry
 	for cookie := uint64(0); ; cookie = entries[len(entries)-1].Cookie {
 		page, err := c.ReadDir(t.Context(), root, dir, cookie, client.KnownAttrs)
@@ -40,10 +44,11 @@ func walkTree(t *testing.T, c *client.Client, dir proto.InodeID, visit visitor) 
 	}
 	for _, e := range entries {
 		attr, err := c.Lookup(t.Context(), root, dir, e.Name)
-		if expect.NoError(t, err); attr.IsDir() {
-			walkTree(t, c, attr.Inode, visit)
+		expect.NoError(t, err)
+		if expect.NoError(t, pre(dir, e.Name, attr)); attr.IsDir() {
+			walkInOrder(t, c, attr.Inode, pre, post)
 		}
-		expect.NoError(t, visit(dir, e.Name, attr))
+		expect.NoError(t, post(dir, e.Name, attr))
 	}
 }
 
@@ -82,6 +87,14 @@ func TestCostOfAnotherClientsTree(t *testing.T) {
 				})
 				time.Sleep(2 * time.Second)
 			}
+		})
+		each("chmod", func(c *cluster, _, b *client.Client, dir proto.InodeID, entries int) {
+			chmod := func(_ proto.InodeID, _ string, attr client.Attr) error {
+				_, err := b.SetAttr(c.t.Context(), root, attr.Inode, client.SetAttr{Mode: new(uint32(0o775))})
+				return err
+			}
+			limit := counts{"Lookup": 10, "ReadDir": 25, "SetAttr": 6, operations: entries, messages: 25}
+			c.costs("chmod -R", limit, func() { walkInOrder(c.t, b, dir, chmod, onlyStat) })
 		})
 		each("rm", func(c *cluster, _, b *client.Client, dir proto.InodeID, entries int) {
 			limit := counts{"Lookup": 10, "ReadDir": 30, "GetAttr": 1, "Acquire": 3, "Unlink": 8, "Rmdir": 3, operations: entries, messages: 35}

@@ -30,7 +30,10 @@ func (c *Cache) SetAttr(cred fstypes.Cred, ino proto.InodeID, set fstypes.SetAtt
 	}
 	now := c.timestamp(l)
 	op := newOp(pb.ChangeBehind_SET_ATTR, cred, ino, now)
-	c.touch(l, now)
+	list := l.currentListing()
+	if c.touch(l, now); list != nil { // the entries stay, and chmod -R lists them next
+		list.since = l.since
+	}
 	if set.Mode != nil {
 		op.Set, op.Mode = op.Set|proto.BehindMode, *set.Mode
 		l.attr.Mode = l.attr.Mode&posix.TypeMask | *set.Mode&posix.PermMask
