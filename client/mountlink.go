@@ -32,3 +32,9 @@ func (l MountLink) FailClosed(ino proto.InodeID, err error) { l.Client.files.Fai
 
 // FailedCloses counts the files that have recently had one.
 func (l MountLink) FailedCloses() uint32 { return l.Client.files.FailedCloses() }
+
+// LateErrors waits for the pending closes, and returns the errors that no sync has reported yet.
+func (l MountLink) LateErrors(ctx context.Context) (map[proto.InodeID]error, error) {
+	err := l.Client.files.AwaitCloses(ctx)
+	return l.Client.queue.AllLostData(), err
+}

@@ -87,7 +87,8 @@ func (s *fileSystem) FsyncDir(cancel <-chan struct{}, in *fuse.FsyncIn) fuse.Sta
 	ctx := s.begin(cancel, &in.InHeader)
 	defer ctx.end()
 	if in.NodeId != fuse.FUSE_ROOT_ID {
-		return s.status(s.backend.SyncDir(ctx, s.inode(in.NodeId)))
+		inside := func(node uint64) bool { return s.caches.DirectoryOf(node) == in.NodeId }
+		return s.status(cmp.Or(s.backend.SyncDir(ctx, s.inode(in.NodeId)), s.lateError(ctx, inside)))
 	}
 	return s.status(s.sync(ctx))
 }

@@ -11,7 +11,6 @@ import (
 	"github.com/hanwen/go-fuse/v2/fuse"
 	"golang.org/x/sys/unix"
 
-	"github.com/distrifs/distrifs/client"
 	"github.com/distrifs/distrifs/fusefs/internal/backend"
 	"github.com/distrifs/distrifs/fusefs/internal/coherence"
 	"github.com/distrifs/distrifs/fusefs/internal/limit"
@@ -226,14 +225,6 @@ func (s *fileSystem) Flush(cancel <-chan struct{}, in *fuse.FlushIn) fuse.Status
 		}
 		return errBroken // for exit or execve, which ignore it
 	})
-}
-
-// flush saves a file for a close(2). With async-close, the handle keeps its mark and RELEASE waits.
-func (s *fileSystem) flush(ctx *call, h *fileHandle, process uint64) error {
-	if s.asyncClose && (client.MountLink{}).StartFlush(h.clientFile()) {
-		return nil
-	}
-	return s.marker.saving(h, func() error { return h.file.FlushFor(ctx, process) })
 }
 
 // Fsync implements fuse.RawFileSystem.

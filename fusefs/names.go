@@ -141,6 +141,13 @@ func (s *fileSystem) Rename(cancel <-chan struct{}, in *fuse.RenameIn, name, new
 	ctx := s.begin(cancel, &in.InHeader)
 	defer ctx.end()
 	from, to := s.entry(in.NodeId, name), s.entry(in.Newdir, newName)
+	err := s.beforeMove(ctx, from)
+	if err == nil && in.Flags == unix.RENAME_EXCHANGE {
+		err = s.beforeMove(ctx, to)
+	}
+	if err != nil {
+		return s.status(err)
+	}
 	defer s.caches.BeginRename(&ctx.req, from, to)()
 	moved, err := s.backend.Rename(ctx, s.backend.Cred(&in.Caller, 0), from.Dir, name, to.Dir, newName, in.Flags)
 	if err == nil {

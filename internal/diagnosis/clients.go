@@ -65,7 +65,7 @@ func (j *judge) failedCloses() {
 	if mounts := filter(j.Sessions, func(s *pb.SessionStatus) bool { return s.FailedCloses > 0 }); len(mounts) > 0 {
 		j.add(Warning, "failed_closes", listed(mounts, "mount has lost data of closed files", "mounts have lost data of closed files",
 			func(s *pb.SessionStatus) string { return fmt.Sprintf("%s (%d)", ClientHost(s.Client), s.FailedCloses) }),
-			"The mount's log has the inodes and the cause; write those files again. The warning ends an hour after the last loss.")
+			"The mount's log has the inodes and the cause; write those files again. The warning lasts for an hour, or until the mount ends.")
 	}
 }
 

@@ -111,6 +111,8 @@ func (j *judge) headline(worst Severity) string {
 		return "Your data can be read, but writes are failing."
 	case j.has("policy_unwritable"):
 		return "Your data can be read, but some writes are failing."
+	case j.has("failed_closes"):
+		return "Your data can be read, but some recent writes were lost."
 	case j.has("under_replicated"):
 		if j.Chunks.GetCoding().GetDegraded() > 0 {
 			return "Your data is available, but some of it has too few replicas or shards."

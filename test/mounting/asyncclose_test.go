@@ -54,3 +54,21 @@ func TestAsyncClose(t *testing.T) {
 		t.Errorf("the log lacks the loss:\n%s", s.a.Output())
 	}
 }
+
+func TestLateErrorKeepsItsDirectoryFromBeingPublished(t *testing.T) {
+	cluster.NeedsLeases(t)
+	s := newScene(t, "-o", "async-close,io-timeout=5s")
+	path := func(name string) string { return filepath.Join(s.a.Path, name) }
+	s.must(errors.Join(os.MkdirAll(path("build/sub"), 0o755), os.Mkdir(path("other"), 0o755)))
+	f := s.open(s.a, "build/sub/f", unix.O_WRONLY|unix.O_CREAT)
+	for _, p := range s.Chunkservers {
+		p.Stop()
+	}
+	s.write(f, 0, "lost")
+	s.must(f.Close())
+	s.fails("rename of a directory above it", os.Rename(path("build"), path("release")), unix.EIO)
+	s.fails("fsync of its directory", s.open(s.a, "build/sub", unix.O_RDONLY).Sync(), unix.EIO)
+	s.must(errors.Join(s.open(s.a, "other", unix.O_RDONLY).Sync(), os.Rename(path("other"), path("moved"))))
+	s.must(errors.Join(os.Remove(path("build/sub/f")), os.Rename(path("build"), path("release"))))
+	s.fails("a sync of the mount", s.open(s.a, ".", unix.O_RDONLY).Sync(), unix.EIO)
+}

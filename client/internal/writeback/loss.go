@@ -155,6 +155,19 @@ func (q *Queue) LostData(file proto.InodeID) error {
 	return nil
 }
 
+// AllLostData is LostData for all inodes.
+func (q *Queue) AllLostData() map[proto.InodeID]error {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	all := map[proto.InodeID]error{}
+	for ino, l := range q.failed {
+		if l.data {
+			all[ino] = l.err
+		}
+	}
+	return all
+}
+
 // TakeLostData is LostData, and forgets the error.
 func (q *Queue) TakeLostData(file proto.InodeID) error {
 	q.mu.Lock()

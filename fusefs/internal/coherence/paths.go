@@ -37,6 +37,18 @@ func (s *Tracker) PathOf(node uint64) (top proto.InodeID, below string) {
 	return s.Inode(node), below
 }
 
+// MayBeBelow reports whether the last known path of a node passes through a directory, or is incomplete.
+func (s *Tracker) MayBeBelow(node, dir uint64) bool {
+	s.nodes.mu.Lock()
+	defer s.nodes.mu.Unlock()
+	for range maxDepth {
+		if at, _ := s.nodes.lastName(node); at.Dir != 0 && node != dir {
+			node = s.Node(at.Dir)
+		}
+	}
+	return node != fuse.FUSE_ROOT_ID
+}
+
 // DirectoryOf returns the last known directory of a file, and any other node itself.
 func (s *Tracker) DirectoryOf(node uint64) uint64 {
 	s.nodes.mu.Lock()
