@@ -189,11 +189,6 @@ func (s *fileSystem) StatFs(cancel <-chan struct{}, in *fuse.InHeader, out *fuse
 	if s.threads.IsUmount(in.Pid) {
 		return fuse.EAGAIN // see umount.go
 	}
-	// The kernel supplies the type. The free space would wait until the files just removed are freed.
-	if s.threads.WantsOnlyFSType(in.Pid) {
-		*out = fuse.StatfsOut{Bsize: statfsBlock, Frsize: statfsBlock, NameLen: maxName}
-		return fuse.OK
-	}
 	stat, err := s.backend.StatFSAt(ctx, s.inode(in.NodeId))
 	if err != nil {
 		return s.status(err)

@@ -80,7 +80,6 @@ type settings struct {
 type threads interface {
 	coherence.Threads
 	IsUmount(thread uint32) bool
-	WantsOnlyFSType(thread uint32) bool
 	Status(thread uint32) (procfs.Status, error)
 	Dying(thread uint32) bool
 	InPathCall(thread uint32) bool

@@ -165,15 +165,3 @@ func TestAnotherMountsTreeTakesFewCalls(t *testing.T) {
 		c.shellCosts(files/2, b.Path, fmt.Sprintf("%s %[1]s/{1..%d}/{0..9}", command, dirs))
 	}
 }
-
-// fts(3) asks for the type of the filesystem, and StatFS would wait until the removed files are freed.
-func TestRemovingATreeDoesNotAskForFreeSpace(t *testing.T) {
-	t.Parallel()
-	c := startMeteredMaster(t)
-	m := c.Mount()
-	before := c.served()["StatFS"]
-	c.Shell(m.Path, "mkdir -p d/e/f; touch d/e/f/g; rm -r d; stat -f .")
-	if calls := c.served()["StatFS"] - before; calls != 1 {
-		t.Errorf("%d calls of StatFS, want only that of stat -f", calls)
-	}
-}

@@ -51,30 +51,17 @@ func (t Threads) InChown(thread uint32) bool { return t.calls.inOneOf(thread, ch
 func (t Threads) InRead(thread uint32) bool { return t.calls.inOneOf(thread, readCalls...) }
 
 // IsUmount reports whether the thread runs umount(8).
-func (t Threads) IsUmount(thread uint32) bool { return t.command(thread) == "umount" }
-
-// WantsOnlyFSType reports whether a statfs comes from gnulib's fts(3), which reads only f_type, in a
-// tool that has no other use for the call.
-func (t Threads) WantsOnlyFSType(thread uint32) bool {
-	switch t.command(thread) {
-	case "rm", "du", "find", "chown", "chgrp", "chmod":
-		return t.calls.inOneOf(thread, unix.SYS_FSTATFS)
-	}
-	return false
-}
-
-// command returns the name of a thread's program, or "".
-func (t Threads) command(thread uint32) string {
+func (t Threads) IsUmount(thread uint32) bool {
 	if !t.Visible(thread) {
-		return ""
+		return false
 	}
 	// Each statfs asks this, and os.ReadFile would make twice the system calls.
 	fd, err := unix.Open("/proc/"+strconv.FormatUint(uint64(thread), 10)+"/comm", unix.O_RDONLY|unix.O_CLOEXEC, 0)
 	if err != nil {
-		return ""
+		return false
 	}
 	defer unix.Close(fd)
 	var name [16]byte
-	n, _ := unix.Read(fd, name[:])
-	return string(name[:max(n-1, 0)]) // without the newline
+	n, err := unix.Read(fd, name[:])
+	return err == nil && string(name[:n]) == "umount\n"
 }
