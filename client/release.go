@@ -91,15 +91,15 @@ func (c *Client) releaseAll(ctx context.Context) {
 // yieldToWriteBack waits briefly for the write-back queue to empty, because an RPC would force its
 // syncs early. It returns at once with a request from releaseNow.
 func (c *Client) yieldToWriteBack() (done chan struct{}) {
-	const maxYields = 12
-	for range maxYields {
+	const poll = releaseDelay / 3
+	for range 3 * maxDelays {
 		if _, empty := c.queue.Sequence(); empty {
 			break
 		}
 		select {
 		case done = <-c.releaseNow:
 			return done
-		case <-time.After(releaseDelay):
+		case <-time.After(poll):
 		case <-c.background.Done():
 		}
 	}
