@@ -97,9 +97,6 @@ func (s *fileSystem) created(ctx *call, f backend.File, flags uint32, at backend
 	attr := f.Attr()
 	s.noteNoXattrs(ctx, &attr)
 	s.fillEntry(ctx, &out.EntryOut, coherence.FromCreate, at, &attr)
-	if flags&unix.O_ACCMODE == unix.O_WRONLY {
-		out.Attr.Blksize = maxWrite // cp sizes its buffer by the new file
-	}
 	caches := s.caches.Create(&ctx.req, out.NodeId, f, flags, at.Dir != 0)
 	s.fillOpen(ctx, &out.OpenOut, &fileHandle{file: f, node: out.NodeId, flags: flags, caches: caches})
 }
