@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"os"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/distrifs/distrifs/client/clienttest"
@@ -23,7 +24,10 @@ func TestChildsCloseDoesNotHideAWriteError(t *testing.T) { // L10
 	must(t, f.FlushFor(t.Context(), writer))
 }
 
-func TestLateErrorsOfAsynchronousCloses(t *testing.T) {
+// In real time, the periodic commit could save some files before their close.
+func TestLateErrorsOfAsynchronousCloses(t *testing.T) { synctest.Test(t, testLateErrors) }
+
+func testLateErrors(t *testing.T) {
 	cluster := clienttest.New(t, clienttest.Options{LeaseTime: time.Minute})
 	ctx, c := t.Context(), connect(t, cluster)
 	link, held := MountLink{c}, make(chan struct{})
