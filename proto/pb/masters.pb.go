@@ -30,6 +30,7 @@ type WatchMastersRequest struct {
 	Cluster       string                 `protobuf:"bytes,2,opt,name=cluster,proto3" json:"cluster,omitempty"` // empty until it has joined one
 	Node          uint32                 `protobuf:"varint,3,opt,name=node,proto3" json:"node,omitempty"`
 	Restored      uint64                 `protobuf:"varint,4,opt,name=restored,proto3" json:"restored,omitempty"` // the epoch of the last restore that it has taken part in; 0: none
+	Address       string                 `protobuf:"bytes,5,opt,name=address,proto3" json:"address,omitempty"`    // that it advertises; see ListMastersRequest.resolve
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -90,6 +91,13 @@ func (x *WatchMastersRequest) GetRestored() uint64 {
 		return x.Restored
 	}
 	return 0
+}
+
+func (x *WatchMastersRequest) GetAddress() string {
+	if x != nil {
+		return x.Address
+	}
+	return ""
 }
 
 type MasterView struct {
@@ -187,6 +195,7 @@ func (x *MasterView) GetLeader() string {
 
 type ListMastersRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
+	Resolve       string                 `protobuf:"bytes,1,opt,name=resolve,proto3" json:"resolve,omitempty"` // a server's host name for which the caller's resolver has no answer
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -221,11 +230,19 @@ func (*ListMastersRequest) Descriptor() ([]byte, []int) {
 	return file_masters_proto_rawDescGZIP(), []int{2}
 }
 
+func (x *ListMastersRequest) GetResolve() string {
+	if x != nil {
+		return x.Resolve
+	}
+	return ""
+}
+
 type ListMastersReply struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Cluster       string                 `protobuf:"bytes,1,opt,name=cluster,proto3" json:"cluster,omitempty"`
 	Masters       []*MasterStatus        `protobuf:"bytes,2,rep,name=masters,proto3" json:"masters,omitempty"`
 	NoLeader      string                 `protobuf:"bytes,3,opt,name=no_leader,json=noLeader,proto3" json:"no_leader,omitempty"` // why this member knows no leader; empty: it knows one
+	Resolved      []string               `protobuf:"bytes,4,rep,name=resolved,proto3" json:"resolved,omitempty"`                 // the IP addresses that this member last found for that name
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -279,6 +296,13 @@ func (x *ListMastersReply) GetNoLeader() string {
 		return x.NoLeader
 	}
 	return ""
+}
+
+func (x *ListMastersReply) GetResolved() []string {
+	if x != nil {
+		return x.Resolved
+	}
+	return nil
 }
 
 type JoinMasterRequest struct {
@@ -1013,12 +1037,13 @@ var File_masters_proto protoreflect.FileDescriptor
 
 const file_masters_proto_rawDesc = "" +
 	"\n" +
-	"\rmasters.proto\x12\bdistrifs\x1a\fmaster.proto\"\x81\x01\n" +
+	"\rmasters.proto\x12\bdistrifs\x1a\fmaster.proto\"\x9b\x01\n" +
 	"\x13WatchMastersRequest\x12 \n" +
 	"\vchunkserver\x18\x01 \x01(\bR\vchunkserver\x12\x18\n" +
 	"\acluster\x18\x02 \x01(\tR\acluster\x12\x12\n" +
 	"\x04node\x18\x03 \x01(\rR\x04node\x12\x1a\n" +
-	"\brestored\x18\x04 \x01(\x04R\brestored\"\xbe\x01\n" +
+	"\brestored\x18\x04 \x01(\x04R\brestored\x12\x18\n" +
+	"\aaddress\x18\x05 \x01(\tR\aaddress\"\xbe\x01\n" +
 	"\n" +
 	"MasterView\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\tR\acluster\x12\x18\n" +
@@ -1027,12 +1052,14 @@ const file_masters_proto_rawDesc = "" +
 	"\taddresses\x18\x04 \x03(\tR\taddresses\x12\x18\n" +
 	"\aaddress\x18\x05 \x01(\tR\aaddress\x12\x16\n" +
 	"\x06reason\x18\x06 \x01(\tR\x06reason\x12\x16\n" +
-	"\x06leader\x18\a \x01(\tR\x06leader\"\x14\n" +
-	"\x12ListMastersRequest\"{\n" +
+	"\x06leader\x18\a \x01(\tR\x06leader\".\n" +
+	"\x12ListMastersRequest\x12\x18\n" +
+	"\aresolve\x18\x01 \x01(\tR\aresolve\"\x97\x01\n" +
 	"\x10ListMastersReply\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\tR\acluster\x120\n" +
 	"\amasters\x18\x02 \x03(\v2\x16.distrifs.MasterStatusR\amasters\x12\x1b\n" +
-	"\tno_leader\x18\x03 \x01(\tR\bnoLeader\"\xe9\x01\n" +
+	"\tno_leader\x18\x03 \x01(\tR\bnoLeader\x12\x1a\n" +
+	"\bresolved\x18\x04 \x03(\tR\bresolved\"\xe9\x01\n" +
 	"\x11JoinMasterRequest\x12\x16\n" +
 	"\x06member\x18\x01 \x01(\x06R\x06member\x12\x18\n" +
 	"\aaddress\x18\x02 \x01(\tR\aaddress\x12\x16\n" +
