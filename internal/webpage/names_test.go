@@ -94,7 +94,7 @@ var public = strings.Fields(`
 	NodeStatus.Address NodeStatus.Version NodeStatus.Rack NodeStatus.Host NodeStatus.Labels NodeProcess.RefusedReload
 	DiskStatus.Path DiskStatus.Fault DiskStatus.Filesystem RefusedNode.Address RefusedNode.Reason
 	MasterStatus.Address MasterStatus.Role MasterStatus.Fault MasterStatus.Version MasterStatus.WebAddress MasterStatus.CheckpointFault
-	BackupStatus.Dir BackupStatus.File BackupStatus.Fault RestoreStatus.Pending RepairStatus.PauseReason TableFill.Table
+	BackupStatus.Dir BackupStatus.File BackupStatus.Fault RestoreStatus.Pending RepairStatus.PauseReason RepairStatus.Stalled TableFill.Table
 	SecurityStatus.Mode SessionStatus.Identity Mirror.PeerCluster Mirror.SourceUuid
 	Policy.Label Policy.ColdLabel PolicyStatus.Unplaceable PolicyInUse.Unplaceable TierStatus.Label TierStatus.Unavailable
 	Snapshot.Rule SnapshotSchedule.At SnapshotSchedule.Zone

@@ -8268,6 +8268,7 @@ type RepairStatus struct {
 	Moving         uint64                 `protobuf:"varint,9,opt,name=moving,proto3" json:"moving,omitempty"`                                         // of the waiting ones: those that move, and lack nothing
 	Paused         uint64                 `protobuf:"varint,20,opt,name=paused,proto3" json:"paused,omitempty"`                                        // further chunks, whose copies would take the space kept for writers
 	PauseReason    string                 `protobuf:"bytes,21,opt,name=pause_reason,json=pauseReason,proto3" json:"pause_reason,omitempty"`            // which work, and on which chunkservers
+	Stalled        string                 `protobuf:"bytes,22,opt,name=stalled,proto3" json:"stalled,omitempty"`                                       // why the other work makes no progress; empty: it does, or there is none
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -8375,6 +8376,13 @@ func (x *RepairStatus) GetPaused() uint64 {
 func (x *RepairStatus) GetPauseReason() string {
 	if x != nil {
 		return x.PauseReason
+	}
+	return ""
+}
+
+func (x *RepairStatus) GetStalled() string {
+	if x != nil {
+		return x.Stalled
 	}
 	return ""
 }
@@ -11047,7 +11055,7 @@ const file_master_proto_rawDesc = "" +
 	"\awaiting\x18\x03 \x03(\rR\awaiting\"?\n" +
 	"\vRefusedNode\x12\x18\n" +
 	"\aaddress\x18\x01 \x01(\tR\aaddress\x12\x16\n" +
-	"\x06reason\x18\x02 \x01(\tR\x06reason\"\xcb\x02\n" +
+	"\x06reason\x18\x02 \x01(\tR\x06reason\"\xe5\x02\n" +
 	"\fRepairStatus\x12\x18\n" +
 	"\awaiting\x18\x01 \x01(\x04R\awaiting\x12\x16\n" +
 	"\x06active\x18\x02 \x01(\x04R\x06active\x12\x1d\n" +
@@ -11060,7 +11068,8 @@ const file_master_proto_rawDesc = "" +
 	"\brepaired\x18\b \x01(\x04R\brepaired\x12\x16\n" +
 	"\x06moving\x18\t \x01(\x04R\x06moving\x12\x16\n" +
 	"\x06paused\x18\x14 \x01(\x04R\x06paused\x12!\n" +
-	"\fpause_reason\x18\x15 \x01(\tR\vpauseReason\"\xee\x04\n" +
+	"\fpause_reason\x18\x15 \x01(\tR\vpauseReason\x12\x18\n" +
+	"\astalled\x18\x16 \x01(\tR\astalled\"\xee\x04\n" +
 	"\n" +
 	"NodeStatus\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\rR\x04node\x12\x18\n" +
