@@ -19,6 +19,7 @@ import (
 	"github.com/distrifs/distrifs/chunk/internal/transfer"
 	"github.com/distrifs/distrifs/internal/auth"
 	"github.com/distrifs/distrifs/internal/dataauth"
+	"github.com/distrifs/distrifs/internal/dial"
 	"github.com/distrifs/distrifs/internal/disk"
 	"github.com/distrifs/distrifs/internal/samehost"
 	"github.com/distrifs/distrifs/internal/syncx"
@@ -106,7 +107,7 @@ func Open(c Config) (*Server, error) {
 	var borrow transfer.ShortCircuiter
 	dialer := dataauth.Dialer{Source: source, Network: c.Dial}
 	if c.Dial == nil {
-		borrow, c.Dial = transfer.NewShortCircuiter(dialer), dataauth.TCP
+		borrow, c.Dial = transfer.NewShortCircuiter(dialer), dial.TCP
 	}
 	st, err := store.Open(store.Options{Dirs: c.Dirs, FS: c.FS, Logger: c.Logger, Boot: c.Boot, OpenChunks: c.OpenChunks, TableBytes: c.TableBytes, Together: c.Together})
 	if err != nil {
@@ -140,6 +141,7 @@ func (s *Server) Serve(listener net.Listener) error {
 		Master: s.config.Master, Address: address, Version: s.config.Version, Site: s.config.Site, Dial: s.config.Dial,
 		Network: transfer.Network{Peers: s.client, Writer: s.client, ShortCircuit: s.shortCircuit, TrackWrites: s.plane.TrackWrites},
 		Forget:  s.plane.Forget, Probe: s.probe, Process: s.process, Log: s.config.Logger,
+		UsesResolver: s.shortCircuit != nil,
 	})
 	s.startVolumes()
 	var run []func()

@@ -112,6 +112,9 @@ func build(master string, opts Options, welcomed func(*pb.Welcome)) (*Client, er
 	if err != nil {
 		return nil, &proto.Error{Kind: proto.Invalid, Op: "connect to master", Subject: master, Err: err}
 	}
+	if opts.Dial == nil {
+		conn.BackResolver()
+	}
 	return newClient(opts, conn, welcomed), nil
 }
 

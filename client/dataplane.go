@@ -4,6 +4,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/distrifs/distrifs/internal/dataauth"
+	"github.com/distrifs/distrifs/internal/dial"
 	"github.com/distrifs/distrifs/pipeline"
 	"github.com/distrifs/distrifs/pipeline/loan"
 	"github.com/distrifs/distrifs/proto"
@@ -15,7 +16,7 @@ func (o *Options) shortCircuits() bool { return o.Dial == nil && !o.NoShortCircu
 func (o *Options) dialer() dataauth.Dialer {
 	d := dataauth.Dialer{Source: o.source, Network: o.Dial}
 	if o.Dial == nil && o.NoShortCircuit {
-		d.Network = dataauth.TCP
+		d.Network = dial.TCP
 	}
 	return d
 }

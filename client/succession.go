@@ -14,6 +14,7 @@ import (
 	"github.com/distrifs/distrifs/client/internal/wire"
 	"github.com/distrifs/distrifs/client/internal/writeback"
 	"github.com/distrifs/distrifs/internal/auth"
+	"github.com/distrifs/distrifs/internal/dial"
 	"github.com/distrifs/distrifs/internal/leader"
 	"github.com/distrifs/distrifs/internal/succession"
 	"github.com/distrifs/distrifs/proto"
@@ -48,6 +49,7 @@ func NewSuccession(master string, opts Options, store *succession.Store) (*Succe
 		return nil, err
 	}
 	contact := s.session.Contact
+	dial.Names.Inherit(contact.Hosts)
 	if contact.CredentialsKnown {
 		opts.previous = &auth.Saved{Path: contact.CredentialsPath, Text: contact.Credentials}
 	}
@@ -86,7 +88,9 @@ func (s *Succession) Client() *Client { return s.c }
 
 func (s *Succession) welcomed(w *pb.Welcome) {
 	s.c.queue.SetSession(w.Session)
+	hosts := dial.Names.Answers(s.c.conn.Addresses())
 	s.record(func() {
+		s.session.Contact.Hosts = hosts
 		s.session.Welcome, _ = protobuf.Marshal(w) // it was just decoded
 		s.session.Nonce, s.session.Complete = rand.Uint64(), true
 	})

@@ -60,6 +60,8 @@ type Master struct {
 	logins   webpage.Logins
 	page     atomic.Pointer[servedPage] // nil: there is none
 
+	usesResolver bool // Config.Dial is the default
+
 	tasks    *syncx.Group    // canceled when Close has handed over
 	failed   context.Context // its cause is why the master cannot continue
 	fail     context.CancelCauseFunc
@@ -86,6 +88,7 @@ func Open(cfg Config) (*Master, error) { return OpenContext(context.Background()
 // OpenContext is Open, except that waiting to join a group ends with ctx and returns its cause. The
 // context has no effect on recovery or on the running master.
 func OpenContext(ctx context.Context, cfg Config) (*Master, error) {
+	usesResolver := cfg.Dial == nil
 	if err := cfg.setDefaults(); err != nil {
 		return nil, err
 	}
@@ -102,7 +105,7 @@ func OpenContext(ctx context.Context, cfg Config) (*Master, error) {
 	}
 	m := &Master{cfg: cfg, source: source, metrics: newInstruments(cfg.Metrics), tasks: syncx.NewGroup(), termChanged: make(chan struct{})}
 	cfg.Logger = m.events.Logger(cfg.Logger)
-	m.cfg.Logger = cfg.Logger
+	m.cfg.Logger, m.usesResolver = cfg.Logger, usesResolver
 	m.failed, m.fail = context.WithCancelCause(context.Background())
 	m.store, err = store.Open(wal.Options{
 		FS: cfg.FS, Dir: cfg.Dir, Logger: cfg.Logger, Stopping: m.tasks.Done(), Version: cfg.Version, Renumber: cfg.Renumber,

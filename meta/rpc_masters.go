@@ -7,6 +7,7 @@ import (
 	"google.golang.org/grpc"
 	protobuf "google.golang.org/protobuf/proto"
 
+	"github.com/distrifs/distrifs/internal/dial"
 	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/meta/internal/membership"
 	"github.com/distrifs/distrifs/meta/internal/wire"
@@ -29,6 +30,9 @@ func (s mastersServer) Watch(req *pb.WatchMastersRequest, stream grpc.ServerStre
 	m := s.master
 	watcher := m.watcherOf(stream.Context(), req)
 	defer m.watchers.Add(watcher)()
+	if watcher.Chunkserver && m.usesResolver {
+		dial.Names.Prefetch(req.Address) // for List, in case DNS fails later
+	}
 	if watcher.Restored != 0 {
 		m.checkWitnesses()
 	}
@@ -65,9 +69,10 @@ func (s mastersServer) Watch(req *pb.WatchMastersRequest, stream grpc.ServerStre
 }
 
 // List describes the members.
-func (s mastersServer) List(context.Context, *pb.ListMastersRequest) (*pb.ListMastersReply, error) {
+func (s mastersServer) List(_ context.Context, req *pb.ListMastersRequest) (*pb.ListMastersReply, error) {
 	view := s.master.node.View()
 	reply := &pb.ListMastersReply{Cluster: s.master.cluster.String(), Masters: membership.Status(view, s.master.ownAddress())}
+	reply.Resolved = dial.Names.Known(req.GetResolve())
 	if view.Leader == 0 {
 		reply.NoLeader = view.WhyNotServing()
 	}

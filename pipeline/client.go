@@ -12,6 +12,7 @@ import (
 	"github.com/google/uuid"
 	"golang.org/x/sync/errgroup"
 
+	"github.com/distrifs/distrifs/internal/dial"
 	"github.com/distrifs/distrifs/internal/lazyctx"
 	"github.com/distrifs/distrifs/proto"
 )
@@ -85,10 +86,7 @@ type ClientOptions struct {
 
 func (o ClientOptions) withDefaults() ClientOptions {
 	if o.Dial == nil {
-		var dialer net.Dialer
-		o.Dial = func(ctx context.Context, address string) (net.Conn, error) {
-			return dialer.DialContext(ctx, "tcp", address)
-		}
+		o.Dial = dial.TCP
 	}
 	setDefault(&o.DialTimeout, 2*time.Second)
 	setDefault(&o.ProgressTimeout, 1500*time.Millisecond)

@@ -9,6 +9,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials"
 
+	"github.com/distrifs/distrifs/internal/dial"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
@@ -122,12 +123,11 @@ func (s *Source) usePlaintext(address string) bool {
 }
 
 // callEnrollment makes one call on a connection of its own.
-func callEnrollment(ctx context.Context, address string, dial DialFunc, timeout time.Duration, t transport, call func(context.Context, pb.EnrollmentClient) error) error {
-	options := []grpc.DialOption{grpc.WithTransportCredentials(t), grpc.WithNoProxy()}
-	if dial != nil {
-		options = append(options, grpc.WithContextDialer(dial))
+func callEnrollment(ctx context.Context, address string, connect DialFunc, timeout time.Duration, t transport, call func(context.Context, pb.EnrollmentClient) error) error {
+	if connect == nil {
+		connect = dial.TCP
 	}
-	conn, err := grpc.NewClient("passthrough:///"+address, options...)
+	conn, err := grpc.NewClient("passthrough:///"+address, grpc.WithTransportCredentials(t), grpc.WithNoProxy(), grpc.WithContextDialer(connect))
 	if err != nil {
 		return err
 	}

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/distrifs/distrifs/internal/backoff"
+	"github.com/distrifs/distrifs/internal/dial"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
@@ -84,6 +85,9 @@ func saveNew(path string, key ed25519.PrivateKey, certificate *pb.Certificate) (
 
 // enroll asks the masters in turn, and the leader that one of them names, until there is a verdict.
 func (o *JoinOptions) enroll(ctx context.Context, req *pb.EnrollRequest) (*pb.Certificate, error) {
+	if o.Dial == nil {
+		dial.Names.Await(ctx, o.Masters)
+	}
 	limited, cancel := context.WithTimeout(ctx, joinTimeout)
 	defer cancel()
 	var last error = proto.E(proto.Invalid, "", "", "no master address")

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/distrifs/distrifs/internal/auth"
+	"github.com/distrifs/distrifs/internal/dial"
 	"github.com/distrifs/distrifs/internal/samehost"
 	"github.com/distrifs/distrifs/proto/pb"
 )
@@ -28,11 +29,6 @@ func (d Dialer) credentials() *auth.Credentials {
 	return d.Source.Credentials()
 }
 
-// TCP is a Network without unix sockets.
-func TCP(ctx context.Context, address string) (net.Conn, error) {
-	return new(net.Dialer).DialContext(ctx, "tcp", address)
-}
-
 // mayFallBack reports whether this is a chunkserver whose peers may not have joined yet.
 func (d Dialer) mayFallBack() bool {
 	return d.credentials().Peer.Role == auth.RoleChunkserver && d.Source.Phase() == pb.SecurityPhase_PHASE_SERVERS
@@ -42,7 +38,7 @@ func (d Dialer) mayFallBack() bool {
 func (d Dialer) Data(ctx context.Context, address string) (net.Conn, error) {
 	network, plaintext := d.Network, d.Network
 	if network == nil {
-		network, plaintext = TCP, samehost.Dial
+		network, plaintext = dial.TCP, samehost.Dial
 	}
 	if d.credentials() == nil {
 		return plaintext(ctx, address)

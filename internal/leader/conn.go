@@ -16,6 +16,7 @@ import (
 
 	"github.com/distrifs/distrifs/internal/backoff"
 	"github.com/distrifs/distrifs/internal/callstream"
+	"github.com/distrifs/distrifs/internal/dial"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
@@ -64,7 +65,7 @@ type route struct {
 }
 
 // Dial returns a connection to the masters in a comma-separated list. It does not wait for them.
-// The options apply to the connection to each member, whose name is left to the dialer to resolve.
+// The options apply to the connection to each member, and may replace dial.TCP.
 func Dial(addresses string, opts ...grpc.DialOption) (*Conn, error) {
 	return DialAs(&pb.WatchMastersRequest{}, addresses, opts...)
 }
@@ -80,7 +81,7 @@ func DialAs(self *pb.WatchMastersRequest, addresses string, opts ...grpc.DialOpt
 		return nil, err
 	}
 	c := &Conn{given: strings.Join(given, ","), self: self, cluster: self.Cluster, contacted: make(chan struct{}), redials: backoff.Reconnect.Start()}
-	c.options = append(slices.Clip(opts), grpc.WithChainUnaryInterceptor(transmit))
+	c.options = slices.Concat([]grpc.DialOption{grpc.WithContextDialer(dial.TCP)}, opts, []grpc.DialOption{grpc.WithChainUnaryInterceptor(transmit)})
 	c.ctx, c.stop = context.WithCancel(context.Background())
 	c.route.Store(c.newRoute(nil, nil))
 	c.update(func() {

@@ -4,6 +4,8 @@ import (
 	"context"
 	"net"
 	"strconv"
+
+	"github.com/distrifs/distrifs/internal/dial"
 )
 
 // ListenControl makes the socket for gRPC beside a listener. Its clients do not say which of the host's addresses they
@@ -25,7 +27,7 @@ func DialControl(ctx context.Context, address string) (net.Conn, error) {
 // DialControlVerified is DialControl with another check in place of Trust. verify returns the
 // connection to use instead of the unix socket; if it fails, the TCP connection is returned.
 func DialControlVerified(ctx context.Context, address string, verify func(*net.UnixConn) (net.Conn, error)) (net.Conn, error) {
-	byTCP, err := new(net.Dialer).DialContext(ctx, "tcp", address)
+	byTCP, err := dial.TCP(ctx, address)
 	if err != nil {
 		return nil, err
 	}

@@ -9,6 +9,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/distrifs/distrifs/internal/dial"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -85,7 +86,7 @@ func Dial(ctx context.Context, address string) (net.Conn, error) {
 	if conn, err := Connect(Data, address); err == nil {
 		return conn, nil
 	}
-	return new(net.Dialer).DialContext(ctx, "tcp", address)
+	return dial.TCP(ctx, address)
 }
 
 // Trust refuses a peer that is neither root nor this process's user.

@@ -75,6 +75,8 @@ type Contact struct {
 	Cluster string
 	Masters []string // beside those that the mount was given
 
+	Hosts map[string][]string `json:",omitempty"` // the IP addresses of the masters' names
+
 	// The credentials in use, as in auth.Saved, if CredentialsKnown is set.
 	CredentialsKnown bool
 	CredentialsPath  string

@@ -60,6 +60,7 @@ var kinds = []*kind{
 	{"part a chunkserver from everybody", 4 * time.Second, 20 * time.Second, hosts, partFromAll},
 	{"drop a chunkserver's large packets", 10 * time.Second, 30 * time.Second, firewall, dropLargePackets},
 	{"part a client from the master", 2 * time.Second, 4 * time.Second, hosts, partClientFromMaster},
+	{"silence the name servers", 2 * time.Second, 15 * time.Second, hosts, silenceNameServers},
 	{"stop a follower", 2 * time.Second, 15 * time.Second, group, stopFollower},
 	{"kill a majority of the masters", 0, 5 * time.Second, group, killMajority},
 	{"transfer the leadership", 0, 0, group, transferLeadership},

@@ -77,3 +77,14 @@ func dropLargePackets(s *stage, f fault) {
 	s.say("the network is mended")
 	mend()
 }
+
+// silenceNameServers also restarts a mount and a chunkserver, which then know no name.
+func silenceNameServers(s *stage, f fault) {
+	s.say("no name server answers")
+	mend := s.network.SilenceNameServers()
+	restartMount(s, f)
+	killChunkserver(s, f)
+	s.hold(f.hold)
+	s.say("the name servers answer again")
+	mend()
+}

@@ -58,7 +58,8 @@ func newStage(t *testing.T, seed uint64) *stage {
 	o := cluster.Options{
 		Masters: *masters, SharedHosts: *masters > 1,
 		Chunkservers: servers, Racks: racks, Replicas: replicas, MinReplicas: 2, ChunkSize: chunkSize,
-		Labels:     []string{"ssd", "hdd"}, // each rack has one of each
+		Labels:     []string{"ssd", "hdd"},      // each rack has one of each
+		Named:      []string{"distrifs-chunkd"}, // new commands must find the masters without DNS
 		ChunkdArgs: []string{"--scrub-period", "16s"},
 		// Nobody repairs the uncommitted chunks of a mount that is gone, so damage to them must not last.
 		MasterArgs: []string{"--certificate-lifetime", certificateLifetime.String(), "--reclaim-time", "10s"},

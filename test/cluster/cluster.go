@@ -35,6 +35,7 @@ type Options struct {
 	Network      *Network // if not nil, each server and mount is on a host of its own
 	SharedHosts  bool     // with a Network, each master is on the host of the chunkserver with its number
 	Site         string   // with a Network, if not empty, the one host of all servers; clusters can then share the Network
+	Named        []string // with a Network, the programs that advertise host names
 	Racks        int      // if not 0, chunkserver i has its name as --host and is in rack i % Racks
 	Labels       []string // the chunkservers get these in turn
 	Secure       bool     // every process has an identity with its name; see also SecureEvery
@@ -207,6 +208,10 @@ func (c *Cluster) server(name, program, host string, port int, args ...string) *
 		p.Address = fmt.Sprintf("127.0.0.1:%d", FreePort(c.t))
 	}
 	p.Args = append([]string{"--dir", p.Dir, "--listen", p.Address}, args...)
+	if p.Host != nil && slices.Contains(c.o.Named, program) {
+		p.Address = fmt.Sprintf("%s:%d", nameOf(p.Host.Address), port)
+		p.Args = append(p.Args, "--advertise", p.Address)
+	}
 	return p
 }
 

@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strconv"
 	"sync"
+	"sync/atomic"
 	"testing"
 
 	"golang.org/x/sys/unix"
@@ -27,6 +28,7 @@ import (
 // A nil Network has no hosts: everything runs beside the test.
 type Network struct {
 	router *Host
+	silent atomic.Bool // the name servers
 
 	mu    sync.Mutex
 	hosts []*Host
@@ -90,7 +92,7 @@ func (n *Network) Host(t testing.TB, name string) *Host {
 	}
 	h, err := newHost(t, name)
 	if err == nil {
-		err = n.connect(h)
+		err = errors.Join(n.connect(h), n.serveNames(t, h))
 	}
 	if err != nil {
 		t.Fatalf("host %s: %v", name, err)
@@ -201,8 +203,11 @@ func (h *Host) do(f func() error) error {
 	return <-done
 }
 
-// dial connects from the host.
+// dial connects from the host. It avoids the resolver, whose goroutines would not be on the host.
 func (h *Host) dial(ctx context.Context, address string) (conn net.Conn, err error) {
+	if name, port, _ := net.SplitHostPort(address); ipOf(name).IsValid() {
+		address = net.JoinHostPort(ipOf(name).String(), port)
+	}
 	err = h.do(func() error {
 		conn, err = (&net.Dialer{}).DialContext(ctx, "tcp", address)
 		return err

@@ -52,6 +52,8 @@ type Options struct {
 	Plane   Fencer                // nil: there is no data plane, and no fence is confirmed
 	Log     *slog.Logger
 
+	// UsesResolver says that Dial is dial.TCP, which may then ask the masters for names.
+	UsesResolver bool
 	// Probe tests the network path to another chunkserver; nil: the master is not offered that.
 	Probe func(context.Context, pipeline.Hop) error
 	// Process is sent with each heartbeat, unless it is nil. It must not block.
@@ -148,6 +150,9 @@ func (a *agent) Run(ctx context.Context) error {
 		return err
 	}
 	defer conn.Close()
+	if a.UsesResolver {
+		conn.BackResolver()
+	}
 	defer a.background.Wait()
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()

@@ -40,7 +40,7 @@ func (a *agent) connect() (*leader.Conn, error) {
 
 // describe returns what every master is told, also one that a restore has replaced.
 func (a *agent) describe() *pb.WatchMastersRequest {
-	self := &pb.WatchMastersRequest{Chunkserver: true}
+	self := &pb.WatchMastersRequest{Chunkserver: true, Address: a.Address}
 	if m := a.identity.Membership(); m != nil {
 		self.Cluster, self.Node, self.Restored = m.Cluster.String(), uint32(m.Node), a.store.RestoreMark().GetEpoch()
 	}

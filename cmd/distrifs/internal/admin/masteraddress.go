@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/control"
+	"github.com/distrifs/distrifs/internal/dial"
 	"github.com/distrifs/distrifs/internal/leader"
 	"github.com/distrifs/distrifs/proto/pb"
 )
@@ -14,12 +15,7 @@ import (
 // group it returns the address as given, and the request that follows reports why.
 func memberAddress(ctx context.Context, conn *leader.Conn, address string) string {
 	group, _ := conn.List(ctx)
-	return matchAddress(group.GetMasters(), address, func(host string) []string {
-		ctx, cancel := context.WithTimeout(ctx, leader.MaxWait)
-		defer cancel()
-		ips, _ := net.DefaultResolver.LookupHost(ctx, host)
-		return ips
-	})
+	return matchAddress(group.GetMasters(), address, func(host string) []string { return dial.Names.Resolve(ctx, host) })
 }
 
 // matchAddress finds the only master that has the port of address, and a host that resolves to one of

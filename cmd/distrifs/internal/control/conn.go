@@ -16,6 +16,7 @@ import (
 	"github.com/distrifs/distrifs/cmd/internal/cli"
 	"github.com/distrifs/distrifs/internal/auth"
 	"github.com/distrifs/distrifs/internal/backoff"
+	"github.com/distrifs/distrifs/internal/dial"
 	"github.com/distrifs/distrifs/internal/leader"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
@@ -124,8 +125,8 @@ func Reach(ctx context.Context, list string) (string, error) {
 	return conn.Addresses(), nil
 }
 
-// DialGiven connects to just these addresses, without waiting for them. An empty cluster ID means
-// any cluster.
+// DialGiven connects to just these addresses, and waits only for the resolver. An empty cluster ID
+// means any cluster.
 func DialGiven(ctx context.Context, cluster, list string) (*Conn, error) {
 	addresses, err := ParseMasters(list)
 	if err != nil {
@@ -135,6 +136,7 @@ func DialGiven(ctx context.Context, cluster, list string) (*Conn, error) {
 	if c.source, err = login.From(ctx).Open(list); err != nil {
 		return nil, err
 	}
+	dial.Names.Await(ctx, addresses)
 	if own := c.source.Credentials(); own != nil && own.Peer.Converting {
 		addresses = WithOtherMasters(ctx, addresses)
 		c.addresses = addresses
@@ -145,6 +147,7 @@ func DialGiven(ctx context.Context, cluster, list string) (*Conn, error) {
 	if err != nil {
 		return nil, err
 	}
+	c.BackResolver()
 	ctx, c.stop = context.WithCancel(ctx)
 	c.renewal.Go(func() { c.source.Run(ctx, func() []string { return addresses }, nil) })
 	return c, nil

@@ -19,6 +19,7 @@ import (
 	"github.com/distrifs/distrifs/cmd/internal/cli"
 	"github.com/distrifs/distrifs/cmd/internal/version"
 	"github.com/distrifs/distrifs/internal/diagnosis"
+	"github.com/distrifs/distrifs/internal/dial"
 	"github.com/distrifs/distrifs/internal/leader"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
@@ -46,6 +47,7 @@ problem. It changes nothing. The exit status is 0, 1 for warnings, or 2 if somet
 		var d findings
 		d.checkMachine()
 		err := control.WithLeader(ctx, *master, func(conn *leader.Conn) error { return d.checkCluster(ctx, conn) })
+		d.checkNames(ctx)
 		if ctx.Err() != nil {
 			return context.Cause(ctx)
 		} else if cli.IsUsage(err) {
@@ -138,8 +140,11 @@ func (d *findings) checkReach(ctx context.Context, s *pb.StatusReply) {
 	group.SetLimit(parallelDials)
 	for _, one := range servers {
 		group.Go(func() error {
+			dial.Names.Await(ctx, []string{one.address})
+			ctx, cancel := context.WithTimeout(ctx, dialLimit)
+			defer cancel()
 			var conn net.Conn
-			if conn, one.err = (&net.Dialer{Timeout: dialLimit}).DialContext(ctx, "tcp", one.address); one.err == nil {
+			if conn, one.err = dial.TCP(ctx, one.address); one.err == nil {
 				conn.Close()
 			}
 			return one.err

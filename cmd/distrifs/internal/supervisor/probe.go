@@ -6,7 +6,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net"
 	"strings"
 
 	"github.com/distrifs/distrifs/client"
@@ -15,6 +14,7 @@ import (
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/mountpoint"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/proc"
 	"github.com/distrifs/distrifs/internal/auth"
+	"github.com/distrifs/distrifs/internal/dial"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -53,8 +53,7 @@ func (p *Probe) Ready(ctx context.Context, role string, addresses []string) erro
 // mastersReady succeeds once there is a leader and all the masters are voters.
 func (p *Probe) mastersReady(ctx context.Context, addresses []string) error {
 	// A TCP connection fails at once if the master does not listen yet.
-	var dialer net.Dialer
-	conn, err := dialer.DialContext(ctx, "tcp", addresses[0])
+	conn, err := dial.TCP(ctx, addresses[0])
 	if err != nil {
 		return err
 	}
