@@ -20,9 +20,10 @@ func (f osFile) reflink(from File, n int64) error {
 	return asUnsupported(err)
 }
 
-// asUnsupported gives one error for all ways in which two files cannot share blocks.
+// asUnsupported gives one error for all ways in which two files can never share blocks. EINVAL is not
+// among them: ZFS returns it for data that it has not written out yet.
 func asUnsupported(err error) error {
-	if errors.Is(err, unix.ENOTTY) || errors.Is(err, unix.EXDEV) || errors.Is(err, unix.EINVAL) {
+	if errors.Is(err, unix.ENOTTY) || errors.Is(err, unix.EXDEV) {
 		return errors.ErrUnsupported // which EOPNOTSUPP is already
 	}
 	return err
