@@ -47,5 +47,6 @@
 // # What blocks
 //
 // Store methods block for as long as the disk does. The agent's retries are bounded by time alone,
-// and the data plane does not wait for the agent.
+// and the data plane does not wait for the agent. Reports wait for no disk, each disk has its own
+// background tasks, and work that spans disks leaves a hung one behind (datadir/hang.go).
 package chunk

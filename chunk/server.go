@@ -5,6 +5,7 @@ import (
 	"errors"
 	"log/slog"
 	"net"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -36,6 +37,10 @@ type Config struct {
 	Version   string     // of the software
 	Site      proto.Site // its host, rack and labels, for placement
 
+	// RequireFormatted takes a directory without a superblock for the mount point of a missing disk,
+	// and not for a new one.
+	RequireFormatted bool
+
 	// Credentials is the directory with the chunkserver's credentials, or "none". If it is empty,
 	// those of CredentialsSearch are tried, also later while the cluster is converted.
 	Credentials       string
@@ -59,9 +64,10 @@ type Config struct {
 }
 
 const (
-	syncEvery    = time.Second      // between rounds of the background sync
-	refreshEvery = time.Second      // between measurements of free space
-	drainTimeout = 10 * time.Second // for requests in progress at Close
+	syncEvery        = time.Second      // between rounds of the background sync
+	refreshEvery     = time.Second      // between measurements of free space
+	drainTimeout     = 10 * time.Second // for requests in progress at Close
+	hungDrainTimeout = time.Second      // the same if some of them will never end
 )
 
 // Server is a chunkserver.
@@ -89,7 +95,8 @@ type Server struct {
 }
 
 // Open locks the data directories; Serve starts the service. It refuses directories that are in
-// use, damaged, of a newer format or do not belong together.
+// use, of a newer format or do not belong together. It leaves out those that are missing, damaged or
+// hung if another one has joined a cluster, and Serve takes them back when they work.
 func Open(c Config) (*Server, error) {
 	if c.FS == nil {
 		c.FS = disk.OS
@@ -109,7 +116,10 @@ func Open(c Config) (*Server, error) {
 	if c.Dial == nil {
 		borrow, c.Dial = transfer.NewShortCircuiter(dialer), dial.TCP
 	}
-	st, err := store.Open(store.Options{Dirs: c.Dirs, FS: c.FS, Logger: c.Logger, Boot: c.Boot, OpenChunks: c.OpenChunks, TableBytes: c.TableBytes, Together: c.Together})
+	st, err := store.Open(store.Options{
+		Dirs: c.Dirs, FS: c.FS, Logger: c.Logger, Boot: c.Boot, OpenChunks: c.OpenChunks, TableBytes: c.TableBytes, Together: c.Together,
+		RequireFormatted: c.RequireFormatted, AllowMissing: true,
+	})
 	if err != nil {
 		return nil, err
 	}
@@ -152,11 +162,7 @@ func (s *Server) Serve(listener net.Listener) error {
 		func() { failed <- s.plane.Serve(listener) },
 		func() { failed <- a.Run(s.ctx) },
 		func() { s.guard.Run(s.ctx) },
-		func() { s.every(syncEvery, s.syncIdle) },
-		func() {
-			s.every(refreshEvery, func() { s.store.Refresh(); s.store.CheckPresence() })
-		},
-		func() { s.every(refreshEvery, s.store.ReportConditions) }, // separately, because a hung disk blocks Refresh
+		func() { syncx.Every(s.ctx, refreshEvery, nil, s.store.ReportConditions) },
 	)...) {
 		return errors.Join(proto.E(proto.Unavailable, "serve", "", "the chunkserver is closed"), listener.Close())
 	}
@@ -217,16 +223,8 @@ func (s *Server) start(run ...func()) bool {
 	return true
 }
 
-func (s *Server) every(interval time.Duration, do func()) { syncx.Every(s.ctx, interval, nil, do) }
-
-func (s *Server) syncIdle() {
-	if err := s.store.Replicas().SyncDue(); err != nil {
-		s.config.Logger.Warn("background sync failed", "error", err)
-	}
-}
-
 // Close finishes the requests in progress, makes everything durable and unlocks the directories.
-// Only the first call has an effect.
+// It gives up on a hung disk, with an error. Only the first call has an effect.
 func (s *Server) Close() error {
 	s.mu.Lock()
 	first := !s.closed
@@ -236,12 +234,22 @@ func (s *Server) Close() error {
 		return nil
 	}
 	s.stop()
-	ctx, cancel := context.WithTimeout(context.Background(), drainTimeout)
+	timeout := drainTimeout
+	if slices.ContainsFunc(s.store.Volumes(), (*replica.Volume).IsHanging) {
+		timeout = hungDrainTimeout
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
 	drainErr := s.plane.Shutdown(ctx)
 	s.client.Close()
-	groupErr := s.group.Wait()
-	return errors.Join(drainErr, groupErr, s.store.Close())
+	ended := make(chan error, 1)
+	go func() { ended <- s.group.Wait() }()
+	select {
+	case err := <-ended:
+		return errors.Join(drainErr, err, s.store.Close())
+	case <-time.After(timeout):
+		return errors.Join(drainErr, s.store.CloseBusy())
+	}
 }
 
 // Chunks returns the number of replicas that the chunkserver holds.

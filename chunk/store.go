@@ -58,7 +58,7 @@ type pieceReader func(ctx context.Context, off uint64, dst []byte, sums []uint32
 // if they are in use, damaged, of a newer format or do not belong together. After an unclean stop
 // it checks the replicas that were being written.
 func OpenStore(o StoreOptions) (*Store, error) {
-	inner, err := store.Open(store.Options(o))
+	inner, err := store.Open(store.Options{Dirs: o.Dirs, FS: o.FS, Logger: o.Logger, Boot: o.Boot, OpenChunks: o.OpenChunks, TableBytes: o.TableBytes, Together: o.Together})
 	if err != nil {
 		return nil, err
 	}

@@ -1,6 +1,7 @@
 package chunk
 
 import (
+	"log/slog"
 	"testing"
 
 	. "github.com/distrifs/distrifs/chunk/internal/chunktest"
@@ -15,7 +16,7 @@ var _ pipeline.Store = (*Store)(nil)
 // Each method of the public Store reaches the operation that it documents.
 func TestPublicStore(t *testing.T) {
 	mem, ctx := disk.NewMem(), t.Context()
-	options := StoreOptions(DirOptions(mem, "/data"))
+	options := StoreOptions{Dirs: []string{"/data"}, FS: mem, Logger: slog.New(slog.DiscardHandler)}
 	s, err := OpenStore(options)
 	Must(t, err)
 	_, err = OpenStore(options)

@@ -48,7 +48,7 @@ writes until it has registered, and after it has been out of contact for the mas
 --dead-after time (10s by default). It keeps running and resumes when the master answers.
 
 SIGINT and SIGTERM sync all data and stop the chunkserver. SIGHUP reopens the log. If a --config
-file names the data directories, SIGHUP also adds new ones and lets go of drained ones.`,
+file names the data directories, SIGHUP also adds new ones and lets go of drained or failed ones.`,
 		Example: "distrifs-chunkd --dir /srv/disk1 --dir /srv/disk2 --master master:9420 --listen 10.0.0.5:9421",
 	}
 	config := chunk.Config{Version: version.Current().ID()}
@@ -107,8 +107,11 @@ func start(cmd *cobra.Command, s settings) error {
 	if s.formatting.Requested {
 		return storage.Format(os.Stdout, chunk.Format, config.Dirs...)
 	}
-	if err := s.formatting.Check(storage, config.Dirs...); err != nil {
-		return err
+	config.RequireFormatted = s.formatting.Required
+	if len(config.Dirs) == 1 { // with more, the server can start without some
+		if err := s.formatting.Check(storage, config.Dirs...); err != nil {
+			return err
+		}
 	}
 	return serve(cmd.Context(), config, s.listen, s.http, &reloader{
 		read:  func() ([]string, error) { return rereadDirs(cmd.Context(), os.Args[1:], config.Logger) },

@@ -303,7 +303,7 @@ func (j *judge) disks() {
 		disks               []string
 		code, state, remedy string
 	}{
-		{failed, "failed_disks", "out of service", "Repair or replace the disk, then restart its chunkserver."},
+		{failed, "failed_disks", "out of service", "Mount or replace the disk; see 'A disk fails' in docs/OPERATIONS.md."},
 		{sick, "sick_disks", "slow or failing", "Check the disk. Its replicas are being moved elsewhere."},
 		{overflowing, "stalled_disks", "waiting for space to drain to", "Add a disk or a chunkserver, or free space. 'distrifs files --chunkserver NODE --disk DIR' lists what is left."},
 		{full, "full_disks", "full", makeRoom},

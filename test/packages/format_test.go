@@ -17,7 +17,7 @@ func checkFormat(t *testing.T, hosts []*host) {
 		"distrifs-chunkd --format --dir /srv/new --dir /srv/absent":                   "no such directory",
 		"distrifs-chunkd --format --dir /srv/new --dir /srv/roots":                    "belongs to user 0",
 		"distrifs-chunkd --format --dir /srv/used":                                    `contains "notes"`,
-		"distrifs-chunkd --require-formatted --dir /srv/disk1 --dir /srv/absent":      `"/srv/absent" is not formatted`,
+		"distrifs-chunkd --require-formatted --dir /srv/absent":                       `"/srv/absent" is not formatted`,
 		"distrifs-chunkd --dir /srv/new --listen 0.0.0.0:9521":                        "set --advertise",
 		"distrifs-master --require-formatted --dir /srv/used --listen 127.0.0.1:9520": "is not formatted",
 		"distrifs-master --require-formatted --dir /srv/open --join server2":          "is not formatted",

@@ -103,7 +103,8 @@ type inventory interface {
 	Digests(buckets uint32) []uint64
 	BucketStates(number, buckets uint32) []*pb.ReplicaState
 	NewestChunks() []uint64
-	TryVolume(id proto.ChunkID) *replica.Volume
+	LastState(id proto.ChunkID) *pb.ReplicaState
+	VolumeOf(id proto.ChunkID) *replica.Volume
 	AcquireSlot(ctx context.Context, id proto.ChunkID) (release func(), err error)
 	MarkAllUnclean(vol *replica.Volume, why replica.Doubt) error
 	SetTag(id proto.ChunkID, v proto.Version, tag clonetag.Tag) error

@@ -106,6 +106,9 @@ func (s *session) dispatch(ctx context.Context, command *pb.NodeCommand, result 
 		return 0, err
 	}
 	id = subjectOf(command)
+	if err := s.checkHang(id); err != nil {
+		return id, err
+	}
 	if command.GetCopy() == nil && command.GetEncode() == nil { // these have slots of their own
 		done, err := s.replicas.AcquireSlot(ctx, id)
 		if err != nil {
@@ -174,6 +177,15 @@ func (s *session) dispatch(ctx context.Context, command *pb.NodeCommand, result 
 	}
 }
 
+// checkHang refuses a command for a replica on a hung disk. Such commands would pile up until the
+// session has no room for those of other disks.
+func (s *session) checkHang(id proto.ChunkID) error {
+	if vol := s.replicas.VolumeOf(id); vol != nil {
+		return vol.CheckHang()
+	}
+	return nil
+}
+
 func (s *session) setVersion(ctx context.Context, id proto.ChunkID, cmd *pb.SetVersion) (err error) {
 	v := proto.Version(cmd.Version)
 	switch {
@@ -233,7 +245,7 @@ func (s *session) removeFreed(ctx context.Context, cmd *pb.DeleteFreed, epoch pr
 	}
 	inVolume := map[*replica.Volume][]int{} // indices of chunks
 	for i, id := range cmd.Chunks {
-		vol := s.replicas.TryVolume(proto.ChunkID(id))
+		vol := s.replicas.VolumeOf(proto.ChunkID(id))
 		inVolume[vol] = append(inVolume[vol], i)
 	}
 	var group errgroup.Group

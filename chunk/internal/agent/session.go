@@ -154,7 +154,10 @@ func (s *session) compose(ctx context.Context) (request *pb.HeartbeatRequest, mo
 	for _, id := range ids {
 		switch state, busy := s.replicas.StateWithin(ctx, id); {
 		case busy:
-			s.changes.Note(id, false) // for the next heartbeat
+			s.changes.Note(id, false)                                                  // for the next heartbeat
+			if last := s.replicas.LastState(id); last.GetSlow() || last.GetFailing() { // it may stay locked
+				request.Changed = append(request.Changed, last)
+			}
 		case state != nil:
 			request.Changed = append(request.Changed, state)
 		default:

@@ -36,7 +36,7 @@ func TestHeartbeatsRenewTheLease(t *testing.T) {
 	})
 }
 
-// A hung disk delays neither heartbeats nor their reports of other replicas. The replicas that wait
+// A hung disk delays neither heartbeats nor their reports of other replicas. Changes that wait
 // for it are reported when it responds again.
 func TestHangingDiskDelaysNoHeartbeat(t *testing.T) {
 	mem := disk.NewMem()
@@ -80,8 +80,8 @@ func TestHangingDiskDelaysNoHeartbeat(t *testing.T) {
 		}
 		return slow, removed
 	}
-	if slow, removed := next(); !slices.Equal(slow, inB[1:]) || len(removed) > 0 {
-		t.Errorf("while the disk hangs: slow %v, removed %v; want %v", slow, removed, inB[1:])
+	if slow, removed := next(); !slices.Equal(slow, inB) || len(removed) > 0 {
+		t.Errorf("while the disk hangs: slow %v, removed %v; want %v", slow, removed, inB)
 	}
 	next()
 	close(goOn)

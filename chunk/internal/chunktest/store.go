@@ -112,6 +112,20 @@ func AcceptUnclean(t testing.TB, s *store.Store) *store.Store {
 // CloseAll closes all files, as the cache does with unused ones.
 func CloseAll(s *store.Store) { s.Replicas().CloseFiles() }
 
+// RefreshAll measures every volume, as the server does each second.
+func RefreshAll(s *store.Store) {
+	for _, vol := range s.Volumes() {
+		s.Refresh(vol)
+	}
+}
+
+// CheckPresence checks every volume, as the server does each second.
+func CheckPresence(s *store.Store) {
+	for _, vol := range s.Volumes() {
+		s.CheckPresence(vol)
+	}
+}
+
 // MakeSlow feeds a volume latencies that make it count as slow.
 func MakeSlow(t testing.TB, vol *replica.Volume) {
 	t.Helper()

@@ -51,12 +51,3 @@ func (d *Dir) SetOverflow(overflows bool) {
 	d.overflows = overflows && d.IsDecommissioned()
 	d.updateCondition()
 }
-
-var errRetired = errors.New("the directory is no longer in use")
-
-// Retire precedes Unlock in a process that goes on, so that a late call is not taken for a failure.
-func (d *Dir) Retire() {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	d.fault = errRetired
-}

@@ -2,6 +2,7 @@ package datadir
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -38,7 +39,9 @@ type Dir struct {
 	dirSyncs     [256]SyncGate // one per subdirectory
 	syncfsFailed atomic.Bool   // see DistrustSyncfs
 
-	decommissioned atomic.Bool // see decommission.go; stored with mu held
+	decommissioned atomic.Bool  // see decommission.go; stored with mu held
+	retired        atomic.Bool  // see Retire
+	calls          atomic.Int64 // of Await and Supervise that have not ended
 
 	unsaved       atomic.Bool   // sb is newer than the file; see superblock.go
 	incarnation   atomic.Uint64 // in the superblock on disk
@@ -83,13 +86,36 @@ type Dir struct {
 	scrub     scrubProgress
 	cloned    dailyCount // see CountCloned
 	absences  int        // consecutive checks that did not find the superblock
+
+	responding     context.Context // ends when hangs is set
+	stopResponding context.CancelFunc
 }
 
 // Lock locks a data directory, creating it if necessary (L15). The directory calls
 // freeDescriptors when the process has run out of them, and retries if that reports success.
 func Lock(fsys disk.FS, path string, log *slog.Logger, freeDescriptors func() bool) (*Dir, error) {
+	if err := makeDurably(fsys, path, disk.PrivateDir); err != nil {
+		return nil, fmt.Errorf("open data directory: %w", err)
+	}
+	return newDir(path, log, freeDescriptors).acquire(fsys, false)
+}
+
+// LockFormatted is Lock for a path that may be a bare mount point. Without a superblock it writes
+// nothing and returns ErrUnformatted.
+func LockFormatted(fsys disk.FS, path string, log *slog.Logger, freeDescriptors func() bool) (*Dir, error) {
+	d, err := newDir(path, log, freeDescriptors).acquire(fsys, true)
+	if errors.Is(err, fs.ErrNotExist) {
+		err = fmt.Errorf("directory %q is %w", path, ErrUnformatted)
+	}
+	return d, err
+}
+
+// ErrUnformatted says that a directory has no superblock.
+var ErrUnformatted = errors.New("not formatted: mount its disk; if it is new, chown it to the server's user and run distrifs-chunkd --format with it as --dir")
+
+func newDir(path string, log *slog.Logger, freeDescriptors func() bool) *Dir {
 	d := &Dir{
-		fs: fsys, path: path, log: log.With("dir", path),
+		path: path, log: log.With("dir", path),
 		freeDescriptors: freeDescriptors, beforeSave: func(uint64, uint64, bool) {},
 		commands: semaphore.NewWeighted(CommandSlots), copies: semaphore.NewWeighted(CopySlots),
 		unlinks:    unlinkQueue{more: make(chan struct{}, 1)},
@@ -98,12 +124,19 @@ func Lock(fsys disk.FS, path string, log *slog.Logger, freeDescriptors func() bo
 		measuring:  make(chan struct{}, 1),
 		unlinking:  make(chan struct{}, 1),
 	}
-	err := makeDurably(fsys, path, disk.PrivateDir)
-	if err != nil {
-		return nil, fmt.Errorf("open data directory: %w", err)
-	}
+	d.responding, d.stopResponding = context.WithCancel(context.Background())
+	return d
+}
+
+func (d *Dir) acquire(fsys disk.FS, formatted bool) (_ *Dir, err error) {
+	path := d.path
 	if d.fs, d.pin, err = disk.Pin(fsys, path); err != nil {
 		return nil, fmt.Errorf("open data directory: %w", err)
+	}
+	if formatted { // after the pin, so that an unmount cannot come in between
+		if _, err := d.fs.Stat(filepath.Join(path, SuperblockName)); err != nil {
+			return nil, errors.Join(d.Refuse(err), d.pin.Close())
+		}
 	}
 	if d.lock, err = d.fs.Lock(filepath.Join(path, lockName)); err != nil {
 		return nil, errors.Join(fmt.Errorf("open data directory: %w", err), d.pin.Close())

@@ -30,8 +30,9 @@
 //
 // # Invariants
 //
-// All I/O goes to the directory that was locked, wherever its path leads later. A failed disk stays
-// failed until the process ends. A shortage of descriptors, memory or space never fails a disk.
+// All I/O goes to the directory that was locked, wherever its path leads later. A failed Dir stays
+// failed; a disk that returns gets a new one. A shortage of descriptors, memory or space never fails
+// a disk.
 //
 // # Lock order
 //

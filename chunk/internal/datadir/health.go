@@ -81,10 +81,10 @@ func (d *Dir) Responsive() error {
 	if err := d.Writable(); err != nil || !d.IsHanging() {
 		return err
 	}
-	return proto.E(proto.Unavailable, "write to", d.path, "the disk is not responding")
+	return &proto.Error{Kind: proto.Unavailable, Op: "write to", Subject: d.path, Err: ErrHangs}
 }
 
-// IsHanging reports whether a probe of a suspected disk is overdue.
+// IsHanging reports whether a probe is overdue.
 func (d *Dir) IsHanging() bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()

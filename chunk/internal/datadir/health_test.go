@@ -133,7 +133,7 @@ func TestFullDiskStaysInService(t *testing.T) {
 	}
 	newOnesGoTo(t, s, 21, "/a")
 	lift()
-	s.Refresh()
+	RefreshAll(s)
 	Must(t, Write(s, Chunk(int(inB[1])), 1, 0, []byte("x"), false))
 	if st := s.Volumes()[1].Status(); st.Fault != "" {
 		t.Errorf("with space again: %v", st)

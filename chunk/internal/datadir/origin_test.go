@@ -72,7 +72,7 @@ func TestLateDiskIsLeftUntouched(t *testing.T) {
 	Must(t, os.Rename(late, path))
 	Must(t, s.Identity().Join(Cluster, 1, Capacity, 2))
 	Must(t, Write(s, Chunk(1), 1, 0, []byte("x"), true))
-	s.CheckPresence()
+	CheckPresence(s)
 	if !s.Replicas().State(1).Failing {
 		t.Error("the hidden replica is not to be copied elsewhere")
 	}

@@ -2,6 +2,7 @@ package datadir
 
 import (
 	"errors"
+	"log/slog"
 	"path/filepath"
 
 	"github.com/distrifs/distrifs/internal/disk"
@@ -12,13 +13,13 @@ import (
 // pulled out, unmounted or dropped by its controller. The server therefore looks for the superblock
 // at every refresh. Without it the directory is out of service and all its replicas count as lost,
 // so the master replaces them while the process continues with its other directories. Nothing is
-// deleted: when the disk is back, the next start loads what it holds.
+// deleted: when the disk is back, it is loaded again.
 
 // vanishedAfter is how many consecutive checks must miss the superblock.
 const vanishedAfter = 2
 
 var errDisplaced = errors.New("a disk was mounted or unmounted there, or the directory was moved, " +
-	"while it was in use; restart the chunkserver with the right disk mounted and keep the other " +
+	"while it was in use; mount the right disk, restart the chunkserver if this persists, and keep the other " +
 	`directory; see "A disk was mounted late" in docs/OPERATIONS.md`)
 
 // CheckPresence returns an error, once, when the disk is gone. A directory that its path no longer
@@ -40,7 +41,7 @@ func (d *Dir) vanished() (bool, error) {
 		return false, nil
 	}
 	d.mu.Lock()
-	if err == nil {
+	if err == nil && d.absences < vanishedAfter {
 		d.absences = 0
 	} else {
 		d.absences++
@@ -52,3 +53,42 @@ func (d *Dir) vanished() (bool, error) {
 	}
 	return now, err
 }
+
+// IsSuperseded reports whether the directory is out of service and should give way to the data
+// directory that its path now leads to in fsys. One that works, and is only hidden by a mount, stays
+// until it is empty.
+func (d *Dir) IsSuperseded(fsys disk.FS, empty bool) bool {
+	d.mu.Lock()
+	fault, vanished, hangs := d.fault, d.absences >= vanishedAfter, d.hangs
+	d.mu.Unlock()
+	if fault == nil {
+		return false
+	}
+	if _, err := fsys.Stat(filepath.Join(d.path, SuperblockName)); err != nil {
+		return false
+	}
+	works := errors.Is(fault, errDisplaced) && !hangs
+	if disk.Displaced(d.fs) {
+		return vanished || empty || !works
+	}
+	return vanished || works
+}
+
+// Missing returns a retired directory that stands for a disk that could not be opened.
+func Missing(path string, log *slog.Logger, cause error) *Dir {
+	d := newDir(path, log, nil)
+	d.Retire(cause)
+	return d
+}
+
+// Retire ends the directory's use for good, and sets the fault that Status reports.
+func (d *Dir) Retire(cause error) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.fault = cause
+	d.retired.Store(true)
+	d.updateCondition()
+}
+
+// IsRetired reports whether the directory only serves to report its fault. No I/O may begin on it.
+func (d *Dir) IsRetired() bool { return d.retired.Load() }

@@ -20,18 +20,22 @@ const (
 
 	// A suspected disk hangs if its probe takes longer. It has stalled a write for seconds by then.
 	hangAfter = 250 * time.Millisecond
+	// Any other disk hangs if its probe takes this long.
+	HangLimit = 10 * time.Second
 )
 
 // RunProbes probes the disk until ctx ends. While a probe hangs, each tick records the time that it
 // has taken so far. After SuspectHang the disk is probed at once, and if that takes longer than
-// hangAfter, it counts as hanging until the probe ends.
+// hangAfter, it counts as hanging until the probe ends. So it does after HangLimit in any case.
 func (d *Dir) RunProbes(ctx context.Context) {
 	ticker := time.NewTicker(probeEvery)
 	defer ticker.Stop()
 	done := make(chan time.Duration, 1)
 	var began time.Time // of the probe in progress; zero: there is none
+	var overdue <-chan time.Time
 	begin := func(now time.Time) {
 		began = now
+		overdue = time.After(HangLimit)
 		go func() { done <- d.ProbeOnce() }()
 	}
 	var verdict <-chan time.Time // fires when a suspected disk counts as hanging
@@ -53,8 +57,10 @@ func (d *Dir) RunProbes(ctx context.Context) {
 		case <-verdict:
 			verdict = nil
 			d.setHangs(!began.IsZero())
+		case <-overdue:
+			d.setHangs(true)
 		case took := <-done:
-			began = time.Time{}
+			began, overdue = time.Time{}, nil
 			d.setHangs(false)
 			if took >= 0 {
 				d.RecordLatency(time.Now(), took)
@@ -80,18 +86,19 @@ func awaitProbe(done <-chan time.Duration) {
 // which is recorded.
 func (d *Dir) ProbeOnce() time.Duration {
 	if d.Writable() != nil {
+		_ = d.writeProbe(0) // a failed disk may hang as well
 		return -1
 	}
 	began := time.Now()
-	if err := d.writeProbe(); err != nil {
+	if err := d.writeProbe(os.O_CREATE); err != nil {
 		_ = d.Failed("probe", d.path, err) // the directory leaves service and is reported
 		return -1
 	}
 	return time.Since(began)
 }
 
-func (d *Dir) writeProbe() error {
-	file, err := d.OpenFile(filepath.Join(d.path, probeName), os.O_RDWR|os.O_CREATE)
+func (d *Dir) writeProbe(flags int) error {
+	file, err := d.OpenFile(filepath.Join(d.path, probeName), os.O_RDWR|flags)
 	if err != nil {
 		return err
 	}
@@ -112,8 +119,10 @@ func (d *Dir) setHangs(hangs bool) {
 		return
 	}
 	if d.hangs = hangs; hangs {
+		d.stopResponding()
 		d.log.Error("disk is not responding; data directory takes no writes and its replicas will be re-replicated")
 	} else {
+		d.responding, d.stopResponding = context.WithCancel(context.Background())
 		d.log.Info("disk is responding again")
 	}
 	d.updateCondition()

@@ -37,6 +37,16 @@ func (d *Dir) BeginRequest() Request {
 	return Request{c, now}
 }
 
+// maxStuck is how many requests may wait for a disk that is known to hang. It may still serve reads.
+const maxStuck = 16
+
+// IsClogged reports whether so many requests are in progress that a hung disk should get no more.
+func (d *Dir) IsClogged() bool {
+	d.requests.mu.Lock()
+	defer d.requests.mu.Unlock()
+	return d.requests.running >= maxStuck
+}
+
 // End counts a request and the bytes that it has asked to move.
 func (r Request) End(read, written int) {
 	c, took := r.counters, time.Since(origin)-r.began

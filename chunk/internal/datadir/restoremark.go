@@ -60,7 +60,7 @@ func (d *Dir) LoadMark(cluster proto.ClusterID) {
 func (d *Dir) StoreMark(cluster proto.ClusterID, mark RestoreMark) {
 	err := d.Writable()
 	if err == nil {
-		err = d.Overwrite(markName, mark.encode(cluster), true, true)
+		err = d.Await(func() error { return d.Overwrite(markName, mark.encode(cluster), true, true) })
 	}
 	if err != nil {
 		d.log.Warn("cannot store the restore mark", "error", err)

@@ -9,8 +9,15 @@ const (
 	CopySlots    = 4
 )
 
-// AcquireCommandSlot waits for a command slot.
+// AcquireCommandSlot waits for a command slot, but not for a disk that hangs.
 func (d *Dir) AcquireCommandSlot(ctx context.Context) (release func(), err error) {
+	if err := d.CheckHang(); err != nil {
+		return nil, err
+	}
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	stop := context.AfterFunc(d.untilHang(), func() { cancel(d.hangError()) })
+	defer stop()
 	if d.commands.Acquire(ctx, 1) != nil {
 		return nil, context.Cause(ctx)
 	}

@@ -30,7 +30,7 @@ func TestReclaimFinishesDeferredUnlinks(t *testing.T) {
 	s := OpenJoined(t, DirOptions(mem, "/data"))
 	Must(t, Write(s, Chunk(1), 1, 0, []byte("x"), true))
 	Must(t, s.Delete(1, 1, 1))
-	s.Refresh()
+	RefreshAll(s)
 	before := s.Disks()[0].FreeBytes
 	Must(t, s.Reclaim(t.Context()))
 	if left, after := TempFiles(t, mem, "/data"), s.Disks()[0].FreeBytes; len(left) > 0 || after <= before {

@@ -25,7 +25,10 @@ func (s *Identity) Recognize(d *datadir.Dir) error {
 	case d.Superblock().Dir == uuid.Nil:
 		return d.Format(s.instance)
 	}
-	_, err := recognize(append(slices.Clone(s.directories()), d))
+	others := slices.DeleteFunc(slices.Clone(s.directories()), func(other *datadir.Dir) bool {
+		return other.IsRetired() && other.Superblock().Dir == d.Superblock().Dir // d in its former life
+	})
+	_, err := recognize(append(others, d))
 	return err
 }
 

@@ -2,6 +2,7 @@ package identity
 
 import (
 	"errors"
+	"slices"
 
 	"github.com/google/uuid"
 
@@ -144,12 +145,34 @@ func (s *Identity) Advance() bool {
 	if !s.written.Swap(false) {
 		return false
 	}
-	for _, d := range inService {
-		err := d.UpdateSuperblock(func(sb *datadir.Superblock) { sb.Incarnation = max(sb.Incarnation, datadir.AdvanceIncarnation(oldest)) })
-		if err != nil {
-			_ = d.Failed("write superblock", d.Path(), err) // Status reports it
-			s.written.Store(true)
-		}
-	}
+	s.stepFrom(oldest, inService)
 	return true
+}
+
+// stepFrom gives directories at least the incarnation that follows last. Needs stepping.
+func (s *Identity) stepFrom(last uint64, dirs []*datadir.Dir) {
+	err := datadir.InParallel(dirs, func(d *datadir.Dir) error {
+		return d.Await(func() error {
+			err := d.UpdateSuperblock(func(sb *datadir.Superblock) { sb.Incarnation = max(sb.Incarnation, datadir.AdvanceIncarnation(last)) })
+			if err != nil {
+				return d.Failed("write superblock", d.Path(), err) // Status reports it
+			}
+			return nil
+		})
+	})
+	if err != nil {
+		s.written.Store(true)
+	}
+}
+
+// OutdateFailed takes the directories in service two steps ahead, so that a later start takes the
+// others for old copies. It must precede forgetting their replicas, whose files would otherwise
+// compete as equals with newer ones of the same version.
+func (s *Identity) OutdateFailed() {
+	s.stepping <- struct{}{}
+	defer func() { <-s.stepping }()
+	inService := slices.DeleteFunc(slices.Clone(s.directories()), func(d *datadir.Dir) bool { return d.Writable() != nil })
+	for range 2 {
+		s.stepFrom(s.SavedIncarnation(), inService)
+	}
 }

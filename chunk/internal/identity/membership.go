@@ -106,8 +106,14 @@ const slowDiskWait = 2 * time.Second
 func (s *Identity) saveMembership(m *Membership) error {
 	dirs := s.directories()
 	results := make(chan error, len(dirs))
+	anyResponds := slices.ContainsFunc(dirs, func(d *datadir.Dir) bool { return d.Responsive() == nil })
 	for _, d := range dirs {
-		go func() { results <- saveMembershipIn(d, m, s.featureLevel()) }()
+		result := results
+		if err := d.CheckHang(); err != nil && anyResponds {
+			results <- err
+			result = make(chan error, 1) // it catches up when it responds
+		}
+		go func() { result <- saveMembershipIn(d, m, s.featureLevel()) }()
 	}
 	var errs []error
 	var enough <-chan time.Time

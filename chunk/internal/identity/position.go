@@ -63,24 +63,22 @@ func (t *positionTracker) watch() (logPosition, <-chan struct{}) {
 	return t.newest, t.changed
 }
 
-// LoadPosition adopts the newest position in any data directory.
-func (s *Identity) LoadPosition() {
+// LoadPosition adopts the position in a data directory, unless a newer one is known.
+func (s *Identity) LoadPosition(d *datadir.Dir) {
 	m := s.membership.Load()
 	if m == nil {
 		return
 	}
-	for _, d := range s.directories() {
-		var records [][]uint64
-		data, err := disk.ReadFile(d.FS(), filepath.Join(d.Path(), datadir.PositionName), disk.WordFileSize(positionMagic, positionWidth))
-		if err == nil {
-			records, err = disk.DecodeWords(positionMagic, positionWidth, data)
-		}
-		if err != nil && !errors.Is(err, fs.ErrNotExist) {
-			d.Log().Warn("ignoring the unreadable log position", "error", err)
-		}
-		if len(records) == 1 && records[0][0] == datadir.ClusterWord(m.Cluster) {
-			s.position.advance(records[0][1], records[0][2])
-		}
+	var records [][]uint64
+	data, err := disk.ReadFile(d.FS(), filepath.Join(d.Path(), datadir.PositionName), disk.WordFileSize(positionMagic, positionWidth))
+	if err == nil {
+		records, err = disk.DecodeWords(positionMagic, positionWidth, data)
+	}
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		d.Log().Warn("ignoring the unreadable log position", "error", err)
+	}
+	if len(records) == 1 && records[0][0] == datadir.ClusterWord(m.Cluster) {
+		s.position.advance(records[0][1], records[0][2])
 	}
 }
 

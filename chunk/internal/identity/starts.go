@@ -48,8 +48,9 @@ func readStarts(d *datadir.Dir) ([]uint64, error) {
 // recordStart durably adds this start to those that led to the previous incarnation.
 func (s *Identity) recordStart(previous uint64) error {
 	for _, d := range s.directories() {
-		starts, err := readStarts(d)
-		if disk.IsExhausted(err) {
+		var starts []uint64
+		err := d.Supervise(func() (err error) { starts, err = readStarts(d); return err })
+		if disk.IsExhausted(err) || errors.Is(err, datadir.ErrHangs) {
 			return d.Refuse(err)
 		} else if err != nil && !errors.Is(err, fs.ErrNotExist) {
 			d.Log().Warn("ignoring the unreadable start history", "error", err)
@@ -61,7 +62,7 @@ func (s *Identity) recordStart(previous uint64) error {
 	if s.starts = append(s.starts, s.incarnation); len(s.starts) > MaxStarts {
 		s.starts = slices.Delete(s.starts, 1, 2)
 	}
-	return datadir.InParallel(s.directories(), func(d *datadir.Dir) error {
+	return datadir.StartEach(s.directories(), func(d *datadir.Dir) error {
 		if err := d.Overwrite(datadir.StartsName, encodeStarts(s.starts), true, true); err != nil && !disk.IsFull(err) {
 			return d.Refuse(err)
 		}
@@ -72,8 +73,8 @@ func (s *Identity) recordStart(previous uint64) error {
 // ClearStarts follows a registration. A list that survives costs at most a needless resync.
 func (s *Identity) ClearStarts() {
 	for _, d := range s.directories() {
-		if d.Writable() == nil && !d.IsHanging() {
-			_ = d.Overwrite(datadir.StartsName, encodeStarts(nil), false, false) // the probe finds bad disks
+		if d.Writable() == nil {
+			_ = d.Await(func() error { return d.Overwrite(datadir.StartsName, encodeStarts(nil), false, false) }) // the probe finds bad disks
 		}
 	}
 }

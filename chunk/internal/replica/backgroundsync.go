@@ -2,6 +2,7 @@ package replica
 
 import (
 	"errors"
+	"slices"
 	"sync"
 	"time"
 
@@ -17,8 +18,8 @@ const (
 	syncEarly = 100 * time.Millisecond // the same when the cache is about to evict dirty replicas
 )
 
-// How many unrequested syncs run at once: in the background, where requests have priority, and at a
-// stop.
+// How many unrequested syncs run at once on a disk: in the background, where requests have priority,
+// and at a stop.
 const (
 	idleSyncers = 2
 	stopSyncers = 16
@@ -58,28 +59,48 @@ func (d *dirtySet) list() []*Replica {
 	return list
 }
 
+func (vol *Volume) dirtyReplicas() []*Replica {
+	return slices.DeleteFunc(vol.set.dirty.list(), func(r *Replica) bool { return r.volume != vol })
+}
+
 // SyncDue is one round of the background sync.
-func (s *Set) SyncDue() error {
+func (vol *Volume) SyncDue() error {
 	idle := syncAfter
-	if s.dirty.count() > s.cache.maxOpen/2 {
+	if vol.set.dirty.count() > vol.set.cache.maxOpen/2 {
 		idle = syncEarly
 	}
-	return s.SyncIdle(idle, idleSyncers)
+	return vol.syncIdle(idle, idleSyncers)
 }
+
+// SyncAllDirty ends all dirty intervals, for a stop.
+func (vol *Volume) SyncAllDirty() error { return vol.syncIdle(0, stopSyncers) }
 
 // SyncIdle ends the dirty intervals of the replicas that have had no write for idle, with at most
 // syncers syncs at once. Many replicas of one volume share a sync of its filesystem. It returns the
 // first error; the replicas concerned stay dirty. A failed volume would return the same error every
 // round, so it is tried only at a stop, when idle is 0.
 func (s *Set) SyncIdle(idle time.Duration, syncers int) error {
-	return s.syncDirty(syncers, func(r *Replica) bool { return r.isDue(idle) }, func(r *Replica) error { return r.flush(true) })
+	return datadir.InParallel(s.Volumes(), func(vol *Volume) error { return vol.syncIdle(idle, syncers) })
+}
+
+func (vol *Volume) syncIdle(idle time.Duration, syncers int) error {
+	return vol.syncDirty(syncers, func(r *Replica) bool { return r.isDue(idle) }, func(r *Replica) error { return r.flush(true) })
 }
 
 // SyncWritten makes all writes so far durable. It leaves out the disks that have failed or hang,
 // whose replicas the master replaces, and ignores replicas that are deleted meanwhile.
 func (s *Set) SyncWritten() error {
-	return s.syncDirty(stopSyncers, func(r *Replica) bool { // the lock of a hung one may be held
-		return r.volume.Responsive() == nil && !r.IsLost() && r.unsynced()
+	return datadir.InParallel(s.Volumes(), func(vol *Volume) error {
+		if err := vol.Await(vol.syncWritten); !errors.Is(err, datadir.ErrHangs) {
+			return err
+		}
+		return nil
+	})
+}
+
+func (vol *Volume) syncWritten() error {
+	return vol.syncDirty(stopSyncers, func(r *Replica) bool {
+		return vol.Writable() == nil && !r.IsLost() && r.unsynced()
 	}, func(r *Replica) error {
 		if err := r.flush(true); proto.KindOf(err) != proto.NoReplica {
 			return err
@@ -88,22 +109,15 @@ func (s *Set) SyncWritten() error {
 	})
 }
 
-func (s *Set) syncDirty(syncers int, isDue func(*Replica) bool, flush func(*Replica) error) error {
-	due := map[*Volume][]*Replica{}
-	for _, r := range s.dirty.list() {
-		if isDue(r) {
-			due[r.volume] = append(due[r.volume], r)
-		}
+func (vol *Volume) syncDirty(syncers int, isDue func(*Replica) bool, flush func(*Replica) error) error {
+	due := slices.DeleteFunc(vol.dirtyReplicas(), func(r *Replica) bool { return !isDue(r) })
+	if len(due) >= vol.set.batchSize && vol.SyncfsReliable() {
+		due = vol.syncBatch(due)
 	}
 	var group errgroup.Group
 	group.SetLimit(syncers)
-	for vol, replicas := range due {
-		if len(replicas) >= s.batchSize && vol.SyncfsReliable() {
-			replicas = vol.syncBatch(replicas)
-		}
-		for _, r := range replicas {
-			group.Go(func() error { return flush(r) })
-		}
+	for _, r := range due {
+		group.Go(func() error { return flush(r) })
 	}
 	return group.Wait()
 }
@@ -150,8 +164,8 @@ func (vol *Volume) syncBatch(replicas []*Replica) (left []*Replica) {
 // finishBatchSync ends the dirty interval after a sync of the filesystem, unless a write arrived
 // since at.
 func (r *Replica) finishBatchSync(at syncPoint) error {
-	r.mu.Lock()
-	defer r.mu.Unlock()
+	r.wlock()
+	defer r.wunlock()
 	if r.state != present || r.lost.Load() != nil || r.flags&chunkfile.FlagWriting == 0 {
 		return nil
 	}

@@ -54,29 +54,30 @@ func (c *cache) shrink() bool {
 
 // look closes the replica under the hand, or moves on. It closes an unsynced one only for keep,
 // the replica being opened, and on its disk: another disk may hang. It needs mu, and releases it
-// during a sync.
+// during I/O.
 func (c *cache) look(keep *Replica) {
 	if c.hand >= len(c.ring) {
 		c.hand = 0
 	}
 	r := c.ring[c.hand]
-	if r == keep || !r.mu.TryLock() {
+	if r == keep || !r.tryWlock() {
 		c.hand++
 		return
 	}
-	defer r.mu.Unlock()
+	defer r.wunlock()
 	needed := r.file != nil && r.lost.Load() == nil
 	unsynced := needed && r.writes != r.synced
-	if r.used.Swap(false) || r.pins.Load() > 0 || needed && r.stale || unsynced && (keep == nil || keep.volume != r.volume) {
+	if r.used.Swap(false) || r.pins.Load() > 0 || r.file != nil && r.volume.IsHanging() ||
+		needed && r.stale || unsynced && (keep == nil || keep.volume != r.volume) {
 		c.hand++
 		return
 	}
 	last := len(c.ring) - 1
 	c.ring[c.hand], c.ring[last] = c.ring[last], nil
 	c.ring = c.ring[:last]
+	c.mu.Unlock()
+	defer c.mu.Lock()
 	if unsynced {
-		c.mu.Unlock()
-		defer c.mu.Lock()
 		_ = r.syncLocked() // a failure marks the replica lost
 	}
 	r.close()

@@ -84,8 +84,8 @@ func (r *Replica) isComplete(v proto.Version) bool {
 
 func (c *comparison) compareChecksums(sums []uint32) error {
 	r := c.replica
-	r.mu.Lock()
-	defer r.mu.Unlock()
+	r.wlock()
+	defer r.wunlock()
 	if err := r.exists("compare"); err != nil {
 		return err
 	}
@@ -152,8 +152,8 @@ func hashesOf(ctx context.Context, from Source, off uint64, n int) ([]blockhash.
 func (r *Replica) rawHashes(off int64, n int) ([]blockhash.Hash, error) {
 	p := piecePool.Get().(*piece)
 	defer piecePool.Put(p)
-	r.mu.Lock()
-	defer r.mu.Unlock()
+	r.wlock()
+	defer r.wunlock()
 	if err := r.exists("compare"); err != nil {
 		return nil, err
 	}

@@ -54,8 +54,8 @@ func (s *Set) copy(ctx context.Context, id proto.ChunkID, v proto.Version, read 
 		return err
 	}
 	d := s.newReplica(id, v)
-	d.mu.Lock()
-	defer d.mu.Unlock()
+	d.wlock()
+	defer d.wunlock()
 	vol, err := s.acquireVolume(ctx, old)
 	if err != nil {
 		return err
@@ -107,12 +107,12 @@ func (s *Set) install(d *Replica) error {
 			}
 			return s.commitCopy(d, nil)
 		}
-		old.mu.Lock()
+		old.wlock()
 		if old.state == gone {
-			old.mu.Unlock()
+			old.wunlock()
 			continue
 		}
-		defer old.mu.Unlock()
+		defer old.wunlock()
 		if done, err := old.supersedesLocked(d.version); done || err != nil {
 			return err
 		}

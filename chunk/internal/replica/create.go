@@ -93,6 +93,9 @@ func (r *Replica) publish() (err error) {
 	if r.volume.IsDecommissioned() {
 		return r.fail(proto.NoSpace, "name", "the disk is being decommissioned", nil)
 	}
+	if r.volume.IsRetired() {
+		return r.volume.Writable()
+	}
 	if err := r.volume.index.Await(r.id); err != nil { // an earlier file may have had an entry
 		return err
 	}

@@ -90,11 +90,11 @@ func (vol *Volume) saveDamage() error {
 			vol.damage.remove(id)
 			continue
 		}
-		r.mu.Lock() // keeps damagedBlock out
+		r.wlock() // keeps damagedBlock out
 		if r.state != present || r.volume != vol || !r.corrupt.Load() {
 			vol.damage.remove(id)
 		}
-		r.mu.Unlock()
+		r.wunlock()
 	}
 	if err := vol.Writable(); err != nil {
 		return err

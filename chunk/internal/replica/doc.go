@@ -42,11 +42,12 @@
 //	the index's commit lock
 //	datadir.SyncGate
 //	Set.mu       the map of replicas
-//	the mutexes of cache, dirtySet, backlog, damageList and ChangeQueue, which are leaves
+//	the mutexes of cache, dirtySet, backlog, damageList, writerShard and ChangeQueue: leaves
 //
 // A replica that is being created or copied is locked before it enters the map. Only then is a
 // second Replica.mu taken, that of the replica it replaces or shares blocks with (relatives.go); a
 // write that moves its replica takes them in the other order. The cache may try a replica's lock
 // while it holds its own, but never waits for it. Syncs run without Replica.mu, on a pinned file,
-// so that reads and writes continue.
+// so that reads and writes continue. Code that visits the replicas of several disks takes no
+// Replica.mu, because a hung disk may hold it (summary.go).
 package replica

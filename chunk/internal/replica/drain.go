@@ -98,7 +98,7 @@ func (d *Drainer) target(from *Volume, bytes int64, relatives []proto.ChunkID) (
 		return takes && room >= bytes
 	}
 	for _, id := range relatives {
-		if vol := d.set.TryVolume(id); vol != nil && vol.HasReflinks() && fits(vol) {
+		if vol := d.set.VolumeOf(id); vol != nil && vol.HasReflinks() && fits(vol) {
 			return vol
 		}
 	}
@@ -130,8 +130,8 @@ func (r *Replica) sample(vol *Volume) (samples []uint64, shares bool) {
 	if !vol.HasReflinks() {
 		return nil, false
 	}
-	r.mu.Lock()
-	defer r.mu.Unlock()
+	r.wlock()
+	defer r.wunlock()
 	if r.volume != vol || !r.movable() || r.open() != nil || !r.mayShare() {
 		return nil, false
 	}
@@ -146,8 +146,8 @@ func (r *Replica) sample(vol *Volume) (samples []uint64, shares bool) {
 
 // moveBusy moves a replica under its lock, as a write does that finds its disk full.
 func (s *Set) moveBusy(r *Replica, from, to *Volume) (moved bool, err error) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
+	r.wlock()
+	defer r.wunlock()
 	if r.volume != from || !r.movable() {
 		return false, nil
 	}
@@ -163,7 +163,7 @@ func (s *Set) moveBusy(r *Replica, from, to *Volume) (moved bool, err error) {
 	if err != nil {
 		return false, err
 	}
-	defer d.mu.Unlock()
+	defer d.wunlock()
 	if wasDirty { // the rest of the chain may still lack its last write
 		d.lastWrite = time.Now()
 		err = d.beginInterval()

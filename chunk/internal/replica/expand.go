@@ -102,7 +102,7 @@ func (r *Replica) closeReplaced() {
 	if r.replaced == nil || r.pins.Load() > 0 {
 		return
 	}
-	if !r.set.closers.TryGo(r.replaced.Close) {
+	if !r.volume.closers.TryGo(r.replaced.Close) {
 		_ = r.replaced.Close() // the new file has its content
 	}
 	r.replaced = nil

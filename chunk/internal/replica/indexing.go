@@ -118,7 +118,7 @@ func (vol *Volume) updateIndex(idle time.Duration) {
 	defer x.Flush()
 	var due []*Replica
 	for r := range vol.backlog.take() {
-		if !r.mu.TryLock() {
+		if !r.tryWlock() {
 			vol.backlog.add(r)
 			continue
 		}
@@ -129,11 +129,11 @@ func (vol *Volume) updateIndex(idle time.Duration) {
 		default:
 			vol.backlog.add(r)
 		}
-		r.mu.Unlock()
+		r.wunlock()
 	}
 	durable := len(due) >= vol.set.batchSize && vol.index.Writable() && x.FlushFooters(int64(vol.set.identity.Layout()))
 	for _, r := range due {
-		r.mu.Lock()
+		r.wlock()
 		switch {
 		case r.indexing != flushing:
 		case durable && !r.knownBad():
@@ -142,7 +142,7 @@ func (vol *Volume) updateIndex(idle time.Duration) {
 		default:
 			r.reindex()
 		}
-		r.mu.Unlock()
+		r.wunlock()
 	}
 }
 
@@ -158,7 +158,7 @@ func (vol *Volume) rebuildIndex(ctx context.Context) {
 		if !r.IsIn(vol) {
 			continue
 		}
-		r.mu.Lock()
+		r.wlock()
 		if r.state == present && r.indexing == indexed {
 			if _, err := r.confirm(); datadir.IsShortage(err) {
 				vol.index.MarkIncomplete()
@@ -166,7 +166,7 @@ func (vol *Volume) rebuildIndex(ctx context.Context) {
 				r.reindex()
 			}
 		}
-		r.mu.Unlock()
+		r.wunlock()
 	}
 }
 

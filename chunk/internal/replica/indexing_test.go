@@ -311,7 +311,7 @@ func TestIndexGivesWayOnAFullDisk(t *testing.T) {
 	Must(t, s.SetVersion(1, 2, false))
 	wantEntries(t, OpenJoined(t, indexOptions(mem.CrashClone(1), "/data")), 0)
 	free()
-	s.Refresh()
+	RefreshAll(s)
 	s.Volumes()[0].RebuildIndex(t.Context())
 	s.Volumes()[0].UpdateIndex(0)
 	wantEntries(t, OpenJoined(t, indexOptions(mem.CrashClone(1), "/data")), 2)
@@ -416,7 +416,7 @@ func (l *indexLife) step(s *store.Store) {
 			_ = s.Replicas().Reinstate(id, q)
 		}
 	case 8:
-		s.Refresh()
+		RefreshAll(s)
 		s.Identity().Advance()
 	case 9:
 		if s.Replicas().BatchSize() == 1 && vol.Index().Writable() {

@@ -13,7 +13,7 @@ import (
 func TestInvariantsFire(t *testing.T) {
 	log := slog.New(slog.DiscardHandler)
 	set := NewSet(identity.New(log), log, Options{})
-	vol, err := set.LockVolume(disk.NewMem(), "/data")
+	vol, err := set.LockVolume(disk.NewMem(), "/data", false)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -27,11 +27,9 @@ func (s *Set) Measure(ctx context.Context, buckets uint32) *pb.ReplicaSpace {
 
 // space holds no lock while it waits for the disk.
 func (r *Replica) space() uint64 {
-	if r = r.rlock(); r.state != present {
-		r.mu.RUnlock()
+	last := r.peek()
+	if last.state != present || last.volume.IsHanging() {
 		return 0
 	}
-	fsys, path := r.volume.FS(), r.path()
-	r.mu.RUnlock()
-	return disk.SpaceOf(fsys, path)
+	return disk.SpaceOf(last.volume.FS(), last.volume.ChunkPath(r.id, r.UUID()))
 }

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"io/fs"
-	"sync"
 
 	"github.com/distrifs/distrifs/chunk/internal/chunkfile"
 	"github.com/distrifs/distrifs/chunk/internal/datadir"
@@ -56,9 +55,9 @@ func (s *Set) move(ctx context.Context, r *Replica, from, to *Volume, evenShared
 	if err != nil {
 		return false, err
 	}
-	defer d.mu.Unlock()
-	r.mu.Lock()
-	defer r.mu.Unlock()
+	defer d.wunlock()
+	r.wlock()
+	defer r.wunlock()
 	if !r.movable() || !r.atRest() || r.version != at.version || r.writes != at.writes {
 		s.discard(d)
 		return false, nil
@@ -70,8 +69,8 @@ func (s *Set) move(ctx context.Context, r *Replica, from, to *Volume, evenShared
 // beginMove returns the state of a replica that can move. Until endMove, its count of writes is
 // not reset.
 func (r *Replica) beginMove(from *Volume, evenShared bool) (at syncPoint, reserved blockset.Set, ok bool) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
+	r.wlock()
+	defer r.wunlock()
 	if r.volume != from || !r.movable() || !r.atRest() || r.open() != nil || !evenShared && r.sharesBlocks() {
 		return at, nil, false
 	}
@@ -84,8 +83,8 @@ func (r *Replica) beginMove(from *Volume, evenShared bool) (at syncPoint, reserv
 }
 
 func (r *Replica) endMove() {
-	r.mu.Lock()
-	defer r.mu.Unlock()
+	r.wlock()
+	defer r.wunlock()
 	r.verifiers--
 	r.deactivate()
 }
@@ -131,7 +130,7 @@ func (s *Set) moveLocked(r *Replica, to *Volume, reserved blockset.Set) (*Replic
 		if err = s.commitMove(d, r); err == nil {
 			return d, nil
 		}
-		d.mu.Unlock()
+		d.wunlock()
 	}
 	return nil, err
 }
@@ -162,7 +161,7 @@ func (s *Set) volumeWithSpace(full *Volume, bytes uint64) (best *Volume) {
 // draft returns a durable copy that still has a temporary name, locked for writing.
 func (s *Set) draft(ctx context.Context, id proto.ChunkID, v proto.Version, vol *Volume, reserved blockset.Set, read ReadFunc) (*Replica, error) {
 	d := s.newReplica(id, v)
-	d.mu.Lock()
+	d.wlock()
 	d.volume = vol
 	err := s.openTemp(d)
 	if err == nil {
@@ -174,7 +173,7 @@ func (s *Set) draft(ctx context.Context, id proto.ChunkID, v proto.Version, vol 
 		}
 		s.discard(d)
 	}
-	d.mu.Unlock()
+	d.wunlock()
 	return nil, err
 }
 
@@ -234,15 +233,17 @@ func (r *Replica) confirmRemoval(keep *Replica, err error) {
 }
 
 // lock locks the replica for writing. If it has moved, it locks and returns its successor instead.
-func (r *Replica) lock() *Replica { return r.follow((*sync.RWMutex).Lock, (*sync.RWMutex).Unlock) }
+func (r *Replica) lock() *Replica { return r.follow((*Replica).wlock, (*Replica).wunlock) }
 
 // rlock is lock for reading.
-func (r *Replica) rlock() *Replica { return r.follow((*sync.RWMutex).RLock, (*sync.RWMutex).RUnlock) }
+func (r *Replica) rlock() *Replica {
+	return r.follow(func(r *Replica) { r.mu.RLock() }, func(r *Replica) { r.mu.RUnlock() })
+}
 
-func (r *Replica) follow(lock, unlock func(*sync.RWMutex)) *Replica {
-	for lock(&r.mu); r.successor != nil; lock(&r.mu) {
+func (r *Replica) follow(lock, unlock func(*Replica)) *Replica {
+	for lock(r); r.successor != nil; lock(r) {
 		next := r.successor
-		unlock(&r.mu)
+		unlock(r)
 		r = next
 	}
 	return r

@@ -63,7 +63,7 @@ func (s *Set) volumeForCopy(ctx context.Context, old *Replica) (*Volume, error) 
 		}
 	}
 	for _, id := range relativesOf(ctx) {
-		if vol := s.TryVolume(id); vol != nil && vol.HasReflinks() && s.suitsCopy(vol) {
+		if vol := s.VolumeOf(id); vol != nil && vol.HasReflinks() && s.suitsCopy(vol) {
 			return vol, nil
 		}
 	}

@@ -73,7 +73,7 @@ func (s *Set) preserveFor(agreement pb.Agreement, id proto.ChunkID) error {
 
 func (r *Replica) preserve(suffix string) error {
 	r = r.lock()
-	defer r.mu.Unlock()
+	defer r.wunlock()
 	vol := r.volume
 	if r.exists("preserve") != nil || vol.Is(datadir.Failing) {
 		return nil

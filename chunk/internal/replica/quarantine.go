@@ -27,7 +27,7 @@ func (s *Set) Quarantine(id proto.ChunkID, epoch uint64, markUnclean bool) error
 		}
 	}
 	r = r.lock()
-	defer r.mu.Unlock()
+	defer r.wunlock()
 	if r.state != present {
 		return nil
 	}

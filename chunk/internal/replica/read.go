@@ -119,14 +119,14 @@ func (r *Replica) lockIf(admit func(*Replica, string, proto.Version) error, op s
 		err = r.open()
 	}
 	if err != nil {
-		r.mu.Unlock()
+		r.wunlock()
 	}
 	return r, true, err
 }
 
 func (r *Replica) unlock(exclusive bool) {
 	if exclusive {
-		r.mu.Unlock()
+		r.wunlock()
 	} else {
 		r.mu.RUnlock()
 	}

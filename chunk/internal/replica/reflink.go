@@ -42,8 +42,8 @@ func (s *Set) reflink(ctx context.Context, d *Replica, vol *Volume, original *Re
 		return err
 	}
 	defer vol.ReleaseCopySlot()
-	d.mu.Lock()
-	defer d.mu.Unlock()
+	d.wlock()
+	defer d.wunlock()
 	d.volume = vol
 	if err := s.openTemp(d); err != nil {
 		return err

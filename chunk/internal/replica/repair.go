@@ -108,8 +108,8 @@ func (r *Replica) takeFrom(ctx context.Context, other Source, block int64) error
 	if err != nil {
 		return err
 	}
-	r.mu.Lock()
-	defer r.mu.Unlock()
+	r.wlock()
+	defer r.wunlock()
 	if err := r.exists("repair"); err != nil {
 		return err
 	}

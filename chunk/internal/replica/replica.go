@@ -25,7 +25,7 @@ type Replica struct {
 	lost    atomic.Pointer[lostCause] // nil: not lost
 	corrupt corruption
 
-	mu          sync.RWMutex // protects all below
+	mu          sync.RWMutex // protects all below; writers use wlock
 	flags       uint32       // as in the footer on disk
 	volume      *Volume
 	version     proto.Version
@@ -108,6 +108,20 @@ func (r *Replica) serves(op string, v proto.Version) error {
 		return err
 	}
 	return r.fail(proto.NoReplica, op, "replica is unclean: it was being written when its chunkserver crashed", nil)
+}
+
+// CheckStuck refuses a request that would only queue behind others on a hung disk, where it holds
+// memory that the data plane needs for the other disks.
+func (r *Replica) CheckStuck() error {
+	vol := r.peek().volume
+	if vol == nil || vol.Is(datadir.Healthy) {
+		return nil
+	}
+	if !vol.IsClogged() && r.mu.TryRLock() {
+		r.mu.RUnlock()
+		return nil
+	}
+	return vol.CheckHang()
 }
 
 // lose gives the replica up, so that nothing is read from it again. Needs mu.
@@ -338,22 +352,8 @@ func (r *Replica) Locate() Location {
 	return Location{r.volume, r.path(), r.version, r.state == present}
 }
 
-// IsIn reports whether the replica is in the volume.
-func (r *Replica) IsIn(vol *Volume) bool {
-	r.mu.RLock()
-	defer r.mu.RUnlock()
-	return r.volume == vol
-}
-
-// mayBeIn is IsIn without waiting. It is also true for any locked replica, because the holder may
-// be waiting for a disk, and reporting one replica too many is harmless.
-func (r *Replica) mayBeIn(vol *Volume) bool {
-	if !r.mu.TryRLock() {
-		return true
-	}
-	defer r.mu.RUnlock()
-	return r.volume == vol && r.state == present
-}
+// IsIn reports whether the replica is in the volume. It waits for no I/O.
+func (r *Replica) IsIn(vol *Volume) bool { return r.peek().volume == vol }
 
 // view returns the replica's raw file with the offsets of format 1. Needs mu.
 func (r *Replica) view(file disk.File) disk.File {

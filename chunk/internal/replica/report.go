@@ -11,12 +11,39 @@ import (
 	"github.com/distrifs/distrifs/proto/pb"
 )
 
-// State describes a chunk's replica to the master, or returns nil if there is none.
+// State describes a chunk's replica to the master, or returns nil if there is none. It waits for a
+// change in progress, unless the disk hangs.
 func (s *Set) State(id proto.ChunkID) *pb.ReplicaState {
+	if vol := s.VolumeOf(id); vol != nil && vol.IsHanging() {
+		return s.LastState(id)
+	}
 	if r := s.Find(id); r != nil {
 		return r.describe()
 	}
 	return nil
+}
+
+// LastState is State as of the last completed change. It waits for no I/O.
+func (s *Set) LastState(id proto.ChunkID) *pb.ReplicaState {
+	if state := new(pb.ReplicaState); s.peekInto(state, s.Find(id)) {
+		return state
+	}
+	return nil
+}
+
+// peekInto describes a replica, or the one that has replaced it, and reports whether there is one.
+func (s *Set) peekInto(st *pb.ReplicaState, r *Replica) bool {
+	for ; r != nil; r = s.Find(r.id) {
+		switch last := r.peek(); last.state {
+		case absent:
+			return false
+		case present:
+			r.describeInto(st, last)
+			return true
+		case gone:
+		}
+	}
+	return false
 }
 
 // StateWithin is State for a caller that must not wait for a disk. busy means that the replica
@@ -61,17 +88,17 @@ func (r *Replica) describeLocked() *pb.ReplicaState {
 		return nil
 	}
 	state := new(pb.ReplicaState)
-	r.describeInto(state)
+	r.describeInto(state, r.summarize())
 	return state
 }
 
-// describeInto needs mu, and a replica in state present.
-func (r *Replica) describeInto(st *pb.ReplicaState) {
-	st.Chunk, st.Version, st.Length = uint64(r.id), uint64(max(r.version, 1)), uint64(r.length)
-	st.Unclean, st.Complete = r.unclean, r.unclean && !r.incomplete
-	st.Torn, st.Copied, st.Outdated = len(r.mismatches) > 0, Doubt(r.copyFlags)&Copied != 0, Doubt(r.copyFlags)&Outdated != 0
-	st.Broken, st.Corrupt = r.broken == r.version, r.knownBad()
-	st.Slow, st.Failing = r.volume.Is(datadir.Slow), r.volume.Is(datadir.Failing)
+// describeInto needs a summary in state present.
+func (r *Replica) describeInto(st *pb.ReplicaState, of summary) {
+	st.Chunk, st.Version, st.Length = uint64(r.id), uint64(max(of.version, 1)), uint64(of.length)
+	st.Unclean, st.Complete = of.unclean, of.unclean && !of.incomplete
+	st.Torn, st.Copied, st.Outdated = of.torn, of.doubt&Copied != 0, of.doubt&Outdated != 0
+	st.Broken, st.Corrupt = of.broken, r.knownBad()
+	st.Slow, st.Failing = of.volume.Is(datadir.Slow), of.volume.Is(datadir.Failing)
 }
 
 // appendBucket appends the replicas in one report bucket, in no order.
@@ -90,7 +117,7 @@ func (s *Set) BucketStates(number, buckets uint32) []*pb.ReplicaState {
 	slices.SortFunc(chosen, func(a, b *Replica) int { return cmp.Compare(a.id, b.id) })
 	states := make([]*pb.ReplicaState, 0, len(chosen))
 	for _, r := range chosen {
-		if st := r.describe(); st != nil {
+		if st := new(pb.ReplicaState); s.peekInto(st, r) {
 			states = append(states, st)
 		}
 	}
@@ -105,13 +132,10 @@ func (s *Set) Digests(buckets uint32) []uint64 {
 	for number := range buckets {
 		chosen = s.appendBucket(chosen[:0], number, buckets)
 		for _, r := range chosen {
-			r = r.rlock()
-			if r.state == present {
-				r.describeInto(&st)
+			if s.peekInto(&st, r) {
 				flags := proto.FlagsOf(st.Unclean, st.Corrupt, st.Complete, st.Broken).OnDisk(st.Slow, st.Failing)
 				digests[number] += proto.ReplicaDigest(r.id, proto.Version(st.Version), flags.InDoubt(st.Torn, st.Copied, st.Outdated))
 			}
-			r.mu.RUnlock()
 		}
 	}
 	return digests

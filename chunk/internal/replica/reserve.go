@@ -29,7 +29,7 @@ func (s *Set) Reserve(id proto.ChunkID, v proto.Version, blocks blockset.Set, cr
 	} else if err = r.serves("reserve", v); err == nil {
 		err = r.reserveIn(blocks)
 	}
-	if r.mu.Unlock(); err != nil {
+	if r.wunlock(); err != nil {
 		return err
 	}
 	return r.Sync(v)
@@ -48,7 +48,7 @@ func (s *Set) Release(id proto.ChunkID, blocks blockset.Set) (blockset.Set, erro
 	if err != nil {
 		return nil, err
 	}
-	defer r.mu.Unlock()
+	defer r.wunlock()
 	if err := r.exists("release"); err != nil {
 		return nil, err
 	}

@@ -45,10 +45,10 @@ func (s *Set) resyncInPlace(ctx context.Context, r *Replica, v proto.Version, fr
 	if err := r.fetchDifferences(ctx, v, from); err != nil {
 		return err
 	}
-	r.mu.Lock()
+	r.wlock()
 	err := r.setVersion(v, true)
 	durable := r.durableVersion == v
-	r.mu.Unlock()
+	r.wunlock()
 	if err != nil {
 		return err
 	}
@@ -66,8 +66,8 @@ func (r *Replica) beginResync(v proto.Version) (equal, usable bool, err error) {
 	if r == nil {
 		return false, false, nil
 	}
-	r.mu.Lock()
-	defer r.mu.Unlock()
+	r.wlock()
+	defer r.wunlock()
 	if equal, err = r.supersedesLocked(v); equal || err != nil {
 		return equal, false, err
 	}
@@ -122,8 +122,8 @@ func (r *Replica) fetchDifferences(ctx context.Context, v proto.Version, from So
 // resyncWrite locks the replica and runs one write of a resync. Unlike a client's write, it is
 // allowed on a fenced or unclean replica.
 func (r *Replica) resyncWrite(write func() error) error {
-	r.mu.Lock()
-	defer r.mu.Unlock()
+	r.wlock()
+	defer r.wunlock()
 	if err := r.exists("resync"); err != nil {
 		return err
 	}

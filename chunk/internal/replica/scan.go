@@ -91,8 +91,8 @@ func (vol *Volume) loadEntry(entry index.Record) bool {
 // damaged file becomes a lost replica, which the master replaces.
 func (vol *Volume) loadFile(id proto.ChunkID) error {
 	r := vol.set.newReplica(id, 0)
-	r.mu.Lock()
-	defer r.mu.Unlock()
+	r.wlock()
+	defer r.wunlock()
 	r.volume, r.state = vol, present
 	vol.replicas.Add(1)
 	r.reindex()
@@ -176,10 +176,15 @@ func (s *Set) resolveDuplicate(r *Replica) (decided bool, err error) {
 	if other == nil {
 		return false, nil
 	}
-	other.mu.Lock()
-	defer other.mu.Unlock()
+	other.wlock()
+	defer other.wunlock()
 	if other.state == gone {
 		return false, nil
+	}
+	if other.volume == r.volume { // a copy has overwritten the file during Merge
+		s.dirty.remove(r)
+		r.retire()
+		return true, nil
 	}
 	if _, err := other.confirm(); disk.IsExhausted(err) {
 		return false, fmt.Errorf("%s: %w", other.path(), err)

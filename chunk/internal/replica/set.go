@@ -9,9 +9,6 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"golang.org/x/sync/errgroup"
-
-	"github.com/distrifs/distrifs/chunk/internal/datadir"
 	"github.com/distrifs/distrifs/chunk/internal/identity"
 	"github.com/distrifs/distrifs/internal/disk"
 	"github.com/distrifs/distrifs/proto"
@@ -33,7 +30,7 @@ type Set struct {
 	batchSize int
 
 	cache     cache
-	closers   errgroup.Group // see closeReplaced
+	writers   [writerShards]writerShard
 	dirty     dirtySet
 	changes   *ChangeQueue
 	corrupted atomic.Uint64 // replicas found corrupt since the start
@@ -52,7 +49,9 @@ func NewSet(self *identity.Identity, log *slog.Logger, o Options) *Set {
 		dirty:   dirtySet{set: map[*Replica]struct{}{}},
 		changes: newChangeQueue(),
 	}
-	s.closers.SetLimit(maxClosers)
+	for i := range s.writers {
+		s.writers[i].entries = map[*Replica]writerEntry{}
+	}
 	return s
 }
 
@@ -71,8 +70,8 @@ func (s *Set) Find(id proto.ChunkID) *Replica {
 func (s *Set) FindConfirmed(id proto.ChunkID) *Replica {
 	r := s.Find(id)
 	if r != nil {
-		r.mu.Lock()
-		defer r.mu.Unlock()
+		r.wlock()
+		defer r.wunlock()
 		_, _ = r.confirm() // a full or failing disk must still be able to delete and replace
 	}
 	return r
@@ -118,17 +117,21 @@ func (s *Set) lockForWrite(op string, id proto.ChunkID, v proto.Version, create 
 		}
 		if r == nil {
 			r = s.newReplica(id, v)
-			r.mu.Lock()
+			r.wlock()
 			if s.insert(r) {
 				return r, nil
 			}
+			r.wunlock()
 			continue
 		}
-		r.mu.Lock()
+		if err := r.CheckStuck(); err != nil {
+			return nil, err
+		}
+		r.wlock()
 		if r.state != gone {
 			return r, nil
 		}
-		r.mu.Unlock() // it was dropped from the map between Find and Lock
+		r.wunlock() // it was dropped from the map between Find and Lock
 	}
 }
 
@@ -166,6 +169,7 @@ func (r *Replica) retire() {
 
 // replace gives r's place in the map to successor. Needs mu of both for writing.
 func (s *Set) replace(r, successor *Replica) {
+	successor.inheritSummary(r)
 	s.mu.Lock()
 	s.byID.put(successor)
 	s.mu.Unlock()
@@ -179,7 +183,7 @@ func (s *Set) Delete(id proto.ChunkID, v proto.Version) error {
 		return nil
 	}
 	r = r.lock()
-	defer r.mu.Unlock()
+	defer r.wunlock()
 	if r.state != present {
 		return nil
 	}
@@ -205,26 +209,20 @@ func (s *Set) Delete(id proto.ChunkID, v proto.Version) error {
 
 // AcquireSlot waits for a command slot in the volume of a replica, if there is one.
 func (s *Set) AcquireSlot(ctx context.Context, id proto.ChunkID) (release func(), err error) {
-	var vol *Volume
-	if r := s.Find(id); r != nil {
-		r.mu.RLock()
-		vol = r.volume
-		r.mu.RUnlock()
-	}
+	vol := s.VolumeOf(id)
 	if vol == nil {
 		return func() {}, nil
 	}
 	return vol.AcquireCommandSlot(ctx)
 }
 
-// TryVolume returns the volume of a replica, or nil if it has none or is locked.
-func (s *Set) TryVolume(id proto.ChunkID) *Volume {
+// VolumeOf returns the volume of a replica, or nil if it has none. It waits for no I/O.
+func (s *Set) VolumeOf(id proto.ChunkID) *Volume {
 	r := s.Find(id)
-	if r == nil || !r.mu.TryRLock() {
+	if r == nil {
 		return nil
 	}
-	defer r.mu.RUnlock()
-	return r.volume
+	return r.peek().volume
 }
 
 // Stats are a set's counters for the metrics.
@@ -240,32 +238,13 @@ func (s *Set) Stats() Stats {
 	return Stats{Corrupt: s.corrupted.Load(), Moved: s.moved.Load(), Opened: s.cache.opened.Load(), TableBytes: s.cache.bytes.Load()}
 }
 
-// Shutdown ends all dirty intervals, closes all files and updates the indexes. It returns the
-// volumes that still hold data that is not durable. No other method may be running or follow.
-func (s *Set) Shutdown() (unsynced map[*Volume]bool, err error) {
-	err = s.SyncIdle(0, stopSyncers)
-	_ = s.closers.Wait() // those files hold nothing that is needed
-	unsynced = map[*Volume]bool{}
-	for _, r := range s.dirty.list() {
-		unsynced[r.volume] = unsynced[r.volume] || r.unsynced()
-	}
-	s.CloseFiles()
-	_ = datadir.InParallel(s.Volumes(), func(vol *Volume) error {
-		if vol.Writable() == nil {
-			vol.updateIndex(0)
-		}
-		return nil
-	})
-	return unsynced, err
-}
-
 // CloseFiles closes the files of all replicas without syncing them. No replica may be pinned.
-func (s *Set) CloseFiles() {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	for _, r := range s.byID.all() {
-		r.mu.Lock()
+func (s *Set) CloseFiles() { closeFiles(s.All()) }
+
+func closeFiles(replicas []*Replica) {
+	for _, r := range replicas {
+		r.wlock()
 		r.close()
-		r.mu.Unlock()
+		r.wunlock()
 	}
 }

@@ -57,8 +57,8 @@ func TestRandomShortagesHarmNothing(t *testing.T) {
 					_ = s.Replicas().SyncIdle(0, 1)
 				default:
 					s.Volumes()[0].ProbeOnce()
-					s.Refresh()
-					s.CheckPresence()
+					RefreshAll(s)
+					CheckPresence(s)
 				}
 			}
 			mem.SetHook(nil)

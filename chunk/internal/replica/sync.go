@@ -26,7 +26,7 @@ func (r *Replica) Sync(v proto.Version) error {
 func (r *Replica) flush(endInterval bool) error {
 	r = r.lock()
 	if r.state != present || r.lost.Load() != nil {
-		defer r.mu.Unlock()
+		defer r.wunlock()
 		return r.check("sync", r.version)
 	}
 	err := r.open()
@@ -34,14 +34,14 @@ func (r *Replica) flush(endInterval bool) error {
 		err = r.rewrite()
 	}
 	if err != nil {
-		r.mu.Unlock()
+		r.wunlock()
 		return err
 	}
 	file, gate, fresh, at := r.pin(), r.gate(), r.fresh, r.beginSync()
 	if !endInterval {
 		r.prezero()
 	}
-	r.mu.Unlock()
+	r.wunlock()
 
 	err = gate.Sync(file.Sync, nil)
 	var nameErr error
@@ -49,8 +49,8 @@ func (r *Replica) flush(endInterval bool) error {
 		nameErr = r.volume.SyncName(r.id)
 	}
 
-	r.mu.Lock()
-	defer r.mu.Unlock()
+	r.wlock()
+	defer r.wunlock()
 	r.unpin()
 	if r.successor != nil { // the move has verified and synced everything
 		return nil

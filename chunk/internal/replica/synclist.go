@@ -1,6 +1,8 @@
 package replica
 
 import (
+	"sync"
+
 	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/proto"
 )
@@ -8,17 +10,30 @@ import (
 // SyncListed is Replica.Sync for many chunks, which share a sync of their filesystem. It returns
 // those that serve the wanted version and are durable. It leaves out disks that have failed or hang.
 func (s *Set) SyncListed(versions map[proto.ChunkID]proto.Version) (synced []uint64) {
-	var replicas []*Replica
+	byVolume := map[*Volume][]*Replica{}
 	for id := range versions {
-		if vol := s.TryVolume(id); vol == nil || vol.Responsive() == nil {
-			if r := s.Find(id); r != nil {
-				replicas = append(replicas, r)
-			}
+		if r, vol := s.Find(id), s.VolumeOf(id); r != nil && vol != nil && vol.Writable() == nil {
+			byVolume[vol] = append(byVolume[vol], r)
 		}
 	}
-	if len(replicas) >= s.batchSize {
-		due := func(r *Replica) bool { return versions[r.id] != 0 && r.volume.Responsive() == nil && r.unsynced() }
-		_ = s.syncDirty(1, due, func(*Replica) error { return nil }) // the loop below syncs what is left
+	results := make(chan []uint64, len(byVolume))
+	var group sync.WaitGroup
+	for vol, replicas := range byVolume {
+		group.Go(func() {
+			_ = vol.Await(func() error { results <- vol.syncListed(replicas, versions); return nil }) // a hung one has no result
+		})
+	}
+	group.Wait()
+	for len(results) > 0 {
+		synced = append(synced, <-results...)
+	}
+	return synced
+}
+
+func (vol *Volume) syncListed(replicas []*Replica, versions map[proto.ChunkID]proto.Version) (synced []uint64) {
+	if len(replicas) >= vol.set.batchSize {
+		due := func(r *Replica) bool { return versions[r.id] != 0 && r.unsynced() }
+		_ = vol.syncDirty(1, due, func(*Replica) error { return nil }) // the loop below syncs what is left
 	}
 	errs := make([]error, len(replicas))
 	syncx.Each(replicas, stopSyncers, func(i int, r *Replica) { errs[i] = r.Sync(versions[r.id]) })

@@ -47,7 +47,7 @@ func (s *Set) SetTag(id proto.ChunkID, v proto.Version, tag clonetag.Tag) error 
 	if err = r.serves("tag", v); err == nil {
 		err = r.modify(func() error { return r.addTag(tag) })
 	}
-	if r.mu.Unlock(); err != nil {
+	if r.wunlock(); err != nil {
 		return err
 	}
 	return r.Sync(v)

@@ -108,8 +108,8 @@ func (s *Set) MendTorn(ctx context.Context, id proto.ChunkID, v proto.Version, o
 
 // whileTorn runs do with the replica locked and open, unless a later command has resolved it.
 func (r mending) whileTorn(do func() error) error {
-	r.mu.Lock()
-	defer r.mu.Unlock()
+	r.wlock()
+	defer r.wunlock()
 	if err := cmp.Or(r.exists("mend"), r.volume.Writable()); err != nil || len(r.mismatches) == 0 {
 		return err
 	}

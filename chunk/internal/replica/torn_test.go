@@ -182,7 +182,7 @@ func TestLoserOfAGuessIsKeptWhileThereIsSpace(t *testing.T) {
 		if c.crowded {
 			Must(t, disk.ReplaceFile(h.mem, "/filler", bytes.Repeat([]byte{1}, 19<<20), disk.PrivateFile))
 			h.mem.SetCapacity(21 << 20)
-			h.Refresh()
+			RefreshAll(h.Store)
 		}
 		Must(t, h.Resync(t.Context(), 1, 4, replica.WithAgreement(newHolder(t, 4, content).source(), pb.Agreement_AGREEMENT_GUESSED)))
 		if kept := h.Volumes()[0].CountQuarantined(); kept != c.wantKept || !bytes.Equal(MustRead(t, h.Store, 4), content) {

@@ -50,7 +50,7 @@ func (s *Set) Trim(id proto.ChunkID, v proto.Version, length uint64) error {
 	if err = r.serves("trim", v); err == nil {
 		err = r.trim(length)
 	}
-	if r.mu.Unlock(); err != nil {
+	if r.wunlock(); err != nil {
 		return err
 	}
 	return r.flush(true)

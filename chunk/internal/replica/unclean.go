@@ -43,7 +43,7 @@ func (s *Set) MarkAllUnclean(vol *Volume, why Doubt) error {
 // in the attempt, is replaced anyway.
 func (r *Replica) MarkUnclean(why Doubt) error {
 	r = r.lock()
-	defer r.mu.Unlock()
+	defer r.wunlock()
 	if changed, err := r.confirm(); changed && err != nil {
 		return err
 	}

@@ -57,8 +57,8 @@ type verification struct {
 }
 
 func (v *verification) begin() error {
-	v.mu.Lock()
-	defer v.mu.Unlock()
+	v.wlock()
+	defer v.wunlock()
 	v.activate()
 	v.verifiers++
 	_, err := v.confirm()
@@ -72,8 +72,8 @@ func (v *verification) close() {
 	if v.file != nil {
 		_ = v.file.Close() // nothing was written
 	}
-	v.mu.Lock()
-	defer v.mu.Unlock()
+	v.wlock()
+	defer v.wunlock()
 	v.verifiers--
 	v.deactivate()
 }
@@ -181,8 +181,8 @@ func (r *Replica) ReadShard(ctx context.Context, length int64, visit func(sums [
 	p := piecePool.Get().(*piece)
 	defer piecePool.Put(p)
 	read := func(off, n int64) error {
-		r.mu.Lock()
-		defer r.mu.Unlock()
+		r.wlock()
+		defer r.wunlock()
 		if err := r.exists("verify"); err != nil {
 			return err
 		}

@@ -39,7 +39,7 @@ func (s *Set) raiseVersion(id proto.ChunkID, v proto.Version, create bool, set f
 		err = set(r)
 	}
 	durable := r.durableVersion == v
-	r.mu.Unlock()
+	r.wunlock()
 	if err != nil {
 		return err
 	}
@@ -104,7 +104,7 @@ func (r *Replica) setVersion(v proto.Version, authoritative bool) error {
 // the replica as unclean.
 func (r *Replica) NoteBroken(v proto.Version) {
 	r = r.lock()
-	defer r.mu.Unlock()
+	defer r.wunlock()
 	if r.version == v {
 		r.activate()
 		r.broken = v
@@ -119,6 +119,6 @@ func (s *Set) FenceInherited(mark *pb.RestoreMark) {
 	for _, r := range s.filter(func(id proto.ChunkID) bool { return id.Generation() < mark.GetGeneration() }) {
 		r = r.lock()
 		r.inherited = true
-		r.mu.Unlock()
+		r.wunlock()
 	}
 }

@@ -1,9 +1,12 @@
 package replica
 
 import (
+	"errors"
 	"slices"
 	"sync"
 	"sync/atomic"
+
+	"golang.org/x/sync/errgroup"
 
 	"github.com/distrifs/distrifs/chunk/internal/chunkfile"
 	"github.com/distrifs/distrifs/chunk/internal/datadir"
@@ -20,25 +23,37 @@ type Volume struct {
 	index     *index.File
 	backlog   backlog
 	damage    *damageList
-	replicas  atomic.Int64  // that have their final name
-	writeOuts chan *Replica // replicas with a long sequential dirty range; see writeout.go
+	replicas  atomic.Int64   // that have their final name
+	writeOuts chan *Replica  // replicas with a long sequential dirty range; see writeout.go
+	closers   errgroup.Group // see closeReplaced
 
-	noReflinks  atomic.Bool // its filesystem has refused one
+	noReflinks  atomic.Bool // its filesystem has none
 	flushedOnce func() bool // the result of the first flush
 }
 
-// LockVolume locks a data directory. It gets no new replicas until Attach.
-func (s *Set) LockVolume(fsys disk.FS, path string) (*Volume, error) {
-	dir, err := datadir.Lock(fsys, path, s.log, s.cache.shrink)
+// LockVolume locks a data directory, which with formatted must have a superblock. It gets no new
+// replicas until Attach.
+func (s *Set) LockVolume(fsys disk.FS, path string, formatted bool) (*Volume, error) {
+	lock := datadir.Lock
+	if formatted {
+		lock = datadir.LockFormatted
+	}
+	dir, err := lock(fsys, path, s.log, s.cache.shrink)
 	if err != nil {
 		return nil, err
 	}
+	return s.NewVolume(dir), nil
+}
+
+// NewVolume returns a volume without replicas.
+func (s *Set) NewVolume(dir *datadir.Dir) *Volume {
 	vol := &Volume{
 		Dir: dir, set: s, index: index.New(dir), damage: newDamageList(),
 		writeOuts: make(chan *Replica, maxWriteOuts),
 	}
 	vol.flushedOnce = sync.OnceValue(vol.flush)
-	return vol, nil
+	vol.closers.SetLimit(maxClosers)
+	return vol
 }
 
 // Volumes returns the present volumes. The caller must not change the slice.
@@ -49,10 +64,14 @@ func (s *Set) Volumes() []*Volume {
 	return nil
 }
 
-// Attach adds a volume to the set. Calls of Attach and Detach must not overlap.
-func (s *Set) Attach(vol *Volume) { s.volumes.Store(new(append(slices.Clone(s.Volumes()), vol))) }
+// Attach adds a volume to the set, at a position in Volumes. It replaces one of the same path there.
+// Calls of Attach and Detach must not overlap.
+func (s *Set) Attach(vol *Volume, at int) {
+	others := slices.DeleteFunc(slices.Clone(s.Volumes()), func(other *Volume) bool { return other.Path() == vol.Path() })
+	s.volumes.Store(new(slices.Insert(others, at, vol)))
+}
 
-// Detach removes a volume that is decommissioned and has no replicas.
+// Detach removes a volume that is drained or retired.
 func (s *Set) Detach(vol *Volume) {
 	s.volumes.Store(new(slices.DeleteFunc(slices.Clone(s.Volumes()), func(other *Volume) bool { return other == vol })))
 }
@@ -77,9 +96,34 @@ func (vol *Volume) Release() error {
 	return vol.Unlock()
 }
 
-// HasReplicas reports whether any replica is in the volume.
-func (vol *Volume) HasReplicas() bool {
-	return slices.ContainsFunc(vol.set.All(), func(r *Replica) bool { return r.IsIn(vol) })
+// Shutdown ends all dirty intervals, closes all files, updates the index and records the stop.
+// Nothing else may be using the volume, or follow.
+func (vol *Volume) Shutdown() error {
+	err := vol.SyncAllDirty()
+	_ = vol.closers.Wait() // those files hold nothing that is needed
+	synced := !slices.ContainsFunc(vol.dirtyReplicas(), (*Replica).unsynced)
+	closeFiles(vol.all())
+	if vol.Writable() == nil {
+		vol.updateIndex(0)
+	}
+	if vol.Writable() != nil {
+		return err
+	}
+	return errors.Join(err, vol.RecordStop(synced))
+}
+
+// all lists the volume's replicas, in no order. It waits for no I/O.
+func (vol *Volume) all() (list []*Replica) {
+	var shard []*Replica
+	for number := range uint32(mapShards) {
+		shard = vol.set.appendBucket(shard[:0], number, mapShards)
+		for _, r := range shard {
+			if r.IsIn(vol) {
+				list = append(list, r)
+			}
+		}
+	}
+	return list
 }
 
 // Item names a replica and the bytes that verifying it reads.
@@ -92,11 +136,9 @@ type Item struct {
 func (vol *Volume) List(after proto.ChunkID) (list []Item) {
 	list = make([]Item, 0, max(0, vol.replicas.Load())) // it stays in memory for days
 	for _, r := range vol.set.filter(func(id proto.ChunkID) bool { return id > after }) {
-		r.mu.RLock()
-		if r.volume == vol && r.state == present {
-			list = append(list, Item{r.id, chunkfile.FooterPageSize + r.length + chunkfile.BlocksOf(r.length)*chunkfile.EntrySize})
+		if last := r.peek(); last.volume == vol && last.state == present {
+			list = append(list, Item{r.id, chunkfile.FooterPageSize + last.length + chunkfile.BlocksOf(last.length)*chunkfile.EntrySize})
 		}
-		r.mu.RUnlock()
 	}
 	slices.SortFunc(list, func(a, b Item) int {
 		if a.Id < b.Id {
@@ -110,11 +152,9 @@ func (vol *Volume) List(after proto.ChunkID) (list []Item) {
 // ReportAll queues all replicas of the volume for the next heartbeat, and returns their number.
 // It waits for no disk.
 func (vol *Volume) ReportAll() (count int) {
-	for _, r := range vol.set.All() {
-		if r.mayBeIn(vol) {
-			vol.set.changes.Note(r.id, false)
-			count++
-		}
+	for _, r := range vol.all() {
+		vol.set.changes.Note(r.id, false)
+		count++
 	}
 	vol.set.changes.Wake()
 	return count
@@ -123,13 +163,11 @@ func (vol *Volume) ReportAll() (count int) {
 // LoseAll gives up all replicas of a volume whose disk is gone, and wakes the heartbeat.
 func (vol *Volume) LoseAll(cause error) {
 	count := 0
-	for _, item := range vol.List(0) {
-		r := vol.set.Find(item.Id)
-		if r == nil || !r.IsIn(vol) || !r.lost.CompareAndSwap(nil, &lostCause{cause}) {
-			continue
+	for _, r := range vol.all() {
+		if last := r.peek(); last.volume == vol && !last.borrowed && r.lost.CompareAndSwap(nil, &lostCause{cause}) {
+			vol.set.changes.Note(r.id, false)
+			count++
 		}
-		vol.set.changes.Note(item.Id, false)
-		count++
 	}
 	vol.set.changes.Wake()
 	vol.set.log.Error("disk disappeared; its replicas are lost", "dir", vol.Path(), "replicas", count, "error", cause)

@@ -34,7 +34,7 @@ func (s *Set) change(op string, id proto.ChunkID, v proto.Version, off, n uint64
 	if err != nil {
 		return err
 	}
-	defer r.mu.Unlock()
+	defer r.wunlock()
 	if r.state == absent {
 		return s.create(r, lengthAfter(off, n), bytes, func() error { return r.finishWrite(write(r)) })
 	}
@@ -56,7 +56,7 @@ func (s *Set) change(op string, id proto.ChunkID, v proto.Version, off, n uint64
 	if moved == nil {
 		return err
 	}
-	defer moved.mu.Unlock()
+	defer moved.wunlock()
 	if err := moved.admitWrite(op); err != nil {
 		return err
 	}

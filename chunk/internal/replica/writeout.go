@@ -49,20 +49,20 @@ func (vol *Volume) RunWriteOuts(ctx context.Context) {
 }
 
 func (r *Replica) writeOut() {
-	r.mu.Lock()
+	r.wlock()
 	s := &r.sequential
 	from, n := s.from, s.end-s.from
 	s.from, s.waiting = s.end, false
 	if r.file == nil { // it was closed since, or deleted
-		r.mu.Unlock()
+		r.wunlock()
 		return
 	}
 	file := r.pin()
-	r.mu.Unlock()
+	r.wunlock()
 
 	file.WriteOut(from, n)
 
-	r.mu.Lock()
-	defer r.mu.Unlock()
+	r.wlock()
+	defer r.wunlock()
 	r.unpin()
 }

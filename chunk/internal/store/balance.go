@@ -47,11 +47,11 @@ func (s *Store) BalanceDisks(ctx context.Context, rate uint64) error {
 
 // diskUses measures the healthy volumes, and lists them with the emptiest first.
 func (s *Store) diskUses() (uses []diskUse) {
+	s.refreshHealthy()
 	for _, vol := range s.Volumes() {
 		if !vol.Is(datadir.Healthy) || vol.IsDecommissioned() {
 			continue
 		}
-		vol.Refresh()
 		if total, free := vol.Space(); total > 0 {
 			uses = append(uses, diskUse{vol, float64(total), float64(total - min(total, free))})
 		}

@@ -354,7 +354,7 @@ func TestFaultThenRestart(t *testing.T) {
 				_ = Write(s, Chunk(1), 1, 1000+i*9000, bytes.Repeat([]byte("b"), 9_000), false)
 			}
 			remove()
-			s.Refresh()
+			RefreshAll(s)
 			if kill {
 				Abandon(s)
 			} else {

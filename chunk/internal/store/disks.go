@@ -21,18 +21,27 @@ func (s *Store) Disks() []*pb.DiskStatus {
 	return list
 }
 
-// Refresh measures the free space of every volume, and retries superblocks that could not be saved.
-func (s *Store) Refresh() {
-	for _, vol := range s.Volumes() {
-		if vol.Saved() != nil && vol.Writable() == nil {
-			if err := s.catchUp(vol); err != nil {
-				_ = vol.Failed("write superblock", vol.Path(), err) // Status reports it
-			}
-		}
-		if vol.Refresh() {
-			s.replicas.Changes().Wake()
+// Refresh measures the free space of a volume, and retries a superblock that could not be saved.
+func (s *Store) Refresh(vol *replica.Volume) {
+	if vol.Saved() != nil && vol.Writable() == nil {
+		if err := s.catchUp(vol); err != nil {
+			_ = vol.Failed("write superblock", vol.Path(), err) // Status reports it
 		}
 	}
+	if vol.Refresh() {
+		s.replicas.Changes().Wake()
+	}
+}
+
+// eachHealthy runs do for all healthy volumes at once, and does not wait for one that hangs. The
+// others take no new replicas, and report no free space.
+func (s *Store) eachHealthy(do func(*replica.Volume)) {
+	_ = datadir.InParallel(s.Volumes(), func(vol *replica.Volume) error { // Status reports a hang
+		if !vol.Is(datadir.Healthy) {
+			return nil
+		}
+		return vol.Await(func() error { do(vol); return nil })
+	})
 }
 
 // reclaimFor is how long one reclaim command unlinks files before it reports what is free.
@@ -47,25 +56,19 @@ func (s *Store) Reclaim(ctx context.Context) error {
 		if !vol.Is(datadir.Healthy) { // it may hang, and takes no new replicas anyway
 			continue
 		}
-		group.Go(func() error { return vol.Reclaim(ctx) })
+		group.Go(func() error { return vol.Await(func() error { return vol.Reclaim(ctx) }) })
 	}
 	return group.Wait()
 }
 
-// Measure measures the healthy disks now. The others may hang, and report no free space anyway.
-func (s *Store) Measure() {
-	for _, vol := range s.Volumes() {
-		if vol.Is(datadir.Healthy) {
-			vol.Measure()
-		}
-	}
-}
+// Measure measures the healthy disks now.
+func (s *Store) Measure() { s.eachHealthy(func(vol *replica.Volume) { vol.Measure() }) }
 
 // DeleteQuarantined empties the quarantine of every volume that is in service.
 func (s *Store) DeleteQuarantined(ctx context.Context) error {
 	var errs []error
 	for _, vol := range s.Volumes() {
-		errs = append(errs, vol.DeleteQuarantined(ctx))
+		errs = append(errs, vol.Await(func() error { return vol.DeleteQuarantined(ctx) }))
 	}
 	return errors.Join(errs...)
 }
@@ -104,11 +107,9 @@ func (s *Store) SetTypicalReadLatency(typical time.Duration) {
 	}
 }
 
-// CheckPresence gives up the replicas of the volumes whose disks are gone.
-func (s *Store) CheckPresence() {
-	for _, vol := range s.Volumes() {
-		if err := vol.CheckPresence(); err != nil {
-			vol.LoseAll(err)
-		}
+// CheckPresence gives up the replicas of a volume if its disk is gone.
+func (s *Store) CheckPresence(vol *replica.Volume) {
+	if err := vol.CheckPresence(); err != nil {
+		vol.LoseAll(err)
 	}
 }

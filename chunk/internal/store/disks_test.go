@@ -37,15 +37,15 @@ func TestDiskIsGone(t *testing.T) {
 	}
 	s.Replicas().Changes().Take(100)
 	repaired := mem.Inject(disk.Fault{Op: disk.OpStat, Path: "/b/" + datadir.SuperblockName, Err: syscall.EIO, Times: 1})
-	s.CheckPresence() // a single check may have failed for another reason
-	s.CheckPresence()
+	CheckPresence(s) // a single check may have failed for another reason
+	CheckPresence(s)
 	repaired()
 	if len(CorruptChunks(s)) != 0 {
 		t.Errorf("lost after one look: %v", CorruptChunks(s))
 	}
 	mem.Inject(disk.Fault{Op: disk.OpStat, Path: "/b/" + datadir.SuperblockName, Err: syscall.ENOENT})
 	for range 5 {
-		s.CheckPresence()
+		CheckPresence(s)
 	}
 	if got := CorruptChunks(s); !slices.Equal(got, gone) {
 		t.Errorf("reported %v, on the disk are %v", got, gone)

@@ -50,7 +50,7 @@ func (s *Store) DecommissionDisk(ctx context.Context, path string, on bool) erro
 	}
 	vol, err := s.volumeAt("decommission", path)
 	if err == nil {
-		err = vol.SetDecommissioned(on)
+		err = vol.Await(func() error { return vol.SetDecommissioned(on) })
 	}
 	if err == nil {
 		vol.Log().Info("an operator has begun or cancelled the decommissioning of the data directory", "decommissioned", on)
@@ -71,7 +71,13 @@ func (s *Store) Drain(ctx context.Context, rate uint64) {
 				if drainer == nil {
 					drainer = s.replicas.NewDrainer()
 				}
-				moved = drainPass(ctx, drainer, vol, rate) || moved
+				own, progress := drainer, false
+				err := vol.Await(func() error { progress = drainPass(ctx, own, vol, rate); return nil })
+				if err != nil {
+					drainer = nil // the hung pass keeps it
+				} else if progress {
+					moved = true
+				}
 			}
 			if drains(vol) && vol.Count() > 0 {
 				left = true

@@ -109,7 +109,7 @@ func TestDrainLeavesToTheMasterWhatDoesNotFit(t *testing.T) {
 			t.Error("the master is not asked to move a replica")
 		}
 		disks.B.SetCapacity(16 << 20)
-		s.Refresh()
+		RefreshAll(s)
 		if drainFor(t, s, time.Second/2, 100_000); s.Disks()[0].Replicas == 0 || s.Disks()[0].Sick {
 			t.Errorf("while the rest is moving to the other disk: %v", s.Disks()[0])
 		}
@@ -197,7 +197,7 @@ func TestAddedDiskTakesOverAndTheOldOneIsLetGo(t *testing.T) {
 	})
 }
 
-func TestAddDiskRefusesWhatIsNotNew(t *testing.T) {
+func TestAddDiskRefusesWhatDoesNotBelong(t *testing.T) {
 	mem := disk.NewMem()
 	s, _ := Spread(t, mem)
 	Must(t, s.Close())
@@ -207,7 +207,7 @@ func TestAddDiskRefusesWhatIsNotNew(t *testing.T) {
 	s = OpenJoined(t, DirOptions(mem, "/a"))
 	defer Abandon(s)
 	before := s.Replicas().Count()
-	for dir, kind := range map[string]proto.Kind{"/a": proto.InUse, "/b": proto.Busy, "/other": proto.InUse, "/home": proto.Invalid} {
+	for dir, kind := range map[string]proto.Kind{"/a": proto.InUse, "/other": proto.InUse, "/home": proto.Invalid} {
 		for range 2 { // a refusal unlocks it
 			_, err := s.AddDisk(dir)
 			WantKind(t, dir, err, kind)

@@ -57,7 +57,7 @@ func TestStartWhereNothingCanBeWritten(t *testing.T) {
 		Must(t, s.Delete(1, 1, 4))
 		mem.SetHook(nil)
 		WantKind(t, "write before the superblock is saved", Write(s, Chunk(0), 1, 0, []byte("y"), false), proto.NoSpace)
-		s.Refresh()
+		RefreshAll(s)
 		Must(t, Write(s, Chunk(0), 1, 0, []byte("y"), false))
 		Must(t, s.MakeAuthoritative(2, 1))
 		WantContent(t, s, 2, "x")
@@ -85,11 +85,11 @@ func TestDiskWithFreeBytesCanStayFull(t *testing.T) {
 	s := OpenJoined(t, DirOptions(mem, "/data"))
 	free := mem.Inject(disk.Fault{Op: disk.OpRename, Err: syscall.ENOSPC})
 	WantKind(t, "write", Write(s, Chunk(1), 1, 0, []byte("x"), true), proto.NoSpace)
-	if s.Refresh(); s.Disks()[0].FreeBytes != 0 {
+	if RefreshAll(s); s.Disks()[0].FreeBytes != 0 {
 		t.Errorf("it offers space: %v", s.Disks()[0])
 	}
 	free()
-	s.Refresh()
+	RefreshAll(s)
 	Must(t, Write(s, Chunk(1), 1, 0, []byte("x"), true))
 }
 
@@ -98,7 +98,7 @@ func TestNoSpace(t *testing.T) {
 	s := OpenJoined(t, DirOptions(mem, "/data"))
 	Must(t, Write(s, Chunk(0), 1, 0, make([]byte, 1), true))
 	mem.SetCapacity(8 << 20)
-	s.Refresh()
+	RefreshAll(s)
 	var err error
 	n := 1
 	for ; err == nil; n++ {
@@ -119,7 +119,7 @@ func TestNoSpace(t *testing.T) {
 	for old := 1; old < n-1; old++ {
 		Must(t, s.Delete(proto.ChunkID(old), 1, 1))
 	}
-	s.Refresh()
+	RefreshAll(s)
 	Must(t, Write(s, Chunk(100), 1, 0, []byte("room again"), true))
 	if s.Disks()[0].Fault != "" {
 		t.Errorf("reported: %v", s.Disks()[0])

@@ -1,94 +1,124 @@
 package store
 
 import (
+	"cmp"
 	"errors"
-	"io/fs"
 	"path/filepath"
 	"slices"
+	"time"
 
 	"github.com/distrifs/distrifs/chunk/internal/datadir"
 	"github.com/distrifs/distrifs/chunk/internal/replica"
-	"github.com/distrifs/distrifs/internal/disk"
 	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/proto"
 )
 
-// A running server takes and lets go of only directories without replicas. Duplicates, recovery and
-// old copies therefore remain matters of the start.
+// Calls of AddDisk, AdmitDisk, RetireDisk and RemoveDisk must not overlap.
 
-// AddDisk puts a data directory into service. The caller must start its VolumeTasks. Calls of AddDisk
-// and RemoveDisk must not overlap.
+var errRetired = errors.New("the directory is no longer in use")
+
+// AddDisk puts a data directory into service. The caller must start its VolumeTasks.
 func (s *Store) AddDisk(path string) (*replica.Volume, error) {
-	vol, err := s.replicas.LockVolume(s.fs, filepath.Clean(path))
-	if err != nil {
-		return nil, err
+	staged, err := s.StageDisk(filepath.Clean(path), s.requireFormatted)
+	if err == nil {
+		err = s.AdmitDisk(staged)
 	}
-	if err := s.prepareAdded(vol); err != nil {
-		return nil, errors.Join(err, vol.Release())
-	}
-	s.replicas.Attach(vol)
-	syncx.Notify(s.drainWake)
-	s.replicas.Changes().Wake()
-	return vol, nil
+	return staged.Volume, err
 }
 
-func (s *Store) prepareAdded(vol *replica.Volume) error {
-	_, err := vol.Load()
-	if err == nil {
-		err = s.identity.Recognize(vol.Dir)
+// StageDisk is the first and slow half of AddDisk, and affects no other directory. With formatted it
+// refuses an empty one. The caller must admit or release the result.
+func (s *Store) StageDisk(path string, formatted bool) (staged replica.Staged, err error) {
+	vol, err := s.replicas.LockVolume(s.fs, path, formatted)
+	if err != nil {
+		return staged, err
 	}
-	if err == nil {
-		err = s.checkUnused(vol)
+	if _, err = vol.Load(); err == nil {
+		err = s.identity.Recognize(vol.Dir)
 	}
 	if err == nil {
 		err = vol.Prepare(s.boot, vol.Superblock().Incarnation)
 	}
 	if err == nil {
-		vol.ClearOutdated() // it has no replica that could be
 		err = vol.LoadIndex()
 	}
 	if err == nil {
-		err = vol.Scan()
+		staged, err = vol.Stage()
 	}
 	if vol.Refresh(); err == nil {
 		err = vol.Writable()
 	}
 	if err != nil {
-		return err
+		return staged, errors.Join(err, vol.Release())
 	}
-	if mark := s.RestoreMark(); mark.Epoch != 0 {
-		vol.StoreMark(s.identity.Membership().Cluster, datadir.RestoreMark{Epoch: mark.Epoch, Generation: uint64(mark.Generation)})
-	}
+	vol.ClearOutdated()
 	vol.RecordBoot(s.boot)
-	vol.CountQuarantined()
-	return s.identity.Add(vol.Dir)
+	s.loadMark(vol)
+	return staged, nil
 }
 
-func (s *Store) checkUnused(vol *replica.Volume) error {
-	isReplica := func(name string) bool {
-		_, ok := datadir.ParseChunkName(s.identity.Membership().Cluster, name)
-		return ok
+// AdmitDisk is the second half of AddDisk. The volume replaces a retired one of the same path.
+func (s *Store) AdmitDisk(staged replica.Staged) error {
+	vol := staged.Volume
+	if err := s.enroll(vol); err != nil {
+		return errors.Join(err, vol.Release())
 	}
-	for bucket := range proto.ChunkID(256) {
-		names, err := disk.ReadNames(vol.FS(), vol.Subdir(bucket))
-		if err == nil && slices.ContainsFunc(names, isReplica) {
-			err = proto.E(proto.Busy, "", "", "it holds replicas, which only a start can check; restart the chunkserver")
-		}
-		if err != nil && !errors.Is(err, fs.ErrNotExist) {
-			return vol.Refuse(err)
+	staged.Merge()
+	at := len(s.Volumes())
+	for i, old := range s.Volumes() {
+		if old.Path() == vol.Path() {
+			s.identity.Remove(old.Dir)
+			at = i
 		}
 	}
+	s.replicas.Attach(vol, at)
+	syncx.Notify(s.drainWake)
+	s.replicas.Changes().Wake()
 	return nil
 }
 
-// RemoveDisk unlocks a data directory that has been drained. It calls stop to end the volume's tasks.
+// enroll gives a volume the server's restore mark and identity.
+func (s *Store) enroll(vol *replica.Volume) error {
+	if mark := s.RestoreMark(); vol.RestoreMark().Epoch < mark.Epoch {
+		if vol.Count() > 0 {
+			return vol.Refuse(proto.E(proto.Busy, "", "", "it was absent when the master was restored from a backup; restart the chunkserver"))
+		}
+		vol.StoreMark(s.identity.Membership().Cluster, datadir.RestoreMark{Epoch: mark.Epoch, Generation: uint64(mark.Generation)})
+	}
+	return s.identity.Add(vol.Dir)
+}
+
+// RetireDisk forgets the replicas of a failed or hung volume, without waiting for its disk. In the
+// background it calls stop to end the volume's tasks, and then unlocks the directory.
+func (s *Store) RetireDisk(vol *replica.Volume, stop func()) {
+	if vol.IsRetired() {
+		return
+	}
+	vol.Retire(cmp.Or(vol.Responsive(), errRetired))
+	s.identity.OutdateFailed()
+	closeAll := vol.Forget()
+	vol.ReportAll() // those that are locked
+	go func() {
+		stop()
+		closeAll()
+		for vol.Count() > 0 {
+			time.Sleep(diskPoll)
+			vol.Forget()()
+		}
+		releaseWhenIdle(vol)
+	}()
+}
+
+// RemoveDisk lets go of a data directory that is drained, has failed or hangs. It calls stop to end
+// the volume's tasks.
 func (s *Store) RemoveDisk(vol *replica.Volume, stop func()) error {
 	s.changing <- struct{}{}
+	works := vol.Responsive() == nil
 	var why string
 	switch {
-	case !vol.IsDecommissioned() || vol.Count() > 0:
+	case works && (!vol.IsDecommissioned() || vol.Count() > 0):
 		why = "it stays in use until 'distrifs decommission NODE --disk DIR' has drained it"
-	case len(s.Volumes()) == 1:
+	case !slices.ContainsFunc(s.Volumes(), func(other *replica.Volume) bool { return other != vol && !other.IsRetired() }):
 		why = "it is the last one"
 	default:
 		s.replicas.Detach(vol)
@@ -96,13 +126,17 @@ func (s *Store) RemoveDisk(vol *replica.Volume, stop func()) error {
 	if <-s.changing; why != "" {
 		return proto.E(proto.Busy, "remove data directory", vol.Path(), why)
 	}
-	s.identity.Remove(vol.Dir)
-	s.replicas.Changes().Wake()
-	stop()
-	var err error
-	if vol.Writable() == nil {
-		err = vol.RecordStop(true)
+	defer s.replicas.Changes().Wake()
+	if !works {
+		s.RetireDisk(vol, stop)
+		s.identity.Remove(vol.Dir)
+		return nil
 	}
-	vol.Retire()
-	return errors.Join(err, vol.Release())
+	s.identity.Remove(vol.Dir)
+	return vol.Supervise(func() error {
+		stop()
+		err := vol.RecordStop(true)
+		vol.Retire(errRetired) // so that a late call is not taken for a failure
+		return errors.Join(err, vol.Release())
+	})
 }

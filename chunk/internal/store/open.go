@@ -3,7 +3,6 @@ package store
 import (
 	"cmp"
 	"context"
-	"errors"
 	"log/slog"
 	"path/filepath"
 	"slices"
@@ -26,6 +25,9 @@ type Options struct {
 	OpenChunks int
 	TableBytes int64
 	Together   int
+
+	RequireFormatted bool
+	AllowMissing     bool // start without the disks that do not work; see missing.go
 }
 
 const (
@@ -38,59 +40,87 @@ const (
 // use, damaged, of a newer format or do not belong together, with a one-line error and without
 // changing them. After an unclean stop it recovers the replicas that were being written.
 func Open(o Options) (*Store, error) {
-	s := &Store{log: o.Logger, identity: identity.New(o.Logger), fs: o.FS, boot: o.Boot}
+	if o.AllowMissing && len(o.Dirs) > 1 {
+		return openAvailable(o)
+	}
+	return open(o, nil)
+}
+
+// open leaves out the missing directories, which are given with their faults.
+func open(o Options, missing map[string]error) (*Store, error) {
+	s := &Store{log: o.Logger, identity: identity.New(o.Logger), fs: o.FS, boot: o.Boot, requireFormatted: o.RequireFormatted}
 	s.changing, s.drainWake = make(chan struct{}, 1), make(chan struct{}, 1)
 	s.replicas = replica.NewSet(s.identity, o.Logger, replica.Options{
 		OpenChunks: cmp.Or(o.OpenChunks, defaultOpenChunks),
 		TableBytes: cmp.Or(o.TableBytes, defaultTableBytes),
 		Together:   cmp.Or(o.Together, DefaultTogether),
 	})
-	err := s.lockVolumes(o)
+	err := s.lockVolumes(o, missing)
 	if err == nil {
 		err = s.begin(o.Boot)
 	}
 	if err == nil && s.identity.Membership() != nil {
-		err = datadir.InParallel(s.Volumes(), (*replica.Volume).Scan)
+		err = datadir.StartEach(s.Volumes(), (*replica.Volume).Scan)
 	}
 	if err == nil {
 		err = s.finishStart()
+	}
+	if err == nil {
+		err = datadir.StartEach(s.Volumes(), func(vol *replica.Volume) error {
+			vol.RecordBoot(o.Boot)
+			s.recheckDamage(vol)
+			s.identity.LoadPosition(vol.Dir)
+			s.loadMark(vol)
+			s.Refresh(vol)
+			return nil
+		})
 	}
 	if err != nil {
 		s.unlockVolumes()
 		return nil, err
 	}
-	_ = datadir.InParallel(s.Volumes(), func(vol *replica.Volume) error {
-		vol.RecordBoot(o.Boot)
-		s.recheckDamage(vol)
-		return nil
-	})
-	s.identity.LoadPosition()
-	s.loadMarks()
-	s.Refresh()
+	if mark := s.RestoreMark(); proto.Epoch(mark.Epoch).FencesWriters(time.Now()) {
+		s.replicas.FenceInherited(mark)
+	}
+	for i, dir := range o.Dirs {
+		dir = filepath.Clean(dir)
+		if cause := missing[dir]; cause != nil {
+			s.log.Error("starting without a data directory; it returns to service when its disk works", "dir", dir, "error", cause)
+			s.replicas.Attach(s.replicas.NewVolume(datadir.Missing(dir, s.log, cause)), i)
+		}
+	}
 	return s, nil
 }
 
 // lockVolumes locks all directories and reads their superblocks. It changes nothing until it knows
 // that they belong to one chunkserver.
-func (s *Store) lockVolumes(o Options) error {
+func (s *Store) lockVolumes(o Options, missing map[string]error) error {
 	if len(o.Dirs) == 0 {
 		return proto.E(proto.Invalid, "open data directories", "", "none given")
 	}
 	var dirs []*datadir.Dir
+	var fault error
 	for i, dir := range o.Dirs {
 		dir = filepath.Clean(dir)
 		if slices.ContainsFunc(o.Dirs[:i], func(other string) bool { return filepath.Clean(other) == dir }) {
 			return proto.E(proto.Invalid, "open data directory", dir, "given twice")
 		}
-		vol, err := s.replicas.LockVolume(o.FS, dir)
+		if missing[dir] != nil {
+			fault = missing[dir]
+			continue
+		}
+		vol, err := s.replicas.LockVolume(o.FS, dir, o.RequireFormatted)
 		if err != nil {
 			return err
 		}
-		s.replicas.Attach(vol)
+		s.replicas.Attach(vol, len(dirs))
 		dirs = append(dirs, vol.Dir)
 		if _, err := vol.Load(); err != nil {
 			return err
 		}
+	}
+	if fault != nil && !slices.ContainsFunc(dirs, func(d *datadir.Dir) bool { return d.Superblock().Joined() }) {
+		return fault // the server would take a new identity, which the missing disk could not join
 	}
 	return s.identity.Adopt(dirs)
 }
@@ -101,7 +131,7 @@ func (s *Store) begin(boot string) error {
 	if err != nil {
 		return err
 	}
-	return datadir.InParallel(s.Volumes(), func(vol *replica.Volume) error {
+	return datadir.StartEach(s.Volumes(), func(vol *replica.Volume) error {
 		if err := vol.Prepare(boot, start.Previous()); err != nil {
 			return err
 		}
@@ -114,7 +144,7 @@ func (s *Store) begin(boot string) error {
 
 // finishStart follows the scan, and decides which incarnation the server registers under.
 func (s *Store) finishStart() error {
-	err := datadir.InParallel(s.Volumes(), func(vol *replica.Volume) error {
+	err := datadir.StartEach(s.Volumes(), func(vol *replica.Volume) error {
 		if err := s.catchUp(vol); err != nil && !disk.IsFull(err) {
 			return vol.Refuse(err)
 		}
@@ -170,21 +200,35 @@ func (s *Store) VolumeTasks(ctx context.Context, vol *replica.Volume, indexAfter
 
 // Close makes everything durable, records a clean stop in the directories where that succeeded,
 // and unlocks them. No other method may be running or follow.
-func (s *Store) Close() error {
-	unsynced, err := s.replicas.Shutdown()
-	for _, vol := range s.Volumes() {
-		if vol.Writable() == nil {
-			err = errors.Join(err, vol.RecordStop(!unsynced[vol]))
+func (s *Store) Close() error { return s.stop((*replica.Volume).Shutdown) }
+
+// CloseBusy is Close while other methods are stuck. They may yet write, so it records no clean stop.
+func (s *Store) CloseBusy() error { return s.stop((*replica.Volume).SyncAllDirty) }
+
+func (s *Store) stop(finish func(*replica.Volume) error) error {
+	return datadir.InParallel(s.Volumes(), func(vol *replica.Volume) error {
+		if vol.IsRetired() {
+			return nil
 		}
-	}
-	s.unlockVolumes()
-	return err
+		return vol.Supervise(func() error {
+			defer release(vol)
+			return finish(vol)
+		})
+	})
 }
 
 func (s *Store) unlockVolumes() {
 	for _, vol := range s.Volumes() {
-		if err := vol.Release(); err != nil {
-			vol.Log().Warn("cannot unlock the data directory", "error", err)
+		if vol.IsBusy() {
+			go releaseWhenIdle(vol)
+		} else {
+			release(vol)
 		}
+	}
+}
+
+func release(vol *replica.Volume) {
+	if err := vol.Release(); err != nil {
+		vol.Log().Warn("cannot unlock the data directory", "error", err)
 	}
 }

@@ -96,7 +96,8 @@ func (s *Store) Sync(chunk uuid.UUID, v proto.Version) error {
 
 // NoteBroken records that a write at version v was applied here and failed elsewhere in the chain.
 func (s *Store) NoteBroken(chunk uuid.UUID, v proto.Version) {
-	if r, err := s.lookup("note", chunk); err == nil {
+	id, err := s.identity.ChunkID("note", chunk)
+	if r := s.replicas.Find(id); err == nil && r != nil {
 		r.NoteBroken(v)
 	}
 }

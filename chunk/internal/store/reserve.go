@@ -3,7 +3,6 @@ package store
 import (
 	"context"
 
-	"github.com/distrifs/distrifs/chunk/internal/datadir"
 	"github.com/distrifs/distrifs/chunk/internal/replica"
 	"github.com/distrifs/distrifs/internal/blockset"
 	"github.com/distrifs/distrifs/proto"
@@ -18,11 +17,9 @@ func (s *Store) Reserve(id proto.ChunkID, v proto.Version, blocks blockset.Set, 
 	if err := s.maySetVersion(id); err != nil {
 		return err
 	}
-	for _, vol := range s.Volumes() {
-		if vol.Is(datadir.Healthy) { // df counts the files that wait to be unlinked as free
-			vol.MakeRoom(reservingAtOnce * uint64(s.identity.Layout()))
-		}
-	}
+	s.eachHealthy(func(vol *replica.Volume) { // df counts the files that wait to be unlinked as free
+		vol.MakeRoom(reservingAtOnce * uint64(s.identity.Layout()))
+	})
 	defer s.refreshHealthy()
 	return s.replicas.Reserve(id, v, blocks, create)
 }
@@ -41,13 +38,7 @@ func (s *Store) Trim(id proto.ChunkID, v proto.Version, length uint64) error {
 	return s.replicas.Trim(id, v, length)
 }
 
-func (s *Store) refreshHealthy() {
-	for _, vol := range s.Volumes() {
-		if vol.Is(datadir.Healthy) { // another may hang
-			vol.Refresh()
-		}
-	}
-}
+func (s *Store) refreshHealthy() { s.eachHealthy(func(vol *replica.Volume) { vol.Refresh() }) }
 
 // CopyFrom is Copy that also takes over the source's reservation.
 func (s *Store) CopyFrom(ctx context.Context, id proto.ChunkID, v proto.Version, from replica.Source) error {

@@ -2,7 +2,6 @@ package store
 
 import (
 	"slices"
-	"time"
 
 	"github.com/distrifs/distrifs/chunk/internal/datadir"
 	"github.com/distrifs/distrifs/chunk/internal/replica"
@@ -27,19 +26,14 @@ func (s *Store) HandleRollback(newest uint64) error {
 	return s.identity.RestartAfter(max(newest, s.identity.Incarnation()))
 }
 
-// loadMarks reads each directory's restore mark and counts its quarantined files.
-func (s *Store) loadMarks() {
+// loadMark reads a directory's restore mark and counts its quarantined files.
+func (s *Store) loadMark(vol *replica.Volume) {
 	var cluster proto.ClusterID
 	if m := s.identity.Membership(); m != nil {
 		cluster = m.Cluster
 	}
-	for _, vol := range s.Volumes() {
-		vol.CountQuarantined()
-		vol.LoadMark(cluster)
-	}
-	if mark := s.RestoreMark(); proto.Epoch(mark.Epoch).FencesWriters(time.Now()) {
-		s.replicas.FenceInherited(mark)
-	}
+	vol.CountQuarantined()
+	vol.LoadMark(cluster)
 }
 
 // RestoreMark returns the oldest epoch and the highest generation. An empty directory needs no
@@ -51,7 +45,7 @@ func (s *Store) RestoreMark() *pb.RestoreMark {
 		mark.Epoch, mark.Generation = max(mark.Epoch, m.Epoch), max(mark.Generation, uint32(m.Generation))
 	}
 	for _, vol := range s.Unmarked(mark.Epoch) {
-		if vol.HasReplicas() {
+		if vol.Count() > 0 {
 			mark.Epoch = min(mark.Epoch, vol.RestoreMark().Epoch)
 		}
 	}

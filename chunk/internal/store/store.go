@@ -25,6 +25,8 @@ type Store struct {
 	load     load
 	reported map[*replica.Volume]datadir.Condition // as last queued for the master; see ReportConditions
 
+	requireFormatted bool
+
 	changing  chan struct{} // a lock: keeps the removal of a volume and the end of its drain apart
 	drainWake chan struct{} // signals a new volume to drain, or to drain to
 }
@@ -58,7 +60,11 @@ func (s *Store) lookup(op string, chunk uuid.UUID) (*replica.Replica, error) {
 	if err != nil {
 		return nil, err
 	}
-	return s.byID(op, id)
+	r, err := s.byID(op, id)
+	if err != nil {
+		return nil, err
+	}
+	return r, r.CheckStuck()
 }
 
 func (s *Store) byID(op string, id proto.ChunkID) (*replica.Replica, error) {

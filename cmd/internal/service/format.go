@@ -14,14 +14,14 @@ import (
 // Formatting holds the values of --format and --require-formatted.
 type Formatting struct {
 	Requested bool // format and exit
-	required  bool
+	Required  bool
 }
 
 // FormatFlags adds --format and --require-formatted.
 func FormatFlags(flags *pflag.FlagSet) *Formatting {
 	f := &Formatting{}
 	flags.BoolVar(&f.Requested, "format", false, "prepare each empty --dir and exit; erases nothing; run by root, acts as the directory's owner")
-	flags.BoolVar(&f.required, "require-formatted", false, "refuse an empty --dir, which may be the mount point of a missing disk")
+	flags.BoolVar(&f.Required, "require-formatted", false, "refuse an empty --dir, which may be the mount point of a missing disk")
 	return f
 }
 
@@ -33,7 +33,7 @@ type Storage struct {
 
 // Check enforces --require-formatted.
 func (f *Formatting) Check(s Storage, dirs ...string) error {
-	if !f.required {
+	if !f.Required {
 		return nil
 	}
 	for _, dir := range dirs {

@@ -1,0 +1,105 @@
+package replica
+
+import (
+	"sync"
+
+	"github.com/distrifs/distrifs/proto"
+)
+
+// Replica.mu is held across I/O, so a hung disk can keep it forever. Reports and everything else
+// that visits the replicas of several disks read a summary instead, which needs no such lock.
+//
+// Writers enter themselves in a table before they take mu, and leave a summary there. The fields of
+// a replica without an entry cannot change while its shard of the table is locked. A summary in
+// every Replica would be simpler, but would cost memory for millions of idle ones.
+
+// summary is the state of a replica after its last completed change.
+type summary struct {
+	volume                            *Volume
+	version                           proto.Version
+	length                            int64
+	state                             lifeState
+	doubt                             Doubt
+	unclean, incomplete, torn, broken bool
+	borrowed                          bool // see inheritSummary
+}
+
+const writerShards = 64
+
+// writerShard lists the replicas whose mu is held or awaited for writing. Its mutex is a leaf.
+type writerShard struct {
+	sync.Mutex
+	entries map[*Replica]writerEntry
+}
+
+type writerEntry struct {
+	summary
+	writers int
+}
+
+func (r *Replica) lockShard() *writerShard {
+	shard := &r.set.writers[r.id%writerShards]
+	shard.Lock()
+	return shard
+}
+
+// summarize needs mu, or the shard of a replica without writers.
+func (r *Replica) summarize() summary {
+	return summary{r.volume, r.version, r.length, r.state, Doubt(r.copyFlags), r.unclean, r.incomplete, len(r.mismatches) > 0, r.broken == r.version, false}
+}
+
+// peek returns the replica's summary. It waits for no I/O.
+func (r *Replica) peek() summary {
+	shard := r.lockShard()
+	defer shard.Unlock()
+	if entry, ok := shard.entries[r]; ok {
+		return entry.summary
+	}
+	return r.summarize()
+}
+
+// inheritSummary has the replica show that of its predecessor until it is unlocked, so that no
+// report misses the chunk. Needs mu for writing.
+func (r *Replica) inheritSummary(from *Replica) {
+	last := from.peek()
+	last.borrowed = true
+	shard := r.lockShard()
+	defer shard.Unlock()
+	shard.entries[r] = writerEntry{last, shard.entries[r].writers}
+}
+
+func (r *Replica) addWriter() {
+	shard := r.lockShard()
+	defer shard.Unlock()
+	entry, ok := shard.entries[r]
+	if !ok {
+		entry.summary = r.summarize()
+	}
+	entry.writers++
+	shard.entries[r] = entry
+}
+
+// wlock locks mu for writing. Only this file may do that directly.
+func (r *Replica) wlock() {
+	r.addWriter()
+	r.mu.Lock()
+}
+
+func (r *Replica) tryWlock() bool {
+	locked := r.mu.TryLock()
+	if locked {
+		r.addWriter()
+	}
+	return locked
+}
+
+func (r *Replica) wunlock() {
+	shard := r.lockShard()
+	defer shard.Unlock()
+	if others := shard.entries[r].writers - 1; others > 0 {
+		shard.entries[r] = writerEntry{r.summarize(), others}
+	} else {
+		delete(shard.entries, r)
+	}
+	r.mu.Unlock()
+}
