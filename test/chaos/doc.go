@@ -19,6 +19,8 @@
 // as soon as they are closed, so that writes race with encoding, and one's keep changing their
 // policy (policies_test.go).
 //
+// A chunkserver gets a second disk, which dies or hangs, returns, and is pulled (baddisks_test.go).
+//
 // The workers' mounts are restarted under them. The worker process of a third mount is killed, where a
 // program may get EIO, but loses nothing that it has synced (mounts_test.go).
 //

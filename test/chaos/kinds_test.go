@@ -48,6 +48,8 @@ var kinds = []*kind{
 	{"kill all servers", 0, 5 * time.Second, nothing, killAllServers},
 	{"fill a disk", 3 * time.Second, 10 * time.Second, ownDisks, fillDisk},
 	{"nearly fill all disks", 2 * time.Second, 8 * time.Second, ownDisks, crowdDisks},
+	{"kill a disk", 2 * time.Second, 10 * time.Second, ownDisks, killDisk},
+	{"hang a disk and kill the master", 0, 8 * time.Second, ownDisks, hangDisk},
 	{"slow a chunkserver's disk", 3 * time.Second, 20 * time.Second, tracer, slowChunkserver},
 	{"slow the master's disk", 3 * time.Second, 15 * time.Second, tracer, slowLeader},
 	{"elect a leader on slow disks", 0, 8 * time.Second, groupWithTracer, slowElection},
