@@ -140,17 +140,16 @@ func TestFullDiskStaysInService(t *testing.T) {
 	}
 }
 
-// A hung disk becomes slow after a while, is reported, and takes no new replicas. It returns to
+// A disk that stays slow is reported after a while, and takes no new replicas. It returns to
 // service when it has been as fast as the others for long enough.
 func TestSlowDiskLeavesService(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		mem := disk.NewMem()
 		s, inB := Spread(t, mem)
 		s.SetTypicalLatency(10 * time.Millisecond)
-		hung := make(chan struct{})
 		mem.SetHook(func(op disk.Op, name string) error {
 			if op == disk.OpSync && name == "/b/"+datadir.ProbeName {
-				<-hung
+				time.Sleep(datadir.HangLimit - time.Second)
 			}
 			return nil
 		})
@@ -178,7 +177,7 @@ func TestSlowDiskLeavesService(t *testing.T) {
 		newOnesGoTo(t, s, 21, "/a")
 		Must(t, Write(s, Chunk(int(inB[0])), 1, 0, []byte("x"), false)) // what is there is served
 		s.Replicas().Changes().Take(100)
-		close(hung)
+		mem.SetHook(nil)
 		time.Sleep(datadir.RecoveredAfter + 2*datadir.MedianSamples*datadir.ProbeEvery)
 		if s.ReportConditions(); s.Replicas().Changes().Len() != len(inB) || s.Volumes()[1].Status().Sick {
 			t.Errorf("not in service again: %v", s.Volumes()[1].Status())
