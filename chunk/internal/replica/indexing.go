@@ -155,7 +155,7 @@ func (vol *Volume) rebuildIndex(ctx context.Context) {
 		if ctx.Err() != nil {
 			return
 		}
-		if !r.IsIn(vol) {
+		if !vol.Holds(r) {
 			continue
 		}
 		r.wlock()

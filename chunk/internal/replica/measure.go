@@ -18,15 +18,15 @@ func (s *Set) Measure(ctx context.Context, buckets uint32) *pb.ReplicaSpace {
 			if ctx.Err() != nil {
 				return space
 			}
-			bytes += r.space()
+			bytes += spaceOf(r)
 		}
 		space.Bytes, space.Replicas = space.Bytes+bytes, space.Replicas+uint64(len(list))
 	}
 	return space
 }
 
-// space holds no lock while it waits for the disk.
-func (r *Replica) space() uint64 {
+// spaceOf holds no lock while it waits for the disk.
+func spaceOf(r *Replica) uint64 {
 	last := r.peek()
 	if last.state != present || last.volume.IsHanging() {
 		return 0

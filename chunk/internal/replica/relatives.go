@@ -53,7 +53,7 @@ func (r *Replica) shareWithRelatives(ctx context.Context) error {
 	shared := make([]bool, len(r.table))
 	for _, id := range relatives {
 		other := r.set.Find(id)
-		if other == nil || id == r.id || !r.volume.Is(datadir.Healthy) || !other.IsIn(r.volume) {
+		if other == nil || id == r.id || !r.volume.Is(datadir.Healthy) || !r.volume.Holds(other) {
 			continue
 		}
 		if err := r.shareWith(ctx, other, shared); err != nil {

@@ -110,20 +110,6 @@ func (r *Replica) serves(op string, v proto.Version) error {
 	return r.fail(proto.NoReplica, op, "replica is unclean: it was being written when its chunkserver crashed", nil)
 }
 
-// CheckStuck refuses a request that would only queue behind others on a hung disk, where it holds
-// memory that the data plane needs for the other disks.
-func (r *Replica) CheckStuck() error {
-	vol := r.peek().volume
-	if vol == nil || vol.Is(datadir.Healthy) {
-		return nil
-	}
-	if !vol.IsClogged() && r.mu.TryRLock() {
-		r.mu.RUnlock()
-		return nil
-	}
-	return vol.CheckHang()
-}
-
 // lose gives the replica up, so that nothing is read from it again. Needs mu.
 func (r *Replica) lose(cause error) error {
 	if r.lost.CompareAndSwap(nil, &lostCause{cause}) {
@@ -351,9 +337,6 @@ func (r *Replica) Locate() Location {
 	}
 	return Location{r.volume, r.path(), r.version, r.state == present}
 }
-
-// IsIn reports whether the replica is in the volume. It waits for no I/O.
-func (r *Replica) IsIn(vol *Volume) bool { return r.peek().volume == vol }
 
 // view returns the replica's raw file with the offsets of format 1. Needs mu.
 func (r *Replica) view(file disk.File) disk.File {

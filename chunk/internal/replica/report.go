@@ -88,7 +88,7 @@ func (r *Replica) describeLocked() *pb.ReplicaState {
 		return nil
 	}
 	state := new(pb.ReplicaState)
-	r.describeInto(state, r.summarize())
+	r.describeInto(state, summaryOf(r))
 	return state
 }
 

@@ -9,6 +9,7 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"github.com/distrifs/distrifs/chunk/internal/datadir"
 	"github.com/distrifs/distrifs/chunk/internal/identity"
 	"github.com/distrifs/distrifs/internal/disk"
 	"github.com/distrifs/distrifs/proto"
@@ -30,7 +31,7 @@ type Set struct {
 	batchSize int
 
 	cache     cache
-	writers   [writerShards]writerShard
+	writers   writerTable
 	dirty     dirtySet
 	changes   *ChangeQueue
 	corrupted atomic.Uint64 // replicas found corrupt since the start
@@ -124,7 +125,7 @@ func (s *Set) lockForWrite(op string, id proto.ChunkID, v proto.Version, create 
 			r.wunlock()
 			continue
 		}
-		if err := r.CheckStuck(); err != nil {
+		if err := s.CheckStuck(r); err != nil {
 			return nil, err
 		}
 		r.wlock()
@@ -133,6 +134,20 @@ func (s *Set) lockForWrite(op string, id proto.ChunkID, v proto.Version, create 
 		}
 		r.wunlock() // it was dropped from the map between Find and Lock
 	}
+}
+
+// CheckStuck refuses a request that would only queue behind others on a hung disk, where it holds
+// memory that the data plane needs for the other disks.
+func (s *Set) CheckStuck(r *Replica) error {
+	vol := r.peek().volume
+	if vol == nil || vol.Is(datadir.Healthy) {
+		return nil
+	}
+	if !vol.IsClogged() && r.mu.TryRLock() {
+		r.mu.RUnlock()
+		return nil
+	}
+	return vol.CheckHang()
 }
 
 // insert adds r to the map unless the chunk has a replica already.
@@ -169,7 +184,7 @@ func (r *Replica) retire() {
 
 // replace gives r's place in the map to successor. Needs mu of both for writing.
 func (s *Set) replace(r, successor *Replica) {
-	successor.inheritSummary(r)
+	s.writers.inheritSummary(successor, r)
 	s.mu.Lock()
 	s.byID.put(successor)
 	s.mu.Unlock()

@@ -26,6 +26,8 @@ type summary struct {
 
 const writerShards = 64
 
+type writerTable [writerShards]writerShard
+
 // writerShard lists the replicas whose mu is held or awaited for writing. Its mutex is a leaf.
 type writerShard struct {
 	sync.Mutex
@@ -37,43 +39,43 @@ type writerEntry struct {
 	writers int
 }
 
-func (r *Replica) lockShard() *writerShard {
-	shard := &r.set.writers[r.id%writerShards]
+func (t *writerTable) lockShard(r *Replica) *writerShard {
+	shard := &t[r.id%writerShards]
 	shard.Lock()
 	return shard
 }
 
-// summarize needs mu, or the shard of a replica without writers.
-func (r *Replica) summarize() summary {
+// summaryOf needs mu, or the shard of a replica without writers.
+func summaryOf(r *Replica) summary {
 	return summary{r.volume, r.version, r.length, r.state, Doubt(r.copyFlags), r.unclean, r.incomplete, len(r.mismatches) > 0, r.broken == r.version, false}
 }
 
 // peek returns the replica's summary. It waits for no I/O.
 func (r *Replica) peek() summary {
-	shard := r.lockShard()
+	shard := r.set.writers.lockShard(r)
 	defer shard.Unlock()
 	if entry, ok := shard.entries[r]; ok {
 		return entry.summary
 	}
-	return r.summarize()
+	return summaryOf(r)
 }
 
 // inheritSummary has the replica show that of its predecessor until it is unlocked, so that no
 // report misses the chunk. Needs mu for writing.
-func (r *Replica) inheritSummary(from *Replica) {
+func (t *writerTable) inheritSummary(r, from *Replica) {
 	last := from.peek()
 	last.borrowed = true
-	shard := r.lockShard()
+	shard := t.lockShard(r)
 	defer shard.Unlock()
 	shard.entries[r] = writerEntry{last, shard.entries[r].writers}
 }
 
-func (r *Replica) addWriter() {
-	shard := r.lockShard()
+func (t *writerTable) add(r *Replica) {
+	shard := t.lockShard(r)
 	defer shard.Unlock()
 	entry, ok := shard.entries[r]
 	if !ok {
-		entry.summary = r.summarize()
+		entry.summary = summaryOf(r)
 	}
 	entry.writers++
 	shard.entries[r] = entry
@@ -81,23 +83,23 @@ func (r *Replica) addWriter() {
 
 // wlock locks mu for writing. Only this file may do that directly.
 func (r *Replica) wlock() {
-	r.addWriter()
+	r.set.writers.add(r)
 	r.mu.Lock()
 }
 
 func (r *Replica) tryWlock() bool {
 	locked := r.mu.TryLock()
 	if locked {
-		r.addWriter()
+		r.set.writers.add(r)
 	}
 	return locked
 }
 
 func (r *Replica) wunlock() {
-	shard := r.lockShard()
+	shard := r.set.writers.lockShard(r)
 	defer shard.Unlock()
 	if others := shard.entries[r].writers - 1; others > 0 {
-		shard.entries[r] = writerEntry{r.summarize(), others}
+		shard.entries[r] = writerEntry{summaryOf(r), others}
 	} else {
 		delete(shard.entries, r)
 	}

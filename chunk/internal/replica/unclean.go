@@ -27,7 +27,7 @@ func (s *Set) MarkAllUnclean(vol *Volume, why Doubt) error {
 	group, ctx := errgroup.WithContext(context.Background())
 	group.SetLimit(maxMarkers)
 	for _, r := range s.filter(func(proto.ChunkID) bool { return true }) {
-		if ctx.Err() == nil && (vol == nil || r.IsIn(vol)) {
+		if ctx.Err() == nil && (vol == nil || vol.Holds(r)) {
 			group.Go(func() error {
 				if err := r.MarkUnclean(why); r.lost.Load() == nil {
 					return err

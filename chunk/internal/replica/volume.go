@@ -112,13 +112,16 @@ func (vol *Volume) Shutdown() error {
 	return errors.Join(err, vol.RecordStop(synced))
 }
 
+// Holds reports whether a replica is in the volume. It waits for no I/O.
+func (vol *Volume) Holds(r *Replica) bool { return r.peek().volume == vol }
+
 // all lists the volume's replicas, in no order. It waits for no I/O.
 func (vol *Volume) all() (list []*Replica) {
 	var shard []*Replica
 	for number := range uint32(mapShards) {
 		shard = vol.set.appendBucket(shard[:0], number, mapShards)
 		for _, r := range shard {
-			if r.IsIn(vol) {
+			if vol.Holds(r) {
 				list = append(list, r)
 			}
 		}

@@ -43,7 +43,7 @@ func (c *Reconciler) Step(ctx context.Context, cmd *pb.Reconciliation, send Page
 	aside := c.replicas.Reinstatable(volumes) // this backup may know what an older one did not
 	rest := slices.Sorted(maps.Keys(aside))
 	for _, r := range c.replicas.All() {
-		if slices.ContainsFunc(volumes, r.IsIn) {
+		if slices.ContainsFunc(volumes, func(vol *replica.Volume) bool { return vol.Holds(r) }) {
 			rest = append(rest, r.ID())
 		}
 	}

@@ -64,7 +64,7 @@ func (s *Store) lookup(op string, chunk uuid.UUID) (*replica.Replica, error) {
 	if err != nil {
 		return nil, err
 	}
-	return r, r.CheckStuck()
+	return r, s.replicas.CheckStuck(r)
 }
 
 func (s *Store) byID(op string, id proto.ChunkID) (*replica.Replica, error) {
