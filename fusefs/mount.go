@@ -77,9 +77,9 @@ func mount(b backend.Backend, dir string, opts Options) (*Server, error) {
 	return s, nil
 }
 
-func newServer(b backend.Backend, t threads, path string, opts *Options) *Server {
+func newServer(b backend.Backend, newThreads func(*slog.Logger) procfs.Threads, path string, opts *Options) *Server {
 	opts.setDefaults()
-	fs := newFileSystem(b, t, time.Now, opts.Logger)
+	fs := newFileSystem(b, newThreads(opts.Logger), time.Now, opts.Logger)
 	fs.client = opts.client
 	fs.settings = settings{
 		description: opts.Description, rootSquash: opts.rootSquash, localLocks: opts.LocalLocks,
@@ -100,7 +100,7 @@ func attach(b backend.Backend, dir string, opts *Options) (s *Server, fd int, er
 	if err != nil {
 		return nil, 0, err
 	}
-	s = newServer(b, procfs.NewThreads(), path, opts)
+	s = newServer(b, procfs.NewThreads, path, opts)
 	if err := s.fs.checkRoot(context.Background()); err != nil {
 		return nil, 0, err
 	}

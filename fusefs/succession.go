@@ -82,7 +82,7 @@ func (k *Succession) Inherit(fd int, from *succession.Handover, opts Options, be
 	if kernel.PIDNamespace != pidNamespace() {
 		threads = procfs.Hidden
 	}
-	s := newServer(backendOf(k.Client.Client(), &opts), threads(), kernel.Mountpoint, &opts)
+	s := newServer(backendOf(k.Client.Client(), &opts), threads, kernel.Mountpoint, &opts)
 	s.device, s.fs.liveNumbers = kernel.Device, kernel.LiveNumbers
 	if s.quirks = kernel.Quirks; !s.quirks.Probed { // a temporary directory might be on this mount
 		s.quirks = findQuirks(mountpoint.Private, opts.Logger)

@@ -139,7 +139,7 @@ func (s *Tracker) reachedEnd(ctx *Request, r *pageRequest, end uint64) error {
 	}
 	s.awaitQueries(ctx, r)
 	s.awaitUnapplied(ctx, r.node)
-	fragile := s.fragileCounts && s.threads.InRead(ctx.Thread)
+	fragile := s.fragileCounts && s.threads.InRead(ctx.Thread, s.Inode(r.node).Slot())
 	var sent *notification
 	s.afterShortReads(r.node, r, func(n *nodeState) {
 		p.short = &shortRead{reply: &reply{thread: ctx.Thread, request: ctx.Number}, end: end}

@@ -31,7 +31,7 @@ type Kernel interface {
 type Threads interface {
 	Visible(thread uint32) bool
 	Activity(thread uint32) procfs.Activity
-	InRead(thread uint32) bool
+	InRead(thread, inode uint32) bool
 }
 
 // Leases decides what the kernel may cache; see client.Client.

@@ -96,7 +96,7 @@ func (i *Identifier) mountsOf(thread uint32) mountSet {
 // mount. They are if it propagates out of a PID namespace, as from a container to its host.
 func MayHaveOutsiders(device string) bool {
 	const initialNamespace = "pid:[4026531836]" // PROC_PID_INIT_INO
-	if !NewThreads().visible {
+	if !showsAllThreads() {
 		return true
 	}
 	if namespace, _ := os.Readlink("/proc/self/ns/pid"); namespace == initialNamespace {

@@ -2,6 +2,7 @@ package procfs
 
 import (
 	"bytes"
+	"log/slog"
 	"os"
 	"slices"
 	"strconv"
@@ -56,22 +57,30 @@ func (f *callFile) use(thread uint32, open func() (int, error), try func(fd int)
 	return try(fd)
 }
 
-// read returns the length of the text, or 0.
-func (f *callFile) read(thread uint32, text []byte) (n int) {
-	_ = f.use(thread, func() (int, error) {
+// readCall returns the length of the text.
+func (c *callFiles) readCall(thread uint32, text []byte) (n int, err error) {
+	err = c.of(thread).use(thread, func() (int, error) {
 		return unix.Open("/proc/"+strconv.FormatUint(uint64(thread), 10)+"/syscall", unix.O_RDONLY|unix.O_CLOEXEC, 0)
 	}, func(fd int) (err error) {
 		n, err = unix.Pread(fd, text, 0)
 		return err
 	})
-	return max(n, 0)
+	return max(n, 0), err
+}
+
+// callReader finds out which system call a thread is in.
+type callReader struct {
+	files  callFiles
+	log    *slog.Logger
+	warned sync.Once
 }
 
 // inPathCall reports whether a thread is known to be blocked in one of pathCalls. Reading that takes
 // the right to trace the thread; see proc_pid_syscall(5).
-func (c *callFiles) inPathCall(thread uint32) bool {
+func (c *callReader) inPathCall(thread uint32) bool {
 	var buffer [256]byte
-	return isPathCall(c.blockedIn(thread, buffer[:]))
+	text, _ := c.blockedIn(thread, buffer[:])
+	return isPathCall(text)
 }
 
 // readCalls copy a file's pages, and can return EINTR.
@@ -84,11 +93,11 @@ var chownCalls = append([]int{unix.SYS_FCHOWN, unix.SYS_FCHOWNAT}, legacyChownCa
 
 // inOneOf reports whether a thread is known to be blocked in one of some calls. The answer decides which
 // call gets an error, so it waits for a caller that was preempted before it went to sleep.
-func (c *callFiles) inOneOf(thread uint32, calls ...int) bool {
+func (c *callReader) inOneOf(thread uint32, calls ...int) bool {
 	const looks, pause = 100, 200 * time.Microsecond
 	buffer := make([]byte, 256)
 	for range looks {
-		if text := c.blockedIn(thread, buffer); !isRunning(text) {
+		if text, _ := c.blockedIn(thread, buffer); !isRunning(text) {
 			field, _, _ := bytes.Cut(text, []byte(" "))
 			number, err := strconv.Atoi(string(field))
 			return err == nil && slices.Contains(calls, number)
@@ -100,14 +109,23 @@ func (c *callFiles) inOneOf(thread uint32, calls ...int) bool {
 
 // blockedIn reads a thread's system call into a buffer. The result is empty if that is unknown. It
 // yields a few times to a caller that has sent its request but has not gone to sleep yet.
-func (c *callFiles) blockedIn(thread uint32, buffer []byte) []byte {
+func (c *callReader) blockedIn(thread uint32, buffer []byte) (text []byte, denied bool) {
 	const yields = 4
 	if c == nil || thread == 0 || checkProc() != nil {
-		return nil
+		return nil, false
 	}
 	for n := 0; ; n++ {
-		if text := buffer[:c.of(thread).read(thread, buffer)]; !isRunning(text) || n == yields {
-			return text
+		length, err := c.files.readCall(thread, buffer)
+		if err == unix.EPERM {
+			c.warned.Do(func() {
+				c.log.Warn("the mount may not trace its callers; mount as root, or see kernel.yama.ptrace_scope",
+					"effect", "contended directories are slower, and without reliable short reads a program that "+
+						"maps a file can read zeros while another mount truncates it")
+			})
+			return nil, true
+		}
+		if text = buffer[:length]; !isRunning(text) || n == yields {
+			return text, false
 		}
 		_, _, _ = unix.Syscall(unix.SYS_SCHED_YIELD, 0, 0, 0)
 	}

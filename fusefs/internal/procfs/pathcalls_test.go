@@ -2,6 +2,7 @@ package procfs
 
 import (
 	"fmt"
+	"log/slog"
 	"path/filepath"
 	"runtime"
 	"testing"
@@ -51,7 +52,7 @@ func TestAThreadInOpenIsRecognized(t *testing.T) {
 		}
 		opened <- fd
 	}()
-	thread, inPathCall := uint32(<-threads), NewThreads().InPathCall
+	thread, inPathCall := uint32(<-threads), NewThreads(slog.Default()).InPathCall
 	for limit := time.Now().Add(time.Minute); !inPathCall(thread); time.Sleep(time.Millisecond) {
 		if time.Now().After(limit) {
 			t.Error("a thread that waits in open(2) is not recognized")

@@ -1,6 +1,7 @@
 package procfs
 
 import (
+	"log/slog"
 	"os"
 	"strconv"
 
@@ -10,19 +11,23 @@ import (
 // Threads inspects calling threads.
 type Threads struct {
 	visible bool
-	calls   *callFiles
+	calls   *callReader
 }
 
 // NewThreads checks once whether /proc shows all threads under the IDs that requests carry.
-func NewThreads() Threads {
+func NewThreads(log *slog.Logger) Threads {
+	return Threads{visible: showsAllThreads(), calls: &callReader{log: log}}
+}
+
+func showsAllThreads() bool {
 	_, err := os.ReadFile("/proc/1/stat") // fails under hidepid
-	return Threads{visible: err == nil && checkProc() == nil, calls: new(callFiles)}
+	return err == nil && checkProc() == nil
 }
 
 // Hidden returns Threads for a process whose /proc has other numbers than the kernel's requests.
-func Hidden() Threads {
+func Hidden(log *slog.Logger) Threads {
 	procForeign.Store(true)
-	return NewThreads()
+	return NewThreads(log)
 }
 
 // Visible reports whether Activity works for a thread.
@@ -47,8 +52,14 @@ func (t Threads) InClose(thread uint32) bool { return t.calls.inOneOf(thread, un
 // InChown reports whether a thread is known to be in chown(2) or a call like it.
 func (t Threads) InChown(thread uint32) bool { return t.calls.inOneOf(thread, chownCalls...) }
 
-// InRead reports whether a thread is known to be in read(2) or a call like it.
-func (t Threads) InRead(thread uint32) bool { return t.calls.inOneOf(thread, readCalls...) }
+// InRead reports whether a thread that reads a file is known to be in read(2) or a call like it, and
+// not in a page fault. inode is the low half of the file's inode number.
+func (t Threads) InRead(thread, inode uint32) bool {
+	if _, denied := t.calls.blockedIn(thread, make([]byte, 1)); denied {
+		return cannotFault(thread, inode)
+	}
+	return t.calls.inOneOf(thread, readCalls...)
+}
 
 // IsUmount reports whether the thread runs umount(8).
 func (t Threads) IsUmount(thread uint32) bool {
