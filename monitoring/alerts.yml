@@ -1,7 +1,106 @@
 # Prometheus alert rules for DistriFS, with one job per cluster. See docs/MONITORING.md.
 groups:
+  # Only the leader exports the cluster's metrics. These rules drop its labels and repeat the last
+  # values during a failover, so that no alert ends or starts anew.
   - name: distrifs-cluster
     rules:
+      # A leader is new for a minute. Endless elections must not keep it so.
+      - record: job:distrifs:new_leader
+        expr: >-
+          group by (job) (
+            distrifs_master_leader == 1 unless distrifs_master_leader offset 1m == 1
+            or changes(distrifs_master_raft_term[1m]) > 0 and changes(distrifs_master_raft_term[15m]) <= 5
+          )
+      # A failover lasts until it has also heard from the chunkservers and counted the chunks.
+      - record: job:distrifs:failover
+        expr: >-
+          group by (job) (up{job=~"distrifs.*"} or last_over_time(distrifs_master_leader[10m]))
+          unless on (job) (
+            distrifs_master_leader == 1 unless on (job) job:distrifs:new_leader
+            unless ignoring (state) distrifs_cluster_chunkservers{state="awaited"} > 0
+            unless (distrifs_cluster_chunks unless distrifs_cluster_chunks_missing)
+          )
+
+      # A new leader exports these only once it knows them.
+      - record: job:distrifs:chunks_missing
+        expr: >-
+          max by (job) (distrifs_cluster_chunks_missing)
+          or job:distrifs:chunks_missing and on (job) job:distrifs:failover
+      - record: job:distrifs:writable
+        expr: >-
+          max by (job) (distrifs_cluster_writable)
+          or job:distrifs:writable and on (job) job:distrifs:failover
+      - record: job:distrifs:chunkserver_up
+        expr: >-
+          max by (job, node) (distrifs_cluster_chunkserver_up)
+          or job:distrifs:chunkserver_up and on (job) job:distrifs:failover
+      - record: job:distrifs:chunks_under_replicated
+        expr: >-
+          max by (job) (distrifs_cluster_chunks_under_replicated)
+          or job:distrifs:chunks_under_replicated and on (job) job:distrifs:failover
+      - record: job:distrifs:chunks_misplaced
+        expr: >-
+          max by (job) (distrifs_cluster_chunks_misplaced)
+          or job:distrifs:chunks_misplaced and on (job) job:distrifs:failover
+      - record: job:distrifs:free_bytes
+        expr: >-
+          max by (job) (distrifs_cluster_free_bytes)
+          or job:distrifs:free_bytes and on (job) job:distrifs:failover
+      - record: job:distrifs:size_bytes
+        expr: >-
+          max by (job) (distrifs_cluster_size_bytes)
+          or job:distrifs:size_bytes and on (job) job:distrifs:failover
+      - record: job:distrifs:free_inodes
+        expr: >-
+          max by (job) (distrifs_cluster_free_inodes)
+          or job:distrifs:free_inodes and on (job) job:distrifs:failover
+      - record: job:distrifs:inodes
+        expr: >-
+          max by (job) (sum without (type) (distrifs_cluster_inodes))
+          or job:distrifs:inodes and on (job) job:distrifs:failover
+      - record: job:distrifs:volume_quotas_near_limit
+        expr: >-
+          max by (job) (distrifs_cluster_volume_quotas_near_limit)
+          or job:distrifs:volume_quotas_near_limit and on (job) job:distrifs:failover
+      - record: job:distrifs:mirrors_late
+        expr: >-
+          max by (job) (distrifs_cluster_mirrors_late)
+          or job:distrifs:mirrors_late and on (job) job:distrifs:failover
+      - record: job:distrifs:mirrors_failing
+        expr: >-
+          max by (job) (distrifs_cluster_mirrors_failing)
+          or job:distrifs:mirrors_failing and on (job) job:distrifs:failover
+
+      # A new leader reports none of these until it has met them itself, so the last value wins.
+      - record: job:distrifs:chunkserver_unreachable
+        expr: >-
+          job:distrifs:chunkserver_unreachable > 0 and on (job) job:distrifs:new_leader
+          or max by (job, node) (distrifs_cluster_chunkserver_unreachable)
+          or job:distrifs:chunkserver_unreachable and on (job) job:distrifs:failover
+      - record: job:distrifs:repair_paused
+        expr: >-
+          job:distrifs:repair_paused > 0 and on (job) job:distrifs:new_leader
+          or max by (job) (distrifs_cluster_repair_paused)
+          or job:distrifs:repair_paused and on (job) job:distrifs:failover
+      - record: job:distrifs:problem
+        expr: >-
+          job:distrifs:problem > 0 and on (job) job:distrifs:new_leader
+          or max by (job, code) (distrifs_cluster_problem)
+          or job:distrifs:problem and on (job) job:distrifs:failover
+      - record: job:distrifs:snapshot_schedules_failing
+        expr: >-
+          job:distrifs:snapshot_schedules_failing > 0 and on (job) job:distrifs:new_leader
+          or max by (job) (distrifs_cluster_snapshot_schedules_failing)
+          or job:distrifs:snapshot_schedules_failing and on (job) job:distrifs:failover
+      - record: job:distrifs:masters_down
+        expr: >-
+          job:distrifs:masters_down > 0 and on (job) job:distrifs:new_leader
+          or max by (job) (
+            distrifs_master_raft_voters - distrifs_master_raft_voters_available
+            and distrifs_master_leader == 1
+          )
+          or job:distrifs:masters_down and on (job) job:distrifs:failover
+
       - alert: DistriFSNoLeader
         expr: max by (job) (distrifs_master_leader) == 0
         for: 30s
@@ -10,88 +109,114 @@ groups:
           summary: "{{ $labels.job }} has no leading master, so clients wait."
           description: "Start the stopped masters. 'distrifs masters list' says which are missing."
       - alert: DistriFSChunksMissing
-        expr: distrifs_cluster_chunks_missing > 0
+        expr: job:distrifs:chunks_missing > 0
         for: 1m
         labels: {severity: critical}
         annotations:
           summary: "{{ $value }} chunks of {{ $labels.job }} have no readable replica, or too few shards."
           description: "Start the dead chunkservers. 'distrifs fsck' lists the affected files."
       - alert: DistriFSNotWritable
-        expr: distrifs_cluster_writable == 0
+        expr: job:distrifs:writable == 0
         for: 1m
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.job }} has too few chunkservers in service for writes."
           description: "Start or add chunkservers, or end their maintenance."
       - alert: DistriFSChunkserverDown
-        expr: distrifs_cluster_chunkserver_up == 0
+        expr: job:distrifs:chunkserver_up == 0
         for: 10s
         labels: {severity: warning}
         annotations:
           summary: "Chunkserver {{ $labels.node }} of {{ $labels.job }} is dead."
           description: "Start it, or decommission it if it is gone for good. 'distrifs status' has its address."
       - alert: DistriFSChunkserverUnreachable
-        expr: distrifs_cluster_chunkserver_unreachable == 1
+        expr: job:distrifs:chunkserver_unreachable == 1
         for: 10s
         labels: {severity: warning}
         annotations:
           summary: "Chunkserver {{ $labels.node }} of {{ $labels.job }} sends heartbeats but cannot exchange data."
           description: "Check its MTU, switch port and firewall. 'distrifs status' has its address."
       - alert: DistriFSUnderReplicated
-        expr: distrifs_cluster_chunks_under_replicated > 0
+        expr: job:distrifs:chunks_under_replicated > 0
         for: 15m
         labels: {severity: warning}
         annotations:
           summary: "{{ $value }} chunks of {{ $labels.job }} have too few replicas or shards."
           description: "See 'distrifs status'. If repair makes no progress, add a chunkserver or free space."
       - alert: DistriFSRepairPaused
-        expr: distrifs_cluster_repair_paused > 0
+        expr: job:distrifs:repair_paused > 0
         for: 15m
         labels: {severity: warning}
         annotations:
           summary: "Copies of {{ $value }} chunks of {{ $labels.job }} are paused to leave the last space to writers."
           description: "Delete files, or add disks or chunkservers. 'distrifs health' names the chunkservers."
       - alert: DistriFSMisplaced
-        expr: distrifs_cluster_chunks_misplaced > 0
+        expr: job:distrifs:chunks_misplaced > 0
         for: 1h
         labels: {severity: warning}
         annotations:
           summary: "{{ $value }} chunks of {{ $labels.job }} are not placed as their policy asks."
           description: "Start or add hosts or racks, free space on them, or correct a chunkserver's label. 'distrifs fsck' lists the files."
       - alert: DistriFSSpaceLow
-        expr: distrifs_cluster_free_bytes / distrifs_cluster_size_bytes < 0.15
+        expr: job:distrifs:free_bytes / job:distrifs:size_bytes < 0.15
         for: 10m
         labels: {severity: warning}
         annotations:
           summary: "Only {{ $value | humanizePercentage }} of the space in {{ $labels.job }} is free."
           description: "Delete files or add chunkservers. Repair also needs free space."
       - alert: DistriFSSpaceFull
-        expr: distrifs_cluster_free_bytes / distrifs_cluster_size_bytes < 0.03
+        expr: job:distrifs:free_bytes / job:distrifs:size_bytes < 0.03
         for: 1m
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.job }} is nearly out of space."
           description: "Delete files or add chunkservers."
       - alert: DistriFSInodesLow
-        expr: distrifs_cluster_free_inodes < 0.1 * sum without (type) (distrifs_cluster_inodes)
+        expr: job:distrifs:free_inodes < 0.1 * job:distrifs:inodes
         for: 10m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.job }} can take only {{ $value }} more files."
           description: "Delete files or add disks. Each replica takes one inode of its disk."
       - alert: DistriFSQuotaNearLimit
-        expr: distrifs_cluster_volume_quotas_near_limit > 0
+        expr: job:distrifs:volume_quotas_near_limit > 0
         for: 10m
         labels: {severity: warning}
         annotations:
           summary: "{{ $value }} volume quotas of {{ $labels.job }} are at least 90% used."
           description: "'distrifs health' names them. Delete files there, or raise the limits."
+      - alert: DistriFSMasterDown
+        expr: job:distrifs:masters_down > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} masters of {{ $labels.job }} are unreachable or have a failing disk."
+          description: "Start or replace them. 'distrifs masters list' says which."
+      - alert: DistriFSSnapshotScheduleFailing
+        expr: job:distrifs:snapshot_schedules_failing > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.job }} cannot take some of its scheduled snapshots."
+          description: "'distrifs health' names the volume and the reason."
+      - alert: DistriFSMirrorLate
+        expr: job:distrifs:mirrors_late > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} mirrors from or to {{ $labels.job }} lag by more than three intervals."
+          description: "'distrifs health' names the volume and its lag. Check that 'distrifs mirror' runs."
+      - alert: DistriFSMirrorFailing
+        expr: job:distrifs:mirrors_failing > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "The rounds of {{ $value }} mirrors from or to {{ $labels.job }} fail."
+          description: "'distrifs health' names the volume and the reason."
 
-  # Every problem that 'distrifs health' reports has an alert: its own, or one of these.
-  - name: distrifs-health
-    rules:
+      # Every problem that 'distrifs health' reports has an alert: its own, or one of these.
       - alert: DistriFSHealthCritical
-        expr: distrifs_cluster_problem{code!~"missing_chunks|log_fault"} == 2
+        expr: job:distrifs:problem{code!~"missing_chunks|log_fault"} == 2
         for: 2m
         labels: {severity: critical}
         annotations:
@@ -99,7 +224,7 @@ groups:
           description: "'distrifs health' gives the details and the remedy."
       - alert: DistriFSHealthWarning
         expr: >-
-          distrifs_cluster_problem{
+          job:distrifs:problem{
             code!~"under_replicated|repair_paused|misplaced|corrupt_replicas|failed_disks|sick_disks",
             code!~"quota_near_limit|backup_failed|backup_overdue|schedule_failed|mirror_failed|mirror_late"
           } == 1
@@ -111,15 +236,6 @@ groups:
 
   - name: distrifs-masters
     rules:
-      - alert: DistriFSMasterDown
-        expr: >-
-          distrifs_master_raft_voters - distrifs_master_raft_voters_available > 0 and
-          distrifs_master_leader == 1
-        for: 1m
-        labels: {severity: warning}
-        annotations:
-          summary: "{{ $value }} masters of {{ $labels.job }} are unreachable or have a failing disk."
-          description: "Start or replace them. 'distrifs masters list' says which."
       - alert: DistriFSMastersDiverged
         expr: distrifs_master_raft_diverged_members > 0
         for: 1m
@@ -171,27 +287,6 @@ groups:
         annotations:
           summary: "Master {{ $labels.instance }} has no recent backup."
           description: "Check that its --backup-dir responds, and that it keeps up with the leader."
-      - alert: DistriFSSnapshotScheduleFailing
-        expr: distrifs_cluster_snapshot_schedules_failing > 0
-        for: 15m
-        labels: {severity: warning}
-        annotations:
-          summary: "{{ $labels.job }} cannot take some of its scheduled snapshots."
-          description: "'distrifs health' names the volume and the reason."
-      - alert: DistriFSMirrorLate
-        expr: distrifs_cluster_mirrors_late > 0
-        for: 5m
-        labels: {severity: warning}
-        annotations:
-          summary: "{{ $value }} mirrors from or to {{ $labels.job }} lag by more than three intervals."
-          description: "'distrifs health' names the volume and its lag. Check that 'distrifs mirror' runs."
-      - alert: DistriFSMirrorFailing
-        expr: distrifs_cluster_mirrors_failing > 0
-        for: 15m
-        labels: {severity: warning}
-        annotations:
-          summary: "The rounds of {{ $value }} mirrors from or to {{ $labels.job }} fail."
-          description: "'distrifs health' names the volume and the reason."
 
   - name: distrifs-chunkservers
     rules:
@@ -227,6 +322,12 @@ groups:
         annotations:
           summary: "Mount {{ $labels.instance }} has returned I/O errors to programs."
           description: "See the mount's log, and run 'distrifs health'."
+      - alert: DistriFSMountCrashing
+        expr: increase(distrifs_mount_crashes_total[1h]) >= 3
+        labels: {severity: warning}
+        annotations:
+          summary: "The worker of mount {{ $labels.instance }} keeps crashing."
+          description: "The mount's log gives the cause. If the worker is killed, check its memory limit."
       - alert: DistriFSSessionExpired
         expr: increase(distrifs_mount_sessions_expired_total[10m]) > 0
         labels: {severity: warning}

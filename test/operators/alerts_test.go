@@ -46,6 +46,8 @@ var healthy = map[string]string{
 	firstScrub: "0x120",
 
 	"distrifs_mount_io_errors_total": "3x120", "distrifs_mount_sessions_expired_total": "3x120",
+
+	"distrifs_mount_crashes_total": "3x80 4x10 5x30",
 }
 
 // faults gives, for each alert, a change to healthy and how many alerts it must fire in all.
@@ -86,6 +88,7 @@ var faults = map[string]struct {
 	"CorruptReplicas":     {"distrifs_chunkserver_corrupt_replicas_total", "0x115 1x5", 1},
 	"ScrubOverdue":        {"distrifs_chunkserver_scrub_period_seconds", "600x120", 2},
 	"MountIOErrors":       {"distrifs_mount_io_errors_total", "0x115 1x5", 1},
+	"MountCrashing":       {"distrifs_mount_crashes_total", "0x80 1x10 2x10 3x20", 1},
 	"SessionExpired":      {"distrifs_mount_sessions_expired_total", "0x115 1x5", 1},
 	"TargetDown":          {"up", "0x120", 1},
 	"AllMastersDown":      {"distrifs_master_leader", "1x100 stale", 1},
@@ -129,7 +132,7 @@ func TestEveryAlertFiresOnlyForItsFault(t *testing.T) {
 	tests = append(tests,
 		ruleTest(firstScrub, "-20000x120", fires("ScrubOverdue", 1)),
 		ruleTest("distrifs_master_backup_age_seconds", "_x120", fires("BackupOverdue", 1))) // none was ever completed
-	checkRules(t, tests)
+	checkRules(t, "5m", tests)
 }
 
 // fires has one result if the alert fires, and so many do in all.
@@ -137,11 +140,11 @@ func fires(alert string, total int) string {
 	return fmt.Sprintf(`count(ALERTS{alertname="DistriFS%s", alertstate="firing"}) and on () count(ALERTS{alertstate="firing"}) == %d`, alert, total)
 }
 
-func checkRules(t *testing.T, tests []object) {
+func checkRules(t *testing.T, interval string, tests []object) {
 	t.Helper()
 	rules, err := filepath.Abs("../../monitoring/alerts.yml")
 	expect.NoError(t, err)
-	text, err := json.Marshal(object{"rule_files": []string{rules}, "evaluation_interval": "5m", "tests": tests})
+	text, err := json.Marshal(object{"rule_files": []string{rules}, "evaluation_interval": interval, "tests": tests})
 	expect.NoError(t, err)
 	file := filepath.Join(t.TempDir(), "tests.yml")
 	expect.NoError(t, os.WriteFile(file, text, 0o644))

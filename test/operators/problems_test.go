@@ -82,7 +82,7 @@ func TestEveryProblemHasAnAlert(t *testing.T) {
 			tests = append(tests, ruleTest("distrifs_cluster_problem{code='"+code+"'}", fmt.Sprint(severity, "x120"), want))
 		}
 	}
-	checkRules(t, tests)
+	checkRules(t, "5m", tests)
 }
 
 // Without one of them, panels of the dashboard stay empty.
