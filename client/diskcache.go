@@ -2,6 +2,7 @@ package client
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"math/rand/v2"
 
@@ -56,6 +57,23 @@ func (o *Options) openDiskCache() *diskcache.Cache {
 	})
 }
 
+// DiskCacheError returns why the disk cache of a new mount stores nothing, or nil.
+func (l MountLink) DiskCacheError() error {
+	if l.Client.disk == nil {
+		return nil
+	}
+	if err := l.Client.disk.OpenError(); err != nil {
+		return err
+	}
+	s := l.Client.sessions.Peek(false)
+	if s != nil && (s.Welcome().LeaseMs == 0 || proto.FeatureLevel(s.Welcome().FeatureLevel) < proto.FeatureLevel15) {
+		return errNoDiskCaches
+	}
+	return nil
+}
+
+var errNoDiskCaches = errors.New("the master allows no disk caches: it needs leases and the newest feature level; see 'distrifs status'")
+
 // WarmUp serves 'distrifs warmup'. f is nil for a directory.
 func (l MountLink) WarmUp(ctx context.Context, f *File, req warmup.Request) (reply warmup.Reply) {
 	c := l.Client
@@ -76,7 +94,7 @@ func (l MountLink) WarmUp(ctx context.Context, f *File, req warmup.Request) (rep
 	switch kind := proto.KindOf(err); {
 	case err == nil:
 	case kind == proto.Busy && !c.cache.Offers.Seen():
-		reply.Outcome, reply.Message = warmup.CacheFailed, "the master allows no disk caches: it needs leases and the newest feature level; see 'distrifs status'"
+		reply.Outcome, reply.Message = warmup.CacheFailed, errNoDiskCaches.Error()
 	case kind == proto.NoSpace:
 		reply.Outcome, reply.Message = warmup.CacheFailed, proto.ToFailure(err).Detail
 	case kind == proto.Busy:

@@ -18,7 +18,8 @@ import (
 )
 
 // A mount in the background is this program once more, with the same arguments. Through a pipe it
-// tells how the start went: one line that is either readyLine or the reason of its failure.
+// tells how the start went: one line that is either readyLine or the reason of its failure. A
+// warning may precede readyLine.
 //
 // It starts a session of its own only once it has mounted. An automounter (autofs, systemd) lets only
 // its own process group reach the mount point; anybody else would wait for the very mount it makes.
@@ -28,7 +29,10 @@ const readyVariable = "_DISTRIFS_MOUNT_READY"
 
 func inBackground() bool { return os.Getenv(readyVariable) != "" }
 
-const readyLine = "mounted"
+const (
+	readyLine     = "mounted"
+	warningPrefix = "warning: "
+)
 
 // errStart says that there is no process in the background.
 var errStart = errors.New("cannot start the background process")
@@ -69,7 +73,12 @@ func background(ctx context.Context, args []string, mountpoint string) error {
 // awaitReady reads how the start went. wait gives the end of a child that said
 // nothing.
 func awaitReady(pipe io.Reader, wait func() error) error {
-	line, err := bufio.NewReader(pipe).ReadString('\n')
+	lines := bufio.NewReader(pipe)
+	line, err := lines.ReadString('\n')
+	if strings.HasPrefix(line, warningPrefix) {
+		cli.PrintError(errors.New(strings.TrimSuffix(line, "\n")))
+		line, err = lines.ReadString('\n')
+	}
 	line = strings.TrimSuffix(line, "\n")
 	switch {
 	case err == nil && line == readyLine:
@@ -114,12 +123,16 @@ func (r *readyPipe) leaveFolder() error {
 	return os.Chdir("/")
 }
 
-// ok leaves the caller's session and says that the mount answers.
-func (r *readyPipe) ok() {
+// ok leaves the caller's session and says that the mount answers. warning may be nil.
+func (r *readyPipe) ok(warning error) {
 	if r.pipe != nil {
 		_, _ = unix.Setsid() // fails only for a group's leader, which background does not start
 	}
-	r.say(readyLine)
+	text := readyLine
+	if warning != nil {
+		text = warningPrefix + cli.OneLine(warning.Error()) + "\n" + text
+	}
+	r.say(text)
 }
 
 // failed says why there is no mount; it does nothing after ok.

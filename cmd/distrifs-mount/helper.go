@@ -146,8 +146,10 @@ func (m *mountCall) mount(ctx context.Context, source, mountpoint string) error 
 	cmd, s := newCommand(args)
 	if *m.fake {
 		cmd.RunE = func(*cobra.Command, []string) error {
-			_, err := s.plan(source, mountpoint)
-			return err
+			if _, err := s.plan(source, mountpoint); err != nil {
+				return err
+			}
+			return s.refuseMistakenCache()
 		}
 	}
 	return cli.Execute(ctx, cmd, args, os.Stdout, os.LookupEnv)

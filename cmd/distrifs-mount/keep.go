@@ -117,7 +117,7 @@ func (s *settings) keep(ctx context.Context, source string, p plan) (err error) 
 		return err
 	}
 	avoidNewMount(m)
-	ready.ok()
+	ready.ok(m.Warning())
 	return supervise(ctx, m, s.workerCommand(args, log))
 }
 

@@ -100,7 +100,7 @@ umount /mnt/distrifs`,
 		}
 		p, err := s.plan(names[0], names[1])
 		if err == nil {
-			err = s.refuseCacheInCluster()
+			err = s.refuseMistakenCache()
 		}
 		if err != nil {
 			return failBackground(err)

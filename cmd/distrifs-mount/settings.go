@@ -84,6 +84,7 @@ func newSettings(flags *pflag.FlagSet) *settings {
 // remount compares it.
 type absolutePath struct {
 	path    string
+	given   string
 	keyword string // a value that is no path
 }
 
@@ -91,7 +92,8 @@ func (p *absolutePath) String() string { return p.path }
 func (p *absolutePath) Type() string   { return "string" }
 
 func (p *absolutePath) Set(text string) (err error) {
-	if p.path = text; text != "" && text != p.keyword {
+	p.path, p.given = text, text
+	if text != "" && text != p.keyword {
 		p.path, err = filepath.Abs(text)
 	}
 	return err

@@ -20,6 +20,7 @@ import (
 	"github.com/distrifs/distrifs/cmd/internal/version"
 	"github.com/distrifs/distrifs/fusefs"
 	"github.com/distrifs/distrifs/internal/boottime"
+	"github.com/distrifs/distrifs/internal/iothread"
 	"github.com/distrifs/distrifs/internal/keeper"
 	"github.com/distrifs/distrifs/internal/logpaths"
 	"github.com/distrifs/distrifs/internal/ownmount"
@@ -29,6 +30,7 @@ import (
 // runStarted runs a process that package keeper has started, and returns its exit status. It reads
 // only its arguments. Its starter reports its errors.
 func runStarted(role keeper.Role) int {
+	_ = iothread.Enable() // it needs /proc, and the cache works without it
 	nameProcess()
 	os.Unsetenv("PWD") // os.Getwd would look at it, and an older keeper leaves it pointing anywhere
 	ctx, stop := cli.SignalContext(context.Background())
@@ -101,8 +103,8 @@ func (w *worker) run(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	w.warnOfRemoteCache(w.log)
 	c := w.mount.Client.Client()
+	w.warnOfCache(c)
 	if err := sysmon.Relax(ctx); err != nil {
 		w.log.Debug("cannot set timer slack", "error", err)
 	}
@@ -165,7 +167,9 @@ func (w *worker) start(ctx context.Context) (server *fusefs.Server, err error) {
 			return err
 		},
 	}
-	if w.mount.Client, err = client.NewSuccession(w.plan.from.master, w.clientOptions(), store); err != nil {
+	opts := w.clientOptions()
+	opts.CacheFS = w.cacheDisk()
+	if w.mount.Client, err = client.NewSuccession(w.plan.from.master, opts, store); err != nil {
 		return nil, err
 	}
 	if node := os.Getenv(succession.ClaimVariable); node != "" && !w.plan.options.ReadOnly {
@@ -186,6 +190,9 @@ func (w *worker) start(ctx context.Context) (server *fusefs.Server, err error) {
 	}
 	if err := w.mount.Client.Connect(ctx); err != nil {
 		return nil, err
+	}
+	if err := cacheError(w.mount.Client.Client()); errors.Is(err, errNotLocal) {
+		return nil, errors.Join(err, w.mount.Client.Client().Close())
 	}
 	if server, err = w.mount.Mount(w.plan.mountpoint, w.plan.options, w.keeper.Deposit); err != nil {
 		return nil, errors.Join(err, w.mount.Client.Client().Close())

@@ -10,13 +10,14 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/distrifs/distrifs/internal/iothread"
 	"github.com/distrifs/distrifs/internal/succession"
 )
 
 // A killed worker does not exit while one of its notifications waits in the kernel for a request that
 // only a successor can answer. But a thread with SIGKILL pending never returns from its system call.
-// So the worker has halted once every thread has begun to exit or is such a notifier. The exit itself
-// is not waited for, because freeing a large heap takes long.
+// So the worker has halted once every thread has begun to exit, is such a notifier, or was killed in a
+// call to the cache disk. The exit itself is not waited for, because freeing a large heap takes long.
 
 // halted reports whether a worker will never again change the store or use the FUSE device.
 func (r *region) halted(generation uint64) bool {
@@ -35,7 +36,7 @@ func (r *region) halted(generation uint64) bool {
 	var killed []uint64
 	for _, entry := range threads {
 		switch t := readThread(dir + entry.Name()); {
-		case t.dead:
+		case t.dead, t.killed && t.diskOnly:
 		case t.killed:
 			killed = append(killed, t.id)
 		default:
@@ -95,6 +96,7 @@ func staysQuiet(witness *os.File) bool {
 type thread struct {
 	id           uint64 // in its own PID namespace
 	dead, killed bool
+	diskOnly     bool // it belongs to package iothread
 }
 
 // readStat returns the fields of a thread from its state on (proc_pid_stat(5)).
@@ -120,6 +122,8 @@ func readThread(dir string) (t thread) {
 			continue
 		}
 		switch fields[0] {
+		case "Name:":
+			t.diskOnly = fields[1] == iothread.Name
 		case "NSpid:":
 			t.id, _ = strconv.ParseUint(fields[len(fields)-1], 10, 32)
 		case "SigPnd:":

@@ -61,6 +61,9 @@ func Start(ctx context.Context, cmd Command) (*Mount, error) {
 	return m, nil
 }
 
+// Warning returns what the first worker gave to Warn, or nil. It is valid right after Start.
+func (m *Mount) Warning() error { return m.said() }
+
 // Adopt takes over the Files of another process.
 func Adopt(files []*os.File) (*Mount, error) {
 	if len(files) != 2 {

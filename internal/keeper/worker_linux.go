@@ -143,6 +143,9 @@ func (w *Worker) Begin() {
 	_ = unix.Madvise(succession.HandoverMemory(w.store()), unix.MADV_REMOVE) // only frees memory
 }
 
+// Warn leaves a problem that has not kept the first worker from mounting; see Mount.Warning.
+func (w *Worker) Warn(problem error) { w.say(problem) }
+
 // Report tells the starter that the process serves, or why it will not. Only the first call counts.
 func (w *Worker) Report(err error) (reported bool) {
 	if w.status == nil {

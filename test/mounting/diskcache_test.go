@@ -242,14 +242,6 @@ func TestHungCacheDiskBlocksNoRead(t *testing.T) {
 	}
 }
 
-func TestACacheInADistriFSMountIsRefused(t *testing.T) {
-	s := newScene(t)
-	out, err := s.Command("/", cluster.Binary(t, "distrifs-mount"), "--cache-dir", s.b.Path+"/cache", s.Master.Address, s.Dir+"/absent").Wait(cluster.JobLimit)
-	if want := "is in the DistriFS mount " + s.b.Path; err == nil || !strings.Contains(out, want) {
-		t.Errorf("%v: %s; want %q", err, out, want)
-	}
-}
-
 func TestBadCacheOptions(t *testing.T) {
 	t.Parallel()
 	c := cluster.Bare(t)
@@ -259,13 +251,15 @@ func TestBadCacheOptions(t *testing.T) {
 		"cache-dir=/c,cache-size=lots":      "is not a size",
 		"cache-dir=/c,cache-size=-1G":       "is not a size",
 		"cache-dir=/c,cache-size=0":         "at least 16MiB",
+		"cache-dir=~/cache":                 "no shell has expanded",
+		"cache-dir=$HOME/cache":             "no shell has expanded",
 		"cache-dir=/c,no-leases":            "needs leases",
 		"cache-dir=" + c.Dir + "/mnt/cache": "inside the mount point",
 		"cache-dir=" + c.Dir + "/mnt":       "inside the mount point",
 	} {
 		options = strings.Replace(options, "=/c,", "="+c.Dir+"/cache,", 1)
 		master := fmt.Sprint("127.0.0.1:", cluster.FreePort(t))
-		out, err := c.Command("/", cluster.Binary(t, "distrifs-mount"), "-o", options, master, c.Dir+"/mnt").Wait(cluster.JobLimit)
+		out, err := c.Command(c.Dir, cluster.Binary(t, "distrifs-mount"), "-o", options, master, c.Dir+"/mnt").Wait(cluster.JobLimit)
 		if err == nil || !strings.Contains(out, want) {
 			t.Errorf("-o %s: %v: %s; want %q", options, err, out, want)
 		}

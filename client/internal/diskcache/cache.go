@@ -16,6 +16,8 @@ import (
 
 	"github.com/distrifs/distrifs/internal/backoff"
 	"github.com/distrifs/distrifs/internal/disk"
+	"github.com/distrifs/distrifs/internal/iothread"
+	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/pipeline"
 )
 
@@ -75,6 +77,8 @@ type Cache struct {
 	done   chan struct{} // closed when the writer has ended
 	warn   rate.Sometimes
 
+	openError error // valid once opened is closed
+
 	mu      sync.Mutex
 	private bool   // no other user can have put files into the directory
 	index   *index // nil unless this process writes, and has listed the directory
@@ -92,9 +96,17 @@ func Open(cfg Config) *Cache {
 		reads: make(chan struct{}, maxReads), queue: make(chan *job, maxQueued),
 		opened: make(chan struct{}), done: make(chan struct{}), warn: rate.Sometimes{Interval: 10 * time.Minute},
 	}
-	go (&writer{Cache: c}).run()
+	iothread.Go((&writer{Cache: c}).run)
 	await(c.opened, readTimeout)
 	return c
+}
+
+// OpenError returns why the cache could store nothing when it was opened, or nil.
+func (c *Cache) OpenError() error {
+	if !syncx.IsClosed(c.opened) {
+		return errSlow
+	}
+	return c.openError
 }
 
 // Close stores what is queued and releases the directory, unless that takes long.
@@ -205,7 +217,7 @@ func (c *Cache) readInTime(ctx context.Context, s *segment, off int64, n int) (*
 	}
 	blocks := pipeline.GetBuffer(n)
 	result, abandoned := make(chan error), make(chan error, 1)
-	go func() {
+	iothread.Go(func() {
 		defer func() { <-c.reads }()
 		select {
 		case result <- c.readFile(s, blocks.Bytes, off):
@@ -214,7 +226,7 @@ func (c *Cache) readInTime(ctx context.Context, s *segment, off int64, n int) (*
 				c.bypass(-1)
 			}
 		}
-	}()
+	})
 	select {
 	case err := <-result:
 		if err != nil {
@@ -263,9 +275,16 @@ func (c *Cache) failed(op, name string, err error) {
 	c.stats.Errors++
 	c.mu.Unlock()
 	c.warn.Do(func() {
-		c.cfg.Logger.Warn("an operation of the disk cache has failed; the data concerned comes from the chunkservers",
+		c.logWarning("an operation of the disk cache has failed; the data concerned comes from the chunkservers",
 			"operation", op, "file", filepath.Join(c.root, name), "error", err)
 	})
+}
+
+// logWarning uses another goroutine, because the writer's thread lacks the log's descriptor.
+func (c *Cache) logWarning(message string, args ...any) {
+	var logged sync.WaitGroup
+	logged.Go(func() { c.cfg.Logger.Warn(message, args...) })
+	logged.Wait()
 }
 
 // Put queues a range from Key.Align to be stored, and takes over its buffer.

@@ -59,7 +59,9 @@
 //   - The indexed files take at most Config.Size bytes, and number at most Config.MaxFiles.
 //   - Queued data never exceeds Config.QueueSize. More is dropped.
 //   - No caller of Read, Put or Close makes a system call on the disk, so a hung disk holds up only
-//     goroutines of this package: at most maxBatch that write, and maxReads that read.
+//     goroutines of this package: at most maxBatch that write, and maxReads that read. They follow the
+//     rules of package iothread, so they do not hold up the end of a mount's worker either.
+//   - The filesystem's reserve of space and inodes is checked before each write and every reservePoll.
 //   - A pooled buffer has one owner (L12). That of an abandoned read stays with its goroutine.
 //
 // # Locking and blocking

@@ -8,25 +8,21 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"sync"
 	"syscall"
 	"time"
 
 	"github.com/distrifs/distrifs/internal/disk"
+	"github.com/distrifs/distrifs/internal/iothread"
 	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/pipeline"
 	"github.com/distrifs/distrifs/proto"
 )
 
-// The cache shrinks to leave this much of its filesystem to others, whichever is less.
-const (
-	reserveShare = 20
-	maxReserve   = 4 << 30
-)
-
 // maxBatch is how many ranges are written in parallel. One thread falls behind on a busy machine.
 const maxBatch = 16
 
-var errFull = errors.New("the cache disk is full")
+var errShared = errors.New("another mount is using it, so this one only reads from it; give each mount a directory of its own")
 
 // job is a range to be stored.
 type job struct {
@@ -37,8 +33,8 @@ type job struct {
 	err    error
 }
 
-// writer is the goroutine that changes the directory. Only it replaces Cache.index, or adds and
-// removes entries.
+// writer is the goroutine that changes the directory. Only it sets Cache.private, replaces
+// Cache.index, or adds and removes entries.
 type writer struct {
 	*Cache
 	lock io.Closer // nil unless the directory is in use
@@ -54,18 +50,31 @@ func (w *writer) run() {
 	if err := w.attach(); proto.KindOf(err) != proto.InUse { // a predecessor may be about to exit
 		w.report(err)
 	}
-	for first := range w.queue {
-		batch := []*job{first}
-		for len(batch) < maxBatch && len(w.queue) > 0 {
-			batch = append(batch, <-w.queue)
+	for poll := time.Tick(reservePoll); ; {
+		select {
+		case first, open := <-w.queue:
+			if !open {
+				return
+			}
+			w.storeQueued(first)
+		case <-poll:
+			w.giveWay()
 		}
-		if w.store(batch); slices.ContainsFunc(batch, func(j *job) bool { return errors.Is(j.err, fs.ErrNotExist) }) {
-			w.detach() // somebody has removed the directory
-			w.store(batch)
-		}
-		for _, j := range batch {
-			w.finish(j)
-		}
+	}
+}
+
+func (w *writer) storeQueued(first *job) {
+	batch := []*job{first}
+	for len(batch) < maxBatch && len(w.queue) > 0 {
+		batch = append(batch, <-w.queue)
+	}
+	w.store(batch)
+	if slices.ContainsFunc(batch, func(j *job) bool { return errors.Is(j.err, fs.ErrNotExist) }) {
+		w.detach() // somebody has removed the directory
+		w.store(batch)
+	}
+	for _, j := range batch {
+		w.finish(j)
 	}
 }
 
@@ -86,7 +95,7 @@ func (w *writer) finish(j *job) {
 func (w *writer) report(refusal error) {
 	if refusal != nil && refusal.Error() != w.logged {
 		w.logged = refusal.Error()
-		w.cfg.Logger.Warn("nothing is added to the disk cache", "error", refusal)
+		w.logWarning("nothing is added to the disk cache", "error", refusal)
 	}
 }
 
@@ -96,9 +105,8 @@ func (w *writer) attach() error {
 		return w.refusal
 	}
 	err := w.lockDirectory()
-	select {
-	case <-w.opened:
-	default:
+	if !syncx.IsClosed(w.opened) {
+		w.openError = w.diagnose(err)
 		close(w.opened) // reads need no index
 	}
 	if err == nil {
@@ -110,6 +118,17 @@ func (w *writer) attach() error {
 		w.mu.Lock()
 		w.stats.Errors++
 		w.mu.Unlock()
+	}
+	return err
+}
+
+// diagnose returns why nothing can be stored, given the result of lockDirectory.
+func (w *writer) diagnose(err error) error {
+	switch {
+	case err == nil:
+		_, err = w.shortage(amount{})
+	case proto.KindOf(err) == proto.InUse:
+		err = errShared
 	}
 	return err
 }
@@ -203,7 +222,7 @@ func (w *writer) store(batch []*job) {
 	}
 	err := w.attach()
 	if w.report(err); err == nil {
-		err = w.keepReserve(bytes)
+		err = w.keepReserve(amount{bytes, int64(len(batch))})
 	}
 	for _, j := range batch {
 		if j.err = err; err == nil {
@@ -213,7 +232,7 @@ func (w *writer) store(batch []*job) {
 	if err != nil {
 		return
 	}
-	syncx.Each(batch, maxBatch, func(_ int, j *job) { j.err = w.write(j) })
+	w.writeAll(batch)
 	full := false
 	for _, j := range batch {
 		if j.err != nil {
@@ -224,20 +243,21 @@ func (w *writer) store(batch []*job) {
 		}
 	}
 	if full {
-		w.shrink(2 * bytes)
+		w.shrink(amount{bytes: 2 * bytes})
 	}
 }
 
-// keepReserve precedes a write. Some filesystems free space late, so the cache shrinks in steps
-// rather than by all that lacks.
-func (w *writer) keepReserve(bytes int64) error {
-	total, free, err := w.cfg.FS.Usage(w.root)
-	if reserve := min(total/reserveShare, maxReserve); err == nil && free < reserve+uint64(bytes) {
-		if w.shrink(2 * bytes); free < reserve/2+uint64(bytes) {
-			return errFull
-		}
+func (w *writer) writeAll(batch []*job) {
+	var others sync.WaitGroup
+	for _, j := range batch[1:] {
+		others.Add(1)
+		iothread.Go(func() {
+			defer others.Done()
+			j.err = w.write(j)
+		})
 	}
-	return err
+	batch[0].err = w.write(batch[0])
+	others.Wait()
 }
 
 // write skips a job that a later one of its batch has displaced.
@@ -279,20 +299,12 @@ func (w *writer) admit(j *job) (victims []fileID) {
 	// A block that is stored twice counts twice, up to the size of the whole file.
 	x.put(s.fileID, min(space+roundUp(int64(len(j.blocks.Bytes))), roundUp(s.fileSize())), pieces|pieceBit(j.off))
 	atRandom := j.result == nil && x.wasEvicted(s.place) // a caller that waits wants all its data to stay
-	return append(victims, w.evict(w.cfg.Size, s.place, atRandom)...)
+	return append(victims, w.evict(amount{w.cfg.Size, int64(w.cfg.MaxFiles)}, s.place, atRandom)...)
 }
 
-// shrink frees about n bytes.
-func (w *writer) shrink(n int64) {
-	w.mu.Lock()
-	victims := w.evict(w.index.used-n, place{}, false)
-	w.mu.Unlock()
-	w.remove(victims...)
-}
-
-// evict brings the index within size and the limit of files. It needs mu.
-func (w *writer) evict(size int64, keep place, atRandom bool) (victims []fileID) {
-	for x := w.index; x.used > size || x.len() > w.cfg.MaxFiles; {
+// evict brings the index within a limit. It needs mu.
+func (w *writer) evict(limit amount, keep place, atRandom bool) (victims []fileID) {
+	for x := w.index; x.used > limit.bytes || int64(x.len()) > limit.files; {
 		victim, ok := x.evict(keep, atRandom)
 		if !ok {
 			break
