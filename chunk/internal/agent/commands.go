@@ -196,6 +196,11 @@ func (s *session) setVersion(ctx context.Context, id proto.ChunkID, cmd *pb.SetV
 	case cmd.Unclean:
 		return s.store.AdoptUnclean(id, v) // which syncs
 	case cmd.Verify:
+		if vol := s.replicas.VolumeOf(id); vol != nil && cmd.Sync { // the master is about to raise the version
+			if err := vol.TryWrite(); err != nil {
+				return err
+			}
+		}
 		if err = s.store.Verify(ctx, id); err == nil {
 			err = s.store.SetVersion(id, v, false)
 		}

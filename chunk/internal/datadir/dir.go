@@ -87,6 +87,7 @@ type Dir struct {
 	cloned    dailyCount // see CountCloned
 	absences  int        // consecutive checks that did not find the superblock
 
+	unreadable     bool            // it has failed, and the last probe could not read it either
 	responding     context.Context // ends when hangs is set
 	stopResponding context.CancelFunc
 }

@@ -19,6 +19,9 @@ const (
 	Healthy Condition = iota
 	Slow              // far slower than other disks, hanging, or see SetOverflow: takes no new replicas
 	Failing           // an operation failed: takes no writes
+
+	// offline is added to Slow or Failing while the disk hangs, or fails reads too.
+	offline Condition = 1 << 8
 )
 
 // updateCondition derives the condition from the disk's state. Needs mu.
@@ -30,6 +33,9 @@ func (d *Dir) updateCondition() {
 	case d.latency.slow, d.reads.slow, d.hangs, d.overflows:
 		now = Slow
 	}
+	if d.hangs || d.unreadable {
+		now |= offline
+	}
 	d.condition.Store(uint32(now))
 }
 
@@ -37,7 +43,12 @@ func (d *Dir) updateCondition() {
 func (d *Dir) Condition() Condition { return Condition(d.condition.Load()) }
 
 // Is reports whether the disk is in condition c.
-func (d *Dir) Is(c Condition) bool { return d.Condition() == c }
+func (d *Dir) Is(c Condition) bool { return d.Condition()&^offline == c }
+
+// Flags returns what replicas are reported with. Both together mean that they cannot be read.
+func (c Condition) Flags() (slow, failing bool) {
+	return c == Slow || c&offline != 0, c == Failing || c&offline != 0
+}
 
 // Failed records that op on subject met a disk error, and returns the error with its kind: NoSpace,
 // Unavailable for a shortage of descriptors or memory, Damaged if a file has become too short, or

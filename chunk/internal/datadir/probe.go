@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/distrifs/distrifs/chunk/internal/chunkfile"
+	"github.com/distrifs/distrifs/internal/disk"
 	"github.com/distrifs/distrifs/internal/syncx"
 )
 
@@ -85,6 +86,7 @@ func awaitProbe(done <-chan time.Duration) {
 // ProbeOnce probes the disk and returns the latency. A negative result means that the probe failed,
 // which is recorded.
 func (d *Dir) ProbeOnce() time.Duration {
+	defer d.probeFailed()
 	if d.Writable() != nil {
 		_ = d.writeProbe(0) // a failed disk may hang as well
 		return -1
@@ -95,6 +97,39 @@ func (d *Dir) ProbeOnce() time.Duration {
 		return -1
 	}
 	return time.Since(began)
+}
+
+// probeFailed finds out whether a failed disk can still be read. One bad file does not decide that.
+func (d *Dir) probeFailed() {
+	if d.Writable() == nil {
+		return
+	}
+	err := d.readUncached(SuperblockName)
+	unreadable := err != nil && !disk.IsExhausted(err) && d.readUncached(probeName) != nil
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.unreadable = unreadable
+	d.updateCondition()
+}
+
+func (d *Dir) readUncached(name string) error {
+	file, err := d.fs.OpenFile(filepath.Join(d.path, name), os.O_RDONLY, 0)
+	if err != nil {
+		return err
+	}
+	defer file.Close() // it was only read
+	disk.Evict(file)
+	_, err = file.ReadAt(make([]byte, 1), 0)
+	return err
+}
+
+// TryWrite is Writable, except that it passes a failed disk on which a synced write still succeeds.
+func (d *Dir) TryWrite() error {
+	err := d.Writable()
+	if err != nil && !d.IsRetired() && d.writeProbe(os.O_CREATE) == nil {
+		return nil
+	}
+	return err
 }
 
 func (d *Dir) writeProbe(flags int) error {

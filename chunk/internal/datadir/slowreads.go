@@ -3,13 +3,8 @@ package datadir
 import (
 	"context"
 	"fmt"
-	"os"
-	"path/filepath"
 	"sync/atomic"
 	"time"
-
-	"github.com/distrifs/distrifs/chunk/internal/chunkfile"
-	"github.com/distrifs/distrifs/internal/disk"
 )
 
 // A disk can read slowly and still write fast, for example while it retries weak sectors. Each
@@ -119,11 +114,7 @@ func (d *Dir) WatchReads(ctx context.Context) {
 // probeRead times a read from the disk. Errors are left to the probe that writes.
 func (d *Dir) probeRead() time.Duration {
 	began := time.Now()
-	if file, err := d.fs.OpenFile(filepath.Join(d.path, probeName), os.O_RDONLY, 0); err == nil {
-		defer file.Close() // it was only read
-		disk.Evict(file)
-		_, _ = file.ReadAt(make([]byte, chunkfile.BlockSize), 0)
-	}
+	_ = d.readUncached(probeName)
 	return time.Since(began)
 }
 

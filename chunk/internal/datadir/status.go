@@ -27,6 +27,8 @@ func (d *Dir) Status() *pb.DiskStatus {
 		st.ScrubFinished = d.scrub.finished.Unix()
 	}
 	switch {
+	case d.fault != nil && d.hangs && !d.IsRetired():
+		st.Fault, st.FreeBytes = "hangs: it has also failed: "+d.fault.Error(), 0
 	case d.fault != nil:
 		st.Fault, st.FreeBytes = d.fault.Error(), 0
 	case st.Decommissioned && !d.hangs:

@@ -92,7 +92,7 @@ func (r *Replica) supersedesLocked(v proto.Version) (bool, error) {
 	if r.state == present && r.version > v {
 		return false, r.fail(proto.WrongVersion, "copy", fmt.Sprintf("the command is for version %d", v), nil)
 	}
-	good := r.state == present && r.lost.Load() == nil && !r.corrupt.Load() && !r.unclean
+	good := r.state == present && r.lost.Load() == nil && !r.corrupt.Load() && !r.unclean && r.volume.Writable() == nil
 	return good && r.version == v, nil
 }
 

@@ -7,6 +7,7 @@ import (
 	"os"
 	"sync"
 	"sync/atomic"
+	"syscall"
 
 	"github.com/google/uuid"
 
@@ -174,6 +175,9 @@ func (r *Replica) open() error {
 		}
 	}
 	file, err := r.openFile(os.O_RDWR)
+	if errors.Is(err, syscall.EROFS) { // the disk has failed, but this may be the last replica
+		file, err = r.openFile(os.O_RDONLY)
+	}
 	if err != nil {
 		return err
 	}

@@ -6,7 +6,6 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/distrifs/distrifs/chunk/internal/datadir"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
@@ -98,7 +97,7 @@ func (r *Replica) describeInto(st *pb.ReplicaState, of summary) {
 	st.Unclean, st.Complete = of.unclean, of.unclean && !of.incomplete
 	st.Torn, st.Copied, st.Outdated = of.torn, of.doubt&Copied != 0, of.doubt&Outdated != 0
 	st.Broken, st.Corrupt = of.broken, r.knownBad()
-	st.Slow, st.Failing = of.volume.Is(datadir.Slow), of.volume.Is(datadir.Failing)
+	st.Slow, st.Failing = of.volume.Condition().Flags()
 }
 
 // appendBucket appends the replicas in one report bucket, in no order.

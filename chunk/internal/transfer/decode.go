@@ -197,6 +197,9 @@ func (w *Worker) keepShard(ctx context.Context, set *shardSet, shard int, v prot
 	if _, err := r.Supersedes(v); r == nil || err != nil || r.IsCorrupt() {
 		return false, err
 	}
+	if vol := w.store.Replicas().VolumeOf(id); vol != nil && vol.Writable() != nil { // it must move to another disk
+		return false, nil
+	}
 	switch err := set.verifyReplica(ctx, r, shard); {
 	case err == nil:
 		if w.store.MakeAuthoritative(id, v) == nil && w.store.Sync(r.UUID(), v) == nil { // else its disk failed
