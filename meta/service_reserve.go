@@ -205,7 +205,7 @@ func (v *reservation) commit(step uint64) (next uint64, err error) {
 	next = v.first
 	v.store.Read(func(st *state.State) {
 		v.eachChunk(st, v.first, v.end, func(c state.Chunk) bool {
-			intact := c.Committed || c.Index >= step || v.chains.HasWriter(c.ID) && !v.chains.Abandoned(c) && v.nodes.Good(c) > 0
+			intact := c.Committed || c.Index >= step || v.chains.HasWriter(c.ID) && !v.chains.Abandoned(c) && v.nodes.Exists(c)
 			if c.Index != next || !intact {
 				return false
 			}

@@ -8,6 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/distrifs/distrifs/internal/diagnosis"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
@@ -241,6 +242,53 @@ func TestStatusAndFsckAgreeOnALaggingReplicaOfAFailedDisk(t *testing.T) {
 		found := strings.Join(lines, "\n")
 		if missing := c.status().Chunks.Missing; missing != 1 || !strings.Contains(found, "FSCK_LOST") || !strings.Contains(found, "keep the file") {
 			t.Errorf("status has %d missing chunks, and fsck finds\n%s", missing, found)
+		}
+	})
+}
+
+func TestRepairThatGetsNowhereIsReported(t *testing.T) {
+	for cause, harm := range map[string]func(*fakeNode){
+		"chunkserver #4": func(n *fakeNode) { n.refuse = func(*pb.NodeCommand) proto.Kind { return proto.IO } },
+		"does not end":   func(n *fakeNode) { n.copying = 2 * time.Minute },
+	} {
+		inCluster(t, 4, Config{}, func(c *cluster) {
+			one := c.connect(&pb.Hello{})
+			defer one.vanish()
+			one.write(one.file("f"))
+			target := c.nodes[3]
+			target.set(func() { harm(target) })
+			c.nodes[0].sicken(false, true)
+			time.Sleep(time.Minute)
+			lines, _ := c.fsck(false)
+			s := c.status()
+			for _, report := range []string{fmt.Sprint(lines), diagnosis.RepairText(s), fmt.Sprint(diagnosis.Of(s, time.Now()))} {
+				if !strings.Contains(report, cause) || strings.Contains(report, "Wait") {
+					c.t.Errorf("want %q in: %s", cause, report)
+				}
+			}
+			target.set(func() { target.refuse = nil })
+			time.Sleep(2 * time.Minute)
+			if text := diagnosis.RepairText(c.status()); text != "idle" {
+				c.t.Errorf("in the end, repair is %s", text)
+			}
+		})
+	}
+}
+
+func TestBusyChunkLeavesADrainingDisk(t *testing.T) {
+	inCluster(t, 4, Config{}, func(c *cluster) {
+		one := c.connect(&pb.Hello{})
+		defer one.vanish()
+		f := one.file("f")
+		one.write(f)
+		c.nodes[0].sicken(true, false)
+		for range 30 {
+			c.master.term.nodes.Touch(proto.ChunkID(f.Chunk.Chunk))
+			time.Sleep(time.Second)
+		}
+		c.onlyOn(one, []*pb.CreateReply{f}, 3)
+		if c.replicasOn(c.nodes[0]) != 0 {
+			c.t.Error("the disk keeps its replica")
 		}
 	})
 }

@@ -296,3 +296,23 @@ func TestChunkOfThePreviousTermIsReadableOnceCommitted(t *testing.T) {
 		one.wantLocation(f, "1: 1 2 (3)")
 	})
 }
+
+func TestReplicasThatAreNeverReportedAreReplaced(t *testing.T) {
+	inCluster(t, 3, Config{}, func(c *cluster) {
+		one := c.connect(&pb.Hello{})
+		defer one.vanish()
+		f := one.file("f")
+		one.write(f)
+		n := c.nodes[0]
+		n.set(func() { n.withholds = true })
+		n.restart()
+		time.Sleep(time.Minute)
+		lines, _ := c.fsck(false)
+		if s := c.status(); s.Chunks.UnderReplicated != 1 || len(lines) != 1 || s.Nodes[0].Unreachable {
+			c.t.Errorf("status %v, fsck %v", s, lines)
+		}
+		c.addNode()
+		time.Sleep(time.Minute)
+		one.wantLocation(f, "2: 2 3 4")
+	})
+}

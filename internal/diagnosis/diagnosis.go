@@ -118,7 +118,7 @@ func (j *judge) headline(worst Severity) string {
 			return "Your data is available, but some of it has too few replicas or shards."
 		}
 		return "Your data is available, but some of it has too few replicas."
-	case j.has("safe_mode", "awaited_chunkservers"):
+	case j.has("safe_mode", "awaited_chunkservers") || slices.ContainsFunc(j.Nodes, unreported):
 		return "The master is still finding out which replicas exist."
 	case worst > OK && j.hasSingleCopies():
 		return "Your data is available, but the cluster needs attention."
@@ -154,7 +154,7 @@ func (j *judge) chunks() {
 	coding := j.Chunks.GetCoding()
 	bringBack := "Start the chunkservers that are down, and do not erase their disks. 'distrifs fsck' names the files."
 	if !slices.ContainsFunc(j.Nodes, func(n *pb.NodeStatus) bool { return !n.Alive && !Emptied(n) }) {
-		bringBack = "No chunkserver is down, so the data is corrupt, or its disks are gone or were restored from old copies. 'distrifs fsck' names the files and says what can be saved."
+		bringBack = "No chunkserver is down, so the data is corrupt, or its disks have failed, hang, are gone or were restored from old copies. 'distrifs fsck' names the files and says what can be saved."
 	}
 	bringBack = j.withKeptMissing(bringBack)
 	missing, few := j.Chunks.GetMissing(), j.Chunks.GetUnderReplicated()
@@ -202,11 +202,22 @@ func (j *judge) placementRemedy() string {
 
 // repairRemedy advises on chunks that repair should copy, which may be erasure-coded ones.
 func (j *judge) repairRemedy(coded bool) string {
-	switch r := j.Repair; {
-	case r.GetWaiting()+r.GetActive() > 0 && r.SecondsLeft > 0:
+	r, obstacle := j.Repair, j.obstacle(coded)
+	onlyMoves := r.GetMoving() > 0 && r.Moving == r.Waiting
+	switch {
+	case r.GetStalled() != "":
+		return "Repair is stalled: " + r.Stalled + ". " + cmp.Or(obstacle, "Check the disks and logs of the chunkservers; 'distrifs fsck' names the files.")
+	case r.GetWaiting()+r.GetActive() == 0 || onlyMoves && obstacle != "":
+		return cmp.Or(obstacle, "Repair should begin within seconds, or after --repair-delay. If it does not, 'distrifs fsck' says why.")
+	case r.SecondsLeft > 0:
 		return fmt.Sprintf("Wait: repair needs about %v more. Stop no chunkserver meanwhile.", time.Duration(r.SecondsLeft)*time.Second)
-	case r.GetWaiting()+r.GetActive() > 0:
-		return "Wait: repair is running. Stop no chunkserver meanwhile."
+	}
+	return "Wait: repair is running. Stop no chunkserver meanwhile."
+}
+
+// obstacle advises on what may keep repair from starting, or returns "".
+func (j *judge) obstacle(coded bool) string {
+	switch r := j.Repair; {
 	case r.GetPaused() > 0:
 		return j.freeSpace()
 	case slices.ContainsFunc(j.Nodes, func(n *pb.NodeStatus) bool { return n.Maintenance != 0 && !n.Alive }):
@@ -214,11 +225,23 @@ func (j *judge) repairRemedy(coded bool) string {
 	case Writable(j.StatusReply) < j.Replicas:
 		return fmt.Sprintf("Start or add chunkservers, or free space: repair needs %d that take new chunks.", j.Replicas)
 	case j.Policies.GetUnplaceable() != "":
-		return "Repair begins when the chunks are idle, unless theirs is the policy that cannot be placed: " + j.Policies.Unplaceable + ". " + j.placementRemedy()
+		return "Repair cannot help the chunks whose policy cannot be placed: " + j.Policies.Unplaceable + ". " + j.placementRemedy()
 	case coded && slices.ContainsFunc(j.Nodes, Dead):
 		return "Start the chunkservers that are down, or add hosts: each shard of a chunk needs a host of its own."
+	case slices.ContainsFunc(j.Nodes, hasHungDisk):
+		return "Only other chunkservers can take the chunks of a disk that hangs. If repair does not begin, add one, or replace that disk."
+	case slices.ContainsFunc(j.Nodes, unreported):
+		return listed(filter(j.Nodes, unreported), "chunkserver has not reported its chunks", "chunkservers have not reported their chunks", nodeName) +
+			" If that lasts, check the disks there."
+	case slices.ContainsFunc(j.Policies.GetInUse(), j.lacksTargets):
+		return "Too few chunkservers take new chunks for a policy in use. Replace failed disks, start or add chunkservers, or free space."
 	}
-	return "Repair begins when the chunks are idle. If it does not, 'distrifs fsck' says why."
+	return ""
+}
+
+func (j *judge) lacksTargets(use *pb.PolicyInUse) bool {
+	p := proto.PolicyOf(use.Policy)
+	return use.Chunks > 0 && writable(j.StatusReply, use.Policy) < uint32(max(p.Replicas, p.Data+p.Parity))
 }
 
 func (j *judge) writes() {
@@ -368,6 +391,9 @@ func (j *judge) moves() {
 	note("maintenance", "in maintenance", "End it with 'distrifs maintenance NODE off'.", func(n *pb.NodeStatus) bool { return n.Maintenance != 0 })
 	note("decommissioning", "being decommissioned", "Keep each one running until it is empty.", func(n *pb.NodeStatus) bool { return n.Alive && n.Decommissioned && !Emptied(n) })
 	note("decommissioned", "decommissioned and empty", "Each one can be stopped and removed.", func(n *pb.NodeStatus) bool { return n.Alive && Emptied(n) })
+	if stall := j.Repair.GetStalled(); stall != "" && !j.has("under_replicated", "misplaced") {
+		j.add(Warning, "repair_paused", "Background work is stalled: "+stall+".", "Check the disks and logs of the chunkservers, or add some.")
+	}
 	if j.Rebalancing {
 		j.add(OK, "rebalancing", "Chunks are being rebalanced.", "It ends by itself, or with 'distrifs rebalance --cancel'.")
 	}

@@ -2,6 +2,7 @@ package diagnosis
 
 import (
 	"slices"
+	"strings"
 
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
@@ -27,6 +28,9 @@ func Unreachable(n *pb.NodeStatus) bool { return n.Unreachable && n.Maintenance 
 // Emptied reports whether a decommissioned chunkserver has given up all its chunks.
 func Emptied(n *pb.NodeStatus) bool { return n.Decommissioned && n.ToMove == 0 }
 
+// unreported reports whether the master has yet to learn which chunks a chunkserver holds.
+func unreported(n *pb.NodeStatus) bool { return n.Reporting && n.Chunks > 0 }
+
 func staying(n *pb.NodeStatus) bool { return n.Alive && !n.Decommissioned && n.Maintenance == 0 }
 
 // Writable counts the chunkservers that can be given new chunks under the default policy.
@@ -41,6 +45,11 @@ func writable(s *pb.StatusReply, policy *pb.Policy) uint32 {
 		return staying(n) && !n.Unreachable && slices.ContainsFunc(n.Disks, func(d *pb.DiskStatus) bool { return d.Fault == "" })
 	})))
 }
+
+// Hangs reports whether a disk does not respond.
+func Hangs(d *pb.DiskStatus) bool { return strings.HasPrefix(d.Fault, "hangs:") }
+
+func hasHungDisk(n *pb.NodeStatus) bool { return n.Alive && slices.ContainsFunc(n.Disks, Hangs) }
 
 func hasFullDisk(n *pb.NodeStatus) bool {
 	return slices.ContainsFunc(n.Disks, func(d *pb.DiskStatus) bool { return d.Fault == proto.DiskFull })

@@ -26,6 +26,8 @@ func ChunksToCopy(s *pb.StatusReply) uint64 {
 func RepairText(s *pb.StatusReply) string {
 	r := s.Repair
 	switch {
+	case r.GetStalled() != "":
+		return "stalled: " + r.Stalled
 	case r.GetWaiting()+r.GetActive() > 0:
 	case r.GetPaused() > 0:
 		return pauseText(r)
@@ -40,9 +42,9 @@ func RepairText(s *pb.StatusReply) string {
 	case s.Policies.GetUnplaceable() != "":
 		return "waiting: " + s.Policies.Unplaceable
 	case s.Policies.GetUnlabeled() > 0:
-		return "waiting: for recently used chunks to become idle, or for chunkservers with the policy's label and free space"
+		return "waiting: briefly for chunks that are being written, or for chunkservers with the policy's label and free space"
 	default:
-		return "waiting: for recently used chunks to become idle, or for chunkservers with free space"
+		return "waiting: briefly for chunks that are being written, or for chunkservers with free space"
 	}
 	moving := ""
 	if r.Moving > 0 {

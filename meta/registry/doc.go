@@ -7,6 +7,8 @@
 //
 //   - good replica: on a live chunkserver of the chunk's chain, at the current
 //     version, neither unclean nor corrupt, and not accused by a reader.
+//   - dependable: a sound replica or shard that a live, reachable chunkserver has reported on a
+//     working disk. Only those count as redundancy; others may serve as the last copy.
 //   - presence: a byte for each chunk slot whose bit i says that member i of the
 //     chain has a sound replica of the current version.
 //   - strays: all else that a chunkserver holds: replicas of another version,
@@ -19,7 +21,8 @@
 //   - arrival: the registration of a start of a chunkserver. What an earlier start of it has
 //     told a client says nothing of the present one.
 //   - doubt: a replica that counts as held and that a report lacks which may be older.
-//   - unreachable: alive, but other chunkservers cannot exchange data with it (package reach).
+//   - unreachable: alive, but other chunkservers cannot exchange data with it (package reach), or
+//     its block report is overdue.
 //   - regular: a chunk whose members call for no attention (sift.go).
 //   - order: a command to a chunkserver that waits for its result.
 //

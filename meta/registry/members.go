@@ -1,6 +1,7 @@
 package registry
 
 import (
+	"cmp"
 	"math"
 	"slices"
 	"time"
@@ -31,11 +32,21 @@ type Member struct {
 	Decommissioned bool // an operator waits for that: for the chunkserver, or for a disk that overflows
 	Maintenance    bool // its silence is expected: it is not given up
 
-	// Unreachable is how long it has been alive but out of reach of other chunkservers; 0: it is not.
+	// Unreachable is how long it has been alive but out of reach of other chunkservers, or overdue
+	// with its block report; 0: it is neither.
 	Unreachable time.Duration
 }
 
-// Good tells whether the member holds a good replica of the version.
+// dependable decides, for all repairs and reports, whether a replica or shard counts as redundancy.
+// One that does not may still be the last copy, so this is never a reason to delete it.
+func dependable(serverAvailable bool, held Replica) bool {
+	return serverAvailable && held.Version != 0 && held.Sound() && !held.Failing
+}
+
+// Dependable tells whether the member's replica or shard can be counted on, if its version is right.
+func (m Member) Dependable() bool { return dependable(m.Alive && m.Unreachable == 0, m.Holds) }
+
+// Good tells whether the member holds a sound replica of the version. It need not be Dependable.
 func (m Member) Good(v proto.Version) bool {
 	return m.Alive && m.Holds.Version == v && m.Holds.Sound()
 }
@@ -59,10 +70,11 @@ func (r *Registry) Members(c state.Chunk) []Member {
 		}
 		members[i].Queryable, members[i].Presumed = n.queryable, n.presumed(c.ID, members[i].Holds)
 		members[i].LostPower, members[i].CopiedAt = n.lostPower, n.copiedAt
-		members[i].Leaving = n.leaving || members[i].Holds.Slow
-		members[i].Decommissioned = n.leaving || members[i].Holds.Slow && slices.ContainsFunc(n.disks, (*pb.DiskStatus).GetDecommissioned)
+		slow := members[i].Holds.Slow && !members[i].Holds.Offline()
+		members[i].Leaving = n.leaving || slow
+		members[i].Decommissioned = n.leaving || slow && slices.ContainsFunc(n.disks, (*pb.DiskStatus).GetDecommissioned)
 		if n.alive && !n.reachable() {
-			members[i].Unreachable = max(1, now.Sub(n.unreachable))
+			members[i].Unreachable = max(1, now.Sub(cmp.Or(n.unreachable, n.overdue)))
 		}
 		if now.Before(n.away) {
 			members[i].Maintenance, members[i].Silence, members[i].Gone = true, 0, -1
@@ -79,7 +91,7 @@ func (r *Registry) Unreported(c state.Chunk) (reporting, expected int) {
 	defer r.mu.Unlock()
 	for _, id := range c.Chain {
 		switch n := r.nodes[id]; {
-		case n == nil:
+		case n == nil || !n.overdue.IsZero():
 		case n.presumed(c.ID, r.holds(n, c.ID, &c)):
 			reporting++
 		case n.incarnation == 0 && r.awaits(n, r.opts.Now()):
@@ -136,7 +148,7 @@ func (r *Registry) Status() []*pb.NodeStatus {
 			Node: uint32(n.id), Address: n.address, Alive: n.alive, LastHeardMs: uint64(now.Sub(n.heard).Milliseconds()),
 			TotalBytes: total, FreeBytes: free, Chunks: n.chunks, Version: n.version, Disks: n.disks,
 			Host: n.hostName(), Rack: n.site.Rack, Labels: n.site.Labels, Process: n.process,
-			Unreachable: n.alive && !n.reachable(), Decommissioned: n.leaving, Reporting: n.alive && (!n.known || len(n.doubts) > 0),
+			Unreachable: n.alive && n.cutOff(), Decommissioned: n.leaving, Reporting: n.alive && (!n.known || len(n.doubts) > 0),
 		}
 		list[i].Awaited = !n.alive && n.incarnation == 0 && now.Sub(n.heard) < r.opts.DeadAfter
 		if now.Before(n.away) {

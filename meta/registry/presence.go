@@ -1,7 +1,6 @@
 package registry
 
 import (
-	"math/bits"
 	"slices"
 
 	"github.com/distrifs/distrifs/meta/internal/state"
@@ -29,6 +28,10 @@ func (h Replica) Sound() bool { return !h.Unclean && !h.Corrupt && !h.Accused }
 // Whole tells whether the replica has every byte that it acknowledged: it may differ
 // from others in bytes that nobody has acknowledged, no more.
 func (h Replica) Whole() bool { return !h.Corrupt && !h.Accused && (!h.Unclean || h.Complete) }
+
+// Offline tells whether the replica's disk hangs, or has failed and cannot be read either.
+// Chunkservers report such a disk as both slow and failing, which every release understands.
+func (h Replica) Offline() bool { return h.Slow && h.Failing }
 
 // IsCopy tells whether the replica comes from a copy of its directory.
 func (h Replica) IsCopy() bool { return h.Copied || h.Outdated }
@@ -275,37 +278,24 @@ func (r *Registry) live(view Chunks, id proto.ChunkID) *state.Chunk {
 	return nil
 }
 
-// Good is the number of good replicas of a chunk. One on a disk that has failed, or on an
-// unreachable chunkserver, counts only if there is no other.
-func (r *Registry) Good(c state.Chunk) int {
+// Good is the number of dependable replicas of a chunk that have its version and need no resync.
+func (r *Registry) Good(c state.Chunk) (count int) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	mask, failing := r.bits(c.ID), 0
-	for at, member := range c.Chain {
-		n := r.nodes[member]
-		switch {
-		case n == nil || !n.alive:
-			mask &^= 1 << at
-		case mask>>at&1 == 0 && n.strays[c.ID] == Replica{Version: c.Version, Slow: true}:
-			mask |= 1 << at
-		case mask>>at&1 == 0 && n.strays[c.ID].readOnly(c.Version):
-			failing++
-		}
-		if mask>>at&1 != 0 && !n.reachable() {
-			mask &^= 1 << at
-			failing++
+	for _, id := range c.Chain {
+		if n := r.nodes[id]; n != nil {
+			held := r.holds(n, c.ID, &c)
+			if held.Version == c.Version && !held.Broken && dependable(n.alive && n.reachable(), held) {
+				count++
+			}
 		}
 	}
-	if mask == 0 {
-		return failing
-	}
-	return bits.OnesCount8(mask)
+	return count
 }
 
-// readOnly tells whether all that is wrong with a replica of the version is its disk,
-// which has failed.
-func (h Replica) readOnly(v proto.Version) bool {
-	return h.Version == v && h.Failing && h.Sound() && !h.Broken
+// Exists reports whether a live member has a sound replica of a chunk's version, dependable or not.
+func (r *Registry) Exists(c state.Chunk) bool {
+	return slices.ContainsFunc(r.Members(c), func(m Member) bool { return m.Good(c.Version) })
 }
 
 // Stray is a replica that is not what the log says.

@@ -23,7 +23,10 @@ type reach struct {
 // notHeadFor is how long a chunkserver that a client could not reach heads no new chain.
 const notHeadFor = 5 * time.Minute
 
-func (n *node) reachable() bool { return n.unreachable.IsZero() }
+func (n *node) cutOff() bool { return !n.unreachable.IsZero() }
+
+// reachable is also false while the block report is overdue: either way, only heartbeats work.
+func (n *node) reachable() bool { return !n.cutOff() && n.overdue.IsZero() }
 
 // distrusted reports whether new chunks go elsewhere if they can.
 func (n *node) distrusted() bool { return n.suspect || !n.reachable() }
@@ -56,7 +59,7 @@ func (r *Registry) Peers() (peers []Peer) {
 		if n.alive {
 			peers = append(peers, Peer{
 				Node: n.id, Address: n.address, Host: n.host, Heard: n.heard,
-				CanProbe: n.probes && n.takesOrders(), Failures: n.failures, Unreachable: !n.reachable(),
+				CanProbe: n.probes && n.takesOrders(), Failures: n.failures, Unreachable: n.cutOff(),
 			})
 		}
 	}
@@ -69,7 +72,7 @@ func (r *Registry) SetUnreachable(id proto.NodeID, unreachable bool) (changed bo
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	n := r.nodes[id]
-	if n == nil || n.reachable() != unreachable {
+	if n == nil || n.cutOff() == unreachable {
 		return false
 	}
 	if !unreachable {
@@ -80,7 +83,7 @@ func (r *Registry) SetUnreachable(id proto.NodeID, unreachable bool) (changed bo
 	for _, other := range r.ordered {
 		switch {
 		case !other.alive:
-		case other != n && other.reachable():
+		case other != n && !other.cutOff():
 			balance++
 		default:
 			balance--

@@ -59,6 +59,7 @@ type Registry struct {
 	copyTurn int    // index into ordered where the next sample for a copy starts
 	started  time.Time
 	learned  time.Time // when a first report last brought new replicas
+	advanced time.Time // when a bucket last came from a chunkserver that is not known
 	latency  latency
 	watch    func(slot uint32) // may be nil
 }
@@ -109,6 +110,8 @@ type node struct {
 	wanted  map[uint32]struct{}        // buckets asked for and not yet received
 	doubts  map[proto.ChunkID]struct{} // counted as held, and missing in a report: see forgetOthers
 	known   bool
+	joined  time.Time // when it last registered as a new start, or after being dead
+	overdue time.Time // since when its block report is; zero: it is not
 	// queried holds the chunks that it has answered a query about while it is not known.
 	queried   map[proto.ChunkID]struct{}
 	lostPower bool   // see Identity
@@ -172,6 +175,9 @@ func (r *Registry) Register(who Identity, disks []*pb.DiskStatus, chunks uint64)
 	}
 	if who.Incarnation < n.incarnation {
 		return proto.E(proto.OldEpoch, "register", who.Address, "a later start of this chunkserver is already registered") // L5
+	}
+	if who.Incarnation > n.incarnation || !n.alive {
+		n.joined = r.opts.Now()
 	}
 	if who.Incarnation > n.incarnation {
 		r.arrivals++
@@ -264,6 +270,7 @@ func (r *Registry) Tick() (died []proto.NodeID) {
 			died = append(died, n.id)
 		}
 	}
+	r.markOverdue(now)
 	return died
 }
 

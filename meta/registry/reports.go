@@ -1,6 +1,9 @@
 package registry
 
 import (
+	"slices"
+	"time"
+
 	"github.com/distrifs/distrifs/meta/internal/state"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
@@ -68,6 +71,9 @@ func (r *Registry) Report(req *pb.BlockReportRequest, view Chunks) (wanted []uin
 			wanted = append(wanted, bucket.Bucket) // a heartbeat has overtaken it
 			continue
 		}
+		if !n.known {
+			r.advanced = n.heard
+		}
 		before := n.counts[bucket.Bucket]
 		some, doubtful := r.bucket(n, bucket, view)
 		if !n.reported && n.counts[bucket.Bucket] > before {
@@ -90,9 +96,26 @@ func (r *Registry) Report(req *pb.BlockReportRequest, view Chunks) (wanted []uin
 		homeless = append(homeless, n.left(view)...)
 	}
 	if len(n.wanted) == 0 {
-		n.known, n.reported, n.queried = true, true, nil
+		n.known, n.reported, n.queried, n.overdue = true, true, nil, time.Time{}
 	}
 	return wanted, homeless, nil
+}
+
+// reportTimeout is how long a block report is awaited while none makes progress.
+const reportTimeout = 30 * time.Second
+
+// markOverdue stops counting on the chunkservers that do not complete their reports. If none has
+// reported, the fault is likelier the master's (L4). It needs mu.
+func (r *Registry) markOverdue(now time.Time) {
+	anyKnown := slices.ContainsFunc(r.ordered, func(n *node) bool { return n.known })
+	if !anyKnown || min(now.Sub(r.advanced), now.Sub(r.learned)) < reportTimeout {
+		return
+	}
+	for _, n := range r.ordered {
+		if n.alive && !n.known && n.overdue.IsZero() && now.Sub(n.joined) >= reportTimeout {
+			n.overdue = now
+		}
+	}
 }
 
 // left are the replicas of freed chunks that are known of: those whose deletion failed,

@@ -88,13 +88,15 @@ func (f *fsck) checkDegraded(id proto.ChunkID) {
 	recoverable, replicas := good > 0 || h.WillServe(), int(c.Policy.Replicas)
 	var detail string
 	switch {
-	case good >= replicas || recoverable && (!locked || f.cfg.Repair.Active(id)):
+	case good >= replicas || recoverable && (!locked || f.cfg.Repair.Active(id)) && f.cfg.Repair.Obstacle() == "":
 		return
 	case f.cfg.Repair.Plan(c).Fence:
 		holders := h.Select(func(m registry.Member) bool { return m.Good(c.Version) })
 		detail = fmt.Sprintf("%d of %d replicas have every acknowledged byte, and may differ where a write failed", len(holders), replicas)
 	case good > 0:
 		detail = fmt.Sprintf("%d of %d replicas are good", good, replicas)
+	case recoverable && f.cfg.Nodes.Exists(c):
+		detail = "it is left only on failed disks or unreachable chunkservers"
 	case recoverable:
 		detail = "no replica has confirmed the latest version yet"
 	case f.accept && locked && f.cfg.Chains.Accept(f.ctx, c):
@@ -111,14 +113,24 @@ func (f *fsck) repairRemedy(h health.Chain) string {
 	switch c, p := h.Chunk, f.cfg.Repair.Plan(h.Chunk); {
 	case slices.ContainsFunc(h.Members, func(m registry.Member) bool { return m.Holds.Version > c.Version }):
 		return "repair does not overwrite the newer replicas, which may hold later writes: " + seeSalvaging
+	case p.Rescue:
+		return "repair can copy it only if its failed disk still takes a write: copy the file while it can be read, and keep the disk"
 	case f.waitsForSpace(c, p):
 		return "no chunkserver has space to repair it: free space (see 'distrifs space') or add chunkservers; nothing is lost"
 	case f.cfg.Repair.IsPaused(f.tree, c):
 		return "repair is paused to leave the last space to writers: free space (see 'distrifs space') or add chunkservers; nothing is lost"
 	case p.Needed():
-		return "it is being repaired; nothing is lost"
+		return f.underRepair()
 	}
 	return "add chunkservers, or bring back those that are down; nothing is lost"
+}
+
+// underRepair is the remedy for a chunk that repair is trying to help.
+func (f *fsck) underRepair() string {
+	if why := f.cfg.Repair.Obstacle(); why != "" {
+		return "repair is stalled: " + why + "; nothing is lost"
+	}
+	return "it is being repaired; nothing is lost"
 }
 
 // waitsForSpace reports whether every chunkserver that a repair could write to is too full.
@@ -138,16 +150,20 @@ func (f *fsck) waitsForSpace(c state.Chunk, p health.RepairPlan) bool {
 func (f *fsck) addLost(h health.Chain) {
 	c := h.Chunk
 	var have []string
-	var down, newer, remains bool
+	var down, newer, offline, remains bool
 	for _, member := range h.Members {
 		var what string
 		switch held := member.Holds; {
 		case !member.Alive:
 			what, down = fmt.Sprintf("(%s) is down", f.cfg.Nodes.LastAddress(member.Node)), true
+		case held.Version == 0 && !member.Known:
+			what = "has not reported"
 		case held.Version == 0:
 			what = "has none"
 		case held.Version > c.Version:
 			what, newer = fmt.Sprintf("has version %d, newer than the master's %d%s", held.Version, c.Version, condition(held)), true
+		case held.Offline():
+			what, offline = "has it on a dead or hung disk", true
 		default:
 			what, remains = fmt.Sprintf("has version %d of %d%s", held.Version, c.Version, condition(held)), true
 		}
@@ -164,6 +180,8 @@ func (f *fsck) addLost(h health.Chain) {
 		remedy = "bring back a chunkserver that is down; it has the chunk unless that was deleted or moved after the backup"
 	case down:
 		remedy = "bring back a chunkserver that is down; then nothing is lost"
+	case offline:
+		remedy = "bring that disk back, and do not erase it; the data is in its file " + name + keep
 	case remains:
 		remedy = "the remaining data is in the files " + name + " on those chunkservers" + keep
 	case f.tree.LastRestore().Epoch != 0:

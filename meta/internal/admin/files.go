@@ -304,13 +304,15 @@ func (f *finder) describe(st *state.State, c state.Chunk, index uint64) *pb.Foun
 	h := f.cfg.Chains.Shards(c)
 	found.DataShards = uint32(c.Coding.Data)
 	for i, m := range h.Members {
-		add(m, c.Coding.Shards[i].ID, h.Readable(i))
+		add(m, c.Coding.Shards[i].ID, h.Good(i))
 	}
 	return found
 }
 
 func copyState(m registry.Member, good bool) string {
 	switch held := m.Holds; {
+	case m.Unreachable > 0 && !m.Known:
+		return "unreported"
 	case !m.Alive || m.Unreachable > 0:
 		return "down"
 	case held.Version == 0 && (m.Presumed || !m.Known):

@@ -18,22 +18,22 @@ import (
 // under way.
 func (f *fsck) checkCoded(t *registry.Topology, c state.Chunk) (known bool) {
 	h, active := f.cfg.Chains.Shards(c), f.cfg.Repair.Active(c.ID)
-	if slices.ContainsFunc(h.Members, func(m registry.Member) bool { return m.Presumed }) {
+	if slices.ContainsFunc(h.Members, func(m registry.Member) bool { return m.Presumed && m.Unreachable == 0 }) {
 		return false
 	}
 	verdict := f.cfg.Repair.Judge(t, f.tree, c, 0)
 	if now, _ := f.cfg.Store.Chunk(c.ID); now.Version != c.Version { // its shards have been freed meanwhile
 		return true
 	}
-	good := fmt.Sprintf("%d of %d shards are good and %d are needed: %s", h.Count(h.Readable), len(h.Members), c.Coding.Data, f.badShards(h))
+	good := fmt.Sprintf("%d of %d shards are good and %d are needed: %s", h.Count(h.Good), len(h.Members), c.Coding.Data, f.badShards(h))
 	switch {
-	case verdict == repair.Missing || h.Count(h.Readable)+h.Count(h.Verifiable) < int(c.Coding.Data):
+	case verdict == repair.Missing || h.Count(h.WillServe) < int(c.Coding.Data):
 		f.add(c, pb.FsckKind_FSCK_LOST, good, lostShardsRemedy(h))
-	case active:
+	case active && f.cfg.Repair.Obstacle() == "":
 	case verdict == repair.Degraded && h.Margin() < 0:
 		f.add(c, pb.FsckKind_FSCK_UNDER_REPLICATED, good, "it cannot be read until the doubted shards have matched their checksums; they are being verified")
 	case verdict == repair.Degraded && (f.cfg.Coding.CanRepair(t.KeepingReserve(), h) || h.Margin() == 0 && f.cfg.Coding.CanRepair(t, h)):
-		f.add(c, pb.FsckKind_FSCK_UNDER_REPLICATED, good, "it is being repaired; nothing is lost")
+		f.add(c, pb.FsckKind_FSCK_UNDER_REPLICATED, good, f.underRepair())
 	case verdict == repair.Degraded:
 		f.add(c, pb.FsckKind_FSCK_UNDER_REPLICATED, good, "add chunkservers or space, or bring back those that are down; nothing is lost")
 	case verdict == repair.Misplaced || verdict == repair.Unlabeled:
@@ -50,6 +50,10 @@ func (f *fsck) badShards(h health.Shards) string {
 		switch held := member.Holds; {
 		case !member.Alive:
 			what = fmt.Sprintf("(%s) is down", f.cfg.Nodes.LastAddress(member.Node))
+		case member.Unreachable > 0:
+			what = "is unreachable or has not reported"
+		case held.Offline():
+			what = "has it on a dead or hung disk"
 		case held.Version == 0:
 			what = "does not have it"
 		case held.Corrupt || held.Accused:
@@ -58,7 +62,7 @@ func (f *fsck) badShards(h health.Shards) string {
 			what = "has not verified it"
 		case held.Failing:
 			what = "has it on a failed disk"
-		case !h.Readable(i):
+		case !h.Good(i):
 			what = "has a newer version than the master"
 		default:
 			continue
@@ -69,7 +73,7 @@ func (f *fsck) badShards(h health.Shards) string {
 }
 
 func lostShardsRemedy(h health.Shards) string {
-	mayReturn := h.Count(func(i int) bool { return !h.Members[i].Alive || h.Readable(i) || h.Verifiable(i) })
+	mayReturn := h.Count(func(i int) bool { return !h.Members[i].Alive || h.WillServe(i) })
 	if mayReturn >= int(h.Chunk.Coding.Data) {
 		return "bring back chunkservers that are down; then nothing is lost"
 	}

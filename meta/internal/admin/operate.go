@@ -119,14 +119,16 @@ func (s *Service) chunksOn(ctx context.Context, node proto.NodeID, maintenance b
 			return true
 		}
 		reply.Chunks++
-		serves := func(m registry.Member) bool { return m.Node != node && !m.Maintenance && m.Good(c.Version) }
+		serves := func(m registry.Member) bool {
+			return m.Node != node && !m.Maintenance && m.Good(c.Version) && m.Dependable()
+		}
 		switch {
 		case !c.Committed:
 			reply.Assigned++
 		case maintenance && c.IsShard():
 			whole, _ := st.Chunk(c.ShardOf)
 			if h := s.cfg.Chains.Shards(whole); h.Count(func(i int) bool {
-				return h.Readable(i) && h.Members[i].Node != node && !h.Members[i].Maintenance
+				return h.Good(i) && h.Members[i].Node != node && !h.Members[i].Maintenance
 			}) < int(whole.Coding.Data) {
 				reply.OnlyThere++
 			}

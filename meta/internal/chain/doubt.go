@@ -57,7 +57,7 @@ func (m *Manager) Accept(ctx context.Context, c state.Chunk) bool {
 	if err != nil {
 		m.cfg.Log.Warn("accepting a replica failed", "chunk", c.ID, "node", best.Node, "error", err)
 	}
-	return m.cfg.Nodes.Good(c) > 0
+	return m.cfg.Nodes.Exists(c)
 }
 
 // continueFrom gives all replicas the bytes of a doubtful one, at the next version.

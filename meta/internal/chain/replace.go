@@ -309,15 +309,27 @@ func (m *Manager) unconfirmed(ctx context.Context, h health.Chain, survivors, su
 
 // VerifySoleSource checks and syncs a replica that is about to become the only source of a chunk,
 // because members that could return with good data are dropped for it. It returns false if the
-// replica is corrupt, its disk fails or its chunkserver does not answer.
+// replica is corrupt, its disk fails or its chunkserver does not answer. It also checks sources
+// that are all on failed disks, which would stop serving if they could not adopt the next version.
 func (m *Manager) VerifySoleSource(ctx context.Context, c state.Chunk, sources []proto.NodeID) bool {
+	if len(sources) > 0 && !slices.ContainsFunc(sources, func(node proto.NodeID) bool {
+		held := m.cfg.Nodes.Holds(node, c)
+		return !held.Failing || held.Version != c.Version || !held.Sound()
+	}) {
+		return len(m.Verified(ctx, c, sources)) > 0
+	}
 	if len(sources) != 1 || len(c.Chain) == 1 {
 		return true
 	}
 	if held := m.cfg.Nodes.Holds(sources[0], c); held.Version != c.Version || !held.Sound() {
 		return true // it is the last resort
 	}
-	return len(m.cfg.Commands.SetVersions(ctx, sources, "verify", c, command.VersionOptions{Verify: true, Sync: true})) == 0
+	return len(m.Verified(ctx, c, sources)) > 0
+}
+
+// Verified returns the sources whose replicas match their checksums and can be synced.
+func (m *Manager) Verified(ctx context.Context, c state.Chunk, sources []proto.NodeID) []proto.NodeID {
+	return health.Without(sources, m.cfg.Commands.SetVersions(ctx, sources, "verify", c, command.VersionOptions{Verify: true, Sync: true})...)
 }
 
 // nextChain chooses the members that stay and those that join.

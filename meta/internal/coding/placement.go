@@ -52,9 +52,9 @@ func (m *Manager) placeReplicas(c state.Chunk, busy func(proto.NodeID) bool) []p
 	return targets
 }
 
-// mayStay reports whether a lost shard can be rebuilt where it was.
+// mayStay reports whether a lost shard can be rebuilt on its chunkserver.
 func (m *Manager) mayStay(h health.Shards, i int) bool {
-	return !h.Readable(i) && m.cfg.Nodes.Roomy(h.Members[i].Node)
+	return !h.Good(i) && m.cfg.Nodes.Roomy(h.Members[i].Node)
 }
 
 // hasTarget reports whether placeShard can succeed once chunkservers are free.
@@ -64,10 +64,11 @@ func (m *Manager) hasTarget(t *registry.Topology, h health.Shards, i int) bool {
 }
 
 // placeShard chooses where a shard goes while the others are on holders. It returns 0 if there is
-// no place now.
+// no place now. The chunkserver of a failed disk is the last choice, as that disk may hold it up.
 func (m *Manager) placeShard(h health.Shards, holders []proto.NodeID, i int, req Request) proto.NodeID {
 	id, bytes := h.Chunk.Coding.Shards[i].ID, ShardBytes(h.Chunk)
-	if m.mayStay(h, i) && (req.UsesReserve || m.cfg.Nodes.Affords(holders[i], id, bytes)) {
+	stays := m.mayStay(h, i) && (req.UsesReserve || m.cfg.Nodes.Affords(holders[i], id, bytes))
+	if stays && !h.Members[i].Holds.Failing {
 		return holders[i]
 	}
 	targets := m.cfg.Nodes.PlaceCopies(registry.Copies{
@@ -77,10 +78,13 @@ func (m *Manager) placeShard(h health.Shards, holders []proto.NodeID, i int, req
 			return node != holders[i] && (req.From == 0 || slices.Contains(req.To, node))
 		},
 	})
-	if len(targets) == 0 {
-		return 0
+	switch {
+	case len(targets) > 0:
+		return targets[0]
+	case stays:
+		return holders[i]
 	}
-	return targets[0]
+	return 0
 }
 
 // wellPlaced is a cheap test that no shard of an intact chunk has to move.

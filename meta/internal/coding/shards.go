@@ -24,7 +24,7 @@ func (m *Manager) repairOf(h health.Shards, i int) Task {
 	switch {
 	case inPlace && (h.Verifiable(i) || h.Readable(i) && member.Holds.Version < h.Chunk.Coding.Shards[i].Version):
 		return Verify
-	case h.Readable(i) && !member.Holds.Failing, awaited, h.Margin() < 0:
+	case h.Good(i), awaited, h.Margin() < 0:
 		return None
 	}
 	return Rebuild
@@ -107,7 +107,7 @@ func (m *Manager) putShard(ctx context.Context, planned state.Chunk, s step, rat
 	if m.cfg.Nodes.Holds(s.target, shard).Version > shard.Version {
 		return proto.E(proto.WrongVersion, "overwrite", command.Subject(shard), "the chunkserver has a version that is newer than the log")
 	}
-	if lagging := s.target == shard.Chain[0] && h.Readable(s.shard); !lagging {
+	if lagging := s.target == shard.Chain[0] && h.Readable(s.shard) && !h.Members[s.shard].Holds.Failing; !lagging {
 		if err := m.cfg.Commands.Rebuild(ctx, s.target, shard, chain.DescribeShards(h), rate); err != nil {
 			return err
 		}

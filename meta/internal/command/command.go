@@ -5,7 +5,9 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/distrifs/distrifs/internal/clonetag"
@@ -64,7 +66,20 @@ func (s *Sender) send(ctx context.Context, timeout time.Duration, node proto.Nod
 	if full, ok := ctx.Value(fullKey{}).(*FullNodes); ok && proto.KindOf(err) == proto.NoSpace {
 		full.nodes.Store(node, nil)
 	}
+	if last, ok := ctx.Value(failureKey{}).(*atomic.Value); ok && err != nil {
+		last.Store(fmt.Sprintf("chunkserver %s fails: %.300s", s.Nodes.Name(node), strings.ReplaceAll(err.Error(), "\n", "; ")))
+	}
 	return replica, err
+}
+
+type failureKey struct{}
+
+// TrackFailure returns a context, and a function that describes the last command sent with it that
+// has failed, or returns "".
+func TrackFailure(ctx context.Context) (_ context.Context, describe func() string) {
+	var last atomic.Value
+	last.Store("")
+	return context.WithValue(ctx, failureKey{}, &last), func() string { return last.Load().(string) }
 }
 
 type fullKey struct{}

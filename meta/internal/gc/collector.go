@@ -195,7 +195,11 @@ func (g *Collector) DeleteSurplus(ctx context.Context, s registry.Stray) (delete
 	}
 	defer unlock()
 	c, live := g.cfg.Store.Chunk(s.Chunk)
-	if !live || slices.Contains(c.Chain, s.Node) || !health.Superseded(s.Replica, c, g.cfg.Nodes.Complete(c)) || g.cfg.Nodes.Recent(c.ID) {
+	if !live || slices.Contains(c.Chain, s.Node) || !health.Superseded(s.Replica, c, g.cfg.Nodes.Complete(c)) {
+		return false
+	}
+	// A draining disk cannot wait for a chunk that is written without pause.
+	if drained := s.Replica.Slow && c.Committed && s.Replica.Version < c.Version; !drained && g.cfg.Nodes.Recent(c.ID) {
 		return false
 	}
 	if err := g.cfg.Commands.Delete(ctx, s.Node, c.ID, s.Replica.Version, "not in the chain"); err != nil {

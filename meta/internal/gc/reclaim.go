@@ -149,7 +149,7 @@ func (g *Collector) orphansWithData() (orphans []proto.InodeID) {
 				return true
 			}
 			st.FileChunks(ino, 0, maxChunks, func(c state.Chunk) bool {
-				written := c.Committed || c.Version != health.FirstVersion || g.cfg.Nodes.Good(c) > 0
+				written := c.Committed || c.Version != health.FirstVersion || g.cfg.Nodes.Exists(c)
 				if written {
 					orphans = append(orphans, ino)
 				}

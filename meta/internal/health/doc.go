@@ -10,8 +10,8 @@
 //     Package chain ensures that such a member is at most one version behind.
 //   - Pending if nothing is known yet: it disconnected too recently to be given up, or has not
 //     reported since it registered.
-//   - Lost if it is dead or holds anything else. A replica on a failed disk is lost too, provided
-//     that a good one exists elsewhere.
+//   - Lost if it is dead or holds anything else. A replica on a failed or hung disk is lost too,
+//     provided that a dependable one exists elsewhere.
 //
 // While a good replica can be reached, a member that other chunkservers cannot reach is treated like
 // a disconnected one: it is pending, and then lost. While only lagging ones can, it stays pending.

@@ -43,7 +43,7 @@ func Assess(c state.Chunk, members []registry.Member, giveUp time.Duration) Chai
 		switch {
 		case m.Good(c.Version):
 			status[i] = Good
-			healthy = healthy || !m.Holds.Failing && m.Unreachable == 0
+			healthy = healthy || m.Dependable()
 		case m.Alive && UpToDate(m.Holds, c) && m.Holds.Whole() && (m.Known || !m.Holds.Unclean):
 			status[i] = Lagging
 			lagging = lagging || m.Unreachable == 0 && m.Connected && !m.Holds.Failing
@@ -56,10 +56,10 @@ func Assess(c state.Chunk, members []registry.Member, giveUp time.Duration) Chai
 	// No write should wait for a failed disk or network, but the last good replica is never given up.
 	for i, m := range members {
 		switch {
-		case !healthy && lagging && m.Unreachable > 0 && status[i] != Lost:
+		case !healthy && lagging && (m.Unreachable > 0 || m.Holds.Offline()) && status[i] != Lost:
 			status[i] = Pending
 		case !healthy:
-		case status[i] == Good && m.Holds.Failing, m.Unreachable >= giveUp:
+		case status[i] != Pending && m.Holds.Failing, m.Unreachable >= giveUp:
 			status[i] = Lost
 		case m.Unreachable > 0 && status[i] != Lost:
 			status[i] = Pending
@@ -141,12 +141,12 @@ func (h Chain) allLost() bool {
 // Hopeless reports whether no member has the chunk's data or can still turn out to have it.
 func (h Chain) Hopeless() bool { return h.allLost() && h.lastResort() < 0 }
 
-// WillServe reports whether a member is good, or will be after a resync. Every change of version
+// WillServe reports whether a member can be read, now or after a resync. Every change of version
 // passes through a moment without a good member. A failed disk cannot take part in a resync.
 func (h Chain) WillServe() bool {
 	lastResort := h.lastResort()
 	for i, m := range h.Members {
-		if h.Status[i] == Good || (h.Status[i] == Lagging || i == lastResort) && !m.Holds.Failing {
+		if h.Status[i] == Good && !m.Holds.Offline() || (h.Status[i] == Lagging || i == lastResort) && !m.Holds.Failing {
 			return true
 		}
 	}

@@ -22,6 +22,7 @@ func assess(words string) Chain {
 			"good": {Version: 3}, "previous": {Version: 2}, "old": {Version: 1},
 			"unclean": {Version: 3, Unclean: true}, "corrupt": {Version: 3, Corrupt: true},
 			"failing": {Version: 3, Failing: true}, "broken": {Version: 3, Broken: true},
+			"hung": {Version: 3, Slow: true, Failing: true}, "stuck": {Version: 2, Failing: true},
 		}[word]
 		switch word {
 		case "silent", "maintenance":
@@ -59,6 +60,9 @@ func TestPlanRepair(t *testing.T) {
 		"good previous dead":           {Resync: nodes{2}},
 		"corrupt unclean unclean":      {Resync: nodes{2}},
 		"silent unclean unclean":       {},
+		"good stuck good":              {Keep: nodes{1, 3}, Sources: nodes{1, 3}, Refill: nodes{2}},
+		"hung dead dead":               {},
+		"hung failing dead":            {Keep: nodes{1, 2}, Sources: nodes{2}, Add: 3, Rescue: true},
 		"broken good good":             {Fence: true},
 		"corrupt dead corrupt":         {Patch: nodes{1, 3}},
 	} {

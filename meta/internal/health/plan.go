@@ -18,6 +18,7 @@ type RepairPlan struct {
 	Sources []proto.NodeID // those of Keep that can be copied from
 	Refill  []proto.NodeID // connected members that lost their replica and get a new copy
 	Add     int            // further replicas wanted
+	Rescue  bool           // all sources are on failed disks
 }
 
 // Needed reports whether there is anything to do now.
@@ -47,24 +48,33 @@ func (h Chain) PlanRepair(replicas, minReplicas int) (p RepairPlan) {
 		}
 		return p
 	}
+	failing := 0 // of Keep; they stay until a dependable replica exists
 	for i, m := range h.Members {
 		switch {
 		case h.Status[i] == Good || i == resort:
-			p.Keep, p.Sources = append(p.Keep, m.Node), append(p.Sources, m.Node)
+			p.Keep = append(p.Keep, m.Node)
+			if !m.Holds.Offline() {
+				p.Sources = append(p.Sources, m.Node)
+			}
+			if m.Holds.Failing {
+				failing++
+			}
 		case h.Status[i] != Lost:
 			p.Keep = append(p.Keep, m.Node)
 		case m.Connected && m.Known:
 			p.Refill = append(p.Refill, m.Node)
 		}
 	}
+	working := h.Select(func(m registry.Member) bool { return slices.Contains(p.Sources, m.Node) && !m.Holds.Failing })
 	switch {
 	case len(p.Sources) == 0:
 		return RepairPlan{Patch: append(h.Patchable(), h.Torn()...)}
-	case len(p.Keep) > len(p.Sources) && len(p.Sources) >= minReplicas:
+	case len(p.Keep)-failing > len(working) && len(working) >= minReplicas:
 		return RepairPlan{}
 	}
-	p.Refill = p.Refill[:min(len(p.Refill), max(0, replicas-len(p.Keep)))] // the policy may want fewer now
-	p.Add = max(0, replicas-len(p.Keep)-len(p.Refill))
+	wanted := max(0, min(replicas+failing, MaxReplicas)-len(p.Keep))
+	p.Refill = p.Refill[:min(len(p.Refill), wanted)] // the policy may want fewer now
+	p.Add, p.Rescue = wanted-len(p.Refill), len(working) == 0
 	return p
 }
 
@@ -102,12 +112,12 @@ func (p MovePlan) Sources() []proto.NodeID {
 	return Without(all, p.slow...)
 }
 
-// PlanMove plans the move off the members that leave. A chunk with a lagging or pending member is
-// left to repair.
+// PlanMove plans the move off the members that leave. A chunk with a lagging or pending member, or
+// only on failed disks, is left to repair.
 func (h Chain) PlanMove(replicas int, leaves func(registry.Member) bool) (p MovePlan) {
 	for i, m := range h.Members {
 		switch {
-		case h.Status[i] == Lagging || h.Status[i] == Pending:
+		case h.Status[i] == Lagging || h.Status[i] == Pending || h.Status[i] == Good && m.Holds.Failing:
 			return MovePlan{}
 		case h.Status[i] == Lost:
 			if m.Connected && m.Known && !leaves(m) {

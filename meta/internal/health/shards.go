@@ -16,11 +16,19 @@ type Shards struct {
 	Members []registry.Member // the holder of each shard
 }
 
-// Readable reports whether a shard is known to be sound and can be read. One on an unreachable
-// chunkserver counts only if the others are too few.
+// Good reports whether a shard counts as redundancy.
+func (s Shards) Good(i int) bool { return s.sound(i) && s.Members[i].Dependable() }
+
+// Readable reports whether a shard is known to be sound, and readers should try it. One on an
+// unreachable chunkserver or an offline disk is tried only if the others are too few.
 func (s Shards) Readable(i int) bool {
-	reachable := func(i int) bool { return s.sound(i) && s.Members[i].Unreachable == 0 }
-	return reachable(i) || s.sound(i) && s.Count(reachable) < int(s.Chunk.Coding.Data)
+	responds := func(i int) bool { return s.sound(i) && s.Members[i].Unreachable == 0 && !s.Members[i].Holds.Offline() }
+	return responds(i) || s.sound(i) && s.Count(responds) < int(s.Chunk.Coding.Data)
+}
+
+// WillServe reports whether a shard can be read, now or after it has been verified.
+func (s Shards) WillServe(i int) bool {
+	return (s.Readable(i) || s.Verifiable(i)) && !s.Members[i].Holds.Offline()
 }
 
 func (s Shards) sound(i int) bool {
@@ -45,7 +53,9 @@ func (s Shards) Count(is func(i int) bool) (count int) {
 }
 
 // Margin is how many more shards the chunk can lose. If it is negative, the chunk cannot be read.
-func (s Shards) Margin() int { return s.Count(s.Readable) - int(s.Chunk.Coding.Data) }
+func (s Shards) Margin() int {
+	return s.Count(func(i int) bool { return s.Readable(i) && s.WillServe(i) }) - int(s.Chunk.Coding.Data)
+}
 
 // Others lists the holders of all shards but one.
 func (s Shards) Others(but int) (nodes []proto.NodeID) {

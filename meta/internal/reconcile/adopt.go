@@ -189,7 +189,7 @@ func (r *Reconciler) keeps(node proto.NodeID, id proto.ChunkID, replica *pb.Repl
 		return false, nil
 	case replica.Version <= uint64(c.Version):
 		return true, nil
-	case !absent || !isNewer(replica, c) || r.cfg.Nodes.Good(c) > 0:
+	case !absent || !isNewer(replica, c) || r.cfg.Nodes.Exists(c):
 		return false, nil
 	}
 	_, err := r.adoptNow(c, proto.Version(replica.Version), node)

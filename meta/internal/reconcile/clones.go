@@ -141,7 +141,7 @@ func (r *Reconciler) currentID(node proto.NodeID, replica *pb.ReplicaState, abse
 	}
 	old, ok := r.replacedBy(tag)
 	r.cfg.Store.Read(func(st *state.State) { ok = ok && !st.Reflinked(old.ID) })
-	if !ok || !slices.Contains(old.Chain, node) || r.cfg.Nodes.Good(old) > 0 {
+	if !ok || !slices.Contains(old.Chain, node) || r.cfg.Nodes.Exists(old) {
 		return 0, nil
 	}
 	unlock, ok := r.cfg.Locks.TryLock(old.ID)

@@ -155,7 +155,7 @@ func (r *Reconciler) renaming(node proto.NodeID, found *pb.FoundShard, late bool
 	}
 	shard := c.Shard(s.index)
 	if shard.Chain[0] != node {
-		if !late || r.cfg.Nodes.Good(shard) > 0 {
+		if !late || r.cfg.Nodes.Exists(shard) {
 			return nil, nil
 		}
 		var err error

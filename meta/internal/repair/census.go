@@ -22,7 +22,7 @@ const (
 	Unlabeled          // it is on chunkservers without the label
 	Short              // its policy wants more replicas than it has members, all of which are good
 	Degraded           // it has lost replicas, or they await a resync
-	Missing            // no running chunkserver has its data
+	Missing            // no running chunkserver can read its data
 )
 
 // IsConversion reports whether the verdict is what a change of policy leaves behind.

@@ -61,12 +61,12 @@ func (s *Scheduler) judgeCoded(t *registry.Topology, c state.Chunk) Verdict {
 	if !s.cfg.Nodes.Complete(c) {
 		h := s.cfg.Chains.Shards(c)
 		present, possible := 0, 0
-		for i, member := range h.Members {
-			_, expected := s.cfg.Nodes.Unreported(c.Shard(i))
+		for i := range h.Members {
+			reporting, expected := s.cfg.Nodes.Unreported(c.Shard(i))
 			switch {
-			case h.Readable(i) && !member.Holds.Failing || member.Presumed:
+			case h.Good(i) || h.Members[i].Presumed && h.Members[i].Unreachable == 0:
 				present++
-			case h.Readable(i) || h.Verifiable(i) || expected > 0:
+			case h.WillServe(i) || reporting+expected > 0:
 				possible++
 			}
 		}

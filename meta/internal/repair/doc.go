@@ -44,6 +44,10 @@
 //   - The trash gives way only to a repair that some chunkserver would take if it had space.
 //   - A sole source is verified before other members are dropped for it. Absent ones are dropped
 //     only after it has been copied.
+//   - Only dependable replicas count (package registry). A chunk that is left only on failed disks is
+//     copied from those that can still adopt a version, and otherwise stays as it is.
+//   - Writes postpone a repair or a drain for a bounded time. A move of a degraded chunk ranks as a
+//     repair.
 //   - A replica newer than the log is never overwritten.
 //   - A chunk whose replicas differ (package scrub) is repaired, but not moved or encoded.
 //   - Copies and moves keep the versions of a chunk that snapshots hold together (families.go).

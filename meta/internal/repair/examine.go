@@ -92,7 +92,7 @@ func (sc *scan) examineUnsettled(st *state.State, o *state.Outline, regular bool
 	}
 	sc.items = append(sc.items, it)
 	sc.findings.add(workOfRank, uint32(it.rank()), 1)
-	if sc.findings.add(workBytes, 0, it.bytes); it.isMove() {
+	if sc.findings.add(workBytes, 0, it.bytes); it.onlyMoves() {
 		sc.findings.add(workMoves, 0, 1)
 	}
 }
@@ -111,12 +111,12 @@ func (sc *scan) examine(st *state.State, c state.Chunk, policy uint32) (it item,
 	nodes := sc.cfg.Nodes
 	it = item{chunk: c.ID, good: nodes.Good(c)}
 	verdict := sc.count(st, c, policy, it.good)
-	it.short = verdict == Short
+	it.short, it.degraded = verdict == Short, it.good < replicas(c) && (verdict == Degraded || verdict == Short)
 	counted := false
 	if sc.anyLeaving {
 		var movable bool
 		counted, movable = sc.countLeaving(c)
-		it.leaving = movable && sc.planLeaving(c, 0).Needed()
+		it.leaving = movable && sc.canLeave(c)
 	}
 	if c.Coding != nil || c.Policy.Coded() {
 		if coded, ok := sc.examineCoding(st, c); ok || c.Coded() {
@@ -156,7 +156,8 @@ func (sc *scan) examine(st *state.State, c state.Chunk, policy uint32) (it item,
 		if verdict == Degraded && len(p.Sources) > 0 && len(p.Resync) == 0 && sc.assess(c).PlanRepair(replicas(c), int(c.Policy.MinReplicas)).Needed() {
 			sc.noteStarved(c, p.Keep, sc.Length(st, c))
 		}
-		if it.patch = len(p.Patch) > 0; !p.Needed() {
+		it.patch, it.rescue = len(p.Patch) > 0, p.Rescue
+		if !p.Needed() || p.Rescue && !sc.rescues.Due(c.ID, sc.cfg.Now()) {
 			return it, false
 		}
 		copies = len(p.Resync)+len(p.Patch) == 0
@@ -165,7 +166,7 @@ func (sc *scan) examine(st *state.State, c state.Chunk, policy uint32) (it item,
 		return it, false
 	}
 	it.hot = nodes.Hot(c.ID)
-	if copies && (!sc.mayCopy || it.hot && (it.leaving || sc.survey.hot.postpone(c.ID))) {
+	if copies && (!sc.mayCopy || it.hot && sc.survey.hot.postpone(c.ID)) {
 		return it, false
 	}
 	return it, true
@@ -185,9 +186,9 @@ func (sc *scan) countLeaving(c state.Chunk) (counted, movable bool) {
 }
 
 // A copy makes the writers of a chunk wait, so it is postponed while the chunk is hot. A file that
-// is written constantly, such as a database log, would then never regain its redundancy. After
-// hotPeriods times Config.Quiet it is therefore copied in two passes: a pre-copy while writes
-// continue, and then the blocks that have changed.
+// is written constantly, such as a database log, would then never regain its redundancy or leave a
+// draining disk. After hotPeriods times Config.Quiet it is therefore copied in two passes: a
+// pre-copy while writes continue, and then the blocks that have changed.
 const (
 	hotPeriods = 2
 	maxHot     = 1 << 16 // further chunks are postponed for as long as they are hot

@@ -9,6 +9,7 @@ import (
 	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/meta/internal/chain"
 	"github.com/distrifs/distrifs/meta/internal/coding"
+	"github.com/distrifs/distrifs/meta/internal/command"
 	"github.com/distrifs/distrifs/meta/internal/event"
 	"github.com/distrifs/distrifs/meta/internal/health"
 	"github.com/distrifs/distrifs/meta/internal/state"
@@ -75,14 +76,23 @@ func (s *Scheduler) start(ctx context.Context, it item, jobs *sync.WaitGroup) (j
 		return j
 	}
 	it.small = it.bytes > 0 && it.bytes <= s.chunkSize/smallDivisor && !it.hot && it.task == coding.None
+	it.due = s.cfg.Now().Add(s.allowance(it.bytes))
 	s.queue.begin(it, j.nodes)
 	s.survey.changes.add(c.ID.Slot())
 	began := s.cfg.Now()
 	endCharge := s.cfg.Nodes.Charge(j.targets, j.bytes)
 	jobs.Go(func() {
+		ctx, lastFailure := command.TrackFailure(ctx)
 		copies := 0
 		if !s.divergenceStops(ctx, c, it, j) {
 			copies = j.run(ctx)
+		}
+		switch cause := lastFailure(); {
+		case it.patch: // the chunk is reported as lost
+		case copies > 0 || cause == "":
+			s.queue.noteProgress(s.cfg.Now())
+		default:
+			s.queue.noteFailure(cause, s.cfg.Now())
 		}
 		endCharge()
 		if !j.unlocked {
@@ -141,6 +151,7 @@ func (s *Scheduler) repairJob(c state.Chunk, it item) job {
 	case p.Fence:
 		return s.inPlace(c, "resync after a broken write", s.cfg.Chains.Fence)
 	}
+	it.rescue = p.Rescue
 	sources := s.queue.byLoad(p.Sources)
 	if s.queue.isBusy(sources[0]) {
 		return job{blocked: true}
@@ -158,6 +169,9 @@ func (s *Scheduler) repairJob(c state.Chunk, it item) job {
 	return job{nodes: slices.Concat(sources[:1], targets), targets: targets, bytes: it.bytes, run: func(ctx context.Context) int {
 		targets := s.withoutNewer(c, targets)
 		copies := s.repair(ctx, c, it, p.Keep, sources, targets)
+		if it.rescue {
+			s.rescues.Record(c.ID, copies > 0, s.cfg.Now())
+		}
 		if copies > 0 && copies == len(targets) && !it.hot { // after a failure it stays hot, which paces the retries
 			s.cfg.Nodes.Cool(c.ID)
 		}
@@ -173,8 +187,10 @@ func (s *Scheduler) repairJob(c state.Chunk, it item) job {
 // acknowledged at that version before they have it.
 func (s *Scheduler) repair(ctx context.Context, c state.Chunk, it item, keep, sources, targets []proto.NodeID) (copies int) {
 	var absent []proto.NodeID
-	if len(sources) == 1 {
-		absent = health.Filter(c.Chain, func(node proto.NodeID) bool { return !s.cfg.Nodes.Connected(node) })
+	if len(sources) == 1 || it.rescue {
+		absent = health.Filter(c.Chain, func(node proto.NodeID) bool {
+			return !s.cfg.Nodes.Connected(node) || s.cfg.Nodes.Holds(node, c).Offline()
+		})
 	}
 	if len(absent) > 0 {
 		empty := health.Filter(targets, func(node proto.NodeID) bool {
@@ -185,7 +201,13 @@ func (s *Scheduler) repair(ctx context.Context, c state.Chunk, it item, keep, so
 		}
 	}
 	members := slices.Concat(keep, targets)
-	if len(targets) == 0 || len(members) < min(int(c.Policy.MinReplicas), len(c.Chain)) || !s.cfg.Chains.VerifySoleSource(ctx, c, sources) {
+	if len(targets) == 0 || len(members) < min(int(c.Policy.MinReplicas), len(c.Chain)) {
+		return 0
+	}
+	if it.rescue { // a source that cannot adopt the next version would stop serving
+		sources = s.cfg.Chains.Verified(ctx, c, sources)
+	}
+	if len(sources) == 0 || !it.rescue && !s.cfg.Chains.VerifySoleSource(ctx, c, sources) {
 		return 0
 	}
 	absent = health.Without(absent, members...)
@@ -231,9 +253,10 @@ func (s *Scheduler) moveJob(c state.Chunk, it item) job {
 		return j
 	}
 	nodes := slices.Concat(sources[:1], targets)
-	if j, ok := s.precopyJob(c, it, sources, targets); ok { // only relocations are ever hot
-		// It counts as a failure until the move is done, so that a bad target is tried rarely.
-		s.relocations.Record(c.ID, false, s.cfg.Now())
+	if j, ok := s.precopyJob(c, it, sources, targets); ok {
+		if it.relocate { // it counts as a failure until the move is done, so that a bad target is tried rarely
+			s.relocations.Record(c.ID, false, s.cfg.Now())
+		}
 		j.nodes = nodes
 		return j
 	}
@@ -341,9 +364,13 @@ func (s *Scheduler) place(c state.Chunk, it item, keep, refill []proto.NodeID, w
 }
 
 func (s *Scheduler) copies(c state.Chunk, it item, keep, refill []proto.NodeID, want int) registry.Copies {
+	hung := s.hungHolders(c)
 	return registry.Copies{
-		Rule: ruleBeside(c, keep), Chunk: c.ID, Bytes: it.bytes, Want: want, Keep: keep, Prefer: refill, Busy: s.queue.isBusy, CanWait: it.leaving,
+		Rule: ruleBeside(c, keep), Chunk: c.ID, Bytes: it.bytes, Want: want, Keep: keep, Prefer: refill, Busy: s.queue.isBusy, CanWait: it.leaving && !it.degraded,
 		Allowed: func(node proto.NodeID) bool {
+			if slices.Contains(hung, node) {
+				return false
+			}
 			return slices.Contains(refill, node) || !slices.Contains(c.Chain, node) && (it.from == 0 || slices.Contains(it.to, node))
 		},
 		UsesReserve: it.usesReserve,

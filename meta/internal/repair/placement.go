@@ -3,6 +3,7 @@ package repair
 import (
 	"slices"
 
+	"github.com/distrifs/distrifs/internal/diagnosis"
 	"github.com/distrifs/distrifs/meta/internal/health"
 	"github.com/distrifs/distrifs/meta/internal/state"
 	"github.com/distrifs/distrifs/meta/registry"
@@ -39,11 +40,11 @@ func (s *Scheduler) needsRelocation(t *registry.Topology, st *state.State, c sta
 func (s *Scheduler) planRelocation(t *registry.Topology, c state.Chunk, bytes uint64) health.MovePlan {
 	h := s.cfg.Chains.Health(c)
 	var holders []proto.NodeID
-	for _, member := range h.Members {
-		if !member.Good(c.Version) {
+	for i, member := range h.Members {
+		if !member.Good(c.Version) || h.Status[i] == health.Lost {
 			continue
 		}
-		if !member.Connected || member.Maintenance || member.Leaving || member.Holds.Failing || member.Unreachable > 0 {
+		if !member.Connected || member.Maintenance || member.Leaving || !member.Dependable() {
 			return health.MovePlan{} // drop no replica in favor of one that may be about to go
 		}
 		holders = append(holders, member.Node)
@@ -66,6 +67,26 @@ func (s *Scheduler) planLeaving(c state.Chunk, from proto.NodeID) health.MovePla
 	return s.cfg.Chains.Health(c).PlanMove(replicas(c), func(member registry.Member) bool {
 		return member.Leaving || member.Node == from
 	})
+}
+
+// canLeave reports whether a move off the leaving members has somewhere to go. One that has not
+// would block the queue, and keep the chunk from being repaired in place.
+func (s *Scheduler) canLeave(c state.Chunk) bool {
+	p := s.planLeaving(c, 0)
+	if !p.Needed() || p.Add == 0 || !c.Committed { // examine would materialize that one again and again
+		return p.Needed()
+	}
+	return s.cfg.Nodes.OthersUpTo(1, ruleBeside(c, p.Keep), append(s.hungHolders(c), health.Without(c.Chain, p.Refill...)...)) > 0
+}
+
+// hungHolders lists the chunkservers that refuse a copy, because they have the chunk on a hung disk.
+func (s *Scheduler) hungHolders(c state.Chunk) (nodes []proto.NodeID) {
+	for _, held := range s.cfg.Nodes.StraysOf(c.ID) {
+		if held.Replica.Offline() && slices.ContainsFunc(s.cfg.Nodes.Disks(held.Node), diagnosis.Hangs) {
+			nodes = append(nodes, held.Node)
+		}
+	}
+	return nodes
 }
 
 // permitsMove applies the rule to the outcome of a move. Replicas that have to leave take the best

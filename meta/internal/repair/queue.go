@@ -22,6 +22,8 @@ type item struct {
 	small bool   // it takes only one share of each stream; set when its job starts
 	short bool   // it has lost nothing, but its policy wants more replicas
 
+	degraded    bool // it lacks replicas, so even a move of it is a repair
+	rescue      bool // it is left only on failed disks
 	usesReserve bool // it is down to its last copy, and only the reserves have space
 
 	task coding.Task // if not None, package coding plans the job
@@ -29,6 +31,7 @@ type item struct {
 	family state.Family // if it has relatives; see families.go
 
 	holders []proto.NodeID // the connected ones; set when its job starts
+	due     time.Time      // when its job should have ended; likewise
 
 	leaving     bool           // some members must give it up
 	materialize bool           // it is leaving, uncommitted, and not all members have a replica
@@ -40,6 +43,9 @@ type item struct {
 func (it item) isMove() bool {
 	return it.leaving || it.relocate || it.from != 0 || it.task >= coding.Move
 }
+
+// onlyMoves reports whether the work restores no redundancy.
+func (it item) onlyMoves() bool { return it.isMove() && !it.degraded }
 
 // The copy of a small chunk mostly waits for the log and for round trips, so several share a stream.
 // Their commands and log records then travel in batches too.
@@ -64,7 +70,7 @@ func (it item) rank() int {
 	switch {
 	case it.task > coding.Move:
 		return ranks - 1
-	case it.isMove():
+	case it.onlyMoves():
 		return ranks - 2
 	case it.short:
 		return health.MaxReplicas + 1 + it.good
@@ -82,7 +88,7 @@ type backlog struct {
 func (b *backlog) add(it item) {
 	b.chunks++
 	b.bytes += it.bytes
-	if it.isMove() {
+	if it.onlyMoves() {
 		b.moves++
 	}
 }
@@ -100,6 +106,7 @@ type queue struct {
 	holding  map[proto.NodeID]int // active jobs by item.holders
 	families map[state.Family]int // of the active jobs
 	meter    meter
+	stall    stall
 	repaired uint64 // chunks copied in this term
 }
 
@@ -212,7 +219,7 @@ func (q *queue) removeLocked(it item) {
 	b := &q.backlog
 	b.chunks -= min(b.chunks, 1)
 	b.bytes -= min(b.bytes, it.bytes)
-	if it.isMove() {
+	if it.onlyMoves() {
 		b.moves -= min(b.moves, 1)
 	}
 }
@@ -235,7 +242,7 @@ func (q *queue) status(now time.Time, limit uint64) *pb.RepairStatus {
 	st := &pb.RepairStatus{
 		Waiting: q.backlog.chunks, Moving: q.backlog.moves, Active: uint64(len(q.active)), Repaired: q.repaired,
 		BytesLeft: q.backlog.bytes, BytesPerSecond: q.meter.rate(now), Limit: limit, Streams: uint64(q.streams),
-		Paused: paused, PauseReason: q.backlog.pauseReason,
+		Paused: paused, PauseReason: q.backlog.pauseReason, Stalled: q.obstacleLocked(now),
 	}
 	for _, it := range q.active {
 		st.BytesLeft += it.bytes

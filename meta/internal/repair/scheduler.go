@@ -27,7 +27,7 @@ const (
 	maxEach     = 64      // on chunks that one chunkserver holds, whether or not they take its streams
 	minQueued   = 1 << 12 // chunks that one scan queues if it can
 	maxQueued   = 1 << 14
-	maxPatches  = 64 // queued by one scan, so that lost chunks do not starve the others
+	maxPatches  = 64 // and rescues that one scan queues, so that lost chunks do not starve the others
 	maxBlocked  = 64 // chunks in a row whose chunkservers are busy, before dispatch gives up
 	refillShare = 4  // the queue is refilled when only this part of it is left
 )
@@ -73,6 +73,7 @@ type Scheduler struct {
 	chunkSize   uint64
 	queue       *queue
 	relocations chain.Backoffs
+	rescues     chain.Backoffs
 	disks       *diskBalancer
 	families    *knownFamilies
 	written     *writeTimes
@@ -148,6 +149,7 @@ func (s *Scheduler) Run(ctx context.Context) {
 			}
 		}
 		s.dispatch(ctx, &jobs)
+		s.queue.noteDispatched(s.cfg.Now())
 	}
 }
 
@@ -174,6 +176,9 @@ func (s *Scheduler) scan(ctx context.Context, periodic bool) (behind bool) {
 	items := sc.mostUrgent(limit)
 	total, behind := v.backlog(), v.behind()
 	s.starved, s.anyStarved = sc.starved, v.total(starvedChunks, 0) > 0
+	if total.chunks+v.total(irregularChunks, 0) == 0 {
+		s.queue.noteProgress(s.cfg.Now())
+	}
 	v.mu.Unlock()
 
 	// Jobs that keep failing must not bring about one scan after the other.
@@ -223,12 +228,13 @@ func (s *Scheduler) Plan(c state.Chunk) health.RepairPlan {
 	}
 	// A member that has just disconnected, or is unreachable, may count as good but is no source.
 	p.Sources = health.Filter(p.Sources, s.cfg.Nodes.Reachable)
-	refill := health.Filter(p.Refill, func(node proto.NodeID) bool {
+	hung := s.hungHolders(c)
+	refill := health.Filter(health.Without(p.Refill, hung...), func(node proto.NodeID) bool {
 		return s.cfg.Nodes.Roomy(node) && ruleBeside(c, p.Keep).Allows(s.cfg.Nodes.Site(node))
 	})
 	p.Refill, p.Add = refill, p.Add+len(p.Refill)-len(refill) // other servers stand in for full ones
 	if p.Add > 0 {
-		p.Add = s.cfg.Nodes.OthersUpTo(p.Add, ruleBeside(c, p.Keep), c.Chain)
+		p.Add = s.cfg.Nodes.OthersUpTo(p.Add, ruleBeside(c, p.Keep), append(hung, c.Chain...))
 	}
 	return p
 }

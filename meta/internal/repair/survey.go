@@ -187,10 +187,10 @@ func (sc *scan) mostUrgent(limit int) (items []item) {
 				if it.rank() != rank {
 					continue
 				}
-				if seen++; it.patch {
+				if seen++; it.patch || it.rescue {
 					patches++
 				}
-				if !it.patch || patches <= maxPatches {
+				if !it.patch && !it.rescue || patches <= maxPatches {
 					items = append(items, it)
 				}
 			}
