@@ -43,6 +43,8 @@
 //     rebalancing keeps them there (placement.go).
 //   - In one run of three, chunkservers have two disks. One is drained during the faults, and in the
 //     end all of those must drain completely (drains.go).
+//   - Some runs end with a disk that stays dead, hung or read-only, perhaps during a drain. What can
+//     be repaired is, even while it is written, and all reports agree with reads (brokendisks.go).
 //   - In a nearly full cluster, background work leaves every chunkserver its reserve (crowded.go).
 //   - The verdict of 'distrifs health' matches what is true, during and after each round (verdict.go).
 //   - In one run of four, chunkservers stand in racks, and files under changing storage policies are

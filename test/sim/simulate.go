@@ -101,6 +101,12 @@ func simulate(c *cluster, calls int, faults []fault, withFeatures bool) error {
 	if err := c.archive.finish(c.random, slices.Contains(faults, flips)); err != nil {
 		return err
 	}
+	if slices.Contains(faults, sick) && !c.flipped.Load() && c.random.IntN(3) == 0 {
+		fault := oneOf(c.random, diskFaults...)
+		if err := c.checkBrokenDisk(operator, fault, coin(c.random)); err != nil {
+			return fmt.Errorf("a disk that %s: %w", fault.name, err)
+		}
+	}
 	return c.compareStates()
 }
 
