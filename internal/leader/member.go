@@ -72,6 +72,9 @@ func (c *Conn) follow(ctx context.Context, m *member) {
 			}
 		}
 		if cancel(); status.Code(err) == codes.Unimplemented {
+			if m.conn.GetState() != connectivity.Ready { // gRPC lets calls through just before it says so
+				continue
+			}
 			// A master that predates groups serves alone, until it is restarted with a newer program.
 			show(&pb.MasterView{Serving: true}, nil)
 			m.conn.WaitForStateChange(ctx, connectivity.Ready)
