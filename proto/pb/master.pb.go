@@ -7373,6 +7373,7 @@ type StatusReply struct {
 	FullestTable      *TableFill             `protobuf:"bytes,111,opt,name=fullest_table,json=fullestTable,proto3" json:"fullest_table,omitempty"`
 	Connections       uint32                 `protobuf:"varint,140,opt,name=connections,proto3" json:"connections,omitempty"` // to this master
 	ClientLimits      *ClientLimits          `protobuf:"bytes,141,opt,name=client_limits,json=clientLimits,proto3" json:"client_limits,omitempty"`
+	ClockJumpSeconds  int64                  `protobuf:"varint,160,opt,name=clock_jump_seconds,json=clockJumpSeconds,proto3" json:"clock_jump_seconds,omitempty"` // a recent step of the leader's clock; negative: backward
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
 }
@@ -7713,6 +7714,13 @@ func (x *StatusReply) GetClientLimits() *ClientLimits {
 		return x.ClientLimits
 	}
 	return nil
+}
+
+func (x *StatusReply) GetClockJumpSeconds() int64 {
+	if x != nil {
+		return x.ClockJumpSeconds
+	}
+	return 0
 }
 
 // ClientLimits bound what clients take of the leader.
@@ -10958,7 +10966,7 @@ const file_master_proto_rawDesc = "" +
 	"\x04node\x18\x04 \x01(\rR\x04node\x12\x16\n" +
 	"\x06reason\x18\x05 \x01(\tR\x06reason\"\x14\n" +
 	"\x12ReportCorruptReply\"\x0f\n" +
-	"\rStatusRequest\"\xd8\r\n" +
+	"\rStatusRequest\"\x87\x0e\n" +
 	"\vStatusReply\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\tR\acluster\x12\x18\n" +
 	"\aaddress\x18\x02 \x01(\tR\aaddress\x12\x18\n" +
@@ -11007,7 +11015,8 @@ const file_master_proto_rawDesc = "" +
 	"\x12snapshot_schedules\x18n \x01(\rR\x11snapshotSchedules\x128\n" +
 	"\rfullest_table\x18o \x01(\v2\x13.distrifs.TableFillR\ffullestTable\x12!\n" +
 	"\vconnections\x18\x8c\x01 \x01(\rR\vconnections\x12<\n" +
-	"\rclient_limits\x18\x8d\x01 \x01(\v2\x16.distrifs.ClientLimitsR\fclientLimits\"\x98\x01\n" +
+	"\rclient_limits\x18\x8d\x01 \x01(\v2\x16.distrifs.ClientLimitsR\fclientLimits\x12-\n" +
+	"\x12clock_jump_seconds\x18\xa0\x01 \x01(\x03R\x10clockJumpSeconds\"\x98\x01\n" +
 	"\fClientLimits\x12 \n" +
 	"\vconnections\x18\x01 \x01(\rR\vconnections\x12\x1a\n" +
 	"\bsessions\x18\x02 \x01(\rR\bsessions\x122\n" +
