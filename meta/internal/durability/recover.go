@@ -16,6 +16,7 @@ import (
 	"github.com/distrifs/distrifs/meta/internal/wire"
 	"github.com/distrifs/distrifs/meta/registry"
 	"github.com/distrifs/distrifs/proto"
+	"github.com/distrifs/distrifs/proto/pb"
 )
 
 const (
@@ -137,8 +138,14 @@ type verdict struct {
 	lostOtherwise bool            // one is missing without that excuse
 }
 
+// cutExplains reports whether a power cut is why a member lacks a replica. That is unknown while one of
+// its disks is out of service, because the replica may be whole there.
+func cutExplains(m registry.Member, disks []*pb.DiskStatus) bool {
+	return m.LostPower && m.Connected && !slices.ContainsFunc(disks, (*pb.DiskStatus).GetFailed)
+}
+
 func (s *Service) judge(ino proto.InodeID) (v verdict) {
-	keptPower := func(m registry.Member) bool { return !m.LostPower || !m.Connected }
+	keptPower := func(m registry.Member) bool { return !cutExplains(m, s.cfg.Nodes.Disks(m.Node)) }
 	for _, u := range s.unsynced(ino).Chunks {
 		switch c, live := s.cfg.Store.Chunk(u.Chunk); {
 		case !live:
