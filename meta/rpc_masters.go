@@ -31,7 +31,7 @@ func (s mastersServer) Watch(req *pb.WatchMastersRequest, stream grpc.ServerStre
 	watcher := m.watcherOf(stream.Context(), req)
 	defer m.watchers.Add(watcher)()
 	if watcher.Chunkserver && m.usesResolver {
-		dial.Names.Prefetch(req.Address) // for List, in case DNS fails later
+		dial.Names.Prefetch(req.Address, wire.OriginOf(stream.Context()).Host) // for List, in case DNS fails
 	}
 	if watcher.Restored != 0 {
 		m.checkWitnesses()
@@ -72,7 +72,7 @@ func (s mastersServer) Watch(req *pb.WatchMastersRequest, stream grpc.ServerStre
 func (s mastersServer) List(_ context.Context, req *pb.ListMastersRequest) (*pb.ListMastersReply, error) {
 	view := s.master.node.View()
 	reply := &pb.ListMastersReply{Cluster: s.master.cluster.String(), Masters: membership.Status(view, s.master.ownAddress())}
-	reply.Resolved = dial.Names.Known(req.GetResolve())
+	reply.Resolved = dial.Names.Hint(req.GetResolve())
 	if view.Leader == 0 {
 		reply.NoLeader = view.WhyNotServing()
 	}

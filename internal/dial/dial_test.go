@@ -155,3 +155,16 @@ func TestStreamAddresses(t *testing.T) {
 		t.Errorf("got %v", got)
 	}
 }
+
+func TestHintPrefersAnAnswerToTheOrigin(t *testing.T) {
+	withResolver(t, func(t *testing.T, n *nameServer, r *Resolver, _ func(string, time.Duration)) {
+		for _, c := range []struct{ answer, want string }{{"", "10.0.0.9"}, {"10.0.0.1", "10.0.0.1"}} {
+			n.set(c.answer, 0)
+			r.Prefetch("a:1", net.IPv4(10, 0, 0, 9))
+			synctest.Wait()
+			if got := r.Hint("a"); !slices.Equal(got, []string{c.want}) {
+				t.Errorf("got %v, want %s", got, c.want)
+			}
+		}
+	})
+}

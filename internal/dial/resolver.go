@@ -3,6 +3,7 @@ package dial
 import (
 	"context"
 	"maps"
+	"net"
 	"slices"
 	"sync"
 	"time"
@@ -41,6 +42,7 @@ type Resolver struct {
 type entry struct {
 	ips     []string // the last good answer; replaced, never modified
 	last    *Result  // nil until a lookup has finished
+	origin  net.IP   // see Prefetch
 	running bool
 	began   time.Time     // of the latest lookup
 	done    chan struct{} // closed at its end
@@ -96,7 +98,7 @@ func (r *Resolver) resolve(ctx context.Context, name string) ([]string, error) {
 	case <-time.After(time.Until(started.began.Add(promptly))):
 	case <-ctx.Done():
 	}
-	if ips := r.Known(name); len(ips) > 0 {
+	if ips := r.peek(name).ips; len(ips) > 0 {
 		return ips, nil
 	}
 	r.mu.Lock()
@@ -141,11 +143,29 @@ func (r *Resolver) AddFallback(ask Fallback) (remove func()) {
 	}
 }
 
-// Prefetch starts to resolve the host of an address.
-func (r *Resolver) Prefetch(address string) {
-	if name, _, named := split(address); named {
-		r.refresh(name)
+// Prefetch starts to resolve the address that a peer advertises. origin is where the peer has
+// connected from, or nil.
+func (r *Resolver) Prefetch(address string, origin net.IP) {
+	name, _, named := split(address)
+	if !named {
+		return
 	}
+	r.refresh(name)
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if e, ok := r.entries.Peek(name); ok {
+		e.origin = origin
+	}
+}
+
+// Hint answers another process's Fallback with the last good answer. If all lookups have failed it
+// gives the peer's origin, which is wrong only for a host with several addresses.
+func (r *Resolver) Hint(name string) []string {
+	e := r.peek(name)
+	if e.ips == nil && e.last != nil && e.origin != nil {
+		return []string{e.origin.String()}
+	}
+	return e.ips
 }
 
 // Await waits until one of the addresses is resolved, or none can be. A short-lived program calls it
@@ -164,15 +184,12 @@ func (r *Resolver) Await(ctx context.Context, addresses []string) {
 	lookups.Wait()
 }
 
-// Known returns the last good answer for a name, or nil.
-func (r *Resolver) Known(name string) []string { return r.peek(name).ips }
-
 // Answers returns what is known of the hosts of some addresses, for another process to Inherit.
 func (r *Resolver) Answers(addresses []string) map[string][]string {
 	answers := map[string][]string{}
 	for _, address := range addresses {
 		name, _, _ := split(address)
-		if ips := r.Known(name); ips != nil {
+		if ips := r.peek(name).ips; ips != nil {
 			answers[name] = ips
 		}
 	}
