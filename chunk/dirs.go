@@ -11,6 +11,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/distrifs/distrifs/chunk/internal/datadir"
 	"github.com/distrifs/distrifs/chunk/internal/replica"
 	"github.com/distrifs/distrifs/chunk/internal/scrub"
 	"github.com/distrifs/distrifs/internal/syncx"
@@ -148,6 +149,9 @@ func (s *Server) awaitReplacement(old *replica.Volume) {
 			return
 		}
 		pause = min(max(reopenRestFactor*time.Since(began), refreshEvery), maxReopenRest)
+		if errors.Is(err, proto.InUse) && errors.Is(old.Writable(), datadir.ErrHangs) {
+			continue // this process holds the lock, in a call that is stuck
+		}
 		if err.Error() != lastFault {
 			lastFault = err.Error()
 			old.Retire(err)

@@ -128,6 +128,9 @@ func (w *worker) warnOfCache(c *client.Client) {
 	if strings.Contains(dir, "/$") {
 		problems = append(problems, "has a variable that no shell has expanded")
 	}
+	if _, err := cli.ParseSize(filepath.Base(dir)); err == nil && strings.ContainsAny(filepath.Base(dir), "MGT") {
+		problems = append(problems, "looks like a size, which belongs in cache-size")
+	}
 	if len(problems) > 0 {
 		warning := fmt.Errorf("cache-dir %s %s", dir, strings.Join(problems, "; it "))
 		w.log.Warn("the disk cache has a problem", "error", warning)

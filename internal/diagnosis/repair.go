@@ -7,6 +7,7 @@ import (
 
 	"github.com/dustin/go-humanize"
 
+	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
 
@@ -20,6 +21,14 @@ func ChunksToCopy(s *pb.StatusReply) uint64 {
 		count += n.ToMove
 	}
 	return count
+}
+
+// mayNeedMore is false if the chunkservers in service are known to suffice for every policy in use.
+func mayNeedMore(s *pb.StatusReply) bool {
+	return len(s.Policies.GetInUse()) == 0 || slices.ContainsFunc(s.Policies.InUse, func(use *pb.PolicyInUse) bool {
+		p := proto.PolicyOf(use.Policy)
+		return use.Chunks > 0 && InService(s) < uint32(max(p.Replicas, p.Data+p.Parity))
+	})
 }
 
 // RepairText describes the progress of repair, or what it waits for.
@@ -37,7 +46,7 @@ func RepairText(s *pb.StatusReply) string {
 		return "waiting: for chunkservers to reach the new leader"
 	case slices.ContainsFunc(s.Nodes, func(n *pb.NodeStatus) bool { return n.Maintenance != 0 }):
 		return "waiting: chunks on chunkservers in maintenance are not re-replicated"
-	case InService(s) < s.Replicas:
+	case InService(s) < s.Replicas && mayNeedMore(s):
 		return fmt.Sprintf("waiting: for chunkservers; %d in service, but each chunk needs %d", InService(s), s.Replicas)
 	case s.Policies.GetUnplaceable() != "":
 		return "waiting: " + s.Policies.Unplaceable

@@ -319,7 +319,7 @@ func copyState(m registry.Member, good bool) string {
 		return "unreported"
 	case held.Version == 0:
 		return "missing"
-	case held.Corrupt || held.Accused:
+	case (held.Corrupt || held.Accused) && !held.Offline():
 		return "corrupt"
 	case held.Failing:
 		return "failing"

@@ -42,7 +42,7 @@ func (d *findings) checkNames(ctx context.Context) {
 	config, _ := os.ReadFile("/etc/resolv.conf") // without it, no server is named
 	for line := range strings.Lines(string(config)) {
 		if fields := strings.Fields(line); len(fields) > 1 && fields[0] == "nameserver" && !answers(ctx, fields[1], bad[0]) {
-			summary += fmt.Sprintf(" The name server %s gives no answer within %v.", fields[1], slowLookup)
+			summary += fmt.Sprintf(" The name server %s fails, or takes over %v.", fields[1], slowLookup)
 		}
 	}
 	d.fail(diagnosis.Warning, "names", summary, "Check the name servers in /etc/resolv.conf, or list the cluster's hosts in /etc/hosts.")
