@@ -340,6 +340,27 @@ func TestRenewalAtHalfTheLifetimeSurvivesFailures(t *testing.T) {
 	})
 }
 
+func TestCertificateFromAWrongClockIsReplaced(t *testing.T) {
+	i := newIssuer(newCluster())
+	for _, hours := range []time.Duration{3, -3, 48, 40_000, -40_000} {
+		synctest.Test(t, func(t *testing.T) {
+			s := i.source(t, RoleClient, time.Now().Add(hours*time.Hour))
+			own, changed := s.Credentials().Peer, s.Changed()
+			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+			defer cancel()
+			s.RunWith(ctx, func(context.Context, uint32) (*pb.Certificate, error) {
+				return i.ca.Issue(i.trust, &pb.IdentityRecord{Id: own.ID, Name: own.Name, Role: "client", PublicKey: own.Key}, time.Now(), time.Hour)
+			})
+			if why := s.Credentials().Peer.checkTime(time.Now()); why != "" {
+				t.Errorf("%d hours ahead: the certificate %s", hours, why)
+			}
+			if own.checkTime(time.Now()) != "" && s.Changed() == changed {
+				t.Errorf("%d hours ahead: refused connections are not replaced", hours)
+			}
+		})
+	}
+}
+
 func TestRenewalDoesNotWaitForSilentMasters(t *testing.T) {
 	i := newIssuer(newCluster())
 	synctest.Test(t, func(t *testing.T) {

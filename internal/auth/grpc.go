@@ -83,7 +83,7 @@ func (s *Source) connectMaster(ctx context.Context, address string, raw net.Conn
 	}
 	conn := &masterConn{Conn: raw, source: s}
 	if secured != nil {
-		conn.Conn, conn.ca, conn.expired = secured, secured.own.CA, time.Now().After(secured.own.Expires)
+		conn.Conn, conn.ca, conn.expired = secured, secured.own.CA, secured.own.checkTime(time.Now()) != ""
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -140,7 +140,7 @@ func (s *Source) use(c *Credentials) {
 	defer s.mu.Unlock()
 	old := s.current.Swap(c)
 	s.saveCurrent()
-	if old == nil || c == nil || old.certificate.TrustVersion != c.certificate.TrustVersion || time.Now().After(old.Peer.Expires) {
+	if old == nil || c == nil || old.certificate.TrustVersion != c.certificate.TrustVersion || old.Peer.checkTime(time.Now()) != "" {
 		s.change()
 	}
 	syncx.Notify(s.wake)
