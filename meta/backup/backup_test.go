@@ -405,6 +405,37 @@ func TestSchedule(t *testing.T) {
 	})
 }
 
+func TestScheduleKeepsTheLastBackupsWhateverTheirDates(t *testing.T) {
+	for _, hours := range []time.Duration{9, -9, 40_000, -40_000} {
+		synctest.Test(t, func(t *testing.T) {
+			d, st := disk.NewMem(), sample(t, 1, proto.FeatureLevel2)
+			var written []string // newest first
+			run := func(ahead, lasts time.Duration, kept int) {
+				t.Helper()
+				now := func() time.Time { return time.Now().Add(ahead) }
+				s := NewSchedule(ScheduleConfig{
+					FS: d, Dir: "/b", Every: time.Hour, Keep: 3, Cluster: st.Config().Cluster, Log: slog.New(slog.DiscardHandler), Now: now,
+					Write: func(_ context.Context, w io.Writer) error {
+						written = slices.Insert(written, 0, now().UTC().Format(nameLayout))
+						return Write(w, st.Snapshot(), now())
+					},
+				})
+				ctx, stop := context.WithTimeout(t.Context(), lasts)
+				defer stop()
+				s.Run(ctx)
+				if got, _, _ := s.list(); !slices.EqualFunc(got, written[:kept], strings.HasSuffix) {
+					t.Errorf("%d hours ahead: kept %v of %v", hours, got, written)
+				}
+			}
+			run(0, 150*time.Minute, 3)
+			run(hours*time.Hour, time.Minute, 4)
+			run(hours*time.Hour, time.Minute, 4)
+			run(0, time.Minute, 5)
+			run(0, 150*time.Minute, 3)
+		})
+	}
+}
+
 func TestLargeBackupsAreReadAgainSeldom(t *testing.T) {
 	t.Run("damaged in place", func(t *testing.T) { noticesDamage(t, 0, 5*time.Hour) })
 	t.Run("cut short", func(t *testing.T) { noticesDamage(t, 1, 0) })
@@ -429,7 +460,7 @@ func noticesDamage(t *testing.T, cut int64, after time.Duration) {
 				must(t, disk.ReplaceFile(d, file, make([]byte, info.Size()-cut), 0o600))
 			}
 			time.Sleep(pause)
-			_, err := s.take(t.Context(), trusted)
+			_, err := s.take(t.Context(), trusted, 2)
 			must(t, err)
 			if noticed := strings.Contains(log.String(), "cannot be verified"); noticed != (round >= 2 && pause > after) {
 				t.Errorf("after %v, the log has\n%s", pause, &log)

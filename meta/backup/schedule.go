@@ -24,6 +24,9 @@ import (
 const (
 	// A scheduled backup is named "distrifs-CLUSTER-" and this layout, in UTC.
 	nameLayout = "20060102T150405Z.backup"
+	// Once the clock has gone back, a series number precedes the time, so that the names still sort
+	// in the order in which the backups were taken.
+	seriesLayout = "s%06d-"
 	// retryAfter bounds the wait after a failed attempt.
 	retryAfter = time.Minute
 )
@@ -80,12 +83,17 @@ func (s *Schedule) Run(ctx context.Context) {
 		return
 	}
 	var wait time.Duration
+	keep := s.cfg.Keep
 	trusted := trust{}
 	backups, _, _ := s.list() // the first attempt reports a bad directory
 	for _, path := range backups {
 		if info, ok := s.verified(ctx, path); ok {
 			s.record(path, info.Taken, nil)
-			wait = min(s.cfg.Every, s.cfg.Every-s.cfg.Now().Sub(info.Taken))
+			if age := s.cfg.Now().Sub(info.Taken); age.Abs() < s.cfg.Every {
+				wait = s.cfg.Every - max(age, 0)
+			} else {
+				keep = 2*keep + 1 // only the clock says that a backup is due, so it pushes out no other yet
+			}
 			break
 		}
 	}
@@ -94,19 +102,21 @@ func (s *Schedule) Run(ctx context.Context) {
 			return
 		}
 		wait = s.cfg.Every
-		if saved, err := s.take(ctx, trusted); err != nil && ctx.Err() == nil {
+		if saved, err := s.take(ctx, trusted, keep); err != nil && ctx.Err() == nil {
 			s.cfg.Log.ErrorContext(event.Recurs("master {self} could not write to {dir}"),
 				"scheduled backup failed", "dir", s.cfg.Dir, "error", err)
 			s.record("", time.Time{}, err)
 			if !saved {
 				wait = min(wait, retryAfter)
+				continue
 			}
 		}
+		keep = s.cfg.Keep
 	}
 }
 
 // take saves a backup and then prunes.
-func (s *Schedule) take(ctx context.Context, trusted trust) (saved bool, err error) {
+func (s *Schedule) take(ctx context.Context, trusted trust, keep int) (saved bool, err error) {
 	// Missing parents are not created: they are more likely a disk that is not mounted.
 	if err = s.cfg.FS.Mkdir(s.cfg.Dir, disk.PrivateDir); err == nil {
 		err = s.cfg.FS.SyncDir(filepath.Dir(s.cfg.Dir))
@@ -121,7 +131,7 @@ func (s *Schedule) take(ctx context.Context, trusted trust) (saved bool, err err
 	for _, path := range drafts {
 		_ = s.cfg.FS.Remove(path) // the next attempt tries again
 	}
-	path := filepath.Join(s.cfg.Dir, s.prefix+s.cfg.Now().UTC().Format(nameLayout))
+	path := filepath.Join(s.cfg.Dir, s.nextName(older))
 	info, err := Save(s.cfg.FS, path, func(w io.Writer) error { return s.cfg.Write(ctx, w) })
 	if err != nil {
 		return false, err
@@ -129,16 +139,39 @@ func (s *Schedule) take(ctx context.Context, trusted trust) (saved bool, err err
 	s.record(path, info.Taken, nil)
 	event.BackupTaken(s.cfg.Log, path, "bytes", info.Size, "record", info.Index)
 	trusted.add(path, info, s.cfg.Now())
-	return true, s.prune(ctx, trusted, slices.DeleteFunc(older, func(other string) bool { return other == path }))
+	return true, s.prune(ctx, trusted, keep, slices.DeleteFunc(older, func(other string) bool { return other == path }))
+}
+
+// nextName returns a name that sorts before none of the older backups.
+func (s *Schedule) nextName(older []string) string {
+	series, stamp := 0, s.cfg.Now().UTC().Format(nameLayout)
+	if len(older) > 0 {
+		var newest string
+		series, newest = cutSeries(strings.TrimPrefix(filepath.Base(older[0]), s.prefix))
+		if stamp < newest {
+			series++
+		}
+	}
+	if series == 0 {
+		return s.prefix + stamp
+	}
+	return s.prefix + fmt.Sprintf(seriesLayout, series) + stamp
+}
+
+func cutSeries(name string) (series int, rest string) {
+	if _, err := fmt.Sscanf(name, seriesLayout, &series); err != nil {
+		return 0, name
+	}
+	return series, strings.TrimPrefix(name, fmt.Sprintf(seriesLayout, series))
 }
 
 // prune deletes the older backups beyond the limit. A damaged one neither counts nor is deleted.
-func (s *Schedule) prune(ctx context.Context, trusted trust, older []string) error {
+func (s *Schedule) prune(ctx context.Context, trusted trust, keep int, older []string) error {
 	maps.DeleteFunc(trusted, func(path string, v verification) bool {
 		file, err := s.cfg.FS.Stat(path)
 		return err != nil || file.Size() != v.size || !s.cfg.Now().Before(v.until)
 	})
-	if len(older) < s.cfg.Keep {
+	if len(older) < keep {
 		return nil
 	}
 	kept := 1
@@ -150,7 +183,7 @@ func (s *Schedule) prune(ctx context.Context, trusted trust, older []string) err
 			}
 			trusted.add(path, info, s.cfg.Now())
 		}
-		if kept++; kept > s.cfg.Keep {
+		if kept++; kept > keep {
 			if err := s.cfg.FS.Remove(path); err != nil {
 				return fmt.Errorf("prune old backups: %w", err)
 			}
@@ -165,6 +198,7 @@ func (s *Schedule) list() (backups, drafts []string, err error) {
 	for _, e := range slices.Backward(entries) {
 		rest, ours := strings.CutPrefix(e.Name(), s.prefix)
 		stamp, _, isDraft := strings.Cut(rest, partial)
+		_, stamp = cutSeries(stamp)
 		if _, err := time.Parse(nameLayout, stamp); err != nil || !ours || !e.Type().IsRegular() {
 			continue
 		}
