@@ -38,6 +38,7 @@
 //	membership  admitting, promoting and removing masters
 //	freshness   epochs, and detection of a stale master directory
 //	feature     the cluster's feature level
+//	aging       ages that do not depend on the wall clock
 //	timeouts    the timeouts that a successor must wait out
 //	session     sessions, request slots, opens, tombstones
 //	coherence   admission of requests, lease grants and recalls, file locks

@@ -9,6 +9,7 @@ import (
 
 	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/meta/internal/activity"
+	"github.com/distrifs/distrifs/meta/internal/aging"
 	"github.com/distrifs/distrifs/meta/internal/state"
 	"github.com/distrifs/distrifs/meta/internal/wire"
 	"github.com/distrifs/distrifs/meta/internal/writeback"
@@ -102,6 +103,19 @@ func (s *meteredWriteBack) Recv() (*pb.ChangesBehind, error) {
 		s.meter.WriteBack(s.session, batch.GetChanges())
 	}
 	return batch, err
+}
+
+// clockJump returns a recent step of the leader's clock. A clock that was wrong before the term
+// began shows only against the chunkservers.
+func (t *term) clockJump(nodes []*pb.NodeStatus) (seconds int64) {
+	jump := t.aging.Jump()
+	if jump == 0 {
+		jump = t.meter.AheadOfMost(nodes)
+	}
+	if jump.Abs() < aging.MinJump {
+		return 0
+	}
+	return int64(jump.Seconds())
 }
 
 // meteredHeartbeats notes the clocks of chunkservers and the load of their disks.

@@ -34,6 +34,7 @@ type adminService struct {
 	reconciler *reconcile.Reconciler
 	schedule   *backup.Schedule
 	policies   *policy.Service
+	clockJump  func([]*pb.NodeStatus) (seconds int64)
 	snapshots  *snapshot.Service
 	volumes    *quota.Reporter
 	mirrors    *mirror.Service
@@ -56,6 +57,7 @@ func (s *adminService) Status() (*pb.StatusReply, error) {
 func (s *adminService) completeStatus(reply *pb.StatusReply) *pb.StatusReply {
 	reply.Refused, reply.StaleDirectory = s.datanodes.Rejected(), s.freshness.StaleReason()
 	reply.Policies.Jobs, reply.Quotas = s.policies.Jobs(), s.volumes.Status()
+	reply.ClockJumpSeconds = s.clockJump(reply.Nodes)
 	reply.FailingSchedules = s.snapshots.Failing()
 	s.store.Read(func(st *state.State) { reply.SnapshotSchedules = uint32(len(st.Schedules())) })
 	reply.Mirrors = s.mirrors.Describe(func(*state.Mirror) bool { return true })

@@ -58,7 +58,7 @@ func (s *sessionService) expireSessions(ctx context.Context) {
 		if err := s.sessions.LogSilence(); err != nil {
 			s.cfg.Logger.Debug("could not log the silence of absent sessions", "error", err)
 		}
-		s.tombstones.Prune(s.cfg.ReclaimTime, s.chains.AllFenced)
+		s.tombstones.Prune(s.ages(), s.cfg.ReclaimTime, s.chains.AllFenced)
 	})
 }
 

@@ -40,6 +40,7 @@ type sessionService struct {
 	disks       *activity.Disks
 
 	timeouts   *timeouts.Keeper
+	ages       func() state.Ages
 	tombstones *session.Tombstones
 	locks      *coherence.Locks
 	writeback  *writeback.Service

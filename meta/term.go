@@ -6,11 +6,13 @@ import (
 	"sync"
 	"time"
 
+	"github.com/distrifs/distrifs/internal/boottime"
 	"github.com/distrifs/distrifs/internal/footprint"
 	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/meta/backup"
 	"github.com/distrifs/distrifs/meta/internal/activity"
 	"github.com/distrifs/distrifs/meta/internal/admin"
+	"github.com/distrifs/distrifs/meta/internal/aging"
 	"github.com/distrifs/distrifs/meta/internal/chain"
 	"github.com/distrifs/distrifs/meta/internal/chunklock"
 	"github.com/distrifs/distrifs/meta/internal/coding"
@@ -72,6 +74,7 @@ type term struct {
 	timeouts   *timeouts.Keeper
 	sessions   *session.Table
 	tombstones *session.Tombstones
+	aging      *aging.Clock
 	meter      *activity.Meter
 	day        *activity.Day
 	mounts     *activity.Mounts
@@ -180,6 +183,7 @@ func newTerm(st *store.Store, cfg *Config, p process) (*term, error) {
 	t.buildSecurity(cfg, p.security)
 
 	st.Observe(t.applied)
+	t.tasks.Go(t.aging.Run)
 	t.tasks.Go(t.prober.Run)
 	t.tasks.Go(t.durability.Run)
 	t.tasks.Go(t.scrub.Run)
@@ -265,6 +269,9 @@ func (t *term) buildPeers(cfg *Config, cluster state.Config) {
 	t.meter = activity.NewMeter(t.sessions, cfg.Now)
 	t.mounts, t.diskLoad = activity.NewMounts(t.sessions, cfg.Now), activity.NewDisks(cfg.Now)
 	t.tombstones = session.LoadTombstones(t.store, cfg.Now, cfg.Logger)
+	t.aging = aging.New(aging.Config{
+		Store: t.store, Log: cfg.Logger, Wall: cfg.Now, Monotonic: boottime.Now, Tombstones: t.tombstones.Sessions,
+	})
 	t.store.Read(func(st *state.State) {
 		t.nodes = registry.New(registry.Options{
 			Now: clock.Now, DeadAfter: cfg.DeadAfter, Recent: cfg.Quiet, MinRoom: min(cluster.ChunkSize, minRoom),
@@ -345,7 +352,7 @@ func (t *term) buildCoherence(cfg *Config) {
 func (t *term) buildMaintenance(cfg *Config) {
 	t.reaper = &gc.Reaper{
 		Store: t.store, Nodes: t.nodes, Sessions: t.sessions, Leases: t.leases, Tombstones: t.tombstones,
-		HasWriter: t.chains.HasWriter, Log: cfg.Logger, Now: cfg.Now, Grace: cfg.Grace, Hurry: t.collector.AwaitsOrphans(),
+		HasWriter: t.chains.HasWriter, Log: cfg.Logger, Now: cfg.Now, Ages: t.aging.Ages, Grace: cfg.Grace, Hurry: t.collector.AwaitsOrphans(),
 	}
 	t.coding = coding.New(coding.Config{
 		Store: t.store, Nodes: t.nodes, Commands: t.commands, Locks: &t.chunkLocks, Chains: t.chains,
@@ -381,13 +388,13 @@ func (t *term) buildServices(cfg *Config, cluster state.Config, p process) {
 	t.coherenceService = coherenceService{clients, chunks, t.locks, cfg.Logger}
 	t.sessionService = sessionService{
 		requests: clients, cfg: cfg, cluster: cluster, stopping: t.tasks.Done(), hardToReach: p.hardToReach, meter: t.meter,
-		mounts: t.mounts, disks: t.diskLoad,
+		mounts: t.mounts, disks: t.diskLoad, ages: t.aging.Ages,
 		tombstones: t.tombstones, locks: t.locks, writeback: t.writeback, chains: t.chains,
 		freshness: t.freshness, levels: t.levels, capacity: t.capacity, timeouts: t.timeouts,
 	}
 	t.backupService = newBackupService(t.store, t.freshness, t.reconciler, t.commands, t.tasks.Done(), cfg)
 	t.adminService = adminService{
-		snapshots: t.snapshots, mirrors: t.mirrors, space: t.newSpaceReporter(cfg),
+		snapshots: t.snapshots, mirrors: t.mirrors, space: t.newSpaceReporter(cfg), clockJump: t.clockJump,
 		reconciler: t.reconciler, schedule: p.schedule, timeouts: t.timeouts, policies: t.policies, volumes: t.volumes,
 		requests: clients, tasks: t.tasks, freshness: t.freshness, levels: t.levels, datanodes: t.datanodes,
 		admin: admin.New(admin.Config{

@@ -8,7 +8,7 @@ import (
 func (t *term) newTrimmer(cfg *Config) *trim.Trimmer {
 	return trim.New(trim.Config{
 		Store: t.store, Nodes: t.nodes, Commands: t.commands, Locks: &t.chunkLocks, Chains: t.chains, Coding: t.coding,
-		Log: cfg.Logger, Now: cfg.Now, Rate: cfg.RepairRate, Revoke: t.leases.Revoke, Diverged: t.scrub.Precheck,
+		Log: cfg.Logger, Now: cfg.Now, Ages: t.aging.Ages, Rate: cfg.RepairRate, Revoke: t.leases.Revoke, Diverged: t.scrub.Precheck,
 		MayRun: func() bool {
 			// Clients of level 1 could take a freed tail for data, in a read that overlaps a truncation.
 			return !t.inSafeMode() && t.freshness.IsConfirmed() && t.sessions.GraceOver() &&

@@ -66,6 +66,7 @@ func Of(s *pb.StatusReply, now time.Time) Verdict {
 	j.singleReplicas()
 	j.disks()
 	j.masters()
+	j.clock()
 	j.tables()
 	j.clients()
 	j.failedCloses()

@@ -75,6 +75,7 @@ func TestVerdicts(t *testing.T) {
 		{sessions(&pb.ClientLimits{Sessions: 5}, "a", "b", "c", ""), Warning, "many_sessions", true},
 		{sessions(&pb.ClientLimits{Sessions: 9, SessionsPerIdentity: 2}, "a", "b", "", ""), OK, "", true},
 		{sessions(&pb.ClientLimits{Sessions: 9, SessionsPerIdentity: 2}, "a", "b", "a"), Warning, "many_sessions", true},
+		{func(s *status) { s.ClockJumpSeconds = -7200 }, Warning, "clock_jump", true},
 		{func(s *status) { s.Sessions = []*pb.SessionStatus{{Client: "a", FailedCloses: 1}} }, Warning, "failed_closes", false},
 		{func(s *status) { s.FreeBytes = 99 }, Warning, "low_space", true},
 		{func(s *status) { s.Chunks.UnderReplicated = 1 }, Warning, "under_replicated", false},

@@ -44,7 +44,7 @@ var layers = map[string][][]string{
 		{"consensus"},
 		{"activity", "wire", "store", "peer", "health", "chunklock", "command", "watch", "slots"},
 		{"access", "paths"},
-		{"security", "membership", "session", "feature", "timeouts", "freshness", "chain", "gc", "datanode", "reconcile", "reach", "nodetest"},
+		{"security", "membership", "session", "feature", "timeouts", "aging", "freshness", "chain", "gc", "datanode", "reconcile", "reach", "nodetest"},
 		{"coding", "quota", "fence", "scrub", "space"},
 		{"trim", "durability"},
 		{"coherence", "writeback", "repair"},

@@ -48,10 +48,12 @@ type member struct {
 	retired   atomic.Bool
 	admitted  atomic.Pointer[time.Time]   // when its present disk was first opened; nil: not yet
 	clock     atomic.Pointer[masterClock] // of its latest process
+	ahead     atomic.Int64                // the error of its next process's wall clock
 }
 
 // masterClock is what a pause stops.
 type masterClock struct {
+	ahead   time.Duration
 	ticker  atomic.Pointer[time.Ticker]
 	period  atomic.Int64
 	stopped atomic.Pointer[time.Time]
@@ -59,9 +61,9 @@ type masterClock struct {
 
 func (c *masterClock) now() time.Time {
 	if at := c.stopped.Load(); at != nil {
-		return *at
+		return at.Add(c.ahead)
 	}
-	return time.Now()
+	return time.Now().Add(c.ahead)
 }
 
 func (c *masterClock) NewTicker(period time.Duration) *time.Ticker {
@@ -107,7 +109,7 @@ func (c *cluster) newMember(name string) *member {
 }
 
 func (c *cluster) openMaster(m *member, p *process) (server, error) {
-	clock := &masterClock{}
+	clock := &masterClock{ahead: time.Duration(m.ahead.Load())}
 	m.clock.Store(clock)
 	cfg := meta.Config{
 		Dir: "/master", FS: m.view(p), Dial: p.dial, Logger: c.observe(m, p), LeaseTime: leaseTime,

@@ -130,6 +130,24 @@ func (m *Meter) KeepAlive(id proto.SessionID, k *pb.KeepAlive) {
 	}
 }
 
+// AheadOfMost returns by how much this clock is at least ahead of those of a majority of the live
+// chunkservers. It is negative if it is behind them.
+func (m *Meter) AheadOfMost(nodes []*pb.NodeStatus) time.Duration {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	var ahead []int64
+	for _, n := range nodes {
+		if n.Alive {
+			ahead = append(ahead, -m.clocks[proto.NodeID(n.Node)])
+		}
+	}
+	if len(ahead) == 0 {
+		return 0
+	}
+	slices.Sort(ahead)
+	return time.Duration(max(ahead[(len(ahead)-1)/2], 0)+min(ahead[len(ahead)/2], 0)) * time.Millisecond
+}
+
 // Clock takes the time that a registered chunkserver has just stated.
 func (m *Meter) Clock(node proto.NodeID, unixMillis int64) {
 	m.mu.Lock()

@@ -1,6 +1,9 @@
 package event
 
-import "log/slog"
+import (
+	"log/slog"
+	"time"
+)
 
 // SnapshotShort logs that a snapshot has some files only up to their last committed length.
 func SnapshotShort(log *slog.Logger, snapshot string, files uint32, first string) {
@@ -12,6 +15,11 @@ func SnapshotShort(log *slog.Logger, snapshot string, files uint32, first string
 func SnapshotDelayed(log *slog.Logger, volume, name string, err error) {
 	log.InfoContext(Recurs("the snapshot {name} of {path} has to wait"),
 		"cannot take a snapshot yet", "path", volume, "name", name, "error", err)
+}
+
+// ClockJumped logs a step of the leader's wall clock.
+func ClockJumped(log *slog.Logger, step time.Duration) {
+	log.WarnContext(Recurs("the clock of master {self} jumped"), "the clock jumped", "step", step)
 }
 
 // ScheduleFailed logs that a schedule has taken no snapshot.

@@ -65,6 +65,7 @@ type Reaper struct {
 	HasWriter  func(proto.ChunkID) bool // whether this term knows a writer of an uncommitted chunk
 	Log        *slog.Logger
 	Now        func() time.Time
+	Ages       func() state.Ages
 	Grace      time.Duration   // how long an unused uncommitted chunk is kept
 	Hurry      <-chan struct{} // requests a round
 

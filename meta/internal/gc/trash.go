@@ -58,8 +58,8 @@ func (y *yielding) run(round uint64, evict func() bool) (freed bool) {
 func (r *Reaper) ExpireTrash(ctx context.Context) {
 	syncx.Every(ctx, expireEvery, nil, func() {
 		for ctx.Err() == nil {
-			c, now := &state.DropTrash{}, r.Now()
-			if r.Store.Read(func(st *state.State) { c.Entries = st.DueTrash(now) }); len(c.Entries) == 0 {
+			c, ages := &state.DropTrash{}, r.Ages()
+			if r.Store.Read(func(st *state.State) { c.Entries = ages.DueTrash(st) }); len(c.Entries) == 0 {
 				return
 			}
 			if _, err := r.Store.Propose(c); err != nil {

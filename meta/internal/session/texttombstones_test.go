@@ -57,7 +57,7 @@ func TestTextTombstoneOutlastsTheTermAndIsPrunedOnlyWhenFenced(t *testing.T) {
 	}
 	ts.Release(ts.Find(s.ID))
 	for _, fenced := range []bool{false, true} {
-		ts.Prune(time.Hour, func() bool { return fenced })
+		ts.Prune(state.Ages{}, time.Hour, func() bool { return fenced })
 		if gone := len(logged(st)) == 0; gone != fenced {
 			t.Errorf("fenced %v, pruned %v", fenced, gone)
 		}

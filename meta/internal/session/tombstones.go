@@ -3,6 +3,7 @@ package session
 import (
 	"cmp"
 	"log/slog"
+	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -52,7 +53,7 @@ type Tombstones struct {
 	store     *store.Store
 	now       func() time.Time
 	log       *slog.Logger
-	started   time.Time // of this term
+	reserved  map[proto.InodeID]bool // when this term began
 	inherited bool
 
 	mu         sync.Mutex
@@ -69,7 +70,7 @@ type Tombstones struct {
 // LoadTombstones indexes the tombstones that are in the log. Applied must see all later commands.
 func LoadTombstones(st *store.Store, now func() time.Time, log *slog.Logger) *Tombstones {
 	ts := &Tombstones{
-		store: st, now: now, log: log, started: now(),
+		store: st, now: now, log: log, reserved: map[proto.InodeID]bool{},
 		bySession: map[proto.SessionID]*Tombstone{}, retained: map[proto.InodeID]int{},
 		settled: map[proto.InodeID]struct{}{},
 	}
@@ -81,12 +82,25 @@ func LoadTombstones(st *store.Store, now func() time.Time, log *slog.Logger) *To
 			ts.add(&Tombstone{Tombstone: t})
 		}
 		ts.inherited = len(ts.bySession) > 0
+		st.EachOrphan(func(ino proto.InodeID) bool {
+			if st.Reserved(ino) {
+				ts.reserved[ino] = true
+			}
+			return true
+		})
 	})
 	return ts
 }
 
 // Inherited reports whether an earlier term left tombstones. It may not have fenced their writes.
 func (ts *Tombstones) Inherited() bool { return ts.inherited }
+
+// Sessions lists the sessions that have a tombstone.
+func (ts *Tombstones) Sessions() []proto.SessionID {
+	ts.mu.Lock()
+	defer ts.mu.Unlock()
+	return slices.Collect(maps.Keys(ts.bySession))
+}
 
 // LogExpiry logs the end of a removed session, with a tombstone if it may have uncommitted work.
 // inodes are those that it could change: those it leases exclusively or, if it uses no leases,
@@ -292,11 +306,7 @@ func (ts *Tombstones) Retains(ino proto.InodeID, old bool) bool {
 
 // RetainsReserved reports whether an expired session may have made a file of a reserved inode.
 func (ts *Tombstones) RetainsReserved(st *state.State, ino proto.InodeID) bool {
-	if !st.Reserved(ino) {
-		return false
-	}
-	attr, _ := st.Attr(ino)
-	return ts.Retains(ino, attr.Btime.Sec <= ts.started.Unix())
+	return st.Reserved(ino) && ts.Retains(ino, ts.reserved[ino])
 }
 
 // Release stops retaining the work of a tombstone.
@@ -316,9 +326,8 @@ func (ts *Tombstones) release(t *Tombstone) {
 
 // Prune removes the tombstones that are older than maxAge and, once fenced reports that no fencing
 // is pending, released ones.
-func (ts *Tombstones) Prune(maxAge time.Duration, fenced func() bool) {
-	deadline := ts.now().Add(-maxAge).Unix()
-	obsolete := func(t *Tombstone) bool { return t.At < deadline || t.released && fenced() }
+func (ts *Tombstones) Prune(ages state.Ages, maxAge time.Duration, fenced func() bool) {
+	obsolete := func(t *Tombstone) bool { return ages.OfTombstone(t.Tombstone) > maxAge || t.released && fenced() }
 	ts.pruneText(obsolete)
 
 	var drop state.DropTombstones

@@ -77,7 +77,7 @@ func TestOtherExpiriesNeitherSupersedeNorEvictATombstone(t *testing.T) {
 	released := e.expire(e.file)
 	e.Release(e.Find(released))
 	for _, fenced := range []bool{false, true} {
-		if e.Prune(time.Hour, func() bool { return fenced }); (e.Find(released) == nil) != fenced {
+		if e.Prune(state.Ages{}, time.Hour, func() bool { return fenced }); (e.Find(released) == nil) != fenced {
 			t.Errorf("fenced %v, and the released tombstone is %v", fenced, e.Find(released))
 		}
 	}
@@ -127,7 +127,7 @@ func TestTextTombstoneIsSupersededAfterTheLevelIsRaised(t *testing.T) {
 		t.Errorf("after an expiry with another file: %s", e.conflict(id))
 	}
 	e.Release(e.Find(e.expire(e.file)))
-	if e.Prune(time.Hour, func() bool { return true }); e.conflict(id) == "" {
+	if e.Prune(state.Ages{}, time.Hour, func() bool { return true }); e.conflict(id) == "" {
 		t.Error("it can be reclaimed after another writer expired")
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"math"
 	"slices"
 	"strings"
 	"sync"
@@ -12,6 +13,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/distrifs/distrifs/internal/syncx"
+	"github.com/distrifs/distrifs/meta/internal/aging"
 	"github.com/distrifs/distrifs/meta/internal/event"
 	"github.com/distrifs/distrifs/meta/internal/state"
 	"github.com/distrifs/distrifs/proto"
@@ -20,7 +22,7 @@ import (
 
 // Time is cut into each rule's intervals, counted from 1970 (intervals.go). A rule is due while
 // none of its snapshots lies in the present one. So a new leader needs to know nothing, and missed
-// runs are skipped.
+// runs are skipped. A step of the clock may add a snapshot, but that pushes out no other: see prune.
 
 const (
 	scheduleEvery = 250 * time.Millisecond
@@ -162,25 +164,51 @@ func (s *Service) run(ctx context.Context, batch []state.SetSchedule) {
 			event.ScheduleFailed(s.cfg.Log, s.cfg.PathOf(due[0].Volume), j.err)
 		}
 	}
+	waits := map[state.SetSchedule]time.Duration{}
 	for _, rule := range batch {
-		s.prune(rule.Volume, rule.Seconds)
+		waits[rule] = s.prune(rule.Volume, rule.Seconds)
 	}
 	s.rules.end(batch, due, postponed, now, s.cfg.Now(), j.err)
+	s.rules.runAgain(waits, s.cfg.Now())
 }
 
-// prune reads the rule again, because it may have been changed or removed while it ran.
-func (s *Service) prune(volume, seconds uint32) {
+// runAgain ends the idle time of each rule after its wait, unless that is 0.
+func (r *rules) runAgain(waits map[state.SetSchedule]time.Duration, now time.Time) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for rule, wait := range waits {
+		if p := r.of[rule]; p != nil && wait > 0 && p.idle.contains(now.Add(wait)) {
+			p.idle = interval{now, now.Add(wait)}
+		}
+	}
+}
+
+// lifeLeft returns the service time until rule.Keep intervals have passed, from the start of the
+// one in which a snapshot was taken.
+func (s *Service) lifeLeft(rule state.SetSchedule, info *state.SnapshotInfo) time.Duration {
+	own, _ := intervalOf(rule, timeOf(info))
+	age := s.cfg.Ages().OfSnapshot(info) + timeOf(info).Sub(own.start) + 2*aging.Resolution
+	return min(time.Duration(rule.Keep), math.MaxInt64/rule.Every())*rule.Every() - age
+}
+
+// prune deletes the surplus snapshots whose time is up, and returns the wait for the next one, or 0.
+// It reads the rule again, because it may have been changed or removed while it ran.
+func (s *Service) prune(volume, seconds uint32) time.Duration {
 	for _, rule := range s.logged(volume) {
 		if rule.Seconds != seconds {
 			continue
 		}
 		taken := s.takenBy(rule)
 		for _, info := range taken[:max(0, len(taken)-int(rule.Keep))] {
+			if left := s.lifeLeft(rule, info); left > 0 {
+				return left
+			}
 			if s.CheckUnlocked(volume, 0) != nil || s.delete(info) != nil { // the next run tries again
-				return
+				return 0
 			}
 		}
 	}
+	return 0
 }
 
 func (s *Service) logged(volume uint32) (list []state.SetSchedule) {

@@ -50,6 +50,7 @@ type Config struct {
 	// MayChange waits until the term may log changes of its own accord.
 	MayChange func(context.Context) error
 	Log       *slog.Logger
+	Ages      func() state.Ages
 	Now       func() time.Time
 }
 

@@ -95,6 +95,9 @@ func Load(r io.Reader) (*State, error) {
 		l.loadUnsynced()
 		l.each(sectionUnannounced, l.loadUnannounced)
 	}
+	if l.level >= AgesLevel {
+		l.each(sectionAges, l.loadAges)
+	}
 	l.end()
 	if l.err != nil {
 		return nil, l.err

@@ -11,6 +11,7 @@ var operations = [256]operation{
 	OpBeginEpoch:        describe[BeginEpoch](level(1), noRoom, essential, free, noEffects),
 	OpRaiseFeatureLevel: describe[RaiseFeatureLevel](level(1), noRoom, refusable, free, noEffects),
 	OpSetTimeouts:       describe[Timeouts](level(4), noRoom, essential, free, noEffects),
+	OpSetAges:           describe[Ages](level(AgesLevel), noRoom, refusable, free, noEffects),
 	OpPutRecords:        describe[PutRecords](level(5), noRoom, pinned, free, noEffects),
 	OpRegisterNode:      describe[RegisterNode](level(1), peerRoom, essential, free, noEffects),
 	OpOperate:           describe[Operate](level(1), noRoom, refusable, free, (*Operate).effects),

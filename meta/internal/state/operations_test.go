@@ -22,6 +22,7 @@ func allSamples() []Command {
 		&SetComparison{Next: 2, Incomplete: true, Finished: Time{3, 4}},
 		divergenceOf(7),
 		&MarkUnfenced{Chunks: []UnfencedChunk{{Chunk: 2, Version: 3, Inode: 4}}},
+		sampleAges(),
 		&SetCacheEpoch{Epoch: 1<<63 | 5},
 	})
 }

@@ -217,7 +217,7 @@ func TestANewKeepTimeAppliesToEarlierRemovals(t *testing.T) {
 		t.Helper()
 		frozen := f.Snapshot()
 		defer frozen.Release()
-		if got, _ := frozen.TrashLoss(top, TrashSetting{Keep: d}, time.Unix(f.now.Sec, 0).Add(2*time.Hour)); got != want {
+		if got, _ := frozen.TrashLoss(top, TrashSetting{Keep: d}, agesByTimestamp(time.Unix(f.now.Sec, 0).Add(2*time.Hour))); got != want {
 			t.Errorf("%v would end %d names, want %d", d, got, want)
 		}
 	}

@@ -19,6 +19,7 @@ type tables struct {
 	epochEnds   []Position    // likewise; see epochends.go
 	restore     Restore
 	timeouts    Timeouts
+	ages        *Ages // replaced by a change; nil before the first
 	cacheEpoch  uint64
 	fence       SetFence
 	schedules   []SetSchedule   // replaced by a change

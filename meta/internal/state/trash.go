@@ -104,6 +104,8 @@ func (t *trashTable) freeze() trashTable {
 	return frozen
 }
 
+func (t *trashTable) lastSequence() (last uint64, inUse bool) { return t.last, len(t.queues) > 0 }
+
 func (t *trashTable) putQueue(volume uint32, q trashQueue) {
 	switch {
 	case q == trashQueue{}:

@@ -90,6 +90,7 @@ func (f *fixture) treeOf(dir proto.InodeID) map[string]string {
 // trashModel follows a random history. It knows the entries that the trash must have.
 type trashModel struct {
 	*fixture
+	clock     modelClock
 	random    *rand.Rand
 	entries   []modelEntry
 	unnamed   map[proto.InodeID]string // contents of the inodes that have lost their last name
@@ -269,13 +270,18 @@ func TestTrashAgainstAModel(t *testing.T) {
 			if seed%4 > 0 {
 				m.ok(&RaiseFeatureLevel{Level: proto.FeatureLevel12})
 			}
+			if seed%4 > 1 {
+				m.ok(&RaiseFeatureLevel{Level: AgesLevel})
+			}
 			for range 400 {
+				m.passTime()
 				m.step()
 				m.compare()
 			}
 			for _, root := range slices.Sorted(maps.Keys(m.snapshots)) {
 				m.dropSnapshot(root)
 			}
+			m.now.Sec += 10 * 365 * 24 * 3600 // past all steps: a refilled directory gets its earliest time
 			before, used := m.treeOf(top), m.Usage(Account{})
 			undo := m.removeTree(top)
 			m.reapOrphans()
@@ -291,8 +297,8 @@ func TestTrashAgainstAModel(t *testing.T) {
 			m.State = reload(t, m.State)
 			m.removeTree(top)
 			m.reapOrphans()
-			later := time.Unix(m.now.Sec, 0).Add(4 * time.Hour)
-			for due := m.DueTrash(later); len(due) > 0; due = m.DueTrash(later) {
+			later := m.clock.ages.Observe(m.State, nil).After(4 * time.Hour)
+			for due := later.DueTrash(m.State); len(due) > 0; due = later.DueTrash(m.State) {
 				m.ok(&DropTrash{Entries: due})
 			}
 			if s := reload(t, m.State).Stats(); s.Files+s.Others+s.Orphans+s.Chunks != 0 || s.Directories != 1 || len(m.trash.queues)+len(m.trash.children) != 0 {

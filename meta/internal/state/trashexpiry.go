@@ -51,9 +51,10 @@ func (t *trashTable) droppable(ids []TrashID) []TrashID {
 }
 
 // DueTrash returns entries that have expired or exceed a limit.
-func (s *State) DueTrash(now time.Time) []TrashID { return s.trash.due(now) }
+// It trusts their timestamps, so the master uses Ages.DueTrash instead.
+func (s *State) DueTrash(now time.Time) []TrashID { return s.trash.due(agesByTimestamp(now)) }
 
-func (t *trashTable) due(now time.Time) []TrashID {
+func (t *trashTable) due(ages Ages) []TrashID {
 	switch entries, _ := t.usage(0); {
 	case entries == 0:
 		return nil
@@ -62,30 +63,29 @@ func (t *trashTable) due(now time.Time) []TrashID {
 	case !t.host.room(0):
 		return t.surplus(entries)
 	}
-	if expired := t.expired(now); len(expired) > 0 {
+	if expired := t.expired(ages); len(expired) > 0 {
 		return expired
 	}
 	return t.excess()
 }
 
 // expired returns entries that are older than their volume keeps them.
-func (t *trashTable) expired(now time.Time) []TrashID {
+func (t *trashTable) expired(ages Ages) []TrashID {
 	expired := t.newDropList()
 	for volume, q := range t.queues {
 		setting, _ := t.setting(volume)
 		postdated := 0
 		t.queueTrie().walk(q.root, 0, func(entry uint32) bool {
 			r := t.record(entry)
-			at := r.at.time()
-			switch age := now.Sub(time.Unix(at.Sec, int64(at.Nsec))); {
+			switch {
 			case len(expired.ids) == MaxTrashBatch:
 				return false
-			case age >= setting.Keep || setting.Keep == 0:
+			case ages.ofTrash(&r) >= setting.Keep:
 				expired.add(&r)
 				return true
 			default:
 				postdated++
-				return age < 0 && postdated < maxPostdated
+				return ages.isPostdated(&r) && postdated < maxPostdated
 			}
 		})
 	}

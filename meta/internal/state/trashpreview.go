@@ -7,8 +7,8 @@ import (
 )
 
 // TrashLoss measures the entries below a directory that would go if it had a setting: those that a
-// shorter time ends by the deadline, and then the oldest beyond Max.
-func (sn *Snapshot) TrashLoss(dir proto.InodeID, setting TrashSetting, deadline time.Time) (names, bytes uint64) {
+// shorter time ends at the given ages, and then the oldest beyond Max.
+func (sn *Snapshot) TrashLoss(dir proto.InodeID, setting TrashSetting, ages Ages) (names, bytes uint64) {
 	v := sn.trashView(TrashQuery{Top: dir})
 	if v == nil {
 		return 0, 0
@@ -26,9 +26,8 @@ func (sn *Snapshot) TrashLoss(dir proto.InodeID, setting TrashSetting, deadline 
 			}
 			present, _ := v.trash.setting(r.volume)
 			live, of := v.trash.setting(v.volumes.innermostLive(r.volume)) // see overrule
-			at := r.at.time()
 			fn(v.volumes.encloses(of, volume) && setting.Keep < min(present.Keep, live.Keep) &&
-				(setting.Keep == 0 || deadline.Sub(time.Unix(at.Sec, int64(at.Nsec))) >= setting.Keep), size)
+				ages.ofTrash(&r) >= setting.Keep, size)
 		}
 	}
 	var left uint64

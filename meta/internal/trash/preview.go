@@ -15,7 +15,7 @@ import (
 const lossHorizon = 10 * time.Minute
 
 // PreviewSet measures what Set would make the trash of a directory lose.
-func (s *Service) PreviewSet(r *session.Call, dir state.Attr, wanted *pb.TrashSetting, now time.Time) (*pb.PreviewLossReply, error) {
+func (s *Service) PreviewSet(r *session.Call, dir state.Attr, wanted *pb.TrashSetting, ages state.Ages) (*pb.PreviewLossReply, error) {
 	setting, err := s.checkSetting(r, wanted)
 	if err != nil {
 		return nil, err
@@ -25,7 +25,7 @@ func (s *Service) PreviewSet(r *session.Call, dir state.Attr, wanted *pb.TrashSe
 	reply := &pb.PreviewLossReply{Trash: &pb.TrashSetting{KeepNs: int64(present.Keep), MaxBytes: present.Max}}
 	snapshot := s.cfg.Store.Snapshot()
 	defer snapshot.Release()
-	reply.Names, reply.Bytes = snapshot.TrashLoss(dir.Inode, setting, now.Add(lossHorizon))
+	reply.Names, reply.Bytes = snapshot.TrashLoss(dir.Inode, setting, ages.After(lossHorizon))
 	return reply, nil
 }
 

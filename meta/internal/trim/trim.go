@@ -32,6 +32,7 @@ type Config struct {
 	Coding   *coding.Manager
 	Log      *slog.Logger
 	Now      func() time.Time
+	Ages     func() state.Ages
 	Rate     uint64 // of a decoding, in bytes per second
 
 	// MayRun reports whether the master's sizes are known to be current, and all sessions present.
@@ -73,7 +74,7 @@ func (t *Trimmer) check(c candidate, places []state.Place) (now state.Chunk, fil
 			err = errChanged
 		case slices.ContainsFunc(files, t.cfg.MayHaveWriter):
 			err = busy("a client may have uncommitted data in it")
-		case restore != 0 && use.Modified <= restore.RestoredAt().Unix() && t.cfg.Now().Sub(restore.RestoredAt()) < salvageTime:
+		case restore != 0 && use.Modified <= restore.RestoredAt().Unix() && t.cfg.Ages().OfRestore(restore) < salvageTime:
 			err = busy("it may have been appended to after the restored backup")
 		}
 	})
