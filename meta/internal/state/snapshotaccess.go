@@ -105,9 +105,10 @@ func (t *tables) isClosedInode(ino proto.InodeID) bool {
 	return ok && v.isClosed()
 }
 
+const setGIDExec = posix.SetGID | 0o010 // without group execute, the bit grants nothing
+
 // isPrivilegedProgram reports whether running a file of a snapshot would grant an ID or capabilities.
 func (v view) isPrivilegedProgram() bool {
-	const setGIDExec = posix.SetGID | 0o010 // without group execute, the bit grants nothing
 	n := v.t.inodes.get(v.data)
 	if n.kind() != typeFile {
 		return false

@@ -37,13 +37,13 @@ func (s *Service) PreviewUntrash(ctx context.Context, r *session.Call, req *pb.U
 	reply := &pb.UntrashReply{}
 	s.cfg.Store.Read(func(st *state.State) {
 		for _, item := range req.Items {
-			c, kind := untrashOf(state.Header{Cred: r.Cred}, item), proto.NotFound
+			c, kind, reason := untrashOf(state.Header{Cred: r.Cred}, item), proto.NotFound, ""
 			if st.MayUseTrash(c.Entry, r.Cred, r.Peer.Export.GetVolume()) {
-				if kind = st.CheckUntrash(c); kind == proto.OK && st.LockedAgainst(c.Parent, r.SessionID()) {
+				if kind, reason = st.AdmitUntrash(c); kind == proto.OK && st.LockedAgainst(c.Parent, r.SessionID()) {
 					kind = proto.ReadOnly
 				}
 			}
-			reply.Failures = append(reply.Failures, &pb.Failure{Kind: uint32(kind)})
+			reply.Failures = append(reply.Failures, &pb.Failure{Kind: uint32(kind), Detail: reason})
 		}
 	})
 	return reply, nil

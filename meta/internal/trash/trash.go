@@ -262,6 +262,8 @@ func (s *Service) untrashOne(ctx context.Context, caller *session.Call, item *pb
 	}
 	defer release()
 	var repeated bool
+	var refusal proto.Kind
+	var reason string
 	_, err = r.Mutate(ctx, c, func(st *state.State) proto.Kind {
 		if _, kind := st.Attr(c.Parent); kind != proto.OK {
 			return kind
@@ -273,8 +275,12 @@ func (s *Service) untrashOne(ctx context.Context, caller *session.Call, item *pb
 			return proto.NotFound
 		}
 		r.Cover(c.Entry.Inode)
-		return st.CheckUntrash(c)
+		refusal, reason = st.AdmitUntrash(c)
+		return refusal
 	})
+	if reason != "" && proto.KindOf(err) == refusal {
+		return r.Fail(refusal, reason)
+	}
 	if repeated && proto.KindOf(err) == proto.NotFound {
 		return nil
 	}
