@@ -69,6 +69,19 @@ type auditedCall struct {
 	req, reply any
 }
 
+// namesUsersPath reports whether a client's call may be about something other than a volume.
+func (c auditedCall) namesUsersPath(err error) bool {
+	if peer := entryOf(c.ctx).Peer; peer == nil || peer.Role != auth.RoleClient {
+		return false
+	}
+	switch c.req.(type) {
+	case *pb.PurgeTrashRequest, *pb.SetPolicyRequest:
+		return true
+	}
+	_, aboutFiles := c.req.(clientRequest)
+	return aboutFiles && err != nil
+}
+
 // auditRule puts a call into the audit log, and words its event.
 type auditRule func(auditedCall) action
 

@@ -76,6 +76,8 @@ func (m *Master) auditCall(ctx context.Context, method string, req, reply any, e
 	job, by, record := call.job(err), activity.Operator, m.audit.Action
 	if noteOf(ctx).byMirror { // the audit log has it all the same
 		by = activity.Mirror
+	} else if call.namesUsersPath(err) {
+		by = activity.Client
 	}
 	if job != nil {
 		if !m.jobs.isNew(call, job, m.cfg.Now()) {

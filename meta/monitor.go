@@ -7,6 +7,7 @@ import (
 
 	"google.golang.org/grpc"
 
+	"github.com/distrifs/distrifs/internal/auth"
 	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/meta/internal/activity"
 	"github.com/distrifs/distrifs/meta/internal/aging"
@@ -24,12 +25,19 @@ type monitorServer struct {
 }
 
 // Activity reports the load, the recent events and the chunkservers' clocks.
-func (s monitorServer) Activity(ctx context.Context, req *pb.ActivityRequest) (reply *pb.ActivityReply, err error) {
+func (s monitorServer) Activity(ctx context.Context, req *pb.ActivityRequest) (*pb.ActivityReply, error) {
+	return s.activityFor(ctx, entryOf(ctx).Peer, req)
+}
+
+// activityFor shows the names of users' files only to an operator. peer may be nil.
+func (s monitorServer) activityFor(ctx context.Context, peer *auth.Peer, req *pb.ActivityRequest) (reply *pb.ActivityReply, err error) {
 	err = inTerm(s.master, func(t *term) error {
 		reply = t.meter.Report()
 		reply.Chunkservers = t.diskLoad.Report(t.nodes.LastAddress)
 		reply.Events = s.master.events.List()
-		if req.NameFiles && forOperators.allows(entryOf(ctx).Peer, s.master.security.Policy().Phase()) == nil {
+		if forOperators.allows(peer, s.master.security.Policy().Phase()) != nil {
+			activity.HideUsersPaths(reply.Events)
+		} else if req.NameFiles {
 			nameFiles(ctx, t.eventPaths, reply.Events)
 		}
 		return nil

@@ -94,7 +94,7 @@ func (s pageSource) Status() (*pb.StatusReply, error) {
 func (s pageSource) Activity() (a webpage.Activity, err error) {
 	a.Recent = webpage.History{Step: activity.Interval, Length: activity.HistoryLength}
 	a.Day = webpage.History{Loads: s.master.day.Loads(time.Now()), Step: activity.DayStep, Length: activity.DayLength}
-	if a.Latest, err = (monitorServer{master: s.master}).Activity(context.Background(), &pb.ActivityRequest{}); err != nil {
+	if a.Latest, err = (monitorServer{master: s.master}).activityFor(context.Background(), nil, &pb.ActivityRequest{}); err != nil {
 		return a, err
 	}
 	err = inTerm(s.master, func(t *term) error { a.Recent.Loads = t.meter.History(); return nil })

@@ -64,12 +64,26 @@ const (
 	Operator Actor = iota
 	User           // restores from the trash
 	Mirror         // only its failures are events
+	Client         // is no operator, and names a path that need not be a volume's
 )
 
 var actionMessages = [...]struct{ done, failed string }{
 	Operator: {event.ActionDone, "operator action failed"},
 	User:     {"restore from the trash", "restore from the trash failed"},
 	Mirror:   {"", "a step of a mirror failed"},
+	Client:   {"client action", "client action failed"},
+}
+
+// HideUsersPaths removes the details that may name users' files. It goes by the message, which
+// masters of every release pass on.
+func HideUsersPaths(events []*pb.Event) {
+	for _, e := range events {
+		switch e.Message {
+		case actionMessages[User].done, actionMessages[User].failed, actionMessages[Client].done, actionMessages[Client].failed,
+			event.ShortFiles, event.PolicyDone:
+			e.Detail = "'distrifs events' shows the details to an administrator"
+		}
+	}
 }
 
 // Action is a call in words.

@@ -96,7 +96,7 @@ func TrashGaveWay(log *slog.Logger, path string, bytes uint64, why string) {
 // PolicyApplied logs that a whole tree has a new storage policy.
 func PolicyApplied(log *slog.Logger, path string, denied uint64) {
 	log.InfoContext(Says("{path} is done, and {denied} files and directories were denied"),
-		"policy applied to a tree", "path", path, "denied", denied)
+		PolicyDone, "path", path, "denied", denied)
 }
 
 // SessionLost logs that a session has ended against the will of its client.

@@ -8,7 +8,7 @@ import (
 // SnapshotShort logs that a snapshot has some files only up to their last committed length.
 func SnapshotShort(log *slog.Logger, snapshot string, files uint32, first string) {
 	log.WarnContext(Says("{snapshot} may lack synced appends to {files} of its files, such as {path}: their writer and chunkservers are down"),
-		"snapshot has short files", "snapshot", snapshot, "files", files, "path", first)
+		ShortFiles, "snapshot", snapshot, "files", files, "path", first)
 }
 
 // SnapshotDelayed logs that an attempt to take a snapshot has failed, and will be repeated.

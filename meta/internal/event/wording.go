@@ -10,6 +10,9 @@ import (
 // The headlines of an operator's action, and of a refusal.
 const (
 	ActionDone = "operator action"
+	// ShortFiles and PolicyDone name a path that may be a user's.
+	ShortFiles = "snapshot has short files"
+	PolicyDone = "policy applied to a tree"
 	Refused    = "access refused"
 )
 
