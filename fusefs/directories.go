@@ -50,7 +50,7 @@ func (s *fileSystem) OpenDir(cancel <-chan struct{}, in *fuse.OpenIn, out *fuse.
 	ctx := s.begin(cancel, &in.InHeader)
 	defer ctx.end()
 	if s.isSquashed(&in.Caller) || s.mayBeClosedTo(ctx, &in.Caller, s.inode(in.NodeId)) { // listing the empty tail checks the permission
-		if _, err := s.backend.ReadDir(ctx, s.backend.Cred(&in.Caller, 0), s.inode(in.NodeId), math.MaxInt64, client.NoAttrs); err != nil {
+		if _, err := s.backend.ReadDir(ctx, s.backend.ReadCred(&in.Caller, s.inode(in.NodeId).InSnapshot()), s.inode(in.NodeId), math.MaxInt64, client.NoAttrs); err != nil {
 			return s.status(err)
 		}
 	}

@@ -38,7 +38,7 @@ type fileHandle struct {
 func (s *fileSystem) Open(cancel <-chan struct{}, in *fuse.OpenIn, out *fuse.OpenOut) fuse.Status {
 	ctx := s.begin(cancel, &in.InHeader)
 	defer ctx.end()
-	cred := s.backend.Cred(&in.Caller, 0)
+	cred := s.backend.ReadCred(&in.Caller, s.inode(in.NodeId).InSnapshot())
 	if in.Flags&fuse.FMODE_EXEC != 0 && !s.isSquashed(&in.Caller) && !s.inode(in.NodeId).InSnapshot() {
 		cred = backend.Privileged // execve needs no permission to read
 	}

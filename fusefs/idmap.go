@@ -51,7 +51,7 @@ func allowsIDMaps(initReply []byte) bool { return transport.Granted(initReply, f
 // kernel's check is all that matters, so it need not be exact.
 func (s *fileSystem) searchCred(caller *fuse.Caller, ino proto.InodeID, name string) client.Cred {
 	if ino.InSnapshot() || ino.IsSnapshotDir() || name == proto.SnapshotDir {
-		return s.backend.Cred(caller, 0)
+		return s.backend.ReadCred(caller, true)
 	}
 	return s.backend.RecentCred(caller)
 }

@@ -61,7 +61,7 @@ func (s *fileSystem) GetXAttr(cancel <-chan struct{}, in *fuse.InHeader, name st
 func (s *fileSystem) ListXAttr(cancel <-chan struct{}, in *fuse.InHeader, dest []byte) (uint32, fuse.Status) {
 	ctx := s.begin(cancel, in)
 	defer ctx.end()
-	names, err := s.backend.ListXattr(ctx, s.backend.Cred(&in.Caller, 0), s.inode(in.NodeId))
+	names, err := s.backend.ListXattr(ctx, s.backend.ReadCred(&in.Caller, s.inode(in.NodeId).InSnapshot()), s.inode(in.NodeId))
 	if err != nil {
 		return 0, s.status(err)
 	}

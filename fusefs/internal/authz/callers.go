@@ -9,6 +9,7 @@ import (
 
 	"github.com/distrifs/distrifs/client"
 	"github.com/distrifs/distrifs/fusefs/internal/procfs"
+	"github.com/distrifs/distrifs/internal/posix"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -33,7 +34,8 @@ func (a *Authorizer) credOf(caller fuse.Caller, umask uint32) client.Cred {
 
 // ExactCred is Cred for a request that the kernel has not checked, so it claims no privilege. exact
 // is false if the master would still grant more than the kernel: the caller's groups, which can
-// also deny, are unknown, or it has the user 0 without root's capabilities.
+// also deny, are unknown, or it has the user 0 without root's capabilities. A caller whose mapping
+// or capabilities are in doubt gets unprivileged IDs, which serve only for what it has opened.
 func (a *Authorizer) ExactCred(caller *fuse.Caller) (cred client.Cred, exact bool) {
 	const ofRoot = procfs.CapFOwner | 1<<unix.CAP_DAC_OVERRIDE
 	cred = client.Cred{UID: caller.Uid, GID: caller.Gid}
@@ -44,7 +46,35 @@ func (a *Authorizer) ExactCred(caller *fuse.Caller) (cred client.Cred, exact boo
 	if cred.Groups = status.Groups; caller.Uid == procfs.NoID {
 		cred.UID, cred.GID = status.FSUID, status.FSGID
 	}
-	return cred, !status.Ambiguous && (cred.UID != 0 || status.Capabilities&ofRoot == ofRoot && status.Namespace == nil)
+	isRoot := status.Capabilities&ofRoot == ofRoot && status.Namespace == nil
+	if cred.UID == 0 && !isRoot || status.Ambiguous && status.Unmapped != nil {
+		return demoted(status), false
+	}
+	return cred, !status.Ambiguous
+}
+
+// ReadCred is Cred for a request that opens or reads an inode. Closed snapshots admit only root, and
+// the kernel does not check that. A user whom an ID mapping makes root does not count there, because
+// the request may have come through another mount.
+func (a *Authorizer) ReadCred(caller *fuse.Caller, inSnapshots bool) client.Cred {
+	cred := a.Cred(caller, 0)
+	if !inSnapshots || cred.UID != 0 || caller.Uid == 0 {
+		return cred
+	}
+	if status := a.threads.of(caller); status == nil || status.Unmapped != nil {
+		return demoted(status)
+	}
+	return cred
+}
+
+// demoted returns a caller's IDs before its mapping, or else those of nobody. The kernel's check of
+// the mode stands.
+func demoted(status *procfs.Status) client.Cred {
+	if status == nil || status.Unmapped == nil {
+		return client.Cred{UID: posix.Nobody, GID: posix.Nobody, Privileges: proto.PrivilegeAccess}
+	}
+	own := status.Unmapped
+	return client.Cred{UID: own.FSUID, GID: own.FSGID, Groups: own.Groups, Privileges: proto.PrivilegeAccess}
 }
 
 // KeepsSetIDs reports whether a caller's write leaves the set-ID bits in place.

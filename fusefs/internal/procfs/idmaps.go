@@ -25,6 +25,7 @@ func (m idMapping) equal(other idMapping) bool {
 // apply returns a status in the filesystem's IDs.
 func (m idMapping) apply(own Status) Status {
 	mapped := own
+	mapped.Unmapped = &own
 	mapped.FSUID, mapped.FSGID, mapped.Groups = m.uids.inward(own.FSUID), m.gids.inward(own.FSGID), nil
 	for _, group := range own.Groups {
 		if group = m.gids.inward(group); group != NoID {

@@ -23,6 +23,7 @@ type Status struct {
 	Namespace    *UserNamespace // read only for a thread with FileCapabilities
 	Kernel       bool           // a thread of the kernel, which acts for others, as nfsd does
 	Ambiguous    bool           // it may have called under other IDs; see Identifier.Views
+	Unmapped     *Status        // the thread's own status, if this one is translated by an ID mapping
 }
 
 // CapabilitySet has bit n set for capability n.
