@@ -33,6 +33,14 @@ const (
 // reports are the commands that find their cluster from the working directory.
 var reports = []string{"df", "space", "ls", "status", "health", "top", "events", "locks", "files"}
 
+// readOnly has the commands that change nothing, or those of their actions that do not.
+var readOnly = map[string][]string{
+	"cat": nil, "df": nil, "doctor": nil, "du": nil, "events": nil, "files": nil, "health": nil, "locks": nil,
+	"ls": nil, "space": nil, "stat": nil, "status": nil, "top": nil, "trace": nil,
+	"identities": {"list"}, "masters": {"list"}, "mirror": {"status"}, "policy": {"get"}, "quota": {"get"},
+	"sessions": {"list"}, "snapshot": {"list", "diff"}, "token": {"list"}, "trash": {"list"}, "volume": {"list", "info"},
+}
+
 func main() { cli.Main(rootCommand()) }
 
 func rootCommand() *cobra.Command {
@@ -56,6 +64,9 @@ distrifs down`,
 		root.AddGroup(&cobra.Group{ID: title, Title: title})
 		for _, c := range commands {
 			c.GroupID = title
+			if actions, ok := readOnly[c.Name()]; ok {
+				cli.MarkReadOnly(c, actions...)
+			}
 			if slices.Contains(reports, c.Name()) {
 				remote.DefaultToMount(c, master)
 			}

@@ -16,9 +16,10 @@ import (
 )
 
 const environmentHelp = `
-Every flag can also be set in the environment: --log-level is DISTRIFS_LOG_LEVEL.
-A --config file holds such variables, one NAME=VALUE per line. The command line overrides
-the environment, which overrides the file.
+A flag that is not marked "command line only" can also be set in the environment: --log-level
+is DISTRIFS_LOG_LEVEL. A --config file holds such variables, one NAME=VALUE per line. The
+command line overrides the environment, which overrides the file. With DISTRIFS_DRY_RUN=true
+in the environment, a command that could change something makes a dry run or fails.
 `
 
 func init() { cobra.EnableCommandSorting = false }
@@ -52,7 +53,10 @@ func Execute(ctx context.Context, root *cobra.Command, args []string, stdout io.
 	configure(root)
 	acceptSpellings(root)
 	root.SetOut(stdout)
-	root.PersistentPreRunE = func(c *cobra.Command, _ []string) error {
+	root.PersistentPreRunE = func(c *cobra.Command, operands []string) error {
+		if err := honorDryRun(c, operands, lookupEnv); err != nil {
+			return err
+		}
 		if err := setFromEnvironment(c.Flags(), lookupEnv); err != nil {
 			return err
 		}
@@ -76,7 +80,14 @@ func Execute(ctx context.Context, root *cobra.Command, args []string, stdout io.
 const checkAnnotation = "check"
 
 // MarkAsCheck makes a command's errors exit with 2, because its status 1 means a mere warning.
-func MarkAsCheck(c *cobra.Command) { c.Annotations = map[string]string{checkAnnotation: "yes"} }
+func MarkAsCheck(c *cobra.Command) { annotate(c, checkAnnotation, "yes") }
+
+func annotate(c *cobra.Command, key, value string) {
+	if c.Annotations == nil {
+		c.Annotations = map[string]string{}
+	}
+	c.Annotations[key] = value
+}
 
 type failedCheck struct{ error }
 
@@ -197,11 +208,13 @@ func CommandLineOnly(f *pflag.Flag) {
 		f.Annotations = map[string][]string{}
 	}
 	f.Annotations[commandLineAnnotation] = []string{"yes"}
+	f.Usage += " (command line only)"
 }
 
-// isSetting reports whether a flag may come from elsewhere than the command line.
+// isSetting reports whether a flag may come from elsewhere than the command line. For
+// --dry-run, see honorDryRun.
 func isSetting(f *pflag.Flag) bool {
-	return f.Name != "help" && f.Name != "version" && f.Annotations[commandLineAnnotation] == nil
+	return f.Name != "help" && f.Name != "version" && f.Name != dryRunFlag && f.Annotations[commandLineAnnotation] == nil
 }
 
 // setFromEnvironment sets each flag that the command line omitted from its variable, unless that

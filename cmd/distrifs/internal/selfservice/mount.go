@@ -108,7 +108,8 @@ func (m *Mount) relative(name string) (string, error) {
 	return rest, nil
 }
 
-func (m *Mount) local(name string) (string, error) {
+// Local returns the local path of a path in the cluster.
+func (m *Mount) Local(name string) (string, error) {
 	rest, err := m.relative(name)
 	return path.Join(m.top.Name(), rest), err
 }

@@ -36,7 +36,7 @@ func (m *Mount) inspectDirectory(ctx context.Context, op, name string, req *pb.I
 // Volume describes the volume that a directory or file is in. Unless limitedTo is nil, it has only
 // the accounts of that user and those groups, besides the volume's own.
 func (m *Mount) Volume(ctx context.Context, name string) (volume *pb.VolumeReply, limitedTo *pb.Caller, err error) {
-	if local, err := m.local(name); err == nil {
+	if local, err := m.Local(name); err == nil {
 		if info, err := os.Stat(local); err == nil && !info.IsDir() {
 			name = path.Dir(name)
 		}

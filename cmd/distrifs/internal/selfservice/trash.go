@@ -51,7 +51,7 @@ func (m *Mount) Lstat(ctx context.Context, name string) (inode uint64, isDir boo
 
 // List implements undelete.Tree.
 func (m *Mount) List(_ context.Context, dir string) (map[string]undelete.File, error) {
-	local, err := m.local(dir)
+	local, err := m.Local(dir)
 	if err != nil {
 		return nil, err
 	}
@@ -72,7 +72,7 @@ func (m *Mount) List(_ context.Context, dir string) (map[string]undelete.File, e
 
 // MkdirAll implements undelete.Tree.
 func (m *Mount) MkdirAll(_ context.Context, name string, mode uint32) error {
-	local, err := m.local(name)
+	local, err := m.Local(name)
 	if err != nil {
 		return err
 	}

@@ -105,7 +105,6 @@ distrifs snapshot restore :/projects before-upgrade`,
 	cli.CommandLineOnly(c.Flags().Lookup("users"))
 	yes := confirm.Flag(c.Flags())
 	c.Flags().BoolVar(&v.dryRun, "dry-run", false, "with restore: list what it would change and refuse, and change nothing")
-	cli.CommandLineOnly(c.Flags().Lookup("dry-run"))
 	var chosen action
 	c.Args = func(c *cobra.Command, args []string) (err error) {
 		if len(args) == 0 {
@@ -131,7 +130,8 @@ distrifs snapshot restore :/projects before-upgrade`,
 			use = remote.Inspect
 		}
 		var viaMount func(*selfservice.Mount, remote.Location) error
-		if chosen.name == "list" {
+		if chosen.name == "list" && !v.everywhere {
+			args[1] = remote.FromOutput(c, args[1])
 			viaMount = func(m *selfservice.Mount, at remote.Location) error {
 				v.mount, v.at = m, at
 				return chosen.run(ctx, v)

@@ -91,7 +91,6 @@ distrifs trash restore :/notes.txt --at 14:30 --to :/notes.old`,
 	}
 	yes := confirm.Flag(flags)
 	dryRun := flags.Bool("dry-run", false, "list what a restore would bring back and what it could not, and change nothing")
-	cli.CommandLineOnly(flags.Lookup("dry-run"))
 	var chosen action
 	c.Args = func(c *cobra.Command, args []string) (err error) {
 		if len(args) == 0 {
@@ -109,6 +108,9 @@ distrifs trash restore :/notes.txt --at 14:30 --to :/notes.old`,
 			chosen.use |= remote.Follow // the others act on a symlink itself, as rm does
 		}
 		paths := args[1:]
+		if chosen.forUsers {
+			paths[0] = remote.FromOutput(c, paths[0])
+		}
 		if flags.Changed("to") {
 			paths = append(paths, flags.Lookup("to").Value.String())
 		}
@@ -123,8 +125,8 @@ distrifs trash restore :/notes.txt --at 14:30 --to :/notes.old`,
 		return remote.WithConnections("trash", func(conns *remote.Connections) (err error) {
 			v.client, v.path, err = conns.Open(ctx, v.operands[0])
 			if err != nil && chosen.forUsers {
-				return volumepath.ThroughMount(ctx, verb, v.path, false, err, func(m *selfservice.Mount, at remote.Location) error {
-					if err := v.useMount(m, at); err != nil {
+				return volumepath.ThroughMount(ctx, verb, v.path, chosen.use, err, func(m *selfservice.Mount, at remote.Location) error {
+					if err := v.useMount(ctx, m, at); err != nil {
 						return err
 					}
 					return chosen.run(ctx, v)
@@ -190,10 +192,12 @@ func (v *invocation) parse(flags *pflag.FlagSet, now time.Time) (err error) {
 }
 
 // useMount makes the action run through a mount.
-func (v *invocation) useMount(m *selfservice.Mount, at remote.Location) (err error) {
-	if v.client, v.mount, v.path = nil, m, at; len(v.operands) == 1 {
+func (v *invocation) useMount(ctx context.Context, m *selfservice.Mount, at remote.Location) (err error) {
+	v.client, v.mount, v.path, v.operands[0] = nil, m, at, at
+	if len(v.operands) == 1 {
 		return nil
 	}
+	v.operands[1] = volumepath.Localize(ctx, v.operands[1], remote.Modify)
 	if to := v.operands[1]; !to.IsInMount() {
 		return cli.Usagef("--to %s: without credentials, it must be a writable path in the same mount", to)
 	}

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"strings"
 
 	"github.com/distrifs/distrifs/client"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/login"
@@ -29,21 +30,24 @@ func WithOrThroughMount(ctx context.Context, verb, path, master string, use remo
 		} else if viaMount == nil {
 			return err
 		}
-		return ThroughMount(ctx, verb, at, true, err, viaMount)
+		return ThroughMount(ctx, verb, at, use|remote.Follow, err, viaMount)
 	})
 }
 
 // ThroughMount calls fn with the mount that a location is in, after the command has failed to get
 // there itself. It returns that failure if the mount is no remedy: the cluster is down, or the user
 // has named credentials that do not work.
-func ThroughMount(ctx context.Context, verb string, at remote.Location, follow bool, failure error,
+func ThroughMount(ctx context.Context, verb string, at remote.Location, use remote.Use, failure error,
 	fn func(*selfservice.Mount, remote.Location) error) error {
 	named, kind := login.From(ctx).Dir, proto.KindOf(failure)
-	if !at.IsInMount() || ctx.Err() != nil || kind == proto.Unavailable || kind == proto.Timeout ||
+	if ctx.Err() != nil || kind == proto.Unavailable || kind == proto.Timeout ||
 		named != "" && named != auth.None && !errors.Is(failure, fs.ErrPermission) {
 		return failure
 	}
-	m, path, err := selfservice.Open(ctx, at.Text, follow)
+	if at = Localize(ctx, at, use); !at.IsInMount() {
+		return failure
+	}
+	m, path, err := selfservice.Open(ctx, at.Text, use&remote.Follow != 0)
 	if errors.Is(err, selfservice.ErrOldMount) {
 		return fmt.Errorf("%w; %v", failure, err)
 	}
@@ -52,4 +56,29 @@ func ThroughMount(ctx context.Context, verb string, at remote.Location, follow b
 		err = fn(m, at)
 	}
 	return ExplainOldMaster(verb+" without credentials", at, err)
+}
+
+// Localize returns a remote location as a path in a mount that shows it, or else unchanged. It asks
+// the mounts, because only the master knows where an export or a bind mount begins.
+func Localize(ctx context.Context, at remote.Location, use remote.Use) remote.Location {
+	if strings.Contains(at.Path+"/", "/../") { // it could leave the mount
+		return at
+	}
+	for _, dir := range remote.MountsOf(at) {
+		m, _, err := selfservice.Open(ctx, dir, true)
+		if err != nil {
+			continue
+		}
+		name, err := m.Local(at.Path)
+		if errors.Join(err, m.Close()) != nil {
+			continue
+		}
+		if at.IsDir || strings.HasSuffix(at.Path, "/.") {
+			name += "/"
+		}
+		if local, _ := remote.InMount(remote.Parse(name, ""), use); local.IsInMount() && local.SharesMaster(at) {
+			return local
+		}
+	}
+	return at
 }

@@ -1,0 +1,74 @@
+package remote
+
+import (
+	"os"
+	"path"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/distrifs/distrifs/internal/mounts"
+)
+
+// FromOutput turns a path in the cluster, as commands print it, into a remote path. It leaves alone
+// what exists locally or is inside a mount. Without --master, the cluster is that of the working
+// directory, or the only one that is mounted. A mistyped local path looks the same, so a command
+// that can destroy something must not use this.
+func FromOutput(c *cobra.Command, text string) string {
+	name := text
+	if unquoted, err := strconv.Unquote(text); err == nil { // see output.Printable
+		name = unquoted
+	}
+	if _, err := os.Lstat(name); err == nil || !path.IsAbs(name) {
+		return text
+	}
+	if _, ok := InMount(Location{Text: name}, Inspect); ok {
+		return name
+	}
+	if c.Flags().Changed("master") {
+		return ":" + name
+	}
+	all := mountedDirectories()
+	isOther := func(l Location) bool { return !l.SharesMaster(all[0]) }
+	if len(all) == 0 || all[0].Text != "." && slices.ContainsFunc(all, isOther) {
+		return ":" + name
+	}
+	return all[0].Master + ":" + name
+}
+
+// MountsOf returns a directory in each mount of a remote path's cluster, the working directory
+// first. For a local path it returns none.
+func MountsOf(l Location) (dirs []string) {
+	if l.anchor != nil {
+		return nil
+	}
+	for _, dir := range mountedDirectories() {
+		if dir.SharesMaster(l) {
+			dirs = append(dirs, dir.Text)
+		}
+	}
+	return dirs
+}
+
+// SharesMaster reports whether two locations have the address of a master in common.
+func (l Location) SharesMaster(other Location) bool {
+	masters := strings.Split(other.Master, ",")
+	return slices.ContainsFunc(strings.Split(l.Master, ","), func(m string) bool { return slices.Contains(masters, m) })
+}
+
+// mountedDirectories returns the working directory if it is in a mount, and then the mountpoints. It
+// does not touch those, because the mount of another cluster may hang.
+func mountedDirectories() (dirs []Location) {
+	if l, ok := InMount(Location{Text: "."}, Inspect); ok {
+		dirs = append(dirs, l)
+	}
+	table, _ := mounts.Read() // without it, no path is in a mount
+	for _, m := range table {
+		if m.Type == "fuse.distrifs" {
+			dirs = append(dirs, Location{Text: m.Path, Master: Parse(m.Source+":/", "").Master})
+		}
+	}
+	return dirs
+}
