@@ -56,4 +56,13 @@ func TestUsersHelpThemselvesThroughAMount(t *testing.T) {
 		t.Fatal(out, err)
 	}
 	sh(`cd team; ann distrifs trash restore g --to d/g; test $(cat d/g) = 1`)
+
+	// The paths that a listing prints lead back through the mount.
+	sh(`
+		ann rm -r team/d; says " /private/home/team/d/f" ann distrifs trash list .
+		says "would restore" ann distrifs trash restore /private/home/team/d/ --dry-run
+		ann distrifs trash restore /private/home/team/d/f; test -e team/d/f
+		says "3.0 MiB" ann distrifs quota get /private/home
+		fails "not a remote path" distrifs trash purge /private/home
+		(cd /; ann distrifs --master ` + s.MasterList() + ` trash restore :/private/home/team/d/g --to :/private/home/h); test -e h`)
 }
