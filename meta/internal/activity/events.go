@@ -80,8 +80,10 @@ func HideUsersPaths(events []*pb.Event) {
 	for _, e := range events {
 		switch e.Message {
 		case actionMessages[User].done, actionMessages[User].failed, actionMessages[Client].done, actionMessages[Client].failed,
-			event.ShortFiles, event.PolicyDone:
-			e.Detail = "'distrifs events' shows the details to an administrator"
+			event.ShortFiles, event.PolicyDone, event.Refused:
+			if e.HasPaths {
+				e.Detail = "'distrifs events' shows the details to an administrator"
+			}
 		}
 	}
 }

@@ -10,10 +10,13 @@ import (
 // The headlines of an operator's action, and of a refusal.
 const (
 	ActionDone = "operator action"
-	// ShortFiles and PolicyDone name a path that may be a user's.
+	Refused    = "access refused"
+)
+
+// The headlines of events whose path may be a user's.
+const (
 	ShortFiles = "snapshot has short files"
 	PolicyDone = "policy applied to a tree"
-	Refused    = "access refused"
 )
 
 // Wording says how a log line reads as an event.
