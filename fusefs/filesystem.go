@@ -28,6 +28,7 @@ type fileSystem struct {
 
 	backend    *authz.Authorizer
 	root       proto.InodeID // node 1
+	device     string        // such as "0:57"
 	threads    threads
 	now        func() time.Time
 	log        *slog.Logger

@@ -168,6 +168,7 @@ func (s *Server) adopt(offered transport.Features, opts *Options) {
 		WeakExpiry:     s.quirks.WeakExpiry,
 		FragileCounts:  s.quirks.FragileCounts,
 	})
+	s.fs.device = s.device
 	if opts.idmapped && offered.Has(fuse.CAP_ALLOW_IDMAP) {
 		s.fs.backend.Identify(procfs.NewIdentifier(s.device, s.fs.now))
 	}

@@ -1,8 +1,14 @@
 package fusefs
 
 import (
+	"cmp"
+	"context"
+	"strings"
+
 	"github.com/hanwen/go-fuse/v2/fuse"
 
+	"github.com/distrifs/distrifs/fusefs/internal/backend"
+	"github.com/distrifs/distrifs/fusefs/internal/procfs"
 	"github.com/distrifs/distrifs/internal/relay"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
@@ -25,9 +31,58 @@ func (s *fileSystem) relayFrame(cancel <-chan struct{}, in *fuse.IoctlIn, frame,
 			return nil, proto.E(proto.NotPermitted, "", "",
 				"the mount cannot tell the rights of this process, which is outside its PID namespace, under an unknown ID mapping, or root without capabilities; use credentials")
 		}
+		if items := cmp.Or(req.GetUntrash(), req.GetPreviewUntrash()).GetItems(); len(items) > 0 {
+			if err := s.checkWritable(ctx, in.Pid, s.inode(in.NodeId), items); err != nil {
+				return nil, err
+			}
+		}
 		if req.GetUntrash() != nil {
 			defer s.changes.Add(1)
 		}
 		return s.backend.Relay(ctx, cred, s.inode(in.NodeId), req)
 	}))
+}
+
+// checkWritable refuses a restore that leads from top through a directory that is mounted read-only
+// for a thread. The permit vouches only for top itself.
+func (s *fileSystem) checkWritable(ctx context.Context, thread uint32, top proto.InodeID, items []*pb.UntrashItem) error {
+	paths, err := procfs.ReadOnlyPaths(thread, s.device)
+	if err != nil || len(paths) == 0 {
+		return err
+	}
+	readOnly := map[proto.InodeID]bool{}
+	for _, path := range paths {
+		dir, err := s.walk(ctx, s.root, path[1:])
+		if err != nil {
+			return err
+		}
+		readOnly[dir] = true
+	}
+	seen := map[proto.InodeID]bool{0: true, top: true, s.root: true}
+	for _, item := range items {
+		for dir := proto.InodeID(item.Parent); !seen[dir]; {
+			if readOnly[dir] {
+				return proto.E(proto.ReadOnly, "", "", "a directory in it is mounted read-only; restore the other names one by one")
+			}
+			seen[dir] = true
+			if dir, err = s.walk(ctx, dir, ".."); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// walk returns the inode at a relative path, or 0 if there is none.
+func (s *fileSystem) walk(ctx context.Context, at proto.InodeID, path string) (proto.InodeID, error) {
+	for name := range strings.SplitSeq(path, "/") {
+		attr, err := s.backend.Find(ctx, backend.Privileged, at, name)
+		if kind := proto.KindOf(err); kind == proto.NotFound || kind == proto.Stale {
+			return 0, nil
+		} else if err != nil {
+			return 0, err
+		}
+		at = attr.Inode
+	}
+	return at, nil
 }

@@ -45,6 +45,8 @@ func TestUsersHelpThemselvesThroughAMount(t *testing.T) {
 		fails "not in the trash" ann distrifs trash restore absent; fails "permission denied" ann distrifs trash list $WHOLE/private/home
 		says "would restore 303 names" ann distrifs trash restore team/d --dry-run; test ! -e team/d
 		export -f user ann; fails read-only unshare -m bash -c 'mount -o remount,bind,ro . && ann distrifs trash restore team/d'
+		fails "mounted read-only" unshare -m bash -c 'mount -o bind,ro team team && ann distrifs trash restore . --yes'
+		mkdir aside; says "would restore" unshare -m bash -c 'mount -o bind,ro aside aside && ann distrifs trash restore team/d --dry-run'
 		says "restored 303 names" ann distrifs trash restore team/d; test "$(describe team/d)" = "$before"
 		mkdir roots; fails "permission denied" ann distrifs trash restore team/g --to roots/g
 		test $(grep UntrashBelow $WHOLE/../master/audit.log | grep -c '"path":"/private/home/team/d"') = 1
