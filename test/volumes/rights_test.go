@@ -19,7 +19,7 @@ import (
 
 // callerFunctions run a command without credentials. The user mapped is root in another mount.
 const callerFunctions = `
-	user() { setpriv --reuid $1 --regid $1 --groups $2 env -i PATH=$PATH DISTRIFS_CREDENTIALS=none "${@:3}"; }
+	user() { setpriv --reuid $1 --regid $1 --groups $2 env -i PATH=$PATH TOP=$TOP DISTRIFS_CREDENTIALS=none "${@:3}"; }
 	root() { user 0 0 "$@"; }; ann() { user 1001 50 "$@"; }; bob() { user 1002 60 "$@"; }; mapped() { user 1003 70 "$@"; }
 	can() { if $1 bash -ec "$2" >/dev/null 2>&1; then echo true; else echo false; fi; }
 `

@@ -61,7 +61,7 @@ func TestUsersHelpThemselvesThroughAMount(t *testing.T) {
 
 	// The paths that a listing prints lead back through the mount.
 	sh(`
-		ann rm -r team/d; says " /private/home/team/d/f" ann distrifs trash list .
+		rm -r team/d; says " /private/home/team/d/f" ann distrifs trash list .
 		says "would restore" ann distrifs trash restore /private/home/team/d/ --dry-run
 		ann distrifs trash restore /private/home/team/d/f; test -e team/d/f
 		says "3.0 MiB" ann distrifs quota get /private/home
