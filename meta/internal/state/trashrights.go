@@ -5,19 +5,19 @@ import (
 	"github.com/distrifs/distrifs/proto"
 )
 
-// AdmitUntrash is CheckUntrash, and also refuses a restore that would give its caller more than its
+// Admit is CheckUntrash, and also refuses a restore that would give its caller more than its
 // own system calls could. Only the leader checks that, so it holds at every feature level, and logs
 // replay as they were written. The reason may be empty.
-func (s *State) AdmitUntrash(c *Untrash) (kind proto.Kind, reason string) {
+func (c *Untrash) Admit(s *State) (kind proto.Kind, reason string) {
 	entry, _, kind := c.check(&s.tables)
 	if kind != proto.OK {
 		return kind, ""
 	}
 	r, cred := s.trash.record(entry), &c.Cred
 	switch {
-	case s.grantsPrivilege(r.slot, cred):
+	case grantsPrivilege(&s.tables, r.slot, cred):
 		return proto.NotPermitted, "it is a device or a privileged program that you could not create; ask root"
-	case !s.mayMoveOut(&r, cred):
+	case !mayMoveOut(&s.tables, &r, cred):
 		return proto.Access, "you may not move it out of the directory that it was in; ask root"
 	case s.nlink(r.slot) > 0 && r.uid != cred.UID && !cred.Owns(s.perms(r.slot)) && !s.may(r.slot, cred, posix.Read|posix.Write):
 		// As with fs.protected_hardlinks. The file's other names may be out of the caller's reach.
@@ -28,7 +28,7 @@ func (s *State) AdmitUntrash(c *Untrash) (kind proto.Kind, reason string) {
 
 // grantsPrivilege reports whether an inode gives access to a device, an ID or capabilities that the
 // caller could not give to a file of its own.
-func (t *tables) grantsPrivilege(slot uint32, cred *Cred) bool {
+func grantsPrivilege(t *tables, slot uint32, cred *Cred) bool {
 	if cred.Has(proto.PrivilegeOwner) {
 		return false
 	}
@@ -47,7 +47,7 @@ func (t *tables) grantsPrivilege(slot uint32, cred *Cred) bool {
 
 // mayMoveOut checks the permissions that a rename needs at its source. The directory's owner could
 // give itself those.
-func (t *tables) mayMoveOut(r *trashRecord, cred *Cred) bool {
+func mayMoveOut(t *tables, r *trashRecord, cred *Cred) bool {
 	dir, ok := t.trash.inodeOrKept(r.parent)
 	return !ok || cred.Owns(t.perms(dir)) ||
 		t.may(dir, cred, posix.Write|posix.Exec) && cred.StickyAllows(t.perms(dir), t.perms(r.slot))

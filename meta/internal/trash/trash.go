@@ -275,7 +275,7 @@ func (s *Service) untrashOne(ctx context.Context, caller *session.Call, item *pb
 			return proto.NotFound
 		}
 		r.Cover(c.Entry.Inode)
-		refusal, reason = st.AdmitUntrash(c)
+		refusal, reason = c.Admit(st)
 		return refusal
 	})
 	if reason != "" && proto.KindOf(err) == refusal {
