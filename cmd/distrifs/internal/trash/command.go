@@ -126,7 +126,7 @@ distrifs trash restore :/notes.txt --at 14:30 --to :/notes.old`,
 			v.client, v.path, err = conns.Open(ctx, v.operands[0])
 			if err != nil && chosen.forUsers {
 				return volumepath.ThroughMount(ctx, verb, v.path, chosen.use, err, func(m *selfservice.Mount, at remote.Location) error {
-					if err := v.useMount(ctx, m, at); err != nil {
+					if err := v.useMount(m, at); err != nil {
 						return err
 					}
 					return chosen.run(ctx, v)
@@ -192,12 +192,12 @@ func (v *invocation) parse(flags *pflag.FlagSet, now time.Time) (err error) {
 }
 
 // useMount makes the action run through a mount.
-func (v *invocation) useMount(ctx context.Context, m *selfservice.Mount, at remote.Location) (err error) {
+func (v *invocation) useMount(m *selfservice.Mount, at remote.Location) (err error) {
 	v.client, v.mount, v.path, v.operands[0] = nil, m, at, at
 	if len(v.operands) == 1 {
 		return nil
 	}
-	v.operands[1] = volumepath.Localize(ctx, v.operands[1], remote.Modify)
+	v.operands[1] = volumepath.Localize(m, v.operands[1], remote.Modify)
 	if to := v.operands[1]; !to.IsInMount() {
 		return cli.Usagef("--to %s: without credentials, it must be a writable path in the same mount", to)
 	}

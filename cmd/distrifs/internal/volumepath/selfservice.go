@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"os"
 	"strings"
 
 	"github.com/distrifs/distrifs/client"
@@ -44,7 +45,7 @@ func ThroughMount(ctx context.Context, verb string, at remote.Location, use remo
 		named != "" && named != auth.None && !errors.Is(failure, fs.ErrPermission) {
 		return failure
 	}
-	if at = Localize(ctx, at, use); !at.IsInMount() {
+	if at = findInMounts(ctx, at, use); !at.IsInMount() {
 		return failure
 	}
 	m, path, err := selfservice.Open(ctx, at.Text, use&remote.Follow != 0)
@@ -58,27 +59,38 @@ func ThroughMount(ctx context.Context, verb string, at remote.Location, use remo
 	return ExplainOldMaster(verb+" without credentials", at, err)
 }
 
-// Localize returns a remote location as a path in a mount that shows it, or else unchanged. It asks
-// the mounts, because only the master knows where an export or a bind mount begins.
-func Localize(ctx context.Context, at remote.Location, use remote.Use) remote.Location {
-	if strings.Contains(at.Path+"/", "/../") { // it could leave the mount
-		return at
-	}
+// findInMounts is Localize with any mount. It asks them, because only the master knows where an
+// export or a bind mount begins.
+func findInMounts(ctx context.Context, at remote.Location, use remote.Use) remote.Location {
 	for _, dir := range remote.MountsOf(at) {
 		m, _, err := selfservice.Open(ctx, dir, true)
 		if err != nil {
 			continue
 		}
-		name, err := m.Local(at.Path)
-		if errors.Join(err, m.Close()) != nil {
-			continue
+		at = Localize(m, at, use)
+		m.Close()
+		if at.IsInMount() {
+			break
 		}
-		if at.IsDir || strings.HasSuffix(at.Path, "/.") {
-			name += "/"
-		}
-		if local, _ := remote.InMount(remote.Parse(name, ""), use); local.IsInMount() && local.SharesMaster(at) {
-			return local
-		}
+	}
+	return at
+}
+
+// Localize returns a remote location as a path in a mount, or unchanged if the user cannot use it
+// there.
+func Localize(m *selfservice.Mount, at remote.Location, use remote.Use) remote.Location {
+	name, err := m.Local(at.Path)
+	if err != nil || at.IsInMount() || strings.Contains(at.Path+"/", "/../") { // Local has cleaned it
+		return at
+	}
+	if at.IsDir || strings.HasSuffix(at.Path, "/.") {
+		name += "/"
+	}
+	if _, err := os.Lstat(name); errors.Is(err, fs.ErrPermission) {
+		return at
+	}
+	if local, _ := remote.InMount(remote.Parse(name, ""), use); local.IsInMount() && local.SharesMaster(at) {
+		return local
 	}
 	return at
 }
