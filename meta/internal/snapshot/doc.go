@@ -20,7 +20,7 @@
 //   - Schedules delete only the snapshots that bear their own interval.
 //   - A rule's intervals neither overlap nor leave gaps, whatever its zone's clocks do.
 //   - A snapshot that a mirror needs is not deleted. While a round changes a target, only the holder
-//     of its lock takes snapshots there (holds.go).
+//     of its lock takes snapshots there, and nobody of a volume around it (holds.go).
 //
 // A volume's lock, which a restore holds, is logged by steps 1 to 3 too (lock.go).
 //

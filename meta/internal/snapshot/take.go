@@ -142,7 +142,7 @@ func (s *Service) checkNames(wanted []state.CreateSnapshot) (taken []*state.Snap
 			case exists:
 				err = explain(proto.Exists, c)
 			case c.Rule != state.MirrorRule && st.MidRound(c.Volume):
-				err = proto.E(proto.Busy, "", "", "a round of its mirror is unfinished")
+				err = proto.E(proto.Busy, "", "", "a round of a mirror into it is unfinished")
 			case len(st.SnapshotsOf(c.Volume)) >= state.MaxVolumeSnapshots || len(st.Snapshots()) >= state.MaxSnapshots:
 				err = explain(proto.NoSpace, c)
 			}
@@ -211,6 +211,9 @@ func (s *Service) create(wanted []state.CreateSnapshot) ([]proto.SnapshotID, err
 	var group errgroup.Group
 	for i, c := range wanted {
 		group.Go(func() error {
+			if c.Rule != state.MirrorRule && s.midRound(c.Volume) {
+				return explain(proto.Busy, c)
+			}
 			c.Now = now
 			result, err := s.cfg.Store.Propose(&c)
 			if ids[i] = result.Snapshot; result.Kind != proto.OK {

@@ -233,10 +233,13 @@ func (t *mirrorTable) targetAround(volume uint32) *Mirror {
 	return nil
 }
 
-// MidRound reports whether a volume is in a target whose live tree may equal no snapshot.
-func (s *State) MidRound(volume uint32) bool {
-	target := s.TargetAround(volume)
-	return target != nil && target.Round != ""
+// MidRound reports whether a volume is in or around a target whose live tree may equal no snapshot.
+func (s *State) MidRound(volume uint32) bool { return s.mirrors.midRound(volume, true) }
+
+func (t *mirrorTable) midRound(volume uint32, orAround bool) bool {
+	return slices.ContainsFunc(t.targets, func(m Mirror) bool {
+		return m.Round != "" && (t.volumes.encloses(m.Volume, volume) || orAround && t.volumes.encloses(volume, m.Volume))
+	})
 }
 
 // HolderOf returns a record that keeps a snapshot from being deleted, or nil.

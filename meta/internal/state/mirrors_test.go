@@ -106,3 +106,12 @@ func TestTargetStaysReadOnlyUntilItIsPromoted(t *testing.T) {
 	}
 	f.want(proto.Busy, &DeleteSnapshot{ID: 1})
 }
+
+func TestNoSnapshotAroundATargetDuringARound(t *testing.T) {
+	f := withMirrors(t)
+	f.ok(&CreateSnapshot{Name: "in an old log"})
+	f.ok(&RaiseFeatureLevel{Level: proto.FeatureLevel16})
+	f.want(proto.Busy, &CreateSnapshot{Name: "around"})
+	_, beside := f.volumeAt(top, "beside")
+	f.ok(&CreateSnapshot{Volume: beside, Name: "beside"})
+}

@@ -113,6 +113,7 @@ func (c *CreateSnapshot) valid() bool {
 // CreateSnapshot logs a pending snapshot of a volume as it is now, and answers with
 // Result.Snapshot. Exists: the name belongs to Result.Snapshot. NotFound: the volume is gone.
 // NoSpace: a limit is reached. Busy: see shortFiles, and MidRound unless Rule is MirrorRule.
+// Below feature level 16, only the leader checks for a target inside the volume.
 type CreateSnapshot struct {
 	Volume uint32
 	Name   string
@@ -145,7 +146,7 @@ func (c *CreateSnapshot) apply(s *State) Result {
 	case len(table.list) >= MaxSnapshots, len(table.preserving[c.Volume]) >= MaxVolumeSnapshots,
 		last == math.MaxUint32, !(capacity{&s.tables}).roomWith(true, 0):
 		return Result{Kind: proto.NoSpace}
-	case !lengthsKnown, c.Rule != MirrorRule && s.MidRound(c.Volume):
+	case !lengthsKnown, c.Rule != MirrorRule && s.mirrors.midRound(c.Volume, s.level >= proto.FeatureLevel16):
 		return Result{Kind: proto.Busy}
 	}
 	table.last, table.list = last+1, slices.Clip(table.list)
