@@ -56,6 +56,7 @@ func (t *term) checkDissolution(r *request, v state.Volume, dryRun bool) (*pb.Di
 	}
 	reply := &pb.DissolveVolumeReply{WasVolume: true}
 	var obstacle state.Obstacle
+	var hasHeirs bool
 	t.store.Read(func(st *state.State) {
 		for range st.QuotasOf(v.ID) {
 			reply.Quotas++
@@ -63,7 +64,11 @@ func (t *term) checkDissolution(r *request, v state.Volume, dryRun bool) (*pb.Di
 		own, _ := st.TrashSetting(v.ID)
 		around, _ := st.TrashSetting(v.Parent)
 		obstacle, reply.Schedules, reply.Trash = st.Indissoluble(v.ID), uint32(len(st.SchedulesOf(v.ID))), own != around
+		hasHeirs = len(state.TrashOf(st).Heirs(v.ID)) > 0
 	})
+	if reply.Trash && hasHeirs && t.store.FeatureLevel() < proto.FeatureLevel16 {
+		return nil, r.Fail(proto.NotPermitted, "volumes in it follow its trash setting; give them their own with 'distrifs trash set', or finish the upgrade")
+	}
 	switch obstacle {
 	case state.NoObstacle:
 		return reply, nil

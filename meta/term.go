@@ -239,6 +239,10 @@ func (t *term) applied(st *state.State, c state.Command, before []state.Chunk, r
 	if effects.ChangesQuotas {
 		t.quotas.QuotasChanged(st, effects.QuotaVolume, r.Raised)
 	}
+	if r.Ended {
+		path, uid := state.RemovedBy(st, c)
+		event.SettingsEnded(t.sessionService.cfg.Logger, path, uid)
+	}
 	if effects.SplitsVolume {
 		t.quotas.VolumeSplit(st, r.Attr.Volume)
 	}

@@ -5,6 +5,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/distrifs/distrifs/meta/internal/state"
+	"github.com/distrifs/distrifs/meta/internal/store/storetest"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
@@ -78,5 +80,22 @@ func TestFlagsKeepWritersOut(t *testing.T) {
 		e.expect(older, "Open", &pb.OpenRequest{Inode: ino, Flags: syscall.O_WRONLY}, proto.NotPermitted)
 		set(0)
 		e.expect(older, "Acquire", acquire, proto.OK)
+	})
+}
+
+func TestTrashedDataIsEncodedWhenIdle(t *testing.T) {
+	inArchive(t, 6, Config{}, func(a archive) {
+		policy := fourPlusTwo
+		policy.After = time.Minute
+		f := a.written("f", policy)
+		a.close(f)
+		storetest.Apply(a.t, a.master.store, &state.SetTrash{TrashSetting: state.TrashSetting{Keep: time.Hour}})
+		must[*pb.UnlinkReply](a.t)(a.one.api().Unlink(a.t.Context(), &pb.UnlinkRequest{Caller: a.one.changes(), Parent: 1, Name: []byte("f")}))
+		for _, want := range []bool{false, true} {
+			time.Sleep(50 * time.Second)
+			if c, _ := a.master.store.Chunk(proto.ChunkID(f.Chunk.Chunk)); c.Coded() != want {
+				a.t.Errorf("coded: %v, want %v", c.Coded(), want)
+			}
+		}
 	})
 }

@@ -227,6 +227,16 @@ func (r *Registry) Cramped(rule Rule, chunk proto.ChunkID, holders []proto.NodeI
 	return list
 }
 
+// ReserveUsed returns how many bytes a chunkserver must free before background copies get any.
+func (r *Registry) ReserveUsed(id proto.NodeID) uint64 {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if n := r.nodes[id]; n != nil {
+		return uint64(max(0, -r.spare(n).bytes))
+	}
+	return 0
+}
+
 // spareBytes is the size below which a new replica leaves the reserve alone. It needs mu.
 func (r *Registry) spareBytes(n *node) uint64 {
 	if a := r.spare(n); a.holds(1) {

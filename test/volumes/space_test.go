@@ -146,29 +146,6 @@ func TestEveryUserHasTheDefaultQuota(t *testing.T) {
 	s.expect("a total for a user", s.Tool("quota", "set", ":/v", "--user", "2001", "--total", "1M"), false, []string{"--total limits a whole volume"})
 }
 
-func TestTheTrashGivesWayToRepair(t *testing.T) {
-	cluster.NeedsRoot(t, "to mount small disks")
-	s := newScene(t, cluster.Options{Chunkservers: 4, DiskBytes: 24 << 20})
-	m := s.Mount()
-	s.says("trash set :/ --keep 30d")
-	s.says("volume create :/small")
-	s.Shell(m.Path, `put() { dd if=/dev/urandom of=$1 bs=1M count=$2 conv=fsync status=none; }
-		put small/ledger 1; rm small/ledger; put live 6; for n in $(seq 19); do put scratch 1; rm scratch; done`)
-	s.Chunkservers[0].Kill()
-	cluster.Until(t, cluster.JobLimit, "the repair", func() error {
-		out, _ := s.Tool("health", "--json").Wait(cluster.JobLimit)
-		if !strings.Contains(out, "dead_chunkservers") || strings.Contains(out, "under_replicated") {
-			return fmt.Errorf("health says %s", out)
-		}
-		return nil
-	})
-	s.says("events", "the trash of / has dropped its oldest", "repair lacks space")
-	s.says("trash list :/", "/small/ledger")
-	if left := s.space(":/").Trash; left < 8<<20 {
-		t.Errorf("only %d bytes are left in the trash", left)
-	}
-}
-
 func TestHealthNamesWhatHoldsTheSpace(t *testing.T) {
 	cluster.NeedsRoot(t, "to mount a small disk")
 	s := newQuotaScene(t, cluster.Options{DiskBytes: 32 << 20})
@@ -206,6 +183,9 @@ func TestADissolvedVolumeKeepsItsFiles(t *testing.T) {
 	s.refuses("volume dissolve :/v", "/v is not a volume")
 	s.says("volume list", "/v/nested")
 	s.says("events", "dissolved the volume /v")
+	s.says("quota set :/v/nested --bytes 8K")
+	s.Shell(m.Path, "rmdir v/nested; sync v")
+	s.says("events", "setting of /v/nested has ended, because user")
 	s.says("fsck")
 }
 

@@ -70,10 +70,12 @@ func (m *Manager) seal(ctx context.Context, c state.Chunk) (state.Chunk, error) 
 	revoking, cancel := context.WithTimeout(ctx, revokeTimeout)
 	defer cancel()
 	release, err := m.cfg.Revoke(revoking, "seal a chunk of", c.Inode)
-	if err != nil {
+	revoked := err == nil
+	if revoked {
+		defer release()
+	} else if proto.KindOf(err) != proto.Stale {
 		return c, err
 	}
-	defer release()
 	unlock, ok := m.cfg.Locks.TryLock(c.ID) // clients wait for the claim
 	if !ok {
 		return c, errChanged
@@ -82,7 +84,8 @@ func (m *Manager) seal(ctx context.Context, c state.Chunk) (state.Chunk, error) 
 	var now state.Chunk
 	stillDue := func() (err error) {
 		m.cfg.Store.Read(func(st *state.State) {
-			if now, _ = st.Chunk(c.ID); now.Policy != c.Policy || !st.WantsShards(now) || !m.isIdle(st, now) {
+			_, trashed := state.TrashOf(st).Kept(c.Inode) // then nobody has a lease
+			if now, _ = st.Chunk(c.ID); !revoked && !trashed || now.Policy != c.Policy || !st.WantsShards(now) || !m.isIdle(st, now) {
 				err = errChanged
 			}
 		})

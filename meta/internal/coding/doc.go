@@ -36,6 +36,7 @@
 //
 //   - The file's leases are revoked for the seal. The holder first commits its writes and the length
 //     of a file under construction, and the chunk is sealed only if it is still idle after that.
+//     A file in the trash has no leases, and must still be there when the version has been raised.
 //   - A client whose session has expired commits later. Commit and Reclaim accept a shared chunk
 //     that the file still has, and no other client has replaced it unless the file has changed.
 //   - A session without leases cannot be made to commit, so a file that one has open for writing is

@@ -62,12 +62,13 @@ func (t *idleTimes) sweep() {
 	}
 }
 
-// isIdle is IsIdle for a chunk that wants shards. Its file must have a name, and no writer that
-// cannot be made to commit.
+// isIdle is IsIdle for a chunk that wants shards. Its file must have a name or be in the trash,
+// and no writer that cannot be made to commit.
 func (m *Manager) isIdle(st *state.State, c state.Chunk) bool {
 	if c.References == 0 {
 		attr, _ := st.Attr(c.Inode)
-		if _, unleased := m.cfg.Sessions.Writers(c.Inode); unleased || attr.Nlink == 0 {
+		_, trashed := state.TrashOf(st).Kept(c.Inode)
+		if _, unleased := m.cfg.Sessions.Writers(c.Inode); unleased || attr.Nlink == 0 && !trashed {
 			return false
 		}
 	}
@@ -82,6 +83,9 @@ func (m *Manager) IsIdle(st *state.State, c state.Chunk) bool {
 		return c.Sealed || m.idle.observe(c.ID, now) >= required
 	}
 	attr, _ := st.Attr(c.Inode)
+	if ctime, trashed := state.TrashOf(st).Kept(c.Inode); trashed {
+		attr.Ctime = ctime
+	}
 	if open, _ := m.cfg.Sessions.Writers(c.Inode); open {
 		required = max(required, m.cfg.OpenIdle)
 	}

@@ -1,7 +1,6 @@
 package event
 
 import (
-	"cmp"
 	"context"
 	"log/slog"
 	"time"
@@ -90,7 +89,18 @@ func BackgroundWorkPaused(log *slog.Logger, what string) {
 // TrashGaveWay logs that files have left the trash of a volume before their time.
 func TrashGaveWay(log *slog.Logger, path string, bytes uint64, why string) {
 	log.WarnContext(Recurs("the trash of {path} has dropped its oldest {size}"),
-		"trash gave way", "path", cmp.Or(path, "/"), "size", humanize.IBytes(bytes), "why", why)
+		"trash gave way", "path", path, "size", humanize.IBytes(bytes), "why", why)
+}
+
+// SettingsEnded logs that the root of a volume with settings was removed. That is a warning unless
+// root did it.
+func SettingsEnded(log *slog.Logger, path string, uid uint32) {
+	level := slog.LevelWarn
+	if uid == 0 {
+		level = slog.LevelInfo
+	}
+	log.Log(Says("any quota, snapshot schedule and trash setting of {path} has ended, because user {uid} removed the directory"), level,
+		"settings of a volume ended", "path", path, "uid", uid)
 }
 
 // PolicyApplied logs that a whole tree has a new storage policy.

@@ -62,12 +62,13 @@ type Collector struct {
 
 	measured measurement
 	yielding yielding
+	forQuota chan struct{} // held while the trash gives way to a total
 	reapNow  chan struct{}
 }
 
 // New returns a Collector that deletes nothing until Run is called.
 func New(cfg Config) *Collector {
-	return &Collector{cfg: cfg, queue: newDeleteQueue(), reapNow: make(chan struct{}, 1)}
+	return &Collector{cfg: cfg, queue: newDeleteQueue(), forQuota: make(chan struct{}, 1), reapNow: make(chan struct{}, 1)}
 }
 
 // AwaitsOrphans delivers a value when a request is waiting for the Reaper.

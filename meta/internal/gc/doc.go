@@ -15,7 +15,8 @@
 //     reclaim it, and no absent session may hold it.
 //   - No round of the Reaper overlaps the restore of one of its orphans from the trash (spare.go).
 //   - The trash loses entries only when they are due, or to a request or repair that lacks space
-//     or quota (trash.go).
+//     or quota and for which it can free enough. Each early deletion is an event (trash.go).
+//   - An orphan that the trash will keep is not reaped while its first chunk is only announced.
 //
 // # Locks and blocking
 //

@@ -112,7 +112,8 @@ func (r *Reaper) reapRound(previous map[proto.InodeID]time.Time) map[proto.Inode
 		r.visited.Add(uint64(len(batch)))
 		r.Store.Read(func(st *state.State) {
 			for _, ino := range batch {
-				if state.TransientsOf(st).IsOrphan(ino) && spared[ino] == 0 && !keptForAbsent(r.Sessions, st, ino) && !r.Sessions.IsOpen(ino) && !r.Tombstones.RetainsReserved(st, ino) {
+				if state.TransientsOf(st).IsOrphan(ino) && spared[ino] == 0 && !keptForAbsent(r.Sessions, st, ino) && !r.Sessions.IsOpen(ino) && !r.Tombstones.RetainsReserved(st, ino) &&
+					!state.TrashOf(st).AwaitsData(ino) {
 					orphans = append(orphans, ino)
 				}
 			}
@@ -131,7 +132,9 @@ func (r *Reaper) reapRound(previous map[proto.InodeID]time.Time) map[proto.Inode
 	}
 	maps.DeleteFunc(seen, func(proto.InodeID, time.Time) bool { return len(seen) > maxPatrol+maxOrphans })
 	for batch := range slices.Chunk(r.Sessions.Doom(due), reapBatch) {
-		if _, err := r.Store.Propose(&state.Reap{Inodes: batch}); err != nil {
+		var oversized []state.TrashID
+		r.Store.Read(func(st *state.State) { oversized = state.TrashOf(st).Oversized(batch) })
+		if err := deleteEarly(r.Store, r.Log, &state.Reap{Inodes: batch}, oversized, "a single file exceeds its --max"); err != nil {
 			r.Log.Warn("cannot free orphaned inodes", "error", err)
 			break
 		}

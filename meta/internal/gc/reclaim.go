@@ -121,7 +121,7 @@ func (g *Collector) awaitOrphans(ctx context.Context, orphans []proto.InodeID, g
 		g.cfg.Store.Read(func(st *state.State) {
 			orphans = slices.DeleteFunc(orphans, func(ino proto.InodeID) bool {
 				attr, kind := st.Attr(ino)
-				if kind != proto.OK || attr.Nlink > 0 {
+				if kind != proto.OK || attr.Nlink > 0 || state.TrashOf(st).AwaitsData(ino) {
 					return true
 				}
 				kept := keptForAbsent(g.cfg.Sessions, st, ino)

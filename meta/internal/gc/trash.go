@@ -2,17 +2,22 @@ package gc
 
 import (
 	"context"
+	"log/slog"
+	"maps"
+	"slices"
 	"sync"
 	"time"
 
 	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/meta/internal/event"
 	"github.com/distrifs/distrifs/meta/internal/state"
+	"github.com/distrifs/distrifs/meta/internal/store"
 	"github.com/distrifs/distrifs/proto"
 )
 
 // The trash gives way to a write or a repair that lacks space although all deleted data was freed,
-// and to a request that a volume's total quota would refuse. It does so by a part at a time.
+// and to a request that a volume's total quota would refuse. It does so by a part at a time, and
+// only if it can free enough: see evict.
 
 const (
 	expireEvery = time.Second
@@ -21,6 +26,8 @@ const (
 	fullShare = 20
 	// yieldShare is the part of the cluster's capacity, or of a quota, that the trash frees at a time.
 	yieldShare = 100
+	// writeRoom is what a full disk needs to take writes again, unless chunks are smaller.
+	writeRoom = 2 << 20
 )
 
 // yielding lets concurrent callers share one eviction. Its mutex is a leaf.
@@ -59,10 +66,15 @@ func (r *Reaper) ExpireTrash(ctx context.Context) {
 	syncx.Every(ctx, expireEvery, nil, func() {
 		for ctx.Err() == nil {
 			c, ages := &state.DropTrash{}, r.Ages()
-			if r.Store.Read(func(st *state.State) { c.Entries = ages.DueTrash(st) }); len(c.Entries) == 0 {
+			var whyEarly string
+			if r.Store.Read(func(st *state.State) { c.Entries, whyEarly = state.TrashOf(st).Due(ages) }); len(c.Entries) == 0 {
 				return
 			}
-			if _, err := r.Store.Propose(c); err != nil {
+			var early []state.TrashID
+			if whyEarly != "" {
+				early = c.Entries
+			}
+			if err := deleteEarly(r.Store, r.Log, c, early, whyEarly); err != nil {
 				r.Log.Warn("cannot expire trash", "error", err)
 				return
 			}
@@ -70,42 +82,37 @@ func (r *Reaper) ExpireTrash(ctx context.Context) {
 	})
 }
 
-// evict drops entries until lacking returns 0 or the trash cannot help, and reports whether it has
-// dropped any. lacking runs inside Store.Read, and is told how much has been freed.
-func (g *Collector) evict(ctx context.Context, e state.Eviction, why string, lacking func(st *state.State, freed uint64) uint64) bool {
-	var freed uint64
-	byPath := map[string]uint64{}
-	for ctx.Err() == nil {
-		c, path, bytes := &state.DropTrash{}, "", uint64(0)
-		g.cfg.Store.Read(func(st *state.State) {
-			if e.Bytes = lacking(st, freed); e.Bytes > 0 {
-				var from uint32
-				c.Entries, from, bytes = st.Evict(e)
-				v, _ := st.Volume(from)
-				path, _ = st.PathBelow(proto.RootInode, v.Root)
-			}
-		})
-		if len(c.Entries) == 0 {
-			break
-		}
-		if _, err := g.cfg.Store.Propose(c); err != nil {
-			break
-		}
-		freed, byPath[path] = freed+bytes, byPath[path]+bytes
+// deleteEarly logs a command, and reports the entries that it ends before their time.
+func deleteEarly(s *store.Store, log *slog.Logger, c state.Command, early []state.TrashID, why string) error {
+	var sizes map[string]uint64
+	s.Read(func(st *state.State) { sizes = state.TrashOf(st).Sizes(early) })
+	if _, err := s.Propose(c); err != nil {
+		return err
 	}
-	for path, bytes := range byPath {
-		event.TrashGaveWay(g.cfg.Log, path, bytes, why)
+	for _, path := range slices.Sorted(maps.Keys(sizes)) {
+		event.TrashGaveWay(log, path, sizes[path], why)
 	}
-	return len(byPath) > 0
+	return nil
 }
 
-func upTo(bytes uint64) func(*state.State, uint64) uint64 {
-	return func(_ *state.State, freed uint64) uint64 { return bytes - min(bytes, freed) }
+// evict is the only way in which other work gets space from the trash. It reports whether it has
+// dropped anything.
+func (g *Collector) evict(ctx context.Context, e state.Eviction, why string) (dropped bool) {
+	frozen := g.cfg.Store.Snapshot()
+	ids := state.PlanEviction(frozen, e)
+	frozen.Release()
+	for batch := range slices.Chunk(ids, state.MaxTrashBatch) {
+		if ctx.Err() != nil || deleteEarly(g.cfg.Store, g.cfg.Log, &state.DropTrash{Entries: batch}, batch, why) != nil {
+			break
+		}
+		dropped = true
+	}
+	return dropped
 }
 
-// TrashBytes returns the size of the cluster's trash.
+// TrashBytes returns the most that the cluster's trash can free.
 func (g *Collector) TrashBytes() (bytes uint64) {
-	g.cfg.Store.Read(func(st *state.State) { bytes = st.Retained(0).Trash })
+	g.cfg.Store.Read(func(st *state.State) { bytes = st.Retained(0).Evictable() })
 	return bytes
 }
 
@@ -117,34 +124,77 @@ func (g *Collector) yieldStep(capacity uint64) uint64 {
 // reports whether trying again may help. round is from before the request measured the free space.
 func (g *Collector) yieldTrash(ctx context.Context, round, short uint64) bool {
 	return g.yielding.run(round, func() bool {
-		switch capacity := g.cfg.UpdateCapacity(); {
-		case short > g.TrashBytes(): // it would fail anyway
-			return false
-		case short == 0 && (capacity.FreeBytes <= capacity.TotalBytes/fullShare || capacity.FreeChunks == 0):
-			short = g.yieldStep(capacity.TotalBytes)
+		e, helps := state.Eviction{Need: short, Take: short}, g.cfg.Nodes.Connected
+		if short == 0 {
+			capacity, chunkSize := g.cfg.UpdateCapacity(), g.cfg.Store.Config().ChunkSize
+			if capacity.FreeBytes > capacity.TotalBytes/fullShare && capacity.FreeChunks > 0 {
+				return false
+			}
+			e.Need, e.Take = min(writeRoom, chunkSize), g.yieldStep(capacity.TotalBytes)
+			if capacity.FreeChunks == 0 { // any chunk frees an inode
+				e.Need = 1
+			}
+			if full := g.cfg.Nodes.ShortOf(chunkSize); len(full) > 0 {
+				helps = func(node proto.NodeID) bool { return slices.Contains(full, node) }
+			}
 		}
-		return g.evict(ctx, state.Eviction{}, "the cluster is full", upTo(short))
+		e.Gain = func(holders []proto.NodeID, bytes, _ uint64) uint64 {
+			if slices.ContainsFunc(holders, helps) {
+				return bytes
+			}
+			return 0
+		}
+		return e.Need <= g.TrashBytes() && g.evict(ctx, e, "the cluster is full")
 	})
 }
 
-// YieldToRepair frees some of the bytes that repair lacks on some chunkservers, and reports whether
-// that may have helped.
-func (g *Collector) YieldToRepair(ctx context.Context, nodes []proto.NodeID, bytes uint64) bool {
+// YieldToRepair frees a part of the bytes that repair lacks, if the trash can free them all. usable
+// says how many of them each chunkserver could take. It reports whether that may have helped.
+func (g *Collector) YieldToRepair(ctx context.Context, need uint64, usable map[proto.NodeID]uint64) bool {
+	wanted, deficit := maps.Clone(usable), map[proto.NodeID]uint64{}
+	for node := range usable {
+		deficit[node] = g.cfg.Nodes.ReserveUsed(node)
+	}
+	gain := func(holders []proto.NodeID, bytes, parts uint64) (sum uint64) {
+		var spared uint64
+		for _, node := range holders {
+			if !g.cfg.Nodes.Connected(node) { // this copy need not be made
+				spared += bytes / parts
+				continue
+			}
+			refill := min(bytes/parts, deficit[node])
+			room := min(bytes/parts-refill, wanted[node])
+			deficit[node], wanted[node] = deficit[node]-refill, wanted[node]-room
+			// Refilling a reserve gains nothing yet, but must be part of the plan.
+			sum += max(room, min(refill, 1))
+		}
+		if sum == 0 { // a file does not go only to be spared its own repair
+			return 0
+		}
+		return sum + spared
+	}
 	return g.yielding.run(g.yielding.round(), func() bool {
-		bytes = min(bytes, g.yieldStep(g.cfg.UpdateCapacity().TotalBytes))
-		return g.evict(ctx, state.Eviction{On: nodes}, "repair lacks space", upTo(bytes))
+		take := min(need, g.yieldStep(g.cfg.UpdateCapacity().TotalBytes))
+		return g.evict(ctx, state.Eviction{Need: need, Take: take, Gain: gain}, "repair lacks space")
 	})
 }
 
 // YieldToQuota frees a volume's trash until its total quota has room for so many bytes, unless all
 // of it would be too little. It reports whether trying again may help.
 func (g *Collector) YieldToQuota(ctx context.Context, total state.Account, need uint64) (helped bool) {
-	dropped := g.evict(ctx, state.Eviction{Volume: total.Volume}, "a total quota is reached", func(st *state.State, _ uint64) uint64 {
-		limit, wanted := st.Limit(total).Bytes, st.Usage(total).Bytes+need
-		if helped = limit == 0 || wanted <= limit; helped || wanted-limit > st.Retained(total.Volume).Trash {
-			return 0
-		}
-		return max(wanted-limit, limit/yieldShare)
+	select {
+	case g.forQuota <- struct{}{}:
+		defer func() { <-g.forQuota }()
+	case <-ctx.Done():
+		return false
+	}
+	var limit, wanted, most uint64
+	g.cfg.Store.Read(func(st *state.State) {
+		limit, wanted, most = st.Limit(total).Bytes, st.Usage(total).Bytes+need, st.Retained(total.Volume).Evictable()
 	})
-	return helped || dropped
+	if limit == 0 || wanted <= limit {
+		return true
+	}
+	e := state.Eviction{Volume: total.Volume, Need: wanted - limit, Take: max(wanted-limit, limit/yieldShare)}
+	return e.Need <= most && g.evict(ctx, e, "a total quota is reached")
 }

@@ -49,11 +49,11 @@ func room(limit, used state.Usage) state.Usage {
 	return left
 }
 
-// firmUsage is the usage of an account without the trash, which gives way.
+// firmUsage is the usage of an account without what the trash can free.
 func firmUsage(st *state.State, a state.Account) state.Usage {
 	used := st.Usage(a)
 	if a.Scope == state.ScopeTotal {
-		used.Bytes -= st.Retained(a.Volume).Trash
+		used.Bytes -= st.Retained(a.Volume).Evictable()
 	}
 	return used
 }
@@ -208,7 +208,7 @@ func snapshotRoom(limit state.Usage) state.Usage {
 }
 
 // CheckSnapshot refuses a snapshot of a volume that is at a total quota, or inside such a volume.
-// The trash does not count, and stays: only later writes need its room.
+// What the trash can free does not count, and stays: only later writes need its room.
 func (l *Lender) CheckSnapshot(ctx context.Context, volume uint32) error {
 	if !l.Totals() {
 		return nil

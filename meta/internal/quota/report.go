@@ -32,7 +32,7 @@ func account(st *state.State, a state.Account) *pb.Account {
 		Bytes: used.Bytes, Inodes: used.Inodes, MaxBytes: limit.Bytes, MaxInodes: limit.Inodes,
 	}
 	if a.Scope == state.ScopeTotal {
-		out.TrashBytes = st.Retained(a.Volume).Trash
+		out.TrashBytes = st.Retained(a.Volume).Evictable()
 	}
 	return out
 }

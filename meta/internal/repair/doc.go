@@ -41,7 +41,8 @@
 //     length. Rebalancing, relocation and trimming never cost a chunk a label, host or rack that it
 //     needs.
 //   - Copies leave every chunkserver its reserve, except the second copy of a chunk with only one.
-//   - The trash gives way only to a repair that some chunkserver would take if it had space.
+//   - The trash gives way only to a repair that some chunkserver would take if it had space, and
+//     only when that has waited for an hour and no chunkserver has left within it.
 //   - A sole source is verified before other members are dropped for it. Absent ones are dropped
 //     only after it has been copied.
 //   - Only dependable replicas count (package registry). A chunk that is left only on failed disks is

@@ -22,7 +22,7 @@ type scan struct {
 
 	found    map[uint32][]item // the work in each visited region
 	reserved []proto.InodeID   // reserved inodes whose chunks are badly placed
-	starved  starved
+	starved  bool              // some chunk only waits for space
 
 	// These describe the region that is being visited.
 	outlines      []state.Outline

@@ -29,7 +29,8 @@ const (
 	workMoves
 	workBytes
 	pausedOfKind
-	starvedChunks
+	starvedBytes
+	starvedBytesFor // by chunkserver that could take them if it had space
 
 	irregularChunks // see registry.Sift
 	awaitingChunks  // regular, but not as their policy wants them

@@ -36,7 +36,7 @@ const (
 type Trash interface {
 	TrashBytes() uint64
 	Drain(context.Context) (complete bool)
-	YieldToRepair(ctx context.Context, nodes []proto.NodeID, bytes uint64) (freed bool)
+	YieldToRepair(ctx context.Context, need uint64, usable map[proto.NodeID]uint64) (freed bool)
 }
 
 // Config holds the dependencies and settings of a Scheduler. Only Scrub, Trash, Rate and Delay may
@@ -83,8 +83,7 @@ type Scheduler struct {
 
 	// These belong to the goroutine of Run.
 	rebalance  rebalancer
-	starved    starved // as far as the last scan has seen
-	anyStarved bool
+	starved    starved
 	known      uint64    // chunks that the last scan knew could be helped
 	refillAt   int       // the queue length that calls for the next scan; negative: none
 	lastPaused time.Time // when a scan last paused work; zero: it has resumed
@@ -175,7 +174,7 @@ func (s *Scheduler) scan(ctx context.Context, periodic bool) (behind bool) {
 	}
 	items := sc.mostUrgent(limit)
 	total, behind := v.backlog(), v.behind()
-	s.starved, s.anyStarved = sc.starved, v.total(starvedChunks, 0) > 0
+	s.starved.update(sc)
 	if total.chunks+v.total(irregularChunks, 0) == 0 {
 		s.queue.noteProgress(s.cfg.Now())
 	}

@@ -1,21 +1,58 @@
 package repair
 
 import (
+	"cmp"
 	"context"
-	"maps"
 	"slices"
 	"sync"
+	"time"
 
 	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/meta/internal/state"
+	"github.com/distrifs/distrifs/meta/registry"
 	"github.com/distrifs/distrifs/proto"
+)
+
+const (
+	// yieldAfter is how long repair waits before the trash gives way. It is far longer than a reboot,
+	// after which the trash would have gone for nothing.
+	yieldAfter = time.Hour
+	// askAgainAfter follows a refusal, which may have taken a walk through the whole trash.
+	askAgainAfter = time.Minute
 )
 
 // starved is the repair that only waits for space. The trash gives way to it, but not to moves or
 // conversions, because those chunks have lost nothing.
 type starved struct {
-	bytes uint64
-	nodes map[proto.NodeID]bool // that could take it if they had space
+	since  time.Time // zero: there is none
+	bytes  uint64    // 0 unless the trash may give way now
+	usable map[proto.NodeID]uint64
+}
+
+// update takes in the findings of a scan. It needs survey.mu.
+func (s *starved) update(sc *scan) {
+	v, now := &sc.survey, sc.cfg.Now()
+	bytes := v.total(starvedBytes, 0)
+	if bytes == 0 {
+		*s = starved{}
+		return
+	}
+	*s = starved{since: cmp.Or(s.since, now)}
+	nodes := sc.topology.Nodes()
+	if now.Sub(s.since) < yieldAfter || !sc.starved || v.behind() || slices.ContainsFunc(sc.cfg.Nodes.Members(state.Chunk{Chain: nodes}), mayReturn) {
+		return
+	}
+	s.bytes, s.usable = bytes, map[proto.NodeID]uint64{}
+	for _, node := range nodes {
+		if usable := v.total(starvedBytesFor, uint32(node)); usable > 0 {
+			s.usable[node] = usable
+		}
+	}
+}
+
+// mayReturn reports whether a chunkserver is away, but may soon bring back its replicas and space.
+func mayReturn(m registry.Member) bool {
+	return (!m.Connected || !m.Known || m.Unreachable > 0) && max(m.Silence, m.Unreachable) < yieldAfter
 }
 
 // noteStarved records a chunk that lacks a copy of so many bytes, which no chunkserver can take.
@@ -27,13 +64,10 @@ func (sc *scan) noteStarved(c state.Chunk, holders []proto.NodeID, bytes uint64)
 	if len(cramped) == 0 {
 		return
 	}
-	sc.findings.add(starvedChunks, 0, 1)
-	s := &sc.starved
-	if s.bytes += max(bytes, 1); s.nodes == nil {
-		s.nodes = map[proto.NodeID]bool{}
-	}
+	sc.starved = true
+	sc.findings.add(starvedBytes, 0, max(bytes, 1))
 	for _, node := range cramped {
-		s.nodes[node] = true
+		sc.findings.add(starvedBytesFor, uint32(node), max(bytes, 1))
 	}
 }
 
@@ -41,7 +75,7 @@ func (sc *scan) noteStarved(c state.Chunk, holders []proto.NodeID, bytes uint64)
 // after all deleted data was freed may cause that, so the first one only waits for those deletions.
 func (s *Scheduler) makeRoom(ctx context.Context, jobs *sync.WaitGroup, mayStart bool) {
 	need := s.starved
-	if !s.anyStarved {
+	if need.since.IsZero() {
 		s.drained.Store(false)
 		return
 	}
@@ -52,7 +86,13 @@ func (s *Scheduler) makeRoom(ctx context.Context, jobs *sync.WaitGroup, mayStart
 	jobs.Go(func() {
 		again := true
 		if s.drained.Load() {
-			again = s.cfg.Trash.YieldToRepair(ctx, slices.Sorted(maps.Keys(need.nodes)), need.bytes)
+			again = s.cfg.Trash.YieldToRepair(ctx, need.bytes, need.usable)
+		}
+		if !again {
+			select {
+			case <-time.After(askAgainAfter):
+			case <-ctx.Done():
+			}
 		}
 		drained := s.cfg.Trash.Drain(ctx)
 		s.drained.Store(drained)

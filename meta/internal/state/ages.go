@@ -182,7 +182,10 @@ func (a Ages) OfRestore(epoch proto.Epoch) time.Duration {
 }
 
 // DueTrash returns entries that have expired or exceed a limit.
-func (a Ages) DueTrash(s *State) []TrashID { return s.trash.due(a) }
+func (a Ages) DueTrash(s *State) []TrashID {
+	ids, _ := TrashOf(s).Due(a)
+	return ids
+}
 
 // Empty reports whether nothing has an age.
 func (a Ages) Empty() bool {

@@ -11,7 +11,8 @@ const OpDissolveVolume Op = 160
 
 // DissolveVolume makes the root of a volume a plain directory of the volume around it. The volume
 // ends as if it had been removed: it loses its quotas and schedules, and keeps its trash and what
-// the snapshots around it have preserved. NotFound: it has ended. Busy: see Indissoluble. TooBig:
+// the snapshots around it have preserved. From feature level 16 on, the nested volumes that follow
+// its trash setting get a copy of it. NotFound: it has ended. Busy: see Indissoluble. TooBig:
 // the tree has more than MaxVolumeInodes names.
 type DissolveVolume struct{ Volume uint32 }
 
@@ -56,6 +57,10 @@ func (c *DissolveVolume) apply(s *State) Result {
 	})
 	for _, slot := range members {
 		s.openUnseen(slot).putVolume(v.Parent)
+	}
+	if s.level >= proto.FeatureLevel16 {
+		setting, _ := s.trash.setting(v.ID)
+		s.trash.set(setting, TrashOf(s).Heirs(v.ID)...)
 	}
 	for _, id := range nested {
 		s.usage.unnest(v.ID, id)

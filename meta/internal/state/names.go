@@ -314,13 +314,13 @@ func (c *Unlink) apply(s *State) Result {
 		return Result{Kind: proto.Busy}
 	}
 	now := c.Now
-	id := s.inodeID(l.inode)
+	id, ended := s.inodeID(l.inode), holdsSettings(s, &l)
 	s.trash.keepName(&l, &c.Cred, now, 0)
 	dir := s.open(l.dir)
 	dir.removeEntry(l.cookie)
 	s.open(l.inode).dropName(dir, now)
 	dir.modified(now)
-	return Result{Inode: id, Nlink: s.nlink(l.inode)}
+	return Result{Inode: id, Nlink: s.nlink(l.inode), Ended: ended}
 }
 
 // unlinkDots is what unlink and rmdir say to "." and "..".

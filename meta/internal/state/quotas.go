@@ -90,6 +90,8 @@ func (t *quotaTable) put(a Account, limit Usage) {
 	t.limits[a], t.byVolume[a.Volume][a] = limit, struct{}{}
 }
 
+func (t *quotaTable) has(volume uint32) bool { return len(t.byVolume[volume]) > 0 }
+
 func (t *quotaTable) forget(volume uint32) {
 	for a := range t.byVolume[volume] {
 		t.put(a, Usage{})

@@ -274,3 +274,19 @@ func TestUsageOfRandomHistories(t *testing.T) {
 		reload(t, h.State)
 	}
 }
+
+func TestTheEndOfAQuotaIsReported(t *testing.T) {
+	for _, c := range []Command{
+		&Unlink{Parent: top, Name: []byte("job"), Dir: true},
+		&Rename{Parent: top, Name: []byte("new"), NewParent: top, NewName: []byte("job")},
+	} {
+		f := atLevel13(t)
+		_, v := f.volumeAt(top, "job")
+		f.make(root, top, "new", typeDir)
+		f.ok(limitOf(Account{Volume: v}, 9, 0))
+		ended := f.ok(c).Ended
+		if path, _ := RemovedBy(f.State, c); !ended || path != "/job" {
+			t.Errorf("%T of %q: reported: %v", c, path, ended)
+		}
+	}
+}

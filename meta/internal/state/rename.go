@@ -76,6 +76,7 @@ func (c *Rename) apply(s *State) Result {
 		target.pointEntry(&to, moved)
 		other.move(target, source, c.Now)
 	case to.inode != 0:
+		r.Ended = holdsSettings(s, &to)
 		s.trash.keepName(&to, &c.Cred, c.Now, markReplaced)
 		target, source = s.open(to.dir), s.open(from.dir)
 		target.pointEntry(&to, moved)

@@ -26,6 +26,7 @@ type Result struct {
 	Repeated bool             // answered from the slot: nothing was changed
 	Full     bool             // a command of a stream: there is no room for other commands that make something
 	Raised   bool             // SetQuota: no limit was added, removed or lowered
+	Ended    bool             // Unlink, Rename: a volume with settings lost its root. Not kept for a repeated request
 }
 
 // Attr is what stat(2) tells.

@@ -2,7 +2,6 @@ package state
 
 import (
 	"math"
-	"slices"
 
 	"github.com/distrifs/distrifs/internal/blockset"
 	"github.com/distrifs/distrifs/proto"
@@ -12,14 +11,22 @@ import (
 // version of a file counts the data that neither a later version nor the file itself has, so data
 // that is both in the trash and in a snapshot counts for the trash. As in Usage, a reflinked copy
 // counts in full.
-type Retained struct{ Xattrs, Snapshots, Trash uint64 }
+type Retained struct {
+	Xattrs, Snapshots, Trash uint64
+	// Pinned is the part of Trash that cannot give way: data that would count for snapshots instead,
+	// and the attributes of directories, which the paths of other entries need.
+	Pinned uint64
+}
+
+// Evictable returns how much the trash can free for a total.
+func (r Retained) Evictable() uint64 { return r.Trash - min(r.Trash, r.Pinned) }
 
 // Sum adds up the parts.
 func (r Retained) Sum() uint64 { return r.Xattrs + r.Snapshots + r.Trash }
 
 func (r *Retained) add(other Retained, sign int64) {
 	n := uint64(sign)
-	*r = Retained{r.Xattrs + n*other.Xattrs, r.Snapshots + n*other.Snapshots, r.Trash + n*other.Trash}
+	*r = Retained{r.Xattrs + n*other.Xattrs, r.Snapshots + n*other.Snapshots, r.Trash + n*other.Trash, r.Pinned + n*other.Pinned}
 }
 
 // retention computes Retained from the tables.
@@ -115,9 +122,9 @@ func (t *snapshotTable) newestCopy(slot uint32) uint32 {
 
 // heldBy returns what a version counts. partial reports that its successor has only a part of one
 // of its chunks, so that even the successor's growth may change the result.
-func (t retention) heldBy(v *version) (held uint64, partial bool) {
+func (t retention) heldBy(v *version) (held Retained, partial bool) {
 	if v.copy == 0 {
-		return 0, false
+		return held, false
 	}
 	successor := v.slot
 	t.snapshots.eachVersion(v.slot, v.snapshot, func(_ uint32, later *version) bool {
@@ -126,13 +133,17 @@ func (t retention) heldBy(v *version) (held uint64, partial bool) {
 		}
 		return successor == v.slot
 	})
-	held = t.xattrBytes(v.copy)
-	next := t.data(successor)
+	held.Snapshots = t.xattrBytes(v.copy)
+	next, trashed := t.data(successor), successor == v.slot && t.trash.inKept(v.slot)
 	t.data(v.copy).each(func(chunk uint32, index, bytes uint64) {
 		if t.committedIn(t.chunkAt(next.content, index)) != chunk {
-			held += bytes
-		} else if has := next.bytesAt(index); has < bytes {
-			held, partial = held+bytes-has, true
+			held.Snapshots += bytes
+			return
+		}
+		shared := min(bytes, next.bytesAt(index))
+		held.Snapshots, partial = held.Snapshots+bytes-shared, partial || shared < bytes
+		if trashed {
+			held.Pinned += shared
 		}
 	})
 	return held, partial
@@ -147,12 +158,12 @@ func (t retention) recount(i uint32) {
 	}
 }
 
-func (t retention) setHeld(i uint32, held uint64, partial bool) {
+func (t retention) setHeld(i uint32, held Retained, partial bool) {
 	t.usage.count(heldCharge(t.snapshots.version(i), t.snapshots.setHeld(i, held, partial)))
 }
 
-func heldCharge(v *version, held uint64) charge {
-	return charge{Payer: Payer{Volume: v.volume}, retained: Retained{Snapshots: held}}
+func heldCharge(v *version, held Retained) charge {
+	return charge{Payer: Payer{Volume: v.volume}, retained: held}
 }
 
 // noteChange has a file's newest version counted again when the command ends.
@@ -193,25 +204,21 @@ func (s *State) CopyCost(ino proto.InodeID, blocks blockset.Run) (bytes uint64) 
 	return bytes
 }
 
-// freedWith returns the bytes of a kept inode that no snapshot has too. If on is not nil, it counts
-// only the chunks with a replica or shard on one of those chunkservers.
-func (t retention) freedWith(slot uint32, on []proto.NodeID) (bytes uint64) {
-	if on == nil {
-		bytes = t.xattrBytes(slot)
+// quotaFreedWith returns by how much a volume's total falls when a kept inode in it is freed.
+func (t retention) quotaFreedWith(slot, volume uint32) uint64 {
+	r := t.chargeOf(slot).retained
+	if i := t.snapshots.copyUpTo(slot, math.MaxUint32); i != 0 && t.volumes.encloses(volume, t.snapshots.version(i).volume) {
+		r.Pinned += t.snapshots.version(i).pinned
 	}
-	older := t.data(t.snapshots.newestCopy(slot))
-	t.data(slot).each(func(chunk uint32, index, has uint64) {
-		if on == nil || slices.ContainsFunc(t.holders(chunk), func(n proto.NodeID) bool { return slices.Contains(on, n) }) {
-			bytes += has - min(has, older.bytesOf(chunk, index))
-		}
-	})
-	return bytes
+	return r.Evictable()
 }
 
-func (t retention) holders(chunk uint32) []proto.NodeID {
+// holders returns the chunkservers of a chunk, each of which stores 1/parts of its size.
+func (t retention) holders(chunk uint32) (nodes []proto.NodeID, parts uint64) {
 	c := t.chunks.get(chunk)
 	if c.chainless() {
-		return t.coding(chunk).Nodes()
+		coding := t.coding(chunk)
+		return coding.Nodes(), uint64(coding.Data)
 	}
-	return t.appendChain(nil, c)
+	return t.appendChain(nil, c), 1
 }

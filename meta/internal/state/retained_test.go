@@ -66,13 +66,13 @@ func TestWhatAVolumeRetains(t *testing.T) {
 
 	f.ok(&SetTrash{Volume: v, TrashSetting: TrashSetting{Keep: time.Hour}})
 	f.remove(dir, "file")
-	want("a removal", Retained{Snapshots: 2*testChunk - block, Trash: testChunk + block}, 0)
+	want("a removal", Retained{Snapshots: 2*testChunk - block, Trash: testChunk + block, Pinned: block}, 0)
 	space := f.survey()[v]
 	if space.Bytes != [holders]uint64{ByTrash: testChunk + block, BySnapshots: 2*testChunk - block} || space.TrashInSnapshots != block {
 		t.Errorf("the survey finds %+v", space)
 	}
 	f.dropSnapshot(second)
-	want("one snapshot less", Retained{Snapshots: 2*testChunk - block, Trash: testChunk + block}, 0)
+	want("one snapshot less", Retained{Snapshots: 2*testChunk - block, Trash: testChunk + block, Pinned: block}, 0)
 	f.ok(&DeleteSnapshot{ID: first})
 	if space := f.survey()[0]; space.Bytes != [holders]uint64{ByTrash: testChunk + block, ByDeleting: 2*testChunk - block} {
 		t.Errorf("with a deleted snapshot, the survey finds %+v", space)
@@ -158,7 +158,7 @@ func TestTheLargestTrashGivesWayFirst(t *testing.T) {
 	}
 	wantNext := func(what string, e Eviction, want ...TrashID) {
 		t.Helper()
-		if got, _, _ := f.Evict(e); !slices.Equal(got, want) {
+		if got := f.planEviction(e); !slices.Equal(got, want) {
 			t.Errorf("%s: %v gives way, want %v", what, got, want)
 		}
 	}
@@ -168,18 +168,18 @@ func TestTheLargestTrashGivesWayFirst(t *testing.T) {
 	a, _ := f.volumeAt(tenant, "a")
 	b, inB := f.volumeAt(tenant, "b")
 	first, second, third := trash(a, "1", 1), trash(a, "2", 1), trash(b, "3", 2)
-	wantNext("a tenant with two volumes", Eviction{Bytes: 1}, first)
-	wantNext("more", Eviction{Bytes: 9 * testChunk}, first, second)
-	wantNext("within a volume", Eviction{Volume: inB, Bytes: 1}, third)
-	wantNext("on a chunkserver without any", Eviction{Bytes: 1, On: []proto.NodeID{4}})
+	wantNext("a tenant with two volumes", Eviction{Take: 1}, first)
+	wantNext("more", Eviction{Take: 2 * testChunk}, first, second)
+	wantNext("within a volume", Eviction{Volume: inB, Take: 1}, third)
+	wantNext("on a chunkserver without any", Eviction{Take: 1, Gain: storedOn(4)})
 	f.ok(&DropTrash{Entries: []TrashID{first, second}})
-	wantNext("afterwards", Eviction{Bytes: 1, On: []proto.NodeID{2}}, oldest)
+	wantNext("afterwards", Eviction{Take: 1, Gain: storedOn(2)}, oldest)
 
 	f.ok(&DropTrash{Entries: []TrashID{oldest}})
 	f.dataFile(small, "held", 5*testChunk)
 	f.snapshot(v, "s")
 	f.remove(small, "held")
-	wantNext("beside what a snapshot has too", Eviction{Bytes: 1}, third)
+	wantNext("beside what a snapshot has too", Eviction{Take: 1}, third)
 }
 
 func TestANewKeepTimeAppliesToEarlierRemovals(t *testing.T) {

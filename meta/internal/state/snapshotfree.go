@@ -75,7 +75,7 @@ func (f *freeing) dispose(i uint32) {
 			counts.recount(i)
 			return
 		}
-		counts.setHeld(i, 0, false)
+		counts.setHeld(i, Retained{}, false)
 		frozen.releaseContent(nil)
 		frozen.releaseSlot()
 		f.snapshots.copies--

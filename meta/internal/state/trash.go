@@ -75,7 +75,6 @@ type trashHost interface {
 	volume(slot uint32) uint32
 	times(slot uint32) times
 	chargedBytes(slot uint32) uint64
-	freedWith(slot uint32, on []proto.NodeID) uint64
 
 	atLevel(proto.FeatureLevel) bool
 	room(spare int) bool

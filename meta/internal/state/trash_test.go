@@ -276,6 +276,7 @@ func TestTrashAgainstAModel(t *testing.T) {
 			for range 400 {
 				m.passTime()
 				m.step()
+				m.disturb()
 				m.compare()
 			}
 			for _, root := range slices.Sorted(maps.Keys(m.snapshots)) {

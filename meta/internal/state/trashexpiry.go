@@ -51,22 +51,24 @@ func (t *trashTable) droppable(ids []TrashID) []TrashID {
 }
 
 // DueTrash returns entries that have expired or exceed a limit.
-// It trusts their timestamps, so the master uses Ages.DueTrash instead.
-func (s *State) DueTrash(now time.Time) []TrashID { return s.trash.due(agesByTimestamp(now)) }
+// It trusts their timestamps, so the master uses Trash.Due instead.
+func (s *State) DueTrash(now time.Time) []TrashID { return agesByTimestamp(now).DueTrash(s) }
 
-func (t *trashTable) due(ages Ages) []TrashID {
+// Due is DueTrash, and also says why the entries go early unless they have expired.
+func (v Trash) Due(ages Ages) (ids []TrashID, whyEarly string) {
+	t := &v.s.trash
 	switch entries, _ := t.usage(0); {
 	case entries == 0:
-		return nil
+		return nil, ""
 	case entries > MaxTrashEntries:
-		return t.surplus(entries - MaxTrashEntries)
+		return t.surplus(entries - MaxTrashEntries), "the cluster's trash has too many entries"
 	case !t.host.room(0):
-		return t.surplus(entries)
+		return t.surplus(entries), "the master's tables are full"
 	}
 	if expired := t.expired(ages); len(expired) > 0 {
-		return expired
+		return expired, ""
 	}
-	return t.excess()
+	return t.excess(), "it exceeds its --max"
 }
 
 // expired returns entries that are older than their volume keeps them.
@@ -113,7 +115,7 @@ func (t *trashTable) excess() []TrashID {
 // OldestTrash returns the oldest entries of a volume and those nested in it, until it has so many
 // entries and their inodes occupy so many bytes.
 //
-// Deprecated: Evict chooses what gives way. This stays for programs that were written for 0.3.0.
+// Deprecated: The master chooses what gives way. This stays for programs written for 0.3.0.
 func (s *State) OldestTrash(volume uint32, entries, bytes uint64) []TrashID {
 	return s.trash.oldest(s.trash.within(volume), entries, bytes)
 }
@@ -183,43 +185,4 @@ func (t *trashTable) surplus(entries uint64) []TrashID {
 		return ids
 	}
 	return t.oldest(t.within(0), entries, 0) // the entries of other volumes lead through its own
-}
-
-// Eviction asks the trash for space.
-type Eviction struct {
-	Volume uint32 // only what counts in this one
-	Bytes  uint64
-	On     []proto.NodeID // only data on these chunkservers; nil: any
-}
-
-// maxUseless bounds the entries that one search for an Eviction passes over in a queue.
-const maxUseless = 1 << 16
-
-// Evict returns the next entries to drop for an eviction: the oldest of the volume that keeps the
-// most. It passes over files whose removal would not help, because snapshots have them too or their
-// data is elsewhere. freed is what dropping the entries frees at most.
-func (s *State) Evict(e Eviction) (ids []TrashID, from uint32, freed uint64) {
-	t := &s.trash
-	for _, volume := range t.byWeight(e.Volume, func(q trashQueue) uint64 { return q.kept.Bytes + q.entries }) {
-		list, useless := t.newDropList(), 0
-		t.queueTrie().walk(t.queues[volume].root, 0, func(entry uint32) bool {
-			r, before, gain := t.record(entry), len(list.ids), uint64(0)
-			if t.isKept(r.slot) && t.volumes.encloses(e.Volume, t.host.volume(r.slot)) {
-				gain = t.host.freedWith(r.slot, e.On)
-			}
-			if gain > 0 || t.host.chargedBytes(r.slot) == 0 {
-				list.add(&r)
-			}
-			if len(list.ids) > before {
-				freed += gain
-			} else {
-				useless++
-			}
-			return freed < e.Bytes && len(list.ids) < MaxTrashBatch && useless < maxUseless
-		})
-		if freed > 0 || len(list.ids) == MaxTrashBatch && t.queues[volume].kept.Bytes > 0 {
-			return list.ids, t.volumes.innermostLive(volume), freed
-		}
-	}
-	return nil, 0, 0
 }

@@ -51,7 +51,7 @@ func (c *SetTrash) apply(s *State) Result {
 		return Result{Kind: proto.NotFound}
 	}
 	before, _ := s.trash.setting(c.Volume)
-	if s.trash.set(c.Volume, c.TrashSetting); s.level >= proto.FeatureLevel13 {
+	if s.trash.set(c.TrashSetting, c.Volume); s.level >= proto.FeatureLevel13 {
 		if s.trash.adopt(c.Volume); c.Keep != before.Keep {
 			s.trash.overrule(c.Volume, c.Keep < before.Keep)
 		}
@@ -59,10 +59,12 @@ func (c *SetTrash) apply(s *State) Result {
 	return Result{}
 }
 
-func (t *trashTable) set(volume uint32, setting TrashSetting) {
+func (t *trashTable) set(setting TrashSetting, volumes ...uint32) {
 	settings := map[uint32]TrashSetting{}
 	maps.Copy(settings, t.settings)
-	settings[volume] = setting
+	for _, volume := range volumes {
+		settings[volume] = setting
+	}
 	t.settings = settings
 }
 
@@ -150,6 +152,7 @@ func (e editor) setKept(kept bool) {
 	e.meter()
 	e.t.setOrphan(e.slot, !kept)
 	e.t.trash.setKept(e.slot, kept)
+	retention{e.t}.noteChange(e.slot, true)
 }
 
 // hasRightTo reports whether a caller may see, restore and purge an entry. It must own the directory,
@@ -328,7 +331,7 @@ func (t *tables) untrash(entry ref, l *location, now Time) {
 func (t *tables) reviveVolume(root, parent uint32) {
 	id := t.volume(root)
 	if setting, of := t.trash.setting(id); of != id && !t.volumes.encloses(of, parent) {
-		t.trash.set(id, setting)
+		t.trash.set(setting, id)
 	}
 	shared := t.volumes.info(id).Parent
 	for ; !t.volumes.encloses(shared, parent); shared = t.volumes.info(shared).Parent {

@@ -107,6 +107,9 @@ func (t *tables) chargeOf(slot uint32) charge {
 	bytes, xattrs := t.chargedBytes(slot), retention{t}.xattrBytes(slot)
 	if t.trash.isKept(slot) {
 		c.retained.Trash = bytes + xattrs
+		if n.isDir() {
+			c.retained.Pinned = xattrs
+		}
 		return c
 	}
 	if c.Bytes, c.retained.Xattrs = bytes, xattrs; n.nlink != unnamed {

@@ -29,8 +29,9 @@ type version struct {
 	cookie          uint64 // likewise
 	changed         uint32 // trie of entries as in directories.go; inode 0: there was none
 
-	partial bool   // these two are derived; see retention.heldBy
+	partial bool   // these three are derived; see retention.heldBy
 	held    uint64 // what the counters have of it
+	pinned  uint64 // likewise
 }
 
 func (v *version) freeLink() *uint32 { return &v.slot }
@@ -91,9 +92,10 @@ func (t *snapshotTable) allVersions(fn func(i uint32, v *version)) {
 }
 
 // setHeld returns by how much a version's count has changed, which may wrap around.
-func (t *snapshotTable) setHeld(i uint32, held uint64, partial bool) (change uint64) {
+func (t *snapshotTable) setHeld(i uint32, held Retained, partial bool) (change Retained) {
 	v := t.versions.mut(i)
-	change, v.held, v.partial = held-v.held, held, partial
+	change = Retained{Snapshots: held.Snapshots - v.held, Pinned: held.Pinned - v.pinned}
+	v.held, v.pinned, v.partial = held.Snapshots, held.Pinned, partial
 	return change
 }
 

@@ -99,6 +99,30 @@ func (t *tables) removeVolume(id uint32) {
 	t.dropVolumeLocks(func(l SetVolumeLock) bool { return l.Volume == id })
 }
 
+// holdsSettings reports whether an entry is the root of a volume with a quota, a snapshot schedule
+// or a trash setting. A new directory of that name would have none.
+func holdsSettings(s *State, l *location) bool {
+	id := s.volume(l.inode)
+	if id == s.volume(l.dir) {
+		return false
+	}
+	_, trashOf := s.trash.setting(id)
+	return s.quotas.has(id) || len(s.SchedulesOf(id)) > 0 || trashOf == id
+}
+
+// RemovedBy returns the path that an Unlink has removed or a Rename has replaced, and the caller.
+func RemovedBy(s *State, c Command) (path string, uid uint32) {
+	var name EntryName
+	switch c := c.(type) {
+	case *Unlink:
+		name, uid = EntryName{c.Parent, c.Name}, c.Cred.UID
+	case *Rename:
+		name, uid = EntryName{c.NewParent, c.NewName}, c.Cred.UID
+	}
+	dir, _ := s.PathBelow(proto.RootInode, name.Parent)
+	return dir + "/" + string(name.Name), uid
+}
+
 // Volume describes a volume, which may have been removed. ok is false for an id never issued.
 func (s *State) Volume(id uint32) (v Volume, ok bool) {
 	if id >= s.volumes.length {
