@@ -3,6 +3,7 @@ package snapshot
 import (
 	"context"
 	"fmt"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -21,6 +22,7 @@ const (
 	maxPause    = 2 * time.Second        // of the writers
 	minRest     = 100 * time.Millisecond // between two pauses, so that refused writers catch up
 	giveUpAfter = 90 * time.Second       // long enough for a client that ignores a recall to expire
+	roundPoll   = 50 * time.Millisecond
 	syncTimeout = 10 * time.Minute
 )
 
@@ -65,7 +67,8 @@ func (s *Service) take(term context.Context, j *job) {
 		}
 		j.err = s.nameFile(term, j.err, j.volumes())
 		event.SnapshotDelayed(s.cfg.Log, s.cfg.PathOf(j.wanted[0].Volume), j.wanted[0].Name, j.err)
-		if j.await("another attempt, because " + proto.ToFailure(j.err).Detail); delays.Wait(ctx) != nil {
+		j.await("another attempt, because " + proto.ToFailure(j.err).Detail)
+		if !s.awaitRounds(ctx, j) && delays.Wait(ctx) != nil || ctx.Err() != nil {
 			break
 		}
 	}
@@ -78,6 +81,21 @@ func (s *Service) take(term context.Context, j *job) {
 	if (j.err != nil || j.affected.count > 0) && term.Err() != nil { // the next leader is asked again
 		j.err = wire.Stopping("take a snapshot")
 	}
+}
+
+func (s *Service) heldByRound(c state.CreateSnapshot) bool {
+	return c.Rule != state.MirrorRule && s.midRound(c.Volume)
+}
+
+// awaitRounds waits while a mirror holds up a job. A backoff could miss every gap between rounds.
+func (s *Service) awaitRounds(ctx context.Context, j *job) (waited bool) {
+	for ; ctx.Err() == nil && slices.ContainsFunc(j.wanted, s.heldByRound); waited = true {
+		select {
+		case <-time.After(roundPoll):
+		case <-ctx.Done():
+		}
+	}
+	return waited
 }
 
 // attempt does not bound the sync by ctx, because a new attempt would only have to wait for it again.
@@ -211,7 +229,7 @@ func (s *Service) create(wanted []state.CreateSnapshot) ([]proto.SnapshotID, err
 	var group errgroup.Group
 	for i, c := range wanted {
 		group.Go(func() error {
-			if c.Rule != state.MirrorRule && s.midRound(c.Volume) {
+			if s.heldByRound(c) {
 				return explain(proto.Busy, c)
 			}
 			c.Now = now
