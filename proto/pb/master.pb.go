@@ -9499,10 +9499,11 @@ type DiskStatus struct {
 	UnlinkingBytes uint64                 `protobuf:"varint,20,opt,name=unlinking_bytes,json=unlinkingBytes,proto3" json:"unlinking_bytes,omitempty"` // of deleted replicas; not in free_bytes yet, but a writer gets them
 	Counters       *DiskCounters          `protobuf:"bytes,200,opt,name=counters,proto3" json:"counters,omitempty"`
 	Reflinks       DiskStatus_Reflinks    `protobuf:"varint,110,opt,name=reflinks,proto3,enum=distrifs.DiskStatus_Reflinks" json:"reflinks,omitempty"`
-	ClonedBytes    uint64                 `protobuf:"varint,111,opt,name=cloned_bytes,json=clonedBytes,proto3" json:"cloned_bytes,omitempty"` // copied within the last day for writes to shared chunks, for lack of reflinks
-	Decommissioned bool                   `protobuf:"varint,220,opt,name=decommissioned,proto3" json:"decommissioned,omitempty"`              // it gives up its replicas; sick if other chunkservers must take them
-	Replicas       uint64                 `protobuf:"varint,221,opt,name=replicas,proto3" json:"replicas,omitempty"`                          // 0 up to 0.3.0
-	Failed         bool                   `protobuf:"varint,222,opt,name=failed,proto3" json:"failed,omitempty"`                              // it takes no writes until a restart; false up to 0.3.0
+	ClonedBytes    uint64                 `protobuf:"varint,111,opt,name=cloned_bytes,json=clonedBytes,proto3" json:"cloned_bytes,omitempty"`    // copied within the last day for writes to shared chunks, for lack of reflinks
+	Decommissioned bool                   `protobuf:"varint,220,opt,name=decommissioned,proto3" json:"decommissioned,omitempty"`                 // it gives up its replicas; sick if other chunkservers must take them
+	Replicas       uint64                 `protobuf:"varint,221,opt,name=replicas,proto3" json:"replicas,omitempty"`                             // 0 up to 0.3.0
+	Failed         bool                   `protobuf:"varint,222,opt,name=failed,proto3" json:"failed,omitempty"`                                 // it takes no writes until a restart; false up to 0.3.0
+	ScrubOverdue   bool                   `protobuf:"varint,240,opt,name=scrub_overdue,json=scrubOverdue,proto3" json:"scrub_overdue,omitempty"` // the current pass has outlasted its period; false up to 0.4.0
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -9687,6 +9688,13 @@ func (x *DiskStatus) GetReplicas() uint64 {
 func (x *DiskStatus) GetFailed() bool {
 	if x != nil {
 		return x.Failed
+	}
+	return false
+}
+
+func (x *DiskStatus) GetScrubOverdue() bool {
+	if x != nil {
+		return x.ScrubOverdue
 	}
 	return false
 }
@@ -11185,7 +11193,7 @@ const file_master_proto_rawDesc = "" +
 	"\x06levels\x18\x05 \x01(\v2\x14.distrifs.LevelRangeR\x06levels\x12\x1a\n" +
 	"\bidentity\x18\x06 \x01(\tR\bidentity\x12.\n" +
 	"\x06limits\x18\xc8\x01 \x01(\v2\x15.distrifs.MountLimitsR\x06limits\x12$\n" +
-	"\rfailed_closes\x18\xc9\x01 \x01(\rR\ffailedCloses\"\xbf\x06\n" +
+	"\rfailed_closes\x18\xc9\x01 \x01(\rR\ffailedCloses\"\xe5\x06\n" +
 	"\n" +
 	"DiskStatus\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\tR\x04path\x12\x1f\n" +
@@ -11219,7 +11227,8 @@ const file_master_proto_rawDesc = "" +
 	"\fcloned_bytes\x18o \x01(\x04R\vclonedBytes\x12'\n" +
 	"\x0edecommissioned\x18\xdc\x01 \x01(\bR\x0edecommissioned\x12\x1b\n" +
 	"\breplicas\x18\xdd\x01 \x01(\x04R\breplicas\x12\x17\n" +
-	"\x06failed\x18\xde\x01 \x01(\bR\x06failed\"C\n" +
+	"\x06failed\x18\xde\x01 \x01(\bR\x06failed\x12$\n" +
+	"\rscrub_overdue\x18\xf0\x01 \x01(\bR\fscrubOverdue\"C\n" +
 	"\bReflinks\x12\x14\n" +
 	"\x10REFLINKS_UNKNOWN\x10\x00\x12\x0f\n" +
 	"\vREFLINKS_NO\x10\x01\x12\x10\n" +

@@ -1473,7 +1473,9 @@ type NodeCommand struct {
 	// For one without: the phase, so that it looks for credentials.
 	Phase SecurityPhase `protobuf:"varint,14,opt,name=phase,proto3,enum=distrifs.SecurityPhase" json:"phase,omitempty"`
 	// Further commands, as if each had followed in a message of its own. Only if its heartbeats offer it.
-	More          []*NodeCommand `protobuf:"bytes,16,rep,name=more,proto3" json:"more,omitempty"`
+	More []*NodeCommand `protobuf:"bytes,16,rep,name=more,proto3" json:"more,omitempty"`
+	// No client waits for the command, so it yields the disk to clients and shares its flushes.
+	Background    bool `protobuf:"varint,17,opt,name=background,proto3" json:"background,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1764,6 +1766,13 @@ func (x *NodeCommand) GetMore() []*NodeCommand {
 		return x.More
 	}
 	return nil
+}
+
+func (x *NodeCommand) GetBackground() bool {
+	if x != nil {
+		return x.Background
+	}
+	return false
 }
 
 type isNodeCommand_Command interface {
@@ -2510,7 +2519,10 @@ type CopyChunk struct {
 	Agreement Agreement `protobuf:"varint,21,opt,name=agreement,proto3,enum=distrifs.Agreement" json:"agreement,omitempty"`
 	// Chunks on this chunkserver that probably have most blocks in common with this one, the most
 	// similar first. A new replica shares those blocks with them if the disk can.
-	Relatives     []uint64 `protobuf:"varint,110,rep,packed,name=relatives,proto3" json:"relatives,omitempty"`
+	Relatives []uint64 `protobuf:"varint,110,rep,packed,name=relatives,proto3" json:"relatives,omitempty"`
+	// No writer can have left unacknowledged bytes. A clean member whose checksums all match the
+	// source's need not compare the data. Releases up to 0.4.0 compare it anyway.
+	Quiescent     bool `protobuf:"varint,240,opt,name=quiescent,proto3" json:"quiescent,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2634,6 +2646,13 @@ func (x *CopyChunk) GetRelatives() []uint64 {
 		return x.Relatives
 	}
 	return nil
+}
+
+func (x *CopyChunk) GetQuiescent() bool {
+	if x != nil {
+		return x.Quiescent
+	}
+	return false
 }
 
 // ReserveBlocks durably allocates blocks of a replica, which stay allocated until ReleaseBlocks.
@@ -4020,7 +4039,7 @@ const file_node_proto_rawDesc = "" +
 	" \x01(\bR\x04torn\x12\x16\n" +
 	"\x06copied\x18\v \x01(\bR\x06copied\x12\x1a\n" +
 	"\boutdated\x18\f \x01(\bR\boutdated\x12$\n" +
-	"\x03tag\x18\x1e \x01(\v2\x12.distrifs.CloneTagR\x03tag\"\xdd\v\n" +
+	"\x03tag\x18\x1e \x01(\v2\x12.distrifs.CloneTagR\x03tag\"\xfd\v\n" +
 	"\vNodeCommand\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x127\n" +
@@ -4054,7 +4073,10 @@ const file_node_proto_rawDesc = "" +
 	"\fcheck_filled\x18\xf1\x01 \x01(\v2\x15.distrifs.CheckFilledH\x00R\vcheckFilled\x122\n" +
 	"\bsecurity\x18\r \x01(\v2\x16.distrifs.NodeSecurityR\bsecurity\x12-\n" +
 	"\x05phase\x18\x0e \x01(\x0e2\x17.distrifs.SecurityPhaseR\x05phase\x12)\n" +
-	"\x04more\x18\x10 \x03(\v2\x15.distrifs.NodeCommandR\x04moreB\t\n" +
+	"\x04more\x18\x10 \x03(\v2\x15.distrifs.NodeCommandR\x04more\x12\x1e\n" +
+	"\n" +
+	"background\x18\x11 \x01(\bR\n" +
+	"backgroundB\t\n" +
 	"\acommand\"$\n" +
 	"\fQueryReplica\x12\x14\n" +
 	"\x05chunk\x18\x01 \x01(\x04R\x05chunk\"B\n" +
@@ -4095,7 +4117,7 @@ const file_node_proto_rawDesc = "" +
 	"\aunclean\x18\x05 \x01(\bR\aunclean\x12\x16\n" +
 	"\x06verify\x18\x06 \x01(\bR\x06verify\x12\x12\n" +
 	"\x04sync\x18\a \x01(\bR\x04sync\x12$\n" +
-	"\x03tag\x18\x1e \x01(\v2\x12.distrifs.CloneTagR\x03tag\"\xa3\x03\n" +
+	"\x03tag\x18\x1e \x01(\v2\x12.distrifs.CloneTagR\x03tag\"\xc2\x03\n" +
 	"\tCopyChunk\x12\x14\n" +
 	"\x05chunk\x18\x01 \x01(\x04R\x05chunk\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\x12+\n" +
@@ -4110,7 +4132,8 @@ const file_node_proto_rawDesc = "" +
 	"\breserved\x18\x14 \x01(\fR\breserved\x12$\n" +
 	"\x03tag\x18\x1e \x01(\v2\x12.distrifs.CloneTagR\x03tag\x121\n" +
 	"\tagreement\x18\x15 \x01(\x0e2\x13.distrifs.AgreementR\tagreement\x12\x1c\n" +
-	"\trelatives\x18n \x03(\x04R\trelatives\"o\n" +
+	"\trelatives\x18n \x03(\x04R\trelatives\x12\x1d\n" +
+	"\tquiescent\x18\xf0\x01 \x01(\bR\tquiescent\"o\n" +
 	"\rReserveBlocks\x12\x14\n" +
 	"\x05chunk\x18\x01 \x01(\x04R\x05chunk\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\x12\x16\n" +
