@@ -12,3 +12,13 @@ func Flush(f File) error {
 	}
 	return f.SyncAll()
 }
+
+// syncfs ends with a sync of the file, which flushes the disk's cache and fails on a filesystem
+// that was shut down. On XFS, syncfs(2) flushes only if the log has something to commit, and after
+// overwrites it may have nothing.
+func (f osFile) syncfs() error {
+	if err := f.control("syncfs", unix.Syncfs); err != nil {
+		return err
+	}
+	return f.Sync()
+}

@@ -192,7 +192,7 @@ func (f osFile) SyncAll() error {
 	if !syncfsTells() {
 		return errors.ErrUnsupported
 	}
-	return f.control("syncfs", unix.Syncfs)
+	return f.syncfs()
 }
 
 var syncfsTells = sync.OnceValue(func() bool {

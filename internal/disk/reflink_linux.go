@@ -122,5 +122,11 @@ func (f osFile) traits() (t Traits) {
 	var st unix.Statfs_t
 	err = f.control("fstatfs", func(fd int) error { return unix.Fstatfs(fd, &st) })
 	t.Compresses = err == nil && uint32(st.Type) == unix.BTRFS_SUPER_MAGIC
+	const zfsMagic = 0x2fc12fc1
+	switch uint32(st.Type) {
+	case unix.EXT4_SUPER_MAGIC, unix.XFS_SUPER_MAGIC, unix.BTRFS_SUPER_MAGIC, zfsMagic, unix.TMPFS_MAGIC:
+	default:
+		t.WeakSyncfs = true
+	}
 	return t
 }

@@ -6,6 +6,9 @@ type Traits struct {
 	// Compresses says that it may compress a file, but never one that has had Allocate, as on
 	// btrfs.
 	Compresses bool
+	// WeakSyncfs says that SyncAll is not known to do all that Sync does. FUSE, for one, does not
+	// pass it on.
+	WeakSyncfs bool
 }
 
 // TraitsOf probes the filesystem of a file that is open for writing. It changes nothing.

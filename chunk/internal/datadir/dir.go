@@ -36,8 +36,8 @@ type Dir struct {
 	freeDescriptors func() bool                          // see Lock
 	beforeSave      func(saved, next uint64, clean bool) // see OnIncarnationChange
 
-	dirSyncs     [256]SyncGate // one per subdirectory
-	syncfsFailed atomic.Bool   // see DistrustSyncfs
+	dirSyncs [256]SyncGate // one per subdirectory
+	group    groupCommit
 
 	decommissioned atomic.Bool  // see decommission.go; stored with mu held
 	retired        atomic.Bool  // see Retire

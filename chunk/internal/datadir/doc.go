@@ -37,6 +37,7 @@
 // # Lock order
 //
 // saving precedes the index's lock, which the OnIncarnationChange callback takes. unlinking
-// precedes measuring. These three and SyncGate's mutex are held across I/O. Dir.mu and the unlink
-// queue's mutex are leaves and are never held across I/O, so Status does not wait for a hung disk.
+// precedes measuring. The SyncGate of a file or subdirectory precedes that of the filesystem
+// (groupcommit.go). All these are held across I/O. Dir.mu and the unlink queue's mutex are leaves
+// and are never held across I/O, so Status does not wait for a hung disk.
 package datadir

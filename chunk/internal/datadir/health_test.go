@@ -99,6 +99,7 @@ func TestFailingDiskIsLeftAlone(t *testing.T) {
 func TestStopWithAFailedDisk(t *testing.T) {
 	mem := disk.NewMem()
 	s, inB := Spread(t, mem)
+	mem.Inject(disk.Fault{Op: disk.OpSyncAll, Path: "/b/*", Err: syscall.ENOSYS}) // EIO would hit /a too
 	lift := mem.Inject(disk.Fault{Op: disk.OpSync, Path: "/b/*/*"})
 	for n := 1; n <= 20; n++ {
 		Must(t, Write(s, Chunk(n), 1, 0, []byte("changed"), false))

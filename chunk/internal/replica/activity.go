@@ -32,19 +32,22 @@ type activity struct {
 	charged    int64                   // bytes of the table that the cache counts
 	verifiers  int                     // verifications and moves, which rely on writes never being reset
 
-	stale          bool          // the table or footer on disk lags memory: a write of it failed
-	torn           bool          // recovery has to run when the file is opened
-	fresh          bool          // the name is not known to be durable
-	fence          proto.Version // lower versions are refused: it is being resynced to this one
-	broken         proto.Version // at which a write was applied here and failed elsewhere; 0: none
-	twin           proto.Version // of which a second file may exist, so that writes are refused; 0: none
-	successor      *Replica      // that it has become by a move to another volume
-	writes         uint64        // counts writes
-	synced         uint64        // value of writes at the last sync
-	durableVersion proto.Version // the version that the last sync has made durable; 0: none did
-	lastWrite      time.Time     // end of the last write
-	growth         appendPattern // whether it is a log
-	sequential     dirtyRange    // awaits write-back
+	stale          bool             // the table or footer on disk lags memory: a write of it failed
+	torn           bool             // recovery has to run when the file is opened
+	fresh          bool             // the name is not known to be durable
+	fence          proto.Version    // lower versions are refused: it is being resynced to this one
+	broken         proto.Version    // at which a write was applied here and failed elsewhere; 0: none
+	twin           proto.Version    // of which a second file may exist, so that writes are refused; 0: none
+	successor      *Replica         // that it has become by a move to another volume
+	writes         uint64           // counts writes
+	synced         uint64           // value of writes at the last sync
+	mark           datadir.SyncMark // see syncMark; 0: none
+	marked         uint64           // value of writes when mark was taken
+	unsyncedBytes  int64            // see setUnsyncedBytes
+	durableVersion proto.Version    // the version that the last sync has made durable; 0: none did
+	lastWrite      time.Time        // end of the last write
+	growth         appendPattern    // whether it is a log
+	sequential     dirtyRange       // awaits write-back
 }
 
 var noActivity = new(activity)

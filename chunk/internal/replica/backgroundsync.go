@@ -8,7 +8,6 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"github.com/distrifs/distrifs/chunk/internal/chunkfile"
 	"github.com/distrifs/distrifs/chunk/internal/datadir"
 	"github.com/distrifs/distrifs/proto"
 )
@@ -84,7 +83,7 @@ func (s *Set) SyncIdle(idle time.Duration, syncers int) error {
 }
 
 func (vol *Volume) syncIdle(idle time.Duration, syncers int) error {
-	return vol.syncDirty(syncers, func(r *Replica) bool { return r.isDue(idle) }, func(r *Replica) error { return r.flush(true) })
+	return vol.syncDirty(syncers, func(r *Replica) bool { return r.isDue(idle) })
 }
 
 // SyncWritten makes all writes so far durable. It leaves out the disks that have failed or hang,
@@ -101,23 +100,21 @@ func (s *Set) SyncWritten() error {
 func (vol *Volume) syncWritten() error {
 	return vol.syncDirty(stopSyncers, func(r *Replica) bool {
 		return vol.Writable() == nil && !r.IsLost() && r.unsynced()
-	}, func(r *Replica) error {
-		if err := r.flush(true); proto.KindOf(err) != proto.NoReplica {
-			return err
-		}
-		return nil
 	})
 }
 
-func (vol *Volume) syncDirty(syncers int, isDue func(*Replica) bool, flush func(*Replica) error) error {
+func (vol *Volume) syncDirty(syncers int, isDue func(*Replica) bool) error {
 	due := slices.DeleteFunc(vol.dirtyReplicas(), func(r *Replica) bool { return !isDue(r) })
-	if len(due) >= vol.set.batchSize && vol.SyncfsReliable() {
-		due = vol.syncBatch(due)
-	}
+	vol.shareSyncs(due)
 	var group errgroup.Group
 	group.SetLimit(syncers)
 	for _, r := range due {
-		group.Go(func() error { return flush(r) })
+		group.Go(func() error {
+			if err := r.flush(true); proto.KindOf(err) != proto.NoReplica {
+				return err
+			}
+			return nil
+		})
 	}
 	return group.Wait()
 }
@@ -128,53 +125,25 @@ func (r *Replica) isDue(idle time.Duration) bool {
 	return time.Since(r.lastWrite) >= idle && r.lost.Load() == nil && (idle == 0 || !r.volume.Is(datadir.Failing))
 }
 
-// syncBatch is flush(true) for many replicas with one sync of the filesystem, which costs the
-// disk less than one for each file and name. It also waits for all other writes there, so it does
-// not pay for a few replicas.
-//
-// It returns the replicas that must be synced individually. After a failure that is all of them,
-// because only a file's own sync tells whether it is lost (L9). The failure may concern a replica
-// that is not due yet, and is not reported twice, so the volume stops using syncfs.
-func (vol *Volume) syncBatch(replicas []*Replica) (left []*Replica) {
-	began := make(map[*Replica]syncPoint, len(replicas))
-	for _, r := range replicas {
-		r.mu.RLock()
-		// The writes of an unclean replica predate the descriptor that reports errors. Only a
-		// dirty interval keeps the counters from being reset.
-		if r.state == present && !r.stale && !r.unclean && r.flags&chunkfile.FlagWriting != 0 {
-			began[r] = r.beginSync()
-		}
-		r.mu.RUnlock()
+// shareSyncs precedes the syncs of some replicas, and does their work with one sync of the
+// filesystem if that is cheaper. It counts the replicas that are not due yet, which gain as much.
+func (vol *Volume) shareSyncs(due []*Replica) {
+	n := vol.countUnsynced(due)
+	if n >= vol.set.batchSize || n > 0 && vol.WorthSharing(vol.countUnsynced(vol.dirtyReplicas())) {
+		vol.SyncShared()
 	}
-	if err := vol.SyncAll(); err != nil {
-		if !errors.Is(err, errors.ErrUnsupported) {
-			vol.DistrustSyncfs()
-			vol.Log().Warn("cannot sync the filesystem; syncing chunks individually", "error", err)
-		}
-		return replicas
-	}
-	for _, r := range replicas {
-		if at, ok := began[r]; !ok || r.finishBatchSync(at) != nil {
-			left = append(left, r)
-		}
-	}
-	return left
 }
 
-// finishBatchSync ends the dirty interval after a sync of the filesystem, unless a write arrived
-// since at.
-func (r *Replica) finishBatchSync(at syncPoint) error {
-	r.wlock()
-	defer r.wunlock()
-	if r.state != present || r.lost.Load() != nil || r.flags&chunkfile.FlagWriting == 0 {
-		return nil
+// countUnsynced returns the number of replicas that a shared sync would spare their own, and makes
+// sure that they have marks.
+func (vol *Volume) countUnsynced(replicas []*Replica) (n int) {
+	for _, r := range replicas {
+		r.wlock()
+		if r.state == present && r.needsSync() && !r.stale && !r.unclean && !r.IsLost() && !vol.IsSynced(r.syncMark()) {
+			r.takeSyncMark()
+			n++
+		}
+		r.wunlock()
 	}
-	r.durable(at)
-	if r.writes != at.writes {
-		return nil
-	}
-	if err := r.open(); err != nil {
-		return err
-	}
-	return r.endInterval()
+	return n
 }

@@ -216,9 +216,10 @@ func (r *Replica) finishCopy() error {
 	if err := r.writeFooter(r.flags & chunkfile.FlagsOfPage); err != nil {
 		return err
 	}
-	if err := r.file.Sync(); err != nil {
+	if err := r.fileSync(r.syncMark())(); err != nil {
 		return r.volume.Failed("sync", r.subject(), err)
 	}
+	r.setUnsyncedBytes(0)
 	return nil
 }
 

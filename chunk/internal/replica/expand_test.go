@@ -262,9 +262,15 @@ func TestExpansionDuringSync(t *testing.T) {
 		Must(t, writeStep(0, []byte("small"))(s, h))
 		Must(t, syncStep(s, h))
 		Must(t, writeStep(5, []byte("er"))(s, h))
-		mem.SetHook(func(disk.Op, string) error {
-			mem.SetHook(nil)
-			return writeStep(5000, []byte("grown"))(s, h)
+		mem.SetHook(func(op disk.Op, _ string) error {
+			switch op {
+			case disk.OpSyncAll: // it does not cover this write, so the file's own sync follows
+				return writeStep(7, []byte("!"))(s, h)
+			case disk.OpSync:
+				mem.SetHook(nil)
+				return writeStep(5000, []byte("grown"))(s, h)
+			}
+			return nil
 		})
 		if together {
 			Must(t, s.Replicas().SyncIdle(0, 1))

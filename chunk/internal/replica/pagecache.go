@@ -30,7 +30,6 @@ func (vol *Volume) flush() bool {
 		return true
 	}
 	vol.Distrust()
-	vol.DistrustSyncfs()
 	vol.Log().Warn("the disk failed to store some writes before this start", "error", err)
 	return false
 }

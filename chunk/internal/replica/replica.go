@@ -240,6 +240,7 @@ func (r *Replica) close() {
 		r.withheld = r.table
 	}
 	r.file, r.table = nil, nil
+	r.setUnsyncedBytes(0)
 	r.set.cache.charge(r)
 	r.deactivate()
 }
@@ -248,6 +249,7 @@ func (r *Replica) close() {
 // for writing, and an open file.
 func (r *Replica) writeFooter(flags uint32) error {
 	r.checkFooter(flags)
+	r.mark = 0
 	if r.state == present {
 		r.reindex()
 		if err := r.volume.index.Await(r.id); err != nil {

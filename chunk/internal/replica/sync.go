@@ -12,7 +12,7 @@ func (r *Replica) Sync(v proto.Version) error {
 	if err != nil {
 		return err
 	}
-	needed, volume := r.writes != r.synced || r.fresh || r.stale, r.volume
+	needed, volume := r.needsSync(), r.volume
 	r.unlock(exclusive)
 	if !needed {
 		return nil
@@ -37,20 +37,27 @@ func (r *Replica) flush(endInterval bool) error {
 		r.wunlock()
 		return err
 	}
-	file, gate, fresh, at := r.pin(), r.gate(), r.fresh, r.beginSync()
+	if endInterval && r.hasSyncMark() && !r.needsSync() { // a client has synced the last change
+		defer r.wunlock()
+		return r.endInterval()
+	}
+	r.pin()
+	mark, bytes := r.syncMark(), r.unsyncedBytes
+	sync, fresh, at := r.fileSync(mark), r.fresh, r.beginSync()
 	if !endInterval {
 		r.prezero()
 	}
 	r.wunlock()
 
-	err = gate.Sync(file.Sync, nil)
+	err = sync()
 	var nameErr error
 	if fresh {
-		nameErr = r.volume.SyncName(r.id)
+		nameErr = r.volume.SyncNameAt(r.id, mark)
 	}
 
 	r.wlock()
 	defer r.wunlock()
+	r.setUnsyncedBytes(max(0, r.unsyncedBytes-bytes))
 	r.unpin()
 	if r.successor != nil { // the move has verified and synced everything
 		return nil
@@ -74,12 +81,49 @@ func (r *Replica) flush(endInterval bool) error {
 
 // syncLocked makes the bytes durable, but not the name. Needs mu for writing, and an open file.
 func (r *Replica) syncLocked() error {
-	if err := r.gate().Sync(r.file.Sync, nil); err != nil {
+	if err := r.fileSync(r.syncMark())(); err != nil {
 		return r.lose(r.volume.Failed("sync", r.subject(), err)) // L9
 	}
 	r.synced = r.writes
+	r.setUnsyncedBytes(0)
 	return nil
 }
+
+// fileSync returns a function that makes the file's changes before mark durable. That may run
+// without mu if the file is pinned. Needs mu, and an open file.
+func (r *Replica) fileSync(mark datadir.SyncMark) func() error {
+	vol, file, gate := r.volume, r.file, r.gate()
+	if r.unclean { // its writes may be those of an earlier process
+		return func() error { return gate.Sync(file.Sync, nil) }
+	}
+	return func() error { return vol.SyncFile(file, gate, mark) }
+}
+
+// syncMark returns a mark that follows the replica's last change. The earlier it is, the more
+// likely a shared sync has covered it. Needs mu.
+func (r *Replica) syncMark() datadir.SyncMark {
+	if r.hasSyncMark() {
+		return r.mark
+	}
+	return r.volume.SyncMark()
+}
+
+func (r *Replica) hasSyncMark() bool { return r.mark != 0 && r.marked == r.writes }
+
+func (r *Replica) takeSyncMark() { r.mark, r.marked = r.volume.SyncMark(), r.writes }
+
+// smallWrites is about what a hard disk writes in the time of one flush.
+const smallWrites = 1 << 20
+
+// setUnsyncedBytes tells the volume about the bytes beyond smallWrites. Needs mu for writing, and
+// an active replica.
+func (r *Replica) setUnsyncedBytes(n int64) {
+	r.volume.AddBulk(max(n, smallWrites) - max(r.unsyncedBytes, smallWrites))
+	r.unsyncedBytes = n
+}
+
+// needsSync needs mu.
+func (r *Replica) needsSync() bool { return r.writes != r.synced || r.fresh || r.stale }
 
 // syncPoint is the replica's state when a sync begins.
 type syncPoint struct {
@@ -126,7 +170,7 @@ func (r *Replica) endInterval() error {
 func (r *Replica) unsynced() bool {
 	r.mu.RLock()
 	defer r.mu.RUnlock()
-	return r.writes != r.synced || r.fresh || r.stale || r.lost.Load() != nil
+	return r.needsSync() || r.lost.Load() != nil
 }
 
 // rewrite writes the table and the footer from memory again, after a write of them has failed.

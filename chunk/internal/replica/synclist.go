@@ -31,10 +31,7 @@ func (s *Set) SyncListed(versions map[proto.ChunkID]proto.Version) (synced []uin
 }
 
 func (vol *Volume) syncListed(replicas []*Replica, versions map[proto.ChunkID]proto.Version) (synced []uint64) {
-	if len(replicas) >= vol.set.batchSize {
-		due := func(r *Replica) bool { return versions[r.id] != 0 && r.unsynced() }
-		_ = vol.syncDirty(1, due, func(*Replica) error { return nil }) // the loop below syncs what is left
-	}
+	vol.shareSyncs(replicas)
 	errs := make([]error, len(replicas))
 	syncx.Each(replicas, stopSyncers, func(i int, r *Replica) { errs[i] = r.Sync(versions[r.id]) })
 	for i, r := range replicas {

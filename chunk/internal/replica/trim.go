@@ -64,6 +64,7 @@ func (r *Replica) trim(length uint64) error {
 	if err := r.open(); err != nil {
 		return err
 	}
+	r.mark = 0 // a release does not count as a write
 	reserved, err := r.release(r.blocksBeyond(length))
 	if err != nil || r.length <= int64(length) {
 		return err

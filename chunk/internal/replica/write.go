@@ -100,6 +100,7 @@ func lengthAfter(off, n uint64) int64 {
 // finishWrite records the end of a write, whether it failed or not.
 func (r *Replica) finishWrite(err error) error {
 	r.writes++
+	r.takeSyncMark()
 	r.set.identity.NoteWrite()
 	r.lastWrite = time.Now()
 	r.set.cache.charge(r)
@@ -143,6 +144,7 @@ func (r *Replica) put(off int64, data []byte, sums []uint32) error {
 		}
 		return r.recomputeEntries(s, first, end, r.volume.Failed("write to", r.subject(), err))
 	}
+	r.setUnsyncedBytes(r.unsyncedBytes + int64(len(data)))
 	r.wrote(off, off+int64(len(data)))
 	return r.lengthen(off + int64(len(data)))
 }

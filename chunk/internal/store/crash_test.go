@@ -99,8 +99,12 @@ func TestWriteDuringSettle(t *testing.T) {
 		s := OpenJoined(t, options)
 		Must(t, Write(s, Chunk(1), 1, 0, bytes.Repeat([]byte("a"), 20_000), true))
 		Must(t, s.Sync(Chunk(1), 1))
+		Must(t, Write(s, Chunk(1), 1, 0, []byte("c"), false))
 		mem.SetHook(func(op disk.Op, _ string) error {
-			if op == disk.OpSyncDir || op == disk.OpSync || op == disk.OpSyncAll {
+			if op == disk.OpSyncAll { // it does not cover this write, so the file's own sync follows
+				return Write(s, Chunk(1), 1, 0, []byte("d"), false)
+			}
+			if op == disk.OpSyncDir || op == disk.OpSync {
 				mem.SetHook(func(op disk.Op, name string) error {
 					if op == disk.OpWrite { // the footer that would end the dirty interval
 						writeBack(t, mem, map[uuid.UUID]Model{Chunk(1): nil})
