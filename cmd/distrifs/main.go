@@ -37,7 +37,7 @@ var reports = []string{"df", "space", "ls", "status", "health", "top", "events",
 var readOnly = map[string][]string{
 	"cat": nil, "df": nil, "doctor": nil, "du": nil, "events": nil, "files": nil, "health": nil, "locks": nil,
 	"ls": nil, "space": nil, "stat": nil, "status": nil, "top": nil, "trace": nil,
-	"identities": {"list"}, "masters": {"list"}, "mirror": {"status"}, "policy": {"get"}, "quota": {"get"},
+	"identities": {"list"}, "masters": {"list"}, "mirror": {"status"}, "policy": {"get"}, "quota": {"get", "list"},
 	"sessions": {"list"}, "snapshot": {"list", "diff"}, "token": {"list"}, "trash": {"list"}, "volume": {"list", "info"},
 }
 
@@ -69,6 +69,9 @@ distrifs down`,
 			}
 			if slices.Contains(reports, c.Name()) {
 				remote.DefaultToMount(c, master)
+			}
+			if _, ok := readOnly[c.Name()]; ok && c.Name() != "trace" { // it takes a mount point
+				remote.AcceptPrinted(c)
 			}
 			if title == fileGroup || c.Name() == "df" {
 				login.Attach(c, credentials, login.FileRoles)

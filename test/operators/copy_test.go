@@ -105,7 +105,7 @@ func TestCopy(t *testing.T) {
 	refused("is a directory", "cat", ":/a")
 	refused("not found", "rm", ":/nowhere")
 	refused("root directory cannot be removed", "rm", "-r", ":/")
-	refused("not a remote path: use HOST:PORT:/path, or :/a for", "ls", "/a")
+	refused("not a remote path: use HOST:PORT:/path, or :/a for", "rm", "/a")
 	if out := must("ls", c.Master.Address+":a", ":a/b"); !strings.Contains(out, "b\n") || !strings.Contains(out, "c\n") {
 		t.Errorf("ls of relative paths printed %q", out)
 	}

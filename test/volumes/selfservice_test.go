@@ -65,6 +65,7 @@ func TestUsersHelpThemselvesThroughAMount(t *testing.T) {
 		says "would restore" ann distrifs trash restore /private/home/team/d/ --dry-run
 		ann distrifs trash restore /private/home/team/d/f; test -e team/d/f
 		says "3.0 MiB" ann distrifs quota get /private/home
+		for report in stat du space "volume info" "policy get"; do says /private/home distrifs $report /private/home; done
 		fails "not a remote path" distrifs trash purge /private/home
 		(cd /; ann distrifs --master ` + s.MasterList() + ` trash restore :/private/home/team/d/g --to :/private/home/h); test -e h`)
 }

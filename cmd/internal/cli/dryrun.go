@@ -20,10 +20,11 @@ func MarkReadOnly(c *cobra.Command, actions ...string) {
 	annotate(c, readOnlyAnnotation, strings.Join(actions, " "))
 }
 
-func isReadOnly(c *cobra.Command, operands []string) bool {
+// IsReadOnly reports whether MarkReadOnly covers a call. One without an action at most lists.
+func IsReadOnly(c *cobra.Command, operands []string) bool {
 	actions, marked := c.Annotations[readOnlyAnnotation]
 	return c.Name() == cobra.ShellCompRequestCmd ||
-		marked && (actions == "" || len(operands) > 0 && slices.Contains(strings.Fields(actions), operands[0]))
+		marked && (actions == "" || len(operands) == 0 || slices.Contains(strings.Fields(actions), operands[0]))
 }
 
 // honorDryRun turns DISTRIFS_DRY_RUN into --dry-run, and fails if the command would refuse that
@@ -31,7 +32,7 @@ func isReadOnly(c *cobra.Command, operands []string) bool {
 func honorDryRun(c *cobra.Command, operands []string, lookup func(string) (string, bool)) error {
 	name := variableName(dryRunFlag)
 	text, _ := lookup(name)
-	if text == "" || c.Flags().Changed(dryRunFlag) || isReadOnly(c, operands) {
+	if text == "" || c.Flags().Changed(dryRunFlag) || IsReadOnly(c, operands) {
 		return nil
 	}
 	text, err := canonicalBool(text)

@@ -9,6 +9,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/distrifs/distrifs/cmd/internal/cli"
 	"github.com/distrifs/distrifs/internal/mounts"
 )
 
@@ -36,6 +37,19 @@ func FromOutput(c *cobra.Command, text string) string {
 		return ":" + name
 	}
 	return all[0].Master + ":" + name
+}
+
+// AcceptPrinted applies FromOutput to the operands of a command whenever it only reports.
+func AcceptPrinted(c *cobra.Command) {
+	run := c.RunE
+	c.RunE = func(c *cobra.Command, args []string) error {
+		if cli.IsReadOnly(c, args) {
+			for i := range args {
+				args[i] = FromOutput(c, args[i])
+			}
+		}
+		return run(c, args)
+	}
 }
 
 // MountsOf returns a directory in each mount of a remote path's cluster, the working directory

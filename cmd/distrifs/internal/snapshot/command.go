@@ -131,7 +131,6 @@ distrifs snapshot restore :/projects before-upgrade`,
 		}
 		var viaMount func(*selfservice.Mount, remote.Location) error
 		if chosen.name == "list" && !v.everywhere {
-			args[1] = remote.FromOutput(c, args[1])
 			viaMount = func(m *selfservice.Mount, at remote.Location) error {
 				v.mount, v.at = m, at
 				return chosen.run(ctx, v)

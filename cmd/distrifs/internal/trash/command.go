@@ -112,7 +112,7 @@ distrifs trash restore :/notes.txt --at 14:30 --to :/notes.old`,
 			paths[0] = remote.FromOutput(c, paths[0])
 		}
 		if flags.Changed("to") {
-			paths = append(paths, flags.Lookup("to").Value.String())
+			paths = append(paths, remote.FromOutput(c, flags.Lookup("to").Value.String()))
 		}
 		var err error
 		if v.operands, err = remote.ParseAll(paths, *master, chosen.use); err != nil {

@@ -68,7 +68,6 @@ func dispatch(c *cobra.Command, master *string, actions []action, check func(act
 		v.yes, _ = c.Flags().GetBool("yes") // false if the command has no such flag
 		var viaMount func(*selfservice.Mount, remote.Location) error
 		if a.name == "get" {
-			path = remote.FromOutput(c, path)
 			viaMount = func(m *selfservice.Mount, at remote.Location) error {
 				v.mount, v.at = m, at
 				return a.run(ctx, v)
