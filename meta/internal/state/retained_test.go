@@ -300,3 +300,19 @@ func TestTruncatingTheOnlyBlockLeavesItToTheSnapshot(t *testing.T) {
 		t.Errorf("it is counted to retain %+v, but retains %+v", got, want)
 	}
 }
+
+func TestTrashLossCountsWhatANewVolumeAdopts(t *testing.T) {
+	f := atLevel13(t)
+	work := f.make(root, top, "work", typeDir|0o777)
+	v := f.ok(&MakeVolume{Directory: work}).Attr.Volume
+	f.ok(&SetTrash{Volume: v, TrashSetting: TrashSetting{Keep: 30 * time.Hour}})
+	f.dataFile(work, "file", 1)
+	f.trashName(root, work, "file")
+	f.reapOrphans()
+	f.ok(&DissolveVolume{Volume: v})
+	frozen := f.Snapshot()
+	defer frozen.Release()
+	if got, _ := frozen.TrashLoss(work, TrashSetting{Keep: time.Minute}, agesByTimestamp(time.Unix(f.now.Sec, 0).Add(time.Hour))); got != 1 {
+		t.Errorf("a minute would end %d names, want 1", got)
+	}
+}

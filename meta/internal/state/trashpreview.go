@@ -14,6 +14,7 @@ func (sn *Snapshot) TrashLoss(dir proto.InodeID, setting TrashSetting, ages Ages
 		return 0, 0
 	}
 	volume := sn.volume(dir.Slot())
+	isNew := sn.volumes.info(volume).Root != dir
 	each := func(fn func(expires bool, size uint64)) {
 		for entry := range v.trash.entries(0, v.selectsQueue) {
 			r := v.trash.record(entry)
@@ -26,6 +27,9 @@ func (sn *Snapshot) TrashLoss(dir proto.InodeID, setting TrashSetting, ages Ages
 			}
 			present, _ := v.trash.setting(r.volume)
 			live, of := v.trash.setting(v.volumes.innermostLive(r.volume)) // see overrule
+			if isNew || !v.volumes.encloses(volume, r.volume) {            // see adopt
+				live = present
+			}
 			fn(v.volumes.encloses(of, volume) && setting.Keep < min(present.Keep, live.Keep) &&
 				ages.ofTrash(&r) >= setting.Keep, size)
 		}
