@@ -10,8 +10,10 @@ import (
 
 	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/meta/internal/event"
+	"github.com/distrifs/distrifs/meta/internal/health"
 	"github.com/distrifs/distrifs/meta/internal/state"
 	"github.com/distrifs/distrifs/meta/internal/store"
+	"github.com/distrifs/distrifs/meta/registry"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -144,8 +146,14 @@ func (g *Collector) yieldTrash(ctx context.Context, round, short uint64) bool {
 			}
 			return 0
 		}
-		return e.Need <= g.TrashBytes() && g.evict(ctx, e, "the cluster is full")
+		return e.Need <= g.TrashBytes() && !g.spaceMayReturn() && g.evict(ctx, e, "the cluster is full")
 	})
+}
+
+// spaceMayReturn reports whether the cluster may be full only for as long as a reboot takes.
+func (g *Collector) spaceMayReturn() bool {
+	all := g.cfg.Nodes.Members(state.Chunk{Chain: g.cfg.Nodes.Topology().Nodes()})
+	return slices.ContainsFunc(all, func(m registry.Member) bool { return !m.Decommissioned && health.MayReturn(m) })
 }
 
 // YieldToRepair frees a part of the bytes that repair lacks, if the trash can free them all. usable

@@ -8,6 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/distrifs/distrifs/meta/internal/health"
 	"github.com/distrifs/distrifs/meta/internal/nodetest"
 	"github.com/distrifs/distrifs/meta/internal/state"
 	"github.com/distrifs/distrifs/meta/internal/store/storetest"
@@ -51,6 +52,25 @@ func TestDeletionsForMaxAreReported(t *testing.T) {
 		c.Tasks.Stop()
 		if strings.Count(log.String(), "trash gave way") != 2 {
 			t.Errorf("want events for f1 and f3, but not for the expiry of f2:\n%s", log)
+		}
+	})
+}
+
+func TestAWriteTakesNoTrashDuringAReboot(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := nodetest.New(t, 4)
+		g := start(c, &world{})
+		storetest.Apply(t, c.Store, &state.SetTrash{TrashSetting: state.TrashSetting{Keep: 24 * time.Hour}})
+		c.AddChunk(1<<20, 1, 2, 3)
+		unlinkFirst(t, c)
+		c.Kill(4)
+		time.Sleep(time.Minute)
+		if g.yieldTrash(t.Context(), g.yielding.round(), 1) || g.TrashBytes() == 0 {
+			t.Fatal("the trash gave way while a chunkserver may return")
+		}
+		time.Sleep(health.GoneAfter)
+		if !g.yieldTrash(t.Context(), g.yielding.round(), 1) || g.TrashBytes() != 0 {
+			t.Error("the trash stays although the chunkserver is gone")
 		}
 	})
 }

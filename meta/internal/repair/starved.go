@@ -8,18 +8,13 @@ import (
 	"time"
 
 	"github.com/distrifs/distrifs/internal/syncx"
+	"github.com/distrifs/distrifs/meta/internal/health"
 	"github.com/distrifs/distrifs/meta/internal/state"
-	"github.com/distrifs/distrifs/meta/registry"
 	"github.com/distrifs/distrifs/proto"
 )
 
-const (
-	// yieldAfter is how long repair waits before the trash gives way. It is far longer than a reboot,
-	// after which the trash would have gone for nothing.
-	yieldAfter = time.Hour
-	// askAgainAfter follows a refusal, which may have taken a walk through the whole trash.
-	askAgainAfter = time.Minute
-)
+// askAgainAfter follows a refusal, which may have taken a walk through the whole trash.
+const askAgainAfter = time.Minute
 
 // starved is the repair that only waits for space. The trash gives way to it, but not to moves or
 // conversions, because those chunks have lost nothing.
@@ -39,7 +34,7 @@ func (s *starved) update(sc *scan) {
 	}
 	*s = starved{since: cmp.Or(s.since, now)}
 	nodes := sc.topology.Nodes()
-	if now.Sub(s.since) < yieldAfter || !sc.starved || v.behind() || slices.ContainsFunc(sc.cfg.Nodes.Members(state.Chunk{Chain: nodes}), mayReturn) {
+	if now.Sub(s.since) < health.GoneAfter || !sc.starved || v.behind() || slices.ContainsFunc(sc.cfg.Nodes.Members(state.Chunk{Chain: nodes}), health.MayReturn) {
 		return
 	}
 	s.bytes, s.usable = bytes, map[proto.NodeID]uint64{}
@@ -48,11 +43,6 @@ func (s *starved) update(sc *scan) {
 			s.usable[node] = usable
 		}
 	}
-}
-
-// mayReturn reports whether a chunkserver is away, but may soon bring back its replicas and space.
-func mayReturn(m registry.Member) bool {
-	return (!m.Connected || !m.Known || m.Unreachable > 0) && max(m.Silence, m.Unreachable) < yieldAfter
 }
 
 // noteStarved records a chunk that lacks a copy of so many bytes, which no chunkserver can take.

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/distrifs/distrifs/meta/internal/gc"
+	"github.com/distrifs/distrifs/meta/internal/health"
 	"github.com/distrifs/distrifs/meta/internal/nodetest"
 	"github.com/distrifs/distrifs/meta/internal/state"
 	"github.com/distrifs/distrifs/meta/internal/store/storetest"
@@ -56,7 +57,7 @@ func TestTheTrashGivesWayToRepair(t *testing.T) {
 			s.cfg.Trash, s.cfg.ScanEvery = trash, 20*time.Second
 			c.Tasks.Go(s.Run)
 			c.Kill(1)
-			time.Sleep(yieldAfter - time.Minute)
+			time.Sleep(health.GoneAfter - time.Minute)
 			if left := trash.TrashBytes(); left != trash.size {
 				t.Errorf("%s: a short outage has left %d bytes", name, left)
 			}
