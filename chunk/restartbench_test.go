@@ -136,7 +136,7 @@ func (r *restartRig) fill() {
 	l := chunkfile.Layout(Capacity)
 	page := make([]byte, chunkfile.FooterUsed)
 	for subdirectory := range 256 {
-		dir, err := os.Open(filepath.Join(r.mount, datadir.SubdirName(proto.ChunkID(subdirectory))))
+		dir, err := os.Open(filepath.Join(r.mount, datadir.SubdirName(subdirectory)))
 		Must(r.b, err)
 		for n := (subdirectory+255)%256 + 1; n <= r.chunks; n += 256 {
 			fd, err := unix.Openat(int(dir.Fd()), datadir.ChunkPrefix+Chunk(n).String(), unix.O_CREAT|unix.O_WRONLY, 0o600)

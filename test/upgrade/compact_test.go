@@ -33,7 +33,7 @@ func TestReleaseMeetsCompactReplicas(t *testing.T) {
 	p.Stop()
 	p.UseBinaries(*releaseDir)
 	p.Launch()
-	if code := p.Wait(cluster.StopLimit); code != 1 || !strings.Contains(p.Output(), "format 3") {
+	if code := p.Wait(cluster.StopLimit); code != 1 || !strings.Contains(p.Output(), "format 4") {
 		t.Errorf("the released chunkserver on a newer directory: exit code %d: %s", code, p.Output())
 	}
 }

@@ -65,6 +65,9 @@ func (a *agent) register(ctx context.Context, conn *leader.Conn) (terms, error) 
 	if reply.HeartbeatMs == 0 || reply.DeadAfterMs == 0 || reply.ReportMs == 0 || reply.Buckets == 0 || reply.Buckets > maxBuckets {
 		return terms{}, proto.E(proto.Malformed, "register with", a.Master, "the master's reply lacks intervals or a bucket count")
 	}
+	if a.identity.Membership() == nil { // Join stores the level, which selects the layout
+		a.identity.LearnLevel(proto.FeatureLevel(reply.FeatureLevel))
+	}
 	if err := a.identity.Join(cluster, proto.NodeID(reply.Node), reply.ChunkSize, proto.Epoch(reply.Epoch)); err != nil {
 		return terms{}, err
 	}

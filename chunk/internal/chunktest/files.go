@@ -11,11 +11,11 @@ import (
 	"github.com/distrifs/distrifs/chunk/internal/chunkfile"
 	"github.com/distrifs/distrifs/chunk/internal/datadir"
 	"github.com/distrifs/distrifs/internal/disk"
-	"github.com/distrifs/distrifs/proto"
 )
 
+// ChunkFile returns the path of a chunk in a directory that has joined below feature level 16.
 func ChunkFile(n int) string {
-	return filepath.Join("/data", datadir.SubdirName(proto.ChunkID(n)), datadir.ChunkPrefix+Chunk(n).String())
+	return filepath.Join("/data", datadir.SubdirName(n), datadir.ChunkPrefix+Chunk(n).String())
 }
 
 // OnlyChunkFile finds the file of a directory's only chunk.
@@ -34,7 +34,7 @@ func OnlyChunkFile(t *testing.T, dir string) (path string) {
 func TempFiles(t *testing.T, mem *disk.Mem, folder string) (list []string) {
 	t.Helper()
 	for b := range 256 {
-		dir := filepath.Join(folder, datadir.SubdirName(proto.ChunkID(b)))
+		dir := filepath.Join(folder, datadir.SubdirName(b))
 		entries, err := mem.ReadDir(dir)
 		Must(t, err)
 		for _, e := range entries {

@@ -36,16 +36,15 @@ type Dir struct {
 	freeDescriptors func() bool                          // see Lock
 	beforeSave      func(saved, next uint64, clean bool) // see OnIncarnationChange
 
-	dirSyncs [256]SyncGate // one per subdirectory
+	dirSyncs [Subdirs]SyncGate // one per subdirectory
 	group    groupCommit
 
 	decommissioned atomic.Bool  // see decommission.go; stored with mu held
 	retired        atomic.Bool  // see Retire
 	calls          atomic.Int64 // of Await and Supervise that have not ended
 
-	unsaved       atomic.Bool   // sb is newer than the file; see superblock.go
-	incarnation   atomic.Uint64 // in the superblock on disk
-	allowsCompact atomic.Bool   // the superblock on disk has format 2
+	unsaved atomic.Bool                // sb is newer than the file; see superblock.go
+	stored  atomic.Pointer[Superblock] // as on disk; never nil
 
 	intact     bool                        // see Intact
 	wasClean   bool                        // see StoppedCleanly
@@ -125,6 +124,7 @@ func newDir(path string, log *slog.Logger, freeDescriptors func() bool) *Dir {
 		measuring:  make(chan struct{}, 1),
 		unlinking:  make(chan struct{}, 1),
 	}
+	d.stored.Store(new(Superblock))
 	d.responding, d.stopResponding = context.WithCancel(context.Background())
 	return d
 }
@@ -195,8 +195,7 @@ func (d *Dir) Load() (found bool, err error) {
 	if err != nil {
 		return false, d.Refuse(err)
 	}
-	d.incarnation.Store(d.sb.Incarnation)
-	d.allowsCompact.Store(d.sb.Compact)
+	d.stored.Store(new(d.sb))
 	return true, nil
 }
 
@@ -257,8 +256,8 @@ func (d *Dir) Prepare(boot string, newest uint64) error {
 
 func (d *Dir) makeDirs() error {
 	names := []string{quarantineDir}
-	for b := range 256 {
-		names = append(names, SubdirName(proto.ChunkID(b)))
+	for b := range Subdirs {
+		names = append(names, SubdirName(b))
 	}
 	there, err := d.fs.ReadDir(d.path)
 	if err != nil {
@@ -287,8 +286,8 @@ func (d *Dir) makePrivate() {
 		return
 	}
 	err := disk.MakePrivate(d.fs, filepath.Join(d.path, quarantineDir))
-	for b := 0; b < 256 && err == nil; b++ {
-		err = disk.MakePrivate(d.fs, d.Subdir(proto.ChunkID(b)))
+	for b := 0; b < Subdirs && err == nil; b++ {
+		err = disk.MakePrivate(d.fs, d.SubdirPath(b))
 	}
 	if err != nil {
 		d.log.Warn("other users may be able to read the chunks; set the directory's mode to 0700", "error", err)

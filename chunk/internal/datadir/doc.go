@@ -6,7 +6,7 @@
 //
 //	superblock                   superblockformat.go
 //	lock                         held while a process uses the directory
-//	00/ ... ff/chunk-<uuid>      package chunkfile; under the low byte of the chunk id
+//	00/ ... ff/chunk-<uuid>      package chunkfile; the superblock selects the layout
 //	00/ ... ff/chunk-<uuid>.<n>  temporary: an incomplete replica, or a deleted one (unlink.go)
 //	quarantine/chunk-<uuid>.<n>  a duplicate, or unknown to a restored master; for an operator
 //	boot                         boot.go

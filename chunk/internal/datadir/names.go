@@ -24,17 +24,35 @@ const (
 	ChunkPrefix   = "chunk-"
 )
 
-// SubdirName returns the name of the subdirectory that holds a chunk.
-func SubdirName(id proto.ChunkID) string { return hex.EncodeToString([]byte{uint8(id)}) }
+// Subdirs is the number of subdirectories for chunks.
+const Subdirs = 256
+
+// groupBits is the part of a chunk id that the grouped layout ignores. Chunks that are created
+// together have neighboring ids, and local filesystems keep the files of a directory close.
+const groupBits = 10
+
+// SubdirName returns the name of a subdirectory.
+func SubdirName(number int) string { return hex.EncodeToString([]byte{uint8(number)}) }
 
 func isSubdirName(name string) bool {
 	var b uint8
 	_, err := fmt.Sscanf(name, "%02x", &b)
-	return err == nil && name == SubdirName(proto.ChunkID(b))
+	return err == nil && name == SubdirName(int(b))
 }
 
+// SubdirOf returns the number of the subdirectory that holds a chunk.
+func (d *Dir) SubdirOf(id proto.ChunkID) int {
+	if d.stored.Load().Grouped {
+		id >>= groupBits
+	}
+	return int(id % Subdirs)
+}
+
+// SubdirPath returns the path of a subdirectory.
+func (d *Dir) SubdirPath(number int) string { return filepath.Join(d.path, SubdirName(number)) }
+
 // Subdir returns the path of the subdirectory that holds a chunk.
-func (d *Dir) Subdir(id proto.ChunkID) string { return filepath.Join(d.path, SubdirName(id)) }
+func (d *Dir) Subdir(id proto.ChunkID) string { return d.SubdirPath(d.SubdirOf(id)) }
 
 // ChunkPath returns the path of a chunk's file.
 func (d *Dir) ChunkPath(id proto.ChunkID, name uuid.UUID) string {

@@ -39,8 +39,8 @@ func (d *Dir) SyncQuarantine() error {
 		return nil
 	}
 	err := d.fs.SyncDir(filepath.Join(d.path, quarantineDir))
-	for b := 0; b < 256 && err == nil; b++ {
-		err = d.fs.SyncDir(d.Subdir(proto.ChunkID(b)))
+	for b := 0; b < Subdirs && err == nil; b++ {
+		err = d.fs.SyncDir(d.SubdirPath(b))
 	}
 	if err != nil {
 		return d.Failed("quarantine", d.path, err)

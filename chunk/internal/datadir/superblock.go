@@ -31,10 +31,14 @@ func (d *Dir) Superblock() Superblock {
 }
 
 // SavedIncarnation returns the incarnation in the superblock on disk.
-func (d *Dir) SavedIncarnation() uint64 { return d.incarnation.Load() }
+func (d *Dir) SavedIncarnation() uint64 { return d.stored.Load().Incarnation }
 
 // AllowsCompact reports whether the superblock on disk permits chunk files of format 2.
-func (d *Dir) AllowsCompact() bool { return d.allowsCompact.Load() }
+func (d *Dir) AllowsCompact() bool { return d.stored.Load().Compact }
+
+// HasLayout reports whether the superblock on disk says where chunks go. A slow disk may still be
+// joining the cluster when the others have.
+func (d *Dir) HasLayout() bool { return d.stored.Load().Joined() }
 
 // OnIncarnationChange registers a function that runs before the superblock on disk gets another
 // incarnation or records a clean stop. It belongs to the start.
@@ -56,7 +60,7 @@ func (d *Dir) UpdateSuperblock(change func(*Superblock)) error {
 	}
 	unsaved := d.outdated.Load()
 	if !unsaved {
-		if saved := d.incarnation.Load(); sb.Incarnation != saved || sb.Clean {
+		if saved := d.stored.Load().Incarnation; sb.Incarnation != saved || sb.Clean {
 			d.beforeSave(saved, sb.Incarnation, sb.Clean)
 		}
 		err := d.withDescriptor(func() error { return d.saveSuperblock(sb) })
@@ -83,8 +87,7 @@ func (d *Dir) saveSuperblock(sb Superblock) error {
 	if err != nil {
 		return fmt.Errorf("write superblock of data directory %s: %w", d.path, err)
 	}
-	d.incarnation.Store(sb.Incarnation)
-	d.allowsCompact.Store(sb.Compact)
+	d.stored.Store(&sb)
 	return nil
 }
 

@@ -53,7 +53,7 @@ func TestSuperblockRefusesEveryFlippedBit(t *testing.T) {
 }
 
 func TestSuperblockOfNewerFormat(t *testing.T) {
-	_, err := decodeSuperblock([]byte(SuperblockPrefix + "4\nwhatever comes\n"))
+	_, err := decodeSuperblock([]byte(SuperblockPrefix + "5\nwhatever comes\n"))
 	if !errors.Is(err, proto.NewerFormat) {
 		t.Fatalf("got %v", err)
 	}
@@ -77,13 +77,13 @@ func FuzzSuperblock(f *testing.F) {
 }
 
 func TestSuperblockLaterFormatsGolden(t *testing.T) {
-	for name, copyFlags := range map[string]bool{"superblock2": false, "superblock3": true} {
+	for name, format := range map[string]int{"superblock2": 2, "superblock3": 3, "superblock4": 4} {
 		golden, err := os.ReadFile("testdata/" + name)
 		if err != nil {
 			t.Fatal(err)
 		}
 		want := goldenSuperblock
-		want.Compact, want.CopyFlags = true, copyFlags
+		want.Compact, want.CopyFlags, want.Grouped = true, format >= 3, format == 4
 		if got := want.encode(); !bytes.Equal(got, golden) {
 			t.Errorf("encoded\n%s\nwant\n%s", got, golden)
 		}

@@ -35,12 +35,14 @@ import (
 //
 // Format 2 has the same fields. It says that the directory may hold chunk files of format 2.
 // Format 3 adds that their footers may have the flags "copied" and "outdated".
+// Format 4 is format 3 with the grouped layout: a chunk's subdirectory is named after bits 10 to 17
+// of its id, instead of bits 0 to 7. A directory gets it only as it joins a cluster, while empty.
 //
 // Later formats keep the first line's wording. The file is replaced whole; on a disk
 // without space for a new one it is overwritten, as one sector, which a crash leaves old or new.
 const (
 	SuperblockName   = "superblock"
-	superblockFormat = 3 // the newest
+	superblockFormat = 4 // the newest
 	SuperblockPrefix = "distrifs data folder, format "
 	superblockSize   = 512  // bytes written
 	SuperblockLimit  = 4096 // bytes read
@@ -58,7 +60,8 @@ type Superblock struct {
 	Clean       bool         `json:"clean"`
 
 	Compact   bool `json:"-"` // format 2 or later
-	CopyFlags bool `json:"-"` // format 3
+	CopyFlags bool `json:"-"` // format 3 or later
+	Grouped   bool `json:"-"` // format 4
 }
 
 // ClusterText encodes a cluster id as JSON text.
@@ -75,13 +78,22 @@ func (c *ClusterText) UnmarshalText(text []byte) error {
 // Joined reports whether the directory belongs to a cluster.
 func (sb Superblock) Joined() bool { return sb.Cluster != ClusterText{} }
 
+// UseGroupedLayout selects format 4, unless the directory has joined a cluster and may hold chunks.
+func (sb *Superblock) UseGroupedLayout() {
+	if !sb.Joined() {
+		sb.Compact, sb.CopyFlags, sb.Grouped = true, true, true
+	}
+}
+
 func (sb *Superblock) encode() []byte {
 	body, err := json.Marshal(sb)
 	if err != nil {
 		panic(fmt.Sprintf("superblock %+v: %v", sb, err)) // fixed fields: cannot fail
 	}
 	first := SuperblockPrefix + "1"
-	if sb.CopyFlags {
+	if sb.Grouped {
+		first = SuperblockPrefix + "4"
+	} else if sb.CopyFlags {
 		first = SuperblockPrefix + "3"
 	} else if sb.Compact {
 		first = SuperblockPrefix + "2"
@@ -107,7 +119,7 @@ func decodeSuperblock(text []byte) (Superblock, error) {
 	if want := fmt.Sprintf("crc32c %08x\n", crc32.Checksum(covered, chunkfile.Castagnoli)); last != want || format == 0 {
 		return Superblock{}, chunkfile.Damaged("checksum mismatch")
 	}
-	sb := Superblock{Compact: format >= 2, CopyFlags: format >= 3}
+	sb := Superblock{Compact: format >= 2, CopyFlags: format >= 3, Grouped: format == 4}
 	decoder := json.NewDecoder(bytes.NewReader([]byte(body)))
 	decoder.DisallowUnknownFields()
 	if err := decoder.Decode(&sb); err != nil {

@@ -74,7 +74,7 @@ func (d *Dir) SyncName(id proto.ChunkID) error { return d.SyncNameAt(id, d.SyncM
 
 // SyncNameAt is SyncName for a name that was given before mark.
 func (d *Dir) SyncNameAt(id proto.ChunkID, mark SyncMark) error {
-	return d.shareSync(mark, &d.dirSyncs[uint8(id)], func() error {
+	return d.shareSync(mark, &d.dirSyncs[d.SubdirOf(id)], func() error {
 		return d.withDescriptor(func() error { return d.fs.SyncDir(d.Subdir(id)) })
 	}, IsShortage)
 }

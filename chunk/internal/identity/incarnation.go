@@ -48,6 +48,7 @@ func (s *Identity) Begin() (Start, error) {
 			now.Cluster, now.Node, now.ChunkSize = sb.Cluster, sb.Node, sb.ChunkSize
 		}
 		now.Incarnation = max(now.Incarnation, sb.Incarnation)
+		now.CopyFlags = now.CopyFlags || sb.CopyFlags
 		now.Epoch = max(now.Epoch, sb.Epoch)
 	}
 	s.incarnation = nextIncarnation(now.Incarnation)
@@ -66,6 +67,9 @@ func (s Start) Previous() uint64 { return s.merged.Incarnation }
 // Record writes the start into a directory's superblock.
 func (s Start) Record(d *datadir.Dir) error {
 	return d.UpdateSuperblock(func(sb *datadir.Superblock) {
+		if s.merged.CopyFlags { // another directory has seen groupedLevel
+			sb.UseGroupedLayout()
+		}
 		sb.Cluster, sb.Node, sb.ChunkSize = s.merged.Cluster, s.merged.Node, s.merged.ChunkSize
 		sb.Instance, sb.Incarnation, sb.Epoch, sb.Clean = s.instance, s.incarnation, s.merged.Epoch, false
 	})

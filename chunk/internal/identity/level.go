@@ -9,6 +9,7 @@ import (
 const (
 	compactLevel   = proto.FeatureLevel6  // compact replicas, which they would take for damaged
 	copyFlagsLevel = proto.FeatureLevel16 // footers that mark the replicas of a copied directory
+	groupedLevel   = proto.FeatureLevel16 // the grouped layout, for new directories
 )
 
 func (s *Identity) featureLevel() proto.FeatureLevel { return proto.FeatureLevel(s.level.Load()) }

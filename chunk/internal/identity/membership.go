@@ -153,6 +153,9 @@ func saveMembershipIn(d *datadir.Dir, m *Membership, level proto.FeatureLevel) e
 }
 
 func (m *Membership) putInto(sb *datadir.Superblock, level proto.FeatureLevel) {
+	if level >= groupedLevel {
+		sb.UseGroupedLayout()
+	}
 	sb.Cluster, sb.Node, sb.ChunkSize, sb.Epoch = datadir.ClusterText(m.Cluster), m.Node, int64(m.Layout), max(sb.Epoch, m.Epoch)
 	sb.Compact, sb.CopyFlags = sb.Compact || level >= compactLevel, sb.CopyFlags || level >= copyFlagsLevel
 }

@@ -107,7 +107,7 @@ func (x *File) read() (loaded snapshot, err error) {
 	case !slices.Contains(h.incarnations[:], sb.Incarnation) || sb.Clean && !h.closed:
 		return loaded, errors.New("the data directory was used without it")
 	}
-	if loaded.log, err = readLog(x.file, h, sb.ChunkSize); err != nil {
+	if loaded.log, err = readLog(x.file, h, sb.ChunkSize, d.SubdirOf); err != nil {
 		return loaded, err
 	}
 	if sb.Clean {
@@ -283,7 +283,7 @@ func (x *File) Rewrite(chunkSize int64) (err error) {
 		return err
 	}
 	if old != nil {
-		log, err := readLog(old, before, chunkSize)
+		log, err := readLog(old, before, chunkSize, d.SubdirOf)
 		if err != nil {
 			x.Discard(err)
 			return err
@@ -341,13 +341,13 @@ func copyEntries(file disk.File, h *header, log *recordLog) error {
 
 // Entries removes a subdirectory's entries from what Load found, and returns those that are usable.
 // If its names have changed since a clean stop, an operator may have replaced files in it.
-func (x *File) Entries(bucket proto.ChunkID) map[proto.ChunkID]Record {
+func (x *File) Entries(bucket int) map[proto.ChunkID]Record {
 	entries := x.loaded.log.take(uint8(bucket))
 	if len(entries) == 0 || x.loaded.stopped.IsZero() {
 		return entries
 	}
 	d := x.dir
-	if info, err := d.FS().Stat(d.Subdir(bucket)); err == nil && !info.ModTime().After(x.loaded.stopped) {
+	if info, err := d.FS().Stat(d.SubdirPath(bucket)); err == nil && !info.ModTime().After(x.loaded.stopped) {
 		return entries
 	}
 	x.RevokeAll(entries)

@@ -112,7 +112,7 @@ func (r Record) appendTo(dst []byte) []byte {
 // recordLog holds the records of each subdirectory, oldest first.
 type recordLog [256][]Record
 
-func readLog(file io.ReaderAt, h header, chunkSize int64) (*recordLog, error) {
+func readLog(file io.ReaderAt, h header, chunkSize int64, subdirOf func(proto.ChunkID) int) (*recordLog, error) {
 	log, sum := new(recordLog), uint32(0)
 	buffer := make([]byte, min(h.records, readBatch)*recordSize)
 	for off := int64(headerSize); off < h.end(); off += int64(len(buffer)) {
@@ -129,7 +129,8 @@ func readLog(file io.ReaderAt, h header, chunkSize int64) (*recordLog, error) {
 			if int64(r.Length) > chunkSize || r.Flags&^(chunkfile.FlagUnclean|chunkfile.FlagsOfPage|chunkfile.FlagsOfCopy) != 0 || r.Version == 0 && r.Length|r.Flags != 0 {
 				return nil, chunkfile.Damaged("invalid record for chunk %v", r.Id)
 			}
-			log[uint8(r.Id)] = append(log[uint8(r.Id)], r)
+			n := subdirOf(r.Id)
+			log[n] = append(log[n], r)
 		}
 	}
 	if sum != h.sum {

@@ -29,7 +29,7 @@ func decodeIndex(data []byte) (header, map[proto.ChunkID]Record, error) {
 	if err != nil {
 		return h, nil, err
 	}
-	log, err := readLog(bytes.NewReader(data), h, testCapacity)
+	log, err := readLog(bytes.NewReader(data), h, testCapacity, lowByte)
 	if err != nil {
 		return h, nil, err
 	}
@@ -102,3 +102,5 @@ func FuzzIndex(f *testing.F) {
 		}
 	})
 }
+
+func lowByte(id proto.ChunkID) int { return int(uint8(id)) }

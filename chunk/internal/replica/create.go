@@ -57,6 +57,9 @@ func (s *Set) createIn(r *Replica, length int64, write func() error) error {
 // openTemp opens an empty temporary file for r. The caller must call chooseFormat. Needs r.mu for
 // writing.
 func (s *Set) openTemp(r *Replica) error {
+	if !r.volume.HasLayout() {
+		return r.fail(proto.Unavailable, "create", "the disk is still joining the cluster", nil)
+	}
 	r.temp = r.volume.TempPath(r.id, r.UUID())
 	file, err := r.volume.OpenFile(r.temp, os.O_RDWR|os.O_CREATE|os.O_EXCL)
 	if err != nil {

@@ -25,8 +25,8 @@ func (vol *Volume) Scan() error {
 	began := time.Now()
 	var group errgroup.Group
 	group.SetLimit(scanners)
-	for b := range 256 {
-		group.Go(func() error { return vol.scanDir(proto.ChunkID(b)) })
+	for b := range datadir.Subdirs {
+		group.Go(func() error { return vol.scanDir(b) })
 	}
 	err := group.Wait()
 	vol.index.EndScan()
@@ -36,10 +36,10 @@ func (vol *Volume) Scan() error {
 	return err
 }
 
-func (vol *Volume) scanDir(bucket proto.ChunkID) error {
+func (vol *Volume) scanDir(bucket int) error {
 	unused := vol.index.Entries(bucket)
 	defer vol.index.RevokeAll(unused)
-	names, err := disk.ReadNames(vol.FS(), vol.Subdir(bucket))
+	names, err := disk.ReadNames(vol.FS(), vol.SubdirPath(bucket))
 	if disk.IsExhausted(err) {
 		return vol.Refuse(err)
 	}
@@ -50,12 +50,12 @@ func (vol *Volume) scanDir(bucket proto.ChunkID) error {
 	cluster := vol.set.identity.Membership().Cluster
 	for _, name := range names {
 		if number, ok := datadir.ParseTemp(name); ok {
-			vol.UnlinkOldTemp(filepath.Join(vol.Subdir(bucket), name), number)
+			vol.UnlinkOldTemp(filepath.Join(vol.SubdirPath(bucket), name), number)
 			continue
 		}
 		id, ok := datadir.ParseChunkName(cluster, name)
-		if !ok || uint8(id) != uint8(bucket) {
-			vol.Log().Warn("ignoring an unrecognized file", "file", filepath.Join(vol.Subdir(bucket), name))
+		if !ok || vol.SubdirOf(id) != bucket {
+			vol.Log().Warn("ignoring an unrecognized file", "file", filepath.Join(vol.SubdirPath(bucket), name))
 			continue
 		}
 		if entry, ok := unused[id]; ok {

@@ -157,13 +157,13 @@ func TestTwoFilesOfOneChunk(t *testing.T) {
 	}
 	name := datadir.ChunkPrefix + Chunk(int(id)).String()
 	Must(t, s.Close())
-	older, err := disk.ReadFile(mem, filepath.Join("/b", datadir.SubdirName(id), name), 4<<20)
+	older, err := disk.ReadFile(mem, filepath.Join("/b", datadir.SubdirName(int(id)), name), 4<<20)
 	Must(t, err)
 	s, err = store.Open(DirOptions(mem, "/data", "/b"))
 	Must(t, err)
 	Must(t, s.SetVersion(id, 2, false))
 	Must(t, s.Close())
-	PutFile(t, mem, filepath.Join("/data", datadir.SubdirName(id), name), string(older))
+	PutFile(t, mem, filepath.Join("/data", datadir.SubdirName(int(id)), name), string(older))
 	s, err = store.Open(DirOptions(mem, "/data", "/b"))
 	Must(t, err)
 	if got, err := Read(t, s, Chunk(int(id)), 2, 0, 3); err != nil || string(got) != "old" {

@@ -157,7 +157,15 @@ func (c *comparison) read(on *pb.Replica, chunk, version uint64) (*chunkFile, er
 	if fsys == nil {
 		return nil, fmt.Errorf("the chunkserver {%v} is unknown", on)
 	}
-	name := path.Join(dir, fmt.Sprintf("%02x", chunk&0xff), "chunk-"+c.Client.Cluster().ChunkUUID(proto.ChunkID(chunk)).String())
+	superblock, err := disk.ReadFile(fsys, path.Join(dir, "superblock"), blockSize)
+	if err != nil {
+		return nil, fmt.Errorf("the superblock on %s: %w", on.Address, err)
+	}
+	subdir := uint8(chunk)
+	if bytes.Contains(superblock, []byte("format 4\n")) {
+		subdir = uint8(chunk >> 10)
+	}
+	name := path.Join(dir, fmt.Sprintf("%02x", subdir), "chunk-"+c.Client.Cluster().ChunkUUID(proto.ChunkID(chunk)).String())
 	f, err := readChunkFile(fsys, name, c.Client.ChunkSize())
 	switch {
 	case c.Rot && errors.Is(err, errRottenFooter):
