@@ -225,6 +225,10 @@ func appendDurably(file disk.File, h *header, records []byte) error {
 	if err := h.append(file, records); err != nil {
 		return err
 	}
+	// With the last block filled, most commits leave the size alone and need no journal commit.
+	if _, err := file.WriteAt(chunkfile.ZeroBlock[h.end()%chunkfile.BlockSize:], h.end()); err != nil {
+		return err
+	}
 	if _, err := file.WriteAt(h.encode(), 0); err != nil {
 		return err
 	}
