@@ -55,9 +55,11 @@ func (d *Dir) WorthSharing(syncs int) bool {
 
 // SyncShared tries to make all changes so far durable. SyncFile and SyncNameAt must follow with
 // earlier marks: they tell the outcome, and need no I/O if it was a success.
-func (d *Dir) SyncShared() {
+func (d *Dir) SyncShared() { d.syncShared(d.SyncMark()) }
+
+func (d *Dir) syncShared(mark SyncMark) {
 	if !d.traits.WeakSyncfs && d.SyncfsReliable() {
-		_ = d.SyncAll()
+		_ = d.syncAll(mark)
 	}
 }
 
@@ -110,24 +112,32 @@ func (d *Dir) shareSync(mark SyncMark, gate *SyncGate, own func() error, retryab
 	if d.IsSynced(mark) {
 		return gate.Err()
 	}
-	return gate.Sync(func() error {
-		now := d.SyncMark() // this call also serves those who queued at the gate with later marks
+	err := gate.Sync(func() error {
 		running := d.group.running.Add(1)
 		defer d.group.running.Add(-1)
 		if d.WorthSharing(int(running)) {
-			d.SyncShared()
+			d.syncShared(mark)
 		}
-		if d.IsSynced(now) {
-			return nil
+		if d.IsSynced(mark) {
+			return errCovered
 		}
 		return own()
-	}, retryable)
+	}, func(err error) bool { return err == errCovered || retryable != nil && retryable(err) })
+	if err == errCovered {
+		return nil
+	}
+	return err
 }
 
+// errCovered tells a gate that a call has not served those who queue there with later marks.
+var errCovered = errors.New("covered by a sync of the filesystem")
+
 // SyncAll syncs the directory's whole filesystem. Callers that queue together share one call.
-func (d *Dir) SyncAll() error {
+func (d *Dir) SyncAll() error { return d.syncAll(d.SyncMark()) }
+
+func (d *Dir) syncAll(mark SyncMark) error {
 	unsupported := func(err error) bool { return errors.Is(err, errors.ErrUnsupported) }
-	return d.group.gate.Sync(func() error {
+	return d.group.gate.syncFrom(uint64(mark), func() error {
 		began := time.Now()
 		err := d.lockFile.SyncAll()
 		if took := time.Since(began); took >= slowSyncfs {

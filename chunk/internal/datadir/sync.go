@@ -37,10 +37,14 @@ func (g *SyncGate) Err() error {
 // Sync makes everything durable that was written before the call. Callers that queue together
 // share one call. An error is final unless retryable, which may be nil, accepts it.
 func (g *SyncGate) Sync(call func() error, retryable func(error) bool) error {
-	arrived := g.started.Load()
+	return g.syncFrom(g.started.Load()+1, call, retryable)
+}
+
+// syncFrom is Sync for a caller that is served by any sync whose number is at least first.
+func (g *SyncGate) syncFrom(first uint64, call func() error, retryable func(error) bool) error {
 	g.enter()
 	defer g.leave()
-	if g.failure != nil || g.succeeded.Load() > arrived {
+	if g.failure != nil || g.succeeded.Load() >= first {
 		return g.failure
 	}
 	number := g.started.Add(1)
