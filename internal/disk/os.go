@@ -259,6 +259,10 @@ func (f osFile) evict() {
 	_ = f.control("evict", func(fd int) error { return unix.Fadvise(fd, 0, 0, unix.FADV_DONTNEED) }) // it is only advice
 }
 
+func (f osFile) prefetch(off, n int64) {
+	_ = f.control("prefetch", func(fd int) error { return unix.Fadvise(fd, off, n, unix.FADV_WILLNEED) }) // it is only advice
+}
+
 func (f osFile) zero(off, n int64) error {
 	size, err := f.Size()
 	if err != nil {

@@ -44,9 +44,10 @@ const maxBlocks = 256
 
 // scratch is the memory of one read under way.
 type scratch struct {
-	block [blockSize]byte
-	table [maxBlocks * entrySize]byte
-	seal  [sealSize]byte
+	block   [blockSize]byte
+	table   [maxBlocks * entrySize]byte
+	seal    [sealSize]byte
+	compact [maxCompact]byte
 }
 
 var (
@@ -90,26 +91,34 @@ func (r *Replica) ReadSums(p []byte, off int64, sums []uint32) error {
 	return nil
 }
 
-// readCompact reads from a file whose bytes, entry and seal share one block. It checks that block
-// for any range, because the chunk may have grown in another file.
+// readCompact reads from a file whose bytes, entries and seal are adjacent. It checks the first
+// block for any range, because the chunk may have grown in another file.
 func (r *Replica) readCompact(s *scratch, p []byte, off int64, sums []uint32) error {
 	if !r.valid() {
 		return proto.E(proto.Malformed, "read", "local chunk file", "invalid file layout")
 	}
-	if _, err := r.file.ReadAt(s.block[:], 0); err != nil {
+	file := s.compact[:r.compactBlocks()*blockSize]
+	if _, err := r.file.ReadAt(file, 0); err != nil {
 		return failed(err)
 	}
-	if [sealSize]byte(s.block[r.SealAt:]) != r.Seal {
+	if [sealSize]byte(file[r.SealAt:]) != r.Seal {
 		return versionChanged()
 	}
-	entry := binary.LittleEndian.Uint32(s.block[r.TableAt:])
-	clear(s.block[r.TableAt:])
-	if want := crc32.Checksum(s.block[:], castagnoli) ^ zeroSum; entry == ^want {
-		return proto.E(proto.WrongVersion, "read", "local chunk file", "the replica moved to another file")
-	} else if entry != want {
-		return mismatch()
+	copy(s.table[:], file[r.TableAt:r.SealAt])
+	clear(file[r.TableAt:])
+	for block := range r.compactBlocks() {
+		at := block * blockSize
+		if block > 0 && (at+blockSize <= off || at >= off+int64(len(p))) {
+			continue
+		}
+		entry := binary.LittleEndian.Uint32(s.table[block*entrySize:])
+		if want := crc32.Checksum(file[at:at+blockSize], castagnoli) ^ zeroSum; entry == ^want {
+			return proto.E(proto.WrongVersion, "read", "local chunk file", "the replica moved to another file")
+		} else if entry != want {
+			return mismatch()
+		}
 	}
-	clear(p[copy(p, s.block[min(off, blockSize):]):])
+	clear(p[copy(p, file[min(off, int64(len(file))):]):])
 	for i := 0; sums != nil && i*blockSize < len(p); i++ {
 		sums[i] = crc32.Checksum(p[i*blockSize:min(len(p), (i+1)*blockSize)], castagnoli)
 	}

@@ -34,9 +34,10 @@ import (
 //	32  24   seal: bytes that stand there as long as it is this version
 //	56   8   length: what is behind it was zero when the file was lent
 //
-// A table offset below C means a compact file: its first block holds the chunk's bytes up to that
-// offset, then the only entry, then the seal. The rest of the chunk is zero. An entry with all bits
-// inverted means that another file has replaced this one. Older readers reject such a reply.
+// A table offset below C means a compact file of at most 9 blocks. It holds the chunk's bytes up to
+// that offset and then, in the same block, an entry for each block and the seal. The rest of the
+// chunk is zero. A first entry with all bits inverted means that another file has replaced this one.
+// Readers of 0.1.0 reject such a reply, and those up to 0.4.0 do if it has several blocks.
 const (
 	requestMagic = "DFSB"
 	replyMagic   = "DFSL"
@@ -48,6 +49,7 @@ const (
 	sealSize     = 24
 	entrySize    = 4
 	blockSize    = proto.BlockSize
+	maxCompact   = 9 * blockSize
 )
 
 type request struct {
@@ -107,12 +109,15 @@ type Geometry struct {
 
 func (g *Geometry) compact() bool { return g.TableAt < g.Capacity }
 
+func (g *Geometry) compactBlocks() int64 { return g.TableAt/blockSize + 1 }
+
 func (g *Geometry) valid() bool {
 	if g.Capacity < proto.MinChunkSize || g.Capacity > proto.MaxChunkSize || g.Capacity%blockSize != 0 || g.Length < 0 {
 		return false
 	}
 	if g.compact() {
-		return g.Length <= g.TableAt && g.TableAt+entrySize <= g.SealAt && g.SealAt <= blockSize-sealSize
+		blocks := g.compactBlocks()
+		return g.Length <= g.TableAt && g.TableAt < maxCompact && g.TableAt+blocks*entrySize <= g.SealAt && g.SealAt <= blocks*blockSize-sealSize
 	}
 	return g.TableAt <= 2*proto.MaxChunkSize && g.SealAt >= g.Capacity && g.SealAt <= 2*proto.MaxChunkSize && g.Length <= g.Capacity
 }

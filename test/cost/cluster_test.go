@@ -48,8 +48,9 @@ const (
 // cluster is a master and one chunkserver per replica.
 type cluster struct {
 	*memcluster.Cluster
-	t   *testing.T
-	log *disk.Mem
+	t     *testing.T
+	log   *disk.Mem
+	disks [replicas]*disk.Mem
 
 	mu    sync.Mutex
 	spent counts
@@ -61,7 +62,8 @@ func run(t *testing.T, test func(*testing.T, *cluster)) {
 		c := &cluster{Cluster: memcluster.New(t, 4<<20), t: t, log: disk.NewMem(), spent: counts{}}
 		c.startMaster()
 		for i := range replicas {
-			c.StartChunkserver(i, chunk.Config{Dirs: []string{"/disk"}, FS: disk.NewMem(), Dial: c.dial})
+			c.disks[i] = disk.NewMem()
+			c.StartChunkserver(i, chunk.Config{Dirs: []string{"/disk"}, FS: c.disks[i], Dial: c.dial})
 		}
 		time.Sleep(5 * time.Second) // the chunkservers register and report
 		test(t, c)

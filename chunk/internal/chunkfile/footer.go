@@ -11,7 +11,7 @@ import (
 	"github.com/distrifs/distrifs/proto"
 )
 
-// A chunk file of format 1; format 2 is in compact.go. Numbers are little endian. C is the
+// A chunk file of format 1; the others are in compact.go. Numbers are little endian. C is the
 // capacity: the chunk size of the cluster, a power of two from 1 MiB to 1 GiB.
 //
 //	0           C bytes    the chunk's bytes, each at its own offset
@@ -70,14 +70,7 @@ type Footer struct {
 	Version  proto.Version
 	Length   int64 // bytes
 	Capacity int64 // bytes
-	Compact  bool  // format 2
-}
-
-func formatNumber(compact bool) uint32 {
-	if compact {
-		return CompactFormat
-	}
-	return footerFormat
+	Compact  Compact
 }
 
 // Layout is the geometry of chunk files of one capacity.
@@ -107,7 +100,7 @@ func BlocksOf(n int64) int64 { return (n + BlockSize - 1) / BlockSize }
 func (f *Footer) Encode(dst []byte) []byte {
 	dst = dst[:FooterUsed]
 	copy(dst, FooterMagic)
-	binary.LittleEndian.PutUint32(dst[8:], formatNumber(f.Compact))
+	binary.LittleEndian.PutUint32(dst[8:], f.Compact.format())
 	binary.LittleEndian.PutUint32(dst[12:], f.Flags)
 	copy(dst[16:], f.Chunk[:])
 	binary.LittleEndian.PutUint64(dst[32:], uint64(f.Version))
@@ -120,7 +113,7 @@ func (f *Footer) Encode(dst []byte) []byte {
 
 // DecodeFooter parses a whole footer page. The caller knows the format from the file's size. The
 // error is of kind Damaged or NewerFormat.
-func DecodeFooter(page []byte, compact bool) (Footer, error) {
+func DecodeFooter(page []byte, compact Compact) (Footer, error) {
 	if len(page) != FooterPageSize {
 		return Footer{}, Damaged("footer page has %d bytes instead of %d", len(page), FooterPageSize)
 	}
@@ -130,16 +123,16 @@ func DecodeFooter(page []byte, compact bool) (Footer, error) {
 	if got, want := crc32.Checksum(page[:60], Castagnoli), binary.LittleEndian.Uint32(page[60:]); got != want {
 		return Footer{}, Damaged("footer checksum mismatch: computed %08x, stored %08x", got, want)
 	}
-	if format := binary.LittleEndian.Uint32(page[8:]); format > CompactFormat {
-		return Footer{}, &proto.Error{Kind: proto.NewerFormat, Detail: fmt.Sprintf("chunk file has format %d, but this version supports up to %d; upgrade the chunkserver", format, CompactFormat)}
-	} else if format != formatNumber(compact) {
+	if format := binary.LittleEndian.Uint32(page[8:]); format > NewestFormat {
+		return Footer{}, &proto.Error{Kind: proto.NewerFormat, Detail: fmt.Sprintf("chunk file has format %d, but this version supports up to %d; upgrade the chunkserver", format, NewestFormat)}
+	} else if format != compact.format() {
 		return Footer{}, Damaged("footer has invalid format %d", format)
 	}
 	if unknown := binary.LittleEndian.Uint32(page[12:]) &^ flagsDefined; unknown != 0 {
 		return Footer{}, &proto.Error{Kind: proto.NewerFormat, Detail: fmt.Sprintf("chunk file has unknown flags %#x; upgrade the chunkserver", unknown)}
 	}
 	length, capacity := binary.LittleEndian.Uint64(page[40:]), binary.LittleEndian.Uint64(page[48:])
-	if capacity > proto.MaxChunkSize || !ValidCapacity(int64(capacity)) || length > capacity || compact && length > MaxCompact {
+	if capacity > proto.MaxChunkSize || !ValidCapacity(int64(capacity)) || length > capacity || !compact.Holds(int64(length)) {
 		return Footer{}, Damaged("footer has invalid length %d or capacity %d", length, capacity)
 	}
 	f := Footer{

@@ -33,7 +33,7 @@ func TestFooterGolden(t *testing.T) {
 		if got := FooterPage(want); !bytes.Equal(got, golden) {
 			t.Errorf("encoded % x\nwant    % x", got[:chunkfile.FooterUsed], golden[:chunkfile.FooterUsed])
 		}
-		if got, err := chunkfile.DecodeFooter(golden, false); err != nil || got != want {
+		if got, err := chunkfile.DecodeFooter(golden, 0); err != nil || got != want {
 			t.Errorf("%s: decoded %+v, %v", name, got, err)
 		}
 	}
@@ -43,7 +43,7 @@ func TestFooterRefusesEveryFlippedBit(t *testing.T) {
 	page := FooterPage(goldenFooter)
 	for i := range len(page) * 8 {
 		page[i/8] ^= 1 << (i % 8)
-		if f, err := chunkfile.DecodeFooter(page, false); !errors.Is(err, proto.Damaged) {
+		if f, err := chunkfile.DecodeFooter(page, 0); !errors.Is(err, proto.Damaged) {
 			t.Fatalf("bit %d flipped: %+v, %v", i, f, err)
 		}
 		page[i/8] ^= 1 << (i % 8)
@@ -52,9 +52,9 @@ func TestFooterRefusesEveryFlippedBit(t *testing.T) {
 
 func TestFooterOfNewerFormat(t *testing.T) {
 	page := FooterPage(goldenFooter)
-	page[8] = chunkfile.CompactFormat + 1
+	page[8] = chunkfile.NewestFormat + 1
 	Resum(page)
-	if _, err := chunkfile.DecodeFooter(page, false); !errors.Is(err, proto.NewerFormat) {
+	if _, err := chunkfile.DecodeFooter(page, 0); !errors.Is(err, proto.NewerFormat) {
 		t.Fatalf("got %v", err)
 	}
 }
@@ -69,7 +69,7 @@ func FuzzFooter(f *testing.F) {
 			copy(page, chunkfile.FooterMagic)
 			Resum(page)
 		}
-		got, err := chunkfile.DecodeFooter(page, false)
+		got, err := chunkfile.DecodeFooter(page, 0)
 		if err != nil {
 			return
 		}
@@ -120,7 +120,7 @@ func TestUnknownFooterFlagIsNewerFormat(t *testing.T) {
 		f, page := goldenFooter, make([]byte, chunkfile.FooterPageSize)
 		f.Flags |= 1 << bit
 		f.Encode(page)
-		if _, err := chunkfile.DecodeFooter(page, false); proto.KindOf(err) != proto.NewerFormat {
+		if _, err := chunkfile.DecodeFooter(page, 0); proto.KindOf(err) != proto.NewerFormat {
 			t.Errorf("flag bit %d: %v", bit, err)
 		}
 	}

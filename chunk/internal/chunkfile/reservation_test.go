@@ -22,7 +22,7 @@ func TestReservationGolden(t *testing.T) {
 		f.Flags = chunkfile.FlagReserved
 		page := FooterPage(f)
 		copy(page[2048:], bitmap)
-		if got, err := chunkfile.DecodeFooter(page, false); err != nil || got != f || page[12] != 4 {
+		if got, err := chunkfile.DecodeFooter(page, 0); err != nil || got != f || page[12] != 4 {
 			t.Errorf("decoded %+v, %v", got, err)
 		}
 	}

@@ -22,7 +22,7 @@ func TestTagGolden(t *testing.T) {
 	}
 	for i := range len(stored) * 8 { // damage to the tag costs only the tag
 		stored[i/8] ^= 1 << (i % 8)
-		if got, err := chunkfile.DecodeFooter(page, false); err != nil || got != f || !chunkfile.DecodeTag(stored).IsZero() {
+		if got, err := chunkfile.DecodeFooter(page, 0); err != nil || got != f || !chunkfile.DecodeTag(stored).IsZero() {
 			t.Fatalf("bit %d flipped: %+v, %v, %v", i, got, chunkfile.DecodeTag(stored), err)
 		}
 		stored[i/8] ^= 1 << (i % 8)

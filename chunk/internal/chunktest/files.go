@@ -125,7 +125,7 @@ func FirstBlock(t testing.TB, fsys disk.FS, path string) (block []byte, compact 
 	Must(t, err)
 	size, err := file.Size()
 	Must(t, err)
-	return block, size == chunkfile.Layout(Capacity).CompactSize()
+	return block, size == chunkfile.Layout(Capacity).CompactSize(1)
 }
 
 func WantCompact(t testing.TB, mem *disk.Mem, n int, want bool) {

@@ -6,6 +6,7 @@ import (
 	"os"
 	"path/filepath"
 
+	"github.com/distrifs/distrifs/chunk/internal/chunkfile"
 	"github.com/distrifs/distrifs/internal/disk"
 	"github.com/distrifs/distrifs/proto"
 )
@@ -33,8 +34,16 @@ func (d *Dir) Superblock() Superblock {
 // SavedIncarnation returns the incarnation in the superblock on disk.
 func (d *Dir) SavedIncarnation() uint64 { return d.stored.Load().Incarnation }
 
-// AllowsCompact reports whether the superblock on disk permits chunk files of format 2.
-func (d *Dir) AllowsCompact() bool { return d.stored.Load().Compact }
+// CompactLimit returns the most blocks that the superblock on disk permits in a compact file.
+func (d *Dir) CompactLimit() chunkfile.Compact {
+	switch sb := d.stored.Load(); {
+	case sb.CopyFlags:
+		return chunkfile.MaxCompactBlocks
+	case sb.Compact:
+		return 1
+	}
+	return 0
+}
 
 // HasLayout reports whether the superblock on disk says where chunks go. A slow disk may still be
 // joining the cluster when the others have.

@@ -34,7 +34,7 @@ import (
 //	clean        the last stop left no replica being written
 //
 // Format 2 has the same fields. It says that the directory may hold chunk files of format 2.
-// Format 3 adds that their footers may have the flags "copied" and "outdated".
+// Format 3 adds chunk files of format 3, and the footer flags "copied" and "outdated".
 // Format 4 is format 3 with the grouped layout: a chunk's subdirectory is named after bits 10 to 17
 // of its id, instead of bits 0 to 7. A directory gets it only as it joins a cluster, while empty.
 //

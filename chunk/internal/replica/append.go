@@ -31,7 +31,7 @@ func (r *Replica) prezero() {
 		g.streak = 0
 		return
 	}
-	if g.streak++; g.streak < appendStreak || r.compact || min(r.length+smallAppend, int64(r.layout())) <= g.zeros {
+	if g.streak++; g.streak < appendStreak || r.compact != 0 || min(r.length+smallAppend, int64(r.layout())) <= g.zeros {
 		return
 	}
 	from := chunkfile.BlocksOf(r.length) * chunkfile.BlockSize

@@ -140,7 +140,7 @@ func TestCompactFlippedBits(t *testing.T) {
 	for _, at := range []int64{0, 12, 13, chunkfile.MaxCompact - 1, chunkfile.CompactEntryAt, chunkfile.CompactFooterAt, chunkfile.CompactFooterAt + 8, chunkfile.CompactFooterAt + 40, chunkfile.BlockSize - 1} {
 		mem := disk.NewMem()
 		Must(t, CompactStore(t, DirOptions(mem, "/data")).Close())
-		plant(t, mem, goldenCompact(t), chunkfile.Layout(Capacity).CompactSize())
+		plant(t, mem, goldenCompact(t), chunkfile.Layout(Capacity).CompactSize(1))
 		Flip(t, mem, ChunkFile(1), at)
 		s := Reopen(t, mem)
 		if got, err := Read(t, s, Chunk(1), 5, 0, chunkfile.BlockSize); err == nil && string(got) != goldenContent {
@@ -253,7 +253,7 @@ func FuzzCompactFile(f *testing.F) {
 	f.Add([]byte(goldenContent), golden[chunkfile.CompactEntryAt:], false)
 	f.Add([]byte{}, []byte{}, true)
 	for _, length := range []int64{0, 3, chunkfile.MaxCompact, chunkfile.MaxCompact + 1} {
-		torn := chunkfile.Footer{Flags: chunkfile.FlagWriting, Chunk: Chunk(1), Version: 1, Length: length, Capacity: Capacity, Compact: true}
+		torn := chunkfile.Footer{Flags: chunkfile.FlagWriting, Chunk: Chunk(1), Version: 1, Length: length, Capacity: Capacity, Compact: 1}
 		f.Add([]byte("torn"), append(make([]byte, chunkfile.EntrySize), FooterPage(torn)[:chunkfile.FooterUsed]...), true)
 	}
 	empty := disk.NewMem()
@@ -267,7 +267,7 @@ func FuzzCompactFile(f *testing.F) {
 			Resum(block[chunkfile.CompactFooterAt:])
 		}
 		mem := empty.CrashClone(0)
-		plant(t, mem, block, chunkfile.Layout(Capacity).CompactSize())
+		plant(t, mem, block, chunkfile.Layout(Capacity).CompactSize(1))
 		s, err := store.Open(DirOptions(mem, "/data"))
 		if err != nil {
 			WantKind(t, "start", err, proto.NewerFormat)

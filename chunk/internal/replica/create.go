@@ -76,7 +76,7 @@ func (s *Set) openTemp(r *Replica) error {
 // chooseFormat selects the format of an empty temporary file that is about to get length bytes.
 // Needs mu for writing.
 func (r *Replica) chooseFormat(length int64) error {
-	r.compact = length <= chunkfile.MaxCompact && r.volume.AllowsCompact()
+	r.compact = chunkfile.CompactFor(length, r.volume.CompactLimit())
 	if err := r.layout().Allocate(r.file, r.compact, r.volume.AllocateEarly); err != nil {
 		return r.volume.Failed("create", r.subject(), err)
 	}

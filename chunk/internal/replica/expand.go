@@ -9,7 +9,7 @@ import (
 	"github.com/distrifs/distrifs/internal/disk"
 )
 
-// A compact replica that outgrows its block is copied to a temporary file of format 1, which is
+// A compact replica that outgrows its blocks is copied to a temporary file of format 1, which is
 // then renamed over it. Converting in place would pass through states in which user data and a
 // footer cannot be told apart.
 //
@@ -18,21 +18,19 @@ import (
 // with all synced bytes and the flag "being written". An error leaves the replica compact and
 // intact.
 
-// expandFor expands a compact replica if it is about to grow beyond its block. Needs mu for
+// expandFor expands a compact replica if it is about to grow beyond its blocks. Needs mu for
 // writing, an open file, and a dirty interval.
 func (r *Replica) expandFor(end int64) error {
-	if !r.compact || end <= chunkfile.MaxCompact {
+	if r.compact.Holds(end) {
 		return nil
 	}
 	s := getScratch()
 	defer s.release()
-	data := s.block[:r.length]
-	if err := r.readBlocks(data, 0); err != nil {
+	// This verifies the data, because the new file would never report a failed write-back of the
+	// old one (L9).
+	data := make([]byte, r.length)
+	if err := r.getBlocks(0, data, make([]uint32, r.compact)); err != nil {
 		return err
-	}
-	// The new file would never report a failed write-back of the old one (L9).
-	if _, ok := r.table.Verify(0, data); !ok {
-		return r.mismatch(0)
 	}
 	temporary := r.volume.TempPath(r.id, r.UUID())
 	file, err := r.volume.OpenFile(temporary, os.O_RDWR|os.O_CREATE|os.O_EXCL)
@@ -49,7 +47,7 @@ func (r *Replica) expandFor(end int64) error {
 		}
 		return r.volume.Failed("expand", r.subject(), err)
 	}
-	r.replaced, r.file, r.compact, r.fresh = r.file, file, false, true
+	r.replaced, r.file, r.compact, r.fresh = r.file, file, 0, true
 	r.closeReplaced()
 	return nil
 }
@@ -57,7 +55,7 @@ func (r *Replica) expandFor(end int64) error {
 // writeExpanded fills an empty file with the replica in format 1.
 func (r *Replica) writeExpanded(s *scratch, file disk.File, data []byte) error {
 	l := r.layout()
-	if err := l.Allocate(file, false, r.volume.AllocateEarly); err != nil {
+	if err := l.Allocate(file, 0, r.volume.AllocateEarly); err != nil {
 		return err
 	}
 	if err := r.volume.AllocateEarly(file, 0, r.length); err != nil { // see Replica.put
@@ -80,7 +78,7 @@ func (r *Replica) writeExpanded(s *scratch, file disk.File, data []byte) error {
 }
 
 // renameExpanded puts the temporary file in the place of the compact one. It first inverts that
-// file's table entry, which tells short-circuit readers that the file gets no more writes. If a
+// file's first entry, which tells short-circuit readers that the file gets no more writes. If a
 // crash brings the file back, recovery computes the entry again.
 func (r *Replica) renameExpanded(temporary string) error {
 	r.table = r.table.Grown(1) // so that rewrite restores the entry of an empty replica too
@@ -111,7 +109,7 @@ func (r *Replica) closeReplaced() {
 // gate returns the sync gate of the current file. Each file has its own, because callers that
 // queue at one gate share a sync. Needs mu.
 func (r *Replica) gate() *datadir.SyncGate {
-	if r.compact {
+	if r.compact != 0 {
 		return &r.compactSyncs
 	}
 	return &r.syncs

@@ -66,7 +66,7 @@ func (e examiner) takeIn(t *testing.T, from *disk.Mem) {
 	defer source.Close()
 	file, err := e.mem.OpenFile(ChunkFile(1), os.O_RDWR|os.O_CREATE|os.O_EXCL, disk.PrivateFile)
 	Must(t, err)
-	buffer := make([]byte, 2*chunkfile.BlockSize)
+	buffer := make([]byte, 3*chunkfile.BlockSize)
 	for _, off := range []int64{0, Capacity} { // the rest is a hole
 		n, _ := source.ReadAt(buffer, off)
 		_, err = file.WriteAt(buffer[:n], off)
@@ -96,7 +96,7 @@ func (e examiner) check(t *testing.T, what string, h *history, from *disk.Mem, k
 		t.Fatalf("%s: version %d, but %d was confirmed", what, st.Version, h.version)
 	}
 	Must(t, e.MakeAuthoritative(1, proto.Version(st.Version)))
-	got, err := Read(t, e.Store, Chunk(1), proto.Version(st.Version), 0, 2*chunkfile.BlockSize)
+	got, err := Read(t, e.Store, Chunk(1), proto.Version(st.Version), 0, 3*chunkfile.BlockSize)
 	Must(t, err)
 	if len(got) < len(states[0]) || !st.Unclean && !bytes.Equal(got, h.states[h.acked]) {
 		t.Fatalf("%s: %d bytes, at least %d wanted; unclean: %v", what, len(got), len(states[0]), st.Unclean)
@@ -160,6 +160,12 @@ func raiseStep(s *store.Store, h *history) error {
 	return err
 }
 
+func level16Step(s *store.Store, _ *history) error {
+	s.Identity().LearnLevel(proto.FeatureLevel16)
+	s.Identity().StoreLevel()
+	return nil
+}
+
 // The growth overwrites the footer's place with a valid footer of this chunk, at version 5.
 func smallLives(t *testing.T) map[string][]step {
 	small := writeStep(0, bytes.Repeat([]byte("a"), 3700))
@@ -169,6 +175,8 @@ func smallLives(t *testing.T) map[string][]step {
 		"synced":       {small, syncStep, grow, raiseStep, syncStep},
 		"at rest":      {small, settleStep, writeStep(3000, make([]byte, 2000)), settleStep},
 		"empty":        {raiseStep, grow, syncStep},
+		"two blocks": {level16Step, writeStep(0, bytes.Repeat([]byte("a"), 5000)), settleStep,
+			writeStep(4000, bytes.Repeat([]byte("b"), 4120)), syncStep, writeStep(8100, bytes.Repeat([]byte("c"), 200)), syncStep},
 		"stays small": {small, settleStep, writeStep(3500, bytes.Repeat([]byte("b"), 528)), raiseStep, syncStep,
 			writeStep(100, make([]byte, chunkfile.MaxCompact-100)), settleStep},
 	}

@@ -20,7 +20,7 @@ func (r *Replica) File() disk.File { return r.file }
 
 // Expansion returns the state that an expansion changes.
 func (r *Replica) Expansion() (compact, oldFileOpen, nameUnsynced bool) {
-	return r.compact, r.replaced != nil, r.fresh
+	return r.compact != 0, r.replaced != nil, r.fresh
 }
 
 // Dirty returns the number of replicas in a dirty interval.

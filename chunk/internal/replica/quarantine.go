@@ -108,7 +108,7 @@ func (s *Set) ReinstateAs(id proto.ChunkID, q Quarantined) error {
 	page, at := make([]byte, chunkfile.FooterPageSize), s.identity.Layout().FooterAt()
 	var f chunkfile.Footer
 	if _, err = file.ReadAt(page, at); err == nil {
-		f, err = chunkfile.DecodeFooter(page, false)
+		f, err = chunkfile.DecodeFooter(page, 0)
 	}
 	if f.Chunk = s.identity.ChunkUUID(id); err == nil {
 		err = file.WriteSynced(f.Encode(page), at)

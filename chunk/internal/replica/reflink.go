@@ -22,7 +22,7 @@ func (s *Set) Reflink(ctx context.Context, id proto.ChunkID, v proto.Version, of
 		return false
 	}
 	vol := original.Locate().Volume
-	if vol == nil || vol.noReflinks.Load() || !vol.Is(datadir.Healthy) || vol.Available() == 0 || original.end() <= chunkfile.MaxCompact {
+	if vol == nil || vol.noReflinks.Load() || !vol.Is(datadir.Healthy) || vol.Available() == 0 || original.isSmall() {
 		return false
 	}
 	err := original.Sync(ofVersion) // a reflink takes what is on the disk
@@ -35,6 +35,13 @@ func (s *Set) Reflink(ctx context.Context, id proto.ChunkID, v proto.Version, of
 		s.log.Debug("cannot reflink a replica; copying it", "chunk", id, "of", of, "error", err)
 	}
 	return err == nil
+}
+
+// isSmall reports whether the replica has no blocks to share.
+func (r *Replica) isSmall() bool {
+	r.mu.RLock()
+	defer r.mu.RUnlock()
+	return r.compact != 0 || r.length <= chunkfile.MaxCompact
 }
 
 func (s *Set) reflink(ctx context.Context, d *Replica, vol *Volume, original *Replica, v proto.Version) error {
@@ -72,7 +79,7 @@ func (r *Replica) shareBlocks(original *Replica, v proto.Version) error {
 		return err
 	}
 	defer original.unlock(exclusive)
-	if original.volume != r.volume || original.compact || original.knownBad() {
+	if original.volume != r.volume || original.compact != 0 || original.knownBad() {
 		return original.fail(proto.Unavailable, "reflink", "the replica has moved, or is compact or corrupt", nil)
 	}
 	r.length, r.table = original.length, slices.Clone(original.table)

@@ -40,7 +40,7 @@ func relativesOf(ctx context.Context) []proto.ChunkID {
 // mayShare is false for a replica with a reservation, because a write to a shared block needs
 // space. Needs mu.
 func (r *Replica) mayShare() bool {
-	return r.volume.HasReflinks() && !r.compact && r.flags&chunkfile.FlagReserved == 0 && !r.knownBad()
+	return r.volume.HasReflinks() && r.compact == 0 && r.flags&chunkfile.FlagReserved == 0 && !r.knownBad()
 }
 
 // shareWithRelatives frees the blocks of a finished temporary file that its relatives have too.

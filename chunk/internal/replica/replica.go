@@ -37,8 +37,9 @@ type Replica struct {
 	copyFlags   uint8 // of chunkfile.FlagsOfCopy; not 0: incomplete, and may lack synced writes too
 	inherited   bool  // clients from before a restore may know this version: see FenceInherited
 	unconfirmed bool  // it was loaded from the index, and its footer has not been read yet
-	compact     bool  // its file has format 2; false while unconfirmed
-	indexing    indexState
+
+	compact  chunkfile.Compact // 0 while unconfirmed
+	indexing indexState
 	*activity
 }
 
@@ -346,8 +347,8 @@ func (r *Replica) Locate() Location {
 
 // view returns the replica's raw file with the offsets of format 1. Needs mu.
 func (r *Replica) view(file disk.File) disk.File {
-	if r.compact {
-		return r.layout().CompactView(file)
+	if r.compact != 0 {
+		return r.layout().CompactView(file, r.compact)
 	}
 	return file
 }

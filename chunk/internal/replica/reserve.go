@@ -36,7 +36,7 @@ func (s *Set) Reserve(id proto.ChunkID, v proto.Version, blocks blockset.Set, cr
 }
 
 // notCompact is a length that selects format 1, which alone has room for a reservation.
-const notCompact = chunkfile.MaxCompact + 1
+const notCompact = chunkfile.MaxCompactBlocks * chunkfile.BlockSize
 
 // Release takes blocks out of the reservation, and frees those of them that hold only zeros. It
 // returns the remaining reservation. Any version will do.

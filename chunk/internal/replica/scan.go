@@ -135,11 +135,13 @@ func (r *Replica) readFooter(file disk.File) (chunkfile.Footer, error) {
 	if err != nil {
 		return chunkfile.Footer{}, r.volume.Failed("read size of", r.path(), err)
 	}
-	compact := size == r.layout().CompactSize()
-	if compact {
-		file = r.layout().CompactView(file)
+	compact := r.layout().CompactOf(size)
+	if compact != 0 {
+		file = r.layout().CompactView(file, compact)
 	} else if size != r.layout().FileSize() {
 		return chunkfile.Footer{}, chunkfile.Damaged("file has %d bytes instead of %d", size, r.layout().FileSize())
+	} else if r.unconfirmed { // its first use needs the table next
+		disk.Prefetch(file, r.layout().FooterAt(), chunkfile.FooterPageSize+chunkfile.BlocksOf(r.length)*chunkfile.EntrySize)
 	}
 	s := getScratch()
 	defer s.release()

@@ -39,8 +39,8 @@ func (r *Replica) ShortCircuit(v proto.Version) (loan.File, loan.Geometry, error
 	}
 	l := r.layout()
 	g = loan.Geometry{Capacity: int64(l), TableAt: l.TableAt(), SealAt: l.FooterAt() + sealOffset, Length: r.length}
-	if r.compact {
-		g.TableAt, g.SealAt = chunkfile.CompactEntryAt, chunkfile.CompactFooterAt+sealOffset
+	if r.compact != 0 {
+		g.TableAt, g.SealAt = r.compact.TableAt(), r.compact.FooterAt()+sealOffset
 	}
 	page := (&chunkfile.Footer{Flags: r.flags, Chunk: r.UUID(), Version: r.version, Length: r.length, Capacity: int64(l)}).Encode(make([]byte, chunkfile.FooterUsed))
 	copy(g.Seal[:], page[sealOffset:])

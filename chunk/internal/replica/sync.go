@@ -129,7 +129,7 @@ func (r *Replica) needsSync() bool { return r.writes != r.synced || r.fresh || r
 type syncPoint struct {
 	writes  uint64
 	version proto.Version
-	compact bool
+	compact chunkfile.Compact
 }
 
 // beginSync precedes every sync that is followed by a call of durable. Needs mu, and an active

@@ -80,7 +80,7 @@ func (v *verification) close() {
 
 // applicable reports whether there is anything to verify. Needs mu.
 func (v *verification) applicable() bool {
-	replaced := chunkfile.IsCompactView(v.file) && !v.compact // by an expansion, which has verified it
+	replaced := chunkfile.IsCompactView(v.file) && v.compact == 0 // by an expansion, which has verified it
 	return v.state == present && !v.knownBad() && !v.unclean && !v.stale && !replaced
 }
 

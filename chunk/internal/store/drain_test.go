@@ -174,7 +174,7 @@ func TestAddedDiskTakesOverAndTheOldOneIsLetGo(t *testing.T) {
 		a := s.Volumes()[0]
 		b, err := s.AddDisk("/b/")
 		Must(t, err)
-		if b.SavedIncarnation() != a.SavedIncarnation() || !b.AllowsCompact() || b.RestoreMark() != a.RestoreMark() {
+		if b.SavedIncarnation() != a.SavedIncarnation() || b.CompactLimit() != 1 || b.RestoreMark() != a.RestoreMark() {
 			t.Errorf("%+v beside %+v", b.Superblock(), a.Superblock())
 		}
 		WantKind(t, "removing a disk in use", s.RemoveDisk(a, t.FailNow), proto.Busy)

@@ -48,8 +48,8 @@ func TestFoldersRefused(t *testing.T) {
 		}, []string{"/a", "/b"}, proto.InUse, "chunkserver 2"},
 		{"newer format", func(t *testing.T, mem *disk.Mem) {
 			member(t, mem, "/a", Cluster, 1)
-			PutFile(t, mem, "/a/superblock", datadir.SuperblockPrefix+"4\n")
-		}, []string{"/a"}, proto.NewerFormat, "format 4"},
+			PutFile(t, mem, "/a/superblock", datadir.SuperblockPrefix+"5\n")
+		}, []string{"/a"}, proto.NewerFormat, "format 5"},
 		{"damaged superblock", func(t *testing.T, mem *disk.Mem) {
 			member(t, mem, "/a", Cluster, 1)
 			Flip(t, mem, "/a/superblock", 60)
@@ -70,7 +70,7 @@ func TestFoldersRefused(t *testing.T) {
 			Must(t, Write(s, Chunk(1), 1, 0, []byte("x"), true))
 			Must(t, s.Close())
 			page := FooterPage(chunkfile.Footer{Chunk: Chunk(1), Version: 1, Capacity: Capacity})
-			page[8] = chunkfile.CompactFormat + 1
+			page[8] = chunkfile.NewestFormat + 1
 			Resum(page)
 			f, err := mem.OpenFile(ChunkFile(1), os.O_RDWR, 0)
 			Must(t, err)

@@ -13,12 +13,10 @@ import (
 
 // The format of a chunk's file, which chunk/internal/chunkfile specifies.
 const (
-	blockSize       = proto.BlockSize
-	footerSize      = 64
-	compactFooterAt = blockSize - footerSize
-	compactEntryAt  = compactFooterAt - crc32.Size
-	flagUnclean     = 1 << 1
-	zeroBlockSum    = 0x98f94189
+	blockSize    = proto.BlockSize
+	footerSize   = 64
+	flagUnclean  = 1 << 1
+	zeroBlockSum = 0x98f94189
 )
 
 var errRottenFooter = errors.New("its footer fails its checksum")
@@ -43,9 +41,11 @@ func readChunkFile(fsys disk.FS, name string, capacity int64) (*chunkFile, error
 		return nil, err
 	}
 	footerAt, tableAt := capacity, capacity+blockSize
-	compact := info.Size() == capacity+2*blockSize+capacity/1024
+	compact := info.Size() > capacity+blockSize+capacity/1024
 	if compact {
-		footerAt, tableAt = compactFooterAt, compactEntryAt
+		stored := capacity + 2*blockSize + capacity/1024 + 1 - info.Size() // blocks
+		footerAt = stored*blockSize - footerSize
+		tableAt = footerAt - stored*crc32.Size
 	}
 	footer, le := make([]byte, footerSize), binary.LittleEndian
 	if _, err := f.ReadAt(footer, footerAt); err != nil {
@@ -59,8 +59,8 @@ func readChunkFile(fsys disk.FS, name string, capacity int64) (*chunkFile, error
 	table := make([]byte, blocks*crc32.Size)
 	_, dataErr := f.ReadAt(c.data, 0)
 	_, tableErr := f.ReadAt(table, tableAt)
-	if compact && blocks > 0 {
-		clear(c.data[compactEntryAt:])
+	if int64(len(c.data)) > tableAt {
+		clear(c.data[tableAt:])
 	}
 	for i := range blocks {
 		if crc32.Checksum(c.data[i*blockSize:][:blockSize], castagnoli)^zeroBlockSum != le.Uint32(table[i*crc32.Size:]) {
