@@ -64,7 +64,6 @@ func TestFlushesOfASyncOfTheMount(t *testing.T) {
 		mem.SetHook(func(op disk.Op, name string) error {
 			if op == disk.OpSync && strings.Contains(name, "chunk-") {
 				separate.Add(1)
-				time.Sleep(10 * time.Millisecond) // so that the requests overlap
 			}
 			return nil
 		})

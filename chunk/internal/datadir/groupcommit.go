@@ -55,10 +55,11 @@ func (d *Dir) WorthSharing(syncs int) bool {
 
 // SyncShared tries to make all changes so far durable. SyncFile and SyncNameAt must follow with
 // earlier marks: they tell the outcome, and need no I/O if it was a success.
-func (d *Dir) SyncShared() { d.syncShared(d.SyncMark()) }
+func (d *Dir) SyncShared() { d.SyncSharedAt(d.SyncMark()) }
 
-func (d *Dir) syncShared(mark SyncMark) {
-	if !d.traits.WeakSyncfs && d.SyncfsReliable() {
+// SyncSharedAt is SyncShared for the changes before mark.
+func (d *Dir) SyncSharedAt(mark SyncMark) {
+	if !d.traits.WeakSyncfs && d.SyncfsReliable() && !d.IsSynced(mark) {
 		_ = d.syncAll(mark)
 	}
 }
@@ -116,7 +117,7 @@ func (d *Dir) shareSync(mark SyncMark, gate *SyncGate, own func() error, retryab
 		running := d.group.running.Add(1)
 		defer d.group.running.Add(-1)
 		if d.WorthSharing(int(running)) {
-			d.syncShared(mark)
+			d.SyncSharedAt(mark)
 		}
 		if d.IsSynced(mark) {
 			return errCovered

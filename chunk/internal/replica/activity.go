@@ -43,6 +43,7 @@ type activity struct {
 	synced         uint64           // value of writes at the last sync
 	mark           datadir.SyncMark // see syncMark; 0: none
 	marked         uint64           // value of writes when mark was taken
+	markedFlushes  uint64           // value of Volume.flushes then
 	unsyncedBytes  int64            // see setUnsyncedBytes
 	durableVersion proto.Version    // the version that the last sync has made durable; 0: none did
 	lastWrite      time.Time        // end of the last write

@@ -69,6 +69,25 @@ func TestConcurrentSyncsShareAFlush(t *testing.T) {
 	}
 }
 
+func TestSuccessiveSyncsShareAFlush(t *testing.T) {
+	mem := disk.NewMem()
+	s := OpenJoined(t, DirOptions(mem, "/data"))
+	for n := range crowd { // a program that syncs each file as it goes has nothing to share
+		Must(t, errors.Join(Write(s, Chunk(n), 1, 0, []byte("x"), true), s.Sync(Chunk(n), 1)))
+	}
+	for n := range crowd {
+		Must(t, Write(s, Chunk(n), 1, 0, []byte("y"), false))
+	}
+	before := mem.Calls(disk.OpSync)
+	for n := range crowd {
+		Must(t, s.Sync(Chunk(n), 1))
+	}
+	if own, shared := mem.Calls(disk.OpSync)-before, mem.Calls(disk.OpSyncAll); own != 7 || shared != 1 {
+		t.Errorf("%d syncs of files and %d of the filesystem, want 7 and 1", own, shared)
+	}
+	wantAfterPowerCut(t, mem, 0, crowd, "y")
+}
+
 // L9
 func TestSharedSyncHidesNoFailure(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

@@ -44,11 +44,15 @@ func (r *Replica) flush(endInterval bool) error {
 	r.pin()
 	mark, bytes := r.syncMark(), r.unsyncedBytes
 	sync, fresh, at := r.fileSync(mark), r.fresh, r.beginSync()
+	share := !endInterval && r.countFlush()
 	if !endInterval {
 		r.prezero()
 	}
 	r.wunlock()
 
+	if share {
+		r.volume.SyncSharedAt(mark)
+	}
 	err = sync()
 	var nameErr error
 	if fresh {
@@ -110,7 +114,17 @@ func (r *Replica) syncMark() datadir.SyncMark {
 
 func (r *Replica) hasSyncMark() bool { return r.mark != 0 && r.marked == r.writes }
 
-func (r *Replica) takeSyncMark() { r.mark, r.marked = r.volume.SyncMark(), r.writes }
+func (r *Replica) takeSyncMark() {
+	r.mark, r.marked, r.markedFlushes = r.volume.SyncMark(), r.writes, r.volume.flushes.Load()
+}
+
+// countFlush counts a flush of the replica, and reports whether it should be a shared one: many
+// have run since its last change, and many replicas are dirty. A client is then syncing a tree,
+// although the requests may not overlap. Needs mu.
+func (r *Replica) countFlush() (share bool) {
+	since := r.volume.flushes.Add(1) - r.markedFlushes
+	return r.hasSyncMark() && !r.unclean && r.volume.WorthSharing(int(min(since, uint64(r.set.dirty.count()))))
+}
 
 // smallWrites is about what a hard disk writes in the time of one flush.
 const smallWrites = 1 << 20

@@ -25,6 +25,7 @@ type Volume struct {
 	damage    *damageList
 	replicas  atomic.Int64   // that have their final name
 	writeOuts chan *Replica  // replicas with a long sequential dirty range; see writeout.go
+	flushes   atomic.Uint64  // of its replicas; see countFlush
 	closers   errgroup.Group // see closeReplaced
 
 	noReflinks  atomic.Bool // its filesystem has none
