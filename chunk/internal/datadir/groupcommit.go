@@ -2,7 +2,6 @@ package datadir
 
 import (
 	"errors"
-	"sync"
 	"sync/atomic"
 	"time"
 )
@@ -28,9 +27,6 @@ type groupCommit struct {
 	running atomic.Int64              // calls of shareSync
 	bulk    atomic.Int64              // see AddBulk
 	resume  atomic.Pointer[time.Time] // the end of the backoff; may be nil
-
-	mu        sync.Mutex // a leaf
-	gathering *gathering // nil: none
 }
 
 // SyncMark stands for the changes before some moment. It is the number of the next syncfs, never 0.
@@ -62,50 +58,6 @@ func (d *Dir) SyncSharedAt(mark SyncMark) {
 	if !d.traits.WeakSyncfs && d.SyncfsReliable() && !d.IsSynced(mark) {
 		_ = d.syncAll(mark)
 	}
-}
-
-// A gathering ends when it has gatherSize members, or after gatherTime.
-const (
-	gatherSize = 32
-	gatherTime = 100 * time.Millisecond
-)
-
-type gathering struct {
-	members    int
-	full, done chan struct{}
-}
-
-// Gather is SyncShared for background work. It first waits briefly for other callers, and does
-// nothing if too few come. It returns the mark for the syncs that must follow.
-func (d *Dir) Gather() SyncMark {
-	c, mark := &d.group, d.SyncMark()
-	c.mu.Lock()
-	leads := c.gathering == nil
-	if leads {
-		c.gathering = &gathering{full: make(chan struct{}), done: make(chan struct{})}
-	}
-	g := c.gathering
-	g.members++
-	if g.members == gatherSize {
-		close(g.full)
-	}
-	c.mu.Unlock()
-	if !leads {
-		<-g.done
-		return mark
-	}
-	defer close(g.done)
-	select {
-	case <-g.full:
-	case <-time.After(gatherTime):
-	}
-	c.mu.Lock()
-	c.gathering = nil
-	c.mu.Unlock()
-	if d.WorthSharing(g.members) {
-		d.SyncShared()
-	}
-	return mark
 }
 
 // shareSync makes the changes before mark durable in one file or directory, whose own sync is own.
