@@ -140,7 +140,7 @@ func (vol *Volume) countUnsynced(replicas []*Replica) (n int) {
 	for _, r := range replicas {
 		r.wlock()
 		if r.state == present && r.needsSync() && !r.stale && !r.unclean && !r.IsLost() && !vol.IsSynced(r.syncMark()) {
-			r.takeSyncMark()
+			r.takeSyncMark(r.volume)
 			n++
 		}
 		r.wunlock()

@@ -106,7 +106,7 @@ func (r *Replica) publish() (err error) {
 		return r.volume.Failed("name", r.subject(), err)
 	}
 	r.temp, r.state = "", present
-	r.takeSyncMark()
+	r.takeSyncMark(r.volume)
 	r.reindex()
 	return nil
 }

@@ -48,7 +48,7 @@ func (r *Replica) expandFor(end int64) error {
 		return r.volume.Failed("expand", r.subject(), err)
 	}
 	r.replaced, r.file, r.compact, r.fresh = r.file, file, 0, true
-	r.closeReplaced()
+	r.closeReplaced(r.volume)
 	return nil
 }
 
@@ -96,14 +96,14 @@ const maxClosers = 32
 // closeReplaced closes the compact file of an expanded replica once no sync uses it. That frees
 // its block, which can take milliseconds (ext4 with "discard"), so the writer does not wait for
 // it. Needs mu for writing.
-func (r *Replica) closeReplaced() {
-	if r.replaced == nil || r.pins.Load() > 0 {
+func (a *activity) closeReplaced(vol *Volume) {
+	if a.replaced == nil || a.pins.Load() > 0 {
 		return
 	}
-	if !r.volume.closers.TryGo(r.replaced.Close) {
-		_ = r.replaced.Close() // the new file has its content
+	if !vol.closers.TryGo(a.replaced.Close) {
+		_ = a.replaced.Close() // the new file has its content
 	}
-	r.replaced = nil
+	a.replaced = nil
 }
 
 // gate returns the sync gate of the current file. Each file has its own, because callers that

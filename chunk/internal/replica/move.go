@@ -136,9 +136,9 @@ func (s *Set) moveLocked(r *Replica, to *Volume, reserved blockset.Set) (*Replic
 }
 
 // allocated returns about how many bytes a copy of the replica takes. Needs mu, and an open file.
-func (r *Replica) allocated(reserved blockset.Set) (bytes uint64) {
+func (a *activity) allocated(reserved blockset.Set) (bytes uint64) {
 	bytes = reserved.Count() * chunkfile.BlockSize
-	for block, entry := range r.table {
+	for block, entry := range a.table {
 		if entry != 0 && !reserved.Contains(blockset.Run{Start: uint64(block), End: uint64(block) + 1}) {
 			bytes += chunkfile.BlockSize
 		}

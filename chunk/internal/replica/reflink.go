@@ -22,7 +22,10 @@ func (s *Set) Reflink(ctx context.Context, id proto.ChunkID, v proto.Version, of
 		return false
 	}
 	vol := original.Locate().Volume
-	if vol == nil || vol.noReflinks.Load() || !vol.Is(datadir.Healthy) || vol.Available() == 0 || original.isSmall() {
+	if vol == nil || vol.noReflinks.Load() || !vol.Is(datadir.Healthy) || vol.Available() == 0 {
+		return false
+	}
+	if chunkfile.CompactFor(original.end(), max(1, vol.CompactLimit())) != 0 { // too small to share
 		return false
 	}
 	err := original.Sync(ofVersion) // a reflink takes what is on the disk
@@ -35,13 +38,6 @@ func (s *Set) Reflink(ctx context.Context, id proto.ChunkID, v proto.Version, of
 		s.log.Debug("cannot reflink a replica; copying it", "chunk", id, "of", of, "error", err)
 	}
 	return err == nil
-}
-
-// isSmall reports whether the replica has no blocks to share.
-func (r *Replica) isSmall() bool {
-	r.mu.RLock()
-	defer r.mu.RUnlock()
-	return r.compact != 0 || r.length <= chunkfile.MaxCompact
 }
 
 func (s *Set) reflink(ctx context.Context, d *Replica, vol *Volume, original *Replica, v proto.Version) error {

@@ -214,15 +214,15 @@ func (r *Replica) readTable(file disk.File) (chunkfile.ChecksumTable, error) {
 }
 
 // pin keeps the file open while it is used without mu. Needs mu, and an open file.
-func (r *Replica) pin() disk.File {
-	r.pins.Add(1)
-	return r.file
+func (a *activity) pin() disk.File {
+	a.pins.Add(1)
+	return a.file
 }
 
 // unpin releases a pin. Needs mu for writing.
 func (r *Replica) unpin() {
 	pins := r.pins.Add(-1)
-	r.closeReplaced()
+	r.closeReplaced(r.volume)
 	if pins == 0 && r.state == gone {
 		r.close()
 	}

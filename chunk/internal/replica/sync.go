@@ -43,8 +43,9 @@ func (r *Replica) flush(endInterval bool) error {
 	}
 	r.pin()
 	mark, bytes := r.syncMark(), r.unsyncedBytes
-	sync, fresh, at := r.fileSync(mark), r.fresh, r.beginSync()
-	share := !endInterval && r.countFlush()
+	sync, fresh, at := r.fileSync(mark), r.fresh, syncPoint{r.writes, r.version, r.compact}
+	r.neverSynced.Store(false)
+	share := !endInterval && r.countFlush(r.volume) && !r.unclean
 	if !endInterval {
 		r.prezero()
 	}
@@ -112,18 +113,18 @@ func (r *Replica) syncMark() datadir.SyncMark {
 	return r.volume.SyncMark()
 }
 
-func (r *Replica) hasSyncMark() bool { return r.mark != 0 && r.marked == r.writes }
+func (a *activity) hasSyncMark() bool { return a.mark != 0 && a.marked == a.writes }
 
-func (r *Replica) takeSyncMark() {
-	r.mark, r.marked, r.markedFlushes = r.volume.SyncMark(), r.writes, r.volume.flushes.Load()
+func (a *activity) takeSyncMark(vol *Volume) {
+	a.mark, a.marked, a.markedFlushes = vol.SyncMark(), a.writes, vol.flushes.Load()
 }
 
 // countFlush counts a flush of the replica, and reports whether it should be a shared one: many
 // have run since its last change, and many replicas are dirty. A client is then syncing a tree,
 // although the requests may not overlap. Needs mu.
-func (r *Replica) countFlush() (share bool) {
-	since := r.volume.flushes.Add(1) - r.markedFlushes
-	return r.hasSyncMark() && !r.unclean && r.volume.WorthSharing(int(min(since, uint64(r.set.dirty.count()))))
+func (a *activity) countFlush(vol *Volume) (share bool) {
+	since := vol.flushes.Add(1) - a.markedFlushes
+	return a.hasSyncMark() && vol.WorthSharing(int(min(since, uint64(vol.set.dirty.count()))))
 }
 
 // smallWrites is about what a hard disk writes in the time of one flush.
@@ -137,20 +138,13 @@ func (r *Replica) setUnsyncedBytes(n int64) {
 }
 
 // needsSync needs mu.
-func (r *Replica) needsSync() bool { return r.writes != r.synced || r.fresh || r.stale }
+func (a *activity) needsSync() bool { return a.writes != a.synced || a.fresh || a.stale }
 
 // syncPoint is the replica's state when a sync begins.
 type syncPoint struct {
 	writes  uint64
 	version proto.Version
 	compact chunkfile.Compact
-}
-
-// beginSync precedes every sync that is followed by a call of durable. Needs mu, and an active
-// replica.
-func (r *Replica) beginSync() syncPoint {
-	r.neverSynced.Store(false)
-	return syncPoint{r.writes, r.version, r.compact}
 }
 
 // durable records that everything up to a sync point is durable, including the name. Needs mu for

@@ -30,11 +30,11 @@ func (s *Set) HasTail(id proto.ChunkID, length uint64) bool {
 	}
 	defer r.unlock(exclusive)
 	reserved, _ := r.reservation() // the disk's health shows a failure
-	return reserved.Minus(r.layout().UnitsWithin(r.blocksBeyond(length))).Count() < reserved.Count()
+	return reserved.Minus(r.layout().UnitsWithin(r.set.blocksBeyond(length))).Count() < reserved.Count()
 }
 
-func (r *Replica) blocksBeyond(length uint64) blockset.Set {
-	return blockset.Of(blockset.Within(min(length, uint64(r.layout())), uint64(r.layout())))
+func (s *Set) blocksBeyond(length uint64) blockset.Set {
+	return blockset.Of(blockset.Within(min(length, uint64(s.identity.Layout())), uint64(s.identity.Layout())))
 }
 
 // Trim durably frees what a replica of version v stores or reserves beyond a length, which is a
@@ -65,7 +65,7 @@ func (r *Replica) trim(length uint64) error {
 		return err
 	}
 	r.mark = 0 // a release does not count as a write
-	reserved, err := r.release(r.blocksBeyond(length))
+	reserved, err := r.release(r.set.blocksBeyond(length))
 	if err != nil || r.length <= int64(length) {
 		return err
 	}
@@ -73,6 +73,6 @@ func (r *Replica) trim(length uint64) error {
 		if err := r.shorten(int64(length)); err != nil {
 			return err
 		}
-		return r.freeZeros(r.blocksBeyond(length).Minus(reserved), reserved) // a partial block, and the end of the table
+		return r.freeZeros(r.set.blocksBeyond(length).Minus(reserved), reserved) // a partial block, and the end of the table
 	})
 }

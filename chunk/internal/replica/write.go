@@ -100,7 +100,7 @@ func lengthAfter(off, n uint64) int64 {
 // finishWrite records the end of a write, whether it failed or not.
 func (r *Replica) finishWrite(err error) error {
 	r.writes++
-	r.takeSyncMark()
+	r.takeSyncMark(r.volume)
 	r.set.identity.NoteWrite()
 	r.lastWrite = time.Now()
 	r.set.cache.charge(r)
