@@ -39,7 +39,7 @@ func hangDisk(s *stage, f fault) {
 // finally pulled, because the other faults and checks expect one directory per server.
 func (s *stage) withSecondDisk(f fault, during func(*cluster.Process, *cluster.FaultyDisk)) {
 	p := s.c.Chunkservers[f.server]
-	disk := s.c.FaultyDisk(fmt.Sprintf("disk-%x", f.seed), 2*diskBytes) // new chunks go to the larger one
+	disk := s.c.FaultyDisk(fmt.Sprintf("disk-%x", f.seed), 2*diskBytes) // most new chunks go to the larger one
 	restart := func(args []string) {
 		p.Args = args
 		s.killAll([]*cluster.Process{p}, 0)

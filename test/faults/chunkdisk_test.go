@@ -58,7 +58,7 @@ func start(t *testing.T) *cluster.Cluster {
 
 const diskBytes = 256 << 20 // of each chunkserver
 
-// withFaultyDisk gives the first chunkserver another folder, which has more room than its own: new chunks go there.
+// withFaultyDisk gives the first chunkserver a second, larger disk, which gets most new chunks.
 func withFaultyDisk(t *testing.T, c *cluster.Cluster) (*cluster.FaultyDisk, *cluster.Process) {
 	disk, p := c.FaultyDisk("disk", 2*diskBytes), c.Chunkservers[0]
 	p.Stop()

@@ -72,9 +72,9 @@ func TestOneCommandNamesEachCulprit(t *testing.T) {
 	cluster.NeedsLeases(t)
 	const diskBytes = 64 << 20
 	c := cluster.Start(t, cluster.Options{ChunkSize: 1 << 20, Memory: true, DiskBytes: diskBytes, Background: -1, MasterArgs: []string{"--lease-time", "30s"}})
-	disk, server := c.FaultyDisk("slow", 4*diskBytes), c.Chunkservers[0] // new chunks go to the disk with more room
+	disk, server := c.FaultyDisk("slow", 10_000*diskBytes), c.Chunkservers[0] // so large that it gets all new chunks
 	server.Stop()
-	server.Args = append(server.Args, "--dir", disk.Path)
+	server.Args = append([]string{"--dir", disk.Path}, server.Args...)
 	server.Launch()
 	cluster.Until(t, time.Minute, "the disk is in service", func() error {
 		status, err := c.Status()

@@ -25,6 +25,36 @@ func TestPlacementByFreeSpace(t *testing.T) {
 	}
 }
 
+func TestPlacementUsesAllDisks(t *testing.T) {
+	const chunks = 96
+	for name, test := range map[string]struct {
+		free  [4]uint64 // GiB
+		every int       // only these chunks count
+		want  [4]int    // give or take 2
+	}{
+		"one is emptier":    {[4]uint64{100, 100, 100, 110}, 1, [4]int{23, 23, 23, 26}},
+		"one is new":        {[4]uint64{100, 100, 100, 300}, 1, [4]int{16, 16, 16, 48}},
+		"every second file": {[4]uint64{100, 100, 100, 100}, 2, [4]int{12, 12, 12, 12}},
+	} {
+		s := OpenJoined(t, DirOptions(disk.NewMem(), "/a", "/b", "/c", "/d"))
+		for i, vol := range s.Volumes() {
+			vol.SetFree(test.free[i] << 30)
+		}
+		count := map[*replica.Volume]int{}
+		for n := range chunks {
+			Must(t, Write(s, Chunk(n), 1, 0, []byte("x"), true))
+			if n%test.every == 0 {
+				count[VolumeOf(s, proto.ChunkID(n))]++
+			}
+		}
+		for i, vol := range s.Volumes() {
+			if got, want := count[vol], test.want[i]; got < want-2 || got > want+2 {
+				t.Errorf("%s: disk %d has %d chunks, want about %d", name, i, got, want)
+			}
+		}
+	}
+}
+
 func TestReclaimFinishesDeferredUnlinks(t *testing.T) {
 	mem := disk.NewMem()
 	s := OpenJoined(t, DirOptions(mem, "/data"))

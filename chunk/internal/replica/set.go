@@ -38,6 +38,8 @@ type Set struct {
 	moved     atomic.Uint64 // replicas moved between volumes since the start
 	awaited   sync.Map      // the replicas for whose mu a heartbeat has left a goroutine waiting
 
+	placements atomic.Uint64 // see nextVolume
+
 	mu   sync.RWMutex // protects byID
 	byID idMap
 }
