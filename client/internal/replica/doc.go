@@ -6,6 +6,10 @@
 // costs the hedge delay rather than a timeout. If both fail, the remaining replicas are tried. The
 // caller retries with a new location when none is left.
 //
+// Sequential reads choose once for each 16 MiB of a chunk, so that one disk serves them without
+// seeks. They choose again if that replica fails or loses to a hedged read. Each reader of the same
+// range makes its own choice.
+//
 // An erasure-coded chunk is read from its data shards, with one request to each. Shards on servers
 // that have failed or been slow recently are decoded from the others instead (package erasure).
 //

@@ -35,9 +35,10 @@ var penalty = backoff.Policy{Min: 500 * time.Millisecond, Max: 10 * time.Second}
 type health struct {
 	random func() float64 // in [0, 1)
 
-	mu     sync.Mutex
-	nodes  map[proto.NodeID]*nodeHealth
-	hedges float64 // reads that may be hedged
+	mu      sync.Mutex
+	nodes   map[proto.NodeID]*nodeHealth
+	streams []*stream // the most recently used is last
+	hedges  float64   // reads that may be hedged
 }
 
 type nodeHealth struct {

@@ -81,6 +81,9 @@ func (r *Reader) readHedged(ctx context.Context, c Chunk, order []pipeline.Hop, 
 		}
 	}
 	r.record(ctx, c, order[0], n, start, verdict)
+	if err != nil {
+		r.health.leave(c.Chunk, order[0].Node)
+	}
 	return n, errs
 }
 

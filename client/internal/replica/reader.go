@@ -98,7 +98,7 @@ func (r *Reader) Read(ctx context.Context, c Chunk, p []byte, off int64) (Result
 		r.localReads.Add(1)
 		return Result{Local: true, Short: p[len(p)-1] == 0}, nil
 	}
-	order := r.health.order(c.Chain)
+	order := r.health.orderFor(c, off, len(p))
 	if k := slices.IndexFunc(order, func(hop pipeline.Hop) bool { return hop.Node == suspect }); k > 0 {
 		order[0], order[k] = order[k], order[0]
 	}
