@@ -26,8 +26,8 @@ type Source interface {
 }
 
 // Stream is the read-ahead of one open file. From the second sequential read on, it fetches the
-// pieces in a window after the reader, concurrently and so from several chunkservers. A seek or a
-// change of the file drops them, and random reads pass straight through.
+// pieces in a window after the reader, concurrently. A seek or a change of the file drops them, and
+// random reads pass straight through.
 //
 // The window is as large as what has been read since then. So what is dropped stays in proportion
 // to what is used, however often the file changes.
@@ -40,6 +40,7 @@ type Stream struct {
 	content    uint64 // version of the file that the pieces belong to
 	began      int64  // start of the sequential reads
 	next       int64  // end of the furthest one
+	read       int64  // their bytes, which leaves out the gaps between them
 	sequential bool
 	pieces     map[int64]*piece // by aligned offset; holds a reference to each
 	ctx        context.Context  // of the fetches; canceled when they are dropped
@@ -98,10 +99,11 @@ func (s *Stream) observe(off, n int64, content uint64) {
 	switch {
 	case content != s.content || !near || s.next == 0:
 		s.drop()
-		s.content, s.sequential, s.began, s.next = content, false, off, off+n
+		s.content, s.sequential, s.began, s.next, s.read = content, false, off, off+n, 0
 	case off+n > s.next:
 		s.sequential, s.next = true, off+n
 	}
+	s.read += n
 }
 
 // fetch starts to load what the window lacks, for the furthest read, which is at off. s.mu is held.
@@ -110,7 +112,7 @@ func (s *Stream) fetch(off, size int64) {
 		s.ctx, s.cancel = context.WithCancel(context.Background())
 		s.pieces = map[int64]*piece{}
 	}
-	window := min(max(s.next-s.began, minWindow), s.limit)
+	window := min(max(min(s.read, s.next-s.began), minWindow), s.limit)
 	for at := align(off); at < min(s.next+window, size); at += pieceSize {
 		start, end := at, min(at+pieceSize, size)
 		if at < off { // the reader is within it, and would wait for all of it

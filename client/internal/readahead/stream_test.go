@@ -110,6 +110,22 @@ func TestSequentialReadsAreFetchedAhead(t *testing.T) {
 	})
 }
 
+// In a small file, random reads often fall close together.
+func TestRandomReadsFetchLittleAhead(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const size, block, reads = 16 << 20, 4096, 2000
+		a, rnd := newFixture(size, 8<<20), rand.New(rand.NewPCG(1, 2))
+		for range reads {
+			a.readAt(t, rnd.Int64N(size/block)*block, block, 1)
+		}
+		a.Close()
+		synctest.Wait()
+		if each := a.bytes / reads; each > 4*block {
+			t.Errorf("a read of %d bytes loads %d", block, each)
+		}
+	})
+}
+
 func TestReadsOutOfOrderAreAStream(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) { // as the kernel's read-ahead sends them
 		a := newFixture(20<<20, 4<<20)
