@@ -42,7 +42,7 @@ GIVE_BIN_TO_OWNER = mkdir -p bin && chown -h $(OWNER) bin
 endif
 endif
 
-.PHONY: build goflags help up down test test-full test-release test-short test-background soak test-upgrade test-kernels test-emulated test-automount test-gateways test-kubernetes test-power fuzz chaos chaos-databases bench bench-failover bench-scale bench-secure bench-erasure bench-snapshots bench-mirror bench-cache bench-restart bench-mount-restart bench-watching bench-peers lint lint-source proto install install-helpers uninstall dist clean
+.PHONY: build goflags help up down test test-full test-release test-short test-background soak test-upgrade test-kernels test-emulated test-automount test-gateways test-kubernetes test-power fuzz chaos chaos-databases bench bench-failover bench-scale bench-secure bench-erasure bench-snapshots bench-mirror bench-cache bench-restart bench-mount-restart bench-watching bench-peers bench-disks lint lint-source proto install install-helpers uninstall dist clean
 
 build: ## Build the programs into bin/
 	@command -v $(GO) >/dev/null || { echo 'cannot find $(GO); install Go, or pass on your PATH: sudo env "PATH=$$PATH" make' >&2; exit 1; }
@@ -237,6 +237,13 @@ bench-peers: build ## DistriFS beside MooseFS, GlusterFS and CephFS
 	test/deps peers
 	$(GO) build -o bin/bench-peers ./test/peers
 	bin/bench-peers $(PEERS)
+
+# Reads and flushes of loop devices, beside MooseFS and local files; needs root and 5 GB of memory.
+# DISKS="-only random,scaling -systems distrifs" narrows it, and DISKS=-help lists the options.
+bench-disks: build ## What operations cost the disks
+	test/deps disks
+	$(GO) build -o bin/bench-peers ./test/peers
+	bin/bench-peers disks $(DISKS)
 
 lint: lint-source ## All linters and the repository's rules
 	$(GO) test -count=1 ./test/lint

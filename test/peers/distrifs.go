@@ -19,8 +19,9 @@ const hostDir = "%d"
 func distrifs(name string, masters int, secure bool) *system {
 	return &system{
 		name: name, ours: true,
-		version: []string{"git", "describe", "--always"},
-		start:   func(l *lab) error { return distrifsCluster{l, secure}.start(masters) },
+		version:   []string{"git", "describe", "--always"},
+		start:     func(l *lab) error { return distrifsCluster{l, secure}.start(masters) },
+		startData: func(l *lab, h *host) error { return distrifsCluster{l, secure}.startData(h) },
 		mount: func(l *lab, h *host, dir, options string) error {
 			return distrifsCluster{l, secure}.mount(h, dir, options)
 		},
@@ -125,15 +126,22 @@ func (c distrifsCluster) start(masters int) (err error) {
 		}
 	}
 	for _, h := range c.data {
-		if err := c.enroll(h, auth.RoleChunkserver); err != nil {
-			return err
-		}
-		args := c.program("distrifs-chunkd", h.name, "--dir", c.path(h.name, "chunks"), "--master", c.masters(), "--listen", h.address)
-		if err := c.daemon(h, h.name, args...); err != nil {
+		if err := c.startData(h); err != nil {
 			return err
 		}
 	}
-	return c.awaitOutput(first, `"alive": true`, copies, c.tool(admin, "status", "--json")...)
+	return c.awaitOutput(first, `"alive": true`, len(c.data), c.tool(admin, "status", "--json")...)
+}
+
+func (c distrifsCluster) startData(h *host) error {
+	if err := c.enroll(h, auth.RoleChunkserver); err != nil {
+		return err
+	}
+	args := c.program("distrifs-chunkd", h.name, "--dir", c.path(h.name, "chunks"), "--master", c.masters(), "--listen", h.address)
+	if h.disk != nil { // the scrub's reads would be counted
+		args = append(args, "--scrub-period", "0")
+	}
+	return c.daemon(h, h.name, args...)
 }
 
 func (c distrifsCluster) mount(h *host, dir, options string) error {

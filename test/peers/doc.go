@@ -22,6 +22,13 @@
 // A full run in memory is followed by a run of sequential I/O on links of 1 Gbit/s, which compares
 // DistriFS with the link and not with the peers. The option -rate starts only that run.
 //
+// # Disks
+//
+// With the first argument "disks", which is `make bench-disks`, each chunkserver has a loop device,
+// and the figures are the kernel's counts of its requests (diskrows.go). Every figure starts from a
+// new system. A control group throttles the devices. In its version 1, that leaves out the kernel's
+// own write-back. This run only prints its tables.
+//
 // # Cleanup
 //
 // The program runs itself again as the init process of new PID and mount namespaces. When that

@@ -29,6 +29,7 @@ type lab struct {
 	extraOptions string // of every mount of DistriFS
 	delay        time.Duration
 	rate         int // Mbit/s
+	diskType     string
 	env          []string
 
 	ctx     context.Context // when it ends, the processes are killed
@@ -48,7 +49,7 @@ type lab struct {
 
 // startLab starts a system with one client. The caller must call stop, even after an error.
 func startLab(ctx context.Context, s *system, o *options, dir string) (l *lab, err error) {
-	l = &lab{system: s, dir: dir, bin: cmp.Or(s.baseline, o.bin), extraOptions: o.mountOptions, delay: o.delay, rate: o.rate, killed: make(chan struct{})}
+	l = &lab{system: s, dir: dir, bin: cmp.Or(s.baseline, o.bin), extraOptions: o.mountOptions, delay: o.delay, rate: o.rate, diskType: o.diskType, killed: make(chan struct{})}
 	l.ctx, l.cancel = context.WithCancelCause(ctx)
 	context.AfterFunc(l.ctx, func() {
 		l.kill()
@@ -63,22 +64,36 @@ func startLab(ctx context.Context, s *system, o *options, dir string) (l *lab, e
 	if err := l.startNetwork(); err != nil {
 		return l, err
 	}
-	if l.data, err = l.newHosts("data", copies); err != nil {
+	if l.data, err = l.newHosts("data", cmp.Or(o.servers, copies)); err != nil {
 		return l, err
+	}
+	if l.diskType != "" {
+		for _, h := range l.data {
+			if err := l.addDisk(h); err != nil {
+				return l, err
+			}
+		}
+		if s.local {
+			l.work = []string{l.data[0].disk.dir + "/work"}
+			return l, os.Mkdir(l.work[0], 0o755)
+		}
 	}
 	if err := s.start(l); err != nil {
 		return l, err
 	}
-	if err := l.setMounts(1, ""); err != nil {
+	if err := l.mountFirst(); err != nil {
 		return l, err
 	}
-	if s.ready != nil {
-		client := l.clients[0]
-		if err := l.await("three copies", func() error { return s.ready(l, client, l.mountPoint(client)) }); err != nil {
-			return l, err
-		}
-	}
 	return l, l.await("a writable mount", func() error { return os.Mkdir(l.work[0], 0o755) })
+}
+
+// mountFirst mounts one client, and waits until its files get all copies.
+func (l *lab) mountFirst() error {
+	if err := l.setMounts(1, ""); err != nil || l.system.ready == nil {
+		return err
+	}
+	client := l.clients[0]
+	return l.await("three copies", func() error { return l.system.ready(l, client, l.mountPoint(client)) })
 }
 
 func (l *lab) useExternal() error {
@@ -103,6 +118,9 @@ func (l *lab) stop() (err error) {
 		_ = unix.Unmount(l.mountPoint(h), unix.MNT_DETACH) // it may not be mounted
 	}
 	for _, h := range l.hosts {
+		if h.disk != nil {
+			_ = unix.Unmount(h.disk.dir, unix.MNT_DETACH) // likewise
+		}
 		err = errors.Join(err, unix.Unmount(h.namespace(), unix.MNT_DETACH), os.Remove(h.namespace()))
 	}
 	return errors.Join(err, os.RemoveAll(l.dir))
@@ -195,7 +213,11 @@ func (l *lab) unmount(h *host) error {
 	if err != nil || l.system.lingers {
 		return err
 	}
-	return l.await("the client to exit", func() error {
+	return l.awaitExit(h)
+}
+
+func (l *lab) awaitExit(h *host) error {
+	return l.await(h.name+" to exit", func() error {
 		if pids := processesOn(h); len(pids) > 0 {
 			return fmt.Errorf("process %d is still running", slices.Min(pids))
 		}

@@ -12,16 +12,10 @@ import (
 )
 
 func main() {
-	o, err := parseOptions(os.Args[1:], os.Stderr)
-	if errors.Is(err, flag.ErrHelp) {
-		return
-	}
-	if err == nil {
-		ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM, syscall.SIGHUP, syscall.SIGPIPE)
-		err = dispatch(ctx, o)
-		stop()
-	}
-	if err != nil {
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM, syscall.SIGHUP, syscall.SIGPIPE)
+	err := dispatch(ctx, os.Args[1:])
+	stop()
+	if err != nil && !errors.Is(err, flag.ErrHelp) {
 		if exit, ok := err.(*exec.ExitError); !ok || !exit.Exited() { // else the inner process has reported it
 			fmt.Fprintln(os.Stderr, "bench-peers:", err)
 		}
@@ -29,8 +23,14 @@ func main() {
 	}
 }
 
-func dispatch(ctx context.Context, o *options) error {
+func dispatch(ctx context.Context, args []string) error {
+	if len(args) > 0 && args[0] == "disks" {
+		return benchDisks(ctx, args[1:])
+	}
+	o, err := parseOptions(args, os.Stderr)
 	switch {
+	case err != nil:
+		return err
 	case o.render && len(o.files) == 0:
 		return renderDocs(".")
 	case o.render:

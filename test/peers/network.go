@@ -20,6 +20,7 @@ const subnet = "10.79.0."
 type host struct {
 	name, address string
 	netns         string       // unique among all labs
+	disk          *loopDisk    // if it has one
 	mayExit       *atomic.Bool // set it to excuse the exit status of the host's latest daemon
 }
 

@@ -57,6 +57,9 @@ type options struct {
 	render, publish bool
 	files           []string // to render
 
+	diskType string // filesystem of a loop device for each chunkserver, if any
+	servers  int    // chunkservers, if not one for each copy
+
 	kind      string
 	config    workload.Config
 	workloads []*workload.Workload

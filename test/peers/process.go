@@ -30,7 +30,7 @@ func (l *lab) command(ctx context.Context, h *host, args ...string) *exec.Cmd {
 	})
 	cmd.Env = append(cmd.Env, l.env...)
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true} // out of reach of the terminal's signals
-	cmd.WaitDelay = time.Second
+	cmd.WaitDelay = 10 * time.Second
 	return cmd
 }
 

@@ -24,7 +24,7 @@ const sandboxVariable = "BENCH_PEERS_SANDBOX"
 func inSandbox() bool { return os.Getpid() == 1 && os.Getenv(sandboxVariable) != "" }
 
 // runInSandbox runs this program again in new PID and mount namespaces, and removes its stores.
-func runInSandbox(ctx context.Context, store string) (err error) {
+func runInSandbox(ctx context.Context, store string, env ...string) (err error) {
 	if os.Geteuid() != 0 {
 		return errors.New("network namespaces need root")
 	}
@@ -36,7 +36,7 @@ func runInSandbox(ctx context.Context, store string) (err error) {
 		return err
 	}
 	cmd := exec.CommandContext(ctx, "/proc/self/exe", os.Args[1:]...)
-	cmd.Env = append(os.Environ(), sandboxVariable+"="+dir)
+	cmd.Env = append(append(os.Environ(), env...), sandboxVariable+"="+dir)
 	cmd.Stdout, cmd.Stderr = os.Stdout, os.Stderr
 	cmd.SysProcAttr = &syscall.SysProcAttr{Cloneflags: syscall.CLONE_NEWPID, Unshareflags: syscall.CLONE_NEWNS, Pdeathsig: syscall.SIGKILL}
 	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) }

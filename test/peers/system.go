@@ -15,6 +15,8 @@ type system struct {
 	version  []string // command that prints it
 
 	start func(l *lab) error // starts the servers
+	// startData starts one chunkserver. Only the systems of bench-disks have it.
+	startData func(l *lab, h *host) error
 	// mount starts a client on a host. It need not wait for the mount to appear.
 	mount func(l *lab, h *host, dir, options string) error
 	// ready returns nil once new files in dir get three copies. It is retried, and may be nil.
