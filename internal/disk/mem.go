@@ -17,15 +17,16 @@ import (
 // Mem is a filesystem in memory. It begins with an empty root directory; names
 // are taken as below it whether or not they begin with a slash.
 type Mem struct {
-	mu       sync.Mutex // protects all below, and every node
-	root     *node
-	pending  []*nameOp // changes of names that are not durable, oldest first
-	capacity uint64    // bytes; 0: no limit
-	failures int       // of write-back in the background; SyncAll reports them once per open file
-	faults   []*Fault
-	hook     func(Op, string) error
-	calls    map[Op]int
-	reflinks bool
+	mu        sync.Mutex // protects all below, and every node
+	root      *node
+	pending   []*nameOp // changes of names that are not durable, oldest first
+	capacity  uint64    // bytes; 0: no limit
+	failures  int       // of write-back in the background; SyncAll reports them once per open file
+	faults    []*Fault
+	hook      func(Op, string) error
+	calls     map[Op]int
+	reflinks  bool
+	blockSize int64 // see SetBlockSize
 }
 
 // node is a file or a directory.

@@ -282,7 +282,8 @@ func (f *memFile) dedupe(from File, off, n int64) (same bool, err error) {
 	if !ok || source.mem != f.mem || !f.mem.allowsReflinks() {
 		return false, errors.ErrUnsupported
 	}
-	if err := f.begin(OpReflink, off%pageSize != 0 || n%pageSize != 0 || n > MaxDedupe || !f.writable); err != nil {
+	block := f.traits().BlockSize
+	if err := f.begin(OpReflink, off%block != 0 || n%block != 0 || n > MaxDedupe || !f.writable); err != nil {
 		return false, err
 	}
 	defer f.mem.mu.Unlock()
@@ -325,7 +326,12 @@ func (n *node) files() (list []*node) {
 	return list
 }
 
-func (f *memFile) traits() Traits { return Traits{Reflinks: f.mem.allowsReflinks()} }
+func (f *memFile) traits() Traits {
+	return Traits{Reflinks: f.mem.allowsReflinks(), BlockSize: max(pageSize, f.mem.blockSize)}
+}
+
+// SetBlockSize makes Dedupe refuse parts of such blocks. Call it before any other use.
+func (m *Mem) SetBlockSize(bytes int64) { m.blockSize = bytes }
 
 // AllowReflinks makes Reflink work from now on.
 func (m *Mem) AllowReflinks() {

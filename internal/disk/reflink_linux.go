@@ -121,6 +121,7 @@ func (f osFile) traits() (t Traits) {
 	}) == nil
 	var st unix.Statfs_t
 	err = f.control("fstatfs", func(fd int) error { return unix.Fstatfs(fd, &st) })
+	t.BlockSize = int64(st.Bsize)
 	t.Compresses = err == nil && uint32(st.Type) == unix.BTRFS_SUPER_MAGIC
 	const zfsMagic = 0x2fc12fc1
 	switch uint32(st.Type) {

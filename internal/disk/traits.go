@@ -2,7 +2,8 @@ package disk
 
 // Traits are what the filesystem of a file does with its blocks.
 type Traits struct {
-	Reflinks bool // files can share blocks
+	Reflinks  bool  // files can share blocks
+	BlockSize int64 // the unit of that sharing, in bytes; 0: unknown
 	// Compresses says that it may compress a file, but never one that has had Allocate, as on
 	// btrfs.
 	Compresses bool

@@ -9,6 +9,9 @@ import (
 // HasReflinks reports whether files in the directory can share blocks.
 func (d *Dir) HasReflinks() bool { return d.traits.Reflinks }
 
+// BlockSize returns the unit in which files share blocks, or 0 if it is unknown.
+func (d *Dir) BlockSize() int64 { return d.traits.BlockSize }
+
 // AllocateEarly allocates blocks that are about to be written, only so that they are placed well.
 // It does nothing where that would keep the file from being compressed.
 func (d *Dir) AllocateEarly(file disk.File, off, n int64) error {
