@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/google/uuid"
 	"github.com/prometheus/client_golang/prometheus"
 	"golang.org/x/sync/errgroup"
 
@@ -131,6 +132,9 @@ func Open(c Config) (*Server, error) {
 	s.client = pipeline.NewClient(pipeline.ClientOptions{Dial: dialer.Data, Outdated: source.Changed, Logger: c.Logger, Levels: proto.SupportedLevels()})
 	s.plane = pipeline.NewServer(s.measure(s.lease.Guard(st)), s.client, pipeline.ServerOptions{
 		Logger: c.Logger, Broken: st.NoteBroken, Lags: st.SuspectHang, Node: st.Identity().Node, Guard: s.guard, MaxConnections: c.MaxConnections,
+		Pace: func(ctx context.Context, chunk uuid.UUID, bytes int) func() {
+			return st.Replicas().Pace(ctx, chunk, bytes, 1)
+		},
 	})
 	s.ctx, s.stop = context.WithCancel(context.Background())
 	return s, nil
@@ -149,7 +153,7 @@ func (s *Server) Serve(listener net.Listener) error {
 	a := agent.New(s.store, agent.Options{
 		Lease: s.lease, Source: s.source, Guard: s.guard, Plane: s.plane,
 		Master: s.config.Master, Address: address, Version: s.config.Version, Site: s.config.Site, Dial: s.config.Dial,
-		Network: transfer.Network{Peers: s.client, Writer: s.client, ShortCircuit: s.shortCircuit, TrackWrites: s.plane.TrackWrites},
+		Network: transfer.Network{Peers: s.client, Writer: s.client, ShortCircuit: s.shortCircuit, TrackWrites: s.plane.TrackWrites, Quiescent: s.quiescent},
 		Forget:  s.plane.Forget, Probe: s.probe, Process: s.process, Log: s.config.Logger,
 		UsesResolver: s.shortCircuit != nil,
 	})
@@ -173,6 +177,10 @@ func (s *Server) Serve(listener net.Listener) error {
 	case <-s.ctx.Done():
 		return nil
 	}
+}
+
+func (s *Server) quiescent(ctx context.Context, chunk uuid.UUID, peer pipeline.Hop) bool {
+	return s.plane.Quiescent(chunk) && s.client.Quiescent(ctx, chunk, peer)
 }
 
 func (s *Server) process() *pb.NodeProcess {

@@ -115,6 +115,7 @@ func setDefault[T comparable](value *T, fallback T) {
 // Small reads do not queue behind bulk.
 const (
 	laneSmallRead = MaxChain + iota
+	laneBackground
 	laneBulkRead
 	laneCount
 )
@@ -218,6 +219,9 @@ func (c *Client) send(ctx context.Context, call *call, h *header, lane int) erro
 // queue is send without the flush, which must follow. What was queued before is flushed
 // when there is no room in the window.
 func (c *Client) queue(ctx context.Context, call *call, h *header, lane int) (*clientConn, error) {
+	if h.kind.onlyReads() {
+		lane = readLane(ctx, lane)
+	}
 	for {
 		cc, err := c.connection([]byte(call.hop.Address), lane)
 		if err != nil {
@@ -236,6 +240,7 @@ func (c *Client) queue(ctx context.Context, call *call, h *header, lane int) (*c
 				return nil, err
 			}
 		}
+		cc.markBackground(ctx, h)
 		err = cc.enqueue(call, h)
 		if err == nil {
 			return cc, nil
@@ -455,7 +460,7 @@ func (c *call) started(err error) error {
 	switch err {
 	case context.Canceled, context.DeadlineExceeded:
 		err = c.ended(err)
-	case errNoHashes:
+	case errOldServer:
 	default:
 		err = c.failure(err)
 	}

@@ -113,8 +113,8 @@ func (c *clientConn) enqueue(call *call, h *header) error {
 	if c.err != nil {
 		return c.err
 	}
-	if h.kind == kindHashes && proto.FeatureLevel(c.peerLevel.Load()) < hashesLevel {
-		return errNoHashes // an older server would close the connection
+	if h.kind == kindHashes && !c.supports(hashesLevel) || h.kind == kindQuiescent && !c.supports(backgroundLevel) {
+		return errOldServer // an older server would close the connection
 	}
 	c.lastID++
 	h.id = c.lastID

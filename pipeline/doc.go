@@ -68,7 +68,8 @@
 // A request of class k (k hops behind it; reads are a class of their own) waits only
 // for requests of class k-1 on the next server, and reads only for writes. Each class
 // has its own budget of memory and its own lanes: so no class can be kept from ending
-// by those that wait for it, in whatever direction the chains cross.
+// by those that wait for it, in whatever direction the chains cross. Background reads are a class
+// too (background.go).
 //
 // # Bounds
 //

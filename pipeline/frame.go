@@ -8,8 +8,9 @@ package pipeline
 //
 //	 0  3  magic "DFP"
 //	 3  1  format version, 1
-//	 4  1  kind: 1 write, 2 zero, 3 read, 4 sync, 5 reply, 6 alive, 7 extent, 8 sums, 9 hashes
-//	 5  1  flags: 1 create, 2 sync, 4 reserved, 8 token, 16 forwarded
+//	 4  1  kind: 1 write, 2 zero, 3 read, 4 sync, 5 reply, 6 alive, 7 extent, 8 sums, 9 hashes,
+//	       10 quiescent
+//	 5  1  flags: 1 create, 2 sync, 4 reserved, 8 token, 16 forwarded, 32 background
 //	 6  2  hops: replicas of the chain behind the receiver, 0 to 15
 //	 8  8  request id, chosen by the sender of the request; its reply repeats it
 //	16 16  chunk, as a UUID's bytes
@@ -49,6 +50,9 @@ package pipeline
 //	       no hops, no meta. The data of its reply are the SHA-256 of each block that a read
 //	       would return, padded with zeros. Only to servers whose handshake states level 12
 //
+//	quiescent  chunk, version (only for a token), node   no hops, no meta. It succeeds, without
+//	       data, if the chunk is quiescent (quiescent.go). Only to servers that state level 16
+//
 //	hop    = node (4 bytes) | bytes of address (1 byte, not 0) | address
 //	pieces = what the borders of 4 KiB blocks cut offset..offset+length into
 //
@@ -59,6 +63,9 @@ package pipeline
 //
 // A chunkserver sets the flag "forwarded" on a write or zero that it passes on, unless the fence is 0.
 // Older servers take both for errors, so the fence stays 0 while a cluster has any (fence.go).
+//
+// A read, hashes, or a write without hops may have the flag "background" (background.go), if the
+// server's handshake states level 16.
 //
 // The reply to a request comes after its last byte was received.
 // A connection may start with a handshake: see handshake.go. Requests for version 0 of the nil chunk are
@@ -103,15 +110,16 @@ const (
 	kindExtent
 	kindSums
 	kindHashes
+	kindQuiescent
 )
 
-var kindNames = [...]string{"", "write", "zero", "read", "sync", "reply", "alive", "extent", "sums", "hashes"}
+var kindNames = [...]string{"", "write", "zero", "read", "sync", "reply", "alive", "extent", "sums", "hashes", "quiescent"}
 
 func (k kind) String() string { return kindNames[k] }
 
 // onlyReads tells whether a request changes nothing.
 func (k kind) onlyReads() bool {
-	return k == kindRead || k == kindExtent || k == kindSums || k == kindHashes
+	return k == kindRead || k == kindExtent || k == kindSums || k == kindHashes || k == kindQuiescent
 }
 
 const (
@@ -120,7 +128,8 @@ const (
 	_ // up to 0.3.0: the data is in shared memory, on a socket that servers no longer offer
 	flagToken
 	flagForwarded
-	knownFlags = flagCreate | flagSync | flagToken | flagForwarded
+	flagBackground
+	knownFlags = flagCreate | flagSync | flagToken | flagForwarded | flagBackground
 )
 
 // header is the fixed part of a frame.
@@ -179,7 +188,7 @@ func parseHeader(b []byte) (h header, err error) {
 		return h, proto.E(proto.NewerFormat, "read frame", "", fmt.Sprintf("unsupported format version %d (expected %d)", b[3], formatVersion))
 	case le.Uint32(b[76:]) != checksum(b[:76]):
 		return h, malformed("header checksum mismatch")
-	case b[4] < byte(kindWrite) || b[4] > byte(kindHashes):
+	case b[4] < byte(kindWrite) || b[4] > byte(kindQuiescent):
 		return h, malformed("kind")
 	case b[5]&^knownFlags != 0:
 		return h, malformed("invalid flags")
@@ -209,7 +218,7 @@ func parseHeader(b []byte) (h header, err error) {
 // check enforces the rules of each kind.
 func (h *header) check() error {
 	ok := true
-	bare := h.flags&^flagToken == 0 && h.hops == 0 && h.failure == 0 && h.fence == 0 && h.metaLen == h.tokenBytes()
+	bare := h.flags&^(flagToken|flagBackground) == 0 && h.hops == 0 && h.failure == 0 && h.fence == 0 && h.metaLen == h.tokenBytes()
 	switch h.kind {
 	case kindWrite:
 		ok = h.length > 0 && h.length <= MaxPayload && h.failure == 0 && h.metaFits(4*Pieces(h.offset, int(h.length)))
@@ -223,6 +232,8 @@ func (h *header) check() error {
 		ok = h.length > 0 && h.length <= maxSumsRange && h.offset%proto.BlockSize == 0 && bare
 	case kindHashes:
 		ok = h.length > 0 && h.length <= MaxPayload && (h.offset|h.length)%proto.BlockSize == 0 && bare
+	case kindQuiescent:
+		ok = h.offset == 0 && h.length == 0 && bare
 	case kindSync:
 		ok = h.offset == 0 && h.length == 0 && h.flags&^flagToken == 0 && h.failure == 0 && h.metaFits(0)
 	case kindReply:
@@ -230,7 +241,7 @@ func (h *header) check() error {
 	case kindAlive:
 		ok = *h == header{kind: kindAlive, metaSum: h.metaSum}
 	}
-	if !ok {
+	if !ok || h.flags&flagBackground != 0 && !h.mayBeBackground() {
 		return malformed("invalid fields in a frame of kind " + h.kind.String())
 	}
 	return nil

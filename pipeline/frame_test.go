@@ -57,6 +57,8 @@ func samples() []sample {
 		{name: "extent", h: header{kind: kindExtent, id: 5, chunk: chunk, version: 5, offset: 8192, length: 1 << 26, node: 1}},
 		{name: "sums", h: header{kind: kindSums, id: 6, chunk: chunk, version: 5, length: 1 << 29, node: 1}},
 		{name: "hashes", h: header{kind: kindHashes, id: 7, chunk: chunk, version: 5, offset: 8192, length: 1 << 19, node: 1}},
+		{name: "quiescent", h: header{kind: kindQuiescent, id: 8, chunk: chunk, node: 1}},
+		{name: "read-background", h: header{kind: kindRead, flags: flagBackground, id: 9, chunk: chunk, version: 5, length: 32, node: 1}},
 	}
 	for _, s := range all {
 		if s.h.kind != kindReply && s.h.kind != kindAlive {
@@ -166,7 +168,7 @@ func TestHeadersOverALimitAreMalformed(t *testing.T) {
 		{"unknown flag", 0, func(h *header) { h.flags = 32 }},
 		{"token missing", 2, func(h *header) { h.flags = flagToken }},
 		{"token in place of hops", 3, func(h *header) { h.flags = flagToken }},
-		{"token without its flag", 13, func(h *header) { h.flags = 0 }},
+		{"token without its flag", 15, func(h *header) { h.flags = 0 }},
 		{"reply with a token", 6, func(h *header) { h.flags = flagToken }},
 		{"retired flag", 0, func(h *header) { h.flags = 4 }},
 		{"empty write", 0, func(h *header) { h.length = 0 }},

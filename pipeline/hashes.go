@@ -15,7 +15,7 @@ import (
 // cluster's own level does not matter, because nothing is stored.
 const hashesLevel = proto.FeatureLevel12
 
-var errNoHashes = proto.E(proto.NotSupported, "hashes", "", "the chunkserver is too old to hash blocks")
+var errOldServer = proto.E(proto.NotSupported, "", "", "the chunkserver is too old for this request")
 
 // Hashes returns the SHA-256 of each block of a replica that begins within n bytes from the block
 // boundary off. The last block is padded with zeros. n is at most MaxPayload, and off+n is a block
@@ -37,7 +37,7 @@ func (c *Client) ReadHashes(ctx context.Context, r ReadRequest, n int) ([][sha25
 	if n < 0 || off > maxLength || h.length > maxLength-off || h.check() != nil {
 		return nil, proto.E(proto.Invalid, "hashes", fmt.Sprintf("chunk %s", chunk), "the range must be whole blocks within a chunk, and at most 1 MiB")
 	}
-	if cc, err := c.connection([]byte(from.Address), laneBulkRead); err == nil && cc.peerLevel.Load() == 0 {
+	if cc, err := c.connection([]byte(from.Address), readLane(ctx, laneBulkRead)); err == nil && cc.peerLevel.Load() == 0 {
 		// The reply to the handshake precedes that to any request.
 		if _, _, err := c.sumsOfRange(ctx, chunk, version, from, 0, r.Token); err != nil {
 			return nil, err

@@ -18,6 +18,7 @@ type order struct {
 	applying    bool          // a goroutine applies, or is about to
 	changed     chan struct{} // closed when a write ends; nil if nobody waits for that
 	broken      *breakage
+	bypassed    proto.Version // of a write that was refused here, but perhaps not below; 0: none
 }
 
 // breakage says that at some version this replica and those behind it may differ:
@@ -127,7 +128,7 @@ func (o *order) wakeReaders() {
 }
 
 func (sh *shard) dropUnused(chunk uuid.UUID, o *order) {
-	if o.first != nil || o.applying || o.broken != nil {
+	if o.first != nil || o.applying || o.broken != nil || o.bypassed != 0 {
 		return
 	}
 	delete(sh.orders, chunk)
@@ -144,6 +145,11 @@ func (o *order) settle(r *request) (first bool) {
 		o.broken = nil
 	}
 	kind := proto.KindOf(r.localErr)
+	if kind == proto.WrongVersion && r.hops > 0 && proto.KindOf(r.remoteErr) != proto.WrongVersion {
+		o.bypassed = max(o.bypassed, r.version)
+	} else if r.localErr == nil && o.bypassed < r.version {
+		o.bypassed = 0
+	}
 	fenced := kind == proto.WrongVersion || kind == proto.NoReplica // nothing is at this version here
 	if r.hops == 0 || fenced || r.localErr == nil && r.remoteErr == nil {
 		return false
@@ -204,7 +210,7 @@ func (s *Server) Forget(chunk uuid.UUID) {
 	sh.mu.Lock()
 	defer sh.mu.Unlock()
 	if o := sh.orders[chunk]; o != nil {
-		o.broken = nil
+		o.broken, o.bypassed = nil, 0
 		sh.dropUnused(chunk, o)
 	}
 }

@@ -54,6 +54,9 @@ func (r *request) class() int {
 	if r.isProbe() {
 		return classProbe
 	}
+	if r.kind.onlyReads() && r.flags&flagBackground != 0 {
+		return classBackground
+	}
 	if r.kind.onlyReads() {
 		return classRead
 	}

@@ -84,6 +84,8 @@ func (s *Server) serve(r *request) {
 	case kindHashes:
 		n, err := s.hashes(r)
 		r.answer(err, n)
+	case kindQuiescent:
+		r.answer(s.checkQuiescent(r), 0)
 	case kindSync:
 		r.conn.passOn(r.ticket)
 		s.localDone(r, s.store.Sync(r.chunk, r.version))
@@ -106,6 +108,7 @@ func (s *Server) applyRest(r *request) {
 // apply applies r, and returns the write that is to be applied next.
 func (s *Server) apply(r *request) (next *request) {
 	var err error
+	end := s.pace(r)
 	switch {
 	case r.below(proto.Fence(s.forwardedFence.Load())):
 		err = errOvertaken(r)
@@ -114,6 +117,7 @@ func (s *Server) apply(r *request) (next *request) {
 	default:
 		err = s.store.Zero(r.chunk, r.version, r.offset, r.length, r.flags&flagCreate != 0)
 	}
+	end()
 	if r.flags&flagSync == 0 || err != nil {
 		return s.applied(r, err)
 	}
@@ -208,7 +212,10 @@ func (s *Server) read(r *request) (n int, err error) {
 	}
 	r.buffer = GetBuffer(int(r.length))
 	r.sums = append(r.sums[:0], make([]uint32, Pieces(r.offset, len(r.buffer.Bytes)))...)
-	if n, err = s.store.Read(r.chunk, r.version, r.offset, r.buffer.Bytes, r.sums); err != nil {
+	end := s.pace(r)
+	n, err = s.store.Read(r.chunk, r.version, r.offset, r.buffer.Bytes, r.sums)
+	end()
+	if err != nil {
 		return 0, err
 	}
 	return n, s.awaitClean(r)

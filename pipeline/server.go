@@ -39,6 +39,10 @@ type ServerOptions struct {
 	// chain has done. It must not block.
 	Lags func()
 
+	// Pace, if set, may delay the read or write of a request that no client waits for. end is
+	// called after it.
+	Pace func(ctx context.Context, chunk uuid.UUID, bytes int) (end func())
+
 	// Node, if set, returns the id of this chunkserver. Writes and syncs that name another are
 	// refused: an address can pass to another server while clients still have it cached.
 	Node func() proto.NodeID
@@ -69,9 +73,10 @@ func (o ServerOptions) withDefaults() ServerOptions {
 // The classes of requests that have a budget of their own: writes by the hops
 // behind, and reads. See "No deadlock" in the package's documentation.
 const (
-	classRead  = MaxChain
-	classProbe = classRead + 1
-	classCount = classProbe + 1
+	classRead       = MaxChain
+	classProbe      = classRead + 1
+	classBackground = classProbe + 1 // reads
+	classCount      = classBackground + 1
 )
 
 // A few connections beyond MaxConnections are kept for a moment, to tell their peers why they are

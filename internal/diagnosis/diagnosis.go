@@ -299,7 +299,7 @@ func (j *judge) chunkservers() {
 }
 
 func (j *judge) disks() {
-	var failed, full, sick, inodes, draining, overflowing []string
+	var failed, full, sick, inodes, draining, overflowing, unscrubbed []string
 	var quarantined uint64
 	makeRoom := j.makeSpace()
 	for _, n := range filter(j.Nodes, func(n *pb.NodeStatus) bool { return n.Alive && !Emptied(n) }) {
@@ -321,6 +321,9 @@ func (j *judge) disks() {
 			case d.Sick:
 				sick = append(sick, name())
 			}
+			if d.ScrubOverdue && !d.Failed && !d.Decommissioned {
+				unscrubbed = append(unscrubbed, name())
+			}
 		}
 	}
 	for _, group := range []struct {
@@ -332,6 +335,7 @@ func (j *judge) disks() {
 		{overflowing, "stalled_disks", "waiting for space to drain to", "Add a disk or a chunkserver, or free space. 'distrifs files --chunkserver NODE --disk DIR' lists what is left."},
 		{full, "full_disks", "full", makeRoom},
 		{inodes, "low_inodes", "short of inodes", "Delete small files, or add disks: each replica takes an inode."},
+		{unscrubbed, "scrub_overdue", "overdue for a scrub", "See the progress in 'distrifs status --disks'. If the disk cannot keep up, lower its load or raise --scrub-period."},
 	} {
 		if len(group.disks) > 0 {
 			j.add(Warning, group.code, listed(group.disks, "disk is "+group.state, "disks are "+group.state, func(s string) string { return s }), group.remedy)

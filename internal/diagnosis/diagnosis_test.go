@@ -64,6 +64,7 @@ func TestVerdicts(t *testing.T) {
 		{each(func(n *pb.NodeStatus) { n.Disks[0].Fault = "EIO" }, 1), Warning, "failed_disks", true},
 		{each(func(n *pb.NodeStatus) { n.Disks[0].Sick = true }, 1), Warning, "sick_disks", true},
 		{each(func(n *pb.NodeStatus) { n.Disks[0].TotalInodes = 100 }, 1), Warning, "low_inodes", true},
+		{each(func(n *pb.NodeStatus) { n.Disks[0].ScrubOverdue = true }, 1), Warning, "scrub_overdue", true},
 		{each(func(n *pb.NodeStatus) { n.Disks[0].Quarantined = 1 }, 1), OK, "quarantine", true},
 		{func(s *status) { s.Quotas = &pb.QuotaStatus{Quotas: 2} }, OK, "", true},
 		{func(s *status) { s.Quotas = &pb.QuotaStatus{Quotas: 2, NearLimit: 1} }, Warning, "quota_near_limit", true},

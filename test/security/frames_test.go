@@ -48,6 +48,7 @@ var frameTable = []frameRow{
 	{"extent", 7, "-----TTTTSSSSTSS"},
 	{"sums", 8, "-----TTTTSSSSTSS"},
 	{"hashes", 9, "-----TTTTSSSSTSS"},
+	{"quiescent", 10, "-----TTTTSSSSTSS"},
 	{"loan", 0, "-----TTTTSSSSTSS"},
 }
 
@@ -268,6 +269,8 @@ func (p framePeer) frame(row frameRow, offset, length uint64) []byte {
 		switch row.name {
 		case "sync":
 			token, hops, offset, length = p.write, p.chain[1:], 0, 0
+		case "quiescent":
+			offset, length = 0, 0
 		case "write", "zero":
 			token, hops = p.write, p.chain[1:]
 		default:

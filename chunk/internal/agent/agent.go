@@ -105,6 +105,8 @@ type inventory interface {
 	NewestChunks() []uint64
 	LastState(id proto.ChunkID) *pb.ReplicaState
 	VolumeOf(id proto.ChunkID) *replica.Volume
+	Prepare(ctx context.Context, id proto.ChunkID)
+	SetVersionInBatch(ctx context.Context, id proto.ChunkID, v proto.Version) error
 	AcquireSlot(ctx context.Context, id proto.ChunkID) (release func(), err error)
 	MarkAllUnclean(vol *replica.Volume, why replica.Doubt) error
 	SetTag(id proto.ChunkID, v proto.Version, tag clonetag.Tag) error

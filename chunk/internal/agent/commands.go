@@ -10,6 +10,7 @@ import (
 
 	"github.com/distrifs/distrifs/chunk/internal/replica"
 	"github.com/distrifs/distrifs/chunk/internal/transfer"
+	"github.com/distrifs/distrifs/internal/background"
 	"github.com/distrifs/distrifs/internal/blockset"
 	"github.com/distrifs/distrifs/internal/clonetag"
 	"github.com/distrifs/distrifs/pipeline"
@@ -32,7 +33,9 @@ func (s *session) begin(ctx context.Context, slots *semaphore.Weighted, command 
 		return
 	}
 	s.running.Add(1)
+	ctx, done := s.prioritize(ctx, command)
 	s.background.Go(func() {
+		defer done()
 		defer s.running.Add(-1)
 		defer slots.Release(1)
 		s.answer(s.execute(ctx, command))
@@ -90,7 +93,10 @@ func (s *session) probe(ctx context.Context, cmd *pb.ProbePeer) error {
 
 // dispatch executes one command, unless a master of a later epoch has sent commands already.
 func (s *session) dispatch(ctx context.Context, command *pb.NodeCommand, result *pb.CommandResult) (id proto.ChunkID, err error) {
-	if query := command.GetQuery(); query != nil { // needs no disk, and is safe under any epoch
+	if query := command.GetQuery(); query != nil { // safe under any epoch
+		if command.Background { // others need no disk
+			s.replicas.Prepare(ctx, proto.ChunkID(query.Chunk))
+		}
 		return proto.ChunkID(query.Chunk), nil
 	}
 	if list := command.GetSync(); list != nil {
@@ -109,7 +115,9 @@ func (s *session) dispatch(ctx context.Context, command *pb.NodeCommand, result 
 	if err := s.checkHang(id); err != nil {
 		return id, err
 	}
-	if command.GetCopy() == nil && command.GetEncode() == nil { // these have slots of their own
+	// Copies and encodings have slots of their own. Background commands would hold one while they
+	// wait for their turn or batch, and the master bounds their number.
+	if command.GetCopy() == nil && command.GetEncode() == nil && !command.Background {
 		done, err := s.replicas.AcquireSlot(ctx, id)
 		if err != nil {
 			return id, err
@@ -204,6 +212,8 @@ func (s *session) setVersion(ctx context.Context, id proto.ChunkID, cmd *pb.SetV
 		if err = s.store.Verify(ctx, id); err == nil {
 			err = s.store.SetVersion(id, v, false)
 		}
+	case background.Is(ctx) && !cmd.Create:
+		err = s.replicas.SetVersionInBatch(ctx, id, v)
 	default:
 		err = s.store.SetVersion(id, v, cmd.Create)
 	}
@@ -221,7 +231,7 @@ func (s *session) setVersion(ctx context.Context, id proto.ChunkID, cmd *pb.SetV
 func subjectOf(command *pb.NodeCommand) proto.ChunkID {
 	return proto.ChunkID(max(command.GetSetVersion().GetChunk(), command.GetDelete().GetChunk(), command.GetCopy().GetChunk(),
 		command.GetMend().GetChunk(), command.GetEncode().GetChunk(), command.GetReserve().GetChunk(), command.GetRelease().GetChunk(),
-		command.GetTrim().GetChunk()))
+		command.GetTrim().GetChunk(), command.GetQuery().GetChunk(), command.GetCompare().GetChunk()))
 }
 
 func decodeBlocks(encoded []byte) (blockset.Set, error) {

@@ -36,6 +36,8 @@ type session struct {
 	mu      sync.Mutex // protects all below
 	results []*pb.CommandResult
 	sent    []time.Time // send times of unacknowledged heartbeats, in order
+
+	promotions map[proto.ChunkID]chan struct{} // of background commands; see prioritize
 }
 
 // session registers and runs a session until it breaks. The error is never nil.

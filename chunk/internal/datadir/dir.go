@@ -60,9 +60,11 @@ type Dir struct {
 	readTimes   readTimes
 	requests    requestCounters
 
-	commands, copies *semaphore.Weighted // see slots.go
-	unlinks          unlinkQueue
-	suspicions       chan struct{} // signals that the disk may hang and needs a probe now
+	commands, copies, backgroundCopies, prepares *semaphore.Weighted // see slots.go
+
+	turn       chan struct{} // a lock; see Pace
+	unlinks    unlinkQueue
+	suspicions chan struct{} // signals that the disk may hang and needs a probe now
 
 	// These locks are held across I/O. unlinking is taken before measuring.
 	saving    chan struct{} // one change of the superblock
@@ -118,6 +120,7 @@ func newDir(path string, log *slog.Logger, freeDescriptors func() bool) *Dir {
 		path: path, log: log.With("dir", path),
 		freeDescriptors: freeDescriptors, beforeSave: func(uint64, uint64, bool) {},
 		commands: semaphore.NewWeighted(CommandSlots), copies: semaphore.NewWeighted(CopySlots),
+		backgroundCopies: semaphore.NewWeighted(CopySlots), prepares: semaphore.NewWeighted(prepareSlots), turn: make(chan struct{}, 1),
 		unlinks:    unlinkQueue{more: make(chan struct{}, 1)},
 		suspicions: make(chan struct{}, 1),
 		saving:     make(chan struct{}, 1),

@@ -13,19 +13,25 @@ const slowRequest = 5 * time.Millisecond
 // origin makes the readings of the monotonic clock small enough to be added up.
 var origin = time.Now()
 
-// requestCounters measure the requests to a disk, for operators. Their mutex is a leaf.
+// requestCounters measure the requests to a disk, for operators and for Pace. Their mutex is a leaf.
 type requestCounters struct {
 	mu                   sync.Mutex
 	ended, read, written uint64
 	total, slow          uint64 // microseconds of those that have ended
 	running              int64
 	runningSince         time.Duration // the sum of their starts
+
+	announced, expected int       // requests of the steps in progress, and how many have yet to begin
+	clients             int       // running requests of no step
+	clientProgress      time.Time // when the first of those began, or the latest ended
+	contendedUntil      time.Time
 }
 
 // Request is a read, write or sync of a replica that is in progress.
 type Request struct {
 	counters *requestCounters
 	began    time.Duration
+	ofClient bool
 }
 
 // BeginRequest starts to measure a request. The caller must end it.
@@ -34,7 +40,14 @@ func (d *Dir) BeginRequest() Request {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.running, c.runningSince = c.running+1, c.runningSince+now
-	return Request{c, now}
+	if c.expected > 0 {
+		c.expected--
+		return Request{c, now, false}
+	}
+	if c.clients++; c.clients == 1 {
+		c.clientProgress = origin.Add(now)
+	}
+	return Request{c, now, true}
 }
 
 // maxStuck is how many requests may wait for a disk that is known to hang. It may still serve reads.
@@ -57,6 +70,12 @@ func (r Request) End(read, written int) {
 	micros := uint64(took.Round(time.Microsecond).Microseconds())
 	if c.total += micros; took >= slowRequest {
 		c.slow += micros
+	}
+	if r.ofClient {
+		c.clients, c.clientProgress = c.clients-1, origin.Add(r.began+took)
+		if took >= diskWait {
+			c.contendedUntil = c.clientProgress.Add(contendedFor)
+		}
 	}
 }
 

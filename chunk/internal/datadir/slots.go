@@ -1,12 +1,20 @@
 package datadir
 
-import "context"
+import (
+	"context"
+	"sync"
+
+	"golang.org/x/sync/semaphore"
+
+	"github.com/distrifs/distrifs/internal/background"
+)
 
 // Commands take a slot of the directory they touch. A hung disk therefore blocks only commands for
 // its own directory.
 const (
 	CommandSlots = 8
-	CopySlots    = 4
+	CopySlots    = 4 // and as many in the background, where a copy may take minutes
+	prepareSlots = 2
 )
 
 // AcquireCommandSlot waits for a command slot, but not for a disk that hangs.
@@ -24,19 +32,39 @@ func (d *Dir) AcquireCommandSlot(ctx context.Context) (release func(), err error
 	return func() { d.commands.Release(1) }, nil
 }
 
-// AcquireCopySlot waits for a copy slot, which ReleaseCopySlot returns.
-func (d *Dir) AcquireCopySlot(ctx context.Context) error {
-	if d.copies.Acquire(ctx, 1) != nil {
-		return context.Cause(ctx)
-	}
-	return nil
+// AcquireCopySlot waits for a copy slot.
+func (d *Dir) AcquireCopySlot(ctx context.Context) (release func(), err error) {
+	return d.acquireSlot(ctx, d.backgroundCopies)
 }
 
-// TryCopySlot takes a copy slot if one is free.
-func (d *Dir) TryCopySlot() bool { return d.copies.TryAcquire(1) }
+// AcquirePrepareSlot keeps the many jobs on small replicas from taking all turns of Pace.
+func (d *Dir) AcquirePrepareSlot(ctx context.Context) (release func(), err error) {
+	return d.acquireSlot(ctx, d.prepares)
+}
 
-// ReleaseCopySlot returns a copy slot.
-func (d *Dir) ReleaseCopySlot() { d.copies.Release(1) }
+// acquireSlot takes one of slots for background work, and otherwise a copy slot. release may be
+// called more than once.
+func (d *Dir) acquireSlot(ctx context.Context, slots *semaphore.Weighted) (release func(), err error) {
+	if !background.Is(ctx) || !acquireUnlessPromoted(ctx, slots) {
+		if slots = d.copies; slots.Acquire(ctx, 1) != nil {
+			return nil, context.Cause(ctx)
+		}
+	}
+	return sync.OnceFunc(func() { slots.Release(1) }), nil
+}
+
+func acquireUnlessPromoted(ctx context.Context, slots *semaphore.Weighted) bool {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	go func() {
+		select {
+		case <-background.Promoted(ctx):
+			cancel()
+		case <-ctx.Done():
+		}
+	}()
+	return slots.Acquire(ctx, 1) == nil
+}
 
 // HasCopySlot reports whether a copy could start now.
 func (d *Dir) HasCopySlot() bool {

@@ -18,6 +18,7 @@ func (d *Dir) Status() *pb.DiskStatus {
 		Quarantined: d.quarantined.Load(), ReadLatencyUs: uint64(d.reads.last.Microseconds()),
 		UnlinkingBytes: d.queued, Reflinks: pb.DiskStatus_REFLINKS_NO, ClonedBytes: d.cloned.sum(time.Now()),
 		Decommissioned: d.IsDecommissioned(), Failed: d.fault != nil,
+		ScrubOverdue: !d.scrub.deadline.IsZero() && time.Now().After(d.scrub.deadline),
 	}
 	st.Counters = d.requests.report()
 	if d.traits.Reflinks {
@@ -50,6 +51,7 @@ type scrubProgress struct {
 	done, of int64     // bytes of the pass
 	finished time.Time // end of the last pass; zero: none has ended
 	began    time.Time // of the latest pass
+	deadline time.Time // zero: no pass is running
 }
 
 // SetScrubProgress records how many bytes of the current pass are verified, and when the last pass
@@ -65,6 +67,13 @@ func (d *Dir) SetScrubStart(began time.Time) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.scrub.began = began
+}
+
+// SetScrubDeadline records when the current pass becomes overdue, or zero at its end.
+func (d *Dir) SetScrubDeadline(deadline time.Time) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.scrub.deadline = deadline
 }
 
 // ScrubStart returns when the latest pass began, or zero.

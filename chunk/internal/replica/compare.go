@@ -13,9 +13,33 @@ import (
 )
 
 // Different checksums prove that two blocks differ, but equal ones prove nothing (package
-// blockhash). So a resync reads the blocks on both sides and compares their hashes.
+// blockhash). So a resync reads the blocks on both sides and compares their hashes, unless both
+// replicas are known to have applied the same writes.
 
 const pieceBlocks = CopyPiece / chunkfile.BlockSize
+
+type quiescenceKey struct{}
+
+// WithQuiescence returns a context for the resync of healthy members. confirm is called once both
+// refuse the previous version, and reports whether neither knows of an unfinished write.
+func WithQuiescence(ctx context.Context, confirm func(context.Context) bool) context.Context {
+	return context.WithValue(ctx, quiescenceKey{}, confirm)
+}
+
+func quiescenceOf(ctx context.Context) func(context.Context) bool {
+	confirm, _ := ctx.Value(quiescenceKey{}).(func(context.Context) bool)
+	return confirm
+}
+
+// hasSameWrites reports whether the fenced replica has provably applied the same writes as a source
+// of version v.
+func (r *Replica) hasSameWrites(ctx context.Context, v proto.Version) bool {
+	r.mu.RLock()
+	healthy := r.version.Next() == v && !r.unclean && r.broken != r.version
+	r.mu.RUnlock()
+	confirm := quiescenceOf(ctx)
+	return healthy && confirm != nil && confirm(ctx)
+}
 
 // comparison is the state of one call of compare.
 type comparison struct {
@@ -46,6 +70,9 @@ func (r *Replica) compare(ctx context.Context, from Source, v proto.Version, len
 	c.complete = r.isComplete(v) && !overruled
 	if err := c.compareChecksums(sums); err != nil {
 		return nil, err
+	}
+	if agreement == pb.Agreement_AGREEMENT_VERIFIED && !slices.Contains(c.differs, true) && r.hasSameWrites(ctx, v) {
+		return nil, nil
 	}
 	byChecksums := slices.Clone(c.differs)
 	if agreement != pb.Agreement_AGREEMENT_DIVERGED || !c.complete {
@@ -108,6 +135,7 @@ func (c *comparison) compareHashes(ctx context.Context, first, blocks int) error
 	var ours []blockhash.Hash
 	local := make(chan error, 1)
 	go func() {
+		defer c.replica.volume.Pace(ctx, n, 0)()
 		var err error
 		ours, err = c.replica.rawHashes(off, n)
 		local <- err

@@ -56,20 +56,30 @@ func (s *Set) copy(ctx context.Context, id proto.ChunkID, v proto.Version, read 
 	d := s.newReplica(id, v)
 	d.wlock()
 	defer d.wunlock()
-	vol, err := s.acquireVolume(ctx, old)
+	vol, release, err := s.acquireVolume(ctx, old)
 	if err != nil {
 		return err
 	}
-	defer vol.ReleaseCopySlot()
+	defer release()
 	d.volume = vol
 	if err := s.openTemp(d); err != nil {
 		return err
 	}
-	if err = d.fill(ctx, read, reserved); err == nil {
+	err = d.fill(ctx, read, reserved)
+	var b *batch
+	if err == nil && vol.mayBatch(ctx, d.length) && len(relativesOf(ctx)) == 0 { // sharing locks other chunks
+		release()
+		b = vol.joinBatch(ctx, id, d.length)
+		defer b.leave(id)
+	}
+	if err == nil {
+		err = d.finishCopy(b)
+	}
+	if err == nil {
 		err = d.shareWithRelatives(ctx)
 	}
 	if err == nil {
-		err = s.install(d)
+		err = s.install(d, b)
 	}
 	if d.state != present {
 		s.discard(d)
@@ -98,14 +108,14 @@ func (r *Replica) supersedesLocked(v proto.Version) (bool, error) {
 
 // install puts a finished copy in the place of whatever replica the chunk has. Needs d.mu for
 // writing, which no other goroutine can hold yet.
-func (s *Set) install(d *Replica) error {
+func (s *Set) install(d *Replica, b *batch) error {
 	for {
 		old := s.Find(d.id)
 		if old == nil {
 			if !s.insert(d) {
 				continue
 			}
-			return s.commitCopy(d, nil)
+			return s.commitCopy(d, nil, b)
 		}
 		old.wlock()
 		if old.state == gone {
@@ -116,13 +126,13 @@ func (s *Set) install(d *Replica) error {
 		if done, err := old.supersedesLocked(d.version); done || err != nil {
 			return err
 		}
-		return s.commitCopy(d, old)
+		return s.commitCopy(d, old, b)
 	}
 }
 
 // commitCopy durably gives the copy d the chunk's name, and takes old out of service. old may be
 // nil, or in another volume. Needs mu of both for writing.
-func (s *Set) commitCopy(d, old *Replica) error {
+func (s *Set) commitCopy(d, old *Replica, b *batch) error {
 	if old != nil {
 		old.reindex()
 	}
@@ -139,8 +149,10 @@ func (s *Set) commitCopy(d, old *Replica) error {
 		}
 	}
 	s.cache.add(d)
-	s.changes.Note(d.id, false)
-	if err := d.volume.SyncName(d.id); err != nil {
+	defer s.changes.Note(d.id, false)
+	mark := d.volume.SyncMark()
+	b.shareSync()
+	if err := d.volume.SyncNameAt(d.id, mark); err != nil {
 		d.unclean, d.fresh = true, true                                                     // no good copy until a resync has synced it
 		return d.loseUnlessShortage(d.volume.Failed("sync directory of", d.subject(), err)) // L9
 	}
@@ -175,8 +187,8 @@ func (p *piece) fetch(ctx context.Context, read ReadFunc, off int64) <-chan *pie
 	return there
 }
 
-// fill writes the chunk into the temporary file and makes it durable. It reads each piece while it
-// writes the one before. Blocks of zeros stay holes, unless reserved. Needs mu for writing.
+// fill writes the chunk into the temporary file. It reads each piece while it writes the one
+// before. Blocks of zeros stay holes, unless reserved. Needs mu for writing.
 func (r *Replica) fill(ctx context.Context, read ReadFunc, reserved blockset.Set) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -197,7 +209,9 @@ func (r *Replica) fill(ctx context.Context, read ReadFunc, reserved blockset.Set
 		if end := length + CopyPiece; p.n == CopyPiece && end < int64(r.layout()) {
 			coming = next.fetch(ctx, read, end)
 		}
+		endStep := r.volume.Pace(ctx, p.n, 0)
 		err := r.putBlocks(length, p.data[:p.n], p.sums[:], skip)
+		endStep()
 		if err != nil {
 			cancel()
 			if coming != nil {
@@ -208,15 +222,17 @@ func (r *Replica) fill(ctx context.Context, read ReadFunc, reserved blockset.Set
 		length += int64(p.n)
 	}
 	r.length = length
-	return r.finishCopy()
+	return nil
 }
 
 // finishCopy writes the footer of a filled temporary file, and syncs it. Needs mu for writing.
-func (r *Replica) finishCopy() error {
+func (r *Replica) finishCopy(b *batch) error {
 	if err := r.writeFooter(r.flags & chunkfile.FlagsOfPage); err != nil {
 		return err
 	}
-	if err := r.fileSync(r.syncMark())(); err != nil {
+	mark := r.syncMark()
+	b.shareSync()
+	if err := r.fileSync(mark)(); err != nil {
 		return r.volume.Failed("sync", r.subject(), err)
 	}
 	r.setUnsyncedBytes(0)

@@ -49,5 +49,6 @@
 // write that moves its replica takes them in the other order. The cache may try a replica's lock
 // while it holds its own, but never waits for it. Syncs run without Replica.mu, on a pinned file,
 // so that reads and writes continue. Code that visits the replicas of several disks takes no
-// Replica.mu, because a hung disk may hold it (summary.go).
+// Replica.mu, because a hung disk may hold it (summary.go). The members of a batch wait for
+// each other with Replica.mu held (batch.go).
 package replica

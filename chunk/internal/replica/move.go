@@ -7,6 +7,7 @@ import (
 
 	"github.com/distrifs/distrifs/chunk/internal/chunkfile"
 	"github.com/distrifs/distrifs/chunk/internal/datadir"
+	"github.com/distrifs/distrifs/internal/background"
 	"github.com/distrifs/distrifs/internal/blockset"
 	"github.com/distrifs/distrifs/proto"
 )
@@ -33,10 +34,12 @@ func (s *Set) Move(ctx context.Context, id proto.ChunkID, from, to *Volume) (mov
 // move is Move, and with evenShared also takes a replica that shares its blocks. It shares them again
 // with the relatives in ctx.
 func (s *Set) move(ctx context.Context, r *Replica, from, to *Volume, evenShared bool) (moved bool, err error) {
-	if err := to.AcquireCopySlot(ctx); err != nil {
+	ctx = background.With(ctx)
+	release, err := to.AcquireCopySlot(ctx)
+	if err != nil {
 		return false, err
 	}
-	defer to.ReleaseCopySlot()
+	defer release()
 	at, reserved, ok := r.beginMove(from, evenShared)
 	if !ok {
 		return false, nil
@@ -50,6 +53,7 @@ func (s *Set) move(ctx context.Context, r *Replica, from, to *Volume, evenShared
 		if err := ctx.Err(); err != nil {
 			return 0, err
 		}
+		defer from.Pace(ctx, int(min(int64(len(dst)), r.end())), 1)()
 		return r.Read(at.version, off, dst, sums)
 	})
 	if err != nil {
@@ -166,6 +170,9 @@ func (s *Set) draft(ctx context.Context, id proto.ChunkID, v proto.Version, vol 
 	err := s.openTemp(d)
 	if err == nil {
 		if err = d.fill(ctx, read, reserved); err == nil {
+			err = d.finishCopy(nil)
+		}
+		if err == nil {
 			err = d.shareWithRelatives(ctx)
 		}
 		if err == nil {

@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/distrifs/distrifs/chunk/internal/datadir"
-	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -66,18 +65,19 @@ const copySlotPoll = 50 * time.Millisecond
 
 // acquireVolume picks the volume for a copy and acquires one of its copy slots. It polls, because
 // the best volume may change while it waits.
-func (s *Set) acquireVolume(ctx context.Context, old *Replica) (vol *Volume, err error) {
-	for {
+func (s *Set) acquireVolume(ctx context.Context, old *Replica) (vol *Volume, release func(), err error) {
+	for ctx.Err() == nil {
 		if vol, err = s.volumeForCopy(ctx, old); err != nil {
-			return nil, err
+			return nil, nil, err
 		}
-		if vol.TryCopySlot() {
-			return vol, nil
-		}
-		if !syncx.SleepUntil(ctx, time.Now().Add(copySlotPoll)) {
-			return nil, context.Cause(ctx)
+		poll, cancel := context.WithTimeout(ctx, copySlotPoll)
+		release, err = vol.AcquireCopySlot(poll)
+		cancel()
+		if err == nil {
+			return vol, release, nil
 		}
 	}
+	return nil, nil, context.Cause(ctx)
 }
 
 // volumeForCopy prefers the volume of the replica to be replaced, so that the rename replaces its

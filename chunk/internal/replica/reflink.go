@@ -41,17 +41,18 @@ func (s *Set) Reflink(ctx context.Context, id proto.ChunkID, v proto.Version, of
 }
 
 func (s *Set) reflink(ctx context.Context, d *Replica, vol *Volume, original *Replica, v proto.Version) error {
-	if err := vol.AcquireCopySlot(ctx); err != nil {
+	release, err := vol.AcquireCopySlot(ctx)
+	if err != nil {
 		return err
 	}
-	defer vol.ReleaseCopySlot()
+	defer release()
 	d.wlock()
 	defer d.wunlock()
 	d.volume = vol
 	if err := s.openTemp(d); err != nil {
 		return err
 	}
-	err := d.chooseCopyFormat(ctx, notCompact)
+	err = d.chooseCopyFormat(ctx, notCompact)
 	if err == nil {
 		err = d.shareBlocks(original, v)
 	}
@@ -59,7 +60,7 @@ func (s *Set) reflink(ctx context.Context, d *Replica, vol *Volume, original *Re
 		err = d.finishReflink()
 	}
 	if err == nil {
-		err = s.install(d)
+		err = s.install(d, nil)
 	}
 	if d.state != present {
 		s.discard(d)
@@ -87,5 +88,5 @@ func (r *Replica) finishReflink() error {
 	if _, err := r.file.WriteAt(chunkfile.EncodeEntries(nil, r.table), r.layout().TableAt()); err != nil {
 		return r.volume.Failed("write checksum table of", r.subject(), err)
 	}
-	return r.finishCopy()
+	return r.finishCopy(nil)
 }

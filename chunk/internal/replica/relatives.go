@@ -50,7 +50,7 @@ func (r *Replica) shareWithRelatives(ctx context.Context) error {
 	if len(relatives) == 0 || !r.mayShare() {
 		return nil
 	}
-	shared := make([]bool, len(r.table))
+	shared := make([]bool, (int64(len(r.table))*chunkfile.BlockSize+r.volume.shareUnit()-1)/r.volume.shareUnit())
 	for _, id := range relatives {
 		other := r.set.Find(id)
 		if other == nil || id == r.id || !r.volume.Is(datadir.Healthy) || !r.volume.Holds(other) {
@@ -66,12 +66,32 @@ func (r *Replica) shareWithRelatives(ctx context.Context) error {
 	return nil
 }
 
-// shareWith shares the blocks that are not yet marked in shared, and marks them. It locks other for
+// shareUnit is the size of the filesystem's blocks, which can only be shared whole.
+func (vol *Volume) shareUnit() int64 {
+	return min(max(vol.BlockSize(), chunkfile.BlockSize), disk.MaxDedupe)
+}
+
+// isAlike reports whether a unit holds data, with the same checksums in both replicas.
+func (r *Replica) isAlike(other *Replica, unit int64) (alike bool) {
+	blocks := r.volume.shareUnit() / chunkfile.BlockSize
+	for block := unit * blocks; block < (unit+1)*blocks; block++ {
+		if r.table.Entry(block) != other.table.Entry(block) {
+			return false
+		}
+		alike = alike || r.table.Entry(block) != 0
+	}
+	return alike
+}
+
+// shareWith shares the units that are not yet marked in shared, and marks them. It locks other for
 // one piece at a time, because that may be the chunk that a file is being written to.
 func (r *Replica) shareWith(ctx context.Context, other *Replica, shared []bool) error {
-	const pieceBlocks = disk.MaxDedupe / chunkfile.BlockSize
-	for first := int64(0); first < int64(len(shared)) && ctx.Err() == nil; first += pieceBlocks {
-		if usable, err := r.sharePiece(other, shared, first, min(first+pieceBlocks, int64(len(shared)))); !usable || err != nil {
+	units := disk.MaxDedupe / r.volume.shareUnit()
+	for first := int64(0); first < int64(len(shared)) && ctx.Err() == nil; first += units {
+		endStep := r.volume.Pace(ctx, disk.MaxDedupe, 0)
+		usable, err := r.sharePiece(other, shared, first, min(first+units, int64(len(shared))))
+		endStep()
+		if !usable || err != nil {
 			return err
 		}
 	}
@@ -91,14 +111,15 @@ func (r *Replica) sharePiece(other *Replica, shared []bool, first, end int64) (u
 		// Cached pages would hide a block that has gone bad on the disk, and that may be the very
 		// reason for this copy.
 		disk.Evict(other.file)
-		other.file.ReadAhead(min(r.length, other.length))
 	}
-	alike := func(block int64) bool {
-		return !shared[block] && r.table[block] != 0 && r.table[block] == other.table.Entry(block)
+	p := piecePool.Get().(*piece)
+	defer piecePool.Put(p)
+	for off, limit := first*r.volume.shareUnit(), min(end*r.volume.shareUnit(), other.length); off < limit; off += CopyPiece {
+		_, _ = other.file.ReadAt(p.data[:min(CopyPiece, limit-off)], off) // only to fill the cache with large reads
 	}
 	for ; first < end && err == nil; first++ {
 		start := first
-		for first < end && alike(first) {
+		for first < end && !shared[first] && r.isAlike(other, first) {
 			first++
 		}
 		err = r.dedupe(other.file, shared, start, first)
@@ -106,14 +127,14 @@ func (r *Replica) sharePiece(other *Replica, shared []bool, first, end int64) (u
 	return true, err
 }
 
-// dedupe shares a run of blocks. It halves one that differs in spite of its checksums.
+// dedupe shares a run of units. It halves one that differs in spite of its checksums.
 func (r *Replica) dedupe(from disk.File, shared []bool, first, end int64) error {
 	if first == end {
 		return nil
 	}
-	same, err := disk.Dedupe(r.file, from, first*chunkfile.BlockSize, (end-first)*chunkfile.BlockSize)
-	for block := first; same && block < end; block++ {
-		shared[block] = true
+	same, err := disk.Dedupe(r.file, from, first*r.volume.shareUnit(), (end-first)*r.volume.shareUnit())
+	for unit := first; same && unit < end; unit++ {
+		shared[unit] = true
 	}
 	if same || err != nil || end-first == 1 {
 		return err

@@ -1,6 +1,7 @@
 package replica_test
 
 import (
+	"context"
 	"encoding/binary"
 	"hash/crc32"
 	"os"
@@ -12,6 +13,7 @@ import (
 	. "github.com/distrifs/distrifs/chunk/internal/chunktest"
 	"github.com/distrifs/distrifs/chunk/internal/replica"
 	"github.com/distrifs/distrifs/chunk/internal/store"
+	"github.com/distrifs/distrifs/chunk/internal/transfer"
 	"github.com/distrifs/distrifs/internal/blockset"
 	"github.com/distrifs/distrifs/internal/disk"
 	"github.com/distrifs/distrifs/proto"
@@ -68,6 +70,47 @@ func TestCopySharesOnlyEqualBlocks(t *testing.T) {
 	mem.Inject(disk.Fault{Op: disk.OpReflink, Times: 1, Err: syscall.ENOSPC})
 	if shared := copyBeside(t, s, mem, 5, withChanged(), 2); shared != 0 {
 		t.Errorf("%d blocks are shared although that failed", shared)
+	}
+}
+
+func TestCopySharesBlocksOfAnySize(t *testing.T) {
+	for _, blocks := range []int64{1, 2, 4, 16} {
+		mem := disk.NewMem()
+		mem.SetBlockSize(blocks * chunkfile.BlockSize)
+		mem.AllowReflinks()
+		s := OpenJoined(t, DirOptions(mem, "/data"))
+		content := RandomContent((relativeBlocks-1)*chunkfile.BlockSize - 100)
+		copyBeside(t, s, mem, 1, content)
+		content[chunkfile.BlockSize]++
+		if got, want := copyBeside(t, s, mem, 2, content, 1), relativeBlocks-1-blocks; got != want {
+			t.Errorf("with blocks of %d KiB, %d pages are shared, want %d", 4*blocks, got, want)
+		}
+	}
+}
+
+// Only healthy replicas that are confirmed to have the same writes are spared the comparison.
+func TestResyncTrustsChecksumsOnlyIfQuiescent(t *testing.T) {
+	for _, state := range []string{"quiescent", "writing", "broken", "unclean", "other checksum"} {
+		s, source := OpenJoined(t, DirOptions(disk.NewMem(), "/data")), OpenJoined(t, DirOptions(disk.NewMem(), "/data"))
+		want := withChanged()
+		Must(t, Write(source, Chunk(1), 2, 0, want, true))
+		Must(t, Write(s, Chunk(1), 1, 0, withChanged(5), true))
+		switch state {
+		case "quiescent":
+			want = withChanged(5)
+		case "broken":
+			s.NoteBroken(Chunk(1), 1)
+		case "unclean":
+			Must(t, s.AdoptUnclean(1, 1))
+		case "other checksum":
+			Must(t, Write(s, Chunk(1), 1, 0, []byte("other"), false))
+		}
+		ctx := replica.WithQuiescence(t.Context(), func(context.Context) bool { return state != "writing" })
+		Must(t, s.Resync(ctx, 1, 2, transfer.LocalSource(source, Chunk(1), 2)))
+		got := make([]byte, len(want))
+		if _, err := s.Read(Chunk(1), 2, 0, got, make([]uint32, relativeBlocks)); err != nil || !slices.Equal(got, want) {
+			t.Errorf("%s: wrong content, error %v", state, err)
+		}
 	}
 }
 

@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"github.com/distrifs/distrifs/chunk/internal/chunkfile"
+	"github.com/distrifs/distrifs/internal/background"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
@@ -34,21 +35,31 @@ func (s *Set) Resync(ctx context.Context, id proto.ChunkID, v proto.Version, fro
 }
 
 func (s *Set) resyncInPlace(ctx context.Context, r *Replica, v proto.Version, from Source) error {
-	vol := r.volume
-	if err := vol.AcquireCopySlot(ctx); err != nil {
+	vol, fetching := r.volume, ctx
+	if quiescenceOf(ctx) != nil { // readers wait, even if the data must be compared after all
+		fetching = background.Without(ctx)
+	}
+	release, err := vol.AcquireCopySlot(fetching)
+	if err != nil {
 		return err
 	}
-	defer vol.ReleaseCopySlot()
+	defer release()
 	if err := r.adoptReservation(from); err != nil {
 		return err
 	}
-	if err := r.fetchDifferences(ctx, v, from); err != nil {
+	if err := r.fetchDifferences(fetching, v, from); err != nil {
 		return err
 	}
+	var b *batch
+	if vol.mayBatch(ctx, r.end()) {
+		release()
+		b = vol.joinBatch(ctx, r.id, r.end())
+	}
 	r.wlock()
-	err := r.setVersion(v, true)
+	err = r.setVersion(v, true, b)
 	durable := r.durableVersion == v
 	r.wunlock()
+	b.leave(r.id)
 	if err != nil {
 		return err
 	}
@@ -108,7 +119,10 @@ func (r *Replica) fetchDifferences(ctx context.Context, v proto.Version, from So
 		if n < len(data) {
 			return r.fail(proto.Unavailable, "resync", fmt.Sprintf("the source replica ends at %d", off+int64(n)), nil)
 		}
-		if err := r.overwrite(off, data, p.sums[:chunkfile.BlocksOf(int64(n))]); err != nil {
+		endStep := r.volume.Pace(ctx, n, 0)
+		err = r.overwrite(off, data, p.sums[:chunkfile.BlocksOf(int64(n))])
+		endStep()
+		if err != nil {
 			return err
 		}
 		first += run

@@ -9,6 +9,8 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"github.com/google/uuid"
+
 	"github.com/distrifs/distrifs/chunk/internal/datadir"
 	"github.com/distrifs/distrifs/chunk/internal/identity"
 	"github.com/distrifs/distrifs/internal/disk"
@@ -25,6 +27,8 @@ type Options struct {
 // Set holds all replicas of a chunkserver, at most one per chunk. Its methods are safe for
 // concurrent use, and operations on different replicas do not wait for each other.
 type Set struct {
+	batches batches
+
 	log       *slog.Logger
 	identity  *identity.Identity
 	volumes   atomic.Pointer[[]*Volume] // see Volumes
@@ -231,6 +235,15 @@ func (s *Set) AcquireSlot(ctx context.Context, id proto.ChunkID) (release func()
 		return func() {}, nil
 	}
 	return vol.AcquireCommandSlot(ctx)
+}
+
+// Pace is datadir.Dir.Pace on the disk of a replica, if there is one.
+func (s *Set) Pace(ctx context.Context, chunk uuid.UUID, bytes, requests int) (end func()) {
+	id, err := s.identity.ChunkID("pace", chunk)
+	if vol := s.VolumeOf(id); err == nil && vol != nil {
+		return vol.Pace(ctx, bytes, requests)
+	}
+	return func() {}
 }
 
 // VolumeOf returns the volume of a replica, or nil if it has none. It waits for no I/O.

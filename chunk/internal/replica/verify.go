@@ -17,10 +17,17 @@ import (
 // long.
 const VerifyPiece = 256 << 10
 
-// VerifyNow verifies every block without pausing. DataCorrupt or IO means damage, which is
+// VerifyNow verifies every block at the pace of ctx. DataCorrupt or IO means damage, which is
 // reported to the master.
 func (r *Replica) VerifyNow(ctx context.Context) error {
-	if _, err := r.Verify(make([]byte, VerifyPiece), func(int) bool { return ctx.Err() == nil }); err != nil {
+	endStep := func() {}
+	defer func() { endStep() }()
+	pace := func(bytes int) bool {
+		endStep()
+		endStep = r.set.Pace(ctx, r.UUID(), bytes, 0)
+		return ctx.Err() == nil
+	}
+	if _, err := r.Verify(make([]byte, VerifyPiece), pace); err != nil {
 		return err
 	}
 	return ctx.Err()
@@ -181,6 +188,7 @@ func (r *Replica) ReadShard(ctx context.Context, length int64, visit func(sums [
 	p := piecePool.Get().(*piece)
 	defer piecePool.Put(p)
 	read := func(off, n int64) error {
+		defer r.set.Pace(ctx, r.UUID(), int(n), 0)()
 		r.wlock()
 		defer r.wunlock()
 		if err := r.exists("verify"); err != nil {

@@ -1,6 +1,8 @@
 package replica
 
 import (
+	"context"
+
 	"github.com/distrifs/distrifs/chunk/internal/chunkfile"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
@@ -9,22 +11,36 @@ import (
 // SetVersion durably raises a clean replica's version. With create, an absent replica becomes an
 // empty one.
 func (s *Set) SetVersion(id proto.ChunkID, v proto.Version, create bool) error {
+	return s.setVersion(id, v, create, nil)
+}
+
+// SetVersionInBatch is SetVersion for background work on an existing replica.
+func (s *Set) SetVersionInBatch(ctx context.Context, id proto.ChunkID, v proto.Version) error {
+	var b *batch
+	if r, vol := s.Find(id), s.VolumeOf(id); r != nil && vol != nil {
+		b = vol.joinBatch(ctx, id, r.end())
+		defer b.leave(id)
+	}
+	return s.setVersion(id, v, false, b)
+}
+
+func (s *Set) setVersion(id proto.ChunkID, v proto.Version, create bool, b *batch) error {
 	return s.raiseVersion(id, v, create, func(r *Replica) error {
 		if r.unclean {
 			return r.fail(proto.Unavailable, "set version", "replica is unclean and must be resynced first", nil)
 		}
-		return r.setVersion(v, true)
+		return r.setVersion(v, true, b)
 	})
 }
 
 // MakeAuthoritative is SetVersion for a replica that may be unclean, which it makes clean.
 func (s *Set) MakeAuthoritative(id proto.ChunkID, v proto.Version) error {
-	return s.raiseVersion(id, v, false, func(r *Replica) error { return r.setVersion(v, true) })
+	return s.raiseVersion(id, v, false, func(r *Replica) error { return r.setVersion(v, true, nil) })
 }
 
 // AdoptUnclean is SetVersion that leaves the replica unclean, or makes it so.
 func (s *Set) AdoptUnclean(id proto.ChunkID, v proto.Version) error {
-	return s.raiseVersion(id, v, false, func(r *Replica) error { return r.setVersion(v, false) })
+	return s.raiseVersion(id, v, false, func(r *Replica) error { return r.setVersion(v, false, nil) })
 }
 
 // raiseVersion calls set with the replica locked, and then makes the version durable.
@@ -58,7 +74,7 @@ func (s *Set) raiseVersion(id proto.ChunkID, v proto.Version, create bool, set f
 // at every earlier version has all synced data durably, and nothing was promised about the rest:
 // when it moves to the next version, only its footer is synced. A replica that skipped a version
 // missed syncs, and an unclean one may have lost data, so those are synced in full.
-func (r *Replica) setVersion(v proto.Version, authoritative bool) error {
+func (r *Replica) setVersion(v proto.Version, authoritative bool, b *batch) error {
 	if err := r.exists("set version"); err != nil {
 		return err
 	}
@@ -93,6 +109,11 @@ func (r *Replica) setVersion(v proto.Version, authoritative bool) error {
 	r.inherited = r.inherited && v == before
 	if footerOnly {
 		r.durableVersion = v
+		mark := r.volume.SyncMark()
+		b.shareSync()
+		if r.volume.IsSynced(mark) && r.gate().Err() == nil {
+			return nil
+		}
 		return r.syncFooter()
 	}
 	r.writes, r.durableVersion = r.writes+1, 0 // to be synced

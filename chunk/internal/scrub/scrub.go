@@ -2,10 +2,13 @@ package scrub
 
 import (
 	"context"
+	"slices"
+	"sync"
 	"time"
 
 	"github.com/distrifs/distrifs/chunk/internal/datadir"
 	"github.com/distrifs/distrifs/chunk/internal/replica"
+	"github.com/distrifs/distrifs/internal/background"
 	"github.com/distrifs/distrifs/internal/disk"
 	"github.com/distrifs/distrifs/internal/syncx"
 )
@@ -16,24 +19,25 @@ import (
 // One pass takes the period. The rate is the remaining bytes over the remaining time (L19), so it
 // follows the disk's size and makes up for downtime. It is never above maxRate, nor below minRate;
 // a small volume therefore finishes early, and the next pass starts no sooner than a sixteenth of
-// the period after this one did. Requests have priority: while there are any, the scrub waits, but
-// at most maxYield per piece.
+// the period after this one did. Clients of the same disk have priority (datadir.Dir.Pace), but only
+// as long as the scrub keeps the rate of one pass per period.
 
 const (
 	DefaultPeriod     = 14 * 24 * time.Hour
-	minRate           = 1 << 20   // bytes per second
-	maxRate           = 200 << 20 // bytes per second
-	maxYield          = time.Second
-	yieldStep         = 10 * time.Millisecond
+	minRate           = 1 << 20     // bytes per second
+	maxRate           = 200 << 20   // bytes per second
+	maxFloor          = 32 << 20    // bytes per second that it may take from clients
 	passesPerPeriod   = 16          // at most
 	saveProgressEvery = time.Minute // at most; also after a pass and at a stop
+
+	// A pass aims at the end of its period, so it is overdue only this part of a period later.
+	graceDivisor = 8
+	minGrace     = 5 * time.Second
 )
 
 // Store is what the scrub needs of the store.
 type Store interface {
 	Replicas() *replica.Set
-	// InFlight returns the number of data requests in progress.
-	InFlight() int64
 }
 
 // Run scrubs a volume, one pass per period, until ctx ends.
@@ -50,12 +54,15 @@ type scrubber struct {
 	progress progress
 	left     int64     // bytes of the pass
 	due      time.Time // when the next piece may be read
+	floor    float64   // bytes per second of one pass per period
+	latest   time.Time // when the next piece must be read to keep that rate
+	endStep  func()
 	saved    time.Time
 	buffer   []byte // of the pass
 }
 
 func newScrubber(s Store, vol *replica.Volume, period time.Duration) *scrubber {
-	return &scrubber{store: s, volume: vol, period: period, progress: loadProgress(vol.Dir)}
+	return &scrubber{store: s, volume: vol, period: period, endStep: func() {}, progress: loadProgress(vol.Dir)}
 }
 
 // run makes passes until ctx ends.
@@ -84,11 +91,12 @@ func (sc *scrubber) pass(ctx context.Context) {
 		p.Began = time.Now()
 		sc.volume.SetScrubStart(p.Began)
 	}
-	list := sc.volume.List(sc.progress.After)
-	sc.left = 0
-	for _, item := range list {
-		sc.left += item.Bytes
-	}
+	sc.volume.SetScrubDeadline(sc.progress.Began.Add(sc.period + max(sc.period/graceDivisor, minGrace)))
+	defer sc.volume.SetScrubDeadline(time.Time{})
+	list := sc.volume.List(0)
+	sc.floor, sc.latest = min(float64(bytesOf(list))/sc.period.Seconds(), maxFloor), time.Now()
+	list = slices.DeleteFunc(list, func(item replica.Item) bool { return item.Id <= sc.progress.After })
+	sc.left = bytesOf(list)
 	total := sc.left
 	sc.due, sc.saved = time.Now(), time.Now()
 	sc.buffer = make([]byte, replica.VerifyPiece)
@@ -110,16 +118,26 @@ func (sc *scrubber) pass(ctx context.Context) {
 	sc.save()
 }
 
+func bytesOf(list []replica.Item) (sum int64) {
+	for _, item := range list {
+		sum += item.Bytes
+	}
+	return sum
+}
+
 // verify checks one replica, if it still exists. It returns false if ctx has ended.
 func (sc *scrubber) verify(ctx context.Context, item replica.Item) bool {
 	r := sc.store.Replicas().Find(item.Id)
 	if r == nil {
 		return ctx.Err() == nil
 	}
-	pace := func(n int) bool { return sc.pace(ctx, n) }
-	found, err := r.Verify(sc.buffer, pace)
+	attempt := func() (found bool, err error) {
+		defer func() { sc.endStep() }()
+		return r.Verify(sc.buffer, func(n int) bool { return sc.pace(ctx, n) })
+	}
+	found, err := attempt()
 	for !found && disk.IsExhausted(err) && syncx.SleepUntil(ctx, time.Now().Add(datadir.ShortageRetry)) {
-		found, err = r.Verify(sc.buffer, pace)
+		found, err = attempt()
 	}
 	if found {
 		sc.progress.Damaged++
@@ -130,18 +148,18 @@ func (sc *scrubber) verify(ctx context.Context, item replica.Item) bool {
 
 // pace waits until n more bytes may be read. It returns false if ctx has ended.
 func (sc *scrubber) pace(ctx context.Context, n int) bool {
+	sc.endStep()
 	if !syncx.SleepUntil(ctx, sc.due) {
 		return false
 	}
 	now := time.Now()
-	for limit := now.Add(maxYield); sc.store.InFlight() > 0 && now.Before(limit); now = time.Now() {
-		if !syncx.SleepUntil(ctx, now.Add(yieldStep)) {
-			return false
-		}
-	}
+	yielding, cancel := context.WithDeadline(background.With(ctx), sc.latest)
+	defer cancel()
+	sc.endStep = sync.OnceFunc(sc.volume.Pace(yielding, n, 0))
+	sc.latest = time.Now().Add(time.Duration(float64(n) / max(1, sc.floor) * float64(time.Second)))
 	sc.volume.CountScrubbed(n)
 	sc.due = now.Add(time.Duration(float64(n) / sc.rate(now) * float64(time.Second)))
-	return true
+	return ctx.Err() == nil
 }
 
 // rate returns the bytes per second that finish the pass in time.

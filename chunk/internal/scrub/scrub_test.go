@@ -15,6 +15,7 @@ import (
 	"github.com/distrifs/distrifs/chunk/internal/chunkfile"
 	. "github.com/distrifs/distrifs/chunk/internal/chunktest"
 	"github.com/distrifs/distrifs/chunk/internal/store"
+	"github.com/distrifs/distrifs/internal/background"
 	"github.com/distrifs/distrifs/internal/disk"
 	"github.com/distrifs/distrifs/internal/testsize"
 	"github.com/distrifs/distrifs/proto"
@@ -139,25 +140,45 @@ func TestScrubRate(t *testing.T) {
 	}
 }
 
-// The scrub waits for requests, but not forever.
+// On a disk that clients and other jobs never leave, the scrub yields, but keeps its period.
 func TestScrubYields(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := OpenJoined(t, DirOptions(disk.NewMem(), "/data"))
-		Must(t, Write(s, Chunk(1), 1, 0, make([]byte, 4096), true))
-		busy := &busyStore{Store: s}
-		sc := newScrubber(busy, s.Volumes()[0], time.Hour)
-		sc.progress.Began = time.Now()
-		busy.requests = 1
+		for n := 1; n <= 20; n++ {
+			Must(t, Write(s, Chunk(n), 1, 0, make([]byte, 4096), true))
+		}
+		vol := s.Volumes()[0]
+		defer vol.BeginRequest().End(0, 0)
+		time.Sleep(time.Second)
+		defer vol.Pace(background.With(t.Context()), 0, 0)()
 		began := time.Now()
-		if sc.pace(t.Context(), 1); time.Since(began) != maxYield {
-			t.Errorf("waited %v while there were requests", time.Since(began))
+		newScrubber(s, vol, time.Hour).pass(t.Context())
+		if took := time.Since(began); took < time.Hour/2 || took > time.Hour {
+			t.Errorf("a pass took %v", took)
 		}
-		busy.requests = 0
-		sc.due = time.Time{}
-		began = time.Now()
-		if sc.pace(t.Context(), 1); time.Since(began) != 0 {
-			t.Errorf("waited %v for nobody", time.Since(began))
+	})
+}
+
+func TestOverdueScrubIsReported(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		mem := disk.NewMem()
+		s := OpenJoined(t, DirOptions(mem, "/data"))
+		Must(t, Write(s, Chunk(1), 1, 0, make([]byte, 4096), true))
+		vol := s.Volumes()[0]
+		sc := newScrubber(s, vol, time.Hour)
+		resume := Hang(mem, "/data/")
+		go sc.pass(t.Context())
+		wantAfterAnHour := func(overdue bool) {
+			t.Helper()
+			time.Sleep(time.Hour)
+			if vol.Status().ScrubOverdue != overdue {
+				t.Errorf("overdue is not %v", overdue)
+			}
 		}
+		wantAfterAnHour(false)
+		wantAfterAnHour(true)
+		close(resume)
+		wantAfterAnHour(false)
 	})
 }
 
@@ -258,11 +279,3 @@ func FuzzDecodeProgress(f *testing.F) {
 		}
 	})
 }
-
-// busyStore is a store with a fixed number of requests in progress.
-type busyStore struct {
-	*store.Store
-	requests int64
-}
-
-func (b *busyStore) InFlight() int64 { return b.requests }

@@ -18,7 +18,7 @@ import (
 // one tried (G5). A local replica is reflinked instead if its filesystem can do that.
 //
 // A source on the same host is read by short-circuit (package loan), which saves two of the four
-// times that the bytes are copied.
+// times that the bytes are copied. Background work does without, because the source must pace it.
 
 // Copy executes a copy command. It tries the sources in order, this server's own replica first.
 // copied is false after an error, and when a shard that was here proved right.
@@ -43,6 +43,10 @@ func (w *Worker) Copy(ctx context.Context, id proto.ChunkID, cmd *pb.CopyChunk) 
 		if here && len(cmd.Reserved) == 0 &&
 			w.store.Replicas().Reflink(ctx, id, version, proto.ChunkID(cmd.OfChunk), proto.Version(cmd.OfVersion)) {
 			return true, nil
+		}
+		ctx := ctx
+		if peer, ok := from.(*remote); ok && cmd.Quiescent && w.network.Quiescent != nil {
+			ctx = replica.WithQuiescence(ctx, func(ctx context.Context) bool { return w.network.Quiescent(ctx, peer.chunk, peer.from) })
 		}
 		err := w.copyFrom(ctx, id, version, throttle(from, cmd.Rate), cmd)
 		from.Close()

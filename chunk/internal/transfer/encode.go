@@ -123,7 +123,8 @@ func (w *Worker) newEncoder(cmd *pb.EncodeChunk) (*encoder, error) {
 // writeShards stores the cells and parity, and fills in the coding's checksums.
 func (e *encoder) writeShards(ctx context.Context) error {
 	sums := e.layout.Checksums()
-	err := e.eachBatch(ctx, func(_ context.Context, b *batch) error {
+	err := e.eachBatch(ctx, func(ctx context.Context, b *batch) error {
+		defer e.pace(ctx, b)()
 		for part := range e.layout.Parts(b.from, b.to) {
 			blocks := b.sums[part.Shard][(part.ShardOffset-b.offset)/chunkfile.BlockSize:][:chunkfile.BlocksOf(part.Length)]
 			n, err := e.store.Read(e.chunk, e.version, uint64(part.Offset), b.Part(part), blocks)
@@ -149,6 +150,15 @@ func (e *encoder) writeShards(ctx context.Context) error {
 		s.Checksum = sums.Sum(shard)
 	}
 	return err
+}
+
+// pace begins a step that reads a batch from the replica.
+func (e *encoder) pace(ctx context.Context, b *batch) (end func()) {
+	reads := 0
+	for range e.layout.Parts(b.from, b.to) {
+		reads++
+	}
+	return e.store.Replicas().Pace(ctx, e.chunk, int(b.to-b.from), reads)
 }
 
 var errChanged = proto.E(proto.WrongVersion, "encode", "", "the replica changed during encoding")
@@ -185,11 +195,12 @@ func (e *encoder) verify(ctx context.Context) error {
 			sums.Add(shard, b.blocks(shard))
 			return err
 		})
-	}, func(_ context.Context, b *batch) error {
+	}, func(ctx context.Context, b *batch) error {
 		if err := b.Verify(); err != nil {
 			undecodable = err
 		}
 		if undecodable == nil {
+			defer e.pace(ctx, b)()
 			undecodable = e.compareWithReplica(b)
 		}
 		return nil

@@ -7,6 +7,7 @@ import (
 	"golang.org/x/time/rate"
 
 	"github.com/distrifs/distrifs/chunk/internal/replica"
+	"github.com/distrifs/distrifs/internal/background"
 	"github.com/distrifs/distrifs/internal/blockhash"
 	"github.com/distrifs/distrifs/pipeline"
 	"github.com/distrifs/distrifs/pipeline/loan"
@@ -83,7 +84,7 @@ func (r *remote) Hashes(ctx context.Context, off uint64, n int) ([]blockhash.Has
 }
 
 func (r *remote) Read(ctx context.Context, off uint64, dst []byte, sums []uint32) (int, error) {
-	if off > 0 && r.shortCircuit != nil { // opening the file does not pay for a single piece
+	if off > 0 && r.shortCircuit != nil && !background.Is(ctx) { // opening the file does not pay for a single piece
 		r.file, _ = r.shortCircuit(r.from.Address, r.chunk, r.version)
 		r.shortCircuit = nil
 	}

@@ -36,6 +36,10 @@ type Network struct {
 	Writer       ShardWriter
 	ShortCircuit ShortCircuiter // for short-circuit reads on this host; nil: none
 	TrackWrites  WriteTracker   // nil: there is no data plane, and nothing is compared
+
+	// Quiescent reports whether neither this chunkserver nor the peer knows of an unfinished write
+	// of a chunk. nil: that is never known.
+	Quiescent func(ctx context.Context, chunk uuid.UUID, peer pipeline.Hop) bool
 }
 
 // Peers reads from other chunkservers. pipeline.Client implements it.

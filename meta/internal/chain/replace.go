@@ -26,6 +26,7 @@ type failure struct {
 	full      bool           // the suspects themselves reported that they are out of space
 	tooSmall  []proto.NodeID // must not join: a copy would not fit
 	faulty    []proto.NodeID // suspects that have failed a command, and not for lack of space
+	waited    bool           // the writer may only have waited for a copy, which is done
 }
 
 // ReportFailure replaces a chain that failed for a writer:
@@ -50,6 +51,7 @@ func (m *Manager) ReportFailure(ctx context.Context, req *pb.ReportChainFailureR
 	ctx, cancel := context.WithTimeout(ctx, RequestTimeout)
 	defer cancel()
 	busy := unavailable("the chain is being changed; try again")
+	joining := m.joining(req)
 	unlock, err := m.cfg.Locks.Lock(ctx, proto.ChunkID(req.Chunk))
 	if err != nil {
 		return nil, busy
@@ -75,7 +77,9 @@ func (m *Manager) ReportFailure(ctx context.Context, req *pb.ReportChainFailureR
 		for _, node := range req.Failed {
 			f.suspects = append(f.suspects, proto.NodeID(node))
 		}
-		if !f.full {
+		if f.waited = len(joining) > 0 && !f.full && len(health.Without(f.suspects, joining...)) == 0 && m.Intact(&c); f.waited {
+			f.suspects = nil
+		} else if !f.full {
 			m.cfg.Nodes.ChainFailed(c.Chain, f.suspects)
 		}
 	}
@@ -88,6 +92,15 @@ func (m *Manager) ReportFailure(ctx context.Context, req *pb.ReportChainFailureR
 		return nil, err
 	}
 	return m.Locate(c), nil
+}
+
+// joining lists the members of a reported chain that are known to have no replica yet.
+func (m *Manager) joining(req *pb.ReportChainFailureRequest) []proto.NodeID {
+	c, live := m.cfg.Store.Chunk(proto.ChunkID(req.Chunk))
+	if !live || !c.Committed || c.Version == health.FirstVersion || c.Version != proto.Version(req.Version) {
+		return nil
+	}
+	return m.Health(c).Select(func(x registry.Member) bool { return x.Connected && x.Known && x.Holds.Version == 0 })
 }
 
 func (m *Manager) reportedChunk(req *pb.ReportChainFailureRequest, mayWrite func(*state.State, proto.InodeID) proto.Kind) (c state.Chunk, kind proto.Kind) {
@@ -217,7 +230,12 @@ func (m *Manager) replace(ctx context.Context, c state.Chunk, f failure) (state.
 		if c, err = m.Set(c, slices.Concat(survivors, joiners), "chain failed"); err != nil {
 			return c, err
 		}
-		failed := m.resync(ctx, c, survivors, f.unwritten)
+		var failed []proto.NodeID
+		if f.waited && len(f.suspects) == 0 {
+			failed = m.Advance(ctx, c, survivors)
+		} else {
+			failed = m.resync(ctx, c, survivors, f.unwritten)
+		}
 		if len(failed) == 0 || len(joiners) == 0 {
 			writable = c
 		}

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/distrifs/distrifs/internal/background"
 	"github.com/distrifs/distrifs/meta/internal/command"
 	"github.com/distrifs/distrifs/meta/internal/health"
 	"github.com/distrifs/distrifs/meta/internal/state"
@@ -34,6 +35,26 @@ func (m *Manager) Resync(ctx context.Context, c state.Chunk, nodes []proto.NodeI
 	return m.resync(ctx, c, nodes, false)
 }
 
+// Advance is Resync after a change of version that no failed write has caused. If the nodes are
+// healthy and no writer has died, they need not read their data.
+func (m *Manager) Advance(ctx context.Context, c state.Chunk, nodes []proto.NodeID) (failed []proto.NodeID) {
+	h := m.Health(c)
+	source := h.ResyncSource(nodes)
+	mayDiffer := func(x registry.Member) bool {
+		healthy := x.Holds.Sound() && !x.Holds.Broken && x.Holds.Version.Next() == c.Version
+		return !healthy && (x.Node == source.Node || slices.Contains(nodes, x.Node))
+	}
+	if source.Node == 0 || slices.ContainsFunc(h.Members, mayDiffer) || m.fencing.has(c.ID) || m.MayStillChange(c.Inode) {
+		return m.Resync(background.Without(ctx), c, nodes)
+	}
+	source = m.sourceThatFits(ctx, c, source, nodes)
+	defer m.fencing.hide(c.ID)()
+	if failed = m.cfg.Commands.SetVersions(ctx, []proto.NodeID{source.Node}, "set version", c, command.VersionOptions{}); len(failed) > 0 {
+		return failed
+	}
+	return m.cfg.Commands.CopyQuiescent(ctx, health.Without(nodes, source.Node), c, source.Node)
+}
+
 // resync is Resync that creates empty replicas of an unwritten chunk if there are none.
 func (m *Manager) resync(ctx context.Context, c state.Chunk, nodes []proto.NodeID, unwritten bool) (failed []proto.NodeID) {
 	if len(nodes) == 0 {
@@ -51,6 +72,7 @@ func (m *Manager) resyncFrom(ctx context.Context, c state.Chunk, source registry
 	from := []proto.NodeID{source.Node}
 	if !source.Good(c.Version) {
 		defer m.fencing.hide(c.ID)()
+		ctx = background.Without(ctx) // readers wait
 		opts := command.VersionOptions{Create: source.Holds.Version == 0 && !c.Committed, Authoritative: source.Holds.Unclean}
 		if failed = m.cfg.Commands.SetVersions(ctx, from, "set version", c, opts); len(failed) > 0 {
 			return failed
@@ -106,6 +128,7 @@ func (m *Manager) CatchUp(ctx context.Context, c state.Chunk) (err error) {
 // Fence raises a chunk's version and resyncs its replicas. Afterwards no earlier writer can write,
 // and the replicas agree on every byte. The caller holds the chunk's lock.
 func (m *Manager) Fence(ctx context.Context, c state.Chunk) error {
+	ctx = background.Without(ctx)
 	m.query(ctx, c, nil)
 	c, err := m.resolveDoubt(ctx, c)
 	if err == nil {
@@ -145,7 +168,11 @@ func (m *Manager) raise(ctx context.Context, c state.Chunk, nodes []proto.NodeID
 	if err != nil {
 		return c, err
 	}
-	m.Resync(ctx, c, nodes)
+	if why == Convert {
+		m.Advance(ctx, c, nodes)
+	} else {
+		m.Resync(ctx, c, nodes)
+	}
 	return m.reload(c)
 }
 

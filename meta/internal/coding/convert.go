@@ -224,6 +224,6 @@ func (m *Manager) decode(ctx context.Context, c state.Chunk, targets []proto.Nod
 		return err
 	}
 	m.decoded.Add(1)
-	m.cfg.Chains.Resync(ctx, next, targets) // repair retries those that fail
+	m.cfg.Chains.Advance(ctx, next, targets) // repair retries those that fail
 	return nil
 }

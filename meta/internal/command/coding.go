@@ -11,11 +11,11 @@ import (
 // Encode has a holder of a sealed chunk write and verify its shards. The result may be present with
 // an error, and then names the shard that failed.
 func (s *Sender) Encode(ctx context.Context, node proto.NodeID, c state.Chunk, shards *pb.Coding, rate uint64) (*pb.CommandResult, error) {
-	ctx, cancel := context.WithTimeout(ctx, s.copyTimeout(rate))
+	ctx, cancel := context.WithTimeout(ctx, s.copyTimeout(ctx, rate))
 	defer cancel()
-	return s.Nodes.Execute(ctx, node, c.ID, &pb.NodeCommand{Epoch: uint64(s.Cluster.Epoch), Command: &pb.NodeCommand_Encode{
+	return s.Nodes.Execute(ctx, node, c.ID, s.prioritize(ctx, node, c.ID, &pb.NodeCommand{Epoch: uint64(s.Cluster.Epoch), Command: &pb.NodeCommand_Encode{
 		Encode: &pb.EncodeChunk{Chunk: uint64(c.ID), Version: uint64(c.Version), Coding: shards, Rate: rate},
-	}})
+	}}))
 }
 
 // ConfirmShard has a node state what it holds of a new shard. If the shard's chunk has a tag, the

@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/distrifs/distrifs/internal/background"
 	"github.com/distrifs/distrifs/internal/clonetag"
 	"github.com/distrifs/distrifs/meta/internal/state"
 	"github.com/distrifs/distrifs/meta/registry"
@@ -62,7 +63,7 @@ func (s *Sender) send(ctx context.Context, timeout time.Duration, node proto.Nod
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	command.Epoch = uint64(s.Cluster.Epoch)
-	replica, err := s.Nodes.Order(ctx, node, chunk, command)
+	replica, err := s.Nodes.Order(ctx, node, chunk, s.prioritize(ctx, node, chunk, command))
 	if full, ok := ctx.Value(fullKey{}).(*FullNodes); ok && proto.KindOf(err) == proto.NoSpace {
 		full.nodes.Store(node, nil)
 	}
@@ -108,7 +109,7 @@ func (s *Sender) Query(ctx context.Context, node proto.NodeID, chunk proto.Chunk
 // Describe is Query, and returns the replica's state, or nil if there is none.
 func (s *Sender) Describe(ctx context.Context, node proto.NodeID, chunk proto.ChunkID) (*pb.ReplicaState, error) {
 	command := &pb.NodeCommand_Query{Query: &pb.QueryReplica{Chunk: uint64(chunk)}}
-	return s.send(ctx, s.Timeout, node, chunk, &pb.NodeCommand{Command: command})
+	return s.send(background.Without(ctx), s.Timeout, node, chunk, &pb.NodeCommand{Command: command})
 }
 
 // VersionOptions modify SetVersion.
@@ -125,7 +126,7 @@ type VersionOptions struct {
 func (s *Sender) SetVersion(ctx context.Context, node proto.NodeID, c state.Chunk, opts VersionOptions) (*pb.ReplicaState, error) {
 	timeout := s.Timeout
 	if opts.Verify {
-		timeout = s.CopyTimeout
+		timeout = s.copyTimeout(ctx, 0)
 	}
 	return s.send(ctx, timeout, node, c.ID, &pb.NodeCommand{Command: &pb.NodeCommand_SetVersion{SetVersion: &pb.SetVersion{
 		Chunk: uint64(c.ID), Version: uint64(c.Version),
@@ -144,10 +145,20 @@ func (s *Sender) SetVersions(ctx context.Context, nodes []proto.NodeID, what str
 // Copy has the targets fetch whatever differs from the sources, which hold the chunk's version.
 // rate limits each copy in bytes per second; 0 is unlimited. It returns the targets that failed.
 func (s *Sender) Copy(ctx context.Context, targets []proto.NodeID, c state.Chunk, sources []proto.NodeID, rate uint64) (failed []proto.NodeID) {
+	return s.copyToEach(ctx, targets, c, sources, rate, false)
+}
+
+// CopyQuiescent is Copy to members that should equal the source already. They compare the data only
+// if their checksums differ, or if they or the source know of an unfinished write.
+func (s *Sender) CopyQuiescent(ctx context.Context, members []proto.NodeID, c state.Chunk, source proto.NodeID) (failed []proto.NodeID) {
+	return s.copyToEach(ctx, members, c, []proto.NodeID{source}, 0, true)
+}
+
+func (s *Sender) copyToEach(ctx context.Context, targets []proto.NodeID, c state.Chunk, sources []proto.NodeID, rate uint64, quiescent bool) (failed []proto.NodeID) {
 	return s.Each(targets, "copy", c, func(node proto.NodeID) error {
 		return s.copyReserved(ctx, node, c, sources, &pb.CopyChunk{
 			Chunk: uint64(c.ID), Version: uint64(c.Version), Rate: rate, Afresh: s.Nodes.Holds(node, c).Accused,
-			Agreement: s.agreement(c.ID),
+			Agreement: s.agreement(c.ID), Quiescent: quiescent,
 		})
 	})
 }
@@ -177,15 +188,19 @@ func (s *Sender) copy(ctx context.Context, node proto.NodeID, sources []proto.No
 		command.Relatives = s.Relatives(proto.ChunkID(command.Chunk), node)
 	}
 	command.Sources = s.Nodes.Sources(proto.ChunkID(cmp.Or(command.OfChunk, command.Chunk)), sources)
-	_, err := s.send(ctx, s.copyTimeout(command.Rate), node, proto.ChunkID(command.Chunk), &pb.NodeCommand{Command: &pb.NodeCommand_Copy{Copy: command}})
+	_, err := s.send(ctx, s.copyTimeout(ctx, command.Rate), node, proto.ChunkID(command.Chunk), &pb.NodeCommand{Command: &pb.NodeCommand_Copy{Copy: command}})
 	return err
 }
 
-func (s *Sender) copyTimeout(rate uint64) time.Duration {
-	if rate == 0 {
-		return s.CopyTimeout
+func (s *Sender) copyTimeout(ctx context.Context, rate uint64) time.Duration {
+	timeout := s.CopyTimeout
+	if background.Is(ctx) {
+		timeout += PacingDelay(s.Cluster.ChunkSize)
 	}
-	return s.CopyTimeout + time.Duration(s.Cluster.ChunkSize/rate)*2*time.Second
+	if rate > 0 {
+		timeout += time.Duration(s.Cluster.ChunkSize/rate) * 2 * time.Second
+	}
+	return timeout
 }
 
 func (s *Sender) replica(node proto.NodeID) *pb.Replica {
@@ -243,6 +258,6 @@ func (s *Sender) DeleteQuarantined(ctx context.Context, node proto.NodeID) error
 // to move.
 func (s *Sender) BalanceDisks(ctx context.Context, node proto.NodeID, rate uint64) error {
 	command := &pb.NodeCommand_BalanceDisks{BalanceDisks: &pb.BalanceDisks{Rate: rate}}
-	_, err := s.send(ctx, s.copyTimeout(rate), node, 0, &pb.NodeCommand{Command: command})
+	_, err := s.send(ctx, s.copyTimeout(background.With(ctx), rate), node, 0, &pb.NodeCommand{Command: command})
 	return err
 }

@@ -17,13 +17,14 @@ func (s *Sender) agreement(id proto.ChunkID) pb.Agreement {
 
 // Compare has the first of some members, which are in chain order, compare all their replicas.
 func (s *Sender) Compare(ctx context.Context, c state.Chunk, members []proto.NodeID, rate uint64) (*pb.ReplicaDifference, error) {
-	ctx, cancel := context.WithTimeout(ctx, s.copyTimeout(rate))
+	ctx, cancel := context.WithTimeout(ctx, s.copyTimeout(ctx, rate))
 	defer cancel()
 	compare := &pb.CompareReplicas{Chunk: uint64(c.ID), Version: uint64(c.Version), Rate: rate}
 	for _, node := range members {
 		compare.Members = append(compare.Members, s.replica(node))
 	}
-	result, err := s.Nodes.Execute(ctx, members[0], 0, &pb.NodeCommand{Epoch: uint64(s.Cluster.Epoch), Command: &pb.NodeCommand_Compare{Compare: compare}})
+	command := &pb.NodeCommand{Epoch: uint64(s.Cluster.Epoch), Command: &pb.NodeCommand_Compare{Compare: compare}}
+	result, err := s.Nodes.Execute(ctx, members[0], 0, s.prioritize(ctx, members[0], c.ID, command))
 	if err != nil {
 		return nil, err
 	}

@@ -15,6 +15,9 @@
 //     replicas.
 //   - A conversion, or work on shards, which package coding plans.
 //
+// A job is background work, which chunkservers pace, unless its chunk is unreadable or writers wait
+// for it. It is promoted as soon as anything waits for the chunk's lock.
+//
 // A change of tier is a move (tiers.go).
 //
 // # Scans

@@ -6,6 +6,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/distrifs/distrifs/internal/background"
 	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/meta/internal/chain"
 	"github.com/distrifs/distrifs/meta/internal/coding"
@@ -58,6 +59,7 @@ func (s *Scheduler) start(ctx context.Context, it item, jobs *sync.WaitGroup) (j
 		it.holders = c.Coding.Nodes()
 	}
 	it.holders = health.Filter(it.holders, s.cfg.Nodes.Connected)
+	it.small = it.bytes > 0 && it.bytes <= s.chunkSize/smallDivisor && !it.hot && it.task == coding.None
 	switch {
 	case !live || !c.Committed && !it.leaving || s.queue.isActive(c.ID) || s.keepsReplicas(c, it):
 	case s.queue.anyCrowded(it.holders):
@@ -75,14 +77,17 @@ func (s *Scheduler) start(ctx context.Context, it item, jobs *sync.WaitGroup) (j
 	if j.run == nil {
 		return j
 	}
-	it.small = it.bytes > 0 && it.bytes <= s.chunkSize/smallDivisor && !it.hot && it.task == coding.None
-	it.due = s.cfg.Now().Add(s.allowance(it.bytes))
+	it.due = s.cfg.Now().Add(s.allowance(it.bytes) + command.PacingDelay(it.bytes))
 	s.queue.begin(it, j.nodes)
 	s.survey.changes.add(c.ID.Slot())
 	began := s.cfg.Now()
 	endCharge := s.cfg.Nodes.Charge(j.targets, j.bytes)
 	jobs.Go(func() {
 		ctx, lastFailure := command.TrackFailure(ctx)
+		awaited, stopWatching := s.cfg.Locks.Watch(c.ID)
+		if readable := c.Coded() || s.cfg.Nodes.Good(c) > 0; readable && (!it.hot || j.unlocked) {
+			ctx = background.Until(ctx, awaited)
+		}
 		copies := 0
 		if !s.divergenceStops(ctx, c, it, j) {
 			copies = j.run(ctx)
@@ -94,6 +99,7 @@ func (s *Scheduler) start(ctx context.Context, it item, jobs *sync.WaitGroup) (j
 		default:
 			s.queue.noteFailure(cause, s.cfg.Now())
 		}
+		stopWatching()
 		endCharge()
 		if !j.unlocked {
 			unlock()
@@ -215,7 +221,7 @@ func (s *Scheduler) repair(ctx context.Context, c state.Chunk, it item, keep, so
 	c, copies = s.extend(ctx, c, it, slices.Concat(members, absent), sources, targets, chain.Repair)
 	if len(absent) > 0 && copies == len(targets) {
 		if next, ok := s.setChain(c, members, chain.Repair); ok {
-			s.cfg.Chains.Resync(ctx, next, slices.Concat(sources, targets))
+			s.cfg.Chains.Advance(ctx, next, slices.Concat(sources, targets))
 		}
 	}
 	return copies
@@ -321,15 +327,21 @@ func (s *Scheduler) move(ctx context.Context, c state.Chunk, it item, p health.M
 		return 0
 	}
 	if next, ok := s.setChain(c, stay, chain.Move); ok {
-		s.cfg.Chains.Resync(ctx, next, stay)
+		s.cfg.Chains.Advance(ctx, next, stay)
 	}
 	return copies
 }
 
 // extend logs members as the next chain, resyncs the sources and copies from them to the targets.
 func (s *Scheduler) extend(ctx context.Context, c state.Chunk, it item, members, sources, targets []proto.NodeID, why chain.Reason) (next state.Chunk, copies int) {
+	if it.small && background.Is(ctx) { // so many run at once that opening their files must be paced
+		able := s.cfg.Chains.Health(c).Select(func(m registry.Member) bool { return m.Queryable && slices.Contains(sources, m.Node) })
+		if len(s.cfg.Commands.Prepare(ctx, able, c)) > 0 {
+			return c, 0
+		}
+	}
 	next, ok := s.setChain(c, members, why)
-	if !ok || len(s.cfg.Chains.Resync(ctx, next, sources)) > 0 {
+	if !ok || len(s.cfg.Chains.Advance(ctx, next, sources)) > 0 {
 		return next, 0
 	}
 	failed := s.cfg.Commands.Copy(ctx, targets, next, sources, s.copyRate(it.hot))

@@ -48,9 +48,9 @@ func (it item) isMove() bool {
 func (it item) onlyMoves() bool { return it.isMove() && !it.degraded }
 
 // The copy of a small chunk mostly waits for the log and for round trips, so several share a stream.
-// Their commands and log records then travel in batches too.
+// Their commands and log records then travel in batches too, and they share the disks' flushes.
 const (
-	sharesPerStream = 16
+	sharesPerStream = 32
 	smallDivisor    = 256 // of the chunk size
 )
 

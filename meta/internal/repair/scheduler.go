@@ -24,7 +24,7 @@ import (
 
 const (
 	maxJobs     = 1 << 11 // running at a time; the streams usually allow fewer
-	maxEach     = 64      // on chunks that one chunkserver holds, whether or not they take its streams
+	maxEach     = 128     // on chunks that one chunkserver holds, whether or not they take its streams
 	minQueued   = 1 << 12 // chunks that one scan queues if it can
 	maxQueued   = 1 << 14
 	maxPatches  = 64 // and rescues that one scan queues, so that lost chunks do not starve the others

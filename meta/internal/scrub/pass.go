@@ -6,6 +6,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/distrifs/distrifs/internal/background"
 	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/meta/internal/state"
 	"github.com/distrifs/distrifs/meta/internal/store"
@@ -178,7 +179,7 @@ func (s *Service) checkWhole(ctx context.Context, id proto.ChunkID) (err error) 
 			return ctx.Err()
 		}
 		var whole bool
-		if whole, err = s.check(ctx, c, false); err == nil && whole {
+		if whole, err = s.check(background.With(ctx), c, false); err == nil && whole {
 			return nil
 		}
 		unlock, lockErr := s.cfg.Locks.Lock(ctx, id)
