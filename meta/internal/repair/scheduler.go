@@ -74,6 +74,7 @@ type Scheduler struct {
 	queue       *queue
 	relocations chain.Backoffs
 	rescues     chain.Backoffs
+	small       gathering
 	disks       *diskBalancer
 	families    *knownFamilies
 	written     *writeTimes
