@@ -87,3 +87,6 @@ func (d *Dir) SyncNameAt(id proto.ChunkID, mark SyncMark) error {
 func (d *Dir) SyncRoot() error {
 	return d.withDescriptor(func() error { return d.fs.SyncDir(d.path) })
 }
+
+// FlushCache empties the disk's write cache, which a bare syncfs may leave alone on XFS.
+func (d *Dir) FlushCache() error { return d.lockFile.Sync() }

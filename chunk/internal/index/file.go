@@ -417,6 +417,9 @@ func (x *File) FlushFooters(chunkSize int64) bool {
 	// This descriptor has its own error state: a call on the lock file could hide
 	// an error from the background sync.
 	err := disk.Flush(file)
+	if err == nil {
+		err = d.FlushCache()
+	}
 	if now, _ := x.current(); err != nil && now == file && !datadir.IsShortage(err) {
 		d.DistrustSyncfs()
 		d.Log().Warn("cannot sync the filesystem; no more chunks are indexed", "error", err)
