@@ -99,7 +99,7 @@ func TestRepairText(t *testing.T) {
 		}
 	}
 	for _, s := range []*pb.StatusReply{{Chunks: &pb.ChunkStatus{UnderReplicated: 1}}, {Nodes: []*pb.NodeStatus{{Decommissioned: true, ToMove: 5}}}} {
-		if got := diagnosis.RepairText(s); !strings.HasPrefix(got, "waiting: for recently used chunks") {
+		if got := diagnosis.RepairText(s); !strings.HasPrefix(got, "waiting: briefly for chunks that are being written") {
 			t.Errorf("%v: %q", s, got)
 		}
 		s.Nodes = append(s.Nodes, &pb.NodeStatus{Maintenance: 1})
