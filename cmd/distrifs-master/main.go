@@ -104,7 +104,7 @@ distrifs-master --dir /data/master --listen 10.0.0.2:9420 --join 10.0.0.1:9420`,
 	o.flags.DurationVar(&o.dead, "dead-after", 10*time.Second, "declare a chunkserver dead after this long without contact; it also stops serving then")
 	o.flags.DurationVar(&o.delay, "repair-delay", 0, "wait this long after a chunkserver dies before re-replicating its chunks")
 	o.rate = cli.RateFlag(o.flags, "repair-rate", 128<<20, "repair bandwidth per chunkserver, such as 100MiB/s or 1Gbit/s; 0 means unlimited")
-	o.flags.IntVar(&o.streams, "repair-streams", 4, "maximum concurrent repair copies per chunkserver; 16 small ones count as one")
+	o.flags.IntVar(&o.streams, "repair-streams", 4, "maximum concurrent repair copies per chunkserver; 32 small ones count as one")
 	o.flags.DurationVar(&o.every, "checkpoint-every", 0, "maximum time between checkpoints (default 10m, or more while large metadata changes little)")
 	o.bytes = cli.SizeFlag(o.flags, "checkpoint-bytes", 64<<20, "maximum log growth between checkpoints, or half their size if that is more")
 	o.flags.Uint32Var(&o.level, "initial-feature-level", uint32(proto.SupportedLevels().Max), "feature level of a new cluster; 'distrifs feature-level' raises that of an existing one")

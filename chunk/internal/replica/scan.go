@@ -54,7 +54,12 @@ func (vol *Volume) scanDir(bucket int) error {
 			continue
 		}
 		id, ok := datadir.ParseChunkName(cluster, name)
-		if !ok || vol.SubdirOf(id) != bucket {
+		if ok && vol.SubdirOf(id) != bucket {
+			vol.Log().Warn("ignoring a chunk file in the wrong subdirectory; move it and restart",
+				"file", filepath.Join(vol.SubdirPath(bucket), name), "to", vol.Subdir(id))
+			continue
+		}
+		if !ok {
 			vol.Log().Warn("ignoring an unrecognized file", "file", filepath.Join(vol.SubdirPath(bucket), name))
 			continue
 		}
