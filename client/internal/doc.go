@@ -5,32 +5,7 @@
 //
 // # Packages
 //
-// A package imports only packages in earlier rows.
-//
-//	fstypes      value types of the API (in client/fstypes)
-//	wire         message conversions and error conventions
-//	retry        the time budget of one operation
-//	window       doubling sizes for prefetching and preallocation
-//	session      the session at the master: RPCs, slots, open counts, the master's clock
-//	writeback    the queue of metadata operations that were completed locally
-//	credit       the share of the quotas that writes and local creations spend
-//	filelock     fcntl and flock locks
-//	atime        reads that are not yet reported to the master
-//	commit       the pure decision what to commit of a file, and when
-//	chunkmap     chunk locations and chain replacement
-//	kernelcache  what the kernel caches, and its invalidation
-//	diskcache    file data on the local disk
-//	metacache    leases, the metadata cached under them, and local mutations
-//	dirprefetch  which directory entries to read ahead
-//	replica      reads from chunkservers: choice of replica, hedging, short-circuit reads
-//	readahead    prefetched file data
-//	unsynced     written chunks of closed files that a sync must still cover
-//	datarpc      the data path's RPCs to the master
-//	openfile     open files, dirty data, reads, writes, commits and syncs
-//	view         attributes and listings with dirty data and access times merged in
-//	claim        one node's exclusive use of a directory
-//	recovery     reclaiming the work of an expired session
-//	cost         tests that bound RPCs, syncs and allocations against the real servers
+// client/README.md lists them. A package imports only packages in earlier rows.
 //
 // Each part is built from earlier ones and is never modified by the wiring afterwards. Where an
 // earlier part must notify a later one, it declares an interface and takes it as an argument of its

@@ -284,8 +284,9 @@ func TestManualAudienceCheckFindsProblems(t *testing.T) {
 
 func TestPackageMapIsComplete(t *testing.T) {
 	r := thisRepository(t)
-	page := strings.Join(r.pages["docs/ARCHITECTURE.md"], "\n")
 	for _, parent := range []string{"client/internal", "meta/internal"} {
+		list := path.Join(path.Dir(parent), "README.md")
+		page := strings.Join(r.pages[list], "\n")
 		entries, err := fs.ReadDir(r.files, parent)
 		if err != nil {
 			t.Fatal(err)
@@ -293,7 +294,7 @@ func TestPackageMapIsComplete(t *testing.T) {
 		for _, entry := range entries {
 			name := path.Join(parent, entry.Name())
 			if entry.IsDir() && !strings.Contains(page, "`"+name+"`") {
-				t.Errorf("add %s to the package map in docs/ARCHITECTURE.md", name)
+				t.Errorf("add %s to the package map in %s", name, list)
 			}
 		}
 	}

@@ -77,7 +77,7 @@ func TestInternalPackagesAreLayered(t *testing.T) {
 			continue
 		}
 		if _, row := layerOf(tree, p.folder()); row < 0 {
-			t.Errorf("%s has no layer; add it to test/lint/layers_test.go and docs/ARCHITECTURE.md", p.folder())
+			t.Errorf("%s has no layer; add it to test/lint/layers_test.go and its component's README.md", p.folder())
 			continue
 		}
 		for _, path := range p.Imports {

@@ -1,6 +1,6 @@
 // Command peers measures DistriFS beside MooseFS, GlusterFS and CephFS, and writes the tables and
 // the chart that README.md, docs/PERFORMANCE.md and docs/bench/README.md show. `make bench-peers`
-// runs it as root; see "Running the benchmarks" in docs/PERFORMANCE.md. The workloads are in
+// runs it as root; see "Running the benchmarks" in docs/bench/README.md. The workloads are in
 // internal/tools/workload.
 //
 // # Method

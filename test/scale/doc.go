@@ -1,5 +1,5 @@
 // Package scale measures a cluster of three master processes with TLS at two sizes, ten times apart.
-// `make bench-scale` runs it, and docs/PERFORMANCE.md gives the method. Each benchmark prints a table
+// `make bench-scale` runs it, and docs/bench/README.md has the method. Each benchmark prints a table
 // with both sizes, the targets, and how the cost for each file, client or mount has changed. A test
 // runs the same steps at a tiny size, and checks everything but the targets.
 //
