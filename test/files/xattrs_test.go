@@ -113,7 +113,7 @@ func TestXattrsAsOnALocalFilesystem(t *testing.T) {
 	}
 }
 
-// xattrLimits finds the limits of the table in docs/POSIX.md.
+// xattrLimits finds the limits of the table in docs/LIMITS.md.
 func xattrLimits() error {
 	const value, names, total = 64 << 10, 64 << 10, 1 << 20
 	if err := os.WriteFile("values", nil, 0o644); err != nil {

@@ -55,7 +55,7 @@ func TestSamplesOfDeadChunkservers(t *testing.T) {
 		replicas[0].Server.Kill()
 		break
 	}
-	r.awaits("docs/OPERATIONS.md#a-chunkserver-is-dead")
+	r.awaits("docs/TROUBLESHOOTING.md#a-chunkserver-is-dead")
 	r.awaits("docs/MONITORING.md#health/2")
 
 	r.prepare("head -c 1M /dev/urandom >coded; sync .; distrifs policy set :/coded --erasure 2+1 --after 0")
@@ -78,7 +78,7 @@ func TestSampleOfLocks(t *testing.T) {
 	host, _ := os.Hostname()
 	r.alias("node1", host)
 	r.alias("node2", host)
-	r.awaits("docs/OPERATIONS.md#finding-who-holds-a-lock")
+	r.awaits("docs/TROUBLESHOOTING.md#finding-who-holds-a-lock")
 }
 
 // TestOneCommandNamesEachCulprit has the sample of trace.
