@@ -106,6 +106,7 @@ groups:
         for: 30s
         labels: {severity: critical}
         annotations:
+          runbook: "docs/MASTERS.md#what-happens-when"
           summary: "{{ $labels.job }} has no leading master, so clients wait."
           description: "Start the stopped masters. 'distrifs masters list' says which are missing."
       - alert: DistriFSChunksMissing
@@ -113,6 +114,7 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
+          runbook: "docs/OPERATIONS.md#salvaging-a-file"
           summary: "{{ $value }} chunks of {{ $labels.job }} have no readable replica, or too few shards."
           description: "Start the dead chunkservers. 'distrifs fsck' lists the affected files."
       - alert: DistriFSNotWritable
@@ -120,6 +122,7 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
+          runbook: "docs/TROUBLESHOOTING.md#a-chunkserver-is-dead"
           summary: "{{ $labels.job }} has too few chunkservers in service for writes."
           description: "Start or add chunkservers, or end their maintenance."
       - alert: DistriFSChunkserverDown
@@ -127,6 +130,7 @@ groups:
         for: 10s
         labels: {severity: warning}
         annotations:
+          runbook: "docs/TROUBLESHOOTING.md#a-chunkserver-is-dead"
           summary: "Chunkserver {{ $labels.node }} of {{ $labels.job }} is dead."
           description: "Start it, or decommission it if it is gone for good. 'distrifs status' has its address."
       - alert: DistriFSChunkserverUnreachable
@@ -134,6 +138,7 @@ groups:
         for: 10s
         labels: {severity: warning}
         annotations:
+          runbook: "docs/OPERATIONS.md#automatic-recovery"
           summary: "Chunkserver {{ $labels.node }} of {{ $labels.job }} sends heartbeats but cannot exchange data."
           description: "Check its MTU, switch port and firewall. 'distrifs status' has its address."
       - alert: DistriFSUnderReplicated
@@ -141,6 +146,7 @@ groups:
         for: 15m
         labels: {severity: warning}
         annotations:
+          runbook: "docs/OPERATIONS.md#automatic-recovery"
           summary: "{{ $value }} chunks of {{ $labels.job }} have too few replicas or shards."
           description: "See 'distrifs status'. If repair makes no progress, add a chunkserver or free space."
       - alert: DistriFSRepairPaused
@@ -148,6 +154,7 @@ groups:
         for: 15m
         labels: {severity: warning}
         annotations:
+          runbook: "docs/SPACE.md#free-space"
           summary: "Copies of {{ $value }} chunks of {{ $labels.job }} are paused to leave the last space to writers."
           description: "Delete files, or add disks or chunkservers. 'distrifs health' names the chunkservers."
       - alert: DistriFSMisplaced
@@ -155,6 +162,7 @@ groups:
         for: 1h
         labels: {severity: warning}
         annotations:
+          runbook: "docs/POLICIES.md#placement"
           summary: "{{ $value }} chunks of {{ $labels.job }} are not placed as their policy asks."
           description: "Start or add hosts or racks, free space on them, or correct a chunkserver's label. 'distrifs fsck' lists the files."
       - alert: DistriFSSpaceLow
@@ -162,6 +170,7 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
+          runbook: "docs/SPACE.md#free-space"
           summary: "Only {{ $value | humanizePercentage }} of the space in {{ $labels.job }} is free."
           description: "Delete files or add chunkservers. Repair also needs free space."
       - alert: DistriFSSpaceFull
@@ -169,6 +178,7 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
+          runbook: "docs/SPACE.md#free-space"
           summary: "{{ $labels.job }} is nearly out of space."
           description: "Delete files or add chunkservers."
       - alert: DistriFSInodesLow
@@ -176,6 +186,7 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
+          runbook: "docs/SPACE.md#free-space"
           summary: "{{ $labels.job }} can take only {{ $value }} more files."
           description: "Delete files or add disks. Each replica takes one inode of its disk."
       - alert: DistriFSQuotaNearLimit
@@ -183,6 +194,7 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
+          runbook: "docs/VOLUMES.md#quotas"
           summary: "{{ $value }} volume quotas of {{ $labels.job }} are at least 90% used."
           description: "'distrifs health' names them. Delete files there, or raise the limits."
       - alert: DistriFSMasterDown
@@ -190,6 +202,7 @@ groups:
         for: 1m
         labels: {severity: warning}
         annotations:
+          runbook: "docs/MASTERS.md#what-happens-when"
           summary: "{{ $value }} masters of {{ $labels.job }} are unreachable or have a failing disk."
           description: "Start or replace them. 'distrifs masters list' says which."
       - alert: DistriFSSnapshotScheduleFailing
@@ -197,6 +210,7 @@ groups:
         for: 15m
         labels: {severity: warning}
         annotations:
+          runbook: "docs/SNAPSHOTS.md#schedules"
           summary: "{{ $labels.job }} cannot take some of its scheduled snapshots."
           description: "'distrifs health' names the volume and the reason."
       - alert: DistriFSMirrorLate
@@ -204,6 +218,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
+          runbook: "docs/MIRRORING.md"
           summary: "{{ $value }} mirrors from or to {{ $labels.job }} lag by more than three intervals."
           description: "'distrifs health' names the volume and its lag. Check that 'distrifs mirror' runs."
       - alert: DistriFSMirrorFailing
@@ -211,6 +226,7 @@ groups:
         for: 15m
         labels: {severity: warning}
         annotations:
+          runbook: "docs/MIRRORING.md"
           summary: "The rounds of {{ $value }} mirrors from or to {{ $labels.job }} fail."
           description: "'distrifs health' names the volume and the reason."
 
@@ -220,6 +236,7 @@ groups:
         for: 2m
         labels: {severity: critical}
         annotations:
+          runbook: "docs/MONITORING.md#health-codes"
           summary: "{{ $labels.job }} has the critical problem {{ $labels.code }}."
           description: "'distrifs health' gives the details and the remedy."
       - alert: DistriFSHealthWarning
@@ -231,6 +248,7 @@ groups:
         for: 30m
         labels: {severity: warning}
         annotations:
+          runbook: "docs/MONITORING.md#health-codes"
           summary: "{{ $labels.job }} has had the problem {{ $labels.code }} for 30 minutes."
           description: "'distrifs health' gives the details and the remedy."
 
@@ -241,6 +259,7 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
+          runbook: "docs/MASTERS.md#what-happens-when"
           summary: "The metadata on {{ $labels.instance }} differs from that of another master."
           description: "Take a backup, then replace the master that 'distrifs masters list' marks."
       - alert: DistriFSFrequentElections
@@ -248,6 +267,7 @@ groups:
         for: 1m
         labels: {severity: warning}
         annotations:
+          runbook: "docs/MASTERS.md#what-happens-when"
           summary: "{{ $labels.job }} has had {{ $value }} elections in 15 minutes."
           description: "Check the masters' network, disks and processor load."
       - alert: DistriFSMasterDiskFull
@@ -255,6 +275,7 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
+          runbook: "docs/TROUBLESHOOTING.md#the-masters-disk-is-full"
           summary: "The disk of master {{ $labels.instance }} is full."
           description: "Free space on the filesystem of the master's --dir."
       - alert: DistriFSMasterDiskSlow
@@ -262,6 +283,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
+          runbook: "docs/MASTERS.md#what-happens-when"
           summary: "The disk of master {{ $labels.instance }} takes 100 ms or more for a sync."
           description: "Check the disk and what else uses it. 'distrifs masters list' gives the time."
       - alert: DistriFSCheckpointFailing
@@ -269,6 +291,7 @@ groups:
         for: 15m
         labels: {severity: warning}
         annotations:
+          runbook: "docs/TROUBLESHOOTING.md#the-masters-disk-is-full"
           summary: "Master {{ $labels.instance }} cannot write checkpoints, so its log keeps growing."
           description: "The master's log output gives the reason."
       - alert: DistriFSBackupFailing
@@ -276,6 +299,7 @@ groups:
         for: 15m
         labels: {severity: warning}
         annotations:
+          runbook: "docs/BACKUP.md#taking-backups"
           summary: "Master {{ $labels.instance }} cannot write its scheduled backup."
           description: "Check its --backup-dir. The master's log output gives the reason."
       - alert: DistriFSBackupOverdue
@@ -285,6 +309,7 @@ groups:
         for: 30m
         labels: {severity: warning}
         annotations:
+          runbook: "docs/BACKUP.md#taking-backups"
           summary: "Master {{ $labels.instance }} has no recent backup."
           description: "Check that its --backup-dir responds, and that it keeps up with the leader."
 
@@ -295,12 +320,14 @@ groups:
         for: 1m
         labels: {severity: warning}
         annotations:
+          runbook: "docs/OPERATIONS.md#a-disk-fails"
           summary: "Disk {{ $labels.disk }} of chunkserver {{ $labels.instance }} has failed or is slow."
           description: "Replace the disk. 'distrifs status' has its path and the fault."
       - alert: DistriFSCorruptReplicas
         expr: increase(distrifs_chunkserver_corrupt_replicas_total[1h]) > 0
         labels: {severity: warning}
         annotations:
+          runbook: "docs/OPERATIONS.md#automatic-recovery"
           summary: "Chunkserver {{ $labels.instance }} has found corrupt replicas."
           description: "They are repaired from good ones. Check the host's disks and memory."
       - alert: DistriFSScrubOverdue
@@ -311,6 +338,7 @@ groups:
         for: 1h
         labels: {severity: warning}
         annotations:
+          runbook: "docs/OPERATIONS.md#automatic-recovery"
           summary: "Disk {{ $labels.disk }} of chunkserver {{ $labels.instance }} is not scrubbed in time."
           description: "Reduce its load or raise --scrub-period."
 
@@ -320,18 +348,21 @@ groups:
         expr: increase(distrifs_mount_io_errors_total[10m]) > 0
         labels: {severity: warning}
         annotations:
+          runbook: "docs/TROUBLESHOOTING.md#client-problems"
           summary: "Mount {{ $labels.instance }} has returned I/O errors to programs."
           description: "See the mount's log, and run 'distrifs health'."
       - alert: DistriFSMountCrashing
         expr: increase(distrifs_mount_crashes_total[1h]) >= 3
         labels: {severity: warning}
         annotations:
+          runbook: "docs/RESTARTS.md#after-a-crash"
           summary: "The worker of mount {{ $labels.instance }} keeps crashing."
           description: "The mount's log gives the cause. If the worker is killed, check its memory limit."
       - alert: DistriFSSessionExpired
         expr: increase(distrifs_mount_sessions_expired_total[10m]) > 0
         labels: {severity: warning}
         annotations:
+          runbook: "docs/GUARANTEES.md#session-expiry"
           summary: "Mount {{ $labels.instance }} has lost its session and its file locks."
           description: "Check the host's network. The mount's log says whether writes were lost."
 
@@ -342,6 +373,7 @@ groups:
         for: 2m
         labels: {severity: warning}
         annotations:
+          runbook: "docs/MONITORING.md#http-endpoints"
           summary: "Prometheus cannot scrape {{ $labels.instance }}."
           description: "Check that the process runs and has --http."
       - alert: DistriFSAllMastersDown
@@ -349,6 +381,7 @@ groups:
         for: 2m
         labels: {severity: critical}
         annotations:
+          runbook: "docs/MASTERS.md#what-happens-when"
           summary: "No master of {{ $labels.job }} reports metrics."
           description: "Start the masters, and check that the job lists them."
       - alert: DistriFSNotReady
@@ -356,6 +389,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
+          runbook: "docs/MONITORING.md#http-endpoints"
           summary: "The {{ $labels.role }} at {{ $labels.instance }} runs but does not serve."
           description: "http://{{ $labels.instance }}/readyz gives the reason."
       - alert: DistriFSCertificateExpiring
@@ -363,5 +397,6 @@ groups:
         for: 1h
         labels: {severity: warning}
         annotations:
+          runbook: "docs/SECURITY.md#certificates-and-revocation"
           summary: "The certificate of {{ $labels.instance }} has not been renewed."
           description: "Its log gives the reason. Check its clock, and that it reaches a master."

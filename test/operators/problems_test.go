@@ -31,11 +31,11 @@ var ownAlerts = map[string]string{
 // documentedProblems returns the manual's codes by exit status.
 func documentedProblems(t *testing.T) (codes [3][]string) {
 	for severity := range codes {
-		row := matches(fmt.Sprintf("(?m)^\\| %d, `\\w+` \\|(.*)$", severity), shipped(t, "docs/MONITORING.md"))
-		if len(row) != 1 {
-			t.Fatalf("the manual has %d rows for the exit status %d", len(row), severity)
+		row := fmt.Sprintf("(?m)^\\| `([a-z_]+)` \\| %d \\| .*\\]\\(", severity) // with a link to a runbook
+		codes[severity] = matches(row, shipped(t, "docs/MONITORING.md"))
+		if len(codes[severity]) == 0 {
+			t.Fatalf("the manual has no rows for the exit status %d", severity)
 		}
-		codes[severity] = matches("`([a-z_]+)`", row[0])
 	}
 	return codes
 }

@@ -175,15 +175,8 @@ func checkExposition(t *testing.T, text string, private ...string) {
 	}
 	exported, manual := matches(`# TYPE (distrifs_\w+)`, text), shipped(t, "docs/MONITORING.md")
 	var documented []string
-	for section := range strings.SplitSeq(manual, "\n#") {
-		prefix := append(matches("start with `(distrifs_\\w*)`", section), "")[0]
-		for _, cell := range matches("(?m)^\\| (`[a-z].*?) \\|", section) {
-			for _, name := range matches("`(\\w+)", cell) {
-				if prefix != "" {
-					documented = append(documented, prefix+name)
-				}
-			}
-		}
+	for _, cell := range matches("(?m)^\\| (`distrifs_.*?) \\|", manual) {
+		documented = append(documented, matches("`(\\w+)", cell)...)
 	}
 	for _, name := range exported {
 		if !slices.Contains(documented, name) {
