@@ -2,7 +2,7 @@
 //
 // A Store lies in shared memory, which package keeper holds while workers come and go. A worker keeps
 // it current while it serves, so a successor can continue after a crash. A worker that is replaced in
-// an orderly way adds a Handover. docs/ARCHITECTURE.md describes both ways.
+// an orderly way adds a Handover. fusefs/README.md describes both ways.
 //
 // # Invariants
 //
