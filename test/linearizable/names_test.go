@@ -104,11 +104,21 @@ func dropStale(calls []porcupine.Operation) (rest []porcupine.Operation, _ error
 			}
 		}
 		if !movedElsewhere || !renamingHere {
-			return nil, fmt.Errorf("mount %d thread %d: %v (after a move on another mount: %v; during one on this mount: %v)",
-				op.ClientId%mounts, op.ClientId, op.Input, movedElsewhere, renamingHere)
+			return nil, fmt.Errorf("mount %d thread %d: %v (after a move on another mount: %v; during one on this mount: %v)%s",
+				op.ClientId%mounts, op.ClientId, op.Input, movedElsewhere, renamingHere, callsUntil(calls, op.Return))
 		}
 	}
 	return rest, nil
+}
+
+// callsUntil lists the calls that had begun by some time, each on a new line.
+func callsUntil(calls []porcupine.Operation, end int64) (text string) {
+	for _, op := range calls {
+		if op.Call <= end {
+			text += fmt.Sprintf("\n%d to %d: mount %d thread %d: %v", op.Call, op.Return, op.ClientId%mounts, op.ClientId, op.Input)
+		}
+	}
+	return text
 }
 
 // dropEarlyNoEntry leaves out the calls whose ENOENT may precede a stat that still finds the name.
