@@ -99,10 +99,11 @@ func TestTailsAreFreed(t *testing.T) {
 		},
 		"of a log's zeros": func(s *scene, m *mount) {
 			f := s.newFile(m, proto.RootInode, "f")
-			s.write(f, 'a', 5000, 0)
-			s.append(f, 5000, 20)
+			const start = 8*block + 5000 // a compact replica gets no zeros
+			s.write(f, 'a', start, 0)
+			s.append(f, start, 20)
 			s.must(f.Close())
-			s.wantUse("of an idle log", replicas*2*block, replicas)
+			s.wantUse("of an idle log", replicas*10*block, replicas)
 			s.truncate(m, f, 1)
 		},
 	} {
