@@ -16,8 +16,8 @@
 // take turns in each workload.
 //
 // With -programs, the workloads are real programs that share files between two clients. A local
-// directory runs them too, and is no peer. Their run with -delay leads the README's table.
-// Trees of small files and databases on one mount follow, each with a table and a mean of its own.
+// directory runs them too, and is no peer. Trees of small files and databases on one mount follow,
+// each with a table and a mean of its own. With -headline, only the rows of the README's table run.
 //
 // A full run in memory is followed by a run of sequential I/O on links of 1 Gbit/s, which compares
 // DistriFS with the link and not with the peers. The option -rate starts only that run.

@@ -95,13 +95,16 @@ func ratioText(ratio float64) string {
 	return fmt.Sprintf("%.2f", ratio)
 }
 
-func (r *results) conditions() string {
-	store := "on one disk"
+func (r *results) storeText() string {
 	if r.InMemory {
-		store = "in memory"
+		return "in memory"
 	}
+	return "on one disk"
+}
+
+func (r *results) conditions() string {
 	text := fmt.Sprintf("Measured on %s with %d cores, Linux %s and stores %s. Rounds: %d. Largest file: %d MiB.",
-		r.Date, r.Cores, r.Kernel, store, r.Rounds, r.SizeMiB)
+		r.Date, r.Cores, r.Kernel, r.storeText(), r.Rounds, r.SizeMiB)
 	if isProgramsKind(r.Kind) {
 		text += fmt.Sprintf(" Pause before a repeat: %g s. The ratio is that of %s; above 1 is faster.", r.Seconds, r.subject())
 	} else if r.Kind != kindLink {

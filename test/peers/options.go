@@ -24,6 +24,9 @@ const (
 
 	kindPrograms      = "programs"
 	kindProgramsDelay = "programs-delay"
+
+	kindHeadline      = "headline"
+	kindHeadlineDelay = "headline-delay"
 )
 
 // defaultRate is the speed, in Mbit/s, of the links in the run that follows a full run in memory.
@@ -44,6 +47,9 @@ var presets = map[string]struct {
 
 	kindPrograms:      {"", "", 1.2, 25},
 	kindProgramsDelay: {"", "", 1.2, 6},
+
+	kindHeadline:      {headlineSystems, headlineWorkloads, 1.2, 10},
+	kindHeadlineDelay: {headlineSystems, headlineWorkloads, 1.2, 10},
 }
 
 type options struct {
@@ -51,6 +57,7 @@ type options struct {
 	baseline        string // directory of the build to compare with, if any
 	mountOptions    string // added to each mount of DistriFS
 	programs        bool   // run the workloads of programGroups, and no others
+	headline        bool   // of those, only the README's
 	delay           time.Duration
 	rate            int // of every link in Mbit/s, or 0 for no limit
 	rounds          int
@@ -75,6 +82,7 @@ func parseOptions(args []string, output io.Writer) (*options, error) {
 	flags.StringVar(&o.store, "store", "/dev/shm", "`directory` in which the servers keep their data")
 	flags.DurationVar(&o.delay, "delay", 0, "one-way delay of each client's link, in whole milliseconds")
 	flags.BoolVar(&o.programs, "programs", false, "measure real programs instead of single operations, beside a local directory")
+	flags.BoolVar(&o.headline, "headline", false, "measure the few real programs of the README's table")
 	flags.StringVar(&o.mountOptions, "mount-options", "", "comma-separated `list` of further options for the mounts of DistriFS; "+hostDir+" stands for a directory of the client's own")
 	flags.IntVar(&o.rate, "rate", 0, "limit every link to this many `Mbit/s`, and measure only sequential I/O on DistriFS")
 	flags.StringVar(&o.bin, "bin", "bin", "`directory` of the DistriFS programs")
@@ -83,7 +91,7 @@ func parseOptions(args []string, output io.Writer) (*options, error) {
 	names := flags.String("systems", "", "comma-separated `list` of systems (default: all; no peers with -rate)")
 	only := flags.String("only", "", "comma-separated `list` of workload groups and name prefixes (default: by kind of run)")
 	seconds := flags.Float64("seconds", 0, "length of the timed workloads (default 2; 1 with -delay); with -programs, the pause before a repeat (default 1.2)")
-	scale := flags.Int("scale", 0, "size of the other workloads, in `percent` of a 1 GiB file (default 20; 2 with -delay; 40 with -rate; 25 with -programs, and 6 with its -delay)")
+	scale := flags.Int("scale", 0, "size of the other workloads, in `percent` of a 1 GiB file (default 20; 2 with -delay; 40 with -rate; 25 with -programs, and 6 with its -delay; 10 with -headline)")
 	flags.StringVar(&o.out, "out", "", "`file` for the raw results (default bin/bench-peers-KIND-TIME.json)")
 	flags.BoolVar(&o.render, "render", false, "do not measure; print the tables of the given result files, or without any rewrite the manual from docs/bench")
 	flags.BoolVar(&o.publish, "publish", false, "copy the results to docs/bench and rewrite the manual (default: true for a run with the default systems, workloads and sizes)")
@@ -110,6 +118,7 @@ func parseOptions(args []string, output io.Writer) (*options, error) {
 		o.publish = full
 	}
 
+	o.programs = o.programs || o.headline
 	var err error
 	if o.kind, err = o.kindOfRun(); err != nil {
 		return nil, err
@@ -184,6 +193,10 @@ func (o *options) kindOfRun() (string, error) {
 		return "", fmt.Errorf("-store %s: %w", o.store, err)
 	case o.rate > 0:
 		return kindLink, nil
+	case o.headline && o.delay > 0:
+		return kindHeadlineDelay, nil
+	case o.headline:
+		return kindHeadline, nil
 	case o.programs && o.delay > 0:
 		return kindProgramsDelay, nil
 	case o.programs:

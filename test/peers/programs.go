@@ -25,7 +25,9 @@ func allWorkloads(c workload.Config) []*workload.Workload {
 	return slices.Concat(workload.All(c), programWorkloads(c))
 }
 
-func isProgramsKind(kind string) bool { return kind == kindPrograms || kind == kindProgramsDelay }
+func isProgramsKind(kind string) bool {
+	return kind == kindPrograms || kind == kindProgramsDelay || isHeadlineKind(kind)
+}
 
 // subject returns the set-up that the Ratio column is about. Real programs are judged on the set-up
 // that people run.
@@ -34,14 +36,4 @@ func (r *results) subject() string {
 		return production
 	}
 	return reference
-}
-
-// peerNames names the peers of a run as they were measured.
-func (r *results) peerNames() (names []string) {
-	for _, s := range r.Systems {
-		if s.isPeer() {
-			names = append(names, s.productName())
-		}
-	}
-	return names
 }

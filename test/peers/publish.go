@@ -75,6 +75,9 @@ func generatedFiles(root string) (map[string]string, error) {
 		return nil, err
 	}
 	for kind, r := range all {
+		if isHeadlineKind(kind) { // these stand only in the README
+			continue
+		}
 		page := resultsPage
 		if kind == kindLink {
 			page = performancePage
@@ -88,8 +91,10 @@ func generatedFiles(root string) (map[string]string, error) {
 		err = errors.Join(err, chartErr,
 			fill(resultsPage, "scaling", r.scalingTable()),
 			fill(performancePage, "summary", paragraphs(all.summary(), image)),
-			fill(performancePage, "production", r.productionCost()),
-			fill(readme, "speed", all.headline()))
+			fill(performancePage, "production", r.productionCost()))
+	}
+	if all[kindHeadline] != nil {
+		err = errors.Join(err, fill(readme, "speed", all.headline()))
 	}
 	if err != nil {
 		return nil, err

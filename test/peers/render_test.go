@@ -80,27 +80,34 @@ func TestSummaries(t *testing.T) {
 	memory, disk := exampleResults(), exampleResults()
 	disk.Samples = slices.DeleteFunc(disk.Samples, func(s sample) bool { return s.Row != "untar" })
 	all := published{kindMemory: memory, kindDisk: disk}
-	mustContain(t, all.headline(),
-		"| Open, one master | 4.00 | 3.00 | 2.00 |",
-		"| Three masters with TLS, as in the guide | 4.00 | 3.00 | 1.00 |")
 	mustContain(t, all.summary(),
 		"| One client | 3 | 4.00 | 4.00 | 0.79 | 0.69 |",
 		"| One client, with `strict-direct` | 3 | 2.00 | 2.00 |  |  |",
 		"| One client, on disk | 1 | 2.00 | 1.00 | 1.00 | 0.67 |")
 	mustContain(t, unwrapped(memory.productionCost()), "1.41 of its speed in the data workloads, 0.50 in the programs and 1.00 with two")
-	if text := all.headline(); strings.Contains(text, "Sequential") || strings.Contains(text, "failed") {
-		t.Errorf("without a link run or a failure:\n%s", text)
-	}
-	disk.Samples = append(disk.Samples, sample{System: production, Row: "seq_write", Error: "failure"})
-	mustContain(t, unwrapped(all.headline()), "leave out workloads that DistriFS failed")
 }
 
-func TestHeadlineSaysWhatWasCompared(t *testing.T) {
-	memory := exampleResults()
-	memory.Systems = append(memory.Systems, column{Name: "cephfs", Version: "16.2"})
-	all := published{kindMemory: memory, kindDelay: exampleResults()}
-	mustContain(t, unwrapped(all.headline()), "two and CephFS 16.2 (through FUSE). Above 1, DistriFS is faster.",
-		"| Open, one master | 4.00 | 3.00 | | 3.00 |")
+func exampleHeadline(delay int64, seconds ...float64) *results {
+	r := &results{Kind: kindHeadline, Complete: true, DelayMs: delay, SizeMiB: 1024, Systems: []column{
+		{Name: production, Ours: true}, {Name: "cephfs", Version: "16.2"}, {Name: local, Local: true},
+	}}
+	for i, s := range r.Systems {
+		r.Samples = append(r.Samples,
+			sample{System: s.Name, Row: "tree_untar", Result: workload.Result{Value: seconds[i]}},
+			sample{System: s.Name, Row: "model_save", Result: workload.Result{Value: 2}})
+	}
+	return r
+}
+
+func TestHeadlineHasRatesAndNamesTheWorstRow(t *testing.T) {
+	all := published{kindHeadline: exampleHeadline(0, 2, 3, 1), kindHeadlineDelay: exampleHeadline(1, 20, 5, 1)}
+	mustContain(t, unwrapped(all.headline()),
+		"| Without added delay | Unit | DistriFS | CephFS 16.2 (through FUSE) | Local |",
+		"| MB/s | 537 | 537 | 537 |", "| files/s | 1,500 | 1,000 | 3,000 |",
+		"**With 1 ms each way**", "| files/s | 150 | 600 | 3,000 |",
+		`"Unpack a source tree" with the delay, at 0.25`, "`tree_untar`, at 0.25.")
+	all[kindHeadline].Samples[1].Error = "failure"
+	mustContain(t, unwrapped(all.headline()), "| MB/s | failed | 537 |", `large file" without delay, at 0.00`)
 }
 
 func examplePrograms() *results {
@@ -113,10 +120,8 @@ func examplePrograms() *results {
 	return r
 }
 
-func TestRealProgramsLeadTheHeadline(t *testing.T) {
+func TestRealProgramsLeadTheSummary(t *testing.T) {
 	all := published{kindMemory: exampleResults(), kindProgramsDelay: examplePrograms()}
-	mustContain(t, unwrapped(all.headline()), "a delay of 1 ms each way, beside MooseFS 3.0.",
-		"| Set-up | Real programs, slower network |", "--:| | Three masters with TLS, as in the guide | 3.00 | 4.00 |")
 	mustContain(t, all.summary(), "| Real programs, slower network | 1 | 6.00 | 3.00 |")
 	mustContain(t, examplePrograms().markdown(), "| dataset_again | s | 1.00 | 2.00 | 6.00 | 0.500 | 3.00 |") // local is no peer
 }
@@ -148,7 +153,7 @@ func TestOnlyAFullLinkIsCalledFull(t *testing.T) {
 		110: "Sequential I/O fills a 1 Gbit/s link (110 to 118 MB/s)",
 		100: "Sequential I/O reaches 100 to 118 MB/s on a 1 Gbit/s link",
 	} {
-		all := published{kindMemory: exampleResults(), kindLink: exampleLinkResults(slowest)}
+		all := published{kindHeadline: exampleHeadline(0, 1, 1, 1), kindLink: exampleLinkResults(slowest)}
 		mustContain(t, unwrapped(all.headline()), want)
 	}
 	mustContain(t, unwrapped(exampleLinkResults(100).markdown()), "carries 120 MB/s", "| seq_read_cold | MB/s | 118 | 100 |")
@@ -189,10 +194,10 @@ func TestPublish(t *testing.T) {
 	}
 	mustContain(t, read(resultsPage), programs.markdown())
 	link := exampleLinkResults(117)
-	if err := publish(root, link); err != nil {
+	if err := errors.Join(publish(root, link), publish(root, exampleHeadline(0, 1, 1, 1))); err != nil {
 		t.Fatal(err)
 	}
-	mustContain(t, read(readme), "the best of one and two", "Sequential I/O fills", "## Manual")
+	mustContain(t, read(readme), "The worst row is", "Sequential I/O fills", "## Manual")
 	mustContain(t, read(performancePage), link.markdown(), r.productionCost(), "| One client, on disk |")
 	if n := strings.Count(read(resultsPage), r.markdown()); n != 3 {
 		t.Errorf("the page has the tables %d times", n)

@@ -3,7 +3,6 @@ package main
 import (
 	"cmp"
 	"fmt"
-	"slices"
 	"strings"
 
 	"github.com/dustin/go-humanize/english"
@@ -91,57 +90,4 @@ func (c column) productName() string {
 		name += " (through FUSE)"
 	}
 	return name
-}
-
-// headline returns the README's item on speed. It needs the run in memory.
-func (p published) headline() string {
-	type figure struct {
-		title, kind string
-		groups      []string
-	}
-	shared := []string{workload.Shared}
-	figures := []figure{
-		{"One client, in memory", kindMemory, singleClient}, {"Two sharing files, in memory", kindMemory, shared},
-		{"One client, on disk", kindDisk, singleClient}, {"Two sharing files, slower network", kindDelay, shared},
-	}
-	setups := [][2]string{{"Open, one master", reference}, {"Three masters with TLS, as in the guide", production}}
-	peers := p[kindMemory].peerNames()
-	text := "- **Speed:**"
-	if link := p[kindLink]; link != nil {
-		text += " " + link.linkSentence()
-	}
-	text += fmt.Sprintf(" The table gives [mean ratios](docs/PERFORMANCE.md#throughput) to the best of %s. Above 1, DistriFS is faster.",
-		english.WordSeries(peers, "and"))
-	if programs := p[kindProgramsDelay]; programs != nil {
-		figures = slices.Insert(figures, 0, figure{"Real programs, slower network", kindProgramsDelay, []string{workload.Everyday}})
-		slices.Reverse(setups)
-		text += fmt.Sprintf(" The [real programs](docs/bench/README.md#real-programs) ran with a delay of %d ms each way", programs.DelayMs)
-		if others := programs.peerNames(); !slices.Equal(others, peers) {
-			text += ", beside " + english.WordSeries(others, "and")
-		}
-		text += "."
-	}
-	text += fmt.Sprintf(" All hosts shared one %d-core machine, so a real cluster differs.", p[kindMemory].Cores)
-	if slices.ContainsFunc(figures, func(f figure) bool { return p[f.kind] != nil && p[f.kind].oursFailed() }) {
-		text += " The means leave out workloads that DistriFS failed."
-	}
-	titles := []string{"Set-up"}
-	for _, f := range figures {
-		titles = append(titles, f.title)
-	}
-	table := tableHead(1, titles...)
-	for _, setup := range setups {
-		cells := []string{setup[0]}
-		for _, f := range figures {
-			cells = append(cells, p.mean(f.kind, setup[1], false, f.groups...))
-		}
-		table += tableRow(cells...)
-	}
-	return paragraphs(wrap(text, "  "), table)
-}
-
-func (r *results) oursFailed() bool {
-	return slices.ContainsFunc(r.Samples, func(s sample) bool {
-		return (s.System == reference || s.System == production) && s.Error != ""
-	})
 }

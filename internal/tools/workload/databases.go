@@ -19,9 +19,12 @@ func DatabaseWorkloads(c Config) []*Workload {
 	return []*Workload{
 		database(input{"myisam", "mariadbd", 2 * int64(rows) * valueSize, leaveEmpty}, rows, myISAM),
 		database(input{"gdbm", "gdbmtool", 2 * int64(keys) * valueSize, leaveEmpty}, keys, gdbm),
-		database(input{"sqlite_commit_scans", "sqlite3", sqliteBytes, fillSQLite}, c.scaled(400), scanAfterCommits),
+		database(input{"sqlite_commit_scans", "sqlite3", sqliteBytes, fillSQLite}, c.SQLiteCommits(), scanAfterCommits),
 	}
 }
+
+// SQLiteCommits is the number of commits in sqlite_commit_scans.
+func (c Config) SQLiteCommits() int { return c.scaled(400) }
 
 const valueSize = 200
 

@@ -18,8 +18,8 @@ import (
 // input and another uses it, so a "first" workload finds that mount's caches empty and an "again"
 // workload finds them full. They are not part of All, because they need Python.
 func EverydayWorkloads(c Config) []*Workload {
-	samples, sources, pieces := c.scaled(12000), c.scaled(3000), c.scaled(256)
-	model := input{"model", "", int64(pieces) * modelPiece, func(ctx context.Context, dir string) error {
+	samples, sources, pieces := c.scaled(12000), c.scaled(3000), int(c.ModelBytes()/modelPiece)
+	model := input{"model", "", c.ModelBytes(), func(ctx context.Context, dir string) error {
 		return saveModel(ctx, dir, pieces)
 	}}
 	save := input{"model_save", "", model.bytes, leaveEmpty}
@@ -38,6 +38,9 @@ func EverydayWorkloads(c Config) []*Workload {
 		c.firstAndAgain(model, func(_ context.Context, dir string) error { return loadModel(dir, pieces) }),
 		[]*Workload{sqliteReader(c.scaled(80))})
 }
+
+// ModelBytes is the size of the large file.
+func (c Config) ModelBytes() int64 { return int64(c.scaled(256)) * modelPiece }
 
 // input is a directory that the first mount fills before the measurement.
 type input struct {

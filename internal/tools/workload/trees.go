@@ -10,9 +10,12 @@ import (
 // the mount's root.
 const syncMount = `sync "$(stat -c %m .)"`
 
+// TreeFiles is the number of files in each tree.
+func (c Config) TreeFiles() int { return c.scaled(3000) }
+
 // TreeWorkloads returns single-threaded tools that write, read and remove trees of small files.
 func TreeWorkloads(c Config) []*Workload {
-	files := c.scaled(3000)
+	files := c.TreeFiles()
 	size := int64(files) * meanSourceFile
 	write := func(name, program, setup, script string) *Workload {
 		return input{name, program, 2 * size, leaveEmpty}.workloadIn(Trees, 1, func(ctx context.Context, dir string) (Result, error) {
