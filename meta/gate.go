@@ -120,6 +120,7 @@ func newLobby(m *Master, creds gateCredentials) *grpc.Server {
 		}),
 	)
 	pb.RegisterEnrollmentServer(lobby, enrollmentServer{master: m})
+	pb.RegisterSetupServer(lobby, setupServer{master: m})
 	return lobby
 }
 

@@ -289,6 +289,7 @@ var rpcs = map[string]rpc{
 
 	// The lobby serves these two as well. They audit themselves, as do the last three below.
 	pb.Enrollment_Enroll_FullMethodName: {rule{auth.Roles, never}, notAudited, ownServer},
+	pb.Setup_Preflight_FullMethodName:   {rule{auth.Roles, never}, notAudited, ownServer},
 	pb.Enrollment_Renew_FullMethodName:  {rule{auth.Roles, never}, notAudited, ownServer},
 
 	pb.Security_CreateToken_FullMethodName:      {forKeyHolders, from(describeToken), ownServer},

@@ -142,6 +142,34 @@ func wantText(t *testing.T, what string, err error, text string) {
 	}
 }
 
+func TestPreflightKeepsTheToken(t *testing.T) {
+	t.Parallel()
+	s := initAndServe(t, 0)
+	admin := s.admin()
+	server, client := s.token(admin, &pb.CreateTokenRequest{Role: "chunkserver"}), s.token(admin, &pb.CreateTokenRequest{Role: "client"})
+	preflight := func(token auth.JoinToken, probes ...string) (*pb.PreflightReply, error) {
+		return auth.Preflight(t.Context(), auth.JoinOptions{Token: token, Masters: []string{s.address}, Dir: t.TempDir()}, probes)
+	}
+	if reply := noError(preflight(server, s.address)); reply.ProbeError != "" || strings.Join(reply.Serving, ",") != s.address {
+		t.Errorf("with an open port: %v", reply)
+	}
+	if reply := noError(preflight(server, "127.0.0.1:0")); reply.ProbeError == "" {
+		t.Errorf("with a closed port: %v", reply)
+	}
+	_, err := preflight(server, s.address, s.address, s.address)
+	wantText(t, "three probes", err, "only for two")
+	client.Role = auth.RoleAdmin
+	_, err = preflight(client, s.address)
+	wantText(t, "a client's probe", err, "only a server")
+	client.Secret[0]++
+	_, err = preflight(client)
+	wantText(t, "a wrong secret", err, "does not know this token")
+
+	noError(s.join(server, t.TempDir()))
+	_, err = preflight(server)
+	wantText(t, "a used token", err, "already used")
+}
+
 func TestJoinTokens(t *testing.T) {
 	t.Parallel()
 	s, other := initAndServe(t, 0), initAndServe(t, 0)

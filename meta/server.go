@@ -56,6 +56,7 @@ func newServer(m *Master, creds gateCredentials, peers pb.PeersServer) *grpc.Ser
 	pb.RegisterDiagnosisServer(server, diagnosisServer{master: m})
 	pb.RegisterInquiriesServer(server, inquiryServer{master: m})
 	pb.RegisterEnrollmentServer(server, enrollmentServer{master: m})
+	pb.RegisterSetupServer(server, setupServer{master: m})
 	pb.RegisterSecurityServer(server, securityServer{master: m})
 	pb.RegisterHandoverServer(server, handoverServer{master: m})
 	pb.RegisterPeersServer(server, peers)

@@ -122,8 +122,8 @@ func (s *Source) usePlaintext(address string) bool {
 	return s.Credentials() == nil || s.openNext[address] && s.mayFallBack()
 }
 
-// callEnrollment makes one call on a connection of its own.
-func callEnrollment(ctx context.Context, address string, connect DialFunc, timeout time.Duration, t transport, call func(context.Context, pb.EnrollmentClient) error) error {
+// callMaster makes one call on a connection of its own.
+func callMaster(ctx context.Context, address string, connect DialFunc, timeout time.Duration, t transport, call func(context.Context, *grpc.ClientConn) error) error {
 	if connect == nil {
 		connect = dial.TCP
 	}
@@ -134,5 +134,5 @@ func callEnrollment(ctx context.Context, address string, connect DialFunc, timeo
 	defer conn.Close()
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	return proto.FromStatus(call(ctx, pb.NewEnrollmentClient(conn)))
+	return proto.FromStatus(call(ctx, conn))
 }

@@ -10,6 +10,8 @@ import (
 	"os"
 	"time"
 
+	"google.golang.org/grpc"
+
 	"github.com/distrifs/distrifs/internal/backoff"
 	"github.com/distrifs/distrifs/internal/dial"
 	"github.com/distrifs/distrifs/proto"
@@ -19,6 +21,9 @@ import (
 const (
 	joinTimeout   = 10 * time.Second // spans several elections
 	enrollTimeout = 3 * time.Second  // for one master
+
+	// ProbeTimeout is how long a master tries to connect to the caller of Preflight.
+	ProbeTimeout = 3 * time.Second
 )
 
 // JoinOptions are the arguments of Join.
@@ -62,14 +67,25 @@ func Join(ctx context.Context, o JoinOptions) (*Credentials, error) {
 		return nil, err
 	}
 	key := newKey()
-	certificate, err := o.enroll(ctx, &pb.EnrollRequest{
+	req := &pb.EnrollRequest{
 		Secret: o.Token.Secret[:], Role: string(o.Token.Role), Name: o.Name, Host: cmp.Or(o.Host, hostname()),
 		PublicKey: key.Public().(ed25519.PublicKey), SealKey: sealKey(key).PublicKey().Bytes(),
+	}
+	reply, err := askLeader(ctx, &o, enrollTimeout, func(ctx context.Context, conn *grpc.ClientConn) (*pb.EnrollReply, error) {
+		req.UnixSeconds = time.Now().Unix()
+		return pb.NewEnrollmentClient(conn).Enroll(ctx, req)
 	})
 	if err != nil {
 		return nil, err
 	}
-	return saveNew(File(o.Dir, o.Token.Role), key, certificate)
+	return saveNew(File(o.Dir, o.Token.Role), key, reply.Certificate)
+}
+
+// Preflight checks a token without using it, and has the leader connect to the addresses in probes.
+func Preflight(ctx context.Context, o JoinOptions, probes []string) (*pb.PreflightReply, error) {
+	return askLeader(ctx, &o, enrollTimeout+ProbeTimeout, func(ctx context.Context, conn *grpc.ClientConn) (*pb.PreflightReply, error) {
+		return pb.NewSetupClient(conn).Preflight(ctx, &pb.PreflightRequest{Secret: o.Token.Secret[:], Probes: probes})
+	})
 }
 
 func saveNew(path string, key ed25519.PrivateKey, certificate *pb.Certificate) (*Credentials, error) {
@@ -83,24 +99,32 @@ func saveNew(path string, key ed25519.PrivateKey, certificate *pb.Certificate) (
 	return c, nil
 }
 
-// enroll asks the masters in turn, and the leader that one of them names, until there is a verdict.
-func (o *JoinOptions) enroll(ctx context.Context, req *pb.EnrollRequest) (*pb.Certificate, error) {
+// askLeader asks the masters in turn, and the leader that one of them names, until there is a verdict.
+func askLeader[R interface{ GetLeader() string }](ctx context.Context, o *JoinOptions, timeout time.Duration,
+	call func(context.Context, *grpc.ClientConn) (R, error)) (none R, _ error) {
 	if o.Dial == nil {
 		dial.Names.Await(ctx, o.Masters)
 	}
 	limited, cancel := context.WithTimeout(ctx, joinTimeout)
 	defer cancel()
+	ask := func(address string) (reply R, err error) {
+		err = callMaster(limited, address, o.Dial, timeout, transport{handshake: o.handshake}, func(ctx context.Context, conn *grpc.ClientConn) (err error) {
+			reply, err = call(ctx, conn)
+			return err
+		})
+		return reply, err
+	}
 	var last error = proto.E(proto.Invalid, "", "", "no master address")
 	for delays := backoff.Reconnect.Start(); len(o.Masters) > 0; {
 		wrong := 0
 		for _, address := range o.Masters {
-			reply, err := o.ask(limited, address, req)
+			reply, err := ask(address)
 			if reply.GetLeader() != "" {
-				address = reply.Leader
-				reply, err = o.ask(limited, address, req)
+				address = reply.GetLeader()
+				reply, err = ask(address)
 			}
-			if reply.GetCertificate() != nil {
-				return reply.Certificate, nil
+			if err == nil && reply.GetLeader() == "" {
+				return reply, nil
 			}
 			if err == nil || limited.Err() != nil {
 				continue
@@ -110,7 +134,7 @@ func (o *JoinOptions) enroll(ctx context.Context, req *pb.EnrollRequest) (*pb.Ce
 			if kind == proto.WrongCluster { // that master may be the only one without credentials
 				wrong++
 			} else if kind != proto.Unavailable && kind != proto.Timeout {
-				return nil, last
+				return none, last
 			}
 		}
 		if wrong == len(o.Masters) || delays.Wait(limited) != nil {
@@ -118,18 +142,9 @@ func (o *JoinOptions) enroll(ctx context.Context, req *pb.EnrollRequest) (*pb.Ce
 		}
 	}
 	if ctx.Err() != nil {
-		return nil, context.Cause(ctx)
+		return none, context.Cause(ctx)
 	}
-	return nil, last
-}
-
-func (o *JoinOptions) ask(ctx context.Context, address string, req *pb.EnrollRequest) (reply *pb.EnrollReply, err error) {
-	req.UnixSeconds = time.Now().Unix()
-	err = callEnrollment(ctx, address, o.Dial, enrollTimeout, transport{handshake: o.handshake}, func(ctx context.Context, master pb.EnrollmentClient) (err error) {
-		reply, err = master.Enroll(ctx, req)
-		return err
-	})
-	return reply, err
+	return none, last
 }
 
 // handshake accepts only a master whose CA is the token's, or descends from it.
@@ -142,7 +157,7 @@ func (o *JoinOptions) handshake(ctx context.Context, _ string, raw net.Conn) (ne
 			}
 		}
 		if !signedBy(chain, roots) {
-			return proto.E(proto.WrongCluster, "", "", fmt.Sprintf("the token was not made by this cluster (%v); check --master", server.Cluster))
+			return proto.E(proto.WrongCluster, "", "", fmt.Sprintf("the token was not made by this cluster (%v); check the master's address", server.Cluster))
 		}
 		if other, _ := find([]string{o.Dir}, Roles, func(c *Credentials) bool { return c.Peer.Cluster != server.Cluster }); other != nil && !o.Replace {
 			return proto.E(proto.Invalid, "", "", fmt.Sprintf("%s is for another cluster; give each cluster its own --credentials directory", other.Path))
@@ -150,7 +165,7 @@ func (o *JoinOptions) handshake(ctx context.Context, _ string, raw net.Conn) (ne
 		return checkServer(server, RoleMaster)
 	})
 	if isPlaintext(err) {
-		return nil, proto.E(proto.WrongCluster, "", "", "this master does not speak TLS, so the token is not for its cluster; check --master")
+		return nil, proto.E(proto.WrongCluster, "", "", "this master does not speak TLS, so the token is not for its cluster; check the master's address")
 	}
 	return conn, err
 }

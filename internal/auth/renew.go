@@ -8,6 +8,8 @@ import (
 
 	"golang.org/x/time/rate"
 
+	"google.golang.org/grpc"
+
 	"github.com/distrifs/distrifs/internal/backoff"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
@@ -148,8 +150,8 @@ func (s *Source) isOutdated(certificate *pb.Certificate) bool {
 }
 
 func (s *Source) renewAt(ctx context.Context, address string, dial DialFunc) (certificate *pb.Certificate, err error) {
-	err = callEnrollment(ctx, address, dial, renewTimeout, transport{handshake: s.handshakeMaster}, func(ctx context.Context, master pb.EnrollmentClient) (err error) {
-		certificate, err = master.Renew(ctx, &pb.RenewRequest{})
+	err = callMaster(ctx, address, dial, renewTimeout, transport{handshake: s.handshakeMaster}, func(ctx context.Context, conn *grpc.ClientConn) (err error) {
+		certificate, err = pb.NewEnrollmentClient(conn).Renew(ctx, &pb.RenewRequest{})
 		return err
 	})
 	return certificate, err

@@ -167,6 +167,144 @@ func (x *EnrollReply) GetLeader() string {
 	return ""
 }
 
+type PreflightRequest struct {
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Secret []byte                 `protobuf:"bytes,1,opt,name=secret,proto3" json:"secret,omitempty"` // of a token, which stays usable; empty: the caller has a certificate
+	// Up to two addresses of the caller that the leader is to connect to. Only for the roles admin
+	// and chunkserver.
+	Probes        []string `protobuf:"bytes,2,rep,name=probes,proto3" json:"probes,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PreflightRequest) Reset() {
+	*x = PreflightRequest{}
+	mi := &file_security_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PreflightRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PreflightRequest) ProtoMessage() {}
+
+func (x *PreflightRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_security_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PreflightRequest.ProtoReflect.Descriptor instead.
+func (*PreflightRequest) Descriptor() ([]byte, []int) {
+	return file_security_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *PreflightRequest) GetSecret() []byte {
+	if x != nil {
+		return x.Secret
+	}
+	return nil
+}
+
+func (x *PreflightRequest) GetProbes() []string {
+	if x != nil {
+		return x.Probes
+	}
+	return nil
+}
+
+type PreflightReply struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Leader        string                 `protobuf:"bytes,1,opt,name=leader,proto3" json:"leader,omitempty"` // instead of the rest: ask this master
+	Cluster       string                 `protobuf:"bytes,2,opt,name=cluster,proto3" json:"cluster,omitempty"`
+	UnixMs        int64                  `protobuf:"varint,3,opt,name=unix_ms,json=unixMs,proto3" json:"unix_ms,omitempty"`            // the leader's clock
+	Masters       []string               `protobuf:"bytes,4,rep,name=masters,proto3" json:"masters,omitempty"`                         // the addresses of all members
+	Serving       []string               `protobuf:"bytes,5,rep,name=serving,proto3" json:"serving,omitempty"`                         // those of reachable voters and of live chunkservers
+	ProbeError    string                 `protobuf:"bytes,6,opt,name=probe_error,json=probeError,proto3" json:"probe_error,omitempty"` // of a probe that failed; empty: none did
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PreflightReply) Reset() {
+	*x = PreflightReply{}
+	mi := &file_security_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PreflightReply) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PreflightReply) ProtoMessage() {}
+
+func (x *PreflightReply) ProtoReflect() protoreflect.Message {
+	mi := &file_security_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PreflightReply.ProtoReflect.Descriptor instead.
+func (*PreflightReply) Descriptor() ([]byte, []int) {
+	return file_security_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *PreflightReply) GetLeader() string {
+	if x != nil {
+		return x.Leader
+	}
+	return ""
+}
+
+func (x *PreflightReply) GetCluster() string {
+	if x != nil {
+		return x.Cluster
+	}
+	return ""
+}
+
+func (x *PreflightReply) GetUnixMs() int64 {
+	if x != nil {
+		return x.UnixMs
+	}
+	return 0
+}
+
+func (x *PreflightReply) GetMasters() []string {
+	if x != nil {
+		return x.Masters
+	}
+	return nil
+}
+
+func (x *PreflightReply) GetServing() []string {
+	if x != nil {
+		return x.Serving
+	}
+	return nil
+}
+
+func (x *PreflightReply) GetProbeError() string {
+	if x != nil {
+		return x.ProbeError
+	}
+	return ""
+}
+
 type RenewRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -175,7 +313,7 @@ type RenewRequest struct {
 
 func (x *RenewRequest) Reset() {
 	*x = RenewRequest{}
-	mi := &file_security_proto_msgTypes[2]
+	mi := &file_security_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -187,7 +325,7 @@ func (x *RenewRequest) String() string {
 func (*RenewRequest) ProtoMessage() {}
 
 func (x *RenewRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_security_proto_msgTypes[2]
+	mi := &file_security_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -200,7 +338,7 @@ func (x *RenewRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenewRequest.ProtoReflect.Descriptor instead.
 func (*RenewRequest) Descriptor() ([]byte, []int) {
-	return file_security_proto_rawDescGZIP(), []int{2}
+	return file_security_proto_rawDescGZIP(), []int{4}
 }
 
 type Certificate struct {
@@ -214,7 +352,7 @@ type Certificate struct {
 
 func (x *Certificate) Reset() {
 	*x = Certificate{}
-	mi := &file_security_proto_msgTypes[3]
+	mi := &file_security_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -226,7 +364,7 @@ func (x *Certificate) String() string {
 func (*Certificate) ProtoMessage() {}
 
 func (x *Certificate) ProtoReflect() protoreflect.Message {
-	mi := &file_security_proto_msgTypes[3]
+	mi := &file_security_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -239,7 +377,7 @@ func (x *Certificate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Certificate.ProtoReflect.Descriptor instead.
 func (*Certificate) Descriptor() ([]byte, []int) {
-	return file_security_proto_rawDescGZIP(), []int{3}
+	return file_security_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *Certificate) GetChain() [][]byte {
@@ -277,7 +415,7 @@ type CreateTokenRequest struct {
 
 func (x *CreateTokenRequest) Reset() {
 	*x = CreateTokenRequest{}
-	mi := &file_security_proto_msgTypes[4]
+	mi := &file_security_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -289,7 +427,7 @@ func (x *CreateTokenRequest) String() string {
 func (*CreateTokenRequest) ProtoMessage() {}
 
 func (x *CreateTokenRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_security_proto_msgTypes[4]
+	mi := &file_security_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -302,7 +440,7 @@ func (x *CreateTokenRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateTokenRequest.ProtoReflect.Descriptor instead.
 func (*CreateTokenRequest) Descriptor() ([]byte, []int) {
-	return file_security_proto_rawDescGZIP(), []int{4}
+	return file_security_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *CreateTokenRequest) GetRole() string {
@@ -363,7 +501,7 @@ type TokenInfo struct {
 
 func (x *TokenInfo) Reset() {
 	*x = TokenInfo{}
-	mi := &file_security_proto_msgTypes[5]
+	mi := &file_security_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -375,7 +513,7 @@ func (x *TokenInfo) String() string {
 func (*TokenInfo) ProtoMessage() {}
 
 func (x *TokenInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_security_proto_msgTypes[5]
+	mi := &file_security_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -388,7 +526,7 @@ func (x *TokenInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TokenInfo.ProtoReflect.Descriptor instead.
 func (*TokenInfo) Descriptor() ([]byte, []int) {
-	return file_security_proto_rawDescGZIP(), []int{5}
+	return file_security_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *TokenInfo) GetId() string {
@@ -455,7 +593,7 @@ type ListTokensRequest struct {
 
 func (x *ListTokensRequest) Reset() {
 	*x = ListTokensRequest{}
-	mi := &file_security_proto_msgTypes[6]
+	mi := &file_security_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -467,7 +605,7 @@ func (x *ListTokensRequest) String() string {
 func (*ListTokensRequest) ProtoMessage() {}
 
 func (x *ListTokensRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_security_proto_msgTypes[6]
+	mi := &file_security_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -480,7 +618,7 @@ func (x *ListTokensRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTokensRequest.ProtoReflect.Descriptor instead.
 func (*ListTokensRequest) Descriptor() ([]byte, []int) {
-	return file_security_proto_rawDescGZIP(), []int{6}
+	return file_security_proto_rawDescGZIP(), []int{8}
 }
 
 type ListTokensReply struct {
@@ -492,7 +630,7 @@ type ListTokensReply struct {
 
 func (x *ListTokensReply) Reset() {
 	*x = ListTokensReply{}
-	mi := &file_security_proto_msgTypes[7]
+	mi := &file_security_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -504,7 +642,7 @@ func (x *ListTokensReply) String() string {
 func (*ListTokensReply) ProtoMessage() {}
 
 func (x *ListTokensReply) ProtoReflect() protoreflect.Message {
-	mi := &file_security_proto_msgTypes[7]
+	mi := &file_security_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -517,7 +655,7 @@ func (x *ListTokensReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTokensReply.ProtoReflect.Descriptor instead.
 func (*ListTokensReply) Descriptor() ([]byte, []int) {
-	return file_security_proto_rawDescGZIP(), []int{7}
+	return file_security_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *ListTokensReply) GetTokens() []*TokenInfo {
@@ -536,7 +674,7 @@ type RevokeRequest struct {
 
 func (x *RevokeRequest) Reset() {
 	*x = RevokeRequest{}
-	mi := &file_security_proto_msgTypes[8]
+	mi := &file_security_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -548,7 +686,7 @@ func (x *RevokeRequest) String() string {
 func (*RevokeRequest) ProtoMessage() {}
 
 func (x *RevokeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_security_proto_msgTypes[8]
+	mi := &file_security_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -561,7 +699,7 @@ func (x *RevokeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeRequest.ProtoReflect.Descriptor instead.
 func (*RevokeRequest) Descriptor() ([]byte, []int) {
-	return file_security_proto_rawDescGZIP(), []int{8}
+	return file_security_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *RevokeRequest) GetName() string {
@@ -580,7 +718,7 @@ type RevokeReply struct {
 
 func (x *RevokeReply) Reset() {
 	*x = RevokeReply{}
-	mi := &file_security_proto_msgTypes[9]
+	mi := &file_security_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -592,7 +730,7 @@ func (x *RevokeReply) String() string {
 func (*RevokeReply) ProtoMessage() {}
 
 func (x *RevokeReply) ProtoReflect() protoreflect.Message {
-	mi := &file_security_proto_msgTypes[9]
+	mi := &file_security_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -605,7 +743,7 @@ func (x *RevokeReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeReply.ProtoReflect.Descriptor instead.
 func (*RevokeReply) Descriptor() ([]byte, []int) {
-	return file_security_proto_rawDescGZIP(), []int{9}
+	return file_security_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *RevokeReply) GetRole() string {
@@ -629,7 +767,7 @@ type IdentityInfo struct {
 
 func (x *IdentityInfo) Reset() {
 	*x = IdentityInfo{}
-	mi := &file_security_proto_msgTypes[10]
+	mi := &file_security_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -641,7 +779,7 @@ func (x *IdentityInfo) String() string {
 func (*IdentityInfo) ProtoMessage() {}
 
 func (x *IdentityInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_security_proto_msgTypes[10]
+	mi := &file_security_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -654,7 +792,7 @@ func (x *IdentityInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IdentityInfo.ProtoReflect.Descriptor instead.
 func (*IdentityInfo) Descriptor() ([]byte, []int) {
-	return file_security_proto_rawDescGZIP(), []int{10}
+	return file_security_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *IdentityInfo) GetName() string {
@@ -707,7 +845,7 @@ type ListIdentitiesRequest struct {
 
 func (x *ListIdentitiesRequest) Reset() {
 	*x = ListIdentitiesRequest{}
-	mi := &file_security_proto_msgTypes[11]
+	mi := &file_security_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -719,7 +857,7 @@ func (x *ListIdentitiesRequest) String() string {
 func (*ListIdentitiesRequest) ProtoMessage() {}
 
 func (x *ListIdentitiesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_security_proto_msgTypes[11]
+	mi := &file_security_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -732,7 +870,7 @@ func (x *ListIdentitiesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListIdentitiesRequest.ProtoReflect.Descriptor instead.
 func (*ListIdentitiesRequest) Descriptor() ([]byte, []int) {
-	return file_security_proto_rawDescGZIP(), []int{11}
+	return file_security_proto_rawDescGZIP(), []int{13}
 }
 
 type ListIdentitiesReply struct {
@@ -744,7 +882,7 @@ type ListIdentitiesReply struct {
 
 func (x *ListIdentitiesReply) Reset() {
 	*x = ListIdentitiesReply{}
-	mi := &file_security_proto_msgTypes[12]
+	mi := &file_security_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -756,7 +894,7 @@ func (x *ListIdentitiesReply) String() string {
 func (*ListIdentitiesReply) ProtoMessage() {}
 
 func (x *ListIdentitiesReply) ProtoReflect() protoreflect.Message {
-	mi := &file_security_proto_msgTypes[12]
+	mi := &file_security_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -769,7 +907,7 @@ func (x *ListIdentitiesReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListIdentitiesReply.ProtoReflect.Descriptor instead.
 func (*ListIdentitiesReply) Descriptor() ([]byte, []int) {
-	return file_security_proto_rawDescGZIP(), []int{12}
+	return file_security_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *ListIdentitiesReply) GetIdentities() []*IdentityInfo {
@@ -789,7 +927,7 @@ type RotateCARequest struct {
 
 func (x *RotateCARequest) Reset() {
 	*x = RotateCARequest{}
-	mi := &file_security_proto_msgTypes[13]
+	mi := &file_security_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -801,7 +939,7 @@ func (x *RotateCARequest) String() string {
 func (*RotateCARequest) ProtoMessage() {}
 
 func (x *RotateCARequest) ProtoReflect() protoreflect.Message {
-	mi := &file_security_proto_msgTypes[13]
+	mi := &file_security_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -814,7 +952,7 @@ func (x *RotateCARequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RotateCARequest.ProtoReflect.Descriptor instead.
 func (*RotateCARequest) Descriptor() ([]byte, []int) {
-	return file_security_proto_rawDescGZIP(), []int{13}
+	return file_security_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *RotateCARequest) GetGeneration() uint32 {
@@ -842,7 +980,7 @@ type RotateCAReply struct {
 
 func (x *RotateCAReply) Reset() {
 	*x = RotateCAReply{}
-	mi := &file_security_proto_msgTypes[14]
+	mi := &file_security_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -854,7 +992,7 @@ func (x *RotateCAReply) String() string {
 func (*RotateCAReply) ProtoMessage() {}
 
 func (x *RotateCAReply) ProtoReflect() protoreflect.Message {
-	mi := &file_security_proto_msgTypes[14]
+	mi := &file_security_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -867,7 +1005,7 @@ func (x *RotateCAReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RotateCAReply.ProtoReflect.Descriptor instead.
 func (*RotateCAReply) Descriptor() ([]byte, []int) {
-	return file_security_proto_rawDescGZIP(), []int{14}
+	return file_security_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *RotateCAReply) GetGeneration() uint32 {
@@ -901,7 +1039,7 @@ type BeginSecuringRequest struct {
 
 func (x *BeginSecuringRequest) Reset() {
 	*x = BeginSecuringRequest{}
-	mi := &file_security_proto_msgTypes[15]
+	mi := &file_security_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -913,7 +1051,7 @@ func (x *BeginSecuringRequest) String() string {
 func (*BeginSecuringRequest) ProtoMessage() {}
 
 func (x *BeginSecuringRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_security_proto_msgTypes[15]
+	mi := &file_security_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -926,7 +1064,7 @@ func (x *BeginSecuringRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BeginSecuringRequest.ProtoReflect.Descriptor instead.
 func (*BeginSecuringRequest) Descriptor() ([]byte, []int) {
-	return file_security_proto_rawDescGZIP(), []int{15}
+	return file_security_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *BeginSecuringRequest) GetPublicKey() []byte {
@@ -952,7 +1090,7 @@ type ContinueSecuringRequest struct {
 
 func (x *ContinueSecuringRequest) Reset() {
 	*x = ContinueSecuringRequest{}
-	mi := &file_security_proto_msgTypes[16]
+	mi := &file_security_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -964,7 +1102,7 @@ func (x *ContinueSecuringRequest) String() string {
 func (*ContinueSecuringRequest) ProtoMessage() {}
 
 func (x *ContinueSecuringRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_security_proto_msgTypes[16]
+	mi := &file_security_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -977,7 +1115,7 @@ func (x *ContinueSecuringRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ContinueSecuringRequest.ProtoReflect.Descriptor instead.
 func (*ContinueSecuringRequest) Descriptor() ([]byte, []int) {
-	return file_security_proto_rawDescGZIP(), []int{16}
+	return file_security_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *ContinueSecuringRequest) GetForce() bool {
@@ -998,7 +1136,7 @@ type ContinueSecuringReply struct {
 
 func (x *ContinueSecuringReply) Reset() {
 	*x = ContinueSecuringReply{}
-	mi := &file_security_proto_msgTypes[17]
+	mi := &file_security_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1010,7 +1148,7 @@ func (x *ContinueSecuringReply) String() string {
 func (*ContinueSecuringReply) ProtoMessage() {}
 
 func (x *ContinueSecuringReply) ProtoReflect() protoreflect.Message {
-	mi := &file_security_proto_msgTypes[17]
+	mi := &file_security_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1023,7 +1161,7 @@ func (x *ContinueSecuringReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ContinueSecuringReply.ProtoReflect.Descriptor instead.
 func (*ContinueSecuringReply) Descriptor() ([]byte, []int) {
-	return file_security_proto_rawDescGZIP(), []int{17}
+	return file_security_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *ContinueSecuringReply) GetPhase() SecurityPhase {
@@ -1058,7 +1196,7 @@ type UnsecuredPeer struct {
 
 func (x *UnsecuredPeer) Reset() {
 	*x = UnsecuredPeer{}
-	mi := &file_security_proto_msgTypes[18]
+	mi := &file_security_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1070,7 +1208,7 @@ func (x *UnsecuredPeer) String() string {
 func (*UnsecuredPeer) ProtoMessage() {}
 
 func (x *UnsecuredPeer) ProtoReflect() protoreflect.Message {
-	mi := &file_security_proto_msgTypes[18]
+	mi := &file_security_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1083,7 +1221,7 @@ func (x *UnsecuredPeer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnsecuredPeer.ProtoReflect.Descriptor instead.
 func (*UnsecuredPeer) Descriptor() ([]byte, []int) {
-	return file_security_proto_rawDescGZIP(), []int{18}
+	return file_security_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *UnsecuredPeer) GetRole() string {
@@ -1113,7 +1251,7 @@ type TrustRecord struct {
 
 func (x *TrustRecord) Reset() {
 	*x = TrustRecord{}
-	mi := &file_security_proto_msgTypes[19]
+	mi := &file_security_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1125,7 +1263,7 @@ func (x *TrustRecord) String() string {
 func (*TrustRecord) ProtoMessage() {}
 
 func (x *TrustRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_security_proto_msgTypes[19]
+	mi := &file_security_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1138,7 +1276,7 @@ func (x *TrustRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TrustRecord.ProtoReflect.Descriptor instead.
 func (*TrustRecord) Descriptor() ([]byte, []int) {
-	return file_security_proto_rawDescGZIP(), []int{19}
+	return file_security_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *TrustRecord) GetPhase() SecurityPhase {
@@ -1180,7 +1318,7 @@ type CARecord struct {
 
 func (x *CARecord) Reset() {
 	*x = CARecord{}
-	mi := &file_security_proto_msgTypes[20]
+	mi := &file_security_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1192,7 +1330,7 @@ func (x *CARecord) String() string {
 func (*CARecord) ProtoMessage() {}
 
 func (x *CARecord) ProtoReflect() protoreflect.Message {
-	mi := &file_security_proto_msgTypes[20]
+	mi := &file_security_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1205,7 +1343,7 @@ func (x *CARecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CARecord.ProtoReflect.Descriptor instead.
 func (*CARecord) Descriptor() ([]byte, []int) {
-	return file_security_proto_rawDescGZIP(), []int{20}
+	return file_security_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *CARecord) GetGeneration() uint32 {
@@ -1240,7 +1378,7 @@ type SealedSecret struct {
 
 func (x *SealedSecret) Reset() {
 	*x = SealedSecret{}
-	mi := &file_security_proto_msgTypes[21]
+	mi := &file_security_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1252,7 +1390,7 @@ func (x *SealedSecret) String() string {
 func (*SealedSecret) ProtoMessage() {}
 
 func (x *SealedSecret) ProtoReflect() protoreflect.Message {
-	mi := &file_security_proto_msgTypes[21]
+	mi := &file_security_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1265,7 +1403,7 @@ func (x *SealedSecret) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SealedSecret.ProtoReflect.Descriptor instead.
 func (*SealedSecret) Descriptor() ([]byte, []int) {
-	return file_security_proto_rawDescGZIP(), []int{21}
+	return file_security_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *SealedSecret) GetIdentity() uint64 {
@@ -1299,7 +1437,7 @@ type IdentityRecord struct {
 
 func (x *IdentityRecord) Reset() {
 	*x = IdentityRecord{}
-	mi := &file_security_proto_msgTypes[22]
+	mi := &file_security_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1311,7 +1449,7 @@ func (x *IdentityRecord) String() string {
 func (*IdentityRecord) ProtoMessage() {}
 
 func (x *IdentityRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_security_proto_msgTypes[22]
+	mi := &file_security_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1324,7 +1462,7 @@ func (x *IdentityRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IdentityRecord.ProtoReflect.Descriptor instead.
 func (*IdentityRecord) Descriptor() ([]byte, []int) {
-	return file_security_proto_rawDescGZIP(), []int{22}
+	return file_security_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *IdentityRecord) GetId() uint64 {
@@ -1402,7 +1540,7 @@ type TokenRecord struct {
 
 func (x *TokenRecord) Reset() {
 	*x = TokenRecord{}
-	mi := &file_security_proto_msgTypes[23]
+	mi := &file_security_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1414,7 +1552,7 @@ func (x *TokenRecord) String() string {
 func (*TokenRecord) ProtoMessage() {}
 
 func (x *TokenRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_security_proto_msgTypes[23]
+	mi := &file_security_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1427,7 +1565,7 @@ func (x *TokenRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TokenRecord.ProtoReflect.Descriptor instead.
 func (*TokenRecord) Descriptor() ([]byte, []int) {
-	return file_security_proto_rawDescGZIP(), []int{23}
+	return file_security_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *TokenRecord) GetHash() []byte {
@@ -1470,7 +1608,7 @@ type Founding struct {
 
 func (x *Founding) Reset() {
 	*x = Founding{}
-	mi := &file_security_proto_msgTypes[24]
+	mi := &file_security_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1482,7 +1620,7 @@ func (x *Founding) String() string {
 func (*Founding) ProtoMessage() {}
 
 func (x *Founding) ProtoReflect() protoreflect.Message {
-	mi := &file_security_proto_msgTypes[24]
+	mi := &file_security_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1495,7 +1633,7 @@ func (x *Founding) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Founding.ProtoReflect.Descriptor instead.
 func (*Founding) Descriptor() ([]byte, []int) {
-	return file_security_proto_rawDescGZIP(), []int{24}
+	return file_security_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *Founding) GetTrust() *TrustRecord {
@@ -1528,7 +1666,18 @@ const file_security_proto_rawDesc = "" +
 	"\x04role\x18\a \x01(\tR\x04role\"^\n" +
 	"\vEnrollReply\x127\n" +
 	"\vcertificate\x18\x01 \x01(\v2\x15.distrifs.CertificateR\vcertificate\x12\x16\n" +
-	"\x06leader\x18\x02 \x01(\tR\x06leader\"\x0e\n" +
+	"\x06leader\x18\x02 \x01(\tR\x06leader\"B\n" +
+	"\x10PreflightRequest\x12\x16\n" +
+	"\x06secret\x18\x01 \x01(\fR\x06secret\x12\x16\n" +
+	"\x06probes\x18\x02 \x03(\tR\x06probes\"\xb0\x01\n" +
+	"\x0ePreflightReply\x12\x16\n" +
+	"\x06leader\x18\x01 \x01(\tR\x06leader\x12\x18\n" +
+	"\acluster\x18\x02 \x01(\tR\acluster\x12\x17\n" +
+	"\aunix_ms\x18\x03 \x01(\x03R\x06unixMs\x12\x18\n" +
+	"\amasters\x18\x04 \x03(\tR\amasters\x12\x18\n" +
+	"\aserving\x18\x05 \x03(\tR\aserving\x12\x1f\n" +
+	"\vprobe_error\x18\x06 \x01(\tR\n" +
+	"probeError\"\x0e\n" +
 	"\fRenewRequest\"b\n" +
 	"\vCertificate\x12\x14\n" +
 	"\x05chain\x18\x01 \x03(\fR\x05chain\x12\x18\n" +
@@ -1636,7 +1785,9 @@ const file_security_proto_rawDesc = "" +
 	"\n" +
 	"Enrollment\x128\n" +
 	"\x06Enroll\x12\x17.distrifs.EnrollRequest\x1a\x15.distrifs.EnrollReply\x126\n" +
-	"\x05Renew\x12\x16.distrifs.RenewRequest\x1a\x15.distrifs.Certificate2\xc5\x04\n" +
+	"\x05Renew\x12\x16.distrifs.RenewRequest\x1a\x15.distrifs.Certificate2J\n" +
+	"\x05Setup\x12A\n" +
+	"\tPreflight\x12\x1a.distrifs.PreflightRequest\x1a\x18.distrifs.PreflightReply2\xc5\x04\n" +
 	"\bSecurity\x12@\n" +
 	"\vCreateToken\x12\x1c.distrifs.CreateTokenRequest\x1a\x13.distrifs.TokenInfo\x12D\n" +
 	"\n" +
@@ -1660,74 +1811,78 @@ func file_security_proto_rawDescGZIP() []byte {
 	return file_security_proto_rawDescData
 }
 
-var file_security_proto_msgTypes = make([]protoimpl.MessageInfo, 25)
+var file_security_proto_msgTypes = make([]protoimpl.MessageInfo, 27)
 var file_security_proto_goTypes = []any{
 	(*EnrollRequest)(nil),           // 0: distrifs.EnrollRequest
 	(*EnrollReply)(nil),             // 1: distrifs.EnrollReply
-	(*RenewRequest)(nil),            // 2: distrifs.RenewRequest
-	(*Certificate)(nil),             // 3: distrifs.Certificate
-	(*CreateTokenRequest)(nil),      // 4: distrifs.CreateTokenRequest
-	(*TokenInfo)(nil),               // 5: distrifs.TokenInfo
-	(*ListTokensRequest)(nil),       // 6: distrifs.ListTokensRequest
-	(*ListTokensReply)(nil),         // 7: distrifs.ListTokensReply
-	(*RevokeRequest)(nil),           // 8: distrifs.RevokeRequest
-	(*RevokeReply)(nil),             // 9: distrifs.RevokeReply
-	(*IdentityInfo)(nil),            // 10: distrifs.IdentityInfo
-	(*ListIdentitiesRequest)(nil),   // 11: distrifs.ListIdentitiesRequest
-	(*ListIdentitiesReply)(nil),     // 12: distrifs.ListIdentitiesReply
-	(*RotateCARequest)(nil),         // 13: distrifs.RotateCARequest
-	(*RotateCAReply)(nil),           // 14: distrifs.RotateCAReply
-	(*BeginSecuringRequest)(nil),    // 15: distrifs.BeginSecuringRequest
-	(*ContinueSecuringRequest)(nil), // 16: distrifs.ContinueSecuringRequest
-	(*ContinueSecuringReply)(nil),   // 17: distrifs.ContinueSecuringReply
-	(*UnsecuredPeer)(nil),           // 18: distrifs.UnsecuredPeer
-	(*TrustRecord)(nil),             // 19: distrifs.TrustRecord
-	(*CARecord)(nil),                // 20: distrifs.CARecord
-	(*SealedSecret)(nil),            // 21: distrifs.SealedSecret
-	(*IdentityRecord)(nil),          // 22: distrifs.IdentityRecord
-	(*TokenRecord)(nil),             // 23: distrifs.TokenRecord
-	(*Founding)(nil),                // 24: distrifs.Founding
-	(*Export)(nil),                  // 25: distrifs.Export
-	(SecurityPhase)(0),              // 26: distrifs.SecurityPhase
+	(*PreflightRequest)(nil),        // 2: distrifs.PreflightRequest
+	(*PreflightReply)(nil),          // 3: distrifs.PreflightReply
+	(*RenewRequest)(nil),            // 4: distrifs.RenewRequest
+	(*Certificate)(nil),             // 5: distrifs.Certificate
+	(*CreateTokenRequest)(nil),      // 6: distrifs.CreateTokenRequest
+	(*TokenInfo)(nil),               // 7: distrifs.TokenInfo
+	(*ListTokensRequest)(nil),       // 8: distrifs.ListTokensRequest
+	(*ListTokensReply)(nil),         // 9: distrifs.ListTokensReply
+	(*RevokeRequest)(nil),           // 10: distrifs.RevokeRequest
+	(*RevokeReply)(nil),             // 11: distrifs.RevokeReply
+	(*IdentityInfo)(nil),            // 12: distrifs.IdentityInfo
+	(*ListIdentitiesRequest)(nil),   // 13: distrifs.ListIdentitiesRequest
+	(*ListIdentitiesReply)(nil),     // 14: distrifs.ListIdentitiesReply
+	(*RotateCARequest)(nil),         // 15: distrifs.RotateCARequest
+	(*RotateCAReply)(nil),           // 16: distrifs.RotateCAReply
+	(*BeginSecuringRequest)(nil),    // 17: distrifs.BeginSecuringRequest
+	(*ContinueSecuringRequest)(nil), // 18: distrifs.ContinueSecuringRequest
+	(*ContinueSecuringReply)(nil),   // 19: distrifs.ContinueSecuringReply
+	(*UnsecuredPeer)(nil),           // 20: distrifs.UnsecuredPeer
+	(*TrustRecord)(nil),             // 21: distrifs.TrustRecord
+	(*CARecord)(nil),                // 22: distrifs.CARecord
+	(*SealedSecret)(nil),            // 23: distrifs.SealedSecret
+	(*IdentityRecord)(nil),          // 24: distrifs.IdentityRecord
+	(*TokenRecord)(nil),             // 25: distrifs.TokenRecord
+	(*Founding)(nil),                // 26: distrifs.Founding
+	(*Export)(nil),                  // 27: distrifs.Export
+	(SecurityPhase)(0),              // 28: distrifs.SecurityPhase
 }
 var file_security_proto_depIdxs = []int32{
-	3,  // 0: distrifs.EnrollReply.certificate:type_name -> distrifs.Certificate
-	25, // 1: distrifs.CreateTokenRequest.export:type_name -> distrifs.Export
-	25, // 2: distrifs.TokenInfo.export:type_name -> distrifs.Export
-	5,  // 3: distrifs.ListTokensReply.tokens:type_name -> distrifs.TokenInfo
-	25, // 4: distrifs.IdentityInfo.export:type_name -> distrifs.Export
-	10, // 5: distrifs.ListIdentitiesReply.identities:type_name -> distrifs.IdentityInfo
-	26, // 6: distrifs.ContinueSecuringReply.phase:type_name -> distrifs.SecurityPhase
-	18, // 7: distrifs.ContinueSecuringReply.waiting:type_name -> distrifs.UnsecuredPeer
-	26, // 8: distrifs.TrustRecord.phase:type_name -> distrifs.SecurityPhase
-	20, // 9: distrifs.TrustRecord.cas:type_name -> distrifs.CARecord
-	21, // 10: distrifs.CARecord.secrets:type_name -> distrifs.SealedSecret
-	25, // 11: distrifs.IdentityRecord.export:type_name -> distrifs.Export
-	5,  // 12: distrifs.TokenRecord.info:type_name -> distrifs.TokenInfo
-	19, // 13: distrifs.Founding.trust:type_name -> distrifs.TrustRecord
-	22, // 14: distrifs.Founding.identities:type_name -> distrifs.IdentityRecord
+	5,  // 0: distrifs.EnrollReply.certificate:type_name -> distrifs.Certificate
+	27, // 1: distrifs.CreateTokenRequest.export:type_name -> distrifs.Export
+	27, // 2: distrifs.TokenInfo.export:type_name -> distrifs.Export
+	7,  // 3: distrifs.ListTokensReply.tokens:type_name -> distrifs.TokenInfo
+	27, // 4: distrifs.IdentityInfo.export:type_name -> distrifs.Export
+	12, // 5: distrifs.ListIdentitiesReply.identities:type_name -> distrifs.IdentityInfo
+	28, // 6: distrifs.ContinueSecuringReply.phase:type_name -> distrifs.SecurityPhase
+	20, // 7: distrifs.ContinueSecuringReply.waiting:type_name -> distrifs.UnsecuredPeer
+	28, // 8: distrifs.TrustRecord.phase:type_name -> distrifs.SecurityPhase
+	22, // 9: distrifs.TrustRecord.cas:type_name -> distrifs.CARecord
+	23, // 10: distrifs.CARecord.secrets:type_name -> distrifs.SealedSecret
+	27, // 11: distrifs.IdentityRecord.export:type_name -> distrifs.Export
+	7,  // 12: distrifs.TokenRecord.info:type_name -> distrifs.TokenInfo
+	21, // 13: distrifs.Founding.trust:type_name -> distrifs.TrustRecord
+	24, // 14: distrifs.Founding.identities:type_name -> distrifs.IdentityRecord
 	0,  // 15: distrifs.Enrollment.Enroll:input_type -> distrifs.EnrollRequest
-	2,  // 16: distrifs.Enrollment.Renew:input_type -> distrifs.RenewRequest
-	4,  // 17: distrifs.Security.CreateToken:input_type -> distrifs.CreateTokenRequest
-	6,  // 18: distrifs.Security.ListTokens:input_type -> distrifs.ListTokensRequest
-	8,  // 19: distrifs.Security.RevokeToken:input_type -> distrifs.RevokeRequest
-	11, // 20: distrifs.Security.ListIdentities:input_type -> distrifs.ListIdentitiesRequest
-	8,  // 21: distrifs.Security.RevokeIdentity:input_type -> distrifs.RevokeRequest
-	13, // 22: distrifs.Security.RotateCA:input_type -> distrifs.RotateCARequest
-	15, // 23: distrifs.Security.BeginSecuring:input_type -> distrifs.BeginSecuringRequest
-	16, // 24: distrifs.Security.ContinueSecuring:input_type -> distrifs.ContinueSecuringRequest
-	1,  // 25: distrifs.Enrollment.Enroll:output_type -> distrifs.EnrollReply
-	3,  // 26: distrifs.Enrollment.Renew:output_type -> distrifs.Certificate
-	5,  // 27: distrifs.Security.CreateToken:output_type -> distrifs.TokenInfo
-	7,  // 28: distrifs.Security.ListTokens:output_type -> distrifs.ListTokensReply
-	9,  // 29: distrifs.Security.RevokeToken:output_type -> distrifs.RevokeReply
-	12, // 30: distrifs.Security.ListIdentities:output_type -> distrifs.ListIdentitiesReply
-	9,  // 31: distrifs.Security.RevokeIdentity:output_type -> distrifs.RevokeReply
-	14, // 32: distrifs.Security.RotateCA:output_type -> distrifs.RotateCAReply
-	3,  // 33: distrifs.Security.BeginSecuring:output_type -> distrifs.Certificate
-	17, // 34: distrifs.Security.ContinueSecuring:output_type -> distrifs.ContinueSecuringReply
-	25, // [25:35] is the sub-list for method output_type
-	15, // [15:25] is the sub-list for method input_type
+	4,  // 16: distrifs.Enrollment.Renew:input_type -> distrifs.RenewRequest
+	2,  // 17: distrifs.Setup.Preflight:input_type -> distrifs.PreflightRequest
+	6,  // 18: distrifs.Security.CreateToken:input_type -> distrifs.CreateTokenRequest
+	8,  // 19: distrifs.Security.ListTokens:input_type -> distrifs.ListTokensRequest
+	10, // 20: distrifs.Security.RevokeToken:input_type -> distrifs.RevokeRequest
+	13, // 21: distrifs.Security.ListIdentities:input_type -> distrifs.ListIdentitiesRequest
+	10, // 22: distrifs.Security.RevokeIdentity:input_type -> distrifs.RevokeRequest
+	15, // 23: distrifs.Security.RotateCA:input_type -> distrifs.RotateCARequest
+	17, // 24: distrifs.Security.BeginSecuring:input_type -> distrifs.BeginSecuringRequest
+	18, // 25: distrifs.Security.ContinueSecuring:input_type -> distrifs.ContinueSecuringRequest
+	1,  // 26: distrifs.Enrollment.Enroll:output_type -> distrifs.EnrollReply
+	5,  // 27: distrifs.Enrollment.Renew:output_type -> distrifs.Certificate
+	3,  // 28: distrifs.Setup.Preflight:output_type -> distrifs.PreflightReply
+	7,  // 29: distrifs.Security.CreateToken:output_type -> distrifs.TokenInfo
+	9,  // 30: distrifs.Security.ListTokens:output_type -> distrifs.ListTokensReply
+	11, // 31: distrifs.Security.RevokeToken:output_type -> distrifs.RevokeReply
+	14, // 32: distrifs.Security.ListIdentities:output_type -> distrifs.ListIdentitiesReply
+	11, // 33: distrifs.Security.RevokeIdentity:output_type -> distrifs.RevokeReply
+	16, // 34: distrifs.Security.RotateCA:output_type -> distrifs.RotateCAReply
+	5,  // 35: distrifs.Security.BeginSecuring:output_type -> distrifs.Certificate
+	19, // 36: distrifs.Security.ContinueSecuring:output_type -> distrifs.ContinueSecuringReply
+	26, // [26:37] is the sub-list for method output_type
+	15, // [15:26] is the sub-list for method input_type
 	15, // [15:15] is the sub-list for extension type_name
 	15, // [15:15] is the sub-list for extension extendee
 	0,  // [0:15] is the sub-list for field type_name
@@ -1745,9 +1900,9 @@ func file_security_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_security_proto_rawDesc), len(file_security_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   25,
+			NumMessages:   27,
 			NumExtensions: 0,
-			NumServices:   2,
+			NumServices:   3,
 		},
 		GoTypes:           file_security_proto_goTypes,
 		DependencyIndexes: file_security_proto_depIdxs,

@@ -29,7 +29,8 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// Enrollment is all that a peer without a valid certificate can call. Every master serves it.
+// Enrollment and Setup are all that a peer without a valid certificate can call. Every master serves
+// them.
 type EnrollmentClient interface {
 	// Enroll exchanges a join token for an identity. It may be repeated with the same key.
 	Enroll(ctx context.Context, in *EnrollRequest, opts ...grpc.CallOption) (*EnrollReply, error)
@@ -70,7 +71,8 @@ func (c *enrollmentClient) Renew(ctx context.Context, in *RenewRequest, opts ...
 // All implementations must embed UnimplementedEnrollmentServer
 // for forward compatibility.
 //
-// Enrollment is all that a peer without a valid certificate can call. Every master serves it.
+// Enrollment and Setup are all that a peer without a valid certificate can call. Every master serves
+// them.
 type EnrollmentServer interface {
 	// Enroll exchanges a join token for an identity. It may be repeated with the same key.
 	Enroll(context.Context, *EnrollRequest) (*EnrollReply, error)
@@ -164,6 +166,116 @@ var Enrollment_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "Renew",
 			Handler:    _Enrollment_Renew_Handler,
+		},
+	},
+	Streams:  []grpc.StreamDesc{},
+	Metadata: "security.proto",
+}
+
+const (
+	Setup_Preflight_FullMethodName = "/distrifs.Setup/Preflight"
+)
+
+// SetupClient is the client API for Setup service.
+//
+// For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
+//
+// Setup serves 'distrifs setup'.
+type SetupClient interface {
+	// Preflight tells a host what it must know before it joins, and changes nothing. The caller needs
+	// a usable token or a valid certificate.
+	Preflight(ctx context.Context, in *PreflightRequest, opts ...grpc.CallOption) (*PreflightReply, error)
+}
+
+type setupClient struct {
+	cc grpc.ClientConnInterface
+}
+
+func NewSetupClient(cc grpc.ClientConnInterface) SetupClient {
+	return &setupClient{cc}
+}
+
+func (c *setupClient) Preflight(ctx context.Context, in *PreflightRequest, opts ...grpc.CallOption) (*PreflightReply, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(PreflightReply)
+	err := c.cc.Invoke(ctx, Setup_Preflight_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+// SetupServer is the server API for Setup service.
+// All implementations must embed UnimplementedSetupServer
+// for forward compatibility.
+//
+// Setup serves 'distrifs setup'.
+type SetupServer interface {
+	// Preflight tells a host what it must know before it joins, and changes nothing. The caller needs
+	// a usable token or a valid certificate.
+	Preflight(context.Context, *PreflightRequest) (*PreflightReply, error)
+	mustEmbedUnimplementedSetupServer()
+}
+
+// UnimplementedSetupServer must be embedded to have
+// forward compatible implementations.
+//
+// NOTE: this should be embedded by value instead of pointer to avoid a nil
+// pointer dereference when methods are called.
+type UnimplementedSetupServer struct{}
+
+func (UnimplementedSetupServer) Preflight(context.Context, *PreflightRequest) (*PreflightReply, error) {
+	return nil, status.Error(codes.Unimplemented, "method Preflight not implemented")
+}
+func (UnimplementedSetupServer) mustEmbedUnimplementedSetupServer() {}
+func (UnimplementedSetupServer) testEmbeddedByValue()               {}
+
+// UnsafeSetupServer may be embedded to opt out of forward compatibility for this service.
+// Use of this interface is not recommended, as added methods to SetupServer will
+// result in compilation errors.
+type UnsafeSetupServer interface {
+	mustEmbedUnimplementedSetupServer()
+}
+
+func RegisterSetupServer(s grpc.ServiceRegistrar, srv SetupServer) {
+	// If the following call panics, it indicates UnimplementedSetupServer was
+	// embedded by pointer and is nil.  This will cause panics if an
+	// unimplemented method is ever invoked, so we test this at initialization
+	// time to prevent it from happening at runtime later due to I/O.
+	if t, ok := srv.(interface{ testEmbeddedByValue() }); ok {
+		t.testEmbeddedByValue()
+	}
+	s.RegisterService(&Setup_ServiceDesc, srv)
+}
+
+func _Setup_Preflight_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(PreflightRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(SetupServer).Preflight(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Setup_Preflight_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(SetupServer).Preflight(ctx, req.(*PreflightRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+// Setup_ServiceDesc is the grpc.ServiceDesc for Setup service.
+// It's only intended for direct use with grpc.RegisterService,
+// and not to be introspected or modified (even as a copy)
+var Setup_ServiceDesc = grpc.ServiceDesc{
+	ServiceName: "distrifs.Setup",
+	HandlerType: (*SetupServer)(nil),
+	Methods: []grpc.MethodDesc{
+		{
+			MethodName: "Preflight",
+			Handler:    _Setup_Preflight_Handler,
 		},
 	},
 	Streams:  []grpc.StreamDesc{},

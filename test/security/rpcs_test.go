@@ -54,7 +54,7 @@ var rpcTable = map[string]string{
 		Security/RevokeIdentity Security/RotateCA Security/ContinueSecuring`,
 	"master":                                 `Masters/Join Peers/Exchange Peers/Install Handover/Follow`,
 	"chunkserver":                            `DataNodes/RegisterDataNode DataNodes/Heartbeat DataNodes/BlockReport`,
-	"client admin master chunkserver viewer": `Masters/Watch Masters/List Enrollment/Renew`,
+	"client admin master chunkserver viewer": `Masters/Watch Masters/List Enrollment/Renew Setup/Preflight`,
 	"client admin master chunkserver viewer anonymous revoked foreign": `Enrollment/Enroll`,
 	"": `Security/BeginSecuring`,
 }

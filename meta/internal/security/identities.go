@@ -64,13 +64,29 @@ func (s *Service) Enroll(ctx context.Context, from string, req *pb.EnrollRequest
 
 var errUnknownToken = refusal(proto.Unauthenticated, "the cluster does not know this token; it may be older than a restore; create a new one")
 
-func (p *Policy) enroll(c *change, token *pb.TokenRecord, req *pb.EnrollRequest) (*pb.IdentityRecord, error) {
-	now := time.Now()
-	if token == nil || token.Info.GetRole() != req.Role {
-		return nil, errUnknownToken
+func checkUsable(token *pb.TokenRecord, now time.Time) error {
+	if token == nil {
+		return errUnknownToken
 	}
 	if why := spent(token, now); why != "" {
-		return nil, refusal(proto.Unauthenticated, "the token %s; create a new one with 'distrifs token create'", why)
+		return refusal(proto.Unauthenticated, "the token %s; create a new one with 'distrifs token create'", why)
+	}
+	return nil
+}
+
+// RoleOfToken checks a token without using it.
+func (s *Service) RoleOfToken(secret []byte) (auth.Role, error) {
+	token := s.keeper.Policy().tokens[tokenKey(hashOf(secret))]
+	return auth.Role(token.GetInfo().GetRole()), checkUsable(token, time.Now())
+}
+
+func (p *Policy) enroll(c *change, token *pb.TokenRecord, req *pb.EnrollRequest) (*pb.IdentityRecord, error) {
+	now := time.Now()
+	if token.GetInfo().GetRole() != req.Role {
+		return nil, errUnknownToken
+	}
+	if err := checkUsable(token, now); err != nil {
+		return nil, err
 	}
 	if now.Sub(time.Unix(req.UnixSeconds, 0)).Abs() > MaxSkew {
 		return nil, refusal(proto.Invalid, "this machine's clock says %s and the master's %s; synchronize the clocks and use the token again",
