@@ -42,6 +42,10 @@ type Config struct {
 	// and not for a new one.
 	RequireFormatted bool
 
+	// CacheDir keeps the addresses of the masters that Master does not list, so that the server can
+	// start while the listed ones are down. It may be empty.
+	CacheDir string
+
 	// Credentials is the directory with the chunkserver's credentials, or "none". If it is empty,
 	// those of CredentialsSearch are tried, also later while the cluster is converted.
 	Credentials       string
@@ -155,7 +159,7 @@ func (s *Server) Serve(listener net.Listener) error {
 		Master: s.config.Master, Address: address, Version: s.config.Version, Site: s.config.Site, Dial: s.config.Dial,
 		Network: transfer.Network{Peers: s.client, Writer: s.client, ShortCircuit: s.shortCircuit, TrackWrites: s.plane.TrackWrites, Quiescent: s.quiescent},
 		Forget:  s.plane.Forget, Probe: s.probe, Process: s.process, Log: s.config.Logger,
-		UsesResolver: s.shortCircuit != nil,
+		UsesResolver: s.shortCircuit != nil, CacheDir: s.config.CacheDir,
 	})
 	s.startVolumes()
 	var run []func()

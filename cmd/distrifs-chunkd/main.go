@@ -104,6 +104,7 @@ func start(cmd *cobra.Command, s settings) error {
 	config.Logger = s.logging.DaemonLogger(os.Stderr)
 	config.OpenChunks, config.MaxConnections = machine.Descriptors(config.OpenChunks)
 	config.CredentialsSearch = auth.SearchPath("")
+	config.CacheDir = os.Getenv("CACHE_DIRECTORY") // from systemd
 	if s.formatting.Requested {
 		return storage.Format(os.Stdout, chunk.Format, config.Dirs...)
 	}

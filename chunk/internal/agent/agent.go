@@ -5,6 +5,7 @@ import (
 	"errors"
 	"log/slog"
 	"net"
+	"path/filepath"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -58,6 +59,8 @@ type Options struct {
 	Probe func(context.Context, pipeline.Hop) error
 	// Process is sent with each heartbeat, unless it is nil. It must not block.
 	Process func() *pb.NodeProcess
+
+	CacheDir string // for the addresses of the masters; may be empty
 }
 
 // storage is what the agent needs of the store: its disks, and the commands on single replicas.
@@ -155,6 +158,9 @@ func (a *agent) Run(ctx context.Context) error {
 	defer conn.Close()
 	if a.UsesResolver {
 		conn.BackResolver()
+	}
+	if a.CacheDir != "" {
+		defer conn.RememberIn(filepath.Join(a.CacheDir, "masters.json"), a.Log)()
 	}
 	defer a.background.Wait()
 	ctx, stop := context.WithCancel(ctx)
