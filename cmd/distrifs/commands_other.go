@@ -12,6 +12,10 @@ import (
 func upCommand() *cobra.Command   { return linuxOnly("up", "Start a cluster on this machine") }
 func downCommand() *cobra.Command { return linuxOnly("down", "Stop a cluster on this machine") }
 
+func setupCommand() *cobra.Command {
+	return linuxOnly("setup", "Make this host a server or a client of a cluster")
+}
+
 func initCommand(*string) *cobra.Command {
 	return linuxOnly("init", "Create a secure cluster for several machines")
 }

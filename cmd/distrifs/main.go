@@ -83,6 +83,7 @@ distrifs down`,
 			root.AddCommand(c)
 		}
 	}
+	group("Installation Commands:", setupCommand())
 	group("Local Cluster Commands:", upCommand(), downCommand())
 	group("Monitoring Commands:",
 		inspect.HealthCommand(master), inspect.TopCommand(master), inspect.TraceCommand(), inspect.EventsCommand(master),

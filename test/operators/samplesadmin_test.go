@@ -16,7 +16,7 @@ func TestSamplesOfAHealthyCluster(t *testing.T) {
 	r.prepare("mkdir dir; echo data | tee a b; sync .")
 	r.follows("docs/MIGRATING.md#1-prepare")
 	r.follows("docs/BACKUP.md#taking-backups")
-	r.awaits("docs/GETTING-STARTED.md#6-watch-it")
+	r.awaits("docs/GETTING-STARTED.md#5-watch-it")
 	r.awaits("docs/MONITORING.md#health")
 	r.awaits("docs/OPERATIONS.md#checking-health", regexp.MustCompile(`(server|chunkserver-)\d (-|rack\S*) `))
 	r.awaits("docs/OPERATIONS.md#checking-health/2")

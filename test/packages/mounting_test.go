@@ -19,8 +19,9 @@ func checkClientPackage(t *testing.T, admin, h *host) {
 	h.expect(t, `diff <(dpkg-deb -c distrifs-client_*.deb | awk '!/^d/ { print substr($6, 2) }' | sed s/vendor-completions/site-functions/ | sort) \
 		<(rpm -qp --qf '[%{FILEMODES:perms} %{FILENAMES}\n]' distrifs-client-*.rpm | awk '!/^d/ { print $2 }' | sort)`, "")
 	h.run(t, "man mount.distrifs >page; grep -F io-timeout page; test -s /usr/share/bash-completion/completions/distrifs-mount")
-	token := admin.run(t, "distrifs token create --role client 2>/dev/null")
-	h.run(t, "distrifs join --master server1 "+token+"; mount -t distrifs server1,server2 /mnt")
+	lines := setupLines(admin.run(t, setupFirst))
+	h.refuses(t, lines[0], "a server needs the package distrifs")
+	h.run(t, strings.TrimSuffix(lines[1], "/distrifs"))
 	sum := admin.run(t, "distrifs cat :/sample | sha256sum")
 	h.expect(t, "sha256sum </mnt/sample", sum)
 
@@ -30,6 +31,7 @@ func checkClientPackage(t *testing.T, admin, h *host) {
 		t.Errorf("the client package over the full one: %v: %s", err, out)
 	}
 	h.expect(t, "sha256sum </mnt/sample; umount /mnt", sum)
+	checkFourthServer(t, admin, h, lines[0])
 	h.powerOff(t)
 }
 
@@ -123,7 +125,7 @@ func generate(t *testing.T, program, fstab string, env ...string) (dir string) {
 func TestTheManualsMountsComeBeforeServices(t *testing.T) {
 	const generator = "/usr/lib/systemd/system-generators/systemd-fstab-generator"
 	cluster.NeedsProgram(t, generator)
-	for _, name := range []string{"GETTING-STARTED.md", "MOUNTING.md"} {
+	for _, name := range []string{"PACKAGES.md", "MOUNTING.md"} {
 		page, err := os.ReadFile("../../docs/" + name)
 		expect.NoError(t, err)
 		line := regexp.MustCompile(`[\w,]+ /mnt/distrifs distrifs .* 0 0`).Find(page)

@@ -56,7 +56,8 @@ func TestPackagedCluster(t *testing.T) {
 		name string
 		run  func(*testing.T, []*host)
 	}{
-		{"getting started", followPage},
+		{"getting started", followGuide},
+		{"setup again", checkSetupAgain},
 		{"contents", checkContents},
 		{"secure and monitored", checkCluster},
 		{"upgrade restarts nothing", checkUpgrade},
@@ -69,6 +70,9 @@ func TestPackagedCluster(t *testing.T) {
 		{"boot and shutdown order", checkOrder},
 		{"removal keeps data", checkRemoval},
 		{"tarball", checkTarball},
+		{"by hand", checkByHand},
+		{"mistakes in setup", checkSetupMistakes},
+		{"lost host", checkLostHost},
 	} {
 		if !t.Run(step.name, func(t *testing.T) { step.run(t, hosts) }) {
 			return

@@ -13,6 +13,7 @@ import (
 var (
 	codeBlock   = regexp.MustCompile("(?ms)^```(\\w*)\n(.*?)^```$")
 	placeholder = regexp.MustCompile(`\b([A-Z]+)_TOKEN\b`)
+	note        = regexp.MustCompile(`(?m)^Note: .*\n`)
 )
 
 // codeBlocks returns a manual page's blocks in one language.
@@ -30,12 +31,24 @@ func codeBlocks(t *testing.T, name, language string) (blocks []string) {
 	return blocks
 }
 
-// followPage types each shell block on the hosts that its first line names, and pastes the tokens
-// that earlier blocks printed.
-func followPage(t *testing.T, hosts []*host) {
+// followGuide also checks the guide's sample of output, in which three dots stand for any text.
+func followGuide(t *testing.T, hosts []*host) {
+	out := typeBlocks(t, hosts, codeBlocks(t, "GETTING-STARTED.md", "sh"))
+	sample := strings.ReplaceAll(regexp.QuoteMeta(codeBlocks(t, "GETTING-STARTED.md", "text")[0]), `\.\.\.`, "(?s:.*)")
+	if !regexp.MustCompile(sample).MatchString(note.ReplaceAllString(out, "")) {
+		t.Error("the output differs from the guide's sample")
+	}
+}
+
+// typeBlocks types each shell block on the hosts that its first line names, and pastes the tokens
+// that earlier blocks printed. It returns all output.
+func typeBlocks(t *testing.T, hosts []*host, blocks []string) (all string) {
 	tokens := map[auth.Role][]string{}
 	paste := func(name string) string {
 		role := auth.Role(strings.ToLower(strings.TrimSuffix(name, "_TOKEN")))
+		if role == "server" {
+			role = auth.RoleAdmin
+		}
 		if len(tokens[role]) == 0 {
 			t.Fatalf("the page creates too few tokens for the role %s", role)
 		}
@@ -43,7 +56,7 @@ func followPage(t *testing.T, hosts []*host) {
 		tokens[role] = tokens[role][1:]
 		return token
 	}
-	for _, block := range codeBlocks(t, "GETTING-STARTED.md", "sh") {
+	for _, block := range blocks {
 		where, script, _ := strings.Cut(block, "\n")
 		typed := false
 		for _, h := range hosts {
@@ -53,8 +66,9 @@ func followPage(t *testing.T, hosts []*host) {
 			typed = true
 			out := h.run(t, placeholder.ReplaceAllStringFunc(script, paste))
 			t.Logf("%s:\n%s", h.Name, out)
-			for line := range strings.Lines(out) {
-				if token, err := auth.ParseJoinToken(line); err == nil {
+			all += out + "\n"
+			for word := range strings.FieldsSeq(out) {
+				if token, err := auth.ParseJoinToken(word); err == nil {
 					tokens[token.Role] = append(tokens[token.Role], token.Text())
 				}
 			}
@@ -68,4 +82,5 @@ func followPage(t *testing.T, hosts []*host) {
 			t.Errorf("the page leaves %d tokens for the role %s unused", len(left), role)
 		}
 	}
+	return all
 }

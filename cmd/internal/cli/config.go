@@ -105,6 +105,19 @@ func FileValues(c *cobra.Command, name string) (values []string, err error) {
 	return nil, nil
 }
 
+// ReadSettings returns the values in another program's settings file, by the names of their flags.
+// The flag pathList is repeatable, and takes paths.
+func ReadSettings(path, pathList string) (map[string][]string, error) {
+	lines, err := readConfig(path)
+	values := map[string][]string{}
+	for _, line := range lines {
+		if name := line.flagName(); line.value != "" {
+			values[name] = append(values[name], splitIf(name == pathList, line.value)...)
+		}
+	}
+	return values, err
+}
+
 // settingNames returns the flags of c and its subcommands that a file can set.
 func settingNames(c *cobra.Command) map[string]bool {
 	names := map[string]bool{}
@@ -138,7 +151,11 @@ var nextPath = regexp.MustCompile(`[,;\s]+/`)
 // splitPaths splits a list of absolute paths for a repeatable flag. As one value, "/a,/b" would
 // name a new directory on the wrong disk.
 func splitPaths(f *pflag.Flag, value string) []string {
-	if f.Value.Type() != "stringArray" || !strings.HasPrefix(value, "/") {
+	return splitIf(f.Value.Type() == "stringArray", value)
+}
+
+func splitIf(repeatable bool, value string) []string {
+	if !repeatable || !strings.HasPrefix(value, "/") {
 		return []string{value}
 	}
 	paths := nextPath.Split(strings.TrimRight(value, ",; "), -1)

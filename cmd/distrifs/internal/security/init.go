@@ -110,7 +110,7 @@ func shareAdmin(own login.Login, masterDir string, id proto.ClusterID) (flag str
 	from := login.CredentialsDir(masterDir)
 	to, err := own.Destination()
 	if absolute, _ := filepath.Abs(to); err == nil && absolute != from {
-		err = copyAdmin(from, to, id)
+		err = CopyAdmin(from, to, id)
 	}
 	switch {
 	case err != nil:
@@ -125,9 +125,9 @@ func shareAdmin(own login.Login, masterDir string, id proto.ClusterID) (flag str
 	return ""
 }
 
-// copyAdmin leaves a directory of another cluster alone. Credentials of the same cluster can only
-// be from before a rekeying, and are worthless.
-func copyAdmin(from, to string, id proto.ClusterID) error {
+// CopyAdmin copies an administrator's credentials, but not into a directory of another cluster. Any
+// of the same cluster can only be from before a rekeying, and are worthless.
+func CopyAdmin(from, to string, id proto.ClusterID) error {
 	for _, role := range auth.Roles {
 		if old, err := auth.Load(auth.File(to, role)); !errors.Is(err, fs.ErrNotExist) && (err != nil || old.Peer.Cluster != id) {
 			return cmp.Or(err, fmt.Errorf("%s has those of another cluster", to))
@@ -162,7 +162,7 @@ func printFirstSteps(id proto.ClusterID, dir, address string, rekey bool, creden
      systemctl enable --now distrifs-master
 2. Here, create a token for each machine. The roles are chunkserver, client, master and admin:
      distrifs token create%s --role chunkserver
-3. Join each machine as GETTING-STARTED.md in /usr/share/doc/distrifs/docs describes.
+3. Join each machine as "Setting up by hand" in /usr/share/doc/distrifs/docs/PACKAGES.md describes.
 `, id, login.CredentialsDir(dir), packagedSettings, credentials)
 		return
 	}

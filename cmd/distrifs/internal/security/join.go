@@ -59,7 +59,7 @@ distrifs join --master 10.0.0.1:9420 --credentials /srv/master/credentials <toke
 		if err != nil {
 			return err
 		}
-		token, err := findToken(ctx, args, *file, os.Stdin)
+		token, err := FindToken(ctx, args, *file, os.Stdin)
 		if err != nil {
 			return err
 		}
@@ -83,8 +83,8 @@ distrifs join --master 10.0.0.1:9420 --credentials /srv/master/credentials <toke
 	return c
 }
 
-// findToken takes the token from the operand, from a file, or from stdin.
-func findToken(ctx context.Context, args []string, file string, stdin *os.File) (auth.JoinToken, error) {
+// FindToken takes the token from the operand, from a file, or from stdin.
+func FindToken(ctx context.Context, args []string, file string, stdin *os.File) (auth.JoinToken, error) {
 	if len(args) > 0 {
 		if file != "" {
 			return auth.JoinToken{}, cli.Usagef("give the token either as an argument or with --token-file")

@@ -1,0 +1,176 @@
+//go:build linux
+
+package setup
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+	"golang.org/x/sys/unix"
+
+	"github.com/distrifs/distrifs/cmd/distrifs/internal/clusterdir"
+	"github.com/distrifs/distrifs/cmd/distrifs/internal/control"
+	"github.com/distrifs/distrifs/cmd/internal/cli"
+	"github.com/distrifs/distrifs/internal/auth"
+	"github.com/distrifs/distrifs/internal/dial"
+	"github.com/distrifs/distrifs/internal/leader"
+	"github.com/distrifs/distrifs/proto"
+	"github.com/distrifs/distrifs/proto/pb"
+)
+
+const (
+	groupSize     = 3 // masters
+	parallelDials = 128
+	notableSkew   = 3 * time.Second // as in 'distrifs doctor'
+	maxSkew       = time.Minute
+)
+
+// findCluster decides which cluster the host is to be part of, and checks the way there.
+func (p *plan) findCluster(ctx context.Context) error {
+	if clusterdir.HasMetadata(p.masterDir()) && !p.has(auth.RoleMaster) && len(p.disks) > 0 {
+		return fmt.Errorf("%s holds a cluster but no credentials, and setup leaves it alone; an open cluster is converted with 'distrifs secure'", p.masterDir())
+	}
+	var err error
+	known := cmp.Or(p.join, p.chunkd.get("master"), p.master.get("join"))
+	switch {
+	case p.join == "" && len(p.credentials) == 0:
+		return p.checkFirstServer(known)
+	case p.join == "" && len(p.disks) > 0 && p.ownMasterIsStopped():
+		p.cluster, p.masters = p.credentials[auth.RoleMaster].Peer.Cluster.String(), []string{p.master.address}
+	case p.join == "" && p.master.running:
+		err = p.contact(ctx, p.master.address)
+	case known != "" && (p.join != "" || p.has(p.role())):
+		err = p.contact(ctx, known)
+	default:
+		own := p.credentials[roles[slices.IndexFunc(roles, p.has)]]
+		return fmt.Errorf("this host has joined the cluster %v, as %s shows; pass --join SERVER TOKEN to go on with it", own.Peer.Cluster, own.Path)
+	}
+	for _, c := range p.credentials {
+		if err == nil && c.Peer.Cluster.String() != p.cluster {
+			return fmt.Errorf("%s is for another cluster than %s, and setup leaves it alone", c.Path, p.cluster)
+		}
+	}
+	if p.has(p.token.Role) {
+		p.notef("this host has the role %s already, so it does not need the token", p.token.Role)
+	}
+	return err
+}
+
+// ownMasterIsStopped reports whether this host has a master that can start by itself. The cluster
+// may not answer until it has.
+func (p *plan) ownMasterIsStopped() bool {
+	own := p.credentials[auth.RoleMaster]
+	return own != nil && !p.master.running && (own.Founding != nil || clusterdir.HasMetadata(p.masterDir()))
+}
+
+// checkFirstServer takes the masters that the settings name, if any.
+func (p *plan) checkFirstServer(known string) error {
+	if len(p.disks) == 0 {
+		return cli.Usagef("--mount needs --join SERVER TOKEN; the first server needs --disk")
+	}
+	list, _ := cli.ParseMasters(known)
+	if p.master.get("join") != "" || known != "" && !slices.Contains(strings.Split(list, ","), p.master.address) {
+		return fmt.Errorf("the settings in %s name the masters %s; pass --join SERVER TOKEN to join their cluster", settingsDir, known)
+	}
+	if state, err := unix.Adjtimex(&unix.Timex{}); err == nil && state == unix.TIME_ERROR {
+		p.notef("the clock says %s and is not synchronized; run NTP on every host", time.Now().Format(time.RFC3339))
+	}
+	p.masters = []string{p.master.address}
+	return nil
+}
+
+// contact checks the token or the credentials, the clock, and that all running servers are reachable.
+func (p *plan) contact(ctx context.Context, list string) error {
+	list, err := cli.ParseMasters(list)
+	if err != nil {
+		return err
+	}
+	p.masters = strings.Split(list, ",")
+	for _, address := range p.masters {
+		if err = reach(ctx, address); err == nil {
+			break
+		}
+	}
+	if err != nil {
+		return fmt.Errorf("%w; check the name, that its master runs, and that the port is open in the firewall", err)
+	}
+	sent := time.Now()
+	reply, err := p.preflight(ctx, !p.has(p.role()))
+	if err != nil {
+		return err
+	}
+	if err := p.checkClock(time.UnixMilli(reply.UnixMs), sent, time.Now()); err != nil {
+		return err
+	}
+	p.cluster, p.masters = reply.Cluster, reply.Masters
+	var group errgroup.Group
+	group.SetLimit(parallelDials)
+	for _, address := range reply.Serving {
+		if len(p.disks) == 0 || address != p.master.address && address != p.chunkd.address {
+			group.Go(func() error { return reach(ctx, address) })
+		}
+	}
+	if err := group.Wait(); err != nil {
+		return fmt.Errorf("%w; a server runs there, so make its name known here, and open its port in the firewall", err)
+	}
+	return nil
+}
+
+// checkClock takes the leader's time, which it has read between sent and received.
+func (p *plan) checkClock(leader, sent, received time.Time) error {
+	skew, direction := sent.Sub(leader), "ahead of"
+	if skew < 0 {
+		skew, direction = leader.Sub(received), "behind"
+	}
+	text := fmt.Sprintf("this host's clock is %v %s the leader's; run NTP on every host", skew.Round(time.Second), direction)
+	if skew > maxSkew {
+		return errors.New(text)
+	} else if skew > notableSkew {
+		p.notef("%s", text)
+	}
+	return nil
+}
+
+func reach(ctx context.Context, address string) error {
+	dial.Names.Await(ctx, []string{address})
+	ctx, cancel := context.WithTimeout(ctx, auth.ProbeTimeout)
+	defer cancel()
+	conn, err := dial.TCP(ctx, address)
+	if err != nil {
+		return fmt.Errorf("cannot connect to %s: %w", address, err)
+	}
+	return conn.Close()
+}
+
+// preflight asks the leader, with the token or else with the host's credentials.
+func (p *plan) preflight(ctx context.Context, withToken bool, probes ...string) (reply *pb.PreflightReply, err error) {
+	if withToken {
+		reply, err = auth.Preflight(ctx, auth.JoinOptions{Token: p.token, Masters: p.masters, Dir: p.credentialsDir(p.role())}, probes)
+		if err != nil && strings.Contains(err.Error(), proto.ToFailure(auth.ErrNoCredentials).Detail) { // the answer to any unknown call
+			err = errors.New("the cluster's masters are too old for setup; upgrade them first, or use 'distrifs join'")
+		}
+		return reply, err
+	}
+	err = control.WithLeader(p.loggedIn(ctx), strings.Join(p.masters, ","), func(conn *leader.Conn) error {
+		reply, err = control.Query(ctx, conn, control.QueryLimit, func(ctx context.Context) (*pb.PreflightReply, error) {
+			return pb.NewSetupClient(conn).Preflight(ctx, &pb.PreflightRequest{Probes: probes})
+		})
+		return err
+	})
+	return reply, err
+}
+
+// shortList joins the addresses of masters as a user would write them.
+func shortList(addresses ...string) string {
+	var short []string
+	for _, address := range addresses {
+		short = append(short, strings.TrimSuffix(address, fmt.Sprint(":", cli.MasterPort)))
+	}
+	return strings.Join(short, ",")
+}

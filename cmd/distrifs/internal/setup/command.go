@@ -1,0 +1,126 @@
+//go:build linux
+
+package setup
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+
+	"github.com/spf13/cobra"
+
+	"github.com/distrifs/distrifs/cmd/distrifs/internal/security"
+	"github.com/distrifs/distrifs/cmd/internal/cli"
+	"github.com/distrifs/distrifs/internal/auth"
+	"github.com/distrifs/distrifs/internal/disk"
+)
+
+const lockFile = "/run/distrifs-setup.lock"
+
+type options struct {
+	join, advertise, mount string
+	disks                  []string
+	token                  auth.JoinToken // zero without --join
+	dryRun                 bool
+}
+
+// Command returns 'distrifs setup'.
+func Command() *cobra.Command {
+	c := &cobra.Command{
+		Use:   "setup [--join SERVER TOKEN]",
+		Short: "Make this host a server or a client of a cluster",
+		Args:  cli.Args(0, 1),
+		Long: `Set up this host, as root, after installing the package. Without --join, the first server
+creates a secure cluster and prints the lines to run on the other hosts. The first three servers
+run a master, and each runs a chunkserver. A client gets a mount and a line in /etc/fstab.
+
+Names, ports, clocks and disks are checked before anything changes. Data and existing settings
+are kept, so it is safe to run the command again: after a failure, to add a disk or a mount,
+or on a master's host to get new lines for other hosts.
+
+TOKEN may also be a file, or - for standard input.`,
+		Example: `distrifs setup --disk /srv/disk1
+distrifs setup --join server1 TOKEN --disk /srv/disk1 --disk /srv/disk2
+distrifs setup --join server1 TOKEN --mount /mnt/distrifs`,
+	}
+	var o options
+	flags := c.Flags()
+	flags.StringVar(&o.join, "join", "", "join the cluster that has a master on this `server` (host[:port], comma-separated)")
+	flags.StringArrayVar(&o.disks, "disk", nil, "store data on the disk that is mounted at this `directory`; repeat for each")
+	flags.StringVar(&o.mount, "mount", "", "mount the cluster at this `directory`, now and at every boot")
+	flags.StringVar(&o.advertise, "advertise", "", "`name` or IP address at which the other hosts reach this server (default: its host name)")
+	flags.BoolVar(&o.dryRun, "dry-run", false, "make the checks and print the steps, but change nothing")
+	c.RunE = cli.Run(func(ctx context.Context, args []string) (err error) {
+		switch {
+		case flags.Changed("master") && o.join == "":
+			return cli.Usagef("setup does not use --master or DISTRIFS_MASTER; unset it, or pass --join SERVER TOKEN")
+		case flags.Changed("credentials"):
+			return cli.Usagef("setup does not use --credentials or DISTRIFS_CREDENTIALS: the services expect theirs in fixed places")
+		case len(args) > 0 && o.join == "":
+			return cli.Usagef("unexpected argument %q: a token needs --join SERVER, and each disk its own --disk", args[0])
+		case len(args) == 0 && o.join != "":
+			return cli.Usagef("--join needs a server and a token; 'distrifs setup' on the first server prints both")
+		case len(o.disks) == 0 && o.mount == "":
+			return cli.Usagef("pass --disk DIRECTORY for a server, or --mount DIRECTORY for a client")
+		case o.join != "":
+			if o.token, err = security.FindToken(ctx, args, "", os.Stdin); err != nil {
+				return err
+			}
+		}
+		return run(ctx, o)
+	})
+	return c
+}
+
+// checkToken refuses a token that gives too little, and also an administrator's on a mere client.
+func (o *options) checkToken() error {
+	switch role, server := o.token.Role, len(o.disks) > 0; {
+	case role == "":
+	case server && role != auth.RoleAdmin && role != auth.RoleChunkserver:
+		return fmt.Errorf("a token for the role %s makes no server: --disk needs one for the role admin or chunkserver", role)
+	case o.mount != "" && role != auth.RoleClient && !(server && role == auth.RoleAdmin):
+		return fmt.Errorf("this token is for the role %s, and --mount needs one for the role client", role)
+	}
+	return nil
+}
+
+func run(ctx context.Context, o options) error {
+	if err := o.checkToken(); err != nil {
+		return err
+	}
+	if os.Geteuid() != 0 {
+		return errors.New("setup must run as root")
+	}
+	if !o.dryRun {
+		lock, err := disk.OS.Lock(lockFile)
+		if err != nil {
+			return fmt.Errorf("another setup may be running: %w", err)
+		}
+		defer lock.Close()
+	}
+	p := &plan{options: o}
+	if err := p.prepare(ctx); err != nil {
+		return err
+	}
+	fmt.Println("All checks passed.")
+	for _, note := range p.notes {
+		fmt.Println("Note:", cli.OneLine(note))
+	}
+	for i, s := range p.steps {
+		fmt.Printf("[%d/%d] %s\n", i+1, len(p.steps), cli.OneLine(s.text))
+		if o.dryRun {
+			continue
+		}
+		if err := s.take(ctx); ctx.Err() != nil {
+			return context.Cause(ctx)
+		} else if err != nil {
+			return fmt.Errorf("step %d failed: %w; correct that, and run the same command again", i+1, err)
+		}
+	}
+	if o.dryRun {
+		fmt.Println("This was a dry run, and nothing has changed.")
+		return nil
+	}
+	return p.printNextSteps(ctx)
+}

@@ -1,0 +1,106 @@
+//go:build linux
+
+package setup
+
+import (
+	"fmt"
+	"os"
+	"os/user"
+	"slices"
+	"syscall"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/distrifs/distrifs/chunk"
+	"github.com/distrifs/distrifs/internal/mounts"
+	"github.com/distrifs/distrifs/proto"
+)
+
+const serviceUser = "distrifs"
+
+// sandboxed are the directories that distrifs-chunkd.service cannot write to.
+var sandboxed = []string{"/home", "/root", "/tmp", "/var/tmp", "/usr", "/boot", "/etc", "/var/lib/distrifs/master"}
+
+// resolveDisks replaces the disks by their real paths, which the order of the units depends on.
+func (p *plan) resolveDisks() error {
+	var resolved []string
+	for _, given := range p.disks {
+		dir, err := realPath(given)
+		if err != nil {
+			return fmt.Errorf("--disk: %w", err)
+		}
+		info, err := os.Stat(dir)
+		if err != nil {
+			return fmt.Errorf("--disk: %w; mount the disk there first", err)
+		} else if !info.IsDir() {
+			return fmt.Errorf("--disk %s is not a directory; make a filesystem on the disk, mount it, and pass the mount point", dir)
+		}
+		for _, other := range slices.Concat(resolved, p.listedDisks()) {
+			otherInfo, _ := os.Stat(other)
+			if other != dir && (within(dir, other) || within(other, dir) || os.SameFile(info, otherInfo)) {
+				return fmt.Errorf("--disk %s overlaps the data directory %s", dir, other)
+			}
+		}
+		if !slices.Contains(resolved, dir) {
+			resolved = append(resolved, dir)
+		}
+	}
+	p.disks = resolved
+	return nil
+}
+
+// listedDisks returns the real paths of the disks in the chunkserver's settings.
+func (p *plan) listedDisks() (dirs []string) {
+	for _, listed := range p.chunkd.settings["dir"] {
+		if dir, err := realPath(listed); err == nil {
+			dirs = append(dirs, dir)
+		}
+	}
+	return dirs
+}
+
+// planDisk formats only a mount point, because any other empty directory may be waiting for its disk.
+func (p *plan) planDisk(dir string) error {
+	if i := slices.IndexFunc(sandboxed, func(hidden string) bool { return within(dir, hidden) }); i >= 0 {
+		return fmt.Errorf("--disk %s: the service cannot write below %s; mount the disk below /srv", dir, sandboxed[i])
+	}
+	switch cluster, err := chunk.ClusterOf(dir); {
+	case err != nil:
+		return err
+	case cluster != proto.ClusterID{} && cluster.String() != p.cluster:
+		return fmt.Errorf("--disk %s holds data of the cluster %v, and setup leaves it alone; join that cluster, or choose another disk", dir, cluster)
+	}
+	formatted, err := chunk.IsFormatted(dir)
+	if err != nil {
+		return err
+	}
+	format := []string{"distrifs-chunkd", "--format", "--dir", dir}
+	switch _, mounted, err := mounts.At(dir); {
+	case err != nil:
+		return err
+	case !mounted && !formatted:
+		return fmt.Errorf("no disk is mounted at %s; mount it, or to use a plain directory, first run: %s", dir, commandLine(format...))
+	case mounted && p.fstab.at(dir) == nil:
+		p.notef("%s is not in %s; see that it is mounted at boot", dir, fstabFile)
+	}
+	if err := unix.Access(dir, unix.W_OK); err != nil {
+		return fmt.Errorf("--disk %s: %w", dir, err)
+	}
+	owned, err := ownedByService(dir)
+	if !owned {
+		p.addCommand("chown", "-R", serviceUser+":", dir)
+	}
+	if !formatted {
+		p.addCommand(format...)
+	}
+	return err
+}
+
+func ownedByService(dir string) (bool, error) {
+	owner, err := user.Lookup(serviceUser)
+	if err != nil {
+		return false, fmt.Errorf("%w; a server needs the package distrifs", err)
+	}
+	info, err := os.Stat(dir)
+	return err == nil && fmt.Sprint(info.Sys().(*syscall.Stat_t).Uid) == owner.Uid, err
+}

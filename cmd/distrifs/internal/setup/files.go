@@ -1,0 +1,111 @@
+//go:build linux
+
+package setup
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"unicode"
+	"unicode/utf8"
+
+	"golang.org/x/sys/unix"
+)
+
+const fstabFile = "/etc/fstab"
+
+type fstabEntry struct{ dir, kind, options string }
+
+type fstab []fstabEntry
+
+func readFstab(file string) (table fstab, err error) {
+	text, err := os.ReadFile(file)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return nil, err
+	}
+	for line := range strings.Lines(string(text)) {
+		if fields := append(strings.Fields(line), ""); len(fields) > 3 && !strings.HasPrefix(fields[0], "#") {
+			table = append(table, fstabEntry{filepath.Clean(strings.ReplaceAll(fields[1], `\040`, " ")), fields[2], fields[3]})
+		}
+	}
+	return table, nil
+}
+
+// at returns the entry for any of a directory's names, or nil.
+func (t fstab) at(names ...string) *fstabEntry {
+	if i := slices.IndexFunc(t, func(e fstabEntry) bool { return slices.Contains(names, e.dir) }); i >= 0 {
+		return &t[i]
+	}
+	return nil
+}
+
+// realPath resolves the symlinks in the part of a path that exists. It refuses characters that a
+// settings file or fstab would read as syntax.
+func realPath(path string) (string, error) {
+	if path == "" {
+		return "", errors.New("the name of a directory is empty")
+	}
+	path, err := filepath.Abs(path)
+	if err != nil {
+		return "", err
+	}
+	for head, tail := path, ""; head != "/"; head, tail = filepath.Dir(head), filepath.Join(filepath.Base(head), tail) {
+		if resolved, err := filepath.EvalSymlinks(head); err == nil {
+			path = filepath.Join(resolved, tail)
+			break
+		}
+	}
+	isSyntax := func(r rune) bool {
+		return !unicode.IsPrint(r) || r == utf8.RuneError || strings.ContainsRune(`'"\#,;`, r)
+	}
+	if strings.ContainsFunc(path, isSyntax) || strings.Contains(path+"/", " /") {
+		return "", fmt.Errorf(`%q: expected one directory, without quotes, control characters, trailing spaces or any of \#,; in its path`, path)
+	}
+	return path, nil
+}
+
+func within(path, dir string) bool {
+	return strings.HasPrefix(path+"/", strings.TrimSuffix(dir, "/")+"/")
+}
+
+// addLines adds a step that appends to a text file.
+func (p *plan) addLines(file string, lines ...string) error {
+	if len(lines) == 0 {
+		return nil
+	}
+	if err := unix.Access(file, unix.W_OK); err != nil && err != unix.ENOENT {
+		return fmt.Errorf("cannot write to %s: %w", file, err)
+	}
+	if text, _ := os.ReadFile(file); bytes.IndexByte(text, 0) >= 0 {
+		return fmt.Errorf("cannot add lines to %s; save it as UTF-8", file)
+	}
+	p.add("add to "+file+": "+strings.Join(lines, " "), func(context.Context) error { return appendLines(file, lines) })
+	return nil
+}
+
+// appendLines writes in place, which keeps the file's owner, labels and links.
+func appendLines(file string, lines []string) error {
+	f, err := os.OpenFile(file, os.O_WRONLY|os.O_APPEND|os.O_CREATE, 0o644)
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	old, err := os.ReadFile(file)
+	if err != nil {
+		return err
+	}
+	text := strings.Join(lines, "\n") + "\n"
+	if len(old) > 0 && old[len(old)-1] != '\n' {
+		text = "\n" + text
+	}
+	if _, err := f.WriteString(text); err != nil { // half a line would count as an operator's setting
+		return errors.Join(err, f.Truncate(int64(len(old))))
+	}
+	return f.Sync()
+}

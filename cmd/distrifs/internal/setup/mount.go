@@ -1,0 +1,85 @@
+//go:build linux
+
+package setup
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"net"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/distrifs/distrifs/cmd/internal/cli"
+	"github.com/distrifs/distrifs/internal/auth"
+	"github.com/distrifs/distrifs/internal/mounts"
+)
+
+func (p *plan) planMount(context.Context) error {
+	dir, err := realPath(p.mount)
+	if err != nil {
+		return fmt.Errorf("--mount: %w", err)
+	}
+	entry := p.fstab.at(dir, filepath.Clean(p.mount))
+	p.mount = dir
+	present, mounted, err := mounts.At(dir)
+	overlaps := func(other string) bool { return within(dir, other) || within(other, dir) }
+	switch {
+	case err != nil:
+		return err
+	case entry != nil && strings.TrimPrefix(entry.kind, "fuse.") != "distrifs":
+		return fmt.Errorf("%s has a filesystem of type %s at %s; choose another --mount", fstabFile, entry.kind, dir)
+	case mounted && (entry == nil || present.Type != "fuse.distrifs" && present.Type != "autofs"):
+		return fmt.Errorf("%s is mounted at %s; unmount it, or choose another --mount", present.Source, dir)
+	case slices.ContainsFunc(slices.Concat(p.disks, p.listedDisks(), []string{p.masterDir()}), overlaps):
+		return fmt.Errorf("--mount %s overlaps a directory of this host's servers", dir)
+	}
+	if err := p.addIdentity(auth.RoleClient); err != nil || mounted {
+		return err
+	}
+	if _, err := os.Stat("/dev/fuse"); err != nil {
+		return fmt.Errorf("this host cannot mount: %w; run 'modprobe fuse'", err)
+	}
+	if _, err := os.Stat("/sbin/mount.distrifs"); err != nil {
+		return fmt.Errorf("this host cannot mount: %w; install the package distrifs-client", err)
+	}
+	switch names, err := os.ReadDir(dir); {
+	case errors.Is(err, fs.ErrNotExist):
+		p.addCommand("mkdir", "-p", dir)
+	case err != nil:
+		return fmt.Errorf("--mount: %w", err)
+	case len(names) > 0:
+		return fmt.Errorf("--mount %s is not empty, and a mount would hide its files", dir)
+	}
+	if entry != nil {
+		p.notef("%s has a line for %s already, which stays as it is", fstabFile, dir)
+	} else if err := p.addLines(fstabFile, p.fstabLine()); err != nil {
+		return err
+	}
+	if hasSystemd() {
+		p.addCommand("systemctl", "daemon-reload")
+	}
+	p.addCommand("mount", dir)
+	return nil
+}
+
+func (p *plan) fstabLine() string {
+	// Of any two masters in a group of three, one is up whenever there is a quorum.
+	if len(p.masters) < 2 {
+		p.notef("once there are more masters, add them to %s, so that mounting works while this one is down", fstabFile)
+	}
+	options, metrics := "_netdev,dial-timeout=1m", fmt.Sprint("0.0.0.0:", cli.MountHTTPPort)
+	l, err := net.Listen("tcp", metrics)
+	if err == nil {
+		l.Close()
+	}
+	if err != nil || slices.ContainsFunc(p.fstab, func(e fstabEntry) bool { return strings.Contains(e.options, "http="+metrics) }) {
+		p.notef("port %d is taken, so this mount serves no metrics", cli.MountHTTPPort)
+	} else {
+		options += ",http=" + metrics
+	}
+	return fmt.Sprintf("%s %s distrifs %s 0 0", shortList(p.masters...), strings.ReplaceAll(p.mount, " ", `\040`), options)
+}

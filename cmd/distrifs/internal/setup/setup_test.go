@@ -1,0 +1,74 @@
+//go:build linux
+
+package setup
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/distrifs/distrifs/cmd/internal/cli"
+	"github.com/distrifs/distrifs/internal/auth"
+)
+
+func TestTokenBoundsWhatAHostBecomes(t *testing.T) {
+	disks := []string{"/srv/disk1"}
+	for _, c := range []struct {
+		options
+		allowed []auth.Role
+	}{
+		{options{disks: disks}, []auth.Role{auth.RoleAdmin, auth.RoleChunkserver}},
+		{options{mount: "/mnt"}, []auth.Role{auth.RoleClient}},
+		{options{disks: disks, mount: "/mnt"}, []auth.Role{auth.RoleAdmin}},
+	} {
+		for _, c.token.Role = range auth.Roles {
+			if err := c.checkToken(); (err == nil) != slices.Contains(c.allowed, c.token.Role) {
+				t.Errorf("%v with the disks %q and the mount %q: %v", c.token, c.disks, c.mount, err)
+			}
+		}
+	}
+}
+
+func TestASlowReplyIsNoClockSkew(t *testing.T) {
+	sent := time.Unix(1e9, 0)
+	for leaderAhead, want := range map[time.Duration]string{
+		8 * time.Second:  "<nil> []",
+		20 * time.Second: "<nil> [this host's clock is 10s behind",
+		-time.Hour:       "this host's clock is 1h0m0s ahead of",
+		time.Hour:        "this host's clock is 59m50s behind",
+	} {
+		var p plan
+		err := p.checkClock(sent.Add(leaderAhead), sent, sent.Add(10*time.Second))
+		if got := fmt.Sprint(err, p.notes); !strings.HasPrefix(got, want) {
+			t.Errorf("%v: got %q, want %q", leaderAhead, got, want)
+		}
+	}
+}
+
+func TestAcceptedPathsSurviveTheSettingsFile(t *testing.T) {
+	for path, accepted := range map[string]bool{
+		"/absent/a b": true, "/absent/$HOME": true, "/absent/ü=%n": true, "/absent/“a”": true,
+		"/absent/a\nb": false, "/absent,/b": false, "/absent /b": false, "/absent/a #b": false, "/absent/it's": false, "/absent/\xff": false, "": false,
+	} {
+		if _, err := realPath(path); (err == nil) != accepted {
+			t.Errorf("%q: %v", path, err)
+		}
+		if !accepted {
+			continue
+		}
+		file := filepath.Join(t.TempDir(), "chunkd.conf")
+		if err := os.WriteFile(file, []byte("\ufeffdir = /first\r\n# no line end"), 0o644); err != nil {
+			t.Fatal(err)
+		}
+		if err := appendLines(file, []string{settingLine("dir", path)}); err != nil {
+			t.Fatal(err)
+		}
+		if got, err := cli.ReadSettings(file, "dir"); !slices.Equal(got["dir"], []string{"/first", path}) {
+			t.Errorf("%q came back as %q: %v", path, got, err)
+		}
+	}
+}

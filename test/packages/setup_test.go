@@ -1,0 +1,168 @@
+package packages
+
+import (
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+)
+
+const (
+	setupFirst = "distrifs setup --disk /srv/disk1"
+
+	// configuration prints what setup may change. A running server changes none of it.
+	configuration = `cat /etc/fstab /etc/distrifs/*.conf 2>&1 || true
+		find /etc/distrifs /var/lib/distrifs /srv/disk1 /etc/systemd/system \( -name '*.pem' -o -name superblock -o -name 'distrifs*' \) 2>/dev/null | sort || true
+		stat -c %U /srv/disk1; ls /mnt`
+)
+
+// setupLines returns the lines that setup has printed for other hosts.
+func setupLines(out string) []string {
+	return regexp.MustCompile(`distrifs setup --join .*`).FindAllString(out, -1)
+}
+
+// refuses checks that a command fails with one line that has the cause, and changes nothing.
+func (h *host) refuses(t *testing.T, command, cause string) {
+	t.Helper()
+	before := h.run(t, configuration)
+	out, err := h.try(command)
+	t.Logf("%s: %s", h.Name, out)
+	if err == nil || strings.Contains(out, "\n") || !strings.Contains(out, cause) {
+		t.Errorf("%s: %s: want one line with %q, got %q", h.Name, command, cause, out)
+	}
+	h.expect(t, configuration, before)
+}
+
+// changesNothing checks a command that must succeed.
+func (h *host) changesNothing(t *testing.T, command string) (out string) {
+	t.Helper()
+	const state = configuration + "; pgrep -x 'distrifs-(master|chunkd)' 2>/dev/null || true"
+	before := h.run(t, state)
+	out = h.run(t, command)
+	h.expect(t, state, before)
+	return out
+}
+
+// reinstall leaves a host with the package and nothing else.
+func (h *host) reinstall(t *testing.T) {
+	h.run(t, `systemctl disable --now app 2>/dev/null || true
+		umount /mnt/distrifs || true
+		systemctl disable --now `+services+`
+		dpkg --purge distrifs
+		rm -rf /etc/distrifs /var/lib/distrifs /var/cache/distrifs-chunkd .cache /srv/disk1/* /usr/local/{bin,lib/systemd/*}/distrifs*
+		: >/etc/fstab
+		chown root: /srv/disk1
+		dpkg -i distrifs_*_amd64.deb`)
+}
+
+func reinstallAll(t *testing.T, hosts []*host) {
+	for _, h := range slices.Backward(hosts) { // the last one has the mount
+		h.reinstall(t)
+	}
+}
+
+func checkSetupAgain(t *testing.T, hosts []*host) {
+	byHand := regexp.MustCompile(`server1,.* 0 0`).FindString(strings.Join(codeBlocks(t, "PACKAGES.md", "sh"), ""))
+	hosts[2].expect(t, "cat /etc/fstab", byHand)
+	hosts[2].changesNothing(t, "distrifs setup --mount /mnt/distrifs/")
+	for _, h := range hosts {
+		if lines := setupLines(h.changesNothing(t, setupFirst+"/")); len(lines) != 2 || !strings.Contains(lines[0], h.Name+" dfs1-chunkserver-") {
+			t.Errorf("%s invites others with %q", h.Name, lines)
+		}
+	}
+
+	// The first chunkserver's settings name only its own host's master.
+	hosts[0].run(t, "systemctl stop "+services+"; systemctl start distrifs-chunkd")
+	hosts[0].await(t, "curl -sf http://localhost:9431/readyz")
+	hosts[0].run(t, setupFirst+"; systemctl is-active distrifs-master")
+	hosts[0].await(t, "distrifs health")
+}
+
+// checkFourthServer leaves the new server decommissioned.
+func checkFourthServer(t *testing.T, admin, h *host, line string) {
+	h.run(t, line)
+	h.expect(t, "ps -o comm= -u distrifs; ls /etc/distrifs/credentials", "distrifs-chunkd\nclient.pem")
+	admin.run(t, "distrifs decommission "+h.Name+":9421")
+}
+
+func checkByHand(t *testing.T, hosts []*host) {
+	reinstallAll(t, hosts)
+	typeBlocks(t, hosts, slices.DeleteFunc(codeBlocks(t, "PACKAGES.md", "sh"), func(b string) bool { return !strings.HasPrefix(b, "# On ") }))
+	hosts[2].run(t, "echo text >/mnt/distrifs/file; sync /mnt/distrifs/file")
+	hosts[0].await(t, "distrifs health")
+	hosts[2].changesNothing(t, setupFirst+" --mount /mnt/distrifs")
+}
+
+func checkSetupMistakes(t *testing.T, hosts []*host) {
+	first, second, third := hosts[0], hosts[1], hosts[2]
+	foreign := setupLines(first.run(t, setupFirst))[0]
+	first.run(t, "mkdir /srv/old; cp /srv/disk1/superblock /srv/old")
+	reinstallAll(t, hosts)
+
+	first.run(t, "mkdir /srv/{bare,files,ro}; mount -t tmpfs tmpfs /srv/files; touch /srv/files/photo; mount -t tmpfs -o ro tmpfs /srv/ro")
+	for flags, cause := range map[string]string{
+		"--disk /srv/bare":              "no disk is mounted at /srv/bare",
+		"--disk /srv/absent":            "no such file",
+		"--disk /dev/null":              "is not a directory",
+		"--disk /srv/files":             `contains "photo"`,
+		"--disk /srv/old":               "holds data of the cluster",
+		"--disk /srv/ro":                "read-only",
+		"--disk /media/disk1":           "overlaps",
+		"--disk /tmp":                   "cannot write below /tmp",
+		"--mount /etc":                  "is not empty",
+		"--mount /srv/files":            "is mounted at",
+		"--advertise localhost":         "for itself",
+		"--advertise nowhere":           "does not resolve",
+		"--advertise " + second.Address: "is not an address of this host",
+	} {
+		first.refuses(t, setupFirst+" "+flags, cause)
+	}
+	first.refuses(t, `python3 -c 'import os, socket; s = socket.create_server(("", 9431)); exit(os.system("`+setupFirst+`") > 0)'`, "9431: bind: address already in use")
+	first.changesNothing(t, setupFirst+" --dry-run")
+	lines := setupLines(first.run(t, setupFirst))
+
+	second.refuses(t, foreign, "not made by this cluster")
+	second.refuses(t, strings.Replace(lines[0], "admin-", "admin-a", 1), "mistyped")
+	second.refuses(t, strings.Replace(lines[0], "server1", "server3", 1), "connection refused")
+	second.refuses(t, lines[2]+" --disk /srv/disk1", "makes no server")
+	for _, h := range []*host{first, second} {
+		for _, port := range []int{9420, 9421} {
+			h.run(t, fmt.Sprintf("nft 'add table inet closed; add chain inet closed in { type filter hook input priority 0; }; add rule inet closed in iifname != lo tcp dport %d drop'", port))
+			second.refuses(t, lines[0], fmt.Sprintf(":%d", port))
+			h.run(t, "nft delete table inet closed")
+		}
+	}
+	second.run(t, "echo 127.0.1.1 twin >>/etc/hosts")
+	second.refuses(t, lines[0]+" --advertise twin", "the leader cannot connect")
+	second.run(t, "echo DISTRIFS_ADVERTISE=server1 >>/etc/distrifs/master.conf")
+	second.refuses(t, lines[0], "another machine")
+	second.refuses(t, lines[0]+" --advertise server2", "does not override")
+	second.run(t, "sed -i '$d' /etc/distrifs/master.conf")
+	second.changesNothing(t, lines[0]+" --dry-run")
+
+	// The line still works after a late failure, and edited settings hold.
+	second.run(t, `printf 'DISTRIFS_OPEN_CHUNKS=many\nlisten = 0.0.0.0:9521' >>/etc/distrifs/chunkd.conf`)
+	if out, err := second.try(lines[0]); err == nil || !strings.Contains(out, "expected a whole number") {
+		t.Errorf("with an invalid setting: %s", out)
+	}
+	second.run(t, "sed -i /many/d /etc/distrifs/chunkd.conf; "+lines[0]+"; distrifs status | grep server2:9521")
+	third.refuses(t, lines[0], "already used")
+	third.run(t, lines[1]+" --advertise "+third.Address+" --mount '/mnt/our files'")
+	third.run(t, "head -c 1M /dev/urandom >sample; cp sample '/mnt/our files'; sync '/mnt/our files/sample'")
+
+	first.run(t, "mkdir '/srv/disk $two'; distrifs-chunkd --format --dir '/srv/disk $two'; distrifs setup --disk '/srv/disk $two'")
+	first.await(t, "distrifs status --json | grep -F '/srv/disk $two' && distrifs health")
+}
+
+// checkLostHost follows "A host is lost" in docs/TROUBLESHOOTING.md, for the first server.
+func checkLostHost(t *testing.T, hosts []*host) {
+	lost, survivor := hosts[0], hosts[2]
+	lost.reinstall(t)
+	survivor.await(t, "distrifs masters remove server1:9420")
+	lost.run(t, setupLines(survivor.run(t, setupFirst))[0])
+	survivor.run(t, "distrifs decommission 1")
+	survivor.await(t, "distrifs health")
+	survivor.run(t, "for role in admin master chunkserver; do distrifs identities revoke $role-server1; done")
+	lost.expect(t, "distrifs masters list | grep -c alive; distrifs cat :/sample | sha256sum", "3\n"+survivor.run(t, "sha256sum <sample"))
+}
