@@ -97,7 +97,7 @@ func checkByHand(t *testing.T, hosts []*host) {
 func checkSetupMistakes(t *testing.T, hosts []*host) {
 	first, second, third := hosts[0], hosts[1], hosts[2]
 	foreign := setupLines(first.run(t, setupFirst))[0]
-	first.run(t, "mkdir /srv/old; cp /srv/disk1/superblock /srv/old")
+	first.run(t, "mkdir /srv/old; cp /srv/disk1/superblock /srv/old; echo 127.0.1.1 twin >>/etc/hosts")
 	reinstallAll(t, hosts)
 
 	first.run(t, "mkdir /srv/{bare,files,ro}; mount -t tmpfs tmpfs /srv/files; touch /srv/files/photo; mount -t tmpfs -o ro tmpfs /srv/ro")
@@ -110,7 +110,7 @@ func checkSetupMistakes(t *testing.T, hosts []*host) {
 		"--disk /srv/ro":                "read-only",
 		"--disk /media/disk1":           "overlaps",
 		"--disk /tmp":                   "cannot write below /tmp",
-		"--mount /etc":                  "is not empty",
+		"--mount /root":                 "is not empty",
 		"--mount /srv/files":            "is mounted at",
 		"--advertise localhost":         "for itself",
 		"--advertise nowhere":           "does not resolve",
@@ -133,10 +133,10 @@ func checkSetupMistakes(t *testing.T, hosts []*host) {
 			h.run(t, "nft delete table inet closed")
 		}
 	}
-	second.run(t, "echo 127.0.1.1 twin >>/etc/hosts")
-	second.refuses(t, lines[0]+" --advertise twin", "the leader cannot connect")
-	second.run(t, "echo DISTRIFS_ADVERTISE=server1 >>/etc/distrifs/master.conf")
-	second.refuses(t, lines[0], "another machine")
+	second.run(t, "echo 127.0.1.1 twin private >>/etc/hosts")
+	second.refuses(t, lines[0]+" --advertise private", "the leader cannot connect")
+	second.refuses(t, lines[0]+" --advertise twin", "another machine")
+	second.run(t, "echo DISTRIFS_ADVERTISE=edited >>/etc/distrifs/master.conf")
 	second.refuses(t, lines[0]+" --advertise server2", "does not override")
 	second.run(t, "sed -i '$d' /etc/distrifs/master.conf")
 	second.changesNothing(t, lines[0]+" --dry-run")
