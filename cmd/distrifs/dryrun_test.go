@@ -17,6 +17,10 @@ func TestDryRunInTheEnvironmentIsNeverIgnored(t *testing.T) {
 		{"true", "trash restore :/v --dry-run=false", "real"},
 		{"off", "trash purge :/v", "real"},
 		{"true", "trash list :/v", "real"},
+		{"true", "masters", "real"},
+		{"true", "masters remove a", "refused"},
+		{"true", "mirror status", "real"},
+		{"true", "mirror :/a :/b", "refused"},
 		{"true", "health", "real"},
 		{"maybe", "trash restore :/v", "refused"},
 		{"1", "trash purge :/v", "refused"},
@@ -26,7 +30,7 @@ func TestDryRunInTheEnvironmentIsNeverIgnored(t *testing.T) {
 		{"true", "fsck --accept", "refused"},
 	} {
 		root, got := rootCommand(), ""
-		for _, command := range root.Commands() {
+		for _, command := range cli.Tree(root) {
 			command.RunE = func(command *cobra.Command, _ []string) error {
 				dry, _ := command.Flags().GetBool("dry-run")
 				got = map[bool]string{true: "dry", false: "real"}[dry]

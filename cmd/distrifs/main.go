@@ -33,13 +33,8 @@ const (
 // reports are the commands that find their cluster from the working directory.
 var reports = []string{"df", "space", "ls", "status", "health", "top", "events", "locks", "files"}
 
-// readOnly has the commands that change nothing, or those of their actions that do not.
-var readOnly = map[string][]string{
-	"cat": nil, "df": nil, "doctor": nil, "du": nil, "events": nil, "files": nil, "health": nil, "locks": nil,
-	"ls": nil, "space": nil, "stat": nil, "status": nil, "top": nil, "trace": nil,
-	"identities": {"list"}, "masters": {"list"}, "mirror": {"status"}, "policy": {"get"}, "quota": {"get", "list"},
-	"sessions": {"list"}, "snapshot": {"list", "diff"}, "token": {"list"}, "trash": {"list"}, "volume": {"list", "info"},
-}
+// readOnly are the commands that change nothing. Actions say that themselves.
+var readOnly = append([]string{"cat", "doctor", "du", "stat", "trace"}, reports...)
 
 func main() { cli.Main(rootCommand()) }
 
@@ -64,21 +59,25 @@ distrifs down`,
 		root.AddGroup(&cobra.Group{ID: title, Title: title})
 		for _, c := range commands {
 			c.GroupID = title
-			if actions, ok := readOnly[c.Name()]; ok {
-				cli.MarkReadOnly(c, actions...)
+			if slices.Contains(readOnly, c.Name()) {
+				cli.MarkReadOnly(c)
 			}
 			if slices.Contains(reports, c.Name()) {
 				remote.DefaultToMount(c, master)
 			}
-			if _, ok := readOnly[c.Name()]; ok && c.Name() != "trace" { // it takes a mount point
-				remote.AcceptPrinted(c)
-			}
+			roles := login.AdminRoles
 			if title == fileGroup || c.Name() == "df" {
-				login.Attach(c, credentials, login.FileRoles)
+				roles = login.FileRoles
 			} else if title == volumeGroup {
-				login.Attach(c, credentials, login.VolumeRoles)
-			} else {
-				login.Attach(c, credentials, login.AdminRoles)
+				roles = login.VolumeRoles
+			}
+			for _, c := range cli.Tree(c) {
+				if cli.IsReadOnly(c) && c.Name() != "trace" { // it takes a mount point
+					remote.AcceptPrinted(c)
+				}
+				if c.Runnable() {
+					login.Attach(c, credentials, roles)
+				}
 			}
 			root.AddCommand(c)
 		}

@@ -13,9 +13,9 @@ import (
 // None of these may reach a master: the address is invalid, and the error would be another.
 func TestPolicyRefusesBadCommandLines(t *testing.T) {
 	for line, want := range map[string]string{
-		"":                                     "missing arguments",
+		"":                                     "missing action: expected set or get",
 		"show :/":                              "expected set or get",
-		"set --replicas 2":                     "expected a remote path",
+		"set --replicas 2":                     "missing arguments: expected PATH...",
 		"get :/ --replicas 2":                  "--replicas applies only to 'policy set'",
 		"set :/":                               "missing policy",
 		"set /mnt/x --replicas 2":              "not a remote path",
@@ -73,14 +73,14 @@ func TestPolicyComesOnlyFromTheCommandLine(t *testing.T) {
 	if err == nil || !strings.Contains(err.Error(), "missing policy") {
 		t.Errorf("got %v, want a missing policy", err)
 	}
-	if c, _, _ := root.Find([]string{"policy"}); c.Flags().Changed("recursive") || !c.Flags().Changed("json") {
+	if c, _, _ := root.Find([]string{"policy", "set"}); c.Flags().Changed("recursive") || !c.Flags().Changed("json") {
 		t.Error("the environment should set --json, but not -r")
 	}
 }
 
 func TestCapitalRIsRecursive(t *testing.T) {
-	for _, name := range []string{"policy", "rm", "cp"} {
-		c, _, _ := rootCommand().Find([]string{name})
+	for _, name := range []string{"policy set", "rm", "cp"} {
+		c, _, _ := rootCommand().Find(strings.Fields(name))
 		if err := c.ParseFlags([]string{"-R"}); err != nil || c.Flags().Lookup("recursive").Value.String() != "true" {
 			t.Errorf("%s -R is not recursive: %v", name, err)
 		}

@@ -220,7 +220,7 @@ func TestDiagnosisCommandsRefuseBadArgumentsInOneLine(t *testing.T) {
 		"sessions limit 1 --read 10":    "give a unit",
 		"sessions limit 1 --read 8Mb/s": "may mean bits or bytes",
 		"sessions limit 1 --write fast": "is not a rate",
-		"sessions end 1 --ops 1":        "belong to 'sessions limit'",
+		"sessions end 1 --ops 1":        "only to 'sessions limit'",
 	} {
 		out := expect.Exit(t, line, c.Command("/", cluster.Binary(t, "distrifs"), strings.Fields(line)...), time.Minute, 1)
 		if !strings.Contains(out, want) || strings.Count(out, "\n") != 1 {

@@ -24,7 +24,7 @@ func TestMirrorCommand(t *testing.T) {
 		mkdir v; head -c 6M /dev/urandom >v/file
 		fails 1 'feature level 11' mirror $A:/v $B:/copy --once
 		distrifs --master $B feature-level 11 >/dev/null
-		fails 1 'expected: distrifs mirror SOURCE TARGET' mirror $A:/v
+		fails 1 'expected SOURCE TARGET' mirror $A:/v
 		fails 1 'unknown action' mirror stauts $A:/v
 		fails 1 'exclude each other' mirror $A:/v $B:/copy --once --every 1m
 		fails 1 '--keep must be' mirror $A:/v $B:/copy --keep 0

@@ -115,7 +115,7 @@ func TestTokenCommands(t *testing.T) {
 	u := newTerminal(t, cluster.Start(t, cluster.Options{Secure: true, Chunkservers: 1, Memory: true}))
 	u.ok("distrifs token create --role client --ttl 1s >expired")
 	for line, cause := range map[string]string{
-		"token":                                            "expected create | list | revoke ID",
+		"token":                                            "missing action: expected create, list or revoke",
 		"token make":                                       "expected create, list or revoke",
 		"token revoke":                                     "expected ID",
 		"token revoke 0123":                                "no token",

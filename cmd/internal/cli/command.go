@@ -51,10 +51,14 @@ func Execute(ctx context.Context, root *cobra.Command, args []string, stdout io.
 		return generate(root, args[1], stdout)
 	}
 	configure(root)
-	acceptSpellings(root)
+	for _, c := range Tree(root) {
+		AcceptSpellings(c.Flags())
+		AcceptSpellings(c.PersistentFlags())
+	}
+	root.TraverseChildren = root.HasSubCommands() && isCompletion(args) // offers actions after flags
 	root.SetOut(stdout)
-	root.PersistentPreRunE = func(c *cobra.Command, operands []string) error {
-		if err := honorDryRun(c, operands, lookupEnv); err != nil {
+	root.PersistentPreRunE = func(c *cobra.Command, _ []string) error {
+		if err := honorDryRun(c, lookupEnv); err != nil {
 			return err
 		}
 		if err := setFromEnvironment(c.Flags(), lookupEnv); err != nil {
@@ -64,6 +68,9 @@ func Execute(ctx context.Context, root *cobra.Command, args []string, stdout io.
 	}
 	cmd := root
 	args, err := parseGlobalFlags(root, args)
+	if err == nil {
+		cmd, args, err = parseAction(root, args)
+	}
 	if err == nil {
 		root.SetArgs(append([]string{}, args...)) // cobra takes nil to mean os.Args
 		cmd, err = root.ExecuteContextC(ctx)
@@ -98,15 +105,13 @@ func configure(root *cobra.Command) {
 	root.SetFlagErrorFunc(flagError)
 	root.SetVersionTemplate("{{.Root.Name}} {{.Version}}\n")
 	root.SetUsageTemplate(strings.ReplaceAll(root.UsageTemplate(), ".FlagUsages ", ".FlagUsagesWrapped 100 ") + environmentHelp)
-	for _, c := range append([]*cobra.Command{root}, root.Commands()...) {
+	for _, c := range Tree(root) {
 		c.Version, c.Flags().SortFlags = version.Current().String(), false
-		if c.Example != "" {
-			c.Example = "  " + strings.ReplaceAll(c.Example, "\n", "\n  ")
-		}
+		c.Example = indent(c.Example)
 		if c.Args == nil {
 			c.Args = Args(0, 0)
 		}
-		if !c.HasSubCommands() {
+		if c.Runnable() {
 			c.ValidArgsFunction = completeKeywords
 		}
 	}
@@ -115,12 +120,25 @@ func configure(root *cobra.Command) {
 	root.PersistentFlags().Bool("version", false, "print the version and exit")
 }
 
-func acceptSpellings(c *cobra.Command) {
-	AcceptSpellings(c.Flags())
-	AcceptSpellings(c.PersistentFlags())
-	for _, sub := range c.Commands() {
-		acceptSpellings(sub)
+func indent(text string) string {
+	if text == "" {
+		return ""
 	}
+	return "  " + strings.ReplaceAll(text, "\n", "\n  ")
+}
+
+// Tree returns c and all commands below it.
+func Tree(c *cobra.Command) []*cobra.Command {
+	all := []*cobra.Command{c}
+	for _, sub := range c.Commands() {
+		all = append(all, Tree(sub)...)
+	}
+	return all
+}
+
+// onlyPrints reports whether --help or --version is set.
+func onlyPrints(flags *pflag.FlagSet) bool {
+	return flags.Lookup("help").Value.String() == "true" || flags.Lookup("version").Value.String() == "true"
 }
 
 func flagError(_ *cobra.Command, err error) error {
@@ -144,13 +162,12 @@ func parseGlobalFlags(root *cobra.Command, args []string) ([]string, error) {
 	} else if err != nil {
 		return nil, flagError(root, err)
 	}
-	isSet := func(name string) bool { return flags.Lookup(name).Value.String() == "true" }
 	var names []string
 	for _, c := range root.Commands() {
 		names = append(names, c.Name())
 	}
 	switch args = flags.Args(); {
-	case isSet("help") || isSet("version"):
+	case onlyPrints(flags):
 		return nil, nil
 	case len(args) == 0:
 		return nil, Usagef("missing command: expected one of %s", strings.Join(names, ", "))
@@ -196,7 +213,7 @@ func OrDefault(args []string, operand string) []string {
 }
 
 // Run adapts a function to cobra.Command.RunE.
-func Run(run func(ctx context.Context, args []string) error) func(*cobra.Command, []string) error {
+func Run(run func(ctx context.Context, args []string) error) RunFunc {
 	return func(c *cobra.Command, args []string) error { return run(c.Context(), args) }
 }
 

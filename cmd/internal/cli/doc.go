@@ -2,7 +2,8 @@
 // environment variables, settings files, sizes, durations, addresses, logging, signal handling and
 // error reporting.
 //
-// A program builds a cobra.Command and passes it to Main, which does not return.
+// A program builds a cobra.Command and passes it to Main, which does not return. AddActions gives
+// one of its commands subcommands, whose flags may also precede their names.
 //
 // # Invariants
 //

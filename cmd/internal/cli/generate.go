@@ -60,7 +60,7 @@ func manPage(root *cobra.Command) string {
 	b.WriteString(".SH ENVIRONMENT\n")
 	writeProse(&b, environmentHelp)
 	b.WriteString(".SH EXAMPLES\n")
-	writeProse(&b, root.Example)
+	writeProse(&b, indent(root.Example))
 	b.WriteString(".SH SEE ALSO\n.BR distrifs (1),\n.BR distrifs-master (8),\n.BR distrifs-chunkd (8),\n" +
 		".BR distrifs-mount (8)\n.PP\nThe manual is in /usr/share/doc/distrifs.\n")
 	return b.String()
@@ -77,7 +77,7 @@ func writeCommands(b *strings.Builder, parent *cobra.Command) {
 		}
 		writeProse(b, c.Long)
 		writeFlags(b, c)
-		writeProse(b, c.Example)
+		writeProse(b, indent(c.Example))
 		writeCommands(b, c)
 	}
 }

@@ -45,13 +45,11 @@ func TestCompletion(t *testing.T) {
 	}
 }
 
-func TestCompletionOfActions(t *testing.T) {
+func TestCompletionOfKeywords(t *testing.T) {
 	for _, c := range [][3]string{
-		{"trash set|list|restore PATH", "", "set list restore"},
-		{"trash set|list|restore PATH", "r", "restore"},
-		{"trash set|list|restore PATH", "set ", ""},
-		{"token create | list | revoke ID", "", "create list revoke"},
-		{"mirror [status|verify] SOURCE TARGET", "s", "status"},
+		{"maintenance NODE on|off", "", ""},
+		{"maintenance NODE on|off", "1 of", "off"},
+		{"maintenance NODE on|off", "1 on ", ""},
 		{"maintenance NODE on|off", "1 o", "on off"},
 		{"join [TOKEN | FILE | -]", "", ""},
 	} {

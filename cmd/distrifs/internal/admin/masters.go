@@ -21,64 +21,65 @@ import (
 // MastersCommand returns 'distrifs masters'.
 func MastersCommand(master *string) *cobra.Command {
 	c := &cobra.Command{
-		Use:   "masters list | remove ADDR | transfer ADDR",
+		Use:   "masters",
 		Short: "List the masters, remove one, or move the leadership",
-		Args:  cli.Args(0, 2),
-		Long: `Show or change the group of masters. ADDR is an address from 'list', or a name for it.
-
-  list      show each master's role and how many log records it lacks; without a leader,
-            show what a member knows and why there is none
-  remove    take a master out of the group for good; its process then exits
-  transfer  make a master the leader
-
+		Long: `Show or change the group of masters. The default action is 'list'.
 To add a master, start 'distrifs-master --join'.`,
-		Example: `distrifs masters list
-distrifs masters transfer 10.0.0.2:9420
-distrifs masters remove 10.0.0.1:9420`,
 	}
 	asJSON := c.Flags().Bool("json", false, "print the list as JSON")
-	c.RunE = cli.Run(func(ctx context.Context, args []string) error {
-		args = cli.OrDefault(args, "list")
-		verb := args[0]
-		switch {
-		case verb != "list" && verb != "remove" && verb != "transfer":
-			return cli.Usagef("unknown action %q: expected list, remove or transfer", verb)
-		case verb == "list" && len(args) > 1:
-			return cli.Usagef("unexpected argument %q", args[1])
-		case verb != "list" && len(args) == 1:
-			return cli.Usagef("missing argument after %q: expected ADDR", verb)
-		case verb != "list":
-			var err error
-			if args[1], err = cli.ParseAddress(args[1], cli.MasterPort); err != nil {
+	list := cli.Run(func(ctx context.Context, _ []string) error {
+		return withGroup(ctx, *master, "list", func(conn *leader.Conn) error { return listMasters(ctx, os.Stdout, conn, *asJSON) })
+	})
+	onMember := func(action func(context.Context, io.Writer, *leader.Conn, string) error) cli.RunFunc {
+		return func(c *cobra.Command, args []string) error {
+			address, err := cli.ParseAddress(args[0], cli.MasterPort)
+			if err != nil {
 				return cli.Usagef("%v", err)
 			}
+			return withGroup(c.Context(), *master, c.Name(), func(conn *leader.Conn) error {
+				return action(c.Context(), os.Stdout, conn, memberAddress(c.Context(), conn, address))
+			})
 		}
-		conn, err := control.Dial(ctx, *master)
-		if err != nil {
-			return err
-		}
-		defer conn.Close()
-		switch verb {
-		case "list":
-			err = listMasters(ctx, os.Stdout, conn.Conn, *asJSON)
-		case "remove":
-			err = removeMaster(ctx, os.Stdout, conn.Conn, memberAddress(ctx, conn.Conn, args[1]))
-		default:
-			err = transferLeadership(ctx, os.Stdout, conn.Conn, memberAddress(ctx, conn.Conn, args[1]))
-		}
-		switch {
-		case err == nil:
-			return nil
-		case ctx.Err() != nil:
-			return context.Cause(ctx)
-		case control.IsUnimplemented(err):
-			return fmt.Errorf("the master at %s predates groups of masters; upgrade it first", output.Printable(conn.Target()))
-		case proto.ToFailure(err).Op != "":
-			return err
-		}
-		return fmt.Errorf("masters %s: %w", verb, err)
+	}
+	cli.AddActions(c, cli.Action{Flags: "json", ReadOnly: true, Run: list}, cli.Action{
+		Use: "list", Flags: "json", ReadOnly: true, Run: list,
+		Short: "List the masters",
+		Long: `Show each master's role and how many log records it lacks. Without a leader, show what a
+member knows and why there is none.`,
+		Example: "distrifs masters list",
+	}, cli.Action{
+		Use: "remove ADDR", Ignores: "json", Run: onMember(removeMaster),
+		Short: "Remove a master",
+		Long: `Take a master out of the group for good. Its process then exits.
+ADDR is an address from 'masters list', or a name for it.`,
+		Example: "distrifs masters remove 10.0.0.1:9420",
+	}, cli.Action{
+		Use: "transfer ADDR", Ignores: "json", Run: onMember(transferLeadership),
+		Short:   "Move the leadership",
+		Long:    "Make a master the leader. ADDR is an address from 'masters list', or a name for it.",
+		Example: "distrifs masters transfer 10.0.0.2:9420",
 	})
 	return c
+}
+
+// withGroup calls use with a connection to the masters, and explains its error.
+func withGroup(ctx context.Context, master, verb string, use func(*leader.Conn) error) error {
+	conn, err := control.Dial(ctx, master)
+	if err != nil {
+		return err
+	}
+	defer conn.Close()
+	switch err = use(conn.Conn); {
+	case err == nil:
+		return nil
+	case ctx.Err() != nil:
+		return context.Cause(ctx)
+	case control.IsUnimplemented(err):
+		return fmt.Errorf("the master at %s predates groups of masters; upgrade it first", output.Printable(conn.Target()))
+	case proto.ToFailure(err).Op != "":
+		return err
+	}
+	return fmt.Errorf("masters %s: %w", verb, err)
 }
 
 func listMasters(ctx context.Context, w io.Writer, conn *leader.Conn, asJSON bool) error {

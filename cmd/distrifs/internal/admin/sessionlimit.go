@@ -23,9 +23,9 @@ const limitWait = 20 * time.Second
 func limitFlags(flags *pflag.FlagSet) (change func() *pb.LimitChange) {
 	var read, write cli.RateLimit
 	var ops cli.OpsLimit
-	flags.Var(&read, "read", "with 'limit': bytes per second that programs may read; 0 removes the limit")
-	flags.Var(&write, "write", "with 'limit': bytes per second that programs may write; 0 removes the limit")
-	flags.Var(&ops, "ops", "with 'limit': calls per second that programs may make; 0 removes the limit")
+	flags.Var(&read, "read", "bytes per second that programs may read; 0 removes the limit")
+	flags.Var(&write, "write", "bytes per second that programs may write; 0 removes the limit")
+	flags.Var(&ops, "ops", "calls per second that programs may make; 0 removes the limit")
 	for _, name := range []string{"read", "write", "ops"} {
 		cli.CommandLineOnly(flags.Lookup(name))
 	}

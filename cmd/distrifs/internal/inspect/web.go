@@ -17,23 +17,9 @@ import (
 
 // WebCommand returns 'distrifs web'.
 func WebCommand(master *string) *cobra.Command {
-	c := &cobra.Command{
-		Use:   "web login",
-		Short: "Print a link to the web page",
-		Args:  cli.Args(1, 1),
-		Long: `Print the link to the leader's read-only web page.
-
-For a secure cluster the link holds a code that logs in one browser. It must be used within 10
-minutes. It needs the role admin, or the role viewer, which can change nothing and sees no files.
-The login lasts for 12 hours at every master, unless that identity is revoked or all masters
-restart at once.`,
-		Example: "distrifs web login",
-	}
+	c := &cobra.Command{Use: "web", Short: "Print a link to the web page"}
 	asJSON := output.JSONFlag(c)
-	c.RunE = cli.Run(func(ctx context.Context, args []string) error {
-		if args[0] != "login" {
-			return cli.Usagef("unknown action %q: expected login", args[0])
-		}
+	login := cli.Run(func(ctx context.Context, _ []string) error {
 		return control.WithLeader(ctx, *master, func(conn *leader.Conn) error {
 			reply, err := control.Query(ctx, conn, control.QueryLimit, func(ctx context.Context) (*pb.WebLoginReply, error) {
 				return pb.NewMonitorClient(conn).WebLogin(ctx, &pb.WebLoginRequest{})
@@ -50,6 +36,17 @@ restart at once.`,
 			_, err = fmt.Print(loginText(reply))
 			return err
 		})
+	})
+	cli.AddActions(c, cli.Action{
+		Use: "login", Flags: "json", Run: login,
+		Short: "Print a link that logs a browser in",
+		Long: `Print the link to the leader's read-only web page.
+
+For a secure cluster the link holds a code that logs in one browser. It must be used within 10
+minutes. It needs the role admin, or the role viewer, which can change nothing and sees no files.
+The login lasts for 12 hours at every master, unless that identity is revoked or all masters
+restart at once.`,
+		Example: "distrifs web login",
 	})
 	return c
 }

@@ -7,7 +7,6 @@ import (
 	"io"
 	"math"
 	"os"
-	"slices"
 	"strings"
 	"time"
 
@@ -23,24 +22,6 @@ import (
 	"github.com/distrifs/distrifs/cmd/internal/cli"
 	"github.com/distrifs/distrifs/internal/tools/mirror"
 )
-
-// action is a subcommand. The one without a name runs the mirror.
-type action struct {
-	name, operands string
-	least, most    int
-	run            func(context.Context, *invocation) error
-}
-
-var actions = []action{
-	{"", "SOURCE TARGET", 2, 2, run},
-	{"status", "[[SOURCE] TARGET]", 0, 2, status},
-	{"verify", "SOURCE TARGET", 2, 2, verify},
-	{"promote", "TARGET", 1, 1, promote},
-	{"forget", "PATH [PEER]", 1, 2, forget},
-}
-
-// runFlags apply only to running the mirror.
-var runFlags = []string{"once", "every", "keep", "rate", "undo-promotion", "force-failback", "yes"}
 
 // The flags that name credentials.
 const sourceFlag, targetFlag = "source-credentials", "target-credentials"
@@ -61,33 +42,25 @@ type invocation struct {
 	undo  bool
 	force bool
 	yes   *bool
-	typed []string // the flags of the command line, which override the environment
+
+	typedOnce, typedEvery bool // on the command line, which overrides the environment
 }
 
 // Command returns 'distrifs mirror'.
 func Command(master *string) *cobra.Command {
 	c := &cobra.Command{
-		Use:   "mirror [status|verify|promote|forget] SOURCE TARGET",
+		Use:   "mirror SOURCE TARGET",
 		Short: "Keep a copy of a volume in a second cluster",
 		Long: `Copies SOURCE to TARGET, which must be new or empty, and then its changes, in rounds.
 Each round ends with a snapshot under TARGET/.snapshots that equals one of SOURCE. An
 interrupted round is resumed. Only the mirror can change TARGET until it is promoted.
 A round sends again what TARGET has lost, and compares the trees if it keeps failing.
 
-  status [SOURCE] TARGET   shows the lag; with one path, of either end; with none, of all
-  verify SOURCE TARGET     reads and compares the last round at both ends; --repair mends
-                           what differs
-  promote TARGET           returns TARGET to its last round and makes it writable
-  forget PATH [PEER]       ends a mirror at its source, or at a promoted target, and releases
-                           the snapshot that it holds there
-
 To fail back, mirror the promoted target to its former source, and then promote that.
 This undoes what the former source has got since the last round. Without --force-failback,
 it is refused if a file there is open for writing, or has changed since the promotion. The
 exit status is 2 if the two must not be mirrored.`,
-		Example: `distrifs mirror main:/projects offsite:/projects --every 5m --keep 30
-distrifs mirror status offsite:/projects
-distrifs mirror promote offsite:/projects`,
+		Example: "distrifs mirror main:/projects offsite:/projects --every 5m --keep 30",
 	}
 	v := &invocation{flags: c.Flags()}
 	asJSON := output.JSONFlag(c)
@@ -101,43 +74,52 @@ distrifs mirror promote offsite:/projects`,
 	cli.CommandLineOnly(c.Flags().Lookup("undo-promotion"))
 	c.Flags().BoolVar(&v.force, "force-failback", false, "roll back a former source that is in use; a snapshot keeps its changes")
 	cli.CommandLineOnly(c.Flags().Lookup("force-failback"))
-	c.Flags().BoolVar(&v.repair, "repair", false, "with verify: mend TARGET, and give SOURCE the data that it has lost")
+	c.Flags().BoolVar(&v.repair, "repair", false, "mend TARGET, and give SOURCE the data that it has lost")
 	cli.CommandLineOnly(c.Flags().Lookup("repair"))
 	v.yes = confirm.Flag(c.Flags())
-	var chosen action
-	c.Args = func(c *cobra.Command, args []string) error {
-		if len(args) == 0 {
-			return cli.Args(2, -1)(c, args)
-		}
-		chosen, v.args = actions[0], args
-		if i := slices.IndexFunc(actions, func(a action) bool { return a.name == args[0] }); i > 0 {
-			chosen, v.args = actions[i], args[1:]
-		} else if _, err := os.Lstat(args[0]); err != nil && !strings.ContainsAny(args[0], ":/") {
-			return cli.Usagef("unknown action %q: expected a path, or one of status, verify, promote, forget", args[0])
-		}
-		if len(v.args) < chosen.least || len(v.args) > chosen.most {
-			return cli.Usagef("expected: %s", strings.Join(strings.Fields("distrifs mirror "+chosen.name+" "+chosen.operands), " "))
-		}
-		if v.repair && chosen.name != "verify" {
-			return cli.Usagef("--repair applies only to 'mirror verify'")
-		}
-		c.Flags().Visit(func(f *pflag.Flag) { v.typed = append(v.typed, f.Name) })
-		for _, name := range runFlags {
-			if chosen.name != "" && c.Flags().Changed(name) {
-				return cli.Usagef("--%s does not apply to 'mirror %s'", name, chosen.name)
+	with := func(action func(context.Context, *invocation) error) cli.RunFunc {
+		return cli.Run(func(ctx context.Context, args []string) error {
+			v.master, v.args, v.out, v.asJSON = *master, args, output.Stdout(ctx), *asJSON
+			return action(ctx, v)
+		})
+	}
+	cli.AddActions(c, cli.Action{
+		Flags: "once every keep rate undo-promotion force-failback yes source-credentials target-credentials json", Ignores: "repair=false", Run: with(run),
+	}, cli.Action{
+		Use: "status [[SOURCE] TARGET]", Flags: "source-credentials target-credentials json", Ignores: "repair=false", ReadOnly: true, Run: with(status),
+		Short:   "Show the lag of mirrors",
+		Long:    "Show the lag of a mirror. A single path may be either end. Without a path, show all mirrors.",
+		Example: "distrifs mirror status offsite:/projects",
+	}, cli.Action{
+		Use: "verify SOURCE TARGET", Flags: "repair source-credentials target-credentials json", Run: with(verify),
+		Short:   "Compare the two ends of a mirror",
+		Long:    "Read and compare the last round at both ends. --repair mends what differs.",
+		Example: "distrifs mirror verify main:/projects offsite:/projects",
+	}, cli.Action{
+		Use: "promote TARGET", Flags: "target-credentials json", Ignores: "source-credentials repair=false", Run: with(promote),
+		Short:   "Make a target writable",
+		Long:    "Return TARGET to its last round and make it writable. To fail back, see 'distrifs mirror --help'.",
+		Example: "distrifs mirror promote offsite:/projects",
+	}, cli.Action{
+		Use: "forget PATH [PEER]", Flags: "source-credentials target-credentials json", Ignores: "repair=false", Run: with(forget),
+		Short:   "End a mirror",
+		Long:    "End a mirror at its source, or at a promoted target, and release the snapshot that it holds there.",
+		Example: "distrifs mirror forget main:/projects",
+	})
+	c.Args = func(c *cobra.Command, args []string) error { // runs before the environment is read
+		v.typedOnce, v.typedEvery = v.flags.Changed("once"), v.flags.Changed("every")
+		if len(args) > 0 && !strings.ContainsAny(args[0], ":/") {
+			if _, err := os.Lstat(args[0]); err != nil {
+				return cli.Usagef("unknown action %q: expected a path, or one of status, verify, promote, forget", args[0])
 			}
 		}
-		return nil
+		return cli.Args(2, 2)(c, args)
 	}
-	c.RunE = cli.Run(func(ctx context.Context, _ []string) error {
-		v.master, v.out, v.asJSON = *master, output.Stdout(ctx), *asJSON
-		return chosen.run(ctx, v)
-	})
 	return c
 }
 
 func (v *invocation) options() (opts mirror.Options, err error) {
-	once, every := slices.Contains(v.typed, "once"), slices.Contains(v.typed, "every")
+	once, every := v.typedOnce, v.typedEvery
 	switch v.once = v.once && (once || !every); {
 	case v.once && v.flags.Changed("every") && once == every:
 		return opts, cli.Usagef("--once and --every exclude each other")

@@ -24,13 +24,35 @@ import (
 // Command returns 'distrifs policy'.
 func Command(master *string) *cobra.Command {
 	c := &cobra.Command{
-		Use:   "policy set|get PATH...",
+		Use:   "policy",
 		Short: "Set or show how the files of a directory are stored",
 		Long: `Set or show a storage policy: the number of replicas, the chunkservers that may hold them,
 and erasure coding. New files inherit the policy of their directory. That of :/ is the
-cluster's default.
-
-'set' replaces the whole policy, so an omitted flag takes its default. Existing files keep
+cluster's default.`,
+	}
+	flags := newPolicyFlags(c.Flags())
+	asJSON := output.JSONFlag(c)
+	set := func(ctx context.Context, paths []string) (err error) {
+		r := &policyRun{out: output.Stdout(ctx), asJSON: *asJSON, recursive: flags.recursive}
+		if r.policy, err = flags.policy(); err != nil {
+			return err
+		}
+		err = runPolicyPasses(ctx, paths, *master, remote.Follow|remote.Modify, resolveForPolicy, r.set)
+		return output.FinishJSON(r.out, r.asJSON, r.rows, err)
+	}
+	get := func(ctx context.Context, paths []string) error {
+		if given := flags.given(setFlags...); given != "" && given != "recursive" { // releases accept all with -r
+			return cli.Usagef("--%s applies only to 'policy set'", given)
+		}
+		r := &policyRun{out: output.Stdout(ctx), asJSON: *asJSON}
+		err := runPolicyPasses(ctx, paths, *master, remote.Follow, r.get)
+		return output.FinishJSON(r.out, r.asJSON, r.rows, err)
+	}
+	ofSet := strings.Join(setFlags, " ") + " recurse"
+	cli.AddActions(c, cli.Action{
+		Use: "set PATH...", Flags: ofSet + " json", Run: cli.Run(set),
+		Short: "Set a storage policy",
+		Long: `Replace the whole policy, so an omitted flag takes its default. Existing files keep
 their policy unless you name them or give -r. Their data is converted in the background, at
 the rate of repair. A policy that the cluster cannot place is refused. The flags of a policy,
 -r and --default come only from the command line, not from the environment or a --config file.
@@ -40,40 +62,17 @@ K+M shards on as many hosts, of which any M may be lost. The files stay writable
 
 With --cold-label, new data goes to the chunkservers with --label, and idle chunks move to
 those with --cold-label. A chunk that is written again moves back. While the fast
-chunkservers are full or down, new data goes to the cold ones.
-
-'get' shows the policy, and how much of the data at or below PATH meets it.`,
+chunkservers are full or down, new data goes to the cold ones.`,
 		Example: `distrifs policy set :/scratch --replicas 2 --min-replicas 1 --label ssd
 distrifs policy set -r :/archive --erasure 4+2 --after 7d
 distrifs policy set -r :/projects --label ssd --cold-label hdd --after 7d
 distrifs policy set -r :/ --replicas 3 --spread rack
-distrifs policy set -r :/scratch --default
-distrifs policy get :/archive`,
-	}
-	flags := newPolicyFlags(c.Flags())
-	asJSON := output.JSONFlag(c)
-	c.Args = func(c *cobra.Command, args []string) error {
-		switch given := flags.given(setFlags...); {
-		case len(args) > 0 && args[0] != "set" && args[0] != "get":
-			return cli.Usagef("unknown action %q: expected set or get", args[0])
-		case len(args) == 1:
-			return cli.Usagef("missing argument after %q: expected a remote path, such as :/archive", args[0])
-		case len(args) > 0 && args[0] == "get" && given != "" && given != "recursive":
-			return cli.Usagef("--%s applies only to 'policy set'", given)
-		}
-		return cli.Args(2, -1)(c, args)
-	}
-	c.RunE = cli.Run(func(ctx context.Context, args []string) (err error) {
-		r := &policyRun{out: output.Stdout(ctx), asJSON: *asJSON, recursive: flags.recursive}
-		passes, use := []policyPass{r.get}, remote.Follow
-		if args[0] == "set" {
-			if r.policy, err = flags.policy(); err != nil {
-				return err
-			}
-			passes, use = []policyPass{resolveForPolicy, r.set}, use|remote.Modify
-		}
-		err = runPolicyPasses(ctx, args[1:], *master, use, passes)
-		return output.FinishJSON(r.out, r.asJSON, r.rows, err)
+distrifs policy set -r :/scratch --default`,
+	}, cli.Action{
+		Use: "get PATH...", Flags: "json", Ignores: ofSet, ReadOnly: true, Run: cli.Run(get),
+		Short:   "Show a storage policy",
+		Long:    "Show the policy, and how much of the data at or below PATH meets it.",
+		Example: "distrifs policy get :/archive",
 	})
 	return c
 }
@@ -82,7 +81,7 @@ distrifs policy get :/archive`,
 type policyPass func(context.Context, *client.Client, remote.Location) error
 
 // runPolicyPasses begins a pass only if the previous one has succeeded for all paths.
-func runPolicyPasses(ctx context.Context, paths []string, master string, use remote.Use, passes []policyPass) error {
+func runPolicyPasses(ctx context.Context, paths []string, master string, use remote.Use, passes ...policyPass) error {
 	locations, err := remote.ParseAll(paths, master, use)
 	if err != nil {
 		return err

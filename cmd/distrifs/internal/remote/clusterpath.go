@@ -9,7 +9,6 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/distrifs/distrifs/cmd/internal/cli"
 	"github.com/distrifs/distrifs/internal/mounts"
 )
 
@@ -39,14 +38,12 @@ func FromOutput(c *cobra.Command, text string) string {
 	return all[0].Master + ":" + name
 }
 
-// AcceptPrinted applies FromOutput to the operands of a command whenever it only reports.
+// AcceptPrinted applies FromOutput to the operands of a command that only reports.
 func AcceptPrinted(c *cobra.Command) {
 	run := c.RunE
 	c.RunE = func(c *cobra.Command, args []string) error {
-		if cli.IsReadOnly(c, args) {
-			for i := range args {
-				args[i] = FromOutput(c, args[i])
-			}
+		for i := range args {
+			args[i] = FromOutput(c, args[i])
 		}
 		return run(c, args)
 	}

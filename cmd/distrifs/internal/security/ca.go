@@ -21,23 +21,20 @@ const rotationLimit = 30 * time.Second
 // progressPoll paces the repetition of a call that waits for other processes.
 var progressPoll = backoff.Policy{Min: 50 * time.Millisecond, Max: 500 * time.Millisecond}
 
-// CACommand returns 'distrifs ca rotate'.
+// CACommand returns 'distrifs ca'.
 func CACommand(master *string) *cobra.Command {
-	c := &cobra.Command{
-		Use:   "ca rotate",
-		Short: "Replace the certificate authority of a secure cluster",
-		Args:  cli.Args(1, 1),
+	c := &cobra.Command{Use: "ca", Short: "Replace the certificate authority of a secure cluster"}
+	force := c.Flags().Bool("force", false, "retire the old CA without waiting; peers that still use it are cut off until they renew")
+	rotate := cli.Run(func(ctx context.Context, _ []string) error {
+		return control.WithSecurity(ctx, *master, func(c control.SecurityClient) error { return rotateCA(ctx, c, *force) })
+	})
+	cli.AddActions(c, cli.Action{
+		Use: "rotate", Flags: "force", Run: rotate,
+		Short: "Replace the certificate authority",
 		Long: `Replace the cluster's certificate authority (CA) while it serves. Running programs renew
 their certificates by themselves. The old CA is retired once no connected peer uses it, and
 machines that are offline renew when they return. If it is interrupted, run it again.`,
 		Example: "distrifs ca rotate",
-	}
-	force := c.Flags().Bool("force", false, "retire the old CA without waiting; peers that still use it are cut off until they renew")
-	c.RunE = cli.Run(func(ctx context.Context, args []string) error {
-		if err := checkAction(args, "rotate"); err != nil {
-			return err
-		}
-		return control.WithSecurity(ctx, *master, func(c control.SecurityClient) error { return rotateCA(ctx, c, *force) })
 	})
 	return c
 }

@@ -17,33 +17,20 @@ import (
 // IdentitiesCommand returns 'distrifs identities'.
 func IdentitiesCommand(master *string) *cobra.Command {
 	c := &cobra.Command{
-		Use:   "identities list | revoke NAME",
+		Use:   "identities",
 		Short: "List the identities of a secure cluster, or revoke one",
-		Args:  cli.Args(0, 2),
-		Long: `Every 'distrifs join' makes an identity.
-
-  list    show each identity's name, role and limits, and its connections to the leader
-  revoke  refuse an identity for good, and end its connections
-
-A machine whose identity was revoked needs a new token, and 'distrifs join --force'. After
-revoking a master, also run 'distrifs ca rotate', because masters know the CA's key.`,
-		Example: `distrifs identities list
-distrifs identities revoke client-laptop`,
+		Long:  "Every 'distrifs join' makes an identity. The default action is 'list'.",
 	}
 	asJSON := c.Flags().Bool("json", false, "print the list as JSON")
-	c.RunE = cli.Run(func(ctx context.Context, args []string) error {
-		args = cli.OrDefault(args, "list")
-		if err := checkAction(args, "list", "revoke NAME"); err != nil {
-			return err
-		}
-		if args[0] == "revoke" && auth.HasToken(args[1]) {
+	list := cli.Run(func(ctx context.Context, _ []string) error {
+		return control.WithSecurity(ctx, *master, func(c control.SecurityClient) error { return listIdentities(ctx, c, *asJSON) })
+	})
+	revoke := cli.Run(func(ctx context.Context, args []string) error {
+		if auth.HasToken(args[0]) {
 			return cli.Usagef("that is a token, not the name of an identity; use 'distrifs token revoke'")
 		}
 		return control.WithSecurity(ctx, *master, func(c control.SecurityClient) error {
-			if args[0] == "list" {
-				return listIdentities(ctx, c, *asJSON)
-			}
-			reply, err := control.Call(ctx, c, c.RevokeIdentity, &pb.RevokeRequest{Name: args[1]})
+			reply, err := control.Call(ctx, c, c.RevokeIdentity, &pb.RevokeRequest{Name: args[0]})
 			if err != nil {
 				return err
 			}
@@ -51,9 +38,23 @@ distrifs identities revoke client-laptop`,
 			if reply.Role == string(auth.RoleMaster) {
 				advice = "; it knows the CA's key, so run 'distrifs ca rotate' now"
 			}
-			_, err = fmt.Printf("identity %s (role %s) is revoked%s\n", output.Printable(args[1]), output.Printable(reply.Role), advice)
+			_, err = fmt.Printf("identity %s (role %s) is revoked%s\n", output.Printable(args[0]), output.Printable(reply.Role), advice)
 			return err
 		})
+	})
+	cli.AddActions(c, cli.Action{Flags: "json", ReadOnly: true, Run: list}, cli.Action{
+		Use: "list", Flags: "json", ReadOnly: true, Run: list,
+		Short:   "List the identities",
+		Long:    "Show each identity's name, role and limits, and its connections to the leader.",
+		Example: "distrifs identities list",
+	}, cli.Action{
+		Use: "revoke NAME", Ignores: "json", Run: revoke,
+		Short: "Revoke an identity",
+		Long: `Refuse an identity for good, and end its connections.
+
+A machine whose identity was revoked needs a new token, and 'distrifs join --force'. After
+revoking a master, also run 'distrifs ca rotate', because masters know the CA's key.`,
+		Example: "distrifs identities revoke client-laptop",
 	})
 	return c
 }

@@ -9,7 +9,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/dustin/go-humanize/english"
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
@@ -31,23 +30,10 @@ type tokenOptions struct {
 // TokenCommand returns 'distrifs token'.
 func TokenCommand(master *string) *cobra.Command {
 	c := &cobra.Command{
-		Use:   "token create | list | revoke ID",
+		Use:   "token",
 		Short: "Create, list or revoke join tokens",
-		Args:  cli.Args(1, 2),
 		Long: `A join token lets a machine get credentials with 'distrifs join'. Keep it as secret as a
-password until it is used.
-
-  create  print a new token, and nothing else, on standard output
-  list    show the tokens that can still be used, without their secrets
-  revoke  withdraw a token, given by its id or in full; identities that joined with it stay
-
-The roles are master, chunkserver, client (files only), admin (files and administration) and
-viewer (status, health, events and the web page only).
-The servers enforce a client's --export, --read-only and --root-squash. With --manage, the client
-may also manage the volumes, snapshots, quotas and trash of its export.`,
-		Example: `distrifs token create --role chunkserver --uses 3
-distrifs token create --role client --export /projects/a --root-squash --name build-1
-distrifs token list`,
+password until it is used.`,
 	}
 	var o tokenOptions
 	flags := c.Flags()
@@ -60,57 +46,58 @@ distrifs token list`,
 	flags.Uint32Var(&o.uses, "uses", 1, "how many identities can join with the token")
 	flags.StringVar(&o.name, "name", "", "`name` of the identity; by default it is made of the role and the host")
 	asJSON := flags.Bool("json", false, "print JSON")
-	c.RunE = cli.Run(func(ctx context.Context, args []string) error {
-		if err := checkAction(args, "create", "list", "revoke ID"); err != nil {
+	create := cli.Run(func(ctx context.Context, _ []string) error {
+		request, err := o.request(flags)
+		if err != nil {
 			return err
 		}
-		var request *pb.CreateTokenRequest
-		if args[0] == "create" {
-			var err error
-			if request, err = o.request(flags); err != nil {
-				return err
-			}
-		} else if args[0] == "revoke" && auth.HasToken(args[1]) {
-			token, err := auth.ParseJoinToken(args[1])
-			if err != nil {
-				return err
-			}
-			args[1] = token.ID()
-		}
-		return control.WithSecurity(ctx, *master, func(c control.SecurityClient) error {
-			switch args[0] {
-			case "create":
-				return printNewToken(ctx, c, request, *asJSON)
-			case "list":
-				return listTokens(ctx, c, *asJSON)
-			}
-			if _, err := control.Call(ctx, c, c.RevokeToken, &pb.RevokeRequest{Name: args[1]}); err != nil {
-				return err
-			}
-			_, err := fmt.Printf("token %s is revoked\n", output.Printable(args[1]))
-			return err
-		})
+		return control.WithSecurity(ctx, *master, func(c control.SecurityClient) error { return printNewToken(ctx, c, request, *asJSON) })
+	})
+	list := cli.Run(func(ctx context.Context, _ []string) error {
+		return control.WithSecurity(ctx, *master, func(c control.SecurityClient) error { return listTokens(ctx, c, *asJSON) })
+	})
+	revoke := cli.Run(func(ctx context.Context, args []string) error { return revokeToken(ctx, *master, args[0]) })
+	const ofCreate = "role export read-only root-squash manage ttl uses name json"
+	cli.AddActions(c, cli.Action{
+		Use: "create", Flags: ofCreate, Run: create,
+		Short: "Create a join token",
+		Long: `Print a new token for 'distrifs join', and nothing else, on standard output.
+
+The roles are master, chunkserver, client (files only), admin (files and administration) and
+viewer (status, health, events and the web page only).
+The servers enforce a client's --export, --read-only and --root-squash. With --manage, the client
+may also manage the volumes, snapshots, quotas and trash of its export.`,
+		Example: `distrifs token create --role chunkserver --uses 3
+distrifs token create --role client --export /projects/a --root-squash --name build-1`,
+	}, cli.Action{
+		Use: "list", Flags: "json", Ignores: ofCreate, ReadOnly: true, Run: list,
+		Short:   "List the join tokens",
+		Long:    "Show the tokens that can still be used, without their secrets.",
+		Example: "distrifs token list",
+	}, cli.Action{
+		Use: "revoke ID", Ignores: ofCreate, Run: revoke,
+		Short:   "Withdraw a join token",
+		Long:    "Withdraw a token, given by its id or in full. Identities that joined with it stay.",
+		Example: "distrifs token revoke 3f9a1c0e5b7d",
 	})
 	return c
 }
 
-// checkAction matches the operands against forms such as "list" and "revoke ID".
-func checkAction(args []string, forms ...string) error {
-	var verbs []string
-	for _, form := range forms {
-		verb, operand, _ := strings.Cut(form, " ")
-		switch {
-		case verb != args[0]:
-			verbs = append(verbs, verb)
-		case operand == "" && len(args) > 1:
-			return cli.Usagef("unexpected argument %q", args[1])
-		case operand != "" && len(args) == 1:
-			return cli.Usagef("missing argument after %q: expected %s", verb, operand)
-		default:
-			return nil
+func revokeToken(ctx context.Context, master, id string) error {
+	if auth.HasToken(id) {
+		token, err := auth.ParseJoinToken(id)
+		if err != nil {
+			return err
 		}
+		id = token.ID()
 	}
-	return cli.Usagef("unknown action %q: expected %s", args[0], english.WordSeries(verbs, "or"))
+	return control.WithSecurity(ctx, master, func(c control.SecurityClient) error {
+		if _, err := control.Call(ctx, c, c.RevokeToken, &pb.RevokeRequest{Name: id}); err != nil {
+			return err
+		}
+		_, err := fmt.Printf("token %s is revoked\n", output.Printable(id))
+		return err
+	})
 }
 
 func (o *tokenOptions) request(flags *pflag.FlagSet) (*pb.CreateTokenRequest, error) {

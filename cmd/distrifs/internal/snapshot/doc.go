@@ -1,2 +1,2 @@
-// Package snapshot implements 'distrifs snapshot'. The table in command.go lists its actions.
+// Package snapshot implements 'distrifs snapshot'. command.go lists its actions.
 package snapshot

@@ -29,10 +29,10 @@ type ruleFlags struct {
 }
 
 func (f *ruleFlags) add(flags *pflag.FlagSet) {
-	flags.StringVar(&f.every, "every", "", "schedule: the `interval` between snapshots, such as 15m, 1h or 7d")
-	flags.Uint32Var(&f.keep, "keep", 0, "schedule: the `number` of this rule's snapshots to keep")
-	flags.BoolVar(&f.remove, "remove", false, "schedule: remove the rule for --every, and keep its snapshots")
-	flags.StringVar(&f.at, "at", "", "schedule: the `time` of day, such as 02:30 in this machine's zone, '02:30 UTC', or none")
+	flags.StringVar(&f.every, "every", "", "the `interval` between snapshots, such as 15m, 1h or 7d")
+	flags.Uint32Var(&f.keep, "keep", 0, "the `number` of this rule's snapshots to keep")
+	flags.BoolVar(&f.remove, "remove", false, "remove the rule for --every, and keep its snapshots")
+	flags.StringVar(&f.at, "at", "", "the `time` of day, such as 02:30 in this machine's zone, '02:30 UTC', or none")
 	for _, name := range []string{"every", "keep", "remove", "at"} {
 		cli.CommandLineOnly(flags.Lookup(name))
 	}

@@ -4,8 +4,6 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"slices"
-	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -21,20 +19,11 @@ import (
 	"github.com/distrifs/distrifs/proto"
 )
 
-// action is a subcommand. Its only operand is PATH.
+// action is the work of a subcommand. Its only operand is PATH.
 type action struct {
-	name     string
-	use      remote.Use
-	flags    []string // that apply to it, besides --json
-	forUsers bool     // it works through a mount, without credentials
+	use      remote.Use // without Follow, it acts on a symlink itself, as rm does
+	forUsers bool       // it works through a mount, without credentials
 	run      func(context.Context, *invocation) error
-}
-
-var actions = []action{
-	{"set", remote.Modify, []string{"keep", "max", "yes"}, false, set},
-	{"list", remote.Inspect, nil, true, list},
-	{"restore", remote.Modify, []string{"at", "to", "yes", "dry-run"}, true, restore},
-	{"purge", remote.Modify, []string{"yes"}, false, purge},
 }
 
 // invocation is one run of an action.
@@ -57,27 +46,12 @@ type invocation struct {
 // Command returns 'distrifs trash'.
 func Command(master *string) *cobra.Command {
 	c := &cobra.Command{
-		Use:   "trash set|list|restore|purge PATH",
+		Use:   "trash",
 		Short: "Keep removed files for a while, and bring them back",
 		Long: `With the trash on, a volume keeps the files that are removed, or replaced by a rename. Of the
 quotas, they count only in a total. The oldest go early at --max, and when space is short.
 
-  set PATH       keeps them for --keep, and makes a plain directory a volume; --keep 0 turns
-                 the trash off and empties it
-  list PATH      shows what was removed at or below PATH, oldest first
-  restore PATH   undoes the last removal of PATH, or in it if it is a directory that exists;
-                 with --at, brings back what was there then; it never overwrites, asks before
-                 it adds to a directory that has files, and fails if anything is missing
-  purge PATH     deletes for good what 'list' shows
-
-At a terminal, 'purge' and a setting that keeps less say what they would delete, and ask first.
-You see and restore what you removed, what you own, and what was in your directories. On a path
-in a mount, 'list' and 'restore' need no credentials.
-TIME is a time as 'list', 'stat' or date(1) prints it, 14:30 for today, or an age such as 2h.`,
-		Example: `distrifs trash set :/ --keep 24h
-distrifs trash list /mnt/distrifs/projects
-distrifs trash restore /mnt/distrifs/projects/site
-distrifs trash restore :/notes.txt --at 14:30 --to :/notes.old`,
+You see and restore what you removed, what you own, and what was in your directories.`,
 	}
 	flags, asJSON := c.Flags(), output.JSONFlag(c)
 	for _, f := range [][2]string{
@@ -91,88 +65,88 @@ distrifs trash restore :/notes.txt --at 14:30 --to :/notes.old`,
 	}
 	yes := confirm.Flag(flags)
 	dryRun := flags.Bool("dry-run", false, "list what a restore would bring back and what it could not, and change nothing")
-	var chosen action
-	c.Args = func(c *cobra.Command, args []string) (err error) {
-		if len(args) == 0 {
-			return cli.Args(2, 2)(c, args)
-		}
-		chosen, err = choose(flags, args)
-		return err
-	}
-	c.RunE = cli.Run(func(ctx context.Context, args []string) error {
-		v := &invocation{out: output.Stdout(ctx), asJSON: *asJSON, yes: *yes, dryRun: *dryRun}
-		if err := v.parse(flags, time.Now()); err != nil {
-			return err
-		}
-		if chosen.name == "set" {
-			chosen.use |= remote.Follow // the others act on a symlink itself, as rm does
-		}
-		paths := args[1:]
-		if chosen.forUsers {
-			paths[0] = remote.FromOutput(c, paths[0])
-		}
-		if flags.Changed("to") {
-			paths = append(paths, remote.FromOutput(c, flags.Lookup("to").Value.String()))
-		}
-		var err error
-		if v.operands, err = remote.ParseAll(paths, *master, chosen.use); err != nil {
-			return err
-		}
-		verb := "trash"
-		if v.dryRun {
-			verb = "trash restore --dry-run"
-		}
-		return remote.WithConnections("trash", func(conns *remote.Connections) (err error) {
-			v.client, v.path, err = conns.Open(ctx, v.operands[0])
-			if err != nil && chosen.forUsers {
-				return volumepath.ThroughMount(ctx, verb, v.path, chosen.use, err, func(m *selfservice.Mount, at remote.Location) error {
-					if err := v.useMount(m, at); err != nil {
-						return err
-					}
-					return chosen.run(ctx, v)
-				})
-			}
-			if err == nil {
-				err = v.openDestination(ctx, conns)
-			}
-			if err != nil {
+	run := func(a action) cli.RunFunc {
+		return func(c *cobra.Command, paths []string) (err error) {
+			v := &invocation{out: output.Stdout(c.Context()), asJSON: *asJSON, yes: *yes, dryRun: *dryRun}
+			if err := v.parse(c.Flags(), time.Now()); err != nil {
 				return err
 			}
-			return volumepath.ExplainOldMaster(verb, v.path, chosen.run(ctx, v))
-		})
+			if c.Name() == "restore" { // it never overwrites, so a mistyped path does no harm
+				paths[0] = remote.FromOutput(c, paths[0])
+			}
+			if flags.Changed("to") {
+				paths = append(paths, remote.FromOutput(c, flags.Lookup("to").Value.String()))
+			}
+			if v.operands, err = remote.ParseAll(paths, *master, a.use); err != nil {
+				return err
+			}
+			return v.run(c.Context(), a)
+		}
+	}
+	cli.AddActions(c, cli.Action{
+		Use: "set PATH", Flags: "keep max yes json", Run: run(action{use: remote.Modify | remote.Follow, run: set}),
+		Short: "Turn the trash on or off",
+		Long: `Keep removed files for --keep. A plain directory becomes a volume. --keep 0 turns the trash off
+and empties it. At a terminal, a setting that keeps less says what it would delete, and asks first.`,
+		Example: "distrifs trash set :/ --keep 24h",
+	}, cli.Action{
+		Use: "list PATH", Flags: "json", ReadOnly: true, Run: run(action{use: remote.Inspect, forUsers: true, run: list}),
+		Short:   "List removed files",
+		Long:    "Show what was removed at or below PATH, oldest first. A path in a mount needs no credentials.",
+		Example: "distrifs trash list /mnt/distrifs/projects",
+	}, cli.Action{
+		Use: "restore PATH", Flags: "at to dry-run yes json", Run: run(action{use: remote.Modify, forUsers: true, run: restore}),
+		Short: "Bring removed files back",
+		Long: `Undo the last removal of PATH, or in it if it is a directory that exists. It never overwrites,
+asks before it adds to a directory that has files, and fails if anything is missing. A path in
+a mount needs no credentials.
+
+--at takes a time as 'trash list', 'stat' or date(1) prints it, 14:30 for today, or an age like 2h.`,
+		Example: `distrifs trash restore /mnt/distrifs/projects/site
+distrifs trash restore :/notes.txt --at 14:30 --to :/notes.old`,
+	}, cli.Action{
+		Use: "purge PATH", Flags: "yes json", Run: run(action{use: remote.Modify, run: purge}),
+		Short:   "Delete removed files for good",
+		Long:    "Delete for good what 'trash list' shows. At a terminal, say how much that is, and ask first.",
+		Example: "distrifs trash purge :/projects/site",
 	})
 	return c
 }
 
-func choose(flags *pflag.FlagSet, args []string) (a action, err error) {
-	var names []string
-	for _, a := range actions {
-		names = append(names, a.name)
+// run connects to the cluster, or else to a mount, and runs the action.
+func (v *invocation) run(ctx context.Context, a action) error {
+	verb := "trash"
+	if v.dryRun {
+		verb = "trash restore --dry-run"
 	}
-	i := slices.Index(names, args[0])
-	if i < 0 {
-		return a, cli.Usagef("unknown action %q: expected one of %s", args[0], strings.Join(names, ", "))
-	}
-	if a = actions[i]; len(args) != 2 {
-		return a, cli.Usagef("expected: distrifs trash %s PATH", a.name)
-	}
-	for _, other := range actions {
-		for _, name := range other.flags {
-			if flags.Changed(name) && name == "yes" && !slices.Contains(a.flags, name) {
-				return a, cli.Usagef("--yes does not apply to 'trash %s'", a.name)
-			} else if flags.Changed(name) && !slices.Contains(a.flags, name) {
-				return a, cli.Usagef("--%s applies only to 'trash %s'", name, other.name)
-			}
+	return remote.WithConnections("trash", func(conns *remote.Connections) (err error) {
+		v.client, v.path, err = conns.Open(ctx, v.operands[0])
+		if err != nil && a.forUsers {
+			return volumepath.ThroughMount(ctx, verb, v.path, a.use, err, func(m *selfservice.Mount, at remote.Location) error {
+				if err := v.useMount(m, at); err != nil {
+					return err
+				}
+				return a.run(ctx, v)
+			})
 		}
-	}
-	if a.name == "set" && !flags.Changed("keep") {
-		return a, cli.Usagef("missing --keep: give a duration such as 24h, or 0 to turn the trash off")
-	}
-	return a, nil
+		if err == nil {
+			err = v.openDestination(ctx, conns)
+		}
+		if err != nil {
+			return err
+		}
+		return volumepath.ExplainOldMaster(verb, v.path, a.run(ctx, v))
+	})
 }
 
 func (v *invocation) parse(flags *pflag.FlagSet, now time.Time) (err error) {
-	flags.Visit(func(f *pflag.Flag) {
+	if keep := flags.Lookup("keep"); keep != nil && !keep.Changed {
+		return cli.Usagef("missing --keep: give a duration such as 24h, or 0 to turn the trash off")
+	}
+	flags.VisitAll(func(f *pflag.Flag) {
+		if !f.Changed {
+			return
+		}
 		var bad error
 		switch text := f.Value.String(); f.Name {
 		case "keep":

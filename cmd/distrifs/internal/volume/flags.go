@@ -39,11 +39,9 @@ func newQuotaFlags(flags *pflag.FlagSet) *quotaFlags {
 
 func (f *quotaFlags) parse(action string) (err error) {
 	given := f.flags.Changed
-	switch limits := given("bytes") || given("inodes") || given("total"); {
-	case action == "set" && !limits:
+	switch {
+	case action == "set" && !given("bytes") && !given("inodes") && !given("total"):
 		return cli.Usagef("missing limit: give --bytes, --inodes or --total")
-	case action != "set" && limits:
-		return cli.Usagef("--bytes, --inodes and --total apply only to 'quota set'")
 	case given("user") && given("group"):
 		return cli.Usagef("--user and --group exclude each other")
 	case f.everyUser && (given("user") || given("group")):

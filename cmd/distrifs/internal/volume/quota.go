@@ -14,6 +14,7 @@ import (
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/output"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/remote"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/volumepath"
+	"github.com/distrifs/distrifs/cmd/internal/cli"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
@@ -26,31 +27,39 @@ func QuotaCommand(master *string) *cobra.Command {
 		Long: `A quota limits a volume, including those nested in it, or the files of one user or group in
 it. The call that would exceed a limit fails with EDQUOT, also for root. Bytes count as in du,
 before replication. A plain directory becomes a volume with its first quota.
-
---total also counts extended attributes, snapshots and the trash. At that limit the volume's
-trash gives way first; then writes and new snapshots are refused.
-
-  set PATH      changes the limits that are given; 0 or none removes one
-  get PATH      shows the quotas that apply in PATH, with their use
-  list [PATH]   shows the quotas at or below PATH, or all
-
-On a path in a mount, 'get' needs no credentials, and then shows only your own quotas.
+Clients of releases without quotas cannot write where a quota applies.`,
+	}
+	f := newQuotaFlags(c.Flags())
+	output.JSONFlag(c)
+	cli.AddActions(c, cli.Action{
+		Use: "set PATH", Flags: "bytes inodes total user group every-user json", Run: onPath(master, remote.Modify, f.set),
+		Short: "Set or remove limits",
+		Long: `Change the limits that are given; 0 or none removes one.
 A limit below the present use is allowed: nothing can be added until enough is deleted.
 Sizes are binary, so 10G and 10GB are both 10 GiB. Counts are decimal.
-Clients of releases without quotas cannot write where a quota applies.`,
+
+--total also counts extended attributes, snapshots and the trash. At that limit the volume's
+trash gives way first; then writes and new snapshots are refused.`,
 		Example: `distrifs quota set :/projects --bytes 1T --inodes 1M
 distrifs quota set :/home --user alice --bytes 50G
 distrifs quota set :/home --every-user --bytes 10G
 distrifs quota set :/tenants/red --total 2T
-distrifs quota set :/projects --inodes none
-distrifs quota get /mnt/distrifs/projects`,
+distrifs quota set :/projects --inodes none`,
+	}, cli.Action{
+		Use: "get PATH", Flags: "user group every-user json", ReadOnly: true, Run: onPath(master, remote.Inspect, f.get),
+		Short: "Show the quotas that apply in a directory",
+		Long: `Show the quotas that apply in PATH, with their use. On a path in a mount it needs no
+credentials, and then shows only your own quotas.`,
+		Example: "distrifs quota get /mnt/distrifs/projects",
+	}, cli.Action{
+		Use: "list [PATH]", Flags: "user group every-user json", ReadOnly: true, Run: onPath(master, remote.Inspect, f.list),
+		Short:   "List quotas",
+		Long:    "Show the quotas at or below PATH, or all.",
+		Example: "distrifs quota list :/home",
+	})
+	for _, action := range c.Commands() {
+		action.PreRunE = func(*cobra.Command, []string) error { return f.parse(action.Name()) }
 	}
-	f := newQuotaFlags(c.Flags())
-	dispatch(c, master, []action{
-		{"set", remote.Modify, f.set},
-		{"get", remote.Inspect, f.get},
-		{"list", remote.Inspect, f.list},
-	}, f.parse)
 	return c
 }
 

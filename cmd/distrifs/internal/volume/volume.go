@@ -6,8 +6,6 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
-	"slices"
-	"strings"
 
 	"github.com/dustin/go-humanize"
 	"github.com/spf13/cobra"
@@ -23,13 +21,6 @@ import (
 	"github.com/distrifs/distrifs/proto/pb"
 )
 
-// action is a subcommand. Its only operand is PATH, which 'list' may omit.
-type action struct {
-	name string
-	use  remote.Use
-	run  func(context.Context, *invocation) error
-}
-
 // invocation is one run of an action.
 type invocation struct {
 	client *client.Client
@@ -40,46 +31,27 @@ type invocation struct {
 	mount  *selfservice.Mount // instead of client, for a user without credentials
 }
 
-// dispatch makes a command run the action that its first operand names. check may refuse the flags.
-func dispatch(c *cobra.Command, master *string, actions []action, check func(action string) error) {
-	var names []string
-	for _, a := range actions {
-		names = append(names, a.name)
-	}
-	c.Use += " " + strings.Join(names, "|") + " PATH"
-	asJSON := output.JSONFlag(c)
-	c.Args = func(c *cobra.Command, args []string) error {
-		switch {
-		case len(args) == 0:
-			return cli.Args(1, 2)(c, args)
-		case !slices.Contains(names, args[0]):
-			return cli.Usagef("unknown action %q: expected one of %s", args[0], strings.Join(names, ", "))
-		case len(args) == 1 && args[0] != "list":
-			return cli.Usagef("missing argument after %q: expected a remote path, such as :/projects", args[0])
-		}
-		if err := cli.Args(1, 2)(c, args); err != nil {
-			return err
-		}
-		return check(args[0])
-	}
-	c.RunE = cli.Run(func(ctx context.Context, args []string) error {
-		a, path := actions[slices.Index(names, args[0])], cli.OrDefault(args[1:], ":/")[0]
-		v := &invocation{out: output.Stdout(ctx), asJSON: *asJSON}
+// onPath runs an action in the cluster of its only operand, which 'list' may omit.
+func onPath(master *string, use remote.Use, action func(context.Context, *invocation) error) cli.RunFunc {
+	return func(c *cobra.Command, args []string) error {
+		ctx, path := c.Context(), cli.OrDefault(args, ":/")[0]
+		v := &invocation{out: output.Stdout(ctx)}
+		v.asJSON, _ = c.Flags().GetBool("json")
 		v.yes, _ = c.Flags().GetBool("yes") // false if the command has no such flag
 		var viaMount func(*selfservice.Mount, remote.Location) error
-		if a.name == "get" {
+		if c.Name() == "get" {
 			viaMount = func(m *selfservice.Mount, at remote.Location) error {
 				v.mount, v.at = m, at
-				return a.run(ctx, v)
+				return action(ctx, v)
 			}
 		}
-		return volumepath.WithOrThroughMount(ctx, c.Name(), path, *master, a.use, func(open *client.Client, at remote.Location) error {
-			if v.client, v.at = open, at; len(args) == 1 {
+		return volumepath.WithOrThroughMount(ctx, c.Parent().Name(), path, *master, use, func(open *client.Client, at remote.Location) error {
+			if v.client, v.at = open, at; len(args) == 0 {
 				v.at.Path = open.Export().Path
 			}
-			return a.run(ctx, v)
+			return action(ctx, v)
 		}, viaMount)
-	})
+	}
 }
 
 // Command returns 'distrifs volume'.
@@ -89,26 +61,37 @@ func Command(master *string) *cobra.Command {
 		Short: "Create, list, describe, dissolve and remove volumes",
 		Long: `A volume is a directory tree whose usage the master counts, and which can have quotas,
 snapshots and a trash. :/ is a volume, and volumes may be nested. As between filesystems,
-rename and link across the boundary of a volume fail with EXDEV, so mv copies.
-
-  create PATH     makes a new directory, or an existing one, a volume
-  list [PATH]     shows the volumes at or below PATH, or all
-  info PATH       shows the usage of the volume that PATH is in, by user and group
-  dissolve PATH   makes a volume without snapshots a plain directory, and keeps its files
-  remove PATH     removes a volume without snapshots, and everything in it; at a terminal
-                  it says how much that is, and asks first`,
-		Example: `distrifs volume create :/projects
-distrifs volume list
-distrifs volume info /mnt/distrifs/projects`,
+rename and link across the boundary of a volume fail with EXDEV, so mv copies.`,
 	}
 	confirm.Flag(c.Flags())
-	dispatch(c, master, []action{
-		{"create", remote.Modify, create},
-		{"list", remote.Inspect, list},
-		{"info", remote.Inspect, info},
-		{"dissolve", remote.Modify, dissolve},
-		{"remove", remote.Modify, remove},
-	}, func(string) error { return nil })
+	output.JSONFlag(c)
+	cli.AddActions(c, cli.Action{
+		Use: "create PATH", Flags: "json", Ignores: "yes", Run: onPath(master, remote.Modify, create),
+		Short:   "Create a volume",
+		Long:    "Make a new directory, or an existing one, a volume.",
+		Example: "distrifs volume create :/projects",
+	}, cli.Action{
+		Use: "list [PATH]", Flags: "json", Ignores: "yes", ReadOnly: true, Run: onPath(master, remote.Inspect, list),
+		Short:   "List volumes",
+		Long:    "Show the volumes at or below PATH, or all, with their usage and limits.",
+		Example: "distrifs volume list",
+	}, cli.Action{
+		Use: "info PATH", Flags: "json", Ignores: "yes", ReadOnly: true, Run: onPath(master, remote.Inspect, info),
+		Short:   "Show the usage of a volume",
+		Long:    "Show the usage of the volume that PATH is in, by user and group.",
+		Example: "distrifs volume info /mnt/distrifs/projects",
+	}, cli.Action{
+		Use: "dissolve PATH", Flags: "yes json", Run: onPath(master, remote.Modify, dissolve),
+		Short:   "Make a volume a plain directory",
+		Long:    "Make a volume without snapshots a plain directory, and keep its files.",
+		Example: "distrifs volume dissolve :/projects",
+	}, cli.Action{
+		Use: "remove PATH", Flags: "yes json", Run: onPath(master, remote.Modify, remove),
+		Short: "Remove a volume and everything in it",
+		Long: `Remove a volume without snapshots, and everything in it. At a terminal, say how much that is,
+and ask first.`,
+		Example: "distrifs volume remove :/scratch",
+	})
 	return c
 }
 
