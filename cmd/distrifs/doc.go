@@ -3,6 +3,7 @@
 //
 // This package only assembles the command tree and its global flags. The commands are in internal/:
 //
+//	installation    setup, built on security
 //	local cluster   local, built on supervisor, localauth, clusterdir, proc, logfile, mountpoint
 //	file commands   files and transfer, built on endpoint
 //	administration  inspect, admin, security, policy, fsck, backup, bench

@@ -34,6 +34,7 @@ var layers = map[string][][]string{
 		{"endpoint", "localauth", "volumepath"},
 		{"supervisor"},
 		{"volume", "local", "files", "transfer", "inspect", "inquiry", "admin", "security", "backup", "policy", "fsck", "bench", "snapshot", "trash", "mirror", "warm"},
+		{"setup"},
 	},
 	"fusefs": {
 		{"backend", "procfs", "mountpoint", "transport", "mapped", "limit"},

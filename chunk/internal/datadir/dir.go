@@ -317,13 +317,6 @@ func IsFormatted(path string) (bool, error) {
 	return err == nil, err
 }
 
-// ClusterOf reads a directory as a start does, but without locking it.
-func ClusterOf(path string) (proto.ClusterID, error) {
-	d := &Dir{fs: disk.OS, path: path}
-	_, err := d.Load()
-	return proto.ClusterID(d.sb.Cluster), err
-}
-
 // Format makes a missing or empty directory a data directory that any chunkserver can adopt. It
 // leaves a formatted directory alone and refuses one that holds anything else.
 func Format(path string) error {

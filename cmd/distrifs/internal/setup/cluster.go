@@ -42,7 +42,9 @@ func (p *plan) findCluster(ctx context.Context) error {
 	case p.join == "" && len(p.credentials) == 0:
 		return p.checkFirstServer(known)
 	case p.join == "" && len(p.disks) > 0 && p.ownMasterIsStopped():
-		p.cluster, p.masters = p.credentials[auth.RoleMaster].Peer.Cluster.String(), []string{p.master.address}
+		if known == "" || !p.has(p.role()) || p.contact(ctx, known) != nil { // only the others know if it was removed
+			p.cluster, p.masters = p.credentials[auth.RoleMaster].Peer.Cluster.String(), []string{p.master.address}
+		}
 	case p.join == "" && p.master.running:
 		err = p.contact(ctx, p.master.address)
 	case known != "" && (p.join != "" || p.has(p.role())):

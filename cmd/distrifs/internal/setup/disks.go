@@ -6,12 +6,14 @@ import (
 	"fmt"
 	"os"
 	"os/user"
+	"path/filepath"
+	"regexp"
 	"slices"
 	"syscall"
 
 	"golang.org/x/sys/unix"
 
-	"github.com/distrifs/distrifs/chunk"
+	"github.com/distrifs/distrifs/cmd/distrifs/internal/clusterdir"
 	"github.com/distrifs/distrifs/internal/mounts"
 	"github.com/distrifs/distrifs/proto"
 )
@@ -64,15 +66,13 @@ func (p *plan) planDisk(dir string) error {
 	if i := slices.IndexFunc(sandboxed, func(hidden string) bool { return within(dir, hidden) }); i >= 0 {
 		return fmt.Errorf("--disk %s: the service cannot write below %s; mount the disk below /srv", dir, sandboxed[i])
 	}
-	switch cluster, err := chunk.ClusterOf(dir); {
-	case err != nil:
-		return err
-	case cluster != proto.ClusterID{} && cluster.String() != p.cluster:
-		return fmt.Errorf("--disk %s holds data of the cluster %v, and setup leaves it alone; join that cluster, or choose another disk", dir, cluster)
-	}
-	formatted, err := chunk.IsFormatted(dir)
+	owned, err := ownedByService(dir)
 	if err != nil {
 		return err
+	}
+	formatted, err := p.checkContents(dir, owned)
+	if err != nil {
+		return fmt.Errorf("--disk %s: %w", dir, err)
 	}
 	format := []string{"distrifs-chunkd", "--format", "--dir", dir}
 	switch _, mounted, err := mounts.At(dir); {
@@ -86,14 +86,37 @@ func (p *plan) planDisk(dir string) error {
 	if err := unix.Access(dir, unix.W_OK); err != nil {
 		return fmt.Errorf("--disk %s: %w", dir, err)
 	}
-	owned, err := ownedByService(dir)
 	if !owned {
 		p.addCommand("chown", "-R", serviceUser+":", dir)
 	}
 	if !formatted {
 		p.addCommand(format...)
 	}
-	return err
+	return nil
+}
+
+var superblockCluster = regexp.MustCompile(`"cluster":"([-0-9a-f]+)"`)
+
+// checkContents accepts an empty directory, and a data directory that no other cluster has used. The
+// chunkserver checks more closely, but only after the directory has changed its owner.
+func (p *plan) checkContents(dir string, owned bool) (formatted bool, err error) {
+	superblock, _ := os.ReadFile(filepath.Join(dir, "superblock")) // an unreadable one is refused below
+	if match := superblockCluster.FindSubmatch(superblock); match != nil {
+		if cluster := string(match[1]); cluster != p.cluster && cluster != (proto.ClusterID{}).String() {
+			return true, fmt.Errorf("it holds data of the cluster %s, and setup leaves that alone; join that cluster, or choose another disk", cluster)
+		}
+		return true, nil
+	}
+	if owned && clusterdir.Exists(filepath.Join(dir, "lock")) { // formatting was interrupted
+		return false, nil
+	}
+	entries, err := os.ReadDir(dir)
+	for _, e := range entries {
+		if e.Name() != "lost+found" {
+			return false, fmt.Errorf("it contains %q, and setup leaves that alone; choose a disk without other files", e.Name())
+		}
+	}
+	return false, err
 }
 
 func ownedByService(dir string) (bool, error) {
