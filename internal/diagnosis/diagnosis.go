@@ -357,7 +357,7 @@ func (j *judge) masters() {
 	}
 	if voters := filter(j.Masters, func(m *pb.MasterStatus) bool { return m.Role == "leader" || m.Role == "follower" }); len(voters) == 2 {
 		j.add(Warning, "two_masters", "The group has two voting masters, so the loss of either stops the cluster.",
-			"Add a third with 'distrifs-master --join'.")
+			"Add a third with 'distrifs setup --join' or 'distrifs-master --join'.")
 	}
 	for _, m := range j.Masters {
 		if m.Reachable && m.CheckpointFault != "" {

@@ -22,6 +22,7 @@ func checkClientPackage(t *testing.T, admin, h *host) {
 	lines := setupLines(admin.run(t, setupFirst))
 	h.refuses(t, lines[0], "a server needs the package distrifs")
 	h.run(t, strings.TrimSuffix(lines[1], "/distrifs"))
+	h.run(t, "distrifs setup --mount /srv/second; cmp /mnt/sample /srv/second/sample; umount /srv/second")
 	sum := admin.run(t, "distrifs cat :/sample | sha256sum")
 	h.expect(t, "sha256sum </mnt/sample", sum)
 

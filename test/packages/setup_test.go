@@ -148,6 +148,11 @@ func checkSetupMistakes(t *testing.T, hosts []*host) {
 	}
 	second.run(t, "sed -i /many/d /etc/distrifs/chunkd.conf; "+lines[0]+"; distrifs status | grep server2:9521")
 	third.refuses(t, lines[0], "already used")
+	third.run(t, setupFirst) // without --join
+	third.refuses(t, lines[1], "Starting over")
+	third.run(t, codeBlocks(t, "GETTING-STARTED.md", "bash")[0]+"umount /srv/disk1")
+	third.refuses(t, lines[1], "mount it first")
+	third.run(t, "mount --bind /media/disk1 /srv/disk1")
 	third.run(t, lines[1]+" --advertise "+third.Address+" --mount '/mnt/our files'")
 	third.run(t, "head -c 1M /dev/urandom >sample; cp sample '/mnt/our files'; sync '/mnt/our files/sample'")
 

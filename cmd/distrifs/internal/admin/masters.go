@@ -24,7 +24,7 @@ func MastersCommand(master *string) *cobra.Command {
 		Use:   "masters",
 		Short: "List the masters, remove one, or move the leadership",
 		Long: `Show or change the group of masters. The default action is 'list'.
-To add a master, start 'distrifs-master --join'.`,
+To add a master, use 'distrifs setup --join' or 'distrifs-master --join'.`,
 	}
 	asJSON := c.Flags().Bool("json", false, "print the list as JSON")
 	list := cli.Run(func(ctx context.Context, _ []string) error {

@@ -49,13 +49,16 @@ func (p *plan) findCluster(ctx context.Context) error {
 		err = p.contact(ctx, p.master.address)
 	case known != "" && (p.join != "" || p.has(p.role())):
 		err = p.contact(ctx, known)
+	case p.role() == auth.RoleClient && len(p.disks) == 0 && p.fstab.masters() != "":
+		err = p.contact(ctx, p.fstab.masters())
 	default:
 		own := p.credentials[roles[slices.IndexFunc(roles, p.has)]]
 		return fmt.Errorf("this host has joined the cluster %v, as %s shows; pass --join SERVER TOKEN to go on with it", own.Peer.Cluster, own.Path)
 	}
-	for _, c := range p.credentials {
-		if err == nil && c.Peer.Cluster.String() != p.cluster {
-			return fmt.Errorf("%s is for another cluster than %s, and setup leaves it alone", c.Path, p.cluster)
+	rejected := proto.KindOf(err) == proto.WrongCluster && p.has(p.role())
+	for _, role := range roles {
+		if c := p.credentials[role]; c != nil && (rejected || err == nil && c.Peer.Cluster.String() != p.cluster) {
+			return fmt.Errorf(`this host belongs to another cluster, as %s shows; check the server's name, or see "Starting over" in docs/GETTING-STARTED.md`, c.Path)
 		}
 	}
 	if p.has(p.token.Role) {
@@ -111,6 +114,11 @@ func (p *plan) contact(ctx context.Context, list string) error {
 		return err
 	}
 	p.cluster, p.masters = reply.Cluster, reply.Masters
+	for _, address := range p.masters {
+		if len(p.disks) > 0 && address != p.master.address && !slices.Contains(reply.Serving, address) {
+			p.notef("the master %s is not serving; if it is lost, 'distrifs masters remove' makes room for a new one", address)
+		}
+	}
 	var group errgroup.Group
 	group.SetLimit(parallelDials)
 	for _, address := range reply.Serving {

@@ -59,8 +59,8 @@ distrifs setup --join server1 TOKEN --mount /mnt/distrifs`,
 			return cli.Usagef("setup does not use --credentials or DISTRIFS_CREDENTIALS: the services expect theirs in fixed places")
 		case len(args) > 0 && o.join == "":
 			return cli.Usagef("unexpected argument %q: a token needs --join SERVER, and each disk its own --disk", args[0])
-		case len(args) == 0 && o.join != "":
-			return cli.Usagef("--join needs a server and a token; 'distrifs setup' on the first server prints both")
+		case len(args) == 0 && o.join != "" || auth.HasToken(o.join):
+			return cli.Usagef("--join needs a server and then a token; 'distrifs setup' on the first server prints both")
 		case len(o.disks) == 0 && o.mount == "":
 			return cli.Usagef("pass --disk DIRECTORY for a server, or --mount DIRECTORY for a client")
 		case o.join != "":

@@ -78,6 +78,8 @@ func (p *plan) planDisk(dir string) error {
 	switch _, mounted, err := mounts.At(dir); {
 	case err != nil:
 		return err
+	case !mounted && !formatted && (p.fstab.at(dir) != nil || slices.Contains(p.listedDisks(), dir)):
+		return fmt.Errorf("no disk is mounted at %s; mount it first", dir)
 	case !mounted && !formatted:
 		return fmt.Errorf("no disk is mounted at %s; mount it, or to use a plain directory, first run: %s", dir, commandLine(format...))
 	case mounted && p.fstab.at(dir) == nil:

@@ -20,7 +20,9 @@ import (
 
 const fstabFile = "/etc/fstab"
 
-type fstabEntry struct{ dir, kind, options string }
+type fstabEntry struct{ source, dir, kind, options string }
+
+func (e fstabEntry) isDistriFS() bool { return strings.TrimPrefix(e.kind, "fuse.") == "distrifs" }
 
 type fstab []fstabEntry
 
@@ -31,7 +33,7 @@ func readFstab(file string) (table fstab, err error) {
 	}
 	for line := range strings.Lines(string(text)) {
 		if fields := append(strings.Fields(line), ""); len(fields) > 3 && !strings.HasPrefix(fields[0], "#") {
-			table = append(table, fstabEntry{filepath.Clean(strings.ReplaceAll(fields[1], `\040`, " ")), fields[2], fields[3]})
+			table = append(table, fstabEntry{fields[0], filepath.Clean(strings.ReplaceAll(fields[1], `\040`, " ")), fields[2], fields[3]})
 		}
 	}
 	return table, nil
@@ -43,6 +45,14 @@ func (t fstab) at(names ...string) *fstabEntry {
 		return &t[i]
 	}
 	return nil
+}
+
+// masters returns those of the first DistriFS entry, or "".
+func (t fstab) masters() (list string) {
+	if i := slices.IndexFunc(t, fstabEntry.isDistriFS); i >= 0 {
+		list, _, _ = strings.Cut(t[i].source, ":/")
+	}
+	return list
 }
 
 // realPath resolves the symlinks in the part of a path that exists. It refuses characters that a

@@ -97,6 +97,9 @@ func (p *plan) createToken(ctx context.Context, role auth.Role) (token auth.Join
 // printNextSteps ends a successful run. On a master's host, a run without --join invites others.
 func (p *plan) printNextSteps(ctx context.Context) error {
 	fmt.Println("This host is ready.")
+	if !p.hasMaster && !p.master.running {
+		fmt.Println("It runs no master, so pass this to other distrifs commands:", commandLine("--master", shortList(p.masters...)))
+	}
 	missing := groupSize - len(p.masters)
 	if missing > 0 {
 		fmt.Printf("The cluster needs %s to survive the loss of one.\n", output.Counted(uint64(missing), "more server"))

@@ -30,12 +30,18 @@ func (p *plan) planMount(context.Context) error {
 	switch {
 	case err != nil:
 		return err
-	case entry != nil && strings.TrimPrefix(entry.kind, "fuse.") != "distrifs":
+	case entry != nil && !entry.isDistriFS():
 		return fmt.Errorf("%s has a filesystem of type %s at %s; choose another --mount", fstabFile, entry.kind, dir)
 	case mounted && (entry == nil || present.Type != "fuse.distrifs" && present.Type != "autofs"):
 		return fmt.Errorf("%s is mounted at %s; unmount it, or choose another --mount", present.Source, dir)
 	case slices.ContainsFunc(slices.Concat(p.disks, p.listedDisks(), []string{p.masterDir()}), overlaps):
 		return fmt.Errorf("--mount %s overlaps a directory of this host's servers", dir)
+	}
+	// Of any two masters in a group of three, one is up whenever there is a quorum.
+	if len(p.masters) < 2 {
+		p.notef("writes need a second server; then add its name to %s, so that mounting works while the first is down", fstabFile)
+	} else if entry != nil && !strings.Contains(entry.source, ",") {
+		p.notef("%s names only one master for %s; write %s there, so that mounting works while one is down", fstabFile, dir, shortList(p.masters...))
 	}
 	if err := p.addIdentity(auth.RoleClient); err != nil || mounted {
 		return err
@@ -67,10 +73,6 @@ func (p *plan) planMount(context.Context) error {
 }
 
 func (p *plan) fstabLine() string {
-	// Of any two masters in a group of three, one is up whenever there is a quorum.
-	if len(p.masters) < 2 {
-		p.notef("once there are more masters, add them to %s, so that mounting works while this one is down", fstabFile)
-	}
 	options, metrics := "_netdev,dial-timeout=1m", fmt.Sprint("0.0.0.0:", cli.MountHTTPPort)
 	l, err := net.Listen("tcp", metrics)
 	if err == nil {

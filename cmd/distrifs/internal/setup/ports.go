@@ -19,9 +19,16 @@ func (p *plan) checkServer(ctx context.Context) error {
 	if err := p.resolveDisks(); err != nil {
 		return err
 	}
-	// A directory with metadata that the group does not list is that of a removed master.
-	vacant := len(p.masters) < groupSize && !clusterdir.HasMetadata(p.masterDir())
-	p.hasMaster = p.role() == auth.RoleAdmin && (vacant || slices.Contains(p.masters, p.master.address))
+	listed := slices.Contains(p.masters, p.master.address)
+	switch wanted := listed || len(p.masters) < groupSize; {
+	case !wanted:
+	case !listed && clusterdir.HasMetadata(p.masterDir()):
+		p.notef("this host's master was removed; for a new one, move the contents of %s aside, and run setup again", p.masterDir())
+	case p.role() == auth.RoleAdmin:
+		p.hasMaster = true
+	case !p.master.running:
+		p.notef("the cluster lacks a master, but this host gets none without a token for the role admin")
+	}
 
 	var listeners []*net.TCPListener
 	var addresses []string
@@ -79,7 +86,7 @@ func (s *server) checkName(ctx context.Context) error {
 	}
 	ips, err := net.DefaultResolver.LookupIP(ctx, "ip", host)
 	if err != nil {
-		return fmt.Errorf("this host's name does not resolve: %w; add it to DNS or to /etc/hosts, or %s", err, remedy)
+		return fmt.Errorf("the name %s does not resolve: %w; add it to DNS or to /etc/hosts, or %s", host, err, remedy)
 	}
 	own, err := net.InterfaceAddrs()
 	isOwn := func(ip net.IP) bool { // Debian maps a host's own name to loopback
