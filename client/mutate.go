@@ -113,6 +113,7 @@ func (c *Client) createNode(ctx context.Context, cred Cred, op string, parent pr
 
 // addEntry sends a mutation that adds an entry, and caches the result.
 func (c *Client) addEntry(ctx context.Context, cred Cred, op string, key metacache.Key, m *metacache.Mutation, send attrRPC) (Attr, error) {
+	defer c.cache.ChangingEntries(key)()
 	reply, _, err := session.Mutate(ctx, c.sessions, cred, op, wire.EntryName(key.Dir, key.Name), send)
 	if m.End(reply.GetGrants(), err); err != nil {
 		return Attr{}, err
@@ -169,7 +170,7 @@ func (c *Client) removeEntry(ctx context.Context, cred Cred, key metacache.Key, 
 		op, send = "rmdir", c.master.Rmdir
 	}
 	m := c.cache.BeginEntryMutation(key)
-	defer c.cache.Unlinking(key)()
+	defer c.cache.ChangingEntries(key)()
 	reply, _, err := session.Mutate(ctx, c.sessions, cred, op, wire.EntryName(key.Dir, key.Name), func(ctx context.Context, who *pb.Caller) (*pb.UnlinkReply, error) {
 		return send(ctx, &pb.UnlinkRequest{Caller: who, Parent: uint64(key.Dir), Name: []byte(key.Name)})
 	})
@@ -212,7 +213,7 @@ func (c *Client) Rename(ctx context.Context, cred Cred, parent proto.InodeID, na
 	onlyName := ok && (found.Attr.IsDir() || found.Attr.Nlink == 1)
 	entryMoved := c.cache.MovingEntry(from, to, exchange)
 	m, stamp := c.cache.BeginEntryMutation(from, to), c.chunks.Stamp()
-	defer c.cache.Unlinking(from, to)()
+	defer c.cache.ChangingEntries(from, to)()
 	reply, _, err := session.Mutate(ctx, c.sessions, cred, "rename", subject, func(ctx context.Context, who *pb.Caller) (*pb.RenameReply, error) {
 		req := &pb.RenameRequest{
 			Caller: who, Parent: uint64(parent), Name: []byte(name),

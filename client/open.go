@@ -171,6 +171,7 @@ func (c *Client) CreateInode(ctx context.Context, cred Cred, parent proto.InodeI
 	}
 	// A new file gets its first chunk with the reply, so a small one costs only create and commit.
 	ticket, mutation := c.sessions.Ticket(ctx), c.cache.BeginEntryMutation(key)
+	defer c.cache.ChangingEntries(key)()
 	reply, on, err := session.Mutate(ctx, c.sessions, cred, "create", wire.EntryName(parent, name), func(ctx context.Context, who *pb.Caller) (*pb.CreateReply, error) {
 		return c.master.Create(ctx, &pb.CreateRequest{
 			Caller: who, Parent: uint64(parent), Name: []byte(name), Mode: mode, Exclusive: flags&syscall.O_EXCL != 0,

@@ -360,3 +360,38 @@ func TestRetransmittedMkdirHidesNoEntry(t *testing.T) {
 		expect.NoError(t, err)
 	})
 }
+
+// G4: a client does not deny a name that it is creating once another client has seen it.
+func TestANewNameIsFoundBeforeItsReply(t *testing.T) {
+	for rpc, create := range map[string]func(*testing.T, *client.Client){
+		"Mkdir":  func(t *testing.T, a *client.Client) { mkdir(t, a, proto.RootInode, "new") },
+		"Create": func(t *testing.T, a *client.Client) { writeFile(t, a, "/new", nil) },
+	} {
+		t.Run(rpc, func(t *testing.T) {
+			run(t, func(t *testing.T, c *cluster) {
+				var a *client.Client
+				look := func(want int) {
+					page, err := a.ReadDir(t.Context(), root, proto.RootInode, 0, client.NoAttrs)
+					if err != nil || len(page.Entries) != want {
+						t.Errorf("%d entries, %v; want %d", len(page.Entries), err, want)
+					}
+				}
+				hold := func(ctx context.Context, method string, req, reply any, conn *grpc.ClientConn, invoke grpc.UnaryInvoker, opts ...grpc.CallOption) error {
+					if path.Base(method) == rpc {
+						look(0)
+						defer func() {
+							_, err := a.Stat(t.Context(), "/new")
+							expect.NoError(t, err)
+							look(1)
+						}()
+					}
+					return invoke(ctx, method, req, reply, conn, opts...)
+				}
+				a = c.mount(func(o *client.Options) {
+					o.DialOptions = append(o.DialOptions, grpc.WithChainUnaryInterceptor(hold))
+				})
+				create(t, a)
+			})
+		})
+	}
+}

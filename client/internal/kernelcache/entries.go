@@ -23,12 +23,15 @@ type Entries = interface {
 	Expired()
 }
 
-// fencer is a kernel that can keep path walks away from entries which it cannot expire yet. Both
+// fencer is a kernel that can keep path walks away from entries which it cannot expire yet. Its
 // methods return when no walk that begins later can use them.
 type fencer interface {
 	ExpireEntries(ctx context.Context, dir proto.InodeID, entries Entries)
 	// ExpireMoved is for the name that the rename in progress is about to give an entry.
 	ExpireMoved(ctx context.Context, dir proto.InodeID, entries Entries)
+	// FenceChange is for the entries that the call in progress in a directory changes, there or in
+	// another one. remaining tells how much longer those of a directory may be cached.
+	FenceChange(ctx context.Context, dir proto.InodeID, remaining func(proto.InodeID) time.Duration)
 }
 
 // stale implements Entries.
@@ -152,6 +155,14 @@ func (t *Tracker) DropMoved(dir proto.InodeID, name string, left time.Duration) 
 	}
 	time.Sleep(left)
 	s.Waited()
+}
+
+// FenceChange returns when other clients may see the change that the kernel is making in a directory.
+// See fencer for remaining.
+func (t *Tracker) FenceChange(dir proto.InodeID, remaining func(proto.InodeID) time.Duration) {
+	if f := t.fencer(); f != nil {
+		f.FenceChange(t.ctx, dir, remaining)
+	}
 }
 
 // TimerWaits counts how often a call or a recall has waited for a timer because of cached entries.

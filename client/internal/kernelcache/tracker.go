@@ -150,6 +150,13 @@ func (t *Tracker) Remaining(dir proto.InodeID, name string) time.Duration {
 	return 0
 }
 
+// RemainingIn is Remaining for any entry of a directory.
+func (t *Tracker) RemainingIn(dir proto.InodeID) time.Duration {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return max(time.Until(t.latest[dir].at.Add(entryLifetime)), 0)
+}
+
 // Revoke invalidates everything that the kernel caches of an inode whose lease is being recalled.
 // See fstypes.KernelCaches for writesBlocked and resume.
 func (t *Tracker) Revoke(ino proto.InodeID, writesBlocked <-chan struct{}) (resume func()) {

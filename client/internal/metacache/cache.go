@@ -217,7 +217,7 @@ func New(ctx context.Context, cfg Config) *Cache {
 		acquiring:   map[proto.InodeID]*acquisition{},
 		named:       map[Key]*lease{},
 		rangeLeases: map[proto.InodeID]*rangeLease{},
-		dirs:        dirIndex{unlinking: map[Key]int{}, parents: map[proto.InodeID]proto.InodeID{}},
+		dirs:        dirIndex{changing: map[Key]int{}, parents: map[proto.InodeID]proto.InodeID{}},
 		uncacheable: expiring.Set[proto.InodeID]{TTL: cfg.DoubtTime},
 		unanswered:  expiring.Set[proto.InodeID]{TTL: cfg.DoubtTime},
 		sharing:     map[*acquisition]proto.InodeID{},

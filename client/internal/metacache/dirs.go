@@ -23,9 +23,9 @@ type Key struct {
 
 // dirIndex is the state that spans all cached directories.
 type dirIndex struct {
-	entries   int                             // cached in total
-	unlinking map[Key]int                     // entries that mutations in flight remove or replace
-	parents   map[proto.InodeID]proto.InodeID // of the subdirectories in cached listings
+	entries  int                             // cached in total
+	changing map[Key]int                     // entries that mutations in flight add, remove or replace
+	parents  map[proto.InodeID]proto.InodeID // of the subdirectories in cached listings
 
 	prefetched, prefetchedUsed int // listings
 }
@@ -194,7 +194,7 @@ func (list *listing) endsAt(cookie uint64) bool {
 
 // resolve returns the inode that a name refers to, or 0 if it is absent.
 func (c *Cache) resolve(dir *lease, name string) (ino proto.InodeID, known bool) {
-	if dir.dir == nil || c.dirs.unlinking[Key{dir.ino, name}] > 0 {
+	if dir.dir == nil || c.dirs.changing[Key{dir.ino, name}] > 0 {
 		return 0, false
 	}
 	e, had := dir.dir.entries[name]
@@ -212,7 +212,7 @@ func (c *Cache) resolvesTo(dir *lease, name string, ino proto.InodeID) bool {
 	}
 	l := c.named[Key{dir.ino, name}]
 	return l != nil && l.ino == ino && !l.ending() && c.quiet(l) && c.valid(l, boottime.Now()) &&
-		dir.mutations == 0 && c.dirs.unlinking[*l.name] == 0
+		dir.mutations == 0 && c.dirs.changing[*l.name] == 0
 }
 
 // Found is the result of a lookup in the cache.
@@ -276,7 +276,7 @@ func (c *Cache) List(cred fstypes.Cred, dir proto.InodeID, attrs bool) (page fst
 		return page, false
 	}
 	list := l.currentListing()
-	if list == nil || attrs && !list.attrs && len(list.entries) > 0 {
+	if list == nil || c.dirs.isChanging(dir) || attrs && !list.attrs && len(list.entries) > 0 {
 		return page, false
 	}
 	c.noteUse(list)

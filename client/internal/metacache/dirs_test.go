@@ -56,7 +56,7 @@ func TestEntriesMayArriveInAnyOrder(t *testing.T) {
 		if found, _ := f.Lookup(key); found.Attr.Inode != 7 {
 			t.Errorf("found %+v", found)
 		}
-		done := f.Unlinking(key)
+		done := f.ChangingEntries(key)
 		if _, ok := f.Lookup(key); ok {
 			t.Error("an entry is served while it is being removed")
 		}

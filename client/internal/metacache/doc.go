@@ -17,6 +17,7 @@
 //     contents are cached only if the lease was granted with that reply, no later recall of the
 //     inode has been seen, the request began after the client's last mutation of the inode, and
 //     nothing with a higher change counter is cached.
+//   - An entry is not served while a request that changes it is in flight.
 //   - A local mutation produces exactly the attributes that the master will. Its checks, the cache
 //     update and the append to the queue are one critical section, so the queue has the order in
 //     which the cache changed. Whatever is in doubt is left to the master.
@@ -31,5 +32,6 @@
 // One mutex guards everything. Callers may hold the session's lock or an open file's lock. The
 // mutex is taken before those of the Queue, the Locks and the kernel tracker, and is released
 // around every call that may block. Methods that take a context wait for the master or for a
-// recall; AwaitInvalidation and MovingEntry wait for the kernel. Recalls run in the background.
+// recall; AwaitInvalidation, ChangingEntries and MovingEntry wait for the kernel. Recalls run in the
+// background.
 package metacache

@@ -120,6 +120,9 @@ func (c *Cache) process(files Files, l *lease) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	r := l.recall
+	if l.exclusive() && !l.attr.IsRegular() { // the kernel may not have applied the last change yet
+		c.unlocked(func() { c.kernel.FenceChange(l.ino, c.kernel.RemainingIn) })
+	}
 	// After a hand-off the next change would take a second recall. Dirty pages must be written back.
 	if l.handOff && !inUse || l.kernel.dirty && inUse {
 		r.keep = noLease

@@ -168,25 +168,6 @@ func (c *Cache) beginMutation(inodes []proto.InodeID) *Mutation {
 	return m
 }
 
-// Unlinking precedes a mutation that removes or replaces entries. Until done is called they miss
-// the cache, because their inodes may be gone before the reply arrives.
-func (c *Cache) Unlinking(keys ...Key) (done func()) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	for _, key := range keys {
-		c.dirs.unlinking[key]++
-	}
-	return func() {
-		c.mu.Lock()
-		defer c.mu.Unlock()
-		for _, key := range keys {
-			if c.dirs.unlinking[key]--; c.dirs.unlinking[key] == 0 {
-				delete(c.dirs.unlinking, key)
-			}
-		}
-	}
-}
-
 // End takes the outcome. Success invalidates the inodes' attributes. If the outcome is unknown, the
 // inodes are uncacheable until the request can no longer be applied.
 func (m *Mutation) End(grants *pb.Grants, err error) {

@@ -71,7 +71,7 @@ func (c *Cache) dropName(l *lease) {
 // lookupNamed is Lookup for an entry that its directory's lease does not cover.
 func (c *Cache) lookupNamed(key Key) (Found, bool) {
 	l := c.named[key]
-	if l == nil || c.usable(l.ino) != l || !l.hasAttr || c.dirs.unlinking[key] > 0 {
+	if l == nil || c.usable(l.ino) != l || !l.hasAttr || c.dirs.changing[key] > 0 {
 		return Found{}, false
 	}
 	return Found{Attr: l.attr}, true

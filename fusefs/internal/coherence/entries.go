@@ -32,6 +32,9 @@ func (s *Tracker) ReplyEntry(ctx *Request, source EntrySource, at backend.Entry,
 	if isDir {
 		s.nodes.noteDentry(node, at)
 	}
+	if source == FromCreate {
+		s.nodes.withChange(s.Node(at.Dir), ctx.Number, func(c *ownChange) { c.created, c.maySleep = node, sleeps })
+	}
 	current := s.nodes.report(ctx, node, attr) && !withheld
 	entryTTL = s.leases.CacheTTL()
 	leased := entryTTL == 0
@@ -101,7 +104,10 @@ func (s *Tracker) BeginRename(ctx *Request, from, to backend.Entry) (end func())
 	if from.Dir == to.Dir {
 		return func() { s.pending.renames.Add(-1) }
 	}
-	s.beginChange(ctx, s.Node(to.Dir))
+	source, target := s.Node(from.Dir), s.Node(to.Dir)
+	s.beginChange(ctx, target)
+	s.nodes.withChange(source, ctx.Number, func(c *ownChange) { c.otherDir = target })
+	s.nodes.withChange(target, ctx.Number, func(c *ownChange) { c.otherDir = source })
 	ended := s.renames.begin()
 	return func() {
 		ended()

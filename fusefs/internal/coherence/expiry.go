@@ -73,6 +73,8 @@ func (s *Tracker) beginChange(ctx *Request, dir uint64) {
 			c.crowded = now.Add(crowdedTime)
 		}
 		c.thread, c.began, c.active = ctx.Thread, now, c.active+1
+		d.change.applied() // the previous one has released the lock
+		d.change = ownChange{pending: true, request: ctx.Number}
 		ctx.changing = append(ctx.changing, d)
 		if !now.Before(c.crowded) {
 			for _, e := range d.expiries {
@@ -101,7 +103,7 @@ func (t *nodeTable) fence(d *dirState, e *expiry) {
 }
 
 func (d *dirState) isFenced() bool {
-	return slices.ContainsFunc(d.expiries, func(e *expiry) bool { return e.fenced })
+	return d.change.isFenced() || slices.ContainsFunc(d.expiries, func(e *expiry) bool { return e.fenced })
 }
 
 // startExpiry expires entries in the background. It returns nil if the kernel has no such directory.
@@ -202,6 +204,7 @@ func (s *Tracker) awaitMisnamed(ctx *Request, from backend.Entry, moved proto.In
 
 // AwaitFence precedes the handling of a GETATTR.
 func (s *Tracker) AwaitFence(ctx *Request, node uint64) {
+	s.awaitChange(ctx, node)
 	for _, e := range s.nodes.fencesOf(node) {
 		s.awaitExpiry(ctx, e)
 	}

@@ -165,6 +165,9 @@ func (t *nodeTable) report(ctx *Request, id uint64, attr *client.Attr) (cacheabl
 			n.size, n.maxSize = min(n.size, attr.Size), max(n.maxSize, attr.Size)
 		}
 	}
+	if n.dir != nil {
+		n.dir.noteRequest(ctx)
+	}
 	return n.changedAt <= ctx.began && (n.dir == nil || !n.dir.isFenced())
 }
 

@@ -44,6 +44,7 @@ type dirState struct {
 	clearedAt uint64 // no rename to this directory has looked up its source before this clock
 
 	changer  changer
+	change   ownChange
 	expiries []*expiry
 }
 
