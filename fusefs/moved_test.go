@@ -67,8 +67,15 @@ func TestTheOldPlaceOfAMovedDirectoryIsForgotten(t *testing.T) {
 			f.move(from, "d", to, "e")
 			_, err := f.m.Mkdir(f.t.Context(), client.Cred{}, proto.InodeID(from), "d", 0o755)
 			noError(f.t, err)
+			f.find(from, "d")
 			f.kernel.usesAll = true
 		}, "to/e", nil},
+		{"something that the kernel knows elsewhere has its place", func(f *fixture, from, to uint64) {
+			f.want("mkdir", f.Mkdir(nil, &fuse.MkdirIn{InHeader: header(from), Mode: 0o755}, "x", &fuse.EntryOut{}), 0)
+			f.move(from, "d", to, "e")
+			f.move(from, "x", from, "d")
+			f.kernel.usesAll = true
+		}, "to/e", []string{"from/d"}},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			f, from, to, d := movedTree(t)

@@ -17,6 +17,7 @@ import (
 func init() {
 	cluster.Register("moved", moved)
 	cluster.Register("mkdir-moved", mkdirMoved)
+	cluster.Register("overtaken-rename", overtakenRename)
 }
 
 // The kernel does not repeat the lookup of a mkdir that has failed with ESTALE.
@@ -119,4 +120,30 @@ func renameToAndFro(path string, stop *atomic.Bool) error {
 		here, there = there, here
 	}
 	return nil
+}
+
+// Another mount swaps two directories after the kernel has looked one up for a rename. The kernel then
+// moves the wrong dentry, and has both directories in the wrong parent.
+func TestDirectoriesAreFoundAfterAnOvertakenRename(t *testing.T) { // G4
+	cluster.NeedsLeases(t)
+	c, g := cluster.Start(t, cluster.Options{Memory: true}), gate(t.TempDir())
+	home := heldMount(t, c, false, func(send func()) {
+		g.pass()
+		send()
+	})
+	c.Job("overtaken-rename", home, c.Mount().Path, string(g)).Must()
+}
+
+func overtakenRename(args []string) error {
+	home, other, g, c := args[0], args[1], gate(args[2]), &check{}
+	for _, dir := range []string{"/p/a/inner", "/p/b/inner", "/q"} { // inner keeps its parent's dentry
+		c.done(os.MkdirAll(home+dir, 0o755), "mkdir")
+	}
+	a, b := inodeAt(home+"/p/a"), inodeAt(home+"/p/b")
+	finish := g.start(func() error { return syscall.Rename(home+"/p/b", home+"/q/b") })
+	c.done(exchangeNames(other+"/p/a", other+"/p/b"), "exchange elsewhere")
+	c.done(finish(), "rename")
+	c.done(exchangeNames(home+"/p/a", home+"/q/b"), "exchange")
+	c.that(inodeAt(home+"/p/a") == a && inodeAt(home+"/q/b") == b, "the directories have the wrong names")
+	return c.err()
 }

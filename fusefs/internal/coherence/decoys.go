@@ -26,6 +26,7 @@ type decoy struct {
 	inode proto.InodeID
 	at    backend.Entry // zero if a predecessor made it
 	lost  []backend.Entry
+	made  uint64 // the clock of its lookup
 }
 
 // decoyTable holds the decoys that the kernel has not forgotten.
@@ -38,12 +39,12 @@ type decoyTable struct {
 // isDecoy relies on slot 0 never being used.
 func isDecoy(node uint64) bool { return proto.InodeID(node).Slot() == 0 }
 
-func (t *decoyTable) add(ino proto.InodeID, at backend.Entry, lost []backend.Entry) (node uint64) {
+func (t *decoyTable) add(ino proto.InodeID, at backend.Entry, lost []backend.Entry, clock uint64) (node uint64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.last++
 	node = proto.MakeID(0, t.last|1<<31)
-	t.byNode[node] = decoy{ino, at, lost}
+	t.byNode[node] = decoy{ino, at, lost, clock}
 	return node
 }
 
@@ -100,10 +101,31 @@ func (s *Tracker) prepareRestart(ctx Request, d decoy, opcode uint32) {
 		close(othersDone)
 	}()
 	s.kernel.WillBlock(ctx.Number)
-	if opcode != opGetAttr { // that may be the permission check of a rename, which holds the lock
+	if opcode == opGetAttr { // that may be the permission check of a rename, which holds the lock
+		s.voidBeforeDecoys()
+	} else {
 		waitFor(context.Background(), ownDone, maxReplyWait)
 	}
 	waitFor(context.Background(), othersDone, renameWait)
+}
+
+// voidBeforeDecoys voids sightings without waiting for a lock. The kernel makes an inode of a decoy only
+// in a lookup that holds the directory's lock (fuse_lookup), so no other call's earlier lookups there
+// matter any more. It covers all decoys, because an exchange can have two and names only the first.
+func (s *Tracker) voidBeforeDecoys() {
+	if s.leases.CacheTTL() > 0 { // the lost names may still be cached
+		return
+	}
+	s.decoys.mu.Lock()
+	all := maps.Clone(s.decoys.byNode)
+	s.decoys.mu.Unlock()
+	for node, d := range all {
+		dir, useful := s.Node(d.at.Dir), false
+		s.nodes.with(dir, func(n *nodeState) { useful = d.made > n.dirOf().freeAt })
+		if useful && s.isCached(node) {
+			s.nodes.wasFree(dir, d.made)
+		}
+	}
 }
 
 // noteRestart records that a thread is not between the two lookups of a rename.

@@ -119,3 +119,31 @@ func TestNoDecoyOnceTheLockWasFree(t *testing.T) {
 		}
 	})
 }
+
+// An exchange of two directories checks its first decoy's permissions with both locks held. It then
+// starts again, and may get the locks before any notification does.
+func TestRestartedExchangeGetsNoDecoy(t *testing.T) {
+	withMovedFile(t, func(f *fixture) {
+		lookUp := func(parent proto.InodeID, name string) (decoy uint64) {
+			at, attr := backend.Entry{Dir: parent, Name: name}, client.Attr{Inode: parent + 10, Mode: unix.S_IFDIR}
+			if decoy = f.CheckLookup(f.request(hiddenThread), at, &attr); decoy == 0 {
+				f.ReplyEntry(f.request(hiddenThread), FromLookup, at, &attr)
+			}
+			return decoy
+		}
+		const p, q = 5, 6
+		defer f.lockDirectory()()
+		for _, parent := range []proto.InodeID{p, q} {
+			f.nodes.addLookup(f.Node(parent))
+			lookUp(parent, "old")
+		}
+		source, target := lookUp(p, "new"), lookUp(q, "new")
+		if source == 0 || target == 0 {
+			t.Error("the first attempt lacks a decoy")
+		}
+		f.Begin(f.t.Context(), &fuse.InHeader{Opcode: opGetAttr, NodeId: source})
+		if lookUp(p, "new") != 0 || lookUp(q, "new") != 0 {
+			t.Error("the second attempt got a decoy")
+		}
+	})
+}

@@ -29,9 +29,7 @@ func (s *Tracker) ReplyEntry(ctx *Request, source EntrySource, at backend.Entry,
 	sleeps := s.nodes.mayDropPages(node, attr)
 	withheld := source == FromLookup && s.withholdMtime(ctx, attr, false)
 	known := s.addLookup(node)
-	if isDir {
-		s.nodes.noteDentry(node, at)
-	}
+	s.nodes.noteDentry(node, at, isDir)
 	if source == FromCreate {
 		s.nodes.withChange(s.Node(at.Dir), ctx.Number, func(c *ownChange) { c.created, c.maySleep = node, sleeps })
 	}
@@ -97,6 +95,7 @@ func (s *Tracker) leaseEntry(ctx *Request, at backend.Entry, ino proto.InodeID, 
 // BeginRename waits for replies with the entries that a rename moves: a dentry takes its timeout
 // along, and the client has to know when that ends.
 func (s *Tracker) BeginRename(ctx *Request, from, to backend.Entry) (end func()) {
+	ctx.held = &heldDentries{from, s.nodes.subdirAt(from), s.nodes.subdirAt(to)}
 	s.pending.renames.Add(1)
 	for _, r := range s.pending.list(func(r *reply) bool { return r.mayHave(from) || r.mayHave(to) }) {
 		s.awaitReply(ctx, r)

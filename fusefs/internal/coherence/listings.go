@@ -39,9 +39,8 @@ func (l *Listing) Add(name string, attr *client.Attr) (cacheable bool) {
 		s.pending.addEntry(l.tracked, name, node, known)
 	}
 	at := backend.Entry{Dir: l.dir, Name: name}
-	if s.sight(l.ctx, node, at, false, l.tracked != nil); attr.IsDir() {
-		s.nodes.noteDentry(node, at)
-	}
+	s.sight(l.ctx, node, at, false, l.tracked != nil)
+	s.nodes.noteDentry(node, at, attr.IsDir())
 	cacheable = s.nodes.report(l.ctx, node, attr)
 	s.nodes.with(node, func(n *nodeState) { n.cachedEntry = true })
 	return cacheable

@@ -8,6 +8,7 @@ import (
 	"github.com/hanwen/go-fuse/v2/fuse"
 
 	"github.com/distrifs/distrifs/fusefs/internal/backend"
+	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -29,6 +30,7 @@ const (
 // lastDentry is where the kernel knows a directory.
 type lastDentry struct {
 	at      backend.Entry
+	given   backend.Entry // in the last reply; its key in nodeTable.subdirs
 	former  backend.Entry // in another parent
 	retries int           // lookups for which the kernel may still have former
 	needed  bool          // a decoy was not enough for its caller
@@ -47,6 +49,9 @@ func (d *lastDentry) found(at backend.Entry) (m move) {
 		d.retries--
 		m.former = d.former
 	case d.at.Dir != at.Dir: // a move within the parent needs no lock
+		if d.given.Dir == d.at.Dir { // the last lookup there may have got a decoy
+			d.at = d.given
+		}
 		d.former, d.retries = d.at, furtherLookups
 		m.former, m.first = d.at, true
 	}
@@ -54,13 +59,55 @@ func (d *lastDentry) found(at backend.Entry) (m move) {
 	return m
 }
 
-// noteDentry records a directory's first dentry. A later listing may fail to move it.
-func (t *nodeTable) noteDentry(id uint64, at backend.Entry) {
-	t.with(id, func(n *nodeState) {
-		if n.dentry == nil {
-			n.dentry = &lastDentry{at: at}
-		}
-	})
+// noteDentry records that the kernel gets a node under a name. That is a directory's place only if it is
+// the first, because a listing may fail to move its dentry.
+func (t *nodeTable) noteDentry(id uint64, at backend.Entry, isDir bool) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	n := t.nodes[id]
+	if n == nil || !isDir {
+		delete(t.subdirs, at)
+		return
+	}
+	if n.dentry == nil {
+		n.dentry = &lastDentry{at: at}
+	}
+	t.dropSubdir(id, n)
+	t.subdirs[at], n.dentry.given = id, at
+}
+
+// dropSubdir needs t.mu.
+func (t *nodeTable) dropSubdir(id uint64, n *nodeState) {
+	if n.dentry != nil && t.subdirs[n.dentry.given] == id {
+		delete(t.subdirs, n.dentry.given)
+	}
+}
+
+// subdirAt returns the node that the kernel last got under a name, or 0 if that is no directory.
+func (t *nodeTable) subdirAt(at backend.Entry) uint64 {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.subdirs[at]
+}
+
+// heldDentries are the directories at the two names of a rename, as subdirAt returns them.
+type heldDentries struct {
+	from           backend.Entry
+	source, target uint64
+}
+
+// moveDentry follows a rename. The kernel moves the dentry that it has looked up, even if another mount
+// has since given that name to another inode. Both inodes then look as if that mount had moved them.
+func (t *nodeTable) moveDentry(held *heldDentries, from, to backend.Entry) {
+	if held == nil {
+		return
+	}
+	id := held.target
+	if from == held.from {
+		id = held.source
+	}
+	t.noteDentry(id, to, id != 0)
+	t.withDentry(id, func(d *lastDentry) { *d = lastDentry{at: to, given: to} })
 }
 
 // withDentry calls fn if the kernel knows a node as a directory.
@@ -76,12 +123,13 @@ func (t *nodeTable) withDentry(id uint64, fn func(*lastDentry)) {
 // fails, the lookup must return a decoy.
 func (s *Tracker) prepareMove(ctx *Request, at backend.Entry, dir proto.InodeID) (movable bool) {
 	node := s.Node(dir)
+	s.awaitForget(ctx, node)
 	var m move
 	s.nodes.withDentry(node, func(d *lastDentry) { m = d.found(at) })
 	if m.former == (backend.Entry{}) || !s.isCached(node) {
 		return true
 	}
-	unlocked := s.forget(ctx.Context, m.former)
+	unlocked := s.forget(ctx.Context, m.former, node)
 	if unlocked && m.first { // calls that are under way may be using the dentry
 		for waited := time.Duration(0); waited < forgetWait && s.isCached(node); waited += usePoll {
 			time.Sleep(usePoll)
@@ -100,18 +148,24 @@ func (s *Tracker) prepareMove(ctx *Request, at backend.Entry, dir proto.InodeID)
 			return true
 		}
 	}
-	s.nodes.withDentry(node, func(d *lastDentry) { *d = lastDentry{at: m.former} })
+	s.nodes.withDentry(node, func(d *lastDentry) { *d = lastDentry{at: m.former, given: d.given} })
 	return false
 }
 
 func (s *Tracker) isCached(node uint64) bool { return s.kernel.InodeNotify(node, -1, 0) != fuse.ENOENT }
 
-// forget invalidates the dentry of a name, unless it may be valid or that could detach a mount. It
-// reports whether the directory's lock was free.
-func (s *Tracker) forget(ctx context.Context, former backend.Entry) (unlocked bool) {
+// forget invalidates the dentry of a node's former name, unless it may be valid or that could detach a
+// mount. It reports whether the directory's lock was free.
+func (s *Tracker) forget(ctx context.Context, former backend.Entry, node uint64) (unlocked bool) {
 	now, err := s.leases.Find(ctx, backend.Privileged, former.Dir, former.Name)
-	stale := proto.KindOf(err) == proto.NotFound || err == nil && !s.isCached(s.Node(now.Inode))
+	successor := s.Node(now.Inode)
+	// An exchange in progress may be about to put the successor's dentry there.
+	leftBehind := successor != node && s.renames.current.Load() == nil && s.nodes.subdirAt(former) == node
+	stale := proto.KindOf(err) == proto.NotFound || err == nil && (leftBehind || !s.isCached(successor))
 	done := make(chan struct{})
+	if stale {
+		s.nodes.with(s.Node(former.Dir), func(n *nodeState) { n.dirOf().forgotten = done })
+	}
 	go func() {
 		defer close(done)
 		if stale && !s.carriesMounts() {
@@ -121,6 +175,20 @@ func (s *Tracker) forget(ctx context.Context, former backend.Entry) (unlocked bo
 		}
 	}()
 	return waitFor(ctx, done, forgetWait)
+}
+
+// awaitForget delays the lookup of a directory while an invalidation waits for its lock. A rename that
+// has held the lock and starts again could otherwise take it first, and fail again.
+func (s *Tracker) awaitForget(ctx *Request, dir uint64) {
+	var done chan struct{}
+	s.nodes.with(dir, func(n *nodeState) {
+		if n.dir != nil {
+			done = n.dir.forgotten
+		}
+	})
+	if done != nil && !syncx.IsClosed(done) {
+		waitFor(ctx, done, renameWait)
+	}
 }
 
 // renames tracks the cross-directory rename in progress. The kernel sends one at a time.

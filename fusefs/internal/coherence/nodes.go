@@ -8,6 +8,7 @@ import (
 	"github.com/hanwen/go-fuse/v2/fuse"
 
 	"github.com/distrifs/distrifs/client"
+	"github.com/distrifs/distrifs/fusefs/internal/backend"
 	"github.com/distrifs/distrifs/internal/succession"
 )
 
@@ -25,6 +26,8 @@ type nodeTable struct {
 	revoked  map[uint64]int  // nodes whose READs are held back until their lease is gone
 	deferred map[*write]bool // see deferred.go
 	bumps    uint64          // counts the events that advance the connection's attr_version
+
+	subdirs map[backend.Entry]uint64 // the names under which the kernel last got a directory; see moved.go
 
 	// See samefile.go.
 	sweeping map[uint64]bool   // directories
@@ -85,6 +88,7 @@ func newNodeTable(threads Threads) nodeTable {
 		threads: threads, nodes: map[uint64]*nodeState{fuse.FUSE_ROOT_ID: {lookups: 1}}, revoked: map[uint64]int{},
 		sweeping: map[uint64]bool{}, restarts: map[uint32]uint64{}, deferred: map[*write]bool{},
 		stale: map[uint64]bool{}, unowned: map[uint64]uint64{}, buffered: map[uint64]uint64{}, appenders: map[uint64]int{},
+		subdirs: map[backend.Entry]uint64{},
 	}
 }
 
@@ -121,6 +125,7 @@ func (t *nodeTable) forget(id, lookups uint64) (outdated bool) {
 	t.with(id, func(n *nodeState) {
 		if n.lookups -= min(lookups, n.lookups); n.lookups == 0 {
 			t.records.Free(n.record)
+			t.dropSubdir(id, n)
 			delete(t.nodes, id)
 			delete(t.stale, id)
 			delete(t.unowned, id)

@@ -46,6 +46,8 @@ type dirState struct {
 	changer  changer
 	change   ownChange
 	expiries []*expiry
+
+	forgotten chan struct{} // closed when the last invalidation of an entry has ended; see moved.go
 }
 
 // dirOf needs nodeTable.mu.
@@ -181,9 +183,10 @@ func (s *Tracker) lostNames(ctx *Request, at backend.Entry, attr *client.Attr) [
 func (s *Tracker) CheckLookup(ctx *Request, at backend.Entry, attr *client.Attr) (decoy uint64) {
 	movable := !attr.IsDir() || s.prepareMove(ctx, at, attr.Inode)
 	if lost := s.lostNames(ctx, at, attr); len(lost) > 0 || !movable {
-		return s.decoys.add(attr.Inode, at, lost)
+		decoy = s.decoys.add(attr.Inode, at, lost, s.nodes.clock.Add(1))
+		s.nodes.noteDentry(decoy, at, false)
 	}
-	return 0
+	return decoy
 }
 
 // Renamed precedes the reply to a rename that has moved an inode's dentry, with its timeout.
@@ -191,11 +194,7 @@ func (s *Tracker) Renamed(ctx *Request, ino proto.InodeID, from, to backend.Entr
 	s.awaitMisnamed(ctx, from, ino)
 	node := s.Node(ino)
 	s.nodes.with(node, func(n *nodeState) { n.takeSighting(from) })
-	s.nodes.withDentry(node, func(d *lastDentry) {
-		if d.at == from {
-			d.at = to
-		}
-	})
+	s.nodes.moveDentry(ctx.held, from, to)
 	s.sight(ctx, node, to, false, s.expires)
 	s.cancelOlderAttrs(ctx, node)
 }

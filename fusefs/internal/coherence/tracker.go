@@ -157,7 +157,8 @@ type Request struct {
 	finish   func() // may be nil
 
 	nodes    *nodeTable
-	changing []*dirState // directories whose locks its caller holds
+	changing []*dirState   // directories whose locks its caller holds
+	held     *heldDentries // of a rename
 }
 
 const opGetAttr, opRead, opGetXattr = 3, 15, 22
