@@ -33,6 +33,14 @@ func preferredIO(attr *client.Attr) uint32 {
 func (s *fileSystem) GetAttr(cancel <-chan struct{}, in *fuse.GetAttrIn, out *fuse.AttrOut) fuse.Status {
 	ctx := s.begin(cancel, &in.InHeader)
 	defer ctx.end()
+	if ctx.req.Behind != 0 { // without a timeout, so that other calls find the decoy stale
+		attr, err := s.backend.GetAttr(ctx, ctx.req.Behind)
+		if err == nil {
+			s.fillAttr(&out.Attr, &attr)
+			out.SetTimeout(0)
+		}
+		return s.status(err)
+	}
 	s.caches.AwaitFence(&ctx.req, in.NodeId)
 	if attr, ok := s.backend.SearchAttr(s.inode(in.NodeId)); ok && s.threads.InPathCall(in.Pid) {
 		s.caches.ReplySearchAttr(&ctx.req, &attr)

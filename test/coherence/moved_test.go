@@ -127,19 +127,27 @@ func renameToAndFro(path string, stop *atomic.Bool) error {
 func TestDirectoriesAreFoundAfterAnOvertakenRename(t *testing.T) { // G4
 	cluster.NeedsLeases(t)
 	c, g := cluster.Start(t, cluster.Options{Memory: true}), gate(t.TempDir())
+	other := c.Mount()
 	home := heldMount(t, c, false, func(send func()) {
 		g.pass()
 		send()
 	})
-	c.Job("overtaken-rename", home, c.Mount().Path, string(g)).Must()
+	for _, state := range []string{"unused", "open"} {
+		c.Job("overtaken-rename", home, other.Path, string(g), state).Must()
+	}
 }
 
 func overtakenRename(args []string) error {
-	home, other, g, c := args[0], args[1], gate(args[2]), &check{}
+	home, other, g, c := args[0]+"/"+args[3], args[1]+"/"+args[3], gate(args[2]), &check{}
 	for _, dir := range []string{"/p/a/inner", "/p/b/inner", "/q"} { // inner keeps its parent's dentry
 		c.done(os.MkdirAll(home+dir, 0o755), "mkdir")
 	}
 	a, b := inodeAt(home+"/p/a"), inodeAt(home+"/p/b")
+	if args[3] == "open" { // no invalidation removes that dentry
+		dir, err := os.Open(home + "/p/b")
+		c.done(err, "open")
+		defer dir.Close()
+	}
 	finish := g.start(func() error { return syscall.Rename(home+"/p/b", home+"/q/b") })
 	c.done(exchangeNames(other+"/p/a", other+"/p/b"), "exchange elsewhere")
 	c.done(finish(), "rename")

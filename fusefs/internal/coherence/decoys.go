@@ -15,7 +15,8 @@ import (
 // (filename_create). Those need only know that the name exists, stat uses the reply's attributes, and
 // a rename sends only names and so reaches the master.
 //
-// LINK and GETXATTR, whose callers may hold a directory's lock, act on the real inode. Any other
+// LINK and GETXATTR, whose callers may hold a directory's lock, act on the real inode. So does the
+// GETATTR with which a rename checks a directory that it moves, if /proc shows that call. Any other
 // request for a decoy is stale, and the kernel starts the call again, once. So that this gets no decoy
 // anywhere in its path, the request voids the caller's sightings. Those of a hidden caller may be
 // another's, so it must wait until the directories' locks have been free.

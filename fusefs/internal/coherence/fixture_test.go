@@ -118,6 +118,7 @@ type fixture struct {
 	h        *Handle
 }
 
+func (*fixture) InRename(uint32) bool                     { return false }
 func (*fixture) InRead(thread, _ uint32) bool             { return thread != faultingThread }
 func (*fixture) Visible(uint32) bool                      { return true }
 func (f *fixture) Activity(thread uint32) procfs.Activity { return f.activity(thread) }

@@ -32,6 +32,7 @@ type Threads interface {
 	Visible(thread uint32) bool
 	Activity(thread uint32) procfs.Activity
 	InRead(thread, inode uint32) bool
+	InRename(thread uint32) bool
 }
 
 // Leases decides what the kernel may cache; see client.Client.
@@ -146,6 +147,9 @@ type Request struct {
 	Number uint64
 	Thread uint32 // 0: the caller is outside the mount's PID namespace
 
+	// Behind is set for a GETATTR that sees through a decoy to this inode; see decoys.go.
+	Behind proto.InodeID
+
 	// Defer, if set, allows a write-back to be answered before it takes effect; see deferred.go. It is
 	// called before such a reply, and done when the data has been written or has failed.
 	Defer func() (done func())
@@ -171,7 +175,11 @@ func (s *Tracker) Begin(ctx context.Context, header *fuse.InHeader) Request {
 	}
 	r := Request{Context: ctx, Number: header.Unique, Thread: header.Pid, began: s.nodes.clock.Load(), nodes: &s.nodes}
 	if d, ok := s.decoys.get(header.NodeId); ok && header.Opcode != opGetXattr {
-		s.prepareRestart(r, d, header.Opcode)
+		if header.Opcode == opGetAttr && s.threads.InRename(r.Thread) {
+			r.Behind = d.inode
+		} else {
+			s.prepareRestart(r, d, header.Opcode)
+		}
 	}
 	if locksDirectory(header.Opcode) {
 		s.beginChange(&r, header.NodeId)

@@ -91,6 +91,9 @@ var readCalls = []int{
 // chownCalls change an owner. No call of a 32-bit program that writes data has one of these numbers.
 var chownCalls = append([]int{unix.SYS_FCHOWN, unix.SYS_FCHOWNAT}, legacyChownCalls...)
 
+// renameCalls rename. No call of a 32-bit program that keeps a directory has one of these numbers.
+var renameCalls = append([]int{unix.SYS_RENAMEAT2}, legacyRenameCalls...)
+
 // inOneOf reports whether a thread is known to be blocked in one of some calls. The answer decides which
 // call gets an error, so it waits for a caller that was preempted before it went to sleep.
 func (c *callReader) inOneOf(thread uint32, calls ...int) bool {

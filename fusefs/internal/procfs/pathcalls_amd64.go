@@ -11,3 +11,5 @@ var legacyPathCalls = []int{
 }
 
 var legacyChownCalls = []int{unix.SYS_CHOWN, unix.SYS_LCHOWN}
+
+var legacyRenameCalls = []int{unix.SYS_RENAME, unix.SYS_RENAMEAT}

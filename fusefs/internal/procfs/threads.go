@@ -52,6 +52,9 @@ func (t Threads) InClose(thread uint32) bool { return t.calls.inOneOf(thread, un
 // InChown reports whether a thread is known to be in chown(2) or a call like it.
 func (t Threads) InChown(thread uint32) bool { return t.calls.inOneOf(thread, chownCalls...) }
 
+// InRename reports whether a thread is known to be in rename(2) or a call like it.
+func (t Threads) InRename(thread uint32) bool { return t.calls.inOneOf(thread, renameCalls...) }
+
 // InRead reports whether a thread that reads a file is known to be in read(2) or a call like it, and
 // not in a page fault. inode is the low half of the file's inode number.
 func (t Threads) InRead(thread, inode uint32) bool {
