@@ -21,6 +21,7 @@ scripts:
 contents:
   - {src: tree/bin/distrifs, dst: /usr/bin/}
   - {src: tree/bin/distrifs-mount, dst: /usr/bin/}
+  - {src: tree/lib/systemd/system-generators/*, dst: /usr/lib/systemd/system-generators/}
   - {src: tree/share/man/man1/*, dst: /usr/share/man/man1/}
   - {src: tree/share/man/man8/*mount*, dst: /usr/share/man/man8/}
   - {src: "tree/share/bash-completion/completions/{distrifs,distrifs-mount}", dst: /usr/share/bash-completion/completions/}

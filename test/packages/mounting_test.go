@@ -1,6 +1,7 @@
 package packages
 
 import (
+	"maps"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -160,5 +161,21 @@ nas:/ /mnt/nfs nfs _netdev 0 0`, "DISTRIFS_ETC="+etc, "DISTRIFS_UNITS="+etc)
 		if got := strings.Join(strings.Fields(string(text)), " "); got != want {
 			t.Errorf("%s: %v\ngot  %s\nwant %s", server, err, got, want)
 		}
+	}
+}
+
+func TestGeneratorRetriesOnlyTheMountsOfTheBoot(t *testing.T) {
+	cluster.NeedsProgram(t, "systemd-escape")
+	dir := generate(t, "../../packaging/scripts/generator", `m1 /mnt/a-b distrifs _netdev,dial-timeout=1m 0 0
+m1 /mnt/c fuse.distrifs _netdev,nofail 0 0
+m1 /mnt/manual distrifs _netdev,noauto 0 0
+m1 /mnt/auto distrifs _netdev,x-systemd.automount 0 0
+m1 /mnt/wanted distrifs _netdev,x-systemd.wanted-by=app.service 0 0
+m1 /mnt/required distrifs _netdev,x-systemd.required-by=app.service 0 0
+nas:/ /mnt/nfs nfs _netdev 0 0`)
+	got := slices.Sorted(maps.Keys(tree(t, dir+"/remote-fs.target.wants")))
+	want := []string{`/distrifs-retry@mnt-a\x2db.mount.service`, "/distrifs-retry@mnt-c.mount.service"}
+	if !slices.Equal(got, want) {
+		t.Errorf("got %q, want %q", got, want)
 	}
 }
