@@ -42,7 +42,7 @@ GIVE_BIN_TO_OWNER = mkdir -p bin && chown -h $(OWNER) bin
 endif
 endif
 
-.PHONY: build goflags help up down test test-full test-release test-short test-background soak test-upgrade test-kernels test-emulated test-automount test-gateways test-kubernetes test-power fuzz chaos chaos-databases bench bench-failover bench-scale bench-secure bench-erasure bench-snapshots bench-mirror bench-cache bench-restart bench-mount-restart bench-watching bench-peers bench-disks lint lint-source proto install install-helpers uninstall dist clean
+.PHONY: build goflags help up down test test-full test-release test-short test-background soak test-upgrade test-kernels test-emulated test-automount test-gateways test-kubernetes test-machines test-power fuzz chaos chaos-databases bench bench-failover bench-scale bench-secure bench-erasure bench-snapshots bench-mirror bench-cache bench-restart bench-mount-restart bench-watching bench-peers bench-disks lint lint-source proto install install-helpers uninstall dist clean
 
 build: ## Build the programs into bin/
 	@command -v $(GO) >/dev/null || { echo 'cannot find $(GO); install Go, or pass on your PATH: sudo env "PATH=$$PATH" make' >&2; exit 1; }
@@ -136,6 +136,12 @@ test-gateways: ## The S3, SMB and NFS gateways
 test-kubernetes: ## The Helm chart on a real Kubernetes node
 	test/deps kubernetes
 	GO=$(GO) csi/test/kubernetes/run
+
+# The guide, reboots, a power cut and an upgrade, on a Debian guest and two containers. ONLY=PowerCut
+# repeats one scenario on the disks of the last run. Needs root, Debian on amd64 and git history.
+test-machines: ## The packages through boots and power cuts, partly in QEMU
+	test/deps machines
+	GO=$(GO) test/machines/run -run 'TestMachines/($(ONLY))'
 
 # For each release, upgrades a running cluster under load, rolls it back, and grows it to three
 # masters. RELEASE=0.3.0 selects one. Needs git history.
@@ -251,7 +257,7 @@ lint: lint-source ## All linters and the repository's rules
 lint-source:
 	@files=$$(gofmt -l $$(git ls-files '*.go')); if [ -n "$$files" ]; then echo "gofmt -w needed: $$files" >&2; exit 1; fi
 	$(GO) vet ./...
-	$(GO) vet -tags release,failover,slow ./test/upgrade ./test/programs ./test/packages
+	$(GO) vet -tags release,failover,slow,machines ./test/upgrade ./test/programs ./test/packages ./test/machines
 	$(GO) tool staticcheck ./...
 	$(GO) vet -C csi -tags kubernetes ./...
 	check=$$($(GO) tool -n staticcheck) && cd csi && $$check -tags kubernetes ./...

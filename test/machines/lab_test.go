@@ -1,0 +1,126 @@
+//go:build machines
+
+package machines
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"testing"
+
+	"github.com/distrifs/distrifs/test/internal/expect"
+)
+
+const isMounted = "findmnt --types fuse.distrifs /mnt/distrifs >/dev/null"
+
+// The recipe of docs/DISKS.md, with time for an emulated udev. Anybody may write to the bare mount
+// point, so that only the chunkserver's own check keeps it empty.
+const prepareDisk = `mkfs.xfs -q /dev/vdb
+	mkdir -m 777 /srv/disk1
+	echo '/dev/vdb /srv/disk1 xfs nofail,x-systemd.device-timeout=1min 0 0' >>/etc/fstab
+	mount /srv/disk1`
+
+// A lab is the guide's cluster, with a second mount on server1. One lab can run at a time.
+type lab struct {
+	dir                       string
+	hosts                     []*host
+	server1, server2, server3 *host
+	guest                     *guest // the machine of server3
+}
+
+// newLab returns a lab that is switched off, as it is again when the test ends.
+func newLab(t *testing.T, name string) *lab {
+	l := &lab{dir: filepath.Join(*buildDir, "labs", name)}
+	for _, name := range []string{"server1", "server2", "server3"} {
+		l.hosts = append(l.hosts, &host{name: name, dir: filepath.Join(l.dir, name)})
+	}
+	l.server1, l.server2, l.server3 = l.hosts[0], l.hosts[1], l.hosts[2]
+	for _, h := range l.hosts[:2] {
+		h.machine = &container{name: h.name, dir: h.dir}
+	}
+	l.guest = &guest{dir: l.server3.dir}
+	l.server3.machine = l.guest
+	t.Cleanup(func() {
+		if t.Failed() {
+			l.saveJournals(t)
+		}
+		cutPower(t, l.hosts...)
+	})
+	return l
+}
+
+func (l *lab) saveJournals(t *testing.T) {
+	for _, h := range l.hosts {
+		if h.isOn() {
+			journal, _ := h.try("journalctl --no-hostname; sync -f / /srv/disk1", nil)
+			if err := os.WriteFile(h.dir+"/journal", []byte(journal), 0o600); err != nil {
+				t.Error(err)
+			}
+			t.Logf("see %s/journal", h.dir)
+		}
+	}
+}
+
+// create sets up new hosts with the package of a version, as a guide says.
+func (l *lab) create(t *testing.T, version, guide string) {
+	expect.NoError(t, os.RemoveAll(l.dir))
+	for _, h := range l.hosts {
+		expect.NoError(t, os.MkdirAll(h.dir, 0o700))
+		h.createDisks(t)
+	}
+	boot(t, l.hosts...)
+	l.server3.run(t, prepareDisk)
+	for _, h := range l.hosts {
+		h.upload(t, version+"/distrifs_*.deb")
+		h.upload(t, "load")
+	}
+	followGuide(t, guide, l.hosts)
+	l.server1.run(t, `distrifs join --master server1 $(distrifs token create --role client)
+		mkdir /mnt/distrifs
+		echo '`+l.server3.run(t, "grep ' /mnt/distrifs ' /etc/fstab")+`' >>/etc/fstab
+		sync /etc/fstab /mnt
+		systemctl daemon-reload
+		mount /mnt/distrifs`)
+	w := startLoad(t, l.server3)
+	w.stop(t)
+	l.check(t, w)
+	expect.NoError(t, os.WriteFile(l.dir+"/created", nil, 0o600))
+}
+
+// resume starts the lab of an earlier run, with the current programs.
+func (l *lab) resume(t *testing.T) {
+	if _, err := os.Stat(l.dir + "/created"); err != nil {
+		t.Fatalf("run the scenario Guide first: %v", err)
+	}
+	boot(t, l.hosts...)
+	for _, h := range l.hosts {
+		h.upload(t, "load")
+	}
+	l.check(t)
+	l.upgrade(t)
+}
+
+// otherClient returns a host other than h that has a mount.
+func (l *lab) otherClient(h *host) *host {
+	if h == l.server3 {
+		return l.server1
+	}
+	return l.server3
+}
+
+// check waits until the cluster has recovered by itself, and verifies what the loads have written.
+func (l *lab) check(t *testing.T, loads ...*load) {
+	t.Helper()
+	l.server1.await(t, isMounted)
+	l.server3.await(t, isMounted)
+	for _, w := range loads {
+		w.awaitEnd(t)
+		reader := l.otherClient(w.host)
+		reader.run(t, fmt.Sprintf("./load check %s %d", w.dir, w.rounds.Load()))
+		t.Logf("%s has verified %d rounds of %s", reader.name, w.rounds.Load(), w.host.name)
+	}
+	l.server2.await(t, "distrifs health && distrifs fsck")
+	for _, h := range l.hosts {
+		h.expect(t, "systemctl --failed --no-legend; systemctl is-active distrifs-master distrifs-chunkd", "active\nactive")
+	}
+}
