@@ -15,7 +15,6 @@ import (
 
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/clusterdir"
 	"github.com/distrifs/distrifs/internal/mounts"
-	"github.com/distrifs/distrifs/proto"
 )
 
 const serviceUser = "distrifs"
@@ -97,14 +96,14 @@ func (p *plan) planDisk(dir string) error {
 	return nil
 }
 
-var superblockCluster = regexp.MustCompile(`"cluster":"([-0-9a-f]+)"`)
+var superblockCluster = regexp.MustCompile(`"cluster":"([-0-9a-f]*)"`)
 
 // checkContents accepts an empty directory, and a data directory that no other cluster has used. The
 // chunkserver checks more closely, but only after the directory has changed its owner.
 func (p *plan) checkContents(dir string, owned bool) (formatted bool, err error) {
 	superblock, _ := os.ReadFile(filepath.Join(dir, "superblock")) // an unreadable one is refused below
 	if match := superblockCluster.FindSubmatch(superblock); match != nil {
-		if cluster := string(match[1]); cluster != p.cluster && cluster != (proto.ClusterID{}).String() {
+		if cluster := string(match[1]); cluster != p.cluster && cluster != "" {
 			return true, fmt.Errorf("it holds data of the cluster %s, and setup leaves that alone; join that cluster, or choose another disk", cluster)
 		}
 		return true, nil
