@@ -90,7 +90,7 @@ func TestGuideScrapesEveryRole(t *testing.T) {
 	t.Parallel()
 	guide := shipped(t, "docs/GETTING-STARTED.md")
 	ports := matches(`- targets: \[\w+:(\d+)`, guide)
-	if !slices.Equal(ports, []string{"9430", "9431", "9432"}) || !strings.Contains(shipped(t, "docs/PACKAGES.md"), ",http=0.0.0.0:9432 ") {
+	if !slices.Equal(ports, []string{"9430", "9431", "9432"}) || !strings.Contains(guide, ",http=0.0.0.0:9432 ") {
 		t.Errorf("the guide scrapes the ports %v, or its mount serves no metrics", ports)
 	}
 }

@@ -127,7 +127,7 @@ func generate(t *testing.T, program, fstab string, env ...string) (dir string) {
 func TestTheManualsMountsComeBeforeServices(t *testing.T) {
 	const generator = "/usr/lib/systemd/system-generators/systemd-fstab-generator"
 	cluster.NeedsProgram(t, generator)
-	for _, name := range []string{"PACKAGES.md", "MOUNTING.md"} {
+	for _, name := range []string{"GETTING-STARTED.md", "PACKAGES.md", "MOUNTING.md"} {
 		page, err := os.ReadFile("../../docs/" + name)
 		expect.NoError(t, err)
 		line := regexp.MustCompile(`[\w,]+ /mnt/distrifs distrifs .* 0 0`).Find(page)

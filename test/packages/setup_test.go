@@ -63,8 +63,7 @@ func reinstallAll(t *testing.T, hosts []*host) {
 }
 
 func checkSetupAgain(t *testing.T, hosts []*host) {
-	byHand := regexp.MustCompile(`server1,.* 0 0`).FindString(strings.Join(codeBlocks(t, "PACKAGES.md", "sh"), ""))
-	hosts[2].expect(t, "cat /etc/fstab", byHand)
+	hosts[2].expect(t, "cat /etc/fstab", strings.TrimSpace(codeBlocks(t, "GETTING-STARTED.md", "fstab")[0]))
 	hosts[2].changesNothing(t, "distrifs setup --mount /mnt/distrifs/")
 	for _, h := range hosts {
 		if lines := setupLines(h.changesNothing(t, setupFirst+"/")); len(lines) != 2 || !strings.Contains(lines[0], h.Name+" dfs1-chunkserver-") {
