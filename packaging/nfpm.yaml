@@ -39,8 +39,9 @@ contents:
   - {src: tree/share/doc/distrifs, dst: /usr/share/doc/distrifs, type: tree}
   - {src: tree/share/distrifs, dst: /usr/share/distrifs, type: tree}
   - {dst: /etc/distrifs, type: dir}
-  # Any change to these, even of a comment, makes dpkg stop each upgrade with a question.
-  - {src: etc/*.conf, dst: /etc/distrifs/, type: config|noreplace}
+  # Every server edits these, so dpkg would stop its upgrade with a question after any change of ours.
+  # postinstall copies them instead.
+  - {src: etc/*.conf, dst: /etc/distrifs/, type: config|noreplace, packager: rpm}
   - {src: ../bin/distrifs-mount, dst: /usr/sbin/mount.distrifs, type: symlink}
   - {src: ../bin/distrifs-mount, dst: /usr/sbin/mount.fuse.distrifs, type: symlink}
   - {src: ../bin/distrifs-mount, dst: /usr/sbin/umount.distrifs, type: symlink}

@@ -107,8 +107,9 @@ func checkContents(t *testing.T, hosts []*host) {
 			out=$(distrifs-`+name+` --config all.conf --dir /absent --require-formatted 2>&1) || grep -F 'is not formatted' <<<"$out"`)
 	}
 
-	// The two formats hold the same files, apart from each distribution's place for zsh.
-	h.expect(t, `diff <(dpkg-deb -c distrifs_*.deb | awk '!/^d/ { print substr($6, 2) }' | sed s/vendor-completions/site-functions/ | sort) \
+	// The two formats hold the same files, apart from each distribution's place for zsh, and from
+	// the settings files, which a script of the .deb creates.
+	h.expect(t, `diff <(dpkg-deb -c distrifs_*.deb | awk '!/^d/ { print substr($6, 2) }' | sed s/vendor-completions/site-functions/ | sort - <(ls /etc/distrifs/*.conf)) \
 		<(rpm -qp --qf '[%{FILEMODES:perms} %{FILENAMES}\n]' distrifs-[0-9]*.rpm | awk '!/^d/ { print $2 }' | sort)`, "")
 	h.expect(t, "rpm -qp --qf '%{VERSION} %{ARCH}' distrifs-[0-9]*.rpm", "7.8.9~rc1 x86_64")
 	h.expect(t, "rpm -qpc distrifs-[0-9]*.rpm", "/etc/distrifs/chunkd.conf\n/etc/distrifs/master.conf")
@@ -146,6 +147,7 @@ func checkUpgrade(t *testing.T, hosts []*host) {
 	before := h.run(t, state)
 	h.run(t, `dpkg-deb -R distrifs_*.deb next
 		sed -i 's/^Version:.*/Version: 7.8.9/' next/DEBIAN/control
+		find next -name '*.conf' -exec sed -i '1i # A new comment must not make dpkg ask.' {} +
 		dpkg-deb -Znone -b next next.deb
 		dpkg -i next.deb >said
 		grep -A1 -e --restart said | grep -x '  /mnt/distrifs'
@@ -205,6 +207,7 @@ func checkRemoval(t *testing.T, hosts []*host) {
 	}
 	h.run(t, "cp /etc/distrifs/*.conf .; dpkg --purge distrifs")
 	h.expect(t, data, before)
+	h.expect(t, "ls /etc/distrifs", "credentials")
 	h.expect(t, "pgrep -u distrifs || true; find /usr/bin /usr/sbin /etc/systemd/system /usr/lib/systemd/system-generators -name '*distrifs*'", "")
 }
 
