@@ -11,6 +11,7 @@ import (
 	"sync/atomic"
 
 	"github.com/hanwen/go-fuse/v2/fuse"
+	"golang.org/x/sys/unix"
 )
 
 // Tests can make a Device treat a recent kernel like an older or faulty one. That happens below
@@ -96,6 +97,7 @@ func (e *emulation) bump(node uint64) {
 // observe precedes the sending of a reply.
 func (e *emulation) observe(d *Device, m message, reply []byte) {
 	const lookup, unlink, rmdir = 1, 10, 11
+	const replyError = 4 // its offset
 	if e == nil || len(reply) < replyHeader {
 		return
 	}
@@ -105,6 +107,9 @@ func (e *emulation) observe(d *Device, m message, reply []byte) {
 		e.bump(node)
 	} else if e.fragileCounts && len(reply) == replyHeader && e.updated.Load() != node {
 		d.InodeNotify(node, -1, 0) // makes the real kernel ignore the count
+	}
+	if e.weakExpiry && order.Uint32(reply[replyError:]) == 0 {
+		e.observeRename(m)
 	}
 	if !e.weakExpiry || op != lookup && op != unlink && op != rmdir {
 		return
@@ -116,6 +121,25 @@ func (e *emulation) observe(d *Device, m message, reply []byte) {
 		clear(e.positive)
 	}
 	e.positive[dentry{node, string(name)}] = len(reply) > replyHeader && order.Uint64(reply[replyHeader:]) != 0
+}
+
+// observeRename follows the dentry that a successful rename moves to its new name (d_move).
+func (e *emulation) observeRename(m message) {
+	const rename, rename2 = 12, 45
+	if m.op() != rename && m.op() != rename2 {
+		return
+	}
+	order := binary.NativeEndian
+	fromDir, toDir, names, exchange := order.Uint64(m[headerNode:]), order.Uint64(m[headerEnd:]), m[headerEnd+8:], false
+	if m.op() == rename2 { // has flags and padding
+		names, exchange = names[8:], order.Uint32(names)&unix.RENAME_EXCHANGE != 0
+	}
+	from, rest, _ := bytes.Cut(names, []byte{0})
+	to, _, _ := bytes.Cut(rest, []byte{0})
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	e.positive[dentry{fromDir, string(from)}] = exchange
+	e.positive[dentry{toDir, string(to)}] = true
 }
 
 func (e *emulation) ignoresEntry(dir uint64, name string) bool {
