@@ -2,13 +2,7 @@ package leader
 
 import (
 	"cmp"
-	"encoding/json"
-	"log/slog"
-	"os"
 	"slices"
-	"sync"
-
-	"github.com/distrifs/distrifs/internal/disk"
 )
 
 // Remember continues from what another Conn with the same given addresses had learned. Those may
@@ -22,49 +16,6 @@ func (c *Conn) Remember(known Group, learned func(Group)) {
 		}
 		c.learned, c.published = learned, known
 	})
-}
-
-// cachedMasters is the file of RememberIn. A missing or damaged one only loses the addresses.
-type cachedMasters struct {
-	Given   string   `json:"given"` // an operator who changes the list overrides the cache
-	Learned []string `json:"learned"`
-}
-
-// RememberIn is Remember with a cache file, which it keeps current until stop is called. It reads the
-// file only if the Conn knows its cluster, so an outdated address cannot lead to another.
-func (c *Conn) RememberIn(file string, log *slog.Logger) (stop func()) {
-	var known Group
-	var cached cachedMasters
-	c.mu.Lock()
-	known.Cluster = c.cluster
-	c.mu.Unlock()
-	if text, err := os.ReadFile(file); err == nil && json.Unmarshal(text, &cached) == nil && cached.Given == c.given && known.Cluster != "" {
-		known.Addresses = cached.Learned
-	}
-	latest := make(chan []string, 1) // a slow disk must not hold up routing
-	c.Remember(known, func(g Group) {
-		select {
-		case <-latest:
-		default:
-		}
-		latest <- g.Addresses
-	})
-	var saving sync.WaitGroup
-	saving.Go(func() {
-		for addresses := range latest {
-			text, _ := json.Marshal(cachedMasters{c.given, addresses}) // strings always encode
-			if err := disk.ReplaceFile(disk.OS, file, text, disk.PrivateFile); err != nil {
-				log.Warn("cannot cache the addresses of the masters", "error", err)
-			}
-		}
-	})
-	return func() {
-		c.mu.Lock()
-		c.learned = nil
-		c.mu.Unlock()
-		close(latest)
-		saving.Wait()
-	}
 }
 
 // publish needs c.mu.
