@@ -2,16 +2,15 @@ package inspect
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"maps"
-	"net"
 	"os"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
-	"golang.org/x/sync/errgroup"
 
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/control"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/output"
@@ -19,17 +18,12 @@ import (
 	"github.com/distrifs/distrifs/cmd/internal/cli"
 	"github.com/distrifs/distrifs/cmd/internal/version"
 	"github.com/distrifs/distrifs/internal/diagnosis"
-	"github.com/distrifs/distrifs/internal/dial"
 	"github.com/distrifs/distrifs/internal/leader"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
 
-const (
-	dialLimit     = 3 * time.Second
-	parallelDials = 128
-	maxSkew       = 3 * time.Second // above the error of the masters' offsets
-)
+const dialLimit = 3 * time.Second
 
 // DoctorCommand returns 'distrifs doctor'.
 func DoctorCommand(master *string) *cobra.Command {
@@ -121,41 +115,24 @@ func (d *findings) checkMasters(ctx context.Context, conn *leader.Conn) error {
 
 // checkReach connects to the address of each server that the leader takes to be running.
 func (d *findings) checkReach(ctx context.Context, s *pb.StatusReply) {
-	type server struct {
-		role, address string
-		err           error
-	}
-	var servers []*server
+	var roles, addresses []string
 	for _, m := range s.Masters {
 		if m.Reachable && len(s.Masters) > 1 { // a single one has just answered
-			servers = append(servers, &server{role: "master", address: m.Address})
+			roles, addresses = append(roles, "master"), append(addresses, m.Address)
 		}
 	}
 	for _, n := range s.Nodes {
 		if n.Alive {
-			servers = append(servers, &server{role: "chunkserver", address: n.Address})
+			roles, addresses = append(roles, "chunkserver"), append(addresses, n.Address)
 		}
 	}
-	var group errgroup.Group
-	group.SetLimit(parallelDials)
-	for _, one := range servers {
-		group.Go(func() error {
-			dial.Names.Await(ctx, []string{one.address})
-			ctx, cancel := context.WithTimeout(ctx, dialLimit)
-			defer cancel()
-			var conn net.Conn
-			if conn, one.err = dial.TCP(ctx, one.address); one.err == nil {
-				conn.Close()
-			}
-			return one.err
-		})
+	errs := control.Probe(ctx, addresses...)
+	if errors.Join(errs...) == nil && len(addresses) > 0 {
+		d.pass("reachable", fmt.Sprintf("All %s that the leader sees accept connections from here.", output.Counted(uint64(len(addresses)), "server")))
 	}
-	if group.Wait() == nil && len(servers) > 0 {
-		d.pass("reachable", fmt.Sprintf("All %s that the leader sees accept connections from here.", output.Counted(uint64(len(servers)), "server")))
-	}
-	for _, one := range servers {
-		if one.err != nil {
-			d.fail(diagnosis.Critical, "reachable", fmt.Sprintf("The %s at %s runs, but cannot be reached from here: %v", one.role, one.address, one.err),
+	for i, err := range errs {
+		if err != nil {
+			d.fail(diagnosis.Critical, "reachable", fmt.Sprintf("The %s at %s runs, but cannot be reached from here: %v", roles[i], addresses[i], err),
 				"Open its port in the firewall, or give it an address that clients can reach with --advertise.")
 		}
 	}
@@ -165,13 +142,12 @@ func (d *findings) checkReach(ctx context.Context, s *pb.StatusReply) {
 func (d *findings) checkClocks(s *pb.StatusReply, a *pb.ActivityReply, sent, received time.Time) {
 	before := len(*d)
 	check := func(who string, aheadMs int64) {
-		if ahead := time.Duration(aheadMs) * time.Millisecond; ahead.Abs() > maxSkew {
-			direction := map[bool]string{true: "ahead of", false: "behind"}[ahead > 0]
-			d.fail(diagnosis.Warning, "clocks", fmt.Sprintf("The clock of %s is %v %s the leader's.", who, ahead.Abs().Round(time.Second), direction),
+		if ahead := time.Duration(aheadMs) * time.Millisecond; ahead.Abs() > control.NotableSkew {
+			d.fail(diagnosis.Warning, "clocks", fmt.Sprintf("The clock of %s is %s.", who, control.DescribeSkew(ahead)),
 				"Run NTP on every host. Skew confuses tools that compare file times, and the validity of certificates.")
 		}
 	}
-	check("this machine", min(max(a.UnixMs, sent.UnixMilli()), received.UnixMilli())-a.UnixMs)
+	check("this machine", control.ClockAhead(time.UnixMilli(a.UnixMs), sent, received).Milliseconds())
 	for _, m := range s.Masters {
 		check("master "+m.Address, m.ClockAheadMs)
 	}
@@ -181,7 +157,7 @@ func (d *findings) checkClocks(s *pb.StatusReply, a *pb.ActivityReply, sent, rec
 		}
 	}
 	if len(*d) == before {
-		d.pass("clocks", fmt.Sprintf("The clocks agree to within %v.", maxSkew))
+		d.pass("clocks", fmt.Sprintf("The clocks agree to within %v.", control.NotableSkew))
 	}
 }
 

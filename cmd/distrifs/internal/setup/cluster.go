@@ -11,24 +11,20 @@ import (
 	"strings"
 	"time"
 
-	"golang.org/x/sync/errgroup"
 	"golang.org/x/sys/unix"
 
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/clusterdir"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/control"
 	"github.com/distrifs/distrifs/cmd/internal/cli"
 	"github.com/distrifs/distrifs/internal/auth"
-	"github.com/distrifs/distrifs/internal/dial"
 	"github.com/distrifs/distrifs/internal/leader"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
 
 const (
-	groupSize     = 3 // masters
-	parallelDials = 128
-	notableSkew   = 3 * time.Second // as in 'distrifs doctor'
-	maxSkew       = time.Minute
+	groupSize = 3 // masters
+	maxSkew   = time.Minute
 )
 
 // findCluster decides which cluster the host is to be part of, and checks the way there.
@@ -119,14 +115,10 @@ func (p *plan) contact(ctx context.Context, list string) error {
 			p.notef("the master %s is not serving; if it is lost, 'distrifs masters remove' makes room for a new one", address)
 		}
 	}
-	var group errgroup.Group
-	group.SetLimit(parallelDials)
-	for _, address := range reply.Serving {
-		if len(p.disks) == 0 || address != p.master.address && address != p.chunkd.address {
-			group.Go(func() error { return reach(ctx, address) })
-		}
+	isOwn := func(address string) bool {
+		return len(p.disks) > 0 && (address == p.master.address || address == p.chunkd.address)
 	}
-	if err := group.Wait(); err != nil {
+	if err := reach(ctx, slices.DeleteFunc(reply.Serving, isOwn)...); err != nil {
 		return fmt.Errorf("%w; a server runs there, so make its name known here, and open its port in the firewall", err)
 	}
 	return nil
@@ -134,28 +126,23 @@ func (p *plan) contact(ctx context.Context, list string) error {
 
 // checkClock takes the leader's time, which it has read between sent and received.
 func (p *plan) checkClock(leader, sent, received time.Time) error {
-	skew, direction := sent.Sub(leader), "ahead of"
-	if skew < 0 {
-		skew, direction = leader.Sub(received), "behind"
-	}
-	text := fmt.Sprintf("this host's clock is %v %s the leader's; run NTP on every host", skew.Round(time.Second), direction)
-	if skew > maxSkew {
+	ahead := control.ClockAhead(leader, sent, received)
+	text := fmt.Sprintf("this host's clock is %s; run NTP on every host", control.DescribeSkew(ahead))
+	if ahead.Abs() > maxSkew {
 		return errors.New(text)
-	} else if skew > notableSkew {
+	} else if ahead.Abs() > control.NotableSkew {
 		p.notef("%s", text)
 	}
 	return nil
 }
 
-func reach(ctx context.Context, address string) error {
-	dial.Names.Await(ctx, []string{address})
-	ctx, cancel := context.WithTimeout(ctx, auth.ProbeTimeout)
-	defer cancel()
-	conn, err := dial.TCP(ctx, address)
-	if err != nil {
-		return fmt.Errorf("cannot connect to %s: %w", address, err)
+func reach(ctx context.Context, addresses ...string) error {
+	for i, err := range control.Probe(ctx, addresses...) {
+		if err != nil {
+			return fmt.Errorf("cannot connect to %s: %w", addresses[i], err)
+		}
 	}
-	return conn.Close()
+	return nil
 }
 
 // preflight asks the leader, with the token or else with the host's credentials.
