@@ -217,7 +217,7 @@ func TestANewKeepTimeAppliesToEarlierRemovals(t *testing.T) {
 		t.Helper()
 		frozen := f.Snapshot()
 		defer frozen.Release()
-		if got, _ := frozen.TrashLoss(top, TrashSetting{Keep: d}, agesByTimestamp(time.Unix(f.now.Sec, 0).Add(2*time.Hour))); got != want {
+		if got, _ := frozen.TrashLoss(top, TrashSetting{Keep: d}, agesByTimestamp(time.Unix(f.now.Sec, 0)), 2*time.Hour); got != want {
 			t.Errorf("%v would end %d names, want %d", d, got, want)
 		}
 	}
@@ -312,7 +312,10 @@ func TestTrashLossCountsWhatANewVolumeAdopts(t *testing.T) {
 	f.ok(&DissolveVolume{Volume: v})
 	frozen := f.Snapshot()
 	defer frozen.Release()
-	if got, _ := frozen.TrashLoss(work, TrashSetting{Keep: time.Minute}, agesByTimestamp(time.Unix(f.now.Sec, 0).Add(time.Hour))); got != 1 {
+	if got, _ := frozen.TrashLoss(work, TrashSetting{Keep: time.Minute}, agesByTimestamp(time.Unix(f.now.Sec, 0)), time.Hour); got != 1 {
 		t.Errorf("a minute would end %d names, want 1", got)
+	}
+	if got, _ := frozen.TrashLoss(work, TrashSetting{Keep: time.Minute}, Ages{}, time.Hour); got != 1 {
+		t.Errorf("a minute would end %d names whose age has not started, want 1", got)
 	}
 }

@@ -7,8 +7,8 @@ import (
 )
 
 // TrashLoss measures the entries below a directory that would go if it had a setting: those that a
-// shorter time ends at the given ages, and then the oldest beyond Max.
-func (sn *Snapshot) TrashLoss(dir proto.InodeID, setting TrashSetting, ages Ages) (names, bytes uint64) {
+// shorter time ends within the horizon, and then the oldest beyond Max.
+func (sn *Snapshot) TrashLoss(dir proto.InodeID, setting TrashSetting, ages Ages, horizon time.Duration) (names, bytes uint64) {
 	v := sn.trashView(TrashQuery{Top: dir})
 	if v == nil {
 		return 0, 0
@@ -31,7 +31,7 @@ func (sn *Snapshot) TrashLoss(dir proto.InodeID, setting TrashSetting, ages Ages
 				live = present
 			}
 			fn(v.volumes.encloses(of, volume) && setting.Keep < min(present.Keep, live.Keep) &&
-				ages.ofTrash(&r) >= setting.Keep, size)
+				ages.ofTrash(&r) >= setting.Keep-horizon, size)
 		}
 	}
 	var left uint64

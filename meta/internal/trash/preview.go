@@ -25,7 +25,7 @@ func (s *Service) PreviewSet(r *session.Call, dir state.Attr, wanted *pb.TrashSe
 	reply := &pb.PreviewLossReply{Trash: &pb.TrashSetting{KeepNs: int64(present.Keep), MaxBytes: present.Max}}
 	snapshot := s.cfg.Store.Snapshot()
 	defer snapshot.Release()
-	reply.Names, reply.Bytes = snapshot.TrashLoss(dir.Inode, setting, ages.After(lossHorizon))
+	reply.Names, reply.Bytes = snapshot.TrashLoss(dir.Inode, setting, ages, lossHorizon)
 	return reply, nil
 }
 
