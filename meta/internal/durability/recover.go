@@ -104,26 +104,37 @@ func (s *Service) syncIfWhole(ctx context.Context, ino proto.InodeID) *state.Syn
 	if covered.Size == 0 { // it is in the trash, which hides its size
 		return nil
 	}
-	chunks := map[proto.ChunkID]state.Chunk{}
+	// Replicas refuse commands while their version changes, which would pass for a loss. The chunk's lock
+	// prevents that, but a long copy may hold it, and requests must get the verdict within resolveWait.
+	lockCtx, cancel := context.WithTimeout(ctx, resolveWait/2)
+	defer cancel()
 	for _, u := range f.Chunks {
-		c, live := s.cfg.Store.Chunk(u.Chunk)
-		if !live {
-			continue
+		unlock, err := s.cfg.Locks.Lock(lockCtx, u.Chunk)
+		synced := s.syncIfFilled(ctx, u, f.SyncedSize, covered.Size)
+		if err == nil {
+			unlock()
 		}
-		chunks[c.ID] = c
-		base := u.Index * s.chunkSize
-		start, end := max(f.SyncedSize, base), min(covered.Size, base+s.chunkSize)
-		if start >= end || c.Version.Age() <= u.Version.Age() {
-			continue
-		}
-		if sources := s.cfg.Chains.Health(c).Sources(); len(sources) == 0 || !s.cfg.Commands.IsFilled(ctx, sources[0], c, start-base, end-base) {
+		if !synced {
 			return nil
 		}
 	}
-	if len(s.syncChunks(ctx, chunks)) < len(chunks) {
-		return nil
-	}
 	return &covered
+}
+
+// syncIfFilled syncs a chunk if it has its part of the file between two offsets.
+func (s *Service) syncIfFilled(ctx context.Context, u state.UnsyncedChunk, start, end uint64) bool {
+	c, live := s.cfg.Store.Chunk(u.Chunk)
+	if !live {
+		return true
+	}
+	base := u.Index * s.chunkSize
+	start, end = max(start, base), min(end, base+s.chunkSize)
+	if start < end && c.Version.Age() > u.Version.Age() {
+		if sources := s.cfg.Chains.Health(c).Sources(); len(sources) == 0 || !s.cfg.Commands.IsFilled(ctx, sources[0], c, start-base, end-base) {
+			return false
+		}
+	}
+	return s.syncChunks(ctx, map[proto.ChunkID]state.Chunk{c.ID: c})[c.ID]
 }
 
 func (s *Service) unsynced(ino proto.InodeID) (f state.UnsyncedFile) {
