@@ -76,6 +76,14 @@ func checkSetupAgain(t *testing.T, hosts []*host) {
 	hosts[0].await(t, "curl -sf http://localhost:9431/readyz")
 	hosts[0].run(t, setupFirst+"; systemctl is-active distrifs-master")
 	hosts[0].await(t, "distrifs health")
+
+	// A stopped master excuses no failed check while the others answer.
+	hosts[1].run(t, "systemctl stop distrifs-master")
+	hosts[0].await(t, "distrifs status | grep 'server1:9421 .*alive'")
+	hosts[1].run(t, "nft 'add table inet closed; add chain inet closed out { type filter hook output priority 0; }; add rule inet closed out skuid 0 tcp dport 9421 drop'")
+	hosts[1].refuses(t, setupFirst, ":9421")
+	hosts[1].run(t, "nft delete table inet closed; "+setupFirst)
+	hosts[0].await(t, "distrifs health")
 }
 
 // checkFourthServer leaves the new server decommissioned.

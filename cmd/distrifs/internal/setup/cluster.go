@@ -38,8 +38,11 @@ func (p *plan) findCluster(ctx context.Context) error {
 	case p.join == "" && len(p.credentials) == 0:
 		return p.checkFirstServer(known)
 	case p.join == "" && len(p.disks) > 0 && p.ownMasterIsStopped():
-		if known == "" || !p.has(p.role()) || p.contact(ctx, known) != nil { // only the others know if it was removed
-			p.cluster, p.masters = p.credentials[auth.RoleMaster].Peer.Cluster.String(), []string{p.master.address}
+		if known != "" && p.has(p.role()) { // only the others know if it was removed
+			err = p.contact(ctx, known)
+		}
+		if p.cluster == "" { // no leader has answered
+			p.cluster, p.masters, err = p.credentials[auth.RoleMaster].Peer.Cluster.String(), []string{p.master.address}, nil
 		}
 	case p.join == "" && p.master.running:
 		err = p.contact(ctx, p.master.address)
@@ -106,10 +109,10 @@ func (p *plan) contact(ctx context.Context, list string) error {
 	if err != nil {
 		return err
 	}
+	p.cluster, p.masters = reply.Cluster, reply.Masters
 	if err := p.checkClock(time.UnixMilli(reply.UnixMs), sent, time.Now()); err != nil {
 		return err
 	}
-	p.cluster, p.masters = reply.Cluster, reply.Masters
 	for _, address := range p.masters {
 		if len(p.disks) > 0 && address != p.master.address && !slices.Contains(reply.Serving, address) {
 			p.notef("the master %s is not serving; if it is lost, 'distrifs masters remove' makes room for a new one", address)

@@ -3,6 +3,7 @@
 package setup
 
 import (
+	"context"
 	"fmt"
 	"os"
 	"os/user"
@@ -10,6 +11,7 @@ import (
 	"regexp"
 	"slices"
 	"syscall"
+	"time"
 
 	"golang.org/x/sys/unix"
 
@@ -17,10 +19,32 @@ import (
 	"github.com/distrifs/distrifs/internal/mounts"
 )
 
-const serviceUser = "distrifs"
+const (
+	serviceUser = "distrifs"
+	diskLimit   = 30 * time.Second // allows for a disk that must spin up
+)
 
 // sandboxed are the directories that distrifs-chunkd.service cannot write to.
 var sandboxed = []string{"/home", "/root", "/tmp", "/var/tmp", "/usr", "/boot", "/etc", "/var/lib/distrifs/master"}
+
+// awaitDisk reads what the checks of a disk will read, so that a hung disk gets an error. Those checks
+// report all other failures.
+func awaitDisk(ctx context.Context, dir string, limit time.Duration) error {
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		_, _ = os.ReadDir(dir)
+		_, _ = os.ReadFile(filepath.Join(dir, "superblock"))
+	}()
+	select {
+	case <-done:
+		return nil
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	case <-time.After(limit):
+		return fmt.Errorf("the disk at %s has not answered for %v; repair it, or leave it out of --disk and the chunkserver's settings", dir, limit)
+	}
+}
 
 // resolveDisks replaces the disks by their real paths, which the order of the units depends on.
 func (p *plan) resolveDisks() error {

@@ -16,6 +16,11 @@ import (
 
 // checkServer decides whether the host gets a master, and checks its disks, its name and its ports.
 func (p *plan) checkServer(ctx context.Context) error {
+	for _, dir := range slices.Concat(p.disks, p.chunkd.settings["dir"]) {
+		if err := awaitDisk(ctx, dir, diskLimit); err != nil {
+			return err
+		}
+	}
 	if err := p.resolveDisks(); err != nil {
 		return err
 	}
@@ -23,7 +28,8 @@ func (p *plan) checkServer(ctx context.Context) error {
 	switch wanted := listed || len(p.masters) < groupSize; {
 	case !wanted:
 	case !listed && clusterdir.HasMetadata(p.masterDir()):
-		p.notef("this host's master was removed; for a new one, move the contents of %s aside, and run setup again", p.masterDir())
+		p.notef("the cluster's masters are %s, not %s; only if this host's master was removed, move the contents of %s aside, and run setup again",
+			strings.Join(p.masters, ", "), p.master.address, p.masterDir())
 	case p.role() == auth.RoleAdmin:
 		p.hasMaster = true
 	case !p.master.running:

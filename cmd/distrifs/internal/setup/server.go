@@ -91,16 +91,8 @@ func (p *plan) readServer(ctx context.Context, kind, host string, port, httpPort
 	case len(p.disks) > 0 && !hasSystemd():
 		return nil, errors.New("systemd is not running, and the servers are its services; 'distrifs init' shows how to start them without it")
 	}
-	s.name = cmp.Or(s.get("advertise"), p.advertise, host)
-	if p.advertise != "" && p.advertise != s.name {
-		return nil, fmt.Errorf("--advertise %s: %s sets DISTRIFS_ADVERTISE=%s, which setup does not override", p.advertise, s.file, s.name)
-	}
-	if s.listen, err = cli.ParseAddress(cmp.Or(s.get("listen"), "0.0.0.0"), port); err == nil {
-		port, _ = strconv.Atoi(s.listen[strings.LastIndex(s.listen, ":")+1:])
-		s.address, err = cli.ParseAddress(s.name, port)
-	}
-	if err != nil {
-		return nil, fmt.Errorf("%s: %w", s.file, err)
+	if err := s.findAddresses(p.advertise, host, port); err != nil {
+		return nil, err
 	}
 	if http := s.get("http"); strings.ContainsAny(http, "0123456789") { // and not "off"
 		s.http, _ = cli.ParseAddress(http, httpPort) // the server reports an invalid one
@@ -108,6 +100,25 @@ func (p *plan) readServer(ctx context.Context, kind, host string, port, httpPort
 	_, err = execute(ctx, "systemctl", "is-active", s.unit)
 	s.running = err == nil
 	return s, nil
+}
+
+// findAddresses takes the value of --advertise, and the defaults for what the settings leave open.
+func (s *server) findAddresses(advertise, host string, port int) (err error) {
+	if s.listen, err = cli.ParseAddress(cmp.Or(s.get("listen"), "0.0.0.0"), port); err != nil {
+		return fmt.Errorf("%s: %w", s.file, err)
+	}
+	bound, portText, _ := net.SplitHostPort(s.listen)
+	if bound != "" && !net.ParseIP(bound).IsUnspecified() { // the server advertises it by default
+		host = strings.TrimSuffix(s.listen, ":"+portText)
+	}
+	if s.name = cmp.Or(s.get("advertise"), advertise, host); advertise != "" && advertise != s.name {
+		return fmt.Errorf("--advertise %s: %s sets DISTRIFS_ADVERTISE=%s, which setup does not override", advertise, s.file, s.name)
+	}
+	port, _ = strconv.Atoi(portText)
+	if s.address, err = cli.ParseAddress(s.name, port); err != nil {
+		return fmt.Errorf("%s: %w", s.file, err)
+	}
+	return nil
 }
 
 // planMaster gets the host's first credentials, and starts its master if it is to have one.

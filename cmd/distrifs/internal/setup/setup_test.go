@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -70,5 +71,39 @@ func TestAcceptedPathsSurviveTheSettingsFile(t *testing.T) {
 		if got, err := cli.ReadSettings(file, "dir"); !slices.Equal(got["dir"], []string{"/first", path}) {
 			t.Errorf("%q came back as %q: %v", path, got, err)
 		}
+	}
+}
+
+func TestAServerKeepsTheAddressThatItsSettingsGiveIt(t *testing.T) {
+	for _, c := range []struct{ listen, advertise, want string }{
+		{"", "", "host:9420"},
+		{"0.0.0.0:1", "", "host:1"},
+		{":1", "", "host:1"},
+		{"[::]:1", "", "host:1"},
+		{"10.0.0.1", "", "10.0.0.1:9420"},
+		{"[fd00::1]:1", "", "[fd00::1]:1"},
+		{"storage:1", "", "storage:1"},
+		{"10.0.0.1:1", "gateway", "gateway:1"},
+	} {
+		s := server{settings: map[string][]string{"listen": {c.listen}, "advertise": {c.advertise}}}
+		if err := s.findAddresses("", "host", cli.MasterPort); err != nil || s.address != c.want {
+			t.Errorf("%+v: got %q, %v", c, s.address, err)
+		}
+	}
+}
+
+func TestAHungDiskIsNamed(t *testing.T) {
+	dir := t.TempDir()
+	if err := awaitDisk(t.Context(), dir, diskLimit); err != nil {
+		t.Fatal(err)
+	}
+	if err := syscall.Mkfifo(dir+"/superblock", 0o600); err != nil {
+		t.Fatal(err)
+	}
+	if err := awaitDisk(t.Context(), dir, time.Millisecond); !strings.Contains(fmt.Sprint(err), dir+" has not answered") {
+		t.Errorf("got %v", err)
+	}
+	if err := os.WriteFile(dir+"/superblock", nil, 0o600); err != nil { // ends the read
+		t.Fatal(err)
 	}
 }
