@@ -46,16 +46,20 @@ func TestSnapshotRunsNoPrivilegedProgram(t *testing.T) {
 	}
 }
 
-func TestClosedSnapshotsAdmitOnlyRoot(t *testing.T) {
+func TestClosedSnapshotsAdmitOnlyRoot(t *testing.T) { checkClosedSnapshots(t) }
+
+func TestClosedSnapshotsNeedNoLeases(t *testing.T) { checkClosedSnapshots(t, "-o", "no-leases") }
+
+func checkClosedSnapshots(t *testing.T, mountArgs ...string) {
 	cluster.NeedsRoot(t, "to act as another user")
 	c := newScene(t, cluster.Options{Chunkservers: 1})
-	m := c.Mount()
+	m := c.Mount(mountArgs...)
 	tool := "distrifs() { " + cluster.Binary(t, "distrifs") + ` snapshot "$@"; }; `
 	c.Shell(m.Path, tool+users+`mkdir -p o/v/d; echo secret >o/v/d/f; cp /bin/true o/v/d; echo public >o/f; chmod -R a+rX o
 		distrifs create o/v own; distrifs create o outer; top=$PWD
 		everywhere() { for dir in o/v/.snapshots/own/d o/.snapshots/outer/v/d; do
 			cd $top/$dir; cat f >/dev/null; ls -l >/dev/null; exec 3<f # root fills the caches
-			for use in 'cat f' ls 'stat f' ./true 'cat /proc/self/fd/3' "cat $PWD/f"; do $1 "$use" >/dev/null; done
+			for use in 'cat f' ls 'stat f' ./true 'cat /proc/self/fd/3' "cat $PWD/f"; do $1 "$use"; done
 		done; cd $top; }
 		everywhere user
 		cd o/v/.snapshots/own/d; user 'cat f'; distrifs access $top/o/v --users=none; denied 'cat f'; cd $top

@@ -36,6 +36,9 @@ func (s *Tracker) ReplyEntry(ctx *Request, source EntrySource, at backend.Entry,
 	current := s.nodes.report(ctx, node, attr) && !withheld
 	entryTTL = s.leases.CacheTTL()
 	leased := entryTTL == 0
+	if attr.Inode.InSnapshot() { // only a lease shows that it is open to other users too
+		entryTTL = 0
+	}
 
 	// Without cacheable attributes, a new lookup is the cheapest way to get those of a file. A walk
 	// through a directory asks for them after its lookup anyway.

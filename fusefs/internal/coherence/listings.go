@@ -27,7 +27,7 @@ func (s *Tracker) BeginListing(ctx *Request, dir proto.InodeID, empty bool) List
 }
 
 // Cacheable reports whether the kernel may cache the entries.
-func (l *Listing) Cacheable() bool { return !l.leased || l.tracked != nil }
+func (l *Listing) Cacheable() bool { return !l.leased && !l.dir.InSnapshot() || l.tracked != nil }
 
 // Add counts the lookup of an entry with attributes, and reports whether those are cacheable.
 func (l *Listing) Add(name string, attr *client.Attr) (cacheable bool) {
