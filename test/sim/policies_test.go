@@ -116,3 +116,14 @@ func (s *scene) awaitChunkFiles(a *archive, m *mount, want int) {
 		}
 	}
 }
+
+// A new leader does not know what a client supports until it has resumed its session.
+func TestAnAbsentClientIsNotTakenForAnOldOne(t *testing.T) {
+	stage(t, func(s *scene) {
+		operator, dead := s.mount(), s.mount()
+		dead.lose(s.c)
+		s.c.losePower([]*machine{s.c.master}, time.Millisecond)
+		_, err := operator.client.SetPolicy(s.Context(), "/", &proto.Policy{Data: 2, Parity: 2}, false)
+		s.must(err)
+	})
+}
