@@ -1,6 +1,7 @@
 package power
 
 import (
+	"encoding/json"
 	"fmt"
 	"math/rand/v2"
 	"os"
@@ -111,13 +112,23 @@ func (s *site) upTo(d time.Duration) time.Duration {
 func (s *site) awaitHealth() {
 	s.t.Helper()
 	cluster.Until(s.t, recoveryLimit, "health is OK", func() error {
-		out, err := s.Tool("health").Wait(cluster.JobLimit)
-		if err != nil {
+		out, err := s.Tool("health", "--json").Wait(cluster.JobLimit)
+		if err != nil && !onlyLacksReflinks(out) {
 			time.Sleep(500 * time.Millisecond) // each try costs a process and a handshake
 			return fmt.Errorf("%w: %s", err, out)
 		}
 		return nil
 	})
+}
+
+// onlyLacksReflinks reports whether the one warning is that writes after snapshots copy whole chunks.
+// That is true of the site's ext4 disks with or without a cut.
+func onlyLacksReflinks(health string) bool {
+	type problem struct{ Code, Severity string }
+	var verdict struct{ Problems []problem }
+	err := json.Unmarshal([]byte(health), &verdict)
+	warnings := slices.DeleteFunc(verdict.Problems, func(p problem) bool { return p.Severity == "ok" })
+	return err == nil && slices.Equal(warnings, []problem{{"chunk_copies", "warning"}})
 }
 
 // keepLogs saves what a diagnosis needs.
