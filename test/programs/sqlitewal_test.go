@@ -268,6 +268,17 @@ func TestWALSurvivesTheDeathOfAMount(t *testing.T) {
 	}
 	a.Kill()
 	idle.finds(10)
+	// While the dead writer has its lock, the tenth row is not committed. The read above waits for the
+	// end of its session only if nothing else has recalled its leases.
+	cluster.Until(t, limit, "the dead mount's session has ended", func() error {
+		status, err := s.Status()
+		for _, session := range status.GetSessions() {
+			if strings.HasSuffix(session.Client, a.Path) {
+				return fmt.Errorf("%s has one", session.Client)
+			}
+		}
+		return err
+	})
 	reader.finds(10)
 	closer.close() // copies the log and deletes it
 	s.connect(b, "closer").finds(10)
