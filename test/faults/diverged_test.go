@@ -90,6 +90,7 @@ func TestDivergedReplicasAreReportedUntilResolved(t *testing.T) { // G3
 }
 
 func TestDiskCacheFollowsAResolvedDivergence(t *testing.T) {
+	cluster.NeedsLeases(t)
 	c, content, right := divergedCluster(t, cluster.Options{})
 	cache := filepath.Join(t.TempDir(), "cache")
 	read := func() []byte {

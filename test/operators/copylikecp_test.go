@@ -8,6 +8,7 @@ import (
 )
 
 func TestCopyLikeCp(t *testing.T) {
+	cluster.NeedsLeases(t) // the mount must see each replaced file at once
 	t.Parallel()
 	c := cluster.Start(t, cluster.Options{Chunkservers: 1, Memory: true, ChunkSize: 4 << 20})
 	m := c.Mount()

@@ -186,6 +186,9 @@ func checkExposition(t *testing.T, text string, private ...string) {
 	histogramPart := regexp.MustCompile(`_seconds_(bucket|count)$`)
 	used := matches(`(distrifs_\w+)`, shipped(t, "monitoring/alerts.yml")+shipped(t, "monitoring/dashboard.json"))
 	for _, name := range append(used, documented...) {
+		if cluster.WithoutLeases() && strings.HasPrefix(name, "distrifs_mount_disk_cache_") {
+			continue // a disk cache needs leases
+		}
 		if !slices.Contains(exported, histogramPart.ReplaceAllString(name, "_seconds")) {
 			t.Errorf("no process exports %s", name)
 		}

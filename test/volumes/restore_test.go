@@ -9,6 +9,7 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"time"
 
 	"github.com/distrifs/distrifs/test/cluster"
 	"github.com/distrifs/distrifs/test/internal/expect"
@@ -45,6 +46,9 @@ func (s restoreScene) snapshot(args ...string) string {
 
 func (s restoreScene) holds(dir, want, when string) {
 	s.t.Helper()
+	if cluster.WithoutLeases() {
+		time.Sleep(1100 * time.Millisecond) // the mount may keep attributes for a second
+	}
 	got := s.describe(dir)
 	if got == want {
 		return
