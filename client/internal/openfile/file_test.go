@@ -14,6 +14,7 @@ import (
 
 	"github.com/distrifs/distrifs/client/clienttest"
 	"github.com/distrifs/distrifs/client/fstypes"
+	"github.com/distrifs/distrifs/client/internal/commit"
 	"github.com/distrifs/distrifs/pipeline"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
@@ -249,4 +250,29 @@ func TestRemovedChunkIsNotCommitted(t *testing.T) {
 	st.schedule()
 	i.mu.Unlock()
 	f.want(h, make([]byte, 1000))
+}
+
+// overtakenCommits has a stat learn the result of each commit before the commit's caller does.
+type overtakenCommits struct {
+	Master
+	table *Table
+}
+
+func (m overtakenCommits) Commit(ctx context.Context, id proto.InodeID, r *commit.Request, check func() error) (fstypes.Attr, error) {
+	attr, err := m.Master.Commit(ctx, id, r, check)
+	m.table.Merge(attr)
+	return attr, err
+}
+
+func TestTheTimeOfAWriteDoesNotOutlastATruncation(t *testing.T) {
+	f := newFixture(t, clienttest.Options{})
+	f.cfg.Master = overtakenCommits{f.cfg.Master, f.Table}
+	h := f.create("f")
+	f.write(h, []byte("text"), 0)
+	written := h.Attr().Mtime
+	attr, err := h.Truncate(t.Context(), fstypes.Cred{}, fstypes.SetAttr{Size: new(uint64)})
+	if must(t, err); attr.Mtime.Equal(written) {
+		t.Errorf("the file still has the time of the write, %v", written)
+	}
+	must(t, h.Close())
 }

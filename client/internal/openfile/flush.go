@@ -125,6 +125,7 @@ type plan struct {
 	commit.Plan
 	streams  []*stream // of Plan.Indexes
 	content  uint64
+	mtimeSeq uint64
 	complete bool         // no write was buffered, so readers will see all of Modified with this commit
 	first    announcement // what the plan covers, if that is only a new first chunk
 	discards uint64       // the plan is void if there are more
@@ -133,7 +134,7 @@ type plan struct {
 // plan decides on the next commit. i.mu is held.
 func (i *Inode) plan(why commit.Reason) *plan {
 	s := i.commitState()
-	p := &plan{Plan: commit.Decide(&s, why), content: i.content, discards: i.discards}
+	p := &plan{Plan: commit.Decide(&s, why), content: i.content, mtimeSeq: i.mtimeSeq, discards: i.discards}
 	p.Modified, p.complete = i.modified, !i.anyStream((*stream).isBuffering)
 	for _, index := range p.Indexes {
 		p.streams = append(p.streams, i.streams[index])
@@ -332,7 +333,7 @@ func (i *Inode) markCommitted(p *plan, err error) {
 // markTimeCommitted needs i.mu.
 func (i *Inode) markTimeCommitted(p *plan, growing bool) {
 	i.growth.Marked = growing
-	i.mtimeDirty = i.mtimeDirty && i.content != p.content
+	i.mtimeDirty = i.mtimeDirty && i.mtimeSeq != p.mtimeSeq
 	if i.content == p.content && p.complete {
 		i.modified = commit.Range{}
 	}

@@ -66,6 +66,7 @@ type Inode struct {
 	ownChunks  blockset.Set       // indexes that a total quota has been paid for under this write lease
 	modified   commit.Range       // covers the writes since the last commit
 	mtime      time.Time          // of the last write
+	mtimeSeq   uint64             // counts the writes that have set it
 	mtimeDirty bool
 	writer     fstypes.Cred // of the last write
 	growth     growth

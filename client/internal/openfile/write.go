@@ -272,6 +272,7 @@ func (i *Inode) noteWrite(p []byte, off int64) {
 	if i.mtime = i.Session.Now(); !i.mtime.After(i.attr.Ctime) {
 		i.mtime = i.attr.Ctime.Add(1) // the write must show even if this clock lags the master's
 	}
+	i.mtimeSeq++
 	i.mtimeDirty = true
 }
 
