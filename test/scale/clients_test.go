@@ -51,6 +51,7 @@ func BenchmarkClients(b *testing.B) {
 }
 
 func TestClients(t *testing.T) {
+	cluster.NeedsLeases(t)
 	results := newColumn(t, 5)
 	startClients(t, results).measure(100 * time.Millisecond)
 	if len(results.values) != len(clientRows) {

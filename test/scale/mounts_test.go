@@ -38,6 +38,7 @@ func BenchmarkMounts(b *testing.B) {
 }
 
 func TestMounts(t *testing.T) {
+	cluster.NeedsLeases(t)
 	results := newColumn(t, 3)
 	if measureMounts(t, results); len(results.values) != len(mountRows) {
 		t.Errorf("results: %v", results.values)

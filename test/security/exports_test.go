@@ -71,8 +71,10 @@ func TestRootSquashOnAMount(t *testing.T) {
 	root.ok("sync $S/dir; cd $A; stat -c '%n %a %u %g' dir/*; cat dir/4 public", "dir/1 600 65534 65534", "dir/4 600 65534 65534", "3\npublic")
 
 	t.Log("a write is refused before it is acknowledged, or not at all")
-	root.ok(`install -m 666 /dev/null $A/taken; exec 3>$S/taken; echo kept >&3; chmod 600 $A/taken
-		if echo refused >&3; then exit 1; fi; exec 3>&-; test "$(cat $A/taken)" = kept`)
+	if !cluster.WithoutLeases() { // otherwise the writer learns of another mount's chmod when it closes
+		root.ok(`install -m 666 /dev/null $A/taken; exec 3>$S/taken; echo kept >&3; chmod 600 $A/taken
+			if echo refused >&3; then exit 1; fi; exec 3>&-; test "$(cat $A/taken)" = kept`)
+	}
 	root.ok("if grep 'level=ERROR' " + squashed.Log + "; then exit 1; fi")
 }
 

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/distrifs/distrifs/proto"
+	"github.com/distrifs/distrifs/test/cluster"
 	"github.com/distrifs/distrifs/test/internal/expect"
 )
 
@@ -58,6 +59,9 @@ func TestReleasedDataOpensWhole(t *testing.T) {
 
 // wantCacheWorks reads through the release's disk cache, in which one file is outdated.
 func (s *site) wantCacheWorks(manifest string, warm bool) {
+	if cluster.WithoutLeases() { // a disk cache needs them
+		return
+	}
 	s.t.Helper()
 	m := s.newCachingMount()
 	m.Launch()
