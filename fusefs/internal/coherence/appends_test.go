@@ -8,6 +8,9 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/distrifs/distrifs/client"
+	"github.com/distrifs/distrifs/proto"
 )
 
 type pinCounter struct {
@@ -90,5 +93,24 @@ func TestSplitAppendPinsTheLeaseWithoutTheInodeLock(t *testing.T) {
 			}
 			time.Sleep(time.Minute)
 		})
+	}
+}
+
+// remoteAttrs needs an RPC for attributes, which an interruption ends.
+type remoteAttrs struct{ *fakeFile }
+
+func (r remoteAttrs) GetAttr(ctx context.Context, _ proto.InodeID) (client.Attr, error) {
+	return r.attr, ctx.Err()
+}
+
+func TestALockThatIsInterruptedTooLateStillOrdersAppends(t *testing.T) {
+	f := newFixture(t)
+	f.Tracker.leases = remoteAttrs{f.file}
+	h := f.Create(f.request(0), f.id, f.file, unix.O_WRONLY|unix.O_APPEND, true)
+	f.file.resize(100)
+	ctx, interrupt := context.WithCancel(t.Context())
+	interrupt()
+	if f.Locked(&Request{Context: ctx}, h, client.SeenLeased); f.kernel.extended != 100 {
+		t.Errorf("the kernel would append at %d, want 100", f.kernel.extended)
 	}
 }

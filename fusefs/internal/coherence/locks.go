@@ -23,8 +23,10 @@ func (s *Tracker) Locked(ctx *Request, h *Handle, seen client.Seen) {
 	}
 	s.dropEach(ctx, stale)
 	for _, node := range appended {
-		if attr, err := s.leases.GetAttr(ctx.Context, s.Inode(node)); err == nil { // or the append fails
-			own := Request{Context: ctx.Context, Number: ctx.Number, began: s.nodes.clock.Load()}
+		granted := context.WithoutCancel(ctx.Context) // a signal or a restart comes too late to refuse the lock
+
+		if attr, err := s.leases.GetAttr(granted, s.Inode(node)); err == nil { // or the append fails
+			own := Request{Context: granted, Number: ctx.Number, began: s.nodes.clock.Load()}
 			s.fitSize(&own, &attr, false)
 			own.End()
 		}
