@@ -236,6 +236,8 @@ const (
 	leaveTimeout = time.Minute
 )
 
+var errDirtyPages = proto.E(proto.Busy, "write back", "the cached pages of a file", "another client has it open, and too many may be dirty")
+
 // HandOver brings the mount to rest and passes its state to commit. If that succeeds, no more requests
 // are read and the process must exit. Otherwise the mount goes on as before.
 func (k *Succession) HandOver(ctx context.Context, commit func(*succession.Handover) error) error {
@@ -267,7 +269,7 @@ func (k *Succession) handOver(ctx context.Context, commit func(*succession.Hando
 			return err
 		}
 		resume()
-		if try >= shortPauses {
+		if try >= shortPauses && (err != errDirtyPages || limited.Err() != nil) { // those are written between pauses
 			pause *= 2
 		}
 		if pause > lastPause || ctx.Err() != nil {
@@ -290,6 +292,9 @@ func (k *Succession) rest(ctx context.Context, limit time.Duration) (*succession
 	for _, h := range s.files.all() {
 		if err := s.caches.RenewBases(ctx, h.caches); err != nil {
 			return nil, proto.E(proto.Busy, "read", "partly written pages", "there are too many for the pause, or a server is slow")
+		}
+		if !s.caches.CopyBases(ctx, h.caches) {
+			return nil, errDirtyPages
 		}
 	}
 	to := &succession.Handover{Owners: map[uint64][]succession.Owner{}, Offsets: map[uint64][]succession.Offset{}}

@@ -171,6 +171,24 @@ func (s *Tracker) RenewBases(ctx context.Context, h *Handle) error {
 	return nil
 }
 
+// CopyBases follows RenewBases, and reports whether the handover may go ahead. A successor writes
+// pages back only after other clients have had the lease, so those of a shared file need copies.
+func (s *Tracker) CopyBases(ctx context.Context, h *Handle) bool {
+	if h.flags&unix.O_ACCMODE != unix.O_RDWR || s.leases.CacheTTL() > 0 || s.leases.Private(s.Inode(h.node)) {
+		return true
+	}
+	exposed, fit := s.bases.PrepareExport(h.node)
+	if fit {
+		for _, at := range exposed {
+			if current, lease := s.readLeased(ctx, h.node, h.file, at); lease != 0 {
+				s.bases.Save(h.node, at.Start, current, lease)
+			}
+		}
+		exposed, _ = s.bases.PrepareExport(h.node)
+	}
+	return len(exposed) == 0
+}
+
 // keepsBases reports whether the kernel may keep the pages of a buffered WRITE that has taken effect.
 func (s *Tracker) keepsBases(h *Handle, w *write) bool {
 	if !s.bases.Writable(w.node) {

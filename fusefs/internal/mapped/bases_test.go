@@ -279,3 +279,33 @@ func TestOverflowMemoryIsBoundedAndFreed(t *testing.T) { // G3
 		t.Errorf("%d segments and %d copies after two drops", b.segments, b.copies)
 	}
 }
+
+func TestAPreparedExportMergesEveryCachedPage(t *testing.T) { // G3
+	b := &Table{Limit: 1, MayOverflow: func(int64) bool { return true }}
+	b.Open(1)
+	b.Fill(1, 9*pageSize, page("gone"), 3, true)
+	b.BeginDrop(1)()
+	b.FillShared(1, 0, page("old."), 4)
+	owned := slices.Concat(page("old."), page("old."))
+	b.Fill(1, pageSize, owned, 5, true)
+	if exposed, fit := b.PrepareExport(1); !fit || !slices.Equal(exposed, []Range{{pageSize, 3 * pageSize}}) {
+		t.Fatalf("exposed: %v, fit: %v", exposed, fit)
+	}
+	b.Save(1, pageSize, owned, 5)
+	if exposed, _ := b.PrepareExport(1); exposed != nil {
+		t.Errorf("still exposed: %v", exposed)
+	}
+
+	var successor Table
+	successor.Open(1)
+	successor.Import(1, b.Export(1))
+	for index := range uint64(3) {
+		current := []byte("NEW.")
+		if conflict := successor.Merge(1, index*pageSize, []byte("old!"), current, 1, nil); conflict || string(current) != "NEW!" {
+			t.Errorf("page %d: %q, conflict %v", index, current, conflict)
+		}
+	}
+	if b.Close(1); b.copies != 0 || b.segments != 0 {
+		t.Errorf("%d copies and %d segments are counted after close", b.copies, b.segments)
+	}
+}

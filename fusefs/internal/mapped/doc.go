@@ -21,6 +21,7 @@
 //     It is still written if the file's page has that checksum. A partial write voids the checksum, so
 //     the caller computes those again before a restart (Unknown), and moves an older page to the present
 //     lease before it writes to part of it (Renew).
+//     If another client has the file open, a restart waits until its pages have copies (PrepareExport).
 //   - A base outlasts its page, because before Linux 6.16 a drop does not wait for a write-back. It
 //     is reduced to a checksum only when room is short, another drop has passed, and no write-back
 //     holds it. So even a write-back that is later than that cannot undo another client's write.

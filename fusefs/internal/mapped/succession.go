@@ -6,6 +6,54 @@ import (
 	"github.com/distrifs/distrifs/internal/succession"
 )
 
+// maxExposedBytes bounds each range of PrepareExport, which the caller reads at once.
+const maxExposedBytes = 1 << 20
+
+// PrepareExport moves the copies of cached pages out of overflow memory, as far as there is room. It
+// returns the cached pages that Export would still give no copy, and whether Save has room for them.
+func (t *Table) PrepareExport(node uint64) (exposed []Range, fit bool) {
+	var indexes []uint64
+	t.with(node, func(f *file) {
+		for _, g := range f.generations {
+			if !g.dropped {
+				indexes = append(indexes, t.prepareExport(f, g)...)
+			}
+		}
+		fit = t.fits(len(indexes), maxCopyBytes-reserveBytes)
+	})
+	slices.Sort(indexes)
+	for _, index := range indexes {
+		off := index * pageSize
+		if n := len(exposed); n > 0 && exposed[n-1].End == off && off%maxExposedBytes != 0 {
+			exposed[n-1].End += pageSize
+		} else {
+			exposed = append(exposed, Range{off, off + pageSize})
+		}
+	}
+	return exposed, fit
+}
+
+func (t *Table) prepareExport(f *file, g *generation) (exposed []uint64) {
+	for index, page := range g.copies {
+		switch _, recorded := g.records[index]; {
+		case recorded || f.find(index*pageSize).gen != g:
+		case t.fits(1, maxCopyBytes-reserveBytes):
+			t.addCopy(f, g, index, page)
+			g.overflow.copies--
+		default:
+			exposed = append(exposed, index)
+		}
+	}
+	for block, sums := range g.sums {
+		for i := range sums {
+			if index := block*sumsPerBlock + uint64(i); sums[i] != noSum && f.find(index*pageSize).sum == &sums[i] {
+				exposed = append(exposed, index)
+			}
+		}
+	}
+	return exposed
+}
+
 // Export returns the newest base of each page of a file, sharing the table's memory. Those of dropped
 // pages are reduced to checksums, because only a late write-back can need them. So are those in
 // overflow memory, which would not fit.
