@@ -13,7 +13,6 @@ import (
 	"golang.org/x/sync/errgroup"
 	"golang.org/x/sys/unix"
 
-	"github.com/distrifs/distrifs/fusefs"
 	"github.com/distrifs/distrifs/test/cluster"
 	"github.com/distrifs/distrifs/test/internal/expect"
 )
@@ -35,7 +34,7 @@ func TestStoresBesideWritesSurviveSnapshots(t *testing.T) {
 
 func TestStoresBesideWritesSurviveRestarts(t *testing.T) { // G3
 	checkStoresBesideWrites(t, false, func(_ *cluster.Cluster, m *cluster.Mount) {
-		_, err := fusefs.Restart(m.Path)
+		_, err := m.Restart()
 		expect.NoError(t, err)
 	})
 }

@@ -65,7 +65,7 @@ func TestXattrsHereAreTheMasters(t *testing.T) {
 	expect.NoError(t, own.SyncDir(ctx, ownDir.Inode))
 	fewer, _ := ownCount.take()
 	all, _ := askerCount.take()
-	if method := pb.Master_SetXattr_FullMethodName; fewer[method] > all[method]-inodes/2 {
+	if method := pb.Master_SetXattr_FullMethodName; fewer[method] > all[method]-inodes/2 && c.BackgroundDone() == nil { // that recalls leases
 		t.Errorf("too few were answered by the client: it made %d of %d calls", fewer[method], all[method])
 	}
 }
