@@ -8,7 +8,7 @@
 // Programs (programs_test.go) work until the cut, and print each acknowledgement to a file outside
 // the site. When the power is back:
 //
-//   - health becomes OK before anybody has touched a file;
+//   - health becomes OK before anybody has touched a file, except that ext4 lacks reflinks;
 //   - every file can be read, also in snapshots and the mirror's target;
 //   - everything acknowledged is there, and so is everything that was read after an earlier cut;
 //   - a replaced file has its old or its new content, and an unsynced one is absent, short or whole;
