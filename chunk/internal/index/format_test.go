@@ -81,7 +81,10 @@ func FuzzIndex(f *testing.F) {
 	f.Add(golden, false)
 	f.Add(golden[headerSize:], true)
 	f.Add(Record{1, 1, testCapacity + 1, 0}.appendTo(nil), true)
-	f.Add(Record{1, 1, 1, chunkfile.FlagWriting}.appendTo(nil), true)
+	for bit := range 32 {
+		f.Add(Record{1, 1, 1, 1 << bit}.appendTo(nil), true)
+	}
+	const allowed = chunkfile.FlagUnclean | chunkfile.FlagReserved | chunkfile.FlagTagged | chunkfile.FlagCopied | chunkfile.FlagOutdated
 	f.Fuzz(func(t *testing.T, data []byte, addHeader bool) {
 		if addHeader { // lets the fuzzer past the checksums
 			h := header{records: int64(len(data) / recordSize)}
@@ -96,7 +99,7 @@ func FuzzIndex(f *testing.F) {
 			t.Errorf("header %+v has another encoding", h)
 		}
 		for _, e := range entries {
-			if e.Version == 0 || e.Length > testCapacity || e.Flags&^(chunkfile.FlagUnclean|chunkfile.FlagReserved|chunkfile.FlagTagged) != 0 || !bytes.Contains(data[:h.end()], e.appendTo(nil)) {
+			if e.Version == 0 || e.Length > testCapacity || e.Flags&^allowed != 0 || !bytes.Contains(data[:h.end()], e.appendTo(nil)) {
 				t.Errorf("accepted %+v", e)
 			}
 		}
