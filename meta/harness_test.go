@@ -428,6 +428,7 @@ func (n *fakeNode) obey(ctx context.Context, command *pb.NodeCommand) {
 	var id proto.ChunkID
 	var what string
 	var run func() proto.Kind
+	result := &pb.CommandResult{Id: command.Id}
 	switch c := command.Command.(type) {
 	case *pb.NodeCommand_SetVersion:
 		s := c.SetVersion
@@ -471,6 +472,11 @@ func (n *fakeNode) obey(ctx context.Context, command *pb.NodeCommand) {
 	case *pb.NodeCommand_Query:
 		id, what = proto.ChunkID(c.Query.Chunk), "query"
 		run = func() proto.Kind { return proto.OK }
+	case *pb.NodeCommand_Sync:
+		what, run = "sync", func() proto.Kind { result.Synced = c.Sync.Chunks; return proto.OK }
+	case *pb.NodeCommand_CheckFilled:
+		length := n.replicas[proto.ChunkID(c.CheckFilled.Chunk)].GetLength()
+		what, run = "check", func() proto.Kind { result.Filled = length >= c.CheckFilled.End; return proto.OK }
 	case *pb.NodeCommand_ConfirmFence:
 		what, run = "confirm fence", func() proto.Kind { return proto.OK }
 	case *pb.NodeCommand_Mend:
@@ -494,7 +500,7 @@ func (n *fakeNode) obey(ctx context.Context, command *pb.NodeCommand) {
 	if n.deaf {
 		return
 	}
-	result := &pb.CommandResult{Id: command.Id, State: n.replicas[id]}
+	result.State = n.replicas[id]
 	if kind != proto.OK {
 		result.Failure = proto.ToFailure(proto.E(kind, what, "", ""))
 	}

@@ -104,8 +104,8 @@ func (s *session) dispatch(ctx context.Context, command *pb.NodeCommand, result 
 		return 0, err
 	}
 	if query := command.GetCheckFilled(); query != nil {
-		result.Filled = s.isFilled(query)
-		return 0, nil
+		result.Filled, err = s.isFilled(query)
+		return 0, err
 	}
 	if query := command.GetFindTails(); query != nil {
 		result.Tails, err = s.findTails(query)

@@ -35,10 +35,13 @@ func (s *Sender) SyncReplicas(ctx context.Context, node proto.NodeID, chunks []s
 }
 
 // IsFilled reports whether a node's replica shows no trace of a lost append between two offsets.
-func (s *Sender) IsFilled(ctx context.Context, node proto.NodeID, c state.Chunk, start, end uint64) bool {
+func (s *Sender) IsFilled(ctx context.Context, node proto.NodeID, c state.Chunk, start, end uint64) (bool, error) {
 	ctx, cancel := context.WithTimeout(ctx, s.CopyTimeout)
 	defer cancel()
 	query := &pb.CheckFilled{Chunk: uint64(c.ID), Version: uint64(c.Version), Start: start, End: end}
-	result, _ := s.Nodes.Execute(ctx, node, 0, &pb.NodeCommand{Epoch: uint64(s.Cluster.Epoch), Command: &pb.NodeCommand_CheckFilled{CheckFilled: query}})
-	return result.GetFilled()
+	result, err := s.Nodes.Execute(ctx, node, 0, &pb.NodeCommand{Epoch: uint64(s.Cluster.Epoch), Command: &pb.NodeCommand_CheckFilled{CheckFilled: query}})
+	if proto.KindOf(err) == proto.NotSupported { // a chunkserver of 0.4.0 or older can never rule out a gap
+		return false, nil
+	}
+	return result.GetFilled(), err
 }

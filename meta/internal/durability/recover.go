@@ -22,6 +22,9 @@ import (
 const (
 	// resolveWait bounds how long a request waits for Resolve, which may be recalling the caller's lease.
 	resolveWait = 2 * time.Second
+	// answerWait is how long replicas are asked again, because they refuse commands while their version
+	// changes. Then the file is shortened, which is always safe.
+	answerWait = 5 * time.Second
 
 	maxNamed     = 16 // files in the event; the log has all
 	reportRounds = 20 // that the event waits for files that are still in doubt
@@ -104,37 +107,47 @@ func (s *Service) syncIfWhole(ctx context.Context, ino proto.InodeID) *state.Syn
 	if covered.Size == 0 { // it is in the trash, which hides its size
 		return nil
 	}
-	// Replicas refuse commands while their version changes, which would pass for a loss. The chunk's lock
-	// prevents that, but a long copy may hold it, and requests must get the verdict within resolveWait.
-	lockCtx, cancel := context.WithTimeout(ctx, resolveWait/2)
-	defer cancel()
-	for _, u := range f.Chunks {
-		unlock, err := s.cfg.Locks.Lock(lockCtx, u.Chunk)
-		synced := s.syncIfFilled(ctx, u, f.SyncedSize, covered.Size)
-		if err == nil {
-			unlock()
+	checked := map[proto.ChunkID]proto.Version{}
+	for delays, deadline := retries.Start(), s.cfg.Now().Add(answerWait); ; {
+		chunks, answered := map[proto.ChunkID]state.Chunk{}, true
+		for _, u := range f.Chunks {
+			c, live := s.cfg.Store.Chunk(u.Chunk)
+			if !live {
+				continue
+			}
+			if chunks[c.ID] = c; checked[c.ID] == c.Version {
+				continue
+			}
+			switch filled, known := s.isFilled(ctx, u, c, f.SyncedSize, covered.Size); {
+			case !known:
+				answered = false // a gap in a later chunk may still decide
+			case !filled:
+				return nil
+			default:
+				checked[c.ID] = c.Version
+			}
 		}
-		if !synced {
+		if answered && len(s.syncChunks(ctx, chunks)) == len(chunks) {
+			return &covered
+		}
+		if s.cfg.Now().After(deadline) || delays.Wait(ctx) != nil {
 			return nil
 		}
 	}
-	return &covered
 }
 
-// syncIfFilled syncs a chunk if it has its part of the file between two offsets.
-func (s *Service) syncIfFilled(ctx context.Context, u state.UnsyncedChunk, start, end uint64) bool {
-	c, live := s.cfg.Store.Chunk(u.Chunk)
-	if !live {
-		return true
-	}
+// isFilled reports whether a chunk has its part of the file between two offsets, if a replica can tell.
+func (s *Service) isFilled(ctx context.Context, u state.UnsyncedChunk, c state.Chunk, start, end uint64) (filled, known bool) {
 	base := u.Index * s.chunkSize
-	start, end = max(start, base), min(end, base+s.chunkSize)
-	if start < end && c.Version.Age() > u.Version.Age() {
-		if sources := s.cfg.Chains.Health(c).Sources(); len(sources) == 0 || !s.cfg.Commands.IsFilled(ctx, sources[0], c, start-base, end-base) {
-			return false
+	if start, end = max(start, base), min(end, base+s.chunkSize); start >= end || c.Version.Age() <= u.Version.Age() {
+		return !s.missing(c), true
+	}
+	for _, node := range s.cfg.Chains.Health(c).Sources() {
+		if filled, err := s.cfg.Commands.IsFilled(ctx, node, c, start-base, end-base); err == nil {
+			return filled, true
 		}
 	}
-	return s.syncChunks(ctx, map[proto.ChunkID]state.Chunk{c.ID: c})[c.ID]
+	return false, s.missing(c)
 }
 
 func (s *Service) unsynced(ino proto.InodeID) (f state.UnsyncedFile) {

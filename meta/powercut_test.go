@@ -1,0 +1,66 @@
+package meta
+
+import (
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/distrifs/distrifs/proto"
+	"github.com/distrifs/distrifs/proto/pb"
+)
+
+func TestRefusedCheckAfterAPowerCutIsNoLoss(t *testing.T) {
+	const size = 100
+	for name, test := range map[string]struct {
+		refusedChecks, refusedSyncs int32
+		onDisk, want                uint64
+	}{
+		"one replica refuses":  {1, 0, size, size},
+		"all refuse at first":  {20, 0, size, size},
+		"the sync is refused":  {0, 9, size, size},
+		"a gap after refusals": {20, 0, size - 1, 0},
+		"no replica ever says": {1 << 30, 0, size, 0},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inCluster(t, 0, Config{}, func(c *cluster) {
+				var checks, syncs atomic.Int32
+				for range 3 {
+					n := c.newNode()
+					n.current = true
+					n.refuse = func(command *pb.NodeCommand) proto.Kind {
+						if command.GetCheckFilled() != nil && checks.Add(1) <= test.refusedChecks ||
+							command.GetSync() != nil && checks.Load() > 0 && syncs.Add(1) <= test.refusedSyncs {
+							return proto.WrongVersion
+						}
+						return proto.OK
+					}
+					c.nodes = append(c.nodes, n)
+					n.restart()
+				}
+				one := c.connect(&pb.Hello{Levels: proto.SupportedLevels().Wire()})
+				defer one.vanish()
+				f := one.file("f")
+				for _, n := range c.nodes {
+					n.hold(&pb.ReplicaState{Chunk: f.Chunk.Chunk, Version: f.Chunk.Version, Length: size}, true)
+				}
+				must[*pb.AttrReply](c.t)(one.api().Commit(c.t.Context(), &pb.CommitRequest{
+					Caller: one.changes(), Inode: f.Attr.Inode, Size: size, Chunks: []uint64{f.Chunk.Chunk}, Sync: &pb.CommitSync{Unsynced: true},
+				}))
+
+				for _, n := range c.nodes {
+					n.kill()
+					n.hold(&pb.ReplicaState{Chunk: f.Chunk.Chunk, Version: n.has(f.Chunk.Chunk), Length: test.onDisk, Unclean: true}, false)
+				}
+				for _, n := range c.nodes {
+					n.start()
+				}
+				time.Sleep(time.Minute)
+
+				reply := must[*pb.AttrReply](c.t)(one.api().GetAttr(c.t.Context(), &pb.GetAttrRequest{Caller: one.asks(), Inode: f.Attr.Inode}))
+				if reply.Attr.Size != test.want || checks.Load() == 0 {
+					c.t.Errorf("size %d after %d checks, want %d:\n%s", reply.Attr.Size, checks.Load(), test.want, c.take())
+				}
+			})
+		})
+	}
+}
