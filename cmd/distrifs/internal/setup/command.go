@@ -49,7 +49,7 @@ distrifs setup --join server1 TOKEN --mount /mnt/distrifs`,
 	flags.StringVar(&o.join, "join", "", "join the cluster that has a master on this `server` (host[:port], comma-separated)")
 	flags.StringArrayVar(&o.disks, "disk", nil, "store data on the disk that is mounted at this `directory`; repeat for each")
 	flags.StringVar(&o.mount, "mount", "", "mount the cluster at this `directory`, now and at every boot")
-	flags.StringVar(&o.advertise, "advertise", "", "`name` or IP address at which the other hosts reach this server (default: its host name)")
+	flags.StringVar(&o.advertise, "advertise", "", "`name` or IP address at which the other hosts reach this server (default: the address that it is set to listen on, or its host name)")
 	flags.BoolVar(&o.dryRun, "dry-run", false, "make the checks and print the steps, but change nothing")
 	c.RunE = cli.Run(func(ctx context.Context, args []string) (err error) {
 		switch {
