@@ -8,6 +8,7 @@ import (
 	"runtime"
 	"runtime/debug"
 	"strings"
+	"sync"
 
 	"golang.org/x/sys/unix"
 
@@ -87,17 +88,27 @@ func populateProgram() error { return adviseProgram(unix.MADV_POPULATE_READ) }
 // shrink gives back the memory that a process needed only to start. The out-of-memory killer counts
 // the mapped pages of the executable too, and those are most of it.
 func shrink() {
-	debug.FreeOSMemory()
+	freeHeap()
 	_ = adviseProgram(unix.MADV_DONTNEED) // without /proc it stays larger
 }
 
+// These run once, because they map megabytes of the executable themselves, and shrink is called again
+// just when memory is short.
+var (
+	freeHeap  = sync.OnceFunc(debug.FreeOSMemory)
+	ownRanges = sync.OnceValues(func() ([][2]uintptr, error) {
+		maps, err := os.ReadFile("/proc/self/smaps")
+		return programRanges(string(maps), reflect.ValueOf(programRanges).Pointer()), err
+	})
+)
+
 // adviseProgram calls madvise(2) for the pages of the executable that equal its file.
 func adviseProgram(advice uintptr) error {
-	maps, err := os.ReadFile("/proc/self/smaps")
+	ranges, err := ownRanges()
 	if err != nil {
 		return err
 	}
-	for _, r := range programRanges(string(maps), reflect.ValueOf(adviseProgram).Pointer()) {
+	for _, r := range ranges {
 		if _, _, errno := unix.Syscall(unix.SYS_MADVISE, r[0], r[1]-r[0], advice); errno != 0 {
 			return errno
 		}

@@ -2,6 +2,7 @@ package main
 
 import (
 	"os"
+	"runtime"
 	"strings"
 	"testing"
 )
@@ -48,5 +49,17 @@ func TestOnlyCleanPagesOfTheProgramAreAdvised(t *testing.T) {
 	}
 	if got := programRanges(smaps, 0x2010); len(got) != 2 || got[0] != [2]uintptr{0x1000, 0x2000} || got[1] != [2]uintptr{0x2000, 0x3000} {
 		t.Errorf("got %x", got)
+	}
+}
+
+// A collection would make the keeper largest while the kernel looks for a process to kill.
+func TestOnlyTheFirstShrinkCollectsGarbage(t *testing.T) {
+	var before, after runtime.MemStats
+	shrink()
+	runtime.ReadMemStats(&before)
+	shrink()
+	runtime.ReadMemStats(&after)
+	if after.NumForcedGC != before.NumForcedGC {
+		t.Errorf("%d more collections", after.NumForcedGC-before.NumForcedGC)
 	}
 }

@@ -180,9 +180,7 @@ func (m *Mount) Supervise(ctx context.Context, cmd Command) error {
 		if quick++; time.Since(began) > time.Second {
 			quick = 0
 		}
-		if failures > 0 {
-			cmd.idle()
-		}
+		cmd.idle()
 		time.Sleep(respawnBackoff.Delay(quick/4 + 2*failures))
 		files := []string{cmd.Program}
 		if program.file != nil {
@@ -220,18 +218,19 @@ func (m *Mount) awaitHalt(ctx context.Context, generation uint64, program *pinne
 	}
 	witness := openWitness(pid)
 	defer witness.Close()
-	witnessed, starting := witness != nil, cmd.SameProgram || cmd.Idle != nil
+	witnessed, starting := witness != nil, cmd.SameProgram
 	for ctx.Err() == nil && !m.halted(generation) {
 		m.Continue()
 		if _, p := m.current(); starting && p != handedOver { // it has begun to serve
-			if starting = false; cmd.SameProgram {
-				program.open(pid)
-			}
-			cmd.idle()
+			starting = false
+			program.open(pid)
 		}
 		if starting {
 			time.Sleep(handoverPoll)
-		} else if witnessed {
+			continue
+		}
+		cmd.idle() // each time, because the runtime collects garbage every two minutes
+		if witnessed {
 			witnessed = staysQuiet(witness)
 		} else if n, _ := unix.Poll(exit, int(haltPoll.Milliseconds())); n > 0 {
 			time.Sleep(handoverPoll)
