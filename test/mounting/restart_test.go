@@ -274,3 +274,15 @@ func TestRestartRefusesBadInput(t *testing.T) {
 		}
 	}
 }
+
+// The second worker inherits checksums of pages that the kernel no longer has, so none can be dirty.
+func TestIdleWritableFileDelaysNoRestart(t *testing.T) {
+	s := newScene(t)
+	s.must(s.create("file", "text").Close())
+	f := s.open(s.a, "file", unix.O_RDWR)
+	s.reads(f, "text")
+	for range 3 {
+		s.restart()
+	}
+	s.reads(f, "text")
+}

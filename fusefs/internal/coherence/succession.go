@@ -101,7 +101,9 @@ func (s *Tracker) InheritFiles(from *succession.Handover) (invalidate func(conte
 		if s.bases.Import(id, f.Bases); s.bases.Writable(id) {
 			t.unowned[id] = t.clock.Add(1)
 		}
-		if !f.NoPages {
+		if f.NoPages {
+			s.bases.BeginDrop(id)() // the predecessor has dropped them, and no other drop will say so
+		} else {
 			n.pages.filledAt, open = t.clock.Add(1), append(open, id)
 		}
 	}
