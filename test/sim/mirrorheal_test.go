@@ -479,3 +479,38 @@ func TestHashesComeFromTheChunkservers(t *testing.T) {
 		}
 	})
 }
+
+// A new leader knows no pins, so a round may delete the snapshot that is being verified.
+func TestVerifyStartsAgainWhenItsSnapshotIsDeleted(t *testing.T) {
+	twoSites(t, func(a, b *site) {
+		const files = 40 // more than are read at once
+		for i := range files {
+			a.put(fmt.Sprint(i), 0, 100)
+		}
+		catchUp(a, b)
+		verified := a.kept(proto.MirrorSourcePrefix)
+		var meter treesync.Meter
+		verify := startCommand(func(ctx context.Context, _ *command) error {
+			return second(mirror.Verify(ctx, a.end(), b.end(), &meter, func(path, how string) { t.Errorf("%s: %s", path, how) }))
+		})
+		for meter.Names.Load() == 0 {
+			time.Sleep(10 * time.Microsecond)
+		}
+		for _, m := range b.c.chunks { // verify waits for them, and the round does not
+			b.c.network.part(link{b.c.mounts[0].process.host, m.name})
+		}
+		a.must(a.user.MkdirAll(a.Context(), a.path+"/new", 0o755))
+		a.must(second(mirrorOnce(a, b, mirror.Options{})))
+		for { // verify may renew its pin between the two calls
+			_ = a.user.MirrorEnd(a.path).Pin(a.Context(), 0) // fails, and ends the session's pin
+			if err := a.user.DeleteSnapshot(a.Context(), a.path, verified); proto.KindOf(err) != proto.Busy {
+				a.must(err)
+				break
+			}
+		}
+		b.c.network.healAll()
+		if a.must(verify.wait()); meter.Names.Load() != files+2 {
+			t.Errorf("verify counts %d names, want the %d of the new round", meter.Names.Load(), files+2)
+		}
+	})
+}

@@ -3,6 +3,7 @@ package mirror
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"sync"
 	"time"
@@ -15,7 +16,10 @@ import (
 )
 
 // pinEvery is how soon a new leader learns that a snapshot is being verified.
-const pinEvery = 2 * time.Second
+const pinEvery = 250 * time.Millisecond
+
+// errUnpinned reports that a round was faster than that.
+var errUnpinned = errors.New("the snapshot was deleted while it was being read, as can happen after a failover; try again")
 
 // loadPair reads the two ends of an existing mirror.
 func loadPair(ctx context.Context, from, to End, manage bool) (source, target *side, err error) {
@@ -120,21 +124,28 @@ func IsPromoted(ctx context.Context, from, to End) (bool, error) {
 // wrong, Verify records that, so that status shows it and the next round mends it.
 func Verify(ctx context.Context, from, to End, meter *treesync.Meter, differs func(path, how string)) (snapshot string, err error) {
 	var mu sync.Mutex
-	wrong := ""
-	err = withCommon(ctx, from, to, func(source, target *side, theirs, ours *pb.SnapshotEntry) error {
+	wrong, reported := "", false
+	compare := func(source, target *side, theirs, ours *pb.SnapshotEntry) error {
 		if ours.Id != target.record.Base {
 			return refuse("%s no longer has the last round, so there is nothing to compare that with", source.Name)
 		}
 		c := treesync.Comparison{Source: source.volume(), Target: target.volume(), Meter: meter, Differs: func(path, how string) {
 			mu.Lock()
 			defer mu.Unlock()
+			reported = true
 			if differs(path, how); wrong == "" && how != treesync.LostAtSource {
 				wrong = fmt.Sprintf("verify has found that %s differs from its source: %.300q: %s", ours.Name, path, how)
 			}
 		}}
 		snapshot = ours.Name
 		return c.Run(ctx, theirs, ours)
-	})
+	}
+	for range attempts {
+		if err = withCommon(ctx, from, to, compare); err != errUnpinned || reported {
+			break
+		}
+		meter.Reset()
+	}
 	if wrong != "" && err == nil {
 		err = distrust(ctx, from, to, wrong)
 	}
@@ -178,5 +189,9 @@ func withCommon(ctx context.Context, from, to End, use func(source, target *side
 			_ = pin(ctx) // the reads fail if a snapshot is gone
 		}
 	})
-	return use(source, target, theirs, ours)
+	err = use(source, target, theirs, ours)
+	if kind := proto.KindOf(err); (kind == proto.Stale || kind == proto.NotFound) && proto.KindOf(pin(ctx)) == proto.NotFound {
+		return errUnpinned
+	}
+	return err
 }
