@@ -157,6 +157,17 @@ func (c *Cluster) BackgroundDone() map[string]int {
 	return maps.Clone(b.done)
 }
 
+// settleReplicas ends the changes of policy if they add replicas, and waits until the last has taken
+// effect. Until then, chunks lack a replica every few seconds.
+func (b *background) settleReplicas() {
+	if b != nil && b.stopMoves != nil && b.c.o.Replicas == 1 {
+		b.stopMoves()
+		b.transferring.Lock() // each leader starts its repairs anew
+		defer b.transferring.Unlock()
+		b.c.WaitPolicy(JobLimit, "/")
+	}
+}
+
 // disturb precedes a signal that a test sends to a process.
 func (b *background) disturb(p *Process, sig syscall.Signal) {
 	if b == nil || b.ctx.Err() != nil || p == b.spareMaster || p == b.spareServer {

@@ -315,6 +315,7 @@ func (c *Cluster) WaitAlive() {
 // WaitHealthy waits until every chunk has all its replicas.
 func (c *Cluster) WaitHealthy(limit time.Duration) {
 	c.t.Helper()
+	c.background.settleReplicas()
 	Until(c.t, limit, "no chunk lacks a replica", func() error {
 		reply, err := c.Status()
 		if err != nil {

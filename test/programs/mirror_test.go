@@ -132,6 +132,9 @@ func TestMirrorRunbook(t *testing.T) {
 	p.check(t, known)
 	p.run(t, `pg_ctl -D . -m fast -w stop; pg_checksums --check -D .`)
 	for _, s := range sites {
+		if s.BackgroundDone() != nil { // it may just have asked for a second replica
+			s.WaitHealthy(limit)
+		}
 		s.Tool("fsck").Must()
 	}
 }
