@@ -9,6 +9,7 @@ import (
 	"github.com/distrifs/distrifs/meta/internal/health"
 	"github.com/distrifs/distrifs/meta/internal/state"
 	"github.com/distrifs/distrifs/meta/registry"
+	"github.com/distrifs/distrifs/proto"
 )
 
 // The best replica of a chunk may be in doubt: torn, or from a copy of its directory (health.Choose).
@@ -20,30 +21,42 @@ import (
 const inDoubt Reason = "no replica is beyond doubt"
 
 // resolveDoubt precedes any other change of a chain without a good member. It makes a guess while
-// all replicas are still members, so that none is dropped without being kept.
-func (m *Manager) resolveDoubt(ctx context.Context, c state.Chunk) (state.Chunk, error) {
-	if err := m.mendTorn(ctx, c); err != nil {
-		return c, unavailable(fmt.Sprintf("cannot check torn blocks against the other replicas (%v); try again", err))
+// all replicas are still members, so that none is dropped without being kept. The caller must decide
+// by the returned assessment, because a later one may include members that have not been consulted.
+func (m *Manager) resolveDoubt(ctx context.Context, c state.Chunk) (health.Chain, error) {
+	h, err := m.mendTorn(ctx, c)
+	if err != nil {
+		return h, unavailable(fmt.Sprintf("cannot check torn blocks against the other replicas (%v); try again", err))
 	}
-	h := m.Health(c)
-	if best, ok := h.LastResort(); ok && (best.Holds.IsCopy() || best.Holds.Torn && h.MayLoseWrites(c.Chain)) {
-		return m.continueFrom(ctx, c, best)
+	if best, ok := h.LastResort(); ok && h.NeedsGuess(best) {
+		c, err = m.continueFrom(ctx, c, best)
+		h = m.Health(c)
 	}
-	return c, nil
+	return h, err
 }
 
-// mendTorn has the best replicas settle their torn blocks, until one has none left.
-func (m *Manager) mendTorn(ctx context.Context, c state.Chunk) error {
-	for _, node := range m.Health(c).Torn() {
+// mendTorn has the best replicas settle their torn blocks. Members may register meanwhile, so it
+// continues until an assessment shows no witness that a torn replica has yet to consult, and
+// returns that assessment. Each command uses up a pair of members, which bounds the loop.
+func (m *Manager) mendTorn(ctx context.Context, c state.Chunk) (health.Chain, error) {
+	consulted := map[proto.NodeID][]proto.NodeID{}
+	for {
 		h := m.Health(c)
-		if !slices.Contains(h.Torn(), node) {
-			continue
+		due := health.Filter(h.Torn(), func(node proto.NodeID) bool {
+			isNew := func(w registry.Member) bool { return !slices.Contains(consulted[node], w.Node) }
+			return consulted[node] == nil || slices.ContainsFunc(h.Witnesses(node), isNew)
+		})
+		if len(due) == 0 {
+			return h, nil
 		}
-		if err := m.cfg.Commands.MendTorn(ctx, c, h.Members[slices.Index(c.Chain, node)], h.Witnesses(node)); err != nil {
-			return err
+		torn, witnesses := h.Members[slices.Index(c.Chain, due[0])], h.Witnesses(due[0])
+		if err := m.cfg.Commands.MendTorn(ctx, c, torn, witnesses); err != nil {
+			return h, err
+		}
+		for _, member := range append(witnesses, torn) {
+			consulted[torn.Node] = append(consulted[torn.Node], member.Node)
 		}
 	}
-	return nil
 }
 
 // Accept continues a lost chunk from the replica that was withheld, at an operator's request. It

@@ -23,7 +23,7 @@ import (
 func (m *Manager) Patch(ctx context.Context, c state.Chunk, members []proto.NodeID) {
 	holders := m.cfg.Nodes.StraysOf(c.ID)
 	torn, patched := m.Health(c).Torn(), false
-	if len(torn) > 0 && m.mendTorn(ctx, c) == nil && m.Health(c).WillServe() {
+	if h, err := m.mendTorn(ctx, c); len(torn) > 0 && err == nil && h.WillServe() {
 		members, patched = nil, true
 	}
 	for _, node := range health.Without(members, torn...) {

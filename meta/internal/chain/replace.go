@@ -146,9 +146,9 @@ func (m *Manager) recoverChain(ctx context.Context, c state.Chunk, f failure, ou
 		empty := m.Health(c).Select(func(x registry.Member) bool { return x.Connected && x.Known && x.Holds.Version == 0 })
 		m.cfg.Commands.SetVersions(ctx, empty, "confirm version", c, command.VersionOptions{})
 	}
-	c, err := m.resolveDoubt(ctx, c)
-	if err == nil {
-		c, err = m.resyncLagging(ctx, c)
+	h, err := m.resolveDoubt(ctx, c)
+	if c = h.Chunk; err == nil {
+		c, err = m.resyncLagging(ctx, h)
 	}
 	if err == nil && (!outdated || slices.Contains(m.Health(c).Readable(), false)) {
 		c, err = m.replaceOrReclaim(ctx, c, f)
@@ -213,7 +213,7 @@ func (m *Manager) replace(ctx context.Context, c state.Chunk, f failure) (state.
 		}
 		if m.accuserIsFaulty(ctx, h, survivors) {
 			f.suspects, accuser = nil, 0
-			if c, err = m.resyncLagging(ctx, c); err != nil {
+			if c, err = m.resyncLagging(ctx, m.Health(c)); err != nil {
 				return c, err
 			}
 			continue

@@ -60,8 +60,9 @@ func (m *Manager) resync(ctx context.Context, c state.Chunk, nodes []proto.NodeI
 	if len(nodes) == 0 {
 		return nil
 	}
-	source := m.Health(c).ResyncSource(nodes)
-	if source.Node == 0 || source.Holds.Version == 0 && !unwritten {
+	h := m.Health(c)
+	source := h.ResyncSource(nodes)
+	if source.Node == 0 || source.Holds.Version == 0 && !unwritten || c.Committed && h.NeedsGuess(source) {
 		return nodes // a disconnected member may have the data
 	}
 	return m.resyncFrom(ctx, c, m.sourceThatFits(ctx, c, source, nodes), nodes)
@@ -89,9 +90,8 @@ func (m *Manager) resyncFrom(ctx context.Context, c state.Chunk, source registry
 // resyncLagging resyncs the lagging members at the logged version. If no good member is connected
 // and a disconnected one may hold that version with other contents, it raises the version first,
 // so that this member is not taken for identical when it returns.
-func (m *Manager) resyncLagging(ctx context.Context, c state.Chunk) (state.Chunk, error) {
-	h := m.Health(c)
-	lagging := h.Lagging()
+func (m *Manager) resyncLagging(ctx context.Context, h health.Chain) (state.Chunk, error) {
+	c, lagging := h.Chunk, h.Lagging()
 	if len(lagging) == 0 {
 		return c, nil
 	}
@@ -113,14 +113,14 @@ func (m *Manager) resyncLagging(ctx context.Context, c state.Chunk) (state.Chunk
 // those bytes. The caller holds the chunk's lock.
 func (m *Manager) CatchUp(ctx context.Context, c state.Chunk) (err error) {
 	m.query(ctx, c, nil)
-	if next, err := m.resolveDoubt(ctx, c); err != nil || next.Version != c.Version {
+	h, err := m.resolveDoubt(ctx, c)
+	if err != nil || h.Chunk.Version != c.Version {
 		return err
 	}
-	h := m.Health(c)
 	if _, ok := h.LastResort(); ok && h.MayLoseWrites(c.Chain) {
 		_, err = m.raise(ctx, c, h.Select(func(x registry.Member) bool { return health.Eligible(x, c) }), "power loss")
 	} else {
-		_, err = m.resyncLagging(ctx, c)
+		_, err = m.resyncLagging(ctx, h)
 	}
 	return err
 }
@@ -130,9 +130,9 @@ func (m *Manager) CatchUp(ctx context.Context, c state.Chunk) (err error) {
 func (m *Manager) Fence(ctx context.Context, c state.Chunk) error {
 	ctx = background.Without(ctx)
 	m.query(ctx, c, nil)
-	c, err := m.resolveDoubt(ctx, c)
+	h, err := m.resolveDoubt(ctx, c)
 	if err == nil {
-		c, err = m.resyncLagging(ctx, c)
+		c, err = m.resyncLagging(ctx, h)
 	}
 	if err == nil {
 		_, err = m.replace(ctx, c, failure{})

@@ -90,10 +90,11 @@ func Choose(v proto.Version, members []registry.Member, candidate func(registry.
 	mayBeNewer := func(m registry.Member) bool {
 		return unheard(m) || !m.Holds.IsCopy() && m.Holds.Version != 0 && (m.Holds.Version >= v || m.Holds.Version.Precedes(v))
 	}
+	mayHaveBlock := func(m registry.Member) bool { return unheard(m) || m.Unreachable > 0 && mayBeNewer(m) }
 	switch held := members[best].Holds; {
 	case held.Outdated, held.Copied && (held.Version != v || slices.ContainsFunc(members, mayBeNewer)):
 		return best, Withheld
-	case held.Torn && !held.Complete && slices.ContainsFunc(members, unheard): // that one may have the block intact
+	case held.Torn && !held.Complete && slices.ContainsFunc(members, mayHaveBlock): // and cannot be a witness yet
 		return best, Withheld
 	case held.Torn || held.Copied:
 		return best, Guess
@@ -128,6 +129,12 @@ func (h Chain) LastResort() (m registry.Member, ok bool) {
 		return h.Members[i], true
 	}
 	return m, false
+}
+
+// NeedsGuess reports whether continuing from a member could replace synced data by other bytes.
+// No ordinary change of the chain may do that.
+func (h Chain) NeedsGuess(source registry.Member) bool {
+	return source.Holds.IsCopy() || source.Holds.Torn && h.MayLoseWrites(h.Chunk.Chain)
 }
 
 // Withheld returns the best remaining member if only an operator may choose it.

@@ -103,6 +103,7 @@ func brokenRule(members []registry.Member) (Verdict, string) {
 		"the source of a resync is another member":    !won.IsCopy() && h.ResyncSource(c.Chain).Node != members[best].Node,
 		"a copy is the source of a resync":            h.ResyncSource(c.Chain).Holds.IsCopy(),
 		"a writer's chain starts from a copy":         won.IsCopy() && len(h.Survivors(false, nil, 0)) > 0,
+		"a writer's chain starts from a torn replica": won.Torn && !won.Complete && len(h.Survivors(false, nil, 0)) > 0,
 		"a torn winner is not checked against others": won.Torn && !won.IsCopy() && !slices.Contains(h.Torn(), members[best].Node),
 		"a copy is a witness":                         slices.ContainsFunc(h.Witnesses(0), func(m registry.Member) bool { return !original(m.Holds) }),
 	} {
@@ -111,4 +112,13 @@ func brokenRule(members []registry.Member) (Verdict, string) {
 		}
 	}
 	return verdict, ""
+}
+
+func TestTornReplicaWaitsForAnUnreachableWitness(t *testing.T) {
+	torn := registry.Member{Alive: true, Connected: true, Known: true, Holds: registry.Replica{Version: testVersion, Unclean: true, Torn: true}}
+	cutOff := torn
+	cutOff.Unreachable = time.Hour
+	if _, verdict := Choose(testVersion, []registry.Member{torn, cutOff}, alive); verdict != Withheld {
+		t.Errorf("verdict %d, want Withheld", verdict)
+	}
 }

@@ -182,7 +182,7 @@ func (h Chain) usable(unwritten bool) []bool {
 		ok[i] = ok[i] && (unwritten || m.Holds.Version != 0)
 	}
 	if i := h.lastResort(); i >= 0 {
-		ok[i] = !h.Members[i].Holds.IsCopy()
+		ok[i] = !h.NeedsGuess(h.Members[i])
 	}
 	return ok
 }

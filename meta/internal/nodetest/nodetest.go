@@ -132,9 +132,9 @@ func (c *Cluster) execute(node proto.NodeID, cmd *pb.NodeCommand) {
 	}
 	c.beat(node, func(s *server, req *pb.HeartbeatRequest) {
 		set, fetch := cmd.GetSetVersion(), cmd.GetCopy()
-		id := max(set.GetChunk(), fetch.GetChunk(), cmd.GetDelete().GetChunk())
+		id := max(set.GetChunk(), fetch.GetChunk(), cmd.GetDelete().GetChunk(), cmd.GetMend().GetChunk())
 		switch {
-		case kind != proto.OK:
+		case kind != proto.OK, cmd.GetMend() != nil:
 		case set != nil && s.replicas[id] == nil && !set.Create:
 			kind = proto.NoReplica
 		case set != nil:
