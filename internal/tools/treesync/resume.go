@@ -64,19 +64,31 @@ func newLedger(ctx context.Context, t *Transfer, fail func(error)) *ledger {
 	}
 	go func() {
 		defer close(l.stopped)
-		for {
+		for skipped := false; ; {
 			select {
 			case <-l.stop:
 				return
 			case <-time.After(t.SaveEvery):
 			}
-			if err := l.saveInTime(ctx); err != nil {
+			changed, ended := l.unsaved()
+			allowed := t.SaveEvery
+			if skipped && ended { // a save that had to wait for its first file is overdue already
+				allowed = 0
+			}
+			skipped = !changed
+			if err := l.saveInTime(ctx, allowed); err != nil {
 				fail(err)
 				return
 			}
 		}
 	}()
 	return l
+}
+
+func (l *ledger) unsaved() (changed, ended bool) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.changed, l.ended
 }
 
 func (l *ledger) begin() *step {
@@ -162,9 +174,9 @@ func (l *ledger) save(ctx context.Context) error {
 
 // saveInTime holds back new data once a save is overdue, because each of its syncs queues behind the
 // data on a slow link. A second save then covers what has arrived meanwhile.
-func (l *ledger) saveInTime(ctx context.Context) error {
+func (l *ledger) saveInTime(ctx context.Context, allowed time.Duration) error {
 	paused := make(chan struct{})
-	overdue := time.AfterFunc(l.t.SaveEvery+min(2*l.idleSave, maxPeriod), func() {
+	overdue := time.AfterFunc(allowed+min(2*l.idleSave, maxPeriod), func() {
 		l.window.pause(true)
 		close(paused)
 	})
