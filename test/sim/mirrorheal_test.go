@@ -501,9 +501,9 @@ func TestVerifyStartsAgainWhenItsSnapshotIsDeleted(t *testing.T) {
 		}
 		a.must(a.user.MkdirAll(a.Context(), a.path+"/new", 0o755))
 		a.must(second(mirrorOnce(a, b, mirror.Options{})))
-		for { // verify may renew its pin between the two calls
+		for try := 1; ; try++ { // verify may renew its pin between the two calls
 			_ = a.user.MirrorEnd(a.path).Pin(a.Context(), 0) // fails, and ends the session's pin
-			if err := a.user.DeleteSnapshot(a.Context(), a.path, verified); proto.KindOf(err) != proto.Busy {
+			if err := a.user.DeleteSnapshot(a.Context(), a.path, verified); proto.KindOf(err) != proto.Busy || try == 100 {
 				a.must(err)
 				break
 			}
