@@ -15,7 +15,8 @@ import (
 // another client has locked this volume, or one around or inside it.
 //
 // The lock survives a failover and a rename of dir, and ends with the client's session, which
-// expires after one lease time of silence. unlock then fails with [proto.SessionExpired].
+// expires after one lease time of silence. Other clients may write again then, so this client's
+// changes there fail with EROFS until it calls unlock, which fails with [proto.SessionExpired].
 func (c *Client) LockVolume(ctx context.Context, dir string) (unlock func(context.Context) error, err error) {
 	return c.lockVolume(ctx, dir, false, "")
 }
@@ -36,9 +37,14 @@ func (c *Client) lockVolume(ctx context.Context, dir string, mirror bool, restor
 	if err != nil {
 		return nil, err
 	}
+	c.sessions.VolumeLocks.Add(locked.Volume)
 	return func(ctx context.Context) error {
 		kept, err := session.Call(ctx, c.sessions, c.cred, "unlock", dir, func(ctx context.Context, who *pb.Caller) (bool, error) {
-			_, err := api.UnlockVolume(ctx, &pb.UnlockVolumeRequest{Caller: who, Volume: locked.Volume})
+			reply, err := api.UnlockVolume(ctx, &pb.UnlockVolumeRequest{Caller: who, Volume: locked.Volume})
+			// An expiry has discarded the buffered writes by now, but a promotion leaves the session alive.
+			if promoted := mirror && who.Session == holder && reply.GetNotHeld(); err == nil && !promoted {
+				c.sessions.VolumeLocks.Remove(locked.Volume)
+			}
 			return who.Session == holder, err
 		})
 		if err == nil && !kept {

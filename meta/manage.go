@@ -70,5 +70,5 @@ func (t *term) manageVolume(ctx context.Context, r *session.Call, path string) (
 }
 
 func sessionless(r *session.Call) *session.Call {
-	return &session.Call{Op: r.Op, Subject: r.Subject, Cred: r.Cred, PartOf: r.SessionID()}
+	return &session.Call{Op: r.Op, Subject: r.Subject, Cred: r.Cred, PartOf: r.SessionID(), VolumeLocks: r.VolumeLocks}
 }

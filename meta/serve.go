@@ -115,7 +115,8 @@ func (c *unaryCall) serve(ctx context.Context, m *Master, req any) (reply any, e
 		}
 		c.chunks(access.Issuer{
 			Caller: who, Store: t.store, Cluster: t.sessionService.cluster.Cluster, Session: sessionOf(req),
-			CheckLocks: t.fence.Limits() != nil, // otherwise nothing has ever been locked
+			VolumeLocks: callerOf(req).GetVolumeLocks(),
+			CheckLocks:  t.fence.Limits() != nil, // otherwise nothing has ever been locked
 		}, req, reply)
 		// A request may outlive its session, and its reply may then carry the very chunk version
 		// that was meant to fence the session.
@@ -132,9 +133,12 @@ func (c *unaryCall) serve(ctx context.Context, m *Master, req any) (reply any, e
 }
 
 // sessionOf returns the session that a request names, or 0.
-func sessionOf(req any) proto.SessionID {
+func sessionOf(req any) proto.SessionID { return proto.SessionID(callerOf(req).GetSession()) }
+
+// callerOf returns nil for a request that names no caller.
+func callerOf(req any) *pb.Caller {
 	if call, ok := req.(clientRequest); ok {
-		return proto.SessionID(call.GetCaller().GetSession())
+		return call.GetCaller()
 	}
-	return 0
+	return nil
 }

@@ -31,7 +31,7 @@ func (t *term) ensureVolume(ctx context.Context, call *session.Call, top proto.I
 	var locked bool
 	t.store.Read(func(st *state.State) {
 		v, _ = st.VolumeOf(attr.Inode)
-		locked = st.LockedAgainst(attr.Inode, call.PartOf)
+		locked = call.IsLockedOut(st, attr.Inode)
 	})
 	switch {
 	case v.Root == attr.Inode:

@@ -37,7 +37,8 @@ func (t *term) lockVolume(ctx context.Context, r *request, req *pb.LockVolumeReq
 
 func (t *term) unlockVolume(ctx context.Context, r *request, req *pb.UnlockVolumeRequest) (*pb.UnlockVolumeReply, error) {
 	noteOf(ctx).byMirror = t.snapshots.IsMirrorWork(req.Volume, "", r.Session.ID)
-	return &pb.UnlockVolumeReply{}, r.Wrap(t.snapshots.Unlock(req.Volume, r.Session.ID))
+	held, err := t.snapshots.Unlock(req.Volume, r.Session.ID)
+	return &pb.UnlockVolumeReply{NotHeld: !held}, r.Wrap(err)
 }
 
 // overdueLockHolders lists the sessions that keep a volume read-only although their leases have run

@@ -166,6 +166,9 @@ type Caller struct {
 	// The client has checked the outcome of its work with Restores.CheckQuotas. No quota then refuses
 	// it a step in a volume that its session has locked.
 	QuotasChecked bool `protobuf:"varint,9,opt,name=quotas_checked,json=quotasChecked,proto3" json:"quotas_checked,omitempty"`
+	// The volumes that the client has locked. Each is read-only for it unless its session still has
+	// that lock, so a mirror or restore that has stalled cannot overwrite what others have written since.
+	VolumeLocks   []uint32 `protobuf:"varint,10,rep,packed,name=volume_locks,json=volumeLocks,proto3" json:"volume_locks,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -261,6 +264,13 @@ func (x *Caller) GetQuotasChecked() bool {
 		return x.QuotasChecked
 	}
 	return false
+}
+
+func (x *Caller) GetVolumeLocks() []uint32 {
+	if x != nil {
+		return x.VolumeLocks
+	}
+	return nil
 }
 
 // Attr is what stat(2) tells. Times are split as in struct timespec.
@@ -1014,7 +1024,7 @@ const file_common_proto_rawDesc = "" +
 	"\x04kind\x18\x01 \x01(\rR\x04kind\x12\x0e\n" +
 	"\x02op\x18\x02 \x01(\tR\x02op\x12\x18\n" +
 	"\asubject\x18\x03 \x01(\tR\asubject\x12\x16\n" +
-	"\x06detail\x18\x04 \x01(\tR\x06detail\"\xeb\x01\n" +
+	"\x06detail\x18\x04 \x01(\tR\x06detail\"\x8e\x02\n" +
 	"\x06Caller\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12\x12\n" +
 	"\x04slot\x18\x02 \x01(\rR\x04slot\x12\x1a\n" +
@@ -1026,7 +1036,9 @@ const file_common_proto_rawDesc = "" +
 	"\n" +
 	"privileges\x18\b \x01(\rR\n" +
 	"privileges\x12%\n" +
-	"\x0equotas_checked\x18\t \x01(\bR\rquotasChecked\"\x8f\x05\n" +
+	"\x0equotas_checked\x18\t \x01(\bR\rquotasChecked\x12!\n" +
+	"\fvolume_locks\x18\n" +
+	" \x03(\rR\vvolumeLocks\"\x8f\x05\n" +
 	"\x04Attr\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x12\n" +
 	"\x04mode\x18\x02 \x01(\rR\x04mode\x12\x14\n" +

@@ -1105,6 +1105,7 @@ func (x *UnlockVolumeRequest) GetVolume() uint32 {
 
 type UnlockVolumeReply struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
+	NotHeld       bool                   `protobuf:"varint,1,opt,name=not_held,json=notHeld,proto3" json:"not_held,omitempty"` // the lock had ended already
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1137,6 +1138,13 @@ func (x *UnlockVolumeReply) ProtoReflect() protoreflect.Message {
 // Deprecated: Use UnlockVolumeReply.ProtoReflect.Descriptor instead.
 func (*UnlockVolumeReply) Descriptor() ([]byte, []int) {
 	return file_snapshotadmin_proto_rawDescGZIP(), []int{17}
+}
+
+func (x *UnlockVolumeReply) GetNotHeld() bool {
+	if x != nil {
+		return x.NotHeld
+	}
+	return false
 }
 
 var File_snapshotadmin_proto protoreflect.FileDescriptor
@@ -1219,8 +1227,9 @@ const file_snapshotadmin_proto_rawDesc = "" +
 	"\x06volume\x18\x01 \x01(\rR\x06volume\"W\n" +
 	"\x13UnlockVolumeRequest\x12(\n" +
 	"\x06caller\x18\x01 \x01(\v2\x10.distrifs.CallerR\x06caller\x12\x16\n" +
-	"\x06volume\x18\x02 \x01(\rR\x06volume\"\x13\n" +
-	"\x11UnlockVolumeReply2\xdd\x03\n" +
+	"\x06volume\x18\x02 \x01(\rR\x06volume\".\n" +
+	"\x11UnlockVolumeReply\x12\x19\n" +
+	"\bnot_held\x18\x01 \x01(\bR\anotHeld2\xdd\x03\n" +
 	"\rSnapshotAdmin\x12P\n" +
 	"\x0eCreateSnapshot\x12\x1f.distrifs.CreateSnapshotRequest\x1a\x1d.distrifs.CreateSnapshotReply\x12P\n" +
 	"\x0eDeleteSnapshot\x12\x1f.distrifs.DeleteSnapshotRequest\x1a\x1d.distrifs.DeleteSnapshotReply\x12M\n" +

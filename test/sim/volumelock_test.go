@@ -102,6 +102,10 @@ func TestVolumeLockEndsWithItsSession(t *testing.T) {
 		s.write(f, 'b', 100, 0)
 		s.must(f.Close())
 		s.part(holder, false)
+		mkdir := func(name string) error { return holder.client.MkdirAll(s.Context(), name, 0o755) }
+		s.wantKind("a change without the lock", mkdir("/v/nested/late"), proto.ReadOnly)
+		s.must(mkdir("/elsewhere"))
 		s.wantKind("unlock", unlock(s.Context()), proto.SessionExpired)
+		s.must(mkdir("/v/nested/late"))
 	})
 }

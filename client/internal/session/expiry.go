@@ -86,7 +86,7 @@ func (m *Manager) Recovered(count int) {
 //
 // A granted inode comes with an exclusive lease, which s keeps until ReleaseReclaimed.
 func (m *Manager) Reclaim(ctx context.Context, s *Session, req *pb.ReclaimRequest) (*pb.ReclaimReply, error) {
-	req.Caller = s.caller(fstypes.Cred{})
+	req.Caller = m.baseCaller(s, fstypes.Cred{})
 	ino := proto.InodeID(req.Inode)
 	for delays := retry.Backoff(); ; {
 		ticket := m.Ticket(ctx)
@@ -111,7 +111,7 @@ func (m *Manager) Reclaim(ctx context.Context, s *Session, req *pb.ReclaimReques
 func Within[R any](ctx context.Context, m *Manager, s *Session, send func(context.Context, *pb.Caller) (R, error)) (reply R, err error) {
 	for delays := retry.Backoff(); ; {
 		attempt, cancel := context.WithTimeout(ctx, AttemptTimeout)
-		reply, err = send(attempt, s.caller(fstypes.Cred{}))
+		reply, err = send(attempt, m.baseCaller(s, fstypes.Cred{}))
 		cancel()
 		switch err = m.checkRefusal(proto.FromStatus(err)); {
 		case s.Expired():

@@ -55,19 +55,19 @@ func (s *Session) Welcome() *pb.Welcome { return s.welcome }
 // Expired reports whether the master has ended the session.
 func (s *Session) Expired() bool { return syncx.IsClosed(s.gone) }
 
-func (s *Session) caller(cred fstypes.Cred) *pb.Caller {
+func (m *Manager) baseCaller(s *Session, cred fstypes.Cred) *pb.Caller {
 	if cred.UID == 0 && s.welcome.Export.GetRootSquash() { // our own work: callers were squashed before
 		cred.Privileges = proto.PrivilegeAccess | proto.PrivilegeSetID
 	}
 	return &pb.Caller{
 		Session: s.welcome.Session, Uid: cred.UID, Gid: cred.GID, Groups: cred.Groups, Umask: cred.Umask,
-		Privileges: uint32(cred.Privileges),
+		Privileges: uint32(cred.Privileges), VolumeLocks: m.VolumeLocks.list(),
 	}
 }
 
 // caller is that of a call that a quota may refuse.
 func (m *Manager) caller(s *Session, cred fstypes.Cred) *pb.Caller {
-	who := s.caller(cred)
+	who := m.baseCaller(s, cred)
 	who.QuotasChecked = m.QuotasChecked.Load() > 0
 	return who
 }
@@ -77,6 +77,8 @@ type Manager struct {
 	Traffic Traffic
 	// QuotasChecked counts the running jobs whose requests set the field of that name in pb.Caller.
 	QuotasChecked atomic.Int32
+	// VolumeLocks fills the field of that name in pb.Caller, also in later sessions.
+	VolumeLocks VolumeSet
 
 	cfg    Config
 	master pb.MasterClient

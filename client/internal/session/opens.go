@@ -101,7 +101,7 @@ func (m *Manager) Reserve(ctx context.Context, request *pb.ReserveRequest) (*pb.
 	}
 	ctx, cancel := context.WithTimeout(ctx, AttemptTimeout)
 	defer cancel()
-	request.Caller = s.caller(fstypes.Cred{})
+	request.Caller = m.baseCaller(s, fstypes.Cred{})
 	reply, err := m.master.Reserve(ctx, request)
 	received := boottime.Now()
 	if err != nil {

@@ -12,10 +12,11 @@ import (
 // Issuer completes the chunk locations in one reply. It must not be used inside store.Read.
 type Issuer struct {
 	*Caller
-	Store      *store.Store
-	Cluster    proto.ClusterID
-	Session    proto.SessionID // of the request, or 0
-	CheckLocks bool            // a volume may be locked
+	Store       *store.Store
+	Cluster     proto.ClusterID
+	Session     proto.SessionID // of the request, or 0
+	VolumeLocks []uint32        // of the request; see pb.Caller
+	CheckLocks  bool            // a volume may be locked
 }
 
 // File completes locations of one file. A single location may be nil.
@@ -29,7 +30,7 @@ func (i Issuer) File(inode uint64, locations ...*pb.ChunkLocation) {
 	}
 	if i.CheckLocks {
 		var locked bool
-		i.Store.Read(func(st *state.State) { locked = st.LockedAgainst(proto.InodeID(inode), i.Session) })
+		i.Store.Read(func(st *state.State) { locked = state.LockedOut(st, proto.InodeID(inode), i.Session, i.VolumeLocks) })
 		for _, l := range locations {
 			l.Shared = l.Shared || locked
 		}

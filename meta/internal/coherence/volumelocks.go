@@ -1,7 +1,6 @@
 package coherence
 
 import (
-	"cmp"
 	"context"
 	"slices"
 	"sync"
@@ -17,11 +16,11 @@ import (
 // In a volume that one session has locked, other clients are admitted to no mutation and get no
 // write lease. The master's own work, such as reaping, goes on.
 
-const lockedVolume = "the volume is being restored or cloned, or is the target of a mirror"
+const lockedVolume = "the volume is being restored or cloned, or is the target of a mirror, or this client has lost its lock of it"
 
 // LockedOut reports whether the caller is locked out of the volume of an inode.
 func (c *Claim) LockedOut(st *state.State, ino proto.InodeID) bool {
-	return c.call.Peer != nil && st.LockedAgainst(ino, cmp.Or(c.call.SessionID(), c.call.PartOf))
+	return c.call.Peer != nil && c.call.IsLockedOut(st, ino)
 }
 
 // passesLocks reports whether no volume lock refuses the request.

@@ -1,6 +1,7 @@
 package session
 
 import (
+	"cmp"
 	"context"
 	"slices"
 
@@ -45,6 +46,7 @@ type Call struct {
 	Peer        *access.Caller  // nil for the master's own work
 	Session     *Session        // nil for a call without a session, which may only read
 	PartOf      proto.SessionID // without a session: the one whose request this serves, for volume locks
+	VolumeLocks []uint32        // see pb.Caller
 
 	quotasChecked bool // see pb.Caller
 
@@ -59,7 +61,10 @@ func (t *Table) Begin(who *access.Caller, caller *pb.Caller, op, subject string)
 	c := Call{Op: op, Subject: subject, Peer: who, Cred: who.Cred(wire.Cred(caller)), origin: state.Origin{
 		Session: proto.SessionID(caller.GetSession()), Slot: caller.GetSlot(), Sequence: caller.GetSequence(),
 	}}
-	c.quotasChecked = caller.GetQuotasChecked()
+	c.quotasChecked, c.VolumeLocks = caller.GetQuotasChecked(), caller.GetVolumeLocks()
+	if len(c.VolumeLocks) > state.MaxVolumeLocks {
+		return c, c.Fail(proto.Invalid, "too many volume locks")
+	}
 	if len(c.Cred.Groups) > proto.MaxGroups {
 		return c, c.Fail(proto.Invalid, "too many groups")
 	}
@@ -69,6 +74,11 @@ func (t *Table) Begin(who *access.Caller, caller *pb.Caller, op, subject string)
 		}
 	}
 	return c, nil
+}
+
+// IsLockedOut reports whether a volume lock, or the loss of one, keeps the caller from changing an inode.
+func (c *Call) IsLockedOut(st *state.State, ino proto.InodeID) bool {
+	return state.LockedOut(st, ino, cmp.Or(c.SessionID(), c.PartOf), c.VolumeLocks)
 }
 
 // NeedSession fails a call that has no session.

@@ -47,12 +47,11 @@ func (s *Service) logLock(volume uint32, holder proto.SessionID) error {
 }
 
 // Unlock releases a session's lock, if it has it.
-func (s *Service) Unlock(volume uint32, holder proto.SessionID) (err error) {
-	var held bool
+func (s *Service) Unlock(volume uint32, holder proto.SessionID) (held bool, err error) {
 	if s.cfg.Store.Read(func(st *state.State) { held = st.HoldsVolumeLock(volume, holder) }); held {
 		_, err = s.cfg.Store.Propose(&state.SetVolumeLock{Volume: volume, Session: holder})
 	}
-	return err
+	return held, err
 }
 
 // CheckUnlocked refuses a session that is locked out of a volume's snapshots. Schedules have the

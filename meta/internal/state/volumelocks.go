@@ -96,6 +96,18 @@ func (s *State) LockedAgainst(ino proto.InodeID, session proto.SessionID) bool {
 	return s.VolumeLockedAgainst(s.volume(slot), session)
 }
 
+// LockedOut is LockedAgainst for a client that relies on the locks of some volumes. It is also locked
+// out of each of those whose lock its session lacks.
+func LockedOut(s *State, ino proto.InodeID, session proto.SessionID, reliesOn []uint32) bool {
+	return s.LockedAgainst(ino, session) || slices.ContainsFunc(reliesOn, func(volume uint32) bool {
+		if s.HoldsVolumeLock(volume, session) || !s.volumes.isLive(volume) {
+			return false
+		}
+		slot, ok := s.inode(ino)
+		return ok && !s.isReserved(slot) && s.volumes.encloses(volume, s.volume(slot))
+	})
+}
+
 func (w *checkpointWriter) volumeLocks(t *tables) {
 	w.begin(sectionVolumeLocks)
 	for _, c := range t.volumeLocks {

@@ -39,7 +39,7 @@ func (s *Service) PreviewUntrash(ctx context.Context, r *session.Call, req *pb.U
 		for _, item := range req.Items {
 			c, kind, reason := untrashOf(state.Header{Cred: r.Cred}, item), proto.NotFound, ""
 			if st.MayUseTrash(c.Entry, r.Cred, r.Peer.Export.GetVolume()) {
-				if kind, reason = c.Admit(st); kind == proto.OK && st.LockedAgainst(c.Parent, r.SessionID()) {
+				if kind, reason = c.Admit(st); kind == proto.OK && r.IsLockedOut(st, c.Parent) {
 					kind = proto.ReadOnly
 				}
 			}
