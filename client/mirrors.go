@@ -57,8 +57,8 @@ func (e MirrorEnd) Record(ctx context.Context, m *pb.Mirror, newRole bool) error
 	return err
 }
 
-// Lock is [Client.LockVolume], which refuses a target. If a promotion ends the lock, the volume stays
-// read-only for this client even after unlock, until it locks the volume again.
+// Lock is [Client.LockVolume], which refuses a target. If a promotion ends the lock and the client's
+// session survives, the volume stays read-only for it even after unlock, until it locks it again.
 func (e MirrorEnd) Lock(ctx context.Context) (unlock func(context.Context) error, err error) {
 	return e.c.lockVolume(ctx, e.dir, true, "")
 }
