@@ -138,6 +138,26 @@ func TestChangesBehind(t *testing.T) {
 	})
 }
 
+// A round of the reaper can fall between the logging of a Reserve and the opening of its inodes.
+func TestFormerOrphanIsLeasedOnceItHasAName(t *testing.T) {
+	inCluster(t, 3, withLeases, func(c *cluster) {
+		creator, reader := c.behind(), c.holder()
+		defer creator.vanish()
+		defer reader.vanish()
+		file := creator.makes(creator.folder, "a")
+		c.master.term.leases.RecallOrphans([]proto.InodeID{proto.InodeID(file.Inode)})
+		recall := creator.recall()
+		creator.sends(&pb.ChangesBehind{First: 1, Changes: []*pb.ChangeBehind{file}})
+		creator.durable(1)
+		creator.answers(recall)
+
+		reply := must[*pb.AttrReply](c.t)(reader.api().GetAttr(c.t.Context(), &pb.GetAttrRequest{Caller: reader.asks(), Inode: file.Inode}))
+		if !slices.Contains(reply.Grants.GetShared(), file.Inode) {
+			c.t.Errorf("granted %v, want a shared lease on inode %d", reply.Grants, file.Inode)
+		}
+	})
+}
+
 // Nobody is refused for the want of a name, or for one that is there, before who has the folder to himself was asked. G4
 func TestRefusalsAwaitWhatIsBehind(t *testing.T) {
 	for what, call := range map[string]func(two *client, folder uint64) error{

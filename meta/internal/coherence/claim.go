@@ -368,7 +368,7 @@ func (c *Claim) grant(t *leases.Table) {
 	}
 	grantable := func(ino proto.InodeID) bool {
 		return c.leases.granting() && c.leasable(ino) && !c.leases.absentConflict(id, ino, leases.Share) &&
-			(!c.leases.orphans[ino] || sessions.HasOpen(c.call.Session, ino))
+			(!c.leases.awaitsReaper(c.st, ino) || sessions.HasOpen(c.call.Session, ino))
 	}
 	add := func(ino proto.InodeID, mode leases.Mode) (got leases.Mode) {
 		if !grantable(ino) {

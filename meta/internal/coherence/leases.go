@@ -253,6 +253,12 @@ func (l *Leases) RecallOrphans(orphans []proto.InodeID) (unleased []proto.InodeI
 	return l.Recall(orphans)
 }
 
+// awaitsReaper reports whether an orphan of the reaper's last round still has no name. A round can
+// see reserved inodes before they count as open, and those soon become files. It needs l.mu.
+func (l *Leases) awaitsReaper(st *state.State, ino proto.InodeID) bool {
+	return l.orphans[ino] && state.TransientsOf(st).IsOrphan(ino)
+}
+
 // Revoke waits until no session has a lease on an inode, and grants none until release is called.
 // It is AdmitWrite for the master's own work.
 func (l *Leases) Revoke(ctx context.Context, op string, ino proto.InodeID) (release func(), err error) {
