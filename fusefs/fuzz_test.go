@@ -13,6 +13,7 @@ func FuzzOptions(f *testing.F) {
 	f.Add(`fsname=a\,allow_other,noexec`)
 	f.Add(`user,exec,owner`)
 	f.Add(`fsname=\\`)
+	f.Add(`fsname=\""`)
 	f.Add(`\`)
 	f.Fuzz(func(t *testing.T, list string) {
 		var o Options

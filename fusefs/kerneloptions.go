@@ -38,7 +38,7 @@ func (o *Options) flags() uintptr {
 }
 
 func (o *Options) helperOptions() string {
-	escape := strings.NewReplacer(`\`, `\\`, `,`, `\,`).Replace
+	escape := strings.NewReplacer(`\`, `\\`, `,`, `\,`, `"`, `\"`).Replace
 	options := []string{
 		"fsname=" + escape(o.FSName), "subtype=" + escape(o.Subtype),
 		fmt.Sprintf("max_read=%d", o.maxRead()), "default_permissions",
