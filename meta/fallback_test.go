@@ -2,6 +2,7 @@ package meta
 
 import (
 	"slices"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -142,6 +143,39 @@ func TestWhatOnlyAnOlderReplicaHasIsFetched(t *testing.T) { // G1
 		c.onlyOn(one, []*pb.CreateReply{f}, 3)
 		if c.status().Chunks.Missing != 0 {
 			c.t.Errorf("the chunk is missing after\n%s", c.take())
+		}
+	})
+}
+
+// After a power cut, the chunkserver with a damaged replica may return before those with intact ones.
+func TestFailedBlockRepairIsNoEventWhileAReplicaIsAwaited(t *testing.T) {
+	inCluster(t, 3, Config{}, func(c *cluster) {
+		one := c.connect(&pb.Hello{})
+		defer one.vanish()
+		f := one.file("f")
+		one.write(f)
+		time.Sleep(time.Minute)
+		chain, id := c.chainOf(f.Chunk), f.Chunk.Chunk
+		var attempted atomic.Bool
+		chain[0].set(func() {
+			chain[0].refuse = func(order *pb.NodeCommand) proto.Kind {
+				if order.GetMend() != nil {
+					attempted.Store(true)
+				}
+				return proto.OK
+			}
+		})
+		chain[1].kill()
+		chain[2].kill()
+		chain[0].hold(&pb.ReplicaState{Chunk: id, Version: chain[0].has(id), Corrupt: true}, true)
+		time.Sleep(20 * time.Second)
+		const warning = "keeps a damaged replica"
+		if n := countEvents(c.master, warning); !attempted.Load() || n > 0 {
+			c.t.Errorf("while two replicas are awaited: %d warnings; repair attempted: %v", n, attempted.Load())
+		}
+		time.Sleep(15 * time.Minute)
+		if countEvents(c.master, warning) == 0 {
+			c.t.Error("no warning after the other replicas were given up")
 		}
 	})
 }

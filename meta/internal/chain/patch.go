@@ -44,7 +44,8 @@ func (m *Manager) Patch(ctx context.Context, c state.Chunk, members []proto.Node
 }
 
 // patchFailure words the event of a failed Patch. A chunk that was never synced gets none: a power
-// cut leaves many such, and one event lists their files.
+// cut leaves many such, and one event lists their files. Nor does one that another member may still
+// supply.
 func (m *Manager) patchFailure(c state.Chunk) context.Context {
 	var file state.UnsyncedFile
 	var live bool
@@ -52,7 +53,8 @@ func (m *Manager) patchFailure(c state.Chunk) context.Context {
 		_, live = st.Chunk(c.ID)
 		file, _ = state.UnsyncedOf(st).File(c.Inode)
 	})
-	if !live || slices.ContainsFunc(file.Chunks, func(u state.UnsyncedChunk) bool { return u.Chunk == c.ID && u.NeverSynced }) {
+	neverSynced := slices.ContainsFunc(file.Chunks, func(u state.UnsyncedChunk) bool { return u.Chunk == c.ID && u.NeverSynced })
+	if !live || neverSynced || !m.Health(c).Hopeless() {
 		return event.None()
 	}
 	return event.Rationed(m.patchEvents, "{node} keeps a damaged replica of chunk {chunk}")
