@@ -37,6 +37,11 @@ func (c *Client) lookup(ctx context.Context, cred Cred, key metacache.Key) (meta
 	snapshots := key.Name == proto.SnapshotDir
 	cacheable := key.Name != ".." && !snapshots && !key.Dir.IsSnapshotDir()
 	found, ok := c.cachedEntry(cred, key)
+	if found.Refetch != 0 { // repeated misses on one name must not start stat-ahead
+		if attr, err := c.GetAttr(ctx, found.Refetch); proto.KindOf(err) != proto.Stale {
+			return metacache.Found{Attr: attr}, err
+		}
+	}
 	if !ok && cacheable && c.prefetch.BeforeLookup(ctx, key.Dir) {
 		found, ok = c.cachedEntry(cred, key)
 	}
@@ -65,6 +70,9 @@ func (c *Client) lookup(ctx context.Context, cred Cred, key metacache.Key) (meta
 		return metacache.Found{}, proto.NotFound
 	}
 	attrs := []Attr{wire.Attr(reply.Attr)}
+	if attrs[0].IsDir() {
+		fill.NoteSubdirLookup(key.Dir, attrs[0].Inode)
+	}
 	fill.PutFiles(attrs, []chunkmap.First{{Location: chunkmap.FromWire(reply.First), Stamp: stamp, Change: reply.Attr.Change}})
 	return metacache.Found{Attr: c.view.Merge(attrs[0])}, nil
 }

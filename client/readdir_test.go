@@ -273,3 +273,27 @@ func wantEntry(t *testing.T, c *Client, dir proto.InodeID, e *DirEntry) {
 		t.Errorf("%s is inode %v, mode %o, and was listed as %v, %v", e.Name, attr.Inode, attr.Mode, e.Inode, e.Attr)
 	}
 }
+
+// A kernel that caches no entries looks a directory up for each path through it. If the directory
+// keeps changing, reading its siblings ahead gains nothing.
+func TestLookupsOfAChangingDirectoryFetchOnlyItsAttributes(t *testing.T) {
+	cluster := leasing(t)
+	a, b := connect(t, cluster, checked), connect(t, cluster, checked)
+	busy := mkdir(t, a, "/busy")
+	mkdir(t, a, "/sibling")
+	find := func(mode uint32) {
+		attr, err := b.Find(t.Context(), root, b.Root(), "busy")
+		if err != nil || attr.Inode != busy || attr.Mode&0o777 != mode {
+			t.Fatalf("found %+v (%v), want mode %o", attr, err, mode)
+		}
+	}
+	find(0o755)
+	for mode := uint32(0o700); mode < 0o704; mode++ {
+		chmod(t, a, "/busy", mode)
+		costs(t, cluster, "a lookup after a change", func() { find(mode) }, map[string]int{"GetAttr": 1})
+	}
+	must(t, a.Rmdir(t.Context(), root, a.Root(), "busy"))
+	if _, err := b.Find(t.Context(), root, b.Root(), "busy"); proto.KindOf(err) != proto.NotFound {
+		t.Errorf("a lookup after the removal: %v", err)
+	}
+}

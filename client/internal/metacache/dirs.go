@@ -41,6 +41,8 @@ type directory struct {
 	dropped   *nameFilter // exceptions to complete (overflow.go); may be nil
 	listing   *listing
 	pending   *listing // a listing from the start whose last page has not come yet
+
+	lastSubdir proto.InodeID // the last subdirectory that a lookup fetched from the master
 }
 
 type entry struct {
@@ -222,6 +224,18 @@ type Found struct {
 	// Partial is set for a directory whose size, link count, times and change counter may predate
 	// recent mutations. No lease covers Attr then.
 	Partial bool
+	// Refetch is set on a miss if the name is known to refer to this directory, which has changed
+	// since it was last looked up. Only its attributes are needed.
+	Refetch proto.InodeID
+}
+
+// NoteSubdirLookup records that the reply answers a lookup in dir with a subdirectory.
+func (r Reply) NoteSubdirLookup(dir, subdir proto.InodeID) {
+	r.c.mu.Lock()
+	defer r.c.mu.Unlock()
+	if l := r.c.held[dir]; l != nil && l.dir != nil {
+		l.dir.lastSubdir = subdir
+	}
 }
 
 // Lookup resolves a name from the cache. It checks no permission.
@@ -243,6 +257,9 @@ func (c *Cache) Lookup(key Key) (found Found, ok bool) {
 	l := c.usable(ino)
 	if l == nil || !l.hasAttr && !l.partial {
 		found.Attr, found.Partial = c.searchAttr(ino)
+		if !found.Partial && ino == dir.dir.lastSubdir {
+			found.Refetch = ino
+		}
 		return found, found.Partial
 	}
 	if found = (Found{Attr: l.attr, Partial: !l.hasAttr}); found.Partial {
