@@ -5,6 +5,8 @@ import (
 	"flag"
 	"fmt"
 	"math/rand/v2"
+	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"syscall"
@@ -39,9 +41,16 @@ func newRestoreScene(t *testing.T, masters int) restoreScene {
 
 func (s restoreScene) describe(dir string) string { return s.Job("describe", s.mount+"/"+dir).Must() }
 
+// snapshot runs `distrifs snapshot` and returns its standard output alone, because a slow command
+// reports its progress on standard error.
 func (s restoreScene) snapshot(args ...string) string {
 	s.t.Helper()
-	return s.Tool(append([]string{"snapshot"}, args...)...).Must()
+	stdout := filepath.Join(s.t.TempDir(), "stdout")
+	command := []string{"-c", `exec "$@" >"$0"`, stdout, cluster.Binary(s.t, "distrifs"), "--master", s.MasterList(), "snapshot"}
+	s.Command("/", "sh", append(command, args...)...).Must()
+	text, err := os.ReadFile(stdout)
+	expect.NoError(s.t, err)
+	return string(text)
 }
 
 func (s restoreScene) holds(dir, want, when string) {
