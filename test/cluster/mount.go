@@ -10,6 +10,7 @@ import (
 
 	"github.com/distrifs/distrifs/internal/auth"
 	"github.com/distrifs/distrifs/internal/testsize"
+	"github.com/distrifs/distrifs/test/internal/pagecache"
 )
 
 // fuseMagic is the type that statfs(2) gives for FUSE, as stat(1) prints it.
@@ -89,7 +90,7 @@ func (m *Mount) Remount() {
 // DropCaches empties the kernel's caches. Needs root; without it, it remounts.
 func (m *Mount) DropCaches() {
 	m.t.Helper()
-	if os.Geteuid() != 0 || os.WriteFile("/proc/sys/vm/drop_caches", []byte("3"), 0) != nil {
+	if pagecache.Drop() != nil {
 		m.Remount()
 	}
 }

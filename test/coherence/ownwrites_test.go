@@ -9,6 +9,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/distrifs/distrifs/test/cluster"
+	"github.com/distrifs/distrifs/test/internal/pagecache"
 )
 
 func init() { cluster.Register("own writes", ownWrites) }
@@ -18,6 +19,7 @@ func init() { cluster.Register("own writes", ownWrites) }
 func TestOwnWritesAreNotFetchedAgain(t *testing.T) {
 	t.Parallel()
 	c, a, b, addresses := measured(t)
+	defer pagecache.Keep(t)()
 	c.Job("own writes", a.Path, b.Path, addresses[0]).Must()
 }
 

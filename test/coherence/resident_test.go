@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/distrifs/distrifs/test/cluster"
+	"github.com/distrifs/distrifs/test/internal/pagecache"
 )
 
 func init() {
@@ -24,6 +25,7 @@ func TestUnsharedFileKeepsItsPages(t *testing.T) {
 	t.Parallel()
 	cluster.NeedsLeases(t)
 	c := cluster.Start(t, undisturbed(oneReplica))
+	defer pagecache.Keep(t)()
 	c.Job("pages of one mount", c.Mount().Path).Must()
 }
 
@@ -60,6 +62,7 @@ func TestReadSharedFileKeepsItsPages(t *testing.T) {
 	writer := c.Mount()
 	c.Shell(writer.Path, fmt.Sprintf(`head -c %d /dev/zero | tr '\0' x >file`, readSharedSize))
 	writer.Stop()
+	defer pagecache.Keep(t)()
 	c.Job("pages of readers", c.Mount().Path, c.Mount().Path).Must()
 }
 
@@ -89,8 +92,13 @@ func readIntoCache(fd, size int) {
 	}
 }
 
-// checkResident counts the file's cached pages. The kernel may reclaim a few.
+// checkResident fails if the file's pages were invalidated or never cached. A host may reclaim pages of
+// any filesystem at any time. Unlike invalidation, that leaves a record, which cachestat(2) counts.
 func checkResident(fd, size int) error {
+	var stat unix.Cachestat_t
+	if unix.Cachestat(uint(fd), &unix.CachestatRange{Len: uint64(size)}, &stat, 0) == nil { // since Linux 6.5
+		return checkPageCount(int(stat.Cache+stat.Evicted), size/os.Getpagesize())
+	}
 	memory := mapShared(fd, size, unix.PROT_READ)
 	defer unix.Munmap(memory)
 	return checkMappingResident(memory)
@@ -107,8 +115,12 @@ func checkMappingResident(memory []byte) error {
 	for _, page := range pages {
 		resident += int(page & 1)
 	}
-	if resident < len(pages)*9/10 {
-		return fmt.Errorf("only %d of %d pages are cached", resident, len(pages))
+	return checkPageCount(resident, len(pages))
+}
+
+func checkPageCount(kept, all int) error {
+	if kept < all*9/10 {
+		return fmt.Errorf("only %d of %d pages are cached", kept, all)
 	}
 	return nil
 }

@@ -87,7 +87,8 @@ func isWhole(c *cluster.Cluster, m *cluster.Mount, folders ...string) {
 	c.WaitHealthy(limit)
 	c.Tool("fsck").Must()
 	for _, folder := range folders {
-		c.Shell(m.Path, "echo 3 >/proc/sys/vm/drop_caches; sha256sum --quiet -c "+folder+"/sums")
+		m.DropCaches()
+		c.Shell(m.Path, "sha256sum --quiet -c "+folder+"/sums")
 	}
 }
 

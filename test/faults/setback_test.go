@@ -37,5 +37,6 @@ sha256sum before/[0-9]* >before/sums`)
 	for _, other := range c.Chunkservers[1:] {
 		other.Stop()
 	}
-	c.Shell(m.Path, "echo 3 >/proc/sys/vm/drop_caches; sha256sum --quiet -c before/sums after/sums")
+	m.DropCaches()
+	c.Shell(m.Path, "sha256sum --quiet -c before/sums after/sums")
 }
