@@ -168,7 +168,7 @@ func TestFailedBlockRepairIsNoEventWhileAReplicaIsAwaited(t *testing.T) {
 		chain[1].kill()
 		chain[2].kill()
 		chain[0].hold(&pb.ReplicaState{Chunk: id, Version: chain[0].has(id), Corrupt: true}, true)
-		time.Sleep(20 * time.Second)
+		time.Sleep(15 * time.Second) // they are dead after 10 s, and given up after 20
 		const warning = "keeps a damaged replica"
 		if n := countEvents(c.master, warning); !attempted.Load() || n > 0 {
 			c.t.Errorf("while two replicas are awaited: %d warnings; repair attempted: %v", n, attempted.Load())
