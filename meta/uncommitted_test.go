@@ -182,6 +182,32 @@ func TestReservesOnWhoIsAway(t *testing.T) {
 	}
 }
 
+// Otherwise new files would lack a replica for as long as the client's reserve lasts.
+func TestShortReservesAreRecalledWhenAChunkserverReturns(t *testing.T) {
+	inCluster(t, 3, withLeases, func(c *cluster) {
+		n := c.nodes[0]
+		n.kill()
+		time.Sleep(time.Minute)
+		one := c.behind()
+		defer one.vanish()
+		time.Sleep(10 * time.Minute)
+		one.unasked()
+
+		n.start()
+		r := one.asked()
+		if !slices.Equal(r.Inodes, slices.Sorted(slices.Values(one.files))) {
+			c.t.Fatalf("recalled %v, want %v", r, one.files)
+		}
+		one.gives(r)
+		one.files = must[*pb.ReserveReply](c.t)(one.api().Reserve(c.t.Context(), &pb.ReserveRequest{Caller: one.asks(), Files: 8})).Files
+		if on := one.reservedOn(n); len(on) != 8 {
+			c.t.Errorf("%d of 8 new reservations use the chunkserver", len(on))
+		}
+		time.Sleep(10 * time.Minute)
+		one.unasked()
+	})
+}
+
 // Chunks that were assigned and not committed leave a chunkserver, too, while their files are open:
 // what was written to them stays, and who knows only where they were is told where they are.
 func TestDecommissionMovesAssigned(t *testing.T) {

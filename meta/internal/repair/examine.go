@@ -56,7 +56,7 @@ func (sc *scan) examineRegion(st *state.State, region uint32) {
 		}
 		sc.chain = o.AppendChain(sc.chain[:0])
 		regular := sc.regular[i] && (!o.Committed || len(sc.chain) >= placement.Copies)
-		settled := regular && (!o.Committed || len(sc.chain) == placement.Copies)
+		settled := regular && (len(sc.chain) == placement.Copies || !o.Committed && len(sc.chain) > placement.Copies)
 		if o.Committed && policy.Tiered() {
 			settled = settled && sc.restsOnColdTier(o.ID, policy)
 		} else {
@@ -105,7 +105,8 @@ func (sc *scan) examineUnsettled(st *state.State, o *state.Outline, regular bool
 //   - If no client has the file open, the reaper drops the chunk.
 //   - If the inode is only reserved, its lease is recalled. The client then returns the inode or
 //     has already made a file of it. This also happens for chunkservers that are dead or in
-//     maintenance, which writers would otherwise discover one by one.
+//     maintenance, which writers would otherwise discover one by one, and for a chain that was
+//     placed while too few were available.
 //   - Otherwise it moves like a committed chunk, once every member has a replica.
 func (sc *scan) examine(st *state.State, c state.Chunk, policy uint32) (it item, ok bool) {
 	nodes := sc.cfg.Nodes
@@ -125,7 +126,7 @@ func (sc *scan) examine(st *state.State, c state.Chunk, policy uint32) (it item,
 	}
 	if !c.Committed {
 		if st.Reserved(c.Inode) {
-			if !nodes.Stay(c.Chain) || sc.topology.Relocatable(c.Chain, rule(c), 0) > 0 {
+			if !nodes.Stay(c.Chain) || sc.topology.Relocatable(c.Chain, rule(c), 0) > 0 || sc.couldBeLonger(c) {
 				sc.reserved = append(sc.reserved, c.Inode)
 			}
 			return it, false
@@ -170,6 +171,16 @@ func (sc *scan) examine(st *state.State, c state.Chunk, policy uint32) (it item,
 		return it, false
 	}
 	return it, true
+}
+
+// couldBeLonger reports whether a new chunk would get more members than this one has. It asks what
+// places new chunks, because a more hopeful answer would recall the same client in every scan.
+func (sc *scan) couldBeLonger(c state.Chunk) bool {
+	if len(c.Chain) >= replicas(c) {
+		return false
+	}
+	more, err := sc.cfg.Nodes.Extend(registry.ReplicaRule(c.Policy), c.Chain, 1, 0)
+	return err == nil && len(more) > 0
 }
 
 // countLeaving counts a chunk for each member that has to give it up. It reports whether there is
