@@ -227,6 +227,27 @@ func TestJoinTokens(t *testing.T) {
 	}
 }
 
+// The token of an abandoned request could be used up, with no credentials to show for it.
+func TestAnInterruptedJoinSavesItsCredentials(t *testing.T) {
+	t.Parallel()
+	s := initAndServe(t, 0)
+	ctx, interrupt := context.WithCancel(t.Context())
+	defer interrupt()
+	o := auth.JoinOptions{Token: s.token(s.admin(), &pb.CreateTokenRequest{Role: "client", Uses: 2}), Masters: []string{s.address}, Dir: t.TempDir()}
+	o.Dial = func(_ context.Context, address string) (net.Conn, error) {
+		interrupt()
+		return net.Dial("tcp", address)
+	}
+	noError(auth.Join(ctx, o))
+	noError(auth.Load(auth.File(o.Dir, auth.RoleClient)))
+
+	o.Dir = t.TempDir()
+	if _, err := auth.Join(ctx, o); !errors.Is(err, context.Canceled) {
+		t.Errorf("a join that begins after the interruption: %v", err)
+	}
+	noError(s.join(o.Token, o.Dir))
+}
+
 func TestRevocation(t *testing.T) {
 	t.Parallel()
 	s, ctx := initAndServe(t, 0), t.Context()

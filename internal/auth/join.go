@@ -72,6 +72,12 @@ func Join(ctx context.Context, o JoinOptions) (*Credentials, error) {
 		PublicKey: key.Public().(ed25519.PublicKey), SealKey: sealKey(key).PublicKey().Bytes(),
 	}
 	reply, err := askLeader(ctx, &o, enrollTimeout, func(ctx context.Context, conn *grpc.ClientConn) (*pb.EnrollReply, error) {
+		// The master may use up the token, so an interrupted caller still waits for the reply.
+		if err := ctx.Err(); err != nil {
+			return nil, err
+		}
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), enrollTimeout)
+		defer cancel()
 		req.UnixSeconds = time.Now().Unix()
 		return pb.NewEnrollmentClient(conn).Enroll(ctx, req)
 	})
