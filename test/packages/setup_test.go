@@ -77,6 +77,15 @@ func checkSetupAgain(t *testing.T, hosts []*host) {
 	hosts[0].run(t, setupFirst+"; systemctl is-active distrifs-master")
 	hosts[0].await(t, "distrifs health")
 
+	// After an interrupted run, a service may hold its port before it is active.
+	hosts[0].run(t, `slow=/run/systemd/system/distrifs-master.service.d; mkdir $slow
+		printf '%s\n' [Service] 'ExecStartPost=sleep 3' >$slow/slow.conf
+		systemctl daemon-reload; systemctl stop distrifs-master; systemctl start --no-block distrifs-master
+		until curl -s -o /dev/null http://localhost:9430/readyz; do sleep .1; done
+		`+setupFirst+`
+		rm -r $slow; systemctl daemon-reload`)
+	hosts[0].await(t, "distrifs health")
+
 	// A stopped master excuses no failed check while the others answer.
 	hosts[1].run(t, "systemctl stop distrifs-master")
 	hosts[0].await(t, "distrifs status | grep 'server1:9421 .*alive'")
@@ -110,6 +119,7 @@ func checkSetupMistakes(t *testing.T, hosts []*host) {
 	first.run(t, "mkdir /srv/{bare,files,ro}; mount -t tmpfs tmpfs /srv/files; touch /srv/files/photo; mount -t tmpfs -o ro tmpfs /srv/ro")
 	for flags, cause := range map[string]string{
 		"--disk /srv/bare":              "no disk is mounted at /srv/bare",
+		"/srv/a /srv/b":                 "each disk its own --disk",
 		"--disk /srv/absent":            "no such file",
 		"--disk /dev/null":              "is not a directory",
 		"--disk /srv/files":             `contains "photo"`,
@@ -155,15 +165,27 @@ func checkSetupMistakes(t *testing.T, hosts []*host) {
 	}
 	second.run(t, "sed -i /many/d /etc/distrifs/chunkd.conf; "+lines[0]+"; distrifs status | grep server2:9521")
 	third.refuses(t, lines[0], "already used")
-	third.run(t, setupFirst) // without --join
+	third.run(t, setupFirst+" --mount /mnt/distrifs") // without --join
 	third.refuses(t, lines[1], "Starting over")
+	third.refuses(t, lines[2], "Starting over")
 	third.run(t, codeBlocks(t, "GETTING-STARTED.md", "bash")[0]+"umount /srv/disk1")
+	third.refuses(t, lines[2], "server3 does not answer for this cluster")
+	third.run(t, "sed -i s/^server3/server1/ /etc/fstab")
+	third.refuses(t, lines[2], "not as a client of this cluster")
+	third.run(t, "umount -i -c -l /mnt/distrifs; sed -i s/^server1/"+first.Address+"/ /etc/fstab")
+	third.changesNothing(t, lines[2]+" --dry-run") // another name of a master
+	third.run(t, ": >/etc/fstab")
 	third.refuses(t, lines[1], "mount it first")
 	third.run(t, "mount --bind /media/disk1 /srv/disk1")
 	third.run(t, lines[1]+" --advertise "+third.Address+" --mount '/mnt/our files'")
 	third.run(t, "head -c 1M /dev/urandom >sample; cp sample '/mnt/our files'; sync '/mnt/our files/sample'")
 
-	first.run(t, "mkdir '/srv/disk $two'; distrifs-chunkd --format --dir '/srv/disk $two'; distrifs setup --disk '/srv/disk $two'")
+	const addDisk = "distrifs setup --disk '/srv/disk $two'"
+	first.run(t, "mkdir '/srv/disk $two'; distrifs-chunkd --format --dir '/srv/disk $two'; echo DISTRIFS_OPEN_CHUNKS=many >>/etc/distrifs/chunkd.conf")
+	if out, err := first.try(addDisk); err == nil || !strings.Contains(out, "expected a whole number") {
+		t.Errorf("with a refused reload: %s", out)
+	}
+	first.run(t, "sed -i /many/d /etc/distrifs/chunkd.conf; "+addDisk)
 	first.await(t, "distrifs status --json | grep -F '/srv/disk $two' && distrifs health")
 }
 

@@ -151,7 +151,8 @@ func reach(ctx context.Context, addresses ...string) error {
 // preflight asks the leader, with the token or else with the host's credentials.
 func (p *plan) preflight(ctx context.Context, withToken bool, probes ...string) (reply *pb.PreflightReply, err error) {
 	if withToken {
-		reply, err = auth.Preflight(ctx, auth.JoinOptions{Token: p.token, Masters: p.masters, Dir: p.credentialsDir(p.role())}, probes)
+		// findCluster reports the credentials of another cluster, with advice that fits setup.
+		reply, err = auth.Preflight(ctx, auth.JoinOptions{Token: p.token, Masters: p.masters, Dir: p.credentialsDir(p.role()), Replace: true}, probes)
 		if err != nil && strings.Contains(err.Error(), proto.ToFailure(auth.ErrNoCredentials).Detail) { // the answer to any unknown call
 			err = errors.New("the cluster's masters are too old for setup; upgrade them first, or use 'distrifs join'")
 		} else if proto.KindOf(err) == proto.Unauthenticated {

@@ -30,7 +30,7 @@ func Command() *cobra.Command {
 	c := &cobra.Command{
 		Use:   "setup [--join SERVER TOKEN]",
 		Short: "Make this host a server or a client of a cluster",
-		Args:  cli.Args(0, 1),
+		Args:  cobra.ArbitraryArgs,
 		Long: `Set up this host, as root, after installing the package. Without --join, the first server
 creates a secure cluster and prints the lines to run on the other hosts. The first three servers
 run a master, and each runs a chunkserver. A client gets a mount and a line in /etc/fstab.
@@ -57,8 +57,8 @@ distrifs setup --join server1 TOKEN --mount /mnt/distrifs`,
 			return cli.Usagef("setup does not use --master or DISTRIFS_MASTER; unset it, or pass --join SERVER TOKEN")
 		case flags.Changed("credentials"):
 			return cli.Usagef("setup does not use --credentials or DISTRIFS_CREDENTIALS: the services expect theirs in fixed places")
-		case len(args) > 0 && o.join == "":
-			return cli.Usagef("unexpected argument %q: a token needs --join SERVER, and each disk its own --disk", args[0])
+		case len(args) > 0 && o.join == "" || len(args) > 1:
+			return cli.Usagef("unexpected argument %q: a token needs --join SERVER, and each disk its own --disk", args[len(args)-1])
 		case len(args) == 0 && o.join != "" || auth.HasToken(o.join):
 			return cli.Usagef("--join needs a server and then a token; 'distrifs setup' on the first server prints both")
 		case len(o.disks) == 0 && o.mount == "":

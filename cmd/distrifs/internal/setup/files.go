@@ -24,6 +24,11 @@ type fstabEntry struct{ source, dir, kind, options string }
 
 func (e fstabEntry) isDistriFS() bool { return strings.TrimPrefix(e.kind, "fuse.") == "distrifs" }
 
+func (e fstabEntry) masters() string {
+	list, _, _ := strings.Cut(e.source, ":/")
+	return list
+}
+
 type fstab []fstabEntry
 
 func readFstab(file string) (table fstab, err error) {
@@ -48,11 +53,11 @@ func (t fstab) at(names ...string) *fstabEntry {
 }
 
 // masters returns those of the first DistriFS entry, or "".
-func (t fstab) masters() (list string) {
+func (t fstab) masters() string {
 	if i := slices.IndexFunc(t, fstabEntry.isDistriFS); i >= 0 {
-		list, _, _ = strings.Cut(t[i].source, ":/")
+		return t[i].masters()
 	}
-	return list
+	return ""
 }
 
 // realPath resolves the symlinks in the part of a path that exists. It refuses characters that a

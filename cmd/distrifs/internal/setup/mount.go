@@ -18,7 +18,7 @@ import (
 	"github.com/distrifs/distrifs/internal/mounts"
 )
 
-func (p *plan) planMount(context.Context) error {
+func (p *plan) planMount(ctx context.Context) error {
 	dir, err := realPath(p.mount)
 	if err != nil {
 		return fmt.Errorf("--mount: %w", err)
@@ -34,6 +34,11 @@ func (p *plan) planMount(context.Context) error {
 		return fmt.Errorf("%s has a filesystem of type %s at %s; choose another --mount", fstabFile, entry.kind, dir)
 	case mounted && (entry == nil || present.Type != "fuse.distrifs" && present.Type != "autofs"):
 		return fmt.Errorf("%s is mounted at %s; unmount it, or choose another --mount", present.Source, dir)
+	case entry != nil && !p.leadsToCluster(ctx, entry.masters()):
+		return fmt.Errorf("%s has a line for %s, but %s does not answer for this cluster; unmount the directory and remove the line, or choose another --mount",
+			fstabFile, dir, entry.masters())
+	case mounted && present.Type != "autofs" && !p.has(auth.RoleClient):
+		return fmt.Errorf("%s is mounted at %s, but not as a client of this cluster; unmount it first", present.Source, dir)
 	case slices.ContainsFunc(slices.Concat(p.disks, p.listedDisks(), []string{p.masterDir()}), overlaps):
 		return fmt.Errorf("--mount %s overlaps a directory of this host's servers", dir)
 	}
@@ -70,6 +75,16 @@ func (p *plan) planMount(context.Context) error {
 	}
 	p.addCommand("mount", dir)
 	return nil
+}
+
+// leadsToCluster reports whether a list of masters names one of this cluster's, perhaps by an alias.
+func (p *plan) leadsToCluster(ctx context.Context, list string) bool {
+	parsed, _ := cli.ParseMasters(list) // contact refuses an invalid one
+	if slices.ContainsFunc(strings.Split(parsed, ","), func(address string) bool { return slices.Contains(p.masters, address) }) {
+		return true
+	}
+	trial := *p
+	return p.cluster != "" && trial.contact(ctx, list) == nil && trial.cluster == p.cluster
 }
 
 func (p *plan) fstabLine() string {

@@ -13,21 +13,15 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"time"
 
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/clusterdir"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/output"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/security"
 	"github.com/distrifs/distrifs/cmd/internal/cli"
 	"github.com/distrifs/distrifs/internal/auth"
-	"github.com/distrifs/distrifs/internal/syncx"
 )
 
-const (
-	settingsDir = "/etc/distrifs"
-	startLimit  = 90 * time.Second
-	pollEvery   = 250 * time.Millisecond
-)
+const settingsDir = "/etc/distrifs"
 
 // server is one of the two packaged services.
 type server struct {
@@ -97,8 +91,10 @@ func (p *plan) readServer(ctx context.Context, kind, host string, port, httpPort
 	if http := s.get("http"); strings.ContainsAny(http, "0123456789") { // and not "off"
 		s.http, _ = cli.ParseAddress(http, httpPort) // the server reports an invalid one
 	}
-	_, err = execute(ctx, "systemctl", "is-active", s.unit)
-	s.running = err == nil
+	if err := s.awaitStartup(ctx); err != nil {
+		return nil, err
+	}
+	s.running = s.isActive(ctx)
 	return s, nil
 }
 
@@ -193,43 +189,6 @@ func (p *plan) planChunkserver(context.Context) error {
 	if s.running {
 		p.addCommand("systemctl", "reload", s.unit)
 	}
-	p.addStart(s)
+	p.addStart(s, p.disks...)
 	return nil
-}
-
-// addStart adds a step that starts a service, and waits until the cluster counts on it.
-func (p *plan) addStart(s *server) {
-	words := []string{"systemctl", "enable", "--now", s.unit}
-	p.add(commandLine(words...), func(ctx context.Context) error {
-		began := time.Now()
-		_, err := execute(ctx, words...)
-		if err == nil {
-			err = p.awaitServing(ctx, s)
-		}
-		if err == nil {
-			return nil
-		}
-		_, _ = execute(ctx, "journalctl", "--sync") // without a journal, err has to do
-		last, failed := execute(ctx, "journalctl", "--quiet", "--output=cat", "--lines=1", fmt.Sprint("--since=@", began.Unix()), "--identifier="+s.unit)
-		if failed != nil || last == "" {
-			return err
-		}
-		return fmt.Errorf("%s is not serving, and its log ends with: %s", s.unit, last)
-	})
-}
-
-func (p *plan) awaitServing(ctx context.Context, s *server) error {
-	for deadline := time.Now().Add(startLimit); ; {
-		reply, err := p.preflight(ctx, false)
-		if slices.Contains(reply.GetServing(), s.address) {
-			p.masters = reply.Masters // others may be joining at the same time
-			return nil
-		}
-		if _, stopped := execute(ctx, "systemctl", "is-active", s.unit); stopped != nil {
-			return fmt.Errorf("%s has stopped", s.unit)
-		}
-		if time.Now().After(deadline) || syncx.Sleep(ctx, pollEvery) != nil {
-			return cmp.Or(err, fmt.Errorf("the leader does not list %s after %v", s.address, startLimit))
-		}
-	}
 }
