@@ -373,7 +373,7 @@ func (t *term) buildMaintenance(cfg *Config) {
 	t.commands.Relatives = t.repairs.Relatives
 	t.policies = policy.New(policy.Config{
 		Store: t.store, Nodes: t.nodes, Leases: t.leases, Repair: t.repairs, RepairWake: t.repairWake, Log: cfg.Logger,
-		CommonLevel: t.sessions.CommonLevel, AllPresent: t.sessions.GraceOver, LogSites: t.datanodes.LogSites,
+		CommonLevel: t.sessions.CommonLevel, AnyPredates: t.sessions.AnyPredates, LogSites: t.datanodes.LogSites,
 	})
 }
 

@@ -42,8 +42,8 @@ type Config struct {
 	Log        *slog.Logger
 	// CommonLevel returns the highest feature level that the cluster and all its clients support.
 	CommonLevel func() proto.FeatureLevel
-	// AllPresent reports whether every session from an earlier term has resumed or ended.
-	AllPresent func() bool
+	// AnyPredates reports whether some client is known not to support a feature level.
+	AnyPredates func(proto.FeatureLevel) bool
 	// LogSites brings the logged sites of the chunkservers up to date.
 	LogSites func() error
 }
@@ -183,8 +183,8 @@ func (s *Service) check(c *state.SetPolicy, target Target) error {
 		return refuse(proto.Invalid, "the cluster cannot place this policy: %s", lacks)
 	}
 	if c.Policy.Coded() && s.cfg.CommonLevel() < proto.FeatureLevel6 {
-		if !s.cfg.AllPresent() { // the caller retries
-			return refuse(proto.Unavailable, "a client has yet to tell the new leader whether it supports erasure coding")
+		if !s.cfg.AnyPredates(proto.FeatureLevel6) { // the caller retries
+			return refuse(proto.Unavailable, "a client has yet to tell the leader whether it supports erasure coding")
 		}
 		return refuse(proto.Busy, "a client is not known to support erasure coding; upgrade or unmount those that 'distrifs status' shows below level 6")
 	}
