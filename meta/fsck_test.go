@@ -212,6 +212,24 @@ func TestFsckWhileFilesAreDeleted(t *testing.T) {
 	})
 }
 
+// A new leader keeps an unlinked file for a client that may still have it open.
+func TestFsckAcceptsOrphansOfAbsentClients(t *testing.T) {
+	inCluster(t, 3, Config{}, func(c *cluster) {
+		one := c.connect(&pb.Hello{})
+		one.file("f")
+		one.unlink("f")
+		one.vanish()
+		c.crash(3)
+		lines, summary := c.fsck(false)
+		if len(c.status().Sessions) != 1 {
+			c.t.Fatal("the absent session has ended, so this shows nothing")
+		}
+		if len(lines) != 0 || summary.Orphaned != 0 {
+			c.t.Errorf("%v, %v", lines, summary)
+		}
+	})
+}
+
 func TestFsckAdvisesSalvageOfNewerReplicas(t *testing.T) {
 	inCluster(t, 3, Config{}, func(c *cluster) {
 		one := c.connect(&pb.Hello{})

@@ -405,7 +405,7 @@ func (t *term) buildServices(cfg *Config, cluster state.Config, p process) {
 			Store: t.store, Nodes: t.nodes, Commands: t.commands, Locks: &t.chunkLocks, Chains: t.chains, Repair: t.repairs,
 			Collector: t.collector, Log: cfg.Logger, Now: cfg.Now, RepairWake: t.repairWake,
 			InSafeMode: t.inSafeMode, Coding: t.coding, Scrub: t.scrub, LevelsOf: t.levels.OfNode,
-			IsOpen: t.sessions.IsOpen, Recall: t.leases.Recall,
+			KeepsOrphan: t.reaper.Keeps, Recall: t.leases.Recall,
 		}),
 	}
 }

@@ -30,7 +30,7 @@ func newService(c *nodetest.Cluster) *Service {
 	return New(Config{
 		Store: c.Store, Nodes: c.Nodes, Locks: c.Locks, Chains: chains, Collector: collector{}, Log: c.Log, Now: time.Now,
 		Repair:     repair.New(repair.Config{Store: c.Store, Nodes: c.Nodes, Chains: chains, Coding: codingtest.New(c, chains), Now: time.Now, InSafeMode: func() bool { return true }}),
-		InSafeMode: func() bool { return false }, IsOpen: func(proto.InodeID) bool { return false },
+		InSafeMode: func() bool { return false }, KeepsOrphan: func(*state.State, proto.InodeID) bool { return false },
 		Recall: func(inodes []proto.InodeID) []proto.InodeID { return inodes },
 	})
 }

@@ -262,7 +262,7 @@ func (f *fsck) sendUnreaped(orphans map[proto.InodeID]bool) error {
 	return nil
 }
 
-// orphans returns the unlinked files that no client has open.
+// orphans returns the unlinked files that the reaper has no reason to keep.
 func (f *fsck) orphans(st *state.State) map[proto.InodeID]bool {
 	orphans := map[proto.InodeID]bool{}
 	st.EachOrphan(func(ino proto.InodeID) bool {
@@ -275,5 +275,5 @@ func (f *fsck) orphans(st *state.State) map[proto.InodeID]bool {
 }
 
 func (f *fsck) isUnused(st *state.State, ino proto.InodeID) bool {
-	return !st.Reserved(ino) && !f.cfg.IsOpen(ino)
+	return !st.Reserved(ino) && !f.cfg.KeepsOrphan(st, ino)
 }

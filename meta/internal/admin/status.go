@@ -41,8 +41,9 @@ type Config struct {
 	Now        func() time.Time
 	InSafeMode func() bool
 	LevelsOf   func(proto.NodeID) *pb.LevelRange
-	RepairWake chan<- struct{}          // requests a repair scan
-	IsOpen     func(proto.InodeID) bool // called inside Store.Read
+	RepairWake chan<- struct{} // requests a repair scan
+	// KeepsOrphan reports whether an unlinked file may still be needed. It is called inside Store.Read.
+	KeepsOrphan func(*state.State, proto.InodeID) bool
 	// Recall asks for the leases on the inodes without waiting. It returns those that have none.
 	Recall func([]proto.InodeID) (unleased []proto.InodeID)
 }

@@ -85,6 +85,11 @@ func keptForAbsent(sessions Sessions, st *state.State, ino proto.InodeID) bool {
 	return attr.Size == 0 || sessions.AbsentMayHold(footprint.Cached, ino)
 }
 
+// Keeps reports whether a client or the trash may still need an orphan. Call it inside Store.Read.
+func (r *Reaper) Keeps(st *state.State, ino proto.InodeID) bool {
+	return keptForAbsent(r.Sessions, st, ino) || r.Sessions.IsOpen(ino) || r.Tombstones.RetainsReserved(st, ino) || state.TrashOf(st).AwaitsData(ino)
+}
+
 // Run reaps until ctx ends. It drops chunks only when all sessions of earlier terms have resumed or
 // ended, and not during a restore, which may yet adopt an unfinished clone.
 func (r *Reaper) Run(ctx context.Context) {
@@ -112,8 +117,7 @@ func (r *Reaper) reapRound(previous map[proto.InodeID]time.Time) map[proto.Inode
 		r.visited.Add(uint64(len(batch)))
 		r.Store.Read(func(st *state.State) {
 			for _, ino := range batch {
-				if state.TransientsOf(st).IsOrphan(ino) && spared[ino] == 0 && !keptForAbsent(r.Sessions, st, ino) && !r.Sessions.IsOpen(ino) && !r.Tombstones.RetainsReserved(st, ino) &&
-					!state.TrashOf(st).AwaitsData(ino) {
+				if state.TransientsOf(st).IsOrphan(ino) && spared[ino] == 0 && !r.Keeps(st, ino) {
 					orphans = append(orphans, ino)
 				}
 			}
