@@ -294,10 +294,14 @@ func TestCorruptShardsAreReportedAsSuch(t *testing.T) {
 	inArchive(t, 6, Config{}, func(a archive) {
 		f := a.archived("f")
 		a.node(uint32(a.chunk(f).Coding.Shards[3].Node)).kill()
-		for shard := range 3 {
-			n, held := a.holder(f, shard)
-			held.Corrupt = true
-			n.hold(held, true)
+		// All three are damaged before any is reported, or the master could rebuild the first.
+		for _, tell := range []bool{false, true} {
+			for shard := range 3 {
+				n, held := a.holder(f, shard)
+				held.Corrupt = true
+				n.hold(held, tell)
+				time.Sleep(10 * time.Millisecond)
+			}
 		}
 		time.Sleep(time.Minute)
 		for i, s := range a.locateOnce(f).Coding.Shards {
