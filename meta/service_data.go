@@ -262,7 +262,7 @@ func (s *dataService) Commit(ctx context.Context, r *request, req *pb.CommitRequ
 		r.Cover(c.Inode)
 		return s.mayWrite(st, r, c.Inode)
 	})
-	for proto.KindOf(err) == proto.NotFound && s.chains.FollowClones(c) {
+	for proto.KindOf(err) == proto.NotFound && s.followClones(c) {
 		c.Origin.Sequence = 0 // the slot keeps the refusal, so a retransmission comes here too
 		result, err = s.store.Propose(c)
 		err = r.Wrap(err)
@@ -271,6 +271,11 @@ func (s *dataService) Commit(ctx context.Context, r *request, req *pb.CommitRequ
 		return nil, err
 	}
 	return s.mutatedReply(r, c.Inode, result.Attr), nil
+}
+
+func (s *dataService) followClones(c *state.Commit) (followed bool) {
+	s.store.Read(func(st *state.State) { followed = state.FollowClones(st, c) })
+	return followed
 }
 
 // CopyRange must not let a write that is in flight to a chunk change the copy too. A reflink has to

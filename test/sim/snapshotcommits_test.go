@@ -33,17 +33,25 @@ func TestSyncWhileAChunkIsCloned(t *testing.T) {
 
 // No snapshot waits for a client without leases, so another one can clone what it has yet to commit.
 func TestCommitFollowsClones(t *testing.T) {
-	stage(t, func(s *scene) {
-		first := s.log(s.unleased(), 0)
-		second := s.open(s.unleased(), first.Inode())
-		s.write(first, 'b', 500, 1000)
-		time.Sleep(200 * time.Millisecond) // acknowledged, but not committed
-		for _, name := range []string{"s", "t"} {
-			s.snapshot(name)
-			s.write(second, 'c', 100, 0)
-			s.must(second.Sync(s.Context()))
-		}
-		s.must(first.Sync(s.Context()))
-		s.wantAt("/log", "100c 900a 500b")
-	})
+	for name, beforeCommit := range map[string]func(*scene){
+		"in the same term": func(*scene) {},
+		"after a restart":  (*scene).crashMaster,
+	} {
+		t.Run(name, func(t *testing.T) {
+			stage(t, func(s *scene) {
+				first := s.log(s.unleased(), 0)
+				second := s.open(s.unleased(), first.Inode())
+				s.write(first, 'b', 500, 1000)
+				time.Sleep(200 * time.Millisecond) // acknowledged, but not committed
+				for _, name := range []string{"s", "t"} {
+					s.snapshot(name)
+					s.write(second, 'c', 100, 0)
+					s.must(second.Sync(s.Context()))
+				}
+				beforeCommit(s)
+				s.must(first.Sync(s.Context()))
+				s.wantAt("/log", "100c 900a 500b")
+			})
+		})
+	}
 }

@@ -84,7 +84,6 @@ type Manager struct {
 
 	accusers     *lru.Cache[proto.ChunkID, proto.NodeID] // the last member to blame its successor
 	spaceRetries *lru.Cache[proto.ChunkID, uint64]       // Reclaimer.Deleted at the last retry
-	clones       *lru.Cache[fileChunk, proto.ChunkID]    // what has replaced a shared chunk
 	patches      Backoffs
 	fencing      fenceQueue
 	fenceLog     rate.Sometimes
@@ -104,7 +103,6 @@ func New(cfg Config) *Manager {
 	m := &Manager{cfg: cfg, started: cfg.Now(), chunkSize: cluster.ChunkSize}
 	m.accusers, _ = lru.New[proto.ChunkID, proto.NodeID](maxRemembered) // fails only for a size below 1
 	m.spaceRetries, _ = lru.New[proto.ChunkID, uint64](maxRemembered)
-	m.clones, _ = lru.New[fileChunk, proto.ChunkID](maxRemembered)
 	m.fencing = fenceQueue{wake: make(chan struct{}, 1), queued: map[proto.ChunkID]queuedFence{}, hidden: map[proto.ChunkID]int{}}
 	cfg.Store.Read(func(st *state.State) {
 		for _, u := range st.Unfenced() {

@@ -112,7 +112,6 @@ func (m *Manager) makeClone(ctx context.Context, shared, clone state.Chunk, fill
 	if clone, err = m.fillClone(ctx, clone, fill); err != nil {
 		return err
 	}
-	m.clones.Add(fileChunk{ino, shared.ID}, clone.ID) // first, so that no commit finds neither
 	if _, err = m.cfg.Store.Propose(&state.TakeClone{Clone: clone.ID}); proto.KindOf(err) == proto.NotFound {
 		return proto.E(proto.Unavailable, "", command.Subject(clone), "the file changed during the copy; try again")
 	}
@@ -121,28 +120,6 @@ func (m *Manager) makeClone(ctx context.Context, shared, clone state.Chunk, fill
 		m.cfg.Log.Info("shared chunk cloned", "chunk", shared.ID, "clone", clone.ID, "chain", clone.Chain, "inode", ino, "index", index)
 	}
 	return err
-}
-
-type fileChunk struct {
-	ino   proto.InodeID
-	chunk proto.ChunkID
-}
-
-// FollowClones replaces the chunks of a commit that have given way to their clones in this term, and
-// reports whether there were any. A snapshot does not wait for a client without leases to commit, so
-// that client may name a chunk whose acknowledged data is in a clone by now.
-func (m *Manager) FollowClones(c *state.Commit) (followed bool) {
-	m.cfg.Store.Read(func(st *state.State) {
-		for k, id := range c.Chunks {
-			for cloned := true; cloned && !st.Contains(c.Inode, []proto.ChunkID{id}); {
-				id, cloned = m.clones.Peek(fileChunk{c.Inode, id})
-			}
-			if id != 0 && id != c.Chunks[k] {
-				c.Chunks[k], followed = id, true
-			}
-		}
-	})
-	return followed
 }
 
 // filler creates a member's replica of a clone.

@@ -98,6 +98,9 @@ func Load(r io.Reader) (*State, error) {
 	if l.level >= AgesLevel {
 		l.each(sectionAges, l.loadAges)
 	}
+	if l.level >= storedCloningsLevel {
+		l.each(sectionClonings, l.loadCloning)
+	}
 	l.end()
 	if l.err != nil {
 		return nil, l.err

@@ -145,7 +145,9 @@ func (c *TakeClone) apply(s *State) Result {
 		return Result{Kind: proto.NotFound}
 	}
 	e := s.open(inode) // the clone may not be durable yet
-	s.divergences = s.divergences.withClone(s.chunkID(s.chunks.get(place).target()), c.Clone)
+	original := s.chunkID(s.chunks.get(place).target())
+	s.divergences = s.divergences.withClone(original, c.Clone)
+	s.noteCloning(s.inodeID(inode), original, c.Clone)
 	s.chunks.mut(place).setClone(0)
 	e.detach(index)
 	freed := s.freeReference(place, nil)

@@ -27,6 +27,7 @@ type tables struct {
 	comparison  SetComparison
 	divergences divergenceList  // replaced by a change
 	unfenced    []UnfencedChunk // likewise
+	clonings    []cloning       // oldest first; elements are appended, never overwritten
 	unsynced    unsyncedTable
 	records     *Records
 	shrinks     uint64 // see State.Shrinks
