@@ -1,6 +1,7 @@
 package operators
 
 import (
+	"fmt"
 	"os"
 	"regexp"
 	"testing"
@@ -93,6 +94,14 @@ func TestSamplesOfMirroring(t *testing.T) {
 	}
 	offsite.Chunkservers[0].Launch()
 	untilLine(t, offsite, []string{"mirror", "status", ":/db"}, `^state +damaged`)
+	// That state begins while the chunkserver is away, when verify would still wait for it.
+	cluster.Until(t, cluster.StartLimit, "the chunkserver has reported its chunks", func() error {
+		status, err := offsite.Status()
+		if err == nil && (!status.Nodes[0].Alive || status.Nodes[0].Reporting) {
+			return fmt.Errorf("the master has %v", status.Nodes[0])
+		}
+		return err
+	})
 	r.follows("docs/MIRRORING.md#healing", regexp.MustCompile(`^(orders|stock):`))
 
 	offsite.Tool("mirror", "promote", ":/db").Must()
