@@ -1,13 +1,15 @@
 package repair
 
 import (
+	"context"
+
 	"github.com/distrifs/distrifs/internal/invariant"
 	"github.com/distrifs/distrifs/meta/internal/state"
 )
 
 // checkPatrolled follows the patrol's visit to a region that was settled. Its counts must be the same,
 // and a judgement of each chunk must agree, unless a change has been reported meanwhile.
-func (sc *scan) checkPatrolled(region uint32, differ bool) {
+func (sc *scan) checkPatrolled(ctx context.Context, region uint32, differ bool) {
 	var unmet state.Chunk
 	sc.cfg.Store.Read(func(st *state.State) {
 		st.EachChunk(region*regionSlots, func(c state.Chunk) bool {
@@ -20,6 +22,7 @@ func (sc *scan) checkPatrolled(region uint32, differ bool) {
 		})
 	})
 	switch {
+	case ctx.Err() != nil: // the term has ended, and with it the reports
 	case !differ && unmet.ID == 0, sc.survey.changes.has(region), !sc.topology.Equivalent(sc.cfg.Nodes.Topology()):
 	case differ:
 		invariant.Fail("the chunks from slot %d on have changed unreported, and now count %v", region*regionSlots, sc.survey.regions[region])

@@ -170,7 +170,7 @@ func (s *Scheduler) scan(ctx context.Context, periodic bool) (behind bool) {
 	v.mu.Lock()
 	sc := s.beginScan(mayCopy)
 	if sc.catchUp(); periodic {
-		sc.patrol()
+		sc.patrol(ctx)
 		sc.recheck()
 	}
 	items := sc.mostUrgent(limit)

@@ -1,6 +1,7 @@
 package repair
 
 import (
+	"context"
 	"slices"
 	"sync"
 	"time"
@@ -132,13 +133,13 @@ func (sc *scan) advance() uint32 {
 
 // patrol visits a few regions that should not need it. So a change that nobody has reported delays
 // repair, but does not prevent it.
-func (sc *scan) patrol() {
+func (sc *scan) patrol(ctx context.Context) {
 	v := &sc.survey
 	for i := uint32(0); i < min(patrolRegions, sc.regions) && !v.behind(); i++ {
 		region := sc.advance()
 		settled := v.settled(region)
 		if differ := sc.visit(region); settled && invariant.Enabled() {
-			sc.checkPatrolled(region, differ)
+			sc.checkPatrolled(ctx, region, differ)
 		}
 	}
 }

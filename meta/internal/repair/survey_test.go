@@ -1,6 +1,7 @@
 package repair
 
 import (
+	"context"
 	"fmt"
 	"math/rand/v2"
 	"reflect"
@@ -162,6 +163,23 @@ func TestPatrolNoticesAnUnreportedChange(t *testing.T) {
 		c.Nodes.Watch(nil)
 		c.Put(1, chunk.ID, &pb.ReplicaState{Version: 1, Corrupt: true})
 		invarianttest.Fires(t, "changed unreported", func() { s.scan(t.Context(), true) })
+	})
+}
+
+// The master cancels a term's tasks and ends their watches, and waits for them only then.
+func TestPatrolAcceptsChangesAfterItsTerm(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := nodetest.New(t, 3)
+		chunk := c.AddChunk(100, 1, 2, 3)
+		s := newScheduler(c, never)
+		s.Scan(t.Context())
+		term, end := context.WithCancel(t.Context())
+		end()
+		c.Nodes.Watch(nil)
+		c.Put(1, chunk.ID, &pb.ReplicaState{Version: 1, Corrupt: true})
+		if s.scan(term, true); s.survey.settled(0) {
+			t.Error("the patrol has not seen the change")
+		}
 	})
 }
 
