@@ -14,6 +14,14 @@ type Handover struct {
 	Decoys map[uint64]uint64 // the inodes that decoy nodes stand for
 
 	Dentries map[uint64]Dentry // of directories, by node; 0.3.0 hands over none
+
+	Sightings []Sighting // 0.4.0 hands over none
+}
+
+// Sighting is a name under which a call that is still in progress may have found a node.
+type Sighting struct {
+	Node, Dir uint64 // Dir is an inode
+	Name      string
 }
 
 // Dentry is where the kernel knows a directory, and where it may still know one that has moved.

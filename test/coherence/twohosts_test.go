@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sync/errgroup"
 	"golang.org/x/sys/unix"
 
+	"github.com/distrifs/distrifs/fusefs"
 	"github.com/distrifs/distrifs/internal/testsize"
 	"github.com/distrifs/distrifs/test/cluster"
 )
@@ -22,6 +23,7 @@ func init() {
 	cluster.Register("append positions", appendPositions)
 	cluster.Register("tail of two writers", tailOfTwoWriters)
 	cluster.Register("claim jobs", claimJobs)
+	cluster.Register("claim during restarts", claimDuringRestarts)
 	cluster.Register("old names", useOldNames)
 	cluster.Register("read twice", readTwice)
 }
@@ -176,6 +178,49 @@ func claimJobs(mounts []string) error {
 		c.that(wrong == nil, "%s: %d of %d jobs had no single winner: %q", way.name, len(wrong), way.jobs, wrong[:min(3, len(wrong))])
 	}
 	return c.err()
+}
+
+// A restart can fall between the two lookups of a rename, and the other mount then makes that rename.
+func TestAJobIsClaimedOnceDuringARestart(t *testing.T) { // G4
+	cluster.NeedsLeases(t)
+	options := oneReplica
+	options.Background = -1 // the job makes its own restarts
+	c := cluster.Start(t, options)
+	c.Job("claim during restarts", c.Mount().Path, c.Mount().Path).Must()
+}
+
+func claimDuringRestarts(mounts []string) error {
+	const restarts, paused = 15, 10 * time.Millisecond
+	path := func(mount, step int) string {
+		return filepath.Join(mounts[mount], fmt.Sprint(step%2), fmt.Sprint(step))
+	}
+	move := func(mount, step int) error { return unix.Rename(path(mount, step), path(mount, step+1)) }
+	orPanic(errors.Join(os.Mkdir(filepath.Dir(path(0, 0)), 0o755), os.Mkdir(filepath.Dir(path(0, 1)), 0o755), os.WriteFile(path(0, 0), nil, 0o644)))
+	restarted := make(chan error, 1)
+	go func() {
+		var err error
+		for i := 0; i < restarts && err == nil; i++ {
+			_, err = fusefs.Restart(mounts[0])
+		}
+		restarted <- err
+	}()
+	c := &check{}
+	for step := 0; len(restarted) == 0; step++ {
+		if step%5 == 0 { // keeps the directories shared, so that no recall waits for the restart
+			orPanic(move(1, step))
+			continue
+		}
+		result := make(chan error, 1)
+		go func() { result <- move(0, step) }()
+		select {
+		case err := <-result:
+			orPanic(err)
+		case <-time.After(paused):
+			one, other := move(1, step), <-result
+			c.that(one == nil && other == unix.ENOENT || one == unix.ENOENT && other == nil, "step %d had no single winner: %v and %v", step, one, other)
+		}
+	}
+	return errors.Join(<-restarted, c.err())
 }
 
 // A mount that has cached the old names can use the new ones at once, without ESTALE.

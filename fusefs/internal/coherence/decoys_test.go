@@ -65,6 +65,14 @@ func TestTargetOfARenameIsNotItsSource(t *testing.T) {
 			f.Renamed(f.request(8), proto.RootInode, backend.Entry{Dir: 5, Name: "a"}, backend.Entry{Dir: 5, Name: "b"})
 		}},
 		"the recall that began earlier ends": {7, true, func(f *fixture) { f.Revoke(f.t.Context(), proto.RootInode, nil)() }},
+		"the mount restarts twice": {7, false, func(f *fixture) {
+			f.restart()
+			f.restart()
+		}},
+		"the mount restarts after a recall": {7, true, func(f *fixture) {
+			f.Revoke(f.t.Context(), proto.RootInode, nil)()
+			f.restart()
+		}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			withMovedFile(t, func(f *fixture) {

@@ -62,6 +62,31 @@ func inheritDentry(d succession.Dentry) *lastDentry {
 	}
 }
 
+// A restart can fall between the two lookups of a rename; see samefile.go.
+
+// appendSightings adds those of a node that may still matter. nodeTable.mu is held.
+func (s *Tracker) appendSightings(list []succession.Sighting, id uint64, n *nodeState) []succession.Sighting {
+	for _, seen := range n.names {
+		if dir := s.nodes.nodes[s.Node(seen.at.Dir)]; dir != nil && (dir.dirOf().probes > 0 || seen.lookedUp > dir.dir.freeAt) {
+			list = append(list, succession.Sighting{Node: id, Dir: uint64(seen.at.Dir), Name: seen.at.Name})
+		}
+	}
+	return list
+}
+
+// inheritSighting counts it for all threads, until the directory's lock is free. nodeTable.mu is held.
+func (s *Tracker) inheritSighting(seen succession.Sighting) {
+	at := backend.Entry{Dir: proto.InodeID(seen.Dir), Name: seen.Name}
+	n, dir := s.nodes.nodes[seen.Node], s.nodes.nodes[s.Node(at.Dir)]
+	if n == nil || dir == nil {
+		return
+	}
+	now := s.nodes.clock.Add(1)
+	n.names = append(n.names, sighting{at: at, given: now, lookedUp: now, thread: severalThreads})
+	dir.dirOf().sightedAt, dir.dirOf().lastName = now, at.Name
+	s.sweep(s.Node(at.Dir), dir.dir)
+}
+
 // InheritHandle is Open for a handle that a predecessor opened with these FOPEN flags.
 func (s *Tracker) InheritHandle(node uint64, file File, flags, openFlags uint32) *Handle {
 	h := &Handle{node: node, file: file, flags: flags, OpenFlags: openFlags, bypasses: openFlags&fuse.FOPEN_DIRECT_IO != 0}
@@ -86,6 +111,11 @@ func (s *Tracker) InheritFiles(from *succession.Handover) (invalidate func(conte
 	t := &s.nodes
 	t.mu.Lock()
 	defer t.mu.Unlock()
+	if from != nil {
+		for _, seen := range from.Sightings {
+			s.inheritSighting(seen)
+		}
+	}
 	for id, n := range t.nodes {
 		if !n.isOpen() {
 			if from == nil {
@@ -191,6 +221,7 @@ func (s *Tracker) HandOver(to *succession.Handover) error {
 		if n.dentry != nil {
 			to.Dentries[id] = n.dentry.handOver()
 		}
+		to.Sightings = s.appendSightings(to.Sightings, id, n)
 		if t.records.Set(n.record, succession.NodeLookups, n.lookups); n.isOpen() {
 			to.Files = append(to.Files, succession.File{
 				Node: id, Size: n.size, MaxSize: n.maxSize, Change: n.change, Mode: n.access.mode, UID: n.access.uid, GID: n.access.gid,

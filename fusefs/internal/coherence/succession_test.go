@@ -52,6 +52,29 @@ func TestSuccessorNotifiesOnlyFilesWithPages(t *testing.T) {
 	}
 }
 
+// restart replaces the tracker by its successor.
+func (f *fixture) restart() {
+	var handover succession.Handover
+	if err := f.HandOver(&handover); err != nil {
+		f.t.Fatal(err)
+	}
+	f.Tracker = New(Config{Kernel: f.kernel, Threads: f, Leases: f.file, Now: f.now, Log: f.log})
+	f.addLookup(f.id)
+	f.InheritFiles(&handover)
+}
+
+func TestInheritedSightingsEndWhenTheLockIsFree(t *testing.T) {
+	withMovedFile(t, func(f *fixture) {
+		unlock := f.lockDirectory()
+		f.lookUp(7, "source", false)
+		f.restart()
+		unlock()
+		if time.Sleep(time.Second); f.lookUp(7, "target", false) != 0 {
+			t.Error("a later call gets a decoy")
+		}
+	})
+}
+
 func (f *fixture) writeDuringDrop() {
 	completed := f.beginDrop(f.id)
 	f.write(0, "y", 0, 0)
