@@ -1,9 +1,15 @@
 package succession
 
-import "os"
+import (
+	"os"
+	"time"
+)
 
 // Version is the version of the layout.
 const Version = 1
+
+// MaxEntryTTL is the longest that any worker lets the kernel cache a directory entry.
+const MaxEntryTTL = time.Second
 
 // Store is the state of one mount. The zero value stores nothing.
 type Store struct {
@@ -87,6 +93,10 @@ type Contact struct {
 const (
 	NodeLookups = 1 + iota // at most those of the kernel; valid only together with a Handover
 	nodeWords
+
+	// NodeName is the same word without a Handover. If its top bit is set, the others are the XXH64 of
+	// the node's last name XOR the directory's inode, or 0 for several names. 0.4.0 never sets that bit.
+	NodeName = NodeLookups
 )
 
 // The words of a record in Handles, whose key is the handle.

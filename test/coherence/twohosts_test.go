@@ -24,6 +24,7 @@ func init() {
 	cluster.Register("tail of two writers", tailOfTwoWriters)
 	cluster.Register("claim jobs", claimJobs)
 	cluster.Register("claim during restarts", claimDuringRestarts)
+	cluster.Register("claim during crashes", claimDuringCrashes)
 	cluster.Register("old names", useOldNames)
 	cluster.Register("read twice", readTwice)
 }
@@ -221,6 +222,45 @@ func claimDuringRestarts(mounts []string) error {
 		}
 	}
 	return errors.Join(<-restarted, c.err())
+}
+
+// The worker dies after the kernel has found a rename's source, and before it has looked up the target.
+func TestAJobIsClaimedOnceDuringACrash(t *testing.T) { // G4
+	options := oneReplica
+	options.Background = -1 // a restart would outdate the worker's PID
+	c := cluster.Start(t, options)
+	c.Job("claim during crashes", c.Mount().Path, c.Mount().Path).Must()
+}
+
+func claimDuringCrashes(mounts []string) error {
+	const crashes, underWay = 6, 20 * time.Millisecond
+	c := &check{}
+	for round := range crashes {
+		path := func(mount int, name string) string { return filepath.Join(mounts[mount], fmt.Sprint(round), name) }
+		orPanic(errors.Join(os.Mkdir(path(1, ""), 0o755), os.WriteFile(path(1, "job"), nil, 0o644)))
+		process, worker := make([]byte, unix.PathMax), 0
+		_, err := unix.Getxattr(mounts[0], "system.distrifs.process", process)
+		orPanic(err)
+		_, err = fmt.Sscan(string(process), &worker)
+		orPanic(err)
+		for range 3 { // caches the path
+			orPanic(unix.Stat(path(0, "job"), new(unix.Stat_t)))
+		}
+		orPanic(unix.Kill(worker, unix.SIGSTOP))
+		for stat := []byte{}; !bytes.Contains(stat, []byte(") T ")); time.Sleep(time.Millisecond) {
+			stat, err = os.ReadFile(fmt.Sprintf("/proc/%d/stat", worker))
+			orPanic(err)
+		}
+		results := make(chan error, len(mounts))
+		for mount := range mounts {
+			go func() { results <- unix.Rename(path(mount, "job"), path(mount, "claimed")) }()
+			time.Sleep(underWay)
+		}
+		orPanic(unix.Kill(worker, unix.SIGKILL))
+		one, other := <-results, <-results
+		c.that(one == nil && other == unix.ENOENT || one == unix.ENOENT && other == nil, "round %d had no single winner: %v and %v", round, one, other)
+	}
+	return c.err()
 }
 
 // A mount that has cached the old names can use the new ones at once, without ESTALE.

@@ -7,12 +7,13 @@ import (
 	"github.com/distrifs/distrifs/client/fstypes"
 	"github.com/distrifs/distrifs/client/internal/kernelcache"
 	"github.com/distrifs/distrifs/internal/boottime"
+	"github.com/distrifs/distrifs/internal/succession"
 	"github.com/distrifs/distrifs/proto"
 )
 
 const (
 	// UnleasedTTL is how long the kernel may cache attributes and entries when leases are off.
-	UnleasedTTL = time.Second
+	UnleasedTTL = succession.MaxEntryTTL
 	// MaxAttrTTL is the longest timeout that the kernel gets for attributes.
 	MaxAttrTTL = 10 * time.Second
 

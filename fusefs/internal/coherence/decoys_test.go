@@ -69,6 +69,16 @@ func TestTargetOfARenameIsNotItsSource(t *testing.T) {
 			f.restart()
 			f.restart()
 		}},
+		"the worker crashes": {hiddenThread, true, (*fixture).crash},
+		"the worker crashes twice after a restart": {7, false, func(f *fixture) {
+			f.restart()
+			f.crash()
+			f.crash()
+		}},
+		"the worker crashes after another thread has found the target": {7, false, func(f *fixture) {
+			f.lookUp(8, "target", false)
+			f.crash()
+		}},
 		"the mount restarts after a recall": {7, true, func(f *fixture) {
 			f.Revoke(f.t.Context(), proto.RootInode, nil)()
 			f.restart()

@@ -15,18 +15,24 @@ import (
 // caches no entries. Its expired dentries remain, and a notification that finds one has had the lock.
 // Without one, nothing is known, and the sightings stay (samefile.go).
 
+const noName = "/" // no entry has this name
+
 // awaitLock reports whether a directory's lock has been free during the call. name may have a dentry
 // there. Only with weakExpiry can it return false.
 func (s *Tracker) awaitLock(dir uint64, name string) (wasFree bool) {
 	if !s.weakExpiry {
-		s.kernel.ExpireEntry(dir, "/") // no entry has this name
+		s.kernel.ExpireEntry(dir, noName)
 		return true
 	}
 	if name != "" && s.kernel.ExpireEntry(dir, name) {
 		return true
 	}
 	last := ""
-	s.nodes.with(dir, func(n *nodeState) { last = n.dirOf().lastName })
+	s.nodes.with(dir, func(n *nodeState) {
+		if n.dir != nil {
+			last = n.dir.lastName
+		}
+	})
 	return last != "" && last != name && s.kernel.ExpireEntry(dir, last)
 }
 

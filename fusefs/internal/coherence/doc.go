@@ -22,7 +22,8 @@
 //   - A page that may be dirty has a base or the exclusive lease (mappings.go).
 //   - A write-back that waits for a recall is answered early, and precedes later requests (deferred.go).
 //   - A lock orders stores to mappings and the positions of appends (locks.go).
-//   - The kernel never takes the source and target of a rename for one file by mistake (samefile.go).
+//   - The kernel never takes the source and target of a rename for one file by mistake (samefile.go),
+//     even if the worker crashes between the two lookups (digests.go).
 //   - A directory's lock counts as free only when a notification has had it (dirlock.go).
 //   - Nothing that a predecessor gave the kernel is used once its leases may be gone (succession.go).
 //

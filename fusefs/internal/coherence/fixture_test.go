@@ -18,6 +18,7 @@ import (
 	"github.com/distrifs/distrifs/client"
 	"github.com/distrifs/distrifs/fusefs/internal/backend"
 	"github.com/distrifs/distrifs/fusefs/internal/procfs"
+	"github.com/distrifs/distrifs/internal/succession"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -128,6 +129,7 @@ func newFixture(t *testing.T) *fixture {
 	f.file = &fakeFile{ttl: time.Second, attr: client.Attr{Inode: 2, Mode: unix.S_IFREG | 0o644, Nlink: 1, Change: 1}}
 	f.activity = func(uint32) procfs.Activity { return procfs.Activity{Idle: true} }
 	f.Tracker = New(Config{Kernel: f.kernel, Threads: f, Leases: f.file, Now: time.Now, Log: slog.New(slog.DiscardHandler)})
+	f.Keep(&succession.Store{Nodes: succession.NewTable(make([]byte, 256), 16)}, nil)
 	f.ReplyEntry(f.request(0), FromCreate, backend.Entry{}, new(f.file.attr))
 	f.h = f.Create(f.request(0), f.id, f.file, unix.O_RDWR, true)
 	return f

@@ -16,7 +16,7 @@ import (
 // It follows the protocol's lookup counts, so it never misses and is bounded by the inode cache.
 type nodeTable struct {
 	clock  atomic.Uint64 // orders the start of requests against changes and notifications
-	fences atomic.Int32  // expiries for which a directory is fenced
+	fences atomic.Int32  // expiries for which a directory is fenced, and the sweep after a crash
 
 	threads Threads
 	records *succession.Table // of the nodes, for a successor; may be nil
@@ -33,6 +33,8 @@ type nodeTable struct {
 	sweeping map[uint64]bool   // directories
 	restarts map[uint32]uint64 // by thread: its sightings up to this clock are from earlier calls
 
+	oldEntries bool // those of a crashed predecessor may not have expired; see digests.go
+
 	// The nodes that matter to locks.
 	stale     map[uint64]bool   // have pages without a lease
 	unowned   map[uint64]uint64 // may have dirty pages that an unlock must write back; the clock of the last
@@ -48,6 +50,10 @@ type nodeState struct {
 	// See succession.go.
 	inherited bool // lookups may be too low
 	oldPages  bool // the kernel may have pages that a predecessor gave it
+
+	// See digests.go.
+	unswept bool   // a call from before a crash may hold its lock
+	oldName uint64 // the digest that a crashed predecessor left, or 0
 
 	recipient  uint32 // the thread given attributes since the last change, or severalThreads
 	changedAt  uint64 // clock at the last change through this mount
@@ -96,7 +102,7 @@ func newNodeTable(threads Threads) nodeTable {
 func (t *nodeTable) get(id uint64) *nodeState {
 	n := t.nodes[id]
 	if n == nil {
-		n = &nodeState{record: t.records.Add(id)}
+		n = &nodeState{record: t.records.Add(id, 0)}
 		t.nodes[id] = n
 	}
 	return n

@@ -87,6 +87,7 @@ func (s *Tracker) sight(ctx *Request, node uint64, at backend.Entry, lookedUp, c
 			n.names = slices.Delete(n.names, 0, 1)
 		}
 		n.names = append(n.names, seen)
+		s.recordName(n)
 		switch dir := s.nodes.nodes[s.Node(at.Dir)]; {
 		case dir != nil && cached:
 			dir.dirOf().cachedNames = true
@@ -140,6 +141,12 @@ func (s *Tracker) probe(dir uint64) {
 	})
 }
 
+// mayMatter reports whether a call in progress may have used a sighting. nodeTable.mu is held.
+func (s *Tracker) mayMatter(seen sighting) bool {
+	dir := s.nodes.nodes[s.Node(seen.at.Dir)]
+	return dir != nil && (dir.dirOf().probes > 0 || seen.lookedUp > dir.dir.freeAt)
+}
+
 // sightedBy returns the entries at which a thread's present call may have found a node, before its
 // lookup in the directory target.
 func (s *Tracker) sightedBy(thread uint32, node, target uint64) (found []backend.Entry) {
@@ -182,7 +189,11 @@ func (s *Tracker) lostNames(ctx *Request, at backend.Entry, attr *client.Attr) [
 // ReplyEntry is not called.
 func (s *Tracker) CheckLookup(ctx *Request, at backend.Entry, attr *client.Attr) (decoy uint64) {
 	movable := !attr.IsDir() || s.prepareMove(ctx, at, attr.Inode)
-	if lost := s.lostNames(ctx, at, attr); len(lost) > 0 || !movable {
+	lost := s.lostNames(ctx, at, attr)
+	if s.sightedBeforeCrash(ctx, s.Node(attr.Inode), at) {
+		lost = append(lost, backend.Entry{Dir: at.Dir, Name: noName})
+	}
+	if len(lost) > 0 || !movable {
 		decoy = s.decoys.add(attr.Inode, at, lost, s.nodes.clock.Add(1))
 		s.nodes.noteDentry(decoy, at, false)
 	}

@@ -67,7 +67,7 @@ func inheritDentry(d succession.Dentry) *lastDentry {
 // appendSightings adds those of a node that may still matter. nodeTable.mu is held.
 func (s *Tracker) appendSightings(list []succession.Sighting, id uint64, n *nodeState) []succession.Sighting {
 	for _, seen := range n.names {
-		if dir := s.nodes.nodes[s.Node(seen.at.Dir)]; dir != nil && (dir.dirOf().probes > 0 || seen.lookedUp > dir.dir.freeAt) {
+		if s.mayMatter(seen) {
 			list = append(list, succession.Sighting{Node: id, Dir: uint64(seen.at.Dir), Name: seen.at.Name})
 		}
 	}
@@ -107,14 +107,17 @@ func (s *Tracker) InheritFiles(from *succession.Handover) (invalidate func(conte
 	} else {
 		s.bases.Recover()
 	}
-	var open, others []uint64
+	var open, others, sighted []uint64
 	t := &s.nodes
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if from != nil {
 		for _, seen := range from.Sightings {
 			s.inheritSighting(seen)
+			sighted = append(sighted, seen.Node)
 		}
+	} else {
+		s.inheritDigests()
 	}
 	for id, n := range t.nodes {
 		if !n.isOpen() {
@@ -138,6 +141,9 @@ func (s *Tracker) InheritFiles(from *succession.Handover) (invalidate func(conte
 		}
 	}
 	return func(ctx context.Context) {
+		for _, node := range sighted { // until the handover is discarded, the records must hold its counts
+			t.with(node, s.recordName)
+		}
 		for _, node := range others {
 			if s.notify(node, -1, 0) == fuse.ENOENT {
 				t.forget(node, 0) // the predecessor has read its FORGET

@@ -58,9 +58,16 @@ func (f *fixture) restart() {
 	if err := f.HandOver(&handover); err != nil {
 		f.t.Fatal(err)
 	}
+	f.succeed(&handover)
+}
+
+func (f *fixture) crash() { f.succeed(nil) }
+
+func (f *fixture) succeed(from *succession.Handover) {
+	store := &succession.Store{Nodes: f.nodes.records}
 	f.Tracker = New(Config{Kernel: f.kernel, Threads: f, Leases: f.file, Now: f.now, Log: f.log})
-	f.addLookup(f.id)
-	f.InheritFiles(&handover)
+	f.Keep(store, from)
+	f.InheritFiles(from)(f.t.Context())
 }
 
 func TestInheritedSightingsEndWhenTheLockIsFree(t *testing.T) {
