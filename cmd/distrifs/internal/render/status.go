@@ -66,7 +66,9 @@ func Status(w io.Writer, s *pb.StatusReply) error {
 	} else if n := diagnosis.InService(s); n < s.MinReplicas {
 		row("writes", "BLOCKED: chunkservers in service: %d, but a write needs %d  <---", n, s.MinReplicas)
 	}
-	if s.Usable != nil {
+	if s.Usable != nil && s.Usable.FreeBytes == 0 && diagnosis.InService(s) < s.MinReplicas {
+		row("space", "none is usable until more chunkservers are in service")
+	} else if s.Usable != nil {
 		row("space", "%s", spaceText(s.Usable.TotalBytes, s.Usable.FreeBytes))
 	}
 	row("raw disk space", "%s", spaceText(s.TotalBytes, s.FreeBytes))

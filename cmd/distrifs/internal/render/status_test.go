@@ -51,6 +51,17 @@ func TestStatusIsStableJSON(t *testing.T) {
 	}
 }
 
+func TestTooFewChunkserversDoNotLookFull(t *testing.T) {
+	reply := &pb.StatusReply{MinReplicas: 2, Usable: &pb.UsableSpace{TotalBytes: 1 << 30}}
+	for _, want := range []string{"none is usable until more chunkservers", "1.0 GiB used (100%)"} {
+		reply.Nodes = append(reply.Nodes, &pb.NodeStatus{Alive: true})
+		var out bytes.Buffer
+		if err := Status(&out, reply); err != nil || !strings.Contains(out.String(), want) {
+			t.Errorf("%d chunkservers: error %v, want %q in:\n%s", len(reply.Nodes), err, want, &out)
+		}
+	}
+}
+
 func TestStatusSaysWhenChunkserversAreTooFew(t *testing.T) {
 	for alive := 1; alive <= 3; alive++ {
 		reply := &pb.StatusReply{Replicas: 3, MinReplicas: 2, Chunks: &pb.ChunkStatus{UnderReplicated: 1}}
