@@ -187,6 +187,10 @@ func checkSetupMistakes(t *testing.T, hosts []*host) {
 	}
 	first.run(t, "sed -i /many/d /etc/distrifs/chunkd.conf; "+addDisk)
 	first.await(t, "distrifs status --json | grep -F '/srv/disk $two' && distrifs health")
+
+	// The running service has a mount namespace of its own, which a new disk must reach.
+	first.run(t, "mkdir /media/disk3 /srv/disk3; mount --bind /media/disk3 /srv/disk3; distrifs setup --disk /srv/disk3")
+	first.await(t, "distrifs status --json | grep -F /srv/disk3 && distrifs health")
 }
 
 // checkLostHost follows "A host is lost" in docs/TROUBLESHOOTING.md, for the first server.
