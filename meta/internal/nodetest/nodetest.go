@@ -53,7 +53,12 @@ type server struct {
 }
 
 // New starts a cluster of n chunkservers that stops when the test ends.
-func New(t *testing.T, n int) *Cluster {
+func New(t *testing.T, n int) *Cluster { return start(t, n, false) }
+
+// NewWithReserves is New for chunkservers on which background copies leave a reserve.
+func NewWithReserves(t *testing.T, n int) *Cluster { return start(t, n, true) }
+
+func start(t *testing.T, n int, reserves bool) *Cluster {
 	c := &Cluster{
 		Store: storetest.New(t), Tasks: syncx.NewGroup(), Locks: &chunklock.Table{}, Log: slog.New(slog.NewTextHandler(t.Output(), nil)),
 		t: t, servers: map[proto.NodeID]*server{},
@@ -62,7 +67,11 @@ func New(t *testing.T, n int) *Cluster {
 	storetest.AddNodes(t, c.Store, n)
 	var infos []state.NodeInfo
 	c.Store.Read(func(st *state.State) { infos = st.Nodes() })
-	c.Nodes = registry.New(registry.Options{Now: time.Now, DeadAfter: DeadAfter, Recent: Quiet, MinRoom: 1}, infos)
+	opts := registry.Options{Now: time.Now, DeadAfter: DeadAfter, Recent: Quiet, MinRoom: 1}
+	if reserves {
+		opts.ChunkSize = c.Store.Config().ChunkSize
+	}
+	c.Nodes = registry.New(opts, infos)
 	c.Commands = &command.Sender{Nodes: c.Nodes, Cluster: c.Store.Config(), Log: c.Log, Timeout: 5 * time.Second, CopyTimeout: time.Minute, TagOf: c.Store.TagOf}
 	for _, info := range infos {
 		c.connect(info)

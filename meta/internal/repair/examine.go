@@ -168,6 +168,9 @@ func (sc *scan) examine(st *state.State, c state.Chunk, policy uint32) (it item,
 	}
 	it.hot = nodes.Hot(c.ID)
 	if copies && (!sc.mayCopy || it.hot && sc.survey.hot.postpone(c.ID)) {
+		if !it.onlyMoves() {
+			sc.findings.add(postponedRepairs, 0, 1)
+		}
 		return it, false
 	}
 	return it, true

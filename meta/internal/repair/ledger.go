@@ -28,6 +28,7 @@ const (
 	workOfRank
 	workMoves
 	workBytes
+	postponedRepairs // that have the space, but wait for writers or for the end of safe mode
 	pausedOfKind
 	starvedBytes
 	starvedBytesFor // by chunkserver that could take them if it had space

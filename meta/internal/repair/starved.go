@@ -19,7 +19,8 @@ const askAgainAfter = time.Minute
 // starved is the repair that only waits for space. The trash gives way to it, but not to moves or
 // conversions, because those chunks have lost nothing.
 type starved struct {
-	since  time.Time // zero: there is none
+	since  time.Time // when the shortage began; zero: there is none
+	waits  bool      // false while the space is enough for the next copies
 	bytes  uint64    // 0 unless the trash may give way now
 	usable map[proto.NodeID]uint64
 }
@@ -29,10 +30,14 @@ func (s *starved) update(sc *scan) {
 	v, now := &sc.survey, sc.cfg.Now()
 	bytes := v.total(starvedBytes, 0)
 	if bytes == 0 {
-		*s = starved{}
+		// Room for one copy is room for any chunk, so the shortage ends only with the repair.
+		*s = starved{since: s.since}
+		if work := v.backlog(); work.chunks == work.moves && v.total(postponedRepairs, 0) == 0 {
+			s.since = time.Time{}
+		}
 		return
 	}
-	*s = starved{since: cmp.Or(s.since, now)}
+	*s = starved{since: cmp.Or(s.since, now), waits: true}
 	nodes := sc.topology.Nodes()
 	if now.Sub(s.since) < health.GoneAfter || !sc.starved || v.behind() || slices.ContainsFunc(sc.cfg.Nodes.Members(state.Chunk{Chain: nodes}), health.MayReturn) {
 		return
@@ -65,7 +70,7 @@ func (sc *scan) noteStarved(c state.Chunk, holders []proto.NodeID, bytes uint64)
 // after all deleted data was freed may cause that, so the first one only waits for those deletions.
 func (s *Scheduler) makeRoom(ctx context.Context, jobs *sync.WaitGroup, mayStart bool) {
 	need := s.starved
-	if need.since.IsZero() {
+	if !need.waits {
 		s.drained.Store(false)
 		return
 	}
