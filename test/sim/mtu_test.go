@@ -138,3 +138,31 @@ func TestFaultyAccuserDoesNotKeepTheChunk(t *testing.T) {
 		})
 	}
 }
+
+// The last member of a chain is synced before the others are dropped. If it loses power before
+// anybody has copied from it, nothing is lost, and no writer may be told otherwise.
+func TestSoleSourceSurvivesAPowerCut(t *testing.T) {
+	stage(t, func(s *scene) {
+		m := s.mount()
+		f := s.create(m, "f", 'a', payload)
+		s.must(f.Sync(s.Context()))
+		s.write(f, 'b', payload, 0)
+		s.must(f.Flush(s.Context()))
+		holders := s.holders()
+		last := holders[0]
+		mend := s.c.network.dropLarge(oneWay([]string{last.name}, s.c.dataPeers(last.name))...)
+		for _, other := range holders[1:] {
+			other.kill()
+		}
+		s.write(f, 'c', payload, payload)
+		synced := make(chan error)
+		go func() { synced <- f.Sync(s.Context()) }()
+		time.Sleep(time.Second) // the first copy is stalled
+		last.lose(1)
+		time.Sleep(5 * time.Second) // until it has timed out
+		mend()
+		last.power(fork(s.c.random))
+		s.must(<-synced)
+		s.want(s.open(s.mount(), f.Inode()), fmt.Sprintf("%db %[1]dc", payload))
+	})
+}

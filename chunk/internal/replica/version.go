@@ -74,6 +74,9 @@ func (s *Set) raiseVersion(id proto.ChunkID, v proto.Version, create bool, set f
 // at every earlier version has all synced data durably, and nothing was promised about the rest:
 // when it moves to the next version, only its footer is synced. A replica that skipped a version
 // missed syncs, and an unclean one may have lost data, so those are synced in full.
+//
+// If nothing is unsynced, that footer also ends the dirty interval. The master syncs a replica that
+// becomes a chunk's only source, and a power cut must not make it look as if it had lost writes.
 func (r *Replica) setVersion(v proto.Version, authoritative bool, b *batch) error {
 	if err := r.exists("set version"); err != nil {
 		return err
@@ -108,6 +111,11 @@ func (r *Replica) setVersion(v proto.Version, authoritative bool, b *batch) erro
 	}
 	r.inherited = r.inherited && v == before
 	if footerOnly {
+		if !r.needsSync() {
+			if err := r.endInterval(); err != nil {
+				return err
+			}
+		}
 		r.durableVersion = v
 		mark := r.volume.SyncMark()
 		b.shareSync()

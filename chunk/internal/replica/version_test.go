@@ -223,3 +223,28 @@ func TestBrokenUntilTheVersionIsRaised(t *testing.T) {
 		Must(t, s.Close())
 	}
 }
+
+// The master syncs a replica before it becomes a chunk's only source. If that one then came back
+// unclean from a power cut, its writers would get EIO for data that is durable.
+func TestSyncedReplicaIsCleanAtItsNextVersion(t *testing.T) {
+	for name, writtenAgain := range map[string]bool{"synced": false, "written again": true} {
+		for seed := range uint64(20) {
+			mem := disk.NewMem()
+			s := OpenJoined(t, DirOptions(mem, "/data"))
+			Must(t, Write(s, Chunk(1), 1, 0, []byte("synced"), true))
+			s.NoteBroken(Chunk(1), 1)
+			Must(t, s.Sync(Chunk(1), 1))
+			if writtenAgain {
+				Must(t, Write(s, Chunk(1), 1, 0, []byte("unsynced"), false))
+			}
+			Must(t, s.SetVersion(1, 2, false))
+			after := Reopen(t, mem.CrashClone(seed))
+			if r := after.Replicas().State(1); r.GetVersion() != 2 || r.GetUnclean() != writtenAgain {
+				t.Fatalf("%s, seed %d: the replica is %v", name, seed, r)
+			}
+			if got, err := Read(t, after, Chunk(1), 2, 0, 10); !writtenAgain && (err != nil || string(got) != "synced") {
+				t.Fatalf("seed %d: read %q, %v", seed, got, err)
+			}
+		}
+	}
+}
