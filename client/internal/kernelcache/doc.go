@@ -7,9 +7,11 @@
 // that waits for this very invalidation may hold. A mount then fences the directory; for any other
 // kernel, the entries' timeout is waited out.
 //
+// The entries that name an inode end with that inode's lease too; names.go says why.
+//
 // The caller decides what is cacheable. It must log an entry in the same critical section in which
 // it checks the lease, so that an invalidation that starts later finds the entry.
 //
 // The Tracker's mutex is a leaf and is never held during a call to the kernel. Only Revoke,
-// DropMoved, FenceChange, DiscardFile and Wait block.
+// DropNamesOf, DropMoved, FenceChange, DiscardFile and Wait block.
 package kernelcache

@@ -40,8 +40,9 @@ type stale struct {
 	dir     proto.InodeID
 	names   []string
 	timeout time.Time
-	upTo    uint64 // the number of the last reply that it covers
-	old     bool   // less than half of EntryTTL was left when they became stale
+	of      proto.InodeID // if not 0, they are only the names of this inode
+	upTo    uint64        // the number of the last reply that it covers
+	old     bool          // less than half of EntryTTL was left when they became stale
 }
 
 func (s *stale) Names() []string    { return s.names }
@@ -63,6 +64,9 @@ func (s *stale) Inode(name string) proto.InodeID {
 			continue
 		}
 		if r.name == name {
+			if r.moved {
+				return 0
+			}
 			return r.ino
 		}
 		for i := range r.page {
@@ -75,6 +79,9 @@ func (s *stale) Inode(name string) proto.InodeID {
 }
 
 func (s *stale) Expired() {
+	if s.of != 0 {
+		return
+	}
 	s.t.mu.Lock()
 	defer s.t.mu.Unlock()
 	if s.t.latest[s.dir].number <= s.upTo {
@@ -82,7 +89,7 @@ func (s *stale) Expired() {
 	}
 	for i := range s.t.log {
 		if r := &s.t.log[i]; r.dir == s.dir && r.number <= s.upTo {
-			*r = reply{stamp: r.stamp}
+			r.dir = 0
 		}
 	}
 }
@@ -115,18 +122,21 @@ func (t *Tracker) cached(dir proto.InodeID) *stale {
 // dropEntries returns when the kernel uses no cached entry of a directory.
 func (t *Tracker) dropEntries(kernel fstypes.KernelCaches, dir proto.InodeID) {
 	kernel.AwaitEntries(t.ctx, dir)
-	s := t.cached(dir)
-	if s == nil || len(s.names) == 0 {
-		return
+	if s := t.cached(dir); s != nil && len(s.names) > 0 {
+		t.expire(kernel, s)
 	}
+}
+
+// expire returns when the kernel uses none of the entries.
+func (t *Tracker) expire(kernel fstypes.KernelCaches, s *stale) {
 	if f, ok := kernel.(fencer); ok {
-		f.ExpireEntries(t.ctx, dir, s)
+		f.ExpireEntries(t.ctx, s.dir, s)
 		return
 	}
 	dropped := make(chan struct{})
 	go func() {
 		defer close(dropped)
-		kernel.DropNames(dir, s.names)
+		kernel.DropNames(s.dir, s.names)
 	}()
 	select {
 	case <-dropped:

@@ -32,23 +32,25 @@ type Tracker struct {
 
 	mu         sync.Mutex
 	kernel     fstypes.KernelCaches
-	log        []reply                 // of the last entryLifetime, oldest first
-	memory     []reply                 // the array of log, from its start
-	latest     map[proto.InodeID]stamp // the newest in log, by directory
-	replies    uint64                  // logged so far
-	staleAttrs []proto.InodeID         // queued for invalidation
-	running    int                     // background invalidations
-	idle       chan struct{}           // closed when running returns to 0
+	log        []reply                  // of the last entryLifetime, oldest first
+	memory     []reply                  // the array of log, from its start
+	latest     map[proto.InodeID]stamp  // the newest in log, by directory
+	named      map[proto.InodeID]uint64 // the number of the newest in log, by the inode that it names
+	replies    uint64                   // logged so far
+	staleAttrs []proto.InodeID          // queued for invalidation
+	running    int                      // background invalidations
+	idle       chan struct{}            // closed when running returns to 0
 }
 
 // reply is one entry, or one page of entries, that the kernel was allowed to cache.
 type reply struct {
 	stamp
-	dir  proto.InodeID // 0 once it has been expired
-	name string
-	ino  proto.InodeID
-	late bool               // it only prolongs an earlier reply
-	page []fstypes.DirEntry // nil for a single entry; only the names and inodes may be read
+	dir   proto.InodeID // 0 once it has been expired
+	name  string
+	ino   proto.InodeID
+	late  bool               // it only prolongs an earlier reply
+	moved bool               // it comes from a rename that may have failed
+	page  []fstypes.DirEntry // nil for a single entry; only the names and inodes may be read
 }
 
 type stamp struct {
@@ -60,7 +62,7 @@ type stamp struct {
 func New(ctx context.Context) *Tracker {
 	idle := make(chan struct{})
 	close(idle)
-	return &Tracker{ctx: ctx, kernel: immediate{none{}}, latest: map[proto.InodeID]stamp{}, idle: idle}
+	return &Tracker{ctx: ctx, kernel: immediate{none{}}, latest: map[proto.InodeID]stamp{}, named: map[proto.InodeID]uint64{}, idle: idle}
 }
 
 // Attach sets the caches to invalidate.
@@ -74,14 +76,19 @@ func (t *Tracker) Attach(caches fstypes.Caches) {
 	t.kernel = kernel
 }
 
-// AddEntry logs an entry whose timeout starts now. ino is 0 if it is negative or unknown.
+// AddEntry logs an entry whose timeout starts now. ino is 0 if it is negative.
 func (t *Tracker) AddEntry(dir proto.InodeID, name string, ino proto.InodeID) {
 	t.add(reply{dir: dir, name: name, ino: ino})
 }
 
+// AddMoved is AddEntry for the name that a rename in progress may give ino.
+func (t *Tracker) AddMoved(dir proto.InodeID, name string, ino proto.InodeID) {
+	t.add(reply{dir: dir, name: name, ino: ino, moved: true})
+}
+
 // Prolong logs that the timeout of an entry may have started as late as now.
-func (t *Tracker) Prolong(dir proto.InodeID, name string) {
-	t.add(reply{dir: dir, name: name, late: true})
+func (t *Tracker) Prolong(dir proto.InodeID, name string, ino proto.InodeID) {
+	t.add(reply{dir: dir, name: name, ino: ino, late: true})
 }
 
 // AddPage is AddEntry for a page of a listing. It retains the slice.
@@ -100,6 +107,9 @@ func (t *Tracker) add(r reply) {
 	}
 	t.log = append(t.log, r)
 	t.latest[r.dir] = r.stamp
+	for _, ino := range r.entries {
+		t.named[ino] = r.number
+	}
 }
 
 // makeRoom reuses the space of trimmed records. Otherwise the log would be a tenth of a busy mount's
@@ -126,9 +136,11 @@ func (t *Tracker) Trim() {
 func (t *Tracker) trim(now time.Time) {
 	n := 0
 	for ; n < len(t.log) && now.Sub(t.log[n].at) >= entryLifetime; n++ {
-		if r := &t.log[n]; t.latest[r.dir].number == r.number {
+		r := &t.log[n]
+		if t.latest[r.dir].number == r.number {
 			delete(t.latest, r.dir)
 		}
+		t.unname(r)
 	}
 	clear(t.log[:n])
 	t.log = t.log[n:]
@@ -164,6 +176,7 @@ func (t *Tracker) Revoke(ino proto.InodeID, writesBlocked <-chan struct{}) (resu
 	kernel := t.kernel
 	t.mu.Unlock()
 	t.dropEntries(kernel, ino)
+	t.DropNamesOf(ino)
 	return kernel.Revoke(t.ctx, ino, writesBlocked)
 }
 
@@ -179,6 +192,7 @@ func (t *Tracker) Discard(inodes []proto.InodeID) {
 		syncx.Each(inodes, parallelDiscards, func(_ int, ino proto.InodeID) {
 			kernel.Discard(t.ctx, ino)
 			t.dropEntries(kernel, ino)
+			t.DropNamesOf(ino)
 		})
 	})
 }

@@ -147,17 +147,22 @@ func (c *Cache) exposeDir(dir proto.InodeID, subdir bool) (l *lease, ttl time.Du
 	return l, ttl
 }
 
-// EntryTTL is AttrTTL for a directory entry. Inode 0 is a negative entry.
+// EntryTTL is AttrTTL for a directory entry. Inode 0 is a negative entry. Any other needs a
+// lease too, because the kernel relies on its owner for as long as it has the entry.
 func (c *Cache) EntryTTL(key Key, ino proto.InodeID) time.Duration {
 	if !c.Enabled() {
 		return UnleasedTTL
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	child := c.held[ino]
-	l, ttl := c.exposeDir(key.Dir, child != nil && child.attr.IsDir() || c.searchable.Contains(ino))
-	if l == nil || !c.resolvesTo(l, key.Name, ino) {
+	child, searchable := c.held[ino], c.searchable.Contains(ino)
+	leased := child != nil && !child.ending()
+	l, ttl := c.exposeDir(key.Dir, leased && child.attr.IsDir() || searchable)
+	if l == nil || !c.resolvesTo(l, key.Name, ino) || ino != 0 && !leased && !searchable {
 		return 0
+	}
+	if leased {
+		child.kernel.expose()
 	}
 	c.kernel.AddEntry(key.Dir, key.Name, ino)
 	return min(ttl, kernelcache.EntryTTL)
@@ -188,9 +193,22 @@ func (c *Cache) PageTTL(dir proto.InodeID, version fstypes.DirVersion, entries [
 
 // EntriesApplied records that the kernel's timeouts of entries may have started as late as now.
 func (c *Cache) EntriesApplied(dir proto.InodeID, names []string) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
 	for _, name := range names {
-		c.kernel.Prolong(dir, name)
+		c.kernel.Prolong(dir, name, c.lastInode(Key{dir, name}))
 	}
+}
+
+// lastInode returns the inode that a name was last known to refer to, or 0.
+func (c *Cache) lastInode(key Key) proto.InodeID {
+	if l := c.named[key]; l != nil {
+		return l.ino
+	}
+	if l := c.held[key.Dir]; l != nil && l.dir != nil {
+		return l.dir.entries[key.Name].ino
+	}
+	return 0
 }
 
 // MovingEntry precedes a rename at the master, and moved its successful reply. A kernel that fences
@@ -216,7 +234,8 @@ func (c *Cache) carryEntry(from, to Key) {
 	left := c.kernel.Remaining(from.Dir, from.Name)
 	covered := !c.hints.volatile.Has(to.Dir) && c.coversEntries(to.Dir)
 	if covered && left > 0 {
-		c.exposeMoved(to, 0)
+		c.held[to.Dir].kernel.expose()
+		c.kernel.AddMoved(to.Dir, to.Name, c.lastInode(from))
 	} else if !covered && (left > 0 || c.hints.volatile.Has(from.Dir)) {
 		c.hints.volatile.Add(from.Dir)
 	}

@@ -82,7 +82,11 @@ func (c *Cache) startRecall(r *pb.Recall) {
 			if c.pool.remove(ino) {
 				unreserved = append(unreserved, ino)
 			}
-			done = append(done, ino)
+			if r.Keep == noLease && c.kernel.HasNamesOf(ino) { // under a search lease
+				c.releaseAfterNames(r.Number, ino)
+			} else {
+				done = append(done, ino)
+			}
 		case l.recall != nil: // repeated, perhaps asking for more
 			l.recall.number, l.recall.keep = max(l.recall.number, r.Number), min(l.recall.keep, r.Keep)
 		case r.Unnamed:
@@ -106,6 +110,19 @@ func (c *Cache) startRecall(r *pb.Recall) {
 		c.schedule(func(files Files) { c.processUnlinked(files, unlinked) })
 	}
 	c.changed.Broadcast()
+}
+
+// releaseAfterNames answers a recall once the kernel's entries for an inode have expired.
+func (c *Cache) releaseAfterNames(number uint64, ino proto.InodeID) {
+	resumes := c.session.resumes
+	c.schedule(func(Files) {
+		c.kernel.DropNamesOf(ino)
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		if c.session.resumes == resumes { // otherwise the master repeats the recall
+			c.release(number, noLease, ino)
+		}
+	})
 }
 
 // process gives up a lease, or downgrades it, and answers its recall. c.mu is not held.
