@@ -232,9 +232,10 @@ func (c *Cache) MovingEntry(from, to Key, exchange bool) (moved func()) {
 func (c *Cache) carryEntry(from, to Key) {
 	c.mu.Lock()
 	left := c.kernel.Remaining(from.Dir, from.Name)
-	covered := !c.hints.volatile.Has(to.Dir) && c.coversEntries(to.Dir)
+	dir := c.held[to.Dir]
+	covered := !c.hints.volatile.Has(to.Dir) && dir != nil && !dir.ending() && c.valid(dir, boottime.Now())
 	if covered && left > 0 {
-		c.held[to.Dir].kernel.expose()
+		dir.kernel.expose()
 		c.kernel.AddMoved(to.Dir, to.Name, c.lastInode(from))
 	} else if !covered && (left > 0 || c.hints.volatile.Has(from.Dir)) {
 		c.hints.volatile.Add(from.Dir)
@@ -243,18 +244,6 @@ func (c *Cache) carryEntry(from, to Key) {
 	if !covered && left > 0 {
 		c.kernel.DropMoved(to.Dir, to.Name, left)
 	}
-}
-
-// coversEntries reports whether a recall would still invalidate a new entry of a directory.
-func (c *Cache) coversEntries(dir proto.InodeID) bool {
-	l := c.held[dir]
-	return l != nil && !l.ending() && c.valid(l, boottime.Now())
-}
-
-// exposeMoved records that the kernel may cache a renamed entry under its directory's lease.
-func (c *Cache) exposeMoved(key Key, ino proto.InodeID) {
-	c.held[key.Dir].kernel.expose()
-	c.kernel.AddEntry(key.Dir, key.Name, ino)
 }
 
 // TimerWaits counts the waits for a timer: because of the kernel's entries, for their natural

@@ -314,7 +314,8 @@ func (c *Cache) Rename(cred fstypes.Cred, from, to Key, noReplace bool) (proto.I
 	c.touchDir(dst, now, entries, links)
 	c.putEntry(src, from.Name, 0, src.attr.Change)
 	c.putEntry(dst, to.Name, ino, dst.attr.Change)
-	c.exposeMoved(to, ino)
+	dst.kernel.expose() // the kernel moves its entry, with the timeout
+	c.kernel.AddEntry(to.Dir, to.Name, ino)
 	op := newOp(pb.ChangeBehind_RENAME, cred, ino, now, src, dst)
 	op.Parent, op.Name = uint64(from.Dir), []byte(from.Name)
 	op.NewParent, op.NewName, op.Replaced = uint64(to.Dir), []byte(to.Name), uint64(old)
