@@ -76,7 +76,8 @@ func (f *File) Generation() LeaseGeneration { return f.c.cache.PageGeneration(f.
 // LeasePages is File.Generation, but queues for a shared lease if none is held. An ordinary read
 // gets no lease while a writer is waiting.
 func (c *Client) LeasePages(ctx context.Context, ino proto.InodeID) (LeaseGeneration, error) {
-	return c.cache.AcquireShared(ctx, c.files, ino)
+	lease, _, err := c.cache.AcquireShared(ctx, c.files, ino)
+	return lease, err
 }
 
 // OwnsPages reports whether a lease is still held and exclusive. If so, it is not downgraded from

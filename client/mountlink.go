@@ -18,6 +18,12 @@ func (l MountLink) Attach(mount session.Mount) { l.Client.sessions.AttachMount(m
 // Ping sends a keepalive and waits for its answer.
 func (l MountLink) Ping(ctx context.Context) error { return l.Client.sessions.AwaitReturned(ctx) }
 
+// LeasePages is Client.LeasePages. If there is no lease only because the session is recovering, it
+// returns a function that waits for the recovery.
+func (l MountLink) LeasePages(ctx context.Context, ino proto.InodeID) (_ LeaseGeneration, recovered func(context.Context) error, _ error) {
+	return l.Client.cache.AcquireShared(ctx, l.Client.files, ino)
+}
+
 // LocalReplica describes the replica that short-circuit reads at an offset of a file use, if any.
 func (l MountLink) LocalReplica(ino proto.InodeID, off uint64) (waits.Cause, bool) {
 	return l.Client.replicas.LocalCause(ino, off/uint64(l.Client.ChunkSize()))

@@ -574,8 +574,8 @@ func (f *memFile) HandOver(ctx context.Context, piece *client.Piece, off int64) 
 
 func (f *memFile) Generation() client.LeaseGeneration { return 1 }
 
-func (m *memory) LeasePages(context.Context, proto.InodeID) (client.LeaseGeneration, error) {
-	return 1, nil
+func (m *memory) LeasePages(context.Context, proto.InodeID) (client.LeaseGeneration, func(context.Context) error, error) {
+	return 1, nil, nil
 }
 
 func (f *memFile) MergeMappedAt(ctx context.Context, off int64, merge func(client.LeaseGeneration) ([]byte, error)) error {

@@ -61,7 +61,7 @@ type KernelCaches interface {
 	AwaitEntries(ctx context.Context, dir proto.InodeID)
 	// Revoke invalidates the attributes and pages of an inode whose lease is still held, and caches
 	// no page until resume is called. Once writesBlocked is closed, writes to the file wait for the
-	// caller, and Revoke must not wait for them.
+	// caller, and Revoke must not wait for them. ctx ends if the lease is lost; Discard then does the work.
 	Revoke(ctx context.Context, ino proto.InodeID, writesBlocked <-chan struct{}) (resume func())
 	// Discard invalidates the attributes and pages of an inode whose lease is lost or in doubt. It
 	// waits for no read or write, because those may need the master.

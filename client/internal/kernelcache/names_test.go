@@ -22,7 +22,7 @@ func TestRevokeInvalidatesTheNamesOfItsInode(t *testing.T) {
 		tracker.AddEntry(4, "expired", file)
 		tracker.cached(4).Expired()
 
-		tracker.Revoke(file, nil)()
+		tracker.Revoke(t.Context(), file, nil)()
 		if slices.Sort(kernel.names); !slices.Equal(kernel.names, []string{"late", "listed", "renamed"}) {
 			t.Errorf("invalidated %q", kernel.names)
 		}

@@ -170,14 +170,14 @@ func (t *Tracker) RemainingIn(dir proto.InodeID) time.Duration {
 }
 
 // Revoke invalidates everything that the kernel caches of an inode whose lease is being recalled.
-// See fstypes.KernelCaches for writesBlocked and resume.
-func (t *Tracker) Revoke(ino proto.InodeID, writesBlocked <-chan struct{}) (resume func()) {
+// See fstypes.KernelCaches for ctx, writesBlocked and resume.
+func (t *Tracker) Revoke(ctx context.Context, ino proto.InodeID, writesBlocked <-chan struct{}) (resume func()) {
 	t.mu.Lock()
 	kernel := t.kernel
 	t.mu.Unlock()
 	t.dropEntries(kernel, ino)
 	t.DropNamesOf(ino)
-	return kernel.Revoke(t.ctx, ino, writesBlocked)
+	return kernel.Revoke(ctx, ino, writesBlocked)
 }
 
 // Discard starts to invalidate everything that the kernel caches of inodes whose leases are lost or

@@ -59,7 +59,7 @@ func TestRevokeInvalidatesOnlyLiveEntriesOfItsDirectory(t *testing.T) {
 		tracker.AddEntry(1, "a", 0)
 		tracker.AddEntry(2, "elsewhere", 0)
 		tracker.AddPage(1, []fstypes.DirEntry{{Name: "b"}, {Name: "c"}})
-		tracker.Revoke(1, nil)()
+		tracker.Revoke(t.Context(), 1, nil)()
 		if !slices.Equal(kernel.names, []string{"a", "b", "c"}) || len(kernel.attrs) != 1 || len(kernel.pages) != 1 {
 			t.Errorf("invalidated %q, attributes of %v, pages of %v", kernel.names, kernel.attrs, kernel.pages)
 		}
@@ -72,7 +72,7 @@ func TestABlockedKernelIsWaitedOut(t *testing.T) {
 		start, writesBlocked := time.Now(), make(chan struct{})
 		close(writesBlocked)
 		tracker.AddEntry(1, "a", 0)
-		tracker.Revoke(1, writesBlocked)
+		tracker.Revoke(t.Context(), 1, writesBlocked)
 		if took := time.Since(start); took != entryLifetime {
 			t.Errorf("returned after %v, want %v", took, entryLifetime)
 		}
@@ -93,7 +93,7 @@ func TestAnEntryAppliedLateIsInvalidated(t *testing.T) {
 	run(t, func(tracker *Tracker, kernel *fakeKernel) {
 		close(kernel.busy)
 		tracker.Attach(lateKernel{immediate{kernel}, tracker})
-		tracker.Revoke(1, nil)
+		tracker.Revoke(t.Context(), 1, nil)
 		if !slices.Equal(kernel.names, []string{"late"}) {
 			t.Errorf("invalidated %q", kernel.names)
 		}

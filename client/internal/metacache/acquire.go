@@ -190,16 +190,21 @@ func (c *Cache) acquired(files LeaseTaker, began uint64, reply *pb.AcquireReply)
 
 // AcquireShared is PageGeneration, but queues for a shared lease if none is held. An ordinary read
 // gets no lease while a writer is waiting, or soon after an eviction.
-func (c *Cache) AcquireShared(ctx context.Context, files LeaseTaker, ino proto.InodeID) (fstypes.LeaseGeneration, error) {
+//
+// If no lease can be valid until the session has recovered, it returns recovered, which waits for that.
+// A recall may be waiting for the caller, who must first get out of its way.
+func (c *Cache) AcquireShared(ctx context.Context, files LeaseTaker, ino proto.InodeID) (_ fstypes.LeaseGeneration, recovered func(context.Context) error, _ error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for failed, overtaken := 0, 0; failed < maxShareAttempts && overtaken < maxOvertakenShares; {
-		if !c.Enabled() || c.held[ino] != nil || c.unanswered.Has(ino) {
+		if !c.Enabled() || c.held[ino] != nil || c.unanswered.Has(ino) || suspended(c, ino) {
 			break
 		}
 		lastRecall := c.session.recalls.last[ino]
-		if granted, err := c.acquireShared(ctx, files, ino); !granted {
-			return 0, err
+		if granted, err := c.acquireShared(ctx, files, ino); err != nil && !granted {
+			return 0, nil, err
+		} else if !granted {
+			break
 		}
 		if c.session.recalls.last[ino] > lastRecall {
 			overtaken++
@@ -207,7 +212,11 @@ func (c *Cache) AcquireShared(ctx context.Context, files LeaseTaker, ino proto.I
 			failed++
 		}
 	}
-	return c.pageGeneration(ino), nil
+	generation := c.pageGeneration(ino)
+	if generation == 0 && suspended(c, ino) {
+		recovered = func(ctx context.Context) error { return awaitRecovery(ctx, c, ino) }
+	}
+	return generation, recovered, nil
 }
 
 // acquireShared sends one request. It returns early when another reply brings a lease, because its

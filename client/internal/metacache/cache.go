@@ -101,7 +101,7 @@ type Config struct {
 	WriteBack bool // apply mutations locally where possible
 	MaxLeases int  // 0 selects the default
 
-	// AcquireTimeout bounds the wait in Pin.
+	// AcquireTimeout bounds the wait for a lease.
 	AcquireTimeout time.Duration
 	// DoubtTime is how long an inode stays uncacheable while a request that concerns it may still
 	// be in flight. It must exceed the duration of one attempt.

@@ -37,6 +37,8 @@ type fakes struct {
 	acquire func(ctx context.Context, ino proto.InodeID) (*pb.AcquireReply, error)
 	reserve chan *pb.ReserveReply
 
+	revokeHangs bool
+
 	mu         sync.Mutex
 	calls      []string // of those that a recall makes, in order
 	unreserved []proto.InodeID
@@ -118,8 +120,10 @@ func (f *fakes) DropPages(proto.InodeID)                     {}
 func (f *fakes) DropNames(_ proto.InodeID, names []string)   { f.log("drop " + names[0]) }
 func (f *fakes) Discard(context.Context, proto.InodeID)      { f.log("discard") }
 
-func (f *fakes) Revoke(context.Context, proto.InodeID, <-chan struct{}) func() {
-	f.log("revoke")
+func (f *fakes) Revoke(ctx context.Context, _ proto.InodeID, _ <-chan struct{}) func() {
+	if f.log("revoke"); f.revokeHangs {
+		<-ctx.Done()
+	}
 	return func() { f.log("resume") }
 }
 

@@ -1,6 +1,7 @@
 package metacache
 
 import (
+	"context"
 	"math"
 	"time"
 
@@ -85,19 +86,27 @@ func (c *Cache) revokeKernel(l *lease) (resume func()) {
 	}
 	l.kernel.attrs = false
 	writesBlocked := make(chan struct{})
+	ctx, cancel := context.WithCancel(c.ctx)
+	defer cancel()
+	wait := func() {
+		if l.lost() { // lose has discarded the caches, and reads that Revoke waits for may wait for the removal
+			cancel()
+		}
+		c.changed.Wait()
+	}
 	go func() {
-		revoked := c.kernel.Revoke(l.ino, writesBlocked)
+		revoked := c.kernel.Revoke(ctx, l.ino, writesBlocked)
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		resume = revoked
 		c.changed.Broadcast()
 	}()
 	for resume == nil && l.recall.blockedWriters == 0 && c.acquiring[l.ino] == nil {
-		c.changed.Wait()
+		wait()
 	}
 	close(writesBlocked)
 	for resume == nil {
-		c.changed.Wait()
+		wait()
 	}
 	return resume
 }

@@ -260,11 +260,11 @@ func TestPagesAreLeasedAgainAfterAnEviction(t *testing.T) {
 			again = false
 			return &pb.AcquireReply{Attr: &pb.Attr{Inode: 7, Nlink: 1}, Grants: &pb.Grants{Shared: []uint64{7}}}, nil
 		}
-		if lease, err := f.AcquireShared(f.ctx, &f.fakes, 7); lease == 0 || err != nil {
+		if lease, _, err := f.AcquireShared(f.ctx, &f.fakes, 7); lease == 0 || err != nil {
 			t.Errorf("lease %d, error %v", lease, err)
 		}
 		f.BeginMutation(8).End(nil, proto.Timeout)
-		if lease, _ := f.AcquireShared(f.ctx, &f.fakes, 8); lease != 0 {
+		if lease, _, _ := f.AcquireShared(f.ctx, &f.fakes, 8); lease != 0 {
 			t.Error("pages are leased while a mutation may still be applied")
 		}
 		f.wantCalls("await returned", "acquire", "await returned", "acquire")

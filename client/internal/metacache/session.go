@@ -121,7 +121,7 @@ func (c *Cache) Established(w *pb.Welcome, sent time.Time, resumed bool) {
 	c.renew(sent)
 }
 
-// Refused fails the writers that wait for a lease, until the next Welcome.
+// Refused fails the callers that wait for a lease, until the next Welcome.
 func (c *Cache) Refused(err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -197,7 +197,7 @@ func TestSharedLeaseIsRequestedAgainWhileRecallsOvertakeIt(t *testing.T) { // G3
 				}
 				return &pb.AcquireReply{Attr: &pb.Attr{Inode: uint64(ino)}, Grants: g}, nil
 			}
-			if lease, err := f.AcquireShared(f.t.Context(), &f.fakes, 5); err != nil || (lease != 0) != wantLease {
+			if lease, _, err := f.AcquireShared(f.t.Context(), &f.fakes, 5); err != nil || (lease != 0) != wantLease {
 				f.t.Errorf("after %d recalls: lease %d, %v", overtaking, lease, err)
 			}
 		})

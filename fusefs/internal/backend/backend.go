@@ -32,7 +32,7 @@ type Backend interface {
 	AttrTTL(attr *client.Attr) time.Duration
 	EntryTTL(dir proto.InodeID, name string, ino proto.InodeID) time.Duration // ino 0: a negative entry
 	EntriesApplied(dir proto.InodeID, names []string)
-	LeasePages(ctx context.Context, ino proto.InodeID) (client.LeaseGeneration, error)
+	LeasePages(ctx context.Context, ino proto.InodeID) (_ client.LeaseGeneration, recovered func(context.Context) error, _ error)
 	KeepsPages(ino proto.InodeID) bool
 	OwnsPages(ino proto.InodeID, lease client.LeaseGeneration) bool
 	OwnPages(ctx context.Context, ino proto.InodeID) error
@@ -121,6 +121,11 @@ func (b Client) GetXattr(ctx context.Context, cred client.Cred, ino proto.InodeI
 		return []byte(b.Cluster().String()), nil
 	}
 	return b.Client.GetXattr(ctx, cred, ino, name)
+}
+
+// LeasePages implements Backend; see client.MountLink.
+func (b Client) LeasePages(ctx context.Context, ino proto.InodeID) (client.LeaseGeneration, func(context.Context) error, error) {
+	return client.MountLink{Client: b.Client}.LeasePages(ctx, ino)
 }
 
 // OpenInode implements Backend.

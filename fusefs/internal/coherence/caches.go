@@ -30,7 +30,6 @@ func (s *Tracker) Revoke(ctx context.Context, ino proto.InodeID, writesBlocked <
 // Discard implements client.KernelCaches.
 func (s *Tracker) Discard(ctx context.Context, ino proto.InodeID) {
 	s.probe(s.Node(ino))
-	s.nodes.doubtReads(s.Node(ino))
 	revocation{Tracker: s, id: s.Node(ino), leaseLost: true}.run(ctx)
 }
 

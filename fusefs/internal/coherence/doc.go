@@ -11,6 +11,7 @@
 //   - No reply in flight undoes an invalidation, however late it is applied (replies.go).
 //   - No path walk that begins after a recall uses an entry from before it (expiry.go).
 //   - No path walk misses a change of this mount that another client has seen (ownchanges.go).
+//   - A READ waits for its lease while the session recovers (pages.go).
 //   - A recall ends only when the pages read under the lease are gone (revoke.go).
 //   - The kernel's size grows only after the zero-padded last page is dropped or written (filesize.go).
 //   - A READ raises the size for mappings only if that needs no drop (mappedsize.go).

@@ -48,7 +48,7 @@ func (s *Tracker) leaseAttr(ctx *Request, r *pageRequest, attr *client.Attr) {
 	if s.nodes.admit(ctx, r) != nil || attr.Nlink == 0 {
 		return
 	}
-	if lease, _ := s.leases.LeasePages(ctx.Context, attr.Inode); lease != 0 {
+	if lease, _, _ := s.leases.LeasePages(ctx.Context, attr.Inode); lease != 0 {
 		asked := s.nodes.clock.Load()
 		if leased, err := s.leases.GetAttr(ctx.Context, attr.Inode); err == nil {
 			*attr, ctx.leased, ctx.leasedAt = leased, true, asked

@@ -76,8 +76,8 @@ func (*fakeFile) KeepCache() bool                                        { retur
 func (*fakeFile) Generation() client.LeaseGeneration                     { return 1 }
 func (f *fakeFile) Attr() client.Attr                                    { return f.attr }
 
-func (*fakeFile) LeasePages(context.Context, proto.InodeID) (client.LeaseGeneration, error) {
-	return 1, nil
+func (*fakeFile) LeasePages(context.Context, proto.InodeID) (client.LeaseGeneration, func(context.Context) error, error) {
+	return 1, nil, nil
 }
 
 func (f *fakeFile) GetAttr(context.Context, proto.InodeID) (client.Attr, error) { return f.attr, nil }

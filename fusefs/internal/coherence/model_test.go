@@ -43,7 +43,9 @@ type scenario struct {
 	mostlyLocal bool // leases last for many writes, and the writer reads too
 	mapping     bool
 	follows     bool // a mapping reads the header and then the last byte
+	watches     bool // a mapping reads what another client writes to the header
 	lostLeases  bool
+	resumes     bool // see modelFile
 	shared      bool // the handles are opened after the file is shared
 	hidden      bool // the callers are outside the mount's PID namespace
 	twoPages    bool // the end of the file is in another page than the header
@@ -66,6 +68,8 @@ func TestKernelModel(t *testing.T) {
 		"two truncate":       {truncations: true, localWrites: true},
 		"mapping":            {mapping: true, localWrites: true},
 		"lost leases":        {mapping: true, truncations: true, lostLeases: true},
+		"watched header":     {watches: true, lostLeases: true, resumes: true, twoPages: true},
+		"resumed sessions":   {truncations: true, localWrites: true, mapping: true, lostLeases: true, resumes: true},
 		"opened when shared": {truncations: true, localWrites: true, mapping: true, lostLeases: true, shared: true},
 		"hidden callers":     {truncations: true, localWrites: true, mapping: true, lostLeases: true, hidden: true},
 		"two pages":          {truncations: true, localWrites: true, mapping: true, lostLeases: true, twoPages: true},
@@ -110,7 +114,7 @@ func newModel(t *testing.T, s scenario, seed uint64) *model {
 func newModelOf(t *testing.T, s scenario, seed uint64, initial []byte) *model {
 	sched := &schedule{seed: seed}
 	sched.changed.L = &sched.mu
-	file := &modelFile{schedule: sched, t: t, history: [][]byte{initial}, shared: s.shared}
+	file := &modelFile{schedule: sched, t: t, history: [][]byte{initial}, shared: s.shared, resumes: s.resumes}
 	k := &modelKernel{
 		schedule: sched, file: file, size: uint64(len(initial)), mtime: 1, maxSize: max(maxModelSize, uint64(len(initial))),
 		threads: map[uint32]*thread{}, inFlight: map[uint64]bool{}, pages: map[uint64]*page{},
@@ -131,6 +135,10 @@ func (m *model) run() {
 		}
 		if m.follows {
 			m.start(unix.O_RDONLY, m.followHeader)
+		}
+		if m.watches {
+			m.start(unix.O_RDONLY, m.watchHeader)
+			m.start(unix.O_RDONLY, m.watchHeader)
 		}
 		m.start(unix.O_RDWR, m.modify)
 		m.until(func() bool { return m.programs == 0 })
@@ -234,6 +242,18 @@ func (m *model) followHeader(t *thread, h *Handle, _ *rand.Rand) {
 	_, _ = m.load(t, h, 0) // only for its READ
 	if got, err := m.load(t, h, m.size-1); !m.leftWholePages && (err != nil || got == 0) {
 		m.fail("the last byte of the mapping is %d (%v)", got, err)
+	}
+}
+
+// watchHeader checks that a mapping shows no byte from before a write that has returned.
+func (m *model) watchHeader(t *thread, h *Handle, _ *rand.Rand) {
+	for at := slots; at < headerSize; at++ {
+		first := m.completed
+		got, err := m.load(t, h, uint64(at))
+		if err != nil || !slices.ContainsFunc(m.file.history[first:], func(s []byte) bool { return s[at] == got }) {
+			m.fail("the mapping shows %d at %d after %d was written (%v)", got, at, m.file.history[first][at], err)
+			return
+		}
 	}
 }
 

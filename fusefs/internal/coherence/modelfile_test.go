@@ -24,6 +24,7 @@ type modelFile struct {
 	t       *testing.T
 	tracker *Tracker
 	shared  bool // for WriteShared
+	resumes bool // the master answers reads between the loss of a lease and the Welcome
 	inPlace bool // the file is too large for a history of its contents, and does not grow
 
 	history [][]byte // every state; the last is the present one
@@ -34,6 +35,7 @@ type modelFile struct {
 	pins        int
 	recall      chan struct{} // during a recall; closed once a writer waits for it
 	sealed      bool          // the recall takes no more mapped writes
+	suspended   bool          // a Hello is unanswered
 	elsewhere   bool          // another client has the lease, or waits for it
 }
 
@@ -75,6 +77,13 @@ func (f *modelFile) share() {
 	}
 }
 
+// shareOrSuspended is share for a request that the master also answers while the session resumes.
+func (f *modelFile) shareOrSuspended() {
+	if !f.suspended {
+		f.share()
+	}
+}
+
 // exclusively locks mu and runs fn under the exclusive lease.
 func (f *modelFile) exclusively(mapped bool, fn func()) {
 	f.delay(1)
@@ -102,8 +111,11 @@ func (f *modelFile) changeElsewhere(lost bool, change func()) {
 	switch {
 	case f.lease == 0:
 	case lost && !f.exclusive:
-		f.lease = 0
-		f.unlocked(func() { f.tracker.Discard(f.t.Context(), modelNode) })
+		f.lease, f.suspended = 0, f.resumes
+		if f.unlocked(func() { f.tracker.Discard(f.t.Context(), modelNode) }); f.suspended {
+			f.unlocked(func() { f.delay(2) })
+			f.suspended = false
+		}
 	default:
 		var resume func()
 		blocked := make(chan struct{})
@@ -177,17 +189,24 @@ func (f *modelFile) Generation() (lease client.LeaseGeneration) {
 	return lease
 }
 
-func (f *modelFile) LeasePages(context.Context, proto.InodeID) (lease client.LeaseGeneration, _ error) {
+func (f *modelFile) LeasePages(context.Context, proto.InodeID) (lease client.LeaseGeneration, recovered func(context.Context) error, _ error) {
 	f.locked(func() {
-		f.share()
+		if f.shareOrSuspended(); f.suspended {
+			recovered = f.awaitSession
+		}
 		lease = f.lease
 	})
-	return lease, nil
+	return lease, recovered, nil
+}
+
+func (f *modelFile) awaitSession(context.Context) error {
+	f.locked(func() { f.until(func() bool { return !f.suspended }) })
+	return nil
 }
 
 func (f *modelFile) ReadAtContext(_ context.Context, p []byte, off int64) (n int, err error) {
 	f.locked(func() {
-		f.share()
+		f.shareOrSuspended()
 		n, err = bytes.NewReader(f.data()).ReadAt(p, off)
 	})
 	f.delay(4)

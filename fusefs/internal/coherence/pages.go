@@ -85,7 +85,6 @@ type pageRequest struct {
 	phase    pagePhase
 	write    *write        // nil for a READ
 	admitted chan struct{} // closed when it stops being held
-	doubted  bool          // its lease may have been lost while it fetched; see doubtReads
 
 	// When a READ began to fetch its data: the clock, and the size that the kernel may have had.
 	admittedAt, expected uint64
@@ -96,7 +95,7 @@ func (r *pageRequest) locksPages() bool { return r.end > r.start && r.phase < ph
 type pagePhase int
 
 const (
-	phaseQueued   pagePhase = iota // a READ that may wait for WRITEs; it has no data yet
+	phaseQueued   pagePhase = iota // a READ that may wait for WRITEs or the session; it has no data yet
 	phaseHeld                      // a READ that waits for a recall; it has no data yet
 	phaseReading                   // a READ that may wait for servers
 	phaseReplying                  // a READ that has its data
@@ -179,26 +178,6 @@ func (t *nodeTable) setPhase(r *pageRequest, phase pagePhase) {
 	r.phase = phase
 }
 
-// doubtReads marks the READs that are fetching when a lease is lost. No pass waits for their pages,
-// so they must not bring old data: a reader that has new attributes may be waiting for those pages.
-func (t *nodeTable) doubtReads(id uint64) {
-	t.with(id, func(n *nodeState) {
-		if n.pages != nil {
-			for _, r := range n.pages.requests {
-				r.doubted = r.doubted || r.phase == phaseReading
-			}
-		}
-	})
-}
-
-// endFetch reports whether a READ was marked during its fetch. From now on a pass waits for it.
-func (t *nodeTable) endFetch(r *pageRequest) (doubted bool) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	doubted, r.doubted, r.phase = r.doubted, false, phaseReplying
-	return doubted
-}
-
 // admit lets a READ fetch its data, once no recall holds it back.
 func (t *nodeTable) admit(ctx context.Context, r *pageRequest) error {
 	t.mu.Lock()
@@ -241,7 +220,7 @@ func (s *Tracker) Read(ctx *Request, h *Handle, in *fuse.ReadIn, buf []byte) (in
 			s.nodes.setPhase(r, phaseQueued)
 			s.poll(ctx, func() bool { return !s.nodes.truncating(r.node) })
 			err = ctx.Err()
-		case s.nodes.endFetch(r) && h.file.Generation() != lease:
+		case !s.endFetch(h, r, lease):
 			s.nodes.setPhase(r, phaseQueued)
 		case !s.recordBases(r, buf, n, lease, attempt):
 			s.nodes.setPhase(r, phaseQueued)
@@ -257,17 +236,39 @@ func (s *Tracker) Read(ctx *Request, h *Handle, in *fuse.ReadIn, buf []byte) (in
 
 // fetch reads the data of pages, and returns the lease that covers them.
 func (s *Tracker) fetch(ctx *Request, h *Handle, r *pageRequest, buf []byte) (n int, lease client.LeaseGeneration, err error) {
-	if err := s.nodes.admit(ctx, r); err != nil {
-		return 0, 0, err
-	}
-	s.nodes.with(r.node, func(n *nodeState) { r.admittedAt, r.expected = s.nodes.clock.Add(1), n.maxSize })
-	if lease, err = s.leases.LeasePages(ctx.Context, s.Inode(r.node)); err == nil {
+	if lease, err = s.leaseRead(ctx, r); err == nil {
 		n, err = h.file.ReadWithin(ctx.Context, buf, int64(r.start), s.readWindow)
 	}
 	if errors.Is(err, io.EOF) {
 		err = nil
 	}
 	return n, lease, err
+}
+
+// leaseRead admits a READ and gets its lease. It waits while the session recovers: a mapping could show a
+// page without a lease after another client's write, before dropLater has removed it.
+func (s *Tracker) leaseRead(ctx *Request, r *pageRequest) (client.LeaseGeneration, error) {
+	for {
+		if err := s.nodes.admit(ctx, r); err != nil {
+			return 0, err
+		}
+		s.nodes.with(r.node, func(n *nodeState) { r.admittedAt, r.expected = s.nodes.clock.Add(1), n.maxSize })
+		lease, recovered, err := s.leases.LeasePages(ctx.Context, s.Inode(r.node))
+		if recovered == nil {
+			return lease, err
+		}
+		s.nodes.setPhase(r, phaseQueued) // so that no recall waits for it
+		if err := recovered(ctx.Context); err != nil {
+			return 0, err
+		}
+	}
+}
+
+// endFetch reports whether a READ's lease has lasted through its fetch. If not, a pass may have skipped its
+// pages, so it must fetch again. From now on a pass waits for it.
+func (s *Tracker) endFetch(h *Handle, r *pageRequest, lease client.LeaseGeneration) bool {
+	s.nodes.setPhase(r, phaseReplying)
+	return h.file.Generation() == lease
 }
 
 func (s *Tracker) finishRead(ctx *Request, h *Handle, r *pageRequest, n int, lease client.LeaseGeneration) error {

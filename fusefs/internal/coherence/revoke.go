@@ -186,7 +186,7 @@ func (v revocation) ownedLease(ctx context.Context) client.LeaseGeneration {
 	if v.leaseLost || !v.bases.Writable(v.id) {
 		return 0
 	}
-	lease, _ := v.leases.LeasePages(ctx, v.Inode(v.id)) // it is held, so this does not wait
+	lease, _, _ := v.leases.LeasePages(ctx, v.Inode(v.id)) // it is held, so this does not wait
 	if !v.leases.OwnsPages(v.Inode(v.id), lease) {
 		return 0
 	}

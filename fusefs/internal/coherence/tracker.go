@@ -42,7 +42,7 @@ type Leases interface {
 	AttrTTL(attr *client.Attr) time.Duration
 	EntryTTL(dir proto.InodeID, name string, ino proto.InodeID) time.Duration
 	EntriesApplied(dir proto.InodeID, names []string)
-	LeasePages(ctx context.Context, ino proto.InodeID) (client.LeaseGeneration, error)
+	LeasePages(ctx context.Context, ino proto.InodeID) (_ client.LeaseGeneration, recovered func(context.Context) error, _ error)
 	KeepsPages(ino proto.InodeID) bool
 	OwnsPages(ino proto.InodeID, lease client.LeaseGeneration) bool
 	OwnPages(ctx context.Context, ino proto.InodeID) error
