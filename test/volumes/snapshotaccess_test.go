@@ -38,6 +38,9 @@ func TestSnapshotRunsNoPrivilegedProgram(t *testing.T) {
 
 	c.Tool("snapshot", "clone", ":/v", "s", ":/clone").Must()
 	c.Tool("snapshot", "restore", ":/v", "s").Must()
+	if cluster.WithoutLeases() {
+		c.Shell(m.Path, ": <v/sgid") // close-to-open: the mount may show its own chmod until an open
+	}
 	c.Shell(m.Path, "cp -a v/.snapshots/s copy; test $(stat -c %a v/zero) = 666 -a $(stat -c %a clone/zero) = 666")
 	for _, dir := range []string{"v", "clone", "copy"} {
 		if got := c.Shell(m.Path, modes+"modes "+dir); got != want {
