@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
 	"os"
 	"os/exec"
@@ -193,14 +194,22 @@ func (p *Process) standsStill() error {
 	if err != nil {
 		return err
 	}
+	stopped := false
 	for _, thread := range threads {
 		stat, err := readStat(thread)
 		if err != nil {
 			return err
 		}
-		if stat[0] != "T" {
+		// A mount's invalidation can wait in the kernel for a request that the stopped threads do not
+		// answer. Once one thread has stopped, the others stop before they return from the kernel.
+		if stat[0] == "T" {
+			stopped = true
+		} else if stat[0] != "D" || filepath.Base(p.program) != "distrifs-mount" {
 			return fmt.Errorf("%s is in state %s", thread, stat[0])
 		}
+	}
+	if len(threads) > 0 && !stopped {
+		return errors.New("no thread has stopped")
 	}
 	return nil
 }
