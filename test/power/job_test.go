@@ -146,14 +146,20 @@ func removeAll(patterns ...string) (err error) {
 	return err
 }
 
-// readTree reads every file of a mount. The mirror removes some meanwhile.
+// readTree reads every file of a mount. The mirror removes some meanwhile, and reuses their names.
 func readTree(root string) error {
 	for _, dir := range []string{"", ".snapshots", "rsync/.snapshots", "mirror/.snapshots"} {
 		err := filepath.WalkDir(filepath.Join(root, dir), func(path string, entry fs.DirEntry, err error) error {
+			changes := dir != "" || strings.HasPrefix(path, root+"/mirror")
+			var file fs.FileInfo
 			if err == nil && entry.Type().IsRegular() {
-				err = readFile(path)
+				if file, err = entry.Info(); err == nil {
+					err = readFile(path)
+				} else if changes && errors.Is(err, fs.ErrNotExist) {
+					return nil
+				}
 			}
-			if err != nil && (dir != "" || strings.HasPrefix(path, root+"/mirror")) && isGone(path) {
+			if err != nil && changes && isGone(path, file) {
 				return nil
 			}
 			return err
@@ -165,9 +171,10 @@ func readTree(root string) error {
 	return nil
 }
 
-func isGone(path string) bool {
-	_, err := os.Lstat(path)
-	return errors.Is(err, fs.ErrNotExist)
+// isGone reports whether path names nothing now, or another file than was, which may be nil.
+func isGone(path string, was fs.FileInfo) bool {
+	is, err := os.Lstat(path)
+	return errors.Is(err, fs.ErrNotExist) || err == nil && was != nil && !os.SameFile(was, is)
 }
 
 func readFile(path string) error {
