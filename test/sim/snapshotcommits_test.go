@@ -55,3 +55,24 @@ func TestCommitFollowsClones(t *testing.T) {
 		})
 	}
 }
+
+// The first client syncs a chunk that a clone has replaced in the file, and finds its chain broken.
+func TestFailedSyncDoesNotBringBackASnapshotsChunk(t *testing.T) {
+	for failing := range replicas {
+		stage(t, func(s *scene) {
+			first := s.log(s.mount(), 0)
+			s.write(first, 'b', 100, 0)
+			second := s.open(s.mount(), first.Inode())
+			s.want(second, "100b 900a") // committed, but not synced
+			holders := s.holders()
+			s.snapshot("s")
+			s.write(second, 'c', 100, 100)
+			s.must(second.Sync(s.Context()))
+			holders[failing].kill()
+			s.want(first, "100b 100c 800a")
+			s.must(first.Sync(s.Context()))
+			s.want(first, "100b 100c 800a")
+			s.wantAt("/.snapshots/s/log", "100b 900a")
+		})
+	}
+}

@@ -96,8 +96,10 @@ func (m *Map) askForChain(ctx context.Context, f Failure) (Location, error) {
 		report.Failed = []uint32{uint32(chain.FailedNode)}
 	}
 	reply, err := m.master.ReportChainFailure(ctx, report)
-	if kind := proto.KindOf(err); kind == proto.NotFound || kind == proto.Stale {
-		return m.Refresh(ctx, f.Inode, f.Index) // the chunk is gone; the file may have another
+	// The reply is about the chunk, not the file. If it is gone or shared, the file may have another.
+	loc := FromWire(reply)
+	if kind := proto.KindOf(err); kind == proto.NotFound || kind == proto.Stale || loc.Shared {
+		return m.Refresh(ctx, f.Inode, f.Index)
 	}
-	return FromWire(reply), err
+	return loc, err
 }
