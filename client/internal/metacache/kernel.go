@@ -167,7 +167,11 @@ func (c *Cache) EntryTTL(key Key, ino proto.InodeID) time.Duration {
 	child, searchable := c.held[ino], c.searchable.Contains(ino)
 	leased := child != nil && !child.ending()
 	l, ttl := c.exposeDir(key.Dir, leased && child.attr.IsDir() || searchable)
-	if l == nil || !c.resolvesTo(l, key.Name, ino) || ino != 0 && !leased && !searchable {
+	covered := l != nil && c.resolvesTo(l, key.Name, ino)
+	if leased && child.exposesName(c, key) {
+		ttl, covered = c.kernelTime(), true
+	}
+	if !covered || ttl <= 0 || ino != 0 && !leased && !searchable {
 		return 0
 	}
 	if leased {

@@ -77,6 +77,13 @@ func (c *Cache) lookupNamed(key Key) (Found, bool) {
 	return Found{Attr: l.attr}, true
 }
 
+// exposesName reports whether the kernel may cache an entry of a contended directory under this lease
+// alone. As in exposeDir, that pays only for a subdirectory, and not if this client changes the parent.
+func (l *lease) exposesName(c *Cache, key Key) bool {
+	worthwhile := l.attr.IsDir() && c.held[key.Dir] == nil && c.searchable.Contains(key.Dir) && c.mutatedUnleased.last[key.Dir] == 0
+	return worthwhile && c.named[key] == l && c.quiet(l) && c.valid(l, boottime.Now()) && c.dirs.changing[key] == 0
+}
+
 // SearchAttr returns the attributes of a directory under a search lease. Its size, link count, times
 // and change counter are stale.
 func (c *Cache) SearchAttr(dir proto.InodeID) (fstypes.Attr, bool) {
