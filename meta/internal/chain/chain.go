@@ -94,7 +94,7 @@ type Manager struct {
 	checks       *semaphore.Weighted
 	decoded      atomic.Uint64
 	requeued     sync.Once
-	trimming     sync.Map // by proto.ChunkID
+	changing     sync.Map // by proto.ChunkID; see BeginChange
 }
 
 // New returns a Manager. Run must be started for dead writers to be fenced.
@@ -190,6 +190,28 @@ const (
 	Convert Reason = "conversion" // to or from shards
 	Trim    Reason = "trim"
 )
+
+// BeginChange marks a planned change of version until end is called. The caller holds the chunk's
+// lock for that long.
+func (m *Manager) BeginChange(id proto.ChunkID) (end func()) {
+	m.changing.Store(id, nil)
+	return func() { m.changing.Delete(id) }
+}
+
+// Redundancy is registry.Good for reports. During a planned change it also counts the members that
+// have yet to adopt the logged version, because they have every acknowledged byte.
+func (m *Manager) Redundancy(c state.Chunk) (count int) {
+	_, changing := m.changing.Load(c.ID) // first, because the change may end meanwhile
+	if !changing {
+		return m.cfg.Nodes.Good(c)
+	}
+	for _, x := range m.cfg.Nodes.Members(c) {
+		if v := x.Holds.Version; x.Dependable() && !x.Holds.Broken && (v == c.Version || v.Next() == c.Version) {
+			count++
+		}
+	}
+	return count
+}
 
 // Set logs the next version of a chunk with a new chain. The caller holds the chunk's lock, and
 // a member of the new chain must have adopted the current version.

@@ -18,6 +18,7 @@ import (
 // proceed is called once no write can succeed any more; if it fails, the chunk stays writable. The
 // caller holds the chunk's lock.
 func (m *Manager) Seal(ctx context.Context, c state.Chunk, proceed func() error) (state.Chunk, error) {
+	defer m.BeginChange(c.ID)()
 	defer m.fencing.hide(c.ID)()
 	c, err := m.raise(ctx, c, c.Chain, Convert)
 	if err != nil {
@@ -44,6 +45,7 @@ func (m *Manager) unseal(ctx context.Context, ino proto.InodeID, index uint64, c
 	if err != nil {
 		return err
 	}
+	defer m.BeginChange(c.ID)()
 	result, err := m.cfg.Store.Propose(&state.Unseal{
 		Inode: ino, Index: index, SetChain: state.SetChain{Chunk: c.ID, From: c.Version, To: c.Version.Next(), Chain: members},
 	})

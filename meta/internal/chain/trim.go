@@ -4,7 +4,6 @@ import (
 	"context"
 
 	"github.com/distrifs/distrifs/meta/internal/state"
-	"github.com/distrifs/distrifs/proto"
 )
 
 // Trim shortens all replicas of an intact chunk to a length. It raises the version twice, and keeps
@@ -20,8 +19,7 @@ import (
 // meets no newer write, and whatever interrupts step 4 leaves lagging members, which are made equal
 // before they serve. The caller holds the chunk's lock.
 func (m *Manager) Trim(ctx context.Context, c state.Chunk, length uint64, proceed func() error) error {
-	m.trimming.Store(c.ID, nil)
-	defer m.trimming.Delete(c.ID)
+	defer m.BeginChange(c.ID)()
 	defer m.fencing.hide(c.ID)()
 	fenced, err := m.raise(ctx, c, c.Chain, Trim)
 	if err != nil {
@@ -46,10 +44,4 @@ func (m *Manager) Trim(ctx context.Context, c state.Chunk, length uint64, procee
 		err = unavailable("not every replica has been resynced") // repair tries again
 	}
 	return err
-}
-
-// Trimming reports whether Trim is running on a chunk. Its members lag only for that reason.
-func (m *Manager) Trimming(id proto.ChunkID) bool {
-	_, found := m.trimming.Load(id)
-	return found
 }

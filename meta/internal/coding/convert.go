@@ -219,6 +219,7 @@ func (m *Manager) decode(ctx context.Context, c state.Chunk, targets []proto.Nod
 	if now, _ := m.cfg.Store.Chunk(c.ID); now.Policy != c.Policy {
 		return errChanged
 	}
+	defer m.cfg.Chains.BeginChange(c.ID)()
 	next, err := m.cfg.Chains.Set(c, targets, chain.Convert)
 	if err != nil {
 		return err

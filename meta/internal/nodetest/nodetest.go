@@ -141,9 +141,9 @@ func (c *Cluster) execute(node proto.NodeID, cmd *pb.NodeCommand) {
 	}
 	c.beat(node, func(s *server, req *pb.HeartbeatRequest) {
 		set, fetch := cmd.GetSetVersion(), cmd.GetCopy()
-		id := max(set.GetChunk(), fetch.GetChunk(), cmd.GetDelete().GetChunk(), cmd.GetMend().GetChunk())
+		id := max(set.GetChunk(), fetch.GetChunk(), cmd.GetDelete().GetChunk(), cmd.GetMend().GetChunk(), cmd.GetTrim().GetChunk())
 		switch {
-		case kind != proto.OK, cmd.GetMend() != nil:
+		case kind != proto.OK, cmd.GetMend() != nil, cmd.GetTrim() != nil:
 		case set != nil && s.replicas[id] == nil && !set.Create:
 			kind = proto.NoReplica
 		case set != nil:

@@ -33,10 +33,11 @@ func (s *Scheduler) Judge(t *registry.Topology, st *state.State, c state.Chunk, 
 	if c.Coded() {
 		return s.judgeCoded(t, c)
 	}
-	if wanted := replicas(c); good < wanted {
-		if s.cfg.Chains.Trimming(c.ID) {
-			return Meets
-		}
+	wanted := replicas(c)
+	if good < wanted {
+		good = max(good, s.cfg.Chains.Redundancy(c))
+	}
+	if good < wanted {
 		reporting, expected := s.cfg.Nodes.Unreported(c)
 		if reporting+expected == 0 { // the last reports may have come since good was counted
 			good = max(good, s.cfg.Nodes.Good(c))

@@ -220,6 +220,7 @@ func (s *Scheduler) repair(ctx context.Context, c state.Chunk, it item, keep, so
 	absent = absent[:min(len(absent), max(0, health.MaxReplicas-len(members)))]
 	c, copies = s.extend(ctx, c, it, slices.Concat(members, absent), sources, targets, chain.Repair)
 	if len(absent) > 0 && copies == len(targets) {
+		defer s.cfg.Chains.BeginChange(c.ID)()
 		if next, ok := s.setChain(c, members, chain.Repair); ok {
 			s.cfg.Chains.Advance(ctx, next, slices.Concat(sources, targets))
 		}
@@ -304,6 +305,7 @@ func (s *Scheduler) precopyJob(c state.Chunk, it item, sources, targets []proto.
 // move adds the targets to the chain and then drops the leaving members. Those with slow disks are
 // not waited for: they lag one version behind until they leave.
 func (s *Scheduler) move(ctx context.Context, c state.Chunk, it item, p health.MovePlan, targets []proto.NodeID) (copies int) {
+	defer s.cfg.Chains.BeginChange(c.ID)()
 	if len(targets) > 0 {
 		joining := s.withoutNewer(c, targets)
 		members := slices.Concat(health.Filter(c.Chain, func(node proto.NodeID) bool {

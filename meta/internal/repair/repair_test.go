@@ -1,6 +1,7 @@
 package repair
 
 import (
+	"context"
 	"slices"
 	"sync/atomic"
 	"testing"
@@ -9,6 +10,7 @@ import (
 
 	"github.com/distrifs/distrifs/meta/internal/chain/chaintest"
 	"github.com/distrifs/distrifs/meta/internal/coding/codingtest"
+	"github.com/distrifs/distrifs/meta/internal/health"
 	"github.com/distrifs/distrifs/meta/internal/nodetest"
 	"github.com/distrifs/distrifs/meta/internal/state"
 	"github.com/distrifs/distrifs/proto"
@@ -148,5 +150,43 @@ func TestMeter(t *testing.T) {
 	}
 	if got := m.rate(at(80 + 27)); got != 0 {
 		t.Errorf("long afterwards: %d", got)
+	}
+}
+
+// Replicas adopt a version after it is logged. The census holds that against a chunk only if the
+// change was not planned, or has ended without them.
+func TestPlannedChangesAreNotUnderReplication(t *testing.T) {
+	proceed := func() error { return nil }
+	for name, change := range map[string]func(context.Context, *Scheduler, state.Chunk){
+		"seal": func(ctx context.Context, s *Scheduler, c state.Chunk) { _, _ = s.cfg.Chains.Seal(ctx, c, proceed) },
+		"trim": func(ctx context.Context, s *Scheduler, c state.Chunk) { _ = s.cfg.Chains.Trim(ctx, c, 1, proceed) },
+		"move": func(ctx context.Context, s *Scheduler, c state.Chunk) {
+			s.move(ctx, c, item{}, health.MovePlan{Keep: c.Chain[1:], Leaving: c.Chain[:1]}, []proto.NodeID{4})
+		},
+	} {
+		for _, failing := range []proto.NodeID{0, 3} {
+			synctest.Test(t, func(t *testing.T) {
+				c := nodetest.New(t, 4)
+				chunk, s := c.AddChunk(100, 1, 2, 3), newScheduler(c, never)
+				lacking := func() uint64 {
+					census, _ := s.Census(t.Context())
+					return census.UnderReplicated + census.Missing
+				}
+				var commands atomic.Int32
+				c.Intercept(func(node proto.NodeID, cmd *pb.NodeCommand) proto.Kind {
+					if commands.Add(1); lacking() > 0 {
+						t.Errorf("%s: the chunk is under-replicated during %v", name, cmd)
+					}
+					if node == failing {
+						return proto.IO
+					}
+					return proto.OK
+				})
+				change(t.Context(), s, chunk)
+				if failed := lacking() > 0; commands.Load() == 0 || failed != (failing != 0) {
+					t.Errorf("%s with failing chunkserver %d: under-replicated after %d commands: %v", name, failing, commands.Load(), failed)
+				}
+			})
+		}
 	}
 }
