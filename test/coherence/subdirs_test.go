@@ -32,7 +32,7 @@ func subdirectoryEntries(mounts []string) error {
 	for round := range rounds {
 		for name, change := range map[string]struct {
 			apply func(x, y string) error
-			want  error // of a walk to the file that only y had
+			want  error // of a walk to x, and then to the file that only y had
 		}{
 			"removed":   {func(x, _ string) error { return unix.Rmdir(a + x) }, fs.ErrNotExist},
 			"renamed":   {func(x, _ string) error { return rename(x, x+".new", 0) }, fs.ErrNotExist},

@@ -152,7 +152,7 @@ type Cache struct {
 
 	rangeLeases map[proto.InodeID]*rangeLease
 	searchable  *simplelru.LRU[proto.InodeID, fstypes.Attr] // directories under search leases
-	named       map[Key]*lease                              // entries of such directories; at most one for each lease
+	names       nameIndex
 	// The clock at which inodes without a lease were last mutated. A grant in flight then is stale.
 	mutatedUnleased recallLog
 
@@ -202,7 +202,7 @@ type lease struct {
 	offer  *diskcache.Key  // see offers.go
 	dir    *directory
 	turn   *turn // nil unless the lease was acquired for a write, or follows an interrupted read
-	name   *Key  // in Cache.named
+	name   *Key  // in Cache.names
 }
 
 // New returns an empty cache. The caller must call Run. All background work stops when ctx ends.
@@ -215,7 +215,6 @@ func New(ctx context.Context, cfg Config) *Cache {
 		wake:        make(chan struct{}, 1),
 		held:        map[proto.InodeID]*lease{},
 		acquiring:   map[proto.InodeID]*acquisition{},
-		named:       map[Key]*lease{},
 		rangeLeases: map[proto.InodeID]*rangeLease{},
 		dirs:        dirIndex{changing: map[Key]int{}, parents: map[proto.InodeID]proto.InodeID{}},
 		uncacheable: expiring.Set[proto.InodeID]{TTL: cfg.DoubtTime},
@@ -224,6 +223,7 @@ func New(ctx context.Context, cfg Config) *Cache {
 		hints:       newHints(),
 	}
 	c.changed.L, c.Offers.cache, c.Sweeps.cache = &c.mu, c, c
+	c.names = nameIndex{cache: c, leases: map[Key]*lease{}}
 	c.searchable, _ = simplelru.NewLRU[proto.InodeID, fstypes.Attr](maxSearchLeases, nil) // the size is valid
 	return c
 }
@@ -389,7 +389,7 @@ func (c *Cache) grant(began uint64, ino proto.InodeID, mode pb.LeaseMode, g *pb.
 func (c *Cache) invalidate(l *lease) {
 	l.hasAttr, l.partial, l.target, l.absent, l.xattrs = false, false, nil, 0, nil
 	c.dropEntries(l)
-	c.dropName(l)
+	c.names.drop(l)
 	l.since = c.tick()
 }
 

@@ -4,7 +4,6 @@ import (
 	"slices"
 
 	"github.com/distrifs/distrifs/client/fstypes"
-	"github.com/distrifs/distrifs/internal/boottime"
 	"github.com/distrifs/distrifs/internal/posix"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
@@ -212,9 +211,7 @@ func (c *Cache) resolvesTo(dir *lease, name string, ino proto.InodeID) bool {
 	if found, known := c.resolve(dir, name); known {
 		return found == ino
 	}
-	l := c.named[Key{dir.ino, name}]
-	return l != nil && l.ino == ino && !l.ending() && c.quiet(l) && c.valid(l, boottime.Now()) &&
-		dir.mutations == 0 && c.dirs.changing[*l.name] == 0
+	return dir.mutations == 0 && c.names.covers(Key{dir.ino, name}, ino)
 }
 
 // Found is the result of a lookup in the cache.
@@ -244,12 +241,12 @@ func (c *Cache) Lookup(key Key) (found Found, ok bool) {
 	defer c.mu.Unlock()
 	dir := c.usable(key.Dir)
 	if dir == nil || dir.dir == nil {
-		return c.lookupNamed(key)
+		return c.names.lookup(key)
 	}
 	c.noteUse(dir.dir.listing)
 	ino, known := c.resolve(dir, key.Name)
 	if !known {
-		return c.lookupNamed(key)
+		return c.names.lookup(key)
 	}
 	if ino == 0 {
 		return Found{Absent: true}, true

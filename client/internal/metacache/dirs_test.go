@@ -138,11 +138,32 @@ func TestAnEntryLastsAsLongAsTheLeaseOnItsInode(t *testing.T) {
 			found, _ := f.Lookup(key)
 			_, absenceKnown := f.Lookup(Key{1, "b"})
 			f.recall(noLease, 7)
-			if _, afterwards := f.Lookup(key); found.Attr.Inode != 7 || absenceKnown || afterwards || len(f.named) > 0 {
+			if _, afterwards := f.Lookup(key); found.Attr.Inode != 7 || absenceKnown || afterwards || len(f.names.leases) > 0 {
 				t.Errorf("%s: found %d, absence known %v, served after the recall %v", name, found.Attr.Inode, absenceKnown, afterwards)
 			}
 		})
 	}
+}
+
+func TestTheKernelCachesOnlySubdirectoriesOfAContendedDirectory(t *testing.T) {
+	run(t, func(f *fixture) {
+		parent := dir(1)
+		f.Admit(f.Begin(), &pb.Grants{Search: []uint64{1}}).PutAttr(&parent)
+		lookUp := func(name string, attr fstypes.Attr) {
+			reply := f.Admit(f.Begin(), &pb.Grants{Shared: []uint64{uint64(attr.Inode)}, Entry: true})
+			reply.PutAttr(&attr)
+			reply.PutEntry(Key{1, name}, attr.Inode, 0)
+		}
+		lookUp("dir", dir(7))
+		lookUp("file", file(8))
+		cached := func(name string, ino proto.InodeID) bool { return f.EntryTTL(Key{1, name}, ino) > 0 }
+		if !cached("dir", 7) || cached("file", 8) || cached("other", 7) {
+			t.Errorf("subdirectory %v, file %v, another name %v", cached("dir", 7), cached("file", 8), cached("other", 7))
+		}
+		if f.recall(noLease, 7); cached("dir", 7) {
+			t.Error("the entry outlasts the lease on its inode")
+		}
+	})
 }
 
 func TestAnEvictedInodeIsCacheableOnceTheMasterHasRecalledIt(t *testing.T) {

@@ -168,7 +168,7 @@ func (c *Cache) EntryTTL(key Key, ino proto.InodeID) time.Duration {
 	leased := child != nil && !child.ending()
 	l, ttl := c.exposeDir(key.Dir, leased && child.attr.IsDir() || searchable)
 	covered := l != nil && c.resolvesTo(l, key.Name, ino)
-	if leased && child.exposesName(c, key) {
+	if leased && c.names.exposes(key, child) {
 		ttl, covered = c.kernelTime(), true
 	}
 	if !covered || ttl <= 0 || ino != 0 && !leased && !searchable {
@@ -215,7 +215,7 @@ func (c *Cache) EntriesApplied(dir proto.InodeID, names []string) {
 
 // lastInode returns the inode that a name was last known to refer to, or 0.
 func (c *Cache) lastInode(key Key) proto.InodeID {
-	if l := c.named[key]; l != nil {
+	if l := c.names.leases[key]; l != nil {
 		return l.ino
 	}
 	if l := c.held[key.Dir]; l != nil && l.dir != nil {

@@ -160,7 +160,7 @@ func (l *lease) parentLinks() int {
 
 // unlink counts the loss of a name.
 func (c *Cache) unlink(l *lease, now time.Time) {
-	c.dropName(l)
+	c.names.drop(l)
 	c.touch(l, now)
 	if l.attr.Nlink--; l.attr.IsDir() {
 		l.attr.Nlink = 0
@@ -304,7 +304,7 @@ func (c *Cache) Rename(cred fstypes.Cred, from, to Key, noReplace bool) (proto.I
 		c.unlink(replaced, now)
 		entries, links = 0, -replaced.parentLinks()
 	}
-	c.dropName(moved)
+	c.names.drop(moved)
 	c.touch(moved, now)
 	if src == dst {
 		entries--

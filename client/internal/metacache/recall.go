@@ -169,7 +169,7 @@ func (c *Cache) process(files Files, l *lease) {
 	}
 	if l.ending() {
 		c.unlocked(func() { files.Relocate(l.ino) })
-		c.keepNames(l)
+		c.names.keep(l)
 		c.remove(l)
 	} else {
 		l.mode, l.changes, l.turn = r.keep, 0, nil
@@ -296,6 +296,9 @@ func (r *recallLog) add(ino proto.InodeID, number uint64) {
 		}
 	}
 }
+
+// has reports whether the log still remembers an inode.
+func (r *recallLog) has(ino proto.InodeID) bool { return r.last[ino] != 0 }
 
 // voids reports whether an inode may have been recalled after the master had sent so many recalls.
 func (r *recallLog) voids(ino proto.InodeID, recalls uint64) bool {

@@ -82,7 +82,7 @@ func (r Reply) PutEntry(key Key, ino proto.InodeID, change uint64) {
 			l.found = Position{Dir: key.Dir}
 		}
 		if r.grants.Entry {
-			r.c.putName(l, key)
+			r.c.names.put(l, key)
 		}
 	}
 }
@@ -148,7 +148,7 @@ func (c *Cache) BeginEntryMutation(keys ...Key) *Mutation {
 		inodes = append(inodes, key.Dir)
 		if l := c.held[key.Dir]; l != nil && l.dir != nil && l.dir.entries[key.Name].ino != 0 {
 			inodes = append(inodes, l.dir.entries[key.Name].ino)
-		} else if l := c.named[key]; l != nil {
+		} else if l := c.names.leases[key]; l != nil {
 			inodes = append(inodes, l.ino)
 		}
 	}
@@ -182,7 +182,7 @@ func (m *Mutation) End(grants *pb.Grants, err error) {
 	}
 	if wire.Transient(err) {
 		for _, key := range m.keys {
-			c.dropName(c.named[key])
+			c.names.drop(c.names.leases[key])
 		}
 		for _, ino := range m.inodes {
 			c.uncacheable.Add(ino)
@@ -231,7 +231,7 @@ func (m *Mutation) Touched(ino proto.InodeID) {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
 	m.c.invalidateAttr(ino, false)
-	m.c.dropName(m.c.held[ino])
+	m.c.names.drop(m.c.held[ino])
 }
 
 // PutMoved is Touched for a file that the reply describes under its new name. It caches that, unless
@@ -241,7 +241,7 @@ func (m *Mutation) PutMoved(key Key, attr *fstypes.Attr, first chunkmap.First) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	l := c.held[attr.Inode]
-	c.dropName(l)
+	c.names.drop(l)
 	if l == nil || !l.grantedBy(m.grants) || !slices.Contains(m.leases, l) || l.since > m.ended || c.uncacheable.Has(l.ino) {
 		c.invalidateAttr(attr.Inode, false)
 		return
@@ -249,7 +249,7 @@ func (m *Mutation) PutMoved(key Key, attr *fstypes.Attr, first chunkmap.First) {
 	if l.putAttr(attr) && first.Chunk != 0 && len(first.Chain) > 0 {
 		l.first = &first
 	}
-	c.putName(l, key)
+	c.names.put(l, key)
 	l.handOff = l.handOff || l.exclusive() && (c.searchable.Contains(key.Dir) || c.hints.contended.Has(key.Dir))
 }
 
@@ -284,7 +284,7 @@ func (m *Mutation) PutEntry(key Key, ino proto.InodeID, change uint64) {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
 	if l := m.c.held[ino]; l != nil && l.grantedBy(m.grants) && m.grants.Entry && l.since <= m.began {
-		m.c.putName(l, key)
+		m.c.names.put(l, key)
 	}
 	switch l := m.c.held[key.Dir]; {
 	case l == nil:
