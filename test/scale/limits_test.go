@@ -6,16 +6,28 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/test/cluster"
 	"github.com/distrifs/distrifs/test/internal/expect"
 )
 
-// The masters' tables begin 3,000 slots before their end, so all ids are near 2^31 and the real limit is
-// within reach.
+// nearTheLimit leaves 12,000 slots in the masters' tables, and fills 7,000 of the inodes'. With a snapshot,
+// creating stops an eighth of the table before deleting does. That margin must exceed the 1,024 inodes
+// that a mount can reserve at once, as it does in a real table.
+func nearTheLimit(b *builder) error {
+	b.SkipSlots(12_000)
+	ballast := b.mkdir(proto.RootInode, "ballast")
+	for i := range 7000 {
+		b.mkdir(ballast, strconv.Itoa(i))
+	}
+	return b.err
+}
+
+// All ids are near 2^31, and the real limit is within reach.
 func TestHighestIds(t *testing.T) {
 	c := cluster.Start(t, cluster.Options{Memory: true, ChunkSize: 1 << 20, Background: -1})
 	c.Master.Stop()
-	expect.NoError(t, rewrite(c.Master.Dir, func(b *builder) error { b.SkipSlots(3000); return nil }))
+	expect.NoError(t, rewrite(c.Master.Dir, nearTheLimit))
 	c.Master.Launch()
 	c.WaitAlive()
 	for range 2 {
@@ -57,5 +69,5 @@ func TestHighestIds(t *testing.T) {
 		t.Fatalf("health has warned: %v; it reports a full table: %v", warned, full)
 	}
 	c.Tool("trash", "set", ":/", "--keep", "0", "--yes").Must()
-	shell(c.Mount(), "rm f[01]-*; until touch again; do sleep 0.1; done")
+	shell(c.Mount(), "rm f*-*; until touch again; do sleep 0.1; done")
 }
