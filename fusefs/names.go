@@ -121,14 +121,20 @@ func (s *fileSystem) Link(cancel <-chan struct{}, in *fuse.LinkIn, name string, 
 func (s *fileSystem) Unlink(cancel <-chan struct{}, in *fuse.InHeader, name string) fuse.Status {
 	ctx := s.begin(cancel, in)
 	defer ctx.end()
-	return s.changed(ctx, s.backend.Unlink(ctx, s.backend.Cred(&in.Caller, 0), s.inode(in.NodeId), name), in.NodeId)
+	at := s.entry(in.NodeId, name)
+	err := s.backend.Unlink(ctx, s.backend.Cred(&in.Caller, 0), at.Dir, name)
+	s.caches.ChangedEntries(at)
+	return s.changed(ctx, err, in.NodeId)
 }
 
 // Rmdir implements fuse.RawFileSystem.
 func (s *fileSystem) Rmdir(cancel <-chan struct{}, in *fuse.InHeader, name string) fuse.Status {
 	ctx := s.begin(cancel, in)
 	defer ctx.end()
-	return s.changed(ctx, s.backend.Rmdir(ctx, s.backend.Cred(&in.Caller, 0), s.inode(in.NodeId), name), in.NodeId)
+	at := s.entry(in.NodeId, name)
+	err := s.backend.Rmdir(ctx, s.backend.Cred(&in.Caller, 0), at.Dir, name)
+	s.caches.ChangedEntries(at)
+	return s.changed(ctx, err, in.NodeId)
 }
 
 // Rename implements fuse.RawFileSystem. A flag that is not known is refused (L14).
@@ -156,5 +162,6 @@ func (s *fileSystem) Rename(cancel <-chan struct{}, in *fuse.RenameIn, name, new
 	if err == nil && moved[1] != 0 {
 		s.caches.Renamed(&ctx.req, moved[1], to, from)
 	}
+	s.caches.ChangedEntries(from, to)
 	return s.changed(ctx, err, in.NodeId, in.Newdir)
 }

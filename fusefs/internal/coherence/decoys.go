@@ -66,6 +66,26 @@ func (t *decoyTable) forget(node uint64) {
 	}
 }
 
+// behind returns the inodes whose decoys were found at some entries.
+func (t *decoyTable) behind(entries []backend.Entry) (inodes []proto.InodeID) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for _, d := range t.byNode {
+		if slices.Contains(entries, d.at) {
+			inodes = append(inodes, d.inode)
+		}
+	}
+	return inodes
+}
+
+// ChangedEntries precedes the reply to a removal or rename. The kernel updates the link count and ctime
+// of the inodes that it has found at the entries. For a decoy, the real inode must be told instead.
+func (s *Tracker) ChangedEntries(entries ...backend.Entry) {
+	for _, ino := range s.decoys.behind(entries) {
+		s.notify(s.Node(ino), -1, 0)
+	}
+}
+
 // RealInode is Inode for a request that sees through a decoy.
 func (s *Tracker) RealInode(node uint64) proto.InodeID {
 	if d, ok := s.decoys.get(node); ok {
