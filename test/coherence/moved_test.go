@@ -10,6 +10,8 @@ import (
 	"syscall"
 	"testing"
 
+	"golang.org/x/sys/unix"
+
 	"github.com/distrifs/distrifs/internal/testsize"
 	"github.com/distrifs/distrifs/test/cluster"
 )
@@ -17,6 +19,7 @@ import (
 func init() {
 	cluster.Register("moved", moved)
 	cluster.Register("mkdir-moved", mkdirMoved)
+	cluster.Register("rename-moved", renameMoved)
 	cluster.Register("overtaken-rename", overtakenRename)
 }
 
@@ -52,6 +55,42 @@ func mkdirMoved(args []string) error {
 	}
 	stop.Store(true)
 	c.done(<-busy, "change the old parent")
+	return c.err()
+}
+
+// A rename between directories holds the lock that the kernel needs to move a dentry that is in use.
+func TestRenameFindsMovedDirectoriesThatAreInUse(t *testing.T) { // G4
+	c, a, b := two(t)
+	c.Job("rename-moved", a.Path, b.Path).Must()
+}
+
+func renameMoved(args []string) error {
+	c := &check{}
+	for name, test := range map[string]struct {
+		from, to string
+		flags    uint
+		file     string // which shows that the rename was made
+	}{
+		"source":         {"/p/x", "/q/z", 0, "/q/z/open"},
+		"both":           {"/p/x", "/q/y", unix.RENAME_EXCHANGE, "/q/y/sub/open"},
+		"parents":        {"/p/x/open", "/q/y/new", 0, "/q/y/new"},
+		"ancestors":      {"/p/x/sub/open", "/q/y/inner/new", 0, "/q/y/inner/new"},
+		"in one parent":  {"/p/x/open", "/p/x/new", 0, "/p/x/new"},
+		"nested parents": {"/p/x/w/open", "/new", 0, "/new"},
+	} {
+		a, b := args[0]+"/"+name, args[1]+"/"+name
+		c.done(errors.Join(os.Mkdir(a, 0o755), mkdirs(a, "p", "q", "w", "x", "x/sub", "y", "y/inner")), "mkdir")
+		for _, dir := range []string{"/w", "/x", "/x/sub", "/y"} {
+			f, err := os.Create(b + dir + "/open")
+			if err != nil {
+				return err
+			}
+			defer f.Close()
+		}
+		c.done(errors.Join(os.Rename(a+"/w", a+"/x/w"), os.Rename(a+"/x", a+"/p/x"), os.Rename(a+"/y", a+"/q/y")), "move")
+		c.done(unix.Renameat2(unix.AT_FDCWD, b+test.from, unix.AT_FDCWD, b+test.to, test.flags), "rename "+name)
+		c.done(errors.Join(openPath(a+test.file), openPath(b+test.file)), "look after "+name)
+	}
 	return c.err()
 }
 

@@ -99,7 +99,7 @@ func (s *Tracker) prepareRestart(ctx Request, d decoy, opcode uint32) {
 	began := s.nodes.clock.Add(1)
 	s.nodes.withDentry(s.Node(d.inode), func(dentry *lastDentry) { dentry.needed = true })
 	if ctx.Thread != 0 {
-		s.nodes.noteRestart(ctx.Thread, began)
+		s.nodes.noteRestart(ctx.Thread, began, s.threads.InRename(ctx.Thread))
 		return
 	}
 	s.nodes.mu.Lock()
@@ -150,7 +150,7 @@ func (s *Tracker) voidBeforeDecoys() {
 }
 
 // noteRestart records that a thread is not between the two lookups of a rename.
-func (t *nodeTable) noteRestart(thread uint32, clock uint64) {
+func (t *nodeTable) noteRestart(thread uint32, clock uint64, inRename bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for other := range t.restarts {
@@ -158,8 +158,9 @@ func (t *nodeTable) noteRestart(thread uint32, clock uint64) {
 			break
 		}
 		delete(t.restarts, other)
+		delete(t.retrying, other)
 	}
-	t.restarts[thread] = clock
+	t.restarts[thread], t.retrying[thread] = clock, inRename
 }
 
 // voidSighting waits for the directory's lock, and forgets a name unless it was given after clock.

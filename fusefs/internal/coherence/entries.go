@@ -99,6 +99,7 @@ func (s *Tracker) leaseEntry(ctx *Request, at backend.Entry, ino proto.InodeID, 
 // along, and the client has to know when that ends.
 func (s *Tracker) BeginRename(ctx *Request, from, to backend.Entry) (end func()) {
 	ctx.held = &heldDentries{from, s.nodes.subdirAt(from), s.nodes.subdirAt(to)}
+	s.nodes.endRetry(ctx.Thread)
 	s.pending.renames.Add(1)
 	for _, r := range s.pending.list(func(r *reply) bool { return r.mayHave(from) || r.mayHave(to) }) {
 		s.awaitReply(ctx, r)

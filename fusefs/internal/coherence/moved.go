@@ -18,6 +18,9 @@ import (
 // which most calls start again once, but mkdir and link do not. So before the lookup is answered, the
 // old dentry is invalidated. If it is in use and stays, the lookup waits for the locks. If they stay
 // taken, perhaps by the caller itself, it gets a decoy (decoys.go).
+//
+// Nothing shows whether the caller holds the lock of renames. So a rename gets a decoy at once, which
+// serves as its source or target. As a parent it restarts the call, which then gets no further one.
 
 const (
 	furtherLookups = 4                      // of a moved directory, whose first lookup may not have moved it
@@ -138,7 +141,8 @@ func (s *Tracker) prepareMove(ctx *Request, at backend.Entry, dir proto.InodeID)
 	if !s.isCached(node) {
 		return true
 	}
-	if renamed := s.renames.wait(ctx); renamed || unlocked || m.needed {
+	mayHoldLock := m.first && !m.needed && !s.nodes.isRetrying(ctx.Thread) && s.threads.InRename(ctx.Thread)
+	if !mayHoldLock && (s.renames.wait(ctx) || unlocked || m.needed) {
 		free := make(chan struct{})
 		go func() {
 			defer close(free)
@@ -150,6 +154,18 @@ func (s *Tracker) prepareMove(ctx *Request, at backend.Entry, dir proto.InodeID)
 	}
 	s.nodes.withDentry(node, func(d *lastDentry) { *d = lastDentry{at: m.former, given: d.given} })
 	return false
+}
+
+func (t *nodeTable) isRetrying(thread uint32) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.retrying[thread]
+}
+
+func (t *nodeTable) endRetry(thread uint32) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	delete(t.retrying, thread)
 }
 
 func (s *Tracker) isCached(node uint64) bool { return s.kernel.InodeNotify(node, -1, 0) != fuse.ENOENT }
