@@ -23,6 +23,12 @@ import (
 
 const maxRestarts = 1024 // threads that are remembered
 
+// restart is the last time that a decoy made the kernel start a thread's call again.
+type restart struct {
+	at       uint64 // the thread's sightings up to this clock are from earlier calls
+	inRename bool   // the call is a rename that has not been sent yet
+}
+
 type decoy struct {
 	inode proto.InodeID
 	at    backend.Entry // zero if a predecessor made it
@@ -95,11 +101,11 @@ func (s *Tracker) RealInode(node uint64) proto.InodeID {
 }
 
 // prepareRestart is called for a request that names a decoy.
-func (s *Tracker) prepareRestart(ctx Request, d decoy, opcode uint32) {
+func (s *Tracker) prepareRestart(ctx Request, d decoy, opcode uint32, inRename bool) {
 	began := s.nodes.clock.Add(1)
 	s.nodes.withDentry(s.Node(d.inode), func(dentry *lastDentry) { dentry.needed = true })
 	if ctx.Thread != 0 {
-		s.nodes.noteRestart(ctx.Thread, began, s.threads.InRename(ctx.Thread))
+		s.nodes.noteRestart(ctx.Thread, restart{began, inRename})
 		return
 	}
 	s.nodes.mu.Lock()
@@ -150,7 +156,7 @@ func (s *Tracker) voidBeforeDecoys() {
 }
 
 // noteRestart records that a thread is not between the two lookups of a rename.
-func (t *nodeTable) noteRestart(thread uint32, clock uint64, inRename bool) {
+func (t *nodeTable) noteRestart(thread uint32, r restart) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for other := range t.restarts {
@@ -158,9 +164,8 @@ func (t *nodeTable) noteRestart(thread uint32, clock uint64, inRename bool) {
 			break
 		}
 		delete(t.restarts, other)
-		delete(t.retrying, other)
 	}
-	t.restarts[thread], t.retrying[thread] = clock, inRename
+	t.restarts[thread] = r
 }
 
 // voidSighting waits for the directory's lock, and forgets a name unless it was given after clock.

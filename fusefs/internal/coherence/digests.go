@@ -72,7 +72,7 @@ func (s *Tracker) inheritDigests() {
 func (s *Tracker) sightedBeforeCrash(ctx *Request, node uint64, at backend.Entry) (may bool) {
 	t, dir, oldEntries := &s.nodes, s.Node(at.Dir), false
 	t.with(node, func(n *nodeState) {
-		if n.oldName == 0 || n.oldName == digestOf(at) || t.restarts[ctx.Thread] != 0 {
+		if n.oldName == 0 || n.oldName == digestOf(at) || t.restarts[ctx.Thread].at != 0 {
 			return
 		}
 		if d := t.nodes[dir]; d != nil && (d.unswept || t.oldEntries) {

@@ -159,13 +159,15 @@ func (s *Tracker) prepareMove(ctx *Request, at backend.Entry, dir proto.InodeID)
 func (t *nodeTable) isRetrying(thread uint32) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return t.retrying[thread]
+	return t.restarts[thread].inRename
 }
 
 func (t *nodeTable) endRetry(thread uint32) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	delete(t.retrying, thread)
+	if last := t.restarts[thread]; last.inRename {
+		t.restarts[thread] = restart{at: last.at}
+	}
 }
 
 func (s *Tracker) isCached(node uint64) bool { return s.kernel.InodeNotify(node, -1, 0) != fuse.ENOENT }

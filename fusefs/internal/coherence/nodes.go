@@ -30,9 +30,8 @@ type nodeTable struct {
 	subdirs map[backend.Entry]uint64 // the names under which the kernel last got a directory; see moved.go
 
 	// See samefile.go.
-	sweeping map[uint64]bool   // directories
-	restarts map[uint32]uint64 // by thread: its sightings up to this clock are from earlier calls
-	retrying map[uint32]bool   // of those threads: a decoy has restarted its rename, which has not been sent yet
+	sweeping map[uint64]bool    // directories
+	restarts map[uint32]restart // by thread
 
 	oldEntries bool // those of a crashed predecessor may not have expired; see digests.go
 
@@ -93,7 +92,7 @@ const severalThreads = math.MaxUint32
 func newNodeTable(threads Threads) nodeTable {
 	return nodeTable{
 		threads: threads, nodes: map[uint64]*nodeState{fuse.FUSE_ROOT_ID: {lookups: 1}}, revoked: map[uint64]int{},
-		sweeping: map[uint64]bool{}, restarts: map[uint32]uint64{}, retrying: map[uint32]bool{}, deferred: map[*write]bool{},
+		sweeping: map[uint64]bool{}, restarts: map[uint32]restart{}, deferred: map[*write]bool{},
 		stale: map[uint64]bool{}, unowned: map[uint64]uint64{}, buffered: map[uint64]uint64{}, appenders: map[uint64]int{},
 		subdirs: map[backend.Entry]uint64{},
 	}

@@ -151,7 +151,7 @@ func (s *Tracker) mayMatter(seen sighting) bool {
 // lookup in the directory target.
 func (s *Tracker) sightedBy(thread uint32, node, target uint64) (found []backend.Entry) {
 	s.nodes.with(node, func(n *nodeState) {
-		restart := s.nodes.restarts[thread]
+		restart := s.nodes.restarts[thread].at
 		if t := s.nodes.nodes[target]; t != nil && t.dir != nil {
 			restart = max(restart, t.dir.clearedAt)
 		}

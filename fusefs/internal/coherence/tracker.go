@@ -175,10 +175,10 @@ func (s *Tracker) Begin(ctx context.Context, header *fuse.InHeader) Request {
 	}
 	r := Request{Context: ctx, Number: header.Unique, Thread: header.Pid, began: s.nodes.clock.Load(), nodes: &s.nodes}
 	if d, ok := s.decoys.get(header.NodeId); ok && header.Opcode != opGetXattr {
-		if header.Opcode == opGetAttr && s.threads.InRename(r.Thread) {
+		if inRename := s.threads.InRename(r.Thread); inRename && header.Opcode == opGetAttr {
 			r.Behind = d.inode
 		} else {
-			s.prepareRestart(r, d, header.Opcode)
+			s.prepareRestart(r, d, header.Opcode, inRename)
 		}
 	}
 	if locksDirectory(header.Opcode) {
