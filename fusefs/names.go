@@ -41,7 +41,12 @@ func (s *fileSystem) Lookup(cancel <-chan struct{}, in *fuse.InHeader, name stri
 	}
 	if at != (backend.Entry{}) {
 		if decoy := s.caches.CheckLookup(&ctx.req, at, &attr); decoy != 0 {
-			if out.NodeId = decoy; !attr.IsDir() { // chdir must find it stale
+			out.NodeId = decoy
+			switch attr.Mode & unix.S_IFMT {
+			case unix.S_IFDIR, unix.S_IFIFO, unix.S_IFCHR, unix.S_IFBLK:
+				// chdir, and open of a special file, send no request but the permission check.
+				// That must find the decoy stale.
+			default:
 				out.SetAttrTimeout(decoyTTL)
 			}
 			s.fillAttr(&out.Attr, &attr)

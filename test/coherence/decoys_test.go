@@ -3,7 +3,9 @@ package coherence
 import (
 	"errors"
 	"fmt"
+	"net"
 	"os"
+	"path/filepath"
 	"runtime"
 	"testing"
 
@@ -12,13 +14,17 @@ import (
 	"github.com/distrifs/distrifs/test/cluster"
 )
 
-func init() { cluster.Register("renamed open files", renamedOpenFiles) }
+func init() {
+	cluster.Register("renamed open files", renamedOpenFiles)
+	cluster.Register("uses of new names", usesOfNewNames)
+}
 
 // A thread that has just seen a file under its old name finds a decoy under the new one. The kernel
 // applies a removal or rename to that, so the mount must invalidate the attributes of the real inode.
 func TestAnOpenFileSeesChangesOfItsNewName(t *testing.T) { // G4
 	c, a, b := two(t)
 	c.Job("renamed open files", a.Path, b.Path).Must()
+	c.Job("renamed open files", c.MountInPIDNamespace().Path, b.Path).Must()
 }
 
 func renamedOpenFiles(mounts []string) error {
@@ -63,4 +69,119 @@ func changeNewName(a, b string, change func(path string) error) error {
 		return fmt.Errorf("%d links and ctime %v, but the other mount has %d and %v", got.Nlink, got.Ctim, want.Nlink, want.Ctim)
 	}
 	return nil
+}
+
+// These calls keep the inode that they find and send no request for it, so a decoy would not restart them.
+func TestCallsWithoutARequestFindARenamedFile(t *testing.T) { // G4
+	c, a, b := two(t)
+	for name, use := range newNameUses {
+		t.Run(name, func(t *testing.T) {
+			paths := []string{a.Path}
+			if use.hiddenToo {
+				paths = append(paths, c.MountInPIDNamespace().Path)
+			}
+			for _, path := range paths {
+				if out, err := c.Job("uses of new names", name, path, b.Path).Wait(cluster.JobLimit); err != nil {
+					t.Errorf("%s: %v: %s", path, err, out)
+				}
+			}
+		})
+	}
+}
+
+// newNameUses each create a file and keep it open. Then they call rename, and use the name that it returns.
+var newNameUses = map[string]struct {
+	try       func(old string, rename func() string) error
+	hiddenToo bool // it also works if the mount cannot see the caller
+}{
+	"FIFO":    {writeToRenamedFIFO, true},
+	"O_PATH":  {openRenamedPath, false},
+	"socket":  {connectToRenamedSocket, false},
+	"inotify": {watchRenamedFile, false},
+}
+
+func usesOfNewNames(args []string) error {
+	a, b := sharedDir(args[1:])
+	runtime.LockOSThread()
+	for round := range 20 {
+		dir := fmt.Sprint("/", round)
+		a, b := a+dir, b+dir
+		if err := errors.Join(os.Mkdir(a, 0o755), put(a+"/other", 0), put(b+"/contended", 0)); err != nil {
+			return err
+		}
+		var renameErr error
+		err := newNameUses[args[0]].try(a+"/old", func() string {
+			renameErr = errors.Join(openPath(a+"/old"), unix.Rename(b+"/old", b+"/new"))
+			return a + "/new"
+		})
+		if err = errors.Join(renameErr, err); err != nil {
+			return fmt.Errorf("round %d: %w", round, err)
+		}
+	}
+	return nil
+}
+
+func writeToRenamedFIFO(old string, rename func() string) error {
+	if err := unix.Mkfifo(old, 0o600); err != nil {
+		return err
+	}
+	reader, err := unix.Open(old, unix.O_RDONLY|unix.O_NONBLOCK, 0)
+	if err != nil {
+		return err
+	}
+	defer unix.Close(reader)
+	writer, err := unix.Open(rename(), unix.O_WRONLY|unix.O_NONBLOCK, 0) // ENXIO if it is another pipe
+	if err != nil {
+		return os.NewSyscallError("open for writing", err)
+	}
+	return unix.Close(writer)
+}
+
+func openRenamedPath(old string, rename func() string) error {
+	file, err := os.Create(old)
+	if err != nil {
+		return err
+	}
+	defer file.Close()
+	fd, err := unix.Open(rename(), unix.O_PATH, 0)
+	if err != nil {
+		return err
+	}
+	defer unix.Close(fd)
+	return os.NewSyscallError("statx", unix.Statx(fd, "", unix.AT_EMPTY_PATH|unix.AT_STATX_FORCE_SYNC, unix.STATX_BASIC_STATS, new(unix.Statx_t)))
+}
+
+func connectToRenamedSocket(old string, rename func() string) error {
+	if err := os.Chdir(filepath.Dir(old)); err != nil { // a socket's path must be short
+		return err
+	}
+	listener, err := net.Listen("unix", filepath.Base(old))
+	if err != nil {
+		return err
+	}
+	defer listener.Close()
+	conn, err := net.Dial("unix", filepath.Base(rename()))
+	if err != nil {
+		return err
+	}
+	return conn.Close()
+}
+
+func watchRenamedFile(old string, rename func() string) error {
+	file, err := os.Create(old)
+	if err != nil {
+		return err
+	}
+	defer file.Close()
+	events, err := unix.InotifyInit1(unix.IN_NONBLOCK)
+	if err != nil {
+		return err
+	}
+	defer unix.Close(events)
+	_, err = unix.InotifyAddWatch(events, rename(), unix.IN_ATTRIB)
+	if err = errors.Join(err, file.Chmod(0o600)); err != nil {
+		return err
+	}
+	_, err = unix.Read(events, make([]byte, 4096))
+	return os.NewSyscallError("read the event", err)
 }

@@ -105,6 +105,28 @@ func TestTargetOfARenameIsNotItsSource(t *testing.T) {
 	}
 }
 
+// A rename in progress must not find its target in the entry that another call got. G4
+func TestCallThatCannotRenameGetsTheFileUncached(t *testing.T) {
+	for _, ttl := range []time.Duration{0, time.Second} {
+		withMovedFile(t, func(f *fixture) {
+			f.file.ttl = ttl
+			f.lookUp(7, "source", false)
+			f.lookUp(openingThread, "source", false)
+			defer f.lockDirectory()()
+			req, at := f.request(openingThread), backend.Entry{Dir: proto.RootInode, Name: "target"}
+			if f.CheckLookup(req, at, new(f.file.attr)) != 0 {
+				t.Errorf("cache-ttl %v: open got a decoy", ttl)
+			}
+			if entryTTL, _ := f.ReplyEntry(req, FromLookup, at, new(f.file.attr)); entryTTL != 0 {
+				t.Errorf("cache-ttl %v: the entry lasts %v", ttl, entryTTL)
+			}
+			if f.lookUp(7, "target", false) == 0 {
+				t.Errorf("cache-ttl %v: the target of the rename is no decoy", ttl)
+			}
+		})
+	}
+}
+
 // The kernel restarts a call only once.
 func TestRestartedCallGetsNoDecoy(t *testing.T) {
 	for _, thread := range []uint32{hiddenThread, 7} {

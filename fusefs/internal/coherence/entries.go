@@ -36,14 +36,15 @@ func (s *Tracker) ReplyEntry(ctx *Request, source EntrySource, at backend.Entry,
 	current := s.nodes.report(ctx, node, attr) && !withheld
 	entryTTL = s.leases.CacheTTL()
 	leased := entryTTL == 0
-	if attr.Inode.InSnapshot() { // only a lease shows that it is open to other users too
+	// Only a lease shows that a snapshot is open to other users too. For newName, see samefile.go.
+	if attr.Inode.InSnapshot() || ctx.newName {
 		entryTTL = 0
 	}
 
 	// Without cacheable attributes, a new lookup is the cheapest way to get those of a file. A walk
 	// through a directory asks for them after its lookup anyway.
 	var tracked *reply
-	if leased && current && at != (backend.Entry{}) && !sleeps && (isDir || s.leases.AttrTTL(attr) > 0) {
+	if leased && current && at != (backend.Entry{}) && !sleeps && !ctx.newName && (isDir || s.leases.AttrTTL(attr) > 0) {
 		entryTTL, tracked = s.leaseEntry(ctx, at, attr.Inode, known)
 	}
 	if at != (backend.Entry{}) {

@@ -106,7 +106,7 @@ func (f *fakeFile) AppendPinned(ctx context.Context, p []byte, found func(int64)
 	return f.AppendContext(ctx, p, found)
 }
 
-const faultingThread = 66
+const faultingThread, openingThread = 66, 67
 
 // fixture is a Tracker with one file, which is open for reading and writing.
 type fixture struct {
@@ -120,6 +120,7 @@ type fixture struct {
 }
 
 func (*fixture) InRename(uint32) bool                     { return false }
+func (*fixture) OutsideRename(thread uint32) bool         { return thread == openingThread }
 func (*fixture) InRead(thread, _ uint32) bool             { return thread != faultingThread }
 func (*fixture) Visible(uint32) bool                      { return true }
 func (f *fixture) Activity(thread uint32) procfs.Activity { return f.activity(thread) }

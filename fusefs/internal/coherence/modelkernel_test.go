@@ -572,6 +572,7 @@ func (k *modelKernel) Activity(id uint32) (a procfs.Activity) {
 
 func (*modelKernel) Visible(id uint32) bool          { return id != 0 }
 func (*modelKernel) ExpireEntry(uint64, string) bool { return false }
+func (*modelKernel) OutsideRename(uint32) bool       { return false }
 func (*modelKernel) InRename(uint32) bool            { return false }
 func (*modelKernel) InRead(_, _ uint32) bool         { return true }
 func (*modelKernel) ForgetEntry(uint64, string)      {}

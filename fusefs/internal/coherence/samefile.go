@@ -17,6 +17,9 @@ import (
 //   - The same thread has looked that name up, and the directory's lock has not been free since.
 //     Threads outside the mount's PID namespace all count as the same.
 //   - Or the name was cached, and the lock has been held ever since its lease was recalled.
+//
+// Calls such as connect and inotify_add_watch would keep a decoy in place of the file. So a caller that is
+// known not to be renaming gets the real node, in an entry without a timeout that a rename cannot reuse.
 
 const (
 	maxSightings = 8                     // per inode
@@ -193,7 +196,8 @@ func (s *Tracker) CheckLookup(ctx *Request, at backend.Entry, attr *client.Attr)
 	if s.sightedBeforeCrash(ctx, s.Node(attr.Inode), at) {
 		lost = append(lost, backend.Entry{Dir: at.Dir, Name: noName})
 	}
-	if len(lost) > 0 || !movable {
+	ctx.newName = len(lost) > 0
+	if !movable || ctx.newName && !s.threads.OutsideRename(ctx.Thread) {
 		decoy = s.decoys.add(attr.Inode, at, lost, s.nodes.clock.Add(1))
 		s.nodes.noteDentry(decoy, at, false)
 	}

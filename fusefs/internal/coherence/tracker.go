@@ -33,6 +33,7 @@ type Threads interface {
 	Activity(thread uint32) procfs.Activity
 	InRead(thread, inode uint32) bool
 	InRename(thread uint32) bool
+	OutsideRename(thread uint32) bool
 }
 
 // Leases decides what the kernel may cache; see client.Client.
@@ -158,6 +159,7 @@ type Request struct {
 	leased   bool   // a recall waits for its attributes
 	leasedAt uint64 // the clock when those were asked for
 	sizeOnly bool   // no program sees its attributes; see QuerySize
+	newName  bool   // a lookup that would have got a decoy in a rename; see samefile.go
 	finish   func() // may be nil
 
 	nodes    *nodeTable

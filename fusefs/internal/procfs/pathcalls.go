@@ -94,20 +94,25 @@ var chownCalls = append([]int{unix.SYS_FCHOWN, unix.SYS_FCHOWNAT}, legacyChownCa
 // renameCalls rename. No call of a 32-bit program that keeps a directory has one of these numbers.
 var renameCalls = append([]int{unix.SYS_RENAMEAT2}, legacyRenameCalls...)
 
-// inOneOf reports whether a thread is known to be blocked in one of some calls. The answer decides which
-// call gets an error, so it waits for a caller that was preempted before it went to sleep.
+// inOneOf reports whether a thread is known to be blocked in one of some calls.
 func (c *callReader) inOneOf(thread uint32, calls ...int) bool {
+	field, _, _ := bytes.Cut(c.awaitCall(thread), []byte(" "))
+	number, err := strconv.Atoi(string(field))
+	return err == nil && slices.Contains(calls, number)
+}
+
+// awaitCall is blockedIn for an answer that decides which call gets an error. It waits for a caller that
+// was preempted before it went to sleep.
+func (c *callReader) awaitCall(thread uint32) []byte {
 	const looks, pause = 100, 200 * time.Microsecond
 	buffer := make([]byte, 256)
 	for range looks {
 		if text, _ := c.blockedIn(thread, buffer); !isRunning(text) {
-			field, _, _ := bytes.Cut(text, []byte(" "))
-			number, err := strconv.Atoi(string(field))
-			return err == nil && slices.Contains(calls, number)
+			return text
 		}
 		time.Sleep(pause)
 	}
-	return false
+	return nil
 }
 
 // blockedIn reads a thread's system call into a buffer. The result is empty if that is unknown. It
@@ -136,12 +141,26 @@ func (c *callReader) blockedIn(thread uint32, buffer []byte) (text []byte, denie
 
 func isRunning(text []byte) bool { return bytes.HasPrefix(text, []byte("running")) }
 
-// isPathCall parses the call's number, six arguments, the stack pointer and the program counter.
-func isPathCall(text []byte) bool {
+// programsCall parses the call's number, six arguments, the stack pointer and the program counter. It
+// fails unless a program has made the call.
+func programsCall(text []byte) (number int, ok bool) {
 	field, _, complete := bytes.Cut(text, []byte(" "))
 	number, err := strconv.Atoi(string(field))
 	// An io_uring worker shows the call during which it was created, but no program counter.
 	inKernel := bytes.HasSuffix(text, []byte(" 0x0\n"))
+	return number, complete && !inKernel && err == nil && number >= 0
+}
+
+func isPathCall(text []byte) bool {
+	number, ok := programsCall(text)
 	wide := len(text)-bytes.LastIndexByte(text, ' ') > len(" 0xffffffff\n")
-	return complete && !inKernel && err == nil && (slices.Contains(pathCalls, number) || wide && slices.Contains(widePathCalls, number))
+	return ok && (slices.Contains(pathCalls, number) || wide && slices.Contains(widePathCalls, number))
+}
+
+// cannotRename is false on an architecture whose 32-bit calls are not listed.
+func cannotRename(text []byte) bool {
+	const x32Bit = 1 << 30 // that ABI adds it to the numbers of amd64
+	number, ok := programsCall(text)
+	return ok && len(compatRenameCalls) > 0 &&
+		!slices.Contains(renameCalls, number&^x32Bit) && !slices.Contains(compatRenameCalls, number)
 }

@@ -13,3 +13,6 @@ var legacyPathCalls = []int{
 var legacyChownCalls = []int{unix.SYS_CHOWN, unix.SYS_LCHOWN}
 
 var legacyRenameCalls = []int{unix.SYS_RENAME, unix.SYS_RENAMEAT}
+
+// compatRenameCalls are rename, renameat and renameat2 on i386.
+var compatRenameCalls = []int{38, 302, 353}

@@ -7,3 +7,6 @@ var legacyPathCalls = []int{unix.SYS_RENAMEAT}
 var widePathCalls, legacyChownCalls []int
 
 var legacyRenameCalls = []int{unix.SYS_RENAMEAT}
+
+// compatRenameCalls are rename, renameat and renameat2 on 32-bit ARM.
+var compatRenameCalls = []int{38, 329, 382}

@@ -4,4 +4,4 @@ package procfs
 
 var legacyPathCalls []int
 
-var widePathCalls, legacyChownCalls, legacyRenameCalls []int
+var widePathCalls, legacyChownCalls, legacyRenameCalls, compatRenameCalls []int

@@ -5,6 +5,7 @@ import (
 	"log/slog"
 	"path/filepath"
 	"runtime"
+	"slices"
 	"testing"
 	"time"
 
@@ -33,6 +34,25 @@ func TestAmbiguousNumbersCountOnlyFor64BitCode(t *testing.T) {
 			if got := isPathCall(fmt.Append(nil, number, " 0x1 0x0 0x0 0x0 0x0 0x0 0xffd0 ", counter, "\n")); got != want {
 				t.Errorf("call %d at %s: %v", number, counter, got)
 			}
+		}
+	}
+}
+
+func TestACallInDoubtMayRename(t *testing.T) {
+	const rest = " 0x1 0x0 0x0 0x0 0x0 0x0 0xffd0 0x4012ab\n"
+	calls := map[string]bool{
+		fmt.Sprint(unix.SYS_OPENAT, rest):                                 len(compatRenameCalls) > 0,
+		fmt.Sprint(unix.SYS_RENAMEAT2|1<<30, rest):                        false,
+		fmt.Sprint(unix.SYS_OPENAT, " 0x1 0x0 0x0 0x0 0x0 0x0 0x0 0x0\n"): false,
+		"-1 0x7ffc 0x4012ab\n":                                            false,
+		"":                                                                false,
+	}
+	for _, number := range slices.Concat(renameCalls, compatRenameCalls) {
+		calls[fmt.Sprint(number, rest)] = false
+	}
+	for text, want := range calls {
+		if got := cannotRename([]byte(text)); got != want {
+			t.Errorf("%q: %v", text, got)
 		}
 	}
 }

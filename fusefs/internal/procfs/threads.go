@@ -55,6 +55,9 @@ func (t Threads) InChown(thread uint32) bool { return t.calls.inOneOf(thread, ch
 // InRename reports whether a thread is known to be in rename(2) or a call like it.
 func (t Threads) InRename(thread uint32) bool { return t.calls.inOneOf(thread, renameCalls...) }
 
+// OutsideRename reports whether a thread is known to be in a system call that renames nothing.
+func (t Threads) OutsideRename(thread uint32) bool { return cannotRename(t.calls.awaitCall(thread)) }
+
 // InRead reports whether a thread that reads a file is known to be in read(2) or a call like it, and
 // not in a page fault. inode is the low half of the file's inode number.
 func (t Threads) InRead(thread, inode uint32) bool {
