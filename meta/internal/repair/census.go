@@ -34,7 +34,7 @@ func (s *Scheduler) Judge(t *registry.Topology, st *state.State, c state.Chunk, 
 		return s.judgeCoded(t, c)
 	}
 	wanted := replicas(c)
-	if good < wanted {
+	if good < wanted { // before Unreported, or a member that ends its report between them counts twice
 		good = max(good, s.cfg.Chains.Redundancy(c))
 	}
 	if good < wanted {
