@@ -269,6 +269,7 @@ func TestTheNextRequestDialsAgain(t *testing.T) {
 		synctest.Wait()
 		_, err := c.read(t, 0, testChunk(1), 1, 0, 100)
 		wantFailure(t, err, proto.Unavailable, 1)
+		synctest.Wait() // the failed connection is replaced only after it has reported all its calls
 		m.client = NewClient(ClientOptions{})
 		m.server = NewServer(m.store, m.client, ServerOptions{})
 		go m.server.Serve(c.network.listen(t, m.hop.Address))
