@@ -2,6 +2,7 @@ package crash
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -256,5 +257,39 @@ func TestAllChunkserversKilled(t *testing.T) { // G1, G3
 	writer.Must()
 	m.Remount()
 	c.Shell(m.Path, "cmp written "+oracle+"; seq 400000 | cmp - file; echo more >>file; sync file")
+	c.WaitHealthy(cluster.StartLimit)
+}
+
+// With no spare chunkserver, a chain must continue with the member that died during a write.
+func TestAWriterOutlastsTheRestartOfEitherOfTwoChunkservers(t *testing.T) { // G1, G6
+	t.Parallel()
+	c := cluster.Start(t, cluster.Options{Chunkservers: 2})
+	m := c.Mount()
+	dir := t.TempDir()
+	stop, oracle := filepath.Join(dir, "stop"), filepath.Join(dir, "oracle")
+	writer := c.Job("write until", filepath.Join(m.Path, "written"), oracle, stop)
+	awaitProgress := func() {
+		var from int64
+		cluster.Until(t, cluster.StartLimit, "the writer goes on", func() error {
+			info, err := os.Stat(oracle)
+			if err != nil {
+				return err
+			}
+			if from = cmp.Or(from, info.Size()); info.Size() < from+2<<20 { // more than between two syncs
+				return fmt.Errorf("it is at %d bytes: %s", info.Size(), writer.Output())
+			}
+			return nil
+		})
+	}
+	for round := range 8 {
+		awaitProgress()
+		c.Chunkservers[round%2].Kill()
+		c.Chunkservers[round%2].Launch()
+	}
+	awaitProgress()
+	expect.NoError(t, os.WriteFile(stop, nil, 0o644))
+	writer.Must()
+	m.Remount()
+	c.Shell(m.Path, "cmp written "+oracle)
 	c.WaitHealthy(cluster.StartLimit)
 }

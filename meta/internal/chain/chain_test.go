@@ -79,6 +79,22 @@ func TestReportFailureKeepsMinReplicas(t *testing.T) {
 	})
 }
 
+// The tail has died during a write, which the others have applied.
+func TestLaggingMemberCatchesUpWithABrokenChain(t *testing.T) {
+	run(t, func(t *testing.T, f fixture) {
+		f.Put(1, f.chunk.ID, &pb.ReplicaState{Version: 1, Length: 200, Broken: true})
+		f.Put(2, f.chunk.ID, &pb.ReplicaState{Version: 1, Length: 200, Broken: true})
+		f.Put(3, f.chunk.ID, &pb.ReplicaState{Version: 1, Length: 150, Unclean: true, Complete: true})
+		if err := f.CatchUp(t.Context(), f.chunk); err != nil {
+			t.Fatal(err)
+		}
+		f.expect("2: 1 2 3")
+		if got := f.Replica(3, f.chunk.ID).GetLength(); got != 200 {
+			t.Errorf("the tail has %d bytes", got)
+		}
+	})
+}
+
 func TestAbsentMembersStayIfTheSoleSourceCannotSync(t *testing.T) {
 	run(t, func(t *testing.T, f fixture) {
 		f.Kill(2)

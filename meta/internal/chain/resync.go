@@ -89,11 +89,15 @@ func (m *Manager) resyncFrom(ctx context.Context, c state.Chunk, source registry
 
 // resyncLagging resyncs the lagging members at the logged version. If no good member is connected
 // and a disconnected one may hold that version with other contents, it raises the version first,
-// so that this member is not taken for identical when it returns.
+// so that this member is not taken for identical when it returns. It does the same if a write has
+// failed behind the source, which serves no resync at that version.
 func (m *Manager) resyncLagging(ctx context.Context, h health.Chain) (state.Chunk, error) {
 	c, lagging := h.Chunk, h.Lagging()
 	if len(lagging) == 0 {
 		return c, nil
+	}
+	if source := h.ResyncSource(lagging); source.Good(c.Version) && source.Holds.Broken {
+		return m.raise(ctx, c, slices.Concat(h.Sources(), lagging), "a write has failed")
 	}
 	serving, unknown := false, false
 	for i, s := range h.Status {

@@ -150,6 +150,10 @@ func (c *Cluster) execute(node proto.NodeID, cmd *pb.NodeCommand) {
 			s.replicas[id] = &pb.ReplicaState{Chunk: id, Version: set.Version, Unclean: set.Unclean, Length: s.replicas[id].GetLength()}
 		case fetch != nil:
 			source := c.servers[proto.NodeID(fetch.Sources[0].Node)].replicas[cmp.Or(fetch.OfChunk, id)]
+			if source.GetBroken() { // it serves nothing where the write has failed
+				kind = proto.ChainBroken
+				break
+			}
 			s.replicas[id] = &pb.ReplicaState{Chunk: id, Version: fetch.Version, Length: source.GetLength()}
 		default:
 			req.Removed = append([]uint64{id}, cmd.GetDeleteFreed().GetChunks()...)
