@@ -14,6 +14,10 @@ func TestMirrorCommand(t *testing.T) {
 	a := cluster.Start(t, cluster.Options{Open: true, Memory: true, Chunkservers: 1})
 	b := cluster.Start(t, cluster.Options{Open: true, Memory: true, Chunkservers: 1, MasterArgs: []string{"--initial-feature-level", "10"}})
 	from, to := a.Mount(), b.Mount()
+	awaitEntries := ""
+	if cluster.WithoutLeases() { // a mount then keeps a removed name for a second
+		awaitEntries = "sleep 1.1"
+	}
 	out := a.Shell(from.Path, `
 		distrifs() { `+cluster.Binary(t, "distrifs")+` "$@"; }
 		A=`+a.MasterList()+` B=`+b.MasterList()+` M=`+to.Path+`
@@ -57,6 +61,7 @@ func TestMirrorCommand(t *testing.T) {
 		fails 0 'only its last round' mirror verify --repair v $M/copy
 		fails 2 --undo-promotion mirror v $M/copy
 		distrifs mirror v $M/copy --once --undo-promotion
+		`+awaitEntries+`
 		test ! -e $M/copy/new -a -e $M/copy/.snapshots/before-failback-*/new
 
 		# A crash must not look like a refusal, after which the service stays down.
