@@ -51,7 +51,7 @@ func (s setupServer) Preflight(ctx context.Context, req *pb.PreflightRequest) (*
 			return err
 		}
 		for _, node := range t.nodes.Status() {
-			if node.Alive {
+			if t.nodes.Connected(proto.NodeID(node.Node)) {
 				reply.Serving = append(reply.Serving, node.Address)
 			}
 		}

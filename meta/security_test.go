@@ -170,6 +170,26 @@ func TestPreflightKeepsTheToken(t *testing.T) {
 	wantText(t, "a used token", err, "already used")
 }
 
+// A chunkserver that is stopped between its registration and its first heartbeat counts as alive for a while.
+func TestPreflightLeavesOutADisconnectedChunkserver(t *testing.T) {
+	t.Parallel()
+	s, dir := initAndServe(t, 0), t.TempDir()
+	token := s.token(s.admin(), &pb.CreateTokenRequest{Role: "chunkserver", Uses: 2})
+	noError(s.join(token, dir))
+	nodes := pb.NewDataNodesClient(s.as(dir, auth.RoleChunkserver))
+	s.soon("register", func(ctx context.Context) error {
+		_, err := nodes.RegisterDataNode(ctx, &pb.RegisterDataNodeRequest{
+			Levels: proto.SupportedLevels().Wire(), Incarnation: uint64(proto.Incarnation(0).Next(0)),
+			Address: "127.0.0.1:1", Instance: "0b5e0d5c-6f0e-4a57-9d1b-3c1f6f1f7a10",
+		})
+		return err
+	})
+	reply := noError(auth.Preflight(t.Context(), auth.JoinOptions{Token: token, Masters: []string{s.address}, Dir: t.TempDir()}, nil))
+	if got := strings.Join(reply.Serving, ","); got != s.address {
+		t.Errorf("setup is to reach %s", got)
+	}
+}
+
 func TestJoinTokens(t *testing.T) {
 	t.Parallel()
 	s, other := initAndServe(t, 0), initAndServe(t, 0)

@@ -227,7 +227,7 @@ type PreflightReply struct {
 	Cluster       string                 `protobuf:"bytes,2,opt,name=cluster,proto3" json:"cluster,omitempty"`
 	UnixMs        int64                  `protobuf:"varint,3,opt,name=unix_ms,json=unixMs,proto3" json:"unix_ms,omitempty"`            // the leader's clock
 	Masters       []string               `protobuf:"bytes,4,rep,name=masters,proto3" json:"masters,omitempty"`                         // the addresses of all members
-	Serving       []string               `protobuf:"bytes,5,rep,name=serving,proto3" json:"serving,omitempty"`                         // those of reachable voters and of live chunkservers
+	Serving       []string               `protobuf:"bytes,5,rep,name=serving,proto3" json:"serving,omitempty"`                         // those of reachable voters and of connected chunkservers
 	ProbeError    string                 `protobuf:"bytes,6,opt,name=probe_error,json=probeError,proto3" json:"probe_error,omitempty"` // of a probe that failed; empty: none did
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
