@@ -6,6 +6,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/google/uuid"
+
 	"github.com/distrifs/distrifs/internal/footprint"
 	"github.com/distrifs/distrifs/meta/internal/chain"
 	"github.com/distrifs/distrifs/meta/internal/chain/chaintest"
@@ -93,6 +95,43 @@ func TestLaggingMemberCatchesUpWithABrokenChain(t *testing.T) {
 			t.Errorf("the tail has %d bytes", got)
 		}
 	})
+}
+
+// The head has missed a snapshot's fence, and has applied a write that the others refused.
+func TestRefusedWriteStaysOutOfASnapshot(t *testing.T) {
+	for name, test := range map[string]struct {
+		tail     *pb.ReplicaState
+		fullHead bool
+		want     uint64
+	}{
+		"the tail has restarted":         {tail: &pb.ReplicaState{Unclean: true, Complete: true}, want: 100},
+		"the tail is slow":               {tail: &pb.ReplicaState{Slow: true}, want: 100},
+		"the head is full":               {tail: &pb.ReplicaState{Unclean: true, Complete: true}, fullHead: true, want: 100},
+		"the tail may lack other writes": {tail: &pb.ReplicaState{Unclean: true}, want: 200},
+	} {
+		t.Run(name, func(t *testing.T) {
+			run(t, func(t *testing.T, f fixture) {
+				f.chunk = f.AddChunk(100, 1, 2)
+				storetest.Apply(t, f.Store, &state.SetFence{Required: 1, Issued: 1})
+				taken := storetest.Apply(t, f.Store, &state.CreateSnapshot{Name: "s", UUID: uuid.UUID{1}})
+				storetest.Apply(t, f.Store, &state.ReadySnapshot{ID: taken.Snapshot})
+				f.Put(1, f.chunk.ID, &pb.ReplicaState{Version: 1, Length: 200, Broken: true})
+				test.tail.Version, test.tail.Length = 1, 100
+				f.Put(2, f.chunk.ID, test.tail)
+				if test.fullHead {
+					f.SetDisks(1, &pb.DiskStatus{TotalBytes: 1 << 30})
+				}
+				if err := f.Fence(t.Context(), f.Chunk(f.chunk.ID)); err != nil {
+					t.Fatal(err)
+				}
+				for _, node := range f.Chunk(f.chunk.ID).Chain {
+					if got := f.Replica(node, f.chunk.ID).GetLength(); got != test.want {
+						t.Errorf("chunkserver %d has %d bytes, want %d", node, got, test.want)
+					}
+				}
+			})
+		})
+	}
 }
 
 func TestAbsentMembersStayIfTheSoleSourceCannotSync(t *testing.T) {

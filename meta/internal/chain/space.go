@@ -82,10 +82,11 @@ func (m *Manager) sourceThatFits(ctx context.Context, c state.Chunk, source regi
 	if source.Good(c.Version) || len(nodes) == 1 || !slices.ContainsFunc(nodes, isFull) {
 		return source
 	}
-	shortest := uint64(math.MaxUint64)
-	for _, member := range m.cfg.Nodes.Members(c) {
+	h, shortest := m.Health(c), uint64(math.MaxUint64)
+	for _, member := range h.Members {
 		held := member.Holds
-		if !slices.Contains(nodes, member.Node) || !health.UpToDate(held, c) || !held.Sound() || held.Slow || held.Failing {
+		suitable := health.UpToDate(held, c) && held.Sound() && !held.Slow && !held.Failing && !h.MayChangeSnapshot(member)
+		if !suitable || !slices.Contains(nodes, member.Node) {
 			continue
 		}
 		length, err := m.replicaLength(ctx, member.Node, state.Chunk{ID: c.ID, Version: held.Version})

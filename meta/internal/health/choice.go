@@ -145,11 +145,18 @@ func (h Chain) Withheld() (m registry.Member, ok bool) {
 	return m, false
 }
 
+// fenced reports whether the chunk may be in a snapshot that was taken under a write fence. A head
+// that missed the fence may have applied a later write, which its successor has refused.
+func (h Chain) fenced() bool { return h.Chunk.Shared() && h.Chunk.Fence != 0 }
+
+// MayChangeSnapshot reports whether a resync from a member could add a refused write to a snapshot.
+func (h Chain) MayChangeSnapshot(m registry.Member) bool { return h.fenced() && m.Holds.Broken }
+
 // ResyncSource chooses the member that the others are resynced from: one that already has the
 // version, or else the best of nodes, but never a copy. It returns the zero Member if there is none.
 func (h Chain) ResyncSource(nodes []proto.NodeID) registry.Member {
 	c, members := h.Chunk, h.Members
-	if c.Shared() && c.Fence != 0 { // a head that missed the fence may have a write that the snapshot lacks
+	if h.fenced() { // the head may not have reported such a write
 		members = slices.Clone(members)
 		slices.Reverse(members)
 	}
@@ -162,6 +169,14 @@ func (h Chain) ResyncSource(nodes []proto.NodeID) registry.Member {
 	}
 	if best < 0 {
 		return registry.Member{}
+	}
+	if h.MayChangeSnapshot(members[best]) && !members[best].Good(c.Version) {
+		other, verdict := Choose(c.Version, members, func(m registry.Member) bool {
+			return candidate(m) && !m.Holds.Broken && m.Holds.Whole() && !m.Holds.Failing && m.Unreachable == 0
+		})
+		if verdict == Certain {
+			best = other
+		}
 	}
 	return members[best]
 }
