@@ -19,7 +19,7 @@ import (
 //   - Or the name was cached, and the lock has been held ever since its lease was recalled.
 //
 // Calls such as connect and inotify_add_watch would keep a decoy in place of the file. So a caller that is
-// known not to be renaming gets the real node, in an entry without a timeout that a rename cannot reuse.
+// known not to be renaming gets the real node. Its entry expires at once, so a rename cannot reuse it.
 
 const (
 	maxSightings = 8                     // per inode
