@@ -21,7 +21,7 @@ type Mem struct {
 	root      *node
 	pending   []*nameOp // changes of names that are not durable, oldest first
 	capacity  uint64    // bytes; 0: no limit
-	failures  int       // of write-back in the background; SyncAll reports them once per open file
+	failures  int       // of write-back; SyncAll reports them once per open file
 	faults    []*Fault
 	hook      func(Op, string) error
 	calls     map[Op]int

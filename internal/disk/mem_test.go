@@ -313,6 +313,19 @@ func TestSyncAll(t *testing.T) {
 	expect(t, seen(m, look), "FG")
 }
 
+func TestFailedSyncAllIsReportedOnceToEachOpenFile(t *testing.T) {
+	m := NewMem()
+	f, g := open(t, m, "/f"), open(t, m, "/g")
+	f.WriteAt([]byte("f"), 0)
+	m.Inject(Fault{Op: OpSyncAll, Times: 1})
+	if f.SyncAll() == nil || g.SyncAll() == nil {
+		t.Error("an open file does not know that write-back has failed")
+	}
+	must(t, f.SyncAll())
+	must(t, g.SyncAll())
+	must(t, open(t, m, "/g").SyncAll())
+}
+
 func TestSyncAllOnTheMachinesDisk(t *testing.T) {
 	f := open(t, OS, t.TempDir()+"/f")
 	f.WriteAt([]byte("f"), 0)

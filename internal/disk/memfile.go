@@ -117,7 +117,8 @@ func (m *Mem) Evict() {
 }
 
 // SyncAll is made to fail as if each write to the disk had failed: every file with
-// something unsynced fails its next Sync. With errors.ErrUnsupported it does nothing.
+// something unsynced fails its next Sync, and every other open file its next SyncAll.
+// With errors.ErrUnsupported it does nothing.
 func (f *memFile) SyncAll() error {
 	err := f.begin(OpSyncAll, false)
 	if errors.Is(err, errors.ErrUnsupported) {
@@ -133,15 +134,16 @@ func (f *memFile) SyncAll() error {
 			n.sync()
 		case len(n.unsynced) > 0:
 			n.failSync()
+			f.mem.failures++
 		}
 	})
 	if err == nil {
 		f.mem.syncNames()
 	}
 	if err == nil && f.fsFailures < f.mem.failures {
-		f.fsFailures = f.mem.failures
-		return pathError("syncfs", f.name, syscall.EIO)
+		err = pathError("syncfs", f.name, syscall.EIO)
 	}
+	f.fsFailures = f.mem.failures
 	return err
 }
 
