@@ -28,13 +28,14 @@ const (
 	FeatureLevel14                         // the file "decommissioned" in a data directory
 	FeatureLevel15                         // log op codes 192 to 223, and checkpoint format 18
 	FeatureLevel16                         // log op codes 224 to 239, and checkpoint format 19
+	FeatureLevel17                         // log op codes from 240
 )
 
 // LevelRange is the range of feature levels that a program supports, both ends included.
 type LevelRange struct{ Min, Max FeatureLevel }
 
 // SupportedLevels returns the range of this software.
-func SupportedLevels() LevelRange { return LevelRange{FeatureLevel1, FeatureLevel16} }
+func SupportedLevels() LevelRange { return LevelRange{FeatureLevel1, FeatureLevel17} }
 
 // LevelRangeOf decodes a peer's range. A peer that states none supports level 1 only.
 func LevelRangeOf(wire *pb.LevelRange) LevelRange {
