@@ -95,13 +95,27 @@ func (m *Mem) closed(chosen func(*nameOp) bool) map[*nameOp]bool {
 func (m *Mem) CrashClone(seed uint64) *Mem {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	c := &crash{
-		random: rand.New(rand.NewPCG(seed, 0)),
-		names:  map[*node]map[string]*node{},
-		clones: map[*node]*node{},
-	}
+	c := crash{random: rand.New(rand.NewPCG(seed, 0))}
 	// One crash loses everything unsynced, one nothing, most something.
 	c.keep = []float64{0, 1, 0.5, c.random.Float64()}[c.random.IntN(4)]
+	return c.of(m)
+}
+
+// crash chooses which unsynced changes survive: by decide if that is set, else at random.
+type crash struct {
+	decide func() bool // called for each name, page and size, in a fixed order
+
+	random  *rand.Rand
+	keep    float64                // the chance of something unsynced to survive
+	history map[sectorOf]*versions // may be nil: a surviving sector has its latest content
+
+	names  map[*node]map[string]*node // what is in each directory afterwards
+	clones map[*node]*node
+}
+
+// of returns what the crash leaves of m. It needs m.mu.
+func (c *crash) of(m *Mem) *Mem {
+	c.names, c.clones = map[*node]map[string]*node{}, map[*node]*node{}
 	kept := m.closed(func(*nameOp) bool { return c.coin() })
 	for _, op := range m.pending {
 		if kept[op] {
@@ -114,14 +128,12 @@ func (m *Mem) CrashClone(seed uint64) *Mem {
 	return clone
 }
 
-type crash struct {
-	random *rand.Rand
-	keep   float64                    // the chance of something unsynced to survive
-	names  map[*node]map[string]*node // what is in each directory afterwards
-	clones map[*node]*node
+func (c *crash) coin() bool {
+	if c.decide != nil {
+		return c.decide()
+	}
+	return c.random.Float64() < c.keep
 }
-
-func (c *crash) coin() bool { return c.random.Float64() < c.keep }
 
 func (c *crash) view(dir *node) map[string]*node {
 	names := c.names[dir]
@@ -162,8 +174,14 @@ func (c *crash) content(n *node) sparse {
 	content := n.synced.clone()
 	content.resize(max(n.synced.size, n.live.size))
 	for _, index := range slices.Sorted(maps.Keys(n.unsynced)) {
+		wholePage := c.decide != nil && c.decide()
 		n.unsynced[index].changed.each(index, func(sector int64) {
-			if c.coin() {
+			if !wholePage && (c.decide != nil || !c.coin()) {
+				return
+			}
+			if v := c.history[sectorOf{n, sector}]; v != nil {
+				content.writeAt(v.later[c.random.IntN(len(v.later))], sector*sectorSize)
+			} else {
 				content.copySector(&n.live, sector)
 			}
 		})
@@ -175,10 +193,10 @@ func (c *crash) content(n *node) sparse {
 // size is one of the two, or one in between: a file may have grown by a part of
 // what was written to it.
 func (c *crash) size(synced, live int64) int64 {
-	if !c.coin() {
+	if c.decide != nil && live == synced || !c.coin() {
 		return synced
 	}
-	if live > synced && c.random.Float64() > c.keep {
+	if c.decide == nil && live > synced && c.random.Float64() > c.keep {
 		return synced + c.random.Int64N(live-synced)
 	}
 	return live

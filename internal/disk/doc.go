@@ -18,7 +18,8 @@
 // part, sector by sector and name by name: code that passes with thousands of
 // seeds relies on nothing that it has not synced. After a failed Sync what was
 // unsynced stays at the mercy of chance even when a later Sync returns nil, as
-// on Linux (L9).
+// on Linux (L9). PowerCuts enumerates such clones for every crash point of an
+// operation.
 //
 // Errors are those of package os (*fs.PathError and the like around an errno),
 // except that a held lock is a *proto.Error of kind InUse.

@@ -1,6 +1,9 @@
 package disk
 
-import "bytes"
+import (
+	"bytes"
+	"cmp"
+)
 
 const (
 	sectorSize     = 512
@@ -90,6 +93,12 @@ func (s *sparse) zero(off, end int64, changed func(sector int64)) {
 			clear(s.own(index).data[from-index*pageSize : to-index*pageSize])
 		}
 	}
+}
+
+// sector returns the bytes of one sector, whatever the size. They must not be changed.
+func (s *sparse) sector(sector int64) []byte {
+	pg := cmp.Or(s.pages[sector/sectorsPerPage], zeroPage)
+	return pg.data[sector%sectorsPerPage*sectorSize:][:sectorSize]
 }
 
 // copySector takes one sector, whatever the size, from other.
