@@ -14,7 +14,7 @@ import (
 // A checkpoint is the whole state in a stream of bytes. Parts are written as in
 // codec.go (little-endian, nothing padded); name is u8 length and so many bytes.
 //
-//	header  8 bytes "DFSCHECK", u32 format (19), u64 log index applied last,
+//	header  8 bytes "DFSCHECK", u32 format (20), u64 log index applied last,
 //	        u32 CRC-32C of the 20 bytes before
 //	block   u8 section, u32 length (1 to 2^20), u32 CRC-32C of the 5 bytes before and
 //	        the payload, payload
@@ -89,7 +89,8 @@ import (
 // can be derived (tries, parents, orphans, counters, which chunks a file has) is not
 // written, so it cannot contradict.
 //
-// Format 18, of level 15, is the same without the sections from 91 on.
+// Format 19, of level 16, is the same without the sections from 110 on.
+// Format 18, of level 15, also lacks the sections from 91 on.
 // Format 17, of levels 13 and 14, also lacks the sections from 80 on and gaps (gap.go).
 // Format 16, of level 12, also lacks the sections from 68 on, and has fewer scopes of quotas.
 // Format 15, of level 11, also lacks the sections from 57 on.
@@ -104,7 +105,7 @@ import (
 // without forms 3 and 4 of chunks.
 const (
 	checkpointMagic  = "DFSCHECK"
-	checkpointFormat = 19
+	checkpointFormat = 20
 	checkpointHead   = 8 + 4 + 8 + 4
 	blockHeader      = 1 + 4 + 4
 	maxBlockPayload  = 1 << 20
@@ -125,6 +126,7 @@ const (
 	checkpointFormatLevel12 = 16
 	checkpointFormatLevel13 = 17
 	checkpointFormatLevel15 = 18
+	checkpointFormatLevel16 = 19
 )
 
 const (

@@ -63,6 +63,8 @@ func checkpointFormatAt(level proto.FeatureLevel) uint32 {
 		return checkpointFormatLevel13
 	case proto.FeatureLevel15:
 		return checkpointFormatLevel15
+	case proto.FeatureLevel16:
+		return checkpointFormatLevel16
 	}
 	return checkpointFormat
 }
