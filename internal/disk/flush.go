@@ -8,7 +8,7 @@ import "golang.org/x/sys/unix"
 // also runs on the kernels where SyncAll is unsupported.
 func Flush(f File) error {
 	if real, ok := f.(osFile); ok {
-		return real.control("syncfs", unix.Syncfs)
+		return real.syncWith("syncfs", unix.Syncfs)
 	}
 	return f.SyncAll()
 }
@@ -21,4 +21,33 @@ func (f osFile) syncfs() error {
 		return err
 	}
 	return f.Sync()
+}
+
+// syncWith runs a call that makes data durable, and then checks that the filesystem still works.
+func (f osFile) syncWith(op string, call func(fd int) error) error {
+	return f.control(op, func(fd int) error {
+		if err := call(fd); err != nil {
+			return err
+		}
+		if hasGivenUp(fd) {
+			return unix.EROFS
+		}
+		return nil
+	})
+}
+
+// hasGivenUp detects the states in which a sync can return 0 although the data is not on the disk.
+// In ext4's emergency_ro, and after a shutdown of ext4 or XFS, every sync fails by itself.
+func hasGivenUp(fd int) bool {
+	var st unix.Statfs_t
+	if retry(func() error { return unix.Fstatfs(fd, &st) }) != nil {
+		return false
+	}
+	if st.Flags&unix.ST_RDONLY != 0 { // as btrfs is after an error; syncfs(2) then does nothing
+		return true
+	}
+	// A failed commit aborts ext4's journal, but only those who wait for that commit get the error.
+	// Later syncs succeed until something joins a transaction. Removing an absent attribute does so
+	// and changes nothing.
+	return st.Type == unix.EXT4_SUPER_MAGIC && unix.Fremovexattr(fd, "user.distrifs.absent") == unix.EROFS
 }

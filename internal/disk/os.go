@@ -69,7 +69,7 @@ func syncDir(open openFunc, dir string) error {
 	if err != nil {
 		return err
 	}
-	return errors.Join(osFile{f}.control("fsync", unix.Fsync), f.Close())
+	return errors.Join(osFile{f}.syncWith("fsync", unix.Fsync), f.Close())
 }
 
 func (osFS) Usage(dir string) (total, free uint64, err error) {
@@ -141,7 +141,7 @@ func Opened(f *os.File) File { return osFile{f} }
 type osFile struct{ *os.File }
 
 func (f osFile) Sync() error {
-	return f.control("fdatasync", unix.Fdatasync)
+	return f.syncWith("fdatasync", unix.Fdatasync)
 }
 
 // WriteAt differs from os.File's in that it counts the bytes of a partial write that then fails,
@@ -166,7 +166,7 @@ func (f osFile) WriteAt(p []byte, off int64) (n int, err error) {
 func (f osFile) WriteSynced(p []byte, off int64) error {
 	for len(p) > 0 {
 		n := 0
-		err := f.control("write synced", func(fd int) (err error) {
+		err := f.syncWith("write synced", func(fd int) (err error) {
 			n, err = unix.Pwritev2(fd, [][]byte{p}, off, unix.RWF_DSYNC)
 			return err
 		})
