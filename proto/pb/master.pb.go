@@ -405,7 +405,7 @@ func (x DiskStatus_Reflinks) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use DiskStatus_Reflinks.Descriptor instead.
 func (DiskStatus_Reflinks) EnumDescriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{104, 0}
+	return file_master_proto_rawDescGZIP(), []int{105, 0}
 }
 
 type SessionRequest struct {
@@ -7361,6 +7361,7 @@ type StatusReply struct {
 	Levels            *LevelRange            `protobuf:"bytes,29,opt,name=levels,proto3" json:"levels,omitempty"`                                       // of the master
 	StaleDirectory    string                 `protobuf:"bytes,30,opt,name=stale_directory,json=staleDirectory,proto3" json:"stale_directory,omitempty"` // why the master refuses to serve; empty: it serves
 	Backup            *BackupStatus          `protobuf:"bytes,31,opt,name=backup,proto3" json:"backup,omitempty"`
+	StoredBackup      *BackupStatus          `protobuf:"bytes,249,opt,name=stored_backup,json=storedBackup,proto3" json:"stored_backup,omitempty"` // on the chunkservers; absent up to 0.5.0
 	Restore           *RestoreStatus         `protobuf:"bytes,32,opt,name=restore,proto3" json:"restore,omitempty"`
 	Masters           []*MasterStatus        `protobuf:"bytes,33,rep,name=masters,proto3" json:"masters,omitempty"`
 	Security          *SecurityStatus        `protobuf:"bytes,34,opt,name=security,proto3" json:"security,omitempty"`
@@ -7628,6 +7629,13 @@ func (x *StatusReply) GetStaleDirectory() string {
 func (x *StatusReply) GetBackup() *BackupStatus {
 	if x != nil {
 		return x.Backup
+	}
+	return nil
+}
+
+func (x *StatusReply) GetStoredBackup() *BackupStatus {
+	if x != nil {
+		return x.StoredBackup
 	}
 	return nil
 }
@@ -8072,8 +8080,11 @@ type BackupStatus struct {
 	Fault           string                 `protobuf:"bytes,4,opt,name=fault,proto3" json:"fault,omitempty"`                              // why the last attempt failed; empty: it did not
 	IntervalSeconds uint64                 `protobuf:"varint,5,opt,name=interval_seconds,json=intervalSeconds,proto3" json:"interval_seconds,omitempty"`
 	Overdue         bool                   `protobuf:"varint,6,opt,name=overdue,proto3" json:"overdue,omitempty"` // none has been completed for two intervals
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// Only in StatusReply.stored_backup, which has no dir, and a fault only if attempts keep failing.
+	Nodes         []uint32 `protobuf:"varint,7,rep,packed,name=nodes,proto3" json:"nodes,omitempty"` // the live chunkservers that have the newest backup
+	Current       bool     `protobuf:"varint,8,opt,name=current,proto3" json:"current,omitempty"`    // the metadata has not changed since
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *BackupStatus) Reset() {
@@ -8148,6 +8159,105 @@ func (x *BackupStatus) GetOverdue() bool {
 	return false
 }
 
+func (x *BackupStatus) GetNodes() []uint32 {
+	if x != nil {
+		return x.Nodes
+	}
+	return nil
+}
+
+func (x *BackupStatus) GetCurrent() bool {
+	if x != nil {
+		return x.Current
+	}
+	return false
+}
+
+// StoredBackup identifies a backup that chunkservers keep.
+type StoredBackup struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Restore       uint64                 `protobuf:"varint,1,opt,name=restore,proto3" json:"restore,omitempty"` // start number of the latest restore in its state; 0: none
+	Start         uint64                 `protobuf:"varint,2,opt,name=start,proto3" json:"start,omitempty"`     // number of the epoch in which it was taken
+	Index         uint64                 `protobuf:"varint,3,opt,name=index,proto3" json:"index,omitempty"`     // of the last log record that it includes
+	Taken         int64                  `protobuf:"varint,4,opt,name=taken,proto3" json:"taken,omitempty"`     // seconds since 1970
+	Bytes         uint64                 `protobuf:"varint,5,opt,name=bytes,proto3" json:"bytes,omitempty"`     // only from a chunkserver
+	Mac           []byte                 `protobuf:"bytes,6,opt,name=mac,proto3" json:"mac,omitempty"`          // in a secure cluster, proves to a restored master that it was not altered
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *StoredBackup) Reset() {
+	*x = StoredBackup{}
+	mi := &file_master_proto_msgTypes[90]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *StoredBackup) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*StoredBackup) ProtoMessage() {}
+
+func (x *StoredBackup) ProtoReflect() protoreflect.Message {
+	mi := &file_master_proto_msgTypes[90]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use StoredBackup.ProtoReflect.Descriptor instead.
+func (*StoredBackup) Descriptor() ([]byte, []int) {
+	return file_master_proto_rawDescGZIP(), []int{90}
+}
+
+func (x *StoredBackup) GetRestore() uint64 {
+	if x != nil {
+		return x.Restore
+	}
+	return 0
+}
+
+func (x *StoredBackup) GetStart() uint64 {
+	if x != nil {
+		return x.Start
+	}
+	return 0
+}
+
+func (x *StoredBackup) GetIndex() uint64 {
+	if x != nil {
+		return x.Index
+	}
+	return 0
+}
+
+func (x *StoredBackup) GetTaken() int64 {
+	if x != nil {
+		return x.Taken
+	}
+	return 0
+}
+
+func (x *StoredBackup) GetBytes() uint64 {
+	if x != nil {
+		return x.Bytes
+	}
+	return 0
+}
+
+func (x *StoredBackup) GetMac() []byte {
+	if x != nil {
+		return x.Mac
+	}
+	return nil
+}
+
 // RestoreStatus describes the latest restore from a backup.
 type RestoreStatus struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -8160,7 +8270,7 @@ type RestoreStatus struct {
 
 func (x *RestoreStatus) Reset() {
 	*x = RestoreStatus{}
-	mi := &file_master_proto_msgTypes[90]
+	mi := &file_master_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8172,7 +8282,7 @@ func (x *RestoreStatus) String() string {
 func (*RestoreStatus) ProtoMessage() {}
 
 func (x *RestoreStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[90]
+	mi := &file_master_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8185,7 +8295,7 @@ func (x *RestoreStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreStatus.ProtoReflect.Descriptor instead.
 func (*RestoreStatus) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{90}
+	return file_master_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *RestoreStatus) GetTime() int64 {
@@ -8220,7 +8330,7 @@ type RefusedNode struct {
 
 func (x *RefusedNode) Reset() {
 	*x = RefusedNode{}
-	mi := &file_master_proto_msgTypes[91]
+	mi := &file_master_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8232,7 +8342,7 @@ func (x *RefusedNode) String() string {
 func (*RefusedNode) ProtoMessage() {}
 
 func (x *RefusedNode) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[91]
+	mi := &file_master_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8245,7 +8355,7 @@ func (x *RefusedNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RefusedNode.ProtoReflect.Descriptor instead.
 func (*RefusedNode) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{91}
+	return file_master_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *RefusedNode) GetAddress() string {
@@ -8283,7 +8393,7 @@ type RepairStatus struct {
 
 func (x *RepairStatus) Reset() {
 	*x = RepairStatus{}
-	mi := &file_master_proto_msgTypes[92]
+	mi := &file_master_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8295,7 +8405,7 @@ func (x *RepairStatus) String() string {
 func (*RepairStatus) ProtoMessage() {}
 
 func (x *RepairStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[92]
+	mi := &file_master_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8308,7 +8418,7 @@ func (x *RepairStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RepairStatus.ProtoReflect.Descriptor instead.
 func (*RepairStatus) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{92}
+	return file_master_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *RepairStatus) GetWaiting() uint64 {
@@ -8423,7 +8533,7 @@ type NodeStatus struct {
 
 func (x *NodeStatus) Reset() {
 	*x = NodeStatus{}
-	mi := &file_master_proto_msgTypes[93]
+	mi := &file_master_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8435,7 +8545,7 @@ func (x *NodeStatus) String() string {
 func (*NodeStatus) ProtoMessage() {}
 
 func (x *NodeStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[93]
+	mi := &file_master_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8448,7 +8558,7 @@ func (x *NodeStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeStatus.ProtoReflect.Descriptor instead.
 func (*NodeStatus) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{93}
+	return file_master_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *NodeStatus) GetNode() uint32 {
@@ -8608,7 +8718,7 @@ type FsckRequest struct {
 
 func (x *FsckRequest) Reset() {
 	*x = FsckRequest{}
-	mi := &file_master_proto_msgTypes[94]
+	mi := &file_master_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8620,7 +8730,7 @@ func (x *FsckRequest) String() string {
 func (*FsckRequest) ProtoMessage() {}
 
 func (x *FsckRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[94]
+	mi := &file_master_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8633,7 +8743,7 @@ func (x *FsckRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FsckRequest.ProtoReflect.Descriptor instead.
 func (*FsckRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{94}
+	return file_master_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *FsckRequest) GetRepair() bool {
@@ -8690,7 +8800,7 @@ type ComparisonSummary struct {
 
 func (x *ComparisonSummary) Reset() {
 	*x = ComparisonSummary{}
-	mi := &file_master_proto_msgTypes[95]
+	mi := &file_master_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8702,7 +8812,7 @@ func (x *ComparisonSummary) String() string {
 func (*ComparisonSummary) ProtoMessage() {}
 
 func (x *ComparisonSummary) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[95]
+	mi := &file_master_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8715,7 +8825,7 @@ func (x *ComparisonSummary) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ComparisonSummary.ProtoReflect.Descriptor instead.
 func (*ComparisonSummary) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{95}
+	return file_master_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *ComparisonSummary) GetCompared() uint64 {
@@ -8751,7 +8861,7 @@ type ComparisonStatus struct {
 
 func (x *ComparisonStatus) Reset() {
 	*x = ComparisonStatus{}
-	mi := &file_master_proto_msgTypes[96]
+	mi := &file_master_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8763,7 +8873,7 @@ func (x *ComparisonStatus) String() string {
 func (*ComparisonStatus) ProtoMessage() {}
 
 func (x *ComparisonStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[96]
+	mi := &file_master_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8776,7 +8886,7 @@ func (x *ComparisonStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ComparisonStatus.ProtoReflect.Descriptor instead.
 func (*ComparisonStatus) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{96}
+	return file_master_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *ComparisonStatus) GetDiverged() uint64 {
@@ -8818,7 +8928,7 @@ type FsckFinding struct {
 
 func (x *FsckFinding) Reset() {
 	*x = FsckFinding{}
-	mi := &file_master_proto_msgTypes[97]
+	mi := &file_master_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8830,7 +8940,7 @@ func (x *FsckFinding) String() string {
 func (*FsckFinding) ProtoMessage() {}
 
 func (x *FsckFinding) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[97]
+	mi := &file_master_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8843,7 +8953,7 @@ func (x *FsckFinding) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FsckFinding.ProtoReflect.Descriptor instead.
 func (*FsckFinding) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{97}
+	return file_master_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *FsckFinding) GetPath() string {
@@ -8929,7 +9039,7 @@ type FsckSummary struct {
 
 func (x *FsckSummary) Reset() {
 	*x = FsckSummary{}
-	mi := &file_master_proto_msgTypes[98]
+	mi := &file_master_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8941,7 +9051,7 @@ func (x *FsckSummary) String() string {
 func (*FsckSummary) ProtoMessage() {}
 
 func (x *FsckSummary) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[98]
+	mi := &file_master_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8954,7 +9064,7 @@ func (x *FsckSummary) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FsckSummary.ProtoReflect.Descriptor instead.
 func (*FsckSummary) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{98}
+	return file_master_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *FsckSummary) GetFiles() uint64 {
@@ -9055,7 +9165,7 @@ type OperateRequest struct {
 
 func (x *OperateRequest) Reset() {
 	*x = OperateRequest{}
-	mi := &file_master_proto_msgTypes[99]
+	mi := &file_master_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9067,7 +9177,7 @@ func (x *OperateRequest) String() string {
 func (*OperateRequest) ProtoMessage() {}
 
 func (x *OperateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[99]
+	mi := &file_master_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9080,7 +9190,7 @@ func (x *OperateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OperateRequest.ProtoReflect.Descriptor instead.
 func (*OperateRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{99}
+	return file_master_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *OperateRequest) GetMove() Move {
@@ -9129,7 +9239,7 @@ type OperateReply struct {
 
 func (x *OperateReply) Reset() {
 	*x = OperateReply{}
-	mi := &file_master_proto_msgTypes[100]
+	mi := &file_master_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9141,7 +9251,7 @@ func (x *OperateReply) String() string {
 func (*OperateReply) ProtoMessage() {}
 
 func (x *OperateReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[100]
+	mi := &file_master_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9154,7 +9264,7 @@ func (x *OperateReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OperateReply.ProtoReflect.Descriptor instead.
 func (*OperateReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{100}
+	return file_master_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *OperateReply) GetChunks() uint64 {
@@ -9197,7 +9307,7 @@ type ChunkStatus struct {
 
 func (x *ChunkStatus) Reset() {
 	*x = ChunkStatus{}
-	mi := &file_master_proto_msgTypes[101]
+	mi := &file_master_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9209,7 +9319,7 @@ func (x *ChunkStatus) String() string {
 func (*ChunkStatus) ProtoMessage() {}
 
 func (x *ChunkStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[101]
+	mi := &file_master_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9222,7 +9332,7 @@ func (x *ChunkStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChunkStatus.ProtoReflect.Descriptor instead.
 func (*ChunkStatus) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{101}
+	return file_master_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *ChunkStatus) GetTotal() uint64 {
@@ -9316,7 +9426,7 @@ type CodingStatus struct {
 
 func (x *CodingStatus) Reset() {
 	*x = CodingStatus{}
-	mi := &file_master_proto_msgTypes[102]
+	mi := &file_master_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9328,7 +9438,7 @@ func (x *CodingStatus) String() string {
 func (*CodingStatus) ProtoMessage() {}
 
 func (x *CodingStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[102]
+	mi := &file_master_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9341,7 +9451,7 @@ func (x *CodingStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CodingStatus.ProtoReflect.Descriptor instead.
 func (*CodingStatus) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{102}
+	return file_master_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *CodingStatus) GetCoded() uint64 {
@@ -9395,7 +9505,7 @@ type SessionStatus struct {
 
 func (x *SessionStatus) Reset() {
 	*x = SessionStatus{}
-	mi := &file_master_proto_msgTypes[103]
+	mi := &file_master_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9407,7 +9517,7 @@ func (x *SessionStatus) String() string {
 func (*SessionStatus) ProtoMessage() {}
 
 func (x *SessionStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[103]
+	mi := &file_master_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9420,7 +9530,7 @@ func (x *SessionStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SessionStatus.ProtoReflect.Descriptor instead.
 func (*SessionStatus) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{103}
+	return file_master_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *SessionStatus) GetSession() uint64 {
@@ -9510,7 +9620,7 @@ type DiskStatus struct {
 
 func (x *DiskStatus) Reset() {
 	*x = DiskStatus{}
-	mi := &file_master_proto_msgTypes[104]
+	mi := &file_master_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9522,7 +9632,7 @@ func (x *DiskStatus) String() string {
 func (*DiskStatus) ProtoMessage() {}
 
 func (x *DiskStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[104]
+	mi := &file_master_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9535,7 +9645,7 @@ func (x *DiskStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiskStatus.ProtoReflect.Descriptor instead.
 func (*DiskStatus) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{104}
+	return file_master_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *DiskStatus) GetPath() string {
@@ -9724,7 +9834,7 @@ type CopyRangeRequest struct {
 
 func (x *CopyRangeRequest) Reset() {
 	*x = CopyRangeRequest{}
-	mi := &file_master_proto_msgTypes[105]
+	mi := &file_master_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9736,7 +9846,7 @@ func (x *CopyRangeRequest) String() string {
 func (*CopyRangeRequest) ProtoMessage() {}
 
 func (x *CopyRangeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[105]
+	mi := &file_master_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9749,7 +9859,7 @@ func (x *CopyRangeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopyRangeRequest.ProtoReflect.Descriptor instead.
 func (*CopyRangeRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{105}
+	return file_master_proto_rawDescGZIP(), []int{106}
 }
 
 func (x *CopyRangeRequest) GetCaller() *Caller {
@@ -9826,7 +9936,7 @@ type CopyRangeReply struct {
 
 func (x *CopyRangeReply) Reset() {
 	*x = CopyRangeReply{}
-	mi := &file_master_proto_msgTypes[106]
+	mi := &file_master_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9838,7 +9948,7 @@ func (x *CopyRangeReply) String() string {
 func (*CopyRangeReply) ProtoMessage() {}
 
 func (x *CopyRangeReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[106]
+	mi := &file_master_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9851,7 +9961,7 @@ func (x *CopyRangeReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopyRangeReply.ProtoReflect.Descriptor instead.
 func (*CopyRangeReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{106}
+	return file_master_proto_rawDescGZIP(), []int{107}
 }
 
 func (x *CopyRangeReply) GetFrom() *Attr {
@@ -9886,7 +9996,7 @@ type SyncedFile struct {
 
 func (x *SyncedFile) Reset() {
 	*x = SyncedFile{}
-	mi := &file_master_proto_msgTypes[107]
+	mi := &file_master_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9898,7 +10008,7 @@ func (x *SyncedFile) String() string {
 func (*SyncedFile) ProtoMessage() {}
 
 func (x *SyncedFile) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[107]
+	mi := &file_master_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9911,7 +10021,7 @@ func (x *SyncedFile) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SyncedFile.ProtoReflect.Descriptor instead.
 func (*SyncedFile) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{107}
+	return file_master_proto_rawDescGZIP(), []int{108}
 }
 
 func (x *SyncedFile) GetInode() uint64 {
@@ -9946,7 +10056,7 @@ type ReportSyncsRequest struct {
 
 func (x *ReportSyncsRequest) Reset() {
 	*x = ReportSyncsRequest{}
-	mi := &file_master_proto_msgTypes[108]
+	mi := &file_master_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9958,7 +10068,7 @@ func (x *ReportSyncsRequest) String() string {
 func (*ReportSyncsRequest) ProtoMessage() {}
 
 func (x *ReportSyncsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[108]
+	mi := &file_master_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9971,7 +10081,7 @@ func (x *ReportSyncsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportSyncsRequest.ProtoReflect.Descriptor instead.
 func (*ReportSyncsRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{108}
+	return file_master_proto_rawDescGZIP(), []int{109}
 }
 
 func (x *ReportSyncsRequest) GetCaller() *Caller {
@@ -10004,7 +10114,7 @@ type ReportSyncsReply struct {
 
 func (x *ReportSyncsReply) Reset() {
 	*x = ReportSyncsReply{}
-	mi := &file_master_proto_msgTypes[109]
+	mi := &file_master_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10016,7 +10126,7 @@ func (x *ReportSyncsReply) String() string {
 func (*ReportSyncsReply) ProtoMessage() {}
 
 func (x *ReportSyncsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[109]
+	mi := &file_master_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10029,7 +10139,7 @@ func (x *ReportSyncsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportSyncsReply.ProtoReflect.Descriptor instead.
 func (*ReportSyncsReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{109}
+	return file_master_proto_rawDescGZIP(), []int{110}
 }
 
 func (x *ReportSyncsReply) GetDiscarded() bool {
@@ -10060,7 +10170,7 @@ type ReclaimRequest struct {
 
 func (x *ReclaimRequest) Reset() {
 	*x = ReclaimRequest{}
-	mi := &file_master_proto_msgTypes[110]
+	mi := &file_master_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10072,7 +10182,7 @@ func (x *ReclaimRequest) String() string {
 func (*ReclaimRequest) ProtoMessage() {}
 
 func (x *ReclaimRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[110]
+	mi := &file_master_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10085,7 +10195,7 @@ func (x *ReclaimRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReclaimRequest.ProtoReflect.Descriptor instead.
 func (*ReclaimRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{110}
+	return file_master_proto_rawDescGZIP(), []int{111}
 }
 
 func (x *ReclaimRequest) GetCaller() *Caller {
@@ -10174,7 +10284,7 @@ type ReclaimReply struct {
 
 func (x *ReclaimReply) Reset() {
 	*x = ReclaimReply{}
-	mi := &file_master_proto_msgTypes[111]
+	mi := &file_master_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10186,7 +10296,7 @@ func (x *ReclaimReply) String() string {
 func (*ReclaimReply) ProtoMessage() {}
 
 func (x *ReclaimReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[111]
+	mi := &file_master_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10199,7 +10309,7 @@ func (x *ReclaimReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReclaimReply.ProtoReflect.Descriptor instead.
 func (*ReclaimReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{111}
+	return file_master_proto_rawDescGZIP(), []int{112}
 }
 
 func (x *ReclaimReply) GetApplied() uint64 {
@@ -10215,13 +10325,15 @@ type NodeProcess struct {
 	Connections    uint32                 `protobuf:"varint,1,opt,name=connections,proto3" json:"connections,omitempty"` // on its data plane
 	MaxConnections uint32                 `protobuf:"varint,2,opt,name=max_connections,json=maxConnections,proto3" json:"max_connections,omitempty"`
 	RefusedReload  string                 `protobuf:"bytes,3,opt,name=refused_reload,json=refusedReload,proto3" json:"refused_reload,omitempty"` // why it did not apply its settings at the last SIGHUP; empty: it did
+	KeepsBackups   bool                   `protobuf:"varint,4,opt,name=keeps_backups,json=keepsBackups,proto3" json:"keeps_backups,omitempty"`   // it understands StoreBackup and SyncRevocations
+	Backup         *StoredBackup          `protobuf:"bytes,5,opt,name=backup,proto3" json:"backup,omitempty"`                                    // its newest on a disk in service
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
 
 func (x *NodeProcess) Reset() {
 	*x = NodeProcess{}
-	mi := &file_master_proto_msgTypes[112]
+	mi := &file_master_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10233,7 +10345,7 @@ func (x *NodeProcess) String() string {
 func (*NodeProcess) ProtoMessage() {}
 
 func (x *NodeProcess) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[112]
+	mi := &file_master_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10246,7 +10358,7 @@ func (x *NodeProcess) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeProcess.ProtoReflect.Descriptor instead.
 func (*NodeProcess) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{112}
+	return file_master_proto_rawDescGZIP(), []int{113}
 }
 
 func (x *NodeProcess) GetConnections() uint32 {
@@ -10270,6 +10382,20 @@ func (x *NodeProcess) GetRefusedReload() string {
 	return ""
 }
 
+func (x *NodeProcess) GetKeepsBackups() bool {
+	if x != nil {
+		return x.KeepsBackups
+	}
+	return false
+}
+
+func (x *NodeProcess) GetBackup() *StoredBackup {
+	if x != nil {
+		return x.Backup
+	}
+	return nil
+}
+
 type LockReport_Entry struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Lock          *Lock                  `protobuf:"bytes,1,opt,name=lock,proto3" json:"lock,omitempty"`
@@ -10283,7 +10409,7 @@ type LockReport_Entry struct {
 
 func (x *LockReport_Entry) Reset() {
 	*x = LockReport_Entry{}
-	mi := &file_master_proto_msgTypes[113]
+	mi := &file_master_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10295,7 +10421,7 @@ func (x *LockReport_Entry) String() string {
 func (*LockReport_Entry) ProtoMessage() {}
 
 func (x *LockReport_Entry) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[113]
+	mi := &file_master_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10974,7 +11100,7 @@ const file_master_proto_rawDesc = "" +
 	"\x04node\x18\x04 \x01(\rR\x04node\x12\x16\n" +
 	"\x06reason\x18\x05 \x01(\tR\x06reason\"\x14\n" +
 	"\x12ReportCorruptReply\"\x0f\n" +
-	"\rStatusRequest\"\x87\x0e\n" +
+	"\rStatusRequest\"\xc5\x0e\n" +
 	"\vStatusReply\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\tR\acluster\x12\x18\n" +
 	"\aaddress\x18\x02 \x01(\tR\aaddress\x12\x18\n" +
@@ -11011,7 +11137,8 @@ const file_master_proto_rawDesc = "" +
 	"\rfeature_level\x18\x1c \x01(\rR\ffeatureLevel\x12,\n" +
 	"\x06levels\x18\x1d \x01(\v2\x14.distrifs.LevelRangeR\x06levels\x12'\n" +
 	"\x0fstale_directory\x18\x1e \x01(\tR\x0estaleDirectory\x12.\n" +
-	"\x06backup\x18\x1f \x01(\v2\x16.distrifs.BackupStatusR\x06backup\x121\n" +
+	"\x06backup\x18\x1f \x01(\v2\x16.distrifs.BackupStatusR\x06backup\x12<\n" +
+	"\rstored_backup\x18\xf9\x01 \x01(\v2\x16.distrifs.BackupStatusR\fstoredBackup\x121\n" +
 	"\arestore\x18  \x01(\v2\x17.distrifs.RestoreStatusR\arestore\x120\n" +
 	"\amasters\x18! \x03(\v2\x16.distrifs.MasterStatusR\amasters\x124\n" +
 	"\bsecurity\x18\" \x01(\v2\x18.distrifs.SecurityStatusR\bsecurity\x122\n" +
@@ -11057,7 +11184,7 @@ const file_master_proto_rawDesc = "" +
 	" \x01(\x03R\fclockAheadMs\x12 \n" +
 	"\fslow_sync_ms\x18\x15 \x01(\x04R\n" +
 	"slowSyncMs\x12)\n" +
-	"\x10checkpoint_fault\x18\x1b \x01(\tR\x0fcheckpointFault\"\xb0\x01\n" +
+	"\x10checkpoint_fault\x18\x1b \x01(\tR\x0fcheckpointFault\"\xe0\x01\n" +
 	"\fBackupStatus\x12\x10\n" +
 	"\x03dir\x18\x01 \x01(\tR\x03dir\x12\x12\n" +
 	"\x04file\x18\x02 \x01(\tR\x04file\x12\x1f\n" +
@@ -11065,7 +11192,16 @@ const file_master_proto_rawDesc = "" +
 	"ageSeconds\x12\x14\n" +
 	"\x05fault\x18\x04 \x01(\tR\x05fault\x12)\n" +
 	"\x10interval_seconds\x18\x05 \x01(\x04R\x0fintervalSeconds\x12\x18\n" +
-	"\aoverdue\x18\x06 \x01(\bR\aoverdue\"W\n" +
+	"\aoverdue\x18\x06 \x01(\bR\aoverdue\x12\x14\n" +
+	"\x05nodes\x18\a \x03(\rR\x05nodes\x12\x18\n" +
+	"\acurrent\x18\b \x01(\bR\acurrent\"\x92\x01\n" +
+	"\fStoredBackup\x12\x18\n" +
+	"\arestore\x18\x01 \x01(\x04R\arestore\x12\x14\n" +
+	"\x05start\x18\x02 \x01(\x04R\x05start\x12\x14\n" +
+	"\x05index\x18\x03 \x01(\x04R\x05index\x12\x14\n" +
+	"\x05taken\x18\x04 \x01(\x03R\x05taken\x12\x14\n" +
+	"\x05bytes\x18\x05 \x01(\x04R\x05bytes\x12\x10\n" +
+	"\x03mac\x18\x06 \x01(\fR\x03mac\"W\n" +
 	"\rRestoreStatus\x12\x12\n" +
 	"\x04time\x18\x01 \x01(\x03R\x04time\x12\x18\n" +
 	"\apending\x18\x02 \x01(\tR\apending\x12\x18\n" +
@@ -11274,11 +11410,13 @@ const file_master_proto_rawDesc = "" +
 	" \x01(\bR\x04done\x12!\n" +
 	"\fcommit_mtime\x18\v \x01(\x03R\vcommitMtime\"(\n" +
 	"\fReclaimReply\x12\x18\n" +
-	"\aapplied\x18\x01 \x01(\x04R\aapplied\"\x7f\n" +
+	"\aapplied\x18\x01 \x01(\x04R\aapplied\"\xd4\x01\n" +
 	"\vNodeProcess\x12 \n" +
 	"\vconnections\x18\x01 \x01(\rR\vconnections\x12'\n" +
 	"\x0fmax_connections\x18\x02 \x01(\rR\x0emaxConnections\x12%\n" +
-	"\x0erefused_reload\x18\x03 \x01(\tR\rrefusedReload*4\n" +
+	"\x0erefused_reload\x18\x03 \x01(\tR\rrefusedReload\x12#\n" +
+	"\rkeeps_backups\x18\x04 \x01(\bR\fkeepsBackups\x12.\n" +
+	"\x06backup\x18\x05 \x01(\v2\x16.distrifs.StoredBackupR\x06backup*4\n" +
 	"\aOpenUse\x12\f\n" +
 	"\bUSE_READ\x10\x00\x12\r\n" +
 	"\tUSE_WRITE\x10\x01\x12\f\n" +
@@ -11364,7 +11502,7 @@ func file_master_proto_rawDescGZIP() []byte {
 }
 
 var file_master_proto_enumTypes = make([]protoimpl.EnumInfo, 7)
-var file_master_proto_msgTypes = make([]protoimpl.MessageInfo, 114)
+var file_master_proto_msgTypes = make([]protoimpl.MessageInfo, 115)
 var file_master_proto_goTypes = []any{
 	(OpenUse)(0),                      // 0: distrifs.OpenUse
 	(LeaseMode)(0),                    // 1: distrifs.LeaseMode
@@ -11463,49 +11601,50 @@ var file_master_proto_goTypes = []any{
 	(*SecurityStatus)(nil),            // 94: distrifs.SecurityStatus
 	(*MasterStatus)(nil),              // 95: distrifs.MasterStatus
 	(*BackupStatus)(nil),              // 96: distrifs.BackupStatus
-	(*RestoreStatus)(nil),             // 97: distrifs.RestoreStatus
-	(*RefusedNode)(nil),               // 98: distrifs.RefusedNode
-	(*RepairStatus)(nil),              // 99: distrifs.RepairStatus
-	(*NodeStatus)(nil),                // 100: distrifs.NodeStatus
-	(*FsckRequest)(nil),               // 101: distrifs.FsckRequest
-	(*ComparisonSummary)(nil),         // 102: distrifs.ComparisonSummary
-	(*ComparisonStatus)(nil),          // 103: distrifs.ComparisonStatus
-	(*FsckFinding)(nil),               // 104: distrifs.FsckFinding
-	(*FsckSummary)(nil),               // 105: distrifs.FsckSummary
-	(*OperateRequest)(nil),            // 106: distrifs.OperateRequest
-	(*OperateReply)(nil),              // 107: distrifs.OperateReply
-	(*ChunkStatus)(nil),               // 108: distrifs.ChunkStatus
-	(*CodingStatus)(nil),              // 109: distrifs.CodingStatus
-	(*SessionStatus)(nil),             // 110: distrifs.SessionStatus
-	(*DiskStatus)(nil),                // 111: distrifs.DiskStatus
-	(*CopyRangeRequest)(nil),          // 112: distrifs.CopyRangeRequest
-	(*CopyRangeReply)(nil),            // 113: distrifs.CopyRangeReply
-	(*SyncedFile)(nil),                // 114: distrifs.SyncedFile
-	(*ReportSyncsRequest)(nil),        // 115: distrifs.ReportSyncsRequest
-	(*ReportSyncsReply)(nil),          // 116: distrifs.ReportSyncsReply
-	(*ReclaimRequest)(nil),            // 117: distrifs.ReclaimRequest
-	(*ReclaimReply)(nil),              // 118: distrifs.ReclaimReply
-	(*NodeProcess)(nil),               // 119: distrifs.NodeProcess
-	(*LockReport_Entry)(nil),          // 120: distrifs.LockReport.Entry
-	(*MountState)(nil),                // 121: distrifs.MountState
-	(*CreditRecall)(nil),              // 122: distrifs.CreditRecall
-	(*SecurityState)(nil),             // 123: distrifs.SecurityState
-	(*Export)(nil),                    // 124: distrifs.Export
-	(*MountControl)(nil),              // 125: distrifs.MountControl
-	(*Caller)(nil),                    // 126: distrifs.Caller
-	(*Attr)(nil),                      // 127: distrifs.Attr
-	(*ChunkLocation)(nil),             // 128: distrifs.ChunkLocation
-	(*Replica)(nil),                   // 129: distrifs.Replica
-	(*BlockingClient)(nil),            // 130: distrifs.BlockingClient
-	(*UsableSpace)(nil),               // 131: distrifs.UsableSpace
-	(*PolicyStatus)(nil),              // 132: distrifs.PolicyStatus
-	(*QuotaStatus)(nil),               // 133: distrifs.QuotaStatus
-	(*SpaceReport)(nil),               // 134: distrifs.SpaceReport
-	(*SnapshotSchedule)(nil),          // 135: distrifs.SnapshotSchedule
-	(*Mirror)(nil),                    // 136: distrifs.Mirror
-	(*SpaceCheck)(nil),                // 137: distrifs.SpaceCheck
-	(*MountLimits)(nil),               // 138: distrifs.MountLimits
-	(*DiskCounters)(nil),              // 139: distrifs.DiskCounters
+	(*StoredBackup)(nil),              // 97: distrifs.StoredBackup
+	(*RestoreStatus)(nil),             // 98: distrifs.RestoreStatus
+	(*RefusedNode)(nil),               // 99: distrifs.RefusedNode
+	(*RepairStatus)(nil),              // 100: distrifs.RepairStatus
+	(*NodeStatus)(nil),                // 101: distrifs.NodeStatus
+	(*FsckRequest)(nil),               // 102: distrifs.FsckRequest
+	(*ComparisonSummary)(nil),         // 103: distrifs.ComparisonSummary
+	(*ComparisonStatus)(nil),          // 104: distrifs.ComparisonStatus
+	(*FsckFinding)(nil),               // 105: distrifs.FsckFinding
+	(*FsckSummary)(nil),               // 106: distrifs.FsckSummary
+	(*OperateRequest)(nil),            // 107: distrifs.OperateRequest
+	(*OperateReply)(nil),              // 108: distrifs.OperateReply
+	(*ChunkStatus)(nil),               // 109: distrifs.ChunkStatus
+	(*CodingStatus)(nil),              // 110: distrifs.CodingStatus
+	(*SessionStatus)(nil),             // 111: distrifs.SessionStatus
+	(*DiskStatus)(nil),                // 112: distrifs.DiskStatus
+	(*CopyRangeRequest)(nil),          // 113: distrifs.CopyRangeRequest
+	(*CopyRangeReply)(nil),            // 114: distrifs.CopyRangeReply
+	(*SyncedFile)(nil),                // 115: distrifs.SyncedFile
+	(*ReportSyncsRequest)(nil),        // 116: distrifs.ReportSyncsRequest
+	(*ReportSyncsReply)(nil),          // 117: distrifs.ReportSyncsReply
+	(*ReclaimRequest)(nil),            // 118: distrifs.ReclaimRequest
+	(*ReclaimReply)(nil),              // 119: distrifs.ReclaimReply
+	(*NodeProcess)(nil),               // 120: distrifs.NodeProcess
+	(*LockReport_Entry)(nil),          // 121: distrifs.LockReport.Entry
+	(*MountState)(nil),                // 122: distrifs.MountState
+	(*CreditRecall)(nil),              // 123: distrifs.CreditRecall
+	(*SecurityState)(nil),             // 124: distrifs.SecurityState
+	(*Export)(nil),                    // 125: distrifs.Export
+	(*MountControl)(nil),              // 126: distrifs.MountControl
+	(*Caller)(nil),                    // 127: distrifs.Caller
+	(*Attr)(nil),                      // 128: distrifs.Attr
+	(*ChunkLocation)(nil),             // 129: distrifs.ChunkLocation
+	(*Replica)(nil),                   // 130: distrifs.Replica
+	(*BlockingClient)(nil),            // 131: distrifs.BlockingClient
+	(*UsableSpace)(nil),               // 132: distrifs.UsableSpace
+	(*PolicyStatus)(nil),              // 133: distrifs.PolicyStatus
+	(*QuotaStatus)(nil),               // 134: distrifs.QuotaStatus
+	(*SpaceReport)(nil),               // 135: distrifs.SpaceReport
+	(*SnapshotSchedule)(nil),          // 136: distrifs.SnapshotSchedule
+	(*Mirror)(nil),                    // 137: distrifs.Mirror
+	(*SpaceCheck)(nil),                // 138: distrifs.SpaceCheck
+	(*MountLimits)(nil),               // 139: distrifs.MountLimits
+	(*DiskCounters)(nil),              // 140: distrifs.DiskCounters
 }
 var file_master_proto_depIdxs = []int32{
 	8,   // 0: distrifs.SessionRequest.hello:type_name -> distrifs.Hello
@@ -11519,7 +11658,7 @@ var file_master_proto_depIdxs = []int32{
 	22,  // 8: distrifs.Hello.chunk_leases:type_name -> distrifs.ChunkLease
 	23,  // 9: distrifs.Hello.range_leases:type_name -> distrifs.RangeLease
 	0,   // 10: distrifs.OpenCount.use:type_name -> distrifs.OpenUse
-	121, // 11: distrifs.KeepAlive.mount:type_name -> distrifs.MountState
+	122, // 11: distrifs.KeepAlive.mount:type_name -> distrifs.MountState
 	15,  // 12: distrifs.SessionEvent.welcome:type_name -> distrifs.Welcome
 	16,  // 13: distrifs.SessionEvent.alive:type_name -> distrifs.Alive
 	17,  // 14: distrifs.SessionEvent.expired:type_name -> distrifs.Expired
@@ -11527,13 +11666,13 @@ var file_master_proto_depIdxs = []int32{
 	19,  // 16: distrifs.SessionEvent.lock_query:type_name -> distrifs.LockQuery
 	28,  // 17: distrifs.SessionEvent.recall:type_name -> distrifs.Recall
 	11,  // 18: distrifs.SessionEvent.position:type_name -> distrifs.LogPosition
-	122, // 19: distrifs.SessionEvent.credit_recall:type_name -> distrifs.CreditRecall
-	123, // 20: distrifs.Welcome.security:type_name -> distrifs.SecurityState
-	124, // 21: distrifs.Welcome.export:type_name -> distrifs.Export
+	123, // 19: distrifs.SessionEvent.credit_recall:type_name -> distrifs.CreditRecall
+	124, // 20: distrifs.Welcome.security:type_name -> distrifs.SecurityState
+	125, // 21: distrifs.Welcome.export:type_name -> distrifs.Export
 	11,  // 22: distrifs.Welcome.epoch_ends:type_name -> distrifs.LogPosition
-	123, // 23: distrifs.Alive.security:type_name -> distrifs.SecurityState
-	125, // 24: distrifs.Alive.mount:type_name -> distrifs.MountControl
-	120, // 25: distrifs.LockReport.entries:type_name -> distrifs.LockReport.Entry
+	124, // 23: distrifs.Alive.security:type_name -> distrifs.SecurityState
+	126, // 24: distrifs.Alive.mount:type_name -> distrifs.MountControl
+	121, // 25: distrifs.LockReport.entries:type_name -> distrifs.LockReport.Entry
 	22,  // 26: distrifs.Grants.chunks:type_name -> distrifs.ChunkLease
 	23,  // 27: distrifs.Grants.ranges:type_name -> distrifs.RangeLease
 	11,  // 28: distrifs.Grants.position:type_name -> distrifs.LogPosition
@@ -11542,17 +11681,17 @@ var file_master_proto_depIdxs = []int32{
 	1,   // 31: distrifs.Recall.keep:type_name -> distrifs.LeaseMode
 	1,   // 32: distrifs.Returned.keep:type_name -> distrifs.LeaseMode
 	12,  // 33: distrifs.Returned.uses:type_name -> distrifs.OpenCount
-	126, // 34: distrifs.AcquireRequest.caller:type_name -> distrifs.Caller
+	127, // 34: distrifs.AcquireRequest.caller:type_name -> distrifs.Caller
 	1,   // 35: distrifs.AcquireRequest.mode:type_name -> distrifs.LeaseMode
 	22,  // 36: distrifs.AcquireRequest.chunks:type_name -> distrifs.ChunkLease
 	26,  // 37: distrifs.AcquireRequest.since:type_name -> distrifs.DataVersion
 	24,  // 38: distrifs.AcquireRequest.write:type_name -> distrifs.WriteRange
-	127, // 39: distrifs.AcquireReply.attr:type_name -> distrifs.Attr
+	128, // 39: distrifs.AcquireReply.attr:type_name -> distrifs.Attr
 	21,  // 40: distrifs.AcquireReply.grants:type_name -> distrifs.Grants
 	27,  // 41: distrifs.AcquireReply.changes:type_name -> distrifs.DataChanges
-	128, // 42: distrifs.AcquireReply.chunk:type_name -> distrifs.ChunkLocation
-	126, // 43: distrifs.ReserveRequest.caller:type_name -> distrifs.Caller
-	128, // 44: distrifs.ReserveReply.chunks:type_name -> distrifs.ChunkLocation
+	129, // 42: distrifs.AcquireReply.chunk:type_name -> distrifs.ChunkLocation
+	127, // 43: distrifs.ReserveRequest.caller:type_name -> distrifs.Caller
+	129, // 44: distrifs.ReserveReply.chunks:type_name -> distrifs.ChunkLocation
 	21,  // 45: distrifs.ReserveReply.grants:type_name -> distrifs.Grants
 	35,  // 46: distrifs.ChangesBehind.changes:type_name -> distrifs.ChangeBehind
 	5,   // 47: distrifs.ChangeBehind.kind:type_name -> distrifs.ChangeBehind.Kind
@@ -11560,206 +11699,208 @@ var file_master_proto_depIdxs = []int32{
 	42,  // 49: distrifs.ChangeBehind.mtime:type_name -> distrifs.TimeChange
 	25,  // 50: distrifs.ChangeBehind.modified:type_name -> distrifs.ByteRange
 	85,  // 51: distrifs.ChangeBehind.sync:type_name -> distrifs.CommitSync
-	126, // 52: distrifs.LookupRequest.caller:type_name -> distrifs.Caller
-	126, // 53: distrifs.GetAttrRequest.caller:type_name -> distrifs.Caller
-	127, // 54: distrifs.AttrReply.attr:type_name -> distrifs.Attr
+	127, // 52: distrifs.LookupRequest.caller:type_name -> distrifs.Caller
+	127, // 53: distrifs.GetAttrRequest.caller:type_name -> distrifs.Caller
+	128, // 54: distrifs.AttrReply.attr:type_name -> distrifs.Attr
 	21,  // 55: distrifs.AttrReply.grants:type_name -> distrifs.Grants
-	128, // 56: distrifs.AttrReply.first:type_name -> distrifs.ChunkLocation
-	127, // 57: distrifs.AttrReply.parent:type_name -> distrifs.Attr
+	129, // 56: distrifs.AttrReply.first:type_name -> distrifs.ChunkLocation
+	128, // 57: distrifs.AttrReply.parent:type_name -> distrifs.Attr
 	40,  // 58: distrifs.AttrReply.block_map_patch:type_name -> distrifs.BlockMapPatch
 	11,  // 59: distrifs.AttrReply.position:type_name -> distrifs.LogPosition
-	126, // 60: distrifs.SetAttrRequest.caller:type_name -> distrifs.Caller
+	127, // 60: distrifs.SetAttrRequest.caller:type_name -> distrifs.Caller
 	42,  // 61: distrifs.SetAttrRequest.atime:type_name -> distrifs.TimeChange
 	42,  // 62: distrifs.SetAttrRequest.mtime:type_name -> distrifs.TimeChange
-	126, // 63: distrifs.ReadDirRequest.caller:type_name -> distrifs.Caller
+	127, // 63: distrifs.ReadDirRequest.caller:type_name -> distrifs.Caller
 	45,  // 64: distrifs.ReadDirReply.entries:type_name -> distrifs.Entries
 	21,  // 65: distrifs.ReadDirReply.grants:type_name -> distrifs.Grants
 	46,  // 66: distrifs.ReadDirReply.chains:type_name -> distrifs.Chain
 	44,  // 67: distrifs.ReadDirReply.also:type_name -> distrifs.ReadDirReply
-	129, // 68: distrifs.Chain.replicas:type_name -> distrifs.Replica
-	126, // 69: distrifs.ReadLinkRequest.caller:type_name -> distrifs.Caller
+	130, // 68: distrifs.Chain.replicas:type_name -> distrifs.Replica
+	127, // 69: distrifs.ReadLinkRequest.caller:type_name -> distrifs.Caller
 	21,  // 70: distrifs.ReadLinkReply.grants:type_name -> distrifs.Grants
-	126, // 71: distrifs.CreateRequest.caller:type_name -> distrifs.Caller
-	126, // 72: distrifs.CreateUnnamedRequest.caller:type_name -> distrifs.Caller
-	127, // 73: distrifs.CreateReply.attr:type_name -> distrifs.Attr
-	128, // 74: distrifs.CreateReply.chunk:type_name -> distrifs.ChunkLocation
+	127, // 71: distrifs.CreateRequest.caller:type_name -> distrifs.Caller
+	127, // 72: distrifs.CreateUnnamedRequest.caller:type_name -> distrifs.Caller
+	128, // 73: distrifs.CreateReply.attr:type_name -> distrifs.Attr
+	129, // 74: distrifs.CreateReply.chunk:type_name -> distrifs.ChunkLocation
 	21,  // 75: distrifs.CreateReply.grants:type_name -> distrifs.Grants
-	127, // 76: distrifs.CreateReply.parent:type_name -> distrifs.Attr
-	126, // 77: distrifs.MkdirRequest.caller:type_name -> distrifs.Caller
-	126, // 78: distrifs.MknodRequest.caller:type_name -> distrifs.Caller
-	126, // 79: distrifs.SymlinkRequest.caller:type_name -> distrifs.Caller
-	126, // 80: distrifs.LinkRequest.caller:type_name -> distrifs.Caller
-	126, // 81: distrifs.UnlinkRequest.caller:type_name -> distrifs.Caller
-	127, // 82: distrifs.UnlinkReply.parent:type_name -> distrifs.Attr
-	126, // 83: distrifs.RenameRequest.caller:type_name -> distrifs.Caller
+	128, // 76: distrifs.CreateReply.parent:type_name -> distrifs.Attr
+	127, // 77: distrifs.MkdirRequest.caller:type_name -> distrifs.Caller
+	127, // 78: distrifs.MknodRequest.caller:type_name -> distrifs.Caller
+	127, // 79: distrifs.SymlinkRequest.caller:type_name -> distrifs.Caller
+	127, // 80: distrifs.LinkRequest.caller:type_name -> distrifs.Caller
+	127, // 81: distrifs.UnlinkRequest.caller:type_name -> distrifs.Caller
+	128, // 82: distrifs.UnlinkReply.parent:type_name -> distrifs.Attr
+	127, // 83: distrifs.RenameRequest.caller:type_name -> distrifs.Caller
 	59,  // 84: distrifs.RenameRequest.whiteout:type_name -> distrifs.RenameWhiteout
-	127, // 85: distrifs.RenameReply.parent:type_name -> distrifs.Attr
-	127, // 86: distrifs.RenameReply.new_parent:type_name -> distrifs.Attr
+	128, // 85: distrifs.RenameReply.parent:type_name -> distrifs.Attr
+	128, // 86: distrifs.RenameReply.new_parent:type_name -> distrifs.Attr
 	39,  // 87: distrifs.RenameReply.moved:type_name -> distrifs.AttrReply
-	126, // 88: distrifs.GetXattrRequest.caller:type_name -> distrifs.Caller
-	126, // 89: distrifs.SetXattrRequest.caller:type_name -> distrifs.Caller
-	126, // 90: distrifs.RemoveXattrRequest.caller:type_name -> distrifs.Caller
-	126, // 91: distrifs.StatFSRequest.caller:type_name -> distrifs.Caller
-	126, // 92: distrifs.OpenRequest.caller:type_name -> distrifs.Caller
-	127, // 93: distrifs.OpenReply.attr:type_name -> distrifs.Attr
-	128, // 94: distrifs.OpenReply.chunks:type_name -> distrifs.ChunkLocation
+	127, // 88: distrifs.GetXattrRequest.caller:type_name -> distrifs.Caller
+	127, // 89: distrifs.SetXattrRequest.caller:type_name -> distrifs.Caller
+	127, // 90: distrifs.RemoveXattrRequest.caller:type_name -> distrifs.Caller
+	127, // 91: distrifs.StatFSRequest.caller:type_name -> distrifs.Caller
+	127, // 92: distrifs.OpenRequest.caller:type_name -> distrifs.Caller
+	128, // 93: distrifs.OpenReply.attr:type_name -> distrifs.Attr
+	129, // 94: distrifs.OpenReply.chunks:type_name -> distrifs.ChunkLocation
 	21,  // 95: distrifs.OpenReply.grants:type_name -> distrifs.Grants
 	11,  // 96: distrifs.OpenReply.position:type_name -> distrifs.LogPosition
-	126, // 97: distrifs.ReleaseRequest.caller:type_name -> distrifs.Caller
+	127, // 97: distrifs.ReleaseRequest.caller:type_name -> distrifs.Caller
 	12,  // 98: distrifs.ReleaseRequest.closed:type_name -> distrifs.OpenCount
 	71,  // 99: distrifs.ReleaseRequest.accessed:type_name -> distrifs.Access
 	2,   // 100: distrifs.Lock.mode:type_name -> distrifs.LockMode
-	126, // 101: distrifs.SetLockRequest.caller:type_name -> distrifs.Caller
+	127, // 101: distrifs.SetLockRequest.caller:type_name -> distrifs.Caller
 	73,  // 102: distrifs.SetLockRequest.lock:type_name -> distrifs.Lock
-	127, // 103: distrifs.SetLockReply.attr:type_name -> distrifs.Attr
+	128, // 103: distrifs.SetLockReply.attr:type_name -> distrifs.Attr
 	21,  // 104: distrifs.SetLockReply.grants:type_name -> distrifs.Grants
-	128, // 105: distrifs.SetLockReply.first:type_name -> distrifs.ChunkLocation
+	129, // 105: distrifs.SetLockReply.first:type_name -> distrifs.ChunkLocation
 	76,  // 106: distrifs.SetLockReply.peers:type_name -> distrifs.LockPeers
-	130, // 107: distrifs.SetLockReply.holder:type_name -> distrifs.BlockingClient
-	126, // 108: distrifs.HandLocksRequest.caller:type_name -> distrifs.Caller
+	131, // 107: distrifs.SetLockReply.holder:type_name -> distrifs.BlockingClient
+	127, // 108: distrifs.HandLocksRequest.caller:type_name -> distrifs.Caller
 	73,  // 109: distrifs.HandLocksRequest.locks:type_name -> distrifs.Lock
-	126, // 110: distrifs.TestLockRequest.caller:type_name -> distrifs.Caller
+	127, // 110: distrifs.TestLockRequest.caller:type_name -> distrifs.Caller
 	73,  // 111: distrifs.TestLockRequest.lock:type_name -> distrifs.Lock
 	73,  // 112: distrifs.TestLockReply.lock:type_name -> distrifs.Lock
 	76,  // 113: distrifs.TestLockReply.peers:type_name -> distrifs.LockPeers
-	126, // 114: distrifs.GetChunkLocationRequest.caller:type_name -> distrifs.Caller
-	128, // 115: distrifs.ChunkLocations.chunks:type_name -> distrifs.ChunkLocation
+	127, // 114: distrifs.GetChunkLocationRequest.caller:type_name -> distrifs.Caller
+	129, // 115: distrifs.ChunkLocations.chunks:type_name -> distrifs.ChunkLocation
 	21,  // 116: distrifs.ChunkLocations.grants:type_name -> distrifs.Grants
-	126, // 117: distrifs.AssignChunkRequest.caller:type_name -> distrifs.Caller
-	126, // 118: distrifs.CommitRequest.caller:type_name -> distrifs.Caller
+	127, // 117: distrifs.AssignChunkRequest.caller:type_name -> distrifs.Caller
+	127, // 118: distrifs.CommitRequest.caller:type_name -> distrifs.Caller
 	42,  // 119: distrifs.CommitRequest.mtime:type_name -> distrifs.TimeChange
 	25,  // 120: distrifs.CommitRequest.modified:type_name -> distrifs.ByteRange
 	85,  // 121: distrifs.CommitRequest.sync:type_name -> distrifs.CommitSync
-	126, // 122: distrifs.FallocateRequest.caller:type_name -> distrifs.Caller
-	126, // 123: distrifs.ReportChainFailureRequest.caller:type_name -> distrifs.Caller
-	126, // 124: distrifs.ReportCorruptRequest.caller:type_name -> distrifs.Caller
-	100, // 125: distrifs.StatusReply.nodes:type_name -> distrifs.NodeStatus
-	108, // 126: distrifs.StatusReply.chunks:type_name -> distrifs.ChunkStatus
-	131, // 127: distrifs.StatusReply.usable:type_name -> distrifs.UsableSpace
-	110, // 128: distrifs.StatusReply.sessions:type_name -> distrifs.SessionStatus
-	99,  // 129: distrifs.StatusReply.repair:type_name -> distrifs.RepairStatus
-	98,  // 130: distrifs.StatusReply.refused:type_name -> distrifs.RefusedNode
+	127, // 122: distrifs.FallocateRequest.caller:type_name -> distrifs.Caller
+	127, // 123: distrifs.ReportChainFailureRequest.caller:type_name -> distrifs.Caller
+	127, // 124: distrifs.ReportCorruptRequest.caller:type_name -> distrifs.Caller
+	101, // 125: distrifs.StatusReply.nodes:type_name -> distrifs.NodeStatus
+	109, // 126: distrifs.StatusReply.chunks:type_name -> distrifs.ChunkStatus
+	132, // 127: distrifs.StatusReply.usable:type_name -> distrifs.UsableSpace
+	111, // 128: distrifs.StatusReply.sessions:type_name -> distrifs.SessionStatus
+	100, // 129: distrifs.StatusReply.repair:type_name -> distrifs.RepairStatus
+	99,  // 130: distrifs.StatusReply.refused:type_name -> distrifs.RefusedNode
 	10,  // 131: distrifs.StatusReply.levels:type_name -> distrifs.LevelRange
 	96,  // 132: distrifs.StatusReply.backup:type_name -> distrifs.BackupStatus
-	97,  // 133: distrifs.StatusReply.restore:type_name -> distrifs.RestoreStatus
-	95,  // 134: distrifs.StatusReply.masters:type_name -> distrifs.MasterStatus
-	94,  // 135: distrifs.StatusReply.security:type_name -> distrifs.SecurityStatus
-	132, // 136: distrifs.StatusReply.policies:type_name -> distrifs.PolicyStatus
-	133, // 137: distrifs.StatusReply.quotas:type_name -> distrifs.QuotaStatus
-	134, // 138: distrifs.StatusReply.space:type_name -> distrifs.SpaceReport
-	135, // 139: distrifs.StatusReply.failing_schedules:type_name -> distrifs.SnapshotSchedule
-	136, // 140: distrifs.StatusReply.mirrors:type_name -> distrifs.Mirror
-	93,  // 141: distrifs.StatusReply.fullest_table:type_name -> distrifs.TableFill
-	92,  // 142: distrifs.StatusReply.client_limits:type_name -> distrifs.ClientLimits
-	96,  // 143: distrifs.MasterStatus.backup:type_name -> distrifs.BackupStatus
-	10,  // 144: distrifs.MasterStatus.levels:type_name -> distrifs.LevelRange
-	111, // 145: distrifs.NodeStatus.disks:type_name -> distrifs.DiskStatus
-	10,  // 146: distrifs.NodeStatus.levels:type_name -> distrifs.LevelRange
-	119, // 147: distrifs.NodeStatus.process:type_name -> distrifs.NodeProcess
-	3,   // 148: distrifs.FsckFinding.kind:type_name -> distrifs.FsckKind
-	105, // 149: distrifs.FsckFinding.summary:type_name -> distrifs.FsckSummary
-	102, // 150: distrifs.FsckSummary.comparison:type_name -> distrifs.ComparisonSummary
-	137, // 151: distrifs.FsckSummary.space:type_name -> distrifs.SpaceCheck
-	4,   // 152: distrifs.OperateRequest.move:type_name -> distrifs.Move
-	109, // 153: distrifs.ChunkStatus.coding:type_name -> distrifs.CodingStatus
-	103, // 154: distrifs.ChunkStatus.comparison:type_name -> distrifs.ComparisonStatus
-	10,  // 155: distrifs.SessionStatus.levels:type_name -> distrifs.LevelRange
-	138, // 156: distrifs.SessionStatus.limits:type_name -> distrifs.MountLimits
-	139, // 157: distrifs.DiskStatus.counters:type_name -> distrifs.DiskCounters
-	6,   // 158: distrifs.DiskStatus.reflinks:type_name -> distrifs.DiskStatus.Reflinks
-	126, // 159: distrifs.CopyRangeRequest.caller:type_name -> distrifs.Caller
-	127, // 160: distrifs.CopyRangeReply.from:type_name -> distrifs.Attr
-	127, // 161: distrifs.CopyRangeReply.to:type_name -> distrifs.Attr
-	21,  // 162: distrifs.CopyRangeReply.grants:type_name -> distrifs.Grants
-	126, // 163: distrifs.ReportSyncsRequest.caller:type_name -> distrifs.Caller
-	114, // 164: distrifs.ReportSyncsRequest.files:type_name -> distrifs.SyncedFile
-	126, // 165: distrifs.ReclaimRequest.caller:type_name -> distrifs.Caller
-	73,  // 166: distrifs.LockReport.Entry.lock:type_name -> distrifs.Lock
-	7,   // 167: distrifs.Master.Session:input_type -> distrifs.SessionRequest
-	37,  // 168: distrifs.Master.Lookup:input_type -> distrifs.LookupRequest
-	38,  // 169: distrifs.Master.GetAttr:input_type -> distrifs.GetAttrRequest
-	41,  // 170: distrifs.Master.SetAttr:input_type -> distrifs.SetAttrRequest
-	43,  // 171: distrifs.Master.ReadDir:input_type -> distrifs.ReadDirRequest
-	47,  // 172: distrifs.Master.ReadLink:input_type -> distrifs.ReadLinkRequest
-	49,  // 173: distrifs.Master.Create:input_type -> distrifs.CreateRequest
-	50,  // 174: distrifs.Master.CreateUnnamed:input_type -> distrifs.CreateUnnamedRequest
-	52,  // 175: distrifs.Master.Mkdir:input_type -> distrifs.MkdirRequest
-	53,  // 176: distrifs.Master.Mknod:input_type -> distrifs.MknodRequest
-	54,  // 177: distrifs.Master.Symlink:input_type -> distrifs.SymlinkRequest
-	55,  // 178: distrifs.Master.Link:input_type -> distrifs.LinkRequest
-	56,  // 179: distrifs.Master.Unlink:input_type -> distrifs.UnlinkRequest
-	56,  // 180: distrifs.Master.Rmdir:input_type -> distrifs.UnlinkRequest
-	58,  // 181: distrifs.Master.Rename:input_type -> distrifs.RenameRequest
-	61,  // 182: distrifs.Master.GetXattr:input_type -> distrifs.GetXattrRequest
-	38,  // 183: distrifs.Master.ListXattr:input_type -> distrifs.GetAttrRequest
-	64,  // 184: distrifs.Master.SetXattr:input_type -> distrifs.SetXattrRequest
-	65,  // 185: distrifs.Master.RemoveXattr:input_type -> distrifs.RemoveXattrRequest
-	66,  // 186: distrifs.Master.StatFS:input_type -> distrifs.StatFSRequest
-	68,  // 187: distrifs.Master.Open:input_type -> distrifs.OpenRequest
-	70,  // 188: distrifs.Master.Release:input_type -> distrifs.ReleaseRequest
-	74,  // 189: distrifs.Master.SetLock:input_type -> distrifs.SetLockRequest
-	79,  // 190: distrifs.Master.TestLock:input_type -> distrifs.TestLockRequest
-	77,  // 191: distrifs.Master.HandLocks:input_type -> distrifs.HandLocksRequest
-	30,  // 192: distrifs.Master.Acquire:input_type -> distrifs.AcquireRequest
-	32,  // 193: distrifs.Master.Reserve:input_type -> distrifs.ReserveRequest
-	34,  // 194: distrifs.Master.ChangeBehind:input_type -> distrifs.ChangesBehind
-	81,  // 195: distrifs.Master.GetChunkLocation:input_type -> distrifs.GetChunkLocationRequest
-	83,  // 196: distrifs.Master.AssignChunk:input_type -> distrifs.AssignChunkRequest
-	84,  // 197: distrifs.Master.Commit:input_type -> distrifs.CommitRequest
-	86,  // 198: distrifs.Master.Fallocate:input_type -> distrifs.FallocateRequest
-	87,  // 199: distrifs.Master.ReportChainFailure:input_type -> distrifs.ReportChainFailureRequest
-	88,  // 200: distrifs.Master.ReportCorrupt:input_type -> distrifs.ReportCorruptRequest
-	90,  // 201: distrifs.Master.Status:input_type -> distrifs.StatusRequest
-	106, // 202: distrifs.Master.Operate:input_type -> distrifs.OperateRequest
-	101, // 203: distrifs.Master.Fsck:input_type -> distrifs.FsckRequest
-	112, // 204: distrifs.Master.CopyRange:input_type -> distrifs.CopyRangeRequest
-	115, // 205: distrifs.Syncs.ReportSyncs:input_type -> distrifs.ReportSyncsRequest
-	117, // 206: distrifs.Recovery.Reclaim:input_type -> distrifs.ReclaimRequest
-	14,  // 207: distrifs.Master.Session:output_type -> distrifs.SessionEvent
-	39,  // 208: distrifs.Master.Lookup:output_type -> distrifs.AttrReply
-	39,  // 209: distrifs.Master.GetAttr:output_type -> distrifs.AttrReply
-	39,  // 210: distrifs.Master.SetAttr:output_type -> distrifs.AttrReply
-	44,  // 211: distrifs.Master.ReadDir:output_type -> distrifs.ReadDirReply
-	48,  // 212: distrifs.Master.ReadLink:output_type -> distrifs.ReadLinkReply
-	51,  // 213: distrifs.Master.Create:output_type -> distrifs.CreateReply
-	51,  // 214: distrifs.Master.CreateUnnamed:output_type -> distrifs.CreateReply
-	39,  // 215: distrifs.Master.Mkdir:output_type -> distrifs.AttrReply
-	39,  // 216: distrifs.Master.Mknod:output_type -> distrifs.AttrReply
-	39,  // 217: distrifs.Master.Symlink:output_type -> distrifs.AttrReply
-	39,  // 218: distrifs.Master.Link:output_type -> distrifs.AttrReply
-	57,  // 219: distrifs.Master.Unlink:output_type -> distrifs.UnlinkReply
-	57,  // 220: distrifs.Master.Rmdir:output_type -> distrifs.UnlinkReply
-	60,  // 221: distrifs.Master.Rename:output_type -> distrifs.RenameReply
-	62,  // 222: distrifs.Master.GetXattr:output_type -> distrifs.GetXattrReply
-	63,  // 223: distrifs.Master.ListXattr:output_type -> distrifs.ListXattrReply
-	39,  // 224: distrifs.Master.SetXattr:output_type -> distrifs.AttrReply
-	39,  // 225: distrifs.Master.RemoveXattr:output_type -> distrifs.AttrReply
-	67,  // 226: distrifs.Master.StatFS:output_type -> distrifs.StatFSReply
-	69,  // 227: distrifs.Master.Open:output_type -> distrifs.OpenReply
-	72,  // 228: distrifs.Master.Release:output_type -> distrifs.ReleaseReply
-	75,  // 229: distrifs.Master.SetLock:output_type -> distrifs.SetLockReply
-	80,  // 230: distrifs.Master.TestLock:output_type -> distrifs.TestLockReply
-	78,  // 231: distrifs.Master.HandLocks:output_type -> distrifs.HandLocksReply
-	31,  // 232: distrifs.Master.Acquire:output_type -> distrifs.AcquireReply
-	33,  // 233: distrifs.Master.Reserve:output_type -> distrifs.ReserveReply
-	36,  // 234: distrifs.Master.ChangeBehind:output_type -> distrifs.DurableBehind
-	82,  // 235: distrifs.Master.GetChunkLocation:output_type -> distrifs.ChunkLocations
-	82,  // 236: distrifs.Master.AssignChunk:output_type -> distrifs.ChunkLocations
-	39,  // 237: distrifs.Master.Commit:output_type -> distrifs.AttrReply
-	39,  // 238: distrifs.Master.Fallocate:output_type -> distrifs.AttrReply
-	128, // 239: distrifs.Master.ReportChainFailure:output_type -> distrifs.ChunkLocation
-	89,  // 240: distrifs.Master.ReportCorrupt:output_type -> distrifs.ReportCorruptReply
-	91,  // 241: distrifs.Master.Status:output_type -> distrifs.StatusReply
-	107, // 242: distrifs.Master.Operate:output_type -> distrifs.OperateReply
-	104, // 243: distrifs.Master.Fsck:output_type -> distrifs.FsckFinding
-	113, // 244: distrifs.Master.CopyRange:output_type -> distrifs.CopyRangeReply
-	116, // 245: distrifs.Syncs.ReportSyncs:output_type -> distrifs.ReportSyncsReply
-	118, // 246: distrifs.Recovery.Reclaim:output_type -> distrifs.ReclaimReply
-	207, // [207:247] is the sub-list for method output_type
-	167, // [167:207] is the sub-list for method input_type
-	167, // [167:167] is the sub-list for extension type_name
-	167, // [167:167] is the sub-list for extension extendee
-	0,   // [0:167] is the sub-list for field type_name
+	96,  // 133: distrifs.StatusReply.stored_backup:type_name -> distrifs.BackupStatus
+	98,  // 134: distrifs.StatusReply.restore:type_name -> distrifs.RestoreStatus
+	95,  // 135: distrifs.StatusReply.masters:type_name -> distrifs.MasterStatus
+	94,  // 136: distrifs.StatusReply.security:type_name -> distrifs.SecurityStatus
+	133, // 137: distrifs.StatusReply.policies:type_name -> distrifs.PolicyStatus
+	134, // 138: distrifs.StatusReply.quotas:type_name -> distrifs.QuotaStatus
+	135, // 139: distrifs.StatusReply.space:type_name -> distrifs.SpaceReport
+	136, // 140: distrifs.StatusReply.failing_schedules:type_name -> distrifs.SnapshotSchedule
+	137, // 141: distrifs.StatusReply.mirrors:type_name -> distrifs.Mirror
+	93,  // 142: distrifs.StatusReply.fullest_table:type_name -> distrifs.TableFill
+	92,  // 143: distrifs.StatusReply.client_limits:type_name -> distrifs.ClientLimits
+	96,  // 144: distrifs.MasterStatus.backup:type_name -> distrifs.BackupStatus
+	10,  // 145: distrifs.MasterStatus.levels:type_name -> distrifs.LevelRange
+	112, // 146: distrifs.NodeStatus.disks:type_name -> distrifs.DiskStatus
+	10,  // 147: distrifs.NodeStatus.levels:type_name -> distrifs.LevelRange
+	120, // 148: distrifs.NodeStatus.process:type_name -> distrifs.NodeProcess
+	3,   // 149: distrifs.FsckFinding.kind:type_name -> distrifs.FsckKind
+	106, // 150: distrifs.FsckFinding.summary:type_name -> distrifs.FsckSummary
+	103, // 151: distrifs.FsckSummary.comparison:type_name -> distrifs.ComparisonSummary
+	138, // 152: distrifs.FsckSummary.space:type_name -> distrifs.SpaceCheck
+	4,   // 153: distrifs.OperateRequest.move:type_name -> distrifs.Move
+	110, // 154: distrifs.ChunkStatus.coding:type_name -> distrifs.CodingStatus
+	104, // 155: distrifs.ChunkStatus.comparison:type_name -> distrifs.ComparisonStatus
+	10,  // 156: distrifs.SessionStatus.levels:type_name -> distrifs.LevelRange
+	139, // 157: distrifs.SessionStatus.limits:type_name -> distrifs.MountLimits
+	140, // 158: distrifs.DiskStatus.counters:type_name -> distrifs.DiskCounters
+	6,   // 159: distrifs.DiskStatus.reflinks:type_name -> distrifs.DiskStatus.Reflinks
+	127, // 160: distrifs.CopyRangeRequest.caller:type_name -> distrifs.Caller
+	128, // 161: distrifs.CopyRangeReply.from:type_name -> distrifs.Attr
+	128, // 162: distrifs.CopyRangeReply.to:type_name -> distrifs.Attr
+	21,  // 163: distrifs.CopyRangeReply.grants:type_name -> distrifs.Grants
+	127, // 164: distrifs.ReportSyncsRequest.caller:type_name -> distrifs.Caller
+	115, // 165: distrifs.ReportSyncsRequest.files:type_name -> distrifs.SyncedFile
+	127, // 166: distrifs.ReclaimRequest.caller:type_name -> distrifs.Caller
+	97,  // 167: distrifs.NodeProcess.backup:type_name -> distrifs.StoredBackup
+	73,  // 168: distrifs.LockReport.Entry.lock:type_name -> distrifs.Lock
+	7,   // 169: distrifs.Master.Session:input_type -> distrifs.SessionRequest
+	37,  // 170: distrifs.Master.Lookup:input_type -> distrifs.LookupRequest
+	38,  // 171: distrifs.Master.GetAttr:input_type -> distrifs.GetAttrRequest
+	41,  // 172: distrifs.Master.SetAttr:input_type -> distrifs.SetAttrRequest
+	43,  // 173: distrifs.Master.ReadDir:input_type -> distrifs.ReadDirRequest
+	47,  // 174: distrifs.Master.ReadLink:input_type -> distrifs.ReadLinkRequest
+	49,  // 175: distrifs.Master.Create:input_type -> distrifs.CreateRequest
+	50,  // 176: distrifs.Master.CreateUnnamed:input_type -> distrifs.CreateUnnamedRequest
+	52,  // 177: distrifs.Master.Mkdir:input_type -> distrifs.MkdirRequest
+	53,  // 178: distrifs.Master.Mknod:input_type -> distrifs.MknodRequest
+	54,  // 179: distrifs.Master.Symlink:input_type -> distrifs.SymlinkRequest
+	55,  // 180: distrifs.Master.Link:input_type -> distrifs.LinkRequest
+	56,  // 181: distrifs.Master.Unlink:input_type -> distrifs.UnlinkRequest
+	56,  // 182: distrifs.Master.Rmdir:input_type -> distrifs.UnlinkRequest
+	58,  // 183: distrifs.Master.Rename:input_type -> distrifs.RenameRequest
+	61,  // 184: distrifs.Master.GetXattr:input_type -> distrifs.GetXattrRequest
+	38,  // 185: distrifs.Master.ListXattr:input_type -> distrifs.GetAttrRequest
+	64,  // 186: distrifs.Master.SetXattr:input_type -> distrifs.SetXattrRequest
+	65,  // 187: distrifs.Master.RemoveXattr:input_type -> distrifs.RemoveXattrRequest
+	66,  // 188: distrifs.Master.StatFS:input_type -> distrifs.StatFSRequest
+	68,  // 189: distrifs.Master.Open:input_type -> distrifs.OpenRequest
+	70,  // 190: distrifs.Master.Release:input_type -> distrifs.ReleaseRequest
+	74,  // 191: distrifs.Master.SetLock:input_type -> distrifs.SetLockRequest
+	79,  // 192: distrifs.Master.TestLock:input_type -> distrifs.TestLockRequest
+	77,  // 193: distrifs.Master.HandLocks:input_type -> distrifs.HandLocksRequest
+	30,  // 194: distrifs.Master.Acquire:input_type -> distrifs.AcquireRequest
+	32,  // 195: distrifs.Master.Reserve:input_type -> distrifs.ReserveRequest
+	34,  // 196: distrifs.Master.ChangeBehind:input_type -> distrifs.ChangesBehind
+	81,  // 197: distrifs.Master.GetChunkLocation:input_type -> distrifs.GetChunkLocationRequest
+	83,  // 198: distrifs.Master.AssignChunk:input_type -> distrifs.AssignChunkRequest
+	84,  // 199: distrifs.Master.Commit:input_type -> distrifs.CommitRequest
+	86,  // 200: distrifs.Master.Fallocate:input_type -> distrifs.FallocateRequest
+	87,  // 201: distrifs.Master.ReportChainFailure:input_type -> distrifs.ReportChainFailureRequest
+	88,  // 202: distrifs.Master.ReportCorrupt:input_type -> distrifs.ReportCorruptRequest
+	90,  // 203: distrifs.Master.Status:input_type -> distrifs.StatusRequest
+	107, // 204: distrifs.Master.Operate:input_type -> distrifs.OperateRequest
+	102, // 205: distrifs.Master.Fsck:input_type -> distrifs.FsckRequest
+	113, // 206: distrifs.Master.CopyRange:input_type -> distrifs.CopyRangeRequest
+	116, // 207: distrifs.Syncs.ReportSyncs:input_type -> distrifs.ReportSyncsRequest
+	118, // 208: distrifs.Recovery.Reclaim:input_type -> distrifs.ReclaimRequest
+	14,  // 209: distrifs.Master.Session:output_type -> distrifs.SessionEvent
+	39,  // 210: distrifs.Master.Lookup:output_type -> distrifs.AttrReply
+	39,  // 211: distrifs.Master.GetAttr:output_type -> distrifs.AttrReply
+	39,  // 212: distrifs.Master.SetAttr:output_type -> distrifs.AttrReply
+	44,  // 213: distrifs.Master.ReadDir:output_type -> distrifs.ReadDirReply
+	48,  // 214: distrifs.Master.ReadLink:output_type -> distrifs.ReadLinkReply
+	51,  // 215: distrifs.Master.Create:output_type -> distrifs.CreateReply
+	51,  // 216: distrifs.Master.CreateUnnamed:output_type -> distrifs.CreateReply
+	39,  // 217: distrifs.Master.Mkdir:output_type -> distrifs.AttrReply
+	39,  // 218: distrifs.Master.Mknod:output_type -> distrifs.AttrReply
+	39,  // 219: distrifs.Master.Symlink:output_type -> distrifs.AttrReply
+	39,  // 220: distrifs.Master.Link:output_type -> distrifs.AttrReply
+	57,  // 221: distrifs.Master.Unlink:output_type -> distrifs.UnlinkReply
+	57,  // 222: distrifs.Master.Rmdir:output_type -> distrifs.UnlinkReply
+	60,  // 223: distrifs.Master.Rename:output_type -> distrifs.RenameReply
+	62,  // 224: distrifs.Master.GetXattr:output_type -> distrifs.GetXattrReply
+	63,  // 225: distrifs.Master.ListXattr:output_type -> distrifs.ListXattrReply
+	39,  // 226: distrifs.Master.SetXattr:output_type -> distrifs.AttrReply
+	39,  // 227: distrifs.Master.RemoveXattr:output_type -> distrifs.AttrReply
+	67,  // 228: distrifs.Master.StatFS:output_type -> distrifs.StatFSReply
+	69,  // 229: distrifs.Master.Open:output_type -> distrifs.OpenReply
+	72,  // 230: distrifs.Master.Release:output_type -> distrifs.ReleaseReply
+	75,  // 231: distrifs.Master.SetLock:output_type -> distrifs.SetLockReply
+	80,  // 232: distrifs.Master.TestLock:output_type -> distrifs.TestLockReply
+	78,  // 233: distrifs.Master.HandLocks:output_type -> distrifs.HandLocksReply
+	31,  // 234: distrifs.Master.Acquire:output_type -> distrifs.AcquireReply
+	33,  // 235: distrifs.Master.Reserve:output_type -> distrifs.ReserveReply
+	36,  // 236: distrifs.Master.ChangeBehind:output_type -> distrifs.DurableBehind
+	82,  // 237: distrifs.Master.GetChunkLocation:output_type -> distrifs.ChunkLocations
+	82,  // 238: distrifs.Master.AssignChunk:output_type -> distrifs.ChunkLocations
+	39,  // 239: distrifs.Master.Commit:output_type -> distrifs.AttrReply
+	39,  // 240: distrifs.Master.Fallocate:output_type -> distrifs.AttrReply
+	129, // 241: distrifs.Master.ReportChainFailure:output_type -> distrifs.ChunkLocation
+	89,  // 242: distrifs.Master.ReportCorrupt:output_type -> distrifs.ReportCorruptReply
+	91,  // 243: distrifs.Master.Status:output_type -> distrifs.StatusReply
+	108, // 244: distrifs.Master.Operate:output_type -> distrifs.OperateReply
+	105, // 245: distrifs.Master.Fsck:output_type -> distrifs.FsckFinding
+	114, // 246: distrifs.Master.CopyRange:output_type -> distrifs.CopyRangeReply
+	117, // 247: distrifs.Syncs.ReportSyncs:output_type -> distrifs.ReportSyncsReply
+	119, // 248: distrifs.Recovery.Reclaim:output_type -> distrifs.ReclaimReply
+	209, // [209:249] is the sub-list for method output_type
+	169, // [169:209] is the sub-list for method input_type
+	169, // [169:169] is the sub-list for extension type_name
+	169, // [169:169] is the sub-list for extension extendee
+	0,   // [0:169] is the sub-list for field type_name
 }
 
 func init() { file_master_proto_init() }
@@ -11800,7 +11941,7 @@ func file_master_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_master_proto_rawDesc), len(file_master_proto_rawDesc)),
 			NumEnums:      7,
-			NumMessages:   114,
+			NumMessages:   115,
 			NumExtensions: 0,
 			NumServices:   3,
 		},

@@ -154,6 +154,7 @@ type RegisterDataNodeRequest struct {
 	Host          string                 `protobuf:"bytes,17,opt,name=host,proto3" json:"host,omitempty"`                                             // this and the next two are a proto.Site
 	Rack          string                 `protobuf:"bytes,18,opt,name=rack,proto3" json:"rack,omitempty"`
 	Labels        []string               `protobuf:"bytes,19,rep,name=labels,proto3" json:"labels,omitempty"`
+	Revocations   [][]byte               `protobuf:"bytes,249,rep,name=revocations,proto3" json:"revocations,omitempty"`               // each distinct NodeSecurity.revocations that it has kept
 	LostPower     bool                   `protobuf:"varint,240,opt,name=lost_power,json=lostPower,proto3" json:"lost_power,omitempty"` // before this start, a disk may have lost unsynced writes
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -311,6 +312,13 @@ func (x *RegisterDataNodeRequest) GetRack() string {
 func (x *RegisterDataNodeRequest) GetLabels() []string {
 	if x != nil {
 		return x.Labels
+	}
+	return nil
+}
+
+func (x *RegisterDataNodeRequest) GetRevocations() [][]byte {
+	if x != nil {
+		return x.Revocations
 	}
 	return nil
 }
@@ -599,6 +607,7 @@ type NodeSecurity struct {
 	State         *SecurityState           `protobuf:"bytes,1,opt,name=state,proto3" json:"state,omitempty"`
 	TokenKeys     []*NodeSecurity_TokenKey `protobuf:"bytes,2,rep,name=token_keys,json=tokenKeys,proto3" json:"token_keys,omitempty"` // oldest first
 	Revoked       []uint64                 `protobuf:"fixed64,3,rep,packed,name=revoked,proto3" json:"revoked,omitempty"`             // identities
+	Revocations   []byte                   `protobuf:"bytes,4,opt,name=revocations,proto3" json:"revocations,omitempty"`              // SealedRevocations, to be kept for a restored master; may be empty
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -650,6 +659,13 @@ func (x *NodeSecurity) GetTokenKeys() []*NodeSecurity_TokenKey {
 func (x *NodeSecurity) GetRevoked() []uint64 {
 	if x != nil {
 		return x.Revoked
+	}
+	return nil
+}
+
+func (x *NodeSecurity) GetRevocations() []byte {
+	if x != nil {
+		return x.Revocations
 	}
 	return nil
 }
@@ -1467,6 +1483,8 @@ type NodeCommand struct {
 	//	*NodeCommand_ListDisk
 	//	*NodeCommand_Sync
 	//	*NodeCommand_CheckFilled
+	//	*NodeCommand_StoreBackup
+	//	*NodeCommand_SyncRevocations
 	Command isNodeCommand_Command `protobuf_oneof:"command"`
 	// For a chunkserver with credentials: on the first command of a stream, and after each change.
 	Security *NodeSecurity `protobuf:"bytes,13,opt,name=security,proto3" json:"security,omitempty"`
@@ -1747,6 +1765,24 @@ func (x *NodeCommand) GetCheckFilled() *CheckFilled {
 	return nil
 }
 
+func (x *NodeCommand) GetStoreBackup() *StoreBackup {
+	if x != nil {
+		if x, ok := x.Command.(*NodeCommand_StoreBackup); ok {
+			return x.StoreBackup
+		}
+	}
+	return nil
+}
+
+func (x *NodeCommand) GetSyncRevocations() *SyncRevocations {
+	if x != nil {
+		if x, ok := x.Command.(*NodeCommand_SyncRevocations); ok {
+			return x.SyncRevocations
+		}
+	}
+	return nil
+}
+
 func (x *NodeCommand) GetSecurity() *NodeSecurity {
 	if x != nil {
 		return x.Security
@@ -1875,6 +1911,14 @@ type NodeCommand_CheckFilled struct {
 	CheckFilled *CheckFilled `protobuf:"bytes,241,opt,name=check_filled,json=checkFilled,proto3,oneof"` // likewise
 }
 
+type NodeCommand_StoreBackup struct {
+	StoreBackup *StoreBackup `protobuf:"bytes,260,opt,name=store_backup,json=storeBackup,proto3,oneof"` // only if its heartbeats offer it
+}
+
+type NodeCommand_SyncRevocations struct {
+	SyncRevocations *SyncRevocations `protobuf:"bytes,261,opt,name=sync_revocations,json=syncRevocations,proto3,oneof"` // likewise
+}
+
 func (*NodeCommand_SetVersion) isNodeCommand_Command() {}
 
 func (*NodeCommand_Copy) isNodeCommand_Command() {}
@@ -1923,6 +1967,117 @@ func (*NodeCommand_Sync) isNodeCommand_Command() {}
 
 func (*NodeCommand_CheckFilled) isNodeCommand_Command() {}
 
+func (*NodeCommand_StoreBackup) isNodeCommand_Command() {}
+
+func (*NodeCommand_SyncRevocations) isNodeCommand_Command() {}
+
+// StoreBackup carries the next piece of a backup of the metadata. Offset 0 discards an unfinished
+// backup. The last piece is answered when the whole backup is durable.
+type StoreBackup struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Backup        *StoredBackup          `protobuf:"bytes,1,opt,name=backup,proto3" json:"backup,omitempty"`
+	Offset        uint64                 `protobuf:"varint,2,opt,name=offset,proto3" json:"offset,omitempty"`
+	Data          []byte                 `protobuf:"bytes,3,opt,name=data,proto3" json:"data,omitempty"`
+	Last          bool                   `protobuf:"varint,4,opt,name=last,proto3" json:"last,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *StoreBackup) Reset() {
+	*x = StoreBackup{}
+	mi := &file_node_proto_msgTypes[15]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *StoreBackup) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*StoreBackup) ProtoMessage() {}
+
+func (x *StoreBackup) ProtoReflect() protoreflect.Message {
+	mi := &file_node_proto_msgTypes[15]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use StoreBackup.ProtoReflect.Descriptor instead.
+func (*StoreBackup) Descriptor() ([]byte, []int) {
+	return file_node_proto_rawDescGZIP(), []int{15}
+}
+
+func (x *StoreBackup) GetBackup() *StoredBackup {
+	if x != nil {
+		return x.Backup
+	}
+	return nil
+}
+
+func (x *StoreBackup) GetOffset() uint64 {
+	if x != nil {
+		return x.Offset
+	}
+	return 0
+}
+
+func (x *StoreBackup) GetData() []byte {
+	if x != nil {
+		return x.Data
+	}
+	return nil
+}
+
+func (x *StoreBackup) GetLast() bool {
+	if x != nil {
+		return x.Last
+	}
+	return false
+}
+
+// SyncRevocations is answered when the latest NodeSecurity.revocations are durable.
+type SyncRevocations struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SyncRevocations) Reset() {
+	*x = SyncRevocations{}
+	mi := &file_node_proto_msgTypes[16]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SyncRevocations) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SyncRevocations) ProtoMessage() {}
+
+func (x *SyncRevocations) ProtoReflect() protoreflect.Message {
+	mi := &file_node_proto_msgTypes[16]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SyncRevocations.ProtoReflect.Descriptor instead.
+func (*SyncRevocations) Descriptor() ([]byte, []int) {
+	return file_node_proto_rawDescGZIP(), []int{16}
+}
+
 // QueryReplica changes nothing. Its result has the replica's state, or none if there is no replica.
 type QueryReplica struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -1933,7 +2088,7 @@ type QueryReplica struct {
 
 func (x *QueryReplica) Reset() {
 	*x = QueryReplica{}
-	mi := &file_node_proto_msgTypes[15]
+	mi := &file_node_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1945,7 +2100,7 @@ func (x *QueryReplica) String() string {
 func (*QueryReplica) ProtoMessage() {}
 
 func (x *QueryReplica) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[15]
+	mi := &file_node_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1958,7 +2113,7 @@ func (x *QueryReplica) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueryReplica.ProtoReflect.Descriptor instead.
 func (*QueryReplica) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{15}
+	return file_node_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *QueryReplica) GetChunk() uint64 {
@@ -1979,7 +2134,7 @@ type SyncReplicas struct {
 
 func (x *SyncReplicas) Reset() {
 	*x = SyncReplicas{}
-	mi := &file_node_proto_msgTypes[16]
+	mi := &file_node_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1991,7 +2146,7 @@ func (x *SyncReplicas) String() string {
 func (*SyncReplicas) ProtoMessage() {}
 
 func (x *SyncReplicas) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[16]
+	mi := &file_node_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2004,7 +2159,7 @@ func (x *SyncReplicas) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SyncReplicas.ProtoReflect.Descriptor instead.
 func (*SyncReplicas) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{16}
+	return file_node_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *SyncReplicas) GetChunks() []uint64 {
@@ -2035,7 +2190,7 @@ type CheckFilled struct {
 
 func (x *CheckFilled) Reset() {
 	*x = CheckFilled{}
-	mi := &file_node_proto_msgTypes[17]
+	mi := &file_node_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2047,7 +2202,7 @@ func (x *CheckFilled) String() string {
 func (*CheckFilled) ProtoMessage() {}
 
 func (x *CheckFilled) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[17]
+	mi := &file_node_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2060,7 +2215,7 @@ func (x *CheckFilled) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckFilled.ProtoReflect.Descriptor instead.
 func (*CheckFilled) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{17}
+	return file_node_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *CheckFilled) GetChunk() uint64 {
@@ -2103,7 +2258,7 @@ type ProbePeer struct {
 
 func (x *ProbePeer) Reset() {
 	*x = ProbePeer{}
-	mi := &file_node_proto_msgTypes[18]
+	mi := &file_node_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2115,7 +2270,7 @@ func (x *ProbePeer) String() string {
 func (*ProbePeer) ProtoMessage() {}
 
 func (x *ProbePeer) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[18]
+	mi := &file_node_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2128,7 +2283,7 @@ func (x *ProbePeer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ProbePeer.ProtoReflect.Descriptor instead.
 func (*ProbePeer) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{18}
+	return file_node_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *ProbePeer) GetPeer() *Replica {
@@ -2160,7 +2315,7 @@ type CompareReplicas struct {
 
 func (x *CompareReplicas) Reset() {
 	*x = CompareReplicas{}
-	mi := &file_node_proto_msgTypes[19]
+	mi := &file_node_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2172,7 +2327,7 @@ func (x *CompareReplicas) String() string {
 func (*CompareReplicas) ProtoMessage() {}
 
 func (x *CompareReplicas) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[19]
+	mi := &file_node_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2185,7 +2340,7 @@ func (x *CompareReplicas) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CompareReplicas.ProtoReflect.Descriptor instead.
 func (*CompareReplicas) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{19}
+	return file_node_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *CompareReplicas) GetChunk() uint64 {
@@ -2227,7 +2382,7 @@ type MeasureReplicas struct {
 
 func (x *MeasureReplicas) Reset() {
 	*x = MeasureReplicas{}
-	mi := &file_node_proto_msgTypes[20]
+	mi := &file_node_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2239,7 +2394,7 @@ func (x *MeasureReplicas) String() string {
 func (*MeasureReplicas) ProtoMessage() {}
 
 func (x *MeasureReplicas) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[20]
+	mi := &file_node_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2252,7 +2407,7 @@ func (x *MeasureReplicas) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MeasureReplicas.ProtoReflect.Descriptor instead.
 func (*MeasureReplicas) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{20}
+	return file_node_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *MeasureReplicas) GetBuckets() uint32 {
@@ -2281,7 +2436,7 @@ type ReplicaSpace struct {
 
 func (x *ReplicaSpace) Reset() {
 	*x = ReplicaSpace{}
-	mi := &file_node_proto_msgTypes[21]
+	mi := &file_node_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2293,7 +2448,7 @@ func (x *ReplicaSpace) String() string {
 func (*ReplicaSpace) ProtoMessage() {}
 
 func (x *ReplicaSpace) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[21]
+	mi := &file_node_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2306,7 +2461,7 @@ func (x *ReplicaSpace) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaSpace.ProtoReflect.Descriptor instead.
 func (*ReplicaSpace) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{21}
+	return file_node_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *ReplicaSpace) GetBuckets() uint32 {
@@ -2342,7 +2497,7 @@ type ReplicaDifference struct {
 
 func (x *ReplicaDifference) Reset() {
 	*x = ReplicaDifference{}
-	mi := &file_node_proto_msgTypes[22]
+	mi := &file_node_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2354,7 +2509,7 @@ func (x *ReplicaDifference) String() string {
 func (*ReplicaDifference) ProtoMessage() {}
 
 func (x *ReplicaDifference) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[22]
+	mi := &file_node_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2367,7 +2522,7 @@ func (x *ReplicaDifference) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaDifference.ProtoReflect.Descriptor instead.
 func (*ReplicaDifference) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{22}
+	return file_node_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *ReplicaDifference) GetBlocks() uint32 {
@@ -2408,7 +2563,7 @@ type SetVersion struct {
 
 func (x *SetVersion) Reset() {
 	*x = SetVersion{}
-	mi := &file_node_proto_msgTypes[23]
+	mi := &file_node_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2420,7 +2575,7 @@ func (x *SetVersion) String() string {
 func (*SetVersion) ProtoMessage() {}
 
 func (x *SetVersion) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[23]
+	mi := &file_node_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2433,7 +2588,7 @@ func (x *SetVersion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetVersion.ProtoReflect.Descriptor instead.
 func (*SetVersion) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{23}
+	return file_node_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *SetVersion) GetChunk() uint64 {
@@ -2529,7 +2684,7 @@ type CopyChunk struct {
 
 func (x *CopyChunk) Reset() {
 	*x = CopyChunk{}
-	mi := &file_node_proto_msgTypes[24]
+	mi := &file_node_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2541,7 +2696,7 @@ func (x *CopyChunk) String() string {
 func (*CopyChunk) ProtoMessage() {}
 
 func (x *CopyChunk) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[24]
+	mi := &file_node_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2554,7 +2709,7 @@ func (x *CopyChunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopyChunk.ProtoReflect.Descriptor instead.
 func (*CopyChunk) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{24}
+	return file_node_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *CopyChunk) GetChunk() uint64 {
@@ -2669,7 +2824,7 @@ type ReserveBlocks struct {
 
 func (x *ReserveBlocks) Reset() {
 	*x = ReserveBlocks{}
-	mi := &file_node_proto_msgTypes[25]
+	mi := &file_node_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2681,7 +2836,7 @@ func (x *ReserveBlocks) String() string {
 func (*ReserveBlocks) ProtoMessage() {}
 
 func (x *ReserveBlocks) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[25]
+	mi := &file_node_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2694,7 +2849,7 @@ func (x *ReserveBlocks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReserveBlocks.ProtoReflect.Descriptor instead.
 func (*ReserveBlocks) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{25}
+	return file_node_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *ReserveBlocks) GetChunk() uint64 {
@@ -2737,7 +2892,7 @@ type ReleaseBlocks struct {
 
 func (x *ReleaseBlocks) Reset() {
 	*x = ReleaseBlocks{}
-	mi := &file_node_proto_msgTypes[26]
+	mi := &file_node_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2749,7 +2904,7 @@ func (x *ReleaseBlocks) String() string {
 func (*ReleaseBlocks) ProtoMessage() {}
 
 func (x *ReleaseBlocks) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[26]
+	mi := &file_node_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2762,7 +2917,7 @@ func (x *ReleaseBlocks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseBlocks.ProtoReflect.Descriptor instead.
 func (*ReleaseBlocks) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{26}
+	return file_node_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *ReleaseBlocks) GetChunk() uint64 {
@@ -2791,7 +2946,7 @@ type FindTails struct {
 
 func (x *FindTails) Reset() {
 	*x = FindTails{}
-	mi := &file_node_proto_msgTypes[27]
+	mi := &file_node_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2803,7 +2958,7 @@ func (x *FindTails) String() string {
 func (*FindTails) ProtoMessage() {}
 
 func (x *FindTails) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[27]
+	mi := &file_node_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2816,7 +2971,7 @@ func (x *FindTails) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FindTails.ProtoReflect.Descriptor instead.
 func (*FindTails) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{27}
+	return file_node_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *FindTails) GetChunks() []uint64 {
@@ -2846,7 +3001,7 @@ type TrimReplica struct {
 
 func (x *TrimReplica) Reset() {
 	*x = TrimReplica{}
-	mi := &file_node_proto_msgTypes[28]
+	mi := &file_node_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2858,7 +3013,7 @@ func (x *TrimReplica) String() string {
 func (*TrimReplica) ProtoMessage() {}
 
 func (x *TrimReplica) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[28]
+	mi := &file_node_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2871,7 +3026,7 @@ func (x *TrimReplica) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TrimReplica.ProtoReflect.Descriptor instead.
 func (*TrimReplica) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{28}
+	return file_node_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *TrimReplica) GetChunk() uint64 {
@@ -2911,7 +3066,7 @@ type EncodeChunk struct {
 
 func (x *EncodeChunk) Reset() {
 	*x = EncodeChunk{}
-	mi := &file_node_proto_msgTypes[29]
+	mi := &file_node_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2923,7 +3078,7 @@ func (x *EncodeChunk) String() string {
 func (*EncodeChunk) ProtoMessage() {}
 
 func (x *EncodeChunk) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[29]
+	mi := &file_node_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2936,7 +3091,7 @@ func (x *EncodeChunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EncodeChunk.ProtoReflect.Descriptor instead.
 func (*EncodeChunk) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{29}
+	return file_node_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *EncodeChunk) GetChunk() uint64 {
@@ -2983,7 +3138,7 @@ type MendChunk struct {
 
 func (x *MendChunk) Reset() {
 	*x = MendChunk{}
-	mi := &file_node_proto_msgTypes[30]
+	mi := &file_node_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2995,7 +3150,7 @@ func (x *MendChunk) String() string {
 func (*MendChunk) ProtoMessage() {}
 
 func (x *MendChunk) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[30]
+	mi := &file_node_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3008,7 +3163,7 @@ func (x *MendChunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MendChunk.ProtoReflect.Descriptor instead.
 func (*MendChunk) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{30}
+	return file_node_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *MendChunk) GetChunk() uint64 {
@@ -3052,7 +3207,7 @@ type DeleteChunk struct {
 
 func (x *DeleteChunk) Reset() {
 	*x = DeleteChunk{}
-	mi := &file_node_proto_msgTypes[31]
+	mi := &file_node_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3064,7 +3219,7 @@ func (x *DeleteChunk) String() string {
 func (*DeleteChunk) ProtoMessage() {}
 
 func (x *DeleteChunk) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[31]
+	mi := &file_node_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3077,7 +3232,7 @@ func (x *DeleteChunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteChunk.ProtoReflect.Descriptor instead.
 func (*DeleteChunk) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{31}
+	return file_node_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *DeleteChunk) GetChunk() uint64 {
@@ -3124,7 +3279,7 @@ type DeleteFreed struct {
 
 func (x *DeleteFreed) Reset() {
 	*x = DeleteFreed{}
-	mi := &file_node_proto_msgTypes[32]
+	mi := &file_node_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3136,7 +3291,7 @@ func (x *DeleteFreed) String() string {
 func (*DeleteFreed) ProtoMessage() {}
 
 func (x *DeleteFreed) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[32]
+	mi := &file_node_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3149,7 +3304,7 @@ func (x *DeleteFreed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteFreed.ProtoReflect.Descriptor instead.
 func (*DeleteFreed) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{32}
+	return file_node_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *DeleteFreed) GetChunks() []uint64 {
@@ -3189,7 +3344,7 @@ type DeleteQuarantined struct {
 
 func (x *DeleteQuarantined) Reset() {
 	*x = DeleteQuarantined{}
-	mi := &file_node_proto_msgTypes[33]
+	mi := &file_node_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3201,7 +3356,7 @@ func (x *DeleteQuarantined) String() string {
 func (*DeleteQuarantined) ProtoMessage() {}
 
 func (x *DeleteQuarantined) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[33]
+	mi := &file_node_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3214,7 +3369,7 @@ func (x *DeleteQuarantined) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteQuarantined.ProtoReflect.Descriptor instead.
 func (*DeleteQuarantined) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{33}
+	return file_node_proto_rawDescGZIP(), []int{35}
 }
 
 // BalanceDisks moves replicas between the chunkserver's own disks, for some seconds. Busy: it has
@@ -3228,7 +3383,7 @@ type BalanceDisks struct {
 
 func (x *BalanceDisks) Reset() {
 	*x = BalanceDisks{}
-	mi := &file_node_proto_msgTypes[34]
+	mi := &file_node_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3240,7 +3395,7 @@ func (x *BalanceDisks) String() string {
 func (*BalanceDisks) ProtoMessage() {}
 
 func (x *BalanceDisks) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[34]
+	mi := &file_node_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3253,7 +3408,7 @@ func (x *BalanceDisks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BalanceDisks.ProtoReflect.Descriptor instead.
 func (*BalanceDisks) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{34}
+	return file_node_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *BalanceDisks) GetRate() uint64 {
@@ -3275,7 +3430,7 @@ type DrainDisk struct {
 
 func (x *DrainDisk) Reset() {
 	*x = DrainDisk{}
-	mi := &file_node_proto_msgTypes[35]
+	mi := &file_node_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3287,7 +3442,7 @@ func (x *DrainDisk) String() string {
 func (*DrainDisk) ProtoMessage() {}
 
 func (x *DrainDisk) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[35]
+	mi := &file_node_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3300,7 +3455,7 @@ func (x *DrainDisk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainDisk.ProtoReflect.Descriptor instead.
 func (*DrainDisk) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{35}
+	return file_node_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *DrainDisk) GetPath() string {
@@ -3328,7 +3483,7 @@ type ListDisk struct {
 
 func (x *ListDisk) Reset() {
 	*x = ListDisk{}
-	mi := &file_node_proto_msgTypes[36]
+	mi := &file_node_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3340,7 +3495,7 @@ func (x *ListDisk) String() string {
 func (*ListDisk) ProtoMessage() {}
 
 func (x *ListDisk) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[36]
+	mi := &file_node_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3353,7 +3508,7 @@ func (x *ListDisk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListDisk.ProtoReflect.Descriptor instead.
 func (*ListDisk) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{36}
+	return file_node_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *ListDisk) GetPath() string {
@@ -3382,7 +3537,7 @@ type Acknowledge struct {
 
 func (x *Acknowledge) Reset() {
 	*x = Acknowledge{}
-	mi := &file_node_proto_msgTypes[37]
+	mi := &file_node_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3394,7 +3549,7 @@ func (x *Acknowledge) String() string {
 func (*Acknowledge) ProtoMessage() {}
 
 func (x *Acknowledge) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[37]
+	mi := &file_node_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3407,7 +3562,7 @@ func (x *Acknowledge) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Acknowledge.ProtoReflect.Descriptor instead.
 func (*Acknowledge) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{37}
+	return file_node_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *Acknowledge) GetTypicalLatencyUs() uint64 {
@@ -3446,7 +3601,7 @@ type RegisterAgain struct {
 
 func (x *RegisterAgain) Reset() {
 	*x = RegisterAgain{}
-	mi := &file_node_proto_msgTypes[38]
+	mi := &file_node_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3458,7 +3613,7 @@ func (x *RegisterAgain) String() string {
 func (*RegisterAgain) ProtoMessage() {}
 
 func (x *RegisterAgain) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[38]
+	mi := &file_node_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3471,7 +3626,7 @@ func (x *RegisterAgain) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterAgain.ProtoReflect.Descriptor instead.
 func (*RegisterAgain) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{38}
+	return file_node_proto_rawDescGZIP(), []int{40}
 }
 
 type CommandResult struct {
@@ -3495,7 +3650,7 @@ type CommandResult struct {
 
 func (x *CommandResult) Reset() {
 	*x = CommandResult{}
-	mi := &file_node_proto_msgTypes[39]
+	mi := &file_node_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3507,7 +3662,7 @@ func (x *CommandResult) String() string {
 func (*CommandResult) ProtoMessage() {}
 
 func (x *CommandResult) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[39]
+	mi := &file_node_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3520,7 +3675,7 @@ func (x *CommandResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CommandResult.ProtoReflect.Descriptor instead.
 func (*CommandResult) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{39}
+	return file_node_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *CommandResult) GetId() uint64 {
@@ -3627,7 +3782,7 @@ type BlockReportRequest struct {
 
 func (x *BlockReportRequest) Reset() {
 	*x = BlockReportRequest{}
-	mi := &file_node_proto_msgTypes[40]
+	mi := &file_node_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3639,7 +3794,7 @@ func (x *BlockReportRequest) String() string {
 func (*BlockReportRequest) ProtoMessage() {}
 
 func (x *BlockReportRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[40]
+	mi := &file_node_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3652,7 +3807,7 @@ func (x *BlockReportRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BlockReportRequest.ProtoReflect.Descriptor instead.
 func (*BlockReportRequest) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{40}
+	return file_node_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *BlockReportRequest) GetNode() uint32 {
@@ -3700,7 +3855,7 @@ type Bucket struct {
 
 func (x *Bucket) Reset() {
 	*x = Bucket{}
-	mi := &file_node_proto_msgTypes[41]
+	mi := &file_node_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3712,7 +3867,7 @@ func (x *Bucket) String() string {
 func (*Bucket) ProtoMessage() {}
 
 func (x *Bucket) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[41]
+	mi := &file_node_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3725,7 +3880,7 @@ func (x *Bucket) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Bucket.ProtoReflect.Descriptor instead.
 func (*Bucket) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{41}
+	return file_node_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *Bucket) GetBucket() uint32 {
@@ -3751,7 +3906,7 @@ type BlockReportReply struct {
 
 func (x *BlockReportReply) Reset() {
 	*x = BlockReportReply{}
-	mi := &file_node_proto_msgTypes[42]
+	mi := &file_node_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3763,7 +3918,7 @@ func (x *BlockReportReply) String() string {
 func (*BlockReportReply) ProtoMessage() {}
 
 func (x *BlockReportReply) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[42]
+	mi := &file_node_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3776,7 +3931,7 @@ func (x *BlockReportReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BlockReportReply.ProtoReflect.Descriptor instead.
 func (*BlockReportReply) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{42}
+	return file_node_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *BlockReportReply) GetWanted() []uint32 {
@@ -3796,7 +3951,7 @@ type NodeSecurity_TokenKey struct {
 
 func (x *NodeSecurity_TokenKey) Reset() {
 	*x = NodeSecurity_TokenKey{}
-	mi := &file_node_proto_msgTypes[43]
+	mi := &file_node_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3808,7 +3963,7 @@ func (x *NodeSecurity_TokenKey) String() string {
 func (*NodeSecurity_TokenKey) ProtoMessage() {}
 
 func (x *NodeSecurity_TokenKey) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[43]
+	mi := &file_node_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3849,7 +4004,7 @@ type MendChunk_Holder struct {
 
 func (x *MendChunk_Holder) Reset() {
 	*x = MendChunk_Holder{}
-	mi := &file_node_proto_msgTypes[44]
+	mi := &file_node_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3861,7 +4016,7 @@ func (x *MendChunk_Holder) String() string {
 func (*MendChunk_Holder) ProtoMessage() {}
 
 func (x *MendChunk_Holder) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[44]
+	mi := &file_node_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3874,7 +4029,7 @@ func (x *MendChunk_Holder) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MendChunk_Holder.ProtoReflect.Descriptor instead.
 func (*MendChunk_Holder) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{30, 0}
+	return file_node_proto_rawDescGZIP(), []int{32, 0}
 }
 
 func (x *MendChunk_Holder) GetReplica() *Replica {
@@ -3903,7 +4058,7 @@ var File_node_proto protoreflect.FileDescriptor
 const file_node_proto_rawDesc = "" +
 	"\n" +
 	"\n" +
-	"node.proto\x12\bdistrifs\x1a\fcommon.proto\x1a\fmaster.proto\"\xfd\x04\n" +
+	"node.proto\x12\bdistrifs\x1a\fcommon.proto\x1a\fmaster.proto\"\xa0\x05\n" +
 	"\x17RegisterDataNodeRequest\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\tR\acluster\x12\x12\n" +
 	"\x04node\x18\x02 \x01(\rR\x04node\x12 \n" +
@@ -3923,7 +4078,8 @@ const file_node_proto_rawDesc = "" +
 	"\tinventory\x18\x10 \x01(\v2\x13.distrifs.InventoryR\tinventory\x12\x12\n" +
 	"\x04host\x18\x11 \x01(\tR\x04host\x12\x12\n" +
 	"\x04rack\x18\x12 \x01(\tR\x04rack\x12\x16\n" +
-	"\x06labels\x18\x13 \x03(\tR\x06labels\x12\x1e\n" +
+	"\x06labels\x18\x13 \x03(\tR\x06labels\x12!\n" +
+	"\vrevocations\x18\xf9\x01 \x03(\fR\vrevocations\x12\x1e\n" +
 	"\n" +
 	"lost_power\x18\xf0\x01 \x01(\bR\tlostPowerJ\x04\b\r\x10\x0e\"\xaa\x04\n" +
 	"\x15RegisterDataNodeReply\x12\x18\n" +
@@ -3952,12 +4108,13 @@ const file_node_proto_rawDesc = "" +
 	"\fConfirmFence\x12*\n" +
 	"\x05fence\x18\x01 \x01(\v2\x14.distrifs.WriteFenceR\x05fence\x12\x17\n" +
 	"\await_ms\x18\x02 \x01(\rR\x06waitMs\x12\x12\n" +
-	"\x04sync\x18\x03 \x01(\bR\x04sync\"\xd5\x01\n" +
+	"\x04sync\x18\x03 \x01(\bR\x04sync\"\xf7\x01\n" +
 	"\fNodeSecurity\x12-\n" +
 	"\x05state\x18\x01 \x01(\v2\x17.distrifs.SecurityStateR\x05state\x12>\n" +
 	"\n" +
 	"token_keys\x18\x02 \x03(\v2\x1f.distrifs.NodeSecurity.TokenKeyR\ttokenKeys\x12\x18\n" +
-	"\arevoked\x18\x03 \x03(\x06R\arevoked\x1a<\n" +
+	"\arevoked\x18\x03 \x03(\x06R\arevoked\x12 \n" +
+	"\vrevocations\x18\x04 \x01(\fR\vrevocations\x1a<\n" +
 	"\bTokenKey\x12\x1e\n" +
 	"\n" +
 	"generation\x18\x01 \x01(\rR\n" +
@@ -4039,7 +4196,7 @@ const file_node_proto_rawDesc = "" +
 	" \x01(\bR\x04torn\x12\x16\n" +
 	"\x06copied\x18\v \x01(\bR\x06copied\x12\x1a\n" +
 	"\boutdated\x18\f \x01(\bR\boutdated\x12$\n" +
-	"\x03tag\x18\x1e \x01(\v2\x12.distrifs.CloneTagR\x03tag\"\xfd\v\n" +
+	"\x03tag\x18\x1e \x01(\v2\x12.distrifs.CloneTagR\x03tag\"\x83\r\n" +
 	"\vNodeCommand\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x127\n" +
@@ -4070,14 +4227,22 @@ const file_node_proto_rawDesc = "" +
 	"drain_disk\x18\xdc\x01 \x01(\v2\x13.distrifs.DrainDiskH\x00R\tdrainDisk\x122\n" +
 	"\tlist_disk\x18\xdd\x01 \x01(\v2\x12.distrifs.ListDiskH\x00R\blistDisk\x12-\n" +
 	"\x04sync\x18\xf0\x01 \x01(\v2\x16.distrifs.SyncReplicasH\x00R\x04sync\x12;\n" +
-	"\fcheck_filled\x18\xf1\x01 \x01(\v2\x15.distrifs.CheckFilledH\x00R\vcheckFilled\x122\n" +
+	"\fcheck_filled\x18\xf1\x01 \x01(\v2\x15.distrifs.CheckFilledH\x00R\vcheckFilled\x12;\n" +
+	"\fstore_backup\x18\x84\x02 \x01(\v2\x15.distrifs.StoreBackupH\x00R\vstoreBackup\x12G\n" +
+	"\x10sync_revocations\x18\x85\x02 \x01(\v2\x19.distrifs.SyncRevocationsH\x00R\x0fsyncRevocations\x122\n" +
 	"\bsecurity\x18\r \x01(\v2\x16.distrifs.NodeSecurityR\bsecurity\x12-\n" +
 	"\x05phase\x18\x0e \x01(\x0e2\x17.distrifs.SecurityPhaseR\x05phase\x12)\n" +
 	"\x04more\x18\x10 \x03(\v2\x15.distrifs.NodeCommandR\x04more\x12\x1e\n" +
 	"\n" +
 	"background\x18\x11 \x01(\bR\n" +
 	"backgroundB\t\n" +
-	"\acommand\"$\n" +
+	"\acommand\"}\n" +
+	"\vStoreBackup\x12.\n" +
+	"\x06backup\x18\x01 \x01(\v2\x16.distrifs.StoredBackupR\x06backup\x12\x16\n" +
+	"\x06offset\x18\x02 \x01(\x04R\x06offset\x12\x12\n" +
+	"\x04data\x18\x03 \x01(\fR\x04data\x12\x12\n" +
+	"\x04last\x18\x04 \x01(\bR\x04last\"\x11\n" +
+	"\x0fSyncRevocations\"$\n" +
 	"\fQueryReplica\x12\x14\n" +
 	"\x05chunk\x18\x01 \x01(\x04R\x05chunk\"B\n" +
 	"\fSyncReplicas\x12\x16\n" +
@@ -4242,7 +4407,7 @@ func file_node_proto_rawDescGZIP() []byte {
 }
 
 var file_node_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_node_proto_msgTypes = make([]protoimpl.MessageInfo, 45)
+var file_node_proto_msgTypes = make([]protoimpl.MessageInfo, 47)
 var file_node_proto_goTypes = []any{
 	(Agreement)(0),                  // 0: distrifs.Agreement
 	(Reconciliation_Step)(0),        // 1: distrifs.Reconciliation.Step
@@ -4261,50 +4426,53 @@ var file_node_proto_goTypes = []any{
 	(*HeartbeatRequest)(nil),        // 14: distrifs.HeartbeatRequest
 	(*ReplicaState)(nil),            // 15: distrifs.ReplicaState
 	(*NodeCommand)(nil),             // 16: distrifs.NodeCommand
-	(*QueryReplica)(nil),            // 17: distrifs.QueryReplica
-	(*SyncReplicas)(nil),            // 18: distrifs.SyncReplicas
-	(*CheckFilled)(nil),             // 19: distrifs.CheckFilled
-	(*ProbePeer)(nil),               // 20: distrifs.ProbePeer
-	(*CompareReplicas)(nil),         // 21: distrifs.CompareReplicas
-	(*MeasureReplicas)(nil),         // 22: distrifs.MeasureReplicas
-	(*ReplicaSpace)(nil),            // 23: distrifs.ReplicaSpace
-	(*ReplicaDifference)(nil),       // 24: distrifs.ReplicaDifference
-	(*SetVersion)(nil),              // 25: distrifs.SetVersion
-	(*CopyChunk)(nil),               // 26: distrifs.CopyChunk
-	(*ReserveBlocks)(nil),           // 27: distrifs.ReserveBlocks
-	(*ReleaseBlocks)(nil),           // 28: distrifs.ReleaseBlocks
-	(*FindTails)(nil),               // 29: distrifs.FindTails
-	(*TrimReplica)(nil),             // 30: distrifs.TrimReplica
-	(*EncodeChunk)(nil),             // 31: distrifs.EncodeChunk
-	(*MendChunk)(nil),               // 32: distrifs.MendChunk
-	(*DeleteChunk)(nil),             // 33: distrifs.DeleteChunk
-	(*DeleteFreed)(nil),             // 34: distrifs.DeleteFreed
-	(*DeleteQuarantined)(nil),       // 35: distrifs.DeleteQuarantined
-	(*BalanceDisks)(nil),            // 36: distrifs.BalanceDisks
-	(*DrainDisk)(nil),               // 37: distrifs.DrainDisk
-	(*ListDisk)(nil),                // 38: distrifs.ListDisk
-	(*Acknowledge)(nil),             // 39: distrifs.Acknowledge
-	(*RegisterAgain)(nil),           // 40: distrifs.RegisterAgain
-	(*CommandResult)(nil),           // 41: distrifs.CommandResult
-	(*BlockReportRequest)(nil),      // 42: distrifs.BlockReportRequest
-	(*Bucket)(nil),                  // 43: distrifs.Bucket
-	(*BlockReportReply)(nil),        // 44: distrifs.BlockReportReply
-	(*NodeSecurity_TokenKey)(nil),   // 45: distrifs.NodeSecurity.TokenKey
-	(*MendChunk_Holder)(nil),        // 46: distrifs.MendChunk.Holder
-	(*DiskStatus)(nil),              // 47: distrifs.DiskStatus
-	(*LevelRange)(nil),              // 48: distrifs.LevelRange
-	(*LogPosition)(nil),             // 49: distrifs.LogPosition
-	(*SecurityState)(nil),           // 50: distrifs.SecurityState
-	(*Coding)(nil),                  // 51: distrifs.Coding
-	(*NodeProcess)(nil),             // 52: distrifs.NodeProcess
-	(SecurityPhase)(0),              // 53: distrifs.SecurityPhase
-	(*Replica)(nil),                 // 54: distrifs.Replica
-	(*Failure)(nil),                 // 55: distrifs.Failure
+	(*StoreBackup)(nil),             // 17: distrifs.StoreBackup
+	(*SyncRevocations)(nil),         // 18: distrifs.SyncRevocations
+	(*QueryReplica)(nil),            // 19: distrifs.QueryReplica
+	(*SyncReplicas)(nil),            // 20: distrifs.SyncReplicas
+	(*CheckFilled)(nil),             // 21: distrifs.CheckFilled
+	(*ProbePeer)(nil),               // 22: distrifs.ProbePeer
+	(*CompareReplicas)(nil),         // 23: distrifs.CompareReplicas
+	(*MeasureReplicas)(nil),         // 24: distrifs.MeasureReplicas
+	(*ReplicaSpace)(nil),            // 25: distrifs.ReplicaSpace
+	(*ReplicaDifference)(nil),       // 26: distrifs.ReplicaDifference
+	(*SetVersion)(nil),              // 27: distrifs.SetVersion
+	(*CopyChunk)(nil),               // 28: distrifs.CopyChunk
+	(*ReserveBlocks)(nil),           // 29: distrifs.ReserveBlocks
+	(*ReleaseBlocks)(nil),           // 30: distrifs.ReleaseBlocks
+	(*FindTails)(nil),               // 31: distrifs.FindTails
+	(*TrimReplica)(nil),             // 32: distrifs.TrimReplica
+	(*EncodeChunk)(nil),             // 33: distrifs.EncodeChunk
+	(*MendChunk)(nil),               // 34: distrifs.MendChunk
+	(*DeleteChunk)(nil),             // 35: distrifs.DeleteChunk
+	(*DeleteFreed)(nil),             // 36: distrifs.DeleteFreed
+	(*DeleteQuarantined)(nil),       // 37: distrifs.DeleteQuarantined
+	(*BalanceDisks)(nil),            // 38: distrifs.BalanceDisks
+	(*DrainDisk)(nil),               // 39: distrifs.DrainDisk
+	(*ListDisk)(nil),                // 40: distrifs.ListDisk
+	(*Acknowledge)(nil),             // 41: distrifs.Acknowledge
+	(*RegisterAgain)(nil),           // 42: distrifs.RegisterAgain
+	(*CommandResult)(nil),           // 43: distrifs.CommandResult
+	(*BlockReportRequest)(nil),      // 44: distrifs.BlockReportRequest
+	(*Bucket)(nil),                  // 45: distrifs.Bucket
+	(*BlockReportReply)(nil),        // 46: distrifs.BlockReportReply
+	(*NodeSecurity_TokenKey)(nil),   // 47: distrifs.NodeSecurity.TokenKey
+	(*MendChunk_Holder)(nil),        // 48: distrifs.MendChunk.Holder
+	(*DiskStatus)(nil),              // 49: distrifs.DiskStatus
+	(*LevelRange)(nil),              // 50: distrifs.LevelRange
+	(*LogPosition)(nil),             // 51: distrifs.LogPosition
+	(*SecurityState)(nil),           // 52: distrifs.SecurityState
+	(*Coding)(nil),                  // 53: distrifs.Coding
+	(*NodeProcess)(nil),             // 54: distrifs.NodeProcess
+	(SecurityPhase)(0),              // 55: distrifs.SecurityPhase
+	(*StoredBackup)(nil),            // 56: distrifs.StoredBackup
+	(*Replica)(nil),                 // 57: distrifs.Replica
+	(*Failure)(nil),                 // 58: distrifs.Failure
 }
 var file_node_proto_depIdxs = []int32{
-	47, // 0: distrifs.RegisterDataNodeRequest.disks:type_name -> distrifs.DiskStatus
-	48, // 1: distrifs.RegisterDataNodeRequest.levels:type_name -> distrifs.LevelRange
-	49, // 2: distrifs.RegisterDataNodeRequest.position:type_name -> distrifs.LogPosition
+	49, // 0: distrifs.RegisterDataNodeRequest.disks:type_name -> distrifs.DiskStatus
+	50, // 1: distrifs.RegisterDataNodeRequest.levels:type_name -> distrifs.LevelRange
+	51, // 2: distrifs.RegisterDataNodeRequest.position:type_name -> distrifs.LogPosition
 	7,  // 3: distrifs.RegisterDataNodeRequest.restored:type_name -> distrifs.RestoreMark
 	13, // 4: distrifs.RegisterDataNodeRequest.inventory:type_name -> distrifs.Inventory
 	8,  // 5: distrifs.RegisterDataNodeReply.reconciliation:type_name -> distrifs.Reconciliation
@@ -4312,80 +4480,83 @@ var file_node_proto_depIdxs = []int32{
 	6,  // 7: distrifs.RegisterDataNodeReply.security:type_name -> distrifs.NodeSecurity
 	4,  // 8: distrifs.RegisterDataNodeReply.fence:type_name -> distrifs.WriteFence
 	4,  // 9: distrifs.ConfirmFence.fence:type_name -> distrifs.WriteFence
-	50, // 10: distrifs.NodeSecurity.state:type_name -> distrifs.SecurityState
-	45, // 11: distrifs.NodeSecurity.token_keys:type_name -> distrifs.NodeSecurity.TokenKey
+	52, // 10: distrifs.NodeSecurity.state:type_name -> distrifs.SecurityState
+	47, // 11: distrifs.NodeSecurity.token_keys:type_name -> distrifs.NodeSecurity.TokenKey
 	1,  // 12: distrifs.Reconciliation.step:type_name -> distrifs.Reconciliation.Step
 	7,  // 13: distrifs.Reconciliation.mark:type_name -> distrifs.RestoreMark
 	12, // 14: distrifs.Reconciliation.rename:type_name -> distrifs.ShardRenaming
 	10, // 15: distrifs.Reconciliation.rename_clones:type_name -> distrifs.CloneRenaming
-	51, // 16: distrifs.FoundShard.coding:type_name -> distrifs.Coding
+	53, // 16: distrifs.FoundShard.coding:type_name -> distrifs.Coding
 	9,  // 17: distrifs.FoundShard.tag:type_name -> distrifs.CloneTag
 	1,  // 18: distrifs.Inventory.step:type_name -> distrifs.Reconciliation.Step
 	15, // 19: distrifs.Inventory.replicas:type_name -> distrifs.ReplicaState
 	11, // 20: distrifs.Inventory.shards:type_name -> distrifs.FoundShard
-	47, // 21: distrifs.HeartbeatRequest.disks:type_name -> distrifs.DiskStatus
+	49, // 21: distrifs.HeartbeatRequest.disks:type_name -> distrifs.DiskStatus
 	15, // 22: distrifs.HeartbeatRequest.changed:type_name -> distrifs.ReplicaState
-	41, // 23: distrifs.HeartbeatRequest.results:type_name -> distrifs.CommandResult
-	52, // 24: distrifs.HeartbeatRequest.process:type_name -> distrifs.NodeProcess
+	43, // 23: distrifs.HeartbeatRequest.results:type_name -> distrifs.CommandResult
+	54, // 24: distrifs.HeartbeatRequest.process:type_name -> distrifs.NodeProcess
 	9,  // 25: distrifs.ReplicaState.tag:type_name -> distrifs.CloneTag
-	25, // 26: distrifs.NodeCommand.set_version:type_name -> distrifs.SetVersion
-	26, // 27: distrifs.NodeCommand.copy:type_name -> distrifs.CopyChunk
-	33, // 28: distrifs.NodeCommand.delete:type_name -> distrifs.DeleteChunk
-	39, // 29: distrifs.NodeCommand.acknowledge:type_name -> distrifs.Acknowledge
-	40, // 30: distrifs.NodeCommand.register:type_name -> distrifs.RegisterAgain
-	32, // 31: distrifs.NodeCommand.mend:type_name -> distrifs.MendChunk
-	34, // 32: distrifs.NodeCommand.delete_freed:type_name -> distrifs.DeleteFreed
-	49, // 33: distrifs.NodeCommand.position:type_name -> distrifs.LogPosition
-	35, // 34: distrifs.NodeCommand.delete_quarantined:type_name -> distrifs.DeleteQuarantined
-	17, // 35: distrifs.NodeCommand.query:type_name -> distrifs.QueryReplica
-	31, // 36: distrifs.NodeCommand.encode:type_name -> distrifs.EncodeChunk
-	36, // 37: distrifs.NodeCommand.balance_disks:type_name -> distrifs.BalanceDisks
-	20, // 38: distrifs.NodeCommand.probe:type_name -> distrifs.ProbePeer
-	27, // 39: distrifs.NodeCommand.reserve:type_name -> distrifs.ReserveBlocks
-	28, // 40: distrifs.NodeCommand.release:type_name -> distrifs.ReleaseBlocks
+	27, // 26: distrifs.NodeCommand.set_version:type_name -> distrifs.SetVersion
+	28, // 27: distrifs.NodeCommand.copy:type_name -> distrifs.CopyChunk
+	35, // 28: distrifs.NodeCommand.delete:type_name -> distrifs.DeleteChunk
+	41, // 29: distrifs.NodeCommand.acknowledge:type_name -> distrifs.Acknowledge
+	42, // 30: distrifs.NodeCommand.register:type_name -> distrifs.RegisterAgain
+	34, // 31: distrifs.NodeCommand.mend:type_name -> distrifs.MendChunk
+	36, // 32: distrifs.NodeCommand.delete_freed:type_name -> distrifs.DeleteFreed
+	51, // 33: distrifs.NodeCommand.position:type_name -> distrifs.LogPosition
+	37, // 34: distrifs.NodeCommand.delete_quarantined:type_name -> distrifs.DeleteQuarantined
+	19, // 35: distrifs.NodeCommand.query:type_name -> distrifs.QueryReplica
+	33, // 36: distrifs.NodeCommand.encode:type_name -> distrifs.EncodeChunk
+	38, // 37: distrifs.NodeCommand.balance_disks:type_name -> distrifs.BalanceDisks
+	22, // 38: distrifs.NodeCommand.probe:type_name -> distrifs.ProbePeer
+	29, // 39: distrifs.NodeCommand.reserve:type_name -> distrifs.ReserveBlocks
+	30, // 40: distrifs.NodeCommand.release:type_name -> distrifs.ReleaseBlocks
 	5,  // 41: distrifs.NodeCommand.confirm_fence:type_name -> distrifs.ConfirmFence
-	21, // 42: distrifs.NodeCommand.compare:type_name -> distrifs.CompareReplicas
-	29, // 43: distrifs.NodeCommand.find_tails:type_name -> distrifs.FindTails
-	30, // 44: distrifs.NodeCommand.trim:type_name -> distrifs.TrimReplica
-	22, // 45: distrifs.NodeCommand.measure:type_name -> distrifs.MeasureReplicas
-	37, // 46: distrifs.NodeCommand.drain_disk:type_name -> distrifs.DrainDisk
-	38, // 47: distrifs.NodeCommand.list_disk:type_name -> distrifs.ListDisk
-	18, // 48: distrifs.NodeCommand.sync:type_name -> distrifs.SyncReplicas
-	19, // 49: distrifs.NodeCommand.check_filled:type_name -> distrifs.CheckFilled
-	6,  // 50: distrifs.NodeCommand.security:type_name -> distrifs.NodeSecurity
-	53, // 51: distrifs.NodeCommand.phase:type_name -> distrifs.SecurityPhase
-	16, // 52: distrifs.NodeCommand.more:type_name -> distrifs.NodeCommand
-	54, // 53: distrifs.ProbePeer.peer:type_name -> distrifs.Replica
-	54, // 54: distrifs.CompareReplicas.members:type_name -> distrifs.Replica
-	9,  // 55: distrifs.SetVersion.tag:type_name -> distrifs.CloneTag
-	54, // 56: distrifs.CopyChunk.sources:type_name -> distrifs.Replica
-	51, // 57: distrifs.CopyChunk.coded:type_name -> distrifs.Coding
-	9,  // 58: distrifs.CopyChunk.tag:type_name -> distrifs.CloneTag
-	0,  // 59: distrifs.CopyChunk.agreement:type_name -> distrifs.Agreement
-	51, // 60: distrifs.EncodeChunk.coding:type_name -> distrifs.Coding
-	46, // 61: distrifs.MendChunk.holders:type_name -> distrifs.MendChunk.Holder
-	0,  // 62: distrifs.DeleteChunk.agreement:type_name -> distrifs.Agreement
-	4,  // 63: distrifs.Acknowledge.fence:type_name -> distrifs.WriteFence
-	55, // 64: distrifs.CommandResult.failure:type_name -> distrifs.Failure
-	15, // 65: distrifs.CommandResult.state:type_name -> distrifs.ReplicaState
-	51, // 66: distrifs.CommandResult.encoded:type_name -> distrifs.Coding
-	15, // 67: distrifs.CommandResult.pending:type_name -> distrifs.ReplicaState
-	24, // 68: distrifs.CommandResult.difference:type_name -> distrifs.ReplicaDifference
-	23, // 69: distrifs.CommandResult.space:type_name -> distrifs.ReplicaSpace
-	43, // 70: distrifs.BlockReportRequest.buckets:type_name -> distrifs.Bucket
-	15, // 71: distrifs.Bucket.replicas:type_name -> distrifs.ReplicaState
-	54, // 72: distrifs.MendChunk.Holder.replica:type_name -> distrifs.Replica
-	2,  // 73: distrifs.DataNodes.RegisterDataNode:input_type -> distrifs.RegisterDataNodeRequest
-	14, // 74: distrifs.DataNodes.Heartbeat:input_type -> distrifs.HeartbeatRequest
-	42, // 75: distrifs.DataNodes.BlockReport:input_type -> distrifs.BlockReportRequest
-	3,  // 76: distrifs.DataNodes.RegisterDataNode:output_type -> distrifs.RegisterDataNodeReply
-	16, // 77: distrifs.DataNodes.Heartbeat:output_type -> distrifs.NodeCommand
-	44, // 78: distrifs.DataNodes.BlockReport:output_type -> distrifs.BlockReportReply
-	76, // [76:79] is the sub-list for method output_type
-	73, // [73:76] is the sub-list for method input_type
-	73, // [73:73] is the sub-list for extension type_name
-	73, // [73:73] is the sub-list for extension extendee
-	0,  // [0:73] is the sub-list for field type_name
+	23, // 42: distrifs.NodeCommand.compare:type_name -> distrifs.CompareReplicas
+	31, // 43: distrifs.NodeCommand.find_tails:type_name -> distrifs.FindTails
+	32, // 44: distrifs.NodeCommand.trim:type_name -> distrifs.TrimReplica
+	24, // 45: distrifs.NodeCommand.measure:type_name -> distrifs.MeasureReplicas
+	39, // 46: distrifs.NodeCommand.drain_disk:type_name -> distrifs.DrainDisk
+	40, // 47: distrifs.NodeCommand.list_disk:type_name -> distrifs.ListDisk
+	20, // 48: distrifs.NodeCommand.sync:type_name -> distrifs.SyncReplicas
+	21, // 49: distrifs.NodeCommand.check_filled:type_name -> distrifs.CheckFilled
+	17, // 50: distrifs.NodeCommand.store_backup:type_name -> distrifs.StoreBackup
+	18, // 51: distrifs.NodeCommand.sync_revocations:type_name -> distrifs.SyncRevocations
+	6,  // 52: distrifs.NodeCommand.security:type_name -> distrifs.NodeSecurity
+	55, // 53: distrifs.NodeCommand.phase:type_name -> distrifs.SecurityPhase
+	16, // 54: distrifs.NodeCommand.more:type_name -> distrifs.NodeCommand
+	56, // 55: distrifs.StoreBackup.backup:type_name -> distrifs.StoredBackup
+	57, // 56: distrifs.ProbePeer.peer:type_name -> distrifs.Replica
+	57, // 57: distrifs.CompareReplicas.members:type_name -> distrifs.Replica
+	9,  // 58: distrifs.SetVersion.tag:type_name -> distrifs.CloneTag
+	57, // 59: distrifs.CopyChunk.sources:type_name -> distrifs.Replica
+	53, // 60: distrifs.CopyChunk.coded:type_name -> distrifs.Coding
+	9,  // 61: distrifs.CopyChunk.tag:type_name -> distrifs.CloneTag
+	0,  // 62: distrifs.CopyChunk.agreement:type_name -> distrifs.Agreement
+	53, // 63: distrifs.EncodeChunk.coding:type_name -> distrifs.Coding
+	48, // 64: distrifs.MendChunk.holders:type_name -> distrifs.MendChunk.Holder
+	0,  // 65: distrifs.DeleteChunk.agreement:type_name -> distrifs.Agreement
+	4,  // 66: distrifs.Acknowledge.fence:type_name -> distrifs.WriteFence
+	58, // 67: distrifs.CommandResult.failure:type_name -> distrifs.Failure
+	15, // 68: distrifs.CommandResult.state:type_name -> distrifs.ReplicaState
+	53, // 69: distrifs.CommandResult.encoded:type_name -> distrifs.Coding
+	15, // 70: distrifs.CommandResult.pending:type_name -> distrifs.ReplicaState
+	26, // 71: distrifs.CommandResult.difference:type_name -> distrifs.ReplicaDifference
+	25, // 72: distrifs.CommandResult.space:type_name -> distrifs.ReplicaSpace
+	45, // 73: distrifs.BlockReportRequest.buckets:type_name -> distrifs.Bucket
+	15, // 74: distrifs.Bucket.replicas:type_name -> distrifs.ReplicaState
+	57, // 75: distrifs.MendChunk.Holder.replica:type_name -> distrifs.Replica
+	2,  // 76: distrifs.DataNodes.RegisterDataNode:input_type -> distrifs.RegisterDataNodeRequest
+	14, // 77: distrifs.DataNodes.Heartbeat:input_type -> distrifs.HeartbeatRequest
+	44, // 78: distrifs.DataNodes.BlockReport:input_type -> distrifs.BlockReportRequest
+	3,  // 79: distrifs.DataNodes.RegisterDataNode:output_type -> distrifs.RegisterDataNodeReply
+	16, // 80: distrifs.DataNodes.Heartbeat:output_type -> distrifs.NodeCommand
+	46, // 81: distrifs.DataNodes.BlockReport:output_type -> distrifs.BlockReportReply
+	79, // [79:82] is the sub-list for method output_type
+	76, // [76:79] is the sub-list for method input_type
+	76, // [76:76] is the sub-list for extension type_name
+	76, // [76:76] is the sub-list for extension extendee
+	0,  // [0:76] is the sub-list for field type_name
 }
 
 func init() { file_node_proto_init() }
@@ -4420,6 +4591,8 @@ func file_node_proto_init() {
 		(*NodeCommand_ListDisk)(nil),
 		(*NodeCommand_Sync)(nil),
 		(*NodeCommand_CheckFilled)(nil),
+		(*NodeCommand_StoreBackup)(nil),
+		(*NodeCommand_SyncRevocations)(nil),
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
@@ -4427,7 +4600,7 @@ func file_node_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_node_proto_rawDesc), len(file_node_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   45,
+			NumMessages:   47,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

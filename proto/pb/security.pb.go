@@ -1650,6 +1650,180 @@ func (x *Founding) GetIdentities() []*IdentityRecord {
 	return nil
 }
 
+// Revocations is what a restore must not undo. Chunkservers keep it as SealedRevocations.
+type Revocations struct {
+	state         protoimpl.MessageState  `protogen:"open.v1"`
+	Identities    []*Revocations_Identity `protobuf:"bytes,1,rep,name=identities,proto3" json:"identities,omitempty"`
+	TrustVersion  uint64                  `protobuf:"varint,2,opt,name=trust_version,json=trustVersion,proto3" json:"trust_version,omitempty"`
+	OldestCa      uint32                  `protobuf:"varint,3,opt,name=oldest_ca,json=oldestCa,proto3" json:"oldest_ca,omitempty"` // generations below this one are retired
+	NewestCa      uint32                  `protobuf:"varint,4,opt,name=newest_ca,json=newestCa,proto3" json:"newest_ca,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Revocations) Reset() {
+	*x = Revocations{}
+	mi := &file_security_proto_msgTypes[27]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Revocations) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Revocations) ProtoMessage() {}
+
+func (x *Revocations) ProtoReflect() protoreflect.Message {
+	mi := &file_security_proto_msgTypes[27]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Revocations.ProtoReflect.Descriptor instead.
+func (*Revocations) Descriptor() ([]byte, []int) {
+	return file_security_proto_rawDescGZIP(), []int{27}
+}
+
+func (x *Revocations) GetIdentities() []*Revocations_Identity {
+	if x != nil {
+		return x.Identities
+	}
+	return nil
+}
+
+func (x *Revocations) GetTrustVersion() uint64 {
+	if x != nil {
+		return x.TrustVersion
+	}
+	return 0
+}
+
+func (x *Revocations) GetOldestCa() uint32 {
+	if x != nil {
+		return x.OldestCa
+	}
+	return 0
+}
+
+func (x *Revocations) GetNewestCa() uint32 {
+	if x != nil {
+		return x.NewestCa
+	}
+	return 0
+}
+
+// SealedRevocations is specified in meta/internal/security/revocations.go.
+type SealedRevocations struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Revocations   []byte                 `protobuf:"bytes,1,opt,name=revocations,proto3" json:"revocations,omitempty"`
+	Macs          [][]byte               `protobuf:"bytes,2,rep,name=macs,proto3" json:"macs,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SealedRevocations) Reset() {
+	*x = SealedRevocations{}
+	mi := &file_security_proto_msgTypes[28]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SealedRevocations) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SealedRevocations) ProtoMessage() {}
+
+func (x *SealedRevocations) ProtoReflect() protoreflect.Message {
+	mi := &file_security_proto_msgTypes[28]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SealedRevocations.ProtoReflect.Descriptor instead.
+func (*SealedRevocations) Descriptor() ([]byte, []int) {
+	return file_security_proto_rawDescGZIP(), []int{28}
+}
+
+func (x *SealedRevocations) GetRevocations() []byte {
+	if x != nil {
+		return x.Revocations
+	}
+	return nil
+}
+
+func (x *SealedRevocations) GetMacs() [][]byte {
+	if x != nil {
+		return x.Macs
+	}
+	return nil
+}
+
+type Revocations_Identity struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Id            uint64                 `protobuf:"fixed64,1,opt,name=id,proto3" json:"id,omitempty"`
+	Revoked       int64                  `protobuf:"varint,2,opt,name=revoked,proto3" json:"revoked,omitempty"` // seconds since 1970
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Revocations_Identity) Reset() {
+	*x = Revocations_Identity{}
+	mi := &file_security_proto_msgTypes[29]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Revocations_Identity) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Revocations_Identity) ProtoMessage() {}
+
+func (x *Revocations_Identity) ProtoReflect() protoreflect.Message {
+	mi := &file_security_proto_msgTypes[29]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Revocations_Identity.ProtoReflect.Descriptor instead.
+func (*Revocations_Identity) Descriptor() ([]byte, []int) {
+	return file_security_proto_rawDescGZIP(), []int{27, 0}
+}
+
+func (x *Revocations_Identity) GetId() uint64 {
+	if x != nil {
+		return x.Id
+	}
+	return 0
+}
+
+func (x *Revocations_Identity) GetRevoked() int64 {
+	if x != nil {
+		return x.Revoked
+	}
+	return 0
+}
+
 var File_security_proto protoreflect.FileDescriptor
 
 const file_security_proto_rawDesc = "" +
@@ -1781,7 +1955,20 @@ const file_security_proto_rawDesc = "" +
 	"\x05trust\x18\x01 \x01(\v2\x15.distrifs.TrustRecordR\x05trust\x128\n" +
 	"\n" +
 	"identities\x18\x02 \x03(\v2\x18.distrifs.IdentityRecordR\n" +
-	"identities2~\n" +
+	"identities\"\xe2\x01\n" +
+	"\vRevocations\x12>\n" +
+	"\n" +
+	"identities\x18\x01 \x03(\v2\x1e.distrifs.Revocations.IdentityR\n" +
+	"identities\x12#\n" +
+	"\rtrust_version\x18\x02 \x01(\x04R\ftrustVersion\x12\x1b\n" +
+	"\toldest_ca\x18\x03 \x01(\rR\boldestCa\x12\x1b\n" +
+	"\tnewest_ca\x18\x04 \x01(\rR\bnewestCa\x1a4\n" +
+	"\bIdentity\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\x06R\x02id\x12\x18\n" +
+	"\arevoked\x18\x02 \x01(\x03R\arevoked\"I\n" +
+	"\x11SealedRevocations\x12 \n" +
+	"\vrevocations\x18\x01 \x01(\fR\vrevocations\x12\x12\n" +
+	"\x04macs\x18\x02 \x03(\fR\x04macs2~\n" +
 	"\n" +
 	"Enrollment\x128\n" +
 	"\x06Enroll\x12\x17.distrifs.EnrollRequest\x1a\x15.distrifs.EnrollReply\x126\n" +
@@ -1811,7 +1998,7 @@ func file_security_proto_rawDescGZIP() []byte {
 	return file_security_proto_rawDescData
 }
 
-var file_security_proto_msgTypes = make([]protoimpl.MessageInfo, 27)
+var file_security_proto_msgTypes = make([]protoimpl.MessageInfo, 30)
 var file_security_proto_goTypes = []any{
 	(*EnrollRequest)(nil),           // 0: distrifs.EnrollRequest
 	(*EnrollReply)(nil),             // 1: distrifs.EnrollReply
@@ -1840,52 +2027,56 @@ var file_security_proto_goTypes = []any{
 	(*IdentityRecord)(nil),          // 24: distrifs.IdentityRecord
 	(*TokenRecord)(nil),             // 25: distrifs.TokenRecord
 	(*Founding)(nil),                // 26: distrifs.Founding
-	(*Export)(nil),                  // 27: distrifs.Export
-	(SecurityPhase)(0),              // 28: distrifs.SecurityPhase
+	(*Revocations)(nil),             // 27: distrifs.Revocations
+	(*SealedRevocations)(nil),       // 28: distrifs.SealedRevocations
+	(*Revocations_Identity)(nil),    // 29: distrifs.Revocations.Identity
+	(*Export)(nil),                  // 30: distrifs.Export
+	(SecurityPhase)(0),              // 31: distrifs.SecurityPhase
 }
 var file_security_proto_depIdxs = []int32{
 	5,  // 0: distrifs.EnrollReply.certificate:type_name -> distrifs.Certificate
-	27, // 1: distrifs.CreateTokenRequest.export:type_name -> distrifs.Export
-	27, // 2: distrifs.TokenInfo.export:type_name -> distrifs.Export
+	30, // 1: distrifs.CreateTokenRequest.export:type_name -> distrifs.Export
+	30, // 2: distrifs.TokenInfo.export:type_name -> distrifs.Export
 	7,  // 3: distrifs.ListTokensReply.tokens:type_name -> distrifs.TokenInfo
-	27, // 4: distrifs.IdentityInfo.export:type_name -> distrifs.Export
+	30, // 4: distrifs.IdentityInfo.export:type_name -> distrifs.Export
 	12, // 5: distrifs.ListIdentitiesReply.identities:type_name -> distrifs.IdentityInfo
-	28, // 6: distrifs.ContinueSecuringReply.phase:type_name -> distrifs.SecurityPhase
+	31, // 6: distrifs.ContinueSecuringReply.phase:type_name -> distrifs.SecurityPhase
 	20, // 7: distrifs.ContinueSecuringReply.waiting:type_name -> distrifs.UnsecuredPeer
-	28, // 8: distrifs.TrustRecord.phase:type_name -> distrifs.SecurityPhase
+	31, // 8: distrifs.TrustRecord.phase:type_name -> distrifs.SecurityPhase
 	22, // 9: distrifs.TrustRecord.cas:type_name -> distrifs.CARecord
 	23, // 10: distrifs.CARecord.secrets:type_name -> distrifs.SealedSecret
-	27, // 11: distrifs.IdentityRecord.export:type_name -> distrifs.Export
+	30, // 11: distrifs.IdentityRecord.export:type_name -> distrifs.Export
 	7,  // 12: distrifs.TokenRecord.info:type_name -> distrifs.TokenInfo
 	21, // 13: distrifs.Founding.trust:type_name -> distrifs.TrustRecord
 	24, // 14: distrifs.Founding.identities:type_name -> distrifs.IdentityRecord
-	0,  // 15: distrifs.Enrollment.Enroll:input_type -> distrifs.EnrollRequest
-	4,  // 16: distrifs.Enrollment.Renew:input_type -> distrifs.RenewRequest
-	2,  // 17: distrifs.Setup.Preflight:input_type -> distrifs.PreflightRequest
-	6,  // 18: distrifs.Security.CreateToken:input_type -> distrifs.CreateTokenRequest
-	8,  // 19: distrifs.Security.ListTokens:input_type -> distrifs.ListTokensRequest
-	10, // 20: distrifs.Security.RevokeToken:input_type -> distrifs.RevokeRequest
-	13, // 21: distrifs.Security.ListIdentities:input_type -> distrifs.ListIdentitiesRequest
-	10, // 22: distrifs.Security.RevokeIdentity:input_type -> distrifs.RevokeRequest
-	15, // 23: distrifs.Security.RotateCA:input_type -> distrifs.RotateCARequest
-	17, // 24: distrifs.Security.BeginSecuring:input_type -> distrifs.BeginSecuringRequest
-	18, // 25: distrifs.Security.ContinueSecuring:input_type -> distrifs.ContinueSecuringRequest
-	1,  // 26: distrifs.Enrollment.Enroll:output_type -> distrifs.EnrollReply
-	5,  // 27: distrifs.Enrollment.Renew:output_type -> distrifs.Certificate
-	3,  // 28: distrifs.Setup.Preflight:output_type -> distrifs.PreflightReply
-	7,  // 29: distrifs.Security.CreateToken:output_type -> distrifs.TokenInfo
-	9,  // 30: distrifs.Security.ListTokens:output_type -> distrifs.ListTokensReply
-	11, // 31: distrifs.Security.RevokeToken:output_type -> distrifs.RevokeReply
-	14, // 32: distrifs.Security.ListIdentities:output_type -> distrifs.ListIdentitiesReply
-	11, // 33: distrifs.Security.RevokeIdentity:output_type -> distrifs.RevokeReply
-	16, // 34: distrifs.Security.RotateCA:output_type -> distrifs.RotateCAReply
-	5,  // 35: distrifs.Security.BeginSecuring:output_type -> distrifs.Certificate
-	19, // 36: distrifs.Security.ContinueSecuring:output_type -> distrifs.ContinueSecuringReply
-	26, // [26:37] is the sub-list for method output_type
-	15, // [15:26] is the sub-list for method input_type
-	15, // [15:15] is the sub-list for extension type_name
-	15, // [15:15] is the sub-list for extension extendee
-	0,  // [0:15] is the sub-list for field type_name
+	29, // 15: distrifs.Revocations.identities:type_name -> distrifs.Revocations.Identity
+	0,  // 16: distrifs.Enrollment.Enroll:input_type -> distrifs.EnrollRequest
+	4,  // 17: distrifs.Enrollment.Renew:input_type -> distrifs.RenewRequest
+	2,  // 18: distrifs.Setup.Preflight:input_type -> distrifs.PreflightRequest
+	6,  // 19: distrifs.Security.CreateToken:input_type -> distrifs.CreateTokenRequest
+	8,  // 20: distrifs.Security.ListTokens:input_type -> distrifs.ListTokensRequest
+	10, // 21: distrifs.Security.RevokeToken:input_type -> distrifs.RevokeRequest
+	13, // 22: distrifs.Security.ListIdentities:input_type -> distrifs.ListIdentitiesRequest
+	10, // 23: distrifs.Security.RevokeIdentity:input_type -> distrifs.RevokeRequest
+	15, // 24: distrifs.Security.RotateCA:input_type -> distrifs.RotateCARequest
+	17, // 25: distrifs.Security.BeginSecuring:input_type -> distrifs.BeginSecuringRequest
+	18, // 26: distrifs.Security.ContinueSecuring:input_type -> distrifs.ContinueSecuringRequest
+	1,  // 27: distrifs.Enrollment.Enroll:output_type -> distrifs.EnrollReply
+	5,  // 28: distrifs.Enrollment.Renew:output_type -> distrifs.Certificate
+	3,  // 29: distrifs.Setup.Preflight:output_type -> distrifs.PreflightReply
+	7,  // 30: distrifs.Security.CreateToken:output_type -> distrifs.TokenInfo
+	9,  // 31: distrifs.Security.ListTokens:output_type -> distrifs.ListTokensReply
+	11, // 32: distrifs.Security.RevokeToken:output_type -> distrifs.RevokeReply
+	14, // 33: distrifs.Security.ListIdentities:output_type -> distrifs.ListIdentitiesReply
+	11, // 34: distrifs.Security.RevokeIdentity:output_type -> distrifs.RevokeReply
+	16, // 35: distrifs.Security.RotateCA:output_type -> distrifs.RotateCAReply
+	5,  // 36: distrifs.Security.BeginSecuring:output_type -> distrifs.Certificate
+	19, // 37: distrifs.Security.ContinueSecuring:output_type -> distrifs.ContinueSecuringReply
+	27, // [27:38] is the sub-list for method output_type
+	16, // [16:27] is the sub-list for method input_type
+	16, // [16:16] is the sub-list for extension type_name
+	16, // [16:16] is the sub-list for extension extendee
+	0,  // [0:16] is the sub-list for field type_name
 }
 
 func init() { file_security_proto_init() }
@@ -1900,7 +2091,7 @@ func file_security_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_security_proto_rawDesc), len(file_security_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   27,
+			NumMessages:   30,
 			NumExtensions: 0,
 			NumServices:   3,
 		},
