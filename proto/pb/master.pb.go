@@ -9614,6 +9614,7 @@ type DiskStatus struct {
 	Replicas       uint64                 `protobuf:"varint,221,opt,name=replicas,proto3" json:"replicas,omitempty"`                             // 0 up to 0.3.0
 	Failed         bool                   `protobuf:"varint,222,opt,name=failed,proto3" json:"failed,omitempty"`                                 // it takes no writes until a restart; false up to 0.3.0
 	ScrubOverdue   bool                   `protobuf:"varint,240,opt,name=scrub_overdue,json=scrubOverdue,proto3" json:"scrub_overdue,omitempty"` // the current pass has outlasted its period; false up to 0.4.0
+	Id             string                 `protobuf:"bytes,250,opt,name=id,proto3" json:"id,omitempty"`                                          // UUID of the data directory, shared by its copies; empty: unknown
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -9807,6 +9808,13 @@ func (x *DiskStatus) GetScrubOverdue() bool {
 		return x.ScrubOverdue
 	}
 	return false
+}
+
+func (x *DiskStatus) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
 }
 
 // CopyRangeRequest has whole chunks of one file, or of another place in the same file,
@@ -11329,7 +11337,7 @@ const file_master_proto_rawDesc = "" +
 	"\x06levels\x18\x05 \x01(\v2\x14.distrifs.LevelRangeR\x06levels\x12\x1a\n" +
 	"\bidentity\x18\x06 \x01(\tR\bidentity\x12.\n" +
 	"\x06limits\x18\xc8\x01 \x01(\v2\x15.distrifs.MountLimitsR\x06limits\x12$\n" +
-	"\rfailed_closes\x18\xc9\x01 \x01(\rR\ffailedCloses\"\xe5\x06\n" +
+	"\rfailed_closes\x18\xc9\x01 \x01(\rR\ffailedCloses\"\xf6\x06\n" +
 	"\n" +
 	"DiskStatus\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\tR\x04path\x12\x1f\n" +
@@ -11364,7 +11372,8 @@ const file_master_proto_rawDesc = "" +
 	"\x0edecommissioned\x18\xdc\x01 \x01(\bR\x0edecommissioned\x12\x1b\n" +
 	"\breplicas\x18\xdd\x01 \x01(\x04R\breplicas\x12\x17\n" +
 	"\x06failed\x18\xde\x01 \x01(\bR\x06failed\x12$\n" +
-	"\rscrub_overdue\x18\xf0\x01 \x01(\bR\fscrubOverdue\"C\n" +
+	"\rscrub_overdue\x18\xf0\x01 \x01(\bR\fscrubOverdue\x12\x0f\n" +
+	"\x02id\x18\xfa\x01 \x01(\tR\x02id\"C\n" +
 	"\bReflinks\x12\x14\n" +
 	"\x10REFLINKS_UNKNOWN\x10\x00\x12\x0f\n" +
 	"\vREFLINKS_NO\x10\x01\x12\x10\n" +

@@ -135,27 +135,30 @@ func (Reconciliation_Step) EnumDescriptor() ([]byte, []int) {
 }
 
 type RegisterDataNodeRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Cluster       string                 `protobuf:"bytes,1,opt,name=cluster,proto3" json:"cluster,omitempty"`          // UUID; empty: a new, empty chunkserver
-	Node          uint32                 `protobuf:"varint,2,opt,name=node,proto3" json:"node,omitempty"`               // 0: a new one, the master gives it an id
-	Incarnation   uint64                 `protobuf:"varint,3,opt,name=incarnation,proto3" json:"incarnation,omitempty"` // raised and stored at each start; partly random, see proto.Incarnation
-	Address       string                 `protobuf:"bytes,4,opt,name=address,proto3" json:"address,omitempty"`          // host:port of the data plane, as clients reach it
-	Version       string                 `protobuf:"bytes,5,opt,name=version,proto3" json:"version,omitempty"`
-	Epoch         uint64                 `protobuf:"varint,6,opt,name=epoch,proto3" json:"epoch,omitempty"`   // the highest epoch of a master it has obeyed; refused by one that does not know of it
-	Chunks        uint64                 `protobuf:"varint,7,opt,name=chunks,proto3" json:"chunks,omitempty"` // it holds so many
-	Disks         []*DiskStatus          `protobuf:"bytes,8,rep,name=disks,proto3" json:"disks,omitempty"`
-	Instance      string                 `protobuf:"bytes,9,opt,name=instance,proto3" json:"instance,omitempty"` // random UUID of the data folders: tells a repeated registration from a second new node
-	Levels        *LevelRange            `protobuf:"bytes,10,opt,name=levels,proto3" json:"levels,omitempty"`
-	Position      *LogPosition           `protobuf:"bytes,11,opt,name=position,proto3" json:"position,omitempty"`                                     // the newest that a master announced
-	NewestChunks  []uint64               `protobuf:"varint,12,rep,packed,name=newest_chunks,json=newestChunks,proto3" json:"newest_chunks,omitempty"` // a sample of the most recently issued ids that it holds
-	Starts        []uint64               `protobuf:"varint,14,rep,packed,name=starts,proto3" json:"starts,omitempty"`                                 // its incarnations since it last registered: the first, then the latest
-	Restored      *RestoreMark           `protobuf:"bytes,15,opt,name=restored,proto3" json:"restored,omitempty"`                                     // the oldest epoch and the highest generation in its data directories
-	Inventory     *Inventory             `protobuf:"bytes,16,opt,name=inventory,proto3" json:"inventory,omitempty"`                                   // see Reconciliation
-	Host          string                 `protobuf:"bytes,17,opt,name=host,proto3" json:"host,omitempty"`                                             // this and the next two are a proto.Site
-	Rack          string                 `protobuf:"bytes,18,opt,name=rack,proto3" json:"rack,omitempty"`
-	Labels        []string               `protobuf:"bytes,19,rep,name=labels,proto3" json:"labels,omitempty"`
-	Revocations   [][]byte               `protobuf:"bytes,249,rep,name=revocations,proto3" json:"revocations,omitempty"`               // each distinct NodeSecurity.revocations that it has kept
-	LostPower     bool                   `protobuf:"varint,240,opt,name=lost_power,json=lostPower,proto3" json:"lost_power,omitempty"` // before this start, a disk may have lost unsynced writes
+	state        protoimpl.MessageState `protogen:"open.v1"`
+	Cluster      string                 `protobuf:"bytes,1,opt,name=cluster,proto3" json:"cluster,omitempty"`          // UUID; empty: a new, empty chunkserver
+	Node         uint32                 `protobuf:"varint,2,opt,name=node,proto3" json:"node,omitempty"`               // 0: a new one, the master gives it an id
+	Incarnation  uint64                 `protobuf:"varint,3,opt,name=incarnation,proto3" json:"incarnation,omitempty"` // raised and stored at each start; partly random, see proto.Incarnation
+	Address      string                 `protobuf:"bytes,4,opt,name=address,proto3" json:"address,omitempty"`          // host:port of the data plane, as clients reach it
+	Version      string                 `protobuf:"bytes,5,opt,name=version,proto3" json:"version,omitempty"`
+	Epoch        uint64                 `protobuf:"varint,6,opt,name=epoch,proto3" json:"epoch,omitempty"`   // the highest epoch of a master it has obeyed; refused by one that does not know of it
+	Chunks       uint64                 `protobuf:"varint,7,opt,name=chunks,proto3" json:"chunks,omitempty"` // it holds so many
+	Disks        []*DiskStatus          `protobuf:"bytes,8,rep,name=disks,proto3" json:"disks,omitempty"`
+	Instance     string                 `protobuf:"bytes,9,opt,name=instance,proto3" json:"instance,omitempty"` // random UUID of the data folders: tells a repeated registration from a second new node
+	Levels       *LevelRange            `protobuf:"bytes,10,opt,name=levels,proto3" json:"levels,omitempty"`
+	Position     *LogPosition           `protobuf:"bytes,11,opt,name=position,proto3" json:"position,omitempty"`                                     // the newest that a master announced
+	NewestChunks []uint64               `protobuf:"varint,12,rep,packed,name=newest_chunks,json=newestChunks,proto3" json:"newest_chunks,omitempty"` // a sample of the most recently issued ids that it holds
+	Starts       []uint64               `protobuf:"varint,14,rep,packed,name=starts,proto3" json:"starts,omitempty"`                                 // its incarnations since it last registered: the first, then the latest
+	Restored     *RestoreMark           `protobuf:"bytes,15,opt,name=restored,proto3" json:"restored,omitempty"`                                     // the oldest epoch and the highest generation in its data directories
+	Inventory    *Inventory             `protobuf:"bytes,16,opt,name=inventory,proto3" json:"inventory,omitempty"`                                   // see Reconciliation
+	Host         string                 `protobuf:"bytes,17,opt,name=host,proto3" json:"host,omitempty"`                                             // this and the next two are a proto.Site
+	Rack         string                 `protobuf:"bytes,18,opt,name=rack,proto3" json:"rack,omitempty"`
+	Labels       []string               `protobuf:"bytes,19,rep,name=labels,proto3" json:"labels,omitempty"`
+	Revocations  [][]byte               `protobuf:"bytes,249,rep,name=revocations,proto3" json:"revocations,omitempty"`               // each distinct NodeSecurity.revocations that it has kept
+	LostPower    bool                   `protobuf:"varint,240,opt,name=lost_power,json=lostPower,proto3" json:"lost_power,omitempty"` // before this start, a disk may have lost unsynced writes
+	// The sender has unformatted directories and only asks whether a new chunkserver may start at
+	// `address`. No other field is set. Masters up to 0.5.0 answer Malformed.
+	Unformatted   bool `protobuf:"varint,250,opt,name=unformatted,proto3" json:"unformatted,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -326,6 +329,13 @@ func (x *RegisterDataNodeRequest) GetRevocations() [][]byte {
 func (x *RegisterDataNodeRequest) GetLostPower() bool {
 	if x != nil {
 		return x.LostPower
+	}
+	return false
+}
+
+func (x *RegisterDataNodeRequest) GetUnformatted() bool {
+	if x != nil {
+		return x.Unformatted
 	}
 	return false
 }
@@ -2677,7 +2687,9 @@ type CopyChunk struct {
 	Relatives []uint64 `protobuf:"varint,110,rep,packed,name=relatives,proto3" json:"relatives,omitempty"`
 	// No writer can have left unacknowledged bytes. A clean member whose checksums all match the
 	// source's need not compare the data. Releases up to 0.4.0 compare it anyway.
-	Quiescent     bool `protobuf:"varint,240,opt,name=quiescent,proto3" json:"quiescent,omitempty"`
+	Quiescent bool `protobuf:"varint,240,opt,name=quiescent,proto3" json:"quiescent,omitempty"`
+	// The source, or with `rebuild` that shard, is on a failed disk and is read even if it is unclean.
+	Salvage       bool `protobuf:"varint,250,opt,name=salvage,proto3" json:"salvage,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2806,6 +2818,13 @@ func (x *CopyChunk) GetRelatives() []uint64 {
 func (x *CopyChunk) GetQuiescent() bool {
 	if x != nil {
 		return x.Quiescent
+	}
+	return false
+}
+
+func (x *CopyChunk) GetSalvage() bool {
+	if x != nil {
+		return x.Salvage
 	}
 	return false
 }
@@ -4058,7 +4077,7 @@ var File_node_proto protoreflect.FileDescriptor
 const file_node_proto_rawDesc = "" +
 	"\n" +
 	"\n" +
-	"node.proto\x12\bdistrifs\x1a\fcommon.proto\x1a\fmaster.proto\"\xa0\x05\n" +
+	"node.proto\x12\bdistrifs\x1a\fcommon.proto\x1a\fmaster.proto\"\xc3\x05\n" +
 	"\x17RegisterDataNodeRequest\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\tR\acluster\x12\x12\n" +
 	"\x04node\x18\x02 \x01(\rR\x04node\x12 \n" +
@@ -4081,7 +4100,8 @@ const file_node_proto_rawDesc = "" +
 	"\x06labels\x18\x13 \x03(\tR\x06labels\x12!\n" +
 	"\vrevocations\x18\xf9\x01 \x03(\fR\vrevocations\x12\x1e\n" +
 	"\n" +
-	"lost_power\x18\xf0\x01 \x01(\bR\tlostPowerJ\x04\b\r\x10\x0e\"\xaa\x04\n" +
+	"lost_power\x18\xf0\x01 \x01(\bR\tlostPower\x12!\n" +
+	"\vunformatted\x18\xfa\x01 \x01(\bR\vunformattedJ\x04\b\r\x10\x0e\"\xaa\x04\n" +
 	"\x15RegisterDataNodeReply\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\tR\acluster\x12\x12\n" +
 	"\x04node\x18\x02 \x01(\rR\x04node\x12\x14\n" +
@@ -4282,7 +4302,7 @@ const file_node_proto_rawDesc = "" +
 	"\aunclean\x18\x05 \x01(\bR\aunclean\x12\x16\n" +
 	"\x06verify\x18\x06 \x01(\bR\x06verify\x12\x12\n" +
 	"\x04sync\x18\a \x01(\bR\x04sync\x12$\n" +
-	"\x03tag\x18\x1e \x01(\v2\x12.distrifs.CloneTagR\x03tag\"\xc2\x03\n" +
+	"\x03tag\x18\x1e \x01(\v2\x12.distrifs.CloneTagR\x03tag\"\xdd\x03\n" +
 	"\tCopyChunk\x12\x14\n" +
 	"\x05chunk\x18\x01 \x01(\x04R\x05chunk\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\x12+\n" +
@@ -4298,7 +4318,8 @@ const file_node_proto_rawDesc = "" +
 	"\x03tag\x18\x1e \x01(\v2\x12.distrifs.CloneTagR\x03tag\x121\n" +
 	"\tagreement\x18\x15 \x01(\x0e2\x13.distrifs.AgreementR\tagreement\x12\x1c\n" +
 	"\trelatives\x18n \x03(\x04R\trelatives\x12\x1d\n" +
-	"\tquiescent\x18\xf0\x01 \x01(\bR\tquiescent\"o\n" +
+	"\tquiescent\x18\xf0\x01 \x01(\bR\tquiescent\x12\x19\n" +
+	"\asalvage\x18\xfa\x01 \x01(\bR\asalvage\"o\n" +
 	"\rReserveBlocks\x12\x14\n" +
 	"\x05chunk\x18\x01 \x01(\x04R\x05chunk\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\x12\x16\n" +
