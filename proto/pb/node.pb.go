@@ -357,6 +357,7 @@ type RegisterDataNodeReply struct {
 	Restored       *RestoreMark    `protobuf:"bytes,12,opt,name=restored,proto3" json:"restored,omitempty"`                              // to be stored in every data directory; absent: never restored
 	Security       *NodeSecurity   `protobuf:"bytes,13,opt,name=security,proto3" json:"security,omitempty"`                              // only for a chunkserver with credentials
 	Fence          *WriteFence     `protobuf:"bytes,14,opt,name=fence,proto3" json:"fence,omitempty"`                                    // replaces the one that it has; absent: 0
+	Stamp          uint64          `protobuf:"varint,244,opt,name=stamp,proto3" json:"stamp,omitempty"`                                  // as in NodeCommand
 	DrainRate      uint64          `protobuf:"varint,220,opt,name=drain_rate,json=drainRate,proto3" json:"drain_rate,omitempty"`         // bytes a second from a decommissioned disk to its others; 0: no limit
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
@@ -490,6 +491,13 @@ func (x *RegisterDataNodeReply) GetFence() *WriteFence {
 	return nil
 }
 
+func (x *RegisterDataNodeReply) GetStamp() uint64 {
+	if x != nil {
+		return x.Stamp
+	}
+	return 0
+}
+
 func (x *RegisterDataNodeReply) GetDrainRate() uint64 {
 	if x != nil {
 		return x.DrainRate
@@ -556,6 +564,7 @@ type ConfirmFence struct {
 	Fence         *WriteFence            `protobuf:"bytes,1,opt,name=fence,proto3" json:"fence,omitempty"`
 	WaitMs        uint32                 `protobuf:"varint,2,opt,name=wait_ms,json=waitMs,proto3" json:"wait_ms,omitempty"` // at most; CommandResult.pending lists those that have not
 	Sync          bool                   `protobuf:"varint,3,opt,name=sync,proto3" json:"sync,omitempty"`                   // instead of waiting, make all written replicas on working disks durable
+	Backup        bool                   `protobuf:"varint,244,opt,name=backup,proto3" json:"backup,omitempty"`             // a backup follows, which counts the changes from NodeCommand.stamp on as later
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -607,6 +616,13 @@ func (x *ConfirmFence) GetWaitMs() uint32 {
 func (x *ConfirmFence) GetSync() bool {
 	if x != nil {
 		return x.Sync
+	}
+	return false
+}
+
+func (x *ConfirmFence) GetBackup() bool {
+	if x != nil {
+		return x.Backup
 	}
 	return false
 }
@@ -957,6 +973,7 @@ type FoundShard struct {
 	Coding        *Coding                `protobuf:"bytes,2,opt,name=coding,proto3" json:"coding,omitempty"` // the shards have only checksums; absent: there is no readable trailer
 	Index         uint32                 `protobuf:"varint,3,opt,name=index,proto3" json:"index,omitempty"`
 	Tag           *CloneTag              `protobuf:"bytes,4,opt,name=tag,proto3" json:"tag,omitempty"`
+	History       []byte                 `protobuf:"bytes,244,opt,name=history,proto3" json:"history,omitempty"` // internal/changes
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1015,6 +1032,13 @@ func (x *FoundShard) GetIndex() uint32 {
 func (x *FoundShard) GetTag() *CloneTag {
 	if x != nil {
 		return x.Tag
+	}
+	return nil
+}
+
+func (x *FoundShard) GetHistory() []byte {
+	if x != nil {
+		return x.History
 	}
 	return nil
 }
@@ -1338,6 +1362,7 @@ type ReplicaState struct {
 	Copied        bool      `protobuf:"varint,11,opt,name=copied,proto3" json:"copied,omitempty"`     // it is from a copy of a data directory, which may lack synced writes
 	Outdated      bool      `protobuf:"varint,12,opt,name=outdated,proto3" json:"outdated,omitempty"` // the master's log shows that the copy is older than its original
 	Tag           *CloneTag `protobuf:"bytes,30,opt,name=tag,proto3" json:"tag,omitempty"`            // only in an Inventory
+	History       []byte    `protobuf:"bytes,244,opt,name=history,proto3" json:"history,omitempty"`   // likewise; internal/changes
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1463,6 +1488,13 @@ func (x *ReplicaState) GetTag() *CloneTag {
 	return nil
 }
 
+func (x *ReplicaState) GetHistory() []byte {
+	if x != nil {
+		return x.History
+	}
+	return nil
+}
+
 type NodeCommand struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Id    uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`       // answered by CommandResult.id
@@ -1503,7 +1535,9 @@ type NodeCommand struct {
 	// Further commands, as if each had followed in a message of its own. Only if its heartbeats offer it.
 	More []*NodeCommand `protobuf:"bytes,16,rep,name=more,proto3" json:"more,omitempty"`
 	// No client waits for the command, so it yields the disk to clients and shares its flushes.
-	Background    bool `protobuf:"varint,17,opt,name=background,proto3" json:"background,omitempty"`
+	Background bool `protobuf:"varint,17,opt,name=background,proto3" json:"background,omitempty"`
+	// From feature level 17: the changes.Stamp of the writes that follow. 0: not stated.
+	Stamp         uint64 `protobuf:"varint,244,opt,name=stamp,proto3" json:"stamp,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1819,6 +1853,13 @@ func (x *NodeCommand) GetBackground() bool {
 		return x.Background
 	}
 	return false
+}
+
+func (x *NodeCommand) GetStamp() uint64 {
+	if x != nil {
+		return x.Stamp
+	}
+	return 0
 }
 
 type isNodeCommand_Command interface {
@@ -2688,6 +2729,8 @@ type CopyChunk struct {
 	// No writer can have left unacknowledged bytes. A clean member whose checksums all match the
 	// source's need not compare the data. Releases up to 0.4.0 compare it anyway.
 	Quiescent bool `protobuf:"varint,240,opt,name=quiescent,proto3" json:"quiescent,omitempty"`
+	// The copy is a clone of a chunk that may have come from another place, so its history starts anew.
+	Reflinked bool `protobuf:"varint,244,opt,name=reflinked,proto3" json:"reflinked,omitempty"`
 	// The source, or with `rebuild` that shard, is on a failed disk and is read even if it is unclean.
 	Salvage       bool `protobuf:"varint,250,opt,name=salvage,proto3" json:"salvage,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -2818,6 +2861,13 @@ func (x *CopyChunk) GetRelatives() []uint64 {
 func (x *CopyChunk) GetQuiescent() bool {
 	if x != nil {
 		return x.Quiescent
+	}
+	return false
+}
+
+func (x *CopyChunk) GetReflinked() bool {
+	if x != nil {
+		return x.Reflinked
 	}
 	return false
 }
@@ -4101,7 +4151,7 @@ const file_node_proto_rawDesc = "" +
 	"\vrevocations\x18\xf9\x01 \x03(\fR\vrevocations\x12\x1e\n" +
 	"\n" +
 	"lost_power\x18\xf0\x01 \x01(\bR\tlostPower\x12!\n" +
-	"\vunformatted\x18\xfa\x01 \x01(\bR\vunformattedJ\x04\b\r\x10\x0e\"\xaa\x04\n" +
+	"\vunformatted\x18\xfa\x01 \x01(\bR\vunformattedJ\x04\b\r\x10\x0e\"\xc1\x04\n" +
 	"\x15RegisterDataNodeReply\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\tR\acluster\x12\x12\n" +
 	"\x04node\x18\x02 \x01(\rR\x04node\x12\x14\n" +
@@ -4118,17 +4168,19 @@ const file_node_proto_rawDesc = "" +
 	"\x0ereconciliation\x18\v \x01(\v2\x18.distrifs.ReconciliationR\x0ereconciliation\x121\n" +
 	"\brestored\x18\f \x01(\v2\x15.distrifs.RestoreMarkR\brestored\x122\n" +
 	"\bsecurity\x18\r \x01(\v2\x16.distrifs.NodeSecurityR\bsecurity\x12*\n" +
-	"\x05fence\x18\x0e \x01(\v2\x14.distrifs.WriteFenceR\x05fence\x12\x1e\n" +
+	"\x05fence\x18\x0e \x01(\v2\x14.distrifs.WriteFenceR\x05fence\x12\x15\n" +
+	"\x05stamp\x18\xf4\x01 \x01(\x04R\x05stamp\x12\x1e\n" +
 	"\n" +
 	"drain_rate\x18\xdc\x01 \x01(\x04R\tdrainRate\"D\n" +
 	"\n" +
 	"WriteFence\x12\x18\n" +
 	"\aclients\x18\x01 \x01(\rR\aclients\x12\x1c\n" +
-	"\tforwarded\x18\x02 \x01(\rR\tforwarded\"g\n" +
+	"\tforwarded\x18\x02 \x01(\rR\tforwarded\"\x80\x01\n" +
 	"\fConfirmFence\x12*\n" +
 	"\x05fence\x18\x01 \x01(\v2\x14.distrifs.WriteFenceR\x05fence\x12\x17\n" +
 	"\await_ms\x18\x02 \x01(\rR\x06waitMs\x12\x12\n" +
-	"\x04sync\x18\x03 \x01(\bR\x04sync\"\xf7\x01\n" +
+	"\x04sync\x18\x03 \x01(\bR\x04sync\x12\x17\n" +
+	"\x06backup\x18\xf4\x01 \x01(\bR\x06backup\"\xf7\x01\n" +
 	"\fNodeSecurity\x12-\n" +
 	"\x05state\x18\x01 \x01(\v2\x17.distrifs.SecurityStateR\x05state\x12>\n" +
 	"\n" +
@@ -4168,13 +4220,14 @@ const file_node_proto_rawDesc = "" +
 	"\x06serial\x18\x03 \x01(\x04R\x06serial\"3\n" +
 	"\rCloneRenaming\x12\x12\n" +
 	"\x04from\x18\x01 \x01(\x04R\x04from\x12\x0e\n" +
-	"\x02to\x18\x02 \x01(\x04R\x02to\"\x88\x01\n" +
+	"\x02to\x18\x02 \x01(\x04R\x02to\"\xa3\x01\n" +
 	"\n" +
 	"FoundShard\x12\x14\n" +
 	"\x05chunk\x18\x01 \x01(\x04R\x05chunk\x12(\n" +
 	"\x06coding\x18\x02 \x01(\v2\x10.distrifs.CodingR\x06coding\x12\x14\n" +
 	"\x05index\x18\x03 \x01(\rR\x05index\x12$\n" +
-	"\x03tag\x18\x04 \x01(\v2\x12.distrifs.CloneTagR\x03tag\"M\n" +
+	"\x03tag\x18\x04 \x01(\v2\x12.distrifs.CloneTagR\x03tag\x12\x19\n" +
+	"\ahistory\x18\xf4\x01 \x01(\fR\ahistory\"M\n" +
 	"\rShardRenaming\x12\x12\n" +
 	"\x04from\x18\x01 \x01(\x04R\x04from\x12\x0e\n" +
 	"\x02to\x18\x02 \x01(\x04R\x02to\x12\x18\n" +
@@ -4201,7 +4254,7 @@ const file_node_proto_rawDesc = "" +
 	"\bcompares\x18\x15 \x01(\bR\bcompares\x12\x15\n" +
 	"\x05trims\x18\x82\x01 \x01(\bR\x05trims\x120\n" +
 	"\aprocess\x18\x8c\x01 \x01(\v2\x15.distrifs.NodeProcessR\aprocess\x12\x18\n" +
-	"\abatches\x18\x16 \x01(\bR\abatches\"\xda\x02\n" +
+	"\abatches\x18\x16 \x01(\bR\abatches\"\xf5\x02\n" +
 	"\fReplicaState\x12\x14\n" +
 	"\x05chunk\x18\x01 \x01(\x04R\x05chunk\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\x12\x16\n" +
@@ -4216,7 +4269,8 @@ const file_node_proto_rawDesc = "" +
 	" \x01(\bR\x04torn\x12\x16\n" +
 	"\x06copied\x18\v \x01(\bR\x06copied\x12\x1a\n" +
 	"\boutdated\x18\f \x01(\bR\boutdated\x12$\n" +
-	"\x03tag\x18\x1e \x01(\v2\x12.distrifs.CloneTagR\x03tag\"\x83\r\n" +
+	"\x03tag\x18\x1e \x01(\v2\x12.distrifs.CloneTagR\x03tag\x12\x19\n" +
+	"\ahistory\x18\xf4\x01 \x01(\fR\ahistory\"\x9a\r\n" +
 	"\vNodeCommand\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x127\n" +
@@ -4255,7 +4309,8 @@ const file_node_proto_rawDesc = "" +
 	"\x04more\x18\x10 \x03(\v2\x15.distrifs.NodeCommandR\x04more\x12\x1e\n" +
 	"\n" +
 	"background\x18\x11 \x01(\bR\n" +
-	"backgroundB\t\n" +
+	"background\x12\x15\n" +
+	"\x05stamp\x18\xf4\x01 \x01(\x04R\x05stampB\t\n" +
 	"\acommand\"}\n" +
 	"\vStoreBackup\x12.\n" +
 	"\x06backup\x18\x01 \x01(\v2\x16.distrifs.StoredBackupR\x06backup\x12\x16\n" +
@@ -4302,7 +4357,7 @@ const file_node_proto_rawDesc = "" +
 	"\aunclean\x18\x05 \x01(\bR\aunclean\x12\x16\n" +
 	"\x06verify\x18\x06 \x01(\bR\x06verify\x12\x12\n" +
 	"\x04sync\x18\a \x01(\bR\x04sync\x12$\n" +
-	"\x03tag\x18\x1e \x01(\v2\x12.distrifs.CloneTagR\x03tag\"\xdd\x03\n" +
+	"\x03tag\x18\x1e \x01(\v2\x12.distrifs.CloneTagR\x03tag\"\xfc\x03\n" +
 	"\tCopyChunk\x12\x14\n" +
 	"\x05chunk\x18\x01 \x01(\x04R\x05chunk\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\x12+\n" +
@@ -4318,7 +4373,8 @@ const file_node_proto_rawDesc = "" +
 	"\x03tag\x18\x1e \x01(\v2\x12.distrifs.CloneTagR\x03tag\x121\n" +
 	"\tagreement\x18\x15 \x01(\x0e2\x13.distrifs.AgreementR\tagreement\x12\x1c\n" +
 	"\trelatives\x18n \x03(\x04R\trelatives\x12\x1d\n" +
-	"\tquiescent\x18\xf0\x01 \x01(\bR\tquiescent\x12\x19\n" +
+	"\tquiescent\x18\xf0\x01 \x01(\bR\tquiescent\x12\x1d\n" +
+	"\treflinked\x18\xf4\x01 \x01(\bR\treflinked\x12\x19\n" +
 	"\asalvage\x18\xfa\x01 \x01(\bR\asalvage\"o\n" +
 	"\rReserveBlocks\x12\x14\n" +
 	"\x05chunk\x18\x01 \x01(\x04R\x05chunk\x12\x18\n" +
