@@ -149,8 +149,9 @@ test-upgrade: ## Rolling upgrades from each release
 	test/deps test
 	GO=$(GO) UPGRADEFLAGS="$(UPGRADEFLAGS)" test/upgrade/run $(RELEASE)
 
-# Cuts the power of whole sites on ext4 and XFS: CUTS=200 in all, at SITES=6 side by side, from SEED=1.
-# Needs root.
+# Cuts the power of whole sites whose disks have volatile write caches, during resyncs, repairs, conversions,
+# disk moves, reflinks and checkpoints: CUTS=3 in all, at SITES=6 side by side, from SEED=1. CUTS=60 covers
+# each of those on ext4, XFS and btrfs. Needs root.
 test-power: ## Power cuts of whole sites
 	test/deps full
 	$(GO) test -count=1 -timeout 0 ./test/power -v -power.cuts $(or $(CUTS),3) -power.sites $(or $(SITES),6) -power.seed $(or $(SEED),1)

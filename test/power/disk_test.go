@@ -1,8 +1,8 @@
 package power
 
 import (
-	"errors"
-	"io/fs"
+	"fmt"
+	"math/rand/v2"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -16,57 +16,69 @@ import (
 
 const diskBytes = 512 << 20 // sparse
 
-// disk is a filesystem on a loop device.
-type disk struct {
-	t    *testing.T
-	path string // where it is mounted
+type filesystem struct {
+	name         string
+	mkfsArgs     []string
+	mountOptions string
+	reflinks     bool
 }
 
-func newDisk(t *testing.T, path, kind string) disk {
-	d := disk{t, path}
-	expect.NoError(t, os.Mkdir(path, 0o755), os.WriteFile(d.image(), nil, 0o600), os.Truncate(d.image(), diskBytes))
-	options := map[string][]string{"ext4": {"-b", "4096"}}[kind] // as on a large disk
-	d.run("mkfs."+kind, append(options, "-q", d.image())...)
-	d.mount()
+// The options give ext4 the blocks of a large disk, and avoid zeroing and discards, which the devices
+// do not offer.
+var filesystems = []filesystem{
+	{"ext4", []string{"-b", "4096"}, "noinit_itable", false},
+	{"xfs", nil, "nodiscard", true},
+	{"btrfs", nil, "nodiscard", true},
+}
+
+// disk is a filesystem on a loop device with a volatile write cache.
+type disk struct {
+	filesystem
+	*device // of this boot
+
+	t      *testing.T
+	path   string // where it is mounted
+	medium *os.File
+}
+
+func newDisk(t *testing.T, s *supply, path, image string, kind filesystem) *disk {
+	medium, err := os.Create(image)
+	expect.NoError(t, err)
+	expect.NoError(t, os.Mkdir(path, 0o755), medium.Truncate(diskBytes))
+	d := &disk{filesystem: kind, t: t, path: path, medium: medium}
+	d.run("mkfs."+kind.name, append([]string{"-q", image}, kind.mkfsArgs...)...)
+	d.mount(s)
 	return d
 }
 
-func (d disk) image() string { return d.path + ".img" }
+func (d *disk) String() string { return fmt.Sprintf("%s (%s)", filepath.Base(d.path), d.name) }
 
-func (d disk) run(program string, args ...string) {
+func (d *disk) run(program string, args ...string) {
 	d.t.Helper()
 	if out, err := exec.Command(program, args...).CombinedOutput(); err != nil {
 		d.t.Fatalf("%s %q: %v: %s", program, args, err, out)
 	}
 }
 
-func (d disk) mount() { d.run("mount", "-o", "loop", d.image(), d.path) }
+func (d *disk) mount(s *supply) {
+	var file string
+	d.device, file = s.attach(d.medium, d.path)
+	d.run("mount", "-t", d.name, "-o", "loop,"+d.mountOptions, file, d.path)
+}
 
 // commitJournal does what the filesystem's timer may do at any moment: names and sizes become durable,
 // but not the data in the page cache.
-func (d disk) commitJournal() {
-	f, err := os.CreateTemp(d.path, "commit")
-	expect.NoError(d.t, err)
-	expect.NoError(d.t, os.Remove(f.Name()), f.Sync(), f.Close())
+func (d *disk) commitJournal() {
+	d.run("sh", "-ec", `exec 3>"$0"; rm "$0"; sync /dev/fd/3`, d.path+"/commit")
 }
 
-// shutDown makes the filesystem drop whatever it has not written yet.
-func (d disk) shutDown() {
-	const shutdown, noLogFlush = 0x8004587d, 2 // the same for ext4 and XFS; see ioctl_xfs_goingdown(2)
-	f, err := os.Open(d.path)
-	expect.NoError(d.t, err)
-	expect.NoError(d.t, unix.IoctlSetPointerInt(int(f.Fd()), shutdown, noLogFlush), f.Close())
-}
-
-// reboot replays the journal. The kernel's boot ID cannot change, so the recorded one does.
-func (d disk) reboot() {
+// reboot loses the cache and replays the journal. The kernel's boot ID cannot change, so the recorded
+// one does. It returns what became of the unflushed writes.
+func (d *disk) reboot(seed uint64) string {
 	cluster.Until(d.t, cluster.StopLimit, d.path+" is unmounted", func() error { return unix.Unmount(d.path, 0) })
-	d.mount()
-	boot := filepath.Join(d.path, "boot")
-	if _, err := os.Stat(boot); !errors.Is(err, fs.ErrNotExist) {
-		f, err := os.OpenFile(boot, os.O_WRONLY|os.O_TRUNC|os.O_SYNC, 0)
-		expect.NoError(d.t, err)
-		_, err = f.WriteString("an earlier boot\n")
-		expect.NoError(d.t, err, f.Close())
-	}
+	kept, unflushed, err := d.loseCache(rand.New(rand.NewPCG(seed, 0)))
+	expect.NoError(d.t, err)
+	d.mount(d.supply)
+	d.run("sh", "-ec", `[ ! -e "$0" ] || { echo an earlier boot >"$0"; sync "$0"; }`, d.path+"/boot")
+	return fmt.Sprintf("%v %d/%d", d, kept, unflushed)
 }

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"hash/crc32"
 	"io"
 	"io/fs"
 	"maps"
@@ -49,6 +50,7 @@ type order struct {
 	Ledger  ledger
 	Seed    uint64
 	Steps   int
+	Pause   time.Duration // the longest after a step
 
 	random *rand.Rand
 }
@@ -60,7 +62,9 @@ type program struct {
 	check func(o *order) error
 }
 
-func programNames() []string { return slices.Sorted(maps.Keys(programs)) }
+func programNames() []string {
+	return slices.Concat(slices.Sorted(maps.Keys(everydayPrograms)), slices.Sorted(maps.Keys(aimedPrograms)))
+}
 
 func init() {
 	cluster.Register("read", func(args []string) error { return readTree(args[0]) })
@@ -78,7 +82,7 @@ func init() {
 				return fmt.Errorf("failed in step %d: %w", n, err)
 			}
 			o.note(finished, n)
-			time.Sleep(time.Duration(o.random.IntN(300)) * time.Millisecond)
+			time.Sleep(time.Duration(o.random.Int64N(int64(o.Pause) + 1)))
 		}
 		return nil
 	})
@@ -90,11 +94,15 @@ func register(name string, run func(*order, program) error) {
 		if err := json.Unmarshal([]byte(args[0]), o); err != nil {
 			return err
 		}
-		o.random = rand.New(rand.NewPCG(o.Seed, 0))
+		o.random = rand.New(rand.NewPCG(o.Seed, uint64(crc32.ChecksumIEEE([]byte(o.Program)))))
 		if err := errors.Join(os.MkdirAll(o.Scratch, 0o755), os.Chdir(o.Dir)); err != nil {
 			return err
 		}
-		return run(o, programs[o.Program])
+		p, ok := everydayPrograms[o.Program]
+		if !ok {
+			p = aimedPrograms[o.Program]
+		}
+		return run(o, p)
 	})
 }
 

@@ -9,6 +9,7 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/distrifs/distrifs/internal/testsize"
 	"github.com/distrifs/distrifs/test/cluster"
 )
 
@@ -18,7 +19,7 @@ const isolatedVariable = "DISTRIFS_TEST_POWER_ISOLATED"
 func init() { cluster.WithoutRaceDetector() }
 
 // TestMain isolates the disks. A mount namespace that another test creates would otherwise copy them,
-// and keep a filesystem that was shut down from being mounted again.
+// and keep a filesystem alive beyond its power cut.
 func TestMain(m *testing.M) {
 	const fresh = "fresh"
 	switch os.Getenv(isolatedVariable) {
@@ -48,6 +49,8 @@ func needsDisks(t *testing.T) {
 	if reason := os.Getenv(isolatedVariable); reason != "yes" {
 		t.Skip(reason)
 	}
-	cluster.NeedsProgram(t, "mkfs.ext4")
-	cluster.NeedsProgram(t, "mkfs.xfs")
+	testsize.RequireMount(t)
+	for _, kind := range filesystems {
+		cluster.NeedsProgram(t, "mkfs."+kind.name)
+	}
 }

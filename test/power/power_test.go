@@ -12,8 +12,6 @@ import (
 	"testing"
 	"time"
 
-	"golang.org/x/sys/unix"
-
 	"github.com/distrifs/distrifs/test/cluster"
 	"github.com/distrifs/distrifs/test/internal/expect"
 )
@@ -43,7 +41,7 @@ func TestPowerCuts(t *testing.T) {
 			t.Run(fmt.Sprint("seed-", seed), func(t *testing.T) {
 				w := newWorkload(t, seed)
 				for n := 1; n <= share; n++ {
-					w.round(n)
+					w.round(n, planOf(seed, n))
 				}
 				w.finish()
 			})
@@ -55,25 +53,49 @@ func TestPowerCuts(t *testing.T) {
 // workload is a site with every feature, and the programs on it.
 type workload struct {
 	*site
+	seed    uint64
 	mount   *cluster.Mount
 	mirror  *cluster.Job
-	ledgers map[string]ledger // by program
+	targets []*cluster.Process      // the three chunkservers that have the data of the aimed programs
+	working map[string]*cluster.Job // by program, until their output is recorded
+	ledgers map[string]ledger       // by program
 }
 
+// newWorkload gives odd seeds two more chunkservers, as spares and as a fast tier.
 func newWorkload(t *testing.T, seed uint64) *workload {
-	s := newSite(t, seed, cluster.Options{Masters: 3, Chunkservers: 5, Racks: 5, Labels: []string{"hdd", "ssd"}})
-	cache := filepath.Join(s.Dir, "cache")
-	s.addDisk(cache)
-	t.Cleanup(func() { expect.NoError(t, unix.Unmount(cache, unix.MNT_DETACH)) })
-	w := &workload{site: s, mount: s.Mount("-o", "cache-dir="+cache+",cache-size=64MiB"), ledgers: map[string]ledger{}}
+	o := cluster.Options{Masters: 3, Chunkservers: 3, Racks: 5, Labels: []string{"hdd"}}
+	tiers := []string{"--label", "hdd"}
+	if seed%2 == 1 {
+		o.Chunkservers, o.Labels = 5, []string{"hdd", "ssd"}
+		tiers = []string{"--label", "ssd", "--cold-label", "hdd", "--replicas", "2"}
+	}
+	s := newSite(t, seed, o)
+	w := &workload{site: s, seed: seed, working: map[string]*cluster.Job{}, ledgers: map[string]ledger{}}
+	for _, p := range s.Chunkservers {
+		if slices.Contains(p.Args, "hdd") {
+			second := s.addDisk(p.Name+"b", s.disksOf(p)[0].filesystem)
+			p.Args, w.targets = append(p.Args, "--dir", second), append(w.targets, p)
+		}
+	}
+	for _, p := range s.servers() {
+		p.Args = append(p.Args, "--http", profileAddress(p), "--pprof")
+	}
+	s.Restart()
+	cache := s.addDisk("cache", filesystems[s.random.IntN(len(filesystems))])
+	w.mount = s.Mount("-o", "cache-dir="+cache+",cache-size=64MiB")
 	for _, name := range programNames() {
-		s.Tool("mkdir", ":/"+name).Must()
 		w.ledgers[name] = ledger{}
 	}
+	s.Shell(w.mount.Path, "mkdir "+strings.Join(programNames(), " ")+"; sync .")
 	s.Tool("quota", "set", ":/", "--bytes", "10G", "--inodes", "1M", "--total", "20G").Must()
 	s.Tool("trash", "set", ":/", "--keep", "1m", "--max", "8M").Must()
+	setPolicy := func(dir string, args ...string) { s.Tool(append([]string{"policy", "set", dir}, args...)...).Must() }
 	for _, dir := range []string{":/rsync", ":/image"} {
-		s.Tool("policy", "set", dir, "--replicas", "2", "--label", "ssd", "--cold-label", "hdd", "--erasure", "2+1", "--after", "1s").Must()
+		setPolicy(dir, append([]string{"--erasure", "2+1", "--after", "1s"}, tiers...)...)
+	}
+	setPolicy(":/archive", "--label", "hdd", "--erasure", "2+1", "--after", "1s")
+	for _, dir := range []string{":/journals", ":/batch", ":/clones"} {
+		setPolicy(dir, "--label", "hdd")
 	}
 	w.check()
 	w.startMirror()
@@ -91,28 +113,34 @@ func (w *workload) startMirror() {
 }
 
 // round is work, a cut, the return and the checks.
-func (w *workload) round(n int) {
-	// Most cuts come amid work. The others come at any time up to the servers' background sync.
-	steps, idle, again := 3+w.random.IntN(10), w.random.IntN(4) == 0, w.random.IntN(6) == 0
-	jobs := w.work(steps, idle)
+func (w *workload) round(n int, p plan) {
+	// Most cuts come amid work. Before the others, the programs stop for up to a background sync.
+	steps, idle, again := 3+w.random.IntN(6), w.random.IntN(4) == 0, w.random.IntN(6) == 0
+	victim := w.victimOf(p)
+	late := w.chooseLate(victim)
+	w.work(steps, idle)
 	if idle {
 		time.Sleep(w.upTo(7 * time.Second))
 	}
 	if w.mirror.Done() {
 		w.t.Fatalf("the mirror has ended: %s", w.mirror.Output())
 	}
-	w.t.Logf("%s: cut %d after %d steps; idle: %v; again during the start: %v", time.Now().Format("15:04:05.000"), n, steps, idle, again)
-	w.cut()
-	for name, job := range jobs {
-		w.record(name, job.Output())
+	flush := w.strike(p.aim, victim)
+	w.logf("cut %d during a %s on %s, in its flush %d on %s; idle: %v; again during the start: %v; late: %v",
+		n, p.aim.name, p.filesystem, flush, victim.Name, idle, again, namesOf(late))
+	for name := range w.working {
+		w.collect(name)
 	}
 	if again {
 		w.startServers(0)
 		time.Sleep(w.upTo(4 * time.Second))
 		w.cut()
 	}
-	w.startServers(w.upTo(500 * time.Millisecond))
+	w.startServers(w.upTo(300*time.Millisecond), late...)
 	w.WaitAlive()
+	if p.aim.undo != nil {
+		p.aim.undo(w, victim)
+	}
 	w.startMirror()
 	w.awaitHealth()
 	w.toggleAsyncClose()
@@ -120,7 +148,25 @@ func (w *workload) round(n int) {
 	w.mount.WaitReady()
 	w.check()
 	w.awaitHealth()
-	w.Tool("fsck").Must()
+	w.Tool("fsck", "--compare").Must()
+}
+
+// chooseLate returns the servers that come back late. A chunkserver that was cut in mid-operation
+// does the most harm if it is alone with the masters.
+func (w *workload) chooseLate(victim *cluster.Process) []*cluster.Process {
+	isLate := [...]func(p *cluster.Process) bool{
+		func(*cluster.Process) bool { return false },
+		func(*cluster.Process) bool { return w.random.IntN(3) == 0 },
+		func(p *cluster.Process) bool { return p != victim && slices.Contains(w.Chunkservers, p) },
+	}[w.random.IntN(3)]
+	return slices.DeleteFunc(w.servers(), func(p *cluster.Process) bool { return !isLate(p) })
+}
+
+func namesOf(servers []*cluster.Process) (names []string) {
+	for _, p := range servers {
+		names = append(names, p.Name)
+	}
+	return names
 }
 
 // toggleAsyncClose gives every other round that option. The programs expect the same with it.
@@ -132,20 +178,19 @@ func (w *workload) toggleAsyncClose() {
 	}
 }
 
-// work returns when every program has made that many steps. Unless they are to stop there, they go on.
-func (w *workload) work(steps int, stop bool) map[string]*cluster.Job {
-	limit := 4 * steps // bounds the data while one program is slow
+// work returns when the everyday programs have made that many steps. Unless they are to stop there,
+// they go on.
+func (w *workload) work(steps int, stop bool) {
+	limit := 100 // bounds the data while the cut is delayed
 	if stop {
 		limit = steps
 	}
-	jobs := map[string]*cluster.Job{}
-	for _, name := range programNames() {
-		jobs[name] = w.start("work", name, order{Seed: w.random.Uint64(), Steps: limit})
-		w.jobs = append(w.jobs, jobs[name])
+	for _, name := range slices.Sorted(maps.Keys(everydayPrograms)) {
+		w.begin(name, limit, 300*time.Millisecond)
 	}
 	for step := 1; step <= steps; step++ { // the limit is for one step
 		cluster.Until(w.t, cluster.JobLimit, "the programs have made their next step", func() (err error) {
-			for name, job := range jobs {
+			for name, job := range w.working {
 				if job.Done() {
 					job.Must()
 				} else if done := strings.Count(job.Output(), finished+" "); done < step || stop && step == steps {
@@ -155,7 +200,26 @@ func (w *workload) work(steps int, stop bool) map[string]*cluster.Job {
 			return err
 		})
 	}
-	return jobs
+}
+
+// begin has a program make some steps, with up to that pause after each, unless it is at work.
+func (w *workload) begin(name string, steps int, pause time.Duration) *cluster.Job {
+	if job := w.working[name]; job != nil {
+		if !job.Done() {
+			return job
+		}
+		w.collect(name)
+	}
+	first := uint64(w.ledgers[name][begun]) // not from w.random, because retries depend on the timing
+	job := w.start("work", name, order{Seed: w.seed<<32 + first, Steps: steps, Pause: pause})
+	w.working[name], w.jobs = job, append(w.jobs, job)
+	return job
+}
+
+// collect records the output of a program that has ended.
+func (w *workload) collect(name string) {
+	w.record(name, w.working[name].Output())
+	delete(w.working, name)
 }
 
 func (w *workload) start(function, name string, o order) *cluster.Job {
@@ -200,7 +264,7 @@ func (w *workload) finish() {
 	w.Shell(w.mount.Path, "sync .")
 	w.mirrorCommand("mirror", "--once", "--keep", "1").Must()
 	w.mirrorCommand("mirror verify").Must()
-	if usage := w.WaitPolicy(recoveryLimit, "/image"); usage.GetCold().GetChunks() == 0 {
+	if usage := w.WaitPolicy(recoveryLimit, "/image"); len(w.Chunkservers) > len(w.targets) && usage.GetCold().GetChunks() == 0 {
 		w.t.Errorf("nothing is on the cold tier: %v", usage)
 	}
 	w.Tool("fsck", "--compare").Must()

@@ -11,16 +11,25 @@ import (
 	"strings"
 )
 
-// Each program has the directory of its name.
-var programs = map[string]program{
+// Each program has the directory of its name. These work before every cut.
+var everydayPrograms = map[string]program{
 	"git":       {commit, checkRepository},
 	"sqlite":    {transact, checkDatabases},
 	"sed":       {edit, checkEdited},
 	"rsync":     {copyOver, checkCopies},
+	"saved":     {save, checkSaved},
 	"log":       {appendRecord, checkLog},
 	"new":       {create, checkCreated},
 	"image":     {overwrite, checkImage},
 	"snapshots": {snapshot, checkSnapshots},
+}
+
+// These work when an aim needs them.
+var aimedPrograms = map[string]program{
+	"journals": {appendToJournal, checkJournals},
+	"batch":    {create, checkCreated},
+	"archive":  {archive, checkArchive},
+	"clones":   {appendAndCopy, checkLog},
 }
 
 // git has its default settings, and so does not sync loose objects or references. It relies on data
@@ -185,52 +194,46 @@ func checkCopies(o *order) error {
 	return checkReplaced(o, ".?.??????", func(_, version int) int { return sizeOf(version) })
 }
 
-// The log is rotated after a cut, once it has that many bytes.
-const rotateAt = 3 << 19
-
-// logFile stays open, as a service's does.
-var logFile *os.File
-
-func appendRecord(o *order, _ int) (err error) {
-	if logFile == nil {
-		if logFile, err = os.OpenFile("log", os.O_WRONLY|os.O_APPEND, 0); err != nil {
-			return err
-		}
-	}
-	from := o.Ledger["written"]
-	to := from + 1 + o.random.IntN(60000)
-	o.note("written", to)
-	if _, err := logFile.Write(content(0, to)[from:]); err != nil {
+// save rewrites a file in place, as a shell's redirection does.
+func save(o *order, n int) error {
+	name := replaced[n%len(replaced)]
+	if err := os.WriteFile(name, content(n, sizeOf(n)), 0o644); err != nil || !o.sometimes() {
 		return err
 	}
-	switch o.random.IntN(4) {
-	case 0, 1:
-		if err = logFile.Sync(); err == nil {
-			o.note("synced", to)
-		}
-	case 2:
-		err, logFile = logFile.Close(), nil
+	if err := syncPath(name); err != nil {
+		return err
 	}
-	return err
+	o.note(name, n)
+	return nil
 }
 
-func checkLog(o *order) error {
-	got, err := os.ReadFile("log")
-	if err != nil && !o.isNew() {
+func checkSaved(o *order) error {
+	return checkReplaced(o, "", func(_, version int) int { return sizeOf(version) })
+}
+
+// archiveSize is enough to be erasure-coded, except for the files of the set-up.
+func archiveSize(version int) int {
+	if version == 0 {
+		return lineBytes
+	}
+	return 1 << 20
+}
+
+// archive replaces a file and syncs, so that it is converted soon after.
+func archive(o *order, n int) error {
+	name := replaced[n%len(replaced)]
+	if err := os.WriteFile("next", content(n, archiveSize(n)), 0o644); err != nil {
 		return err
 	}
-	if err := requirePrefix(got, content(0, o.Ledger["written"]), o.Ledger["synced"]); err != nil {
+	if err := errors.Join(os.Rename("next", name), syncPath(".")); err != nil {
 		return err
 	}
-	if o.isNew() || len(got) > rotateAt {
-		got = nil
-		if err := errors.Join(removeAll("log"), os.WriteFile("log", nil, 0o644)); err != nil {
-			return err
-		}
-	}
-	o.note("written", len(got))
-	o.note("synced", len(got))
+	o.note(name, n)
 	return nil
+}
+
+func checkArchive(o *order) error {
+	return checkReplaced(o, "next", func(_, version int) int { return archiveSize(version) })
 }
 
 // create writes a file that is named after the step. The ledger has its acknowledged bytes.

@@ -5,7 +5,10 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"os"
+	"path/filepath"
+	"reflect"
 	"slices"
+	"strings"
 	"syscall"
 	"testing"
 	"time"
@@ -19,35 +22,75 @@ import (
 // recoveryLimit is reached only by a site that does not come back by itself.
 const recoveryLimit = 2 * time.Minute
 
+// deadAfter is short, so that a late server need not be waited for long. The master goes on without
+// one after twice that time.
+const (
+	deadAfter = 4 * time.Second
+	lateBy    = 2*deadAfter + 3*time.Second
+)
+
 // site is a cluster and its mounts, all on one power supply.
 type site struct {
 	*cluster.Cluster
 	t      *testing.T
 	random *rand.Rand
-	disks  []disk
+	supply *supply
+	disks  []*disk
+	added  string         // the directory for addDisk
 	jobs   []*cluster.Job // that end with the power
 }
 
+// newSite gives any three servers in a row the three filesystems.
 func newSite(t *testing.T, seed uint64, o cluster.Options) *site {
-	s := &site{t: t, random: rand.New(rand.NewPCG(seed, 0))}
+	s := &site{t: t, random: rand.New(rand.NewPCG(seed, 0)), supply: newSupply(t), added: t.TempDir()}
 	o.ChunkSize, o.Memory, o.Secure, o.Background = 1<<20, true, true, -1
-	o.MasterArgs, o.ChunkdArgs = []string{"--http", "none"}, []string{"--http", "none"}
-	o.MountDisk = s.addDisk
+	o.MasterArgs = []string{"--http", "none", "--dead-after", deadAfter.String(), "--checkpoint-every", "2s"}
+	o.ChunkdArgs = []string{"--http", "none"}
+	first := s.random.IntN(len(filesystems))
+	o.MountDisk = func(path string) {
+		kind := filesystems[(first+len(s.disks))%len(filesystems)]
+		s.disks = append(s.disks, newDisk(t, s.supply, path, path+".img", kind))
+	}
+	t.Cleanup(s.removeDisks)
 	s.Cluster = cluster.Start(t, o)
 	t.Cleanup(s.keepLogs)
+	t.Cleanup(s.supply.release) // after a failure during a cut
 	return s
 }
 
-// addDisk makes each three disks in a row include both filesystems.
-func (s *site) addDisk(path string) {
-	kind := [...]int{0, 1, s.random.IntN(2)}[len(s.disks)%3]
-	s.disks = append(s.disks, newDisk(s.t, path, [...]string{"ext4", "xfs"}[kind]))
+// addDisk returns where it has mounted a disk that outlasts the cluster's processes.
+func (s *site) addDisk(name string, kind filesystem) (path string) {
+	path = filepath.Join(s.added, name)
+	s.disks = append(s.disks, newDisk(s.t, s.supply, path, filepath.Join(s.Dir, name+".img"), kind))
+	return path
+}
+
+func (s *site) removeDisks() {
+	for _, d := range s.disks {
+		if filepath.Dir(d.path) == s.added { // the cluster has unmounted the others
+			expect.NoError(s.t, unix.Unmount(d.path, unix.MNT_DETACH))
+		}
+		expect.NoError(s.t, d.medium.Close())
+	}
+}
+
+// disksOf returns the disks of a server, which have one kind of filesystem.
+func (s *site) disksOf(p *cluster.Process) []*disk {
+	return slices.DeleteFunc(slices.Clone(s.disks), func(d *disk) bool { return !slices.Contains(p.Args, d.path) })
 }
 
 func (s *site) servers() []*cluster.Process { return slices.Concat(s.Masters, s.Chunkservers) }
 
-// cut ends everything at one instant. No process lives to see another one die, or its disk fail.
+// cut ends everything now.
 func (s *site) cut() {
+	s.supply.hold()
+	s.finishCut(nil)
+}
+
+// finishCut ends everything while the flushes are held, and releases them. No process lives to see
+// its disk fail. The exact disks lose power at this instant. Others may outlast their processes for
+// long enough that the kernel commits its journal, or begins to write the page cache back.
+func (s *site) finishCut(exact []*disk) {
 	processes := s.servers()
 	for _, m := range s.Mounts {
 		if m.Running() {
@@ -62,15 +105,6 @@ func (s *site) cut() {
 	for _, p := range processes {
 		expect.NoError(s.t, syscall.Kill(-p.Pid(), syscall.SIGSTOP)) // with a mount's worker
 	}
-	for _, p := range s.servers() { // a thread of a mount may wait in the kernel for the mount itself
-		p.Pause()
-	}
-	for _, d := range s.disks {
-		if s.random.IntN(3) == 0 {
-			d.commitJournal()
-		}
-		d.shutDown()
-	}
 	for _, j := range s.jobs { // one that waits for a mount dies only with it
 		if !j.Done() {
 			_ = syscall.Kill(-j.Pid(), syscall.SIGKILL) // it may just have ended
@@ -79,7 +113,19 @@ func (s *site) cut() {
 	for _, p := range processes {
 		expect.NoError(s.t, syscall.Kill(-p.Pid(), syscall.SIGKILL))
 	}
-	for _, m := range s.Mounts { // this aborts the requests that such a thread waits for
+	var committing []*disk
+	for _, d := range s.disks {
+		switch fate := s.random.IntN(4); {
+		case fate < 2 || slices.Contains(exact, d):
+			d.powerOff()
+		case fate == 2:
+			d.powerOffInNextFlush() // that of the unmount, if none is under way
+		default:
+			committing = append(committing, d)
+		}
+	}
+	s.supply.release()
+	for _, m := range s.Mounts { // this aborts the requests that a mount's own threads wait for
 		if slices.Contains(processes, m.Process) {
 			expect.NoError(s.t, unix.Unmount(m.Path, unix.MNT_FORCE|unix.MNT_DETACH))
 		}
@@ -91,17 +137,39 @@ func (s *site) cut() {
 		j.Kill()
 	}
 	s.jobs = nil
-	for _, d := range s.disks {
-		d.reboot()
+	for _, d := range committing {
+		d.commitJournal()
+		d.powerOff()
 	}
+	var kept []string
+	for _, d := range s.disks {
+		kept = append(kept, d.reboot(s.random.Uint64()))
+	}
+	s.logf("unflushed blocks kept: %s", strings.Join(kept, ", "))
 }
 
-// startServers starts them in any order, with up to that pause after each.
-func (s *site) startServers(pause time.Duration) {
+func (s *site) logf(format string, args ...any) {
+	s.t.Helper()
+	s.t.Log(time.Now().Format("15:04:05.000"), fmt.Sprintf(format, args...))
+}
+
+// startServers starts them in any order, with up to that pause after each. The late ones start when
+// the others have had the time to give up on them.
+func (s *site) startServers(pause time.Duration, late ...*cluster.Process) {
 	servers := s.servers()
-	for _, i := range s.random.Perm(len(servers)) {
-		servers[i].Launch()
-		time.Sleep(s.upTo(pause))
+	s.random.Shuffle(len(servers), reflect.Swapper(servers))
+	start := func(lateOnes bool) {
+		for _, p := range servers {
+			if slices.Contains(late, p) == lateOnes {
+				p.Launch()
+				time.Sleep(s.upTo(pause))
+			}
+		}
+	}
+	start(false)
+	if len(late) > 0 {
+		time.Sleep(lateBy)
+		start(true)
 	}
 }
 
