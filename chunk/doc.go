@@ -27,7 +27,8 @@
 //     crash an unflagged replica therefore matches its table, and a block that does not is corrupt;
 //     its entry is never recomputed.
 //  4. A replica's bytes at and after its length are zero.
-//  5. A replica's version only grows (L3), and is durable before it is confirmed.
+//  5. A replica's version only grows (L3), and is durable before it is confirmed. It reaches the
+//     disk after all data that the chain has synced at earlier versions.
 //  6. A file gets the name chunk-<uuid> when it is complete, and loses it only at the master's
 //     command (G10, L2), or to a durable copy on another disk. A damaged file stays and is reported.
 //  7. Epochs and incarnations only grow, and are durable before they are used. If no superblock can

@@ -1,6 +1,13 @@
 package replica
 
-import "errors"
+import (
+	"errors"
+	"os"
+	"path/filepath"
+
+	"github.com/distrifs/distrifs/chunk/internal/datadir"
+	"github.com/distrifs/distrifs/internal/disk"
+)
 
 // Writes are acknowledged from the page cache, which outlives a process but can lose them within
 // one boot: the filesystem is shut down and mounted again, or a write-back fails while no process
@@ -26,10 +33,23 @@ func (r *Replica) keptWrites() bool {
 // reports a write-back error that the previous process received as it was killed.
 func (vol *Volume) flush() bool {
 	err := vol.SyncAll()
-	if err == nil || errors.Is(err, errors.ErrUnsupported) {
+	if errors.Is(err, errors.ErrUnsupported) {
+		vol.flushUnchecked()
+		return true
+	}
+	if err == nil {
 		return true
 	}
 	vol.Distrust()
 	vol.Log().Warn("the disk failed to store some writes before this start", "error", err)
 	return false
+}
+
+// flushUnchecked syncs a filesystem whose kernel may not report a failure. The syncs of the files do.
+func (vol *Volume) flushUnchecked() {
+	file, err := vol.OpenFile(filepath.Join(vol.Path(), datadir.SuperblockName), os.O_RDONLY)
+	if err == nil {
+		_, _ = disk.Flush(file), vol.FlushCache()
+		_ = file.Close() // nothing was written
+	}
 }

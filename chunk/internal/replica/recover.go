@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"github.com/distrifs/distrifs/chunk/internal/chunkfile"
+	"github.com/distrifs/distrifs/internal/disk"
 	"github.com/distrifs/distrifs/pipeline"
 )
 
@@ -40,6 +41,11 @@ func (r *Replica) recover() error {
 	if err := r.erase(blocks*chunkfile.BlockSize, int64(r.layout()), cacheOnly); err != nil { // invariant 4
 		return err
 	}
+	if !kept {
+		if err := r.reallocate(); err != nil {
+			return err
+		}
+	}
 	if len(torn) > 0 || end > r.length {
 		r.set.log.Warn("chunk has torn writes from the unclean shutdown; keeping the data on disk", "chunk", r.id, "version", r.version, "dir", r.volume.Path(), "blocks", len(torn))
 	} else if !cacheOnly {
@@ -57,6 +63,19 @@ func (r *Replica) recover() error {
 		return r.volume.Failed("write checksum table of", r.path(), err)
 	}
 	return r.rewrite()
+}
+
+// reallocate allocates the reserved blocks again after a power loss. Their bits may have reached the
+// disk without the filesystem's record of the allocation, and a repeated Reserve trusts the bits.
+func (r *Replica) reallocate() error {
+	reserved, err := r.reservation()
+	if err == nil {
+		err = r.allocate(reserved)
+	}
+	if disk.IsFull(err) { // a full XFS refuses even blocks that it has allocated
+		return nil
+	}
+	return err
 }
 
 // rescan gives every block the entry of its bytes. It returns those that had another entry, and

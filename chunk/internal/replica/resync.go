@@ -15,13 +15,15 @@ import (
 // by a copy.
 //
 // The replica is fenced first, so no write of an older version gets in, even if the rest fails. It
-// keeps its own version until it is equal. Meanwhile its bytes are a mixture of its own and the
-// source's, which holds everything that both have acknowledged.
+// keeps its own version until it is equal and has all synced data on its disk. Meanwhile its bytes
+// are a mixture of its own and the source's, which holds everything that both have acknowledged.
 func (s *Set) Resync(ctx context.Context, id proto.ChunkID, v proto.Version, from Source) error {
 	r := s.FindConfirmed(id)
 	switch equal, usable, err := r.beginResync(v); {
-	case err != nil || equal:
+	case err != nil:
 		return err
+	case equal: // an earlier command may still be waiting for the disk
+		return r.Sync(v)
 	case !usable:
 		return s.CopyFrom(ctx, id, v, from)
 	}
@@ -50,6 +52,12 @@ func (s *Set) resyncInPlace(ctx context.Context, r *Replica, v proto.Version, fr
 	if err := r.fetchDifferences(fetching, v, from); err != nil {
 		return err
 	}
+	// Other resyncs of a member fetch only writes that nobody has synced yet; see setVersion.
+	if agreementOf(from) >= pb.Agreement_AGREEMENT_OVERRULED {
+		if err := r.flush(false); err != nil {
+			return err
+		}
+	}
 	var b *batch
 	if vol.mayBatch(ctx, r.end()) {
 		release()
@@ -64,8 +72,7 @@ func (s *Set) resyncInPlace(ctx context.Context, r *Replica, v proto.Version, fr
 		return err
 	}
 	s.changes.Note(r.id, false)
-	// Other resyncs of a member fetch only writes that nobody has synced yet.
-	if durable && agreementOf(from) < pb.Agreement_AGREEMENT_OVERRULED {
+	if durable {
 		return nil
 	}
 	return r.flush(false)

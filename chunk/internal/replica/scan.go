@@ -30,6 +30,9 @@ func (vol *Volume) Scan() error {
 	}
 	err := group.Wait()
 	vol.index.EndScan()
+	if vol.replicas.Load() > 0 && !vol.StoppedCleanly() && !vol.Rebooted() {
+		vol.flushedOnce() // the last process may have died between a name or version and its sync
+	}
 	if chunks := vol.replicas.Load(); err == nil && chunks > 0 {
 		vol.Log().Info("opened the data directory", "chunks", chunks, "from_index", max(0, chunks-int64(vol.backlog.size())), "took", time.Since(began).Round(time.Millisecond))
 	}

@@ -73,7 +73,8 @@ func (s *Set) raiseVersion(id proto.ChunkID, v proto.Version, create bool, set f
 // A writer waits for this, so it syncs as little as possible. A clean replica that was in the chain
 // at every earlier version has all synced data durably, and nothing was promised about the rest:
 // when it moves to the next version, only its footer is synced. A replica that skipped a version
-// missed syncs, and an unclean one may have lost data, so those are synced in full.
+// missed syncs, and an unclean one may have lost data. The new version vouches for what has been
+// written to those since, so that is synced before the footer changes (invariant 5).
 //
 // If nothing is unsynced, that footer also ends the dirty interval. The master syncs a replica that
 // becomes a chunk's only source, and a power cut must not make it look as if it had lost writes.
@@ -90,7 +91,13 @@ func (r *Replica) setVersion(v proto.Version, authoritative bool, b *batch) erro
 	if err := r.open(); err != nil {
 		return err
 	}
-	footerOnly := authoritative && v == r.version.Next() && !r.unclean && !r.fresh && !r.stale
+	hasAllSynced := v == r.version.Next() && !r.unclean
+	if authoritative && !hasAllSynced && r.writes != r.synced {
+		if err := r.syncLocked(); err != nil {
+			return err
+		}
+	}
+	footerOnly := authoritative && hasAllSynced && !r.fresh && !r.stale
 	before, unclean, incomplete := r.version, r.unclean, r.incomplete
 	r.version, r.unclean, r.incomplete = v, !authoritative, incomplete && !authoritative
 	flags := r.flags &^ (chunkfile.FlagUnclean | chunkfile.FlagsOfCopy)
