@@ -77,7 +77,7 @@ func (s *sessionService) endSession(client *session.Session, why endReason) bool
 	if !s.sessions.Remove(client, why.idle, why.unrenewed) {
 		return true
 	}
-	s.writeback.Drain(client)
+	s.writeback.Drain(client, why != goodbye)
 	var err error
 	if why == goodbye {
 		_, err = s.store.Propose(&state.EndSession{Session: client.ID, Now: store.Time(s.cfg.Now())})

@@ -281,7 +281,7 @@ func (s *sessionService) resume(who *access.Caller, hello *pb.Hello) (*session.S
 		return nil, errExpired
 	case client.Evicted():
 		return nil, proto.E(proto.Unavailable, "resume session", wire.SessionName(client.ID), "an operator is ending it")
-	case s.leases.IgnoresRecall(client) || s.quotas.IgnoresRecall(client.ID):
+	case s.ignoresRecall(client):
 		return nil, proto.E(proto.Unavailable, "resume session", wire.SessionName(client.ID),
 			"it has ignored a lease recall and is about to expire")
 	case !s.sessions.KeepAlive(client): // it must not expire while its state is restored
@@ -336,10 +336,17 @@ func (s *sessionService) checkGrace() {
 	s.leases.CheckGrace()
 }
 
+// ignoresRecall reports whether a session must expire for an unanswered recall. It need not while
+// the master itself holds up the answer, because the expiry would drop the held operations.
+func (s *sessionService) ignoresRecall(client *session.Session) bool {
+	late := s.leases.IgnoresRecall(client) || s.quotas.IgnoresRecall(client.ID)
+	return late && !s.writeback.StalledWithin(client.ID, coherence.RecallTimeout)
+}
+
 // keepAlive answers a keepalive, which renews the session's leases.
 func (s *sessionService) keepAlive(stream sessionStream, client *session.Session, control *pb.MountControl) error {
 	switch {
-	case client.Evicted() || s.leases.IgnoresRecall(client) || s.quotas.IgnoresRecall(client.ID):
+	case client.Evicted() || s.ignoresRecall(client):
 		return nil
 	case !s.sessions.KeepAlive(client):
 		return errExpired

@@ -14,17 +14,11 @@ import (
 	"github.com/distrifs/distrifs/meta/internal/wire"
 	"github.com/distrifs/distrifs/meta/registry"
 	"github.com/distrifs/distrifs/proto"
-	"github.com/distrifs/distrifs/proto/pb"
 )
 
-const (
-	// stragglerWait is how long a sync waits for the other members, once one has each chunk on its
-	// disk. A writer gives a silent member as long.
-	stragglerWait = 2 * time.Second
-	// giveUp bounds the wait for the holders of a chunk while other chunkservers work, because all
-	// later operations of the client wait too. It is a client's default I/O timeout.
-	giveUp = time.Minute
-)
+// stragglerWait is how long a sync waits for the other members, once one has each chunk on its
+// disk. A writer gives a silent member as long.
+const stragglerWait = 2 * time.Second
 
 var retries = backoff.Policy{Min: 10 * time.Millisecond, Max: 500 * time.Millisecond}
 
@@ -56,8 +50,9 @@ func (s *Service) SyncFile(ctx context.Context, ino proto.InodeID) error {
 }
 
 // Sync makes the data of files durable, with one command for each chunkserver. It logs nothing. The
-// first done files have succeeded, and err is about the next: IO if its data is lost or stays out of
-// reach, and Unavailable if ctx has ended. If some are done and the next must wait, err is nil.
+// first done files have succeeded, and err is about the next: IO if its data is lost, and
+// Unavailable if ctx has ended. If some are done and the next must wait, err is nil. There is no
+// time limit, because a failure undoes a rename that its caller has seen succeed.
 func (s *Service) Sync(ctx context.Context, files []File) (done int, err error) {
 	files = slices.Clone(files)
 	s.cfg.Store.Read(func(st *state.State) {
@@ -66,9 +61,8 @@ func (s *Service) Sync(ctx context.Context, files []File) (done int, err error) 
 			files[i].Written = append(known.Written, f.Written...)
 		}
 	})
-	var waited time.Duration
 	for delays := retries.Start(); ; {
-		began, errs := s.cfg.Now(), s.syncOnce(ctx, files)
+		errs := s.syncOnce(ctx, files)
 		switch done = slices.IndexFunc(errs, func(err error) bool { return err != nil }); {
 		case done < 0:
 			return len(files), nil
@@ -76,17 +70,12 @@ func (s *Service) Sync(ctx context.Context, files []File) (done int, err error) 
 			return done, errs[done]
 		case done > 0:
 			return done, nil
-		case waited >= giveUp:
-			return 0, failure(proto.IO, files[0].Inode, "its data is not synced, and no chunkserver that has it answers")
 		}
 		for _, w := range files[0].Written {
 			s.catchUp(ctx, w.Chunk) // repair leaves uncommitted chunks alone
 		}
 		if delays.Wait(ctx) != nil {
 			return 0, errs[0]
-		}
-		if slices.ContainsFunc(s.cfg.Nodes.Status(), func(n *pb.NodeStatus) bool { return s.cfg.Nodes.Connected(proto.NodeID(n.Node)) }) {
-			waited += s.cfg.Now().Sub(began)
 		}
 	}
 }

@@ -10,8 +10,8 @@
 //
 //   - A failed operation leaves a gap in the sequence, and the state applies nothing after a gap
 //     (state.StreamSlot). What remains of a client that dies or errs is a prefix of its work (G2).
-//   - A rename or link is logged only after the file's data is durable (hold.go). If the data is lost,
-//     the operation fails.
+//   - A rename or link is logged only after the file's data is durable (hold.go). It fails only if the
+//     data is lost, however long its chunkservers take.
 //   - One stream per session may submit. Its successor starts after all it submitted is applied.
 //   - Submitted operations are applied before the session's leases are freed (Drain), and before
 //     the next term begins (Close).
@@ -25,6 +25,6 @@
 //
 // # What blocks
 //
-// Serve lasts as long as its stream, session and term. Drain and Close wait for the log, and briefly
-// for chunkservers.
+// Serve lasts as long as its stream, session and term. Drain and Close wait for the log and for
+// chunkservers. Only after a client's goodbye is the latter wait unbounded.
 package writeback

@@ -20,8 +20,10 @@ const (
 	// gatherDelay lets operations gather for one sync, unless somebody waits for them.
 	gatherDelay = 100 * time.Millisecond
 	// lastChance is how long held operations may still take once their stream is replaced or their
-	// session has ended. They are dropped then, and a client that is alive sends them again.
+	// session has expired. They are dropped then, and a client that is alive sends them again.
 	lastChance = 3 * time.Second
+	// stallAfter is how long a sync must take to excuse a late answer to a recall.
+	stallAfter = time.Second
 	maxHeld    = 1 << 14 // twice a client's queue
 )
 
@@ -101,11 +103,16 @@ func (w *Service) release(ctx context.Context, cancel context.CancelFunc, q *que
 		gather.Stop()
 		q.mu.Lock()
 		batch := q.held
+		q.syncBegan = time.Now()
 		q.mu.Unlock()
 		count, err := w.submitSynced(ctx, batch)
 		w.store.Hurry()
 
 		q.mu.Lock()
+		if q.isStalled() {
+			q.stallEnded = time.Now()
+		}
+		q.syncBegan = time.Time{}
 		dropped := 0
 		if q.held = q.held[count:]; err != nil {
 			w.leases.ForgetChanges()
@@ -119,6 +126,25 @@ func (w *Service) release(ctx context.Context, cancel context.CancelFunc, q *que
 		q.mu.Unlock()
 		q.done(dropped)
 	}
+}
+
+// isStalled needs q.mu.
+func (q *queue) isStalled() bool {
+	return !q.syncBegan.IsZero() && time.Since(q.syncBegan) >= stallAfter
+}
+
+// StalledWithin reports whether a session's operations have been waiting for chunkservers during the
+// last period. Its client cannot answer a recall before they are durable.
+func (w *Service) StalledWithin(id proto.SessionID, period time.Duration) bool {
+	w.mu.Lock()
+	q := w.queues[id]
+	w.mu.Unlock()
+	if q == nil {
+		return false
+	}
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return q.isStalled() || time.Since(q.stallEnded) < period
 }
 
 // submitSynced submits as many operations as it can sync the files of. An error is about the next.

@@ -45,7 +45,6 @@ func (f *fixture) holdRenames() (*pipe, fakeSyncer) {
 		}
 		return r
 	}
-	propose(&state.RaiseFeatureLevel{Level: state.SyncTrackingLevel})
 	var chain []proto.NodeID
 	for i := range byte(3) {
 		chain = append(chain, propose(&state.RegisterNode{Instance: [16]byte{i + 1}, Address: fmt.Sprint("node:", i+1)}).Node)
@@ -96,16 +95,26 @@ func TestRenameFailsWithItsSync(t *testing.T) {
 	})
 }
 
-func TestEndOfASessionDropsARenameThatCannotBeSynced(t *testing.T) {
+func TestExpiryOfASessionDropsARenameThatCannotBeSynced(t *testing.T) {
 	withFixture(t, func(f *fixture) {
 		f.holdRenames()
 		f.sessions.Remove(f.session, 0, 0)
-		f.Drain(f.session)
+		f.Drain(f.session, true)
 		time.Sleep(time.Second)
 		f.store.Read(func(st *state.State) {
 			if applied := st.Streamed(f.session.ID); applied != 1 {
 				t.Errorf("%d operations were applied, want 1", applied)
 			}
 		})
+	})
+}
+
+func TestGoodbyeWaitsForAHeldRename(t *testing.T) {
+	withFixture(t, func(f *fixture) {
+		_, syncer := f.holdRenames()
+		f.sessions.Remove(f.session, 0, 0)
+		time.AfterFunc(time.Hour, func() { close(syncer.outcome) })
+		f.Drain(f.session, false)
+		f.wantApplied(7)
 	})
 }

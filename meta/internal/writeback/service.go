@@ -115,15 +115,16 @@ func (w *Service) queueOf(who *access.Caller, id proto.SessionID) *queue {
 	return w.queues[id]
 }
 
-// Drain waits until everything that a removed session has submitted is applied, or dropped because
-// it follows a rename whose data cannot be synced.
-func (w *Service) Drain(s *session.Session) {
+// Drain waits until everything that a removed session has submitted is applied. If the session
+// has expired, a rename whose data cannot be synced soon is dropped with all that follows it: its
+// client has crashed, or will send it again.
+func (w *Service) Drain(s *session.Session, expired bool) {
 	w.mu.Lock()
 	q := w.queues[s.ID]
 	delete(w.queues, s.ID)
 	w.mu.Unlock()
 	if q != nil {
-		q.drain()
+		q.drain(expired)
 	}
 }
 
@@ -145,7 +146,7 @@ func (w *Service) Close() {
 	w.mu.Unlock()
 	w.store.Hurry()
 	for _, q := range queues {
-		q.drain()
+		q.drain(true)
 	}
 }
 

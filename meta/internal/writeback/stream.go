@@ -33,6 +33,9 @@ type queue struct {
 	unapplied map[proto.InodeID]commits
 	hurry     chan struct{}      // ends the gathering of held operations
 	stopSync  context.CancelFunc // drops them; may be nil
+
+	syncBegan  time.Time // zero unless held operations are being synced
+	stallEnded time.Time // of the last sync that took stallAfter or longer
 }
 
 func newQueue(s *session.Session) *queue {
@@ -53,7 +56,7 @@ func (q *queue) attach(conn Conn) *stream {
 	}
 	q.current = s
 	q.mu.Unlock()
-	q.drain()
+	q.drain(true)
 	return s
 }
 
@@ -69,12 +72,15 @@ func (q *queue) detach(s *stream) {
 	}
 }
 
-// drain always returns, because the log answers every submission, if only with an error.
-func (q *queue) drain() {
+// drain waits until no operation is pending. The log answers every submission, if only with an error.
+// Held operations wait for their chunkservers or the end of the term, unless mayDrop is set.
+func (q *queue) drain(mayDrop bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if q.pending > 0 {
 		syncx.Notify(q.hurry)
+	}
+	if q.pending > 0 && mayDrop {
 		defer time.AfterFunc(lastChance, q.abandon).Stop()
 	}
 	for q.pending > 0 {

@@ -129,7 +129,7 @@ func TestNewStreamContinuesAfterItsPredecessor(t *testing.T) {
 
 func TestReceivedOperationsAreAppliedBeforeTheEnd(t *testing.T) {
 	for name, end := range map[string]func(*fixture, *pipe){
-		"session": func(f *fixture, _ *pipe) { f.sessions.Remove(f.session, 0, 0); f.Drain(f.session) },
+		"session": func(f *fixture, _ *pipe) { f.sessions.Remove(f.session, 0, 0); f.Drain(f.session, true) },
 		"term":    func(f *fixture, p *pipe) { close(f.stop); <-p.served; f.Close() },
 	} {
 		t.Run(name, func(t *testing.T) {
