@@ -98,7 +98,7 @@ func (s *requests) policyOf(ino proto.InodeID) (p proto.Policy) {
 
 // mutate logs a client's command once no other session has a lease on what check covers. A
 // retransmission gets the logged reply, and a command that fails check costs no log record. A file
-// gets a new name only once its data is durable.
+// gets a new name, or is reflinked over other data, only once its data is durable.
 func (s *requests) mutate(ctx context.Context, r *request, c state.Command, check coherence.Check) (state.Result, error) {
 	var result state.Result
 	var repeated bool
@@ -109,7 +109,7 @@ func (s *requests) mutate(ctx context.Context, r *request, c state.Command, chec
 			if result, repeated = r.LoggedReply(st); repeated {
 				return result.Kind
 			}
-			unsynced = state.UnsyncedOf(st).NamedBy(c)
+			unsynced = state.UnsyncedOf(st).NeededBy(c)
 			return check(st)
 		})
 		unsynced = slices.DeleteFunc(unsynced, func(ino proto.InodeID) bool { return slices.Contains(synced, ino) })

@@ -9,6 +9,7 @@ import (
 
 	"github.com/distrifs/distrifs/internal/blockset"
 	"github.com/distrifs/distrifs/meta/internal/state"
+	"github.com/distrifs/distrifs/meta/internal/wire"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
@@ -222,6 +223,7 @@ func (v *reservation) commit(step uint64) (next uint64, err error) {
 		span := blockset.Run{Start: v.cluster.ChunkBlocks(batch[0].Index).Start, End: v.cluster.ChunkBlocks(batch[len(batch)-1].Index).End}
 		c := &state.Commit{Header: v.header(), Inode: v.ino, Exact: true, Written: blockset.Of(v.blocks).Inside(span)}
 		c.Mtime = c.Now
+		wire.FillSync(c, &pb.CommitSync{}, v.store.FeatureLevel) // or the whole file would count as synced
 		for _, chunk := range batch {
 			c.Chunks = append(c.Chunks, chunk.ID)
 		}

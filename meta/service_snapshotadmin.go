@@ -16,7 +16,8 @@ func (t *term) buildSnapshots(cfg *Config) {
 	t.snapshots = snapshot.New(snapshot.Config{
 		Store: t.store, Tasks: t.tasks, Leases: t.leases, Fence: t.fence, Log: cfg.Logger, Now: cfg.Now, Ages: t.aging.Ages,
 		IsLive: t.sessions.IsLive, SecureUnfenced: t.chains.SecureUnfenced, CheckQuota: t.quotas.CheckSnapshot,
-		PathOf: func(volume uint32) string { return t.volumes.Path(volume, nil) },
+		ResolveLosses: t.durability.ResolveAll,
+		PathOf:        func(volume uint32) string { return t.volumes.Path(volume, nil) },
 		MayChange: func(ctx context.Context) error {
 			if err := t.freshness.Await(ctx); err != nil {
 				return err

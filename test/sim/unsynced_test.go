@@ -1,9 +1,11 @@
 package sim
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"math/rand/v2"
 	"strings"
 	"testing"
@@ -152,6 +154,51 @@ func TestRenameOfLostDataFails(t *testing.T) {
 	}
 }
 
+// The file has one replica, whose chunkserver is away for longer than any timeout.
+func TestRenameOutlastsAnOutage(t *testing.T) {
+	for what, meanwhile := range map[string]func(s *scene, m *mount, dir proto.InodeID){
+		"nothing else happens": func(*scene, *mount, proto.InodeID) {},
+		"another mount looks": func(s *scene, _ *mount, dir proto.InodeID) {
+			other := s.mount()
+			for range 2 { // each waits for the I/O timeout
+				if _, err := other.client.Lookup(s.Context(), root, dir, "new"); err == nil {
+					s.Error("it finds the old name")
+				}
+			}
+		},
+		"the client closes": func(_ *scene, m *mount, _ proto.InodeID) { _ = m.close() },
+	} {
+		t.Run(what, func(t *testing.T) {
+			stage(t, func(s *scene) {
+				m := s.mount()
+				_, err := m.client.SetPolicy(s.Context(), "/", &proto.Policy{Replicas: 1, MinReplicas: 1}, false)
+				s.must(err)
+				dir := s.ownDirectory(m)
+				f := s.newFile(m, dir, "new")
+				s.write(f, 'n', 9000, 0)
+				s.must(f.Close())
+				holders := s.holders()
+				for _, holder := range holders {
+					holder.kill()
+				}
+				_, err = m.client.Rename(s.Context(), root, dir, "new", dir, "f", 0)
+				s.must(err)
+				meanwhile(s, m, dir)
+				time.Sleep(5 * time.Minute)
+				for _, holder := range holders {
+					holder.start()
+				}
+				time.Sleep(10 * time.Second)
+				_, err = s.mount().client.Lookup(s.Context(), root, dir, "f")
+				s.must(err)
+				if expired := s.events("has lost session"); expired > 0 {
+					s.Errorf("%d sessions have expired", expired)
+				}
+			})
+		})
+	}
+}
+
 func TestUnsyncedDataIsDiscardedAfterAPowerCut(t *testing.T) {
 	for _, wipe := range []bool{false, true} {
 		t.Run(fmt.Sprint("wipe=", wipe), func(t *testing.T) {
@@ -231,6 +278,53 @@ func TestLogEndsAtItsLastSync(t *testing.T) {
 		s.must(f.Flush(s.Context()))
 		s.wantWholeOr(s.cutSite(false), "log", 10500, "1500a 9000u", "1500a")
 	})
+}
+
+// No operation that follows unsynced appends may make the master take them for synced.
+func TestLogNeverEndsInZeros(t *testing.T) {
+	const size = 2*chunkSize + 1000
+	for what, then := range map[string]func(s *scene, m *mount, f *client.File){
+		"reflinked": func(s *scene, m *mount, f *client.File) { s.reflink(f, s.create(m, "copy", 0, 0)) },
+		"reflinked and appended to": func(s *scene, m *mount, f *client.File) {
+			s.reflink(f, s.create(m, "copy", 0, 0))
+			s.write(f, 'u', 100, size)
+			s.must(f.Flush(s.Context()))
+		},
+		"reflinked over synced data": func(s *scene, m *mount, f *client.File) {
+			to := s.create(m, "copy", 'o', 5000)
+			s.must(to.Sync(s.Context()))
+			s.reflink(f, to)
+		},
+		"extended":     func(s *scene, m *mount, f *client.File) { s.truncate(m, f, 3*chunkSize) },
+		"preallocated": func(s *scene, _ *mount, f *client.File) { s.must(f.Allocate(s.Context(), 3*chunkSize, 100, true)) },
+	} {
+		t.Run(what, func(t *testing.T) {
+			stage(t, func(s *scene) {
+				m := s.mount()
+				f := s.log(m, 0)
+				s.write(f, 'u', size-1000, 1000)
+				s.must(f.Flush(s.Context()))
+				then(s, m, f)
+				after := s.cutSite(false)
+				for _, name := range []string{"log", "copy"} {
+					data, err := after.client.OS(s.Context()).ReadFile(name)
+					if name == "log" && len(data) < 1000 || err != nil && !errors.Is(err, fs.ErrNotExist) {
+						s.Errorf("%s has %d bytes: %v", name, len(data), err)
+					}
+					if at := bytes.IndexByte(data, 0); at >= 0 && at < size {
+						s.Errorf("%s has a zero at %d of %d bytes", name, at, len(data))
+					}
+				}
+				s.must(s.c.healed(after, true))
+			})
+		})
+	}
+}
+
+func (s *scene) reflink(from, to *client.File) {
+	s.Helper()
+	_, err := from.CopyRange(s.Context(), to, 0, 0, int64(from.Attr().Size))
+	s.must(err)
 }
 
 // A mount that has survived its chunkservers' power cut must learn of the loss (G1).

@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/meta/internal/chain"
 	"github.com/distrifs/distrifs/meta/internal/event"
 	"github.com/distrifs/distrifs/meta/internal/state"
@@ -57,6 +58,19 @@ func (s *Service) Resolve(ctx context.Context, ino proto.InodeID) {
 	case <-running.(chan struct{}):
 	case <-ctx.Done():
 	}
+}
+
+// ResolveAll precedes a snapshot, which would keep zeros in place of lost data for good. It fails with
+// Busy while a file is known to have lost data and has not been shortened yet.
+func (s *Service) ResolveAll(ctx context.Context) error {
+	_, _, doubtful := s.survey(nil)
+	syncx.Each(doubtful, parallel, func(_ int, ino proto.InodeID) { s.Resolve(ctx, ino) })
+	for _, ino := range doubtful {
+		if v := s.judge(ino); v.aged || len(v.missing) > 0 {
+			return wire.BusyWith(ino, "%s is still being recovered after a power cut")
+		}
+	}
+	return nil
 }
 
 func (s *Service) resolve(ctx context.Context, ino proto.InodeID) error {

@@ -41,6 +41,8 @@ type Config struct {
 	// SecureUnfenced keeps the recovery of expired sessions' chunks from changing what a snapshot of
 	// the volumes is seen to hold, or fails with Busy.
 	SecureUnfenced func(context.Context, state.VolumeSet) error
+	// ResolveLosses removes from their files what a power cut has taken, or fails with Busy.
+	ResolveLosses func(context.Context) error
 	// PathOf names a volume for reports. It must not run inside Store.Read.
 	PathOf func(volume uint32) string
 	// IsLive reports whether a session exists.

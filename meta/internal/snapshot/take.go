@@ -196,6 +196,9 @@ func (s *Service) prepare(ctx context.Context, volumes state.VolumeSet, await fu
 	if err := s.cfg.Leases.FlushWrites(ctx, volumes); err != nil {
 		return err
 	}
+	if err := s.cfg.ResolveLosses(ctx); err != nil {
+		return err
+	}
 	return s.cfg.SecureUnfenced(ctx, volumes)
 }
 

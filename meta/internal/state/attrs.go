@@ -232,7 +232,7 @@ func (e editor) setSize(size uint64) {
 		e.t.touchChunks(e.slot, before/e.t.config.ChunkSize, size/e.t.config.ChunkSize)
 	}
 	e.t.counts.bytes += size - before
-	e.t.unsynced.resized(e.t.inodeID(e.slot), before, size)
+	e.t.unsynced.resized(e.t.inodeID(e.slot), before, size, e.t.level)
 	e.putSize(size)
 }
 

@@ -148,6 +148,7 @@ func (c *TakeClone) apply(s *State) Result {
 	original := s.chunkID(s.chunks.get(place).target())
 	s.divergences = s.divergences.withClone(original, c.Clone)
 	s.noteCloning(s.inodeID(inode), original, c.Clone)
+	UnsyncedOf(s).cloned(s.inodeID(inode), index, original, c.Clone)
 	s.chunks.mut(place).setClone(0)
 	e.detach(index)
 	freed := s.freeReference(place, nil)
@@ -218,7 +219,7 @@ func (c *CopyChunks) reflink(s *State, deferred bool) Result {
 	if c.From.InSnapshot() {
 		from, _ = s.readable(c.From) // it may be the copy that was just made
 	}
-	source := s.openUnseen(from)
+	source, syncedSize := s.openUnseen(from), UnsyncedOf(s).syncedSize(to)
 	blocks, added := e.beginBlockChange(true, c.copiedBlocks(&s.tables)), c.reflinkedBlocks(&s.tables, from)
 	if !c.From.InSnapshot() { // else the live file may be longer than the snapshot; see unfenced.go
 		s.setGrowing(from, false)
@@ -245,7 +246,7 @@ func (c *CopyChunks) reflink(s *State, deferred bool) Result {
 	e.dropXattr(capabilityName)
 	e.written(&c.Cred)
 	e.modified(c.Now)
-	UnsyncedOf(s).reflinked(c, to)
+	UnsyncedOf(s).reflinked(c, to, syncedSize)
 	r.Attr = s.attr(to)
 	return r
 }

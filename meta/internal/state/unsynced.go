@@ -39,6 +39,9 @@ const (
 	// MaxUnsynced bounds the chunks that are logged as unsynced. Further ones count as synced.
 	MaxUnsynced = 1 << 20
 
+	// exactSyncLevel is the feature level from which only a sync makes appended data count as synced.
+	exactSyncLevel = proto.FeatureLevel17
+
 	maxDiscarded = 1 << 18
 )
 
@@ -94,10 +97,11 @@ func (u *unsyncedTable) put(ino proto.InodeID, f UnsyncedFile) {
 	}
 }
 
-// resized makes a new size durable. Only a Commit, which then corrects this, grows a file by data
-// that may be lost.
-func (u *unsyncedTable) resized(ino proto.InodeID, from, to uint64) {
-	if f, ok := u.files[ino]; ok && (to > from || to < f.SyncedSize) {
+// resized makes a new size durable, unless it extends a file that ends in unsynced data: zeros would
+// then stand in for that data after a power cut. A Commit or a reflink corrects the result.
+func (u *unsyncedTable) resized(ino proto.InodeID, from, to uint64, level proto.FeatureLevel) {
+	f, ok := u.files[ino]
+	if extends := to > from && (f.SyncedSize >= from || level < exactSyncLevel); ok && (extends || to < f.SyncedSize) {
 		f.SyncedSize = to
 		u.files[ino] = f
 	}
@@ -121,14 +125,22 @@ func (u Unsynced) File(ino proto.InodeID) (UnsyncedFile, bool) {
 	return f, ok
 }
 
-// NamedBy lists the files with unsynced data that a command gives a new name.
-func (u Unsynced) NamedBy(c Command) (files []proto.InodeID) {
+// NeededBy lists the files whose unsynced data must be durable before a command is logged: those that
+// it gives a new name, and the source of a reflink that replaces data.
+func (u Unsynced) NeededBy(c Command) (files []proto.InodeID) {
 	add := func(ino proto.InodeID) {
 		if _, ok := u.File(ino); ok {
 			files = append(files, ino)
 		}
 	}
+	if deferred, ok := c.(*CopyChunksDeferred); ok {
+		c = &deferred.CopyChunks
+	}
 	switch c := c.(type) {
+	case *CopyChunks:
+		if to, _ := u.s.Attr(c.To); to.Size > c.ToIndex*u.s.config.ChunkSize {
+			add(c.From)
+		}
 	case *Link:
 		add(c.Inode)
 	case *Rename:
@@ -226,22 +238,49 @@ func (u Unsynced) endCommit(f UnsyncedFile, c *Commit) {
 	u.s.unsynced.put(c.Inode, u.after(f, synced))
 }
 
-// reflinked follows CopyChunks, so that the copy's rename waits for the shared chunks too. They count
-// as synced otherwise, because a sync of either file covers them.
-func (u Unsynced) reflinked(c *CopyChunks, to uint32) {
+// syncedSize returns the size that a power cut must leave a file.
+func (u Unsynced) syncedSize(slot uint32) uint64 {
+	if f, ok := u.File(u.s.inodeID(slot)); ok {
+		return f.SyncedSize
+	}
+	return u.s.size(u.s.inodes.get(slot))
+}
+
+// reflinked follows CopyChunks, before which the copy had syncedSize. The source's unsynced chunks are
+// unsynced in the copy too. Below exactSyncLevel, they only make its rename wait.
+func (u Unsynced) reflinked(c *CopyChunks, to uint32, syncedSize uint64) {
 	source, ok := u.File(c.From)
 	if !ok {
 		return
 	}
-	u.markSynced(SyncedFile{Inode: c.From, Size: math.MaxUint64})
+	exact := u.s.level >= exactSyncLevel
+	if !exact {
+		u.markSynced(SyncedFile{Inode: c.From, Size: math.MaxUint64})
+		syncedSize = u.s.size(u.s.inodes.get(to))
+	}
+	if u.OldClients() {
+		syncedSize = u.s.size(u.s.inodes.get(to))
+	}
 	old, _ := u.File(c.To)
-	f := UnsyncedFile{u.s.size(u.s.inodes.get(to)), slices.Clone(old.Chunks)}
+	f := UnsyncedFile{syncedSize, slices.Clone(old.Chunks)}
 	for _, x := range source.Chunks {
 		if x.Index >= c.FromIndex && x.Index-c.FromIndex < c.Count && u.Count() < MaxUnsynced {
-			f = f.add(UnsyncedChunk{Chunk: x.Chunk, Index: x.Index - c.FromIndex + c.ToIndex, Version: x.Version, Change: u.s.change(to)})
+			x.Index, x.Change, x.NeverSynced = x.Index-c.FromIndex+c.ToIndex, u.s.change(to), x.NeverSynced && exact
+			f = f.add(x)
 		}
 	}
 	u.s.unsynced.put(c.To, f)
+}
+
+// cloned follows TakeClone. A clone is durable, but lacks whatever writes its original has lost.
+func (u Unsynced) cloned(ino proto.InodeID, index uint64, original, clone proto.ChunkID) {
+	f, _ := u.File(ino)
+	i := slices.IndexFunc(f.Chunks, func(x UnsyncedChunk) bool { return x.Index == index && x.Chunk == original })
+	if i >= 0 && u.s.level >= exactSyncLevel {
+		f.Chunks = slices.Clone(f.Chunks)
+		f.Chunks[i].Chunk, f.Chunks[i].NeverSynced = clone, false
+		u.s.unsynced.put(ino, f)
+	}
 }
 
 // MarkSynced logs syncs. It passes over files without unsynced data.
