@@ -82,6 +82,7 @@ import (
 //	104            see deferred.go
 //	107 ages       see ages.go
 //	108 clonings   see cloning.go
+//	114, 115       see changed.go
 //	255 end        u64 XXH64 of all payloads before, in order: the state's hash
 //
 // stamp is u64: 34 bits of seconds since -2^31, shifted by 30, and nanoseconds below 1e9; time
@@ -369,6 +370,7 @@ func (w *checkpointWriter) contents(t *tables) {
 	w.inodeSet(sectionUnannounced, t, t.unannounced)
 	w.ages(t)
 	w.clonings(t)
+	w.changed(&t.changed)
 }
 
 func (w *checkpointWriter) inodeSet(section uint8, t *tables, root uint32) {

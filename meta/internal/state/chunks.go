@@ -63,6 +63,7 @@ func (t *tables) freeChunk(slot uint32, freed []Chunk) []Chunk {
 	freed = t.freeShards(slot, append(freed, t.chunkInfo(slot)))
 	t.setChain(slot, nil)
 	t.tags.drop(slot)
+	t.changed.drop(slot)
 	if !t.chunks.get(slot).committed() {
 		t.setAssigned(slot, false)
 	}
@@ -150,6 +151,7 @@ func (t *tables) describe(slot uint32, info *Chunk) {
 		ID:      proto.ChunkID(proto.MakeID(slot, c.generation)),
 		Version: proto.Version(c.version), Committed: c.committed(), References: c.references(),
 		Chain: t.appendChain(info.Chain[:0], c), Policy: t.chunkPolicy(c), Fence: t.fence.Issued,
+		Changed: t.isChanged(slot, place),
 	}
 	if c.shard() {
 		info.References, info.ShardOf = 0, t.chunkID(c.indexLow)

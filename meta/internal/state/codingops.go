@@ -99,6 +99,9 @@ func (c *Unseal) apply(s *State) Result {
 	if r.Kind != proto.OK {
 		return r
 	}
+	if !s.isChanged(slot, s.chunks.get(place)) { // the file may now grow over the changed part
+		s.changed.drop(slot)
+	}
 	freed := s.freeShards(slot, r.Freed)
 	e := s.openUnseen(file)
 	e.detach(c.Index)

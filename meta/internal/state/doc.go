@@ -27,6 +27,7 @@
 //	trashTable     trash.go      removed names and kept inodes
 //	sessionTable   sessions.go   sessions and the answers in their slots
 //	cloneTags      clonetags.go  the tags of clones
+//	changedChunks  changed.go    chunks that changed after the backup of a restore
 //	unsyncedTable  unsynced.go   committed data that is not on stable storage yet
 //
 // For the leader's background work, outlines.go reports changes to chunks, and transient.go indexes

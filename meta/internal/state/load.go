@@ -101,6 +101,9 @@ func Load(r io.Reader) (*State, error) {
 	if l.level >= storedCloningsLevel {
 		l.each(sectionClonings, l.loadCloning)
 	}
+	if l.level >= ChangesLevel {
+		l.loadChanged()
+	}
 	l.end()
 	if l.err != nil {
 		return nil, l.err

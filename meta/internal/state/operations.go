@@ -17,6 +17,8 @@ var operations = [256]operation{
 	OpOperate:           describe[Operate](level(1), noRoom, refusable, free, (*Operate).effects),
 	OpSetSite:           describe[SetSite](level(6), noRoom, essential, free, noEffects),
 	OpRestore:           describe[Restore](level(3), noRoom, refusable, free, (*Restore).effects),
+	OpMarkChanged:       describe[MarkChanged](level(17), roomInApply, refusable, free, noEffects),
+	OpAcceptChanged:     describe[AcceptChanged](level(17), noRoom, refusable, free, noEffects),
 	OpRestoreNode:       describe[RestoreNode](level(3), peerRoom, refusable, free, noEffects),
 
 	// Sessions.

@@ -19,6 +19,8 @@ func allSamples() []Command {
 		&DissolveVolume{Volume: 1},
 		&SetSnapshotAccess{Volume: 1, Closed: true},
 		&AdoptClone{Tag: clonetag.Tag{Inode: 2, Index: 3, Serial: 4}, Replaces: 5, Version: 6, Chain: abc},
+		&MarkChanged{Chunks: []ChangedChunk{{Chunk: 2, Intact: 3}}},
+		&AcceptChanged{Chunks: []proto.ChunkID{2}},
 		&SetComparison{Next: 2, Incomplete: true, Finished: Time{3, 4}},
 		divergenceOf(7),
 		&MarkUnfenced{Chunks: []UnfencedChunk{{Chunk: 2, Version: 3, Inode: 4}}},

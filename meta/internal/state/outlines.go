@@ -68,6 +68,7 @@ type Outline struct {
 	Policy    uint32 // see PolicyByNumber; set by AddPolicies
 	Committed bool
 	IsShard   bool
+	Changed   bool
 	// MayHaveShards is false only if Chunk.Coding is nil.
 	MayHaveShards bool
 
@@ -100,6 +101,7 @@ func (v Outlines) Append(dst []Outline, from, count uint32) []Outline {
 		o := &dst[len(dst)-1]
 		o.ID, o.Version = proto.ChunkID(proto.MakeID(slot, c.generation)), proto.Version(c.version)
 		o.Committed, o.IsShard, o.MayHaveShards = c.committed(), c.shard(), c.shared() && v.t.groups != 0
+		_, o.Changed = v.t.changed.of(slot)
 		if c.word&chunkLong == 0 {
 			o.length, o.chain[0], o.chain[1], o.chain[2] = uint8(c.word&chunkLength>>12), c.chain[0], c.chain[1], c.chain[2]
 			continue

@@ -47,6 +47,7 @@ func (c *Restore) apply(s *State) Result {
 		if s.level >= proto.FeatureLevel12 {
 			s.tags.noteRestore(s.restore)
 		}
+		s.setCutoff()
 		s.mirrors.markRestored()
 		s.unsynced.files, s.unsynced.chunks = nil, 0 // it may have been synced after the backup
 		s.cacheEpoch = 0                             // change counters will repeat

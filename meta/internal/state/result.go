@@ -85,6 +85,10 @@ type Chunk struct {
 	// Reserving says that its replicas may have reserved blocks. Sharing ends that.
 	Reserving bool
 
+	// Changed marks a chunk whose bytes in this file, or in any if Inode is 0, are not those of the
+	// backup that the master was restored from. Clients must not use it.
+	Changed bool
+
 	// Fence is the number that its location carries. Not kept for a repeated request.
 	Fence proto.Fence
 

@@ -42,6 +42,7 @@ type tables struct {
 	trash     trashTable
 	sessions  sessionTable
 	tags      cloneTags
+	changed   changedChunks
 
 	// A change replaces the first three, so a frozen copy can share them. It does not read claims.
 	sites      map[proto.NodeID]proto.Site
@@ -139,6 +140,7 @@ func (t *tables) connect() {
 	t.mirrors.volumes, t.mirrors.snapshots = &t.volumes, &t.snapshots
 	t.trash.arena, t.trash.volumes, t.trash.host = t.arena, &t.volumes, retention{t}
 	t.sessions.arena, t.tags.arena = t.arena, &t.arenas[tagArena]
+	t.changed.arena = t.tags.arena
 }
 
 // freeze copies the tables, sharing every page.
