@@ -539,7 +539,7 @@ func (c *cluster) source(order *pb.CopyChunk) *pb.ReplicaState {
 			chunk, version = order.OfChunk, order.OfVersion
 		}
 		r := n.replicas[proto.ChunkID(chunk)]
-		serves := n.cancel != nil && r != nil && r.Version == version && !r.Unclean && !r.Corrupt
+		serves := n.cancel != nil && r != nil && r.Version == version && (!r.Unclean || order.Salvage) && !r.Corrupt
 		n.mu.Unlock()
 		if serves {
 			return &pb.ReplicaState{Chunk: order.Chunk, Version: order.Version, Length: r.Length}

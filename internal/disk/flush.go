@@ -26,13 +26,11 @@ func (f osFile) syncfs() error {
 // syncWith runs a call that makes data durable, and then checks that the filesystem still works.
 func (f osFile) syncWith(op string, call func(fd int) error) error {
 	return f.control(op, func(fd int) error {
-		if err := call(fd); err != nil {
-			return err
-		}
+		err := call(fd)
 		if hasGivenUp(fd) {
 			return unix.EROFS
 		}
-		return nil
+		return err
 	})
 }
 

@@ -49,7 +49,7 @@ var diskFaults = []diskFault{
 		}
 		return failIf(strings.HasPrefix(c.file, "chunk-") && c.op != disk.OpSync, syscall.ENOMEM)
 	}},
-	{"is read-only", "degraded", func(c diskCall) error { return failIf(c.op == disk.OpWrite, syscall.EROFS) }},
+	{"is read-only", "ok", func(c diskCall) error { return failIf(c.op == disk.OpWrite, syscall.EROFS) }},
 	{"has failed once", "ok", func(c diskCall) error {
 		return failIf(c.op == disk.OpWrite && c.file == "probe" && c.since < 12*time.Second, syscall.EIO)
 	}},

@@ -27,7 +27,7 @@ func (r *Replica) Read(v proto.Version, off uint64, dst []byte, sums []uint32) (
 		return 0, nil
 	}
 	dst = dst[:min(int64(len(dst)), r.length-int64(off))]
-	if touchesTorn(r.mismatches, int64(off), int64(len(dst))) {
+	if v&AsSalvage == 0 && touchesTorn(r.mismatches, int64(off), int64(len(dst))) {
 		return 0, r.fail(proto.DataCorrupt, "read", "the range has a torn block", nil)
 	}
 	defer r.volume.BeginRequest().End(len(dst), 0)

@@ -97,6 +97,9 @@ func (r *Replica) describeInto(st *pb.ReplicaState, of summary) {
 	st.Unclean, st.Complete = of.unclean, of.unclean && !of.incomplete
 	st.Torn, st.Copied, st.Outdated = of.torn, of.doubt&Copied != 0, of.doubt&Outdated != 0
 	st.Broken, st.Corrupt = of.broken, r.knownBad()
+	if of.version != 0 && r.lostOnlyWrites() { // it may be all that is left of the chunk
+		st.Corrupt, st.Unclean, st.Complete = false, true, false
+	}
 	st.Slow, st.Failing = of.volume.Condition().Flags()
 }
 

@@ -31,8 +31,11 @@ type mismatch struct {
 	stored uint32
 }
 
-// servesOrTestifies is serves for a request that may have AsWitness. Needs mu.
+// servesOrTestifies is serves for a request that may have AsWitness or AsSalvage. Needs mu.
 func (r *Replica) servesOrTestifies(op string, v proto.Version) error {
+	if r.salvages(v) {
+		return nil
+	}
 	if v == r.version|AsWitness && r.copyFlags == 0 {
 		return r.exists(op)
 	}

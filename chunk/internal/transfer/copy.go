@@ -40,6 +40,7 @@ func (w *Worker) Copy(ctx context.Context, id proto.ChunkID, cmd *pb.CopyChunk) 
 			continue
 		}
 		_, here := from.(*local)
+		here = here && !cmd.Salvage
 		if here && len(cmd.Reserved) == 0 &&
 			w.store.Replicas().Reflink(ctx, id, version, proto.ChunkID(cmd.OfChunk), proto.Version(cmd.OfVersion)) {
 			return true, nil

@@ -158,8 +158,13 @@ func (w *Worker) copyCoded(ctx context.Context, id proto.ChunkID, cmd *pb.CopyCh
 		if kept, err := w.keepShard(ctx, set, shard, version); kept || err != nil {
 			return false, err
 		}
-		// A shard that only moves is copied from where it is.
-		set.excluded[shard] = proto.NodeID(cmd.Coded.Shards[shard].Replica.GetNode()) == w.identity.Membership().Node
+		// A shard that only moves is copied from where it is, which may be a failed disk here.
+		vol := w.store.Replicas().VolumeOf(id)
+		failedHere := vol != nil && vol.Is(datadir.Failing)
+		set.excluded[shard] = !failedHere && proto.NodeID(cmd.Coded.Shards[shard].Replica.GetNode()) == w.identity.Membership().Node
+		if cmd.Salvage {
+			cmd.Coded.Shards[shard].Version |= uint64(replica.AsSalvage)
+		}
 		newReader = func() replica.ReadFunc { return set.shardReader(shard) }
 	}
 	attempt := func() error {

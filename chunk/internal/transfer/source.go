@@ -22,8 +22,11 @@ func (w *Worker) sourceOf(source *pb.Replica, id proto.ChunkID, cmd *pb.CopyChun
 	if cmd.OfChunk != 0 {
 		chunk, version = m.Cluster.ChunkUUID(proto.ChunkID(cmd.OfChunk)), proto.Version(cmd.OfVersion)
 	}
+	if cmd.Salvage {
+		version |= replica.AsSalvage
+	}
 	switch {
-	case own(source, m.Node) == 1 && cmd.OfChunk != 0 && cmd.OfChunk != uint64(id):
+	case own(source, m.Node) == 1 && (cmd.Salvage || cmd.OfChunk != 0 && cmd.OfChunk != uint64(id)):
 		return &local{w.store, chunk, version}
 	case own(source, m.Node) == 1 || source.Address == "":
 		return nil
@@ -42,7 +45,7 @@ func LocalSource(s Store, chunk uuid.UUID, v proto.Version) replica.Source {
 	return &local{s, chunk, v}
 }
 
-// local is a replica of another chunk here, as a Source.
+// local is a replica here, of another chunk or on a failed disk, as a Source.
 type local struct {
 	store   Store
 	chunk   uuid.UUID

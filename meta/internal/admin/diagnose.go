@@ -113,8 +113,10 @@ func (f *fsck) repairRemedy(h health.Chain) string {
 	switch c, p := h.Chunk, f.cfg.Repair.Plan(h.Chunk); {
 	case slices.ContainsFunc(h.Members, func(m registry.Member) bool { return m.Holds.Version > c.Version }):
 		return "repair does not overwrite the newer replicas, which may hold later writes: " + seeSalvaging
+	case p.Rescue && !p.Needed():
+		return "no chunkserver can take it from its failed disk: keep the disk, and add a disk or a chunkserver"
 	case p.Rescue:
-		return "repair can copy it only if its failed disk still takes a write: copy the file while it can be read, and keep the disk"
+		return "repair is copying it from its failed disk: keep the disk"
 	case f.waitsForSpace(c, p):
 		return "no chunkserver has space to repair it: free space (see 'distrifs space') or add chunkservers; nothing is lost"
 	case f.cfg.Repair.IsPaused(f.tree, c):

@@ -63,10 +63,14 @@ func (m *Manager) mendTorn(ctx context.Context, c state.Chunk) (health.Chain, er
 // reports whether there was one, and the chunk can be read again.
 func (m *Manager) Accept(ctx context.Context, c state.Chunk) bool {
 	best, ok := m.Health(c).Withheld()
-	if !ok || !best.Connected || best.Holds.Failing {
+	if !ok || !best.Connected || best.Holds.Offline() {
 		return false
 	}
-	c, err := m.continueFrom(ctx, c, best)
+	accept := m.continueFrom
+	if best.Holds.Failing {
+		accept = m.acceptFromFailedDisk
+	}
+	c, err := accept(ctx, c, best)
 	if err != nil {
 		m.cfg.Log.Warn("accepting a replica failed", "chunk", c.ID, "node", best.Node, "error", err)
 	}

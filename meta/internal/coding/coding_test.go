@@ -24,17 +24,18 @@ func TestRepairOfAShard(t *testing.T) {
 		shard, other registry.Member
 		want         Task
 	}{
-		"good":                    {good, good, None},
-		"lagging":                 {up(registry.Replica{Version: v - 1}), good, Verify},
-		"unclean":                 {up(registry.Replica{Version: v, Unclean: true}), good, Verify},
-		"unclean and needed":      {up(registry.Replica{Version: v, Unclean: true}), dead, Verify},
-		"corrupt":                 {up(registry.Replica{Version: v, Corrupt: true}), good, Rebuild},
-		"absent":                  {up(registry.Replica{}), good, Rebuild},
-		"on a failed disk":        {up(registry.Replica{Version: v, Failing: true}), dead, Rebuild},
-		"not reported yet":        {registry.Member{Alive: true, Connected: true, Gone: -1}, good, None},
-		"within the repair delay": {registry.Member{Silence: time.Minute, Gone: time.Second}, good, None},
-		"dead":                    {dead, good, Rebuild},
-		"dead, as is another":     {dead, dead, None},
+		"good":                     {good, good, None},
+		"lagging":                  {up(registry.Replica{Version: v - 1}), good, Verify},
+		"unclean":                  {up(registry.Replica{Version: v, Unclean: true}), good, Verify},
+		"unclean and needed":       {up(registry.Replica{Version: v, Unclean: true}), dead, Verify},
+		"corrupt":                  {up(registry.Replica{Version: v, Corrupt: true}), good, Rebuild},
+		"absent":                   {up(registry.Replica{}), good, Rebuild},
+		"on a failed disk":         {up(registry.Replica{Version: v, Failing: true}), dead, Rebuild},
+		"unclean on a failed disk": {up(registry.Replica{Version: v, Unclean: true, Failing: true}), dead, Rebuild},
+		"not reported yet":         {registry.Member{Alive: true, Connected: true, Gone: -1}, good, None},
+		"within the repair delay":  {registry.Member{Silence: time.Minute, Gone: time.Second}, good, None},
+		"dead":                     {dead, good, Rebuild},
+		"dead, as is another":      {dead, dead, None},
 	} {
 		coding := &state.Coding{Layout: state.Layout{Data: 2, Parity: 1}, Shards: []state.Shard{{Version: v}, {Version: v}, {Version: v}}}
 		h := health.Shards{Chunk: state.Chunk{Coding: coding}, Members: []registry.Member{test.shard, test.other, good}}

@@ -36,7 +36,7 @@ func (sc *Scan) MayConvert() bool { return sc.mayConvert }
 // Need is the next job on a chunk.
 type Need struct {
 	Task   Task
-	Margin int // of a coded chunk: how many more shards it can lose
+	Margin int // of a coded chunk: how many more shards it can lose, beside those on failed disks
 	// Beside lists the holders of the other shards if one is to be rebuilt, even if it has no target.
 	Beside []proto.NodeID
 }
@@ -88,6 +88,7 @@ func (sc *Scan) examineCoded(c state.Chunk) Need {
 	case m.shardToMove(sc.topology, h) >= 0:
 		need.Task = Move
 	}
+	need.Margin -= h.Count(func(i int) bool { return h.Readable(i) && onFailedDisk(h, i) })
 	return need
 }
 

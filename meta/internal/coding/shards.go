@@ -24,10 +24,17 @@ func (m *Manager) repairOf(h health.Shards, i int) Task {
 	switch {
 	case inPlace && (h.Verifiable(i) || h.Readable(i) && member.Holds.Version < h.Chunk.Coding.Shards[i].Version):
 		return Verify
+	case onFailedDisk(h, i): // it is copied from there, so the other shards are not needed
+		return Rebuild
 	case h.Good(i), awaited, h.Margin() < 0:
 		return None
 	}
 	return Rebuild
+}
+
+// onFailedDisk reports whether a shard that may be intact can be read from a failed disk.
+func onFailedDisk(h health.Shards, i int) bool {
+	return h.Members[i].Connected && h.Members[i].Holds.Failing && h.WillServe(i)
 }
 
 // step puts one shard on a chunkserver, which may be its present one.
@@ -108,7 +115,11 @@ func (m *Manager) putShard(ctx context.Context, planned state.Chunk, s step, rat
 		return proto.E(proto.WrongVersion, "overwrite", command.Subject(shard), "the chunkserver has a version that is newer than the log")
 	}
 	if lagging := s.target == shard.Chain[0] && h.Readable(s.shard) && !h.Members[s.shard].Holds.Failing; !lagging {
-		if err := m.cfg.Commands.Rebuild(ctx, s.target, shard, chain.DescribeShards(h), rate); err != nil {
+		shards, salvage := chain.DescribeShards(h), onFailedDisk(h, s.shard) && !h.Readable(s.shard)
+		if holder := h.Members[s.shard]; salvage { // the logged checksum decides whether it is intact
+			shards.Shards[s.shard].Replica.Address, shards.Shards[s.shard].Version = holder.Address, uint64(holder.Holds.Version)
+		}
+		if err := m.cfg.Commands.Rebuild(ctx, s.target, shard, shards, salvage, rate); err != nil {
 			return err
 		}
 		set := &state.SetChain{Chunk: id, From: shard.Version, To: shard.Version.Next(), Chain: []proto.NodeID{s.target}}

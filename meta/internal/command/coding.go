@@ -40,8 +40,8 @@ func (s *Sender) Decode(ctx context.Context, node proto.NodeID, c state.Chunk, s
 
 // Rebuild has a node hold a shard that matches its checksum. The node verifies the one that it has,
 // if any, and otherwise fetches it from its holder or computes it from the others.
-func (s *Sender) Rebuild(ctx context.Context, node proto.NodeID, shard state.Chunk, shards *pb.Coding, rate uint64) error {
+func (s *Sender) Rebuild(ctx context.Context, node proto.NodeID, shard state.Chunk, shards *pb.Coding, salvage bool, rate uint64) error {
 	return s.copy(ctx, node, nil, &pb.CopyChunk{
-		Chunk: uint64(shard.ID), Version: uint64(shard.Version), Coded: shards, Rebuild: true, Rate: rate,
+		Chunk: uint64(shard.ID), Version: uint64(shard.Version), Coded: shards, Rebuild: true, Salvage: salvage, Rate: rate,
 	})
 }

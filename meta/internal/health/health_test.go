@@ -63,6 +63,10 @@ func TestPlanRepair(t *testing.T) {
 		"good stuck good":              {Keep: nodes{1, 3}, Sources: nodes{1, 3}, Refill: nodes{2}},
 		"hung dead dead":               {},
 		"hung failing dead":            {Keep: nodes{1, 2}, Sources: nodes{2}, Add: 3, Rescue: true},
+		"stuck failing empty":          {Keep: nodes{1, 2}, Sources: nodes{2}, Refill: nodes{3}, Add: 2, Rescue: true},
+		"stuck dead dead":              {Keep: nodes{1}, Sources: nodes{1}, Add: 3, Rescue: true},
+		"failing maintenance":          {Keep: nodes{1, 2}, Sources: nodes{1}, Add: 3, Rescue: true},
+		"failing previous dead":        {Resync: nodes{2}},
 		"broken good good":             {Fence: true},
 		"corrupt dead corrupt":         {Patch: nodes{1, 3}},
 	} {

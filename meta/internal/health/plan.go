@@ -18,7 +18,7 @@ type RepairPlan struct {
 	Sources []proto.NodeID // those of Keep that can be copied from
 	Refill  []proto.NodeID // connected members that lost their replica and get a new copy
 	Add     int            // further replicas wanted
-	Rescue  bool           // all sources are on failed disks
+	Rescue  bool           // the source is on a failed disk; see Stranded
 }
 
 // Needed reports whether there is anything to do now.
@@ -30,6 +30,9 @@ func (p RepairPlan) Needed() bool {
 // PlanRepair plans the repair of a committed chunk. While a member is pending nothing is copied,
 // unless fewer than minReplicas are good. Members in maintenance are always waited for.
 func (h Chain) PlanRepair(replicas, minReplicas int) (p RepairPlan) {
+	if source, ok := h.Stranded(); ok {
+		return h.planRescue(source.Node, replicas)
+	}
 	if h.onlyMaintenance() {
 		return p
 	}
@@ -74,7 +77,7 @@ func (h Chain) PlanRepair(replicas, minReplicas int) (p RepairPlan) {
 	}
 	wanted := max(0, min(replicas+failing, MaxReplicas)-len(p.Keep))
 	p.Refill = p.Refill[:min(len(p.Refill), wanted)] // the policy may want fewer now
-	p.Add, p.Rescue = wanted-len(p.Refill), len(working) == 0
+	p.Add = wanted - len(p.Refill)
 	return p
 }
 

@@ -35,7 +35,7 @@ func (sc *scan) examineCoding(st *state.State, c state.Chunk) (it item, ok bool)
 		sc.noteStarved(c, need.Beside, coding.ShardBytes(c))
 	}
 	if len(sc.atReserve) > 0 && sc.coding.NeedsReserve(c, need.Task, sc.Length(st, c)) {
-		return it, sc.admit(&it, need.Task == coding.Rebuild && need.Margin == 0)
+		return it, sc.admit(&it, need.Task == coding.Rebuild && need.Margin <= 0)
 	}
 	return it, need.Task != coding.None
 }

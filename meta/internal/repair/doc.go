@@ -48,8 +48,8 @@
 //     only when that has waited for an hour and no chunkserver has left within it.
 //   - A sole source is verified before other members are dropped for it. Absent ones are dropped
 //     only after it has been copied.
-//   - Only dependable replicas count (package registry). A chunk that is left only on failed disks is
-//     copied from those that can still adopt a version, and otherwise stays as it is.
+//   - Only dependable replicas count (package registry). A chunk that is left only on failed disks has
+//     none and so comes first. It is copied without a write to those disks (chain.Manager.Rescue).
 //   - Writes postpone a repair or a drain for a bounded time. A move of a degraded chunk ranks as a
 //     repair.
 //   - A replica newer than the log is never overwritten.

@@ -167,7 +167,7 @@ func (sc *scan) examine(st *state.State, c state.Chunk, policy uint32) (it item,
 		return it, false
 	}
 	it.hot = nodes.Hot(c.ID)
-	if copies && (!sc.mayCopy || it.hot && sc.survey.hot.postpone(c.ID)) {
+	if copies && (!sc.mayCopy || it.hot && !it.rescue && sc.survey.hot.postpone(c.ID)) {
 		if !it.onlyMoves() {
 			sc.findings.add(postponedRepairs, 0, 1)
 		}

@@ -157,7 +157,6 @@ func (s *Scheduler) repairJob(c state.Chunk, it item) job {
 	case p.Fence:
 		return s.inPlace(c, "resync after a broken write", s.cfg.Chains.Fence)
 	}
-	it.rescue = p.Rescue
 	sources := s.queue.byLoad(p.Sources)
 	if s.queue.isBusy(sources[0]) {
 		return job{blocked: true}
@@ -169,18 +168,34 @@ func (s *Scheduler) repairJob(c state.Chunk, it item) job {
 	if j, ok := s.measureJob(c, it, targets); ok {
 		return j
 	}
+	if p.Rescue {
+		return s.rescueJob(c, it, targets)
+	}
 	if j, ok := s.precopyJob(c, it, sources, targets); ok {
 		return j
 	}
 	return job{nodes: slices.Concat(sources[:1], targets), targets: targets, bytes: it.bytes, run: func(ctx context.Context) int {
 		targets := s.withoutNewer(c, targets)
 		copies := s.repair(ctx, c, it, p.Keep, sources, targets)
-		if it.rescue {
-			s.rescues.Record(c.ID, copies > 0, s.cfg.Now())
-		}
 		if copies > 0 && copies == len(targets) && !it.hot { // after a failure it stays hot, which paces the retries
 			s.cfg.Nodes.Cool(c.ID)
 		}
+		return copies
+	}}
+}
+
+// rescueJob copies a chunk that is left only on failed disks.
+func (s *Scheduler) rescueJob(c state.Chunk, it item, targets []proto.NodeID) job {
+	source, ok := s.assess(c).Stranded()
+	if !ok {
+		return job{}
+	}
+	return job{nodes: append(health.Without(targets, source.Node), source.Node), targets: targets, bytes: it.bytes, run: func(ctx context.Context) int {
+		copies, err := s.cfg.Chains.Rescue(ctx, c, source, s.withoutNewer(c, targets), s.copyRate(it.hot))
+		if err != nil {
+			s.cfg.Log.Warn("rescue from a failed disk failed", "chunk", c.ID, "error", err)
+		}
+		s.rescues.Record(c.ID, copies > 0, s.cfg.Now())
 		return copies
 	}}
 }
@@ -193,7 +208,7 @@ func (s *Scheduler) repairJob(c state.Chunk, it item) job {
 // acknowledged at that version before they have it.
 func (s *Scheduler) repair(ctx context.Context, c state.Chunk, it item, keep, sources, targets []proto.NodeID) (copies int) {
 	var absent []proto.NodeID
-	if len(sources) == 1 || it.rescue {
+	if len(sources) == 1 {
 		absent = health.Filter(c.Chain, func(node proto.NodeID) bool {
 			return !s.cfg.Nodes.Connected(node) || s.cfg.Nodes.Holds(node, c).Offline()
 		})
@@ -210,10 +225,7 @@ func (s *Scheduler) repair(ctx context.Context, c state.Chunk, it item, keep, so
 	if len(targets) == 0 || len(members) < min(int(c.Policy.MinReplicas), len(c.Chain)) {
 		return 0
 	}
-	if it.rescue { // a source that cannot adopt the next version would stop serving
-		sources = s.cfg.Chains.Verified(ctx, c, sources)
-	}
-	if len(sources) == 0 || !it.rescue && !s.cfg.Chains.VerifySoleSource(ctx, c, sources) {
+	if !s.cfg.Chains.VerifySoleSource(ctx, c, sources) {
 		return 0
 	}
 	absent = health.Without(absent, members...)

@@ -27,7 +27,7 @@ const (
 	maxEach     = 128     // on chunks that one chunkserver holds, whether or not they take its streams
 	minQueued   = 1 << 12 // chunks that one scan queues if it can
 	maxQueued   = 1 << 14
-	maxPatches  = 64 // and rescues that one scan queues, so that lost chunks do not starve the others
+	maxPatches  = 64 // that one scan queues, so that lost chunks do not starve the others
 	maxBlocked  = 64 // chunks in a row whose chunkservers are busy, before dispatch gives up
 	refillShare = 4  // the queue is refilled when only this part of it is left
 )
@@ -235,6 +235,10 @@ func (s *Scheduler) Plan(c state.Chunk) health.RepairPlan {
 	p.Refill, p.Add = refill, p.Add+len(p.Refill)-len(refill) // other servers stand in for full ones
 	if p.Add > 0 {
 		p.Add = s.cfg.Nodes.OthersUpTo(p.Add, ruleBeside(c, p.Keep), append(hung, c.Chain...))
+	}
+	if p.Rescue && !p.Needed() { // the source's chunkserver may have other disks
+		p.Refill = health.Filter(p.Sources, s.cfg.Nodes.Roomy)
+		p.Keep = health.Without(p.Keep, p.Refill...)
 	}
 	return p
 }

@@ -188,10 +188,10 @@ func (sc *scan) mostUrgent(limit int) (items []item) {
 				if it.rank() != rank {
 					continue
 				}
-				if seen++; it.patch || it.rescue {
+				if seen++; it.patch {
 					patches++
 				}
-				if !it.patch && !it.rescue || patches <= maxPatches {
+				if !it.patch || patches <= maxPatches {
 					items = append(items, it)
 				}
 			}
