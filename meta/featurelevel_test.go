@@ -47,7 +47,7 @@ func TestPeersAreAdmittedByFeatureLevel(t *testing.T) {
 	inCluster(t, 1, Config{}, func(c *cluster) {
 		old := c.connect(&pb.Hello{})
 		defer old.vanish()
-		if s := c.status(); s.FeatureLevel != 16 || old.welcome.FeatureLevel != 16 || s.Nodes[0].Levels.GetMax() != 1 {
+		if s := c.status(); s.FeatureLevel != 17 || old.welcome.FeatureLevel != 17 || s.Nodes[0].Levels.GetMax() != 1 {
 			t.Errorf("a new cluster with level 1 peers: %v", s)
 		}
 		future := c.nodes[0].registration()
@@ -73,7 +73,7 @@ func TestTruncationReportsOlderClients(t *testing.T) {
 				t.Errorf("client level %d (%v), want %d", reply.GetClientLevel(), err, level)
 			}
 		}
-		want(16)
+		want(17)
 		defer c.connect(&pb.Hello{}).vanish()
 		want(1)
 	})
