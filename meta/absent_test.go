@@ -242,6 +242,7 @@ func TestFootprintShrinksAfterARecallAndWhenIdle(t *testing.T) {
 			f := one.footprint()
 			return f.Covers(hold, proto.InodeID(ino))
 		}
+		time.Sleep(100 * time.Millisecond) // out of the pause after a periodic round of trims
 		uses["write"](one, files[0])
 		read := later(func() { uses["read"](other, files[0]) })
 		one.answers(one.recall())

@@ -119,6 +119,8 @@ func (m *Master) Ready() (err error) {
 	if m.whileLeading(func(t *term) {
 		if t.freshness.StaleReason() != "" {
 			err = errors.New("the master's directory is an old copy")
+		} else if t.freshness.UnmountedReason() != "" {
+			err = errors.New("the master's disk does not seem to be mounted")
 		} else if t.reconciler.Check(proto.Unavailable) != nil {
 			err = errors.New("a restore is waiting for chunkservers")
 		}

@@ -105,6 +105,9 @@ func (c *unaryCall) serve(ctx context.Context, m *Master, req any) (reply any, e
 		if err := t.freshness.CheckDeserted(); err != nil && !byOperator { // who may decommission them
 			return err
 		}
+		if err := t.freshness.CheckMounted(ctx); err != nil {
+			return err
+		}
 		defer t.countRequest(ctx, req, m.cfg.Now())
 		ctx, who, err := t.confine(ctx, req, c.confine)
 		if err != nil {

@@ -1,6 +1,7 @@
 package meta
 
 import (
+	"cmp"
 	"context"
 
 	"github.com/distrifs/distrifs/internal/diagnosis"
@@ -55,7 +56,7 @@ func (s *adminService) Status() (*pb.StatusReply, error) {
 
 // completeStatus adds what is cheap to find out, and so is also part of every scrape.
 func (s *adminService) completeStatus(reply *pb.StatusReply) *pb.StatusReply {
-	reply.Refused, reply.StaleDirectory = s.datanodes.Rejected(), s.freshness.StaleReason()
+	reply.Refused, reply.StaleDirectory = s.datanodes.Rejected(), cmp.Or(s.freshness.StaleReason(), s.freshness.UnmountedReason())
 	reply.Policies.Jobs, reply.Quotas = s.policies.Jobs(), s.volumes.Status()
 	reply.ClockJumpSeconds = s.clockJump(reply.Nodes)
 	reply.FailingSchedules = s.snapshots.Failing()

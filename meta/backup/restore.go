@@ -99,7 +99,7 @@ func readSource(fsys disk.FS, source string) (*state.State, Info, error) {
 }
 
 func loadSource(fsys disk.FS, source string) (st *state.State, info Info, err error) {
-	if stat, err := fsys.Stat(source); err == nil && stat.IsDir() {
+	if stat, err := fsys.Stat(source); err == nil && (stat.IsDir() || wal.IsDiscardedTail(source)) {
 		if st, err = store.Load(fsys, source); err != nil {
 			return nil, Info{}, err
 		}

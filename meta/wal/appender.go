@@ -168,6 +168,9 @@ func (g *Group) write(w *consensus.Write) error {
 		g.status.Term = w.Term
 		g.mu.Unlock()
 	}
+	if err := g.keepDiscarded(w.Discarded); err != nil {
+		return err
+	}
 	if w.Snapshot != nil {
 		if err := g.install(w.Snapshot); err != nil {
 			return err
@@ -182,7 +185,6 @@ func (g *Group) write(w *consensus.Write) error {
 func (g *Group) writeRecords(records []consensus.Record) error {
 	durable, last := records[0].Index-1, records[len(records)-1].Index
 	if durable < g.log.last {
-		g.opts.Logger.Info("discarding records of a former leader that were never committed", "from", durable+1, "to", g.log.last)
 		if err := g.watchDisk(func() error { return g.log.truncate(durable) }); err != nil {
 			return err
 		}

@@ -11,10 +11,6 @@ import (
 	"github.com/distrifs/distrifs/proto"
 )
 
-// commitEvery bounds, in records, what a restarted member holds in memory until a leader confirms
-// that it is committed.
-const commitEvery = 1 << 16
-
 // Pinner is an optional interface of a Machine. A restarted member of a group applies its log only
 // as far as the stored commit index, and the rest once it has a leader. That index is stored before
 // a pinned command is applied, so the command's effect is there at every later start.
@@ -82,7 +78,9 @@ func (g *Group) applyCommitted() {
 				return
 			}
 		}
+		g.sharePosition()
 		g.node.Applied(c)
+		g.committed.Store(g.applied.Load())
 		g.nudge(logged)
 	}
 }
@@ -185,12 +183,12 @@ func (w untilClosed) Write(p []byte) (int, error) {
 	return w.Writer.Write(p)
 }
 
-// nudge wakes the checkpointer when it has work.
+// nudge wakes the goroutines that have work after records were applied.
 func (g *Group) nudge(logged int64) {
 	if logged >= g.opts.CheckpointBytes {
 		syncx.Notify(g.kick)
 	}
-	if m := g.member.Load(); m != nil && g.applied.Load() >= m.commit+commitEvery {
+	if m := g.member.Load(); m != nil && g.committed.Load() > m.commit {
 		syncx.Notify(g.commitDue)
 	}
 }

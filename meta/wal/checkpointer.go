@@ -36,9 +36,6 @@ func (g *Group) checkpointAll() {
 			if g.opts.CheckpointEvery == 0 && !g.worthwhile() {
 				continue
 			}
-		case <-g.commitDue:
-			g.saveCommit()
-			continue
 		case <-g.kick:
 			if !g.due() || !failed.IsZero() && time.Since(failed) < retryAfter {
 				continue
@@ -116,20 +113,8 @@ func (g *Group) setRetention() {
 	g.node.SetRetention(cmp.Or(g.opts.RetainBytes, max(consensus.DefaultRetention, g.newest.length/8)))
 }
 
-// saveCommit lets the next start apply the log up to here.
-func (g *Group) saveCommit() {
-	status := g.Status()
-	commit := status.AppliedIndex
-	if commit < g.member.Load().commit+commitEvery || commit > status.LastIndex || status.Failure != nil {
-		return
-	}
-	if err := g.updateMember(func(m *memberState) { m.commit = max(m.commit, commit) }); err != nil {
-		g.failLog(filepath.Join(g.opts.Dir, memberName), err)
-	}
-}
-
-// clean removes the checkpoints before the two newest, and the log that the older
-// of these does not need. With a single checkpoint all of the log stays.
+// clean removes the checkpoints before the two newest, and the log that the older of these does not
+// need. With a single checkpoint all of the log stays. So does what a recent discarded tail follows.
 func (g *Group) clean() error {
 	if g.older == 0 {
 		return nil
@@ -138,14 +123,15 @@ func (g *Group) clean() error {
 	if err != nil {
 		return err
 	}
+	base := min(g.older, found.baseOfDiscarded(g.newest.index))
 	for _, index := range found.checkpoints {
-		if index < g.older {
+		if index < g.older && index != base {
 			if err := g.opts.FS.Remove(filepath.Join(g.opts.Dir, checkpointName(index))); err != nil {
 				return err
 			}
 		}
 	}
-	return errors.Join(g.log.trim(g.older), g.opts.FS.SyncDir(g.opts.Dir))
+	return errors.Join(g.log.trim(base), g.opts.FS.SyncDir(g.opts.Dir))
 }
 
 // pacer makes a function that waits so that no more than the rate is written

@@ -39,7 +39,9 @@
 //   - A refused start changes nothing in the folder.
 //   - Until Found is called, the directory has only formats that the first release reads.
 //   - A vote is durable before it is cast, and a membership before it takes effect (member.go).
-//     So is the commitment of a pinned command (Pinner).
+//     So is the commitment of a pinned command (Pinner). That of any other is stored within about a
+//     second (commit.go).
+//   - Records are saved before a leader overwrites them (discarded.go).
 //   - A member that was removed, rolled back, replaced by a restore or has diverged never starts again.
 //
 // Nothing acknowledged is lost by a crash at any moment. What a disk loses of the
@@ -53,7 +55,7 @@
 //
 // The appender passes batches from the queue to Raft, and writes and syncs what Raft asks for; the
 // applier applies what is committed, answers the proposers, and takes snapshots in between; the
-// checkpointer writes these to disk; the ticker drives Raft's timers and never waits for the disk.
+// checkpointer writes these to disk; saveCommits stores the commit index; the ticker drives Raft's timers and never waits for the disk.
 // For a sole voter, a proposer does the work of an idle appender, and either that of the applier.
 //
 // The order of locks is Group.appending, files, applying, memberFile; all are held across disk

@@ -39,6 +39,7 @@ func makeFolder(fsys disk.FS, dir string, perm fs.FileMode) error {
 type folder struct {
 	segments    []uint64
 	checkpoints []uint64
+	discarded   []discardedTail
 	leftovers   []string // of writes that a crash cut short
 	unfinished  bool     // Create was interrupted
 }
@@ -53,8 +54,9 @@ func listFolder(fsys disk.FS, dir string) (folder, error) {
 		whole, isTemporary := strings.CutSuffix(e.Name(), temporary)
 		segment, isSegment := parseName(whole, "master-", ".log")
 		checkpoint, isCheckpoint := parseName(whole, checkpointPrefix, "")
+		tail, isDiscarded := parseDiscarded(whole)
 		switch {
-		case isTemporary && (isSegment || isCheckpoint), e.Name() == incomingName:
+		case isTemporary && (isSegment || isCheckpoint || isDiscarded), e.Name() == incomingName:
 			f.leftovers = append(f.leftovers, e.Name())
 		case e.Name() == creatingName:
 			f.unfinished = true
@@ -62,6 +64,8 @@ func listFolder(fsys disk.FS, dir string) (folder, error) {
 			f.segments = append(f.segments, segment)
 		case isCheckpoint:
 			f.checkpoints = append(f.checkpoints, checkpoint)
+		case isDiscarded:
+			f.discarded = append(f.discarded, tail)
 		}
 	}
 	slices.Sort(f.segments)

@@ -50,7 +50,7 @@ type Group struct {
 	wake      chan struct{} // of one place: the appender has work
 	applyDue  chan struct{} // likewise the applier
 	kick      chan struct{} // of one place: enough was logged for a checkpoint
-	commitDue chan struct{} // of one place: the member file's commit index is far behind
+	commitDue chan struct{} // of one place: the member file's commit index is behind
 	installed chan struct{} // of one place: the incoming snapshot is in use
 	calls     chan func()   // to the applier
 	requests  chan chan error
@@ -69,6 +69,7 @@ type Group struct {
 	member      atomic.Pointer[memberState] // as on disk; nil: there is no file
 	lead        atomic.Pointer[Leadership]  // the latest, which may have ended
 	applied     atomic.Uint64               // index; set before the record is answered
+	committed   atomic.Uint64               // like applied, but never that of a snapshot that is not installed yet
 	busySince   atomic.Pointer[time.Time]   // nil unless the appender is waiting for the disk
 	savingSince atomic.Pointer[time.Time]   // likewise for the member file
 	deleted     atomic.Bool                 // the log's file has lost its name
@@ -119,12 +120,14 @@ func Open(opts Options, m Machine) (*Group, error) {
 		return nil, errors.Join(err, g.log.close(), lock.Close())
 	}
 	g.setRetention()
+	g.sharePosition()
 	g.noteSync(r.syncTime)
 	g.nudge(r.replayed)
 	g.appending <- struct{}{}
 	g.running.Go(g.appendAll)
 	g.running.Go(g.applyAll)
 	g.running.Go(g.checkpointAll)
+	g.running.Go(g.saveCommits)
 	g.running.Go(g.tickAll)
 	return g, nil
 }

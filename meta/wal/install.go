@@ -23,6 +23,29 @@ import (
 //  4. The mark is cleared.
 const incomingName = "incoming"
 
+// Historian is an optional interface of a Machine. Raft's terms repeat after a member has gone back
+// to an old copy of its directory, so only the Machine's epochs tell two histories apart.
+type Historian interface {
+	// Position names the present state.
+	Position() (epoch, index uint64)
+	// Includes reports whether the present state descends from the one at a position.
+	Includes(epoch, index uint64) bool
+}
+
+// sharePosition needs applying.
+func (g *Group) sharePosition() {
+	if h, ok := g.machine.(Historian); ok && g.member.Load() != nil {
+		g.node.SetPosition(h.Position())
+	}
+}
+
+// Lacks reports whether a member has applied commands that this one has not.
+func (g *Group) Lacks(m consensus.MemberState) bool {
+	h, ok := g.machine.(Historian)
+	position := m.Report.GetPosition()
+	return ok && position.GetEpoch() != 0 && !h.Includes(position.Epoch, position.Index)
+}
+
 // Freeze returns the current state for another member. The caller must release the content.
 func (g *Group) Freeze() (s consensus.Snapshot, content Snapshot, err error) {
 	err = g.betweenRecords(func() (err error) {
@@ -69,6 +92,7 @@ func (g *Group) install(s *consensus.Snapshot) error {
 		if loaded, err = loadCheckpoint(g.opts.FS, filepath.Join(g.opts.Dir, incomingName), s.Index, g.machine); err == nil {
 			g.appliedTerm = s.Term
 			g.applied.Store(s.Index)
+			g.sharePosition()
 		}
 		return err
 	})

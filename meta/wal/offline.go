@@ -15,9 +15,13 @@ import (
 const creatingName = "restoring"
 
 // Replay brings a Machine to the state in a directory without changing anything there. In that of
-// one member among several, that includes records not known to be committed. Its errors are those
-// of Open.
+// one member among several, that includes records not known to be committed. opts.Dir may also be
+// a discarded tail in such a directory. Its errors are those of Open.
 func Replay(opts Options, m Machine) error {
+	tail, isTail := parseDiscarded(filepath.Base(opts.Dir))
+	if isTail {
+		opts.Dir = filepath.Dir(opts.Dir)
+	}
 	if err := opts.setDefaults(); err != nil {
 		return err
 	}
@@ -34,6 +38,13 @@ func Replay(opts Options, m Machine) error {
 		return proto.E(proto.Damaged, "read", opts.Dir, "this master stopped while it replaced its log; start it once, or use another master's directory")
 	}
 	r := &recovery{opts: opts, machine: m, found: found, offline: true}
+	if isTail {
+		return r.replayDiscarded(tail)
+	}
+	return r.restoreAndReplay()
+}
+
+func (r *recovery) restoreAndReplay() error {
 	if err := r.restore(); err != nil {
 		return err
 	}

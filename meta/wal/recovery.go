@@ -22,6 +22,7 @@ type recovery struct {
 	found   folder
 	member  *memberState // nil if there is no such file, or offline
 	offline bool         // for Replay
+	until   uint64       // if not 0, the last record to apply
 
 	newest  checkpointInfo  // the checkpoint that was restored; index 0: none
 	older   uint64          // index of the one before it; 0: none
@@ -242,7 +243,7 @@ func (r *recovery) apply(record Record) (err error) {
 	if r.member != nil {
 		r.keep(entry)
 	}
-	if record.Index <= r.newest.index || r.member != nil && record.Index > r.member.commit {
+	if record.Index <= r.newest.index || r.member != nil && record.Index > r.member.commit || r.until != 0 && record.Index > r.until {
 		return nil
 	}
 	if entry.Kind == consensus.Command {

@@ -838,6 +838,8 @@ type MemberReport struct {
 	WebAddress      string                 `protobuf:"bytes,8,opt,name=web_address,json=webAddress,proto3" json:"web_address,omitempty"`
 	UnixMs          int64                  `protobuf:"varint,9,opt,name=unix_ms,json=unixMs,proto3" json:"unix_ms,omitempty"`                            // its clock
 	CheckpointFault string                 `protobuf:"bytes,27,opt,name=checkpoint_fault,json=checkpointFault,proto3" json:"checkpoint_fault,omitempty"` // why its last checkpoint failed; empty: it did not
+	Position        *LogPosition           `protobuf:"bytes,31,opt,name=position,proto3" json:"position,omitempty"`                                      // of its state
+	RefusedTerm     uint64                 `protobuf:"varint,30,opt,name=refused_term,json=refusedTerm,proto3" json:"refused_term,omitempty"`            // it does not follow that term's leader, which lacks records that it has
 	SyncUs          uint64                 `protobuf:"varint,26,opt,name=sync_us,json=syncUs,proto3" json:"sync_us,omitempty"`                           // what a sync of its disk typically takes; 0: unknown
 	Slow            bool                   `protobuf:"varint,21,opt,name=slow,proto3" json:"slow,omitempty"`                                             // that has been too long for some seconds
 	Unreachable     []uint64               `protobuf:"fixed64,22,rep,packed,name=unreachable,proto3" json:"unreachable,omitempty"`                       // the members that it does not hear from
@@ -953,6 +955,20 @@ func (x *MemberReport) GetCheckpointFault() string {
 		return x.CheckpointFault
 	}
 	return ""
+}
+
+func (x *MemberReport) GetPosition() *LogPosition {
+	if x != nil {
+		return x.Position
+	}
+	return nil
+}
+
+func (x *MemberReport) GetRefusedTerm() uint64 {
+	if x != nil {
+		return x.RefusedTerm
+	}
+	return 0
 }
 
 func (x *MemberReport) GetSyncUs() uint64 {
@@ -1094,7 +1110,7 @@ const file_masters_proto_rawDesc = "" +
 	"\x02to\x18\x04 \x01(\x06R\x02to\x12\x18\n" +
 	"\aaddress\x18\x05 \x01(\tR\aaddress\x12\x14\n" +
 	"\x05leads\x18\x06 \x01(\bR\x05leads\x12\x14\n" +
-	"\x05epoch\x18\a \x01(\x04R\x05epoch\"\xb5\x04\n" +
+	"\x05epoch\x18\a \x01(\x04R\x05epoch\"\x8b\x05\n" +
 	"\fMemberReport\x12\x18\n" +
 	"\aapplied\x18\x01 \x01(\x04R\aapplied\x12.\n" +
 	"\x06backup\x18\x14 \x01(\v2\x16.distrifs.BackupStatusR\x06backup\x12)\n" +
@@ -1109,7 +1125,9 @@ const file_masters_proto_rawDesc = "" +
 	"\vweb_address\x18\b \x01(\tR\n" +
 	"webAddress\x12\x17\n" +
 	"\aunix_ms\x18\t \x01(\x03R\x06unixMs\x12)\n" +
-	"\x10checkpoint_fault\x18\x1b \x01(\tR\x0fcheckpointFault\x12\x17\n" +
+	"\x10checkpoint_fault\x18\x1b \x01(\tR\x0fcheckpointFault\x121\n" +
+	"\bposition\x18\x1f \x01(\v2\x15.distrifs.LogPositionR\bposition\x12!\n" +
+	"\frefused_term\x18\x1e \x01(\x04R\vrefusedTerm\x12\x17\n" +
 	"\async_us\x18\x1a \x01(\x04R\x06syncUs\x12\x12\n" +
 	"\x04slow\x18\x15 \x01(\bR\x04slow\x12 \n" +
 	"\vunreachable\x18\x16 \x03(\x06R\vunreachable\x12\x18\n" +
@@ -1159,6 +1177,7 @@ var file_masters_proto_goTypes = []any{
 	(*MasterStatus)(nil),          // 14: distrifs.MasterStatus
 	(*LevelRange)(nil),            // 15: distrifs.LevelRange
 	(*BackupStatus)(nil),          // 16: distrifs.BackupStatus
+	(*LogPosition)(nil),           // 17: distrifs.LogPosition
 }
 var file_masters_proto_depIdxs = []int32{
 	14, // 0: distrifs.ListMastersReply.masters:type_name -> distrifs.MasterStatus
@@ -1167,25 +1186,26 @@ var file_masters_proto_depIdxs = []int32{
 	12, // 3: distrifs.PeerMessage.report:type_name -> distrifs.MemberReport
 	16, // 4: distrifs.MemberReport.backup:type_name -> distrifs.BackupStatus
 	15, // 5: distrifs.MemberReport.levels:type_name -> distrifs.LevelRange
-	0,  // 6: distrifs.Masters.Watch:input_type -> distrifs.WatchMastersRequest
-	2,  // 7: distrifs.Masters.List:input_type -> distrifs.ListMastersRequest
-	4,  // 8: distrifs.Masters.Join:input_type -> distrifs.JoinMasterRequest
-	6,  // 9: distrifs.Masters.Remove:input_type -> distrifs.RemoveMasterRequest
-	8,  // 10: distrifs.Masters.Transfer:input_type -> distrifs.TransferLeaderRequest
-	10, // 11: distrifs.Peers.Exchange:input_type -> distrifs.PeerMessage
-	10, // 12: distrifs.Peers.Install:input_type -> distrifs.PeerMessage
-	1,  // 13: distrifs.Masters.Watch:output_type -> distrifs.MasterView
-	3,  // 14: distrifs.Masters.List:output_type -> distrifs.ListMastersReply
-	5,  // 15: distrifs.Masters.Join:output_type -> distrifs.JoinMasterReply
-	7,  // 16: distrifs.Masters.Remove:output_type -> distrifs.RemoveMasterReply
-	9,  // 17: distrifs.Masters.Transfer:output_type -> distrifs.TransferLeaderReply
-	13, // 18: distrifs.Peers.Exchange:output_type -> distrifs.PeerReply
-	13, // 19: distrifs.Peers.Install:output_type -> distrifs.PeerReply
-	13, // [13:20] is the sub-list for method output_type
-	6,  // [6:13] is the sub-list for method input_type
-	6,  // [6:6] is the sub-list for extension type_name
-	6,  // [6:6] is the sub-list for extension extendee
-	0,  // [0:6] is the sub-list for field type_name
+	17, // 6: distrifs.MemberReport.position:type_name -> distrifs.LogPosition
+	0,  // 7: distrifs.Masters.Watch:input_type -> distrifs.WatchMastersRequest
+	2,  // 8: distrifs.Masters.List:input_type -> distrifs.ListMastersRequest
+	4,  // 9: distrifs.Masters.Join:input_type -> distrifs.JoinMasterRequest
+	6,  // 10: distrifs.Masters.Remove:input_type -> distrifs.RemoveMasterRequest
+	8,  // 11: distrifs.Masters.Transfer:input_type -> distrifs.TransferLeaderRequest
+	10, // 12: distrifs.Peers.Exchange:input_type -> distrifs.PeerMessage
+	10, // 13: distrifs.Peers.Install:input_type -> distrifs.PeerMessage
+	1,  // 14: distrifs.Masters.Watch:output_type -> distrifs.MasterView
+	3,  // 15: distrifs.Masters.List:output_type -> distrifs.ListMastersReply
+	5,  // 16: distrifs.Masters.Join:output_type -> distrifs.JoinMasterReply
+	7,  // 17: distrifs.Masters.Remove:output_type -> distrifs.RemoveMasterReply
+	9,  // 18: distrifs.Masters.Transfer:output_type -> distrifs.TransferLeaderReply
+	13, // 19: distrifs.Peers.Exchange:output_type -> distrifs.PeerReply
+	13, // 20: distrifs.Peers.Install:output_type -> distrifs.PeerReply
+	14, // [14:21] is the sub-list for method output_type
+	7,  // [7:14] is the sub-list for method input_type
+	7,  // [7:7] is the sub-list for extension type_name
+	7,  // [7:7] is the sub-list for extension extendee
+	0,  // [0:7] is the sub-list for field type_name
 }
 
 func init() { file_masters_proto_init() }

@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/distrifs/distrifs/chunk"
 	"github.com/distrifs/distrifs/internal/disk"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/test/internal/expect"
@@ -186,10 +187,19 @@ func TestEmptyMasterDirectoryChangesNothing(t *testing.T) {
 	inCluster(t, func(c *cluster) {
 		newest := c.masterDisk
 		c.startMaster(disk.NewMem())
-		if s, alive := c.status(); alive != 0 || len(s.Refused) != 3 {
+		if s, alive := c.status(); alive != 0 || len(s.Refused) != 3 || !strings.Contains(s.StaleDirectory, "mount the master's disk") {
 			c.Errorf("status: %v", s)
 		}
+		// The chunkserver on the same host has lost its disk too, and joins the new cluster.
+		c.stopServers(0)
+		c.StartChunkserver(0, chunk.Config{Dirs: c.dirs, FS: disk.NewMem(), Dial: c.Dial, Logger: c.log})
+		settle()
+		if err := c.mkdir("/made"); !strings.Contains(fmt.Sprint(err), "mount the master's disk") {
+			c.Errorf("mkdir: %v", err)
+		}
+		c.stopServers(0)
 		c.startMaster(newest)
+		c.startServers(0)
 		c.wantHealthy()
 	})
 }

@@ -14,6 +14,8 @@
 //   - A proposal enters the log only during the Leadership that it names.
 //   - Leadership.Confirm succeeds only if no later Leadership had begun when it was called. This
 //     needs clocks whose rates differ by less than a fifth. It does not rely on election timers.
+//   - No applied record is overwritten, even if a member has forgotten records or votes: a member
+//     refuses a leader that lacks one (rollback.go).
 //   - The membership changes by one member at a time, and member ids are never reused.
 //   - An election gets the time that the voters' disks need, and more after each failure.
 //   - A leader hands over only to a member that a majority of working voters can elect.

@@ -10,6 +10,7 @@ import (
 	"go.etcd.io/raft/v3"
 
 	"github.com/distrifs/distrifs/meta/internal/event"
+	"github.com/distrifs/distrifs/proto/pb"
 )
 
 const (
@@ -103,6 +104,7 @@ func (n *Node) setLeader(id uint64) {
 	term := n.raft.BasicStatus().GetTerm()
 	if id != raft.None {
 		n.election = election{term: term}
+		n.report(func(*pb.MemberReport) {}) // the leader needs the position before it sends a snapshot
 	}
 	if id == n.cfg.Self {
 		n.tenure = &tenure{term: term, first: n.last, notBefore: n.cfg.Now()}

@@ -72,12 +72,15 @@ type Node struct {
 	leader       uint64
 	tenure       *tenure                             // nil unless Raft has made this member the leader
 	releasedTerm uint64                              // a term whose leader has told this member that it gave up its lease
+	staleTerm    uint64                              // see MarkStale
+	heldTerm     uint64                              // the last whose leader was kept from overwriting this member's log
 	orphaned     struct{ leader, term, tick uint64 } // of the last call of Disconnected
 	election     election
 	slowHandover holdDown
 
-	sync     time.Duration // see SetSync
-	audience Audience      // see SetAudience
+	position struct{ epoch, index uint64 } // see SetPosition
+	sync     time.Duration                 // see SetSync
+	audience Audience                      // see SetAudience
 
 	own   *pb.MemberReport // replaced, never modified
 	peers map[uint64]*peer
@@ -152,7 +155,7 @@ func (n *Node) Stop() {
 }
 
 // Changed returns a channel that is closed at the next change of the leader, the Leadership, the
-// membership or the links.
+// membership, the links, View.Refuser or the epoch that a member reports.
 func (n *Node) Changed() <-chan struct{} {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -172,6 +175,9 @@ func (n *Node) Tick(fault string) {
 		return
 	}
 	n.ticks++
+	if n.heldTerm != 0 && n.heldTerm >= n.raft.BasicStatus().GetTerm() {
+		fault = refusalFault
+	}
 	if n.ticks%reportTicks == 1 || fault != n.own.Fault {
 		n.report(func(r *pb.MemberReport) { r.Fault = fault })
 	}
@@ -293,6 +299,7 @@ func (n *Node) Propose(l *Leadership, records []Record) (first uint64, ok bool) 
 type Write struct {
 	NewVote    bool // Term and Vote have changed
 	Term, Vote uint64
+	Discarded  []Record  // what the fields below erase, after a stand-in for the record before
 	Snapshot   *Snapshot // replaces the state and the whole log
 	Records    []Record  // replace those from their first index on
 
@@ -325,6 +332,7 @@ func (n *Node) TakeWrite() *Write {
 		w.Records, w.messages = appendRecords(w.Records, m.Entries), append(w.messages, m)
 	}
 	w.Term, w.Vote, n.voting = n.term, n.vote, w.NewVote
+	w.Discarded = n.discardedBy(w)
 	clear(n.writes[:len(w.messages)])
 	n.writes = n.writes[len(w.messages):]
 	return w

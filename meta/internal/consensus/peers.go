@@ -166,6 +166,9 @@ func (n *Node) send(m *raftpb.Message) {
 	if t := n.tenure; m.GetType() == raftpb.MsgTimeoutNow && t != nil && t.giveUp != 0 && !n.cfg.Now().Before(t.notBefore) {
 		m.Context = []byte(released)
 	}
+	if m.GetType() == raftpb.MsgApp {
+		m.Context = n.evidence(m)
+	}
 	p.link.put(m)
 }
 
@@ -173,6 +176,7 @@ func (n *Node) send(m *raftpb.Message) {
 func (n *Node) report(update func(*pb.MemberReport)) {
 	n.own = protobuf.CloneOf(n.own)
 	n.own.Applied, n.own.MembershipIndex = n.applied, n.members.Index
+	n.own.Position = &pb.LogPosition{Epoch: n.position.epoch, Index: n.position.index}
 	n.own.UnixMs = time.Now().UnixMilli()
 	n.own.SyncUs, n.own.Unreachable = uint64(n.sync.Microseconds()), nil
 	for _, id := range n.members.Voters() {
@@ -226,6 +230,10 @@ func (n *Node) Receive(hello *pb.PeerHello, message *pb.PeerMessage) error {
 		// A heartbeat names only records that this member has acknowledged.
 		if m.GetCommit() > n.last && m.GetTerm() >= n.raft.BasicStatus().GetTerm() {
 			return Disqualified(fmt.Sprintf("its directory is an older copy: the log ends at record %d, but it has acknowledged record %d", n.last, m.GetCommit()))
+		}
+	case raftpb.MsgApp:
+		if n.refuses(m) {
+			return nil
 		}
 	case raftpb.MsgTimeoutNow:
 		if string(m.Context) == released {
@@ -281,6 +289,9 @@ func (n *Node) receiveReport(from uint64, report *pb.MemberReport) error {
 		}
 		return ErrRemoved
 	case p != nil:
+		if p.closed || report.RefusedTerm != p.report.GetRefusedTerm() || report.Position.GetEpoch() != p.report.GetPosition().GetEpoch() {
+			n.broadcast()
+		}
 		p.heard, p.closed, p.report = n.cfg.Now(), false, report
 		p.reported = p.heard
 		if !slices.Contains(report.Unreachable, n.cfg.Self) {
@@ -340,6 +351,9 @@ func (n *Node) AnnounceSnapshot(l *Link, s Snapshot) (*pb.PeerMessage, error) {
 	defer n.mu.Unlock()
 	if n.tenure == nil {
 		return nil, proto.E(proto.Unavailable, "", "", "this master no longer leads")
+	}
+	if n.staleTerm == n.tenure.term {
+		return nil, proto.E(proto.Unavailable, "", "", "this master's log is stale")
 	}
 	return wrap(&raftpb.Message{
 		Type: raftpb.MsgSnap.Enum(), From: new(n.cfg.Self), To: new(l.ID), Term: new(n.tenure.term),

@@ -9,7 +9,8 @@ import (
 
 // Tail is the end of the durable log, in memory, so that Raft never waits for a disk to read.
 type Tail struct {
-	base, baseTerm uint64 // of the record before entries
+	base, baseTerm uint64        // of the record before entries
+	baseEntry      *raftpb.Entry // that record, if it has been here
 	entries        []*raftpb.Entry
 	bytes          int64
 }
@@ -26,6 +27,25 @@ func NewTail(index, term uint64) *Tail { return &Tail{base: index, baseTerm: ter
 func (t *Tail) Append(r Record) { t.put([]*raftpb.Entry{r.entry()}) }
 
 func (t *Tail) last() uint64 { return t.base + uint64(len(t.entries)) }
+
+// entry returns nil unless the record is in memory.
+func (t *Tail) entry(index uint64) *raftpb.Entry {
+	switch {
+	case index == t.base:
+		return t.baseEntry
+	case index < t.base || index > t.last():
+		return nil
+	}
+	return t.entries[index-t.base-1]
+}
+
+// term needs an index from base to last.
+func (t *Tail) term(index uint64) uint64 {
+	if index == t.base {
+		return t.baseTerm
+	}
+	return t.entry(index).GetTerm()
+}
 
 // changeBeforeLast returns the index of the second newest Change, or 0.
 func (t *Tail) changeBeforeLast() (index uint64) {
@@ -68,7 +88,7 @@ func (t *Tail) Trim(unneeded, applied uint64, limit int64) {
 	for len(t.entries) > 0 && t.base < applied && (t.base < unneeded || t.bytes > limit) {
 		e := t.entries[0]
 		t.base, t.baseTerm, t.bytes = e.GetIndex(), e.GetTerm(), t.bytes-cost(e)
-		t.entries[0], t.entries = nil, t.entries[1:]
+		t.baseEntry, t.entries[0], t.entries = e, nil, t.entries[1:]
 	}
 }
 
@@ -91,12 +111,10 @@ func (s storage) Term(index uint64) (uint64, error) {
 	switch {
 	case index < s.base:
 		return 0, raft.ErrCompacted
-	case index == s.base:
-		return s.baseTerm, nil
 	case index > s.last():
 		return 0, raft.ErrUnavailable
 	}
-	return s.entries[index-s.base-1].GetTerm(), nil
+	return s.term(index), nil
 }
 
 func (s storage) Entries(lo, hi, maxSize uint64) ([]*raftpb.Entry, error) {

@@ -24,6 +24,7 @@ type View struct {
 	Self, Leader uint64 // Leader is 0 if none is known
 	Membership   Membership
 	Members      []MemberState // in the order of Membership
+	Refuser      string        // the address of a member that has committed records which this term's leader lacks
 }
 
 // MemberState is what is known of a member.
@@ -71,6 +72,9 @@ func (n *Node) view() View {
 		} else if p != nil {
 			m.Silence = now.Sub(p.added)
 		}
+		if refused := m.Report.GetRefusedTerm(); refused != 0 && refused == n.raft.BasicStatus().GetTerm() {
+			v.Refuser = m.Address
+		}
 		newest = max(newest, m.Report.GetApplied())
 		v.Members = append(v.Members, m)
 	}
@@ -96,6 +100,9 @@ func (v View) Find(id uint64) MemberState {
 // WhyNotServing explains to users why this member does not take calls.
 func (v View) WhyNotServing() string {
 	switch {
+	case v.Leader == v.Self && v.Refuser != "":
+		return fmt.Sprintf("the masters at %s and %s have different committed records, because one was started with an older copy of its directory: "+
+			"stop all masters, and use 'distrifs restore' on the directory whose changes you want to keep", v.Find(v.Self).Address, v.Refuser)
 	case v.Leader == v.Self:
 		return "this master is taking over or giving up the leadership"
 	case v.Leader != raft.None:

@@ -14,6 +14,9 @@
 //   - confirmed: a majority knew nothing newer, or file data now depends on this log.
 //   - stale: a peer knew something newer. The master serves only Status until it is stopped.
 //
+// Another master that has records which this one lacks is such a peer too. A master that has created
+// a new cluster in a bare mount point is recognized by the chunkservers that call it (unmounted.go).
+//
 // A client that has only read what the log lacks is refused alone: it must not go on, because the
 // change counters and inode ids that it knows will be issued again.
 //
@@ -27,5 +30,6 @@
 //
 // # What blocks
 //
-// Begin waits for the disk. Await and CheckChunkserver wait while the guard is waiting.
+// Begin waits for the disk. Await and CheckChunkserver wait while the guard is waiting, and
+// CheckMounted briefly in a cluster without chunkservers.
 package freshness

@@ -11,6 +11,7 @@ import (
 
 	"github.com/distrifs/distrifs/internal/disk"
 	"github.com/distrifs/distrifs/internal/syncx"
+	"github.com/distrifs/distrifs/meta/internal/consensus"
 	"github.com/distrifs/distrifs/meta/internal/event"
 	"github.com/distrifs/distrifs/meta/internal/state"
 	"github.com/distrifs/distrifs/meta/internal/store"
@@ -35,6 +36,8 @@ type Config struct {
 type Guard struct {
 	cfg       Config
 	store     *store.Store
+	node      *consensus.Node
+	term      uint64 // Raft's
 	stopping  <-chan struct{}
 	epoch     proto.Epoch
 	restored  proto.Epoch // of the latest restore, or 0
@@ -47,8 +50,12 @@ type Guard struct {
 	visited   atomic.Bool            // a chunkserver has asked to register
 	running   atomic.Pointer[string] // the address of one that runs; see deserted.go
 
-	mu     sync.Mutex            // protects voters and the closing of ready
-	voters map[proto.NodeID]bool // chunkservers in service at the start; true: agreed
+	introduced    chan struct{} // closed when running chunkservers have had time to call; see unmounted.go
+	hasForeigners atomic.Bool
+
+	mu      sync.Mutex // protects the fields below and the closing of ready and introduced
+	foreign map[foreigner]bool
+	voters  map[proto.NodeID]bool // chunkservers in service at the start; true: agreed
 }
 
 // Begin logs a new epoch and returns its guard, whose goroutines run in tasks.
@@ -56,6 +63,7 @@ func Begin(st *store.Store, tasks *syncx.Group, cfg Config) (*Guard, error) {
 	g := &Guard{
 		cfg: cfg, store: st, stopping: tasks.Done(), announcer: newAnnouncer(), restored: st.LastRestore().Epoch,
 		ready: make(chan struct{}), voters: map[proto.NodeID]bool{},
+		node: st.Group().Node(), term: st.Status().Term, foreign: map[foreigner]bool{}, introduced: make(chan struct{}),
 	}
 	if err := g.beginEpoch(); err != nil {
 		return nil, err
@@ -70,6 +78,8 @@ func Begin(st *store.Store, tasks *syncx.Group, cfg Config) (*Guard, error) {
 	})
 	g.decide(false)
 	tasks.Go(g.announcer.run)
+	tasks.Go(g.watchMasters)
+	tasks.Go(g.awaitForeigners)
 	if cfg.Dial != nil {
 		tasks.Go(func(ctx context.Context) { g.watchDeserters(ctx, addresses) })
 	}
@@ -133,11 +143,54 @@ func (g *Guard) markStale(peer, evidence string) {
 	reason := fmt.Sprintf("this master was started with an older copy of its directory (%s %s): "+
 		"stop it and start it with the newest. If that is lost, use 'distrifs restore' on this "+
 		"directory or a backup to give up all later changes", peer, evidence)
+	if len(g.node.View().Members) > 1 {
+		reason = fmt.Sprintf("a master was started with an older copy of its directory, and the leader lacks records (%s %s): "+
+			"start the masters that are down, and see in 'distrifs masters list' whether one has them. "+
+			"Then use 'distrifs restore' on its directory, or else on the newest discarded-*.log file or directory of a master", peer, evidence)
+	}
 	if g.stale.CompareAndSwap(nil, &reason) {
-		g.cfg.Logger.ErrorContext(event.Says("master {self} does not trust {dir}"),
-			"refusing to serve", "dir", g.cfg.Dir, "reason", reason)
+		g.refuse(reason)
 	}
 	g.stopWaiting()
+}
+
+func (g *Guard) refuse(reason string) {
+	g.node.MarkStale(g.term)
+	g.cfg.Logger.ErrorContext(event.Says("master {self} does not trust {dir}"), "refusing to serve", "dir", g.cfg.Dir, "reason", reason)
+}
+
+// watchMasters marks the directory stale when another master has records that it lacks. That reason
+// replaces any other, because it says where they are.
+func (g *Guard) watchMasters(ctx context.Context) {
+	for {
+		changed := g.node.Changed()
+		if address := g.memberAhead(); address != "" {
+			reason := fmt.Sprintf("the master at %s has committed records that the others lack, because one of them was started with an "+
+				"older copy of its directory: stop all masters and use 'distrifs restore' on the directory of %[1]s. "+
+				"To give those records up instead, stop that master, restart the others and replace it", address)
+			g.stale.Store(&reason)
+			g.refuse(reason)
+			g.stopWaiting()
+			return
+		}
+		select {
+		case <-changed:
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+// memberAhead returns the address of a master whose state does not precede this one, if any.
+func (g *Guard) memberAhead() string {
+	view := g.node.View()
+	for _, m := range view.Members {
+		// A follower may apply this epoch's records first, and those of a later leader too.
+		if proto.Epoch(m.Report.GetPosition().GetEpoch()) != g.epoch && g.store.Group().Lacks(m) && g.store.Leadership().Confirm() {
+			return m.Address
+		}
+	}
+	return view.Refuser
 }
 
 // IsConfirmed reports whether the master may delete replicas and have its epoch stored.

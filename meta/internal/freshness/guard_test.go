@@ -104,3 +104,21 @@ func TestClientsHearOnlyOfTheirOwnChanges(t *testing.T) {
 		}
 	})
 }
+
+func TestForeignChunkserversStopOnlyASmallerEmptyCluster(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := &cluster{t, storetest.New(t), Config{FS: disk.NewMem(), Dir: "/", Logger: slog.New(slog.DiscardHandler), Wait: wait}}
+		g := c.begin()
+		go func() { // later than the first client
+			time.Sleep(wait / 4)
+			g.noteStranger(&pb.RegisterDataNodeRequest{Cluster: proto.ClusterID{9}.String(), Node: 1})
+		}()
+		if err := g.CheckMounted(t.Context()); proto.KindOf(err) != proto.Unavailable {
+			t.Errorf("with no chunkserver of its own: %v", err)
+		}
+		storetest.AddNodes(t, c.store, 2)
+		if err := g.CheckMounted(t.Context()); err != nil {
+			t.Errorf("with two of its own: %v", err)
+		}
+	})
+}

@@ -62,7 +62,8 @@ func (g *Guard) CheckRestricted(hello *pb.Hello) error {
 func (g *Guard) CheckChunkserver(ctx context.Context, req *pb.RegisterDataNodeRequest) error {
 	g.visited.Store(true)
 	if req.Cluster != g.store.Config().Cluster.String() {
-		return g.Await(ctx) // new or foreign: it knows nothing of this log
+		g.noteStranger(req)
+		return g.Await(ctx) // it knows nothing of this log
 	}
 	peer := fmt.Sprintf("chunkserver %d", req.Node)
 	known := g.checkPosition(peer, req.Position.GetEpoch(), req.Position.GetIndex()) &&

@@ -224,6 +224,9 @@ func (t *Transport) sendSnapshots(ctx context.Context, client pb.PeersClient, li
 }
 
 func (t *Transport) sendSnapshot(ctx context.Context, client pb.PeersClient, link *consensus.Link) error {
+	if m := t.node.View().Find(link.ID); m.Report == nil && !m.Learner || t.cfg.Group.Lacks(m) {
+		return proto.E(proto.Unavailable, "", "", "it may have committed records that the snapshot would erase")
+	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	watchdog := time.AfterFunc(snapshotStall, cancel)

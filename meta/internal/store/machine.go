@@ -22,6 +22,7 @@ type machine struct {
 var (
 	_ wal.Machine     = (*machine)(nil)
 	_ wal.Prioritizer = (*machine)(nil)
+	_ wal.Historian   = (*machine)(nil)
 	_ wal.Pinner      = (*machine)(nil)
 )
 
@@ -91,6 +92,20 @@ func (m *machine) Restore(r io.Reader) error {
 	m.st = st
 	m.publish()
 	return nil
+}
+
+func (m *machine) Position() (epoch, index uint64) {
+	m.mu.RLock()
+	defer m.mu.RUnlock()
+	now := state.HistoryOf(m.st).Now
+	return uint64(now.Epoch), now.Index
+}
+
+func (m *machine) Includes(epoch, index uint64) bool {
+	m.mu.RLock()
+	defer m.mu.RUnlock()
+	p := state.Position{Epoch: proto.Epoch(epoch), Index: index}
+	return m.st.Remembers(p.Epoch) && index <= m.st.Applied() && !state.HistoryOf(m.st).Lost(p)
 }
 
 func (*machine) Pinned(op uint8) bool    { return state.Pinned(state.Op(op)) }
