@@ -3,6 +3,7 @@ package datanode
 import (
 	"context"
 	"net"
+	"strings"
 	"syscall"
 	"testing"
 	"testing/synctest"
@@ -82,6 +83,36 @@ func TestRefusedRegistrationsAreListedForAWhile(t *testing.T) {
 		listed := len(s.Rejected())
 		if time.Sleep(rejectionTTL + 1); listed != 4 || len(s.Rejected()) != 0 {
 			t.Errorf("%d listed, later %v", listed, s.Rejected())
+		}
+	})
+}
+
+// An old clone has registered while its original was down.
+func TestOriginalIsNotCalledTheCopy(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := nodetest.New(t, 1)
+		s := newService(c, syscall.ECONNREFUSED)
+		running, _ := s.nodeByID(1)
+		const replaced proto.Incarnation = 7 << 20
+		refusal := func(start proto.Incarnation, position uint64) string {
+			req := request(running.Instance, "127.0.0.9:9421")
+			req.Incarnation, req.Position = uint64(start), &pb.LogPosition{Index: position}
+			_, err := s.Register(t.Context(), req)
+			if proto.KindOf(err) != proto.InUse {
+				t.Fatalf("start %d: %v", start.Start(), err)
+			}
+			return err.Error()
+		}
+		const undecided, original = "one of the two was copied", "it has newer data"
+		if got := refusal(replaced.Next(1), 90); !strings.Contains(got, undecided) {
+			t.Errorf("without evidence: %s", got)
+		}
+		s.rollbacks.Store(running.ID, rollback{50, replaced})
+		if got := refusal(replaced.Next(1), 90); !strings.Contains(got, original) {
+			t.Errorf("the original: %s", got)
+		}
+		if got := refusal(replaced.Next(1).Next(1), 90); !strings.Contains(got, undecided) {
+			t.Errorf("a copy of the clone: %s", got)
 		}
 	})
 }

@@ -84,7 +84,7 @@ func (s *Service) register(ctx context.Context, req *pb.RegisterDataNodeRequest)
 	known, _ = s.findNode(func(n state.NodeInfo) bool { return n.Instance == instance })
 	logged := known.Address == p.address && known.Incarnation == p.incarnation
 	if known.ID != 0 && !logged {
-		if err := s.checkIdentity(ctx, p, known); err != nil {
+		if err := s.checkIdentity(ctx, p, req, known); err != nil {
 			return nil, err
 		}
 	}
@@ -95,7 +95,7 @@ func (s *Service) register(ctx context.Context, req *pb.RegisterDataNodeRequest)
 				"a chunkserver returned with an older copy of its data directories: all its replicas will be resynced",
 				"address", p.address, "incarnation", p.incarnation, "newest", newest)
 		}
-		s.copiedAt.Store(known.ID, req.Position.GetIndex())
+		s.rollbacks.Store(known.ID, rollback{req.Position.GetIndex(), newest})
 		return &pb.RegisterDataNodeReply{Newest: uint64(newest), FeatureLevel: uint32(s.cfg.Store.FeatureLevel())}, nil
 	}
 	node := known.ID
@@ -113,9 +113,7 @@ func (s *Service) admit(node proto.NodeID, req *pb.RegisterDataNodeRequest) (*pb
 	who := registry.Identity{Node: node, Instance: req.Instance, Incarnation: req.Incarnation, Address: req.Address, Version: req.Version}
 	who.Queryable = proto.LevelRangeOf(req.Levels).Max >= proto.FeatureLevel4
 	who.LostPower = req.LostPower
-	if index, ok := s.copiedAt.Load(node); ok {
-		who.CopiedAt = index.(uint64)
-	}
+	who.CopiedAt = s.rollbackOf(node).copiedAt
 	site := siteOf(req)
 	who.Site, who.NoShards = &site, proto.LevelRangeOf(req.Levels).Max < proto.FeatureLevel6
 	if err := s.logSite(node, site); err != nil {
@@ -192,6 +190,28 @@ func (s *Service) checkAddress(ctx context.Context, p process) error {
 	return nil
 }
 
+// rollback describes the last registration of a chunkserver from an old copy of its directories.
+type rollback struct {
+	copiedAt uint64            // the last log index that the copy knew
+	replaced proto.Incarnation // the last logged one of the original
+}
+
+func (s *Service) rollbackOf(node proto.NodeID) rollback {
+	last, _ := s.rollbacks.Load(node)
+	r, _ := last.(rollback)
+	return r
+}
+
+// isOriginal reports whether a request comes from the directories that the copy has replaced. A copy
+// of the copy would start from a later incarnation.
+func (r rollback) isOriginal(req *pb.RegisterDataNodeRequest) bool {
+	first := req.Incarnation
+	if len(req.Starts) > 0 {
+		first = req.Starts[0]
+	}
+	return r.replaced != 0 && proto.Incarnation(first).Start() == r.replaced.Start()+1 && req.Position.GetIndex() > r.copiedAt
+}
+
 const maxClones = 1024 // remembered at once
 
 // checkIdentity judges a new process with a known chunkserver's directories. It is a clone (InUse)
@@ -199,12 +219,16 @@ const maxClones = 1024 // remembered at once
 // share them. A clone is never admitted, not even while the original restarts. Without an answer, a
 // process at the same address is a restart, and one at another address must wait (Unavailable)
 // until its predecessor is gone.
-func (s *Service) checkIdentity(ctx context.Context, p process, known state.NodeInfo) error {
+func (s *Service) checkIdentity(ctx context.Context, p process, req *pb.RegisterDataNodeRequest, known state.NodeInfo) error {
 	switch {
 	case s.clones.Contains(p) || s.responds(ctx, known.ID):
 		s.clones.Add(p, struct{}{})
-		return p.refusal(proto.InUse, "its data directories are a copy of those of chunkserver %d on %s: "+
-			"keep them and start it with new directories or, to replace that server, stop both and start only this one", known.ID, known.Address)
+		if s.rollbackOf(known.ID).isOriginal(req) {
+			return p.refusal(proto.InUse, "it has newer data than chunkserver %d on %s, which was started from an older copy of its directories: "+
+				"stop both and start only this one", known.ID, known.Address)
+		}
+		return p.refusal(proto.InUse, "chunkserver %d on %s has the same identity, so one of the two was copied from the other: "+
+			"keep the directories of both and, if this one has the newer data, stop both and start only this one", known.ID, known.Address)
 	case known.Address != p.address && !s.hasLeft(ctx, known):
 		return p.refusal(proto.Unavailable, "chunkserver %d may still be running on %s: "+
 			"the new address is accepted once that one has been silent for %v", known.ID, known.Address, s.cfg.DeadAfter)

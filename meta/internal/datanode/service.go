@@ -79,7 +79,7 @@ type Service struct {
 	cfg         Config
 	cluster     state.Config
 	registering instanceLocks
-	copiedAt    sync.Map // by proto.NodeID; see registry.Identity
+	rollbacks   sync.Map // of rollback, by proto.NodeID
 	clones      *lru.Cache[process, struct{}]
 	rejections  rejections
 	disks       diskWatch
