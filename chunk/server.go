@@ -15,6 +15,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/distrifs/distrifs/chunk/internal/agent"
+	"github.com/distrifs/distrifs/chunk/internal/backups"
 	"github.com/distrifs/distrifs/chunk/internal/lease"
 	"github.com/distrifs/distrifs/chunk/internal/replica"
 	"github.com/distrifs/distrifs/chunk/internal/store"
@@ -79,6 +80,7 @@ const (
 type Server struct {
 	config       Config
 	store        *store.Store
+	backups      *backups.Keeper
 	lease        *lease.Lease
 	source       *auth.Source
 	guard        *dataauth.Guard
@@ -132,6 +134,9 @@ func Open(c Config) (*Server, error) {
 		return nil, errors.Join(err, st.Close())
 	}
 	s := &Server{config: c, source: source, store: st, lease: lease.New(), shortCircuit: borrow, volumeTasks: map[*replica.Volume]func(){}}
+	if s.backups = backups.New(st.Identity()); source.Credentials() != nil {
+		s.backups.LoadRevocations(st.Volumes())
+	}
 	s.guard = dataauth.NewGuard(source, s.lease.Valid, c.Logger)
 	s.client = pipeline.NewClient(pipeline.ClientOptions{Dial: dialer.Data, Outdated: source.Changed, Logger: c.Logger, Levels: proto.SupportedLevels()})
 	s.plane = pipeline.NewServer(s.measure(s.lease.Guard(st)), s.client, pipeline.ServerOptions{
@@ -155,7 +160,7 @@ func (s *Server) Serve(listener net.Listener) error {
 	}
 	failed := make(chan error, 2)
 	a := agent.New(s.store, agent.Options{
-		Lease: s.lease, Source: s.source, Guard: s.guard, Plane: s.plane,
+		Lease: s.lease, Source: s.source, Guard: s.guard, Plane: s.plane, Backups: s.backups,
 		Master: s.config.Master, Address: address, Version: s.config.Version, Site: s.config.Site, Dial: s.config.Dial,
 		Network: transfer.Network{Peers: s.client, Writer: s.client, ShortCircuit: s.shortCircuit, TrackWrites: s.plane.TrackWrites, Quiescent: s.quiescent},
 		Forget:  s.plane.Forget, Probe: s.probe, Process: s.process, Log: s.config.Logger,
@@ -189,7 +194,7 @@ func (s *Server) quiescent(ctx context.Context, chunk uuid.UUID, peer pipeline.H
 
 func (s *Server) process() *pb.NodeProcess {
 	count, limit := s.plane.Connections()
-	p := &pb.NodeProcess{Connections: uint32(count), MaxConnections: uint32(limit)}
+	p := &pb.NodeProcess{Connections: uint32(count), MaxConnections: uint32(limit), KeepsBackups: true, Backup: s.backups.Newest()}
 	if why := s.refusedReload.Load(); why != nil {
 		p.RefusedReload = *why
 	}

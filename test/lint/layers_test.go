@@ -22,7 +22,7 @@ var layers = map[string][][]string{
 		{"datadir"},
 		{"identity", "index"},
 		{"replica"},
-		{"store", "scrub", "transfer"},
+		{"store", "scrub", "transfer", "backups"},
 		{"restore"},
 		{"agent", "chunktest"},
 	},
@@ -43,7 +43,7 @@ var layers = map[string][][]string{
 	"meta": {
 		{"event", "state"},
 		{"consensus"},
-		{"activity", "wire", "store", "peer", "health", "chunklock", "command", "watch", "slots"},
+		{"activity", "wire", "store", "peer", "health", "chunklock", "command", "watch", "slots", "backups"},
 		{"access", "paths"},
 		{"security", "membership", "session", "feature", "timeouts", "aging", "freshness", "chain", "gc", "datanode", "reconcile", "reach", "nodetest"},
 		{"coding", "quota", "fence", "scrub", "space"},

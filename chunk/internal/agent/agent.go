@@ -13,6 +13,7 @@ import (
 	"github.com/google/uuid"
 	"golang.org/x/time/rate"
 
+	"github.com/distrifs/distrifs/chunk/internal/backups"
 	"github.com/distrifs/distrifs/chunk/internal/identity"
 	"github.com/distrifs/distrifs/chunk/internal/lease"
 	"github.com/distrifs/distrifs/chunk/internal/replica"
@@ -51,6 +52,7 @@ type Options struct {
 	Source  *auth.Source          // nil: there are no credentials
 	Guard   *dataauth.Guard       // set together with Source
 	Plane   Fencer                // nil: there is no data plane, and no fence is confirmed
+	Backups *backups.Keeper       // nil: one without directories
 	Log     *slog.Logger
 
 	// UsesResolver says that Dial is dial.TCP, which may then ask the masters for names.
@@ -137,6 +139,9 @@ type agent struct {
 func New(s *store.Store, o Options) *agent {
 	if o.Lease == nil {
 		o.Lease = lease.New()
+	}
+	if o.Backups == nil {
+		o.Backups = backups.New(s.Identity())
 	}
 	if o.Source == nil {
 		o.Source, _ = auth.Open(auth.Options{Dir: auth.None}) // it reads nothing that could fail

@@ -2,6 +2,7 @@ package agent
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"time"
 
@@ -147,7 +148,11 @@ func (s *session) dispatch(ctx context.Context, command *pb.NodeCommand, result 
 		}
 		return id, s.store.Reclaim(ctx)
 	case *pb.NodeCommand_DeleteQuarantined:
-		return id, s.store.DeleteQuarantined(ctx)
+		return id, errors.Join(s.store.DeleteQuarantined(ctx), s.Backups.Purge())
+	case *pb.NodeCommand_StoreBackup:
+		return id, s.Backups.Store(ctx, c.StoreBackup)
+	case *pb.NodeCommand_SyncRevocations:
+		return id, s.Backups.SyncRevocations()
 	case *pb.NodeCommand_BalanceDisks:
 		return id, s.store.BalanceDisks(ctx, c.BalanceDisks.Rate)
 	case *pb.NodeCommand_DrainDisk:

@@ -41,6 +41,7 @@ func (a *agent) register(ctx context.Context, conn *leader.Conn) (terms, error) 
 		NewestChunks: a.replicas.NewestChunks(),
 		Starts:       a.identity.UnregisteredStarts(),
 		Restored:     a.store.RestoreMark(),
+		Revocations:  a.Backups.Revocations(),
 		LostPower:    a.lostPower(),
 	}
 	if m := a.identity.Membership(); m != nil {
@@ -136,6 +137,7 @@ func (a *agent) applySecurity(security *pb.NodeSecurity, phase pb.SecurityPhase)
 	switch {
 	case security != nil:
 		a.Guard.Update(cluster, security)
+		a.Backups.SetRevocations(security.Revocations)
 	case phase != pb.SecurityPhase_PHASE_OPEN:
 		a.Source.Announce(cluster, &pb.SecurityState{Phase: phase})
 	default:

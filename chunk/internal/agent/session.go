@@ -138,15 +138,15 @@ func (s *session) compose(ctx context.Context) (request *pb.HeartbeatRequest, mo
 
 		SavedIncarnation: s.identity.SavedIncarnation(),
 	}
-	if s.Process != nil {
-		request.Process = s.Process()
-	}
 	s.mu.Lock()
 	n := min(len(s.results), maxResults)
 	request.Results, s.results = s.results[:n:n], s.results[n:]
 	more = len(s.results) > 0
 	s.mu.Unlock()
 	request.Disks = s.store.Disks() // after the results, so that it shows their effect
+	if s.Process != nil {
+		request.Process = s.Process()
+	}
 	ids, left := s.changes.Take(maxChanged)
 	if len(ids) > 0 {
 		s.stirred.Store(true)
