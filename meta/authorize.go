@@ -57,7 +57,7 @@ func (m *Master) authorizeUnary(ctx context.Context, req any, info *grpc.UnarySe
 		ctx = context.WithValue(ctx, auditNoteKey{}, &auditNote{})
 	}
 	reply, err := handle(ctx, req)
-	if registered, ok := reply.(*pb.RegisterDataNodeReply); ok && err == nil && entryOf(ctx).Peer != nil {
+	if registered, ok := reply.(*pb.RegisterDataNodeReply); ok && err == nil && registered.Reconciliation == nil && entryOf(ctx).Peer != nil {
 		registered.Security = m.security.Policy().Node
 	}
 	m.auditCall(ctx, info.FullMethod, req, reply, err)

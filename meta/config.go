@@ -57,9 +57,9 @@ type Config struct {
 	// InitialFeatureLevel is the level of a new cluster; default: the highest supported.
 	InitialFeatureLevel proto.FeatureLevel
 
-	BackupDir   string        // for scheduled backups; default: take none
-	BackupEvery time.Duration // default 1 h
-	BackupKeep  int           // how many to keep; default 24
+	BackupDir   string        // for scheduled backups besides those on the chunkservers; default: none
+	BackupEvery time.Duration // for both; default 1 h
+	BackupKeep  int           // how many to keep in BackupDir; default 24
 
 	SessionTimeout time.Duration // silence that ends a session; default 30 s
 	// LeaseTime is how long a client's leases outlive the last answer to a keepalive; at

@@ -102,7 +102,7 @@ func (t *term) buildSecurity(cfg *Config, keeper *security.Keeper) {
 	t.security = security.New(security.Config{
 		Keeper: keeper, Store: t.store, Dir: cfg.absoluteDir(), Credentials: append(cfg.credentialsSearch(), auth.None)[0],
 		Export: t.export,
-		Nodes:  t.nodes.Status,
+		Nodes:  t.nodes.Status, SyncRevocations: t.commands.SyncRevocations,
 		RaiseLevel: func(level proto.FeatureLevel) error {
 			return t.levels.Raise(&pb.OperateRequest{FeatureLevel: uint32(max(level, t.store.FeatureLevel()))})
 		},

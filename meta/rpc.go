@@ -2,9 +2,11 @@ package meta
 
 import (
 	"context"
+	"errors"
 
 	"google.golang.org/grpc"
 
+	"github.com/distrifs/distrifs/meta/internal/security"
 	"github.com/distrifs/distrifs/meta/internal/wire"
 	"github.com/distrifs/distrifs/meta/internal/writeback"
 	"github.com/distrifs/distrifs/proto"
@@ -243,6 +245,12 @@ func (m *Master) ChangeBehind(stream grpc.BidiStreamingServer[pb.ChangesBehind, 
 func (m *Master) RegisterDataNode(ctx context.Context, req *pb.RegisterDataNodeRequest) (reply *pb.RegisterDataNodeReply, err error) {
 	// Registrations decide whether the directory is stale, so they cannot wait for the verdict.
 	err = inTerm(m, func(t *term) error {
+		if err := t.security.Learn(ctx, req.Revocations); err != nil {
+			if errors.As(err, new(*security.Unfit)) {
+				m.fail(err)
+			}
+			return proto.E(proto.Unavailable, "register chunkserver", req.Address, "its revocations are not logged: "+err.Error())
+		}
 		if reply, err = t.datanodes.Register(ctx, req); err == nil && reply.Node != 0 {
 			t.diskLoad.Heartbeat(proto.NodeID(reply.Node), req.Disks) // the load counts from here
 		}

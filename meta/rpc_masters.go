@@ -83,6 +83,9 @@ func (s mastersServer) List(_ context.Context, req *pb.ListMastersRequest) (*pb.
 func (s mastersServer) Join(ctx context.Context, req *pb.JoinMasterRequest) (reply *pb.JoinMasterReply, err error) {
 	err = inTerm(s.master, func(t *term) (err error) {
 		if err = t.freshness.Await(ctx); err == nil {
+			err = t.security.CheckTrusted(entryOf(ctx).Peer)
+		}
+		if err == nil {
 			reply, err = t.members.Join(ctx, req, wire.OriginOf(ctx))
 		}
 		return about(err, "admit master", req.Address)

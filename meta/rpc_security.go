@@ -21,6 +21,16 @@ func secure[R any](ctx context.Context, m *Master, handle func(*security.Service
 	return reply, err
 }
 
+// trusted is secure for a change that a revoked caller must not make during a restore.
+func trusted[R any](ctx context.Context, m *Master, handle func(*security.Service) (*R, error)) (*R, error) {
+	return secure(ctx, m, func(s *security.Service) (*R, error) {
+		if err := s.CheckTrusted(entryOf(ctx).Peer); err != nil {
+			return nil, err
+		}
+		return handle(s)
+	})
+}
+
 // enrollmentServer implements pb.EnrollmentServer. Its callers may be anybody.
 type enrollmentServer struct {
 	pb.UnimplementedEnrollmentServer
@@ -64,7 +74,7 @@ type securityServer struct {
 
 // CreateToken logs a join token.
 func (v securityServer) CreateToken(ctx context.Context, req *pb.CreateTokenRequest) (*pb.TokenInfo, error) {
-	return secure(ctx, v.master, func(s *security.Service) (*pb.TokenInfo, error) {
+	return trusted(ctx, v.master, func(s *security.Service) (*pb.TokenInfo, error) {
 		return s.CreateToken(ctx, entryOf(ctx).Peer.Name, req)
 	})
 }
@@ -76,7 +86,7 @@ func (v securityServer) ListTokens(ctx context.Context, _ *pb.ListTokensRequest)
 
 // RevokeToken makes a token unusable.
 func (v securityServer) RevokeToken(ctx context.Context, req *pb.RevokeRequest) (*pb.RevokeReply, error) {
-	return secure(ctx, v.master, func(s *security.Service) (*pb.RevokeReply, error) { return s.RevokeToken(ctx, req.Name) })
+	return trusted(ctx, v.master, func(s *security.Service) (*pb.RevokeReply, error) { return s.RevokeToken(ctx, req.Name) })
 }
 
 // ListIdentities lists all identities.
@@ -86,12 +96,12 @@ func (v securityServer) ListIdentities(ctx context.Context, _ *pb.ListIdentities
 
 // RevokeIdentity shuts an identity out.
 func (v securityServer) RevokeIdentity(ctx context.Context, req *pb.RevokeRequest) (*pb.RevokeReply, error) {
-	return secure(ctx, v.master, func(s *security.Service) (*pb.RevokeReply, error) { return s.RevokeIdentity(ctx, req.Name) })
+	return trusted(ctx, v.master, func(s *security.Service) (*pb.RevokeReply, error) { return s.RevokeIdentity(ctx, req.Name) })
 }
 
 // RotateCA takes a step of a rotation.
 func (v securityServer) RotateCA(ctx context.Context, req *pb.RotateCARequest) (*pb.RotateCAReply, error) {
-	return secure(ctx, v.master, func(s *security.Service) (*pb.RotateCAReply, error) { return s.RotateCA(ctx, entryOf(ctx), req) })
+	return trusted(ctx, v.master, func(s *security.Service) (*pb.RotateCAReply, error) { return s.RotateCA(ctx, entryOf(ctx), req) })
 }
 
 // BeginSecuring starts a conversion.

@@ -24,6 +24,9 @@ func (m *Master) addOwnStatus(reply *pb.StatusReply) *pb.StatusReply {
 			reply.Masters[i].Backup = member.Backup()
 		}
 	}
+	if t, _ := m.currentTerm(); t != nil {
+		reply.StoredBackup = t.backups.Status(reply.Nodes)
+	}
 	reply.Security = m.security.Status()
 	reply.Connections = uint32(m.security.Gate().Count())
 	reply.ClientLimits = &pb.ClientLimits{

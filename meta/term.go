@@ -13,6 +13,7 @@ import (
 	"github.com/distrifs/distrifs/meta/internal/activity"
 	"github.com/distrifs/distrifs/meta/internal/admin"
 	"github.com/distrifs/distrifs/meta/internal/aging"
+	"github.com/distrifs/distrifs/meta/internal/backups"
 	"github.com/distrifs/distrifs/meta/internal/chain"
 	"github.com/distrifs/distrifs/meta/internal/chunklock"
 	"github.com/distrifs/distrifs/meta/internal/coding"
@@ -111,6 +112,7 @@ type term struct {
 	mirrors    *mirror.Service
 	members    *membership.Service
 	security   *security.Service
+	backups    *backups.Distributor
 	eventPaths *paths.Cache
 
 	// The RPC handlers, by topic.
@@ -181,9 +183,11 @@ func newTerm(st *store.Store, cfg *Config, p process) (*term, error) {
 	t.buildSnapshots(cfg)
 	t.buildServices(cfg, cluster, p)
 	t.buildSecurity(cfg, p.security)
+	t.backups = t.newDistributor(cfg, p.security)
 
 	st.Observe(t.applied)
 	t.tasks.Go(t.aging.Run)
+	t.tasks.Go(t.backups.Run)
 	t.tasks.Go(t.prober.Run)
 	t.tasks.Go(t.durability.Run)
 	t.tasks.Go(t.scrub.Run)
@@ -222,6 +226,7 @@ func (t *term) applied(st *state.State, c state.Command, before []state.Chunk, r
 	t.collector.Freed(r.Freed)
 	t.chains.Applied(c, before, r)
 	t.coding.Applied(c)
+	t.backups.Applied(c, st.Applied())
 	if r.Kind != proto.OK {
 		return
 	}

@@ -108,9 +108,9 @@ distrifs-master --dir /data/master --listen 10.0.0.2:9420 --join 10.0.0.1:9420`,
 	o.flags.DurationVar(&o.every, "checkpoint-every", 0, "maximum time between checkpoints (default 10m, or more while large metadata changes little)")
 	o.bytes = cli.SizeFlag(o.flags, "checkpoint-bytes", 64<<20, "maximum log growth between checkpoints, or half their size if that is more")
 	o.flags.Uint32Var(&o.level, "initial-feature-level", uint32(proto.SupportedLevels().Max), "feature level of a new cluster; 'distrifs feature-level' raises that of an existing one")
-	o.flags.StringVar(&o.backups, "backup-dir", "", "take scheduled backups of the metadata into this `directory`, which should be on another disk")
-	o.flags.DurationVar(&o.interval, "backup-every", time.Hour, "time between scheduled backups")
-	o.flags.IntVar(&o.keep, "backup-keep", 24, "number of scheduled backups to keep")
+	o.flags.StringVar(&o.backups, "backup-dir", "", "also take scheduled backups of the metadata into this `directory`, which should be on another disk")
+	o.flags.DurationVar(&o.interval, "backup-every", time.Hour, "time between scheduled backups, on the chunkservers and in --backup-dir")
+	o.flags.IntVar(&o.keep, "backup-keep", 24, "number of scheduled backups to keep in --backup-dir")
 	o.root = owner{uint32(os.Geteuid()), uint32(os.Getegid())}
 	o.flags.Var(&o.root, "root-owner", "owner of a new cluster's root directory; the default is the user that runs the master")
 	o.flags.Lookup("root-owner").DefValue = ""
@@ -135,8 +135,8 @@ func (o *options) run(ctx context.Context) error {
 	if o.keep < 1 || o.interval < time.Second {
 		return cli.Usagef("--backup-keep must be positive and --backup-every at least 1s")
 	}
-	if o.backups == "" && (o.flags.Changed("backup-every") || o.flags.Changed("backup-keep")) {
-		return cli.Usagef("--backup-every and --backup-keep need --backup-dir")
+	if o.backups == "" && o.flags.Changed("backup-keep") {
+		return cli.Usagef("--backup-keep needs --backup-dir")
 	}
 	if o.formatting.Requested {
 		return o.format(o.logging.LoggerTo(os.Stderr))

@@ -71,6 +71,9 @@ func (a *Authority) TokenKey() *pb.NodeSecurity_TokenKey {
 	return &pb.NodeSecurity_TokenKey{Generation: a.generation, Key: derive(a.secret, "distrifs chunk tokens")}
 }
 
+// Key returns a secret key for a purpose. Only masters can derive it.
+func (a *Authority) Key(purpose string) []byte { return derive(a.secret, purpose) }
+
 // Fingerprint identifies the CA in join tokens.
 func (a *Authority) Fingerprint() [16]byte { return fingerprint(a.key.Public().(ed25519.PublicKey)) }
 

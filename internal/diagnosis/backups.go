@@ -32,6 +32,10 @@ func BackupAge(b *pb.BackupStatus) string {
 }
 
 func (j *judge) backups() {
+	if fault := j.StoredBackup.GetFault(); fault != "" {
+		j.add(Warning, "backup_not_stored", fmt.Sprintf("The chunkservers keep failing to store a backup of the metadata: %.300s", fault),
+			"Free space on their disks, or add some. Until then, take backups with 'distrifs backup'.")
+	}
 	for _, m := range Backups(j.StatusReply) {
 		switch b := m.Backup; {
 		case !m.Reachable: // that is the problem, and its last report is old

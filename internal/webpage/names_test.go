@@ -97,7 +97,7 @@ var public = strings.Fields(`
 	BackupStatus.Dir BackupStatus.File BackupStatus.Fault RestoreStatus.Pending RepairStatus.PauseReason RepairStatus.Stalled TableFill.Table
 	SecurityStatus.Mode SessionStatus.Identity Mirror.PeerCluster Mirror.SourceUuid
 	Policy.Label Policy.ColdLabel PolicyStatus.Unplaceable PolicyInUse.Unplaceable TierStatus.Label TierStatus.Unavailable
-	Snapshot.Rule SnapshotSchedule.At SnapshotSchedule.Zone
+	Snapshot.Rule SnapshotSchedule.At SnapshotSchedule.Zone StoredBackup.Mac
 `)
 
 // eachText visits every text field below v, and makes what is missing on the way.

@@ -126,6 +126,9 @@ func facts(s *pb.StatusReply) []fact {
 
 func newestBackup(s *pb.StatusReply) fact {
 	takers := diagnosis.Backups(s)
+	if s.StoredBackup != nil {
+		takers = append(takers, &pb.MasterStatus{Backup: s.StoredBackup})
+	}
 	if len(takers) == 0 {
 		return fact{"Last backup", "none", "none is scheduled"}
 	}

@@ -53,6 +53,8 @@ type Info struct {
 	Epoch proto.Epoch
 	// Snapshots counts the snapshots of volumes that clients can see.
 	Snapshots int
+
+	digest [sha256.Size]byte // that ends the backup
 }
 
 // Write streams a backup of a snapshot, which the caller still has to release.
@@ -135,6 +137,7 @@ func verify(r *io.SectionReader) (Info, error) {
 	if !bytes.Equal(sum.Sum(nil), trailer[8:]) {
 		return Info{}, refusal(proto.Damaged, "the backup is damaged: it does not match its checksum")
 	}
+	info.digest = [sha256.Size]byte(trailer[8:])
 	return info, nil
 }
 

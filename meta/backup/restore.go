@@ -5,9 +5,12 @@ import (
 	"io"
 	"math/rand/v2"
 	"path/filepath"
+	"slices"
+	"strings"
 	"time"
 
 	"github.com/distrifs/distrifs/internal/disk"
+	"github.com/distrifs/distrifs/meta/internal/security"
 	"github.com/distrifs/distrifs/meta/internal/state"
 	"github.com/distrifs/distrifs/meta/internal/store"
 	"github.com/distrifs/distrifs/meta/wal"
@@ -17,7 +20,7 @@ import (
 // RestoreOptions are the arguments of Restore.
 type RestoreOptions struct {
 	FS      disk.FS
-	Source  string          // a backup, or a copy of a master's directory
+	Source  string          // a backup, a copy of a master's directory, or a chunkserver's directory
 	Dir     string          // the new master directory; absent or empty
 	Cluster proto.ClusterID // that the source must belong to; zero: any
 	Now     time.Time
@@ -26,37 +29,47 @@ type RestoreOptions struct {
 // Restore creates a master's directory from a source and describes that source. The new directory
 // is at feature level 3 or above, and its master waits for the chunkservers' reports.
 func Restore(o RestoreOptions) (Info, error) {
-	info, err := restore(o)
-	if err != nil {
-		return Info{}, fmt.Errorf("restore %s: %w", o.Source, err)
-	}
-	return info, nil
+	choice, err := RestoreNewest(o)
+	return choice.Info, err
 }
 
-func restore(o RestoreOptions) (Info, error) {
-	if inside(o.Dir, o.Source) {
-		return Info{}, refusal(proto.Invalid, "the new directory must be outside the source")
+// Choice is the source that RestoreNewest has restored.
+type Choice struct {
+	Info
+	Path    string  // of the backup or master's directory
+	Skipped []error // why others that may be newer were passed over
+}
+
+// RestoreNewest is Restore from the newest intact one of o.Source and the others.
+func RestoreNewest(o RestoreOptions, others ...string) (Choice, error) {
+	sources := append([]string{o.Source}, others...)
+	choice, err := restore(o, sources)
+	if err != nil {
+		return Choice{}, fmt.Errorf("restore %s: %w", strings.Join(sources, ", "), err)
+	}
+	return choice, nil
+}
+
+func restore(o RestoreOptions, sources []string) (Choice, error) {
+	if slices.ContainsFunc(sources, func(source string) bool { return inside(o.Dir, source) }) {
+		return Choice{}, refusal(proto.Invalid, "the new directory must be outside the source")
 	}
 	if err := wal.CheckEmpty(o.FS, o.Dir); err != nil { // before the slow part
-		return Info{}, err
+		return Choice{}, err
 	}
-	st, info, err := readSource(o.FS, o.Source)
-	switch {
-	case err != nil:
-		return Info{}, err
-	case info.Cluster == proto.ClusterID{} || info.Index == 0:
-		return Info{}, refusal(proto.Invalid, "it holds no master's log or checkpoint; if it is a directory of backups, name one of its files")
-	case o.Cluster != proto.ClusterID{} && o.Cluster != info.Cluster:
-		return Info{}, refusal(proto.WrongCluster, "it belongs to cluster %v, not %v", info.Cluster, o.Cluster)
+	source, err := readNewest(o, sources)
+	if err != nil {
+		return Choice{}, err
 	}
-	for _, c := range restoreCommands(st, o.Now) {
+	st := source.state
+	for _, c := range append(security.RestoreCommands(st.Records(), source.proof), restoreCommands(st, o.Now)...) {
 		if r := st.Apply(0, c); r.Kind != proto.OK {
-			return Info{}, refusal(proto.Damaged, "its state refuses operation %d: %v", c.Op(), r.Kind)
+			return Choice{}, refusal(proto.Damaged, "its state refuses operation %d: %v", c.Op(), r.Kind)
 		}
 	}
 	snapshot := st.Snapshot()
 	defer snapshot.Release()
-	return info, wal.Create(o.FS, o.Dir, info.Index, snapshot)
+	return source.Choice, wal.Create(o.FS, o.Dir, source.Index, snapshot)
 }
 
 func inside(path, dir string) bool {

@@ -70,9 +70,13 @@ func run(t *testing.T, test func(*testing.T, *cluster)) {
 	})
 }
 
+// noBackups keeps scheduled backups, which belong to no operation, out of the counts.
+const noBackups = 100_000 * time.Hour
+
 func (c *cluster) startMaster() {
 	c.StartMaster(meta.Config{
 		Dir: "/master", FS: c.log, Dial: c.dial, LeaseTime: 10 * time.Second, ChunkSize: chunkSize, Replicas: replicas,
+		BackupEvery: noBackups,
 	})
 }
 

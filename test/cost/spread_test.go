@@ -48,7 +48,7 @@ func TestBytesThatReadsTakeFromEachDisk(t *testing.T) {
 	const size, frame, block, randomReads = 8 << 20, 1 << 20, 4096, 40
 	synctest.Test(t, func(t *testing.T) {
 		c := &cluster{Cluster: memcluster.New(t, 4<<20), t: t, log: disk.NewMem(), spent: counts{}}
-		c.StartMaster(meta.Config{Dir: "/master", FS: c.log, Dial: c.dial, ChunkSize: size, Replicas: replicas})
+		c.StartMaster(meta.Config{Dir: "/master", FS: c.log, Dial: c.dial, ChunkSize: size, Replicas: replicas, BackupEvery: noBackups})
 		var seek time.Duration
 		for i := range replicas {
 			watched := watchedDisk{disk.NewMem(), c, fmt.Sprint("disk ", i), &seek}

@@ -16,6 +16,9 @@
 //     strands no machine that was off.
 //   - A restarted master recovers every change of identities and CAs that it had applied, without a
 //     leader (wal.Pinner). So it can renew the certificates that an election needs.
+//   - A restore revives no join token, and no identity or CA whose end a chunkserver has stored
+//     (revocations.go). Until it is complete, only this master's credentials change identities.
+//   - A backup gives a chunkserver no secret, and one that it has altered is refused (restore.go).
 //
 // # Locks
 //
@@ -23,6 +26,6 @@
 //
 // # What blocks
 //
-// A Service waits for the log, for other masters to answer a handshake, and for an export's volume.
-// Audit records are written in the background.
+// A Service waits for the log, for other masters to answer a handshake, for an export's volume,
+// and for chunkservers to store a revocation. Audit records are written in the background.
 package security

@@ -204,19 +204,18 @@ func (s *Service) RevokeIdentity(ctx context.Context, name string) (*pb.RevokeRe
 		if err := s.checkDispensable(ctx, p, id); err != nil {
 			return err
 		}
-		id = protobuf.CloneOf(id)
-		id.Revoked, reply.Role = time.Now().Unix(), id.Role
-		c.put(identityKey(id), id)
+		trust := protobuf.CloneOf(p.trust)
+		reply.Role = id.Role
+		revoke(c, trust, protobuf.CloneOf(id), time.Now().Unix())
 		p.revokeTokens(c, func(t *pb.TokenRecord) bool { return t.Info.GetCreatedBy() == name })
 		if auth.Role(id.Role) == auth.RoleMaster {
-			trust := protobuf.CloneOf(p.trust)
-			for _, ca := range trust.Cas {
-				ca.Secrets = slices.DeleteFunc(ca.Secrets, func(s *pb.SealedSecret) bool { return s.Identity == id.Id })
-			}
 			c.put(trustKey, trust)
 		}
 		return nil
 	})
+	if err == nil {
+		s.cfg.SyncRevocations(ctx)
+	}
 	return reply, err
 }
 

@@ -225,6 +225,9 @@ func (k *Keeper) CheckStart(dir string, alone bool) error {
 		// It would serve until its certificate expires, and then nobody could renew.
 		return refuse("it was restored from before the CA of %s was made; restore a backup taken after 'distrifs ca rotate', "+
 			"or run 'distrifs init --rekey --dir %s'", own.Path, dir)
+	case p.identities[own.Peer.ID] != nil && p.isForged() && k.cfg.Store.LastRestore().Pending:
+		return refuse("it was restored from a chunkserver's backup that no master of this cluster has written; " +
+			"restore that of another chunkserver, and do not trust this one")
 	case p.identities[own.Peer.ID] != nil:
 		_ = k.refresh() // it may have expired; if the log lags behind it, Run asks the others
 	case own.Founding == nil && alone:
@@ -244,10 +247,14 @@ func (k *Keeper) restoredBefore(generation uint32) (before bool) {
 }
 
 // BeginTerm logs the Founding in this master's credentials, unless a conversion has begun with
-// another.
+// another. It also logs that a restored backup has passed CheckStart.
 func (k *Keeper) BeginTerm(st *store.Store) error {
 	own, p := k.cfg.Source.Credentials(), k.Policy()
 	switch {
+	case p.unverified != nil && !p.isForged():
+		var c change
+		c.delete(unverifiedKey)
+		return commit(st, &c)
 	case own == nil || own.Founding == nil || p.identities[own.Peer.ID] != nil:
 		return nil
 	case own.Peer.Converting && p.State != nil:

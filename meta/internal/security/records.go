@@ -1,6 +1,7 @@
 package security
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -19,6 +20,8 @@ import (
 //	trust          TrustRecord; absent in an open cluster
 //	identity/ID    IdentityRecord; ID is 16 hexadecimal digits
 //	token/HASH     TokenRecord; HASH is 64 of them
+//
+// restore.go has two more.
 const (
 	trustKey       = "trust"
 	identityPrefix = "identity/"
@@ -53,6 +56,8 @@ type Policy struct {
 	identities map[uint64]*pb.IdentityRecord
 	tokens     map[string]*pb.TokenRecord // by key
 	cas        []*auth.Authority          // as trust.Cas; none if this master cannot unseal them
+	restored   bool                       // see restoredKey
+	unverified []byte                     // see unverifiedKey
 
 	// State is what clients are told. It is nil in an open cluster.
 	State *pb.SecurityState
@@ -94,13 +99,19 @@ func parsePolicy(records *state.Records, own *auth.Credentials) (*Policy, error)
 	if own != nil {
 		p.unseal(own)
 	}
-	return p, failed
+	var err error
+	p.Node.Revocations, err = p.sealedRevocations()
+	return p, cmp.Or(failed, err)
 }
 
 func (p *Policy) add(key string, value []byte) error {
 	switch {
 	case key == trustKey:
 		return protobuf.Unmarshal(value, p.trust)
+	case key == restoredKey:
+		p.restored = true
+	case key == unverifiedKey:
+		p.unverified = value
 	case strings.HasPrefix(key, identityPrefix):
 		id := new(pb.IdentityRecord)
 		err := protobuf.Unmarshal(value, id)

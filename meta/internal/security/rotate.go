@@ -45,6 +45,7 @@ func (s *Service) RotateCA(ctx context.Context, caller *auth.Entry, req *pb.Rota
 	})
 	if err == nil && step != "" {
 		s.keeper.cfg.Audit.Action(caller.Who(), step, "generation", reply.Generation)
+		s.cfg.SyncRevocations(ctx)
 	}
 	return reply, err
 }

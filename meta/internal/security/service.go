@@ -28,6 +28,8 @@ type Config struct {
 	HandOver func(address string)
 	// OpenSessions describes the sessions that belong to no identity.
 	OpenSessions func() []string
+	// SyncRevocations waits, for a bounded time, until the chunkservers have stored the revocations.
+	SyncRevocations func(context.Context)
 }
 
 // Service changes the security state during one term. It is safe for concurrent use.

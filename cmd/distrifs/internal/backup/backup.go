@@ -37,8 +37,8 @@ func Command(master *string) *cobra.Command {
 holds names, attributes and chunk locations, but no file data.
 
 FILE appears only when it is complete and verified, and is readable only by its owner. An
-existing FILE is replaced only if it is a backup of the same cluster. For scheduled backups,
-see --backup-dir of distrifs-master.`,
+existing FILE is replaced only if it is a backup of the same cluster. The master also keeps
+scheduled backups on the chunkservers, and in its --backup-dir.`,
 		Example: `distrifs backup /backups/monday.backup
 distrifs backup --json /backups/monday.backup`,
 	}
@@ -99,22 +99,34 @@ func describeBackup(info backup.Info) string {
 	return text
 }
 
-const secureRestore = `the cluster is secure, and a backup holds no keys. Before starting the master, either
+func describeAge(info backup.Info) string {
+	if info.Taken.IsZero() {
+		return ""
+	}
+	age := time.Since(info.Taken).Truncate(time.Second)
+	if age < 0 {
+		return ", which is dated in the future: check this host's clock"
+	}
+	return fmt.Sprintf(", which is %v old", age)
+}
+
+const secureRestore = `the cluster is secure, and a backup holds no usable keys. Before starting the master, either
   copy the master.pem of any of its masters at the time of the backup into %s, or
   run 'distrifs init --rekey --dir %s', after which every machine must join again
 if 'distrifs ca rotate' ran after the backup, use --rekey
-identities and revocations made after the backup are lost: repeat the revocations
+join tokens and later identities are lost; the chunkservers tell the master of later revocations
 `
 
 // RestoreCommand returns 'distrifs restore'.
 func RestoreCommand() *cobra.Command {
 	c := &cobra.Command{
-		Use:   "restore SOURCE --dir NEWDIR",
+		Use:   "restore SOURCE... --dir NEWDIR",
 		Short: "Create a master directory from a backup",
-		Args:  cli.Args(1, 1),
-		Long: `Create a master's directory from SOURCE, which is a backup or a copy of a master's directory.
-SOURCE is not changed and no server is contacted, so this also tests a backup. The newest
-of several sources is the one with the highest start number, and then the highest log record.
+		Args:  cli.Args(1, -1),
+		Long: `Create a master's directory from SOURCE, which is a backup, a copy of a master's directory,
+or a data directory of a chunkserver, which may be running. Of all backups in the sources, the
+newest intact one is taken: that with the highest start number, and then the highest log
+record. SOURCE is not changed and no server is contacted, so this also tests a backup.
 
 Then stop the old master and all mounts, and start a master on NEWDIR at the same address.
 That LOSES all metadata changes made after SOURCE. The master serves once every chunkserver
@@ -124,7 +136,8 @@ files that lost data.
 A secure cluster's master also needs credentials in NEWDIR/credentials: the master.pem of
 any master at the time of the backup, or new ones from 'distrifs init --rekey'. A backup
 from before the last 'distrifs ca rotate' needs new ones.`,
-		Example: `distrifs restore /backups/monday.backup --dir /var/lib/distrifs/restored`,
+		Example: `distrifs restore /backups/monday.backup --dir /var/lib/distrifs/restored
+distrifs restore /mnt/disk1/distrifs /mnt/disk2/distrifs --dir /var/lib/distrifs/restored`,
 	}
 	dir := c.Flags().String("dir", "", "new master `directory`, which must be absent or empty (required)")
 	cluster := c.Flags().String("cluster", "", "refuse a SOURCE that does not belong to the cluster with this `id`")
@@ -136,11 +149,16 @@ from before the last 'distrifs ca rotate' needs new ones.`,
 		if err != nil {
 			return cli.Usagef("invalid --cluster %q: expected a UUID", *cluster)
 		}
-		info, err := backup.Restore(backup.RestoreOptions{FS: disk.OS, Source: args[0], Dir: *dir, Cluster: id, Now: time.Now()})
+		choice, err := backup.RestoreNewest(backup.RestoreOptions{FS: disk.OS, Source: args[0], Dir: *dir, Cluster: id, Now: time.Now()}, args[1:]...)
 		if err != nil {
 			return err
 		}
-		_, err = fmt.Printf("restored %s\nstop the old master and all mounts, then start a master with --dir %s\n", describeBackup(info), output.Printable(*dir))
+		for _, why := range choice.Skipped {
+			fmt.Fprintf(os.Stderr, "warning: skipped %s\n", output.Printable(why.Error()))
+		}
+		info := choice.Info
+		_, err = fmt.Printf("restored %s\nfrom %s%s\nstop the old master and all mounts, then start a master with --dir %s\n",
+			describeBackup(info), output.Printable(choice.Path), describeAge(info), output.Printable(*dir))
 		if err == nil && info.Snapshots > 0 {
 			_, err = fmt.Printf("warning: it has snapshots (%d); delete again those that were deleted after the backup, because they may have lost data or show newer bytes\n", info.Snapshots)
 		}

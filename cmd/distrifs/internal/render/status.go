@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"io"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/dustin/go-humanize"
@@ -49,6 +50,9 @@ func Status(w io.Writer, s *pb.StatusReply) error {
 	row("log", "at record %s, checkpoint at %s", output.Count(s.LogIndex), output.Count(s.CheckpointIndex))
 	if s.LogFault != "" {
 		row("log", "NOT ACCEPTING CHANGES: %s", s.LogFault)
+	}
+	if b := s.StoredBackup; b != nil {
+		row("backup", "%s", storedBackupText(b))
 	}
 	for _, m := range diagnosis.Backups(s) {
 		if len(s.Masters) > 1 {
@@ -128,6 +132,20 @@ func Status(w io.Writer, s *pb.StatusReply) error {
 func spaceText(total, free uint64) string {
 	used := total - min(free, total)
 	return fmt.Sprintf("%s, %s used (%s), %s free", humanize.IBytes(total), humanize.IBytes(used), output.Percent(used, total), humanize.IBytes(free))
+}
+
+func storedBackupText(b *pb.BackupStatus) string {
+	text := "none yet on the chunkservers"
+	if b.File != "" {
+		text = fmt.Sprintf("on %s %s, %v old", english.PluralWord(len(b.Nodes), "chunkserver", ""),
+			strings.Trim(fmt.Sprint(b.Nodes), "[]"), time.Duration(b.AgeSeconds)*time.Second)
+	}
+	if b.Fault != "" {
+		text += fmt.Sprintf("; FAILED: %s  <---", output.Printable(b.Fault))
+	} else if b.Current {
+		text += "; nothing has changed since"
+	}
+	return text
 }
 
 func backupText(b *pb.BackupStatus) string {
