@@ -34,7 +34,7 @@ var aims = []aim{
 		prepare: missWrites("journals"), provoke: comeBack,
 	},
 	{
-		name: "conversion", flushes: 4, own: "replica.(*Replica).flush", cause: "transfer.(*Worker).Encode", helper: true,
+		name: "conversion", flushes: 4, own: "replica.(*Replica).flush", cause: "transfer.(*encoder).finish", helper: true,
 		provoke: startProgram("archive", 3),
 	},
 	{

@@ -149,6 +149,11 @@ func (w *workload) round(n int, p plan) {
 	w.check()
 	w.awaitHealth()
 	w.Tool("fsck", "--compare").Must()
+	// The master rightly warns of a torn replica once it has given up on the others.
+	gaveUp := slices.ContainsFunc(late, func(p *cluster.Process) bool { return slices.Contains(w.Chunkservers, p) })
+	if events := w.Tool("events").Must(); !gaveUp && strings.Contains(events, "keeps a damaged replica") {
+		w.t.Errorf("data that was never synced is reported as damage:\n%s", events)
+	}
 }
 
 // chooseLate returns the servers that come back late. A chunkserver that was cut in mid-operation
@@ -268,9 +273,6 @@ func (w *workload) finish() {
 		w.t.Errorf("nothing is on the cold tier: %v", usage)
 	}
 	w.Tool("fsck", "--compare").Must()
-	if events := w.Tool("events").Must(); strings.Contains(events, "keeps a damaged replica") {
-		w.t.Errorf("data that was never synced is reported as damage:\n%s", events)
-	}
 	for _, name := range slices.Sorted(maps.Keys(w.ledgers)) {
 		w.t.Logf("%s: %d steps", name, w.ledgers[name][begun])
 	}
