@@ -36,7 +36,7 @@ func newSupply(t *testing.T) *supply {
 	expect.NoError(t, err)
 	expect.NoError(t, unix.Mount("devices", s.path, "fuse", 0, fmt.Sprintf("fd=%d,rootmode=40000,user_id=0,group_id=0", fd)))
 	t.Cleanup(func() { expect.NoError(t, unix.Unmount(s.path, unix.MNT_DETACH)) })
-	_, err = fs.Mount(fmt.Sprint("/dev/fd/", fd), s, &fs.Options{MountOptions: fuse.MountOptions{MaxWrite: 1 << 20}})
+	_, err = fs.Mount(fmt.Sprint("/dev/fd/", fd), s, &fs.Options{MountOptions: fuse.MountOptions{MaxWrite: 1 << 20, DisableSplice: true}})
 	expect.NoError(t, err)
 	return s
 }
