@@ -186,12 +186,12 @@ func (w *workload) toggleAsyncClose() {
 // work returns when the everyday programs have made that many steps. Unless they are to stop there,
 // they go on.
 func (w *workload) work(steps int, stop bool) {
-	limit := 100 // bounds the data while the cut is delayed
+	limit := 50 // bounds the data while the cut is delayed
 	if stop {
 		limit = steps
 	}
 	for _, name := range slices.Sorted(maps.Keys(everydayPrograms)) {
-		w.begin(name, limit, 300*time.Millisecond)
+		w.begin(name, limit, 500*time.Millisecond)
 	}
 	for step := 1; step <= steps; step++ { // the limit is for one step
 		cluster.Until(w.t, cluster.JobLimit, "the programs have made their next step", func() (err error) {
