@@ -13,6 +13,7 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
+	"syscall"
 
 	"github.com/google/uuid"
 	"golang.org/x/sync/semaphore"
@@ -32,6 +33,7 @@ type Dir struct {
 	pin      io.Closer // keeps fs on the directory that was locked
 	lockFile disk.File // always open, so that syncfs on it reports every write-back error
 	traits   disk.Traits
+	readOnly bool // see ReadOnly
 
 	freeDescriptors func() bool                          // see Lock
 	beforeSave      func(saved, next uint64, clean bool) // see OnIncarnationChange
@@ -142,15 +144,44 @@ func (d *Dir) acquire(fsys disk.FS, formatted bool) (_ *Dir, err error) {
 			return nil, errors.Join(d.Refuse(err), d.pin.Close())
 		}
 	}
-	if d.lock, err = d.fs.Lock(filepath.Join(path, lockName)); err != nil {
-		return nil, errors.Join(fmt.Errorf("open data directory: %w", err), d.pin.Close())
+	if err = d.takeLock(d.fs.Lock, os.O_RDWR); errors.Is(err, syscall.EROFS) {
+		err = d.lockReadOnly(err)
 	}
-	if d.lockFile, err = d.fs.OpenFile(filepath.Join(path, lockName), os.O_RDWR, 0); err != nil {
-		return nil, errors.Join(fmt.Errorf("open data directory: %w", err), d.lock.Close(), d.pin.Close())
+	if err != nil {
+		return nil, errors.Join(fmt.Errorf("open data directory: %w", err), d.pin.Close())
 	}
 	d.traits = disk.TraitsOf(d.lockFile)
 	return d, nil
 }
+
+func (d *Dir) takeLock(lock func(name string) (io.Closer, error), flag int) (err error) {
+	name := filepath.Join(d.path, lockName)
+	if d.lock, err = lock(name); err != nil {
+		return err
+	}
+	if d.lockFile, err = d.fs.OpenFile(name, flag, 0); err != nil {
+		return errors.Join(err, d.lock.Close())
+	}
+	return nil
+}
+
+// lockReadOnly opens a formatted directory as a failed one, because it may hold last copies.
+func (d *Dir) lockReadOnly(cause error) error {
+	if _, err := d.fs.Stat(filepath.Join(d.path, SuperblockName)); err != nil {
+		return cause
+	}
+	if err := d.takeLock(func(name string) (io.Closer, error) { return disk.LockShared(d.fs, name) }, os.O_RDONLY); err != nil {
+		return err
+	}
+	d.readOnly, d.fault = true, &proto.Error{Kind: proto.IO, Op: "write to", Subject: d.path, Err: cause}
+	d.updateCondition()
+	d.WithholdBoot()
+	return nil
+}
+
+// ReadOnly reports whether the filesystem was read-only when the directory was locked. The directory
+// has then failed from the start, and changes of its state stay in memory.
+func (d *Dir) ReadOnly() bool { return d.readOnly }
 
 // FS returns the filesystem. Its paths lead to the locked directory, even after a move.
 func (d *Dir) FS() disk.FS { return d.fs }
@@ -247,7 +278,9 @@ func (d *Dir) Prepare(boot string, newest uint64) error {
 	if d.sb.Joined() && !d.sb.Clean {
 		d.log.Warn("unclean shutdown; checking the chunks that were being written")
 	}
-	if err := d.makeDirs(); err != nil {
+	if d.readOnly {
+		d.log.Error("the disk is read-only; its replicas are served until they have been copied elsewhere")
+	} else if err := d.makeDirs(); err != nil {
 		return err
 	}
 	d.makePrivate()

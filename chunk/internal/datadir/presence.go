@@ -71,7 +71,7 @@ func (d *Dir) IsSuperseded(fsys disk.FS, empty bool) bool {
 	if disk.Displaced(d.fs) {
 		return vanished || empty || !works
 	}
-	return vanished || works
+	return vanished || works || d.readOnly && d.TryWrite() == nil // it was remounted
 }
 
 // Missing returns a retired directory that stands for a disk that could not be opened.

@@ -16,8 +16,11 @@ import (
 // the superblock stay in memory and the directory takes no data until they are saved. If no
 // directory can save the new incarnation, the server registers under its previous one meanwhile.
 
-// Saved returns NoSpace while the superblock on disk is out of date.
+// Saved returns an error while the superblock on disk is out of date.
 func (d *Dir) Saved() error {
+	if d.readOnly {
+		return d.Writable()
+	}
 	if d.unsaved.Load() {
 		return proto.E(proto.NoSpace, "write to", d.path, "no space to update the superblock; delete files")
 	}
@@ -56,7 +59,7 @@ func (d *Dir) OnIncarnationChange(before func(saved, next uint64, clean bool)) {
 }
 
 // UpdateSuperblock changes the superblock durably, or leaves the directory unsaved: when the disk
-// is full, or while the old superblock is the evidence that the directory is outdated.
+// is full or read-only, or while the old superblock is the evidence that the directory is outdated.
 func (d *Dir) UpdateSuperblock(change func(*Superblock)) error {
 	d.saving <- struct{}{}
 	defer func() { <-d.saving }()
@@ -67,7 +70,7 @@ func (d *Dir) UpdateSuperblock(change func(*Superblock)) error {
 	if change(&sb); sb == old && !d.unsaved.Load() {
 		return nil
 	}
-	unsaved := d.outdated.Load()
+	unsaved := d.outdated.Load() || d.readOnly
 	if !unsaved {
 		if saved := d.stored.Load().Incarnation; sb.Incarnation != saved || sb.Clean {
 			d.beforeSave(saved, sb.Incarnation, sb.Clean)
@@ -112,7 +115,7 @@ func (d *Dir) overwriteSuperblock(sb Superblock) error {
 
 // SavePending writes what the directory still has to record before it takes data.
 func (d *Dir) SavePending() error {
-	if err := d.UpdateSuperblock(func(*Superblock) {}); err != nil {
+	if err := d.UpdateSuperblock(func(*Superblock) {}); err != nil || d.readOnly {
 		return err
 	}
 	return d.writeOrigin()

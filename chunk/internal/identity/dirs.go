@@ -44,7 +44,7 @@ func (s *Identity) Add(d *datadir.Dir) error {
 		if err == nil {
 			err = d.SavePending()
 		}
-		if err == nil {
+		if err == nil && !d.ReadOnly() {
 			err = d.Saved()
 		}
 		if err != nil {

@@ -63,6 +63,9 @@ func (s *Identity) recordStart(previous uint64) error {
 		s.starts = slices.Delete(s.starts, 1, 2)
 	}
 	return datadir.StartEach(s.directories(), func(d *datadir.Dir) error {
+		if d.ReadOnly() {
+			return nil
+		}
 		if err := d.Overwrite(datadir.StartsName, encodeStarts(s.starts), true, true); err != nil && !disk.IsFull(err) {
 			return d.Refuse(err)
 		}

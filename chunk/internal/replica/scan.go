@@ -123,14 +123,18 @@ func (vol *Volume) loadFile(id proto.ChunkID) error {
 // inspect reads a chunk's file for the first time and, if it was being written
 // when the last process ended, recovers it.
 func (r *Replica) inspect() error {
-	file, err := r.volume.OpenFile(r.path(), os.O_RDWR)
+	flags, recoverFile := os.O_RDWR, r.recover
+	if r.volume.ReadOnly() {
+		flags, recoverFile = os.O_RDONLY, r.recoverReadOnly
+	}
+	file, err := r.volume.OpenFile(r.path(), flags)
 	if err != nil {
 		return r.volume.Failed("open", r.path(), err)
 	}
 	err = r.adoptFooter(file)
 	if err == nil && r.flags&chunkfile.FlagWriting != 0 {
 		r.file = r.view(file)
-		err = r.recover()
+		err = recoverFile()
 		file.SetMark(err == nil)
 		r.file, r.table, r.torn = nil, nil, err != nil
 	}

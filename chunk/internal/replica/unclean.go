@@ -54,6 +54,10 @@ func (r *Replica) markUncleanLocked(why Doubt) error {
 	if r.state != present || r.lost.Load() != nil {
 		return nil
 	}
+	if r.volume.ReadOnly() { // the evidence for the doubt stays on the disk
+		r.unclean, r.incomplete, r.copyFlags = true, true, r.copyFlags|uint8(why)
+		return nil
+	}
 	if err := r.open(); err != nil {
 		return r.loseUnlessShortage(err)
 	}

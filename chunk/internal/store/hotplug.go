@@ -45,7 +45,7 @@ func (s *Store) StageDisk(path string, formatted bool) (staged replica.Staged, e
 	if err == nil {
 		staged, err = vol.Stage()
 	}
-	if vol.Refresh(); err == nil {
+	if vol.Refresh(); err == nil && !vol.ReadOnly() {
 		err = vol.Writable()
 	}
 	if err != nil {
