@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -41,7 +42,8 @@ func newCommand(run func(*cobra.Command, settings) error) *cobra.Command {
 		Use: "distrifs-chunkd",
 		Long: `Run a DistriFS chunkserver. It stores chunk replicas as plain files in its data directories,
 one per disk, and reports them to the master. Empty directories join the cluster at --master
-and from then on belong to this chunkserver and that cluster.
+and from then on belong to this chunkserver and that cluster. An empty directory in the place
+of a known disk counts as not mounted, and is left alone until the disk is there or --format.
 
 A chunkserver serves only while it holds a lease from the master. It refuses reads and
 writes until it has registered, and after it has been out of contact for the master's
@@ -123,12 +125,9 @@ func start(cmd *cobra.Command, s settings) error {
 
 // serve runs the chunkserver until ctx ends.
 func serve(ctx context.Context, config chunk.Config, address string, http *monitor.Flags, dirs *reloader) error {
-	listener, err := net.Listen("tcp", address)
-	if errors.Is(err, syscall.EADDRINUSE) {
-		return proto.E(proto.InUse, "listen on", address, "another process is using the port; stop it or change --listen")
-	}
+	listener, err := listen(address)
 	if err != nil {
-		return fmt.Errorf("listen on %s: %w", address, err)
+		return err
 	}
 	if config.Advertise, err = cli.Advertised(config.Advertise, listener); err != nil {
 		return errors.Join(err, listener.Close())
@@ -142,6 +141,9 @@ func serve(ctx context.Context, config chunk.Config, address string, http *monit
 	}
 	defer endpoints.Close()
 	config.Metrics = endpoints.Registry()
+	if listener, err = awaitDisks(ctx, config, address, listener); listener == nil {
+		return err
+	}
 	server, err := openServer(ctx, config)
 	if err != nil {
 		return errors.Join(err, listener.Close())
@@ -157,4 +159,41 @@ func serve(ctx context.Context, config chunk.Config, address string, http *monit
 		config.Logger.Info("stopping")
 	}
 	return errors.Join(err, server.Close())
+}
+
+func listen(address string) (net.Listener, error) {
+	listener, err := net.Listen("tcp", address)
+	if errors.Is(err, syscall.EADDRINUSE) {
+		return nil, proto.E(proto.InUse, "listen on", address, "another process is using the port; stop it or change --listen")
+	}
+	if err != nil {
+		return nil, fmt.Errorf("listen on %s: %w", address, err)
+	}
+	return listener, nil
+}
+
+// awaitDisks returns a listener once the directories may be opened, or nil after an error or a signal.
+// Nothing listens meanwhile, so that peers of the absent chunkserver are refused and do not wait.
+func awaitDisks(ctx context.Context, config chunk.Config, address string, listener net.Listener) (net.Listener, error) {
+	if _, port, _ := net.SplitHostPort(address); port == "0" { // such an address says nothing about the server
+		return listener, nil
+	}
+	config.Advertise = cmp.Or(config.Advertise, listener.Addr().String())
+	waited := false
+	err := chunk.AwaitDisks(ctx, config, func() {
+		waited = true
+		_ = listener.Close() // nothing was accepted
+		service.NotifyStarted(config.Logger)
+	})
+	if err == nil && !waited {
+		return listener, nil
+	}
+	_ = listener.Close() // it may be closed already
+	switch {
+	case ctx.Err() != nil:
+		return nil, nil
+	case err != nil:
+		return nil, err
+	}
+	return listen(address)
 }

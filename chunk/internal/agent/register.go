@@ -101,8 +101,12 @@ func (a *agent) handleRollback(newest uint64) error {
 
 // refused handles a refused registration. A clone misses the original's writes from here on, and
 // restarts would carry its incarnation past the original's, so it marks its replicas as unclean
-// now.
+// now. Disks that are only apart from the rest of their chunkserver (Exists) are left as they were.
 func (a *agent) refused(why error) error {
+	if errors.Is(why, proto.Exists) && !a.joined {
+		a.sequence.Store(uint64(time.Now().UnixNano())) // as for any reused incarnation
+		return errors.Join(why, a.identity.UndoStart())
+	}
 	if !errors.Is(why, proto.InUse) || a.joined || a.cloned {
 		return why
 	}

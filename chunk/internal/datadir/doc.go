@@ -13,6 +13,7 @@
 //	origin                       origin.go
 //	restored                     restoremark.go
 //	decommissioned               decommission.go
+//	siblings                     bare.go
 //	probe                        probe.go
 //	index                        package index
 //	position, starts             package identity

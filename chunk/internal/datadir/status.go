@@ -3,6 +3,8 @@ package datadir
 import (
 	"time"
 
+	"github.com/google/uuid"
+
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
@@ -19,6 +21,9 @@ func (d *Dir) Status() *pb.DiskStatus {
 		UnlinkingBytes: d.queued, Reflinks: pb.DiskStatus_REFLINKS_NO, ClonedBytes: d.cloned.sum(time.Now()),
 		Decommissioned: d.IsDecommissioned(), Failed: d.fault != nil,
 		ScrubOverdue: !d.scrub.deadline.IsZero() && time.Now().After(d.scrub.deadline),
+	}
+	if d.sb.Dir != uuid.Nil {
+		st.Id = d.sb.Dir.String()
 	}
 	st.Counters = d.requests.report()
 	if d.traits.Reflinks {

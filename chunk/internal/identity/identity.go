@@ -22,6 +22,7 @@ type Identity struct {
 	// Once the store is open, only the goroutine that registers changes incarnation, and only
 	// between sessions.
 	incarnation uint64
+	previous    uint64        // the incarnation before this start
 	starts      []uint64      // see starts.go; constant once the store is open
 	reused      bool          // the process began under the incarnation of the previous one
 	written     atomic.Bool   // a replica changed since the incarnation last advanced

@@ -51,7 +51,7 @@ func (s *Identity) Begin() (Start, error) {
 		now.CopyFlags = now.CopyFlags || sb.CopyFlags
 		now.Epoch = max(now.Epoch, sb.Epoch)
 	}
-	s.incarnation = nextIncarnation(now.Incarnation)
+	s.previous, s.incarnation = now.Incarnation, nextIncarnation(now.Incarnation)
 	if err := s.recordStart(now.Incarnation); err != nil {
 		return Start{}, err
 	}
@@ -80,6 +80,19 @@ func (s *Identity) FinishStart() {
 	if saved := s.SavedIncarnation(); saved != s.incarnation {
 		s.incarnation, s.reused = saved, true
 	}
+}
+
+// UndoStart returns to the previous incarnation. No master may have accepted this one. It is for
+// directories that are apart from the rest of their server: together again, their unregistered starts
+// would make the others look like an old copy.
+func (s *Identity) UndoStart() error {
+	err := datadir.InParallel(s.directories(), func(d *datadir.Dir) error {
+		return d.Await(func() error {
+			return d.UpdateSuperblock(func(sb *datadir.Superblock) { sb.Incarnation = s.previous })
+		})
+	})
+	s.FinishStart()
+	return err
 }
 
 // UseSavedIncarnation precedes a registration. It adopts an incarnation that was saved since the

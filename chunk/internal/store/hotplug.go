@@ -72,6 +72,7 @@ func (s *Store) AdmitDisk(staged replica.Staged) error {
 		}
 	}
 	s.replicas.Attach(vol, at)
+	s.storeSiblings()
 	syncx.Notify(s.drainWake)
 	s.replicas.Changes().Wake()
 	return nil
@@ -127,6 +128,7 @@ func (s *Store) RemoveDisk(vol *replica.Volume, stop func()) error {
 		return proto.E(proto.Busy, "remove data directory", vol.Path(), why)
 	}
 	defer s.replicas.Changes().Wake()
+	defer s.storeSiblings()
 	if !works {
 		s.RetireDisk(vol, stop)
 		s.identity.Remove(vol.Dir)

@@ -3,6 +3,7 @@ package store
 import (
 	"cmp"
 	"errors"
+	"log/slog"
 	"path/filepath"
 	"slices"
 	"time"
@@ -38,26 +39,37 @@ func openAvailable(o Options) (*Store, error) {
 	}
 }
 
-// findMissing returns the directories that cannot be opened within a short time. The wait spares a
-// disk that is only late the comparison of all its replicas.
+// findMissing returns the directories that cannot be opened, and the empty ones that are not new.
 func findMissing(o Options) map[string]error {
-	type result struct {
-		path   string
-		joined bool
-		err    error
+	missing, known := tryFormatted(o)
+	for path, err := range missing {
+		if errors.Is(err, datadir.ErrUnformatted) && !o.RequireFormatted && !known.Has(path) {
+			if missing[path] = tryDir(o, path, datadir.Lock).err; !isDiskFault(missing[path]) {
+				delete(missing, path)
+			}
+		}
 	}
-	missing, results := map[string]error{}, make(chan result, len(o.Dirs))
+	return missing
+}
+
+// tryFormatted returns the directories that are empty or cannot be opened within a short time, and all
+// that the others know of. The wait spares a disk that is only late the comparison of its replicas.
+func tryFormatted(o Options) (missing map[string]error, known datadir.PathSet) {
+	missing, results := map[string]error{}, make(chan attempt, len(o.Dirs))
 	lastTry := time.Now().Add(datadir.HangLimit / 2)
+	mayBeLate := func(err error) bool {
+		return isDiskFault(err) && (o.RequireFormatted || !errors.Is(err, datadir.ErrUnformatted))
+	}
 	for _, path := range o.Dirs {
 		path = filepath.Clean(path)
 		missing[path] = datadir.ErrHangs
 		go func() {
-			joined, err := tryDir(o, path)
-			for isDiskFault(err) && time.Now().Before(lastTry) {
+			r := tryDir(o, path, datadir.LockFormatted)
+			for mayBeLate(r.err) && time.Now().Before(lastTry) {
 				time.Sleep(diskPoll)
-				joined, err = tryDir(o, path)
+				r = tryDir(o, path, datadir.LockFormatted)
 			}
-			results <- result{path, joined, err}
+			results <- r
 		}()
 	}
 	var expired <-chan time.Time // runs once there is a directory to start with
@@ -71,24 +83,49 @@ func findMissing(o Options) map[string]error {
 			if r.joined && expired == nil {
 				expired = time.After(datadir.HangLimit)
 			}
+			known = append(known, r.siblings...)
 		case <-expired:
-			return missing
+			return missing, known
 		}
 	}
-	return missing
+	return missing, known
 }
 
-func tryDir(o Options, path string) (joined bool, err error) {
-	lock := datadir.Lock
-	if o.RequireFormatted {
-		lock = datadir.LockFormatted
-	}
+// attempt is the result of tryDir.
+type attempt struct {
+	path     string
+	joined   bool
+	siblings datadir.PathSet // only if joined
+	err      error
+}
+
+func tryDir(o Options, path string, lock func(disk.FS, string, *slog.Logger, func() bool) (*datadir.Dir, error)) attempt {
 	d, err := lock(o.FS, path, o.Logger, func() bool { return false })
 	if err != nil {
-		return false, err
+		return attempt{path: path, err: err}
 	}
 	_, err = d.Load()
-	return d.Superblock().Joined(), cmp.Or(err, d.Unlock())
+	r := attempt{path: path, joined: d.Superblock().Joined()}
+	if r.joined {
+		r.siblings = d.Siblings()
+	}
+	r.err = cmp.Or(err, d.Unlock())
+	return r
+}
+
+// storeSiblings tells each directory of all others, including the missing ones.
+func (s *Store) storeSiblings() {
+	var paths []string
+	for _, vol := range s.Volumes() {
+		paths = append(paths, vol.Path())
+	}
+	all := datadir.PathSetOf(paths...)
+	_ = datadir.InParallel(s.Volumes(), func(vol *replica.Volume) error { // Status reports a hang
+		if vol.Responsive() != nil {
+			return nil
+		}
+		return vol.Supervise(func() error { vol.StoreSiblings(all); return nil })
+	})
 }
 
 // releaseWhenIdle keeps a hung directory locked until the calls that were left behind have ended.

@@ -39,11 +39,16 @@ const (
 // Open locks the data directories and loads their replicas. It refuses directories that are in
 // use, damaged, of a newer format or do not belong together, with a one-line error and without
 // changing them. After an unclean stop it recovers the replicas that were being written.
-func Open(o Options) (*Store, error) {
+func Open(o Options) (s *Store, err error) {
 	if o.AllowMissing && len(o.Dirs) > 1 {
-		return openAvailable(o)
+		s, err = openAvailable(o)
+	} else {
+		s, err = open(o, nil)
 	}
-	return open(o, nil)
+	if err == nil {
+		s.storeSiblings()
+	}
+	return s, err
 }
 
 // open leaves out the missing directories, which are given with their faults.

@@ -45,6 +45,9 @@ func (s *Service) Register(ctx context.Context, req *pb.RegisterDataNodeRequest)
 }
 
 func (s *Service) register(ctx context.Context, req *pb.RegisterDataNodeRequest) (*pb.RegisterDataNodeReply, error) {
+	if req.Unformatted {
+		return &pb.RegisterDataNodeReply{}, s.checkUnformatted(req)
+	}
 	instance, err := uuid.Parse(req.Instance)
 	p := process{instance, req.Incarnation, req.Address}
 	if err != nil || proto.Incarnation(p.incarnation).Start() == 0 || p.address == "" || len(p.address) > state.MaxAddress {
@@ -223,6 +226,9 @@ func (s *Service) checkIdentity(ctx context.Context, p process, req *pb.Register
 	switch {
 	case s.clones.Contains(p) || s.responds(ctx, known.ID):
 		s.clones.Add(p, struct{}{})
+		if err := s.checkSplit(p, req.Disks, known); err != nil {
+			return err
+		}
 		if s.rollbackOf(known.ID).isOriginal(req) {
 			return p.refusal(proto.InUse, "it has newer data than chunkserver %d on %s, which was started from an older copy of its directories: "+
 				"stop both and start only this one", known.ID, known.Address)

@@ -140,6 +140,9 @@ func (o *upOptions) supervise(ctx context.Context, report *reporter) error {
 	if err != nil {
 		return err
 	}
+	if err := formatDeleted(ctx, o.dir, children); err != nil {
+		return err
+	}
 	local := localauth.New(o.dir, file)
 	if err := local.Bootstrap(o.secure); err != nil {
 		return err
