@@ -39,6 +39,8 @@
 //  11. The index only caches footers, and lists no files. An entry is durably revoked before its
 //     footer changes, and is compared with the file before its first use.
 //  12. A file never changes its format, and its size alone tells which it has.
+//  13. After a power cut, the proof in a footer reaches the length at the last sync, and covers no
+//     byte that is missing. The length itself may.
 //
 // # Lock order
 //

@@ -2599,15 +2599,18 @@ func (x *ReplicaDifference) GetVariants() []uint32 {
 
 // SetVersion fences the replica: from now on requests of other versions are refused.
 type SetVersion struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Chunk         uint64                 `protobuf:"varint,1,opt,name=chunk,proto3" json:"chunk,omitempty"`
-	Version       uint64                 `protobuf:"varint,2,opt,name=version,proto3" json:"version,omitempty"` // must be higher than the replica's (L3)
-	Create        bool                   `protobuf:"varint,3,opt,name=create,proto3" json:"create,omitempty"`   // an absent replica counts as an empty one
-	Stands        bool                   `protobuf:"varint,4,opt,name=stands,proto3" json:"stands,omitempty"`   // an unclean replica's bytes are to stand; otherwise it is refused
-	Unclean       bool                   `protobuf:"varint,5,opt,name=unclean,proto3" json:"unclean,omitempty"` // the replica becomes or stays unclean: it may differ from others of the version
-	Verify        bool                   `protobuf:"varint,6,opt,name=verify,proto3" json:"verify,omitempty"`   // only if every block matches its checksum
-	Sync          bool                   `protobuf:"varint,7,opt,name=sync,proto3" json:"sync,omitempty"`       // from feature level 6: all its bytes become durable too
-	Tag           *CloneTag              `protobuf:"bytes,30,opt,name=tag,proto3" json:"tag,omitempty"`         // the replica also gets this tag, durably
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Chunk   uint64                 `protobuf:"varint,1,opt,name=chunk,proto3" json:"chunk,omitempty"`
+	Version uint64                 `protobuf:"varint,2,opt,name=version,proto3" json:"version,omitempty"` // must be higher than the replica's (L3)
+	Create  bool                   `protobuf:"varint,3,opt,name=create,proto3" json:"create,omitempty"`   // an absent replica counts as an empty one
+	Stands  bool                   `protobuf:"varint,4,opt,name=stands,proto3" json:"stands,omitempty"`   // an unclean replica's bytes are to stand; otherwise it is refused
+	Unclean bool                   `protobuf:"varint,5,opt,name=unclean,proto3" json:"unclean,omitempty"` // the replica becomes or stays unclean: it may differ from others of the version
+	Verify  bool                   `protobuf:"varint,6,opt,name=verify,proto3" json:"verify,omitempty"`   // only if every block matches its checksum
+	Sync    bool                   `protobuf:"varint,7,opt,name=sync,proto3" json:"sync,omitempty"`       // from feature level 6: all its bytes become durable too
+	// With `stands`, if not 0: a file under construction ends in the chunk, and has so many of its bytes
+	// in the log. A replica that has lost power drops the later ones that may have gaps.
+	GrowingFrom   uint64    `protobuf:"varint,8,opt,name=growing_from,json=growingFrom,proto3" json:"growing_from,omitempty"`
+	Tag           *CloneTag `protobuf:"bytes,30,opt,name=tag,proto3" json:"tag,omitempty"` // the replica also gets this tag, durably
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2689,6 +2692,13 @@ func (x *SetVersion) GetSync() bool {
 		return x.Sync
 	}
 	return false
+}
+
+func (x *SetVersion) GetGrowingFrom() uint64 {
+	if x != nil {
+		return x.GrowingFrom
+	}
+	return 0
 }
 
 func (x *SetVersion) GetTag() *CloneTag {
@@ -4347,7 +4357,7 @@ const file_node_proto_rawDesc = "" +
 	"\x11ReplicaDifference\x12\x16\n" +
 	"\x06blocks\x18\x01 \x01(\rR\x06blocks\x12!\n" +
 	"\ffirst_offset\x18\x02 \x01(\x04R\vfirstOffset\x12\x1a\n" +
-	"\bvariants\x18\x03 \x03(\rR\bvariants\"\xd8\x01\n" +
+	"\bvariants\x18\x03 \x03(\rR\bvariants\"\xfb\x01\n" +
 	"\n" +
 	"SetVersion\x12\x14\n" +
 	"\x05chunk\x18\x01 \x01(\x04R\x05chunk\x12\x18\n" +
@@ -4356,7 +4366,8 @@ const file_node_proto_rawDesc = "" +
 	"\x06stands\x18\x04 \x01(\bR\x06stands\x12\x18\n" +
 	"\aunclean\x18\x05 \x01(\bR\aunclean\x12\x16\n" +
 	"\x06verify\x18\x06 \x01(\bR\x06verify\x12\x12\n" +
-	"\x04sync\x18\a \x01(\bR\x04sync\x12$\n" +
+	"\x04sync\x18\a \x01(\bR\x04sync\x12!\n" +
+	"\fgrowing_from\x18\b \x01(\x04R\vgrowingFrom\x12$\n" +
 	"\x03tag\x18\x1e \x01(\v2\x12.distrifs.CloneTagR\x03tag\"\xfc\x03\n" +
 	"\tCopyChunk\x12\x14\n" +
 	"\x05chunk\x18\x01 \x01(\x04R\x05chunk\x12\x18\n" +

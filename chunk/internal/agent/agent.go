@@ -112,6 +112,7 @@ type inventory interface {
 	VolumeOf(id proto.ChunkID) *replica.Volume
 	Prepare(ctx context.Context, id proto.ChunkID)
 	SetVersionInBatch(ctx context.Context, id proto.ChunkID, v proto.Version) error
+	DropUnproven(id proto.ChunkID, v proto.Version, committed uint64) error
 	AcquireSlot(ctx context.Context, id proto.ChunkID) (release func(), err error)
 	MarkAllUnclean(vol *replica.Volume, why replica.Doubt) error
 	SetTag(id proto.ChunkID, v proto.Version, tag clonetag.Tag) error

@@ -205,7 +205,12 @@ func (s *session) setVersion(ctx context.Context, id proto.ChunkID, cmd *pb.SetV
 	case cmd.Stands && v.OfShard():
 		return proto.E(proto.Invalid, "set version", "shard "+id.String(), "an unclean shard must be verified against its checksum or rebuilt")
 	case cmd.Stands:
-		err = s.store.MakeAuthoritative(id, v)
+		if cmd.GrowingFrom > 0 {
+			err = s.replicas.DropUnproven(id, v, cmd.GrowingFrom)
+		}
+		if err == nil {
+			err = s.store.MakeAuthoritative(id, v)
+		}
 	case cmd.Unclean:
 		return s.store.AdoptUnclean(id, v) // which syncs
 	case cmd.Verify:

@@ -26,7 +26,8 @@ import (
 //	 0   8   magic "DFSCHUNK"
 //	 8   4   format: 1
 //	12   4   flags: bit 0 being written, bit 1 unclean, bit 2 reserved, bit 3 tagged;
-//	         from feature level 16, bit 4 copied and bit 5 outdated; any other: a newer format
+//	         from feature level 16, bit 4 copied and bit 5 outdated;
+//	         from feature level 17, bit 6 proof, see proof.go; any other: a newer format
 //	16  16   chunk UUID, as in the file's name
 //	32   8   version, at least 1
 //	40   8   length: bytes of the chunk that exist, at most C
@@ -57,7 +58,7 @@ const (
 	FlagCopied   = 1 << 4                    // unclean, and from a copy of a data directory: it may lack synced writes
 	FlagOutdated = 1 << 5                    // likewise, and the master has seen a later state of the original
 	FlagsOfCopy  = FlagCopied | FlagOutdated
-	flagsDefined = FlagWriting | FlagUnclean | FlagsOfPage | FlagsOfCopy
+	flagsDefined = FlagWriting | FlagUnclean | FlagsOfPage | FlagsOfCopy | flagProof
 
 	BlockSize = proto.BlockSize
 	EntrySize = 4
@@ -71,6 +72,7 @@ type Footer struct {
 	Length   int64 // bytes
 	Capacity int64 // bytes
 	Compact  Compact
+	Proof    Proof
 }
 
 // Layout is the geometry of chunk files of one capacity.
@@ -107,6 +109,7 @@ func (f *Footer) Encode(dst []byte) []byte {
 	binary.LittleEndian.PutUint64(dst[40:], uint64(f.Length))
 	binary.LittleEndian.PutUint64(dst[48:], uint64(f.Capacity))
 	binary.LittleEndian.PutUint32(dst[56:], 0)
+	f.Proof.encode(dst)
 	binary.LittleEndian.PutUint32(dst[60:], crc32.Checksum(dst[:60], Castagnoli))
 	return dst
 }
@@ -131,17 +134,23 @@ func DecodeFooter(page []byte, compact Compact) (Footer, error) {
 	if unknown := binary.LittleEndian.Uint32(page[12:]) &^ flagsDefined; unknown != 0 {
 		return Footer{}, &proto.Error{Kind: proto.NewerFormat, Detail: fmt.Sprintf("chunk file has unknown flags %#x; upgrade the chunkserver", unknown)}
 	}
-	length, capacity := binary.LittleEndian.Uint64(page[40:]), binary.LittleEndian.Uint64(page[48:])
+	used := [FooterUsed]byte(page)
+	proof, err := cutProof(used[:])
+	if err != nil {
+		return Footer{}, err
+	}
+	length, capacity := binary.LittleEndian.Uint64(used[40:]), binary.LittleEndian.Uint64(used[48:])
 	if capacity > proto.MaxChunkSize || !ValidCapacity(int64(capacity)) || length > capacity || !compact.Holds(int64(length)) {
 		return Footer{}, Damaged("footer has invalid length %d or capacity %d", length, capacity)
 	}
 	f := Footer{
-		Flags:    binary.LittleEndian.Uint32(page[12:]),
+		Flags:    binary.LittleEndian.Uint32(used[12:]),
 		Chunk:    uuid.UUID(page[16:32]),
 		Version:  proto.Version(binary.LittleEndian.Uint64(page[32:])),
 		Length:   int64(length),
 		Capacity: int64(capacity),
 		Compact:  compact,
+		Proof:    proof,
 	}
 	padding := page[FooterUsed:]
 	if f.Flags&FlagReserved != 0 {
@@ -150,7 +159,7 @@ func DecodeFooter(page []byte, compact Compact) (Footer, error) {
 	if f.Flags&FlagTagged != 0 {
 		padding = padding[TagSize:]
 	}
-	if f.Version == 0 || !IsZero(page[56:60]) || !IsZero(padding) {
+	if f.Version == 0 || !IsZero(used[56:60]) || !IsZero(padding) {
 		return Footer{}, Damaged("footer has invalid version %d or non-zero padding", f.Version)
 	}
 	return f, nil

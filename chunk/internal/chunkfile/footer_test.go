@@ -22,10 +22,26 @@ var goldenFooter = chunkfile.Footer{
 	Capacity: 1 << 20,
 }
 
+func provenFooter() chunkfile.Footer {
+	f := goldenFooter
+	f.Proof = chunkfile.ChecksumTable{1, 2, 3}.Prove(5000, 16_500, 9) // the entries 2, 3, 0 and 9
+	return f
+}
+
+func TestFooterRefusesImpossibleProofs(t *testing.T) {
+	for _, p := range []chunkfile.Proof{{Sum: 1}, {Synced: 2, End: 1}, {End: goldenFooter.Length + 1}} {
+		f := goldenFooter
+		f.Proof = p
+		if _, err := chunkfile.DecodeFooter(FooterPage(f), 0); !errors.Is(err, proto.Damaged) {
+			t.Errorf("%+v: %v", p, err)
+		}
+	}
+}
+
 func TestFooterGolden(t *testing.T) {
 	ofCopy := goldenFooter
 	ofCopy.Flags = chunkfile.FlagUnclean | chunkfile.FlagCopied | chunkfile.FlagOutdated
-	for name, want := range map[string]chunkfile.Footer{"footer": goldenFooter, "footer-copy": ofCopy} {
+	for name, want := range map[string]chunkfile.Footer{"footer": goldenFooter, "footer-copy": ofCopy, "footer-proof": provenFooter()} {
 		golden, err := os.ReadFile("testdata/" + name)
 		if err != nil {
 			t.Fatal(err)
@@ -61,6 +77,7 @@ func TestFooterOfNewerFormat(t *testing.T) {
 
 func FuzzFooter(f *testing.F) {
 	f.Add(FooterPage(goldenFooter), false)
+	f.Add(FooterPage(provenFooter()), true)
 	f.Add(make([]byte, chunkfile.FooterPageSize), false)
 	f.Add(make([]byte, chunkfile.FooterPageSize), true)
 	f.Add([]byte(chunkfile.FooterMagic), false)
@@ -116,7 +133,7 @@ func TestEntryOfZerosIsZero(t *testing.T) {
 }
 
 func TestUnknownFooterFlagIsNewerFormat(t *testing.T) {
-	for bit := 6; bit < 32; bit++ {
+	for bit := 7; bit < 32; bit++ {
 		f, page := goldenFooter, make([]byte, chunkfile.FooterPageSize)
 		f.Flags |= 1 << bit
 		f.Encode(page)

@@ -67,6 +67,7 @@ func (s *Set) openTemp(r *Replica) error {
 	}
 	file.SetMark(true)
 	r.file, r.table, r.length, r.flags, r.stale = file, nil, 0, chunkfile.FlagWriting|r.ownFlags()&^chunkfile.FlagsOfPage, false
+	r.proof = proofState{}
 	r.lost.Store(nil) // from an attempt in another volume
 	r.corrupt.clear()
 	r.volume.NotePlacement(int64(s.identity.Layout()))

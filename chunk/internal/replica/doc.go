@@ -16,6 +16,8 @@
 // copy of its directory, and may then lack synced writes too (unclean.go). All of this survives any
 // number of restarts, because the master chooses between unclean replicas by it.
 //
+// A replica's proof says how much of its length is known to have its data on the disk (proof.go).
+//
 // A broken replica applied a write that failed elsewhere in the chain. It is reported, and counts
 // as unclean after a restart.
 //

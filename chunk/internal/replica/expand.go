@@ -61,7 +61,7 @@ func (r *Replica) writeExpanded(s *scratch, file disk.File, data []byte) error {
 	if err := r.volume.AllocateEarly(file, 0, r.length); err != nil { // see Replica.put
 		return err
 	}
-	f := chunkfile.Footer{Flags: r.flags, Chunk: r.UUID(), Version: r.version, Length: r.length, Capacity: int64(l)}
+	f := chunkfile.Footer{Flags: r.flags, Chunk: r.UUID(), Version: r.version, Length: r.length, Capacity: int64(l), Proof: r.proof.written}
 	s.raw = chunkfile.EncodeEntries(s.raw, r.table)
 	for _, part := range []struct {
 		bytes []byte

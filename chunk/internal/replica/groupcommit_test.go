@@ -71,7 +71,7 @@ func TestConcurrentSyncsShareAFlush(t *testing.T) {
 
 func TestSuccessiveSyncsShareAFlush(t *testing.T) {
 	mem := disk.NewMem()
-	s := OpenJoined(t, DirOptions(mem, "/data"))
+	s := newestStore(t, mem, "/data")
 	for n := range crowd { // a program that syncs each file as it goes has nothing to share
 		Must(t, errors.Join(Write(s, Chunk(n), 1, 0, []byte("x"), true), s.Sync(Chunk(n), 1)))
 	}

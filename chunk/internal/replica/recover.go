@@ -20,6 +20,9 @@ func (r *Replica) recover() error {
 	r.unclean, r.fresh, r.withheld, r.mismatches = true, true, nil, nil
 	r.set.dirty.add(r)
 	kept := r.keptWrites()
+	if kept {
+		r.proof.durable = r.length
+	}
 	cacheOnly := !kept && !r.volume.Rebooted() // a failed write-back leaves pages that look stored
 	if r.incomplete = r.incomplete || !kept; r.incomplete && r.flags&chunkfile.FlagUnclean == 0 {
 		if err := r.writeFooter(r.flags | r.uncleanFlags()); err != nil { // a later start of this boot must know

@@ -182,7 +182,7 @@ func (r *Replica) open() error {
 	if err != nil {
 		return err
 	}
-	t, err := r.readTable(file)
+	t, proof, err := r.readTable(file)
 	if err != nil {
 		_ = file.Close() // nothing was written
 		return err
@@ -192,25 +192,25 @@ func (r *Replica) open() error {
 	}
 	file.SetMark(true) // it was synced when it was closed, or has been recovered
 	r.activate()
-	r.file, r.table = file, t
+	r.file, r.table, r.proof.written = file, t, proof
 	r.set.cache.add(r)
 	return nil
 }
 
-func (r *Replica) readTable(file disk.File) (chunkfile.ChecksumTable, error) {
+func (r *Replica) readTable(file disk.File) (_ chunkfile.ChecksumTable, none chunkfile.Proof, _ error) {
 	l := r.layout()
 	raw := make([]byte, chunkfile.FooterPageSize+chunkfile.BlocksOf(r.length)*chunkfile.EntrySize)
 	if n, err := file.ReadAt(raw, l.FooterAt()); n < len(raw) {
-		return nil, r.loseUnlessShortage(r.volume.Failed("read footer of", r.subject(), err))
+		return nil, none, r.loseUnlessShortage(r.volume.Failed("read footer of", r.subject(), err))
 	}
 	f, err := chunkfile.DecodeFooter(raw[:chunkfile.FooterPageSize], r.compact)
 	if err != nil {
-		return nil, r.lose(err)
+		return nil, none, r.lose(err)
 	}
 	if f.Chunk != r.UUID() || f.Version != r.version || f.Length != r.length || chunkfile.Layout(f.Capacity) != l {
-		return nil, r.lose(chunkfile.Damaged("footer changed to chunk %v, version %d, length %d", f.Chunk, f.Version, f.Length))
+		return nil, none, r.lose(chunkfile.Damaged("footer changed to chunk %v, version %d, length %d", f.Chunk, f.Version, f.Length))
 	}
-	return chunkfile.DecodeEntries(raw[chunkfile.FooterPageSize:]), nil
+	return chunkfile.DecodeEntries(raw[chunkfile.FooterPageSize:]), f.Proof, nil
 }
 
 // pin keeps the file open while it is used without mu. Needs mu, and an open file.
@@ -249,6 +249,14 @@ func (r *Replica) close() {
 // writeFooter writes the footer with the current version and length and the given flags. Needs mu
 // for writing, and an open file.
 func (r *Replica) writeFooter(flags uint32) error {
+	if r.flags&chunkfile.FlagWriting == 0 || r.length < r.proof.durable {
+		r.proof.durable = r.length
+	}
+	return r.putFooter(flags, r.nextProof(flags, eagerProof))
+}
+
+// putFooter is writeFooter with a given proof.
+func (r *Replica) putFooter(flags uint32, proof chunkfile.Proof) error {
 	r.checkFooter(flags)
 	r.mark = 0
 	if r.state == present {
@@ -259,17 +267,17 @@ func (r *Replica) writeFooter(flags uint32) error {
 	}
 	s := getScratch()
 	defer s.release()
-	if _, err := r.file.WriteAt(r.footer(s, flags), r.layout().FooterAt()); err != nil {
+	if _, err := r.file.WriteAt(r.footer(s, flags, proof), r.layout().FooterAt()); err != nil {
 		r.unindex() // what the footer says now is unknown
 		return r.volume.Failed("write footer of", r.subject(), err)
 	}
-	r.flags = flags
+	r.flags, r.proof.written = flags, proof
 	return nil
 }
 
 // footer encodes the replica's footer into s.
-func (r *Replica) footer(s *scratch, flags uint32) []byte {
-	f := chunkfile.Footer{Flags: flags, Chunk: r.UUID(), Version: r.version, Length: r.length, Capacity: int64(r.layout()), Compact: r.compact}
+func (r *Replica) footer(s *scratch, flags uint32, proof chunkfile.Proof) []byte {
+	f := chunkfile.Footer{Flags: flags, Chunk: r.UUID(), Version: r.version, Length: r.length, Capacity: int64(r.layout()), Compact: r.compact, Proof: proof}
 	return f.Encode(s.footer[:])
 }
 
@@ -277,7 +285,7 @@ func (r *Replica) footer(s *scratch, flags uint32) []byte {
 func (r *Replica) syncFooter() error {
 	s := getScratch()
 	defer s.release()
-	if err := r.gate().WriteSynced(r.file, r.footer(s, r.flags), r.layout().FooterAt()); err != nil {
+	if err := r.gate().WriteSynced(r.file, r.footer(s, r.flags, r.proof.written), r.layout().FooterAt()); err != nil {
 		return r.lose(r.volume.Failed("sync", r.subject(), err)) // L9
 	}
 	return nil

@@ -174,6 +174,7 @@ func (r *Replica) adoptFooter(file disk.File) error {
 		return err
 	}
 	r.version, r.length, r.flags, r.compact = f.Version, f.Length, f.Flags, f.Compact
+	r.proof = proofState{written: f.Proof, needed: f.Proof}
 	if r.copyFlags |= uint8(f.Flags & chunkfile.FlagsOfCopy); r.volume.Outdated() {
 		r.copyFlags |= chunkfile.FlagCopied
 	}

@@ -24,10 +24,14 @@ func (r *Replica) Sync(v proto.Version) error {
 // flush makes the replica durable, and releases mu while the disk works. With endInterval it also
 // ends the dirty interval, unless a write arrived meanwhile.
 func (r *Replica) flush(endInterval bool) error {
-	r = r.lock()
+	r, covered := r.lockBetweenProofs()
 	if r.state != present || r.lost.Load() != nil {
 		defer r.wunlock()
 		return r.check("sync", r.version)
+	}
+	if covered && (!endInterval || r.proof.syncing != nil) { // the next round ends the interval
+		r.wunlock()
+		return nil
 	}
 	err := r.open()
 	if err == nil && r.stale {
@@ -40,6 +44,17 @@ func (r *Replica) flush(endInterval bool) error {
 	if endInterval && r.hasSyncMark() && !r.needsSync() { // a client has synced the last change
 		defer r.wunlock()
 		return r.endInterval()
+	}
+	needsProof, err := r.prove()
+	if err != nil {
+		r.wunlock()
+		return err
+	}
+	proof, length := r.proof.written, r.length
+	var syncing chan struct{}
+	if needsProof {
+		syncing = make(chan struct{})
+		r.proof.syncing = syncing
 	}
 	r.pin()
 	mark, bytes := r.syncMark(), r.unsyncedBytes
@@ -63,6 +78,10 @@ func (r *Replica) flush(endInterval bool) error {
 	r.wlock()
 	defer r.wunlock()
 	r.setUnsyncedBytes(max(0, r.unsyncedBytes-bytes))
+	if syncing != nil {
+		r.proof.syncing = nil
+		close(syncing)
+	}
 	r.unpin()
 	if r.successor != nil { // the move has verified and synced everything
 		return nil
@@ -73,6 +92,7 @@ func (r *Replica) flush(endInterval bool) error {
 	if err != nil {
 		return r.lose(r.volume.Failed("sync", r.subject(), err)) // L9
 	}
+	r.proven(length, proof)
 	if nameErr != nil {
 		r.synced = max(r.synced, at.writes)                                                     // so its descriptor can be freed
 		return r.loseUnlessShortage(r.volume.Failed("sync directory of", r.subject(), nameErr)) // L9
@@ -86,10 +106,16 @@ func (r *Replica) flush(endInterval bool) error {
 
 // syncLocked makes the bytes durable, but not the name. Needs mu for writing, and an open file.
 func (r *Replica) syncLocked() error {
+	if r.proof.syncing == nil {
+		if _, err := r.prove(); err != nil {
+			r.stale = true // the next flush writes the footer
+		}
+	}
 	if err := r.fileSync(r.syncMark())(); err != nil {
 		return r.lose(r.volume.Failed("sync", r.subject(), err)) // L9
 	}
 	r.synced = r.writes
+	r.proven(r.length, r.proof.written)
 	r.setUnsyncedBytes(0)
 	return nil
 }

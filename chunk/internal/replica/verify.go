@@ -130,7 +130,7 @@ func (v *verification) unreadable(op string, block int64, err error) error {
 
 // readAgain reads footer and table, and compares them with those in memory. Needs mu.
 func (v *verification) readAgain() (err error) {
-	if v.read, err = v.readTable(v.file); err != nil {
+	if v.read, _, err = v.readTable(v.file); err != nil {
 		return err
 	}
 	v.writes = v.Replica.writes

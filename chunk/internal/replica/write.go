@@ -122,6 +122,9 @@ func (r *Replica) put(off int64, data []byte, sums []uint32) error {
 	if err := r.expandFor(off + int64(len(data))); err != nil {
 		return err
 	}
+	if err := r.keepProof(off, off+int64(len(data))); err != nil {
+		return err
+	}
 	if r.length == 0 {
 		if err := r.volume.AllocateEarly(r.file, off, int64(len(data))); err != nil {
 			return r.volume.Failed("write to", r.subject(), err)
@@ -293,6 +296,9 @@ func (r *Replica) putZeros(off, end int64) error {
 func (r *Replica) punch(off, end int64) error {
 	if off >= end {
 		return nil
+	}
+	if err := r.keepProof(off, end); err != nil {
+		return err
 	}
 	s := getScratch()
 	defer s.release()

@@ -117,7 +117,7 @@ func Decide(s *State, why Reason) Plan {
 		p.Action = Send
 	case s.endsInGrowingChunk(&p.Request, p.Size):
 		p.Action, p.Syncs = Send, p.Syncs+1
-		p.Growing = p.Syncs >= growingAfter
+		p.Growing = p.Syncs >= growingAfter && !p.Unsynced // no power cut shortens a marked file
 	default:
 		p.Action, p.Syncs = Send, 0
 	}

@@ -77,6 +77,7 @@ func TestDecide(t *testing.T) {
 		{"first append", Sync, changes{appended, fresh, firstSync}, Send, 9000, false, 1},
 		{"second append", Sync, changes{appended, fresh}, Send, 9000, true, 2},
 		{"second append, fdatasync", DataSync, changes{appended, fresh}, Send, 9000, true, 2},
+		{"second append, a third is not synced", Sync, changes{appended, fresh, func(s *State) { s.Chunks[0].Unsynced = true }}, Send, 9000, false, 2},
 		{"a flush marks nothing", Flush, changes{appended, fresh}, Send, 9000, false, 1},
 		{"append to a new chunk", Sync, changes{appended, fresh, newChunk}, Send, 9000, false, 0},
 		{"under construction", Sync, changes{appended, marked}, Recoverable, 9000, false, 1},

@@ -2,6 +2,7 @@ package chain_test
 
 import (
 	"fmt"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -223,6 +224,35 @@ func TestRecoverLengthMakesReplicasAgree(t *testing.T) {
 		attr := f.Store.Attr(f.chunk.Inode)
 		if tail := f.Replica(3, f.chunk.ID).GetLength(); attr.Size != 300 || tail != 300 {
 			t.Errorf("the file has %d bytes and the tail %d, want the head's 300", attr.Size, tail)
+		}
+	})
+}
+
+// A power cut can leave a replica longer than its data, also after its length has been logged.
+func TestRecoveredLengthHasItsDataOnDisk(t *testing.T) {
+	run(t, func(t *testing.T, f fixture) {
+		storetest.Apply(t, f.Store, &state.Commit{Inode: f.chunk.Inode, Size: 100, Growing: true})
+		for _, node := range f.chunk.Chain {
+			f.putUnclean(node, 9000)
+		}
+		var growingFrom, syncs atomic.Uint64
+		f.Intercept(func(node proto.NodeID, command *pb.NodeCommand) proto.Kind {
+			if set := command.GetSetVersion(); set.GetGrowingFrom() > 0 && set.GetStands() {
+				growingFrom.Store(set.GrowingFrom)
+				f.putUnclean(node, 250)
+			} else if set.GetSync() {
+				syncs.Add(1)
+			}
+			return proto.OK
+		})
+		if err := f.CatchUp(t.Context(), f.chunk); err != nil { // repair may come before any client
+			t.Fatal(err)
+		}
+		if known, err := f.RecoverLength(t.Context(), f.chunk.Inode); !known || err != nil {
+			t.Fatal(known, err)
+		}
+		if size := f.Store.Attr(f.chunk.Inode).Size; size != 250 || growingFrom.Load() != 100 || syncs.Load() != 3 {
+			t.Errorf("%d bytes, cut from %d and synced on %d replicas; want 250, 100 and 3", size, growingFrom.Load(), syncs.Load())
 		}
 	})
 }

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"sync"
 
+	"github.com/distrifs/distrifs/meta/internal/command"
 	"github.com/distrifs/distrifs/meta/internal/event"
 	"github.com/distrifs/distrifs/meta/internal/health"
 	"github.com/distrifs/distrifs/meta/internal/state"
@@ -21,6 +22,7 @@ import (
 //
 // Such a writer syncs its appends without telling the master. It relies on that only if its lease
 // is still valid when the sync ends, so every synced byte is on all replicas before they are asked.
+// The length of a replica that has lost power may have gaps, which resyncFrom has had it cut off.
 func (m *Manager) RecoverLength(ctx context.Context, ino proto.InodeID) (known bool, err error) {
 	c, growing := m.lastChunk(ino)
 	if !growing {
@@ -71,12 +73,12 @@ func (m *Manager) RecoverLength(ctx context.Context, ino proto.InodeID) (known b
 		return false, proto.E(proto.Unavailable, "recover length of", wire.InodeName(ino),
 			"no chunkserver with its last chunk answers")
 	}
-	var command state.Command = recovery
+	var logged state.Command = recovery
 	if m.cfg.Store.FeatureLevel() < proto.FeatureLevel8 {
 		commit := recovery.AsCommit(m.cfg.Store.Attr(ino))
-		commit.Origin, command = m.cfg.RecoveryOrigin(ino), commit
+		commit.Origin, logged = m.cfg.RecoveryOrigin(ino), commit
 	}
-	result, err := m.cfg.Store.Propose(command)
+	result, err := m.cfg.Store.Propose(logged)
 	if result.Repeated || result.Kind == proto.SessionExpired { // the origin's slot is used or gone
 		return false, proto.Unavailable
 	}
@@ -119,7 +121,8 @@ func (m *Manager) lastChunk(ino proto.InodeID) (c state.Chunk, growing bool) {
 	return c, growing
 }
 
-// commonLength returns the length of the shortest good replica that answers.
+// commonLength returns the length of the shortest good replica that answers. They sync first, because
+// the log takes that length for durable, unless the chunk is only announced.
 func (m *Manager) commonLength(ctx context.Context, c state.Chunk) (shortest uint64, answered bool) {
 	if c.Coded() { // a snapshot has shared it; see unfenced.go
 		return c.Coding.Length, true
@@ -127,11 +130,11 @@ func (m *Manager) commonLength(ctx context.Context, c state.Chunk) (shortest uin
 	var mu sync.Mutex
 	shortest = math.MaxUint64
 	m.cfg.Commands.Each(m.Health(c).Sources(), "length query", c, func(node proto.NodeID) error {
-		length, err := m.replicaLength(ctx, node, c)
+		replica, err := m.cfg.Commands.SetVersion(ctx, node, c, command.VersionOptions{Sync: c.Committed})
 		if err == nil {
 			mu.Lock()
 			defer mu.Unlock()
-			shortest, answered = min(shortest, length), true
+			shortest, answered = min(shortest, replica.GetLength()), true
 		}
 		return err
 	})

@@ -75,6 +75,9 @@ func (m *Manager) resyncFrom(ctx context.Context, c state.Chunk, source registry
 		defer m.fencing.hide(c.ID)()
 		ctx = background.Without(ctx) // readers wait
 		opts := command.VersionOptions{Create: source.Holds.Version == 0 && !c.Committed, Authoritative: source.Holds.Unclean}
+		if opts.Authoritative {
+			m.cfg.Store.Read(func(st *state.State) { opts.GrowingFrom = state.GrowingFrom(st, c) })
+		}
 		if failed = m.cfg.Commands.SetVersions(ctx, from, "set version", c, opts); len(failed) > 0 {
 			return failed
 		}

@@ -119,6 +119,9 @@ type VersionOptions struct {
 	Unclean       bool // mark the replica unclean: it may differ from others of this version
 	Verify        bool // first compare every block with its checksum
 	Sync          bool // make its bytes durable too; chunkservers below feature level 6 ignore it
+
+	// GrowingFrom is state.GrowingFrom, for Authoritative: a power cut may have left gaps after it.
+	GrowingFrom uint64
 }
 
 // SetVersion has a replica adopt the chunk's version and refuse older ones. It returns the
@@ -131,6 +134,7 @@ func (s *Sender) SetVersion(ctx context.Context, node proto.NodeID, c state.Chun
 	return s.send(ctx, timeout, node, c.ID, &pb.NodeCommand{Command: &pb.NodeCommand_SetVersion{SetVersion: &pb.SetVersion{
 		Chunk: uint64(c.ID), Version: uint64(c.Version),
 		Create: opts.Create, Stands: opts.Authoritative, Unclean: opts.Unclean, Verify: opts.Verify, Sync: opts.Sync,
+		GrowingFrom: opts.GrowingFrom,
 	}}})
 }
 

@@ -27,6 +27,25 @@ func (s *State) Growing(ino proto.InodeID) (end Chunk, growing bool) {
 	return s.chunkInfo(s.chunkAt(n.content, s.lastIndex(n))), true
 }
 
+// GrowingFrom returns how many bytes of a chunk are known to belong to the file under construction
+// that ends in it, or 0 if there is no such file.
+func GrowingFrom(s *State, c Chunk) (length uint64) {
+	endsElsewhere := func(slot uint32) bool {
+		n := s.inodes.get(slot)
+		if s.chunkInfo(s.chunkAt(n.content, s.lastIndex(n))).ID != c.ID {
+			return true
+		}
+		length = s.size(n) - s.lastIndex(n)*s.config.ChunkSize
+		return false
+	}
+	if c.Shared() { // it does not know its files
+		s.inodeTrie().walk(s.growing, 0, endsElsewhere)
+	} else if slot, ok := s.trash.inodeOrKept(c.Inode); ok && s.isGrowing(slot) {
+		endsElsewhere(slot)
+	}
+	return length
+}
+
 // Announced lists the files under construction whose first chunk is not committed yet.
 func (v Transients) Announced() (files []proto.InodeID) {
 	t := v.t
