@@ -1,9 +1,13 @@
 package sim
 
 import (
+	"bytes"
 	"context"
 	"fmt"
 	"math/rand/v2"
+	"os"
+	"path"
+	"strings"
 	"testing"
 	"time"
 
@@ -168,4 +172,48 @@ func TestTimeOfAGrowingFile(t *testing.T) {
 			s.Errorf("%v, want %v", attr.Mtime, then)
 		}
 	})
+}
+
+// G1: a power cut may shorten a file under construction by its unsynced appends, but adds no zeros.
+func TestGrowingFileNeverEndsInZeros(t *testing.T) {
+	stage(t, func(s *scene) {
+		m, synced := s.mount(), append(bytes.Repeat([]byte("a"), 1500), make([]byte, 100)...)
+		for round := range 6 {
+			f := s.log(m, 5)
+			s.write(f, 0, 100, 1500)
+			s.must(f.Sync(s.Context()))
+			s.write(f, 'u', 300_000, 1600)
+			time.Sleep(200 * time.Millisecond) // sent, and not committed
+			for _, server := range s.c.chunks {
+				s.writeBackFooters(server, "/")
+			}
+			m = s.cutSite(false)
+			data, err := m.client.OS(s.Context()).ReadFile("log")
+			s.must(err)
+			if rest, ok := bytes.CutPrefix(data, synced); !ok || len(bytes.Trim(rest, "u")) > 0 {
+				s.Errorf("round %d: %d bytes with %d zeros, of which 100 were written", round, len(data), bytes.Count(data, []byte{0}))
+			}
+			s.must(m.client.OS(s.Context()).Remove("log"))
+			s.must(s.c.healed(m, true))
+		}
+	})
+}
+
+// writeBackFooters brings the footers of large replicas to the disk ahead of their data.
+func (s *scene) writeBackFooters(m *machine, dir string) {
+	entries, err := m.disk.ReadDir(dir)
+	s.must(err)
+	for _, e := range entries {
+		if name := path.Join(dir, e.Name()); e.IsDir() {
+			s.writeBackFooters(m, name)
+		} else if strings.HasPrefix(e.Name(), "chunk-") {
+			f, err := m.disk.OpenFile(name, os.O_RDWR, 0)
+			s.must(err)
+			footer := make([]byte, 512)
+			if _, err := f.ReadAt(footer, chunkSize); err == nil { // else a power cut has emptied it
+				s.must(f.WriteSynced(footer, chunkSize))
+			}
+			s.must(f.Close())
+		}
+	}
 }
