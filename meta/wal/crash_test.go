@@ -10,6 +10,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 
 	"github.com/distrifs/distrifs/internal/disk"
 	"github.com/distrifs/distrifs/internal/testsize"
@@ -238,4 +239,41 @@ func failing(t *testing.T, m *disk.Mem, fault disk.Fault) (fired bool) {
 		must(t, g.Close())
 	}
 	return fired
+}
+
+// The rounds cover the first checkpoint, a new segment, and the removal of old files.
+func TestEveryCrashPointOfACheckpoint(t *testing.T) {
+	testsize.Exhaustive(t)
+	samples := testsize.Seeds(t, 2, 20)
+	synctest.Test(t, func(t *testing.T) {
+		m := disk.NewMem()
+		g, j := start(t, tiny(m))
+		defer g.Close()
+		check := func(operation func()) {
+			synctest.Wait()
+			before := j.list(t)
+			cuts := disk.PowerCuts(samples, func() { operation(); synctest.Wait() }, m)
+			after := j.list(t)
+			for _, cut := range cuts {
+				recovered := &journal{}
+				reopened, err := Open(tiny(cut.Disks[0]), recovered)
+				if err != nil {
+					t.Fatalf("%s: %v", cut.Name, err)
+				}
+				if got := recovered.list(t); !slices.Equal(got, after) && (cut.Finished || !slices.Equal(got, before)) {
+					t.Fatalf("%s: recovered %d entries of %d", cut.Name, len(got), len(after))
+				}
+				must(t, reopened.Close())
+			}
+		}
+		for round := range 4 {
+			for i := range 2 {
+				check(func() { propose(t, g, fmt.Sprint(round, i, strings.Repeat("x", 1500))) })
+			}
+			check(func() { must(t, g.Checkpoint(t.Context())) })
+		}
+		if s := g.Status(); s.FirstIndex == 1 {
+			t.Errorf("no segment was removed: %+v", s)
+		}
+	})
 }
