@@ -40,6 +40,7 @@ func (s *attrService) SetAttr(ctx context.Context, r *request, req *pb.SetAttrRe
 	if c.Set&(state.SetSize|state.DropSetIDs|state.DropCapability) != 0 && s.sessions.HasWritable(r.Session, c.Inode) {
 		c.Set |= state.SetOpened
 	}
+	c.KeepOld = c.Set&state.SetSize != 0 && c.Size == 0 && s.keepsOld(r)
 	r.NeedLength = req.GetSize() > 0
 	r.patchBlockMap(req.KnowsBlockMap, c.Blocks())
 	reply, err := s.mutateInode(ctx, r, c.Inode, c, r.Exists(c.Inode))
@@ -50,6 +51,12 @@ func (s *attrService) SetAttr(ctx context.Context, r *request, req *pb.SetAttrRe
 		s.chains.Release(ctx, c.Inode, tail)
 	}
 	return reply, err
+}
+
+// keepsOld reports whether a truncation to zero keeps the old content until the next sync. An older
+// client does not report the sync of an empty file, so a power cut could undo its synced truncation.
+func (s *requests) keepsOld(r *request) bool {
+	return s.store.FeatureLevel() >= state.RewriteLevel && s.sessions.Supports(r.Session, state.RewriteLevel)
 }
 
 func (s *attrService) ReadLink(ctx context.Context, r *request, req *pb.ReadLinkRequest) (*pb.ReadLinkReply, error) {

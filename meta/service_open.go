@@ -277,7 +277,7 @@ func (s *openService) truncateOnce(ctx context.Context, r *request, ino proto.In
 	if err := r.AdmitWrite(ctx, r.Exists(ino)); err != nil {
 		return attr, err
 	}
-	c := &state.SetAttr{Header: s.header(r), Inode: ino, Set: state.SetSize | state.SetOpened}
+	c := &state.SetAttr{Header: s.header(r), Inode: ino, Set: state.SetSize | state.SetOpened, KeepOld: s.keepsOld(r)}
 	if slotUsed {
 		c.Origin = state.Origin{}
 	}

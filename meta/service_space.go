@@ -17,8 +17,9 @@ func (s *dataService) StatFS(ctx context.Context, r *request, req *pb.StatFSRequ
 	s.collector.Settle(ctx)
 	var stats state.Stats
 	var policy proto.Policy
+	var kept uint64 // by rewrites, which give it up to any write that needs it
 	err := r.AdmitRead(ctx, func(st *state.State) proto.Kind {
-		stats = st.Stats()
+		stats, kept = st.Stats(), state.UnsyncedOf(st).KeptBytes()
 		policy, _ = st.PolicyOf(cmp.Or(proto.InodeID(req.Inode), r.Peer.Root()))
 		return proto.OK
 	})
@@ -32,16 +33,17 @@ func (s *dataService) StatFS(ctx context.Context, r *request, req *pb.StatFSRequ
 	if capacity.Starting {
 		return nil, r.Fail(proto.Unavailable, "the master has just started and has heard from too few chunkservers")
 	}
+	kept = min(kept, capacity.TotalBytes-capacity.FreeBytes)
 	inodes := stats.Named() + stats.Directories + stats.Others
 	reply := &pb.StatFSReply{
-		TotalBytes: capacity.TotalBytes, FreeBytes: capacity.FreeBytes,
+		TotalBytes: capacity.TotalBytes, FreeBytes: capacity.FreeBytes + kept,
 		Inodes: inodes, FreeInodes: freeInodes(inodes, capacity.FreeChunks),
 	}
 	s.store.Read(func(st *state.State) { quota.LimitStatFS(st, cmp.Or(proto.InodeID(req.Inode), r.Peer.Root()), reply) })
 	if policy.Coded() { // all of a file may be written before any is encoded
 		capacity = s.nodes.Capacity(policy.Replicated())
 	}
-	reply.UnavailableBytes = max(reply.UnavailableBytes, reply.FreeBytes-min(reply.FreeBytes, capacity.AvailableBytes))
+	reply.UnavailableBytes = max(reply.UnavailableBytes, reply.FreeBytes-min(reply.FreeBytes, capacity.AvailableBytes+kept))
 	return reply, nil
 }
 

@@ -339,7 +339,7 @@ func (t *term) buildChunks(cfg *Config, cluster state.Config) {
 func (t *term) buildCoherence(cfg *Config) {
 	t.durability = durability.New(durability.Config{
 		Store: t.store, Tasks: t.tasks, Nodes: t.nodes, Commands: t.commands, Locks: &t.chunkLocks, Chains: t.chains,
-		Log: cfg.Logger, Now: cfg.Now,
+		Sessions: t.sessions, Log: cfg.Logger, Now: cfg.Now,
 		Revoke: func(ctx context.Context, op string, ino proto.InodeID) (func(), error) {
 			return t.leases.Revoke(ctx, op, ino)
 		},

@@ -7,6 +7,7 @@ import (
 	"io"
 	"io/fs"
 	"math/rand/v2"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -32,27 +33,27 @@ func (s *scene) rename(m *mount, from, to string) {
 	s.must(err)
 }
 
-// cutChunkservers cuts their power. With wipe, no replica is left on any disk.
-func (s *scene) cutChunkservers(wipe bool) {
+// cutChunkservers cuts their power. With wipe, no replica is left on any disk but the spared ones.
+func (s *scene) cutChunkservers(wipe bool, spared ...string) {
 	for _, m := range s.c.chunks {
 		m.lose(s.c.random.Uint64())
 	}
 	for _, m := range s.c.chunks {
 		if wipe {
-			s.removeReplicas(m)
+			s.removeReplicas(m, spared...)
 		}
 		m.power(rand.New(rand.NewPCG(s.c.random.Uint64(), 0)))
 	}
 }
 
 // cutSite cuts the power of everything once the master's log is synced, and returns a new mount.
-func (s *scene) cutSite(wipe bool) *mount {
+func (s *scene) cutSite(wipe bool, spared ...string) *mount {
 	time.Sleep(time.Second)
 	for _, m := range s.c.mounts {
 		m.lose(s.c)
 	}
 	s.c.losePower([]*machine{s.c.master}, time.Millisecond)
-	s.cutChunkservers(wipe)
+	s.cutChunkservers(wipe, spared...)
 	return s.mount()
 }
 
@@ -348,7 +349,7 @@ func TestSyncFailsForDiscardedData(t *testing.T) {
 }
 
 // removeReplicas durably deletes the chunk files of a machine that is down.
-func (s *scene) removeReplicas(m *machine) {
+func (s *scene) removeReplicas(m *machine, spared ...string) {
 	s.Helper()
 	var walk func(dir string)
 	walk = func(dir string) {
@@ -357,7 +358,7 @@ func (s *scene) removeReplicas(m *machine) {
 		for _, e := range entries {
 			if path := strings.TrimSuffix(dir, "/") + "/" + e.Name(); e.IsDir() {
 				walk(path)
-			} else if strings.HasPrefix(e.Name(), "chunk-") {
+			} else if strings.HasPrefix(e.Name(), "chunk-") && !slices.Contains(spared, e.Name()) {
 				s.must(errors.Join(m.disk.Remove(path), m.disk.SyncDir(dir)))
 			}
 		}

@@ -74,6 +74,7 @@ type Inode struct {
 	durable    bool // all data outside the streams is on stable storage
 	recalled   bool // the lease has ended since an unsynced write
 	exposed    bool // the master may have data for unsynced that a power cut would discard
+	emptied    bool // it was truncated to zero, and not written since
 
 	// Reading.
 	content    uint64          // incremented whenever the data may differ from what was read before

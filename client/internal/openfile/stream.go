@@ -425,10 +425,12 @@ func (st *stream) moveTo(loc chunkmap.Location) {
 	st.loc, st.syncedSeq = loc, 0
 }
 
-// leave precedes the change to another chunk. Unless that is a copy, the next sync asks why the old
+// leave precedes the change to another chunk. Unless that is surely a copy, the next sync asks why the old
 // one has left the file with this client's unsynced data.
 func (st *stream) leave(next chunkmap.Location) {
-	if st.ino.streams[st.index] == st && !next.Committed && st.loc.Committed && st.durableSeq < st.ackedSeq {
+	// A file whose rewrite was reverted has shared chunks. Without a lease, a write may come first.
+	copied := next.Committed && !next.Shared && st.ino.Cache.Enabled()
+	if st.ino.streams[st.index] == st && !copied && st.loc.Committed && st.durableSeq < st.ackedSeq {
 		st.ino.table.unsynced.Add(st.unsyncedChunk())
 	}
 }

@@ -97,7 +97,7 @@ func (i *Inode) syncOlder(ctx context.Context) error {
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	i.durable = true // or a failure has been recorded, to be reported once
-	i.exposed = i.exposed || attr.Size > 0
+	i.exposed = true // even an empty file may be in the middle of a rewrite
 	return nil
 }
 

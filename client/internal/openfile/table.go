@@ -105,6 +105,9 @@ func (i *Inode) Release() {
 	for _, st := range i.streams {
 		st.releaseUnsynced() // its worker would do so only later, and a sync could come in between
 	}
+	if i.emptied && i.exposed { // no chunk reminds SyncClosed of this file
+		t.reports.add(i.id, commit.Synced{})
+	}
 	i.closeWorking()
 	i.discardDirty()
 	i.dropPrefetched()

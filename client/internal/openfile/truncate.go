@@ -173,6 +173,9 @@ func (i *Inode) truncated(size int64) fstypes.Attr {
 	i.invalidateStreams(freed, chunkmap.End)
 	i.table.unsynced.Truncate(i.id, freed)
 	i.durable, i.end, i.ackedEnd, i.written, i.growth = durable, 0, 0, nil, growth{}
+	if size == 0 { // the master keeps the old content until it learns of a sync
+		i.exposed, i.emptied = true, true
+	}
 	i.contentChanged(size, math.MaxInt64)
 	return i.overlay(i.attr)
 }
@@ -241,6 +244,9 @@ func (i *Inode) OpenTruncating(ctx context.Context, open func() error) error {
 // committed and no chunk is requested: one that was assigned after the truncation would belong to
 // the emptied file and receive the old data. The writing token is held.
 func (i *Inode) overtake(ctx context.Context, op string, truncate func() error) error {
+	if err := i.endGrowth(ctx); err != nil { // the master must know the size of what it keeps
+		return err
+	}
 	if err := i.committing.acquire(ctx, op); err != nil {
 		return err
 	}

@@ -273,7 +273,7 @@ func (i *Inode) noteWrite(p []byte, off int64) {
 		i.mtime = i.attr.Ctime.Add(1) // the write must show even if this clock lags the master's
 	}
 	i.mtimeSeq++
-	i.mtimeDirty = true
+	i.mtimeDirty, i.emptied = true, false
 }
 
 // wrote follows a write into the extent that st is filling. i.mu is held.

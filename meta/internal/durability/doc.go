@@ -1,6 +1,7 @@
 // Package durability looks after data that is committed but not yet synced (state/unsynced.go). It
 // syncs such data before a rename or link is logged, logs it as synced once it has been idle, and
-// removes from its file what a power cut has taken. All its state is soft and lives for one term.
+// removes from its file what a power cut has taken. A file that was being saved in place gets its old
+// content back instead (rewrite.go). All its state is soft and lives for one term.
 //
 // # Invariants
 //
@@ -8,7 +9,8 @@
 //     other member that answers in time has done so too.
 //   - A missing chunk is discarded only if no sync of it was ever acknowledged, and every holder is
 //     connected, has reported, and has started after an unclean stop. Any other loss stays an alarm.
-//   - A file is shortened only while no client has a lease on it.
+//   - A file is shortened or reverted only while no client has a lease on it.
+//   - A rewrite is reverted only if data followed its truncation, and no sync of it was acknowledged.
 //
 // # Locks and blocking
 //

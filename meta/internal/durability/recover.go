@@ -33,6 +33,9 @@ const (
 
 // InDoubt reports whether a power cut may have taken unsynced data of a file, or has.
 func (s *Service) InDoubt(st *state.State, ino proto.InodeID) bool {
+	if w, _ := state.UnsyncedOf(st).Rewrite(ino); w.Writer != 0 && !s.cfg.Sessions.IsWelcomed(w.Writer) {
+		return true
+	}
 	f, _ := state.UnsyncedOf(st).File(ino)
 	return slices.ContainsFunc(f.Chunks, func(u state.UnsyncedChunk) bool {
 		c, live := st.Chunk(u.Chunk)
@@ -79,6 +82,9 @@ func (s *Service) resolve(ctx context.Context, ino proto.InodeID) error {
 	for _, u := range s.unsynced(ino).Chunks {
 		s.catchUp(ctx, u.Chunk)
 	}
+	if w, ok := s.rewrite(ino); ok {
+		return s.resolveRewrite(ctx, ino, w)
+	}
 	var survived *state.SyncedFile
 	switch v := s.judge(ino); {
 	case len(v.missing) > 0:
@@ -89,12 +95,11 @@ func (s *Service) resolve(ctx context.Context, ino proto.InodeID) error {
 	default:
 		return nil
 	}
-	release, err := s.cfg.Revoke(ctx, "discard the unsynced data of", ino)
-	if err == nil {
-		defer release()
-	} else if proto.KindOf(err) != proto.Stale { // nobody has a lease on a file in the trash
+	release, err := s.revoke(ctx, ino)
+	if err != nil {
 		return err
 	}
+	defer release()
 	if survived != nil { // only now: the holder's renames must fail, because overwrites may be lost
 		return s.MarkSynced([]state.SyncedFile{*survived})
 	}
@@ -103,10 +108,22 @@ func (s *Service) resolve(ctx context.Context, ino proto.InodeID) error {
 		return err
 	}
 	event.Routine(s.cfg.Log, "discarded data that was never synced", "inode", uint64(ino))
+	s.noteLoss(ino)
+	return err
+}
+
+func (s *Service) revoke(ctx context.Context, ino proto.InodeID) (release func(), err error) {
+	release, err = s.cfg.Revoke(ctx, "discard the unsynced data of", ino)
+	if proto.KindOf(err) == proto.Stale { // nobody has a lease on a file in the trash
+		return func() {}, nil
+	}
+	return release, err
+}
+
+func (s *Service) noteLoss(ino proto.InodeID) {
 	if s.cfg.Store.Attr(ino).Nlink > 0 { // the event leaves out files that were removed
 		s.losses.add(ino)
 	}
-	return err
 }
 
 // syncIfWhole syncs a file whose chunks have aged, if all that was appended to it has reached the
@@ -176,6 +193,8 @@ type verdict struct {
 	lostOtherwise bool            // one is missing without that excuse
 }
 
+func (v verdict) anyLoss() bool { return v.aged || len(v.missing) > 0 || v.lostOtherwise }
+
 // cutExplains reports whether a power cut is why a member lacks a replica. That is unknown while one of
 // its disks is out of service, because the replica may be whole there.
 func cutExplains(m registry.Member, disks []*pb.DiskStatus) bool {
@@ -227,7 +246,7 @@ func (l *losses) report(log *slog.Logger, more bool) {
 	if rest := l.count - len(l.names); rest > 0 {
 		l.names = append(l.names, "and "+strconv.Itoa(rest)+" more in the master's log")
 	}
-	log.WarnContext(event.Says("these files end before the data that was never synced: {files}"),
+	log.WarnContext(event.Says("these files have lost the data that was never synced: {files}"),
 		"a power cut has shortened files", "count", l.count, "files", strings.Join(l.names, ", "))
 	l.count, l.names, l.rounds = 0, nil, 0
 }

@@ -35,6 +35,7 @@ type Config struct {
 	Commands *command.Sender
 	Locks    *chunklock.Table
 	Chains   *chain.Manager
+	Sessions Sessions
 	Log      *slog.Logger
 	Now      func() time.Time
 	// Revoke waits until no client has a lease on a file, and grants none until release is called.
@@ -87,12 +88,14 @@ func (s *Service) logOldClients(present bool) (err error) {
 }
 
 // MarkSynced logs those syncs that change anything.
-func (s *Service) MarkSynced(files []state.SyncedFile) error {
+func (s *Service) MarkSynced(files []state.SyncedFile) error { return s.markSynced(files, false) }
+
+func (s *Service) markSynced(files []state.SyncedFile, background bool) error {
 	s.cfg.Store.Read(func(st *state.State) {
 		files = slices.DeleteFunc(files, func(f state.SyncedFile) bool { return !state.UnsyncedOf(st).Changes(f) })
 	})
 	for batch := range slices.Chunk(files, maxBatch) {
-		if _, err := s.cfg.Store.Propose(&state.MarkSynced{Files: batch}); err != nil {
+		if _, err := s.cfg.Store.Propose(&state.MarkSynced{Files: batch, Background: background}); err != nil {
 			return err
 		}
 	}
@@ -115,7 +118,7 @@ func (s *Service) Run(ctx context.Context) {
 
 		var due, doubtful []proto.InodeID
 		watches, due, doubtful = s.survey(watches)
-		_ = s.MarkSynced(s.syncLogged(ctx, due)) // likewise
+		_ = s.markSynced(s.syncLogged(ctx, due), s.cfg.Store.FeatureLevel() >= state.RewriteLevel) // likewise
 		syncx.Each(doubtful, parallel, func(_ int, ino proto.InodeID) { s.Resolve(ctx, ino) })
 		s.losses.report(s.cfg.Log, len(doubtful) > 0)
 	})
@@ -136,8 +139,7 @@ func (s *Service) survey(old map[proto.InodeID]watch) (watches map[proto.InodeID
 	for batch := range slices.Chunk(inodes, maxBatch/8) {
 		s.cfg.Store.Read(func(st *state.State) {
 			for _, ino := range batch {
-				f, _ := state.UnsyncedOf(st).File(ino)
-				w := watch{lastChange(f), old[ino].idle + 1, old[ino].busy + 1}
+				w := watch{lastChange(st, ino), old[ino].idle + 1, old[ino].busy + 1}
 				if w.change != old[ino].change {
 					w.idle = 0
 				}
@@ -153,7 +155,11 @@ func (s *Service) survey(old map[proto.InodeID]watch) (watches map[proto.InodeID
 	return watches, due, doubtful
 }
 
-func lastChange(f state.UnsyncedFile) (change uint64) {
+// lastChange returns a file's change counter after its last unsynced commit or truncation.
+func lastChange(st *state.State, ino proto.InodeID) uint64 {
+	f, _ := state.UnsyncedOf(st).File(ino)
+	w, _ := state.UnsyncedOf(st).Rewrite(ino)
+	change := w.Change
 	for _, c := range f.Chunks {
 		change = max(change, c.Change)
 	}
@@ -180,7 +186,7 @@ func (s *Service) syncLogged(ctx context.Context, inodes []proto.InodeID) (synce
 func logged(st *state.State, ino proto.InodeID) (File, state.SyncedFile) {
 	f, _ := state.UnsyncedOf(st).File(ino)
 	attr, _ := st.Attr(ino)
-	file, covered := File{Inode: ino}, state.SyncedFile{Inode: ino, Size: attr.Size, Change: lastChange(f)}
+	file, covered := File{Inode: ino}, state.SyncedFile{Inode: ino, Size: attr.Size, Change: lastChange(st, ino)}
 	for _, c := range f.Chunks {
 		file.Written = append(file.Written, Written{c.Chunk, c.Version})
 	}

@@ -63,7 +63,8 @@ func (g *Collector) afterReclaim(ctx context.Context, short *uint64, try func() 
 // Drain frees all deleted data and has the chunkservers report their space. It returns false if some
 // is left.
 func (g *Collector) Drain(ctx context.Context) bool {
-	drained := g.awaitOrphans(ctx, g.orphansWithData(), releaseGrace, orphanWait)
+	drained := g.endRewrites()
+	drained = g.awaitOrphans(ctx, g.orphansWithData(), releaseGrace, orphanWait) && drained
 	drained = g.awaitSnapshots(ctx, 0) && drained
 	f, _ := g.queue.requestFlush(true)
 	select {
@@ -76,6 +77,23 @@ func (g *Collector) Drain(ctx context.Context) bool {
 	}
 	g.cfg.UpdateCapacity()
 	return drained
+}
+
+// endRewrites frees the old content of files that are being saved in place. Their truncations have
+// promised that space.
+func (g *Collector) endRewrites() (freed bool) {
+	var files []state.SyncedFile
+	g.cfg.Store.Read(func(st *state.State) {
+		for _, ino := range state.UnsyncedOf(st).Rewritten() {
+			files = append(files, state.SyncedFile{Inode: ino}) // it covers none of the new data
+		}
+	})
+	for batch := range slices.Chunk(files, store.ScanBatch) {
+		if _, err := g.cfg.Store.Propose(&state.MarkSynced{Files: batch}); err != nil {
+			return false
+		}
+	}
+	return true
 }
 
 // awaitSnapshots waits briefly until the deleted snapshots in and around a volume are freed.

@@ -43,12 +43,20 @@ type SetAttr struct {
 	Mode, UID, GID uint32
 	Size           uint64 // bytes; chunks wholly beyond it are freed
 	Atime, Mtime   Time
+	KeepOld        bool // a truncation to zero begins a rewrite; see rewrites.go
 }
 
-func (*SetAttr) Op() Op                     { return OpSetAttr }
 func (c *SetAttr) Encode(dst []byte) []byte { return encode(c, dst) }
 
+func (c *SetAttr) Op() Op {
+	if c.KeepOld {
+		return OpRewrite
+	}
+	return OpSetAttr
+}
+
 func (c *SetAttr) fields(f codec) codec {
+	f = f.impliedBy(OpRewrite, &c.KeepOld)
 	return f.header(&c.Header).inode(&c.Inode).u32((*uint32)(&c.Set)).u32(&c.Mode).u32(&c.UID).u32(&c.GID).
 		u64(&c.Size).time(&c.Atime).time(&c.Mtime)
 }
@@ -85,7 +93,11 @@ func (c *SetAttr) apply(s *State) Result {
 		e := s.open(slot)
 		e.setMode(c)
 		e.setOwner(c)
-		if c.Set&SetSize != 0 {
+		switch {
+		case c.Set&SetSize == 0:
+		case c.KeepOld && c.Size == 0:
+			r.Freed = e.beginRewrite()
+		default:
 			r.Freed = e.truncate(c.Size)
 		}
 		e.dropPrivileges(c)

@@ -82,6 +82,7 @@ import (
 //	104            see deferred.go
 //	107 ages       see ages.go
 //	108 clonings   see cloning.go
+//	110 rewrites   see rewrites.go
 //	114, 115       see changed.go
 //	255 end        u64 XXH64 of all payloads before, in order: the state's hash
 //
@@ -370,6 +371,7 @@ func (w *checkpointWriter) contents(t *tables) {
 	w.inodeSet(sectionUnannounced, t, t.unannounced)
 	w.ages(t)
 	w.clonings(t)
+	w.rewrites(&t.unsynced)
 	w.changed(&t.changed)
 }
 

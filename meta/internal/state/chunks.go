@@ -291,6 +291,7 @@ func (c *AssignChunks) apply(s *State) Result {
 		switch {
 		case found == 0:
 			found = e.newChunk(index, chain)
+			s.unsynced.setWriter(c.Inode, c.Origin.Session)
 		case s.chunks.get(found).reference():
 			found = s.cloneOf(found, chain)
 		}
@@ -380,8 +381,8 @@ func (c *Commit) apply(s *State) Result {
 	s.setGrowing(slot, c.Growing && s.mayGrow(slot))
 	e.written(&c.Cred)
 	e.setTimes(s.times(slot).committed(c.Mtime, c.Now))
-	UnsyncedOf(s).endCommit(unsynced, c)
-	return Result{Inode: c.Inode, Attr: s.attr(slot)}
+	freed := UnsyncedOf(s).endCommit(unsynced, c)
+	return Result{Inode: c.Inode, Attr: s.attr(slot), Freed: freed}
 }
 
 // SetChain is a compare-and-set of a chunk's version and chain (L3). It fails with

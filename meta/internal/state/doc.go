@@ -28,7 +28,7 @@
 //	sessionTable   sessions.go   sessions and the answers in their slots
 //	cloneTags      clonetags.go  the tags of clones
 //	changedChunks  changed.go    chunks that changed after the backup of a restore
-//	unsyncedTable  unsynced.go   committed data that is not on stable storage yet
+//	unsyncedTable  unsynced.go   committed data that is not on stable storage yet; see also rewrites.go
 //
 // For the leader's background work, outlines.go reports changes to chunks, and transient.go indexes
 // uncommitted chunks and orphans.

@@ -101,6 +101,10 @@ func Load(r io.Reader) (*State, error) {
 	if l.level >= storedCloningsLevel {
 		l.each(sectionClonings, l.loadCloning)
 	}
+	if l.level >= RewriteLevel {
+		l.loadRewrites()
+	}
+	l.after(l.checkCopiesClaimed)
 	if l.level >= ChangesLevel {
 		l.loadChanged()
 	}
@@ -146,6 +150,7 @@ type loader struct {
 	lastPolicy uint32          // the highest number that an inode carries
 
 	keptSlots []uint32 // free, but not in the free list; see snapshotload.go
+	copies    copyClaims
 
 	shardsRead, codedRead uint64 // in the section of chunks
 

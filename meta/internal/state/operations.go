@@ -69,6 +69,10 @@ var operations = [256]operation{
 
 	OpCopyChunksDeferred: describe[CopyChunksDeferred](level(DeferredReflinkLevel), needsRoom, refusable, (*CopyChunksDeferred).costs, noEffects),
 
+	OpRewrite:              describe[SetAttr](level(RewriteLevel), copyRoom, refusable, (*SetAttr).costs, noEffects),
+	OpMarkSyncedBackground: describe[MarkSynced](level(RewriteLevel), noRoom, essential, free, noEffects),
+	OpRevertRewrite:        describe[RevertRewrite](level(RewriteLevel), copyRoom, essential, free, noEffects),
+
 	OpMarkUnfenced: describe[MarkUnfenced](level(13), noRoom, essential, free, noEffects),
 	OpTakeClone:    describe[TakeClone](level(1), copyRoom, essential, free, (*TakeClone).effects),
 	OpAdoptClone:   describe[AdoptClone](level(12), roomInApply, refusable, free, noEffects),

@@ -12,7 +12,7 @@ import (
 
 // allSamples has a command for each op code. samples has only those of commands.golden.
 func allSamples() []Command {
-	return slices.Concat(samples(), quotaSamples(), blockMapSamples(), snapshotSamples(), trashSamples(), fenceSamples(), mirrorSamples(), unsyncedSamples(), deferredSamples(), []Command{
+	return slices.Concat(samples(), quotaSamples(), blockMapSamples(), snapshotSamples(), trashSamples(), fenceSamples(), mirrorSamples(), unsyncedSamples(), deferredSamples(), rewriteSamples(), []Command{
 		&MarkReserving{Inode: 2},
 		timedSchedule(),
 		tieredPolicy(),

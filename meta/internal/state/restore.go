@@ -39,6 +39,7 @@ func (c *Restore) apply(s *State) Result {
 		c.Generation < s.restore.Generation || c.Generation == retired {
 		return Result{Kind: proto.Invalid}
 	}
+	var r Result
 	if c.Epoch > s.restore.Epoch {
 		if s.level >= proto.FeatureLevel10 {
 			s.snapshots.skipIDs()
@@ -49,12 +50,13 @@ func (c *Restore) apply(s *State) Result {
 		}
 		s.setCutoff()
 		s.mirrors.markRestored()
+		r.Freed = s.endAllRewrites()
 		s.unsynced.files, s.unsynced.chunks = nil, 0 // it may have been synced after the backup
 		s.cacheEpoch = 0                             // change counters will repeat
 	}
 	s.restore = *c
 	s.sessions.last = max(s.sessions.last, proto.SessionID(c.Epoch.Start()*sessionsPerStart))
-	return Result{}
+	return r
 }
 
 // unknownInstance stands for the chunkserver that has an id. No random UUID has this form.

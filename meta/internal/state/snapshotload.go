@@ -86,8 +86,6 @@ type versionLoader struct {
 	*loader
 	previous uint32 // the version read last
 	cookie   uint64 // of the entry read last
-	used     []bool // by slot: a version has this copy
-	found    uint64 // copies that a version has
 }
 
 func (l *loader) loadSnapshots() {
@@ -110,9 +108,6 @@ func (l *loader) loadSnapshots() {
 		l.snapshots.add(c.info(id, phase))
 	})
 	v := &versionLoader{loader: l}
-	if l.snapshots.copies > 0 {
-		v.used = make([]bool, l.inodes.size())
-	}
 	l.each(sectionVersions, v.load)
 	l.after(v.checkInodes)
 	l.after(v.checkEntries)
@@ -154,12 +149,35 @@ func (l *versionLoader) loadVersion() {
 	}
 }
 
+// copyClaims records which frozen copies belong to a version or a rewrite.
+type copyClaims struct {
+	claimed []bool // by index of an inode
+	count   uint64
+}
+
+// claimCopy fails unless a slot has a frozen copy that nothing has claimed yet.
+func (l *loader) claimCopy(slot uint32) bool {
+	if slot == 0 || slot >= l.inodes.length || !l.inodes.get(slot).frozen() {
+		return false
+	}
+	if l.copies.claimed == nil {
+		l.copies.claimed = make([]bool, l.inodes.size())
+	}
+	claimed := &l.copies.claimed[l.inodes.index(slot)]
+	first := !*claimed
+	*claimed = true
+	l.copies.count++
+	return first
+}
+
+func (l *loader) checkCopiesClaimed() {
+	l.check(l.copies.count == l.snapshots.copies, "a frozen copy without a version")
+}
+
 func (l *versionLoader) checkCopy(v, before *version) {
-	if l.check(v.copy < l.inodes.length && l.inodes.get(v.copy).frozen() && !l.used[l.inodes.index(v.copy)], "a version without a frozen copy of its own"); l.err != nil {
+	if l.check(l.claimCopy(v.copy), "a version without a frozen copy of its own"); l.err != nil {
 		return
 	}
-	l.used[l.inodes.index(v.copy)] = true
-	l.found++
 	n, live := l.inodes.get(v.copy), l.inodes.get(v.slot)
 	sameType := (live.mode == 0 || live.kind() == n.kind()) &&
 		(before.slot != v.slot || before.copy == 0 || l.inodes.get(before.copy).kind() == n.kind())
@@ -186,9 +204,8 @@ func (l *versionLoader) loadChangedEntry() {
 	v.changed, l.cookie = l.entryTrie(v.slot).insert(v.changed, cookie, entry), cookie
 }
 
-// checkInodes checks that each frozen copy and each slot that is kept free belongs to a version.
+// checkInodes checks that each slot that is kept free belongs to a version.
 func (l *versionLoader) checkInodes() {
-	l.check(l.found == l.snapshots.copies, "a frozen copy without a version")
 	kept, last := 0, uint32(0)
 	l.snapshots.versionsByInode().walk(l.snapshots.byInode, 0, func(i uint32) bool {
 		slot := l.snapshots.version(i).slot

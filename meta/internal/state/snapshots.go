@@ -89,6 +89,7 @@ func (t *snapshotTable) preserves() bool { return len(t.preserving) > 0 }
 
 func (t *snapshotTable) versionCount() uint32 { return t.versions.live }
 func (t *snapshotTable) copyCount() uint64    { return t.copies }
+func (t *snapshotTable) dropCopy()            { t.copies-- }
 func (t *snapshotTable) memory() uint64       { return t.versions.memory() }
 
 func (t *take) snapshotID() proto.SnapshotID { return proto.SnapshotID(t.u32()) }

@@ -19,7 +19,7 @@ const (
 	ByFiles     Holder = iota
 	ByTrash            // its files may be in snapshots too
 	BySnapshots        // what neither a file nor the trash has
-	ByDeleting         // removed files that are open or not yet reaped, and deleted snapshots
+	ByDeleting         // removed files that are open or not yet reaped, deleted snapshots, and what rewrites keep
 	holders
 )
 
@@ -79,6 +79,9 @@ func (sn *Snapshot) Survey(ctx context.Context, stored StoredFunc) map[uint32]*S
 		})
 		if holder == ByDeleting {
 			s.set(s.orphans, holder)
+			for _, w := range s.unsynced.rewrites {
+				s.file(w.old, holder)
+			}
 		}
 		s.endPass(holder)
 	}

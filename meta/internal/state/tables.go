@@ -153,6 +153,7 @@ func (t *tables) freeze() tables {
 	f.snapshots = t.snapshots.freeze()
 	f.arenas = t.arenas.freeze()
 	f.footprints, f.unsynced.files = maps.Clone(t.footprints), maps.Clone(t.unsynced.files)
+	f.unsynced.rewrites = maps.Clone(t.unsynced.rewrites)
 	f.trash = t.trash.freeze()
 	return f
 }

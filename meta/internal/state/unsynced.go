@@ -83,6 +83,7 @@ type unsyncedTable struct {
 	chunks     int             // in all files
 	discarded  []proto.ChunkID // oldest first; elements are appended, never overwritten
 	oldClients bool
+	rewrites   map[proto.InodeID]Rewrite // see rewrites.go
 }
 
 func (u *unsyncedTable) put(ino proto.InodeID, f UnsyncedFile) {
@@ -95,6 +96,11 @@ func (u *unsyncedTable) put(ino proto.InodeID, f UnsyncedFile) {
 	default:
 		u.files[ino] = f
 	}
+}
+
+func (u *unsyncedTable) discard(id proto.ChunkID) {
+	u.discarded = append(u.discarded, id)
+	u.discarded = u.discarded[max(0, len(u.discarded)-maxDiscarded):]
 }
 
 // resized makes a new size durable, unless it extends a file that ends in unsynced data: zeros would
@@ -116,8 +122,16 @@ func UnsyncedOf(s *State) Unsynced { return Unsynced{s} }
 // Count returns the number of unsynced chunks.
 func (u Unsynced) Count() int { return u.s.unsynced.chunks }
 
-// Inodes lists the files with unsynced data, in no order.
-func (u Unsynced) Inodes() []proto.InodeID { return slices.Collect(maps.Keys(u.s.unsynced.files)) }
+// Inodes lists the files with unsynced data or an unsynced rewrite, in no order.
+func (u Unsynced) Inodes() []proto.InodeID {
+	inodes := slices.Collect(maps.Keys(u.s.unsynced.files))
+	for ino := range u.s.unsynced.rewrites {
+		if _, listed := u.File(ino); !listed {
+			inodes = append(inodes, ino)
+		}
+	}
+	return inodes
+}
 
 // File returns a file's unsynced data. Chunks that have left the file may still be listed.
 func (u Unsynced) File(ino proto.InodeID) (UnsyncedFile, bool) {
@@ -166,7 +180,8 @@ func (u Unsynced) OldClients() bool { return u.s.unsynced.oldClients }
 func (u Unsynced) Changes(synced SyncedFile) bool {
 	f, ok := u.File(synced.Inode)
 	after := u.after(f, synced)
-	return ok && (after.SyncedSize != f.SyncedSize || !slices.Equal(after.Chunks, f.Chunks))
+	_, rewritten := u.Rewrite(synced.Inode)
+	return rewritten || ok && (after.SyncedSize != f.SyncedSize || !slices.Equal(after.Chunks, f.Chunks))
 }
 
 // after returns what is left of f after a sync.
@@ -224,9 +239,9 @@ func (u Unsynced) beginCommit(slot uint32, c *Commit) (f UnsyncedFile) {
 	return f
 }
 
-func (u Unsynced) endCommit(f UnsyncedFile, c *Commit) {
-	if len(f.Chunks) == 0 {
-		return
+func (u Unsynced) endCommit(f UnsyncedFile, c *Commit) (freed []Chunk) {
+	if freed = u.committedToRewrite(c); len(f.Chunks) == 0 {
+		return freed
 	}
 	synced := SyncedFile{c.Inode, c.Sync.Size, c.Sync.Change}
 	switch {
@@ -236,14 +251,15 @@ func (u Unsynced) endCommit(f UnsyncedFile, c *Commit) {
 		f.SyncedSize, synced = max(f.SyncedSize, c.Sync.Size), SyncedFile{Inode: c.Inode}
 	}
 	u.s.unsynced.put(c.Inode, u.after(f, synced))
+	return freed
 }
 
 // syncedSize returns the size that a power cut must leave a file.
-func (u Unsynced) syncedSize(slot uint32) uint64 {
-	if f, ok := u.File(u.s.inodeID(slot)); ok {
+func (t *tables) syncedSize(slot uint32) uint64 {
+	if f, ok := t.unsynced.files[t.inodeID(slot)]; ok {
 		return f.SyncedSize
 	}
-	return u.s.size(u.s.inodes.get(slot))
+	return t.size(t.inodes.get(slot))
 }
 
 // reflinked follows CopyChunks, before which the copy had syncedSize. The source's unsynced chunks are
@@ -283,21 +299,41 @@ func (u Unsynced) cloned(ino proto.InodeID, index uint64, original, clone proto.
 	}
 }
 
-// MarkSynced logs syncs. It passes over files without unsynced data.
-type MarkSynced struct{ Files []SyncedFile }
+// MarkSynced logs syncs, and frees the old content of rewritten files. It passes over files that have
+// neither that nor unsynced data.
+type MarkSynced struct {
+	Files []SyncedFile
+	// Background says that no client relies on the syncs. One that a rewrite has overtaken is then
+	// ignored, so that the old content stays. It needs RewriteLevel.
+	Background bool
+}
 
-func (*MarkSynced) Op() Op                     { return OpMarkSynced }
 func (c *MarkSynced) Encode(dst []byte) []byte { return encode(c, dst) }
 
+func (c *MarkSynced) Op() Op {
+	if c.Background {
+		return OpMarkSyncedBackground
+	}
+	return OpMarkSynced
+}
+
 func (c *MarkSynced) fields(f codec) codec {
+	f = f.impliedBy(OpMarkSyncedBackground, &c.Background)
 	return listOf(f, &c.Files, 24, func(f codec, v *SyncedFile) codec { return f.inode(&v.Inode).u64(&v.Size).u64(&v.Change) })
 }
 
-func (c *MarkSynced) apply(s *State) Result {
+func (c *MarkSynced) apply(s *State) (r Result) {
+	u := UnsyncedOf(s)
 	for _, f := range c.Files {
-		UnsyncedOf(s).markSynced(f)
+		w, rewritten := u.Rewrite(f.Inode)
+		_, written := u.File(f.Inode)
+		if c.Background && rewritten && (f.Change < w.Change || written && f.Change == w.Change) {
+			continue
+		}
+		u.markSynced(f)
+		r.Freed = s.endRewrite(f.Inode, r.Freed)
 	}
-	return Result{}
+	return r
 }
 
 // SetOldClients logs whether a client that does not report its syncs may be connected.
@@ -312,6 +348,7 @@ func (c *SetOldClients) apply(s *State) Result {
 		for ino := range s.unsynced.files { // the order does not matter
 			UnsyncedOf(s).markSynced(SyncedFile{Inode: ino, Size: math.MaxUint64})
 		}
+		return Result{Freed: s.endAllRewrites()}
 	}
 	return Result{}
 }
@@ -369,22 +406,27 @@ func (c *DiscardUnsynced) apply(s *State) (r Result) {
 	}
 	for _, x := range f.Chunks {
 		if x.Index*chunkSize >= end || slices.Contains(holes, x.Index) {
-			s.unsynced.discarded = append(s.unsynced.discarded, x.Chunk)
+			s.unsynced.discard(x.Chunk)
 		}
 	}
-	s.unsynced.discarded = s.unsynced.discarded[max(0, len(s.unsynced.discarded)-maxDiscarded):]
 	if end < size {
 		r.Freed = e.truncate(end)
 	}
 	for _, index := range holes {
-		hole := &Fallocate{Offset: index * chunkSize, Length: chunkSize}
-		blocks := e.beginBlockChange(true, hole.Blocks())
-		r.Freed = append(r.Freed, e.punchChunks(index, index+1)...)
-		blocks.fallocated(hole, index, index+1)
+		r.Freed = append(r.Freed, e.punchChunk(index)...)
 	}
 	e.modified(c.Now)
 	r.Inode = c.Inode
 	return r
+}
+
+// punchChunk turns one chunk of a file into a hole.
+func (e editor) punchChunk(index uint64) (freed []Chunk) {
+	hole := &Fallocate{Offset: index * e.t.config.ChunkSize, Length: e.t.config.ChunkSize}
+	blocks := e.beginBlockChange(true, hole.Blocks())
+	freed = e.punchChunks(index, index+1)
+	blocks.fallocated(hole, index, index+1)
+	return freed
 }
 
 // unsyncedRecord is a record of sectionUnsynced.
