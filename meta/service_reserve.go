@@ -82,6 +82,7 @@ func (v *reservation) advance(ctx context.Context, from uint64) (next uint64, er
 	if err := v.r.AdmitWrite(ctx, v.mayChange); err != nil {
 		return 0, err
 	}
+	defer v.capacity.Withhold(min(uint64(count)*v.cluster.ChunkSize, (v.blocks.End-v.blocks.Start)*proto.BlockSize))()
 	if err = v.assign(ctx, from, count); err == nil {
 		err = v.allocate(ctx, from, count)
 	}

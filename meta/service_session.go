@@ -108,11 +108,15 @@ func (s *sessionService) serve(stream sessionStream) error {
 	}
 	creditRecalled := s.quotas.Attach(client)
 	s.checkGrace()
-	full, fullChanged := s.capacity.Watch()
-	if proto.LevelRangeOf(hello.Levels).Max == proto.FeatureLevel1 {
-		fullChanged = nil // it does not know the event
+	borrows := hello.Leases && proto.LevelRangeOf(hello.Levels).Max >= proto.FeatureLevel17
+	if borrows {
+		defer s.capacity.Borrow()()
 	}
-	if err = stream.Send(s.welcome(who, client, full, keptLocks)); err == nil {
+	full, headroom, spaceChanged := s.capacity.Watch()
+	if proto.LevelRangeOf(hello.Levels).Max == proto.FeatureLevel1 {
+		spaceChanged = nil // it does not know the event
+	}
+	if err = stream.Send(s.welcome(who, client, full, headroom, keptLocks)); err == nil {
 		err = s.sendRecalls(stream, client, s.leases.OutstandingRecalls(client))
 	}
 	var polled <-chan struct{} // nil unless it is a mount
@@ -156,9 +160,14 @@ func (s *sessionService) serve(stream sessionStream) error {
 			err = s.sendCreditRecall(stream, client.ID)
 		case <-announce:
 			err = stream.Send(&pb.SessionEvent{Event: &pb.SessionEvent_Position{Position: s.freshness.Position()}})
-		case <-fullChanged:
-			full, fullChanged = s.capacity.Watch()
-			err = stream.Send(&pb.SessionEvent{Event: &pb.SessionEvent_Full{Full: full}})
+		case <-spaceChanged:
+			wasFull, had := full, headroom
+			if full, headroom, spaceChanged = s.capacity.Watch(); full != wasFull {
+				err = stream.Send(&pb.SessionEvent{Event: &pb.SessionEvent_Full{Full: full}})
+			}
+			if err == nil && borrows && headroom != had {
+				err = stream.Send(&pb.SessionEvent{Event: &pb.SessionEvent_Headroom{Headroom: headroom}})
+			}
 		case <-feed.Replaced():
 			return proto.E(proto.Unavailable, "keep session alive", wire.SessionName(client.ID), "a later stream of the session took over")
 		case <-client.Done():
@@ -356,13 +365,13 @@ func (s *sessionService) keepAlive(stream sessionStream, client *session.Session
 	return stream.Send(&pb.SessionEvent{Event: &pb.SessionEvent_Alive{Alive: &pb.Alive{UnixNanos: s.cfg.Now().UnixNano(), Mount: control}}})
 }
 
-func (s *sessionService) welcome(who *access.Caller, client *session.Session, full, keptLocks bool) *pb.SessionEvent {
+func (s *sessionService) welcome(who *access.Caller, client *session.Session, full bool, headroom *pb.Headroom, keptLocks bool) *pb.SessionEvent {
 	return &pb.SessionEvent{Event: &pb.SessionEvent_Welcome{Welcome: &pb.Welcome{
 		Session: uint64(client.ID), Cluster: s.cluster.Cluster.String(), Epoch: uint64(s.cluster.Epoch),
 		TimeoutMs: uint32(s.cfg.SessionTimeout.Milliseconds()), LeaseMs: uint32(s.cfg.LeaseTime.Milliseconds()),
 		ChunkSize: s.cluster.ChunkSize, Replicas: uint32(s.capacity.Default().Replicas), MinReplicas: uint32(s.capacity.Default().MinReplicas),
 		LogIndex: s.store.Applied(), FeatureLevel: uint32(s.store.FeatureLevel()),
-		Slots: session.Slots, Root: uint64(who.Root()), Export: who.Export, Full: full, Quotas: s.quotas.Enabled(), Totals: s.quotas.Totals(),
+		Slots: session.Slots, Root: uint64(who.Root()), Export: who.Export, Full: full, Headroom: headroom, Quotas: s.quotas.Enabled(), Totals: s.quotas.Totals(),
 		KeptLocks: keptLocks, EpochEnds: s.epochEnds(client),
 	}}}
 }

@@ -386,6 +386,7 @@ func (c *Cluster) Session(stream pb.Master_SessionServer) error {
 		Slots: c.opts.Slots, ChunkSize: c.opts.ChunkSize, Replicas: uint32(c.opts.Replicas),
 		MinReplicas: uint32(c.opts.MinReplicas), Root: uint64(proto.RootInode),
 		LeaseMs: uint32(c.opts.LeaseTime.Milliseconds()), FeatureLevel: uint32(c.opts.FeatureLevel),
+		Headroom: &pb.Headroom{Bytes: 1 << 40},
 	}
 	if err := stream.Send(&pb.SessionEvent{Event: &pb.SessionEvent_Welcome{Welcome: welcome}}); err != nil {
 		return err

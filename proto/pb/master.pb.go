@@ -355,7 +355,7 @@ func (x ChangeBehind_Kind) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ChangeBehind_Kind.Descriptor instead.
 func (ChangeBehind_Kind) EnumDescriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{28, 0}
+	return file_master_proto_rawDescGZIP(), []int{29, 0}
 }
 
 // Reflinks says whether files on the disk can share blocks.
@@ -405,7 +405,7 @@ func (x DiskStatus_Reflinks) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use DiskStatus_Reflinks.Descriptor instead.
 func (DiskStatus_Reflinks) EnumDescriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{105, 0}
+	return file_master_proto_rawDescGZIP(), []int{106, 0}
 }
 
 type SessionRequest struct {
@@ -1034,6 +1034,7 @@ type SessionEvent struct {
 	//	*SessionEvent_Position
 	//	*SessionEvent_Full
 	//	*SessionEvent_CreditRecall
+	//	*SessionEvent_Headroom
 	//	*SessionEvent_Poll
 	Event         isSessionEvent_Event `protobuf_oneof:"event"`
 	unknownFields protoimpl.UnknownFields
@@ -1158,6 +1159,15 @@ func (x *SessionEvent) GetCreditRecall() *CreditRecall {
 	return nil
 }
 
+func (x *SessionEvent) GetHeadroom() *Headroom {
+	if x != nil {
+		if x, ok := x.Event.(*SessionEvent_Headroom); ok {
+			return x.Headroom
+		}
+	}
+	return nil
+}
+
 func (x *SessionEvent) GetPoll() bool {
 	if x != nil {
 		if x, ok := x.Event.(*SessionEvent_Poll); ok {
@@ -1207,6 +1217,10 @@ type SessionEvent_CreditRecall struct {
 	CreditRecall *CreditRecall `protobuf:"bytes,20,opt,name=credit_recall,json=creditRecall,proto3,oneof"` // only for clients of feature level 10
 }
 
+type SessionEvent_Headroom struct {
+	Headroom *Headroom `protobuf:"bytes,240,opt,name=headroom,proto3,oneof"` // Welcome.headroom has changed; only for clients of feature level 17
+}
+
 type SessionEvent_Poll struct {
 	Poll bool `protobuf:"varint,200,opt,name=poll,proto3,oneof"` // a KeepAlive is wanted now; only after one with `mount`
 }
@@ -1228,6 +1242,8 @@ func (*SessionEvent_Position) isSessionEvent_Event() {}
 func (*SessionEvent_Full) isSessionEvent_Event() {}
 
 func (*SessionEvent_CreditRecall) isSessionEvent_Event() {}
+
+func (*SessionEvent_Headroom) isSessionEvent_Event() {}
 
 func (*SessionEvent_Poll) isSessionEvent_Event() {}
 
@@ -1253,6 +1269,7 @@ type Welcome struct {
 	KeptLocks    bool                   `protobuf:"varint,50,opt,name=kept_locks,json=keptLocks,proto3" json:"kept_locks,omitempty"`          // with Hello.replaces: its locks are held, and were without a gap
 	// The last record of each recent epoch before this one, oldest first. Only with Hello.disk_cache.
 	EpochEnds     []*LogPosition `protobuf:"bytes,230,rep,name=epoch_ends,json=epochEnds,proto3" json:"epoch_ends,omitempty"`
+	Headroom      *Headroom      `protobuf:"bytes,240,opt,name=headroom,proto3" json:"headroom,omitempty"` // absent: none
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1420,6 +1437,67 @@ func (x *Welcome) GetEpochEnds() []*LogPosition {
 	return nil
 }
 
+func (x *Welcome) GetHeadroom() *Headroom {
+	if x != nil {
+		return x.Headroom
+	}
+	return nil
+}
+
+// Headroom is one session's share of the chunkservers' free space, as of their last reports. A close
+// returns before its data is stored only if the session's recent and buffered writes fit into it.
+type Headroom struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Bytes         uint64                 `protobuf:"varint,1,opt,name=bytes,proto3" json:"bytes,omitempty"`                                                                          // on each chunkserver, except these:
+	Less          map[uint32]uint64      `protobuf:"bytes,2,rep,name=less,proto3" json:"less,omitempty" protobuf_key:"varint,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"` // by node
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Headroom) Reset() {
+	*x = Headroom{}
+	mi := &file_master_proto_msgTypes[9]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Headroom) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Headroom) ProtoMessage() {}
+
+func (x *Headroom) ProtoReflect() protoreflect.Message {
+	mi := &file_master_proto_msgTypes[9]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Headroom.ProtoReflect.Descriptor instead.
+func (*Headroom) Descriptor() ([]byte, []int) {
+	return file_master_proto_rawDescGZIP(), []int{9}
+}
+
+func (x *Headroom) GetBytes() uint64 {
+	if x != nil {
+		return x.Bytes
+	}
+	return 0
+}
+
+func (x *Headroom) GetLess() map[uint32]uint64 {
+	if x != nil {
+		return x.Less
+	}
+	return nil
+}
+
 type Alive struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	UnixNanos     int64                  `protobuf:"varint,1,opt,name=unix_nanos,json=unixNanos,proto3" json:"unix_nanos,omitempty"` // the master's wall clock; 0: not given
@@ -1431,7 +1509,7 @@ type Alive struct {
 
 func (x *Alive) Reset() {
 	*x = Alive{}
-	mi := &file_master_proto_msgTypes[9]
+	mi := &file_master_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1443,7 +1521,7 @@ func (x *Alive) String() string {
 func (*Alive) ProtoMessage() {}
 
 func (x *Alive) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[9]
+	mi := &file_master_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1456,7 +1534,7 @@ func (x *Alive) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Alive.ProtoReflect.Descriptor instead.
 func (*Alive) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{9}
+	return file_master_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *Alive) GetUnixNanos() int64 {
@@ -1488,7 +1566,7 @@ type Expired struct {
 
 func (x *Expired) Reset() {
 	*x = Expired{}
-	mi := &file_master_proto_msgTypes[10]
+	mi := &file_master_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1500,7 +1578,7 @@ func (x *Expired) String() string {
 func (*Expired) ProtoMessage() {}
 
 func (x *Expired) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[10]
+	mi := &file_master_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1513,7 +1591,7 @@ func (x *Expired) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Expired.ProtoReflect.Descriptor instead.
 func (*Expired) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{10}
+	return file_master_proto_rawDescGZIP(), []int{11}
 }
 
 type LockTurn struct {
@@ -1525,7 +1603,7 @@ type LockTurn struct {
 
 func (x *LockTurn) Reset() {
 	*x = LockTurn{}
-	mi := &file_master_proto_msgTypes[11]
+	mi := &file_master_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1537,7 +1615,7 @@ func (x *LockTurn) String() string {
 func (*LockTurn) ProtoMessage() {}
 
 func (x *LockTurn) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[11]
+	mi := &file_master_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1550,7 +1628,7 @@ func (x *LockTurn) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LockTurn.ProtoReflect.Descriptor instead.
 func (*LockTurn) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{11}
+	return file_master_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *LockTurn) GetTicket() uint64 {
@@ -1569,7 +1647,7 @@ type LockQuery struct {
 
 func (x *LockQuery) Reset() {
 	*x = LockQuery{}
-	mi := &file_master_proto_msgTypes[12]
+	mi := &file_master_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1581,7 +1659,7 @@ func (x *LockQuery) String() string {
 func (*LockQuery) ProtoMessage() {}
 
 func (x *LockQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[12]
+	mi := &file_master_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1594,7 +1672,7 @@ func (x *LockQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LockQuery.ProtoReflect.Descriptor instead.
 func (*LockQuery) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{12}
+	return file_master_proto_rawDescGZIP(), []int{13}
 }
 
 // LockReport lists what a client holds and waits for, delegated or not.
@@ -1607,7 +1685,7 @@ type LockReport struct {
 
 func (x *LockReport) Reset() {
 	*x = LockReport{}
-	mi := &file_master_proto_msgTypes[13]
+	mi := &file_master_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1619,7 +1697,7 @@ func (x *LockReport) String() string {
 func (*LockReport) ProtoMessage() {}
 
 func (x *LockReport) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[13]
+	mi := &file_master_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1632,7 +1710,7 @@ func (x *LockReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LockReport.ProtoReflect.Descriptor instead.
 func (*LockReport) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{13}
+	return file_master_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *LockReport) GetEntries() []*LockReport_Entry {
@@ -1686,7 +1764,7 @@ type Grants struct {
 
 func (x *Grants) Reset() {
 	*x = Grants{}
-	mi := &file_master_proto_msgTypes[14]
+	mi := &file_master_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1698,7 +1776,7 @@ func (x *Grants) String() string {
 func (*Grants) ProtoMessage() {}
 
 func (x *Grants) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[14]
+	mi := &file_master_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1711,7 +1789,7 @@ func (x *Grants) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Grants.ProtoReflect.Descriptor instead.
 func (*Grants) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{14}
+	return file_master_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *Grants) GetRecalls() uint64 {
@@ -1813,7 +1891,7 @@ type ChunkLease struct {
 
 func (x *ChunkLease) Reset() {
 	*x = ChunkLease{}
-	mi := &file_master_proto_msgTypes[15]
+	mi := &file_master_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1825,7 +1903,7 @@ func (x *ChunkLease) String() string {
 func (*ChunkLease) ProtoMessage() {}
 
 func (x *ChunkLease) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[15]
+	mi := &file_master_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1838,7 +1916,7 @@ func (x *ChunkLease) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChunkLease.ProtoReflect.Descriptor instead.
 func (*ChunkLease) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{15}
+	return file_master_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *ChunkLease) GetInode() uint64 {
@@ -1877,7 +1955,7 @@ type RangeLease struct {
 
 func (x *RangeLease) Reset() {
 	*x = RangeLease{}
-	mi := &file_master_proto_msgTypes[16]
+	mi := &file_master_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1889,7 +1967,7 @@ func (x *RangeLease) String() string {
 func (*RangeLease) ProtoMessage() {}
 
 func (x *RangeLease) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[16]
+	mi := &file_master_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1902,7 +1980,7 @@ func (x *RangeLease) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RangeLease.ProtoReflect.Descriptor instead.
 func (*RangeLease) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{16}
+	return file_master_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *RangeLease) GetInode() uint64 {
@@ -1943,7 +2021,7 @@ type WriteRange struct {
 
 func (x *WriteRange) Reset() {
 	*x = WriteRange{}
-	mi := &file_master_proto_msgTypes[17]
+	mi := &file_master_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1955,7 +2033,7 @@ func (x *WriteRange) String() string {
 func (*WriteRange) ProtoMessage() {}
 
 func (x *WriteRange) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[17]
+	mi := &file_master_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1968,7 +2046,7 @@ func (x *WriteRange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WriteRange.ProtoReflect.Descriptor instead.
 func (*WriteRange) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{17}
+	return file_master_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *WriteRange) GetStart() uint64 {
@@ -2031,7 +2109,7 @@ type ByteRange struct {
 
 func (x *ByteRange) Reset() {
 	*x = ByteRange{}
-	mi := &file_master_proto_msgTypes[18]
+	mi := &file_master_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2043,7 +2121,7 @@ func (x *ByteRange) String() string {
 func (*ByteRange) ProtoMessage() {}
 
 func (x *ByteRange) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[18]
+	mi := &file_master_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2056,7 +2134,7 @@ func (x *ByteRange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ByteRange.ProtoReflect.Descriptor instead.
 func (*ByteRange) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{18}
+	return file_master_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *ByteRange) GetStart() uint64 {
@@ -2084,7 +2162,7 @@ type DataVersion struct {
 
 func (x *DataVersion) Reset() {
 	*x = DataVersion{}
-	mi := &file_master_proto_msgTypes[19]
+	mi := &file_master_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2096,7 +2174,7 @@ func (x *DataVersion) String() string {
 func (*DataVersion) ProtoMessage() {}
 
 func (x *DataVersion) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[19]
+	mi := &file_master_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2109,7 +2187,7 @@ func (x *DataVersion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DataVersion.ProtoReflect.Descriptor instead.
 func (*DataVersion) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{19}
+	return file_master_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *DataVersion) GetJournal() uint64 {
@@ -2138,7 +2216,7 @@ type DataChanges struct {
 
 func (x *DataChanges) Reset() {
 	*x = DataChanges{}
-	mi := &file_master_proto_msgTypes[20]
+	mi := &file_master_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2150,7 +2228,7 @@ func (x *DataChanges) String() string {
 func (*DataChanges) ProtoMessage() {}
 
 func (x *DataChanges) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[20]
+	mi := &file_master_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2163,7 +2241,7 @@ func (x *DataChanges) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DataChanges.ProtoReflect.Descriptor instead.
 func (*DataChanges) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{20}
+	return file_master_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *DataChanges) GetVersion() *DataVersion {
@@ -2209,7 +2287,7 @@ type Recall struct {
 
 func (x *Recall) Reset() {
 	*x = Recall{}
-	mi := &file_master_proto_msgTypes[21]
+	mi := &file_master_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2221,7 +2299,7 @@ func (x *Recall) String() string {
 func (*Recall) ProtoMessage() {}
 
 func (x *Recall) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[21]
+	mi := &file_master_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2234,7 +2312,7 @@ func (x *Recall) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Recall.ProtoReflect.Descriptor instead.
 func (*Recall) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{21}
+	return file_master_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *Recall) GetNumber() uint64 {
@@ -2292,7 +2370,7 @@ type Returned struct {
 
 func (x *Returned) Reset() {
 	*x = Returned{}
-	mi := &file_master_proto_msgTypes[22]
+	mi := &file_master_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2304,7 +2382,7 @@ func (x *Returned) String() string {
 func (*Returned) ProtoMessage() {}
 
 func (x *Returned) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[22]
+	mi := &file_master_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2317,7 +2395,7 @@ func (x *Returned) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Returned.ProtoReflect.Descriptor instead.
 func (*Returned) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{22}
+	return file_master_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *Returned) GetNumber() uint64 {
@@ -2379,7 +2457,7 @@ type AcquireRequest struct {
 
 func (x *AcquireRequest) Reset() {
 	*x = AcquireRequest{}
-	mi := &file_master_proto_msgTypes[23]
+	mi := &file_master_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2391,7 +2469,7 @@ func (x *AcquireRequest) String() string {
 func (*AcquireRequest) ProtoMessage() {}
 
 func (x *AcquireRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[23]
+	mi := &file_master_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2404,7 +2482,7 @@ func (x *AcquireRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcquireRequest.ProtoReflect.Descriptor instead.
 func (*AcquireRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{23}
+	return file_master_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *AcquireRequest) GetCaller() *Caller {
@@ -2470,7 +2548,7 @@ type AcquireReply struct {
 
 func (x *AcquireReply) Reset() {
 	*x = AcquireReply{}
-	mi := &file_master_proto_msgTypes[24]
+	mi := &file_master_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2482,7 +2560,7 @@ func (x *AcquireReply) String() string {
 func (*AcquireReply) ProtoMessage() {}
 
 func (x *AcquireReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[24]
+	mi := &file_master_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2495,7 +2573,7 @@ func (x *AcquireReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcquireReply.ProtoReflect.Descriptor instead.
 func (*AcquireReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{24}
+	return file_master_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *AcquireReply) GetAttr() *Attr {
@@ -2541,7 +2619,7 @@ type ReserveRequest struct {
 
 func (x *ReserveRequest) Reset() {
 	*x = ReserveRequest{}
-	mi := &file_master_proto_msgTypes[25]
+	mi := &file_master_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2553,7 +2631,7 @@ func (x *ReserveRequest) String() string {
 func (*ReserveRequest) ProtoMessage() {}
 
 func (x *ReserveRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[25]
+	mi := &file_master_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2566,7 +2644,7 @@ func (x *ReserveRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReserveRequest.ProtoReflect.Descriptor instead.
 func (*ReserveRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{25}
+	return file_master_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *ReserveRequest) GetCaller() *Caller {
@@ -2611,7 +2689,7 @@ type ReserveReply struct {
 
 func (x *ReserveReply) Reset() {
 	*x = ReserveReply{}
-	mi := &file_master_proto_msgTypes[26]
+	mi := &file_master_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2623,7 +2701,7 @@ func (x *ReserveReply) String() string {
 func (*ReserveReply) ProtoMessage() {}
 
 func (x *ReserveReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[26]
+	mi := &file_master_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2636,7 +2714,7 @@ func (x *ReserveReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReserveReply.ProtoReflect.Descriptor instead.
 func (*ReserveReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{26}
+	return file_master_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *ReserveReply) GetFiles() []uint64 {
@@ -2700,7 +2778,7 @@ type ChangesBehind struct {
 
 func (x *ChangesBehind) Reset() {
 	*x = ChangesBehind{}
-	mi := &file_master_proto_msgTypes[27]
+	mi := &file_master_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2712,7 +2790,7 @@ func (x *ChangesBehind) String() string {
 func (*ChangesBehind) ProtoMessage() {}
 
 func (x *ChangesBehind) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[27]
+	mi := &file_master_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2725,7 +2803,7 @@ func (x *ChangesBehind) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangesBehind.ProtoReflect.Descriptor instead.
 func (*ChangesBehind) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{27}
+	return file_master_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *ChangesBehind) GetSession() uint64 {
@@ -2801,7 +2879,7 @@ type ChangeBehind struct {
 
 func (x *ChangeBehind) Reset() {
 	*x = ChangeBehind{}
-	mi := &file_master_proto_msgTypes[28]
+	mi := &file_master_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2813,7 +2891,7 @@ func (x *ChangeBehind) String() string {
 func (*ChangeBehind) ProtoMessage() {}
 
 func (x *ChangeBehind) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[28]
+	mi := &file_master_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2826,7 +2904,7 @@ func (x *ChangeBehind) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeBehind.ProtoReflect.Descriptor instead.
 func (*ChangeBehind) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{28}
+	return file_master_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *ChangeBehind) GetKind() ChangeBehind_Kind {
@@ -3042,7 +3120,7 @@ type DurableBehind struct {
 
 func (x *DurableBehind) Reset() {
 	*x = DurableBehind{}
-	mi := &file_master_proto_msgTypes[29]
+	mi := &file_master_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3054,7 +3132,7 @@ func (x *DurableBehind) String() string {
 func (*DurableBehind) ProtoMessage() {}
 
 func (x *DurableBehind) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[29]
+	mi := &file_master_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3067,7 +3145,7 @@ func (x *DurableBehind) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DurableBehind.ProtoReflect.Descriptor instead.
 func (*DurableBehind) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{29}
+	return file_master_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *DurableBehind) GetReceived() uint64 {
@@ -3133,7 +3211,7 @@ type LookupRequest struct {
 
 func (x *LookupRequest) Reset() {
 	*x = LookupRequest{}
-	mi := &file_master_proto_msgTypes[30]
+	mi := &file_master_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3145,7 +3223,7 @@ func (x *LookupRequest) String() string {
 func (*LookupRequest) ProtoMessage() {}
 
 func (x *LookupRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[30]
+	mi := &file_master_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3158,7 +3236,7 @@ func (x *LookupRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LookupRequest.ProtoReflect.Descriptor instead.
 func (*LookupRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{30}
+	return file_master_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *LookupRequest) GetCaller() *Caller {
@@ -3213,7 +3291,7 @@ type GetAttrRequest struct {
 
 func (x *GetAttrRequest) Reset() {
 	*x = GetAttrRequest{}
-	mi := &file_master_proto_msgTypes[31]
+	mi := &file_master_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3225,7 +3303,7 @@ func (x *GetAttrRequest) String() string {
 func (*GetAttrRequest) ProtoMessage() {}
 
 func (x *GetAttrRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[31]
+	mi := &file_master_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3238,7 +3316,7 @@ func (x *GetAttrRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetAttrRequest.ProtoReflect.Descriptor instead.
 func (*GetAttrRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{31}
+	return file_master_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *GetAttrRequest) GetCaller() *Caller {
@@ -3272,7 +3350,7 @@ type AttrReply struct {
 
 func (x *AttrReply) Reset() {
 	*x = AttrReply{}
-	mi := &file_master_proto_msgTypes[32]
+	mi := &file_master_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3284,7 +3362,7 @@ func (x *AttrReply) String() string {
 func (*AttrReply) ProtoMessage() {}
 
 func (x *AttrReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[32]
+	mi := &file_master_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3297,7 +3375,7 @@ func (x *AttrReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AttrReply.ProtoReflect.Descriptor instead.
 func (*AttrReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{32}
+	return file_master_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *AttrReply) GetAttr() *Attr {
@@ -3376,7 +3454,7 @@ type BlockMapPatch struct {
 
 func (x *BlockMapPatch) Reset() {
 	*x = BlockMapPatch{}
-	mi := &file_master_proto_msgTypes[33]
+	mi := &file_master_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3388,7 +3466,7 @@ func (x *BlockMapPatch) String() string {
 func (*BlockMapPatch) ProtoMessage() {}
 
 func (x *BlockMapPatch) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[33]
+	mi := &file_master_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3401,7 +3479,7 @@ func (x *BlockMapPatch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BlockMapPatch.ProtoReflect.Descriptor instead.
 func (*BlockMapPatch) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{33}
+	return file_master_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *BlockMapPatch) GetStart() uint64 {
@@ -3444,7 +3522,7 @@ type SetAttrRequest struct {
 
 func (x *SetAttrRequest) Reset() {
 	*x = SetAttrRequest{}
-	mi := &file_master_proto_msgTypes[34]
+	mi := &file_master_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3456,7 +3534,7 @@ func (x *SetAttrRequest) String() string {
 func (*SetAttrRequest) ProtoMessage() {}
 
 func (x *SetAttrRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[34]
+	mi := &file_master_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3469,7 +3547,7 @@ func (x *SetAttrRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetAttrRequest.ProtoReflect.Descriptor instead.
 func (*SetAttrRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{34}
+	return file_master_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *SetAttrRequest) GetCaller() *Caller {
@@ -3560,7 +3638,7 @@ type TimeChange struct {
 
 func (x *TimeChange) Reset() {
 	*x = TimeChange{}
-	mi := &file_master_proto_msgTypes[35]
+	mi := &file_master_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3572,7 +3650,7 @@ func (x *TimeChange) String() string {
 func (*TimeChange) ProtoMessage() {}
 
 func (x *TimeChange) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[35]
+	mi := &file_master_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3585,7 +3663,7 @@ func (x *TimeChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TimeChange.ProtoReflect.Descriptor instead.
 func (*TimeChange) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{35}
+	return file_master_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *TimeChange) GetNow() bool {
@@ -3630,7 +3708,7 @@ type ReadDirRequest struct {
 
 func (x *ReadDirRequest) Reset() {
 	*x = ReadDirRequest{}
-	mi := &file_master_proto_msgTypes[36]
+	mi := &file_master_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3642,7 +3720,7 @@ func (x *ReadDirRequest) String() string {
 func (*ReadDirRequest) ProtoMessage() {}
 
 func (x *ReadDirRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[36]
+	mi := &file_master_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3655,7 +3733,7 @@ func (x *ReadDirRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadDirRequest.ProtoReflect.Descriptor instead.
 func (*ReadDirRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{36}
+	return file_master_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *ReadDirRequest) GetCaller() *Caller {
@@ -3765,7 +3843,7 @@ type ReadDirReply struct {
 
 func (x *ReadDirReply) Reset() {
 	*x = ReadDirReply{}
-	mi := &file_master_proto_msgTypes[37]
+	mi := &file_master_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3777,7 +3855,7 @@ func (x *ReadDirReply) String() string {
 func (*ReadDirReply) ProtoMessage() {}
 
 func (x *ReadDirReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[37]
+	mi := &file_master_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3790,7 +3868,7 @@ func (x *ReadDirReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadDirReply.ProtoReflect.Descriptor instead.
 func (*ReadDirReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{37}
+	return file_master_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *ReadDirReply) GetEntries() *Entries {
@@ -3898,7 +3976,7 @@ type Entries struct {
 
 func (x *Entries) Reset() {
 	*x = Entries{}
-	mi := &file_master_proto_msgTypes[38]
+	mi := &file_master_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3910,7 +3988,7 @@ func (x *Entries) String() string {
 func (*Entries) ProtoMessage() {}
 
 func (x *Entries) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[38]
+	mi := &file_master_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3923,7 +4001,7 @@ func (x *Entries) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Entries.ProtoReflect.Descriptor instead.
 func (*Entries) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{38}
+	return file_master_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *Entries) GetCount() uint32 {
@@ -4188,7 +4266,7 @@ type Chain struct {
 
 func (x *Chain) Reset() {
 	*x = Chain{}
-	mi := &file_master_proto_msgTypes[39]
+	mi := &file_master_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4200,7 +4278,7 @@ func (x *Chain) String() string {
 func (*Chain) ProtoMessage() {}
 
 func (x *Chain) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[39]
+	mi := &file_master_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4213,7 +4291,7 @@ func (x *Chain) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Chain.ProtoReflect.Descriptor instead.
 func (*Chain) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{39}
+	return file_master_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *Chain) GetReplicas() []*Replica {
@@ -4233,7 +4311,7 @@ type ReadLinkRequest struct {
 
 func (x *ReadLinkRequest) Reset() {
 	*x = ReadLinkRequest{}
-	mi := &file_master_proto_msgTypes[40]
+	mi := &file_master_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4245,7 +4323,7 @@ func (x *ReadLinkRequest) String() string {
 func (*ReadLinkRequest) ProtoMessage() {}
 
 func (x *ReadLinkRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[40]
+	mi := &file_master_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4258,7 +4336,7 @@ func (x *ReadLinkRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadLinkRequest.ProtoReflect.Descriptor instead.
 func (*ReadLinkRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{40}
+	return file_master_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *ReadLinkRequest) GetCaller() *Caller {
@@ -4285,7 +4363,7 @@ type ReadLinkReply struct {
 
 func (x *ReadLinkReply) Reset() {
 	*x = ReadLinkReply{}
-	mi := &file_master_proto_msgTypes[41]
+	mi := &file_master_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4297,7 +4375,7 @@ func (x *ReadLinkReply) String() string {
 func (*ReadLinkReply) ProtoMessage() {}
 
 func (x *ReadLinkReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[41]
+	mi := &file_master_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4310,7 +4388,7 @@ func (x *ReadLinkReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadLinkReply.ProtoReflect.Descriptor instead.
 func (*ReadLinkReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{41}
+	return file_master_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *ReadLinkReply) GetTarget() []byte {
@@ -4344,7 +4422,7 @@ type CreateRequest struct {
 
 func (x *CreateRequest) Reset() {
 	*x = CreateRequest{}
-	mi := &file_master_proto_msgTypes[42]
+	mi := &file_master_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4356,7 +4434,7 @@ func (x *CreateRequest) String() string {
 func (*CreateRequest) ProtoMessage() {}
 
 func (x *CreateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[42]
+	mi := &file_master_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4369,7 +4447,7 @@ func (x *CreateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateRequest.ProtoReflect.Descriptor instead.
 func (*CreateRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{42}
+	return file_master_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *CreateRequest) GetCaller() *Caller {
@@ -4449,7 +4527,7 @@ type CreateUnnamedRequest struct {
 
 func (x *CreateUnnamedRequest) Reset() {
 	*x = CreateUnnamedRequest{}
-	mi := &file_master_proto_msgTypes[43]
+	mi := &file_master_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4461,7 +4539,7 @@ func (x *CreateUnnamedRequest) String() string {
 func (*CreateUnnamedRequest) ProtoMessage() {}
 
 func (x *CreateUnnamedRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[43]
+	mi := &file_master_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4474,7 +4552,7 @@ func (x *CreateUnnamedRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateUnnamedRequest.ProtoReflect.Descriptor instead.
 func (*CreateUnnamedRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{43}
+	return file_master_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *CreateUnnamedRequest) GetCaller() *Caller {
@@ -4521,7 +4599,7 @@ type CreateReply struct {
 
 func (x *CreateReply) Reset() {
 	*x = CreateReply{}
-	mi := &file_master_proto_msgTypes[44]
+	mi := &file_master_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4533,7 +4611,7 @@ func (x *CreateReply) String() string {
 func (*CreateReply) ProtoMessage() {}
 
 func (x *CreateReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[44]
+	mi := &file_master_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4546,7 +4624,7 @@ func (x *CreateReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateReply.ProtoReflect.Descriptor instead.
 func (*CreateReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{44}
+	return file_master_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *CreateReply) GetAttr() *Attr {
@@ -4618,7 +4696,7 @@ type MkdirRequest struct {
 
 func (x *MkdirRequest) Reset() {
 	*x = MkdirRequest{}
-	mi := &file_master_proto_msgTypes[45]
+	mi := &file_master_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4630,7 +4708,7 @@ func (x *MkdirRequest) String() string {
 func (*MkdirRequest) ProtoMessage() {}
 
 func (x *MkdirRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[45]
+	mi := &file_master_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4643,7 +4721,7 @@ func (x *MkdirRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MkdirRequest.ProtoReflect.Descriptor instead.
 func (*MkdirRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{45}
+	return file_master_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *MkdirRequest) GetCaller() *Caller {
@@ -4694,7 +4772,7 @@ type MknodRequest struct {
 
 func (x *MknodRequest) Reset() {
 	*x = MknodRequest{}
-	mi := &file_master_proto_msgTypes[46]
+	mi := &file_master_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4706,7 +4784,7 @@ func (x *MknodRequest) String() string {
 func (*MknodRequest) ProtoMessage() {}
 
 func (x *MknodRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[46]
+	mi := &file_master_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4719,7 +4797,7 @@ func (x *MknodRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MknodRequest.ProtoReflect.Descriptor instead.
 func (*MknodRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{46}
+	return file_master_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *MknodRequest) GetCaller() *Caller {
@@ -4769,7 +4847,7 @@ type SymlinkRequest struct {
 
 func (x *SymlinkRequest) Reset() {
 	*x = SymlinkRequest{}
-	mi := &file_master_proto_msgTypes[47]
+	mi := &file_master_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4781,7 +4859,7 @@ func (x *SymlinkRequest) String() string {
 func (*SymlinkRequest) ProtoMessage() {}
 
 func (x *SymlinkRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[47]
+	mi := &file_master_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4794,7 +4872,7 @@ func (x *SymlinkRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SymlinkRequest.ProtoReflect.Descriptor instead.
 func (*SymlinkRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{47}
+	return file_master_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *SymlinkRequest) GetCaller() *Caller {
@@ -4837,7 +4915,7 @@ type LinkRequest struct {
 
 func (x *LinkRequest) Reset() {
 	*x = LinkRequest{}
-	mi := &file_master_proto_msgTypes[48]
+	mi := &file_master_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4849,7 +4927,7 @@ func (x *LinkRequest) String() string {
 func (*LinkRequest) ProtoMessage() {}
 
 func (x *LinkRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[48]
+	mi := &file_master_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4862,7 +4940,7 @@ func (x *LinkRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LinkRequest.ProtoReflect.Descriptor instead.
 func (*LinkRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{48}
+	return file_master_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *LinkRequest) GetCaller() *Caller {
@@ -4904,7 +4982,7 @@ type UnlinkRequest struct {
 
 func (x *UnlinkRequest) Reset() {
 	*x = UnlinkRequest{}
-	mi := &file_master_proto_msgTypes[49]
+	mi := &file_master_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4916,7 +4994,7 @@ func (x *UnlinkRequest) String() string {
 func (*UnlinkRequest) ProtoMessage() {}
 
 func (x *UnlinkRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[49]
+	mi := &file_master_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4929,7 +5007,7 @@ func (x *UnlinkRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnlinkRequest.ProtoReflect.Descriptor instead.
 func (*UnlinkRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{49}
+	return file_master_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *UnlinkRequest) GetCaller() *Caller {
@@ -4965,7 +5043,7 @@ type UnlinkReply struct {
 
 func (x *UnlinkReply) Reset() {
 	*x = UnlinkReply{}
-	mi := &file_master_proto_msgTypes[50]
+	mi := &file_master_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4977,7 +5055,7 @@ func (x *UnlinkReply) String() string {
 func (*UnlinkReply) ProtoMessage() {}
 
 func (x *UnlinkReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[50]
+	mi := &file_master_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4990,7 +5068,7 @@ func (x *UnlinkReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnlinkReply.ProtoReflect.Descriptor instead.
 func (*UnlinkReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{50}
+	return file_master_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *UnlinkReply) GetInode() uint64 {
@@ -5040,7 +5118,7 @@ type RenameRequest struct {
 
 func (x *RenameRequest) Reset() {
 	*x = RenameRequest{}
-	mi := &file_master_proto_msgTypes[51]
+	mi := &file_master_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5052,7 +5130,7 @@ func (x *RenameRequest) String() string {
 func (*RenameRequest) ProtoMessage() {}
 
 func (x *RenameRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[51]
+	mi := &file_master_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5065,7 +5143,7 @@ func (x *RenameRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenameRequest.ProtoReflect.Descriptor instead.
 func (*RenameRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{51}
+	return file_master_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *RenameRequest) GetCaller() *Caller {
@@ -5140,7 +5218,7 @@ type RenameWhiteout struct {
 
 func (x *RenameWhiteout) Reset() {
 	*x = RenameWhiteout{}
-	mi := &file_master_proto_msgTypes[52]
+	mi := &file_master_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5152,7 +5230,7 @@ func (x *RenameWhiteout) String() string {
 func (*RenameWhiteout) ProtoMessage() {}
 
 func (x *RenameWhiteout) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[52]
+	mi := &file_master_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5165,7 +5243,7 @@ func (x *RenameWhiteout) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenameWhiteout.ProtoReflect.Descriptor instead.
 func (*RenameWhiteout) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{52}
+	return file_master_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *RenameWhiteout) GetNoReplace() bool {
@@ -5192,7 +5270,7 @@ type RenameReply struct {
 
 func (x *RenameReply) Reset() {
 	*x = RenameReply{}
-	mi := &file_master_proto_msgTypes[53]
+	mi := &file_master_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5204,7 +5282,7 @@ func (x *RenameReply) String() string {
 func (*RenameReply) ProtoMessage() {}
 
 func (x *RenameReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[53]
+	mi := &file_master_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5217,7 +5295,7 @@ func (x *RenameReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenameReply.ProtoReflect.Descriptor instead.
 func (*RenameReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{53}
+	return file_master_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *RenameReply) GetInode() uint64 {
@@ -5280,7 +5358,7 @@ type GetXattrRequest struct {
 
 func (x *GetXattrRequest) Reset() {
 	*x = GetXattrRequest{}
-	mi := &file_master_proto_msgTypes[54]
+	mi := &file_master_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5292,7 +5370,7 @@ func (x *GetXattrRequest) String() string {
 func (*GetXattrRequest) ProtoMessage() {}
 
 func (x *GetXattrRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[54]
+	mi := &file_master_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5305,7 +5383,7 @@ func (x *GetXattrRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetXattrRequest.ProtoReflect.Descriptor instead.
 func (*GetXattrRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{54}
+	return file_master_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *GetXattrRequest) GetCaller() *Caller {
@@ -5338,7 +5416,7 @@ type GetXattrReply struct {
 
 func (x *GetXattrReply) Reset() {
 	*x = GetXattrReply{}
-	mi := &file_master_proto_msgTypes[55]
+	mi := &file_master_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5350,7 +5428,7 @@ func (x *GetXattrReply) String() string {
 func (*GetXattrReply) ProtoMessage() {}
 
 func (x *GetXattrReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[55]
+	mi := &file_master_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5363,7 +5441,7 @@ func (x *GetXattrReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetXattrReply.ProtoReflect.Descriptor instead.
 func (*GetXattrReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{55}
+	return file_master_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *GetXattrReply) GetValue() []byte {
@@ -5385,7 +5463,7 @@ type ListXattrReply struct {
 
 func (x *ListXattrReply) Reset() {
 	*x = ListXattrReply{}
-	mi := &file_master_proto_msgTypes[56]
+	mi := &file_master_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5397,7 +5475,7 @@ func (x *ListXattrReply) String() string {
 func (*ListXattrReply) ProtoMessage() {}
 
 func (x *ListXattrReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[56]
+	mi := &file_master_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5410,7 +5488,7 @@ func (x *ListXattrReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListXattrReply.ProtoReflect.Descriptor instead.
 func (*ListXattrReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{56}
+	return file_master_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *ListXattrReply) GetNames() [][]byte {
@@ -5441,7 +5519,7 @@ type SetXattrRequest struct {
 
 func (x *SetXattrRequest) Reset() {
 	*x = SetXattrRequest{}
-	mi := &file_master_proto_msgTypes[57]
+	mi := &file_master_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5453,7 +5531,7 @@ func (x *SetXattrRequest) String() string {
 func (*SetXattrRequest) ProtoMessage() {}
 
 func (x *SetXattrRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[57]
+	mi := &file_master_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5466,7 +5544,7 @@ func (x *SetXattrRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetXattrRequest.ProtoReflect.Descriptor instead.
 func (*SetXattrRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{57}
+	return file_master_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *SetXattrRequest) GetCaller() *Caller {
@@ -5522,7 +5600,7 @@ type RemoveXattrRequest struct {
 
 func (x *RemoveXattrRequest) Reset() {
 	*x = RemoveXattrRequest{}
-	mi := &file_master_proto_msgTypes[58]
+	mi := &file_master_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5534,7 +5612,7 @@ func (x *RemoveXattrRequest) String() string {
 func (*RemoveXattrRequest) ProtoMessage() {}
 
 func (x *RemoveXattrRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[58]
+	mi := &file_master_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5547,7 +5625,7 @@ func (x *RemoveXattrRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveXattrRequest.ProtoReflect.Descriptor instead.
 func (*RemoveXattrRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{58}
+	return file_master_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *RemoveXattrRequest) GetCaller() *Caller {
@@ -5581,7 +5659,7 @@ type StatFSRequest struct {
 
 func (x *StatFSRequest) Reset() {
 	*x = StatFSRequest{}
-	mi := &file_master_proto_msgTypes[59]
+	mi := &file_master_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5593,7 +5671,7 @@ func (x *StatFSRequest) String() string {
 func (*StatFSRequest) ProtoMessage() {}
 
 func (x *StatFSRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[59]
+	mi := &file_master_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5606,7 +5684,7 @@ func (x *StatFSRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatFSRequest.ProtoReflect.Descriptor instead.
 func (*StatFSRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{59}
+	return file_master_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *StatFSRequest) GetCaller() *Caller {
@@ -5637,7 +5715,7 @@ type StatFSReply struct {
 
 func (x *StatFSReply) Reset() {
 	*x = StatFSReply{}
-	mi := &file_master_proto_msgTypes[60]
+	mi := &file_master_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5649,7 +5727,7 @@ func (x *StatFSReply) String() string {
 func (*StatFSReply) ProtoMessage() {}
 
 func (x *StatFSReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[60]
+	mi := &file_master_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5662,7 +5740,7 @@ func (x *StatFSReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatFSReply.ProtoReflect.Descriptor instead.
 func (*StatFSReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{60}
+	return file_master_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *StatFSReply) GetTotalBytes() uint64 {
@@ -5712,7 +5790,7 @@ type OpenRequest struct {
 
 func (x *OpenRequest) Reset() {
 	*x = OpenRequest{}
-	mi := &file_master_proto_msgTypes[61]
+	mi := &file_master_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5724,7 +5802,7 @@ func (x *OpenRequest) String() string {
 func (*OpenRequest) ProtoMessage() {}
 
 func (x *OpenRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[61]
+	mi := &file_master_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5737,7 +5815,7 @@ func (x *OpenRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpenRequest.ProtoReflect.Descriptor instead.
 func (*OpenRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{61}
+	return file_master_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *OpenRequest) GetCaller() *Caller {
@@ -5784,7 +5862,7 @@ type OpenReply struct {
 
 func (x *OpenReply) Reset() {
 	*x = OpenReply{}
-	mi := &file_master_proto_msgTypes[62]
+	mi := &file_master_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5796,7 +5874,7 @@ func (x *OpenReply) String() string {
 func (*OpenReply) ProtoMessage() {}
 
 func (x *OpenReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[62]
+	mi := &file_master_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5809,7 +5887,7 @@ func (x *OpenReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpenReply.ProtoReflect.Descriptor instead.
 func (*OpenReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{62}
+	return file_master_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *OpenReply) GetAttr() *Attr {
@@ -5872,7 +5950,7 @@ type ReleaseRequest struct {
 
 func (x *ReleaseRequest) Reset() {
 	*x = ReleaseRequest{}
-	mi := &file_master_proto_msgTypes[63]
+	mi := &file_master_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5884,7 +5962,7 @@ func (x *ReleaseRequest) String() string {
 func (*ReleaseRequest) ProtoMessage() {}
 
 func (x *ReleaseRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[63]
+	mi := &file_master_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5897,7 +5975,7 @@ func (x *ReleaseRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseRequest.ProtoReflect.Descriptor instead.
 func (*ReleaseRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{63}
+	return file_master_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *ReleaseRequest) GetCaller() *Caller {
@@ -5935,7 +6013,7 @@ type Access struct {
 
 func (x *Access) Reset() {
 	*x = Access{}
-	mi := &file_master_proto_msgTypes[64]
+	mi := &file_master_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5947,7 +6025,7 @@ func (x *Access) String() string {
 func (*Access) ProtoMessage() {}
 
 func (x *Access) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[64]
+	mi := &file_master_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5960,7 +6038,7 @@ func (x *Access) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Access.ProtoReflect.Descriptor instead.
 func (*Access) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{64}
+	return file_master_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *Access) GetInode() uint64 {
@@ -5999,7 +6077,7 @@ type ReleaseReply struct {
 
 func (x *ReleaseReply) Reset() {
 	*x = ReleaseReply{}
-	mi := &file_master_proto_msgTypes[65]
+	mi := &file_master_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6011,7 +6089,7 @@ func (x *ReleaseReply) String() string {
 func (*ReleaseReply) ProtoMessage() {}
 
 func (x *ReleaseReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[65]
+	mi := &file_master_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6024,7 +6102,7 @@ func (x *ReleaseReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseReply.ProtoReflect.Descriptor instead.
 func (*ReleaseReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{65}
+	return file_master_proto_rawDescGZIP(), []int{66}
 }
 
 // Lock is a lock on a range of bytes. Locks of flock(2) and of fcntl(2) do not see
@@ -6044,7 +6122,7 @@ type Lock struct {
 
 func (x *Lock) Reset() {
 	*x = Lock{}
-	mi := &file_master_proto_msgTypes[66]
+	mi := &file_master_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6056,7 +6134,7 @@ func (x *Lock) String() string {
 func (*Lock) ProtoMessage() {}
 
 func (x *Lock) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[66]
+	mi := &file_master_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6069,7 +6147,7 @@ func (x *Lock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Lock.ProtoReflect.Descriptor instead.
 func (*Lock) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{66}
+	return file_master_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *Lock) GetInode() uint64 {
@@ -6140,7 +6218,7 @@ type SetLockRequest struct {
 
 func (x *SetLockRequest) Reset() {
 	*x = SetLockRequest{}
-	mi := &file_master_proto_msgTypes[67]
+	mi := &file_master_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6152,7 +6230,7 @@ func (x *SetLockRequest) String() string {
 func (*SetLockRequest) ProtoMessage() {}
 
 func (x *SetLockRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[67]
+	mi := &file_master_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6165,7 +6243,7 @@ func (x *SetLockRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetLockRequest.ProtoReflect.Descriptor instead.
 func (*SetLockRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{67}
+	return file_master_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *SetLockRequest) GetCaller() *Caller {
@@ -6227,7 +6305,7 @@ type SetLockReply struct {
 
 func (x *SetLockReply) Reset() {
 	*x = SetLockReply{}
-	mi := &file_master_proto_msgTypes[68]
+	mi := &file_master_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6239,7 +6317,7 @@ func (x *SetLockReply) String() string {
 func (*SetLockReply) ProtoMessage() {}
 
 func (x *SetLockReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[68]
+	mi := &file_master_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6252,7 +6330,7 @@ func (x *SetLockReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetLockReply.ProtoReflect.Descriptor instead.
 func (*SetLockReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{68}
+	return file_master_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *SetLockReply) GetQueued() bool {
@@ -6315,7 +6393,7 @@ type LockPeers struct {
 
 func (x *LockPeers) Reset() {
 	*x = LockPeers{}
-	mi := &file_master_proto_msgTypes[69]
+	mi := &file_master_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6327,7 +6405,7 @@ func (x *LockPeers) String() string {
 func (*LockPeers) ProtoMessage() {}
 
 func (x *LockPeers) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[69]
+	mi := &file_master_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6340,7 +6418,7 @@ func (x *LockPeers) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LockPeers.ProtoReflect.Descriptor instead.
 func (*LockPeers) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{69}
+	return file_master_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *LockPeers) GetAbandoned() uint64 {
@@ -6369,7 +6447,7 @@ type HandLocksRequest struct {
 
 func (x *HandLocksRequest) Reset() {
 	*x = HandLocksRequest{}
-	mi := &file_master_proto_msgTypes[70]
+	mi := &file_master_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6381,7 +6459,7 @@ func (x *HandLocksRequest) String() string {
 func (*HandLocksRequest) ProtoMessage() {}
 
 func (x *HandLocksRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[70]
+	mi := &file_master_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6394,7 +6472,7 @@ func (x *HandLocksRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HandLocksRequest.ProtoReflect.Descriptor instead.
 func (*HandLocksRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{70}
+	return file_master_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *HandLocksRequest) GetCaller() *Caller {
@@ -6419,7 +6497,7 @@ type HandLocksReply struct {
 
 func (x *HandLocksReply) Reset() {
 	*x = HandLocksReply{}
-	mi := &file_master_proto_msgTypes[71]
+	mi := &file_master_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6431,7 +6509,7 @@ func (x *HandLocksReply) String() string {
 func (*HandLocksReply) ProtoMessage() {}
 
 func (x *HandLocksReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[71]
+	mi := &file_master_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6444,7 +6522,7 @@ func (x *HandLocksReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HandLocksReply.ProtoReflect.Descriptor instead.
 func (*HandLocksReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{71}
+	return file_master_proto_rawDescGZIP(), []int{72}
 }
 
 type TestLockRequest struct {
@@ -6457,7 +6535,7 @@ type TestLockRequest struct {
 
 func (x *TestLockRequest) Reset() {
 	*x = TestLockRequest{}
-	mi := &file_master_proto_msgTypes[72]
+	mi := &file_master_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6469,7 +6547,7 @@ func (x *TestLockRequest) String() string {
 func (*TestLockRequest) ProtoMessage() {}
 
 func (x *TestLockRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[72]
+	mi := &file_master_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6482,7 +6560,7 @@ func (x *TestLockRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TestLockRequest.ProtoReflect.Descriptor instead.
 func (*TestLockRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{72}
+	return file_master_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *TestLockRequest) GetCaller() *Caller {
@@ -6511,7 +6589,7 @@ type TestLockReply struct {
 
 func (x *TestLockReply) Reset() {
 	*x = TestLockReply{}
-	mi := &file_master_proto_msgTypes[73]
+	mi := &file_master_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6523,7 +6601,7 @@ func (x *TestLockReply) String() string {
 func (*TestLockReply) ProtoMessage() {}
 
 func (x *TestLockReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[73]
+	mi := &file_master_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6536,7 +6614,7 @@ func (x *TestLockReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TestLockReply.ProtoReflect.Descriptor instead.
 func (*TestLockReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{73}
+	return file_master_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *TestLockReply) GetConflict() bool {
@@ -6581,7 +6659,7 @@ type GetChunkLocationRequest struct {
 
 func (x *GetChunkLocationRequest) Reset() {
 	*x = GetChunkLocationRequest{}
-	mi := &file_master_proto_msgTypes[74]
+	mi := &file_master_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6593,7 +6671,7 @@ func (x *GetChunkLocationRequest) String() string {
 func (*GetChunkLocationRequest) ProtoMessage() {}
 
 func (x *GetChunkLocationRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[74]
+	mi := &file_master_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6606,7 +6684,7 @@ func (x *GetChunkLocationRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetChunkLocationRequest.ProtoReflect.Descriptor instead.
 func (*GetChunkLocationRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{74}
+	return file_master_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *GetChunkLocationRequest) GetCaller() *Caller {
@@ -6662,7 +6740,7 @@ type ChunkLocations struct {
 
 func (x *ChunkLocations) Reset() {
 	*x = ChunkLocations{}
-	mi := &file_master_proto_msgTypes[75]
+	mi := &file_master_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6674,7 +6752,7 @@ func (x *ChunkLocations) String() string {
 func (*ChunkLocations) ProtoMessage() {}
 
 func (x *ChunkLocations) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[75]
+	mi := &file_master_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6687,7 +6765,7 @@ func (x *ChunkLocations) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChunkLocations.ProtoReflect.Descriptor instead.
 func (*ChunkLocations) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{75}
+	return file_master_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *ChunkLocations) GetChunks() []*ChunkLocation {
@@ -6719,7 +6797,7 @@ type AssignChunkRequest struct {
 
 func (x *AssignChunkRequest) Reset() {
 	*x = AssignChunkRequest{}
-	mi := &file_master_proto_msgTypes[76]
+	mi := &file_master_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6731,7 +6809,7 @@ func (x *AssignChunkRequest) String() string {
 func (*AssignChunkRequest) ProtoMessage() {}
 
 func (x *AssignChunkRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[76]
+	mi := &file_master_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6744,7 +6822,7 @@ func (x *AssignChunkRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AssignChunkRequest.ProtoReflect.Descriptor instead.
 func (*AssignChunkRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{76}
+	return file_master_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *AssignChunkRequest) GetCaller() *Caller {
@@ -6794,7 +6872,7 @@ type CommitRequest struct {
 
 func (x *CommitRequest) Reset() {
 	*x = CommitRequest{}
-	mi := &file_master_proto_msgTypes[77]
+	mi := &file_master_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6806,7 +6884,7 @@ func (x *CommitRequest) String() string {
 func (*CommitRequest) ProtoMessage() {}
 
 func (x *CommitRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[77]
+	mi := &file_master_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6819,7 +6897,7 @@ func (x *CommitRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CommitRequest.ProtoReflect.Descriptor instead.
 func (*CommitRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{77}
+	return file_master_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *CommitRequest) GetCaller() *Caller {
@@ -6899,7 +6977,7 @@ type CommitSync struct {
 
 func (x *CommitSync) Reset() {
 	*x = CommitSync{}
-	mi := &file_master_proto_msgTypes[78]
+	mi := &file_master_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6911,7 +6989,7 @@ func (x *CommitSync) String() string {
 func (*CommitSync) ProtoMessage() {}
 
 func (x *CommitSync) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[78]
+	mi := &file_master_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6924,7 +7002,7 @@ func (x *CommitSync) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CommitSync.ProtoReflect.Descriptor instead.
 func (*CommitSync) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{78}
+	return file_master_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *CommitSync) GetUnsynced() bool {
@@ -6979,7 +7057,7 @@ type FallocateRequest struct {
 
 func (x *FallocateRequest) Reset() {
 	*x = FallocateRequest{}
-	mi := &file_master_proto_msgTypes[79]
+	mi := &file_master_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6991,7 +7069,7 @@ func (x *FallocateRequest) String() string {
 func (*FallocateRequest) ProtoMessage() {}
 
 func (x *FallocateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[79]
+	mi := &file_master_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7004,7 +7082,7 @@ func (x *FallocateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FallocateRequest.ProtoReflect.Descriptor instead.
 func (*FallocateRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{79}
+	return file_master_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *FallocateRequest) GetCaller() *Caller {
@@ -7095,7 +7173,7 @@ type ReportChainFailureRequest struct {
 
 func (x *ReportChainFailureRequest) Reset() {
 	*x = ReportChainFailureRequest{}
-	mi := &file_master_proto_msgTypes[80]
+	mi := &file_master_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7107,7 +7185,7 @@ func (x *ReportChainFailureRequest) String() string {
 func (*ReportChainFailureRequest) ProtoMessage() {}
 
 func (x *ReportChainFailureRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[80]
+	mi := &file_master_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7120,7 +7198,7 @@ func (x *ReportChainFailureRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportChainFailureRequest.ProtoReflect.Descriptor instead.
 func (*ReportChainFailureRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{80}
+	return file_master_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *ReportChainFailureRequest) GetCaller() *Caller {
@@ -7192,7 +7270,7 @@ type ReportCorruptRequest struct {
 
 func (x *ReportCorruptRequest) Reset() {
 	*x = ReportCorruptRequest{}
-	mi := &file_master_proto_msgTypes[81]
+	mi := &file_master_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7204,7 +7282,7 @@ func (x *ReportCorruptRequest) String() string {
 func (*ReportCorruptRequest) ProtoMessage() {}
 
 func (x *ReportCorruptRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[81]
+	mi := &file_master_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7217,7 +7295,7 @@ func (x *ReportCorruptRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportCorruptRequest.ProtoReflect.Descriptor instead.
 func (*ReportCorruptRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{81}
+	return file_master_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *ReportCorruptRequest) GetCaller() *Caller {
@@ -7263,7 +7341,7 @@ type ReportCorruptReply struct {
 
 func (x *ReportCorruptReply) Reset() {
 	*x = ReportCorruptReply{}
-	mi := &file_master_proto_msgTypes[82]
+	mi := &file_master_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7275,7 +7353,7 @@ func (x *ReportCorruptReply) String() string {
 func (*ReportCorruptReply) ProtoMessage() {}
 
 func (x *ReportCorruptReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[82]
+	mi := &file_master_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7288,7 +7366,7 @@ func (x *ReportCorruptReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportCorruptReply.ProtoReflect.Descriptor instead.
 func (*ReportCorruptReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{82}
+	return file_master_proto_rawDescGZIP(), []int{83}
 }
 
 type StatusRequest struct {
@@ -7299,7 +7377,7 @@ type StatusRequest struct {
 
 func (x *StatusRequest) Reset() {
 	*x = StatusRequest{}
-	mi := &file_master_proto_msgTypes[83]
+	mi := &file_master_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7311,7 +7389,7 @@ func (x *StatusRequest) String() string {
 func (*StatusRequest) ProtoMessage() {}
 
 func (x *StatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[83]
+	mi := &file_master_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7324,7 +7402,7 @@ func (x *StatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatusRequest.ProtoReflect.Descriptor instead.
 func (*StatusRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{83}
+	return file_master_proto_rawDescGZIP(), []int{84}
 }
 
 type StatusReply struct {
@@ -7381,7 +7459,7 @@ type StatusReply struct {
 
 func (x *StatusReply) Reset() {
 	*x = StatusReply{}
-	mi := &file_master_proto_msgTypes[84]
+	mi := &file_master_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7393,7 +7471,7 @@ func (x *StatusReply) String() string {
 func (*StatusReply) ProtoMessage() {}
 
 func (x *StatusReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[84]
+	mi := &file_master_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7406,7 +7484,7 @@ func (x *StatusReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatusReply.ProtoReflect.Descriptor instead.
 func (*StatusReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{84}
+	return file_master_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *StatusReply) GetCluster() string {
@@ -7744,7 +7822,7 @@ type ClientLimits struct {
 
 func (x *ClientLimits) Reset() {
 	*x = ClientLimits{}
-	mi := &file_master_proto_msgTypes[85]
+	mi := &file_master_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7756,7 +7834,7 @@ func (x *ClientLimits) String() string {
 func (*ClientLimits) ProtoMessage() {}
 
 func (x *ClientLimits) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[85]
+	mi := &file_master_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7769,7 +7847,7 @@ func (x *ClientLimits) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClientLimits.ProtoReflect.Descriptor instead.
 func (*ClientLimits) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{85}
+	return file_master_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *ClientLimits) GetConnections() uint32 {
@@ -7812,7 +7890,7 @@ type TableFill struct {
 
 func (x *TableFill) Reset() {
 	*x = TableFill{}
-	mi := &file_master_proto_msgTypes[86]
+	mi := &file_master_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7824,7 +7902,7 @@ func (x *TableFill) String() string {
 func (*TableFill) ProtoMessage() {}
 
 func (x *TableFill) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[86]
+	mi := &file_master_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7837,7 +7915,7 @@ func (x *TableFill) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TableFill.ProtoReflect.Descriptor instead.
 func (*TableFill) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{86}
+	return file_master_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *TableFill) GetTable() string {
@@ -7874,7 +7952,7 @@ type SecurityStatus struct {
 
 func (x *SecurityStatus) Reset() {
 	*x = SecurityStatus{}
-	mi := &file_master_proto_msgTypes[87]
+	mi := &file_master_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7886,7 +7964,7 @@ func (x *SecurityStatus) String() string {
 func (*SecurityStatus) ProtoMessage() {}
 
 func (x *SecurityStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[87]
+	mi := &file_master_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7899,7 +7977,7 @@ func (x *SecurityStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SecurityStatus.ProtoReflect.Descriptor instead.
 func (*SecurityStatus) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{87}
+	return file_master_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *SecurityStatus) GetMode() string {
@@ -7952,7 +8030,7 @@ type MasterStatus struct {
 
 func (x *MasterStatus) Reset() {
 	*x = MasterStatus{}
-	mi := &file_master_proto_msgTypes[88]
+	mi := &file_master_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7964,7 +8042,7 @@ func (x *MasterStatus) String() string {
 func (*MasterStatus) ProtoMessage() {}
 
 func (x *MasterStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[88]
+	mi := &file_master_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7977,7 +8055,7 @@ func (x *MasterStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MasterStatus.ProtoReflect.Descriptor instead.
 func (*MasterStatus) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{88}
+	return file_master_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *MasterStatus) GetAddress() string {
@@ -8089,7 +8167,7 @@ type BackupStatus struct {
 
 func (x *BackupStatus) Reset() {
 	*x = BackupStatus{}
-	mi := &file_master_proto_msgTypes[89]
+	mi := &file_master_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8101,7 +8179,7 @@ func (x *BackupStatus) String() string {
 func (*BackupStatus) ProtoMessage() {}
 
 func (x *BackupStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[89]
+	mi := &file_master_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8114,7 +8192,7 @@ func (x *BackupStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupStatus.ProtoReflect.Descriptor instead.
 func (*BackupStatus) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{89}
+	return file_master_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *BackupStatus) GetDir() string {
@@ -8188,7 +8266,7 @@ type StoredBackup struct {
 
 func (x *StoredBackup) Reset() {
 	*x = StoredBackup{}
-	mi := &file_master_proto_msgTypes[90]
+	mi := &file_master_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8200,7 +8278,7 @@ func (x *StoredBackup) String() string {
 func (*StoredBackup) ProtoMessage() {}
 
 func (x *StoredBackup) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[90]
+	mi := &file_master_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8213,7 +8291,7 @@ func (x *StoredBackup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StoredBackup.ProtoReflect.Descriptor instead.
 func (*StoredBackup) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{90}
+	return file_master_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *StoredBackup) GetRestore() uint64 {
@@ -8270,7 +8348,7 @@ type RestoreStatus struct {
 
 func (x *RestoreStatus) Reset() {
 	*x = RestoreStatus{}
-	mi := &file_master_proto_msgTypes[91]
+	mi := &file_master_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8282,7 +8360,7 @@ func (x *RestoreStatus) String() string {
 func (*RestoreStatus) ProtoMessage() {}
 
 func (x *RestoreStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[91]
+	mi := &file_master_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8295,7 +8373,7 @@ func (x *RestoreStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreStatus.ProtoReflect.Descriptor instead.
 func (*RestoreStatus) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{91}
+	return file_master_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *RestoreStatus) GetTime() int64 {
@@ -8330,7 +8408,7 @@ type RefusedNode struct {
 
 func (x *RefusedNode) Reset() {
 	*x = RefusedNode{}
-	mi := &file_master_proto_msgTypes[92]
+	mi := &file_master_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8342,7 +8420,7 @@ func (x *RefusedNode) String() string {
 func (*RefusedNode) ProtoMessage() {}
 
 func (x *RefusedNode) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[92]
+	mi := &file_master_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8355,7 +8433,7 @@ func (x *RefusedNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RefusedNode.ProtoReflect.Descriptor instead.
 func (*RefusedNode) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{92}
+	return file_master_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *RefusedNode) GetAddress() string {
@@ -8393,7 +8471,7 @@ type RepairStatus struct {
 
 func (x *RepairStatus) Reset() {
 	*x = RepairStatus{}
-	mi := &file_master_proto_msgTypes[93]
+	mi := &file_master_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8405,7 +8483,7 @@ func (x *RepairStatus) String() string {
 func (*RepairStatus) ProtoMessage() {}
 
 func (x *RepairStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[93]
+	mi := &file_master_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8418,7 +8496,7 @@ func (x *RepairStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RepairStatus.ProtoReflect.Descriptor instead.
 func (*RepairStatus) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{93}
+	return file_master_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *RepairStatus) GetWaiting() uint64 {
@@ -8533,7 +8611,7 @@ type NodeStatus struct {
 
 func (x *NodeStatus) Reset() {
 	*x = NodeStatus{}
-	mi := &file_master_proto_msgTypes[94]
+	mi := &file_master_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8545,7 +8623,7 @@ func (x *NodeStatus) String() string {
 func (*NodeStatus) ProtoMessage() {}
 
 func (x *NodeStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[94]
+	mi := &file_master_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8558,7 +8636,7 @@ func (x *NodeStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeStatus.ProtoReflect.Descriptor instead.
 func (*NodeStatus) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{94}
+	return file_master_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *NodeStatus) GetNode() uint32 {
@@ -8718,7 +8796,7 @@ type FsckRequest struct {
 
 func (x *FsckRequest) Reset() {
 	*x = FsckRequest{}
-	mi := &file_master_proto_msgTypes[95]
+	mi := &file_master_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8730,7 +8808,7 @@ func (x *FsckRequest) String() string {
 func (*FsckRequest) ProtoMessage() {}
 
 func (x *FsckRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[95]
+	mi := &file_master_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8743,7 +8821,7 @@ func (x *FsckRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FsckRequest.ProtoReflect.Descriptor instead.
 func (*FsckRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{95}
+	return file_master_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *FsckRequest) GetRepair() bool {
@@ -8800,7 +8878,7 @@ type ComparisonSummary struct {
 
 func (x *ComparisonSummary) Reset() {
 	*x = ComparisonSummary{}
-	mi := &file_master_proto_msgTypes[96]
+	mi := &file_master_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8812,7 +8890,7 @@ func (x *ComparisonSummary) String() string {
 func (*ComparisonSummary) ProtoMessage() {}
 
 func (x *ComparisonSummary) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[96]
+	mi := &file_master_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8825,7 +8903,7 @@ func (x *ComparisonSummary) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ComparisonSummary.ProtoReflect.Descriptor instead.
 func (*ComparisonSummary) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{96}
+	return file_master_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *ComparisonSummary) GetCompared() uint64 {
@@ -8861,7 +8939,7 @@ type ComparisonStatus struct {
 
 func (x *ComparisonStatus) Reset() {
 	*x = ComparisonStatus{}
-	mi := &file_master_proto_msgTypes[97]
+	mi := &file_master_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8873,7 +8951,7 @@ func (x *ComparisonStatus) String() string {
 func (*ComparisonStatus) ProtoMessage() {}
 
 func (x *ComparisonStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[97]
+	mi := &file_master_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8886,7 +8964,7 @@ func (x *ComparisonStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ComparisonStatus.ProtoReflect.Descriptor instead.
 func (*ComparisonStatus) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{97}
+	return file_master_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *ComparisonStatus) GetDiverged() uint64 {
@@ -8928,7 +9006,7 @@ type FsckFinding struct {
 
 func (x *FsckFinding) Reset() {
 	*x = FsckFinding{}
-	mi := &file_master_proto_msgTypes[98]
+	mi := &file_master_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8940,7 +9018,7 @@ func (x *FsckFinding) String() string {
 func (*FsckFinding) ProtoMessage() {}
 
 func (x *FsckFinding) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[98]
+	mi := &file_master_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8953,7 +9031,7 @@ func (x *FsckFinding) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FsckFinding.ProtoReflect.Descriptor instead.
 func (*FsckFinding) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{98}
+	return file_master_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *FsckFinding) GetPath() string {
@@ -9039,7 +9117,7 @@ type FsckSummary struct {
 
 func (x *FsckSummary) Reset() {
 	*x = FsckSummary{}
-	mi := &file_master_proto_msgTypes[99]
+	mi := &file_master_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9051,7 +9129,7 @@ func (x *FsckSummary) String() string {
 func (*FsckSummary) ProtoMessage() {}
 
 func (x *FsckSummary) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[99]
+	mi := &file_master_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9064,7 +9142,7 @@ func (x *FsckSummary) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FsckSummary.ProtoReflect.Descriptor instead.
 func (*FsckSummary) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{99}
+	return file_master_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *FsckSummary) GetFiles() uint64 {
@@ -9165,7 +9243,7 @@ type OperateRequest struct {
 
 func (x *OperateRequest) Reset() {
 	*x = OperateRequest{}
-	mi := &file_master_proto_msgTypes[100]
+	mi := &file_master_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9177,7 +9255,7 @@ func (x *OperateRequest) String() string {
 func (*OperateRequest) ProtoMessage() {}
 
 func (x *OperateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[100]
+	mi := &file_master_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9190,7 +9268,7 @@ func (x *OperateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OperateRequest.ProtoReflect.Descriptor instead.
 func (*OperateRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{100}
+	return file_master_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *OperateRequest) GetMove() Move {
@@ -9239,7 +9317,7 @@ type OperateReply struct {
 
 func (x *OperateReply) Reset() {
 	*x = OperateReply{}
-	mi := &file_master_proto_msgTypes[101]
+	mi := &file_master_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9251,7 +9329,7 @@ func (x *OperateReply) String() string {
 func (*OperateReply) ProtoMessage() {}
 
 func (x *OperateReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[101]
+	mi := &file_master_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9264,7 +9342,7 @@ func (x *OperateReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OperateReply.ProtoReflect.Descriptor instead.
 func (*OperateReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{101}
+	return file_master_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *OperateReply) GetChunks() uint64 {
@@ -9307,7 +9385,7 @@ type ChunkStatus struct {
 
 func (x *ChunkStatus) Reset() {
 	*x = ChunkStatus{}
-	mi := &file_master_proto_msgTypes[102]
+	mi := &file_master_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9319,7 +9397,7 @@ func (x *ChunkStatus) String() string {
 func (*ChunkStatus) ProtoMessage() {}
 
 func (x *ChunkStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[102]
+	mi := &file_master_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9332,7 +9410,7 @@ func (x *ChunkStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChunkStatus.ProtoReflect.Descriptor instead.
 func (*ChunkStatus) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{102}
+	return file_master_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *ChunkStatus) GetTotal() uint64 {
@@ -9426,7 +9504,7 @@ type CodingStatus struct {
 
 func (x *CodingStatus) Reset() {
 	*x = CodingStatus{}
-	mi := &file_master_proto_msgTypes[103]
+	mi := &file_master_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9438,7 +9516,7 @@ func (x *CodingStatus) String() string {
 func (*CodingStatus) ProtoMessage() {}
 
 func (x *CodingStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[103]
+	mi := &file_master_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9451,7 +9529,7 @@ func (x *CodingStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CodingStatus.ProtoReflect.Descriptor instead.
 func (*CodingStatus) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{103}
+	return file_master_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *CodingStatus) GetCoded() uint64 {
@@ -9505,7 +9583,7 @@ type SessionStatus struct {
 
 func (x *SessionStatus) Reset() {
 	*x = SessionStatus{}
-	mi := &file_master_proto_msgTypes[104]
+	mi := &file_master_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9517,7 +9595,7 @@ func (x *SessionStatus) String() string {
 func (*SessionStatus) ProtoMessage() {}
 
 func (x *SessionStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[104]
+	mi := &file_master_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9530,7 +9608,7 @@ func (x *SessionStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SessionStatus.ProtoReflect.Descriptor instead.
 func (*SessionStatus) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{104}
+	return file_master_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *SessionStatus) GetSession() uint64 {
@@ -9621,7 +9699,7 @@ type DiskStatus struct {
 
 func (x *DiskStatus) Reset() {
 	*x = DiskStatus{}
-	mi := &file_master_proto_msgTypes[105]
+	mi := &file_master_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9633,7 +9711,7 @@ func (x *DiskStatus) String() string {
 func (*DiskStatus) ProtoMessage() {}
 
 func (x *DiskStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[105]
+	mi := &file_master_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9646,7 +9724,7 @@ func (x *DiskStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiskStatus.ProtoReflect.Descriptor instead.
 func (*DiskStatus) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{105}
+	return file_master_proto_rawDescGZIP(), []int{106}
 }
 
 func (x *DiskStatus) GetPath() string {
@@ -9842,7 +9920,7 @@ type CopyRangeRequest struct {
 
 func (x *CopyRangeRequest) Reset() {
 	*x = CopyRangeRequest{}
-	mi := &file_master_proto_msgTypes[106]
+	mi := &file_master_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9854,7 +9932,7 @@ func (x *CopyRangeRequest) String() string {
 func (*CopyRangeRequest) ProtoMessage() {}
 
 func (x *CopyRangeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[106]
+	mi := &file_master_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9867,7 +9945,7 @@ func (x *CopyRangeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopyRangeRequest.ProtoReflect.Descriptor instead.
 func (*CopyRangeRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{106}
+	return file_master_proto_rawDescGZIP(), []int{107}
 }
 
 func (x *CopyRangeRequest) GetCaller() *Caller {
@@ -9944,7 +10022,7 @@ type CopyRangeReply struct {
 
 func (x *CopyRangeReply) Reset() {
 	*x = CopyRangeReply{}
-	mi := &file_master_proto_msgTypes[107]
+	mi := &file_master_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9956,7 +10034,7 @@ func (x *CopyRangeReply) String() string {
 func (*CopyRangeReply) ProtoMessage() {}
 
 func (x *CopyRangeReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[107]
+	mi := &file_master_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9969,7 +10047,7 @@ func (x *CopyRangeReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopyRangeReply.ProtoReflect.Descriptor instead.
 func (*CopyRangeReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{107}
+	return file_master_proto_rawDescGZIP(), []int{108}
 }
 
 func (x *CopyRangeReply) GetFrom() *Attr {
@@ -10004,7 +10082,7 @@ type SyncedFile struct {
 
 func (x *SyncedFile) Reset() {
 	*x = SyncedFile{}
-	mi := &file_master_proto_msgTypes[108]
+	mi := &file_master_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10016,7 +10094,7 @@ func (x *SyncedFile) String() string {
 func (*SyncedFile) ProtoMessage() {}
 
 func (x *SyncedFile) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[108]
+	mi := &file_master_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10029,7 +10107,7 @@ func (x *SyncedFile) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SyncedFile.ProtoReflect.Descriptor instead.
 func (*SyncedFile) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{108}
+	return file_master_proto_rawDescGZIP(), []int{109}
 }
 
 func (x *SyncedFile) GetInode() uint64 {
@@ -10064,7 +10142,7 @@ type ReportSyncsRequest struct {
 
 func (x *ReportSyncsRequest) Reset() {
 	*x = ReportSyncsRequest{}
-	mi := &file_master_proto_msgTypes[109]
+	mi := &file_master_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10076,7 +10154,7 @@ func (x *ReportSyncsRequest) String() string {
 func (*ReportSyncsRequest) ProtoMessage() {}
 
 func (x *ReportSyncsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[109]
+	mi := &file_master_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10089,7 +10167,7 @@ func (x *ReportSyncsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportSyncsRequest.ProtoReflect.Descriptor instead.
 func (*ReportSyncsRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{109}
+	return file_master_proto_rawDescGZIP(), []int{110}
 }
 
 func (x *ReportSyncsRequest) GetCaller() *Caller {
@@ -10122,7 +10200,7 @@ type ReportSyncsReply struct {
 
 func (x *ReportSyncsReply) Reset() {
 	*x = ReportSyncsReply{}
-	mi := &file_master_proto_msgTypes[110]
+	mi := &file_master_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10134,7 +10212,7 @@ func (x *ReportSyncsReply) String() string {
 func (*ReportSyncsReply) ProtoMessage() {}
 
 func (x *ReportSyncsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[110]
+	mi := &file_master_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10147,7 +10225,7 @@ func (x *ReportSyncsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportSyncsReply.ProtoReflect.Descriptor instead.
 func (*ReportSyncsReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{110}
+	return file_master_proto_rawDescGZIP(), []int{111}
 }
 
 func (x *ReportSyncsReply) GetDiscarded() bool {
@@ -10178,7 +10256,7 @@ type ReclaimRequest struct {
 
 func (x *ReclaimRequest) Reset() {
 	*x = ReclaimRequest{}
-	mi := &file_master_proto_msgTypes[111]
+	mi := &file_master_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10190,7 +10268,7 @@ func (x *ReclaimRequest) String() string {
 func (*ReclaimRequest) ProtoMessage() {}
 
 func (x *ReclaimRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[111]
+	mi := &file_master_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10203,7 +10281,7 @@ func (x *ReclaimRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReclaimRequest.ProtoReflect.Descriptor instead.
 func (*ReclaimRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{111}
+	return file_master_proto_rawDescGZIP(), []int{112}
 }
 
 func (x *ReclaimRequest) GetCaller() *Caller {
@@ -10292,7 +10370,7 @@ type ReclaimReply struct {
 
 func (x *ReclaimReply) Reset() {
 	*x = ReclaimReply{}
-	mi := &file_master_proto_msgTypes[112]
+	mi := &file_master_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10304,7 +10382,7 @@ func (x *ReclaimReply) String() string {
 func (*ReclaimReply) ProtoMessage() {}
 
 func (x *ReclaimReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[112]
+	mi := &file_master_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10317,7 +10395,7 @@ func (x *ReclaimReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReclaimReply.ProtoReflect.Descriptor instead.
 func (*ReclaimReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{112}
+	return file_master_proto_rawDescGZIP(), []int{113}
 }
 
 func (x *ReclaimReply) GetApplied() uint64 {
@@ -10341,7 +10419,7 @@ type NodeProcess struct {
 
 func (x *NodeProcess) Reset() {
 	*x = NodeProcess{}
-	mi := &file_master_proto_msgTypes[113]
+	mi := &file_master_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10353,7 +10431,7 @@ func (x *NodeProcess) String() string {
 func (*NodeProcess) ProtoMessage() {}
 
 func (x *NodeProcess) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[113]
+	mi := &file_master_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10366,7 +10444,7 @@ func (x *NodeProcess) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeProcess.ProtoReflect.Descriptor instead.
 func (*NodeProcess) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{113}
+	return file_master_proto_rawDescGZIP(), []int{114}
 }
 
 func (x *NodeProcess) GetConnections() uint32 {
@@ -10417,7 +10495,7 @@ type LockReport_Entry struct {
 
 func (x *LockReport_Entry) Reset() {
 	*x = LockReport_Entry{}
-	mi := &file_master_proto_msgTypes[114]
+	mi := &file_master_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10429,7 +10507,7 @@ func (x *LockReport_Entry) String() string {
 func (*LockReport_Entry) ProtoMessage() {}
 
 func (x *LockReport_Entry) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[114]
+	mi := &file_master_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10442,7 +10520,7 @@ func (x *LockReport_Entry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LockReport_Entry.ProtoReflect.Descriptor instead.
 func (*LockReport_Entry) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{13, 0}
+	return file_master_proto_rawDescGZIP(), []int{14, 0}
 }
 
 func (x *LockReport_Entry) GetLock() *Lock {
@@ -10538,7 +10616,7 @@ const file_master_proto_rawDesc = "" +
 	"\n" +
 	"read_bytes\x18\x02 \x01(\x04R\treadBytes\x12#\n" +
 	"\rwritten_bytes\x18\x03 \x01(\x04R\fwrittenBytes\x12+\n" +
-	"\x05mount\x18\xc8\x01 \x01(\v2\x14.distrifs.MountStateR\x05mount\"\xd5\x03\n" +
+	"\x05mount\x18\xc8\x01 \x01(\v2\x14.distrifs.MountStateR\x05mount\"\x88\x04\n" +
 	"\fSessionEvent\x12-\n" +
 	"\awelcome\x18\x01 \x01(\v2\x11.distrifs.WelcomeH\x00R\awelcome\x12'\n" +
 	"\x05alive\x18\x02 \x01(\v2\x0f.distrifs.AliveH\x00R\x05alive\x12-\n" +
@@ -10549,9 +10627,10 @@ const file_master_proto_rawDesc = "" +
 	"\x06recall\x18\x05 \x01(\v2\x10.distrifs.RecallH\x00R\x06recall\x123\n" +
 	"\bposition\x18\x06 \x01(\v2\x15.distrifs.LogPositionH\x00R\bposition\x12\x14\n" +
 	"\x04full\x18\a \x01(\bH\x00R\x04full\x12=\n" +
-	"\rcredit_recall\x18\x14 \x01(\v2\x16.distrifs.CreditRecallH\x00R\fcreditRecall\x12\x15\n" +
+	"\rcredit_recall\x18\x14 \x01(\v2\x16.distrifs.CreditRecallH\x00R\fcreditRecall\x121\n" +
+	"\bheadroom\x18\xf0\x01 \x01(\v2\x12.distrifs.HeadroomH\x00R\bheadroom\x12\x15\n" +
 	"\x04poll\x18\xc8\x01 \x01(\bH\x00R\x04pollB\a\n" +
-	"\x05event\"\xd0\x04\n" +
+	"\x05event\"\x81\x05\n" +
 	"\aWelcome\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12\x18\n" +
 	"\acluster\x18\x02 \x01(\tR\acluster\x12\x14\n" +
@@ -10576,7 +10655,14 @@ const file_master_proto_rawDesc = "" +
 	"\n" +
 	"kept_locks\x182 \x01(\bR\tkeptLocks\x125\n" +
 	"\n" +
-	"epoch_ends\x18\xe6\x01 \x03(\v2\x15.distrifs.LogPositionR\tepochEnds\"\x8a\x01\n" +
+	"epoch_ends\x18\xe6\x01 \x03(\v2\x15.distrifs.LogPositionR\tepochEnds\x12/\n" +
+	"\bheadroom\x18\xf0\x01 \x01(\v2\x12.distrifs.HeadroomR\bheadroom\"\x8b\x01\n" +
+	"\bHeadroom\x12\x14\n" +
+	"\x05bytes\x18\x01 \x01(\x04R\x05bytes\x120\n" +
+	"\x04less\x18\x02 \x03(\v2\x1c.distrifs.Headroom.LessEntryR\x04less\x1a7\n" +
+	"\tLessEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\rR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01\"\x8a\x01\n" +
 	"\x05Alive\x12\x1d\n" +
 	"\n" +
 	"unix_nanos\x18\x01 \x01(\x03R\tunixNanos\x123\n" +
@@ -11511,7 +11597,7 @@ func file_master_proto_rawDescGZIP() []byte {
 }
 
 var file_master_proto_enumTypes = make([]protoimpl.EnumInfo, 7)
-var file_master_proto_msgTypes = make([]protoimpl.MessageInfo, 115)
+var file_master_proto_msgTypes = make([]protoimpl.MessageInfo, 117)
 var file_master_proto_goTypes = []any{
 	(OpenUse)(0),                      // 0: distrifs.OpenUse
 	(LeaseMode)(0),                    // 1: distrifs.LeaseMode
@@ -11529,387 +11615,392 @@ var file_master_proto_goTypes = []any{
 	(*KeepAlive)(nil),                 // 13: distrifs.KeepAlive
 	(*SessionEvent)(nil),              // 14: distrifs.SessionEvent
 	(*Welcome)(nil),                   // 15: distrifs.Welcome
-	(*Alive)(nil),                     // 16: distrifs.Alive
-	(*Expired)(nil),                   // 17: distrifs.Expired
-	(*LockTurn)(nil),                  // 18: distrifs.LockTurn
-	(*LockQuery)(nil),                 // 19: distrifs.LockQuery
-	(*LockReport)(nil),                // 20: distrifs.LockReport
-	(*Grants)(nil),                    // 21: distrifs.Grants
-	(*ChunkLease)(nil),                // 22: distrifs.ChunkLease
-	(*RangeLease)(nil),                // 23: distrifs.RangeLease
-	(*WriteRange)(nil),                // 24: distrifs.WriteRange
-	(*ByteRange)(nil),                 // 25: distrifs.ByteRange
-	(*DataVersion)(nil),               // 26: distrifs.DataVersion
-	(*DataChanges)(nil),               // 27: distrifs.DataChanges
-	(*Recall)(nil),                    // 28: distrifs.Recall
-	(*Returned)(nil),                  // 29: distrifs.Returned
-	(*AcquireRequest)(nil),            // 30: distrifs.AcquireRequest
-	(*AcquireReply)(nil),              // 31: distrifs.AcquireReply
-	(*ReserveRequest)(nil),            // 32: distrifs.ReserveRequest
-	(*ReserveReply)(nil),              // 33: distrifs.ReserveReply
-	(*ChangesBehind)(nil),             // 34: distrifs.ChangesBehind
-	(*ChangeBehind)(nil),              // 35: distrifs.ChangeBehind
-	(*DurableBehind)(nil),             // 36: distrifs.DurableBehind
-	(*LookupRequest)(nil),             // 37: distrifs.LookupRequest
-	(*GetAttrRequest)(nil),            // 38: distrifs.GetAttrRequest
-	(*AttrReply)(nil),                 // 39: distrifs.AttrReply
-	(*BlockMapPatch)(nil),             // 40: distrifs.BlockMapPatch
-	(*SetAttrRequest)(nil),            // 41: distrifs.SetAttrRequest
-	(*TimeChange)(nil),                // 42: distrifs.TimeChange
-	(*ReadDirRequest)(nil),            // 43: distrifs.ReadDirRequest
-	(*ReadDirReply)(nil),              // 44: distrifs.ReadDirReply
-	(*Entries)(nil),                   // 45: distrifs.Entries
-	(*Chain)(nil),                     // 46: distrifs.Chain
-	(*ReadLinkRequest)(nil),           // 47: distrifs.ReadLinkRequest
-	(*ReadLinkReply)(nil),             // 48: distrifs.ReadLinkReply
-	(*CreateRequest)(nil),             // 49: distrifs.CreateRequest
-	(*CreateUnnamedRequest)(nil),      // 50: distrifs.CreateUnnamedRequest
-	(*CreateReply)(nil),               // 51: distrifs.CreateReply
-	(*MkdirRequest)(nil),              // 52: distrifs.MkdirRequest
-	(*MknodRequest)(nil),              // 53: distrifs.MknodRequest
-	(*SymlinkRequest)(nil),            // 54: distrifs.SymlinkRequest
-	(*LinkRequest)(nil),               // 55: distrifs.LinkRequest
-	(*UnlinkRequest)(nil),             // 56: distrifs.UnlinkRequest
-	(*UnlinkReply)(nil),               // 57: distrifs.UnlinkReply
-	(*RenameRequest)(nil),             // 58: distrifs.RenameRequest
-	(*RenameWhiteout)(nil),            // 59: distrifs.RenameWhiteout
-	(*RenameReply)(nil),               // 60: distrifs.RenameReply
-	(*GetXattrRequest)(nil),           // 61: distrifs.GetXattrRequest
-	(*GetXattrReply)(nil),             // 62: distrifs.GetXattrReply
-	(*ListXattrReply)(nil),            // 63: distrifs.ListXattrReply
-	(*SetXattrRequest)(nil),           // 64: distrifs.SetXattrRequest
-	(*RemoveXattrRequest)(nil),        // 65: distrifs.RemoveXattrRequest
-	(*StatFSRequest)(nil),             // 66: distrifs.StatFSRequest
-	(*StatFSReply)(nil),               // 67: distrifs.StatFSReply
-	(*OpenRequest)(nil),               // 68: distrifs.OpenRequest
-	(*OpenReply)(nil),                 // 69: distrifs.OpenReply
-	(*ReleaseRequest)(nil),            // 70: distrifs.ReleaseRequest
-	(*Access)(nil),                    // 71: distrifs.Access
-	(*ReleaseReply)(nil),              // 72: distrifs.ReleaseReply
-	(*Lock)(nil),                      // 73: distrifs.Lock
-	(*SetLockRequest)(nil),            // 74: distrifs.SetLockRequest
-	(*SetLockReply)(nil),              // 75: distrifs.SetLockReply
-	(*LockPeers)(nil),                 // 76: distrifs.LockPeers
-	(*HandLocksRequest)(nil),          // 77: distrifs.HandLocksRequest
-	(*HandLocksReply)(nil),            // 78: distrifs.HandLocksReply
-	(*TestLockRequest)(nil),           // 79: distrifs.TestLockRequest
-	(*TestLockReply)(nil),             // 80: distrifs.TestLockReply
-	(*GetChunkLocationRequest)(nil),   // 81: distrifs.GetChunkLocationRequest
-	(*ChunkLocations)(nil),            // 82: distrifs.ChunkLocations
-	(*AssignChunkRequest)(nil),        // 83: distrifs.AssignChunkRequest
-	(*CommitRequest)(nil),             // 84: distrifs.CommitRequest
-	(*CommitSync)(nil),                // 85: distrifs.CommitSync
-	(*FallocateRequest)(nil),          // 86: distrifs.FallocateRequest
-	(*ReportChainFailureRequest)(nil), // 87: distrifs.ReportChainFailureRequest
-	(*ReportCorruptRequest)(nil),      // 88: distrifs.ReportCorruptRequest
-	(*ReportCorruptReply)(nil),        // 89: distrifs.ReportCorruptReply
-	(*StatusRequest)(nil),             // 90: distrifs.StatusRequest
-	(*StatusReply)(nil),               // 91: distrifs.StatusReply
-	(*ClientLimits)(nil),              // 92: distrifs.ClientLimits
-	(*TableFill)(nil),                 // 93: distrifs.TableFill
-	(*SecurityStatus)(nil),            // 94: distrifs.SecurityStatus
-	(*MasterStatus)(nil),              // 95: distrifs.MasterStatus
-	(*BackupStatus)(nil),              // 96: distrifs.BackupStatus
-	(*StoredBackup)(nil),              // 97: distrifs.StoredBackup
-	(*RestoreStatus)(nil),             // 98: distrifs.RestoreStatus
-	(*RefusedNode)(nil),               // 99: distrifs.RefusedNode
-	(*RepairStatus)(nil),              // 100: distrifs.RepairStatus
-	(*NodeStatus)(nil),                // 101: distrifs.NodeStatus
-	(*FsckRequest)(nil),               // 102: distrifs.FsckRequest
-	(*ComparisonSummary)(nil),         // 103: distrifs.ComparisonSummary
-	(*ComparisonStatus)(nil),          // 104: distrifs.ComparisonStatus
-	(*FsckFinding)(nil),               // 105: distrifs.FsckFinding
-	(*FsckSummary)(nil),               // 106: distrifs.FsckSummary
-	(*OperateRequest)(nil),            // 107: distrifs.OperateRequest
-	(*OperateReply)(nil),              // 108: distrifs.OperateReply
-	(*ChunkStatus)(nil),               // 109: distrifs.ChunkStatus
-	(*CodingStatus)(nil),              // 110: distrifs.CodingStatus
-	(*SessionStatus)(nil),             // 111: distrifs.SessionStatus
-	(*DiskStatus)(nil),                // 112: distrifs.DiskStatus
-	(*CopyRangeRequest)(nil),          // 113: distrifs.CopyRangeRequest
-	(*CopyRangeReply)(nil),            // 114: distrifs.CopyRangeReply
-	(*SyncedFile)(nil),                // 115: distrifs.SyncedFile
-	(*ReportSyncsRequest)(nil),        // 116: distrifs.ReportSyncsRequest
-	(*ReportSyncsReply)(nil),          // 117: distrifs.ReportSyncsReply
-	(*ReclaimRequest)(nil),            // 118: distrifs.ReclaimRequest
-	(*ReclaimReply)(nil),              // 119: distrifs.ReclaimReply
-	(*NodeProcess)(nil),               // 120: distrifs.NodeProcess
-	(*LockReport_Entry)(nil),          // 121: distrifs.LockReport.Entry
-	(*MountState)(nil),                // 122: distrifs.MountState
-	(*CreditRecall)(nil),              // 123: distrifs.CreditRecall
-	(*SecurityState)(nil),             // 124: distrifs.SecurityState
-	(*Export)(nil),                    // 125: distrifs.Export
-	(*MountControl)(nil),              // 126: distrifs.MountControl
-	(*Caller)(nil),                    // 127: distrifs.Caller
-	(*Attr)(nil),                      // 128: distrifs.Attr
-	(*ChunkLocation)(nil),             // 129: distrifs.ChunkLocation
-	(*Replica)(nil),                   // 130: distrifs.Replica
-	(*BlockingClient)(nil),            // 131: distrifs.BlockingClient
-	(*UsableSpace)(nil),               // 132: distrifs.UsableSpace
-	(*PolicyStatus)(nil),              // 133: distrifs.PolicyStatus
-	(*QuotaStatus)(nil),               // 134: distrifs.QuotaStatus
-	(*SpaceReport)(nil),               // 135: distrifs.SpaceReport
-	(*SnapshotSchedule)(nil),          // 136: distrifs.SnapshotSchedule
-	(*Mirror)(nil),                    // 137: distrifs.Mirror
-	(*SpaceCheck)(nil),                // 138: distrifs.SpaceCheck
-	(*MountLimits)(nil),               // 139: distrifs.MountLimits
-	(*DiskCounters)(nil),              // 140: distrifs.DiskCounters
+	(*Headroom)(nil),                  // 16: distrifs.Headroom
+	(*Alive)(nil),                     // 17: distrifs.Alive
+	(*Expired)(nil),                   // 18: distrifs.Expired
+	(*LockTurn)(nil),                  // 19: distrifs.LockTurn
+	(*LockQuery)(nil),                 // 20: distrifs.LockQuery
+	(*LockReport)(nil),                // 21: distrifs.LockReport
+	(*Grants)(nil),                    // 22: distrifs.Grants
+	(*ChunkLease)(nil),                // 23: distrifs.ChunkLease
+	(*RangeLease)(nil),                // 24: distrifs.RangeLease
+	(*WriteRange)(nil),                // 25: distrifs.WriteRange
+	(*ByteRange)(nil),                 // 26: distrifs.ByteRange
+	(*DataVersion)(nil),               // 27: distrifs.DataVersion
+	(*DataChanges)(nil),               // 28: distrifs.DataChanges
+	(*Recall)(nil),                    // 29: distrifs.Recall
+	(*Returned)(nil),                  // 30: distrifs.Returned
+	(*AcquireRequest)(nil),            // 31: distrifs.AcquireRequest
+	(*AcquireReply)(nil),              // 32: distrifs.AcquireReply
+	(*ReserveRequest)(nil),            // 33: distrifs.ReserveRequest
+	(*ReserveReply)(nil),              // 34: distrifs.ReserveReply
+	(*ChangesBehind)(nil),             // 35: distrifs.ChangesBehind
+	(*ChangeBehind)(nil),              // 36: distrifs.ChangeBehind
+	(*DurableBehind)(nil),             // 37: distrifs.DurableBehind
+	(*LookupRequest)(nil),             // 38: distrifs.LookupRequest
+	(*GetAttrRequest)(nil),            // 39: distrifs.GetAttrRequest
+	(*AttrReply)(nil),                 // 40: distrifs.AttrReply
+	(*BlockMapPatch)(nil),             // 41: distrifs.BlockMapPatch
+	(*SetAttrRequest)(nil),            // 42: distrifs.SetAttrRequest
+	(*TimeChange)(nil),                // 43: distrifs.TimeChange
+	(*ReadDirRequest)(nil),            // 44: distrifs.ReadDirRequest
+	(*ReadDirReply)(nil),              // 45: distrifs.ReadDirReply
+	(*Entries)(nil),                   // 46: distrifs.Entries
+	(*Chain)(nil),                     // 47: distrifs.Chain
+	(*ReadLinkRequest)(nil),           // 48: distrifs.ReadLinkRequest
+	(*ReadLinkReply)(nil),             // 49: distrifs.ReadLinkReply
+	(*CreateRequest)(nil),             // 50: distrifs.CreateRequest
+	(*CreateUnnamedRequest)(nil),      // 51: distrifs.CreateUnnamedRequest
+	(*CreateReply)(nil),               // 52: distrifs.CreateReply
+	(*MkdirRequest)(nil),              // 53: distrifs.MkdirRequest
+	(*MknodRequest)(nil),              // 54: distrifs.MknodRequest
+	(*SymlinkRequest)(nil),            // 55: distrifs.SymlinkRequest
+	(*LinkRequest)(nil),               // 56: distrifs.LinkRequest
+	(*UnlinkRequest)(nil),             // 57: distrifs.UnlinkRequest
+	(*UnlinkReply)(nil),               // 58: distrifs.UnlinkReply
+	(*RenameRequest)(nil),             // 59: distrifs.RenameRequest
+	(*RenameWhiteout)(nil),            // 60: distrifs.RenameWhiteout
+	(*RenameReply)(nil),               // 61: distrifs.RenameReply
+	(*GetXattrRequest)(nil),           // 62: distrifs.GetXattrRequest
+	(*GetXattrReply)(nil),             // 63: distrifs.GetXattrReply
+	(*ListXattrReply)(nil),            // 64: distrifs.ListXattrReply
+	(*SetXattrRequest)(nil),           // 65: distrifs.SetXattrRequest
+	(*RemoveXattrRequest)(nil),        // 66: distrifs.RemoveXattrRequest
+	(*StatFSRequest)(nil),             // 67: distrifs.StatFSRequest
+	(*StatFSReply)(nil),               // 68: distrifs.StatFSReply
+	(*OpenRequest)(nil),               // 69: distrifs.OpenRequest
+	(*OpenReply)(nil),                 // 70: distrifs.OpenReply
+	(*ReleaseRequest)(nil),            // 71: distrifs.ReleaseRequest
+	(*Access)(nil),                    // 72: distrifs.Access
+	(*ReleaseReply)(nil),              // 73: distrifs.ReleaseReply
+	(*Lock)(nil),                      // 74: distrifs.Lock
+	(*SetLockRequest)(nil),            // 75: distrifs.SetLockRequest
+	(*SetLockReply)(nil),              // 76: distrifs.SetLockReply
+	(*LockPeers)(nil),                 // 77: distrifs.LockPeers
+	(*HandLocksRequest)(nil),          // 78: distrifs.HandLocksRequest
+	(*HandLocksReply)(nil),            // 79: distrifs.HandLocksReply
+	(*TestLockRequest)(nil),           // 80: distrifs.TestLockRequest
+	(*TestLockReply)(nil),             // 81: distrifs.TestLockReply
+	(*GetChunkLocationRequest)(nil),   // 82: distrifs.GetChunkLocationRequest
+	(*ChunkLocations)(nil),            // 83: distrifs.ChunkLocations
+	(*AssignChunkRequest)(nil),        // 84: distrifs.AssignChunkRequest
+	(*CommitRequest)(nil),             // 85: distrifs.CommitRequest
+	(*CommitSync)(nil),                // 86: distrifs.CommitSync
+	(*FallocateRequest)(nil),          // 87: distrifs.FallocateRequest
+	(*ReportChainFailureRequest)(nil), // 88: distrifs.ReportChainFailureRequest
+	(*ReportCorruptRequest)(nil),      // 89: distrifs.ReportCorruptRequest
+	(*ReportCorruptReply)(nil),        // 90: distrifs.ReportCorruptReply
+	(*StatusRequest)(nil),             // 91: distrifs.StatusRequest
+	(*StatusReply)(nil),               // 92: distrifs.StatusReply
+	(*ClientLimits)(nil),              // 93: distrifs.ClientLimits
+	(*TableFill)(nil),                 // 94: distrifs.TableFill
+	(*SecurityStatus)(nil),            // 95: distrifs.SecurityStatus
+	(*MasterStatus)(nil),              // 96: distrifs.MasterStatus
+	(*BackupStatus)(nil),              // 97: distrifs.BackupStatus
+	(*StoredBackup)(nil),              // 98: distrifs.StoredBackup
+	(*RestoreStatus)(nil),             // 99: distrifs.RestoreStatus
+	(*RefusedNode)(nil),               // 100: distrifs.RefusedNode
+	(*RepairStatus)(nil),              // 101: distrifs.RepairStatus
+	(*NodeStatus)(nil),                // 102: distrifs.NodeStatus
+	(*FsckRequest)(nil),               // 103: distrifs.FsckRequest
+	(*ComparisonSummary)(nil),         // 104: distrifs.ComparisonSummary
+	(*ComparisonStatus)(nil),          // 105: distrifs.ComparisonStatus
+	(*FsckFinding)(nil),               // 106: distrifs.FsckFinding
+	(*FsckSummary)(nil),               // 107: distrifs.FsckSummary
+	(*OperateRequest)(nil),            // 108: distrifs.OperateRequest
+	(*OperateReply)(nil),              // 109: distrifs.OperateReply
+	(*ChunkStatus)(nil),               // 110: distrifs.ChunkStatus
+	(*CodingStatus)(nil),              // 111: distrifs.CodingStatus
+	(*SessionStatus)(nil),             // 112: distrifs.SessionStatus
+	(*DiskStatus)(nil),                // 113: distrifs.DiskStatus
+	(*CopyRangeRequest)(nil),          // 114: distrifs.CopyRangeRequest
+	(*CopyRangeReply)(nil),            // 115: distrifs.CopyRangeReply
+	(*SyncedFile)(nil),                // 116: distrifs.SyncedFile
+	(*ReportSyncsRequest)(nil),        // 117: distrifs.ReportSyncsRequest
+	(*ReportSyncsReply)(nil),          // 118: distrifs.ReportSyncsReply
+	(*ReclaimRequest)(nil),            // 119: distrifs.ReclaimRequest
+	(*ReclaimReply)(nil),              // 120: distrifs.ReclaimReply
+	(*NodeProcess)(nil),               // 121: distrifs.NodeProcess
+	nil,                               // 122: distrifs.Headroom.LessEntry
+	(*LockReport_Entry)(nil),          // 123: distrifs.LockReport.Entry
+	(*MountState)(nil),                // 124: distrifs.MountState
+	(*CreditRecall)(nil),              // 125: distrifs.CreditRecall
+	(*SecurityState)(nil),             // 126: distrifs.SecurityState
+	(*Export)(nil),                    // 127: distrifs.Export
+	(*MountControl)(nil),              // 128: distrifs.MountControl
+	(*Caller)(nil),                    // 129: distrifs.Caller
+	(*Attr)(nil),                      // 130: distrifs.Attr
+	(*ChunkLocation)(nil),             // 131: distrifs.ChunkLocation
+	(*Replica)(nil),                   // 132: distrifs.Replica
+	(*BlockingClient)(nil),            // 133: distrifs.BlockingClient
+	(*UsableSpace)(nil),               // 134: distrifs.UsableSpace
+	(*PolicyStatus)(nil),              // 135: distrifs.PolicyStatus
+	(*QuotaStatus)(nil),               // 136: distrifs.QuotaStatus
+	(*SpaceReport)(nil),               // 137: distrifs.SpaceReport
+	(*SnapshotSchedule)(nil),          // 138: distrifs.SnapshotSchedule
+	(*Mirror)(nil),                    // 139: distrifs.Mirror
+	(*SpaceCheck)(nil),                // 140: distrifs.SpaceCheck
+	(*MountLimits)(nil),               // 141: distrifs.MountLimits
+	(*DiskCounters)(nil),              // 142: distrifs.DiskCounters
 }
 var file_master_proto_depIdxs = []int32{
 	8,   // 0: distrifs.SessionRequest.hello:type_name -> distrifs.Hello
 	13,  // 1: distrifs.SessionRequest.keep_alive:type_name -> distrifs.KeepAlive
-	29,  // 2: distrifs.SessionRequest.returned:type_name -> distrifs.Returned
-	20,  // 3: distrifs.SessionRequest.lock_report:type_name -> distrifs.LockReport
+	30,  // 2: distrifs.SessionRequest.returned:type_name -> distrifs.Returned
+	21,  // 3: distrifs.SessionRequest.lock_report:type_name -> distrifs.LockReport
 	12,  // 4: distrifs.Hello.open:type_name -> distrifs.OpenCount
-	73,  // 5: distrifs.Hello.locks:type_name -> distrifs.Lock
+	74,  // 5: distrifs.Hello.locks:type_name -> distrifs.Lock
 	10,  // 6: distrifs.Hello.levels:type_name -> distrifs.LevelRange
 	9,   // 7: distrifs.Hello.opening:type_name -> distrifs.Opening
-	22,  // 8: distrifs.Hello.chunk_leases:type_name -> distrifs.ChunkLease
-	23,  // 9: distrifs.Hello.range_leases:type_name -> distrifs.RangeLease
+	23,  // 8: distrifs.Hello.chunk_leases:type_name -> distrifs.ChunkLease
+	24,  // 9: distrifs.Hello.range_leases:type_name -> distrifs.RangeLease
 	0,   // 10: distrifs.OpenCount.use:type_name -> distrifs.OpenUse
-	122, // 11: distrifs.KeepAlive.mount:type_name -> distrifs.MountState
+	124, // 11: distrifs.KeepAlive.mount:type_name -> distrifs.MountState
 	15,  // 12: distrifs.SessionEvent.welcome:type_name -> distrifs.Welcome
-	16,  // 13: distrifs.SessionEvent.alive:type_name -> distrifs.Alive
-	17,  // 14: distrifs.SessionEvent.expired:type_name -> distrifs.Expired
-	18,  // 15: distrifs.SessionEvent.lock_turn:type_name -> distrifs.LockTurn
-	19,  // 16: distrifs.SessionEvent.lock_query:type_name -> distrifs.LockQuery
-	28,  // 17: distrifs.SessionEvent.recall:type_name -> distrifs.Recall
+	17,  // 13: distrifs.SessionEvent.alive:type_name -> distrifs.Alive
+	18,  // 14: distrifs.SessionEvent.expired:type_name -> distrifs.Expired
+	19,  // 15: distrifs.SessionEvent.lock_turn:type_name -> distrifs.LockTurn
+	20,  // 16: distrifs.SessionEvent.lock_query:type_name -> distrifs.LockQuery
+	29,  // 17: distrifs.SessionEvent.recall:type_name -> distrifs.Recall
 	11,  // 18: distrifs.SessionEvent.position:type_name -> distrifs.LogPosition
-	123, // 19: distrifs.SessionEvent.credit_recall:type_name -> distrifs.CreditRecall
-	124, // 20: distrifs.Welcome.security:type_name -> distrifs.SecurityState
-	125, // 21: distrifs.Welcome.export:type_name -> distrifs.Export
-	11,  // 22: distrifs.Welcome.epoch_ends:type_name -> distrifs.LogPosition
-	124, // 23: distrifs.Alive.security:type_name -> distrifs.SecurityState
-	126, // 24: distrifs.Alive.mount:type_name -> distrifs.MountControl
-	121, // 25: distrifs.LockReport.entries:type_name -> distrifs.LockReport.Entry
-	22,  // 26: distrifs.Grants.chunks:type_name -> distrifs.ChunkLease
-	23,  // 27: distrifs.Grants.ranges:type_name -> distrifs.RangeLease
-	11,  // 28: distrifs.Grants.position:type_name -> distrifs.LogPosition
-	26,  // 29: distrifs.DataChanges.version:type_name -> distrifs.DataVersion
-	25,  // 30: distrifs.DataChanges.modified:type_name -> distrifs.ByteRange
-	1,   // 31: distrifs.Recall.keep:type_name -> distrifs.LeaseMode
-	1,   // 32: distrifs.Returned.keep:type_name -> distrifs.LeaseMode
-	12,  // 33: distrifs.Returned.uses:type_name -> distrifs.OpenCount
-	127, // 34: distrifs.AcquireRequest.caller:type_name -> distrifs.Caller
-	1,   // 35: distrifs.AcquireRequest.mode:type_name -> distrifs.LeaseMode
-	22,  // 36: distrifs.AcquireRequest.chunks:type_name -> distrifs.ChunkLease
-	26,  // 37: distrifs.AcquireRequest.since:type_name -> distrifs.DataVersion
-	24,  // 38: distrifs.AcquireRequest.write:type_name -> distrifs.WriteRange
-	128, // 39: distrifs.AcquireReply.attr:type_name -> distrifs.Attr
-	21,  // 40: distrifs.AcquireReply.grants:type_name -> distrifs.Grants
-	27,  // 41: distrifs.AcquireReply.changes:type_name -> distrifs.DataChanges
-	129, // 42: distrifs.AcquireReply.chunk:type_name -> distrifs.ChunkLocation
-	127, // 43: distrifs.ReserveRequest.caller:type_name -> distrifs.Caller
-	129, // 44: distrifs.ReserveReply.chunks:type_name -> distrifs.ChunkLocation
-	21,  // 45: distrifs.ReserveReply.grants:type_name -> distrifs.Grants
-	35,  // 46: distrifs.ChangesBehind.changes:type_name -> distrifs.ChangeBehind
-	5,   // 47: distrifs.ChangeBehind.kind:type_name -> distrifs.ChangeBehind.Kind
-	42,  // 48: distrifs.ChangeBehind.atime:type_name -> distrifs.TimeChange
-	42,  // 49: distrifs.ChangeBehind.mtime:type_name -> distrifs.TimeChange
-	25,  // 50: distrifs.ChangeBehind.modified:type_name -> distrifs.ByteRange
-	85,  // 51: distrifs.ChangeBehind.sync:type_name -> distrifs.CommitSync
-	127, // 52: distrifs.LookupRequest.caller:type_name -> distrifs.Caller
-	127, // 53: distrifs.GetAttrRequest.caller:type_name -> distrifs.Caller
-	128, // 54: distrifs.AttrReply.attr:type_name -> distrifs.Attr
-	21,  // 55: distrifs.AttrReply.grants:type_name -> distrifs.Grants
-	129, // 56: distrifs.AttrReply.first:type_name -> distrifs.ChunkLocation
-	128, // 57: distrifs.AttrReply.parent:type_name -> distrifs.Attr
-	40,  // 58: distrifs.AttrReply.block_map_patch:type_name -> distrifs.BlockMapPatch
-	11,  // 59: distrifs.AttrReply.position:type_name -> distrifs.LogPosition
-	127, // 60: distrifs.SetAttrRequest.caller:type_name -> distrifs.Caller
-	42,  // 61: distrifs.SetAttrRequest.atime:type_name -> distrifs.TimeChange
-	42,  // 62: distrifs.SetAttrRequest.mtime:type_name -> distrifs.TimeChange
-	127, // 63: distrifs.ReadDirRequest.caller:type_name -> distrifs.Caller
-	45,  // 64: distrifs.ReadDirReply.entries:type_name -> distrifs.Entries
-	21,  // 65: distrifs.ReadDirReply.grants:type_name -> distrifs.Grants
-	46,  // 66: distrifs.ReadDirReply.chains:type_name -> distrifs.Chain
-	44,  // 67: distrifs.ReadDirReply.also:type_name -> distrifs.ReadDirReply
-	130, // 68: distrifs.Chain.replicas:type_name -> distrifs.Replica
-	127, // 69: distrifs.ReadLinkRequest.caller:type_name -> distrifs.Caller
-	21,  // 70: distrifs.ReadLinkReply.grants:type_name -> distrifs.Grants
-	127, // 71: distrifs.CreateRequest.caller:type_name -> distrifs.Caller
-	127, // 72: distrifs.CreateUnnamedRequest.caller:type_name -> distrifs.Caller
-	128, // 73: distrifs.CreateReply.attr:type_name -> distrifs.Attr
-	129, // 74: distrifs.CreateReply.chunk:type_name -> distrifs.ChunkLocation
-	21,  // 75: distrifs.CreateReply.grants:type_name -> distrifs.Grants
-	128, // 76: distrifs.CreateReply.parent:type_name -> distrifs.Attr
-	127, // 77: distrifs.MkdirRequest.caller:type_name -> distrifs.Caller
-	127, // 78: distrifs.MknodRequest.caller:type_name -> distrifs.Caller
-	127, // 79: distrifs.SymlinkRequest.caller:type_name -> distrifs.Caller
-	127, // 80: distrifs.LinkRequest.caller:type_name -> distrifs.Caller
-	127, // 81: distrifs.UnlinkRequest.caller:type_name -> distrifs.Caller
-	128, // 82: distrifs.UnlinkReply.parent:type_name -> distrifs.Attr
-	127, // 83: distrifs.RenameRequest.caller:type_name -> distrifs.Caller
-	59,  // 84: distrifs.RenameRequest.whiteout:type_name -> distrifs.RenameWhiteout
-	128, // 85: distrifs.RenameReply.parent:type_name -> distrifs.Attr
-	128, // 86: distrifs.RenameReply.new_parent:type_name -> distrifs.Attr
-	39,  // 87: distrifs.RenameReply.moved:type_name -> distrifs.AttrReply
-	127, // 88: distrifs.GetXattrRequest.caller:type_name -> distrifs.Caller
-	127, // 89: distrifs.SetXattrRequest.caller:type_name -> distrifs.Caller
-	127, // 90: distrifs.RemoveXattrRequest.caller:type_name -> distrifs.Caller
-	127, // 91: distrifs.StatFSRequest.caller:type_name -> distrifs.Caller
-	127, // 92: distrifs.OpenRequest.caller:type_name -> distrifs.Caller
-	128, // 93: distrifs.OpenReply.attr:type_name -> distrifs.Attr
-	129, // 94: distrifs.OpenReply.chunks:type_name -> distrifs.ChunkLocation
-	21,  // 95: distrifs.OpenReply.grants:type_name -> distrifs.Grants
-	11,  // 96: distrifs.OpenReply.position:type_name -> distrifs.LogPosition
-	127, // 97: distrifs.ReleaseRequest.caller:type_name -> distrifs.Caller
-	12,  // 98: distrifs.ReleaseRequest.closed:type_name -> distrifs.OpenCount
-	71,  // 99: distrifs.ReleaseRequest.accessed:type_name -> distrifs.Access
-	2,   // 100: distrifs.Lock.mode:type_name -> distrifs.LockMode
-	127, // 101: distrifs.SetLockRequest.caller:type_name -> distrifs.Caller
-	73,  // 102: distrifs.SetLockRequest.lock:type_name -> distrifs.Lock
-	128, // 103: distrifs.SetLockReply.attr:type_name -> distrifs.Attr
-	21,  // 104: distrifs.SetLockReply.grants:type_name -> distrifs.Grants
-	129, // 105: distrifs.SetLockReply.first:type_name -> distrifs.ChunkLocation
-	76,  // 106: distrifs.SetLockReply.peers:type_name -> distrifs.LockPeers
-	131, // 107: distrifs.SetLockReply.holder:type_name -> distrifs.BlockingClient
-	127, // 108: distrifs.HandLocksRequest.caller:type_name -> distrifs.Caller
-	73,  // 109: distrifs.HandLocksRequest.locks:type_name -> distrifs.Lock
-	127, // 110: distrifs.TestLockRequest.caller:type_name -> distrifs.Caller
-	73,  // 111: distrifs.TestLockRequest.lock:type_name -> distrifs.Lock
-	73,  // 112: distrifs.TestLockReply.lock:type_name -> distrifs.Lock
-	76,  // 113: distrifs.TestLockReply.peers:type_name -> distrifs.LockPeers
-	127, // 114: distrifs.GetChunkLocationRequest.caller:type_name -> distrifs.Caller
-	129, // 115: distrifs.ChunkLocations.chunks:type_name -> distrifs.ChunkLocation
-	21,  // 116: distrifs.ChunkLocations.grants:type_name -> distrifs.Grants
-	127, // 117: distrifs.AssignChunkRequest.caller:type_name -> distrifs.Caller
-	127, // 118: distrifs.CommitRequest.caller:type_name -> distrifs.Caller
-	42,  // 119: distrifs.CommitRequest.mtime:type_name -> distrifs.TimeChange
-	25,  // 120: distrifs.CommitRequest.modified:type_name -> distrifs.ByteRange
-	85,  // 121: distrifs.CommitRequest.sync:type_name -> distrifs.CommitSync
-	127, // 122: distrifs.FallocateRequest.caller:type_name -> distrifs.Caller
-	127, // 123: distrifs.ReportChainFailureRequest.caller:type_name -> distrifs.Caller
-	127, // 124: distrifs.ReportCorruptRequest.caller:type_name -> distrifs.Caller
-	101, // 125: distrifs.StatusReply.nodes:type_name -> distrifs.NodeStatus
-	109, // 126: distrifs.StatusReply.chunks:type_name -> distrifs.ChunkStatus
-	132, // 127: distrifs.StatusReply.usable:type_name -> distrifs.UsableSpace
-	111, // 128: distrifs.StatusReply.sessions:type_name -> distrifs.SessionStatus
-	100, // 129: distrifs.StatusReply.repair:type_name -> distrifs.RepairStatus
-	99,  // 130: distrifs.StatusReply.refused:type_name -> distrifs.RefusedNode
-	10,  // 131: distrifs.StatusReply.levels:type_name -> distrifs.LevelRange
-	96,  // 132: distrifs.StatusReply.backup:type_name -> distrifs.BackupStatus
-	96,  // 133: distrifs.StatusReply.stored_backup:type_name -> distrifs.BackupStatus
-	98,  // 134: distrifs.StatusReply.restore:type_name -> distrifs.RestoreStatus
-	95,  // 135: distrifs.StatusReply.masters:type_name -> distrifs.MasterStatus
-	94,  // 136: distrifs.StatusReply.security:type_name -> distrifs.SecurityStatus
-	133, // 137: distrifs.StatusReply.policies:type_name -> distrifs.PolicyStatus
-	134, // 138: distrifs.StatusReply.quotas:type_name -> distrifs.QuotaStatus
-	135, // 139: distrifs.StatusReply.space:type_name -> distrifs.SpaceReport
-	136, // 140: distrifs.StatusReply.failing_schedules:type_name -> distrifs.SnapshotSchedule
-	137, // 141: distrifs.StatusReply.mirrors:type_name -> distrifs.Mirror
-	93,  // 142: distrifs.StatusReply.fullest_table:type_name -> distrifs.TableFill
-	92,  // 143: distrifs.StatusReply.client_limits:type_name -> distrifs.ClientLimits
-	96,  // 144: distrifs.MasterStatus.backup:type_name -> distrifs.BackupStatus
-	10,  // 145: distrifs.MasterStatus.levels:type_name -> distrifs.LevelRange
-	112, // 146: distrifs.NodeStatus.disks:type_name -> distrifs.DiskStatus
-	10,  // 147: distrifs.NodeStatus.levels:type_name -> distrifs.LevelRange
-	120, // 148: distrifs.NodeStatus.process:type_name -> distrifs.NodeProcess
-	3,   // 149: distrifs.FsckFinding.kind:type_name -> distrifs.FsckKind
-	106, // 150: distrifs.FsckFinding.summary:type_name -> distrifs.FsckSummary
-	103, // 151: distrifs.FsckSummary.comparison:type_name -> distrifs.ComparisonSummary
-	138, // 152: distrifs.FsckSummary.space:type_name -> distrifs.SpaceCheck
-	4,   // 153: distrifs.OperateRequest.move:type_name -> distrifs.Move
-	110, // 154: distrifs.ChunkStatus.coding:type_name -> distrifs.CodingStatus
-	104, // 155: distrifs.ChunkStatus.comparison:type_name -> distrifs.ComparisonStatus
-	10,  // 156: distrifs.SessionStatus.levels:type_name -> distrifs.LevelRange
-	139, // 157: distrifs.SessionStatus.limits:type_name -> distrifs.MountLimits
-	140, // 158: distrifs.DiskStatus.counters:type_name -> distrifs.DiskCounters
-	6,   // 159: distrifs.DiskStatus.reflinks:type_name -> distrifs.DiskStatus.Reflinks
-	127, // 160: distrifs.CopyRangeRequest.caller:type_name -> distrifs.Caller
-	128, // 161: distrifs.CopyRangeReply.from:type_name -> distrifs.Attr
-	128, // 162: distrifs.CopyRangeReply.to:type_name -> distrifs.Attr
-	21,  // 163: distrifs.CopyRangeReply.grants:type_name -> distrifs.Grants
-	127, // 164: distrifs.ReportSyncsRequest.caller:type_name -> distrifs.Caller
-	115, // 165: distrifs.ReportSyncsRequest.files:type_name -> distrifs.SyncedFile
-	127, // 166: distrifs.ReclaimRequest.caller:type_name -> distrifs.Caller
-	97,  // 167: distrifs.NodeProcess.backup:type_name -> distrifs.StoredBackup
-	73,  // 168: distrifs.LockReport.Entry.lock:type_name -> distrifs.Lock
-	7,   // 169: distrifs.Master.Session:input_type -> distrifs.SessionRequest
-	37,  // 170: distrifs.Master.Lookup:input_type -> distrifs.LookupRequest
-	38,  // 171: distrifs.Master.GetAttr:input_type -> distrifs.GetAttrRequest
-	41,  // 172: distrifs.Master.SetAttr:input_type -> distrifs.SetAttrRequest
-	43,  // 173: distrifs.Master.ReadDir:input_type -> distrifs.ReadDirRequest
-	47,  // 174: distrifs.Master.ReadLink:input_type -> distrifs.ReadLinkRequest
-	49,  // 175: distrifs.Master.Create:input_type -> distrifs.CreateRequest
-	50,  // 176: distrifs.Master.CreateUnnamed:input_type -> distrifs.CreateUnnamedRequest
-	52,  // 177: distrifs.Master.Mkdir:input_type -> distrifs.MkdirRequest
-	53,  // 178: distrifs.Master.Mknod:input_type -> distrifs.MknodRequest
-	54,  // 179: distrifs.Master.Symlink:input_type -> distrifs.SymlinkRequest
-	55,  // 180: distrifs.Master.Link:input_type -> distrifs.LinkRequest
-	56,  // 181: distrifs.Master.Unlink:input_type -> distrifs.UnlinkRequest
-	56,  // 182: distrifs.Master.Rmdir:input_type -> distrifs.UnlinkRequest
-	58,  // 183: distrifs.Master.Rename:input_type -> distrifs.RenameRequest
-	61,  // 184: distrifs.Master.GetXattr:input_type -> distrifs.GetXattrRequest
-	38,  // 185: distrifs.Master.ListXattr:input_type -> distrifs.GetAttrRequest
-	64,  // 186: distrifs.Master.SetXattr:input_type -> distrifs.SetXattrRequest
-	65,  // 187: distrifs.Master.RemoveXattr:input_type -> distrifs.RemoveXattrRequest
-	66,  // 188: distrifs.Master.StatFS:input_type -> distrifs.StatFSRequest
-	68,  // 189: distrifs.Master.Open:input_type -> distrifs.OpenRequest
-	70,  // 190: distrifs.Master.Release:input_type -> distrifs.ReleaseRequest
-	74,  // 191: distrifs.Master.SetLock:input_type -> distrifs.SetLockRequest
-	79,  // 192: distrifs.Master.TestLock:input_type -> distrifs.TestLockRequest
-	77,  // 193: distrifs.Master.HandLocks:input_type -> distrifs.HandLocksRequest
-	30,  // 194: distrifs.Master.Acquire:input_type -> distrifs.AcquireRequest
-	32,  // 195: distrifs.Master.Reserve:input_type -> distrifs.ReserveRequest
-	34,  // 196: distrifs.Master.ChangeBehind:input_type -> distrifs.ChangesBehind
-	81,  // 197: distrifs.Master.GetChunkLocation:input_type -> distrifs.GetChunkLocationRequest
-	83,  // 198: distrifs.Master.AssignChunk:input_type -> distrifs.AssignChunkRequest
-	84,  // 199: distrifs.Master.Commit:input_type -> distrifs.CommitRequest
-	86,  // 200: distrifs.Master.Fallocate:input_type -> distrifs.FallocateRequest
-	87,  // 201: distrifs.Master.ReportChainFailure:input_type -> distrifs.ReportChainFailureRequest
-	88,  // 202: distrifs.Master.ReportCorrupt:input_type -> distrifs.ReportCorruptRequest
-	90,  // 203: distrifs.Master.Status:input_type -> distrifs.StatusRequest
-	107, // 204: distrifs.Master.Operate:input_type -> distrifs.OperateRequest
-	102, // 205: distrifs.Master.Fsck:input_type -> distrifs.FsckRequest
-	113, // 206: distrifs.Master.CopyRange:input_type -> distrifs.CopyRangeRequest
-	116, // 207: distrifs.Syncs.ReportSyncs:input_type -> distrifs.ReportSyncsRequest
-	118, // 208: distrifs.Recovery.Reclaim:input_type -> distrifs.ReclaimRequest
-	14,  // 209: distrifs.Master.Session:output_type -> distrifs.SessionEvent
-	39,  // 210: distrifs.Master.Lookup:output_type -> distrifs.AttrReply
-	39,  // 211: distrifs.Master.GetAttr:output_type -> distrifs.AttrReply
-	39,  // 212: distrifs.Master.SetAttr:output_type -> distrifs.AttrReply
-	44,  // 213: distrifs.Master.ReadDir:output_type -> distrifs.ReadDirReply
-	48,  // 214: distrifs.Master.ReadLink:output_type -> distrifs.ReadLinkReply
-	51,  // 215: distrifs.Master.Create:output_type -> distrifs.CreateReply
-	51,  // 216: distrifs.Master.CreateUnnamed:output_type -> distrifs.CreateReply
-	39,  // 217: distrifs.Master.Mkdir:output_type -> distrifs.AttrReply
-	39,  // 218: distrifs.Master.Mknod:output_type -> distrifs.AttrReply
-	39,  // 219: distrifs.Master.Symlink:output_type -> distrifs.AttrReply
-	39,  // 220: distrifs.Master.Link:output_type -> distrifs.AttrReply
-	57,  // 221: distrifs.Master.Unlink:output_type -> distrifs.UnlinkReply
-	57,  // 222: distrifs.Master.Rmdir:output_type -> distrifs.UnlinkReply
-	60,  // 223: distrifs.Master.Rename:output_type -> distrifs.RenameReply
-	62,  // 224: distrifs.Master.GetXattr:output_type -> distrifs.GetXattrReply
-	63,  // 225: distrifs.Master.ListXattr:output_type -> distrifs.ListXattrReply
-	39,  // 226: distrifs.Master.SetXattr:output_type -> distrifs.AttrReply
-	39,  // 227: distrifs.Master.RemoveXattr:output_type -> distrifs.AttrReply
-	67,  // 228: distrifs.Master.StatFS:output_type -> distrifs.StatFSReply
-	69,  // 229: distrifs.Master.Open:output_type -> distrifs.OpenReply
-	72,  // 230: distrifs.Master.Release:output_type -> distrifs.ReleaseReply
-	75,  // 231: distrifs.Master.SetLock:output_type -> distrifs.SetLockReply
-	80,  // 232: distrifs.Master.TestLock:output_type -> distrifs.TestLockReply
-	78,  // 233: distrifs.Master.HandLocks:output_type -> distrifs.HandLocksReply
-	31,  // 234: distrifs.Master.Acquire:output_type -> distrifs.AcquireReply
-	33,  // 235: distrifs.Master.Reserve:output_type -> distrifs.ReserveReply
-	36,  // 236: distrifs.Master.ChangeBehind:output_type -> distrifs.DurableBehind
-	82,  // 237: distrifs.Master.GetChunkLocation:output_type -> distrifs.ChunkLocations
-	82,  // 238: distrifs.Master.AssignChunk:output_type -> distrifs.ChunkLocations
-	39,  // 239: distrifs.Master.Commit:output_type -> distrifs.AttrReply
-	39,  // 240: distrifs.Master.Fallocate:output_type -> distrifs.AttrReply
-	129, // 241: distrifs.Master.ReportChainFailure:output_type -> distrifs.ChunkLocation
-	89,  // 242: distrifs.Master.ReportCorrupt:output_type -> distrifs.ReportCorruptReply
-	91,  // 243: distrifs.Master.Status:output_type -> distrifs.StatusReply
-	108, // 244: distrifs.Master.Operate:output_type -> distrifs.OperateReply
-	105, // 245: distrifs.Master.Fsck:output_type -> distrifs.FsckFinding
-	114, // 246: distrifs.Master.CopyRange:output_type -> distrifs.CopyRangeReply
-	117, // 247: distrifs.Syncs.ReportSyncs:output_type -> distrifs.ReportSyncsReply
-	119, // 248: distrifs.Recovery.Reclaim:output_type -> distrifs.ReclaimReply
-	209, // [209:249] is the sub-list for method output_type
-	169, // [169:209] is the sub-list for method input_type
-	169, // [169:169] is the sub-list for extension type_name
-	169, // [169:169] is the sub-list for extension extendee
-	0,   // [0:169] is the sub-list for field type_name
+	125, // 19: distrifs.SessionEvent.credit_recall:type_name -> distrifs.CreditRecall
+	16,  // 20: distrifs.SessionEvent.headroom:type_name -> distrifs.Headroom
+	126, // 21: distrifs.Welcome.security:type_name -> distrifs.SecurityState
+	127, // 22: distrifs.Welcome.export:type_name -> distrifs.Export
+	11,  // 23: distrifs.Welcome.epoch_ends:type_name -> distrifs.LogPosition
+	16,  // 24: distrifs.Welcome.headroom:type_name -> distrifs.Headroom
+	122, // 25: distrifs.Headroom.less:type_name -> distrifs.Headroom.LessEntry
+	126, // 26: distrifs.Alive.security:type_name -> distrifs.SecurityState
+	128, // 27: distrifs.Alive.mount:type_name -> distrifs.MountControl
+	123, // 28: distrifs.LockReport.entries:type_name -> distrifs.LockReport.Entry
+	23,  // 29: distrifs.Grants.chunks:type_name -> distrifs.ChunkLease
+	24,  // 30: distrifs.Grants.ranges:type_name -> distrifs.RangeLease
+	11,  // 31: distrifs.Grants.position:type_name -> distrifs.LogPosition
+	27,  // 32: distrifs.DataChanges.version:type_name -> distrifs.DataVersion
+	26,  // 33: distrifs.DataChanges.modified:type_name -> distrifs.ByteRange
+	1,   // 34: distrifs.Recall.keep:type_name -> distrifs.LeaseMode
+	1,   // 35: distrifs.Returned.keep:type_name -> distrifs.LeaseMode
+	12,  // 36: distrifs.Returned.uses:type_name -> distrifs.OpenCount
+	129, // 37: distrifs.AcquireRequest.caller:type_name -> distrifs.Caller
+	1,   // 38: distrifs.AcquireRequest.mode:type_name -> distrifs.LeaseMode
+	23,  // 39: distrifs.AcquireRequest.chunks:type_name -> distrifs.ChunkLease
+	27,  // 40: distrifs.AcquireRequest.since:type_name -> distrifs.DataVersion
+	25,  // 41: distrifs.AcquireRequest.write:type_name -> distrifs.WriteRange
+	130, // 42: distrifs.AcquireReply.attr:type_name -> distrifs.Attr
+	22,  // 43: distrifs.AcquireReply.grants:type_name -> distrifs.Grants
+	28,  // 44: distrifs.AcquireReply.changes:type_name -> distrifs.DataChanges
+	131, // 45: distrifs.AcquireReply.chunk:type_name -> distrifs.ChunkLocation
+	129, // 46: distrifs.ReserveRequest.caller:type_name -> distrifs.Caller
+	131, // 47: distrifs.ReserveReply.chunks:type_name -> distrifs.ChunkLocation
+	22,  // 48: distrifs.ReserveReply.grants:type_name -> distrifs.Grants
+	36,  // 49: distrifs.ChangesBehind.changes:type_name -> distrifs.ChangeBehind
+	5,   // 50: distrifs.ChangeBehind.kind:type_name -> distrifs.ChangeBehind.Kind
+	43,  // 51: distrifs.ChangeBehind.atime:type_name -> distrifs.TimeChange
+	43,  // 52: distrifs.ChangeBehind.mtime:type_name -> distrifs.TimeChange
+	26,  // 53: distrifs.ChangeBehind.modified:type_name -> distrifs.ByteRange
+	86,  // 54: distrifs.ChangeBehind.sync:type_name -> distrifs.CommitSync
+	129, // 55: distrifs.LookupRequest.caller:type_name -> distrifs.Caller
+	129, // 56: distrifs.GetAttrRequest.caller:type_name -> distrifs.Caller
+	130, // 57: distrifs.AttrReply.attr:type_name -> distrifs.Attr
+	22,  // 58: distrifs.AttrReply.grants:type_name -> distrifs.Grants
+	131, // 59: distrifs.AttrReply.first:type_name -> distrifs.ChunkLocation
+	130, // 60: distrifs.AttrReply.parent:type_name -> distrifs.Attr
+	41,  // 61: distrifs.AttrReply.block_map_patch:type_name -> distrifs.BlockMapPatch
+	11,  // 62: distrifs.AttrReply.position:type_name -> distrifs.LogPosition
+	129, // 63: distrifs.SetAttrRequest.caller:type_name -> distrifs.Caller
+	43,  // 64: distrifs.SetAttrRequest.atime:type_name -> distrifs.TimeChange
+	43,  // 65: distrifs.SetAttrRequest.mtime:type_name -> distrifs.TimeChange
+	129, // 66: distrifs.ReadDirRequest.caller:type_name -> distrifs.Caller
+	46,  // 67: distrifs.ReadDirReply.entries:type_name -> distrifs.Entries
+	22,  // 68: distrifs.ReadDirReply.grants:type_name -> distrifs.Grants
+	47,  // 69: distrifs.ReadDirReply.chains:type_name -> distrifs.Chain
+	45,  // 70: distrifs.ReadDirReply.also:type_name -> distrifs.ReadDirReply
+	132, // 71: distrifs.Chain.replicas:type_name -> distrifs.Replica
+	129, // 72: distrifs.ReadLinkRequest.caller:type_name -> distrifs.Caller
+	22,  // 73: distrifs.ReadLinkReply.grants:type_name -> distrifs.Grants
+	129, // 74: distrifs.CreateRequest.caller:type_name -> distrifs.Caller
+	129, // 75: distrifs.CreateUnnamedRequest.caller:type_name -> distrifs.Caller
+	130, // 76: distrifs.CreateReply.attr:type_name -> distrifs.Attr
+	131, // 77: distrifs.CreateReply.chunk:type_name -> distrifs.ChunkLocation
+	22,  // 78: distrifs.CreateReply.grants:type_name -> distrifs.Grants
+	130, // 79: distrifs.CreateReply.parent:type_name -> distrifs.Attr
+	129, // 80: distrifs.MkdirRequest.caller:type_name -> distrifs.Caller
+	129, // 81: distrifs.MknodRequest.caller:type_name -> distrifs.Caller
+	129, // 82: distrifs.SymlinkRequest.caller:type_name -> distrifs.Caller
+	129, // 83: distrifs.LinkRequest.caller:type_name -> distrifs.Caller
+	129, // 84: distrifs.UnlinkRequest.caller:type_name -> distrifs.Caller
+	130, // 85: distrifs.UnlinkReply.parent:type_name -> distrifs.Attr
+	129, // 86: distrifs.RenameRequest.caller:type_name -> distrifs.Caller
+	60,  // 87: distrifs.RenameRequest.whiteout:type_name -> distrifs.RenameWhiteout
+	130, // 88: distrifs.RenameReply.parent:type_name -> distrifs.Attr
+	130, // 89: distrifs.RenameReply.new_parent:type_name -> distrifs.Attr
+	40,  // 90: distrifs.RenameReply.moved:type_name -> distrifs.AttrReply
+	129, // 91: distrifs.GetXattrRequest.caller:type_name -> distrifs.Caller
+	129, // 92: distrifs.SetXattrRequest.caller:type_name -> distrifs.Caller
+	129, // 93: distrifs.RemoveXattrRequest.caller:type_name -> distrifs.Caller
+	129, // 94: distrifs.StatFSRequest.caller:type_name -> distrifs.Caller
+	129, // 95: distrifs.OpenRequest.caller:type_name -> distrifs.Caller
+	130, // 96: distrifs.OpenReply.attr:type_name -> distrifs.Attr
+	131, // 97: distrifs.OpenReply.chunks:type_name -> distrifs.ChunkLocation
+	22,  // 98: distrifs.OpenReply.grants:type_name -> distrifs.Grants
+	11,  // 99: distrifs.OpenReply.position:type_name -> distrifs.LogPosition
+	129, // 100: distrifs.ReleaseRequest.caller:type_name -> distrifs.Caller
+	12,  // 101: distrifs.ReleaseRequest.closed:type_name -> distrifs.OpenCount
+	72,  // 102: distrifs.ReleaseRequest.accessed:type_name -> distrifs.Access
+	2,   // 103: distrifs.Lock.mode:type_name -> distrifs.LockMode
+	129, // 104: distrifs.SetLockRequest.caller:type_name -> distrifs.Caller
+	74,  // 105: distrifs.SetLockRequest.lock:type_name -> distrifs.Lock
+	130, // 106: distrifs.SetLockReply.attr:type_name -> distrifs.Attr
+	22,  // 107: distrifs.SetLockReply.grants:type_name -> distrifs.Grants
+	131, // 108: distrifs.SetLockReply.first:type_name -> distrifs.ChunkLocation
+	77,  // 109: distrifs.SetLockReply.peers:type_name -> distrifs.LockPeers
+	133, // 110: distrifs.SetLockReply.holder:type_name -> distrifs.BlockingClient
+	129, // 111: distrifs.HandLocksRequest.caller:type_name -> distrifs.Caller
+	74,  // 112: distrifs.HandLocksRequest.locks:type_name -> distrifs.Lock
+	129, // 113: distrifs.TestLockRequest.caller:type_name -> distrifs.Caller
+	74,  // 114: distrifs.TestLockRequest.lock:type_name -> distrifs.Lock
+	74,  // 115: distrifs.TestLockReply.lock:type_name -> distrifs.Lock
+	77,  // 116: distrifs.TestLockReply.peers:type_name -> distrifs.LockPeers
+	129, // 117: distrifs.GetChunkLocationRequest.caller:type_name -> distrifs.Caller
+	131, // 118: distrifs.ChunkLocations.chunks:type_name -> distrifs.ChunkLocation
+	22,  // 119: distrifs.ChunkLocations.grants:type_name -> distrifs.Grants
+	129, // 120: distrifs.AssignChunkRequest.caller:type_name -> distrifs.Caller
+	129, // 121: distrifs.CommitRequest.caller:type_name -> distrifs.Caller
+	43,  // 122: distrifs.CommitRequest.mtime:type_name -> distrifs.TimeChange
+	26,  // 123: distrifs.CommitRequest.modified:type_name -> distrifs.ByteRange
+	86,  // 124: distrifs.CommitRequest.sync:type_name -> distrifs.CommitSync
+	129, // 125: distrifs.FallocateRequest.caller:type_name -> distrifs.Caller
+	129, // 126: distrifs.ReportChainFailureRequest.caller:type_name -> distrifs.Caller
+	129, // 127: distrifs.ReportCorruptRequest.caller:type_name -> distrifs.Caller
+	102, // 128: distrifs.StatusReply.nodes:type_name -> distrifs.NodeStatus
+	110, // 129: distrifs.StatusReply.chunks:type_name -> distrifs.ChunkStatus
+	134, // 130: distrifs.StatusReply.usable:type_name -> distrifs.UsableSpace
+	112, // 131: distrifs.StatusReply.sessions:type_name -> distrifs.SessionStatus
+	101, // 132: distrifs.StatusReply.repair:type_name -> distrifs.RepairStatus
+	100, // 133: distrifs.StatusReply.refused:type_name -> distrifs.RefusedNode
+	10,  // 134: distrifs.StatusReply.levels:type_name -> distrifs.LevelRange
+	97,  // 135: distrifs.StatusReply.backup:type_name -> distrifs.BackupStatus
+	97,  // 136: distrifs.StatusReply.stored_backup:type_name -> distrifs.BackupStatus
+	99,  // 137: distrifs.StatusReply.restore:type_name -> distrifs.RestoreStatus
+	96,  // 138: distrifs.StatusReply.masters:type_name -> distrifs.MasterStatus
+	95,  // 139: distrifs.StatusReply.security:type_name -> distrifs.SecurityStatus
+	135, // 140: distrifs.StatusReply.policies:type_name -> distrifs.PolicyStatus
+	136, // 141: distrifs.StatusReply.quotas:type_name -> distrifs.QuotaStatus
+	137, // 142: distrifs.StatusReply.space:type_name -> distrifs.SpaceReport
+	138, // 143: distrifs.StatusReply.failing_schedules:type_name -> distrifs.SnapshotSchedule
+	139, // 144: distrifs.StatusReply.mirrors:type_name -> distrifs.Mirror
+	94,  // 145: distrifs.StatusReply.fullest_table:type_name -> distrifs.TableFill
+	93,  // 146: distrifs.StatusReply.client_limits:type_name -> distrifs.ClientLimits
+	97,  // 147: distrifs.MasterStatus.backup:type_name -> distrifs.BackupStatus
+	10,  // 148: distrifs.MasterStatus.levels:type_name -> distrifs.LevelRange
+	113, // 149: distrifs.NodeStatus.disks:type_name -> distrifs.DiskStatus
+	10,  // 150: distrifs.NodeStatus.levels:type_name -> distrifs.LevelRange
+	121, // 151: distrifs.NodeStatus.process:type_name -> distrifs.NodeProcess
+	3,   // 152: distrifs.FsckFinding.kind:type_name -> distrifs.FsckKind
+	107, // 153: distrifs.FsckFinding.summary:type_name -> distrifs.FsckSummary
+	104, // 154: distrifs.FsckSummary.comparison:type_name -> distrifs.ComparisonSummary
+	140, // 155: distrifs.FsckSummary.space:type_name -> distrifs.SpaceCheck
+	4,   // 156: distrifs.OperateRequest.move:type_name -> distrifs.Move
+	111, // 157: distrifs.ChunkStatus.coding:type_name -> distrifs.CodingStatus
+	105, // 158: distrifs.ChunkStatus.comparison:type_name -> distrifs.ComparisonStatus
+	10,  // 159: distrifs.SessionStatus.levels:type_name -> distrifs.LevelRange
+	141, // 160: distrifs.SessionStatus.limits:type_name -> distrifs.MountLimits
+	142, // 161: distrifs.DiskStatus.counters:type_name -> distrifs.DiskCounters
+	6,   // 162: distrifs.DiskStatus.reflinks:type_name -> distrifs.DiskStatus.Reflinks
+	129, // 163: distrifs.CopyRangeRequest.caller:type_name -> distrifs.Caller
+	130, // 164: distrifs.CopyRangeReply.from:type_name -> distrifs.Attr
+	130, // 165: distrifs.CopyRangeReply.to:type_name -> distrifs.Attr
+	22,  // 166: distrifs.CopyRangeReply.grants:type_name -> distrifs.Grants
+	129, // 167: distrifs.ReportSyncsRequest.caller:type_name -> distrifs.Caller
+	116, // 168: distrifs.ReportSyncsRequest.files:type_name -> distrifs.SyncedFile
+	129, // 169: distrifs.ReclaimRequest.caller:type_name -> distrifs.Caller
+	98,  // 170: distrifs.NodeProcess.backup:type_name -> distrifs.StoredBackup
+	74,  // 171: distrifs.LockReport.Entry.lock:type_name -> distrifs.Lock
+	7,   // 172: distrifs.Master.Session:input_type -> distrifs.SessionRequest
+	38,  // 173: distrifs.Master.Lookup:input_type -> distrifs.LookupRequest
+	39,  // 174: distrifs.Master.GetAttr:input_type -> distrifs.GetAttrRequest
+	42,  // 175: distrifs.Master.SetAttr:input_type -> distrifs.SetAttrRequest
+	44,  // 176: distrifs.Master.ReadDir:input_type -> distrifs.ReadDirRequest
+	48,  // 177: distrifs.Master.ReadLink:input_type -> distrifs.ReadLinkRequest
+	50,  // 178: distrifs.Master.Create:input_type -> distrifs.CreateRequest
+	51,  // 179: distrifs.Master.CreateUnnamed:input_type -> distrifs.CreateUnnamedRequest
+	53,  // 180: distrifs.Master.Mkdir:input_type -> distrifs.MkdirRequest
+	54,  // 181: distrifs.Master.Mknod:input_type -> distrifs.MknodRequest
+	55,  // 182: distrifs.Master.Symlink:input_type -> distrifs.SymlinkRequest
+	56,  // 183: distrifs.Master.Link:input_type -> distrifs.LinkRequest
+	57,  // 184: distrifs.Master.Unlink:input_type -> distrifs.UnlinkRequest
+	57,  // 185: distrifs.Master.Rmdir:input_type -> distrifs.UnlinkRequest
+	59,  // 186: distrifs.Master.Rename:input_type -> distrifs.RenameRequest
+	62,  // 187: distrifs.Master.GetXattr:input_type -> distrifs.GetXattrRequest
+	39,  // 188: distrifs.Master.ListXattr:input_type -> distrifs.GetAttrRequest
+	65,  // 189: distrifs.Master.SetXattr:input_type -> distrifs.SetXattrRequest
+	66,  // 190: distrifs.Master.RemoveXattr:input_type -> distrifs.RemoveXattrRequest
+	67,  // 191: distrifs.Master.StatFS:input_type -> distrifs.StatFSRequest
+	69,  // 192: distrifs.Master.Open:input_type -> distrifs.OpenRequest
+	71,  // 193: distrifs.Master.Release:input_type -> distrifs.ReleaseRequest
+	75,  // 194: distrifs.Master.SetLock:input_type -> distrifs.SetLockRequest
+	80,  // 195: distrifs.Master.TestLock:input_type -> distrifs.TestLockRequest
+	78,  // 196: distrifs.Master.HandLocks:input_type -> distrifs.HandLocksRequest
+	31,  // 197: distrifs.Master.Acquire:input_type -> distrifs.AcquireRequest
+	33,  // 198: distrifs.Master.Reserve:input_type -> distrifs.ReserveRequest
+	35,  // 199: distrifs.Master.ChangeBehind:input_type -> distrifs.ChangesBehind
+	82,  // 200: distrifs.Master.GetChunkLocation:input_type -> distrifs.GetChunkLocationRequest
+	84,  // 201: distrifs.Master.AssignChunk:input_type -> distrifs.AssignChunkRequest
+	85,  // 202: distrifs.Master.Commit:input_type -> distrifs.CommitRequest
+	87,  // 203: distrifs.Master.Fallocate:input_type -> distrifs.FallocateRequest
+	88,  // 204: distrifs.Master.ReportChainFailure:input_type -> distrifs.ReportChainFailureRequest
+	89,  // 205: distrifs.Master.ReportCorrupt:input_type -> distrifs.ReportCorruptRequest
+	91,  // 206: distrifs.Master.Status:input_type -> distrifs.StatusRequest
+	108, // 207: distrifs.Master.Operate:input_type -> distrifs.OperateRequest
+	103, // 208: distrifs.Master.Fsck:input_type -> distrifs.FsckRequest
+	114, // 209: distrifs.Master.CopyRange:input_type -> distrifs.CopyRangeRequest
+	117, // 210: distrifs.Syncs.ReportSyncs:input_type -> distrifs.ReportSyncsRequest
+	119, // 211: distrifs.Recovery.Reclaim:input_type -> distrifs.ReclaimRequest
+	14,  // 212: distrifs.Master.Session:output_type -> distrifs.SessionEvent
+	40,  // 213: distrifs.Master.Lookup:output_type -> distrifs.AttrReply
+	40,  // 214: distrifs.Master.GetAttr:output_type -> distrifs.AttrReply
+	40,  // 215: distrifs.Master.SetAttr:output_type -> distrifs.AttrReply
+	45,  // 216: distrifs.Master.ReadDir:output_type -> distrifs.ReadDirReply
+	49,  // 217: distrifs.Master.ReadLink:output_type -> distrifs.ReadLinkReply
+	52,  // 218: distrifs.Master.Create:output_type -> distrifs.CreateReply
+	52,  // 219: distrifs.Master.CreateUnnamed:output_type -> distrifs.CreateReply
+	40,  // 220: distrifs.Master.Mkdir:output_type -> distrifs.AttrReply
+	40,  // 221: distrifs.Master.Mknod:output_type -> distrifs.AttrReply
+	40,  // 222: distrifs.Master.Symlink:output_type -> distrifs.AttrReply
+	40,  // 223: distrifs.Master.Link:output_type -> distrifs.AttrReply
+	58,  // 224: distrifs.Master.Unlink:output_type -> distrifs.UnlinkReply
+	58,  // 225: distrifs.Master.Rmdir:output_type -> distrifs.UnlinkReply
+	61,  // 226: distrifs.Master.Rename:output_type -> distrifs.RenameReply
+	63,  // 227: distrifs.Master.GetXattr:output_type -> distrifs.GetXattrReply
+	64,  // 228: distrifs.Master.ListXattr:output_type -> distrifs.ListXattrReply
+	40,  // 229: distrifs.Master.SetXattr:output_type -> distrifs.AttrReply
+	40,  // 230: distrifs.Master.RemoveXattr:output_type -> distrifs.AttrReply
+	68,  // 231: distrifs.Master.StatFS:output_type -> distrifs.StatFSReply
+	70,  // 232: distrifs.Master.Open:output_type -> distrifs.OpenReply
+	73,  // 233: distrifs.Master.Release:output_type -> distrifs.ReleaseReply
+	76,  // 234: distrifs.Master.SetLock:output_type -> distrifs.SetLockReply
+	81,  // 235: distrifs.Master.TestLock:output_type -> distrifs.TestLockReply
+	79,  // 236: distrifs.Master.HandLocks:output_type -> distrifs.HandLocksReply
+	32,  // 237: distrifs.Master.Acquire:output_type -> distrifs.AcquireReply
+	34,  // 238: distrifs.Master.Reserve:output_type -> distrifs.ReserveReply
+	37,  // 239: distrifs.Master.ChangeBehind:output_type -> distrifs.DurableBehind
+	83,  // 240: distrifs.Master.GetChunkLocation:output_type -> distrifs.ChunkLocations
+	83,  // 241: distrifs.Master.AssignChunk:output_type -> distrifs.ChunkLocations
+	40,  // 242: distrifs.Master.Commit:output_type -> distrifs.AttrReply
+	40,  // 243: distrifs.Master.Fallocate:output_type -> distrifs.AttrReply
+	131, // 244: distrifs.Master.ReportChainFailure:output_type -> distrifs.ChunkLocation
+	90,  // 245: distrifs.Master.ReportCorrupt:output_type -> distrifs.ReportCorruptReply
+	92,  // 246: distrifs.Master.Status:output_type -> distrifs.StatusReply
+	109, // 247: distrifs.Master.Operate:output_type -> distrifs.OperateReply
+	106, // 248: distrifs.Master.Fsck:output_type -> distrifs.FsckFinding
+	115, // 249: distrifs.Master.CopyRange:output_type -> distrifs.CopyRangeReply
+	118, // 250: distrifs.Syncs.ReportSyncs:output_type -> distrifs.ReportSyncsReply
+	120, // 251: distrifs.Recovery.Reclaim:output_type -> distrifs.ReclaimReply
+	212, // [212:252] is the sub-list for method output_type
+	172, // [172:212] is the sub-list for method input_type
+	172, // [172:172] is the sub-list for extension type_name
+	172, // [172:172] is the sub-list for extension extendee
+	0,   // [0:172] is the sub-list for field type_name
 }
 
 func init() { file_master_proto_init() }
@@ -11940,17 +12031,18 @@ func file_master_proto_init() {
 		(*SessionEvent_Position)(nil),
 		(*SessionEvent_Full)(nil),
 		(*SessionEvent_CreditRecall)(nil),
+		(*SessionEvent_Headroom)(nil),
 		(*SessionEvent_Poll)(nil),
 	}
-	file_master_proto_msgTypes[25].OneofWrappers = []any{}
-	file_master_proto_msgTypes[34].OneofWrappers = []any{}
+	file_master_proto_msgTypes[26].OneofWrappers = []any{}
+	file_master_proto_msgTypes[35].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_master_proto_rawDesc), len(file_master_proto_rawDesc)),
 			NumEnums:      7,
-			NumMessages:   115,
+			NumMessages:   117,
 			NumExtensions: 0,
 			NumServices:   3,
 		},

@@ -14,7 +14,9 @@
 //
 //   - Every byte that a write accepted is in an extent, or on every replica of its chain, or else
 //     an error is pending on every open handle of the inode.
-//   - After an asynchronous close, that error also waits for the next sync, and keeps the file from
+//   - A close is asynchronous only if its data fits into the session's share of the free space
+//     (headroom.go).
+//   - After an asynchronous close, a write's error also waits for the next sync, and keeps the file from
 //     getting a new name (asyncclose.go).
 //   - The extents of a chunk reach its chain in the order in which they were sealed, also after the
 //     chain was replaced. A write changes a sealed extent only if that was never sent, and no later

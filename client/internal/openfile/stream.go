@@ -241,6 +241,9 @@ func (st *stream) retire() {
 	for len(st.queue) > 0 && st.queue[0].acked {
 		e := st.queue[0]
 		st.queue, st.next, st.ackedSeq = st.queue[1:], st.next-1, e.seq
+		if e.buf != nil {
+			i.table.recent.add(e.n + extentOverhead)
+		}
 		st.endRecovery()
 		if e.seq > st.discardedSeq {
 			i.table.unsynced.Record(&st.record, st.unsyncedChunk())

@@ -43,6 +43,7 @@ type Table struct {
 	unsynced   *unsynced.Table
 	reports    syncReports
 	closes     asyncCloses
+	recent     recentWrites
 	retained   *datacache.Cache
 
 	// singleWrites says that the last file flushed was written with one call and not synced.
@@ -65,6 +66,7 @@ func New(cfg Config) *Table {
 		retained: datacache.New(cfg.ReadBuffer / retainedShare),
 		inodes:   map[proto.InodeID]*Inode{}, dirs: map[proto.InodeID]int{},
 	}
+	t.recent.origin = time.Now()
 	t.closes.pending = map[chan struct{}]struct{}{}
 	t.unsynced = unsynced.New(maxUnsynced, t.syncReleased, cfg.Logger)
 	return t

@@ -84,7 +84,9 @@ type Manager struct {
 	master pb.MasterClient
 	clock  clock
 	full   atomic.Bool // the cluster has no free space, as the master last said
-	mount  atomic.Pointer[Mount]
+
+	headroom atomic.Pointer[pb.Headroom]
+	mount    atomic.Pointer[Mount]
 
 	// Set by the first Welcome, before any call can proceed.
 	clusterID proto.ClusterID
@@ -161,6 +163,9 @@ func (m *Manager) Now() time.Time { return m.clock.at(boottime.Now(), time.Now()
 
 // ClusterFull reports whether the master last said that the cluster has no free space.
 func (m *Manager) ClusterFull() bool { return m.full.Load() }
+
+// Headroom returns this client's share of the free space, or nil. The caller must not change it.
+func (m *Manager) Headroom() *pb.Headroom { return m.headroom.Load() }
 
 // Await waits for a session whose predecessors have been recovered. If confirmed is set, it also
 // waits for a keepalive reply recent enough to prove that the session still exists.

@@ -289,6 +289,9 @@ func (s *stream) loop() (err error) {
 			case *pb.SessionEvent_Full:
 				m.full.Store(e.Full)
 				continue // nor does this
+			case *pb.SessionEvent_Headroom:
+				m.headroom.Store(e.Headroom)
+				continue // nor does this
 			case *pb.SessionEvent_Recall:
 				activity.Note()
 				s.Leases.Recall(e.Recall)
@@ -445,6 +448,7 @@ func (m *Manager) endHello() {
 // welcome resumes the current session or begins a new one.
 func (s *stream) welcome(w *pb.Welcome) error {
 	s.m.full.Store(w.Full)
+	s.m.headroom.Store(w.Headroom)
 	if err := checkWelcome(w); err != nil {
 		return err
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/distrifs/distrifs/meta/internal/store"
 	"github.com/distrifs/distrifs/meta/registry"
 	"github.com/distrifs/distrifs/proto"
+	"github.com/distrifs/distrifs/proto/pb"
 )
 
 // safePermille is the share of committed chunks that must have a confirmed replica.
@@ -58,7 +59,11 @@ type Capacity struct {
 
 	mu      sync.Mutex
 	full    bool
-	changed chan struct{} // closed when full changes
+	changed chan struct{} // closed when full or headroom changes
+
+	headroom          *pb.Headroom // replaced by a change; see headroom.go
+	borrowers, shares int
+	withheld          uint64
 }
 
 // NewCapacity returns a Capacity that is not full until Update says so.
@@ -85,16 +90,23 @@ func (c *Capacity) Update() registry.Capacity {
 	defer c.mu.Unlock()
 	now := c.Measure() // under the lock, so that an older result cannot replace a newer one
 	if full := !now.Degraded && (now.FreeBytes == 0 || now.FreeChunks == 0); full != c.full {
-		close(c.changed)
-		c.full, c.changed = full, make(chan struct{})
+		c.full = full
+		c.notify()
 	}
+	c.lend()
 	return now
 }
 
-// Watch reports whether space or inodes have run out, and returns a channel that is closed when
-// that changes.
-func (c *Capacity) Watch() (full bool, changed <-chan struct{}) {
+// notify needs c.mu.
+func (c *Capacity) notify() {
+	close(c.changed)
+	c.changed = make(chan struct{})
+}
+
+// Watch reports whether space or inodes have run out, and each session's share of the rest. It
+// returns a channel that is closed when either changes.
+func (c *Capacity) Watch() (full bool, headroom *pb.Headroom, changed <-chan struct{}) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.full, c.changed
+	return c.full, c.headroom, c.changed
 }
