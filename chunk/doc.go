@@ -12,6 +12,7 @@
 //	replica    the replicas and their locks
 //	store      start, stop and the entry point for requests
 //	scrub      background verification         transfer  copies and erasure coding
+//	backups    backups of the metadata, and revocations, kept for the masters
 //	restore    reconciliation with a master that was restored from a backup
 //	agent      the conversation with the master
 //

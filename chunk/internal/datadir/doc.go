@@ -19,6 +19,7 @@
 //	position, starts             package identity
 //	damage                       package replica
 //	scrub                        package scrub
+//	backups/                     package backups
 //
 // # Space and health
 //
