@@ -139,6 +139,9 @@ func (w *workload) strike(a *aim, victim *cluster.Process) (flush int) {
 	const attempts = 8
 	disks := w.disksOf(victim)
 	t := &trigger{supply: w.supply, disks: disks, at: 1 + w.random.IntN(a.flushes), underWay: w.probeFor(a, victim)}
+	if w.random.IntN(2) == 0 { // most flushes have only a footer or a commit record
+		t.least, t.at = 4, (t.at+1)/2
+	}
 	for range attempts {
 		if a.prepare != nil {
 			a.prepare(w, victim)
@@ -148,7 +151,9 @@ func (w *workload) strike(a *aim, victim *cluster.Process) (flush int) {
 			return t.seen
 		}
 		w.logf("the %s has had only %d of %d flushes", a.name, t.seen, t.at)
-		t.at = t.seen + 1
+		t.mu.Lock()
+		t.least, t.at = 0, t.seen+1
+		t.mu.Unlock()
 		if a.undo != nil {
 			a.undo(w, victim)
 		}

@@ -103,7 +103,7 @@ func (d *device) Write(_ context.Context, _ fs.FileHandle, p []byte, off int64) 
 
 func (d *device) Fsync(context.Context, fs.FileHandle, uint32) syscall.Errno {
 	if t := d.supply.trigger.Load(); t != nil {
-		t.beforeFlush(d.mountPoint)
+		t.beforeFlush(d.mountPoint, d.cachedBlocks())
 	}
 	d.supply.flushes.RLock()
 	defer d.supply.flushes.RUnlock()
@@ -116,6 +116,12 @@ func (d *device) Fsync(context.Context, fs.FileHandle, uint32) syscall.Errno {
 		return 0
 	}
 	return fs.ToErrno(d.cache.flush())
+}
+
+func (d *device) cachedBlocks() int {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return len(d.cache.writes)
 }
 
 func (d *device) powerOff() {

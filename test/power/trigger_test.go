@@ -21,19 +21,20 @@ type trigger struct {
 
 	mu       sync.Mutex
 	at, seen int // flushes
+	least    int // blocks in a flush that counts
 	armed    bool
 	fired    bool
 	progress chan struct{} // signals a change of seen
 }
 
 // beforeFlush leaves the supply's flushes held if it fires.
-func (t *trigger) beforeFlush(mountPoint string) {
+func (t *trigger) beforeFlush(mountPoint string, blocks int) {
 	if !slices.ContainsFunc(t.disks, func(d *disk) bool { return d.path == mountPoint }) {
 		return
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if !t.armed || t.fired || !t.underWay() {
+	if !t.armed || t.fired || blocks < t.least || !t.underWay() {
 		return
 	}
 	if t.seen++; t.seen >= t.at {
