@@ -183,6 +183,7 @@ type fakeNode struct {
 	dropsShards bool                             // an encoder cannot write to it
 	sick        bool                             // its disk is sick: it has no room
 	current     bool                             // it states this release's levels, and so is queried
+	lostPower   bool                             // its start has followed a power cut
 	withholds   bool                             // it sends no block reports
 	mends       bool                             // what its damaged replicas lack is found elsewhere
 
@@ -263,7 +264,8 @@ func (n *fakeNode) registration() *pb.RegisterDataNodeRequest {
 		levels = proto.SupportedLevels().Wire()
 	}
 	return &pb.RegisterDataNodeRequest{
-		Levels: levels, Cluster: n.cluster, Node: n.id, Incarnation: n.incarnation, Address: n.address, Instance: n.instance,
+		LostPower: n.lostPower, Levels: levels,
+		Cluster: n.cluster, Node: n.id, Incarnation: n.incarnation, Address: n.address, Instance: n.instance,
 		Chunks: uint64(len(n.replicas)), Disks: n.disks(), Version: "fake", Epoch: n.epoch,
 		Host: n.site.Host, Rack: n.site.Rack, Labels: n.site.Labels,
 	}

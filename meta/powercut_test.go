@@ -64,3 +64,42 @@ func TestRefusedCheckAfterAPowerCutIsNoLoss(t *testing.T) {
 		})
 	}
 }
+
+func TestTornReflinkIsDamageOnlyIfItWasSynced(t *testing.T) {
+	for name, unsynced := range map[string]bool{"synced": false, "unsynced": true} {
+		t.Run(name, func(t *testing.T) {
+			inCluster(t, 0, Config{}, func(c *cluster) {
+				for range 3 {
+					n := c.newNode()
+					n.current = true
+					c.nodes = append(c.nodes, n)
+					n.restart()
+				}
+				one := c.connect(&pb.Hello{Levels: proto.SupportedLevels().Wire()})
+				defer one.vanish()
+				f := one.file("f")
+				for _, n := range c.nodes {
+					n.hold(&pb.ReplicaState{Chunk: f.Chunk.Chunk, Version: f.Chunk.Version, Length: 100}, true)
+				}
+				must[*pb.AttrReply](c.t)(one.api().Commit(c.t.Context(), &pb.CommitRequest{
+					Caller: one.changes(), Inode: f.Attr.Inode, Size: 100, Chunks: []uint64{f.Chunk.Chunk}, Sync: &pb.CommitSync{Unsynced: unsynced},
+				}))
+				must[*pb.CopyRangeReply](c.t)(one.copyRange(f, one.file("copy")))
+
+				for _, n := range c.nodes {
+					n.kill()
+					n.set(func() { n.lostPower = true })
+					n.hold(&pb.ReplicaState{Chunk: f.Chunk.Chunk, Version: n.has(f.Chunk.Chunk), Corrupt: true}, false)
+				}
+				for _, n := range c.nodes {
+					n.start()
+				}
+				time.Sleep(time.Minute)
+
+				if warned := countEvents(c.master, "keeps a damaged replica") > 0; warned == unsynced {
+					c.t.Errorf("warned of damage: %v\n%s", warned, c.take())
+				}
+			})
+		})
+	}
+}

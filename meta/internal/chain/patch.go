@@ -47,17 +47,32 @@ func (m *Manager) Patch(ctx context.Context, c state.Chunk, members []proto.Node
 // cut leaves many such, and one event lists their files. Nor does one that another member may still
 // supply.
 func (m *Manager) patchFailure(c state.Chunk) context.Context {
-	var file state.UnsyncedFile
-	var live bool
+	var live, neverSynced bool
 	m.cfg.Store.Read(func(st *state.State) {
 		_, live = st.Chunk(c.ID)
-		file, _ = state.UnsyncedOf(st).File(c.Inode)
+		neverSynced = seemsNeverSynced(state.UnsyncedOf(st), c)
 	})
-	neverSynced := slices.ContainsFunc(file.Chunks, func(u state.UnsyncedChunk) bool { return u.Chunk == c.ID && u.NeverSynced })
 	if !live || neverSynced || !m.Health(c).Hopeless() {
 		return event.None()
 	}
 	return event.Rationed(m.patchEvents, "{node} keeps a damaged replica of chunk {chunk}")
+}
+
+// seemsNeverSynced searches all unsynced files for a reflinked chunk, which belongs to no file. If
+// there are too many, it assumes so; health reports a true loss anyway.
+func seemsNeverSynced(unsynced state.Unsynced, c state.Chunk) bool {
+	const maxSearched = 4096 // chunks
+	files := []proto.InodeID{c.Inode}
+	if c.References > 0 {
+		if unsynced.Count() > maxSearched {
+			return true
+		}
+		files = unsynced.Inodes()
+	}
+	return slices.ContainsFunc(files, func(ino proto.InodeID) bool {
+		f, _ := unsynced.File(ino)
+		return slices.ContainsFunc(f.Chunks, func(u state.UnsyncedChunk) bool { return u.Chunk == c.ID && u.NeverSynced })
+	})
 }
 
 // PatchDue reports whether Patch should be tried now. It is retried after a failure, because a
