@@ -58,7 +58,7 @@ const (
 	FlagCopied   = 1 << 4                    // unclean, and from a copy of a data directory: it may lack synced writes
 	FlagOutdated = 1 << 5                    // likewise, and the master has seen a later state of the original
 	FlagsOfCopy  = FlagCopied | FlagOutdated
-	flagsDefined = FlagWriting | FlagUnclean | FlagsOfPage | FlagsOfCopy | flagProof
+	flagsDefined = FlagWriting | FlagUnclean | FlagsOfPage | FlagsOfCopy
 
 	BlockSize = proto.BlockSize
 	EntrySize = 4
@@ -131,13 +131,13 @@ func DecodeFooter(page []byte, compact Compact) (Footer, error) {
 	} else if format != compact.format() {
 		return Footer{}, Damaged("footer has invalid format %d", format)
 	}
-	if unknown := binary.LittleEndian.Uint32(page[12:]) &^ flagsDefined; unknown != 0 {
-		return Footer{}, &proto.Error{Kind: proto.NewerFormat, Detail: fmt.Sprintf("chunk file has unknown flags %#x; upgrade the chunkserver", unknown)}
-	}
 	used := [FooterUsed]byte(page)
 	proof, err := cutProof(used[:])
 	if err != nil {
 		return Footer{}, err
+	}
+	if unknown := binary.LittleEndian.Uint32(used[12:]) &^ flagsDefined; unknown != 0 {
+		return Footer{}, &proto.Error{Kind: proto.NewerFormat, Detail: fmt.Sprintf("chunk file has unknown flags %#x; upgrade the chunkserver", unknown)}
 	}
 	length, capacity := binary.LittleEndian.Uint64(used[40:]), binary.LittleEndian.Uint64(used[48:])
 	if capacity > proto.MaxChunkSize || !ValidCapacity(int64(capacity)) || length > capacity || !compact.Holds(int64(length)) {

@@ -3,14 +3,14 @@ package chunkfile
 import (
 	"encoding/binary"
 	"hash/crc32"
+	"math/bits"
 )
 
-// From feature level 17, a footer may have the flag "proof" (bit 6). The length and C then take four
-// bytes each, which leaves room for a Proof:
+// From feature level 17, a footer may have the flag "proof" (bit 6). A Proof then takes the place of
+// C, which moves to the last byte of the flags:
 //
-//	40   4   length
-//	44   4   Synced
-//	48   4   C
+//	15   1   the binary logarithm of C
+//	48   4   Synced
 //	52   4   End; Synced <= End <= length, and End is not 0
 //	56   4   Sum
 //
@@ -54,24 +54,24 @@ func (p Proof) encode(footer []byte) {
 		return
 	}
 	le := binary.LittleEndian
-	le.PutUint32(footer[12:], le.Uint32(footer[12:])|flagProof)
-	le.PutUint32(footer[44:], uint32(p.Synced))
+	footer[12] |= flagProof
+	footer[15] = byte(bits.TrailingZeros64(le.Uint64(footer[48:])))
+	le.PutUint32(footer[48:], uint32(p.Synced))
 	le.PutUint32(footer[52:], uint32(p.End))
 	le.PutUint32(footer[56:], p.Sum)
 }
 
-// cutProof removes the proof, if any, from an encoded footer, and returns it.
+// cutProof undoes encode, and returns the proof.
 func cutProof(footer []byte) (Proof, error) {
-	le := binary.LittleEndian
-	flags := le.Uint32(footer[12:])
-	if flags&flagProof == 0 {
+	if footer[12]&flagProof == 0 {
 		return Proof{}, nil
 	}
-	p := Proof{Synced: int64(le.Uint32(footer[44:])), End: int64(le.Uint32(footer[52:])), Sum: le.Uint32(footer[56:])}
-	le.PutUint32(footer[12:], flags&^flagProof)
-	clear(footer[44:48])
-	clear(footer[52:60])
-	if length := int64(le.Uint32(footer[40:])); p.End == 0 || p.Synced > p.End || p.End > length {
+	le := binary.LittleEndian
+	p := Proof{Synced: int64(le.Uint32(footer[48:])), End: int64(le.Uint32(footer[52:])), Sum: le.Uint32(footer[56:])}
+	le.PutUint64(footer[48:], 1<<footer[15])
+	le.PutUint32(footer[56:], 0)
+	footer[12], footer[15] = footer[12]&^flagProof, 0
+	if length := le.Uint64(footer[40:]); p.End == 0 || p.Synced > p.End || uint64(p.End) > length {
 		return Proof{}, Damaged("footer proves %d to %d of %d bytes", p.Synced, p.End, length)
 	}
 	return p, nil

@@ -145,12 +145,14 @@ func TestWritesDuringASyncKeepItsProof(t *testing.T) { // G1
 				var calls sync.WaitGroup
 				calls.Go(func() { Must(t, l.store.Sync(Chunk(1), 1)) })
 				<-began
+				end := sync.OnceFunc(func() { close(report); calls.Wait() })
+				defer end()
+				check := func(cut disk.Cut) { l.recovers(rebooted(t, cut), synced) }
 				AfterPowerCuts(t, []*disk.Mem{l.mem}, func() {
 					calls.Go(func() { meanwhile(l); Must(t, l.store.Sync(Chunk(1), 1)) })
 					synctest.Wait()
-					close(report)
-					calls.Wait()
-				}, func(cut disk.Cut) { l.recovers(rebooted(t, cut), synced) })
+				}, check)
+				AfterPowerCuts(t, []*disk.Mem{l.mem}, end, check)
 			})
 		})
 	}
