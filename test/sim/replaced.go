@@ -12,7 +12,7 @@ import (
 )
 
 // replacedFile is a synced file that a client has replaced shortly before a blackout, as editors do:
-// it writes a new file and renames it over the old one, without a sync.
+// it writes a new file and renames it over the old one, or saves it in place, without a sync.
 type replacedFile struct {
 	name     string
 	old, new content
@@ -26,7 +26,18 @@ func (c *cluster) replaceFile(random *rand.Rand) (r replacedFile, err error) {
 	}
 	ctx := context.Background()
 	r = replacedFile{c.uniqueName("replaced"), content{{1 + random.Int64N(20_000), 1}}, content{{1 + random.Int64N(20_000), 2}}}
+	inPlace := coin(random)
 	for _, version := range []content{r.old, r.new} {
+		if inPlace && version[0] == r.new[0] {
+			f, err := m.client.Create(ctx, r.name)
+			if err == nil {
+				err = errors.Join(writeRun(f, version[0], 0), f.Close())
+			}
+			if err != nil {
+				return r, err
+			}
+			break
+		}
 		f, err := m.client.Create(ctx, r.name+".new")
 		if err != nil {
 			return r, err
@@ -51,7 +62,7 @@ func (c *cluster) replaceFile(random *rand.Rand) (r replacedFile, err error) {
 func (r replacedFile) verify(reader *mount) error {
 	attr, err := reader.client.Stat(context.Background(), r.name)
 	if err != nil {
-		return fmt.Errorf("%s was replaced by a rename: %w", r.name, err)
+		return fmt.Errorf("%s was replaced: %w", r.name, err)
 	}
 	errs := []error{reader.expect(attr.Inode, r.old), reader.expect(attr.Inode, r.new)}
 	if slices.Contains(errs, nil) {

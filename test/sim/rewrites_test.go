@@ -99,15 +99,25 @@ func TestSavedFileIsOldOrNewAfterAPowerCut(t *testing.T) {
 	}
 }
 
-// The announcement of a small file's chunk is in the log, or not even that.
 func TestSavedFileSurvivesACutRightAfterItsClose(t *testing.T) {
-	stageRewrite(t, func(s *scene, m *mount, _ proto.InodeID) {
-		s.save(m, 'n', 9000)
-		m.lose(s.c)
-		s.c.losePower([]*machine{s.c.master}, time.Millisecond)
-		s.cutChunkservers(false)
-		s.wantWholeOr(s.mount(), "f", 9000, "9000n", oldContent)
-	})
+	for _, chunkservers := range []bool{false, true} {
+		t.Run(fmt.Sprint("chunkservers=", chunkservers), func(t *testing.T) {
+			stageRewrite(t, func(s *scene, m *mount, ino proto.InodeID) {
+				f := s.openTruncating(m, ino)
+				s.write(f, 'n', 9000, 0)
+				time.Sleep(time.Second)
+				// Only a commit that close waits for can reach the log.
+				time.AfterFunc(time.Second, s.c.master.hangDisk())
+				s.must(f.Close())
+				m.lose(s.c)
+				s.c.losePower([]*machine{s.c.master}, time.Millisecond)
+				if chunkservers {
+					s.cutChunkservers(false)
+				}
+				s.wantWholeOr(s.mount(), "f", 9000, "9000n", oldContent)
+			})
+		})
+	}
 }
 
 func TestTruncationLastsIfSyncedOrFinal(t *testing.T) {

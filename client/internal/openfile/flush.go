@@ -24,15 +24,23 @@ func (i *Inode) flushFully(ctx context.Context, why commit.Reason) error {
 		return err
 	}
 	i.mu.Lock()
-	last, created := i.lastQueued, i.createdAt
+	last, created, saved := i.lastQueued, i.createdAt, i.endsSave()
 	i.mu.Unlock()
 	if created != (writeback.Mark{}) {
 		i.Queue.ClosedNew(last == created)
 	}
-	if why != commit.Flush {
+	if why != commit.Flush || saved {
 		return i.Queue.Sync(ctx)
 	}
 	return i.Queue.AwaitReceived(ctx, i.id, last)
+}
+
+// endsSave reports whether a flush completes a save in place. Its commit must be as durable as the
+// truncation, or a crash of this client and the master would leave the file empty. i.mu is held.
+func (i *Inode) endsSave() bool {
+	saved := i.rewriting && !i.emptied
+	i.rewriting = i.rewriting && !saved
+	return saved
 }
 
 // flush waits until all earlier writes are on their whole chains, syncs the chains unless the reason

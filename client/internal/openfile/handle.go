@@ -41,6 +41,9 @@ func (i *Inode) Open(cred fstypes.Cred, flags uint32, attr fstypes.Attr, unchang
 	defer i.mu.Unlock()
 	h := &Handle{ino: i, cred: cred, flags: flags, reported: i.failures, ahead: i.table.prefetched.NewStream(i, i.ReadAhead)}
 	i.handles[h] = struct{}{}
+	if _, unreported := i.table.reports.get(i.id); unreported && attr.Size == 0 { // see Inode.Release
+		i.emptied, i.rewriting = true, true
+	}
 	i.revalidate(attr, unchanged)
 	i.openWorking(flags)
 	return h

@@ -75,6 +75,7 @@ type Inode struct {
 	recalled   bool // the lease has ended since an unsynced write
 	exposed    bool // the master may have data for unsynced that a power cut would discard
 	emptied    bool // it was truncated to zero, and not written since
+	rewriting  bool // it was truncated to zero, and no close has followed a write since
 
 	// Reading.
 	content    uint64          // incremented whenever the data may differ from what was read before

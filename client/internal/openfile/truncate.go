@@ -174,7 +174,7 @@ func (i *Inode) truncated(size int64) fstypes.Attr {
 	i.table.unsynced.Truncate(i.id, freed)
 	i.durable, i.end, i.ackedEnd, i.written, i.growth = durable, 0, 0, nil, growth{}
 	if size == 0 { // the master keeps the old content until it learns of a sync
-		i.exposed, i.emptied = true, true
+		i.exposed, i.emptied, i.rewriting = true, true, true
 	}
 	i.contentChanged(size, math.MaxInt64)
 	return i.overlay(i.attr)
