@@ -16,7 +16,7 @@ import (
 // putFiles stores local files under a policy, and returns a function that reads them back.
 func putFiles(c *cluster.Cluster, name string, policy ...string) (verify func()) {
 	local := filepath.Join(c.Dir, "local", name)
-	c.Shell(c.Dir, "mkdir -p "+local+"; for i in $(seq 16); do head -c 50000 /dev/urandom >"+local+"/$i; done")
+	c.Shell(c.Dir, "mkdir -p "+local+"; for i in $(seq 8); do head -c 1M /dev/urandom >"+local+"/$i; done")
 	c.Tool("mkdir", ":/"+name).Must()
 	c.Tool(append([]string{"policy", "set", ":/" + name}, policy...)...).Must()
 	c.Tool("cp", "-r", local, ":/"+name+"/").Must()
@@ -34,18 +34,19 @@ func TestLastCopiesLeaveAReadOnlyDisk(t *testing.T) {
 	single := putFiles(c, "single", "--replicas", "1", "--min-replicas", "1")
 	coded := putFiles(c, "coded", "--erasure", "2+1", "--after", "0s")
 	cluster.Until(t, limit, "the files are encoded", func() error {
-		if out, _ := c.Tool("files", ":/coded").Wait(limit); strings.Count(out, "2+1 shards") != 16 {
+		if out, _ := c.Tool("files", ":/coded").Wait(limit); strings.Count(out, "2+1 shards") != 8 {
 			return errors.New(out)
 		}
 		return nil
 	})
-	c.Stop()
+	c.Chunkservers[2].Stop()
+	p.Stop()
 	disk.Become(cluster.ReadOnlyDisk)
-	c.Master.Launch()
 	p.Launch()
-	c.Chunkservers[1].Launch()
+	isSick(t, c, p, disk)
 	cluster.Until(t, limit, "the disk is not needed", func() error {
-		if out, _ := c.Tool("files", ":/").Wait(limit); strings.Contains(out, "FAILING") || strings.Contains(out, "UNREPORTED") || !strings.Contains(out, "DOWN") {
+		out, _ := c.Tool("files", ":/").Wait(limit)
+		if strings.Contains(out, "FAILING") || strings.Contains(out, "UNREPORTED") || strings.Contains(out, p.Address+") DOWN") {
 			return errors.New(out)
 		}
 		return nil
@@ -104,6 +105,7 @@ func TestDisksOfOneChunkserverOnTwoHosts(t *testing.T) {
 	restart(one)
 
 	other := c.AddChunkserver()
+	c.WaitAlive()
 	other.Stop()
 	other.Args[slices.Index(other.Args, "--dir")+1] = second
 	for range 2 {
