@@ -50,6 +50,15 @@ func SetOf(inodes []proto.InodeID) (s Set) {
 	return s
 }
 
+// Merge returns the set that some ranges cover. It reorders them.
+func Merge(ranges []Range) (s Set) {
+	slices.SortFunc(ranges, func(a, b Range) int { return cmp.Compare(a.First, b.First) })
+	for _, r := range ranges {
+		s = s.extend(r)
+	}
+	return s
+}
+
 // extend appends a range that starts no earlier than the last one. It modifies s.
 func (s Set) extend(r Range) Set {
 	if last := len(s) - 1; last >= 0 && uint64(r.First) <= uint64(s[last].Last)+1 {

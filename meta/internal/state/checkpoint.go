@@ -84,6 +84,7 @@ import (
 //	108 clonings   see cloning.go
 //	110 rewrites   see rewrites.go
 //	114, 115       see changed.go
+//	118, 119       see written.go
 //	255 end        u64 XXH64 of all payloads before, in order: the state's hash
 //
 // stamp is u64: 34 bits of seconds since -2^31, shifted by 30, and nanoseconds below 1e9; time
@@ -373,6 +374,7 @@ func (w *checkpointWriter) contents(t *tables) {
 	w.clonings(t)
 	w.rewrites(&t.unsynced)
 	w.changed(&t.changed)
+	w.writtenFiles(&t.written)
 }
 
 func (w *checkpointWriter) inodeSet(section uint8, t *tables, root uint32) {

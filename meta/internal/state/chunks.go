@@ -379,6 +379,7 @@ func (c *Commit) apply(s *State) Result {
 	}
 	blocks.committed(c, s.isGrowing(slot))
 	s.setGrowing(slot, c.Growing && s.mayGrow(slot))
+	s.noteWritten(slot)
 	e.written(&c.Cred)
 	e.setTimes(s.times(slot).committed(c.Mtime, c.Now))
 	freed := UnsyncedOf(s).endCommit(unsynced, c)

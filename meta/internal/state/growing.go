@@ -10,7 +10,12 @@ import "github.com/distrifs/distrifs/proto"
 // From feature level 16, an empty file may be marked too, while its first chunk is uncommitted. The
 // client announces that chunk while the data is in flight, so that close waits for one round trip.
 
-func (t *tables) setGrowing(slot uint32, growing bool) { t.putInSet(&t.growing, slot, growing) }
+func (t *tables) setGrowing(slot uint32, growing bool) {
+	if !growing && t.isGrowing(slot) {
+		t.noteWritten(slot)
+	}
+	t.putInSet(&t.growing, slot, growing)
+}
 
 func (t *tables) isGrowing(slot uint32) bool { return t.inSet(t.growing, slot) }
 

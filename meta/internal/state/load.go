@@ -108,6 +108,9 @@ func Load(r io.Reader) (*State, error) {
 	if l.level >= ChangesLevel {
 		l.loadChanged()
 	}
+	if l.level >= WrittenLevel {
+		l.loadWritten()
+	}
 	l.end()
 	if l.err != nil {
 		return nil, l.err

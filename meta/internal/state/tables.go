@@ -29,6 +29,7 @@ type tables struct {
 	unfenced    []UnfencedChunk // likewise
 	clonings    []cloning       // oldest first; elements are appended, never overwritten
 	unsynced    unsyncedTable
+	written     writtenTable
 	records     *Records
 	shrinks     uint64 // see State.Shrinks
 	hollow      bool   // see Hollow
@@ -154,7 +155,7 @@ func (t *tables) freeze() tables {
 	f.arenas = t.arenas.freeze()
 	f.footprints, f.unsynced.files = maps.Clone(t.footprints), maps.Clone(t.unsynced.files)
 	f.unsynced.rewrites = maps.Clone(t.unsynced.rewrites)
-	f.trash = t.trash.freeze()
+	f.trash, f.written = t.trash.freeze(), t.written.freeze()
 	return f
 }
 

@@ -98,6 +98,9 @@ func (c *ExpireSession) apply(s *State) Result {
 		Session: c.Session, Identity: s.SessionIdentity(c.Session), Applied: s.Streamed(c.Session),
 		At: c.Now.Sec, Incomplete: c.Incomplete,
 	}
+	if s.HasSession(c.Session) {
+		s.noteExpired(c)
+	}
 	if r := (&EndSession{Session: c.Session}).apply(s); r.Kind != proto.OK {
 		return r
 	}
