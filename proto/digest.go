@@ -29,15 +29,16 @@ type ReplicaFlags uint64
 
 // The flags.
 const (
-	ReplicaUnclean  ReplicaFlags = 1
-	ReplicaCorrupt  ReplicaFlags = 2
-	ReplicaOutdated ReplicaFlags = 1 << 57
-	ReplicaCopied   ReplicaFlags = 1 << 58
-	ReplicaTorn     ReplicaFlags = 1 << 59
-	ReplicaFailing  ReplicaFlags = 1 << 60
-	ReplicaSlow     ReplicaFlags = 1 << 61
-	ReplicaComplete ReplicaFlags = 1 << 62
-	ReplicaBroken   ReplicaFlags = 1 << 63
+	ReplicaUnclean    ReplicaFlags = 1
+	ReplicaCorrupt    ReplicaFlags = 2
+	ReplicaUnverified ReplicaFlags = 1 << 56
+	ReplicaOutdated   ReplicaFlags = 1 << 57
+	ReplicaCopied     ReplicaFlags = 1 << 58
+	ReplicaTorn       ReplicaFlags = 1 << 59
+	ReplicaFailing    ReplicaFlags = 1 << 60
+	ReplicaSlow       ReplicaFlags = 1 << 61
+	ReplicaComplete   ReplicaFlags = 1 << 62
+	ReplicaBroken     ReplicaFlags = 1 << 63
 )
 
 // FlagsOf collects the flags that are true.

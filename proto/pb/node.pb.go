@@ -131,7 +131,7 @@ func (x Reconciliation_Step) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Reconciliation_Step.Descriptor instead.
 func (Reconciliation_Step) EnumDescriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{6, 0}
+	return file_node_proto_rawDescGZIP(), []int{7, 0}
 }
 
 type RegisterDataNodeRequest struct {
@@ -156,6 +156,7 @@ type RegisterDataNodeRequest struct {
 	Labels       []string               `protobuf:"bytes,19,rep,name=labels,proto3" json:"labels,omitempty"`
 	Revocations  [][]byte               `protobuf:"bytes,249,rep,name=revocations,proto3" json:"revocations,omitempty"`               // each distinct NodeSecurity.revocations that it has kept
 	LostPower    bool                   `protobuf:"varint,240,opt,name=lost_power,json=lostPower,proto3" json:"lost_power,omitempty"` // before this start, a disk may have lost unsynced writes
+	Unverified   *Unverified            `protobuf:"bytes,247,opt,name=unverified,proto3" json:"unverified,omitempty"`                 // present: a disk may also have gone back to an earlier image
 	// The sender has unformatted directories and only asks whether a new chunkserver may start at
 	// `address`. No other field is set. Masters up to 0.5.0 answer Malformed.
 	Unformatted   bool `protobuf:"varint,250,opt,name=unformatted,proto3" json:"unformatted,omitempty"`
@@ -333,6 +334,13 @@ func (x *RegisterDataNodeRequest) GetLostPower() bool {
 	return false
 }
 
+func (x *RegisterDataNodeRequest) GetUnverified() *Unverified {
+	if x != nil {
+		return x.Unverified
+	}
+	return nil
+}
+
 func (x *RegisterDataNodeRequest) GetUnformatted() bool {
 	if x != nil {
 		return x.Unformatted
@@ -359,6 +367,8 @@ type RegisterDataNodeReply struct {
 	Fence          *WriteFence     `protobuf:"bytes,14,opt,name=fence,proto3" json:"fence,omitempty"`                                    // replaces the one that it has; absent: 0
 	Stamp          uint64          `protobuf:"varint,244,opt,name=stamp,proto3" json:"stamp,omitempty"`                                  // as in NodeCommand
 	DrainRate      uint64          `protobuf:"varint,220,opt,name=drain_rate,json=drainRate,proto3" json:"drain_rate,omitempty"`         // bytes a second from a decommissioned disk to its others; 0: no limit
+	HoldBack       []uint64        `protobuf:"varint,247,rep,packed,name=hold_back,json=holdBack,proto3" json:"hold_back,omitempty"`     // answers `unverified`: these replicas are not served until confirmed
+	More           *Unverified     `protobuf:"bytes,248,opt,name=more,proto3" json:"more,omitempty"`                                     // present: not registered; ask again with this
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -505,6 +515,82 @@ func (x *RegisterDataNodeReply) GetDrainRate() uint64 {
 	return 0
 }
 
+func (x *RegisterDataNodeReply) GetHoldBack() []uint64 {
+	if x != nil {
+		return x.HoldBack
+	}
+	return nil
+}
+
+func (x *RegisterDataNodeReply) GetMore() *Unverified {
+	if x != nil {
+		return x.More
+	}
+	return nil
+}
+
+// Unverified asks for the chunks that may have been written after a log position. A master below
+// feature level 17 names none.
+type Unverified struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Since         uint64                 `protobuf:"varint,1,opt,name=since,proto3" json:"since,omitempty"` // the last log index that the disks knew
+	File          uint32                 `protobuf:"varint,2,opt,name=file,proto3" json:"file,omitempty"`   // the list continues in the file with this inode slot,
+	After         uint64                 `protobuf:"varint,3,opt,name=after,proto3" json:"after,omitempty"` // after this chunk id
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Unverified) Reset() {
+	*x = Unverified{}
+	mi := &file_node_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Unverified) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Unverified) ProtoMessage() {}
+
+func (x *Unverified) ProtoReflect() protoreflect.Message {
+	mi := &file_node_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Unverified.ProtoReflect.Descriptor instead.
+func (*Unverified) Descriptor() ([]byte, []int) {
+	return file_node_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *Unverified) GetSince() uint64 {
+	if x != nil {
+		return x.Since
+	}
+	return 0
+}
+
+func (x *Unverified) GetFile() uint32 {
+	if x != nil {
+		return x.File
+	}
+	return 0
+}
+
+func (x *Unverified) GetAfter() uint64 {
+	if x != nil {
+		return x.After
+	}
+	return 0
+}
+
 // WriteFence holds the lowest fence numbers of the writes that a chunkserver accepts.
 type WriteFence struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -516,7 +602,7 @@ type WriteFence struct {
 
 func (x *WriteFence) Reset() {
 	*x = WriteFence{}
-	mi := &file_node_proto_msgTypes[2]
+	mi := &file_node_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -528,7 +614,7 @@ func (x *WriteFence) String() string {
 func (*WriteFence) ProtoMessage() {}
 
 func (x *WriteFence) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[2]
+	mi := &file_node_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -541,7 +627,7 @@ func (x *WriteFence) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WriteFence.ProtoReflect.Descriptor instead.
 func (*WriteFence) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{2}
+	return file_node_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *WriteFence) GetClients() uint32 {
@@ -571,7 +657,7 @@ type ConfirmFence struct {
 
 func (x *ConfirmFence) Reset() {
 	*x = ConfirmFence{}
-	mi := &file_node_proto_msgTypes[3]
+	mi := &file_node_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -583,7 +669,7 @@ func (x *ConfirmFence) String() string {
 func (*ConfirmFence) ProtoMessage() {}
 
 func (x *ConfirmFence) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[3]
+	mi := &file_node_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -596,7 +682,7 @@ func (x *ConfirmFence) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConfirmFence.ProtoReflect.Descriptor instead.
 func (*ConfirmFence) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{3}
+	return file_node_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *ConfirmFence) GetFence() *WriteFence {
@@ -640,7 +726,7 @@ type NodeSecurity struct {
 
 func (x *NodeSecurity) Reset() {
 	*x = NodeSecurity{}
-	mi := &file_node_proto_msgTypes[4]
+	mi := &file_node_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -652,7 +738,7 @@ func (x *NodeSecurity) String() string {
 func (*NodeSecurity) ProtoMessage() {}
 
 func (x *NodeSecurity) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[4]
+	mi := &file_node_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -665,7 +751,7 @@ func (x *NodeSecurity) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeSecurity.ProtoReflect.Descriptor instead.
 func (*NodeSecurity) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{4}
+	return file_node_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *NodeSecurity) GetState() *SecurityState {
@@ -707,7 +793,7 @@ type RestoreMark struct {
 
 func (x *RestoreMark) Reset() {
 	*x = RestoreMark{}
-	mi := &file_node_proto_msgTypes[5]
+	mi := &file_node_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -719,7 +805,7 @@ func (x *RestoreMark) String() string {
 func (*RestoreMark) ProtoMessage() {}
 
 func (x *RestoreMark) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[5]
+	mi := &file_node_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -732,7 +818,7 @@ func (x *RestoreMark) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreMark.ProtoReflect.Descriptor instead.
 func (*RestoreMark) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{5}
+	return file_node_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *RestoreMark) GetEpoch() uint64 {
@@ -768,7 +854,7 @@ type Reconciliation struct {
 
 func (x *Reconciliation) Reset() {
 	*x = Reconciliation{}
-	mi := &file_node_proto_msgTypes[6]
+	mi := &file_node_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -780,7 +866,7 @@ func (x *Reconciliation) String() string {
 func (*Reconciliation) ProtoMessage() {}
 
 func (x *Reconciliation) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[6]
+	mi := &file_node_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -793,7 +879,7 @@ func (x *Reconciliation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Reconciliation.ProtoReflect.Descriptor instead.
 func (*Reconciliation) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{6}
+	return file_node_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *Reconciliation) GetQuarantine() []uint64 {
@@ -864,7 +950,7 @@ type CloneTag struct {
 
 func (x *CloneTag) Reset() {
 	*x = CloneTag{}
-	mi := &file_node_proto_msgTypes[7]
+	mi := &file_node_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -876,7 +962,7 @@ func (x *CloneTag) String() string {
 func (*CloneTag) ProtoMessage() {}
 
 func (x *CloneTag) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[7]
+	mi := &file_node_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -889,7 +975,7 @@ func (x *CloneTag) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CloneTag.ProtoReflect.Descriptor instead.
 func (*CloneTag) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{7}
+	return file_node_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *CloneTag) GetInode() uint64 {
@@ -924,7 +1010,7 @@ type CloneRenaming struct {
 
 func (x *CloneRenaming) Reset() {
 	*x = CloneRenaming{}
-	mi := &file_node_proto_msgTypes[8]
+	mi := &file_node_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -936,7 +1022,7 @@ func (x *CloneRenaming) String() string {
 func (*CloneRenaming) ProtoMessage() {}
 
 func (x *CloneRenaming) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[8]
+	mi := &file_node_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -949,7 +1035,7 @@ func (x *CloneRenaming) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CloneRenaming.ProtoReflect.Descriptor instead.
 func (*CloneRenaming) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{8}
+	return file_node_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *CloneRenaming) GetFrom() uint64 {
@@ -980,7 +1066,7 @@ type FoundShard struct {
 
 func (x *FoundShard) Reset() {
 	*x = FoundShard{}
-	mi := &file_node_proto_msgTypes[9]
+	mi := &file_node_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -992,7 +1078,7 @@ func (x *FoundShard) String() string {
 func (*FoundShard) ProtoMessage() {}
 
 func (x *FoundShard) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[9]
+	mi := &file_node_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1005,7 +1091,7 @@ func (x *FoundShard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FoundShard.ProtoReflect.Descriptor instead.
 func (*FoundShard) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{9}
+	return file_node_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *FoundShard) GetChunk() uint64 {
@@ -1055,7 +1141,7 @@ type ShardRenaming struct {
 
 func (x *ShardRenaming) Reset() {
 	*x = ShardRenaming{}
-	mi := &file_node_proto_msgTypes[10]
+	mi := &file_node_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1067,7 +1153,7 @@ func (x *ShardRenaming) String() string {
 func (*ShardRenaming) ProtoMessage() {}
 
 func (x *ShardRenaming) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[10]
+	mi := &file_node_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1080,7 +1166,7 @@ func (x *ShardRenaming) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardRenaming.ProtoReflect.Descriptor instead.
 func (*ShardRenaming) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{10}
+	return file_node_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *ShardRenaming) GetFrom() uint64 {
@@ -1118,7 +1204,7 @@ type Inventory struct {
 
 func (x *Inventory) Reset() {
 	*x = Inventory{}
-	mi := &file_node_proto_msgTypes[11]
+	mi := &file_node_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1130,7 +1216,7 @@ func (x *Inventory) String() string {
 func (*Inventory) ProtoMessage() {}
 
 func (x *Inventory) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[11]
+	mi := &file_node_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1143,7 +1229,7 @@ func (x *Inventory) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Inventory.ProtoReflect.Descriptor instead.
 func (*Inventory) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{11}
+	return file_node_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *Inventory) GetStep() Reconciliation_Step {
@@ -1205,7 +1291,7 @@ type HeartbeatRequest struct {
 
 func (x *HeartbeatRequest) Reset() {
 	*x = HeartbeatRequest{}
-	mi := &file_node_proto_msgTypes[12]
+	mi := &file_node_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1217,7 +1303,7 @@ func (x *HeartbeatRequest) String() string {
 func (*HeartbeatRequest) ProtoMessage() {}
 
 func (x *HeartbeatRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[12]
+	mi := &file_node_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1230,7 +1316,7 @@ func (x *HeartbeatRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeartbeatRequest.ProtoReflect.Descriptor instead.
 func (*HeartbeatRequest) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{12}
+	return file_node_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *HeartbeatRequest) GetNode() uint32 {
@@ -1358,18 +1444,20 @@ type ReplicaState struct {
 	Slow     bool                   `protobuf:"varint,8,opt,name=slow,proto3" json:"slow,omitempty"`         // it is on a disk that is far slower than others: it is to move elsewhere
 	Failing  bool                   `protobuf:"varint,9,opt,name=failing,proto3" json:"failing,omitempty"`   // it is on a disk that has failed: nothing can be written to it any more
 	// The next three say more about an unclean replica.
-	Torn          bool      `protobuf:"varint,10,opt,name=torn,proto3" json:"torn,omitempty"`         // some blocks do not match their checksums: unfinished writes, or damage
-	Copied        bool      `protobuf:"varint,11,opt,name=copied,proto3" json:"copied,omitempty"`     // it is from a copy of a data directory, which may lack synced writes
-	Outdated      bool      `protobuf:"varint,12,opt,name=outdated,proto3" json:"outdated,omitempty"` // the master's log shows that the copy is older than its original
-	Tag           *CloneTag `protobuf:"bytes,30,opt,name=tag,proto3" json:"tag,omitempty"`            // only in an Inventory
-	History       []byte    `protobuf:"bytes,244,opt,name=history,proto3" json:"history,omitempty"`   // likewise; internal/changes
+	Torn          bool      `protobuf:"varint,10,opt,name=torn,proto3" json:"torn,omitempty"`             // some blocks do not match their checksums: unfinished writes, or damage
+	Copied        bool      `protobuf:"varint,11,opt,name=copied,proto3" json:"copied,omitempty"`         // it is from a copy of a data directory, which may lack synced writes
+	Outdated      bool      `protobuf:"varint,12,opt,name=outdated,proto3" json:"outdated,omitempty"`     // the master's log shows that the copy is older than its original
+	Tag           *CloneTag `protobuf:"bytes,30,opt,name=tag,proto3" json:"tag,omitempty"`                // only in an Inventory
+	Unverified    bool      `protobuf:"varint,13,opt,name=unverified,proto3" json:"unverified,omitempty"` // unclean until ConfirmReplica or a resync; see RegisterDataNodeReply.hold_back
+	Writes        uint32    `protobuf:"varint,14,opt,name=writes,proto3" json:"writes,omitempty"`         // applied at this version, modulo 2^32; only if QueryReplica asks for it
+	History       []byte    `protobuf:"bytes,244,opt,name=history,proto3" json:"history,omitempty"`       // likewise; internal/changes
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ReplicaState) Reset() {
 	*x = ReplicaState{}
-	mi := &file_node_proto_msgTypes[13]
+	mi := &file_node_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1381,7 +1469,7 @@ func (x *ReplicaState) String() string {
 func (*ReplicaState) ProtoMessage() {}
 
 func (x *ReplicaState) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[13]
+	mi := &file_node_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1394,7 +1482,7 @@ func (x *ReplicaState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaState.ProtoReflect.Descriptor instead.
 func (*ReplicaState) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{13}
+	return file_node_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *ReplicaState) GetChunk() uint64 {
@@ -1488,6 +1576,20 @@ func (x *ReplicaState) GetTag() *CloneTag {
 	return nil
 }
 
+func (x *ReplicaState) GetUnverified() bool {
+	if x != nil {
+		return x.Unverified
+	}
+	return false
+}
+
+func (x *ReplicaState) GetWrites() uint32 {
+	if x != nil {
+		return x.Writes
+	}
+	return 0
+}
+
 func (x *ReplicaState) GetHistory() []byte {
 	if x != nil {
 		return x.History
@@ -1525,6 +1627,7 @@ type NodeCommand struct {
 	//	*NodeCommand_ListDisk
 	//	*NodeCommand_Sync
 	//	*NodeCommand_CheckFilled
+	//	*NodeCommand_Confirm
 	//	*NodeCommand_StoreBackup
 	//	*NodeCommand_SyncRevocations
 	Command isNodeCommand_Command `protobuf_oneof:"command"`
@@ -1544,7 +1647,7 @@ type NodeCommand struct {
 
 func (x *NodeCommand) Reset() {
 	*x = NodeCommand{}
-	mi := &file_node_proto_msgTypes[14]
+	mi := &file_node_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1556,7 +1659,7 @@ func (x *NodeCommand) String() string {
 func (*NodeCommand) ProtoMessage() {}
 
 func (x *NodeCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[14]
+	mi := &file_node_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1569,7 +1672,7 @@ func (x *NodeCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeCommand.ProtoReflect.Descriptor instead.
 func (*NodeCommand) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{14}
+	return file_node_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *NodeCommand) GetId() uint64 {
@@ -1809,6 +1912,15 @@ func (x *NodeCommand) GetCheckFilled() *CheckFilled {
 	return nil
 }
 
+func (x *NodeCommand) GetConfirm() *ConfirmReplica {
+	if x != nil {
+		if x, ok := x.Command.(*NodeCommand_Confirm); ok {
+			return x.Confirm
+		}
+	}
+	return nil
+}
+
 func (x *NodeCommand) GetStoreBackup() *StoreBackup {
 	if x != nil {
 		if x, ok := x.Command.(*NodeCommand_StoreBackup); ok {
@@ -1962,6 +2074,10 @@ type NodeCommand_CheckFilled struct {
 	CheckFilled *CheckFilled `protobuf:"bytes,241,opt,name=check_filled,json=checkFilled,proto3,oneof"` // likewise
 }
 
+type NodeCommand_Confirm struct {
+	Confirm *ConfirmReplica `protobuf:"bytes,247,opt,name=confirm,proto3,oneof"` // only for an unverified replica
+}
+
 type NodeCommand_StoreBackup struct {
 	StoreBackup *StoreBackup `protobuf:"bytes,260,opt,name=store_backup,json=storeBackup,proto3,oneof"` // only if its heartbeats offer it
 }
@@ -2018,6 +2134,8 @@ func (*NodeCommand_Sync) isNodeCommand_Command() {}
 
 func (*NodeCommand_CheckFilled) isNodeCommand_Command() {}
 
+func (*NodeCommand_Confirm) isNodeCommand_Command() {}
+
 func (*NodeCommand_StoreBackup) isNodeCommand_Command() {}
 
 func (*NodeCommand_SyncRevocations) isNodeCommand_Command() {}
@@ -2036,7 +2154,7 @@ type StoreBackup struct {
 
 func (x *StoreBackup) Reset() {
 	*x = StoreBackup{}
-	mi := &file_node_proto_msgTypes[15]
+	mi := &file_node_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2048,7 +2166,7 @@ func (x *StoreBackup) String() string {
 func (*StoreBackup) ProtoMessage() {}
 
 func (x *StoreBackup) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[15]
+	mi := &file_node_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2061,7 +2179,7 @@ func (x *StoreBackup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StoreBackup.ProtoReflect.Descriptor instead.
 func (*StoreBackup) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{15}
+	return file_node_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *StoreBackup) GetBackup() *StoredBackup {
@@ -2101,7 +2219,7 @@ type SyncRevocations struct {
 
 func (x *SyncRevocations) Reset() {
 	*x = SyncRevocations{}
-	mi := &file_node_proto_msgTypes[16]
+	mi := &file_node_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2113,7 +2231,7 @@ func (x *SyncRevocations) String() string {
 func (*SyncRevocations) ProtoMessage() {}
 
 func (x *SyncRevocations) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[16]
+	mi := &file_node_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2126,20 +2244,21 @@ func (x *SyncRevocations) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SyncRevocations.ProtoReflect.Descriptor instead.
 func (*SyncRevocations) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{16}
+	return file_node_proto_rawDescGZIP(), []int{17}
 }
 
 // QueryReplica changes nothing. Its result has the replica's state, or none if there is no replica.
 type QueryReplica struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Chunk         uint64                 `protobuf:"varint,1,opt,name=chunk,proto3" json:"chunk,omitempty"`
+	Writes        bool                   `protobuf:"varint,2,opt,name=writes,proto3" json:"writes,omitempty"` // also read its write count, which stays 0 below feature level 17
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *QueryReplica) Reset() {
 	*x = QueryReplica{}
-	mi := &file_node_proto_msgTypes[17]
+	mi := &file_node_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2151,7 +2270,7 @@ func (x *QueryReplica) String() string {
 func (*QueryReplica) ProtoMessage() {}
 
 func (x *QueryReplica) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[17]
+	mi := &file_node_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2164,12 +2283,81 @@ func (x *QueryReplica) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueryReplica.ProtoReflect.Descriptor instead.
 func (*QueryReplica) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{17}
+	return file_node_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *QueryReplica) GetChunk() uint64 {
 	if x != nil {
 		return x.Chunk
+	}
+	return 0
+}
+
+func (x *QueryReplica) GetWrites() bool {
+	if x != nil {
+		return x.Writes
+	}
+	return false
+}
+
+// ConfirmReplica says that a replica with this version and write count has missed no write. If the
+// replica has both, it is no longer unverified.
+type ConfirmReplica struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Chunk         uint64                 `protobuf:"varint,1,opt,name=chunk,proto3" json:"chunk,omitempty"`
+	Version       uint64                 `protobuf:"varint,2,opt,name=version,proto3" json:"version,omitempty"`
+	Writes        uint32                 `protobuf:"varint,3,opt,name=writes,proto3" json:"writes,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ConfirmReplica) Reset() {
+	*x = ConfirmReplica{}
+	mi := &file_node_proto_msgTypes[19]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ConfirmReplica) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ConfirmReplica) ProtoMessage() {}
+
+func (x *ConfirmReplica) ProtoReflect() protoreflect.Message {
+	mi := &file_node_proto_msgTypes[19]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ConfirmReplica.ProtoReflect.Descriptor instead.
+func (*ConfirmReplica) Descriptor() ([]byte, []int) {
+	return file_node_proto_rawDescGZIP(), []int{19}
+}
+
+func (x *ConfirmReplica) GetChunk() uint64 {
+	if x != nil {
+		return x.Chunk
+	}
+	return 0
+}
+
+func (x *ConfirmReplica) GetVersion() uint64 {
+	if x != nil {
+		return x.Version
+	}
+	return 0
+}
+
+func (x *ConfirmReplica) GetWrites() uint32 {
+	if x != nil {
+		return x.Writes
 	}
 	return 0
 }
@@ -2185,7 +2373,7 @@ type SyncReplicas struct {
 
 func (x *SyncReplicas) Reset() {
 	*x = SyncReplicas{}
-	mi := &file_node_proto_msgTypes[18]
+	mi := &file_node_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2197,7 +2385,7 @@ func (x *SyncReplicas) String() string {
 func (*SyncReplicas) ProtoMessage() {}
 
 func (x *SyncReplicas) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[18]
+	mi := &file_node_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2210,7 +2398,7 @@ func (x *SyncReplicas) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SyncReplicas.ProtoReflect.Descriptor instead.
 func (*SyncReplicas) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{18}
+	return file_node_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *SyncReplicas) GetChunks() []uint64 {
@@ -2241,7 +2429,7 @@ type CheckFilled struct {
 
 func (x *CheckFilled) Reset() {
 	*x = CheckFilled{}
-	mi := &file_node_proto_msgTypes[19]
+	mi := &file_node_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2253,7 +2441,7 @@ func (x *CheckFilled) String() string {
 func (*CheckFilled) ProtoMessage() {}
 
 func (x *CheckFilled) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[19]
+	mi := &file_node_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2266,7 +2454,7 @@ func (x *CheckFilled) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckFilled.ProtoReflect.Descriptor instead.
 func (*CheckFilled) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{19}
+	return file_node_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *CheckFilled) GetChunk() uint64 {
@@ -2309,7 +2497,7 @@ type ProbePeer struct {
 
 func (x *ProbePeer) Reset() {
 	*x = ProbePeer{}
-	mi := &file_node_proto_msgTypes[20]
+	mi := &file_node_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2321,7 +2509,7 @@ func (x *ProbePeer) String() string {
 func (*ProbePeer) ProtoMessage() {}
 
 func (x *ProbePeer) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[20]
+	mi := &file_node_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2334,7 +2522,7 @@ func (x *ProbePeer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ProbePeer.ProtoReflect.Descriptor instead.
 func (*ProbePeer) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{20}
+	return file_node_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *ProbePeer) GetPeer() *Replica {
@@ -2366,7 +2554,7 @@ type CompareReplicas struct {
 
 func (x *CompareReplicas) Reset() {
 	*x = CompareReplicas{}
-	mi := &file_node_proto_msgTypes[21]
+	mi := &file_node_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2378,7 +2566,7 @@ func (x *CompareReplicas) String() string {
 func (*CompareReplicas) ProtoMessage() {}
 
 func (x *CompareReplicas) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[21]
+	mi := &file_node_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2391,7 +2579,7 @@ func (x *CompareReplicas) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CompareReplicas.ProtoReflect.Descriptor instead.
 func (*CompareReplicas) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{21}
+	return file_node_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *CompareReplicas) GetChunk() uint64 {
@@ -2433,7 +2621,7 @@ type MeasureReplicas struct {
 
 func (x *MeasureReplicas) Reset() {
 	*x = MeasureReplicas{}
-	mi := &file_node_proto_msgTypes[22]
+	mi := &file_node_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2445,7 +2633,7 @@ func (x *MeasureReplicas) String() string {
 func (*MeasureReplicas) ProtoMessage() {}
 
 func (x *MeasureReplicas) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[22]
+	mi := &file_node_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2458,7 +2646,7 @@ func (x *MeasureReplicas) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MeasureReplicas.ProtoReflect.Descriptor instead.
 func (*MeasureReplicas) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{22}
+	return file_node_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *MeasureReplicas) GetBuckets() uint32 {
@@ -2487,7 +2675,7 @@ type ReplicaSpace struct {
 
 func (x *ReplicaSpace) Reset() {
 	*x = ReplicaSpace{}
-	mi := &file_node_proto_msgTypes[23]
+	mi := &file_node_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2499,7 +2687,7 @@ func (x *ReplicaSpace) String() string {
 func (*ReplicaSpace) ProtoMessage() {}
 
 func (x *ReplicaSpace) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[23]
+	mi := &file_node_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2512,7 +2700,7 @@ func (x *ReplicaSpace) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaSpace.ProtoReflect.Descriptor instead.
 func (*ReplicaSpace) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{23}
+	return file_node_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *ReplicaSpace) GetBuckets() uint32 {
@@ -2548,7 +2736,7 @@ type ReplicaDifference struct {
 
 func (x *ReplicaDifference) Reset() {
 	*x = ReplicaDifference{}
-	mi := &file_node_proto_msgTypes[24]
+	mi := &file_node_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2560,7 +2748,7 @@ func (x *ReplicaDifference) String() string {
 func (*ReplicaDifference) ProtoMessage() {}
 
 func (x *ReplicaDifference) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[24]
+	mi := &file_node_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2573,7 +2761,7 @@ func (x *ReplicaDifference) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaDifference.ProtoReflect.Descriptor instead.
 func (*ReplicaDifference) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{24}
+	return file_node_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *ReplicaDifference) GetBlocks() uint32 {
@@ -2617,7 +2805,7 @@ type SetVersion struct {
 
 func (x *SetVersion) Reset() {
 	*x = SetVersion{}
-	mi := &file_node_proto_msgTypes[25]
+	mi := &file_node_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2629,7 +2817,7 @@ func (x *SetVersion) String() string {
 func (*SetVersion) ProtoMessage() {}
 
 func (x *SetVersion) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[25]
+	mi := &file_node_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2642,7 +2830,7 @@ func (x *SetVersion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetVersion.ProtoReflect.Descriptor instead.
 func (*SetVersion) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{25}
+	return file_node_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *SetVersion) GetChunk() uint64 {
@@ -2749,7 +2937,7 @@ type CopyChunk struct {
 
 func (x *CopyChunk) Reset() {
 	*x = CopyChunk{}
-	mi := &file_node_proto_msgTypes[26]
+	mi := &file_node_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2761,7 +2949,7 @@ func (x *CopyChunk) String() string {
 func (*CopyChunk) ProtoMessage() {}
 
 func (x *CopyChunk) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[26]
+	mi := &file_node_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2774,7 +2962,7 @@ func (x *CopyChunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopyChunk.ProtoReflect.Descriptor instead.
 func (*CopyChunk) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{26}
+	return file_node_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *CopyChunk) GetChunk() uint64 {
@@ -2903,7 +3091,7 @@ type ReserveBlocks struct {
 
 func (x *ReserveBlocks) Reset() {
 	*x = ReserveBlocks{}
-	mi := &file_node_proto_msgTypes[27]
+	mi := &file_node_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2915,7 +3103,7 @@ func (x *ReserveBlocks) String() string {
 func (*ReserveBlocks) ProtoMessage() {}
 
 func (x *ReserveBlocks) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[27]
+	mi := &file_node_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2928,7 +3116,7 @@ func (x *ReserveBlocks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReserveBlocks.ProtoReflect.Descriptor instead.
 func (*ReserveBlocks) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{27}
+	return file_node_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *ReserveBlocks) GetChunk() uint64 {
@@ -2971,7 +3159,7 @@ type ReleaseBlocks struct {
 
 func (x *ReleaseBlocks) Reset() {
 	*x = ReleaseBlocks{}
-	mi := &file_node_proto_msgTypes[28]
+	mi := &file_node_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2983,7 +3171,7 @@ func (x *ReleaseBlocks) String() string {
 func (*ReleaseBlocks) ProtoMessage() {}
 
 func (x *ReleaseBlocks) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[28]
+	mi := &file_node_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2996,7 +3184,7 @@ func (x *ReleaseBlocks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseBlocks.ProtoReflect.Descriptor instead.
 func (*ReleaseBlocks) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{28}
+	return file_node_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *ReleaseBlocks) GetChunk() uint64 {
@@ -3025,7 +3213,7 @@ type FindTails struct {
 
 func (x *FindTails) Reset() {
 	*x = FindTails{}
-	mi := &file_node_proto_msgTypes[29]
+	mi := &file_node_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3037,7 +3225,7 @@ func (x *FindTails) String() string {
 func (*FindTails) ProtoMessage() {}
 
 func (x *FindTails) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[29]
+	mi := &file_node_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3050,7 +3238,7 @@ func (x *FindTails) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FindTails.ProtoReflect.Descriptor instead.
 func (*FindTails) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{29}
+	return file_node_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *FindTails) GetChunks() []uint64 {
@@ -3080,7 +3268,7 @@ type TrimReplica struct {
 
 func (x *TrimReplica) Reset() {
 	*x = TrimReplica{}
-	mi := &file_node_proto_msgTypes[30]
+	mi := &file_node_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3092,7 +3280,7 @@ func (x *TrimReplica) String() string {
 func (*TrimReplica) ProtoMessage() {}
 
 func (x *TrimReplica) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[30]
+	mi := &file_node_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3105,7 +3293,7 @@ func (x *TrimReplica) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TrimReplica.ProtoReflect.Descriptor instead.
 func (*TrimReplica) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{30}
+	return file_node_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *TrimReplica) GetChunk() uint64 {
@@ -3145,7 +3333,7 @@ type EncodeChunk struct {
 
 func (x *EncodeChunk) Reset() {
 	*x = EncodeChunk{}
-	mi := &file_node_proto_msgTypes[31]
+	mi := &file_node_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3157,7 +3345,7 @@ func (x *EncodeChunk) String() string {
 func (*EncodeChunk) ProtoMessage() {}
 
 func (x *EncodeChunk) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[31]
+	mi := &file_node_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3170,7 +3358,7 @@ func (x *EncodeChunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EncodeChunk.ProtoReflect.Descriptor instead.
 func (*EncodeChunk) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{31}
+	return file_node_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *EncodeChunk) GetChunk() uint64 {
@@ -3217,7 +3405,7 @@ type MendChunk struct {
 
 func (x *MendChunk) Reset() {
 	*x = MendChunk{}
-	mi := &file_node_proto_msgTypes[32]
+	mi := &file_node_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3229,7 +3417,7 @@ func (x *MendChunk) String() string {
 func (*MendChunk) ProtoMessage() {}
 
 func (x *MendChunk) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[32]
+	mi := &file_node_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3242,7 +3430,7 @@ func (x *MendChunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MendChunk.ProtoReflect.Descriptor instead.
 func (*MendChunk) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{32}
+	return file_node_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *MendChunk) GetChunk() uint64 {
@@ -3286,7 +3474,7 @@ type DeleteChunk struct {
 
 func (x *DeleteChunk) Reset() {
 	*x = DeleteChunk{}
-	mi := &file_node_proto_msgTypes[33]
+	mi := &file_node_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3298,7 +3486,7 @@ func (x *DeleteChunk) String() string {
 func (*DeleteChunk) ProtoMessage() {}
 
 func (x *DeleteChunk) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[33]
+	mi := &file_node_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3311,7 +3499,7 @@ func (x *DeleteChunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteChunk.ProtoReflect.Descriptor instead.
 func (*DeleteChunk) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{33}
+	return file_node_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *DeleteChunk) GetChunk() uint64 {
@@ -3358,7 +3546,7 @@ type DeleteFreed struct {
 
 func (x *DeleteFreed) Reset() {
 	*x = DeleteFreed{}
-	mi := &file_node_proto_msgTypes[34]
+	mi := &file_node_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3370,7 +3558,7 @@ func (x *DeleteFreed) String() string {
 func (*DeleteFreed) ProtoMessage() {}
 
 func (x *DeleteFreed) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[34]
+	mi := &file_node_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3383,7 +3571,7 @@ func (x *DeleteFreed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteFreed.ProtoReflect.Descriptor instead.
 func (*DeleteFreed) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{34}
+	return file_node_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *DeleteFreed) GetChunks() []uint64 {
@@ -3423,7 +3611,7 @@ type DeleteQuarantined struct {
 
 func (x *DeleteQuarantined) Reset() {
 	*x = DeleteQuarantined{}
-	mi := &file_node_proto_msgTypes[35]
+	mi := &file_node_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3435,7 +3623,7 @@ func (x *DeleteQuarantined) String() string {
 func (*DeleteQuarantined) ProtoMessage() {}
 
 func (x *DeleteQuarantined) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[35]
+	mi := &file_node_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3448,7 +3636,7 @@ func (x *DeleteQuarantined) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteQuarantined.ProtoReflect.Descriptor instead.
 func (*DeleteQuarantined) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{35}
+	return file_node_proto_rawDescGZIP(), []int{37}
 }
 
 // BalanceDisks moves replicas between the chunkserver's own disks, for some seconds. Busy: it has
@@ -3462,7 +3650,7 @@ type BalanceDisks struct {
 
 func (x *BalanceDisks) Reset() {
 	*x = BalanceDisks{}
-	mi := &file_node_proto_msgTypes[36]
+	mi := &file_node_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3474,7 +3662,7 @@ func (x *BalanceDisks) String() string {
 func (*BalanceDisks) ProtoMessage() {}
 
 func (x *BalanceDisks) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[36]
+	mi := &file_node_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3487,7 +3675,7 @@ func (x *BalanceDisks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BalanceDisks.ProtoReflect.Descriptor instead.
 func (*BalanceDisks) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{36}
+	return file_node_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *BalanceDisks) GetRate() uint64 {
@@ -3509,7 +3697,7 @@ type DrainDisk struct {
 
 func (x *DrainDisk) Reset() {
 	*x = DrainDisk{}
-	mi := &file_node_proto_msgTypes[37]
+	mi := &file_node_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3521,7 +3709,7 @@ func (x *DrainDisk) String() string {
 func (*DrainDisk) ProtoMessage() {}
 
 func (x *DrainDisk) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[37]
+	mi := &file_node_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3534,7 +3722,7 @@ func (x *DrainDisk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainDisk.ProtoReflect.Descriptor instead.
 func (*DrainDisk) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{37}
+	return file_node_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *DrainDisk) GetPath() string {
@@ -3562,7 +3750,7 @@ type ListDisk struct {
 
 func (x *ListDisk) Reset() {
 	*x = ListDisk{}
-	mi := &file_node_proto_msgTypes[38]
+	mi := &file_node_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3574,7 +3762,7 @@ func (x *ListDisk) String() string {
 func (*ListDisk) ProtoMessage() {}
 
 func (x *ListDisk) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[38]
+	mi := &file_node_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3587,7 +3775,7 @@ func (x *ListDisk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListDisk.ProtoReflect.Descriptor instead.
 func (*ListDisk) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{38}
+	return file_node_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *ListDisk) GetPath() string {
@@ -3616,7 +3804,7 @@ type Acknowledge struct {
 
 func (x *Acknowledge) Reset() {
 	*x = Acknowledge{}
-	mi := &file_node_proto_msgTypes[39]
+	mi := &file_node_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3628,7 +3816,7 @@ func (x *Acknowledge) String() string {
 func (*Acknowledge) ProtoMessage() {}
 
 func (x *Acknowledge) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[39]
+	mi := &file_node_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3641,7 +3829,7 @@ func (x *Acknowledge) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Acknowledge.ProtoReflect.Descriptor instead.
 func (*Acknowledge) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{39}
+	return file_node_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *Acknowledge) GetTypicalLatencyUs() uint64 {
@@ -3680,7 +3868,7 @@ type RegisterAgain struct {
 
 func (x *RegisterAgain) Reset() {
 	*x = RegisterAgain{}
-	mi := &file_node_proto_msgTypes[40]
+	mi := &file_node_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3692,7 +3880,7 @@ func (x *RegisterAgain) String() string {
 func (*RegisterAgain) ProtoMessage() {}
 
 func (x *RegisterAgain) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[40]
+	mi := &file_node_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3705,7 +3893,7 @@ func (x *RegisterAgain) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterAgain.ProtoReflect.Descriptor instead.
 func (*RegisterAgain) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{40}
+	return file_node_proto_rawDescGZIP(), []int{42}
 }
 
 type CommandResult struct {
@@ -3729,7 +3917,7 @@ type CommandResult struct {
 
 func (x *CommandResult) Reset() {
 	*x = CommandResult{}
-	mi := &file_node_proto_msgTypes[41]
+	mi := &file_node_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3741,7 +3929,7 @@ func (x *CommandResult) String() string {
 func (*CommandResult) ProtoMessage() {}
 
 func (x *CommandResult) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[41]
+	mi := &file_node_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3754,7 +3942,7 @@ func (x *CommandResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CommandResult.ProtoReflect.Descriptor instead.
 func (*CommandResult) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{41}
+	return file_node_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *CommandResult) GetId() uint64 {
@@ -3861,7 +4049,7 @@ type BlockReportRequest struct {
 
 func (x *BlockReportRequest) Reset() {
 	*x = BlockReportRequest{}
-	mi := &file_node_proto_msgTypes[42]
+	mi := &file_node_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3873,7 +4061,7 @@ func (x *BlockReportRequest) String() string {
 func (*BlockReportRequest) ProtoMessage() {}
 
 func (x *BlockReportRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[42]
+	mi := &file_node_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3886,7 +4074,7 @@ func (x *BlockReportRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BlockReportRequest.ProtoReflect.Descriptor instead.
 func (*BlockReportRequest) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{42}
+	return file_node_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *BlockReportRequest) GetNode() uint32 {
@@ -3934,7 +4122,7 @@ type Bucket struct {
 
 func (x *Bucket) Reset() {
 	*x = Bucket{}
-	mi := &file_node_proto_msgTypes[43]
+	mi := &file_node_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3946,7 +4134,7 @@ func (x *Bucket) String() string {
 func (*Bucket) ProtoMessage() {}
 
 func (x *Bucket) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[43]
+	mi := &file_node_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3959,7 +4147,7 @@ func (x *Bucket) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Bucket.ProtoReflect.Descriptor instead.
 func (*Bucket) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{43}
+	return file_node_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *Bucket) GetBucket() uint32 {
@@ -3985,7 +4173,7 @@ type BlockReportReply struct {
 
 func (x *BlockReportReply) Reset() {
 	*x = BlockReportReply{}
-	mi := &file_node_proto_msgTypes[44]
+	mi := &file_node_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3997,7 +4185,7 @@ func (x *BlockReportReply) String() string {
 func (*BlockReportReply) ProtoMessage() {}
 
 func (x *BlockReportReply) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[44]
+	mi := &file_node_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4010,7 +4198,7 @@ func (x *BlockReportReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BlockReportReply.ProtoReflect.Descriptor instead.
 func (*BlockReportReply) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{44}
+	return file_node_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *BlockReportReply) GetWanted() []uint32 {
@@ -4030,7 +4218,7 @@ type NodeSecurity_TokenKey struct {
 
 func (x *NodeSecurity_TokenKey) Reset() {
 	*x = NodeSecurity_TokenKey{}
-	mi := &file_node_proto_msgTypes[45]
+	mi := &file_node_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4042,7 +4230,7 @@ func (x *NodeSecurity_TokenKey) String() string {
 func (*NodeSecurity_TokenKey) ProtoMessage() {}
 
 func (x *NodeSecurity_TokenKey) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[45]
+	mi := &file_node_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4055,7 +4243,7 @@ func (x *NodeSecurity_TokenKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeSecurity_TokenKey.ProtoReflect.Descriptor instead.
 func (*NodeSecurity_TokenKey) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{4, 0}
+	return file_node_proto_rawDescGZIP(), []int{5, 0}
 }
 
 func (x *NodeSecurity_TokenKey) GetGeneration() uint32 {
@@ -4083,7 +4271,7 @@ type MendChunk_Holder struct {
 
 func (x *MendChunk_Holder) Reset() {
 	*x = MendChunk_Holder{}
-	mi := &file_node_proto_msgTypes[46]
+	mi := &file_node_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4095,7 +4283,7 @@ func (x *MendChunk_Holder) String() string {
 func (*MendChunk_Holder) ProtoMessage() {}
 
 func (x *MendChunk_Holder) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[46]
+	mi := &file_node_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4108,7 +4296,7 @@ func (x *MendChunk_Holder) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MendChunk_Holder.ProtoReflect.Descriptor instead.
 func (*MendChunk_Holder) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{32, 0}
+	return file_node_proto_rawDescGZIP(), []int{34, 0}
 }
 
 func (x *MendChunk_Holder) GetReplica() *Replica {
@@ -4137,7 +4325,7 @@ var File_node_proto protoreflect.FileDescriptor
 const file_node_proto_rawDesc = "" +
 	"\n" +
 	"\n" +
-	"node.proto\x12\bdistrifs\x1a\fcommon.proto\x1a\fmaster.proto\"\xc3\x05\n" +
+	"node.proto\x12\bdistrifs\x1a\fcommon.proto\x1a\fmaster.proto\"\xfa\x05\n" +
 	"\x17RegisterDataNodeRequest\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\tR\acluster\x12\x12\n" +
 	"\x04node\x18\x02 \x01(\rR\x04node\x12 \n" +
@@ -4160,8 +4348,11 @@ const file_node_proto_rawDesc = "" +
 	"\x06labels\x18\x13 \x03(\tR\x06labels\x12!\n" +
 	"\vrevocations\x18\xf9\x01 \x03(\fR\vrevocations\x12\x1e\n" +
 	"\n" +
-	"lost_power\x18\xf0\x01 \x01(\bR\tlostPower\x12!\n" +
-	"\vunformatted\x18\xfa\x01 \x01(\bR\vunformattedJ\x04\b\r\x10\x0e\"\xc1\x04\n" +
+	"lost_power\x18\xf0\x01 \x01(\bR\tlostPower\x125\n" +
+	"\n" +
+	"unverified\x18\xf7\x01 \x01(\v2\x14.distrifs.UnverifiedR\n" +
+	"unverified\x12!\n" +
+	"\vunformatted\x18\xfa\x01 \x01(\bR\vunformattedJ\x04\b\r\x10\x0e\"\x8a\x05\n" +
 	"\x15RegisterDataNodeReply\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\tR\acluster\x12\x12\n" +
 	"\x04node\x18\x02 \x01(\rR\x04node\x12\x14\n" +
@@ -4181,7 +4372,14 @@ const file_node_proto_rawDesc = "" +
 	"\x05fence\x18\x0e \x01(\v2\x14.distrifs.WriteFenceR\x05fence\x12\x15\n" +
 	"\x05stamp\x18\xf4\x01 \x01(\x04R\x05stamp\x12\x1e\n" +
 	"\n" +
-	"drain_rate\x18\xdc\x01 \x01(\x04R\tdrainRate\"D\n" +
+	"drain_rate\x18\xdc\x01 \x01(\x04R\tdrainRate\x12\x1c\n" +
+	"\thold_back\x18\xf7\x01 \x03(\x04R\bholdBack\x12)\n" +
+	"\x04more\x18\xf8\x01 \x01(\v2\x14.distrifs.UnverifiedR\x04more\"L\n" +
+	"\n" +
+	"Unverified\x12\x14\n" +
+	"\x05since\x18\x01 \x01(\x04R\x05since\x12\x12\n" +
+	"\x04file\x18\x02 \x01(\rR\x04file\x12\x14\n" +
+	"\x05after\x18\x03 \x01(\x04R\x05after\"D\n" +
 	"\n" +
 	"WriteFence\x12\x18\n" +
 	"\aclients\x18\x01 \x01(\rR\aclients\x12\x1c\n" +
@@ -4264,7 +4462,7 @@ const file_node_proto_rawDesc = "" +
 	"\bcompares\x18\x15 \x01(\bR\bcompares\x12\x15\n" +
 	"\x05trims\x18\x82\x01 \x01(\bR\x05trims\x120\n" +
 	"\aprocess\x18\x8c\x01 \x01(\v2\x15.distrifs.NodeProcessR\aprocess\x12\x18\n" +
-	"\abatches\x18\x16 \x01(\bR\abatches\"\xf5\x02\n" +
+	"\abatches\x18\x16 \x01(\bR\abatches\"\xad\x03\n" +
 	"\fReplicaState\x12\x14\n" +
 	"\x05chunk\x18\x01 \x01(\x04R\x05chunk\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\x12\x16\n" +
@@ -4279,8 +4477,12 @@ const file_node_proto_rawDesc = "" +
 	" \x01(\bR\x04torn\x12\x16\n" +
 	"\x06copied\x18\v \x01(\bR\x06copied\x12\x1a\n" +
 	"\boutdated\x18\f \x01(\bR\boutdated\x12$\n" +
-	"\x03tag\x18\x1e \x01(\v2\x12.distrifs.CloneTagR\x03tag\x12\x19\n" +
-	"\ahistory\x18\xf4\x01 \x01(\fR\ahistory\"\x9a\r\n" +
+	"\x03tag\x18\x1e \x01(\v2\x12.distrifs.CloneTagR\x03tag\x12\x1e\n" +
+	"\n" +
+	"unverified\x18\r \x01(\bR\n" +
+	"unverified\x12\x16\n" +
+	"\x06writes\x18\x0e \x01(\rR\x06writes\x12\x19\n" +
+	"\ahistory\x18\xf4\x01 \x01(\fR\ahistory\"\xd1\r\n" +
 	"\vNodeCommand\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x127\n" +
@@ -4311,7 +4513,8 @@ const file_node_proto_rawDesc = "" +
 	"drain_disk\x18\xdc\x01 \x01(\v2\x13.distrifs.DrainDiskH\x00R\tdrainDisk\x122\n" +
 	"\tlist_disk\x18\xdd\x01 \x01(\v2\x12.distrifs.ListDiskH\x00R\blistDisk\x12-\n" +
 	"\x04sync\x18\xf0\x01 \x01(\v2\x16.distrifs.SyncReplicasH\x00R\x04sync\x12;\n" +
-	"\fcheck_filled\x18\xf1\x01 \x01(\v2\x15.distrifs.CheckFilledH\x00R\vcheckFilled\x12;\n" +
+	"\fcheck_filled\x18\xf1\x01 \x01(\v2\x15.distrifs.CheckFilledH\x00R\vcheckFilled\x125\n" +
+	"\aconfirm\x18\xf7\x01 \x01(\v2\x18.distrifs.ConfirmReplicaH\x00R\aconfirm\x12;\n" +
 	"\fstore_backup\x18\x84\x02 \x01(\v2\x15.distrifs.StoreBackupH\x00R\vstoreBackup\x12G\n" +
 	"\x10sync_revocations\x18\x85\x02 \x01(\v2\x19.distrifs.SyncRevocationsH\x00R\x0fsyncRevocations\x122\n" +
 	"\bsecurity\x18\r \x01(\v2\x16.distrifs.NodeSecurityR\bsecurity\x12-\n" +
@@ -4327,9 +4530,14 @@ const file_node_proto_rawDesc = "" +
 	"\x06offset\x18\x02 \x01(\x04R\x06offset\x12\x12\n" +
 	"\x04data\x18\x03 \x01(\fR\x04data\x12\x12\n" +
 	"\x04last\x18\x04 \x01(\bR\x04last\"\x11\n" +
-	"\x0fSyncRevocations\"$\n" +
+	"\x0fSyncRevocations\"<\n" +
 	"\fQueryReplica\x12\x14\n" +
-	"\x05chunk\x18\x01 \x01(\x04R\x05chunk\"B\n" +
+	"\x05chunk\x18\x01 \x01(\x04R\x05chunk\x12\x16\n" +
+	"\x06writes\x18\x02 \x01(\bR\x06writes\"X\n" +
+	"\x0eConfirmReplica\x12\x14\n" +
+	"\x05chunk\x18\x01 \x01(\x04R\x05chunk\x12\x18\n" +
+	"\aversion\x18\x02 \x01(\x04R\aversion\x12\x16\n" +
+	"\x06writes\x18\x03 \x01(\rR\x06writes\"B\n" +
 	"\fSyncReplicas\x12\x16\n" +
 	"\x06chunks\x18\x01 \x03(\x04R\x06chunks\x12\x1a\n" +
 	"\bversions\x18\x02 \x03(\x04R\bversions\"e\n" +
@@ -4495,156 +4703,161 @@ func file_node_proto_rawDescGZIP() []byte {
 }
 
 var file_node_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_node_proto_msgTypes = make([]protoimpl.MessageInfo, 47)
+var file_node_proto_msgTypes = make([]protoimpl.MessageInfo, 49)
 var file_node_proto_goTypes = []any{
 	(Agreement)(0),                  // 0: distrifs.Agreement
 	(Reconciliation_Step)(0),        // 1: distrifs.Reconciliation.Step
 	(*RegisterDataNodeRequest)(nil), // 2: distrifs.RegisterDataNodeRequest
 	(*RegisterDataNodeReply)(nil),   // 3: distrifs.RegisterDataNodeReply
-	(*WriteFence)(nil),              // 4: distrifs.WriteFence
-	(*ConfirmFence)(nil),            // 5: distrifs.ConfirmFence
-	(*NodeSecurity)(nil),            // 6: distrifs.NodeSecurity
-	(*RestoreMark)(nil),             // 7: distrifs.RestoreMark
-	(*Reconciliation)(nil),          // 8: distrifs.Reconciliation
-	(*CloneTag)(nil),                // 9: distrifs.CloneTag
-	(*CloneRenaming)(nil),           // 10: distrifs.CloneRenaming
-	(*FoundShard)(nil),              // 11: distrifs.FoundShard
-	(*ShardRenaming)(nil),           // 12: distrifs.ShardRenaming
-	(*Inventory)(nil),               // 13: distrifs.Inventory
-	(*HeartbeatRequest)(nil),        // 14: distrifs.HeartbeatRequest
-	(*ReplicaState)(nil),            // 15: distrifs.ReplicaState
-	(*NodeCommand)(nil),             // 16: distrifs.NodeCommand
-	(*StoreBackup)(nil),             // 17: distrifs.StoreBackup
-	(*SyncRevocations)(nil),         // 18: distrifs.SyncRevocations
-	(*QueryReplica)(nil),            // 19: distrifs.QueryReplica
-	(*SyncReplicas)(nil),            // 20: distrifs.SyncReplicas
-	(*CheckFilled)(nil),             // 21: distrifs.CheckFilled
-	(*ProbePeer)(nil),               // 22: distrifs.ProbePeer
-	(*CompareReplicas)(nil),         // 23: distrifs.CompareReplicas
-	(*MeasureReplicas)(nil),         // 24: distrifs.MeasureReplicas
-	(*ReplicaSpace)(nil),            // 25: distrifs.ReplicaSpace
-	(*ReplicaDifference)(nil),       // 26: distrifs.ReplicaDifference
-	(*SetVersion)(nil),              // 27: distrifs.SetVersion
-	(*CopyChunk)(nil),               // 28: distrifs.CopyChunk
-	(*ReserveBlocks)(nil),           // 29: distrifs.ReserveBlocks
-	(*ReleaseBlocks)(nil),           // 30: distrifs.ReleaseBlocks
-	(*FindTails)(nil),               // 31: distrifs.FindTails
-	(*TrimReplica)(nil),             // 32: distrifs.TrimReplica
-	(*EncodeChunk)(nil),             // 33: distrifs.EncodeChunk
-	(*MendChunk)(nil),               // 34: distrifs.MendChunk
-	(*DeleteChunk)(nil),             // 35: distrifs.DeleteChunk
-	(*DeleteFreed)(nil),             // 36: distrifs.DeleteFreed
-	(*DeleteQuarantined)(nil),       // 37: distrifs.DeleteQuarantined
-	(*BalanceDisks)(nil),            // 38: distrifs.BalanceDisks
-	(*DrainDisk)(nil),               // 39: distrifs.DrainDisk
-	(*ListDisk)(nil),                // 40: distrifs.ListDisk
-	(*Acknowledge)(nil),             // 41: distrifs.Acknowledge
-	(*RegisterAgain)(nil),           // 42: distrifs.RegisterAgain
-	(*CommandResult)(nil),           // 43: distrifs.CommandResult
-	(*BlockReportRequest)(nil),      // 44: distrifs.BlockReportRequest
-	(*Bucket)(nil),                  // 45: distrifs.Bucket
-	(*BlockReportReply)(nil),        // 46: distrifs.BlockReportReply
-	(*NodeSecurity_TokenKey)(nil),   // 47: distrifs.NodeSecurity.TokenKey
-	(*MendChunk_Holder)(nil),        // 48: distrifs.MendChunk.Holder
-	(*DiskStatus)(nil),              // 49: distrifs.DiskStatus
-	(*LevelRange)(nil),              // 50: distrifs.LevelRange
-	(*LogPosition)(nil),             // 51: distrifs.LogPosition
-	(*SecurityState)(nil),           // 52: distrifs.SecurityState
-	(*Coding)(nil),                  // 53: distrifs.Coding
-	(*NodeProcess)(nil),             // 54: distrifs.NodeProcess
-	(SecurityPhase)(0),              // 55: distrifs.SecurityPhase
-	(*StoredBackup)(nil),            // 56: distrifs.StoredBackup
-	(*Replica)(nil),                 // 57: distrifs.Replica
-	(*Failure)(nil),                 // 58: distrifs.Failure
+	(*Unverified)(nil),              // 4: distrifs.Unverified
+	(*WriteFence)(nil),              // 5: distrifs.WriteFence
+	(*ConfirmFence)(nil),            // 6: distrifs.ConfirmFence
+	(*NodeSecurity)(nil),            // 7: distrifs.NodeSecurity
+	(*RestoreMark)(nil),             // 8: distrifs.RestoreMark
+	(*Reconciliation)(nil),          // 9: distrifs.Reconciliation
+	(*CloneTag)(nil),                // 10: distrifs.CloneTag
+	(*CloneRenaming)(nil),           // 11: distrifs.CloneRenaming
+	(*FoundShard)(nil),              // 12: distrifs.FoundShard
+	(*ShardRenaming)(nil),           // 13: distrifs.ShardRenaming
+	(*Inventory)(nil),               // 14: distrifs.Inventory
+	(*HeartbeatRequest)(nil),        // 15: distrifs.HeartbeatRequest
+	(*ReplicaState)(nil),            // 16: distrifs.ReplicaState
+	(*NodeCommand)(nil),             // 17: distrifs.NodeCommand
+	(*StoreBackup)(nil),             // 18: distrifs.StoreBackup
+	(*SyncRevocations)(nil),         // 19: distrifs.SyncRevocations
+	(*QueryReplica)(nil),            // 20: distrifs.QueryReplica
+	(*ConfirmReplica)(nil),          // 21: distrifs.ConfirmReplica
+	(*SyncReplicas)(nil),            // 22: distrifs.SyncReplicas
+	(*CheckFilled)(nil),             // 23: distrifs.CheckFilled
+	(*ProbePeer)(nil),               // 24: distrifs.ProbePeer
+	(*CompareReplicas)(nil),         // 25: distrifs.CompareReplicas
+	(*MeasureReplicas)(nil),         // 26: distrifs.MeasureReplicas
+	(*ReplicaSpace)(nil),            // 27: distrifs.ReplicaSpace
+	(*ReplicaDifference)(nil),       // 28: distrifs.ReplicaDifference
+	(*SetVersion)(nil),              // 29: distrifs.SetVersion
+	(*CopyChunk)(nil),               // 30: distrifs.CopyChunk
+	(*ReserveBlocks)(nil),           // 31: distrifs.ReserveBlocks
+	(*ReleaseBlocks)(nil),           // 32: distrifs.ReleaseBlocks
+	(*FindTails)(nil),               // 33: distrifs.FindTails
+	(*TrimReplica)(nil),             // 34: distrifs.TrimReplica
+	(*EncodeChunk)(nil),             // 35: distrifs.EncodeChunk
+	(*MendChunk)(nil),               // 36: distrifs.MendChunk
+	(*DeleteChunk)(nil),             // 37: distrifs.DeleteChunk
+	(*DeleteFreed)(nil),             // 38: distrifs.DeleteFreed
+	(*DeleteQuarantined)(nil),       // 39: distrifs.DeleteQuarantined
+	(*BalanceDisks)(nil),            // 40: distrifs.BalanceDisks
+	(*DrainDisk)(nil),               // 41: distrifs.DrainDisk
+	(*ListDisk)(nil),                // 42: distrifs.ListDisk
+	(*Acknowledge)(nil),             // 43: distrifs.Acknowledge
+	(*RegisterAgain)(nil),           // 44: distrifs.RegisterAgain
+	(*CommandResult)(nil),           // 45: distrifs.CommandResult
+	(*BlockReportRequest)(nil),      // 46: distrifs.BlockReportRequest
+	(*Bucket)(nil),                  // 47: distrifs.Bucket
+	(*BlockReportReply)(nil),        // 48: distrifs.BlockReportReply
+	(*NodeSecurity_TokenKey)(nil),   // 49: distrifs.NodeSecurity.TokenKey
+	(*MendChunk_Holder)(nil),        // 50: distrifs.MendChunk.Holder
+	(*DiskStatus)(nil),              // 51: distrifs.DiskStatus
+	(*LevelRange)(nil),              // 52: distrifs.LevelRange
+	(*LogPosition)(nil),             // 53: distrifs.LogPosition
+	(*SecurityState)(nil),           // 54: distrifs.SecurityState
+	(*Coding)(nil),                  // 55: distrifs.Coding
+	(*NodeProcess)(nil),             // 56: distrifs.NodeProcess
+	(SecurityPhase)(0),              // 57: distrifs.SecurityPhase
+	(*StoredBackup)(nil),            // 58: distrifs.StoredBackup
+	(*Replica)(nil),                 // 59: distrifs.Replica
+	(*Failure)(nil),                 // 60: distrifs.Failure
 }
 var file_node_proto_depIdxs = []int32{
-	49, // 0: distrifs.RegisterDataNodeRequest.disks:type_name -> distrifs.DiskStatus
-	50, // 1: distrifs.RegisterDataNodeRequest.levels:type_name -> distrifs.LevelRange
-	51, // 2: distrifs.RegisterDataNodeRequest.position:type_name -> distrifs.LogPosition
-	7,  // 3: distrifs.RegisterDataNodeRequest.restored:type_name -> distrifs.RestoreMark
-	13, // 4: distrifs.RegisterDataNodeRequest.inventory:type_name -> distrifs.Inventory
-	8,  // 5: distrifs.RegisterDataNodeReply.reconciliation:type_name -> distrifs.Reconciliation
-	7,  // 6: distrifs.RegisterDataNodeReply.restored:type_name -> distrifs.RestoreMark
-	6,  // 7: distrifs.RegisterDataNodeReply.security:type_name -> distrifs.NodeSecurity
-	4,  // 8: distrifs.RegisterDataNodeReply.fence:type_name -> distrifs.WriteFence
-	4,  // 9: distrifs.ConfirmFence.fence:type_name -> distrifs.WriteFence
-	52, // 10: distrifs.NodeSecurity.state:type_name -> distrifs.SecurityState
-	47, // 11: distrifs.NodeSecurity.token_keys:type_name -> distrifs.NodeSecurity.TokenKey
-	1,  // 12: distrifs.Reconciliation.step:type_name -> distrifs.Reconciliation.Step
-	7,  // 13: distrifs.Reconciliation.mark:type_name -> distrifs.RestoreMark
-	12, // 14: distrifs.Reconciliation.rename:type_name -> distrifs.ShardRenaming
-	10, // 15: distrifs.Reconciliation.rename_clones:type_name -> distrifs.CloneRenaming
-	53, // 16: distrifs.FoundShard.coding:type_name -> distrifs.Coding
-	9,  // 17: distrifs.FoundShard.tag:type_name -> distrifs.CloneTag
-	1,  // 18: distrifs.Inventory.step:type_name -> distrifs.Reconciliation.Step
-	15, // 19: distrifs.Inventory.replicas:type_name -> distrifs.ReplicaState
-	11, // 20: distrifs.Inventory.shards:type_name -> distrifs.FoundShard
-	49, // 21: distrifs.HeartbeatRequest.disks:type_name -> distrifs.DiskStatus
-	15, // 22: distrifs.HeartbeatRequest.changed:type_name -> distrifs.ReplicaState
-	43, // 23: distrifs.HeartbeatRequest.results:type_name -> distrifs.CommandResult
-	54, // 24: distrifs.HeartbeatRequest.process:type_name -> distrifs.NodeProcess
-	9,  // 25: distrifs.ReplicaState.tag:type_name -> distrifs.CloneTag
-	27, // 26: distrifs.NodeCommand.set_version:type_name -> distrifs.SetVersion
-	28, // 27: distrifs.NodeCommand.copy:type_name -> distrifs.CopyChunk
-	35, // 28: distrifs.NodeCommand.delete:type_name -> distrifs.DeleteChunk
-	41, // 29: distrifs.NodeCommand.acknowledge:type_name -> distrifs.Acknowledge
-	42, // 30: distrifs.NodeCommand.register:type_name -> distrifs.RegisterAgain
-	34, // 31: distrifs.NodeCommand.mend:type_name -> distrifs.MendChunk
-	36, // 32: distrifs.NodeCommand.delete_freed:type_name -> distrifs.DeleteFreed
-	51, // 33: distrifs.NodeCommand.position:type_name -> distrifs.LogPosition
-	37, // 34: distrifs.NodeCommand.delete_quarantined:type_name -> distrifs.DeleteQuarantined
-	19, // 35: distrifs.NodeCommand.query:type_name -> distrifs.QueryReplica
-	33, // 36: distrifs.NodeCommand.encode:type_name -> distrifs.EncodeChunk
-	38, // 37: distrifs.NodeCommand.balance_disks:type_name -> distrifs.BalanceDisks
-	22, // 38: distrifs.NodeCommand.probe:type_name -> distrifs.ProbePeer
-	29, // 39: distrifs.NodeCommand.reserve:type_name -> distrifs.ReserveBlocks
-	30, // 40: distrifs.NodeCommand.release:type_name -> distrifs.ReleaseBlocks
-	5,  // 41: distrifs.NodeCommand.confirm_fence:type_name -> distrifs.ConfirmFence
-	23, // 42: distrifs.NodeCommand.compare:type_name -> distrifs.CompareReplicas
-	31, // 43: distrifs.NodeCommand.find_tails:type_name -> distrifs.FindTails
-	32, // 44: distrifs.NodeCommand.trim:type_name -> distrifs.TrimReplica
-	24, // 45: distrifs.NodeCommand.measure:type_name -> distrifs.MeasureReplicas
-	39, // 46: distrifs.NodeCommand.drain_disk:type_name -> distrifs.DrainDisk
-	40, // 47: distrifs.NodeCommand.list_disk:type_name -> distrifs.ListDisk
-	20, // 48: distrifs.NodeCommand.sync:type_name -> distrifs.SyncReplicas
-	21, // 49: distrifs.NodeCommand.check_filled:type_name -> distrifs.CheckFilled
-	17, // 50: distrifs.NodeCommand.store_backup:type_name -> distrifs.StoreBackup
-	18, // 51: distrifs.NodeCommand.sync_revocations:type_name -> distrifs.SyncRevocations
-	6,  // 52: distrifs.NodeCommand.security:type_name -> distrifs.NodeSecurity
-	55, // 53: distrifs.NodeCommand.phase:type_name -> distrifs.SecurityPhase
-	16, // 54: distrifs.NodeCommand.more:type_name -> distrifs.NodeCommand
-	56, // 55: distrifs.StoreBackup.backup:type_name -> distrifs.StoredBackup
-	57, // 56: distrifs.ProbePeer.peer:type_name -> distrifs.Replica
-	57, // 57: distrifs.CompareReplicas.members:type_name -> distrifs.Replica
-	9,  // 58: distrifs.SetVersion.tag:type_name -> distrifs.CloneTag
-	57, // 59: distrifs.CopyChunk.sources:type_name -> distrifs.Replica
-	53, // 60: distrifs.CopyChunk.coded:type_name -> distrifs.Coding
-	9,  // 61: distrifs.CopyChunk.tag:type_name -> distrifs.CloneTag
-	0,  // 62: distrifs.CopyChunk.agreement:type_name -> distrifs.Agreement
-	53, // 63: distrifs.EncodeChunk.coding:type_name -> distrifs.Coding
-	48, // 64: distrifs.MendChunk.holders:type_name -> distrifs.MendChunk.Holder
-	0,  // 65: distrifs.DeleteChunk.agreement:type_name -> distrifs.Agreement
-	4,  // 66: distrifs.Acknowledge.fence:type_name -> distrifs.WriteFence
-	58, // 67: distrifs.CommandResult.failure:type_name -> distrifs.Failure
-	15, // 68: distrifs.CommandResult.state:type_name -> distrifs.ReplicaState
-	53, // 69: distrifs.CommandResult.encoded:type_name -> distrifs.Coding
-	15, // 70: distrifs.CommandResult.pending:type_name -> distrifs.ReplicaState
-	26, // 71: distrifs.CommandResult.difference:type_name -> distrifs.ReplicaDifference
-	25, // 72: distrifs.CommandResult.space:type_name -> distrifs.ReplicaSpace
-	45, // 73: distrifs.BlockReportRequest.buckets:type_name -> distrifs.Bucket
-	15, // 74: distrifs.Bucket.replicas:type_name -> distrifs.ReplicaState
-	57, // 75: distrifs.MendChunk.Holder.replica:type_name -> distrifs.Replica
-	2,  // 76: distrifs.DataNodes.RegisterDataNode:input_type -> distrifs.RegisterDataNodeRequest
-	14, // 77: distrifs.DataNodes.Heartbeat:input_type -> distrifs.HeartbeatRequest
-	44, // 78: distrifs.DataNodes.BlockReport:input_type -> distrifs.BlockReportRequest
-	3,  // 79: distrifs.DataNodes.RegisterDataNode:output_type -> distrifs.RegisterDataNodeReply
-	16, // 80: distrifs.DataNodes.Heartbeat:output_type -> distrifs.NodeCommand
-	46, // 81: distrifs.DataNodes.BlockReport:output_type -> distrifs.BlockReportReply
-	79, // [79:82] is the sub-list for method output_type
-	76, // [76:79] is the sub-list for method input_type
-	76, // [76:76] is the sub-list for extension type_name
-	76, // [76:76] is the sub-list for extension extendee
-	0,  // [0:76] is the sub-list for field type_name
+	51, // 0: distrifs.RegisterDataNodeRequest.disks:type_name -> distrifs.DiskStatus
+	52, // 1: distrifs.RegisterDataNodeRequest.levels:type_name -> distrifs.LevelRange
+	53, // 2: distrifs.RegisterDataNodeRequest.position:type_name -> distrifs.LogPosition
+	8,  // 3: distrifs.RegisterDataNodeRequest.restored:type_name -> distrifs.RestoreMark
+	14, // 4: distrifs.RegisterDataNodeRequest.inventory:type_name -> distrifs.Inventory
+	4,  // 5: distrifs.RegisterDataNodeRequest.unverified:type_name -> distrifs.Unverified
+	9,  // 6: distrifs.RegisterDataNodeReply.reconciliation:type_name -> distrifs.Reconciliation
+	8,  // 7: distrifs.RegisterDataNodeReply.restored:type_name -> distrifs.RestoreMark
+	7,  // 8: distrifs.RegisterDataNodeReply.security:type_name -> distrifs.NodeSecurity
+	5,  // 9: distrifs.RegisterDataNodeReply.fence:type_name -> distrifs.WriteFence
+	4,  // 10: distrifs.RegisterDataNodeReply.more:type_name -> distrifs.Unverified
+	5,  // 11: distrifs.ConfirmFence.fence:type_name -> distrifs.WriteFence
+	54, // 12: distrifs.NodeSecurity.state:type_name -> distrifs.SecurityState
+	49, // 13: distrifs.NodeSecurity.token_keys:type_name -> distrifs.NodeSecurity.TokenKey
+	1,  // 14: distrifs.Reconciliation.step:type_name -> distrifs.Reconciliation.Step
+	8,  // 15: distrifs.Reconciliation.mark:type_name -> distrifs.RestoreMark
+	13, // 16: distrifs.Reconciliation.rename:type_name -> distrifs.ShardRenaming
+	11, // 17: distrifs.Reconciliation.rename_clones:type_name -> distrifs.CloneRenaming
+	55, // 18: distrifs.FoundShard.coding:type_name -> distrifs.Coding
+	10, // 19: distrifs.FoundShard.tag:type_name -> distrifs.CloneTag
+	1,  // 20: distrifs.Inventory.step:type_name -> distrifs.Reconciliation.Step
+	16, // 21: distrifs.Inventory.replicas:type_name -> distrifs.ReplicaState
+	12, // 22: distrifs.Inventory.shards:type_name -> distrifs.FoundShard
+	51, // 23: distrifs.HeartbeatRequest.disks:type_name -> distrifs.DiskStatus
+	16, // 24: distrifs.HeartbeatRequest.changed:type_name -> distrifs.ReplicaState
+	45, // 25: distrifs.HeartbeatRequest.results:type_name -> distrifs.CommandResult
+	56, // 26: distrifs.HeartbeatRequest.process:type_name -> distrifs.NodeProcess
+	10, // 27: distrifs.ReplicaState.tag:type_name -> distrifs.CloneTag
+	29, // 28: distrifs.NodeCommand.set_version:type_name -> distrifs.SetVersion
+	30, // 29: distrifs.NodeCommand.copy:type_name -> distrifs.CopyChunk
+	37, // 30: distrifs.NodeCommand.delete:type_name -> distrifs.DeleteChunk
+	43, // 31: distrifs.NodeCommand.acknowledge:type_name -> distrifs.Acknowledge
+	44, // 32: distrifs.NodeCommand.register:type_name -> distrifs.RegisterAgain
+	36, // 33: distrifs.NodeCommand.mend:type_name -> distrifs.MendChunk
+	38, // 34: distrifs.NodeCommand.delete_freed:type_name -> distrifs.DeleteFreed
+	53, // 35: distrifs.NodeCommand.position:type_name -> distrifs.LogPosition
+	39, // 36: distrifs.NodeCommand.delete_quarantined:type_name -> distrifs.DeleteQuarantined
+	20, // 37: distrifs.NodeCommand.query:type_name -> distrifs.QueryReplica
+	35, // 38: distrifs.NodeCommand.encode:type_name -> distrifs.EncodeChunk
+	40, // 39: distrifs.NodeCommand.balance_disks:type_name -> distrifs.BalanceDisks
+	24, // 40: distrifs.NodeCommand.probe:type_name -> distrifs.ProbePeer
+	31, // 41: distrifs.NodeCommand.reserve:type_name -> distrifs.ReserveBlocks
+	32, // 42: distrifs.NodeCommand.release:type_name -> distrifs.ReleaseBlocks
+	6,  // 43: distrifs.NodeCommand.confirm_fence:type_name -> distrifs.ConfirmFence
+	25, // 44: distrifs.NodeCommand.compare:type_name -> distrifs.CompareReplicas
+	33, // 45: distrifs.NodeCommand.find_tails:type_name -> distrifs.FindTails
+	34, // 46: distrifs.NodeCommand.trim:type_name -> distrifs.TrimReplica
+	26, // 47: distrifs.NodeCommand.measure:type_name -> distrifs.MeasureReplicas
+	41, // 48: distrifs.NodeCommand.drain_disk:type_name -> distrifs.DrainDisk
+	42, // 49: distrifs.NodeCommand.list_disk:type_name -> distrifs.ListDisk
+	22, // 50: distrifs.NodeCommand.sync:type_name -> distrifs.SyncReplicas
+	23, // 51: distrifs.NodeCommand.check_filled:type_name -> distrifs.CheckFilled
+	21, // 52: distrifs.NodeCommand.confirm:type_name -> distrifs.ConfirmReplica
+	18, // 53: distrifs.NodeCommand.store_backup:type_name -> distrifs.StoreBackup
+	19, // 54: distrifs.NodeCommand.sync_revocations:type_name -> distrifs.SyncRevocations
+	7,  // 55: distrifs.NodeCommand.security:type_name -> distrifs.NodeSecurity
+	57, // 56: distrifs.NodeCommand.phase:type_name -> distrifs.SecurityPhase
+	17, // 57: distrifs.NodeCommand.more:type_name -> distrifs.NodeCommand
+	58, // 58: distrifs.StoreBackup.backup:type_name -> distrifs.StoredBackup
+	59, // 59: distrifs.ProbePeer.peer:type_name -> distrifs.Replica
+	59, // 60: distrifs.CompareReplicas.members:type_name -> distrifs.Replica
+	10, // 61: distrifs.SetVersion.tag:type_name -> distrifs.CloneTag
+	59, // 62: distrifs.CopyChunk.sources:type_name -> distrifs.Replica
+	55, // 63: distrifs.CopyChunk.coded:type_name -> distrifs.Coding
+	10, // 64: distrifs.CopyChunk.tag:type_name -> distrifs.CloneTag
+	0,  // 65: distrifs.CopyChunk.agreement:type_name -> distrifs.Agreement
+	55, // 66: distrifs.EncodeChunk.coding:type_name -> distrifs.Coding
+	50, // 67: distrifs.MendChunk.holders:type_name -> distrifs.MendChunk.Holder
+	0,  // 68: distrifs.DeleteChunk.agreement:type_name -> distrifs.Agreement
+	5,  // 69: distrifs.Acknowledge.fence:type_name -> distrifs.WriteFence
+	60, // 70: distrifs.CommandResult.failure:type_name -> distrifs.Failure
+	16, // 71: distrifs.CommandResult.state:type_name -> distrifs.ReplicaState
+	55, // 72: distrifs.CommandResult.encoded:type_name -> distrifs.Coding
+	16, // 73: distrifs.CommandResult.pending:type_name -> distrifs.ReplicaState
+	28, // 74: distrifs.CommandResult.difference:type_name -> distrifs.ReplicaDifference
+	27, // 75: distrifs.CommandResult.space:type_name -> distrifs.ReplicaSpace
+	47, // 76: distrifs.BlockReportRequest.buckets:type_name -> distrifs.Bucket
+	16, // 77: distrifs.Bucket.replicas:type_name -> distrifs.ReplicaState
+	59, // 78: distrifs.MendChunk.Holder.replica:type_name -> distrifs.Replica
+	2,  // 79: distrifs.DataNodes.RegisterDataNode:input_type -> distrifs.RegisterDataNodeRequest
+	15, // 80: distrifs.DataNodes.Heartbeat:input_type -> distrifs.HeartbeatRequest
+	46, // 81: distrifs.DataNodes.BlockReport:input_type -> distrifs.BlockReportRequest
+	3,  // 82: distrifs.DataNodes.RegisterDataNode:output_type -> distrifs.RegisterDataNodeReply
+	17, // 83: distrifs.DataNodes.Heartbeat:output_type -> distrifs.NodeCommand
+	48, // 84: distrifs.DataNodes.BlockReport:output_type -> distrifs.BlockReportReply
+	82, // [82:85] is the sub-list for method output_type
+	79, // [79:82] is the sub-list for method input_type
+	79, // [79:79] is the sub-list for extension type_name
+	79, // [79:79] is the sub-list for extension extendee
+	0,  // [0:79] is the sub-list for field type_name
 }
 
 func init() { file_node_proto_init() }
@@ -4654,7 +4867,7 @@ func file_node_proto_init() {
 	}
 	file_common_proto_init()
 	file_master_proto_init()
-	file_node_proto_msgTypes[14].OneofWrappers = []any{
+	file_node_proto_msgTypes[15].OneofWrappers = []any{
 		(*NodeCommand_SetVersion)(nil),
 		(*NodeCommand_Copy)(nil),
 		(*NodeCommand_Delete)(nil),
@@ -4679,6 +4892,7 @@ func file_node_proto_init() {
 		(*NodeCommand_ListDisk)(nil),
 		(*NodeCommand_Sync)(nil),
 		(*NodeCommand_CheckFilled)(nil),
+		(*NodeCommand_Confirm)(nil),
 		(*NodeCommand_StoreBackup)(nil),
 		(*NodeCommand_SyncRevocations)(nil),
 	}
@@ -4688,7 +4902,7 @@ func file_node_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_node_proto_rawDesc), len(file_node_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   47,
+			NumMessages:   49,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

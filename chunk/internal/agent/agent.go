@@ -75,6 +75,9 @@ type storage interface {
 	RestoreMark() *pb.RestoreMark
 	SetRestoreMark(mark *pb.RestoreMark)
 	HandleRollback(newest uint64) error
+	Unverified() *pb.Unverified
+	HoldBack(chunks []uint64, last bool)
+	FinishVerification()
 
 	SetVersion(id proto.ChunkID, v proto.Version, create bool) error
 	MakeAuthoritative(id proto.ChunkID, v proto.Version) error
@@ -114,6 +117,8 @@ type inventory interface {
 	SetVersionInBatch(ctx context.Context, id proto.ChunkID, v proto.Version) error
 	DropUnproven(id proto.ChunkID, v proto.Version, committed uint64) error
 	AcquireSlot(ctx context.Context, id proto.ChunkID) (release func(), err error)
+	CountWrites(id proto.ChunkID) (proto.Version, uint32, error)
+	ConfirmUnverified(id proto.ChunkID, v proto.Version, writes uint32) error
 	MarkAllUnclean(vol *replica.Volume, why replica.Doubt) error
 	SetTag(id proto.ChunkID, v proto.Version, tag clonetag.Tag) error
 }

@@ -73,6 +73,10 @@ func (s *session) execute(ctx context.Context, command *pb.NodeCommand) *pb.Comm
 		result.Space = s.replicas.Measure(ctx, measure.Buckets)
 		return result
 	}
+	if query := command.GetQuery(); query.GetWrites() { // likewise
+		result.Failure = proto.ToFailure(s.countWrites(proto.ChunkID(query.Chunk), result))
+		return result
+	}
 	chunk, err := s.dispatch(ctx, command, result)
 	unfinished := command.GetBalanceDisks() != nil && proto.KindOf(err) == proto.Busy
 	if err != nil && ctx.Err() == nil && !unfinished {
@@ -80,6 +84,24 @@ func (s *session) execute(ctx context.Context, command *pb.NodeCommand) *pb.Comm
 	}
 	result.Failure, result.State = proto.ToFailure(err), s.replicas.State(chunk)
 	return result
+}
+
+// countWrites answers a query with the replica's write count.
+func (s *session) countWrites(id proto.ChunkID, result *pb.CommandResult) error {
+	var v proto.Version
+	var writes uint32
+	err := s.checkHang(id)
+	if err == nil {
+		v, writes, err = s.replicas.CountWrites(id)
+	}
+	state := s.replicas.State(id)
+	if result.State = state; state == nil || state.Corrupt {
+		return nil
+	}
+	if state.Writes = writes; err == nil && v != 0 && proto.Version(state.Version) != v {
+		return proto.E(proto.Busy, "count the writes of", id.String(), "its version has just changed")
+	}
+	return err
 }
 
 // probe changes nothing, so it is safe under any epoch. The master judges and logs the result.
@@ -132,6 +154,8 @@ func (s *session) dispatch(ctx context.Context, command *pb.NodeCommand, result 
 	switch c := command.Command.(type) {
 	case *pb.NodeCommand_SetVersion:
 		return id, s.setVersion(ctx, id, c.SetVersion)
+	case *pb.NodeCommand_Confirm:
+		return id, s.replicas.ConfirmUnverified(id, proto.Version(c.Confirm.Version), c.Confirm.Writes)
 	case *pb.NodeCommand_Delete:
 		if c.Delete.Agreement == pb.Agreement_AGREEMENT_DIVERGED {
 			if err := s.replicas.Preserve(id); err != nil {
@@ -241,7 +265,7 @@ func (s *session) setVersion(ctx context.Context, id proto.ChunkID, cmd *pb.SetV
 func subjectOf(command *pb.NodeCommand) proto.ChunkID {
 	return proto.ChunkID(max(command.GetSetVersion().GetChunk(), command.GetDelete().GetChunk(), command.GetCopy().GetChunk(),
 		command.GetMend().GetChunk(), command.GetEncode().GetChunk(), command.GetReserve().GetChunk(), command.GetRelease().GetChunk(),
-		command.GetTrim().GetChunk(), command.GetQuery().GetChunk(), command.GetCompare().GetChunk()))
+		command.GetTrim().GetChunk(), command.GetQuery().GetChunk(), command.GetCompare().GetChunk(), command.GetConfirm().GetChunk()))
 }
 
 func decodeBlocks(encoded []byte) (blockset.Set, error) {

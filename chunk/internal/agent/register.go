@@ -23,8 +23,6 @@ type terms struct {
 
 func (a *agent) register(ctx context.Context, conn *leader.Conn) (terms, error) {
 	nodes := pb.NewDataNodesClient(conn)
-	call, cancel := context.WithTimeout(ctx, callTimeout)
-	defer cancel()
 	a.identity.UseSavedIncarnation()
 	request := &pb.RegisterDataNodeRequest{
 		Incarnation:  a.identity.Incarnation(),
@@ -43,12 +41,12 @@ func (a *agent) register(ctx context.Context, conn *leader.Conn) (terms, error) 
 		Restored:     a.store.RestoreMark(),
 		Revocations:  a.Backups.Revocations(),
 		LostPower:    a.lostPower(),
+		Unverified:   a.store.Unverified(),
 	}
 	if m := a.identity.Membership(); m != nil {
 		request.Cluster, request.Node, request.Epoch = m.Cluster.String(), uint32(m.Node), uint64(m.Epoch)
 	}
-	sent := boottime.Now()
-	reply, err := nodes.RegisterDataNode(call, request)
+	reply, sent, err := a.ask(ctx, nodes, request)
 	if err != nil {
 		return terms{}, a.refused(proto.FromStatus(err))
 	}
@@ -76,6 +74,7 @@ func (a *agent) register(ctx context.Context, conn *leader.Conn) (terms, error) 
 		a.identity.StoreLevel()
 	}
 	a.store.SetRestoreMark(reply.Restored)
+	a.store.HoldBack(reply.HoldBack, true) // before the lease and the first report
 	a.joined = true
 	conn.Describe(a.describe())
 	a.setFence(proto.Fence(reply.Fence.GetClients()), proto.Fence(reply.Fence.GetForwarded()))
@@ -84,6 +83,21 @@ func (a *agent) register(ctx context.Context, conn *leader.Conn) (terms, error) 
 	a.Log.Info("registered with the master", "master", conn.Target(), "cluster", reply.Cluster, "node", reply.Node, "epoch", reply.Epoch)
 	milliseconds := func(ms uint32) time.Duration { return time.Duration(ms) * time.Millisecond }
 	return terms{milliseconds(reply.HeartbeatMs), milliseconds(reply.DeadAfterMs), milliseconds(reply.ReportMs), reply.Buckets, reply.DrainRate}, nil
+}
+
+// ask sends a registration, once for each page of the replicas to hold back. It returns the last reply,
+// and when its request was sent.
+func (a *agent) ask(ctx context.Context, nodes pb.DataNodesClient, request *pb.RegisterDataNodeRequest) (*pb.RegisterDataNodeReply, time.Time, error) {
+	for {
+		call, cancel := context.WithTimeout(ctx, callTimeout)
+		sent := boottime.Now()
+		reply, err := nodes.RegisterDataNode(call, request)
+		if cancel(); reply.GetMore() == nil {
+			return reply, sent, err
+		}
+		a.store.HoldBack(reply.HoldBack, false)
+		request.Unverified = reply.More
+	}
 }
 
 // handleRollback handles the master's reply that it knows a later start of this chunkserver, and

@@ -264,6 +264,7 @@ const advanceEvery = 5 * time.Second
 func (s *session) advance(ctx context.Context) {
 	var announced uint64 // heartbeats to be acknowledged before the next step
 	for syncx.SleepUntil(ctx, time.Now().Add(advanceEvery)) {
+		s.store.FinishVerification()
 		if s.acks.Load() >= announced && s.identity.Advance() {
 			announced = s.beats.Load() + 1
 			s.changes.Wake()

@@ -24,10 +24,12 @@ import (
 // Footer page:
 //
 //	 0   8   magic "DFSCHUNK"
-//	 8   4   format: 1
+//	 8   1   format: 1
+//	 9   3   bits 0 to 23 of the write count
 //	12   4   flags: bit 0 being written, bit 1 unclean, bit 2 reserved, bit 3 tagged;
 //	         from feature level 16, bit 4 copied and bit 5 outdated;
 //	         from feature level 17, bit 6 proof, see proof.go; any other: a newer format
+//	14   1   in place of flags 16 to 23, bits 24 to 31 of the write count
 //	16  16   chunk UUID, as in the file's name
 //	32   8   version, at least 1
 //	40   8   length: bytes of the chunk that exist, at most C
@@ -35,6 +37,9 @@ import (
 //	56   4   zero
 //	60   4   CRC-32C of bytes 0 to 59
 //	64       zeros to the end of the page, but see reservation.go and tag.go
+//
+// The write count is the number of client writes applied at this version, modulo 2^32.
+// It is 0 below feature level 17, because 0.5.0 takes any other for a newer format.
 //
 // Later formats keep magic, format and the CRC where they are. Only the first 64
 // bytes are ever rewritten: they lie within one sector, so a crash leaves the old
@@ -73,6 +78,7 @@ type Footer struct {
 	Capacity int64 // bytes
 	Compact  Compact
 	Proof    Proof
+	Writes   uint32
 }
 
 // Layout is the geometry of chunk files of one capacity.
@@ -102,8 +108,9 @@ func BlocksOf(n int64) int64 { return (n + BlockSize - 1) / BlockSize }
 func (f *Footer) Encode(dst []byte) []byte {
 	dst = dst[:FooterUsed]
 	copy(dst, FooterMagic)
-	binary.LittleEndian.PutUint32(dst[8:], f.Compact.format())
+	binary.LittleEndian.PutUint32(dst[8:], f.Compact.format()|f.Writes<<8)
 	binary.LittleEndian.PutUint32(dst[12:], f.Flags)
+	dst[14] = byte(f.Writes >> 24)
 	copy(dst[16:], f.Chunk[:])
 	binary.LittleEndian.PutUint64(dst[32:], uint64(f.Version))
 	binary.LittleEndian.PutUint64(dst[40:], uint64(f.Length))
@@ -126,12 +133,13 @@ func DecodeFooter(page []byte, compact Compact) (Footer, error) {
 	if got, want := crc32.Checksum(page[:60], Castagnoli), binary.LittleEndian.Uint32(page[60:]); got != want {
 		return Footer{}, Damaged("footer checksum mismatch: computed %08x, stored %08x", got, want)
 	}
-	if format := binary.LittleEndian.Uint32(page[8:]); format > NewestFormat {
+	if format := uint32(page[8]); format > NewestFormat {
 		return Footer{}, &proto.Error{Kind: proto.NewerFormat, Detail: fmt.Sprintf("chunk file has format %d, but this version supports up to %d; upgrade the chunkserver", format, NewestFormat)}
 	} else if format != compact.format() {
 		return Footer{}, Damaged("footer has invalid format %d", format)
 	}
 	used := [FooterUsed]byte(page)
+	used[14] = 0
 	proof, err := cutProof(used[:])
 	if err != nil {
 		return Footer{}, err
@@ -151,6 +159,7 @@ func DecodeFooter(page []byte, compact Compact) (Footer, error) {
 		Capacity: int64(capacity),
 		Compact:  compact,
 		Proof:    proof,
+		Writes:   binary.LittleEndian.Uint32(page[8:])>>8 | uint32(page[14])<<24,
 	}
 	padding := page[FooterUsed:]
 	if f.Flags&FlagReserved != 0 {

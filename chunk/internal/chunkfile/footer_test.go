@@ -134,6 +134,9 @@ func TestEntryOfZerosIsZero(t *testing.T) {
 
 func TestUnknownFooterFlagIsNewerFormat(t *testing.T) {
 	for bit := 7; bit < 32; bit++ {
+		if bit/8 == 2 { // part of the write count
+			continue
+		}
 		f, page := goldenFooter, make([]byte, chunkfile.FooterPageSize)
 		f.Flags |= 1 << bit
 		f.Encode(page)

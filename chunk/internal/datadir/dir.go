@@ -54,6 +54,7 @@ type Dir struct {
 	distrusted atomic.Bool                 // the next start must not take the directory for intact
 	outdated   atomic.Bool                 // see Outdated
 	mark       atomic.Pointer[RestoreMark] // nil: none
+	unverified atomic.Pointer[uint64]      // see Unverified
 
 	tempNumber  atomic.Uint64 // the highest number in a temporary file's name
 	quarantined atomic.Uint64 // files in quarantine

@@ -11,6 +11,7 @@
 //	quarantine/chunk-<uuid>.<n>  a duplicate, or unknown to a restored master; for an operator
 //	boot                         boot.go
 //	origin                       origin.go
+//	unverified                   unverified.go
 //	restored                     restoremark.go
 //	decommissioned               decommission.go
 //	siblings                     bare.go

@@ -59,6 +59,7 @@ func (d *Dir) Overwrite(name string, data []byte, durably, first bool) error {
 	if err != nil {
 		return err
 	}
+	file.SetMark(true) // see stayedMounted
 	_, err = file.WriteAt(data, 0)
 	if err == nil && durably && first {
 		err = errors.Join(file.Truncate(int64(len(data))), d.fs.SyncDir(d.path))

@@ -22,6 +22,9 @@ func (s *Identity) AllowsCopyFlags(d *datadir.Dir) bool {
 // AllowsProofs reports whether footers may have a chunkfile.Proof.
 func (s *Identity) AllowsProofs() bool { return s.featureLevel() >= proto.FeatureLevel17 }
 
+// AllowsWriteCounts reports whether footers may count writes.
+func (s *Identity) AllowsWriteCounts() bool { return s.featureLevel() >= proto.FeatureLevel17 }
+
 // LearnLevel notes the cluster's feature level. If it returns true, StoreLevel must follow.
 func (s *Identity) LearnLevel(level proto.FeatureLevel) (isNew bool) {
 	known := s.featureLevel()

@@ -63,11 +63,12 @@ func (t *positionTracker) watch() (logPosition, <-chan struct{}) {
 	return t.newest, t.changed
 }
 
-// LoadPosition adopts the position in a data directory, unless a newer one is known.
-func (s *Identity) LoadPosition(d *datadir.Dir) {
+// LoadPosition adopts the position in a data directory, unless a newer one is known. It returns the
+// directory's own log index, or 0.
+func (s *Identity) LoadPosition(d *datadir.Dir) (index uint64) {
 	m := s.membership.Load()
 	if m == nil {
-		return
+		return 0
 	}
 	var records [][]uint64
 	data, err := disk.ReadFile(d.FS(), filepath.Join(d.Path(), datadir.PositionName), disk.WordFileSize(positionMagic, positionWidth))
@@ -77,9 +78,11 @@ func (s *Identity) LoadPosition(d *datadir.Dir) {
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		d.Log().Warn("ignoring the unreadable log position", "error", err)
 	}
-	if len(records) == 1 && records[0][0] == datadir.ClusterWord(m.Cluster) {
-		s.position.advance(records[0][1], records[0][2])
+	if len(records) != 1 || records[0][0] != datadir.ClusterWord(m.Cluster) {
+		return 0
 	}
+	s.position.advance(records[0][1], records[0][2])
+	return records[0][2]
 }
 
 // PersistPosition keeps one directory's file current until ctx ends. A position is written at

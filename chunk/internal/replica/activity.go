@@ -48,6 +48,7 @@ type activity struct {
 	durableVersion proto.Version    // the version that the last sync has made durable; 0: none did
 	lastWrite      time.Time        // end of the last write
 	proof          proofState       // of its length; see proof.go
+	count          writeCount       // while open; see unverified.go
 	growth         appendPattern    // whether it is a log
 	sequential     dirtyRange       // awaits write-back
 }

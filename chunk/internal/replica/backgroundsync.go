@@ -97,10 +97,43 @@ func (s *Set) SyncWritten() error {
 	})
 }
 
+// syncWritten also ends the dirty intervals durably. After a crash, the master can then tell the
+// replicas that took part in a snapshot from one that was cut off during a write.
 func (vol *Volume) syncWritten() error {
-	return vol.syncDirty(stopSyncers, func(r *Replica) bool {
-		return vol.Writable() == nil && !r.IsLost() && r.unsynced()
+	var ending []*Replica
+	err := vol.syncDirty(stopSyncers, func(r *Replica) bool {
+		if vol.Writable() != nil || r.IsLost() {
+			return false
+		}
+		ending = append(ending, r)
+		return true
 	})
+	if err != nil {
+		return err
+	}
+	mark := vol.SyncMark()
+	if vol.WorthSharing(len(ending)) {
+		vol.SyncShared()
+	}
+	var group errgroup.Group
+	group.SetLimit(stopSyncers)
+	for _, r := range ending {
+		group.Go(func() error { return r.syncIntervalEnd(mark) })
+	}
+	return group.Wait()
+}
+
+// syncIntervalEnd makes durable that a dirty interval has ended before mark, unless another has begun.
+func (r *Replica) syncIntervalEnd(mark datadir.SyncMark) error {
+	r.wlock()
+	defer r.wunlock()
+	if !r.atRest() || r.volume.IsSynced(mark) {
+		return nil
+	}
+	if err := r.open(); err != nil {
+		return err
+	}
+	return r.syncFooter()
 }
 
 func (vol *Volume) syncDirty(syncers int, isDue func(*Replica) bool) error {

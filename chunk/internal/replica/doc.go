@@ -18,6 +18,9 @@
 //
 // A replica's proof says how much of its length is known to have its data on the disk (proof.go).
 //
+// An unverified replica may be from a recent image of its disk. It is unclean until its write count
+// has been compared with those of the other replicas (unverified.go).
+//
 // A broken replica applied a write that failed elsewhere in the chain. It is reported, and counts
 // as unclean after a restart.
 //

@@ -62,6 +62,7 @@ func (r *Replica) writeExpanded(s *scratch, file disk.File, data []byte) error {
 		return err
 	}
 	f := chunkfile.Footer{Flags: r.flags, Chunk: r.UUID(), Version: r.version, Length: r.length, Capacity: int64(l), Proof: r.proof.written}
+	f.Writes = r.counted()
 	s.raw = chunkfile.EncodeEntries(s.raw, r.table)
 	for _, part := range []struct {
 		bytes []byte

@@ -18,7 +18,7 @@ func (r *Replica) checkWrite() {
 
 // checkServed precedes a client's read or write at version v.
 func (r *Replica) checkServed(v proto.Version) {
-	if !invariant.Enabled() || v&AsSalvage != 0 || v&AsWitness != 0 && r.copyFlags == 0 {
+	if !invariant.Enabled() || v&AsSalvage != 0 || v&AsWitness != 0 && !r.isCopy() {
 		return
 	}
 	if r.unclean || r.incomplete || r.copyFlags != 0 || r.withheld != nil || len(r.mismatches) > 0 || r.flags&chunkfile.FlagUnclean != 0 {

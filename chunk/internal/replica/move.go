@@ -188,6 +188,12 @@ func (s *Set) draft(ctx context.Context, id proto.ChunkID, v proto.Version, vol 
 // both for writing.
 func (s *Set) commitMove(d, r *Replica) error {
 	err := r.open()
+	if err == nil && r.counted() != 0 {
+		d.count = r.count
+		if err = d.writeFooter(d.flags); err == nil {
+			err = d.syncFooter()
+		}
+	}
 	if err == nil {
 		err = d.publish()
 	}

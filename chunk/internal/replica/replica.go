@@ -34,7 +34,7 @@ type Replica struct {
 	state       lifeState
 	unclean     bool  // it may differ from other replicas of its version; see doc.go
 	incomplete  bool  // unclean, and may lack acknowledged writes; stored in the footer
-	copyFlags   uint8 // of chunkfile.FlagsOfCopy; not 0: incomplete, and may lack synced writes too
+	copyFlags   uint8 // chunkfile.FlagsOfCopy: incomplete, and may lack synced writes too; also see unverified.go
 	inherited   bool  // clients from before a restore may know this version: see FenceInherited
 	unconfirmed bool  // it was loaded from the index, and its footer has not been read yet
 
@@ -109,6 +109,9 @@ func (r *Replica) serves(op string, v proto.Version) error {
 	if err := r.check(op, v); err != nil || !r.unclean {
 		return err
 	}
+	if r.isUnverified() {
+		return r.fail(proto.NoReplica, op, "replica is unverified: its disk has lost power, or has gone back to an image", nil)
+	}
 	return r.fail(proto.NoReplica, op, "replica is unclean: it was being written when its chunkserver crashed", nil)
 }
 
@@ -182,7 +185,7 @@ func (r *Replica) open() error {
 	if err != nil {
 		return err
 	}
-	t, proof, err := r.readTable(file)
+	t, footer, err := r.readTable(file)
 	if err != nil {
 		_ = file.Close() // nothing was written
 		return err
@@ -192,12 +195,12 @@ func (r *Replica) open() error {
 	}
 	file.SetMark(true) // it was synced when it was closed, or has been recovered
 	r.activate()
-	r.file, r.table, r.proof.written = file, t, proof
+	r.file, r.table, r.proof.written, r.count = file, t, footer.Proof, writeCount{footer.Version, footer.Writes}
 	r.set.cache.add(r)
 	return nil
 }
 
-func (r *Replica) readTable(file disk.File) (_ chunkfile.ChecksumTable, none chunkfile.Proof, _ error) {
+func (r *Replica) readTable(file disk.File) (_ chunkfile.ChecksumTable, none chunkfile.Footer, _ error) {
 	l := r.layout()
 	raw := make([]byte, chunkfile.FooterPageSize+chunkfile.BlocksOf(r.length)*chunkfile.EntrySize)
 	if n, err := file.ReadAt(raw, l.FooterAt()); n < len(raw) {
@@ -210,7 +213,7 @@ func (r *Replica) readTable(file disk.File) (_ chunkfile.ChecksumTable, none chu
 	if f.Chunk != r.UUID() || f.Version != r.version || f.Length != r.length || chunkfile.Layout(f.Capacity) != l {
 		return nil, none, r.lose(chunkfile.Damaged("footer changed to chunk %v, version %d, length %d", f.Chunk, f.Version, f.Length))
 	}
-	return chunkfile.DecodeEntries(raw[chunkfile.FooterPageSize:]), f.Proof, nil
+	return chunkfile.DecodeEntries(raw[chunkfile.FooterPageSize:]), f, nil
 }
 
 // pin keeps the file open while it is used without mu. Needs mu, and an open file.
@@ -278,6 +281,7 @@ func (r *Replica) putFooter(flags uint32, proof chunkfile.Proof) error {
 // footer encodes the replica's footer into s.
 func (r *Replica) footer(s *scratch, flags uint32, proof chunkfile.Proof) []byte {
 	f := chunkfile.Footer{Flags: flags, Chunk: r.UUID(), Version: r.version, Length: r.length, Capacity: int64(r.layout()), Compact: r.compact, Proof: proof}
+	f.Writes = r.counted()
 	return f.Encode(s.footer[:])
 }
 

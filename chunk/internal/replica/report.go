@@ -96,6 +96,8 @@ func (r *Replica) describeInto(st *pb.ReplicaState, of summary) {
 	st.Chunk, st.Version, st.Length = uint64(r.id), uint64(max(of.version, 1)), uint64(of.length)
 	st.Unclean, st.Complete = of.unclean, of.unclean && !of.incomplete
 	st.Torn, st.Copied, st.Outdated = of.torn, of.doubt&Copied != 0, of.doubt&Outdated != 0
+	st.Unverified = of.doubt&unverified != 0 && !st.Copied && !st.Outdated
+	st.Complete = st.Complete && !st.Unverified
 	st.Broken, st.Corrupt = of.broken, r.knownBad()
 	if of.version != 0 && r.lostOnlyWrites() { // it may be all that is left of the chunk
 		st.Corrupt, st.Unclean, st.Complete = false, true, false
@@ -136,6 +138,9 @@ func (s *Set) Digests(buckets uint32) []uint64 {
 		for _, r := range chosen {
 			if s.peekInto(&st, r) {
 				flags := proto.FlagsOf(st.Unclean, st.Corrupt, st.Complete, st.Broken).OnDisk(st.Slow, st.Failing)
+				if st.Unverified {
+					flags |= proto.ReplicaUnverified
+				}
 				digests[number] += proto.ReplicaDigest(r.id, proto.Version(st.Version), flags.InDoubt(st.Torn, st.Copied, st.Outdated))
 			}
 		}

@@ -175,11 +175,12 @@ func (r *Replica) adoptFooter(file disk.File) error {
 	}
 	r.version, r.length, r.flags, r.compact = f.Version, f.Length, f.Flags, f.Compact
 	r.proof = proofState{written: f.Proof, needed: f.Proof}
+	r.count = writeCount{f.Version, f.Writes}
 	if r.copyFlags |= uint8(f.Flags & chunkfile.FlagsOfCopy); r.volume.Outdated() {
 		r.copyFlags |= chunkfile.FlagCopied
 	}
-	r.incomplete = r.incomplete || f.Flags&chunkfile.FlagUnclean != 0 || r.copyFlags != 0
-	r.unclean = r.incomplete
+	r.incomplete = r.incomplete || f.Flags&chunkfile.FlagUnclean != 0 || r.isCopy()
+	r.unclean = r.incomplete || r.isUnverified()
 	return nil
 }
 
@@ -207,7 +208,7 @@ func (s *Set) resolveDuplicate(r *Replica) (decided bool, err error) {
 		other.version = 0 // as for any file without a valid footer
 	}
 	winner, loser := other, r
-	if other.version < r.version || other.version == r.version && other.trust() < r.trust() {
+	if other.version < r.version || other.version == r.version && r.outranks(other) {
 		winner, loser = r, other
 		s.replace(other, r)
 	}
@@ -223,12 +224,35 @@ func (s *Set) resolveDuplicate(r *Replica) (decided bool, err error) {
 	return true, nil
 }
 
+// outranks decides between two files of one version. If one is from before a move to another disk,
+// it has counted fewer writes. Needs mu of both for writing.
+func (r *Replica) outranks(other *Replica) bool {
+	if min(r.trust(), other.trust()) > 1 {
+		ours, theirs := r.storedCount(), other.storedCount()
+		if ahead := int32(ours - theirs); ahead != 0 && !r.IsLost() && !other.IsLost() {
+			return ahead > 0
+		}
+	}
+	return r.trust() > other.trust()
+}
+
+// storedCount reads the write count from the file, or returns 0. Needs mu for writing.
+func (r *Replica) storedCount() uint32 {
+	file, err := r.openRaw(os.O_RDONLY)
+	if err != nil {
+		return 0
+	}
+	defer file.Close()
+	f, _ := r.readFooter(file) // a damaged file counts nothing
+	return f.Writes
+}
+
 // trust ranks two files of one version. A volume that missed a start also missed its writes.
 func (r *Replica) trust() int {
 	switch {
 	case r.lost.Load() != nil:
 		return 0
-	case r.copyFlags != 0 || r.volume.Outdated():
+	case r.isCopy() || r.volume.Outdated():
 		return 1
 	case len(r.mismatches) > 0:
 		return 2

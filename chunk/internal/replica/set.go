@@ -37,6 +37,7 @@ type Set struct {
 	cache     cache
 	writers   writerTable
 	dirty     dirtySet
+	heldBack  heldBack
 	changes   *ChangeQueue
 	corrupted atomic.Uint64 // replicas found corrupt since the start
 	moved     atomic.Uint64 // replicas moved between volumes since the start

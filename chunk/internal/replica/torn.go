@@ -36,7 +36,7 @@ func (r *Replica) servesOrTestifies(op string, v proto.Version) error {
 	if r.salvages(v) {
 		return nil
 	}
-	if v == r.version|AsWitness && r.copyFlags == 0 {
+	if v == r.version|AsWitness && !r.isCopy() {
 		return r.exists(op)
 	}
 	return r.serves(op, v)

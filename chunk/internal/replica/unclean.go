@@ -72,8 +72,8 @@ func (r *Replica) markUncleanLocked(why Doubt) error {
 // uncleanFlags returns the footer flags of an incomplete replica. Below the feature level for
 // them, only this process remembers that it is a copy. Needs mu.
 func (r *Replica) uncleanFlags() uint32 {
-	if r.copyFlags != 0 && r.set.identity.AllowsCopyFlags(r.volume.Dir) {
-		return chunkfile.FlagUnclean | uint32(r.copyFlags)
+	if r.isCopy() && r.set.identity.AllowsCopyFlags(r.volume.Dir) {
+		return chunkfile.FlagUnclean | uint32(r.copyFlags&chunkfile.FlagsOfCopy)
 	}
 	return chunkfile.FlagUnclean
 }

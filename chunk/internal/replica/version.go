@@ -40,7 +40,12 @@ func (s *Set) MakeAuthoritative(id proto.ChunkID, v proto.Version) error {
 
 // AdoptUnclean is SetVersion that leaves the replica unclean, or makes it so.
 func (s *Set) AdoptUnclean(id proto.ChunkID, v proto.Version) error {
-	return s.raiseVersion(id, v, false, func(r *Replica) error { return r.setVersion(v, false, nil) })
+	return s.raiseVersion(id, v, false, func(r *Replica) error {
+		if r.isUnverified() { // the new version would hide how many writes it has
+			return r.fail(proto.Unavailable, "adopt version", "replica is unverified", nil)
+		}
+		return r.setVersion(v, false, nil)
+	})
 }
 
 // raiseVersion calls set with the replica locked, and then makes the version durable.

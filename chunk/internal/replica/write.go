@@ -30,6 +30,9 @@ func (s *Set) change(op string, id proto.ChunkID, v proto.Version, off, n uint64
 	if c := uint64(s.identity.Layout()); off > c || n > c-off {
 		return proto.E(proto.Range, op, fmt.Sprintf("chunk %v", id), fmt.Sprintf("range %d to %d exceeds the chunk size %d", off, off+n, c))
 	}
+	if n > 0 {
+		write = s.counting(write)
+	}
 	r, err := s.lockForWrite(op, id, v, create)
 	if err != nil {
 		return err

@@ -74,7 +74,6 @@ func open(o Options, missing map[string]error) (*Store, error) {
 		err = datadir.StartEach(s.Volumes(), func(vol *replica.Volume) error {
 			vol.RecordBoot(o.Boot)
 			s.recheckDamage(vol)
-			s.identity.LoadPosition(vol.Dir)
 			s.loadMark(vol)
 			s.Refresh(vol)
 			return nil
@@ -138,6 +137,9 @@ func (s *Store) begin(boot string) error {
 	}
 	return datadir.StartEach(s.Volumes(), func(vol *replica.Volume) error {
 		if err := vol.Prepare(boot, start.Previous()); err != nil {
+			return err
+		}
+		if err := vol.CheckContinuity(s.identity.LoadPosition(vol.Dir)); err != nil {
 			return err
 		}
 		if err := vol.LoadIndex(); err != nil {
@@ -205,7 +207,10 @@ func (s *Store) VolumeTasks(ctx context.Context, vol *replica.Volume, indexAfter
 
 // Close makes everything durable, records a clean stop in the directories where that succeeded,
 // and unlocks them. No other method may be running or follow.
-func (s *Store) Close() error { return s.stop((*replica.Volume).Shutdown) }
+func (s *Store) Close() error {
+	s.FinishVerification()
+	return s.stop((*replica.Volume).Shutdown)
+}
 
 // CloseBusy is Close while other methods are stuck. They may yet write, so it records no clean stop.
 func (s *Store) CloseBusy() error { return s.stop((*replica.Volume).SyncAllDirty) }

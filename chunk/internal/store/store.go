@@ -26,6 +26,7 @@ type Store struct {
 	reported map[*replica.Volume]datadir.Condition // as last queued for the master; see ReportConditions
 
 	requireFormatted bool
+	heldBack         atomic.Bool // the master has named all replicas to hold back
 
 	changing  chan struct{} // a lock: keeps the removal of a volume and the end of its drain apart
 	drainWake chan struct{} // signals a new volume to drain, or to drain to
