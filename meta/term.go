@@ -331,7 +331,8 @@ func (t *term) buildChunks(cfg *Config, cluster state.Config) {
 	t.datanodes = datanode.New(datanode.Config{
 		Store: t.store, Tasks: t.tasks, Nodes: t.nodes, Commands: t.commands, Capacity: t.capacity,
 		Freshness: t.freshness, Reconciler: t.reconciler, Levels: t.levels, Log: cfg.Logger, Now: cfg.Now, Dial: cfg.Dial,
-		Fence: t.fence.Limits, Orphaned: t.collector.Orphaned, RepairWake: t.repairWake,
+		Writable: func() footprint.Set { return t.footprints.Writable() }, // built later
+		Fence:    t.fence.Limits, Orphaned: t.collector.Orphaned, RepairWake: t.repairWake,
 		Heartbeat: cfg.Heartbeat, Report: cfg.Report, DeadAfter: cfg.DeadAfter, DrainRate: cfg.RepairRate,
 	})
 }

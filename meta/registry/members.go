@@ -27,6 +27,7 @@ type Member struct {
 	LostPower bool // its start has followed an unclean stop
 
 	CopiedAt uint64 // see Identity
+	Writes   uint32 // that its replica has counted; the registry does not know them, so this is 0 until queried
 
 	Leaving        bool // it is to give its replica up, for it is decommissioned or the disk is slow
 	Decommissioned bool // an operator waits for that: for the chunkserver, or for a disk that overflows

@@ -235,7 +235,7 @@ func (r *Registry) learn(n *node, s *pb.ReplicaState, view Chunks, sequence uint
 func replicaOf(s *pb.ReplicaState) Replica {
 	return Replica{
 		Version: proto.Version(s.Version), Unclean: s.Unclean, Corrupt: s.Corrupt, Complete: s.Complete, Broken: s.Broken,
-		Torn: s.Torn, Copied: s.Copied, Outdated: s.Outdated, Slow: s.Slow, Failing: s.Failing,
+		Torn: s.Torn, Copied: s.Copied, Outdated: s.Outdated, Slow: s.Slow, Failing: s.Failing, Unverified: s.Unverified,
 	}
 }
 

@@ -3,6 +3,7 @@ package registry
 import (
 	"slices"
 
+	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/meta/internal/state"
 	"github.com/distrifs/distrifs/proto"
 )
@@ -20,6 +21,9 @@ type Replica struct {
 	Accused  bool // a reader got bytes that do not match; the chunkserver has not confirmed it
 	Slow     bool // its disk is far slower than others: it is to move elsewhere
 	Failing  bool // its disk has failed: it can be read at best
+
+	Unverified bool // unclean, and perhaps from a recent image of its disk, until it has been compared
+	Unfenced   bool // unclean, and may have a write that a snapshot lacks; only package health sets this
 }
 
 // Sound is neither unclean nor corrupt nor accused.
@@ -33,11 +37,14 @@ func (h Replica) Whole() bool { return !h.Corrupt && !h.Accused && (!h.Unclean |
 // Chunkservers report such a disk as both slow and failing, which every release understands.
 func (h Replica) Offline() bool { return h.Slow && h.Failing }
 
-// IsCopy tells whether the replica comes from a copy of its directory.
-func (h Replica) IsCopy() bool { return h.Copied || h.Outdated }
+// IsCopy tells whether the replica comes from a copy of its directory, or is treated as if it did.
+func (h Replica) IsCopy() bool { return h.Copied || h.Outdated || h.Unverified || h.Unfenced }
 
 func (h Replica) digest(id proto.ChunkID) uint64 {
 	flags := proto.FlagsOf(h.Unclean, h.Corrupt, h.Complete, h.Broken).OnDisk(h.Slow, h.Failing)
+	if h.Unverified {
+		flags |= proto.ReplicaUnverified
+	}
 	return proto.ReplicaDigest(id, h.Version, flags.InDoubt(h.Torn, h.Copied, h.Outdated))
 }
 
@@ -101,6 +108,7 @@ func (r *Registry) stray(n *node, id proto.ChunkID, now Replica) bool {
 	_, there := n.strays[id]
 	delete(n.lengths, id)
 	delete(n.corrupt, id)
+	delete(n.unverified, id)
 	switch {
 	case now.Version == 0:
 		if there {
@@ -122,6 +130,10 @@ func (r *Registry) stray(n *node, id proto.ChunkID, now Replica) bool {
 	}
 	if n.strays[id] = now; now.Corrupt || now.Accused {
 		n.corrupt[id] = struct{}{}
+	}
+	if now.Unverified {
+		n.unverified[id] = struct{}{}
+		syncx.Notify(r.newlyUnverified)
 	}
 	return true
 }

@@ -62,6 +62,8 @@ type Registry struct {
 	advanced time.Time // when a bucket last came from a chunkserver that is not known
 	latency  latency
 	watch    func(slot uint32) // may be nil
+
+	newlyUnverified chan struct{}
 }
 
 // node is one chunkserver.
@@ -121,11 +123,14 @@ type node struct {
 	// and of which it has said nothing. The first heartbeat after a commit may predate the write.
 	claims   [2]map[proto.ChunkID]struct{}
 	reported bool // some incarnation of it has been known in this term
+
+	unverified map[proto.ChunkID]struct{} // of strays
 }
 
 // New makes a registry of the chunkservers that the log knows.
 func New(opts Options, nodes []state.NodeInfo) *Registry {
 	r := &Registry{opts: opts, nodes: map[proto.NodeID]*node{}, strayed: map[proto.ChunkID]int{}, marked: map[uint32]uint8{}, looked: &state.Chunk{}, started: opts.Now()}
+	r.newlyUnverified = make(chan struct{}, 1)
 	r.recent.start(r.started)
 	for _, info := range nodes {
 		r.add(info.ID, info.Instance.String(), info.Address)
@@ -140,6 +145,7 @@ func (r *Registry) add(id proto.NodeID, instance, address string) *node {
 		id: id, instance: instance, heard: r.started,
 		digests: make([]uint64, Buckets), counts: make([]uint32, Buckets), touched: make([]uint64, Buckets),
 		corrupt: map[proto.ChunkID]struct{}{}, wanted: map[uint32]struct{}{}, doubts: map[proto.ChunkID]struct{}{},
+		unverified: map[proto.ChunkID]struct{}{},
 	}
 	r.setAddress(n, address)
 	r.nodes[id] = n

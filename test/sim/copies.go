@@ -95,30 +95,6 @@ func (r *round) cloneChunkserver(random *rand.Rand) error {
 	return errors.Join(err, clone.stop())
 }
 
-// snapshotWindow is how long a chunkserver must be in contact with a working log after a write
-// until a snapshot from before that write is recognized.
-const snapshotWindow = 12 * time.Second
-
-// awaitContact waits until the master has heard a chunkserver without a break for so long.
-func (c *cluster) awaitContact(m *machine, lasting time.Duration) error {
-	heard := func(n *pb.NodeStatus) bool {
-		return n.Address == address(m.name) && n.Alive && !n.Reporting && n.LastHeardMs < 3100
-	}
-	began := time.Now()
-	for since := began; time.Since(began) < healTime; time.Sleep(time.Second) {
-		status, err := c.mounts[0].client.Status(context.Background())
-		switch {
-		case err != nil:
-			return err
-		case !slices.ContainsFunc(status.Nodes, heard) || c.mayBeFull() || m.limits.noDescriptors.Load() > 0:
-			since = time.Now()
-		case min(time.Since(since), time.Duration(status.UptimeSeconds)*time.Second) >= lasting:
-			return nil
-		}
-	}
-	return fmt.Errorf("%s does not stay in contact with the master", m.name)
-}
-
 // rollBackChunkserver restores a chunkserver from a snapshot that lacks a synced overwrite.
 func (r *round) rollBackChunkserver(random *rand.Rand) error {
 	m, operator, newer := oneOf(random, r.victims...), r.mounts[0], run{5000, 2}
@@ -130,7 +106,9 @@ func (r *round) rollBackChunkserver(random *rand.Rand) error {
 	r.history.note("the directory of %s is copied", m.name)
 	snapshot := m.copyDisk(random.Uint64())
 	err = operator.with(ino, unix.O_RDWR, func(f *client.File) error { return writeSynced(f, newer, 0) })
-	err = errors.Join(err, r.awaitContact(m, snapshotWindow))
+	if random.IntN(2) == 0 { // otherwise the incarnation has not advanced
+		time.Sleep(upTo(random, 12*time.Second))
+	}
 	r.history.note("%s restarts from the copy", m.name)
 	m.restoreDisk(snapshot)
 	time.Sleep(upTo(random, 3*time.Second))

@@ -71,8 +71,8 @@
 // # What is left out
 //
 // There is no kernel, so no page cache or mapping. A pause holds a client's links; its timers keep
-// running. Faults that destroy data hit fewer chunkservers than there are replicas, a stale master
-// is reached by most of them at once, and a restored snapshot is older than snapshotWindow.
+// running. Faults that destroy data hit fewer chunkservers than there are replicas, and a stale master
+// is reached by most of them at once.
 // A frozen master loses its links, its disk, Raft's ticks and the clock that measures silence; its
 // other timers keep running. The older copy of a member starts only after the others have committed
 // something without it. Credentials are real files, which no fault touches. The members do not

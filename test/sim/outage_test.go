@@ -50,7 +50,7 @@ func (s *scene) beginOutage(seed uint64) *outage {
 		o.old = append(o.old, h.copyDisk(o.random.Uint64()))
 	}
 	put('n', outageBlocks)
-	time.Sleep(snapshotWindow)
+	time.Sleep(12 * time.Second) // so that the master knows the copies to be old
 	put('n', 1)
 	s.blackOut(o.random)
 	return o

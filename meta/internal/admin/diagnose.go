@@ -202,6 +202,10 @@ func condition(r registry.Replica) string {
 	switch {
 	case r.Corrupt || r.Accused:
 		return ", corrupt"
+	case r.Unverified:
+		return ", unverified: only another replica can show that its disk has not gone back to an image"
+	case r.Unfenced:
+		return ", unfenced: it missed a snapshot during a write"
 	case r.IsCopy():
 		return ", from an old copy of its disk"
 	case r.Torn:

@@ -84,6 +84,7 @@ type Manager struct {
 
 	accusers     *lru.Cache[proto.ChunkID, proto.NodeID] // the last member to blame its successor
 	spaceRetries *lru.Cache[proto.ChunkID, uint64]       // Reclaimer.Deleted at the last retry
+	refuted      *lru.Cache[proto.ChunkID, string]       // the members when Verify last confirmed none
 	patches      Backoffs
 	fencing      fenceQueue
 	fenceLog     rate.Sometimes
@@ -97,12 +98,13 @@ type Manager struct {
 	changing     sync.Map // by proto.ChunkID; see BeginChange
 }
 
-// New returns a Manager. Run must be started for dead writers to be fenced.
+// New returns a Manager. Run must be started for dead writers to be fenced and replicas verified.
 func New(cfg Config) *Manager {
 	cluster := cfg.Store.Config()
 	m := &Manager{cfg: cfg, started: cfg.Now(), chunkSize: cluster.ChunkSize}
 	m.accusers, _ = lru.New[proto.ChunkID, proto.NodeID](maxRemembered) // fails only for a size below 1
 	m.spaceRetries, _ = lru.New[proto.ChunkID, uint64](maxRemembered)
+	m.refuted, _ = lru.New[proto.ChunkID, string](maxRemembered)
 	m.fencing = fenceQueue{wake: make(chan struct{}, 1), queued: map[proto.ChunkID]queuedFence{}, hidden: map[proto.ChunkID]int{}}
 	cfg.Store.Read(func(st *state.State) {
 		for _, u := range st.Unfenced() {
@@ -121,7 +123,11 @@ func New(cfg Config) *Manager {
 // chain without a good replica would otherwise accept a worse one too soon.
 func (m *Manager) Health(c state.Chunk) health.Chain {
 	giveUp := m.cfg.DeadAfter + max(m.cfg.DeadAfter, m.cfg.RepairDelay)
-	return health.Assess(c, m.cfg.Nodes.Members(c), giveUp)
+	members := m.cfg.Nodes.Members(c)
+	if c.Shared() && !m.fencing.has(c.ID) { // otherwise no snapshot has shown it; see unfenced.go
+		health.MarkUnfenced(c, members)
+	}
+	return health.Assess(c, members, giveUp)
 }
 
 // Readers returns the members of a chunk's chain. Those that clients must not use have no address.

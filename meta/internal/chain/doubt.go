@@ -28,6 +28,11 @@ func (m *Manager) resolveDoubt(ctx context.Context, c state.Chunk) (health.Chain
 	if err != nil {
 		return h, unavailable(fmt.Sprintf("cannot check torn blocks against the other replicas (%v); try again", err))
 	}
+	if best, ok := h.LastResort(); ok && best.Holds.IsCopy() {
+		if h, ok = m.withWrites(ctx, c); !ok {
+			return h, unavailable("cannot tell which copy is the newest; try again")
+		}
+	}
 	if best, ok := h.LastResort(); ok && h.NeedsGuess(best) {
 		c, err = m.continueFrom(ctx, c, best)
 		h = m.Health(c)
@@ -62,8 +67,12 @@ func (m *Manager) mendTorn(ctx context.Context, c state.Chunk) (health.Chain, er
 // Accept continues a lost chunk from the replica that was withheld, at an operator's request. It
 // reports whether there was one, and the chunk can be read again.
 func (m *Manager) Accept(ctx context.Context, c state.Chunk) bool {
-	best, ok := m.Health(c).Withheld()
-	if !ok || !best.Connected || best.Holds.Offline() {
+	if _, ok := m.Health(c).Withheld(); !ok {
+		return false
+	}
+	h, counted := m.withWrites(ctx, c)
+	best, ok := h.Withheld()
+	if !counted || !ok || !best.Connected || best.Holds.Offline() {
 		return false
 	}
 	accept := m.continueFrom
@@ -93,7 +102,9 @@ func (m *Manager) continueFrom(ctx context.Context, c state.Chunk, source regist
 
 func (m *Manager) reportGuess(c state.Chunk, source registry.Member) {
 	sentence := "chunk {chunk} continues from {node} with blocks that failed their checksums; replicas that differ go to the quarantine"
-	if source.Holds.IsCopy() {
+	if source.Holds.Unfenced {
+		sentence = "chunk {chunk} continues from {node}, which missed a snapshot during a write"
+	} else if source.Holds.IsCopy() {
 		sentence = "chunk {chunk} continues from a copy of the disk of {node}; replicas that differ go to the quarantine"
 	}
 	m.cfg.Log.WarnContext(event.Rationed(m.guessEvents, sentence), "no replica could be verified: check the file",

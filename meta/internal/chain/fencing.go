@@ -195,6 +195,7 @@ func (m *Manager) Unfenced() []proto.ChunkID {
 
 // Run fences the queued chunks until ctx ends.
 func (m *Manager) Run(ctx context.Context) {
+	m.cfg.Tasks.Go(m.verifyAll)
 	syncx.Every(ctx, m.cfg.RetryEvery, m.fencing.wake, func() {
 		syncx.Each(m.fencing.list(), parallelFences, func(_ int, id proto.ChunkID) { m.fenceQueued(ctx, id) })
 	})

@@ -29,8 +29,8 @@ const (
 	maxChecks        = 64 // running at a time
 )
 
-// query learns what the members hold that have not reported yet. One that does not answer stays
-// pending. At the very start of a term it first gives them time to connect.
+// query learns what the members hold that have not reported yet, or are unverified. One that does not
+// answer stays pending. At the very start of a term it first gives them time to connect.
 func (m *Manager) query(ctx context.Context, c state.Chunk, suspects []proto.NodeID) {
 	unregistered := func(node proto.NodeID) bool { return !m.cfg.Nodes.Connected(node) && !m.cfg.Nodes.Reported(node) }
 	for m.cfg.Now().Sub(m.started) < RegistrationWait && slices.ContainsFunc(health.Without(c.Chain, suspects...), unregistered) {
@@ -48,6 +48,7 @@ func (m *Manager) query(ctx context.Context, c state.Chunk, suspects []proto.Nod
 		}
 		return m.cfg.Commands.Query(ctx, node, c.ID)
 	})
+	m.Verify(ctx, c)
 }
 
 // Check finishes, in the background, a chain change that the previous term may have left with no

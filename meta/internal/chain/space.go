@@ -82,10 +82,10 @@ func (m *Manager) sourceThatFits(ctx context.Context, c state.Chunk, source regi
 	if source.Good(c.Version) || len(nodes) == 1 || !slices.ContainsFunc(nodes, isFull) {
 		return source
 	}
-	h, shortest := m.Health(c), uint64(math.MaxUint64)
-	for _, member := range h.Members {
+	shortest := uint64(math.MaxUint64)
+	for _, member := range m.Health(c).Members {
 		held := member.Holds
-		suitable := health.UpToDate(held, c) && held.Sound() && !held.Slow && !held.Failing && !h.MayChangeSnapshot(member)
+		suitable := health.UpToDate(held, c) && held.Sound() && !held.Slow && !held.Failing
 		if !suitable || !slices.Contains(nodes, member.Node) {
 			continue
 		}

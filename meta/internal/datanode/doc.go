@@ -8,6 +8,7 @@
 //   - One process at a time serves an instance. A copy of a running chunkserver's directories is
 //     never admitted, and an older copy only after it has marked its replicas as suspect.
 //   - An incarnation is logged before it is admitted.
+//   - After a power loss, a chunkserver learns with its admission which replicas it must hold back.
 //
 // # Locks and blocking
 //

@@ -102,6 +102,10 @@ func (s *Service) register(ctx context.Context, req *pb.RegisterDataNodeRequest)
 		return &pb.RegisterDataNodeReply{Newest: uint64(newest), FeatureLevel: uint32(s.cfg.Store.FeatureLevel())}, nil
 	}
 	node := known.ID
+	holdBack, more := s.listUnverified(node, req.Unverified)
+	if more != nil {
+		return &pb.RegisterDataNodeReply{HoldBack: holdBack, More: more}, nil
+	}
 	if !logged { // only a logged start lets the next one be told from an older copy
 		result, err := s.cfg.Store.Propose(&state.RegisterNode{Instance: instance, Address: p.address, Incarnation: p.incarnation})
 		if err != nil {
@@ -109,7 +113,11 @@ func (s *Service) register(ctx context.Context, req *pb.RegisterDataNodeRequest)
 		}
 		node = result.Node
 	}
-	return s.admit(node, req)
+	reply, err := s.admit(node, req)
+	if err == nil {
+		reply.HoldBack = holdBack
+	}
+	return reply, err
 }
 
 func (s *Service) admit(node proto.NodeID, req *pb.RegisterDataNodeRequest) (*pb.RegisterDataNodeReply, error) {

@@ -15,6 +15,7 @@ import (
 	lru "github.com/hashicorp/golang-lru/v2"
 	"google.golang.org/grpc"
 
+	"github.com/distrifs/distrifs/internal/footprint"
 	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/meta/internal/command"
 	"github.com/distrifs/distrifs/meta/internal/event"
@@ -63,6 +64,7 @@ type Config struct {
 	Reconciler Reconciler
 	Levels     Levels
 	Fence      func() *pb.WriteFence // the limits of the write fence; nil while it is 0
+	Writable   func() footprint.Set  // the files that may have uncommitted writes
 	Log        *slog.Logger
 	Now        func() time.Time
 	Dial       func(ctx context.Context, address string) (net.Conn, error)
@@ -87,12 +89,13 @@ type Service struct {
 	// queue for the registry inside Store.Read, ahead of all requests and of the next Apply.
 	reporting chan struct{}
 	inferrer  inferrer
+	pageSize  int // of the chunks to hold back
 }
 
 // New returns a Service. Run must be started for silent chunkservers to be declared dead.
 func New(cfg Config) *Service {
 	clones, _ := lru.New[process, struct{}](maxClones) // fails only for a size below 1
-	return &Service{cfg: cfg, cluster: cfg.Store.Config(), clones: clones, reporting: make(chan struct{}, 1)}
+	return &Service{cfg: cfg, cluster: cfg.Store.Config(), clones: clones, reporting: make(chan struct{}, 1), pageSize: maxHeldBack}
 }
 
 // Run declares silent chunkservers dead and refreshes the capacity until ctx ends.

@@ -40,14 +40,19 @@ func trustIn(held registry.Replica, v proto.Version) trust {
 	return syncedPrevious
 }
 
+// better reports whether a member outranks another. Overwrites raise no version, so between copies
+// the write counts come first.
+func better(a, b registry.Member, v proto.Version) bool {
+	if trustIn(a.Holds, v) == oldCopy && trustIn(b.Holds, v) == oldCopy && newer(a, b) != 0 {
+		return newer(a, b) > 0
+	}
+	return slices.Compare(evidence(a, v), evidence(b, v)) > 0
+}
+
 // evidence ranks a member: the first element that differs decides, and higher is better.
 func evidence(m registry.Member, v proto.Version) []uint64 {
 	held, t := m.Holds, trustIn(m.Holds, v)
-	var age proto.Version
-	if t == oldCopy {
-		age = held.Version
-	}
-	var copiedAt uint64 // overwrites raise no version, so the later copy may have more of them
+	var copiedAt uint64 // orders copies that have not counted their writes
 	if held.Outdated {
 		copiedAt = m.CopiedAt
 	}
@@ -58,7 +63,7 @@ func evidence(m registry.Member, v proto.Version) []uint64 {
 		return 1
 	}
 	// A failed disk cannot take a version. All others wait for the source, so it should not be slow.
-	return []uint64{uint64(t), uint64(age), unless(held.Outdated), unless(held.Failing), copiedAt, unless(held.Torn), unless(held.Slow || m.Unreachable > 0)}
+	return []uint64{uint64(t), unless(held.Outdated), unless(held.Failing), copiedAt, unless(held.Torn), unless(held.Slow || m.Unreachable > 0)}
 }
 
 // Verdict says whether the best replica of a chunk may become authoritative.
@@ -78,7 +83,7 @@ const (
 func Choose(v proto.Version, members []registry.Member, candidate func(registry.Member) bool) (best int, verdict Verdict) {
 	best = -1
 	for i, m := range members {
-		if candidate(m) && trustIn(m.Holds, v) != nothing && (best < 0 || slices.Compare(evidence(m, v), evidence(members[best], v)) > 0) {
+		if candidate(m) && trustIn(m.Holds, v) != nothing && (best < 0 || better(m, members[best], v)) {
 			best = i
 		}
 	}
@@ -92,11 +97,11 @@ func Choose(v proto.Version, members []registry.Member, candidate func(registry.
 	}
 	mayHaveBlock := func(m registry.Member) bool { return unheard(m) || m.Unreachable > 0 && mayBeNewer(m) }
 	switch held := members[best].Holds; {
-	case held.Outdated, held.Copied && (held.Version != v || slices.ContainsFunc(members, mayBeNewer)):
+	case held.Outdated, held.Unverified, held.IsCopy() && (held.Version != v || slices.ContainsFunc(members, mayBeNewer)):
 		return best, Withheld
 	case held.Torn && !held.Complete && slices.ContainsFunc(members, mayHaveBlock): // and cannot be a witness yet
 		return best, Withheld
-	case held.Torn || held.Copied:
+	case held.Torn || held.IsCopy():
 		return best, Guess
 	}
 	return best, Certain
@@ -145,18 +150,11 @@ func (h Chain) Withheld() (m registry.Member, ok bool) {
 	return m, false
 }
 
-// fenced reports whether the chunk may be in a snapshot that was taken under a write fence. A head
-// that missed the fence may have applied a later write, which its successor has refused.
-func (h Chain) fenced() bool { return h.Chunk.Shared() && h.Chunk.Fence != 0 }
-
-// MayChangeSnapshot reports whether a resync from a member could add a refused write to a snapshot.
-func (h Chain) MayChangeSnapshot(m registry.Member) bool { return h.fenced() && m.Holds.Broken }
-
 // ResyncSource chooses the member that the others are resynced from: one that already has the
 // version, or else the best of nodes, but never a copy. It returns the zero Member if there is none.
 func (h Chain) ResyncSource(nodes []proto.NodeID) registry.Member {
 	c, members := h.Chunk, h.Members
-	if h.fenced() { // the head may not have reported such a write
+	if fenced(c) { // the head may not have reported a refused write yet
 		members = slices.Clone(members)
 		slices.Reverse(members)
 	}
@@ -169,14 +167,6 @@ func (h Chain) ResyncSource(nodes []proto.NodeID) registry.Member {
 	}
 	if best < 0 {
 		return registry.Member{}
-	}
-	if h.MayChangeSnapshot(members[best]) && !members[best].Good(c.Version) {
-		other, verdict := Choose(c.Version, members, func(m registry.Member) bool {
-			return candidate(m) && !m.Holds.Broken && m.Holds.Whole() && !m.Holds.Failing && m.Unreachable == 0
-		})
-		if verdict == Certain {
-			best = other
-		}
 	}
 	return members[best]
 }
@@ -201,6 +191,6 @@ func (h Chain) Torn() []proto.NodeID {
 // blocks that match their checksums.
 func (h Chain) Witnesses(of proto.NodeID) []registry.Member {
 	return slices.DeleteFunc(slices.Clone(h.Members), func(m registry.Member) bool {
-		return m.Node == of || !m.Connected || m.Unreachable > 0 || !UpToDate(m.Holds, h.Chunk) || m.Holds.IsCopy()
+		return m.Node == of || !m.Connected || m.Unreachable > 0 || !UpToDate(m.Holds, h.Chunk) || m.Holds.Copied || m.Holds.Outdated
 	})
 }

@@ -16,6 +16,9 @@
 // While a good replica can be reached, a member that other chunkservers cannot reach is treated like
 // a disconnected one: it is pending, and then lost. While only lagging ones can, it stays pending.
 //
+// A replica that may be from an image of its disk (verify.go), or may have a write that a snapshot
+// lacks (snapshots.go), ranks as a copy. The first kind is pending while it may yet prove the best.
+//
 // If all members are lost, the one with the best evidence is the last resort, unless using it could
 // destroy better data (choice.go). The age of the next version tells clients that acknowledged bytes
 // may be missing.

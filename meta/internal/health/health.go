@@ -32,10 +32,13 @@ type Chain struct {
 	Chunk   state.Chunk
 	Members []registry.Member // in chain order
 	Status  []Status          // of each member
+
+	verifiable bool
 }
 
 // Assess classifies the members of a chunk's chain. A member is lost after giveUp of silence.
 func Assess(c state.Chunk, members []registry.Member, giveUp time.Duration) Chain {
+	mayVerify, anyVerified := verifiable(c, members, giveUp)
 	status := make([]Status, len(members))
 	healthy := false // there is a good replica on a working disk that others can reach
 	lagging := false // or one that a resync at the next version makes good
@@ -47,7 +50,7 @@ func Assess(c state.Chunk, members []registry.Member, giveUp time.Duration) Chai
 		case m.Alive && UpToDate(m.Holds, c) && m.Holds.Whole() && (m.Known || !m.Holds.Unclean):
 			status[i] = Lagging
 			lagging = lagging || m.Unreachable == 0 && m.Connected && !m.Holds.Failing
-		case m.Silence < giveUp && !(m.Connected && m.Known):
+		case m.Silence < giveUp && !(m.Connected && m.Known), m.Holds.Unverified && mayVerify && !anyVerified:
 			status[i] = Pending
 		default:
 			status[i] = Lost
@@ -65,7 +68,7 @@ func Assess(c state.Chunk, members []registry.Member, giveUp time.Duration) Chai
 			status[i] = Pending
 		}
 	}
-	return Chain{c, members, status}
+	return Chain{c, members, status, mayVerify}
 }
 
 // UpToDate reports whether a replica has the chunk's version or the previous one.

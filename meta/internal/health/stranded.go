@@ -23,7 +23,7 @@ func (h Chain) Stranded() (source registry.Member, ok bool) {
 	if len(readable) == 0 {
 		return source, false
 	}
-	best, _ := Choose(h.Chunk.Version, readable, func(m registry.Member) bool { return !h.MayChangeSnapshot(m) })
+	best, _ := Choose(h.Chunk.Version, readable, func(registry.Member) bool { return true })
 	return readable[max(best, 0)], true
 }
 

@@ -89,7 +89,7 @@ func (s *Scheduler) start(ctx context.Context, it item, jobs *sync.WaitGroup) (j
 			ctx = background.Until(ctx, awaited)
 		}
 		copies := 0
-		if !s.divergenceStops(ctx, c, it, j) {
+		if !s.cfg.Chains.Verify(ctx, c) && !s.divergenceStops(ctx, c, it, j) { // a confirmation outdates the plan
 			copies = j.run(ctx)
 		}
 		switch cause := lastFailure(); {
