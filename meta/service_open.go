@@ -278,6 +278,9 @@ func (s *openService) truncateOnce(ctx context.Context, r *request, ino proto.In
 		return attr, err
 	}
 	c := &state.SetAttr{Header: s.header(r), Inode: ino, Set: state.SetSize | state.SetOpened, KeepOld: s.keepsOld(r)}
+	if c.KeepOld {
+		c.Opener = c.Origin.Session
+	}
 	if slotUsed {
 		c.Origin = state.Origin{}
 	}

@@ -80,6 +80,7 @@ func TestSavedFileIsOldOrNewAfterAPowerCut(t *testing.T) {
 			s.reflink(source, f)
 			s.must(f.Close())
 		},
+		"not written":   func(s *scene, m *mount, ino proto.InodeID) { s.openTruncating(m, ino) },
 		"not committed": func(s *scene, m *mount, ino proto.InodeID) { s.write(s.openTruncating(m, ino), 'n', size, 0) },
 	} {
 		for _, wipe := range []bool{false, true} {
@@ -127,7 +128,7 @@ func TestTruncationLastsIfSyncedOrFinal(t *testing.T) {
 		s.must(f.Close())
 	}
 	for what, then := range map[string]func(s *scene, m *mount, f *client.File){
-		"nothing follows": nil,
+		"ftruncate alone": nil,
 		"fsync":           func(s *scene, _ *mount, f *client.File) { s.must(f.Sync(s.Context())) },
 		"fdatasync":       func(s *scene, _ *mount, f *client.File) { s.must(f.SyncData(s.Context())) },
 		"fsync by another mount": func(s *scene, _ *mount, f *client.File) {
@@ -139,8 +140,10 @@ func TestTruncationLastsIfSyncedOrFinal(t *testing.T) {
 	} {
 		t.Run(what, func(t *testing.T) {
 			stageRewrite(t, func(s *scene, m *mount, ino proto.InodeID) {
-				if f := s.openTruncating(m, ino); then != nil {
-					then(s, m, f)
+				if then == nil {
+					s.truncate(m, s.open(m, ino), 0)
+				} else {
+					then(s, m, s.openTruncating(m, ino))
 					appendLater(s, m, ino)
 				}
 				after := s.cutSite(true)

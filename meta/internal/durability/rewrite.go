@@ -64,6 +64,11 @@ func (s *Service) cutInterrupted(ino proto.InodeID, w state.Rewrite) (cut, known
 			target = c
 			return c.Committed
 		})
+		if target.ID == 0 { // it has only been opened, and might have written to any
+			for _, n := range st.Nodes() {
+				target.Chain = append(target.Chain, n.ID)
+			}
+		}
 	})
 	members := slices.DeleteFunc(s.cfg.Nodes.Members(target), func(m registry.Member) bool { return m.Decommissioned })
 	// After the members, because a start is logged before its chunkserver counts as connected.

@@ -44,6 +44,9 @@ type SetAttr struct {
 	Size           uint64 // bytes; chunks wholly beyond it are freed
 	Atime, Mtime   Time
 	KeepOld        bool // a truncation to zero begins a rewrite; see rewrites.go
+
+	// Opener, with KeepOld, is the session whose open with O_TRUNC this is, or 0.
+	Opener proto.SessionID
 }
 
 func (c *SetAttr) Encode(dst []byte) []byte { return encode(c, dst) }
@@ -57,8 +60,12 @@ func (c *SetAttr) Op() Op {
 
 func (c *SetAttr) fields(f codec) codec {
 	f = f.impliedBy(OpRewrite, &c.KeepOld)
-	return f.header(&c.Header).inode(&c.Inode).u32((*uint32)(&c.Set)).u32(&c.Mode).u32(&c.UID).u32(&c.GID).
+	f = f.header(&c.Header).inode(&c.Inode).u32((*uint32)(&c.Set)).u32(&c.Mode).u32(&c.UID).u32(&c.GID).
 		u64(&c.Size).time(&c.Atime).time(&c.Mtime)
+	if c.KeepOld {
+		f = f.session(&c.Opener)
+	}
+	return f
 }
 
 // costs are those of a change of owner.
@@ -96,7 +103,7 @@ func (c *SetAttr) apply(s *State) Result {
 		switch {
 		case c.Set&SetSize == 0:
 		case c.KeepOld && c.Size == 0:
-			r.Freed = e.beginRewrite()
+			r.Freed = e.beginRewrite(c.Opener)
 		default:
 			r.Freed = e.truncate(c.Size)
 		}

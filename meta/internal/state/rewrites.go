@@ -34,7 +34,7 @@ const (
 // Rewrite describes a file that has not been synced since it was truncated to zero.
 type Rewrite struct {
 	Change uint64          // the file's Attr.Change after the last truncation
-	Writer proto.SessionID // it has been assigned a chunk since, and has not committed data; or 0
+	Writer proto.SessionID // it has opened with O_TRUNC or been assigned a chunk, and not committed data; or 0
 
 	old    uint32 // slot of the frozen copy
 	starts uint64 // chunkserverStarts at the last truncation
@@ -73,7 +73,7 @@ func (t *tables) chunkserverStarts() (sum uint64) {
 
 // beginRewrite truncates a file to zero, and keeps what a power cut would have left of it. The caller
 // raises the change counter.
-func (e editor) beginRewrite() (freed []Chunk) {
+func (e editor) beginRewrite(opener proto.SessionID) (freed []Chunk) {
 	t, ino := e.t, e.t.inodeID(e.slot)
 	w, begun := t.unsynced.rewrites[ino]
 	if !begun {
@@ -94,7 +94,7 @@ func (e editor) beginRewrite() (freed []Chunk) {
 	}
 	freed = append(freed, e.truncate(0)...)
 	t.unsynced.put(ino, UnsyncedFile{}) // a loss in a kept chunk is none of the new data
-	t.unsynced.putRewrite(ino, Rewrite{Change: t.change(e.slot) + 1, old: w.old, starts: t.chunkserverStarts()})
+	t.unsynced.putRewrite(ino, Rewrite{Change: t.change(e.slot) + 1, Writer: opener, old: w.old, starts: t.chunkserverStarts()})
 	return freed
 }
 

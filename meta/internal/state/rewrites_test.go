@@ -11,7 +11,7 @@ import (
 
 func rewriteSamples() []Command {
 	return []Command{
-		&SetAttr{Inode: 2, Set: SetSize, KeepOld: true},
+		&SetAttr{Inode: 2, Set: SetSize, KeepOld: true, Opener: 3},
 		&MarkSynced{Files: []SyncedFile{{2, 3, 4}}, Background: true},
 		&RevertRewrite{Inode: 2, Change: 3, Now: Time{4, 5}},
 	}
