@@ -23,20 +23,27 @@ func (f osFile) syncfs() error {
 	return f.Sync()
 }
 
-// syncWith runs a call that makes data durable, and then checks that the filesystem still works.
+// syncWith runs a call that makes data durable, and detects the states in which it returns 0 although
+// the data is not on the disk. In ext4's emergency_ro, and after a shutdown of ext4 or XFS, every sync
+// fails by itself.
 func (f osFile) syncWith(op string, call func(fd int) error) error {
 	return f.control(op, func(fd int) error {
+		// The sync of a new file's directory follows, and would have to commit the empty transaction
+		// that the check leaves. That sync has its own check, so this one can come first.
+		fresh := f.fresh != nil && f.fresh.Swap(false)
+		if fresh && hasGivenUp(fd, true) {
+			return unix.EROFS
+		}
 		err := call(fd)
-		if hasGivenUp(fd) {
+		if hasGivenUp(fd, !fresh) {
 			return unix.EROFS
 		}
 		return err
 	})
 }
 
-// hasGivenUp detects the states in which a sync can return 0 although the data is not on the disk.
-// In ext4's emergency_ro, and after a shutdown of ext4 or XFS, every sync fails by itself.
-func hasGivenUp(fd int) bool {
+// hasGivenUp reports whether a filesystem is read-only or, with journal, has an aborted ext4 journal.
+func hasGivenUp(fd int, journal bool) bool {
 	var st unix.Statfs_t
 	if retry(func() error { return unix.Fstatfs(fd, &st) }) != nil {
 		return false
@@ -47,5 +54,5 @@ func hasGivenUp(fd int) bool {
 	// A failed commit aborts ext4's journal, but only those who wait for that commit get the error.
 	// Later syncs succeed until something joins a transaction. Removing an absent attribute does so
 	// and changes nothing.
-	return st.Type == unix.EXT4_SUPER_MAGIC && unix.Fremovexattr(fd, "user.distrifs.absent") == unix.EROFS
+	return journal && st.Type == unix.EXT4_SUPER_MAGIC && unix.Fremovexattr(fd, "user.distrifs.absent") == unix.EROFS
 }

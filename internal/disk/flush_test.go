@@ -7,6 +7,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"strconv"
 	"strings"
 	"testing"
 
@@ -15,13 +16,59 @@ import (
 	"github.com/distrifs/distrifs/internal/testsize"
 )
 
+// mountImage mounts a new filesystem at dir. shell runs a script beside "mnt" and "image", with the
+// loop device in $device.
+func mountImage(t *testing.T, kind, options string) (dir string, shell func(script string) string) {
+	if os.Geteuid() != 0 {
+		t.Skip("needs root")
+	}
+	for _, program := range []string{"mkfs." + kind, "xfs_io"} {
+		if _, err := exec.LookPath(program); err != nil {
+			t.Skip("needs " + program)
+		}
+	}
+	work, device := t.TempDir(), ""
+	shell = func(script string) string {
+		t.Helper()
+		cmd := exec.Command("sh", "-ec", script)
+		cmd.Dir, cmd.Env = work, append(os.Environ(), "device="+device)
+		out, err := cmd.CombinedOutput()
+		if err != nil {
+			t.Fatalf("%s: %v\n%s", script, err, out)
+		}
+		return strings.TrimSpace(string(out))
+	}
+	shell("mkdir mnt; truncate -s 320M image; mkfs." + kind + " -q image; mount -o loop," + options + " image mnt")
+	t.Cleanup(func() { shell("umount mnt") })
+	device = shell("findmnt -no SOURCE mnt")
+	return filepath.Join(work, "mnt"), shell
+}
+
+// The check for an aborted journal must not give the sync of a directory something to commit.
+func TestNewFileCostsOneCommitOnExt4(t *testing.T) {
+	testsize.Long(t)
+	dir, shell := mountImage(t, "ext4", "noinit_itable")
+	const files = 20
+	for i := range files {
+		f, err := OS.OpenFile(filepath.Join(dir, strconv.Itoa(i)), os.O_RDWR|os.O_CREATE|os.O_EXCL, PrivateFile)
+		if err != nil {
+			t.Fatal(err)
+		}
+		_, err = f.WriteAt([]byte("data"), 0)
+		if err = errors.Join(err, f.Sync(), OS.SyncDir(dir), f.Close()); err != nil {
+			t.Fatal(err)
+		}
+	}
+	commits, err := strconv.Atoi(shell(`read n rest <"/proc/fs/jbd2/${device##*/}-8/info"; echo $n`))
+	if err != nil || commits > files*3/2 {
+		t.Errorf("%d commits for %d files: %v", commits, files, err)
+	}
+}
+
 // Once a real filesystem has given up, no kind of sync may succeed. The file has no dirty pages, so
 // there is no write-back error to report, but its size has not been committed.
 func TestNoSyncSucceedsOnAFailedFilesystem(t *testing.T) {
 	testsize.Long(t)
-	if os.Geteuid() != 0 {
-		t.Skip("needs root")
-	}
 	const (
 		reportError = `echo test >"/sys/fs/ext4/${device##*/}/trigger_fs_error"`
 		shutDown    = `xfs_io -x -c shutdown mnt`
@@ -36,27 +83,7 @@ func TestNoSyncSucceedsOnAFailedFilesystem(t *testing.T) {
 		"btrfs without its device":     {"btrfs", "rw", loseDevice},
 	} {
 		t.Run(name, func(t *testing.T) {
-			for _, program := range []string{"mkfs." + c.kind, "xfs_io"} {
-				if _, err := exec.LookPath(program); err != nil {
-					t.Skip("needs " + program)
-				}
-			}
-			work := t.TempDir()
-			dir, device := filepath.Join(work, "mnt"), ""
-			shell := func(script string) string {
-				t.Helper()
-				cmd := exec.Command("sh", "-ec", script)
-				cmd.Dir, cmd.Env = work, append(os.Environ(), "device="+device)
-				out, err := cmd.CombinedOutput()
-				if err != nil {
-					t.Fatalf("%s: %v\n%s", script, err, out)
-				}
-				return strings.TrimSpace(string(out))
-			}
-			shell("mkdir mnt; truncate -s 320M image; mkfs." + c.kind + " -q image; mount -o loop," + c.options + " image mnt")
-			defer shell("umount mnt")
-			device = shell("findmnt -no SOURCE mnt")
-
+			dir, shell := mountImage(t, c.kind, c.options)
 			raw, err := os.Create(filepath.Join(dir, "file"))
 			if err != nil {
 				t.Fatal(err)

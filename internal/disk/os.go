@@ -11,6 +11,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 
 	"golang.org/x/sys/unix"
 )
@@ -25,7 +26,7 @@ func (osFS) OpenFile(name string, flag int, perm fs.FileMode) (File, error) {
 	if err != nil {
 		return nil, err
 	}
-	return Opened(f), nil
+	return openedWith(f, flag), nil
 }
 
 // openFile leaves out what os.OpenFile does for files that can be polled, which costs five
@@ -69,7 +70,7 @@ func syncDir(open openFunc, dir string) error {
 	if err != nil {
 		return err
 	}
-	return errors.Join(osFile{f}.syncWith("fsync", unix.Fsync), f.Close())
+	return errors.Join(osFile{File: f}.syncWith("fsync", unix.Fsync), f.Close())
 }
 
 func (osFS) Usage(dir string) (total, free uint64, err error) {
@@ -111,7 +112,7 @@ func LockShared(fsys FS, name string) (io.Closer, error) {
 }
 
 func flock(f *os.File, how int) error {
-	err := osFile{f}.control("flock", func(fd int) error { return unix.Flock(fd, how|unix.LOCK_NB) })
+	err := osFile{File: f}.control("flock", func(fd int) error { return unix.Flock(fd, how|unix.LOCK_NB) })
 	if errors.Is(err, unix.EWOULDBLOCK) {
 		pid := make([]byte, 32)
 		n, _ := f.ReadAt(pid, 0) // EOF is the normal end; an unreadable pid is an unknown one
@@ -135,10 +136,22 @@ func lockFile(f *os.File) error {
 }
 
 // Opened is a file that was opened by other means.
-func Opened(f *os.File) File { return osFile{f} }
+func Opened(f *os.File) File { return osFile{File: f} }
 
 // osFile puts the calls that package os lacks on top of *os.File.
-type osFile struct{ *os.File }
+type osFile struct {
+	*os.File
+	fresh *atomic.Bool // this open has created the file, and nothing has synced it; may be nil
+}
+
+func openedWith(f *os.File, flag int) File {
+	opened := osFile{File: f}
+	if flag&os.O_EXCL != 0 {
+		opened.fresh = new(atomic.Bool)
+		opened.fresh.Store(true)
+	}
+	return opened
+}
 
 func (f osFile) Sync() error {
 	return f.syncWith("fdatasync", unix.Fdatasync)

@@ -31,7 +31,7 @@ func Pin(fsys FS, dir string) (pinned FS, release io.Closer, err error) {
 	if err != nil {
 		return nil, nil, errors.Join(err, root.Close())
 	}
-	p := &pinnedFS{path: filepath.Clean(dir), root: root, dir: osFile{file}}
+	p := &pinnedFS{path: filepath.Clean(dir), root: root, dir: osFile{File: file}}
 	return p, p, nil
 }
 
@@ -88,7 +88,7 @@ func (p *pinnedFS) OpenFile(name string, flag int, perm fs.FileMode) (File, erro
 	if err != nil {
 		return nil, err
 	}
-	return Opened(f), nil
+	return openedWith(f, flag), nil
 }
 
 func (p *pinnedFS) Mkdir(name string, perm fs.FileMode) error {
