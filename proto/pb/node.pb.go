@@ -158,7 +158,7 @@ type RegisterDataNodeRequest struct {
 	LostPower    bool                   `protobuf:"varint,240,opt,name=lost_power,json=lostPower,proto3" json:"lost_power,omitempty"` // before this start, a disk may have lost unsynced writes
 	Unverified   *Unverified            `protobuf:"bytes,247,opt,name=unverified,proto3" json:"unverified,omitempty"`                 // present: a disk may also have gone back to an earlier image
 	// The sender has unformatted directories and only asks whether a new chunkserver may start at
-	// `address`. No other field is set. Masters up to 0.5.0 answer Malformed.
+	// `address`. Its `disks` have only paths. Masters up to 0.5.0 answer Malformed.
 	Unformatted   bool `protobuf:"varint,250,opt,name=unformatted,proto3" json:"unformatted,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

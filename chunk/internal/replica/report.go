@@ -99,7 +99,7 @@ func (r *Replica) describeInto(st *pb.ReplicaState, of summary) {
 	st.Unverified = of.doubt&unverified != 0 && !st.Copied && !st.Outdated
 	st.Complete = st.Complete && !st.Unverified
 	st.Broken, st.Corrupt = of.broken, r.knownBad()
-	if of.version != 0 && r.lostOnlyWrites() { // it may be all that is left of the chunk
+	if of.version != 0 && lostOnlyWrites(r) { // it may be all that is left of the chunk
 		st.Corrupt, st.Unclean, st.Complete = false, true, false
 	}
 	st.Slow, st.Failing = of.volume.Condition().Flags()

@@ -15,14 +15,14 @@ import (
 const AsSalvage proto.Version = 1 << 62
 
 // salvages reports whether a request for version v may read the replica as it is. Needs mu.
-func (r *Replica) salvages(v proto.Version) bool {
+func salvages(r *Replica, v proto.Version) bool {
 	return v == r.version|AsSalvage && r.state == present && r.volume.Is(datadir.Failing) &&
-		(r.lost.Load() == nil || r.lostOnlyWrites())
+		(r.lost.Load() == nil || lostOnlyWrites(r))
 }
 
 // lostOnlyWrites reports whether the replica was given up because its filesystem turned read-only.
 // What it had synced is still there, as after a power cut.
-func (r *Replica) lostOnlyWrites() bool {
+func lostOnlyWrites(r *Replica) bool {
 	cause := r.lost.Load()
 	return cause != nil && errors.Is(cause.error, syscall.EROFS) && !r.corrupt.Load()
 }

@@ -33,7 +33,7 @@ type mismatch struct {
 
 // servesOrTestifies is serves for a request that may have AsWitness or AsSalvage. Needs mu.
 func (r *Replica) servesOrTestifies(op string, v proto.Version) error {
-	if r.salvages(v) {
+	if salvages(r, v) {
 		return nil
 	}
 	if v == r.version|AsWitness && !r.isCopy() {

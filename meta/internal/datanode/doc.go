@@ -7,6 +7,7 @@
 //   - A chunkserver is admitted only if it belongs to this cluster, or is new and empty.
 //   - One process at a time serves an instance. A copy of a running chunkserver's directories is
 //     never admitted, and an older copy only after it has marked its replicas as suspect.
+//   - A chunkserver that asks is told not to format empty directories at the address of a known one.
 //   - An incarnation is logged before it is admitted.
 //   - After a power loss, a chunkserver learns with its admission which replicas it must hold back.
 //
