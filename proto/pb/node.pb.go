@@ -1444,13 +1444,14 @@ type ReplicaState struct {
 	Slow     bool                   `protobuf:"varint,8,opt,name=slow,proto3" json:"slow,omitempty"`         // it is on a disk that is far slower than others: it is to move elsewhere
 	Failing  bool                   `protobuf:"varint,9,opt,name=failing,proto3" json:"failing,omitempty"`   // it is on a disk that has failed: nothing can be written to it any more
 	// The next three say more about an unclean replica.
-	Torn          bool      `protobuf:"varint,10,opt,name=torn,proto3" json:"torn,omitempty"`             // some blocks do not match their checksums: unfinished writes, or damage
-	Copied        bool      `protobuf:"varint,11,opt,name=copied,proto3" json:"copied,omitempty"`         // it is from a copy of a data directory, which may lack synced writes
-	Outdated      bool      `protobuf:"varint,12,opt,name=outdated,proto3" json:"outdated,omitempty"`     // the master's log shows that the copy is older than its original
-	Tag           *CloneTag `protobuf:"bytes,30,opt,name=tag,proto3" json:"tag,omitempty"`                // only in an Inventory
-	Unverified    bool      `protobuf:"varint,13,opt,name=unverified,proto3" json:"unverified,omitempty"` // unclean until ConfirmReplica or a resync; see RegisterDataNodeReply.hold_back
-	Writes        uint32    `protobuf:"varint,14,opt,name=writes,proto3" json:"writes,omitempty"`         // applied at this version, modulo 2^32; only if QueryReplica asks for it
-	History       []byte    `protobuf:"bytes,244,opt,name=history,proto3" json:"history,omitempty"`       // likewise; internal/changes
+	Torn          bool      `protobuf:"varint,10,opt,name=torn,proto3" json:"torn,omitempty"`                // some blocks do not match their checksums: unfinished writes, or damage
+	Copied        bool      `protobuf:"varint,11,opt,name=copied,proto3" json:"copied,omitempty"`            // it is from a copy of a data directory, which may lack synced writes
+	Outdated      bool      `protobuf:"varint,12,opt,name=outdated,proto3" json:"outdated,omitempty"`        // the master's log shows that the copy is older than its original
+	Tag           *CloneTag `protobuf:"bytes,30,opt,name=tag,proto3" json:"tag,omitempty"`                   // only in an Inventory
+	Unverified    bool      `protobuf:"varint,13,opt,name=unverified,proto3" json:"unverified,omitempty"`    // unclean until ConfirmReplica or a resync; see RegisterDataNodeReply.hold_back
+	Writes        uint32    `protobuf:"varint,14,opt,name=writes,proto3" json:"writes,omitempty"`            // applied at this version, modulo 2^32; only if QueryReplica asks for it
+	History       []byte    `protobuf:"bytes,244,opt,name=history,proto3" json:"history,omitempty"`          // likewise; internal/changes
+	Quarantined   bool      `protobuf:"varint,245,opt,name=quarantined,proto3" json:"quarantined,omitempty"` // likewise: an earlier restore has set it aside
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1595,6 +1596,13 @@ func (x *ReplicaState) GetHistory() []byte {
 		return x.History
 	}
 	return nil
+}
+
+func (x *ReplicaState) GetQuarantined() bool {
+	if x != nil {
+		return x.Quarantined
+	}
+	return false
 }
 
 type NodeCommand struct {
@@ -4462,7 +4470,7 @@ const file_node_proto_rawDesc = "" +
 	"\bcompares\x18\x15 \x01(\bR\bcompares\x12\x15\n" +
 	"\x05trims\x18\x82\x01 \x01(\bR\x05trims\x120\n" +
 	"\aprocess\x18\x8c\x01 \x01(\v2\x15.distrifs.NodeProcessR\aprocess\x12\x18\n" +
-	"\abatches\x18\x16 \x01(\bR\abatches\"\xad\x03\n" +
+	"\abatches\x18\x16 \x01(\bR\abatches\"\xd0\x03\n" +
 	"\fReplicaState\x12\x14\n" +
 	"\x05chunk\x18\x01 \x01(\x04R\x05chunk\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\x12\x16\n" +
@@ -4482,7 +4490,8 @@ const file_node_proto_rawDesc = "" +
 	"unverified\x18\r \x01(\bR\n" +
 	"unverified\x12\x16\n" +
 	"\x06writes\x18\x0e \x01(\rR\x06writes\x12\x19\n" +
-	"\ahistory\x18\xf4\x01 \x01(\fR\ahistory\"\xd1\r\n" +
+	"\ahistory\x18\xf4\x01 \x01(\fR\ahistory\x12!\n" +
+	"\vquarantined\x18\xf5\x01 \x01(\bR\vquarantined\"\xd1\r\n" +
 	"\vNodeCommand\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x127\n" +
