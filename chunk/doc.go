@@ -42,6 +42,8 @@
 //  12. A file never changes its format, and its size alone tells which it has.
 //  13. After a power cut, the proof in a footer reaches the length at the last sync, and covers no
 //     byte that is missing. The length itself may.
+//  14. From feature level 17, the history in a footer covers every acknowledged write, and is durable
+//     when the write is.
 //
 // # Lock order
 //

@@ -141,6 +141,7 @@ func Open(c Config) (*Server, error) {
 	s.client = pipeline.NewClient(pipeline.ClientOptions{Dial: dialer.Data, Outdated: source.Changed, Logger: c.Logger, Levels: proto.SupportedLevels()})
 	s.plane = pipeline.NewServer(s.measure(s.lease.Guard(st)), s.client, pipeline.ServerOptions{
 		Logger: c.Logger, Broken: st.NoteBroken, Lags: st.SuspectHang, Node: st.Identity().Node, Guard: s.guard, MaxConnections: c.MaxConnections,
+		History: st.ExchangeHistory,
 		Pace: func(ctx context.Context, chunk uuid.UUID, bytes int) func() {
 			return st.Replicas().Pace(ctx, chunk, bytes, 1)
 		},
@@ -162,8 +163,11 @@ func (s *Server) Serve(listener net.Listener) error {
 	a := agent.New(s.store, agent.Options{
 		Lease: s.lease, Source: s.source, Guard: s.guard, Plane: s.plane, Backups: s.backups,
 		Master: s.config.Master, Address: address, Version: s.config.Version, Site: s.config.Site, Dial: s.config.Dial,
-		Network: transfer.Network{Peers: s.client, Writer: s.client, ShortCircuit: s.shortCircuit, TrackWrites: s.plane.TrackWrites, Quiescent: s.quiescent},
-		Forget:  s.plane.Forget, Probe: s.probe, Process: s.process, Log: s.config.Logger,
+		Network: transfer.Network{
+			Peers: s.client, Writer: s.client, ShortCircuit: s.shortCircuit, TrackWrites: s.plane.TrackWrites,
+			Quiescent: s.quiescent, History: s.client.ExchangeHistory,
+		},
+		Forget: s.plane.Forget, Probe: s.probe, Process: s.process, Log: s.config.Logger,
 		UsesResolver: s.shortCircuit != nil, CacheDir: s.config.CacheDir,
 	})
 	s.startVolumes()

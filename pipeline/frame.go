@@ -9,7 +9,7 @@ package pipeline
 //	 0  3  magic "DFP"
 //	 3  1  format version, 1
 //	 4  1  kind: 1 write, 2 zero, 3 read, 4 sync, 5 reply, 6 alive, 7 extent, 8 sums, 9 hashes,
-//	       10 quiescent
+//	       10 quiescent, 11 history
 //	 5  1  flags: 1 create, 2 sync, 4 reserved, 8 token, 16 forwarded, 32 background
 //	 6  2  hops: replicas of the chain behind the receiver, 0 to 15
 //	 8  8  request id, chosen by the sender of the request; its reply repeats it
@@ -53,6 +53,9 @@ package pipeline
 //	quiescent  chunk, version (only for a token), node   no hops, no meta. It succeeds, without
 //	       data, if the chunk is quiescent (quiescent.go). Only to servers that state level 16
 //
+//	history  chunk, version, node   no hops. meta = a changes.History for a shard to take over, or
+//	       zeros. The data of its reply are the replica's. Only between chunkservers, at level 17
+//
 //	hop    = node (4 bytes) | bytes of address (1 byte, not 0) | address
 //	pieces = what the borders of 4 KiB blocks cut offset..offset+length into
 //
@@ -78,6 +81,7 @@ import (
 
 	"github.com/google/uuid"
 
+	"github.com/distrifs/distrifs/internal/changes"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -111,15 +115,16 @@ const (
 	kindSums
 	kindHashes
 	kindQuiescent
+	kindHistory
 )
 
-var kindNames = [...]string{"", "write", "zero", "read", "sync", "reply", "alive", "extent", "sums", "hashes", "quiescent"}
+var kindNames = [...]string{"", "write", "zero", "read", "sync", "reply", "alive", "extent", "sums", "hashes", "quiescent", "history"}
 
 func (k kind) String() string { return kindNames[k] }
 
-// onlyReads tells whether a request changes nothing.
+// onlyReads tells whether a request changes no data.
 func (k kind) onlyReads() bool {
-	return k == kindRead || k == kindExtent || k == kindSums || k == kindHashes || k == kindQuiescent
+	return k == kindRead || k == kindExtent || k == kindSums || k == kindHashes || k == kindQuiescent || k == kindHistory
 }
 
 const (
@@ -188,7 +193,7 @@ func parseHeader(b []byte) (h header, err error) {
 		return h, proto.E(proto.NewerFormat, "read frame", "", fmt.Sprintf("unsupported format version %d (expected %d)", b[3], formatVersion))
 	case le.Uint32(b[76:]) != checksum(b[:76]):
 		return h, malformed("header checksum mismatch")
-	case b[4] < byte(kindWrite) || b[4] > byte(kindQuiescent):
+	case b[4] < byte(kindWrite) || b[4] > byte(kindHistory):
 		return h, malformed("kind")
 	case b[5]&^knownFlags != 0:
 		return h, malformed("invalid flags")
@@ -234,6 +239,9 @@ func (h *header) check() error {
 		ok = h.length > 0 && h.length <= MaxPayload && (h.offset|h.length)%proto.BlockSize == 0 && bare
 	case kindQuiescent:
 		ok = h.offset == 0 && h.length == 0 && bare
+	case kindHistory:
+		ok = h.offset == 0 && h.length == 0 && h.flags&^flagToken == 0 && h.hops == 0 && h.failure == 0 && h.fence == 0 &&
+			h.metaLen == h.tokenBytes()+changes.Size
 	case kindSync:
 		ok = h.offset == 0 && h.length == 0 && h.flags&^flagToken == 0 && h.failure == 0 && h.metaFits(0)
 	case kindReply:

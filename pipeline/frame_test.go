@@ -13,6 +13,7 @@ import (
 
 	"github.com/google/uuid"
 
+	"github.com/distrifs/distrifs/internal/changes"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -57,6 +58,7 @@ func samples() []sample {
 		{name: "extent", h: header{kind: kindExtent, id: 5, chunk: chunk, version: 5, offset: 8192, length: 1 << 26, node: 1}},
 		{name: "sums", h: header{kind: kindSums, id: 6, chunk: chunk, version: 5, length: 1 << 29, node: 1}},
 		{name: "hashes", h: header{kind: kindHashes, id: 7, chunk: chunk, version: 5, offset: 8192, length: 1 << 19, node: 1}},
+		{name: "history", h: header{kind: kindHistory, id: 9, chunk: chunk, version: 5, node: 1}, text: string(changes.Created(7).Append(nil))},
 		{name: "quiescent", h: header{kind: kindQuiescent, id: 8, chunk: chunk, node: 1}},
 		{name: "read-background", h: header{kind: kindRead, flags: flagBackground, id: 9, chunk: chunk, version: 5, length: 32, node: 1}},
 	}

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/distrifs/distrifs/internal/changes"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -86,6 +87,8 @@ func (s *Server) serve(r *request) {
 		r.answer(err, n)
 	case kindQuiescent:
 		r.answer(s.checkQuiescent(r), 0)
+	case kindHistory:
+		r.answer(s.history(r), changes.Size)
 	case kindSync:
 		r.conn.passOn(r.ticket)
 		s.localDone(r, s.store.Sync(r.chunk, r.version))

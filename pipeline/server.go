@@ -17,6 +17,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/distrifs/distrifs/internal/backoff"
+	"github.com/distrifs/distrifs/internal/changes"
 	"github.com/distrifs/distrifs/internal/dataauth"
 	"github.com/distrifs/distrifs/internal/watchdog"
 	"github.com/distrifs/distrifs/proto"
@@ -42,6 +43,9 @@ type ServerOptions struct {
 	// Pace, if set, may delay the read or write of a request that no client waits for. end is
 	// called after it.
 	Pace func(ctx context.Context, chunk uuid.UUID, bytes int) (end func())
+
+	// History, if set, answers Client.ExchangeHistory.
+	History func(chunk uuid.UUID, version proto.Version, add changes.History) (changes.History, error)
 
 	// Node, if set, returns the id of this chunkserver. Writes and syncs that name another are
 	// refused: an address can pass to another server while clients still have it cached.

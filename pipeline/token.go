@@ -49,7 +49,10 @@ func (c *serverConn) refuse(r *request) bool {
 	if !c.peer.NeedsToken() {
 		return false
 	}
-	r.flags &^= flagForwarded // only a chunkserver may claim the lower limit of the write fence
+	r.flags &^= flagForwarded  // only a chunkserver may claim the lower limit of the write fence
+	if r.kind == kindHistory { // no token allows it
+		r.token = proto.ChunkToken{}
+	}
 	err := c.peer.Allow(r.kind.String(), r.token, auth.ChunkAccess{
 		Chunk: r.chunk, Version: r.version, Right: r.kind.right(), Head: r.node, Hops: r.hopBytes(r.meta), Fence: r.fence,
 	})

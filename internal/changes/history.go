@@ -19,7 +19,7 @@ import (
 type Stamp uint64
 
 // MaxStamp is the highest stamp that a chunk file can hold.
-const MaxStamp = 1<<63 - 1
+const MaxStamp = 1<<62 - 1
 
 // StampAt returns the stamp of a log index that follows a restore, or no restore if the epoch is 0.
 // The epoch of a restore counts milliseconds, and no log grows by 2^20 records in each, so its stamps

@@ -49,6 +49,7 @@ var frameTable = []frameRow{
 	{"sums", 8, "-----TTTTSSSSTSS"},
 	{"hashes", 9, "-----TTTTSSSSTSS"},
 	{"quiescent", 10, "-----TTTTSSSSTSS"},
+	{"history", 11, "-----TTTTTTTTTTS"},
 	{"loan", 0, "-----TTTTSSSSTSS"},
 }
 
@@ -269,7 +270,7 @@ func (p framePeer) frame(row frameRow, offset, length uint64) []byte {
 		switch row.name {
 		case "sync":
 			token, hops, offset, length = p.write, p.chain[1:], 0, 0
-		case "quiescent":
+		case "quiescent", "history":
 			offset, length = 0, 0
 		case "write", "zero":
 			token, hops = p.write, p.chain[1:]
@@ -281,6 +282,9 @@ func (p framePeer) frame(row frameRow, offset, length uint64) []byte {
 		}
 		for _, hop := range hops {
 			meta = auth.AppendHop(meta, proto.NodeID(hop.Node), hop.Address)
+		}
+		if row.name == "history" {
+			meta = append(meta, make([]byte, 28)...)
 		}
 		if row.name == "write" {
 			data = bytes.Repeat([]byte{'W'}, int(length))

@@ -75,6 +75,7 @@ func (a *agent) register(ctx context.Context, conn *leader.Conn) (terms, error) 
 	}
 	a.store.SetRestoreMark(reply.Restored)
 	a.store.HoldBack(reply.HoldBack, true) // before the lease and the first report
+	a.identity.Clock().Advance(reply.Stamp, false)
 	a.joined = true
 	conn.Describe(a.describe())
 	a.setFence(proto.Fence(reply.Fence.GetClients()), proto.Fence(reply.Fence.GetForwarded()))

@@ -190,6 +190,7 @@ func (s *session) receive(ctx context.Context) error {
 
 // handle starts or carries out one command. An error ends the session.
 func (s *session) handle(ctx context.Context, command *pb.NodeCommand) error {
+	s.identity.Clock().Advance(command.Stamp, command.GetConfirmFence().GetBackup()) // before the lease is renewed
 	if s.applySecurity(command.Security, command.Phase) && command.Command == nil && command.Id == 0 {
 		return nil
 	}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/google/uuid"
 
+	"github.com/distrifs/distrifs/internal/changes"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -28,7 +29,8 @@ import (
 //	 9   3   bits 0 to 23 of the write count
 //	12   4   flags: bit 0 being written, bit 1 unclean, bit 2 reserved, bit 3 tagged;
 //	         from feature level 16, bit 4 copied and bit 5 outdated;
-//	         from feature level 17, bit 6 proof, see proof.go; any other: a newer format
+//	         from feature level 17, bit 6 proof, see proof.go, and bit 7 history, see history.go;
+//	         any other: a newer format
 //	14   1   in place of flags 16 to 23, bits 24 to 31 of the write count
 //	16  16   chunk UUID, as in the file's name
 //	32   8   version, at least 1
@@ -36,13 +38,13 @@ import (
 //	48   8   C
 //	56   4   zero
 //	60   4   CRC-32C of bytes 0 to 59
-//	64       zeros to the end of the page, but see reservation.go and tag.go
+//	64       zeros to the end of the page, but see reservation.go, tag.go and history.go
 //
 // The write count is the number of client writes applied at this version, modulo 2^32.
 // It is 0 below feature level 17, because 0.5.0 takes any other for a newer format.
 //
-// Later formats keep magic, format and the CRC where they are. Only the first 64
-// bytes are ever rewritten: they lie within one sector, so a crash leaves the old
+// Later formats keep magic, format and the CRC where they are. Only the first 124
+// bytes are rewritten at once: they lie within one sector, so a crash leaves the old
 // footer or the new one.
 //
 // A table entry is the CRC-32C of the block's 4096 bytes, XOR that of 4096 zero
@@ -79,6 +81,7 @@ type Footer struct {
 	Compact  Compact
 	Proof    Proof
 	Writes   uint32
+	History  changes.History
 }
 
 // Layout is the geometry of chunk files of one capacity.
@@ -104,9 +107,9 @@ func ValidCapacity(c int64) bool {
 // BlocksOf counts the blocks that n bytes from offset 0 touch.
 func BlocksOf(n int64) int64 { return (n + BlockSize - 1) / BlockSize }
 
-// Encode writes the used part of the page into dst, which must hold FooterUsed bytes.
+// Encode writes the used part of the page into dst, which must hold FooterRewritten bytes. It leaves
+// the place of the tag as it is, and the result includes that if a history follows.
 func (f *Footer) Encode(dst []byte) []byte {
-	dst = dst[:FooterUsed]
 	copy(dst, FooterMagic)
 	binary.LittleEndian.PutUint32(dst[8:], f.Compact.format()|f.Writes<<8)
 	binary.LittleEndian.PutUint32(dst[12:], f.Flags)
@@ -117,6 +120,7 @@ func (f *Footer) Encode(dst []byte) []byte {
 	binary.LittleEndian.PutUint64(dst[48:], uint64(f.Capacity))
 	binary.LittleEndian.PutUint32(dst[56:], 0)
 	f.Proof.encode(dst)
+	dst = dst[:f.addHistory(dst)]
 	binary.LittleEndian.PutUint32(dst[60:], crc32.Checksum(dst[:60], Castagnoli))
 	return dst
 }
@@ -138,8 +142,12 @@ func DecodeFooter(page []byte, compact Compact) (Footer, error) {
 	} else if format != compact.format() {
 		return Footer{}, Damaged("footer has invalid format %d", format)
 	}
-	used := [FooterUsed]byte(page)
+	used := [FooterRewritten]byte(page)
 	used[14] = 0
+	history, err := cutHistory(&used, compact)
+	if err != nil {
+		return Footer{}, err
+	}
 	proof, err := cutProof(used[:])
 	if err != nil {
 		return Footer{}, err
@@ -153,22 +161,23 @@ func DecodeFooter(page []byte, compact Compact) (Footer, error) {
 	}
 	f := Footer{
 		Flags:    binary.LittleEndian.Uint32(used[12:]),
-		Chunk:    uuid.UUID(page[16:32]),
-		Version:  proto.Version(binary.LittleEndian.Uint64(page[32:])),
+		Chunk:    uuid.UUID(used[16:32]),
+		Version:  proto.Version(binary.LittleEndian.Uint64(used[32:])),
 		Length:   int64(length),
 		Capacity: int64(capacity),
 		Compact:  compact,
 		Proof:    proof,
 		Writes:   binary.LittleEndian.Uint32(page[8:])>>8 | uint32(page[14])<<24,
+		History:  history,
 	}
-	padding := page[FooterUsed:]
+	padding, rest := page[FooterRewritten:], used[FooterUsed:]
 	if f.Flags&FlagReserved != 0 {
 		padding = padding[:len(padding)-ReservationSize]
 	}
 	if f.Flags&FlagTagged != 0 {
-		padding = padding[TagSize:]
+		rest = rest[TagSize:]
 	}
-	if f.Version == 0 || !IsZero(used[56:60]) || !IsZero(padding) {
+	if f.Version == 0 || !IsZero(used[56:60]) || !IsZero(rest) || !IsZero(padding) {
 		return Footer{}, Damaged("footer has invalid version %d or non-zero padding", f.Version)
 	}
 	return f, nil

@@ -133,7 +133,7 @@ func TestEntryOfZerosIsZero(t *testing.T) {
 }
 
 func TestUnknownFooterFlagIsNewerFormat(t *testing.T) {
-	for bit := 7; bit < 32; bit++ {
+	for bit := 8; bit < 32; bit++ {
 		if bit/8 == 2 { // part of the write count
 			continue
 		}

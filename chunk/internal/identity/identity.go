@@ -32,6 +32,7 @@ type Identity struct {
 	membership atomic.Pointer[Membership] // nil: has joined no cluster yet
 	level      atomic.Uint32              // the highest feature level that a master has stated; see level.go
 	position   positionTracker
+	clock      Clock
 }
 
 // New returns an identity without directories. Adopt gives it some.

@@ -8,6 +8,7 @@ import (
 
 	"github.com/distrifs/distrifs/chunk/internal/chunkfile"
 	"github.com/distrifs/distrifs/chunk/internal/datadir"
+	"github.com/distrifs/distrifs/internal/changes"
 	"github.com/distrifs/distrifs/internal/disk"
 	"github.com/distrifs/distrifs/proto"
 )
@@ -51,6 +52,9 @@ type activity struct {
 	count          writeCount       // while open; see unverified.go
 	growth         appendPattern    // whether it is a log
 	sequential     dirtyRange       // awaits write-back
+
+	history changes.History         // as in the footer, or ahead of it during a write
+	tag     [chunkfile.TagSize]byte // as in the footer page, which has the history after it
 }
 
 var noActivity = new(activity)

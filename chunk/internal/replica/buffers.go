@@ -10,7 +10,7 @@ import (
 // and returns it (L12).
 type scratch struct {
 	block  [chunkfile.BlockSize]byte
-	footer [chunkfile.FooterUsed]byte
+	footer [chunkfile.FooterRewritten]byte
 	old    []uint32
 	new    []uint32
 	raw    []byte

@@ -189,7 +189,7 @@ func (p *piece) fetch(ctx context.Context, read ReadFunc, off int64) <-chan *pie
 
 // fill writes the chunk into the temporary file. It reads each piece while it writes the one
 // before. Blocks of zeros stay holes, unless reserved. Needs mu for writing.
-func (r *Replica) fill(ctx context.Context, read ReadFunc, reserved blockset.Set) error {
+func (r *Replica) fill(ctx context.Context, read ReadFunc, reserved blockset.Set) (err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	p, next := piecePool.Get().(*piece), piecePool.Get().(*piece)
@@ -222,7 +222,8 @@ func (r *Replica) fill(ctx context.Context, read ReadFunc, reserved blockset.Set
 		length += int64(p.n)
 	}
 	r.length = length
-	return nil
+	r.history, err = historyIn(ctx) // last, so that it covers the writes that came meanwhile
+	return err
 }
 
 // finishCopy writes the footer of a filled temporary file, and syncs it. Needs mu for writing.

@@ -21,6 +21,8 @@
 // An unverified replica may be from a recent image of its disk. It is unclean until its write count
 // has been compared with those of the other replicas (unverified.go).
 //
+// A replica's history says when its bytes last changed, for a restore (history.go).
+//
 // A broken replica applied a write that failed elsewhere in the chain. It is reported, and counts
 // as unclean after a restart.
 //

@@ -62,7 +62,8 @@ func (r *Replica) writeExpanded(s *scratch, file disk.File, data []byte) error {
 		return err
 	}
 	f := chunkfile.Footer{Flags: r.flags, Chunk: r.UUID(), Version: r.version, Length: r.length, Capacity: int64(l), Proof: r.proof.written}
-	f.Writes = r.counted()
+	f.Writes, f.History = r.counted(), r.history
+	clear(s.footer[:])
 	s.raw = chunkfile.EncodeEntries(s.raw, r.table)
 	for _, part := range []struct {
 		bytes []byte

@@ -9,6 +9,7 @@ import (
 	"github.com/distrifs/distrifs/chunk/internal/datadir"
 	"github.com/distrifs/distrifs/internal/background"
 	"github.com/distrifs/distrifs/internal/blockset"
+	"github.com/distrifs/distrifs/internal/changes"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -49,6 +50,7 @@ func (s *Set) move(ctx context.Context, r *Replica, from, to *Volume, evenShared
 	if err != nil {
 		return false, err
 	}
+	ctx = WithHistory(ctx, func(context.Context) (changes.History, error) { return r.History() })
 	d, err := s.draft(WithTag(ctx, tag), r.id, at.version, to, reserved, func(ctx context.Context, off uint64, dst []byte, sums []uint32) (int, error) {
 		if err := ctx.Err(); err != nil {
 			return 0, err
@@ -124,7 +126,8 @@ func (s *Set) moveLocked(r *Replica, to *Volume, reserved blockset.Set) (*Replic
 	if err != nil {
 		return nil, err
 	}
-	d, err := s.draft(WithTag(context.Background(), tag), r.id, r.version, to, reserved, func(_ context.Context, off uint64, dst []byte, sums []uint32) (int, error) {
+	ctx := WithHistory(WithTag(context.Background(), tag), Known(r.history))
+	d, err := s.draft(ctx, r.id, r.version, to, reserved, func(_ context.Context, off uint64, dst []byte, sums []uint32) (int, error) {
 		if dst = dst[:min(int64(len(dst)), r.length-int64(off))]; len(dst) == 0 {
 			return 0, nil
 		}

@@ -7,6 +7,7 @@ import (
 
 	"github.com/distrifs/distrifs/chunk/internal/chunkfile"
 	"github.com/distrifs/distrifs/chunk/internal/datadir"
+	"github.com/distrifs/distrifs/internal/changes"
 	"github.com/distrifs/distrifs/internal/clonetag"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
@@ -44,10 +45,11 @@ func (s *Set) Quarantine(id proto.ChunkID, epoch uint64, markUnclean bool) error
 
 // Quarantined is a replica that an earlier restore has quarantined.
 type Quarantined struct {
-	Folder *Volume
-	Path   string
-	State  *pb.ReplicaState
-	Tag    clonetag.Tag
+	Folder  *Volume
+	Path    string
+	State   *pb.ReplicaState
+	Tag     clonetag.Tag
+	History changes.History
 }
 
 // Reinstatable finds the newest quarantined replica of each chunk that has none in service. It
@@ -94,7 +96,7 @@ func (s *Set) describeFile(vol *Volume, id proto.ChunkID, path string) Quarantin
 		vol.Log().Warn("ignoring an unreadable file in quarantine", "file", path, "error", err)
 		return Quarantined{}
 	}
-	q.State = r.describe()
+	q.State, q.History = r.describe(), r.history
 	return q
 }
 

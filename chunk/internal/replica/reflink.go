@@ -52,7 +52,9 @@ func (s *Set) reflink(ctx context.Context, d *Replica, vol *Volume, original *Re
 	if err := s.openTemp(d); err != nil {
 		return err
 	}
-	err = d.chooseCopyFormat(ctx, notCompact)
+	if d.history, err = historyIn(ctx); err == nil {
+		err = d.chooseCopyFormat(ctx, notCompact)
+	}
 	if err == nil {
 		err = d.shareBlocks(original, v)
 	}

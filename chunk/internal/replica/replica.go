@@ -186,6 +186,9 @@ func (r *Replica) open() error {
 		return err
 	}
 	t, footer, err := r.readTable(file)
+	if err == nil {
+		err = r.adoptHistory(footer, file)
+	}
 	if err != nil {
 		_ = file.Close() // nothing was written
 		return err
@@ -210,7 +213,7 @@ func (r *Replica) readTable(file disk.File) (_ chunkfile.ChecksumTable, none chu
 	if err != nil {
 		return nil, none, r.lose(err)
 	}
-	if f.Chunk != r.UUID() || f.Version != r.version || f.Length != r.length || chunkfile.Layout(f.Capacity) != l {
+	if !f.Names(r.UUID()) || f.Version != r.version || f.Length != r.length || chunkfile.Layout(f.Capacity) != l {
 		return nil, none, r.lose(chunkfile.Damaged("footer changed to chunk %v, version %d, length %d", f.Chunk, f.Version, f.Length))
 	}
 	return chunkfile.DecodeEntries(raw[chunkfile.FooterPageSize:]), f, nil
@@ -281,7 +284,8 @@ func (r *Replica) putFooter(flags uint32, proof chunkfile.Proof) error {
 // footer encodes the replica's footer into s.
 func (r *Replica) footer(s *scratch, flags uint32, proof chunkfile.Proof) []byte {
 	f := chunkfile.Footer{Flags: flags, Chunk: r.UUID(), Version: r.version, Length: r.length, Capacity: int64(r.layout()), Compact: r.compact, Proof: proof}
-	f.Writes = r.counted()
+	f.Writes, f.History = r.counted(), r.history
+	copy(s.footer[chunkfile.FooterUsed:], r.tag[:])
 	return f.Encode(s.footer[:])
 }
 

@@ -162,7 +162,7 @@ func (r *Replica) readFooter(file disk.File) (chunkfile.Footer, error) {
 		return chunkfile.Footer{}, r.volume.Failed("read footer of", r.path(), err)
 	}
 	f, err := chunkfile.DecodeFooter(page, compact)
-	if err == nil && (f.Chunk != r.UUID() || chunkfile.Layout(f.Capacity) != r.layout()) {
+	if err == nil && (!f.Names(r.UUID()) || chunkfile.Layout(f.Capacity) != r.layout()) {
 		err = chunkfile.Damaged("footer belongs to chunk %v with chunk size %d", f.Chunk, f.Capacity)
 	}
 	return f, err
@@ -181,7 +181,7 @@ func (r *Replica) adoptFooter(file disk.File) error {
 	}
 	r.incomplete = r.incomplete || f.Flags&chunkfile.FlagUnclean != 0 || r.isCopy()
 	r.unclean = r.incomplete || r.isUnverified()
-	return nil
+	return r.adoptHistory(f, file)
 }
 
 // resolveDuplicate decides between two files of one chunk in different volumes, which an

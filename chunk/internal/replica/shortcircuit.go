@@ -3,7 +3,6 @@ package replica
 import (
 	"os"
 
-	"github.com/distrifs/distrifs/chunk/internal/chunkfile"
 	"github.com/distrifs/distrifs/chunk/internal/datadir"
 	"github.com/distrifs/distrifs/pipeline/loan"
 	"github.com/distrifs/distrifs/proto"
@@ -42,8 +41,9 @@ func (r *Replica) ShortCircuit(v proto.Version) (loan.File, loan.Geometry, error
 	if r.compact != 0 {
 		g.TableAt, g.SealAt = r.compact.TableAt(), r.compact.FooterAt()+sealOffset
 	}
-	page := (&chunkfile.Footer{Flags: r.flags, Chunk: r.UUID(), Version: r.version, Length: r.length, Capacity: int64(l)}).Encode(make([]byte, chunkfile.FooterUsed))
-	copy(g.Seal[:], page[sealOffset:])
+	s := getScratch()
+	defer s.release()
+	copy(g.Seal[:], r.footer(s, r.flags, r.proof.written)[sealOffset:])
 	return shared, g, nil
 }
 

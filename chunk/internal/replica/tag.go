@@ -35,6 +35,7 @@ func (r *Replica) writeTag(tag clonetag.Tag) error {
 	if _, err := r.file.WriteAt(chunkfile.EncodeTag(tag), r.layout().TagAt()); err != nil {
 		return r.volume.Failed("write tag of", r.subject(), err)
 	}
+	copy(r.tag[:], chunkfile.EncodeTag(tag))
 	return nil
 }
 

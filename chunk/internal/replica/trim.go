@@ -5,6 +5,7 @@ import (
 
 	"github.com/distrifs/distrifs/chunk/internal/chunkfile"
 	"github.com/distrifs/distrifs/internal/blockset"
+	"github.com/distrifs/distrifs/internal/changes"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -67,6 +68,9 @@ func (r *Replica) trim(length uint64) error {
 	r.mark = 0 // a release does not count as a write
 	reserved, err := r.release(r.set.blocksBeyond(length))
 	if err != nil || r.length <= int64(length) {
+		return err
+	}
+	if err := r.noteChange(int64(length), r.length, changes.MaxStamp); err != nil {
 		return err
 	}
 	return r.modify(func() error {

@@ -39,7 +39,12 @@ func (s *Set) change(op string, id proto.ChunkID, v proto.Version, off, n uint64
 	}
 	defer r.wunlock()
 	if r.state == absent {
-		return s.create(r, lengthAfter(off, n), bytes, func() error { return r.finishWrite(write(r)) })
+		return s.create(r, lengthAfter(off, n), bytes, func() error {
+			if err := r.noteWrite(off, n); err != nil {
+				return err
+			}
+			return r.finishWrite(write(r))
+		})
 	}
 	if err := r.serves(op, v); err != nil {
 		return err
@@ -52,7 +57,7 @@ func (s *Set) change(op string, id proto.ChunkID, v proto.Version, off, n uint64
 	}
 	r.checkServed(v)
 	defer r.volume.BeginRequest().End(0, bytes)
-	if err = r.modify(func() error { return write(r) }); proto.KindOf(err) != proto.NoSpace {
+	if err = r.modifyRange(off, n, write); proto.KindOf(err) != proto.NoSpace {
 		return err
 	}
 	moved := s.moveForWrite(r, n)
@@ -63,7 +68,7 @@ func (s *Set) change(op string, id proto.ChunkID, v proto.Version, off, n uint64
 	if err := moved.admitWrite(op); err != nil {
 		return err
 	}
-	return moved.modify(func() error { return write(moved) })
+	return moved.modifyRange(off, n, write)
 }
 
 // admitWrite holds the checks that only a client's write to an existing replica must pass: the

@@ -14,9 +14,6 @@ import (
 	"github.com/distrifs/distrifs/proto/pb"
 )
 
-// maxListed bounds the replicas in one page of an inventory.
-const maxListed = 20_000
-
 // Reconciler brings a store into agreement with a restored master.
 type Reconciler struct {
 	store    *store.Store
@@ -64,6 +61,11 @@ func (c *Reconciler) Step(ctx context.Context, cmd *pb.Reconciliation, send Page
 		describe = describe[n:]
 		if page.Replicas, rest, err = c.list(rest, aside); err != nil {
 			return "", err
+		}
+		if cmd.Step == pb.Reconciliation_REPORT || cmd.Doubt { // else the report has stated them
+			if err := c.addHistories(page, aside); err != nil {
+				return "", err
+			}
 		}
 		mayAsk := slices.ContainsFunc(page.Replicas, func(r *pb.ReplicaState) bool { return proto.Version(r.Version).OfShard() })
 		last = len(rest)+len(describe) == 0 && !mayAsk
@@ -118,7 +120,7 @@ func (c *Reconciler) Step(ctx context.Context, cmd *pb.Reconciliation, send Page
 
 // list describes as many replicas as fit a page, and returns the ids that are left.
 func (c *Reconciler) list(ids []proto.ChunkID, aside map[proto.ChunkID]replica.Quarantined) (page []*pb.ReplicaState, rest []proto.ChunkID, err error) {
-	for tagged := 0; len(ids) > 0 && len(page) < maxListed && tagged < maxDescribed; ids = ids[1:] {
+	for ; len(ids) > 0 && len(page) < maxDescribed; ids = ids[1:] {
 		state := cmp.Or(aside[ids[0]].State, c.replicas.State(ids[0]))
 		if state == nil {
 			continue
@@ -130,9 +132,7 @@ func (c *Reconciler) list(ids []proto.ChunkID, aside map[proto.ChunkID]replica.Q
 		if err != nil {
 			return nil, nil, err
 		}
-		if state.Tag = tag.Wire(); state.Tag != nil {
-			tagged++
-		}
+		state.Tag, state.Quarantined = tag.Wire(), aside[ids[0]].State != nil
 	}
 	return page, ids, nil
 }

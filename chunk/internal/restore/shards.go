@@ -7,6 +7,7 @@ import (
 
 	"github.com/distrifs/distrifs/chunk/internal/replica"
 	"github.com/distrifs/distrifs/chunk/internal/transfer"
+	"github.com/distrifs/distrifs/internal/changes"
 	"github.com/distrifs/distrifs/internal/erasure"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
@@ -15,7 +16,7 @@ import (
 // A master that was restored from a backup does not know the shards that were written since. It
 // asks for their trailers, and gives those that it needs new ids.
 
-// maxDescribed bounds the trailers in a page, and its tags. Each costs a seek, and the master takes
+// maxDescribed bounds the trailers in a page, and its replicas. Each costs a seek, and the master takes
 // a long pause for a stopped chunkserver.
 const maxDescribed = 256
 
@@ -77,6 +78,10 @@ func (c *Reconciler) renameShard(ctx context.Context, cmd *pb.ShardRenaming, epo
 func (c *Reconciler) copyShard(ctx context.Context, r *replica.Replica, version proto.Version, cmd *pb.ShardRenaming) error {
 	found := c.describeShard(r.ID(), nil)
 	tag, err := r.Tag()
+	var history changes.History
+	if err == nil {
+		history, err = r.History()
+	}
 	if err == nil {
 		err = transfer.VerifyShard(ctx, r, found.Coding, int(found.Index))
 	}
@@ -86,5 +91,6 @@ func (c *Reconciler) copyShard(ctx context.Context, r *replica.Replica, version 
 	if err != nil {
 		return err
 	}
-	return c.store.Copy(replica.WithTag(ctx, tag), proto.ChunkID(cmd.To), proto.Version(cmd.Version), transfer.LocalSource(c.store, r.UUID(), version).Read)
+	ctx = replica.WithHistory(replica.WithTag(ctx, tag), replica.Known(history))
+	return c.store.Copy(ctx, proto.ChunkID(cmd.To), proto.Version(cmd.Version), transfer.LocalSource(c.store, r.UUID(), version).Read)
 }

@@ -39,13 +39,13 @@ func (w *Worker) Copy(ctx context.Context, id proto.ChunkID, cmd *pb.CopyChunk) 
 		if from == nil {
 			continue
 		}
+		ctx := w.withHistory(ctx, cmd, w.historyOf(from))
 		_, here := from.(*local)
 		here = here && !cmd.Salvage
 		if here && len(cmd.Reserved) == 0 &&
 			w.store.Replicas().Reflink(ctx, id, version, proto.ChunkID(cmd.OfChunk), proto.Version(cmd.OfVersion)) {
 			return true, nil
 		}
-		ctx := ctx
 		if peer, ok := from.(*remote); ok && cmd.Quiescent && w.network.Quiescent != nil {
 			ctx = replica.WithQuiescence(ctx, func(ctx context.Context) bool { return w.network.Quiescent(ctx, peer.chunk, peer.from) })
 		}

@@ -167,6 +167,7 @@ func (w *Worker) copyCoded(ctx context.Context, id proto.ChunkID, cmd *pb.CopyCh
 		}
 		newReader = func() replica.ReadFunc { return set.shardReader(shard) }
 	}
+	ctx = w.withHistory(ctx, cmd, w.historyOfShards(set))
 	attempt := func() error {
 		return w.store.Copy(ctx, id, version, limited(newReader(), cmd.Rate))
 	}

@@ -13,6 +13,7 @@ import (
 	protobuf "google.golang.org/protobuf/proto"
 
 	"github.com/distrifs/distrifs/chunk/internal/chunkfile"
+	"github.com/distrifs/distrifs/internal/changes"
 	"github.com/distrifs/distrifs/internal/erasure"
 	"github.com/distrifs/distrifs/pipeline"
 	"github.com/distrifs/distrifs/proto"
@@ -52,6 +53,9 @@ type encoder struct {
 	chunk   uuid.UUID
 	version proto.Version
 	limiter *rate.Limiter
+
+	history  changes.History
+	exchange HistoryExchanger
 }
 
 // batch is a window on its way to or from the shards' chunkservers.
@@ -92,7 +96,7 @@ func (w *Worker) Encode(ctx context.Context, cmd *pb.EncodeChunk) (*pb.Coding, e
 func (w *Worker) newEncoder(cmd *pb.EncodeChunk) (*encoder, error) {
 	id := proto.ChunkID(cmd.Chunk)
 	e := &encoder{
-		store: w.store, writer: w.network.Writer,
+		store: w.store, writer: w.network.Writer, exchange: w.network.History,
 		chunk: w.identity.Membership().Cluster.ChunkUUID(id), version: proto.Version(cmd.Version),
 		limiter: rate.NewLimiter(rate.Inf, 0),
 	}
@@ -102,6 +106,9 @@ func (w *Worker) newEncoder(cmd *pb.EncodeChunk) (*encoder, error) {
 	}
 	length, _, err := w.store.Sums(e.chunk, e.version, 0, 0, nil)
 	if err != nil {
+		return nil, err
+	}
+	if e.history, err = w.store.ExchangeHistory(e.chunk, e.version, changes.History{}); err != nil {
 		return nil, err
 	}
 	coding := &pb.Coding{}
@@ -260,6 +267,9 @@ func (e *encoder) checkReplica() error {
 
 // finish appends a shard's trailer and syncs the shard.
 func (e *encoder) finish(ctx context.Context, shard int) error {
+	if err := e.passHistory(ctx, shard); err != nil {
+		return err
+	}
 	w := e.writeRequest(shard, e.layout.ShardLength(shard))
 	w.Data, w.Sync = erasure.Trailer(e.coding, shard), true
 	return e.writer.Write(ctx, w)

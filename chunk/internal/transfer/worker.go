@@ -10,6 +10,7 @@ import (
 	"github.com/distrifs/distrifs/chunk/internal/identity"
 	"github.com/distrifs/distrifs/chunk/internal/replica"
 	"github.com/distrifs/distrifs/internal/blockhash"
+	"github.com/distrifs/distrifs/internal/changes"
 	"github.com/distrifs/distrifs/internal/dataauth"
 	"github.com/distrifs/distrifs/pipeline"
 	"github.com/distrifs/distrifs/pipeline/loan"
@@ -22,6 +23,7 @@ type Store interface {
 	Replicas() *replica.Set
 	Read(chunk uuid.UUID, v proto.Version, off uint64, dst []byte, sums []uint32) (int, error)
 	Sums(chunk uuid.UUID, v proto.Version, off, n uint64, dst []uint32) (uint64, []uint32, error)
+	ExchangeHistory(chunk uuid.UUID, v proto.Version, add changes.History) (changes.History, error)
 	Sync(chunk uuid.UUID, v proto.Version) error
 	Copy(ctx context.Context, id proto.ChunkID, v proto.Version, read replica.ReadFunc) error
 	Resync(ctx context.Context, id proto.ChunkID, v proto.Version, from replica.Source) error
@@ -34,8 +36,9 @@ type Store interface {
 type Network struct {
 	Peers        Peers
 	Writer       ShardWriter
-	ShortCircuit ShortCircuiter // for short-circuit reads on this host; nil: none
-	TrackWrites  WriteTracker   // nil: there is no data plane, and nothing is compared
+	ShortCircuit ShortCircuiter   // for short-circuit reads on this host; nil: none
+	TrackWrites  WriteTracker     // nil: there is no data plane, and nothing is compared
+	History      HistoryExchanger // nil: copies inherit no history
 
 	// Quiescent reports whether neither this chunkserver nor the peer knows of an unfinished write
 	// of a chunk. nil: that is never known.
