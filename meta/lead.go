@@ -145,12 +145,14 @@ func (m *Master) scheduledBackup(ctx context.Context, w io.Writer) error {
 		_, changed := m.currentTerm()
 		if t, err := m.enterTerm(); err == nil {
 			defer t.calls.Done()
-			return t.writeBackup(ctx, w)
+			return t.writeBackup(ctx, w, false)
 		}
 		view := m.node.View()
 		if leader := view.Find(view.Leader); view.Leader != view.Self && leader.Report != nil &&
 			m.store.Config().Epoch != 0 && m.store.Status().AppliedIndex+consensus.CaughtUp >= leader.Report.Applied {
-			return writeBackupOf(ctx, m.store, w, m.cfg.Now)
+			snapshot := m.store.Snapshot()
+			snapshot.MarkAsBackup(0)
+			return writeBackupOf(ctx, snapshot, w, m.cfg.Now)
 		}
 		select {
 		case <-changed:

@@ -13,7 +13,7 @@ import (
 	"github.com/distrifs/distrifs/meta/internal/event"
 	"github.com/distrifs/distrifs/meta/internal/freshness"
 	"github.com/distrifs/distrifs/meta/internal/reconcile"
-	"github.com/distrifs/distrifs/meta/internal/store"
+	"github.com/distrifs/distrifs/meta/internal/state"
 	"github.com/distrifs/distrifs/meta/internal/wire"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
@@ -27,7 +27,7 @@ const (
 
 // backupService takes backups and removes quarantined replicas.
 type backupService struct {
-	store      *store.Store
+	snapshot   func(ctx context.Context, requested bool) *state.Snapshot
 	freshness  *freshness.Guard
 	reconciler *reconcile.Reconciler
 	commands   *command.Sender
@@ -36,8 +36,8 @@ type backupService struct {
 	streams    *semaphore.Weighted
 }
 
-func newBackupService(st *store.Store, guard *freshness.Guard, reconciler *reconcile.Reconciler, commands *command.Sender, stopping <-chan struct{}, cfg *Config) backupService {
-	return backupService{st, guard, reconciler, commands, stopping, cfg, semaphore.NewWeighted(maxBackupStreams)}
+func newBackupService(snapshot func(context.Context, bool) *state.Snapshot, guard *freshness.Guard, reconciler *reconcile.Reconciler, commands *command.Sender, stopping <-chan struct{}, cfg *Config) backupService {
+	return backupService{snapshot, guard, reconciler, commands, stopping, cfg, semaphore.NewWeighted(maxBackupStreams)}
 }
 
 // writerFunc is an io.Writer that takes all bytes or fails.
@@ -59,15 +59,15 @@ func (s *backupService) checkServing(ctx context.Context) error {
 	return s.reconciler.Check(proto.Busy)
 }
 
-func (s *backupService) writeBackup(ctx context.Context, w io.Writer) error {
+func (s *backupService) writeBackup(ctx context.Context, w io.Writer, requested bool) error {
 	if err := s.checkServing(ctx); err != nil {
 		return err
 	}
-	return writeBackupOf(ctx, s.store, w, s.cfg.Now)
+	return writeBackupOf(ctx, s.snapshot(ctx, requested), w, s.cfg.Now)
 }
 
-func writeBackupOf(ctx context.Context, st *store.Store, w io.Writer, now func() time.Time) error {
-	snapshot := st.Snapshot()
+// writeBackupOf releases the snapshot.
+func writeBackupOf(ctx context.Context, snapshot *state.Snapshot, w io.Writer, now func() time.Time) error {
 	defer snapshot.Release()
 	return backup.Write(writerFunc(func(p []byte) error {
 		if err := ctx.Err(); err != nil {
@@ -95,7 +95,7 @@ func (s *backupService) Backup(stream grpc.ServerStreamingServer[pb.BackupData])
 		case <-s.stopping:
 			return wire.Stopping("")
 		}
-	}))
+	}), true)
 }
 
 func (s *backupService) PurgeQuarantine(ctx context.Context, node proto.NodeID) error {

@@ -160,13 +160,15 @@ func (s *dataService) unshareFirst(ctx context.Context, r *request, ino proto.In
 		var last state.Chunk
 		err := s.eachWritableChunk(r, ino, first, count, func(c state.Chunk) bool {
 			last = c
-			return !c.Shared()
+			return !c.Shared() && !c.Changed
 		})
 		switch {
-		case err != nil || !last.Shared():
+		case err != nil || !last.Shared() && !last.Changed:
 			return count, err
 		case last.Index > first:
 			return int(last.Index - first), nil
+		case last.Changed:
+			return 0, r.Wrap(chain.ErrChanged)
 		}
 		if err := s.unshare(ctx, r, ino, first, last.ID); err != nil {
 			return 0, err

@@ -18,8 +18,8 @@ func (t *term) newDistributor(cfg *Config, keeper *security.Keeper) *backups.Dis
 		Cluster: t.store.Config().Cluster, Restore: restore, Applied: t.store.Applied(), Every: cfg.BackupEvery,
 		Log: cfg.Logger, Now: cfg.Now, Nodes: t.nodes.Status, Send: t.commands.StoreBackup,
 		Serving: func() bool { return t.freshness.IsConfirmed() && t.reconciler.Check(proto.Busy) == nil },
-		Open: func(context.Context) backups.Source {
-			snapshot, now := t.store.Snapshot(), cfg.Now()
+		Open: func(ctx context.Context) backups.Source {
+			snapshot, now := t.backupSnapshot(ctx, false), cfg.Now()
 			index, config, _ := snapshot.Describe()
 			records := snapshot.Records()
 			return backups.Source{

@@ -297,7 +297,7 @@ func (t *term) buildPeers(cfg *Config, cluster state.Config) {
 func (t *term) buildChunks(cfg *Config, cluster state.Config) {
 	t.commands = &command.Sender{
 		Nodes: t.nodes, Cluster: cluster, Log: cfg.Logger, Timeout: cfg.OrderTimeout, CopyTimeout: cfg.CopyTimeout,
-		TagOf: t.store.TagOf,
+		TagOf: t.store.TagOf, Reflinked: t.store.Reflinked,
 	}
 	t.safeMode = datanode.NewSafeMode(t.store, t.nodes, cfg.Logger, cfg.Now, cfg.SafeMode)
 	limit := t.timeouts.Current()
@@ -402,7 +402,7 @@ func (t *term) buildServices(cfg *Config, cluster state.Config, p process) {
 		tombstones: t.tombstones, locks: t.locks, writeback: t.writeback, chains: t.chains,
 		freshness: t.freshness, levels: t.levels, capacity: t.capacity, timeouts: t.timeouts,
 	}
-	t.backupService = newBackupService(t.store, t.freshness, t.reconciler, t.commands, t.tasks.Done(), cfg)
+	t.backupService = newBackupService(t.backupSnapshot, t.freshness, t.reconciler, t.commands, t.tasks.Done(), cfg)
 	t.adminService = adminService{
 		snapshots: t.snapshots, mirrors: t.mirrors, space: t.newSpaceReporter(cfg), clockJump: t.clockJump,
 		reconciler: t.reconciler, schedule: p.schedule, timeouts: t.timeouts, policies: t.policies, volumes: t.volumes,

@@ -157,6 +157,9 @@ func (j *judge) chunks() {
 	if !slices.ContainsFunc(j.Nodes, func(n *pb.NodeStatus) bool { return !n.Alive && !Emptied(n) }) {
 		bringBack = "No chunkserver is down, so the data is corrupt, or its disks have failed, hang, are gone or were restored from old copies. 'distrifs fsck' names the files and says what can be saved."
 	}
+	if j.Restore.GetTime() != 0 {
+		bringBack += " After a restore, it also names those that were changed or deleted after the backup."
+	}
 	bringBack = j.withKeptMissing(bringBack)
 	missing, few := j.Chunks.GetMissing(), j.Chunks.GetUnderReplicated()
 	if n := missing - min(missing, coding.GetLost()); n > 0 {

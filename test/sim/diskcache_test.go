@@ -303,6 +303,7 @@ func TestRestoreOutdatesDiskCache(t *testing.T) {
 		}
 		d.restore()
 		d.finishRestore(0)
+		d.accept()
 		c.must(c.reader.start())
 		c.wantCached("10b 9990a")
 	})

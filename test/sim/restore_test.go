@@ -15,7 +15,6 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/distrifs/distrifs/client"
 	"github.com/distrifs/distrifs/internal/disk"
 	"github.com/distrifs/distrifs/internal/testsize"
 	"github.com/distrifs/distrifs/meta/backup"
@@ -113,12 +112,18 @@ func (d *disaster) create(m *mount) *taggedFile {
 
 func (d *disaster) backUp(m *mount) {
 	d.Helper()
-	d.backedUp = slices.Clone(d.snapshots)
-	if d.random.IntN(2) == 0 {
-		d.copyMaster()
+	if d.random.IntN(2) != 0 {
+		d.saveBackup(m)
 		return
 	}
-	d.source = disk.NewMem()
+	d.backedUp = slices.Clone(d.snapshots)
+	time.Sleep(100 * time.Millisecond) // unlike a backup, a copy does not wait for the log position to spread
+	d.copyMaster()
+}
+
+func (d *disaster) saveBackup(m *mount) {
+	d.Helper()
+	d.backedUp, d.source = slices.Clone(d.snapshots), disk.NewMem()
 	_, err := backup.Save(d.source, "/source", func(w io.Writer) error { return m.client.Backup(d.Context(), w) })
 	d.must(err)
 }
@@ -186,38 +191,31 @@ func (d *disaster) finishRestore(absent int) {
 func (d *disaster) check(created []*taggedFile) {
 	d.Helper()
 	d.visit(func(m *mount) {
-		lost := map[string]bool{}
-		_, err := m.client.Fsck(d.Context(), false, func(f *pb.FsckFinding) {
-			if lost[strings.TrimPrefix(f.Path, "/")] = true; f.Kind != pb.FsckKind_FSCK_LOST {
-				d.Errorf("fsck: %v", f)
-			}
-		})
-		d.must(err)
+		named := d.named(m)
 		entries, err := m.client.List(d.Context(), "/")
 		if d.must(err); len(entries) != len(d.files)+len(created) {
 			d.Errorf("%d names, want %d and %d", len(entries), len(d.files), len(created))
 		}
 		for _, file := range slices.Concat(d.files, created) {
-			if lost[file.name] {
-				if !file.cut {
-					d.Errorf("%s is lost", file.name)
-				}
-				continue
-			}
-			got := make([]byte, len(file.data)+1)
-			d.must(m.with(file.ino, unix.O_RDONLY, func(f *client.File) error {
-				n, err := f.ReadAt(got, 0)
-				if got = got[:n]; err != io.EOF {
-					return fmt.Errorf("%s is not listed as lost: read %d bytes: %v", file.name, n, err)
-				}
-				return nil
-			}))
-			own := bytes.Count(got, []byte{0}) + bytes.Count(got, []byte{file.tag}) + bytes.Count(got, []byte{file.tag + later})
-			if own != len(file.data) || !file.cut && !bytes.Equal(got, file.current) {
-				d.Errorf("%s (cut: %v) has %d bytes, %d of them its own; want %d, and the newest", file.name, file.cut, len(got), own, len(file.data))
+			if !d.wantTrue(m, "/"+file.name, file.data, named) && !file.cut && bytes.Equal(file.current, file.data) {
+				d.Errorf("%s is lost", file.name)
 			}
 		}
-		d.checkKeptSnapshots(m)
+		d.checkSnapshots(m, named)
+	})
+}
+
+// checkAccepted expects the newest bytes in the named files that were only overwritten or appended to.
+func (d *disaster) checkAccepted() {
+	d.Helper()
+	d.visit(func(m *mount) {
+		named := d.named(m)
+		d.accept()
+		for _, file := range d.files {
+			if named["/"+file.name] && !file.cut && !bytes.Equal(d.readFile(m, "/"+file.name), file.current) {
+				d.Errorf("%s lacks its newest bytes", file.name)
+			}
+		}
 	})
 }
 
@@ -283,7 +281,7 @@ func (d *disaster) cutPower(servers []*machine) {
 	}
 }
 
-// G1, G10: a restore keeps files whole unless they were cut, mixes no files and deletes nothing.
+// G1, G10: a restore gives each file as it was, or names it if it has changed since. It deletes nothing.
 func TestRestore(t *testing.T) {
 	for i := range uint64(testsize.Seeds(t, 1, *restoresFlag)) {
 		seed := max(*seedFlag, 1) + i
@@ -334,6 +332,7 @@ func (d *disaster) run() {
 		}
 		d.awaitHealed(len(servers))
 		d.check(created)
+		d.checkAccepted()
 		after, fresh := d.allReplicaNames(), 0
 		for name := range before {
 			if !after[name] {
@@ -369,7 +368,7 @@ func TestRestoreFencesOldMounts(t *testing.T) {
 		d.files = []*taggedFile{d.create(old)}
 		d.backUp(old)
 		kept, gone := d.open(old, d.files[0].ino), d.open(old, d.create(old).ino)
-		d.write(kept, d.files[0].tag, 10, 0)
+		d.write(kept, d.files[0].tag, 10, int64(len(d.files[0].data)))
 		d.must(kept.Sync(d.Context()))
 		d.restore()
 		d.finishRestore(0)

@@ -46,13 +46,14 @@ func (d *disaster) deleteSnapshots(m *mount, keep int) {
 	time.Sleep(time.Second)
 }
 
-// checkKeptSnapshots expects the bytes of the backup in its snapshots that were never deleted.
-func (d *disaster) checkKeptSnapshots(m *mount) {
+// checkSnapshots expects the bytes of the backup in its snapshots. Only deleted ones may have lost any.
+func (d *disaster) checkSnapshots(m *mount, named map[string]bool) {
 	d.Helper()
 	for _, name := range d.backedUp {
 		for _, file := range d.files {
-			if slices.Contains(d.snapshots, name) && !bytes.Equal(d.readFile(m, "/.snapshots/"+name+"/"+file.name), file.data) {
-				d.Errorf("%s has changed in the snapshot %s", file.name, name)
+			path := "/.snapshots/" + name + "/" + file.name
+			if !d.wantTrue(m, path, file.data, named) && slices.Contains(d.snapshots, name) {
+				d.Errorf("%s is lost", path)
 			}
 		}
 	}
@@ -120,7 +121,7 @@ func (c *clonedFile) clone(keep int) {
 	c.deleteSnapshots(c.user, keep)
 }
 
-// loseMaster restores the backup, and returns the disk of the lost master.
+// loseMaster restores the backup, accepts what has changed since, and returns the disk of the lost master.
 func (c *clonedFile) loseMaster(absent int) *disk.Mem {
 	c.Helper()
 	time.Sleep(5 * time.Second) // for the deletion of freed chunks
@@ -135,7 +136,9 @@ func (c *clonedFile) loseMaster(absent int) *disk.Mem {
 	if absent < len(c.c.chunks) {
 		c.cutPower(c.c.chunks[absent:])
 	}
-	c.finishRestore(absent)
+	if c.finishRestore(absent); absent < len(c.c.chunks) {
+		c.accept()
+	}
 	c.user = c.mount()
 	return lost
 }
@@ -238,6 +241,7 @@ func TestRestoreAdoptsTheClonesOfLateChunkservers(t *testing.T) {
 			m.start()
 		}
 		f.awaitHealed(chunkServers)
+		f.accept()
 		f.wantFile(f.ino, f.data)
 		f.snapshots = nil
 		f.clone(0)

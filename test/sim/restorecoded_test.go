@@ -77,7 +77,9 @@ func TestRestoreAcrossConversions(t *testing.T) {
 					d.restore()
 					time.Sleep(time.Second)
 					d.cutPower(d.c.chunks[test.absent:])
-					d.finishRestore(test.absent)
+					if d.finishRestore(test.absent); test.write {
+						d.accept()
+					}
 					d.wantFile(f.Inode(), data)
 					for _, m := range late {
 						m.start()

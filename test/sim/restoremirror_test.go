@@ -45,7 +45,8 @@ func (s *site) wantFilled(dir, want string) {
 	s.must(f.Close())
 }
 
-func TestMirrorSendsWhatARestoredSourceHasGained(t *testing.T) {
+// The last round has kept the chunk that the file had at the backup.
+func TestMirrorGoesOnFromARestoredSourceThatWasOverwritten(t *testing.T) {
 	testsize.Long(t)
 	twoSites(t, func(a, b *site) {
 		a.fill('a')
@@ -54,14 +55,16 @@ func TestMirrorSendsWhatARestoredSourceHasGained(t *testing.T) {
 		a.fill('b')
 		restore()
 		catchUp(a, b)
-		b.wantFilled("", "5000b")
+		a.wantFilled("", "5000a")
+		b.wantFilled("", "5000a")
 		if round := a.record().Round; len(round) > 0 {
 			t.Errorf("the source is still marked: %x", round)
 		}
 	})
 }
 
-// Without its snapshot, a file is overwritten in place. The restored snapshot has the new bytes too.
+// Without its snapshot, a file is overwritten in place. Once that is accepted, the restored snapshot
+// has the new bytes too.
 func TestMirrorMendsACommonSnapshotThatARestoreHasChanged(t *testing.T) {
 	testsize.Long(t)
 	twoSites(t, func(a, b *site) {
@@ -72,6 +75,7 @@ func TestMirrorMendsACommonSnapshotThatARestoreHasChanged(t *testing.T) {
 		time.Sleep(time.Second)
 		a.fill('b')
 		restore()
+		newDisaster(a.scene, 1).accept()
 		catchUp(a, b)
 		b.wantFilled("", "5000b")
 	})
@@ -88,10 +92,9 @@ func TestRestoredTargetIsPromotedToARound(t *testing.T) {
 			catchUp(a, b)
 		}
 		restore()
-		b.wantFilled("", "5000c")
+		b.wantFilled("", "5000a")
 		b.must(startPromotion(b, mirror.Options{}).wait())
 		b.wantSameTree("the promoted target", b.tree(""), want)
-		b.wantFilled("/.snapshots/"+b.kept("before-rollback-"), "5000c")
 		b.fill('d')
 	})
 }

@@ -248,8 +248,15 @@ func (i *Inode) locate(ctx context.Context, index uint64) (chunkmap.Location, er
 		return own, nil
 	}
 	loc, err := i.Chunks.Locate(ctx, i.id, index)
-	if err != nil || !loc.Committed {
+	if loc.Changed { // an operator may have accepted it since it was cached
+		i.Chunks.Drop(i.id, index, loc)
+		loc, err = i.Chunks.Locate(ctx, i.id, index)
+	}
+	switch {
+	case err != nil || !loc.Committed:
 		return chunkmap.Location{}, err
+	case loc.Changed:
+		return chunkmap.Location{}, proto.E(proto.IO, "read", i.name(), "it changed after the backup that the master was restored from; see 'distrifs fsck'")
 	}
 	return loc, nil
 }

@@ -28,6 +28,12 @@ func (f *fsck) checkChunks() (complete bool, err error) {
 		}
 		if now, live := f.cfg.Store.Chunk(c.ID); live && c.Committed && !c.IsShard() {
 			f.summary.Chunks++
+			if now.Changed {
+				if f.checkChanged(now); !f.accept {
+					return f.ctx.Err() == nil
+				}
+				now.Changed = false
+			}
 			f.checkDivergence(now)
 			if now.Coded() {
 				complete = f.checkCoded(topology, now)

@@ -35,7 +35,8 @@ type finder struct {
 	topology *registry.Topology
 	out      func(*pb.FindFilesReply) error
 	reply    *pb.FindFilesReply
-	bytes    int // in reply
+	bytes    int  // in reply
+	lost     bool // it selects the lost chunks
 }
 
 // FindFiles sends the files that a request selects, with the places of their chunks. It walks the
@@ -46,6 +47,7 @@ func (s *Service) FindFiles(ctx context.Context, req *pb.FindFilesRequest, send 
 	case *pb.FindFilesRequest_Below:
 		err = f.below(by.Below)
 	case *pb.FindFilesRequest_Lost:
+		f.lost = true
 		err = f.inState(stateLost)
 	case *pb.FindFilesRequest_Degraded:
 		err = f.inState(stateDegraded)
@@ -195,12 +197,16 @@ func (f *finder) withChunks(selected slots.Set, match func(*state.State, state.C
 		return nil
 	}
 	var live, named slots.Set
+	twins := newTwins()
 	wanted := func(st *state.State, c state.Chunk) bool { return selected.Has(c.ID.Slot()) && match(st, c) }
 	send := func(matches iter.Seq[paths.Match]) error {
 		for m := range matches {
 			for _, c := range m.Chunks {
 				if named.Put(c.ID.Slot(), true); m.KeptBy == "" {
 					live.Put(c.ID.Slot(), true)
+				}
+				if f.lost {
+					f.cfg.Store.Read(func(st *state.State) { twins.add(st, c) })
 				}
 			}
 			if err := f.send(m); err != nil {
@@ -215,6 +221,9 @@ func (f *finder) withChunks(selected slots.Set, match func(*state.State, state.C
 	}
 	if err == nil && live.Len() < selected.Len() {
 		err = send(paths.Snapshots(f.ctx, f.cfg.Store, func(st *state.State, c state.Chunk) bool { return !live.Has(c.ID.Slot()) && wanted(st, c) }))
+	}
+	if err == nil {
+		_, err = f.sendAll(twins.all(f.ctx, f.cfg.Store))
 	}
 	for slot := range selected.All() {
 		if named.Has(slot) {
@@ -259,6 +268,7 @@ func (f *finder) send(m paths.Match) error {
 			}
 			for _, seen := range m.Chunks[:count] {
 				if c, live := st.Chunk(seen.ID); live { // the registry knows only the present chain
+					c.Changed = seen.Changed
 					file.Chunks = append(file.Chunks, f.describe(st, c, seen.Index))
 				}
 			}

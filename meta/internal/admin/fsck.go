@@ -42,6 +42,8 @@ type fsck struct {
 	findings map[proto.ChunkID][]*pb.FsckFinding // without path and index until they are sent
 	excess   []*pb.FsckFinding                   // beyond maxNamed, to be sent without a path
 	summary  *pb.FsckSummary
+	accepted []proto.ChunkID // changed chunks
+	twins    twins
 }
 
 // Fsck checks the namespace against the chunk table, and the table against the reported replicas.
@@ -58,7 +60,7 @@ func (s *Service) Fsck(ctx context.Context, req *pb.FsckRequest, send func(*pb.F
 	defer frozen.Release()
 	f := &fsck{
 		Service: s, ctx: ctx, out: send, repair: req.Repair, accept: req.Accept, tree: frozen.State,
-		findings: map[proto.ChunkID][]*pb.FsckFinding{}, summary: &pb.FsckSummary{},
+		findings: map[proto.ChunkID][]*pb.FsckFinding{}, summary: &pb.FsckSummary{}, twins: newTwins(),
 	}
 	miscounted, err := checkTables(frozen, req.Reload || invariant.Enabled())
 	if err != nil {
@@ -78,6 +80,9 @@ func (s *Service) Fsck(ctx context.Context, req *pb.FsckRequest, send func(*pb.F
 	} else if !complete {
 		return proto.E(proto.Unavailable, "fsck", "", "chunkservers are still reporting their chunks to a new master; try again in a minute")
 	}
+	if err := f.acceptChanged(); err != nil {
+		return err
+	}
 	surplus, orphans := f.checkStrays(), f.orphans(f.tree)
 	if len(surplus)+len(orphans) > 0 {
 		if err := syncx.Sleep(ctx, collectWithin); err != nil {
@@ -92,6 +97,9 @@ func (s *Service) Fsck(ctx context.Context, req *pb.FsckRequest, send func(*pb.F
 		return err
 	}
 	if err := f.sendSnapshots(); err != nil {
+		return err
+	}
+	if err := f.sendTwins(); err != nil {
 		return err
 	}
 	if err := f.sendUnreachable(); err != nil {
@@ -201,7 +209,7 @@ func (f *fsck) walk() (err error) {
 		},
 	}
 	if len(f.findings) > 0 {
-		q.Chunk = func(_ *state.State, c state.Chunk) bool { return f.findings[c.ID] != nil }
+		q.Chunk = func(st *state.State, c state.Chunk) bool { return f.findings[c.ID] != nil && !isSpared(st, c) }
 	}
 	for m := range paths.Tree(f.ctx, paths.Private(f.tree), proto.RootInode, "/", q) {
 		for _, c := range m.Chunks {
@@ -220,6 +228,9 @@ func text(path string) string { return strings.ToValidUTF8(path, "\uFFFD") }
 func (f *fsck) sendChunk(c state.Chunk, path string) error {
 	for _, finding := range f.findings[c.ID] {
 		finding.Path, finding.Index, finding.Inode = path, c.Index, uint64(c.Inode)
+		if finding.Kind == pb.FsckKind_FSCK_LOST {
+			f.twins.add(f.tree, c)
+		}
 		if err := f.send(finding); err != nil {
 			return err
 		}

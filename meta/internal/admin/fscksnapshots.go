@@ -32,13 +32,16 @@ func (f *fsck) sendSnapshots() error {
 		return nil
 	}
 	tree := paths.Private(f.tree)
-	unnamed := func(_ *state.State, c state.Chunk) bool { _, found := k.unnamed[c.ID]; return found }
+	unnamed := func(st *state.State, c state.Chunk) bool {
+		_, found := k.unnamed[c.ID]
+		return found && !isSpared(st, c)
+	}
 	purge := func(state.Chunk) string { return "remove it with 'distrifs trash purge'" }
 	if err := k.sendAll(paths.Trash(f.ctx, tree, paths.Query{Chunk: unnamed}), purge); err != nil {
 		return err
 	}
 	// Lesser findings are not worth a walk of each snapshot.
-	damaged := func(_ *state.State, c state.Chunk) bool { return k.unnamed[c.ID] }
+	damaged := func(st *state.State, c state.Chunk) bool { return k.unnamed[c.ID] && !isSpared(st, c) }
 	remove := func(c state.Chunk) string { return "use 'distrifs snapshot delete' on " + k.holders(c) }
 	if err := k.sendAll(paths.Snapshots(f.ctx, tree, damaged), remove); err != nil {
 		return err
@@ -60,6 +63,9 @@ func (k keptFiles) sendKept(c state.Chunk, name, keptBy, removal string) error {
 	for _, found := range k.findings[c.ID] {
 		finding := protobuf.CloneOf(found)
 		finding.Path, finding.Index, finding.Inode, finding.KeptBy = text(name), c.Index, uint64(c.Inode), keptBy
+		if finding.Kind == pb.FsckKind_FSCK_LOST {
+			k.twins.add(k.tree, c)
+		}
 		if isDamage(finding) {
 			finding.Remedy = "no live file is affected; if this one is not needed, " + removal + "; otherwise " + finding.Remedy
 		}

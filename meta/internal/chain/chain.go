@@ -144,7 +144,7 @@ func (m *Manager) Readers(c state.Chunk) []registry.Member {
 		readable[len(readable)-1] = false
 	}
 	for i := range h.Members {
-		if hidden || !readable[i] {
+		if hidden || c.Changed || !readable[i] {
 			h.Members[i].Address = ""
 		}
 	}
@@ -153,7 +153,7 @@ func (m *Manager) Readers(c state.Chunk) []registry.Member {
 
 // Intact is a cheap test that Readers would return every address. It may give false negatives.
 func (m *Manager) Intact(c *state.Chunk) bool {
-	if !m.cfg.Nodes.Intact(c) {
+	if c.Changed || !m.cfg.Nodes.Intact(c) {
 		return false
 	}
 	hidden, unfenced := m.fencing.restrictions(c.ID)
@@ -168,7 +168,9 @@ func (m *Manager) Locate(c state.Chunk) *pb.ChunkLocation {
 		readers[len(readers)-1].Address = "" // as for a failed fence: the writer reports the chain
 	}
 	location := Location(c, readers)
-	if c.Coded() {
+	if c.Changed { // a writer then asks for a copy, and learns why there is none
+		location.Changed, location.Shared = true, true
+	} else if c.Coded() {
 		location.Coding = DescribeShards(m.Shards(c))
 	}
 	return location

@@ -59,6 +59,9 @@ func (m *Manager) copyOnWrite(ctx context.Context, by state.Cred, ino proto.Inod
 	if shared.ID != id || !shared.Shared() {
 		return nil // another writer has done it, or the file was truncated
 	}
+	if shared.Changed {
+		return ErrChanged
+	}
 	if m.fencing.has(id) && !shared.Coded() { // each holder would copy a replica that may differ from the others
 		if err := m.fenceShared(ctx, shared); err != nil {
 			return err
@@ -97,6 +100,9 @@ func (m *Manager) copyOnWrite(ctx context.Context, by state.Cred, ino proto.Inod
 		full = append(full, clone.Chain...)
 	}
 }
+
+// ErrChanged refuses a write to a chunk that a restore has marked.
+var ErrChanged = proto.E(proto.IO, "", "", "the file changed after the backup that the master was restored from; see 'distrifs fsck'")
 
 // errAllFull says that no member had space for a clone, which has been dropped.
 var errAllFull = errors.New("all members are full")

@@ -18,7 +18,7 @@ import (
 	"github.com/distrifs/distrifs/proto/pb"
 )
 
-// Sender sends commands for one term of leadership. All fields but the last two are required, and
+// Sender sends commands for one term of leadership. All fields but the last three are required, and
 // none changes once a command has been sent.
 type Sender struct {
 	Nodes       *registry.Registry
@@ -33,6 +33,8 @@ type Sender struct {
 	Agreement func(proto.ChunkID) pb.Agreement
 	// Relatives returns the chunks on a chunkserver that a copy there may share blocks with.
 	Relatives func(proto.ChunkID, proto.NodeID) []uint64
+	// Reflinked reports whether a chunk has stood in several places.
+	Reflinked func(proto.ChunkID) bool
 }
 
 // Subject names a chunk in errors.
@@ -188,6 +190,9 @@ func (s *Sender) Clone(ctx context.Context, node proto.NodeID, clone, original s
 
 func (s *Sender) copy(ctx context.Context, node proto.NodeID, sources []proto.NodeID, command *pb.CopyChunk) error {
 	command.Tag = s.TagOf(proto.ChunkID(command.Chunk)).Wire()
+	if original := cmp.Or(command.OfChunk, command.Coded.GetChunk()); original != command.Chunk && !command.Rebuild && s.Reflinked != nil {
+		command.Reflinked = s.Reflinked(proto.ChunkID(original))
+	}
 	if s.Relatives != nil {
 		command.Relatives = s.Relatives(proto.ChunkID(command.Chunk), node)
 	}

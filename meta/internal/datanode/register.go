@@ -141,7 +141,7 @@ func (s *Service) admit(node proto.NodeID, req *pb.RegisterDataNodeRequest) (*pb
 		Epoch: s.cfg.Freshness.EpochToStore(req), FeatureLevel: uint32(s.cfg.Store.FeatureLevel()),
 		HeartbeatMs: uint32(s.cfg.Heartbeat.Milliseconds()), ReportMs: uint32(s.cfg.Report.Milliseconds()),
 		DeadAfterMs: uint32(s.cfg.DeadAfter.Milliseconds()), Restored: s.cfg.Reconciler.Mark(), Fence: s.cfg.Fence(),
-		DrainRate: s.cfg.DrainRate,
+		DrainRate: s.cfg.DrainRate, Stamp: uint64(s.cfg.Store.Stamp()),
 	}, nil
 }
 

@@ -188,7 +188,7 @@ func (s *Service) announce(stream HeartbeatStream) error {
 	if !s.cfg.Freshness.IsConfirmed() {
 		return nil
 	}
-	return stream.Send(&pb.NodeCommand{Command: &pb.NodeCommand_Position{Position: s.cfg.Freshness.Position()}})
+	return stream.Send(&pb.NodeCommand{Stamp: uint64(s.cfg.Store.Stamp()), Command: &pb.NodeCommand_Position{Position: s.cfg.Freshness.Position()}})
 }
 
 // acknowledge processes a heartbeat and returns the reply.
@@ -208,7 +208,7 @@ func (s *Service) acknowledge(conn *registry.Stream, beat *pb.HeartbeatRequest, 
 	}
 	ack := &pb.Acknowledge{FeatureLevel: uint32(s.cfg.Store.FeatureLevel()), Fence: s.cfg.Fence()}
 	ack.TypicalLatencyUs, ack.TypicalReadLatencyUs = s.cfg.Nodes.TypicalLatencies()
-	return &pb.NodeCommand{Epoch: uint64(s.cluster.Epoch), Command: &pb.NodeCommand_Acknowledge{Acknowledge: ack}}
+	return &pb.NodeCommand{Epoch: uint64(s.cluster.Epoch), Stamp: uint64(s.cfg.Store.Stamp()), Command: &pb.NodeCommand_Acknowledge{Acknowledge: ack}}
 }
 
 // A block report is processed in pieces, so that writers get their turn. Buckets are limited too,

@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/distrifs/distrifs/internal/backoff"
+	"github.com/distrifs/distrifs/internal/changes"
 	"github.com/distrifs/distrifs/meta/internal/command"
 	"github.com/distrifs/distrifs/meta/internal/state"
 	"github.com/distrifs/distrifs/meta/internal/store"
@@ -112,6 +113,14 @@ func (f *Fence) Prepare(ctx context.Context) error {
 	return err
 }
 
+// AnnounceBackup waits until every chunkserver gives its writes the returned stamp or a later one, or
+// has lost its lease. Every message that renews a lease states the stamp.
+func (f *Fence) AnnounceBackup(ctx context.Context) (changes.Stamp, error) {
+	since := f.cfg.Store.Stamp()
+	_, err := f.confirm(ctx, &pb.ConfirmFence{Backup: true}, nil)
+	return since, err
+}
+
 // Written names the chunkservers that may hold unsynced writes from before a fence.
 type Written struct {
 	nodes    []proto.NodeID
@@ -195,7 +204,9 @@ func (f *Fence) Sync(ctx context.Context, w Written) error {
 }
 
 func (f *Fence) send(ctx context.Context, node proto.NodeID, cmd *pb.ConfirmFence) (*pb.CommandResult, error) {
-	return f.cfg.Nodes.Execute(ctx, node, 0, &pb.NodeCommand{Epoch: uint64(f.epoch), Command: &pb.NodeCommand_ConfirmFence{ConfirmFence: cmd}})
+	return f.cfg.Nodes.Execute(ctx, node, 0, &pb.NodeCommand{
+		Epoch: uint64(f.epoch), Stamp: uint64(f.cfg.Store.Stamp()), Command: &pb.NodeCommand_ConfirmFence{ConfirmFence: cmd},
+	})
 }
 
 // confirm sends a command to every chunkserver that may have a lease, and returns those that have

@@ -1,6 +1,7 @@
 package reconcile
 
 import (
+	"cmp"
 	"maps"
 	"math"
 	"slices"
@@ -29,6 +30,8 @@ type report struct {
 	newer       map[proto.ChunkID]proto.Version // also equal ones of chunks that were being encoded
 	clones      map[clonetag.Tag]proto.Version  // that the log lacks
 	shards      []foundShard
+	evidence    map[owner]evidence
+	levels      proto.LevelRange
 	complete    bool
 }
 
@@ -48,23 +51,35 @@ func (r *Reconciler) report(req *pb.RegisterDataNodeRequest) pb.Reconciliation_S
 		r.reports[node] = &report{
 			incarnation: req.Incarnation, epoch: seenEpoch(req), generation: req.Restored.GetGeneration(),
 			newer: map[proto.ChunkID]proto.Version{}, clones: map[clonetag.Tag]proto.Version{},
+			evidence: map[owner]evidence{}, levels: proto.LevelRangeOf(req.Levels),
 		}
 		return pb.Reconciliation_REPORT
 	}
 	r.cfg.Store.Read(func(st *state.State) {
 		var c state.Chunk
+		w := r.witnessOf(st, req)
 		for _, replica := range page.Replicas {
 			p.generation = max(p.generation, proto.ChunkID(replica.Chunk).Generation())
 			switch id, tag := resolve(st, proto.ChunkID(replica.Chunk), replica.Tag); {
 			case !tag.IsZero() && isWholeClone(replica):
 				p.clones[tag] = max(p.clones[tag], proto.Version(replica.Version))
-			case st.ChunkInto(id, &c) && (isNewer(replica, c) || isBeingEncoded(replica, c)):
-				p.newer[id] = max(p.newer[id], proto.Version(replica.Version))
+				p.note(owner{tag: tag}, w.ofReplica(replica, state.Chunk{}))
+			case st.ChunkInto(id, &c):
+				if isNewer(replica, c) || isBeingEncoded(replica, c) {
+					p.newer[id] = max(p.newer[id], proto.Version(replica.Version))
+				}
+				if !c.IsShard() {
+					p.note(owner{chunk: id}, w.ofReplica(replica, c))
+				}
+				if !replica.Corrupt && !replica.Unclean && proto.Version(replica.Version) >= c.Version {
+					r.held.Put(cmp.Or(c.ShardOf, id).Slot(), true)
+				}
 			}
 		}
 		for _, found := range page.Shards {
 			if shard, ok := parseShard(st, found); ok {
 				p.shards = append(p.shards, shard)
+				p.note(shard.owner, w.ofShard(found, shard))
 			}
 		}
 	})
@@ -112,6 +127,9 @@ func (r *Reconciler) finish() error {
 	}
 	// The random part separates two restores of one backup that no chunkserver has both seen.
 	next := min(uint64(generation)+generationGap+uint64(r.restored.Epoch.Chance()), maxGeneration)
+	for o := range r.newestGroups() {
+		r.held.Put(o.chunk.Slot(), true)
+	}
 	cloned, err := r.adoptClones(&state.Restore{Epoch: r.restored.Epoch, Generation: uint32(next), Pending: true})
 	if err != nil {
 		return err
@@ -134,18 +152,24 @@ func (r *Reconciler) finish() error {
 	if err != nil {
 		return err
 	}
+	changed, err := r.markReported()
+	if err != nil {
+		return err
+	}
 	if _, err := r.cfg.Store.Propose(&state.Restore{Epoch: r.restored.Epoch, Generation: uint32(next)}); err != nil {
 		return err
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for _, p := range r.reports {
-		p.newer, p.clones, p.shards = nil, nil, nil
+		p.newer, p.clones, p.shards, p.evidence = nil, nil, nil, nil
 	}
+	r.held.Clear()
 	r.finished = r.cfg.Now()
 	r.pending.Store(false)
 	r.cfg.Log.InfoContext(event.Says("the master has adopted {adopted_chunks} newer chunks"),
-		"the restore is complete; 'distrifs fsck' lists the files that lost data", "adopted_chunks", len(chunks), "adopted_encodings", encoded, "adopted_clones", cloned)
+		"the restore is complete; 'distrifs fsck' lists the files that lost data",
+		"adopted_chunks", len(chunks), "adopted_encodings", encoded, "adopted_clones", cloned, "changed_chunks", changed)
 	return nil
 }
 

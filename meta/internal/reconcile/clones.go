@@ -18,8 +18,9 @@ import (
 // clone of each such place there, under a new id, because the old one may be taken. In step 3 the
 // chunkservers rename their replicas.
 //
-// A clone holds only what its file had in that place, so no file gets another's bytes. Its tag stays
-// when its id changes, so a later restore from a backup that has the old id finds it too.
+// A clone holds only what its file had in that place, so no file gets another's bytes. It inherits the
+// history of its original (changed.go). Its tag stays when its id changes, so a later restore from a
+// backup that has the old id finds it too.
 
 // resolve returns the id of the committed chunk that a chunkserver knows by an id and a tag. If the
 // log has none, it returns the tag instead, or else the id as it is.
@@ -66,7 +67,7 @@ func (r *Reconciler) newestClones() map[clonetag.Tag]newest {
 // rest of the step treats them like any chunk of the backup.
 func (r *Reconciler) adoptClones(begin *state.Restore) (adopted int, err error) {
 	clones := r.newestClones()
-	if len(clones) > 0 {
+	if r.dropNeedless(clones); len(clones) > 0 {
 		// The new ids must differ from all that the chunkservers hold.
 		if _, err := r.cfg.Store.Propose(begin); err != nil {
 			return 0, err
@@ -105,7 +106,41 @@ func (r *Reconciler) adoptClones(begin *state.Restore) (adopted int, err error) 
 	return adopted, nil
 }
 
+// dropNeedless removes the clones that would be withheld from a file which is whole without them,
+// because snapshots or other files have kept its chunks. Any other file gets all its clones, so that
+// it has the newest bytes throughout if an operator accepts it.
+func (r *Reconciler) dropNeedless(clones map[clonetag.Tag]newest) {
+	differing, harmless := map[proto.InodeID][]clonetag.Tag{}, map[clonetag.Tag]bool{}
+	for tag := range clones {
+		if e := r.evidenceOf(owner{tag: tag}); e.overwritten || e.replaced {
+			differing[tag.Inode] = append(differing[tag.Inode], tag)
+		} else if _, ok := r.replacedBy(tag); ok {
+			harmless[clonetag.Tag{Inode: tag.Inode, Index: tag.Index}] = true
+		}
+	}
+	for file, tags := range differing {
+		whole := true
+		r.cfg.Store.Read(func(st *state.State) {
+			st.FileChunks(file, 0, math.MaxInt, func(c state.Chunk) bool {
+				kept := r.held.Has(c.ID.Slot()) && !r.evidenceOf(owner{chunk: c.ID}).overwritten
+				whole = kept || harmless[clonetag.Tag{Inode: file, Index: c.Index}]
+				return whole
+			})
+		})
+		for _, tag := range tags {
+			if whole {
+				delete(clones, tag)
+			}
+		}
+	}
+}
+
 func (p *report) resolveClones(st *state.State) {
+	for o, e := range p.evidence {
+		if id := st.Tagged(o.tag); !o.tag.IsZero() && id != 0 {
+			p.note(owner{chunk: id}, e)
+		}
+	}
 	for tag, version := range p.clones {
 		if id := st.Tagged(tag); id != 0 {
 			p.newer[id] = max(p.newer[id], version)

@@ -13,7 +13,7 @@
 //     registers. This step may come at any later time.
 //
 // Chunks that were erasure-coded or cloned after the backup are adopted in the same steps; see
-// shards.go and clones.go.
+// shards.go and clones.go. Those whose bytes changed are marked; see changed.go.
 //
 // # Invariants
 //
@@ -22,6 +22,7 @@
 //   - While a chunkserver of a chain is before step 3, no write to the chunk is acknowledged.
 //   - Two histories may have used one version for different bytes. A chunkserver therefore marks its
 //     replicas unclean unless its report counted in step 2 and it had seen the newest epoch.
+//   - A chunk is marked before a client can read a replica that changed within a restored file.
 //   - Reports and write-offs are soft state. After a crash step 1 starts over, and steps 2 and 3 can
 //     be repeated.
 //
@@ -32,5 +33,5 @@
 // # What blocks
 //
 // Reconcile and Run wait for the log. Until step 2, memory grows with the replicas and shards that
-// are newer than the backup.
+// are newer than the backup, or were written after it.
 package reconcile

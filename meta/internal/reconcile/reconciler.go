@@ -15,6 +15,7 @@ import (
 	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/meta/internal/chunklock"
 	"github.com/distrifs/distrifs/meta/internal/event"
+	"github.com/distrifs/distrifs/meta/internal/slots"
 	"github.com/distrifs/distrifs/meta/internal/state"
 	"github.com/distrifs/distrifs/meta/internal/store"
 	"github.com/distrifs/distrifs/meta/registry"
@@ -53,6 +54,7 @@ type Reconciler struct {
 
 	mu         sync.Mutex
 	reports    map[proto.NodeID]*report
+	held       slots.Set // the chunks that were reported clean
 	writtenOff map[proto.NodeID]bool
 	heard      map[proto.NodeID]time.Time // the last step that each chunkserver asked for
 	closed     bool                       // step 2 has begun, so reports and writtenOff no longer change
@@ -69,7 +71,7 @@ func New(cfg Config) *Reconciler {
 	return r
 }
 
-// Run ends a pending restore as soon as it can.
+// Run ends a pending restore as soon as it can, and then looks after the marks of changed chunks.
 func (r *Reconciler) Run(ctx context.Context) {
 	if r.pending.Load() {
 		r.cfg.Log.Warn("restored from a backup: serving no clients until every chunkserver has reported or is written off")
@@ -83,6 +85,9 @@ func (r *Reconciler) Run(ctx context.Context) {
 				r.cfg.Log.Warn("cannot log the end of the restore; retrying", "error", err)
 			}
 		}
+	}
+	if r.restored.Epoch != 0 {
+		r.releaseMarks(ctx)
 	}
 }
 
@@ -254,6 +259,9 @@ func (r *Reconciler) Reconcile(req *pb.RegisterDataNodeRequest, current bool) (*
 	if err := r.sortShards(proto.NodeID(req.Node), page, next); err != nil {
 		return refuse(proto.Unavailable, "cannot adopt a shard yet: %v", err)
 	}
+	var w witness
+	r.cfg.Store.Read(func(st *state.State) { w = r.witnessOf(st, req) })
+	late := map[proto.ChunkID]evidence{} // about the chunks that no other chunkserver supplies
 	for _, replica := range page.GetReplicas() {
 		if slices.Contains(next.Describe, replica.Chunk) {
 			continue
@@ -268,9 +276,17 @@ func (r *Reconciler) Reconcile(req *pb.RegisterDataNodeRequest, current bool) (*
 		}
 		if !keep {
 			next.Quarantine = append(next.Quarantine, replica.Chunk)
-		} else if uint64(id) != replica.Chunk {
+			continue
+		}
+		if uint64(id) != replica.Chunk {
 			next.RenameClones = append(next.RenameClones, &pb.CloneRenaming{From: replica.Chunk, To: uint64(id)})
 		}
+		if c, _ := r.cfg.Store.Chunk(id); r.isLate(proto.NodeID(req.Node)) && !c.IsShard() && !r.cfg.Nodes.Exists(c) {
+			late[id] = w.ofLateReplica(replica, c)
+		}
+	}
+	if _, err := r.mark(late, false); err != nil {
+		return refuse(proto.Unavailable, "cannot mark the changed chunks yet: %v", err)
 	}
 	return next, nil
 }

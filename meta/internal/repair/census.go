@@ -30,6 +30,9 @@ func (v Verdict) IsConversion() bool { return v == Converting || v == Unlabeled 
 
 // Judge returns the verdict on a committed chunk that has so many good replicas.
 func (s *Scheduler) Judge(t *registry.Topology, st *state.State, c state.Chunk, good int) Verdict {
+	if c.Changed {
+		return Missing
+	}
 	if c.Coded() {
 		return s.judgeCoded(t, c)
 	}
@@ -71,7 +74,7 @@ func (s *Scheduler) IsMissing(st *state.State, c state.Chunk) bool {
 	if c.Coded() {
 		suspect = !s.cfg.Nodes.Complete(c)
 	}
-	return c.Committed && suspect && s.Judge(s.cfg.Nodes.Topology(), st, c, good) == Missing
+	return c.Changed || c.Committed && suspect && s.Judge(s.cfg.Nodes.Topology(), st, c, good) == Missing
 }
 
 // Census counts the committed chunks that do not meet their policies.

@@ -71,7 +71,7 @@ func (sc *scan) examineRegion(st *state.State, region uint32) {
 				settled = settled && c.Coding == nil && !st.WantsShards(c)
 			}
 		}
-		if !settled {
+		if !settled || o.Changed {
 			sc.examineUnsettled(st, o, regular)
 		}
 	}

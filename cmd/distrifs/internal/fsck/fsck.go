@@ -51,7 +51,8 @@ that this changes are first copied to the quarantine.
 
 --accept continues each lost chunk from a replica that the master will not use by itself: one
 from an old copy of a disk, or one with torn blocks that no other replica can confirm. Newer
-data on chunkservers that are down is lost for good, so bring those back first if you can.`,
+data on chunkservers that are down is lost for good, so bring those back first if you can.
+After a restore, it also makes the files readable that changed after the backup, as they are.`,
 		Example: `distrifs fsck
 distrifs fsck --repair
 distrifs fsck --compare
