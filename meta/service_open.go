@@ -301,10 +301,28 @@ func (s *openService) Release(ctx context.Context, r *request, req *pb.ReleaseRe
 	if len(req.Closed) > 0 {
 		s.footprints.Released(r.Session)
 	}
-	if err := s.logAccessTimes(req.Accessed); err != nil {
+	if err := cmp.Or(s.closeRewrites(r, req.Closed), s.logAccessTimes(req.Accessed)); err != nil {
 		return nil, r.Wrap(err)
 	}
 	return &pb.ReleaseReply{}, nil
+}
+
+// closeRewrites makes the O_TRUNC of files final that were closed without a write. It is idempotent.
+func (s *openService) closeRewrites(r *request, closed []*pb.OpenCount) error {
+	c := state.CloseRewrites{Session: r.SessionID()}
+	s.store.Read(func(st *state.State) {
+		for _, open := range closed {
+			ino := proto.InodeID(open.Inode)
+			if state.UnsyncedOf(st).OnlyOpenedBy(ino, c.Session) && !s.sessions.HasWritable(r.Session, ino) {
+				c.Inodes = append(c.Inodes, ino)
+			}
+		}
+	})
+	if len(c.Inodes) == 0 {
+		return nil
+	}
+	_, err := s.store.Propose(&c)
+	return err
 }
 
 // logAccessTimes logs the reads that advance an access time. It is idempotent.

@@ -203,3 +203,35 @@ func TestOldContentGivesWayToWrites(t *testing.T) {
 		s.wantNamed(s.mount(), "f", fmt.Sprint(2*chunkSize, "n"))
 	})
 }
+
+func TestTruncatingOpenLastsOnceClosed(t *testing.T) {
+	for what, appends := range map[string]bool{"nothing follows": false, "an append follows": true} {
+		t.Run(what, func(t *testing.T) {
+			stageRewrite(t, func(s *scene, m *mount, ino proto.InodeID) {
+				synced, want := s.replicaNames(), ""
+				s.must(s.openTruncating(m, ino).Close())
+				if time.Sleep(time.Second); appends {
+					f := s.open(m, ino)
+					s.write(f, 'n', 9000, 0)
+					s.must(f.Close())
+					want = oldContent
+				}
+				s.wantNamed(s.cutSite(true, synced...), "f", want)
+			})
+		})
+	}
+}
+
+// The host of the mount has a chunkserver too. What close has returned for must survive that (G1).
+func TestClosedCopySurvivesTheLossOfItsHost(t *testing.T) {
+	stageRewrite(t, func(s *scene, m *mount, ino proto.InodeID) {
+		source, f := s.create(m, "source", 'n', 9000), s.openTruncating(m, ino)
+		s.must(source.Sync(s.Context()))
+		s.reflink(source, f)
+		s.must(f.Close())
+		m.lose(s.c)
+		s.c.losePower(s.c.chunks[:1], time.Second)
+		time.Sleep(away)
+		s.wantNamed(s.mount(), "f", "9000n")
+	})
+}

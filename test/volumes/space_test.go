@@ -30,7 +30,7 @@ func (s scene) space(path string) (r spaceReport) {
 
 // replicaBytes returns what the chunk files take on the chunkservers' disks.
 func (s scene) replicaBytes() (bytes uint64) {
-	for _, blocks := range strings.Fields(s.Shell(s.Dir, `find . -name 'mount-*' -prune -o -type f -name 'chunk-*' -printf '%b\n' || true`)) {
+	for _, blocks := range strings.Fields(s.Shell(s.Dir, `find . -name 'mount-*' -prune -o -type f -name 'chunk-*' -printf '%b\n' 2>/dev/null || true`)) {
 		n, err := strconv.ParseUint(blocks, 10, 64)
 		expect.NoError(s.t, err)
 		bytes += n * 512

@@ -10,8 +10,8 @@
 //   - A missing chunk is discarded only if no sync of it was ever acknowledged, and every holder is
 //     connected, has reported, and has started after an unclean stop. Any other loss stays an alarm.
 //   - A file is shortened or reverted only while no client has a lease on it.
-//   - A rewrite is reverted only if it began with O_TRUNC or data followed its truncation, and no
-//     sync of it was acknowledged.
+//   - A rewrite is reverted only if data followed its truncation or its O_TRUNC was never closed,
+//     and no sync of it was acknowledged.
 //
 // # Locks and blocking
 //

@@ -71,6 +71,7 @@ var operations = [256]operation{
 
 	OpRewrite:              describe[SetAttr](level(RewriteLevel), copyRoom, refusable, (*SetAttr).costs, noEffects),
 	OpMarkSyncedBackground: describe[MarkSynced](level(RewriteLevel), noRoom, essential, free, noEffects),
+	OpCloseRewrites:        describe[CloseRewrites](level(RewriteLevel), noRoom, essential, free, noEffects),
 	OpRevertRewrite:        describe[RevertRewrite](level(RewriteLevel), copyRoom, essential, free, noEffects),
 
 	OpMarkUnfenced: describe[MarkUnfenced](level(13), noRoom, essential, free, noEffects),

@@ -22,6 +22,7 @@ const (
 	OpRewrite              Op = 240 // a SetAttr with KeepOld
 	OpMarkSyncedBackground Op = 241 // a MarkSynced with Background
 	OpRevertRewrite        Op = 242
+	OpCloseRewrites        Op = 243
 
 	sectionRewrites uint8 = 110
 
@@ -34,7 +35,7 @@ const (
 // Rewrite describes a file that has not been synced since it was truncated to zero.
 type Rewrite struct {
 	Change uint64          // the file's Attr.Change after the last truncation
-	Writer proto.SessionID // it has opened with O_TRUNC or been assigned a chunk, and not committed data; or 0
+	Writer proto.SessionID // it has begun to save the file, and has neither added data nor closed it; or 0
 
 	old    uint32 // slot of the frozen copy
 	starts uint64 // chunkserverStarts at the last truncation
@@ -154,6 +155,32 @@ func (u Unsynced) committedToRewrite(c *Commit) (freed []Chunk) {
 		u.s.unsynced.setWriter(c.Inode, 0)
 	}
 	return nil
+}
+
+// OnlyOpenedBy reports whether a session has truncated a file by opening it, and has written nothing.
+func (u Unsynced) OnlyOpenedBy(ino proto.InodeID, session proto.SessionID) bool {
+	w, _ := u.Rewrite(ino)
+	return session != 0 && w.Writer == session && u.s.inodes.get(ino.Slot()).content == 0
+}
+
+// CloseRewrites says that a session has closed files. Those that it has only truncated then stay
+// empty after a power cut. They keep their old content in case data follows.
+type CloseRewrites struct {
+	Session proto.SessionID
+	Inodes  []proto.InodeID
+}
+
+func (*CloseRewrites) Op() Op                     { return OpCloseRewrites }
+func (c *CloseRewrites) Encode(dst []byte) []byte { return encode(c, dst) }
+func (c *CloseRewrites) fields(f codec) codec     { return f.session(&c.Session).inodes(&c.Inodes) }
+
+func (c *CloseRewrites) apply(s *State) Result {
+	for _, ino := range c.Inodes {
+		if UnsyncedOf(s).OnlyOpenedBy(ino, c.Session) {
+			s.unsynced.setWriter(ino, 0)
+		}
+	}
+	return Result{}
 }
 
 // RevertRewrite gives a file its old content and modification time back, because a power cut has

@@ -14,6 +14,7 @@ func rewriteSamples() []Command {
 		&SetAttr{Inode: 2, Set: SetSize, KeepOld: true, Opener: 3},
 		&MarkSynced{Files: []SyncedFile{{2, 3, 4}}, Background: true},
 		&RevertRewrite{Inode: 2, Change: 3, Now: Time{4, 5}},
+		&CloseRewrites{Session: 2, Inodes: []proto.InodeID{3}},
 	}
 }
 

@@ -247,6 +247,7 @@ func (c *CopyChunks) reflink(s *State, deferred bool) Result {
 	e.dropXattr(capabilityName)
 	e.written(&c.Cred)
 	e.modified(c.Now)
+	s.unsynced.setWriter(c.To, 0)
 	UnsyncedOf(s).reflinked(c, to, syncedSize)
 	r.Attr = s.attr(to)
 	return r
