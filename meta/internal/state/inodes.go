@@ -101,7 +101,7 @@ func (e editor) freeInode(freed []Chunk) []Chunk {
 
 // releaseContent frees all that an inode has, and leaves its slot empty.
 func (e editor) releaseContent(freed []Chunk) []Chunk {
-	freed = e.t.endRewrite(e.t.inodeID(e.slot), freed)
+	freed = rewriter{e.t}.endRewrite(e.t.inodeID(e.slot), freed)
 	n := e.record()
 	switch n.kind() {
 	case typeFile:

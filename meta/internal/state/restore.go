@@ -50,7 +50,7 @@ func (c *Restore) apply(s *State) Result {
 		}
 		s.setCutoff()
 		s.mirrors.markRestored()
-		r.Freed = s.endAllRewrites()
+		r.Freed = rewriter{&s.tables}.endAllRewrites()
 		s.unsynced.files, s.unsynced.chunks = nil, 0 // it may have been synced after the backup
 		s.cacheEpoch = 0                             // change counters will repeat
 	}

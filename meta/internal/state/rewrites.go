@@ -41,6 +41,9 @@ type Rewrite struct {
 	starts uint64 // chunkserverStarts at the last truncation
 }
 
+// rewriter begins and ends rewrites.
+type rewriter struct{ *tables }
+
 // Rewrite returns the rewrite of a file, if its old content is being kept.
 func (u Unsynced) Rewrite(ino proto.InodeID) (Rewrite, bool) {
 	w, ok := u.s.unsynced.rewrites[ino]
@@ -51,7 +54,9 @@ func (u Unsynced) Rewrite(ino proto.InodeID) (Rewrite, bool) {
 func (u Unsynced) Rewritten() []proto.InodeID { return slices.Sorted(maps.Keys(u.s.unsynced.rewrites)) }
 
 // RestartedSince reports whether any chunkserver has started since a rewrite's truncation.
-func (u Unsynced) RestartedSince(w Rewrite) bool { return u.s.chunkserverStarts() != w.starts }
+func (u Unsynced) RestartedSince(w Rewrite) bool {
+	return rewriter{&u.s.tables}.chunkserverStarts() != w.starts
+}
 
 // KeptBytes returns the data that only the old content of rewritten files holds, before replication.
 func (u Unsynced) KeptBytes() (sum uint64) {
@@ -65,7 +70,7 @@ func (u Unsynced) KeptBytes() (sum uint64) {
 	return sum
 }
 
-func (t *tables) chunkserverStarts() (sum uint64) {
+func (t rewriter) chunkserverStarts() (sum uint64) {
 	for i := uint32(1); i < t.nodes.length; i++ {
 		sum += proto.Incarnation(t.nodes.get(i).incarnation).Start()
 	}
@@ -75,10 +80,10 @@ func (t *tables) chunkserverStarts() (sum uint64) {
 // beginRewrite truncates a file to zero, and keeps what a power cut would have left of it. The caller
 // raises the change counter.
 func (e editor) beginRewrite(opener proto.SessionID) (freed []Chunk) {
-	t, ino := e.t, e.t.inodeID(e.slot)
+	t, ino := rewriter{e.t}, e.t.inodeID(e.slot)
 	w, begun := t.unsynced.rewrites[ino]
 	if !begun {
-		size := t.syncedSize(e.slot)
+		size := syncedSize(e.t, e.slot)
 		if size == 0 || !e.mayKeepOld() {
 			return e.truncate(0)
 		}
@@ -122,7 +127,7 @@ func (u *unsyncedTable) setWriter(ino proto.InodeID, writer proto.SessionID) {
 }
 
 // endRewrite frees a file's old content, if it has any, and appends the chunks to freed.
-func (t *tables) endRewrite(ino proto.InodeID, freed []Chunk) []Chunk {
+func (t rewriter) endRewrite(ino proto.InodeID, freed []Chunk) []Chunk {
 	w, ok := t.unsynced.rewrites[ino]
 	if !ok {
 		return freed
@@ -138,7 +143,7 @@ func (t *tables) endRewrite(ino proto.InodeID, freed []Chunk) []Chunk {
 	return freed
 }
 
-func (t *tables) endAllRewrites() (freed []Chunk) {
+func (t rewriter) endAllRewrites() (freed []Chunk) {
 	for _, ino := range slices.Sorted(maps.Keys(t.unsynced.rewrites)) {
 		freed = t.endRewrite(ino, freed)
 	}
@@ -149,7 +154,7 @@ func (t *tables) endAllRewrites() (freed []Chunk) {
 func (u Unsynced) committedToRewrite(c *Commit) (freed []Chunk) {
 	untracked := !c.Sync.Tracked || u.OldClients() || u.Count() >= MaxUnsynced
 	if c.Sync.FollowsSync || c.Sync.Size > 0 || untracked && len(c.Chunks) > 0 {
-		return u.s.endRewrite(c.Inode, nil)
+		return rewriter{&u.s.tables}.endRewrite(c.Inode, nil)
 	}
 	if c.Size > 0 {
 		u.s.unsynced.setWriter(c.Inode, 0)
@@ -219,7 +224,7 @@ func (c *RevertRewrite) apply(s *State) Result {
 	times := s.times(slot)
 	times.mtime, times.ctime = s.times(w.old).mtime, c.Now
 	e.setTimes(times)
-	return Result{Inode: c.Inode, Freed: s.endRewrite(c.Inode, freed)}
+	return Result{Inode: c.Inode, Freed: rewriter{&s.tables}.endRewrite(c.Inode, freed)}
 }
 
 // rewriteRecord is a record of sectionRewrites.

@@ -219,7 +219,7 @@ func (c *CopyChunks) reflink(s *State, deferred bool) Result {
 	if c.From.InSnapshot() {
 		from, _ = s.readable(c.From) // it may be the copy that was just made
 	}
-	source, syncedSize := s.openUnseen(from), s.syncedSize(to)
+	source, synced := s.openUnseen(from), syncedSize(&s.tables, to)
 	blocks, added := e.beginBlockChange(true, c.copiedBlocks(&s.tables)), c.reflinkedBlocks(&s.tables, from)
 	if !c.From.InSnapshot() { // else the live file may be longer than the snapshot; see unfenced.go
 		s.setGrowing(from, false)
@@ -248,7 +248,7 @@ func (c *CopyChunks) reflink(s *State, deferred bool) Result {
 	e.written(&c.Cred)
 	e.modified(c.Now)
 	s.unsynced.setWriter(c.To, 0)
-	UnsyncedOf(s).reflinked(c, to, syncedSize)
+	UnsyncedOf(s).reflinked(c, to, synced)
 	r.Attr = s.attr(to)
 	return r
 }

@@ -255,7 +255,7 @@ func (u Unsynced) endCommit(f UnsyncedFile, c *Commit) (freed []Chunk) {
 }
 
 // syncedSize returns the size that a power cut must leave a file.
-func (t *tables) syncedSize(slot uint32) uint64 {
+func syncedSize(t *tables, slot uint32) uint64 {
 	if f, ok := t.unsynced.files[t.inodeID(slot)]; ok {
 		return f.SyncedSize
 	}
@@ -332,7 +332,7 @@ func (c *MarkSynced) apply(s *State) (r Result) {
 		}
 		s.noteWritten(f.Inode.Slot())
 		u.markSynced(f)
-		r.Freed = s.endRewrite(f.Inode, r.Freed)
+		r.Freed = rewriter{&s.tables}.endRewrite(f.Inode, r.Freed)
 	}
 	return r
 }
@@ -349,7 +349,7 @@ func (c *SetOldClients) apply(s *State) Result {
 		for ino := range s.unsynced.files { // the order does not matter
 			UnsyncedOf(s).markSynced(SyncedFile{Inode: ino, Size: math.MaxUint64})
 		}
-		return Result{Freed: s.endAllRewrites()}
+		return Result{Freed: rewriter{&s.tables}.endAllRewrites()}
 	}
 	return Result{}
 }
