@@ -6966,11 +6966,14 @@ func (x *CommitRequest) GetSync() *CommitSync {
 // CommitSync says which of a file's data is on stable storage. It counts from feature level 16.
 // After a commit without it, the master assumes that all of the file may have been synced.
 type CommitSync struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Unsynced      bool                   `protobuf:"varint,1,opt,name=unsynced,proto3" json:"unsynced,omitempty"`                          // the commit's chunks have writes that were not synced
-	FollowsSync   bool                   `protobuf:"varint,2,opt,name=follows_sync,json=followsSync,proto3" json:"follows_sync,omitempty"` // the next two fields are a SyncedFile; otherwise only the size counts
-	Size          uint64                 `protobuf:"varint,3,opt,name=size,proto3" json:"size,omitempty"`                                  // a sync has covered the file up to here
-	Change        uint64                 `protobuf:"varint,4,opt,name=change,proto3" json:"change,omitempty"`
+	state       protoimpl.MessageState `protogen:"open.v1"`
+	Unsynced    bool                   `protobuf:"varint,1,opt,name=unsynced,proto3" json:"unsynced,omitempty"`                          // the commit's chunks have writes that were not synced
+	FollowsSync bool                   `protobuf:"varint,2,opt,name=follows_sync,json=followsSync,proto3" json:"follows_sync,omitempty"` // the next two fields are a SyncedFile; otherwise only the size counts
+	Size        uint64                 `protobuf:"varint,3,opt,name=size,proto3" json:"size,omitempty"`                                  // a sync has covered the file up to here
+	Change      uint64                 `protobuf:"varint,4,opt,name=change,proto3" json:"change,omitempty"`
+	// With `unsynced`, for each chunk of the commit: its version at the first write that was not synced,
+	// or 0. It counts from feature level 17, and shows a power cut between that write and the commit.
+	WrittenAt     []uint32 `protobuf:"varint,5,rep,packed,name=written_at,json=writtenAt,proto3" json:"written_at,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -7031,6 +7034,13 @@ func (x *CommitSync) GetChange() uint64 {
 		return x.Change
 	}
 	return 0
+}
+
+func (x *CommitSync) GetWrittenAt() []uint32 {
+	if x != nil {
+		return x.WrittenAt
+	}
+	return nil
 }
 
 // FallocateRequest changes what space a file has. As a hole the range reads zero
@@ -11159,13 +11169,15 @@ const file_master_proto_rawDesc = "" +
 	"\awritten\x18\x06 \x01(\fR\awritten\x12/\n" +
 	"\bmodified\x18\a \x01(\v2\x13.distrifs.ByteRangeR\bmodified\x12&\n" +
 	"\x0fknows_block_map\x18\b \x01(\bR\rknowsBlockMap\x12(\n" +
-	"\x04sync\x18\t \x01(\v2\x14.distrifs.CommitSyncR\x04sync\"w\n" +
+	"\x04sync\x18\t \x01(\v2\x14.distrifs.CommitSyncR\x04sync\"\x96\x01\n" +
 	"\n" +
 	"CommitSync\x12\x1a\n" +
 	"\bunsynced\x18\x01 \x01(\bR\bunsynced\x12!\n" +
 	"\ffollows_sync\x18\x02 \x01(\bR\vfollowsSync\x12\x12\n" +
 	"\x04size\x18\x03 \x01(\x04R\x04size\x12\x16\n" +
-	"\x06change\x18\x04 \x01(\x04R\x06change\"\xaf\x02\n" +
+	"\x06change\x18\x04 \x01(\x04R\x06change\x12\x1d\n" +
+	"\n" +
+	"written_at\x18\x05 \x03(\rR\twrittenAt\"\xaf\x02\n" +
 	"\x10FallocateRequest\x12(\n" +
 	"\x06caller\x18\x01 \x01(\v2\x10.distrifs.CallerR\x06caller\x12\x14\n" +
 	"\x05inode\x18\x02 \x01(\x04R\x05inode\x12\x16\n" +

@@ -217,3 +217,38 @@ func (s *scene) writeBackFooters(m *machine, dir string) {
 		}
 	}
 }
+
+// G1: the same holds for appends that a surviving mount commits only after the power cut.
+func TestLateCommitAddsNoZeros(t *testing.T) {
+	for what, then := range map[string]func(s *scene, f *client.File, end int64) (syncErr error){
+		"idle":  nil,
+		"fsync": func(s *scene, f *client.File, _ int64) error { return f.Sync(s.Context()) },
+		"write and fsync": func(s *scene, f *client.File, end int64) error {
+			s.write(f, 'u', 100, end)
+			return f.Sync(s.Context())
+		},
+	} {
+		for _, appends := range []int{0, 5} {
+			t.Run(fmt.Sprint(what, " after ", appends), func(t *testing.T) {
+				stage(t, func(s *scene) {
+					for range 2 {
+						f, synced := s.log(s.mount(), appends), 1000+100*appends
+						s.write(f, 'u', 300_000, int64(synced))
+						time.Sleep(200 * time.Millisecond) // sent, and not committed
+						s.cutChunkservers(false)
+						if then != nil && then(s, f, int64(synced)+300_000) == nil {
+							s.Error("a sync has succeeded for data that may be gone")
+						}
+						time.Sleep(away)
+						other := s.mount().client.OS(s.Context())
+						data, err := other.ReadFile("log")
+						if s.must(err); len(data) < synced || bytes.IndexByte(data, 0) >= 0 {
+							s.Errorf("%d bytes with %d zeros; %d were synced", len(data), bytes.Count(data, []byte{0}), synced)
+						}
+						s.must(other.Remove("log"))
+					}
+				})
+			})
+		}
+	}
+}

@@ -51,6 +51,8 @@ type Chunk struct {
 	Committed bool // it was part of the file when it was located
 	Stale     bool // it may have been removed from the file since
 	Unsynced  bool // some of its acknowledged data may not be on stable storage
+
+	WrittenAt proto.Version // with Unsynced, a version of the age at which the first of that was written
 }
 
 // Growth tracks whether the master can recover a file's size from the replicas.

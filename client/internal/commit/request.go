@@ -26,6 +26,7 @@ type Request struct {
 	Unsynced    bool // a chunk has writes that were not synced
 	FollowsSync bool // Synced is the result of a sync just now; otherwise only its size counts
 	Synced      Synced
+	writtenAt   []uint32 // see pb.CommitSync
 
 	chunkSize    uint64
 	allCommitted bool
@@ -37,7 +38,11 @@ type Synced struct{ Size, Change uint64 }
 
 // WireSync encodes what the request says about stable storage.
 func (r *Request) WireSync() *pb.CommitSync {
-	return &pb.CommitSync{Unsynced: r.Unsynced, FollowsSync: r.FollowsSync, Size: r.Synced.Size, Change: r.Synced.Change}
+	sync := &pb.CommitSync{Unsynced: r.Unsynced, FollowsSync: r.FollowsSync, Size: r.Synced.Size, Change: r.Synced.Change}
+	if r.Unsynced {
+		sync.WrittenAt = r.writtenAt
+	}
+	return sync
 }
 
 // Range is the bytes at Start <= offset < End. The zero value is empty.
@@ -62,7 +67,7 @@ func (r *Request) WireModified(size uint64) *pb.ByteRange {
 func (r *Request) add(c Chunk) {
 	r.Chunks, r.Indexes = append(r.Chunks, uint64(c.ID)), append(r.Indexes, c.Index)
 	r.allCommitted, r.anyStale = r.allCommitted && c.Committed, r.anyStale || c.Stale
-	r.Unsynced = r.Unsynced || c.Unsynced
+	r.Unsynced, r.writtenAt = r.Unsynced || c.Unsynced, append(r.writtenAt, uint32(c.WrittenAt))
 }
 
 // addsNoChunk reports whether all chunks of the request are known to be part of the file.

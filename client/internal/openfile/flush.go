@@ -91,6 +91,9 @@ func (i *Inode) anyStream(is func(*stream) bool) bool {
 func (i *Inode) writeOut(ctx context.Context, why commit.Reason) error {
 	sync := why != commit.Flush
 	shared := sync && i.hasRangeLease()
+	i.mu.Lock()
+	failures := i.failures
+	i.mu.Unlock()
 	if err := i.drain(ctx, sync); err != nil {
 		return err
 	}
@@ -98,10 +101,13 @@ func (i *Inode) writeOut(ctx context.Context, why commit.Reason) error {
 		return err
 	}
 	defer i.committing.release()
-	if !sync {
-		return i.commit(ctx, why, nil)
+	if !sync || i.lostSince(failures) {
+		return i.commit(ctx, commit.Flush, nil)
 	}
 	synced, err := i.cover(ctx, i.syncChunks)
+	if synced == nil && i.lostSince(failures) {
+		why = commit.Flush
+	}
 	if err == nil {
 		err = i.commit(ctx, why, synced)
 	}
@@ -114,6 +120,14 @@ func (i *Inode) writeOut(ctx context.Context, why commit.Reason) error {
 		}
 	}
 	return i.table.reportSyncs(ctx, i.id)
+}
+
+// lostSince reports whether a sync that began at this count of failures fails because a power cut may
+// have taken uncommitted data. The master must then learn of that data as unsynced.
+func (i *Inode) lostSince(failures uint64) bool {
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	return i.failures != failures && i.anyStream((*stream).hasLost)
 }
 
 // Drain waits until all earlier writes are acknowledged or have failed. It commits nothing.
@@ -173,7 +187,7 @@ func (i *Inode) commitState() commit.State {
 		if st.isDirty() {
 			s.Chunks = append(s.Chunks, commit.Chunk{
 				Index: st.index, ID: st.loc.Chunk, Acked: st.uncommitted, Committed: st.loc.Committed, Stale: st.stale,
-				Unsynced: st.durableSeq < st.ackedSeq,
+				Unsynced: st.unsyncedSince() != 0, WrittenAt: st.unsyncedSince(),
 			})
 		}
 	}

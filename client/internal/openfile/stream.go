@@ -1,6 +1,7 @@
 package openfile
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -48,6 +49,8 @@ type stream struct {
 	uncommitted bool   // it has acknowledged data that no commit has named
 	ackedEnd    int64  // of that data, in the file
 	ackedChange uint64 // the file's change counter when the first of it was acknowledged
+
+	lostAt proto.Version // not 0: a power cut may have taken data of this version that is uncommitted
 
 	// Sequence numbers of extents.
 	ackedSeq     uint64 // the last that left the queue
@@ -248,7 +251,7 @@ func (st *stream) retire() {
 		if e.seq > st.discardedSeq {
 			i.table.unsynced.Record(&st.record, st.unsyncedChunk())
 			if !st.uncommitted {
-				st.uncommitted, st.ackedEnd, st.ackedChange = true, 0, i.attr.Change
+				st.uncommitted, st.ackedEnd, st.ackedChange, st.lostAt = true, 0, i.attr.Change, 0
 			}
 			if e.buf != nil {
 				st.ackedEnd = max(st.ackedEnd, st.base()+e.end())
@@ -443,10 +446,25 @@ func (st *stream) leave(next chunkmap.Location) {
 func (st *stream) checkAge(next chunkmap.Location) {
 	if next.Version.Age() > st.loc.Version.Age() && st.ackedSeq > max(st.durableSeq, st.discardedSeq) {
 		st.markDurable(st.ackedSeq) // report it once
+		st.lostAt = cmp.Or(st.lostAt, st.loc.Version)
 		st.ino.content++
 		st.ino.fail(proto.E(proto.IO, "write", st.subject(), powerLoss))
 	}
 }
+
+// unsyncedSince returns the version that the next commit states for the stream's unsynced data, or 0
+// if there is none. If the chunk has aged since, the master cuts off the appends that have gaps.
+func (st *stream) unsyncedSince() proto.Version {
+	switch {
+	case st.hasLost():
+		return st.lostAt
+	case st.durableSeq < st.ackedSeq:
+		return st.loc.Version
+	}
+	return 0
+}
+
+func (st *stream) hasLost() bool { return st.uncommitted && st.lostAt != 0 }
 
 const powerLoss = "all chunkservers of the chunk went down before it was synced: some data may be lost"
 

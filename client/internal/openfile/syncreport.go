@@ -67,6 +67,9 @@ func (i *Inode) cover(ctx context.Context, sync func(context.Context) error) (*c
 		synced = i.table.reports.add(i.id, synced)
 	}
 	i.exposed, i.growth.syncedSize = false, synced.Size
+	for _, st := range i.streams { // the loss was reported earlier, and what follows it is synced now
+		st.lostAt = 0
+	}
 	return &synced, nil
 }
 

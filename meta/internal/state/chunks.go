@@ -319,6 +319,8 @@ type Commit struct {
 	Written blockset.Set
 
 	Sync CommitSync // needs feature level 16 if it is tracked
+	// WrittenAt is empty, or pb.CommitSync.WrittenAt for each of Chunks. It needs feature level 17.
+	WrittenAt []uint32
 }
 
 func (c *Commit) Encode(dst []byte) []byte { return encode(c, dst) }
@@ -340,7 +342,12 @@ func (c *Commit) Op() Op {
 func (c *Commit) fields(f codec) codec {
 	f = f.header(&c.Header).inode(&c.Inode).u64(&c.Size).chunks(&c.Chunks).time(&c.Mtime)
 	if sync := &c.Sync; f.op == OpCommitTracked {
-		f = f.impliedBy(OpCommitTracked, &sync.Tracked).flags(&c.Growing, &c.Exact, &sync.Unsynced, &sync.FollowsSync)
+		versioned := len(c.WrittenAt) > 0
+		f = f.impliedBy(OpCommitTracked, &sync.Tracked).flags(&c.Growing, &c.Exact, &sync.Unsynced, &sync.FollowsSync, &versioned)
+		if versioned {
+			f = listOf(f, &c.WrittenAt, 4, codec.u32)
+			f = f.require(len(c.WrittenAt) > 0 && len(c.WrittenAt) == len(c.Chunks))
+		}
 		if f = f.u64(&sync.Size).u64(&sync.Change); c.Exact {
 			f = f.blockSet(&c.Written)
 		}

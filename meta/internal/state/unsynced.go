@@ -49,7 +49,7 @@ const (
 type UnsyncedChunk struct {
 	Chunk       proto.ChunkID
 	Index       uint64
-	Version     proto.Version // at the first such commit; a higher age means that writes were lost
+	Version     proto.Version // at the first such write; a higher age means that writes were lost
 	Change      uint64        // the file's Attr.Change after the last such commit
 	NeverSynced bool
 }
@@ -230,10 +230,14 @@ func (u Unsynced) beginCommit(slot uint32, c *Commit) (f UnsyncedFile) {
 	if !known {
 		f.SyncedSize = t.size(t.inodes.get(slot))
 	}
-	for _, id := range c.Chunks {
+	for i, id := range c.Chunks {
 		// A chunk that has become shared since it was written was synced by its snapshot.
 		if record := t.chunks.get(id.Slot()); c.Sync.Unsynced && !record.shared() && t.unsynced.chunks < MaxUnsynced {
-			f = f.add(UnsyncedChunk{id, record.index(), proto.Version(record.version), t.change(slot) + 1, !record.committed()})
+			version := record.version
+			if i < len(c.WrittenAt) && c.WrittenAt[i] != 0 { // it may have aged since
+				version = min(version, c.WrittenAt[i])
+			}
+			f = f.add(UnsyncedChunk{id, record.index(), proto.Version(version), t.change(slot) + 1, !record.committed()})
 		}
 	}
 	return f

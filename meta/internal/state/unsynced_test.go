@@ -1,6 +1,7 @@
 package state
 
 import (
+	"bytes"
 	"encoding/hex"
 	"reflect"
 	"testing"
@@ -14,6 +15,7 @@ func unsyncedSamples() []Command {
 		&Commit{Inode: 2, Size: 3, Chunks: []proto.ChunkID{4}, Sync: CommitSync{Tracked: true, Unsynced: true, Size: 5}},
 		&Commit{Inode: 2, Growing: true, Exact: true, Written: blockset.Of(blockset.Run{Start: 1, End: 2}),
 			Sync: CommitSync{Tracked: true, FollowsSync: true, Size: 5, Change: 6}},
+		&Commit{Inode: 2, Chunks: []proto.ChunkID{4, 5}, Sync: CommitSync{Tracked: true, Unsynced: true}, WrittenAt: []uint32{6, 0}},
 		&MarkSynced{Files: []SyncedFile{{2, 3, 4}}},
 		&DiscardUnsynced{Inode: 2, Missing: []proto.ChunkID{3}, Now: Time{4, 5}},
 		&SetOldClients{Present: true},
@@ -111,5 +113,14 @@ func TestUnsyncedFileInTheTrashIsShortened(t *testing.T) {
 	f.ok(&DiscardUnsynced{Inode: file, Missing: []proto.ChunkID{chunks[1].ID}, Now: f.now})
 	if loaded := reload(t, f.State); loaded.Fate(chunks[0].ID) != Live || loaded.Fate(chunks[1].ID) != Freed || !loaded.trash.isKept(file.Slot()) {
 		t.Error("the trash must keep the file, with only its first chunk")
+	}
+}
+
+func TestCommitWithVersionsOfWritesGolden(t *testing.T) {
+	c := &Commit{Inode: 2, Chunks: []proto.ChunkID{4}, Sync: CommitSync{Tracked: true, Unsynced: true}, WrittenAt: []uint32{7}}
+	encoded := c.Encode(nil)
+	// The flags, the list, and the size and change counter of the sync.
+	if want := append([]byte{0x14, 1, 0, 0, 0, 7, 0, 0, 0}, make([]byte, 16)...); !bytes.HasSuffix(encoded, want) {
+		t.Errorf("encoded % x, want it to end in % x", encoded, want)
 	}
 }

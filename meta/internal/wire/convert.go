@@ -120,10 +120,14 @@ func FillWritten(c *state.Commit, written []byte, level func() proto.FeatureLeve
 	return proto.OK
 }
 
-// FillSync adds to a commit what its client says about stable storage, if that can be logged.
+// FillSync adds to a commit what its client says about stable storage, if that can be logged. The
+// commit must have its chunks.
 func FillSync(c *state.Commit, sync *pb.CommitSync, level func() proto.FeatureLevel) {
 	if sync != nil && level() >= state.SyncTrackingLevel {
 		c.Sync = state.CommitSync{Tracked: true, Unsynced: sync.Unsynced, FollowsSync: sync.FollowsSync, Size: sync.Size, Change: sync.Change}
+	}
+	if n := len(sync.GetWrittenAt()); n > 0 && n == len(c.Chunks) && level() >= proto.FeatureLevel17 {
+		c.WrittenAt = sync.WrittenAt
 	}
 }
 
