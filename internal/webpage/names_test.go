@@ -92,7 +92,7 @@ func TestAnOpenPageHasNoNames(t *testing.T) {
 var public = strings.Fields(`
 	StatusReply.Cluster StatusReply.Address StatusReply.Version StatusReply.LogFault StatusReply.StaleDirectory
 	NodeStatus.Address NodeStatus.Version NodeStatus.Rack NodeStatus.Host NodeStatus.Labels NodeProcess.RefusedReload
-	DiskStatus.Path DiskStatus.Fault DiskStatus.Filesystem RefusedNode.Address RefusedNode.Reason
+	DiskStatus.Id DiskStatus.Path DiskStatus.Fault DiskStatus.Filesystem RefusedNode.Address RefusedNode.Reason
 	MasterStatus.Address MasterStatus.Role MasterStatus.Fault MasterStatus.Version MasterStatus.WebAddress MasterStatus.CheckpointFault
 	BackupStatus.Dir BackupStatus.File BackupStatus.Fault RestoreStatus.Pending RepairStatus.PauseReason RepairStatus.Stalled TableFill.Table
 	SecurityStatus.Mode SessionStatus.Identity Mirror.PeerCluster Mirror.SourceUuid

@@ -106,7 +106,7 @@ func (r *Replica) compare(ctx context.Context, from Source, v proto.Version, len
 func (r *Replica) isComplete(v proto.Version) bool {
 	r.mu.RLock()
 	defer r.mu.RUnlock()
-	return (r.version == v || r.version.Precedes(v)) && !(r.unclean && r.incomplete) && !r.isUnverified()
+	return (r.version == v || r.version.Precedes(v)) && !(r.unclean && r.incomplete) && !r.doubt.isUnverified()
 }
 
 func (c *comparison) compareChecksums(sums []uint32) error {

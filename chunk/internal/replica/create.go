@@ -34,7 +34,7 @@ func (s *Set) createIn(r *Replica, length int64, write func() error) error {
 	if err := s.openTemp(r); err != nil {
 		return err
 	}
-	r.noteCreation()
+	historyOf(r).noteCreation()
 	err := r.chooseFormat(length)
 	if err == nil {
 		err = write()

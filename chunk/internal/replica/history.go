@@ -37,8 +37,13 @@ func Known(h changes.History) HistoryFunc {
 	return func(context.Context) (changes.History, error) { return h, nil }
 }
 
+// historian keeps the history of a replica.
+type historian struct{ *Replica }
+
+func historyOf(r *Replica) historian { return historian{r} }
+
 // adoptHistory keeps what later footers must repeat. Needs mu for writing.
-func (r *Replica) adoptHistory(f chunkfile.Footer, file disk.File) error {
+func (r historian) adoptHistory(f chunkfile.Footer, file disk.File) error {
 	if f.Flags&chunkfile.FlagTagged == 0 && f.History == (changes.History{}) {
 		return nil
 	}
@@ -53,27 +58,27 @@ func (r *Replica) adoptHistory(f chunkfile.Footer, file disk.File) error {
 }
 
 // noteCreation needs mu for writing.
-func (r *Replica) noteCreation() {
+func (r historian) noteCreation() {
 	if !r.version.OfShard() {
 		r.history = changes.Created(r.set.identity.Clock().Now())
 	}
 }
 
 // noteWrite precedes a client's write of n bytes at off, and its dirty interval. Needs mu for writing.
-func (r *Replica) noteWrite(off, n uint64) error {
+func (r historian) noteWrite(off, n uint64) error {
 	return r.noteChange(int64(off), int64(off+n), r.set.identity.Clock().LastBackup())
 }
 
 // modifyRange is modify for a client's write.
-func (r *Replica) modifyRange(off, n uint64, write func(*Replica) error) error {
+func (r historian) modifyRange(off, n uint64, write func(*Replica) error) error {
 	if err := r.noteWrite(off, n); err != nil {
 		return err
 	}
-	return r.modify(func() error { return write(r) })
+	return r.modify(func() error { return write(r.Replica) })
 }
 
 // noteChange passes past on to changes.History.Overwrite.
-func (r *Replica) noteChange(off, end int64, past changes.Stamp) error {
+func (r historian) noteChange(off, end int64, past changes.Stamp) error {
 	now := r.set.identity.Clock().Now()
 	if now == 0 || off == end || r.version.OfShard() {
 		return nil
@@ -97,7 +102,7 @@ func (r *Replica) noteChange(off, end int64, past changes.Stamp) error {
 
 // storeHistory writes the footer, or else goes back to the history that it has. Needs mu for writing,
 // and an open file.
-func (r *Replica) storeHistory(stored changes.History) error {
+func (r historian) storeHistory(stored changes.History) error {
 	err := r.writeFooter(r.flags)
 	if err != nil {
 		r.history = stored
@@ -106,7 +111,7 @@ func (r *Replica) storeHistory(stored changes.History) error {
 }
 
 // mergeHistory leaves the sync to the caller. Needs mu for writing.
-func (r *Replica) mergeHistory(other changes.History) error {
+func (r historian) mergeHistory(other changes.History) error {
 	if err := r.open(); err != nil {
 		return err
 	}
@@ -118,7 +123,7 @@ func (r *Replica) mergeHistory(other changes.History) error {
 }
 
 // inheritHistory precedes the writes of a resync.
-func (r *Replica) inheritHistory(ctx context.Context) error {
+func (r historian) inheritHistory(ctx context.Context) error {
 	h, err := historyIn(ctx)
 	if err != nil || h == (changes.History{}) {
 		return err
@@ -143,7 +148,7 @@ func (s *Set) ExchangeHistory(id proto.ChunkID, v proto.Version, add changes.His
 		err = r.open()
 	}
 	if err == nil && add != (changes.History{}) && v.OfShard() {
-		err = r.modify(func() error { return r.mergeHistory(add) })
+		err = r.modify(func() error { return historyOf(r).mergeHistory(add) })
 	}
 	return r.history, err
 }

@@ -18,10 +18,10 @@ func (r *Replica) checkWrite() {
 
 // checkServed precedes a client's read or write at version v.
 func (r *Replica) checkServed(v proto.Version) {
-	if !invariant.Enabled() || v&AsSalvage != 0 || v&AsWitness != 0 && !r.isCopy() {
+	if !invariant.Enabled() || v&AsSalvage != 0 || v&AsWitness != 0 && !r.doubt.isCopy() {
 		return
 	}
-	if r.unclean || r.incomplete || r.copyFlags != 0 || r.withheld != nil || len(r.mismatches) > 0 || r.flags&chunkfile.FlagUnclean != 0 {
+	if r.unclean || r.incomplete || r.doubt != 0 || r.withheld != nil || len(r.mismatches) > 0 || r.flags&chunkfile.FlagUnclean != 0 {
 		invariant.Fail("%s serves a client while it is unclean", r.subject())
 	}
 	if v != r.version || r.fence > v {

@@ -35,9 +35,14 @@ type proofState struct {
 	syncing chan struct{}   // closed at the end of the flush that needs written; nil: there is none
 }
 
+// prover maintains the proof of a replica.
+type prover struct{ *Replica }
+
+func proverOf(r *Replica) prover { return prover{r} }
+
 // nextProof returns the proof for a footer with these flags. It computes a checksum of at most limit
 // bytes. Needs mu, and an open file.
-func (r *Replica) nextProof(flags uint32, limit int64) chunkfile.Proof {
+func (r prover) nextProof(flags uint32, limit int64) chunkfile.Proof {
 	p, durable := r.proof.written, r.proof.durable
 	switch {
 	case r.incomplete && p.End > r.length:
@@ -60,7 +65,7 @@ func (r *Replica) nextProof(flags uint32, limit int64) chunkfile.Proof {
 //
 // A replica's first sync needs none, because the master logs that length before the file can be
 // under construction. New files thus pay nothing, nor does a journal that then gets its header.
-func (r *Replica) prove() (needed bool, err error) {
+func (r prover) prove() (needed bool, err error) {
 	state := &r.proof
 	grown := r.length > state.durable || r.length > state.written.End
 	if !grown || r.incomplete || r.flags&chunkfile.FlagWriting == 0 || r.neverSynced.Load() {
@@ -81,7 +86,7 @@ func (r *Replica) prove() (needed bool, err error) {
 
 // proven records the end of a sync that began at this length and with this proof in the footer. Needs
 // mu for writing.
-func (r *Replica) proven(length int64, p chunkfile.Proof) {
+func (r prover) proven(length int64, p chunkfile.Proof) {
 	r.proof.durable = max(r.proof.durable, min(length, r.length))
 	r.proof.needed.Synced = max(r.proof.needed.Synced, p.Synced)
 }
@@ -101,7 +106,7 @@ func (r *Replica) lockBetweenProofs() (_ *Replica, covered bool) {
 }
 
 // keepProof precedes a change of the bytes from off to end. Needs mu for writing, and an open file.
-func (r *Replica) keepProof(off, end int64) error {
+func (r prover) keepProof(off, end int64) error {
 	needed := r.proof.needed
 	if r.incomplete {
 		needed = r.proof.written
@@ -131,7 +136,7 @@ func (r *Replica) keepProof(off, end int64) error {
 }
 
 // provenLength checks the footer's proof against the present bytes. Needs mu, and an open file.
-func (r *Replica) provenLength() (int64, error) {
+func (r prover) provenLength() (int64, error) {
 	p := r.proof.written
 	if p.Synced == p.End {
 		return p.End, nil
@@ -166,7 +171,7 @@ func (s *Set) DropUnproven(id proto.ChunkID, v proto.Version, committed uint64) 
 	if err := r.open(); err != nil || !r.incomplete || r.proof.written == (chunkfile.Proof{}) {
 		return err
 	}
-	length, err := r.provenLength()
+	length, err := proverOf(r).provenLength()
 	if length = max(length, int64(committed)); err != nil || length >= r.length {
 		return err
 	}

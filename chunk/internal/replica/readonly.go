@@ -9,7 +9,7 @@ import (
 
 // recoverReadOnly is recover for a read-only volume: only memory gets the result. The replica keeps
 // the length in its footer, which covers all synced data. Needs mu for writing, and an open file.
-func (r *Replica) recoverReadOnly() (err error) {
+func (r recovery) recoverReadOnly() (err error) {
 	r.unclean, r.incomplete = true, r.incomplete || !r.volume.StoppedCleanly()
 	blocks := chunkfile.BlocksOf(r.length)
 	raw := make([]byte, blocks*chunkfile.EntrySize)

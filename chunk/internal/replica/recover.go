@@ -8,6 +8,9 @@ import (
 	"github.com/distrifs/distrifs/pipeline"
 )
 
+// recovery checks a replica that was being written when the last process ended.
+type recovery struct{ *Replica }
+
 // recover makes a replica readable that was being written when the process or the machine died
 // (invariants 2 and 3). A block that does not match its entry gets a new one: its bytes belong to a
 // write that was never acknowledged or, after a power loss, never synced. The flag "being written"
@@ -16,9 +19,9 @@ import (
 // Such a block may also be damaged (torn.go). The file therefore gets the new entries only when the
 // replica becomes clean: until then, every later start and every short-circuit reader that still has
 // the file from the last process finds the mismatch (G5).
-func (r *Replica) recover() error {
+func (r recovery) recover() error {
 	r.unclean, r.fresh, r.withheld, r.mismatches = true, true, nil, nil
-	r.set.dirty.add(r)
+	r.set.dirty.add(r.Replica)
 	kept := r.keptWrites()
 	if kept {
 		r.proof.durable = r.length
@@ -70,7 +73,7 @@ func (r *Replica) recover() error {
 
 // reallocate allocates the reserved blocks again after a power loss. Their bits may have reached the
 // disk without the filesystem's record of the allocation, and a repeated Reserve trusts the bits.
-func (r *Replica) reallocate() error {
+func (r recovery) reallocate() error {
 	reserved, err := r.reservation()
 	if err == nil {
 		err = r.allocate(reserved)
@@ -83,7 +86,7 @@ func (r *Replica) reallocate() error {
 
 // rescan gives every block the entry of its bytes. It returns those that had another entry, and
 // the end of the last byte that is not zero.
-func (r *Replica) rescan(blocks int64, redirty bool) (torn []mismatch, end int64, err error) {
+func (r recovery) rescan(blocks int64, redirty bool) (torn []mismatch, end int64, err error) {
 	buffer := make([]byte, min(CopyPiece, blocks*chunkfile.BlockSize))
 	for off := int64(0); off < blocks*chunkfile.BlockSize; off += int64(len(buffer)) {
 		buffer = buffer[:min(int64(len(buffer)), blocks*chunkfile.BlockSize-off)]
@@ -111,7 +114,7 @@ func (r *Replica) rescan(blocks int64, redirty bool) (torn []mismatch, end int64
 
 // redirty writes back what was just read, so that the next sync puts it on the disk whether it is
 // there already or not.
-func (r *Replica) redirty(read []byte, off int64) error {
+func (r recovery) redirty(read []byte, off int64) error {
 	if chunkfile.IsZero(read) {
 		return r.erase(off, off+int64(len(read)), true)
 	}

@@ -34,7 +34,7 @@ type Replica struct {
 	state       lifeState
 	unclean     bool  // it may differ from other replicas of its version; see doc.go
 	incomplete  bool  // unclean, and may lack acknowledged writes; stored in the footer
-	copyFlags   uint8 // chunkfile.FlagsOfCopy: incomplete, and may lack synced writes too; also see unverified.go
+	doubt       Doubt // a copy is incomplete, and may lack synced writes too; also see unverified.go
 	inherited   bool  // clients from before a restore may know this version: see FenceInherited
 	unconfirmed bool  // it was loaded from the index, and its footer has not been read yet
 
@@ -109,7 +109,7 @@ func (r *Replica) serves(op string, v proto.Version) error {
 	if err := r.check(op, v); err != nil || !r.unclean {
 		return err
 	}
-	if r.isUnverified() {
+	if r.doubt.isUnverified() {
 		return r.fail(proto.NoReplica, op, "replica is unverified: its disk has lost power, or has gone back to an image", nil)
 	}
 	return r.fail(proto.NoReplica, op, "replica is unclean: it was being written when its chunkserver crashed", nil)
@@ -187,7 +187,7 @@ func (r *Replica) open() error {
 	}
 	t, footer, err := r.readTable(file)
 	if err == nil {
-		err = r.adoptHistory(footer, file)
+		err = historyOf(r).adoptHistory(footer, file)
 	}
 	if err != nil {
 		_ = file.Close() // nothing was written
@@ -258,7 +258,7 @@ func (r *Replica) writeFooter(flags uint32) error {
 	if r.flags&chunkfile.FlagWriting == 0 || r.length < r.proof.durable {
 		r.proof.durable = r.length
 	}
-	return r.putFooter(flags, r.nextProof(flags, eagerProof))
+	return r.putFooter(flags, proverOf(r).nextProof(flags, eagerProof))
 }
 
 // putFooter is writeFooter with a given proof.

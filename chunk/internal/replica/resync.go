@@ -49,7 +49,7 @@ func (s *Set) resyncInPlace(ctx context.Context, r *Replica, v proto.Version, fr
 	if err := r.adoptReservation(from); err != nil {
 		return err
 	}
-	if err := r.inheritHistory(fetching); err != nil {
+	if err := historyOf(r).inheritHistory(fetching); err != nil {
 		return err
 	}
 	if err := r.fetchDifferences(fetching, v, from); err != nil {

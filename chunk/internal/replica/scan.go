@@ -86,7 +86,7 @@ func (vol *Volume) loadEntry(entry index.Record) bool {
 	unclean := entry.Flags&chunkfile.FlagUnclean != 0
 	added := vol.set.insert(&Replica{
 		set: vol.set, id: entry.Id, volume: vol, version: entry.Version, length: int64(entry.Length), flags: entry.Flags,
-		state: present, unclean: unclean, incomplete: unclean, copyFlags: uint8(entry.Flags & chunkfile.FlagsOfCopy),
+		state: present, unclean: unclean, incomplete: unclean, doubt: Doubt(entry.Flags & chunkfile.FlagsOfCopy),
 		unconfirmed: true, indexing: indexed, activity: noActivity,
 	})
 	if added {
@@ -123,9 +123,9 @@ func (vol *Volume) loadFile(id proto.ChunkID) error {
 // inspect reads a chunk's file for the first time and, if it was being written
 // when the last process ended, recovers it.
 func (r *Replica) inspect() error {
-	flags, recoverFile := os.O_RDWR, r.recover
+	flags, recoverFile := os.O_RDWR, recovery{r}.recover
 	if r.volume.ReadOnly() {
-		flags, recoverFile = os.O_RDONLY, r.recoverReadOnly
+		flags, recoverFile = os.O_RDONLY, recovery{r}.recoverReadOnly
 	}
 	file, err := r.volume.OpenFile(r.path(), flags)
 	if err != nil {
@@ -176,88 +176,10 @@ func (r *Replica) adoptFooter(file disk.File) error {
 	r.version, r.length, r.flags, r.compact = f.Version, f.Length, f.Flags, f.Compact
 	r.proof = proofState{written: f.Proof, needed: f.Proof}
 	r.count = writeCount{f.Version, f.Writes}
-	if r.copyFlags |= uint8(f.Flags & chunkfile.FlagsOfCopy); r.volume.Outdated() {
-		r.copyFlags |= chunkfile.FlagCopied
+	if r.doubt |= Doubt(f.Flags & chunkfile.FlagsOfCopy); r.volume.Outdated() {
+		r.doubt |= chunkfile.FlagCopied
 	}
-	r.incomplete = r.incomplete || f.Flags&chunkfile.FlagUnclean != 0 || r.isCopy()
-	r.unclean = r.incomplete || r.isUnverified()
-	return r.adoptHistory(f, file)
-}
-
-// resolveDuplicate decides between two files of one chunk in different volumes, which an
-// interrupted copy or move leaves. The newer version serves, and the other goes to quarantine (L2).
-// It decides nothing if a third file has displaced the other meanwhile.
-func (s *Set) resolveDuplicate(r *Replica) (decided bool, err error) {
-	other := s.Find(r.id)
-	if other == nil {
-		return false, nil
-	}
-	other.wlock()
-	defer other.wunlock()
-	if other.state == gone {
-		return false, nil
-	}
-	if other.volume == r.volume { // a copy has overwritten the file during Merge
-		s.dirty.remove(r)
-		r.retire()
-		return true, nil
-	}
-	if _, err := other.confirm(); disk.IsExhausted(err) {
-		return false, fmt.Errorf("%s: %w", other.path(), err)
-	} else if other.unconfirmed && other.lost.Load() != nil {
-		other.version = 0 // as for any file without a valid footer
-	}
-	winner, loser := other, r
-	if other.version < r.version || other.version == r.version && r.outranks(other) {
-		winner, loser = r, other
-		s.replace(other, r)
-	}
-	s.dirty.remove(loser)
-	loser.retire()
-	vol := loser.volume
-	to := vol.QuarantinePath(loser.path(), s.identity.Incarnation())
-	vol.Log().Warn("chunk exists in two data directories; quarantining the older file", "chunk", r.id, "version", loser.version, "file", to)
-	if err = vol.FS().Rename(loser.path(), to); err != nil {
-		_ = vol.Failed("quarantine", loser.path(), err) // the directory leaves service and is reported
-	}
-	loser.confirmRemoval(winner, err)
-	return true, nil
-}
-
-// outranks decides between two files of one version. If one is from before a move to another disk,
-// it has counted fewer writes. Needs mu of both for writing.
-func (r *Replica) outranks(other *Replica) bool {
-	if min(r.trust(), other.trust()) > 1 {
-		ours, theirs := r.storedCount(), other.storedCount()
-		if ahead := int32(ours - theirs); ahead != 0 && !r.IsLost() && !other.IsLost() {
-			return ahead > 0
-		}
-	}
-	return r.trust() > other.trust()
-}
-
-// storedCount reads the write count from the file, or returns 0. Needs mu for writing.
-func (r *Replica) storedCount() uint32 {
-	file, err := r.openRaw(os.O_RDONLY)
-	if err != nil {
-		return 0
-	}
-	defer file.Close()
-	f, _ := r.readFooter(file) // a damaged file counts nothing
-	return f.Writes
-}
-
-// trust ranks two files of one version. A volume that missed a start also missed its writes.
-func (r *Replica) trust() int {
-	switch {
-	case r.lost.Load() != nil:
-		return 0
-	case r.isCopy() || r.volume.Outdated():
-		return 1
-	case len(r.mismatches) > 0:
-		return 2
-	case r.unclean:
-		return 3
-	}
-	return 4
+	r.incomplete = r.incomplete || f.Flags&chunkfile.FlagUnclean != 0 || r.doubt.isCopy()
+	r.unclean = r.incomplete || r.doubt.isUnverified()
+	return historyOf(r).adoptHistory(f, file)
 }

@@ -47,7 +47,7 @@ func (t *writerTable) lockShard(r *Replica) *writerShard {
 
 // summaryOf needs mu, or the shard of a replica without writers.
 func summaryOf(r *Replica) summary {
-	return summary{r.volume, r.version, r.length, r.state, Doubt(r.copyFlags), r.unclean, r.incomplete, len(r.mismatches) > 0, r.broken == r.version, false}
+	return summary{r.volume, r.version, r.length, r.state, r.doubt, r.unclean, r.incomplete, len(r.mismatches) > 0, r.broken == r.version, false}
 }
 
 // peek returns the replica's summary. It waits for no I/O.

@@ -45,7 +45,7 @@ func (r *Replica) flush(endInterval bool) error {
 		defer r.wunlock()
 		return r.endInterval()
 	}
-	needsProof, err := r.prove()
+	needsProof, err := proverOf(r).prove()
 	if err != nil {
 		r.wunlock()
 		return err
@@ -92,7 +92,7 @@ func (r *Replica) flush(endInterval bool) error {
 	if err != nil {
 		return r.lose(r.volume.Failed("sync", r.subject(), err)) // L9
 	}
-	r.proven(length, proof)
+	proverOf(r).proven(length, proof)
 	if nameErr != nil {
 		r.synced = max(r.synced, at.writes)                                                     // so its descriptor can be freed
 		return r.loseUnlessShortage(r.volume.Failed("sync directory of", r.subject(), nameErr)) // L9
@@ -107,7 +107,7 @@ func (r *Replica) flush(endInterval bool) error {
 // syncLocked makes the bytes durable, but not the name. Needs mu for writing, and an open file.
 func (r *Replica) syncLocked() error {
 	if r.proof.syncing == nil {
-		if _, err := r.prove(); err != nil {
+		if _, err := proverOf(r).prove(); err != nil {
 			r.stale = true // the next flush writes the footer
 		}
 	}
@@ -115,7 +115,7 @@ func (r *Replica) syncLocked() error {
 		return r.lose(r.volume.Failed("sync", r.subject(), err)) // L9
 	}
 	r.synced = r.writes
-	r.proven(r.length, r.proof.written)
+	proverOf(r).proven(r.length, r.proof.written)
 	r.setUnsyncedBytes(0)
 	return nil
 }

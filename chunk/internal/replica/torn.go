@@ -36,7 +36,7 @@ func (r *Replica) servesOrTestifies(op string, v proto.Version) error {
 	if salvages(r, v) {
 		return nil
 	}
-	if v == r.version|AsWitness && !r.isCopy() {
+	if v == r.version|AsWitness && !r.doubt.isCopy() {
 		return r.exists(op)
 	}
 	return r.serves(op, v)

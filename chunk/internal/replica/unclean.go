@@ -55,14 +55,14 @@ func (r *Replica) markUncleanLocked(why Doubt) error {
 		return nil
 	}
 	if r.volume.ReadOnly() { // the evidence for the doubt stays on the disk
-		r.unclean, r.incomplete, r.copyFlags = true, true, r.copyFlags|uint8(why)
+		r.unclean, r.incomplete, r.doubt = true, true, r.doubt|why
 		return nil
 	}
 	if err := r.open(); err != nil {
 		return r.loseUnlessShortage(err)
 	}
 	r.unclean, r.incomplete = true, true
-	r.copyFlags |= uint8(why)
+	r.doubt |= why
 	if err := r.writeFooter(r.flags | r.uncleanFlags()); err != nil {
 		return r.loseUnlessShortage(err)
 	}
@@ -72,8 +72,8 @@ func (r *Replica) markUncleanLocked(why Doubt) error {
 // uncleanFlags returns the footer flags of an incomplete replica. Below the feature level for
 // them, only this process remembers that it is a copy. Needs mu.
 func (r *Replica) uncleanFlags() uint32 {
-	if r.isCopy() && r.set.identity.AllowsCopyFlags(r.volume.Dir) {
-		return chunkfile.FlagUnclean | uint32(r.copyFlags&chunkfile.FlagsOfCopy)
+	if r.doubt.isCopy() && r.set.identity.AllowsCopyFlags(r.volume.Dir) {
+		return chunkfile.FlagUnclean | uint32(r.doubt&chunkfile.FlagsOfCopy)
 	}
 	return chunkfile.FlagUnclean
 }

@@ -16,17 +16,16 @@ import (
 // until it confirms or resyncs them. Only memory records that, because the directory stays unverified
 // for as long as there are any.
 
-// These bits of Replica.copyFlags are never stored.
+// These bits of a Doubt are never stored.
 const (
-	unverified = 1 << 6
-	wasClean   = 1 << 7 // before it became unverified
+	unverified Doubt = 1 << 6
+	wasClean   Doubt = 1 << 7 // before it became unverified
 )
 
-// isCopy reports whether the replica is known to come from a copy of its directory. Needs mu.
-func (r *Replica) isCopy() bool { return r.copyFlags&chunkfile.FlagsOfCopy != 0 }
+// isCopy reports whether the replica is known to come from a copy of its directory.
+func (d Doubt) isCopy() bool { return d&chunkfile.FlagsOfCopy != 0 }
 
-// isUnverified needs mu.
-func (r *Replica) isUnverified() bool { return r.copyFlags&unverified != 0 }
+func (d Doubt) isUnverified() bool { return d&unverified != 0 }
 
 // writeCount is the number of writes at a version.
 type writeCount struct {
@@ -98,8 +97,8 @@ func (s *Set) HoldBack(id proto.ChunkID) {
 	}
 	r = r.lock()
 	defer r.wunlock()
-	if r.copyFlags |= unverified; !r.unclean {
-		r.unclean, r.copyFlags = true, r.copyFlags|wasClean
+	if r.doubt |= unverified; !r.unclean {
+		r.unclean, r.doubt = true, r.doubt|wasClean
 	}
 	s.heldBack.mu.Lock()
 	defer s.heldBack.mu.Unlock()
@@ -114,7 +113,7 @@ func (s *Set) ConfirmUnverified(id proto.ChunkID, v proto.Version, writes uint32
 	}
 	r = r.lock()
 	defer r.wunlock()
-	if err := r.check("confirm", v); err != nil || !r.isUnverified() {
+	if err := r.check("confirm", v); err != nil || !r.doubt.isUnverified() {
 		return err
 	}
 	if err := r.open(); err != nil {
@@ -123,8 +122,8 @@ func (s *Set) ConfirmUnverified(id proto.ChunkID, v proto.Version, writes uint32
 	if r.counted() != writes || r.fence != 0 { // a resync may have begun to change it
 		return r.fail(proto.WrongVersion, "confirm", "the replica has changed since it was compared", nil)
 	}
-	r.unclean = r.copyFlags&wasClean == 0 || r.incomplete
-	r.copyFlags &^= unverified | wasClean
+	r.unclean = r.doubt&wasClean == 0 || r.incomplete
+	r.doubt &^= unverified | wasClean
 	s.changes.Note(id, false)
 	return nil
 }

@@ -41,7 +41,7 @@ func (s *Set) MakeAuthoritative(id proto.ChunkID, v proto.Version) error {
 // AdoptUnclean is SetVersion that leaves the replica unclean, or makes it so.
 func (s *Set) AdoptUnclean(id proto.ChunkID, v proto.Version) error {
 	return s.raiseVersion(id, v, false, func(r *Replica) error {
-		if r.isUnverified() { // the new version would hide how many writes it has
+		if r.doubt.isUnverified() { // the new version would hide how many writes it has
 			return r.fail(proto.Unavailable, "adopt version", "replica is unverified", nil)
 		}
 		return r.setVersion(v, false, nil)
@@ -117,7 +117,7 @@ func (r *Replica) setVersion(v proto.Version, authoritative bool, b *batch) erro
 		}
 	}
 	if authoritative {
-		r.copyFlags = 0
+		r.doubt = 0
 		r.stale = r.stale || r.withheld != nil // the caller's sync writes the table
 		r.withheld, r.mismatches = nil, nil
 	}

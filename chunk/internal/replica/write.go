@@ -40,7 +40,7 @@ func (s *Set) change(op string, id proto.ChunkID, v proto.Version, off, n uint64
 	defer r.wunlock()
 	if r.state == absent {
 		return s.create(r, lengthAfter(off, n), bytes, func() error {
-			if err := r.noteWrite(off, n); err != nil {
+			if err := historyOf(r).noteWrite(off, n); err != nil {
 				return err
 			}
 			return r.finishWrite(write(r))
@@ -57,7 +57,7 @@ func (s *Set) change(op string, id proto.ChunkID, v proto.Version, off, n uint64
 	}
 	r.checkServed(v)
 	defer r.volume.BeginRequest().End(0, bytes)
-	if err = r.modifyRange(off, n, write); proto.KindOf(err) != proto.NoSpace {
+	if err = historyOf(r).modifyRange(off, n, write); proto.KindOf(err) != proto.NoSpace {
 		return err
 	}
 	moved := s.moveForWrite(r, n)
@@ -68,7 +68,7 @@ func (s *Set) change(op string, id proto.ChunkID, v proto.Version, off, n uint64
 	if err := moved.admitWrite(op); err != nil {
 		return err
 	}
-	return moved.modifyRange(off, n, write)
+	return historyOf(moved).modifyRange(off, n, write)
 }
 
 // admitWrite holds the checks that only a client's write to an existing replica must pass: the
@@ -130,7 +130,7 @@ func (r *Replica) put(off int64, data []byte, sums []uint32) error {
 	if err := r.expandFor(off + int64(len(data))); err != nil {
 		return err
 	}
-	if err := r.keepProof(off, off+int64(len(data))); err != nil {
+	if err := proverOf(r).keepProof(off, off+int64(len(data))); err != nil {
 		return err
 	}
 	if r.length == 0 {
@@ -305,7 +305,7 @@ func (r *Replica) punch(off, end int64) error {
 	if off >= end {
 		return nil
 	}
-	if err := r.keepProof(off, end); err != nil {
+	if err := proverOf(r).keepProof(off, end); err != nil {
 		return err
 	}
 	s := getScratch()

@@ -22,7 +22,7 @@ func (f *Footprints) Writable() footprint.Set {
 				continue
 			}
 		}
-		f.leases.cfg.Store.Read(func(st *state.State) { files = append(files, st.GuessWritten(info.ID)...) })
+		f.leases.cfg.Store.Read(func(st *state.State) { files = append(files, state.WritesOf(st).Guess(info.ID)...) })
 	}
 	return footprint.Merge(files)
 }

@@ -26,7 +26,7 @@ func (s *Service) listUnverified(node proto.NodeID, from *pb.Unverified) (chunks
 	}
 	files, end := s.cfg.Writable(), uint32(0) // first, because a file leaves this set for the log's
 	s.cfg.Store.Read(func(st *state.State) {
-		files, end = footprint.Merge(slices.Concat(files, st.WrittenSince(from.Since))), st.InodeSlots()
+		files, end = footprint.Merge(slices.Concat(files, state.WritesOf(st).Since(from.Since))), state.WritesOf(st).InodeSlots()
 	})
 	file, work := from.File, 0
 	piece := func(st *state.State) {
@@ -35,7 +35,7 @@ func (s *Service) listUnverified(node proto.NodeID, from *pb.Unverified) (chunks
 				files = files[1:]
 				continue
 			}
-			ids, visited := st.ChunksOn(node, file)
+			ids, visited := state.WritesOf(st).ChunksOn(node, file)
 			for _, id := range ids {
 				switch {
 				case file == from.File && uint64(id) <= from.After:

@@ -76,7 +76,7 @@ type witness struct {
 }
 
 func (r *Reconciler) witnessOf(st *state.State, req *pb.RegisterDataNodeRequest) witness {
-	w := witness{st.Cutoff(), r.restored.Epoch, proto.Epoch(req.Restored.GetEpoch())}
+	w := witness{state.ChangesOf(st).Cutoff(), r.restored.Epoch, proto.Epoch(req.Restored.GetEpoch())}
 	if seen := req.Position; w.cutoff.Index != 0 && seen.GetIndex() > w.cutoff.Index && proto.Epoch(seen.GetEpoch()) < w.restored {
 		w.cutoff.Since--
 	}
@@ -205,7 +205,7 @@ func needsOf(st *state.State, id proto.ChunkID, places []state.Place) (needs []s
 		places = []state.Place{state.PlaceOf(id)}
 	}
 	for _, p := range places {
-		needs = append(needs, st.NeedAt(p))
+		needs = append(needs, state.ChangesOf(st).NeedAt(p))
 	}
 	return needs
 }
@@ -234,7 +234,7 @@ func (r *Reconciler) releaseMarks(ctx context.Context) {
 		shrinks, intact := seen, map[proto.ChunkID]uint32{}
 		r.cfg.Store.Read(func(st *state.State) {
 			if shrinks = st.Shrinks(); shrinks != seen {
-				for _, mark := range st.PartlyChanged() {
+				for _, mark := range state.ChangesOf(st).PartlyChanged() {
 					intact[mark.Chunk] = mark.Intact
 				}
 			}

@@ -51,10 +51,15 @@ type changedChunks struct {
 	backup changes.Stamp // 0 except in a backup; see Snapshot.MarkAsBackup
 }
 
-// Stamp returns the time that chunkservers give to writes now, or 0 below ChangesLevel.
-func (s *State) Stamp() changes.Stamp { return s.stamp() }
+// Changes is the view of what has changed since a backup. It is valid as long as the state is locked.
+type Changes struct{ t *tables }
 
-func (t *tables) stamp() changes.Stamp {
+// ChangesOf returns that view.
+func ChangesOf(s *State) Changes { return Changes{&s.tables} }
+
+// Stamp returns the time that chunkservers give to writes now, or 0 below ChangesLevel.
+func (v Changes) Stamp() changes.Stamp {
+	t := v.t
 	if t.level < ChangesLevel {
 		return 0
 	}
@@ -65,21 +70,22 @@ func (t *tables) stamp() changes.Stamp {
 // stands for the snapshot's own.
 func (sn *Snapshot) MarkAsBackup(since changes.Stamp) {
 	if sn.changed.backup = since; since == 0 {
-		sn.changed.backup = sn.stamp()
+		sn.changed.backup = Changes{&sn.tables}.Stamp()
 	}
 }
 
 // Cutoff returns that of the latest restore.
-func (s *State) Cutoff() Cutoff { return s.changed.cutoff }
+func (v Changes) Cutoff() Cutoff { return v.t.changed.cutoff }
 
 // setCutoff runs once for each restore, before that is recorded.
-func (t *tables) setCutoff() {
+func (v Changes) setCutoff() {
+	t := v.t
 	c, last := Cutoff{Since: t.changed.backup}, t.changed.cutoff
 	if t.changed.backup = 0; t.level < ChangesLevel || t.restore.Pending { // then no write has followed
 		return
 	}
 	if c.Since == 0 {
-		c.Since, c.Index = t.stamp()+1, t.applied
+		c.Since, c.Index = v.Stamp()+1, t.applied
 	}
 	if c.Previous, c.Oldest = t.restore.Epoch, last.Since; last.Previous != 0 {
 		c.Oldest = min(last.Oldest, last.Since)
@@ -144,19 +150,21 @@ func (c *AcceptChanged) apply(s *State) Result {
 }
 
 // isChanged reports whether a mark covers bytes of a place. A shared chunk stands for all its places.
-func (t *tables) isChanged(slot uint32, place *chunk) bool {
-	intact, marked := t.changed.of(slot)
-	return marked && (intact == 0 || place.shared() || t.bytesAt(place) > uint64(intact))
+func (v Changes) isChanged(slot uint32, place *chunk) bool {
+	intact, marked := v.t.changed.of(slot)
+	return marked && (intact == 0 || place.shared() || v.bytesAt(place) > uint64(intact))
 }
 
 // bytesAt returns how much of a place lies within its file.
-func (t *tables) bytesAt(place *chunk) uint64 {
+func (v Changes) bytesAt(place *chunk) uint64 {
+	t := v.t
 	size := t.size(t.inodes.get(place.inode))
 	return min(size-min(size, place.index()*t.config.ChunkSize), t.config.ChunkSize)
 }
 
 // PartlyChanged lists the marks that may spare some files of their chunks.
-func (s *State) PartlyChanged() (marks []ChangedChunk) {
+func (v Changes) PartlyChanged() (marks []ChangedChunk) {
+	s := v.t
 	s.changed.trie().walk(s.changed.root, 0, func(r ref) bool {
 		if slot, intact := s.changed.read(r); intact > 0 {
 			marks = append(marks, ChangedChunk{s.chunkID(slot), intact})
@@ -176,9 +184,10 @@ type Need struct {
 }
 
 // NeedAt returns the need of a place.
-func (s *State) NeedAt(p Place) Need {
+func (v Changes) NeedAt(p Place) Need {
+	s := v.t
 	c := s.chunks.get(uint32(p))
-	n := Need{Bytes: s.bytesAt(c), Growing: s.isGrowing(c.inode) && c.index() == s.lastIndex(s.inodes.get(c.inode))}
+	n := Need{Bytes: v.bytesAt(c), Growing: s.isGrowing(c.inode) && c.index() == s.lastIndex(s.inodes.get(c.inode))}
 	in := s.config.ChunkBlocks(c.index())
 	in.End = in.Start + chunksOf(n.Bytes, proto.BlockSize)
 	end := in.End

@@ -66,12 +66,12 @@ func TestCutoffsOfSuccessiveRestores(t *testing.T) {
 	}
 	f.beginRestore(1 << 40)
 	first := f.restore.Epoch
-	if f.Cutoff() != (Cutoff{Since: 7}) || f.Stamp() < changes.StampAt(first, 0) {
-		t.Errorf("after a backup: %+v at stamp %d", f.Cutoff(), f.Stamp())
+	if ChangesOf(f.State).Cutoff() != (Cutoff{Since: 7}) || ChangesOf(f.State).Stamp() < changes.StampAt(first, 0) {
+		t.Errorf("after a backup: %+v at stamp %d", ChangesOf(f.State).Cutoff(), ChangesOf(f.State).Stamp())
 	}
 	f.ok(&Restore{Epoch: first, Generation: f.restore.Generation})
 	f.beginRestore(1 << 41)
-	if c := f.Cutoff(); c.Since <= changes.StampAt(first, c.Index) || c.Oldest != 7 || c.Previous != first {
+	if c := ChangesOf(f.State).Cutoff(); c.Since <= changes.StampAt(first, c.Index) || c.Oldest != 7 || c.Previous != first {
 		t.Errorf("after a directory: %+v", c)
 	}
 }

@@ -151,7 +151,7 @@ func (t *tables) describe(slot uint32, info *Chunk) {
 		ID:      proto.ChunkID(proto.MakeID(slot, c.generation)),
 		Version: proto.Version(c.version), Committed: c.committed(), References: c.references(),
 		Chain: t.appendChain(info.Chain[:0], c), Policy: t.chunkPolicy(c), Fence: t.fence.Issued,
-		Changed: t.isChanged(slot, place),
+		Changed: Changes{t}.isChanged(slot, place),
 	}
 	if c.shard() {
 		info.References, info.ShardOf = 0, t.chunkID(c.indexLow)
@@ -386,7 +386,7 @@ func (c *Commit) apply(s *State) Result {
 	}
 	blocks.committed(c, s.isGrowing(slot))
 	s.setGrowing(slot, c.Growing && s.mayGrow(slot))
-	s.noteWritten(slot)
+	WritesOf(s).note(slot)
 	e.written(&c.Cred)
 	e.setTimes(s.times(slot).committed(c.Mtime, c.Now))
 	freed := UnsyncedOf(s).endCommit(unsynced, c)

@@ -99,7 +99,7 @@ func (c *Unseal) apply(s *State) Result {
 	if r.Kind != proto.OK {
 		return r
 	}
-	if !s.isChanged(slot, s.chunks.get(place)) { // the file may now grow over the changed part
+	if !ChangesOf(s).isChanged(slot, s.chunks.get(place)) { // the file may now grow over the changed part
 		s.changed.drop(slot)
 	}
 	freed := s.freeShards(slot, r.Freed)

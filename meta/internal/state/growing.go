@@ -12,7 +12,7 @@ import "github.com/distrifs/distrifs/proto"
 
 func (t *tables) setGrowing(slot uint32, growing bool) {
 	if !growing && t.isGrowing(slot) {
-		t.noteWritten(slot)
+		Writes{t}.note(slot)
 	}
 	t.putInSet(&t.growing, slot, growing)
 }

@@ -48,7 +48,7 @@ func (c *Restore) apply(s *State) Result {
 		if s.level >= proto.FeatureLevel12 {
 			s.tags.noteRestore(s.restore)
 		}
-		s.setCutoff()
+		ChangesOf(s).setCutoff()
 		s.mirrors.markRestored()
 		r.Freed = rewriter{&s.tables}.endAllRewrites()
 		s.unsynced.files, s.unsynced.chunks = nil, 0 // it may have been synced after the backup

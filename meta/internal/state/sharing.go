@@ -225,7 +225,7 @@ func (c *CopyChunks) reflink(s *State, deferred bool) Result {
 		s.setGrowing(from, false)
 	}
 	s.setGrowing(to, false)
-	s.noteWritten(to) // the source may be removed
+	WritesOf(s).note(to) // the source may be removed
 	r := Result{Inode: c.To}
 	fresh := false
 	for i := range c.Count {

@@ -99,7 +99,7 @@ func (c *ExpireSession) apply(s *State) Result {
 		At: c.Now.Sec, Incomplete: c.Incomplete,
 	}
 	if s.HasSession(c.Session) {
-		s.noteExpired(c)
+		WritesOf(s).noteExpired(c)
 	}
 	if r := (&EndSession{Session: c.Session}).apply(s); r.Kind != proto.OK {
 		return r

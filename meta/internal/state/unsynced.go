@@ -334,7 +334,7 @@ func (c *MarkSynced) apply(s *State) (r Result) {
 		if c.Background && rewritten && (f.Change < w.Change || written && f.Change == w.Change) {
 			continue
 		}
-		s.noteWritten(f.Inode.Slot())
+		WritesOf(s).note(f.Inode.Slot())
 		u.markSynced(f)
 		r.Freed = rewriter{&s.tables}.endRewrite(f.Inode, r.Freed)
 	}

@@ -46,12 +46,17 @@ type writtenTable struct {
 
 func (w writtenTable) freeze() writtenTable { return writtenTable{w.recent, maps.Clone(w.older)} }
 
-// noteWritten records that a file's replicas have got data, or have made it durable.
-func (t *tables) noteWritten(slot uint32) {
-	t.noteAllWritten(footprint.Range{First: slot, Last: slot})
-}
+// Writes is the view of which files were written when. It is valid as long as the state is locked.
+type Writes struct{ t *tables }
 
-func (t *tables) noteAllWritten(files ...footprint.Range) {
+// WritesOf returns that view.
+func WritesOf(s *State) Writes { return Writes{&s.tables} }
+
+// note records that a file's replicas have got data, or have made it durable.
+func (v Writes) note(slot uint32) { v.noteAll(footprint.Range{First: slot, Last: slot}) }
+
+func (v Writes) noteAll(files ...footprint.Range) {
+	t := v.t
 	if t.level < WrittenLevel {
 		return
 	}
@@ -81,22 +86,23 @@ func (w *writtenTable) age(count int) {
 }
 
 // noteExpired records the writes that a session which is about to expire may not have committed.
-func (s *State) noteExpired(c *ExpireSession) {
-	if s.level < WrittenLevel {
+func (v Writes) noteExpired(c *ExpireSession) {
+	if v.t.level < WrittenLevel {
 		return
 	}
 	files := footprint.SetOf(c.Inodes)
 	if c.Incomplete {
-		files = footprint.Merge(slices.Concat(files, s.GuessWritten(c.Session)))
+		files = footprint.Merge(slices.Concat(files, v.Guess(c.Session)))
 	}
-	s.noteAllWritten(files...)
+	v.noteAll(files...)
 }
 
-// GuessWritten returns the files that a session whose leases are unknown may have been writing. If
+// Guess returns the files that a session whose leases are unknown may have been writing. If
 // its footprint is too wide to tell, those are the files with the latest commits: a writer commits
 // every few seconds.
-func (s *State) GuessWritten(id proto.SessionID) footprint.Set {
-	held, slots := s.Footprint(id)[footprint.Written], uint64(0)
+func (v Writes) Guess(id proto.SessionID) footprint.Set {
+	s := v.t
+	held, slots := s.footprints[id][footprint.Written], uint64(0)
 	for _, r := range held {
 		slots += uint64(max(min(r.Last, s.inodes.length-1)+1, r.First) - r.First)
 	}
@@ -110,9 +116,10 @@ func (s *State) GuessWritten(id proto.SessionID) footprint.Set {
 	return footprint.Merge(latest)
 }
 
-// WrittenSince returns the files that the log shows to have been written after an index, and those
+// Since returns the files that the log shows to have been written after an index, and those
 // under construction, which are written without it.
-func (s *State) WrittenSince(index uint64) footprint.Set {
+func (v Writes) Since(index uint64) footprint.Set {
+	s := v.t
 	var files []footprint.Range
 	for _, x := range s.written.recent {
 		if x.index > index {
@@ -132,11 +139,12 @@ func (s *State) WrittenSince(index uint64) footprint.Set {
 }
 
 // InodeSlots is above the slot of every inode.
-func (s *State) InodeSlots() uint32 { return s.inodes.length }
+func (v Writes) InodeSlots() uint32 { return v.t.inodes.length }
 
 // ChunksOn returns, in order, the chunks that a chunkserver should have of the file in an inode slot
 // below InodeSlots, also in the trash or a snapshot, and how many chunks it has looked at.
-func (s *State) ChunksOn(node proto.NodeID, file uint32) (ids []proto.ChunkID, visited int) {
+func (v Writes) ChunksOn(node proto.NodeID, file uint32) (ids []proto.ChunkID, visited int) {
+	s := v.t
 	var chain []proto.NodeID
 	add := func(slot uint32) {
 		visited++
@@ -161,8 +169,8 @@ func (s *State) ChunksOn(node proto.NodeID, file uint32) (ids []proto.ChunkID, v
 		}
 	}
 	addFile(file)
-	s.snapshots.eachVersion(file, 0, func(_ uint32, v *version) bool {
-		addFile(v.copy)
+	s.snapshots.eachVersion(file, 0, func(_ uint32, old *version) bool {
+		addFile(old.copy)
 		return true
 	})
 	slices.Sort(ids)

@@ -24,7 +24,7 @@ func TestWrittenFilesAreNeverForgotten(t *testing.T) {
 	later := f.nextIndex()
 	f.written("last", 1)
 	golden(t, "testdata/checkpoint20-written.golden", checkpointOf(t, f.State))
-	if got := reload(t, f.State).WrittenSince(since); !slices.Equal(got, slotsOf(ino, ino+1)) {
+	if got := WritesOf(reload(t, f.State)).Since(since); !slices.Equal(got, slotsOf(ino, ino+1)) {
 		t.Errorf("written: %v", got)
 	}
 
@@ -37,10 +37,10 @@ func TestWrittenFilesAreNeverForgotten(t *testing.T) {
 		f.ok(&Commit{Header: f.header(root), Inode: busy, Size: 1})
 	}
 	s := reload(t, f.State)
-	if got := (footprint.Footprint{s.WrittenSince(later)}); !got.Covers(footprint.Cached, ino+1) || len(s.written.recent) > maxRecentWrites {
+	if got := (footprint.Footprint{WritesOf(s).Since(later)}); !got.Covers(footprint.Cached, ino+1) || len(s.written.recent) > maxRecentWrites {
 		t.Errorf("after %d commits: %v", len(s.written.recent), got)
 	}
-	if got := s.WrittenSince(f.Applied() - 1); !slices.Equal(got, slotsOf(busy)) {
+	if got := WritesOf(s).Since(f.Applied() - 1); !slices.Equal(got, slotsOf(busy)) {
 		t.Errorf("by the last commit: %v", got)
 	}
 }
@@ -54,7 +54,7 @@ func TestExpiredSessionMayHaveWrittenItsFootprint(t *testing.T) {
 	f.ok(&SetFootprint{Session: id, Footprint: footprint.Footprint{footprint.Written: slotsOf(ino)}})
 	since := f.nextIndex()
 	f.ok(&ExpireSession{Session: id, Incomplete: true})
-	if got := f.WrittenSince(since); !slices.Equal(got, slotsOf(ino)) {
+	if got := WritesOf(f.State).Since(since); !slices.Equal(got, slotsOf(ino)) {
 		t.Errorf("written: %v", got)
 	}
 }
@@ -65,7 +65,7 @@ func TestChunksOfARemovedFileAreFoundInItsSnapshot(t *testing.T) {
 	ino, chunks := f.written("f", 1)
 	f.snapshot(0, "s")
 	f.remove(proto.RootInode, "f")
-	if got, _ := f.ChunksOn(chunks[0].Chain[0], ino.Slot()); !slices.Equal(got, []proto.ChunkID{chunks[0].ID}) {
+	if got, _ := WritesOf(f.State).ChunksOn(chunks[0].Chain[0], ino.Slot()); !slices.Equal(got, []proto.ChunkID{chunks[0].ID}) {
 		t.Errorf("found %v", got)
 	}
 }

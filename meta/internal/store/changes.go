@@ -8,7 +8,7 @@ import (
 
 // Stamp is State.Stamp.
 func (s *Store) Stamp() (stamp changes.Stamp) {
-	s.Read(func(st *state.State) { stamp = st.Stamp() })
+	s.Read(func(st *state.State) { stamp = state.ChangesOf(st).Stamp() })
 	return stamp
 }
 
