@@ -28,7 +28,7 @@ const (
 	FeatureLevel14                         // the file "decommissioned" in a data directory
 	FeatureLevel15                         // log op codes 192 to 223, and checkpoint format 18
 	FeatureLevel16                         // log op codes 224 to 239, and checkpoint format 19
-	FeatureLevel17                         // log op codes from 240
+	FeatureLevel17                         // log op codes from 240, checkpoint format 20, and proofs, counts and histories in footers
 )
 
 // LevelRange is the range of feature levels that a program supports, both ends included.

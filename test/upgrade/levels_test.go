@@ -110,6 +110,14 @@ var levelScripts = []struct {
 		`, `
 		test "$(cat edited unsynced | xargs)" = "new closed"; sed -i s/new/newer/ edited; sync .; grep -x newer edited
 		`},
+	{proto.FeatureLevel17, `
+		echo old | tee saved emptied; sync saved emptied; echo new >saved; : >emptied
+		for i in {1..3}; do printf 'x\n%.0s' {1..9000} >>appended; sync appended; done; echo 0 1<>appended; sync appended
+		until distrifs status | grep 'nothing has changed since'; do sleep 1; done
+		`, `
+		test "$(cat saved emptied)" = new; echo newer >saved; sync saved; grep -x newer saved
+		printf 'x\n%.0s' {1..9000} >>appended; sync appended; test "$(head -1 appended) $(wc -l <appended)" = "0 36000"
+		`},
 }
 
 // spareDisk is a second disk of the first chunkserver, from level 14 on.
