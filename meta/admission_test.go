@@ -35,7 +35,7 @@ func TestCloneNeverOustsTheOriginal(t *testing.T) {
 			for range 2 {
 				time.Sleep(time.Minute + time.Second/2)
 				refused := c.status().Refused
-				if !original.inService() || len(refused) != 1 || !strings.Contains(refused[0].Reason, "a copy") {
+				if !original.inService() || len(refused) != 1 || !strings.Contains(refused[0].Reason, "copied from the other") {
 					c.t.Fatalf("original in service: %v; refused: %v", original.inService(), refused)
 				}
 				original.kill()
