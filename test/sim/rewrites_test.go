@@ -121,6 +121,20 @@ func TestSavedFileSurvivesACutRightAfterItsClose(t *testing.T) {
 	}
 }
 
+func TestSavedFileSurvivesItsMountAfterAnAsyncClose(t *testing.T) {
+	stageRewrite(t, func(s *scene, m *mount, ino proto.InodeID) {
+		time.Sleep(5 * time.Second) // the mount has its share of the free space
+		f := s.openTruncating(m, ino)
+		s.write(f, 'n', 9000, 0)
+		if !(client.MountLink{}).StartFlush(f) {
+			s.must(f.Close())
+		}
+		m.lose(s.c)
+		time.Sleep(away)
+		s.wantWholeOr(s.mount(), "f", 9000, "9000n", oldContent)
+	})
+}
+
 func TestTruncationLastsIfSyncedOrFinal(t *testing.T) {
 	appendLater := func(s *scene, m *mount, ino proto.InodeID) {
 		f := s.open(m, ino)

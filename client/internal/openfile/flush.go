@@ -35,10 +35,13 @@ func (i *Inode) flushFully(ctx context.Context, why commit.Reason) error {
 	return i.Queue.AwaitReceived(ctx, i.id, last)
 }
 
-// endsSave reports whether a flush completes a save in place. Its commit must be as durable as the
-// truncation, or a crash of this client and the master would leave the file empty. i.mu is held.
+// isSaving reports whether the next flush completes a save in place. Its commit must be as durable as
+// the truncation, or a crash would leave the file empty. i.mu is held.
+func (i *Inode) isSaving() bool { return i.rewriting && !i.emptied }
+
+// endsSave is isSaving for that flush.
 func (i *Inode) endsSave() bool {
-	saved := i.rewriting && !i.emptied
+	saved := i.isSaving()
 	i.rewriting = i.rewriting && !saved
 	return saved
 }
