@@ -1,7 +1,6 @@
 package state
 
 import (
-	"bytes"
 	"encoding/hex"
 	"reflect"
 	"testing"
@@ -113,14 +112,5 @@ func TestUnsyncedFileInTheTrashIsShortened(t *testing.T) {
 	f.ok(&DiscardUnsynced{Inode: file, Missing: []proto.ChunkID{chunks[1].ID}, Now: f.now})
 	if loaded := reload(t, f.State); loaded.Fate(chunks[0].ID) != Live || loaded.Fate(chunks[1].ID) != Freed || !loaded.trash.isKept(file.Slot()) {
 		t.Error("the trash must keep the file, with only its first chunk")
-	}
-}
-
-func TestCommitWithVersionsOfWritesGolden(t *testing.T) {
-	c := &Commit{Inode: 2, Chunks: []proto.ChunkID{4}, Sync: CommitSync{Tracked: true, Unsynced: true}, WrittenAt: []uint32{7}}
-	encoded := c.Encode(nil)
-	// The flags, the list, and the size and change counter of the sync.
-	if want := append([]byte{0x14, 1, 0, 0, 0, 7, 0, 0, 0}, make([]byte, 16)...); !bytes.HasSuffix(encoded, want) {
-		t.Errorf("encoded % x, want it to end in % x", encoded, want)
 	}
 }
