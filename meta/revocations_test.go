@@ -215,13 +215,13 @@ func TestRestoreRevivesNoRetiredCA(t *testing.T) {
 	h := newHistory(t)
 	h.backUp()
 	oldKeys, before := copyOf(t, h.keys), h.backup
-	noError(h.operator.RotateCA(t.Context(), &pb.RotateCARequest{}))
+	begun := noError(h.operator.RotateCA(t.Context(), &pb.RotateCARequest{}))
 	h.backUp()
 	h.register()
 	during := *h
 	during.secured, during.backup = new(*h.secured), before
 	during.server, during.request = copyOf(t, h.server), protobuf.CloneOf(h.request)
-	h.rotate(h.operator)
+	h.finishRotation(h.operator, begun.Generation)
 	h.soon("the chunkserver hears of the end", func(context.Context) error {
 		if keys := h.register().Security.TokenKeys; len(keys) != 1 {
 			return fmt.Errorf("%d keys", len(keys))

@@ -94,8 +94,11 @@ func (s *secured) join(token auth.JoinToken, dir string) (*auth.Credentials, err
 	return auth.Join(s.t.Context(), auth.JoinOptions{Token: token, Masters: strings.Split(s.address, ","), Dir: dir})
 }
 
-func (s *secured) rotate(admin pb.SecurityClient) {
-	req := &pb.RotateCARequest{Force: true}
+func (s *secured) rotate(admin pb.SecurityClient) { s.finishRotation(admin, 0) }
+
+// finishRotation names the generation, so that a retry after a lost reply begins no other rotation.
+func (s *secured) finishRotation(admin pb.SecurityClient, generation uint32) {
+	req := &pb.RotateCARequest{Force: true, Generation: generation}
 	s.soon("rotate", func(ctx context.Context) error {
 		reply, err := admin.RotateCA(ctx, req)
 		if req.Generation = max(req.Generation, reply.GetGeneration()); err == nil && !reply.Done {
