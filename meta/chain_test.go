@@ -14,9 +14,12 @@ import (
 )
 
 // story compares what happened with what should have. Lines between blank ones happen
-// at one time, in no order.
+// at one time, in no order. Queries change nothing, and count only if want has one.
 func story(t *testing.T, got, want string) {
 	t.Helper()
+	if isQuery := func(text string) bool { return strings.Contains(text, ": query = ") }; !isQuery(want) {
+		got = strings.Join(slices.DeleteFunc(strings.Split(got, "\n"), isQuery), "\n")
+	}
 	want = strings.TrimSpace(strings.ReplaceAll(want, "\t", ""))
 	sorted := func(text string) []string {
 		lines := strings.Split(text, "\n")
@@ -359,8 +362,8 @@ func TestChainFailureBeforeTheMasterHasHeardOfReplicas(t *testing.T) {
 		one.commitFirst(f)
 		one.fail(f, 1)
 		story(c.t, c.take(), `
-			master -> 2: set version 1 = ok
-			master -> 3: set version 1 = ok
+			master -> 2: query = ok
+			master -> 3: query = ok
 
 			master -> 1: set version 2 = ok
 

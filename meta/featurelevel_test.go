@@ -47,14 +47,17 @@ func TestPeersAreAdmittedByFeatureLevel(t *testing.T) {
 	inCluster(t, 1, Config{}, func(c *cluster) {
 		old := c.connect(&pb.Hello{})
 		defer old.vanish()
-		if s := c.status(); s.FeatureLevel != 17 || old.welcome.FeatureLevel != 17 || s.Nodes[0].Levels.GetMax() != 1 {
-			t.Errorf("a new cluster with level 1 peers: %v", s)
+		if s := c.status(); s.FeatureLevel != 17 || old.welcome.FeatureLevel != 17 {
+			t.Errorf("a new cluster with a level 1 client: %v", s)
 		}
-		future := c.nodes[0].registration()
-		future.Levels = &pb.LevelRange{Min: 98, Max: 99}
-		_, err := pb.NewDataNodesClient(c.conn).RegisterDataNode(c.t.Context(), future)
-		wantKind(t, err, proto.NotSupported)
-		mount := c.dial(&pb.Hello{Levels: future.Levels})
+		future := &pb.LevelRange{Min: 98, Max: 99}
+		for _, levels := range []*pb.LevelRange{nil, {Min: 1, Max: 16}, future} {
+			node := c.nodes[0].registration()
+			node.Levels = levels
+			_, err := pb.NewDataNodesClient(c.conn).RegisterDataNode(c.t.Context(), node)
+			wantKind(t, err, proto.NotSupported)
+		}
+		mount := c.dial(&pb.Hello{Levels: future})
 		defer mount.vanish()
 		if event, ok := <-mount.events; ok {
 			t.Errorf("a client that needs level 98 received %v", event)

@@ -43,7 +43,7 @@ func FuzzRequests(f *testing.F) {
 		&pb.HandLocksRequest{Caller: caller, Locks: []*pb.Lock{{Inode: 2, Start: 1, End: 1 << 62, Mode: 2}}},
 		&pb.ReadDirRequest{Inode: 1, Alone: true}))
 	f.Add(target.encode(f,
-		&pb.RegisterDataNodeRequest{Instance: "00000000-0000-4000-8000-000000000009", Incarnation: 1 << 20, Address: "b:1"},
+		&pb.RegisterDataNodeRequest{Instance: "00000000-0000-4000-8000-000000000009", Incarnation: 1 << 20, Address: "b:1", Levels: proto.SupportedLevels().Wire()},
 		&pb.BlockReportRequest{Node: 1, Incarnation: 1 << 20, Sequence: 9, Digests: []uint64{1}, Buckets: []*pb.Bucket{{Bucket: 1 << 31, Replicas: []*pb.ReplicaState{{Chunk: 1 << 60}}}}},
 		&pb.HeartbeatRequest{Node: 1, Incarnation: 1 << 20, Sequence: 10, Changed: []*pb.ReplicaState{{Chunk: 1, Version: 9}}, Disks: []*pb.DiskStatus{{FreeBytes: 1 << 63}}},
 		&pb.SessionRequest{Request: &pb.SessionRequest_Hello{Hello: &pb.Hello{Resume: 1, Open: []*pb.OpenCount{{Inode: 2, Count: 1 << 31}}, Locks: []*pb.Lock{{}}}}}))
@@ -92,7 +92,7 @@ func newFuzzTarget(f *testing.F) *fuzzTarget {
 	for node := range uint64(3) {
 		_, err := m.RegisterDataNode(context.Background(), &pb.RegisterDataNodeRequest{
 			Instance: fmt.Sprintf("00000000-0000-4000-8000-%012d", node+1), Incarnation: 1 << 20, Address: fmt.Sprintf("127.0.0.1:%d", node+1),
-			Disks: []*pb.DiskStatus{{Path: "/disk", TotalBytes: fakeDisk, FreeBytes: fakeDisk}},
+			Disks: []*pb.DiskStatus{{Path: "/disk", TotalBytes: fakeDisk, FreeBytes: fakeDisk}}, Levels: proto.SupportedLevels().Wire(),
 		})
 		if err == nil {
 			_, err = m.term.nodes.Connect(proto.NodeID(node+1), 1<<20)

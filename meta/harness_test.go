@@ -260,7 +260,7 @@ func (n *fakeNode) disks() []*pb.DiskStatus {
 
 func (n *fakeNode) registration() *pb.RegisterDataNodeRequest {
 	var levels *pb.LevelRange
-	if n.current {
+	if n.current || n.c.cfg.InitialFeatureLevel == 0 { // the highest level admits no older one
 		levels = proto.SupportedLevels().Wire()
 	}
 	return &pb.RegisterDataNodeRequest{

@@ -55,8 +55,9 @@ func TestLastReplicaIsCopiedFromAFailedDisk(t *testing.T) {
 				if v := proto.Version(one.locate(f).Version); (v.Age() > 0) != test.lossy {
 					c.t.Errorf("version %v, but lossy is %v", v, test.lossy)
 				}
-				if story := c.take(); strings.Contains(story, fmt.Sprintf("master -> %d", last.id)) {
-					c.t.Errorf("the failed disk got a command:\n%s", story)
+				story, to := c.take(), fmt.Sprintf("master -> %d: ", last.id)
+				if strings.Count(story, to) != strings.Count(story, to+"query") {
+					c.t.Errorf("the failed disk was told to change:\n%s", story)
 				}
 			})
 		})

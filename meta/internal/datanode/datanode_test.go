@@ -43,7 +43,7 @@ func newService(c *nodetest.Cluster, dialErr error) *Service {
 }
 
 func request(instance uuid.UUID, address string) *pb.RegisterDataNodeRequest {
-	return &pb.RegisterDataNodeRequest{Instance: instance.String(), Incarnation: uint64(proto.Incarnation(0).Next(1)), Address: address}
+	return &pb.RegisterDataNodeRequest{Instance: instance.String(), Incarnation: uint64(proto.Incarnation(0).Next(1)), Address: address, Levels: proto.SupportedLevels().Wire()}
 }
 
 func TestRegisterGivesAnInstanceOneID(t *testing.T) {

@@ -68,6 +68,9 @@ func (s *Service) register(ctx context.Context, req *pb.RegisterDataNodeRequest)
 	if s.cfg.Fence() != nil && proto.LevelRangeOf(req.Levels).Max < proto.FeatureLevel10 {
 		return nil, p.refusal(proto.NotSupported, "this cluster uses snapshots, which it cannot protect: upgrade it")
 	}
+	if level := s.cfg.Store.FeatureLevel(); level >= state.ChangesLevel && proto.LevelRangeOf(req.Levels).Max < state.ChangesLevel {
+		return nil, p.refusal(proto.NotSupported, "this cluster is at feature level %d, whose replicas it cannot keep: upgrade it", level)
+	}
 	known, _ := s.findNode(func(n state.NodeInfo) bool { return n.Instance == instance })
 	if step, err := s.cfg.Reconciler.Reconcile(req, descendsFrom(req, proto.Incarnation(known.Incarnation))); err != nil {
 		return nil, err
