@@ -31,21 +31,20 @@ func (s *Server) Ready() error {
 	return nil
 }
 
-// measure registers the metrics and returns plain with its requests measured. Without
-// Config.Metrics it returns plain itself.
-func (s *Server) measure(plain pipeline.Store) pipeline.Store {
+// measurer registers the metrics, and returns a function that has a store's requests measured. Without
+// Config.Metrics that returns the store itself.
+func (s *Server) measurer() func(pipeline.Store) pipeline.Store {
 	r := s.config.Metrics
 	if r == nil {
-		return plain
+		return func(plain pipeline.Store) pipeline.Store { return plain }
 	}
 	bytes := prometheus.NewCounterVec(prometheus.CounterOpts{
 		Name: "distrifs_chunkserver_bytes_total", Help: "File data read and written, without short-circuit reads and incoming repair copies.",
 	}, []string{"op"})
 	r.MustRegister(bytes, metrics.Collector(s.collect))
-	return &measuredStore{
-		store: plain, ops: metrics.NewOps(r, "distrifs_chunkserver_request", "requests on this chunkserver's own replicas"),
-		read: bytes.WithLabelValues("read"), written: bytes.WithLabelValues("write"),
-	}
+	ops := metrics.NewOps(r, "distrifs_chunkserver_request", "requests on this chunkserver's own replicas")
+	read, written := bytes.WithLabelValues("read"), bytes.WithLabelValues("write")
+	return func(plain pipeline.Store) pipeline.Store { return &measuredStore{plain, ops, read, written} }
 }
 
 func (s *Server) collect(scrape metrics.Scrape) {

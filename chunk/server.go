@@ -21,6 +21,7 @@ import (
 	"github.com/distrifs/distrifs/chunk/internal/store"
 	"github.com/distrifs/distrifs/chunk/internal/transfer"
 	"github.com/distrifs/distrifs/internal/auth"
+	"github.com/distrifs/distrifs/internal/changes"
 	"github.com/distrifs/distrifs/internal/dataauth"
 	"github.com/distrifs/distrifs/internal/dial"
 	"github.com/distrifs/distrifs/internal/disk"
@@ -139,9 +140,11 @@ func Open(c Config) (*Server, error) {
 	}
 	s.guard = dataauth.NewGuard(source, s.lease.Valid, c.Logger)
 	s.client = pipeline.NewClient(pipeline.ClientOptions{Dial: dialer.Data, Outdated: source.Changed, Logger: c.Logger, Levels: proto.SupportedLevels()})
-	s.plane = pipeline.NewServer(s.measure(s.lease.Guard(st)), s.client, pipeline.ServerOptions{
+	measure := s.measurer()
+	s.plane = pipeline.NewServer(measure(s.lease.Guard(st)), s.client, pipeline.ServerOptions{
 		Logger: c.Logger, Broken: st.NoteBroken, Lags: st.SuspectHang, Node: st.Identity().Node, Guard: s.guard, MaxConnections: c.MaxConnections,
-		History: st.ExchangeHistory,
+		History: st.ExchangeHistory, Stamp: st.Identity().Clock().Now,
+		StoreAt: func(at changes.Stamp) pipeline.Store { return measure(s.lease.Guard(st.At(at))) },
 		Pace: func(ctx context.Context, chunk uuid.UUID, bytes int) func() {
 			return st.Replicas().Pace(ctx, chunk, bytes, 1)
 		},

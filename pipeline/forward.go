@@ -1,5 +1,7 @@
 package pipeline
 
+import "encoding/binary"
+
 // forward queues r for the next hop of its chain: the bytes of data and checksums
 // as they came, behind a header of its own. r.callDone will hear of the end, unless
 // an error is returned. The sender is to be flushed. There is no window: what is
@@ -16,6 +18,10 @@ func (c *Client) forward(r *request) (*sender, error) {
 	}
 	var zero [headerSize]byte
 	call.head = append(call.head[:0], zero[:]...)
+	if r.stamp != 0 {
+		h.flags |= flagStamped
+		call.head = binary.LittleEndian.AppendUint64(call.head, uint64(r.stamp))
+	}
 	call.head = append(call.head, rest...)
 	call.head = append(call.head, r.meta[len(r.meta)-r.sumBytes():]...)
 	for {

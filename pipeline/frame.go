@@ -10,7 +10,7 @@ package pipeline
 //	 3  1  format version, 1
 //	 4  1  kind: 1 write, 2 zero, 3 read, 4 sync, 5 reply, 6 alive, 7 extent, 8 sums, 9 hashes,
 //	       10 quiescent, 11 history
-//	 5  1  flags: 1 create, 2 sync, 4 reserved, 8 token, 16 forwarded, 32 background
+//	 5  1  flags: 1 create, 2 sync, 4 reserved, 8 token, 16 forwarded, 32 background, 64 stamped
 //	 6  2  hops: replicas of the chain behind the receiver, 0 to 15
 //	 8  8  request id, chosen by the sender of the request; its reply repeats it
 //	16 16  chunk, as a UUID's bytes
@@ -67,6 +67,9 @@ package pipeline
 // A chunkserver sets the flag "forwarded" on a write or zero that it passes on, unless the fence is 0.
 // Older servers take both for errors, so the fence stays 0 while a cluster has any (fence.go).
 //
+// From feature level 17 it also sets the flag "stamped" on them (stamp.go). Their meta then has a
+// changes.Stamp of 8 bytes before the hops.
+//
 // A read, hashes, or a write without hops may have the flag "background" (background.go), if the
 // server's handshake states level 16.
 //
@@ -98,7 +101,7 @@ const (
 	hopSize       = 5 // without the address
 	maxText       = 1024
 	maxPieces     = MaxPayload/proto.BlockSize + 1
-	maxMeta       = tokenSize + (MaxChain-1)*(hopSize+maxAddress) + 4*maxPieces
+	maxMeta       = tokenSize + stampSize + (MaxChain-1)*(hopSize+maxAddress) + 4*maxPieces
 	maxLength     = proto.MaxChunkSize
 )
 
@@ -134,7 +137,8 @@ const (
 	flagToken
 	flagForwarded
 	flagBackground
-	knownFlags = flagCreate | flagSync | flagToken | flagForwarded | flagBackground
+	flagStamped
+	knownFlags = flagCreate | flagSync | flagToken | flagForwarded | flagBackground | flagStamped
 )
 
 // header is the fixed part of a frame.
@@ -264,7 +268,7 @@ func (h *header) checkReply() bool {
 
 // metaFits says whether meta can hold the hops and sums bytes of checksums.
 func (h *header) metaFits(sums int) bool {
-	hops := h.metaLen - h.tokenBytes() - sums
+	hops := h.metaLen - h.tokenBytes() - h.stampBytes() - sums
 	return hops >= h.hops*(hopSize+1) && hops <= h.hops*(hopSize+maxAddress)
 }
 
@@ -292,7 +296,9 @@ func (h *header) checkMeta(meta []byte) error {
 }
 
 // hopBytes is the part of a request's meta that holds the hops.
-func (h *header) hopBytes(meta []byte) []byte { return meta[h.tokenBytes() : len(meta)-h.sumBytes()] }
+func (h *header) hopBytes(meta []byte) []byte {
+	return meta[h.tokenBytes()+h.stampBytes() : len(meta)-h.sumBytes()]
+}
 
 // sumBytes is the length of the checksums in meta.
 func (h *header) sumBytes() int {

@@ -69,7 +69,10 @@ func samples() []sample {
 			all = append(all, s)
 		}
 	}
-	return all
+	return append(all, sample{
+		name: "zero-stamped", h: header{kind: kindZero, flags: flagStamped, id: 2, chunk: chunk, version: 5, length: 9, node: 3},
+		text: "\x07\x00\x00\x00\x00\x00\x00\x00",
+	})
 }
 
 // The table of test/security takes the kinds from the golden file.

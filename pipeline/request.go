@@ -5,6 +5,7 @@ import (
 	"strings"
 	"sync"
 
+	"github.com/distrifs/distrifs/internal/changes"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -15,6 +16,7 @@ type request struct {
 	conn   *serverConn
 	ticket uint64 // of the connection's reading role
 	token  proto.ChunkToken
+	stamp  changes.Stamp
 	meta   []byte // hops and checksums, as received
 	sums   []uint32
 	data   []byte  // of a write

@@ -28,6 +28,7 @@ func (s *Server) admit(r *request) (mine bool, below *sender) {
 		}
 		r.sums = decodeSums(r.sums[:0], sums)
 	}
+	s.stamp(r)
 	sh := s.shardOf(r.chunk)
 	sh.mu.Lock()
 	mine, below, err := s.enter(sh, r)
@@ -116,9 +117,9 @@ func (s *Server) apply(r *request) (next *request) {
 	case r.below(proto.Fence(s.forwardedFence.Load())):
 		err = errOvertaken(r)
 	case r.kind == kindWrite:
-		err = s.store.Write(r.chunk, r.version, r.offset, r.data, r.sums, r.flags&flagCreate != 0)
+		err = s.storeFor(r).Write(r.chunk, r.version, r.offset, r.data, r.sums, r.flags&flagCreate != 0)
 	default:
-		err = s.store.Zero(r.chunk, r.version, r.offset, r.length, r.flags&flagCreate != 0)
+		err = s.storeFor(r).Zero(r.chunk, r.version, r.offset, r.length, r.flags&flagCreate != 0)
 	}
 	end()
 	if r.flags&flagSync == 0 || err != nil {

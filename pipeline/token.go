@@ -28,7 +28,7 @@ func (h *header) tokenBytes() int {
 func (r *request) takeMeta(meta []byte) {
 	n := r.tokenBytes()
 	copy(r.token[:], meta[:n])
-	r.meta = append(r.meta[:0], meta[n:]...)
+	r.meta = append(r.meta[:0], r.takeStamp(meta[n:])...)
 	r.flags &^= flagToken
 }
 
@@ -50,6 +50,7 @@ func (c *serverConn) refuse(r *request) bool {
 		return false
 	}
 	r.flags &^= flagForwarded  // only a chunkserver may claim the lower limit of the write fence
+	r.stamp = 0                // or choose the time of a write
 	if r.kind == kindHistory { // no token allows it
 		r.token = proto.ChunkToken{}
 	}

@@ -34,7 +34,7 @@ func (s *Set) createIn(r *Replica, length int64, write func() error) error {
 	if err := s.openTemp(r); err != nil {
 		return err
 	}
-	historyOf(r).noteCreation()
+	historyOf(r).noteCreation(s.identity.Clock().Now())
 	err := r.chooseFormat(length)
 	if err == nil {
 		err = write()

@@ -58,28 +58,27 @@ func (r historian) adoptHistory(f chunkfile.Footer, file disk.File) error {
 }
 
 // noteCreation needs mu for writing.
-func (r historian) noteCreation() {
+func (r historian) noteCreation(now changes.Stamp) {
 	if !r.version.OfShard() {
-		r.history = changes.Created(r.set.identity.Clock().Now())
+		r.history = changes.Created(now)
 	}
 }
 
 // noteWrite precedes a client's write of n bytes at off, and its dirty interval. Needs mu for writing.
-func (r historian) noteWrite(off, n uint64) error {
-	return r.noteChange(int64(off), int64(off+n), r.set.identity.Clock().LastBackup())
+func (r historian) noteWrite(now changes.Stamp, off, n uint64) error {
+	return r.noteChange(now, int64(off), int64(off+n), r.set.identity.Clock().LastBackup())
 }
 
 // modifyRange is modify for a client's write.
-func (r historian) modifyRange(off, n uint64, write func(*Replica) error) error {
-	if err := r.noteWrite(off, n); err != nil {
+func (r historian) modifyRange(now changes.Stamp, off, n uint64, write func(*Replica) error) error {
+	if err := r.noteWrite(now, off, n); err != nil {
 		return err
 	}
 	return r.modify(func() error { return write(r.Replica) })
 }
 
 // noteChange passes past on to changes.History.Overwrite.
-func (r historian) noteChange(off, end int64, past changes.Stamp) error {
-	now := r.set.identity.Clock().Now()
+func (r historian) noteChange(now changes.Stamp, off, end int64, past changes.Stamp) error {
 	if now == 0 || off == end || r.version.OfShard() {
 		return nil
 	}

@@ -70,7 +70,7 @@ func (r *Replica) trim(length uint64) error {
 	if err != nil || r.length <= int64(length) {
 		return err
 	}
-	if err := historyOf(r).noteChange(int64(length), r.length, changes.MaxStamp); err != nil {
+	if err := historyOf(r).noteChange(r.set.identity.Clock().Now(), int64(length), r.length, changes.MaxStamp); err != nil {
 		return err
 	}
 	return r.modify(func() error {

@@ -7,26 +7,27 @@ import (
 
 	"github.com/distrifs/distrifs/chunk/internal/chunkfile"
 	"github.com/distrifs/distrifs/chunk/internal/datadir"
+	"github.com/distrifs/distrifs/internal/changes"
 	"github.com/distrifs/distrifs/internal/disk"
 	"github.com/distrifs/distrifs/proto"
 )
 
 // Write puts data at off. With create, an absent replica is created at version v.
-func (s *Set) Write(id proto.ChunkID, v proto.Version, off uint64, data []byte, sums []uint32, create bool) error {
-	return s.change("write", id, v, off, uint64(len(data)), len(data), create, func(r *Replica) error {
+func (s *Set) Write(id proto.ChunkID, v proto.Version, at changes.Stamp, off uint64, data []byte, sums []uint32, create bool) error {
+	return s.change("write", id, v, at, off, uint64(len(data)), len(data), create, func(r *Replica) error {
 		return r.put(int64(off), data, sums)
 	})
 }
 
 // Zero is Write for n bytes of zeros. Whole blocks become holes.
-func (s *Set) Zero(id proto.ChunkID, v proto.Version, off, n uint64, create bool) error {
-	return s.change("zero", id, v, off, n, 0, create, func(r *Replica) error {
+func (s *Set) Zero(id proto.ChunkID, v proto.Version, at changes.Stamp, off, n uint64, create bool) error {
+	return s.change("zero", id, v, at, off, n, 0, create, func(r *Replica) error {
 		return r.zero(int64(off), int64(n))
 	})
 }
 
 // change locks or creates a replica, checks the request, and runs one client write on it.
-func (s *Set) change(op string, id proto.ChunkID, v proto.Version, off, n uint64, bytes int, create bool, write func(*Replica) error) error {
+func (s *Set) change(op string, id proto.ChunkID, v proto.Version, at changes.Stamp, off, n uint64, bytes int, create bool, write func(*Replica) error) error {
 	if c := uint64(s.identity.Layout()); off > c || n > c-off {
 		return proto.E(proto.Range, op, fmt.Sprintf("chunk %v", id), fmt.Sprintf("range %d to %d exceeds the chunk size %d", off, off+n, c))
 	}
@@ -40,7 +41,8 @@ func (s *Set) change(op string, id proto.ChunkID, v proto.Version, off, n uint64
 	defer r.wunlock()
 	if r.state == absent {
 		return s.create(r, lengthAfter(off, n), bytes, func() error {
-			if err := historyOf(r).noteWrite(off, n); err != nil {
+			historyOf(r).noteCreation(at)
+			if err := historyOf(r).noteWrite(at, off, n); err != nil {
 				return err
 			}
 			return r.finishWrite(write(r))
@@ -57,7 +59,7 @@ func (s *Set) change(op string, id proto.ChunkID, v proto.Version, off, n uint64
 	}
 	r.checkServed(v)
 	defer r.volume.BeginRequest().End(0, bytes)
-	if err = historyOf(r).modifyRange(off, n, write); proto.KindOf(err) != proto.NoSpace {
+	if err = historyOf(r).modifyRange(at, off, n, write); proto.KindOf(err) != proto.NoSpace {
 		return err
 	}
 	moved := s.moveForWrite(r, n)
@@ -68,7 +70,7 @@ func (s *Set) change(op string, id proto.ChunkID, v proto.Version, off, n uint64
 	if err := moved.admitWrite(op); err != nil {
 		return err
 	}
-	return historyOf(moved).modifyRange(off, n, write)
+	return historyOf(moved).modifyRange(at, off, n, write)
 }
 
 // admitWrite holds the checks that only a client's write to an existing replica must pass: the
