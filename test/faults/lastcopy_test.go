@@ -29,6 +29,11 @@ func putFiles(c *cluster.Cluster, name string, policy ...string) (verify func())
 // A chunkserver starts with a read-only disk that has last replicas, and shards that cannot be computed
 // from the others. Its second disk is the only place for them.
 func TestLastCopiesLeaveAReadOnlyDisk(t *testing.T) {
+	t.Run("clean", func(t *testing.T) { testLastCopiesLeaveAReadOnlyDisk(t, (*cluster.Process).Stop) })
+	t.Run("unclean", func(t *testing.T) { testLastCopiesLeaveAReadOnlyDisk(t, (*cluster.Process).Kill) })
+}
+
+func testLastCopiesLeaveAReadOnlyDisk(t *testing.T, end func(*cluster.Process)) {
 	c := cluster.Start(t, cluster.Options{Chunkservers: 3, Racks: 3, ChunkSize: 1 << 20, DiskBytes: diskBytes, Background: -1})
 	disk, p := withFaultyDisk(t, c)
 	single := putFiles(c, "single", "--replicas", "1", "--min-replicas", "1")
@@ -39,8 +44,9 @@ func TestLastCopiesLeaveAReadOnlyDisk(t *testing.T) {
 		}
 		return nil
 	})
+	recent := putFiles(c, "recent", "--replicas", "1", "--min-replicas", "1")
 	c.Chunkservers[2].Stop()
-	p.Stop()
+	end(p)
 	disk.Become(cluster.ReadOnlyDisk)
 	p.Launch()
 	isSick(t, c, p, disk)
@@ -55,6 +61,7 @@ func TestLastCopiesLeaveAReadOnlyDisk(t *testing.T) {
 	coded()
 	c.Chunkservers[2].Launch()
 	single()
+	recent()
 }
 
 func TestBareMountPointOfAChunkserverStaysEmpty(t *testing.T) {

@@ -135,15 +135,15 @@ func (r historian) inheritHistory(ctx context.Context) error {
 	return r.mergeHistory(h)
 }
 
-// ExchangeHistory returns the history of a replica that serves version v. A shard first takes over
-// add, which its next sync makes durable.
+// ExchangeHistory returns the history of a replica that a copy at version v may read. A shard first
+// takes over add, which its next sync makes durable.
 func (s *Set) ExchangeHistory(id proto.ChunkID, v proto.Version, add changes.History) (changes.History, error) {
 	r, err := s.lockForWrite("read history", id, v, false)
 	if err != nil {
 		return changes.History{}, err
 	}
 	defer r.wunlock()
-	if err = r.serves("read history", v); err == nil {
+	if err = r.servesOrTestifies("read history", v); err == nil {
 		err = r.open()
 	}
 	if err == nil && add != (changes.History{}) && v.OfShard() {

@@ -11,6 +11,7 @@ import (
 	. "github.com/distrifs/distrifs/chunk/internal/chunktest"
 	"github.com/distrifs/distrifs/chunk/internal/replica"
 	"github.com/distrifs/distrifs/chunk/internal/store"
+	"github.com/distrifs/distrifs/internal/changes"
 	"github.com/distrifs/distrifs/internal/disk"
 	"github.com/distrifs/distrifs/proto"
 )
@@ -49,6 +50,9 @@ func wantSalvaged(t *testing.T, s *store.Store, id proto.ChunkID, want string) {
 	}
 	if got, err := Read(t, s, Chunk(int(id)), 1|replica.AsSalvage, 0, 100); err != nil || !strings.HasPrefix(string(got), want) {
 		t.Errorf("salvage of chunk %v: %q, %v", id, got, err)
+	}
+	if _, err := s.ExchangeHistory(Chunk(int(id)), 1|replica.AsSalvage, changes.History{}); err != nil {
+		t.Errorf("history of the salvaged chunk %v: %v", id, err)
 	}
 }
 
