@@ -20,11 +20,12 @@ type candidate struct {
 	cluster proto.ClusterID
 	rank    *pb.StoredBackup // nil: unknown until it is read
 	stored  bool             // it has a name that a chunkserver gives, and the rank is from that
+	end     state.Position   // zero: it was not read for its rank
 }
 
 func candidateAt(path string) candidate {
 	cluster, rank := storedbackup.Parse(filepath.Base(path))
-	return candidate{path, cluster, rank, rank != nil}
+	return candidate{path: path, cluster: cluster, rank: rank, stored: rank != nil}
 }
 
 // candidatesIn returns the source itself, or the backups that a chunkserver keeps in it.
@@ -99,14 +100,14 @@ func readNewest(o RestoreOptions, sources []string) (loaded, error) {
 			return loaded{}, err
 		}
 	}
-	for _, c := range list {
+	for i, c := range list {
 		l, err := c.read(o.FS)
 		if err == nil && o.Cluster != (proto.ClusterID{}) && o.Cluster != l.Cluster {
 			err = otherCluster(l.Cluster, o.Cluster)
 		}
 		if err == nil {
 			l.Path, l.Skipped = c.path, faults
-			return l, nil
+			return l, l.checkIncludes(list[i+1:])
 		}
 		skip(c.path, err)
 	}
@@ -114,6 +115,18 @@ func readNewest(o RestoreOptions, sources []string) (loaded, error) {
 		return loaded{}, faults[0]
 	}
 	return loaded{}, errors.Join(faults...)
+}
+
+// checkIncludes refuses a choice that lacks records of an older source, unless a restore has given
+// those up. A leader that an old disk has elected begins a later epoch on a shorter log.
+func (l loaded) checkIncludes(older []candidate) error {
+	for _, c := range older {
+		if c.end.Epoch != 0 && c.end.Epoch >= l.state.LastRestore().Epoch && !state.Includes(l.state, c.end) {
+			return refusal(proto.Invalid, "%s is the newest, but lacks records that %s has: name only one of them. "+
+				"Take %[2]s if the masters refused to serve because one had an old copy of its directory, and otherwise %[1]s", l.Path, c.path)
+		}
+	}
+	return nil
 }
 
 func otherCluster(is, wanted proto.ClusterID) error {
@@ -129,7 +142,7 @@ func newestFirst(o RestoreOptions, all []candidate, skip func(string, error)) (l
 				skip(c.path, err)
 				continue
 			}
-			c.cluster, c.rank = l.Cluster, rankOf(l.Info)
+			c.cluster, c.rank, c.end = l.Cluster, rankOf(l.Info), state.Position{Epoch: l.Epoch, Index: l.Index}
 		}
 		switch {
 		case o.Cluster != proto.ClusterID{} && c.cluster != o.Cluster:

@@ -65,3 +65,32 @@ func TestTheNewestIntactSourceIsRestored(t *testing.T) {
 	want(longest, 2, 0, "/a", "/b")
 	refused("truncated", "/b")
 }
+
+func TestSourcesThatHaveDivergedAreRefused(t *testing.T) {
+	d := disk.NewMem()
+	write := func(path string, index uint64, commands ...state.Command) {
+		st := sample(t, 1, proto.FeatureLevel17)
+		for i, c := range commands {
+			if r := st.Apply(index+uint64(i), c); r.Kind != proto.OK {
+				t.Fatalf("%T: %v", c, r.Kind)
+			}
+		}
+		must(t, disk.ReplaceFile(d, path, encode(t, st, taken), 0o600))
+	}
+	later := proto.Epoch(0).Skip(2, 2)
+	write("/common", 0)
+	write("/acknowledged", 10, &state.Make{Parent: proto.RootInode, Name: []byte("new"), Mode: 0o644})
+	write("/elected", 50, &state.BeginEpoch{Epoch: later})
+	write("/restored", 50, restoreCommands(sample(t, 1, proto.FeatureLevel17), taken)...)
+	try := func(sources ...string) (Choice, error) {
+		return RestoreNewest(RestoreOptions{FS: d.CrashClone(0), Source: sources[0], Dir: "/new", Now: taken}, sources[1:]...)
+	}
+	if _, err := try("/common", "/acknowledged", "/elected"); err == nil || !strings.Contains(err.Error(), "lacks records that /acknowledged has") {
+		t.Errorf("diverged sources: %v", err)
+	}
+	for newest, older := range map[string]string{"/elected": "/common", "/acknowledged": "/common", "/restored": "/acknowledged"} {
+		if choice, err := try(older, newest); err != nil || choice.Path != newest {
+			t.Errorf("%s and %s: took %q, %v", older, newest, choice.Path, err)
+		}
+	}
+}

@@ -39,6 +39,11 @@ func HistoryOf(s *State) History {
 	return History{Position{s.config.Epoch, s.applied}, s.level >= epochEndsLevel, s.epochEnds}
 }
 
+// Includes reports whether a state descends from the one at a position, as far as it can tell.
+func Includes(s *State, p Position) bool {
+	return s.Remembers(p.Epoch) && p.Index <= s.applied && !HistoryOf(s).Lost(p)
+}
+
 // Lost reports whether a position is known to lie beyond the end of its epoch.
 func (h History) Lost(p Position) bool {
 	i, found := slices.BinarySearchFunc(h.Ends, p.Epoch, func(end Position, e proto.Epoch) int { return cmp.Compare(end.Epoch, e) })

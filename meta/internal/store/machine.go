@@ -104,8 +104,7 @@ func (m *machine) Position() (epoch, index uint64) {
 func (m *machine) Includes(epoch, index uint64) bool {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
-	p := state.Position{Epoch: proto.Epoch(epoch), Index: index}
-	return m.st.Remembers(p.Epoch) && index <= m.st.Applied() && !state.HistoryOf(m.st).Lost(p)
+	return state.Includes(m.st, state.Position{Epoch: proto.Epoch(epoch), Index: index})
 }
 
 func (*machine) Pinned(op uint8) bool    { return state.Pinned(state.Op(op)) }
