@@ -6,6 +6,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"sync"
 	"testing"
 
 	"golang.org/x/sys/unix"
@@ -46,9 +47,25 @@ func newDisk(t *testing.T, s *supply, path, image string, kind filesystem) *disk
 	expect.NoError(t, err)
 	expect.NoError(t, os.Mkdir(path, 0o755), medium.Truncate(diskBytes))
 	d := &disk{filesystem: kind, t: t, path: path, medium: medium}
-	d.run("mkfs."+kind.name, append([]string{"-q", image}, kind.mkfsArgs...)...)
+	d.format(image)
 	d.mount(s)
 	return d
+}
+
+// formatting keeps unmounts from mkfs.btrfs, which inspects the loop devices of all sites and fails if
+// one vanishes meanwhile.
+var formatting sync.RWMutex
+
+func (d *disk) format(image string) {
+	formatting.RLock()
+	defer formatting.RUnlock()
+	d.run("mkfs."+d.name, append([]string{"-q", image}, d.mkfsArgs...)...)
+}
+
+func (d *disk) unmount(flags int) error {
+	formatting.Lock()
+	defer formatting.Unlock()
+	return unix.Unmount(d.path, flags)
 }
 
 func (d *disk) String() string { return fmt.Sprintf("%s (%s)", filepath.Base(d.path), d.name) }
@@ -75,7 +92,7 @@ func (d *disk) commitJournal() {
 // reboot loses the cache and replays the journal. The kernel's boot ID cannot change, so the recorded
 // one does. It returns what became of the unflushed writes.
 func (d *disk) reboot(seed uint64) string {
-	cluster.Until(d.t, cluster.StopLimit, d.path+" is unmounted", func() error { return unix.Unmount(d.path, 0) })
+	cluster.Until(d.t, cluster.StopLimit, d.path+" is unmounted", func() error { return d.unmount(0) })
 	kept, unflushed, err := d.loseCache(rand.New(rand.NewPCG(seed, 0)))
 	expect.NoError(d.t, err)
 	d.mount(d.supply)

@@ -68,7 +68,7 @@ func (s *site) addDisk(name string, kind filesystem) (path string) {
 func (s *site) removeDisks() {
 	for _, d := range s.disks {
 		if filepath.Dir(d.path) == s.added { // the cluster has unmounted the others
-			expect.NoError(s.t, unix.Unmount(d.path, unix.MNT_DETACH))
+			expect.NoError(s.t, d.unmount(unix.MNT_DETACH))
 		}
 		expect.NoError(s.t, d.medium.Close())
 	}
