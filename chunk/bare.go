@@ -11,7 +11,8 @@ import (
 
 // AwaitDisks precedes Open, which formats empty directories. If all of them are empty, they may be the
 // mount points of absent disks. It then calls waiting, writes nothing to them, and returns once one is
-// formatted or the master confirms that no chunkserver is expected at c.Advertise. It ignores c.FS.
+// formatted or the master confirms that no chunkserver is expected at c.Advertise, whose port 0 stands
+// for any. It ignores c.FS.
 func AwaitDisks(ctx context.Context, c Config, waiting func()) error {
 	bare := func() bool { return datadir.AllBare(c.Dirs) }
 	if !bare() {

@@ -173,19 +173,21 @@ func listen(address string) (net.Listener, error) {
 }
 
 // awaitDisks returns a listener once the directories may be opened, or nil after an error or a signal.
-// Nothing listens meanwhile, so that peers of the absent chunkserver are refused and do not wait.
+// Nothing listens at a fixed port meanwhile, so that peers of the absent chunkserver do not wait.
 func awaitDisks(ctx context.Context, config chunk.Config, address string, listener net.Listener) (net.Listener, error) {
-	if _, port, _ := net.SplitHostPort(address); port == "0" { // such an address says nothing about the server
-		return listener, nil
-	}
 	config.Advertise = cmp.Or(config.Advertise, listener.Addr().String())
-	waited := false
+	_, port, _ := net.SplitHostPort(address)
+	if host, _, _ := net.SplitHostPort(config.Advertise); port == "0" { // earlier starts had other ports
+		config.Advertise = net.JoinHostPort(host, port)
+	}
+	closed := false
 	err := chunk.AwaitDisks(ctx, config, func() {
-		waited = true
-		_ = listener.Close() // nothing was accepted
+		if closed = port != "0"; closed {
+			_ = listener.Close() // nothing was accepted
+		}
 		service.NotifyStarted(config.Logger)
 	})
-	if err == nil && !waited {
+	if err == nil && !closed {
 		return listener, nil
 	}
 	_ = listener.Close() // it may be closed already

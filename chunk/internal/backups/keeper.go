@@ -129,7 +129,7 @@ func (k *Keeper) receiverOf(piece *pb.StoreBackup) (*shelf, error) {
 		k.receiver = chosen
 	}
 	if k.receiver == nil {
-		return nil, refusal(proto.NoSpace, "no disk has space for it")
+		return nil, refusal(proto.NoSpace, "no disk is writable and has space for it")
 	}
 	return k.receiver, nil
 }

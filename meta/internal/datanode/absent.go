@@ -2,6 +2,7 @@ package datanode
 
 import (
 	"slices"
+	"strings"
 
 	"github.com/distrifs/distrifs/meta/internal/state"
 	"github.com/distrifs/distrifs/proto"
@@ -14,16 +15,37 @@ import (
 // checkUnformatted refuses to let a new chunkserver take over the address of one that still counts.
 // Paths that the old one is known not to have used cannot be its mount points.
 func (s *Service) checkUnformatted(req *pb.RegisterDataNodeRequest) error {
+	if err := s.checkMounted(req); err != nil {
+		return err
+	}
 	var nodes []state.NodeInfo
 	s.cfg.Store.Read(func(st *state.State) { nodes = st.Nodes() })
 	for _, n := range slices.Backward(nodes) {
-		if n.Address != req.Address || n.Decommissioned {
+		if !s.mayBe(n, req.Address) || n.Decommissioned {
 			continue
 		}
 		if old := s.cfg.Nodes.Disks(n.ID); len(old) == 0 || overlap(old, req.Disks, (*pb.DiskStatus).GetPath) {
 			return process{address: req.Address}.refusal(proto.Exists, "its data directories are empty, but chunkserver %d had this address: mount its disks; "+
 				"if they are gone for good, run distrifs-chunkd --format with the same --config or --dir", n.ID)
 		}
+	}
+	return nil
+}
+
+// mayBe reports whether a process at an address may be a new start of n. One that picks a free port
+// names port 0, and may be any chunkserver of its host that is not connected.
+func (s *Service) mayBe(n state.NodeInfo, address string) bool {
+	if host, free := strings.CutSuffix(address, ":0"); free {
+		return strings.HasPrefix(n.Address, host+":") && !s.cfg.Nodes.Connected(n.ID)
+	}
+	return n.Address == address
+}
+
+// checkMounted has a chunkserver wait while the master itself seems to run on a bare mount point. It
+// then neither joins that cluster nor exits, and is there when the master has its disk.
+func (s *Service) checkMounted(req *pb.RegisterDataNodeRequest) error {
+	if reason := s.cfg.Freshness.UnmountedReason(); reason != "" {
+		return process{address: req.Address}.refusal(proto.Unavailable, "wrong cluster: %s", reason)
 	}
 	return nil
 }

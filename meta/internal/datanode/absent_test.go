@@ -36,6 +36,9 @@ func TestBareMountPointIsRefusedAtAKnownAddress(t *testing.T) {
 		ask("the same path", old.Address, "/srv", proto.Exists)
 		ask("another path", old.Address, "/other", proto.OK)
 		ask("another address", "127.0.0.8:9421", "/srv", proto.OK)
+		ask("a free port and the same path", "127.0.0.9:0", "/srv", proto.Exists)
+		ask("a free port and another path", "127.0.0.9:0", "/other", proto.OK)
+		ask("a free port on another host", "127.0.0.8:0", "/srv", proto.OK)
 		storetest.Apply(t, c.Store, &state.Operate{Node: 1, Move: state.Decommission, On: true})
 		ask("after the decommissioning", old.Address, "/srv", proto.OK)
 	})
@@ -53,6 +56,22 @@ func TestMovedDiskIsToldFromACopy(t *testing.T) {
 		for id, want := range map[string]proto.Kind{"moved": proto.Exists, "pulled": proto.Exists, "held": proto.OK, "": proto.OK} {
 			if err := s.checkSplit(process{}, []*pb.DiskStatus{{Id: id}}, known); proto.KindOf(err) != want {
 				t.Errorf("disk %q: %v, want %v", id, err, want)
+			}
+		}
+	})
+}
+
+type unmounted struct{ permissive }
+
+func (unmounted) UnmountedReason() string { return "mount the master's disk" }
+
+func TestChunkserversWaitForTheDiskOfTheMaster(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, foreign := newService(nodetest.New(t, 0), nil), request(uuid.New(), "127.0.0.9:9421")
+		s.cfg.Freshness, foreign.Cluster = unmounted{}, uuid.NewString()
+		for _, req := range []*pb.RegisterDataNodeRequest{foreign, {Unformatted: true, Address: "127.0.0.8:9421"}} {
+			if _, err := s.Register(t.Context(), req); proto.KindOf(err) != proto.Unavailable {
+				t.Errorf("%v: %v", req, err)
 			}
 		}
 	})

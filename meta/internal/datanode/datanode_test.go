@@ -28,6 +28,7 @@ func (permissive) CheckChunkserver(context.Context, *pb.RegisterDataNodeRequest)
 func (permissive) Reconcile(*pb.RegisterDataNodeRequest, bool) (*pb.Reconciliation, error) {
 	return nil, nil
 }
+func (permissive) UnmountedReason() string                         { return "" }
 func (permissive) Mark() *pb.RestoreMark                           { return nil }
 func (permissive) EpochToStore(*pb.RegisterDataNodeRequest) uint64 { return 1 }
 func (permissive) Check(string, string, *pb.LevelRange) error      { return nil }

@@ -1,6 +1,7 @@
 package datanode
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -184,8 +185,8 @@ func (s *Service) checkCluster(p process, req *pb.RegisterDataNodeRequest) error
 	case cluster == (proto.ClusterID{}) && req.Chunks > 0:
 		return p.refusal(proto.WrongCluster, "it holds chunks but has no cluster id, so they cannot be adopted")
 	case cluster != (proto.ClusterID{}) && cluster != s.cluster.Cluster:
-		return p.refusal(proto.WrongCluster, "it belongs to cluster %v and this master to %v: "+
-			"point it to its own master, or start the master with that cluster's directory", cluster, s.cluster.Cluster)
+		return cmp.Or(s.checkMounted(req), p.refusal(proto.WrongCluster, "it belongs to cluster %v and this master to %v: "+
+			"point it to its own master, or start the master with that cluster's directory", cluster, s.cluster.Cluster))
 	case cluster == (proto.ClusterID{}) && req.Node != 0:
 		return p.refusal(proto.WrongCluster, "it is not chunkserver %d of this cluster, as it claims", req.Node)
 	}

@@ -36,6 +36,8 @@ type Freshness interface {
 	Subscribe(proto.SessionID, *pb.LevelRange) (due <-chan struct{}, cancel func())
 	Position() *pb.LogPosition
 	IsConfirmed() bool
+	// UnmountedReason is empty unless the master seems to run on a bare mount point.
+	UnmountedReason() string
 }
 
 // Reconciler prepares chunkservers for a master that was restored from a backup.
