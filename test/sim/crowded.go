@@ -5,8 +5,10 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"path"
 	"time"
 
+	"github.com/distrifs/distrifs/internal/storedbackup"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
@@ -24,6 +26,22 @@ func (m *machine) usedBytes() uint64 {
 	defer m.mu.Unlock()
 	total, free, _ := m.disk.Usage("/") // fails only by injection
 	return total - free
+}
+
+// backupBytes is the size of the stored backups. They may use the reserve, because a nearly full
+// cluster must outlast its masters too.
+func (c *cluster) backupBytes(m *machine) (n uint64) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for _, dir := range c.dataDirs() {
+		entries, _ := m.disk.ReadDir(path.Join(dir, storedbackup.Dir)) // it may not exist
+		for _, e := range entries {
+			if info, err := e.Info(); err == nil {
+				n += uint64(info.Size())
+			}
+		}
+	}
+	return n
 }
 
 // crowd leaves each chunkserver its reserve and less than that many bytes more, until lift.
@@ -63,6 +81,10 @@ func (c *cluster) checkReserve(operator *mount, random *rand.Rand) (paused uint6
 	if err != nil {
 		return 0, err
 	}
+	backups := map[*machine]uint64{}
+	for _, m := range c.chunks {
+		backups[m] = c.backupBytes(m)
+	}
 	lift := c.crowd(random, 3*chunkSize/2)
 	victim, node := oneOf(random, c.chunks...), 1+random.Uint32N(chunkServers)
 	undo := func() error { return c.operate(pb.Move_MOVE_DECOMMISSION, node, false) }
@@ -76,7 +98,7 @@ func (c *cluster) checkReserve(operator *mount, random *rand.Rand) (paused uint6
 	for range 30 {
 		time.Sleep(time.Second)
 		for _, m := range c.chunks {
-			if free := m.limits.usable.Load() - m.usedBytes(); free < crowdedReserve-bookkeeping {
+			if free := m.limits.usable.Load() - m.usedBytes() + c.backupBytes(m) - backups[m]; free < crowdedReserve-bookkeeping {
 				err = fmt.Errorf("background work took %d bytes of the reserve of %s", crowdedReserve-free, m.name)
 			}
 		}
