@@ -168,7 +168,8 @@ func checkSetupMistakes(t *testing.T, hosts []*host) {
 	third.run(t, setupFirst+" --mount /mnt/distrifs") // without --join
 	third.refuses(t, lines[1], "Starting over")
 	third.refuses(t, lines[2], "Starting over")
-	third.run(t, codeBlocks(t, "GETTING-STARTED.md", "bash")[0]+"umount /srv/disk1")
+	third.run(t, codeBlocks(t, "GETTING-STARTED.md", "bash")[0]+
+		"umount /srv/disk1 || { ps axf; find /proc/[0-9]*/{cwd,fd} -lname '/srv/disk1*' -ls; false; }")
 	third.refuses(t, lines[2], "server3 does not answer for this cluster")
 	third.run(t, "sed -i s/^server3/server1/ /etc/fstab")
 	third.refuses(t, lines[2], "not as a client of this cluster")
