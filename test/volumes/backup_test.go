@@ -3,6 +3,9 @@ package volumes
 import (
 	"fmt"
 	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
 	"testing"
 
 	"github.com/distrifs/distrifs/internal/testsize"
@@ -52,13 +55,25 @@ func TestMasterBackupRestoresAfterSnapshots(t *testing.T) {
 	s.Shell(s.Dir, "mv "+s.Master.Dir+" lost")
 	s.Tool("restore", backup, "--dir", s.Master.Dir).Must()
 	s.Master.Launch()
-	s.WaitHealthy(cluster.StartLimit)
 
+	// A snapshot has kept the old bytes of kept/image. The clones of nightly have reflinked the chunks
+	// that were then appended to, so nothing proves where those came from.
+	const changed = "nightly/image nightly/log nightly/trashed source/image"
 	s.mount = s.Mount().Path
-	s.Shell(s.mount, `for v in kept nightly source; do
-			for f in log same trashed; do seq 300000 | cmp - $v/$f; done
-			(echo round 2; seq 300000 | tail -c +9) | cmp - $v/image
-		done`)
+	s.Shell(s.mount, `for f in {kept,source}/{log,same,trashed} kept/image nightly/same; do seq 300000 | cmp - $f; done
+		for f in `+changed+`; do if cat $f >/dev/null; then echo "$f can be read"; exit 1; fi; done`)
+	lost, _ := s.Tool("files", "--lost").Wait(cluster.JobLimit)
+	var named []string
+	for _, match := range regexp.MustCompile(`(?m)^lost +1 +/(\S+)$`).FindAllStringSubmatch(lost, -1) {
+		named = append(named, match[1])
+	}
+	if slices.Sort(named); strings.Join(named, " ") != changed {
+		t.Errorf("the lost files are not %s:\n%s", changed, lost)
+	}
+	_, _ = s.Tool("fsck", "--accept").Wait(cluster.JobLimit) // it may report what it has accepted
+	s.WaitHealthy(cluster.StartLimit)
+	s.Shell(s.mount, `for f in log trashed; do seq 300000 | cmp - nightly/$f; done
+		for v in nightly source; do (echo round 2; seq 300000 | tail -c +9) | cmp - $v/image; done`)
 	s.holds("kept/.snapshots/old", before, "after the restore")
 	if got := s.Tool("quota", "list", "--json").Must(); got != usage {
 		t.Errorf("the quotas are\n%s\nand were\n%s", got, usage)
