@@ -177,12 +177,15 @@ func listen(address string) (net.Listener, error) {
 func awaitDisks(ctx context.Context, config chunk.Config, address string, listener net.Listener) (net.Listener, error) {
 	config.Advertise = cmp.Or(config.Advertise, listener.Addr().String())
 	_, port, _ := net.SplitHostPort(address)
-	if host, _, _ := net.SplitHostPort(config.Advertise); port == "0" { // earlier starts had other ports
-		config.Advertise = net.JoinHostPort(host, port)
+	freePort := port == "0"
+	if freePort { // earlier starts had other ports
+		host, _, _ := net.SplitHostPort(config.Advertise)
+		config.Advertise = net.JoinHostPort(host, "0")
 	}
 	closed := false
 	err := chunk.AwaitDisks(ctx, config, func() {
-		if closed = port != "0"; closed {
+		if !freePort {
+			closed = true
 			_ = listener.Close() // nothing was accepted
 		}
 		service.NotifyStarted(config.Logger)

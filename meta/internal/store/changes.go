@@ -6,7 +6,7 @@ import (
 	"github.com/distrifs/distrifs/proto"
 )
 
-// Stamp is State.Stamp.
+// Stamp is state.Changes.Stamp.
 func (s *Store) Stamp() (stamp changes.Stamp) {
 	s.Read(func(st *state.State) { stamp = state.ChangesOf(st).Stamp() })
 	return stamp
