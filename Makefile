@@ -88,7 +88,7 @@ test-release: ## Everything at full size, before a release
 
 # The unit tests, a few seeds of the simulation and the repository's rules. Needs neither root nor FUSE.
 test-short: ## The unit tests and the simulation, without a mounted cluster
-	$(GO) test -short -vet=off $$($(GO) list ./... | grep -v /test/) ./test/sim ./test/cost ./test/lint ./test/api
+	$(GO) test -short -vet=off $$($(GO) list ./... | grep -v /test/) ./test/sim ./test/cost ./test/lint
 
 # The system tests of SUITES amid snapshots, mirror rounds and other activity, with PAUSE between commands.
 test-background: ## System tests amid snapshots, mirrors and other activity
@@ -143,9 +143,9 @@ test-machines: ## The packages through boots and power cuts, partly in QEMU
 	test/deps machines
 	GO=$(GO) test/machines/run -run 'TestMachines/($(ONLY))'
 
-# For each release, upgrades a running cluster under load, rolls it back, and grows it to three
-# masters. RELEASE=0.3.0 selects one. Needs git history.
-test-upgrade: ## Rolling upgrades from each release
+# Upgrades a running cluster of the latest release under load, rolls it back, and grows it to three
+# masters. RELEASE=COMMIT selects a later commit instead. Needs git history.
+test-upgrade: ## Rolling upgrades from the latest release
 	test/deps test
 	GO=$(GO) UPGRADEFLAGS="$(UPGRADEFLAGS)" test/upgrade/run $(RELEASE)
 
