@@ -7,13 +7,13 @@ import (
 	"fmt"
 	"path/filepath"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
 	"github.com/distrifs/distrifs/chunk/internal/datadir"
 	"github.com/distrifs/distrifs/chunk/internal/replica"
 	"github.com/distrifs/distrifs/chunk/internal/scrub"
+	"github.com/distrifs/distrifs/internal/printable"
 	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/proto"
 )
@@ -37,7 +37,7 @@ func (s *Server) SetDirs(dirs []string) error {
 func (s *Server) ReportReload(refusal error) {
 	var why string
 	if refusal != nil {
-		why = strings.ToValidUTF8(fmt.Sprintf("%.300s", refusal), "\uFFFD") // as protobuf requires
+		why = printable.Valid(fmt.Sprintf("%.300s", refusal))
 	}
 	s.refusedReload.Store(&why)
 }

@@ -8,6 +8,3 @@ func IsFormatted(dir string) (bool, error) { return datadir.IsFormatted(dir) }
 // Format makes a missing or empty directory a data directory that any chunkserver can adopt. It
 // leaves a formatted directory alone and refuses one that holds anything else.
 func Format(dir string) error { return datadir.Format(dir) }
-
-// ThisBoot returns the ID of this machine's current boot, or "" if it is unknown.
-func ThisBoot() string { return datadir.BootID() }

@@ -12,6 +12,7 @@ import (
 	"github.com/distrifs/distrifs/chunk/internal/datadir"
 	"github.com/distrifs/distrifs/chunk/internal/replica"
 	"github.com/distrifs/distrifs/chunk/internal/scrub"
+	"github.com/distrifs/distrifs/internal/changes"
 	"github.com/distrifs/distrifs/internal/metrics"
 	"github.com/distrifs/distrifs/pipeline"
 	"github.com/distrifs/distrifs/proto"
@@ -31,20 +32,19 @@ func (s *Server) Ready() error {
 	return nil
 }
 
-// measurer registers the metrics, and returns a function that has a store's requests measured. Without
-// Config.Metrics that returns the store itself.
-func (s *Server) measurer() func(pipeline.Store) pipeline.Store {
+// measured registers the metrics, and returns a store that records its requests. Without
+// Config.Metrics it returns the store itself.
+func (s *Server) measured(plain pipeline.Store) pipeline.Store {
 	r := s.config.Metrics
 	if r == nil {
-		return func(plain pipeline.Store) pipeline.Store { return plain }
+		return plain
 	}
 	bytes := prometheus.NewCounterVec(prometheus.CounterOpts{
 		Name: "distrifs_chunkserver_bytes_total", Help: "File data read and written, without short-circuit reads and incoming repair copies.",
 	}, []string{"op"})
 	r.MustRegister(bytes, metrics.Collector(s.collect))
 	ops := metrics.NewOps(r, "distrifs_chunkserver_request", "requests on this chunkserver's own replicas")
-	read, written := bytes.WithLabelValues("read"), bytes.WithLabelValues("write")
-	return func(plain pipeline.Store) pipeline.Store { return &measuredStore{plain, ops, read, written} }
+	return &measuredStore{plain, ops, bytes.WithLabelValues("read"), bytes.WithLabelValues("write")}
 }
 
 func (s *Server) collect(scrape metrics.Scrape) {
@@ -107,18 +107,18 @@ func (m *measuredStore) done(op string, began metrics.Instant, err error) error 
 	return err
 }
 
-func (m *measuredStore) Write(chunk uuid.UUID, v proto.Version, off uint64, data []byte, sums []uint32, create bool) error {
+func (m *measuredStore) Write(chunk uuid.UUID, v proto.Version, at changes.Stamp, off uint64, data []byte, sums []uint32, create bool) error {
 	began := metrics.Now()
-	err := m.store.Write(chunk, v, off, data, sums, create)
+	err := m.store.Write(chunk, v, at, off, data, sums, create)
 	if err == nil {
 		m.written.Add(float64(len(data)))
 	}
 	return m.done("write", began, err)
 }
 
-func (m *measuredStore) Zero(chunk uuid.UUID, v proto.Version, off, n uint64, create bool) error {
+func (m *measuredStore) Zero(chunk uuid.UUID, v proto.Version, at changes.Stamp, off, n uint64, create bool) error {
 	began := metrics.Now()
-	return m.done("zero", began, m.store.Zero(chunk, v, off, n, create))
+	return m.done("zero", began, m.store.Zero(chunk, v, at, off, n, create))
 }
 
 func (m *measuredStore) Read(chunk uuid.UUID, v proto.Version, off uint64, dst []byte, sums []uint32) (int, error) {

@@ -98,7 +98,7 @@ func newRestartRig(b *testing.B, chunks int) *restartRig {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	Must(b, err)
 	server := grpc.NewServer()
-	pb.RegisterDataNodesServer(server, r.master)
+	RegisterLeader(server, r.master)
 	go server.Serve(listener)
 	b.Cleanup(server.Stop)
 	r.address = listener.Addr().String()

@@ -21,7 +21,7 @@ import (
 	"github.com/distrifs/distrifs/chunk/internal/store"
 	"github.com/distrifs/distrifs/chunk/internal/transfer"
 	"github.com/distrifs/distrifs/internal/auth"
-	"github.com/distrifs/distrifs/internal/changes"
+	"github.com/distrifs/distrifs/internal/boottime"
 	"github.com/distrifs/distrifs/internal/dataauth"
 	"github.com/distrifs/distrifs/internal/dial"
 	"github.com/distrifs/distrifs/internal/disk"
@@ -53,14 +53,14 @@ type Config struct {
 	Credentials       string
 	CredentialsSearch []string
 
-	Boot   string                                                      // see StoreOptions; empty: ThisBoot, if FS is disk.OS
+	Boot   string                                                      // identifies the machine's boot; empty: this machine's, if FS is disk.OS
 	FS     disk.FS                                                     // nil: disk.OS
 	Dial   func(ctx context.Context, address string) (net.Conn, error) // nil: TCP
 	Logger *slog.Logger                                                // nil: none
 
 	OpenChunks int   // chunk files kept open; 0: 4096
 	TableBytes int64 // memory for checksums of open chunks; 0: 256 MiB
-	Together   int   // see StoreOptions
+	Together   int   // chunks of one directory that are worth a sync of its filesystem; 0: 32
 
 	MaxConnections int // of clients and other chunkservers; 0: 4096
 
@@ -68,6 +68,9 @@ type Config struct {
 	IndexAfter  time.Duration // idle time after which a replica is added to the index; 0: 30 s
 
 	Metrics prometheus.Registerer // receives the metrics; nil: nothing is measured
+
+	// WrapStore lets tests count, delay and fail the requests of the data plane. It may be nil.
+	WrapStore func(pipeline.Store) pipeline.Store
 }
 
 const (
@@ -110,7 +113,7 @@ func Open(c Config) (*Server, error) {
 		c.FS = disk.OS
 	}
 	if c.Boot == "" && c.FS == disk.OS {
-		c.Boot = ThisBoot()
+		c.Boot, _ = boottime.BootID() // if it is unknown, every start counts as a new boot
 	}
 	if c.Logger == nil {
 		c.Logger = slog.New(slog.DiscardHandler)
@@ -139,12 +142,14 @@ func Open(c Config) (*Server, error) {
 		s.backups.LoadRevocations(st.Volumes())
 	}
 	s.guard = dataauth.NewGuard(source, s.lease.Valid, c.Logger)
-	s.client = pipeline.NewClient(pipeline.ClientOptions{Dial: dialer.Data, Outdated: source.Changed, Logger: c.Logger, Levels: proto.SupportedLevels()})
-	measure := s.measurer()
-	s.plane = pipeline.NewServer(measure(s.lease.Guard(st)), s.client, pipeline.ServerOptions{
+	s.client = pipeline.NewClient(pipeline.ClientOptions{Dial: dialer.Data, Outdated: source.Changed, Logger: c.Logger})
+	var served pipeline.Store = st
+	if c.WrapStore != nil {
+		served = c.WrapStore(st)
+	}
+	s.plane = pipeline.NewServer(s.measured(s.lease.Guard(served)), s.client, pipeline.ServerOptions{
 		Logger: c.Logger, Broken: st.NoteBroken, Lags: st.SuspectHang, Node: st.Identity().Node, Guard: s.guard, MaxConnections: c.MaxConnections,
 		History: st.ExchangeHistory, Stamp: st.Identity().Clock().Now,
-		StoreAt: func(at changes.Stamp) pipeline.Store { return measure(s.lease.Guard(st.At(at))) },
 		Pace: func(ctx context.Context, chunk uuid.UUID, bytes int) func() {
 			return st.Replicas().Pace(ctx, chunk, bytes, 1)
 		},

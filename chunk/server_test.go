@@ -12,7 +12,6 @@ import (
 	"github.com/google/uuid"
 
 	. "github.com/distrifs/distrifs/chunk/internal/chunktest"
-	"github.com/distrifs/distrifs/chunk/internal/datadir"
 	"github.com/distrifs/distrifs/pipeline"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
@@ -67,7 +66,7 @@ func TestServersInAChain(t *testing.T) {
 	Must(t, client.Write(t.Context(), &pipeline.WriteRequest{Chunk: Chunk(1), Version: 1, Data: content, Create: true, Sync: true, Chain: chain}))
 	Must(t, client.Write(t.Context(), &pipeline.WriteRequest{Chunk: Chunk(1), Version: 1, Offset: 10_001, Data: []byte("overwritten"), Chain: chain}))
 	Must(t, client.Write(t.Context(), &pipeline.WriteRequest{Chunk: Chunk(1), Version: 1, Offset: 20_000, Zero: 30_000, Chain: chain}))
-	Must(t, client.Sync(t.Context(), Chunk(1), 1, chain))
+	Must(t, client.Sync(t.Context(), Chunk(1), 1, chain, proto.ChunkToken{}, 0))
 	copy(content[10_001:], "overwritten")
 	clear(content[20_000:50_000])
 	for _, s := range servers {
@@ -89,7 +88,7 @@ func TestServersInAChain(t *testing.T) {
 	var first []byte
 	for _, s := range append(servers, fourth) {
 		s.close(t)
-		file, err := os.ReadFile(filepath.Join(s.dir, "01", datadir.ChunkPrefix+Chunk(1).String()))
+		file, err := os.ReadFile(OnlyChunkFile(t, s.dir))
 		Must(t, err)
 		if !bytes.HasPrefix(file, content) {
 			t.Errorf("%s: the file does not begin with the content", s.dir)

@@ -23,7 +23,7 @@ func (s *Server) openShortCircuit(chunk uuid.UUID, v proto.Version) (loan.File, 
 // serveShortCircuits returns a function that serves short-circuit reads until Close. Without it,
 // readers on this host use the data plane like all others.
 func (s *Server) serveShortCircuits(address string) func() {
-	server, err := loan.ListenGuarded(address, s.openShortCircuit, s.guard, s.config.Logger)
+	server, err := loan.Listen(address, s.openShortCircuit, s.guard, s.config.Logger)
 	if err != nil {
 		s.config.Logger.Warn("short-circuit reads are disabled", "error", err)
 		return func() {}

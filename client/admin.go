@@ -11,7 +11,7 @@ import (
 
 // Status returns the state of the master, the chunkservers and the chunks.
 func (c *Client) Status(ctx context.Context) (*pb.StatusReply, error) {
-	return session.Call(ctx, c.sessions, c.cred, "status", "", func(ctx context.Context, _ *pb.Caller) (*pb.StatusReply, error) {
+	return session.Call(ctx, c.sessions, c.cred, "status", proto.Ref{}, func(ctx context.Context, _ *pb.Caller) (*pb.StatusReply, error) {
 		return c.master.Status(ctx, &pb.StatusRequest{})
 	})
 }
@@ -19,7 +19,7 @@ func (c *Client) Status(ctx context.Context) (*pb.StatusReply, error) {
 // Operate starts or cancels a maintenance operation on a chunkserver or on the cluster. Repeating a
 // request is harmless.
 func (c *Client) Operate(ctx context.Context, req *pb.OperateRequest) (*pb.OperateReply, error) {
-	return session.Call(ctx, c.sessions, c.cred, "operate", "", func(ctx context.Context, _ *pb.Caller) (*pb.OperateReply, error) {
+	return session.Call(ctx, c.sessions, c.cred, "operate", proto.Ref{}, func(ctx context.Context, _ *pb.Caller) (*pb.OperateReply, error) {
 		return c.master.Operate(ctx, req)
 	})
 }
@@ -31,7 +31,7 @@ func (c *Client) Fsck(ctx context.Context, repair bool, found func(*pb.FsckFindi
 }
 
 // FsckWith is Fsck that can also compare the replicas of all chunks, or resolve a chunk whose
-// replicas differ. NotSupported: the master is too old for that, and has only checked.
+// replicas differ.
 func (c *Client) FsckWith(ctx context.Context, req *pb.FsckRequest, found func(*pb.FsckFinding)) (*pb.FsckSummary, error) {
 	stream, err := c.master.Fsck(ctx, req)
 	if err != nil {
@@ -43,9 +43,6 @@ func (c *Client) FsckWith(ctx context.Context, req *pb.FsckRequest, found func(*
 			return nil, proto.FromStatus(err)
 		}
 		if finding.Summary != nil {
-			if (req.Compare || req.Resolve != 0) && finding.Summary.Comparison == nil {
-				return nil, proto.E(proto.NotSupported, "compare replicas", "", "the master is too old; upgrade it")
-			}
 			return finding.Summary, nil
 		}
 		found(finding)
@@ -91,7 +88,7 @@ func (c *Client) StatFS(ctx context.Context) (FSStat, error) { return c.StatFSAt
 // it reports the quota.
 func (c *Client) StatFSAt(ctx context.Context, ino proto.InodeID) (FSStat, error) {
 	c.awaitReleases(ctx)
-	reply, err := session.Call(ctx, c.sessions, c.cred, "statfs", "", func(ctx context.Context, who *pb.Caller) (*pb.StatFSReply, error) {
+	reply, err := session.Call(ctx, c.sessions, c.cred, "statfs", proto.Ref{}, func(ctx context.Context, who *pb.Caller) (*pb.StatFSReply, error) {
 		return c.master.StatFS(ctx, &pb.StatFSRequest{Caller: who, Inode: uint64(ino)})
 	})
 	if err != nil {

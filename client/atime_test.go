@@ -8,7 +8,6 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/distrifs/distrifs/client/clienttest"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -37,92 +36,84 @@ func readOnce(t *testing.T, c *Client, ino proto.InodeID, flags uint32) time.Tim
 }
 
 func TestReadsAndAccessTimes(t *testing.T) {
-	eachCluster(t, clienttest.Options{}, testReadsAndAccessTimes)
-}
-
-func testReadsAndAccessTimes(t *testing.T, cluster servers) {
-	for i, c := range []struct {
-		mode          Atime
-		flags         uint32
-		first, second bool // does that read move the time?
-	}{
-		{NoAtime, 0, false, false},
-		{RelAtime, 0, true, false},
-		{StrictAtime, 0, true, true},
-		{StrictAtime, unix.O_NOATIME, false, false},
-	} {
-		client := connect(t, cluster)
-		client.SetAtime(c.mode)
-		ino := hello(t, client, fmt.Sprint("/f", i))
-		before, err := client.GetAttr(t.Context(), ino)
-		must(t, err)
-		first := readOnce(t, client, ino, c.flags)
-		second := readOnce(t, client, ino, c.flags)
-		if first.After(before.Atime) != c.first || second.After(first) != c.second {
-			t.Errorf("%+v: %v, then %v, then %v", c, before.Atime, first, second)
+	onBusyCluster(t, func(t *testing.T, cluster *busyCluster) {
+		for i, c := range []struct {
+			mode          Atime
+			flags         uint32
+			first, second bool // does that read move the time?
+		}{
+			{NoAtime, 0, false, false},
+			{RelAtime, 0, true, false},
+			{StrictAtime, 0, true, true},
+			{StrictAtime, unix.O_NOATIME, false, false},
+		} {
+			client := connect(t, cluster)
+			client.SetAtime(c.mode)
+			ino := hello(t, client, fmt.Sprint("/f", i))
+			before, err := client.GetAttr(t.Context(), ino)
+			must(t, err)
+			first := readOnce(t, client, ino, c.flags)
+			second := readOnce(t, client, ino, c.flags)
+			if first.After(before.Atime) != c.first || second.After(first) != c.second {
+				t.Errorf("%+v: %v, then %v, then %v", c, before.Atime, first, second)
+			}
+			after, err := client.GetAttr(t.Context(), ino)
+			must(t, err)
+			if !after.Atime.Equal(second) || after.Change != before.Change || !after.Ctime.Equal(before.Ctime) {
+				t.Errorf("%+v: read at %v, and the attributes are %+v", c, second, after)
+			}
 		}
-		after, err := client.GetAttr(t.Context(), ino)
-		must(t, err)
-		if !after.Atime.Equal(second) || after.Change != before.Change || !after.Ctime.Equal(before.Ctime) {
-			t.Errorf("%+v: read at %v, and the attributes are %+v", c, second, after)
-		}
-	}
+	})
 }
 
 func TestAccessTimesReachTheMaster(t *testing.T) {
-	eachCluster(t, clienttest.Options{}, testAccessTimesReachTheMaster)
-}
-
-func testAccessTimesReachTheMaster(t *testing.T, cluster servers) {
-	c := connect(t, cluster)
-	c.SetAtime(RelAtime)
-	ino := hello(t, c, "/f")
-	at := readOnce(t, c, ino, 0)
-	must(t, c.Close()) // says so before it says goodbye
-	other := connect(t, cluster)
-	attr, err := other.GetAttr(t.Context(), ino)
-	must(t, err)
-	if !attr.Atime.Equal(at) {
-		t.Errorf("read at %v, and the master says %v", at, attr.Atime)
-	}
+	onBusyCluster(t, func(t *testing.T, cluster *busyCluster) {
+		c := connect(t, cluster)
+		c.SetAtime(RelAtime)
+		ino := hello(t, c, "/f")
+		at := readOnce(t, c, ino, 0)
+		must(t, c.Close()) // says so before it says goodbye
+		other := connect(t, cluster)
+		attr, err := other.GetAttr(t.Context(), ino)
+		must(t, err)
+		if !attr.Atime.Equal(at) {
+			t.Errorf("read at %v, and the master says %v", at, attr.Atime)
+		}
+	})
 }
 
 func TestAnAccessTimeThatWasSetStands(t *testing.T) {
-	eachCluster(t, clienttest.Options{}, testAnAccessTimeThatWasSetStands)
-}
-
-func testAnAccessTimeThatWasSetStands(t *testing.T, cluster servers) {
-	c := connect(t, cluster)
-	c.SetAtime(StrictAtime)
-	ino := hello(t, c, "/f")
-	readOnce(t, c, ino, 0)
-	want := time.Unix(1000000000, 5)
-	_, err := c.SetAttr(t.Context(), root, ino, SetAttr{Atime: &TimeSet{Time: want}})
-	must(t, err)
-	attr, err := c.GetAttr(t.Context(), ino)
-	must(t, err)
-	if !attr.Atime.Equal(want) {
-		t.Errorf("set to %v, and it is %v", want, attr.Atime)
-	}
+	onBusyCluster(t, func(t *testing.T, cluster *busyCluster) {
+		c := connect(t, cluster)
+		c.SetAtime(StrictAtime)
+		ino := hello(t, c, "/f")
+		readOnce(t, c, ino, 0)
+		want := time.Unix(1000000000, 5)
+		_, err := c.SetAttr(t.Context(), root, ino, SetAttr{Atime: &TimeSet{Time: want}})
+		must(t, err)
+		attr, err := c.GetAttr(t.Context(), ino)
+		must(t, err)
+		if !attr.Atime.Equal(want) {
+			t.Errorf("set to %v, and it is %v", want, attr.Atime)
+		}
+	})
 }
 
 // A time as early as any is shown while no read is noted.
 func TestAnAccessTimeBeforeAllOthers(t *testing.T) {
-	eachCluster(t, clienttest.Options{}, testAnAccessTimeBeforeAllOthers)
-}
-
-func testAnAccessTimeBeforeAllOthers(t *testing.T, cluster servers) {
-	c := connect(t, cluster)
-	c.SetAtime(RelAtime)
-	ino := hello(t, c, "/f")
-	early := time.Unix(-1<<40, 5)
-	attr, err := c.SetAttr(t.Context(), root, ino, SetAttr{Atime: &TimeSet{Time: early}})
-	must(t, err)
-	for range 2 {
-		if !attr.Atime.Equal(early) {
-			t.Errorf("set to %v, shown is %v", early, attr.Atime)
-		}
-		attr, err = c.GetAttr(t.Context(), ino)
+	onBusyCluster(t, func(t *testing.T, cluster *busyCluster) {
+		c := connect(t, cluster)
+		c.SetAtime(RelAtime)
+		ino := hello(t, c, "/f")
+		early := time.Unix(-1<<40, 5)
+		attr, err := c.SetAttr(t.Context(), root, ino, SetAttr{Atime: &TimeSet{Time: early}})
 		must(t, err)
-	}
+		for range 2 {
+			if !attr.Atime.Equal(early) {
+				t.Errorf("set to %v, shown is %v", early, attr.Atime)
+			}
+			attr, err = c.GetAttr(t.Context(), ino)
+			must(t, err)
+		}
+	})
 }

@@ -6,7 +6,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/distrifs/distrifs/client/clienttest"
+	"github.com/distrifs/distrifs/test/memcluster"
 )
 
 // The benchmarks run client, data plane and three chunkservers in one process,
@@ -15,7 +15,7 @@ import (
 func BenchmarkWrite(b *testing.B) {
 	for _, size := range []int{4 << 10, 128 << 10, 1 << 20} {
 		b.Run(fmt.Sprintf("%dKiB", size>>10), func(b *testing.B) {
-			c := connect(b, clienttest.New(b, clienttest.Options{ChunkSize: 64 << 20}))
+			c := connect(b, memcluster.Start(b, memcluster.Options{ChunkSize: 64 << 20}))
 			f := create(b, c, "/f")
 			p := noise(1, size)
 			b.SetBytes(int64(size))
@@ -34,7 +34,7 @@ func BenchmarkRead(b *testing.B) {
 	const total = 128 << 20
 	for _, size := range []int{128 << 10, 1 << 20} {
 		b.Run(fmt.Sprintf("%dKiB", size>>10), func(b *testing.B) {
-			c := connect(b, clienttest.New(b, clienttest.Options{ChunkSize: 64 << 20}))
+			c := connect(b, memcluster.Start(b, memcluster.Options{ChunkSize: 64 << 20}))
 			w := create(b, c, "/f")
 			for off := range int64(total >> 20) {
 				mustWrite(b, w, noise(uint64(off), 1<<20), off<<20)
@@ -56,7 +56,7 @@ func BenchmarkRead(b *testing.B) {
 }
 
 func BenchmarkSmallFile(b *testing.B) {
-	c := connect(b, clienttest.New(b, clienttest.Options{ChunkSize: 1 << 20}))
+	c := connect(b, memcluster.Start(b, memcluster.Options{ChunkSize: 1 << 20}))
 	p := noise(1, 4096)
 	b.ReportAllocs()
 	n := 0

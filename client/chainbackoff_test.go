@@ -8,16 +8,16 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"github.com/distrifs/distrifs/client/clienttest"
+	"github.com/distrifs/distrifs/test/memcluster"
 )
 
 func TestUnreachableChunkserversDoNotFloodTheMaster(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const most = 20
-		cluster := clienttest.New(t, clienttest.Options{})
+		cluster := memcluster.Start(t, memcluster.Options{})
 		c := connect(t, cluster, func(o *Options) {
 			o.Dial = func(ctx context.Context, address string) (net.Conn, error) {
-				if address == clienttest.MasterAddress || cluster.Count("ReportChainFailure") > most {
+				if address == memcluster.MasterAddress || cluster.Count("ReportChainFailure") > most {
 					return cluster.Dial(ctx, address) // ends a busy loop, in which fake time stands still
 				}
 				return nil, syscall.ECONNREFUSED

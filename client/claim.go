@@ -8,11 +8,8 @@ import (
 	"github.com/distrifs/distrifs/proto"
 )
 
-// Claim makes Connect fail with Busy while a client of another node has claimed the root. If this
-// client's session expires and another node claims the root, the client ends without writing anything
-// more, and calls lost. The process must then exit. Claim precedes Connect or Inherit.
-func (s *Succession) Claim(node string, lost func(error)) {
-	c := s.c
+// setClaim has connect claim the root for a node; see hooks.Succession.Claim.
+func (c *Client) setClaim(node string, lost func(error)) {
 	c.claim = &claim.Claim{Sessions: c.sessions, Locks: c.locks, Node: node, Lost: func(err error) {
 		if !c.closed.Swap(true) {
 			c.sessions.Goodbye()
@@ -22,8 +19,7 @@ func (s *Succession) Claim(node string, lost func(error)) {
 }
 
 // takeClaim closes the client if it fails.
-func (s *Succession) takeClaim(ctx context.Context) error {
-	c := s.c
+func (c *Client) takeClaim(ctx context.Context) error {
 	if c.claim == nil {
 		return nil
 	}

@@ -19,6 +19,7 @@ import (
 	"github.com/distrifs/distrifs/client/internal/filelock"
 	"github.com/distrifs/distrifs/client/internal/metacache"
 	"github.com/distrifs/distrifs/client/internal/openfile"
+	"github.com/distrifs/distrifs/client/internal/parts"
 	"github.com/distrifs/distrifs/client/internal/recovery"
 	"github.com/distrifs/distrifs/client/internal/replica"
 	"github.com/distrifs/distrifs/client/internal/session"
@@ -41,6 +42,8 @@ type dataPlane interface {
 
 // Client is a connection to a cluster. It is safe for concurrent use.
 type Client struct {
+	hiddenParts
+
 	opts Options
 	cred Cred // of path-based calls
 	root proto.InodeID
@@ -67,7 +70,7 @@ type Client struct {
 	view     *view.View
 	prefetch *dirprefetch.Prefetcher
 	passed   *passedDirs  // nil except in the file commands
-	claim    *claim.Claim // nil unless Succession.Claim was called
+	claim    *claim.Claim // nil unless setClaim was called
 
 	background context.Context // of work that no call waits for; ends with Close
 	stop       context.CancelFunc
@@ -80,12 +83,15 @@ type Client struct {
 // be a comma-separated list; one live member is enough to find the leader. Dial fails with
 // Unavailable if no master replies within [Options.DialTimeout].
 func Dial(ctx context.Context, master string, opts Options) (*Client, error) {
-	c, err := build(master, opts, nil)
+	c, err := build(master, opts)
 	if err != nil {
 		return nil, err
 	}
 	if pathcache.IsMarked(ctx) {
 		c.passed = newPassedDirs()
+	}
+	if parts.Of(&opts).Unstarted {
+		return c, nil
 	}
 	if err := c.connect(ctx, master); err != nil {
 		return nil, err
@@ -93,8 +99,8 @@ func Dial(ctx context.Context, master string, opts Options) (*Client, error) {
 	return c, nil
 }
 
-// build returns a client that has not started. welcomed is session.Config.Welcomed.
-func build(master string, opts Options, welcomed func(*pb.Welcome)) (*Client, error) {
+// build returns a client that has not started.
+func build(master string, opts Options) (*Client, error) {
 	if len(opts.DialOptions) == 0 { // a custom dialer may take any name
 		if err := checkMasters(master); err != nil {
 			return nil, err
@@ -115,7 +121,9 @@ func build(master string, opts Options, welcomed func(*pb.Welcome)) (*Client, er
 	if opts.Dial == nil {
 		conn.BackResolver()
 	}
-	return newClient(opts, conn, welcomed), nil
+	c := newClient(opts, conn)
+	c.shareParts()
+	return c, nil
 }
 
 // connect starts the client and waits for its first session. If that fails, the client is closed.
@@ -126,8 +134,9 @@ func (c *Client) connect(ctx context.Context, master string) error {
 		if stopErr := c.shutDown(); stopErr != nil {
 			c.opts.Logger.Warn("cannot clean up after a failed dial", "error", stopErr)
 		}
+		return err
 	}
-	return err
+	return c.takeClaim(ctx)
 }
 
 func checkMasters(list string) error {
@@ -147,7 +156,7 @@ func checkMasters(list string) error {
 }
 
 // newClient builds each part from earlier ones. None of them refers to the Client.
-func newClient(opts Options, conn *leader.Conn, welcomed func(*pb.Welcome)) *Client {
+func newClient(opts Options, conn *leader.Conn) *Client {
 	background, stop := context.WithCancel(context.Background())
 	workers, log := new(sync.WaitGroup), opts.Logger
 	if opts.MemoryLimit > 0 {
@@ -157,7 +166,7 @@ func newClient(opts Options, conn *leader.Conn, welcomed func(*pb.Welcome)) *Cli
 	queue, locks := writeback.New(opts.IOTimeout, log), filelock.NewTable()
 	sessions := session.New(session.Config{
 		Conn: conn, Name: opts.Name, Leases: !opts.NoLeases, Timeout: opts.IOTimeout, Barrier: queue.Drain, Logger: log,
-		Announce: opts.source.Announce, Adopt: opts.source.AdoptAfter, Welcomed: welcomed, DiskCache: opts.CacheDir != "",
+		Announce: opts.source.Announce, Adopt: opts.source.AdoptAfter, Welcomed: parts.Of(&opts).Welcomed, DiskCache: opts.CacheDir != "",
 	})
 	atimes := atime.New(sessions.Now)
 	atimes.SetMode(opts.Atime)
@@ -224,7 +233,7 @@ func (c *Client) findRoot(ctx context.Context, master string) error {
 			return wire.Interrupted(ctx, "connect to master")
 		}
 		if limited.Err() == nil { // a refusal
-			err = proto.FromStatus(err)
+			err = explainRefusal(limited, c.master, proto.FromStatus(err))
 			return proto.E(proto.KindOf(err), "connect to master", master, proto.ToFailure(err).Detail)
 		}
 		if noLeader := c.conn.Err(); noLeader != nil {
@@ -249,6 +258,19 @@ func (c *Client) findRoot(ctx context.Context, master string) error {
 	c.root, c.above = attr.Inode, nil
 	c.cache.ReturnIdle() // if this client died, its leases above the root would hold up its neighbors
 	return nil
+}
+
+// explainRefusal replaces a master's refusal of this release by the upgrade step, if the cause is
+// the cluster's feature level. The masters of such a cluster do not know that step.
+func explainRefusal(ctx context.Context, master pb.MasterClient, refusal error) error {
+	if proto.KindOf(refusal) != proto.NotSupported {
+		return refusal
+	}
+	status, err := master.Status(ctx, &pb.StatusRequest{})
+	if err != nil {
+		return refusal
+	}
+	return cmp.Or(proto.CheckClusterLevel("", "", status.FeatureLevel), refusal)
 }
 
 // Close closes the files that are still open, puts everything that was written on stable storage,

@@ -8,29 +8,31 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/distrifs/distrifs/client/clienttest"
 	"github.com/distrifs/distrifs/proto"
+	"github.com/distrifs/distrifs/test/memcluster"
 )
 
 func TestChildsCloseDoesNotHideAWriteError(t *testing.T) { // L10
-	const child, writer = 1, 2
-	cluster := clienttest.New(t, clienttest.Options{})
-	f := create(t, connect(t, cluster), "/f")
-	cluster.Hook(failing("AssignChunk", proto.NoSpace))
-	mustWrite(t, f, noise(1, 1000), 3<<20)
-	wantKind(t, "the child's close", f.FlushFor(t.Context(), child), proto.NoSpace)
-	wantKind(t, "the writer's close", f.FlushFor(t.Context(), writer), proto.NoSpace)
-	wantKind(t, "fsync", f.Sync(t.Context()), proto.NoSpace)
-	must(t, f.FlushFor(t.Context(), writer))
+	synctest.Test(t, func(t *testing.T) {
+		const child, writer = 1, 2
+		cluster := memcluster.Start(t, memcluster.Options{})
+		f := create(t, connect(t, cluster), "/f")
+		cluster.Hook(failing("AssignChunk", proto.NoSpace))
+		mustWrite(t, f, noise(1, 1000), 3<<20)
+		wantKind(t, "the child's close", f.FlushFor(t.Context(), child), proto.NoSpace)
+		wantKind(t, "the writer's close", f.FlushFor(t.Context(), writer), proto.NoSpace)
+		wantKind(t, "fsync", f.Sync(t.Context()), proto.NoSpace)
+		must(t, f.FlushFor(t.Context(), writer))
+	})
 }
 
 // In real time, the periodic commit could save some files before their close.
 func TestLateErrorsOfAsynchronousCloses(t *testing.T) { synctest.Test(t, testLateErrors) }
 
 func testLateErrors(t *testing.T) {
-	cluster := clienttest.New(t, clienttest.Options{LeaseTime: time.Minute})
+	cluster := memcluster.Start(t, memcluster.Options{LeaseTime: time.Minute, Replicas: 1})
 	ctx, c := t.Context(), connect(t, cluster)
-	link, held := MountLink{c}, make(chan struct{})
+	held := make(chan struct{})
 	var files []*File
 	for i := range 65 {
 		f := create(t, c, fmt.Sprint("/", i))
@@ -45,7 +47,7 @@ func testLateErrors(t *testing.T) {
 		return nil
 	})
 	for i, f := range files {
-		if started := link.StartFlush(f); started != (i < 64) {
+		if started := f.h.StartFlush(); started != (i < 64) {
 			t.Errorf("close %d is asynchronous: %v", i, started)
 		}
 	}
@@ -54,7 +56,7 @@ func testLateErrors(t *testing.T) {
 		must(t, f.Close())
 	}
 	wantKind(t, "the close that waits", files[64].Close(), proto.NoSpace)
-	if n := link.FailedCloses(); n != 64 {
+	if n := c.files.FailedCloses(); n != 64 {
 		t.Errorf("%d failed closes, want 64", n)
 	}
 	wantKind(t, "rename", c.RenamePath(ctx, "/0", "/good"), proto.NoSpace)

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"math/rand/v2"
 	"os"
+	"slices"
 	"syscall"
 	"testing"
 	"testing/synctest"
@@ -11,26 +12,47 @@ import (
 
 	"github.com/google/uuid"
 
-	"github.com/distrifs/distrifs/client/clienttest"
 	"github.com/distrifs/distrifs/client/internal/chunkmap"
+	"github.com/distrifs/distrifs/internal/erasure"
 	"github.com/distrifs/distrifs/proto"
+	"github.com/distrifs/distrifs/test/memcluster"
 )
 
-const codedCell = 2 * proto.BlockSize
+const (
+	codedCell = erasure.CellSize
+	// codedSize is large enough to be encoded, and ends within a cell.
+	codedSize = proto.MinCodedBytes + 13_569
+	// codingDelay is how long a chunk must be idle before the master encodes it.
+	codingDelay = time.Second
+)
 
-// codedFile is a file that its writer still has open, on a cluster with room for 4+2.
+// codedFile is a file that its writer still has open, on a cluster with one spare chunkserver.
 type codedFile struct {
 	*File
 	t       *testing.T
-	cluster *clienttest.Cluster
+	cluster *memcluster.Cluster
 	client  *Client
 	data    []byte
+	buffer  []byte // of check
 }
 
+// withFileToCode codes with 4+2 shards.
 func withFileToCode(t *testing.T, size int, test func(*testing.T, *codedFile)) {
+	withPolicy(t, 4, 2, size, test)
+}
+
+// withFileToRecode is for tests of the conversion, which costs less with 2+1 shards.
+func withFileToRecode(t *testing.T, test func(*testing.T, *codedFile)) {
+	withPolicy(t, 2, 1, codedSize, test)
+}
+
+func withPolicy(t *testing.T, data, parity uint8, size int, test func(*testing.T, *codedFile)) {
 	synctest.Test(t, func(t *testing.T) {
-		f := &codedFile{t: t, cluster: clienttest.New(t, clienttest.Options{Nodes: 7}), data: noise(1, size)}
+		opts := memcluster.Options{Nodes: int(data + parity + 1), ChunkSize: 2 << 20, LeaseTime: time.Minute, Quiet: time.Millisecond}
+		f := &codedFile{t: t, cluster: memcluster.Start(t, opts), data: noise(1, size)}
 		f.client = connect(t, f.cluster)
+		_, err := f.client.SetPolicy(t.Context(), "/", &proto.Policy{Data: data, Parity: parity, After: codingDelay}, false)
+		must(t, err)
 		f.File = create(t, f.client, "f")
 		mustWrite(t, f.File, f.data, 0)
 		must(t, f.Flush(t.Context()))
@@ -38,7 +60,11 @@ func withFileToCode(t *testing.T, size int, test func(*testing.T, *codedFile)) {
 	})
 }
 
-func (f *codedFile) encode() { must(f.t, f.cluster.Encode(f.Inode(), 4, 2, codedCell)) }
+// encode waits for the encoding, and returns the chunkservers of the shards.
+func (f *codedFile) encode() []*memcluster.Node {
+	f.cluster.AwaitCoded(f.Inode(), 0)
+	return f.cluster.Shards(f.Inode(), 0)
+}
 
 func (f *codedFile) write(p []byte, off int) {
 	f.t.Helper()
@@ -53,7 +79,9 @@ func (f *codedFile) resize(n int) {
 
 func (f *codedFile) check(file *File) {
 	f.t.Helper()
-	got := make([]byte, len(f.data)+1)
+	f.buffer = slices.Grow(f.buffer[:0], len(f.data)+1)
+	got := f.buffer[:len(f.data)+1]
+	clear(got)
 	if n, err := file.ReadAt(got, 0); !bytes.Equal(got[:n], f.data) {
 		f.t.Fatalf("read %d bytes of %d, or wrong ones: %v", n, len(f.data), err)
 	}
@@ -63,42 +91,46 @@ func (f *codedFile) reopen() *File { return open(f.t, connect(f.t, f.cluster), "
 
 func TestCodedReadsAskEachDataShardOnce(t *testing.T) {
 	withFileToCode(t, 1<<20, func(t *testing.T, f *codedFile) {
-		f.encode()
+		shards := f.encode()
+		for _, n := range f.cluster.Nodes {
+			n.ResetCounts() // the encoder has verified the shards
+		}
 		f.check(f.reopen())
-		for k, n := range f.cluster.Nodes {
-			if want := map[bool]int{true: 1}[k < 4]; n.Count("read") != want || n.Bytes("read") != int64(want)<<18 {
-				t.Errorf("node %d had %d reads of %d bytes", k, n.Count("read"), n.Bytes("read"))
+		for _, n := range f.cluster.Nodes {
+			if want := map[bool]int{true: 1}[slices.Contains(shards[:4], n)]; n.Count("read") != want || n.Bytes("read") != int64(want)<<18 {
+				t.Errorf("node %d had %d reads of %d bytes", n.ID, n.Count("read"), n.Bytes("read"))
 			}
 		}
 	})
 }
 
 func TestCodedReadsSurviveTwoFaults(t *testing.T) {
-	hang := func(n *clienttest.Node) {
+	hang := func(n *memcluster.Node) {
 		n.Hook(func(string, uuid.UUID, uint64, int) error { time.Sleep(2 * time.Second); return nil })
 	}
 	for name, c := range map[string]struct {
-		fault   func(*clienttest.Node)
+		fault   func(*memcluster.Node)
 		reports bool
 	}{
-		"dead": {(*clienttest.Node).Kill, false}, "empty": {(*clienttest.Node).DropAll, false},
-		"corrupt": {(*clienttest.Node).CorruptAll, true}, "slow": {hang, false},
+		"dead": {(*memcluster.Node).Kill, false}, "empty": {(*memcluster.Node).DropAll, false},
+		"corrupt": {(*memcluster.Node).CorruptAll, true}, "slow": {hang, false},
 	} {
-		withFileToCode(t, 100_001, func(t *testing.T, f *codedFile) {
-			f.encode()
-			c.fault(f.cluster.Nodes[1])
-			c.fault(f.cluster.Nodes[4])
-			reader, began := f.reopen(), time.Now()
+		withFileToCode(t, codedSize, func(t *testing.T, f *codedFile) {
+			shards := f.encode()
+			reader := f.reopen()
+			c.fault(shards[1])
+			c.fault(shards[4])
+			began := time.Now()
 			f.check(reader)
 			f.check(reader) // only now is a slow parity shard waited for
 			synctest.Wait() // its abandoned hedge may still be on the way to the faulty node
-			first, asked := time.Since(began), f.cluster.Nodes[1].Count("read")
+			first, asked := time.Since(began), shards[1].Count("read")
 			f.check(reader)
-			if first > time.Second || time.Since(began) != first || f.cluster.Nodes[1].Count("read") != asked {
+			if first > time.Second || time.Since(began) != first || shards[1].Count("read") != asked {
 				t.Errorf("%s: two reads took %v, three %v, or the third asked the faulty node", name, first, time.Since(began))
 			}
 			synctest.Wait()
-			if reports := f.cluster.Counts()["ReportCorrupt"]; (reports > 0) != c.reports {
+			if reports := f.cluster.Count("ReportCorrupt"); (reports > 0) != c.reports {
 				t.Errorf("%s: %d reports", name, reports)
 			}
 			f.check(f.File) // the writer still has the location of the replicas
@@ -109,9 +141,8 @@ func TestCodedReadsSurviveTwoFaults(t *testing.T) {
 
 func TestCodedReadsFailBeyondTheParity(t *testing.T) {
 	for _, corrupt := range []bool{true, false} {
-		withFileToCode(t, 100_001, func(t *testing.T, f *codedFile) {
-			f.encode()
-			for _, n := range f.cluster.Nodes[1:4] {
+		withFileToCode(t, codedSize, func(t *testing.T, f *codedFile) {
+			for _, n := range f.encode()[1:4] {
 				if corrupt {
 					n.CorruptAll()
 				} else {
@@ -132,19 +163,23 @@ func TestCodedReadsFailBeyondTheParity(t *testing.T) {
 }
 
 func TestCodedReadsFindMovedShards(t *testing.T) {
-	withFileToCode(t, 100_000, func(t *testing.T, f *codedFile) {
-		f.encode()
-		reader, spare := f.reopen(), f.cluster.Nodes[6]
+	withFileToCode(t, codedSize, func(t *testing.T, f *codedFile) {
+		shards, reader := f.encode(), f.reopen()
+		shards[0].ResetCounts()
 		f.check(reader)
-		f.cluster.MoveShard(f.Inode(), 0, spare)
+		reads := shards[0].Count("read")
+		f.cluster.Drain(shards[0])
+		spare := f.cluster.Shards(f.Inode(), 0)[0]
+		spare.ResetCounts()
 		time.Sleep(chunkmap.RecheckInterval)
 		f.check(reader)
 		synctest.Wait()
-		if f.check(reader); spare.Count("read") != 1 {
-			t.Errorf("the moved shard was read %d times", spare.Count("read"))
+		f.check(reader)
+		if spare.Count("read") != reads || reads == 0 {
+			t.Errorf("the moved shard was read %d times, want %d", spare.Count("read"), reads)
 		}
-		for shard := range 6 {
-			f.cluster.MoveShard(f.Inode(), shard, f.cluster.Nodes[(shard+1)%6])
+		for _, n := range f.cluster.Shards(f.Inode(), 0) {
+			f.cluster.Drain(n)
 		}
 		f.check(reader)
 	})
@@ -152,7 +187,7 @@ func TestCodedReadsFindMovedShards(t *testing.T) {
 
 // The writer knows a writable chain whenever a chunk is sealed or coded.
 func TestChangesRaceWithEncoding(t *testing.T) {
-	withFileToCode(t, 50_000, func(t *testing.T, f *codedFile) {
+	withFileToRecode(t, func(t *testing.T, f *codedFile) {
 		random := rand.New(rand.NewPCG(3, 4))
 		for step := range 60 {
 			switch random.IntN(4) {
@@ -161,13 +196,14 @@ func TestChangesRaceWithEncoding(t *testing.T) {
 			case 1, 2:
 				f.encode()
 			}
-			off, n := random.IntN(len(f.data)+5000), 1+random.IntN(9000)
+			off, n := len(f.data)+5000-random.IntN(55_000), 1+random.IntN(9000)
 			switch random.IntN(6) {
 			case 0, 1:
 				f.write(noise(uint64(step), n), off)
 			case 2:
-				must(t, f.Truncate(t.Context(), int64(off+20_000)))
-				f.resize(off + 20_000)
+				size := proto.MinCodedBytes + off%50_000 // a smaller file is not encoded
+				must(t, f.Truncate(t.Context(), int64(size)))
+				f.resize(size)
 			case 3:
 				must(t, f.PunchHole(t.Context(), int64(off), int64(n)))
 				clear(f.data[min(off, len(f.data)):min(off+n, len(f.data))])
@@ -184,9 +220,9 @@ func TestChangesRaceWithEncoding(t *testing.T) {
 }
 
 func TestAWriterFollowsAnotherWritersCopy(t *testing.T) {
-	withFileToCode(t, 50_000, func(t *testing.T, f *codedFile) {
+	withFileToRecode(t, func(t *testing.T, f *codedFile) {
 		other := f.reopen()
-		f.write([]byte("acknowledged"), 50_000)
+		f.write([]byte("acknowledged"), codedSize)
 		time.Sleep(100 * time.Millisecond)
 		f.encode()
 		must(t, f.Flush(t.Context())) // it names the coded chunk
@@ -203,14 +239,17 @@ func TestSyncsOfChunksThatWereCoded(t *testing.T) {
 	for _, c := range [][2]bool{{false, false}, {false, true}, {true, false}, {true, true}} {
 		closed, copied := c[0], c[1]
 		for _, powerLoss := range []bool{false, true} {
-			withFileToCode(t, 50_000, func(t *testing.T, f *codedFile) {
+			withFileToRecode(t, func(t *testing.T, f *codedFile) {
+				must(t, f.Sync(t.Context())) // so that a power loss leaves enough to encode
+				f.write([]byte("not synced"), 100)
+				must(t, f.Flush(t.Context()))
 				sync := f.Sync
 				if closed {
 					must(t, f.Close())
 					sync = f.client.Sync
 				}
 				if powerLoss {
-					f.cluster.Age(f.Inode())
+					f.cluster.CutPower()
 				}
 				f.encode()
 				if copied { // by another client's write
@@ -234,7 +273,7 @@ func TestSyncsOfChunksThatWereCoded(t *testing.T) {
 
 func TestSeekInACodedChunk(t *testing.T) {
 	withFileToCode(t, 1, func(t *testing.T, f *codedFile) {
-		const block = proto.BlockSize
+		const block = codedCell / 2
 		for _, r := range [][2]int{{3, 4}, {5, 15}, {31, 33}, {42, 43}} {
 			f.write(noise(2, (r[1]-r[0])*block), r[0]*block)
 		}
@@ -256,7 +295,7 @@ func TestSeekInACodedChunk(t *testing.T) {
 				t.Errorf("seek %d finds %d, and %d in replicas", k, got, want[k])
 			}
 		}
-		f.cluster.Nodes[1].Kill()
+		f.cluster.Shards(f.Inode(), 0)[1].Kill()
 		if data, err := f.reopen().SeekData(t.Context(), 16*block); data != 18*block {
 			t.Errorf("without a shard, the next data is at %d: %v", data, err)
 		}

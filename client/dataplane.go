@@ -22,7 +22,7 @@ func (o *Options) dialer() dataauth.Dialer {
 }
 
 func (o *Options) newDataPlane() dataPlane {
-	options := pipeline.ClientOptions{Dial: o.dialer().Data, Logger: o.Logger, Levels: proto.SupportedLevels()}
+	options := pipeline.ClientOptions{Dial: o.dialer().Data, Logger: o.Logger}
 	if o.source != nil {
 		options.Outdated = o.source.Changed
 	}

@@ -5,12 +5,13 @@ import (
 	"io"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/google/uuid"
 	"google.golang.org/grpc"
 
-	"github.com/distrifs/distrifs/client/clienttest"
 	"github.com/distrifs/distrifs/proto/pb"
+	"github.com/distrifs/distrifs/test/memcluster"
 )
 
 // behindMaster hears of changes that this client answers itself, all durable at once.
@@ -51,9 +52,9 @@ func (m *behindMaster) RecvMsg(msg any) error {
 }
 
 // syncedFile is a file of so many bytes that its client commits without asking from now on.
-func syncedFile(t *testing.T, size int) (*clienttest.Cluster, *File, *behindMaster) {
+func syncedFile(t *testing.T, size int) (*memcluster.Cluster, *File, *behindMaster) {
 	t.Helper()
-	cluster := clienttest.New(t, clienttest.Options{LeaseTime: testLease})
+	cluster := memcluster.Start(t, memcluster.Options{LeaseTime: testLease})
 	m := &behindMaster{told: make(chan *pb.ChangesBehind, 100), answers: make(chan uint64, 100)}
 	c := connect(t, cluster, checked, m.intercept, func(o *Options) { o.NamesBehind = true })
 	f := create(t, c, "/f")
@@ -118,22 +119,25 @@ func TestTheTimeOfAWriteIsCommittedAheadOfIt(t *testing.T) {
 
 // After an fdatasync the master may not know when the file was written, but nobody is told an older time.
 func TestTheTimeOfAWriteAfterFdatasync(t *testing.T) { // G3
-	cluster := leasing(t)
-	a, b := connect(t, cluster, checked), connect(t, cluster, checked)
-	f := create(t, a, "/f")
-	defer f.Close()
-	mustWrite(t, f, noise(1, 8192), 0)
-	must(t, f.Sync(t.Context()))
-	before := f.Attr().Mtime
-	mustWrite(t, f, noise(2, 4096), 4096)
-	commits := cluster.Counts()["Commit"]
-	must(t, f.SyncData(t.Context()))
-	if cluster.Counts()["Commit"] != commits {
-		t.Error("the master was told")
-	}
-	attr, err := b.Stat(t.Context(), "/f")
-	must(t, err)
-	if want := f.Attr().Mtime; !attr.Mtime.Equal(want) || !want.After(before) {
-		t.Errorf("written at %v, last before that at %v; others are told %v", want, before, attr.Mtime)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		cluster := leasing(t)
+		a, b := connect(t, cluster, checked), connect(t, cluster, checked)
+		f := create(t, a, "/f")
+		defer f.Close()
+		mustWrite(t, f, noise(1, 8192), 0)
+		must(t, f.Sync(t.Context()))
+		before := f.Attr().Mtime
+		time.Sleep(time.Millisecond) // fake time does not pass by itself
+		mustWrite(t, f, noise(2, 4096), 4096)
+		commits := cluster.Count("Commit")
+		must(t, f.SyncData(t.Context()))
+		if cluster.Count("Commit") != commits {
+			t.Error("the master was told")
+		}
+		attr, err := b.Stat(t.Context(), "/f")
+		must(t, err)
+		if want := f.Attr().Mtime; !attr.Mtime.Equal(want) || !want.After(before) {
+			t.Errorf("written at %v, last before that at %v; others are told %v", want, before, attr.Mtime)
+		}
+	})
 }

@@ -17,15 +17,14 @@ import (
 
 // dialExample stands in for client.Dial. It connects to a new cluster inside this process.
 func dialExample() (c *client.Client, stop func()) {
-	cluster, err := startSDKCluster()
-	if err == nil {
-		c, err = cluster.Connect(client.Options{})
-	}
+	run := new(exampleRun)
+	c, err := dialSDKCluster(startSDKCluster(run), client.Options{})
 	if err != nil {
 		log.Fatal(err)
 	}
 	return c, func() {
-		if err := errors.Join(c.Close(), cluster.Stop()); err != nil {
+		defer run.end()
+		if err := c.Close(); err != nil {
 			log.Fatal(err)
 		}
 	}

@@ -11,12 +11,12 @@ import (
 	"google.golang.org/grpc"
 	protobuf "google.golang.org/protobuf/proto"
 
-	"github.com/distrifs/distrifs/client/clienttest"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
+	"github.com/distrifs/distrifs/test/memcluster"
 )
 
-// fakeGroup makes one fake master look like several members. A test sends each member's views.
+// fakeGroup makes one master look like several members. A test sends each member's views.
 type fakeGroup map[string]chan *pb.MasterView
 
 func newFakeGroup() fakeGroup {
@@ -28,9 +28,9 @@ func (g fakeGroup) show(address string, epoch uint64) {
 	g[address] <- &pb.MasterView{Serving: epoch != 0, Epoch: epoch, Address: address, Addresses: []string{"a:1", "b:1"}, Reason: "no quorum"}
 }
 
-func (g fakeGroup) options(cluster *clienttest.Cluster) Options {
+func (g fakeGroup) options(cluster *memcluster.Cluster) Options {
 	dial := func(ctx context.Context, _ string) (net.Conn, error) {
-		return cluster.Dial(ctx, clienttest.MasterAddress)
+		return cluster.Dial(ctx, memcluster.MasterAddress)
 	}
 	watch := func(ctx context.Context, desc *grpc.StreamDesc, conn *grpc.ClientConn, method string, next grpc.Streamer, opts ...grpc.CallOption) (grpc.ClientStream, error) {
 		if method != pb.Masters_Watch_FullMethodName {
@@ -64,15 +64,14 @@ func (w *fakeWatch) RecvMsg(message any) error {
 func TestClientResumesAsSoonAsThereIsALeader(t *testing.T) {
 	for _, election := range []time.Duration{0, 3 * time.Millisecond, 2005 * time.Millisecond, 13 * time.Second} {
 		synctest.Test(t, func(t *testing.T) {
-			cluster, group := clienttest.New(t, clienttest.Options{}), newFakeGroup()
+			cluster, group := memcluster.Start(t, memcluster.Options{Replicas: 1}), newFakeGroup()
 			group.show("a:1", 1)
 			c, err := Dial(t.Context(), "a:1", group.options(cluster))
 			must(t, err)
 			f := create(t, c, "before")
 			synctest.Wait()
 
-			cluster.Stop()
-			cluster.Start()
+			cluster.RestartMaster()
 			group.show("a:1", 0)
 			time.Sleep(time.Second)
 			began := time.Now()
@@ -92,7 +91,7 @@ func TestDialSaysWhyThereIsNoLeader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		group := newFakeGroup()
 		group.show("a:1", 0)
-		opts := group.options(clienttest.New(t, clienttest.Options{}))
+		opts := group.options(memcluster.Start(t, memcluster.Options{Replicas: 1}))
 		opts.DialTimeout = time.Second
 		_, err := Dial(t.Context(), "a:1,b:1", opts)
 		if proto.KindOf(err) != proto.Unavailable || !strings.Contains(err.Error(), "a:1: no quorum; b:1: unreachable") {

@@ -4,7 +4,6 @@ import (
 	"context"
 	"crypto/sha256"
 	"io"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"syscall"
@@ -54,13 +53,11 @@ func (f *File) KeepCache() bool { return f.unchanged }
 //   - in the last 10 seconds, another client changed it while it was open through this one.
 //
 // It is a hint, and coherence does not depend on it. An open for reading under a lease misses a
-// writer that has opened the file since that lease was granted and has not yet written. With a
-// master of release 0.2.0 or earlier it is always false.
+// writer that has opened the file since that lease was granted and has not yet written.
 func (f *File) WriteShared() bool { return f.writeShared }
 
 // WrittenInPlace reports whether the file was WriteShared when it was opened, and all its writers had
-// opened it with O_RDWR and without O_APPEND, as databases do. It is a hint, and false with a
-// master of release 0.3.0 or earlier.
+// opened it with O_RDWR and without O_APPEND, as databases do. It is a hint.
 func (f *File) WrittenInPlace() bool { return f.inPlace }
 
 // Read implements io.Reader.
@@ -210,10 +207,10 @@ func (f *File) Seek(offset int64, whence int) (base int64, err error) {
 			return 0, f.named(err)
 		}
 	default:
-		return 0, f.named(proto.E(proto.Invalid, "seek", wire.InodeName(f.Inode()), "invalid whence"))
+		return 0, f.named(wire.InodeName(f.Inode()).E(proto.Invalid, "seek", "invalid whence"))
 	}
 	if base+offset < 0 {
-		return 0, f.named(proto.E(proto.Invalid, "seek", wire.InodeName(f.Inode()), "before the start of the file"))
+		return 0, f.named(wire.InodeName(f.Inode()).E(proto.Invalid, "seek", "before the start of the file"))
 	}
 	f.pos = base + offset
 	return f.pos, nil
@@ -248,7 +245,7 @@ func (f *File) Truncate(ctx context.Context, size int64) error {
 		return f.named(err)
 	}
 	if size < 0 {
-		return f.named(proto.E(proto.Invalid, "truncate", wire.InodeName(f.Inode()), "negative size"))
+		return f.named(wire.InodeName(f.Inode()).E(proto.Invalid, "truncate", "negative size"))
 	}
 	_, err := f.h.Truncate(ctx, f.h.Cred(), SetAttr{Size: new(uint64(size))})
 	return f.named(err)
@@ -265,8 +262,7 @@ func (f *File) SetAttr(ctx context.Context, cred Cred, set SetAttr) (Attr, error
 }
 
 // Allocate reserves space for n bytes at off as fallocate(2) does, or fails with NoSpace. It extends
-// the file to off+n unless keepSize is set. The range counts in Attr.Blocks. Below feature level 9
-// it only checks for space, which other files may then take first.
+// the file to off+n unless keepSize is set. The range counts in Attr.Blocks.
 func (f *File) Allocate(ctx context.Context, off, n int64, keepSize bool) error {
 	return f.named(f.h.Allocate(ctx, off, n, keepSize))
 }
@@ -296,7 +292,7 @@ func (f *File) CopyRange(ctx context.Context, dst *File, off, dstOff, n int64) (
 
 // namedInCopy is named for a call on two files. The errors of the source have its inode.
 func (f *File) namedInCopy(dst *File, err error) error {
-	if e, ok := err.(*proto.Error); ok && strings.HasPrefix(e.Subject+" ", wire.InodeName(f.Inode())+" ") {
+	if e, ok := err.(*proto.Error); ok && e.Ref.Inode == f.Inode() {
 		return f.named(err)
 	}
 	return dst.named(err)

@@ -10,7 +10,7 @@ import (
 )
 
 // SetFlags replaces the flags of a regular file or directory, as chattr(1) does. Only root may change
-// them, from feature level 10 on. Attr.Flags has the present ones.
+// them. Attr.Flags has the present ones.
 func (c *Client) SetFlags(ctx context.Context, cred Cred, ino proto.InodeID, flags proto.InodeFlags) error {
 	if err := c.files.FlushInode(ctx, ino); err != nil { // without leases, no recall does that
 		return err

@@ -12,10 +12,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/distrifs/distrifs/client/clienttest"
 	"github.com/distrifs/distrifs/internal/invariant/invarianttest"
 	"github.com/distrifs/distrifs/pipeline"
 	"github.com/distrifs/distrifs/proto"
+	"github.com/distrifs/distrifs/test/memcluster"
 )
 
 func TestMain(m *testing.M) {
@@ -38,7 +38,7 @@ func connect(t testing.TB, cluster servers, change ...func(*Options)) *Client {
 	for _, fn := range change {
 		fn(&opts)
 	}
-	c, err := Dial(context.Background(), clienttest.MasterAddress, opts)
+	c, err := Dial(context.Background(), memcluster.MasterAddress, opts)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -83,11 +83,16 @@ func mustWrite(t testing.TB, f *File, p []byte, off int64) {
 // contents reads a whole file.
 func contents(t testing.TB, f *File) []byte {
 	t.Helper()
-	data, err := io.ReadAll(io.NewSectionReader(f, 0, 1<<40))
-	if err != nil {
-		t.Fatal(err)
+	data := make([]byte, 0, min(f.Attr().Size, 64<<20)+4096)
+	for { // in growing steps, so that read-ahead starts
+		step := min(max(len(data), 4096), max(cap(data)-len(data), 4096))
+		data = slices.Grow(data, step)
+		n, err := f.ReadAt(data[len(data):][:step], int64(len(data)))
+		if data = data[:len(data)+n]; err == io.EOF {
+			return data
+		}
+		must(t, err)
 	}
-	return data
 }
 
 func must(t testing.TB, err error) {
@@ -129,7 +134,7 @@ func eventually(t testing.TB, what string, ok func() bool) {
 }
 
 // spent is what has been spent in a cluster so far, by kind.
-func spent(cluster *clienttest.Cluster) map[string]int {
+func spent(cluster *memcluster.Cluster) map[string]int {
 	total := cluster.Counts()
 	for _, n := range cluster.Nodes {
 		for _, op := range []string{"read", "write", "zero", "sync"} {
@@ -145,7 +150,7 @@ func spent(cluster *clienttest.Cluster) map[string]int {
 }
 
 // price runs fn and wants it to cost that and no more.
-func price(t *testing.T, cluster *clienttest.Cluster, what string, fn func(), want map[string]int) {
+func price(t *testing.T, cluster *memcluster.Cluster, what string, fn func(), want map[string]int) {
 	t.Helper()
 	before := spent(cluster)
 	fn()

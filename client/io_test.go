@@ -11,62 +11,66 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/distrifs/distrifs/client/clienttest"
 	"github.com/distrifs/distrifs/internal/testsize"
 	"github.com/distrifs/distrifs/proto"
+	"github.com/distrifs/distrifs/test/memcluster"
 )
 
 func TestSmallFile(t *testing.T) {
-	cluster := clienttest.New(t, clienttest.Options{})
-	c := connect(t, cluster)
-	f := create(t, c, "/small")
-	data := noise(1, 5000)
-	mustWrite(t, f, data[:3000], 0)
-	mustWrite(t, f, data[3000:], 3000)
-	if got := f.Attr().Size; got != 5000 {
-		t.Errorf("size %d before the close", got)
-	}
-	ino := f.Inode()
-	must(t, f.Close())
-	// Not one call more than create and commit.
-	if n := cluster.Count("AssignChunk") + cluster.Count("GetChunkLocation") + cluster.Count("Open"); n != 0 {
-		t.Errorf("%d calls too many", n)
-	}
-	if n := cluster.Count("Commit"); n != 1 {
-		t.Errorf("%d commits", n)
-	}
-	for _, node := range cluster.Nodes { // G1: what close returned is on every replica
-		if got, _, ok := cluster.Replica(node, ino, 0); !ok || !bytes.Equal(got, data) {
-			t.Errorf("node %d holds %d bytes, %v", node.ID, len(got), ok)
+	synctest.Test(t, func(t *testing.T) {
+		cluster := memcluster.Start(t, memcluster.Options{})
+		c := connect(t, cluster)
+		f := create(t, c, "/small")
+		data := noise(1, 5000)
+		mustWrite(t, f, data[:3000], 0)
+		mustWrite(t, f, data[3000:], 3000)
+		if got := f.Attr().Size; got != 5000 {
+			t.Errorf("size %d before the close", got)
 		}
-	}
-	other := connect(t, cluster) // an open sees what was closed before it
-	g := open(t, other, "/small", unix.O_RDONLY)
-	if got := contents(t, g); !bytes.Equal(got, data) {
-		t.Errorf("another client reads %d bytes", len(got))
-	}
-	must(t, g.Close())
-	eventually(t, "release", func() bool { return cluster.Opens(ino) == 0 })
+		ino := f.Inode()
+		must(t, f.Close())
+		// Not one call more than create and commit.
+		if n := cluster.Count("AssignChunk") + cluster.Count("GetChunkLocation") + cluster.Count("Open"); n != 0 {
+			t.Errorf("%d calls too many", n)
+		}
+		if n := cluster.Count("Commit"); n != 1 {
+			t.Errorf("%d commits", n)
+		}
+		for _, node := range cluster.Nodes { // G1: what close returned is on every replica
+			if got, _, ok := cluster.Replica(node, ino, 0); !ok || !bytes.Equal(got, data) {
+				t.Errorf("node %d holds %d bytes, %v", node.ID, len(got), ok)
+			}
+		}
+		other := connect(t, cluster) // an open sees what was closed before it
+		g := open(t, other, "/small", unix.O_RDONLY)
+		if got := contents(t, g); !bytes.Equal(got, data) {
+			t.Errorf("another client reads %d bytes", len(got))
+		}
+		must(t, g.Close())
+		eventually(t, "release", func() bool { return cluster.Opens(ino) == 0 })
+	})
 }
 
 func TestSyncReachesEveryDisk(t *testing.T) {
-	cluster := clienttest.New(t, clienttest.Options{})
-	c := connect(t, cluster)
-	f := create(t, c, "/f")
-	mustWrite(t, f, noise(1, 3<<20), 0)
-	must(t, f.Sync(t.Context()))
-	for index := range uint64(3) { // G1
-		for _, node := range cluster.Nodes {
-			if _, synced, ok := cluster.Replica(node, f.Inode(), index); !ok || !synced {
-				t.Errorf("chunk %d on node %d: there %v, synced %v", index, node.ID, ok, synced)
+	synctest.Test(t, func(t *testing.T) {
+		cluster := memcluster.Start(t, memcluster.Options{})
+		c := connect(t, cluster)
+		f := create(t, c, "/f")
+		mustWrite(t, f, noise(1, 3<<20), 0)
+		must(t, f.Sync(t.Context()))
+		for index := range uint64(3) { // G1
+			for _, node := range cluster.Nodes {
+				if _, synced, ok := cluster.Replica(node, f.Inode(), index); !ok || !synced {
+					t.Errorf("chunk %d on node %d: there %v, synced %v", index, node.ID, ok, synced)
+				}
 			}
 		}
-	}
-	before := cluster.Count("Commit")
-	must(t, f.Sync(t.Context()))
-	if cluster.Count("Commit") != before {
-		t.Error("a sync of nothing cost a commit")
-	}
+		before := cluster.Count("Commit")
+		must(t, f.Sync(t.Context()))
+		if cluster.Count("Commit") != before {
+			t.Error("a sync of nothing cost a commit")
+		}
+	})
 }
 
 // TestOracle compares a random history of two files open of one inode with a
@@ -75,8 +79,10 @@ func TestOracle(t *testing.T) {
 	for seed := range uint64(testsize.Seeds(t, 1, 6)) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			t.Parallel()
-			fake := clienttest.New(t, clienttest.Options{})
-			runOracle(t, fake, fake.Bump, seed)
+			synctest.Test(t, func(t *testing.T) {
+				cluster := memcluster.Start(t, memcluster.Options{})
+				runOracle(t, cluster, cluster.RaiseVersions, seed)
+			})
 		})
 	}
 }
@@ -262,139 +268,133 @@ func (o *oracle) compare(f *File) {
 }
 
 func TestHolesReadZero(t *testing.T) {
-	cluster := clienttest.New(t, clienttest.Options{})
-	c := connect(t, cluster)
-	f := create(t, c, "/f")
-	mustWrite(t, f, []byte("end"), 5<<20)
-	want := append(make([]byte, 5<<20), "end"...)
-	if got := contents(t, f); !bytes.Equal(got, want) {
-		t.Error("before the flush")
-	}
-	must(t, f.Flush(t.Context()))
-	if got := contents(t, f); !bytes.Equal(got, want) {
-		t.Error("after the flush")
-	}
-	if chain := cluster.Chain(f.Inode(), 2); chain != nil {
-		t.Error("a hole got a chunk")
-	}
+	synctest.Test(t, func(t *testing.T) {
+		cluster := memcluster.Start(t, memcluster.Options{})
+		c := connect(t, cluster)
+		f := create(t, c, "/f")
+		mustWrite(t, f, []byte("end"), 5<<20)
+		want := append(make([]byte, 5<<20), "end"...)
+		if got := contents(t, f); !bytes.Equal(got, want) {
+			t.Error("before the flush")
+		}
+		must(t, f.Flush(t.Context()))
+		if got := contents(t, f); !bytes.Equal(got, want) {
+			t.Error("after the flush")
+		}
+		if chain := cluster.Chain(f.Inode(), 2); chain != nil {
+			t.Error("a hole got a chunk")
+		}
+	})
 }
 
 func TestTailIsZeroedBeforeItComesBack(t *testing.T) {
-	eachCluster(t, clienttest.Options{}, testTailIsZeroedBeforeItComesBack)
-}
-
-func testTailIsZeroedBeforeItComesBack(t *testing.T, cluster servers) {
-	c := connect(t, cluster)
-	for name, grow := range map[string]func(f *File) error{
-		"write over a gap": func(f *File) error { _, err := f.WriteAt([]byte("x"), 300000); return err },
-		"next chunk":       func(f *File) error { _, err := f.WriteAt([]byte("x"), 1<<20+5); return err },
-		"truncate upwards": func(f *File) error { return f.Truncate(t.Context(), 300000) },
-		"by inode": func(f *File) error {
-			size := uint64(300000)
-			_, err := c.SetAttr(t.Context(), root, f.Inode(), SetAttr{Size: &size})
-			return err
-		},
-	} {
-		f := create(t, c, "/f")
-		mustWrite(t, f, bytes.Repeat([]byte{0xff}, 500000), 0)
-		must(t, f.Truncate(t.Context(), 1000))
-		must(t, f.Close())
-		f = open(t, c, "/f", unix.O_RDWR)
-		must(t, grow(f))
-		must(t, f.Flush(t.Context()))
-		got := contents(t, f)
-		for i := 1000; i < min(len(got), 300000); i++ {
-			if got[i] != 0 {
-				t.Errorf("%s: byte %d came back", name, i)
-				break
+	onBusyCluster(t, func(t *testing.T, cluster *busyCluster) {
+		c := connect(t, cluster)
+		for name, grow := range map[string]func(f *File) error{
+			"write over a gap": func(f *File) error { _, err := f.WriteAt([]byte("x"), 300000); return err },
+			"next chunk":       func(f *File) error { _, err := f.WriteAt([]byte("x"), 1<<20+5); return err },
+			"truncate upwards": func(f *File) error { return f.Truncate(t.Context(), 300000) },
+			"by inode": func(f *File) error {
+				size := uint64(300000)
+				_, err := c.SetAttr(t.Context(), root, f.Inode(), SetAttr{Size: &size})
+				return err
+			},
+		} {
+			f := create(t, c, "/f")
+			mustWrite(t, f, bytes.Repeat([]byte{0xff}, 500000), 0)
+			must(t, f.Truncate(t.Context(), 1000))
+			must(t, f.Close())
+			f = open(t, c, "/f", unix.O_RDWR)
+			must(t, grow(f))
+			must(t, f.Flush(t.Context()))
+			got := contents(t, f)
+			for i := 1000; i < min(len(got), 300000); i++ {
+				if got[i] != 0 {
+					t.Errorf("%s: byte %d came back", name, i)
+					break
+				}
 			}
+			must(t, f.Close())
 		}
-		must(t, f.Close())
-	}
+	})
 }
 
 func TestTruncatingOpenDropsWhatIsUnwritten(t *testing.T) {
-	eachCluster(t, clienttest.Options{}, testTruncatingOpenDropsWhatIsUnwritten)
-}
-
-func testTruncatingOpenDropsWhatIsUnwritten(t *testing.T, cluster servers) {
-	c := connect(t, cluster)
-	for name, again := range map[string]func() (*File, error){
-		"open": func() (*File, error) { return c.OpenFile(t.Context(), "/f", unix.O_RDWR|unix.O_TRUNC, 0) },
-		"create": func() (*File, error) {
-			return c.CreateInode(t.Context(), root, 1, "f", 0o644, unix.O_RDWR|unix.O_TRUNC)
-		},
-	} {
-		f := create(t, c, "/f")
-		mustWrite(t, f, noise(1, 3<<20), 0)
-		g, err := again()
-		must(t, err)
-		if size := f.Attr().Size; size != 0 {
-			t.Errorf("%s: size %d", name, size)
+	onBusyCluster(t, func(t *testing.T, cluster *busyCluster) {
+		c := connect(t, cluster)
+		for name, again := range map[string]func() (*File, error){
+			"open": func() (*File, error) { return c.OpenFile(t.Context(), "/f", unix.O_RDWR|unix.O_TRUNC, 0) },
+			"create": func() (*File, error) {
+				return c.CreateInode(t.Context(), root, 1, "f", 0o644, unix.O_RDWR|unix.O_TRUNC)
+			},
+		} {
+			f := create(t, c, "/f")
+			mustWrite(t, f, noise(1, 3<<20), 0)
+			g, err := again()
+			must(t, err)
+			if size := f.Attr().Size; size != 0 {
+				t.Errorf("%s: size %d", name, size)
+			}
+			mustWrite(t, g, []byte("new"), 0)
+			must(t, f.Close())
+			if got := contents(t, g); string(got) != "new" {
+				t.Errorf("%s: %d bytes", name, len(got))
+			}
+			must(t, g.Close())
 		}
-		mustWrite(t, g, []byte("new"), 0)
-		must(t, f.Close())
-		if got := contents(t, g); string(got) != "new" {
-			t.Errorf("%s: %d bytes", name, len(got))
-		}
-		must(t, g.Close())
-	}
+	})
 }
 
 func TestAppend(t *testing.T) {
-	eachCluster(t, clienttest.Options{}, testAppend)
-}
-
-func testAppend(t *testing.T, cluster servers) {
-	c := connect(t, cluster)
-	f := create(t, c, "/log")
-	a := open(t, c, "/log", unix.O_WRONLY|unix.O_APPEND)
-	b := open(t, c, "/log", unix.O_WRONLY|unix.O_APPEND)
-	done := make(chan error)
-	const each = 200
-	for _, f := range []*File{a, b} {
-		go func() {
-			for range each {
-				if _, err := f.WriteAt([]byte("a line of a log\n"), 0); err != nil {
-					done <- err
-					return
+	onBusyCluster(t, func(t *testing.T, cluster *busyCluster) {
+		c := connect(t, cluster)
+		f := create(t, c, "/log")
+		a := open(t, c, "/log", unix.O_WRONLY|unix.O_APPEND)
+		b := open(t, c, "/log", unix.O_WRONLY|unix.O_APPEND)
+		done := make(chan error)
+		const each = 200
+		for _, f := range []*File{a, b} {
+			go func() {
+				for range each {
+					if _, err := f.WriteAt([]byte("a line of a log\n"), 0); err != nil {
+						done <- err
+						return
+					}
 				}
-			}
-			done <- nil
-		}()
-	}
-	must(t, errors.Join(<-done, <-done))
-	want := bytes.Repeat([]byte("a line of a log\n"), 2*each)
-	if got := contents(t, f); !bytes.Equal(got, want) {
-		t.Errorf("%d bytes, want %d", len(got), len(want))
-	}
-	var at, size int
-	_, err := f.AppendContext(t.Context(), []byte("more"), func(off int64) { at, size = int(off), int(f.Attr().Size) })
-	if must(t, err); at != len(want) || size != at {
-		t.Errorf("an append to %d bytes was told to go to %d, when there were %d", len(want), at, size)
-	}
+				done <- nil
+			}()
+		}
+		must(t, errors.Join(<-done, <-done))
+		want := bytes.Repeat([]byte("a line of a log\n"), 2*each)
+		if got := contents(t, f); !bytes.Equal(got, want) {
+			t.Errorf("%d bytes, want %d", len(got), len(want))
+		}
+		var at, size int
+		_, err := f.AppendContext(t.Context(), []byte("more"), func(off int64) { at, size = int(off), int(f.Attr().Size) })
+		if must(t, err); at != len(want) || size != at {
+			t.Errorf("an append to %d bytes was told to go to %d, when there were %d", len(want), at, size)
+		}
+	})
 }
 
 func TestAccessModes(t *testing.T) {
-	eachCluster(t, clienttest.Options{}, testAccessModes)
-}
-
-func testAccessModes(t *testing.T, cluster servers) {
-	c := connect(t, cluster)
-	f := create(t, c, "/f")
-	must(t, f.Close())
-	_, err := f.WriteAt([]byte("x"), 0)
-	wantKind(t, "write after close", err, proto.BadHandle)
-	wantKind(t, "second close", f.Close(), proto.BadHandle)
-	r := open(t, c, "/f", unix.O_RDONLY)
-	_, err = r.WriteAt([]byte("x"), 0)
-	wantKind(t, "write to a file open for reading", err, proto.BadHandle)
-	wantKind(t, "truncate of one", r.Truncate(t.Context(), 0), proto.BadHandle)
-	w := open(t, c, "/f", unix.O_WRONLY)
-	_, err = w.ReadAt(make([]byte, 1), 0)
-	wantKind(t, "read of a file open for writing", err, proto.BadHandle)
-	_, err = w.WriteAt([]byte("x"), -1)
-	wantKind(t, "write before the start", err, proto.Invalid)
-	_, err = w.WriteAt([]byte("x"), 1<<63-1)
-	wantKind(t, "write behind the end of all files", err, proto.FileTooBig)
+	onBusyCluster(t, func(t *testing.T, cluster *busyCluster) {
+		c := connect(t, cluster)
+		f := create(t, c, "/f")
+		must(t, f.Close())
+		_, err := f.WriteAt([]byte("x"), 0)
+		wantKind(t, "write after close", err, proto.BadHandle)
+		wantKind(t, "second close", f.Close(), proto.BadHandle)
+		r := open(t, c, "/f", unix.O_RDONLY)
+		_, err = r.WriteAt([]byte("x"), 0)
+		wantKind(t, "write to a file open for reading", err, proto.BadHandle)
+		wantKind(t, "truncate of one", r.Truncate(t.Context(), 0), proto.BadHandle)
+		w := open(t, c, "/f", unix.O_WRONLY)
+		_, err = w.ReadAt(make([]byte, 1), 0)
+		wantKind(t, "read of a file open for writing", err, proto.BadHandle)
+		_, err = w.WriteAt([]byte("x"), -1)
+		wantKind(t, "write before the start", err, proto.Invalid)
+		_, err = w.WriteAt([]byte("x"), 1<<63-1)
+		wantKind(t, "write behind the end of all files", err, proto.FileTooBig)
+	})
 }

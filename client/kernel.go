@@ -12,11 +12,6 @@ import (
 
 // This file is the API for a caller with caches of its own, such as the kernel under a mount.
 
-// AnswerDelay was how long a reply was assumed to take until the kernel applied it.
-//
-// Deprecated: no such bound exists, and nothing relies on one. See KernelCaches.
-const AnswerDelay = 50 * time.Millisecond
-
 // EntrySlack is how soon after EntryTTL or Keep a reply must be known to have been applied to need
 // no call of EntriesApplied.
 const EntrySlack = kernelcache.EntrySlack

@@ -6,12 +6,13 @@ import (
 	"slices"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
-	"github.com/distrifs/distrifs/client/clienttest"
 	"github.com/distrifs/distrifs/client/internal/kernelcache"
 	"github.com/distrifs/distrifs/client/internal/metacache"
 	"github.com/distrifs/distrifs/proto"
+	"github.com/distrifs/distrifs/test/memcluster"
 )
 
 // noCaches is a kernel that caches nothing.
@@ -47,7 +48,7 @@ func (k *namesKept) has(name string) bool {
 // another that is about to change them.
 func toldOf(t *testing.T) (a, b *Client, kernel *namesKept) {
 	t.Helper()
-	cluster := leasing(t)
+	cluster := leasingSmall(t)
 	a, b = connect(t, cluster, checked), connect(t, cluster, checked)
 	must(t, create(t, b, "/file").Close())
 	kernel = &namesKept{locked: make(chan struct{})}
@@ -70,93 +71,105 @@ func toldOf(t *testing.T) (a, b *Client, kernel *namesKept) {
 }
 
 func TestTheKernelForgetsNamesBeforeOthersChangeThem(t *testing.T) { // G4
-	a, b, kernel := toldOf(t)
-	close(kernel.locked)
-	must(t, b.RenamePath(t.Context(), "/file", "/absent"))
-	if kernel.has("file") || kernel.has("absent") {
-		t.Errorf("the kernel has names that were changed: it was to drop %q", kernel.dropped)
-	}
-	attr, err := a.Lookup(t.Context(), root, a.root, "absent")
-	must(t, err)
-	if ttl := a.EntryTTL(a.root, "absent", attr.Inode); ttl != 0 {
-		t.Errorf("where others are at work a name may be kept for %v", ttl)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		a, b, kernel := toldOf(t)
+		close(kernel.locked)
+		must(t, b.RenamePath(t.Context(), "/file", "/absent"))
+		if kernel.has("file") || kernel.has("absent") {
+			t.Errorf("the kernel has names that were changed: it was to drop %q", kernel.dropped)
+		}
+		attr, err := a.Lookup(t.Context(), root, a.root, "absent")
+		must(t, err)
+		if ttl := a.EntryTTL(a.root, "absent", attr.Inode); ttl != 0 {
+			t.Errorf("where others are at work a name may be kept for %v", ttl)
+		}
+	})
 }
 
 // Otherwise every path walk would look the name up again, for as long as the leases last.
 func TestTheKernelKeepsANameThatOutlastedARecall(t *testing.T) { // G4
-	a, b, kernel := toldOf(t)
-	close(kernel.locked)
-	must(t, b.MkdirAll(t.Context(), "/dir", 0o755))
-	_, err := a.Lookup(t.Context(), root, a.root, "dir")
-	must(t, err)
-	must(t, create(t, b, "/other").Close())
-	_, err = a.GetAttr(t.Context(), a.root)
-	must(t, err)
-	attr, err := a.Lookup(t.Context(), root, a.root, "dir")
-	must(t, err)
-	if a.EntryTTL(a.root, "dir", attr.Inode) <= 0 {
-		t.Fatal("the kernel may not keep the name")
-	}
-	if ttl := a.EntryTTL(a.root, "dir", attr.Inode+1); ttl != 0 {
-		t.Errorf("a name may be kept for %v that stands for something else", ttl)
-	}
-	kernel.mu.Lock()
-	kernel.dropped = nil
-	kernel.mu.Unlock()
-	must(t, b.RenamePath(t.Context(), "/dir", "/moved"))
-	if kernel.has("dir") {
-		t.Error("the kernel has a name that was changed")
-	}
+	synctest.Test(t, func(t *testing.T) {
+		a, b, kernel := toldOf(t)
+		close(kernel.locked)
+		must(t, b.MkdirAll(t.Context(), "/dir", 0o755))
+		_, err := a.Lookup(t.Context(), root, a.root, "dir")
+		must(t, err)
+		must(t, create(t, b, "/other").Close())
+		_, err = a.GetAttr(t.Context(), a.root)
+		must(t, err)
+		attr, err := a.Lookup(t.Context(), root, a.root, "dir")
+		must(t, err)
+		if a.EntryTTL(a.root, "dir", attr.Inode) <= 0 {
+			t.Fatal("the kernel may not keep the name")
+		}
+		if ttl := a.EntryTTL(a.root, "dir", attr.Inode+1); ttl != 0 {
+			t.Errorf("a name may be kept for %v that stands for something else", ttl)
+		}
+		kernel.mu.Lock()
+		kernel.dropped = nil
+		kernel.mu.Unlock()
+		must(t, b.RenamePath(t.Context(), "/dir", "/moved"))
+		if kernel.has("dir") {
+			t.Error("the kernel has a name that was changed")
+		}
+	})
 }
 
 // The kernel's lock may be held by a call that waits for the change of the other.
 func TestAKernelThatCannotForgetNamesIsWaitedFor(t *testing.T) { // G4
-	_, b, kernel := toldOf(t)
-	told := time.Now()
-	must(t, b.RenamePath(t.Context(), "/file", "/absent"))
-	if passed := time.Since(told); passed < kernelcache.EntryTTL {
-		t.Errorf("another client changed names %v after the kernel was told of them", passed)
-	}
-	close(kernel.locked)
+	synctest.Test(t, func(t *testing.T) {
+		_, b, kernel := toldOf(t)
+		told := time.Now()
+		must(t, b.RenamePath(t.Context(), "/file", "/absent"))
+		if passed := time.Since(told); passed < kernelcache.EntryTTL {
+			t.Errorf("another client changed names %v after the kernel was told of them", passed)
+		}
+		close(kernel.locked)
+	})
 }
 
 // What a client does not go by any more, its kernel may.
 func TestTheKernelForgetsNamesThatTheClientHasForgotten(t *testing.T) { // G4
-	a, b, kernel := toldOf(t)
-	close(kernel.locked)
-	a.cache.BeginMutation(a.root).End(nil, proto.Timeout) // drops the entries
-	must(t, b.RenamePath(t.Context(), "/file", "/absent"))
-	if kernel.has("file") || kernel.has("absent") {
-		t.Errorf("the kernel has names that were changed: it was to drop %q", kernel.dropped)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		a, b, kernel := toldOf(t)
+		close(kernel.locked)
+		a.cache.BeginMutation(a.root).End(nil, proto.Timeout) // drops the entries
+		must(t, b.RenamePath(t.Context(), "/file", "/absent"))
+		if kernel.has("file") || kernel.has("absent") {
+			t.Errorf("the kernel has names that were changed: it was to drop %q", kernel.dropped)
+		}
+	})
 }
 
 // What the kernel was told of a name goes with what is moved.
 func TestAMovedNameIsKept(t *testing.T) { // G4
-	a, b, kernel := toldOf(t)
-	close(kernel.locked)
-	must(t, a.RenamePath(t.Context(), "/file", "/moved"))
-	must(t, b.Remove(t.Context(), "/moved"))
-	if kernel.has("moved") {
-		t.Errorf("the kernel has a name that was removed: it was to drop %q", kernel.dropped)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		a, b, kernel := toldOf(t)
+		close(kernel.locked)
+		must(t, a.RenamePath(t.Context(), "/file", "/moved"))
+		must(t, b.Remove(t.Context(), "/moved"))
+		if kernel.has("moved") {
+			t.Errorf("the kernel has a name that was removed: it was to drop %q", kernel.dropped)
+		}
+	})
 }
 
 func TestNamesAreForgottenWhenTheSessionResumes(t *testing.T) { // G4
-	a, _, kernel := toldOf(t)
-	close(kernel.locked)
-	a.cache.Suspend()
-	a.cache.AwaitInvalidation()
-	if kernel.has("file") || kernel.has("absent") {
-		t.Errorf("the kernel has names that others may change: it was to drop %q", kernel.dropped)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		a, _, kernel := toldOf(t)
+		close(kernel.locked)
+		a.cache.Suspend()
+		a.cache.AwaitInvalidation()
+		if kernel.has("file") || kernel.has("absent") {
+			t.Errorf("the kernel has names that others may change: it was to drop %q", kernel.dropped)
+		}
+	})
 }
 
 // listedOf gives a client that has listed a directory with the files "here" and "there", and another that made them.
 func listedOf(t *testing.T) (a, b *Client, page *DirPage, kernel *namesKept) {
 	t.Helper()
-	cluster := leasing(t)
+	cluster := leasingSmall(t)
 	a, b = connect(t, cluster, checked), connect(t, cluster, checked)
 	must(t, create(t, b, "/here").Close())
 	must(t, create(t, b, "/there").Close())
@@ -186,26 +199,30 @@ func keep(t *testing.T, c *Client, page *DirPage) (names []string) {
 }
 
 func TestTheKernelForgetsAListingBeforeOthersChangeIt(t *testing.T) { // G4
-	a, b, page, kernel := listedOf(t)
-	if names := keep(t, a, page); len(names) != 2 {
-		t.Fatalf("only %q may be kept of two names", names)
-	}
-	must(t, b.Remove(t.Context(), "/here"))
-	if kernel.has("here") {
-		t.Errorf("the kernel has a name that was removed: it was to drop %q", kernel.dropped)
-	}
-	if names := keep(t, a, page); len(names) != 0 {
-		t.Errorf("%q of a listing may be kept that is not right any more", names)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		a, b, page, kernel := listedOf(t)
+		if names := keep(t, a, page); len(names) != 2 {
+			t.Fatalf("only %q may be kept of two names", names)
+		}
+		must(t, b.Remove(t.Context(), "/here"))
+		if kernel.has("here") {
+			t.Errorf("the kernel has a name that was removed: it was to drop %q", kernel.dropped)
+		}
+		if names := keep(t, a, page); len(names) != 0 {
+			t.Errorf("%q of a listing may be kept that is not right any more", names)
+		}
+	})
 }
 
 func TestWhatIsRightOfAListingIsKept(t *testing.T) { // G4
-	a, _, page, _ := listedOf(t)
-	must(t, create(t, a, "/new").Close())
-	must(t, a.Remove(t.Context(), "/here"))
-	if names := keep(t, a, page); len(names) != 1 || names[0] != "there" {
-		t.Errorf("%q may be kept after a change by this client", names)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		a, _, page, _ := listedOf(t)
+		must(t, create(t, a, "/new").Close())
+		must(t, a.Remove(t.Context(), "/here"))
+		if names := keep(t, a, page); len(names) != 1 || names[0] != "there" {
+			t.Errorf("%q may be kept after a change by this client", names)
+		}
+	})
 }
 
 type droppedPages struct {
@@ -216,11 +233,11 @@ type droppedPages struct {
 func (d *droppedPages) DropPages(ino proto.InodeID) { d.inodes.Store(ino, true) }
 
 func TestPagesGoWithTheirLease(t *testing.T) { // G3
-	for name, lose := range map[string]func(*testing.T, *clienttest.Cluster, *Client){
-		"partition":   func(_ *testing.T, cluster *clienttest.Cluster, _ *Client) { cluster.Mute(true) },
-		"reconnect":   func(_ *testing.T, _ *clienttest.Cluster, c *Client) { c.sessions.Resync() },
-		"session end": func(_ *testing.T, _ *clienttest.Cluster, c *Client) { c.cache.Expire() },
-		"eviction": func(t *testing.T, _ *clienttest.Cluster, c *Client) {
+	for name, lose := range map[string]func(*testing.T, *memcluster.Cluster, *Client){
+		"partition":   func(_ *testing.T, cluster *memcluster.Cluster, _ *Client) { cluster.Mute(true) },
+		"reconnect":   func(_ *testing.T, _ *memcluster.Cluster, c *Client) { c.sessions.Resync() },
+		"session end": func(_ *testing.T, _ *memcluster.Cluster, c *Client) { c.cache.Expire() },
+		"eviction": func(t *testing.T, _ *memcluster.Cluster, c *Client) {
 			for i := range 8 {
 				must(t, c.MkdirAll(t.Context(), fmt.Sprint("/", i), 0o755))
 			}
@@ -228,20 +245,22 @@ func TestPagesGoWithTheirLease(t *testing.T) { // G3
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			cluster := clienttest.New(t, clienttest.Options{LeaseTime: time.Second, SessionTimeout: time.Minute})
-			defer cluster.Mute(false)
-			c, kernel := connect(t, cluster, checked, maxLeases(4)), &droppedPages{}
-			f := create(t, connect(t, cluster, checked), "/file")
-			must(t, f.Close())
-			c.SetCaches(kernel)
-			eventually(t, "pages are cacheable", func() bool {
-				_, err := c.GetAttr(t.Context(), f.Inode())
-				return err == nil && c.KeepsPages(f.Inode())
-			})
-			lose(t, cluster, c)
-			eventually(t, "the pages are dropped", func() bool {
-				_, dropped := kernel.inodes.Load(f.Inode())
-				return dropped
+			synctest.Test(t, func(t *testing.T) {
+				cluster := memcluster.Start(t, memcluster.Options{LeaseTime: time.Second, SessionTimeout: time.Minute})
+				defer cluster.Mute(false)
+				c, kernel := connect(t, cluster, checked, maxLeases(4)), &droppedPages{}
+				f := create(t, connect(t, cluster, checked), "/file")
+				must(t, f.Close())
+				c.SetCaches(kernel)
+				eventually(t, "pages are cacheable", func() bool {
+					_, err := c.GetAttr(t.Context(), f.Inode())
+					return err == nil && c.KeepsPages(f.Inode())
+				})
+				lose(t, cluster, c)
+				eventually(t, "the pages are dropped", func() bool {
+					_, dropped := kernel.inodes.Load(f.Inode())
+					return dropped
+				})
 			})
 		})
 	}
@@ -261,13 +280,15 @@ func (k lateKernel) AwaitEntries(_ context.Context, dir proto.InodeID) {
 }
 
 func TestALateEntryIsInvalidated(t *testing.T) { // G4
-	a, b, kernel := toldOf(t)
-	close(kernel.locked)
-	a.SetCaches(lateKernel{kernel, a})
-	must(t, b.RenamePath(t.Context(), "/file", "/late"))
-	if kernel.has("late") {
-		t.Errorf("only %q were invalidated", kernel.dropped)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		a, b, kernel := toldOf(t)
+		close(kernel.locked)
+		a.SetCaches(lateKernel{kernel, a})
+		must(t, b.RenamePath(t.Context(), "/file", "/late"))
+		if kernel.has("late") {
+			t.Errorf("only %q were invalidated", kernel.dropped)
+		}
+	})
 }
 
 // droppedAttrs is a kernel that tells what it was told to forget.

@@ -18,7 +18,7 @@ import (
 // Errors: Conflict (only without wait), Deadlock (only with wait), NoLocks, Interrupted.
 func (f *File) SetLock(ctx context.Context, l Lock, wait bool) (seen Seen, err error) {
 	if l.Start > l.End || l.End > LockEnd || l.Mode > LockExclusive {
-		return SeenChanged, f.named(proto.E(proto.Invalid, "lock", wire.InodeName(f.Inode()), "invalid range or mode"))
+		return SeenChanged, f.named(wire.InodeName(f.Inode()).E(proto.Invalid, "lock", "invalid range or mode"))
 	}
 	if l.Mode != LockNone {
 		f.h.AddOwner(filelock.OwnerOf(l))

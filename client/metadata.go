@@ -142,6 +142,3 @@ func (c *Client) AttrsOf(ctx context.Context, dir proto.InodeID, entries []DirEn
 	}
 	return c.prefetch.FetchAttrs(ctx, dir, entries)
 }
-
-// ReadRootAhead caches the start of the root directory, which a new mount is asked for first.
-func (c *Client) ReadRootAhead(ctx context.Context) { c.prefetch.Mounted(ctx, c.root) }

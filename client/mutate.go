@@ -185,17 +185,17 @@ func (c *Client) removeEntry(ctx context.Context, cred Cred, key metacache.Key, 
 }
 
 // Rename moves an entry, and returns the one or two inodes that have a new name. Flags are those of
-// renameat2(2): RENAME_NOREPLACE, RENAME_EXCHANGE or, from feature level 5 on, RENAME_WHITEOUT. Any
-// other is rejected as Invalid, never ignored (L14).
+// renameat2(2): RENAME_NOREPLACE, RENAME_EXCHANGE or RENAME_WHITEOUT. Any other is rejected as
+// Invalid, never ignored (L14).
 func (c *Client) Rename(ctx context.Context, cred Cred, parent proto.InodeID, name string, newParent proto.InodeID, newName string, flags uint32) (moved [2]proto.InodeID, err error) {
 	cred = c.effective(cred)
 	from, to := metacache.Key{Dir: parent, Name: name}, metacache.Key{Dir: newParent, Name: newName}
 	defer c.passed.forget(from, to)
-	subject := wire.EntryName(parent, name) + " to " + wire.EntryName(newParent, newName)
+	subject := wire.EntryName(parent, name+" to "+wire.EntryName(newParent, newName).String()) // a path replaces both
 	noReplace, exchange := flags&hostflags.RenameNoReplace != 0, flags == hostflags.RenameExchange
 	whiteout := flags&hostflags.RenameWhiteout != 0
 	if flags&^(hostflags.RenameNoReplace|hostflags.RenameWhiteout) != 0 && !exchange {
-		return moved, proto.E(proto.Invalid, "rename", subject, "these flags are not supported")
+		return moved, subject.E(proto.Invalid, "rename", "these flags are not supported")
 	}
 	if err = c.beforeMove(ctx, cred, from); err == nil && exchange {
 		err = c.beforeMove(ctx, cred, to)

@@ -155,7 +155,7 @@ func (c *Client) refuseUnlinked(op string, attr *Attr) error {
 	if attr.Nlink > 0 || !attr.IsRegular() || c.cache.Enabled() || c.files.HasHandles(attr.Inode) {
 		return nil
 	}
-	return proto.E(proto.Stale, op, wire.InodeName(attr.Inode), "the file was removed or replaced by another client")
+	return wire.InodeName(attr.Inode).E(proto.Stale, op, "the file was removed or replaced by another client")
 }
 
 // CreateInode creates a regular file with the permission bits in mode, and opens it. If the name
@@ -214,7 +214,7 @@ func (c *Client) CreateInode(ctx context.Context, cred Cred, parent proto.InodeI
 func (c *Client) CreateUnnamed(ctx context.Context, cred Cred, parent proto.InodeID, mode, flags uint32) (*File, error) {
 	cred = c.effective(cred)
 	ticket, began := c.sessions.Ticket(ctx), c.cache.Begin()
-	reply, on, err := session.Mutate(ctx, c.sessions, cred, "create", "an unnamed file in "+wire.InodeName(parent), func(ctx context.Context, who *pb.Caller) (*pb.CreateReply, error) {
+	reply, on, err := session.Mutate(ctx, c.sessions, cred, "create an unnamed file in", wire.InodeName(parent), func(ctx context.Context, who *pb.Caller) (*pb.CreateReply, error) {
 		return c.master.CreateUnnamed(ctx, &pb.CreateUnnamedRequest{Caller: who, Parent: uint64(parent), Mode: mode, Flags: hostflags.ToWire(flags)})
 	})
 	if err != nil {

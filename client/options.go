@@ -14,6 +14,7 @@ import (
 	"google.golang.org/grpc/keepalive"
 
 	"github.com/distrifs/distrifs/client/internal/metacache"
+	"github.com/distrifs/distrifs/client/internal/parts"
 	"github.com/distrifs/distrifs/internal/auth"
 	"github.com/distrifs/distrifs/internal/disk"
 	"github.com/distrifs/distrifs/internal/leader"
@@ -107,8 +108,8 @@ type Options struct {
 	// DialOptions are added to those of the gRPC connection to the master.
 	DialOptions []grpc.DialOption
 
+	hiddenOptions
 	source       *auth.Source              // set by Dial
-	previous     *auth.Saved               // the credentials of a predecessor; may be nil
 	processUmask bool                      // Cred is the default; see creator
 	maxLeases    int                       // for tests; 0 selects the default
 	wrapData     func(dataPlane) dataPlane // for tests; may be nil
@@ -158,7 +159,7 @@ func processCred() Cred {
 func (o *Options) openCredentials(masters string) (*auth.Source, error) {
 	return auth.Open(auth.Options{
 		Dir: cmp.Or(o.Credentials, os.Getenv("DISTRIFS_CREDENTIALS")), Search: auth.SearchPath(masters),
-		Roles: []auth.Role{auth.RoleClient, auth.RoleAdmin}, Log: o.Logger, Previous: o.previous,
+		Roles: []auth.Role{auth.RoleClient, auth.RoleAdmin}, Log: o.Logger, Previous: parts.Of(&o.hiddenOptions).Previous,
 	})
 }
 

@@ -8,11 +8,12 @@ import (
 	"path/filepath"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 
 	"github.com/google/uuid"
 
-	"github.com/distrifs/distrifs/client/clienttest"
 	"github.com/distrifs/distrifs/proto"
+	"github.com/distrifs/distrifs/test/memcluster"
 )
 
 func contentOf(t *testing.T, c *Client, name string) []byte {
@@ -27,44 +28,43 @@ func contentOf(t *testing.T, c *Client, name string) []byte {
 
 // What another client sees after each step is what a kill at that point would leave.
 func TestUnfinishedCopyIsAPrefix(t *testing.T) {
-	eachCluster(t, clienttest.Options{ChunkSize: 2 << 20}, testUnfinishedCopyIsAPrefix)
-}
-
-func testUnfinishedCopyIsAPrefix(t *testing.T, cluster servers) {
-	c, other, observer := connect(t, cluster), connect(t, cluster), connect(t, cluster)
-	data, local := noise(1, 6<<20+5), filepath.Join(t.TempDir(), "file")
-	must(t, os.WriteFile(local, data, 0o644))
-	must(t, c.Upload(t.Context(), local, "/source", TransferOptions{}))
-	for name, run := range map[string]func(context.Context, TransferOptions) error{
-		"/up":   func(ctx context.Context, o TransferOptions) error { return c.Upload(ctx, local, "/up", o) },
-		"/copy": func(ctx context.Context, o TransferOptions) error { return c.Copy(ctx, "/source", other, "/copy", o) },
-		".down": func(ctx context.Context, o TransferOptions) error {
-			return c.Download(ctx, "/source", local+".down", o)
-		},
-	} {
-		check := func() {
-			got, err := os.ReadFile(local + name)
-			if err != nil {
-				got = contentOf(t, observer, name)
+	synctest.Test(t, func(t *testing.T) {
+		cluster := newBusyCluster(t, 2<<20)
+		c, other, observer := connect(t, cluster), connect(t, cluster), connect(t, cluster)
+		data, local := noise(1, 6<<20+5), filepath.Join(t.TempDir(), "file")
+		must(t, os.WriteFile(local, data, 0o644))
+		must(t, c.Upload(t.Context(), local, "/source", TransferOptions{}))
+		for name, run := range map[string]func(context.Context, TransferOptions) error{
+			"/up":   func(ctx context.Context, o TransferOptions) error { return c.Upload(ctx, local, "/up", o) },
+			"/copy": func(ctx context.Context, o TransferOptions) error { return c.Copy(ctx, "/source", other, "/copy", o) },
+			".down": func(ctx context.Context, o TransferOptions) error {
+				return c.Download(ctx, "/source", local+".down", o)
+			},
+		} {
+			check := func() {
+				got, err := os.ReadFile(local + name)
+				if err != nil {
+					got = contentOf(t, observer, name)
+				}
+				if !bytes.HasPrefix(data, got) {
+					t.Errorf("%s: its %d bytes are no prefix of the source", name, len(got))
+				}
 			}
-			if !bytes.HasPrefix(data, got) {
-				t.Errorf("%s: its %d bytes are no prefix of the source", name, len(got))
-			}
+			ctx, cancel := context.WithCancel(t.Context())
+			err := run(ctx, TransferOptions{Progress: func(done, _ int64) {
+				if check(); done >= 3<<20 {
+					cancel()
+				}
+			}})
+			cancel()
+			wantKind(t, name, err, proto.Interrupted)
+			check()
 		}
-		ctx, cancel := context.WithCancel(t.Context())
-		err := run(ctx, TransferOptions{Progress: func(done, _ int64) {
-			if check(); done >= 3<<20 {
-				cancel()
-			}
-		}})
-		cancel()
-		wantKind(t, name, err, proto.Interrupted)
-		check()
-	}
+	})
 }
 
 // failFirstChunk makes all writes to the next chunk that is written fail.
-func failFirstChunk(cluster *clienttest.Cluster) {
+func failFirstChunk(cluster *memcluster.Cluster) {
 	var first atomic.Pointer[uuid.UUID]
 	for _, n := range cluster.Nodes {
 		n.Hook(func(op string, chunk uuid.UUID, _ uint64, _ int) error {
@@ -77,24 +77,26 @@ func failFirstChunk(cluster *clienttest.Cluster) {
 }
 
 func TestCopyWithAFailedChunkDoesNotLookWhole(t *testing.T) {
-	cluster := clienttest.New(t, clienttest.Options{})
-	c := connect(t, cluster, func(o *Options) { o.WriteBuffer = minBuffer })
-	data, local := noise(1, 12<<20), filepath.Join(t.TempDir(), "file")
-	must(t, os.WriteFile(local, data, 0o644))
-	must(t, c.Upload(t.Context(), local, "/source", TransferOptions{}))
+	synctest.Test(t, func(t *testing.T) {
+		cluster := memcluster.Start(t, memcluster.Options{})
+		c := connect(t, cluster, func(o *Options) { o.WriteBuffer = minBuffer })
+		data, local := noise(1, 12<<20), filepath.Join(t.TempDir(), "file")
+		must(t, os.WriteFile(local, data, 0o644))
+		must(t, c.Upload(t.Context(), local, "/source", TransferOptions{}))
 
-	failFirstChunk(cluster)
-	wantKind(t, "upload", c.Upload(t.Context(), local, "/up", TransferOptions{}), proto.NoSpace)
-	if got := contentOf(t, c, "/up"); !bytes.HasPrefix(data, got) {
-		t.Errorf("the %d bytes uploaded are no prefix of the source", len(got))
-	}
+		failFirstChunk(cluster)
+		wantKind(t, "upload", c.Upload(t.Context(), local, "/up", TransferOptions{}), proto.NoSpace)
+		if got := contentOf(t, c, "/up"); !bytes.HasPrefix(data, got) {
+			t.Errorf("the %d bytes uploaded are no prefix of the source", len(got))
+		}
 
-	failFirstChunk(cluster)
-	src, err := c.Open(t.Context(), "/source")
-	must(t, err)
-	dst := create(t, c, "/range")
-	if _, err = src.CopyRange(t.Context(), dst, 1, 0, int64(len(data))); err == nil {
-		err = dst.Close()
-	}
-	wantKind(t, "CopyRange or Close", err, proto.NoSpace)
+		failFirstChunk(cluster)
+		src, err := c.Open(t.Context(), "/source")
+		must(t, err)
+		dst := create(t, c, "/range")
+		if _, err = src.CopyRange(t.Context(), dst, 1, 0, int64(len(data))); err == nil {
+			err = dst.Close()
+		}
+		wantKind(t, "CopyRange or Close", err, proto.NoSpace)
+	})
 }

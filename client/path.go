@@ -191,6 +191,9 @@ func (c *Client) mkdirAll(ctx context.Context, name string, mode uint32) error {
 		if proto.KindOf(err) == proto.Exists {
 			return c.mkdirAll(ctx, name, mode) // lost a race with another creator
 		}
+		if proto.KindOf(err) == proto.NotFound {
+			err = proto.Stale // the parent has been removed, but not freed yet
+		}
 	}
 	return pathError("mkdir", name, err)
 }

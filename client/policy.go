@@ -16,14 +16,6 @@ func (c *Client) SetPolicy(ctx context.Context, name string, policy *proto.Polic
 	if policy != nil {
 		wire = policy.Wire()
 	}
-	if wire.GetColdLabel() != "" { // an older master would ignore it
-		if now, err := c.Policy(ctx, name); err != nil {
-			return nil, err
-		} else if !now.AcceptsTiers {
-			return nil, proto.E(proto.NotSupported, "set the policy of", name,
-				"a cold label needs feature level 15; upgrade the cluster, and raise it with 'distrifs feature-level 15'")
-		}
-	}
 	return callWithPath(ctx, c, "set the policy of", name, func(ctx context.Context, who *pb.Caller, path []byte) (*pb.SetPolicyReply, error) {
 		return pb.NewPoliciesClient(c.conn).SetPolicy(ctx, &pb.SetPolicyRequest{Caller: who, Path: path, Policy: wire, Recursive: recursive})
 	})
@@ -45,9 +37,20 @@ func (c *Client) getPolicy(ctx context.Context, name string, skipUsage bool) (*p
 	})
 }
 
-// callWithPath sends an idempotent request that takes a path from the root of the export. The
-// master follows no symlinks, so the client resolves them.
+// callWithPath sends an idempotent request about the live path that name resolves to.
 func callWithPath[R any](ctx context.Context, c *Client, op, name string, send func(context.Context, *pb.Caller, []byte) (*R, error)) (*R, error) {
+	path, err := c.livePath(ctx, op, name)
+	if err != nil {
+		return nil, err
+	}
+	return session.Call(ctx, c.sessions, c.cred, op, proto.Ref{Text: name}, func(ctx context.Context, who *pb.Caller) (*R, error) {
+		return send(ctx, who, path)
+	})
+}
+
+// livePath resolves name to a path from the root of the export, outside any snapshot. The master
+// follows no symlinks, so the client resolves them.
+func (c *Client) livePath(ctx context.Context, op, name string) ([]byte, error) {
 	if clean(c.opts.Subfolder) != "/" { // it may have been moved, so its path is unknown
 		return nil, proto.E(proto.NotSupported, op, name, "this needs a client without Options.Subfolder")
 	}
@@ -58,7 +61,5 @@ func callWithPath[R any](ctx context.Context, c *Client, op, name string, send f
 	if at.attr.Inode.InSnapshot() {
 		return nil, proto.E(proto.ReadOnly, op, name, "it is in a snapshot; name the live path")
 	}
-	return session.Call(ctx, c.sessions, c.cred, op, name, func(ctx context.Context, who *pb.Caller) (*R, error) {
-		return send(ctx, who, []byte(at.path))
-	})
+	return []byte(at.path), nil
 }

@@ -10,8 +10,8 @@ import (
 )
 
 // RemoveTree is RemoveAll done by the master, which saves the round trips for each name. It calls
-// progress, unless that is nil, with the number of names removed so far. It needs a master that is
-// newer than release 0.2.0. It removes nothing of a tree in which a volume has snapshots (Busy).
+// progress, unless that is nil, with the number of names removed so far. It removes nothing of a tree
+// in which a volume has snapshots (Busy).
 func (c *Client) RemoveTree(ctx context.Context, name string, progress func(removed uint64)) error {
 	at, err := c.find(ctx, name, noFollow)
 	if err != nil || at.parent == 0 || !at.attr.IsDir() {
@@ -38,7 +38,7 @@ func (c *Client) RemoveVolume(ctx context.Context, name string, progress func(re
 
 func (c *Client) removeAtMaster(ctx context.Context, name string, at resolved, volume bool, progress func(uint64)) error {
 	for removed := uint64(0); ; {
-		reply, err := session.Call(ctx, c.sessions, c.cred, "remove", name, func(ctx context.Context, who *pb.Caller) (*pb.RemoveTreeReply, error) {
+		reply, err := session.Call(ctx, c.sessions, c.cred, "remove", proto.Ref{Text: name}, func(ctx context.Context, who *pb.Caller) (*pb.RemoveTreeReply, error) {
 			return pb.NewTreesClient(c.conn).RemoveTree(ctx, &pb.RemoveTreeRequest{
 				Caller: who, Parent: uint64(at.parent), Name: []byte(at.name), Inode: uint64(at.attr.Inode), Volume: volume,
 			})

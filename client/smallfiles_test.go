@@ -2,18 +2,24 @@ package client
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"fmt"
 	"io"
+	"slices"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
 
 	"golang.org/x/sys/unix"
+	protobuf "google.golang.org/protobuf/proto"
 
 	"github.com/distrifs/distrifs/internal/testsize"
 	"github.com/distrifs/distrifs/pipeline"
 	"github.com/distrifs/distrifs/proto"
+	"github.com/distrifs/distrifs/proto/listing"
+	"github.com/distrifs/distrifs/proto/pb"
+	"github.com/distrifs/distrifs/test/memcluster"
 )
 
 const smallFile = 5000
@@ -56,7 +62,8 @@ func rowOfFiles(t *testing.T, files int) (a, b *Client, data *watchedData) {
 // mixedFiles is rowOfFiles where each file is listed so many behind the one before by name.
 func mixedFiles(t *testing.T, files, step int) (a, b *Client, data *watchedData) {
 	t.Helper()
-	cluster := leasing(t)
+	cluster := leasingSmall(t)
+	listInCreationOrder(t, cluster)
 	data = &watchedData{}
 	a, b = connect(t, cluster, checked), connect(t, cluster, checked, func(o *Options) {
 		o.wrapData = func(real dataPlane) dataPlane { data.dataPlane = real; return data }
@@ -70,6 +77,40 @@ func mixedFiles(t *testing.T, files, step int) (a, b *Client, data *watchedData)
 	}
 	listRow(t, b, files)
 	return a, b, data
+}
+
+// listInCreationOrder makes the master list a directory in one page, by inode number instead of by
+// the random hashes of the names, so that a test decides how that order relates to the names.
+func listInCreationOrder(t *testing.T, cluster *memcluster.Cluster) {
+	cluster.Hook(func(_ string, request any, after bool) error {
+		if r, ok := request.(*pb.ReadDirRequest); ok && !after {
+			r.MaxEntries = 0
+		}
+		return nil
+	})
+	cluster.Rewrite(func(message any) {
+		reply, ok := message.(*pb.ReadDirReply)
+		if !ok {
+			return
+		}
+		reader, err := listing.Read(reply.Entries)
+		if err != nil {
+			t.Error(err)
+			return
+		}
+		var entries []listing.Entry
+		var cookies []uint64
+		for e := (listing.Entry{}); reader.Next(&e); e = (listing.Entry{}) {
+			e.Name, e.Attr = slices.Clone(e.Name), protobuf.CloneOf(e.Attr)
+			entries, cookies = append(entries, e), append(cookies, e.Cookie)
+		}
+		slices.SortFunc(entries, func(a, b listing.Entry) int { return cmp.Compare(a.Inode, b.Inode) })
+		reply.Entries = &pb.Entries{Attrs: reply.Entries.Attrs}
+		for k, e := range entries {
+			e.Cookie = cookies[k]
+			listing.Add(reply.Entries, &e)
+		}
+	})
 }
 
 func inRow(k int) string { return fmt.Sprintf("/d/%03d", k) }
@@ -166,121 +207,135 @@ func TestFilesInTheOrderOfNamesAreReadAhead(t *testing.T) {
 
 func TestNoRowNothingAhead(t *testing.T) {
 	testsize.Long(t)
-	const files, step = 500, 31 // who is opened within 64 of one another is far away in the row
-	_, b, data := rowOfFiles(t, files)
-	for k := range files {
-		wantRow(t, b, k*step%files, k*step%files+1)
-	}
-	if ahead := data.ahead.Load(); ahead > 0 {
-		t.Errorf("%d files were read ahead of nobody", ahead)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		const files, step = 500, 31 // who is opened within 64 of one another is far away in the row
+		_, b, data := rowOfFiles(t, files)
+		for k := range files {
+			wantRow(t, b, k*step%files, k*step%files+1)
+		}
+		if ahead := data.ahead.Load(); ahead > 0 {
+			t.Errorf("%d files were read ahead of nobody", ahead)
+		}
+	})
 }
 
 func TestWhatOthersWriteMeanwhileIsRead(t *testing.T) {
 	for _, held := range []bool{false, true} { // under way, or there
-		a, b, data := rowOfFiles(t, 20)
-		if held {
-			data.hold = make(chan struct{})
-		}
-		wantRow(t, b, 0, 4)
-		late := noise(99, smallFile)
-		for k := 4; k < 20; k++ {
-			f := open(t, a, inRow(k), unix.O_WRONLY)
-			mustWrite(t, f, late, 0)
-			must(t, f.Close())
-		}
-		if held {
-			close(data.hold)
-		}
-		for k := 4; k < 20; k++ {
-			wantFile(t, b, inRow(k), late)
-		}
+		synctest.Test(t, func(t *testing.T) {
+			a, b, data := rowOfFiles(t, 20)
+			if held {
+				data.hold = make(chan struct{})
+			}
+			wantRow(t, b, 0, 4)
+			late := noise(99, smallFile)
+			for k := 4; k < 20; k++ {
+				f := open(t, a, inRow(k), unix.O_WRONLY)
+				mustWrite(t, f, late, 0)
+				must(t, f.Close())
+			}
+			if held {
+				close(data.hold)
+			}
+			for k := 4; k < 20; k++ {
+				wantFile(t, b, inRow(k), late)
+			}
+		})
 	}
 }
 
 func TestWhatIsWrittenHereMeanwhileIsRead(t *testing.T) {
 	for _, held := range []bool{false, true} {
-		_, b, data := rowOfFiles(t, 20)
-		if held {
-			data.hold = make(chan struct{})
-		}
-		wantRow(t, b, 0, 4)
-		late := noise(99, 100)
-		for k := 4; k < 20; k++ {
-			switch k % 3 {
-			case 0:
-				f := open(t, b, inRow(k), unix.O_RDWR)
-				mustWrite(t, f, late, 0)
-				must(t, f.Truncate(t.Context(), 100))
-				must(t, f.Close())
-			case 1:
-				must(t, open(t, b, inRow(k), unix.O_RDWR|unix.O_TRUNC).Close())
-			default:
-				attr, err := b.Stat(t.Context(), inRow(k))
-				must(t, err)
-				size := uint64(100)
-				_, err = b.SetAttr(t.Context(), root, attr.Inode, SetAttr{Size: &size})
-				must(t, err)
+		synctest.Test(t, func(t *testing.T) {
+			_, b, data := rowOfFiles(t, 20)
+			if held {
+				data.hold = make(chan struct{})
 			}
-		}
-		if held {
-			close(data.hold)
-		}
-		for k := 4; k < 20; k++ {
-			want := [][]byte{late, nil, noise(uint64(k), smallFile)[:100]}[k%3]
-			wantFile(t, b, inRow(k), want)
-		}
+			wantRow(t, b, 0, 4)
+			late := noise(99, 100)
+			for k := 4; k < 20; k++ {
+				switch k % 3 {
+				case 0:
+					f := open(t, b, inRow(k), unix.O_RDWR)
+					mustWrite(t, f, late, 0)
+					must(t, f.Truncate(t.Context(), 100))
+					must(t, f.Close())
+				case 1:
+					must(t, open(t, b, inRow(k), unix.O_RDWR|unix.O_TRUNC).Close())
+				default:
+					attr, err := b.Stat(t.Context(), inRow(k))
+					must(t, err)
+					size := uint64(100)
+					_, err = b.SetAttr(t.Context(), root, attr.Inode, SetAttr{Size: &size})
+					must(t, err)
+				}
+			}
+			if held {
+				close(data.hold)
+			}
+			for k := 4; k < 20; k++ {
+				want := [][]byte{late, nil, noise(uint64(k), smallFile)[:100]}[k%3]
+				wantFile(t, b, inRow(k), want)
+			}
+		})
 	}
 }
 
 // A file that was opened with what was fetched of it, and is then written to.
 func TestWhatIsWrittenAfterTheOpenIsRead(t *testing.T) {
-	a, b, _ := rowOfFiles(t, 20)
-	wantRow(t, b, 0, 4)
-	for k, who := range map[int]*Client{4: a, 5: b} {
-		f := open(t, b, inRow(k), unix.O_RDONLY)
-		g := open(t, who, inRow(k), unix.O_WRONLY)
-		late := noise(99, smallFile)
-		mustWrite(t, g, late, 0)
-		must(t, g.Sync(t.Context()))
-		if got := contents(t, f); !bytes.Equal(got, late) {
-			t.Errorf("file %d: what was written before the read is not there", k)
+	synctest.Test(t, func(t *testing.T) {
+		a, b, _ := rowOfFiles(t, 20)
+		wantRow(t, b, 0, 4)
+		for k, who := range map[int]*Client{4: a, 5: b} {
+			f := open(t, b, inRow(k), unix.O_RDONLY)
+			g := open(t, who, inRow(k), unix.O_WRONLY)
+			late := noise(99, smallFile)
+			mustWrite(t, g, late, 0)
+			must(t, g.Sync(t.Context()))
+			if got := contents(t, f); !bytes.Equal(got, late) {
+				t.Errorf("file %d: what was written before the read is not there", k)
+			}
+			must(t, g.Close())
+			must(t, f.Close())
 		}
-		must(t, g.Close())
-		must(t, f.Close())
-	}
+	})
 }
 
 func TestWhatCouldNotBeReadAheadIsRead(t *testing.T) {
-	_, b, data := rowOfFiles(t, 30)
-	data.fail = true
-	wantRow(t, b, 0, 30)
-	if data.ahead.Load() == 0 {
-		t.Error("nothing was tried")
-	}
-	wantNothingHeld(t, b)
+	synctest.Test(t, func(t *testing.T) {
+		_, b, data := rowOfFiles(t, 30)
+		data.fail = true
+		wantRow(t, b, 0, 30)
+		if data.ahead.Load() == 0 {
+			t.Error("nothing was tried")
+		}
+		wantNothingHeld(t, b)
+	})
 }
 
 // What nobody is known to have is not asked for ahead, but in the usual way.
 func TestWhatNobodyHasIsNotReadAhead(t *testing.T) {
-	_, b, data := rowOfFiles(t, 30)
-	for k := 5; k < 30; k++ {
-		attr, err := b.Stat(t.Context(), inRow(k))
-		must(t, err)
-		if _, ok := b.cache.TakeFirst(attr.Inode); !ok {
-			t.Fatalf("file %d is nowhere", k)
+	synctest.Test(t, func(t *testing.T) {
+		_, b, data := rowOfFiles(t, 30)
+		for k := 5; k < 30; k++ {
+			attr, err := b.Stat(t.Context(), inRow(k))
+			must(t, err)
+			if _, ok := b.cache.TakeFirst(attr.Inode); !ok {
+				t.Fatalf("file %d is nowhere", k)
+			}
 		}
-	}
-	wantRow(t, b, 0, 30)
-	if ahead := data.ahead.Load(); ahead > 3 {
-		t.Errorf("%d files were prefetched, but only files 2 to 4 have a location", ahead)
-	}
+		wantRow(t, b, 0, 30)
+		if ahead := data.ahead.Load(); ahead > 3 {
+			t.Errorf("%d files were prefetched, but only files 2 to 4 have a location", ahead)
+		}
+	})
 }
 
 func TestNobodyWaitsLongForWhatIsReadAhead(t *testing.T) {
-	_, b, data := rowOfFiles(t, 30)
-	data.hold = make(chan struct{})
-	wantRow(t, b, 0, 30)
-	close(data.hold)
-	wantNothingHeld(t, b)
+	synctest.Test(t, func(t *testing.T) {
+		_, b, data := rowOfFiles(t, 30)
+		data.hold = make(chan struct{})
+		wantRow(t, b, 0, 30)
+		close(data.hold)
+		wantNothingHeld(t, b)
+	})
 }

@@ -87,8 +87,7 @@ func (c *Client) ScheduleSnapshots(ctx context.Context, dir string, every time.D
 }
 
 // ScheduleSnapshotsAt is ScheduleSnapshots for an interval of whole days that begin at a time, such
-// as "02:30", in a zone, such as "Europe/Berlin". That needs feature level 13. If both are empty,
-// the rule loses its time of day.
+// as "02:30", in a zone, such as "Europe/Berlin". If both are empty, the rule loses its time of day.
 func (c *Client) ScheduleSnapshotsAt(ctx context.Context, dir string, every time.Duration, keep uint32, at, zone string) (*pb.SetScheduleReply, error) {
 	rule := &pb.SnapshotSchedule{EverySeconds: uint32(every / time.Second), Keep: keep, At: at, Zone: zone}
 	return schedule(ctx, c, dir, every, func(ctx context.Context, who *pb.Caller, path []byte) (*pb.SetScheduleReply, error) {

@@ -51,8 +51,8 @@ type SnapshotChange struct {
 // in no particular order. If from is empty, every name is added, after its parent. It needs the right
 // to manage volumes. An error ends the sequence.
 //
-// Either name may be [proto.LiveTree], unless the master is of 0.3.0. What changes during such a
-// diff may be missed or reported twice.
+// Either name may be [proto.LiveTree]. What changes during such a diff may be missed or reported
+// twice.
 //
 // The cost follows the number of changes, except that the master walks the directories until it has
 // found the names of the files that were modified in place.

@@ -12,10 +12,10 @@ import (
 	"github.com/google/uuid"
 	"google.golang.org/grpc"
 
-	"github.com/distrifs/distrifs/client/clienttest"
 	"github.com/distrifs/distrifs/pipeline"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
+	"github.com/distrifs/distrifs/test/memcluster"
 )
 
 // tokenChecker adds tokens to the master's replies, and refuses those of an earlier key.
@@ -27,8 +27,8 @@ type tokenChecker struct {
 	broken   atomic.Bool // the write after a refused one fails otherwise
 }
 
-func withTokens(t *testing.T) (*clienttest.Cluster, *Client, *tokenChecker) {
-	cluster, checker := clienttest.New(t, clienttest.Options{}), new(tokenChecker)
+func withTokens(t *testing.T) (*memcluster.Cluster, *Client, *tokenChecker) {
+	cluster, checker := memcluster.Start(t, memcluster.Options{Replicas: 1}), new(tokenChecker)
 	return cluster, connect(t, cluster, impatient(5*time.Second), func(o *Options) {
 		o.ReadAhead = -1
 		o.DialOptions = append(o.DialOptions, grpc.WithChainUnaryInterceptor(checker.issue))
@@ -79,11 +79,11 @@ func (c *tokenChecker) StartWrite(w *pipeline.WriteRequest, done func(error)) {
 	c.dataPlane.StartWrite(w, done)
 }
 
-func (c *tokenChecker) SyncFenced(ctx context.Context, chunk uuid.UUID, version proto.Version, chain []pipeline.Hop, token proto.ChunkToken, fence proto.Fence) error {
+func (c *tokenChecker) Sync(ctx context.Context, chunk uuid.UUID, version proto.Version, chain []pipeline.Hop, token proto.ChunkToken, fence proto.Fence) error {
 	if err := c.check(token, proto.RightSync); err != nil {
 		return err
 	}
-	return c.dataPlane.SyncFenced(ctx, chunk, version, chain, token, fence)
+	return c.dataPlane.Sync(ctx, chunk, version, chain, token, fence)
 }
 
 func (c *tokenChecker) Read(ctx context.Context, r pipeline.ReadRequest, dst []byte) (int, error) {
@@ -123,7 +123,7 @@ func TestRefusedTokensAreRenewedWithoutAChainFailure(t *testing.T) {
 				t.Errorf("step %d met no refusal", k)
 			}
 		}
-		if n := cluster.Counts()["ReportChainFailure"]; n != 0 {
+		if n := cluster.Count("ReportChainFailure"); n != 0 {
 			t.Errorf("%d chain failures were reported", n)
 		}
 	})
@@ -156,7 +156,7 @@ func TestFailureAfterARefusedTokenReplacesTheChain(t *testing.T) {
 		mustWrite(t, f, []byte("first"), 0)
 		mustWrite(t, f, []byte("second"), 20_000)
 		must(t, f.Sync(t.Context()))
-		if n := cluster.Counts()["ReportChainFailure"]; n != 1 {
+		if n := cluster.Count("ReportChainFailure"); n != 1 {
 			t.Errorf("%d chain failures were reported, want 1", n)
 		}
 	})

@@ -30,7 +30,7 @@ func (c *Client) ListTrash(ctx context.Context, name string, fn func(*pb.TrashEn
 
 // PreviewLoss measures what [Client.SetTrash] with a setting would destroy now or within minutes,
 // or with nil what [Client.RemoveVolume] would remove. It fails where they would, and changes
-// nothing. It needs a master that is newer than release 0.3.0.
+// nothing.
 func (c *Client) PreviewLoss(ctx context.Context, name string, trash *pb.TrashSetting) (*pb.PreviewLossReply, error) {
 	op := "set the trash of"
 	if trash == nil {
@@ -59,7 +59,7 @@ func (c *Client) PurgeTrash(ctx context.Context, name string, progress func(purg
 		return 0, pathError("purge the trash of", name, err)
 	}
 	for after := uint64(0); ; {
-		reply, err := session.Call(ctx, c.sessions, c.cred, "purge the trash of", name, func(ctx context.Context, who *pb.Caller) (*pb.PurgeTrashReply, error) {
+		reply, err := session.Call(ctx, c.sessions, c.cred, "purge the trash of", proto.Ref{Text: name}, func(ctx context.Context, who *pb.Caller) (*pb.PurgeTrashReply, error) {
 			return pb.NewTrashClient(c.conn).PurgeTrash(ctx, &pb.PurgeTrashRequest{Caller: who, Place: place, After: after})
 		})
 		if purged, after = purged+reply.GetPurged(), reply.GetNext(); err != nil || after == 0 {

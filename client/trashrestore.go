@@ -6,6 +6,7 @@ import (
 
 	"github.com/distrifs/distrifs/client/internal/session"
 	"github.com/distrifs/distrifs/internal/undelete"
+	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
 
@@ -22,7 +23,7 @@ type RestoreOptions struct {
 	Omitted func(Omission)
 
 	// Preview, unless it is nil, makes the restore a dry run, and is told each entry that would come
-	// back, and where. The master checks those whose directories exist. It must be newer than 0.3.0.
+	// back, and where. The master checks those whose directories exist.
 	Preview func(entry *pb.TrashEntry, to string)
 }
 
@@ -67,14 +68,14 @@ func (t trashTree) Place(ctx context.Context, name string) (*pb.TrashPlace, erro
 }
 
 func (t trashTree) TrashPage(ctx context.Context, name string, req *pb.ListTrashRequest) (*pb.ListTrashReply, error) {
-	return session.Call(ctx, t.c.sessions, t.c.cred, "list the trash of", name, func(ctx context.Context, who *pb.Caller) (*pb.ListTrashReply, error) {
+	return session.Call(ctx, t.c.sessions, t.c.cred, "list the trash of", proto.Ref{Text: name}, func(ctx context.Context, who *pb.Caller) (*pb.ListTrashReply, error) {
 		req.Caller = who
 		return pb.NewTrashClient(t.c.conn).ListTrash(ctx, req)
 	})
 }
 
 func (t trashTree) Untrash(ctx context.Context, name string, req *pb.UntrashRequest, preview bool) (*pb.UntrashReply, error) {
-	return session.Call(ctx, t.c.sessions, t.c.cred, "restore", name, func(ctx context.Context, who *pb.Caller) (*pb.UntrashReply, error) {
+	return session.Call(ctx, t.c.sessions, t.c.cred, "restore", proto.Ref{Text: name}, func(ctx context.Context, who *pb.Caller) (*pb.UntrashReply, error) {
 		if req.Caller = who; preview {
 			return pb.NewPreviewsClient(t.c.conn).PreviewUntrash(ctx, req)
 		}

@@ -2,9 +2,9 @@ package client
 
 import (
 	"context"
-	"strings"
 
 	"github.com/distrifs/distrifs/client/internal/session"
+	"github.com/distrifs/distrifs/internal/printable"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
@@ -24,7 +24,7 @@ func (c *Client) LockVolume(ctx context.Context, dir string) (unlock func(contex
 // LockVolumeToRestore is LockVolume, and has the events and the audit log say that the caller is
 // about to restore a snapshot.
 func (c *Client) LockVolumeToRestore(ctx context.Context, dir, snapshot string) (unlock func(context.Context) error, err error) {
-	return c.lockVolume(ctx, dir, false, strings.ToValidUTF8(snapshot, "\uFFFD"))
+	return c.lockVolume(ctx, dir, false, printable.Valid(snapshot))
 }
 
 func (c *Client) lockVolume(ctx context.Context, dir string, mirror bool, restores string) (unlock func(context.Context) error, err error) {
@@ -39,7 +39,7 @@ func (c *Client) lockVolume(ctx context.Context, dir string, mirror bool, restor
 	}
 	c.sessions.VolumeLocks.Add(locked.Volume)
 	return func(ctx context.Context) error {
-		kept, err := session.Call(ctx, c.sessions, c.cred, "unlock", dir, func(ctx context.Context, who *pb.Caller) (bool, error) {
+		kept, err := session.Call(ctx, c.sessions, c.cred, "unlock", proto.Ref{Text: dir}, func(ctx context.Context, who *pb.Caller) (bool, error) {
 			reply, err := api.UnlockVolume(ctx, &pb.UnlockVolumeRequest{Caller: who, Volume: locked.Volume})
 			// An expiry has discarded the buffered writes by now, but a promotion leaves the session alive.
 			if promoted := mirror && who.Session == holder && reply.GetNotHeld(); err == nil && !promoted {

@@ -3,70 +3,71 @@ package client
 import (
 	"bytes"
 	"testing"
+	"testing/synctest"
 
 	"github.com/google/uuid"
 
-	"github.com/distrifs/distrifs/client/clienttest"
 	"github.com/distrifs/distrifs/proto"
+	"github.com/distrifs/distrifs/test/memcluster"
 )
 
 // A piece that is handed over keeps its order among other writes, whether it is aligned or not.
 func TestPiecesAreHandedOver(t *testing.T) {
-	cluster := clienttest.New(t, clienttest.Options{})
-	c := connect(t, cluster)
-	goOn := make(chan struct{})
-	for _, n := range cluster.Nodes {
-		n.Hook(func(string, uuid.UUID, uint64, int) error { <-goOn; return nil })
-	}
-	f := create(t, c, "/file")
-	want := make([]byte, 4*PieceSize)
-	write := func(seed uint64, n int, off int64) []byte { return want[off:][:copy(want[off:], noise(seed, n))] }
-	for k, off := range []int64{0, 2 * PieceSize, PieceSize - 7} {
-		before := off + 100
-		mustWrite(t, f, write(uint64(2*k), 5000, before), before)
-		piece := NewPiece()
-		copy(piece.Bytes, write(uint64(2*k+1), PieceSize, off))
-		if n, err := f.HandOver(t.Context(), piece, off); n != PieceSize || err != nil {
-			t.Fatalf("at %d: %d, %v", off, n, err)
+	synctest.Test(t, func(t *testing.T) {
+		cluster := memcluster.Start(t, memcluster.Options{})
+		c := connect(t, cluster)
+		goOn := make(chan struct{})
+		for _, n := range cluster.Nodes {
+			n.Hook(func(string, uuid.UUID, uint64, int) error { <-goOn; return nil })
 		}
-	}
-	close(goOn)
-	must(t, f.Sync(t.Context()))
-	if got := contents(t, f); !bytes.Equal(got, want[:3*PieceSize]) {
-		t.Error("the file holds something else")
-	}
-	must(t, f.Close())
-	for _, off := range []int64{0, 1} {
-		piece := NewPiece()
-		_, err := f.HandOver(t.Context(), piece, off)
-		wantKind(t, "to a closed file", err, proto.BadHandle)
-		if piece.Bytes != nil {
-			t.Error("a piece that could not be written is nobody's")
+		f := create(t, c, "/file")
+		want := make([]byte, 4*PieceSize)
+		write := func(seed uint64, n int, off int64) []byte { return want[off:][:copy(want[off:], noise(seed, n))] }
+		for k, off := range []int64{0, 2 * PieceSize, PieceSize - 7} {
+			before := off + 100
+			mustWrite(t, f, write(uint64(2*k), 5000, before), before)
+			piece := NewPiece()
+			copy(piece.Bytes, write(uint64(2*k+1), PieceSize, off))
+			if n, err := f.HandOver(t.Context(), piece, off); n != PieceSize || err != nil {
+				t.Fatalf("at %d: %d, %v", off, n, err)
+			}
 		}
-	}
+		close(goOn)
+		must(t, f.Sync(t.Context()))
+		if got := contents(t, f); !bytes.Equal(got, want[:3*PieceSize]) {
+			t.Error("the file holds something else")
+		}
+		must(t, f.Close())
+		for _, off := range []int64{0, 1} {
+			piece := NewPiece()
+			_, err := f.HandOver(t.Context(), piece, off)
+			wantKind(t, "to a closed file", err, proto.BadHandle)
+			if piece.Bytes != nil {
+				t.Error("a piece that could not be written is nobody's")
+			}
+		}
+	})
 }
 
 // A piece that lacks a little is not copied either, whether the rest follows or not.
 func TestHandOverOfNearlyAPiece(t *testing.T) {
-	eachCluster(t, clienttest.Options{}, testHandOverOfNearlyAPiece)
-}
-
-func testHandOverOfNearlyAPiece(t *testing.T, cluster servers) {
-	const most = PieceSize - 16
-	f := create(t, connect(t, cluster), "/file")
-	want := noise(1, PieceSize+most)
-	handOver := func(off int64) {
-		piece := NewPiece()
-		piece.Bytes = piece.Bytes[:copy(piece.Bytes, want[off:off+most])]
-		if n, err := f.HandOver(t.Context(), piece, off); n != most || err != nil || !FillsPiece(off, most) {
-			t.Fatalf("at %d: %d, %v", off, n, err)
+	onBusyCluster(t, func(t *testing.T, cluster *busyCluster) {
+		const most = PieceSize - 16
+		f := create(t, connect(t, cluster), "/file")
+		want := noise(1, PieceSize+most)
+		handOver := func(off int64) {
+			piece := NewPiece()
+			piece.Bytes = piece.Bytes[:copy(piece.Bytes, want[off:off+most])]
+			if n, err := f.HandOver(t.Context(), piece, off); n != most || err != nil || !FillsPiece(off, most) {
+				t.Fatalf("at %d: %d, %v", off, n, err)
+			}
 		}
-	}
-	handOver(0)
-	mustWrite(t, f, want[most:PieceSize], most)
-	handOver(PieceSize)
-	must(t, f.Sync(t.Context()))
-	if !bytes.Equal(contents(t, f), want) {
-		t.Error("the file holds something else")
-	}
+		handOver(0)
+		mustWrite(t, f, want[most:PieceSize], most)
+		handOver(PieceSize)
+		must(t, f.Sync(t.Context()))
+		if !bytes.Equal(contents(t, f), want) {
+			t.Error("the file holds something else")
+		}
+	})
 }

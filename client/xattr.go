@@ -2,13 +2,11 @@ package client
 
 import (
 	"context"
-	"strings"
 
 	"golang.org/x/sys/unix"
 
 	"github.com/distrifs/distrifs/client/internal/session"
 	"github.com/distrifs/distrifs/client/internal/wire"
-	"github.com/distrifs/distrifs/internal/acl"
 	"github.com/distrifs/distrifs/internal/posix"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
@@ -31,7 +29,7 @@ func (c *Client) GetXattr(ctx context.Context, cred Cred, ino proto.InodeID, nam
 		return nil, proto.NoAttr
 	}
 	query := c.cache.BeginXattrQuery(ino)
-	reply, err := session.Call(ctx, c.sessions, cred, "getxattr", wire.InodeName(ino)+" "+name, func(ctx context.Context, who *pb.Caller) (*pb.GetXattrReply, error) {
+	reply, err := session.Call(ctx, c.sessions, cred, "getxattr", proto.Ref{Inode: ino, Text: name}, func(ctx context.Context, who *pb.Caller) (*pb.GetXattrReply, error) {
 		return c.master.GetXattr(ctx, &pb.GetXattrRequest{Caller: who, Inode: uint64(ino), Name: []byte(name)})
 	})
 	if proto.KindOf(err) == proto.NoAttr {
@@ -69,7 +67,7 @@ func (c *Client) ListXattr(ctx context.Context, cred Cred, ino proto.InodeID) ([
 func (c *Client) SetXattr(ctx context.Context, cred Cred, ino proto.InodeID, name string, value []byte, flags uint32) error {
 	cred = c.effective(cred)
 	if flags&^(unix.XATTR_CREATE|unix.XATTR_REPLACE) != 0 {
-		return proto.E(proto.Invalid, "setxattr", wire.InodeName(ino)+" "+name, "these flags are not supported")
+		return proto.Ref{Inode: ino, Text: name}.E(proto.Invalid, "setxattr", "these flags are not supported")
 	}
 	if applied, done := c.cache.SetXattr(cred, ino, name, value, flags); done {
 		c.view.Applied(applied)
@@ -100,16 +98,10 @@ func (c *Client) RemoveXattr(ctx context.Context, cred Cred, ino proto.InodeID, 
 
 func (c *Client) mutateXattr(ctx context.Context, cred Cred, op string, ino proto.InodeID, name string, send attrRPC) error {
 	m := c.cache.BeginAttrMutation(ino)
-	reply, _, err := session.Mutate(ctx, c.sessions, cred, op, wire.InodeName(ino)+" "+name, send)
+	reply, _, err := session.Mutate(ctx, c.sessions, cred, op, proto.Ref{Inode: ino, Text: name}, send)
 	if m.End(reply.GetGrants(), err); err != nil {
 		return err
 	}
 	attr := c.view.Mutated(m, reply.Attr)
 	return c.refuseUnlinked(op, &attr)
-}
-
-// ReadByAll reports whether an extended attribute looks the same to every user: the ACLs, which the
-// kernel reads by itself, and the security labels that ls reads. See xattr(7).
-func ReadByAll(name string) bool {
-	return acl.IsXattr(name) || strings.HasPrefix(name, "security.") && len(name) > len("security.")
 }

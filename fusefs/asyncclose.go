@@ -1,14 +1,14 @@
 package fusefs
 
 import (
-	"github.com/distrifs/distrifs/client"
+	"github.com/distrifs/distrifs/client/hooks"
 	"github.com/distrifs/distrifs/fusefs/internal/backend"
 	"github.com/distrifs/distrifs/proto"
 )
 
 // flush saves a file for a close(2). With async-close, the handle keeps its mark and RELEASE waits.
 func (s *fileSystem) flush(ctx *call, h *fileHandle, process uint64) error {
-	if s.asyncClose && (client.MountLink{}).StartFlush(h.clientFile()) {
+	if s.asyncClose && hooks.Mount(s.client).StartFlush(h.clientFile()) {
 		return nil
 	}
 	return s.marker.saving(h, func() error { return h.file.FlushFor(ctx, process) })
@@ -20,7 +20,7 @@ func (s *fileSystem) lateError(ctx *call, concerns func(node uint64) bool) error
 	if !s.asyncClose {
 		return nil
 	}
-	lost, err := client.MountLink{Client: s.client}.LateErrors(ctx)
+	lost, err := hooks.Mount(s.client).LateErrors(ctx)
 	for ino, late := range lost {
 		if !concerns(s.caches.Node(ino)) {
 			continue

@@ -9,6 +9,7 @@ import (
 
 	"github.com/distrifs/distrifs/client"
 	"github.com/distrifs/distrifs/fusefs/internal/backend"
+	"github.com/distrifs/distrifs/fusefs/internal/procfs"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -42,7 +43,7 @@ func (s *fileSystem) GetAttr(cancel <-chan struct{}, in *fuse.GetAttrIn, out *fu
 		return s.status(err)
 	}
 	s.caches.AwaitFence(&ctx.req, in.NodeId)
-	if attr, ok := s.backend.SearchAttr(s.inode(in.NodeId)); ok && s.threads.InPathCall(in.Pid) {
+	if attr, ok := s.backend.SearchAttr(s.inode(in.NodeId)); ok && s.threads.InPathCall(in.Pid) == procfs.Yes {
 		s.caches.ReplySearchAttr(&ctx.req, &attr)
 		out.SetTimeout(0)
 		s.fillAttr(&out.Attr, &attr)
@@ -194,7 +195,7 @@ const statfsBlock = 4096
 func (s *fileSystem) StatFs(cancel <-chan struct{}, in *fuse.InHeader, out *fuse.StatfsOut) fuse.Status {
 	ctx := s.begin(cancel, in)
 	defer ctx.end()
-	if s.threads.IsUmount(in.Pid) {
+	if s.threads.IsUmount(in.Pid) == procfs.Yes {
 		return fuse.EAGAIN // see umount.go
 	}
 	stat, err := s.backend.StatFSAt(ctx, s.inode(in.NodeId))

@@ -8,6 +8,7 @@ import (
 	"github.com/hanwen/go-fuse/v2/fuse"
 
 	"github.com/distrifs/distrifs/fusefs/internal/coherence"
+	"github.com/distrifs/distrifs/fusefs/internal/procfs"
 	"github.com/distrifs/distrifs/internal/waits"
 )
 
@@ -85,7 +86,7 @@ func (c *call) watch(ctx context.Context, cancel context.CancelFunc) {
 	}
 	ticker := time.NewTicker(killPoll)
 	defer ticker.Stop()
-	for !c.anySignal && (c.Thread() == 0 || !c.fs.threads.Dying(c.Thread())) {
+	for !c.anySignal && (c.Thread() == 0 || c.fs.threads.Dying(c.Thread()) != procfs.Yes) {
 		select {
 		case <-ctx.Done():
 			return

@@ -9,13 +9,20 @@ import (
 	"time"
 
 	"github.com/hanwen/go-fuse/v2/fuse"
+
+	"github.com/distrifs/distrifs/fusefs/internal/procfs"
 )
 
 func TestOnlyADyingCallerEndsACall(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var dying atomic.Bool
 		s := newFixture(t)
-		s.threads.dying = func(thread uint32) bool { return thread == 7 && dying.Load() }
+		s.threads.dying = func(thread uint32) procfs.Answer {
+			if thread == 7 && dying.Load() {
+				return procfs.Yes
+			}
+			return procfs.Unknown
+		}
 		interrupt := make(chan struct{})
 		c := s.begin(interrupt, &fuse.InHeader{Caller: fuse.Caller{Pid: 7}})
 		child, cancel := context.WithTimeout(c, time.Hour)

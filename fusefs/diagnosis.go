@@ -2,6 +2,7 @@ package fusefs
 
 import (
 	"github.com/distrifs/distrifs/client"
+	"github.com/distrifs/distrifs/client/hooks"
 	"github.com/distrifs/distrifs/fusefs/internal/limit"
 	"github.com/distrifs/distrifs/fusefs/internal/observe"
 	"github.com/distrifs/distrifs/fusefs/internal/procfs"
@@ -13,7 +14,7 @@ import (
 // it from one goroutine.
 type mountAgent struct {
 	fs       *fileSystem
-	link     client.MountLink
+	link     hooks.MountLink
 	observer *observe.Observer
 	applied  uint64 // the last change of the limits
 }
@@ -27,7 +28,7 @@ func (s *Server) startDiagnosis(c *client.Client) (stop func()) {
 	if c == nil {
 		return func() {}
 	}
-	link := client.MountLink{Client: c}
+	link := hooks.Mount(c)
 	observer := observe.New(observe.Config{
 		Mountpoint: s.mountpoint, Names: s.fs.caches, Client: link, Unfinished: s.kernel.Unfinished, ProcessOf: procfs.ProcessOf,
 		UserOf: s.fs.userOfThread,

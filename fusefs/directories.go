@@ -204,7 +204,7 @@ func (s *fileSystem) load(ctx context.Context, h *dirHandle, offset uint64) erro
 		return err
 	}
 	if !page.End && (len(page.Entries) == 0 || page.Entries[len(page.Entries)-1].Cookie <= from) {
-		return proto.E(proto.Malformed, "read directory", "inode "+h.ino.String(), "empty page before the end of the listing")
+		return proto.Ref{Inode: h.ino}.E(proto.Malformed, "read directory", "empty page before the end of the listing")
 	}
 	h.page, h.from, h.loaded, h.attrs, h.fetched, h.changes = page, from, true, want != client.NoAttrs, fetched, changes
 	if h.read += len(page.Entries); want == client.KnownAttrs && h.read >= attrsUnasked && !page.End {

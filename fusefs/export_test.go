@@ -7,6 +7,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/distrifs/distrifs/client"
+	"github.com/distrifs/distrifs/internal/mounts"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -54,7 +55,7 @@ func TestTheRootDescribesTheMount(t *testing.T) {
 	s := newFixtureOn(t, newMemory())
 	s.description = "source=host,hard"
 	value := make([]byte, 100)
-	n, status := s.GetXAttr(nil, &fuse.InHeader{NodeId: fuse.FUSE_ROOT_ID}, DescriptionXattr, value)
+	n, status := s.GetXAttr(nil, &fuse.InHeader{NodeId: fuse.FUSE_ROOT_ID}, mounts.DescriptionXattr, value)
 	if status != fuse.OK || string(value[:n]) != s.description {
 		t.Errorf("%q, %v", value[:n], status)
 	}

@@ -14,6 +14,7 @@ import (
 	"github.com/distrifs/distrifs/fusefs/internal/backend"
 	"github.com/distrifs/distrifs/fusefs/internal/coherence"
 	"github.com/distrifs/distrifs/fusefs/internal/limit"
+	"github.com/distrifs/distrifs/fusefs/internal/procfs"
 )
 
 // fileHandle is an open file.
@@ -217,7 +218,7 @@ func (s *fileSystem) Flush(cancel <-chan struct{}, in *fuse.FlushIn) fuse.Status
 		switch {
 		case !h.marks.broken:
 			return err
-		case s.threads.InClose(ctx.Thread()):
+		case s.threads.InClose(ctx.Thread()) == procfs.Yes:
 			return s.marker.check(h)
 		}
 		return errBroken // for exit or execve, which ignore it

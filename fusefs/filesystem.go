@@ -80,12 +80,12 @@ type settings struct {
 // threads inspects calling threads; see package procfs.
 type threads interface {
 	coherence.Threads
-	IsUmount(thread uint32) bool
-	Status(thread uint32) (procfs.Status, error)
-	Dying(thread uint32) bool
-	InPathCall(thread uint32) bool
-	InClose(thread uint32) bool
-	InChown(thread uint32) bool
+	IsUmount(thread uint32) procfs.Answer
+	Status(thread uint32) *procfs.Status
+	Dying(thread uint32) procfs.Answer
+	InPathCall(thread uint32) procfs.Answer
+	InClose(thread uint32) procfs.Answer
+	InChown(thread uint32) procfs.Answer
 }
 
 // requests schedules and orders the handlers; see package transport.
@@ -201,7 +201,7 @@ func (s *fileSystem) checkRoot(ctx context.Context) error {
 		return proto.E(proto.NotSupported, "mount", proto.SnapshotDir, "with inode32, mount a single snapshot")
 	}
 	if attr.Mode&fuse.S_IFDIR == 0 {
-		return proto.E(proto.NotDir, "mount", "inode "+s.root.String(), "only a directory can be mounted")
+		return proto.Ref{Inode: s.root}.E(proto.NotDir, "mount", "only a directory can be mounted")
 	}
 	return nil
 }

@@ -64,7 +64,7 @@ func (s *fileSystem) getFlags(cancel <-chan struct{}, in *fuse.IoctlIn, out []by
 }
 
 // setFlags refuses the flags that it does not implement (L14). Archivers set those that a file has
-// already, which must work at any feature level.
+// already, which changes nothing.
 func (s *fileSystem) setFlags(cancel <-chan struct{}, in *fuse.IoctlIn, flags uint64) fuse.Status {
 	if flags&^uint64(posix.KnownFlags) != 0 {
 		return fuse.Status(syscall.EOPNOTSUPP)

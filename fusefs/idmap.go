@@ -4,13 +4,11 @@ import (
 	"os"
 
 	"github.com/hanwen/go-fuse/v2/fuse"
-	protobuf "google.golang.org/protobuf/proto"
 
 	"github.com/distrifs/distrifs/client"
 	"github.com/distrifs/distrifs/fusefs/internal/procfs"
 	"github.com/distrifs/distrifs/fusefs/internal/transport"
 	"github.com/distrifs/distrifs/proto"
-	"github.com/distrifs/distrifs/proto/pb"
 )
 
 // Containers with user namespaces need ID-mapped mounts, which a filesystem must allow in its reply
@@ -31,17 +29,9 @@ func (o *Options) checkIDMap() error {
 	return nil
 }
 
-// suitsIDMaps reports whether a new mount allows ID-mapped mounts without being told to. A worker
-// of 0.3.0 cannot serve one that does, so this waits until the cluster cannot be rolled back
-// either.
-func (k *Succession) suitsIDMaps(opts *Options, device string) bool {
-	session, err := k.Store.Session.Load()
-	welcome := &pb.Welcome{}
-	if err != nil || protobuf.Unmarshal(session.Welcome, welcome) != nil {
-		return false
-	}
-	return proto.FeatureLevel(welcome.FeatureLevel) > proto.FeatureLevel11 &&
-		os.Geteuid() == 0 && !opts.rootSquash && !opts.NoIDMap && !procfs.MayHaveOutsiders(device)
+// suitsIDMaps reports whether a new mount allows ID-mapped mounts without being told to.
+func suitsIDMaps(opts *Options, device string) bool {
+	return os.Geteuid() == 0 && !opts.rootSquash && !opts.NoIDMap && procfs.HasOutsiders(device) == procfs.No
 }
 
 // allowsIDMaps reports what the first worker has replied to INIT.
@@ -61,10 +51,7 @@ func (s *fileSystem) userOf(caller *fuse.Caller) uint32 {
 	if caller.Uid != procfs.NoID {
 		return caller.Uid
 	}
-	if status, err := s.threads.Status(caller.Pid); err == nil && !status.Kernel {
-		return status.FSUID
-	}
-	return procfs.NoID
+	return s.threads.Status(caller.Pid).User()
 }
 
 // userOfThread returns the user as whom a thread has lately used the filesystem, or procfs.NoID.

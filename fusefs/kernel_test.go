@@ -21,6 +21,7 @@ import (
 	"github.com/distrifs/distrifs/fusefs/internal/mountpoint"
 	"github.com/distrifs/distrifs/internal/mounts"
 	"github.com/distrifs/distrifs/internal/testsize"
+	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/test/kernels"
 )
 
@@ -58,12 +59,12 @@ func serve(dir string) int {
 		for in := bufio.NewScanner(os.Stdin); in.Scan(); {
 			close(m.release)
 		}
-		if err := s.Unmount(); IsBusy(err) {
+		if err := s.Unmount(); proto.KindOf(err) == proto.Busy {
 			fmt.Println("busy")
 			s.Detach()
 		}
 	}()
-	s.Wait()
+	<-s.Ended()
 	fmt.Println("ended")
 	return 0
 }

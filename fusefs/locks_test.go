@@ -10,6 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/distrifs/distrifs/client"
+	"github.com/distrifs/distrifs/fusefs/internal/procfs"
 )
 
 func lkIn(node, fh, owner uint64, typ, flags uint32) *fuse.LkIn {
@@ -45,7 +46,7 @@ func TestLocksAreTranslated(t *testing.T) {
 // Any signal ends the wait for a lock, whatever becomes of the process.
 func TestSignalEndsTheWaitForALock(t *testing.T) {
 	f := newFixture(t)
-	f.threads.dying = func(uint32) bool { return false }
+	f.threads.dying = func(uint32) procfs.Answer { return procfs.No }
 	node, fh := f.create("a", unix.O_RDWR)
 	f.want("lock", f.SetLkw(nil, lkIn(node, fh, 7, unix.F_WRLCK, 0)), 0)
 	interrupt := make(chan struct{})

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/distrifs/distrifs/client"
+	"github.com/distrifs/distrifs/client/hooks"
 	"github.com/distrifs/distrifs/internal/succession"
 	"github.com/distrifs/distrifs/proto"
 )
@@ -17,9 +18,6 @@ import (
 // succession.Store, and keeps it until there is nothing to lose. Any flush of the file removes the mark
 // before it returns, so no program can know that data is safe while its handle is marked. A successor
 // breaks the marked handles: they fail with EIO until they are closed, but keep their locks.
-//
-// Handles with locks are marked too, because a worker of 0.3.0 neither leaves its locks to a
-// successor nor takes them over.
 
 // recheckDelay is how often handles are checked whose data is being saved in the background.
 const recheckDelay = 250 * time.Millisecond
@@ -47,33 +45,13 @@ type marks struct {
 type marker struct {
 	handles *succession.Table
 	owners  *succession.Table // see lockOwners
-	client  *client.Succession
+	client  *hooks.Succession
 
 	losses losses
 
 	mu      sync.Mutex
 	unsaved map[proto.InodeID][]*fileHandle
 	armed   bool // recheck will run
-}
-
-// markCrash records that all locks are lost. It may be interrupted by another crash and repeated.
-func markCrash(handles *succession.Table) {
-	const locks = succession.MarkLocked | succession.MarkLockLost
-	lockedNodes := map[uint64]bool{}
-	for r := range handles.All() {
-		if handles.Get(r, succession.HandleMarks)&locks == succession.MarkLocked {
-			lockedNodes[handles.Get(r, succession.HandleNode)] = true
-		}
-	}
-	add := func(bit uint64, applies func(node, bits uint64) bool) {
-		for r := range handles.All() {
-			if bits := handles.Get(r, succession.HandleMarks); applies(handles.Get(r, succession.HandleNode), bits) {
-				handles.Set(r, succession.HandleMarks, bits|bit)
-			}
-		}
-	}
-	add(succession.MarkBystander, func(node, _ uint64) bool { return lockedNodes[node] })
-	add(succession.MarkLockLost, func(_, bits uint64) bool { return bits&succession.MarkLocked != 0 })
 }
 
 // addFile records a handle before the reply to the request that has opened it.

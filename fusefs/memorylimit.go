@@ -1,10 +1,9 @@
 package fusefs
 
 import (
-	"bytes"
-	"fmt"
 	"math"
-	"os"
+
+	"github.com/prometheus/procfs"
 
 	"github.com/distrifs/distrifs/fusefs/internal/transport"
 )
@@ -53,11 +52,13 @@ func (o *Options) maxBackground() int {
 // mayOverflow reports whether further copies of mapped pages may take so many bytes. The kernel cannot
 // reclaim them, so they leave twice as much available.
 func (o *Options) mayOverflow(size int64) bool {
-	text, _ := os.ReadFile("/proc/meminfo") // without it, nothing counts as available
-	_, text, _ = bytes.Cut(text, []byte("MemAvailable:"))
-	var kib int64
-	_, _ = fmt.Sscan(string(text), &kib)
-	return size <= kib<<10/2 && (o.MemoryLimit <= 0 || size <= o.MemoryLimit/8)
+	proc, err := procfs.NewDefaultFS()
+	if err != nil {
+		return false
+	}
+	memory, _ := proc.Meminfo() // without it, nothing counts as available
+	available := memory.MemAvailableBytes
+	return available != nil && size <= int64(*available/2) && (o.MemoryLimit <= 0 || size <= o.MemoryLimit/8)
 }
 
 // memoryPerNode is about sixteen times what the mount keeps for an inode that the kernel has cached.

@@ -255,10 +255,7 @@ func fuseOptions(opts *Options) *fuse.MountOptions {
 // Mountpoint is the absolute path of the mount.
 func (s *Server) Mountpoint() string { return s.mountpoint }
 
-// Wait returns when the mount has ended: by Unmount, or from outside.
-func (s *Server) Wait() { <-s.ended }
-
-// Ended is closed when the mount has ended.
+// Ended is closed when the mount has ended: by Unmount, or from outside.
 func (s *Server) Ended() <-chan struct{} { return s.ended }
 
 // Unmount ends the mount and waits for the requests under way. It fails with
@@ -272,7 +269,7 @@ func (s *Server) Unmount() error {
 			return fmt.Errorf("unmount %s: %w", s.mountpoint, err)
 		}
 	}
-	s.Wait()
+	<-s.ended
 	return nil
 }
 
@@ -299,9 +296,6 @@ func (s *Server) takeDown(how func(mountpoint string) error) error {
 	}
 	return how(s.mountpoint)
 }
-
-// IsBusy tells whether Unmount failed because the mount is in use.
-func IsBusy(err error) bool { return proto.KindOf(err) == proto.Busy }
 
 // raiseReadAhead sets the kernel's read-ahead per open file, which only root may do.
 func raiseReadAhead(device string, bytes int64) error {

@@ -60,7 +60,7 @@ type Options struct {
 	// does that by itself where it can, unless NoIDMap is set.
 	IDMap, NoIDMap bool
 
-	// Description is what the extended attribute DescriptionXattr of the mount's
+	// Description is what the extended attribute mounts.DescriptionXattr of the mount's
 	// root holds.
 	Description string
 	// MemoryLimit is the bytes that the process may use, or 0. It bounds the kernel's requests; the

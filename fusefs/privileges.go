@@ -109,11 +109,11 @@ func (s *fileSystem) forSetGID(caller *fuse.Caller, cred client.Cred, attr *clie
 	if !hasBareSetGID(attr) || cred.GID == attr.GID {
 		return cred
 	}
-	switch status := s.backend.StatusOf(caller); {
-	case status == nil:
-	case isCapable(status, procfs.CapFSetID, attr):
+	status := s.backend.StatusOf(caller)
+	switch capable := status.HasOver(procfs.CapFSetID, attr.UID, attr.GID); {
+	case capable == procfs.Yes:
 		cred.Privileges |= proto.PrivilegeSetID
-	case cred.UID == 0 && !s.rootSquash: // the master would leave the bit to root
+	case capable == procfs.No && cred.UID == 0 && !s.rootSquash: // the master would leave the bit to root
 		cred.UID, cred.Groups, cred.Privileges = posix.Nobody, status.Groups, proto.PrivilegeAccess
 	}
 	return cred
@@ -123,18 +123,11 @@ func hasBareSetGID(attr *client.Attr) bool {
 	return attr.Mode&(unix.S_ISGID|unix.S_IXGRP) == unix.S_ISGID
 }
 
-func isCapable(status *procfs.Status, need procfs.CapabilitySet, attr *client.Attr) bool {
-	return status.Capabilities&need != 0 && status.Namespace.Contains(attr.UID, attr.GID)
-}
-
 // isForeignChown reports whether a caller, whose user does not own a file, is known to be in chown
 // without the right to change the mode. Only /proc tells that request from the one before a write.
 func (s *fileSystem) isForeignChown(caller *fuse.Caller, attr *client.Attr) bool {
-	if !s.threads.InChown(caller.Pid) {
-		return false
-	}
-	status := s.backend.StatusOf(caller)
-	return status != nil && !isCapable(status, procfs.CapFOwner, attr)
+	return s.threads.InChown(caller.Pid) == procfs.Yes &&
+		s.backend.StatusOf(caller).HasOver(procfs.CapFOwner, attr.UID, attr.GID) == procfs.No
 }
 
 // mayBeOwner reports whether a caller that sees the filesystem with and without an ID mapping owns a
@@ -157,7 +150,7 @@ func (s *fileSystem) clearSetIDs(ctx context.Context, caller *fuse.Caller, attr 
 	case !losesSetID(attr, &cred), owner && !hasBareSetGID(attr):
 		cred = backend.Privileged
 	case !owner && s.isForeignChown(caller, attr):
-		return client.Attr{}, proto.E(proto.NotPermitted, "chown", "inode "+attr.Inode.String(), "it would clear a set-ID bit")
+		return client.Attr{}, proto.Ref{Inode: attr.Inode}.E(proto.NotPermitted, "chown", "it would clear a set-ID bit")
 	case owner, s.backend.Guesses() && s.isOpenForWriting(attr.Inode): // a writer may have other IDs than it seems to
 		cred.Privileges |= proto.PrivilegeAccess
 	}

@@ -80,7 +80,7 @@ func TestWhoLosesSetIDs(t *testing.T) {
 // The master is told who writes: what goes depends on his groups.
 func TestSetIDsGoOnTheWritersAccount(t *testing.T) {
 	f := newFixture(t)
-	f.threads.status = func(uint32) (procfs.Status, error) { return procfs.Status{FSUID: 1000, Groups: []uint32{7}}, nil }
+	f.threads.status = func(uint32) *procfs.Status { return &procfs.Status{FSUID: 1000, Groups: []uint32{7}} }
 	node, fh := f.create("a", unix.O_RDWR)
 	n := f.m.inodes[proto.InodeID(node)]
 	user := fuse.InHeader{NodeId: node, Caller: fuse.Caller{Owner: fuse.Owner{Uid: 1000, Gid: 100}, Pid: 42}}

@@ -14,10 +14,6 @@ import (
 	"github.com/distrifs/distrifs/proto"
 )
 
-// DescriptionXattr is an extended attribute of a mount's root by which the process
-// that serves the mount says how it was started: Options.Description.
-const DescriptionXattr = mounts.DescriptionXattr
-
 const maxDescription = 1 << 16 // bytes: no extended attribute is longer
 
 // Running gives the options of the mount at a path, those that the kernel knows and
@@ -32,7 +28,7 @@ func Running(dir string) (Options, error) {
 		return Options{}, err
 	}
 	description := make([]byte, maxDescription)
-	n, err := unix.Getxattr(path, DescriptionXattr, description)
+	n, err := unix.Getxattr(path, mounts.DescriptionXattr, description)
 	if !mounted || err != nil {
 		return Options{}, &proto.Error{Kind: proto.Invalid, Op: "find mount", Subject: path, Detail: "not an active DistriFS mount", Err: err}
 	}
@@ -67,7 +63,7 @@ func Remount(dir string, opts Options) error {
 		return fmt.Errorf("remount %s: %w", path, err)
 	}
 	// Makes the serving process read the flags now instead of at its next poll.
-	_, _ = unix.Getxattr(path, DescriptionXattr, nil)
+	_, _ = unix.Getxattr(path, mounts.DescriptionXattr, nil)
 	return nil
 }
 

@@ -63,7 +63,10 @@ type starvedThreads struct{ *fakeThreads }
 
 func (starvedThreads) Visible(thread uint32) bool { return thread != 0 }
 func (t starvedThreads) Activity(uint32) procfs.Activity {
-	return procfs.Activity{Running: true, Idle: t.ran.Load()}
+	if t.ran.Load() {
+		return procfs.Idle
+	}
+	return procfs.Running
 }
 
 // starvedFixture has leases, a file, and callers that never get the processor.

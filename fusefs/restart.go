@@ -58,8 +58,7 @@ func (s *fileSystem) mayRestart(caller *fuse.Caller) bool {
 	if user := s.userOf(caller); user != 0 {
 		return int(user) == os.Getuid()
 	}
-	status, err := s.threads.Status(caller.Pid)
-	return err != nil || status.Capabilities&procfs.CapSysAdmin != 0
+	return s.threads.Status(caller.Pid).Has(procfs.CapSysAdmin) != procfs.No
 }
 
 // Restart makes the mount at dir switch to the program that is now installed where it was started

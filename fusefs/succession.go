@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/distrifs/distrifs/client"
+	"github.com/distrifs/distrifs/client/hooks"
 	"github.com/distrifs/distrifs/fusefs/internal/backend"
 	"github.com/distrifs/distrifs/fusefs/internal/limit"
 	"github.com/distrifs/distrifs/fusefs/internal/mountpoint"
@@ -22,7 +23,7 @@ import (
 // Succession lets a mount outlive its process, for distrifs-mount. Its store comes from an internal
 // package, so it is of no use to other programs.
 type Succession struct {
-	Client *client.Succession
+	Client *hooks.Succession
 	Store  *succession.Store
 	// Restart starts a successor, and returns only if that fails.
 	Restart func(context.Context) error
@@ -40,7 +41,7 @@ func (k *Succession) Mount(dir string, opts Options, deposit func(device int) er
 		return nil, err
 	}
 	registerCrashes(opts.Metrics, 0)
-	opts.idmapped = opts.idmapped || k.suitsIDMaps(&opts, s.device)
+	opts.idmapped = opts.idmapped || suitsIDMaps(&opts, s.device)
 	offered, err := s.connect(fd, &opts, k.Store)
 	if err == nil {
 		k.keep(s, nil)
@@ -100,7 +101,6 @@ func (k *Succession) Inherit(fd int, from *succession.Handover, opts Options, be
 	s.fs.restart.unanswered, s.fs.restart.crashed = unanswered, from == nil
 	k.inheritHandles(from, unanswered)
 	invalidate := s.fs.caches.InheritFiles(from)
-	k.Client.Completed()
 	begin() // discards the handover
 	k.saveMappings()
 	k.Client.Resume(func(ctx context.Context) {
@@ -164,9 +164,7 @@ func (k *Succession) keep(s *Server, from *succession.Handover) {
 func (k *Succession) inheritHandles(from *succession.Handover, unanswered map[uint64]bool) {
 	s, table := k.fs, k.Store.Handles
 	if from == nil {
-		if from = (&succession.Handover{}); !k.Client.Complete() {
-			markCrash(table)
-		}
+		from = &succession.Handover{}
 	}
 	owners := map[uint64][]succession.Ref{}
 	for r, handle := range k.Store.Owners.All() {
@@ -194,7 +192,7 @@ func (k *Succession) inheritFile(r succession.Ref, recorded []succession.Ref, ha
 	bits := table.Get(r, succession.HandleMarks)
 	if bits&succession.MarkUnsaved != 0 {
 		if s.marker.losses.add(h.node, false); s.asyncClose { // its close may have returned
-			client.MountLink{Client: k.Client.Client()}.FailClosed(s.inode(h.node), errLost)
+			hooks.Mount(k.Client.Client()).FailClosed(s.inode(h.node), errLost)
 		}
 	}
 	if bits&(succession.MarkUnsaved|succession.MarkLockLost) != 0 {

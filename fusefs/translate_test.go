@@ -3,7 +3,6 @@ package fusefs
 import (
 	"bytes"
 	"context"
-	"errors"
 	"fmt"
 	"log/slog"
 	"slices"
@@ -77,15 +76,15 @@ func (k *fakeKernel) AwaitEarlier(context.Context, uint64) {}
 // fakeThreads are visible and idle, and otherwise those of this machine unless a test says so.
 type fakeThreads struct {
 	procfs.Threads
-	status func(uint32) (procfs.Status, error)
-	dying  func(uint32) bool
+	status func(uint32) *procfs.Status
+	dying  func(uint32) procfs.Answer
 	ran    atomic.Bool // for starvedThreads
 }
 
-func (*fakeThreads) Visible(uint32) bool                           { return true }
-func (*fakeThreads) Activity(uint32) procfs.Activity               { return procfs.Activity{Idle: true} }
-func (t *fakeThreads) Status(thread uint32) (procfs.Status, error) { return t.status(thread) }
-func (t *fakeThreads) Dying(thread uint32) bool                    { return t.dying(thread) }
+func (*fakeThreads) Visible(uint32) bool                   { return true }
+func (*fakeThreads) Activity(uint32) procfs.Activity       { return procfs.Idle }
+func (t *fakeThreads) Status(thread uint32) *procfs.Status { return t.status(thread) }
+func (t *fakeThreads) Dying(thread uint32) procfs.Answer   { return t.dying(thread) }
 
 // fixture is a filesystem over a memory, without a kernel.
 type fixture struct {
@@ -269,11 +268,11 @@ func TestSetAttrTimes(t *testing.T) {
 
 func TestCredentials(t *testing.T) {
 	f := newFixture(t)
-	f.threads.status = func(thread uint32) (procfs.Status, error) {
+	f.threads.status = func(thread uint32) *procfs.Status {
 		if thread != 42 {
-			return procfs.Status{}, errors.New("gone")
+			return nil
 		}
-		return procfs.Status{FSUID: 1000, Groups: []uint32{7, 8}}, nil
+		return &procfs.Status{FSUID: 1000, Groups: []uint32{7, 8}}
 	}
 	node, fh := f.create("a", unix.O_RDWR)
 	user := fuse.InHeader{NodeId: node, Caller: fuse.Caller{Owner: fuse.Owner{Uid: 1000, Gid: 100}, Pid: 42}}

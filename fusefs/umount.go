@@ -8,6 +8,7 @@ import (
 	"github.com/hanwen/go-fuse/v2/fuse"
 
 	"github.com/distrifs/distrifs/client"
+	"github.com/distrifs/distrifs/fusefs/internal/procfs"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -32,7 +33,7 @@ const umountPatience = 2 * time.Second
 
 // getAttr returns the attributes for a GETATTR.
 func (s *fileSystem) getAttr(c *call, node uint64) (client.Attr, error) {
-	if node != fuse.FUSE_ROOT_ID || !s.threads.IsUmount(c.Thread()) {
+	if node != fuse.FUSE_ROOT_ID || s.threads.IsUmount(c.Thread()) != procfs.Yes {
 		return s.backend.GetAttr(c, s.inode(node))
 	}
 	ctx, cancel := context.WithTimeout(c, umountPatience)

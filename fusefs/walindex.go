@@ -163,8 +163,7 @@ func (s *fileSystem) guard(h *fileHandle, thread uint32) {
 	}
 	var process uint32
 	if s.threads.Visible(thread) {
-		status, _ := s.threads.Status(thread) // an unknown process may be any
-		process = status.Process
+		process = s.threads.Status(thread).ProcessID() // an unknown process may be any
 	}
 	for _, user := range t.usedBy(process) {
 		s.backend.Guard(user.file, h.file)
@@ -213,7 +212,7 @@ func readIndexHeader(ctx context.Context, h *fileHandle) ([]byte, error) {
 
 // beforeIndexLock precedes each request to set or release a lock, on any file.
 func (s *fileSystem) beforeIndexLock(ctx *call, h *fileHandle, l client.Lock) error {
-	// A worker of 0.3.0 does not say which of its handles are of indexes.
+	// A handle that was opened under 0.3.0 has no mark yet, even if it has passed through 0.5.0.
 	resumes := h.marks.inherited && h.mappable() && !l.Flock && l.Start >= indexWriter && l.End < indexUsers
 	if h.index.Load() == nil && (announcesIndexUser(h, l) || resumes && l.Mode != client.LockNone) {
 		s.addIndex(h, l.Process)

@@ -4,6 +4,7 @@ import (
 	"github.com/hanwen/go-fuse/v2/fuse"
 
 	"github.com/distrifs/distrifs/client"
+	"github.com/distrifs/distrifs/client/hooks"
 	"github.com/distrifs/distrifs/fusefs/internal/limit"
 	"github.com/distrifs/distrifs/internal/warmup"
 )
@@ -27,7 +28,7 @@ func (s *fileSystem) warmUp(cancel <-chan struct{}, in *fuse.IoctlIn, frame, out
 	}
 	ctx := s.begin(cancel, &in.InHeader)
 	defer ctx.end()
-	reply := client.MountLink{Client: s.client}.WarmUp(ctx, file, req)
+	reply := hooks.Mount(s.client).WarmUp(ctx, file, req)
 	if s.limits.On() {
 		s.limits.Wait(ctx, in.NodeId, limit.Amounts{limit.Read: reply.Fetched})
 	}

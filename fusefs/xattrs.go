@@ -17,9 +17,15 @@ import (
 // ACLs travel as extended attributes. The kernel reads them for its permission checks and caches them
 // with the mode. The master derives modes from them and handles inheritance.
 
+// readByAll reports whether an extended attribute looks the same to every user: the ACLs, which the
+// kernel reads by itself, and the security labels that ls reads. See xattr(7).
+func readByAll(name string) bool {
+	return acl.IsXattr(name) || strings.HasPrefix(name, "security.") && len(name) > len("security.")
+}
+
 // getXattr reads an extended attribute, unless the file is known to have none.
 func (s *fileSystem) getXattr(ctx context.Context, cred client.Cred, ino proto.InodeID, name string) ([]byte, error) {
-	if client.ReadByAll(name) && s.noXattrs.has(ino, s.now()) {
+	if readByAll(name) && s.noXattrs.has(ino, s.now()) {
 		return nil, proto.NoAttr
 	}
 	value, err := s.backend.GetXattr(ctx, cred, ino, name)
@@ -31,7 +37,7 @@ func (s *fileSystem) getXattr(ctx context.Context, cred client.Cred, ino proto.I
 
 // GetXAttr implements fuse.RawFileSystem. An empty buffer asks for the size.
 func (s *fileSystem) GetXAttr(cancel <-chan struct{}, in *fuse.InHeader, name string, dest []byte) (uint32, fuse.Status) {
-	if name == DescriptionXattr && in.NodeId == fuse.FUSE_ROOT_ID {
+	if name == mounts.DescriptionXattr && in.NodeId == fuse.FUSE_ROOT_ID {
 		s.remounted() // Remount reads it afterwards
 		return fill(dest, s.description)
 	}

@@ -320,27 +320,6 @@ func TestFootprintGrowsWhileAWriterIsQueued(t *testing.T) {
 	})
 }
 
-func TestSessionFromBeforeLevel9MayHoldAnythingUntilItIsTrimmed(t *testing.T) {
-	for _, pause := range []time.Duration{0, time.Second} {
-		inCluster(t, 0, Config{LeaseTime: 10 * time.Second, InitialFeatureLevel: proto.FeatureLevel8}, func(c *cluster) {
-			files, old := c.someFiles(2), c.connect(&pb.Hello{Leases: true, Levels: proto.SupportedLevels().Wire()})
-			uses["write"](old, files[0])
-			must[*pb.OperateReply](c.t)(c.master.Operate(c.t.Context(), &pb.OperateRequest{FeatureLevel: 9}))
-			time.Sleep(pause)
-			old.vanish()
-			c.crash(0)
-			other := c.holder()
-			defer other.vanish()
-			if waited := c.waits(func() { uses["read"](other, files[1]) }); waited != (pause == 0) {
-				t.Errorf("%v after the raise: waited %v for another file", pause, waited)
-			}
-			if pause > 0 && !c.waits(func() { uses["read"](other, files[0]) }) {
-				t.Error("a lease from before the raise was forgotten")
-			}
-		})
-	}
-}
-
 // Clients take leases from each other while their footprints grow and are trimmed.
 func TestLoggedFootprintCoversEveryLeaseAtAllTimes(t *testing.T) {
 	inCluster(t, 0, withLeases, func(c *cluster) {

@@ -28,9 +28,12 @@ func recordAction(c auditedCall, by activity.Actor, a action, err error) {
 	if a.verb == "" {
 		return
 	}
-	who := entryOf(c.ctx).Who()
-	if host, open := strings.CutPrefix(who, "anonymous@"); open {
-		who = "an operator at " + strings.Replace(host, "local", "the master's host", 1)
+	entry := entryOf(c.ctx)
+	who := entry.Who()
+	if open := entry.Peer == nil && entry.Claimed == nil; open && entry.Host() == auth.LocalHost {
+		who = "an operator at the master's host"
+	} else if open {
+		who = "an operator at " + entry.Host()
 	}
 	verb := a.past
 	if err != nil {

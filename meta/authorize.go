@@ -145,16 +145,8 @@ func (s *authorizedStream) RecvMsg(message any) error {
 		return err
 	}
 	s.received = true
-	switch first := message.(type) {
-	case *pb.HeartbeatRequest:
-		if entryOf(s.ctx).Peer != nil {
-			context.AfterFunc(s.ctx, s.master.security.NodeConnected(proto.NodeID(first.Node)))
-		}
-	case *pb.SessionRequest:
-		// An older client would acknowledge a rename across the edge of a volume.
-		if s.master.security.Policy().State != nil && proto.LevelRangeOf(first.GetHello().GetLevels()).Max < proto.FeatureLevel5 {
-			return proto.E(proto.NotSupported, "open session", "", "this cluster is being secured, which needs a newer client")
-		}
+	if first, ok := message.(*pb.HeartbeatRequest); ok && entryOf(s.ctx).Peer != nil {
+		context.AfterFunc(s.ctx, s.master.security.NodeConnected(proto.NodeID(first.Node)))
 	}
 	s.master.auditCall(s.ctx, s.method, message, nil, nil)
 	return nil

@@ -45,22 +45,20 @@ func (c *cluster) wantTrash(after time.Duration, want uint64) {
 
 func TestTrashIgnoresClockSteps(t *testing.T) {
 	eachClockStep(t, func(t *testing.T, clock *wrongClock, step int64) {
-		for _, level := range []proto.FeatureLevel{state.AgesLevel - 1, state.AgesLevel} {
-			inCluster(t, 0, Config{Now: clock.now, InitialFeatureLevel: level}, func(c *cluster) {
-				c.keepTrash(time.Minute)
-				c.trashOne()
-				clock.Store(step)
-				c.wantTrash(13*time.Second, 1)
-				if got := c.status().ClockJumpSeconds; got != step/1e9 {
-					c.t.Errorf("the status reports a jump of %d s", got)
-				}
-				c.trashOne()
-				clock.Store(0)
-				c.wantTrash(46*time.Second, 2)
-				c.wantTrash(4*time.Second, 1)
-				c.wantTrash(13*time.Second, 0)
-			})
-		}
+		inCluster(t, 0, Config{Now: clock.now}, func(c *cluster) {
+			c.keepTrash(time.Minute)
+			c.trashOne()
+			clock.Store(step)
+			c.wantTrash(13*time.Second, 1)
+			if got := c.status().ClockJumpSeconds; got != step/1e9 {
+				c.t.Errorf("the status reports a jump of %d s", got)
+			}
+			c.trashOne()
+			clock.Store(0)
+			c.wantTrash(46*time.Second, 2)
+			c.wantTrash(4*time.Second, 1)
+			c.wantTrash(13*time.Second, 0)
+		})
 	})
 }
 

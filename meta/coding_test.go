@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/distrifs/distrifs/internal/testsize"
-	"github.com/distrifs/distrifs/meta/internal/session"
 	"github.com/distrifs/distrifs/meta/internal/state"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
@@ -33,7 +32,7 @@ func inArchive(t *testing.T, hosts int, cfg Config, test func(archive)) {
 		for range hosts {
 			archive{cluster: c}.addHost()
 		}
-		one := c.connect(&pb.Hello{Levels: proto.SupportedLevels().Wire(), Leases: true})
+		one := c.connect(&pb.Hello{Leases: true})
 		defer one.vanish()
 		one.size = proto.DefaultChunkSize
 		test(archive{c, one})
@@ -42,7 +41,7 @@ func inArchive(t *testing.T, hosts int, cfg Config, test func(archive)) {
 
 func (a archive) addHost() *fakeNode {
 	n := a.newNode()
-	n.address, n.current = fmt.Sprintf("host%d:9421", len(a.nodes)+1), true
+	n.address = fmt.Sprintf("host%d:9421", len(a.nodes)+1)
 	a.mu.Lock()
 	a.nodes = append(a.nodes, n)
 	a.mu.Unlock()
@@ -204,11 +203,6 @@ func TestClosedFileIsEncoded(t *testing.T) {
 			a.t.Errorf("the small file has %s; %v %v", a.form(small), s.Chunks, s.Policies)
 		}
 
-		old := a.connect(&pb.Hello{})
-		defer old.vanish()
-		_, err := old.api().GetChunkLocation(a.t.Context(), &pb.GetChunkLocationRequest{Caller: old.asks(), Inode: f.Attr.Inode, Count: 1})
-		wantKind(a.t, err, proto.NotSupported)
-
 		must[*pb.AttrReply](a.t)(a.one.api().SetAttr(a.t.Context(), &pb.SetAttrRequest{Caller: a.one.changes(), Inode: f.Attr.Inode, Size: new(uint64)}))
 		a.eventually("deleted", a.tidy)
 	})
@@ -352,7 +346,7 @@ func TestEncodingDoesNotCostAnExpiredSessionItsWork(t *testing.T) {
 		change := a.one.lookup(1, "f").Attr.Change
 		a.one.vanish()
 		a.await(f, "4+2")
-		again := a.connect(&pb.Hello{Levels: proto.SupportedLevels().Wire(), Leases: true})
+		again := a.connect(&pb.Hello{Leases: true})
 		defer again.vanish()
 		must[*pb.ReclaimReply](a.t)(pb.NewRecoveryClient(a.conn).Reclaim(a.t.Context(), &pb.ReclaimRequest{
 			Caller: again.changes(), Expired: a.one.welcome.Session, Inode: f.Attr.Inode, Change: change, Chunks: []uint64{f.Chunk.Chunk},
@@ -512,7 +506,7 @@ func TestAllShardsInDoubtAreVerified(t *testing.T) {
 			n.hold(shard, false)
 		}
 		a.crash(1)
-		for _, s := range (archive{a.cluster, a.connect(&pb.Hello{Levels: proto.SupportedLevels().Wire()})}).locateOnce(f).Coding.Shards {
+		for _, s := range (archive{a.cluster, a.connect(&pb.Hello{})}).locateOnce(f).Coding.Shards {
 			if r := a.node(s.Replica.Node).running(s.Chunk); r.Unclean && s.Replica.Address != "" {
 				a.t.Errorf("a client is sent to %v", r)
 			}
@@ -597,20 +591,5 @@ func TestRebalancingMovesShards(t *testing.T) {
 		if a.wantClean(); a.replicasOn(added) < 4 {
 			a.t.Errorf("the new chunkserver has %d shards", a.replicasOn(added))
 		}
-	})
-}
-
-// A session stops being absent before it is welcomed, which is when its levels are recorded.
-func TestResumingClientIsNotTakenForAnOldOne(t *testing.T) {
-	inArchive(t, 6, Config{}, func(a archive) {
-		f := a.written("f", fourPlusTwo)
-		a.close(f)
-		a.await(f, "4+2")
-		resuming := must[*session.Session](a.t)(a.master.term.sessions.Open(&pb.Hello{Client: "resuming"}))
-		a.master.term.sessions.Attach(resuming)
-		_, err := a.one.api().GetChunkLocation(a.t.Context(), &pb.GetChunkLocationRequest{
-			Caller: &pb.Caller{Session: uint64(resuming.ID)}, Inode: f.Attr.Inode, Count: 1,
-		})
-		wantKind(a.t, err, proto.Unavailable)
 	})
 }

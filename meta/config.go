@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
+	"google.golang.org/grpc"
 
 	"github.com/distrifs/distrifs/internal/auth"
 	"github.com/distrifs/distrifs/internal/dial"
@@ -96,6 +97,10 @@ type Config struct {
 	Now func() time.Time // default: time.Now
 	// RaftClock drives elections and heartbeats; default: the system's.
 	RaftClock wal.Clock
+	// WrapUnary and WrapStream let tests count, delay and fail calls. They see the errors of package
+	// proto, and run after authorization. Either may be nil.
+	WrapUnary  grpc.UnaryServerInterceptor
+	WrapStream grpc.StreamServerInterceptor
 }
 
 func (c *Config) setDefaults() error {
@@ -151,8 +156,6 @@ func (c *Config) check() error {
 		return invalid("a directory for the log and checkpoints is required")
 	case c.ChunkSize != 0 && (c.ChunkSize&(c.ChunkSize-1) != 0 || c.ChunkSize < proto.MinChunkSize || c.ChunkSize > proto.MaxChunkSize):
 		return invalid("the chunk size must be a power of two from 1MiB to 1GiB")
-	case !proto.SupportedLevels().Contains(c.InitialFeatureLevel):
-		return invalid("initial-feature-level: this software supports " + proto.SupportedLevels().String())
 	case c.Replicas > health.MaxReplicas:
 		return invalid("a chunk has at most 8 replicas")
 	case c.Replicas != 0 && c.MinReplicas > c.Replicas:

@@ -14,7 +14,6 @@ import (
 	"github.com/distrifs/distrifs/meta/internal/state"
 	"github.com/distrifs/distrifs/meta/wal"
 	"github.com/distrifs/distrifs/proto"
-	"github.com/distrifs/distrifs/proto/pb"
 )
 
 // credentialsSearch returns where the master looks for credentials. It creates its own in the first.
@@ -103,9 +102,6 @@ func (t *term) buildSecurity(cfg *Config, keeper *security.Keeper) {
 		Keeper: keeper, Store: t.store, Dir: cfg.absoluteDir(), Credentials: append(cfg.credentialsSearch(), auth.None)[0],
 		Export: t.export,
 		Nodes:  t.nodes.Status, SyncRevocations: t.commands.SyncRevocations,
-		RaiseLevel: func(level proto.FeatureLevel) error {
-			return t.levels.Raise(&pb.OperateRequest{FeatureLevel: uint32(max(level, t.store.FeatureLevel()))})
-		},
 		HandOver: func(address string) {
 			node := t.store.Group().Node()
 			for _, member := range node.View().Members {

@@ -17,7 +17,7 @@ import (
 
 func (t *term) buildVolumeServices(cfg *Config, clients *requests) {
 	t.trash = trash.New(trash.Config{
-		Store: t.store, MayManage: t.mayManage, FindVolume: t.findVolume, ManageVolume: t.manageVolume,
+		Store: t.store, FindVolume: t.findVolume, ManageVolume: t.manageVolume,
 		FlushWriteBack: t.writeback.Flush, AdmitCosts: t.quotas.Admit, Spare: t.reaper.Spare,
 		Subrequest: func(of *session.Call, subject string) trash.Subrequest { return clients.subrequest(of, subject) },
 	})

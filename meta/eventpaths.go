@@ -3,8 +3,7 @@ package meta
 import (
 	"context"
 	"fmt"
-	"regexp"
-	"strconv"
+	"strings"
 	"time"
 
 	"github.com/distrifs/distrifs/meta/internal/paths"
@@ -20,49 +19,42 @@ const (
 	maxEventPath = 1024            // characters
 )
 
-// mention matches how events and errors refer to an inode, a chunk or a shard.
-var mention = regexp.MustCompile(`\b(?:inode (\d{1,20})|(chunk|shard) ([0-9a-f]{16})(?: version \d+)?)\b`)
-
-func mentioned(match []string) paths.ID {
-	inode, _ := strconv.ParseUint(match[1], 10, 64)
-	chunk, _ := strconv.ParseUint(match[3], 16, 64)
-	return paths.ID{Inode: proto.InodeID(inode), Chunk: proto.ChunkID(chunk)}
-}
-
 // nameFiles rewrites events. It leaves alone those with paths, which may contain anything.
 func nameFiles(ctx context.Context, cache *paths.Cache, events []*pb.Event) {
 	var ids []paths.ID
 	for _, e := range events {
-		for _, match := range mention.FindAllStringSubmatch(e.Detail, -1) {
-			if !e.HasPaths {
-				ids = append(ids, mentioned(match))
-			}
-		}
+		ids = append(ids, subjectsOf(e)...)
 	}
 	ctx, cancel := context.WithTimeout(ctx, nameWait)
 	defer cancel()
 	names := cache.Find(ctx, ids)
 	for _, e := range events {
-		if e.HasPaths {
-			continue
-		}
-		e.Detail = mention.ReplaceAllStringFunc(e.Detail, func(text string) string {
-			match := mention.FindStringSubmatch(text)
-			name, found := names[mentioned(match)]
+		var pairs []string
+		for _, id := range subjectsOf(e) {
+			name, found := names[id]
 			if !found {
-				return text
+				continue
 			}
 			file := fmt.Sprintf("%.*q", maxEventPath, name.Path)
-			if e.HasPaths = true; name.KeptBy == paths.InTrash {
+			if name.KeptBy == paths.InTrash {
 				file += " (in the trash)"
 			}
-			switch match[2] {
-			case "chunk":
-				return fmt.Sprintf("chunk %d of %s", name.Index, file)
-			case "shard":
-				return fmt.Sprintf("a shard of chunk %d of %s", name.Index, file)
+			if id.Chunk != 0 {
+				file = fmt.Sprintf("chunk %d of %s", name.Index, file)
 			}
-			return file
-		})
+			pairs = append(pairs, proto.Ref{Inode: id.Inode, Chunk: id.Chunk}.String(), file)
+			e.HasPaths = true
+		}
+		e.Detail = strings.NewReplacer(pairs...).Replace(e.Detail)
 	}
+}
+
+// subjectsOf returns the inode and the chunk of an event that has no paths yet.
+func subjectsOf(e *pb.Event) (ids []paths.ID) {
+	for _, id := range []paths.ID{{Inode: proto.InodeID(e.Inode)}, {Chunk: proto.ChunkID(e.Chunk)}} {
+		if id != (paths.ID{}) && !e.HasPaths {
+			ids = append(ids, id)
+		}
+	}
+	return ids
 }

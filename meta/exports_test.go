@@ -117,8 +117,9 @@ func (e *exported) as(identity uint64, export *pb.Export) *cluster {
 		grpc.StreamInterceptor(func(srv any, stream grpc.ServerStream, _ *grpc.StreamServerInfo, handle grpc.StreamHandler) error {
 			return proto.ToStatus(handle(srv, callerStream{stream, who}))
 		}))
-	pb.RegisterMasterServer(server, e.master)
-	registerRows(server, e.master, server.GetServiceInfo())
+	rows := registrar{e.master, []grpc.ServiceRegistrar{server}}
+	pb.RegisterMasterServer(rows, masterServer{Master: e.master})
+	registerRows(rows, server.GetServiceInfo())
 	listener := bufconn.Listen(1 << 20)
 	go server.Serve(listener)
 	conn := must[*grpc.ClientConn](e.t)(grpc.NewClient("passthrough:///master", grpc.WithTransportCredentials(insecure.NewCredentials()),

@@ -25,6 +25,9 @@ func (c *cluster) fsck(repair bool) (lines []string, summary *pb.FsckSummary) {
 		if err != nil {
 			c.t.Fatal(err)
 		}
+		if finding.Kind == pb.FsckKind_FSCK_LOST && finding.BeyondAccept == strings.Contains(finding.Remedy, "fsck --accept") {
+			c.t.Errorf("the flag and the remedy disagree: %v", finding)
+		}
 		if summary = finding.Summary; summary == nil {
 			lines = append(lines, fmt.Sprintf("%s[%d] %v: %s: %s", finding.Path, finding.Index, finding.Kind, finding.Detail, finding.Remedy))
 		}

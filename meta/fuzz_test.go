@@ -74,7 +74,7 @@ type method struct {
 
 func newFuzzTarget(f *testing.F) *fuzzTarget {
 	const long = time.Hour // nothing happens by itself that a later run could not repeat
-	m, err := Open(Config{
+	m, err := Open(context.Background(), Config{
 		Dir: "/master", FS: disk.NewMem(), OrderTimeout: time.Millisecond, CopyTimeout: time.Millisecond, RepairEvery: long, SessionTimeout: long,
 		DeadAfter: long, Heartbeat: long, LeaseTime: long, Dial: nil,
 	})
@@ -84,7 +84,7 @@ func newFuzzTarget(f *testing.F) *fuzzTarget {
 	t := &fuzzTarget{master: m, caller: &pb.Caller{}, next: map[uint32]uint64{}}
 	for _, desc := range []grpc.ServiceDesc{pb.Master_ServiceDesc, pb.DataNodes_ServiceDesc} {
 		for _, d := range desc.Methods {
-			t.methods = append(t.methods, t.unary(d))
+			t.methods = append(t.methods, t.unary(desc.ServiceName, d))
 		}
 	}
 	t.methods = append(t.methods,
@@ -101,7 +101,7 @@ func newFuzzTarget(f *testing.F) *fuzzTarget {
 			f.Fatal(err)
 		}
 	}
-	hello := &pb.SessionRequest{Request: &pb.SessionRequest_Hello{Hello: &pb.Hello{Client: "fuzz", Leases: true}}}
+	hello := &pb.SessionRequest{Request: &pb.SessionRequest_Hello{Hello: &pb.Hello{Client: "fuzz", Leases: true, Levels: proto.SupportedLevels().Wire()}}}
 	events := &fakeStream[pb.SessionRequest, pb.SessionEvent]{ctx: context.Background(), requests: []*pb.SessionRequest{hello}}
 	_ = m.Session(events) // ends with its requests
 	if len(events.sent) == 0 || events.sent[0].GetWelcome() == nil {
@@ -112,13 +112,20 @@ func newFuzzTarget(f *testing.F) *fuzzTarget {
 }
 
 // unary calls a method as gRPC does, in the name of the session if any is named.
-func (t *fuzzTarget) unary(d grpc.MethodDesc) (m method) {
-	_, _ = d.Handler(t.master, context.Background(), func(v any) error { // learns the type
+func (t *fuzzTarget) unary(service string, d grpc.MethodDesc) (m method) {
+	name, server := "/"+service+"/"+d.MethodName, masterServer{Master: t.master}
+	if call := rpcs[name].call; call != ownServer {
+		d.Handler = call.handler(t.master, name)
+	}
+	direct := func(ctx context.Context, req any, _ *grpc.UnaryServerInfo, handle grpc.UnaryHandler) (any, error) {
+		return handle(ctx, req)
+	}
+	_, _ = d.Handler(server, context.Background(), func(v any) error { // learns the type
 		m.request = v.(protobuf.Message)
 		return io.EOF
 	}, nil)
 	m.handle = func(ctx context.Context, raw []byte) error {
-		_, err := d.Handler(t.master, ctx, func(v any) error {
+		_, err := d.Handler(server, ctx, func(v any) error {
 			if err := protobuf.Unmarshal(raw, v.(protobuf.Message)); err != nil {
 				return err
 			}
@@ -126,7 +133,7 @@ func (t *fuzzTarget) unary(d grpc.MethodDesc) (m method) {
 				t.sign(request.GetCaller())
 			}
 			return nil
-		}, nil)
+		}, direct)
 		return err
 	}
 	return m

@@ -43,7 +43,7 @@ type groupMember struct {
 	served chan error
 }
 
-// withMasters runs a test with the masters "m1:1" and so on. The first leads, and began at level 1.
+// withMasters runs a test with the masters "m1:1" and so on. The first leads.
 func withMasters(t *testing.T, count int, test func(*masters)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
@@ -53,7 +53,7 @@ func withMasters(t *testing.T, count int, test func(*masters)) {
 				g.stop(address)
 			}
 		}()
-		g.start(Config{Advertise: "m1:1", InitialFeatureLevel: proto.FeatureLevel1})
+		g.start(Config{Advertise: "m1:1", InitialFeatureLevel: proto.OldestLevel})
 		for i := 2; i <= count; i++ {
 			g.start(Config{Advertise: fmt.Sprintf("m%d:1", i), Join: "m1:1"})
 		}
@@ -72,7 +72,7 @@ func (g *masters) open(cfg Config) error {
 		}
 		return nil, syscall.ECONNREFUSED
 	}
-	m, err := Open(cfg)
+	m, err := Open(context.Background(), cfg)
 	if err != nil {
 		return err
 	}
@@ -135,10 +135,10 @@ const threeMasters = "m1:1=leader m2:1=follower m3:1=follower"
 func TestGroupGrowsHandsOverAndShrinks(t *testing.T) {
 	withMasters(t, 3, func(g *masters) {
 		g.wantRoles("m3:1", threeMasters)
-		if level := g.running["m3:1"].store.FeatureLevel(); level != proto.FeatureLevel4 {
+		if level := g.running["m3:1"].store.FeatureLevel(); level != proto.OldestLevel {
 			t.Errorf("the cluster is at level %d", level)
 		}
-		_, err := g.running["m2:1"].GetAttr(t.Context(), &pb.GetAttrRequest{Inode: 1})
+		_, err := invoke[pb.AttrReply](t.Context(), g.running["m2:1"].Master, pb.Master_GetAttr_FullMethodName, &pb.GetAttrRequest{Inode: 1})
 		wantRefusal(t, err, proto.Unavailable, "not the leader; m1:1 is")
 
 		wantKind(t, g.transfer("m1:1", "m2:1"), proto.Unavailable)
@@ -186,7 +186,7 @@ func TestRemovalKeepsTheQuorum(t *testing.T) {
 
 		g.stop("m2:1")
 		time.Sleep(300 * time.Millisecond) // the lease is over, and Raft has not noticed
-		_, err := g.running["m1:1"].GetAttr(t.Context(), &pb.GetAttrRequest{Inode: 1})
+		_, err := invoke[pb.AttrReply](t.Context(), g.running["m1:1"].Master, pb.Master_GetAttr_FullMethodName, &pb.GetAttrRequest{Inode: 1})
 		wantKind(t, err, proto.Unavailable)
 		time.Sleep(3 * time.Second)
 		wantRefusal(t, g.remove("m1:1", "m3:1"), proto.Unavailable, "no quorum: 1 of 3")
@@ -274,7 +274,7 @@ func TestJoinEndsWithItsContext(t *testing.T) {
 		stopped, began, fsys := errors.New("stopped"), time.Now(), disk.NewMem()
 		ctx, cancel := context.WithTimeoutCause(t.Context(), time.Second, stopped)
 		defer cancel()
-		_, err := OpenContext(ctx, Config{
+		_, err := Open(ctx, Config{
 			FS: fsys, Dir: "/master", Advertise: "m2:1", Join: "m1:1",
 			Dial: func(context.Context, string) (net.Conn, error) { return nil, syscall.ECONNREFUSED },
 		})

@@ -61,8 +61,7 @@ func (s handoverServer) Follow(req *pb.FollowRequest, stream grpc.ServerStreamin
 	}
 }
 
-// follow takes in the events and logins of the master at the other end of conn until ctx ends. An
-// older release serves none, but may be upgraded at any time.
+// follow takes in the events and logins of the master at the other end of conn until ctx ends.
 func (m *Master) follow(ctx context.Context, conn *grpc.ClientConn) {
 	for delays := followAgain.Start(); ctx.Err() == nil; _ = delays.Wait(ctx) {
 		stream, err := pb.NewHandoverClient(conn).Follow(ctx, &pb.FollowRequest{Group: m.store.Group().Identity().Group}, grpc.WaitForReady(true))

@@ -46,13 +46,16 @@ func TestOnlyAdministratorsGetPathsInEvents(t *testing.T) {
 	inCluster(t, 3, Config{}, func(c *cluster) {
 		one := c.connect(&pb.Hello{})
 		defer one.vanish()
-		event.ReplicasResolved(c.master.cfg.Logger, proto.ChunkID(one.file("secret").Chunk.Chunk), 1)
+		file := one.file("secret")
+		event.ReplicasResolved(c.master.cfg.Logger, proto.ChunkID(file.Chunk.Chunk), 1)
+		c.master.cfg.Logger.WarnContext(event.Says("inode {inode} is short"), "short", "inode", file.Attr.Inode)
 		event.SessionLost(c.master.cfg.Logger, 9, "host pid 1 mount /secret", "it fell silent")
 		event.CorruptReplica(c.master.cfg.Logger, 7, 1, 2, "host pid 1 mount /secret", "bad checksum")
 		req := &pb.SetPolicyRequest{Caller: one.asks(), Path: []byte("/secret"), Policy: &pb.Policy{Replicas: 3}}
 		must[*pb.SetPolicyReply](c.t)(pb.NewPoliciesClient(c.conn).SetPolicy(context.Background(), req))
 		named := must[*pb.ActivityReply](c.t)(pb.NewMonitorClient(c.conn).Activity(c.t.Context(), &pb.ActivityRequest{NameFiles: true}))
-		if text := named.String(); !strings.Contains(text, `chunk 0 of \"/secret\" has the bytes`) || !strings.Contains(text, "the policy of /secret") {
+		if text := named.String(); !strings.Contains(text, `chunk 0 of \"/secret\" has the bytes`) || !strings.Contains(text, "the policy of /secret") ||
+			!strings.Contains(text, `"\"/secret\" is short`) || !strings.Contains(text, `"an operator at `) {
 			t.Errorf("an administrator sees %v", text)
 		}
 		page, err := pageSource{c.master}.Activity()

@@ -141,7 +141,7 @@ func askToJoin(ctx context.Context, cfg *Config, conn *leader.Conn) (id wal.Iden
 	if err != nil {
 		failure := proto.ToFailure(err)
 		if proto.KindOf(err) == proto.NotSupported && failure.Op == "" {
-			failure.Detail = "that is not a master, or its release has no groups: upgrade it first"
+			failure.Detail = "that is not a master, or is older than release 0.5.0"
 		}
 		return id, members, proto.E(proto.KindOf(err), "join", cfg.Join, failure.Detail)
 	}
@@ -183,16 +183,15 @@ func sendJoin(ctx context.Context, cfg *Config, conn *leader.Conn, req *pb.JoinM
 	}
 }
 
-// admitMaster is the leader's check of a joining master. Joining is an operator's explicit step, so
-// it also raises the feature level.
+// admitMaster is the leader's check of a joining master.
 func (t *term) admitMaster(req *pb.JoinMasterRequest) error {
-	level := max(t.store.FeatureLevel(), proto.FeatureLevel4)
+	if err := proto.CheckRelease("master", proto.LevelRangeOf(req.Levels)); err != nil {
+		return err
+	}
+	level := t.store.FeatureLevel()
 	if supported := proto.LevelRangeOf(req.Levels); !supported.Contains(level) || req.Member <= consensus.Founder || !consensus.ValidID(req.Member) {
 		return proto.E(proto.Invalid, "", "", fmt.Sprintf("the new master needs a valid id and feature level %d; it supports %v", level, supported))
 	}
 	given := Config{ChunkSize: req.ChunkSize, Replicas: req.Replicas, MinReplicas: req.MinReplicas}
-	if err := given.checkAgainst(t.store.Config()); err != nil {
-		return err
-	}
-	return t.levels.Raise(&pb.OperateRequest{FeatureLevel: uint32(level)})
+	return given.checkAgainst(t.store.Config())
 }

@@ -5,9 +5,12 @@ import (
 	"io"
 	"time"
 
+	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/meta/backup"
 	"github.com/distrifs/distrifs/meta/internal/consensus"
 	"github.com/distrifs/distrifs/meta/internal/event"
+	"github.com/distrifs/distrifs/meta/internal/feature"
+	"github.com/distrifs/distrifs/meta/internal/store"
 	"github.com/distrifs/distrifs/meta/internal/wire"
 	"github.com/distrifs/distrifs/proto"
 )
@@ -52,6 +55,9 @@ func (m *Master) beginTerm() error {
 	}
 	watchdog := time.AfterFunc(beginTimeout+beginSyncs*m.node.View().QuorumSync(), func() { m.node.HandOver(0) })
 	defer watchdog.Stop()
+	if !m.awaitUpgradedMasters(st) {
+		return nil
+	}
 	t, err := newTerm(st, &m.cfg, process{m.schedule, m.ownAddress, m.hardToReach, m.security, &m.events, &m.day, func() bool { return m.witnesses() > 0 }})
 	if err != nil {
 		if st.Leadership().Confirm() {
@@ -61,6 +67,32 @@ func (m *Master) beginTerm() error {
 	}
 	m.swapTerm(t)
 	return nil
+}
+
+// awaitUpgradedMasters waits until no running master is too old for a term of this release. It
+// reports false if the leadership ends first.
+func (m *Master) awaitUpgradedMasters(st *store.Store) bool {
+	for feature.CheckMasters(st.FeatureLevel(), m.node.View()) != nil {
+		select {
+		case <-time.After(consensus.TickEvery):
+		case <-st.Leadership().Done():
+			return false
+		case <-m.tasks.Done():
+			return false
+		}
+	}
+	return true
+}
+
+// stopBesideOldMasters ends this master if it meets one that is older than 0.5.0. Otherwise an operator
+// could upgrade the masters one by one, until the first new leader shuts out all chunkservers.
+func (m *Master) stopBesideOldMasters(ctx context.Context) {
+	for m.store.FeatureLevel() < proto.OldestLevel && syncx.Sleep(ctx, consensus.TickEvery) == nil {
+		if err := feature.CheckMasters(m.store.FeatureLevel(), m.node.View()); proto.KindOf(err) == proto.NotSupported {
+			m.fail(err)
+			return
+		}
+	}
 }
 
 func (m *Master) swapTerm(next *term) (previous *term) {

@@ -52,22 +52,6 @@ func (l *locator) locateRange(st *state.State, ino proto.InodeID, first uint64, 
 	return list, kind
 }
 
-// understands reports whether the caller can use all the locations. A client below feature level 6
-// would take a coded chunk for one without replicas.
-func (s *requests) understands(r *request, locations []*pb.ChunkLocation) bool {
-	return !slices.ContainsFunc(locations, func(l *pb.ChunkLocation) bool { return l.Coding != nil }) ||
-		s.sessions.Supports(r.Session, proto.FeatureLevel6)
-}
-
-// tooOldForShards is the answer to a caller that does not understand a location. The levels of a
-// session that is resuming are not known yet.
-func (s *requests) tooOldForShards(r *request) error {
-	if !s.sessions.IsWelcomed(r.SessionID()) {
-		return r.Fail(proto.Unavailable, "the session is still resuming; try again")
-	}
-	return r.Fail(proto.NotSupported, "the file is erasure-coded, which this client's version cannot read: upgrade it")
-}
-
 // locateFirst locates the first chunk of a file for a lookup reply, to save a reader one round
 // trip. It returns nil unless every replica is readable.
 func (l *locator) locateFirst(st *state.State, attr *state.Attr) *pb.ChunkLocation {

@@ -2,7 +2,6 @@ package meta
 
 import (
 	"context"
-	"fmt"
 	"path"
 
 	"github.com/distrifs/distrifs/meta/internal/access"
@@ -26,26 +25,6 @@ func clusterPath(ctx context.Context, req pathRequest) string {
 	return path.Join(export, below)
 }
 
-// mayManage refuses a caller that may not change the settings of volumes, and a cluster whose
-// feature level has none.
-func (t *term) mayManage(r *session.Call) error { return t.mayManageAt(r, proto.FeatureLevel10) }
-
-// mayManageAt is mayManage for a setting of a later feature level.
-func (t *term) mayManageAt(r *session.Call, level proto.FeatureLevel) error {
-	if err := r.Peer.MayManage(r.Op, r.Subject); err != nil {
-		return err
-	}
-	return t.requireLevel(r, "this", level)
-}
-
-// requireLevel refuses a request if the cluster's feature level is too low for what it asks.
-func (t *term) requireLevel(r *session.Call, what string, level proto.FeatureLevel) error {
-	if t.store.FeatureLevel() < level {
-		return r.Fail(proto.NotSupported, fmt.Sprintf("%s needs feature level %d; raise it with 'distrifs feature-level %[2]d'", what, level))
-	}
-	return nil
-}
-
 // findVolume returns the volume that the directory at a path is in, and whether the directory is
 // its root. The root may lie outside the path, but not outside the caller's export.
 func (t *term) findVolume(ctx context.Context, r *session.Call, path string) (v state.Volume, isRoot bool, err error) {
@@ -63,7 +42,7 @@ func (t *term) findVolume(ctx context.Context, r *session.Call, path string) (v 
 // manageVolume returns the volume whose root is at a path, if the caller may manage it. A plain
 // directory becomes one, which made reports, so a handler checks its other arguments first.
 func (t *term) manageVolume(ctx context.Context, r *session.Call, path string) (v state.Volume, made bool, err error) {
-	if err := t.mayManage(r); err != nil {
+	if err := r.MayManage(); err != nil {
 		return v, false, err
 	}
 	return t.ensureVolume(ctx, sessionless(r), r.Peer.Root(), path)

@@ -32,14 +32,10 @@ import (
 	"github.com/distrifs/distrifs/meta/internal/watch"
 	"github.com/distrifs/distrifs/meta/wal"
 	"github.com/distrifs/distrifs/proto"
-	"github.com/distrifs/distrifs/proto/pb"
 )
 
 // Master is a running master. It implements pb.MasterServer and pb.DataNodesServer.
 type Master struct {
-	pb.UnimplementedMasterServer
-	pb.UnimplementedDataNodesServer
-
 	cfg      Config
 	cluster  proto.ClusterID
 	store    *store.Store
@@ -83,11 +79,9 @@ var ErrRemoved error = consensus.ErrRemoved
 // Errors are *proto.Error: InUse if another process has the directory, Damaged or NewerFormat if
 // it cannot be read, and Invalid if the configuration is wrong or contradicts the stored one. The
 // directory of a former member gives a *wal.Retired.
-func Open(cfg Config) (*Master, error) { return OpenContext(context.Background(), cfg) }
-
-// OpenContext is Open, except that waiting to join a group ends with ctx and returns its cause. The
-// context has no effect on recovery or on the running master.
-func OpenContext(ctx context.Context, cfg Config) (*Master, error) {
+//
+// Waiting to join a group ends with ctx and returns its cause. The context has no other effect.
+func Open(ctx context.Context, cfg Config) (*Master, error) {
 	usesResolver := cfg.Dial == nil
 	if err := cfg.setDefaults(); err != nil {
 		return nil, err
@@ -155,6 +149,7 @@ func (m *Master) start() (err error) {
 	m.tasks.Go(m.security.Run)
 	m.tasks.Go(func(context.Context) { peers.Run() })
 	m.tasks.Go(m.lead)
+	m.tasks.Go(m.stopBesideOldMasters)
 	m.tasks.Go(m.countAudience)
 	m.tasks.Go(m.schedule.Run)
 	m.tasks.Go(m.reportSaves)
@@ -201,6 +196,9 @@ func initCluster(st *store.Store, cfg *Config, source *auth.Source) (err error) 
 }
 
 func createCluster(st *store.Store, cfg *Config, source *auth.Source) error {
+	if levels := proto.SupportedLevels(); !levels.Contains(cfg.InitialFeatureLevel) { // an existing cluster ignores it
+		return proto.E(proto.Invalid, "start master", cfg.Dir, "initial-feature-level: this software supports "+levels.String())
+	}
 	chosen, err := newClusterID(source, cfg.Dir)
 	if err != nil {
 		return err

@@ -146,7 +146,7 @@ func TestAttributes(t *testing.T) {
 
 func TestCreate(t *testing.T) {
 	inCluster(t, 3, Config{}, func(c *cluster) {
-		one := c.connect(&pb.Hello{})
+		one := c.connect(&pb.Hello{Levels: lastRelease.Wire()}) // whose O_TRUNC frees the old chunks at once
 		defer one.vanish()
 		ctx, api := c.t.Context(), one.api()
 		f := one.file("f")

@@ -7,8 +7,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/distrifs/distrifs/meta/internal/state"
-	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
 
@@ -335,18 +333,5 @@ func TestTermWithoutLeasesOutdatesAllOffers(t *testing.T) {
 		reader = c.cacher()
 		defer reader.vanish()
 		reader.wantOutdated(f, old)
-	})
-}
-
-func TestOffersBeginWithTheirFeatureLevel(t *testing.T) {
-	cfg := withLeases
-	cfg.InitialFeatureLevel = proto.FeatureLevel14
-	inCluster(t, 3, cfg, func(c *cluster) {
-		f, reader := c.closedFile(), c.cacher()
-		defer reader.vanish()
-		reader.wantWithheld(f)
-		must[state.Result](c.t)(c.master.term.store.Propose(&state.RaiseFeatureLevel{Level: proto.FeatureLevel15}))
-		time.Sleep(time.Minute)
-		reader.mustOffer(f)
 	})
 }

@@ -22,7 +22,7 @@ func atSites(t *testing.T, sites string, cfg Config, test func(*testing.T, *clus
 		for _, word := range strings.Fields(sites) {
 			c.addSite(word)
 		}
-		one := c.connect(&pb.Hello{Leases: true, Levels: proto.SupportedLevels().Wire()})
+		one := c.connect(&pb.Hello{Leases: true})
 		defer one.vanish()
 		test(c.t, c, one)
 	})
@@ -30,7 +30,7 @@ func atSites(t *testing.T, sites string, cfg Config, test func(*testing.T, *clus
 
 func (c *cluster) addSite(word string) {
 	n := c.newNode()
-	n.current, n.site = true, proto.Site{Rack: word[:1], Host: word[:2]}
+	n.site = proto.Site{Rack: word[:1], Host: word[:2]}
 	if len(word) > 2 {
 		n.site.Labels = []string{"ssd"}
 	}
@@ -326,9 +326,6 @@ func TestReservedFilesAndSpaceFollowTheDirectory(t *testing.T) {
 		if chain := reserve(&dir.Policy).Chunks[0].Chain; len(chain) != 1 || chain[0].Node != 1 {
 			t.Errorf("reserved on %v", chain)
 		}
-		if old := reserve(nil); len(old.Files) > 0 || len(old.Others) != 1 {
-			t.Errorf("a client that names no policy got %v", old)
-		}
 		for ino, want := range map[uint64]uint64{0: 4 * fakeDisk / 3, dir.Inode: fakeDisk} {
 			if got := must[*pb.StatFSReply](t)(one.api().StatFS(t.Context(), &pb.StatFSRequest{Inode: ino})).FreeBytes; got != want {
 				t.Errorf("inode %d has %d bytes free, want %d", ino, got, want)
@@ -399,7 +396,6 @@ func TestPolicyRequestsAreRefused(t *testing.T) {
 		}{
 			{0, "/", &pb.Policy{Replicas: 9}, proto.Invalid, "1 to 8"},
 			{0, "/", &pb.Policy{Data: 4, Parity: 2}, proto.Invalid, "needs 6 hosts"},
-			{0, "/", &pb.Policy{Data: 2, Parity: 1}, proto.Busy, "support erasure coding"},
 			{0, "/none", nil, proto.NotFound, `"/none"`},
 			{0, "/l", nil, proto.NotDir, "symbolic link"},
 			{0, "l", nil, proto.Invalid, "absolute"},

@@ -26,7 +26,6 @@ func TestRefusedCheckAfterAPowerCutIsNoLoss(t *testing.T) {
 				var checks, syncs atomic.Int32
 				for range 3 {
 					n := c.newNode()
-					n.current = true
 					n.refuse = func(command *pb.NodeCommand) proto.Kind {
 						if command.GetCheckFilled() != nil && checks.Add(1) <= test.refusedChecks ||
 							command.GetSync() != nil && checks.Load() > 0 && syncs.Add(1) <= test.refusedSyncs {
@@ -37,7 +36,7 @@ func TestRefusedCheckAfterAPowerCutIsNoLoss(t *testing.T) {
 					c.nodes = append(c.nodes, n)
 					n.restart()
 				}
-				one := c.connect(&pb.Hello{Levels: proto.SupportedLevels().Wire()})
+				one := c.connect(&pb.Hello{})
 				defer one.vanish()
 				f := one.file("f")
 				for _, n := range c.nodes {
@@ -71,11 +70,10 @@ func TestTornReflinkIsDamageOnlyIfItWasSynced(t *testing.T) {
 			inCluster(t, 0, Config{}, func(c *cluster) {
 				for range 3 {
 					n := c.newNode()
-					n.current = true
 					c.nodes = append(c.nodes, n)
 					n.restart()
 				}
-				one := c.connect(&pb.Hello{Levels: proto.SupportedLevels().Wire()})
+				one := c.connect(&pb.Hello{})
 				defer one.vanish()
 				f := one.file("f")
 				for _, n := range c.nodes {

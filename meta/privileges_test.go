@@ -7,22 +7,16 @@ import (
 	"github.com/distrifs/distrifs/proto/pb"
 )
 
-func TestPrivilegesAreLoggedFromFeatureLevel2(t *testing.T) {
-	for _, level := range []proto.FeatureLevel{proto.FeatureLevel1, proto.FeatureLevel2} {
-		inCluster(t, 1, Config{InitialFeatureLevel: level}, func(c *cluster) {
-			t, one := c.t, c.connect(&pb.Hello{})
-			_, err := one.api().Mkdir(t.Context(), &pb.MkdirRequest{Caller: capableUser(one), Parent: 1, Name: []byte("d")})
-			one.vanish()
-			if level == proto.FeatureLevel1 {
-				wantKind(t, err, proto.Access)
-				return
-			}
-			c.crash(0)
-			if a := must[*pb.AttrReply](t)(c.master.Lookup(t.Context(), &pb.LookupRequest{Parent: 1, Name: []byte("d")})).Attr; err != nil || a.Uid != 4000 {
-				t.Errorf("mkdir: %v; after replay the owner is %d", err, a.Uid)
-			}
-		})
-	}
+func TestPrivilegesAreLogged(t *testing.T) {
+	inCluster(t, 1, Config{}, func(c *cluster) {
+		t, one := c.t, c.connect(&pb.Hello{})
+		_, err := one.api().Mkdir(t.Context(), &pb.MkdirRequest{Caller: capableUser(one), Parent: 1, Name: []byte("d")})
+		one.vanish()
+		c.crash(0)
+		if a := must[*pb.AttrReply](t)(invoke[pb.AttrReply](t.Context(), c.master, pb.Master_Lookup_FullMethodName, &pb.LookupRequest{Parent: 1, Name: []byte("d")})).Attr; err != nil || a.Uid != 4000 {
+			t.Errorf("mkdir: %v; after replay the owner is %d", err, a.Uid)
+		}
+	})
 }
 
 func TestCreateOpensAnExistingFileWithoutPrivileges(t *testing.T) {

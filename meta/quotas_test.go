@@ -20,7 +20,7 @@ func inQuotaCluster(t *testing.T, test func(c *cluster)) {
 
 // borrower connects a client that knows quotas. Its events are the test's to answer.
 func (c *cluster) borrower() *client {
-	return c.connect(&pb.Hello{Leases: true, Levels: proto.SupportedLevels().Wire()})
+	return c.connect(&pb.Hello{Leases: true})
 }
 
 func (c *cluster) setQuota(path string, inodes, bytes uint64) error {
@@ -96,7 +96,7 @@ func TestANewLeaderAssumesThatSessionsHoldCredit(t *testing.T) {
 		must[*pb.BorrowReply](c.t)(a.borrow(1, 1<<20, 0))
 		a.vanish()
 		c.crash(0)
-		a = c.connect(&pb.Hello{Leases: true, Levels: proto.SupportedLevels().Wire(), Resume: a.welcome.Session})
+		a = c.connect(&pb.Hello{Leases: true, Resume: a.welcome.Session})
 		b := c.borrower()
 		defer a.vanish()
 		defer b.vanish()
@@ -114,7 +114,7 @@ func TestANewLeaderAssumesThatSessionsHoldCredit(t *testing.T) {
 func inTwoVolumes(t *testing.T, test func(c *cluster, one *client, a, b uint64)) {
 	inQuotaCluster(t, func(c *cluster) {
 		wantKind(c.t, c.setQuota("/", 1<<40, 0), proto.OK)
-		one := c.connect(&pb.Hello{Levels: proto.SupportedLevels().Wire()})
+		one := c.connect(&pb.Hello{})
 		defer one.vanish()
 		a, b := one.mkdir(1, "a").Attr.Inode, one.mkdir(1, "b").Attr.Inode
 		wantKind(c.t, c.setQuota("/a", 0, 1<<20), proto.OK)
@@ -183,7 +183,7 @@ func TestAnAbsentSessionHoldsUpOnlyTheVolumesThatItWrites(t *testing.T) {
 		if synctest.Wait(); syncx.IsClosed(done) {
 			c.t.Error("room was lent that the absent session may have")
 		}
-		one = c.connect(&pb.Hello{Levels: proto.SupportedLevels().Wire(), Resume: one.welcome.Session})
+		one = c.connect(&pb.Hello{Resume: one.welcome.Session})
 		defer one.vanish()
 		third := c.borrower()
 		defer third.vanish()
@@ -230,39 +230,5 @@ func TestAClientThatSkipsCreditGetsNoBlockBeyondAQuota(t *testing.T) {
 		if text := fmt.Sprint(v); v.Severity != diagnosis.Warning || !strings.Contains(text, `"/" (all files) at 100%`) {
 			c.t.Errorf("health says %s", text)
 		}
-	})
-}
-
-func TestOldClientsCannotWriteUnderAQuota(t *testing.T) {
-	inQuotaCluster(t, func(c *cluster) {
-		old := c.connect(&pb.Hello{Client: "old mount"})
-		dir, outside := old.mkdir(1, "dir").Attr.Inode, old.file("outside")
-		inside := must[*pb.CreateReply](c.t)(old.api().Create(c.t.Context(), &pb.CreateRequest{Caller: old.changes(), Parent: dir, Name: []byte("f")})).Attr.Inode
-		if err := c.setQuota("/dir", 10, 0); !strings.Contains(fmt.Sprint(err), "old mount") {
-			c.t.Errorf("a quota beside an old client: %v", err)
-		}
-		old.vanish()
-		time.Sleep(2 * time.Minute)
-		synctest.Wait()
-		wantKind(c.t, c.setQuota("/dir", 10, 0), proto.OK)
-
-		old = c.holder()
-		defer old.vanish()
-		wantKind(c.t, c.setQuota("/dir", 20, 0), proto.OK)
-		for _, call := range []struct {
-			ino   uint64
-			flags uint32
-			want  proto.Kind
-		}{{inside, syscall.O_RDONLY, proto.OK}, {inside, syscall.O_RDWR, proto.ReadOnly}, {outside.Attr.Inode, syscall.O_RDWR, proto.OK}} {
-			_, err := old.api().Open(c.t.Context(), &pb.OpenRequest{Caller: old.changes(), Inode: call.ino, Flags: call.flags})
-			wantKind(c.t, err, call.want)
-		}
-		_, err := old.api().Create(c.t.Context(), &pb.CreateRequest{Caller: old.changes(), Parent: dir, Name: []byte("g")})
-		wantKind(c.t, err, proto.ReadOnly)
-		if made := old.mkdir(dir, "sub"); len(made.Grants.GetExclusive()) > 0 {
-			c.t.Errorf("granted %v", made.Grants)
-		}
-		_, err = old.api().Unlink(c.t.Context(), &pb.UnlinkRequest{Caller: old.changes(), Parent: dir, Name: []byte("f")})
-		wantKind(c.t, err, proto.OK)
 	})
 }

@@ -28,8 +28,7 @@ func TestRequestsWaitForDeletedSpace(t *testing.T) {
 			return err
 		},
 		"fallocate": func(one *client, ino uint64) error {
-			_, err := one.api().Fallocate(one.c.t.Context(), &pb.FallocateRequest{Caller: one.changes(), Inode: ino, Length: 2 * one.size})
-			return err
+			return one.allocate(&pb.FallocateRequest{Caller: one.changes(), Inode: ino, Length: 2 * one.size})
 		},
 	} {
 		t.Run(name, func(t *testing.T) {

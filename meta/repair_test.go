@@ -292,12 +292,7 @@ func mustChunk(c *cluster, f *pb.CreateReply) state.Chunk {
 // the next block report: else a third power loss, of the one that still has it, would lose
 // it. So is what is committed only after a chunkserver is back without it.
 func TestLossJustAfterACommit(t *testing.T) { // G7
-	testLossJustAfterACommit(t, proto.FeatureLevel16, 2)
-	testLossJustAfterACommit(t, 0, 1) // a chunkserver that can be queried is presumed to have the second
-}
-
-func testLossJustAfterACommit(t *testing.T, level proto.FeatureLevel, noticedAtOnce uint64) {
-	inCluster(t, 5, Config{InitialFeatureLevel: level}, func(c *cluster) {
+	inCluster(t, 5, Config{}, func(c *cluster) {
 		t := c.t
 		one := c.connect(&pb.Hello{})
 		defer one.vanish()
@@ -319,7 +314,7 @@ func testLossJustAfterACommit(t *testing.T, level proto.FeatureLevel, noticedAtO
 		must[*pb.AttrReply](t)(one.api().Commit(t.Context(), &pb.CommitRequest{
 			Caller: one.changes(), Inode: after.Attr.Inode, Size: 100, Chunks: []uint64{after.Chunk.Chunk},
 		}))
-		if s := c.status().Chunks; s.UnderReplicated != noticedAtOnce {
+		if s := c.status().Chunks; s.UnderReplicated != 1 { // the chunkservers are presumed to have the second
 			t.Errorf("it is not noticed: %v", s)
 		}
 		time.Sleep(20 * time.Second)

@@ -50,7 +50,7 @@ func TestChunkserversEndMastersThatARestoreHasReplaced(t *testing.T) {
 			ask := func() error {
 				time.Sleep(2 * time.Second)
 				address, _ := g.serving(5 * time.Second)
-				_, err := g.running[address].GetAttr(g.t.Context(), &pb.GetAttrRequest{Caller: &pb.Caller{}, Inode: 1})
+				_, err := invoke[pb.AttrReply](g.t.Context(), g.running[address].Master, pb.Master_GetAttr_FullMethodName, &pb.GetAttrRequest{Caller: &pb.Caller{}, Inode: 1})
 				return err
 			}
 			for address, fsys := range disks {
@@ -89,7 +89,7 @@ func TestMasterWaitsForChunkserversThatRunElsewhere(t *testing.T) {
 		g.start(Config{Advertise: "c:1"}) // anything that listens
 		g.start(Config{Advertise: "m1:1", FS: g.stop("m1:1")})
 		ask := func() error {
-			_, err := g.running["m1:1"].GetAttr(g.t.Context(), &pb.GetAttrRequest{Caller: &pb.Caller{}, Inode: 1})
+			_, err := invoke[pb.AttrReply](g.t.Context(), g.running["m1:1"].Master, pb.Master_GetAttr_FullMethodName, &pb.GetAttrRequest{Caller: &pb.Caller{}, Inode: 1})
 			return err
 		}
 		wantRefusal(t, ask(), proto.Unavailable, "the one at c:1 runs")

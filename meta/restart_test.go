@@ -1,6 +1,7 @@
 package meta
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"strings"
@@ -141,7 +142,7 @@ func TestStoredPropertiesWin(t *testing.T) {
 	fs := disk.NewMem()
 	open := func(c Config) error {
 		c.Dir, c.FS = "/master", fs
-		m, err := Open(c)
+		m, err := Open(context.Background(), c)
 		if err == nil {
 			err = m.Close()
 		}
@@ -179,7 +180,7 @@ func TestChunkserverDirectoryIsRefused(t *testing.T) {
 	if err := errors.Join(fs.Mkdir("/data", 0o700), disk.ReplaceFile(fs, "/data/superblock", []byte("{}"), 0o600)); err != nil {
 		t.Fatal(err)
 	}
-	_, err := Open(Config{Dir: "/data", FS: fs})
+	_, err := Open(context.Background(), Config{Dir: "/data", FS: fs})
 	wantKind(t, err, proto.Invalid)
 	if entries, err := fs.ReadDir("/data"); err != nil || len(entries) != 1 {
 		t.Errorf("the directory now holds %v, %v", entries, err)
@@ -188,11 +189,11 @@ func TestChunkserverDirectoryIsRefused(t *testing.T) {
 
 func TestFolderInUse(t *testing.T) {
 	fs := disk.NewMem()
-	m, err := Open(Config{Dir: "/master", FS: fs})
+	m, err := Open(context.Background(), Config{Dir: "/master", FS: fs})
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer m.Close()
-	_, err = Open(Config{Dir: "/master", FS: fs})
+	_, err = Open(context.Background(), Config{Dir: "/master", FS: fs})
 	wantKind(t, err, proto.InUse) // L15
 }

@@ -101,14 +101,14 @@ func (h *history) restore(keys string) meta.Config {
 	h.master.Close()
 	dir := filepath.Join(h.t.TempDir(), "restored")
 	noError(backup.Restore(backup.RestoreOptions{FS: disk.OS, Source: h.backup, Dir: dir, Now: time.Now()}))
-	return meta.Config{Dir: dir, Credentials: keys}
+	return meta.Config{Dir: dir, Credentials: keys, DeadAfter: deadAfter, Heartbeat: heartbeat}
 }
 
 func (h *history) serveRestored() { h.secured = serveOnLoopback(h.t, h.restore(h.keys)) }
 
 // wantExit checks that a restored master stops as soon as the chunkserver comes.
 func (h *history) wantExit(keys, text string) {
-	m, l := noError(meta.Open(h.restore(keys))), noError(net.Listen("tcp", "127.0.0.1:0"))
+	m, l := noError(meta.Open(context.Background(), h.restore(keys))), noError(net.Listen("tcp", "127.0.0.1:0"))
 	defer m.Close()
 	h.address = l.Addr().String()
 	nodes := pb.NewDataNodesClient(h.as(h.server, auth.RoleChunkserver))
@@ -288,10 +288,10 @@ func TestStoredBackupGivesAChunkserverNoPower(t *testing.T) {
 	}
 
 	genuine := store(b, data)
-	_, err := meta.Open(meta.Config{Dir: genuine.Dir, Credentials: h.server})
+	_, err := meta.Open(context.Background(), meta.Config{Dir: genuine.Dir, Credentials: h.server})
 	wantText(t, "the chunkserver's credentials", err, "none for the role")
 	for range 2 {
-		noError(meta.Open(genuine)).Close()
+		noError(meta.Open(context.Background(), genuine)).Close()
 	}
 
 	data[40]++ // the time, and then the checksums of the header and of the file
@@ -299,7 +299,7 @@ func TestStoredBackupGivesAChunkserverNoPower(t *testing.T) {
 	digest := sha256.Sum256(data[:len(data)-sha256.Size])
 	copy(data[len(data)-sha256.Size:], digest[:])
 	for _, b.Mac = range [][]byte{b.Mac, nil} {
-		_, err = meta.Open(store(b, data))
+		_, err = meta.Open(context.Background(), store(b, data))
 		wantText(t, "an altered backup", err, "no master of this cluster has written")
 	}
 }

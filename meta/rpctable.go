@@ -148,7 +148,7 @@ var rpcs = map[string]rpc{
 				return wire.InodeName(q.Inode) + " of " + wire.SessionName(proto.SessionID(q.Expired))
 			}, noChunks, access.Scope.Reclaim)},
 
-	// A handler that needs the right to manage volumes checks it with term.mayManage.
+	// A handler that needs the right to manage volumes checks it with Call.MayManage.
 	pb.Volumes_MakeVolume_FullMethodName: {forFiles, onPath("create", "created", "the volume"),
 		clientCall((*term).createVolume, anonymous, "make a volume of", pathSubject, noChunks, onlyReads)},
 	pb.Volumes_SetQuota_FullMethodName: {forFiles, from(describeQuota),

@@ -20,7 +20,7 @@ import (
 
 // newLibrary is a master on a disk, with files in folders of a thousand.
 func newLibrary(b *testing.B, fsys disk.FS, dir string, files int) (m *Master, folders []uint64) {
-	m, err := Open(Config{FS: fsys, Dir: dir, Replicas: 1, CheckpointEvery: -1, RepairEvery: time.Hour, SessionTimeout: time.Hour, LeaseTime: time.Hour})
+	m, err := Open(context.Background(), Config{FS: fsys, Dir: dir, Replicas: 1, CheckpointEvery: -1, RepairEvery: time.Hour, SessionTimeout: time.Hour, LeaseTime: time.Hour})
 	if err != nil {
 		b.Fatal(err)
 	}
@@ -85,7 +85,7 @@ func BenchmarkMasterReads(b *testing.B) {
 					}
 					for i := 0; p.Next(); i += 7919 {
 						name := fmt.Append(nil, i%files)
-						if _, err := m.Lookup(context.Background(), &pb.LookupRequest{Caller: caller, Parent: folders[i%files/1000], Name: name}); err != nil {
+						if _, err := invoke[pb.AttrReply](context.Background(), m, pb.Master_Lookup_FullMethodName, &pb.LookupRequest{Caller: caller, Parent: folders[i%files/1000], Name: name}); err != nil {
 							b.Error(err)
 							return
 						}

@@ -50,16 +50,19 @@ func serveOnLoopback(t *testing.T, cfg meta.Config) *secured {
 	return s
 }
 
+// deadAfter is also how long a restored master waits, in real time, for writes to end.
+const deadAfter, heartbeat = time.Second, time.Second / 4
+
 func initAndServe(t *testing.T, lifetime time.Duration) *secured {
 	dir := t.TempDir()
 	noError(auth.Found(auth.FoundOptions{MasterDir: credentialsOf(dir), AdminDir: credentialsOf(dir)}))
-	return serveOnLoopback(t, meta.Config{Dir: dir, CertificateLifetime: lifetime})
+	return serveOnLoopback(t, meta.Config{Dir: dir, CertificateLifetime: lifetime, DeadAfter: deadAfter, Heartbeat: heartbeat})
 }
 
 func (s *secured) start() {
 	l := noError(net.Listen("tcp", s.address))
 	s.address, s.cfg.Advertise = l.Addr().String(), l.Addr().String()
-	m := noError(meta.Open(s.cfg))
+	m := noError(meta.Open(context.Background(), s.cfg))
 	s.master = m
 	go m.Serve(l)
 	s.t.Cleanup(func() { m.Close() })
@@ -396,7 +399,7 @@ func TestStartNeedsFittingCredentials(t *testing.T) {
 		"disk is mounted":         {Dir: empty, Credentials: credentialsOf(dir)},
 		"none for the role":       {Dir: dir, Credentials: client},
 	} {
-		_, err := meta.Open(cfg)
+		_, err := meta.Open(context.Background(), cfg)
 		wantText(t, cfg.Dir, err, text)
 	}
 	if left := noError(os.ReadDir(empty)); len(left) > 0 {
@@ -420,7 +423,7 @@ func TestBackupFromBeforeARotationNeedsNewKeys(t *testing.T) {
 	restore := func() (dir string, info backup.Info) {
 		s.master.Close()
 		dir = filepath.Join(t.TempDir(), "restored")
-		return dir, noError(backup.Restore(backup.RestoreOptions{FS: disk.OS, Source: s.cfg.Dir, Dir: dir, Now: time.Now()}))
+		return dir, noError(backup.Restore(backup.RestoreOptions{FS: disk.OS, Source: s.cfg.Dir, Dir: dir, Now: time.Now()})).Info
 	}
 	before, info := restore()
 	s.start()
@@ -433,7 +436,7 @@ func TestBackupFromBeforeARotationNeedsNewKeys(t *testing.T) {
 	})
 	after, _ := restore()
 
-	_, err := meta.Open(meta.Config{Dir: before, Credentials: credentialsOf(s.cfg.Dir)})
+	_, err := meta.Open(context.Background(), meta.Config{Dir: before, Credentials: credentialsOf(s.cfg.Dir)})
 	wantText(t, "an older CA", err, "init --rekey")
 	serveOnLoopback(t, meta.Config{Dir: after, Credentials: credentialsOf(s.cfg.Dir)})
 	noError(auth.Found(auth.FoundOptions{Cluster: info.Cluster, MasterDir: credentialsOf(before), AdminDir: credentialsOf(before)}))

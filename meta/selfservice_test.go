@@ -82,7 +82,7 @@ func TestAJobIsRecordedOnce(t *testing.T) {
 }
 
 func TestScheduleAtATimeOfDay(t *testing.T) {
-	inFencingCluster(t, func(c *cluster) {
+	inCluster(t, 3, Config{}, func(c *cluster) {
 		rule := &pb.SnapshotSchedule{EverySeconds: 86400, Keep: 1, At: "01:01", Zone: "Europe/Berlin"}
 		must[*pb.SetScheduleReply](t)(pb.NewSchedulesClient(c.conn).SetScheduleAt(c.t.Context(), &pb.SetScheduleAtRequest{Path: []byte("/"), Rule: rule}))
 		time.Sleep(10 * time.Second)

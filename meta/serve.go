@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"github.com/distrifs/distrifs/meta/internal/access"
+	"github.com/distrifs/distrifs/meta/internal/state"
 	"github.com/distrifs/distrifs/meta/internal/wire"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
@@ -73,19 +74,12 @@ func clientCall[Q, R any](handle func(*term, context.Context, *request, *Q) (*R,
 	return c
 }
 
-// invoke serves a call by the row of its method.
-func invoke[R any](ctx context.Context, m *Master, method string, req any) (*R, error) {
-	result, err := rpcs[method].call.serve(ctx, m, req)
-	reply, _ := result.(*R)
-	return reply, err
-}
-
 // serve runs the handler once the term may serve: it waits for the verdict on the master's directory
 // and refuses the call if that is stale, or if a restore is pending. It confines the request
 // to the caller's export and adds chunk tokens to the reply.
 func (c *unaryCall) serve(ctx context.Context, m *Master, req any) (reply any, err error) {
 	subject := c.subject(ctx, req) // before confinement rewrites the request
-	err = inTerm(m, func(t *term) error {
+	err = inTerm(m, func(t *term) (err error) {
 		if err := t.freshness.Await(ctx); err != nil {
 			// A client that this term has welcomed cannot continue with another directory, so
 			// retrying would be futile.
@@ -109,9 +103,12 @@ func (c *unaryCall) serve(ctx context.Context, m *Master, req any) (reply any, e
 			return err
 		}
 		defer t.countRequest(ctx, req, m.cfg.Now())
-		ctx, who, err := t.confine(ctx, req, c.confine)
-		if err != nil {
-			return err
+		who := access.From(ctx)
+		if who.Restricted() {
+			t.store.Read(func(st *state.State) { err = who.Confine(st, req, c.confine) })
+			if err != nil {
+				return err
+			}
 		}
 		if reply, err = c.handle(t, ctx, req, subject); err != nil {
 			return err

@@ -27,6 +27,10 @@ const (
 
 func newServer(m *Master, creds gateCredentials, peers pb.PeersServer) *grpc.Server {
 	intercept := m.metrics.measured(m.checkUnary)
+	streams := []grpc.StreamServerInterceptor{streamErrors, m.authorizeStream}
+	if m.cfg.WrapStream != nil {
+		streams = append(streams, m.cfg.WrapStream)
+	}
 	direct := grpc.NewServer(m.metrics.serverOptions(
 		grpc.Creds(creds),
 		grpc.MaxRecvMsgSize(maxMessage),
@@ -38,7 +42,7 @@ func newServer(m *Master, creds gateCredentials, peers pb.PeersServer) *grpc.Ser
 		grpc.KeepaliveParams(keepalive.ServerParameters{Time: pingAfter, Timeout: pingTimeout}),
 		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: minPingEvery, PermitWithoutStream: true}),
 		grpc.UnaryInterceptor(intercept),
-		grpc.ChainStreamInterceptor(streamErrors, m.authorizeStream),
+		grpc.ChainStreamInterceptor(streams...),
 	)...)
 	calls := callstream.NewServer(callstream.Config{
 		Intercept: intercept,
@@ -46,11 +50,11 @@ func newServer(m *Master, creds gateCredentials, peers pb.PeersServer) *grpc.Ser
 		Running:   func(ctx context.Context) *atomic.Int32 { return &connOf(ctx).carried },
 		Stopping:  m.tasks.Done(),
 	})
-	server := registrars{direct, calls}
+	server := registrar{m, []grpc.ServiceRegistrar{direct, calls}}
 	pb.RegisterCallsServer(server, calls)
-	pb.RegisterMasterServer(server, m)
+	pb.RegisterMasterServer(server, masterServer{Master: m})
 	pb.RegisterBackupsServer(server, backupServer{master: m})
-	pb.RegisterDataNodesServer(server, m)
+	pb.RegisterDataNodesServer(server, masterServer{Master: m})
 	pb.RegisterMastersServer(server, mastersServer{master: m})
 	pb.RegisterMonitorServer(server, monitorServer{master: m})
 	pb.RegisterDiagnosisServer(server, diagnosisServer{master: m})
@@ -60,17 +64,17 @@ func newServer(m *Master, creds gateCredentials, peers pb.PeersServer) *grpc.Ser
 	pb.RegisterSecurityServer(server, securityServer{master: m})
 	pb.RegisterHandoverServer(server, handoverServer{master: m})
 	pb.RegisterPeersServer(server, peers)
-	registerRows(server, m, direct.GetServiceInfo())
+	registerRows(server, direct.GetServiceInfo())
 	return direct
 }
 
 // registerRows registers the services that have no hand-written server, from their rows.
-func registerRows(server grpc.ServiceRegistrar, m *Master, registered map[string]grpc.ServiceInfo) {
+func registerRows(server grpc.ServiceRegistrar, registered map[string]grpc.ServiceInfo) {
 	services := map[string][]grpc.MethodDesc{}
 	for method, row := range rpcs {
 		service, name, _ := strings.Cut(method[1:], "/")
 		if _, done := registered[service]; !done && row.call != ownServer {
-			services[service] = append(services[service], grpc.MethodDesc{MethodName: name, Handler: row.call.handler(m, method)})
+			services[service] = append(services[service], grpc.MethodDesc{MethodName: name})
 		}
 	}
 	for service, methods := range services {
@@ -91,17 +95,33 @@ func (c *unaryCall) handler(m *Master, method string) grpc.MethodHandler {
 	}
 }
 
-// registrars registers each service with several servers.
-type registrars []grpc.ServiceRegistrar
+// registrar registers each service with several servers. A method whose row has a call is served by
+// that call.
+type registrar struct {
+	master  *Master
+	servers []grpc.ServiceRegistrar
+}
 
-func (all registrars) RegisterService(desc *grpc.ServiceDesc, service any) {
-	for _, r := range all {
-		r.RegisterService(desc, service)
+func (r registrar) RegisterService(generated *grpc.ServiceDesc, service any) {
+	desc := *generated
+	desc.Methods = slices.Clone(desc.Methods)
+	for i, method := range desc.Methods {
+		name := "/" + desc.ServiceName + "/" + method.MethodName
+		if call := rpcs[name].call; call != ownServer {
+			desc.Methods[i].Handler = call.handler(r.master, name)
+		}
+	}
+	for _, server := range r.servers {
+		server.RegisterService(&desc, service)
 	}
 }
 
 // checkUnary surrounds every call, whether it is a unary RPC or a stream has carried it.
 func (m *Master) checkUnary(ctx context.Context, req any, info *grpc.UnaryServerInfo, handle grpc.UnaryHandler) (any, error) {
+	if wrap := m.cfg.WrapUnary; wrap != nil {
+		inner := handle
+		handle = func(ctx context.Context, req any) (any, error) { return wrap(ctx, req, info, inner) }
+	}
 	return unaryErrors(ctx, req, info, func(ctx context.Context, req any) (any, error) {
 		return m.authorizeUnary(ctx, req, info, handle)
 	})

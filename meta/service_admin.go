@@ -71,13 +71,7 @@ func (s *adminService) completeStatus(reply *pb.StatusReply) *pb.StatusReply {
 
 func (s *adminService) Operate(ctx context.Context, req *pb.OperateRequest) (*pb.OperateReply, error) {
 	if req.FeatureLevel != 0 {
-		if err := s.levels.Raise(req); err != nil {
-			return nil, err
-		}
-		if err := s.datanodes.LogSites(); err != nil {
-			return nil, err
-		}
-		return &pb.OperateReply{}, s.timeouts.Sync()
+		return &pb.OperateReply{}, s.levels.Raise(req)
 	}
 	noteOf(ctx).noChange = s.admin.CancelsNothing(req)
 	reply, err := s.admin.Operate(s.tasks.Context(), req)

@@ -44,8 +44,8 @@ func (s *attrService) SetAttr(ctx context.Context, r *request, req *pb.SetAttrRe
 	r.NeedLength = req.GetSize() > 0
 	r.patchBlockMap(req.KnowsBlockMap, c.Blocks())
 	reply, err := s.mutateInode(ctx, r, c.Inode, c, r.Exists(c.Inode))
-	if err == nil && req.GetSize() > 0 { // a session that opens from now on sees only the new size
-		reply.ClientLevel = uint32(s.sessions.CommonLevel())
+	if err == nil && req.GetSize() > 0 {
+		reply.ClientLevel = uint32(proto.OldestLevel) // without it, 0.5.0 frees no tail
 		tail := s.cluster.ChunkBlocks((c.Size - 1) / s.cluster.ChunkSize)
 		tail.Start = c.Blocks().Start
 		s.chains.Release(ctx, c.Inode, tail)

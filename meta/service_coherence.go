@@ -43,9 +43,6 @@ func (s *coherenceService) Acquire(ctx context.Context, req *pb.AcquireRequest) 
 		}
 	default:
 		if exclusive {
-			if err := s.checkKnowsQuotas(r, ino); err != nil {
-				return nil, err
-			}
 			r.WhileQueued = func() { s.footprints.ExpectWriter(r.Session, ino) }
 		}
 		r.WillWrite = exclusive
@@ -59,7 +56,7 @@ func (s *coherenceService) Acquire(ctx context.Context, req *pb.AcquireRequest) 
 				return proto.Unavailable
 			}
 			if r.Write = (coherence.Write{}); kind == proto.OK && exclusive && reply.Attr.Flags == 0 && allowsRangeLeases(st, reply.Attr) {
-				r.Write = coherence.WriteOf(st, req, reply.Attr.Size)
+				r.Write = coherence.WriteOf(req, reply.Attr.Size)
 			}
 			return kind
 		}
@@ -157,7 +154,7 @@ func (s *coherenceService) leaseForLock(ctx context.Context, r *request, ino pro
 	reply := &pb.SetLockReply{}
 	err := r.Acquire(ctx, true, func(st *state.State) proto.Kind {
 		attr, kind := st.Attr(ino)
-		if kind != proto.OK || !isRegular(&attr) || !r.Peer.MayWrite(st, ino) || r.MustAsk(st, ino) || r.PredatesQuotaOn(st, ino) {
+		if kind != proto.OK || !isRegular(&attr) || !r.Peer.MayWrite(st, ino) || r.MustAsk(st, ino) {
 			return proto.Access
 		}
 		r.Cover(ino)

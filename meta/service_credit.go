@@ -22,23 +22,6 @@ func (s *requests) admitCost(ctx context.Context, r *request, c state.Command) (
 	return err
 }
 
-// checkKnowsQuotas keeps a client that cannot borrow credit from writing where a quota may apply. It
-// could only learn of the limit after its write had returned.
-func (s *requests) checkKnowsQuotas(r *request, ino proto.InodeID) (err error) {
-	if s.quotas.Enabled() {
-		s.store.Read(func(st *state.State) {
-			switch v, _ := st.VolumeOf(ino); {
-			case !r.PredatesQuotaOn(st, ino):
-			case s.sessions.Predates(r.SessionID(), st.QuotaLevel(v.ID)):
-				err = r.Fail(proto.ReadOnly, "this volume has a quota; upgrade the client to write to it")
-			default:
-				err = r.Fail(proto.Unavailable, "the session has not stated its feature levels to this leader; try again")
-			}
-		})
-	}
-	return err
-}
-
 // limitAssignment returns how many chunks from an index on a file may get. A volume without room
 // gets none that a client has not paid for.
 func (s *dataService) limitAssignment(r *request, ino proto.InodeID, first uint64, count int) (_ int, err error) {
@@ -62,7 +45,7 @@ func (s *dataService) limitAssignment(r *request, ino proto.InodeID, first uint6
 	if err != nil {
 		return 0, r.Fail(proto.QuotaExceeded, proto.ToFailure(err).Detail)
 	}
-	return count, s.checkKnowsQuotas(r, ino)
+	return count, nil
 }
 
 func (s *sessionService) sendCreditRecall(stream sessionStream, id proto.SessionID) error {

@@ -88,9 +88,6 @@ func (s *dataService) GetChunkLocation(ctx context.Context, r *request, req *pb.
 		}
 		return kind
 	})
-	if err == nil && !s.understands(r, reply.Chunks) {
-		return nil, s.tooOldForShards(r)
-	}
 	if err == nil && len(reply.Chunks) > 0 {
 		if c, live := s.store.Chunk(proto.ChunkID(reply.Chunks[0].Chunk)); live {
 			s.chains.Check(c)
@@ -248,7 +245,7 @@ func (s *dataService) assignMissing(ctx context.Context, r *request, ino proto.I
 
 func (s *dataService) Commit(ctx context.Context, r *request, req *pb.CommitRequest) (*pb.AttrReply, error) {
 	c := &state.Commit{Header: s.header(r), Inode: proto.InodeID(req.Inode), Size: req.Size}
-	if kind := cmp.Or(wire.FillCommit(c, req.Chunks, req.Mtime), wire.FillWritten(c, req.Written, s.store.FeatureLevel)); kind != proto.OK {
+	if kind := cmp.Or(wire.FillCommit(c, req.Chunks, req.Mtime), wire.FillWritten(c, req.Written)); kind != proto.OK {
 		return nil, r.Fail(kind, "")
 	}
 	wire.FillSync(c, req.Sync, s.store.FeatureLevel)
@@ -312,9 +309,7 @@ func (s *dataService) CopyRange(ctx context.Context, r *request, req *pb.CopyRan
 		var release func()
 		release, refusal = r.HoldReflinkSource(c.From)
 		defer release()
-		if command = (&state.CopyChunksDeferred{CopyChunks: *c}); s.store.FeatureLevel() < state.DeferredReflinkLevel {
-			refusal = proto.NotSupported
-		}
+		command = &state.CopyChunksDeferred{CopyChunks: *c}
 		s.chains.FenceIfSuspect(c.From)
 	}
 	result, err := s.mutate(ctx, r, command, func(st *state.State) proto.Kind {
@@ -356,9 +351,6 @@ func (s *dataService) ReportChainFailure(ctx context.Context, r *request, req *p
 	location, err := s.chains.ReportFailure(ctx, req, r.Session.Client, func(st *state.State, ino proto.InodeID) proto.Kind {
 		return s.mayWrite(st, r, ino)
 	})
-	if err == nil && !s.understands(r, []*pb.ChunkLocation{location}) {
-		return nil, s.tooOldForShards(r)
-	}
 	return location, r.Wrap(err)
 }
 

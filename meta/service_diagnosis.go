@@ -62,7 +62,7 @@ func (s diagnosisServer) LimitSession(ctx context.Context, req *pb.LimitSessionR
 			return fail(proto.NotFound, "there is no such session; see 'distrifs sessions list'")
 		}
 		if reply = t.mounts.Limit(ctx, id, cmp.Or(req.Change, &pb.LimitChange{})); reply == nil {
-			return fail(proto.NotSupported, "it is not a mount, is of an older release, or has not reached this leader")
+			return fail(proto.NotSupported, "it is not a mount, or has not reached this leader")
 		}
 		return nil
 	})

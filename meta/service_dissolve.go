@@ -18,7 +18,7 @@ var obstacles = map[state.Obstacle]string{
 }
 
 func (t *term) dissolveVolume(ctx context.Context, r *request, req *pb.DissolveVolumeRequest) (*pb.DissolveVolumeReply, error) {
-	if err := t.mayManageAt(&r.Call, proto.FeatureLevel13); err != nil {
+	if err := r.MayManage(); err != nil {
 		return nil, err
 	}
 	v, isRoot, err := t.findVolume(ctx, &r.Call, string(req.Path))
@@ -56,7 +56,6 @@ func (t *term) checkDissolution(r *request, v state.Volume, dryRun bool) (*pb.Di
 	}
 	reply := &pb.DissolveVolumeReply{WasVolume: true}
 	var obstacle state.Obstacle
-	var hasHeirs bool
 	t.store.Read(func(st *state.State) {
 		for range st.QuotasOf(v.ID) {
 			reply.Quotas++
@@ -64,11 +63,7 @@ func (t *term) checkDissolution(r *request, v state.Volume, dryRun bool) (*pb.Di
 		own, _ := st.TrashSetting(v.ID)
 		around, _ := st.TrashSetting(v.Parent)
 		obstacle, reply.Schedules, reply.Trash = st.Indissoluble(v.ID), uint32(len(st.SchedulesOf(v.ID))), own != around
-		hasHeirs = len(state.TrashOf(st).Heirs(v.ID)) > 0
 	})
-	if reply.Trash && hasHeirs && t.store.FeatureLevel() < proto.FeatureLevel16 {
-		return nil, r.Fail(proto.NotPermitted, "volumes in it follow its trash setting; give them their own with 'distrifs trash set', or finish the upgrade")
-	}
 	switch obstacle {
 	case state.NoObstacle:
 		return reply, nil

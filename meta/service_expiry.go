@@ -130,7 +130,7 @@ func (s *sessionService) Reclaim(ctx context.Context, r *request, req *pb.Reclai
 	switch {
 	case len(req.Attempts) > session.MaxAttempts || max(len(req.Chunks), len(req.Names)) > wire.MaxCommitChunks:
 		return nil, r.Fail(proto.TooLarge, "too many attempts, chunks or names")
-	case s.awaitsEnd(expired):
+	case s.sessions.AwaitSession(expired): // its tombstone may still appear
 		return nil, r.Fail(proto.Unavailable, "sessions are still resuming or ending; try again")
 	}
 	t := s.tombstones.Find(expired)
@@ -146,20 +146,6 @@ func (s *sessionService) Reclaim(ctx context.Context, r *request, req *pb.Reclai
 		}
 	}
 	return &pb.ReclaimReply{Applied: t.Applied}, err
-}
-
-// awaitsEnd reports whether the tombstone of a session may still appear or be superseded. One from
-// below feature level 8 depends on the expiry of any other session.
-func (s *sessionService) awaitsEnd(id proto.SessionID) bool {
-	if s.sessions.AwaitSession(id) {
-		return true
-	}
-	t := s.tombstones.Find(id)
-	if s.sessions.GraceOver() || s.store.FeatureLevel() >= proto.FeatureLevel9 && (t == nil || !t.IsText()) {
-		return false
-	}
-	s.sessions.AwaitAll()
-	return true
 }
 
 func (s *sessionService) reclaimInode(ctx context.Context, r *request, t *session.Tombstone, req *pb.ReclaimRequest) error {

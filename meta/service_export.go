@@ -50,8 +50,6 @@ func (t *term) ensureVolume(ctx context.Context, call *session.Call, top proto.I
 		return v, false, call.Fail(result.Kind, t.describeLinks(attr.Inode))
 	case proto.TooBig:
 		return v, false, call.Fail(result.Kind, fmt.Sprintf("it holds more than %d files; make its subdirectories volumes instead", state.MaxVolumeInodes))
-	case proto.Invalid:
-		return v, false, call.Fail(proto.NotSupported, "exports need feature level 5")
 	}
 	t.store.Read(func(st *state.State) { v, _ = st.Volume(result.Attr.Volume) })
 	return v, err == nil, call.Wrap(err)

@@ -6,12 +6,12 @@ import (
 	"context"
 	"maps"
 	"slices"
-	"strings"
 	"time"
 
 	"google.golang.org/grpc"
 	protobuf "google.golang.org/protobuf/proto"
 
+	"github.com/distrifs/distrifs/internal/printable"
 	"github.com/distrifs/distrifs/meta/internal/coherence"
 	"github.com/distrifs/distrifs/meta/internal/paths"
 	"github.com/distrifs/distrifs/meta/internal/wire"
@@ -126,9 +126,7 @@ func (t *term) listLocks(ctx context.Context, below *pb.Subtree, limit int) (*pb
 	return reply, nil
 }
 
-func clientName(name string) string {
-	return strings.ToValidUTF8(name[:min(len(name), maxClientName)], "")
-}
+func clientName(name string) string { return printable.Clip(name, maxClientName) }
 
 // compareLocks keeps the order of a file's waiters.
 func compareLocks(a, b *pb.ListedLock) int {

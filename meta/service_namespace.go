@@ -161,9 +161,6 @@ func (s *namespaceService) Rename(ctx context.Context, r *request, req *pb.Renam
 		c.Whiteout, c.NoReplace, c.Exchange = true, req.Whiteout.NoReplace, false
 	}
 	result, err := s.mutate(ctx, r, c, func(st *state.State) proto.Kind {
-		if c.Whiteout && st.FeatureLevel() < proto.FeatureLevel5 { // older masters cannot read the record
-			return proto.Invalid
-		}
 		if target, kind := st.Lookup(c.NewParent, c.NewName, r.Cred); kind == proto.OK {
 			r.Cover(target.Inode)
 		} else if kind == proto.NotFound && namesSnapshots(st, c.NewParent, c.NewName) {

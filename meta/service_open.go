@@ -28,9 +28,6 @@ const (
 )
 
 func (s *openService) Create(ctx context.Context, r *request, req *pb.CreateRequest) (*pb.CreateReply, error) {
-	if err := s.checkKnowsQuotas(r, proto.InodeID(req.Parent)); err != nil {
-		return nil, err
-	}
 	c := &state.Make{
 		Header: s.header(r), Parent: proto.InodeID(req.Parent), Name: req.Name,
 		Mode: posix.TypeRegular | req.Mode&posix.PermMask, Umask: req.Caller.GetUmask(),
@@ -99,9 +96,6 @@ func (s *openService) createExisting(ctx context.Context, r *request, req *pb.Cr
 }
 
 func (s *openService) CreateUnnamed(ctx context.Context, r *request, req *pb.CreateUnnamedRequest) (*pb.CreateReply, error) {
-	if err := s.checkKnowsQuotas(r, proto.InodeID(req.Parent)); err != nil {
-		return nil, err
-	}
 	// The directory is only read, but its holder may have pending changes of its mode or group.
 	if err := r.AdmitRead(ctx, func(*state.State) proto.Kind {
 		r.Cover(proto.InodeID(req.Parent))
@@ -153,11 +147,7 @@ func (s *openService) locateFirstNew(r *request, created state.Result) (location
 
 func (s *openService) Open(ctx context.Context, r *request, req *pb.OpenRequest) (*pb.OpenReply, error) {
 	ino, truncate := proto.InodeID(req.Inode), req.Flags&syscall.O_TRUNC != 0
-	if r.NoOffers = forWriting(req.Flags); r.NoOffers {
-		if err := s.checkKnowsQuotas(r, ino); err != nil {
-			return nil, err
-		}
-	}
+	r.NoOffers = forWriting(req.Flags)
 	err := r.AdmitRead(ctx, func(st *state.State) proto.Kind {
 		attr, kind := st.Attr(ino)
 		if kind != proto.OK {
@@ -192,9 +182,6 @@ func (s *openService) Open(ctx context.Context, r *request, req *pb.OpenRequest)
 		}
 		return kind
 	})
-	if !s.understands(r, reply.Chunks) {
-		reply.Chunks = nil // its first read asks for them
-	}
 	reply.Grants, reply.WriteShared = r.Grants, s.sessions.WriteShared(r.Session, ino, forWriting(req.Flags))
 	reply.InPlace = reply.WriteShared && s.sessions.InPlace(ino)
 	reply.Alone = err == nil && s.locks.Delegable(&r.Claim, ino)
@@ -349,7 +336,9 @@ func (s *openService) Reserve(_ context.Context, r *request, req *pb.ReserveRequ
 	}
 	c := &state.Reserve{Header: s.header(r), Volume: r.Peer.Export.GetVolume(), Policy: req.GetPolicy()}
 	c.Origin.Sequence = 0 // a retransmission reserves further inodes
-	policy, known := s.reservedPolicy(req)
+	var policy proto.Policy
+	var known bool
+	s.store.Read(func(st *state.State) { policy, known = st.PolicyByNumber(req.GetPolicy()) })
 	for i := uint32(0); known && i < req.Files; i++ {
 		members := s.tryPlace(policy)
 		if members == nil {
@@ -382,18 +371,5 @@ func (s *openService) Reserve(_ context.Context, r *request, req *pb.ReserveRequ
 	}
 	r.GrantReserved(result.Inodes)
 	reply.Grants = r.Grants
-	if _, known = s.reservedPolicy(req); !known && files > 0 { // too late for the recall of the first policy
-		reply.Chunks = nil
-	}
 	return reply, nil
-}
-
-// reservedPolicy returns the policy of the files in a Reserve. An older client names none, and would
-// use them in any directory, so it gets no files once there are policies.
-func (s *openService) reservedPolicy(req *pb.ReserveRequest) (p proto.Policy, known bool) {
-	s.store.Read(func(st *state.State) {
-		p, known = st.PolicyByNumber(req.GetPolicy())
-		known = known && (req.Policy != nil || !st.HasPolicies())
-	})
-	return p, known
 }

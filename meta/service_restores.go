@@ -10,7 +10,7 @@ import (
 )
 
 func (t *term) checkQuotas(ctx context.Context, r *request, req *pb.CheckQuotasRequest) (*pb.CheckQuotasReply, error) {
-	if err := t.mayManage(&r.Call); err != nil {
+	if err := r.MayManage(); err != nil {
 		return nil, err
 	}
 	v, _, err := t.findVolume(ctx, &r.Call, string(req.Path))
@@ -34,7 +34,7 @@ func (t *term) checkQuotas(ctx context.Context, r *request, req *pb.CheckQuotasR
 }
 
 func (t *term) copyPolicy(ctx context.Context, r *request, req *pb.CopyPolicyRequest) (*pb.CopyPolicyReply, error) {
-	if err := t.mayManage(&r.Call); err != nil {
+	if err := r.MayManage(); err != nil {
 		return nil, err
 	}
 	if r.Peer.Squashed() {

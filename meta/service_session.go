@@ -80,11 +80,6 @@ func (s *sessionService) serve(stream sessionStream) error {
 	if err := s.guardDiskCaches(stream.Context(), client, hello); err != nil {
 		return proto.E(proto.Unavailable, "open session", wire.SessionName(client.ID), err.Error())
 	}
-	leave, err := s.durability.AdmitClient(proto.LevelRangeOf(hello.Levels))
-	if err != nil {
-		return proto.E(proto.Unavailable, "open session", wire.SessionName(client.ID), err.Error())
-	}
-	defer leave()
 	s.quotas.Resuming(client.ID)
 	if err := s.footprints.OpenSession(client); client.Ended() {
 		return errExpired
@@ -101,7 +96,7 @@ func (s *sessionService) serve(stream sessionStream) error {
 		}
 	}
 	s.sessions.Welcome(client, hello.Levels)
-	announce, unsubscribe := s.freshness.Subscribe(client.ID, hello.Levels)
+	announce, unsubscribe := s.freshness.Subscribe(client.ID)
 	defer unsubscribe()
 	if client.Ended() { // a Welcome would renew its leases
 		return errExpired
@@ -113,9 +108,6 @@ func (s *sessionService) serve(stream sessionStream) error {
 		defer s.capacity.Borrow()()
 	}
 	full, headroom, spaceChanged := s.capacity.Watch()
-	if proto.LevelRangeOf(hello.Levels).Max == proto.FeatureLevel1 {
-		spaceChanged = nil // it does not know the event
-	}
 	if err = stream.Send(s.welcome(who, client, full, headroom, keptLocks)); err == nil {
 		err = s.sendRecalls(stream, client, s.leases.OutstandingRecalls(client))
 	}
@@ -225,7 +217,7 @@ func (s *sessionService) checkHello(who *access.Caller, hello *pb.Hello) error {
 	if err := s.freshness.CheckClient(hello); err != nil {
 		return err
 	}
-	return s.levels.Check("open session", hello.Client, hello.Levels)
+	return s.levels.Check("client", hello.Levels)
 }
 
 func (s *sessionService) open(who *access.Caller, hello *pb.Hello) (client *session.Session, keptLocks bool, err error) {

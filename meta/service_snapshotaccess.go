@@ -11,7 +11,7 @@ import (
 )
 
 func (t *term) setSnapshotAccess(ctx context.Context, r *request, req *pb.SetSnapshotAccessRequest) (*pb.SetSnapshotAccessReply, error) {
-	if err := t.mayManageAt(&r.Call, proto.FeatureLevel12); err != nil {
+	if err := r.MayManage(); err != nil {
 		return nil, err
 	}
 	var v state.Volume

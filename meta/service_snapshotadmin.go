@@ -27,16 +27,8 @@ func (t *term) buildSnapshots(cfg *Config) {
 	})
 }
 
-// snapshotVolume is manageVolume, but makes no volume if no snapshot could be taken of it.
-func (t *term) snapshotVolume(ctx context.Context, r *request, path []byte) (v state.Volume, made bool, err error) {
-	if err := t.fence.CheckPeers(); err != nil {
-		return v, false, r.Named(err)
-	}
-	return t.manageVolume(ctx, &r.Call, string(path))
-}
-
 func (t *term) createSnapshot(ctx context.Context, r *request, req *pb.CreateSnapshotRequest) (*pb.CreateSnapshotReply, error) {
-	if err := t.mayManage(&r.Call); err != nil {
+	if err := r.MayManage(); err != nil {
 		return nil, err
 	}
 	id, err := uuid.Parse(req.Uuid)
@@ -46,7 +38,7 @@ func (t *term) createSnapshot(ctx context.Context, r *request, req *pb.CreateSna
 	if err := state.CheckSnapshotName(req.Name); err != nil {
 		return nil, r.Fail(proto.Invalid, err.Error())
 	}
-	v, made, err := t.snapshotVolume(ctx, r, req.Path)
+	v, made, err := t.manageVolume(ctx, &r.Call, string(req.Path))
 	if err == nil {
 		noteOf(ctx).byMirror = t.snapshots.IsMirrorWork(v.ID, req.Name, r.SessionID())
 		err = r.Named(t.snapshots.CheckUnlocked(v.ID, r.SessionID()))
@@ -63,7 +55,7 @@ func (t *term) createSnapshot(ctx context.Context, r *request, req *pb.CreateSna
 }
 
 func (t *term) deleteSnapshot(ctx context.Context, r *request, req *pb.DeleteSnapshotRequest) (*pb.DeleteSnapshotReply, error) {
-	if err := t.mayManage(&r.Call); err != nil {
+	if err := r.MayManage(); err != nil {
 		return nil, err
 	}
 	v, isRoot, err := t.findVolume(ctx, &r.Call, string(req.Path))
@@ -116,21 +108,18 @@ func (t *term) markFeatures(volumes []*pb.VolumeInfo) {
 }
 
 func (t *term) setSchedule(ctx context.Context, r *request, req *pb.SetScheduleRequest) (*pb.SetScheduleReply, error) {
-	if err := t.mayManage(&r.Call); err != nil {
+	if err := r.MayManage(); err != nil {
 		return nil, err
 	}
 	return t.logSchedule(ctx, r, req.Path, state.SetSchedule{Seconds: req.EverySeconds, Keep: req.Keep}, true)
 }
 
 func (t *term) setScheduleAt(ctx context.Context, r *request, req *pb.SetScheduleAtRequest) (_ *pb.SetScheduleReply, err error) {
-	if err := t.mayManage(&r.Call); err != nil {
+	if err := r.MayManage(); err != nil {
 		return nil, err
 	}
 	rule := state.SetSchedule{Seconds: req.Rule.GetEverySeconds(), Keep: req.Rule.GetKeep()}
 	if req.Rule.GetAt() != "" || req.Rule.GetZone() != "" {
-		if err := t.requireLevel(&r.Call, "a time of day", proto.FeatureLevel13); err != nil {
-			return nil, err
-		}
 		if rule, err = snapshot.WithTimeOfDay(rule, req.Rule.At, req.Rule.Zone); err != nil {
 			return nil, r.Named(err)
 		}
@@ -151,7 +140,7 @@ func (t *term) logSchedule(ctx context.Context, r *request, path []byte, rule st
 	var err error
 	reply, isRoot := &pb.SetScheduleReply{}, true
 	if rule.Keep > 0 {
-		v, reply.Made, err = t.snapshotVolume(ctx, r, path)
+		v, reply.Made, err = t.manageVolume(ctx, &r.Call, string(path))
 	} else {
 		v, isRoot, err = t.findVolume(ctx, &r.Call, string(path))
 	}

@@ -18,7 +18,7 @@ const (
 )
 
 func (t *term) diffSnapshots(ctx context.Context, r *request, req *pb.DiffSnapshotsRequest) (*pb.DiffSnapshotsReply, error) {
-	if err := t.mayManage(&r.Call); err != nil {
+	if err := r.MayManage(); err != nil {
 		return nil, err
 	}
 	v, isRoot, err := t.findVolume(ctx, &r.Call, string(req.Path))

@@ -47,7 +47,7 @@ func (s *dataService) StatFS(ctx context.Context, r *request, req *pb.StatFSRequ
 	return reply, nil
 }
 
-func (s *dataService) Fallocate(ctx context.Context, r *request, req *pb.FallocateRequest) (reply *pb.AttrReply, err error) {
+func (s *dataService) Fallocate(ctx context.Context, r *request, req *pb.FallocateRequest) (*pb.AttrReply, error) {
 	switch {
 	case req.Length == 0:
 		return nil, r.Fail(proto.Invalid, "the range is empty")
@@ -60,53 +60,22 @@ func (s *dataService) Fallocate(ctx context.Context, r *request, req *pb.Falloca
 		// Another client with the file open may have written past its end and not committed yet.
 		c.Tail = s.sessions.IsOpenOnlyBy(r.Session, c.Inode)
 	}
-	if (!req.Hole || req.Counted) && s.store.FeatureLevel() >= proto.FeatureLevel6 {
+	if !req.Hole || req.Counted {
 		c.Allocated = blockset.Covering(req.Offset, req.Offset+req.Length)
 	}
 	r.NeedLength = true
 	r.patchBlockMap(req.KnowsBlockMap, c.Blocks())
-	if req.Reserve && !req.Hole && s.store.FeatureLevel() >= proto.FeatureLevel9 {
+	if !req.Hole {
 		return s.reserve(ctx, r, req, c)
 	}
-	var short uint64
-	err = s.collector.WithReclaimFor(ctx, &short, func() (err error) {
-		reply, err = s.mutateInode(ctx, r, c.Inode, c, func(st *state.State) (kind proto.Kind) {
-			r.Cover(c.Inode)
-			if kind = s.mayWrite(st, r, c.Inode); kind != proto.OK || req.Hole {
-				return kind
-			}
-			short, kind = s.checkSpace(st, c.Inode, req.Offset, req.Length)
-			return kind
-		})
-		return err
+	reply, err := s.mutateInode(ctx, r, c.Inode, c, func(st *state.State) proto.Kind {
+		r.Cover(c.Inode)
+		return s.mayWrite(st, r, c.Inode)
 	})
-	if err == nil && req.Hole {
+	if err == nil {
 		s.chains.Release(ctx, c.Inode, blockset.Within(req.Offset, req.Offset+req.Length))
 	}
 	return reply, err
-}
-
-// checkSpace checks that the part of a range that the file does not hold yet can be placed. A chunk
-// holds nothing past the end of the file or before its commit, and a shared one has to be copied.
-func (s *dataService) checkSpace(st *state.State, ino proto.InodeID, offset, length uint64) (short uint64, kind proto.Kind) {
-	attr, kind := st.Attr(ino)
-	if kind != proto.OK {
-		return 0, kind
-	}
-	size := s.cluster.ChunkSize
-	first, end := offset/size, min(offset+length, attr.Size)
-	missing := length
-	kind = st.FileChunks(ino, first, math.MaxInt, func(c state.Chunk) bool {
-		from := max(c.Index*size, offset)
-		if from < end && c.Committed && !c.Shared() {
-			missing -= min((c.Index+1)*size, end) - from
-		}
-		return from < end
-	})
-	if kind != proto.OK {
-		return 0, kind
-	}
-	return s.checkFree(st, ino, missing)
 }
 
 // checkFree checks that so many more bytes of a file can be placed. With NoSpace, short is what the

@@ -11,7 +11,7 @@ import (
 )
 
 func (t *term) lockVolume(ctx context.Context, r *request, req *pb.LockVolumeRequest) (*pb.LockVolumeReply, error) {
-	if err := t.mayManage(&r.Call); err != nil {
+	if err := r.MayManage(); err != nil {
 		return nil, err
 	}
 	v, isRoot, err := t.findVolume(ctx, &r.Call, string(req.Path))

@@ -58,7 +58,7 @@ func (t *term) setQuota(ctx context.Context, r *request, req *pb.SetQuotaRequest
 	if !c.Valid() || pb.QuotaScope(c.Scope) != req.Scope || !c.SetInodes && !c.SetBytes {
 		return nil, r.Fail(proto.Invalid, "a quota needs a known scope, and limits below 2^63")
 	}
-	if err := t.mayManageAt(&r.Call, c.Level()); err != nil {
+	if err := r.MayManage(); err != nil {
 		return nil, err
 	}
 	v, isRoot, err := t.findVolume(ctx, &r.Call, string(req.Path))
@@ -67,8 +67,6 @@ func (t *term) setQuota(ctx context.Context, r *request, req *pb.SetQuotaRequest
 		return nil, r.Fail(proto.NotPermitted, "the total of an export caps its clients, so only an administrator can change it")
 	case err == nil && removes && !isRoot: // that makes no volume
 		return t.describeVolume(ctx, r, v, false, false)
-	case err == nil && !removes:
-		err = t.checkClientsKnowQuotas(r, v.ID, c.Scope)
 	}
 	if err != nil {
 		return nil, err
@@ -96,29 +94,4 @@ func (t *term) setQuota(ctx context.Context, r *request, req *pb.SetQuotaRequest
 		return t.describeVolume(ctx, r, v, true, made, c.ID)
 	}
 	return t.describeVolume(ctx, r, v, true, made)
-}
-
-// checkClientsKnowQuotas refuses a limit in a volume where a client could have buffered writes
-// without credit. None can where such a quota applies already.
-func (t *term) checkClientsKnowQuotas(r *request, volume uint32, scope state.Scope) error {
-	level, what := proto.FeatureLevel10, "quotas"
-	if scope == state.ScopeTotal {
-		level, what = proto.FeatureLevel13, "total quotas"
-	}
-	var limited bool
-	if t.store.Read(func(st *state.State) { limited = st.QuotaLevel(volume) >= level }); limited {
-		return nil
-	}
-	if !t.sessions.GraceOver() {
-		t.sessions.AwaitAll()
-		return r.Fail(proto.Unavailable, "clients are still reconnecting; try again")
-	}
-	var sessions []*pb.SessionStatus
-	t.store.Read(func(st *state.State) { sessions = t.sessions.Status(st) })
-	for _, s := range sessions {
-		if t.sessions.Predates(proto.SessionID(s.Session), level) {
-			return r.Fail(proto.NotSupported, fmt.Sprintf("session %d (%q) predates %s; upgrade or unmount it first", s.Session, s.Client, what))
-		}
-	}
-	return nil
 }

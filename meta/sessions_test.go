@@ -50,7 +50,7 @@ func TestSilentSessionExpires(t *testing.T) {
 func TestGoodbyeEndsTheSession(t *testing.T) {
 	inCluster(t, 0, Config{}, func(c *cluster) {
 		stream := must[pb.Master_SessionClient](c.t)(pb.NewMasterClient(c.conn).Session(c.t.Context()))
-		stream.Send(&pb.SessionRequest{Request: &pb.SessionRequest_Hello{Hello: &pb.Hello{Client: "test"}}})
+		stream.Send(&pb.SessionRequest{Request: &pb.SessionRequest_Hello{Hello: &pb.Hello{Client: "test", Levels: proto.SupportedLevels().Wire()}}})
 		must[*pb.SessionEvent](c.t)(stream.Recv())
 		stream.Send(&pb.SessionRequest{Request: &pb.SessionRequest_KeepAlive{KeepAlive: &pb.KeepAlive{Goodbye: true}}})
 		if _, err := stream.Recv(); err == nil {

@@ -2,9 +2,7 @@ package meta
 
 import (
 	"slices"
-	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/google/uuid"
@@ -13,19 +11,6 @@ import (
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
-
-// inFencingCluster is inCluster with three chunkservers that know the write fence.
-func inFencingCluster(t *testing.T, test func(c *cluster)) {
-	inCluster(t, 0, Config{}, func(c *cluster) {
-		for range 3 {
-			n := c.newNode()
-			n.current, c.nodes = true, append(c.nodes, n)
-			n.start()
-		}
-		synctest.Wait()
-		test(c)
-	})
-}
 
 // takeSnapshot repeats a request for the root until it has an outcome.
 func (c *cluster) takeSnapshot(name, id string) (*pb.SnapshotEntry, error) {
@@ -56,41 +41,37 @@ func (n *fakeNode) failSyncs(fail bool) {
 	})
 }
 
-func TestSnapshotsExcludeOldPeers(t *testing.T) {
-	inFencingCluster(t, func(c *cluster) {
-		old := c.connect(&pb.Hello{Client: "released"})
-		f := old.file("f")
-		old.write(f)
-		_, err := c.takeSnapshot("s", uuid.NewString())
-		if wantKind(t, err, proto.NotSupported); !strings.Contains(err.Error(), "released") {
-			t.Errorf("the refusal does not name the client: %v", err)
+func TestSnapshotFencesAndSharesLocations(t *testing.T) {
+	inCluster(t, 3, Config{}, func(c *cluster) {
+		one := c.connect(&pb.Hello{})
+		defer one.vanish()
+		f := one.file("f")
+		one.write(f)
+		if l := one.locate(f); l.Fence != 0 || l.Shared {
+			t.Errorf("the location before a snapshot: %v", l)
 		}
-		if l := old.locate(f); l.Fence != 0 || l.Shared {
-			t.Errorf("a refused snapshot has changed the location: %v", l)
-		}
-		old.vanish()
-		time.Sleep(time.Minute)
 		must[*pb.SnapshotEntry](c.t)(c.takeSnapshot("s", uuid.NewString()))
-
-		old = c.connect(&pb.Hello{Client: "released"})
-		defer old.vanish()
-		if l := old.locate(f); l.Fence == 0 || !l.Shared {
+		if l := one.locate(f); l.Fence == 0 || !l.Shared {
 			t.Errorf("the location after a snapshot: %v", l)
 		}
-		_, err = old.api().Open(c.t.Context(), &pb.OpenRequest{Caller: old.changes(), Inode: f.Attr.Inode, Flags: 2})
-		wantKind(t, err, proto.ReadOnly)
-		_, err = old.api().Unlink(c.t.Context(), &pb.UnlinkRequest{Caller: old.changes(), Parent: 1, Name: []byte("f")})
-		wantKind(t, err, proto.ReadOnly)
+	})
+}
 
-		request := c.nodes[0].registration()
-		request.Levels = nil
-		_, err = pb.NewDataNodesClient(c.conn).RegisterDataNode(c.t.Context(), request)
-		wantKind(t, err, proto.NotSupported)
+func TestRefusedSnapshotNamesTheFile(t *testing.T) {
+	inCluster(t, 3, Config{}, func(c *cluster) {
+		one := c.connect(&pb.Hello{})
+		defer one.vanish()
+		f := one.file("log")
+		one.write(f)
+		n := c.nodes[0]
+		n.set(func() { n.unfinished = []*pb.ReplicaState{{Chunk: f.Chunk.Chunk, Version: f.Chunk.Version}} })
+		_, err := c.takeSnapshot("s", uuid.NewString())
+		wantRefusal(c.t, proto.FromStatus(err), proto.Busy, `a write to the file "log"`)
 	})
 }
 
 func TestSnapshotRequestIsIdempotent(t *testing.T) {
-	inFencingCluster(t, func(c *cluster) {
+	inCluster(t, 3, Config{}, func(c *cluster) {
 		id := uuid.NewString()
 		first := must[*pb.SnapshotEntry](c.t)(c.takeSnapshot("s", id))
 		if again := must[*pb.SnapshotEntry](c.t)(c.takeSnapshot("s", id)); again.Id != first.Id {
@@ -103,7 +84,7 @@ func TestSnapshotRequestIsIdempotent(t *testing.T) {
 
 // A refused connection does not prove that a chunkserver has stopped serving clients.
 func TestSnapshotWaitsForTheLeaseOfASilentChunkserver(t *testing.T) {
-	inFencingCluster(t, func(c *cluster) {
+	inCluster(t, 3, Config{}, func(c *cluster) {
 		began := time.Now()
 		c.nodes[0].set(func() { c.nodes[0].refuses = true })
 		c.nodes[0].kill()
@@ -115,7 +96,7 @@ func TestSnapshotWaitsForTheLeaseOfASilentChunkserver(t *testing.T) {
 }
 
 func TestScheduleReportsFailuresAndKeepsItsNewestSnapshots(t *testing.T) {
-	inFencingCluster(t, func(c *cluster) {
+	inCluster(t, 3, Config{}, func(c *cluster) {
 		failing := func() bool {
 			return slices.ContainsFunc(diagnosis.Of(c.status(), time.Now()).Problems, func(p diagnosis.Problem) bool { return p.Code == "schedule_failed" })
 		}

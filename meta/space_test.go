@@ -40,6 +40,17 @@ func TestHoleTakesTheLastChunkFromASoleOpener(t *testing.T) {
 	})
 }
 
+// allocate repeats a request until its whole range is reserved.
+func (one *client) allocate(req *pb.FallocateRequest) error {
+	for {
+		reply, err := one.api().Fallocate(one.c.t.Context(), req)
+		if err != nil || reply.Attr != nil {
+			return err
+		}
+		req.ReservedChunks = reply.ReservedChunks
+	}
+}
+
 func TestAllocationNeedsRoom(t *testing.T) {
 	inCluster(t, 3, Config{}, func(c *cluster) {
 		t := c.t
@@ -48,15 +59,17 @@ func TestAllocationNeedsRoom(t *testing.T) {
 		f := one.file("f")
 		one.write(f)
 		ctx := t.Context()
-		_, free := c.master.term.nodes.Space()
-		room := free / uint64(c.master.store.Config().Replicas)
-		allocate := func(caller *pb.Caller, offset, length, size uint64) error {
-			_, err := one.api().Fallocate(ctx, &pb.FallocateRequest{Caller: caller, Inode: f.Attr.Inode, Offset: offset, Length: length, Size: size})
-			return err
+		room := 4 * one.welcome.ChunkSize
+		for _, n := range c.nodes {
+			n.set(func() { n.free = room })
 		}
-		wantKind(t, allocate(one.changes(), 0, room+101, 0), proto.NoSpace)
+		time.Sleep(5 * time.Second) // for their heartbeats
+		allocate := func(caller *pb.Caller, offset, length, size uint64) error {
+			return one.allocate(&pb.FallocateRequest{Caller: caller, Inode: f.Attr.Inode, Offset: offset, Length: length, Size: size})
+		}
+		wantKind(t, allocate(one.changes(), 0, room+one.welcome.ChunkSize+1, 0), proto.NoSpace)
 		wantKind(t, allocate(one.changes(), one.welcome.ChunkSize, room+1, 0), proto.NoSpace)
-		wantKind(t, allocate(one.changes(), 0, room+100, 1<<30), proto.OK) // 100 bytes are there
+		wantKind(t, allocate(one.changes(), 0, room+100, 1<<30), proto.OK) // the first chunk is there
 		a := must[*pb.AttrReply](t)(one.api().GetAttr(ctx, &pb.GetAttrRequest{Caller: one.asks(), Inode: f.Attr.Inode})).Attr
 		if a.Size != 1<<30 {
 			t.Errorf("size %d", a.Size)

@@ -2,9 +2,9 @@ package meta
 
 import (
 	"context"
-	"strings"
 	"time"
 
+	"github.com/distrifs/distrifs/internal/printable"
 	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/meta/internal/coherence"
 	"github.com/distrifs/distrifs/meta/internal/membership"
@@ -48,7 +48,7 @@ func (m *Master) reportSaves(ctx context.Context) {
 		}
 		fault := ""
 		if err := m.store.Status().CheckpointError; err != nil {
-			fault = strings.ToValidUTF8(err.Error(), "\uFFFD") // as protobuf requires
+			fault = printable.Valid(err.Error())
 		}
 		m.node.SetCheckpointFault(fault)
 		if syncx.Sleep(ctx, time.Second) != nil {

@@ -150,6 +150,9 @@ func newTerm(st *store.Store, cfg *Config, p process) (*term, error) {
 		FS: cfg.FS, Dir: cfg.Dir, Logger: cfg.Logger, Disputed: p.disputed, Dial: cfg.Dial,
 		Wait: min(wait, cfg.DeadAfter/2, cfg.SessionTimeout/2),
 	})
+	if err == nil { // not earlier: a record would lengthen the old epoch, and could hide a stale directory
+		err = feature.Migrate(st, cfg.Logger)
+	}
 	if err == nil {
 		own := state.Timeouts{Lease: cfg.LeaseTime, Session: cfg.SessionTimeout, DeadAfter: cfg.DeadAfter}
 		t.timeouts, err = timeouts.Begin(st, own, cfg.Now)
@@ -168,9 +171,7 @@ func newTerm(st *store.Store, cfg *Config, p process) (*term, error) {
 		Address: p.address, Admit: t.admitMaster, AuditEvery: cfg.AuditEvery,
 	})
 	t.buildPeers(cfg, cluster)
-	t.fence, err = fence.Begin(fence.Config{
-		Store: st, Nodes: t.nodes, Now: cfg.Now, OldPeers: func() error { return t.levels.CheckConnected(proto.FeatureLevel10) },
-	})
+	t.fence, err = fence.Begin(fence.Config{Store: st, Nodes: t.nodes, Now: cfg.Now})
 	if err != nil {
 		t.tasks.Stop()
 		return nil, err
@@ -314,7 +315,7 @@ func (t *term) buildChunks(cfg *Config, cluster state.Config) {
 	t.chains = chain.New(chain.Config{
 		Store: t.store, Tasks: t.tasks, Nodes: t.nodes, Commands: t.commands, Locks: &t.chunkLocks,
 		Sessions: t.sessions, Reclaimer: t.collector, Log: cfg.Logger, Now: cfg.Now,
-		RepairWake: t.repairWake, RecoveryOrigin: t.tombstones.RecoveryOrigin, MayReclaim: t.tombstones.MayReclaim, Expose: t.prober.Expose,
+		RepairWake: t.repairWake, MayReclaim: t.tombstones.MayReclaim, Expose: t.prober.Expose,
 		DeadAfter: cfg.DeadAfter, RepairDelay: cfg.RepairDelay, RetryEvery: cfg.RepairEvery,
 		EmptyDiskCaches: func() error { return t.leases.EmptyDiskCaches() }, // built later
 	})
@@ -379,7 +380,6 @@ func (t *term) buildMaintenance(cfg *Config) {
 	t.commands.Relatives = t.repairs.Relatives
 	t.policies = policy.New(policy.Config{
 		Store: t.store, Nodes: t.nodes, Leases: t.leases, Repair: t.repairs, RepairWake: t.repairWake, Log: cfg.Logger,
-		CommonLevel: t.sessions.CommonLevel, AnyPredates: t.sessions.AnyPredates, LogSites: t.datanodes.LogSites,
 	})
 }
 
@@ -410,7 +410,7 @@ func (t *term) buildServices(cfg *Config, cluster state.Config, p process) {
 		admin: admin.New(admin.Config{
 			Store: t.store, Nodes: t.nodes, Commands: t.commands, Locks: &t.chunkLocks, Chains: t.chains, Repair: t.repairs,
 			Collector: t.collector, Log: cfg.Logger, Now: cfg.Now, RepairWake: t.repairWake,
-			InSafeMode: t.inSafeMode, Coding: t.coding, Scrub: t.scrub, LevelsOf: t.levels.OfNode,
+			InSafeMode: t.inSafeMode, Coding: t.coding, Scrub: t.scrub,
 			KeepsOrphan: t.reaper.Keeps, Recall: t.leases.Recall,
 		}),
 	}

@@ -37,7 +37,7 @@ func inTiers(t *testing.T, hosts int, cfg Config, policy proto.Policy, test func
 
 func (c *tiers) addLabeled(host int, label string) *fakeNode {
 	n := c.newNode()
-	n.current, n.site = true, proto.Site{Host: fmt.Sprint("host", host), Labels: []string{label}}
+	n.site = proto.Site{Host: fmt.Sprint("host", host), Labels: []string{label}}
 	c.mu.Lock()
 	c.nodes = append(c.nodes, n)
 	c.mu.Unlock()

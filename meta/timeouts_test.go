@@ -5,7 +5,6 @@ import (
 	"time"
 
 	"github.com/distrifs/distrifs/meta/internal/state"
-	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
 
@@ -93,18 +92,15 @@ func TestFrequentFailoversDoNotKeepADeadSessionAlive(t *testing.T) {
 	})
 }
 
-func TestTimeoutsAreLoggedWhenTheLevelIsRaised(t *testing.T) {
-	inCluster(t, 0, Config{LeaseTime: time.Second, InitialFeatureLevel: proto.FeatureLevel3}, func(c *cluster) {
+func TestTimeoutsAreLoggedWhenATermBegins(t *testing.T) {
+	inCluster(t, 0, Config{LeaseTime: time.Second}, func(c *cluster) {
 		logged := func() (t state.Timeouts) {
 			c.master.store.Read(func(st *state.State) { t = st.Timeouts() })
 			return t
 		}
-		time.Sleep(time.Minute)
-		before := logged()
-		must[*pb.OperateReply](c.t)(c.operate(&pb.OperateRequest{FeatureLevel: 4}))
 		want := state.Timeouts{Lease: time.Second, Session: 30 * time.Second, DeadAfter: 10 * time.Second}
-		if before != (state.Timeouts{}) || logged() != want {
-			c.t.Errorf("logged %+v at level 3 and %+v at level 4", before, logged())
+		if logged() != want {
+			c.t.Errorf("logged %+v", logged())
 		}
 	})
 }

@@ -1,7 +1,6 @@
 package meta
 
 import (
-	"fmt"
 	"syscall"
 	"testing"
 	"time"
@@ -12,14 +11,8 @@ import (
 )
 
 func TestUncommittedWorkIsKeptForTheReclaimTime(t *testing.T) {
-	for _, level := range []proto.FeatureLevel{proto.FeatureLevel7, proto.FeatureLevel8} {
-		t.Run(fmt.Sprint("level ", level), func(t *testing.T) { testReclaimTime(t, level) })
-	}
-}
-
-func testReclaimTime(t *testing.T, level proto.FeatureLevel) {
 	cfg := withLeases
-	cfg.ReclaimTime, cfg.InitialFeatureLevel = 5*time.Minute, level
+	cfg.ReclaimTime = 5 * time.Minute
 	inCluster(t, 3, cfg, func(c *cluster) {
 		a := c.holder()
 		must[*pb.ReserveReply](t)(a.api().Reserve(c.t.Context(), &pb.ReserveRequest{Caller: a.asks(), Files: 2}))
@@ -39,7 +32,7 @@ func testReclaimTime(t *testing.T, level proto.FeatureLevel) {
 		check(2*time.Minute, 2, 1)
 		c.crash(1)
 		check(2*time.Minute, 2, 1)
-		check(2*time.Minute, 0, 0)
+		check(3*time.Minute, 0, 0) // the crash has cost the age that was not logged yet
 	})
 }
 

@@ -60,26 +60,26 @@ func TestTrashIsConfinedToTheExport(t *testing.T) {
 func TestFlagsKeepWritersOut(t *testing.T) {
 	withExport(t, func(t *testing.T, e *exported) {
 		ctx, ino := t.Context(), e.user.Attr.Inode
-		var older *client // a new one after each change, because it answers no recall
+		var writer *client // a new one after each change, because it answers no recall
 		set := func(flags proto.InodeFlags) *pb.ChunkLocation {
 			must[*pb.SetFlagsReply](t)(pb.NewFlagsClient(e.conn).SetFlags(ctx, &pb.SetFlagsRequest{Inode: ino, Flags: uint32(flags)}))
-			older = e.open(e.as(2, nil), &pb.Hello{Leases: true})
+			writer = e.open(e.as(2, nil), &pb.Hello{Leases: true})
 			return must[*pb.ChunkLocations](t)(e.admin.api().GetChunkLocation(ctx, &pb.GetChunkLocationRequest{Inode: ino, Count: 1})).Chunks[0]
 		}
 		acquire := &pb.AcquireRequest{Inode: ino, Mode: pb.LeaseMode_LEASE_EXCLUSIVE}
 		if at := set(proto.Immutable); !at.Shared || at.Version <= e.user.Chunk.Version {
 			t.Errorf("an immutable file's chunk is not fenced: %v", at)
 		}
-		e.expect(older, "Acquire", acquire, proto.NotPermitted)
-		e.expect(older, "AssignChunk", &pb.AssignChunkRequest{Inode: ino, Count: 1}, proto.NotPermitted)
-		e.expect(older, "Open", &pb.OpenRequest{Inode: ino, Flags: syscall.O_WRONLY | syscall.O_APPEND}, proto.NotPermitted)
+		e.expect(writer, "Acquire", acquire, proto.NotPermitted)
+		e.expect(writer, "AssignChunk", &pb.AssignChunkRequest{Inode: ino, Count: 1}, proto.NotPermitted)
+		e.expect(writer, "Open", &pb.OpenRequest{Inode: ino, Flags: syscall.O_WRONLY | syscall.O_APPEND}, proto.NotPermitted)
 		if at := set(proto.AppendOnly); at.Shared {
 			t.Errorf("an append-only file's chunk is not writable: %v", at)
 		}
-		e.expect(older, "Acquire", acquire, proto.NotPermitted) // it would not know the flag
-		e.expect(older, "Open", &pb.OpenRequest{Inode: ino, Flags: syscall.O_WRONLY}, proto.NotPermitted)
+		e.expect(writer, "Open", &pb.OpenRequest{Inode: ino, Flags: syscall.O_WRONLY}, proto.NotPermitted)
+		e.expect(writer, "Acquire", acquire, proto.OK)
 		set(0)
-		e.expect(older, "Acquire", acquire, proto.OK)
+		e.expect(writer, "Open", &pb.OpenRequest{Inode: ino, Flags: syscall.O_WRONLY}, proto.OK)
 	})
 }
 

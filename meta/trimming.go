@@ -10,9 +10,7 @@ func (t *term) newTrimmer(cfg *Config) *trim.Trimmer {
 		Store: t.store, Nodes: t.nodes, Commands: t.commands, Locks: &t.chunkLocks, Chains: t.chains, Coding: t.coding,
 		Log: cfg.Logger, Now: cfg.Now, Ages: t.aging.Ages, Rate: cfg.RepairRate, Revoke: t.leases.Revoke, Diverged: t.scrub.Precheck,
 		MayRun: func() bool {
-			// Clients of level 1 could take a freed tail for data, in a read that overlaps a truncation.
-			return !t.inSafeMode() && t.freshness.IsConfirmed() && t.sessions.GraceOver() &&
-				t.sessions.CommonLevel() >= proto.FeatureLevel2
+			return !t.inSafeMode() && t.freshness.IsConfirmed() && t.sessions.GraceOver()
 		},
 		MayHaveWriter: func(ino proto.InodeID) bool { // in the order in which a session passes through these
 			open, _ := t.sessions.Writers(ino)

@@ -25,7 +25,7 @@ func (c *cluster) nextTerm(lost ...uint32) {
 		c.t.Fatal(err)
 	}
 	for _, n := range c.nodes {
-		if n.current, n.withholds = true, true; !slices.Contains(lost, n.id) {
+		if n.withholds = true; !slices.Contains(lost, n.id) {
 			n.start()
 		}
 	}
@@ -241,7 +241,7 @@ func TestFencingWaitsOnlyUntilTheChunkserversConnect(t *testing.T) {
 		c.master.term.chains.FenceFile(proto.InodeID(f.Attr.Inode))
 		time.Sleep(20 * time.Millisecond)
 		for _, n := range c.nodes {
-			n.current, n.withholds = true, true
+			n.withholds = true
 			n.start()
 		}
 		time.Sleep(20 * time.Millisecond)

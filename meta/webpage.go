@@ -28,7 +28,7 @@ type servedPage struct {
 // WebPage returns the master's read-only web page. The caller serves it at address (host:port), both
 // in plaintext and over TLS; fingerprint is that of the certificate, if it is self-signed.
 func (m *Master) WebPage(address, fingerprint string) http.Handler {
-	page := &servedPage{webpage.NewShared(pageSource{m}, &m.logins), address, fingerprint}
+	page := &servedPage{webpage.New(pageSource{m}, &m.logins), address, fingerprint}
 	m.page.Store(page)
 	m.node.SetWebAddress(address)
 	return page

@@ -4,15 +4,10 @@ import (
 	"context"
 
 	"github.com/distrifs/distrifs/internal/background"
-	"github.com/distrifs/distrifs/proto"
 )
 
 // Requests of background work wait at the server for their disk's turn. Such reads have a lane and
 // a budget of their own, so that no others wait behind them.
-
-// backgroundLevel is the feature level that a server must support to know the flag "background" and
-// the request "quiescent".
-const backgroundLevel = proto.FeatureLevel16
 
 // readLane returns the lane for a read that would take the given one in the foreground.
 func readLane(ctx context.Context, lane int) int {
@@ -22,14 +17,10 @@ func readLane(ctx context.Context, lane int) int {
 	return lane
 }
 
-func (c *clientConn) supports(level proto.FeatureLevel) bool {
-	return proto.FeatureLevel(c.peerLevel.Load()) >= level
-}
-
 // markBackground sets the flag on a request that may have it.
-func (c *clientConn) markBackground(ctx context.Context, h *header) {
+func (h *header) markBackground(ctx context.Context) {
 	h.flags &^= flagBackground
-	if h.mayBeBackground() && c.supports(backgroundLevel) && background.Is(ctx) {
+	if h.mayBeBackground() && background.Is(ctx) {
 		h.flags |= flagBackground
 	}
 }

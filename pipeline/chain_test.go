@@ -83,7 +83,7 @@ func TestAReadOverTheFrameSize(t *testing.T) {
 func TestSyncReachesEveryReplica(t *testing.T) { // G1
 	c := newCluster(t, 3, clusterOptions{})
 	c.write(t, &WriteRequest{Chunk: testChunk(1), Version: 1, Data: pattern(1, 100), Create: true})
-	if err := c.client.Sync(testContext(t), testChunk(1), 1, c.chain()); err != nil {
+	if err := c.client.Sync(testContext(t), testChunk(1), 1, c.chain(), proto.ChunkToken{}, 0); err != nil {
 		t.Fatal(err)
 	}
 	c.write(t, &WriteRequest{Chunk: testChunk(1), Version: 1, Data: pattern(1, 100), Sync: true})

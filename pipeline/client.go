@@ -30,7 +30,6 @@ type WriteRequest struct {
 	Version proto.Version
 	Offset  uint64   // in the chunk, bytes
 	Data    []byte   // at most MaxPayload; not to be changed until the request is done
-	Buffer  *Buffer  // Deprecated: it has no effect.
 	Sums    []uint32 // of the first pieces of Data, as far as they are known (AppendSums)
 	Zero    uint64   // bytes, if Data is empty
 	Create  bool     // make the replica where it is absent
@@ -75,9 +74,6 @@ type ClientOptions struct {
 	IdleTimeout     time.Duration                                               // an unused connection is closed; default 60 s
 	Window          int64                                                       // bytes in flight on a connection, 4 KiB a request added; at least 2 MiB; default 8 MiB
 	Logger          *slog.Logger                                                // default: none
-
-	// Levels are stated in a handshake on each connection. The default is no handshake.
-	Levels proto.LevelRange
 
 	// Outdated, if set, returns a channel that is closed when the connections made so far should be
 	// replaced. That fails no request.
@@ -240,7 +236,7 @@ func (c *Client) queue(ctx context.Context, call *call, h *header, lane int) (*c
 				return nil, err
 			}
 		}
-		cc.markBackground(ctx, h)
+		h.markBackground(ctx)
 		err = cc.enqueue(call, h)
 		if err == nil {
 			return cc, nil
@@ -295,18 +291,10 @@ func (c *Client) startWrite(ctx context.Context, w *WriteRequest, done func(erro
 
 // Sync makes every replica of the chain put the chunk on stable storage: all that
 // was acknowledged before the call.
-func (c *Client) Sync(ctx context.Context, chunk uuid.UUID, version proto.Version, chain []Hop) error {
-	return c.SyncWithToken(ctx, chunk, version, chain, proto.ChunkToken{})
-}
-
-// SyncWithToken is Sync with a token to sync or write down the chain.
-func (c *Client) SyncWithToken(ctx context.Context, chunk uuid.UUID, version proto.Version, chain []Hop, token proto.ChunkToken) error {
-	return c.SyncFenced(ctx, chunk, version, chain, token, 0)
-}
-
-// SyncFenced is SyncWithToken with the location's fence number, which a token to write covers. A sync
-// is not refused for a low one.
-func (c *Client) SyncFenced(ctx context.Context, chunk uuid.UUID, version proto.Version, chain []Hop, token proto.ChunkToken, fence proto.Fence) error {
+//
+// The token is one to sync or write down the chain. One to write covers the location's fence number,
+// but a sync is not refused for a low one.
+func (c *Client) Sync(ctx context.Context, chunk uuid.UUID, version proto.Version, chain []Hop, token proto.ChunkToken, fence proto.Fence) error {
 	var call *call
 	h := header{kind: kindSync, chunk: chunk, version: version}
 	if err := c.startChain(ctx, &h, &WriteRequest{Chain: chain, Token: token, Fence: fence}, nil, &call); err != nil {
@@ -460,7 +448,6 @@ func (c *call) started(err error) error {
 	switch err {
 	case context.Canceled, context.DeadlineExceeded:
 		err = c.ended(err)
-	case errOldServer:
 	default:
 		err = c.failure(err)
 	}

@@ -341,7 +341,11 @@ func answering(t *testing.T, reply func(h header) []byte) string {
 						return
 					}
 					in.discard(h.metaLen + h.dataLen())
-					conn.Write(reply(h))
+					if h.isHandshake() {
+						acceptHandshake(conn)
+					} else {
+						conn.Write(reply(h))
+					}
 				}
 			}()
 		}
@@ -400,7 +404,9 @@ func FuzzClientReadsAnything(f *testing.F) {
 		here, there := net.Pipe()
 		client := NewClient(ClientOptions{Dial: func(context.Context, string) (net.Conn, error) { return here, nil }})
 		go func() {
-			there.Read(make([]byte, headerSize))
+			readHeader(there)
+			readHeader(there)
+			acceptHandshake(there)
 			there.Write(answer)
 			there.Close()
 		}()
@@ -421,7 +427,7 @@ func FuzzClientReadsAnything(f *testing.F) {
 				t.Fatalf("%d sums of %d bytes", len(sums), length)
 			}
 		case 3:
-			_ = client.Sync(ctx, testChunk(1), 1, []Hop{from})
+			_ = client.Sync(ctx, testChunk(1), 1, []Hop{from}, proto.ChunkToken{}, 0)
 		}
 		client.Close()
 		here.Close()

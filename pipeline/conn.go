@@ -43,8 +43,7 @@ type clientConn struct {
 	reading sync.WaitGroup
 
 	retiring   atomic.Bool
-	unanswered atomic.Int64  // pending calls, and one whose answer is being delivered
-	peerLevel  atomic.Uint32 // the highest feature level of the server; 0: not stated yet
+	unanswered atomic.Int64 // pending calls, and one whose answer is being delivered
 
 	mu      sync.Mutex
 	conn    net.Conn // nil while dialling
@@ -112,9 +111,6 @@ func (c *clientConn) enqueue(call *call, h *header) error {
 	defer c.mu.Unlock()
 	if c.err != nil {
 		return c.err
-	}
-	if h.kind == kindHashes && !c.supports(hashesLevel) || h.kind == kindQuiescent && !c.supports(backgroundLevel) {
-		return errOldServer // an older server would close the connection
 	}
 	c.lastID++
 	h.id = c.lastID

@@ -50,7 +50,7 @@ func TestEveryFailureOfAHopNamesIt(t *testing.T) {
 			t.Run(name, func(t *testing.T) {
 				ctx := testContext(t)
 				if c.sync {
-					wantFailure(t, cl.client.Sync(ctx, chunk, 1, cl.chain()), c.kind, cl.members[i].hop.Node)
+					wantFailure(t, cl.client.Sync(ctx, chunk, 1, cl.chain(), proto.ChunkToken{}, 0), c.kind, cl.members[i].hop.Node)
 				}
 				err := cl.client.Write(ctx, &WriteRequest{Chunk: chunk, Version: 1, Data: pattern(2, 9000), Sync: c.sync, Chain: cl.chain()})
 				wantFailure(t, err, c.kind, cl.members[i].hop.Node)
@@ -279,7 +279,7 @@ func TestAMemberThatLagsIsNamed(t *testing.T) {
 				began := time.Now()
 				var err error
 				if sync {
-					err = c.client.Sync(testContext(t), testChunk(1), 1, c.chain())
+					err = c.client.Sync(testContext(t), testChunk(1), 1, c.chain(), proto.ChunkToken{}, 0)
 				} else {
 					err = c.client.Write(testContext(t), &WriteRequest{Chunk: testChunk(1), Version: 1, Data: pattern(1, 9000), Chain: c.chain()})
 				}

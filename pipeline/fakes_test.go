@@ -14,6 +14,7 @@ import (
 
 	"github.com/distrifs/distrifs/internal/auth"
 	"github.com/distrifs/distrifs/internal/auth/authtest"
+	"github.com/distrifs/distrifs/internal/changes"
 	"github.com/distrifs/distrifs/internal/dataauth"
 	"github.com/distrifs/distrifs/internal/samehost"
 	"github.com/distrifs/distrifs/proto"
@@ -35,6 +36,7 @@ type memStore struct {
 	onRead  func(chunk uuid.UUID) error
 	onSync  func(chunk uuid.UUID) error
 	synced  map[uuid.UUID]int
+	stamps  chan<- changes.Stamp // if set, it gets that of each write
 }
 
 type memReplica struct {
@@ -76,8 +78,8 @@ func (s *memStore) setVersion(chunk uuid.UUID, v proto.Version) {
 	s.set(func(s *memStore) { s.replicas[chunk].version = v })
 }
 
-func (s *memStore) Write(chunk uuid.UUID, v proto.Version, off uint64, data []byte, sums []uint32, create bool) error {
-	return s.change(chunk, v, off, len(data), create, func(dst []byte) error {
+func (s *memStore) Write(chunk uuid.UUID, v proto.Version, at changes.Stamp, off uint64, data []byte, sums []uint32, create bool) error {
+	return s.change(chunk, v, at, off, len(data), create, func(dst []byte) error {
 		if !poisoning.Load() { // a benchmark
 			copy(dst, data)
 			return nil
@@ -90,12 +92,15 @@ func (s *memStore) Write(chunk uuid.UUID, v proto.Version, off uint64, data []by
 	})
 }
 
-func (s *memStore) Zero(chunk uuid.UUID, v proto.Version, off, n uint64, create bool) error {
-	return s.change(chunk, v, off, int(n), create, func(dst []byte) error { clear(dst); return nil })
+func (s *memStore) Zero(chunk uuid.UUID, v proto.Version, at changes.Stamp, off, n uint64, create bool) error {
+	return s.change(chunk, v, at, off, int(n), create, func(dst []byte) error { clear(dst); return nil })
 }
 
-func (s *memStore) change(chunk uuid.UUID, v proto.Version, off uint64, n int, create bool, f func(dst []byte) error) error {
+func (s *memStore) change(chunk uuid.UUID, v proto.Version, at changes.Stamp, off uint64, n int, create bool, f func(dst []byte) error) error {
 	s.mu.Lock()
+	if s.stamps != nil {
+		s.stamps <- at
+	}
 	hook, size := s.onWrite, s.size
 	s.mu.Unlock()
 	if hook != nil {

@@ -52,7 +52,7 @@ func TestFenceRefusesOlderLocations(t *testing.T) {
 				}
 			}
 			c.wantEverywhere(t, "old")
-			if err := c.client.SyncFenced(ctx, zero.Chunk, 1, zero.Chain, zero.Token, zero.Fence); err != nil {
+			if err := c.client.Sync(ctx, zero.Chunk, 1, zero.Chain, zero.Token, zero.Fence); err != nil {
 				t.Errorf("a sync with an old location: %v", err)
 			}
 			if err := c.client.Write(ctx, c.fencedWrite(7, "new")); err != nil {

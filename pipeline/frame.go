@@ -48,10 +48,10 @@ package pipeline
 //
 //	hashes chunk, version, offset (of a block), length (whole blocks, 1..MaxPayload), node
 //	       no hops, no meta. The data of its reply are the SHA-256 of each block that a read
-//	       would return, padded with zeros. Only to servers whose handshake states level 12
+//	       would return, padded with zeros.
 //
 //	quiescent  chunk, version (only for a token), node   no hops, no meta. It succeeds, without
-//	       data, if the chunk is quiescent (quiescent.go). Only to servers that state level 16
+//	       data, if the chunk is quiescent (quiescent.go)
 //
 //	history  chunk, version, node   no hops. meta = a changes.History for a shard to take over, or
 //	       zeros. The data of its reply are the replica's. Only between chunkservers, at level 17
@@ -60,21 +60,18 @@ package pipeline
 //	pieces = what the borders of 4 KiB blocks cut offset..offset+length into
 //
 // Any request, and no other frame, may have the flag "token". Its meta then starts with a
-// proto.ChunkToken of 16 bytes, followed by what is listed above. Only a cluster at feature level 5
-// issues tokens, so older servers never meet the flag. In a secure cluster, frames travel in TLS
-// over TCP, and follow a TLS handshake on a unix socket (package dataauth).
+// proto.ChunkToken of 16 bytes, followed by what is listed above. In a secure cluster, frames travel
+// in TLS over TCP, and follow a TLS handshake on a unix socket (package dataauth).
 //
 // A chunkserver sets the flag "forwarded" on a write or zero that it passes on, unless the fence is 0.
-// Older servers take both for errors, so the fence stays 0 while a cluster has any (fence.go).
 //
 // From feature level 17 it also sets the flag "stamped" on them (stamp.go). Their meta then has a
 // changes.Stamp of 8 bytes before the hops.
 //
-// A read, hashes, or a write without hops may have the flag "background" (background.go), if the
-// server's handshake states level 16.
+// A read, hashes, or a write without hops may have the flag "background" (background.go).
 //
 // The reply to a request comes after its last byte was received.
-// A connection may start with a handshake: see handshake.go. Requests for version 0 of the nil chunk are
+// A connection starts with a handshake: see handshake.go. Requests for version 0 of the nil chunk are
 // probes: see probe.go.
 
 import (

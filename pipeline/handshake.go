@@ -9,12 +9,12 @@ import (
 	"github.com/distrifs/distrifs/proto"
 )
 
-// The handshake exchanges the feature levels that both ends support. To work with peers that
-// predate it, it is a valid read request: the first frame of a connection, with request id 0, the
-// nil chunk, length 1, and the client's range in the version field.
+// The handshake exchanges the feature levels that both ends support. It has the form of a read
+// request: the first frame of a connection, with request id 0, the nil chunk, length 1, and the
+// client's range in the version field.
 //
-// The server replies with success, no data, and its own range in the offset field. An older
-// server fails the read, which means level 1. A range is encoded as min<<15 | max.
+// The server replies with success, no data, and its own range in the offset field. A range is encoded
+// as min<<15 | max.
 //
 // Requests follow without waiting for the reply, so the handshake costs no round trip. If the
 // ranges are disjoint, the server serves none of them and the client closes the connection.
@@ -47,12 +47,8 @@ type handshakeFrame [headerSize]byte
 func (*handshakeFrame) sent() {}
 
 func (c *clientConn) sendHandshake() {
-	levels := c.client.options.Levels
-	if levels == (proto.LevelRange{}) {
-		return
-	}
 	frame := new(handshakeFrame)
-	h := header{kind: kindRead, id: handshakeID, version: proto.Version(packLevels(levels)), length: 1}
+	h := header{kind: kindRead, id: handshakeID, version: proto.Version(packLevels(proto.SupportedLevels())), length: 1}
 	h.put(frame[:])
 	c.handshaking = true
 	c.out.enqueue(outgoing{head: frame[:], owner: frame})
@@ -67,8 +63,7 @@ func (c *clientConn) finishHandshake(h *header) error {
 	if h.failure == proto.OK {
 		levels = unpackLevels(h.offset)
 	}
-	c.peerLevel.Store(uint32(levels.Max))
-	return checkLevels(c.client.options.Levels, levels)
+	return checkLevels(proto.SupportedLevels(), levels)
 }
 
 // negotiate answers r if it is the handshake or its connection is refused, and reports whether it did.

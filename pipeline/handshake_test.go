@@ -28,16 +28,21 @@ func writeHeader(conn net.Conn, h header) {
 	conn.Write(frame) // a failure shows as a missing reply
 }
 
+func acceptHandshake(conn net.Conn) {
+	writeHeader(conn, header{kind: kindReply, offset: packLevels(proto.SupportedLevels())})
+}
+
 func TestClientHandshake(t *testing.T) {
-	const golden = "44465001030000000000000000000000000000000000000000000000000000000280000000000000" +
-		"0000000000000000010000000000000000000000000000000000000000000000000000003e2640ff"
+	const golden = "44465001030000000000000000000000000000000000000000000000000000001100080000000000" +
+		"000000000000000001000000000000000000000000000000000000000000000000000000b6881ab8"
 	for name, c := range map[string]struct {
 		reply header
 		want  string // in the error; empty: none
 	}{
-		"server without handshake": {header{kind: kindReply, failure: proto.WrongCluster}, ""},
-		"common level":             {header{kind: kindReply, offset: 2<<15 | 9}, ""},
-		"no common level":          {header{kind: kindReply, offset: 8<<15 | 9}, "levels 8 to 9"},
+		"release 0.1.0":   {header{kind: kindReply, failure: proto.WrongCluster}, "upgrade the older one"},
+		"release 0.4.0":   {header{kind: kindReply, offset: 1<<15 | 15}, "upgrade the older one"},
+		"release 0.5.0":   {header{kind: kindReply, offset: 1<<15 | 16}, ""},
+		"no common level": {header{kind: kindReply, offset: 98<<15 | 99}, "levels 98 to 99"},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			near, far := net.Pipe()
@@ -50,8 +55,7 @@ func TestClientHandshake(t *testing.T) {
 				writeHeader(far, header{kind: kindReply, id: request.id})
 			}()
 			client := NewClient(ClientOptions{
-				Levels: proto.LevelRange{Min: 1, Max: 2},
-				Dial:   func(context.Context, string) (net.Conn, error) { return near, nil },
+				Dial: func(context.Context, string) (net.Conn, error) { return near, nil },
 			})
 			defer client.Close()
 			_, err := client.Read(t.Context(), ReadRequest{Chunk: uuid.UUID{1}, Version: 1, From: Hop{1, "a:1"}}, make([]byte, 1))

@@ -12,7 +12,7 @@ import (
 // A probe tests the network path to a server with frames that need many full-sized packets. It is
 // a write and a read of the nil chunk at version 0. The server discards the one and answers
 // the other with zeros, without its store and within a budget of their own, so a probe waits for no
-// disk. An older server refuses both, which still tests the way there.
+// disk.
 const probeSize = 64 << 10
 
 // Probe sends a large frame to a server and fetches one. Only chunkservers may probe.

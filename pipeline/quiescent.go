@@ -21,8 +21,7 @@ func (s *Server) Quiescent(chunk uuid.UUID) bool {
 	return sh.orders[chunk] == nil
 }
 
-// Quiescent is Server.Quiescent on another chunkserver. It reports false if that does not answer or
-// is not known to support the request. A call of Sums makes that known.
+// Quiescent is Server.Quiescent on another chunkserver. It reports false if that does not answer.
 func (c *Client) Quiescent(ctx context.Context, chunk uuid.UUID, from Hop) bool {
 	h := header{kind: kindQuiescent, chunk: chunk, node: from.Node}
 	call := c.newCall(&h)

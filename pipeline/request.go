@@ -2,10 +2,10 @@ package pipeline
 
 import (
 	"errors"
-	"strings"
 	"sync"
 
 	"github.com/distrifs/distrifs/internal/changes"
+	"github.com/distrifs/distrifs/internal/printable"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -114,7 +114,7 @@ func explain(err error) string {
 	if ce != nil {
 		text = ce.Err.Error()
 	}
-	return strings.ToValidUTF8(text[:min(len(text), maxText)], "")
+	return printable.Clip(text, maxText)
 }
 
 // refusal is an error of this server about r.

@@ -43,7 +43,7 @@ func TestSecureChainCarriesFramesOfAnySize(t *testing.T) {
 				copy(buffer.Bytes, want[end:])
 				all.Add(1)
 				c.client.StartWrite(&WriteRequest{
-					Chunk: testChunk(1), Version: 1, Offset: uint64(end), Data: buffer.Bytes, Buffer: buffer, Create: true, Chain: c.chain(), Token: token,
+					Chunk: testChunk(1), Version: 1, Offset: uint64(end), Data: buffer.Bytes, Create: true, Chain: c.chain(), Token: token,
 				}, func(err error) {
 					if err != nil {
 						t.Errorf("write of %d bytes: %v", size, err)
@@ -54,7 +54,7 @@ func TestSecureChainCarriesFramesOfAnySize(t *testing.T) {
 				end += size
 			}
 			all.Wait()
-			if err := c.client.SyncWithToken(ctx, testChunk(1), 1, c.chain(), token); err != nil {
+			if err := c.client.Sync(ctx, testChunk(1), 1, c.chain(), token, 0); err != nil {
 				t.Error(err)
 			}
 			for _, hop := range c.chain() {

@@ -117,9 +117,9 @@ func (s *Server) apply(r *request) (next *request) {
 	case r.below(proto.Fence(s.forwardedFence.Load())):
 		err = errOvertaken(r)
 	case r.kind == kindWrite:
-		err = s.storeFor(r).Write(r.chunk, r.version, r.offset, r.data, r.sums, r.flags&flagCreate != 0)
+		err = s.store.Write(r.chunk, r.version, r.stamp, r.offset, r.data, r.sums, r.flags&flagCreate != 0)
 	default:
-		err = s.storeFor(r).Zero(r.chunk, r.version, r.offset, r.length, r.flags&flagCreate != 0)
+		err = s.store.Zero(r.chunk, r.version, r.stamp, r.offset, r.length, r.flags&flagCreate != 0)
 	}
 	end()
 	if r.flags&flagSync == 0 || err != nil {

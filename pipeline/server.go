@@ -48,9 +48,7 @@ type ServerOptions struct {
 	History func(chunk uuid.UUID, version proto.Version, add changes.History) (changes.History, error)
 
 	// Stamp, if set, returns the time of a write that enters its chain here, or 0. It must not block.
-	// StoreAt returns the store for a write of that time.
-	Stamp   func() changes.Stamp
-	StoreAt func(changes.Stamp) Store
+	Stamp func() changes.Stamp
 
 	// Node, if set, returns the id of this chunkserver. Writes and syncs that name another are
 	// refused: an address can pass to another server while clients still have it cached.

@@ -211,7 +211,7 @@ func TestASilentConnectionIsKept(t *testing.T) {
 func TestConnectionsAreBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		first, server := startServer(t, ServerOptions{MaxConnections: 1})
-		client := NewClient(ClientOptions{Levels: proto.SupportedLevels(), Dial: func(context.Context, string) (net.Conn, error) {
+		client := NewClient(ClientOptions{Dial: func(context.Context, string) (net.Conn, error) {
 			here, there := net.Pipe()
 			server.accept(there)
 			return here, nil

@@ -35,11 +35,3 @@ func (s *Server) stamp(r *request) {
 		r.stamp = s.options.Stamp()
 	}
 }
-
-// storeFor returns the store that applies r.
-func (s *Server) storeFor(r *request) Store {
-	if r.stamp == 0 || s.options.StoreAt == nil {
-		return s.store
-	}
-	return s.options.StoreAt(r.stamp)
-}

@@ -17,11 +17,12 @@ func stampingCluster(t *testing.T) (c *cluster, applied func() []changes.Stamp) 
 	stamps := make(chan changes.Stamp, 3)
 	c = newCluster(t, 3, clusterOptions{ca: authtest.NewCA(t), server: ServerOptions{
 		Stamp: func() changes.Stamp { return changes.Stamp(clock.Add(1)) },
-		StoreAt: func(at changes.Stamp) Store {
-			stamps <- at
-			return c.members[0].store
-		},
 	}})
+	for _, m := range c.members {
+		m.store.mu.Lock()
+		m.store.stamps = stamps
+		m.store.mu.Unlock()
+	}
 	return c, func() []changes.Stamp { return []changes.Stamp{<-stamps, <-stamps, <-stamps} }
 }
 

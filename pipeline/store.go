@@ -3,6 +3,7 @@ package pipeline
 import (
 	"github.com/google/uuid"
 
+	"github.com/distrifs/distrifs/internal/changes"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -14,11 +15,11 @@ import (
 type Store interface {
 	// Write puts data at off. sums holds the CRC-32C of each piece of data that
 	// the block borders cut (see Pieces); the server has verified them.
-	// With create an absent replica is made.
-	Write(chunk uuid.UUID, v proto.Version, off uint64, data []byte, sums []uint32, create bool) error
+	// With create an absent replica is made. at is the stamp of the chain's head, or 0.
+	Write(chunk uuid.UUID, v proto.Version, at changes.Stamp, off uint64, data []byte, sums []uint32, create bool) error
 	// Zero makes n bytes from off read as zero; n may be 0, which only checks
 	// the version and makes an absent replica if create is set.
-	Zero(chunk uuid.UUID, v proto.Version, off, n uint64, create bool) error
+	Zero(chunk uuid.UUID, v proto.Version, at changes.Stamp, off, n uint64, create bool) error
 	// Read fills dst from off with verified bytes, and sums with the CRC-32C of
 	// their pieces. n < len(dst) means that the replica ends there.
 	// len(sums) is Pieces(off, len(dst)).

@@ -29,3 +29,16 @@ func TestACauseThatRepeatsTheKindIsSaidOnce(t *testing.T) {
 		t.Error(got)
 	}
 }
+
+func TestFailuresOfGRPCItselfAreValues(t *testing.T) {
+	err := FromStatus(status.Error(codes.Unavailable, `connection error: desc = "transport: Error while dialing: dial tcp a:1: refused"`))
+	if cause, _ := errors.AsType[DialError](err); cause.Reason() != "refused" {
+		t.Errorf("%v has the reason %q", err, cause.Reason())
+	}
+	if err := FromStatus(status.Error(codes.Unimplemented, "unknown service S")); !errors.Is(err, ErrUnimplemented) || KindOf(err) != NotSupported {
+		t.Errorf("an unknown service gives %v", err)
+	}
+	if err := FromStatus(ToStatus(E(NotSupported, "", "", "not implemented"))); errors.Is(err, ErrUnimplemented) {
+		t.Errorf("a handler's refusal gives %v", err)
+	}
+}

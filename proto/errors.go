@@ -21,6 +21,7 @@ type Error struct {
 	Kind    Kind
 	Op      string // what was attempted: "create"; may be empty
 	Subject string // on what: a path, "chunk ... version 3"; may be empty
+	Ref     Ref    // Subject as values; may be zero; stays in this process
 	Detail  string // why, and what to do; may be empty
 	Err     error  // cause; may be nil; becomes text on the wire
 }
@@ -189,6 +190,9 @@ func FromStatus(err error) error {
 	}
 	if cause := connectionError(st.Message()); cause != nil {
 		return cause
+	}
+	if st.Code() == codes.Unimplemented {
+		return &Error{Kind: NotSupported, Detail: st.Message(), Err: ErrUnimplemented}
 	}
 	return &Error{Kind: kindOfCode(st.Code()), Detail: st.Message()}
 }

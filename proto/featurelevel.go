@@ -6,42 +6,27 @@ import (
 	"github.com/distrifs/distrifs/proto/pb"
 )
 
-// FeatureLevel selects the formats that a cluster may use. It is stored in the master's log and
-// only an operator raises it, so installing new software never prevents a rollback.
+// FeatureLevel selects the formats that a cluster may use. It is stored in the master's log. Above
+// OldestLevel only an operator raises it, so installing new software does not prevent a rollback.
 type FeatureLevel uint32
 
-// The feature levels; docs/UPGRADING.md lists their formats.
+// The levels at which a cluster can run; docs/UPGRADING.md lists their formats.
 const (
-	FeatureLevel1  FeatureLevel = 1 + iota // the first release, which states no level
-	FeatureLevel2                          // log op codes 28 and 29, and checkpoint format 7
-	FeatureLevel3                          // restores: log op codes 30 and 31, and checkpoint format 8
-	FeatureLevel4                          // several masters; log op codes 32 and 33, and checkpoint format 9
-	FeatureLevel5                          // identities and volumes: log op codes 34 to 37 and 40, and checkpoint format 10
-	FeatureLevel6                          // policies, erasure coding and space: log op codes 42 to 63, and checkpoint format 11
-	FeatureLevel7                          // search leases and chunk leases
-	FeatureLevel8                          // tombstones: log op codes 64 to 67, and checkpoint format 12
-	FeatureLevel9                          // log op codes 68 to 79, and checkpoint format 13
-	FeatureLevel10                         // snapshots, quotas and trash: log op codes 80 to 127, and checkpoint format 14
-	FeatureLevel11                         // mirrors, and flags in snapshots: log op code 128, and checkpoint format 15
-	FeatureLevel12                         // log op codes 129 to 159, and checkpoint format 16
-	FeatureLevel13                         // log op codes 160 to 191, and checkpoint format 17
-	FeatureLevel14                         // the file "decommissioned" in a data directory
-	FeatureLevel15                         // log op codes 192 to 223, and checkpoint format 18
-	FeatureLevel16                         // log op codes 224 to 239, and checkpoint format 19
-	FeatureLevel17                         // log op codes from 240, checkpoint format 20, and proofs, counts and histories in footers
+	OldestLevel    FeatureLevel = 16 // the highest of release 0.5.0; a master raises older stored data to it
+	FeatureLevel17 FeatureLevel = 17 // log op codes from 240, checkpoint format 20, and proofs, counts and histories in footers
 )
 
 // LevelRange is the range of feature levels that a program supports, both ends included.
 type LevelRange struct{ Min, Max FeatureLevel }
 
 // SupportedLevels returns the range of this software.
-func SupportedLevels() LevelRange { return LevelRange{FeatureLevel1, FeatureLevel17} }
+func SupportedLevels() LevelRange { return LevelRange{OldestLevel, FeatureLevel17} }
 
 // LevelRangeOf decodes a peer's range. A peer that states none supports level 1 only.
 func LevelRangeOf(wire *pb.LevelRange) LevelRange {
 	return LevelRange{
-		Min: max(FeatureLevel(wire.GetMin()), FeatureLevel1),
-		Max: max(FeatureLevel(wire.GetMax()), FeatureLevel1),
+		Min: max(FeatureLevel(wire.GetMin()), 1),
+		Max: max(FeatureLevel(wire.GetMax()), 1),
 	}
 }
 
@@ -63,4 +48,27 @@ func (r LevelRange) String() string {
 		return fmt.Sprintf("level %d", r.Min)
 	}
 	return fmt.Sprintf("levels %d to %d", r.Min, r.Max)
+}
+
+// OldClusterStep is the advice for a cluster whose masters are older than release 0.5.0.
+const OldClusterStep = `follow "From an earlier release" in docs/UPGRADING.md`
+
+// CheckRelease refuses a peer that is older than release 0.5.0, and gives the upgrade step. role is
+// the kind of program, such as "client".
+func CheckRelease(role string, supported LevelRange) error {
+	if supported.Max >= OldestLevel {
+		return nil
+	}
+	return E(NotSupported, "", "", "this "+role+" is older than release 0.5.0, so the cluster refuses it; upgrade it")
+}
+
+// CheckClusterLevel refuses a cluster whose master reports a level below OldestLevel, and gives the
+// upgrade step. A master of 0.1.0 reports 0.
+func CheckClusterLevel(op, subject string, reported uint32) error {
+	if FeatureLevel(reported) >= OldestLevel {
+		return nil
+	}
+	return E(NotSupported, op, subject, fmt.Sprintf(
+		"the cluster is at feature level %d; if its masters run 0.5.0, run 'distrifs feature-level %d', and otherwise %s",
+		max(reported, 1), OldestLevel, OldClusterStep))
 }

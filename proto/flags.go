@@ -1,7 +1,7 @@
 package proto
 
 // InodeFlags are the attributes of chattr(1) that DistriFS implements, with their values in
-// FS_IOC_GETFLAGS. They need feature level 10.
+// FS_IOC_GETFLAGS.
 type InodeFlags uint32
 
 // The flags.

@@ -34,7 +34,7 @@ type Attr struct {
 	Flags                      proto.InodeFlags
 
 	// LiveGeneration is set in a snapshot. Together with Inode.FileNumber it is the id that the
-	// inode has, or had, in the live tree. Masters up to 0.3.0 leave it 0.
+	// inode has, or had, in the live tree.
 	LiveGeneration uint32
 
 	lease    Lease

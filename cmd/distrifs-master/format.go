@@ -2,6 +2,7 @@ package main
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -44,7 +45,7 @@ func (o *options) format(log *slog.Logger) error {
 		if o.advertise, err = cli.Advertised(cmp.Or(o.advertise, o.listen), listener); err != nil {
 			return err
 		}
-		master, err := meta.Open(o.config(log))
+		master, err := meta.Open(context.Background(), o.config(log))
 		if err != nil {
 			return err
 		}

@@ -172,7 +172,7 @@ func (o *options) run(ctx context.Context) error {
 	}
 	config := o.config(log)
 	config.Metrics = endpoints.Registry()
-	master, err := meta.OpenContext(ctx, config)
+	master, err := meta.Open(ctx, config)
 	if errors.Is(err, cli.ErrInterrupted) {
 		log.Info("stopped before joining")
 		return listener.Close()

@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/distrifs/distrifs/client"
+	"github.com/distrifs/distrifs/client/hooks"
 	"github.com/distrifs/distrifs/cmd/internal/cli"
 	"github.com/distrifs/distrifs/internal/disk"
 	"github.com/distrifs/distrifs/internal/keeper"
@@ -107,7 +108,7 @@ func existingAncestor(path string) string {
 	return path
 }
 
-func cacheError(c *client.Client) error { return client.MountLink{Client: c}.DiskCacheError() }
+func cacheError(c *client.Client) error { return hooks.Mount(c).DiskCacheError() }
 
 var networkFilesystems = []string{"nfs", "nfs4", "cifs", "smb3", "ceph", "lustre", "9p", "afs"}
 

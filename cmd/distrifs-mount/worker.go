@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/distrifs/distrifs/client"
+	"github.com/distrifs/distrifs/client/hooks"
 	"github.com/distrifs/distrifs/cmd/internal/cli"
 	"github.com/distrifs/distrifs/cmd/internal/monitor"
 	"github.com/distrifs/distrifs/cmd/internal/sysmon"
@@ -169,7 +170,7 @@ func (w *worker) start(ctx context.Context) (server *fusefs.Server, err error) {
 	}
 	opts := w.clientOptions()
 	opts.CacheFS = w.cacheDisk()
-	if w.mount.Client, err = client.NewSuccession(w.plan.from.master, opts, store); err != nil {
+	if w.mount.Client, err = hooks.NewSuccession(w.plan.from.master, opts, store); err != nil {
 		return nil, err
 	}
 	if node := os.Getenv(succession.ClaimVariable); node != "" && !w.plan.options.ReadOnly {
@@ -222,7 +223,7 @@ func (w *worker) prove(ctx context.Context) error {
 	opts := w.clientOptions()
 	opts.Subfolder, opts.NoLeases = "", true // the directory may have been renamed
 	opts.CacheDir, opts.CacheSize = "", 0
-	trial, err := client.NewSuccession(w.plan.from.master, opts, store)
+	trial, err := hooks.NewSuccession(w.plan.from.master, opts, store)
 	if err == nil {
 		err = trial.Connect(ctx)
 	}

@@ -94,6 +94,12 @@ func (e *Entry) Who() string {
 	return "anonymous@" + e.host
 }
 
+// Host returns the peer's IP address, or LocalHost.
+func (e *Entry) Host() string { return e.host }
+
+// LocalHost is the host of a peer on a Unix socket.
+const LocalHost = "local"
+
 // Leave must be called when the connection has been closed. It may be repeated.
 func (e *Entry) Leave() {
 	e.gate.mu.Lock()
@@ -166,7 +172,7 @@ func (g *Gate) examine(conn net.Conn, local *net.UnixConn) (*Entry, error) {
 
 func hostOf(addr net.Addr) string {
 	if addr == nil || addr.Network() == "unix" {
-		return "local"
+		return LocalHost
 	}
 	host, _, _ := net.SplitHostPort(addr.String())
 	return cmp.Or(host, addr.String())
@@ -230,7 +236,8 @@ func hungUp(err error) bool {
 	return errors.Is(err, io.EOF) || errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE)
 }
 
-// ErrNoCredentials is the refusal of a peer that has presented no certificate.
+// ErrNoCredentials is the refusal of a peer that has presented no certificate. Clients recognize it
+// by its detail, so the wording is part of the protocol.
 var ErrNoCredentials = proto.E(proto.Unauthenticated, "", "",
 	"this cluster is secure and no credentials were found for this program's role; pass --credentials DIR, or get some with 'distrifs join'")
 

@@ -81,7 +81,9 @@ func Join(ctx context.Context, o JoinOptions) (*Credentials, error) {
 		req.UnixSeconds = time.Now().Unix()
 		return pb.NewEnrollmentClient(conn).Enroll(ctx, req)
 	})
-	if err != nil {
+	if proto.KindOf(err) == proto.Unauthenticated {
+		return nil, fmt.Errorf("%w; create a new token with 'distrifs token create'", err)
+	} else if err != nil {
 		return nil, err
 	}
 	return saveNew(File(o.Dir, o.Token.Role), key, reply.Certificate)

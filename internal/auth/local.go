@@ -9,6 +9,7 @@ import (
 	"os"
 	"time"
 
+	"github.com/distrifs/distrifs/internal/boottime"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -28,7 +29,9 @@ const (
 )
 
 func binding(uid uint32) ([]byte, error) {
-	boot, err := bootID()
+	var boot [bootIDSize]byte
+	id, err := boottime.BootID()
+	copy(boot[:], id)
 	return binary.LittleEndian.AppendUint32(boot[:], uid), err
 }
 

@@ -3,17 +3,9 @@ package auth
 import (
 	"errors"
 	"net"
-	"os"
-	"sync"
 
 	"golang.org/x/sys/unix"
 )
-
-var bootID = sync.OnceValues(func() (id [bootIDSize]byte, err error) {
-	text, err := os.ReadFile("/proc/sys/kernel/random/boot_id")
-	copy(id[:], text)
-	return id, err
-})
 
 func peerUID(conn *net.UnixConn) (uid uint32, err error) {
 	raw, err := conn.SyscallConn()

@@ -7,6 +7,4 @@ import (
 	"net"
 )
 
-func bootID() (id [bootIDSize]byte, err error) { return id, errors.ErrUnsupported }
-
 func peerUID(*net.UnixConn) (uint32, error) { return 0, errors.ErrUnsupported }

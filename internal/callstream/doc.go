@@ -3,7 +3,7 @@
 //
 // The stream is only a shortcut. The Server runs the handlers and the interceptor of the unary RPCs,
 // and whatever the stream cannot take is left to the caller to send as a unary RPC: calls before it
-// is ready, large requests, calls beyond the server's limit, and all calls to an older server.
+// is ready, large requests, and calls beyond the server's limit.
 //
 // # Invariants
 //

@@ -9,8 +9,7 @@ import (
 )
 
 // NoteRecall tells the client of a carried call that its handler is waiting for a recall, or was. It
-// does not block. A note may replace the one before it, and a unary RPC gets none. An older client
-// takes it for an empty piece of the reply.
+// does not block. A note may replace the one before it, and a unary RPC gets none.
 func NoteRecall(ctx context.Context, note *pb.RecallWait) {
 	call, carried := grpc.ServerTransportStreamFromContext(ctx).(*serverCall)
 	if !carried || call.note.Swap(note) != nil {

@@ -263,7 +263,7 @@ func (j *judge) writes() {
 	case writable < j.Replicas:
 		j.add(Warning, "too_few_chunkservers", fmt.Sprintf("%seach chunk should have %d replicas.", few, j.Replicas), more)
 	}
-	if space := usable(j.StatusReply); isLow(space) {
+	if space := j.Usable; isLow(space) {
 		j.add(Warning, "low_space", "Only "+FreeText(space)+" is free.", j.makeSpace())
 	}
 }

@@ -78,7 +78,7 @@ func TestVerdicts(t *testing.T) {
 		{sessions(&pb.ClientLimits{Sessions: 9, SessionsPerIdentity: 2}, "a", "b", "a"), Warning, "many_sessions", true},
 		{func(s *status) { s.ClockJumpSeconds = -7200 }, Warning, "clock_jump", true},
 		{func(s *status) { s.Sessions = []*pb.SessionStatus{{Client: "a", FailedCloses: 1}} }, Warning, "failed_closes", false},
-		{func(s *status) { s.FreeBytes = 99 }, Warning, "low_space", true},
+		{func(s *status) { s.Usable = &pb.UsableSpace{TotalBytes: 1000, FreeBytes: 99} }, Warning, "low_space", true},
 		{func(s *status) { s.Chunks.UnderReplicated = 1 }, Warning, "under_replicated", false},
 		{func(s *status) { s.Chunks.Missing, s.SafeMode = 1, true }, Critical, "missing_chunks safe_mode", false},
 		{func(s *status) { s.Chunks.CorruptReplicas, s.Chunks.Misplaced = 1, 1 }, Warning, "corrupt_replicas misplaced", true},

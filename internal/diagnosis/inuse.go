@@ -12,7 +12,7 @@ import (
 	"github.com/distrifs/distrifs/proto/pb"
 )
 
-// Chunks counts the chunks that hold file data. It works for older masters too.
+// Chunks counts the chunks that hold file data.
 func Chunks(s *pb.StatusReply) uint64 {
 	return s.Chunks.GetTotal() - min(s.Chunks.GetAssigned(), s.Chunks.GetTotal())
 }

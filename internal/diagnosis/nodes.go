@@ -47,7 +47,7 @@ func writable(s *pb.StatusReply, policy *pb.Policy) uint32 {
 }
 
 // Hangs reports whether a disk does not respond.
-func Hangs(d *pb.DiskStatus) bool { return strings.HasPrefix(d.Fault, "hangs:") }
+func Hangs(d *pb.DiskStatus) bool { return strings.HasPrefix(d.Fault, proto.DiskHangs) }
 
 func hasHungDisk(n *pb.NodeStatus) bool { return n.Alive && slices.ContainsFunc(n.Disks, Hangs) }
 

@@ -14,13 +14,8 @@ import (
 // LacksSpace reports whether a verdict on the status may advise making space, which is better done
 // with StatusReply.Space.
 func LacksSpace(s *pb.StatusReply) bool {
-	return isLow(usable(s)) || s.Repair.GetPaused() > 0 || slices.ContainsFunc(s.Nodes, hasFullDisk) ||
+	return isLow(s.Usable) || s.Repair.GetPaused() > 0 || slices.ContainsFunc(s.Nodes, hasFullDisk) ||
 		slices.ContainsFunc(s.Policies.GetInUse(), func(p *pb.PolicyInUse) bool { return isLow(p.Usable) })
-}
-
-// usable falls back on raw space, which is all that an older master reports.
-func usable(s *pb.StatusReply) *pb.UsableSpace {
-	return cmp.Or(s.Usable, &pb.UsableSpace{TotalBytes: s.TotalBytes, FreeBytes: s.FreeBytes})
 }
 
 // ForeignBytes returns what the disks hold beside the cluster's data. It is negative where reflinks

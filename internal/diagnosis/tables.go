@@ -2,8 +2,6 @@ package diagnosis
 
 import (
 	"fmt"
-
-	"github.com/distrifs/distrifs/proto"
 )
 
 const tableNearLimit = 0.8
@@ -16,9 +14,6 @@ func (j *judge) tables() {
 	remedy := "Delete files and empty the trash."
 	if fill.LoweredBySnapshots {
 		remedy = "Delete files, empty the trash, or delete snapshots; the limit is higher without any."
-	}
-	if j.FeatureLevel < uint32(proto.FeatureLevel15) {
-		remedy += " 'distrifs feature-level' shows how to finish the upgrade, which raises the limits."
 	}
 	if fill.Share >= 1 {
 		j.add(Critical, "table_full", fmt.Sprintf("The master's table of %s is full, so creating files fails.", fill.Table), remedy)

@@ -11,17 +11,15 @@ import (
 func TestFullTables(t *testing.T) {
 	for _, c := range []struct {
 		share    float64
-		level    uint32
 		severity Severity
 		text     string
 	}{
-		{0.799, 15, OK, ""},
-		{0.8, 15, Warning, "table_near_limit: The master's table of inodes is 80% full. Delete files and empty the trash."},
-		{0.9, 14, Warning, "finish the upgrade"},
-		{1, 15, Critical, "table_full: The master's table of inodes is full"},
+		{0.799, OK, ""},
+		{0.8, Warning, "table_near_limit: The master's table of inodes is 80% full. Delete files and empty the trash."},
+		{1, Critical, "table_full: The master's table of inodes is full"},
 	} {
 		s := healthy(3)
-		s.FeatureLevel, s.FullestTable = c.level, &pb.TableFill{Table: "inodes", Share: c.share}
+		s.FullestTable = &pb.TableFill{Table: "inodes", Share: c.share}
 		v, text := Of(s, time.Now()), ""
 		for _, p := range v.Problems {
 			text += p.Code + ": " + p.Summary + " " + p.Remedy

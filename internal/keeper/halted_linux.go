@@ -1,13 +1,14 @@
 package keeper
 
 import (
-	"bytes"
 	"errors"
+	"fmt"
 	"os"
 	"strconv"
 	"strings"
 	"time"
 
+	"github.com/prometheus/procfs"
 	"golang.org/x/sys/unix"
 
 	"github.com/distrifs/distrifs/internal/iothread"
@@ -25,17 +26,16 @@ func (r *region) halted(generation uint64) bool {
 	if !held || pid == 0 {
 		return !held
 	}
-	dir := "/proc/" + strconv.Itoa(pid) + "/task/"
-	if main := readThread(dir + strconv.Itoa(pid)); !main.dead && !main.killed {
+	if main := readThread(pid, pid); !main.dead && !main.killed {
 		return false
 	}
-	threads, err := os.ReadDir(dir)
+	threads, err := procfs.AllThreads(pid)
 	if err != nil {
 		return false
 	}
 	var killed []uint64
 	for _, entry := range threads {
-		switch t := readThread(dir + entry.Name()); {
+		switch t := readThread(pid, entry.PID); {
 		case t.dead, t.killed && t.diskOnly:
 		case t.killed:
 			killed = append(killed, t.id)
@@ -61,18 +61,11 @@ func (r *region) halted(generation uint64) bool {
 // notifications. Another thread would only delay the news by idlePoll. It returns nil before Linux
 // 6.9.
 func openWitness(pid int) *os.File {
-	task := "/proc/" + strconv.Itoa(pid) + "/task/"
-	dir, err := os.Open(task)
-	if err != nil {
+	threads, _ := procfs.AllThreads(pid) // in order of creation
+	if main := readThread(pid, pid); len(threads) < 2 || main.dead || main.killed {
 		return nil
 	}
-	defer dir.Close()
-	threads, _ := dir.Readdirnames(2) // in order of creation
-	if main := readThread(task + strconv.Itoa(pid)); len(threads) < 2 || main.dead || main.killed {
-		return nil
-	}
-	id, _ := strconv.Atoi(threads[1])
-	fd, err := unix.PidfdOpen(id, unix.PIDFD_THREAD|unix.PIDFD_NONBLOCK)
+	fd, err := unix.PidfdOpen(threads[1].PID, unix.PIDFD_THREAD|unix.PIDFD_NONBLOCK)
 	if err != nil {
 		return nil
 	}
@@ -99,23 +92,20 @@ type thread struct {
 	diskOnly     bool // it belongs to package iothread
 }
 
-// readStat returns the fields of a thread from its state on (proc_pid_stat(5)).
-func readStat(dir string) []string {
-	stat, _ := os.ReadFile(dir + "/stat")
-	return strings.Fields(string(afterName(stat)))
-}
-
-// afterName skips a stat file's second field, which may contain any byte.
-func afterName(stat []byte) []byte { return stat[bytes.LastIndexByte(stat, ')')+1:] }
-
-func readThread(dir string) (t thread) {
-	const flagsField, exiting = 6, 0x4 // PF_EXITING
-	if stat := readStat(dir); len(stat) > flagsField {
-		if flags, _ := strconv.ParseUint(stat[flagsField], 10, 32); flags&exiting != 0 {
-			return thread{dead: true}
-		}
+func readThread(pid, tid int) (t thread) {
+	process, err := procfs.NewProc(pid)
+	if err != nil {
+		return t
 	}
-	text, _ := os.ReadFile(dir + "/status")
+	task, err := process.Thread(tid)
+	if err != nil {
+		return t
+	}
+	const exiting = 0x4 // PF_EXITING
+	if stat, err := task.Stat(); err == nil && stat.Flags&exiting != 0 {
+		return thread{dead: true}
+	}
+	text, _ := os.ReadFile(fmt.Sprintf("/proc/%d/task/%d/status", pid, tid)) // procfs omits the pending signals
 	for line := range strings.Lines(string(text)) {
 		fields := strings.Fields(line)
 		if len(fields) < 2 {

@@ -10,11 +10,14 @@ import (
 	"log/slog"
 	"os"
 	"os/exec"
+	"strconv"
 	"strings"
 	"syscall"
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/distrifs/distrifs/proto"
 )
 
 // Command starts a worker: distrifs-mount with the arguments of an ordinary mount.
@@ -53,8 +56,9 @@ const (
 const roleVariable = "_DISTRIFS_MOUNT_ROLE"
 
 // The descriptors of a started process. It writes one line to statusFD: statusMark, and then readyLine
-// or its error. Its standard error leads there too until it has joined, to catch the words of a loader
-// or a script that fails.
+// or its error. kindMark and the error's kind come before statusMark, where a starter of 0.5.0 ignores
+// them. Its standard error leads there too until it has joined, to catch the words of a loader or a
+// script that fails.
 const (
 	regionFD = 3 + iota
 	vaultFD
@@ -63,8 +67,17 @@ const (
 	depositFD // only for First: the other end of the vault
 
 	statusMark = "\x00"
+	kindMark   = "\x01"
 	readyLine  = "serving"
 )
+
+// WorkerError is what a started process has reported. Kind is OK if it is of release 0.5.0.
+type WorkerError struct {
+	Kind proto.Kind
+	Text string
+}
+
+func (e *WorkerError) Error() string { return e.Text }
 
 // claimWait is how long a new process may take to show that it is a worker.
 const claimWait = 15 * time.Second
@@ -105,7 +118,7 @@ func (m *Mount) launch(ctx context.Context, cmd Command, file string, role Role,
 		return fmt.Errorf("cannot run %s: %w", cmd.Program, cause(err))
 	}
 	expose(child.Process.Pid)
-	exited, said := make(chan error, 1), make(chan string, 1)
+	exited, said := make(chan error, 1), make(chan WorkerError, 1)
 	go func() {
 		exited <- child.Wait()
 		cmd.logEnd(child.ProcessState)
@@ -113,9 +126,9 @@ func (m *Mount) launch(ctx context.Context, cmd Command, file string, role Role,
 	}()
 	var words string
 	go func() {
-		var line string
-		line, words = readStatus(status)
-		said <- line
+		var report WorkerError
+		report, words = readStatus(status)
+		said <- report
 	}()
 	if role == Spare {
 		cmd.idle() // a shortage of memory may have killed the last worker, and the new one adds to it
@@ -123,14 +136,14 @@ func (m *Mount) launch(ctx context.Context, cmd Command, file string, role Role,
 	var again <-chan time.Time
 	for done, unclaimed := ctx.Done(), time.After(claimWait); ; {
 		select {
-		case line := <-said:
-			switch line {
+		case report := <-said:
+			switch report.Text {
 			case readyLine:
 				return nil
 			case "":
 				return fmt.Errorf("%s ended before it served the mount (%w%s)", cmd.Program, endOf(exited), words)
 			}
-			return errors.New(line)
+			return &report
 		case <-done:
 			done, again = nil, time.Tick(haltPoll/4)
 		case <-again: // it may not be listening yet. It says how that went.
@@ -171,17 +184,19 @@ func copyProgram(file string) (*os.File, error) {
 func pathOf(file *os.File) string { return fmt.Sprintf("/proc/%d/fd/%d", os.Getpid(), file.Fd()) }
 
 // readStatus returns the status line, if one comes, and quotes the first other one.
-func readStatus(status io.Reader) (line, words string) {
+func readStatus(status io.Reader) (report WorkerError, words string) {
 	for lines := bufio.NewScanner(status); lines.Scan(); {
 		before, line, found := strings.Cut(lines.Text(), statusMark)
 		if found {
-			return line, words
+			_, number, _ := strings.Cut(before, kindMark)
+			kind, _ := strconv.ParseUint(number, 10, 32)
+			return WorkerError{proto.Kind(kind), line}, words
 		}
 		if words == "" && before != "" {
 			words = fmt.Sprintf(": %.300q", before)
 		}
 	}
-	return "", words
+	return report, words
 }
 
 // logEnd tells a kill from a panic, whose exit status is 2. state is nil if another call has it.

@@ -109,17 +109,6 @@ func (m *Mount) Replace(ctx context.Context, cmd Command) error {
 	return m.launch(ctx, cmd, cmd.Program, Replacement)
 }
 
-// Suspend makes the worker hand over to nobody. The next one continues without errors, unless the
-// session has expired by then.
-func (m *Mount) Suspend(ctx context.Context) error {
-	generation, err := m.claim()
-	if err != nil {
-		return err
-	}
-	defer m.unlock(generation)
-	return m.displace(ctx, generation-1)
-}
-
 // claim locks the next generation.
 func (m *Mount) claim() (next uint64, err error) {
 	for {

@@ -2,10 +2,10 @@ package keeper
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"os"
 	"os/signal"
 	"runtime"
@@ -20,6 +20,7 @@ import (
 	"github.com/distrifs/distrifs/internal/activity"
 	"github.com/distrifs/distrifs/internal/backoff"
 	"github.com/distrifs/distrifs/internal/succession"
+	"github.com/distrifs/distrifs/proto"
 )
 
 // Started returns the role for which this package has started the process, or "".
@@ -69,10 +70,11 @@ func Starting(ctx context.Context) context.Context {
 // Kernel describes the mount to a worker that is not the first.
 func (w *Worker) Kernel() (succession.Kernel, error) { return succession.KernelCell(w.store()).Load() }
 
-// Contact returns what the previous worker has learned so far.
+// Contact returns what the previous worker has learned so far. It fails if that worker is too old
+// to be replaced by this one.
 func (w *Worker) Contact() (succession.Contact, error) {
 	session, err := succession.SessionCell(w.store()).Load()
-	return session.Contact, err
+	return session.Contact, cmp.Or(err, session.CheckRelease())
 }
 
 // TakeOver returns the store when this worker may serve, and its predecessor's handover unless that
@@ -155,7 +157,7 @@ func (w *Worker) Report(err error) (reported bool) {
 	if err != nil && !errors.Is(err, ErrServed) {
 		line = strings.ReplaceAll(err.Error(), "\n", "; ")
 	}
-	_, _ = io.WriteString(w.status, statusMark+line+"\n") // the starter may be the predecessor, which is gone
+	_, _ = fmt.Fprintf(w.status, "%s%d%s%s\n", kindMark, proto.KindOf(err), statusMark, line) // the starter may be the predecessor, which is gone
 	w.status.Close()
 	w.status = nil
 	return true
@@ -318,7 +320,7 @@ func (w *Worker) stopper(keeper int) func() {
 		one.Lock()
 		defer one.Unlock()
 		n, err := unix.Pread(fd, stat[:], 0)
-		if err == nil && bytes.HasPrefix(afterName(stat[:n]), []byte(" T")) {
+		if err == nil && bytes.HasPrefix(stat[bytes.LastIndexByte(stat[:n], ')')+1:n], []byte(" T")) {
 			runtime.LockOSThread()
 			defer runtime.UnlockOSThread()
 			w.paused.Store(1)

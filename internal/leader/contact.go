@@ -2,6 +2,7 @@ package leader
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"strings"
 	"time"
@@ -70,13 +71,8 @@ func (c *Conn) contact() (contact Contact, changed <-chan struct{}) {
 	return contact, c.updated
 }
 
-// dialErrorOf returns the last part of err, such as "connection refused", if no connection was
-// made. Otherwise it returns "".
+// dialErrorOf returns why no connection was made, such as "connection refused", or "".
 func dialErrorOf(err error) string {
-	failure := proto.ToFailure(proto.FromStatus(err))
-	if !strings.HasPrefix(failure.GetDetail(), "dial ") {
-		return ""
-	}
-	parts := strings.Split(failure.Detail, ": ")
-	return parts[len(parts)-1]
+	cause, _ := errors.AsType[proto.DialError](proto.FromStatus(err))
+	return cause.Reason()
 }

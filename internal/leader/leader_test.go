@@ -302,19 +302,18 @@ func TestSoleMasterNeedsNoView(t *testing.T) {
 	})
 }
 
-func TestReleasedMasterIsUpgradedAndGrows(t *testing.T) {
-	for _, given := range []string{"a", "b,a"} {
-		simulate(t, func(t *testing.T, n *network) {
-			old := n.serve("a", false)
-			c := n.dial("ours", given)
-			expectRoute(t, c, "a")
-			old.kill()
-			n.start("a").follows("", "a", "c")
-			n.start("c").leads(2, "a", "c")
-			time.Sleep(time.Second)
-			expectRoute(t, c, "c")
-		})
-	}
+// A master of 0.1.0 lacks the service that names the leader.
+func TestOldMasterIsRefusedUntilItIsUpgraded(t *testing.T) {
+	simulate(t, func(t *testing.T, n *network) {
+		old := n.serve("a", false)
+		c := n.dial("ours", "b,a") // a single address is called anyway
+		expectRefusal(t, c, proto.NotSupported, "older than release 0.5.0")
+		old.kill()
+		n.start("a").follows("", "a", "c")
+		n.start("c").leads(2, "a", "c")
+		time.Sleep(time.Second)
+		expectRoute(t, c, "c")
+	})
 }
 
 func TestMembersComeAndGo(t *testing.T) {

@@ -2,10 +2,9 @@ package leader
 
 import (
 	"context"
+	"errors"
 
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/connectivity"
 	"google.golang.org/grpc/status"
 
 	"github.com/distrifs/distrifs/internal/backoff"
@@ -71,14 +70,7 @@ func (c *Conn) follow(ctx context.Context, m *member) {
 				delays.Reset()
 			}
 		}
-		if cancel(); status.Code(err) == codes.Unimplemented {
-			if m.conn.GetState() != connectivity.Ready { // gRPC lets calls through just before it says so
-				continue
-			}
-			// A master that predates groups serves alone, until it is restarted with a newer program.
-			show(&pb.MasterView{Serving: true}, nil)
-			m.conn.WaitForStateChange(ctx, connectivity.Ready)
-		}
+		cancel()
 		show(nil, err)
 		if delays.Wait(ctx) != nil {
 			return
@@ -86,11 +78,14 @@ func (c *Conn) follow(ctx context.Context, m *member) {
 	}
 }
 
-// refusalOf returns err if it is about credentials, the cluster or the clock, and otherwise nil.
+// refusalOf returns err if it is about credentials, the cluster, the clock or the release, and otherwise nil.
 func refusalOf(err error) error {
 	switch err = proto.FromStatus(err); proto.KindOf(err) {
 	case proto.Unauthenticated, proto.WrongCluster, proto.Invalid:
 		return err
+	}
+	if errors.Is(err, proto.ErrUnimplemented) {
+		return proto.E(proto.NotSupported, "", "", "that is not a master, or is older than release 0.5.0; for the latter, "+proto.OldClusterStep)
 	}
 	return nil
 }

@@ -2,9 +2,8 @@ package logpaths
 
 import (
 	"context"
+	"errors"
 	"log/slog"
-	"regexp"
-	"strconv"
 	"sync/atomic"
 
 	"github.com/distrifs/distrifs/proto"
@@ -48,20 +47,27 @@ func (h handler) Handle(ctx context.Context, record slog.Record) error {
 	return h.Handler.Handle(ctx, record)
 }
 
-var mention = regexp.MustCompile(`\binode (\d+)`)
-
 // inodeOf returns the attribute "inode", or else the first inode that an error names, or 0.
 func inodeOf(record slog.Record) proto.InodeID {
-	var number string
+	var cause error
 	for attr := range record.Attrs {
-		if attr.Key == "inode" {
-			number = attr.Value.String()
-		} else if attr.Key == "error" && number == "" {
-			if match := mention.FindStringSubmatch(attr.Value.String()); match != nil {
-				number = match[1]
+		switch value := attr.Value.Any().(type) {
+		case proto.InodeID:
+			if attr.Key == "inode" {
+				return value
 			}
+		case uint64:
+			if attr.Key == "inode" {
+				return proto.InodeID(value)
+			}
+		case error:
+			cause = value
 		}
 	}
-	ino, _ := strconv.ParseUint(number, 10, 64)
-	return proto.InodeID(ino)
+	for e, ok := errors.AsType[*proto.Error](cause); ok; e, ok = errors.AsType[*proto.Error](e.Err) {
+		if e.Ref.Inode != 0 {
+			return e.Ref.Inode
+		}
+	}
+	return 0
 }

@@ -25,3 +25,12 @@ func Escape(text string) string {
 	}
 	return b.String()
 }
+
+// Valid replaces invalid UTF-8, which a string of protobuf must not contain.
+func Valid(text string) string { return strings.ToValidUTF8(text, "\uFFFD") }
+
+// Clip returns the start of text as valid UTF-8 of at most limit bytes, in memory of its own.
+func Clip(text string, limit int) string {
+	text = Valid(text)
+	return strings.Clone(strings.ToValidUTF8(text[:min(len(text), limit)], "")) // drops a split character
+}

@@ -1,10 +1,6 @@
 package succession
 
-// What the Kubernetes driver and its workers agree on for a ReadWriteOnce volume.
-const (
-	// ClaimVariable names the node for which a worker claims its directory. It is no mount option, so
-	// that an older worker can take the mount over in a rollback.
-	ClaimVariable = "_DISTRIFS_MOUNT_CLAIM"
-	// ClaimRefused is part of the error of a worker that finds the directory claimed.
-	ClaimRefused = "another node is using the volume"
-)
+// ClaimVariable names the Kubernetes node for which a worker claims a ReadWriteOnce volume. It is no
+// mount option, so that an older worker can take the mount over in a rollback. A worker that finds
+// the volume claimed fails with proto.Conflict.
+const ClaimVariable = "_DISTRIFS_MOUNT_CLAIM"

@@ -8,8 +8,8 @@
 //
 //   - One process writes at a time, and it may be killed between any two stores. So a record counts
 //     only once its key is set, and a Cell changes with one store.
-//   - A successor may be a later or an earlier release. Layout 1 (store.go) may gain marks, fields
-//     and tables that others can ignore (see Session.Complete); any other change needs a new Version.
+//   - A successor may be a later release, or 0.5.0. Layout 1 (store.go) may gain marks, fields
+//     and tables that others can ignore; any other change needs a new Version.
 //   - The memory is sparse. Freed records are reused first, so its size follows the peak use.
 //
 // Table.mu is a leaf. Nothing blocks. A nil Table or Cell stores nothing, for a mount without a keeper.

@@ -13,9 +13,9 @@ type Handover struct {
 	Files  []File            // the open ones. The kernel caches no attributes or entries.
 	Decoys map[uint64]uint64 // the inodes that decoy nodes stand for
 
-	Dentries map[uint64]Dentry // of directories, by node; 0.3.0 hands over none
+	Dentries map[uint64]Dentry // of directories, by node
 
-	Sightings []Sighting // 0.4.0 hands over none
+	Sightings []Sighting
 }
 
 // Sighting is a name under which a call that is still in progress may have found a node.
@@ -56,7 +56,7 @@ type File struct {
 	Change         uint64
 	Mode, UID, GID uint32
 	Mapped         bool
-	NoPages        bool // the kernel caches none; 0.3.0 never says so
+	NoPages        bool // the kernel caches none
 	Bases          Bases
 }
 
@@ -64,6 +64,6 @@ type File struct {
 type Bases struct {
 	Copies map[uint64][]byte
 	Sums   map[uint64][]uint32 // CRC-32C, in blocks of 512 pages; 0 is none and 1 unknown
-	Hashes map[uint64][]uint32 // the high half of each such page's XXH64; 0.3.0 has none
+	Hashes map[uint64][]uint32 // the high half of each such page's XXH64
 	Lost   bool                // a crash has taken those of the other pages
 }

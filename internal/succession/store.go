@@ -1,6 +1,7 @@
 package succession
 
 import (
+	"errors"
 	"os"
 	"time"
 )
@@ -27,11 +28,9 @@ type Store struct {
 	Failed    *Table // key: a directory whose next sync must report a loss
 	Unsynced  *Table // chunks that a sync must cover
 	Lost      *Table // files whose loss of data is still to be reported
-
-	// These are valid only if Session.Complete is set.
-	Locks  *Table // locked ranges
-	Owners *Table // who has requested locks through each handle
-	Bases  *Table // the clean contents of pages that a mapping may have changed
+	Locks     *Table // locked ranges
+	Owners    *Table // who has requested locks through each handle
+	Bases     *Table // the clean contents of pages that a mapping may have changed
 }
 
 // FirstNumber is above all handles and sequence numbers that earlier workers used.
@@ -65,8 +64,7 @@ type Session struct {
 	Welcome []byte // a pb.Welcome
 	Root    uint64 // the inode that is mounted
 
-	// Complete says that the tables which 0.3.0 does not know are current. That release drops the
-	// field when it records a Welcome, which is before it can change what they describe.
+	// Complete is set by every worker since 0.4.0. Without it, 0.5.0 discards Locks, Owners and Bases.
 	Complete bool
 	Nonce    uint64 // for the Hellos that replace this session
 
@@ -76,7 +74,15 @@ type Session struct {
 	Contact Contact
 }
 
-// Contact is what a worker has learned about reaching its cluster. 0.3.0 leaves it zero.
+// CheckRelease refuses the state of a worker that kept no locks or bases in the store.
+func (s *Session) CheckRelease() error {
+	if s.Complete {
+		return nil
+	}
+	return errors.New("the mount runs a release older than 0.5.0; unmount it and mount again, or restart it into 0.5.0 first")
+}
+
+// Contact is what a worker has learned about reaching its cluster.
 type Contact struct {
 	Cluster string
 	Masters []string // beside those that the mount was given
@@ -95,7 +101,7 @@ const (
 	nodeWords
 
 	// NodeName is the same word without a Handover. If its top bit is set, the others are the XXH64 of
-	// the node's last name XOR the directory's inode, or 0 for several names. 0.4.0 never sets that bit.
+	// the node's last name XOR the directory's inode, or 0 for several names.
 	NodeName = NodeLookups
 )
 
@@ -202,7 +208,7 @@ const (
 	atQueued    = 64
 	atHandles   = 128
 	atNodes     = 256
-	atLocks     = 400 // in 0.3.0, Nodes reaches from here to atHandover but uses little of it
+	atLocks     = 400
 	atOwners    = 416
 	atBases     = 432
 	atHandover  = 512

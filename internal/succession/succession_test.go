@@ -3,6 +3,7 @@ package succession
 import (
 	"bytes"
 	"encoding/binary"
+	"encoding/json"
 	"flag"
 	"fmt"
 	"maps"
@@ -147,4 +148,16 @@ func FuzzOpen(f *testing.F) {
 			t.Errorf("record %d is in use", r)
 		}
 	})
+}
+
+func TestStateOfRelease030IsRefused(t *testing.T) {
+	for text, refused := range map[string]bool{`{"Root":1}`: true, `{"Root":1,"Complete":true}`: false} {
+		var session Session
+		if err := json.Unmarshal([]byte(text), &session); err != nil {
+			t.Fatal(err)
+		}
+		if err := session.CheckRelease(); (err != nil) != refused || refused && !strings.Contains(err.Error(), "into 0.5.0 first") {
+			t.Errorf("%s: %v", text, err)
+		}
+	}
 }

@@ -63,7 +63,6 @@ type restorer struct {
 	entries []Entry
 	gaps    []Gap
 	setting *pb.TrashSetting
-	level   proto.FeatureLevel // 0: the master does not say
 
 	total      uint64
 	failed     map[uint64]bool   // inodes that have not come back
@@ -123,9 +122,10 @@ func (r *restorer) load(ctx context.Context) (err error) {
 		r.entries = append(r.entries, page.Entries...)
 		return nil
 	})
-	if r.setting, r.level = last.GetSetting(), proto.FeatureLevel(last.GetFeatureLevel()); err != nil || r.level == 0 {
+	if err != nil {
 		return err
 	}
+	r.setting = last.GetSetting()
 	_, err = eachPage(ctx, r.tree, r.name, r.place, true, func(page *pb.ListTrashReply) error {
 		r.gaps = append(r.gaps, page.Gaps...)
 		return nil
@@ -174,9 +174,6 @@ func (r *restorer) restoreRoot(ctx context.Context, trash *Trash, root Entry) er
 	}
 
 	plan, outer := trash.Contents(root, false), append(way, root)
-	if outer[0].Stranded && r.level < proto.FeatureLevel12 {
-		return r.fail(proto.NotSupported, "its directory is gone, and restoring without that needs feature level 12")
-	}
 	journals, err := r.journalsOf(ctx, root)
 	if err == nil {
 		err = r.prepare(ctx, plan, slices.Concat(outer, journals), target)
@@ -233,15 +230,12 @@ func (r *restorer) prepare(ctx context.Context, plan Plan, outer []Entry, target
 		return err
 	}
 	r.reportOmissions(plan)
-	if r.level < proto.FeatureLevel12 && (len(outer) == 0 || len(plan.Levels) > 0 || IsDir(outer[len(outer)-1])) {
-		r.remark(Omission{Path: r.path, Reason: "below feature level 12, names that have left the trash are not reported"})
-	}
 	return nil
 }
 
 // checkQuota asks whether the quotas have room for all entries together.
 func (r *restorer) checkQuota(ctx context.Context, entries []Entry, target string) error {
-	if len(entries) == 0 || r.level == 0 {
+	if len(entries) == 0 {
 		return nil
 	}
 	dir, isDir, err := r.tree.Lstat(ctx, target+"/")

@@ -65,7 +65,7 @@ func (c *troubled) Locks() (*pb.ListLocksReply, error) {
 func TestAnOpenPageHasNoNames(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := &troubled{}
-		p := New(c)
+		p := New(c, &Logins{})
 		p.locks.get(c.Locks)
 		synctest.Wait()
 		open := ask(p, "GET", "https://m/api/state", "", "").Body.String()

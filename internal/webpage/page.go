@@ -73,11 +73,8 @@ type scan struct {
 	began     time.Time
 }
 
-// New returns the page of a cluster.
-func New(cluster Cluster) *Page { return NewShared(cluster, &Logins{}) }
-
-// NewShared is New for a master that shares the tokens of its logins with others.
-func NewShared(cluster Cluster, tokens *Logins) *Page {
+// New returns the page of a cluster. The masters share the tokens of its logins.
+func New(cluster Cluster, tokens *Logins) *Page {
 	p := &Page{cluster: cluster, tokens: tokens, mux: http.NewServeMux(), scanning: make(chan struct{}, 1)}
 	files, _ := fs.Sub(static, "static") // the name is valid
 	p.mux.Handle("GET /", http.FileServerFS(files))

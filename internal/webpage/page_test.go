@@ -78,7 +78,7 @@ func sees(p *Page, token string) bool {
 func TestLogin(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := &fakeCluster{}
-		p := New(c)
+		p := New(c, &Logins{})
 		want := func(ok bool, what string) {
 			t.Helper()
 			if !ok {
@@ -112,7 +112,7 @@ func TestLogin(t *testing.T) {
 }
 
 func TestLoginNeedsTLSOffLoopback(t *testing.T) {
-	p := New(&fakeCluster{secure: true})
+	p := New(&fakeCluster{secure: true}, &Logins{})
 	if w := ask(p, "GET", "http://m:9430/", "", ""); w.Header().Get("Location") != "https://m:9430/" {
 		t.Errorf("the page: status %d, headers %v", w.Code, w.Header())
 	}
@@ -127,7 +127,7 @@ func TestLoginNeedsTLSOffLoopback(t *testing.T) {
 
 func TestFollowerPointsToTheLeader(t *testing.T) {
 	c := &fakeCluster{secure: true}
-	p := New(c)
+	p := New(c, &Logins{})
 	token := logIn(p, p.NewCode(auth.Peer{ID: 1}))
 	sees(p, token) // a cached status must not outlive the leadership
 	c.down = errors.New("no quorum")
@@ -144,7 +144,7 @@ func TestFollowerPointsToTheLeader(t *testing.T) {
 func TestSlowScansAreShared(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := &fakeCluster{scanTime: 3 * time.Second}
-		p := New(c)
+		p := New(c, &Logins{})
 		for start := time.Now(); time.Since(start) < time.Minute; time.Sleep(time.Second) {
 			p.recentScan(t.Context())
 		}
@@ -157,7 +157,7 @@ func TestSlowScansAreShared(t *testing.T) {
 func TestOnlyAdministratorsSeeWhatIsLocked(t *testing.T) {
 	for _, role := range []auth.Role{"", auth.RoleViewer, auth.RoleAdmin} { // the first has an open cluster
 		synctest.Test(t, func(t *testing.T) {
-			p := New(&fakeCluster{secure: role != ""})
+			p := New(&fakeCluster{secure: role != ""}, &Logins{})
 			token := logIn(p, p.NewCode(auth.Peer{ID: 1, Role: cmp.Or(role, auth.RoleAdmin)}))
 			sees(p, token)
 			synctest.Wait()
@@ -172,7 +172,7 @@ func TestOnlyAdministratorsSeeWhatIsLocked(t *testing.T) {
 func TestPollsDoNotWaitForLocks(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := &fakeCluster{listTime: 3 * time.Second}
-		p, start := New(c), time.Now()
+		p, start := New(c, &Logins{}), time.Now()
 		for range 50 {
 			p.locks.get(c.Locks)
 			time.Sleep(time.Second)
@@ -224,7 +224,7 @@ func TestChartsOfAnyHistory(t *testing.T) {
 
 func TestMastersShareLoginsAndLogouts(t *testing.T) {
 	c := &fakeCluster{secure: true}
-	one, other := New(c), New(c)
+	one, other := New(c, &Logins{}), New(c, &Logins{})
 	code := one.NewCode(auth.Peer{ID: 1})
 	token := logIn(one, one.NewCode(auth.Peer{ID: 1}))
 	loggedIn, _ := one.tokens.Share()

@@ -104,13 +104,13 @@ func wantRestored(t *testing.T, d disk.FS) {
 	must(t, err)
 	stats, r := st.Stats(), st.LastRestore()
 	if stats.Files != 1 || stats.Chunks != 1 || stats.Sessions+stats.Orphans+stats.Assigned != 0 ||
-		!r.Pending || r.Epoch.Start() != uint64(taken.UnixMilli()) || st.FeatureLevel() != proto.FeatureLevel3 {
+		!r.Pending || r.Epoch.Start() != uint64(taken.UnixMilli()) || st.FeatureLevel() != proto.OldestLevel {
 		t.Errorf("restored %+v, %+v", stats, r)
 	}
 }
 
 func TestBackupHasTombstonesAndRestoreDropsThem(t *testing.T) {
-	st := sample(t, 1, proto.FeatureLevel8)
+	st := sample(t, 1, 8)
 	expire := &state.ExpireSession{Session: st.Sessions()[0].ID, Inodes: []proto.InodeID{2}}
 	if r := st.Apply(st.Applied()+1, expire); r.Kind != proto.OK {
 		t.Fatal(r.Kind)
@@ -128,7 +128,7 @@ func TestBackupHasTombstonesAndRestoreDropsThem(t *testing.T) {
 }
 
 func TestGoldenBackupsRestore(t *testing.T) {
-	for level := proto.FeatureLevel1; level <= proto.FeatureLevel3; level++ {
+	for level := proto.FeatureLevel(1); level <= 3; level++ {
 		name, got := fmt.Sprintf("testdata/v1-level%d.backup", level), encode(t, sample(t, 1, level), taken)
 		if *update {
 			must(t, os.WriteFile(name, got, 0o644))
@@ -152,7 +152,7 @@ func reseal(data []byte) []byte {
 }
 
 func TestBadSourceChangesNothing(t *testing.T) {
-	good := encode(t, sample(t, 1, proto.FeatureLevel2), taken)
+	good := encode(t, sample(t, 1, 2), taken)
 	refused := func(data []byte, kinds ...proto.Kind) {
 		t.Helper()
 		d := diskWith(t, data)
@@ -178,7 +178,7 @@ func TestBadSourceChangesNothing(t *testing.T) {
 }
 
 func FuzzLoad(f *testing.F) {
-	for level := proto.FeatureLevel1; level <= proto.FeatureLevel3; level++ {
+	for level := proto.FeatureLevel(1); level <= 3; level++ {
 		f.Add(encode(f, sample(f, 1, level), taken), true)
 	}
 	f.Fuzz(func(t *testing.T, data []byte, seal bool) {
@@ -194,7 +194,7 @@ func FuzzLoad(f *testing.F) {
 }
 
 func TestBadTargetChangesNothing(t *testing.T) {
-	good := encode(t, sample(t, 1, proto.FeatureLevel2), taken)
+	good := encode(t, sample(t, 1, 2), taken)
 	for want, prepare := range map[proto.Kind]func(*disk.Mem){
 		proto.Exists: func(d *disk.Mem) { must(t, errors.Join(d.Mkdir("/new", 0o700), d.Mkdir("/new/x", 0o700))) },
 		proto.InUse: func(d *disk.Mem) {
@@ -249,7 +249,7 @@ func crashes(d *disk.Mem, run func()) (during []*disk.Mem, after *disk.Mem) {
 }
 
 func TestCrashDuringRestore(t *testing.T) {
-	d := diskWith(t, encode(t, sample(t, 1, proto.FeatureLevel1), taken))
+	d := diskWith(t, encode(t, sample(t, 1, 1), taken))
 	during, after := crashes(d, func() { must(t, restoreOn(d, "/b")) })
 	wantRestored(t, after)
 	unfinished := 0
@@ -283,7 +283,7 @@ func TestLaterRestoreHasAHigherEpoch(t *testing.T) {
 }
 
 func TestSaveIsAtomic(t *testing.T) {
-	st := sample(t, 1, proto.FeatureLevel2)
+	st := sample(t, 1, 2)
 	old, next := encode(t, st, taken), encode(t, st, taken.Add(time.Hour))
 	d := diskWith(t, old)
 	during, after := crashes(d, func() {
@@ -299,7 +299,7 @@ func TestSaveIsAtomic(t *testing.T) {
 }
 
 func TestFailedSaveChangesNothing(t *testing.T) {
-	good, foreign := encode(t, sample(t, 1, proto.FeatureLevel2), taken), encode(t, sample(t, 2, proto.FeatureLevel2), taken)
+	good, foreign := encode(t, sample(t, 1, 2), taken), encode(t, sample(t, 2, 2), taken)
 	for name, c := range map[string]struct {
 		old, stream []byte
 		fault       disk.Op
@@ -347,7 +347,7 @@ func TestBackupThatHangsBecomesOverdue(t *testing.T) {
 
 func TestSchedule(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		d, st := disk.NewMem(), sample(t, 1, proto.FeatureLevel2)
+		d, st := disk.NewMem(), sample(t, 1, 2)
 		start := func() (*Schedule, context.CancelFunc) {
 			s := NewSchedule(ScheduleConfig{
 				FS: d, Dir: "/b", Every: time.Hour, Keep: 2, Cluster: st.Config().Cluster, Log: slog.New(slog.DiscardHandler), Now: time.Now,
@@ -362,7 +362,7 @@ func TestSchedule(t *testing.T) {
 		others := map[string][]byte{
 			"manual.backup": good, prefix + "by-hand.backup": good,
 			prefix + "19990101T000000Z.backup": good[:100],
-			prefix + "19990102T000000Z.backup": encode(t, sample(t, 2, proto.FeatureLevel2), taken),
+			prefix + "19990102T000000Z.backup": encode(t, sample(t, 2, 2), taken),
 		}
 		must(t, d.Mkdir("/b", 0o700))
 		must(t, disk.ReplaceFile(d, "/b/"+prefix+"19990103T000000Z.backup"+partial+"X", nil, 0o600))
@@ -408,7 +408,7 @@ func TestSchedule(t *testing.T) {
 func TestScheduleKeepsTheLastBackupsWhateverTheirDates(t *testing.T) {
 	for _, hours := range []time.Duration{9, -9, 40_000, -40_000} {
 		synctest.Test(t, func(t *testing.T) {
-			d, st := disk.NewMem(), sample(t, 1, proto.FeatureLevel2)
+			d, st := disk.NewMem(), sample(t, 1, 2)
 			var written []string // newest first
 			run := func(ahead, lasts time.Duration, kept int) {
 				t.Helper()
@@ -444,7 +444,7 @@ func TestLargeBackupsAreReadAgainSeldom(t *testing.T) {
 // noticesDamage overwrites each backup with zeros, and makes it cut bytes shorter.
 func noticesDamage(t *testing.T, cut int64, after time.Duration) {
 	synctest.Test(t, func(t *testing.T) {
-		d, st := disk.NewMem(), sample(t, 1, proto.FeatureLevel2)
+		d, st := disk.NewMem(), sample(t, 1, 2)
 		defer func(before int64) { rereadBytes = before }(rereadBytes)
 		rereadBytes = int64(len(encode(t, st, taken))) / 5 // five hours
 		var log bytes.Buffer

@@ -26,22 +26,16 @@ type RestoreOptions struct {
 	Now     time.Time
 }
 
-// Restore creates a master's directory from a source and describes that source. The new directory
-// is at feature level 3 or above, and its master waits for the chunkservers' reports.
-func Restore(o RestoreOptions) (Info, error) {
-	choice, err := RestoreNewest(o)
-	return choice.Info, err
-}
-
-// Choice is the source that RestoreNewest has restored.
+// Choice is the source that Restore has restored.
 type Choice struct {
 	Info
 	Path    string  // of the backup or master's directory
 	Skipped []error // why others that may be newer were passed over
 }
 
-// RestoreNewest is Restore from the newest intact one of o.Source and the others.
-func RestoreNewest(o RestoreOptions, others ...string) (Choice, error) {
+// Restore creates a master's directory from the newest intact one of o.Source and the others. The new
+// directory is at proto.OldestLevel or above, and its master waits for the chunkservers' reports.
+func Restore(o RestoreOptions, others ...string) (Choice, error) {
 	sources := append([]string{o.Source}, others...)
 	choice, err := restore(o, sources)
 	if err != nil {
@@ -150,7 +144,7 @@ func restoreCommands(st *state.State, now time.Time) (commands []state.Command) 
 	})
 	epoch := restoreEpoch(st.Config().Epoch, now)
 	return append(commands,
-		&state.RaiseFeatureLevel{Level: max(st.FeatureLevel(), proto.FeatureLevel3)},
+		&state.RaiseFeatureLevel{Level: max(st.FeatureLevel(), proto.OldestLevel)},
 		&state.BeginEpoch{Epoch: epoch},
 		&state.Restore{Epoch: epoch, Generation: st.LastRestore().Generation, Pending: true},
 	)

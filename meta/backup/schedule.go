@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/distrifs/distrifs/internal/disk"
+	"github.com/distrifs/distrifs/internal/printable"
 	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/meta/internal/event"
 	"github.com/distrifs/distrifs/proto"
@@ -234,8 +235,7 @@ func (s *Schedule) record(file string, taken time.Time, fault error) {
 func (s *Schedule) Status() *pb.BackupStatus {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	text := func(s string) string { return strings.ToValidUTF8(s, "\uFFFD") } // as protobuf requires
-	status := &pb.BackupStatus{Dir: text(s.cfg.Dir), File: text(s.file)}
+	status := &pb.BackupStatus{Dir: printable.Valid(s.cfg.Dir), File: printable.Valid(s.file)}
 	now, since := s.cfg.Now(), s.started
 	if s.file != "" {
 		since = s.taken
@@ -247,7 +247,7 @@ func (s *Schedule) Status() *pb.BackupStatus {
 		status.IntervalSeconds = uint64((s.cfg.Every + time.Second - 1) / time.Second)
 	}
 	if s.fault != nil {
-		status.Fault = text(s.fault.Error())
+		status.Fault = printable.Valid(s.fault.Error())
 	}
 	return status
 }

@@ -15,7 +15,7 @@ import (
 
 // keep stores a backup as a chunkserver does, and returns its path.
 func keep(t *testing.T, d *disk.Mem, dir string, cluster byte, start, index uint64, when time.Time) string {
-	st := sample(t, cluster, proto.FeatureLevel3)
+	st := sample(t, cluster, 3)
 	st.Apply(index, &state.BeginEpoch{Epoch: proto.Epoch(0).Skip(start, 2)})
 	b := &pb.StoredBackup{Start: start, Index: index, Taken: when.Unix()}
 	path := dir + "/backups/" + storedbackup.Name(proto.ClusterID{cluster}, b)
@@ -33,7 +33,7 @@ func TestTheNewestIntactSourceIsRestored(t *testing.T) {
 	must(t, d.Rename(keep(t, d, "/empty", 1, 1000, 25, taken), "/file"))
 	try := func(cluster byte, sources ...string) (took string, skipped int, err error) {
 		o := RestoreOptions{FS: d.CrashClone(0), Source: sources[0], Dir: "/new", Cluster: proto.ClusterID{cluster}, Now: taken}
-		choice, err := RestoreNewest(o, sources[1:]...)
+		choice, err := Restore(o, sources[1:]...)
 		return choice.Path, len(choice.Skipped), err
 	}
 	want := func(path string, faults int, cluster byte, sources ...string) {
@@ -59,7 +59,7 @@ func TestTheNewestIntactSourceIsRestored(t *testing.T) {
 	refused("--cluster", "/b", "/foreign")
 	refused("has no backup", "/empty")
 
-	must(t, disk.ReplaceFile(d, newest, encode(t, sample(t, 1, proto.FeatureLevel3), taken), 0o600))
+	must(t, disk.ReplaceFile(d, newest, encode(t, sample(t, 1, 3), taken), 0o600))
 	want("/file", 1, 0, "/a", "/b", "/file")
 	must(t, disk.ReplaceFile(d, restored, []byte(magic), 0o600))
 	want(longest, 2, 0, "/a", "/b")
@@ -83,7 +83,7 @@ func TestSourcesThatHaveDivergedAreRefused(t *testing.T) {
 	write("/elected", 50, &state.BeginEpoch{Epoch: later})
 	write("/restored", 50, restoreCommands(sample(t, 1, proto.FeatureLevel17), taken)...)
 	try := func(sources ...string) (Choice, error) {
-		return RestoreNewest(RestoreOptions{FS: d.CrashClone(0), Source: sources[0], Dir: "/new", Now: taken}, sources[1:]...)
+		return Restore(RestoreOptions{FS: d.CrashClone(0), Source: sources[0], Dir: "/new", Now: taken}, sources[1:]...)
 	}
 	if _, err := try("/common", "/acknowledged", "/elected"); err == nil || !strings.Contains(err.Error(), "lacks records that /acknowledged has") {
 		t.Errorf("diverged sources: %v", err)

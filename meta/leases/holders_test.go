@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/distrifs/distrifs/internal/byterange"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -71,7 +72,7 @@ func TestChangeOfEntriesAwaitsEveryWholeLease(t *testing.T) {
 func TestRestoreExceedsTheLimitOfAll(t *testing.T) {
 	x := New(Limits{Held: 1, HeldBySession: 10}, time.Now)
 	x.Open(1)
-	if !x.Restore(1, 7) || !x.Restore(1, 8) || !x.RestoreChunks(1, 9, Span{0, 1}) {
+	if !x.Restore(1, 7) || !x.Restore(1, 8) || !x.RestoreRanges(1, 9, byterange.Set{{End: 1}}, false) {
 		t.Error("a lease with unwritten changes was refused")
 	}
 }

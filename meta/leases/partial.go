@@ -18,10 +18,8 @@ type Scope uint8
 const (
 	Whole   Scope = iota
 	Entries       // with Write: a directory's entries
-	Chunks        // the old name of Ranges
+	Ranges        // with Own: see AddRange
 	Data          // like Whole, but granted at once to the holder of a range lease
-
-	Ranges = Chunks // with Own: see AddRange
 )
 
 // conflicts reports whether the lease at a place must be recalled for an item. own says that both

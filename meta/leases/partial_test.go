@@ -5,6 +5,7 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/distrifs/distrifs/internal/byterange"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -15,9 +16,9 @@ func scoped(t *Table, id proto.SessionID, want Want, scope Scope) *Claim {
 	return c
 }
 
-func claimChunk(t *Table, id proto.SessionID, index uint64) *Claim {
+func claimOffset(t *Table, id proto.SessionID, index uint64) *Claim {
 	c := &Claim{Session: id}
-	t.AddChunks(c, 7, Span{index, index + 1})
+	t.AddRange(c, 7, byterange.Range{Start: index, End: index + 1}, false)
 	t.Make(c)
 	return c
 }
@@ -43,40 +44,40 @@ func TestOnlyChangesOfEntriesSpareASearchLease(t *testing.T) {
 	}
 }
 
-func TestChunkLeasesGrowAndRecallOnlyWhatOverlaps(t *testing.T) {
+func TestRangeClaimsRecallOnlyWhatOverlaps(t *testing.T) {
 	x := newTable(3)
-	acquire := func(id proto.SessionID, index uint64, recalled proto.SessionID, want Span) {
+	acquire := func(id proto.SessionID, offset uint64, recalled proto.SessionID) {
 		t.Helper()
-		c := claimChunk(x, id, index)
+		c := claimOffset(x, id, offset)
 		for other := range proto.SessionID(3) {
 			if asked := len(answers(x, other+1)) > 0; asked != (other+1 == recalled) {
-				t.Errorf("chunk %d: session %d was asked: %v", index, other+1, asked)
+				t.Errorf("byte %d: session %d was asked: %v", offset, other+1, asked)
 			}
 		}
-		if got, ok := x.AcquireChunks(c); !ok || got != want {
-			t.Errorf("chunk %d: got %v, %v, want %v", index, got, ok, want)
+		if got := x.AcquireRanges(c, c.bytes, nil, false); !got.Contains(c.bytes) {
+			t.Errorf("byte %d: got %v", offset, got)
 		}
 		x.Release(c)
 	}
 	x.Grant(1, 7, Exclusive)
-	acquire(2, 16, 1, Span{16, 17})
-	acquire(1, 2, 0, Span{2, 3})
-	acquire(1, 0, 0, Span{0, 3})
-	acquire(3, 17, 0, Span{17, 18})
-	acquire(3, 15, 2, Span{15, 18})
+	acquire(2, 16, 1)
+	acquire(1, 2, 0)
+	acquire(1, 0, 0)
+	acquire(3, 17, 0)
+	acquire(3, 16, 2)
 }
 
 // A holder's write-back must not wait for the readers that wait for it, even if it was queued before
 // the lease was granted.
-func TestWriteBackUnderAChunkLeaseNeverWaits(t *testing.T) {
+func TestWriteBackUnderARangeLeaseNeverWaits(t *testing.T) {
 	x := newTable(3)
-	x.RestoreChunks(2, 7, Span{8, 16})
-	own := claimChunk(x, 1, 0)
+	x.RestoreRanges(2, 7, byterange.Set{{Start: 8, End: 16}}, false)
+	own := claimOffset(x, 1, 0)
 	early := scoped(x, 1, Read, Data)
 	if early.IsGranted() {
 		t.Fatal("a session without a lease passed another's")
 	}
-	x.AcquireChunks(own)
+	x.AcquireRanges(own, own.bytes, nil, false)
 	x.Release(own)
 	read := claims(x, 3, Read, 7)
 	if commit := scoped(x, 1, Write, Data); !early.IsGranted() || !commit.IsGranted() || read.IsGranted() {
@@ -88,10 +89,10 @@ func TestWriteBackUnderAChunkLeaseNeverWaits(t *testing.T) {
 }
 
 // Overlapping commits of the holders must not keep a reader's recalls from being sent.
-func TestCommitsUnderChunkLeasesStarveNobody(t *testing.T) {
+func TestCommitsUnderRangeLeasesStarveNobody(t *testing.T) {
 	x := newTable(3)
-	x.RestoreChunks(1, 7, Span{0, 8})
-	x.RestoreChunks(2, 7, Span{8, 16})
+	x.RestoreRanges(1, 7, byterange.Set{{Start: 0, End: 8}}, false)
+	x.RestoreRanges(2, 7, byterange.Set{{Start: 8, End: 16}}, false)
 	commit := scoped(x, 1, Write, Data)
 	reader := claims(x, 3, Share, 7)
 	if len(answers(x, 1)) != 1 || len(answers(x, 2)) != 1 {
@@ -102,27 +103,28 @@ func TestCommitsUnderChunkLeasesStarveNobody(t *testing.T) {
 	}
 }
 
-// G3: whatever the order of claims and answers, one session at most may write a chunk, nobody caches
+// G3: whatever the order of claims and answers, one session at most may write a byte, nobody caches
 // or reads meanwhile, and every claim is granted in the end.
-func TestRandomClaimsOnChunks(t *testing.T) {
-	const sessions, chunks = 4, 6
+func TestRandomClaimsOfEveryKind(t *testing.T) {
+	const sessions, size = 4, 6
 	for seed := range uint64(200) {
 		x, random := newTable(sessions), rand.New(rand.NewPCG(seed, 0))
 		var queued []*Claim
-		spans := map[proto.SessionID]Span{}
+		spans := map[proto.SessionID]byterange.Set{}
 		finish := func(c *Claim) bool {
 			if !c.IsGranted() {
 				return false
 			}
 			switch it := c.items[0]; {
-			case it.scope == Chunks:
-				if span, ok := x.AcquireChunks(c); ok {
-					spans[c.Session] = span
+			case it.scope == Ranges:
+				if !x.HoldsRanges(c.Session, 7) {
+					spans[c.Session] = nil
 				}
+				spans[c.Session] = spans[c.Session].Union(x.AcquireRanges(c, c.bytes, nil, false))
 			case it.want == Own || it.want == Share:
 				x.Acquire(c)
 			case it.scope == Whole && x.any(7, func(l *lease, id proto.SessionID) bool { return l.isRanges() && id != c.Session }):
-				t.Fatalf("seed %d: a claim was granted beside a chunk lease", seed)
+				t.Fatalf("seed %d: a claim was granted beside a range lease", seed)
 			}
 			x.Release(c)
 			return true
@@ -130,7 +132,7 @@ func TestRandomClaimsOnChunks(t *testing.T) {
 		for range 300 {
 			switch id := proto.SessionID(1 + random.IntN(sessions)); random.IntN(8) {
 			case 0, 1:
-				queued = append(queued, claimChunk(x, id, random.Uint64N(chunks)))
+				queued = append(queued, claimOffset(x, id, random.Uint64N(size)))
 			case 2:
 				queued = append(queued, claims(x, id, Want(random.IntN(4)), 7))
 			case 3:
@@ -143,13 +145,13 @@ func TestRandomClaimsOnChunks(t *testing.T) {
 				answers(x, id)
 			}
 			for id, span := range spans {
-				if !x.HoldsChunks(id, 7) {
+				if !x.HoldsRanges(id, 7) {
 					continue
 				}
 				if x.any(7, func(l *lease, other proto.SessionID) bool {
-					return other != id && (!l.isRanges() || spans[other].First < span.End && span.First < spans[other].End)
+					return other != id && (!l.isRanges() || slices.ContainsFunc(span, spans[other].Overlaps))
 				}) {
-					t.Fatalf("seed %d: the chunks %v of session %d conflict with another lease", seed, span, id)
+					t.Fatalf("seed %d: the bytes %v of session %d conflict with another lease", seed, span, id)
 				}
 			}
 		}

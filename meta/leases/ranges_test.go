@@ -106,7 +106,7 @@ func TestRangesAreBounded(t *testing.T) {
 	}
 }
 
-// G3: no byte is ever granted to two sessions, whichever kind of lease they ask for.
+// G3: no byte is ever granted to two sessions.
 func TestRandomClaimsOnRanges(t *testing.T) {
 	const sessions, size = 4, 24
 	for seed := range uint64(200) {
@@ -121,12 +121,7 @@ func TestRandomClaimsOnRanges(t *testing.T) {
 			if !x.HoldsRanges(c.Session, 7) {
 				granted[c.Session] = nil
 			}
-			var got byterange.Set
-			if c.Session != sessions {
-				got = x.AcquireRanges(c, c.bytes, everyOther(random.Uint64N(size))[:4], c.gap)
-			} else if span, ok := x.AcquireChunks(c); ok {
-				got = byterange.Set{span.bytes()}
-			}
+			got := x.AcquireRanges(c, c.bytes, everyOther(random.Uint64N(size))[:4], c.gap)
 			granted[c.Session] = granted[c.Session].Union(got)
 			for id, bytes := range granted {
 				if id != c.Session && x.HoldsRanges(id, 7) && slices.ContainsFunc(got, bytes.Overlaps) {
@@ -137,8 +132,6 @@ func TestRandomClaimsOnRanges(t *testing.T) {
 		}
 		for range 300 {
 			switch id, dice := proto.SessionID(1+random.IntN(sessions)), random.IntN(4); {
-			case dice == 0 && id == sessions:
-				queued = append(queued, claimChunk(x, id, random.Uint64N(size)))
 			case dice == 0:
 				queued = append(queued, claimByte(x, id, 7, random.Uint64N(size), random.IntN(4) == 0))
 			case dice == 1:

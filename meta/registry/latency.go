@@ -15,12 +15,6 @@ type latency struct {
 
 const latencyFor = 3 * time.Second
 
-// TypicalLatency is the first result of TypicalLatencies.
-func (r *Registry) TypicalLatency() uint64 {
-	write, _ := r.TypicalLatencies()
-	return write
-}
-
 // TypicalLatencies returns the medians over the disks of all live chunkservers, in microseconds, of
 // a small write with its sync and of a read. Of two it is the lower one. 0: no disk has reported it.
 func (r *Registry) TypicalLatencies() (write, read uint64) {

@@ -22,9 +22,9 @@ type Member struct {
 	Gone      time.Duration // since its process is known to be gone; negative: it is not
 	Holds     Replica
 
-	Queryable bool // it can be asked about one chunk, which makes it Known for that chunk
-	Presumed  bool // it has registered, and has said nothing of the chunk in this term yet
-	LostPower bool // its start has followed an unclean stop
+	Registered bool // in this term
+	Presumed   bool // it has registered, and has said nothing of the chunk in this term yet
+	LostPower  bool // its start has followed an unclean stop
 
 	CopiedAt uint64 // see Identity
 	Writes   uint32 // that its replica has counted; the registry does not know them, so this is 0 until queried
@@ -69,7 +69,7 @@ func (r *Registry) Members(c state.Chunk) []Member {
 			Node: id, Address: n.address, Alive: n.alive, Connected: n.takesOrders(),
 			Known: n.knows(c.ID), Silence: r.silence(n, now), Gone: r.gone(n, now), Holds: r.holds(n, c.ID, &c),
 		}
-		members[i].Queryable, members[i].Presumed = n.queryable, n.presumed(c.ID, members[i].Holds)
+		members[i].Registered, members[i].Presumed = n.registered, n.presumed(c.ID, members[i].Holds)
 		members[i].LostPower, members[i].CopiedAt = n.lostPower, n.copiedAt
 		slow := members[i].Holds.Slow && !members[i].Holds.Offline()
 		members[i].Leaving = n.leaving || slow
@@ -159,19 +159,6 @@ func (r *Registry) Status() []*pb.NodeStatus {
 	return list
 }
 
-// Space is the raw space of the live chunkservers in bytes.
-func (r *Registry) Space() (total, free uint64) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	for _, n := range r.ordered {
-		if n.alive {
-			t, f := n.space()
-			total, free = total+t, free+f
-		}
-	}
-	return total, free
-}
-
 // space is that of the healthy disks.
 func (n *node) space() (total, free uint64) {
 	for _, d := range n.disks {
@@ -221,10 +208,7 @@ func (r *Registry) awaits(n *node, now time.Time) bool {
 	return !n.takesOrders() && n.stays(now) && n.buried.IsZero() && now.Sub(n.heard) < r.opts.DeadAfter
 }
 
-// Others is the number of chunkservers with room, beside those in a chain.
-func (r *Registry) Others(chain []proto.NodeID) (count int) { return r.OthersFor(Rule{}, chain) }
-
-// OthersFor is Others among the chunkservers that a rule admits.
+// OthersFor counts the chunkservers with room that a rule admits, beside those in a chain.
 func (r *Registry) OthersFor(rule Rule, chain []proto.NodeID) (count int) {
 	return r.OthersUpTo(math.MaxInt, rule, chain)
 }
@@ -261,33 +245,6 @@ func (r *Registry) LastAddress(id proto.NodeID) string {
 		return n.address
 	}
 	return ""
-}
-
-// Compares reports whether a chunkserver has offered to compare replicas.
-func (r *Registry) Compares(id proto.NodeID) bool {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	n := r.nodes[id]
-	return n != nil && n.compares
-}
-
-// AnyCompares reports whether any chunkserver has.
-func (r *Registry) AnyCompares() bool {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	for _, n := range r.nodes {
-		if n.compares {
-			return true
-		}
-	}
-	return false
-}
-
-// AllTrim reports whether every connected chunkserver has offered to trim replicas.
-func (r *Registry) AllTrim() bool {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return !slices.ContainsFunc(r.ordered, func(n *node) bool { return n.stream != nil && !n.trims })
 }
 
 // Disks returns a chunkserver's data directories as of its last heartbeat. The result is read-only.

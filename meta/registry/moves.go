@@ -36,18 +36,6 @@ func (r *Registry) Leaving() bool {
 	return false
 }
 
-// Decommissioned lists the chunkservers that are to give up all they have.
-func (r *Registry) Decommissioned() (list []proto.NodeID) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	for _, n := range r.ordered {
-		if n.leaving {
-			list = append(list, n.id)
-		}
-	}
-	return list
-}
-
 // Stay tells whether all members of a chain are there, or were a moment ago, and are meant to stay.
 func (r *Registry) Stay(chain []proto.NodeID) bool {
 	r.mu.Lock()

@@ -205,7 +205,7 @@ func (n *node) knows(id proto.ChunkID) bool {
 
 // presumed reports whether only the log says what n holds of a chunk. It needs mu.
 func (n *node) presumed(id proto.ChunkID, held Replica) bool {
-	return n.alive && n.queryable && held.Version == 0 && (n.claimed(id) || !n.reported && !n.knows(id))
+	return n.alive && n.registered && held.Version == 0 && (n.claimed(id) || !n.reported && !n.knows(id))
 }
 
 // learn takes the state of one replica in, and returns it when no live chunk of ours

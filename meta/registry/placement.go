@@ -17,8 +17,8 @@ const (
 	manyDomains    = 8
 )
 
-// Place chooses want chunkservers for a new chunk, head first, and fewer if there are
-// not enough, but at least least of them. Those in exclude are not chosen.
+// Extend chooses want chunkservers under a rule, head first, and fewer if there are not enough, but
+// no fewer than least. It avoids the failure domains of keep if it can, and those in exclude.
 //
 // Chosen are connected chunkservers with room: on distinct hosts before several on
 // one host, the less loaded before the more loaded, the emptier before the fuller,
@@ -28,12 +28,6 @@ const (
 //
 // NoSpace: enough are alive, and too few have room. TooFewReplicas: too few are alive, or those
 // with room may be about to come back.
-func (r *Registry) Place(want, least int, exclude ...proto.NodeID) ([]proto.NodeID, error) {
-	return r.Extend(Rule{}, nil, want, least, exclude...)
-}
-
-// Extend is Place under a rule, for a chain that may keep some members: it avoids their failure
-// domains if it can.
 func (r *Registry) Extend(rule Rule, keep []proto.NodeID, want, least int, exclude ...proto.NodeID) ([]proto.NodeID, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -204,11 +198,6 @@ func (r *Registry) isIdeal(req Copies, c candidate) bool {
 		other := r.nodes[id]
 		return other != nil && (other.host == c.host || req.Rule.PerRack > 0 && other.rack == c.rack)
 	})
-}
-
-// PlaceBeside is PlaceCopies for a chunk of unknown size whose whole chain stays.
-func (r *Registry) PlaceBeside(want int, id proto.ChunkID, chain []proto.NodeID, busy func(proto.NodeID) bool) []proto.NodeID {
-	return r.PlaceCopies(Copies{Chunk: id, Want: want, Keep: chain, Busy: busy, Allowed: func(proto.NodeID) bool { return true }})
 }
 
 // pick chooses the chunkserver of every new copy: each goes to the host that has the fewest so far,

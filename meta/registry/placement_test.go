@@ -132,7 +132,7 @@ func TestSuspectsUntilTheNextHeartbeat(t *testing.T) {
 	if got := must(r.Place(3, 3)); len(got) != 3 {
 		t.Errorf("where three are needed, on %v", got)
 	}
-	if got := r.PlaceBeside(2, 5, []proto.NodeID{1}, func(proto.NodeID) bool { return false }); !slices.Equal(got, []proto.NodeID{3}) {
+	if got := r.PlaceCopies(Copies{Chunk: 5, Want: 2, Keep: []proto.NodeID{1}, Busy: func(proto.NodeID) bool { return false }, Allowed: func(proto.NodeID) bool { return true }}); !slices.Equal(got, []proto.NodeID{3}) {
 		t.Errorf("beside 1, on %v", got)
 	}
 	r.Heartbeat(n.stream, &pb.HeartbeatRequest{Node: 2, Incarnation: 1, Sequence: 100, Disks: disks}, noChunks{})
@@ -223,4 +223,9 @@ func TestCopiesAmongManyLookAtFew(t *testing.T) {
 	if got := r.PlaceCopies(req); !slices.Equal(got, []proto.NodeID{222}) {
 		t.Errorf("%v, not the only good place", got)
 	}
+}
+
+// Place chooses chunkservers for a new chunk without a rule.
+func (r *Registry) Place(want, least int, exclude ...proto.NodeID) ([]proto.NodeID, error) {
+	return r.Extend(Rule{}, nil, want, least, exclude...)
 }

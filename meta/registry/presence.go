@@ -228,7 +228,7 @@ func (r *Registry) Committed(c state.Chunk, since uint64) {
 		case n == nil || n.strays[c.ID].Version != 0:
 		case n.arrival <= since:
 			r.set(n, c.ID, &c, Replica{Version: c.Version})
-		case n.queryable && r.holds(n, c.ID, &c).Version == 0 && len(n.claims[0]) < maxQueried:
+		case n.registered && r.holds(n, c.ID, &c).Version == 0 && len(n.claims[0]) < maxQueried:
 			if n.claims[0] == nil {
 				n.claims[0] = map[proto.ChunkID]struct{}{}
 			}
@@ -270,15 +270,6 @@ func (r *Registry) Acquit(c state.Chunk, id proto.NodeID) {
 		held := r.holds(n, c.ID, &c)
 		held.Accused = false
 		r.set(n, c.ID, &c, held)
-	}
-}
-
-// Removed notes that a chunkserver holds nothing of a chunk any more.
-func (r *Registry) Removed(id proto.NodeID, chunk proto.ChunkID, view Chunks) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if n := r.nodes[id]; n != nil {
-		r.set(n, chunk, r.live(view, chunk), Replica{})
 	}
 }
 

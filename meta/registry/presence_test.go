@@ -331,3 +331,12 @@ func TestTickDeclaresTheDead(t *testing.T) {
 		t.Errorf("a later start that has not registered: %v", err)
 	}
 }
+
+// Removed notes that a chunkserver holds nothing of a chunk any more.
+func (r *Registry) Removed(id proto.NodeID, chunk proto.ChunkID, view Chunks) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if n := r.nodes[id]; n != nil {
+		r.set(n, chunk, r.live(view, chunk), Replica{})
+	}
+}

@@ -12,9 +12,6 @@ import (
 // reach is what is known of the network paths to a chunkserver's data port. Heartbeats say nothing
 // of them: they are small, and the chunkserver opens their connection.
 type reach struct {
-	probes      bool      // it understands ProbePeer
-	compares    bool      // it understands CompareReplicas
-	trims       bool      // it understands FindTails and TrimReplica
 	failures    uint64    // of chains with it
 	unreachable time.Time // since when other chunkservers cannot reach it; zero: they can
 	notHead     time.Time // until then, a client's complaint keeps it from the head of new chains
@@ -59,7 +56,7 @@ func (r *Registry) Peers() (peers []Peer) {
 		if n.alive {
 			peers = append(peers, Peer{
 				Node: n.id, Address: n.address, Host: n.host, Heard: n.heard,
-				CanProbe: n.probes && n.takesOrders(), Failures: n.failures, Unreachable: n.cutOff(),
+				CanProbe: n.takesOrders(), Failures: n.failures, Unreachable: n.cutOff(),
 			})
 		}
 	}

@@ -115,10 +115,10 @@ type node struct {
 	joined  time.Time // when it last registered as a new start, or after being dead
 	overdue time.Time // since when its block report is; zero: it is not
 	// queried holds the chunks that it has answered a query about while it is not known.
-	queried   map[proto.ChunkID]struct{}
-	lostPower bool   // see Identity
-	copiedAt  uint64 // likewise
-	queryable bool   // it understands QueryReplica
+	queried    map[proto.ChunkID]struct{}
+	lostPower  bool   // see Identity
+	copiedAt   uint64 // likewise
+	registered bool
 	// claims holds the chunks that were committed after its last heartbeat, and after the one before,
 	// and of which it has said nothing. The first heartbeat after a commit may predate the write.
 	claims   [2]map[proto.ChunkID]struct{}
@@ -163,8 +163,6 @@ type Identity struct {
 	Incarnation uint64
 	Address     string // of its data plane
 	Version     string
-	Queryable   bool        // it understands QueryReplica
-	NoShards    bool        // it does not support erasure coding
 	LostPower   bool        // its start has followed an unclean stop
 	CopiedAt    uint64      // the last log index that an old copy of its directories knew; 0: unknown
 	Site        *proto.Site // nil: unchanged
@@ -194,8 +192,7 @@ func (r *Registry) Register(who Identity, disks []*pb.DiskStatus, chunks uint64)
 		n.queried, n.claims = nil, [2]map[proto.ChunkID]struct{}{}
 	}
 	n.close()
-	n.queryable, n.noShards, n.probes, n.compares, n.trims = who.Queryable, who.NoShards, false, false, false
-	n.lostPower, n.copiedAt = who.LostPower, who.CopiedAt
+	n.registered, n.lostPower, n.copiedAt = true, who.LostPower, who.CopiedAt
 	if who.Site != nil {
 		r.setSite(n, *who.Site)
 	}

@@ -23,7 +23,7 @@ func (r *Registry) Heartbeat(s *Stream, req *pb.HeartbeatRequest, view Chunks) (
 	n.heartbeat = req.Sequence
 	n.hear(r.opts.Now())
 	n.disks, n.chunks, n.load, n.placed, n.full, n.suspect = req.Disks, req.Chunks, req.Load, 0, false, false
-	n.probes, n.compares, n.trims, n.process = req.Probes, req.Compares, req.Trims, req.Process
+	n.process = req.Process
 	note := func(found *Stray) {
 		if found != nil {
 			homeless = append(homeless, *found)

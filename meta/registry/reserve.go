@@ -90,7 +90,7 @@ func (r *Registry) Unmeasured(id proto.ChunkID, bytes uint64, targets []proto.No
 	defer r.mu.Unlock()
 	for _, target := range targets {
 		n := r.nodes[target]
-		if _, known := n.lengths[id]; !known && n.queryable && n.strays[id].Reusable() && !r.spare(n).minus(r.charges().on(n)).holds(bytes) {
+		if _, known := n.lengths[id]; !known && n.registered && n.strays[id].Reusable() && !r.spare(n).minus(r.charges().on(n)).holds(bytes) {
 			list = append(list, target)
 		}
 	}

@@ -50,9 +50,7 @@ func (rule Rule) Allows(site proto.Site) bool {
 }
 
 // admits reports whether the rule allows a new copy on a chunkserver.
-func (rule Rule) admits(at *position) bool {
-	return rule.Allows(at.site) && (rule.Parity == 0 || !at.noShards)
-}
+func (rule Rule) admits(at *position) bool { return rule.Allows(at.site) }
 
 func (rule Rule) rackFull(copies int) bool { return rule.PerRack > 0 && copies >= rule.PerRack }
 
@@ -79,7 +77,7 @@ func (t *Topology) Lacks(p proto.Policy, without proto.NodeID) string {
 		what := fmt.Sprintf("erasure coding %d+%d needs", p.Data, p.Parity)
 		switch have := t.supply(rule, counts); {
 		case have.hosts < rule.Copies:
-			return fmt.Sprintf("%s %d hosts, and the live %s%s are on %d", what, rule.Copies, rule.servers(), t.outdated(), have.hosts)
+			return fmt.Sprintf("%s %d hosts, and the live %s are on %d", what, rule.Copies, rule.servers(), have.hosts)
 		case have.fitting < rule.Copies:
 			return fmt.Sprintf("%s %d racks or more, with at most %d of its %d hosts in each, and the live %s have room for %d shards that way; name racks with --rack",
 				what, (rule.Copies+rule.Parity-1)/rule.Parity, rule.Parity, rule.Copies, rule.servers(), have.fitting)
@@ -98,16 +96,6 @@ func (t *Topology) Lacks(p proto.Policy, without proto.NodeID) string {
 		return fmt.Sprintf("%s racks, and the live %s are in %d; name racks with --rack", what, rule.servers(), have.fitting)
 	case p.Spread == proto.SpreadHost && have.hosts < rule.Copies:
 		return fmt.Sprintf("%s hosts, and the live %s are on %d", what, rule.servers(), have.hosts)
-	}
-	return ""
-}
-
-// outdated qualifies the chunkservers that count for shards, if some do not.
-func (t *Topology) outdated() string {
-	for _, s := range t.ordered {
-		if s.noShards && s.available {
-			return " that support feature level 6"
-		}
 	}
 	return ""
 }

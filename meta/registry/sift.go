@@ -38,7 +38,7 @@ type standing struct {
 // Equivalent reports whether two snapshots find the same chunks regular, and the same misplaced.
 func (t *Topology) Equivalent(other *Topology) bool {
 	return slices.Equal(t.standings, other.standings) && slices.EqualFunc(t.ordered, other.ordered, func(a, b *location) bool {
-		return a.host == b.host && a.rack == b.rack && a.noShards == b.noShards && a.inService == b.inService && a.site.Equal(b.site)
+		return a.host == b.host && a.rack == b.rack && a.inService == b.inService && a.site.Equal(b.site)
 	})
 }
 

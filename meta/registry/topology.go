@@ -41,11 +41,10 @@ func hostOf(address string) string {
 // position is what the rules know of a chunkserver.
 type position struct {
 	site       proto.Site
-	noShards   bool // its software is too old for them
-	host, rack int  // indexes into Registry.hosts and racks
+	host, rack int // indexes into Registry.hosts and racks
 }
 
-// SetSite follows what the log, or below feature level 6 the chunkserver, says of its site.
+// SetSite follows what the log says of a chunkserver's site.
 func (r *Registry) SetSite(id proto.NodeID, site proto.Site) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -137,7 +136,7 @@ func (r *Registry) Topology() *Topology {
 			s.free, s.spare = n.room(), r.spareBytes(n)
 		}
 		t.standings = append(t.standings, make([]standing, int(n.id)+1-len(t.standings))...)
-		t.standings[n.id] = standing{n, n.alive && n.reachable() && n.stays(now), n.alive && n.queryable && !n.reported}
+		t.standings[n.id] = standing{n, n.alive && n.reachable() && n.stays(now), n.alive && n.registered && !n.reported}
 		t.byID[n.id], t.ordered, t.hosts[n.host] = s, append(t.ordered, s), append(t.hosts[n.host], s)
 	}
 	return t

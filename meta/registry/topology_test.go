@@ -37,7 +37,7 @@ func TestLargeHostDoesNotFillTheSample(t *testing.T) {
 
 func TestCopyWaitsForABusyHost(t *testing.T) {
 	r := registryOn(t, "a", "b", "a", "c")
-	if got := r.PlaceBeside(1, 7, []proto.NodeID{1, 2}, func(id proto.NodeID) bool { return id == 4 }); len(got) > 0 {
+	if got := r.PlaceCopies(Copies{Chunk: 7, Want: 1, Keep: []proto.NodeID{1, 2}, Busy: func(id proto.NodeID) bool { return id == 4 }, Allowed: func(proto.NodeID) bool { return true }}); len(got) > 0 {
 		t.Errorf("placed on %v", got)
 	}
 }

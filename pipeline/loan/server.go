@@ -48,13 +48,9 @@ type Server struct {
 	group  sync.WaitGroup
 }
 
-// Listen makes the server of the chunkserver whose data plane has that address.
-func Listen(address string, lend Lend, log *slog.Logger) (*Server, error) {
-	return ListenGuarded(address, lend, nil, log)
-}
-
-// ListenGuarded is Listen with a Guard that authenticates borrowers and checks their tokens.
-func ListenGuarded(address string, lend Lend, guard *dataauth.Guard, log *slog.Logger) (*Server, error) {
+// Listen makes the server of the chunkserver whose data plane has that address. A guard, if not nil,
+// authenticates borrowers and checks their tokens.
+func Listen(address string, lend Lend, guard *dataauth.Guard, log *slog.Logger) (*Server, error) {
 	listener, err := samehost.Listen(samehost.Chunks, address)
 	if err != nil {
 		return nil, err

@@ -23,7 +23,7 @@ import (
 func serve(t *testing.T, lend Lend) (address string) {
 	t.Helper()
 	address = uuid.NewString()
-	server, err := Listen(address, lend, slog.New(slog.DiscardHandler))
+	server, err := Listen(address, lend, nil, slog.New(slog.DiscardHandler))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -125,7 +125,7 @@ type ListLocksReply struct {
 	Locks []*ListedLock          `protobuf:"bytes,1,rep,name=locks,proto3" json:"locks,omitempty"` // by path; the holders, and then the waiters in order of arrival
 	// These are only in the first message.
 	Omitted uint64 `protobuf:"varint,2,opt,name=omitted,proto3" json:"omitted,omitempty"` // locks beyond the limit of a listing
-	// Sessions whose delegated locks and process names are missing: they are too old, or did not answer.
+	// Sessions whose delegated locks and process names are missing: they did not answer.
 	Unanswered    []*SessionStatus `protobuf:"bytes,3,rep,name=unanswered,proto3" json:"unanswered,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

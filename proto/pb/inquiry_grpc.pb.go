@@ -189,7 +189,7 @@ const (
 // Disks is served by the leader.
 type DisksClient interface {
 	// DecommissionDisk begins or cancels the draining of one data directory. The chunkserver stores
-	// the request, so it must be connected. Beginning needs feature level 14. It may be repeated.
+	// the request, so it must be connected. It may be repeated.
 	DecommissionDisk(ctx context.Context, in *DecommissionDiskRequest, opts ...grpc.CallOption) (*DecommissionDiskReply, error)
 }
 
@@ -218,7 +218,7 @@ func (c *disksClient) DecommissionDisk(ctx context.Context, in *DecommissionDisk
 // Disks is served by the leader.
 type DisksServer interface {
 	// DecommissionDisk begins or cancels the draining of one data directory. The chunkserver stores
-	// the request, so it must be connected. Beginning needs feature level 14. It may be repeated.
+	// the request, so it must be connected. It may be repeated.
 	DecommissionDisk(context.Context, *DecommissionDiskRequest) (*DecommissionDiskReply, error)
 	mustEmbedUnimplementedDisksServer()
 }

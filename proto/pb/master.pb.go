@@ -362,7 +362,7 @@ func (ChangeBehind_Kind) EnumDescriptor() ([]byte, []int) {
 type DiskStatus_Reflinks int32
 
 const (
-	DiskStatus_REFLINKS_UNKNOWN DiskStatus_Reflinks = 0 // up to 0.3.0
+	DiskStatus_REFLINKS_UNKNOWN DiskStatus_Reflinks = 0
 	DiskStatus_REFLINKS_NO      DiskStatus_Reflinks = 1
 	DiskStatus_REFLINKS_YES     DiskStatus_Reflinks = 2
 )
@@ -1214,7 +1214,7 @@ type SessionEvent_Full struct {
 }
 
 type SessionEvent_CreditRecall struct {
-	CreditRecall *CreditRecall `protobuf:"bytes,20,opt,name=credit_recall,json=creditRecall,proto3,oneof"` // only for clients of feature level 10
+	CreditRecall *CreditRecall `protobuf:"bytes,20,opt,name=credit_recall,json=creditRecall,proto3,oneof"`
 }
 
 type SessionEvent_Headroom struct {
@@ -1738,11 +1738,10 @@ type Grants struct {
 	Recalls   uint64   `protobuf:"varint,1,opt,name=recalls,proto3" json:"recalls,omitempty"`
 	Shared    []uint64 `protobuf:"varint,2,rep,packed,name=shared,proto3" json:"shared,omitempty"` // inodes
 	Exclusive []uint64 `protobuf:"varint,3,rep,packed,name=exclusive,proto3" json:"exclusive,omitempty"`
-	// Contended directories; only for clients of feature level 7. One that is in neither list above
+	// Contended directories. One that is in neither list above
 	// has a search lease, which covers its type, mode, owner and the absence of extended attributes.
 	// Changes of its entries do not recall that.
-	Search []uint64    `protobuf:"varint,4,rep,packed,name=search,proto3" json:"search,omitempty"`
-	Chunks *ChunkLease `protobuf:"bytes,5,opt,name=chunks,proto3" json:"chunks,omitempty"`
+	Search []uint64 `protobuf:"varint,4,rep,packed,name=search,proto3" json:"search,omitempty"`
 	// The reply's directory entry lasts as long as the lease on the inode that it names. Only with search.
 	Entry bool `protobuf:"varint,6,opt,name=entry,proto3" json:"entry,omitempty"`
 	// Those of shared and exclusive that another session has open for writing. The client asks the
@@ -1755,7 +1754,7 @@ type Grants struct {
 	// of this reply. Only with Hello.disk_cache.
 	CacheEpoch uint64   `protobuf:"fixed64,60,opt,name=cache_epoch,json=cacheEpoch,proto3" json:"cache_epoch,omitempty"`
 	Withheld   []uint64 `protobuf:"varint,61,rep,packed,name=withheld,proto3" json:"withheld,omitempty"`
-	// The state that the reply reflects, from feature level 16. Two offers of one key name the same
+	// The state that the reply reflects. Two offers of one key name the same
 	// data only if one log contains both positions: a rollback of the disks makes keys repeat.
 	Position      *LogPosition `protobuf:"bytes,62,opt,name=position,proto3" json:"position,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -1820,13 +1819,6 @@ func (x *Grants) GetSearch() []uint64 {
 	return nil
 }
 
-func (x *Grants) GetChunks() *ChunkLease {
-	if x != nil {
-		return x.Chunks
-	}
-	return nil
-}
-
 func (x *Grants) GetEntry() bool {
 	if x != nil {
 		return x.Entry
@@ -1876,10 +1868,8 @@ func (x *Grants) GetPosition() *LogPosition {
 	return nil
 }
 
-// ChunkLease is the right to buffer writes to the chunks at first <= index < end of a file that has
-// neither set-ID bits nor capabilities. Other sessions may hold other chunks of it, so the lease
-// covers nothing else. It is recalled for any request about the file, the holder's own too, except
-// for the holder's GetChunkLocation, AssignChunk and Commit, and requests for other chunks.
+// ChunkLease is a RangeLease on the chunks at first <= index < end. A client of 0.5.0 may still hold one
+// from before its cluster was raised to the oldest supported level.
 type ChunkLease struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Inode         uint64                 `protobuf:"varint,1,opt,name=inode,proto3" json:"inode,omitempty"`
@@ -1940,7 +1930,10 @@ func (x *ChunkLease) GetEnd() uint64 {
 	return 0
 }
 
-// RangeLease is a ChunkLease on any bytes of a file. It is granted from feature level 9.
+// RangeLease is the right to buffer writes to some bytes of a file that has neither set-ID bits nor
+// capabilities. Other sessions may hold other bytes of it, so the lease covers nothing else. It is
+// recalled for any request about the file, the holder's own too, except for the holder's
+// GetChunkLocation, AssignChunk and Commit, and requests for other ranges.
 type RangeLease struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Inode uint64                 `protobuf:"varint,1,opt,name=inode,proto3" json:"inode,omitempty"`
@@ -2442,15 +2435,13 @@ func (x *Returned) GetUses() []*OpenCount {
 
 // AcquireRequest asks for a lease. It waits while other holders are asked for theirs.
 type AcquireRequest struct {
-	state  protoimpl.MessageState `protogen:"open.v1"`
-	Caller *Caller                `protobuf:"bytes,1,opt,name=caller,proto3" json:"caller,omitempty"`
-	Inode  uint64                 `protobuf:"varint,2,opt,name=inode,proto3" json:"inode,omitempty"`
-	Mode   LeaseMode              `protobuf:"varint,3,opt,name=mode,proto3,enum=distrifs.LeaseMode" json:"mode,omitempty"`
-	IfFree bool                   `protobuf:"varint,4,opt,name=if_free,json=ifFree,proto3" json:"if_free,omitempty"` // none is asked; what there is to be had is granted
-	// With an exclusive mode: these chunks are enough if other sessions write to the file too.
-	Chunks        *ChunkLease  `protobuf:"bytes,5,opt,name=chunks,proto3" json:"chunks,omitempty"`
-	Since         *DataVersion `protobuf:"bytes,6,opt,name=since,proto3" json:"since,omitempty"`  // with if_free: asks for AcquireReply.changes
-	Write         *WriteRange  `protobuf:"bytes,50,opt,name=write,proto3" json:"write,omitempty"` // replaces chunks from feature level 9
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Caller        *Caller                `protobuf:"bytes,1,opt,name=caller,proto3" json:"caller,omitempty"`
+	Inode         uint64                 `protobuf:"varint,2,opt,name=inode,proto3" json:"inode,omitempty"`
+	Mode          LeaseMode              `protobuf:"varint,3,opt,name=mode,proto3,enum=distrifs.LeaseMode" json:"mode,omitempty"`
+	IfFree        bool                   `protobuf:"varint,4,opt,name=if_free,json=ifFree,proto3" json:"if_free,omitempty"` // none is asked; what there is to be had is granted
+	Since         *DataVersion           `protobuf:"bytes,6,opt,name=since,proto3" json:"since,omitempty"`                  // with if_free: asks for AcquireReply.changes
+	Write         *WriteRange            `protobuf:"bytes,50,opt,name=write,proto3" json:"write,omitempty"`                 // with an exclusive mode: these bytes are enough if other sessions write too
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2511,13 +2502,6 @@ func (x *AcquireRequest) GetIfFree() bool {
 		return x.IfFree
 	}
 	return false
-}
-
-func (x *AcquireRequest) GetChunks() *ChunkLease {
-	if x != nil {
-		return x.Chunks
-	}
-	return nil
 }
 
 func (x *AcquireRequest) GetSince() *DataVersion {
@@ -3700,7 +3684,7 @@ type ReadDirRequest struct {
 	Recall        bool                   `protobuf:"varint,9,opt,name=recall,proto3" json:"recall,omitempty"`                         // recall what of others' leases stands against the grants; the answer does not wait for it
 	Also          []uint64               `protobuf:"varint,10,rep,packed,name=also,proto3" json:"also,omitempty"`                     // at most 64 directories to be listed with this one, from the start, if nobody has them exclusive
 	Deep          uint32                 `protobuf:"varint,11,opt,name=deep,proto3" json:"deep,omitempty"`                            // then so many directories are listed with this one, at most 64: its own before those of also, and what is found in these
-	Wait          bool                   `protobuf:"varint,55,opt,name=wait,proto3" json:"wait,omitempty"`                            // with recall: the answer waits while the holders keep returning those leases; older masters ignore it
+	Wait          bool                   `protobuf:"varint,55,opt,name=wait,proto3" json:"wait,omitempty"`                            // with recall: the answer waits while the holders keep returning those leases
 	SpareOpen     bool                   `protobuf:"varint,56,opt,name=spare_open,json=spareOpen,proto3" json:"spare_open,omitempty"` // with recall: except for entries that another session has open, as always in also
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -5109,7 +5093,7 @@ type RenameRequest struct {
 	NoReplace bool                   `protobuf:"varint,6,opt,name=no_replace,json=noReplace,proto3" json:"no_replace,omitempty"`
 	Exchange  bool                   `protobuf:"varint,7,opt,name=exchange,proto3" json:"exchange,omitempty"`
 	// If set, the rename leaves a whiteout at name, and no_replace and exchange above are both true
-	// and mean nothing. A master that predates this field therefore refuses the request.
+	// and mean nothing.
 	Whiteout      *RenameWhiteout `protobuf:"bytes,8,opt,name=whiteout,proto3" json:"whiteout,omitempty"`
 	Describe      bool            `protobuf:"varint,45,opt,name=describe,proto3" json:"describe,omitempty"` // asks for RenameReply.moved
 	unknownFields protoimpl.UnknownFields
@@ -6963,7 +6947,7 @@ func (x *CommitRequest) GetSync() *CommitSync {
 	return nil
 }
 
-// CommitSync says which of a file's data is on stable storage. It counts from feature level 16.
+// CommitSync says which of a file's data is on stable storage.
 // After a commit without it, the master assumes that all of the file may have been synced.
 type CommitSync struct {
 	state       protoimpl.MessageState `protogen:"open.v1"`
@@ -7046,8 +7030,8 @@ func (x *CommitSync) GetWrittenAt() []uint32 {
 // FallocateRequest changes what space a file has. As a hole the range reads zero
 // afterwards: the caller has made the parts of chunks at both its ends zero, and the
 // chunks wholly within it are taken from the file. Otherwise the range is to be
-// allocated: NoSpace unless there is room for what of it is not held yet. From feature
-// level 9, `reserve` also sets the space aside, a few chunks at a time: while the reply has no attr,
+// allocated: NoSpace unless there is room for what of it is not held yet. A master of 0.5.0 needs
+// `reserve` for that. The space is set aside a few chunks at a time: while the reply has no attr,
 // the caller repeats the request with its reserved_chunks. It then forgets where the range's chunks are.
 type FallocateRequest struct {
 	state          protoimpl.MessageState `protogen:"open.v1"`
@@ -8024,7 +8008,7 @@ type MasterStatus struct {
 	Address         string                 `protobuf:"bytes,1,opt,name=address,proto3" json:"address,omitempty"`
 	Role            string                 `protobuf:"bytes,2,opt,name=role,proto3" json:"role,omitempty"`      // "leader", "follower" or "learner"
 	Lag             uint64                 `protobuf:"varint,3,opt,name=lag,proto3" json:"lag,omitempty"`       // log records that it lacks
-	Backup          *BackupStatus          `protobuf:"bytes,20,opt,name=backup,proto3" json:"backup,omitempty"` // only in StatusReply; absent: it takes none, or is too old to say
+	Backup          *BackupStatus          `protobuf:"bytes,20,opt,name=backup,proto3" json:"backup,omitempty"` // only in StatusReply; absent: it takes none
 	Reachable       bool                   `protobuf:"varint,4,opt,name=reachable,proto3" json:"reachable,omitempty"`
 	LastHeardMs     uint64                 `protobuf:"varint,5,opt,name=last_heard_ms,json=lastHeardMs,proto3" json:"last_heard_ms,omitempty"`
 	Fault           string                 `protobuf:"bytes,6,opt,name=fault,proto3" json:"fault,omitempty"` // a full or hanging disk, or a state that differs; empty: none
@@ -8790,13 +8774,12 @@ func (x *NodeStatus) GetProcess() *NodeProcess {
 }
 
 type FsckRequest struct {
-	state  protoimpl.MessageState `protogen:"open.v1"`
-	Repair bool                   `protobuf:"varint,1,opt,name=repair,proto3" json:"repair,omitempty"` // heal what nothing is lost by
-	// Masters up to 0.3.0 ignore the rest, and send no FsckSummary.comparison.
-	Compare bool   `protobuf:"varint,2,opt,name=compare,proto3" json:"compare,omitempty"` // first compare the replicas of every chunk
-	Resolve uint64 `protobuf:"varint,3,opt,name=resolve,proto3" json:"resolve,omitempty"` // first give all replicas of this diverged chunk the bytes of
-	Keep    uint32 `protobuf:"varint,4,opt,name=keep,proto3" json:"keep,omitempty"`       // this chunkserver's
-	// Also load a copy of the metadata as a start does. Masters up to 0.3.0 always do.
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Repair  bool                   `protobuf:"varint,1,opt,name=repair,proto3" json:"repair,omitempty"`   // heal what nothing is lost by
+	Compare bool                   `protobuf:"varint,2,opt,name=compare,proto3" json:"compare,omitempty"` // first compare the replicas of every chunk
+	Resolve uint64                 `protobuf:"varint,3,opt,name=resolve,proto3" json:"resolve,omitempty"` // first give all replicas of this diverged chunk the bytes of
+	Keep    uint32                 `protobuf:"varint,4,opt,name=keep,proto3" json:"keep,omitempty"`       // this chunkserver's
+	// Also load a copy of the metadata as a start does.
 	Reload bool `protobuf:"varint,5,opt,name=reload,proto3" json:"reload,omitempty"`
 	// Continue each lost chunk from the best replica that was withheld as an old copy or as torn.
 	Accept        bool `protobuf:"varint,6,opt,name=accept,proto3" json:"accept,omitempty"`
@@ -8941,8 +8924,8 @@ func (x *ComparisonSummary) GetReason() string {
 type ComparisonStatus struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Diverged      uint64                 `protobuf:"varint,1,opt,name=diverged,proto3" json:"diverged,omitempty"`                             // chunks whose replicas were found to differ
-	Due           bool                   `protobuf:"varint,2,opt,name=due,proto3" json:"due,omitempty"`                                       // not all chunks from before feature level 12 have been compared
-	FinishedUnix  int64                  `protobuf:"varint,3,opt,name=finished_unix,json=finishedUnix,proto3" json:"finished_unix,omitempty"` // when a pass last ended; 0: never, or below feature level 12
+	Due           bool                   `protobuf:"varint,2,opt,name=due,proto3" json:"due,omitempty"`                                       // not all chunks that 0.3.0 or earlier wrote have been compared
+	FinishedUnix  int64                  `protobuf:"varint,3,opt,name=finished_unix,json=finishedUnix,proto3" json:"finished_unix,omitempty"` // when a pass last ended; 0: never
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -9009,7 +8992,8 @@ type FsckFinding struct {
 	Detail        string                 `protobuf:"bytes,6,opt,name=detail,proto3" json:"detail,omitempty"`
 	Remedy        string                 `protobuf:"bytes,7,opt,name=remedy,proto3" json:"remedy,omitempty"` // what is or was done, or what can be done and what it loses
 	Summary       *FsckSummary           `protobuf:"bytes,8,opt,name=summary,proto3" json:"summary,omitempty"`
-	KeptBy        string                 `protobuf:"bytes,130,opt,name=kept_by,json=keptBy,proto3" json:"kept_by,omitempty"` // "trash" or "snapshot" if no live file has the chunk; path is then a former one, or in the snapshot
+	KeptBy        string                 `protobuf:"bytes,130,opt,name=kept_by,json=keptBy,proto3" json:"kept_by,omitempty"`                    // "trash" or "snapshot" if no live file has the chunk; path is then a former one, or in the snapshot
+	BeyondAccept  bool                   `protobuf:"varint,131,opt,name=beyond_accept,json=beyondAccept,proto3" json:"beyond_accept,omitempty"` // the chunk is lost, and 'fsck --accept' does not make it readable
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -9105,6 +9089,13 @@ func (x *FsckFinding) GetKeptBy() string {
 		return x.KeptBy
 	}
 	return ""
+}
+
+func (x *FsckFinding) GetBeyondAccept() bool {
+	if x != nil {
+		return x.BeyondAccept
+	}
+	return false
 }
 
 type FsckSummary struct {
@@ -9697,11 +9688,11 @@ type DiskStatus struct {
 	UnlinkingBytes uint64                 `protobuf:"varint,20,opt,name=unlinking_bytes,json=unlinkingBytes,proto3" json:"unlinking_bytes,omitempty"` // of deleted replicas; not in free_bytes yet, but a writer gets them
 	Counters       *DiskCounters          `protobuf:"bytes,200,opt,name=counters,proto3" json:"counters,omitempty"`
 	Reflinks       DiskStatus_Reflinks    `protobuf:"varint,110,opt,name=reflinks,proto3,enum=distrifs.DiskStatus_Reflinks" json:"reflinks,omitempty"`
-	ClonedBytes    uint64                 `protobuf:"varint,111,opt,name=cloned_bytes,json=clonedBytes,proto3" json:"cloned_bytes,omitempty"`    // copied within the last day for writes to shared chunks, for lack of reflinks
-	Decommissioned bool                   `protobuf:"varint,220,opt,name=decommissioned,proto3" json:"decommissioned,omitempty"`                 // it gives up its replicas; sick if other chunkservers must take them
-	Replicas       uint64                 `protobuf:"varint,221,opt,name=replicas,proto3" json:"replicas,omitempty"`                             // 0 up to 0.3.0
-	Failed         bool                   `protobuf:"varint,222,opt,name=failed,proto3" json:"failed,omitempty"`                                 // it takes no writes until a restart; false up to 0.3.0
-	ScrubOverdue   bool                   `protobuf:"varint,240,opt,name=scrub_overdue,json=scrubOverdue,proto3" json:"scrub_overdue,omitempty"` // the current pass has outlasted its period; false up to 0.4.0
+	ClonedBytes    uint64                 `protobuf:"varint,111,opt,name=cloned_bytes,json=clonedBytes,proto3" json:"cloned_bytes,omitempty"` // copied within the last day for writes to shared chunks, for lack of reflinks
+	Decommissioned bool                   `protobuf:"varint,220,opt,name=decommissioned,proto3" json:"decommissioned,omitempty"`              // it gives up its replicas; sick if other chunkservers must take them
+	Replicas       uint64                 `protobuf:"varint,221,opt,name=replicas,proto3" json:"replicas,omitempty"`
+	Failed         bool                   `protobuf:"varint,222,opt,name=failed,proto3" json:"failed,omitempty"`                                 // it takes no writes until a restart
+	ScrubOverdue   bool                   `protobuf:"varint,240,opt,name=scrub_overdue,json=scrubOverdue,proto3" json:"scrub_overdue,omitempty"` // the current pass has outlasted its period
 	Id             string                 `protobuf:"bytes,250,opt,name=id,proto3" json:"id,omitempty"`                                          // UUID of the data directory, shared by its copies; empty: unknown
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
@@ -9921,7 +9912,7 @@ type CopyRangeRequest struct {
 	Count      uint32                 `protobuf:"varint,6,opt,name=count,proto3" json:"count,omitempty"`                             // chunks, holes included, 1 to 1024
 	Size       uint64                 `protobuf:"varint,7,opt,name=size,proto3" json:"size,omitempty"`                               // the size of `to` grows to at least this
 	FromChange uint64                 `protobuf:"varint,8,opt,name=from_change,json=fromChange,proto3" json:"from_change,omitempty"` // Attr.change of `from` as the caller knows it
-	// From feature level 16: the caller has not pinned the exclusive lease on `from`, whose readers then
+	// The caller has not pinned the exclusive lease on `from`, whose readers then
 	// keep their leases and caches. NotSupported: repeat the request with that lease.
 	SourceUnleased bool `protobuf:"varint,9,opt,name=source_unleased,json=sourceUnleased,proto3" json:"source_unleased,omitempty"`
 	unknownFields  protoimpl.UnknownFields
@@ -10690,13 +10681,12 @@ const file_master_proto_rawDesc = "" +
 	"\awaiting\x18\x02 \x01(\bR\awaiting\x12\x15\n" +
 	"\x06age_ms\x18\x03 \x01(\x04R\x05ageMs\x12!\n" +
 	"\fprocess_name\x18\x04 \x01(\tR\vprocessName\x12%\n" +
-	"\x0eprocess_exited\x18\x05 \x01(\bR\rprocessExited\"\x8f\x03\n" +
+	"\x0eprocess_exited\x18\x05 \x01(\bR\rprocessExited\"\xe7\x02\n" +
 	"\x06Grants\x12\x18\n" +
 	"\arecalls\x18\x01 \x01(\x04R\arecalls\x12\x16\n" +
 	"\x06shared\x18\x02 \x03(\x04R\x06shared\x12\x1c\n" +
 	"\texclusive\x18\x03 \x03(\x04R\texclusive\x12\x16\n" +
-	"\x06search\x18\x04 \x03(\x04R\x06search\x12,\n" +
-	"\x06chunks\x18\x05 \x01(\v2\x14.distrifs.ChunkLeaseR\x06chunks\x12\x14\n" +
+	"\x06search\x18\x04 \x03(\x04R\x06search\x12\x14\n" +
 	"\x05entry\x18\x06 \x01(\bR\x05entry\x12!\n" +
 	"\fwrite_shared\x18\a \x03(\x04R\vwriteShared\x12,\n" +
 	"\x06ranges\x182 \x01(\v2\x14.distrifs.RangeLeaseR\x06ranges\x12\x18\n" +
@@ -10704,7 +10694,7 @@ const file_master_proto_rawDesc = "" +
 	"\vcache_epoch\x18< \x01(\x06R\n" +
 	"cacheEpoch\x12\x1a\n" +
 	"\bwithheld\x18= \x03(\x04R\bwithheld\x121\n" +
-	"\bposition\x18> \x01(\v2\x15.distrifs.LogPositionR\bposition\"J\n" +
+	"\bposition\x18> \x01(\v2\x15.distrifs.LogPositionR\bpositionJ\x04\b\x05\x10\x06\"J\n" +
 	"\n" +
 	"ChunkLease\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x14\n" +
@@ -10752,15 +10742,14 @@ const file_master_proto_rawDesc = "" +
 	"openedHere\x12\x1f\n" +
 	"\vclosed_here\x18\x05 \x03(\x04R\n" +
 	"closedHere\x12'\n" +
-	"\x04uses\x18\x06 \x03(\v2\x13.distrifs.OpenCountR\x04uses\"\x99\x02\n" +
+	"\x04uses\x18\x06 \x03(\v2\x13.distrifs.OpenCountR\x04uses\"\xf1\x01\n" +
 	"\x0eAcquireRequest\x12(\n" +
 	"\x06caller\x18\x01 \x01(\v2\x10.distrifs.CallerR\x06caller\x12\x14\n" +
 	"\x05inode\x18\x02 \x01(\x04R\x05inode\x12'\n" +
 	"\x04mode\x18\x03 \x01(\x0e2\x13.distrifs.LeaseModeR\x04mode\x12\x17\n" +
-	"\aif_free\x18\x04 \x01(\bR\x06ifFree\x12,\n" +
-	"\x06chunks\x18\x05 \x01(\v2\x14.distrifs.ChunkLeaseR\x06chunks\x12+\n" +
+	"\aif_free\x18\x04 \x01(\bR\x06ifFree\x12+\n" +
 	"\x05since\x18\x06 \x01(\v2\x15.distrifs.DataVersionR\x05since\x12*\n" +
-	"\x05write\x182 \x01(\v2\x14.distrifs.WriteRangeR\x05write\"\xbc\x01\n" +
+	"\x05write\x182 \x01(\v2\x14.distrifs.WriteRangeR\x05writeJ\x04\b\x05\x10\x06\"\xbc\x01\n" +
 	"\fAcquireReply\x12\"\n" +
 	"\x04attr\x18\x01 \x01(\v2\x0e.distrifs.AttrR\x04attr\x12(\n" +
 	"\x06grants\x18\x02 \x01(\v2\x10.distrifs.GrantsR\x06grants\x12/\n" +
@@ -11368,7 +11357,7 @@ const file_master_proto_rawDesc = "" +
 	"\x10ComparisonStatus\x12\x1a\n" +
 	"\bdiverged\x18\x01 \x01(\x04R\bdiverged\x12\x10\n" +
 	"\x03due\x18\x02 \x01(\bR\x03due\x12#\n" +
-	"\rfinished_unix\x18\x03 \x01(\x03R\ffinishedUnix\"\x86\x02\n" +
+	"\rfinished_unix\x18\x03 \x01(\x03R\ffinishedUnix\"\xac\x02\n" +
 	"\vFsckFinding\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\tR\x04path\x12\x14\n" +
 	"\x05inode\x18\x02 \x01(\x04R\x05inode\x12\x14\n" +
@@ -11378,7 +11367,8 @@ const file_master_proto_rawDesc = "" +
 	"\x06detail\x18\x06 \x01(\tR\x06detail\x12\x16\n" +
 	"\x06remedy\x18\a \x01(\tR\x06remedy\x12/\n" +
 	"\asummary\x18\b \x01(\v2\x15.distrifs.FsckSummaryR\asummary\x12\x18\n" +
-	"\akept_by\x18\x82\x01 \x01(\tR\x06keptBy\"\x89\x03\n" +
+	"\akept_by\x18\x82\x01 \x01(\tR\x06keptBy\x12$\n" +
+	"\rbeyond_accept\x18\x83\x01 \x01(\bR\fbeyondAccept\"\x89\x03\n" +
 	"\vFsckSummary\x12\x14\n" +
 	"\x05files\x18\x01 \x01(\x04R\x05files\x12 \n" +
 	"\vdirectories\x18\x02 \x01(\x04R\vdirectories\x12\x16\n" +
@@ -11785,234 +11775,232 @@ var file_master_proto_depIdxs = []int32{
 	126, // 26: distrifs.Alive.security:type_name -> distrifs.SecurityState
 	128, // 27: distrifs.Alive.mount:type_name -> distrifs.MountControl
 	123, // 28: distrifs.LockReport.entries:type_name -> distrifs.LockReport.Entry
-	23,  // 29: distrifs.Grants.chunks:type_name -> distrifs.ChunkLease
-	24,  // 30: distrifs.Grants.ranges:type_name -> distrifs.RangeLease
-	11,  // 31: distrifs.Grants.position:type_name -> distrifs.LogPosition
-	27,  // 32: distrifs.DataChanges.version:type_name -> distrifs.DataVersion
-	26,  // 33: distrifs.DataChanges.modified:type_name -> distrifs.ByteRange
-	1,   // 34: distrifs.Recall.keep:type_name -> distrifs.LeaseMode
-	1,   // 35: distrifs.Returned.keep:type_name -> distrifs.LeaseMode
-	12,  // 36: distrifs.Returned.uses:type_name -> distrifs.OpenCount
-	129, // 37: distrifs.AcquireRequest.caller:type_name -> distrifs.Caller
-	1,   // 38: distrifs.AcquireRequest.mode:type_name -> distrifs.LeaseMode
-	23,  // 39: distrifs.AcquireRequest.chunks:type_name -> distrifs.ChunkLease
-	27,  // 40: distrifs.AcquireRequest.since:type_name -> distrifs.DataVersion
-	25,  // 41: distrifs.AcquireRequest.write:type_name -> distrifs.WriteRange
-	130, // 42: distrifs.AcquireReply.attr:type_name -> distrifs.Attr
-	22,  // 43: distrifs.AcquireReply.grants:type_name -> distrifs.Grants
-	28,  // 44: distrifs.AcquireReply.changes:type_name -> distrifs.DataChanges
-	131, // 45: distrifs.AcquireReply.chunk:type_name -> distrifs.ChunkLocation
-	129, // 46: distrifs.ReserveRequest.caller:type_name -> distrifs.Caller
-	131, // 47: distrifs.ReserveReply.chunks:type_name -> distrifs.ChunkLocation
-	22,  // 48: distrifs.ReserveReply.grants:type_name -> distrifs.Grants
-	36,  // 49: distrifs.ChangesBehind.changes:type_name -> distrifs.ChangeBehind
-	5,   // 50: distrifs.ChangeBehind.kind:type_name -> distrifs.ChangeBehind.Kind
-	43,  // 51: distrifs.ChangeBehind.atime:type_name -> distrifs.TimeChange
-	43,  // 52: distrifs.ChangeBehind.mtime:type_name -> distrifs.TimeChange
-	26,  // 53: distrifs.ChangeBehind.modified:type_name -> distrifs.ByteRange
-	86,  // 54: distrifs.ChangeBehind.sync:type_name -> distrifs.CommitSync
-	129, // 55: distrifs.LookupRequest.caller:type_name -> distrifs.Caller
-	129, // 56: distrifs.GetAttrRequest.caller:type_name -> distrifs.Caller
-	130, // 57: distrifs.AttrReply.attr:type_name -> distrifs.Attr
-	22,  // 58: distrifs.AttrReply.grants:type_name -> distrifs.Grants
-	131, // 59: distrifs.AttrReply.first:type_name -> distrifs.ChunkLocation
-	130, // 60: distrifs.AttrReply.parent:type_name -> distrifs.Attr
-	41,  // 61: distrifs.AttrReply.block_map_patch:type_name -> distrifs.BlockMapPatch
-	11,  // 62: distrifs.AttrReply.position:type_name -> distrifs.LogPosition
-	129, // 63: distrifs.SetAttrRequest.caller:type_name -> distrifs.Caller
-	43,  // 64: distrifs.SetAttrRequest.atime:type_name -> distrifs.TimeChange
-	43,  // 65: distrifs.SetAttrRequest.mtime:type_name -> distrifs.TimeChange
-	129, // 66: distrifs.ReadDirRequest.caller:type_name -> distrifs.Caller
-	46,  // 67: distrifs.ReadDirReply.entries:type_name -> distrifs.Entries
-	22,  // 68: distrifs.ReadDirReply.grants:type_name -> distrifs.Grants
-	47,  // 69: distrifs.ReadDirReply.chains:type_name -> distrifs.Chain
-	45,  // 70: distrifs.ReadDirReply.also:type_name -> distrifs.ReadDirReply
-	132, // 71: distrifs.Chain.replicas:type_name -> distrifs.Replica
-	129, // 72: distrifs.ReadLinkRequest.caller:type_name -> distrifs.Caller
-	22,  // 73: distrifs.ReadLinkReply.grants:type_name -> distrifs.Grants
-	129, // 74: distrifs.CreateRequest.caller:type_name -> distrifs.Caller
-	129, // 75: distrifs.CreateUnnamedRequest.caller:type_name -> distrifs.Caller
-	130, // 76: distrifs.CreateReply.attr:type_name -> distrifs.Attr
-	131, // 77: distrifs.CreateReply.chunk:type_name -> distrifs.ChunkLocation
-	22,  // 78: distrifs.CreateReply.grants:type_name -> distrifs.Grants
-	130, // 79: distrifs.CreateReply.parent:type_name -> distrifs.Attr
-	129, // 80: distrifs.MkdirRequest.caller:type_name -> distrifs.Caller
-	129, // 81: distrifs.MknodRequest.caller:type_name -> distrifs.Caller
-	129, // 82: distrifs.SymlinkRequest.caller:type_name -> distrifs.Caller
-	129, // 83: distrifs.LinkRequest.caller:type_name -> distrifs.Caller
-	129, // 84: distrifs.UnlinkRequest.caller:type_name -> distrifs.Caller
-	130, // 85: distrifs.UnlinkReply.parent:type_name -> distrifs.Attr
-	129, // 86: distrifs.RenameRequest.caller:type_name -> distrifs.Caller
-	60,  // 87: distrifs.RenameRequest.whiteout:type_name -> distrifs.RenameWhiteout
-	130, // 88: distrifs.RenameReply.parent:type_name -> distrifs.Attr
-	130, // 89: distrifs.RenameReply.new_parent:type_name -> distrifs.Attr
-	40,  // 90: distrifs.RenameReply.moved:type_name -> distrifs.AttrReply
-	129, // 91: distrifs.GetXattrRequest.caller:type_name -> distrifs.Caller
-	129, // 92: distrifs.SetXattrRequest.caller:type_name -> distrifs.Caller
-	129, // 93: distrifs.RemoveXattrRequest.caller:type_name -> distrifs.Caller
-	129, // 94: distrifs.StatFSRequest.caller:type_name -> distrifs.Caller
-	129, // 95: distrifs.OpenRequest.caller:type_name -> distrifs.Caller
-	130, // 96: distrifs.OpenReply.attr:type_name -> distrifs.Attr
-	131, // 97: distrifs.OpenReply.chunks:type_name -> distrifs.ChunkLocation
-	22,  // 98: distrifs.OpenReply.grants:type_name -> distrifs.Grants
-	11,  // 99: distrifs.OpenReply.position:type_name -> distrifs.LogPosition
-	129, // 100: distrifs.ReleaseRequest.caller:type_name -> distrifs.Caller
-	12,  // 101: distrifs.ReleaseRequest.closed:type_name -> distrifs.OpenCount
-	72,  // 102: distrifs.ReleaseRequest.accessed:type_name -> distrifs.Access
-	2,   // 103: distrifs.Lock.mode:type_name -> distrifs.LockMode
-	129, // 104: distrifs.SetLockRequest.caller:type_name -> distrifs.Caller
-	74,  // 105: distrifs.SetLockRequest.lock:type_name -> distrifs.Lock
-	130, // 106: distrifs.SetLockReply.attr:type_name -> distrifs.Attr
-	22,  // 107: distrifs.SetLockReply.grants:type_name -> distrifs.Grants
-	131, // 108: distrifs.SetLockReply.first:type_name -> distrifs.ChunkLocation
-	77,  // 109: distrifs.SetLockReply.peers:type_name -> distrifs.LockPeers
-	133, // 110: distrifs.SetLockReply.holder:type_name -> distrifs.BlockingClient
-	129, // 111: distrifs.HandLocksRequest.caller:type_name -> distrifs.Caller
-	74,  // 112: distrifs.HandLocksRequest.locks:type_name -> distrifs.Lock
-	129, // 113: distrifs.TestLockRequest.caller:type_name -> distrifs.Caller
-	74,  // 114: distrifs.TestLockRequest.lock:type_name -> distrifs.Lock
-	74,  // 115: distrifs.TestLockReply.lock:type_name -> distrifs.Lock
-	77,  // 116: distrifs.TestLockReply.peers:type_name -> distrifs.LockPeers
-	129, // 117: distrifs.GetChunkLocationRequest.caller:type_name -> distrifs.Caller
-	131, // 118: distrifs.ChunkLocations.chunks:type_name -> distrifs.ChunkLocation
-	22,  // 119: distrifs.ChunkLocations.grants:type_name -> distrifs.Grants
-	129, // 120: distrifs.AssignChunkRequest.caller:type_name -> distrifs.Caller
-	129, // 121: distrifs.CommitRequest.caller:type_name -> distrifs.Caller
-	43,  // 122: distrifs.CommitRequest.mtime:type_name -> distrifs.TimeChange
-	26,  // 123: distrifs.CommitRequest.modified:type_name -> distrifs.ByteRange
-	86,  // 124: distrifs.CommitRequest.sync:type_name -> distrifs.CommitSync
-	129, // 125: distrifs.FallocateRequest.caller:type_name -> distrifs.Caller
-	129, // 126: distrifs.ReportChainFailureRequest.caller:type_name -> distrifs.Caller
-	129, // 127: distrifs.ReportCorruptRequest.caller:type_name -> distrifs.Caller
-	102, // 128: distrifs.StatusReply.nodes:type_name -> distrifs.NodeStatus
-	110, // 129: distrifs.StatusReply.chunks:type_name -> distrifs.ChunkStatus
-	134, // 130: distrifs.StatusReply.usable:type_name -> distrifs.UsableSpace
-	112, // 131: distrifs.StatusReply.sessions:type_name -> distrifs.SessionStatus
-	101, // 132: distrifs.StatusReply.repair:type_name -> distrifs.RepairStatus
-	100, // 133: distrifs.StatusReply.refused:type_name -> distrifs.RefusedNode
-	10,  // 134: distrifs.StatusReply.levels:type_name -> distrifs.LevelRange
-	97,  // 135: distrifs.StatusReply.backup:type_name -> distrifs.BackupStatus
-	97,  // 136: distrifs.StatusReply.stored_backup:type_name -> distrifs.BackupStatus
-	99,  // 137: distrifs.StatusReply.restore:type_name -> distrifs.RestoreStatus
-	96,  // 138: distrifs.StatusReply.masters:type_name -> distrifs.MasterStatus
-	95,  // 139: distrifs.StatusReply.security:type_name -> distrifs.SecurityStatus
-	135, // 140: distrifs.StatusReply.policies:type_name -> distrifs.PolicyStatus
-	136, // 141: distrifs.StatusReply.quotas:type_name -> distrifs.QuotaStatus
-	137, // 142: distrifs.StatusReply.space:type_name -> distrifs.SpaceReport
-	138, // 143: distrifs.StatusReply.failing_schedules:type_name -> distrifs.SnapshotSchedule
-	139, // 144: distrifs.StatusReply.mirrors:type_name -> distrifs.Mirror
-	94,  // 145: distrifs.StatusReply.fullest_table:type_name -> distrifs.TableFill
-	93,  // 146: distrifs.StatusReply.client_limits:type_name -> distrifs.ClientLimits
-	97,  // 147: distrifs.MasterStatus.backup:type_name -> distrifs.BackupStatus
-	10,  // 148: distrifs.MasterStatus.levels:type_name -> distrifs.LevelRange
-	113, // 149: distrifs.NodeStatus.disks:type_name -> distrifs.DiskStatus
-	10,  // 150: distrifs.NodeStatus.levels:type_name -> distrifs.LevelRange
-	121, // 151: distrifs.NodeStatus.process:type_name -> distrifs.NodeProcess
-	3,   // 152: distrifs.FsckFinding.kind:type_name -> distrifs.FsckKind
-	107, // 153: distrifs.FsckFinding.summary:type_name -> distrifs.FsckSummary
-	104, // 154: distrifs.FsckSummary.comparison:type_name -> distrifs.ComparisonSummary
-	140, // 155: distrifs.FsckSummary.space:type_name -> distrifs.SpaceCheck
-	4,   // 156: distrifs.OperateRequest.move:type_name -> distrifs.Move
-	111, // 157: distrifs.ChunkStatus.coding:type_name -> distrifs.CodingStatus
-	105, // 158: distrifs.ChunkStatus.comparison:type_name -> distrifs.ComparisonStatus
-	10,  // 159: distrifs.SessionStatus.levels:type_name -> distrifs.LevelRange
-	141, // 160: distrifs.SessionStatus.limits:type_name -> distrifs.MountLimits
-	142, // 161: distrifs.DiskStatus.counters:type_name -> distrifs.DiskCounters
-	6,   // 162: distrifs.DiskStatus.reflinks:type_name -> distrifs.DiskStatus.Reflinks
-	129, // 163: distrifs.CopyRangeRequest.caller:type_name -> distrifs.Caller
-	130, // 164: distrifs.CopyRangeReply.from:type_name -> distrifs.Attr
-	130, // 165: distrifs.CopyRangeReply.to:type_name -> distrifs.Attr
-	22,  // 166: distrifs.CopyRangeReply.grants:type_name -> distrifs.Grants
-	129, // 167: distrifs.ReportSyncsRequest.caller:type_name -> distrifs.Caller
-	116, // 168: distrifs.ReportSyncsRequest.files:type_name -> distrifs.SyncedFile
-	129, // 169: distrifs.ReclaimRequest.caller:type_name -> distrifs.Caller
-	98,  // 170: distrifs.NodeProcess.backup:type_name -> distrifs.StoredBackup
-	74,  // 171: distrifs.LockReport.Entry.lock:type_name -> distrifs.Lock
-	7,   // 172: distrifs.Master.Session:input_type -> distrifs.SessionRequest
-	38,  // 173: distrifs.Master.Lookup:input_type -> distrifs.LookupRequest
-	39,  // 174: distrifs.Master.GetAttr:input_type -> distrifs.GetAttrRequest
-	42,  // 175: distrifs.Master.SetAttr:input_type -> distrifs.SetAttrRequest
-	44,  // 176: distrifs.Master.ReadDir:input_type -> distrifs.ReadDirRequest
-	48,  // 177: distrifs.Master.ReadLink:input_type -> distrifs.ReadLinkRequest
-	50,  // 178: distrifs.Master.Create:input_type -> distrifs.CreateRequest
-	51,  // 179: distrifs.Master.CreateUnnamed:input_type -> distrifs.CreateUnnamedRequest
-	53,  // 180: distrifs.Master.Mkdir:input_type -> distrifs.MkdirRequest
-	54,  // 181: distrifs.Master.Mknod:input_type -> distrifs.MknodRequest
-	55,  // 182: distrifs.Master.Symlink:input_type -> distrifs.SymlinkRequest
-	56,  // 183: distrifs.Master.Link:input_type -> distrifs.LinkRequest
-	57,  // 184: distrifs.Master.Unlink:input_type -> distrifs.UnlinkRequest
-	57,  // 185: distrifs.Master.Rmdir:input_type -> distrifs.UnlinkRequest
-	59,  // 186: distrifs.Master.Rename:input_type -> distrifs.RenameRequest
-	62,  // 187: distrifs.Master.GetXattr:input_type -> distrifs.GetXattrRequest
-	39,  // 188: distrifs.Master.ListXattr:input_type -> distrifs.GetAttrRequest
-	65,  // 189: distrifs.Master.SetXattr:input_type -> distrifs.SetXattrRequest
-	66,  // 190: distrifs.Master.RemoveXattr:input_type -> distrifs.RemoveXattrRequest
-	67,  // 191: distrifs.Master.StatFS:input_type -> distrifs.StatFSRequest
-	69,  // 192: distrifs.Master.Open:input_type -> distrifs.OpenRequest
-	71,  // 193: distrifs.Master.Release:input_type -> distrifs.ReleaseRequest
-	75,  // 194: distrifs.Master.SetLock:input_type -> distrifs.SetLockRequest
-	80,  // 195: distrifs.Master.TestLock:input_type -> distrifs.TestLockRequest
-	78,  // 196: distrifs.Master.HandLocks:input_type -> distrifs.HandLocksRequest
-	31,  // 197: distrifs.Master.Acquire:input_type -> distrifs.AcquireRequest
-	33,  // 198: distrifs.Master.Reserve:input_type -> distrifs.ReserveRequest
-	35,  // 199: distrifs.Master.ChangeBehind:input_type -> distrifs.ChangesBehind
-	82,  // 200: distrifs.Master.GetChunkLocation:input_type -> distrifs.GetChunkLocationRequest
-	84,  // 201: distrifs.Master.AssignChunk:input_type -> distrifs.AssignChunkRequest
-	85,  // 202: distrifs.Master.Commit:input_type -> distrifs.CommitRequest
-	87,  // 203: distrifs.Master.Fallocate:input_type -> distrifs.FallocateRequest
-	88,  // 204: distrifs.Master.ReportChainFailure:input_type -> distrifs.ReportChainFailureRequest
-	89,  // 205: distrifs.Master.ReportCorrupt:input_type -> distrifs.ReportCorruptRequest
-	91,  // 206: distrifs.Master.Status:input_type -> distrifs.StatusRequest
-	108, // 207: distrifs.Master.Operate:input_type -> distrifs.OperateRequest
-	103, // 208: distrifs.Master.Fsck:input_type -> distrifs.FsckRequest
-	114, // 209: distrifs.Master.CopyRange:input_type -> distrifs.CopyRangeRequest
-	117, // 210: distrifs.Syncs.ReportSyncs:input_type -> distrifs.ReportSyncsRequest
-	119, // 211: distrifs.Recovery.Reclaim:input_type -> distrifs.ReclaimRequest
-	14,  // 212: distrifs.Master.Session:output_type -> distrifs.SessionEvent
-	40,  // 213: distrifs.Master.Lookup:output_type -> distrifs.AttrReply
-	40,  // 214: distrifs.Master.GetAttr:output_type -> distrifs.AttrReply
-	40,  // 215: distrifs.Master.SetAttr:output_type -> distrifs.AttrReply
-	45,  // 216: distrifs.Master.ReadDir:output_type -> distrifs.ReadDirReply
-	49,  // 217: distrifs.Master.ReadLink:output_type -> distrifs.ReadLinkReply
-	52,  // 218: distrifs.Master.Create:output_type -> distrifs.CreateReply
-	52,  // 219: distrifs.Master.CreateUnnamed:output_type -> distrifs.CreateReply
-	40,  // 220: distrifs.Master.Mkdir:output_type -> distrifs.AttrReply
-	40,  // 221: distrifs.Master.Mknod:output_type -> distrifs.AttrReply
-	40,  // 222: distrifs.Master.Symlink:output_type -> distrifs.AttrReply
-	40,  // 223: distrifs.Master.Link:output_type -> distrifs.AttrReply
-	58,  // 224: distrifs.Master.Unlink:output_type -> distrifs.UnlinkReply
-	58,  // 225: distrifs.Master.Rmdir:output_type -> distrifs.UnlinkReply
-	61,  // 226: distrifs.Master.Rename:output_type -> distrifs.RenameReply
-	63,  // 227: distrifs.Master.GetXattr:output_type -> distrifs.GetXattrReply
-	64,  // 228: distrifs.Master.ListXattr:output_type -> distrifs.ListXattrReply
-	40,  // 229: distrifs.Master.SetXattr:output_type -> distrifs.AttrReply
-	40,  // 230: distrifs.Master.RemoveXattr:output_type -> distrifs.AttrReply
-	68,  // 231: distrifs.Master.StatFS:output_type -> distrifs.StatFSReply
-	70,  // 232: distrifs.Master.Open:output_type -> distrifs.OpenReply
-	73,  // 233: distrifs.Master.Release:output_type -> distrifs.ReleaseReply
-	76,  // 234: distrifs.Master.SetLock:output_type -> distrifs.SetLockReply
-	81,  // 235: distrifs.Master.TestLock:output_type -> distrifs.TestLockReply
-	79,  // 236: distrifs.Master.HandLocks:output_type -> distrifs.HandLocksReply
-	32,  // 237: distrifs.Master.Acquire:output_type -> distrifs.AcquireReply
-	34,  // 238: distrifs.Master.Reserve:output_type -> distrifs.ReserveReply
-	37,  // 239: distrifs.Master.ChangeBehind:output_type -> distrifs.DurableBehind
-	83,  // 240: distrifs.Master.GetChunkLocation:output_type -> distrifs.ChunkLocations
-	83,  // 241: distrifs.Master.AssignChunk:output_type -> distrifs.ChunkLocations
-	40,  // 242: distrifs.Master.Commit:output_type -> distrifs.AttrReply
-	40,  // 243: distrifs.Master.Fallocate:output_type -> distrifs.AttrReply
-	131, // 244: distrifs.Master.ReportChainFailure:output_type -> distrifs.ChunkLocation
-	90,  // 245: distrifs.Master.ReportCorrupt:output_type -> distrifs.ReportCorruptReply
-	92,  // 246: distrifs.Master.Status:output_type -> distrifs.StatusReply
-	109, // 247: distrifs.Master.Operate:output_type -> distrifs.OperateReply
-	106, // 248: distrifs.Master.Fsck:output_type -> distrifs.FsckFinding
-	115, // 249: distrifs.Master.CopyRange:output_type -> distrifs.CopyRangeReply
-	118, // 250: distrifs.Syncs.ReportSyncs:output_type -> distrifs.ReportSyncsReply
-	120, // 251: distrifs.Recovery.Reclaim:output_type -> distrifs.ReclaimReply
-	212, // [212:252] is the sub-list for method output_type
-	172, // [172:212] is the sub-list for method input_type
-	172, // [172:172] is the sub-list for extension type_name
-	172, // [172:172] is the sub-list for extension extendee
-	0,   // [0:172] is the sub-list for field type_name
+	24,  // 29: distrifs.Grants.ranges:type_name -> distrifs.RangeLease
+	11,  // 30: distrifs.Grants.position:type_name -> distrifs.LogPosition
+	27,  // 31: distrifs.DataChanges.version:type_name -> distrifs.DataVersion
+	26,  // 32: distrifs.DataChanges.modified:type_name -> distrifs.ByteRange
+	1,   // 33: distrifs.Recall.keep:type_name -> distrifs.LeaseMode
+	1,   // 34: distrifs.Returned.keep:type_name -> distrifs.LeaseMode
+	12,  // 35: distrifs.Returned.uses:type_name -> distrifs.OpenCount
+	129, // 36: distrifs.AcquireRequest.caller:type_name -> distrifs.Caller
+	1,   // 37: distrifs.AcquireRequest.mode:type_name -> distrifs.LeaseMode
+	27,  // 38: distrifs.AcquireRequest.since:type_name -> distrifs.DataVersion
+	25,  // 39: distrifs.AcquireRequest.write:type_name -> distrifs.WriteRange
+	130, // 40: distrifs.AcquireReply.attr:type_name -> distrifs.Attr
+	22,  // 41: distrifs.AcquireReply.grants:type_name -> distrifs.Grants
+	28,  // 42: distrifs.AcquireReply.changes:type_name -> distrifs.DataChanges
+	131, // 43: distrifs.AcquireReply.chunk:type_name -> distrifs.ChunkLocation
+	129, // 44: distrifs.ReserveRequest.caller:type_name -> distrifs.Caller
+	131, // 45: distrifs.ReserveReply.chunks:type_name -> distrifs.ChunkLocation
+	22,  // 46: distrifs.ReserveReply.grants:type_name -> distrifs.Grants
+	36,  // 47: distrifs.ChangesBehind.changes:type_name -> distrifs.ChangeBehind
+	5,   // 48: distrifs.ChangeBehind.kind:type_name -> distrifs.ChangeBehind.Kind
+	43,  // 49: distrifs.ChangeBehind.atime:type_name -> distrifs.TimeChange
+	43,  // 50: distrifs.ChangeBehind.mtime:type_name -> distrifs.TimeChange
+	26,  // 51: distrifs.ChangeBehind.modified:type_name -> distrifs.ByteRange
+	86,  // 52: distrifs.ChangeBehind.sync:type_name -> distrifs.CommitSync
+	129, // 53: distrifs.LookupRequest.caller:type_name -> distrifs.Caller
+	129, // 54: distrifs.GetAttrRequest.caller:type_name -> distrifs.Caller
+	130, // 55: distrifs.AttrReply.attr:type_name -> distrifs.Attr
+	22,  // 56: distrifs.AttrReply.grants:type_name -> distrifs.Grants
+	131, // 57: distrifs.AttrReply.first:type_name -> distrifs.ChunkLocation
+	130, // 58: distrifs.AttrReply.parent:type_name -> distrifs.Attr
+	41,  // 59: distrifs.AttrReply.block_map_patch:type_name -> distrifs.BlockMapPatch
+	11,  // 60: distrifs.AttrReply.position:type_name -> distrifs.LogPosition
+	129, // 61: distrifs.SetAttrRequest.caller:type_name -> distrifs.Caller
+	43,  // 62: distrifs.SetAttrRequest.atime:type_name -> distrifs.TimeChange
+	43,  // 63: distrifs.SetAttrRequest.mtime:type_name -> distrifs.TimeChange
+	129, // 64: distrifs.ReadDirRequest.caller:type_name -> distrifs.Caller
+	46,  // 65: distrifs.ReadDirReply.entries:type_name -> distrifs.Entries
+	22,  // 66: distrifs.ReadDirReply.grants:type_name -> distrifs.Grants
+	47,  // 67: distrifs.ReadDirReply.chains:type_name -> distrifs.Chain
+	45,  // 68: distrifs.ReadDirReply.also:type_name -> distrifs.ReadDirReply
+	132, // 69: distrifs.Chain.replicas:type_name -> distrifs.Replica
+	129, // 70: distrifs.ReadLinkRequest.caller:type_name -> distrifs.Caller
+	22,  // 71: distrifs.ReadLinkReply.grants:type_name -> distrifs.Grants
+	129, // 72: distrifs.CreateRequest.caller:type_name -> distrifs.Caller
+	129, // 73: distrifs.CreateUnnamedRequest.caller:type_name -> distrifs.Caller
+	130, // 74: distrifs.CreateReply.attr:type_name -> distrifs.Attr
+	131, // 75: distrifs.CreateReply.chunk:type_name -> distrifs.ChunkLocation
+	22,  // 76: distrifs.CreateReply.grants:type_name -> distrifs.Grants
+	130, // 77: distrifs.CreateReply.parent:type_name -> distrifs.Attr
+	129, // 78: distrifs.MkdirRequest.caller:type_name -> distrifs.Caller
+	129, // 79: distrifs.MknodRequest.caller:type_name -> distrifs.Caller
+	129, // 80: distrifs.SymlinkRequest.caller:type_name -> distrifs.Caller
+	129, // 81: distrifs.LinkRequest.caller:type_name -> distrifs.Caller
+	129, // 82: distrifs.UnlinkRequest.caller:type_name -> distrifs.Caller
+	130, // 83: distrifs.UnlinkReply.parent:type_name -> distrifs.Attr
+	129, // 84: distrifs.RenameRequest.caller:type_name -> distrifs.Caller
+	60,  // 85: distrifs.RenameRequest.whiteout:type_name -> distrifs.RenameWhiteout
+	130, // 86: distrifs.RenameReply.parent:type_name -> distrifs.Attr
+	130, // 87: distrifs.RenameReply.new_parent:type_name -> distrifs.Attr
+	40,  // 88: distrifs.RenameReply.moved:type_name -> distrifs.AttrReply
+	129, // 89: distrifs.GetXattrRequest.caller:type_name -> distrifs.Caller
+	129, // 90: distrifs.SetXattrRequest.caller:type_name -> distrifs.Caller
+	129, // 91: distrifs.RemoveXattrRequest.caller:type_name -> distrifs.Caller
+	129, // 92: distrifs.StatFSRequest.caller:type_name -> distrifs.Caller
+	129, // 93: distrifs.OpenRequest.caller:type_name -> distrifs.Caller
+	130, // 94: distrifs.OpenReply.attr:type_name -> distrifs.Attr
+	131, // 95: distrifs.OpenReply.chunks:type_name -> distrifs.ChunkLocation
+	22,  // 96: distrifs.OpenReply.grants:type_name -> distrifs.Grants
+	11,  // 97: distrifs.OpenReply.position:type_name -> distrifs.LogPosition
+	129, // 98: distrifs.ReleaseRequest.caller:type_name -> distrifs.Caller
+	12,  // 99: distrifs.ReleaseRequest.closed:type_name -> distrifs.OpenCount
+	72,  // 100: distrifs.ReleaseRequest.accessed:type_name -> distrifs.Access
+	2,   // 101: distrifs.Lock.mode:type_name -> distrifs.LockMode
+	129, // 102: distrifs.SetLockRequest.caller:type_name -> distrifs.Caller
+	74,  // 103: distrifs.SetLockRequest.lock:type_name -> distrifs.Lock
+	130, // 104: distrifs.SetLockReply.attr:type_name -> distrifs.Attr
+	22,  // 105: distrifs.SetLockReply.grants:type_name -> distrifs.Grants
+	131, // 106: distrifs.SetLockReply.first:type_name -> distrifs.ChunkLocation
+	77,  // 107: distrifs.SetLockReply.peers:type_name -> distrifs.LockPeers
+	133, // 108: distrifs.SetLockReply.holder:type_name -> distrifs.BlockingClient
+	129, // 109: distrifs.HandLocksRequest.caller:type_name -> distrifs.Caller
+	74,  // 110: distrifs.HandLocksRequest.locks:type_name -> distrifs.Lock
+	129, // 111: distrifs.TestLockRequest.caller:type_name -> distrifs.Caller
+	74,  // 112: distrifs.TestLockRequest.lock:type_name -> distrifs.Lock
+	74,  // 113: distrifs.TestLockReply.lock:type_name -> distrifs.Lock
+	77,  // 114: distrifs.TestLockReply.peers:type_name -> distrifs.LockPeers
+	129, // 115: distrifs.GetChunkLocationRequest.caller:type_name -> distrifs.Caller
+	131, // 116: distrifs.ChunkLocations.chunks:type_name -> distrifs.ChunkLocation
+	22,  // 117: distrifs.ChunkLocations.grants:type_name -> distrifs.Grants
+	129, // 118: distrifs.AssignChunkRequest.caller:type_name -> distrifs.Caller
+	129, // 119: distrifs.CommitRequest.caller:type_name -> distrifs.Caller
+	43,  // 120: distrifs.CommitRequest.mtime:type_name -> distrifs.TimeChange
+	26,  // 121: distrifs.CommitRequest.modified:type_name -> distrifs.ByteRange
+	86,  // 122: distrifs.CommitRequest.sync:type_name -> distrifs.CommitSync
+	129, // 123: distrifs.FallocateRequest.caller:type_name -> distrifs.Caller
+	129, // 124: distrifs.ReportChainFailureRequest.caller:type_name -> distrifs.Caller
+	129, // 125: distrifs.ReportCorruptRequest.caller:type_name -> distrifs.Caller
+	102, // 126: distrifs.StatusReply.nodes:type_name -> distrifs.NodeStatus
+	110, // 127: distrifs.StatusReply.chunks:type_name -> distrifs.ChunkStatus
+	134, // 128: distrifs.StatusReply.usable:type_name -> distrifs.UsableSpace
+	112, // 129: distrifs.StatusReply.sessions:type_name -> distrifs.SessionStatus
+	101, // 130: distrifs.StatusReply.repair:type_name -> distrifs.RepairStatus
+	100, // 131: distrifs.StatusReply.refused:type_name -> distrifs.RefusedNode
+	10,  // 132: distrifs.StatusReply.levels:type_name -> distrifs.LevelRange
+	97,  // 133: distrifs.StatusReply.backup:type_name -> distrifs.BackupStatus
+	97,  // 134: distrifs.StatusReply.stored_backup:type_name -> distrifs.BackupStatus
+	99,  // 135: distrifs.StatusReply.restore:type_name -> distrifs.RestoreStatus
+	96,  // 136: distrifs.StatusReply.masters:type_name -> distrifs.MasterStatus
+	95,  // 137: distrifs.StatusReply.security:type_name -> distrifs.SecurityStatus
+	135, // 138: distrifs.StatusReply.policies:type_name -> distrifs.PolicyStatus
+	136, // 139: distrifs.StatusReply.quotas:type_name -> distrifs.QuotaStatus
+	137, // 140: distrifs.StatusReply.space:type_name -> distrifs.SpaceReport
+	138, // 141: distrifs.StatusReply.failing_schedules:type_name -> distrifs.SnapshotSchedule
+	139, // 142: distrifs.StatusReply.mirrors:type_name -> distrifs.Mirror
+	94,  // 143: distrifs.StatusReply.fullest_table:type_name -> distrifs.TableFill
+	93,  // 144: distrifs.StatusReply.client_limits:type_name -> distrifs.ClientLimits
+	97,  // 145: distrifs.MasterStatus.backup:type_name -> distrifs.BackupStatus
+	10,  // 146: distrifs.MasterStatus.levels:type_name -> distrifs.LevelRange
+	113, // 147: distrifs.NodeStatus.disks:type_name -> distrifs.DiskStatus
+	10,  // 148: distrifs.NodeStatus.levels:type_name -> distrifs.LevelRange
+	121, // 149: distrifs.NodeStatus.process:type_name -> distrifs.NodeProcess
+	3,   // 150: distrifs.FsckFinding.kind:type_name -> distrifs.FsckKind
+	107, // 151: distrifs.FsckFinding.summary:type_name -> distrifs.FsckSummary
+	104, // 152: distrifs.FsckSummary.comparison:type_name -> distrifs.ComparisonSummary
+	140, // 153: distrifs.FsckSummary.space:type_name -> distrifs.SpaceCheck
+	4,   // 154: distrifs.OperateRequest.move:type_name -> distrifs.Move
+	111, // 155: distrifs.ChunkStatus.coding:type_name -> distrifs.CodingStatus
+	105, // 156: distrifs.ChunkStatus.comparison:type_name -> distrifs.ComparisonStatus
+	10,  // 157: distrifs.SessionStatus.levels:type_name -> distrifs.LevelRange
+	141, // 158: distrifs.SessionStatus.limits:type_name -> distrifs.MountLimits
+	142, // 159: distrifs.DiskStatus.counters:type_name -> distrifs.DiskCounters
+	6,   // 160: distrifs.DiskStatus.reflinks:type_name -> distrifs.DiskStatus.Reflinks
+	129, // 161: distrifs.CopyRangeRequest.caller:type_name -> distrifs.Caller
+	130, // 162: distrifs.CopyRangeReply.from:type_name -> distrifs.Attr
+	130, // 163: distrifs.CopyRangeReply.to:type_name -> distrifs.Attr
+	22,  // 164: distrifs.CopyRangeReply.grants:type_name -> distrifs.Grants
+	129, // 165: distrifs.ReportSyncsRequest.caller:type_name -> distrifs.Caller
+	116, // 166: distrifs.ReportSyncsRequest.files:type_name -> distrifs.SyncedFile
+	129, // 167: distrifs.ReclaimRequest.caller:type_name -> distrifs.Caller
+	98,  // 168: distrifs.NodeProcess.backup:type_name -> distrifs.StoredBackup
+	74,  // 169: distrifs.LockReport.Entry.lock:type_name -> distrifs.Lock
+	7,   // 170: distrifs.Master.Session:input_type -> distrifs.SessionRequest
+	38,  // 171: distrifs.Master.Lookup:input_type -> distrifs.LookupRequest
+	39,  // 172: distrifs.Master.GetAttr:input_type -> distrifs.GetAttrRequest
+	42,  // 173: distrifs.Master.SetAttr:input_type -> distrifs.SetAttrRequest
+	44,  // 174: distrifs.Master.ReadDir:input_type -> distrifs.ReadDirRequest
+	48,  // 175: distrifs.Master.ReadLink:input_type -> distrifs.ReadLinkRequest
+	50,  // 176: distrifs.Master.Create:input_type -> distrifs.CreateRequest
+	51,  // 177: distrifs.Master.CreateUnnamed:input_type -> distrifs.CreateUnnamedRequest
+	53,  // 178: distrifs.Master.Mkdir:input_type -> distrifs.MkdirRequest
+	54,  // 179: distrifs.Master.Mknod:input_type -> distrifs.MknodRequest
+	55,  // 180: distrifs.Master.Symlink:input_type -> distrifs.SymlinkRequest
+	56,  // 181: distrifs.Master.Link:input_type -> distrifs.LinkRequest
+	57,  // 182: distrifs.Master.Unlink:input_type -> distrifs.UnlinkRequest
+	57,  // 183: distrifs.Master.Rmdir:input_type -> distrifs.UnlinkRequest
+	59,  // 184: distrifs.Master.Rename:input_type -> distrifs.RenameRequest
+	62,  // 185: distrifs.Master.GetXattr:input_type -> distrifs.GetXattrRequest
+	39,  // 186: distrifs.Master.ListXattr:input_type -> distrifs.GetAttrRequest
+	65,  // 187: distrifs.Master.SetXattr:input_type -> distrifs.SetXattrRequest
+	66,  // 188: distrifs.Master.RemoveXattr:input_type -> distrifs.RemoveXattrRequest
+	67,  // 189: distrifs.Master.StatFS:input_type -> distrifs.StatFSRequest
+	69,  // 190: distrifs.Master.Open:input_type -> distrifs.OpenRequest
+	71,  // 191: distrifs.Master.Release:input_type -> distrifs.ReleaseRequest
+	75,  // 192: distrifs.Master.SetLock:input_type -> distrifs.SetLockRequest
+	80,  // 193: distrifs.Master.TestLock:input_type -> distrifs.TestLockRequest
+	78,  // 194: distrifs.Master.HandLocks:input_type -> distrifs.HandLocksRequest
+	31,  // 195: distrifs.Master.Acquire:input_type -> distrifs.AcquireRequest
+	33,  // 196: distrifs.Master.Reserve:input_type -> distrifs.ReserveRequest
+	35,  // 197: distrifs.Master.ChangeBehind:input_type -> distrifs.ChangesBehind
+	82,  // 198: distrifs.Master.GetChunkLocation:input_type -> distrifs.GetChunkLocationRequest
+	84,  // 199: distrifs.Master.AssignChunk:input_type -> distrifs.AssignChunkRequest
+	85,  // 200: distrifs.Master.Commit:input_type -> distrifs.CommitRequest
+	87,  // 201: distrifs.Master.Fallocate:input_type -> distrifs.FallocateRequest
+	88,  // 202: distrifs.Master.ReportChainFailure:input_type -> distrifs.ReportChainFailureRequest
+	89,  // 203: distrifs.Master.ReportCorrupt:input_type -> distrifs.ReportCorruptRequest
+	91,  // 204: distrifs.Master.Status:input_type -> distrifs.StatusRequest
+	108, // 205: distrifs.Master.Operate:input_type -> distrifs.OperateRequest
+	103, // 206: distrifs.Master.Fsck:input_type -> distrifs.FsckRequest
+	114, // 207: distrifs.Master.CopyRange:input_type -> distrifs.CopyRangeRequest
+	117, // 208: distrifs.Syncs.ReportSyncs:input_type -> distrifs.ReportSyncsRequest
+	119, // 209: distrifs.Recovery.Reclaim:input_type -> distrifs.ReclaimRequest
+	14,  // 210: distrifs.Master.Session:output_type -> distrifs.SessionEvent
+	40,  // 211: distrifs.Master.Lookup:output_type -> distrifs.AttrReply
+	40,  // 212: distrifs.Master.GetAttr:output_type -> distrifs.AttrReply
+	40,  // 213: distrifs.Master.SetAttr:output_type -> distrifs.AttrReply
+	45,  // 214: distrifs.Master.ReadDir:output_type -> distrifs.ReadDirReply
+	49,  // 215: distrifs.Master.ReadLink:output_type -> distrifs.ReadLinkReply
+	52,  // 216: distrifs.Master.Create:output_type -> distrifs.CreateReply
+	52,  // 217: distrifs.Master.CreateUnnamed:output_type -> distrifs.CreateReply
+	40,  // 218: distrifs.Master.Mkdir:output_type -> distrifs.AttrReply
+	40,  // 219: distrifs.Master.Mknod:output_type -> distrifs.AttrReply
+	40,  // 220: distrifs.Master.Symlink:output_type -> distrifs.AttrReply
+	40,  // 221: distrifs.Master.Link:output_type -> distrifs.AttrReply
+	58,  // 222: distrifs.Master.Unlink:output_type -> distrifs.UnlinkReply
+	58,  // 223: distrifs.Master.Rmdir:output_type -> distrifs.UnlinkReply
+	61,  // 224: distrifs.Master.Rename:output_type -> distrifs.RenameReply
+	63,  // 225: distrifs.Master.GetXattr:output_type -> distrifs.GetXattrReply
+	64,  // 226: distrifs.Master.ListXattr:output_type -> distrifs.ListXattrReply
+	40,  // 227: distrifs.Master.SetXattr:output_type -> distrifs.AttrReply
+	40,  // 228: distrifs.Master.RemoveXattr:output_type -> distrifs.AttrReply
+	68,  // 229: distrifs.Master.StatFS:output_type -> distrifs.StatFSReply
+	70,  // 230: distrifs.Master.Open:output_type -> distrifs.OpenReply
+	73,  // 231: distrifs.Master.Release:output_type -> distrifs.ReleaseReply
+	76,  // 232: distrifs.Master.SetLock:output_type -> distrifs.SetLockReply
+	81,  // 233: distrifs.Master.TestLock:output_type -> distrifs.TestLockReply
+	79,  // 234: distrifs.Master.HandLocks:output_type -> distrifs.HandLocksReply
+	32,  // 235: distrifs.Master.Acquire:output_type -> distrifs.AcquireReply
+	34,  // 236: distrifs.Master.Reserve:output_type -> distrifs.ReserveReply
+	37,  // 237: distrifs.Master.ChangeBehind:output_type -> distrifs.DurableBehind
+	83,  // 238: distrifs.Master.GetChunkLocation:output_type -> distrifs.ChunkLocations
+	83,  // 239: distrifs.Master.AssignChunk:output_type -> distrifs.ChunkLocations
+	40,  // 240: distrifs.Master.Commit:output_type -> distrifs.AttrReply
+	40,  // 241: distrifs.Master.Fallocate:output_type -> distrifs.AttrReply
+	131, // 242: distrifs.Master.ReportChainFailure:output_type -> distrifs.ChunkLocation
+	90,  // 243: distrifs.Master.ReportCorrupt:output_type -> distrifs.ReportCorruptReply
+	92,  // 244: distrifs.Master.Status:output_type -> distrifs.StatusReply
+	109, // 245: distrifs.Master.Operate:output_type -> distrifs.OperateReply
+	106, // 246: distrifs.Master.Fsck:output_type -> distrifs.FsckFinding
+	115, // 247: distrifs.Master.CopyRange:output_type -> distrifs.CopyRangeReply
+	118, // 248: distrifs.Syncs.ReportSyncs:output_type -> distrifs.ReportSyncsReply
+	120, // 249: distrifs.Recovery.Reclaim:output_type -> distrifs.ReclaimReply
+	210, // [210:250] is the sub-list for method output_type
+	170, // [170:210] is the sub-list for method input_type
+	170, // [170:170] is the sub-list for extension type_name
+	170, // [170:170] is the sub-list for extension extendee
+	0,   // [0:170] is the sub-list for field type_name
 }
 
 func init() { file_master_proto_init() }

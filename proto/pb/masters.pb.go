@@ -109,7 +109,7 @@ type MasterView struct {
 	Addresses     []string `protobuf:"bytes,4,rep,name=addresses,proto3" json:"addresses,omitempty"` // of all members; empty if there has never been a second one
 	Address       string   `protobuf:"bytes,5,opt,name=address,proto3" json:"address,omitempty"`     // this member's entry in addresses
 	Reason        string   `protobuf:"bytes,6,opt,name=reason,proto3" json:"reason,omitempty"`       // if not serving: why, as one line for users
-	Leader        string   `protobuf:"bytes,7,opt,name=leader,proto3" json:"leader,omitempty"`       // its leader's entry in addresses; empty: none, or up to 0.3.0
+	Leader        string   `protobuf:"bytes,7,opt,name=leader,proto3" json:"leader,omitempty"`       // its leader's entry in addresses; empty: none
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }

@@ -34,7 +34,7 @@ const (
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
 // Paths are those of a volume's root, absolute within the caller's export. The calls may be repeated.
-// All but GetMirrors need feature level 11 and the right to manage volumes.
+// All but GetMirrors need the right to manage volumes.
 type MirrorsClient interface {
 	// GetMirrors returns the records of a volume.
 	GetMirrors(ctx context.Context, in *GetMirrorsRequest, opts ...grpc.CallOption) (*GetMirrorsReply, error)
@@ -124,7 +124,7 @@ func (c *mirrorsClient) DiffChunks(ctx context.Context, in *DiffChunksRequest, o
 // for forward compatibility.
 //
 // Paths are those of a volume's root, absolute within the caller's export. The calls may be repeated.
-// All but GetMirrors need feature level 11 and the right to manage volumes.
+// All but GetMirrors need the right to manage volumes.
 type MirrorsServer interface {
 	// GetMirrors returns the records of a volume.
 	GetMirrors(context.Context, *GetMirrorsRequest) (*GetMirrorsReply, error)

@@ -387,7 +387,7 @@ type ActivityReply struct {
 	Sessions      []*SessionLoad         `protobuf:"bytes,3,rep,name=sessions,proto3" json:"sessions,omitempty"`            // the busiest first; at most 100, and no idle ones
 	Events        []*Event               `protobuf:"bytes,4,rep,name=events,proto3" json:"events,omitempty"`                // the newest first; at most 200, and 30 recurring ones
 	Clocks        []*ClockOffset         `protobuf:"bytes,5,rep,name=clocks,proto3" json:"clocks,omitempty"`                // of the chunkservers that state their time
-	Chunkservers  []*ChunkserverLoad     `protobuf:"bytes,200,rep,name=chunkservers,proto3" json:"chunkservers,omitempty"`  // by id; none of a release up to 0.3.0
+	Chunkservers  []*ChunkserverLoad     `protobuf:"bytes,200,rep,name=chunkservers,proto3" json:"chunkservers,omitempty"`  // by id
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -671,14 +671,17 @@ func (x *SessionLoad) GetMeanSeconds() float64 {
 
 // Event is something notable that happened at one of the masters.
 type Event struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	UnixMs        int64                  `protobuf:"varint,1,opt,name=unix_ms,json=unixMs,proto3" json:"unix_ms,omitempty"` // of the last repetition
-	Level         string                 `protobuf:"bytes,2,opt,name=level,proto3" json:"level,omitempty"`                  // "info", "warning" or "error"
-	Message       string                 `protobuf:"bytes,3,opt,name=message,proto3" json:"message,omitempty"`              // what kind of thing happened
-	Detail        string                 `protobuf:"bytes,4,opt,name=detail,proto3" json:"detail,omitempty"`                // a sentence that names whom it concerns
-	Count         uint64                 `protobuf:"varint,5,opt,name=count,proto3" json:"count,omitempty"`
-	Recurring     bool                   `protobuf:"varint,220,opt,name=recurring,proto3" json:"recurring,omitempty"`               // it comes from routine work, and displaces only others of that sort
-	HasPaths      bool                   `protobuf:"varint,221,opt,name=has_paths,json=hasPaths,proto3" json:"has_paths,omitempty"` // the detail names files or directories, so an open web page omits it
+	state     protoimpl.MessageState `protogen:"open.v1"`
+	UnixMs    int64                  `protobuf:"varint,1,opt,name=unix_ms,json=unixMs,proto3" json:"unix_ms,omitempty"` // of the last repetition
+	Level     string                 `protobuf:"bytes,2,opt,name=level,proto3" json:"level,omitempty"`                  // "info", "warning" or "error"
+	Message   string                 `protobuf:"bytes,3,opt,name=message,proto3" json:"message,omitempty"`              // what kind of thing happened
+	Detail    string                 `protobuf:"bytes,4,opt,name=detail,proto3" json:"detail,omitempty"`                // a sentence that names whom it concerns
+	Count     uint64                 `protobuf:"varint,5,opt,name=count,proto3" json:"count,omitempty"`
+	Recurring bool                   `protobuf:"varint,220,opt,name=recurring,proto3" json:"recurring,omitempty"`               // it comes from routine work, and displaces only others of that sort
+	HasPaths  bool                   `protobuf:"varint,221,opt,name=has_paths,json=hasPaths,proto3" json:"has_paths,omitempty"` // the detail names files or directories, so an open web page omits it
+	// The file and the chunk that the detail names by number, or 0.
+	Inode         uint64 `protobuf:"varint,222,opt,name=inode,proto3" json:"inode,omitempty"`
+	Chunk         uint64 `protobuf:"varint,223,opt,name=chunk,proto3" json:"chunk,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -760,6 +763,20 @@ func (x *Event) GetHasPaths() bool {
 		return x.HasPaths
 	}
 	return false
+}
+
+func (x *Event) GetInode() uint64 {
+	if x != nil {
+		return x.Inode
+	}
+	return 0
+}
+
+func (x *Event) GetChunk() uint64 {
+	if x != nil {
+		return x.Chunk
+	}
+	return 0
 }
 
 type ClockOffset struct {
@@ -1054,7 +1071,7 @@ const file_monitor_proto_rawDesc = "" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12\x16\n" +
 	"\x06client\x18\x02 \x01(\tR\x06client\x12\"\n" +
 	"\x04load\x18\x03 \x01(\v2\x0e.distrifs.LoadR\x04load\x12\"\n" +
-	"\fmean_seconds\x18\xc8\x01 \x01(\x01R\vmeanSeconds\"\xbb\x01\n" +
+	"\fmean_seconds\x18\xc8\x01 \x01(\x01R\vmeanSeconds\"\xe9\x01\n" +
 	"\x05Event\x12\x17\n" +
 	"\aunix_ms\x18\x01 \x01(\x03R\x06unixMs\x12\x14\n" +
 	"\x05level\x18\x02 \x01(\tR\x05level\x12\x18\n" +
@@ -1062,7 +1079,9 @@ const file_monitor_proto_rawDesc = "" +
 	"\x06detail\x18\x04 \x01(\tR\x06detail\x12\x14\n" +
 	"\x05count\x18\x05 \x01(\x04R\x05count\x12\x1d\n" +
 	"\trecurring\x18\xdc\x01 \x01(\bR\trecurring\x12\x1c\n" +
-	"\thas_paths\x18\xdd\x01 \x01(\bR\bhasPaths\"<\n" +
+	"\thas_paths\x18\xdd\x01 \x01(\bR\bhasPaths\x12\x15\n" +
+	"\x05inode\x18\xde\x01 \x01(\x04R\x05inode\x12\x15\n" +
+	"\x05chunk\x18\xdf\x01 \x01(\x04R\x05chunk\"<\n" +
 	"\vClockOffset\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\rR\x04node\x12\x19\n" +
 	"\bahead_ms\x18\x02 \x01(\x03R\aaheadMs\"-\n" +

@@ -838,16 +838,15 @@ func (x *RestoreMark) GetGeneration() uint32 {
 // Reconciliation is required after the master was restored from a backup. In each step except
 // WAIT, the chunkserver lists its replicas in further registration requests. Then it starts over.
 type Reconciliation struct {
-	state      protoimpl.MessageState `protogen:"open.v1"`
-	Quarantine []uint64               `protobuf:"varint,1,rep,packed,name=quarantine,proto3" json:"quarantine,omitempty"`
-	Step       Reconciliation_Step    `protobuf:"varint,3,opt,name=step,proto3,enum=distrifs.Reconciliation_Step" json:"step,omitempty"`
-	Epoch      uint64                 `protobuf:"varint,4,opt,name=epoch,proto3" json:"epoch,omitempty"` // of the master
-	Mark       *RestoreMark           `protobuf:"bytes,5,opt,name=mark,proto3" json:"mark,omitempty"`
-	Doubt      bool                   `protobuf:"varint,6,opt,name=doubt,proto3" json:"doubt,omitempty"` // before storing the mark, flag the remaining replicas as unclean
-	// Only for a chunkserver that supports feature level 6.
-	Describe      []uint64         `protobuf:"varint,7,rep,packed,name=describe,proto3" json:"describe,omitempty"`                     // shards of the page, to be listed in Inventory.shards later
-	Rename        []*ShardRenaming `protobuf:"bytes,8,rep,name=rename,proto3" json:"rename,omitempty"`                                 // in step QUARANTINE, to be done before the mark is stored
-	RenameClones  []*CloneRenaming `protobuf:"bytes,9,rep,name=rename_clones,json=renameClones,proto3" json:"rename_clones,omitempty"` // likewise
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Quarantine    []uint64               `protobuf:"varint,1,rep,packed,name=quarantine,proto3" json:"quarantine,omitempty"`
+	Step          Reconciliation_Step    `protobuf:"varint,3,opt,name=step,proto3,enum=distrifs.Reconciliation_Step" json:"step,omitempty"`
+	Epoch         uint64                 `protobuf:"varint,4,opt,name=epoch,proto3" json:"epoch,omitempty"` // of the master
+	Mark          *RestoreMark           `protobuf:"bytes,5,opt,name=mark,proto3" json:"mark,omitempty"`
+	Doubt         bool                   `protobuf:"varint,6,opt,name=doubt,proto3" json:"doubt,omitempty"`                                  // before storing the mark, flag the remaining replicas as unclean
+	Describe      []uint64               `protobuf:"varint,7,rep,packed,name=describe,proto3" json:"describe,omitempty"`                     // shards of the page, to be listed in Inventory.shards later
+	Rename        []*ShardRenaming       `protobuf:"bytes,8,rep,name=rename,proto3" json:"rename,omitempty"`                                 // in step QUARANTINE, to be done before the mark is stored
+	RenameClones  []*CloneRenaming       `protobuf:"bytes,9,rep,name=rename_clones,json=renameClones,proto3" json:"rename_clones,omitempty"` // likewise
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -938,7 +937,7 @@ func (x *Reconciliation) GetRenameClones() []*CloneRenaming {
 	return nil
 }
 
-// CloneTag says what a chunk was cloned for. Its replicas and shards store it, from feature level 12.
+// CloneTag says what a chunk was cloned for. Its replicas and shards store it.
 type CloneTag struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Inode         uint64                 `protobuf:"varint,1,opt,name=inode,proto3" json:"inode,omitempty"`
@@ -1280,11 +1279,11 @@ type HeartbeatRequest struct {
 	Results          []*CommandResult       `protobuf:"bytes,9,rep,name=results,proto3" json:"results,omitempty"`
 	SavedIncarnation uint64                 `protobuf:"varint,15,opt,name=saved_incarnation,json=savedIncarnation,proto3" json:"saved_incarnation,omitempty"` // durable in its directories, and advancing while it is written to; 0: not stated
 	UnixMs           int64                  `protobuf:"varint,16,opt,name=unix_ms,json=unixMs,proto3" json:"unix_ms,omitempty"`                               // its clock, for operators; 0: not stated
-	Probes           bool                   `protobuf:"varint,20,opt,name=probes,proto3" json:"probes,omitempty"`                                             // it understands ProbePeer
-	Compares         bool                   `protobuf:"varint,21,opt,name=compares,proto3" json:"compares,omitempty"`                                         // it understands CompareReplicas and Agreement
-	Trims            bool                   `protobuf:"varint,130,opt,name=trims,proto3" json:"trims,omitempty"`                                              // it understands FindTails and TrimReplica
+	Probes           bool                   `protobuf:"varint,20,opt,name=probes,proto3" json:"probes,omitempty"`                                             // this and the next two are true, for a master of 0.5.0
+	Compares         bool                   `protobuf:"varint,21,opt,name=compares,proto3" json:"compares,omitempty"`
+	Trims            bool                   `protobuf:"varint,130,opt,name=trims,proto3" json:"trims,omitempty"`
 	Process          *NodeProcess           `protobuf:"bytes,140,opt,name=process,proto3" json:"process,omitempty"`
-	Batches          bool                   `protobuf:"varint,22,opt,name=batches,proto3" json:"batches,omitempty"` // it understands NodeCommand.more
+	Batches          bool                   `protobuf:"varint,22,opt,name=batches,proto3" json:"batches,omitempty"` // true, for a master of 0.5.0
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
 }
@@ -1643,7 +1642,7 @@ type NodeCommand struct {
 	Security *NodeSecurity `protobuf:"bytes,13,opt,name=security,proto3" json:"security,omitempty"`
 	// For one without: the phase, so that it looks for credentials.
 	Phase SecurityPhase `protobuf:"varint,14,opt,name=phase,proto3,enum=distrifs.SecurityPhase" json:"phase,omitempty"`
-	// Further commands, as if each had followed in a message of its own. Only if its heartbeats offer it.
+	// Further commands, as if each had followed in a message of its own.
 	More []*NodeCommand `protobuf:"bytes,16,rep,name=more,proto3" json:"more,omitempty"`
 	// No client waits for the command, so it yields the disk to clients and shares its flushes.
 	Background bool `protobuf:"varint,17,opt,name=background,proto3" json:"background,omitempty"`
@@ -2015,7 +2014,7 @@ type NodeCommand_DeleteFreed struct {
 }
 
 type NodeCommand_Position struct {
-	Position *LogPosition `protobuf:"bytes,10,opt,name=position,proto3,oneof"` // not answered; only if the registration stated levels
+	Position *LogPosition `protobuf:"bytes,10,opt,name=position,proto3,oneof"` // not answered
 }
 
 type NodeCommand_DeleteQuarantined struct {
@@ -2023,63 +2022,63 @@ type NodeCommand_DeleteQuarantined struct {
 }
 
 type NodeCommand_Query struct {
-	Query *QueryReplica `protobuf:"bytes,12,opt,name=query,proto3,oneof"` // only if the registration stated level 4
+	Query *QueryReplica `protobuf:"bytes,12,opt,name=query,proto3,oneof"`
 }
 
 type NodeCommand_Encode struct {
-	Encode *EncodeChunk `protobuf:"bytes,15,opt,name=encode,proto3,oneof"` // from feature level 6
+	Encode *EncodeChunk `protobuf:"bytes,15,opt,name=encode,proto3,oneof"`
 }
 
 type NodeCommand_BalanceDisks struct {
-	BalanceDisks *BalanceDisks `protobuf:"bytes,20,opt,name=balance_disks,json=balanceDisks,proto3,oneof"` // releases up to 0.2.0 answer NotSupported
+	BalanceDisks *BalanceDisks `protobuf:"bytes,20,opt,name=balance_disks,json=balanceDisks,proto3,oneof"`
 }
 
 type NodeCommand_Probe struct {
-	Probe *ProbePeer `protobuf:"bytes,25,opt,name=probe,proto3,oneof"` // only if its heartbeats offer it
+	Probe *ProbePeer `protobuf:"bytes,25,opt,name=probe,proto3,oneof"`
 }
 
 type NodeCommand_Reserve struct {
-	Reserve *ReserveBlocks `protobuf:"bytes,24,opt,name=reserve,proto3,oneof"` // from feature level 9
+	Reserve *ReserveBlocks `protobuf:"bytes,24,opt,name=reserve,proto3,oneof"`
 }
 
 type NodeCommand_Release struct {
-	Release *ReleaseBlocks `protobuf:"bytes,23,opt,name=release,proto3,oneof"` // likewise
+	Release *ReleaseBlocks `protobuf:"bytes,23,opt,name=release,proto3,oneof"`
 }
 
 type NodeCommand_ConfirmFence struct {
-	ConfirmFence *ConfirmFence `protobuf:"bytes,26,opt,name=confirm_fence,json=confirmFence,proto3,oneof"` // from feature level 10
+	ConfirmFence *ConfirmFence `protobuf:"bytes,26,opt,name=confirm_fence,json=confirmFence,proto3,oneof"`
 }
 
 type NodeCommand_Compare struct {
-	Compare *CompareReplicas `protobuf:"bytes,27,opt,name=compare,proto3,oneof"` // only if the heartbeats of all members offer it
+	Compare *CompareReplicas `protobuf:"bytes,27,opt,name=compare,proto3,oneof"`
 }
 
 type NodeCommand_FindTails struct {
-	FindTails *FindTails `protobuf:"bytes,130,opt,name=find_tails,json=findTails,proto3,oneof"` // only if the heartbeats of all chunkservers offer it
+	FindTails *FindTails `protobuf:"bytes,130,opt,name=find_tails,json=findTails,proto3,oneof"`
 }
 
 type NodeCommand_Trim struct {
-	Trim *TrimReplica `protobuf:"bytes,131,opt,name=trim,proto3,oneof"` // likewise
+	Trim *TrimReplica `protobuf:"bytes,131,opt,name=trim,proto3,oneof"`
 }
 
 type NodeCommand_Measure struct {
-	Measure *MeasureReplicas `protobuf:"bytes,100,opt,name=measure,proto3,oneof"` // only if the registration stated level 13
+	Measure *MeasureReplicas `protobuf:"bytes,100,opt,name=measure,proto3,oneof"`
 }
 
 type NodeCommand_DrainDisk struct {
-	DrainDisk *DrainDisk `protobuf:"bytes,220,opt,name=drain_disk,json=drainDisk,proto3,oneof"` // from feature level 14
+	DrainDisk *DrainDisk `protobuf:"bytes,220,opt,name=drain_disk,json=drainDisk,proto3,oneof"`
 }
 
 type NodeCommand_ListDisk struct {
-	ListDisk *ListDisk `protobuf:"bytes,221,opt,name=list_disk,json=listDisk,proto3,oneof"` // releases up to 0.3.0 answer NotSupported
+	ListDisk *ListDisk `protobuf:"bytes,221,opt,name=list_disk,json=listDisk,proto3,oneof"`
 }
 
 type NodeCommand_Sync struct {
-	Sync *SyncReplicas `protobuf:"bytes,240,opt,name=sync,proto3,oneof"` // releases up to 0.4.0 answer NotSupported
+	Sync *SyncReplicas `protobuf:"bytes,240,opt,name=sync,proto3,oneof"`
 }
 
 type NodeCommand_CheckFilled struct {
-	CheckFilled *CheckFilled `protobuf:"bytes,241,opt,name=check_filled,json=checkFilled,proto3,oneof"` // likewise
+	CheckFilled *CheckFilled `protobuf:"bytes,241,opt,name=check_filled,json=checkFilled,proto3,oneof"`
 }
 
 type NodeCommand_Confirm struct {
@@ -2802,7 +2801,7 @@ type SetVersion struct {
 	Stands  bool                   `protobuf:"varint,4,opt,name=stands,proto3" json:"stands,omitempty"`   // an unclean replica's bytes are to stand; otherwise it is refused
 	Unclean bool                   `protobuf:"varint,5,opt,name=unclean,proto3" json:"unclean,omitempty"` // the replica becomes or stays unclean: it may differ from others of the version
 	Verify  bool                   `protobuf:"varint,6,opt,name=verify,proto3" json:"verify,omitempty"`   // only if every block matches its checksum
-	Sync    bool                   `protobuf:"varint,7,opt,name=sync,proto3" json:"sync,omitempty"`       // from feature level 6: all its bytes become durable too
+	Sync    bool                   `protobuf:"varint,7,opt,name=sync,proto3" json:"sync,omitempty"`       // all its bytes become durable too
 	// With `stands`, if not 0: a file under construction ends in the chunk, and has so many of its bytes
 	// in the log. A replica that has lost power drops the later ones that may have gaps.
 	GrowingFrom   uint64    `protobuf:"varint,8,opt,name=growing_from,json=growingFrom,proto3" json:"growing_from,omitempty"`
@@ -2917,14 +2916,14 @@ type CopyChunk struct {
 	OfVersion uint64                 `protobuf:"varint,5,opt,name=of_version,json=ofVersion,proto3" json:"of_version,omitempty"`
 	Rate      uint64                 `protobuf:"varint,6,opt,name=rate,proto3" json:"rate,omitempty"`     // bytes a second at most; 0: as fast as it goes
 	Afresh    bool                   `protobuf:"varint,7,opt,name=afresh,proto3" json:"afresh,omitempty"` // what is there is not to be trusted: fetch everything
-	// From feature level 6: the source is these shards, of which any `data` suffice. `sources`,
+	// The source is these shards, of which any `data` suffice. `sources`,
 	// `of_chunk` and `of_version` are ignored, and `rate` counts the bytes of the result.
 	Coded *Coding `protobuf:"bytes,8,opt,name=coded,proto3" json:"coded,omitempty"`
 	// With `coded`. False: the result is the whole decoded chunk. True: it is the one among the
 	// shards whose id is `chunk`, and must match that shard's checksum. If a replica that is already
 	// there matches it, even an unclean or older one, it gets `version` and no other shard is needed.
 	Rebuild bool `protobuf:"varint,9,opt,name=rebuild,proto3" json:"rebuild,omitempty"`
-	// From feature level 9: the blocks that the replica is to have reserved (internal/blockset).
+	// The blocks that the replica is to have reserved (internal/blockset).
 	// Absent: a replica that is there keeps its own.
 	Reserved  []byte    `protobuf:"bytes,20,opt,name=reserved,proto3" json:"reserved,omitempty"`
 	Tag       *CloneTag `protobuf:"bytes,30,opt,name=tag,proto3" json:"tag,omitempty"` // that a new replica is to have
@@ -2933,7 +2932,7 @@ type CopyChunk struct {
 	// similar first. A new replica shares those blocks with them if the disk can.
 	Relatives []uint64 `protobuf:"varint,110,rep,packed,name=relatives,proto3" json:"relatives,omitempty"`
 	// No writer can have left unacknowledged bytes. A clean member whose checksums all match the
-	// source's need not compare the data. Releases up to 0.4.0 compare it anyway.
+	// source's need not compare the data.
 	Quiescent bool `protobuf:"varint,240,opt,name=quiescent,proto3" json:"quiescent,omitempty"`
 	// The copy is a clone of a chunk that may have come from another place, so its history starts anew.
 	Reflinked bool `protobuf:"varint,244,opt,name=reflinked,proto3" json:"reflinked,omitempty"`

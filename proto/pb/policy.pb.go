@@ -33,7 +33,7 @@ type Policy struct {
 	Parity        uint32                 `protobuf:"varint,5,opt,name=parity,proto3" json:"parity,omitempty"`
 	AfterNs       int64                  `protobuf:"varint,6,opt,name=after_ns,json=afterNs,proto3" json:"after_ns,omitempty"` // the idle time before encoding, or before the move to cold_label
 	Label         string                 `protobuf:"bytes,7,opt,name=label,proto3" json:"label,omitempty"`
-	ColdLabel     string                 `protobuf:"bytes,8,opt,name=cold_label,json=coldLabel,proto3" json:"cold_label,omitempty"` // needs feature level 15; an older master ignores it
+	ColdLabel     string                 `protobuf:"bytes,8,opt,name=cold_label,json=coldLabel,proto3" json:"cold_label,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }

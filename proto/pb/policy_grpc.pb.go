@@ -32,7 +32,7 @@ const (
 // Paths are absolute within the caller's export, and symbolic links are not followed. The calls need
 // no session and may be repeated.
 type PoliciesClient interface {
-	// SetPolicy needs feature level 6 and the rights of chmod. On "/" it changes the cluster's default.
+	// SetPolicy needs the rights of chmod. On "/" it changes the cluster's default.
 	// Invalid: the policy is, or the cluster cannot place it. Busy: a job still covers the path.
 	SetPolicy(ctx context.Context, in *SetPolicyRequest, opts ...grpc.CallOption) (*SetPolicyReply, error)
 	// GetPolicy returns the policy of a path, and how much of the data there meets it.
@@ -74,7 +74,7 @@ func (c *policiesClient) GetPolicy(ctx context.Context, in *GetPolicyRequest, op
 // Paths are absolute within the caller's export, and symbolic links are not followed. The calls need
 // no session and may be repeated.
 type PoliciesServer interface {
-	// SetPolicy needs feature level 6 and the rights of chmod. On "/" it changes the cluster's default.
+	// SetPolicy needs the rights of chmod. On "/" it changes the cluster's default.
 	// Invalid: the policy is, or the cluster cannot place it. Busy: a job still covers the path.
 	SetPolicy(context.Context, *SetPolicyRequest) (*SetPolicyReply, error)
 	// GetPolicy returns the policy of a path, and how much of the data there meets it.

@@ -29,7 +29,7 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// The calls may be repeated. They need feature level 10 and the right to manage volumes.
+// The calls may be repeated. They need the right to manage volumes.
 type RestoresClient interface {
 	// CheckQuotas fails with QuotaExceeded if the sum of some changes of usage would grow an account
 	// beyond its limit. It reserves nothing.
@@ -70,7 +70,7 @@ func (c *restoresClient) CopyPolicy(ctx context.Context, in *CopyPolicyRequest, 
 // All implementations must embed UnimplementedRestoresServer
 // for forward compatibility.
 //
-// The calls may be repeated. They need feature level 10 and the right to manage volumes.
+// The calls may be repeated. They need the right to manage volumes.
 type RestoresServer interface {
 	// CheckQuotas fails with QuotaExceeded if the sum of some changes of usage would grow an account
 	// beyond its limit. It reserves nothing.

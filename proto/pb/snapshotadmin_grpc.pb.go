@@ -34,7 +34,7 @@ const (
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
 // Paths are absolute within the caller's export, and symbolic links are not followed. The calls need
-// no session and may be repeated. Those that change something need feature level 10 and the right to
+// no session and may be repeated. Those that change something need the right to
 // manage volumes, and CreateSnapshot and SetSchedule make a plain directory a volume.
 type SnapshotAdminClient interface {
 	// CreateSnapshot starts a snapshot and waits some seconds for it. The caller repeats the request
@@ -126,7 +126,7 @@ func (c *snapshotAdminClient) UnlockVolume(ctx context.Context, in *UnlockVolume
 // for forward compatibility.
 //
 // Paths are absolute within the caller's export, and symbolic links are not followed. The calls need
-// no session and may be repeated. Those that change something need feature level 10 and the right to
+// no session and may be repeated. Those that change something need the right to
 // manage volumes, and CreateSnapshot and SetSchedule make a plain directory a volume.
 type SnapshotAdminServer interface {
 	// CreateSnapshot starts a snapshot and waits some seconds for it. The caller repeats the request
@@ -344,7 +344,7 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// The call needs feature level 12 and the right to manage volumes, and makes a plain directory a
+// The call needs the right to manage volumes, and makes a plain directory a
 // volume if it closes it.
 type SnapshotAccessClient interface {
 	// SetSnapshotAccess decides whether users other than root may read a volume's files in snapshots.
@@ -374,7 +374,7 @@ func (c *snapshotAccessClient) SetSnapshotAccess(ctx context.Context, in *SetSna
 // All implementations must embed UnimplementedSnapshotAccessServer
 // for forward compatibility.
 //
-// The call needs feature level 12 and the right to manage volumes, and makes a plain directory a
+// The call needs the right to manage volumes, and makes a plain directory a
 // volume if it closes it.
 type SnapshotAccessServer interface {
 	// SetSnapshotAccess decides whether users other than root may read a volume's files in snapshots.
@@ -457,7 +457,6 @@ const (
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 type SchedulesClient interface {
 	// SetScheduleAt is SnapshotAdmin.SetSchedule, and also sets or clears the rule's time of day.
-	// Setting one needs feature level 13.
 	SetScheduleAt(ctx context.Context, in *SetScheduleAtRequest, opts ...grpc.CallOption) (*SetScheduleReply, error)
 }
 
@@ -484,7 +483,6 @@ func (c *schedulesClient) SetScheduleAt(ctx context.Context, in *SetScheduleAtRe
 // for forward compatibility.
 type SchedulesServer interface {
 	// SetScheduleAt is SnapshotAdmin.SetSchedule, and also sets or clears the rule's time of day.
-	// Setting one needs feature level 13.
 	SetScheduleAt(context.Context, *SetScheduleAtRequest) (*SetScheduleReply, error)
 	mustEmbedUnimplementedSchedulesServer()
 }

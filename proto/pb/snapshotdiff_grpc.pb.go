@@ -138,7 +138,7 @@ const (
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
 // Reflinks tells a mirror which files of a volume's snapshots share chunks. The calls may be repeated,
-// and need feature level 11 and the right to manage volumes.
+// and need the right to manage volumes.
 type ReflinksClient interface {
 	// ListReflinks returns a page of the chunks that some files have gained and share with other places.
 	ListReflinks(ctx context.Context, in *ListReflinksRequest, opts ...grpc.CallOption) (*ListReflinksReply, error)
@@ -179,7 +179,7 @@ func (c *reflinksClient) FindReflinks(ctx context.Context, in *FindReflinksReque
 // for forward compatibility.
 //
 // Reflinks tells a mirror which files of a volume's snapshots share chunks. The calls may be repeated,
-// and need feature level 11 and the right to manage volumes.
+// and need the right to manage volumes.
 type ReflinksServer interface {
 	// ListReflinks returns a page of the chunks that some files have gained and share with other places.
 	ListReflinks(context.Context, *ListReflinksRequest) (*ListReflinksReply, error)

@@ -138,8 +138,8 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 type DissolutionsClient interface {
-	// DissolveVolume makes the root of a volume a plain directory, unless it is one. It needs feature
-	// level 13 and the right to manage volumes.
+	// DissolveVolume makes the root of a volume a plain directory, unless it is one. It needs the right
+	// to manage volumes.
 	DissolveVolume(ctx context.Context, in *DissolveVolumeRequest, opts ...grpc.CallOption) (*DissolveVolumeReply, error)
 }
 
@@ -165,8 +165,8 @@ func (c *dissolutionsClient) DissolveVolume(ctx context.Context, in *DissolveVol
 // All implementations must embed UnimplementedDissolutionsServer
 // for forward compatibility.
 type DissolutionsServer interface {
-	// DissolveVolume makes the root of a volume a plain directory, unless it is one. It needs feature
-	// level 13 and the right to manage volumes.
+	// DissolveVolume makes the root of a volume a plain directory, unless it is one. It needs the right
+	// to manage volumes.
 	DissolveVolume(context.Context, *DissolveVolumeRequest) (*DissolveVolumeReply, error)
 	mustEmbedUnimplementedDissolutionsServer()
 }

@@ -306,7 +306,7 @@ type ListTrashReply struct {
 	Next    uint64                 `protobuf:"varint,2,opt,name=next,proto3" json:"next,omitempty"`      // 0: this is the last page
 	Setting *TrashSetting          `protobuf:"bytes,3,opt,name=setting,proto3" json:"setting,omitempty"` // that applies at the place
 	Gaps    []*TrashGap            `protobuf:"bytes,4,rep,name=gaps,proto3" json:"gaps,omitempty"`
-	// Of the cluster. Lost names leave gaps from level 12 on. 0: the master is of 0.3.0.
+	// Of the cluster; a client of 0.5.0 needs it.
 	FeatureLevel  uint32 `protobuf:"varint,5,opt,name=feature_level,json=featureLevel,proto3" json:"feature_level,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -34,8 +34,8 @@ const (
 // The calls need no session and may be repeated. The master keeps nothing between them: a long job
 // is a series of bounded calls, which its client continues with any leader.
 type TrashClient interface {
-	// SetTrash makes the directory a volume and replaces its setting. It needs feature level 10 and
-	// the right to manage volumes.
+	// SetTrash makes the directory a volume and replaces its setting. It needs the right
+	// to manage volumes.
 	SetTrash(ctx context.Context, in *SetTrashRequest, opts ...grpc.CallOption) (*SetTrashReply, error)
 	// ListTrash returns a page of the entries that the caller has a right to, oldest first.
 	ListTrash(ctx context.Context, in *ListTrashRequest, opts ...grpc.CallOption) (*ListTrashReply, error)
@@ -100,8 +100,8 @@ func (c *trashClient) PurgeTrash(ctx context.Context, in *PurgeTrashRequest, opt
 // The calls need no session and may be repeated. The master keeps nothing between them: a long job
 // is a series of bounded calls, which its client continues with any leader.
 type TrashServer interface {
-	// SetTrash makes the directory a volume and replaces its setting. It needs feature level 10 and
-	// the right to manage volumes.
+	// SetTrash makes the directory a volume and replaces its setting. It needs the right
+	// to manage volumes.
 	SetTrash(context.Context, *SetTrashRequest) (*SetTrashReply, error)
 	// ListTrash returns a page of the entries that the caller has a right to, oldest first.
 	ListTrash(context.Context, *ListTrashRequest) (*ListTrashReply, error)
@@ -366,7 +366,7 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 type FlagsClient interface {
-	// SetFlags replaces the flags of a regular file or directory. It needs feature level 10 and no
+	// SetFlags replaces the flags of a regular file or directory. It needs no
 	// session, and may be repeated. It recalls the caller's own leases too.
 	SetFlags(ctx context.Context, in *SetFlagsRequest, opts ...grpc.CallOption) (*SetFlagsReply, error)
 }
@@ -393,7 +393,7 @@ func (c *flagsClient) SetFlags(ctx context.Context, in *SetFlagsRequest, opts ..
 // All implementations must embed UnimplementedFlagsServer
 // for forward compatibility.
 type FlagsServer interface {
-	// SetFlags replaces the flags of a regular file or directory. It needs feature level 10 and no
+	// SetFlags replaces the flags of a regular file or directory. It needs no
 	// session, and may be repeated. It recalls the caller's own leases too.
 	SetFlags(context.Context, *SetFlagsRequest) (*SetFlagsReply, error)
 	mustEmbedUnimplementedFlagsServer()

@@ -26,10 +26,9 @@ const (
 type QuotaScope int32
 
 const (
-	QuotaScope_QUOTA_VOLUME QuotaScope = 0
-	QuotaScope_QUOTA_USER   QuotaScope = 1
-	QuotaScope_QUOTA_GROUP  QuotaScope = 2
-	// These need feature level 13.
+	QuotaScope_QUOTA_VOLUME     QuotaScope = 0
+	QuotaScope_QUOTA_USER       QuotaScope = 1
+	QuotaScope_QUOTA_GROUP      QuotaScope = 2
 	QuotaScope_QUOTA_TOTAL      QuotaScope = 3 // the bytes of files, extended attributes, snapshots and trash
 	QuotaScope_QUOTA_EVERY_USER QuotaScope = 4 // the limits of each user who has none of their own
 )
@@ -223,7 +222,7 @@ type VolumeInfo struct {
 	// What is in the trash; only in VolumeReply.volume.
 	TrashNames uint64 `protobuf:"varint,20,opt,name=trash_names,json=trashNames,proto3" json:"trash_names,omitempty"`
 	TrashBytes uint64 `protobuf:"varint,21,opt,name=trash_bytes,json=trashBytes,proto3" json:"trash_bytes,omitempty"`
-	// The accounts of the scopes that 0.3.0 does not know. The second is absent without a limit.
+	// The accounts for the total and for every user. The second is absent without a limit.
 	Total         *Account        `protobuf:"bytes,100,opt,name=total,proto3" json:"total,omitempty"`
 	EveryUser     *Account        `protobuf:"bytes,101,opt,name=every_user,json=everyUser,proto3" json:"every_user,omitempty"`
 	SnapshotBytes uint64          `protobuf:"varint,102,opt,name=snapshot_bytes,json=snapshotBytes,proto3" json:"snapshot_bytes,omitempty"` // that neither files nor the trash have

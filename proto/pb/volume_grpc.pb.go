@@ -32,7 +32,7 @@ const (
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
 // Paths in requests are absolute within the caller's export, and symbolic links are not followed.
-// The calls may be repeated. Changes need feature level 10 and the right to manage volumes.
+// The calls may be repeated. Changes need the right to manage volumes.
 type VolumesClient interface {
 	// MakeVolume makes a directory the root of a volume, unless it is one.
 	MakeVolume(ctx context.Context, in *VolumeRequest, opts ...grpc.CallOption) (*VolumeReply, error)
@@ -97,7 +97,7 @@ func (c *volumesClient) SetQuota(ctx context.Context, in *SetQuotaRequest, opts 
 // for forward compatibility.
 //
 // Paths in requests are absolute within the caller's export, and symbolic links are not followed.
-// The calls may be repeated. Changes need feature level 10 and the right to manage volumes.
+// The calls may be repeated. Changes need the right to manage volumes.
 type VolumesServer interface {
 	// MakeVolume makes a directory the root of a volume, unless it is one.
 	MakeVolume(context.Context, *VolumeRequest) (*VolumeReply, error)

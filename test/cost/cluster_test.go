@@ -20,7 +20,7 @@ import (
 	"github.com/distrifs/distrifs/meta"
 	"github.com/distrifs/distrifs/proto/pb"
 	"github.com/distrifs/distrifs/test/internal/expect"
-	"github.com/distrifs/distrifs/test/internal/memcluster"
+	"github.com/distrifs/distrifs/test/memcluster"
 )
 
 const (

@@ -1,16 +1,12 @@
 package cost
 
 import (
-	"context"
 	"os"
 	"testing"
 	"time"
 
-	"google.golang.org/grpc"
-
 	"github.com/distrifs/distrifs/client"
 	"github.com/distrifs/distrifs/internal/testsize"
-	"github.com/distrifs/distrifs/proto/pb"
 	"github.com/distrifs/distrifs/test/internal/expect"
 )
 
@@ -134,40 +130,4 @@ func TestStripesAcrossARestart(t *testing.T) {
 		r.write(1, 58*1000, 1000)
 		r.check()
 	})
-}
-
-// A client that asks for chunks, as 0.2.0 does, gets the same ones as when its master is that old.
-func TestChunkLeasesBesideRangeLeases(t *testing.T) {
-	for _, old := range []int{1, 2} {
-		run(t, func(t *testing.T, c *cluster) {
-			chunksOnly := func(ctx context.Context, method string, req, reply any, conn *grpc.ClientConn, invoke grpc.UnaryInvoker, opts ...grpc.CallOption) error {
-				if acquire, ok := req.(*pb.AcquireRequest); ok {
-					acquire.Write = nil
-				}
-				return invoke(ctx, method, req, reply, conn, opts...)
-			}
-			mounts := c.mounts(3 - old)
-			for range old {
-				mounts = append(mounts, c.mount(func(o *client.Options) {
-					o.DialOptions = append(o.DialOptions, grpc.WithChainUnaryInterceptor(chunksOnly))
-				}))
-			}
-			r := c.ranks(mounts)
-			for k := range 60 {
-				r.write(k%3, k*1000, 1000)
-			}
-			r.check()
-			for k := range 60 {
-				if k == 30 {
-					c.restartMaster()
-					c.calls()
-				}
-				r.write(k%3, k%3*chunkSize+k/3*1000, 1000)
-			}
-			if calls := c.take()["Acquire"]; calls > 0 {
-				t.Errorf("with %d old clients, %d leases were acquired again", old, calls)
-			}
-			r.check()
-		})
-	}
 }

@@ -13,7 +13,7 @@ import (
 	"github.com/distrifs/distrifs/client"
 	"github.com/distrifs/distrifs/internal/disk"
 	"github.com/distrifs/distrifs/test/internal/expect"
-	"github.com/distrifs/distrifs/test/internal/memcluster"
+	"github.com/distrifs/distrifs/test/memcluster"
 )
 
 // runDegraded writes n files of a size, loses a chunkserver, and runs a test. That gets the disks

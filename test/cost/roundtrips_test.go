@@ -13,6 +13,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/distrifs/distrifs/client"
+	"github.com/distrifs/distrifs/client/hooks"
 	"github.com/distrifs/distrifs/test/internal/expect"
 )
 
@@ -69,7 +70,7 @@ func (p *program) create(name string) *client.File {
 }
 
 func (p *program) close(f *client.File) {
-	if !p.async || !(client.MountLink{}).StartFlush(f) {
+	if !p.async || !hooks.Mount(p.Client).StartFlush(f) {
 		expect.NoError(p.t, f.FlushFor(p.t.Context(), 1))
 	}
 	p.releases.Go(func() { expect.NoError(p.t, f.Close()) })

@@ -12,7 +12,7 @@ import (
 	"github.com/distrifs/distrifs/internal/disk"
 	"github.com/distrifs/distrifs/meta"
 	"github.com/distrifs/distrifs/test/internal/expect"
-	"github.com/distrifs/distrifs/test/internal/memcluster"
+	"github.com/distrifs/distrifs/test/memcluster"
 )
 
 // watchedDisk counts the bytes that are read or read ahead, under its name. Each read takes a seek.

@@ -11,7 +11,7 @@ import (
 	"github.com/distrifs/distrifs/internal/pathcache"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/test/internal/expect"
-	"github.com/distrifs/distrifs/test/internal/memcluster"
+	"github.com/distrifs/distrifs/test/memcluster"
 )
 
 // command returns a client like that of a file command.

@@ -10,7 +10,7 @@ import (
 	"github.com/distrifs/distrifs/client"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/test/internal/expect"
-	"github.com/distrifs/distrifs/test/internal/memcluster"
+	"github.com/distrifs/distrifs/test/memcluster"
 )
 
 // changeMemory is how long a client remembers that another one changed a file that it had open.

@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/distrifs/distrifs/internal/blockhash/crctest"
+	"github.com/distrifs/distrifs/meta/metatest"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/test/cluster"
 	"github.com/distrifs/distrifs/test/internal/expect"
@@ -113,9 +114,13 @@ func TestDiskCacheFollowsAResolvedDivergence(t *testing.T) {
 	}
 }
 
-// Right after an upgrade nothing is known yet, and nothing can be logged.
+// Right after an upgrade from 0.3.0 nothing is known yet.
 func TestMovesKeepAnUnknownDivergence(t *testing.T) { // L2
-	c, content, right := divergedCluster(t, cluster.Options{Chunkservers: 4, MasterArgs: []string{"--initial-feature-level", "11"}})
+	c, content, right := divergedCluster(t, cluster.Options{Chunkservers: 4, Open: true})
+	c.Master.Stop()
+	expect.NoError(t, metatest.Rewrite(c.Master.Dir, (*metatest.Builder).RequireComparison))
+	c.Master.Launch()
+	c.WaitHealthy(limit)
 	node := nodeOf(t, c, right.Server)
 	c.Tool("decommission", node).Must()
 	cluster.Until(t, limit, "the move has found the difference", func() error {

@@ -7,11 +7,10 @@ import (
 	"github.com/distrifs/distrifs/test/cluster"
 )
 
-// Small files take one block on each chunkserver once the running cluster is at level 6, and they
-// can still grow.
+// Small files take one block on each chunkserver, and they can still grow.
 func TestTinyFilesTakeOneBlock(t *testing.T) {
 	const block, files = 4096, 20
-	c := cluster.Start(t, cluster.Options{ChunkSize: 1 << 20, MasterArgs: []string{"--initial-feature-level", "5"}})
+	c := cluster.Start(t, cluster.Options{ChunkSize: 1 << 20})
 	m := c.Mount()
 	// cost returns the bytes that each replica of a script's new files takes.
 	cost := func(files int, script string) int64 {
@@ -29,20 +28,10 @@ func TestTinyFilesTakeOneBlock(t *testing.T) {
 		})
 		return (c.StoredBytes(c.Chunkservers...) - before) / int64(3*files)
 	}
-	if got := cost(1, "printf %100d 0 >old"); got <= block {
-		t.Fatalf("a replica takes %d bytes at level 5, as if it had format 2", got)
-	}
-	c.Tool("feature-level", "6").Must()
-	cluster.Until(t, cluster.StartLimit, "the chunkservers use format 2", func() error {
-		if got := cost(1, "printf %100d 0 >$(mktemp -p .)"); got != block {
-			return fmt.Errorf("a replica takes %d bytes", got)
-		}
-		return nil
-	})
 	each := fmt.Sprintf("for i in $(seq %d); do %%s; done", files)
 	if got := cost(files, fmt.Sprintf(each, "printf %100d $i >$i")); got != block {
 		t.Errorf("a replica takes %d bytes, want %d", got, block)
 	}
 	c.Shell(m.Path, fmt.Sprintf(each, "printf %$((i * 400))d $i >>$i"))
-	c.Shell(c.Mount().Path, "printf %100d 0 | cmp - old; "+fmt.Sprintf(each, "printf %100d%$((i * 400))d $i $i | cmp - $i"))
+	c.Shell(c.Mount().Path, fmt.Sprintf(each, "printf %100d%$((i * 400))d $i $i | cmp - $i"))
 }

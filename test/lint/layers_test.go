@@ -15,7 +15,7 @@ var layers = map[string][][]string{
 		{"credit", "writeback", "filelock", "replica", "readahead", "datacache", "unsynced"},
 		{"metacache", "openfile", "claim"},
 		{"dirprefetch", "datarpc", "recovery"},
-		{"view"},
+		{"view", "parts"},
 	},
 	"chunk": {
 		{"chunkfile", "lease"},

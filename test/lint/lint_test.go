@@ -28,16 +28,16 @@ var rules = []struct {
 }{
 	{"cmd/distrifs-master", []string{"meta/...", "proto/...", "cmd/internal/..."}},
 	{"cmd/distrifs-chunkd", []string{"chunk/...", "proto/...", "cmd/internal/..."}},
-	{"cmd/distrifs-mount", []string{"fusefs", "client", "proto/...", "cmd/internal/..."}},
+	{"cmd/distrifs-mount", []string{"fusefs", "client", "client/hooks", "proto/...", "cmd/internal/..."}},
 	{"cmd/distrifs", []string{"cmd/distrifs/...", "internal/tools/...", "client", "fusefs", "meta/backup", "proto/...", "cmd/internal/..."}},
 	{"cmd/internal", []string{"cmd/internal/...", "proto/..."}},
-	{"fusefs", []string{"fusefs/...", "client", "proto/..."}},
+	{"fusefs", []string{"fusefs/...", "client", "client/hooks", "proto/..."}},
 	{"client", []string{"client/...", "pipeline/...", "proto/..."}},
 	{"chunk", []string{"chunk/...", "pipeline/...", "proto/..."}},
 	{"pipeline", []string{"pipeline/...", "proto/..."}},
 	{"meta", []string{"meta/...", "proto/..."}},
 	{"internal", []string{"proto/..."}},
-	{"internal/tools", []string{"internal/tools/...", "client", "proto/..."}},
+	{"internal/tools", []string{"internal/tools/...", "client", "client/hooks", "proto/..."}},
 	{"proto", []string{"proto/..."}},
 	{"test", []string{"..."}},
 }
@@ -134,8 +134,8 @@ func TestImportRulesBite(t *testing.T) {
 		want     bool
 	}{
 		{"meta", "chunk", false},
-		{"meta/wal", "meta/state", true},
-		{"chunk", "meta/state", false},
+		{"meta/wal", "meta/leases", true},
+		{"chunk", "meta/leases", false},
 		{"client", "pipeline", true},
 		{"client", "fusefs", false},
 		{"fusefs", "pipeline", false},

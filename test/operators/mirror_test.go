@@ -12,7 +12,7 @@ func TestMirrorCommand(t *testing.T) {
 	t.Parallel()
 	cluster.NeedsProgram(t, "script")
 	a := cluster.Start(t, cluster.Options{Open: true, Memory: true, Chunkservers: 1})
-	b := cluster.Start(t, cluster.Options{Open: true, Memory: true, Chunkservers: 1, MasterArgs: []string{"--initial-feature-level", "10"}})
+	b := cluster.Start(t, cluster.Options{Open: true, Memory: true, Chunkservers: 1})
 	from, to := a.Mount(), b.Mount()
 	awaitEntries := ""
 	if cluster.WithoutLeases() { // a mount then keeps a removed name for a second
@@ -26,8 +26,6 @@ func TestMirrorCommand(t *testing.T) {
 			test $status = $1 && grep -qF -- "$2" <<<"$out" && test $(wc -l <<<"$out") = 1 || { echo "${*:3}: $status: $out"; exit 1; }
 		}
 		mkdir v; head -c 6M /dev/urandom >v/file
-		fails 1 'feature level 11' mirror $A:/v $B:/copy --once
-		distrifs --master $B feature-level 11 >/dev/null
 		fails 1 'expected SOURCE TARGET' mirror $A:/v
 		fails 1 'unknown action' mirror stauts $A:/v
 		fails 1 'exclude each other' mirror $A:/v $B:/copy --once --every 1m

@@ -253,7 +253,7 @@ func (l large) Activity() (webpage.Activity, error) {
 
 func TestPageOfAThousandChunkservers(t *testing.T) {
 	t.Parallel()
-	page := webpage.New(large{hostile})
+	page := webpage.New(large{hostile}, &webpage.Logins{})
 	server := httptest.NewServer(page)
 	t.Cleanup(server.Close)
 	b := newBrowser(t)

@@ -139,6 +139,13 @@ func checkSetupMistakes(t *testing.T, hosts []*host) {
 	first.changesNothing(t, setupFirst+" --dry-run")
 	lines := setupLines(first.run(t, setupFirst))
 
+	// Only the chunkserver sees that this is a copy of another of its disks.
+	first.run(t, "mkdir /srv/copy; cp /srv/disk1/superblock /srv/copy")
+	if out, err := first.try("distrifs setup --disk /srv/copy"); err == nil || !strings.Contains(out, "does not use /srv/copy, and its last error is: time=") {
+		t.Errorf("with a disk that the chunkserver refuses: %s", out)
+	}
+	first.run(t, "sed -i /copy$/d /etc/distrifs/chunkd.conf; systemctl reload distrifs-chunkd")
+
 	second.refuses(t, foreign, "not made by this cluster")
 	second.refuses(t, strings.Replace(lines[0], "admin-", "admin-a", 1), "mistyped")
 	second.refuses(t, strings.Replace(lines[0], "server1", "server3", 1), "connection refused")

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/distrifs/distrifs/proto"
+	"github.com/distrifs/distrifs/meta/metatest"
 	"github.com/distrifs/distrifs/test/cluster"
 	"github.com/distrifs/distrifs/test/internal/expect"
 )
@@ -14,20 +14,18 @@ import (
 // nearTheLimit leaves 12,000 slots in the masters' tables, and fills 7,000 of the inodes'. With a snapshot,
 // creating stops an eighth of the table before deleting does. That margin must exceed the 1,024 inodes
 // that a mount can reserve at once, as it does in a real table.
-func nearTheLimit(b *builder) error {
+func nearTheLimit(b *metatest.Builder) {
 	b.SkipSlots(12_000)
-	ballast := b.mkdir(proto.RootInode, "ballast")
 	for i := range 7000 {
-		b.mkdir(ballast, strconv.Itoa(i))
+		b.MkdirAll("/ballast/" + strconv.Itoa(i))
 	}
-	return b.err
 }
 
 // All ids are near 2^31, and the real limit is within reach.
 func TestHighestIds(t *testing.T) {
 	c := cluster.Start(t, cluster.Options{Memory: true, ChunkSize: 1 << 20, Background: -1})
 	c.Master.Stop()
-	expect.NoError(t, rewrite(c.Master.Dir, nearTheLimit))
+	expect.NoError(t, metatest.Rewrite(c.Master.Dir, nearTheLimit))
 	c.Master.Launch()
 	c.WaitAlive()
 	for range 2 {

@@ -161,7 +161,7 @@ func TestAsynchronousCloseIsAwaited(t *testing.T) {
 				m := s.writer()
 				s.delayData(m)
 				f, began := s.create(m, "f", 'a', 9000), time.Now()
-				if s.must(s.c.closeAsync(f)); time.Since(began) >= dataDelay {
+				if s.must(s.c.closeAsync(m, f)); time.Since(began) >= dataDelay {
 					s.Error("close has waited")
 				}
 				name := then(s, m)

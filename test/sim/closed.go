@@ -7,6 +7,7 @@ import (
 	"math/rand/v2"
 
 	"github.com/distrifs/distrifs/client"
+	"github.com/distrifs/distrifs/client/hooks"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -26,7 +27,7 @@ func (c *cluster) syncClosedFiles(random *rand.Rand) (closedFiles, error) {
 		if err == nil {
 			r := run{1 + random.Int64N(20_000), 1}
 			files[f.Inode()] = content{r}
-			err = errors.Join(writeRun(f, r, 0), c.closeSomehow(f, random))
+			err = errors.Join(writeRun(f, r, 0), c.closeSomehow(m, f, random))
 		}
 		if err != nil {
 			return nil, errors.Join(err, m.close())
@@ -42,15 +43,15 @@ func (c *cluster) syncClosedFiles(random *rand.Rand) (closedFiles, error) {
 }
 
 // closeSomehow closes a file as a mount does, with or without async-close.
-func (c *cluster) closeSomehow(f *client.File, random *rand.Rand) error {
+func (c *cluster) closeSomehow(m *mount, f *client.File, random *rand.Rand) error {
 	if coin(random) {
 		return f.Close()
 	}
-	return c.closeAsync(f)
+	return c.closeAsync(m, f)
 }
 
-func (c *cluster) closeAsync(f *client.File) error {
-	if !(client.MountLink{}).StartFlush(f) {
+func (c *cluster) closeAsync(m *mount, f *client.File) error {
+	if !hooks.Mount(m.client).StartFlush(f) {
 		return f.Close()
 	}
 	c.ghosts.Go(func() { f.Close() }) // the kernel's RELEASE

@@ -111,7 +111,7 @@ func TestNewLeaseFindsTheChunkOfADeadWriter(t *testing.T) {
 // A writer sleeps through a restart of the master, while another appends and leaves. Nobody is left
 // to contradict the lease that it then claims.
 func TestLeaseFromBeforeARestartOverwritesNoAppend(t *testing.T) {
-	atBothLevels(t, func(s *scene) {
+	stage(t, func(s *scene) {
 		a, err := s.c.visitor("sleeper")
 		s.must(err)
 		defer a.close()

@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/distrifs/distrifs/client"
+	"github.com/distrifs/distrifs/client/hooks"
 	"github.com/distrifs/distrifs/internal/disk"
 	"github.com/distrifs/distrifs/internal/testsize"
 	"github.com/distrifs/distrifs/internal/warmup"
@@ -281,7 +282,7 @@ func TestWarmUpWaitsUntilADeadWriterIsFenced(t *testing.T) {
 			c.c.network.slowDown(link{c.c.master.name, server.name}, 100*time.Millisecond)
 		}
 		c.must(c.reader.with(c.ino, unix.O_RDONLY, func(f *client.File) error {
-			reply := client.MountLink{Client: c.reader.client}.WarmUp(c.Context(), f, warmup.Request{Length: cachedSize, Load: true})
+			reply := hooks.Mount(c.reader.client).WarmUp(c.Context(), f, warmup.Request{Length: cachedSize, Load: true})
 			if reply.Outcome != warmup.OK || reply.Cached != cachedSize {
 				c.Errorf("%+v", reply)
 			}

@@ -121,7 +121,7 @@ func (c *cluster) openMaster(m *member, p *process) (server, error) {
 	if m.joins.Load() {
 		cfg.Advertise, cfg.Join = address(m.name), c.group.addresses(m)
 	}
-	master, err := meta.Open(cfg)
+	master, err := meta.Open(context.Background(), cfg)
 	judge := func(err error) error {
 		retired := errors.Is(err, meta.ErrRemoved) || errors.As(err, new(*wal.Retired))
 		switch {

@@ -93,7 +93,7 @@ func TestWhereAFileEndsAfterACrash(t *testing.T) {
 			f := s.log(a, 5)
 			s.c.master.kill()
 			s.c.master.open = func(m *machine, p *process) (server, error) {
-				return meta.Open(meta.Config{Dir: "/master", FS: m.view(p), Dial: p.dial, Logger: s.c.log})
+				return meta.Open(context.Background(), meta.Config{Dir: "/master", FS: m.view(p), Dial: p.dial, Logger: s.c.log})
 			}
 			s.c.master.start()
 			_, err := s.mount().client.GetAttr(s.Context(), f.Inode())

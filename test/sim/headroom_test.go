@@ -8,7 +8,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/distrifs/distrifs/client"
+	"github.com/distrifs/distrifs/client/hooks"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -26,7 +26,7 @@ func (s *scene) closeEarly(m *mount, dir proto.InodeID, name string, size int) (
 		return false, err
 	}
 	_, err = f.WriteAt(bytes.Repeat([]byte{'a'}, size), 0)
-	if early = err == nil && (client.MountLink{}).StartFlush(f); early {
+	if early = err == nil && hooks.Mount(m.client).StartFlush(f); early {
 		s.c.ghosts.Go(func() { f.Close() }) // the kernel's RELEASE
 		return true, nil
 	}

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/distrifs/distrifs/client"
+	"github.com/distrifs/distrifs/client/hooks"
 	"github.com/distrifs/distrifs/internal/testsize"
 	"github.com/distrifs/distrifs/internal/tools/mirror"
 	"github.com/distrifs/distrifs/internal/tools/treesync"
@@ -77,7 +78,7 @@ func (s *site) rounds() (names []string) {
 
 // record returns nil if there is none.
 func (s *site) record() *pb.Mirror {
-	reply, _ := s.user.MirrorEnd(s.path).Records(s.Context(), false)
+	reply, _ := hooks.Mirror(s.user, s.path).Records(s.Context(), false)
 	return append(reply.GetMirrors(), nil)[0]
 }
 

@@ -15,6 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/distrifs/distrifs/client"
+	"github.com/distrifs/distrifs/client/hooks"
 	"github.com/distrifs/distrifs/internal/diagnosis"
 	"github.com/distrifs/distrifs/internal/testsize"
 	"github.com/distrifs/distrifs/internal/tools/mirror"
@@ -378,7 +379,7 @@ func TestSourceCannotRemoveTheTargetsHistory(t *testing.T) {
 			killAfter(a, b, 1)
 			record := a.record()
 			record.Version, record.Next = record.Version+1, 0
-			a.must(a.user.MirrorEnd(a.path).Record(ctx, record, false))
+			a.must(hooks.Mirror(a.user, a.path).Record(ctx, record, false))
 			a.must(a.user.DeleteSnapshot(ctx, a.path, a.snapshots()[len(a.snapshots())-1].Name))
 		}
 		catchUp(a, b)
@@ -404,7 +405,7 @@ func TestFailuresDoNotHastenRounds(t *testing.T) {
 		failures := 0
 		for began := time.Now(); time.Since(began) < 150*time.Second; time.Sleep(oneOf(a.c.random, time.Millisecond, 100*time.Millisecond)) {
 			if m := a.record(); m.GetNext() != 0 && m.Fault == "" { // the mirror's next change of it fails, after the commit
-				if m.Version++; a.user.MirrorEnd(a.path).Record(a.Context(), m, false) == nil {
+				if m.Version++; hooks.Mirror(a.user, a.path).Record(a.Context(), m, false) == nil {
 					failures++
 				}
 			}
@@ -627,7 +628,7 @@ func TestVerifyFindsDifferences(t *testing.T) {
 			a.put(name, 0, 5000)
 		}
 		catchUp(a, b)
-		unlock, err := b.user.MirrorEnd(b.path).Lock(ctx)
+		unlock, err := hooks.Mirror(b.user, b.path).Lock(ctx)
 		a.must(err)
 		old, err := b.user.Stat(ctx, "/copy/data")
 		a.must(err)

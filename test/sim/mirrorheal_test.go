@@ -16,6 +16,7 @@ import (
 	protobuf "google.golang.org/protobuf/proto"
 
 	"github.com/distrifs/distrifs/client"
+	"github.com/distrifs/distrifs/client/hooks"
 	"github.com/distrifs/distrifs/internal/testsize"
 	"github.com/distrifs/distrifs/internal/tools/mirror"
 	"github.com/distrifs/distrifs/internal/tools/treesync"
@@ -56,7 +57,7 @@ func (s *site) demandComparison() {
 	if m := s.record(); m.GetRole() == pb.Mirror_SOURCE {
 		m.Version++
 		m.Round, _ = protobuf.Marshal(&pb.MirrorRound{ReadAll: true})
-		s.must(s.user.MirrorEnd(s.path).Record(s.Context(), m, false))
+		s.must(hooks.Mirror(s.user, s.path).Record(s.Context(), m, false))
 	}
 }
 
@@ -353,7 +354,7 @@ func TestRepairMendsAnyDifference(t *testing.T) {
 				for range 3 {
 					a.scramble(a.user, a.path, random, 50)
 					catchUp(a, b)
-					unlock, err := b.user.MirrorEnd(b.path).Lock(b.Context())
+					unlock, err := hooks.Mirror(b.user, b.path).Lock(b.Context())
 					b.must(err)
 					b.scramble(b.user, b.path, random, 40)
 					b.must(unlock(b.Context()))
@@ -380,7 +381,7 @@ func TestRepairSendsOnlyTheWrongBlockThroughARunningMirror(t *testing.T) {
 	twoSites(t, func(a, b *site) {
 		a.put("file", 0, 3*chunkSize)
 		catchUp(a, b)
-		unlock, err := b.user.MirrorEnd(b.path).Lock(b.Context())
+		unlock, err := hooks.Mirror(b.user, b.path).Lock(b.Context())
 		b.must(err)
 		b.put("file", chunkSize+1, 1)
 		b.must(unlock(b.Context()))
@@ -417,7 +418,7 @@ func TestRoundThatKeepsFailingStartsAfresh(t *testing.T) {
 	twoSites(t, func(a, b *site) {
 		a.put("gone", 0, 10)
 		catchUp(a, b)
-		unlock, err := b.user.MirrorEnd(b.path).Lock(b.Context())
+		unlock, err := hooks.Mirror(b.user, b.path).Lock(b.Context())
 		b.must(err)
 		b.must(cmp.Or(b.files().Remove("/copy/gone"), b.files().MkdirAll("/copy/new/dir", 0o755), unlock(b.Context())))
 		a.put("gone", 0, 10)
@@ -502,7 +503,7 @@ func TestVerifyStartsAgainWhenItsSnapshotIsDeleted(t *testing.T) {
 		a.must(a.user.MkdirAll(a.Context(), a.path+"/new", 0o755))
 		a.must(second(mirrorOnce(a, b, mirror.Options{})))
 		for try := 1; ; try++ { // verify may renew its pin between the two calls
-			_ = a.user.MirrorEnd(a.path).Pin(a.Context(), 0) // fails, and ends the session's pin
+			_ = hooks.Mirror(a.user, a.path).Pin(a.Context(), 0) // fails, and ends the session's pin
 			if err := a.user.DeleteSnapshot(a.Context(), a.path, verified); proto.KindOf(err) != proto.Busy || try == 100 {
 				a.must(err)
 				break

@@ -154,6 +154,8 @@ func TestSoleSourceSurvivesAPowerCut(t *testing.T) {
 		for _, other := range holders[1:] {
 			other.kill()
 		}
+		// Their streams must have broken, or the master would first probe last, and find its link faulty.
+		time.Sleep(50 * time.Millisecond)
 		s.write(f, 'c', payload, payload)
 		synced := make(chan error)
 		go func() { synced <- f.Sync(s.Context()) }()

@@ -144,7 +144,11 @@ func (o *outage) accept() {
 		o.Fatalf("the file is not reported as lost: %v", v)
 	}
 	var remedy string
-	o.must(second(m.client.Fsck(o.Context(), true, func(f *pb.FsckFinding) { remedy += f.Remedy })))
+	o.must(second(m.client.Fsck(o.Context(), true, func(f *pb.FsckFinding) {
+		if !f.BeyondAccept {
+			remedy += f.Remedy
+		}
+	})))
 	if !strings.Contains(remedy, "fsck --accept") || o.readable() {
 		o.Fatalf("fsck --repair has made it readable, or gives the remedy %q", remedy)
 	}

@@ -44,13 +44,6 @@ func (s *scene) wantExpired(what string, err error) {
 	}
 }
 
-// atBothLevels runs a scene with each encoding of tombstones.
-func atBothLevels(t *testing.T, act func(s *scene)) {
-	for _, level := range []proto.FeatureLevel{proto.FeatureLevel7, proto.FeatureLevel8} {
-		t.Run(fmt.Sprint("level ", level), func(t *testing.T) { stageAt(t, level, act) })
-	}
-}
-
 // absences are ways to lose a session in which no other client changes anything.
 var absences = map[string]func(s *scene, look func()){
 	"timeout":                  func(*scene, func()) { time.Sleep(away) },
@@ -70,7 +63,7 @@ var absences = map[string]func(s *scene, look func()){
 func TestNewSessionCommitsAcceptedWrites(t *testing.T) {
 	for name, absence := range absences {
 		t.Run(name, func(t *testing.T) {
-			atBothLevels(t, func(s *scene) {
+			stage(t, func(s *scene) {
 				a, b := s.mount(), s.mount()
 				fresh, growing := s.newFile(a, proto.RootInode, "fresh"), s.log(a, 5)
 				s.write(fresh, 'x', chunkSize+10, 0)
@@ -123,7 +116,7 @@ func TestNewSessionReplaysPendingOperations(t *testing.T) {
 	testsize.Long(t)
 	for name, absence := range absences {
 		t.Run(name, func(t *testing.T) {
-			atBothLevels(t, func(s *scene) {
+			stage(t, func(s *scene) {
 				a, b := s.mount(), s.mount()
 				dir := s.ownDirectory(a)
 				s.c.network.part(link{"master", a.process.host}) // applied, but not acknowledged
@@ -181,7 +174,7 @@ func TestLateWritesAreFenced(t *testing.T) {
 	for restarts := range 3 {
 		for _, variant := range []string{"in place", "uncommitted chunk", "the other client dies"} {
 			t.Run(fmt.Sprint(variant, ", restarts ", restarts), func(t *testing.T) {
-				atBothLevels(t, func(s *scene) {
+				stage(t, func(s *scene) {
 					a := s.mount()
 					f := s.newFile(a, proto.RootInode, "f")
 					s.write(f, 'a', 100, 0)
@@ -385,7 +378,7 @@ func TestSessionExpiresDuringRecovery(t *testing.T) {
 	testsize.Long(t)
 	const latency = 100 * time.Millisecond
 	for step := range 14 {
-		atBothLevels(t, func(s *scene) {
+		stage(t, func(s *scene) {
 			a := s.mount()
 			dir := s.ownDirectory(a)
 			s.part(a, true)

@@ -44,7 +44,7 @@ func (c *cluster) replaceFile(random *rand.Rand) (r replacedFile, err error) {
 		}
 		err = writeRun(f, version[0], 0)
 		if version[0] == r.old[0] || coin(random) { // otherwise it is renamed while its data is buffered
-			err = errors.Join(err, c.closeSomehow(f, random))
+			err = errors.Join(err, c.closeSomehow(m, f, random))
 		}
 		if _, renameErr := m.client.Rename(ctx, root, proto.RootInode, r.name+".new", proto.RootInode, r.name, 0); err != nil || renameErr != nil {
 			return r, errors.Join(err, renameErr)

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/distrifs/distrifs/client"
+	"github.com/distrifs/distrifs/client/hooks"
 	"github.com/distrifs/distrifs/internal/succession"
 )
 
@@ -19,7 +20,7 @@ type resident struct {
 	*worker
 	memory     []byte // of the store
 	generation uint64
-	succession *client.Succession
+	succession *hooks.Succession
 }
 
 func (w *workload) newResident() (*resident, error) {
@@ -49,7 +50,7 @@ func (r *resident) startClient() (err error) {
 	r.generation++
 	part := func(n int) []byte { return r.memory[n*residentPart:][:residentPart] }
 	c, p := r.cluster, &process{host: residentHost, network: r.cluster.network}
-	r.succession, err = client.NewSuccession(c.group.addresses(nil), c.clientOptions(p, client.DefaultIOTimeout), &succession.Store{
+	r.succession, err = hooks.NewSuccession(c.group.addresses(nil), c.clientOptions(p, client.DefaultIOTimeout), &succession.Store{
 		Generation: r.generation, Session: succession.NewCell[succession.Session](part(0)), Failed: succession.NewTable(part(1), 8),
 		Unsynced: succession.NewTable(part(2), 40), Queued: succession.NewTable(part(3), 256), Locks: succession.NewTable(part(4), 48),
 	})

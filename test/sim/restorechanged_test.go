@@ -280,7 +280,7 @@ func TestRestoreOfAWholeDirectoryNamesNothing(t *testing.T) {
 
 // Replicas have no histories below feature level 17, but a trim has left this one too short.
 func TestRestoreNamesAShortReplicaWithoutAHistory(t *testing.T) {
-	stageAt(t, proto.FeatureLevel16, func(s *scene) {
+	stageAt(t, proto.OldestLevel, func(s *scene) {
 		d, user := newDisaster(s, 1), s.mount()
 		f := s.closedFile(user, "f", 100_000)
 		s.closedFile(user, "untouched", 100_000)

@@ -156,7 +156,7 @@ func TestRestoreFindsClones(t *testing.T) {
 		"encoded afterwards":   {before: plain, after: coded},
 		"coded all along":      {before: coded, moved: true},
 		"decoded afterwards":   {before: coded, after: plain},
-		"level raised between": {before: plain, level: proto.FeatureLevel9},
+		"level raised between": {before: plain, level: proto.OldestLevel},
 	} {
 		t.Run(name, func(t *testing.T) {
 			stageAt(t, test.level, func(s *scene) {
@@ -168,7 +168,7 @@ func TestRestoreFindsClones(t *testing.T) {
 				convert(test.before)
 				f.backUp(f.user)
 				if test.level != 0 {
-					s.must(second(f.user.client.Operate(s.Context(), &pb.OperateRequest{FeatureLevel: uint32(proto.FeatureLevel12)})))
+					s.must(second(f.user.client.Operate(s.Context(), &pb.OperateRequest{FeatureLevel: uint32(proto.FeatureLevel17)})))
 				}
 				for range 3 {
 					f.clone(0)

@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/distrifs/distrifs/client"
+	"github.com/distrifs/distrifs/client/hooks"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -126,7 +127,7 @@ func TestSavedFileSurvivesItsMountAfterAnAsyncClose(t *testing.T) {
 		time.Sleep(5 * time.Second) // the mount has its share of the free space
 		f := s.openTruncating(m, ino)
 		s.write(f, 'n', 9000, 0)
-		if !(client.MountLink{}).StartFlush(f) {
+		if !hooks.Mount(m.client).StartFlush(f) {
 			s.must(f.Close())
 		}
 		m.lose(s.c)

@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/distrifs/distrifs/client"
+	"github.com/distrifs/distrifs/client/hooks"
 	"github.com/distrifs/distrifs/internal/succession"
 	"github.com/distrifs/distrifs/proto"
 )
@@ -22,7 +23,7 @@ type lineage struct {
 	host       string
 	memory     []byte // of the store
 	generation uint64
-	worker     *client.Succession
+	worker     *hooks.Succession
 	mount      *mount
 	held       holder
 
@@ -70,7 +71,7 @@ func (l *lineage) start() (err error) {
 	p := &process{host: l.host, network: l.network}
 	opts := l.clientOptions(p, healTime)
 	opts.NamesBehind = true
-	l.worker, err = client.NewSuccession(l.group.addresses(nil), opts, &succession.Store{
+	l.worker, err = hooks.NewSuccession(l.group.addresses(nil), opts, &succession.Store{
 		Generation: l.generation, Session: succession.NewCell[succession.Session](part(0)), Failed: succession.NewTable(part(1), 8),
 		Unsynced: succession.NewTable(part(2), 40), Locks: succession.NewTable(part(3), 48),
 		Queued: succession.NewTable(l.memory[4*storePart:], 256),

@@ -111,15 +111,6 @@ func TestRestoreBesideADeadMachine(t *testing.T) {
 	}
 }
 
-func TestRefusedSnapshotNamesTheFile(t *testing.T) {
-	stageAt(t, proto.FeatureLevel12, func(s *scene) {
-		s.deadWriter(1, 10)
-		if err := second(s.c.mounts[0].client.CreateSnapshot(s.Context(), "/", "s", nil)); err == nil || !strings.Contains(err.Error(), `the file "log"`) {
-			s.Errorf("below feature level 13: %v", err)
-		}
-	})
-}
-
 // The head has a write that the tail lacks. Whichever returns first, the snapshot shows one of them.
 func TestSnapshotOfUnreachableReplicasThatDiffer(t *testing.T) {
 	for first := range 2 {

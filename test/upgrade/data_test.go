@@ -3,7 +3,6 @@ package upgrade
 import (
 	"fmt"
 	"path/filepath"
-	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -18,9 +17,9 @@ func TestReleasedDataOpensWhole(t *testing.T) {
 	withFixtures(t, func(fixture) bool { return true }, func(t *testing.T, f fixture, s *site) {
 		want := s.read("manifest")
 		s.Restart()
-		s.wantLevel(f.level)
+		s.wantLevel(max(f.level, proto.OldestLevel))
 		if f.hasTiersAndCache() {
-			s.wantCacheWorks(want, !f.killed) // a power cut may empty all caches
+			s.wantCacheWorks(want, !f.killed && f.level >= proto.OldestLevel) // a power cut may empty all caches
 		}
 		m := s.mount("client")
 		s.wantManifest(m, want)
@@ -34,7 +33,7 @@ func TestReleasedDataOpensWhole(t *testing.T) {
 			s.WaitMasters()
 		}
 
-		for _, level := range slices.Compact([]proto.FeatureLevel{min(f.level+1, newestLevel), newestLevel}) {
+		for _, level := range []proto.FeatureLevel{s.level(), newestLevel} {
 			s.raiseLevel(level)
 			m.Stop()
 			s.Restart()
@@ -117,7 +116,7 @@ func (s *site) wantIdentitiesWork() {
 	s.Join("newcomer", "client", nil)
 }
 
-// restore replaces the masters with one that is restored from source, and checks the files.
+// restore replaces the masters with one that is restored from source.
 func (s *site) restore(f fixture, source string) {
 	s.t.Helper()
 	s.Shell(s.Dir, "mv master old-master")
@@ -136,7 +135,12 @@ func (s *site) restore(f fixture, source string) {
 		p.Launch()
 	}
 	s.WaitAlive()
-	s.wantLevel(max(f.level, proto.FeatureLevel3))
+}
+
+// wantRestored checks the files of a fixture after a restore.
+func (s *site) wantRestored(f fixture) {
+	s.t.Helper()
+	s.wantLevel(max(f.level, proto.OldestLevel))
 	m := s.mount("client")
 	s.wantManifest(m, s.read("manifest"))
 	s.wantReports(f)
@@ -148,9 +152,30 @@ func (s *site) restore(f fixture, source string) {
 func TestReleasedDirectoryRestores(t *testing.T) {
 	// A clean fixture with a backup is restored from that instead.
 	selected := func(f fixture) bool { return !f.layout.group && !f.hasBackup() }
-	withFixtures(t, selected, func(_ *testing.T, f fixture, s *site) { s.restore(f, "old-master") })
+	withFixtures(t, selected, func(_ *testing.T, f fixture, s *site) {
+		s.restore(f, "old-master")
+		s.wantRestored(f)
+	})
 }
 
 func TestReleasedBackupRestores(t *testing.T) {
-	withFixtures(t, fixture.hasBackup, func(_ *testing.T, f fixture, s *site) { s.restore(f, "backup") })
+	withFixtures(t, fixture.hasBackup, func(_ *testing.T, f fixture, s *site) {
+		s.restore(f, "backup")
+		s.wantRestored(f)
+	})
+}
+
+// Clones have had tags only since 0.4.0, but those made after the upgrade count for an older backup too.
+func TestOldBackupFindsLaterClones(t *testing.T) {
+	selected := func(f fixture) bool { return f.version == "0.3.0" && f.hasBackup() && !f.layout.group }
+	withFixtures(t, selected, func(_ *testing.T, f fixture, s *site) {
+		s.Restart()
+		m := s.mount("client")
+		s.Tool("snapshot", "create", ":/", "shares-all").Must()
+		sum := s.Shell(m.Path, "echo changed 1<>tree/large; sync tree/large; sha256sum tree/large")
+		m.Stop()
+		s.Stop()
+		s.restore(f, "backup")
+		s.Shell(s.mount("client").Path, fmt.Sprintf("sha256sum -c <<<%q", strings.TrimSpace(sum)))
+	})
 }

@@ -13,7 +13,7 @@ import (
 	"github.com/distrifs/distrifs/test/internal/expect"
 )
 
-// A released mount knows nothing of disk caches, and dies with a write that it has not committed.
+// A released mount dies with a write that it has not committed.
 func TestReleasedWriterOutdatesDiskCache(t *testing.T) {
 	c := cluster.Start(t, cluster.Options{Memory: true, Open: true, MasterArgs: []string{"--lease-time", "2s", "--session-timeout", "5s"}})
 	reader := c.Mount("--cache-dir", t.TempDir())

@@ -1,4 +1,5 @@
-// Package upgrade tests compatibility with released versions, which the file "releases" lists.
+// Package upgrade tests compatibility with the releases in the file "releases": the stored data
+// of all, and the running programs of the latest.
 //
 // # Fixtures
 //
@@ -21,13 +22,13 @@
 //
 // # Live tests
 //
-// Tests that run a release need the build tag "release" and its programs. 'make test-upgrade'
-// builds them from git history. From 0.3.0 on, a released mount also restarts into today's build.
+// Tests that run the latest release need the build tag "release" and its programs. 'make test-upgrade'
+// builds them from git history.
 //
 // # Adding a release
 //
-// Add it to "releases" and to docs/UPGRADING.md, record its API as test/api describes, extend the
-// scripts in populate_test.go with its new formats, and run as root
+// Add it to "releases" and to docs/UPGRADING.md, extend the scripts in populate_test.go with its new
+// formats, and run as root
 //
 //	test/upgrade/run --record VERSION
 package upgrade

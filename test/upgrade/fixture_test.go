@@ -53,16 +53,16 @@ func (f fixture) String() string {
 
 func (f fixture) archive() string { return filepath.Join("testdata", f.String()+".tar.gz") }
 
-func (f fixture) hasPolicies() bool { return f.level >= proto.FeatureLevel6 }
+func (f fixture) hasPolicies() bool { return f.level >= 6 }
 
-func (f fixture) hasTiersAndCache() bool { return f.level >= proto.FeatureLevel15 }
+func (f fixture) hasTiersAndCache() bool { return f.level >= 15 }
 
-func (f fixture) hasBackup() bool { return f.level >= proto.FeatureLevel3 && !f.killed }
+func (f fixture) hasBackup() bool { return f.level >= 3 && !f.killed }
 
 func fixtures(t *testing.T) (all []fixture) {
 	for _, r := range releases(t) {
 		layouts := []layout{singleLayout, groupLayout}
-		if r.level == proto.FeatureLevel1 {
+		if r.level == 1 {
 			layouts = []layout{loopbackLayout}
 		}
 		for _, l := range layouts {
@@ -123,7 +123,7 @@ func (f fixture) reports() map[string][]string {
 			reports["policy-"+dir+".json"] = []string{"policy", "get", "--json", ":/tree/" + dir}
 		}
 	}
-	if f.level >= proto.FeatureLevel10 {
+	if f.level >= 10 {
 		for _, dir := range []string{"checkpointed", "logged"} {
 			reports["snapshots-"+dir+".json"] = []string{"snapshot", "list", "--json", ":/tree/" + dir + "/snapped"}
 			reports["quotas-"+dir+".json"] = []string{"quota", "list", "--json", ":/tree/" + dir + "/limited"}
@@ -181,9 +181,6 @@ func TestEveryReleaseIsRecorded(t *testing.T) {
 	manual, err := os.ReadFile("../../docs/UPGRADING.md")
 	expect.NoError(t, err)
 	for _, r := range releases(t) {
-		if _, err := os.Stat("../api/testdata/" + r.version + ".txtar"); err != nil {
-			t.Errorf("the API of %s is not recorded: %v", r.version, err)
-		}
 		if row := fmt.Sprintf("| %s | %s | %d |", r.version, r.commit, r.level); !strings.Contains(string(manual), row) {
 			t.Errorf("docs/UPGRADING.md lacks the row %s", row)
 		}

@@ -11,7 +11,7 @@ import (
 // A released cluster grows to three and five masters and shrinks to one, while it is mounted with
 // the address of the first master alone.
 func TestRunbookAddAndRemoveMasters(t *testing.T) {
-	selected := func(f fixture) bool { return f.level < proto.FeatureLevel4 }
+	selected := func(f fixture) bool { return f.level < 4 }
 	withFixtures(t, selected, func(t *testing.T, f fixture, s *site) {
 		want := s.read("manifest")
 		s.Restart()
@@ -24,14 +24,13 @@ func TestRunbookAddAndRemoveMasters(t *testing.T) {
 			}
 			return nil
 		})
-		s.wantLevel(f.level)
 
 		for _, size := range []int{3, 5} {
 			for len(s.Masters) < size {
 				s.NewMaster().Launch()
 			}
 			s.WaitMasters()
-			s.wantLevel(proto.FeatureLevel4)
+			s.wantLevel(proto.OldestLevel)
 			var killed []*cluster.Process
 			for range size / 2 {
 				leader := s.Leader()

@@ -19,9 +19,9 @@ var levelScripts = []struct {
 	level      proto.FeatureLevel
 	store, use string
 }{
-	{proto.FeatureLevel9, `fallocate -l 64K reserved; fallocate -n -l 128K reserved`,
+	{9, `fallocate -l 64K reserved; fallocate -n -l 128K reserved`,
 		`echo more >>reserved; sync reserved; test $(stat -c %b reserved) = 256`},
-	{proto.FeatureLevel10, `
+	{10, `
 		for v in snapped snapped/nested limited trashed scheduled; do distrifs volume create $HERE/$v; done
 		echo old | tee snapped/{changed,removed,renamed,nested/file} locked log
 		ln snapped/changed snapped/link; setfattr -n user.key -v old snapped/changed
@@ -51,7 +51,7 @@ var levelScripts = []struct {
 		fi
 		refused 'not permitted' rm locked
 		refused 'not permitted' truncate -s 0 log; echo more >>log`},
-	{proto.FeatureLevel11, `
+	{11, `
 		mkdir source; echo old >source/file; chattr +a source/file
 		distrifs mirror $HERE/source $HERE/target --once
 		echo new >>source/file`, `
@@ -61,7 +61,7 @@ var levelScripts = []struct {
 		distrifs mirror promote $HERE/target
 		test "$(xargs <target/file)" = "old new"
 		refused 'not permitted' rm target/file`},
-	{proto.FeatureLevel12, `
+	{12, `
 		mkdir -p parent/trashed; distrifs trash set $HERE/parent/trashed --keep 3650d
 		echo kept | tee parent/trashed/{file,purged} removed-at; rm -r parent
 		distrifs trash purge $HERE/parent/trashed/purged
@@ -77,7 +77,7 @@ var levelScripts = []struct {
 		fi
 		distrifs snapshot access $HERE/closed | grep 'closed to users'; test $(stat -c %a closed/.snapshots) = 500
 		`},
-	{proto.FeatureLevel13, `
+	{13, `
 		mkdir capped shared timed dissolved
 		distrifs quota set $HERE/capped --total 64K
 		head -c 32K /dev/zero >capped/file; distrifs snapshot create $HERE/capped s; rm capped/file
@@ -93,24 +93,24 @@ var levelScripts = []struct {
 		if [ "$(find linked -mtime -3649)" ]; then
 			distrifs trash restore $HERE/dissolved/removed; test $(<dissolved/removed) = kept
 		fi`},
-	{proto.FeatureLevel14, spareDiskScript + `
+	{14, spareDiskScript + `
 		distrifs decommission $node --disk $disk`, spareDiskScript + `
 		distrifs status | grep "$disk decommission"
 		distrifs decommission $node --disk $disk --cancel; test -z "$(distrifs status | grep $disk)"
 		distrifs decommission $node --disk $disk`},
-	{proto.FeatureLevel15, `
+	{15, `
 		mkdir -p spread/{1..40}; touch spread/{1..40}/file; distrifs snapshot create $HERE/spread s
 		echo idle >tiered; sync tiered; distrifs policy set $HERE/tiered --replicas 2 --label ssd --cold-label hdd --after 7d
 		`, `
 		rm -r spread/{1..40}; test $(ls spread/.snapshots/s/*/file | wc -l) = 40
 		distrifs policy get $HERE/tiered | grep 'cold-label "hdd" after 7d'; echo more >>tiered; sync tiered
 		`},
-	{proto.FeatureLevel16, `
+	{16, `
 		echo old >edited; sed -i s/old/new/ edited; echo closed >unsynced
 		`, `
 		test "$(cat edited unsynced | xargs)" = "new closed"; sed -i s/new/newer/ edited; sync .; grep -x newer edited
 		`},
-	{proto.FeatureLevel17, `
+	{17, `
 		echo old | tee saved emptied; sync saved emptied; echo new >saved; : >emptied
 		for i in {1..3}; do printf 'x\n%.0s' {1..9000} >>appended; sync appended; done; echo 0 1<>appended; sync appended
 		until distrifs status | grep 'nothing has changed since'; do sleep 1; done
@@ -130,11 +130,11 @@ const (
 
 // equip gives the chunkservers the disks and labels that the scripts of a level need.
 func (s *site) equip(level proto.FeatureLevel) {
-	if first := s.Chunkservers[0]; level >= proto.FeatureLevel14 {
+	if first := s.Chunkservers[0]; level >= 14 {
 		first.Args = append(first.Args, "--dir", s.path(spareDisk))
 		adoptOrigin(s.t, s.path(spareDisk+"/origin"))
 	}
-	if level >= proto.FeatureLevel15 { // two chunkservers for each tier
+	if level >= 15 { // two chunkservers for each tier
 		for i, label := range []string{"ssd", "ssd", "hdd", "hdd"} {
 			p := s.Chunkservers[i%len(s.Chunkservers)]
 			p.Args = append(p.Args, "--label", label)
@@ -192,7 +192,7 @@ func TestEachLevelOpensWhole(t *testing.T) {
 			s := unpackedSite(t, loopbackLayout, archive)
 			s.equip(l.level)
 			s.Restart()
-			s.wantLevel(l.level)
+			s.wantLevel(max(l.level, proto.OldestLevel))
 			m := s.mount("client")
 			s.wantManifest(m, s.read("manifest"))
 			s.raiseLevel(newestLevel)
@@ -212,9 +212,7 @@ func (s *site) recordLevel(level proto.FeatureLevel, script, archive string) {
 		s.runLevelScript(m, cluster.Binary(s.t, "distrifs"), dir, script)
 		s.write("manifest", s.manifest(m))
 		m.Stop()
-		if level >= proto.FeatureLevel15 { // the master logs a cache epoch
-			s.Mount("--cache-dir", s.t.TempDir()).Stop()
-		}
+		s.Mount("--cache-dir", s.t.TempDir()).Stop() // the master logs a cache epoch
 	}
 	s.Master.Kill()
 	s.Stop()

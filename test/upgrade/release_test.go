@@ -106,8 +106,6 @@ func (s *site) populate() *cluster.Mount {
 		s.releasedTool("policy", "set", ":/tree/pair", "--replicas", "2", "--spread", "host")
 		s.Shell(m.Path, populatePolicies)
 		s.waitCoded(m, 3)
-	}
-	if s.isolated && level >= proto.FeatureLevel15 {
 		s.populateTiers(m)
 	}
 	if s.group {
@@ -143,9 +141,8 @@ func (s *site) populateTiers(m *cluster.Mount) {
 // storeLevels uses the features of levelScripts that the release has.
 func (s *site) storeLevels(m *cluster.Mount, dir string) {
 	s.t.Helper()
-	if store, _ := scriptsUpTo(s.level()); store != "" {
-		s.runLevelScript(m, filepath.Join(*releaseDir, "distrifs"), dir, store)
-	}
+	store, _ := scriptsUpTo(s.level())
+	s.runLevelScript(m, filepath.Join(*releaseDir, "distrifs"), dir, store)
 }
 
 // waitCoded remounts first, because the master delays coding a file that a client may still write.

@@ -13,7 +13,6 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/distrifs/distrifs/fusefs"
-	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/test/cluster"
 	"github.com/distrifs/distrifs/test/internal/expect"
 )
@@ -110,9 +109,6 @@ func (l *liveMount) wantWritten() {
 
 // The keeper stays the release's throughout, so today's worker must also recover under it.
 func TestReleasedMountRestartsIntoThisBuild(t *testing.T) {
-	if releaseLevel(t) < proto.FeatureLevel11 {
-		t.Skip("the release's mounts cannot restart")
-	}
 	l := startLiveMount(t)
 	l.restartInto(l.current) // before the servers
 	l.restartInto(*releaseDir)

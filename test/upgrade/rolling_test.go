@@ -67,11 +67,7 @@ func (r *rollout) wantNoRollback(p *cluster.Process) {
 	logged := len(p.Output())
 	p.UseBinaries(*releaseDir)
 	p.Launch()
-	mention := "newer format"
-	if r.from == proto.FeatureLevel1 {
-		mention = "format 7"
-	}
-	if code := p.Wait(cluster.StopLimit); code != 1 || !strings.Contains(p.Output()[logged:], mention) {
+	if code := p.Wait(cluster.StopLimit); code != 1 || !strings.Contains(p.Output()[logged:], "newer format") {
 		r.t.Fatalf("the released %s after the raise: exit code %d: %s", p.Name, code, p.Output()[logged:])
 	}
 	p.UseBinaries(r.current)
@@ -123,38 +119,22 @@ func TestRollingUpgrade(t *testing.T) {
 		r.replace(p, r.current)
 	}
 
-	next := min(r.from+1, newestLevel)
-	if next > r.from {
-		r.raiseLevel(next)
+	if r.from < newestLevel {
+		r.raiseLevel(newestLevel)
 		r.load.Verify()
 		r.wantNoRollback(r.Master)
-		r.wantLevel(next)
 	}
 	r.replace(r.second.Process, *releaseDir) // released clients keep working
-
-	joiner := r.NewMaster()
-	if r.from < proto.FeatureLevel4 {
-		joiner.Launch()
-		if code := joiner.Wait(cluster.StopLimit); code != 1 || !strings.Contains(joiner.Output(), r.second.Path) {
-			t.Fatalf("joining beside a released mount: exit code %d: %s", code, joiner.Output())
-		}
-		r.wantLevel(next)
-	}
-	r.replace(r.second.Process, r.current)
-	joiner.Launch()
+	r.NewMaster().Launch()
 	r.NewMaster().Launch()
 	r.WaitMasters()
-	r.wantLevel(max(next, proto.FeatureLevel4))
-	r.raiseLevel(newestLevel)
+	r.wantLevel(newestLevel)
 	r.finish()
 }
 
 // A secure cluster with three masters and coded files is upgraded, rolled back and upgraded again
 // under load. In each mixed group, both versions lead.
 func TestRollingUpgradeOfThreeMasters(t *testing.T) {
-	if releaseLevel(t) < proto.FeatureLevel6 {
-		t.Skip("the release lacks several masters, security or erasure coding")
-	}
 	r := startRollout(t, groupLayout)
 	others := append(slices.Clone(r.Chunkservers), r.first.Process, r.second.Process)
 	lead := func(p *cluster.Process) {

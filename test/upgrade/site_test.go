@@ -154,7 +154,7 @@ func (s *site) level() proto.FeatureLevel {
 	s.t.Helper()
 	status, err := s.Status()
 	expect.NoError(s.t, err)
-	return max(proto.FeatureLevel(status.FeatureLevel), proto.FeatureLevel1) // 0.1.0 states none
+	return proto.FeatureLevel(status.FeatureLevel)
 }
 
 func (s *site) wantLevel(want proto.FeatureLevel) {

@@ -71,7 +71,7 @@ func TestDryRunsChangeNothing(t *testing.T) {
 }
 
 func TestSnapshotsOfTheWholeCluster(t *testing.T) {
-	s := newScene(t, cluster.Options{Chunkservers: 1, MasterArgs: []string{"--initial-feature-level", "12"}})
+	s := newScene(t, cluster.Options{Chunkservers: 1})
 	s.says("snapshot list", "no volume at or below / has snapshots")
 	s.says("mirror status --json", "[]")
 	s.says("mkdir -p :/teams/red :/teams/blue")
@@ -79,9 +79,7 @@ func TestSnapshotsOfTheWholeCluster(t *testing.T) {
 		s.says("snapshot create :/teams/red " + name)
 	}
 	s.says("snapshot list :/teams", "/teams has no snapshots; volumes below it have snapshots: /teams/red")
-	s.refuses("snapshot schedule :/teams/blue --at 02:30 --keep 7", "feature level 13")
 	s.refuses("snapshot schedule :/teams/blue --at 02:30 --every 1h --keep 7", "whole days")
-	s.says("feature-level 13")
 	s.Tool("snapshot", "schedule", ":/teams/blue", "--at", "2:30 Europe/Berlin", "--keep", "7").Must()
 	s.says("snapshot list", "/teams/red a", "/teams/blue 1d at 02:30 Europe/Berlin 7 active")
 	s.says("snapshot list --json", `"volume": "/teams/red"`)

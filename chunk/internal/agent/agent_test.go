@@ -16,10 +16,10 @@ import (
 	"google.golang.org/grpc"
 
 	. "github.com/distrifs/distrifs/chunk/internal/chunktest"
-	"github.com/distrifs/distrifs/chunk/internal/datadir"
 	"github.com/distrifs/distrifs/chunk/internal/store"
 	"github.com/distrifs/distrifs/chunk/internal/transfer"
 	"github.com/distrifs/distrifs/internal/disk"
+	"github.com/distrifs/distrifs/internal/superblock"
 	"github.com/distrifs/distrifs/pipeline"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
@@ -291,39 +291,30 @@ func (m manyReplicas) BucketStates(number, buckets uint32) (states []*pb.Replica
 	return states
 }
 
-// The level comes with the registration, or with a heartbeat's reply once it is raised.
-func TestCompactNeedsFeatureLevel6(t *testing.T) {
+// A chunkserver that is started too early must leave its directories fit for the old release.
+func TestOldDirectoryIsUpgradedOnlyInASupportedCluster(t *testing.T) {
 	mem := disk.NewMem()
-	s := Reopen(t, mem)
-	format2 := func() bool {
-		text, err := disk.ReadFile(mem, "/data/"+datadir.SuperblockName, datadir.SuperblockLimit)
-		Must(t, err)
-		return bytes.HasPrefix(text, []byte(datadir.SuperblockPrefix+"2\n"))
+	s := OpenJoinedAs(t, DirOptions(mem, "/data"), 7, 1)
+	wantFormat := func(format string) {
+		t.Helper()
+		text, err := disk.ReadFile(mem, "/data/"+superblock.Name, superblock.Limit)
+		if err != nil || !bytes.HasPrefix(text, []byte(superblock.Prefix+format+"\n")) {
+			t.Fatalf("want format %s: %q, %v", format, text, err)
+		}
 	}
-	m, address := StartMaster(t, "127.0.0.1:0", Cluster, 1)
-	stop, _ := startAgent(t, s, address, nil, nil)
-	m.AwaitReport()
-	announce := func(level uint32) {
-		m.Send(&pb.NodeCommand{Epoch: 1, Command: &pb.NodeCommand_Acknowledge{Acknowledge: &pb.Acknowledge{FeatureLevel: level}}})
-		m.Command(&pb.NodeCommand{Epoch: 1, Command: &pb.NodeCommand_Query{Query: &pb.QueryReplica{Chunk: 1}}})
-	}
-	announce(5)
 	Must(t, Write(s, Chunk(1), 1, 0, []byte("old"), true))
-	if WantCompact(t, mem, 1, false); format2() {
-		t.Fatal("format 2 at level 5")
-	}
-	stop() // waits for any write of the superblocks
-	if format2() {
-		t.Fatal("format 2 after a session at level 5")
-	}
-	m, address = StartMaster(t, "127.0.0.1:0", Cluster, 1)
-	stop, _ = startAgent(t, s, address, nil, nil)
+	WantCompact(t, mem, 1, false)
+
+	m, address := StartMaster(t, "127.0.0.1:0", Cluster, 1)
+	m.Level.Store(0) // as a master of 0.1.0, which accepts any chunkserver
+	stop, _ := startAgent(t, s, address, nil, nil)
+	m.Wait(func() bool { return len(m.Registered) > 1 })
+	wantFormat("1")
+
+	m.Level.Store(uint32(proto.OldestLevel))
 	m.AwaitReport()
-	announce(6)
 	stop() // waits for the superblocks
-	if !format2() {
-		t.Fatal("the superblock does not keep older chunkservers out")
-	}
+	wantFormat("3")
 	Must(t, s.Close())
 	s = Reopen(t, mem)
 	Must(t, Write(s, Chunk(2), 1, 0, []byte("new"), true))

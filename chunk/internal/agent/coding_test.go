@@ -83,12 +83,12 @@ func (r *codingRig) Write(_ context.Context, w *pipeline.WriteRequest) (err erro
 	}
 	s := r.stores[w.Chain[0].Node]
 	if len(w.Data) == 0 {
-		err = s.Zero(w.Chunk, w.Version, w.Offset, w.Zero, w.Create)
+		err = s.Zero(w.Chunk, w.Version, 0, w.Offset, w.Zero, w.Create)
 	} else {
 		if w.Sums == nil {
 			w.Sums = SumsOf(w.Offset, w.Data)
 		}
-		err = s.Write(w.Chunk, w.Version, w.Offset, w.Data, w.Sums, w.Create)
+		err = s.Write(w.Chunk, w.Version, 0, w.Offset, w.Data, w.Sums, w.Create)
 	}
 	if err == nil && w.Sync {
 		err = s.Sync(w.Chunk, w.Version)
@@ -287,7 +287,7 @@ func TestADoubtedShardIsVerifiedOrRebuilt(t *testing.T) {
 	for name, spoil := range map[string]func(){
 		"other bytes":   func() { Must(t, Write(r.stores[1], Chunk(FirstShard), 2, 5000, []byte("x"), false)) },
 		"other trailer": func() { Must(t, Write(r.stores[1], Chunk(FirstShard), 2, uint64(len(good)-9), []byte("x"), false)) },
-		"longer":        func() { Must(t, r.stores[1].Zero(Chunk(FirstShard), 2, uint64(len(good)), 1, false)) },
+		"longer":        func() { Must(t, r.stores[1].Zero(Chunk(FirstShard), 2, 0, uint64(len(good)), 1, false)) },
 		"flipped bit":   func() { Flip(t, r.mems[1], ChunkFile(FirstShard), 100) },
 	} {
 		spoil()

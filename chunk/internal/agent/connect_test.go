@@ -35,7 +35,7 @@ func (c *cuttableConn) Write(p []byte) (int, error) {
 // runAgent connects s to a master in memory until the test ends, and returns its newest connection.
 func runAgent(t *testing.T, s *store.Store, master pb.DataNodesServer) *atomic.Pointer[cuttableConn] {
 	listener, server := bufconn.Listen(1<<16), grpc.NewServer()
-	pb.RegisterDataNodesServer(server, master)
+	RegisterLeader(server, master)
 	go server.Serve(listener)
 	t.Cleanup(server.Stop)
 	var newest atomic.Pointer[cuttableConn]

@@ -53,6 +53,9 @@ func (a *agent) register(ctx context.Context, conn *leader.Conn) (terms, error) 
 	if r := reply.Reconciliation; r != nil {
 		return terms{}, a.reconcile(ctx, nodes, request, r)
 	}
+	if err := proto.CheckClusterLevel("register with", a.Master, reply.FeatureLevel); err != nil {
+		return terms{}, err
+	}
 	if reply.Newest != 0 {
 		a.identity.LearnLevel(proto.FeatureLevel(reply.FeatureLevel)) // the copy may predate the level
 		return terms{}, a.handleRollback(reply.Newest)

@@ -30,7 +30,7 @@ func SumsOf(off uint64, data []byte) []uint32 {
 }
 
 func Write(s *store.Store, chunk uuid.UUID, v proto.Version, off uint64, data []byte, create bool) error {
-	return s.Write(chunk, v, off, data, SumsOf(off, data), create)
+	return s.Write(chunk, v, 0, off, data, SumsOf(off, data), create)
 }
 
 // Read reads n bytes and checks the checksums that come with them.
@@ -122,7 +122,7 @@ func RandomOp(t *testing.T, s *store.Store, random *rand.Rand, chunk uuid.UUID, 
 		}
 		m.Write(off, data)
 	case 4, 5:
-		if err := s.Zero(chunk, 1, off, uint64(n), true); err != nil {
+		if err := s.Zero(chunk, 1, 0, off, uint64(n), true); err != nil {
 			t.Fatalf("zero %d at %d: %v", n, off, err)
 		}
 		m.Write(off, make([]byte, n))

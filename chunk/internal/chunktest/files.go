@@ -13,7 +13,7 @@ import (
 	"github.com/distrifs/distrifs/internal/disk"
 )
 
-// ChunkFile returns the path of a chunk in a directory that has joined below feature level 16.
+// ChunkFile returns the path of a chunk in a directory with the layout of 0.4.0, as OpenJoined makes.
 func ChunkFile(n int) string {
 	return filepath.Join("/data", datadir.SubdirName(n), datadir.ChunkPrefix+Chunk(n).String())
 }

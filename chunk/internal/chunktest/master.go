@@ -4,6 +4,7 @@ import (
 	"context"
 	"net"
 	"sync"
+	"sync/atomic"
 	"testing"
 
 	"google.golang.org/grpc"
@@ -19,7 +20,8 @@ type FakeMaster struct {
 	pb.UnimplementedDataNodesServer
 	cluster proto.ClusterID
 	epoch   proto.Epoch
-	Newest  uint64 // incarnation in its log
+	Newest  uint64        // incarnation in its log
+	Level   atomic.Uint32 // of the cluster
 	Server  *grpc.Server
 
 	mu         sync.Mutex // protects all below
@@ -37,6 +39,7 @@ type FakeMaster struct {
 func NewFakeMaster() *FakeMaster {
 	m := &FakeMaster{cluster: Cluster, epoch: 1, Replicas: map[uint64]*pb.ReplicaState{}}
 	m.changed.L = &m.mu
+	m.Level.Store(uint32(proto.OldestLevel))
 	return m
 }
 
@@ -46,7 +49,7 @@ func StartMaster(t *testing.T, address string, cluster proto.ClusterID, epoch pr
 	m.cluster, m.epoch, m.Server, m.results = cluster, epoch, grpc.NewServer(), map[uint64]*pb.CommandResult{}
 	listener, err := net.Listen("tcp", address)
 	Must(t, err)
-	pb.RegisterDataNodesServer(m.Server, m)
+	RegisterLeader(m.Server, m)
 	go m.Server.Serve(listener)
 	t.Cleanup(m.Server.Stop)
 	return m, listener.Addr().String()
@@ -77,9 +80,9 @@ func (m *FakeMaster) Wait(done func() bool) {
 func (m *FakeMaster) RegisterDataNode(_ context.Context, r *pb.RegisterDataNodeRequest) (*pb.RegisterDataNodeReply, error) {
 	m.Update(func() { m.Registered = append(m.Registered, r) })
 	if !proto.Incarnation(r.Incarnation).Continues(proto.Incarnation(m.Newest)) {
-		return &pb.RegisterDataNodeReply{Newest: m.Newest}, nil
+		return &pb.RegisterDataNodeReply{Newest: m.Newest, FeatureLevel: m.Level.Load()}, nil
 	}
-	return &pb.RegisterDataNodeReply{Cluster: m.cluster.String(), Node: 7, Epoch: uint64(m.epoch), HeartbeatMs: 10, DeadAfterMs: 5000, ReportMs: 30, ChunkSize: Capacity, Buckets: Buckets}, nil
+	return &pb.RegisterDataNodeReply{Cluster: m.cluster.String(), Node: 7, Epoch: uint64(m.epoch), HeartbeatMs: 10, DeadAfterMs: 5000, ReportMs: 30, ChunkSize: Capacity, Buckets: Buckets, FeatureLevel: m.Level.Load()}, nil
 }
 
 func (m *FakeMaster) Heartbeat(stream grpc.BidiStreamingServer[pb.HeartbeatRequest, pb.NodeCommand]) error {
@@ -152,3 +155,17 @@ func (m *FakeMaster) Command(c *pb.NodeCommand) *pb.CommandResult {
 }
 
 func (m *FakeMaster) AwaitReport() { m.Wait(func() bool { return m.Reports > 0 && len(m.Beats) > 0 }) }
+
+// RegisterLeader makes a server the leading master for chunkservers.
+func RegisterLeader(server *grpc.Server, nodes pb.DataNodesServer) {
+	pb.RegisterDataNodesServer(server, nodes)
+	pb.RegisterMastersServer(server, leading{})
+}
+
+type leading struct{ pb.UnimplementedMastersServer }
+
+func (leading) Watch(_ *pb.WatchMastersRequest, stream grpc.ServerStreamingServer[pb.MasterView]) error {
+	err := stream.Send(&pb.MasterView{Serving: true})
+	<-stream.Context().Done()
+	return err
+}

@@ -30,7 +30,7 @@ func (f FakePeers) Sums(context.Context, uuid.UUID, proto.Version, pipeline.Hop)
 	return 0, nil, proto.E(proto.NotSupported, "sums", "", "")
 }
 
-func (f FakePeers) Hashes(context.Context, uuid.UUID, proto.Version, pipeline.Hop, uint64, int) ([]blockhash.Hash, error) {
+func (f FakePeers) Hashes(context.Context, pipeline.ReadRequest, int) ([]blockhash.Hash, error) {
 	return nil, proto.E(proto.NotSupported, "hashes", "", "")
 }
 
@@ -47,7 +47,7 @@ func ShortCircuitStore(t *testing.T) (s *store.Store, dir, address string) {
 // ServeShortCircuits serves short-circuit reads of the store at an address until the test ends.
 func ServeShortCircuits(t testing.TB, s *store.Store, address string) {
 	t.Helper()
-	server, err := loan.Listen(address, s.ShortCircuit, slog.New(slog.DiscardHandler))
+	server, err := loan.Listen(address, s.ShortCircuit, nil, slog.New(slog.DiscardHandler))
 	Must(t, err)
 	ctx, stop := context.WithCancel(context.Background())
 	ended := make(chan struct{})

@@ -15,6 +15,7 @@ import (
 	"github.com/distrifs/distrifs/chunk/internal/store"
 	"github.com/distrifs/distrifs/internal/disk"
 	"github.com/distrifs/distrifs/internal/invariant"
+	"github.com/distrifs/distrifs/internal/superblock"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -51,12 +52,19 @@ func Reopen(t testing.TB, fsys disk.FS) *store.Store {
 	return s
 }
 
-// CompactStore opens a store in a cluster at feature level 6.
+// AllowOneBlock lets the directories have compact files of one block, as 0.4.0 did.
+func AllowOneBlock(t testing.TB, s *store.Store) {
+	t.Helper()
+	for _, v := range s.Volumes() {
+		Must(t, v.UpdateSuperblock(func(sb *superblock.Superblock) { sb.Compact = true }))
+	}
+}
+
+// CompactStore is OpenJoined with AllowOneBlock.
 func CompactStore(t testing.TB, o store.Options) *store.Store {
 	t.Helper()
 	s := OpenJoined(t, o)
-	s.Identity().LearnLevel(proto.FeatureLevel6)
-	s.Identity().StoreLevel()
+	AllowOneBlock(t, s)
 	return s
 }
 

@@ -3,7 +3,6 @@ package datadir
 import (
 	"errors"
 	"io/fs"
-	"os"
 	"path/filepath"
 	"strings"
 
@@ -22,17 +21,7 @@ import (
 const (
 	BootName  = "boot"
 	BootLimit = 256 // bytes
-	bootFile  = "/proc/sys/kernel/random/boot_id"
 )
-
-// BootID returns the machine's boot ID, or "" if it is unknown.
-func BootID() string {
-	text, err := os.ReadFile(bootFile) // not disk.ReadFile: the file reports a size of 0
-	if err != nil {
-		return ""
-	}
-	return strings.TrimSpace(string(text))
-}
 
 // Intact reports whether the directory knows of no loss of writes from before the last stop.
 func (d *Dir) Intact() bool { return d.intact }

@@ -6,7 +6,7 @@ import (
 	"path/filepath"
 )
 
-// From feature level 14 on, the empty file "decommissioned" says that an operator is having the
+// The empty file "decommissioned" says that an operator is having the
 // directory drained. It then takes no new replicas, and keeps serving those that it has.
 const decommissionedName = "decommissioned"
 

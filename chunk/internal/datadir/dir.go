@@ -20,6 +20,7 @@ import (
 
 	"github.com/distrifs/distrifs/chunk/internal/chunkfile"
 	"github.com/distrifs/distrifs/internal/disk"
+	"github.com/distrifs/distrifs/internal/superblock"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -45,8 +46,8 @@ type Dir struct {
 	retired        atomic.Bool  // see Retire
 	calls          atomic.Int64 // of Await and Supervise that have not ended
 
-	unsaved atomic.Bool                // sb is newer than the file; see superblock.go
-	stored  atomic.Pointer[Superblock] // as on disk; never nil
+	unsaved atomic.Bool                           // sb is newer than the file; see superblock.go
+	stored  atomic.Pointer[superblock.Superblock] // as on disk; never nil
 
 	intact     bool                        // see Intact
 	wasClean   bool                        // see StoppedCleanly
@@ -74,17 +75,17 @@ type Dir struct {
 	measuring chan struct{} // one Refresh
 	unlinking chan struct{} // one deferred unlink
 
-	mu        sync.Mutex  // protects all below
-	sb        Superblock  // as on disk, unless unsaved
-	total     uint64      // bytes, at the last refresh
-	free      uint64      // bytes, at the last refresh
-	info      disk.FSInfo // at the last refresh
-	placed    uint64      // bytes that replicas created since then may come to need
-	queued    uint64      // bytes of the files that were then waiting to be unlinked
-	full      bool        // a write was refused for lack of space
-	fault     error       // why the disk takes no writes; nil: it has not failed
-	hangs     bool        // a probe is overdue, so no new work may wait for the disk
-	overflows bool        // see SetOverflow
+	mu        sync.Mutex            // protects all below
+	sb        superblock.Superblock // as on disk, unless unsaved
+	total     uint64                // bytes, at the last refresh
+	free      uint64                // bytes, at the last refresh
+	info      disk.FSInfo           // at the last refresh
+	placed    uint64                // bytes that replicas created since then may come to need
+	queued    uint64                // bytes of the files that were then waiting to be unlinked
+	full      bool                  // a write was refused for lack of space
+	fault     error                 // why the disk takes no writes; nil: it has not failed
+	hangs     bool                  // a probe is overdue, so no new work may wait for the disk
+	overflows bool                  // see SetOverflow
 	latency   slowDetector
 	reads     readDetector
 	scrub     scrubProgress
@@ -130,7 +131,7 @@ func newDir(path string, log *slog.Logger, freeDescriptors func() bool) *Dir {
 		measuring:  make(chan struct{}, 1),
 		unlinking:  make(chan struct{}, 1),
 	}
-	d.stored.Store(new(Superblock))
+	d.stored.Store(new(superblock.Superblock))
 	d.responding, d.stopResponding = context.WithCancel(context.Background())
 	return d
 }
@@ -141,7 +142,7 @@ func (d *Dir) acquire(fsys disk.FS, formatted bool) (_ *Dir, err error) {
 		return nil, fmt.Errorf("open data directory: %w", err)
 	}
 	if formatted { // after the pin, so that an unmount cannot come in between
-		if _, err := d.fs.Stat(filepath.Join(path, SuperblockName)); err != nil {
+		if _, err := d.fs.Stat(filepath.Join(path, superblock.Name)); err != nil {
 			return nil, errors.Join(d.Refuse(err), d.pin.Close())
 		}
 	}
@@ -168,7 +169,7 @@ func (d *Dir) takeLock(lock func(name string) (io.Closer, error), flag int) (err
 
 // lockReadOnly opens a formatted directory as a failed one, because it may hold last copies.
 func (d *Dir) lockReadOnly(cause error) error {
-	if _, err := d.fs.Stat(filepath.Join(d.path, SuperblockName)); err != nil {
+	if _, err := d.fs.Stat(filepath.Join(d.path, superblock.Name)); err != nil {
 		return cause
 	}
 	if err := d.takeLock(func(name string) (io.Closer, error) { return disk.LockShared(d.fs, name) }, os.O_RDONLY); err != nil {
@@ -217,12 +218,12 @@ func makeDurably(fsys disk.FS, path string, perm fs.FileMode) error {
 
 // Load reads the superblock; found is false if there is none. It belongs to the start.
 func (d *Dir) Load() (found bool, err error) {
-	text, err := disk.ReadFile(d.fs, filepath.Join(d.path, SuperblockName), SuperblockLimit)
+	text, err := disk.ReadFile(d.fs, filepath.Join(d.path, superblock.Name), superblock.Limit)
 	if errors.Is(err, fs.ErrNotExist) {
 		return false, d.checkEmpty()
 	}
 	if err == nil {
-		d.sb, err = decodeSuperblock(text)
+		d.sb, err = superblock.Decode(text)
 	}
 	if err == nil {
 		err = d.loadDecommissioned()
@@ -243,7 +244,7 @@ func (d *Dir) checkEmpty() error {
 	}
 	for _, e := range entries {
 		switch name := e.Name(); name {
-		case lockName, SuperblockName + ".tmp", BootName, originName, probeName, ScrubName, PositionName, StartsName, markName, IndexName, IndexName + ".tmp", quarantineDir, "lost+found":
+		case lockName, superblock.Name + ".tmp", BootName, originName, probeName, ScrubName, PositionName, StartsName, markName, IndexName, IndexName + ".tmp", quarantineDir, "lost+found":
 		default:
 			if !isSubdirName(name) {
 				return d.Refuse(proto.E(proto.Invalid, "", "", fmt.Sprintf("it contains %q but no superblock; choose another directory, or restore the superblock", name)))
@@ -265,7 +266,7 @@ func (d *Dir) Refuse(err error) error {
 
 // Format durably gives a new directory its subdirectories and superblock. It belongs to the start.
 func (d *Dir) Format(instance uuid.UUID) error {
-	d.sb = Superblock{Instance: instance, Dir: uuid.New()}
+	d.sb = superblock.Superblock{Instance: instance, Dir: uuid.New()}
 	if err := d.makeDirs(); err != nil {
 		return err
 	}
@@ -344,7 +345,7 @@ func InParallel[D any](dirs []D, do func(D) error) error {
 
 // IsFormatted reports whether path is a data directory. It changes nothing.
 func IsFormatted(path string) (bool, error) {
-	_, err := os.Stat(filepath.Join(path, SuperblockName))
+	_, err := os.Stat(filepath.Join(path, superblock.Name))
 	if errors.Is(err, fs.ErrNotExist) {
 		return false, nil
 	}

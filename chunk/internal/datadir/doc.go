@@ -4,7 +4,7 @@
 //
 // A data directory holds:
 //
-//	superblock                   superblockformat.go
+//	superblock                   package superblock
 //	lock                         held while a process uses the directory
 //	00/ ... ff/chunk-<uuid>      package chunkfile; the superblock selects the layout
 //	00/ ... ff/chunk-<uuid>.<n>  temporary: an incomplete replica, or a deleted one (unlink.go)

@@ -8,9 +8,9 @@ import (
 	"testing"
 
 	. "github.com/distrifs/distrifs/chunk/internal/chunktest"
-	"github.com/distrifs/distrifs/chunk/internal/datadir"
 	"github.com/distrifs/distrifs/chunk/internal/store"
 	"github.com/distrifs/distrifs/internal/disk"
+	"github.com/distrifs/distrifs/internal/superblock"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -65,7 +65,7 @@ func TestLateDiskIsLeftUntouched(t *testing.T) {
 	root := t.TempDir()
 	late, path := filepath.Join(root, "disk"), filepath.Join(root, "data")
 	Must(t, OpenJoined(t, DirOptions(disk.OS, late)).Close())
-	before, err := os.ReadFile(filepath.Join(late, datadir.SuperblockName))
+	before, err := os.ReadFile(filepath.Join(late, superblock.Name))
 	Must(t, err)
 	s := OpenJoined(t, DirOptions(disk.OS, path))
 	Must(t, os.Rename(path, filepath.Join(root, "hidden")))
@@ -78,7 +78,7 @@ func TestLateDiskIsLeftUntouched(t *testing.T) {
 	}
 	WantContent(t, s, 1, "x")
 	Must(t, s.Close())
-	after, err := os.ReadFile(filepath.Join(path, datadir.SuperblockName))
+	after, err := os.ReadFile(filepath.Join(path, superblock.Name))
 	Must(t, err)
 	if chunks, _ := filepath.Glob(path + "/*/chunk-*"); !bytes.Equal(before, after) || len(chunks) > 0 {
 		t.Errorf("the disk has chunks %v and superblock %s", chunks, after)

@@ -6,6 +6,7 @@ import (
 	"path/filepath"
 
 	"github.com/distrifs/distrifs/internal/disk"
+	"github.com/distrifs/distrifs/internal/superblock"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -36,7 +37,7 @@ func (d *Dir) CheckPresence() error {
 
 // vanished reports, once, that the disk is gone.
 func (d *Dir) vanished() (bool, error) {
-	_, err := d.fs.Stat(filepath.Join(d.path, SuperblockName))
+	_, err := d.fs.Stat(filepath.Join(d.path, superblock.Name))
 	if disk.IsExhausted(err) {
 		return false, nil
 	}
@@ -64,7 +65,7 @@ func (d *Dir) IsSuperseded(fsys disk.FS, empty bool) bool {
 	if fault == nil {
 		return false
 	}
-	if _, err := fsys.Stat(filepath.Join(d.path, SuperblockName)); err != nil {
+	if _, err := fsys.Stat(filepath.Join(d.path, superblock.Name)); err != nil {
 		return false
 	}
 	works := errors.Is(fault, errDisplaced) && !hangs

@@ -8,6 +8,7 @@ import (
 
 	"github.com/distrifs/distrifs/chunk/internal/chunkfile"
 	"github.com/distrifs/distrifs/internal/disk"
+	"github.com/distrifs/distrifs/internal/superblock"
 	"github.com/distrifs/distrifs/internal/syncx"
 )
 
@@ -104,7 +105,7 @@ func (d *Dir) probeFailed() {
 	if d.Writable() == nil {
 		return
 	}
-	err := d.readUncached(SuperblockName)
+	err := d.readUncached(superblock.Name)
 	unreadable := err != nil && !disk.IsExhausted(err) && d.readUncached(probeName) != nil
 	d.mu.Lock()
 	defer d.mu.Unlock()

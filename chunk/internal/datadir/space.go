@@ -3,9 +3,9 @@ package datadir
 import (
 	"fmt"
 	"path/filepath"
-	"sync"
 
 	"github.com/distrifs/distrifs/chunk/internal/chunkfile"
+	"github.com/distrifs/distrifs/internal/boottime"
 	"github.com/distrifs/distrifs/internal/disk"
 )
 
@@ -102,13 +102,12 @@ func (d *Dir) stillFull() bool {
 	return disk.IsFull(disk.ReplaceFile(d.fs, filepath.Join(d.path, probeName), chunkfile.ZeroBlock[:], disk.PrivateFile))
 }
 
-var cachedBootID = sync.OnceValue(BootID)
-
 // filesystemID is equal for directories that share their free space, also across processes. The
 // size tells apart directories under different project quotas. Needs mu.
 func (d *Dir) filesystemID() string {
-	if d.info.Device == 0 || cachedBootID() == "" {
+	boot, _ := boottime.BootID()
+	if d.info.Device == 0 || boot == "" {
 		return ""
 	}
-	return fmt.Sprintf("%s/%x/%x", cachedBootID(), d.info.Device, d.total)
+	return fmt.Sprintf("%s/%x/%x", boot, d.info.Device, d.total)
 }

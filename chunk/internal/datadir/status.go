@@ -34,13 +34,13 @@ func (d *Dir) Status() *pb.DiskStatus {
 	}
 	switch {
 	case d.fault != nil && d.hangs && !d.IsRetired():
-		st.Fault, st.FreeBytes = "hangs: it has also failed: "+d.fault.Error(), 0
+		st.Fault, st.FreeBytes = proto.DiskHangs+" it has also failed: "+d.fault.Error(), 0
 	case d.fault != nil:
 		st.Fault, st.FreeBytes = d.fault.Error(), 0
 	case st.Decommissioned && !d.hangs:
 		st.Fault, st.FreeBytes = proto.DiskDecommissioned, 0
 	case d.hangs:
-		st.Fault, st.FreeBytes = "hangs: a 4KiB write and sync did not complete", 0
+		st.Fault, st.FreeBytes = proto.DiskHangs+" a 4KiB write and sync did not complete", 0
 	case d.latency.slow:
 		st.Fault, st.FreeBytes = d.latency.reason(), 0
 	case d.reads.slow:

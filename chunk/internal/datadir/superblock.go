@@ -8,6 +8,7 @@ import (
 
 	"github.com/distrifs/distrifs/chunk/internal/chunkfile"
 	"github.com/distrifs/distrifs/internal/disk"
+	"github.com/distrifs/distrifs/internal/superblock"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -28,7 +29,7 @@ func (d *Dir) Saved() error {
 }
 
 // Superblock returns the current superblock. It is zero until the directory is formatted.
-func (d *Dir) Superblock() Superblock {
+func (d *Dir) Superblock() superblock.Superblock {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return d.sb
@@ -60,7 +61,7 @@ func (d *Dir) OnIncarnationChange(before func(saved, next uint64, clean bool)) {
 
 // UpdateSuperblock changes the superblock durably, or leaves the directory unsaved: when the disk
 // is full or read-only, or while the old superblock is the evidence that the directory is outdated.
-func (d *Dir) UpdateSuperblock(change func(*Superblock)) error {
+func (d *Dir) UpdateSuperblock(change func(*superblock.Superblock)) error {
 	d.saving <- struct{}{}
 	defer func() { <-d.saving }()
 	d.mu.Lock()
@@ -91,8 +92,8 @@ func (d *Dir) UpdateSuperblock(change func(*Superblock)) error {
 }
 
 // saveSuperblock makes sb durable. Needs saving, or exclusive use of the directory.
-func (d *Dir) saveSuperblock(sb Superblock) error {
-	err := disk.ReplaceFile(d.fs, filepath.Join(d.path, SuperblockName), sb.encode(), disk.PrivateFile)
+func (d *Dir) saveSuperblock(sb superblock.Superblock) error {
+	err := disk.ReplaceFile(d.fs, filepath.Join(d.path, superblock.Name), sb.Encode(), disk.PrivateFile)
 	if disk.IsFull(err) {
 		err = d.overwriteSuperblock(sb)
 	}
@@ -105,17 +106,17 @@ func (d *Dir) saveSuperblock(sb Superblock) error {
 
 // overwriteSuperblock rewrites the file in place when the disk has no space for a new one. A full
 // disk still serves reads and overwrites, so the server must be able to start on it.
-func (d *Dir) overwriteSuperblock(sb Superblock) error {
-	file, err := d.fs.OpenFile(filepath.Join(d.path, SuperblockName), os.O_RDWR, 0)
+func (d *Dir) overwriteSuperblock(sb superblock.Superblock) error {
+	file, err := d.fs.OpenFile(filepath.Join(d.path, superblock.Name), os.O_RDWR, 0)
 	if err != nil {
 		return err
 	}
-	return errors.Join(file.WriteSynced(sb.encode(), 0), file.Close())
+	return errors.Join(file.WriteSynced(sb.Encode(), 0), file.Close())
 }
 
 // SavePending writes what the directory still has to record before it takes data.
 func (d *Dir) SavePending() error {
-	if err := d.UpdateSuperblock(func(*Superblock) {}); err != nil || d.readOnly {
+	if err := d.UpdateSuperblock(func(*superblock.Superblock) {}); err != nil || d.readOnly {
 		return err
 	}
 	return d.writeOrigin()
@@ -123,7 +124,7 @@ func (d *Dir) SavePending() error {
 
 // RecordStop ends the directory's use. synced says that all its replicas are durable.
 func (d *Dir) RecordStop(synced bool) error {
-	err := d.UpdateSuperblock(func(sb *Superblock) { sb.Clean = synced && !d.distrusted.Load() })
+	err := d.UpdateSuperblock(func(sb *superblock.Superblock) { sb.Clean = synced && !d.distrusted.Load() })
 	if d.Saved() == nil {
 		_ = d.fs.Remove(d.originPath()) // at worst a moved directory is checked needlessly
 	}

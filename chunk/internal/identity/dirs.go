@@ -6,6 +6,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/distrifs/distrifs/chunk/internal/datadir"
+	"github.com/distrifs/distrifs/internal/superblock"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -37,7 +38,7 @@ func (s *Identity) Recognize(d *datadir.Dir) error {
 func (s *Identity) Add(d *datadir.Dir) error {
 	for added := false; !added; {
 		m, incarnation, level := s.Membership(), s.SavedIncarnation(), s.featureLevel()
-		err := d.UpdateSuperblock(func(sb *datadir.Superblock) {
+		err := d.UpdateSuperblock(func(sb *superblock.Superblock) {
 			m.putInto(sb, level)
 			sb.Instance, sb.Incarnation, sb.Clean = s.instance, incarnation, false
 		})

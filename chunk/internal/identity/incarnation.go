@@ -8,6 +8,7 @@ import (
 
 	"github.com/distrifs/distrifs/chunk/internal/chunkfile"
 	"github.com/distrifs/distrifs/chunk/internal/datadir"
+	"github.com/distrifs/distrifs/internal/superblock"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -33,7 +34,7 @@ func nextIncarnation(last uint64) uint64 {
 
 // Start is a start of the server that its directories have yet to record.
 type Start struct {
-	merged      datadir.Superblock // the newest values in any directory
+	merged      superblock.Superblock // the newest values in any directory
 	instance    uuid.UUID
 	incarnation uint64
 }
@@ -41,7 +42,7 @@ type Start struct {
 // Begin chooses this start's incarnation. Each directory must then record the startup, so that
 // the incarnation is durable before it is used.
 func (s *Identity) Begin() (Start, error) {
-	var now datadir.Superblock
+	var now superblock.Superblock
 	for _, d := range s.directories() {
 		sb := d.Superblock()
 		if sb.Joined() {
@@ -66,8 +67,8 @@ func (s Start) Previous() uint64 { return s.merged.Incarnation }
 
 // Record writes the start into a directory's superblock.
 func (s Start) Record(d *datadir.Dir) error {
-	return d.UpdateSuperblock(func(sb *datadir.Superblock) {
-		if s.merged.CopyFlags { // another directory has seen groupedLevel
+	return d.UpdateSuperblock(func(sb *superblock.Superblock) {
+		if s.merged.CopyFlags { // the cluster allows it
 			sb.UseGroupedLayout()
 		}
 		sb.Cluster, sb.Node, sb.ChunkSize = s.merged.Cluster, s.merged.Node, s.merged.ChunkSize
@@ -88,7 +89,7 @@ func (s *Identity) FinishStart() {
 func (s *Identity) UndoStart() error {
 	err := datadir.InParallel(s.directories(), func(d *datadir.Dir) error {
 		return d.Await(func() error {
-			return d.UpdateSuperblock(func(sb *datadir.Superblock) { sb.Incarnation = s.previous })
+			return d.UpdateSuperblock(func(sb *superblock.Superblock) { sb.Incarnation = s.previous })
 		})
 	})
 	s.FinishStart()
@@ -112,7 +113,7 @@ func (s *Identity) RestartAfter(last uint64) error {
 	var errs []error
 	for _, d := range s.directories() {
 		if d.Writable() == nil {
-			errs = append(errs, d.UpdateSuperblock(func(sb *datadir.Superblock) { sb.Incarnation = next }))
+			errs = append(errs, d.UpdateSuperblock(func(sb *superblock.Superblock) { sb.Incarnation = next }))
 		}
 	}
 	if err := errors.Join(errs...); err != nil {
@@ -170,7 +171,9 @@ func (s *Identity) Advance() bool {
 func (s *Identity) stepFrom(last uint64, dirs []*datadir.Dir) {
 	err := datadir.InParallel(dirs, func(d *datadir.Dir) error {
 		return d.Await(func() error {
-			err := d.UpdateSuperblock(func(sb *datadir.Superblock) { sb.Incarnation = max(sb.Incarnation, datadir.AdvanceIncarnation(last)) })
+			err := d.UpdateSuperblock(func(sb *superblock.Superblock) {
+				sb.Incarnation = max(sb.Incarnation, datadir.AdvanceIncarnation(last))
+			})
 			if err != nil {
 				return d.Failed("write superblock", d.Path(), err) // Status reports it
 			}

@@ -4,9 +4,9 @@ import (
 	"testing"
 
 	. "github.com/distrifs/distrifs/chunk/internal/chunktest"
-	"github.com/distrifs/distrifs/chunk/internal/datadir"
 	"github.com/distrifs/distrifs/chunk/internal/store"
 	"github.com/distrifs/distrifs/internal/disk"
+	"github.com/distrifs/distrifs/internal/superblock"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -26,7 +26,7 @@ func TestIncarnationGrowsAndNewFoldersJoin(t *testing.T) {
 	s, err := store.Open(DirOptions(mem, "/new", "/a"))
 	Must(t, err)
 	for _, vol := range s.Volumes() {
-		if vol.Superblock().Incarnation != s.Identity().Incarnation() || proto.Incarnation(s.Identity().Incarnation()).Start() != 5 || vol.Superblock().Node != 1 || vol.Superblock().Cluster != datadir.ClusterText(Cluster) || vol.Superblock().Instance != s.Identity().Instance() {
+		if vol.Superblock().Incarnation != s.Identity().Incarnation() || proto.Incarnation(s.Identity().Incarnation()).Start() != 5 || vol.Superblock().Node != 1 || vol.Superblock().Cluster != superblock.ClusterText(Cluster) || vol.Superblock().Instance != s.Identity().Instance() {
 			t.Errorf("%s has %+v", vol.Path(), vol.Superblock())
 		}
 	}

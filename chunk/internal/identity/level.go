@@ -5,18 +5,13 @@ import (
 	"github.com/distrifs/distrifs/proto"
 )
 
-// At each of these levels the superblock gets a new format, which older chunkservers refuse.
-const (
-	compactLevel   = proto.FeatureLevel6  // compact replicas, which they would take for damaged
-	copyFlagsLevel = proto.FeatureLevel16 // footers that mark the replicas of a copied directory
-	groupedLevel   = proto.FeatureLevel16 // the grouped layout, for new directories
-)
-
+// featureLevel is 0 until a master has accepted this process. Until then the directories keep their
+// formats, so that a release which was started too early can be rolled back.
 func (s *Identity) featureLevel() proto.FeatureLevel { return proto.FeatureLevel(s.level.Load()) }
 
 // AllowsCopyFlags reports whether the footers in a directory may have chunkfile.FlagsOfCopy.
 func (s *Identity) AllowsCopyFlags(d *datadir.Dir) bool {
-	return s.featureLevel() >= copyFlagsLevel || d.Superblock().CopyFlags
+	return s.featureLevel() != 0 || d.Superblock().CopyFlags
 }
 
 // AllowsProofs reports whether footers may have a chunkfile.Proof.
@@ -28,7 +23,7 @@ func (s *Identity) AllowsWriteCounts() bool { return s.featureLevel() >= proto.F
 // LearnLevel notes the cluster's feature level. If it returns true, StoreLevel must follow.
 func (s *Identity) LearnLevel(level proto.FeatureLevel) (isNew bool) {
 	known := s.featureLevel()
-	return level >= compactLevel && level > known && s.level.CompareAndSwap(uint32(known), uint32(level))
+	return level > known && s.level.CompareAndSwap(uint32(known), uint32(level))
 }
 
 // StoreLevel updates the superblocks. A directory that fails keeps its format, and tries

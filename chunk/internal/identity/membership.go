@@ -10,6 +10,7 @@ import (
 
 	"github.com/distrifs/distrifs/chunk/internal/chunkfile"
 	"github.com/distrifs/distrifs/chunk/internal/datadir"
+	"github.com/distrifs/distrifs/internal/superblock"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -146,16 +147,16 @@ func saveMembershipIn(d *datadir.Dir, m *Membership, level proto.FeatureLevel) e
 	if err := d.Writable(); err != nil { // the path may now be an empty mount point
 		return err
 	}
-	if err := d.UpdateSuperblock(func(sb *datadir.Superblock) { m.putInto(sb, level) }); err != nil {
+	if err := d.UpdateSuperblock(func(sb *superblock.Superblock) { m.putInto(sb, level) }); err != nil {
 		return d.Failed("write superblock", d.Path(), err)
 	}
 	return nil
 }
 
-func (m *Membership) putInto(sb *datadir.Superblock, level proto.FeatureLevel) {
-	if level >= groupedLevel {
+func (m *Membership) putInto(sb *superblock.Superblock, level proto.FeatureLevel) {
+	if level != 0 {
 		sb.UseGroupedLayout()
+		sb.Compact, sb.CopyFlags = true, true
 	}
-	sb.Cluster, sb.Node, sb.ChunkSize, sb.Epoch = datadir.ClusterText(m.Cluster), m.Node, int64(m.Layout), max(sb.Epoch, m.Epoch)
-	sb.Compact, sb.CopyFlags = sb.Compact || level >= compactLevel, sb.CopyFlags || level >= copyFlagsLevel
+	sb.Cluster, sb.Node, sb.ChunkSize, sb.Epoch = superblock.ClusterText(m.Cluster), m.Node, int64(m.Layout), max(sb.Epoch, m.Epoch)
 }

@@ -6,9 +6,9 @@ import (
 	"time"
 
 	. "github.com/distrifs/distrifs/chunk/internal/chunktest"
-	"github.com/distrifs/distrifs/chunk/internal/datadir"
 	"github.com/distrifs/distrifs/chunk/internal/identity"
 	"github.com/distrifs/distrifs/internal/disk"
+	"github.com/distrifs/distrifs/internal/superblock"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -18,7 +18,7 @@ func TestHangingDiskDelaysNoRegistration(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		mem := disk.NewMem()
 		s, _ := Spread(t, mem)
-		goOn := Hang(mem, "/b/"+datadir.SuperblockName)
+		goOn := Hang(mem, "/b/"+superblock.Name)
 		m := s.Identity().Membership()
 		began := time.Now()
 		for range 2 {

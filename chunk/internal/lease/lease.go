@@ -7,6 +7,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/distrifs/distrifs/internal/boottime"
+	"github.com/distrifs/distrifs/internal/changes"
 	"github.com/distrifs/distrifs/pipeline"
 	"github.com/distrifs/distrifs/proto"
 )
@@ -58,19 +59,19 @@ type guardedStore struct {
 }
 
 // Write implements pipeline.Store.
-func (s *guardedStore) Write(chunk uuid.UUID, v proto.Version, off uint64, data []byte, sums []uint32, create bool) error {
+func (s *guardedStore) Write(chunk uuid.UUID, v proto.Version, at changes.Stamp, off uint64, data []byte, sums []uint32, create bool) error {
 	if err := s.lease.Check("write", chunk); err != nil {
 		return err
 	}
-	return s.Store.Write(chunk, v, off, data, sums, create)
+	return s.Store.Write(chunk, v, at, off, data, sums, create)
 }
 
 // Zero implements pipeline.Store.
-func (s *guardedStore) Zero(chunk uuid.UUID, v proto.Version, off, n uint64, create bool) error {
+func (s *guardedStore) Zero(chunk uuid.UUID, v proto.Version, at changes.Stamp, off, n uint64, create bool) error {
 	if err := s.lease.Check("zero", chunk); err != nil {
 		return err
 	}
-	return s.Store.Zero(chunk, v, off, n, create)
+	return s.Store.Zero(chunk, v, at, off, n, create)
 }
 
 // Read implements pipeline.Store. It checks the lease after reading the bytes.

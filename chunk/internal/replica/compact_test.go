@@ -106,7 +106,7 @@ func TestSmallReplicasAgainstModel(t *testing.T) {
 		m, chunk := models[id], Chunk(id)
 		switch off, n := smallRange(random); random.IntN(4) {
 		case 0:
-			Must(t, s.Zero(chunk, 1, off, uint64(n), true))
+			Must(t, s.Zero(chunk, 1, 0, off, uint64(n), true))
 			m.Write(off, make([]byte, n))
 		default:
 			data := RandomBytes(random, n)
@@ -217,8 +217,7 @@ func TestCompactQuarantine(t *testing.T) {
 
 func TestCompactShortCircuitReads(t *testing.T) { // G3, G5
 	s, dir, address := ShortCircuitStore(t)
-	s.Identity().LearnLevel(proto.FeatureLevel6)
-	s.Identity().StoreLevel()
+	AllowOneBlock(t, s)
 	chunk, want := Chunk(1), make([]byte, 3*chunkfile.BlockSize)
 	Must(t, Write(s, chunk, 1, 0, want[:copy(want, "small")], true))
 	r := borrow(t, address, chunk, 1)

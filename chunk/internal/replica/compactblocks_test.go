@@ -50,7 +50,7 @@ func TestCompactSizesAgainstModel(t *testing.T) {
 			part := want[off : off+1+random.IntN(most-off)]
 			if op%2 == 0 {
 				clear(part)
-				Must(t, s.Zero(chunk, 1, uint64(off), uint64(len(part)), false))
+				Must(t, s.Zero(chunk, 1, 0, uint64(off), uint64(len(part)), false))
 			} else {
 				copy(part, RandomBytes(random, len(part)))
 				Must(t, Write(s, chunk, 1, uint64(off), part, false))

@@ -125,7 +125,7 @@ func versionOf(h *history) proto.Version { return max(1, h.version) }
 func writeStep(off uint64, data []byte) step {
 	return func(s *store.Store, h *history) (err error) {
 		if h.begin(off, data); chunkfile.IsZero(data) {
-			err = s.Zero(Chunk(1), versionOf(h), off, uint64(len(data)), true)
+			err = s.Zero(Chunk(1), versionOf(h), 0, off, uint64(len(data)), true)
 		} else {
 			err = Write(s, Chunk(1), versionOf(h), off, data, true)
 		}
@@ -161,7 +161,7 @@ func raiseStep(s *store.Store, h *history) error {
 }
 
 func level16Step(s *store.Store, _ *history) error {
-	s.Identity().LearnLevel(proto.FeatureLevel16)
+	s.Identity().LearnLevel(proto.OldestLevel)
 	s.Identity().StoreLevel()
 	return nil
 }
@@ -247,7 +247,7 @@ func TestFailedExpansion(t *testing.T) {
 				after.check(t, what, h, mem.CrashClone(uint64(at)), false)
 				if cause == syscall.ENOSPC {
 					WantKind(t, what, err, proto.NoSpace)
-					Must(t, s.Zero(Chunk(1), 1, 50, 1, false))
+					Must(t, s.Zero(Chunk(1), 1, 0, 50, 1, false))
 					Must(t, s.Replicas().SyncIdle(0, 1))
 					after.takeIn(t, mem)
 					got, err := Read(t, after.Store, Chunk(1), 1, 0, chunkfile.BlockSize)

@@ -31,7 +31,7 @@ func TestExtentsAgainstOracle(t *testing.T) {
 			Must(t, Write(s, Chunk(1), 1, uint64(off), want[off:off+n], true))
 		default:
 			clear(want[off : off+n])
-			Must(t, s.Zero(Chunk(1), 1, uint64(off), uint64(n), true))
+			Must(t, s.Zero(Chunk(1), 1, 0, uint64(off), uint64(n), true))
 		}
 		from := rnd.IntN(Capacity/chunkfile.BlockSize) * chunkfile.BlockSize
 		limit := min(Capacity, from+(1+rnd.IntN(Capacity/chunkfile.BlockSize))*chunkfile.BlockSize)

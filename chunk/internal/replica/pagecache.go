@@ -5,8 +5,8 @@ import (
 	"os"
 	"path/filepath"
 
-	"github.com/distrifs/distrifs/chunk/internal/datadir"
 	"github.com/distrifs/distrifs/internal/disk"
+	"github.com/distrifs/distrifs/internal/superblock"
 )
 
 // Writes are acknowledged from the page cache, which outlives a process but can lose them within
@@ -47,7 +47,7 @@ func (vol *Volume) flush() bool {
 
 // flushUnchecked syncs a filesystem whose kernel may not report a failure. The syncs of the files do.
 func (vol *Volume) flushUnchecked() {
-	file, err := vol.OpenFile(filepath.Join(vol.Path(), datadir.SuperblockName), os.O_RDONLY)
+	file, err := vol.OpenFile(filepath.Join(vol.Path(), superblock.Name), os.O_RDONLY)
 	if err == nil {
 		_, _ = disk.Flush(file), vol.FlushCache()
 		_ = file.Close() // nothing was written

@@ -190,7 +190,7 @@ func TestSyncedAppendCostsOneFlush(t *testing.T) {
 func TestNoProofBelowFeatureLevel17(t *testing.T) {
 	mem := disk.NewMem()
 	s := OpenJoined(t, DirOptions(mem, "/data"))
-	s.Identity().LearnLevel(proto.FeatureLevel16)
+	s.Identity().LearnLevel(proto.OldestLevel)
 	for off := range uint64(3) {
 		Must(t, Write(s, Chunk(1), 1, off*50_000, bytes.Repeat([]byte("x"), 50_000), true))
 		Must(t, s.Sync(Chunk(1), 1))

@@ -41,7 +41,7 @@ func TestReservationsLast(t *testing.T) {
 	for name, event := range map[string]func(s *store.Store, mem *disk.Mem) (*store.Store, *disk.Mem){
 		"zeroing": func(s *store.Store, mem *disk.Mem) (*store.Store, *disk.Mem) {
 			Must(t, Write(s, Chunk(1), 1, 0, RandomContent(Capacity), false))
-			Must(t, s.Zero(Chunk(1), 1, 0, Capacity, false))
+			Must(t, s.Zero(Chunk(1), 1, 0, 0, Capacity, false))
 			if !chunkfile.IsZero(MustRead(t, s, 1)) {
 				t.Error("data is left")
 			}

@@ -66,7 +66,7 @@ func TestResync(t *testing.T) { // G3
 		}, 0},
 		{"longer within the last block", func(s *store.Store) { Must(t, Write(s, Chunk(1), 1, 100_000, []byte("l"), false)) }, 0},
 		{"bytes where it has a hole", func(s *store.Store) { Must(t, Write(s, Chunk(1), 1, 40_000, []byte("no hole"), false)) }, chunkfile.BlockSize},
-		{"a hole where it has bytes", func(s *store.Store) { Must(t, s.Zero(Chunk(1), 1, 0, 8192, false)) }, 2 * chunkfile.BlockSize},
+		{"a hole where it has bytes", func(s *store.Store) { Must(t, s.Zero(Chunk(1), 1, 0, 0, 8192, false)) }, 2 * chunkfile.BlockSize},
 		{"nothing", func(s *store.Store) { Must(t, s.Delete(1, 1, 1)) }, 100_000},
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -76,7 +76,7 @@ func TestResync(t *testing.T) { // G3
 			s, other := OpenJoined(t, DirOptions(mem, "/data")), OpenJoined(t, DirOptions(disk.NewMem(), "/data"))
 			for _, s := range []*store.Store{s, other} {
 				Must(t, Write(s, Chunk(1), 1, 0, content, true))
-				Must(t, s.Zero(Chunk(1), 1, 32_768, 32_768, false))
+				Must(t, s.Zero(Chunk(1), 1, 0, 32_768, 32_768, false))
 			}
 			c.ours(s)
 			Must(t, other.SetVersion(1, 2, false))

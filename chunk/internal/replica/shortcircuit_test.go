@@ -44,7 +44,7 @@ func TestALentChunkFollowsItsWrites(t *testing.T) { // G3
 	copy(content[5_000:], bytes.Repeat([]byte{2}, 50_001))
 	expect(t, "written to", r, content)
 
-	Must(t, s.Zero(chunk, 1, 3_000, 30_000, false))
+	Must(t, s.Zero(chunk, 1, 0, 3_000, 30_000, false))
 	clear(content[3_000:33_000])
 	expect(t, "zeroed", r, content)
 

@@ -138,7 +138,7 @@ func TestMendTornUndoesAFirstWrite(t *testing.T) {
 func TestOldCopyIsRememberedUntilItIsResynced(t *testing.T) {
 	content := RandomContent(50_000)
 	h := newHolder(t, 3, content[:20_000])
-	h.Identity().LearnLevel(proto.FeatureLevel16)
+	h.Identity().LearnLevel(proto.OldestLevel)
 	h.Identity().StoreLevel()
 	Must(t, h.reboot(t).HandleRollback(h.Identity().Incarnation()))
 	source := newHolder(t, 4, content).source()

@@ -69,7 +69,7 @@ func (r *Replica) markUncleanLocked(why Doubt) error {
 	return r.syncFooter()
 }
 
-// uncleanFlags returns the footer flags of an incomplete replica. Below the feature level for
+// uncleanFlags returns the footer flags of an incomplete replica. Until the superblock allows
 // them, only this process remembers that it is a copy. Needs mu.
 func (r *Replica) uncleanFlags() uint32 {
 	if r.doubt.isCopy() && r.set.identity.AllowsCopyFlags(r.volume.Dir) {

@@ -66,7 +66,7 @@ func TestScrubUnderWrites(t *testing.T) {
 		off, n := RandomRange(random)
 		Must(t, Write(s, Chunk(random.IntN(chunks)), 1, off, RandomBytes(random, n), false))
 		if random.IntN(10) == 0 {
-			Must(t, s.Zero(Chunk(random.IntN(chunks)), 1, off, uint64(n), false))
+			Must(t, s.Zero(Chunk(random.IntN(chunks)), 1, 0, off, uint64(n), false))
 		}
 		if random.IntN(50) == 0 {
 			Must(t, s.Replicas().SyncIdle(0, 1))

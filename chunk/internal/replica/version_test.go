@@ -22,7 +22,7 @@ func TestVersionFencing(t *testing.T) {
 		{"write older", func() error { return Write(s, Chunk(1), 4, 0, []byte("x"), false) }, proto.WrongVersion},
 		{"write newer", func() error { return Write(s, Chunk(1), 6, 0, []byte("x"), false) }, proto.WrongVersion},
 		{"create newer", func() error { return Write(s, Chunk(1), 6, 0, []byte("x"), true) }, proto.WrongVersion},
-		{"zero older", func() error { return s.Zero(Chunk(1), 4, 0, 1, false) }, proto.WrongVersion},
+		{"zero older", func() error { return s.Zero(Chunk(1), 4, 0, 0, 1, false) }, proto.WrongVersion},
 		{"sync older", func() error { return s.Sync(Chunk(1), 4) }, proto.WrongVersion},
 		{"read older", func() error { _, err := Read(t, s, Chunk(1), 4, 0, 1); return err }, proto.WrongVersion},
 		{"set older", func() error { return s.SetVersion(1, 4, false) }, proto.WrongVersion}, // L3

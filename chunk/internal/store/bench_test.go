@@ -31,7 +31,7 @@ func BenchmarkWrite(b *testing.B) {
 			b.ReportAllocs()
 			off := 0
 			for i := 0; b.Loop(); i++ {
-				Must(b, s.Write(Chunk(off>>26%4), 1, uint64(off&(1<<26-1)), data, sums, true))
+				Must(b, s.Write(Chunk(off>>26%4), 1, 0, uint64(off&(1<<26-1)), data, sums, true))
 				off += size.n
 			}
 		})
@@ -48,7 +48,7 @@ func BenchmarkOverwrite(b *testing.B) {
 	b.SetBytes(4 << 10)
 	b.ReportAllocs()
 	for b.Loop() {
-		Must(b, s.Write(Chunk(0), 1, uint64(random.IntN(1<<14)<<12), data, sums, false))
+		Must(b, s.Write(Chunk(0), 1, 0, uint64(random.IntN(1<<14)<<12), data, sums, false))
 	}
 }
 
@@ -56,7 +56,7 @@ func fillChunk(b *testing.B, s *store.Store) {
 	data := RandomBytes(rand.New(rand.NewPCG(1, 1)), 1<<20)
 	sums := SumsOf(0, data)
 	for off := uint64(0); off < 64<<20; off += 1 << 20 {
-		Must(b, s.Write(Chunk(0), 1, off, data, sums, true))
+		Must(b, s.Write(Chunk(0), 1, 0, off, data, sums, true))
 	}
 }
 
@@ -88,7 +88,7 @@ func BenchmarkSmallFile(b *testing.B) {
 	sums := SumsOf(0, data)
 	b.ReportAllocs()
 	for i := 0; b.Loop(); i++ {
-		Must(b, s.Write(Chunk(i), 1, 0, data, sums, true))
+		Must(b, s.Write(Chunk(i), 1, 0, 0, data, sums, true))
 	}
 }
 
@@ -109,7 +109,7 @@ func BenchmarkScrub(b *testing.B) {
 	b.ReportMetric((cputime.Process()-before).Seconds()/float64(b.N)*16, "cpu-s/GiB")
 }
 
-// BenchmarkTinyFile compares the formats for replicas of 100 bytes, on the disk of $TMPDIR.
+// BenchmarkTinyFile measures replicas of 100 bytes, on the disk of $TMPDIR.
 func BenchmarkTinyFile(b *testing.B) {
 	data := bytes.Repeat([]byte("x"), 100)
 	dst, sums := make([]byte, len(data)), make([]uint32, 1)
@@ -145,24 +145,22 @@ func BenchmarkTinyFile(b *testing.B) {
 		{"append-fsync-40", 0, 0, appendAndSync(40)},
 		{"append-fsync-500", 0, 0, appendAndSync(500)},
 	} {
-		for _, level := range []proto.FeatureLevel{proto.FeatureLevel5, proto.FeatureLevel6} {
-			b.Run(fmt.Sprintf("%s/level=%d", c.name, level), func(b *testing.B) {
-				o := DirOptions(disk.OS, b.TempDir())
-				o.OpenChunks = c.open
-				s, err := store.Open(o)
-				Must(b, err)
-				defer s.Close()
-				s.Identity().LearnLevel(level)
-				Must(b, s.Identity().Join(Cluster, 1, proto.DefaultChunkSize, 1))
-				for n := range c.existing {
-					Must(b, put(s, n, 0))
+		b.Run(c.name, func(b *testing.B) {
+			o := DirOptions(disk.OS, b.TempDir())
+			o.OpenChunks = c.open
+			s, err := store.Open(o)
+			Must(b, err)
+			defer s.Close()
+			s.Identity().LearnLevel(proto.SupportedLevels().Max)
+			Must(b, s.Identity().Join(Cluster, 1, proto.DefaultChunkSize, 1))
+			for n := range c.existing {
+				Must(b, put(s, n, 0))
+			}
+			for i := 0; b.Loop(); i++ {
+				if err := c.op(s, i); err != nil {
+					b.Fatal(err)
 				}
-				for i := 0; b.Loop(); i++ {
-					if err := c.op(s, i); err != nil {
-						b.Fatal(err)
-					}
-				}
-			})
-		}
+			}
+		})
 	}
 }

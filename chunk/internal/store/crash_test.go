@@ -52,7 +52,7 @@ func TestPowerCut(t *testing.T) {
 				}
 				continue
 			case 3:
-				Must(t, s.Zero(chunk, 1, off, uint64(n), true))
+				Must(t, s.Zero(chunk, 1, 0, off, uint64(n), true))
 				m := written[chunk]
 				m.Write(off, make([]byte, n))
 				written[chunk] = m
@@ -160,7 +160,7 @@ func TestPowerCutWithinAWrite(t *testing.T) {
 				return nil
 			})
 			Must(t, Write(s, Chunk(1), 1, 5000, bytes.Repeat([]byte("b"), 9000), false))
-			Must(t, s.Zero(Chunk(1), 1, 10_000, 20_000, false))
+			Must(t, s.Zero(Chunk(1), 1, 0, 10_000, 20_000, false))
 			Must(t, s.SetVersion(1, 2, false))
 			mem.SetHook(nil)
 			if clone == nil {
@@ -194,7 +194,7 @@ func TestUncleanReplicaServesNobody(t *testing.T) {
 	WantKind(t, "read", err, proto.NoReplica)
 	WantKind(t, "sync", s.Sync(Chunk(1), 1), proto.NoReplica)
 	WantKind(t, "write", Write(s, Chunk(1), 1, 0, []byte("c"), false), proto.NoReplica)
-	WantKind(t, "zero", s.Zero(Chunk(1), 1, 0, 10, false), proto.NoReplica)
+	WantKind(t, "zero", s.Zero(Chunk(1), 1, 0, 0, 10, false), proto.NoReplica)
 	WantKind(t, "set version", s.SetVersion(1, 2, false), proto.Unavailable)
 	Must(t, s.MakeAuthoritative(1, 1)) // no better replica is left
 	got, err := Read(t, s, Chunk(1), 1, 0, 20_000)
@@ -295,7 +295,7 @@ func faultScript(t *testing.T, mem *disk.Mem, what string) {
 	_ = s.Replicas().SyncIdle(0, 2) // may fail like everything here
 	put(1, 4_096, bytes.Repeat([]byte("c"), 8_192))
 	put(2, 100_000, []byte("d"))
-	if m := acked[1]; s.Zero(Chunk(1), 1, 3_000, 12_000, false) == nil {
+	if m := acked[1]; s.Zero(Chunk(1), 1, 0, 3_000, 12_000, false) == nil {
 		(*Model)(&m).Write(3_000, make([]byte, 12_000))
 		acked[1] = m
 	} else {

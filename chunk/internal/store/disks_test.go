@@ -15,6 +15,7 @@ import (
 	"github.com/distrifs/distrifs/chunk/internal/scrub"
 	"github.com/distrifs/distrifs/chunk/internal/store"
 	"github.com/distrifs/distrifs/internal/disk"
+	"github.com/distrifs/distrifs/internal/superblock"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -36,14 +37,14 @@ func TestDiskIsGone(t *testing.T) {
 		t.Fatalf("%d and %d: this shows nothing", len(there), len(gone))
 	}
 	s.Replicas().Changes().Take(100)
-	repaired := mem.Inject(disk.Fault{Op: disk.OpStat, Path: "/b/" + datadir.SuperblockName, Err: syscall.EIO, Times: 1})
+	repaired := mem.Inject(disk.Fault{Op: disk.OpStat, Path: "/b/" + superblock.Name, Err: syscall.EIO, Times: 1})
 	CheckPresence(s) // a single check may have failed for another reason
 	CheckPresence(s)
 	repaired()
 	if len(CorruptChunks(s)) != 0 {
 		t.Errorf("lost after one look: %v", CorruptChunks(s))
 	}
-	mem.Inject(disk.Fault{Op: disk.OpStat, Path: "/b/" + datadir.SuperblockName, Err: syscall.ENOENT})
+	mem.Inject(disk.Fault{Op: disk.OpStat, Path: "/b/" + superblock.Name, Err: syscall.ENOENT})
 	for range 5 {
 		CheckPresence(s)
 	}
@@ -60,14 +61,14 @@ func TestDiskIsGone(t *testing.T) {
 		Must(t, Write(s, Chunk(int(id)), 1, 0, []byte("x"), false))
 	}
 	// Nothing is written to the empty mount point that has taken its place.
-	Must(t, mem.Remove("/b/"+datadir.SuperblockName))
+	Must(t, mem.Remove("/b/"+superblock.Name))
 	Must(t, s.Identity().AcceptEpoch(9))
 	stopped, stop := context.WithCancel(t.Context())
 	stop()
 	scrub.Run(stopped, s, s.Volumes()[1], time.Hour) // saves its progress
 	Must(t, s.HandleRollback(s.Identity().Incarnation()))
-	for _, name := range []string{datadir.SuperblockName, datadir.ScrubName} {
-		if _, err := disk.ReadFile(mem, "/b/"+name, datadir.SuperblockLimit); !errors.Is(err, fs.ErrNotExist) {
+	for _, name := range []string{superblock.Name, datadir.ScrubName} {
+		if _, err := disk.ReadFile(mem, "/b/"+name, superblock.Limit); !errors.Is(err, fs.ErrNotExist) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
@@ -106,7 +107,7 @@ func TestDiskIsReplaced(t *testing.T) {
 		t.Error("the new disk gets nothing")
 	}
 	Must(t, s.Close())
-	if _, err := mem.Stat(filepath.Join("/new", datadir.SuperblockName)); err != nil {
+	if _, err := mem.Stat(filepath.Join("/new", superblock.Name)); err != nil {
 		t.Error(err)
 	}
 }

@@ -169,12 +169,14 @@ func TestAddedDiskTakesOverAndTheOldOneIsLetGo(t *testing.T) {
 		disks := NewTwoDisks(8<<20, 8<<20)
 		s := CompactStore(t, DirOptions(disks, "/a"))
 		s.SetRestoreMark(&pb.RestoreMark{Epoch: 7, Generation: 3})
+		s.Identity().LearnLevel(proto.OldestLevel)
+		s.Identity().StoreLevel()
 		Must(t, Write(s, Chunk(1), 1, 0, []byte("content"), true))
 		s.Identity().Advance()
 		a := s.Volumes()[0]
 		b, err := s.AddDisk("/b/")
 		Must(t, err)
-		if b.SavedIncarnation() != a.SavedIncarnation() || b.CompactLimit() != 1 || b.RestoreMark() != a.RestoreMark() {
+		if b.SavedIncarnation() != a.SavedIncarnation() || b.CompactLimit() != a.CompactLimit() || b.RestoreMark() != a.RestoreMark() {
 			t.Errorf("%+v beside %+v", b.Superblock(), a.Superblock())
 		}
 		WantKind(t, "removing a disk in use", s.RemoveDisk(a, t.FailNow), proto.Busy)

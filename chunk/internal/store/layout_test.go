@@ -16,7 +16,7 @@ func TestOnlyNewDisksAtLevel16GetTheGroupedLayout(t *testing.T) {
 	_, err := s.AddDisk("/added-early")
 	Must(t, err)
 	Must(t, Write(s, Chunk(1), 1, 0, []byte("early"), true))
-	s.Identity().LearnLevel(proto.FeatureLevel16)
+	s.Identity().LearnLevel(proto.OldestLevel)
 	s.Identity().StoreLevel()
 	_, err = s.AddDisk("/added")
 	Must(t, err)

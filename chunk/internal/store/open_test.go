@@ -19,6 +19,7 @@ import (
 	"github.com/distrifs/distrifs/chunk/internal/datadir"
 	"github.com/distrifs/distrifs/chunk/internal/store"
 	"github.com/distrifs/distrifs/internal/disk"
+	"github.com/distrifs/distrifs/internal/superblock"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -48,7 +49,7 @@ func TestFoldersRefused(t *testing.T) {
 		}, []string{"/a", "/b"}, proto.InUse, "chunkserver 2"},
 		{"newer format", func(t *testing.T, mem *disk.Mem) {
 			member(t, mem, "/a", Cluster, 1)
-			PutFile(t, mem, "/a/superblock", datadir.SuperblockPrefix+"5\n")
+			PutFile(t, mem, "/a/superblock", superblock.Prefix+"5\n")
 		}, []string{"/a"}, proto.NewerFormat, "format 5"},
 		{"damaged superblock", func(t *testing.T, mem *disk.Mem) {
 			member(t, mem, "/a", Cluster, 1)
@@ -102,7 +103,7 @@ func TestFoldersRefused(t *testing.T) {
 func superblocks(mem *disk.Mem) string {
 	var all []string
 	for _, dir := range []string{"/a", "/b"} {
-		text, err := disk.ReadFile(mem, filepath.Join(dir, datadir.SuperblockName), datadir.SuperblockLimit)
+		text, err := disk.ReadFile(mem, filepath.Join(dir, superblock.Name), superblock.Limit)
 		all = append(all, string(text), fmt.Sprint(errors.Is(err, os.ErrNotExist)))
 	}
 	return strings.Join(all, "|")

@@ -1,6 +1,7 @@
 package store
 
 import (
+	"cmp"
 	"fmt"
 
 	"github.com/google/uuid"
@@ -59,27 +60,9 @@ func (s *Store) ShortCircuit(chunk uuid.UUID, v proto.Version) (loan.File, loan.
 	return r.ShortCircuit(v)
 }
 
-// Write puts data at off. With create, an absent replica is created at version v.
-func (s *Store) Write(chunk uuid.UUID, v proto.Version, off uint64, data []byte, sums []uint32, create bool) error {
-	return s.At(s.identity.Clock().Now()).Write(chunk, v, off, data, sums, create)
-}
-
-// Zero is Write for n bytes of zeros.
-func (s *Store) Zero(chunk uuid.UUID, v proto.Version, off, n uint64, create bool) error {
-	return s.At(s.identity.Clock().Now()).Zero(chunk, v, off, n, create)
-}
-
-// Stamped is a Store whose writes enter the replicas' histories at a given time.
-type Stamped struct {
-	*Store
-	at changes.Stamp
-}
-
-// At returns the store for writes of that time.
-func (s *Store) At(at changes.Stamp) Stamped { return Stamped{s, at} }
-
-// Write is Store.Write.
-func (s Stamped) Write(chunk uuid.UUID, v proto.Version, off uint64, data []byte, sums []uint32, create bool) error {
+// Write puts data at off. With create, an absent replica is created at version v. The write enters
+// the replica's history at the given time, or now if that is 0.
+func (s *Store) Write(chunk uuid.UUID, v proto.Version, at changes.Stamp, off uint64, data []byte, sums []uint32, create bool) error {
 	if pieces := chunkfile.CountParts(off, len(data)); len(sums) < pieces {
 		return proto.E(proto.Invalid, "write", chunk.String(), fmt.Sprintf("got %d checksums, expected %d", len(sums), pieces))
 	}
@@ -89,18 +72,18 @@ func (s Stamped) Write(chunk uuid.UUID, v proto.Version, off uint64, data []byte
 	if err != nil {
 		return err
 	}
-	return s.replicas.Write(id, v, s.at, off, data, sums, create)
+	return s.replicas.Write(id, v, cmp.Or(at, s.identity.Clock().Now()), off, data, sums, create)
 }
 
-// Zero is Store.Zero.
-func (s Stamped) Zero(chunk uuid.UUID, v proto.Version, off, n uint64, create bool) error {
+// Zero writes n bytes of zeros.
+func (s *Store) Zero(chunk uuid.UUID, v proto.Version, at changes.Stamp, off, n uint64, create bool) error {
 	s.load.begin()
 	defer s.load.end()
 	id, err := s.identity.ChunkID("zero", chunk)
 	if err != nil {
 		return err
 	}
-	return s.replicas.Zero(id, v, s.at, off, n, create)
+	return s.replicas.Zero(id, v, cmp.Or(at, s.identity.Clock().Now()), off, n, create)
 }
 
 // Sync makes all earlier writes to the replica durable.

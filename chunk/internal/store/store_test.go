@@ -69,11 +69,11 @@ func TestReplicasOfEqualContentAreEqualFiles(t *testing.T) {
 	data := make([]byte, 40_000)
 	copy(data[10_000:], "x")
 	Must(t, Write(s, Chunk(1), 1, 0, data, true))
-	Must(t, s.Zero(Chunk(2), 1, 0, 40_000, true))
+	Must(t, s.Zero(Chunk(2), 1, 0, 0, 40_000, true))
 	Must(t, Write(s, Chunk(2), 1, 10_000, []byte("x"), false))
 	Must(t, Write(s, Chunk(3), 1, 39_000, make([]byte, 1000), true))
 	Must(t, Write(s, Chunk(3), 1, 8192, bytes.Repeat([]byte("y"), 8192), false))
-	Must(t, s.Zero(Chunk(3), 1, 0, 40_000, false))
+	Must(t, s.Zero(Chunk(3), 1, 0, 0, 40_000, false))
 	Must(t, Write(s, Chunk(3), 1, 10_000, []byte("x"), false))
 	Must(t, s.Copy(t.Context(), 4, 1, SourceOf(s, 1)))
 	Must(t, s.Close())
@@ -132,13 +132,13 @@ func TestRequestsThatMakeNoSense(t *testing.T) {
 	WantKind(t, "absent sync", s.Sync(Chunk(1), 1), proto.NoReplica)
 	WantKind(t, "foreign", Write(s, uuid.New(), 1, 0, []byte("x"), true), proto.WrongCluster)
 	WantKind(t, "beyond", Write(s, Chunk(1), 1, Capacity, []byte("x"), true), proto.Range)
-	WantKind(t, "far beyond", s.Zero(Chunk(1), 1, 1<<63, 1<<63, true), proto.Range)
-	WantKind(t, "no sums", s.Write(Chunk(1), 1, 4095, []byte("xy"), make([]uint32, 1), true), proto.Invalid)
+	WantKind(t, "far beyond", s.Zero(Chunk(1), 1, 0, 1<<63, 1<<63, true), proto.Range)
+	WantKind(t, "no sums", s.Write(Chunk(1), 1, 0, 4095, []byte("xy"), make([]uint32, 1), true), proto.Invalid)
 	WantKind(t, "version 0", Write(s, Chunk(1), 0, 0, []byte("x"), true), proto.Invalid)
 	if n := s.Replicas().Count(); n != 0 {
 		t.Errorf("%d replicas were made", n)
 	}
-	Must(t, s.Zero(Chunk(1), 1, 500, 0, true))
+	Must(t, s.Zero(Chunk(1), 1, 0, 500, 0, true))
 	if got, err := Read(t, s, Chunk(1), 1, 0, 10); err != nil || len(got) != 0 {
 		t.Errorf("a replica made empty: %q, %v", got, err)
 	}

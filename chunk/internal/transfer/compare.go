@@ -105,7 +105,7 @@ func (c *comparison) hashPiece(ctx context.Context, off uint64) ([][]blockhash.H
 	for i, member := range c.cmd.Members {
 		group.Go(func() (err error) {
 			from := pipeline.Hop{Node: proto.NodeID(member.GetNode()), Address: member.GetAddress()}
-			hashes[i], err = c.network.Peers.Hashes(ctx, c.chunk, proto.Version(c.cmd.Version), from, off, replica.CopyPiece)
+			hashes[i], err = c.network.Peers.Hashes(ctx, pipeline.ReadRequest{Chunk: c.chunk, Version: proto.Version(c.cmd.Version), From: from, Offset: off}, replica.CopyPiece)
 			return err
 		})
 	}

@@ -20,7 +20,8 @@ import (
 // letterPeers have a block for each letter of their address, and zeros for a dot.
 type letterPeers struct{ FakePeers }
 
-func (letterPeers) Hashes(_ context.Context, _ uuid.UUID, _ proto.Version, from pipeline.Hop, _ uint64, _ int) ([]blockhash.Hash, error) {
+func (letterPeers) Hashes(_ context.Context, r pipeline.ReadRequest, _ int) ([]blockhash.Hash, error) {
+	from := r.From
 	var data []byte
 	for _, letter := range []byte(from.Address) {
 		if letter == '.' {

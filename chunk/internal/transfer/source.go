@@ -83,7 +83,7 @@ func (r *remote) Sums(ctx context.Context) (length uint64, sums []uint32, err er
 }
 
 func (r *remote) Hashes(ctx context.Context, off uint64, n int) ([]blockhash.Hash, error) {
-	return r.Peers.Hashes(ctx, r.chunk, r.version, r.from, off, n)
+	return r.Peers.Hashes(ctx, pipeline.ReadRequest{Chunk: r.chunk, Version: r.version, From: r.from, Offset: off}, n)
 }
 
 func (r *remote) Read(ctx context.Context, off uint64, dst []byte, sums []uint32) (int, error) {

@@ -49,7 +49,7 @@ type Network struct {
 type Peers interface {
 	Read(ctx context.Context, r pipeline.ReadRequest, dst []byte) (int, error)
 	Sums(ctx context.Context, chunk uuid.UUID, version proto.Version, from pipeline.Hop) (uint64, []uint32, error)
-	Hashes(ctx context.Context, chunk uuid.UUID, version proto.Version, from pipeline.Hop, off uint64, n int) ([]blockhash.Hash, error)
+	Hashes(ctx context.Context, r pipeline.ReadRequest, n int) ([]blockhash.Hash, error)
 }
 
 // ShardWriter is the write side of pipeline.Client.

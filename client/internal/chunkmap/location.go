@@ -56,7 +56,7 @@ func (l Location) Writable(op string) error {
 	if !l.Incomplete() {
 		return nil
 	}
-	return proto.E(proto.ChainBroken, op, "chunk "+l.Chunk.String(), "the master has no address for one of its replicas")
+	return proto.Ref{Chunk: l.Chunk}.E(proto.ChainBroken, op, "the master has no address for one of its replicas")
 }
 
 // ReadOnly reports whether the location came with tokens, but not with one to write.

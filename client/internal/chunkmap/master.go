@@ -89,9 +89,9 @@ func (m *Map) Assign(ctx context.Context, ino proto.InodeID, index uint64, count
 	case err != nil:
 		return Location{}, err
 	case loc.Shared:
-		return Location{}, proto.E(proto.Unavailable, "assign chunk of", wire.InodeName(ino), "the chunk was reflinked again during the call")
+		return Location{}, wire.InodeName(ino).E(proto.Unavailable, "assign chunk of", "the chunk was reflinked again during the call")
 	case loc.Chunk == 0 || len(loc.Chain) == 0:
-		return Location{}, proto.E(proto.Malformed, "assign chunk of", wire.InodeName(ino), "the master's reply lacks the chunk")
+		return Location{}, wire.InodeName(ino).E(proto.Malformed, "assign chunk of", "the master's reply lacks the chunk")
 	}
 	return loc, nil
 }

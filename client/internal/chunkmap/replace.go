@@ -73,7 +73,7 @@ func (m *Map) Replace(budget *retry.Budget, f Failure) (Location, error) {
 			return Location{}, err
 		}
 	}
-	return Location{}, budget.Exhausted("write", fmt.Sprintf("%s chunk %v version %d", wire.InodeName(f.Inode), f.Chunk, f.Version), f.Cause)
+	return Location{}, budget.Exhausted("write", proto.Ref{Inode: f.Inode, Chunk: f.Chunk, Text: fmt.Sprint("version ", f.Version)}, f.Cause)
 }
 
 // askForChain reports the failure, unless an outdated location explains it.

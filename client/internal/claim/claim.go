@@ -11,7 +11,6 @@ import (
 	"github.com/distrifs/distrifs/client/internal/filelock"
 	"github.com/distrifs/distrifs/client/internal/retry"
 	"github.com/distrifs/distrifs/client/internal/session"
-	"github.com/distrifs/distrifs/internal/succession"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
@@ -31,7 +30,7 @@ type Claim struct {
 
 var errContended = errors.New("another node holds its lock")
 
-// Take claims a directory, or fails with Busy. The caller then sets the mark unless marked is true.
+// Take claims a directory, or fails with Conflict. The caller then sets the mark unless marked is true.
 // After a failure, it ends the session.
 func (c *Claim) Take(ctx context.Context, dir proto.InodeID) (marked bool, err error) {
 	s, err := c.Sessions.Await(ctx, false)
@@ -41,7 +40,7 @@ func (c *Claim) Take(ctx context.Context, dir proto.InodeID) (marked bool, err e
 	c.Inherit(dir)
 	err = c.lock(ctx, s, func(mark string, contended bool) error {
 		if marked = mark == c.Node; contended {
-			return proto.E(proto.Busy, "", "", succession.ClaimRefused+c.name(mark)+"; a dead node's claim ends with its session")
+			return proto.E(proto.Conflict, "", "", "another node is using the volume"+c.name(mark)+"; a dead node's claim ends with its session")
 		}
 		return nil
 	})

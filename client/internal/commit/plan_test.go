@@ -168,21 +168,19 @@ func TestPredict(t *testing.T) {
 	}
 	second := blockset.Set{{Start: 1, End: 2}}
 	for _, tc := range []struct {
-		name      string
-		attr      fstypes.Attr
-		blockMaps bool
-		want      uint64
-		sent, ok  bool
+		name     string
+		attr     fstypes.Attr
+		want     uint64
+		sent, ok bool
 	}{
-		{"a dense file", file(0, 0, nil, false), true, 8, false, true},
-		{"a file becomes sparse", file(chunkSize, 0, nil, false), true, 8, true, true},
-		{"a master without block maps", file(chunkSize, 0, nil, false), false, chunkSize / 512, false, true},
-		{"the level was raised since", file(chunkSize, chunkSize/512, second, true), false, 16, true, true},
-		{"a file becomes dense", file(8192, 16, second, true), true, 16, true, true},
-		{"an unknown map", file(8192, 16, second, false), true, 8, false, false},
+		{"a dense file", file(0, 0, nil, false), 8, false, true},
+		{"a file becomes sparse", file(chunkSize, 0, nil, false), 8, true, true},
+		{"a sparse file gains a block", file(chunkSize, chunkSize/512, second, true), 16, true, true},
+		{"a file becomes dense", file(8192, 16, second, true), 16, true, true},
+		{"an unknown map", file(8192, 16, second, false), 8, false, false},
 	} {
 		p := Decide(overwritten(newChunk, func(s *State) { s.Written = blockset.Set{{Start: 0, End: 1}} }), Flush)
-		written, ok := p.Predict(&tc.attr, tc.blockMaps)
+		written, ok := p.Predict(&tc.attr)
 		if tc.attr.Blocks != tc.want || (written != nil) != tc.sent || ok != tc.ok {
 			t.Errorf("%s: %d blocks, sent %x, %v", tc.name, tc.attr.Blocks, written, ok)
 		}

@@ -74,24 +74,22 @@ func (r *Request) add(c Chunk) {
 func (r *Request) addsNoChunk() bool { return r.allCommitted && !r.anyStale }
 
 // Predict applies the commit to the size and the blocks in attr, unless the outcome is uncertain.
-// blockMaps says that the master is known to keep them. It returns the encoded blocks to send: none
-// if the master gets the same result without them, as for a dense file.
-func (r *Request) Predict(attr *fstypes.Attr, blockMaps bool) (written []byte, ok bool) {
+// It returns the encoded blocks to send: none if the master gets the same result without them, as for
+// a dense file.
+func (r *Request) Predict(attr *fstypes.Attr) (written []byte, ok bool) {
 	size, mapped := max(attr.Size, r.Size), fstypes.HasBlockMap(attr)
 	chunkBlocks, ok := r.Blocks(attr)
 	if !ok {
 		return nil, false
 	}
-	var counted blockset.Set
-	var used uint64
-	if blockMaps || mapped {
-		if counted, ok = fstypes.CountedBlocks(attr); !ok || len(r.Written) > maxQueuedRuns {
-			return nil, false
-		}
-		counted = counted.Union(r.Written).Bounded()
-		if used = counted.Used(size, chunkBlocks); mapped || used != 0 {
-			written = r.Written.Encode(nil)
-		}
+	counted, ok := fstypes.CountedBlocks(attr)
+	if !ok || len(r.Written) > maxQueuedRuns {
+		return nil, false
+	}
+	counted = counted.Union(r.Written).Bounded()
+	used := counted.Used(size, chunkBlocks)
+	if mapped || used != 0 {
+		written = r.Written.Encode(nil)
 	}
 	attr.Size = size
 	fstypes.SetBlocks(attr, chunkBlocks, used)

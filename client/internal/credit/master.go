@@ -8,6 +8,7 @@ import (
 	"github.com/distrifs/distrifs/client/fstypes"
 	"github.com/distrifs/distrifs/client/internal/session"
 	"github.com/distrifs/distrifs/client/internal/wire"
+	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
 
@@ -31,7 +32,7 @@ func (m remote) Borrow(ctx context.Context, req *pb.BorrowRequest) (*pb.BorrowRe
 
 // ReturnCredit implements Master.
 func (m remote) ReturnCredit(ctx context.Context, r *pb.CreditRecall) error {
-	_, err := session.Call(ctx, m.sessions, fstypes.Cred{}, "return credit", "", func(ctx context.Context, who *pb.Caller) (*pb.ReturnCreditReply, error) {
+	_, err := session.Call(ctx, m.sessions, fstypes.Cred{}, "return credit", proto.Ref{}, func(ctx context.Context, who *pb.Caller) (*pb.ReturnCreditReply, error) {
 		return m.rpc.Return(ctx, &pb.ReturnCreditRequest{Caller: who, Recall: r})
 	})
 	return err

@@ -2,6 +2,7 @@ package datarpc
 
 import (
 	"context"
+	"fmt"
 
 	"github.com/distrifs/distrifs/client/fstypes"
 	"github.com/distrifs/distrifs/client/internal/atime"
@@ -40,7 +41,7 @@ func (m *Master) AssignChunk(ctx context.Context, req *pb.AssignChunkRequest) (*
 
 // ReportChainFailure implements chunkmap.Master.
 func (m *Master) ReportChainFailure(ctx context.Context, req *pb.ReportChainFailureRequest) (*pb.ChunkLocation, error) {
-	return session.Call(ctx, m.Sessions, fstypes.Cred{}, "report chain failure of", proto.ChunkID(req.Chunk).String(), func(ctx context.Context, who *pb.Caller) (*pb.ChunkLocation, error) {
+	return session.Call(ctx, m.Sessions, fstypes.Cred{}, "report chain failure of", proto.Ref{Chunk: proto.ChunkID(req.Chunk), Text: fmt.Sprint("version ", req.Version)}, func(ctx context.Context, who *pb.Caller) (*pb.ChunkLocation, error) {
 		req.Caller = who
 		return m.Sessions.Master().ReportChainFailure(ctx, req)
 	})
@@ -48,7 +49,7 @@ func (m *Master) ReportChainFailure(ctx context.Context, req *pb.ReportChainFail
 
 // ReportCorrupt tells the master about a damaged replica.
 func (m *Master) ReportCorrupt(ctx context.Context, req *pb.ReportCorruptRequest) error {
-	_, err := session.Call(ctx, m.Sessions, m.Cred, "report corrupt", "chunk "+proto.ChunkID(req.Chunk).String(), func(ctx context.Context, who *pb.Caller) (*pb.ReportCorruptReply, error) {
+	_, err := session.Call(ctx, m.Sessions, m.Cred, "report corrupt", proto.Ref{Chunk: proto.ChunkID(req.Chunk)}, func(ctx context.Context, who *pb.Caller) (*pb.ReportCorruptReply, error) {
 		req.Caller = who
 		return m.Sessions.Master().ReportCorrupt(ctx, req)
 	})
@@ -70,14 +71,14 @@ func (m *Master) GetAttr(ctx context.Context, ino proto.InodeID) (fstypes.Attr, 
 }
 
 // SetAttr implements openfile.Master.
-func (m *Master) SetAttr(ctx context.Context, cred fstypes.Cred, ino proto.InodeID, set fstypes.SetAttr) (attr fstypes.Attr, mark writeback.Mark, level proto.FeatureLevel, err error) {
+func (m *Master) SetAttr(ctx context.Context, cred fstypes.Cred, ino proto.InodeID, set fstypes.SetAttr) (attr fstypes.Attr, mark writeback.Mark, err error) {
 	if set.Atime != nil {
 		if err := m.Atimes.Forget(ctx, ino); err != nil {
-			return attr, mark, 0, err
+			return attr, mark, err
 		}
 	}
 	if applied, ok := m.Cache.SetAttr(cred, ino, set); ok {
-		return applied.Attr, applied.Mark, 0, nil
+		return applied.Attr, applied.Mark, nil
 	}
 	blocks, mutation := m.cachedBlocks(ino), m.Cache.BeginAttrMutation(ino)
 	reply, _, err := session.Mutate(ctx, m.Sessions, cred, "setattr", wire.InodeName(ino), func(ctx context.Context, who *pb.Caller) (*pb.AttrReply, error) {
@@ -89,7 +90,7 @@ func (m *Master) SetAttr(ctx context.Context, cred fstypes.Cred, ino proto.Inode
 		})
 	})
 	attr, err = finish(mutation, blocks, reply, err)
-	return attr, mark, proto.FeatureLevel(reply.GetClientLevel()), err
+	return attr, mark, err
 }
 
 // Commit implements openfile.Master.

@@ -83,12 +83,6 @@ func (p *Prefetcher) Stats() (s Stats) {
 	return s
 }
 
-// Mounted reads the first page of the root, which is what a new mount is asked for first.
-func (p *Prefetcher) Mounted(ctx context.Context, root proto.InodeID) {
-	req := &pb.ReadDirRequest{Inode: uint64(root), MaxEntries: firstAttrPage, Attrs: true}
-	_, _ = p.source.ReadPage(ctx, fstypes.Cred{}, req)
-}
-
 // BeforeLookup is called on a lookup miss. If it returns true, try the cache again.
 func (p *Prefetcher) BeforeLookup(ctx context.Context, dir proto.InodeID) bool {
 	return p.readBatch(ctx, p.plan.beforeLookup(dir), "")

@@ -24,23 +24,21 @@ import (
 //	    XX/INODE-SEGMENT-VERSION   one segment; all in lower-case hex without leading zeros
 //
 // XX is (INODE + SEGMENT) mod 64, with two digits. A segment's file has its data, and then a tag of
-// 16 bytes for each block. A block that was not stored has a tag of zeros, or none.
+// 32 bytes for each block. A block that was not stored has a tag of zeros, or none.
 //
-// The digest of a key is the SHA-256 of "distrifs-cache-1" and then u64 epoch, inode, change counter
-// and size. Its first 16 bytes are an AES key, and the next 8 are VERSION. A tag is the GMAC of the
-// block under that key; the nonce is the block's offset in the whole file as u64, and four zeros.
+// The digest of a key is the SHA-256 of "distrifs-cache-2" and then u64 epoch, inode, change counter
+// and size. Its first 16 bytes are an AES key, and the next 8 are VERSION. A tag is the offer's log
+// position (u64 epoch, u64 index), sealed with AES-GCM under that key and with the block as additional
+// data. The nonce is the block's offset in the whole file as u64, and four zeros.
 //
-// That is all below feature level 16. From then on an offer has a log position, and a segment
-// differs in two ways: the digest begins with "distrifs-cache-2", and a tag has 32 bytes. It is the
-// position (u64 epoch, u64 index) sealed with AES-GCM under the same key and nonce, with the block as
-// additional data. Both kinds of segment share the directory, so that each evicts the other.
+// Segments of format 1 have other digests, so they are only counted and evicted.
 const (
-	formatName   = "distrifs-cache-1"
+	formatName   = "distrifs-cache-1" // of the directory
 	format2Name  = "distrifs-cache-2"
 	segmentSize  = 4 << 20
 	blockSize    = 4096
-	tagSize      = 16 // without a position
 	positionSize = 16
+	tagSize      = positionSize + 16
 	fanOut       = 64
 
 	lockName   = "lock"
@@ -53,7 +51,7 @@ var (
 	errDamaged = errors.New("a block does not match its tag")
 )
 
-// Position is a place in the master's log. It is zero below feature level 16.
+// Position is a place in the master's log.
 type Position struct{ Epoch, Index uint64 }
 
 // History maps the master's earlier epochs to their last log index. It is immutable.
@@ -125,31 +123,27 @@ func parsePath(path string) (id fileID, ok bool) {
 type segment struct {
 	fileID
 	key           *Key
-	tagSize       int
 	start, length int64 // in the whole file
 	secret        [16]byte
 }
 
 // segmentAt returns the segment with an offset, which is below k.Size.
 func (k *Key) segmentAt(off int64) segment {
-	text, tag := []byte(formatName), tagSize
-	if k.At != (Position{}) {
-		text, tag = []byte(format2Name), positionSize+tagSize
-	}
+	text := []byte(format2Name)
 	for _, n := range []uint64{k.Epoch, uint64(k.Inode), k.Change, uint64(k.Size)} {
 		text = binary.LittleEndian.AppendUint64(text, n)
 	}
 	digest, start := sha256.Sum256(text), off-off%segmentSize
 	return segment{
 		fileID: fileID{place{k.Inode, uint64(off / segmentSize)}, binary.LittleEndian.Uint64(digest[16:])},
-		key:    k, tagSize: tag, start: start, length: min(segmentSize, k.Size-start), secret: [16]byte(digest[:16]),
+		key:    k, start: start, length: min(segmentSize, k.Size-start), secret: [16]byte(digest[:16]),
 	}
 }
 
 // fileSize is that of the file with all blocks.
 func (s *segment) fileSize() int64 { return s.length + s.tagBytes(s.length) }
 
-func (s *segment) tagBytes(data int64) int64 { return roundUp(data) / blockSize * int64(s.tagSize) }
+func (s *segment) tagBytes(data int64) int64 { return roundUp(data) / blockSize * tagSize }
 
 func (s *segment) tagOffset(off int64) int64 { return s.length + s.tagBytes(off-s.start) }
 
@@ -176,7 +170,7 @@ func (s *segment) write(f io.WriterAt, p []byte, off int64) error {
 	position := binary.LittleEndian.AppendUint64(binary.LittleEndian.AppendUint64(nil, s.key.At.Epoch), s.key.At.Index)
 	tags := make([]byte, 0, s.tagBytes(int64(len(p))))
 	err := s.eachBlock(p, off, func(gcm cipher.AEAD, nonce, block []byte) error {
-		tags = gcm.Seal(tags, nonce, position[:s.tagSize-tagSize], block)
+		tags = gcm.Seal(tags, nonce, position, block)
 		return nil
 	})
 	if err == nil {
@@ -195,23 +189,23 @@ func (s *segment) read(f io.ReaderAt, p []byte, off int64) error {
 	if err := readFull(f, tags, s.tagOffset(off)); err != nil {
 		return err
 	}
-	for tag := range slices.Chunk(tags, s.tagSize) {
-		if [tagSize]byte(tag[s.tagSize-tagSize:]) == [tagSize]byte{} {
+	for tag := range slices.Chunk(tags, tagSize) {
+		if [tagSize - positionSize]byte(tag[positionSize:]) == [tagSize - positionSize]byte{} {
 			return errAbsent
 		}
 	}
 	if err := readFull(f, p, off-s.start); err != nil {
 		return err
 	}
-	position := make([]byte, positionSize) // stays zero in format 1
+	position := make([]byte, positionSize)
 	return s.eachBlock(p, off, func(gcm cipher.AEAD, nonce, block []byte) error {
-		if _, err := gcm.Open(position[:0], nonce, tags[:s.tagSize], block); err != nil {
+		if _, err := gcm.Open(position[:0], nonce, tags[:tagSize], block); err != nil {
 			return errDamaged
 		}
 		if !s.key.trusts(Position{binary.LittleEndian.Uint64(position), binary.LittleEndian.Uint64(position[8:])}) {
 			return errAbsent
 		}
-		tags = tags[s.tagSize:]
+		tags = tags[tagSize:]
 		return nil
 	})
 }

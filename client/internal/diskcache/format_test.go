@@ -6,6 +6,7 @@ import (
 	"flag"
 	"hash/crc32"
 	"os"
+	"path"
 	"strings"
 	"testing"
 
@@ -19,12 +20,11 @@ var goldenKey = &Key{Epoch: 0x1122334455667788, Inode: 5<<32 | 0x2a, Change: 9, 
 
 const goldenName = "2b/50000002a-1-7fa310f723bde803"
 
-// goldens has a segment of each format.
+// goldens has a segment of each format that is read.
 var goldens = []struct {
 	key        *Key
 	path, name string
 }{
-	{goldenKey, "testdata/segment1.golden", goldenName},
 	{offeredAt(goldenKey, Position{3<<20 | 5, 77}, nil), "testdata/segment2.golden", "2b/50000002a-1-275266b107a3d735"},
 }
 
@@ -61,6 +61,23 @@ func TestGoldenSegment(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestSegmentOfFormat1GivesWay(t *testing.T) {
+	inMemory(t, func(t *testing.T, mem *disk.Mem) {
+		old, err := os.ReadFile("testdata/segment1.golden")
+		check(t, err)
+		check(t, mem.MkdirAll(path.Dir(root+"/"+goldenName), 0o700))
+		check(t, disk.ReplaceFile(mem, root+"/"+goldenName, old, 0o600))
+		c, key := open(t, config(mem)), goldens[0].key
+		if hit(t, c, key, segmentSize, blockSize) {
+			t.Error("it was read")
+		}
+		check(t, c.Store(t.Context(), key, buffer(content(key, segmentSize, blockSize)), segmentSize))
+		if names, _ := segments(t, mem); len(names) != 1 || names[0] != root+"/"+goldens[0].name {
+			t.Errorf("the files are %v", names)
+		}
+	})
 }
 
 func TestBlocksOfAnotherHistoryAreMisses(t *testing.T) {

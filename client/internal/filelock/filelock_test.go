@@ -6,12 +6,12 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"github.com/distrifs/distrifs/client/clienttest"
 	"github.com/distrifs/distrifs/client/fstypes"
 	"github.com/distrifs/distrifs/client/internal/session"
 	"github.com/distrifs/distrifs/client/internal/session/sessiontest"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
+	"github.com/distrifs/distrifs/test/memcluster"
 )
 
 func lock(owner uint64, mode fstypes.LockMode, start, end uint64) fstypes.Lock {
@@ -86,9 +86,9 @@ func (*file) HandOverLocks(context.Context, proto.InodeID) error           { ret
 func TestWaiterGetsTheLockAfterTheCommit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, table := t.Context(), NewTable()
-		sessions := session.New(sessiontest.Config(t, clienttest.New(t, clienttest.Options{})))
+		sessions := session.New(sessiontest.Config(t, memcluster.Start(t, memcluster.Options{Replicas: 1}).Conn()))
 		sessiontest.Run(t, sessions, session.Handler{Locks: table})
-		created, _, err := session.Mutate(ctx, sessions, fstypes.Cred{}, "create", "f", func(ctx context.Context, who *pb.Caller) (*pb.CreateReply, error) {
+		created, _, err := session.Mutate(ctx, sessions, fstypes.Cred{}, "create", proto.Ref{Text: "f"}, func(ctx context.Context, who *pb.Caller) (*pb.CreateReply, error) {
 			return sessions.Master().Create(ctx, &pb.CreateRequest{Caller: who, Parent: 1, Name: []byte("f"), Open: true})
 		})
 		if err != nil {

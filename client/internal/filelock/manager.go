@@ -161,7 +161,7 @@ func (m *Manager) wait(ctx context.Context, f File, l fstypes.Lock) (*pb.SetLock
 			select {
 			case <-wake:
 			case <-ctx.Done():
-				reason = wire.Interrupted(ctx, "wait for a lock on "+wire.InodeName(f.Inode()))
+				reason = wire.Interrupted(ctx, "wait for a lock on "+wire.InodeName(f.Inode()).String())
 			}
 			wait.End()
 		}

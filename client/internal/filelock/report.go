@@ -1,14 +1,16 @@
 package filelock
 
 import (
-	"bytes"
 	"errors"
 	"os"
 	"strconv"
-	"strings"
 	"syscall"
 	"time"
 
+	"github.com/prometheus/procfs"
+
+	"github.com/distrifs/distrifs/internal/boottime"
+	"github.com/distrifs/distrifs/internal/printable"
 	"github.com/distrifs/distrifs/proto/pb"
 )
 
@@ -64,25 +66,14 @@ func inspect(pid uint32) process {
 	if self, _ := os.Readlink("/proc/self"); self != strconv.Itoa(os.Getpid()) { // /proc is of another namespace
 		return process{}
 	}
-	stat, _ := os.ReadFile("/proc/" + strconv.Itoa(int(pid)) + "/stat")
-	uptime, _ := os.ReadFile("/proc/uptime")
-	return parseProcess(stat, uptime)
-}
-
-// parseProcess reads /proc/PID/stat, in which the name may contain anything, and /proc/uptime.
-func parseProcess(stat, uptime []byte) process {
-	const startField, ticksPerSecond = 19, 100 // counted from the field after the name; USER_HZ
-	open, end := bytes.IndexByte(stat, '('), bytes.LastIndexByte(stat, ')')
-	fields := strings.Fields(string(stat[end+1:]))
-	if open < 0 || end < open || len(fields) <= startField {
+	found, err := procfs.NewProc(int(pid))
+	if err != nil {
 		return process{}
 	}
-	seconds, _, _ := strings.Cut(string(uptime), " ")
-	now, err := strconv.ParseFloat(seconds, 64)
-	start, startErr := strconv.ParseFloat(fields[startField], 64)
-	if err != nil || startErr != nil {
+	stat, err := found.Stat()
+	if err != nil {
 		return process{}
 	}
-	name := strings.ToValidUTF8(string(stat[open+1:end]), "\uFFFD")
-	return process{name: name, age: time.Duration((now - start/ticksPerSecond) * float64(time.Second))}
+	const tick = time.Second / 100 // USER_HZ
+	return process{name: printable.Valid(stat.Comm), age: boottime.Uptime() - time.Duration(stat.Starttime)*tick}
 }

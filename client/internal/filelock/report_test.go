@@ -1,7 +1,11 @@
 package filelock
 
 import (
+	"errors"
+	"io"
 	"os"
+	"os/exec"
+	"path/filepath"
 	"testing"
 	"time"
 
@@ -22,12 +26,23 @@ func TestReportNamesOnlyTheProcessThatTookTheLock(t *testing.T) {
 	}
 }
 
-func FuzzParseProcess(f *testing.F) {
-	const stat = "12 (a) b (\xff) S 1 2 3 4 5 6 7 8 9 10 11 12 13 14 15 16 17 18 250 20"
-	if p := parseProcess([]byte(stat), []byte("10.50 3.00\n")); p.name != "a) b (\uFFFD" || p.age != 8*time.Second {
-		f.Errorf("%+v", p)
+func TestAProcessMayHaveAnyName(t *testing.T) {
+	program := filepath.Join(t.TempDir(), "a) b (\xff")
+	if err := os.Symlink("/bin/sh", program); err != nil {
+		t.Fatal(err)
 	}
-	f.Add(stat, "10.50 3.00")
-	f.Add(") (", "")
-	f.Fuzz(func(_ *testing.T, stat, uptime string) { parseProcess([]byte(stat), []byte(uptime)) })
+	began, cmd := time.Now(), exec.Command(program, "-c", ":")
+	out, err := cmd.StdoutPipe()
+	if err = errors.Join(err, cmd.Start()); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := io.ReadAll(out); err != nil { // it has run, so it has its name
+		t.Fatal(err)
+	}
+	if p := inspect(uint32(cmd.Process.Pid)); p.name != "a) b (\uFFFD" || p.age < 0 || p.age > time.Since(began)+time.Second {
+		t.Errorf("%+v", p)
+	}
+	if err := cmd.Wait(); err != nil {
+		t.Error(err)
+	}
 }

@@ -159,7 +159,7 @@ func (t *Table) Decide(ino proto.InodeID, l fstypes.Lock, wait bool) (done bool,
 		if wait {
 			return false, nil
 		}
-		err = proto.E(proto.Conflict, "lock", wire.InodeName(ino), "")
+		err = wire.InodeName(ino).E(proto.Conflict, "lock", "")
 	}
 	t.apply(ino, l, false, err)
 	return true, err

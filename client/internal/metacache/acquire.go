@@ -84,7 +84,7 @@ func (c *Cache) pin(ctx context.Context, files LeaseTaker, ino proto.InodeID, ma
 				return fstypes.Pin{}, err
 			case a.pin.Held:
 				return a.pin, nil
-			case len(g.GetExclusive()) > 0 || g.GetChunks() != nil || g.GetRanges() != nil: // it was recalled before it arrived
+			case len(g.GetExclusive()) > 0 || g.GetRanges() != nil: // it was recalled before it arrived
 			case reply.GetAttr().GetNlink() == 0:
 				return fstypes.Pin{Release: func() {}}, nil
 			default:
@@ -95,7 +95,7 @@ func (c *Cache) pin(ctx context.Context, files LeaseTaker, ino proto.InodeID, ma
 	if ctx.Err() != nil {
 		return fstypes.Pin{}, wire.Interrupted(ctx, "acquire lease")
 	}
-	return fstypes.Pin{}, proto.E(proto.Timeout, "acquire lease", wire.InodeName(ino),
+	return fstypes.Pin{}, wire.InodeName(ino).E(proto.Timeout, "acquire lease",
 		"gave up after io-timeout; another client has not returned the lease, or the master does not respond or has no room for it")
 }
 

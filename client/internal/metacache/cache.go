@@ -8,9 +8,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"golang.org/x/sync/semaphore"
-
 	"github.com/hashicorp/golang-lru/v2/simplelru"
+	"golang.org/x/sync/semaphore"
 
 	"github.com/distrifs/distrifs/client/fstypes"
 	"github.com/distrifs/distrifs/client/internal/chunkmap"
@@ -130,9 +129,6 @@ type Cache struct {
 	slots    *semaphore.Weighted // bounds the recalls in progress
 	wake     chan struct{}       // due is not empty
 	enabled  atomic.Bool
-
-	blockMaps atomic.Bool
-	reserves  atomic.Bool
 
 	mu      sync.Mutex
 	changed sync.Cond // a pin, an acquisition, a recall, the pool or the validity has changed

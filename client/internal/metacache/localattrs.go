@@ -88,12 +88,6 @@ func storable(t time.Time) bool {
 	return first <= t.Unix() && t.Unix() < end
 }
 
-// BlockMaps reports whether the master kept block maps when the session last connected.
-func (c *Cache) BlockMaps() bool { return c.blockMaps.Load() }
-
-// Reserves reports whether fallocate reserved space when the session last connected.
-func (c *Cache) Reserves() bool { return c.reserves.Load() }
-
 // Commit makes written data part of a file locally.
 func (c *Cache) Commit(ino proto.InodeID, req *commit.Request) (attr fstypes.Attr, mark writeback.Mark, ok bool) {
 	c.mu.Lock()
@@ -103,7 +97,7 @@ func (c *Cache) Commit(ino proto.InodeID, req *commit.Request) (attr fstypes.Att
 		l.attr.Mode&posix.SetIDs != 0 && !who.Has(proto.PrivilegeSetID) {
 		return attr, mark, false
 	}
-	written, sure := req.Predict(&l.attr, c.BlockMaps())
+	written, sure := req.Predict(&l.attr)
 	if !sure {
 		return attr, mark, false
 	}

@@ -15,7 +15,6 @@ import (
 type rangeLease struct {
 	bytes    byterange.Set
 	zeroTail bool // see pb.RangeLease
-	inChunks bool // it was granted as a chunk lease: one range of whole chunks
 	pins     int32
 	turn     *turn
 	pages    bool    // a write has left pages in the kernel
@@ -24,9 +23,9 @@ type rangeLease struct {
 
 func (l *rangeLease) lost() bool { return l.recall != nil && l.recall.lost }
 
-// suffices reports whether asking the master would gain nothing for a write. No chunk lease allows a gap.
+// suffices reports whether asking the master would gain nothing for a write.
 func (l *rangeLease) suffices(w stride.Write) bool {
-	return w != stride.Write{} && l.bytes.Contains(w.Bytes) && (!w.Gap || l.zeroTail || l.inChunks)
+	return w != stride.Write{} && l.bytes.Contains(w.Bytes) && (!w.Gap || l.zeroTail)
 }
 
 // awaited reports whether a writer that could not pin the lease must wait instead of asking for
@@ -35,20 +34,14 @@ func (l *rangeLease) awaited(w stride.Write) bool {
 	return l != nil && (l.recall != nil || l.suffices(w))
 }
 
-// rangeRequest also names the write's chunks, for a master that grants no range leases.
 func (c *Cache) rangeRequest(ino proto.InodeID, w stride.Write) *pb.AcquireRequest {
 	return &pb.AcquireRequest{
-		Inode: uint64(ino), Mode: exclusive, Chunks: c.chunksOf(ino, w.Bytes),
+		Inode: uint64(ino), Mode: exclusive,
 		Write: &pb.WriteRange{
 			Start: w.Bytes.Start, End: w.Bytes.End, Gap: w.Gap,
 			NextStart: w.Next.Start, NextLength: w.Next.Length, NextStride: w.Next.Stride, NextCount: w.Next.Count,
 		},
 	}
-}
-
-func (c *Cache) chunksOf(ino proto.InodeID, r byterange.Range) *pb.ChunkLease {
-	size := c.session.chunkSize
-	return &pb.ChunkLease{Inode: uint64(ino), First: r.Start / size, End: (r.End + size - 1) / size}
 }
 
 // validRanges returns the valid range lease on a file, or nil.
@@ -83,9 +76,6 @@ func (c *Cache) pinRanges(l *rangeLease) fstypes.Pin {
 // grantRanges takes and pins the range lease in the reply to an acquisition, if there is one.
 func (c *Cache) grantRanges(g *pb.Grants) {
 	ino, bytes := proto.InodeID(g.Ranges.GetInode()), byterange.Decode(g.Ranges.GetRanges())
-	if g.Chunks != nil {
-		ino, bytes = proto.InodeID(g.Chunks.Inode), byterange.Set{byterange.Chunks(g.Chunks.First, g.Chunks.End, c.session.chunkSize)}
-	}
 	a, l := c.acquiring[ino], c.rangeLeases[ino]
 	if a == nil || a.grants != g || c.held[ino] != nil || l != nil && l.recall != nil ||
 		c.session.recalls.voids(ino, g.Recalls) || c.uncacheable.Has(ino) && !a.vouchesFor(g) {
@@ -95,11 +85,11 @@ func (c *Cache) grantRanges(g *pb.Grants) {
 		return
 	}
 	if l == nil {
-		l = &rangeLease{turn: newTurn(), inChunks: true}
+		l = &rangeLease{turn: newTurn()}
 		c.rangeLeases[ino] = l
 	}
-	l.bytes, l.zeroTail, l.inChunks = l.bytes.Union(bytes), g.Ranges.GetZeroTail(), l.inChunks && g.Chunks != nil
-	if !l.inChunks && a.write.Next.Count > 1 && bytes.Contains(byterange.Widen(a.write.Bytes, c.session.chunkSize)) {
+	l.bytes, l.zeroTail = l.bytes.Union(bytes), g.Ranges.GetZeroTail()
+	if a.write.Next.Count > 1 && bytes.Contains(byterange.Widen(a.write.Bytes, c.session.chunkSize)) {
 		l.turn = nil // a new chunk is leased whole, and its first commit ends the conflict
 	}
 	a.pin = c.pinRanges(l)
@@ -152,20 +142,16 @@ func (c *Cache) returnRanges(files Files, ino proto.InodeID, l *rangeLease) {
 	c.changed.Broadcast()
 }
 
-// RangeLeases returns the range leases that a Hello claims, in the form in which they were granted.
-func (c *Cache) RangeLeases() (chunks []*pb.ChunkLease, ranges []*pb.RangeLease) {
+// RangeLeases returns the range leases that a Hello claims.
+func (c *Cache) RangeLeases() (ranges []*pb.RangeLease) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for ino, l := range c.rangeLeases {
-		switch {
-		case l.lost():
-		case l.inChunks:
-			chunks = append(chunks, c.chunksOf(ino, l.bytes[0]))
-		default:
+		if !l.lost() {
 			ranges = append(ranges, &pb.RangeLease{Inode: uint64(ino), Ranges: byterange.Encode(l.bytes), ZeroTail: l.zeroTail})
 		}
 	}
-	return chunks, ranges
+	return ranges
 }
 
 // loseRangeLeases ends them with their session.

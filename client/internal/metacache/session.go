@@ -102,8 +102,6 @@ func (c *Cache) Established(w *pb.Welcome, sent time.Time, resumed bool) {
 	s.leaseTime, s.refusal = time.Duration(w.LeaseMs)*time.Millisecond, nil
 	s.chunkSize, s.history = w.ChunkSize, historyOf(w)
 	c.enabled.Store(c.cfg.Leases && s.leaseTime > 0)
-	c.blockMaps.Store(proto.FeatureLevel(w.FeatureLevel) >= proto.FeatureLevel6)
-	c.reserves.Store(proto.FeatureLevel(w.FeatureLevel) >= proto.FeatureLevel9)
 	switch {
 	case !resumed:
 		c.pool.clear()

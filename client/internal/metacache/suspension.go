@@ -35,7 +35,7 @@ func awaitRecovery(ctx context.Context, c *Cache, ino proto.InodeID) error {
 		case ctx.Err() != nil || c.ctx.Err() != nil:
 			return wire.Interrupted(ctx, "acquire lease")
 		case limited.Err() != nil:
-			return proto.E(proto.Timeout, "acquire lease", wire.InodeName(ino), "gave up after io-timeout; the master does not respond")
+			return wire.InodeName(ino).E(proto.Timeout, "acquire lease", "gave up after io-timeout; the master does not respond")
 		}
 		c.changed.Wait()
 	}

@@ -38,10 +38,6 @@ func (st *stream) forgetBlocks(lost []*extent) {
 // blocksAfterCommit returns st_blocks of a file with these attributes once its dirty data is
 // committed. It is an upper bound while the file's block map is unknown. i.mu is held.
 func (i *Inode) blocksAfterCommit(attr *fstypes.Attr) uint64 {
-	mapped := fstypes.HasBlockMap(attr)
-	if !mapped && !i.Cache.BlockMaps() {
-		return attr.Blocks + i.dirtyChunkBlocks(int64(attr.Size))
-	}
 	if len(i.written) == 0 {
 		return attr.Blocks
 	}
@@ -52,7 +48,7 @@ func (i *Inode) blocksAfterCommit(attr *fstypes.Attr) uint64 {
 		return added
 	case known:
 		return attr.Blocks + added
-	case mapped:
+	case fstypes.HasBlockMap(attr):
 		return max(attr.Blocks, min(attr.Blocks+added, commit.Blocks(max(int64(attr.Size), i.end))))
 	}
 	return attr.Blocks + min(added, i.dirtyChunkBlocks(int64(attr.Size)))

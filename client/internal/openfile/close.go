@@ -21,7 +21,7 @@ func (i *Inode) announce() {
 		return
 	}
 	i.sealAll(false, true)
-	if s := i.Session.Peek(false); s != nil && proto.FeatureLevel(s.Welcome().FeatureLevel) >= proto.FeatureLevel16 {
+	if i.Session.Peek(false) != nil {
 		i.commitEarly(commit.BeforeClose, i.Queue.Send)
 	}
 }

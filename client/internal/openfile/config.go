@@ -56,9 +56,8 @@ type Config struct {
 // cache and returns the master's attributes, without dirty data.
 type Master interface {
 	GetAttr(ctx context.Context, ino proto.InodeID) (fstypes.Attr, error)
-	// SetAttr returns a mark if it has queued the change, which it never does for a size. Otherwise
-	// it returns the lowest feature level among the cluster's clients.
-	SetAttr(ctx context.Context, cred fstypes.Cred, ino proto.InodeID, set fstypes.SetAttr) (fstypes.Attr, writeback.Mark, proto.FeatureLevel, error)
+	// SetAttr returns a mark if it has queued the change, which it never does for a size.
+	SetAttr(ctx context.Context, cred fstypes.Cred, ino proto.InodeID, set fstypes.SetAttr) (fstypes.Attr, writeback.Mark, error)
 	// Commit calls valid before each attempt, and gives up with its error.
 	Commit(ctx context.Context, ino proto.InodeID, req *commit.Request, valid func() error) (fstypes.Attr, error)
 	Fallocate(ctx context.Context, cred fstypes.Cred, req *pb.FallocateRequest) (fstypes.Attr, error)
@@ -71,10 +70,6 @@ type Cache interface {
 
 	// Enabled reports whether leases are in use.
 	Enabled() bool
-	// BlockMaps reports whether the master is known to keep block maps.
-	BlockMaps() bool
-	// Reserves reports whether fallocate is known to reserve space.
-	Reserves() bool
 	// Pin acquires the exclusive lease and delays its recall until release is called. If the master
 	// grants none, held is false and writes must be committed at once. With duringRecall it does
 	// not wait for a recall that is itself waiting for the caller.
@@ -110,7 +105,7 @@ type Cache interface {
 // Chains is the write side of pipeline.Client.
 type Chains interface {
 	StartWrite(w *pipeline.WriteRequest, done func(error))
-	SyncFenced(ctx context.Context, chunk uuid.UUID, version proto.Version, chain []pipeline.Hop, token proto.ChunkToken, fence proto.Fence) error
+	Sync(ctx context.Context, chunk uuid.UUID, version proto.Version, chain []pipeline.Hop, token proto.ChunkToken, fence proto.Fence) error
 }
 
 // leaseTaker is the Table, as package metacache declares it.

@@ -62,18 +62,18 @@ func (h *Handle) checkCopy(ctx context.Context, dst *Handle, off, dstOff, n int6
 	case err != nil:
 		return 0, err
 	case from.table != to.table:
-		return 0, proto.E(proto.CrossDevice, "copy to", to.name(), "the file belongs to another client")
+		return 0, to.name().E(proto.CrossDevice, "copy to", "the file belongs to another client")
 	case off < 0 || dstOff < 0 || n < 0:
-		return 0, proto.E(proto.Invalid, "copy from", from.name(), "negative offset or length")
+		return 0, from.name().E(proto.Invalid, "copy from", "negative offset or length")
 	}
 	size, err := from.freshSize(ctx)
 	switch n = min(n, size-off); {
 	case err != nil || n <= 0:
 		return 0, err
 	case dstOff > math.MaxInt64-n:
-		return 0, proto.E(proto.FileTooBig, "copy to", to.name(), tooBig)
+		return 0, to.name().E(proto.FileTooBig, "copy to", tooBig)
 	case to == from && off < dstOff+n && dstOff < off+n:
-		return 0, proto.E(proto.Invalid, "copy within", from.name(), "the ranges overlap")
+		return 0, from.name().E(proto.Invalid, "copy within", "the ranges overlap")
 	}
 	return n, nil
 }
@@ -118,9 +118,6 @@ var errNeedsLease = errors.New("the reflink needs the source's exclusive lease")
 // sparesReaders reports whether to try a reflink without the source's exclusive lease, so that its
 // caches stay valid. If that lease is here already, only a disk cache has anything to lose.
 func (i *Inode) sparesReaders(to *Inode) bool {
-	if s := i.Session.Peek(false); s == nil || proto.FeatureLevel(s.Welcome().FeatureLevel) < proto.FeatureLevel16 {
-		return false
-	}
 	if to == i || i.id.InSnapshot() || i.reflinkInDoubt.Load() {
 		return false
 	}

@@ -173,7 +173,7 @@ func (t *Table) Reopen(open func(proto.InodeID) error) {
 		err := open(i.id)
 		if kind := proto.KindOf(err); kind == proto.Stale || kind == proto.NotFound {
 			i.mu.Lock()
-			i.lost = &proto.Error{Kind: proto.Stale, Op: "reopen", Subject: i.name(), Detail: "the file was removed while the session was expired", Err: err}
+			i.lost = i.name().Wrap(proto.Stale, "reopen", "the file was removed while the session was expired", err)
 			i.mu.Unlock()
 		}
 		i.Release()

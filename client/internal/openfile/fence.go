@@ -157,6 +157,6 @@ func (h *Handle) unfence() {
 // discarded with the lock. The inode's mutex is held.
 func (h *Handle) reportLostLock() error {
 	h.locks.unreported, h.reported = nil, h.ino.failures
-	return proto.E(proto.SessionExpired, "keep a lock on", h.ino.name(),
+	return h.ino.name().E(proto.SessionExpired, "keep a lock on",
 		"the session expired or the mount crashed, and another client may have the lock; reopen the file or lock it again")
 }

@@ -11,7 +11,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/distrifs/distrifs/client/clienttest"
 	"github.com/distrifs/distrifs/client/fstypes"
 	"github.com/distrifs/distrifs/client/internal/atime"
 	"github.com/distrifs/distrifs/client/internal/chunkmap"
@@ -28,6 +27,7 @@ import (
 	"github.com/distrifs/distrifs/pipeline"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
+	"github.com/distrifs/distrifs/test/memcluster"
 )
 
 func TestMain(m *testing.M) {
@@ -39,19 +39,19 @@ func TestMain(m *testing.M) {
 type fixture struct {
 	*Table
 	t        *testing.T
-	cluster  *clienttest.Cluster
+	cluster  *memcluster.Cluster
 	sessions *session.Manager
 }
 
-func newFixture(t *testing.T, opts clienttest.Options) *fixture {
+func newFixture(t *testing.T, opts memcluster.Options) *fixture {
 	const timeout = 5 * time.Second
 	ctx, log := t.Context(), slog.New(slog.DiscardHandler)
-	f := &fixture{t: t, cluster: clienttest.New(t, opts)}
-	f.sessions = session.New(sessiontest.Config(t, f.cluster))
+	f := &fixture{t: t, cluster: memcluster.Start(t, opts)}
+	f.sessions = session.New(sessiontest.Config(t, f.cluster.Conn()))
 	sessiontest.Run(t, f.sessions, session.Handler{})
 
 	var workers sync.WaitGroup
-	data := pipeline.NewClient(pipeline.ClientOptions{Dial: f.cluster.Dial, Levels: proto.SupportedLevels()})
+	data := pipeline.NewClient(pipeline.ClientOptions{Dial: f.cluster.Dial})
 	t.Cleanup(func() { data.Close(); workers.Wait() })
 	cache := metacache.New(ctx, metacache.Config{})
 	master := &datarpc.Master{Sessions: f.sessions, Cache: cache, Atimes: atime.New(time.Now)}
@@ -69,7 +69,7 @@ func newFixture(t *testing.T, opts clienttest.Options) *fixture {
 func (f *fixture) create(name string) *Handle {
 	f.t.Helper()
 	flags := uint32(os.O_RDWR)
-	reply, _, err := session.Mutate(f.t.Context(), f.sessions, fstypes.Cred{}, "create", name, func(ctx context.Context, who *pb.Caller) (*pb.CreateReply, error) {
+	reply, _, err := session.Mutate(f.t.Context(), f.sessions, fstypes.Cred{}, "create", proto.Ref{Text: name}, func(ctx context.Context, who *pb.Caller) (*pb.CreateReply, error) {
 		return f.sessions.Master().Create(ctx, &pb.CreateRequest{
 			Caller: who, Parent: uint64(proto.RootInode), Name: []byte(name), Mode: 0o644,
 			Open: true, Flags: hostflags.ToWire(flags), Assign: true,

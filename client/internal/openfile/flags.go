@@ -19,7 +19,7 @@ func (i *Inode) checkFlags(op string, change posix.Change) error {
 // refusedByFlags is checkFlags with i.mu held.
 func (i *Inode) refusedByFlags(op string, change posix.Change) error {
 	if kind := posix.CheckFlags(i.attr.Flags, change); kind != proto.OK {
-		return proto.E(kind, op, i.name(), "the file is immutable or append-only")
+		return i.name().E(kind, op, "the file is immutable or append-only")
 	}
 	return nil
 }

@@ -300,7 +300,7 @@ func (i *Inode) checkPlan(p *plan) error {
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	if p.discards != i.discards {
-		return proto.E(proto.IO, "commit", i.name(), "the session ended before the data was committed")
+		return i.name().E(proto.IO, "commit", "the session ended before the data was committed")
 	}
 	return nil
 }
@@ -396,7 +396,7 @@ func (i *Inode) dropFreedChunks(ctx context.Context, p *plan) (found bool) {
 		i.mu.Lock()
 		st.invalidate()
 		if int64(attr.Size) > st.base() || attr.Change == st.ackedChange {
-			i.fail(proto.E(proto.IO, "commit", st.subject(), "the chunk was removed from the file after it was written"))
+			i.fail(st.subject().E(proto.IO, "commit", "the chunk was removed from the file after it was written"))
 		}
 		i.mu.Unlock()
 	}

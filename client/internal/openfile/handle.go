@@ -119,7 +119,7 @@ func (h *Handle) accessed() {
 // CheckOpen fails if the handle is closed.
 func (h *Handle) CheckOpen(op string) error {
 	if h.closed.Load() {
-		return &proto.Error{Kind: proto.BadHandle, Op: op, Subject: h.ino.name(), Err: fs.ErrClosed}
+		return h.ino.name().Wrap(proto.BadHandle, op, "", fs.ErrClosed)
 	}
 	return nil
 }
@@ -137,7 +137,7 @@ func (h *Handle) check(op string, forbidden uint32, detail string) error {
 	if err := h.CheckOpen(op); err != nil || h.flags&syscall.O_ACCMODE != forbidden {
 		return err
 	}
-	return proto.E(proto.BadHandle, op, h.ino.name(), detail)
+	return h.ino.name().E(proto.BadHandle, op, detail)
 }
 
 // Flush waits until all earlier writes are on their whole chains and the master has received their

@@ -17,7 +17,7 @@ func (h *Handle) Hashes(ctx context.Context, off, n int64) ([]blockhash.Hash, er
 		return nil, err
 	}
 	if off < 0 || n < 0 || off%proto.BlockSize != 0 {
-		return nil, proto.E(proto.Invalid, "hash", i.name(), "the range must begin at a block boundary")
+		return nil, i.name().E(proto.Invalid, "hash", "the range must begin at a block boundary")
 	}
 	if err := i.flush(ctx, commit.Flush); err != nil { // so that the replicas have all data
 		return nil, err

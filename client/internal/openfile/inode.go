@@ -123,7 +123,7 @@ func newInode(t *Table, id proto.InodeID) *Inode {
 	}
 }
 
-func (i *Inode) name() string { return wire.InodeName(i.id) }
+func (i *Inode) name() proto.Ref { return wire.InodeName(i.id) }
 
 // pin is Cache.Pin for this inode.
 func (i *Inode) pin(ctx context.Context, duringRecall bool) (release func(), held bool, err error) {

@@ -2,8 +2,8 @@ package openfile
 
 import (
 	"testing"
+	"testing/synctest"
 
-	"github.com/distrifs/distrifs/client/clienttest"
 	"github.com/distrifs/distrifs/client/fstypes"
 	"github.com/distrifs/distrifs/client/internal/chunkmap"
 	"github.com/distrifs/distrifs/client/internal/commit"
@@ -11,6 +11,7 @@ import (
 	"github.com/distrifs/distrifs/internal/boottime"
 	"github.com/distrifs/distrifs/internal/invariant/invarianttest"
 	"github.com/distrifs/distrifs/proto/pb"
+	"github.com/distrifs/distrifs/test/memcluster"
 )
 
 func TestDirtyDataWithoutALeaseIsNoticed(t *testing.T) {
@@ -34,22 +35,26 @@ func TestWrongFramesAreNoticed(t *testing.T) {
 }
 
 func TestCommitOfUnacknowledgedDataIsNoticed(t *testing.T) {
-	i := newFixture(t, clienttest.Options{}).create("file").ino
-	i.mu.Lock()
-	defer i.mu.Unlock()
-	st := i.stream(0)
-	st.loc.Chunk, st.uncommitted = 7, true
-	invarianttest.Fires(t, "acknowledged nothing", func() { i.plan(commit.Flush) })
+	synctest.Test(t, func(t *testing.T) {
+		i := newFixture(t, memcluster.Options{}).create("file").ino
+		i.mu.Lock()
+		defer i.mu.Unlock()
+		st := i.stream(0)
+		st.loc.Chunk, st.uncommitted = 7, true
+		invarianttest.Fires(t, "acknowledged nothing", func() { i.plan(commit.Flush) })
+	})
 }
 
 func TestDirtyDataLastsUntilTheWriteBack(t *testing.T) {
-	f := newFixture(t, clienttest.Options{})
-	h := f.create("file")
-	f.write(h, []byte("x"), 0)
-	if !f.HasDirtyData(h.Inode()) {
-		t.Error("a buffered write is not dirty")
-	}
-	if f.WriteBack(h.Inode()); f.HasDirtyData(h.Inode()) {
-		t.Error("it is still dirty after the write-back")
-	}
+	synctest.Test(t, func(t *testing.T) {
+		f := newFixture(t, memcluster.Options{})
+		h := f.create("file")
+		f.write(h, []byte("x"), 0)
+		if !f.HasDirtyData(h.Inode()) {
+			t.Error("a buffered write is not dirty")
+		}
+		if f.WriteBack(h.Inode()); f.HasDirtyData(h.Inode()) {
+			t.Error("it is still dirty after the write-back")
+		}
+	})
 }

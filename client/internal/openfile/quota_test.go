@@ -6,9 +6,9 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/distrifs/distrifs/client/clienttest"
 	"github.com/distrifs/distrifs/client/internal/commit"
 	"github.com/distrifs/distrifs/client/internal/credit"
+	"github.com/distrifs/distrifs/test/memcluster"
 )
 
 // fallocate commits the file, and then holds the token while the master waits for the credit.
@@ -16,7 +16,7 @@ func TestCreditRecallDoesNotWaitForACommittedFile(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
-		f := newFixture(t, clienttest.Options{})
+		f := newFixture(t, memcluster.Options{})
 		h := f.create("f")
 		f.write(h, noise(1, 1000), 0)
 		must(t, h.ino.committing.acquire(ctx, "fallocate"))

@@ -72,7 +72,7 @@ func (h *Handle) ReadDirect(ctx context.Context, p []byte, off int64) (int, erro
 func (i *Inode) read(ctx context.Context, ahead *readahead.Stream, p []byte, off int64) (n int, err error) {
 	defer func() { i.Session.Traffic.Read.Add(uint64(n)) }()
 	if off < 0 {
-		return 0, proto.E(proto.Invalid, "read", i.name(), "negative offset")
+		return 0, i.name().E(proto.Invalid, "read", "negative offset")
 	}
 	for rereads := 0; ; rereads++ {
 		holes, cuts := i.holes.Load(), i.cuts.Load()
@@ -256,7 +256,7 @@ func (i *Inode) locate(ctx context.Context, index uint64) (chunkmap.Location, er
 	case err != nil || !loc.Committed:
 		return chunkmap.Location{}, err
 	case loc.Changed:
-		return chunkmap.Location{}, proto.E(proto.IO, "read", i.name(), "it changed after the backup that the master was restored from; see 'distrifs fsck'")
+		return chunkmap.Location{}, i.name().E(proto.IO, "read", "it changed after the backup that the master was restored from; see 'distrifs fsck'")
 	}
 	return loc, nil
 }
@@ -301,9 +301,10 @@ func (i *Inode) readFrame(ctx context.Context, p []byte, off int64) error {
 		if ctx.Err() != nil {
 			return wire.Interrupted(ctx, "read")
 		}
-		subject := fmt.Sprintf("%s chunk %v", i.name(), loc.Chunk)
+		subject := proto.Ref{Inode: i.id, Chunk: loc.Chunk}
+		allCorrupt := func() error { return subject.Wrap(proto.IO, "read", "no good replica is left", last) }
 		if corruptRounds > 1 {
-			return &proto.Error{Kind: proto.IO, Op: "read", Subject: subject, Detail: "no good replica is left", Err: last}
+			return allCorrupt()
 		}
 		if !loc.Committed && !committing { // the master repairs only committed chunks
 			committing = true
@@ -311,6 +312,9 @@ func (i *Inode) readFrame(ctx context.Context, p []byte, off int64) error {
 		}
 		i.Chunks.Drop(i.id, index, loc)
 		if i.pauseRead(budget, loc) != nil {
+			if corruptRounds > 0 && ctx.Err() == nil && proto.KindOf(last) == proto.NoReplica { // the master has hidden them
+				return allCorrupt()
+			}
 			return budget.Exhausted("read", subject, last)
 		}
 		if fresh, err = i.Chunks.Refresh(budget.Context(), i.id, index); err != nil {
@@ -351,7 +355,8 @@ func (i *Inode) locateError(index uint64, err, last error) error {
 	if last == nil {
 		return err
 	}
-	return &proto.Error{Kind: proto.KindOf(err), Op: "read", Subject: fmt.Sprintf("%s chunk index %d", i.name(), index), Err: errors.Join(err, last)}
+	subject := proto.Ref{Inode: i.id, Text: fmt.Sprint("chunk index ", index)}
+	return subject.Wrap(proto.KindOf(err), "read", "", errors.Join(err, last))
 }
 
 // prepareLocal sets up short-circuit reads of a chunk when a reader is halfway through the one

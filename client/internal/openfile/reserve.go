@@ -11,7 +11,6 @@ import (
 )
 
 // Allocate reserves space for n bytes at off, and extends the file over them unless keepSize is set.
-// Below feature level 9, the master only checks that there is space.
 func (h *Handle) Allocate(ctx context.Context, off, n int64, keepSize bool) error {
 	return h.changeSpace(ctx, "allocate", off, n, func(ctx context.Context) error { return h.reserve(ctx, off, n, keepSize) })
 }
@@ -37,8 +36,8 @@ func (h *Handle) reserve(ctx context.Context, off, n int64, keepSize bool) error
 	return err
 }
 
-// zeroReserved is FALLOC_FL_ZERO_RANGE where fallocate reserves. The chunks stay, because space that
-// was freed might not be had again, and the data stays too if the space is refused.
+// zeroReserved is FALLOC_FL_ZERO_RANGE. The chunks stay, because space that was freed might not be
+// had again, and the data stays too if the space is refused.
 func (h *Handle) zeroReserved(ctx context.Context, off, n, size int64, keepSize bool) error {
 	i := h.ino
 	if err := h.reserve(ctx, off, n, keepSize); err != nil || off >= size {

@@ -17,7 +17,7 @@ import (
 
 // Zero makes n bytes at off a hole, and extends the file over them unless keepSize is set. Partial
 // chunks at both ends are zeroed first; the master then removes the whole ones in one step. With
-// counted, the range counts in st_blocks afterwards, and from feature level 9 it is reserved.
+// counted, the range is reserved instead, and counts in st_blocks afterwards.
 func (h *Handle) Zero(ctx context.Context, off, n int64, keepSize, counted bool) error {
 	i := h.ino
 	return h.changeSpace(ctx, "zero range of", off, n, func(ctx context.Context) error {
@@ -28,13 +28,13 @@ func (h *Handle) Zero(ctx context.Context, off, n int64, keepSize, counted bool)
 			return err
 		}
 		size, _ := i.stat()
-		if counted && i.Cache.Reserves() {
+		if counted {
 			return h.zeroReserved(ctx, off, n, size, keepSize)
 		}
 		if err := i.zeroEnds(ctx, off, min(off+n, size)); err != nil {
 			return err
 		}
-		return h.fallocate(ctx, &pb.FallocateRequest{Offset: uint64(off), Length: uint64(n), Hole: true, Counted: counted}, keepSize, size)
+		return h.fallocate(ctx, &pb.FallocateRequest{Offset: uint64(off), Length: uint64(n), Hole: true}, keepSize, size)
 	})
 }
 
@@ -46,9 +46,9 @@ func (h *Handle) changeSpace(ctx context.Context, op string, off, n int64, chang
 	case err != nil:
 		return err
 	case off < 0 || n <= 0:
-		return proto.E(proto.Invalid, op, i.name(), "negative or empty range")
+		return i.name().E(proto.Invalid, op, "negative or empty range")
 	case n > math.MaxInt64-off:
-		return proto.E(proto.FileTooBig, op, i.name(), tooBig)
+		return i.name().E(proto.FileTooBig, op, tooBig)
 	}
 	return i.modify(ctx, h, false, func(ctx context.Context) error {
 		release, _, err := i.pin(ctx, false)

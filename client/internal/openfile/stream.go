@@ -407,7 +407,7 @@ func (st *stream) recover() {
 			}
 		})
 		if err == nil && loc.ReadOnly() && !loc.Shared {
-			err = proto.E(proto.Access, "write", st.subject(), "the master does not let this client write to the file")
+			err = st.subject().E(proto.Access, "write", "the master does not let this client write to the file")
 		}
 		if err != nil {
 			st.giveUp(err)
@@ -448,7 +448,7 @@ func (st *stream) checkAge(next chunkmap.Location) {
 		st.markDurable(st.ackedSeq) // report it once
 		st.lostAt = cmp.Or(st.lostAt, st.loc.Version)
 		st.ino.content++
-		st.ino.fail(proto.E(proto.IO, "write", st.subject(), powerLoss))
+		st.ino.fail(st.subject().E(proto.IO, "write", powerLoss))
 	}
 }
 
@@ -547,17 +547,20 @@ func (i *Inode) free(e *extent) {
 	}
 }
 
-func (st *stream) subject() string {
+func (st *stream) subject() proto.Ref {
 	if st.loc.Chunk == 0 {
-		return fmt.Sprintf("%s chunk index %d", st.ino.name(), st.index)
+		return proto.Ref{Inode: st.ino.id, Text: fmt.Sprint("chunk index ", st.index)}
 	}
-	return fmt.Sprintf("%s chunk %v version %d", st.ino.name(), st.loc.Chunk, st.loc.Version)
+	return proto.Ref{Inode: st.ino.id, Chunk: st.loc.Chunk, Text: fmt.Sprint("version ", st.loc.Version)}
 }
 
-// writeError gives an error an operation and a subject unless it has them.
-func writeError(err error, subject string) error {
+// writeError gives an error an operation and a subject unless it has them, and names the file.
+func writeError(err error, subject proto.Ref) error {
 	if e, ok := errors.AsType[*proto.Error](err); ok && e.Op != "" {
-		return e
+		if e.Ref.Inode != 0 {
+			return e
+		}
+		return proto.Ref{Inode: subject.Inode, Text: e.Subject}.Wrap(e.Kind, e.Op, e.Detail, e.Err)
 	}
-	return &proto.Error{Kind: proto.KindOf(err), Op: "write", Subject: subject, Err: err}
+	return subject.Wrap(proto.KindOf(err), "write", "", err)
 }

@@ -138,7 +138,7 @@ func (t *Table) Settle(ctx context.Context) error {
 	err := t.FlushAll(ctx)
 	t.acquireAll(func(i *Inode) bool {
 		if i.lost == nil && i.isDirty() || i.reclaiming > 0 || i.reflinkInDoubt.Load() {
-			err = cmp.Or(err, error(proto.E(proto.Busy, "write back", wire.InodeName(i.id), "it has changes that the master has not confirmed")))
+			err = cmp.Or(err, error(wire.InodeName(i.id).E(proto.Busy, "write back", "it has changes that the master has not confirmed")))
 		}
 		return false
 	})

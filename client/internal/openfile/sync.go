@@ -175,7 +175,7 @@ func (t *Table) syncReleased(ctx context.Context, c unsynced.Chunk) error {
 		case err != nil:
 			return writeError(err, wire.InodeName(c.Inode))
 		case next.Version.Age() > c.Version.Age():
-			return proto.E(proto.IO, "sync", wire.InodeName(c.Inode), powerLoss)
+			return wire.InodeName(c.Inode).E(proto.IO, "sync", powerLoss)
 		case next.Chunk != c.Chunk: // it was freed, or replaced by a durable copy
 			return t.checkFreed(ctx, c.Inode, c.Chunk)
 		}
@@ -206,7 +206,7 @@ func (t *Table) syncOrReplace(ctx context.Context, budget *retry.Budget, ino pro
 	}
 	if err = loc.Writable("sync"); err == nil {
 		wait := chunkmap.BeginWait(ctx, loc.Chain...)
-		err = t.cfg.Chains.SyncFenced(budget.Context(), t.cfg.Session.ChunkUUID(loc.Chunk), loc.Version, loc.Chain, loc.ChainToken, loc.Fence)
+		err = t.cfg.Chains.Sync(budget.Context(), t.cfg.Session.ChunkUUID(loc.Chunk), loc.Version, loc.Chain, loc.ChainToken, loc.Fence)
 		if err != nil {
 			wait.EndAs(chunkmap.WaitCause(err, loc.Chain...))
 		} else {

@@ -112,7 +112,7 @@ func (t *Table) reportAllSyncs(ctx context.Context, limit int) error {
 func (t *Table) checkFreed(ctx context.Context, ino proto.InodeID, chunk proto.ChunkID) error {
 	reply, err := t.cfg.Session.ReportSyncs(ctx, &pb.ReportSyncsRequest{Freed: uint64(chunk)})
 	if reply.GetDiscarded() {
-		return proto.E(proto.IO, "sync", wire.InodeName(ino), powerLoss)
+		return wire.InodeName(ino).E(proto.IO, "sync", powerLoss)
 	}
 	return err
 }

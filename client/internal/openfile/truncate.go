@@ -49,15 +49,14 @@ func (t *Table) SetAttr(ctx context.Context, cred fstypes.Cred, id proto.InodeID
 		}
 		defer i.committing.release()
 	}
-	attr, _, err := t.setAttr(ctx, cred, id, set)
-	return attr, err
+	return t.setAttr(ctx, cred, id, set)
 }
 
 // setAttr needs the inode's committing token if it changes the size or the modification time.
-func (t *Table) setAttr(ctx context.Context, cred fstypes.Cred, id proto.InodeID, set fstypes.SetAttr) (fstypes.Attr, proto.FeatureLevel, error) {
-	attr, mark, level, err := t.cfg.Master.SetAttr(ctx, cred, id, set)
+func (t *Table) setAttr(ctx context.Context, cred fstypes.Cred, id proto.InodeID, set fstypes.SetAttr) (fstypes.Attr, error) {
+	attr, mark, err := t.cfg.Master.SetAttr(ctx, cred, id, set)
 	if err != nil {
-		return attr, 0, err
+		return attr, err
 	}
 	if set.Mtime != nil {
 		t.update(id, func(i *Inode) {
@@ -67,7 +66,7 @@ func (t *Table) setAttr(ctx context.Context, cred fstypes.Cred, id proto.InodeID
 			}
 		})
 	}
-	return t.MergeOwn(attr, mark), level, nil
+	return t.MergeOwn(attr, mark), nil
 }
 
 // Truncate is Table.SetAttr with a size, but fails if the handle is closed or lost a lock.
@@ -90,7 +89,7 @@ func (i *Inode) truncate(ctx context.Context, h *Handle, cred fstypes.Cred, set 
 // may refuse the truncation.
 func (i *Inode) tryTruncate(ctx context.Context, cred fstypes.Cred, set fstypes.SetAttr, byPath bool) (attr fstypes.Attr, err error) {
 	if *set.Size > math.MaxInt64 {
-		return attr, proto.E(proto.FileTooBig, "truncate", i.name(), tooBig)
+		return attr, i.name().E(proto.FileTooBig, "truncate", tooBig)
 	}
 	size, leased := int64(*set.Size), false
 	var release func()
@@ -126,13 +125,12 @@ func (i *Inode) tryTruncate(ctx context.Context, cred fstypes.Cred, set fstypes.
 		return attr, err
 	}
 	old, _ := i.stat()
-	_, level, err := i.table.setAttr(ctx, cred, i.id, set)
+	_, err = i.table.setAttr(ctx, cred, i.id, set)
 	if err == nil {
 		attr = i.truncated(size)
 	}
 	i.committing.release()
-	// Clients of level 1 do not recheck a read that met zeros, and could return them as data.
-	if err == nil && leased && level >= proto.FeatureLevel2 {
+	if err == nil && leased {
 		i.freeTail(ctx, size, old)
 	}
 	return attr, err
@@ -221,7 +219,7 @@ func (i *Inode) Empty(ctx context.Context, cred fstypes.Cred) error {
 	}
 	defer i.writing.release()
 	return i.overtake(ctx, "truncate", func() error {
-		_, _, err := i.table.setAttr(ctx, cred, i.id, fstypes.SetAttr{Size: new(uint64)})
+		_, err := i.table.setAttr(ctx, cred, i.id, fstypes.SetAttr{Size: new(uint64)})
 		return err
 	})
 }

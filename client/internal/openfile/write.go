@@ -192,9 +192,9 @@ func (h *Handle) place(ctx context.Context, w Write, pin fstypes.Pin) (off int64
 	switch {
 	case err != nil:
 	case off < 0:
-		err = proto.E(proto.Invalid, "write", i.name(), "negative offset")
+		err = i.name().E(proto.Invalid, "write", "negative offset")
 	case off > math.MaxInt64-int64(len(w.Data)):
-		err = proto.E(proto.FileTooBig, "write", i.name(), tooBig)
+		err = i.name().E(proto.FileTooBig, "write", tooBig)
 	case pin.Partial && !pin.ZeroTail && off > size:
 		err = errNeedsWholeFile
 	case streams >= maxStreams:

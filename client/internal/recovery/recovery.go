@@ -113,7 +113,7 @@ func (r *recovery) reclaim(ctx context.Context) verdict {
 	refused := map[proto.InodeID]error{}
 	for k, err := range errs {
 		if ino := proto.InodeID(claims[k].Inode); err != nil {
-			refused[ino] = proto.E(proto.SessionExpired, "write back", wire.InodeName(ino), "the session expired before the change was committed: "+err.Error())
+			refused[ino] = wire.InodeName(ino).E(proto.SessionExpired, "write back", "the session expired before the change was committed: "+err.Error())
 		}
 	}
 	return judge(ops, refused)

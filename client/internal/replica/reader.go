@@ -29,7 +29,7 @@ type Transport interface {
 	Read(ctx context.Context, r pipeline.ReadRequest, dst []byte) (int, error)
 	ReadEach(ctx context.Context, list []pipeline.ReadRequest, into [][]byte, done func(k, n int, err error))
 	Extent(ctx context.Context, r pipeline.ExtentRequest) (start, end uint64, err error)
-	ReadHashes(ctx context.Context, r pipeline.ReadRequest, n int) ([]blockhash.Hash, error)
+	Hashes(ctx context.Context, r pipeline.ReadRequest, n int) ([]blockhash.Hash, error)
 }
 
 // Config holds the dependencies of a Reader.
@@ -103,7 +103,7 @@ func (r *Reader) Read(ctx context.Context, c Chunk, p []byte, off int64) (Result
 		order[0], order[k] = order[k], order[0]
 	}
 	if len(order) == 0 {
-		return Result{}, proto.E(proto.NoReplica, "read", "chunk "+c.Chunk.String(), "no running chunkserver has it")
+		return Result{}, proto.Ref{Chunk: c.Chunk}.E(proto.NoReplica, "read", "no running chunkserver has it")
 	}
 	corrupt := len(order) == len(c.Chain)
 	for {
@@ -189,7 +189,7 @@ func (r *Reader) Hashes(ctx context.Context, loc chunkmap.Location, off int64, b
 	}
 	ctx, cancel := context.WithTimeout(ctx, readTimeout)
 	defer cancel()
-	hashes, err := r.cfg.Transport.ReadHashes(ctx, r.request(loc, order[0], off), blocks*proto.BlockSize)
+	hashes, err := r.cfg.Transport.Hashes(ctx, r.request(loc, order[0], off), blocks*proto.BlockSize)
 	for err == nil && len(hashes) < blocks { // beyond the end of the replica
 		hashes = append(hashes, blockhash.Of([]byte{0})...)
 	}

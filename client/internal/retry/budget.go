@@ -54,13 +54,13 @@ func (b *Budget) PauseUnless(progress <-chan struct{}) error {
 }
 
 // Exhausted returns the operation's final error, given the error of its last attempt.
-func (b *Budget) Exhausted(op, subject string, last error) error {
+func (b *Budget) Exhausted(op string, subject proto.Ref, last error) error {
 	// The budget can see the caller's deadline pass before the caller's own timer fires. The caller
 	// would then mistake that for the end of io-timeout.
 	if deadline, ok := b.caller.Deadline(); ok && !time.Now().Before(deadline) {
 		<-b.caller.Done()
 	}
-	e := &proto.Error{Kind: proto.Timeout, Op: op, Subject: subject, Err: last}
+	e := subject.Wrap(proto.Timeout, op, "", last)
 	switch {
 	case b.caller.Err() != nil:
 		e.Kind = proto.KindOf(b.caller.Err())

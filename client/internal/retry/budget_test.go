@@ -15,7 +15,7 @@ func TestExhaustedKeepsNoSpace(t *testing.T) {
 	for last, want := range map[proto.Kind]proto.Kind{proto.NoSpace: proto.NoSpace, proto.Unavailable: proto.Timeout} {
 		b := Start(t.Context(), time.Minute)
 		cause := &pipeline.ChainError{Err: proto.E(last, "write", "chunk", ""), FailedNode: 3}
-		if err := b.Exhausted("write", "inode", cause); proto.KindOf(err) != want {
+		if err := b.Exhausted("write", proto.Ref{Text: "inode"}, cause); proto.KindOf(err) != want {
 			t.Errorf("after %v: %v, want %v", last, err, want)
 		}
 		b.End()
@@ -30,7 +30,7 @@ func TestBudgetEndsWithTimeoutOrCaller(t *testing.T) {
 			b, began := Start(ctx, time.Minute), time.Now()
 			for b.Pause() == nil {
 			}
-			err := b.Exhausted("read", "", proto.Unavailable)
+			err := b.Exhausted("read", proto.Ref{}, proto.Unavailable)
 			if took := time.Since(began); took != min(cancelAfter, time.Minute) || proto.KindOf(err) != want {
 				t.Errorf("after %v: %v, want %v", took, err, want)
 			}

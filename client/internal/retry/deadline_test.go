@@ -5,6 +5,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/distrifs/distrifs/proto"
 )
 
 // overdue is a context whose deadline has passed and whose timer has not fired yet.
@@ -18,7 +20,7 @@ func TestCallersDeadlineIsNotReportedBeforeItsContextEnds(t *testing.T) {
 		defer cancel()
 		budget := Start(overdue{ctx}, time.Minute)
 		defer budget.End()
-		if err := budget.Exhausted("commit", "", nil); ctx.Err() == nil {
+		if err := budget.Exhausted("commit", proto.Ref{}, nil); ctx.Err() == nil {
 			t.Errorf("got %v while the caller's context was live", err)
 		}
 	})

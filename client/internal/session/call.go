@@ -30,7 +30,7 @@ const (
 
 // Call sends an idempotent request, and retries it after transient errors. op and subject describe
 // it in errors.
-func Call[R any](ctx context.Context, m *Manager, cred fstypes.Cred, op, subject string, send func(context.Context, *pb.Caller) (R, error)) (R, error) {
+func Call[R any](ctx context.Context, m *Manager, cred fstypes.Cred, op string, subject proto.Ref, send func(context.Context, *pb.Caller) (R, error)) (R, error) {
 	defer waits.Begin(ctx, waits.Master).End()
 	budget := retry.Start(ctx, m.cfg.Timeout)
 	defer budget.End()
@@ -69,12 +69,12 @@ func Call[R any](ctx context.Context, m *Manager, cred fstypes.Cred, op, subject
 // Mutate sends a request that the master must apply at most once, and also returns the session in
 // which it was sent. It fails with SessionExpired if that session ends after an attempt whose
 // outcome is unknown, because the next session could apply the request again.
-func Mutate[R any](ctx context.Context, m *Manager, cred fstypes.Cred, op, subject string, send func(context.Context, *pb.Caller) (R, error)) (R, *Session, error) {
+func Mutate[R any](ctx context.Context, m *Manager, cred fstypes.Cred, op string, subject proto.Ref, send func(context.Context, *pb.Caller) (R, error)) (R, *Session, error) {
 	return mutate(ctx, m, cred, op, subject, false, send)
 }
 
 // mutate is Mutate. If the request's whole effect ends with its session, the next may repeat it.
-func mutate[R any](ctx context.Context, m *Manager, cred fstypes.Cred, op, subject string, endsWithSession bool,
+func mutate[R any](ctx context.Context, m *Manager, cred fstypes.Cred, op string, subject proto.Ref, endsWithSession bool,
 	send func(context.Context, *pb.Caller) (R, error)) (R, *Session, error) {
 	defer waits.Begin(ctx, waits.Master).End()
 	budget := retry.Start(ctx, m.cfg.Timeout)
@@ -127,7 +127,7 @@ func mutate[R any](ctx context.Context, m *Manager, cred fstypes.Cred, op, subje
 		}
 		if unknown && !endsWithSession {
 			const detail = "outcome unknown: the session expired before the reply arrived"
-			return none, s, &proto.Error{Kind: proto.SessionExpired, Op: op, Subject: subject, Detail: detail, Err: last}
+			return none, s, subject.Wrap(proto.SessionExpired, op, detail, last)
 		}
 		next, nextSlot, err := m.takeSlot(budget.Context(), commit)
 		if err != nil {
@@ -166,16 +166,21 @@ func (m *Manager) notePosition(reply any) {
 	}
 }
 
-// describe adds the operation to a permanent error from the master.
-func describe(op, subject string, err error) error {
-	var e *proto.Error
-	if !errors.As(err, &e) {
-		return &proto.Error{Kind: proto.KindOf(err), Op: op, Subject: subject, Err: err}
+// describe adds the operation to a permanent error from the master, which names its subject only
+// in words.
+func describe(op string, subject proto.Ref, err error) error {
+	e, ok := errors.AsType[*proto.Error](err)
+	if !ok {
+		return subject.Wrap(proto.KindOf(err), op, "", err)
 	}
 	if e.Op == "" {
-		e.Op, e.Subject = op, subject
+		return subject.Wrap(e.Kind, op, e.Detail, e.Err)
 	}
-	return e
+	described := *e                   // all calls share a refusal
+	if e.Kind != proto.WrongCluster { // its subject is the master's address
+		described.Ref = subject
+	}
+	return &described
 }
 
 // slot is the right to have one mutation in flight.

@@ -101,7 +101,7 @@ func (m *Manager) Reclaim(ctx context.Context, s *Session, req *pb.ReclaimReques
 			m.ReleaseReclaimed(s, ino)
 			return nil, err
 		case s.Expired() || delays.Wait(ctx) != nil:
-			return nil, proto.E(proto.SessionExpired, "reclaim", wire.InodeName(ino), "the new session expired too")
+			return nil, wire.InodeName(ino).E(proto.SessionExpired, "reclaim", "the new session expired too")
 		}
 	}
 }

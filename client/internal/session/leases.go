@@ -19,8 +19,8 @@ func (m *Manager) AcquireRange(ctx context.Context, req *pb.AcquireRequest) (*pb
 	return m.acquire(ctx, req)
 }
 
-// DataChanges asks how a file differs from an earlier version. An older master returns nil. The
-// location, if any, is that of the first change.
+// DataChanges asks how a file differs from an earlier version. The location, if any, is that of the
+// first change.
 func (m *Manager) DataChanges(ctx context.Context, ino proto.InodeID, since *pb.DataVersion) (*pb.DataChanges, *pb.ChunkLocation, error) {
 	reply, err := m.acquire(ctx, &pb.AcquireRequest{Inode: uint64(ino), Mode: pb.LeaseMode_LEASE_SHARED, IfFree: true, Since: since})
 	return reply.GetChanges(), reply.GetChunk(), err
@@ -38,16 +38,12 @@ func (m *Manager) acquire(ctx context.Context, req *pb.AcquireRequest) (*pb.Acqu
 	})
 }
 
-// ReportSyncs tells the master what has been synced. An older master, which need not know, returns nil.
+// ReportSyncs tells the master what has been synced.
 func (m *Manager) ReportSyncs(ctx context.Context, req *pb.ReportSyncsRequest) (*pb.ReportSyncsReply, error) {
-	reply, err := Call(ctx, m, fstypes.Cred{}, "report syncs", "", func(ctx context.Context, who *pb.Caller) (*pb.ReportSyncsReply, error) {
+	return Call(ctx, m, fstypes.Cred{}, "report syncs", proto.Ref{}, func(ctx context.Context, who *pb.Caller) (*pb.ReportSyncsReply, error) {
 		req.Caller = who
 		return pb.NewSyncsClient(m.cfg.Conn).ReportSyncs(ctx, req)
 	})
-	if proto.KindOf(err) == proto.NotSupported {
-		return nil, nil
-	}
-	return reply, err
 }
 
 // HandLocks gives delegated locks of session id back to the master. If that session has expired,

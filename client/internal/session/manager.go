@@ -1,6 +1,7 @@
 package session
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"io/fs"
@@ -252,7 +253,7 @@ func (m *Manager) await(ctx context.Context, ready func() bool) (*Session, error
 // clock. It needs m.mu.
 func (m *Manager) refused() bool {
 	kind := proto.KindOf(m.lastErr)
-	return kind == proto.Unauthenticated || m.cluster == "" && (kind == proto.WrongCluster || kind == proto.Invalid || m.isNotMaster())
+	return kind == proto.Unauthenticated || m.cluster == "" && (kind == proto.WrongCluster || kind == proto.Invalid || kind == proto.NotSupported || m.isNotMaster())
 }
 
 // isNotMaster needs m.mu.
@@ -271,10 +272,7 @@ func DialError(address string, waited time.Duration, err error) error {
 	for errors.Unwrap(err) != nil {
 		err = errors.Unwrap(err)
 	}
-	text := err.Error()
-	if e, ok := errors.AsType[*proto.Error](proto.FromStatus(err)); ok && e.Detail != "" {
-		text = e.Detail
-	}
+	text := cmp.Or(proto.ToFailure(proto.FromStatus(err)).Detail, err.Error())
 	return proto.E(proto.Unavailable, "connect to master", address,
 		"no answer in "+waited.String()+" ("+text+"): check the address and that the master is running")
 }

@@ -11,32 +11,32 @@ import (
 
 	"google.golang.org/grpc"
 
-	"github.com/distrifs/distrifs/client/clienttest"
 	"github.com/distrifs/distrifs/client/fstypes"
 	"github.com/distrifs/distrifs/client/internal/session"
 	"github.com/distrifs/distrifs/client/internal/session/sessiontest"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
+	"github.com/distrifs/distrifs/test/memcluster"
 )
 
 // run runs a test in fake time with one session.
-func run(t *testing.T, test func(*testing.T, *clienttest.Cluster, *session.Manager, *session.Session)) {
+func run(t *testing.T, test func(*testing.T, *memcluster.Cluster, *session.Manager, *session.Session)) {
 	synctest.Test(t, func(t *testing.T) {
-		cluster := clienttest.New(t, clienttest.Options{})
-		m := session.New(sessiontest.Config(t, cluster))
+		cluster := memcluster.Start(t, memcluster.Options{Replicas: 1})
+		m := session.New(sessiontest.Config(t, cluster.Conn()))
 		test(t, cluster, m, sessiontest.Run(t, m, session.Handler{}))
 	})
 }
 
 func mkdir(ctx context.Context, m *session.Manager, name string) error {
-	_, _, err := session.Mutate(ctx, m, fstypes.Cred{}, "mkdir", name, func(ctx context.Context, who *pb.Caller) (*pb.AttrReply, error) {
+	_, _, err := session.Mutate(ctx, m, fstypes.Cred{}, "mkdir", proto.Ref{Text: name}, func(ctx context.Context, who *pb.Caller) (*pb.AttrReply, error) {
 		return m.Master().Mkdir(ctx, &pb.MkdirRequest{Caller: who, Parent: 1, Name: []byte(name), Mode: 0o755})
 	})
 	return err
 }
 
 func TestMutationIsAppliedOnce(t *testing.T) {
-	run(t, func(t *testing.T, cluster *clienttest.Cluster, m *session.Manager, _ *session.Session) {
+	run(t, func(t *testing.T, cluster *memcluster.Cluster, m *session.Manager, _ *session.Session) {
 		var replies atomic.Int32
 		cluster.Hook(func(method string, _ any, after bool) error {
 			if method == "Mkdir" && after && replies.Add(1) <= 2 {
@@ -51,7 +51,7 @@ func TestMutationIsAppliedOnce(t *testing.T) {
 }
 
 func TestMutationEndsWithItsClient(t *testing.T) {
-	run(t, func(t *testing.T, cluster *clienttest.Cluster, m *session.Manager, _ *session.Session) {
+	run(t, func(t *testing.T, cluster *memcluster.Cluster, m *session.Manager, _ *session.Session) {
 		cluster.Hook(func(method string, _ any, _ bool) error {
 			if method == "Mkdir" {
 				return proto.Unavailable
@@ -67,7 +67,7 @@ func TestMutationEndsWithItsClient(t *testing.T) {
 }
 
 func TestSuccessorOutwaitsAStranger(t *testing.T) {
-	run(t, func(t *testing.T, cluster *clienttest.Cluster, first *session.Manager, s *session.Session) {
+	run(t, func(t *testing.T, cluster *memcluster.Cluster, first *session.Manager, s *session.Session) {
 		first.Goodbye()
 		leaves := time.Now().Add(5 * time.Second)
 		stranger := grpc.WithChainStreamInterceptor(func(
@@ -78,7 +78,7 @@ func TestSuccessorOutwaitsAStranger(t *testing.T) {
 			}
 			return open(ctx, desc, conn, method, opts...)
 		})
-		next := session.New(sessiontest.Config(t, cluster, stranger))
+		next := session.New(sessiontest.Config(t, cluster.Conn(stranger)))
 		if err := next.Replace(s.Welcome(), session.Pending{}, 0, 0); err != nil {
 			t.Fatal(err)
 		}
@@ -90,7 +90,7 @@ func TestSuccessorOutwaitsAStranger(t *testing.T) {
 }
 
 func TestCallsWaitForTheRecovery(t *testing.T) {
-	run(t, func(t *testing.T, cluster *clienttest.Cluster, m *session.Manager, first *session.Session) {
+	run(t, func(t *testing.T, cluster *memcluster.Cluster, m *session.Manager, first *session.Session) {
 		cluster.Expire()
 		plain, bound := make(chan error, 1), make(chan error, 1)
 		go func() { plain <- mkdir(t.Context(), m, "plain") }()
@@ -113,7 +113,7 @@ func TestCallsWaitForTheRecovery(t *testing.T) {
 }
 
 func TestOpenThatOverlapsAHelloIsSentAgain(t *testing.T) {
-	run(t, func(t *testing.T, cluster *clienttest.Cluster, m *session.Manager, s *session.Session) {
+	run(t, func(t *testing.T, cluster *memcluster.Cluster, m *session.Manager, s *session.Session) {
 		ticket := m.Ticket(t.Context())
 		m.Resync()
 		time.Sleep(time.Second)
@@ -144,14 +144,14 @@ func (s slowHellos) SendMsg(message any) error {
 	return s.ClientStream.SendMsg(message)
 }
 
-func runWithSlowHellos(t *testing.T, delay time.Duration, test func(*testing.T, *clienttest.Cluster, *session.Manager, *atomic.Int32)) {
+func runWithSlowHellos(t *testing.T, delay time.Duration, test func(*testing.T, *memcluster.Cluster, *session.Manager, *atomic.Int32)) {
 	synctest.Test(t, func(t *testing.T) {
-		cluster, hellos := clienttest.New(t, clienttest.Options{}), new(atomic.Int32)
-		m := session.New(sessiontest.Config(t, cluster, grpc.WithChainStreamInterceptor(
+		cluster, hellos := memcluster.Start(t, memcluster.Options{Replicas: 1}), new(atomic.Int32)
+		m := session.New(sessiontest.Config(t, cluster.Conn(grpc.WithChainStreamInterceptor(
 			func(ctx context.Context, desc *grpc.StreamDesc, conn *grpc.ClientConn, method string, open grpc.Streamer, opts ...grpc.CallOption) (grpc.ClientStream, error) {
 				stream, err := open(ctx, desc, conn, method, opts...)
 				return slowHellos{stream, delay, hellos}, err
-			})))
+			}))))
 		sessiontest.Run(t, m, session.Handler{})
 		test(t, cluster, m, hellos)
 	})
@@ -159,7 +159,7 @@ func runWithSlowHellos(t *testing.T, delay time.Duration, test func(*testing.T, 
 
 func TestCallsThatOvertakeAHelloStayCounted(t *testing.T) {
 	for _, delay := range []time.Duration{100 * time.Millisecond, 3 * time.Second} {
-		runWithSlowHellos(t, delay, func(t *testing.T, cluster *clienttest.Cluster, m *session.Manager, _ *atomic.Int32) {
+		runWithSlowHellos(t, delay, func(t *testing.T, cluster *memcluster.Cluster, m *session.Manager, _ *atomic.Int32) {
 			duringHello := func(want int, call func() error) {
 				m.Resync()
 				synctest.Wait()
@@ -182,7 +182,7 @@ func TestCallsThatOvertakeAHelloStayCounted(t *testing.T) {
 }
 
 func TestSteadyOpensCauseNoFurtherHellos(t *testing.T) {
-	runWithSlowHellos(t, 100*time.Millisecond, func(t *testing.T, cluster *clienttest.Cluster, m *session.Manager, hellos *atomic.Int32) {
+	runWithSlowHellos(t, 100*time.Millisecond, func(t *testing.T, cluster *memcluster.Cluster, m *session.Manager, hellos *atomic.Int32) {
 		m.Resync()
 		for range 100 {
 			time.Sleep(10 * time.Millisecond)
@@ -198,8 +198,8 @@ func TestSteadyOpensCauseNoFurtherHellos(t *testing.T) {
 
 func TestBarrierPrecedesMutations(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		cluster := clienttest.New(t, clienttest.Options{})
-		cfg := sessiontest.Config(t, cluster)
+		cluster := memcluster.Start(t, memcluster.Options{Replicas: 1})
+		cfg := sessiontest.Config(t, cluster.Conn())
 		cfg.Barrier = func(ctx context.Context) error { <-ctx.Done(); return ctx.Err() }
 		m := session.New(cfg)
 		sessiontest.Run(t, m, session.Handler{})
@@ -212,7 +212,7 @@ func TestBarrierPrecedesMutations(t *testing.T) {
 // An open ends with its session, so the next session can repeat it, unless it truncates.
 func TestUnansweredOpenIsRepeatedAfterAnExpiry(t *testing.T) {
 	for flags, want := range map[uint32]proto.Kind{0: proto.OK, uint32(os.O_TRUNC): proto.SessionExpired} {
-		run(t, func(t *testing.T, cluster *clienttest.Cluster, m *session.Manager, _ *session.Session) {
+		run(t, func(t *testing.T, cluster *memcluster.Cluster, m *session.Manager, _ *session.Session) {
 			var attempts atomic.Int32
 			cluster.Hook(func(method string, _ any, after bool) error {
 				if method == "Open" && !after && attempts.Add(1) == 1 {
@@ -237,9 +237,9 @@ func TestUnansweredOpenIsRepeatedAfterAnExpiry(t *testing.T) {
 }
 
 func TestGoodbyeOutlastsAFailover(t *testing.T) {
-	run(t, func(t *testing.T, cluster *clienttest.Cluster, m *session.Manager, _ *session.Session) {
-		cluster.Stop()
-		time.AfterFunc(500*time.Millisecond, cluster.Start)
+	run(t, func(t *testing.T, cluster *memcluster.Cluster, m *session.Manager, _ *session.Session) {
+		cluster.KillMaster()
+		time.AfterFunc(500*time.Millisecond, cluster.RestartMaster)
 		m.Goodbye()
 		if n := cluster.Sessions(); n != 0 {
 			t.Errorf("%d sessions are left", n)

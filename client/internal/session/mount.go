@@ -13,7 +13,7 @@ import (
 // are called from Run's goroutine without a lock, and must not block.
 type Mount = interface {
 	State() *pb.MountState
-	// Control takes the answer to a State, which is nil from an older master.
+	// Control takes the answer to a State.
 	Control(*pb.MountControl)
 }
 

@@ -174,7 +174,7 @@ func (m *Manager) Release(ctx context.Context, accessed []*pb.Access) (released 
 	if len(batch) == 0 && len(accessed) == 0 {
 		return 0, nil
 	}
-	_, _, err = Mutate(ctx, m, fstypes.Cred{}, "release", "", func(ctx context.Context, who *pb.Caller) (*pb.ReleaseReply, error) {
+	_, _, err = Mutate(ctx, m, fstypes.Cred{}, "release", proto.Ref{}, func(ctx context.Context, who *pb.Caller) (*pb.ReleaseReply, error) {
 		request := &pb.ReleaseRequest{Caller: who, Accessed: accessed}
 		if s != nil && who.Session == uint64(s.ID()) { // otherwise the opens ended with their session
 			request.Closed = batch

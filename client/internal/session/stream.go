@@ -53,7 +53,7 @@ type Leases interface {
 	// It runs under Manager.mu.
 	Suspend() (exclusive []uint64)
 	// RangeLeases follows Suspend under the same lock, and returns the range leases to claim.
-	RangeLeases() ([]*pb.ChunkLease, []*pb.RangeLease)
+	RangeLeases() []*pb.RangeLease
 	// AwaitInvalidation delays each Hello until the kernel caches nothing under a lease that the
 	// Hello gives up. It must return within one lease time.
 	AwaitInvalidation()
@@ -224,9 +224,9 @@ func (s *stream) serve(ctx context.Context) (err error) {
 	if s.rpc, err = s.m.master.Session(ctx, grpc.WaitForReady(false)); err != nil {
 		return proto.FromStatus(err)
 	}
-	exclusive, chunks, ranges := s.suspend()
+	exclusive, ranges := s.suspend()
 	s.Leases.AwaitInvalidation()
-	hello := s.hello(exclusive, chunks, ranges)
+	hello := s.hello(exclusive, ranges)
 	defer s.m.update(s.m.endHello)
 	s.helloSent = boottime.Now()
 	if err := s.send(&pb.SessionRequest{Request: &pb.SessionRequest_Hello{Hello: hello}}); err != nil {
@@ -394,19 +394,19 @@ var softwareVersion = func() string {
 }()
 
 // suspend returns the leases that a Hello claims, and stops the use of the others.
-func (s *stream) suspend() (exclusive []uint64, chunks []*pb.ChunkLease, ranges []*pb.RangeLease) {
+func (s *stream) suspend() (exclusive []uint64, ranges []*pb.RangeLease) {
 	s.m.mu.Lock()
 	defer s.m.mu.Unlock()
 	if s.m.current == nil {
-		return nil, nil, nil
+		return nil, nil
 	}
 	exclusive = s.Leases.Suspend()
-	chunks, ranges = s.Leases.RangeLeases()
-	return exclusive, chunks, ranges
+	ranges = s.Leases.RangeLeases()
+	return exclusive, ranges
 }
 
 // hello must be sent at once, because calls wait for its answer.
-func (s *stream) hello(exclusive []uint64, chunks []*pb.ChunkLease, ranges []*pb.RangeLease) *pb.Hello {
+func (s *stream) hello(exclusive []uint64, ranges []*pb.RangeLease) *pb.Hello {
 	m := s.m
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -423,7 +423,7 @@ func (s *stream) hello(exclusive []uint64, chunks []*pb.ChunkLease, ranges []*pb
 	if m.current != nil {
 		hello.Resume = uint64(m.current.ID())
 		hello.Exclusive = append(exclusive, m.current.reclaimed.resume()...)
-		hello.ChunkLeases, hello.RangeLeases, hello.Locks = chunks, ranges, s.Locks.All()
+		hello.RangeLeases, hello.Locks = ranges, s.Locks.All()
 		hello.OpenedHere = m.delegated.reportAll()
 		return hello
 	}
@@ -450,6 +450,9 @@ func (s *stream) welcome(w *pb.Welcome) error {
 	s.m.full.Store(w.Full)
 	s.m.headroom.Store(w.Headroom)
 	if err := checkWelcome(w); err != nil {
+		return err
+	}
+	if err := proto.CheckClusterLevel("open session", "", w.FeatureLevel); err != nil {
 		return err
 	}
 	if err := s.adopt(w); err != nil {

@@ -113,7 +113,7 @@ func (v *View) ReadPage(ctx context.Context, cred fstypes.Cred, req *pb.ReadDirR
 	decode := func(dir proto.InodeID, cookie uint64, reply *pb.ReadDirReply) (fstypes.DirPage, error) {
 		from, err := listing.Read(reply.Entries)
 		if err != nil {
-			return fstypes.DirPage{}, proto.E(proto.Malformed, "readdir", wire.InodeName(dir), "invalid reply from the master: "+err.Error())
+			return fstypes.DirPage{}, wire.InodeName(dir).E(proto.Malformed, "readdir", "invalid reply from the master: "+err.Error())
 		}
 		entries := make([]fstypes.DirEntry, 0, from.Len())
 		attrs, firsts := make([]fstypes.Attr, 0, from.Len()), make([]chunkmap.First, 0, from.Len())

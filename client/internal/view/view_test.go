@@ -7,7 +7,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/distrifs/distrifs/client/clienttest"
 	"github.com/distrifs/distrifs/client/fstypes"
 	"github.com/distrifs/distrifs/client/internal/atime"
 	"github.com/distrifs/distrifs/client/internal/chunkmap"
@@ -16,13 +15,15 @@ import (
 	"github.com/distrifs/distrifs/client/internal/openfile"
 	"github.com/distrifs/distrifs/client/internal/session"
 	"github.com/distrifs/distrifs/client/internal/session/sessiontest"
+	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
+	"github.com/distrifs/distrifs/test/memcluster"
 )
 
 func TestListedAttributesAreCachedAndShowReads(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		ctx, cluster := t.Context(), clienttest.New(t, clienttest.Options{LeaseTime: time.Minute})
-		cfg := sessiontest.Config(t, cluster)
+		ctx, cluster := t.Context(), memcluster.Start(t, memcluster.Options{LeaseTime: time.Minute, Replicas: 1})
+		cfg := sessiontest.Config(t, cluster.Conn())
 		cfg.Leases = true
 		v := &View{Sessions: session.New(cfg), Cache: metacache.New(ctx, metacache.Config{Leases: true}), Atimes: atime.New(time.Now)}
 		v.RPC = &datarpc.Master{Sessions: v.Sessions, Cache: v.Cache, Atimes: v.Atimes}
@@ -30,7 +31,7 @@ func TestListedAttributesAreCachedAndShowReads(t *testing.T) {
 		v.Files = openfile.New(openfile.Config{Cache: v.Cache, WriteBuffer: 1 << 20})
 		v.Atimes.SetMode(fstypes.StrictAtime)
 		sessiontest.Run(t, v.Sessions, session.Handler{Leases: v.Cache})
-		if _, _, err := session.Mutate(ctx, v.Sessions, fstypes.Cred{}, "mkdir", "d", func(ctx context.Context, who *pb.Caller) (*pb.AttrReply, error) {
+		if _, _, err := session.Mutate(ctx, v.Sessions, fstypes.Cred{}, "mkdir", proto.Ref{Text: "d"}, func(ctx context.Context, who *pb.Caller) (*pb.AttrReply, error) {
 			return v.Sessions.Master().Mkdir(ctx, &pb.MkdirRequest{Caller: who, Parent: 1, Name: []byte("d"), Mode: 0o755})
 		}); err != nil {
 			t.Fatal(err)

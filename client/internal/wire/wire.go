@@ -48,10 +48,10 @@ func Time(t time.Time) *pb.TimeChange {
 }
 
 // InodeName names an inode as the subject of an error.
-func InodeName[T ~uint64](ino T) string { return "inode " + proto.InodeID(ino).String() }
+func InodeName[T ~uint64](ino T) proto.Ref { return proto.Ref{Inode: proto.InodeID(ino)} }
 
 // EntryName names a directory entry as the subject of an error.
-func EntryName(dir proto.InodeID, name string) string { return "inode " + dir.String() + "/" + name }
+func EntryName(dir proto.InodeID, name string) proto.Ref { return proto.Ref{Inode: dir, Entry: name} }
 
 // Interrupted returns the error of an operation whose context has ended.
 func Interrupted(ctx context.Context, op string) error {

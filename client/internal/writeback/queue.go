@@ -172,7 +172,7 @@ func (q *Queue) Sync(ctx context.Context) error {
 	budget := retry.Start(ctx, q.timeout)
 	defer budget.End()
 	if err := q.Drain(budget.Context()); err != nil {
-		return budget.Exhausted("sync metadata", "", err)
+		return budget.Exhausted("sync metadata", proto.Ref{}, err)
 	}
 	return nil
 }

@@ -7,8 +7,10 @@ import (
 	"os/signal"
 	"syscall"
 
+	"github.com/coreos/go-systemd/v22/journal"
 	"golang.org/x/sys/unix"
 
+	"github.com/distrifs/distrifs/cmd/internal/service"
 	"github.com/distrifs/distrifs/internal/ownmount"
 )
 
@@ -20,6 +22,9 @@ func (l *Logging) DaemonLogger(out *os.File) *slog.Logger {
 	signal.Notify(hangups, syscall.SIGHUP)
 	signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE) // Ignore would pass on to children
 	log, paths := l.LoggerTo(out), map[*os.File]string{}
+	if toJournal, _ := journal.StderrIsJournalStream(); toJournal && out == os.Stderr {
+		log = service.JournalLogger(out, l.LoggerTo)
+	}
 	for _, f := range []*os.File{out, os.Stdout, os.Stderr} {
 		if path, ok := regularFilePath(f); ok {
 			paths[f] = path

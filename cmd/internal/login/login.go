@@ -67,7 +67,7 @@ func startScope(ctx context.Context, mountpoint string) error {
 	defer conn.Close()
 	name := "distrifs-mount-" + strings.ToLower(rand.Text()[:10]) + ".scope"
 	properties := []systemd.Property{
-		systemd.PropDescription("DistriFS mount on " + strings.ToValidUTF8(cli.OneLine(mountpoint), "?")),
+		systemd.PropDescription("DistriFS mount on " + cli.OneLine(mountpoint)),
 		systemd.PropPids(uint32(os.Getpid())),
 		systemd.PropSlice("system.slice"),
 		{Name: "DefaultDependencies", Value: dbus.MakeVariant(false)}, // no conflict with shutdown.target

@@ -1,5 +1,5 @@
 // Package service holds what the long-running programs need under a service manager: the startup
-// notification, explicit formatting of directories, and logging to syslog.
+// notification, explicit formatting of directories, and logging to syslog and the journal.
 //
 // # Invariants
 //
@@ -7,5 +7,5 @@
 // Logging to syslog never blocks the caller: when the queue is full, messages are dropped and
 // counted.
 //
-// Syslog's mutex is a leaf lock and is not held across I/O.
+// A logger's mutex is a leaf lock. For syslog it is not held across I/O.
 package service

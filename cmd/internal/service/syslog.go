@@ -1,12 +1,10 @@
 package service
 
 import (
-	"context"
 	"fmt"
 	"io"
 	"log/slog"
 	"log/syslog"
-	"sync"
 	"time"
 )
 
@@ -19,11 +17,8 @@ const (
 // Syslog sends a log to the system's log socket, which systemd's journal also serves. A goroutine
 // does the sending, because the syslog daemon may be stuck or may itself wait for this mount.
 type Syslog struct {
-	queue chan syslogMessage
-
-	mu      sync.Mutex // held while one record is formatted and queued
-	level   slog.Level // of that record
-	dropped int
+	queue   chan syslogMessage
+	dropped int // guarded by the logger's mutex
 }
 
 type syslogMessage struct {
@@ -41,8 +36,9 @@ func NewSyslog(socket, tag string) *Syslog {
 }
 
 // Logger returns the logger that newLogger makes, with each record sent at its level's priority.
+// Call it once.
 func (s *Syslog) Logger(newLogger func(io.Writer) *slog.Logger) *slog.Logger {
-	return slog.New(syslogHandler{newLogger(syslogWriter{s}).Handler(), s})
+	return (&levelWriter{write: s.write, omitTime: true}).logger(newLogger) // syslog adds the time
 }
 
 // Flush waits, for a limited time, until the messages so far have been sent.
@@ -86,36 +82,11 @@ func (s *Syslog) send(socket, tag string) {
 	}
 }
 
-// syslogHandler passes a record's level to syslogWriter, which sees only its text.
-type syslogHandler struct {
-	slog.Handler
-	s *Syslog
-}
-
-func (h syslogHandler) Handle(ctx context.Context, r slog.Record) error {
-	h.s.mu.Lock()
-	defer h.s.mu.Unlock()
-	h.s.level, r.Time = r.Level, time.Time{} // syslog adds the time
-	return h.Handler.Handle(ctx, r)
-}
-
-func (h syslogHandler) WithAttrs(attrs []slog.Attr) slog.Handler {
-	return syslogHandler{h.Handler.WithAttrs(attrs), h.s}
-}
-
-func (h syslogHandler) WithGroup(name string) slog.Handler {
-	return syslogHandler{h.Handler.WithGroup(name), h.s}
-}
-
-// syslogWriter is called only by syslogHandler.Handle, with the mutex held.
-type syslogWriter struct{ s *Syslog }
-
-func (w syslogWriter) Write(line []byte) (int, error) {
-	s := w.s
+func (s *Syslog) write(level slog.Level, line []byte) (int, error) {
 	if s.dropped > 0 && s.offer(slog.LevelWarn, fmt.Sprintf("dropped %d messages: syslog is too slow", s.dropped)) {
 		s.dropped = 0
 	}
-	if !s.offer(s.level, string(line)) {
+	if !s.offer(level, string(line)) {
 		s.dropped++
 	}
 	return len(line), nil

@@ -14,8 +14,9 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/distrifs/distrifs/csi/internal/backend"
+	"github.com/distrifs/distrifs/internal/keeper"
 	"github.com/distrifs/distrifs/internal/mounts"
-	"github.com/distrifs/distrifs/internal/succession"
+	"github.com/distrifs/distrifs/proto"
 )
 
 const fsType = "fuse.distrifs"
@@ -117,7 +118,7 @@ func (s *Service) mount(ctx context.Context, id, path string, capability *csi.Vo
 		return err
 	}
 	err = s.mounter.Mount(ctx, source, path, slices.Concat(defaultOptions, capability.GetMount().GetMountFlags(), last[:]), s.claimFor(capability))
-	if err != nil && strings.Contains(err.Error(), succession.ClaimRefused) { // a worker's errors are text
+	if e, ok := errors.AsType[*keeper.WorkerError](err); ok && e.Kind == proto.Conflict {
 		return status.Errorf(codes.FailedPrecondition, "the volume is ReadWriteOnce: %v", err)
 	}
 	return err

@@ -16,10 +16,9 @@ import (
 	"github.com/distrifs/distrifs/test/cluster"
 )
 
-// labValues are for the chart of 0.3.0, whose critical pods the lab would not admit.
+// labValues point the chart at the lab's own images.
 const labValues = `
-controller: {hostNetwork: true, priorityClassName: ""}
-node: {priorityClassName: ""}
+controller: {hostNetwork: true}
 sidecars:
   provisioner: localhost/csi-provisioner:lab
   resizer: localhost/csi-resizer:lab
@@ -150,7 +149,7 @@ func TestKubernetes(t *testing.T) {
 	s.Tool("trash", "set", ":/k8s", "--keep", "1h").Must()
 	token := regexp.MustCompile(`dfs1-\S+`).FindString(s.Tool("token", "create", "--role", "client", "--export", "/k8s", "--manage", "--uses", "1000", "--ttl", "8760h").Must())
 	t.Log("install")
-	s.helm("install", "0.3.0", fmt.Sprintf("--create-namespace --set 'masters={%s}' --set-file token=%s -f %s",
+	s.helm("install", "0.5.0", fmt.Sprintf("--create-namespace --set 'masters={%s}' --set-file token=%s -f %s",
 		s.MasterList(), s.write("token", token+"\n"), s.write("values.yaml", labValues)))
 
 	t.Log("two pods on one volume")
@@ -166,9 +165,9 @@ func TestKubernetes(t *testing.T) {
 		crashes bool
 		run     func()
 	}{
-		{"upgrade from 0.3.0", false, func() {
+		{"upgrade from 0.5.0", false, func() {
 			s.addSnapshots()
-			s.helm("upgrade", "2.0.0", "--reuse-values --set controller.priorityClassName=system-cluster-critical,node.priorityClassName=system-node-critical")
+			s.helm("upgrade", "2.0.0", "--reuse-values")
 			s.await("kubectl -n distrifs exec daemonset/distrifs-node -- distrifs-csi --version", "distrifs-csi 2.0.0")
 		}},
 		{"delete the node plugin's pod", false, func() { s.run(fmt.Sprintf(deletePods, "node")) }},

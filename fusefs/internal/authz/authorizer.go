@@ -43,7 +43,7 @@ type Identifier interface {
 }
 
 // New wraps a backend. status reads the credentials of a thread.
-func New(b backend.Backend, status func(thread uint32) (procfs.Status, error), owners Owners, now func() time.Time) *Authorizer {
+func New(b backend.Backend, status func(thread uint32) *procfs.Status, owners Owners, now func() time.Time) *Authorizer {
 	return &Authorizer{Backend: b, owners: owners, threads: threadCache{now: now, read: status}}
 }
 
@@ -102,9 +102,8 @@ func callerOf(ctx context.Context, cred *client.Cred) *fuse.Caller {
 // caller that cannot be inspected, the kernel's verdict stands if the kernel knows the present
 // owners. Otherwise the error is Stale, on which the kernel resolves the path and checks again.
 func (a *Authorizer) capableOver(ctx context.Context, cred client.Cred, status *procfs.Status, check ownership) (bool, error) {
-	capable := status != nil && status.Capabilities&check.waivedBy == check.waivedBy
 	trusted := check.byKernel
-	if status != nil && !capable && !trusted {
+	if status.Has(check.waivedBy) == procfs.No && !trusted {
 		return false, nil
 	}
 	attrs, err := check.of(ctx, cred)
@@ -114,7 +113,7 @@ func (a *Authorizer) capableOver(ctx context.Context, cred client.Cred, status *
 	for i := range attrs {
 		attr := &attrs[i]
 		switch current, settled := a.owners(attr); {
-		case capable && status.Namespace.Contains(attr.UID, attr.GID), trusted && settled:
+		case status.HasOver(check.waivedBy, attr.UID, attr.GID) == procfs.Yes, trusted && settled:
 		case status != nil && !(trusted && status.Ambiguous):
 			return false, nil
 		case !current:
@@ -201,8 +200,8 @@ func (a *Authorizer) keepingPresentSetGID(ctx context.Context, cred client.Cred,
 	if cred.UID == 0 {
 		return cred, nil
 	}
-	if status := a.threads.of(callerOf(ctx, &cred)); status != nil {
-		mayKeep = status.Capabilities&procfs.CapFSetID != 0 || consent && a.Guesses()
+	if capable := a.threads.of(callerOf(ctx, &cred)).Has(procfs.CapFSetID); capable != procfs.Unknown {
+		mayKeep = capable == procfs.Yes || consent && a.Guesses()
 	}
 	if !mayKeep {
 		return cred, nil

@@ -5,7 +5,6 @@ import (
 	"time"
 
 	"github.com/hanwen/go-fuse/v2/fuse"
-	"golang.org/x/sys/unix"
 
 	"github.com/distrifs/distrifs/client"
 	"github.com/distrifs/distrifs/fusefs/internal/procfs"
@@ -37,7 +36,6 @@ func (a *Authorizer) credOf(caller fuse.Caller, umask uint32) client.Cred {
 // also deny, are unknown, or it has the user 0 without root's capabilities. A caller whose mapping
 // or capabilities are in doubt gets unprivileged IDs, which serve only for what it has opened.
 func (a *Authorizer) ExactCred(caller *fuse.Caller) (cred client.Cred, exact bool) {
-	const ofRoot = procfs.CapFOwner | 1<<unix.CAP_DAC_OVERRIDE
 	cred = client.Cred{UID: caller.Uid, GID: caller.Gid}
 	status := a.threads.refresh(caller)
 	if status == nil {
@@ -46,7 +44,7 @@ func (a *Authorizer) ExactCred(caller *fuse.Caller) (cred client.Cred, exact boo
 	if cred.Groups = status.Groups; caller.Uid == procfs.NoID {
 		cred.UID, cred.GID = status.FSUID, status.FSGID
 	}
-	isRoot := status.Capabilities&ofRoot == ofRoot && status.Namespace == nil
+	isRoot := status.HasGlobally(procfs.CapFOwner|procfs.CapDACOverride) == procfs.Yes
 	if cred.UID == 0 && !isRoot || status.Ambiguous && status.Unmapped != nil {
 		return demoted(status), false
 	}
@@ -92,7 +90,7 @@ func withStatus(cred client.Cred, status *procfs.Status) client.Cred {
 	if status != nil {
 		cred.Groups = status.Groups
 	}
-	if status == nil || status.Ambiguous || status.Capabilities&procfs.FileCapabilities != 0 {
+	if status.HasFileCapabilities() != procfs.No || status.Ambiguous {
 		cred.Privileges |= proto.PrivilegeAccess
 	}
 	return cred
@@ -108,7 +106,7 @@ const (
 // request. An outdated entry causes no refusal, because the authorizer refreshes it after one.
 type threadCache struct {
 	now  func() time.Time
-	read func(thread uint32) (procfs.Status, error)
+	read func(thread uint32) *procfs.Status
 
 	identifier Identifier // nil: all requests name their caller
 
@@ -172,9 +170,14 @@ func (c *threadCache) refresh(caller *fuse.Caller) *procfs.Status {
 		return nil
 	}
 	known := cachedThread{at: c.now()}
-	status, err := c.read(caller.Pid)
-	if err == nil {
-		known.status, known.own = c.viewOf(caller, status), fuse.Owner{Uid: status.FSUID, Gid: status.FSGID}
+	groups := 0
+	if status := c.read(caller.Pid); status != nil {
+		views := []procfs.Status{*status}
+		if c.identifier != nil {
+			views = c.identifier.Views(caller.Pid, *status)
+		}
+		known.status, known.own = procfs.ViewOf(views, caller.Uid), fuse.Owner{Uid: status.FSUID, Gid: status.FSGID}
+		groups = len(status.Groups)
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -182,31 +185,13 @@ func (c *threadCache) refresh(caller *fuse.Caller) *procfs.Status {
 		c.threads, c.groups = make(map[fuse.Caller]cachedThread), 0
 	}
 	c.threads[*caller], c.threads[named(caller, known.status)] = known, known
-	c.groups += len(status.Groups)
+	c.groups += groups
 	return known.status
-}
-
-// viewOf returns the thread's status in the IDs of the filesystem, or nil if it does not fit the
-// caller.
-func (c *threadCache) viewOf(caller *fuse.Caller, own procfs.Status) *procfs.Status {
-	views := []procfs.Status{own}
-	if c.identifier != nil {
-		views = c.identifier.Views(caller.Pid, own)
-	}
-	for i := range views {
-		if views[i].FSUID == caller.Uid || caller.Uid == procfs.NoID && !own.Kernel {
-			return &views[i]
-		}
-	}
-	return nil
 }
 
 // capable reports whether the caller has a capability in the mount's own user namespace. Of the
 // callers that cannot be inspected, only root does.
 func (c *threadCache) capable(caller *fuse.Caller, need procfs.CapabilitySet) bool {
-	status := c.of(caller)
-	if status == nil {
-		return caller.Uid == 0
-	}
-	return status.Capabilities&need == need && status.Namespace == nil
+	has := c.of(caller).HasGlobally(need)
+	return has == procfs.Yes || has == procfs.Unknown && caller.Uid == 0
 }

@@ -11,9 +11,9 @@ import (
 
 func TestGroupsAreRememberedForAMoment(t *testing.T) {
 	now, reads := time.Unix(1, 0), 0
-	g := threadCache{now: func() time.Time { return now }, read: func(uint32) (procfs.Status, error) {
+	g := threadCache{now: func() time.Time { return now }, read: func(uint32) *procfs.Status {
 		reads++
-		return procfs.Status{FSUID: 5, Groups: []uint32{uint32(reads)}}, nil
+		return &procfs.Status{FSUID: 5, Groups: []uint32{uint32(reads)}}
 	}}
 	caller := &fuse.Caller{Owner: fuse.Owner{Uid: 5}, Pid: 9}
 	for range 3 {

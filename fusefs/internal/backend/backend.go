@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/distrifs/distrifs/client"
+	"github.com/distrifs/distrifs/client/hooks"
 	"github.com/distrifs/distrifs/internal/fileid"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
@@ -22,7 +23,7 @@ var Privileged = client.Cred{Privileges: proto.PrivilegeAccess | proto.Privilege
 
 // Stale returns the error that makes the kernel resolve a path again.
 func Stale(op string, ino proto.InodeID, detail string) error {
-	return proto.E(proto.Stale, op, "inode "+ino.String(), detail)
+	return proto.Ref{Inode: ino}.E(proto.Stale, op, detail)
 }
 
 // Backend is the part of client.Client that a mount uses. A context is valid only during its call.
@@ -123,9 +124,14 @@ func (b Client) GetXattr(ctx context.Context, cred client.Cred, ino proto.InodeI
 	return b.Client.GetXattr(ctx, cred, ino, name)
 }
 
-// LeasePages implements Backend; see client.MountLink.
+// LeasePages implements Backend; see hooks.MountLink.
 func (b Client) LeasePages(ctx context.Context, ino proto.InodeID) (client.LeaseGeneration, func(context.Context) error, error) {
-	return client.MountLink{Client: b.Client}.LeasePages(ctx, ino)
+	return hooks.Mount(b.Client).LeasePages(ctx, ino)
+}
+
+// Relay implements Backend.
+func (b Client) Relay(ctx context.Context, cred client.Cred, top proto.InodeID, req *pb.RelayRequest) (*pb.RelayReply, error) {
+	return hooks.Mount(b.Client).Relay(ctx, cred, top, req)
 }
 
 // OpenInode implements Backend.

@@ -7,6 +7,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/distrifs/distrifs/client"
+	"github.com/distrifs/distrifs/fusefs/internal/procfs"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -69,10 +70,10 @@ func (s *Tracker) awaitCuttersOrYield(ctx *Request, node uint64, leased bool) (a
 			first := s.threads.Activity(r.thread)
 			all = s.poll(ctx, func() bool {
 				now := s.threads.Activity(r.thread)
-				if leased && now.WaitsForPage {
+				if leased && now.WaitsForPage() != procfs.No {
 					s.nodes.with(node, func(*nodeState) { yielded = s.nodes.revoked[node] > 0 })
 				}
-				return yielded || now.ProgressedSince(first) && !now.WaitsForPage
+				return yielded || now.ProgressedSince(first) == procfs.Yes && now.WaitsForPage() == procfs.No
 			}) && all
 		}
 		if yielded {

@@ -19,7 +19,7 @@ func (f *fixture) askForCapabilities() { f.BeforeBufferedWrite(f.request(writeTh
 func withCut(t *testing.T, test func(f *fixture, run func())) {
 	withSharedFile(t, func(f *fixture, _ uint64) {
 		var ran atomic.Bool
-		f.activity = func(uint32) procfs.Activity { return procfs.Activity{Idle: ran.Load()} }
+		f.activity = func(uint32) procfs.Activity { return either(ran.Load(), procfs.Idle, procfs.Activity{}) }
 		f.resizeElsewhere(100)
 		f.stat()
 		test(f, func() { ran.Store(true) })
@@ -73,7 +73,7 @@ func TestLocalChangesOfSizeDoNotDelayOrFailWrites(t *testing.T) {
 		f.writeBy(writeThread, 50, "\x00", 0, 0)
 		f.stat()
 		f.writeBy(writeThread, 51, "\x00", 0, 0)
-		f.activity = func(uint32) procfs.Activity { t.Error("it waits for a thread"); return procfs.Activity{Idle: true} }
+		f.activity = func(uint32) procfs.Activity { t.Error("it waits for a thread"); return procfs.Idle }
 		f.askForCapabilities()
 	})
 }

@@ -15,7 +15,7 @@ func TestRecallDoesNotWaitForACutterThatWaitsForAPage(t *testing.T) {
 		var waits atomic.Bool
 		f.activity = func(thread uint32) procfs.Activity {
 			blocked := thread == 7 && waits.Load()
-			return procfs.Activity{Idle: !blocked, Blocked: blocked, WaitsForPage: blocked}
+			return either(blocked, procfs.OnPage, procfs.Idle)
 		}
 		f.file.ttl = 0
 		f.resizeElsewhere(100)

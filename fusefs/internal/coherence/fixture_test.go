@@ -119,16 +119,21 @@ type fixture struct {
 	h        *Handle
 }
 
-func (*fixture) InRename(uint32) bool                     { return false }
-func (*fixture) OutsideRename(thread uint32) bool         { return thread == openingThread }
-func (*fixture) InRead(thread, _ uint32) bool             { return thread != faultingThread }
+func (*fixture) InRename(thread uint32) procfs.Answer {
+	return either(thread == openingThread, procfs.No, procfs.Unknown)
+}
+
+func (*fixture) InRead(thread, _ uint32) procfs.Answer {
+	return either(thread == faultingThread, procfs.Unknown, procfs.Yes)
+}
+
 func (*fixture) Visible(uint32) bool                      { return true }
 func (f *fixture) Activity(thread uint32) procfs.Activity { return f.activity(thread) }
 
 func newFixture(t *testing.T) *fixture {
 	f := &fixture{t: t, kernel: &fakeKernel{dirLock: make(chan struct{}, 1)}, id: 2}
 	f.file = &fakeFile{ttl: time.Second, attr: client.Attr{Inode: 2, Mode: unix.S_IFREG | 0o644, Nlink: 1, Change: 1}}
-	f.activity = func(uint32) procfs.Activity { return procfs.Activity{Idle: true} }
+	f.activity = func(uint32) procfs.Activity { return procfs.Idle }
 	f.Tracker = New(Config{Kernel: f.kernel, Threads: f, Leases: f.file, Now: time.Now, Log: slog.New(slog.DiscardHandler)})
 	f.Keep(&succession.Store{Nodes: succession.NewTable(make([]byte, 256), 16)}, nil)
 	f.ReplyEntry(f.request(0), FromCreate, backend.Entry{}, new(f.file.attr))
@@ -221,4 +226,11 @@ func readIn(node, off uint64, size uint32, number uint64) *fuse.ReadIn {
 
 func writeIn(node, off, number uint64) *fuse.WriteIn {
 	return &fuse.WriteIn{InHeader: fuse.InHeader{NodeId: node, Unique: number}, Offset: off}
+}
+
+func either[T any](first bool, a, b T) T {
+	if first {
+		return a
+	}
+	return b
 }

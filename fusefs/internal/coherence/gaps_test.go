@@ -17,7 +17,7 @@ func TestGrowthWaitsForAnUnannouncedWrite(t *testing.T) { // G3
 				var writing, zeroed atomic.Bool
 				writing.Store(!beginsLate)
 				f.activity = func(thread uint32) procfs.Activity {
-					return procfs.Activity{Idle: thread != writeThread || !writing.Load()}
+					return either(thread != writeThread || !writing.Load(), procfs.Idle, procfs.Activity{})
 				}
 				dropped := false
 				f.kernel.before = func(off int64) {
@@ -47,7 +47,7 @@ func TestLocalGrowthDoesNotWaitForEarlierWriters(t *testing.T) {
 			if thread == writeThread {
 				t.Error("it waits for the earlier writer")
 			}
-			return procfs.Activity{Idle: true}
+			return procfs.Idle
 		}
 		f.stat()
 	})

@@ -5,6 +5,7 @@ import (
 	"sync/atomic"
 
 	"github.com/distrifs/distrifs/client"
+	"github.com/distrifs/distrifs/fusefs/internal/procfs"
 )
 
 // A fault beyond the kernel's size raises SIGBUS without a request. But a program such as LMDB learns
@@ -47,7 +48,7 @@ func (s *Tracker) growForMapping(ctx *Request, h *Handle, r *pageRequest, lease 
 	}
 	defer s.nodes.with(r.node, func(*nodeState) { p.endGrowth(g) })
 	busy := func(w writer) bool {
-		return w.thread != ctx.Thread && (s.kernel.InFlight(w.request) || !s.threads.Activity(w.thread).Idle)
+		return w.thread != ctx.Thread && (s.kernel.InFlight(w.request) || s.threads.Activity(w.thread).Idle() != procfs.Yes)
 	}
 	if s.leases.CacheTTL() > 0 || slices.ContainsFunc(threads, busy) {
 		return

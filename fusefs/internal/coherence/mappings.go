@@ -258,7 +258,7 @@ func (s *Tracker) writeBack(ctx context.Context, h *Handle, r *pageRequest, fini
 		s.bases.WroteBack(w.node, w.start, w.data, inFile)
 		r.pages.saving.Unlock()
 	} else if err == nil {
-		err = proto.E(proto.IO, "write back mapped pages of", "inode "+s.Inode(w.node).String(), "the mount crashed, or its session expired and another client has changed them")
+		err = proto.Ref{Inode: s.Inode(w.node)}.E(proto.IO, "write back mapped pages of", "the mount crashed, or its session expired and another client has changed them")
 	}
 	return err
 }

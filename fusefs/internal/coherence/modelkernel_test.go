@@ -84,9 +84,9 @@ const (
 var errOnlyAttempt = fmt.Errorf("%w in the only attempt", unix.EINTR)
 
 var (
-	running = procfs.Activity{Running: true}
-	asleep  = procfs.Activity{Idle: true}
-	onPage  = procfs.Activity{Blocked: true, WaitsForPage: true}
+	running = procfs.Running
+	asleep  = procfs.Idle
+	onPage  = procfs.OnPage
 )
 
 // schedule derives every delay from the seed and the fake time, so that a seed replays.
@@ -383,7 +383,7 @@ func (k *modelKernel) serveWrite(r *Request, h *Handle, off uint64, data []byte,
 }
 
 func (k *modelKernel) lockInode(t *thread) (unlock func()) {
-	k.sleep(t, procfs.Activity{Blocked: true}, func() bool { return !k.inodeLocked })
+	k.sleep(t, procfs.Blocked, func() bool { return !k.inodeLocked })
 	k.inodeLocked = true
 	return func() { k.inodeLocked = false }
 }
@@ -459,7 +459,7 @@ func (k *modelKernel) zeroGap(t *thread, from, to uint64, expected bool) {
 func (k *modelKernel) truncate(t *thread, size uint64) {
 	defer k.lockInode(t)()
 	k.noWrite = true
-	k.sleep(t, procfs.Activity{Blocked: true}, func() bool { return k.writeBacks == 0 })
+	k.sleep(t, procfs.Blocked, func() bool { return k.writeBacks == 0 })
 	k.sizeUnstable = true
 	var attr client.Attr
 	k.call(t, func(r *Request) {
@@ -570,11 +570,10 @@ func (k *modelKernel) Activity(id uint32) (a procfs.Activity) {
 	return a
 }
 
-func (*modelKernel) Visible(id uint32) bool          { return id != 0 }
-func (*modelKernel) ExpireEntry(uint64, string) bool { return false }
-func (*modelKernel) OutsideRename(uint32) bool       { return false }
-func (*modelKernel) InRename(uint32) bool            { return false }
-func (*modelKernel) InRead(_, _ uint32) bool         { return true }
-func (*modelKernel) ForgetEntry(uint64, string)      {}
-func (*modelKernel) WillBlock(uint64)                {}
-func (*modelKernel) TakeBuffer(uint64) *client.Piece { return nil }
+func (*modelKernel) Visible(id uint32) bool           { return id != 0 }
+func (*modelKernel) ExpireEntry(uint64, string) bool  { return false }
+func (*modelKernel) InRename(uint32) procfs.Answer    { return procfs.Unknown }
+func (*modelKernel) InRead(_, _ uint32) procfs.Answer { return procfs.Yes }
+func (*modelKernel) ForgetEntry(uint64, string)       {}
+func (*modelKernel) WillBlock(uint64)                 {}
+func (*modelKernel) TakeBuffer(uint64) *client.Piece  { return nil }

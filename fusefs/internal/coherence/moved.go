@@ -8,6 +8,7 @@ import (
 	"github.com/hanwen/go-fuse/v2/fuse"
 
 	"github.com/distrifs/distrifs/fusefs/internal/backend"
+	"github.com/distrifs/distrifs/fusefs/internal/procfs"
 	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/proto"
 )
@@ -141,7 +142,7 @@ func (s *Tracker) prepareMove(ctx *Request, at backend.Entry, dir proto.InodeID)
 	if !s.isCached(node) {
 		return true
 	}
-	mayHoldLock := m.first && !m.needed && !s.nodes.isRetrying(ctx.Thread) && s.threads.InRename(ctx.Thread)
+	mayHoldLock := m.first && !m.needed && !s.nodes.isRetrying(ctx.Thread) && s.threads.InRename(ctx.Thread) == procfs.Yes
 	if !mayHoldLock && (s.renames.wait(ctx) || unlocked || m.needed) {
 		free := make(chan struct{})
 		go func() {

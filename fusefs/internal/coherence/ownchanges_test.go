@@ -28,7 +28,7 @@ func TestWhatLiftsTheFenceOfAChange(t *testing.T) {
 		t.Run(event, func(t *testing.T) {
 			withMovedFile(t, func(f *fixture) {
 				var asleep atomic.Bool
-				f.activity = func(uint32) procfs.Activity { return procfs.Activity{Idle: asleep.Load()} }
+				f.activity = func(uint32) procfs.Activity { return either(asleep.Load(), procfs.Idle, procfs.Activity{}) }
 				unlock := f.lockDirectory()
 				if event != "unlock" {
 					defer unlock()

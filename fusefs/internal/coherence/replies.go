@@ -11,6 +11,7 @@ import (
 
 	"github.com/distrifs/distrifs/client"
 	"github.com/distrifs/distrifs/fusefs/internal/backend"
+	"github.com/distrifs/distrifs/fusefs/internal/procfs"
 	"github.com/distrifs/distrifs/internal/backoff"
 	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/proto"
@@ -140,7 +141,7 @@ func (p *pendingReplies) onlyInode(r *reply, node uint64) {
 func (s *Tracker) sweepReplies() {
 	defer s.pending.sweeping.Store(false)
 	for _, r := range s.pending.list(func(*reply) bool { return true }) {
-		if !s.kernel.InFlight(r.request) && s.threads.Activity(r.thread).Idle {
+		if !s.kernel.InFlight(r.request) && s.threads.Activity(r.thread).Idle() == procfs.Yes {
 			s.retire(r)
 		}
 	}
@@ -161,7 +162,9 @@ func (s *Tracker) awaitReply(ctx context.Context, r *reply) {
 		s.poll(ctx, func() bool { return r.applied.Load() || s.tryInvalidateAttrs(node) })
 	}
 	first := s.threads.Activity(r.thread)
-	s.poll(ctx, func() bool { return r.applied.Load() || s.threads.Activity(r.thread).ProgressedSince(first) })
+	s.poll(ctx, func() bool {
+		return r.applied.Load() || s.threads.Activity(r.thread).ProgressedSince(first) == procfs.Yes
+	})
 }
 
 // awaitUnapplied waits for the reply that a notification for a node must not overtake.

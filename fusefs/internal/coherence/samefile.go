@@ -6,6 +6,7 @@ import (
 
 	"github.com/distrifs/distrifs/client"
 	"github.com/distrifs/distrifs/fusefs/internal/backend"
+	"github.com/distrifs/distrifs/fusefs/internal/procfs"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -197,7 +198,7 @@ func (s *Tracker) CheckLookup(ctx *Request, at backend.Entry, attr *client.Attr)
 		lost = append(lost, backend.Entry{Dir: at.Dir, Name: noName})
 	}
 	ctx.newName = len(lost) > 0
-	if !movable || ctx.newName && !s.threads.OutsideRename(ctx.Thread) {
+	if !movable || ctx.newName && s.threads.InRename(ctx.Thread) != procfs.No {
 		decoy = s.decoys.add(attr.Inode, at, lost, s.nodes.clock.Add(1))
 		s.nodes.noteDentry(decoy, at, false)
 	}

@@ -8,6 +8,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/distrifs/distrifs/fusefs/internal/procfs"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -139,7 +140,7 @@ func (s *Tracker) reachedEnd(ctx *Request, r *pageRequest, end uint64) error {
 	}
 	s.awaitQueries(ctx, r)
 	s.awaitUnapplied(ctx, r.node)
-	fragile := s.fragileCounts && s.threads.InRead(ctx.Thread, s.Inode(r.node).Slot())
+	fragile := s.fragileCounts && s.threads.InRead(ctx.Thread, s.Inode(r.node).Slot()) == procfs.Yes
 	var sent *notification
 	s.afterShortReads(r.node, r, func(n *nodeState) {
 		p.short = &shortRead{reply: &reply{thread: ctx.Thread, request: ctx.Number}, end: end}
@@ -215,7 +216,7 @@ func (s *Tracker) settlePages(ctx *Request, r *pageRequest, sent *notification) 
 func (s *Tracker) notifications(node uint64) (count int, asleep bool) {
 	var all []*notification
 	s.nodes.with(node, func(*nodeState) { all = slices.Clone(s.nodes.pagesOf(node).notifying) })
-	return len(all), !slices.ContainsFunc(all, func(n *notification) bool { return !s.threads.Activity(n.thread).Blocked })
+	return len(all), !slices.ContainsFunc(all, func(n *notification) bool { return s.threads.Activity(n.thread).Blocked() != procfs.Yes })
 }
 
 // awaitNotifications waits until those being sent have changed the size and attr_version. They may

@@ -44,7 +44,7 @@ func TestShortReadAfterARecallOrStatSucceeds(t *testing.T) {
 func TestNotificationWaitsForARepeatedRead(t *testing.T) {
 	withSharedFile(t, func(f *fixture, _ uint64) {
 		var applied atomic.Bool
-		f.activity = func(uint32) procfs.Activity { return procfs.Activity{Idle: applied.Load()} }
+		f.activity = func(uint32) procfs.Activity { return either(applied.Load(), procfs.Idle, procfs.Activity{}) }
 		f.resizeElsewhere(100)
 		f.readPage(0, unix.EINTR)
 		waitsFor(t, func() { f.notify(f.id, -1, 0) }, func() {
@@ -72,7 +72,9 @@ func TestNotificationWaitsForThePageWithTheEnd(t *testing.T) {
 func TestNotificationWaitsForTheFirstShortReadAfterAStat(t *testing.T) { // G5
 	withSharedFile(t, func(f *fixture, _ uint64) {
 		var applied atomic.Bool
-		f.activity = func(thread uint32) procfs.Activity { return procfs.Activity{Idle: thread != 8 || applied.Load()} }
+		f.activity = func(thread uint32) procfs.Activity {
+			return either(thread != 8 || applied.Load(), procfs.Idle, procfs.Activity{})
+		}
 		f.file.ttl = 0
 		f.Revoke(t.Context(), f.Inode(f.id), nil)()
 		f.resizeElsewhere(100)
@@ -139,7 +141,9 @@ func TestNotificationOutlastsAReadThatIsNotRepeated(t *testing.T) {
 func TestShortReadDuringANotification(t *testing.T) { // G5
 	for asleep, want := range map[bool]syscall.Errno{true: 0, false: unix.EINTR} {
 		withSharedFile(t, func(f *fixture, _ uint64) {
-			f.activity = func(thread uint32) procfs.Activity { return procfs.Activity{Idle: thread == 8, Blocked: asleep} }
+			f.activity = func(thread uint32) procfs.Activity {
+				return either(thread == 8, procfs.Idle, either(asleep, procfs.Blocked, procfs.Activity{}))
+			}
 			f.file.ttl = 0
 			f.resizeElsewhere(100)
 			f.stat() // which the kernel may have ignored
@@ -173,7 +177,9 @@ func TestSizeDoesNotGrowOverThePaddingOfALaterRead(t *testing.T) { // G5
 func TestShortReadWaitsForASizeQuery(t *testing.T) { // G3
 	withSharedFile(t, func(f *fixture, page uint64) {
 		var applied, answered atomic.Bool
-		f.activity = func(thread uint32) procfs.Activity { return procfs.Activity{Idle: thread != 7 || applied.Load()} }
+		f.activity = func(thread uint32) procfs.Activity {
+			return either(thread != 7 || applied.Load(), procfs.Idle, procfs.Activity{})
+		}
 		f.dropAll(f.id)
 		f.resizeElsewhere(100)
 		seek := f.request(7)

@@ -31,9 +31,8 @@ type Kernel interface {
 type Threads interface {
 	Visible(thread uint32) bool
 	Activity(thread uint32) procfs.Activity
-	InRead(thread, inode uint32) bool
-	InRename(thread uint32) bool
-	OutsideRename(thread uint32) bool
+	InRead(thread, inode uint32) procfs.Answer
+	InRename(thread uint32) procfs.Answer
 }
 
 // Leases decides what the kernel may cache; see client.Client.
@@ -177,7 +176,7 @@ func (s *Tracker) Begin(ctx context.Context, header *fuse.InHeader) Request {
 	}
 	r := Request{Context: ctx, Number: header.Unique, Thread: header.Pid, began: s.nodes.clock.Load(), nodes: &s.nodes}
 	if d, ok := s.decoys.get(header.NodeId); ok && header.Opcode != opGetXattr {
-		if inRename := s.threads.InRename(r.Thread); inRename && header.Opcode == opGetAttr {
+		if inRename := s.threads.InRename(r.Thread) == procfs.Yes; inRename && header.Opcode == opGetAttr {
 			r.Behind = d.inode
 		} else {
 			s.prepareRestart(r, d, header.Opcode, inRename)

@@ -67,7 +67,7 @@ func TestAWriteDropsThePageOfAReadInProgress(t *testing.T) {
 			f.kernel.before = func(int64) { <-slow.read } // the page is locked
 			f.kernel.inFlight = func(request uint64) bool { return request == 8 && !syncx.IsClosed(slow.read) }
 			go f.readPage(0, 0)
-			f.activity = func(uint32) procfs.Activity { return procfs.Activity{Blocked: true} }
+			f.activity = func(uint32) procfs.Activity { return procfs.Blocked }
 			synctest.Wait()
 			began := time.Now()
 			time.AfterFunc(retryPatience/2, func() { close(slow.read) })
@@ -135,7 +135,7 @@ func TestWriteWaitsForASlowReadAmongMany(t *testing.T) { // G3
 		read(8, 0)
 		unlocked := make(chan struct{})
 		f.kernel.before = func(int64) { <-unlocked }
-		f.activity = func(uint32) procfs.Activity { return procfs.Activity{Blocked: true} }
+		f.activity = func(uint32) procfs.Activity { return procfs.Blocked }
 		var written atomic.Bool
 		go func() {
 			f.writeBy(writeThread, page, "a", 0, 0)

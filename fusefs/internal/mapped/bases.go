@@ -29,7 +29,7 @@ const (
 const MaxFileBytes = maxCopyBytes / 2
 
 // A sum has a hash of the page in its high half, because different pages often share a CRC-32C. The
-// low half has that CRC, which is all that older programs exchange in a restart, or one of these.
+// low half has that CRC, which a restart into 0.5.0 needs, or one of these.
 const (
 	noSum = iota
 	unknownSum
@@ -301,7 +301,7 @@ func sumOf(data []byte) uint64 {
 	return max(xxhash.Sum64(data)>>32, 1)<<32 | uint64(max(crc32.Checksum(data, castagnoli), unknownSum+1))
 }
 
-// matches reports whether a page has this sum. One that an older program handed over has no hash.
+// matches reports whether a page has this sum. One that 0.5.0 took over from 0.3.0 has no hash.
 func matches(sum uint64, page []byte) bool {
 	actual := sumOf(page)
 	return sum == actual || sum == uint64(uint32(actual))

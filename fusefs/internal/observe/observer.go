@@ -18,7 +18,7 @@ type Names interface {
 	DirectoryOf(node uint64) uint64
 }
 
-// Client is the mount's client; see client.MountLink.
+// Client is the mount's client; see hooks.MountLink.
 type Client interface {
 	Ping(context.Context) error
 	LocalReplica(ino proto.InodeID, off uint64) (waits.Cause, bool)

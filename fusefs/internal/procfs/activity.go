@@ -9,21 +9,43 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Activity is a thread's scheduler state. The zero value proves no progress.
+// Activity is a sample of a thread's scheduler state.
 type Activity struct {
-	Idle         bool // gone, stopped or in an interruptible sleep
-	Blocked      bool // in an uninterruptible sleep
-	WaitsForPage bool // blocked, possibly on a page lock
-	Running      bool // or waiting for a processor
-
+	state        byte   // 0: unknown
+	onPage       Answer // of a blocked thread
 	user, system uint64 // processor time in ticks of 10 ms
+}
+
+// Samples without processor time, for models of the kernel.
+var (
+	Idle    = Activity{state: 'S'}
+	Running = Activity{state: 'R'} // or waiting for a processor
+	Blocked = Activity{state: 'D', onPage: No}
+	OnPage  = Activity{state: 'D', onPage: Yes}
+)
+
+// Idle tells whether the thread is gone, stopped or in an interruptible sleep. It is then not applying
+// a reply.
+func (a Activity) Idle() Answer { return answer(a.state != 0, a.state != 'R' && a.state != 'D') }
+
+// Blocked tells whether the thread is in an uninterruptible sleep, as for a lock.
+func (a Activity) Blocked() Answer { return answer(a.state != 0, a.state == 'D') }
+
+// WaitsForPage tells whether the thread is blocked on a page lock.
+func (a Activity) WaitsForPage() Answer {
+	if blocked := a.Blocked(); blocked != Yes {
+		return blocked
+	}
+	return a.onPage
 }
 
 // ProgressedSince tells whether a thread that was runnable has since run until it slept, or for
 // far more processor time than applying a reply takes.
-func (a Activity) ProgressedSince(first Activity) bool {
-	return first.Idle || a.Idle || a.Blocked ||
-		(first.Running || first.Blocked) && (a.user >= first.user+2 || a.system >= first.system+20)
+func (a Activity) ProgressedSince(first Activity) Answer {
+	if first.Idle() == Yes || a.Idle() == Yes || a.Blocked() == Yes {
+		return Yes
+	}
+	return answer(first.state != 0 && a.state != 0, a.user >= first.user+2 || a.system >= first.system+20)
 }
 
 func readActivity(thread uint32) Activity {
@@ -31,15 +53,21 @@ func readActivity(thread uint32) Activity {
 		return Activity{}
 	}
 	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/task/%[1]d/stat", thread))
-	if err != nil {
-		return Activity{Idle: unix.Kill(int(thread), 0) == unix.ESRCH}
+	if err != nil && unix.Kill(int(thread), 0) == unix.ESRCH {
+		return Idle
 	}
 	a := parseActivity(text)
-	if a.Blocked { // the name of the function that sleeps, or 0 if the thread has woken up since
+	if a.Blocked() == Yes {
 		where, _ := os.ReadFile(fmt.Sprintf("/proc/%d/wchan", thread))
-		a.WaitsForPage = string(where) == "0" || bytes.Contains(where, []byte("folio")) || bytes.Contains(where, []byte("page"))
+		a.onPage = isPageWait(where)
 	}
 	return a
+}
+
+// isPageWait takes the name of the function that sleeps. That is 0 if the thread has woken up or may
+// not be traced, and empty on a kernel without symbols.
+func isPageWait(where []byte) Answer {
+	return answer(len(where) > 0 && string(where) != "0", bytes.Contains(where, []byte("folio")) || bytes.Contains(where, []byte("page")))
 }
 
 // parseActivity reads the format of proc_pid_stat(5).
@@ -49,8 +77,7 @@ func parseActivity(text []byte) (a Activity) {
 	if len(fields) <= stime {
 		return a
 	}
-	a.Running, a.Blocked = fields[state][0] == 'R', fields[state][0] == 'D'
-	a.Idle = !a.Running && !a.Blocked
+	a.state = fields[state][0]
 	a.user, _ = strconv.ParseUint(string(fields[utime]), 10, 64)
 	a.system, _ = strconv.ParseUint(string(fields[stime]), 10, 64)
 	return a

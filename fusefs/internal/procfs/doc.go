@@ -1,11 +1,70 @@
-// Package procfs reads what /proc says about the threads that call the filesystem.
+// Package procfs answers the mount's questions about the threads that call it. No other package
+// draws conclusions about callers from /proc.
 //
-// A FUSE request carries only a thread ID, a user and a group. Supplementary groups, capabilities,
-// pending signals and the scheduler state come from here. Thread 0 is a caller outside the mount's
-// PID namespace. Every answer has a form that means "unknown", which callers must handle: /proc may
-// be missing, hide other users' processes, or belong to another PID namespace.
+// A FUSE request carries only a thread ID, a user and a group, and where ID-mapped mounts are allowed,
+// most lack the last two. Thread 0 is a caller outside the mount's PID namespace.
 //
-// Where ID-mapped mounts are allowed, most requests lack the user and group too (identifier.go).
+// Invariant: a question is answered with [Yes] or [No] only on evidence, and otherwise with [Unknown].
+// /proc may be missing, hide other users' processes, belong to another PID namespace, or refuse a
+// mount that may not trace the caller. A nil *[Status] and a zero [Activity] know nothing.
+//
+// # What a wrong or unknown answer costs
+//
+// FAULT marks a wrong result, as opposed to a delay or an error. docs/GUARANTEES.md and docs/POSIX.md
+// describe those for users.
+//
+// About a thread's system call:
+//
+//   - [Threads.InPathCall]. Unknown costs a round trip. A wrong Yes would show stat(2) a directory's
+//     stale size and times, so numbers that a 32-bit program uses for stat never count.
+//   - [Threads.InClose]. After a crash has lost a file's data, Unknown fails close(2) without counting
+//     the loss as reported, so it is reported again.
+//   - [Threads.InChown]. Unknown is taken for a write. FAULT: a user who may write to a file can then
+//     clear its set-ID bits with chown(-1, -1), which should fail. A wrong Yes fails a write.
+//   - [Threads.InRename]. With Unknown, a lookup that races with another mount's rename gets a decoy.
+//     FAULT: a call that does not retry, such as connect(2), then misses the file. A wrong No would
+//     let a rename succeed on two mounts.
+//   - [Threads.InRead]. Asked only on kernels without reliable short reads. Unknown is taken for a page
+//     fault, which an error would turn into SIGBUS. FAULT: a read that meets another mount's truncation
+//     can then end in zeros.
+//
+// About a thread's process:
+//
+//   - [Threads.Dying]. With Unknown, a killed caller waits for its reply, up to the I/O timeout. A wrong
+//     Yes fails the call with EINTR.
+//   - [Threads.IsUmount]. With Unknown, umount(8) may skip the helper, and return before the data is
+//     saved. Another program of that name gets EAGAIN from statfs(2).
+//   - [Threads.Visible] says whether the questions on an Activity can be answered. If not, the caller
+//     gets no cached entries or pages. FAULT: no write can wait while such a caller applies a new size,
+//     so a read can end in zeros, and zeros can replace a write to a page that a mapping also changes.
+//
+// About a thread's progress:
+//
+//   - [Activity.Idle]. Unknown keeps a reply tracked, and a READ from raising the size for a mapping,
+//     which can then get SIGBUS beyond the old size. A wrong Yes costs the same as the next one.
+//   - [Activity.ProgressedSince]. Unknown delays a recall or a write. FAULT: the wait ends after 30 s,
+//     with a warning, and the kernel may then cache a stale entry until it times out. A wrong Yes
+//     would have that effect at once.
+//   - [Activity.WaitsForPage]. Unknown delays a write by up to 30 s, which then fails with EINTR if it
+//     may have been zeroed. A wrong No would store zeros.
+//   - [Activity.Blocked]. Asked about the mount's own threads. With Unknown, a short READ fails after
+//     250 ms and is repeated, and the probe of the kernel relies on its second test. A wrong Yes would
+//     let a read end in zeros.
+//
+// About a thread's rights:
+//
+//   - [Status.Has], [Status.HasOver], [Status.HasGlobally] and [Status.HasFileCapabilities]. With Unknown,
+//     the kernel's permission check stands, and only user 0 has capabilities. So a user 0 without
+//     CAP_SYS_ADMIN may restart the mount. FAULT: where the kernel decides nothing, another user with
+//     CAP_FSETID loses set-ID bits, and a call that races with another mount's chown may be judged by
+//     the old owner.
+//   - [Status.User] and [ViewOf]. A caller without a user is refused what only root or the mount's owner
+//     may do, and its changes wait for the master.
+//   - [Status.ProcessID]. For an unknown process, the loss of any wal-index lock fails its writes.
+//   - [ReadOnlyPaths] fails, and with it the restore from the trash.
+//   - [HasOutsiders]. Unless it is No, ID-mapped mounts need the option idmap. After a wrong No, the
+//     outsiders have no user.
+//   - [ProcessOf] only labels diagnostics.
 //
 // All mutexes are leaves. Each call reads /proc and may block briefly.
 package procfs

@@ -92,18 +92,22 @@ func (i *Identifier) mountsOf(thread uint32) mountSet {
 	return known.mountSet
 }
 
-// MayHaveOutsiders reports whether processes that /proc does not show are likely to use a new
-// mount. They are if it propagates out of a PID namespace, as from a container to its host.
-func MayHaveOutsiders(device string) bool {
+// HasOutsiders tells whether processes that /proc does not show can use a new mount. They may if it
+// propagates out of a PID namespace, as from a container to its host.
+func HasOutsiders(device string) Answer {
 	const initialNamespace = "pid:[4026531836]" // PROC_PID_INIT_INO
 	if !showsAllThreads() {
-		return true
+		return Yes
 	}
 	if namespace, _ := os.Readlink("/proc/self/ns/pid"); namespace == initialNamespace {
-		return false
+		return No
 	}
-	table, _ := os.ReadFile("/proc/self/mountinfo")
-	for line := range strings.Lines(string(table)) {
+	table, err := os.ReadFile("/proc/self/mountinfo")
+	return answer(err == nil && !propagates(string(table), device), false)
+}
+
+func propagates(table, device string) bool {
+	for line := range strings.Lines(table) {
 		if strings.Contains(line, fmt.Sprintf(" %s ", device)) && strings.Contains(line, " shared:") {
 			return true
 		}

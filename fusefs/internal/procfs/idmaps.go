@@ -32,8 +32,8 @@ func (m idMapping) apply(own Status) Status {
 			mapped.Groups = append(mapped.Groups, group)
 		}
 	}
-	if n := own.Namespace; n != nil {
-		mapped.Namespace = &UserNamespace{m.uids.inwardRanges(n.uids), m.gids.inwardRanges(n.gids)}
+	if n := own.namespace; n != nil {
+		mapped.namespace = &userNamespace{m.uids.inwardRanges(n.uids), m.gids.inwardRanges(n.gids)}
 	}
 	return mapped
 }

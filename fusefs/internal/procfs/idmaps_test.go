@@ -30,10 +30,10 @@ func TestViewsOfACaller(t *testing.T) {
 		}
 	}
 
-	own.Namespace = &UserNamespace{ranges("0 100500 505"), ranges("0 0 4294967295")}
-	reach := pod.apply(own).Namespace
+	own.namespace = &userNamespace{ranges("0 100500 505"), ranges("0 0 4294967295")}
+	reach := pod.apply(own).namespace
 	for uid, want := range map[uint32]bool{499: false, 500: true, 999: true, 1000: false, 5004: true, 5005: false, 100500: false} {
-		if got := reach.Contains(uid, 1); got != want {
+		if got := reach.contains(uid, 1); got != want {
 			t.Errorf("capabilities over user %d: got %v, want %v", uid, got, want)
 		}
 	}

@@ -45,10 +45,10 @@ func TestReadsAreKnownWithoutTheRightToTrace(t *testing.T) {
 	var log strings.Builder
 	threads, thread := NewThreads(slog.New(slog.NewTextHandler(&log, nil))), uint32(os.Getpid())
 	denyCallFiles(t)
-	if !threads.InRead(thread, unmapped) {
+	if threads.InRead(thread, unmapped) != Yes {
 		t.Error("a thread is not known to read a file that it has not mapped")
 	}
-	if threads.InRead(thread, inodeOf("/proc/self/exe")) {
+	if threads.InRead(thread, inodeOf("/proc/self/exe")) != Unknown {
 		t.Error("what may be a page fault counts as a read")
 	}
 	if strings.Count(log.String(), "may not trace") != 1 {

@@ -68,19 +68,12 @@ func (c *callFiles) readCall(thread uint32, text []byte) (n int, err error) {
 	return max(n, 0), err
 }
 
-// callReader finds out which system call a thread is in.
+// callReader finds out which system call a thread is in. That takes the right to trace the thread; see
+// proc_pid_syscall(5).
 type callReader struct {
 	files  callFiles
 	log    *slog.Logger
 	warned sync.Once
-}
-
-// inPathCall reports whether a thread is known to be blocked in one of pathCalls. Reading that takes
-// the right to trace the thread; see proc_pid_syscall(5).
-func (c *callReader) inPathCall(thread uint32) bool {
-	var buffer [256]byte
-	text, _ := c.blockedIn(thread, buffer[:])
-	return isPathCall(text)
 }
 
 // readCalls copy a file's pages, and can return EINTR.
@@ -93,13 +86,6 @@ var chownCalls = append([]int{unix.SYS_FCHOWN, unix.SYS_FCHOWNAT}, legacyChownCa
 
 // renameCalls rename. No call of a 32-bit program that keeps a directory has one of these numbers.
 var renameCalls = append([]int{unix.SYS_RENAMEAT2}, legacyRenameCalls...)
-
-// inOneOf reports whether a thread is known to be blocked in one of some calls.
-func (c *callReader) inOneOf(thread uint32, calls ...int) bool {
-	field, _, _ := bytes.Cut(c.awaitCall(thread), []byte(" "))
-	number, err := strconv.Atoi(string(field))
-	return err == nil && slices.Contains(calls, number)
-}
 
 // awaitCall is blockedIn for an answer that decides which call gets an error. It waits for a caller that
 // was preempted before it went to sleep.
@@ -146,21 +132,39 @@ func isRunning(text []byte) bool { return bytes.HasPrefix(text, []byte("running"
 func programsCall(text []byte) (number int, ok bool) {
 	field, _, complete := bytes.Cut(text, []byte(" "))
 	number, err := strconv.Atoi(string(field))
+	if err != nil {
+		return -1, false
+	}
 	// An io_uring worker shows the call during which it was created, but no program counter.
 	inKernel := bytes.HasSuffix(text, []byte(" 0x0\n"))
-	return number, complete && !inKernel && err == nil && number >= 0
+	return number, complete && !inKernel && number >= 0
 }
 
-func isPathCall(text []byte) bool {
+// isWide reports whether the program counter is beyond 4 GiB. Otherwise the call may be a 32-bit one,
+// whose number means something else.
+func isWide(text []byte) bool { return len(text)-bytes.LastIndexByte(text, ' ') > len(" 0xffffffff\n") }
+
+func isOneOf(text []byte, calls ...int) Answer {
 	number, ok := programsCall(text)
-	wide := len(text)-bytes.LastIndexByte(text, ' ') > len(" 0xffffffff\n")
-	return ok && (slices.Contains(pathCalls, number) || wide && slices.Contains(widePathCalls, number))
+	if slices.Contains(calls, number) {
+		return Yes
+	}
+	return answer(ok && isWide(text), false)
 }
 
-// cannotRename is false on an architecture whose 32-bit calls are not listed.
-func cannotRename(text []byte) bool {
+func isPathCall(text []byte) Answer {
+	number, ok := programsCall(text)
+	listed := slices.Contains(pathCalls, number)
+	return answer(ok && (listed || isWide(text)), listed || slices.Contains(widePathCalls, number))
+}
+
+// isRename never says No on an architecture whose 32-bit calls are not listed.
+func isRename(text []byte) Answer {
 	const x32Bit = 1 << 30 // that ABI adds it to the numbers of amd64
+	if isOneOf(text, renameCalls...) == Yes {
+		return Yes
+	}
 	number, ok := programsCall(text)
-	return ok && len(compatRenameCalls) > 0 &&
-		!slices.Contains(renameCalls, number&^x32Bit) && !slices.Contains(compatRenameCalls, number)
+	mayRename := slices.Contains(renameCalls, number&^x32Bit) || slices.Contains(compatRenameCalls, number)
+	return answer(ok && len(compatRenameCalls) > 0 && !mayRename, false)
 }

@@ -13,14 +13,15 @@ import (
 )
 
 func TestCallsThatReturnAttributesAreNoPathCalls(t *testing.T) {
-	for text, want := range map[string]bool{
-		fmt.Sprint(unix.SYS_OPENAT, " 0xffffff9c"):                               true,
-		fmt.Sprint(unix.SYS_STATX, " 0xffffff9c"):                                false,
-		fmt.Sprint(unix.SYS_FSTAT, " 0x3"):                                       false,
-		fmt.Sprint(unix.SYS_OPENAT):                                              false,
-		fmt.Sprint(unix.SYS_OPENAT, " 0xffffff9c 0x1 0x0 0x0 0x0 0x0 0x0 0x0\n"): false,
-		"-1 0x7ffc": false,
-		"running\n": false,
+	for text, want := range map[string]Answer{
+		fmt.Sprint(unix.SYS_OPENAT, " 0xffffff9c"):                               Yes,
+		fmt.Sprint(unix.SYS_STATX, " 0xffffff9c"):                                Unknown,
+		fmt.Sprint(unix.SYS_FSTAT, " 0x3"):                                       Unknown,
+		fmt.Sprint(unix.SYS_OPENAT):                                              Unknown,
+		fmt.Sprint(unix.SYS_OPENAT, " 0xffffff9c 0x1 0x0 0x0 0x0 0x0 0x0 0x0\n"): Unknown,
+		fmt.Sprint(unix.SYS_STATX, " 0x1 0x7f0c1e2f8a07\n"):                      No,
+		"-1 0x7ffc": Unknown,
+		"running\n": Unknown,
 	} {
 		if got := isPathCall([]byte(text)); got != want {
 			t.Errorf("%q: %v", text, got)
@@ -30,7 +31,7 @@ func TestCallsThatReturnAttributesAreNoPathCalls(t *testing.T) {
 
 func TestAmbiguousNumbersCountOnlyFor64BitCode(t *testing.T) {
 	for _, number := range widePathCalls {
-		for counter, want := range map[string]bool{"0xf7fc4579": false, "0x7f0c1e2f8a07": true} {
+		for counter, want := range map[string]Answer{"0xf7fc4579": Unknown, "0x7f0c1e2f8a07": Yes} {
 			if got := isPathCall(fmt.Append(nil, number, " 0x1 0x0 0x0 0x0 0x0 0x0 0xffd0 ", counter, "\n")); got != want {
 				t.Errorf("call %d at %s: %v", number, counter, got)
 			}
@@ -40,18 +41,18 @@ func TestAmbiguousNumbersCountOnlyFor64BitCode(t *testing.T) {
 
 func TestACallInDoubtMayRename(t *testing.T) {
 	const rest = " 0x1 0x0 0x0 0x0 0x0 0x0 0xffd0 0x4012ab\n"
-	calls := map[string]bool{
-		fmt.Sprint(unix.SYS_OPENAT, rest):                                 len(compatRenameCalls) > 0,
-		fmt.Sprint(unix.SYS_RENAMEAT2|1<<30, rest):                        false,
-		fmt.Sprint(unix.SYS_OPENAT, " 0x1 0x0 0x0 0x0 0x0 0x0 0x0 0x0\n"): false,
-		"-1 0x7ffc 0x4012ab\n":                                            false,
-		"":                                                                false,
+	calls := map[string]Answer{
+		fmt.Sprint(unix.SYS_OPENAT, rest):                                 answer(len(compatRenameCalls) > 0, false),
+		fmt.Sprint(unix.SYS_RENAMEAT2|1<<30, rest):                        Unknown,
+		fmt.Sprint(unix.SYS_OPENAT, " 0x1 0x0 0x0 0x0 0x0 0x0 0x0 0x0\n"): Unknown,
+		"-1 0x7ffc 0x4012ab\n":                                            Unknown,
+		"":                                                                Unknown,
 	}
 	for _, number := range slices.Concat(renameCalls, compatRenameCalls) {
-		calls[fmt.Sprint(number, rest)] = false
+		calls[fmt.Sprint(number, rest)] = answer(slices.Contains(renameCalls, number), true)
 	}
 	for text, want := range calls {
-		if got := cannotRename([]byte(text)); got != want {
+		if got := isRename([]byte(text)); got != want {
 			t.Errorf("%q: %v", text, got)
 		}
 	}
@@ -73,7 +74,7 @@ func TestAThreadInOpenIsRecognized(t *testing.T) {
 		opened <- fd
 	}()
 	thread, inPathCall := uint32(<-threads), NewThreads(slog.Default()).InPathCall
-	for limit := time.Now().Add(time.Minute); !inPathCall(thread); time.Sleep(time.Millisecond) {
+	for limit := time.Now().Add(time.Minute); inPathCall(thread) != Yes; time.Sleep(time.Millisecond) {
 		if time.Now().After(limit) {
 			t.Error("a thread that waits in open(2) is not recognized")
 			break
@@ -82,7 +83,7 @@ func TestAThreadInOpenIsRecognized(t *testing.T) {
 	writer, _ := unix.Open(fifo, unix.O_WRONLY, 0)
 	unix.Close(writer)
 	unix.Close(<-opened)
-	if inPathCall(0) || inPathCall(1<<30) {
+	if inPathCall(0) != Unknown || inPathCall(1<<30) != Unknown {
 		t.Error("an unknown thread is in a path call")
 	}
 }

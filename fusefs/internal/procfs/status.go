@@ -16,30 +16,16 @@ type Status struct {
 	masked  uint64   // signals that are blocked, ignored or have a handler
 	pids    []uint32 // in each pid namespace, from that of /proc inwards
 
-	Process      uint32
+	process      uint32
+	capabilities CapabilitySet  // effective, in namespace
+	namespace    *userNamespace // read only for a thread with fileCapabilities
+	kernel       bool           // a thread of the kernel
+
 	FSUID, FSGID uint32
 	Groups       []uint32
-	Capabilities CapabilitySet  // effective, in namespace
-	Namespace    *UserNamespace // read only for a thread with FileCapabilities
-	Kernel       bool           // a thread of the kernel, which acts for others, as nfsd does
-	Ambiguous    bool           // it may have called under other IDs; see Identifier.Views
-	Unmapped     *Status        // the thread's own status, if this one is translated by an ID mapping
+	Ambiguous    bool    // it may have called under other IDs; see Identifier.Views
+	Unmapped     *Status // the thread's own status, if this one is translated by an ID mapping
 }
-
-// CapabilitySet has bit n set for capability n.
-type CapabilitySet uint64
-
-// Capabilities that the mount checks.
-const (
-	CapChown    CapabilitySet = 1 << unix.CAP_CHOWN
-	CapFOwner   CapabilitySet = 1 << unix.CAP_FOWNER
-	CapFSetID   CapabilitySet = 1 << unix.CAP_FSETID
-	CapSysAdmin CapabilitySet = 1 << unix.CAP_SYS_ADMIN
-
-	// FileCapabilities are those that affect a permission check on files.
-	FileCapabilities = CapChown | CapFOwner | CapFSetID | CapSysAdmin | 1<<unix.CAP_DAC_OVERRIDE |
-		1<<unix.CAP_DAC_READ_SEARCH | 1<<unix.CAP_MKNOD | 1<<unix.CAP_SETFCAP
-)
 
 // harmless signals do not end a process that has no handler for them.
 const harmless = 1<<(unix.SIGCHLD-1) | 1<<(unix.SIGCONT-1) | 1<<(unix.SIGSTOP-1) | 1<<(unix.SIGTSTP-1) |
@@ -48,9 +34,8 @@ const harmless = 1<<(unix.SIGCHLD-1) | 1<<(unix.SIGCONT-1) | 1<<(unix.SIGSTOP-1)
 // dying tells whether a pending signal will end the thread's process. When a
 // process is killed, the kernel puts SIGKILL (which nothing masks) into the set of each of its
 // threads. A thread cannot exit while it waits for a reply, so one that is missing is only hidden.
-func dying(thread uint32) bool {
-	status, err := readStatus(thread)
-	return err == nil && status.pending&^status.masked&^harmless != 0
+func (s *Status) dying() Answer {
+	return answer(s != nil, s != nil && s.pending&^s.masked&^harmless != 0)
 }
 
 // procVerified is set once checkProc has succeeded.
@@ -79,20 +64,21 @@ func checkProc() error {
 	return nil
 }
 
-func readStatus(thread uint32) (Status, error) {
-	if err := checkProc(); err != nil {
-		return Status{}, err
+// Status returns a thread's credentials, or nil.
+func (Threads) Status(thread uint32) *Status {
+	if checkProc() != nil {
+		return nil
 	}
 	dir := "/proc/" + strconv.FormatUint(uint64(thread), 10)
 	text, err := os.ReadFile(dir + "/status")
-	if err != nil {
-		return Status{}, err
-	}
 	status := parseStatus(text)
-	if status.Capabilities&FileCapabilities != 0 {
-		status.Namespace, err = readUserNamespace(dir)
+	if err == nil && status.HasFileCapabilities() == Yes {
+		status.namespace, err = readUserNamespace(dir)
 	}
-	return status, err
+	if err != nil {
+		return nil
+	}
+	return &status
 }
 
 func parseStatus(text []byte) (status Status) {
@@ -105,10 +91,10 @@ func parseStatus(text []byte) (status Status) {
 		case "SigBlk", "SigIgn", "SigCgt":
 			status.masked |= parseBits(value)
 		case "CapEff":
-			status.Capabilities = CapabilitySet(parseBits(value))
+			status.capabilities = CapabilitySet(parseBits(value))
 		case "Tgid":
 			if ids := parseIDs(value); len(ids) == 1 {
-				status.Process = ids[0]
+				status.process = ids[0]
 			}
 		case "NSpid":
 			status.pids = parseIDs(value)
@@ -121,7 +107,7 @@ func parseStatus(text []byte) (status Status) {
 				status.FSGID = ids[3]
 			}
 		case "Kthread":
-			status.Kernel = string(value) == "1"
+			status.kernel = string(value) == "1"
 		case "Groups":
 			status.Groups = parseIDs(value)
 		}

@@ -21,17 +21,17 @@ func TestThreadStatus(t *testing.T) {
 		"0000000000000004": true,  // SIGQUIT
 	} {
 		status := parseStatus([]byte(strings.Replace(text, "%", pending, 1)))
-		if got := status.pending&^status.masked&^harmless != 0; got != want {
+		if got := status.dying(); got != answer(true, want) {
 			t.Errorf("pending %s: dying %v", pending, got)
 		}
 		if len(status.Groups) != 3 || status.Groups[2] != 1000 {
 			t.Errorf("groups %v", status.Groups)
 		}
 	}
-	if dying(uint32(os.Getpid())) {
+	if (Threads{}).Dying(uint32(os.Getpid())) != No {
 		t.Error("this process is said to be dying")
 	}
-	if dying(1<<31 - 1) {
+	if (Threads{}).Dying(1<<31-1) != Unknown {
 		t.Error("a thread that cannot be inspected is said to be dying")
 	}
 }
@@ -39,11 +39,11 @@ func TestThreadStatus(t *testing.T) {
 func TestThreadActivity(t *testing.T) {
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
-	if own := readActivity(uint32(unix.Gettid())); !own.Running || own.ProgressedSince(own) {
+	if own := readActivity(uint32(unix.Gettid())); own.state != 'R' || own.ProgressedSince(own) != No {
 		t.Errorf("this thread: %+v", own)
 	}
 	got := parseActivity([]byte("5 (a) S (b) R 1 2 3 4 5 6 7 8 9 10 70 80 0 0"))
-	if got != (Activity{Running: true, user: 70, system: 80}) {
+	if got != (Activity{state: 'R', user: 70, system: 80}) {
 		t.Errorf("parsed %+v", got)
 	}
 }

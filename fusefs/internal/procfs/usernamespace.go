@@ -6,17 +6,17 @@ import (
 	"os"
 )
 
-// UserNamespace lists the ids, as the mount sees them, that a caller's user namespace maps. The
+// userNamespace lists the ids, as the mount sees them, that a caller's user namespace maps. The
 // caller's capabilities apply only to their inodes. Nil is the mount's own namespace.
-type UserNamespace struct{ uids, gids idRanges }
+type userNamespace struct{ uids, gids idRanges }
 
 type idRanges []idRange
 
 // idRange is a line of an ID map. first is the outer ID.
 type idRange struct{ inner, first, count uint32 }
 
-// Contains reports whether the namespace maps both IDs.
-func (n *UserNamespace) Contains(uid, gid uint32) bool {
+// contains reports whether the namespace maps both IDs.
+func (n *userNamespace) contains(uid, gid uint32) bool {
 	return n == nil || n.uids.contains(uid) && n.gids.contains(gid)
 }
 
@@ -46,7 +46,7 @@ func (r idRanges) inwardRanges(others idRanges) (translated idRanges) {
 
 // readUserNamespace reads the maps in a thread's /proc directory. It compares maps, not ns/user
 // links, because reading those needs the right to trace the thread.
-func readUserNamespace(dir string) (*UserNamespace, error) {
+func readUserNamespace(dir string) (*userNamespace, error) {
 	own, ownErr := os.ReadFile("/proc/self/uid_map")
 	if errors.Is(ownErr, os.ErrNotExist) { // a kernel without user namespaces
 		return nil, nil
@@ -56,7 +56,7 @@ func readUserNamespace(dir string) (*UserNamespace, error) {
 		return nil, err
 	}
 	gids, err := os.ReadFile(dir + "/gid_map")
-	return &UserNamespace{parseIDMap(uids), parseIDMap(gids)}, err
+	return &userNamespace{parseIDMap(uids), parseIDMap(gids)}, err
 }
 
 // parseIDMap reads lines of "inside outside count", see user_namespaces(7).

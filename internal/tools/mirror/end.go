@@ -13,7 +13,9 @@ import (
 	protobuf "google.golang.org/protobuf/proto"
 
 	"github.com/distrifs/distrifs/client"
+	"github.com/distrifs/distrifs/client/hooks"
 	"github.com/distrifs/distrifs/internal/backoff"
+	"github.com/distrifs/distrifs/internal/printable"
 	"github.com/distrifs/distrifs/internal/tools/treesync"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
@@ -51,7 +53,7 @@ type side struct {
 	record *pb.Mirror // of this mirror; nil: there is none
 }
 
-func (s *side) calls() client.MirrorEnd { return s.Client.MirrorEnd(s.Path) }
+func (s *side) calls() hooks.MirrorEnd { return hooks.Mirror(s.Client, s.Path) }
 
 func (s *side) volume() treesync.Volume {
 	return treesync.Volume{Client: s.Client, Path: s.Path, Root: s.root}
@@ -111,16 +113,12 @@ func (s *side) update(ctx context.Context, change func(*pb.Mirror)) error {
 
 // store makes next the record, also if it is the same.
 func (s *side) store(ctx context.Context, next *pb.Mirror) error {
-	next.Version, next.Peer, next.Fault = next.Version+1, clip(next.Peer), clip(next.Fault)
+	next.Version, next.Peer, next.Fault = next.Version+1, printable.Clip(next.Peer, maxText), printable.Clip(next.Fault, maxText)
 	if err := s.calls().Record(ctx, next, next.Role != s.record.Role); err != nil {
 		return fmt.Errorf("%s: %w", s.Name, err)
 	}
 	s.record = next
 	return nil
-}
-
-func clip(text string) string {
-	return strings.ToValidUTF8(text[:min(len(text), maxText)], "?")
 }
 
 // lock waits until the lock of a dead client has ended. One that keeps renewing its lease is alive.

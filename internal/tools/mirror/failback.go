@@ -132,16 +132,16 @@ func (l *link) inUse(why string, lost divergence) error {
 // reads the one between two readings of the other, and returns the least offset that explains them, so
 // that the delay of the calls does not count as one.
 func (l *link) clockOffset(ctx context.Context) (time.Duration, error) {
-	first, errA := l.source.clock(ctx, l.Now)
-	theirs, errB := l.target.clock(ctx, l.Now)
-	last, errC := l.source.clock(ctx, l.Now)
+	first, errA := l.source.clock(ctx)
+	theirs, errB := l.target.clock(ctx)
+	last, errC := l.source.clock(ctx)
 	return time.Duration(theirs - min(max(theirs, first), last)), cmp.Or(errA, errB, errC)
 }
 
-// clock reads the time of the master. One of release 0.3.0 does not tell it, so this host's stands in.
-func (s *side) clock(ctx context.Context, own func() time.Time) (unixNs int64, err error) {
+// clock reads the time of the master.
+func (s *side) clock(ctx context.Context) (unixNs int64, err error) {
 	reply, err := s.calls().Records(ctx, false)
-	return cmp.Or(reply.GetNowNs(), own().UnixNano()), err
+	return reply.GetNowNs(), err
 }
 
 // promotedAt is the Round of a promoted volume's record.

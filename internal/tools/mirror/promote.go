@@ -93,7 +93,7 @@ func (s *side) finishPromotion(ctx context.Context, opts *Options) (undone bool,
 			return undone, err
 		}
 	}
-	now, err := s.clock(ctx, opts.Now)
+	now, err := s.clock(ctx)
 	if err != nil {
 		return undone, err
 	}

@@ -64,16 +64,12 @@ func (s *syncer) makeInode(ctx context.Context, at entry, want *client.Attr) (ha
 	return have, f, err
 }
 
-// copyPolicy does nothing between clusters, which may differ in what they can store. A master of 0.3.0
-// cannot copy policies, and must still be able to undo a round of a mirror.
+// copyPolicy does nothing between clusters, which may differ in what they can store.
 func (s *syncer) copyPolicy(ctx context.Context, from *client.Attr, parent, to proto.InodeID) error {
 	if s.remote != nil {
 		return nil
 	}
-	if err := s.c.CopyPolicy(ctx, from.Inode, parent, to); proto.KindOf(err) != proto.NotSupported {
-		return err
-	}
-	return nil
+	return s.c.CopyPolicy(ctx, from.Inode, parent, to)
 }
 
 // update makes a live inode equal to want. old, if not nil, is the snapshot's inode that it equals.

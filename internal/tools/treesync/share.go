@@ -62,19 +62,10 @@ func (h *sharing) list(ctx context.Context, changes []*client.SnapshotChange) er
 			files, listed[c.New.Inode] = append(files, c), true
 		}
 	}
-	err := h.t.Source.End().ListReflinks(ctx, files, func(r *pb.Reflink) {
+	return h.t.Source.End().ListReflinks(ctx, files, func(r *pb.Reflink) {
 		file := proto.InodeID(r.Inode)
 		h.chunks[file] = append(h.chunks[file], indexedChunk{r.Chunk, r.Index})
 	})
-	return unlessOldMaster(err)
-}
-
-// unlessOldMaster lets a round go on without reflinks.
-func unlessOldMaster(err error) error {
-	if proto.KindOf(err) == proto.NotSupported {
-		return nil
-	}
-	return err
 }
 
 // listed yields the changes of a first copy, each after its shared chunks are known.
@@ -116,7 +107,7 @@ func (h *sharing) findInBase(ctx context.Context) error {
 		found[string(r.Path)] = append(found[string(r.Path)], indexedChunk{r.Chunk, r.Index})
 	})
 	if err != nil {
-		return unlessOldMaster(err)
+		return err
 	}
 	complete := make(chan struct{})
 	close(complete)

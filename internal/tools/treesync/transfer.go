@@ -13,6 +13,7 @@ import (
 	"golang.org/x/time/rate"
 
 	"github.com/distrifs/distrifs/client"
+	"github.com/distrifs/distrifs/client/hooks"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
@@ -25,7 +26,7 @@ type Volume struct {
 }
 
 // End returns the calls about the volume.
-func (v Volume) End() client.MirrorEnd { return v.Client.MirrorEnd(v.Path) }
+func (v Volume) End() hooks.MirrorEnd { return hooks.Mirror(v.Client, v.Path) }
 
 func (v Volume) top(ctx context.Context, s *pb.SnapshotEntry) (client.Attr, error) {
 	return v.Client.GetAttr(ctx, proto.SnapshotInode(v.Root, proto.SnapshotID(s.Id)))

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/distrifs/distrifs/client"
+	"github.com/distrifs/distrifs/client/hooks"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
@@ -79,7 +80,7 @@ func Restore(ctx context.Context, c *client.Client, dir, name string, progress P
 // diff from proto.LiveTree to the snapshot. It returns everything for which the restore would be
 // refused.
 func CheckRestore(ctx context.Context, c *client.Client, dir string, changes Changes) (refusals []error, err error) {
-	mirrors, err := c.MirrorEnd(dir).Records(ctx, false)
+	mirrors, err := hooks.Mirror(c, dir).Records(ctx, false)
 	if err != nil {
 		return nil, err
 	}
@@ -124,7 +125,7 @@ func checkQuotas(ctx context.Context, p *plan, dir string) error {
 func RollBack(ctx context.Context, c *client.Client, dir string, current *pb.CreateSnapshotReply, base string, warn func(string), begin func(changes int) error) error {
 	s := newSyncer(c, nil)
 	s.flags, s.affected = newFlagSet(), current.Affected
-	p, err := newPlan(ctx, s, c.MirrorEnd(dir).Diff(ctx, current.Snapshot.Name, base))
+	p, err := newPlan(ctx, s, hooks.Mirror(c, dir).Diff(ctx, current.Snapshot.Name, base))
 	if err == nil {
 		err = begin(p.names() + len(p.dirs))
 	}

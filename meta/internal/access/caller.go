@@ -4,8 +4,6 @@ import (
 	"context"
 	"slices"
 
-	protobuf "google.golang.org/protobuf/proto"
-
 	"github.com/distrifs/distrifs/internal/auth"
 	"github.com/distrifs/distrifs/internal/posix"
 	"github.com/distrifs/distrifs/meta/internal/state"
@@ -45,14 +43,6 @@ func From(ctx context.Context) *Caller {
 
 // Restricted reports whether the caller has an export. A nil caller is the master itself.
 func (c *Caller) Restricted() bool { return c != nil && c.Export != nil }
-
-// ReadOnly returns the caller with its export made read-only.
-func (c *Caller) ReadOnly() Caller {
-	limited := *c
-	limited.Export = &pb.Export{ReadOnly: true}
-	protobuf.Merge(limited.Export, c.Export)
-	return limited
-}
 
 // Squashed reports whether the caller's root is mapped to nobody.
 func (c *Caller) Squashed() bool { return c.Restricted() && c.Export.RootSquash }

@@ -40,6 +40,7 @@ type entry struct {
 	level, message, detail string
 	count                  uint64
 	recurring, hasPaths    bool // as in pb.Event
+	inode, chunk           uint64
 }
 
 // NameSelf sets how events name this master.
@@ -176,7 +177,7 @@ func (e *Events) Since(cursor uint64) (events []*pb.SharedEvent, next uint64, ch
 			events = append(events, &pb.SharedEvent{Id: v.id, Event: &pb.Event{
 				UnixMs: v.at.UnixMilli(), Level: v.level, Message: v.message, Count: v.count,
 				Detail:    clip(strings.ReplaceAll(v.detail, self, address)),
-				Recurring: v.recurring, HasPaths: v.hasPaths,
+				Recurring: v.recurring, HasPaths: v.hasPaths, Inode: v.inode, Chunk: v.chunk,
 			}})
 		}
 	}
@@ -191,6 +192,7 @@ func (e *Events) Learn(events []*pb.SharedEvent) {
 		w := s.Event
 		v := entry{
 			id: s.Id, at: time.UnixMilli(w.GetUnixMs()), count: w.GetCount(), recurring: w.GetRecurring(), hasPaths: w.GetHasPaths(),
+			inode: w.GetInode(), chunk: w.GetChunk(),
 			level: clip(w.GetLevel()), message: clip(w.GetMessage()), detail: clip(printable.Escape(w.GetDetail())),
 		}
 		if i := slices.IndexFunc(e.list, func(old entry) bool { return old.id == v.id }); i >= 0 {
@@ -207,6 +209,4 @@ func (e *Events) Learn(events []*pb.SharedEvent) {
 	}
 }
 
-func clip(text string) string {
-	return strings.ToValidUTF8(strings.Clone(text[:min(len(text), maxDetail)]), "")
-}
+func clip(text string) string { return printable.Clip(text, maxDetail) }

@@ -171,3 +171,13 @@ func TestSharedEventsCountOnce(t *testing.T) {
 	wantEvents(t, a, "2 info master is ready: m1:1 is the leader")
 	wantEvents(t, b, "2 info master is ready: m1:1 is the leader")
 }
+
+func TestOtherMastersLearnWhichFileAnEventIsAbout(t *testing.T) {
+	var leader, follower Events
+	leader.Logger(slog.New(slog.DiscardHandler)).Warn("failed", "inode", uint64(7), "chunk", proto.ChunkID(9))
+	shared, _, _ := leader.Since(0)
+	follower.Learn(shared)
+	if list := follower.List(); len(list) != 1 || list[0].Inode != 7 || list[0].Chunk != 9 {
+		t.Errorf("got %v", list)
+	}
+}

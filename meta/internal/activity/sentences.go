@@ -54,6 +54,13 @@ func (r recorder) Handle(ctx context.Context, record slog.Record) error {
 	v.hasPaths = slices.ContainsFunc(attrs, func(a slog.Attr) bool {
 		return a.Key == "path" || a.Key == "client" || a.Key == "what" && wording.Headline == event.Refused && !strings.HasPrefix(a.Value.String(), "/distrifs.")
 	})
+	for _, a := range attrs {
+		if chunk, ok := a.Value.Any().(proto.ChunkID); ok && a.Key == "chunk" {
+			v.chunk = uint64(chunk)
+		} else if inode, ok := a.Value.Any().(uint64); ok && a.Key == "inode" {
+			v.inode = inode
+		}
+	}
 	if record.Level >= slog.LevelError {
 		v.level = "error"
 	} else if record.Level >= slog.LevelWarn {

@@ -7,6 +7,7 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/distrifs/distrifs/internal/printable"
 	"github.com/distrifs/distrifs/meta/internal/paths"
 	"github.com/distrifs/distrifs/meta/internal/state"
 	"github.com/distrifs/distrifs/proto"
@@ -98,8 +99,8 @@ func (f *fsck) sendTwins() error {
 	for m := range f.twins.all(f.ctx, paths.Private(f.tree)) {
 		for _, c := range m.Chunks {
 			if err := f.send(&pb.FsckFinding{
-				Path: text(m.Path), Inode: uint64(c.Inode), Index: c.Index, Chunk: uint64(c.ID), KeptBy: paths.InSnapshot, Kind: pb.FsckKind_FSCK_LOST,
-				Detail: "it shares the chunk with a file above",
+				Path: printable.Valid(m.Path), Inode: uint64(c.Inode), Index: c.Index, Chunk: uint64(c.ID), KeptBy: paths.InSnapshot, Kind: pb.FsckKind_FSCK_LOST,
+				Detail: "it shares the chunk with a file above", BeyondAccept: true,
 				Remedy: "if the snapshot was deleted after the backup, delete it again with 'distrifs snapshot delete'",
 			}); err != nil {
 				return err

@@ -198,10 +198,13 @@ func (f *fsck) addLost(h health.Chain) {
 	default:
 		remedy = "bring its disks back, or look for " + name + " on all chunkservers" + keep
 	}
-	if _, ok := h.Withheld(); ok {
+	_, withheld := h.Withheld()
+	if withheld {
 		remedy += "; or put back the newest disks that you have, and give up what they lack with 'distrifs fsck --accept'"
 	}
-	f.add(c, pb.FsckKind_FSCK_LOST, "no replica is good: "+strings.Join(have, ", "), remedy)
+	f.addFinding(c, &pb.FsckFinding{
+		Kind: pb.FsckKind_FSCK_LOST, Detail: "no replica is good: " + strings.Join(have, ", "), Remedy: remedy, BeyondAccept: !withheld,
+	})
 }
 
 func condition(r registry.Replica) string {

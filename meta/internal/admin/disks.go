@@ -30,8 +30,6 @@ func (s *Service) DecommissionDisk(ctx context.Context, req *pb.DecommissionDisk
 	case err != nil:
 		return nil, err
 	case !req.On || disk.Decommissioned:
-	case s.cfg.Store.FeatureLevel() < proto.FeatureLevel14:
-		return refuse(proto.NotSupported, "this needs feature level 14; raise it with 'distrifs feature-level 14'")
 	case disk.Failed:
 		return refuse(proto.Invalid, `it has failed, so its chunks are copied from other chunkservers; see "A disk fails" in docs/OPERATIONS.md`)
 	case !slices.ContainsFunc(s.cfg.Nodes.Disks(node), takesOver):

@@ -8,12 +8,12 @@ import (
 	"io"
 	"maps"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
 	"github.com/distrifs/distrifs/internal/invariant"
 	"github.com/distrifs/distrifs/internal/posix"
+	"github.com/distrifs/distrifs/internal/printable"
 	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/meta/internal/paths"
 	"github.com/distrifs/distrifs/meta/internal/slots"
@@ -150,7 +150,11 @@ func reload(snapshot *state.Snapshot) (*state.State, error) {
 }
 
 func (f *fsck) add(c state.Chunk, kind pb.FsckKind, detail, remedy string) {
-	finding := &pb.FsckFinding{Inode: uint64(c.Inode), Chunk: uint64(c.ID), Kind: kind, Detail: detail, Remedy: remedy}
+	f.addFinding(c, &pb.FsckFinding{Kind: kind, Detail: detail, Remedy: remedy})
+}
+
+func (f *fsck) addFinding(c state.Chunk, finding *pb.FsckFinding) {
+	finding.Inode, finding.Chunk = uint64(c.Inode), uint64(c.ID)
 	if n := len(f.findings); f.findings[c.ID] == nil && n >= maxNamed && (n >= 2*maxNamed || !isDamage(finding)) {
 		finding.Index = c.Index
 		f.excess = append(f.excess, finding)
@@ -204,7 +208,7 @@ func (f *fsck) walk() (err error) {
 		},
 		Unreadable: func(path string, dir proto.InodeID, why proto.Kind) {
 			err = cmp.Or(err, f.send(&pb.FsckFinding{
-				Path: text(path), Inode: uint64(dir), Kind: pb.FsckKind_FSCK_DAMAGED, Detail: "the directory cannot be read: " + why.Error(),
+				Path: printable.Valid(path), Inode: uint64(dir), Kind: pb.FsckKind_FSCK_DAMAGED, Detail: "the directory cannot be read: " + why.Error(),
 			}))
 		},
 	}
@@ -213,16 +217,13 @@ func (f *fsck) walk() (err error) {
 	}
 	for m := range paths.Tree(f.ctx, paths.Private(f.tree), proto.RootInode, "/", q) {
 		for _, c := range m.Chunks {
-			if err := f.sendChunk(c, text(m.Path)); err != nil {
+			if err := f.sendChunk(c, printable.Valid(m.Path)); err != nil {
 				return err
 			}
 		}
 	}
 	return cmp.Or(err, f.ctx.Err())
 }
-
-// text makes a path fit for a string of protobuf.
-func text(path string) string { return strings.ToValidUTF8(path, "\uFFFD") }
 
 // sendChunk sends the findings about a chunk of the file at a path.
 func (f *fsck) sendChunk(c state.Chunk, path string) error {

@@ -28,7 +28,7 @@ func (f *fsck) checkCoded(t *registry.Topology, c state.Chunk) (known bool) {
 	good := fmt.Sprintf("%d of %d shards are good and %d are needed: %s", h.Count(h.Good), len(h.Members), c.Coding.Data, f.badShards(h))
 	switch {
 	case verdict == repair.Missing || h.Count(h.WillServe) < int(c.Coding.Data):
-		f.add(c, pb.FsckKind_FSCK_LOST, good, lostShardsRemedy(h))
+		f.addFinding(c, &pb.FsckFinding{Kind: pb.FsckKind_FSCK_LOST, Detail: good, Remedy: lostShardsRemedy(h), BeyondAccept: true})
 	case active && f.cfg.Repair.Obstacle() == "":
 	case verdict == repair.Degraded && h.Margin() < 0:
 		f.add(c, pb.FsckKind_FSCK_UNDER_REPLICATED, good, "it cannot be read until the doubted shards have matched their checksums; they are being verified")

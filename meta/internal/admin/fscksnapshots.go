@@ -7,6 +7,7 @@ import (
 
 	protobuf "google.golang.org/protobuf/proto"
 
+	"github.com/distrifs/distrifs/internal/printable"
 	"github.com/distrifs/distrifs/meta/internal/paths"
 	"github.com/distrifs/distrifs/meta/internal/state"
 	"github.com/distrifs/distrifs/proto"
@@ -62,7 +63,7 @@ func (k keptFiles) sendKept(c state.Chunk, name, keptBy, removal string) error {
 	k.named[c.ID] = true
 	for _, found := range k.findings[c.ID] {
 		finding := protobuf.CloneOf(found)
-		finding.Path, finding.Index, finding.Inode, finding.KeptBy = text(name), c.Index, uint64(c.Inode), keptBy
+		finding.Path, finding.Index, finding.Inode, finding.KeptBy = printable.Valid(name), c.Index, uint64(c.Inode), keptBy
 		if finding.Kind == pb.FsckKind_FSCK_LOST {
 			k.twins.add(k.tree, c)
 		}

@@ -46,9 +46,7 @@ func (n *nodeSpace) excess() uint64 {
 func (f *fsck) checkSpace() error {
 	nodes := map[proto.NodeID]*nodeSpace{}
 	for _, id := range f.cfg.Nodes.Reclaimers() {
-		if proto.LevelRangeOf(f.cfg.LevelsOf(id)).Max >= proto.FeatureLevel13 {
-			nodes[id] = &nodeSpace{node: id}
-		}
+		nodes[id] = &nodeSpace{node: id}
 	}
 	frozen := f.tree.Snapshot()
 	frozen.Survey(f.ctx, func(node proto.NodeID, id proto.ChunkID, bytes uint64) {

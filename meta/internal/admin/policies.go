@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"github.com/distrifs/distrifs/internal/posix"
+	"github.com/distrifs/distrifs/internal/printable"
 	"github.com/distrifs/distrifs/meta/internal/repair"
 	"github.com/distrifs/distrifs/meta/internal/state"
 	"github.com/distrifs/distrifs/proto"
@@ -77,7 +78,7 @@ func (s *Service) findPaths(inUse []*pb.PolicyInUse) {
 			above, _ := st.PolicyOf(at.inode)
 			st.ReadDir(at.inode, 0, func(e state.DirEntry) bool {
 				if e.Type == posix.TypeDir && len(at.path)+len(e.Name) < state.MaxAddress {
-					path := at.path + "/" + strings.ToValidUTF8(string(e.Name), "\uFFFD") // as protobuf requires
+					path := at.path + "/" + printable.Valid(string(e.Name))
 					queue = append(queue, dir{e.Inode, path})
 					if p, _ := st.PolicyOf(e.Inode); p != above && others[p] != nil && len(others[p].Paths) < pathsPerPolicy {
 						others[p].Paths = append(others[p].Paths, path)

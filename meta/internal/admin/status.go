@@ -40,7 +40,6 @@ type Config struct {
 	Log        *slog.Logger
 	Now        func() time.Time
 	InSafeMode func() bool
-	LevelsOf   func(proto.NodeID) *pb.LevelRange
 	RepairWake chan<- struct{} // requests a repair scan
 	// KeepsOrphan reports whether an unlinked file may still be needed. It is called inside Store.Read.
 	KeepsOrphan func(*state.State, proto.InodeID) bool

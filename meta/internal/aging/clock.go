@@ -82,7 +82,7 @@ func (c *Clock) Run(ctx context.Context) {
 	syncx.Every(ctx, Resolution, nil, func() {
 		ages := c.advance()
 		served := c.at.Sub(began)
-		if served < due || ages.Empty() || c.cfg.Store.FeatureLevel() < state.AgesLevel {
+		if served < due || ages.Empty() {
 			return
 		}
 		due = served + min(served, logEvery) - Resolution/2

@@ -5,12 +5,12 @@ import (
 	"io"
 	"log/slog"
 	"slices"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/distrifs/distrifs/internal/backoff"
+	"github.com/distrifs/distrifs/internal/printable"
 	"github.com/distrifs/distrifs/internal/storedbackup"
 	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/meta/internal/state"
@@ -222,7 +222,7 @@ func (d *Distributor) Status(nodes []*pb.NodeStatus) *pb.BackupStatus {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if d.fault != nil && time.Since(d.failingSince) >= min(d.cfg.Every, warnAfter) {
-		status.Fault = strings.ToValidUTF8(d.fault.Error(), "\uFFFD") // as protobuf requires
+		status.Fault = printable.Valid(d.fault.Error())
 	}
 	return status
 }

@@ -61,9 +61,6 @@ type Config struct {
 	Log        *slog.Logger
 	Now        func() time.Time
 	RepairWake chan<- struct{} // requests a repair scan
-	// RecoveryOrigin returns the origin under which the recovery of a file's length is logged below
-	// feature level 8.
-	RecoveryOrigin func(proto.InodeID) state.Origin
 	// MayReclaim reports whether an expired session may still commit its writes to a file.
 	MayReclaim func(proto.InodeID) bool
 	// EmptyDiskCaches accompanies a change of data that no change counter shows.

@@ -73,15 +73,7 @@ func (m *Manager) RecoverLength(ctx context.Context, ino proto.InodeID) (known b
 		return false, proto.E(proto.Unavailable, "recover length of", wire.InodeName(ino),
 			"no chunkserver with its last chunk answers")
 	}
-	var logged state.Command = recovery
-	if m.cfg.Store.FeatureLevel() < proto.FeatureLevel8 {
-		commit := recovery.AsCommit(m.cfg.Store.Attr(ino))
-		commit.Origin, logged = m.cfg.RecoveryOrigin(ino), commit
-	}
-	result, err := m.cfg.Store.Propose(logged)
-	if result.Repeated || result.Kind == proto.SessionExpired { // the origin's slot is used or gone
-		return false, proto.Unavailable
-	}
+	_, err = m.cfg.Store.Propose(recovery)
 	if err == nil && !c.Committed && recovery.Size > 0 {
 		if m.writers.remove(c.ID); fenceErr != nil {
 			m.fencing.add(ino, []proto.ChunkID{c.ID})

@@ -38,7 +38,7 @@ func (m *Manager) query(ctx context.Context, c state.Chunk, suspects []proto.Nod
 			return
 		}
 	}
-	unknown := m.Health(c).Select(func(x registry.Member) bool { return x.Connected && x.Queryable && !x.Known })
+	unknown := m.Health(c).Select(func(x registry.Member) bool { return x.Connected && !x.Known })
 	m.cfg.Commands.Each(unknown, "replica query", c, func(node proto.NodeID) error {
 		ctx := ctx
 		if slices.Contains(suspects, node) {
@@ -74,15 +74,15 @@ func (m *Manager) Check(c state.Chunk) {
 }
 
 // awaitsRegistration reports whether a member may be about to register with a new master, or to
-// report to it. Chunkservers that cannot be queried are of a release that reconnects slowly. A
-// member that is only late is not dropped for a single survivor, whose disk may fail next.
+// report to it. A member that is only late is not dropped for a single survivor, whose disk may fail
+// next.
 func (m *Manager) awaitsRegistration(h health.Chain, f failure) bool {
 	age := m.cfg.Now().Sub(m.started)
 	if age >= m.cfg.DeadAfter {
 		return false
 	}
 	dispensable := f.unwritten || len(h.Survivors(false, f.suspects, 0)) > 1
-	overdue := age >= RegistrationWait && dispensable && slices.ContainsFunc(h.Members, func(x registry.Member) bool { return x.Queryable })
+	overdue := age >= RegistrationWait && dispensable && slices.ContainsFunc(h.Members, func(x registry.Member) bool { return x.Registered })
 	for i, x := range h.Members {
 		if h.Status[i] == health.Pending && !slices.Contains(f.suspects, x.Node) && (x.Alive || !overdue) {
 			return true

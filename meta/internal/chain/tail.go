@@ -44,7 +44,7 @@ func (m *Manager) TailIsZero(ctx context.Context, ino proto.InodeID) bool {
 // to them.
 func (m *Manager) endsBy(ctx context.Context, c state.Chunk, length uint64) bool {
 	hidden, unfenced := m.fencing.restrictions(c.ID)
-	silent := func(x registry.Member) bool { return !x.Connected || !x.Queryable }
+	silent := func(x registry.Member) bool { return !x.Connected }
 	if hidden || unfenced || slices.ContainsFunc(m.cfg.Nodes.Members(c), silent) {
 		return false
 	}

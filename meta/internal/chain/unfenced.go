@@ -56,9 +56,6 @@ func (m *Manager) SecureUnfenced(ctx context.Context, volumes state.VolumeSet) e
 		case m.fencing.untried(c.ID):
 			return wire.BusyWith(c.Inode, "%s, which an expired session was writing, is still being recovered")
 		case !m.outOfReach(c) && m.fenceInPlaceNow(ctx, c.ID):
-		case m.cfg.Store.FeatureLevel() < proto.FeatureLevel13:
-			return wire.BusyWith(c.Inode, "an expired session was writing %s, and no chunkserver can recover it; "+
-				"bring them back, remove the file, or raise the feature level")
 		default:
 			marks = append(marks, state.UnfencedChunk{Chunk: c.ID, Version: c.Version, Inode: c.Inode})
 		}

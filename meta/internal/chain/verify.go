@@ -70,7 +70,7 @@ func viewOf(h health.Chain) (view string) {
 
 // withWrites is Health with the write counts of the connected members. It fails unless all answer.
 func (m *Manager) withWrites(ctx context.Context, c state.Chunk) (_ health.Chain, ok bool) {
-	readable := func(x registry.Member) bool { return x.Connected && x.Queryable && !x.Holds.Offline() }
+	readable := func(x registry.Member) bool { return x.Connected && !x.Holds.Offline() }
 	type count struct {
 		version proto.Version
 		writes  uint32

@@ -224,7 +224,7 @@ func (c *Claim) admit(ctx context.Context, want leases.Want, check Check) error 
 			if kind = check(st); want >= leases.Write {
 				kind = c.refuseSnapshots(kind)
 			}
-			if kind == proto.OK && want == leases.Own && !c.flagsAllowWriter(st, c.inodes[0]) {
+			if kind == proto.OK && want == leases.Own && !flagsAllowWriter(st, c.inodes[0]) {
 				kind = proto.NotPermitted
 			}
 			c.noteGrowing(st)
@@ -398,7 +398,7 @@ func (c *Claim) grant(t *leases.Table) {
 	mode := func(ino proto.InodeID, exclusive bool) leases.Mode {
 		if exclusive && !c.paused(ino) && !c.LockedOut(c.st, ino) && (c.OpensForWriting || sessions.IsOpenOnlyBy(c.call.Session, ino)) &&
 			c.call.Peer.MayWrite(c.st, ino) && !c.MustAsk(c.st, ino) && !c.leases.absentConflict(id, ino, leases.Own) &&
-			!c.PredatesQuotaOn(c.st, ino) && c.flagsAllowWriter(c.st, ino) && !c.mayMissReflink(ino) {
+			flagsAllowWriter(c.st, ino) {
 			return leases.Exclusive
 		}
 		return leases.Shared
@@ -407,7 +407,7 @@ func (c *Claim) grant(t *leases.Table) {
 		contended, mayCache := c.leases.contention.read(ino, id)
 		switch {
 		case slices.Contains(c.unknownLength, ino), c.withholds(ino):
-		case !contended || !sessions.Supports(c.call.Session, proto.FeatureLevel7):
+		case !contended:
 			if want := mode(ino, ino == c.WantExclusive && !c.growing[i]); add(ino, want) < want && c.Listing.Recall {
 				c.recallForListing(t, ino, want)
 			}
@@ -554,4 +554,9 @@ func (c *Claim) recoverLength(ctx context.Context, ino proto.InodeID) error {
 		c.unknownLength = append(c.unknownLength, ino)
 	}
 	return nil
+}
+
+// flagsAllowWriter reports whether an inode's flags let a client write to it under a lease.
+func flagsAllowWriter(st *state.State, ino proto.InodeID) bool {
+	return st.Flags(ino)&^proto.AppendOnly == 0
 }

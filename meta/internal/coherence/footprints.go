@@ -155,7 +155,7 @@ func (f *Footprints) Cover(c *Claim) error {
 	need(footprint.Cached, c.Grants.GetShared()...)
 	need(footprint.Cached, c.Grants.GetSearch()...)
 	need(footprint.Written, c.Grants.GetExclusive()...)
-	need(footprint.Written, c.Grants.GetChunks().GetInode(), c.Grants.GetRanges().GetInode())
+	need(footprint.Written, c.Grants.GetRanges().GetInode())
 	need(openHold, uint64(opened))
 	need(c.givenAs, c.given...)
 	t.mu.Unlock()
@@ -298,7 +298,7 @@ func (f *Footprints) Recalled(s *session.Session) {
 // Run trims footprints until ctx ends.
 func (f *Footprints) Run(ctx context.Context) {
 	syncx.Every(ctx, trimEvery, f.wake, func() {
-		if st := f.leases.cfg.Store; st.FeatureLevel() < proto.FeatureLevel9 || st.Full() {
+		if f.leases.cfg.Store.Full() {
 			return
 		}
 		var round sync.WaitGroup

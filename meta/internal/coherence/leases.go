@@ -99,9 +99,7 @@ func NewLeases(cfg LeaseConfig) *Leases {
 		Journal: newJournal(cfg.JournalSeed), cfg: cfg, graceOver: make(chan struct{}),
 		table: leases.New(limits, cfg.Sessions.Now), contention: newContention(cfg.Sessions.Now),
 		changers: map[proto.InodeID]*Claim{}, waiting: map[proto.SessionID]waitRecord{},
-	}
-	if cfg.Store.FeatureLevel() >= proto.FeatureLevel9 {
-		l.restated, l.watched = map[proto.InodeID]bool{}, map[proto.InodeID]chan struct{}{}
+		restated: map[proto.InodeID]bool{}, watched: map[proto.InodeID]chan struct{}{},
 	}
 	l.mutations.current.Store(new(atomic.Int64))
 	l.CheckGrace()
@@ -214,6 +212,19 @@ func (l *Leases) heldExclusively(ino proto.InodeID) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return !l.table.Free(0, ino, leases.Shared)
+}
+
+// Strongest returns the highest mode in which a session holds an inode.
+func (l *Leases) Strongest(ino proto.InodeID) leases.Mode {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	switch {
+	case l.table.Free(0, ino, leases.None):
+		return leases.None
+	case l.table.Free(0, ino, leases.Shared):
+		return leases.Shared
+	}
+	return leases.Exclusive
 }
 
 // Forget drops the leases on inodes that were reaped.

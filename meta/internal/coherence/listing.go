@@ -30,7 +30,7 @@ func (c *Claim) recallForListing(t *leases.Table, ino proto.InodeID, mode leases
 		keep, want = leases.None, leases.Write
 	}
 	id := c.call.SessionID()
-	if t.AskOthers(id, ino, keep); !t.Free(id, ino, keep) && !t.HoldsChunks(id, ino) {
+	if t.AskOthers(id, ino, keep); !t.Free(id, ino, keep) && !t.HoldsRanges(id, ino) {
 		c.Listing.recalled = append(c.Listing.recalled, recalledLease{ino, want})
 	}
 }

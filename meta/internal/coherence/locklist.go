@@ -2,9 +2,9 @@ package coherence
 
 import (
 	"context"
-	"strings"
 	"time"
 
+	"github.com/distrifs/distrifs/internal/printable"
 	"github.com/distrifs/distrifs/meta/internal/session"
 	"github.com/distrifs/distrifs/meta/locks"
 	"github.com/distrifs/distrifs/proto"
@@ -37,8 +37,7 @@ func (l *ListedLock) Wire() *pb.ListedLock {
 
 // describeBy keeps the greater age, because a failover resets the master's and a restart the mount's.
 func (l *ListedLock) describeBy(e *pb.LockReport_Entry) {
-	name := e.GetProcessName()
-	l.ProcessName, l.ProcessExited = strings.ToValidUTF8(name[:min(len(name), maxProcessName)], ""), e.GetProcessExited()
+	l.ProcessName, l.ProcessExited = printable.Clip(e.GetProcessName(), maxProcessName), e.GetProcessExited()
 	l.Age = max(l.Age, time.Duration(min(e.GetAgeMs(), uint64(maxAge.Milliseconds())))*time.Millisecond)
 }
 

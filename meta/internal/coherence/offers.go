@@ -108,7 +108,7 @@ func (c *Claim) mayChangeUnasked(t *leases.Table, ino proto.InodeID) bool {
 
 // PrepareOffers gives the cluster a cache epoch if a session needs one. A term without leases ends
 // the epoch instead, because files that are open already may then be written unannounced. Call it
-// before the session is welcomed, and again now and then: the feature level may rise.
+// before the session is welcomed, and again now and then, because a restore ends the epoch.
 func (l *Leases) PrepareOffers(s *session.Session) error {
 	if l.granting() && !s.HasDiskCache() {
 		return nil
@@ -119,7 +119,7 @@ func (l *Leases) PrepareOffers(s *session.Session) error {
 	case !l.granting() && epoch != 0:
 		_, err := l.cfg.Store.Propose(&state.SetCacheEpoch{})
 		return err
-	case l.granting() && epoch == 0 && l.cfg.Store.FeatureLevel() >= proto.FeatureLevel15:
+	case l.granting() && epoch == 0:
 		return l.beginCacheEpoch()
 	}
 	return nil

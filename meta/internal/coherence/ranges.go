@@ -26,25 +26,21 @@ const maxChunksAround = 64
 
 // Write is the write for which an exclusive lease is requested. The zero value needs the whole file.
 type Write struct {
-	bytes    byterange.Range
-	next     byterange.Stripes
-	gap      bool // it extends the file from beyond the end that its client knows
-	inChunks bool // the client or the next leader may know only chunk leases
+	bytes byterange.Range
+	next  byterange.Stripes
+	gap   bool // it extends the file from beyond the end that its client knows
 }
 
 // WriteOf returns the write that a request names, for a file of this size.
-func WriteOf(st *state.State, req *pb.AcquireRequest, size uint64) Write {
-	w, chunks := req.Write, byterange.Chunks(req.Chunks.GetFirst(), req.Chunks.GetEnd(), st.Config().ChunkSize)
-	switch level := st.FeatureLevel(); {
-	case level >= proto.FeatureLevel9 && w.GetStart() < w.GetEnd() && w.End <= state.MaxFileSize:
-		return Write{
-			bytes: byterange.Range{Start: w.Start, End: w.End}, gap: w.Gap && w.Start >= size,
-			next: byterange.Stripes{Start: w.NextStart, Length: w.NextLength, Stride: w.NextStride, Count: w.NextCount},
-		}
-	case level >= proto.FeatureLevel7 && chunks.Start < chunks.End:
-		return Write{bytes: chunks, inChunks: true}
+func WriteOf(req *pb.AcquireRequest, size uint64) Write {
+	w := req.Write
+	if w.GetStart() >= w.GetEnd() || w.End > state.MaxFileSize {
+		return Write{}
 	}
-	return Write{}
+	return Write{
+		bytes: byterange.Range{Start: w.Start, End: w.End}, gap: w.Gap && w.Start >= size,
+		next: byterange.Stripes{Start: w.NextStart, Length: w.NextLength, Stride: w.NextStride, Count: w.NextCount},
+	}
 }
 
 // tailCheck is what a claim has learned of the bytes beyond the end of its file.
@@ -57,24 +53,13 @@ type tailCheck struct {
 
 // addWrite fills the empty claim.
 func (c *Claim) addWrite(t *leases.Table, ino proto.InodeID) {
-	if w := c.Write; w.inChunks {
-		t.AddChunks(&c.queued, ino, leases.Span{First: w.bytes.Start, End: w.bytes.End})
-	} else {
-		t.AddRange(&c.queued, ino, w.bytes, w.gap)
-	}
+	t.AddRange(&c.queued, ino, c.Write.bytes, c.Write.gap)
 	c.tail = tailCheck{wanted: c.Write.gap}
 }
 
 // grantWrite turns the granted claim into a lease, unless the tail must be checked first.
 func (c *Claim) grantWrite(t *leases.Table, ino proto.InodeID) {
-	id, chunkSize := c.call.SessionID(), c.st.Config().ChunkSize
-	if c.Write.inChunks {
-		if span, ok := t.AcquireChunks(&c.queued); ok {
-			lease := &pb.ChunkLease{Inode: uint64(ino), First: span.First / chunkSize, End: span.End / chunkSize}
-			c.Grants = &pb.Grants{Recalls: t.Sent(id), Chunks: lease}
-		}
-		return
-	}
+	id := c.call.SessionID()
 	checked := c.tail.wanted && t.Free(0, ino, leases.None)
 	switch attr, _ := c.st.Attr(ino); {
 	case checked && !c.tail.done:
@@ -124,12 +109,13 @@ func (w *Write) ranges(st *state.State, ino proto.InodeID) (needed byterange.Ran
 	return needed, extra
 }
 
-// restoreRanges enters the chunk leases and range leases that a resuming session states.
+// restoreRanges enters the range leases that a resuming session states. A client of 0.5.0 may also
+// hold leases on whole chunks, from before its cluster was raised to the oldest supported level.
 func restoreRanges(t *leases.Table, id proto.SessionID, hello *pb.Hello, chunkSize uint64) {
 	chunks, ranges := hello.GetChunkLeases(), hello.GetRangeLeases()
 	for _, l := range chunks[:min(len(chunks), maxSessionLeases)] {
 		r := byterange.Chunks(l.GetFirst(), l.GetEnd(), chunkSize)
-		t.RestoreChunks(id, proto.InodeID(l.GetInode()), leases.Span{First: r.Start, End: r.End})
+		t.RestoreRanges(id, proto.InodeID(l.GetInode()), byterange.Set(nil).Add(r), false)
 	}
 	for _, l := range ranges[:min(len(ranges), maxSessionLeases)] {
 		t.RestoreRanges(id, proto.InodeID(l.GetInode()), byterange.Decode(l.GetRanges()), l.GetZeroTail())

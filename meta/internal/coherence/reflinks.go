@@ -16,7 +16,7 @@ import (
 // its exclusive lease. The log remembers such files (state.UnannouncedReflink).
 //
 // A truncation by path does neither if a listing has brought the exclusive lease. It therefore
-// locates its chunk again, and clients too old for that get no such lease.
+// locates its chunk again.
 
 // HoldReflinkSource keeps other sessions from changing a file until release is called. The caller has
 // begun a session.Reflinks, which holds back new opens. It fails with Busy if another session may be
@@ -62,9 +62,4 @@ func (c *Claim) AnnounceReflink(ctx context.Context, ino proto.InodeID) error {
 		return err
 	}
 	return writer.announce(ino)
-}
-
-// mayMissReflink reports whether the session could write to a shared chunk under an exclusive lease.
-func (c *Claim) mayMissReflink(ino proto.InodeID) bool {
-	return state.UnannouncedReflink(c.st, ino) && !c.leases.cfg.Sessions.Supports(c.call.Session, state.DeferredReflinkLevel)
 }

@@ -102,7 +102,7 @@ func TrackFull(ctx context.Context) (context.Context, *FullNodes) {
 	return context.WithValue(ctx, fullKey{}, full), full
 }
 
-// Query has a node state what it holds of a chunk. The node must be queryable.
+// Query has a node state what it holds of a chunk.
 func (s *Sender) Query(ctx context.Context, node proto.NodeID, chunk proto.ChunkID) error {
 	_, err := s.Describe(ctx, node, chunk)
 	return err
@@ -120,7 +120,7 @@ type VersionOptions struct {
 	Authoritative bool // accept an unclean replica as it is; otherwise that is an error
 	Unclean       bool // mark the replica unclean: it may differ from others of this version
 	Verify        bool // first compare every block with its checksum
-	Sync          bool // make its bytes durable too; chunkservers below feature level 6 ignore it
+	Sync          bool // make its bytes durable too
 
 	// GrowingFrom is state.GrowingFrom, for Authoritative: a power cut may have left gaps after it.
 	GrowingFrom uint64

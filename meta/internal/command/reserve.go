@@ -10,19 +10,16 @@ import (
 )
 
 // Reserve has a node durably allocate blocks of its replica, which it creates if the chunk is not
-// committed. A chunkserver that predates reservations only creates the replica.
+// committed.
 func (s *Sender) Reserve(ctx context.Context, node proto.NodeID, c state.Chunk, blocks blockset.Set) error {
 	_, err := s.send(ctx, s.CopyTimeout, node, c.ID, &pb.NodeCommand{Command: &pb.NodeCommand_Reserve{Reserve: &pb.ReserveBlocks{
 		Chunk: uint64(c.ID), Version: uint64(c.Version), Create: !c.Committed, Blocks: blocks.Encode(nil),
 	}}})
-	if proto.KindOf(err) == proto.NotSupported {
-		_, err = s.SetVersion(ctx, node, c, VersionOptions{Create: !c.Committed, Sync: true})
-	}
 	return err
 }
 
 // Release has a node end the reservation of blocks of its replica. It returns the encoded
-// reservation that remains, which is nil if the chunkserver predates reservations.
+// reservation that remains.
 func (s *Sender) Release(ctx context.Context, node proto.NodeID, chunk proto.ChunkID, blocks blockset.Set) ([]byte, error) {
 	ctx, cancel := context.WithTimeout(ctx, s.Timeout)
 	defer cancel()
@@ -30,9 +27,6 @@ func (s *Sender) Release(ctx context.Context, node proto.NodeID, chunk proto.Chu
 		Epoch:   uint64(s.Cluster.Epoch),
 		Command: &pb.NodeCommand_Release{Release: &pb.ReleaseBlocks{Chunk: uint64(chunk), Blocks: blocks.Encode(nil)}},
 	})
-	if proto.KindOf(err) == proto.NotSupported {
-		return nil, nil
-	}
 	return result.GetReserved(), err
 }
 

@@ -16,20 +16,9 @@ func (s *Sender) SyncReplicas(ctx context.Context, node proto.NodeID, chunks []s
 	for _, c := range chunks {
 		list.Chunks, list.Versions = append(list.Chunks, uint64(c.ID)), append(list.Versions, uint64(c.Version))
 	}
-	result, err := s.Nodes.Execute(ctx, node, 0, &pb.NodeCommand{Epoch: uint64(s.Cluster.Epoch), Command: &pb.NodeCommand_Sync{Sync: list}})
+	result, _ := s.Nodes.Execute(ctx, node, 0, &pb.NodeCommand{Epoch: uint64(s.Cluster.Epoch), Command: &pb.NodeCommand_Sync{Sync: list}})
 	for _, id := range result.GetSynced() {
 		synced = append(synced, proto.ChunkID(id))
-	}
-	if proto.KindOf(err) != proto.NotSupported {
-		return synced
-	}
-	for _, c := range chunks { // a chunkserver of 0.4.0 or older
-		if s.Nodes.Holds(node, c).Version != c.Version { // the command would raise it without a resync
-			continue
-		}
-		if _, err := s.SetVersion(ctx, node, c, VersionOptions{Sync: true}); err == nil {
-			synced = append(synced, c.ID)
-		}
 	}
 	return synced
 }
@@ -40,8 +29,5 @@ func (s *Sender) IsFilled(ctx context.Context, node proto.NodeID, c state.Chunk,
 	defer cancel()
 	query := &pb.CheckFilled{Chunk: uint64(c.ID), Version: uint64(c.Version), Start: start, End: end}
 	result, err := s.Nodes.Execute(ctx, node, 0, &pb.NodeCommand{Epoch: uint64(s.Cluster.Epoch), Command: &pb.NodeCommand_CheckFilled{CheckFilled: query}})
-	if proto.KindOf(err) == proto.NotSupported { // a chunkserver of 0.4.0 or older can never rule out a gap
-		return false, nil
-	}
 	return result.GetFilled(), err
 }

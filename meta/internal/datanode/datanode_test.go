@@ -31,7 +31,7 @@ func (permissive) Reconcile(*pb.RegisterDataNodeRequest, bool) (*pb.Reconciliati
 func (permissive) UnmountedReason() string                         { return "" }
 func (permissive) Mark() *pb.RestoreMark                           { return nil }
 func (permissive) EpochToStore(*pb.RegisterDataNodeRequest) uint64 { return 1 }
-func (permissive) Check(string, string, *pb.LevelRange) error      { return nil }
+func (permissive) Check(string, *pb.LevelRange) error              { return nil }
 func (permissive) SetNode(proto.NodeID, *pb.LevelRange)            {}
 
 // newService returns a Service for which every dial fails with dialErr.

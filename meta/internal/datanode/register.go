@@ -63,11 +63,8 @@ func (s *Service) register(ctx context.Context, req *pb.RegisterDataNodeRequest)
 	if err := s.checkCluster(p, req); err != nil {
 		return nil, err
 	}
-	if err := s.cfg.Levels.Check(opRegister, p.address, req.Levels); err != nil {
-		return nil, err
-	}
-	if s.cfg.Fence() != nil && proto.LevelRangeOf(req.Levels).Max < proto.FeatureLevel10 {
-		return nil, p.refusal(proto.NotSupported, "this cluster uses snapshots, which it cannot protect: upgrade it")
+	if err := s.cfg.Levels.Check("chunkserver", req.Levels); err != nil {
+		return nil, p.refusal(proto.NotSupported, "%s", proto.ToFailure(err).Detail)
 	}
 	if level := s.cfg.Store.FeatureLevel(); level >= state.ChangesLevel && proto.LevelRangeOf(req.Levels).Max < state.ChangesLevel {
 		return nil, p.refusal(proto.NotSupported, "this cluster is at feature level %d, whose replicas it cannot keep: upgrade it", level)
@@ -126,11 +123,10 @@ func (s *Service) register(ctx context.Context, req *pb.RegisterDataNodeRequest)
 
 func (s *Service) admit(node proto.NodeID, req *pb.RegisterDataNodeRequest) (*pb.RegisterDataNodeReply, error) {
 	who := registry.Identity{Node: node, Instance: req.Instance, Incarnation: req.Incarnation, Address: req.Address, Version: req.Version}
-	who.Queryable = proto.LevelRangeOf(req.Levels).Max >= proto.FeatureLevel4
 	who.LostPower = req.LostPower
 	who.CopiedAt = s.rollbackOf(node).copiedAt
 	site := siteOf(req)
-	who.Site, who.NoShards = &site, proto.LevelRangeOf(req.Levels).Max < proto.FeatureLevel6
+	who.Site = &site
 	if err := s.logSite(node, site); err != nil {
 		return nil, &proto.Error{Kind: proto.KindOf(err), Op: opRegister, Subject: req.Address, Err: err}
 	}

@@ -33,7 +33,7 @@ type Freshness interface {
 	CheckChunkserver(context.Context, *pb.RegisterDataNodeRequest) error
 	EpochToStore(*pb.RegisterDataNodeRequest) uint64
 	// Subscribe signals when Position is to be sent. Session 0 stands for all changes.
-	Subscribe(proto.SessionID, *pb.LevelRange) (due <-chan struct{}, cancel func())
+	Subscribe(proto.SessionID) (due <-chan struct{}, cancel func())
 	Position() *pb.LogPosition
 	IsConfirmed() bool
 	// UnmountedReason is empty unless the master seems to run on a bare mount point.
@@ -50,9 +50,8 @@ type Reconciler interface {
 
 // Levels records the feature levels that chunkservers support.
 type Levels interface {
-	Check(op, peer string, stated *pb.LevelRange) error
+	Check(role string, stated *pb.LevelRange) error
 	SetNode(proto.NodeID, *pb.LevelRange)
-	OfNode(proto.NodeID) *pb.LevelRange
 }
 
 // Config holds the dependencies and settings of a Service. All fields are required.
@@ -139,12 +138,9 @@ func (s *Service) Heartbeat(stream HeartbeatStream) error {
 
 func (s *Service) serve(stream HeartbeatStream, conn *registry.Stream, first *pb.HeartbeatRequest, beats <-chan *pb.HeartbeatRequest, ended <-chan error) error {
 	var logged atomic.Uint64
-	announce, unsubscribe := s.cfg.Freshness.Subscribe(0, s.cfg.Levels.OfNode(proto.NodeID(first.Node)))
+	announce, unsubscribe := s.cfg.Freshness.Subscribe(0)
 	defer unsubscribe()
-	send := stream.Send
-	if first.Batches {
-		send = func(command *pb.NodeCommand) error { return stream.Send(withWaiting(command, conn.Commands())) }
-	}
+	send := func(command *pb.NodeCommand) error { return stream.Send(withWaiting(command, conn.Commands())) }
 	err := stream.Send(s.acknowledge(conn, first, &logged))
 	for err == nil {
 		select {

@@ -15,7 +15,7 @@
 //
 // # Locks and blocking
 //
-// The mutexes are leaves, except that Service.clients is held across one proposal. A chunk's lock is
-// never held while leases are recalled, because their holders may need it to write back. InDoubt
-// runs inside Store.Read. The methods that take a context wait for chunkservers and the log.
+// The mutexes are leaves. A chunk's lock is never held while leases are recalled, because their
+// holders may need it to write back. InDoubt runs inside Store.Read. The methods that take a context
+// wait for chunkservers and the log.
 package durability

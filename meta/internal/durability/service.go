@@ -48,44 +48,10 @@ type Service struct {
 	chunkSize uint64
 	resolving sync.Map // by proto.InodeID: a channel that is closed when the attempt ends
 	losses    losses
-
-	clients    sync.Mutex
-	oldClients int // session streams of clients that do not report their syncs
 }
 
 // New returns a Service. The caller must start Run.
 func New(cfg Config) *Service { return &Service{cfg: cfg, chunkSize: cfg.Store.Config().ChunkSize} }
-
-// AdmitClient precedes a client's Welcome. leave follows the end of its stream.
-func (s *Service) AdmitClient(levels proto.LevelRange) (leave func(), err error) {
-	if levels.Max >= state.SyncTrackingLevel {
-		return func() {}, nil
-	}
-	leave = func() {
-		s.clients.Lock()
-		defer s.clients.Unlock()
-		s.oldClients--
-	}
-	s.clients.Lock()
-	defer s.clients.Unlock()
-	if err := s.logOldClients(true); err != nil {
-		return nil, err
-	}
-	s.oldClients++
-	return leave, nil
-}
-
-// logOldClients needs s.clients.
-func (s *Service) logOldClients(present bool) (err error) {
-	var needed bool
-	s.cfg.Store.Read(func(st *state.State) {
-		needed = st.FeatureLevel() >= state.SyncTrackingLevel && state.UnsyncedOf(st).OldClients() != present
-	})
-	if needed {
-		_, err = s.cfg.Store.Propose(&state.SetOldClients{Present: present})
-	}
-	return err
-}
 
 // MarkSynced logs those syncs that change anything.
 func (s *Service) MarkSynced(files []state.SyncedFile) error { return s.markSynced(files, false) }
@@ -112,13 +78,9 @@ type watch struct {
 func (s *Service) Run(ctx context.Context) {
 	var watches map[proto.InodeID]watch
 	syncx.Every(ctx, roundEvery, nil, func() {
-		s.clients.Lock()
-		_ = s.logOldClients(s.oldClients > 0) // the next round tries again
-		s.clients.Unlock()
-
 		var due, doubtful []proto.InodeID
 		watches, due, doubtful = s.survey(watches)
-		_ = s.markSynced(s.syncLogged(ctx, due), s.cfg.Store.FeatureLevel() >= state.RewriteLevel) // likewise
+		_ = s.markSynced(s.syncLogged(ctx, due), s.cfg.Store.FeatureLevel() >= state.RewriteLevel) // the next round tries again
 		syncx.Each(doubtful, parallel, func(_ int, ino proto.InodeID) { s.Resolve(ctx, ino) })
 		s.losses.report(s.cfg.Log, len(doubtful) > 0)
 	})

@@ -1,6 +1,12 @@
 // Package feature manages the cluster's feature level, which decides what formats and messages may
-// be used. The level is logged and only ever rises, and only when every peer is known to support
-// the new one, so that an upgrade can be rolled back until then.
+// be used.
 //
-// Levels.mu is a leaf. Init and Raise wait for the log.
+// # Invariants
+//
+//   - The level is logged, and only rises.
+//   - A term serves at proto.OldestLevel or above. Migrate raises older stored data to that.
+//   - An operator raises it further, and only when every peer is known to support the new level. An
+//     upgrade can be rolled back until then.
+//
+// Levels.mu is a leaf. Init, Migrate and Raise wait for the log.
 package feature

@@ -43,29 +43,20 @@ type Levels struct {
 	stated map[proto.NodeID]*pb.LevelRange
 }
 
-// Init sets the level of a cluster that has never served.
-func Init(st *store.Store, level proto.FeatureLevel) error {
-	if st.Config().Epoch != 0 || level <= st.FeatureLevel() {
-		return nil
-	}
-	_, err := st.Propose(&state.RaiseFeatureLevel{Level: level})
-	return err
-}
-
 // New returns Levels that know no chunkserver's range yet.
 func New(st *store.Store, nodes Nodes, sessions Sessions, masters Masters, log *slog.Logger) *Levels {
 	return &Levels{store: st, nodes: nodes, sessions: sessions, masters: masters, log: log, stated: map[proto.NodeID]*pb.LevelRange{}}
 }
 
-// Check refuses a peer that cannot work at the cluster's level. Levels 2 to 5 change only the
-// masters' own files, so programs built for level 1 remain welcome. They cannot find a new leader.
-func (l *Levels) Check(op, peer string, stated *pb.LevelRange) error {
+// Check refuses a client or chunkserver that cannot work at the cluster's level. One of 0.5.0 may
+// stay at a higher level, because it meets only what it has asked for.
+func (l *Levels) Check(role string, stated *pb.LevelRange) error {
 	level, supported := l.store.FeatureLevel(), proto.LevelRangeOf(stated)
-	if supported.Overlaps(proto.LevelRange{Min: proto.FeatureLevel1, Max: level}) {
-		return nil
+	if supported.Min > level {
+		return proto.E(proto.NotSupported, "", "", fmt.Sprintf(
+			"this %s supports feature %v and the cluster is at level %d: upgrade the cluster first", role, supported, level))
 	}
-	return proto.E(proto.NotSupported, op, peer, fmt.Sprintf(
-		"it supports feature %v and the cluster is at level %d: upgrade the cluster first", supported, level))
+	return proto.CheckRelease(role, supported)
 }
 
 // SetNode records the range of a chunkserver that has registered.
@@ -75,8 +66,8 @@ func (l *Levels) SetNode(id proto.NodeID, stated *pb.LevelRange) {
 	l.stated[id] = proto.LevelRangeOf(stated).Wire()
 }
 
-// OfNode returns nil for a chunkserver that has not registered in this term.
-func (l *Levels) OfNode(id proto.NodeID) *pb.LevelRange {
+// ofNode returns nil for a chunkserver that has not registered in this term.
+func (l *Levels) ofNode(id proto.NodeID) *pb.LevelRange {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.stated[id]
@@ -86,7 +77,7 @@ func (l *Levels) OfNode(id proto.NodeID) *pb.LevelRange {
 func (l *Levels) AddStatus(status *pb.StatusReply) {
 	status.FeatureLevel, status.Levels = uint32(l.store.FeatureLevel()), proto.SupportedLevels().Wire()
 	for _, n := range status.Nodes {
-		n.Levels = l.OfNode(proto.NodeID(n.Node))
+		n.Levels = l.ofNode(proto.NodeID(n.Node))
 	}
 }
 
@@ -116,37 +107,11 @@ func (l *Levels) Raise(req *pb.OperateRequest) error {
 	return nil
 }
 
-// CheckConnected fails if a client or a live chunkserver is known not to support a level. They may
-// join a cluster of a higher level as long as it uses nothing that they would misunderstand.
-func (l *Levels) CheckConnected(level proto.FeatureLevel) error {
-	var peers []string
-	lacks := func(stated *pb.LevelRange) bool { return stated != nil && proto.LevelRangeOf(stated).Max < level }
-	for _, n := range l.nodes.Status() {
-		if n.Alive && lacks(l.OfNode(proto.NodeID(n.Node))) {
-			peers = append(peers, fmt.Sprintf("chunkserver %d (%q)", n.Node, n.Address))
-		}
-	}
-	for _, s := range l.sessionStatus() {
-		if lacks(s.Levels) {
-			peers = append(peers, fmt.Sprintf("session %d (%q)", s.Session, s.Client))
-		}
-	}
-	if len(peers) == 0 {
-		return nil
-	}
-	return proto.E(proto.NotSupported, "", "", upgradeFirst(peers))
-}
-
 func upgradeFirst(peers []string) string {
 	if more := len(peers) - maxNamedPeers; more > 0 {
 		peers = append(peers[:maxNamedPeers], fmt.Sprintf("and %d more", more))
 	}
 	return "first upgrade, unmount or decommission these: " + strings.Join(peers, "; ")
-}
-
-func (l *Levels) sessionStatus() (sessions []*pb.SessionStatus) {
-	l.store.Read(func(st *state.State) { sessions = l.sessions.Status(st) })
-	return sessions
 }
 
 // peersLacking describes the peers that are not known to support a level.
@@ -163,10 +128,12 @@ func (l *Levels) peersLacking(level proto.FeatureLevel) (peers []string) {
 	}
 	for _, n := range l.nodes.Status() {
 		if n.Alive || !n.Decommissioned {
-			check(fmt.Sprintf("chunkserver %d (%q)", n.Node, n.Address), l.OfNode(proto.NodeID(n.Node)))
+			check(fmt.Sprintf("chunkserver %d (%q)", n.Node, n.Address), l.ofNode(proto.NodeID(n.Node)))
 		}
 	}
-	for _, s := range l.sessionStatus() {
+	var sessions []*pb.SessionStatus
+	l.store.Read(func(st *state.State) { sessions = l.sessions.Status(st) })
+	for _, s := range sessions {
 		check(fmt.Sprintf("session %d (%q)", s.Session, s.Client), s.Levels)
 	}
 	return peers

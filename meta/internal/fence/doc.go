@@ -15,8 +15,6 @@
 //   - Before step 4, every chunkserver has confirmed steps 2 and 3 or has lost its lease. Every
 //     message that renews a lease states the limits as they are after its sender was heard.
 //   - Step 5 follows step 1 even after a failure, in the next term at the latest.
-//   - The number stays 0 while a client or chunkserver that predates it is connected. Afterwards such
-//     clients are read-only, and such chunkservers are refused.
 //
 // # Locks and blocking
 //

@@ -41,8 +41,6 @@ type Config struct {
 	Store *store.Store
 	Nodes Nodes
 	Now   func() time.Time
-	// OldPeers fails if a connected client or chunkserver does not know the fence.
-	OldPeers func() error
 }
 
 // Fence is the write fence for one term of leadership.
@@ -95,20 +93,9 @@ func (f *Fence) AwaitIssued(ctx context.Context) {
 	}
 }
 
-// CheckPeers fails if the fence cannot be raised for the first time.
-func (f *Fence) CheckPeers() error {
-	if f.Limits() != nil {
-		return nil
-	}
-	return f.cfg.OldPeers()
-}
-
 // Prepare waits until every chunkserver answers or has lost its lease. It stops nobody, so Around
 // need not keep writers waiting for one that has just failed.
 func (f *Fence) Prepare(ctx context.Context) error {
-	if err := f.CheckPeers(); err != nil {
-		return err
-	}
 	_, err := f.confirm(ctx, &pb.ConfirmFence{}, nil)
 	return err
 }
@@ -132,9 +119,6 @@ type Written struct {
 // matters is true still has a write in progress, or replicas that differ; matters runs inside
 // Store.Read. Calls must not overlap.
 func (f *Fence) Around(ctx context.Context, matters func(*state.State, state.Chunk) bool, change func() error) (w Written, err error) {
-	if err := f.CheckPeers(); err != nil {
-		return w, err
-	}
 	old := f.logged().Issued
 	if old == math.MaxUint32 {
 		return w, proto.E(proto.NoSpace, "", "", "the numbers of the write fence are used up")
@@ -223,9 +207,6 @@ func (f *Fence) confirm(ctx context.Context, cmd *pb.ConfirmFence, matters func(
 				if err == nil {
 					answered[i] = node
 					return f.checkPending(result.Pending, matters)
-				}
-				if proto.KindOf(err) == proto.NotSupported {
-					return proto.E(proto.NotSupported, "", "", fmt.Sprintf("chunkserver %d (%q) is too old for snapshots; upgrade it", node, status.Address))
 				}
 				if retry.Wait(ctx) != nil {
 					return busy("chunkserver %d (%q) does not answer", node, status.Address)

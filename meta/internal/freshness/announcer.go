@@ -8,7 +8,6 @@ import (
 	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/meta/internal/state"
 	"github.com/distrifs/distrifs/proto"
-	"github.com/distrifs/distrifs/proto/pb"
 )
 
 const (
@@ -38,11 +37,7 @@ func newAnnouncer() *announcer {
 }
 
 // Subscribe returns a channel that fires when Position should be sent after changes by a session.
-// It is nil for a peer that supports only level 1, which does not know the message.
-func (g *Guard) Subscribe(id proto.SessionID, levels *pb.LevelRange) (due <-chan struct{}, cancel func()) {
-	if proto.LevelRangeOf(levels).Max == proto.FeatureLevel1 {
-		return nil, func() {}
-	}
+func (g *Guard) Subscribe(id proto.SessionID) (due <-chan struct{}, cancel func()) {
 	a, stream := g.announcer, make(chan struct{}, 1)
 	a.mu.Lock()
 	defer a.mu.Unlock()

@@ -92,15 +92,14 @@ func TestNewerPositionMakesTheDirectoryStaleUntilRestored(t *testing.T) {
 
 func TestClientsHearOnlyOfTheirOwnChanges(t *testing.T) {
 	withCluster(t, func(c *cluster) {
-		g, levels := c.begin(), proto.SupportedLevels().Wire()
-		own, _ := g.Subscribe(1, levels)
-		other, _ := g.Subscribe(2, levels)
-		all, _ := g.Subscribe(AllChanges, levels)
-		old, _ := g.Subscribe(1, nil)
+		g := c.begin()
+		own, _ := g.Subscribe(1)
+		other, _ := g.Subscribe(2)
+		all, _ := g.Subscribe(AllChanges)
 		g.Applied(&state.SetAttr{Header: state.Header{Origin: state.Origin{Session: 1}}}, &state.Result{})
 		time.Sleep(time.Second)
-		if len(own) != 1 || len(all) != 1 || len(other) != 0 || old != nil {
-			t.Errorf("own %d, chunkserver %d, other %d, level 1 client %v", len(own), len(all), len(other), old)
+		if len(own) != 1 || len(all) != 1 || len(other) != 0 {
+			t.Errorf("own %d, chunkserver %d, other %d", len(own), len(all), len(other))
 		}
 	})
 }

@@ -7,7 +7,6 @@
 //   - A member votes only after it has caught up as a learner.
 //   - No change is proposed unless a majority of the resulting voters has just answered.
 //   - A leader never removes itself: it hands over first.
-//   - The cluster is at feature level 4 before anything of a group is written.
 //
 // # Locks and blocking
 //

@@ -33,7 +33,7 @@ type Config struct {
 	Log     *slog.Logger
 	// Address is where this master listens or is advertised. Its host may be unspecified.
 	Address func() string
-	// Admit refuses a joining master whose settings do not fit, and else raises the feature level.
+	// Admit refuses a joining master whose settings do not fit.
 	Admit      func(*pb.JoinMasterRequest) error
 	AuditEvery time.Duration
 }

@@ -4,9 +4,8 @@
 //
 // # Invariants
 //
-//   - Only a caller that may manage volumes changes a record, pins a snapshot or looks into one,
-//     and only from feature level 11 on. Any caller may learn the numbers, but not the names, of
-//     the files that have lost data.
+//   - Only a caller that may manage volumes changes a record, pins a snapshot or looks into one.
+//     Any caller may learn the numbers, but not the names, of the files that have lost data.
 //   - Update never changes the role of a record, so that every change of a role is audited.
 //   - A reply names a bounded number of paths and writers.
 //

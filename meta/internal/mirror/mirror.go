@@ -4,11 +4,11 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/google/uuid"
 
+	"github.com/distrifs/distrifs/internal/printable"
 	"github.com/distrifs/distrifs/meta/internal/session"
 	"github.com/distrifs/distrifs/meta/internal/state"
 	"github.com/distrifs/distrifs/meta/internal/store"
@@ -50,19 +50,9 @@ type Service struct{ cfg Config }
 // New returns a Service.
 func New(cfg Config) *Service { return &Service{cfg} }
 
-func (s *Service) mayMirror(r *session.Call) error {
-	if err := r.Peer.MayManage(r.Op, r.Subject); err != nil {
-		return err
-	}
-	if s.cfg.Store.FeatureLevel() < proto.FeatureLevel11 {
-		return r.Fail(proto.NotSupported, "this needs feature level 11; raise it with 'distrifs feature-level 11'")
-	}
-	return nil
-}
-
 // mirroredVolume returns the volume whose root is at a path, if the caller may mirror it.
 func (s *Service) mirroredVolume(ctx context.Context, r *session.Call, path []byte) (uint32, error) {
-	if err := s.mayMirror(r); err != nil {
+	if err := r.MayManage(); err != nil {
 		return 0, err
 	}
 	v, isRoot, err := s.cfg.FindVolume(ctx, r, string(path))
@@ -75,7 +65,7 @@ func (s *Service) mirroredVolume(ctx context.Context, r *session.Call, path []by
 // Get returns the records of a volume.
 func (s *Service) Get(ctx context.Context, r *session.Call, req *pb.GetMirrorsRequest) (*pb.GetMirrorsReply, error) {
 	if req.Manage || req.Writers {
-		if err := s.mayMirror(r); err != nil {
+		if err := r.MayManage(); err != nil {
 			return nil, err
 		}
 	}
@@ -111,7 +101,7 @@ func (s *Service) writersIn(ctx context.Context, volume uint32, except proto.Ses
 			writes = slices.ContainsFunc(files, func(ino proto.InodeID) bool { return st.InVolumes(ino, volumes) && !st.Reserved(ino) })
 		})
 		if name, _ := s.cfg.Sessions.ClientOf(id); writes && id != except {
-			clients = append(clients, strings.ToValidUTF8(name, "\uFFFD"))
+			clients = append(clients, printable.Valid(name))
 		}
 	}
 	slices.Sort(clients)
@@ -123,7 +113,6 @@ func (s *Service) Describe(wanted func(*state.Mirror) bool) (list []*pb.Mirror) 
 	var records []state.Mirror
 	var locks []state.SetVolumeLock
 	s.cfg.Store.Read(func(st *state.State) { records, locks = st.Mirrors(), st.VolumeLocks() })
-	text := func(s string) string { return strings.ToValidUTF8(s, "\uFFFD") }
 	for _, m := range records {
 		if !wanted(&m) {
 			continue
@@ -131,10 +120,10 @@ func (s *Service) Describe(wanted func(*state.Mirror) bool) (list []*pb.Mirror) 
 		at := time.Unix(m.Time.Sec, int64(m.Time.Nsec))
 		described := &pb.Mirror{
 			Volume: m.Volume, PeerCluster: m.PeerCluster.String(), PeerVolume: m.PeerVolume, Version: m.Version,
-			Role: pb.Mirror_Role(m.Role), Peer: text(m.Peer), Base: uint32(m.Base), Next: uint32(m.Next),
+			Role: pb.Mirror_Role(m.Role), Peer: printable.Valid(m.Peer), Base: uint32(m.Base), Next: uint32(m.Next),
 			SourceUuid: m.SourceUUID.String(), UnixNs: at.UnixNano(), EverySeconds: m.Seconds, Keep: m.Keep,
-			Fault: text(m.Fault), Round: []byte(m.Round),
-			Path: text(s.cfg.PathOf(m.Volume)), LagMs: uint64(max(0, s.cfg.Now().Sub(at).Milliseconds())),
+			Fault: printable.Valid(m.Fault), Round: []byte(m.Round),
+			Path: printable.Valid(s.cfg.PathOf(m.Volume)), LagMs: uint64(max(0, s.cfg.Now().Sub(at).Milliseconds())),
 		}
 		if i := slices.IndexFunc(locks, func(l state.SetVolumeLock) bool { return l.Volume == m.Volume }); i >= 0 && m.Role.ReadOnly() {
 			described.Holder, _ = s.cfg.Sessions.ClientOf(locks[i].Session)

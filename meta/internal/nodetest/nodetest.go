@@ -141,9 +141,9 @@ func (c *Cluster) execute(node proto.NodeID, cmd *pb.NodeCommand) {
 	}
 	c.beat(node, func(s *server, req *pb.HeartbeatRequest) {
 		set, fetch := cmd.GetSetVersion(), cmd.GetCopy()
-		id := max(set.GetChunk(), fetch.GetChunk(), cmd.GetDelete().GetChunk(), cmd.GetMend().GetChunk(), cmd.GetTrim().GetChunk())
+		id := max(set.GetChunk(), fetch.GetChunk(), cmd.GetDelete().GetChunk(), cmd.GetMend().GetChunk(), cmd.GetTrim().GetChunk(), cmd.GetQuery().GetChunk())
 		switch {
-		case kind != proto.OK, cmd.GetMend() != nil, cmd.GetTrim() != nil:
+		case kind != proto.OK, cmd.GetMend() != nil, cmd.GetTrim() != nil, cmd.GetQuery() != nil, cmd.GetProbe() != nil, cmd.GetCompare() != nil:
 		case set != nil && s.replicas[id] == nil && !set.Create:
 			kind = proto.NoReplica
 		case set != nil:
@@ -162,6 +162,9 @@ func (c *Cluster) execute(node proto.NodeID, cmd *pb.NodeCommand) {
 			}
 		}
 		req.Results = []*pb.CommandResult{{Id: cmd.Id, State: s.replicas[id]}}
+		if members := cmd.GetCompare().GetMembers(); members != nil { // all replicas are equal
+			req.Results[0].Difference = &pb.ReplicaDifference{Variants: make([]uint32, len(members))}
+		}
 		if kind != proto.OK {
 			req.Results[0].Failure = proto.ToFailure(proto.E(kind, "", "", ""))
 		}

@@ -40,12 +40,6 @@ type Config struct {
 	Repair     *repair.Scheduler
 	RepairWake chan<- struct{}
 	Log        *slog.Logger
-	// CommonLevel returns the highest feature level that the cluster and all its clients support.
-	CommonLevel func() proto.FeatureLevel
-	// AnyPredates reports whether some client is known not to support a feature level.
-	AnyPredates func(proto.FeatureLevel) bool
-	// LogSites brings the logged sites of the chunkservers up to date.
-	LogSites func() error
 }
 
 // Service sets and reports policies.
@@ -164,10 +158,6 @@ func (s *Service) check(c *state.SetPolicy, target Target) error {
 		_, covered = st.CoveringJob(target.dir())
 	})
 	switch {
-	case kind == proto.NotSupported && c.Policy.Tiered():
-		return refuse(kind, "a cold label needs feature level 15; raise it with 'distrifs feature-level 15'")
-	case kind == proto.NotSupported:
-		return refuse(kind, "policies need feature level 6; raise it with 'distrifs feature-level 6'")
 	case kind == proto.NotPermitted:
 		return refuse(kind, "only its owner or root may set its policy")
 	case kind == proto.Busy && covered:
@@ -182,25 +172,14 @@ func (s *Service) check(c *state.SetPolicy, target Target) error {
 	if lacks := s.cfg.Nodes.Topology().Lacks(c.Policy, 0); lacks != "" {
 		return refuse(proto.Invalid, "the cluster cannot place this policy: %s", lacks)
 	}
-	if c.Policy.Coded() && s.cfg.CommonLevel() < proto.FeatureLevel6 {
-		if !s.cfg.AnyPredates(proto.FeatureLevel6) { // the caller retries
-			return refuse(proto.Unavailable, "a client has yet to tell the leader whether it supports erasure coding")
-		}
-		return refuse(proto.Busy, "a client is not known to support erasure coding; upgrade or unmount those that 'distrifs status' shows below level 6")
-	}
 	return nil
 }
 
 // propose logs a command while no client caches what it changes. Every directory may follow the
-// default, and older clients must return their reserved inodes before the first policy exists.
+// default.
 func (s *Service) propose(ctx context.Context, c *state.SetPolicy) (result state.Result, err error) {
-	if err := s.cfg.LogSites(); err != nil {
-		return result, err
-	}
-	var first bool
-	s.cfg.Store.Read(func(st *state.State) { first = !st.HasPolicies() })
 	var release func()
-	if c.Inode == proto.RootInode || first && s.cfg.CommonLevel() < proto.FeatureLevel6 {
+	if c.Inode == proto.RootInode {
 		release, err = s.cfg.Leases.RevokeAll(ctx, "recall leases")
 	} else {
 		release, err = s.cfg.Leases.Revoke(ctx, "recall the leases on", c.Inode)

@@ -36,7 +36,7 @@ func (s *Service) Get(ctx context.Context, by state.Cred, target Target, req *pb
 	})
 	capacity, topology := s.cfg.Nodes.Capacity(policy), s.cfg.Nodes.Topology()
 	reply.TotalBytes, reply.FreeBytes, reply.Unplaceable = capacity.TotalBytes, capacity.AvailableBytes, topology.Lacks(policy, 0)
-	reply.Tiers, reply.AcceptsTiers = s.cfg.Nodes.Tiers(topology, policy), s.cfg.Store.FeatureLevel() >= proto.FeatureLevel15
+	reply.Tiers, reply.AcceptsTiers = s.cfg.Nodes.Tiers(topology, policy), true // 0.5.0 reads it
 	if req.SkipUsage {
 		return reply
 	}

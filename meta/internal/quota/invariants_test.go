@@ -14,7 +14,7 @@ func TestWrongLoansAreNoticed(t *testing.T) {
 	st := state.New()
 	for _, c := range []state.Command{
 		&state.Init{Cluster: proto.ClusterID{1}, ChunkSize: proto.MinChunkSize, Replicas: 1, MinReplicas: 1},
-		&state.RaiseFeatureLevel{Level: proto.FeatureLevel11},
+		&state.RaiseFeatureLevel{Level: proto.OldestLevel},
 		&state.SetQuota{Limit: state.Usage{Bytes: 100}, SetBytes: true},
 	} {
 		if r := st.Apply(0, c); r.Kind != proto.OK {

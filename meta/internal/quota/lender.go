@@ -117,12 +117,8 @@ func (l *Lender) broadcast() {
 }
 
 // Attach precedes the Welcome of a stream, which must state Enabled. The channel fires when Recall
-// may have news. A client that knows no quotas never holds credit.
+// may have news.
 func (l *Lender) Attach(s *session.Session) <-chan struct{} {
-	if !l.cfg.Sessions.Supports(s, proto.FeatureLevel10) {
-		l.EndSession(s.ID)
-		return nil
-	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if s.Ended() { // nothing would remove it

@@ -3,9 +3,9 @@ package quota
 import (
 	"cmp"
 	"slices"
-	"strings"
 
 	"github.com/distrifs/distrifs/internal/diagnosis"
+	"github.com/distrifs/distrifs/internal/printable"
 	"github.com/distrifs/distrifs/meta/internal/state"
 	"github.com/distrifs/distrifs/meta/internal/store"
 	"github.com/distrifs/distrifs/proto"
@@ -179,7 +179,7 @@ func (r *Reporter) Status() *pb.QuotaStatus {
 	status.Fullest = all[:min(len(all), maxFullest)]
 	slices.SortFunc(status.Fullest, fuller)
 	for _, use := range status.Fullest {
-		use.Path = strings.ToValidUTF8(r.Path(use.Volume, nil), "\uFFFD") // as protobuf requires
+		use.Path = printable.Valid(r.Path(use.Volume, nil))
 	}
 	return status
 }

@@ -72,10 +72,6 @@ func (r *Reconciler) adoptClones(begin *state.Restore) (adopted int, err error) 
 		if _, err := r.cfg.Store.Propose(begin); err != nil {
 			return 0, err
 		}
-		// A tag proves that the cluster had reached this level, if only after the backup.
-		if _, err := r.cfg.Store.Propose(&state.RaiseFeatureLevel{Level: max(r.cfg.Store.FeatureLevel(), proto.FeatureLevel12)}); err != nil {
-			return 0, err
-		}
 		bySerial := func(a, b clonetag.Tag) int { return cmp.Compare(a.Serial, b.Serial) }
 		for _, tag := range slices.SortedFunc(maps.Keys(clones), bySerial) {
 			if old, ok := r.replacedBy(tag); ok {
@@ -171,7 +167,7 @@ func (r *Reconciler) currentID(node proto.NodeID, replica *pb.ReplicaState, abse
 	}
 	var tag clonetag.Tag
 	r.cfg.Store.Read(func(st *state.State) { id, tag = resolve(st, proto.ChunkID(replica.Chunk), replica.Tag) })
-	if tag.IsZero() || !absent || !isWholeClone(replica) || !r.isLate(node) || r.cfg.Store.FeatureLevel() < proto.FeatureLevel12 {
+	if tag.IsZero() || !absent || !isWholeClone(replica) || !r.isLate(node) {
 		return id, nil
 	}
 	old, ok := r.replacedBy(tag)

@@ -229,8 +229,6 @@ func (r *Reconciler) Reconcile(req *pb.RegisterDataNodeRequest, current bool) (*
 	switch {
 	case r.restored.Epoch == 0:
 		return nil, nil
-	case proto.LevelRangeOf(req.Levels).Max < proto.FeatureLevel3:
-		return refuse(proto.Unavailable, "the master was restored from a backup, which this chunkserver's version cannot handle: upgrade it")
 	case req.Node == 0 && pending: // it could take the id of one that has yet to report
 		return refuse(proto.Unavailable, "new chunkservers can join when the restore is complete")
 	case req.Node == 0 || !pending && req.Restored.GetEpoch() >= uint64(r.restored.Epoch):
@@ -247,7 +245,7 @@ func (r *Reconciler) Reconcile(req *pb.RegisterDataNodeRequest, current bool) (*
 	next := &pb.Reconciliation{Epoch: uint64(r.epoch), Mark: &pb.RestoreMark{Epoch: uint64(r.restored.Epoch)}}
 	if pending {
 		next.Step = r.report(req)
-		next.Describe = r.undescribed(req, r.page(req, next.Step))
+		next.Describe = r.undescribed(r.page(req, next.Step))
 		return next, nil
 	}
 	next.Step, next.Mark = pb.Reconciliation_QUARANTINE, r.Mark()
@@ -255,7 +253,7 @@ func (r *Reconciler) Reconcile(req *pb.RegisterDataNodeRequest, current bool) (*
 	// Only a chunkserver that has not registered since the restore has blocked writes all along.
 	absent := current && seenEpoch(req) < r.restored.Epoch
 	page := r.page(req, next.Step)
-	next.Describe = r.undescribed(req, page)
+	next.Describe = r.undescribed(page)
 	if err := r.sortShards(proto.NodeID(req.Node), page, next); err != nil {
 		return refuse(proto.Unavailable, "cannot adopt a shard yet: %v", err)
 	}

@@ -18,10 +18,7 @@ import (
 // because the old ones may be taken. In step 3 the chunkservers rename their shards.
 
 // undescribed lists the replicas of a page that are shards of no coded chunk in the log.
-func (r *Reconciler) undescribed(req *pb.RegisterDataNodeRequest, page *pb.Inventory) (ids []uint64) {
-	if proto.LevelRangeOf(req.Levels).Max < proto.FeatureLevel6 {
-		return nil
-	}
+func (r *Reconciler) undescribed(page *pb.Inventory) (ids []uint64) {
 	r.cfg.Store.Read(func(st *state.State) {
 		for _, replica := range page.GetReplicas() {
 			if !proto.Version(replica.Version).OfShard() || replica.Corrupt {

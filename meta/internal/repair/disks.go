@@ -8,7 +8,7 @@ import (
 )
 
 // A rebalance also evens out the disks of each chunkserver. The server does that by itself, for
-// some seconds per command, and no chain changes. One that fails, or is too old, is not asked again.
+// some seconds per command, and no chain changes. One that fails is not asked again.
 
 // diskBalancer tracks those commands. Its mutex is a leaf.
 type diskBalancer struct {

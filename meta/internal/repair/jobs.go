@@ -349,7 +349,7 @@ func (s *Scheduler) move(ctx context.Context, c state.Chunk, it item, p health.M
 // extend logs members as the next chain, resyncs the sources and copies from them to the targets.
 func (s *Scheduler) extend(ctx context.Context, c state.Chunk, it item, members, sources, targets []proto.NodeID, why chain.Reason) (next state.Chunk, copies int) {
 	if it.small && background.Is(ctx) { // so many run at once that opening their files must be paced
-		able := s.cfg.Chains.Health(c).Select(func(m registry.Member) bool { return m.Queryable && slices.Contains(sources, m.Node) })
+		able := s.cfg.Chains.Health(c).Select(func(m registry.Member) bool { return m.Registered && slices.Contains(sources, m.Node) })
 		var failed []proto.NodeID
 		s.small.after(ctx, func() { failed = s.cfg.Commands.Prepare(ctx, able, c) })
 		if len(failed) > 0 {

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/distrifs/distrifs/meta/internal/nodetest"
+	"github.com/distrifs/distrifs/meta/registry"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
@@ -28,7 +29,7 @@ func TestUnreachableChunkserverIsReplacedLikeADeadOne(t *testing.T) {
 		if readers := s.cfg.Chains.Readers(chunk); readers[0].Address != "" || readers[1].Address == "" || s.cfg.Chains.Readers(last)[0].Address == "" {
 			t.Errorf("readers get %v, and of the last replicas %v", readers, s.cfg.Chains.Readers(last))
 		}
-		if chain, _ := c.Nodes.Place(5, 2); len(chain) != 3 || slices.Contains(chain, 1) || slices.Contains(chain, 5) {
+		if chain, _ := c.Nodes.Extend(registry.Rule{}, nil, 5, 2); len(chain) != 3 || slices.Contains(chain, 1) || slices.Contains(chain, 5) {
 			t.Errorf("a new chunk goes to %v", chain)
 		}
 		c.Tasks.Go(s.Run)

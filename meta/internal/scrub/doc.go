@@ -18,10 +18,10 @@
 //     the one that was lost may have been the right one. A clone inherits it.
 //   - A recorded chunk is repaired, but not moved or encoded. Its replicas keep their differences in
 //     a resync, and go to the quarantine before they are replaced or deleted.
-//   - Until one pass has compared every chunk from before feature level 12, a chunk is also compared
+//   - Until one pass has compared every chunk that such a release wrote, a chunk is also compared
 //     before it is repaired, moved or encoded, and after it is cloned.
 //
-// Below level 12, and while the log refuses them, records and progress last only for the term.
+// While the log refuses them, records and progress last only for the term.
 //
 // # Locks and blocking
 //

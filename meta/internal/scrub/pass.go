@@ -39,13 +39,13 @@ func (s *Service) Run(ctx context.Context) {
 		default:
 			return
 		}
-		if s.cfg.InSafeMode() || !s.cfg.Nodes.AnyCompares() {
+		if s.cfg.InSafeMode() {
 			return
 		}
 		s.tidy(ctx)
 		var chunks uint64
 		s.cfg.Store.Read(func(st *state.State) { chunks = st.Stats().Chunks })
-		pass, size := s.resume(), int(chunks/uint64(period/stepEvery))+1
+		pass, size := &s.progress, int(chunks/uint64(period/stepEvery))+1
 		if pass.Due {
 			size = max(size, minDueStep)
 		}
@@ -67,7 +67,7 @@ func (s *Service) CompareAll(ctx context.Context) (*pb.ComparisonSummary, error)
 	case <-ctx.Done():
 		return nil, ctx.Err()
 	}
-	pass := state.SetComparison{Due: s.resume().Due}
+	pass := state.SetComparison{Due: s.progress.Due}
 	summary := &pb.ComparisonSummary{}
 	for s.step(ctx, &pass, hurriedStep, summary); pass.Next != 0 && ctx.Err() == nil; {
 		s.step(ctx, &pass, hurriedStep, summary)
@@ -82,20 +82,10 @@ func (s *Service) CompareAll(ctx context.Context) (*pb.ComparisonSummary, error)
 	return summary, s.saveProgress()
 }
 
-// resume returns the pass to continue. One that began below level 12 starts again when the level is
-// raised, because older chunkservers may have made new differences.
-func (s *Service) resume() *state.SetComparison {
-	s.cfg.Store.Read(func(st *state.State) {
-		if !s.durable && st.FeatureLevel() >= proto.FeatureLevel12 {
-			s.progress, s.durable = st.Comparison(), true
-		}
-	})
-	return &s.progress
-}
-
 // saveProgress logs the end of each pass, and some steps between.
 func (s *Service) saveProgress() error {
-	if s.unlogged++; !s.durable || s.progress.Next != 0 && s.unlogged < logEvery {
+	s.unlogged++
+	if s.progress.Next != 0 && s.unlogged < logEvery {
 		return nil
 	}
 	progress := s.progress
@@ -190,7 +180,7 @@ func (s *Service) checkWhole(ctx context.Context, id proto.ChunkID) (err error) 
 		unchanged := now.Version == c.Version && len(s.members(now)) < len(now.Chain)
 		unlock()
 		if err == nil {
-			err = proto.E(proto.TooFewReplicas, "compare", "chunk "+id.String(), "a replica is unavailable, or on a chunkserver of 0.3.0 or older")
+			err = proto.E(proto.TooFewReplicas, "compare", "chunk "+id.String(), "a replica is unavailable")
 		}
 		if unchanged {
 			break

@@ -37,10 +37,9 @@ type Config struct {
 type Service struct {
 	cfg Config
 
-	passing  chan struct{} // held by the pass that is running; guards the next three
+	passing  chan struct{} // held by the pass that is running; guards the next two
 	progress state.SetComparison
-	durable  bool // progress comes from the log, and goes there
-	unlogged int  // steps
+	unlogged int // steps
 
 	mu       sync.Mutex
 	unsaved  map[proto.ChunkID]state.SetDivergence // not in the log; at most state.MaxDivergences
@@ -50,13 +49,13 @@ type Service struct {
 
 // New returns a Service that compares nothing in the background until Run is called.
 func New(cfg Config) *Service {
-	return &Service{cfg: cfg, passing: make(chan struct{}, 1), unsaved: map[proto.ChunkID]state.SetDivergence{}}
+	s := &Service{cfg: cfg, passing: make(chan struct{}, 1), unsaved: map[proto.ChunkID]state.SetDivergence{}}
+	cfg.Store.Read(func(st *state.State) { s.progress = st.Comparison() })
+	return s
 }
 
 // verified reports whether every divergence that an older release has left is known.
-func verified(st *state.State) bool {
-	return st.FeatureLevel() >= proto.FeatureLevel12 && !st.Comparison().Due
-}
+func verified(st *state.State) bool { return !st.Comparison().Due }
 
 // Divergence returns what is known of a chunk whose replicas differ. Call it inside Store.Read, or
 // with a copy of the state.
@@ -132,7 +131,7 @@ func hasReplicas(c state.Chunk) bool {
 // members returns the members that can be compared now, in chain order.
 func (s *Service) members(c state.Chunk) (nodes []proto.NodeID) {
 	for _, m := range s.cfg.Chains.Readers(c) {
-		if m.Address != "" && m.Connected && m.Good(c.Version) && s.cfg.Nodes.Compares(m.Node) {
+		if m.Address != "" && m.Connected && m.Good(c.Version) {
 			nodes = append(nodes, m.Node)
 		}
 	}
@@ -143,7 +142,7 @@ func (s *Service) members(c state.Chunk) (nodes []proto.NodeID) {
 func (s *Service) compare(ctx context.Context, c state.Chunk, nodes []proto.NodeID) (state.SetDivergence, error) {
 	if len(nodes) < 2 {
 		return state.SetDivergence{}, proto.E(proto.TooFewReplicas, "compare", command.Subject(c),
-			"fewer than two good replicas are on chunkservers that are up and newer than 0.3.0")
+			"fewer than two good replicas are on chunkservers that are up")
 	}
 	found, err := s.cfg.Commands.Compare(ctx, c, nodes, s.cfg.Rate)
 	return state.SetDivergence{
@@ -191,14 +190,7 @@ func (s *Service) record(d state.SetDivergence) error {
 	return nil
 }
 
-// propose logs a command of level 12. An older master could not read it, so it is not even proposed
-// below that level.
 func (s *Service) propose(c state.Command) error {
-	var level proto.FeatureLevel
-	s.cfg.Store.Read(func(st *state.State) { level = st.FeatureLevel() })
-	if level < proto.FeatureLevel12 {
-		return proto.NotSupported
-	}
 	_, err := s.cfg.Store.Propose(c)
 	return err
 }
@@ -261,7 +253,7 @@ func (s *Service) Resolve(ctx context.Context, id proto.ChunkID, keep proto.Node
 	case !slices.Contains(c.Chain, keep):
 		return fail(proto.Invalid, "chunkserver %d has no current replica of it; the chunkservers %v have", keep, c.Chain)
 	case len(s.members(c)) < len(c.Chain):
-		return fail(proto.TooFewReplicas, "all of the chunkservers %v must be up, newer than 0.3.0 and have a good replica; try again after repair", c.Chain)
+		return fail(proto.TooFewReplicas, "all of the chunkservers %v must be up and have a good replica; try again after repair", c.Chain)
 	}
 	if err := s.cfg.Chains.Overrule(ctx, c, keep); err != nil {
 		return err

@@ -49,9 +49,6 @@ func (s *Service) BeginSecuring(ctx context.Context, from string, req *pb.BeginS
 		case p.Phase() > pb.SecurityPhase_PHASE_SERVERS || p.State != nil && (source.Credentials() != nil || s.masterWithCredentials(ctx) != ""):
 			return refusal(proto.Exists, "the cluster already has a CA; continue with its administrator's --credentials, or with a master's")
 		}
-		if err := s.cfg.RaiseLevel(proto.FeatureLevel5); err != nil {
-			return err
-		}
 		if err := source.Found(s.keeper.cfg.Cluster, s.cfg.Credentials, req.PublicKey, req.Host); err != nil {
 			return err
 		}

@@ -62,14 +62,14 @@ func (s *Service) Enroll(ctx context.Context, from string, req *pb.EnrollRequest
 	return s.keeper.issue(p, id)
 }
 
-var errUnknownToken = refusal(proto.Unauthenticated, "the cluster does not know this token; it may be older than a restore; create a new one")
+var errUnknownToken = refusal(proto.Unauthenticated, "the cluster does not know this token; it may be older than a restore")
 
 func checkUsable(token *pb.TokenRecord, now time.Time) error {
 	if token == nil {
 		return errUnknownToken
 	}
 	if why := spent(token, now); why != "" {
-		return refusal(proto.Unauthenticated, "the token %s; create a new one with 'distrifs token create'", why)
+		return refusal(proto.Unauthenticated, "the token %s", why)
 	}
 	return nil
 }

@@ -264,11 +264,6 @@ func (k *Keeper) BeginTerm(st *store.Store) error {
 }
 
 func (k *Keeper) install(st *store.Store, founding *pb.Founding) error {
-	if st.FeatureLevel() < proto.FeatureLevel5 {
-		if _, err := st.Propose(&state.RaiseFeatureLevel{Level: proto.FeatureLevel5}); err != nil {
-			return err
-		}
-	}
 	c := change{PutRecords: state.PutRecords{Reset: true}}
 	c.put(trustKey, founding.Trust)
 	for _, id := range founding.Identities {

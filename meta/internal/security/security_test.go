@@ -22,7 +22,7 @@ import (
 func policyOf(t testing.TB, records ...state.KeyValue) (*Policy, error) {
 	st := state.New()
 	st.Apply(0, &state.Init{Cluster: proto.ClusterID{1}, ChunkSize: proto.MinChunkSize, Replicas: 1, MinReplicas: 1})
-	st.Apply(0, &state.RaiseFeatureLevel{Level: proto.FeatureLevel5})
+	st.Apply(0, &state.RaiseFeatureLevel{Level: proto.OldestLevel})
 	if r := st.Apply(0, &state.PutRecords{Records: records}); r.Kind != proto.OK {
 		t.Skip("the state refuses these records")
 	}

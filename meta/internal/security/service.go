@@ -21,9 +21,7 @@ type Config struct {
 	Credentials string
 	// Export makes a directory a volume.
 	Export func(ctx context.Context, path string) (root proto.InodeID, volume uint32, err error)
-	// RaiseLevel raises the feature level if all peers support it.
-	RaiseLevel func(proto.FeatureLevel) error
-	Nodes      func() []*pb.NodeStatus
+	Nodes  func() []*pb.NodeStatus
 	// HandOver tries to make the master at an address the leader.
 	HandOver func(address string)
 	// OpenSessions describes the sessions that belong to no identity.

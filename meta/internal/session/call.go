@@ -81,6 +81,9 @@ func (c *Call) IsLockedOut(st *state.State, ino proto.InodeID) bool {
 	return state.LockedOut(st, ino, cmp.Or(c.SessionID(), c.PartOf), c.VolumeLocks)
 }
 
+// MayManage refuses a caller that may not change the settings of volumes.
+func (c *Call) MayManage() error { return c.Peer.MayManage(c.Op, c.Subject) }
+
 // NeedSession fails a call that has no session.
 func (c *Call) NeedSession() error {
 	if c.Session == nil {
@@ -145,11 +148,7 @@ func (c *Call) FreeSlot() {
 
 // Header returns the header for the command that a call becomes.
 func (t *Table) Header(c *Call) state.Header {
-	cred := c.Cred
-	if cred.Privileges != 0 && t.store.FeatureLevel() < proto.FeatureLevel2 {
-		cred.Privileges = 0 // the previous release could not replay the record
-	}
-	return state.Header{Origin: c.origin, Cred: cred, Now: store.Time(t.clock.Wall())}
+	return state.Header{Origin: c.origin, Cred: c.Cred, Now: store.Time(t.clock.Wall())}
 }
 
 // LoggedReply returns the result of an earlier copy of this request.

@@ -12,8 +12,8 @@
 //     Opens and releases, which are not logged, are counted once per slot and sequence.
 //   - A session ends in two steps. Remove refuses its further calls; Finish follows when the end
 //     is logged. An absent session prolongs the grace period until Finish.
-//   - From feature level 8 on, whether an inode can be reclaimed depends only on the inode and the
-//     session's own tombstone, both as logged.
+//   - Whether an inode can be reclaimed depends only on the inode and the session's own tombstone,
+//     both as logged.
 //   - An orphan that Doom has returned cannot be opened.
 //   - Only a session's newest stream may report delegated opens or receive recalls.
 //   - Silence is measured on a Clock that stands still while the master is paused. That of an

@@ -15,8 +15,6 @@ import (
 // when its client tries again, the logged client name ends with the Hello's Opening:
 //
 //	<name> opening=<nonce, 16 hex digits>.<attempt, decimal>
-//
-// An older master takes all of it for the name.
 const (
 	openingPrefix = " opening="
 	openingFormat = openingPrefix + "%016x.%d"
@@ -34,7 +32,7 @@ func (o opening) suffix() string {
 
 // loggedName returns the client name to log for a Hello.
 func loggedName(hello *pb.Hello) string {
-	name := clientName(hello.Client)
+	name := hello.Client
 	suffix := opening{hello.Opening.GetNonce(), hello.Opening.GetAttempt()}.suffix()
 	return name[:min(len(name), state.MaxAddress-len(suffix))] + suffix
 }

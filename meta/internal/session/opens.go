@@ -248,6 +248,13 @@ func (t *Table) IsOpen(ino proto.InodeID) bool {
 	return t.opens[ino] > 0
 }
 
+// OpenCount returns how often all sessions together have the inode open.
+func (t *Table) OpenCount(ino proto.InodeID) int {
+	t.mu.RLock()
+	defer t.mu.RUnlock()
+	return int(t.opens[ino])
+}
+
 // IsOpenOnlyBy reports whether no other session has the inode open. It is false for a nil session
 // and if an absent one may have.
 func (t *Table) IsOpenOnlyBy(s *Session, ino proto.InodeID) bool {

@@ -5,7 +5,6 @@ import (
 	"slices"
 
 	"github.com/distrifs/distrifs/meta/internal/state"
-	"github.com/distrifs/distrifs/proto"
 )
 
 // A dead client's session holds up the grace period for one lease time. If terms were shorter than
@@ -17,7 +16,7 @@ const silenceBatch = 1 << 12 // sessions in one record
 
 // LogSilence logs how long the absent sessions have been silent.
 func (t *Table) LogSilence() error {
-	if t.GraceOver() || t.store.FeatureLevel() < proto.FeatureLevel4 {
+	if t.GraceOver() {
 		return nil
 	}
 	t.logging <- struct{}{}

@@ -89,15 +89,13 @@ func NewTable(st *store.Store, clock *Clock) *Table {
 		absent: map[proto.SessionID]*absence{}, newInodes: map[proto.InodeID]bool{},
 	}
 	for _, info := range logged(st) {
-		if _, isTombstone := parseTombstone(info); !isTombstone {
-			s := t.add(info.ID, info.Client)
-			s.heard = s.heard.Add(-info.Silence)
-			s.renewed, s.absent, s.silenceLogged = s.heard, true, info.Silence > 0
-			s.identity.Store(info.Identity)
-			a := &absence{over: make(chan struct{})}
-			st.Read(func(st *state.State) { a.footprint = st.Footprint(s.ID) })
-			t.absent[s.ID] = a
-		}
+		s := t.add(info.ID, info.Client)
+		s.heard = s.heard.Add(-info.Silence)
+		s.renewed, s.absent, s.silenceLogged = s.heard, true, info.Silence > 0
+		s.identity.Store(info.Identity)
+		a := &absence{over: make(chan struct{})}
+		st.Read(func(st *state.State) { a.footprint = st.Footprint(s.ID) })
+		t.absent[s.ID] = a
 	}
 	return t
 }
@@ -256,24 +254,20 @@ func (t *Table) Welcome(s *Session, stated *pb.LevelRange) {
 	s.levels = proto.LevelRangeOf(stated).Wire()
 }
 
+// Supports reports whether a session has stated that it supports a feature level. It is true for a
+// call without a session.
+func (t *Table) Supports(s *Session, level proto.FeatureLevel) bool {
+	t.mu.RLock()
+	defer t.mu.RUnlock()
+	return s == nil || proto.LevelRangeOf(s.levels).Contains(level)
+}
+
 // IsWelcomed reports whether a live session was welcomed in this term.
 func (t *Table) IsWelcomed(id proto.SessionID) bool {
 	t.mu.RLock()
 	defer t.mu.RUnlock()
 	s := t.byID[id]
 	return s != nil && s.levels != nil
-}
-
-// CommonLevel returns the cluster's feature level, lowered to what every live session is known to
-// support. Behavior that older clients must not meet depends on this.
-func (t *Table) CommonLevel() proto.FeatureLevel {
-	level := t.store.FeatureLevel()
-	t.mu.RLock()
-	defer t.mu.RUnlock()
-	for _, s := range t.byID {
-		level = min(level, proto.LevelRangeOf(s.levels).Max)
-	}
-	return level
 }
 
 // Status describes the sessions in order of id. Reserved inodes do not count as open files. It

@@ -43,20 +43,6 @@ func TestReplacedStreamCannotReportDelegatedOpens(t *testing.T) {
 	}
 }
 
-// A session is present for a moment before its levels are recorded.
-func TestASessionIsNotOldBeforeItsWelcome(t *testing.T) {
-	table := NewTable(storetest.New(t), NewClock(time.Now))
-	current, old := mustOpen(t, table), mustOpen(t, table)
-	table.Welcome(current, proto.SupportedLevels().Wire())
-	if !table.GraceOver() || table.AnyPredates(proto.FeatureLevel6) {
-		t.Error("a session that has stated no levels counts as absent or old")
-	}
-	table.Welcome(old, nil)
-	if !table.AnyPredates(proto.FeatureLevel6) {
-		t.Error("a client of the first release does not count as old")
-	}
-}
-
 func mustOpen(t *testing.T, table *Table) *Session {
 	t.Helper()
 	s, err := table.Open(&pb.Hello{Client: "test"})

@@ -34,18 +34,9 @@ const (
 // the client to reclaim, and tells the term that writes of a dead session may still be in flight.
 type Tombstone struct {
 	*state.Tombstone
-	text *textRecord // nil from feature level 8 on
 
 	retainsAll bool // its list of inodes was cut short in this term
 	released   bool // the client has reclaimed all it wants
-}
-
-// IsText reports whether it was logged below feature level 8.
-func (t *Tombstone) IsText() bool { return t.text != nil }
-
-func (t *Tombstone) covers(ino proto.InodeID) bool {
-	_, listed := t.Find(ino)
-	return listed || t.Incomplete
 }
 
 // Tombstones logs the expiry of sessions, and indexes the logged tombstones for one term.
@@ -58,7 +49,6 @@ type Tombstones struct {
 
 	mu         sync.Mutex
 	bySession  map[proto.SessionID]*Tombstone
-	text       textTable
 	retained   map[proto.InodeID]int // how many unreleased tombstones list an inode
 	incomplete int                   // unreleased tombstones that may have other inodes too
 	retainAll  int                   // those of them with retainsAll
@@ -74,7 +64,6 @@ func LoadTombstones(st *store.Store, now func() time.Time, log *slog.Logger) *To
 		bySession: map[proto.SessionID]*Tombstone{}, retained: map[proto.InodeID]int{},
 		settled: map[proto.InodeID]struct{}{},
 	}
-	ts.loadText()
 	st.Read(func(st *state.State) {
 		ts.mu.Lock()
 		defer ts.mu.Unlock()
@@ -112,9 +101,6 @@ func (ts *Tombstones) LogExpiry(s *Session, inodes []proto.InodeID, absent bool)
 	case len(inodes) == 0:
 		return ts.logEnd(s.ID)
 	}
-	if ts.store.FeatureLevel() < proto.FeatureLevel8 {
-		return ts.logText(s, inodes, absent)
-	}
 	listed := min(len(inodes), state.MaxExpiredInodes)
 	if ts.store.Full() {
 		listed = min(listed, maxListedWhenFull)
@@ -150,7 +136,7 @@ func (ts *Tombstones) Applied(st *state.State, c state.Command) {
 	case effects.AnnouncesWrite != 0:
 		ts.Settle(nil, effects.AnnouncesWrite)
 	case effects.Commit != nil:
-		if st.FeatureLevel() >= proto.FeatureLevel8 && state.SessionOf(c) != 0 {
+		if state.SessionOf(c) != 0 {
 			ts.Settle(nil, effects.Commit.Inode)
 		}
 	}
@@ -158,9 +144,6 @@ func (ts *Tombstones) Applied(st *state.State, c state.Command) {
 
 // add needs mu.
 func (ts *Tombstones) add(t *Tombstone) {
-	if old := ts.bySession[t.Session]; old != nil { // a term ended between a text record and EndSession
-		ts.release(old)
-	}
 	ts.bySession[t.Session] = t
 	ts.count(t, 1)
 	if t.Incomplete {
@@ -173,9 +156,8 @@ func (ts *Tombstones) add(t *Tombstone) {
 
 // remove needs mu.
 func (ts *Tombstones) remove(t *Tombstone) {
-	if ts.release(t); ts.bySession[t.Session] == t {
-		delete(ts.bySession, t.Session)
-	}
+	ts.release(t)
+	delete(ts.bySession, t.Session)
 	if len(ts.bySession) == 0 {
 		ts.settled = map[proto.InodeID]struct{}{}
 	}
@@ -188,7 +170,7 @@ func (ts *Tombstones) removeDropped(logged []*state.Tombstone) {
 		kept[t] = true
 	}
 	for _, t := range ts.bySession {
-		if t.text == nil && !kept[t.Tombstone] {
+		if !kept[t.Tombstone] {
 			ts.remove(t)
 		}
 	}
@@ -209,7 +191,7 @@ func (ts *Tombstones) count(t *Tombstone, delta int) {
 	}
 }
 
-// Find returns the newest tombstone of a session, or nil.
+// Find returns the tombstone of a session, or nil.
 func (ts *Tombstones) Find(id proto.SessionID) *Tombstone {
 	ts.mu.Lock()
 	defer ts.mu.Unlock()
@@ -222,7 +204,7 @@ func (ts *Tombstones) Reclaimable(st *state.State, ino proto.InodeID) bool {
 	ts.mu.Lock()
 	unsettled := ts.unsettled(ino)
 	ts.mu.Unlock()
-	if !unsettled || st.FeatureLevel() < proto.FeatureLevel8 {
+	if !unsettled {
 		return false
 	}
 	attr, _ := st.Attr(ino)
@@ -265,13 +247,11 @@ func (ts *Tombstones) Conflict(st *state.State, t *Tombstone, req *pb.ReclaimReq
 	switch {
 	case kind != proto.OK:
 		return "it was removed"
-	case t.text != nil && ts.superseded(t, ino, req.Attempts):
-		return "another client may have written to it"
 	case (req.Open || len(req.Chunks) > 0) && state.UnannouncedReflink(st, ino): // its data would reach the copy
 		return "another client has copied it"
 	case req.CommitMtime != 0 && attr.Change == req.Change+1 && attr.Mtime.Sec*1e9+int64(attr.Mtime.Nsec) == req.CommitMtime:
 		// The one change that the client does not know of is its own commit.
-	case !st.Unchanged(ino, since) && !ts.recoveredInSlot(st, attr, since) && !namesFree(st, attr, req.Names):
+	case !st.Unchanged(ino, since) && !namesFree(st, attr, req.Names):
 		return "another client has changed it"
 	}
 	var sealed []proto.ChunkID
@@ -327,14 +307,10 @@ func (ts *Tombstones) release(t *Tombstone) {
 // Prune removes the tombstones that are older than maxAge and, once fenced reports that no fencing
 // is pending, released ones.
 func (ts *Tombstones) Prune(ages state.Ages, maxAge time.Duration, fenced func() bool) {
-	obsolete := func(t *Tombstone) bool { return ages.OfTombstone(t.Tombstone) > maxAge || t.released && fenced() }
-	ts.pruneText(obsolete)
-
 	var drop state.DropTombstones
 	ts.mu.Lock()
 	for id, t := range ts.bySession {
-		// A text tombstone may be superseded by a later one, which must therefore outlast it.
-		if len(ts.text.list) == 0 && obsolete(t) {
+		if ages.OfTombstone(t.Tombstone) > maxAge || t.released && fenced() {
 			drop.Sessions = append(drop.Sessions, id)
 		}
 	}

@@ -20,8 +20,8 @@ type expiries struct {
 	file  proto.InodeID
 }
 
-func newExpiries(t *testing.T, level proto.FeatureLevel) *expiries {
-	e := &expiries{t: t, store: storetest.NewAtLevel(t, level)}
+func newExpiries(t *testing.T) *expiries {
+	e := &expiries{t: t, store: storetest.New(t)}
 	e.file = storetest.AddFile(t, e.store, "f", storetest.AddNodes(t, e.store, 3)...).Inode
 	storetest.Apply(t, e.store, &state.Commit{Inode: e.file, Size: 1})
 	e.newTerm()
@@ -56,7 +56,7 @@ func (e *expiries) reclaimable() (yes bool) {
 }
 
 func TestTombstoneKeepsItsInodesInTheNextTerm(t *testing.T) {
-	e := newExpiries(t, proto.FeatureLevel8)
+	e := newExpiries(t)
 	id := e.expire(e.file)
 	e.newTerm()
 	if !e.Inherited() || !e.Retains(e.file, false) || e.Retains(e.file+1, true) {
@@ -68,10 +68,10 @@ func TestTombstoneKeepsItsInodesInTheNextTerm(t *testing.T) {
 }
 
 func TestOtherExpiriesNeitherSupersedeNorEvictATombstone(t *testing.T) {
-	e := newExpiries(t, proto.FeatureLevel8)
+	e := newExpiries(t)
 	id := e.expire(e.file)
 	e.newTerm()
-	for range maxTextTombstones {
+	for range 1 << 10 {
 		e.expire()
 	}
 	released := e.expire(e.file)
@@ -87,7 +87,7 @@ func TestOtherExpiriesNeitherSupersedeNorEvictATombstone(t *testing.T) {
 }
 
 func TestWritesAreAnnouncedOnceForEachExpiry(t *testing.T) {
-	e := newExpiries(t, proto.FeatureLevel8)
+	e := newExpiries(t)
 	if e.expire(e.file + 1); e.reclaimable() {
 		t.Error("a file that no tombstone lists is reclaimable")
 	}
@@ -104,7 +104,7 @@ func TestWritesAreAnnouncedOnceForEachExpiry(t *testing.T) {
 }
 
 func TestTombstoneWithTooManyInodesRetainsAll(t *testing.T) {
-	e := newExpiries(t, proto.FeatureLevel8)
+	e := newExpiries(t)
 	inodes := make([]proto.InodeID, state.MaxExpiredInodes+1)
 	for i := range inodes {
 		inodes[i] = e.file + proto.InodeID(i)
@@ -112,22 +112,5 @@ func TestTombstoneWithTooManyInodesRetainsAll(t *testing.T) {
 	id := e.expire(inodes...)
 	if _, listed := e.Find(id).Find(e.file); listed || !e.Retains(e.file, false) || !e.reclaimable() {
 		t.Errorf("listed %v, retained %v, reclaimable %v", listed, e.Retains(e.file, false), e.reclaimable())
-	}
-}
-
-// A writer that got its lease below level 8 has announced nothing.
-func TestTextTombstoneIsSupersededAfterTheLevelIsRaised(t *testing.T) {
-	e := newExpiries(t, proto.FeatureLevel7)
-	id := e.expire(e.file)
-	if e.reclaimable() {
-		t.Error("an announcement at level 7")
-	}
-	storetest.Apply(t, e.store, &state.RaiseFeatureLevel{Level: proto.FeatureLevel8})
-	if e.expire(e.file + 1); e.conflict(id) != "" {
-		t.Errorf("after an expiry with another file: %s", e.conflict(id))
-	}
-	e.Release(e.Find(e.expire(e.file)))
-	if e.Prune(state.Ages{}, time.Hour, func() bool { return true }); e.conflict(id) == "" {
-		t.Error("it can be reclaimed after another writer expired")
 	}
 }

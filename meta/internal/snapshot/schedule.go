@@ -12,6 +12,7 @@ import (
 
 	"github.com/google/uuid"
 
+	"github.com/distrifs/distrifs/internal/printable"
 	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/meta/internal/aging"
 	"github.com/distrifs/distrifs/meta/internal/event"
@@ -254,7 +255,7 @@ func (s *Service) Schedules(most int) (list []*pb.SnapshotSchedule, all int) {
 	}
 	for _, rule := range append(failing, others...)[:min(len(logged), most)] {
 		described := s.rules.describe(rule)
-		described.Volume, described.Path = rule.Volume, strings.ToValidUTF8(s.cfg.PathOf(rule.Volume), "\uFFFD")
+		described.Volume, described.Path = rule.Volume, printable.Valid(s.cfg.PathOf(rule.Volume))
 		list = append(list, described)
 	}
 	return list, len(logged)

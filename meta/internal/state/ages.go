@@ -19,7 +19,7 @@ const (
 	sectionAges uint8 = 107
 
 	// AgesLevel is the feature level from which ages outlast a term.
-	AgesLevel = proto.FeatureLevel16
+	AgesLevel = proto.FeatureLevel(16)
 )
 
 const (

@@ -17,7 +17,7 @@ func (f *fixture) announced(level proto.FeatureLevel) (proto.InodeID, proto.Chun
 
 func TestAnnouncedChunkIsRecoveredAsUnsynced(t *testing.T) {
 	f := newFixture(t)
-	ino, chunk := f.announced(proto.FeatureLevel16)
+	ino, chunk := f.announced(16)
 	golden(t, "testdata/checkpoint19-announced.golden", checkpointOf(t, f.State))
 	if c, _ := reload(t, f.State).Growing(ino); c.ID != chunk {
 		t.Fatalf("a checkpoint has announced chunk %v, want %v", c.ID, chunk)
@@ -40,7 +40,7 @@ func TestAnnouncementEnds(t *testing.T) {
 		},
 	} {
 		f := newFixture(t)
-		ino, chunk := f.announced(proto.FeatureLevel16)
+		ino, chunk := f.announced(16)
 		f.ok(end(f, ino, chunk))
 		if c, _ := f.Chunk(chunk); c.Committed || len(TransientsOf(reload(t, f.State)).Announced()) > 0 {
 			t.Errorf("after %s, the chunk is committed or still announced", what)
@@ -50,7 +50,7 @@ func TestAnnouncementEnds(t *testing.T) {
 
 func TestAnnouncementNeedsItsLevel(t *testing.T) {
 	f := newFixture(t)
-	if f.announced(proto.FeatureLevel15); len(TransientsOf(f.State).Announced()) > 0 {
+	if f.announced(15); len(TransientsOf(f.State).Announced()) > 0 {
 		t.Error("an older master could not load this state")
 	}
 }

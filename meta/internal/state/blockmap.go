@@ -186,7 +186,7 @@ func (b blockChange) finish(set blockset.Set) {
 // only if the command may leave blocks unused inside a chunk, or used outside one. The command must
 // change no block outside affected.
 func (e editor) beginBlockChange(mayNeedMap bool, affected blockset.Run) blockChange {
-	if e.t.level < proto.FeatureLevel6 || !mayNeedMap && e.t.findBlockMap(e.slot) == 0 {
+	if e.t.level < 6 || !mayNeedMap && e.t.findBlockMap(e.slot) == 0 {
 		return blockChange{}
 	}
 	buffer := mapBuffers.Get().(*[]byte)
@@ -275,7 +275,7 @@ func (b blockChange) fallocated(c *Fallocate, first, end uint64) {
 // reflinkedBlocks returns what a CopyChunks adds to the destination: the blocks that count in the
 // source's chunks, at their new positions. Counted blocks without a chunk are left out.
 func (c *CopyChunks) reflinkedBlocks(t *tables, from uint32) blockset.Set {
-	if t.level < proto.FeatureLevel6 {
+	if t.level < 6 {
 		return nil
 	}
 	n := t.inodes.get(from)
@@ -330,7 +330,7 @@ func (l *loader) loadBlockMap() {
 		return
 	}
 	set, ok := blockset.Decode(encoded)
-	l.check(ok && l.inodes.get(slot).kind() == typeFile && l.level >= proto.FeatureLevel6, "a block map out of range")
+	l.check(ok && l.inodes.get(slot).kind() == typeFile && l.level >= 6, "a block map out of range")
 	if l.err == nil {
 		l.open(slot).addBlockMap(encoded, set.Blocks())
 	}

@@ -16,7 +16,7 @@ const block = proto.BlockSize
 
 func newBlockMapFixture(t *testing.T) (*fixture, proto.InodeID) {
 	f := newFixture(t)
-	f.ok(&RaiseFeatureLevel{Level: proto.FeatureLevel6})
+	f.ok(&RaiseFeatureLevel{Level: 6})
 	return f, f.make(root, top, "f", typeFile)
 }
 
@@ -233,7 +233,7 @@ func TestSmallChangesDoNotDecodeTheBlockMap(t *testing.T) {
 
 func TestBlockMapsNeedLevel6(t *testing.T) {
 	f := newFixture(t)
-	f.ok(&RaiseFeatureLevel{Level: proto.FeatureLevel5})
+	f.ok(&RaiseFeatureLevel{Level: 5})
 	ino := f.make(root, top, "f", typeFile)
 	f.want(proto.Invalid, f.commitOf(ino, 0, 1))
 	f.want(proto.Invalid, &Fallocate{Header: f.header(root), Inode: ino, Allocated: blockset.Covering(0, 1)})

@@ -11,7 +11,7 @@ func TestGoldenCacheEpoch(t *testing.T) {
 	f := newFixture(t)
 	set := &SetCacheEpoch{Epoch: 0x8877665544332211}
 	f.want(proto.Invalid, set)
-	f.ok(&RaiseFeatureLevel{Level: proto.FeatureLevel15})
+	f.ok(&RaiseFeatureLevel{Level: 15})
 	f.ok(set)
 	op, payload := Record(set)
 	golden(t, "testdata/cacheepoch.golden", append(hex.AppendEncode(nil, append([]byte{byte(op)}, payload...)), '\n'))
@@ -23,7 +23,7 @@ func TestGoldenCacheEpoch(t *testing.T) {
 
 func TestRestoreEndsTheCacheEpoch(t *testing.T) {
 	f := newFixture(t)
-	f.ok(&RaiseFeatureLevel{Level: proto.FeatureLevel15})
+	f.ok(&RaiseFeatureLevel{Level: 15})
 	f.ok(&SetCacheEpoch{Epoch: 7})
 	epoch := f.Config().Epoch + 1<<20
 	f.ok(&BeginEpoch{Epoch: epoch})

@@ -350,7 +350,7 @@ func (w *checkpointWriter) contents(t *tables) {
 	w.inodeSet(sectionRecovered, t, t.recovered)
 	w.footprints(t)
 	w.inodeSet(sectionReserving, t, t.reserving)
-	if t.level >= proto.FeatureLevel10 {
+	if t.level >= 10 {
 		w.quotas(t)
 		w.snapshots(t)
 		w.fence(t)
@@ -428,7 +428,7 @@ func (w *checkpointWriter) config(t *tables) {
 	w.u64(t.config.Seed)
 	w.u64(uint64(t.config.Epoch))
 	w.u64(uint64(t.sessions.last))
-	if t.level > proto.FeatureLevel1 {
+	if t.level > 1 {
 		w.u32(uint32(t.level))
 	}
 }
@@ -483,10 +483,10 @@ func (w *checkpointWriter) inode(t *tables, slot uint32, n *inode) {
 	w.u32(owner.gid)
 	w.u32(rdev)
 	w.u64(t.size(n))
-	if t.level >= proto.FeatureLevel5 {
+	if t.level >= 5 {
 		w.u32(owner.volume)
 	}
-	if t.level >= proto.FeatureLevel6 {
+	if t.level >= 6 {
 		w.u16(uint16(owner.policy))
 	}
 	if form == formInodeFar {

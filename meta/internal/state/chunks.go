@@ -189,7 +189,7 @@ func (t *tables) checkChain(chain []proto.NodeID) proto.Kind {
 			}
 		}
 	}
-	if len(chain) == 0 || len(chain) < int(t.config.MinReplicas) && t.level < proto.FeatureLevel6 {
+	if len(chain) == 0 || len(chain) < int(t.config.MinReplicas) && t.level < 6 {
 		return proto.TooFewReplicas
 	}
 	return proto.OK
@@ -366,7 +366,7 @@ func (c *Commit) apply(s *State) Result {
 		return Result{Kind: kind}
 	case c.Size > MaxFileSize:
 		return Result{Kind: proto.FileTooBig}
-	case c.Exact && s.level < proto.FeatureLevel6:
+	case c.Exact && s.level < 6:
 		return Result{Kind: proto.Invalid}
 	case !s.mayHaveOpened(slot, &c.Cred):
 		return Result{Kind: proto.Access}

@@ -27,7 +27,7 @@ func (f *fixture) beginRestore(start uint64) {
 // withClone has a file whose chunk is a clone. The snapshot 1 keeps the original.
 func withClone(t *testing.T) (f *fixture, id proto.ChunkID, tag clonetag.Tag) {
 	f = newFixture(t)
-	f.ok(&RaiseFeatureLevel{Level: proto.FeatureLevel12})
+	f.ok(&RaiseFeatureLevel{Level: 12})
 	ino, _ := f.written("f", testChunk)
 	id, tag = f.beginClone(ino, "first")
 	f.ok(&TakeClone{Clone: id})

@@ -13,7 +13,7 @@ import "github.com/distrifs/distrifs/proto"
 const (
 	sectionClonings uint8 = 108
 
-	storedCloningsLevel = proto.FeatureLevel16
+	storedCloningsLevel = proto.FeatureLevel(16)
 	maxClonings         = 1 << 14
 )
 

@@ -54,7 +54,7 @@ func samples() []Command {
 		&Operate{Node: 3, Move: Maintenance, On: true, Until: Time{1 << 31, 5}},
 		&Reserve{Header: h, Chains: [][]proto.NodeID{{1, 2, 3}, {2, 3}}},
 		&MakeReserved{Make: Make{Header: h, Parent: 1, Name: []byte("made"), Mode: 0o100644, Umask: 0o027, Rdev: 9, Target: []byte("target")}, Inode: 1<<32 | 3},
-		&RaiseFeatureLevel{Level: proto.FeatureLevel2},
+		&RaiseFeatureLevel{Level: 2},
 		&Restore{Epoch: 9<<20 | 5, Generation: 1 << 24, Pending: true},
 		&RestoreNode{Node: 7, Instance: [16]byte{1, 2, 3}, Address: "host:9421"},
 		&Timeouts{Lease: 10e9, Session: 30e9, DeadAfter: 9e9},

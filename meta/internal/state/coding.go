@@ -289,7 +289,7 @@ func (s *State) Contains(ino proto.InodeID, ids []proto.ChunkID) bool {
 		case !live:
 			return false
 		case s.holds(file, slot):
-		case !s.chunks.get(slot).shared() || s.level < proto.FeatureLevel6:
+		case !s.chunks.get(slot).shared() || s.level < 6:
 			return false
 		case shared == nil:
 			shared = map[uint32]bool{slot: true}

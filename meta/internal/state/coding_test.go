@@ -17,7 +17,7 @@ var twoPlusOne = Layout{Data: 2, Parity: 1, Matrix: 1, Cell: 1 << 16}
 
 func newCodingFixture(t *testing.T) *fixture {
 	f := newFixture(t)
-	f.ok(&RaiseFeatureLevel{Level: proto.FeatureLevel6})
+	f.ok(&RaiseFeatureLevel{Level: 6})
 	return f
 }
 
@@ -152,7 +152,7 @@ func TestCodingCommandsThatAreRefused(t *testing.T) {
 	f := newFixture(t)
 	ino, chunks := f.written("a", 3*testChunk)
 	f.want(proto.Invalid, &Seal{Chunk: chunks[0].ID, Version: 1})
-	f.ok(&RaiseFeatureLevel{Level: proto.FeatureLevel6})
+	f.ok(&RaiseFeatureLevel{Level: 6})
 	f.want(proto.WrongVersion, &Seal{Chunk: chunks[0].ID, Version: 2})
 	f.want(proto.Invalid, &AssignShards{Chunk: chunks[0].ID, Version: 1, Layout: twoPlusOne, Nodes: abc})
 	f.ok(&Commit{Header: f.header(root), Inode: ino, Growing: true})
@@ -281,7 +281,7 @@ func BenchmarkCodedChunkMemory(b *testing.B) {
 					return r
 				}
 				apply(&Init{Cluster: proto.ClusterID{1}, ChunkSize: testChunk, Replicas: 3, MinReplicas: 2})
-				apply(&RaiseFeatureLevel{Level: proto.FeatureLevel6})
+				apply(&RaiseFeatureLevel{Level: 6})
 				for _, node := range nodes {
 					apply(&RegisterNode{Instance: uuid.UUID{byte(node)}})
 				}

@@ -16,7 +16,7 @@ func TestGoldenComparison(t *testing.T) {
 	f := newFixture(t)
 	_, chunks := f.written("a", 2*testChunk)
 	f.want(proto.Invalid, divergenceOf(chunks[1].ID))
-	f.ok(&RaiseFeatureLevel{Level: proto.FeatureLevel12})
+	f.ok(&RaiseFeatureLevel{Level: 12})
 	if !f.Comparison().Due {
 		t.Error("the chunks of an earlier level are not due for a comparison")
 	}
@@ -39,7 +39,7 @@ func TestGoldenComparison(t *testing.T) {
 
 func TestCloneInheritsADivergence(t *testing.T) {
 	f := newFixture(t)
-	f.ok(&RaiseFeatureLevel{Level: proto.FeatureLevel12})
+	f.ok(&RaiseFeatureLevel{Level: 12})
 	a, chunks := f.written("a", testChunk)
 	if f.Comparison().Due {
 		t.Error("a cluster that began at level 12 is due for a comparison")

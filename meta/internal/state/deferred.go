@@ -11,7 +11,7 @@ const (
 	sectionUnannounced uint8 = 104
 
 	// DeferredReflinkLevel is the feature level of CopyChunksDeferred.
-	DeferredReflinkLevel = proto.FeatureLevel16
+	DeferredReflinkLevel = proto.FeatureLevel(16)
 )
 
 // CopyChunksDeferred is CopyChunks that leaves the source's change counter alone, and so its cached

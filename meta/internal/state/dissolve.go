@@ -58,7 +58,7 @@ func (c *DissolveVolume) apply(s *State) Result {
 	for _, slot := range members {
 		s.openUnseen(slot).putVolume(v.Parent)
 	}
-	if s.level >= proto.FeatureLevel16 {
+	if s.level >= 16 {
 		setting, _ := s.trash.setting(v.ID)
 		s.trash.set(setting, TrashOf(s).Heirs(v.ID)...)
 	}

@@ -17,7 +17,7 @@ import (
 const (
 	sectionEpochEnds uint8 = 91
 
-	epochEndsLevel = proto.FeatureLevel16
+	epochEndsLevel = proto.FeatureLevel(16)
 	maxEpochEnds   = 1024
 )
 

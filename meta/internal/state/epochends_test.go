@@ -19,7 +19,7 @@ func (f *fixture) nextEpoch(gap uint64) Position {
 
 func TestEpochsEndAtTheirLastCommand(t *testing.T) {
 	f := newFixture(t)
-	f.ok(&RaiseFeatureLevel{Level: proto.FeatureLevel15})
+	f.ok(&RaiseFeatureLevel{Level: 15})
 	f.nextEpoch(0)
 	if h := HistoryOf(f.State); h.Tracked || len(h.Ends) > 0 {
 		t.Errorf("level 15 has positions: %v", h)

@@ -24,10 +24,10 @@ func (c *RaiseFeatureLevel) apply(s *State) Result {
 	if c.Level < s.level {
 		return Result{Kind: proto.Invalid}
 	}
-	if s.level < proto.FeatureLevel9 && c.Level >= proto.FeatureLevel9 {
+	if s.level < 9 && c.Level >= 9 {
 		s.beginFootprints()
 	}
-	if s.level < proto.FeatureLevel12 && c.Level >= proto.FeatureLevel12 {
+	if s.level < 12 && c.Level >= 12 {
 		s.beginComparison()
 	}
 	s.level = c.Level
@@ -37,33 +37,33 @@ func (c *RaiseFeatureLevel) apply(s *State) Result {
 // checkpointFormatAt returns the newest format that every master supporting level can read.
 func checkpointFormatAt(level proto.FeatureLevel) uint32 {
 	switch level {
-	case proto.FeatureLevel1:
+	case 1:
 		return checkpointFormatLevel1
-	case proto.FeatureLevel2:
+	case 2:
 		return checkpointFormatLevel2
-	case proto.FeatureLevel3:
+	case 3:
 		return checkpointFormatLevel3
-	case proto.FeatureLevel4:
+	case 4:
 		return checkpointFormatLevel4
-	case proto.FeatureLevel5:
+	case 5:
 		return checkpointFormatLevel5
-	case proto.FeatureLevel6, proto.FeatureLevel7:
+	case 6, 7:
 		return checkpointFormatLevel6
-	case proto.FeatureLevel8:
+	case 8:
 		return checkpointFormatLevel8
-	case proto.FeatureLevel9:
+	case 9:
 		return checkpointFormatLevel9
-	case proto.FeatureLevel10:
+	case 10:
 		return checkpointFormatLevel10
-	case proto.FeatureLevel11:
+	case 11:
 		return checkpointFormatLevel11
-	case proto.FeatureLevel12:
+	case 12:
 		return checkpointFormatLevel12
-	case proto.FeatureLevel13, proto.FeatureLevel14:
+	case 13, 14:
 		return checkpointFormatLevel13
-	case proto.FeatureLevel15:
+	case 15:
 		return checkpointFormatLevel15
-	case proto.FeatureLevel16:
+	case 16:
 		return checkpointFormatLevel16
 	}
 	return checkpointFormat
@@ -71,7 +71,7 @@ func checkpointFormatAt(level proto.FeatureLevel) uint32 {
 
 func (l *loader) loadFeatureLevel() {
 	l.level = proto.FeatureLevel(l.u32())
-	l.check(l.level > proto.FeatureLevel1, "feature level out of range")
+	l.check(l.level > 1, "feature level out of range")
 	if supported := proto.SupportedLevels(); l.err == nil && l.level > supported.Max {
 		l.err = proto.E(proto.NewerFormat, "load", "checkpoint", fmt.Sprintf(
 			"the cluster is at feature level %d and this software supports %v: use a newer one",

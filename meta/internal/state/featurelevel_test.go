@@ -9,7 +9,7 @@ import (
 
 func atLevel2(t *testing.T) *fixture {
 	f := everything(t)
-	f.ok(&RaiseFeatureLevel{Level: proto.FeatureLevel2})
+	f.ok(&RaiseFeatureLevel{Level: 2})
 	return f
 }
 
@@ -19,10 +19,10 @@ func TestCheckpointFormatFollowsFeatureLevel(t *testing.T) {
 	}
 	f := atLevel2(t)
 	golden(t, "testdata/checkpoint7.golden", checkpointOf(t, f.State))
-	if r := f.Apply(0, &RaiseFeatureLevel{Level: proto.FeatureLevel1}); r.Kind != proto.Invalid {
+	if r := f.Apply(0, &RaiseFeatureLevel{Level: 1}); r.Kind != proto.Invalid {
 		t.Errorf("lowering the level: %v", r.Kind)
 	}
-	if level := reload(t, f.State).FeatureLevel(); level != proto.FeatureLevel2 {
+	if level := reload(t, f.State).FeatureLevel(); level != 2 {
 		t.Errorf("level %d after loading", level)
 	}
 }

@@ -17,7 +17,7 @@ func fenceSamples() []Command {
 // lock of that volume.
 func withSchedules(t *testing.T) *fixture {
 	f := newFixture(t)
-	f.ok(&RaiseFeatureLevel{Level: proto.FeatureLevel10})
+	f.ok(&RaiseFeatureLevel{Level: 10})
 	f.ok(&MakeVolume{Directory: f.make(root, top, "v", typeDir|0o777)})
 	f.ok(&OpenSession{})
 	for _, c := range append(fenceSamples(), &SetSchedule{Volume: 1, Seconds: 60, Keep: 5}, &SetSchedule{Seconds: 86400, Keep: 7}) {
@@ -91,7 +91,7 @@ func TestGoldenTimedSchedule(t *testing.T) {
 
 	f := withSchedules(t)
 	f.want(proto.Invalid, c)
-	f.ok(&RaiseFeatureLevel{Level: proto.FeatureLevel13})
+	f.ok(&RaiseFeatureLevel{Level: 13})
 	f.ok(c)
 	golden(t, "testdata/checkpoint17-timedschedule.golden", checkpointOf(t, f.State))
 	if got := reload(t, f.State).Schedules(); !slices.Contains(got, *c) || !slices.Equal(got, f.Schedules()) {

@@ -60,7 +60,7 @@ func (s *State) CheckSetFlags(c *SetFlags) proto.Kind {
 	switch {
 	case !ok:
 		return proto.Stale
-	case s.level < proto.FeatureLevel10:
+	case s.level < 10:
 		return proto.NotSupported
 	case s.nlink(slot) == 0 && c.Flags != 0: // so a reserved or trashed inode has none
 		return proto.NotFound

@@ -32,7 +32,7 @@ func (f codec) footprint(v *footprint.Footprint) codec {
 
 // Footprint returns what a session may hold, which below feature level 9 is everything.
 func (s *State) Footprint(id proto.SessionID) footprint.Footprint {
-	if s.level < proto.FeatureLevel9 {
+	if s.level < 9 {
 		return footprint.Everything()
 	}
 	return s.footprints[id]
@@ -116,7 +116,7 @@ func (w *checkpointWriter) footprints(t *tables) {
 
 func (l *loader) loadFootprint() {
 	id, f := proto.SessionID(l.u64()), loadValue(l, codec.footprint)
-	ok := l.level >= proto.FeatureLevel9 && id > l.footprinted && l.HasSession(id) && f.Ranges() > 0
+	ok := l.level >= 9 && id > l.footprinted && l.HasSession(id) && f.Ranges() > 0
 	l.check(ok, "a footprint out of order or range")
 	if l.footprinted = id; l.err == nil {
 		l.putFootprint(id, f)

@@ -22,10 +22,10 @@ func footprintSamples() []Command {
 func withFootprints(t *testing.T) *fixture {
 	f := newLevel8(t)
 	f.ok(&OpenSession{Client: "old"})
-	f.ok(&RaiseFeatureLevel{Level: proto.FeatureLevel9})
+	f.ok(&RaiseFeatureLevel{Level: 9})
 	id := f.ok(&OpenSession{Client: "busy"}).Session
 	f.ok(&OpenSession{Client: "idle"})
-	f.ok(&RaiseFeatureLevel{Level: proto.FeatureLevel9}) // changes nothing
+	f.ok(&RaiseFeatureLevel{Level: 9}) // changes nothing
 	f.ok(&SetFootprint{Session: id, Grow: true, Footprint: footprint.Footprint{slotsOf(77)}})
 	f.ok(&SetFootprint{Session: id, Footprint: footprint.Footprint{slotsOf(1, 5), slotsOf(7)}})
 	f.ok(&SetFootprint{Session: id, Grow: true, Footprint: footprint.Footprint{slotsOf(2), nil, slotsOf(7)}})

@@ -3,8 +3,6 @@ package state
 import (
 	"iter"
 	"slices"
-
-	"github.com/distrifs/distrifs/proto"
 )
 
 // A gap is a run of slots that a slab has skipped. It lets tests reach the highest ids and the real
@@ -18,7 +16,7 @@ const formGap = 255
 // SkipSlots leaves a state at feature level 15 with only so many unused slots for inodes, and as many
 // for chunks. It is for tests, and can be called once.
 func (s *State) SkipSlots(left uint32) {
-	if s.level < proto.FeatureLevel15 || s.inodes.gap.count > 0 {
+	if s.level < 15 || s.inodes.gap.count > 0 {
 		panic("state: cannot skip slots")
 	}
 	s.skipInodes(MaxInodes - left - s.inodes.length)
@@ -83,6 +81,6 @@ func (w *checkpointWriter) slots(length uint32, g gap) iter.Seq[uint32] {
 
 // decodeGap checks the record of a gap, which it counts.
 func (l *loader) decodeGap(count uint32) {
-	l.check(l.level >= proto.FeatureLevel15 && !l.skipped && count > 0 && uint64(l.counted)+uint64(count) < MaxInodes, "a gap out of range")
+	l.check(l.level >= 15 && !l.skipped && count > 0 && uint64(l.counted)+uint64(count) < MaxInodes, "a gap out of range")
 	l.counted, l.skipped = l.counted+count, true
 }

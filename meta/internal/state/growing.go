@@ -70,7 +70,7 @@ func (t *tables) lastIndex(n *inode) uint64 { return (max(t.size(n), 1) - 1) / t
 func (t *tables) mayGrow(slot uint32) bool {
 	if n := t.inodes.get(slot); t.size(n) == 0 {
 		first := t.chunkAt(n.content, 0)
-		return t.level >= proto.FeatureLevel16 && first != 0 && !t.chunks.get(first).committed()
+		return t.level >= 16 && first != 0 && !t.chunks.get(first).committed()
 	}
 	chunk := t.lastCommitted(slot)
 	return chunk != 0 && !t.chunks.get(chunk).reference()

@@ -202,7 +202,7 @@ func (v view) appendTo(b []byte) []byte {
 	}
 	add(uint64(n.mode), uint64(owner.uid), uint64(owner.gid), uint64(nlink), t.size(n))
 	add(uint64(w.mtime.Sec), uint64(w.mtime.Nsec), uint64(w.ctime.Sec), uint64(w.ctime.Nsec))
-	if t.level >= proto.FeatureLevel11 {
+	if t.level >= 11 {
 		add(uint64(t.flags(v.data)))
 	}
 	a := t.arenaOf(v.data)

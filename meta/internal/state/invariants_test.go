@@ -38,7 +38,7 @@ func TestAuditFindsBrokenInvariants(t *testing.T) {
 	} {
 		t.Run(want, func(t *testing.T) {
 			f := newFixture(t)
-			f.ok(&RaiseFeatureLevel{Level: proto.FeatureLevel11})
+			f.ok(&RaiseFeatureLevel{Level: 11})
 			file := f.make(root, proto.RootInode, "file", typeFile|0o644)
 			chunk := f.ok(&AssignChunks{Header: f.header(root), Inode: file, Chains: [][]proto.NodeID{{1, 2, 3}}}).Chunks[0].ID
 			f.ok(&Commit{Header: f.header(root), Inode: file, Size: 10, Chunks: []proto.ChunkID{chunk}})

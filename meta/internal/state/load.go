@@ -63,7 +63,7 @@ func Load(r io.Reader) (*State, error) {
 	l.each(sectionRecovered, l.loadRecovered)
 	l.each(sectionFootprints, l.loadFootprint)
 	l.each(sectionReserving, l.loadReserving)
-	if l.level >= proto.FeatureLevel10 {
+	if l.level >= 10 {
 		l.loadQuotas()
 		l.loadSnapshots()
 		l.each(sectionFence, l.loadFence)
@@ -72,20 +72,20 @@ func Load(r io.Reader) (*State, error) {
 		l.loadTrash()
 		l.loadFlags()
 	}
-	if l.level >= proto.FeatureLevel11 {
+	if l.level >= 11 {
 		l.each(sectionMirrors, l.loadMirror)
 	}
-	if l.level >= proto.FeatureLevel12 {
+	if l.level >= 12 {
 		l.each(sectionTrashGaps, l.loadTrashGap)
 		l.each(sectionClosedVolumes, l.loadClosedVolume)
 		l.loadCloneTags()
 		l.loadComparison()
 	}
-	if l.level >= proto.FeatureLevel13 {
+	if l.level >= 13 {
 		l.each(sectionTimedSchedules, l.loadTimedSchedule)
 		l.loadUnfenced()
 	}
-	if l.level >= proto.FeatureLevel15 {
+	if l.level >= 15 {
 		l.each(sectionCacheEpoch, l.loadCacheEpoch)
 	}
 	if l.level >= epochEndsLevel {
@@ -373,7 +373,7 @@ func (l *loader) loadEpoch() {
 func (l *loader) loadGrowing() {
 	slot := l.u32()
 	ok := slot > l.last && slot < l.inodes.length && l.inodes.get(slot).kind() == typeFile &&
-		(l.mayGrow(slot) || l.level >= proto.FeatureLevel13 && l.lastCommitted(slot) != 0) // a snapshot may share it
+		(l.mayGrow(slot) || l.level >= 13 && l.lastCommitted(slot) != 0) // a snapshot may share it
 	l.check(ok, "a file under construction out of order or range, or without a last chunk")
 	if l.last = slot; l.err == nil {
 		l.setGrowing(slot, true)
@@ -406,7 +406,7 @@ func (l *loader) loadFreeInode() {
 func (l *loader) afterFreeInodes() {
 	for slot := uint32(1); slot < l.inodes.length; slot = l.inodes.next(slot) {
 		if n := l.inodes.get(slot); n.mode == 0 && n.generation != retired && l.names[l.inodes.index(slot)] == 0 {
-			l.check(l.level >= proto.FeatureLevel10, "a free inode is not in the free list")
+			l.check(l.level >= 10, "a free inode is not in the free list")
 			l.keptSlots = append(l.keptSlots, slot)
 		}
 	}

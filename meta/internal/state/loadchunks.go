@@ -19,7 +19,7 @@ func (l *loader) decodeChunk(r *chunkRecord) {
 		l.decodeGap(r.generation)
 		return
 	}
-	l.check(r.form <= formCommitted || r.form <= formReference && l.format > 1 || r.form <= formShard+chunkMarks && l.level >= proto.FeatureLevel6,
+	l.check(r.form <= formCommitted || r.form <= formReference && l.format > 1 || r.form <= formShard+chunkMarks && l.level >= 6,
 		"unknown chunk record type")
 	l.countSlot("too many chunks")
 	if r.marks = 0; r.form > formShard {

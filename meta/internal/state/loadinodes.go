@@ -27,7 +27,7 @@ func (l *loader) decodeInode(r *inodeRecord) {
 		return
 	}
 	r.mode, r.nlink, r.uid, r.gid, r.rdev, r.size = l.u16(), l.u32(), l.u32(), l.u32(), l.u32(), l.u64()
-	if r.frozen = r.nlink == storedFrozen && l.level >= proto.FeatureLevel10; r.frozen {
+	if r.frozen = r.nlink == storedFrozen && l.level >= 10; r.frozen {
 		r.nlink = 0
 	}
 	if r.volume = 0; l.format > checkpointFormatLevel4 {

@@ -15,7 +15,7 @@ func TestMembersAgreeAcrossCheckpoints(t *testing.T) {
 	testsize.Long(t)
 	for seed := range uint64(2) {
 		m := newModel(t, seed)
-		m.f.ok(&RaiseFeatureLevel{Level: proto.FeatureLevel4})
+		m.f.ok(&RaiseFeatureLevel{Level: 4})
 		replayed, loaded := m.f.State, reload(t, m.f.State)
 		var sessions []proto.SessionID
 		both := func(c Command) Result {
@@ -54,7 +54,7 @@ func TestRoomDoesNotDependOnFragmentation(t *testing.T) {
 	testsize.Long(t)
 	testsize.Exhaustive(t)
 	f := newFixture(t)
-	f.ok(&RaiseFeatureLevel{Level: proto.FeatureLevel4})
+	f.ok(&RaiseFeatureLevel{Level: 4})
 	create := func(i int) Command { return &Make{Parent: top, Name: fmt.Appendf(nil, "%0200d", i)} }
 	for i := range 5000 {
 		f.ok(create(i))

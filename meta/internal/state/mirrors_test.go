@@ -26,7 +26,7 @@ func mirrorSamples() []Command {
 // an immutable file that has since lost its flag.
 func withMirrors(t *testing.T) *fixture {
 	f := newFixture(t)
-	f.ok(&RaiseFeatureLevel{Level: proto.FeatureLevel11})
+	f.ok(&RaiseFeatureLevel{Level: 11})
 	dir := f.make(root, top, "v", typeDir|0o777)
 	file := f.make(root, dir, "f", typeFile|0o666)
 	f.ok(&MakeVolume{Directory: dir})
@@ -110,7 +110,7 @@ func TestTargetStaysReadOnlyUntilItIsPromoted(t *testing.T) {
 func TestNoSnapshotAroundATargetDuringARound(t *testing.T) {
 	f := withMirrors(t)
 	f.ok(&CreateSnapshot{Name: "in an old log"})
-	f.ok(&RaiseFeatureLevel{Level: proto.FeatureLevel16})
+	f.ok(&RaiseFeatureLevel{Level: 16})
 	f.want(proto.Busy, &CreateSnapshot{Name: "around"})
 	_, beside := f.volumeAt(top, "beside")
 	f.ok(&CreateSnapshot{Volume: beside, Name: "beside"})

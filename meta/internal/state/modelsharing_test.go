@@ -186,3 +186,23 @@ func (m *model) compareTotals() {
 		m.t.Fatalf("%d chunks are listed, of %d", n, chunks)
 	}
 }
+
+// EachClone calls fn for the places at first <= index < first+count of a file where a
+// shared chunk stands that a clone has been assigned for, in order.
+func (s *State) EachClone(ino proto.InodeID, first uint64, count int, fn func(shared, clone Chunk)) proto.Kind {
+	slot, kind := s.regularFile(ino)
+	if kind != proto.OK {
+		return kind
+	}
+	content := s.inodes.get(slot).content
+	for i := range uint64(max(count, 0)) {
+		place := s.chunkAt(content, first+i)
+		if place == 0 || !s.chunks.get(place).reference() {
+			continue
+		}
+		if clone := s.chunks.get(place).clone(); clone != 0 {
+			fn(s.chunkInfo(place), s.chunkInfo(clone))
+		}
+	}
+	return proto.OK
+}

@@ -43,7 +43,7 @@ func BenchmarkManyNames(b *testing.B) {
 		began = time.Now()
 	}
 	must(&Init{Cluster: proto.ClusterID{1}, ChunkSize: proto.DefaultChunkSize, Replicas: 1, MinReplicas: 1, Seed: 42})
-	must(&RaiseFeatureLevel{Level: proto.FeatureLevel15})
+	must(&RaiseFeatureLevel{Level: 15})
 	var dirs, files []proto.InodeID
 	link := &Link{}
 	for i := range total {

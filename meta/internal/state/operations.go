@@ -9,7 +9,7 @@ var operations = [256]operation{
 	// The cluster and its chunkservers.
 	OpInit:              describe[Init](level(1), noRoom, refusable, free, noEffects),
 	OpBeginEpoch:        describe[BeginEpoch](level(1), noRoom, essential, free, noEffects),
-	OpRaiseFeatureLevel: describe[RaiseFeatureLevel](level(1), noRoom, refusable, free, noEffects),
+	OpRaiseFeatureLevel: describe[RaiseFeatureLevel](level(1), noRoom, essential, free, noEffects),
 	OpSetTimeouts:       describe[Timeouts](level(4), noRoom, essential, free, noEffects),
 	OpSetAges:           describe[Ages](level(AgesLevel), noRoom, refusable, free, noEffects),
 	OpPutRecords:        describe[PutRecords](level(5), noRoom, pinned, free, noEffects),

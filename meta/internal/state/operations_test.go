@@ -71,7 +71,7 @@ func TestEveryOperationHasASample(t *testing.T) {
 func TestCommandsFailBelowTheirFeatureLevel(t *testing.T) {
 	for _, c := range allSamples() {
 		rule := operations[c.Op()].level
-		if rule.first == proto.FeatureLevel1 {
+		if rule.first == 1 {
 			continue
 		}
 		f := newFixture(t)

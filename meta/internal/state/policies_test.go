@@ -33,7 +33,7 @@ func policySamples(h Header) []Command {
 // newLevel6 has the label ssd on nodes 1 and 2.
 func newLevel6(t *testing.T) *fixture {
 	f := newFixture(t)
-	f.ok(&RaiseFeatureLevel{Level: proto.FeatureLevel6})
+	f.ok(&RaiseFeatureLevel{Level: 6})
 	for node := range proto.NodeID(2) {
 		f.ok(&SetSite{Node: node + 1, Site: proto.Site{Labels: []string{"ssd"}}})
 	}

@@ -136,7 +136,7 @@ func (l *loader) loadPolicyJob() {
 		Path: string(l.bytes()),
 	}
 	n := len(l.policyJobs)
-	ok := l.level >= proto.FeatureLevel6 && n < MaxPolicyJobs && job.number <= uint32(len(l.policies)) && len(job.Path) <= MaxAddress
+	ok := l.level >= 6 && n < MaxPolicyJobs && job.number <= uint32(len(l.policies)) && len(job.Path) <= MaxAddress
 	l.check(ok && (n == 0 || job.ID > l.policyJobs[n-1].ID), "a policy job out of order or range")
 	l.policyJobs = append(l.policyJobs, job)
 }

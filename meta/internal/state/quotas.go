@@ -42,9 +42,9 @@ func (c *SetQuota) Valid() bool {
 // Level returns the feature level that the command needs.
 func (c *SetQuota) Level() proto.FeatureLevel {
 	if c.Scope > ScopeGroup {
-		return proto.FeatureLevel13
+		return 13
 	}
-	return proto.FeatureLevel10
+	return 10
 }
 
 // After returns the limits that the command makes of earlier ones.
@@ -193,21 +193,15 @@ func (t *quotaTable) limited(p Payer) (accounts []Account, byOwner bool) {
 	return accounts, byOwner
 }
 
-// QuotaLevel returns the feature level that a client needs to respect the quotas on a volume and
-// those around it, or 0 if there are none.
-func (s *State) QuotaLevel(volume uint32) (level proto.FeatureLevel) {
+// UnderQuota reports whether a volume, or one that encloses it, has any quota.
+func (s *State) UnderQuota(volume uint32) bool {
 	for id := range s.volumes.outward(volume) {
-		if _, capped := s.quotas.limits[Account{Volume: id, Scope: ScopeTotal}]; capped {
-			return proto.FeatureLevel13
-		} else if len(s.quotas.byVolume[id]) > 0 {
-			level = proto.FeatureLevel10
+		if s.quotas.has(id) {
+			return true
 		}
 	}
-	return level
+	return false
 }
-
-// UnderQuota reports whether a volume, or one that encloses it, has any quota.
-func (s *State) UnderQuota(volume uint32) bool { return s.QuotaLevel(volume) != 0 }
 
 // Cost is the most that a command adds to the usage of Payer. Accounts that From counts in too, if it
 // is set, have the bytes and the inode already.

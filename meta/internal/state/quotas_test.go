@@ -30,7 +30,7 @@ func quotaSamples() []Command {
 // withQuotas has the volumes /a (1) and /a/b (2), a removed one (3), and a quota of each scope.
 func withQuotas(t *testing.T) *fixture {
 	f := newFixture(t)
-	f.ok(&RaiseFeatureLevel{Level: proto.FeatureLevel10})
+	f.ok(&RaiseFeatureLevel{Level: 10})
 	a := f.make(root, top, "a", typeDir|0o777)
 	b := f.make(root, a, "b", typeDir|0o777)
 	for _, dir := range []proto.InodeID{a, b, f.make(root, top, "gone", typeDir)} {

@@ -102,7 +102,7 @@ func (w *checkpointWriter) records(t *tables) {
 func (l *loader) loadRecord() {
 	r, sorted := loadValue(l, codec.keyValue), l.records.sorted
 	inOrder := len(sorted) == 0 || sorted[len(sorted)-1].Key < r.Key
-	ok := l.level >= proto.FeatureLevel5 && r.valid() && len(r.Value) > 0 && len(sorted) < MaxRecords
+	ok := l.level >= 5 && r.valid() && len(r.Value) > 0 && len(sorted) < MaxRecords
 	l.check(ok && inOrder, "a record out of order or range")
 	l.records.sorted = append(sorted, r)
 }

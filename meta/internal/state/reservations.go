@@ -22,7 +22,7 @@ func (c *MarkReserving) fields(f codec) codec     { return f.inode(&c.Inode) }
 
 func (c *MarkReserving) apply(s *State) Result {
 	slot, kind := s.regularFile(c.Inode)
-	if kind == proto.OK && s.level < proto.FeatureLevel9 {
+	if kind == proto.OK && s.level < 9 {
 		kind = proto.Invalid
 	}
 	if kind == proto.OK {
@@ -72,7 +72,7 @@ func (e editor) freeUnreserved(hole *Fallocate, freed []Chunk) []Chunk {
 func (l *loader) loadReserving() {
 	slot := l.u32()
 	ok := slot > l.last && slot < l.inodes.length && l.inodes.get(slot).kind() == typeFile
-	l.check(ok && l.level >= proto.FeatureLevel9, "a reserving file out of order or range")
+	l.check(ok && l.level >= 9, "a reserving file out of order or range")
 	if l.last = slot; l.err == nil {
 		l.putInSet(&l.reserving, slot, true)
 	}

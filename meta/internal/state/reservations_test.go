@@ -13,7 +13,7 @@ import (
 func reservingFile(t *testing.T) (*fixture, proto.InodeID) {
 	f, ino := newBlockMapFixture(t)
 	f.want(proto.Invalid, &MarkReserving{Inode: ino})
-	f.ok(&RaiseFeatureLevel{Level: proto.FeatureLevel9})
+	f.ok(&RaiseFeatureLevel{Level: 9})
 	f.ok(&MarkReserving{Inode: ino})
 	c := f.commitOf(ino, 0, 3*testChunk)
 	c.Size = 10 * block

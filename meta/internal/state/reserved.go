@@ -112,7 +112,7 @@ func (t *tables) isReserved(slot uint32) bool {
 		return false
 	}
 	owner := t.owner(n)
-	if t.level < proto.FeatureLevel5 {
+	if t.level < 5 {
 		return owner == ownerKey{} && n.cold == 0
 	}
 	// Whether there is a cold record depends on the owner's number, which differs among masters.

@@ -41,11 +41,11 @@ func (c *Restore) apply(s *State) Result {
 	}
 	var r Result
 	if c.Epoch > s.restore.Epoch {
-		if s.level >= proto.FeatureLevel10 {
+		if s.level >= 10 {
 			s.snapshots.skipIDs()
 		}
 		s.skipFences()
-		if s.level >= proto.FeatureLevel12 {
+		if s.level >= 12 {
 			s.tags.noteRestore(s.restore)
 		}
 		ChangesOf(s).setCutoff()

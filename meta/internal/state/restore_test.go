@@ -17,7 +17,7 @@ func restored(t *testing.T) *fixture {
 	if r := f.Apply(0, c); r.Kind != proto.Invalid {
 		t.Errorf("a restore below feature level 3: %v", r.Kind)
 	}
-	f.ok(&RaiseFeatureLevel{Level: proto.FeatureLevel3})
+	f.ok(&RaiseFeatureLevel{Level: 3})
 	f.ok(c)
 	return f
 }

@@ -14,7 +14,7 @@ import (
 
 func atLevel13(t *testing.T) *fixture {
 	f := newFixture(t)
-	f.ok(&RaiseFeatureLevel{Level: proto.FeatureLevel13})
+	f.ok(&RaiseFeatureLevel{Level: 13})
 	return f
 }
 
@@ -99,7 +99,7 @@ func TestSpaceOfRandomHistories(t *testing.T) {
 	for seed := range uint64(4) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			h, r := newHistory(t, 100+seed), rand.New(rand.NewPCG(seed, 67))
-			h.apply(&RaiseFeatureLevel{Level: proto.FeatureLevel13})
+			h.apply(&RaiseFeatureLevel{Level: 13})
 			for range 1000 {
 				switch v := h.attrOrZero(h.pick(typeDir)).Volume; r.IntN(40) {
 				case 0:

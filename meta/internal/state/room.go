@@ -1,7 +1,5 @@
 package state
 
-import "github.com/distrifs/distrifs/proto"
-
 // Slots have 31 bits, since a trie's leaf may be no more, and so have refs. A command that could
 // overflow a table is refused before it changes anything.
 //
@@ -96,7 +94,7 @@ func (t capacity) fills(snapshots bool, spare int) [4]Fill {
 // limitFills describes the tables with the limits at which creating stops. It may take spare pages.
 func (t capacity) limitFills(snapshots bool, spare int) [4]Fill {
 	switch {
-	case t.level < proto.FeatureLevel15:
+	case t.level < 15:
 		return t.singleArenaFills(snapshots, spare)
 	case !snapshots:
 		return t.fills(false, spare)
@@ -124,7 +122,7 @@ func (t capacity) singleArenaFills(snapshots bool, spare int) [4]Fill {
 	}
 	slots := uint64(t.limits.slots) / times
 	pages := Fill{arenaNames[firstSlotArena], uint64(t.arenas.units()/pageUnits) * times * pageBytes, t.arenaLimit(spare)}
-	if t.level < proto.FeatureLevel4 {
+	if t.level < 4 {
 		pages.Used, pages.Limit = uint64(t.arenas.pages())*pageBytes, uint64(max(t.limits.pages+spare, 0))*pageBytes
 	}
 	return [...]Fill{
@@ -158,7 +156,7 @@ func (t capacity) roomWith(snapshots bool, spare int) bool {
 // roomForCopies says whether a command that makes nothing but frozen copies can be carried out.
 func (t capacity) roomForCopies(promised bool) bool {
 	switch {
-	case t.level < proto.FeatureLevel15 || !t.snapshots.preserves():
+	case t.level < 15 || !t.snapshots.preserves():
 		return true
 	case promised:
 		return hasRoom(t.shareFills(promisedShare))
@@ -169,7 +167,7 @@ func (t capacity) roomForCopies(promised bool) bool {
 // roomForPeers says whether a client or chunkserver can be added. Other tables do not keep it out,
 // because it takes a client to make room in them.
 func (t capacity) roomForPeers() bool {
-	if t.level < proto.FeatureLevel15 {
+	if t.level < 15 {
 		return t.room(0)
 	}
 	return t.hasSparePages()
@@ -178,7 +176,7 @@ func (t capacity) roomForPeers() bool {
 // hasSparePages reports whether a quarter of the general arena's spare pages is not used up yet.
 func (t *tables) hasSparePages() bool {
 	units := t.arena.units
-	if t.level < proto.FeatureLevel15 {
+	if t.level < 15 {
 		units = t.arenas.units()
 	}
 	return uint64(units)<<unitShift < capacity{t}.arenaLimit(sparePages/4)

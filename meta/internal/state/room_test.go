@@ -17,7 +17,7 @@ import (
 // newHighFixture has so many slots left, and they are the highest.
 func newHighFixture(t *testing.T, left uint32) *fixture {
 	f := newFixture(t)
-	f.ok(&RaiseFeatureLevel{Level: proto.FeatureLevel15})
+	f.ok(&RaiseFeatureLevel{Level: 15})
 	f.SkipSlots(left)
 	return f
 }
@@ -220,7 +220,7 @@ func TestLevel15SpreadsBlocksOverArenas(t *testing.T) {
 				f.wantFullest("names and attributes", true)
 				return n
 			}
-			before, after, withSnapshot := fits(proto.FeatureLevel14, false), fits(proto.FeatureLevel15, false), fits(proto.FeatureLevel15, true)
+			before, after, withSnapshot := fits(14, false), fits(15, false), fits(15, true)
 			if after < 20*before || withSnapshot < 8*before {
 				t.Errorf("%d fit at level 14, %d at level 15, and %d with a snapshot", before, after, withSnapshot)
 			}

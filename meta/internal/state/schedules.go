@@ -122,7 +122,7 @@ func (l *loader) loadSchedule() {
 	c, n := loadCommand[SetSchedule](l), len(l.schedules)
 	inOrder := n == 0 || compareSchedules(l.schedules[n-1], *c) < 0
 	fits := n < MaxSchedules && len(l.SchedulesOf(c.Volume)) < MaxVolumeSchedules
-	l.check(inOrder && fits && c.Seconds > 0 && c.Keep > 0 && l.volumes.isLive(c.Volume) && l.level >= proto.FeatureLevel10,
+	l.check(inOrder && fits && c.Seconds > 0 && c.Keep > 0 && l.volumes.isLive(c.Volume) && l.level >= 10,
 		"a schedule out of order or range")
 	l.schedules = append(l.schedules, *c)
 }

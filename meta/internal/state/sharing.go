@@ -87,7 +87,7 @@ func (e editor) share(chunk uint32) (shared uint32, fresh bool) {
 		return c.target(), false
 	}
 	index := e.t.chunks.get(chunk).index()
-	small := e.t.level >= proto.FeatureLevel6 && e.t.isSmall(e.t.chunks.get(chunk))
+	small := e.t.level >= 6 && e.t.isSmall(e.t.chunks.get(chunk))
 	e.detach(index)
 	c := e.t.chunks.mut(chunk)
 	c.inode, c.indexLow = chunkShared, 0
@@ -113,10 +113,10 @@ func (t *tables) cloneOf(reference uint32, chain []proto.NodeID) uint32 {
 	}
 	original := proto.Version(t.chunks.get(c.target()).version)
 	clone := t.looseChunk(c.inode, c.index(), chain)
-	if t.level >= proto.FeatureLevel6 { // a client may have yet to learn that the original lost writes
+	if t.level >= 6 { // a client may have yet to learn that the original lost writes
 		t.chunks.mut(clone).version = uint32(original.FirstOfAge())
 	}
-	if t.level >= proto.FeatureLevel12 {
+	if t.level >= 12 {
 		made := t.chunks.get(clone)
 		t.tags.issue(clone, t.inodeID(made.inode), made.index(), t.restore.Epoch)
 	}
@@ -291,24 +291,4 @@ func (e editor) copyChunk(from editor, index, toIndex uint64, freed []Chunk) (_ 
 		e.newReference(toIndex, shared)
 	}
 	return freed, fresh
-}
-
-// EachClone calls fn for the places at first <= index < first+count of a file where a
-// shared chunk stands that a clone has been assigned for, in order.
-func (s *State) EachClone(ino proto.InodeID, first uint64, count int, fn func(shared, clone Chunk)) proto.Kind {
-	slot, kind := s.regularFile(ino)
-	if kind != proto.OK {
-		return kind
-	}
-	content := s.inodes.get(slot).content
-	for i := range uint64(max(count, 0)) {
-		place := s.chunkAt(content, first+i)
-		if place == 0 || !s.chunks.get(place).reference() {
-			continue
-		}
-		if clone := s.chunks.get(place).clone(); clone != 0 {
-			fn(s.chunkInfo(place), s.chunkInfo(clone))
-		}
-	}
-	return proto.OK
 }

@@ -11,7 +11,7 @@ import (
 func (s *State) Site(node proto.NodeID) proto.Site { return s.sites[node] }
 
 func (c *SetSite) valid(t *tables) bool {
-	return t.level >= proto.FeatureLevel6 && c.Node != 0 && uint32(c.Node) < t.nodes.length && c.Site.Validate() == nil
+	return t.level >= 6 && c.Node != 0 && uint32(c.Node) < t.nodes.length && c.Site.Validate() == nil
 }
 
 // SetSite records the host, rack and labels of a chunkserver, so that a new leader can judge the

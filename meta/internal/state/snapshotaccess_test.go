@@ -18,7 +18,7 @@ type closedTree struct {
 
 func withClosedVolume(t *testing.T) closedTree {
 	f := closedTree{fixture: newFixture(t)}
-	f.ok(&RaiseFeatureLevel{Level: proto.FeatureLevel12})
+	f.ok(&RaiseFeatureLevel{Level: 12})
 	f.dir, f.outside = f.make(root, top, "v", typeDir|0o777), f.make(root, top, "outside", typeFile|0o644)
 	f.file, f.gone = f.make(alice, f.dir, "f", typeFile|0o644), f.make(alice, f.dir, "gone", typeDir|0o755)
 	f.ok(&ReadySnapshot{ID: f.ok(&CreateSnapshot{Name: "outer"}).Snapshot})
@@ -40,7 +40,7 @@ func TestGoldenSnapshotAccess(t *testing.T) {
 	golden(t, "testdata/checkpoint16-snapshotaccess.golden", checkpointOf(t, withClosedVolume(t).State))
 
 	f := newFixture(t)
-	f.ok(&RaiseFeatureLevel{Level: proto.FeatureLevel11})
+	f.ok(&RaiseFeatureLevel{Level: 11})
 	f.want(proto.Invalid, &SetSnapshotAccess{Closed: true})
 }
 

@@ -1,7 +1,6 @@
 package state
 
 import (
-	"math"
 	"slices"
 
 	"github.com/distrifs/distrifs/proto"
@@ -192,14 +191,6 @@ func (t *tables) bytesInChunk(slot uint32, index uint64) uint64 {
 	size := t.size(t.inodes.get(slot))
 	held := min(size-min(size, index*t.config.ChunkSize), t.config.ChunkSize)
 	return chunksOf(held, proto.BlockSize) * proto.BlockSize
-}
-
-// SnapshotsKeeping returns snapshots whose frozen copies have some of the chunks that match: for each
-// such copy the newest that sees it. It visits all versions.
-func (s *State) SnapshotsKeeping(match func(proto.ChunkID) bool) map[proto.SnapshotID]bool {
-	found := map[proto.SnapshotID]bool{}
-	s.AddSnapshotsKeeping(1, math.MaxInt, found, match)
-	return found
 }
 
 // AddSnapshotsKeeping is SnapshotsKeeping in steps. It visits about count versions and chunks from a

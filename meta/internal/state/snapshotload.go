@@ -220,7 +220,7 @@ func (l *versionLoader) checkInodes() {
 		l.check(l.snapshots.versionFrom(slot, 0) != 0, "a free inode is not in the free list")
 	}
 	l.inodeTrie().walk(l.growing, 0, func(slot uint32) bool {
-		l.check(!l.snapshotted(slot) || l.level >= proto.FeatureLevel13, "a snapshot of a file under construction")
+		l.check(!l.snapshotted(slot) || l.level >= 13, "a snapshot of a file under construction")
 		return true
 	})
 }

@@ -147,7 +147,7 @@ func (c *CreateSnapshot) apply(s *State) Result {
 	case len(table.list) >= MaxSnapshots, len(table.preserving[c.Volume]) >= MaxVolumeSnapshots,
 		last == math.MaxUint32, !(capacity{&s.tables}).roomWith(true, 0):
 		return Result{Kind: proto.NoSpace}
-	case !lengthsKnown, c.Rule != MirrorRule && s.mirrors.midRound(c.Volume, s.level >= proto.FeatureLevel16):
+	case !lengthsKnown, c.Rule != MirrorRule && s.mirrors.midRound(c.Volume, s.level >= 16):
 		return Result{Kind: proto.Busy}
 	}
 	table.last, table.list = last+1, slices.Clip(table.list)

@@ -15,7 +15,7 @@ import (
 
 func newSnapshotFixture(t *testing.T) *fixture {
 	f := newFixture(t)
-	f.ok(&RaiseFeatureLevel{Level: proto.FeatureLevel10})
+	f.ok(&RaiseFeatureLevel{Level: 10})
 	return f
 }
 
@@ -214,7 +214,7 @@ func BenchmarkSnapshots(b *testing.B) {
 	for _, files := range []int{1000, 1_000_000} {
 		b.Run(fmt.Sprint(files), func(b *testing.B) {
 			s := newBulk(files)
-			s.Apply(0, &RaiseFeatureLevel{Level: proto.FeatureLevel10})
+			s.Apply(0, &RaiseFeatureLevel{Level: 10})
 			b.Run("create", s.benchCreateSnapshot)
 			b.Run("diff of 100 renames", func(b *testing.B) {
 				s.benchDiff(b, func(i int) Command {

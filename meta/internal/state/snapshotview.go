@@ -73,7 +73,7 @@ func (v view) id(slot uint32) proto.InodeID {
 // attr replaces the attributes that may change without a version by constant ones.
 func (v view) attr() Attr {
 	a := v.t.attr(v.data)
-	if a.Revived = false; v.t.level < proto.FeatureLevel11 { // a frozen copy has no flags until then
+	if a.Revived = false; v.t.level < 11 { // a frozen copy has no flags until then
 		a.Flags = 0
 	}
 	a.Inode, a.Atime, a.Change, a.Volume, a.Policy = v.id(v.slot), a.Mtime, 1, v.snapshot.Volume, 0

@@ -54,7 +54,7 @@ func (c *Fallocate) apply(s *State) Result {
 		return Result{Kind: kind}
 	case c.Offset > MaxFileSize || c.Length > MaxFileSize-c.Offset || c.Size > MaxFileSize:
 		return Result{Kind: proto.FileTooBig}
-	case c.Op() == OpFallocateCounted && s.level < proto.FeatureLevel6:
+	case c.Op() == OpFallocateCounted && s.level < 6:
 		return Result{Kind: proto.Invalid}
 	}
 	e := s.open(slot)

@@ -101,7 +101,7 @@ type limits struct {
 // number of them that fills whole pages of the allocator (8 KiB).
 func newTables() tables {
 	return tables{
-		level:    proto.FeatureLevel1,
+		level:    1,
 		sites:    map[proto.NodeID]proto.Site{},
 		claims:   map[uint32][]claim{},
 		records:  &Records{},

@@ -60,7 +60,7 @@ func (f codec) storedPolicy(v *proto.Policy) codec {
 // policyLevel is the feature level that a policy needs.
 func policyLevel(p proto.Policy) proto.FeatureLevel {
 	if p.Tiered() {
-		return proto.FeatureLevel15
+		return 15
 	}
-	return proto.FeatureLevel6
+	return 6
 }

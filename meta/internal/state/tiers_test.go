@@ -26,7 +26,7 @@ func TestGoldenTieredPolicy(t *testing.T) {
 
 	f := withSchedules(t)
 	f.want(proto.Invalid, c)
-	f.ok(&RaiseFeatureLevel{Level: proto.FeatureLevel15})
+	f.ok(&RaiseFeatureLevel{Level: 15})
 	f.ok(c)
 	if got := reload(t, f.State).DefaultPolicy(); got != c.Policy {
 		t.Errorf("a checkpoint has %v", got)

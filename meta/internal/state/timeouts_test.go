@@ -18,7 +18,7 @@ func atLevel4(t *testing.T) *fixture {
 			t.Errorf("%T below feature level 4: %v", c, r.Kind)
 		}
 	}
-	f.ok(&RaiseFeatureLevel{Level: proto.FeatureLevel4})
+	f.ok(&RaiseFeatureLevel{Level: 4})
 	for _, c := range commands {
 		f.ok(c)
 	}

@@ -237,7 +237,7 @@ func (l *loader) loadTombstone() {
 	}
 	l.expired.left = l.u32()
 	ended := t.Session != 0 && t.Session <= l.sessions.last && !l.HasSession(t.Session)
-	l.check(l.level >= proto.FeatureLevel8 && ended && !l.expired.seen[t.Session], "a tombstone out of range")
+	l.check(l.level >= 8 && ended && !l.expired.seen[t.Session], "a tombstone out of range")
 	l.check(len(l.tombstones) < l.limits.tombstones, "too many tombstones")
 	if l.expired.seen == nil {
 		l.expired.seen = map[proto.SessionID]bool{}
@@ -260,7 +260,7 @@ func (l *loader) afterTombstones() { l.check(l.expired.left == 0, "a tombstone l
 func (l *loader) loadRecovered() {
 	slot := l.u32()
 	ok := slot > l.last && slot < l.inodes.length && l.inodes.get(slot).kind() == typeFile
-	l.check(ok && l.level >= proto.FeatureLevel8, "a recovered file out of order or range")
+	l.check(ok && l.level >= 8, "a recovered file out of order or range")
 	if l.last = slot; l.err == nil {
 		l.putInSet(&l.recovered, slot, true)
 	}

@@ -21,7 +21,7 @@ func expirySamples(h Header) []Command {
 
 func newLevel8(t *testing.T) *fixture {
 	f := newFixture(t)
-	f.ok(&RaiseFeatureLevel{Level: proto.FeatureLevel8})
+	f.ok(&RaiseFeatureLevel{Level: 8})
 	return f
 }
 
@@ -74,7 +74,7 @@ func TestTombstonesSurviveACheckpoint(t *testing.T) {
 // Release 0.2.0 must be able to read everything that is written at level 7.
 func TestExpiryCommandsNeedLevel8(t *testing.T) {
 	f := newFixture(t)
-	f.ok(&RaiseFeatureLevel{Level: proto.FeatureLevel7})
+	f.ok(&RaiseFeatureLevel{Level: 7})
 	for _, c := range expirySamples(Header{}) {
 		f.want(proto.Invalid, c)
 	}

@@ -261,7 +261,7 @@ func (t *trashTable) keepName(l *location, by *Cred, now Time, marks uint8) {
 
 // anchors reports whether an inode must have an entry because other entries were in it.
 func (t *trashTable) anchors(slot uint32) bool {
-	return t.host.atLevel(proto.FeatureLevel12) && t.children[t.host.inodeID(slot)] > 0
+	return t.host.atLevel(12) && t.children[t.host.inodeID(slot)] > 0
 }
 
 // isStranded reports whether an entry's directory is neither in the tree nor in the trash.

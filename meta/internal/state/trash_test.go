@@ -22,7 +22,7 @@ var trashSeeds = flag.Uint64("trash.seeds", 25, "histories in TestTrashAgainstAM
 
 func newTrashFixture(t *testing.T) *fixture {
 	f := newFixture(t)
-	f.ok(&RaiseFeatureLevel{Level: proto.FeatureLevel10})
+	f.ok(&RaiseFeatureLevel{Level: 10})
 	f.ok(&SetAttr{Header: f.header(root), Inode: top, Set: SetMode, Mode: 0o777})
 	f.ok(&SetTrash{TrashSetting: TrashSetting{Keep: time.Hour}})
 	return f
@@ -135,7 +135,7 @@ func (m *trashModel) removing(c Command, dir proto.InodeID, name string, removed
 
 // anchors reports whether an inode must have an entry, because others were in it.
 func (m *trashModel) anchors(ino proto.InodeID) bool {
-	return m.level >= proto.FeatureLevel12 && slices.ContainsFunc(m.entries, func(e modelEntry) bool { return e.parent == ino })
+	return m.level >= 12 && slices.ContainsFunc(m.entries, func(e modelEntry) bool { return e.parent == ino })
 }
 
 func (m *trashModel) step() {
@@ -229,7 +229,7 @@ func (m *trashModel) compare() {
 	}
 	listed := m.listTrash(root, "/")
 	for _, e := range slices.Backward(listed) {
-		if m.level >= proto.FeatureLevel12 || !strings.Contains(e.Path, "lost+found-") {
+		if m.level >= 12 || !strings.Contains(e.Path, "lost+found-") {
 			got = append(got, fmt.Sprint(e.TrashID, "/"+e.Path))
 		}
 	}
@@ -268,7 +268,7 @@ func TestTrashAgainstAModel(t *testing.T) {
 				unnamed: map[proto.InodeID]string{}, snapshots: map[proto.InodeID]map[string]string{},
 			}
 			if seed%4 > 0 {
-				m.ok(&RaiseFeatureLevel{Level: proto.FeatureLevel12})
+				m.ok(&RaiseFeatureLevel{Level: 12})
 			}
 			if seed%4 > 1 {
 				m.ok(&RaiseFeatureLevel{Level: AgesLevel})
@@ -500,4 +500,10 @@ func TestTrashFormats(t *testing.T) {
 		reseal(bad)
 		tryImage(t, bad)
 	}
+}
+
+// CheckUntrash returns the result that the command would have.
+func (s *State) CheckUntrash(c *Untrash) proto.Kind {
+	_, _, kind := c.check(&s.tables)
+	return kind
 }

@@ -31,7 +31,7 @@ func (m *trashModel) disturb() {
 		m.outage()
 	case n == 1:
 		m.fillTotal()
-	case n < 4 && m.level >= proto.FeatureLevel16:
+	case n < 4 && m.level >= 16:
 		m.dissolve()
 	case n < 8:
 		m.Apply(0, &MakeVolume{Directory: m.pick(true)})
@@ -110,7 +110,7 @@ func TestReflinkedCopiesGiveWayOnlyTogether(t *testing.T) {
 }
 
 func TestNestedVolumesKeepTheTrashOfADissolvedOne(t *testing.T) {
-	for level, want := range map[proto.FeatureLevel]time.Duration{proto.FeatureLevel15: 0, proto.FeatureLevel16: time.Hour} {
+	for level, want := range map[proto.FeatureLevel]time.Duration{15: 0, 16: time.Hour} {
 		f := newFixture(t)
 		f.ok(&RaiseFeatureLevel{Level: level})
 		dir, outer := f.volumeAt(top, "home")

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"maps"
 	"slices"
-	"time"
 
 	"github.com/distrifs/distrifs/proto"
 )
@@ -49,10 +48,6 @@ func (t *trashTable) droppable(ids []TrashID) []TrashID {
 	}
 	return list.ids
 }
-
-// DueTrash returns entries that have expired or exceed a limit.
-// It trusts their timestamps, so the master uses Trash.Due instead.
-func (s *State) DueTrash(now time.Time) []TrashID { return agesByTimestamp(now).DueTrash(s) }
 
 // Due is DueTrash, and also says why the entries go early unless they have expired.
 func (v Trash) Due(ages Ages) (ids []TrashID, whyEarly string) {
@@ -110,14 +105,6 @@ func (t *trashTable) excess() []TrashID {
 		}
 	}
 	return nil
-}
-
-// OldestTrash returns the oldest entries of a volume and those nested in it, until it has so many
-// entries and their inodes occupy so many bytes.
-//
-// Deprecated: The master chooses what gives way. This stays for programs written for 0.3.0.
-func (s *State) OldestTrash(volume uint32, entries, bytes uint64) []TrashID {
-	return s.trash.oldest(s.trash.within(volume), entries, bytes)
 }
 
 func (t *trashTable) within(volume uint32) func(uint32) bool {

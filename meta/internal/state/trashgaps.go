@@ -118,7 +118,7 @@ func (t *trashTable) lifespanOf(r *trashRecord) lifespan {
 // may take spare pages, because the trash drops names when the tables are full.
 func (t *trashTable) noteLoss(r *trashRecord) {
 	dir, ok := t.inodeOrKept(r.parent)
-	if !ok || !t.host.atLevel(proto.FeatureLevel12) {
+	if !ok || !t.host.atLevel(12) {
 		return
 	}
 	g := trashGap{dir: dir}

@@ -43,7 +43,7 @@ func (f *fixture) expireTrash(after time.Duration) {
 // withGaps has lost three names of the removed directory d.
 func withGaps(t *testing.T) *fixture {
 	f := newTrashFixture(t)
-	f.ok(&RaiseFeatureLevel{Level: proto.FeatureLevel12})
+	f.ok(&RaiseFeatureLevel{Level: 12})
 	f.ok(&SetTrash{TrashSetting: TrashSetting{Keep: time.Hour, Max: testChunk}})
 	dir := f.make(alice, top, "d", typeDir|0o755)
 	f.make(alice, dir, "earlier", typeFile)
@@ -116,7 +116,7 @@ func removeNested(t *testing.T, level proto.FeatureLevel, outer time.Duration) (
 }
 
 func TestTrashOutlivesTheParentsOfItsVolume(t *testing.T) {
-	for level, outer := range map[proto.FeatureLevel]time.Duration{proto.FeatureLevel10: time.Hour, proto.FeatureLevel12: 0} {
+	for level, outer := range map[proto.FeatureLevel]time.Duration{10: time.Hour, 12: 0} {
 		f, ids := removeNested(t, level, outer)
 		f.ok(&DropTrash{Entries: f.DroppableTrash(ids[1:])})
 		if f.expireTrash(2 * time.Hour); f.trashPaths(alice, "a/b/v") != "a/b/v/f a/b/v a/b a" {
@@ -129,7 +129,7 @@ func TestTrashOutlivesTheParentsOfItsVolume(t *testing.T) {
 }
 
 func TestStrandedTrashCanBeReached(t *testing.T) {
-	f, ids := removeNested(t, proto.FeatureLevel10, 0)
+	f, ids := removeNested(t, 10, 0)
 	f.expireTrash(0)
 	dir := fmt.Sprint("lost+found-", uint64(ids[2].Inode))
 	if got, want := f.trashPaths(alice, dir), dir+"/v/f "+dir+"/v"; got != want || f.trashPaths(bob, "/") != "" {
@@ -137,9 +137,13 @@ func TestStrandedTrashCanBeReached(t *testing.T) {
 	}
 	restore := &Untrash{Header: f.header(alice), Entry: ids[1], Parent: top, Name: []byte("v")}
 	f.want(proto.NotFound, restore) // as in a master of 0.3.0
-	f.ok(&RaiseFeatureLevel{Level: proto.FeatureLevel12})
+	f.ok(&RaiseFeatureLevel{Level: 12})
 	f.want(proto.NotFound, &Untrash{Header: f.header(bob), Entry: ids[1], Parent: top, Name: []byte("v")})
 	f.ok(restore)
 	f.ok(&Untrash{Header: f.header(alice), Entry: ids[0], Parent: ids[1].Inode, Name: []byte("f"), Refill: true})
 	reload(t, f.State)
 }
+
+// DueTrash returns entries that have expired or exceed a limit.
+// It trusts their timestamps, so the master uses Trash.Due instead.
+func (s *State) DueTrash(now time.Time) []TrashID { return agesByTimestamp(now).DueTrash(s) }

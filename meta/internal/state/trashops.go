@@ -51,7 +51,7 @@ func (c *SetTrash) apply(s *State) Result {
 		return Result{Kind: proto.NotFound}
 	}
 	before, _ := s.trash.setting(c.Volume)
-	if s.trash.set(c.TrashSetting, c.Volume); s.level >= proto.FeatureLevel13 {
+	if s.trash.set(c.TrashSetting, c.Volume); s.level >= 13 {
 		if s.trash.adopt(c.Volume); c.Keep != before.Keep {
 			s.trash.overrule(c.Volume, c.Keep < before.Keep)
 		}
@@ -229,12 +229,6 @@ func (c *Untrash) apply(s *State) Result {
 	return Result{Inode: c.Entry.Inode}
 }
 
-// CheckUntrash returns the result that the command would have.
-func (s *State) CheckUntrash(c *Untrash) proto.Kind {
-	_, _, kind := c.check(&s.tables)
-	return kind
-}
-
 // check finds the entry and the new name.
 func (c *Untrash) check(t *tables) (entry ref, l location, kind proto.Kind) {
 	if entry = t.trash.find(c.Entry); entry == 0 {
@@ -243,7 +237,7 @@ func (c *Untrash) check(t *tables) (entry ref, l location, kind proto.Kind) {
 	r, cred := t.trash.record(entry), &c.Cred
 	_, hasParent := t.trash.inodeOrKept(r.parent)
 	switch dir, ok := t.inode(c.Parent); {
-	case !t.hasRightTo(&r, cred), !hasParent && t.level < proto.FeatureLevel12:
+	case !t.hasRightTo(&r, cred), !hasParent && t.level < 12:
 		return 0, l, proto.NotFound
 	case c.Refill && c.Parent != r.parent:
 		return 0, l, proto.Invalid
@@ -292,7 +286,7 @@ func (t *trashTable) mayChangeVolume(r *trashRecord, own, target uint32) bool {
 	switch {
 	case t.host.nlink(r.slot) > 0:
 		return false
-	case !t.host.atLevel(proto.FeatureLevel12):
+	case !t.host.atLevel(12):
 		return follows && t.volumes.encloses(own, target)
 	}
 	return (follows || !t.volumes.isLive(own)) && t.volumes.encloses(t.volumes.innermostLive(own), target)
@@ -402,7 +396,7 @@ func (l *loader) loadTrashEntry(previous uint64) (sequence uint64) {
 	n := l.inodes.get(r.slot)
 	l.check(r.sequence > previous && r.sequence <= l.trash.last && !l.trash.hasKey(r.slot, r.sequence), "trash entries out of order")
 	l.check(posix.CheckName(r.name) == proto.OK && !isDot(r.name) && !isDotDot(r.name), "a name out of range")
-	mayHaveMoved := l.level >= proto.FeatureLevel12 // out of a removed volume, with another of its names
+	mayHaveMoved := l.level >= 12 // out of a removed volume, with another of its names
 	l.check(r.marks < markEnd && r.volume < l.volumes.length && (mayHaveMoved || l.volumes.encloses(r.volume, l.volume(r.slot))), "a trash entry out of range")
 	l.check(n.nlink != unnamed && (l.nlink(r.slot) > 0 || l.inSet(l.orphans, r.slot)), "a trash entry for an inode that never had a name")
 	l.check(!n.isDir() || l.nlink(r.slot) == 0 && l.trash.entryOf(r.slot) == 0, "a directory in the trash has another name")

@@ -14,7 +14,7 @@ func TestGoldenUnfenced(t *testing.T) {
 	f.ok(&Commit{Header: f.header(root), Inode: file, Size: testChunk, Growing: true})
 	mark := &MarkUnfenced{Chunks: []UnfencedChunk{{chunks[0].ID, chunks[0].Version, file}}}
 	f.want(proto.Invalid, mark)
-	f.ok(&RaiseFeatureLevel{Level: proto.FeatureLevel13})
+	f.ok(&RaiseFeatureLevel{Level: 13})
 	create := &CreateSnapshot{Name: "s", Now: f.now}
 	f.want(proto.Busy, create)
 	f.ok(mark)

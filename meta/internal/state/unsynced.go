@@ -35,7 +35,7 @@ const (
 
 const (
 	// SyncTrackingLevel is the feature level from which unsynced data is logged.
-	SyncTrackingLevel = proto.FeatureLevel16
+	SyncTrackingLevel = proto.FeatureLevel(16)
 	// MaxUnsynced bounds the chunks that are logged as unsynced. Further ones count as synced.
 	MaxUnsynced = 1 << 20
 

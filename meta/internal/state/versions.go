@@ -237,7 +237,7 @@ func (e editor) newFrozenCopy() uint32 {
 	frozen.putTimes(w)
 	frozen.putOwner(t.owner(&source))
 	frozen.putSize(t.size(&source))
-	if t.level >= proto.FeatureLevel11 {
+	if t.level >= 11 {
 		frozen.putFlags(t.flags(e.slot))
 	}
 	for r, last := t.xattrs(e.slot), ref(0); r != 0; r = xattrNext(e.arena().block(r)) {

@@ -323,7 +323,7 @@ func (w *checkpointWriter) volumes(t *tables) {
 
 func (l *loader) loadVolume() {
 	l.volumes.mut(l.volumes.alloc()).parent = l.u32()
-	l.check(l.level >= proto.FeatureLevel5 && l.volumes.live <= MaxVolumes, "too many volumes")
+	l.check(l.level >= 5 && l.volumes.live <= MaxVolumes, "too many volumes")
 }
 
 // afterVolumes checks that the volumes form a tree and that the inodes' labels agree with it, and

@@ -25,7 +25,7 @@ func atLevel5(t *testing.T) *fixture {
 	for _, c := range commands[:4] {
 		f.want(proto.Invalid, c)
 	}
-	f.ok(&RaiseFeatureLevel{Level: proto.FeatureLevel5})
+	f.ok(&RaiseFeatureLevel{Level: 5})
 	for _, c := range commands {
 		f.ok(c)
 	}
@@ -34,7 +34,7 @@ func atLevel5(t *testing.T) *fixture {
 
 func newLevel5(t *testing.T) *fixture {
 	f := newFixture(t)
-	f.ok(&RaiseFeatureLevel{Level: proto.FeatureLevel5})
+	f.ok(&RaiseFeatureLevel{Level: 5})
 	return f
 }
 
@@ -179,7 +179,7 @@ func BenchmarkMakeVolume(b *testing.B) {
 		b.StopTimer()
 		s := New()
 		s.Apply(0, &Init{Cluster: proto.ClusterID{1}, ChunkSize: 64 << 20, Replicas: 1, MinReplicas: 1})
-		s.Apply(0, &RaiseFeatureLevel{Level: proto.FeatureLevel5})
+		s.Apply(0, &RaiseFeatureLevel{Level: 5})
 		tree := s.Apply(0, &Make{Parent: top, Name: []byte("tree"), Mode: typeDir}).Inode
 		for d := range 1000 {
 			dir := s.Apply(0, &Make{Parent: tree, Name: fmt.Append(nil, d), Mode: typeDir}).Inode

@@ -1,14 +1,12 @@
 package state
 
-import "github.com/distrifs/distrifs/proto"
-
 // OpRenameWhiteout is a Rename with Whiteout set. It has the same payload and needs feature level 5.
 const OpRenameWhiteout Op = 40
 
 // isFreeWhiteout reports whether a new inode is a whiteout that anyone may create. A whiteout is the
 // character device 0:0, which opens nothing; overlayfs uses it to hide a name of a lower layer.
 func (t *tables) isFreeWhiteout(mode, rdev uint32) bool {
-	return t.level >= proto.FeatureLevel5 && mode&typeMask == typeChar && rdev == 0
+	return t.level >= 5 && mode&typeMask == typeChar && rdev == 0
 }
 
 // leaveWhiteout puts a whiteout at a name that a rename has just removed. It cannot fail: the

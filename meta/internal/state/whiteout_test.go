@@ -17,11 +17,11 @@ func TestWhiteoutsNeedLevel5ButNoPrivilege(t *testing.T) {
 	mknod := func(mode, rdev uint32) *Make {
 		return &Make{Header: f.header(alice), Parent: dir, Name: []byte("node"), Mode: mode, Rdev: rdev}
 	}
-	f.ok(&RaiseFeatureLevel{Level: proto.FeatureLevel4})
+	f.ok(&RaiseFeatureLevel{Level: 4})
 	f.want(proto.Invalid, rename(alice, "f", "g", false))
 	f.want(proto.NotPermitted, mknod(typeChar, 0))
 
-	f.ok(&RaiseFeatureLevel{Level: proto.FeatureLevel5})
+	f.ok(&RaiseFeatureLevel{Level: 5})
 	f.want(proto.NotPermitted, mknod(typeChar, 1))
 	f.want(proto.NotPermitted, mknod(typeBlock, 0))
 	f.ok(mknod(typeChar, 0))

@@ -3,8 +3,8 @@
 //
 // # Invariants
 //
-//   - From feature level 4 on, each logged value is at least what any peer may be relying on. It is
-//     raised before a term serves, and lowered only when the term has outlasted the old value.
+//   - Each logged value is at least what any peer may be relying on. It is raised before a term
+//     serves, and lowered only when the term has outlasted the old value.
 //   - The logged lease time becomes 0 only when no session can hold a lease.
 //   - Nothing is logged while the values stay the same.
 //

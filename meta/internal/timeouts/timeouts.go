@@ -7,7 +7,6 @@ import (
 	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/meta/internal/state"
 	"github.com/distrifs/distrifs/meta/internal/store"
-	"github.com/distrifs/distrifs/proto"
 )
 
 const syncEvery = time.Second
@@ -27,7 +26,7 @@ type Keeper struct {
 func Begin(st *store.Store, own state.Timeouts, now func() time.Time) (*Keeper, error) {
 	k := &Keeper{store: st, now: now, started: now(), own: own, syncing: make(chan struct{}, 1)}
 	k.inherited = k.logged()
-	return k, k.Sync()
+	return k, k.update(func(*state.Timeouts) {})
 }
 
 func (k *Keeper) logged() (t state.Timeouts) {
@@ -46,9 +45,6 @@ func (k *Keeper) Current() state.Timeouts {
 		DeadAfter: max(logged.DeadAfter, k.own.DeadAfter),
 	}
 }
-
-// Sync logs the current timeouts if they are not logged yet. Call it after raising the level.
-func (k *Keeper) Sync() error { return k.update(func(*state.Timeouts) {}) }
 
 // Run lowers the logged timeouts to the master's own as they run out, until ctx ends. leased
 // reports whether any session may hold a lease.
@@ -70,9 +66,6 @@ func (k *Keeper) Run(ctx context.Context, leased func() bool) {
 }
 
 func (k *Keeper) update(lower func(*state.Timeouts)) error {
-	if k.store.FeatureLevel() < proto.FeatureLevel4 {
-		return nil
-	}
 	k.syncing <- struct{}{}
 	defer func() { <-k.syncing }()
 	next := k.Current()

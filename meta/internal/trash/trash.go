@@ -40,8 +40,6 @@ type Subrequest interface {
 // Config holds the dependencies of a Service. All are required.
 type Config struct {
 	Store *store.Store
-	// MayManage refuses a caller that may not change the settings of volumes.
-	MayManage func(*session.Call) error
 	// FindVolume returns the volume that the directory at a path is in.
 	FindVolume func(ctx context.Context, r *session.Call, path string) (v state.Volume, isRoot bool, err error)
 	// ManageVolume returns the volume whose root is at a path. A plain directory becomes one.
@@ -87,7 +85,7 @@ func (s *Service) checkSetting(r *session.Call, wanted *pb.TrashSetting) (state.
 	if setting.Keep < 0 || setting.Keep > state.MaxTrashKeep {
 		return setting, r.Fail(proto.Invalid, "the time to keep files must be between 0 and 3650 days")
 	}
-	return setting, s.cfg.MayManage(r)
+	return setting, r.MayManage()
 }
 
 // trashQuery selects what a caller can see of a place, and returns the setting there.
@@ -170,7 +168,7 @@ func listTrashGaps(snapshot *state.Snapshot, q state.TrashQuery) (gaps []*pb.Tra
 // Purge drops a page of entries. It goes from old to new, so a directory outlasts its entries, whose
 // paths lead through it. The directory stays if the caller has no right to some of them.
 func (s *Service) Purge(_ context.Context, r *session.Call, req *pb.PurgeTrashRequest) (*pb.PurgeTrashReply, error) {
-	if err := s.cfg.MayManage(r); err != nil {
+	if err := r.MayManage(); err != nil {
 		return nil, err
 	}
 	q, _, err := s.trashQuery(r, req.Place, req.After)

@@ -57,7 +57,7 @@ func busy(why string) error { return proto.E(proto.Busy, "", "", why) }
 var errChanged = busy("the chunk has changed or is in use")
 
 func (t *Trimmer) mayRun() bool {
-	return t.cfg.Nodes.AllTrim() && !t.cfg.Store.Full() && t.cfg.MayRun()
+	return !t.cfg.Store.Full() && t.cfg.MayRun()
 }
 
 // check returns the chunk as it is now and its live files, unless something may need its tail.

@@ -108,10 +108,9 @@ func FillCommit(c *state.Commit, chunks []uint64, mtime *pb.TimeChange) proto.Ki
 	return proto.OK
 }
 
-// FillWritten adds to a commit the blocks that its client names, if any. Below feature level 6 they
-// cannot be logged.
-func FillWritten(c *state.Commit, written []byte, level func() proto.FeatureLevel) proto.Kind {
-	if len(written) == 0 || level() < proto.FeatureLevel6 {
+// FillWritten adds to a commit the blocks that its client names, if any.
+func FillWritten(c *state.Commit, written []byte) proto.Kind {
+	if len(written) == 0 {
 		return proto.OK
 	}
 	if c.Written, c.Exact = blockset.Decode(written); !c.Exact {
@@ -123,7 +122,7 @@ func FillWritten(c *state.Commit, written []byte, level func() proto.FeatureLeve
 // FillSync adds to a commit what its client says about stable storage, if that can be logged. The
 // commit must have its chunks.
 func FillSync(c *state.Commit, sync *pb.CommitSync, level func() proto.FeatureLevel) {
-	if sync != nil && level() >= state.SyncTrackingLevel {
+	if sync != nil {
 		c.Sync = state.CommitSync{Tracked: true, Unsynced: sync.Unsynced, FollowsSync: sync.FollowsSync, Size: sync.Size, Change: sync.Change}
 	}
 	if n := len(sync.GetWrittenAt()); n > 0 && n == len(c.Chunks) && level() >= proto.FeatureLevel17 {

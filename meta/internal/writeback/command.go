@@ -45,7 +45,7 @@ func command(who *access.Caller, id proto.SessionID, sequence uint64, change *pb
 		return &state.RemoveXattr{Header: h, Inode: ino, Name: change.Name}, nil
 	case pb.ChangeBehind_COMMIT:
 		c := &state.Commit{Header: h, Inode: ino, Size: change.Size, Growing: change.Growing}
-		kind := cmp.Or(wire.FillCommit(c, change.Chunks, change.Mtime), wire.FillWritten(c, change.Written, level))
+		kind := cmp.Or(wire.FillCommit(c, change.Chunks, change.Mtime), wire.FillWritten(c, change.Written))
 		wire.FillSync(c, change.Sync, level)
 		return validated(c, kind)
 	}

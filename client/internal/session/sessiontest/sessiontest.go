@@ -7,28 +7,13 @@ import (
 	"testing"
 	"time"
 
-	"google.golang.org/grpc"
-	"google.golang.org/grpc/credentials/insecure"
-
-	"github.com/distrifs/distrifs/client/clienttest"
 	"github.com/distrifs/distrifs/client/internal/session"
-	"github.com/distrifs/distrifs/internal/backoff"
 	"github.com/distrifs/distrifs/internal/leader"
 	"github.com/distrifs/distrifs/proto/pb"
 )
 
-// Config returns a configuration for the cluster's master, with no barrier and no leases.
-func Config(t testing.TB, cluster *clienttest.Cluster, extra ...grpc.DialOption) session.Config {
-	t.Helper()
-	options := append(cluster.DialOptions(),
-		grpc.WithTransportCredentials(insecure.NewCredentials()),
-		grpc.WithDefaultCallOptions(grpc.WaitForReady(true)),
-		grpc.WithConnectParams(grpc.ConnectParams{Backoff: backoff.Dial, MinConnectTimeout: time.Second}))
-	conn, err := leader.Dial(clienttest.MasterAddress, append(options, extra...)...)
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { _ = conn.Close() }) // the test is over
+// Config returns a configuration with no barrier and no leases.
+func Config(t testing.TB, conn *leader.Conn) session.Config {
 	return session.Config{
 		Conn: conn, Name: t.Name(), Timeout: 20 * time.Second, Logger: slog.New(slog.DiscardHandler),
 		Barrier: func(context.Context) error { return nil },
@@ -62,7 +47,7 @@ type NoLeases struct{}
 func (NoLeases) Suspend() []uint64 { return nil }
 
 // RangeLeases implements session.Leases.
-func (NoLeases) RangeLeases() ([]*pb.ChunkLease, []*pb.RangeLease) { return nil, nil }
+func (NoLeases) RangeLeases() []*pb.RangeLease { return nil }
 
 // AwaitInvalidation implements session.Leases.
 func (NoLeases) AwaitInvalidation() {}

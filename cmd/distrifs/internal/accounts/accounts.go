@@ -25,9 +25,7 @@ var ErrUnknown = errors.New("no such account")
 
 // Database is that of the users, or that of the groups.
 type Database struct {
-	name      string // for getent
-	localID   func(name string) (id string, ok bool)
-	localName func(id string) (name string, ok bool)
+	name string // for getent
 
 	mu     sync.Mutex
 	names  map[uint32]string
@@ -36,49 +34,14 @@ type Database struct {
 
 // The databases of this machine.
 var (
-	Users = &Database{
-		name: "passwd",
-		localID: func(name string) (string, bool) {
-			u, err := user.Lookup(name)
-			if err != nil {
-				return "", false
-			}
-			return u.Uid, true
-		},
-		localName: func(id string) (string, bool) {
-			u, err := user.LookupId(id)
-			if err != nil {
-				return "", false
-			}
-			return u.Username, true
-		},
-	}
-	Groups = &Database{
-		name: "group",
-		localID: func(name string) (string, bool) {
-			g, err := user.LookupGroup(name)
-			if err != nil {
-				return "", false
-			}
-			return g.Gid, true
-		},
-		localName: func(id string) (string, bool) {
-			g, err := user.LookupGroupId(id)
-			if err != nil {
-				return "", false
-			}
-			return g.Name, true
-		},
-	}
+	Users  = &Database{name: "passwd"}
+	Groups = &Database{name: "group"}
 )
 
 // ID returns the ID that a name or a number stands for.
 func (d *Database) ID(text string) (uint32, error) {
 	if strings.Trim(text, "0123456789") == "" {
 		return parseID(text)
-	}
-	if id, ok := d.localID(text); ok {
-		return parseID(id)
 	}
 	if strings.IndexAny(text, "-+ \t") == 0 { // getent would take it for an option or a number
 		return 0, ErrUnknown
@@ -124,13 +87,9 @@ func (d *Database) load(ids []uint32) {
 	}
 	var keys []string
 	for _, id := range ids {
-		if d.names[id] != "" {
-			continue
-		}
-		number := strconv.FormatUint(uint64(id), 10)
-		name, ok := d.localName(number)
-		if d.names[id] = name; !ok {
-			d.names[id], keys = number, append(keys, number)
+		if d.names[id] == "" {
+			d.names[id] = strconv.FormatUint(uint64(id), 10)
+			keys = append(keys, d.names[id])
 		}
 	}
 	if len(keys) == 0 || d.broken {
@@ -143,12 +102,12 @@ func (d *Database) load(ids []uint32) {
 	}
 }
 
-// getent returns the accounts that some names or numbers lead to. A host without it has no others.
+// getent returns the accounts that some names or numbers lead to.
 func (d *Database) getent(keys []string) (map[uint32]string, error) {
 	program, err := exec.LookPath("getent")
 	if err != nil { // cron and env -i leave little in PATH
 		if program, err = exec.LookPath("/usr/bin/getent"); err != nil {
-			return nil, nil
+			return d.withoutGetent(keys), nil
 		}
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), getentLimit)
@@ -172,4 +131,27 @@ func (d *Database) getent(keys []string) (map[uint32]string, error) {
 		}
 	}
 	return found, nil
+}
+
+// withoutGetent serves macOS, and containers that have only /etc/passwd and /etc/group.
+func (d *Database) withoutGetent(keys []string) map[uint32]string {
+	found := map[uint32]string{}
+	for _, key := range keys {
+		findUser, findGroup := user.Lookup, user.LookupGroup
+		if _, err := parseID(key); err == nil {
+			findUser, findGroup = user.LookupId, user.LookupGroupId
+		}
+		var number, name string
+		if d.name == Users.name {
+			if u, err := findUser(key); err == nil {
+				number, name = u.Uid, u.Username
+			}
+		} else if g, err := findGroup(key); err == nil {
+			number, name = g.Gid, g.Name
+		}
+		if id, err := parseID(number); err == nil {
+			found[id] = name
+		}
+	}
+	return found
 }

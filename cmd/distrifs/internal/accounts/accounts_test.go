@@ -16,7 +16,7 @@ func withGetent(t *testing.T, script string) (*Database, func() int) {
 		t.Fatal(err)
 	}
 	t.Setenv("PATH", dir)
-	return &Database{name: Users.name, localID: Users.localID, localName: Users.localName}, func() int {
+	return &Database{name: Users.name}, func() int {
 		runs, _ := os.ReadFile(filepath.Join(dir, "getent.runs"))
 		return len(runs)
 	}
@@ -24,7 +24,7 @@ func withGetent(t *testing.T, script string) (*Database, func() int) {
 
 func TestAccountsOfTheNameService(t *testing.T) {
 	users, runs := withGetent(t, `shift; status=0
-		for key; do case $key in 41001|'AD\Ann') printf '%s\n' 'ad\ann:*:41001:100::/:';; *) status=2;; esac; done; exit $status`)
+		for key; do case $key in 0|root) echo root:x:0:0::/:;; 41001|'AD\Ann') printf '%s\n' 'ad\ann:*:41001:100::/:';; *) status=2;; esac; done; exit $status`)
 	users.Prefetch([]uint32{0, 41001, 41002})
 	if got := users.Name(0) + " " + users.Name(41001) + " " + users.Name(41002); got != `root ad\ann 41002` || runs() != 1 {
 		t.Errorf("%s, after %d runs", got, runs())
@@ -48,5 +48,15 @@ func TestABrokenNameServiceIsNoUnknownUser(t *testing.T) {
 	}
 	if _, err := users.ID("ann"); err == nil || !strings.Contains(err.Error(), "name service") {
 		t.Errorf("got %v", err)
+	}
+}
+
+func TestAHostWithoutGetentHasItsLocalAccounts(t *testing.T) {
+	for _, d := range []*Database{Users, Groups} {
+		for _, key := range []string{"0", "root"} {
+			if found := d.withoutGetent([]string{key, "no such name"}); len(found) != 1 || found[0] != "root" {
+				t.Errorf("%s %s: %v", d.name, key, found)
+			}
+		}
 	}
 }

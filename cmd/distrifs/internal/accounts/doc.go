@@ -1,8 +1,7 @@
 // Package accounts translates between the names and the IDs of users and groups.
 //
-// The programs are built without cgo, so on Linux package os/user reads only /etc/passwd and
-// /etc/group. For all other accounts, such as those in LDAP, this package runs getent(1), which
-// asks the host's name service.
+// It runs getent(1), which asks the host's name service, such as LDAP. Without cgo, package os/user
+// reads only /etc/passwd and /etc/group on Linux.
 //
 // A Database's mutex is a leaf, and is held while getent runs.
 package accounts

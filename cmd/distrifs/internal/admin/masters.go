@@ -74,8 +74,6 @@ func withGroup(ctx context.Context, master, verb string, use func(*leader.Conn) 
 		return nil
 	case ctx.Err() != nil:
 		return context.Cause(ctx)
-	case control.IsUnimplemented(err):
-		return fmt.Errorf("the master at %s predates groups of masters; upgrade it first", output.Printable(conn.Target()))
 	case proto.ToFailure(err).Op != "":
 		return err
 	}

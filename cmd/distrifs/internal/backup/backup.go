@@ -149,7 +149,7 @@ distrifs restore /mnt/disk1/distrifs /mnt/disk2/distrifs --dir /var/lib/distrifs
 		if err != nil {
 			return cli.Usagef("invalid --cluster %q: expected a UUID", *cluster)
 		}
-		choice, err := backup.RestoreNewest(backup.RestoreOptions{FS: disk.OS, Source: args[0], Dir: *dir, Cluster: id, Now: time.Now()}, args[1:]...)
+		choice, err := backup.Restore(backup.RestoreOptions{FS: disk.OS, Source: args[0], Dir: *dir, Cluster: id, Now: time.Now()}, args[1:]...)
 		if err != nil {
 			return err
 		}

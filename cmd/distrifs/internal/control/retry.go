@@ -4,8 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"regexp"
-	"strings"
 	"time"
 
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/output"
@@ -36,8 +34,8 @@ func Query[R any](ctx context.Context, conn *leader.Conn, limit time.Duration, c
 		switch kind := proto.KindOf(err); {
 		case ctx.Err() != nil:
 			return nil, context.Cause(ctx)
-		case IsUnimplemented(err):
-			return nil, TooOld(conn)
+		case errors.Is(err, proto.ErrUnimplemented):
+			return nil, fmt.Errorf("the master at %s is too old for this command; upgrade it first", output.Printable(conn.Target()))
 		case errors.Is(err, proto.ErrNotMaster):
 			return nil, notMaster(conn)
 		case kind != proto.Unavailable && kind != proto.Timeout:
@@ -102,25 +100,13 @@ func Stream[R any](ctx context.Context, limit time.Duration, repeatable func() b
 	return result, err
 }
 
-// IsUnimplemented reports whether gRPC itself, and not the master's code, found no such method.
-func IsUnimplemented(err error) bool {
-	return proto.KindOf(err) == proto.NotSupported && unimplemented.MatchString(proto.ToFailure(err).Detail)
-}
-
-var unimplemented = regexp.MustCompile(`unknown (service|method)|not implemented`)
-
-// TooOld explains an error for which IsUnimplemented holds.
-func TooOld(conn *leader.Conn) error {
-	return fmt.Errorf("the master at %s is too old for this command; upgrade it first", output.Printable(conn.Target()))
-}
-
 func notMaster(conn *leader.Conn) error {
 	return &proto.Error{Kind: proto.Unavailable, Op: "connect to master", Subject: output.Printable(conn.Target()), Err: proto.ErrNotMaster}
 }
 
 // dialHint is the advice that follows err if no connection could be made.
 func dialHint(err error) string {
-	if e, ok := errors.AsType[*proto.Error](err); ok && strings.HasPrefix(e.Detail, "dial ") {
+	if _, ok := errors.AsType[proto.DialError](err); ok {
 		return "; check the address and that the master is running"
 	}
 	return ""

@@ -2,11 +2,9 @@ package control
 
 import (
 	"context"
-	"fmt"
 
 	"google.golang.org/grpc"
 
-	"github.com/distrifs/distrifs/cmd/distrifs/internal/output"
 	"github.com/distrifs/distrifs/internal/auth"
 	"github.com/distrifs/distrifs/proto/pb"
 )
@@ -29,11 +27,9 @@ func WithSecurity(ctx context.Context, masters string, run func(SecurityClient) 
 		return err
 	}
 	defer c.Conn.Close()
-	switch err = run(c); {
-	case err != nil && ctx.Err() != nil:
+	err = run(c)
+	if err != nil && ctx.Err() != nil {
 		return context.Cause(ctx)
-	case IsUnimplemented(err):
-		return fmt.Errorf("the master at %s predates secure clusters; upgrade it first", output.Printable(c.Conn.Target()))
 	}
 	return err
 }

@@ -10,7 +10,6 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/distrifs/distrifs/client"
-	"github.com/distrifs/distrifs/cmd/distrifs/internal/control"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/endpoint"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/output"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/remote"
@@ -63,10 +62,7 @@ func removePath(ctx context.Context, c *client.Client, at remote.Location, recur
 	}
 	progress := output.NewProgress(true)
 	defer progress.End()
-	if err := c.RemoveTree(ctx, at.Path, progress.Counting("removed")); !control.IsUnimplemented(err) {
-		return err
-	}
-	return c.RemoveAll(ctx, at.Path)
+	return c.RemoveTree(ctx, at.Path, progress.Counting("removed"))
 }
 
 // MkdirCommand returns 'distrifs mkdir'.

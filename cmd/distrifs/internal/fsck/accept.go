@@ -18,7 +18,7 @@ func acceptedLoss(ctx context.Context, m master) (string, error) {
 	var files []string
 	chunks := map[uint64]bool{}
 	_, err := m.Fsck(ctx, false, func(f *pb.FsckFinding) {
-		if f.Kind != pb.FsckKind_FSCK_LOST || !strings.Contains(f.Remedy, "fsck --accept") {
+		if f.Kind != pb.FsckKind_FSCK_LOST || f.BeyondAccept {
 			return
 		}
 		chunks[f.Chunk] = true

@@ -22,12 +22,12 @@ func (m fixedFindings) Fsck(_ context.Context, _ bool, found func(*pb.FsckFindin
 }
 
 func TestAcceptNamesOnlyWhatItChanges(t *testing.T) {
-	m := fixedFindings{list: []*pb.FsckFinding{{Kind: pb.FsckKind_FSCK_LOST, Chunk: 99, Path: "/gone", Remedy: "bring its disks back"}}}
+	m := fixedFindings{list: []*pb.FsckFinding{{Kind: pb.FsckKind_FSCK_LOST, Chunk: 99, Path: "/gone", BeyondAccept: true}}}
 	if loss, err := acceptedLoss(t.Context(), m); loss != "" || err != nil {
 		t.Errorf("with nothing to accept: %q, %v", loss, err)
 	}
 	for i, path := range strings.Fields("/a /a /b /c /d /e /f /g") {
-		m.list = append(m.list, &pb.FsckFinding{Kind: pb.FsckKind_FSCK_LOST, Chunk: uint64(i), Path: path, Remedy: "run 'distrifs fsck --accept'"})
+		m.list = append(m.list, &pb.FsckFinding{Kind: pb.FsckKind_FSCK_LOST, Chunk: uint64(i), Path: path})
 	}
 	const want = "8 chunks will continue with older data or zeros, in /a, /b, /c, /d, /e, and others"
 	if loss, err := acceptedLoss(t.Context(), m); !strings.HasPrefix(loss, want) || err != nil {

@@ -59,8 +59,6 @@ func receive[R any](ctx context.Context, conn *leader.Conn, open func() (grpc.Se
 	switch {
 	case ctx.Err() != nil:
 		return context.Cause(ctx)
-	case control.IsUnimplemented(err):
-		return control.TooOld(conn)
 	case begun && err != nil:
 		return fmt.Errorf("the list is incomplete: %w", err)
 	}

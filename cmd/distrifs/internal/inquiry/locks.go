@@ -137,7 +137,7 @@ func printLocks(w, warnings io.Writer, all *pb.ListLocksReply) error {
 		fmt.Fprintf(warnings, "warning: %s more are not shown; give a path\n", output.Count(all.Omitted))
 	}
 	for _, s := range all.Unanswered {
-		fmt.Fprintf(warnings, "warning: session %d (%s) is stuck or too old to answer; it may hold more locks\n", s.Session, output.Printable(s.Client))
+		fmt.Fprintf(warnings, "warning: session %d (%s) does not answer; it may hold more locks\n", s.Session, output.Printable(s.Client))
 	}
 	return err
 }

@@ -181,7 +181,9 @@ func (d *findings) checkVersions(s *pb.StatusReply, own string) {
 	for _, id := range slices.Sorted(maps.Keys(versions)) {
 		examples = append(examples, id+" ("+versions[id]+")")
 	}
-	switch level := max(proto.FeatureLevel(s.FeatureLevel), proto.FeatureLevel1); {
+	switch level, outdated := proto.FeatureLevel(s.FeatureLevel), proto.CheckClusterLevel("", "", s.FeatureLevel); {
+	case outdated != nil:
+		d.fail(diagnosis.Critical, "versions", "This program is too new: "+proto.ToFailure(outdated).Detail+".", "See docs/UPGRADING.md.")
 	case !proto.SupportedLevels().Contains(level):
 		d.fail(diagnosis.Critical, "versions", fmt.Sprintf("This program does not support the cluster's feature level %d.", level), "Upgrade this machine.")
 	case len(versions) > 1:

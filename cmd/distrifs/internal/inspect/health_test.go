@@ -10,6 +10,7 @@ import (
 
 	"github.com/distrifs/distrifs/cmd/internal/cli"
 	"github.com/distrifs/distrifs/internal/diagnosis"
+	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
 
@@ -32,7 +33,7 @@ func TestDoctorFindsSkewVersionsAndClosedPorts(t *testing.T) {
 	}
 	closed.Close()
 	s := &pb.StatusReply{
-		Version: "1", Masters: []*pb.MasterStatus{{Address: "m", Reachable: true, ClockAheadMs: -900}},
+		Version: "1", FeatureLevel: uint32(proto.OldestLevel), Masters: []*pb.MasterStatus{{Address: "m", Reachable: true, ClockAheadMs: -900}},
 		Nodes: []*pb.NodeStatus{{Node: 1, Address: closed.Addr().String(), Alive: true, Version: "2"}},
 	}
 	now := time.Now()

@@ -13,7 +13,6 @@ import (
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/render"
 	"github.com/distrifs/distrifs/cmd/internal/cli"
 	"github.com/distrifs/distrifs/internal/leader"
-	"github.com/distrifs/distrifs/proto/pb"
 )
 
 // StatusCommand returns 'distrifs status'.
@@ -40,11 +39,6 @@ distrifs status --master otherhost:9420 --json`,
 			reply, err := control.Status(ctx, conn)
 			if err != nil {
 				return err
-			}
-			if len(reply.Masters) == 0 { // a master that predates groups
-				reply.Masters = []*pb.MasterStatus{{
-					Address: reply.Address, Role: "leader", Reachable: true, Version: reply.Version, Levels: reply.Levels,
-				}}
 			}
 			if *asJSON {
 				encoder := json.NewEncoder(os.Stdout)

@@ -21,7 +21,6 @@ import (
 	"github.com/distrifs/distrifs/cmd/internal/cli"
 	"github.com/distrifs/distrifs/internal/leader"
 	"github.com/distrifs/distrifs/internal/syncx"
-	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
 
@@ -89,11 +88,7 @@ func takeSample(ctx context.Context, conn *leader.Conn, by string) (s sample, er
 	request := &pb.TopRequest{By: pb.TopRequest_By(pb.TopRequest_By_value[strings.ToUpper(by)])}
 	s.by = by
 	s.calls, err = control.Query(ctx, conn, control.QueryLimit, func(ctx context.Context) (*pb.TopReply, error) {
-		reply, err := pb.NewDiagnosisClient(conn).Top(ctx, request)
-		if request.By == pb.TopRequest_CLIENT && control.IsUnimplemented(proto.FromStatus(err)) {
-			return &pb.TopReply{}, nil // an older master still has its own figures
-		}
-		return reply, err
+		return pb.NewDiagnosisClient(conn).Top(ctx, request)
 	})
 	if err == nil {
 		s.activity, err = control.Activity(ctx, conn)

@@ -15,6 +15,7 @@ import (
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/proc"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/supervisor"
 	"github.com/distrifs/distrifs/cmd/internal/cli"
+	"github.com/distrifs/distrifs/internal/boottime"
 )
 
 // supervisorGrace is how long a supervisor may take to end all its children.
@@ -75,7 +76,7 @@ func down(dir string, purge bool) error {
 // stopSupervisor makes the supervisor stop the cluster, and kills it after supervisorGrace.
 // stopOrphans handles the processes that remain.
 func stopSupervisor(file *clusterdir.File) error {
-	boot, err := proc.BootID()
+	boot, err := boottime.BootID()
 	if err != nil {
 		return err
 	}

@@ -15,6 +15,7 @@ import (
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/mountpoint"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/proc"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/supervisor"
+	"github.com/distrifs/distrifs/internal/boottime"
 )
 
 // prepare determines the cluster's configuration, stops the orphans of an earlier supervisor, and
@@ -52,7 +53,7 @@ func (o *upOptions) prepare() (*clusterdir.File, error) {
 	if err := o.applyHTTP(file); err != nil {
 		return nil, err
 	}
-	if file.Boot, err = proc.BootID(); err != nil {
+	if file.Boot, err = boottime.BootID(); err != nil {
 		return nil, err
 	}
 	self := proc.Process{Role: "supervisor", Pid: os.Getpid(), Address: o.dir}

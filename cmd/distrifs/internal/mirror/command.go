@@ -18,7 +18,6 @@ import (
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/login"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/output"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/remote"
-	"github.com/distrifs/distrifs/cmd/distrifs/internal/volumepath"
 	"github.com/distrifs/distrifs/cmd/internal/cli"
 	"github.com/distrifs/distrifs/internal/tools/mirror"
 )
@@ -163,8 +162,7 @@ func (v *invocation) withLocation(ctx context.Context, text, flag string, locks 
 		},
 		func(c *client.Client, at remote.Location) error {
 			connected = true
-			err := use(mirror.End{Client: c, Path: at.Path, Name: nameOf(at.Master, at.Path)}, at)
-			return volumepath.ExplainOldMaster("mirror", at, err)
+			return use(mirror.End{Client: c, Path: at.Path, Name: nameOf(at.Master, at.Path)}, at)
 		})
 	// The advice must name the flag that is in effect, and not apply to both clusters.
 	if err != nil && !connected && (len(v.args) == 2 || v.credentials(flag) != "") {

@@ -11,7 +11,6 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/distrifs/distrifs/client"
-	"github.com/distrifs/distrifs/cmd/distrifs/internal/control"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/output"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/remote"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/render"
@@ -88,13 +87,7 @@ func runPolicyPasses(ctx context.Context, paths []string, master string, use rem
 	}
 	return remote.WithConnections("policy", func(conns *remote.Connections) error {
 		for _, pass := range passes {
-			err := conns.Each(ctx, locations, func(c *client.Client, at remote.Location) error {
-				err := pass(ctx, c, at)
-				if control.IsUnimplemented(err) {
-					return fmt.Errorf("the master at %s predates storage policies; upgrade it first", at.Master)
-				}
-				return err
-			})
+			err := conns.Each(ctx, locations, func(c *client.Client, at remote.Location) error { return pass(ctx, c, at) })
 			if err != nil {
 				return err
 			}

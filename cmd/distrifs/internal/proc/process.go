@@ -3,13 +3,13 @@
 package proc
 
 import (
-	"bytes"
 	"errors"
 	"fmt"
 	"os"
-	"strconv"
 	"syscall"
 	"time"
+
+	"github.com/prometheus/procfs"
 )
 
 // Roles of the processes of a cluster.
@@ -43,35 +43,20 @@ const PollInterval = 20 * time.Millisecond
 // KillGrace is how long a process may take to exit after SIGKILL.
 const KillGrace = 10 * time.Second
 
-// BootID identifies the current boot. Pids and start times are valid only within one boot.
-func BootID() (string, error) {
-	id, err := os.ReadFile("/proc/sys/kernel/random/boot_id")
-	if err != nil {
-		return "", err
-	}
-	return string(id[:max(0, len(id)-1)]), nil
-}
-
 // StartTime returns when a process started, in clock ticks since boot. ok is false if the pid is
 // unused or a zombie.
 func StartTime(pid int) (ticks uint64, ok bool) {
-	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
+	process, err := procfs.NewProc(pid)
 	if err != nil {
 		return 0, false
 	}
-	// The command name in parentheses may contain any character, so parse the fields after it.
-	fields := bytes.Fields(text[bytes.LastIndexByte(text, ')')+1:])
-	if len(fields) < 20 {
-		return 0, false
-	}
+	stat, err := process.Stat()
 	// The main thread of a killed process can be a zombie while other threads still hold its files
 	// and locks.
-	threads, err := strconv.Atoi(string(fields[17]))
-	if state := string(fields[0]); err != nil || (state == "Z" || state == "X") && threads <= 1 {
+	if err != nil || (stat.State == "Z" || stat.State == "X") && stat.NumThreads <= 1 {
 		return 0, false
 	}
-	ticks, err = strconv.ParseUint(string(fields[19]), 10, 64)
-	return ticks, err == nil
+	return stat.Starttime, true
 }
 
 // Alive reports whether the recorded process still runs.

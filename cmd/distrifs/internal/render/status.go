@@ -161,7 +161,7 @@ func backupText(b *pb.BackupStatus) string {
 	return text
 }
 
-// securityText is a line of the status report. A master that predates security reports nil.
+// securityText is a line of the status report.
 func securityText(s *pb.SecurityStatus) string {
 	switch s.GetMode() {
 	case "secure":
@@ -178,7 +178,7 @@ func securityText(s *pb.SecurityStatus) string {
 
 // FeatureLevel gives the level and the progress of an upgrade.
 func FeatureLevel(s *pb.StatusReply) string {
-	level, newest := max(proto.FeatureLevel(s.FeatureLevel), proto.FeatureLevel1), proto.LevelRangeOf(s.Levels).Max
+	level, newest := proto.FeatureLevel(s.FeatureLevel), proto.LevelRangeOf(s.Levels).Max
 	if level >= newest {
 		return fmt.Sprint(level)
 	}

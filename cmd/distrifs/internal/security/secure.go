@@ -180,6 +180,6 @@ func printNextStep(w io.Writer, masters, credentials string, waiting []*pb.Unsec
 	case auth.RoleChunkserver:
 		fmt.Fprintln(w, "The chunkservers must run. One join serves all that a user runs on a host.")
 	default:
-		fmt.Fprintln(w, "A mount that gets --export, --read-only or --root-squash must be mounted again. Clients of an\nolder release must be upgraded or stopped. --force cuts off those that are left.")
+		fmt.Fprintln(w, "A mount that gets --export, --read-only or --root-squash must be mounted again.\n--force cuts off those that are left.")
 	}
 }

@@ -3,7 +3,6 @@ package security
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"os"
 	"strings"
@@ -133,9 +132,6 @@ func printNewToken(ctx context.Context, c control.SecurityClient, request *pb.Cr
 	token, info, err := control.CreateToken(ctx, c, request)
 	if err != nil {
 		return err
-	}
-	if request.Export.GetManage() && !info.Export.GetManage() {
-		return errors.New("the master predates --manage; upgrade it first")
 	}
 	if asJSON {
 		object := tokenObject(info)

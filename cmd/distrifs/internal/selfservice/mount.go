@@ -19,9 +19,6 @@ import (
 	"github.com/distrifs/distrifs/proto/pb"
 )
 
-// ErrOldMount is the error of Open for a mount that relays no calls.
-var ErrOldMount = errors.New("this mount is too old to answer for users without credentials")
-
 // Mount is the part of a mount that lies below its top: the highest directory that the user can
 // open. The top must be high, because the trash may have earlier directories of the names on a
 // path.
@@ -73,7 +70,7 @@ func Open(ctx context.Context, name string, follow bool) (*Mount, string, error)
 	}
 	reply, err := m.top.inspect(ctx, "find", name, &pb.InspectRequest{})
 	if errors.Is(err, syscall.ENOTTY) || errors.Is(err, syscall.ENOSYS) {
-		err = ErrOldMount
+		err = fmt.Errorf("%s: the mount is older than release 0.5.0; unmount it and mount again", mountpoint)
 	}
 	if err != nil {
 		return nil, "", errors.Join(err, m.Close())

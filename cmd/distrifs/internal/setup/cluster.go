@@ -153,11 +153,8 @@ func (p *plan) preflight(ctx context.Context, withToken bool, probes ...string) 
 	if withToken {
 		// findCluster reports the credentials of another cluster, with advice that fits setup.
 		reply, err = auth.Preflight(ctx, auth.JoinOptions{Token: p.token, Masters: p.masters, Dir: p.credentialsDir(p.role()), Replace: true}, probes)
-		if err != nil && strings.Contains(err.Error(), proto.ToFailure(auth.ErrNoCredentials).Detail) { // the answer to any unknown call
-			err = errors.New("the cluster's masters are too old for setup; upgrade them first, or use 'distrifs join'")
-		} else if proto.KindOf(err) == proto.Unauthenticated {
-			cause, _, _ := strings.Cut(proto.ToFailure(err).Detail, "; create a new one")
-			err = fmt.Errorf("%s; for new lines, run 'distrifs setup --disk DIRECTORY' again on a master's host", cause)
+		if proto.KindOf(err) == proto.Unauthenticated {
+			err = fmt.Errorf("%s; for new lines, run 'distrifs setup --disk DIRECTORY' again on a master's host", proto.ToFailure(err).Detail)
 		}
 		return reply, err
 	}

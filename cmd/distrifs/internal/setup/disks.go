@@ -4,11 +4,12 @@ package setup
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"io/fs"
 	"os"
 	"os/user"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"syscall"
 	"time"
@@ -16,7 +17,10 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/clusterdir"
+	"github.com/distrifs/distrifs/internal/disk"
 	"github.com/distrifs/distrifs/internal/mounts"
+	"github.com/distrifs/distrifs/internal/superblock"
+	"github.com/distrifs/distrifs/proto"
 )
 
 const (
@@ -34,7 +38,7 @@ func awaitDisk(ctx context.Context, dir string, limit time.Duration) error {
 	go func() {
 		defer close(done)
 		_, _ = os.ReadDir(dir)
-		_, _ = os.ReadFile(filepath.Join(dir, "superblock"))
+		_, _ = os.ReadFile(filepath.Join(dir, superblock.Name))
 	}()
 	select {
 	case <-done:
@@ -120,17 +124,20 @@ func (p *plan) planDisk(dir string) error {
 	return nil
 }
 
-var superblockCluster = regexp.MustCompile(`"cluster":"([-0-9a-f]*)"`)
-
 // checkContents accepts an empty directory, and a data directory that no other cluster has used. The
 // chunkserver checks more closely, but only after the directory has changed its owner.
 func (p *plan) checkContents(dir string, owned bool) (formatted bool, err error) {
-	superblock, _ := os.ReadFile(filepath.Join(dir, "superblock")) // an unreadable one is refused below
-	if match := superblockCluster.FindSubmatch(superblock); match != nil {
-		if cluster := string(match[1]); cluster != p.cluster && cluster != "" {
+	if text, err := disk.ReadFile(disk.OS, filepath.Join(dir, superblock.Name), superblock.Limit); err == nil {
+		sb, err := superblock.Decode(text)
+		if err != nil {
+			return true, fmt.Errorf("read the superblock: %w", err)
+		}
+		if cluster := proto.ClusterID(sb.Cluster).String(); sb.Joined() && cluster != p.cluster {
 			return true, fmt.Errorf("it holds data of the cluster %s, and setup leaves that alone; join that cluster, or choose another disk", cluster)
 		}
 		return true, nil
+	} else if !errors.Is(err, fs.ErrNotExist) {
+		return true, err
 	}
 	if owned && clusterdir.Exists(filepath.Join(dir, "lock")) { // formatting was interrupted
 		return false, nil

@@ -34,17 +34,15 @@ func (s *server) property(ctx context.Context, name string) string {
 	return value
 }
 
-// lastLogLine returns the service's last message that contains a text, or "".
-func (s *server) lastLogLine(ctx context.Context, since time.Time, text string) string {
+// lastLogLine returns the service's last message of at least a syslog priority, or "".
+func (s *server) lastLogLine(ctx context.Context, since time.Time, priority string) string {
 	_, _ = execute(ctx, "journalctl", "--sync") // a host may have no journal
-	log, err := execute(ctx, "journalctl", "--quiet", "--output=cat", "--lines=100", "--identifier="+s.unit,
+	log, err := execute(ctx, "journalctl", "--quiet", "--output=cat", "--priority="+priority, "--identifier="+s.unit,
 		fmt.Sprintf("--since=@%d.%06d", since.Unix(), since.Nanosecond()/1000))
-	for _, line := range slices.Backward(strings.Split(log, "\n")) {
-		if err == nil && strings.Contains(line, text) {
-			return line
-		}
+	if err != nil {
+		return ""
 	}
-	return ""
+	return log[strings.LastIndex(log, "\n")+1:]
 }
 
 // awaitStartup waits for a service that is starting, as after an interrupted run. It is not active
@@ -74,7 +72,7 @@ func (p *plan) addStart(s *server, disks ...string) {
 		if err == nil {
 			return s.awaitDisks(ctx, disks, began)
 		}
-		if last := s.lastLogLine(ctx, began, ""); last != "" {
+		if last := s.lastLogLine(ctx, began, "debug"); last != "" {
 			return fmt.Errorf("%s is not serving, and its log ends with: %s", s.unit, last)
 		}
 		return err
@@ -102,7 +100,7 @@ func (s *server) awaitDisks(ctx context.Context, disks []string, since time.Time
 	deadline := time.Now().Add(diskLimit)
 	for _, dir := range disks {
 		for !s.uses(ctx, dir) {
-			if last := s.lastLogLine(ctx, since, "ERROR"); last != "" && !s.uses(ctx, dir) {
+			if last := s.lastLogLine(ctx, since, "err"); last != "" && !s.uses(ctx, dir) {
 				return fmt.Errorf("%s does not use %s, and its last error is: %s", s.unit, dir, last)
 			}
 			if time.Now().After(deadline) || syncx.Sleep(ctx, pollEvery) != nil {

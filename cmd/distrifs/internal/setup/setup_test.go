@@ -12,8 +12,11 @@ import (
 	"testing"
 	"time"
 
+	"github.com/google/uuid"
+
 	"github.com/distrifs/distrifs/cmd/internal/cli"
 	"github.com/distrifs/distrifs/internal/auth"
+	"github.com/distrifs/distrifs/internal/superblock"
 )
 
 func TestTokenBoundsWhatAHostBecomes(t *testing.T) {
@@ -105,5 +108,29 @@ func TestAHungDiskIsNamed(t *testing.T) {
 	}
 	if err := os.WriteFile(dir+"/superblock", nil, 0o600); err != nil { // ends the read
 		t.Fatal(err)
+	}
+}
+
+func TestADiskIsJudgedByItsSuperblock(t *testing.T) {
+	dir, p := t.TempDir(), plan{cluster: "ours"}
+	if formatted, err := p.checkContents(dir, true); formatted || err != nil {
+		t.Errorf("empty: %v, %v", formatted, err)
+	}
+	fresh := superblock.Superblock{Instance: uuid.New(), Dir: uuid.New()}
+	joined := fresh
+	joined.Cluster, joined.Node, joined.ChunkSize = superblock.ClusterText(uuid.New()), 1, 1<<20
+	for sb, want := range map[superblock.Superblock]string{fresh: "<nil>", joined: "it holds data of the cluster"} {
+		if err := os.WriteFile(dir+"/superblock", sb.Encode(), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		if formatted, err := p.checkContents(dir, true); !formatted || !strings.HasPrefix(fmt.Sprint(err), want) {
+			t.Errorf("%+v: %v, %v", sb, formatted, err)
+		}
+	}
+	if err := os.WriteFile(dir+"/superblock", []byte(`{"cluster":""}`), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := p.checkContents(dir, true); !strings.Contains(fmt.Sprint(err), "superblock: damaged") {
+		t.Errorf("damaged: %v", err)
 	}
 }

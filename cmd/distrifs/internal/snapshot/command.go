@@ -44,8 +44,7 @@ func Command(master *string) *cobra.Command {
 has every write that returned before it was requested, on any mount, and takes space only as
 the volume changes. A plain directory becomes a volume with its first snapshot or schedule.
 
-A snapshot keeps the permissions that its files had, but runs no set-ID program. After the first
-snapshot of a cluster, clients of releases without snapshots can only read.`,
+A snapshot keeps the permissions that its files had, but runs no set-ID program.`,
 	}
 	v := &invocation{flags: c.Flags()}
 	asJSON := output.JSONFlag(c)

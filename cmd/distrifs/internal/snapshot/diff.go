@@ -7,8 +7,6 @@ import (
 	"fmt"
 	"io"
 	"slices"
-	"strconv"
-	"strings"
 
 	"github.com/distrifs/distrifs/client"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/output"
@@ -46,7 +44,7 @@ func diff(ctx context.Context, v *invocation) error {
 			return err
 		}
 	}
-	list, err := differences(diffOf(ctx, v, v.args[0], cli.OrDefault(v.args[1:], proto.LiveTree)[0]))
+	list, err := differences(v.client.DiffSnapshots(ctx, v.at.Path, v.args[0], cli.OrDefault(v.args[1:], proto.LiveTree)[0]))
 	if err != nil {
 		return err
 	}
@@ -54,20 +52,6 @@ func diff(ctx context.Context, v *invocation) error {
 		return output.WriteJSON(v.out, list)
 	}
 	return printDifferences(v.out, list)
-}
-
-// diffOf explains the refusal of a master that takes proto.LiveTree for the name of a snapshot.
-func diffOf(ctx context.Context, v *invocation, from, to string) treesync.Changes {
-	return func(yield func(client.SnapshotChange, error) bool) {
-		for change, err := range v.client.DiffSnapshots(ctx, v.at.Path, from, to) {
-			if proto.KindOf(err) == proto.NotFound && strings.HasSuffix(err.Error(), "named "+strconv.Quote(proto.LiveTree)) {
-				err = fmt.Errorf("the master at %s cannot compare a snapshot with the live tree; upgrade it first", v.at.Master)
-			}
-			if !yield(change, err) {
-				return
-			}
-		}
-	}
 }
 
 func printDifferences(w io.Writer, list []difference) error {

@@ -73,7 +73,7 @@ func restore(ctx context.Context, v *invocation) error {
 // previewRestore lists what a restore would change. It fails if the restore would be refused.
 func previewRestore(ctx context.Context, v *invocation, name string) error {
 	var changes []client.SnapshotChange
-	for change, err := range diffOf(ctx, v, proto.LiveTree, name) {
+	for change, err := range v.client.DiffSnapshots(ctx, v.at.Path, proto.LiveTree, name) {
 		if err != nil {
 			return err
 		}

@@ -142,7 +142,6 @@ func changeRule(ctx context.Context, v *invocation) error {
 		reply, err = v.client.ScheduleSnapshots(ctx, v.at.Path, f.interval, f.keep)
 	} else {
 		reply, err = v.client.ScheduleSnapshotsAt(ctx, v.at.Path, f.interval, f.keep, f.clock, f.zone)
-		err = volumepath.ExplainOldMaster("snapshot schedule --at", v.at, err)
 	}
 	volumepath.Announce(v.at, reply.GetMade())
 	if err == nil && f.remove && !v.asJSON {

@@ -8,12 +8,13 @@ import (
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/clusterdir"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/mountpoint"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/proc"
+	"github.com/distrifs/distrifs/internal/boottime"
 )
 
 // StopOrphans stops the processes of a supervisor that has died: the mount first, the masters last.
 // It skips records from an earlier boot, and pids that have been reused.
 func StopOrphans(file *clusterdir.File) error {
-	boot, err := proc.BootID()
+	boot, err := boottime.BootID()
 	if err != nil {
 		return err
 	}

@@ -19,6 +19,7 @@ import (
 
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/clusterdir"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/proc"
+	"github.com/distrifs/distrifs/internal/boottime"
 )
 
 // TestMain lets the test binary stand in for a server. On SIGTERM it appends its role to the file
@@ -66,7 +67,7 @@ func newFixture(t *testing.T, mode string, restart bool) *fixture {
 			Argv:    []string{os.Args[0], role},
 		})
 	}
-	boot, err := proc.BootID()
+	boot, err := boottime.BootID()
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -115,14 +115,10 @@ distrifs trash restore :/notes.txt --at 14:30 --to :/notes.old`,
 
 // run connects to the cluster, or else to a mount, and runs the action.
 func (v *invocation) run(ctx context.Context, a action) error {
-	verb := "trash"
-	if v.dryRun {
-		verb = "trash restore --dry-run"
-	}
 	return remote.WithConnections("trash", func(conns *remote.Connections) (err error) {
 		v.client, v.path, err = conns.Open(ctx, v.operands[0])
 		if err != nil && a.forUsers {
-			return volumepath.ThroughMount(ctx, verb, v.path, a.use, err, func(m *selfservice.Mount, at remote.Location) error {
+			return volumepath.ThroughMount(ctx, v.path, a.use, err, func(m *selfservice.Mount, at remote.Location) error {
 				if err := v.useMount(m, at); err != nil {
 					return err
 				}
@@ -135,7 +131,7 @@ func (v *invocation) run(ctx context.Context, a action) error {
 		if err != nil {
 			return err
 		}
-		return volumepath.ExplainOldMaster(verb, v.path, a.run(ctx, v))
+		return a.run(ctx, v)
 	})
 }
 

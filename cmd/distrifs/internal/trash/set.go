@@ -2,14 +2,12 @@ package trash
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"time"
 
 	"github.com/dustin/go-humanize"
 
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/confirm"
-	"github.com/distrifs/distrifs/cmd/distrifs/internal/control"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/output"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/remote"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/volumepath"
@@ -38,33 +36,13 @@ func (v *invocation) lowers(present *pb.TrashSetting) bool {
 }
 
 func (v *invocation) confirmSetting(ctx context.Context) error {
-	bound := ""
 	loss, err := v.client.PreviewLoss(ctx, v.path.Path, &pb.TrashSetting{KeepNs: int64(v.keep), MaxBytes: uint64(v.max)})
-	if control.IsUnimplemented(err) {
-		bound = "up to "
-		loss, err = v.boundLoss(ctx)
-	}
 	if err != nil || loss.Names == 0 && !v.lowers(loss.Trash) {
 		return err
 	}
 	if err := remote.RefuseSymlink(ctx, v.client, v.path); err != nil || loss.Names == 0 {
 		return err
 	}
-	return confirm.Destruction(ctx, v.yes, fmt.Sprintf("this setting deletes %s%s (%s) from the trash of %s for good, now or within minutes",
-		bound, output.Counted(loss.Names, "name"), humanize.IBytes(loss.Bytes), volumepath.Name(v.path)))
-}
-
-// boundLoss stands in for the preview that a master of 0.3.0 lacks.
-func (v *invocation) boundLoss(ctx context.Context) (*pb.PreviewLossReply, error) {
-	enough := errors.New("only the setting is needed")
-	present, err := v.client.ListTrash(ctx, v.path.Path, func(*pb.TrashEntry) error { return enough })
-	if err != nil && err != enough {
-		return nil, err
-	}
-	reply, err := v.client.Volume(ctx, v.path.Path)
-	loss, held := &pb.PreviewLossReply{Trash: present}, reply.GetVolume()
-	if reply.GetIsRoot() && (v.keep < time.Duration(present.GetKeepNs()) || v.max > 0 && held.TrashBytes > uint64(v.max)) {
-		loss.Names, loss.Bytes = held.TrashNames, held.TrashBytes
-	}
-	return loss, err
+	return confirm.Destruction(ctx, v.yes, fmt.Sprintf("this setting deletes %s (%s) from the trash of %s for good, now or within minutes",
+		output.Counted(loss.Names, "name"), humanize.IBytes(loss.Bytes), volumepath.Name(v.path)))
 }

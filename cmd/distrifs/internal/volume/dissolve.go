@@ -19,7 +19,7 @@ func dissolve(ctx context.Context, v *invocation) error {
 	name := volumepath.Name(v.at)
 	ends, err := v.client.DissolveVolume(ctx, v.at.Path, true)
 	if err != nil {
-		return volumepath.ExplainOldMaster("volume dissolve", v.at, err)
+		return err
 	}
 	if !ends.WasVolume {
 		return fmt.Errorf("%s is not a volume", name)

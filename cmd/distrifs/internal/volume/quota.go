@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"os"
 	"slices"
-	"strings"
 
 	"github.com/dustin/go-humanize"
 	"github.com/spf13/cobra"
@@ -15,7 +14,6 @@ import (
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/remote"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/volumepath"
 	"github.com/distrifs/distrifs/cmd/internal/cli"
-	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
 
@@ -26,8 +24,7 @@ func QuotaCommand(master *string) *cobra.Command {
 		Short: "Limit the space and the inodes of a directory, or of a user or group in it",
 		Long: `A quota limits a volume, including those nested in it, or the files of one user or group in
 it. The call that would exceed a limit fails with EDQUOT, also for root. Bytes count as in du,
-before replication. A plain directory becomes a volume with its first quota.
-Clients of releases without quotas cannot write where a quota applies.`,
+before replication. A plain directory becomes a volume with its first quota.`,
 	}
 	f := newQuotaFlags(c.Flags())
 	output.JSONFlag(c)
@@ -83,9 +80,6 @@ func (f *quotaFlags) set(ctx context.Context, v *invocation) error {
 
 func (v *invocation) setQuota(ctx context.Context, q client.Quota) (accountRow, error) {
 	reply, err := v.client.SetQuota(ctx, v.at.Path, q)
-	if proto.KindOf(err) == proto.Invalid && q.Scope > pb.QuotaScope_QUOTA_GROUP && strings.Contains(err.Error(), "known scope") {
-		err = fmt.Errorf("the master at %s predates --total and --every-user; upgrade it first", v.at.Master)
-	}
 	if err != nil {
 		return accountRow{}, err
 	}

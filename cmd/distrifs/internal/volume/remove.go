@@ -9,7 +9,6 @@ import (
 	"github.com/dustin/go-humanize"
 
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/confirm"
-	"github.com/distrifs/distrifs/cmd/distrifs/internal/control"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/output"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/remote"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/volumepath"
@@ -31,12 +30,6 @@ func (v *invocation) confirmRemoval(ctx context.Context) error {
 	loss, err := v.client.PreviewLoss(ctx, v.at.Path, nil)
 	names, bytes, fate := loss.GetNames(), loss.GetBytes(), " for good"
 	switch keep := time.Duration(loss.GetTrash().GetKeepNs()); {
-	case control.IsUnimplemented(err): // a master of 0.3.0
-		reply, err := v.client.Volume(ctx, v.at.Path)
-		if err != nil || !reply.IsRoot {
-			return err
-		}
-		names, bytes, fate = reply.Volume.Files+max(reply.Volume.Directories, 1)-1, reply.Volume.Bytes, ", for good unless the trash is on"
 	case err != nil:
 		return err
 	case keep > 0:

@@ -186,9 +186,6 @@ func info(ctx context.Context, v *invocation) error {
 	fmt.Fprintf(v.out, "Volume       %s\nID           %d\nFiles        %s\nDirectories  %s\nApparent     %s\nTrash        %s, %s\n",
 		output.Printable(row.Path), row.ID, output.Count(row.Files), output.Count(row.Directories), humanize.IBytes(row.ApparentBytes),
 		humanize.IBytes(reply.Volume.TrashBytes), output.Counted(reply.Volume.TrashNames, "name"))
-	if reply.Volume.Total != nil { // a master of 0.3.0 counts neither
-		fmt.Fprintf(v.out, "Snapshots    %s\nAttributes   %s\n", humanize.IBytes(row.SnapshotBytes), humanize.IBytes(row.XattrBytes))
-	}
-	fmt.Fprintln(v.out)
+	fmt.Fprintf(v.out, "Snapshots    %s\nAttributes   %s\n\n", humanize.IBytes(row.SnapshotBytes), humanize.IBytes(row.XattrBytes))
 	return printAccounts(v.out, accounts)
 }

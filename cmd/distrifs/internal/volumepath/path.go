@@ -4,10 +4,8 @@ import (
 	"context"
 	"fmt"
 	"os"
-	"time"
 
 	"github.com/distrifs/distrifs/client"
-	"github.com/distrifs/distrifs/cmd/distrifs/internal/control"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/output"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/remote"
 )
@@ -16,14 +14,6 @@ import (
 // remote.Modify for a command that changes something, and otherwise remote.Inspect.
 func With(ctx context.Context, verb, path, master string, use remote.Use, fn func(*client.Client, remote.Location) error) error {
 	return WithOrThroughMount(ctx, verb, path, master, use, fn, nil)
-}
-
-// ExplainOldMaster replaces the error of a master that does not know a command.
-func ExplainOldMaster(verb string, at remote.Location, err error) error {
-	if control.IsUnimplemented(err) {
-		return fmt.Errorf("the master at %s predates 'distrifs %s'; upgrade it first", at.Master, verb)
-	}
-	return err
 }
 
 // Name returns a location's path in the cluster, for output.
@@ -40,8 +30,6 @@ func Announce(at remote.Location, made bool) {
 // SuggestDissolving says how to remove a volume's boundary if nothing needs it any more. The command
 // has succeeded already, so a failure to find that out is no error.
 func SuggestDissolving(ctx context.Context, c *client.Client, at remote.Location) {
-	ctx, cancel := context.WithTimeout(ctx, 5*time.Second) // an older master answers only once snapshots are freed
-	defer cancel()
 	if ends, err := c.DissolveVolume(ctx, at.Path, true); err == nil && ends.WasVolume && ends.Quotas+ends.Schedules == 0 && !ends.Trash {
 		fmt.Fprintf(os.Stderr, "note: %s is still a volume; 'distrifs volume dissolve' removes its boundary\n", Name(at))
 	}

@@ -3,7 +3,6 @@ package volumepath
 import (
 	"context"
 	"errors"
-	"fmt"
 	"io/fs"
 	"os"
 	"strings"
@@ -27,18 +26,18 @@ func WithOrThroughMount(ctx context.Context, verb, path, master string, use remo
 	return remote.WithConnections(verb, func(conns *remote.Connections) error {
 		c, at, err := conns.Open(ctx, locations[0])
 		if err == nil {
-			return ExplainOldMaster(verb, at, fn(c, at))
+			return fn(c, at)
 		} else if viaMount == nil {
 			return err
 		}
-		return ThroughMount(ctx, verb, at, use|remote.Follow, err, viaMount)
+		return ThroughMount(ctx, at, use|remote.Follow, err, viaMount)
 	})
 }
 
 // ThroughMount calls fn with the mount that a location is in, after the command has failed to get
 // there itself. It returns that failure if the mount is no remedy: the cluster is down, or the user
 // has named credentials that do not work.
-func ThroughMount(ctx context.Context, verb string, at remote.Location, use remote.Use, failure error,
+func ThroughMount(ctx context.Context, at remote.Location, use remote.Use, failure error,
 	fn func(*selfservice.Mount, remote.Location) error) error {
 	named, kind := login.From(ctx).Dir, proto.KindOf(failure)
 	if ctx.Err() != nil || kind == proto.Unavailable || kind == proto.Timeout ||
@@ -49,14 +48,11 @@ func ThroughMount(ctx context.Context, verb string, at remote.Location, use remo
 		return failure
 	}
 	m, path, err := selfservice.Open(ctx, at.Text, use&remote.Follow != 0)
-	if errors.Is(err, selfservice.ErrOldMount) {
-		return fmt.Errorf("%w; %v", failure, err)
-	}
 	if at.Path = path; err == nil {
 		defer m.Close()
 		err = fn(m, at)
 	}
-	return ExplainOldMaster(verb+" without credentials", at, err)
+	return err
 }
 
 // findInMounts is Localize with any mount. It asks them, because only the master knows where an

@@ -123,4 +123,4 @@ func load(ctx context.Context, paths []string, counting *output.Progress, bar *o
 	return r, nil
 }
 
-var errNoMount = errors.New("not in a DistriFS mount, or in one of an older release")
+var errNoMount = errors.New("not in a DistriFS mount")

@@ -32,7 +32,7 @@ func New(c *nodetest.Cluster) *chain.Manager {
 	m := chain.New(chain.Config{
 		MayReclaim: func(proto.InodeID) bool { return true }, EmptyDiskCaches: func() error { return nil },
 		Store: c.Store, Tasks: c.Tasks, Nodes: c.Nodes, Commands: c.Commands, Locks: c.Locks, Log: c.Log, Now: time.Now,
-		Sessions: sessions{}, Reclaimer: noGarbage{}, RecoveryOrigin: func(proto.InodeID) (none state.Origin) { return },
+		Sessions: sessions{}, Reclaimer: noGarbage{},
 		DeadAfter: nodetest.DeadAfter, RetryEvery: time.Second,
 	})
 	c.Store.Observe(func(_ *state.State, command state.Command, before []state.Chunk, r *state.Result) {

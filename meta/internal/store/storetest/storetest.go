@@ -41,23 +41,12 @@ func New(t testing.TB) *store.Store {
 // NewWith is New with other replica counts.
 func NewWith(t testing.TB, replicas, minReplicas uint32) *store.Store {
 	t.Helper()
-	return newCluster(t, replicas, minReplicas, proto.SupportedLevels().Max)
-}
-
-// NewAtLevel is New at another feature level.
-func NewAtLevel(t testing.TB, level proto.FeatureLevel) *store.Store {
-	t.Helper()
-	return newCluster(t, 3, 2, level)
-}
-
-func newCluster(t testing.TB, replicas, minReplicas uint32, level proto.FeatureLevel) *store.Store {
-	t.Helper()
 	s := Open(t, disk.NewMem())
 	Apply(t, s, &state.Init{
 		Cluster: proto.ClusterID{1}, Seed: 1, ChunkSize: proto.DefaultChunkSize,
 		Replicas: replicas, MinReplicas: minReplicas,
 	})
-	Apply(t, s, &state.RaiseFeatureLevel{Level: level})
+	Apply(t, s, &state.RaiseFeatureLevel{Level: proto.SupportedLevels().Max})
 	Apply(t, s, &state.BeginEpoch{Epoch: proto.Epoch(0).Next(1)})
 	return s
 }
