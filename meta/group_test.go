@@ -196,12 +196,18 @@ func TestRemovalKeepsTheQuorum(t *testing.T) {
 func TestBadJoinChangesNothing(t *testing.T) {
 	withMasters(t, 3, func(g *masters) {
 		g.start(Config{Advertise: "other:1"})
+		// A master of 0.1.0 speaks gRPC, but lacks the services of a group.
+		old, listener := grpc.NewServer(), bufconn.Listen(64<<10)
+		g.listeners.Store("old:1", listener)
+		go old.Serve(listener)
+		defer old.Stop()
 		for _, c := range []struct {
 			cfg  Config
 			kind proto.Kind
 			says string
 		}{
 			{Config{Advertise: "m4:1", Join: "nobody:1"}, proto.Unavailable, "no leader answered"},
+			{Config{Advertise: "m4:1", Join: "old:1"}, proto.NotSupported, proto.OldClusterStep},
 			{Config{Advertise: "m4:1", Join: "m2:1", Replicas: 5}, proto.Invalid, "--replicas 3"},
 			{Config{Advertise: "m2:1", Join: "m1:1"}, proto.Exists, "a running master has the address"},
 			{Config{Advertise: "127.0.0.1:1", Join: "m1:1"}, proto.Invalid, "cannot reach"},

@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/rand"
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"net"
 	"slices"
@@ -138,12 +139,11 @@ func askToJoin(ctx context.Context, cfg *Config, conn *leader.Conn) (id wal.Iden
 	if err != nil && ctx.Err() != nil {
 		return id, members, context.Cause(ctx)
 	}
+	if errors.Is(err, proto.ErrUnimplemented) {
+		return id, members, proto.E(proto.NotSupported, "join", cfg.Join, proto.LacksMasters)
+	}
 	if err != nil {
-		failure := proto.ToFailure(err)
-		if proto.KindOf(err) == proto.NotSupported && failure.Op == "" {
-			failure.Detail = "that is not a master, or is older than release 0.5.0"
-		}
-		return id, members, proto.E(proto.KindOf(err), "join", cfg.Join, failure.Detail)
+		return id, members, proto.E(proto.KindOf(err), "join", cfg.Join, proto.ToFailure(err).Detail)
 	}
 	id.Group = reply.Group
 	if id.Cluster, err = proto.ParseClusterID(reply.Cluster); err == nil {

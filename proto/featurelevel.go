@@ -53,6 +53,9 @@ func (r LevelRange) String() string {
 // OldClusterStep is the advice for a cluster whose masters are older than release 0.5.0.
 const OldClusterStep = `follow "From an earlier release" in docs/UPGRADING.md`
 
+// LacksMasters explains ErrUnimplemented from the service Masters, which 0.1.0 did not have.
+const LacksMasters = "that is not a master, or is older than release 0.5.0; for the latter, " + OldClusterStep
+
 // CheckRelease refuses a peer that is older than release 0.5.0, and gives the upgrade step. role is
 // the kind of program, such as "client".
 func CheckRelease(role string, supported LevelRange) error {

@@ -85,7 +85,7 @@ func refusalOf(err error) error {
 		return err
 	}
 	if errors.Is(err, proto.ErrUnimplemented) {
-		return proto.E(proto.NotSupported, "", "", "that is not a master, or is older than release 0.5.0; for the latter, "+proto.OldClusterStep)
+		return proto.E(proto.NotSupported, "", "", proto.LacksMasters)
 	}
 	return nil
 }
