@@ -62,7 +62,7 @@ func (r *Registry) PlaceAll(p proto.Policy, sizes []uint64, chains [][]proto.Nod
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	rule := ReplicaRule(p)
-	nodes := slices.DeleteFunc(slices.Clone(r.ordered), func(n *node) bool { return !r.serves(n) || !rule.admits(&n.position) })
+	nodes := slices.DeleteFunc(slices.Clone(r.ordered), func(n *node) bool { return !r.serves(n) || !rule.Allows(n.site) })
 	shared, left := sharers(nodes), map[proto.NodeID][]uint64{}
 	for _, n := range nodes {
 		for _, d := range n.disks {

@@ -85,7 +85,7 @@ func (r *Registry) codable(p proto.Policy, nodes []*node, space []uint64) uint64
 	rule, hosts, racks := ShardRule(p, int(p.Data), int(p.Parity)), make([]uint64, len(r.hosts.list)), make([]uint64, len(r.racks.list))
 	var sum uint64
 	for i, n := range nodes {
-		if rule.admits(&n.position) {
+		if rule.Allows(n.site) {
 			hosts[n.host] += space[i]
 			sum += space[i]
 		}

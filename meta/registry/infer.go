@@ -32,7 +32,7 @@ func (r *Registry) IsFirst(req *pb.BlockReportRequest) bool {
 // reporter returns the sender of digests, unless they are outdated or malformed. It needs mu.
 func (r *Registry) reporter(req *pb.BlockReportRequest) *node {
 	n := r.nodes[proto.NodeID(req.Node)]
-	if n == nil || n.incarnation == 0 || n.incarnation != req.Incarnation || req.Sequence < n.report || len(req.Digests) != Buckets {
+	if n == nil || !n.registered() || n.incarnation != req.Incarnation || req.Sequence < n.report || len(req.Digests) != Buckets {
 		return nil
 	}
 	return n

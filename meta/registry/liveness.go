@@ -36,7 +36,7 @@ func (r *Registry) Registered(id proto.NodeID) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	n := r.nodes[id]
-	return n != nil && n.incarnation != 0
+	return n != nil && n.registered()
 }
 
 // Reported reports whether a chunkserver has completed a block report in this term.

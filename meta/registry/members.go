@@ -69,7 +69,7 @@ func (r *Registry) Members(c state.Chunk) []Member {
 			Node: id, Address: n.address, Alive: n.alive, Connected: n.takesOrders(),
 			Known: n.knows(c.ID), Silence: r.silence(n, now), Gone: r.gone(n, now), Holds: r.holds(n, c.ID, &c),
 		}
-		members[i].Registered, members[i].Presumed = n.registered, n.presumed(c.ID, members[i].Holds)
+		members[i].Registered, members[i].Presumed = n.registered(), n.presumed(c.ID, members[i].Holds)
 		members[i].LostPower, members[i].CopiedAt = n.lostPower, n.copiedAt
 		slow := members[i].Holds.Slow && !members[i].Holds.Offline()
 		members[i].Leaving = n.leaving || slow
@@ -95,7 +95,7 @@ func (r *Registry) Unreported(c state.Chunk) (reporting, expected int) {
 		case n == nil || !n.overdue.IsZero():
 		case n.presumed(c.ID, r.holds(n, c.ID, &c)):
 			reporting++
-		case n.incarnation == 0 && r.awaits(n, r.opts.Now()):
+		case !n.registered() && r.awaits(n, r.opts.Now()):
 			expected++
 		}
 	}
@@ -151,7 +151,7 @@ func (r *Registry) Status() []*pb.NodeStatus {
 			Host: n.hostName(), Rack: n.site.Rack, Labels: n.site.Labels, Process: n.process,
 			Unreachable: n.alive && n.cutOff(), Decommissioned: n.leaving, Reporting: n.alive && (!n.known || len(n.doubts) > 0),
 		}
-		list[i].Awaited = !n.alive && n.incarnation == 0 && now.Sub(n.heard) < r.opts.DeadAfter
+		list[i].Awaited = !n.alive && !n.registered() && now.Sub(n.heard) < r.opts.DeadAfter
 		if now.Before(n.away) {
 			list[i].Maintenance = n.away.Unix()
 		}
@@ -222,7 +222,7 @@ func (r *Registry) OthersUpTo(limit int, rule Rule, chain []proto.NodeID) (count
 		if count == limit {
 			break
 		}
-		if r.takesAt(n, now) && rule.admits(&n.position) && !slices.Contains(chain, n.id) {
+		if r.takesAt(n, now) && rule.Allows(n.site) && !slices.Contains(chain, n.id) {
 			count++
 		}
 	}

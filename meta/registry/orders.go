@@ -45,7 +45,7 @@ func (r *Registry) Connect(id proto.NodeID, incarnation uint64) (*Stream, error)
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	n := r.nodes[id]
-	if n == nil || n.incarnation == 0 || n.incarnation != incarnation {
+	if n == nil || !n.registered() || n.incarnation != incarnation {
 		return nil, proto.E(proto.Unavailable, "heartbeat", nodeName(id), "this incarnation is not registered with this master")
 	}
 	n.close()
@@ -205,7 +205,7 @@ func (n *node) knows(id proto.ChunkID) bool {
 
 // presumed reports whether only the log says what n holds of a chunk. It needs mu.
 func (n *node) presumed(id proto.ChunkID, held Replica) bool {
-	return n.alive && n.registered && held.Version == 0 && (n.claimed(id) || !n.reported && !n.knows(id))
+	return n.alive && n.registered() && held.Version == 0 && (n.claimed(id) || !n.reported && !n.knows(id))
 }
 
 // learn takes the state of one replica in, and returns it when no live chunk of ours

@@ -33,7 +33,7 @@ func (r *Registry) Extend(rule Rule, keep []proto.NodeID, want, least int, exclu
 	defer r.mu.Unlock()
 	var s sampled
 	if exclude = slices.Concat(keep, exclude); rule.Fallback == "" {
-		s = r.sample(rule, exclude, rule.admits)
+		s = r.sample(rule, exclude, rule.Allows)
 	} else {
 		s = r.sampleTiers(rule, exclude, want)
 	}
@@ -63,7 +63,7 @@ type sampled struct {
 }
 
 // sample collects candidates domain by domain, so that one large host cannot fill the sample.
-func (r *Registry) sample(rule Rule, exclude []proto.NodeID, admits func(*position) bool) sampled {
+func (r *Registry) sample(rule Rule, exclude []proto.NodeID, admits func(proto.Site) bool) sampled {
 	var connected, trusted, awaited int
 	r.groupDomains()
 	kind := &r.hosts
@@ -80,7 +80,7 @@ func (r *Registry) sample(rule Rule, exclude []proto.NodeID, admits func(*positi
 			n := d.nodes[d.next]
 			d.next = (d.next + 1) % len(d.nodes)
 			switch {
-			case slices.Contains(exclude, n.id), !admits(&n.position):
+			case slices.Contains(exclude, n.id), !admits(n.site):
 			case r.awaits(n, now):
 				awaited++
 			case n.serves(now):
@@ -120,7 +120,7 @@ type Copies struct {
 }
 
 func (req *Copies) admits(n *node) bool {
-	return (req.Rule.Parity > 0 || !slices.Contains(req.Keep, n.id)) && req.Rule.admits(&n.position) && req.Allowed(n.id)
+	return (req.Rule.Parity > 0 || !slices.Contains(req.Keep, n.id)) && req.Rule.Allows(n.site) && req.Allowed(n.id)
 }
 
 // PlaceCopies chooses the targets of background copies by the rules of Place. A chunkserver with

@@ -228,7 +228,7 @@ func (r *Registry) Committed(c state.Chunk, since uint64) {
 		case n == nil || n.strays[c.ID].Version != 0:
 		case n.arrival <= since:
 			r.set(n, c.ID, &c, Replica{Version: c.Version})
-		case n.registered && r.holds(n, c.ID, &c).Version == 0 && len(n.claims[0]) < maxQueried:
+		case n.registered() && r.holds(n, c.ID, &c).Version == 0 && len(n.claims[0]) < maxQueried:
 			if n.claims[0] == nil {
 				n.claims[0] = map[proto.ChunkID]struct{}{}
 			}

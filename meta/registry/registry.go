@@ -115,10 +115,9 @@ type node struct {
 	joined  time.Time // when it last registered as a new start, or after being dead
 	overdue time.Time // since when its block report is; zero: it is not
 	// queried holds the chunks that it has answered a query about while it is not known.
-	queried    map[proto.ChunkID]struct{}
-	lostPower  bool   // see Identity
-	copiedAt   uint64 // likewise
-	registered bool
+	queried   map[proto.ChunkID]struct{}
+	lostPower bool   // see Identity
+	copiedAt  uint64 // likewise
 	// claims holds the chunks that were committed after its last heartbeat, and after the one before,
 	// and of which it has said nothing. The first heartbeat after a commit may predate the write.
 	claims   [2]map[proto.ChunkID]struct{}
@@ -126,6 +125,9 @@ type node struct {
 
 	unverified map[proto.ChunkID]struct{} // of strays
 }
+
+// registered reports whether the chunkserver has registered in this term.
+func (n *node) registered() bool { return n.incarnation != 0 }
 
 // New makes a registry of the chunkservers that the log knows.
 func New(opts Options, nodes []state.NodeInfo) *Registry {
@@ -192,7 +194,7 @@ func (r *Registry) Register(who Identity, disks []*pb.DiskStatus, chunks uint64)
 		n.queried, n.claims = nil, [2]map[proto.ChunkID]struct{}{}
 	}
 	n.close()
-	n.registered, n.lostPower, n.copiedAt = true, who.LostPower, who.CopiedAt
+	n.lostPower, n.copiedAt = who.LostPower, who.CopiedAt
 	if who.Site != nil {
 		r.setSite(n, *who.Site)
 	}
@@ -257,7 +259,7 @@ func (r *Registry) Known(id proto.NodeID, incarnation uint64) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	n := r.nodes[id]
-	return n != nil && n.incarnation != 0 && n.incarnation == incarnation
+	return n != nil && n.registered() && n.incarnation == incarnation
 }
 
 // Tick declares chunkservers dead that have been silent for too long; it returns them.

@@ -54,7 +54,7 @@ func (r *Registry) Report(req *pb.BlockReportRequest, view Chunks) (wanted []uin
 	id := proto.NodeID(req.Node)
 	n := r.nodes[id]
 	switch {
-	case n == nil || n.incarnation == 0 || n.incarnation != req.Incarnation:
+	case n == nil || !n.registered() || n.incarnation != req.Incarnation:
 		return nil, nil, proto.E(proto.Unavailable, "block report", nodeName(id), "this incarnation is not registered with this master")
 	case len(req.Digests) != 0 && len(req.Digests) != Buckets:
 		return nil, nil, proto.E(proto.Malformed, "block report", nodeName(id), "the number of digests does not match the number of buckets")

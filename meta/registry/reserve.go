@@ -90,7 +90,7 @@ func (r *Registry) Unmeasured(id proto.ChunkID, bytes uint64, targets []proto.No
 	defer r.mu.Unlock()
 	for _, target := range targets {
 		n := r.nodes[target]
-		if _, known := n.lengths[id]; !known && n.registered && n.strays[id].Reusable() && !r.spare(n).minus(r.charges().on(n)).holds(bytes) {
+		if _, known := n.lengths[id]; !known && n.registered() && n.strays[id].Reusable() && !r.spare(n).minus(r.charges().on(n)).holds(bytes) {
 			list = append(list, target)
 		}
 	}
@@ -216,7 +216,7 @@ func (r *Registry) Cramped(rule Rule, chunk proto.ChunkID, holders []proto.NodeI
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for _, n := range r.ordered {
-		if !r.serves(n) || !n.reachable() || !rule.admits(&n.position) || slices.Contains(holders, n.id) || !slices.ContainsFunc(n.disks, inService) {
+		if !r.serves(n) || !n.reachable() || !rule.Allows(n.site) || slices.Contains(holders, n.id) || !slices.ContainsFunc(n.disks, inService) {
 			continue
 		}
 		if r.takes(n) && r.spare(n).holds(n.need(chunk, bytes)) {

@@ -49,9 +49,6 @@ func (rule Rule) Allows(site proto.Site) bool {
 	return site.Offers(rule.Label) || rule.Fallback != "" && site.Offers(rule.Fallback)
 }
 
-// admits reports whether the rule allows a new copy on a chunkserver.
-func (rule Rule) admits(at *position) bool { return rule.Allows(at.site) }
-
 func (rule Rule) rackFull(copies int) bool { return rule.PerRack > 0 && copies >= rule.PerRack }
 
 // servers is the plural for messages.

@@ -39,7 +39,7 @@ func (t *Topology) FitsShard(keep []proto.NodeID, rule Rule, bytes uint64) bool 
 				onHost++
 			}
 		}
-		return t.fits(s, bytes) && rule.admits(&s.position) && onHost < rule.Parity
+		return t.fits(s, bytes) && rule.Allows(s.site) && onHost < rule.Parity
 	})
 }
 

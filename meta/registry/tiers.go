@@ -24,7 +24,7 @@ func ChunkRule(c state.Chunk) Rule {
 // reserve, which leaves the chunks that are being written the space to grow.
 func (r *Registry) sampleTiers(rule Rule, exclude []proto.NodeID, want int) (s sampled) {
 	for _, wanted := range []bool{true, false} {
-		more := r.sample(rule, exclude, func(at *position) bool { return rule.admits(at) && rule.Wants(at.site) == wanted })
+		more := r.sample(rule, exclude, func(site proto.Site) bool { return rule.Allows(site) && rule.Wants(site) == wanted })
 		for _, c := range more.candidates {
 			if c.tight = r.spareBytes(c.node) <= r.opts.ChunkSize; !c.tight && !c.distrusted() {
 				want--

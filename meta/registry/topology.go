@@ -136,7 +136,7 @@ func (r *Registry) Topology() *Topology {
 			s.free, s.spare = n.room(), r.spareBytes(n)
 		}
 		t.standings = append(t.standings, make([]standing, int(n.id)+1-len(t.standings))...)
-		t.standings[n.id] = standing{n, n.alive && n.reachable() && n.stays(now), n.alive && n.registered && !n.reported}
+		t.standings[n.id] = standing{n, n.alive && n.reachable() && n.stays(now), n.alive && n.registered() && !n.reported}
 		t.byID[n.id], t.ordered, t.hosts[n.host] = s, append(t.ordered, s), append(t.hosts[n.host], s)
 	}
 	return t
@@ -216,7 +216,7 @@ func (t *Topology) tally(nodes []proto.NodeID, rule Rule) (y tally) {
 func (t *Topology) gain(y tally, nodes []proto.NodeID, rule Rule, enough int, eligible func(*location) bool) score {
 	for i := 0; i < len(t.hosts) && y.fitting < enough; i++ {
 		for _, s := range t.hosts[i] {
-			if eligible(s) && rule.Wants(s.site) && rule.admits(&s.position) && !slices.Contains(nodes, s.id) {
+			if eligible(s) && rule.Wants(s.site) && rule.Allows(s.site) && !slices.Contains(nodes, s.id) {
 				if y.add(&s.position, rule); y.servers >= enough {
 					break
 				}
