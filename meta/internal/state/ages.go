@@ -2,7 +2,6 @@ package state
 
 import (
 	"cmp"
-	"math"
 	"slices"
 	"time"
 
@@ -62,11 +61,6 @@ func AgesOf(s *State, wall time.Time, tombstones []proto.SessionID) Ages {
 		a = *s.ages
 	}
 	return a.mark(s, tombstones, s.level < AgesLevel)
-}
-
-// agesByTimestamp dates all trash entries by their timestamps.
-func agesByTimestamp(now time.Time) Ages {
-	return Ages{Now: timeFrom(now), trash: ageMarks{{math.MaxUint64, timeFrom(now), true}}}
 }
 
 // After returns the ages after more service time.
@@ -179,12 +173,6 @@ func (a Ages) OfTombstone(t *Tombstone) time.Duration {
 // OfRestore returns the time since the last restore from a backup.
 func (a Ages) OfRestore(epoch proto.Epoch) time.Duration {
 	return a.age(a.restores.of(uint64(epoch)), epoch.RestoredAt())
-}
-
-// DueTrash returns entries that have expired or exceed a limit.
-func (a Ages) DueTrash(s *State) []TrashID {
-	ids, _ := TrashOf(s).Due(a)
-	return ids
 }
 
 // Empty reports whether nothing has an age.

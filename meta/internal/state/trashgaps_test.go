@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"encoding/hex"
 	"fmt"
+	"math"
 	"slices"
 	"strings"
 	"testing"
@@ -144,6 +145,15 @@ func TestStrandedTrashCanBeReached(t *testing.T) {
 	reload(t, f.State)
 }
 
-// DueTrash returns entries that have expired or exceed a limit.
-// It trusts their timestamps, so the master uses Trash.Due instead.
+// agesByTimestamp dates all trash entries by their timestamps, which the master does not trust.
+func agesByTimestamp(now time.Time) Ages {
+	return Ages{Now: timeFrom(now), trash: ageMarks{{math.MaxUint64, timeFrom(now), true}}}
+}
+
+// DueTrash returns the entries that have expired or exceed a limit.
+func (a Ages) DueTrash(s *State) []TrashID {
+	ids, _ := TrashOf(s).Due(a)
+	return ids
+}
+
 func (s *State) DueTrash(now time.Time) []TrashID { return agesByTimestamp(now).DueTrash(s) }
