@@ -34,7 +34,7 @@ import (
 	"github.com/distrifs/distrifs/proto"
 )
 
-// Master is a running master. It implements pb.MasterServer and pb.DataNodesServer.
+// Master is a running master.
 type Master struct {
 	cfg      Config
 	cluster  proto.ClusterID

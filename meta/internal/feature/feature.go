@@ -48,8 +48,8 @@ func New(st *store.Store, nodes Nodes, sessions Sessions, masters Masters, log *
 	return &Levels{store: st, nodes: nodes, sessions: sessions, masters: masters, log: log, stated: map[proto.NodeID]*pb.LevelRange{}}
 }
 
-// Check refuses a client or chunkserver that cannot work at the cluster's level. One of 0.5.0 may
-// stay at a higher level, because it meets only what it has asked for.
+// Check refuses a peer that is older than 0.5.0, or too new for the cluster's level. A client of
+// 0.5.0 may stay at a higher level, because it meets only what it has asked for.
 func (l *Levels) Check(role string, stated *pb.LevelRange) error {
 	level, supported := l.store.FeatureLevel(), proto.LevelRangeOf(stated)
 	if supported.Min > level {
