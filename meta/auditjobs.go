@@ -49,7 +49,7 @@ func (c auditedCall) job(err error) *auditedJob {
 		if j.id = fmt.Sprint(req.Caller.GetUid(), req.Job); req.Place != nil {
 			j.path = c.pathIn(req.Place.Top, req.Place.Path)
 			j.id += j.path
-		} else if !j.silent { // a client of 0.3.0 names no place
+		} else if !j.silent { // a request without a place is still audited
 			j.path = c.pathIn(req.Items[0].Parent, req.Items[0].Name)
 		}
 		reply, _ := c.reply.(*pb.UntrashReply)

@@ -207,7 +207,7 @@ func (s *settings) describe(source string, opts *fusefs.Options) string {
 			}
 		case f.Name == "pprof" && value == "false", f.Name == "memory-limit" && *s.memoryLimit == 0,
 			strings.HasSuffix(f.Name, "-limit") && value == "0", f.Name == "cache-size" && s.cacheDir.path == "":
-			// an older mount helper would refuse to remount
+			// off, and not worth listing
 		case value != "":
 			list = append(list, f.Name+"="+escape(value))
 		}

@@ -1,9 +1,7 @@
 package diagnosis
 
 import (
-	"cmp"
 	"fmt"
-	"net"
 	"slices"
 
 	"github.com/dustin/go-humanize"
@@ -11,12 +9,6 @@ import (
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
-
-// Host returns the host of a chunkserver. An older master reports only the address.
-func Host(n *pb.NodeStatus) string {
-	ofAddress, _, _ := net.SplitHostPort(n.Address)
-	return cmp.Or(n.Host, ofAddress, n.Address)
-}
 
 const withoutLabel = "on chunkservers without their policy's label"
 

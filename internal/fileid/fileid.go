@@ -63,7 +63,7 @@ func Same(a, b ID) bool {
 	if a.cluster != "" && b.cluster != "" {
 		return a.cluster == b.cluster
 	}
-	// An older mount or an NFS export of a mount names no cluster. Unrelated files do not share
+	// An NFS export of a mount names no cluster. Unrelated files do not share
 	// both the inode number and the nanosecond of their last change.
 	return a.ctime.Equal(b.ctime)
 }

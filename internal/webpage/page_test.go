@@ -190,7 +190,7 @@ func TestPollsDoNotWaitForLocks(t *testing.T) {
 func TestHostsAreOrderedAndFiltered(t *testing.T) {
 	var nodes []*pb.NodeStatus
 	for i, host := range []string{"10.0.0.10", "10.0.0.1", "10.0.0.9", "n10", "n9", "10.0.0.1"} {
-		nodes = append(nodes, &pb.NodeStatus{Node: uint32(i + 41), Address: host + ":7", Alive: host != "10.0.0.9"})
+		nodes = append(nodes, &pb.NodeStatus{Node: uint32(i + 41), Address: host + ":7", Host: host, Alive: host != "10.0.0.9"})
 	}
 	for filter, want := range map[string]string{
 		"": "10.0.0.9 n9 n10 10.0.0.1 10.0.0.10", "10.0.0.1": "10.0.0.1", " N1": "n10", "down": "10.0.0.9", "45": "n9", "x": "",

@@ -108,7 +108,7 @@ func hostsOf(nodes []*pb.NodeStatus) (hosts []*host) {
 		if !n.Alive && diagnosis.Emptied(n) {
 			continue
 		}
-		name := diagnosis.Host(n)
+		name := n.Host
 		key := [2]string{n.Rack, name}
 		if byName[key] == nil {
 			byName[key] = &host{hostView: hostView{Name: name, Rack: n.Rack}}

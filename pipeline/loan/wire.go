@@ -13,7 +13,7 @@ import (
 
 // What travels over the socket, formats 2 and 3. Numbers are little endian. A connection carries
 // any number of requests, each answered before the next. In a secure cluster it starts with a
-// handshake (package dataauth). A request without a token has format 2, which older servers know.
+// handshake (package dataauth). A request without a token has format 2.
 //
 // Request:
 //
@@ -37,7 +37,6 @@ import (
 // A table offset below C means a compact file of at most 9 blocks. It holds the chunk's bytes up to
 // that offset and then, in the same block, an entry for each block and the seal. The rest of the
 // chunk is zero. A first entry with all bits inverted means that another file has replaced this one.
-// Readers of 0.1.0 reject such a reply, and those up to 0.4.0 do if it has several blocks.
 const (
 	requestMagic = "DFSB"
 	replyMagic   = "DFSL"

@@ -197,7 +197,7 @@ func (l large) Status() (*pb.StatusReply, error) {
 		Masters: []*pb.MasterStatus{{Address: l.name, Role: "leader", Reachable: true}, {Address: "m2:9420", Role: "follower"}},
 	}
 	for i := range 1000 {
-		n := &pb.NodeStatus{Node: uint32(i + 1), Address: fmt.Sprintf("node%d:9421", i+1), Alive: i%400 != 77, Rack: fmt.Sprint("rack", i/40), Chunks: 6e5}
+		n := &pb.NodeStatus{Node: uint32(i + 1), Address: fmt.Sprintf("node%d:9421", i+1), Host: fmt.Sprint("node", i+1), Alive: i%400 != 77, Rack: fmt.Sprint("rack", i/40), Chunks: 6e5}
 		for disk := range 12 {
 			d := &pb.DiskStatus{Path: fmt.Sprint("/data/", disk), TotalBytes: 16 << 40, FreeBytes: uint64(3+i*7%9) << 40}
 			if i == 500 && disk == 3 {

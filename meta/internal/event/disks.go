@@ -13,7 +13,7 @@ type DiskState uint8
 const (
 	DiskWorks DiskState = iota
 	DiskFull
-	DiskOutOfService // slow or hanging; up to 0.3.0 also failed
+	DiskOutOfService // slow or hanging
 	DiskFailed
 	DiskDraining
 	DiskOverflows // it is draining, and other chunkservers must take the rest

@@ -22,7 +22,7 @@ func printNodes(w io.Writer, nodes []*pb.NodeStatus) error {
 		used := n.TotalBytes - min(n.FreeBytes, n.TotalBytes)
 		fmt.Fprintf(table, "%d\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\n", n.Node, n.Address, nodeState(n), output.Ago(n.LastHeardMs),
 			humanize.IBytes(n.TotalBytes), output.Percent(used, n.TotalBytes), humanize.IBytes(n.FreeBytes), output.Count(n.Chunks), n.Version,
-			output.Printable(diagnosis.Host(n)), output.Printable(cmp.Or(n.Rack, "-")), output.Printable(cmp.Or(strings.Join(n.Labels, ","), "-")))
+			output.Printable(n.Host), output.Printable(cmp.Or(n.Rack, "-")), output.Printable(cmp.Or(strings.Join(n.Labels, ","), "-")))
 	}
 	if err := table.Flush(); err != nil {
 		return err
