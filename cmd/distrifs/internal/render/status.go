@@ -198,10 +198,17 @@ func FeatureLevel(s *pb.StatusReply) string {
 			sessions++
 		}
 	}
-	if nodes+sessions == 0 {
+	var behind []string
+	if nodes > 0 {
+		behind = append(behind, fmt.Sprint(nodes, " of the chunkservers"))
+	}
+	if sessions > 0 {
+		behind = append(behind, fmt.Sprint(sessions, " of the clients"))
+	}
+	if len(behind) == 0 {
 		return fmt.Sprintf("%d; 'distrifs feature-level %d' completes the upgrade", level, newest)
 	}
-	return fmt.Sprintf("%d; level %d is not yet supported by %d of the chunkservers and %d of the clients", level, newest, nodes, sessions)
+	return fmt.Sprintf("%d; level %d is not yet supported by %s", level, newest, strings.Join(behind, " and "))
 }
 
 // Sessions writes the table of client sessions.

@@ -167,3 +167,21 @@ func TestUnreachableLearnerGetsAdvice(t *testing.T) {
 		t.Errorf("printed %s (%v)", text, err)
 	}
 }
+
+func TestFeatureLevelNamesOnlyThePeersThatAreBehind(t *testing.T) {
+	old, current := &pb.LevelRange{Min: 1, Max: 16}, &pb.LevelRange{Min: 16, Max: 17}
+	for want, peers := range map[string]struct{ node, client *pb.LevelRange }{
+		"16; 'distrifs feature-level 17' completes the upgrade":                           {current, current},
+		"16; level 17 is not yet supported by 1 of the clients":                           {current, old},
+		"16; level 17 is not yet supported by 1 of the chunkservers":                      {old, current},
+		"16; level 17 is not yet supported by 1 of the chunkservers and 1 of the clients": {old, old},
+	} {
+		got := FeatureLevel(&pb.StatusReply{
+			FeatureLevel: 16, Levels: current,
+			Nodes: []*pb.NodeStatus{{Levels: peers.node}}, Sessions: []*pb.SessionStatus{{Levels: peers.client}},
+		})
+		if got != want {
+			t.Errorf("got %q, want %q", got, want)
+		}
+	}
+}
