@@ -136,7 +136,7 @@ func TestDataThatStopArrivingFailTheConnection(t *testing.T) { // L18
 		defer client.Close()
 		defer there.Close()
 		go func() {
-			there.Read(make([]byte, headerSize))
+			awaitRequest(there)
 			frame := sample{h: header{kind: kindReply, id: 1, length: 9000}, data: make([]byte, 9000)}.encode()
 			for i := 0; i < 5000; i += 1000 { // slow, then silent
 				there.Write(frame[i : i+1000])
@@ -404,9 +404,7 @@ func FuzzClientReadsAnything(f *testing.F) {
 		here, there := net.Pipe()
 		client := NewClient(ClientOptions{Dial: func(context.Context, string) (net.Conn, error) { return here, nil }})
 		go func() {
-			readHeader(there)
-			readHeader(there)
-			acceptHandshake(there)
+			awaitRequest(there)
 			there.Write(answer)
 			there.Close()
 		}()

@@ -32,6 +32,14 @@ func acceptHandshake(conn net.Conn) {
 	writeHeader(conn, header{kind: kindReply, offset: packLevels(proto.SupportedLevels())})
 }
 
+// awaitRequest accepts the handshake and reads the header that follows it. A reply that is sent
+// earlier may arrive unasked, which fails the connection.
+func awaitRequest(conn net.Conn) {
+	readHeader(conn)
+	readHeader(conn)
+	acceptHandshake(conn)
+}
+
 func TestClientHandshake(t *testing.T) {
 	const golden = "44465001030000000000000000000000000000000000000000000000000000001100080000000000" +
 		"000000000000000001000000000000000000000000000000000000000000000000000000b6881ab8"
