@@ -3,6 +3,7 @@ package meta
 import (
 	"context"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/distrifs/distrifs/meta/internal/command"
@@ -35,7 +36,9 @@ func TestOrdersToASilentChunkserverFailSoon(t *testing.T) {
 			t.Errorf("the next one: %v after %v", kind, took)
 		}
 		n.set(func() { n.deaf = false })
-		time.Sleep(4 * time.Second) // for its heartbeat
+		// The master gives up on a probe that the deaf node has swallowed, and then hears a heartbeat.
+		time.Sleep(4 * time.Second)
+		synctest.Wait()
 		if _, kind := order(); kind != proto.OK {
 			t.Errorf("when it is heard of again: %v", kind)
 		}
