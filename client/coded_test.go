@@ -170,10 +170,10 @@ func TestCodedReadsFindMovedShards(t *testing.T) {
 		reads := shards[0].Count("read")
 		f.cluster.Drain(shards[0])
 		spare := f.cluster.Shards(f.Inode(), 0)[0]
-		spare.ResetCounts()
 		time.Sleep(chunkmap.RecheckInterval)
-		f.check(reader)
+		f.check(reader) // starts the recheck, which may end between its requests
 		synctest.Wait()
+		spare.ResetCounts()
 		f.check(reader)
 		if spare.Count("read") != reads || reads == 0 {
 			t.Errorf("the moved shard was read %d times, want %d", spare.Count("read"), reads)
