@@ -23,12 +23,7 @@ func TestRefusedTruncationKeepsData(t *testing.T) { // L10
 		f := create(t, c, "/f")
 		data := noise(1, 1000)
 		mustWrite(t, f, data, 0)
-		cluster.Hook(func(method string, _ any, _ bool) error {
-			if method == "Open" {
-				return proto.Access
-			}
-			return nil
-		})
+		cluster.Hook(failing("Open", proto.Access))
 		_, err := c.OpenInode(t.Context(), root, f.Inode(), unix.O_WRONLY|unix.O_TRUNC)
 		wantKind(t, "open", err, proto.Access)
 		must(t, f.Close())

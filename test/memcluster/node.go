@@ -62,13 +62,10 @@ func (n *Node) launch() {
 	n.mu.Lock()
 	config := chunk.Config{Dirs: []string{dataDir}, FS: n.disk, Boot: fmt.Sprint("boot ", n.boots), Dial: n.cluster.Dial}
 	n.mu.Unlock()
-	var first sync.Once
 	config.WrapStore = func(store pipeline.Store) pipeline.Store {
-		first.Do(func() {
-			n.mu.Lock()
-			defer n.mu.Unlock()
-			n.store = store
-		})
+		n.mu.Lock()
+		defer n.mu.Unlock()
+		n.store = store
 		return hookedStore{store, n}
 	}
 	n.cluster.StartChunkserver(int(n.ID-1), config)
