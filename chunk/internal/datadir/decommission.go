@@ -6,8 +6,8 @@ import (
 	"path/filepath"
 )
 
-// The empty file "decommissioned" says that an operator is having the
-// directory drained. It then takes no new replicas, and keeps serving those that it has.
+// The empty file "decommissioned" says that an operator is having the directory drained. It then
+// takes no new replicas, and keeps serving those that it has.
 const decommissionedName = "decommissioned"
 
 // IsDecommissioned reports whether the directory is to give up its replicas.

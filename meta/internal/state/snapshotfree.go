@@ -193,7 +193,8 @@ func (t *tables) bytesInChunk(slot uint32, index uint64) uint64 {
 	return chunksOf(held, proto.BlockSize) * proto.BlockSize
 }
 
-// AddSnapshotsKeeping is SnapshotsKeeping in steps. It visits about count versions and chunks from a
+// AddSnapshotsKeeping adds to found the snapshots whose frozen copies have some of the chunks that
+// match: for each such copy, the newest that sees it. It visits about count versions and chunks from a
 // position on, the first of which is 1, and returns the next position, or 0.
 func (s *State) AddSnapshotsKeeping(from uint64, count int, found map[proto.SnapshotID]bool, match func(proto.ChunkID) bool) (next uint64) {
 	s.snapshots.versionsByInode().walk(s.snapshots.byInode, from, func(i uint32) bool {

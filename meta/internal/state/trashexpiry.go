@@ -49,7 +49,7 @@ func (t *trashTable) droppable(ids []TrashID) []TrashID {
 	return list.ids
 }
 
-// Due is DueTrash, and also says why the entries go early unless they have expired.
+// Due returns entries that have expired or exceed a limit. For the latter, it says why they go early.
 func (v Trash) Due(ages Ages) (ids []TrashID, whyEarly string) {
 	t := &v.s.trash
 	switch entries, _ := t.usage(0); {

@@ -5,9 +5,9 @@ import (
 	"github.com/distrifs/distrifs/proto"
 )
 
-// Admit is CheckUntrash, and also refuses a restore that would give its caller more than its
-// own system calls could. Only the leader checks that, so it holds at every feature level, and logs
-// replay as they were written. The reason may be empty.
+// Admit returns the result that the command would have, and also refuses a restore that would give
+// its caller more than its own system calls could. Only the leader checks that, so logs replay as they
+// were written. The reason may be empty.
 func (c *Untrash) Admit(s *State) (kind proto.Kind, reason string) {
 	entry, _, kind := c.check(&s.tables)
 	if kind != proto.OK {
