@@ -154,7 +154,7 @@ func (c *Config) check() error {
 	switch {
 	case c.Dir == "":
 		return invalid("a directory for the log and checkpoints is required")
-	case c.ChunkSize != 0 && (c.ChunkSize&(c.ChunkSize-1) != 0 || c.ChunkSize < proto.MinChunkSize || c.ChunkSize > proto.MaxChunkSize):
+	case c.ChunkSize != 0 && !proto.ValidChunkSize(c.ChunkSize):
 		return invalid("the chunk size must be a power of two from 1MiB to 1GiB")
 	case c.Replicas > health.MaxReplicas:
 		return invalid("a chunk has at most 8 replicas")

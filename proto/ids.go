@@ -30,6 +30,11 @@ const (
 	DefaultChunkSize = 64 << 20
 )
 
+// ValidChunkSize reports whether a cluster may have chunks of this size.
+func ValidChunkSize(size uint64) bool {
+	return size >= MinChunkSize && size <= MaxChunkSize && size&(size-1) == 0
+}
+
 // InodeID names an inode for ever: the low 32 bits are its slot in the master's
 // inode table, the high 32 bits the generation of that slot. An id is never used
 // again, so a stale one is recognised and answered with Stale.

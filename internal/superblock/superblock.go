@@ -127,8 +127,7 @@ func Decode(text []byte) (Superblock, error) {
 	if err := decoder.Decode(&sb); err != nil {
 		return Superblock{}, damaged("invalid second line: %v", err)
 	}
-	validSize := sb.ChunkSize >= proto.MinChunkSize && sb.ChunkSize <= proto.MaxChunkSize && sb.ChunkSize&(sb.ChunkSize-1) == 0
-	if sb.Instance == uuid.Nil || sb.Dir == uuid.Nil || sb.Joined() != (sb.Node != 0) || sb.Joined() != validSize {
+	if sb.Instance == uuid.Nil || sb.Dir == uuid.Nil || sb.Joined() != (sb.Node != 0) || sb.Joined() != proto.ValidChunkSize(uint64(sb.ChunkSize)) {
 		return Superblock{}, damaged("inconsistent fields")
 	}
 	return sb, nil

@@ -99,11 +99,6 @@ func (l Layout) Blocks() int64 { return int64(l) / BlockSize }
 // FileSize returns the size of a format 1 file.
 func (l Layout) FileSize() int64 { return l.TableAt() + l.Blocks()*EntrySize }
 
-// ValidCapacity reports whether c is a permitted chunk size.
-func ValidCapacity(c int64) bool {
-	return c >= proto.MinChunkSize && c <= proto.MaxChunkSize && c&(c-1) == 0
-}
-
 // BlocksOf counts the blocks that n bytes from offset 0 touch.
 func BlocksOf(n int64) int64 { return (n + BlockSize - 1) / BlockSize }
 
@@ -156,7 +151,7 @@ func DecodeFooter(page []byte, compact Compact) (Footer, error) {
 		return Footer{}, &proto.Error{Kind: proto.NewerFormat, Detail: fmt.Sprintf("chunk file has unknown flags %#x; upgrade the chunkserver", unknown)}
 	}
 	length, capacity := binary.LittleEndian.Uint64(used[40:]), binary.LittleEndian.Uint64(used[48:])
-	if capacity > proto.MaxChunkSize || !ValidCapacity(int64(capacity)) || length > capacity || !compact.Holds(int64(length)) {
+	if !proto.ValidChunkSize(capacity) || length > capacity || !compact.Holds(int64(length)) {
 		return Footer{}, Damaged("footer has invalid length %d or capacity %d", length, capacity)
 	}
 	f := Footer{

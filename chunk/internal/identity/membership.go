@@ -64,7 +64,7 @@ func (s *Identity) Join(cluster proto.ClusterID, node proto.NodeID, chunkSize ui
 	defer s.joining.Unlock()
 	m := s.membership.Load()
 	switch {
-	case cluster == proto.ClusterID{} || node == 0 || chunkSize > proto.MaxChunkSize || !chunkfile.ValidCapacity(int64(chunkSize)):
+	case cluster == proto.ClusterID{} || node == 0 || !proto.ValidChunkSize(chunkSize):
 		return proto.E(proto.Invalid, "join", "cluster "+cluster.String(), fmt.Sprintf("the master sent an invalid node ID %d or chunk size %d", node, chunkSize))
 	case m != nil && m.Cluster != cluster:
 		return proto.E(proto.WrongCluster, "register", "with the master of cluster "+cluster.String(), fmt.Sprintf("the data directories belong to cluster %v; check --master, or keep them and give this chunkserver new directories", m.Cluster))

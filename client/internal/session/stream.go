@@ -512,8 +512,7 @@ func (m *Manager) learnCluster(w *pb.Welcome) {
 
 func checkWelcome(w *pb.Welcome) error {
 	_, err := proto.ParseClusterID(w.Cluster)
-	size := w.ChunkSize
-	if err != nil || w.Session == 0 || size < proto.MinChunkSize || size > proto.MaxChunkSize || size&(size-1) != 0 {
+	if err != nil || w.Session == 0 || !proto.ValidChunkSize(w.ChunkSize) {
 		return &proto.Error{Kind: proto.Malformed, Op: "open session", Detail: "invalid reply from the master", Err: err}
 	}
 	return nil

@@ -1,8 +1,6 @@
 package state
 
 import (
-	"math/bits"
-
 	"github.com/google/uuid"
 
 	"github.com/distrifs/distrifs/internal/invariant"
@@ -106,8 +104,7 @@ func (c *Init) apply(s *State) Result {
 }
 
 func (c *Config) valid() bool {
-	return c.Cluster != proto.ClusterID{} &&
-		c.ChunkSize >= proto.MinChunkSize && c.ChunkSize <= proto.MaxChunkSize && bits.OnesCount64(c.ChunkSize) == 1 &&
+	return c.Cluster != proto.ClusterID{} && proto.ValidChunkSize(c.ChunkSize) &&
 		c.MinReplicas >= 1 && c.MinReplicas <= c.Replicas && c.Replicas <= MaxChain
 }
 

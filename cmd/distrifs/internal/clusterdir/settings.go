@@ -30,7 +30,7 @@ func (s Settings) Check() error {
 		return cli.Usagef("--replicas %d: must be at least 1", s.Replicas)
 	case s.MinReplicas() > s.Chunkservers:
 		return cli.Usagef("--replicas %d: writes would fail with --chunkservers %d; at least %d are needed", s.Replicas, s.Chunkservers, s.MinReplicas())
-	case s.ChunkSize < proto.MinChunkSize || s.ChunkSize > proto.MaxChunkSize || s.ChunkSize&(s.ChunkSize-1) != 0:
+	case !proto.ValidChunkSize(uint64(s.ChunkSize)):
 		return cli.Usagef("--chunk-size %v: must be a power of two from %v to %v", s.ChunkSize, cli.Size(proto.MinChunkSize), cli.Size(proto.MaxChunkSize))
 	case s.Port < 1 || s.Port+s.Chunkservers > 65535:
 		return cli.Usagef("--port %d: must be between 1 and %d", s.Port, 65535-s.Chunkservers)
