@@ -69,6 +69,8 @@ file names the data directories, SIGHUP also adds new ones and lets go of draine
 	flags.Var(&tables, "checksum-cache", "memory for caching the checksums of open chunks")
 	scrub := flags.Duration("scrub-period", 14*24*time.Hour, "verify every replica in the background once per this period; 0 disables scrubbing")
 	formatting := service.FormatFlags(flags)
+	cli.MarkSettings(flags, "dir", "master", "listen", "advertise", "host", "rack", "label", "credentials",
+		"open-chunks", "checksum-cache", "scrub-period", "require-formatted")
 	http := monitor.NewFlags(flags, "chunkserver", cli.ChunkserverHTTPPort)
 	logging := cli.LogFlags(flags)
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {

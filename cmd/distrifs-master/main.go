@@ -115,6 +115,10 @@ distrifs-master --dir /data/master --listen 10.0.0.2:9420 --join 10.0.0.1:9420`,
 	o.flags.Var(&o.root, "root-owner", "owner of a new cluster's root directory; the default is the user that runs the master")
 	o.flags.Lookup("root-owner").DefValue = ""
 	o.formatting = service.FormatFlags(o.flags)
+	cli.MarkSettings(o.flags, "dir", "listen", "advertise", "join", "renumber", "credentials", "certificate-lifetime",
+		"chunk-size", "replicas", "min-replicas", "session-timeout", "lease-time", "reclaim-time", "dead-after",
+		"repair-delay", "repair-rate", "repair-streams", "checkpoint-every", "checkpoint-bytes",
+		"initial-feature-level", "backup-dir", "backup-every", "backup-keep", "root-owner", "require-formatted")
 	o.http = monitor.NewFlags(o.flags, "master", cli.MasterHTTPPort)
 	o.web.declare(o.flags)
 	o.logging = cli.LogFlags(o.flags)

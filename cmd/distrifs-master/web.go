@@ -23,6 +23,7 @@ func (w *webServer) declare(flags *pflag.FlagSet) {
 	flags.Lookup("http").Usage = "serve the web page, and " + flags.Lookup("http").Usage[len("serve "):]
 	flags.StringVar(&w.certFile, "http-cert", "", "PEM `file` with the certificate for https on the --http port (default: a self-signed one)")
 	flags.StringVar(&w.keyFile, "http-key", "", "PEM `file` with the key of --http-cert")
+	cli.MarkSettings(flags, "http-cert", "http-key")
 }
 
 // start returns nil without --http.

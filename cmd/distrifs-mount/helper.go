@@ -105,6 +105,7 @@ mount -o remount,ro /mnt/distrifs`,
 		namespace: flags.StringP("namespace", "N", "", "mount in the `namespace` given by a PID or a namespace file"),
 		fstype:    flags.StringP("type", "t", "", "filesystem `type`; fuse.NAME sets the subtype to NAME"),
 	}
+	cli.MarkSettings(flags, "options", "sloppy")
 	cmd.RunE = cli.Run(call.run)
 	return cmd
 }

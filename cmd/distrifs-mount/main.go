@@ -85,7 +85,9 @@ distrifs-mount --restart /mnt/distrifs
 umount /mnt/distrifs`,
 	}
 	s := newSettings(cmd.Flags())
-	cli.CommandLineOnly(cmd.Flags().Lookup("restart"))
+	cli.MarkSettings(cmd.Flags(), "credentials", "foreground", "options", "sloppy", "hard", "dial-timeout", "io-timeout",
+		"read-ahead", "write-buffer", "memory-limit", "cache-dir", "cache-size", "read-limit", "write-limit",
+		"ops-limit", "log-file")
 	cli.AcceptSpellings(cmd.Flags()) // a remount sets flags without executing the command
 	cmd.Args = func(cmd *cobra.Command, names []string) error {
 		if *s.restart {

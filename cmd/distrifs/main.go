@@ -55,6 +55,7 @@ distrifs down`,
 	}
 	master := root.PersistentFlags().String("master", clusterdir.DefaultMasters(), "`address` (host[:port]) of the default master, or a comma-separated list")
 	credentials := root.PersistentFlags().String("credentials", "", cli.CredentialsUsage)
+	cli.MarkSettings(root.PersistentFlags(), "master", "credentials")
 	group := func(title string, commands ...*cobra.Command) {
 		root.AddGroup(&cobra.Group{ID: title, Title: title})
 		for _, c := range commands {

@@ -57,7 +57,7 @@ func TestPolicyRefusesBadCommandLines(t *testing.T) {
 
 func TestPolicyComesOnlyFromTheCommandLine(t *testing.T) {
 	config := filepath.Join(t.TempDir(), "settings")
-	if err := os.WriteFile(config, []byte("DISTRIFS_REPLICAS=1\nDISTRIFS_RECURSIVE=yes\n"), 0o600); err != nil {
+	if err := os.WriteFile(config, []byte("DISTRIFS_REPLICAS=1\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	env := map[string]string{

@@ -58,6 +58,11 @@ var commandLines = []struct {
 	{"DISTRIFS_JSON=1 distrifs status", 0, `"under_replicated"`},
 	{"distrifs rm -f", 0, ""},
 
+	// Only the command line destroys data.
+	{"DISTRIFS_RECURSIVE=true distrifs rm :/a 2>&1; distrifs stat :/a/b >/dev/null", 0, "ignoring DISTRIFS_RECURSIVE: --recursive is not a setting"},
+	{"distrifs --config <(echo DISTRIFS_RECURSIVE=true) rm :/a", 1, "pass it on the command line"},
+	{"DISTRIFS_FORCE=no DISTRIFS_SECURE=false distrifs rm :/missing", 1, "/missing"},
+
 	// Operands may begin with a dash or be the name of a command.
 	{"echo dash >-f; distrifs cp -- -f :/-f", 0, ""},
 	{"distrifs cp :/-f -", 0, "dash\n"},

@@ -40,6 +40,8 @@ func newProgram() *program {
 	p.size = SizeFlag(cp.Flags(), "chunk-size", 64<<20, "size of a chunk")
 	p.patience = cp.Flags().Duration("io-timeout", time.Minute, "timeout")
 	p.dirs = cp.Flags().StringSlice("dir", nil, "directories")
+	MarkSettings(p.PersistentFlags(), "master")
+	MarkSettings(cp.Flags(), "chunk-size", "io-timeout", "dir")
 	p.AddCommand(cp, &cobra.Command{Use: "rm PATH", Short: "Remove", Args: Args(1, 1), RunE: p.record})
 	return p
 }
@@ -78,13 +80,13 @@ func TestVerbsAndFlags(t *testing.T) {
 }
 
 func TestFlagWinsOverEnvironmentOverDefault(t *testing.T) {
-	env := map[string]string{"DISTRIFS_MASTER": "env:1", "DISTRIFS_CHUNK_SIZE": "2MiB", "DISTRIFS_IO_TIMEOUT": "", "DISTRIFS_DIR": "x,y", "DISTRIFS_HELP": "1"}
+	env := map[string]string{"DISTRIFS_MASTER": "env:1", "DISTRIFS_CHUNK_SIZE": "2MiB", "DISTRIFS_IO_TIMEOUT": "", "DISTRIFS_DIR": "x,y", "DISTRIFS_HELP": "1", "DISTRIFS_RECURSIVE": "1"}
 	p := newProgram()
 	if _, err := p.exec(env, "cp", "--chunk-size=4MiB", "a", "b"); err != nil {
 		t.Fatal(err)
 	}
-	if *p.master != "env:1" || *p.size != 4<<20 || *p.patience != time.Minute || !slices.Equal(*p.dirs, []string{"x", "y"}) {
-		t.Errorf("master %s, size %v, patience %v, dirs %q", *p.master, *p.size, *p.patience, *p.dirs)
+	if *p.master != "env:1" || *p.size != 4<<20 || *p.patience != time.Minute || !slices.Equal(*p.dirs, []string{"x", "y"}) || *p.deep {
+		t.Errorf("master %s, size %v, patience %v, dirs %q, recursive %v", *p.master, *p.size, *p.patience, *p.dirs, *p.deep)
 	}
 }
 
@@ -140,7 +142,7 @@ func TestANameInAnErrorIsEscapedOnce(t *testing.T) {
 
 func TestHelpAndVersion(t *testing.T) {
 	for line, wants := range map[string][]string{
-		"--help":       {"tool [command]", "A long story.", "Copy", "--master", "\n  tool rm a", "DISTRIFS_LOG_LEVEL"},
+		"--help":       {"tool [command]", "A long story.", "Copy", "--master", "\n  tool rm a", "DISTRIFS_MASTER"},
 		"-h":           {"A long story."},
 		"help":         {"A long story."},
 		"cp --help":    {"Copy", "tool cp SRC... DST", "--chunk-size size", "(default 64MiB)", "--master", "-r, --recursive"},

@@ -3,7 +3,6 @@ package cli
 import (
 	"context"
 	"errors"
-	"fmt"
 	"io"
 	"os"
 	"slices"
@@ -16,10 +15,10 @@ import (
 )
 
 const environmentHelp = `
-A flag that is not marked "command line only" can also be set in the environment: --log-level
-is DISTRIFS_LOG_LEVEL. A --config file holds such variables, one NAME=VALUE per line. The
-command line overrides the environment, which overrides the file. With DISTRIFS_DRY_RUN=true
-in the environment, a command that could change something makes a dry run or fails.
+A flag that shows a variable is a setting. It can also come from the environment, or from a
+--config file with one NAME=VALUE per line. The command line overrides the environment, which
+overrides the file. With DISTRIFS_DRY_RUN=true in the environment, a command that could change
+something makes a dry run or fails.
 `
 
 func init() { cobra.EnableCommandSorting = false }
@@ -47,6 +46,7 @@ func Main(root *cobra.Command) {
 // can be executed only once.
 func Execute(ctx context.Context, root *cobra.Command, args []string, stdout io.Writer, lookupEnv func(string) (string, bool)) error {
 	configs := root.PersistentFlags().StringArray(configFlag, nil, "read settings from this `file`; may be repeated")
+	MarkSettings(root.PersistentFlags(), configFlag)
 	if len(args) == 2 && args[0] == "--generate" {
 		return generate(root, args[1], stdout)
 	}
@@ -61,7 +61,7 @@ func Execute(ctx context.Context, root *cobra.Command, args []string, stdout io.
 		if err := honorDryRun(c, lookupEnv); err != nil {
 			return err
 		}
-		if err := setFromEnvironment(c.Flags(), lookupEnv); err != nil {
+		if err := setFromEnvironment(c, lookupEnv); err != nil {
 			return err
 		}
 		return LoadConfig(c, *configs...)
@@ -215,39 +215,6 @@ func OrDefault(args []string, operand string) []string {
 // Run adapts a function to cobra.Command.RunE.
 func Run(run func(ctx context.Context, args []string) error) RunFunc {
 	return func(c *cobra.Command, args []string) error { return run(c.Context(), args) }
-}
-
-const commandLineAnnotation = "command-line"
-
-// CommandLineOnly keeps the environment and settings files from setting a flag.
-func CommandLineOnly(f *pflag.Flag) {
-	if f.Annotations == nil {
-		f.Annotations = map[string][]string{}
-	}
-	f.Annotations[commandLineAnnotation] = []string{"yes"}
-	f.Usage += " (command line only)"
-}
-
-// isSetting reports whether a flag may come from elsewhere than the command line. For
-// --dry-run, see honorDryRun.
-func isSetting(f *pflag.Flag) bool {
-	return f.Name != "help" && f.Name != "version" && f.Name != dryRunFlag && f.Annotations[commandLineAnnotation] == nil
-}
-
-// setFromEnvironment sets each flag that the command line omitted from its variable, unless that
-// is empty.
-func setFromEnvironment(flags *pflag.FlagSet, lookup func(string) (string, bool)) (failed error) {
-	flags.VisitAll(func(f *pflag.Flag) {
-		name := variableName(f.Name)
-		text, _ := lookup(name)
-		if text == "" || failed != nil || f.Changed || !isSetting(f) {
-			return
-		}
-		if err := flags.Set(f.Name, text); err != nil {
-			failed = fmt.Errorf("environment variable %s: %w", name, err)
-		}
-	})
-	return failed
 }
 
 // AcceptCapitalR makes -R a hidden synonym of the flag --recursive, as in coreutils.

@@ -42,10 +42,11 @@ func variableName(flag string) string {
 	return variablePrefix + strings.ToUpper(strings.ReplaceAll(flag, "-", "_"))
 }
 
-// LoadConfig sets the flags of c that are still unset from settings files. A later file overrides
-// an earlier one. Settings of the program's other subcommands are skipped; unknown ones are errors.
+// LoadConfig sets the settings of c that are still unset from files. A later file overrides an
+// earlier one. Settings of the program's other subcommands are skipped; any other name is an error.
 func LoadConfig(c *cobra.Command, paths ...string) error {
-	known := settingNames(c.Root())
+	known := flagNames(c.Root())
+	delete(known, configFlag)
 	for _, path := range slices.Backward(paths) {
 		lines, err := readConfig(path)
 		if err != nil {
@@ -55,7 +56,9 @@ func LoadConfig(c *cobra.Command, paths ...string) error {
 		c.Flags().VisitAll(func(f *pflag.Flag) { overridden[f.Name] = f.Changed })
 		for _, line := range lines {
 			name := line.flagName()
-			if !known[name] {
+			if setting, isFlag := known[name]; isFlag && !setting {
+				return fmt.Errorf("%s: remove %s: %s", line.origin, line.name, notASetting(name))
+			} else if !isFlag {
 				return fmt.Errorf("%s: %s has no setting %q%s", line.origin, c.Root().Name(), line.name, suggest(name, known))
 			}
 			f := c.Flags().Lookup(name)
@@ -118,32 +121,18 @@ func ReadSettings(path, pathList string) (map[string][]string, error) {
 	return values, err
 }
 
-// settingNames returns the flags of c and its subcommands that a file can set.
-func settingNames(c *cobra.Command) map[string]bool {
-	names := map[string]bool{}
-	add := func(f *pflag.Flag) {
-		if isSetting(f) && f.Name != configFlag {
-			names[f.Name] = true
-		}
-	}
-	c.Flags().VisitAll(add)
-	c.PersistentFlags().VisitAll(add)
-	for _, sub := range c.Commands() {
-		maps.Copy(names, settingNames(sub))
-	}
-	return names
-}
-
 // suggest borrows cobra's search for similar command names.
 func suggest(name string, known map[string]bool) string {
 	index := &cobra.Command{SuggestionsMinimumDistance: 2}
 	for _, flag := range slices.Sorted(maps.Keys(known)) {
-		index.AddCommand(&cobra.Command{Use: flag, Run: func(*cobra.Command, []string) {}})
+		if known[flag] {
+			index.AddCommand(&cobra.Command{Use: flag, Run: func(*cobra.Command, []string) {}})
+		}
 	}
 	if similar := index.SuggestionsFor(name); len(similar) > 0 && name != "" {
 		return " (did you mean " + variableName(similar[0]) + "?)"
 	}
-	return "; its settings are the flags that --help lists"
+	return "; --help shows the variable of each setting"
 }
 
 var nextPath = regexp.MustCompile(`[,;\s]+/`)

@@ -7,9 +7,10 @@
 //
 // # Invariants
 //
-// A flag overrides its environment variable, which overrides settings files and the default. A
-// command runs only if every value parsed. Help and version go to standard output. A command that
-// fails prints one line on standard error, "program: subject: cause; remedy", and exits with 1.
+// Only a flag that MarkSettings has named is read from the environment and from settings files. The
+// command line overrides the environment, which overrides the files and the default. A command runs
+// only if every value parsed. Help and version go to standard output. A command that fails prints
+// one line on standard error, "program: subject: cause; remedy", and exits with 1.
 //
 // The package has no locks.
 package cli

@@ -101,6 +101,7 @@ func TestSettingsFilesAsPeopleSaveThem(t *testing.T) {
 	} {
 		p := newProgram()
 		disks := p.PersistentFlags().StringArray("disk", nil, "")
+		MarkSettings(p.PersistentFlags(), "disk")
 		if _, err := p.exec(nil, "cp", "--config", settingsFile(t, text), "x", "y"); err != nil {
 			t.Errorf("%s: %v", name, err)
 		}
@@ -111,15 +112,15 @@ func TestSettingsFilesAsPeopleSaveThem(t *testing.T) {
 }
 
 func TestSettingsPrecedence(t *testing.T) {
-	first := settingsFile(t, "master=first\nchunk-size=1M\nio-timeout=1s\ndir=first\nrecursive=on")
+	first := settingsFile(t, "master=first\nchunk-size=1M\nio-timeout=1s\ndir=first")
 	second := settingsFile(t, "master=second\nchunk-size=2M\nio-timeout=2s\ndir=second")
 	p := newProgram()
 	env := map[string]string{"DISTRIFS_MASTER": "env", "DISTRIFS_CHUNK_SIZE": "3M"}
 	if _, err := p.exec(env, "--config", first, "--master=flag", "cp", "--config", second, "x", "y"); err != nil {
 		t.Fatal(err)
 	}
-	if *p.master != "flag:9420" || *p.size != 3<<20 || *p.patience != 2*time.Second || !*p.deep || !slices.Equal(*p.dirs, []string{"second"}) {
-		t.Errorf("master %s, size %v, timeout %v, recursive %v, dirs %q", *p.master, *p.size, *p.patience, *p.deep, *p.dirs)
+	if *p.master != "flag:9420" || *p.size != 3<<20 || *p.patience != 2*time.Second || !slices.Equal(*p.dirs, []string{"second"}) {
+		t.Errorf("master %s, size %v, timeout %v, dirs %q", *p.master, *p.size, *p.patience, *p.dirs)
 	}
 	p = newProgram() // rm skips the settings of cp
 	if _, err := p.exec(map[string]string{"DISTRIFS_CONFIG": first}, "rm", "x"); err != nil || *p.master != "first:9420" {
@@ -131,6 +132,7 @@ func TestBadSettingsNameTheLine(t *testing.T) {
 	for text, want := range map[string]string{
 		"\r\nDISTRIFS_MASTR=a":                  `:2: tool has no setting "DISTRIFS_MASTR" (did you mean DISTRIFS_MASTER?)`,
 		"DISTRIFS_CONFIG=other":                 ":1: tool has no setting",
+		"DISTRIFS_RECURSIVE=true":               ":1: remove DISTRIFS_RECURSIVE: --recursive is not a setting, so pass it on the command line",
 		"master: a":                             ":1: expected NAME=VALUE",
 		"master=\"a":                            ":1: master: the value must be enclosed",
 		"master='a' 'b'":                        "one pair of quotes",

@@ -20,6 +20,7 @@ func LogFlags(fs *pflag.FlagSet) *Logging {
 	l := &Logging{level: logLevel(slog.LevelInfo), format: "text"}
 	fs.Var(&l.level, "log-level", "minimum level to log: debug, info, warn or error")
 	fs.Var(&l.format, "log-format", "log format: text or json")
+	MarkSettings(fs, "log-level", "log-format")
 	return l
 }
 

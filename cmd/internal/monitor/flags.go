@@ -35,6 +35,7 @@ func NewFlags(flags *pflag.FlagSet, role string, defaultPort int) *Flags {
 	flags.StringVar(&f.address, "http", "", fmt.Sprintf(
 		"serve /metrics, /healthz and /readyz on this `address` (host:port; the port defaults to %d); off if empty or 'none'", defaultPort))
 	flags.BoolVar(&f.pprof, "pprof", false, "also serve Go profiles under /debug/pprof/ to anyone who can reach --http")
+	cli.MarkSettings(flags, "http", "pprof")
 	return f
 }
 

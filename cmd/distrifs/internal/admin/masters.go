@@ -26,7 +26,7 @@ func MastersCommand(master *string) *cobra.Command {
 		Long: `Show or change the group of masters. The default action is 'list'.
 To add a master, use 'distrifs setup --join' or 'distrifs-master --join'.`,
 	}
-	asJSON := c.Flags().Bool("json", false, "print the list as JSON")
+	asJSON := output.JSONFlag(c)
 	list := cli.Run(func(ctx context.Context, _ []string) error {
 		return withGroup(ctx, *master, "list", func(conn *leader.Conn) error { return listMasters(ctx, os.Stdout, conn, *asJSON) })
 	})

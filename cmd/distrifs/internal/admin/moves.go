@@ -42,7 +42,6 @@ distrifs decommission 10.0.0.5:9421 --cancel`,
 	}
 	cancel := c.Flags().Bool("cancel", false, "cancel decommissioning; chunks already moved are not moved back")
 	disk := c.Flags().String("disk", "", "drain only this data directory (`DIR`), as 'distrifs status --disks' shows it")
-	cli.CommandLineOnly(c.Flags().Lookup("disk"))
 	asJSON := output.JSONFlag(c)
 	c.RunE = cli.Run(func(ctx context.Context, args []string) error {
 		switch {

@@ -26,9 +26,6 @@ func limitFlags(flags *pflag.FlagSet) (change func() *pb.LimitChange) {
 	flags.Var(&read, "read", "bytes per second that programs may read; 0 removes the limit")
 	flags.Var(&write, "write", "bytes per second that programs may write; 0 removes the limit")
 	flags.Var(&ops, "ops", "calls per second that programs may make; 0 removes the limit")
-	for _, name := range []string{"read", "write", "ops"} {
-		cli.CommandLineOnly(flags.Lookup(name))
-	}
 	given := func(name string, value uint64) *uint64 {
 		if !flags.Changed(name) {
 			return nil

@@ -42,7 +42,7 @@ scheduled backups on the chunkservers, and in its --backup-dir.`,
 		Example: `distrifs backup /backups/monday.backup
 distrifs backup --json /backups/monday.backup`,
 	}
-	asJSON := c.Flags().Bool("json", false, "print JSON")
+	asJSON := output.JSONFlag(c)
 	c.RunE = cli.Run(func(ctx context.Context, args []string) error {
 		if args[0] == "" || args[0] == "-" {
 			return cli.Usagef("FILE must name a local file")
@@ -141,6 +141,7 @@ distrifs restore /mnt/disk1/distrifs /mnt/disk2/distrifs --dir /var/lib/distrifs
 	}
 	dir := c.Flags().String("dir", "", "new master `directory`, which must be absent or empty (required)")
 	cluster := c.Flags().String("cluster", "", "refuse a SOURCE that does not belong to the cluster with this `id`")
+	cli.MarkSettings(c.Flags(), "dir", "cluster")
 	c.RunE = cli.Run(func(_ context.Context, args []string) error {
 		if *dir == "" {
 			return cli.Usagef("--dir is required")

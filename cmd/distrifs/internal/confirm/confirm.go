@@ -11,8 +11,6 @@ import (
 
 	"github.com/spf13/pflag"
 	"golang.org/x/term"
-
-	"github.com/distrifs/distrifs/cmd/internal/cli"
 )
 
 // ErrDeclined is the error of a command whose question was not answered with yes.
@@ -20,9 +18,7 @@ var ErrDeclined = errors.New("not confirmed; nothing was changed")
 
 // Flag adds --yes to a command.
 func Flag(flags *pflag.FlagSet) *bool {
-	yes := flags.BoolP("yes", "y", false, "do not ask for confirmation")
-	cli.CommandLineOnly(flags.Lookup("yes"))
-	return yes
+	return flags.BoolP("yes", "y", false, "do not ask for confirmation")
 }
 
 // Destruction prints a warning that says what is about to be lost. At a terminal it then asks,

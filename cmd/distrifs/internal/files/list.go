@@ -55,10 +55,6 @@ distrifs ls -l -R localhost:9420:/docs`,
 	flags.BoolVarP(&l.reverse, "reverse", "r", false, "reverse the order")
 	flags.BoolP("almost-all", "A", false, "accepted for compatibility with ls; this is the default")
 	flags.BoolP("one-per-line", "1", false, "accepted for compatibility with ls; this is the default")
-	// New flags must not change the output for an environment that was set for another command.
-	for _, name := range []string{"human-readable", "all", "directory", "reverse"} {
-		cli.CommandLineOnly(flags.Lookup(name))
-	}
 	l.asJSON = output.JSONFlag(c)
 	c.RunE = cli.Run(func(ctx context.Context, args []string) error {
 		args = cli.OrDefault(args, ":/")

@@ -75,6 +75,7 @@ func MkdirCommand(master *string) *cobra.Command {
 		Example: "distrifs mkdir -p :/docs/2026/07",
 	}
 	parents := c.Flags().BoolP("parents", "p", false, "create missing parents and accept existing directories")
+	cli.MarkSettings(c.Flags(), "parents")
 	c.RunE = cli.Run(func(ctx context.Context, args []string) error {
 		return remote.Each(ctx, "mkdir", args, *master, remote.Modify, func(c *client.Client, at remote.Location) error {
 			if *parents {

@@ -52,7 +52,6 @@ distrifs files --chunk 000000010000002a`,
 	s.flags.StringVar(&s.disk, "disk", "", "with --chunkserver, only those in this data directory (`DIR`)")
 	s.flags.StringVar(&s.inode, "inode", "", "the names of the file with this inode `number`")
 	s.flags.StringVar(&s.chunk, "chunk", "", "the files with this chunk or shard; `ID` is as in a log, or the name of its file on a disk")
-	s.flags.VisitAll(cli.CommandLineOnly)
 	asJSON := output.JSONFlag(c)
 	c.RunE = cli.Run(func(ctx context.Context, args []string) error {
 		req, err := s.request(len(args))

@@ -30,7 +30,7 @@ distrifs status --disks
 distrifs status --master otherhost:9420 --json`,
 	}
 	disks := c.Flags().Bool("disks", false, "also list each disk and its scrub progress")
-	asJSON := c.Flags().Bool("json", false, "print JSON")
+	asJSON := output.JSONFlag(c)
 	c.RunE = cli.Run(func(ctx context.Context, _ []string) error {
 		return control.WithLeader(ctx, *master, func(conn *leader.Conn) error { // a session would count itself
 			if err := control.RequireLeader(ctx, conn); err != nil {

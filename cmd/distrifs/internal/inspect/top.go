@@ -41,7 +41,6 @@ distrifs top --by process
 distrifs top --json --count 10`,
 	}
 	by := c.Flags().String("by", "client", "`what` to group the calls by: client, user, process or path")
-	cli.CommandLineOnly(c.Flags().Lookup("by"))
 	interval := c.Flags().Duration("interval", 2*time.Second, "time between reports")
 	rounds := c.Flags().UintP("count", "n", 0, "stop after this `number` of reports; 0: never (default: 0 on a terminal, otherwise 1)")
 	asJSON := output.JSONFlag(c)

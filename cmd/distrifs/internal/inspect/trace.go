@@ -41,7 +41,6 @@ distrifs trace /mnt/distrifs --slower 1s --pid 4711`,
 	}
 	slower := c.Flags().Duration("slower", 10*time.Millisecond, "show only calls that took at least this long")
 	pid := c.Flags().Uint32("pid", 0, "show only the calls of the process or thread with this `number`")
-	cli.CommandLineOnly(c.Flags().Lookup("pid"))
 	asJSON := output.JSONFlag(c)
 	c.RunE = cli.Run(func(ctx context.Context, args []string) error {
 		switch {

@@ -32,6 +32,7 @@ next 'distrifs up'. --purge deletes the data; unrelated files in the directory a
 distrifs down --dir /srv/two --purge`,
 	}
 	dir := c.Flags().String("dir", clusterdir.DefaultDir, "`directory` that was given to 'distrifs up'")
+	cli.MarkSettings(c.Flags(), "dir")
 	purge := c.Flags().Bool("purge", false, "also delete the cluster's data permanently")
 	c.RunE = cli.Run(func(ctx context.Context, _ []string) error { return down(*dir, *purge) })
 	return c

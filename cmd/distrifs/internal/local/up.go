@@ -79,6 +79,8 @@ distrifs up --dir /srv/two --mount /mnt/two --port 9520 --chunkservers 5`,
 	o.flags.BoolVar(&o.secure, "secure", false, "create a secure cluster, with the administrator's credentials in DIR/credentials")
 	o.flags.BoolVar(&o.detach, "detach", false, "run in the background; return once the cluster is ready")
 	o.flags.BoolVar(&o.noRestart, "no-restart", false, "do not restart processes that exit")
+	cli.MarkSettings(o.flags, "dir", "mount", "masters", "chunkservers", "replicas", "chunk-size", "port", "http",
+		"secure", "detach", "no-restart")
 	o.logging = cli.LogFlags(o.flags)
 	c.RunE = cli.Run(func(ctx context.Context, _ []string) error { return o.run(ctx) })
 	return c

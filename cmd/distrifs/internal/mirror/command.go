@@ -69,12 +69,10 @@ exit status is 2 if the two must not be mirrored.`,
 	v.rate = cli.RateFlag(c.Flags(), "rate", 0, "the most file data to send, such as 100MiB/s or 800Mbit/s; 0: no limit")
 	c.Flags().String(sourceFlag, "", "the `directory` with the credentials for SOURCE (default: as --credentials)")
 	c.Flags().String(targetFlag, "", "the `directory` with the credentials for TARGET (default: as --credentials)")
+	cli.MarkSettings(c.Flags(), "once", "every", "keep", "rate", sourceFlag, targetFlag)
 	c.Flags().BoolVar(&v.undo, "undo-promotion", false, "make a promoted TARGET the target again; a snapshot keeps its changes")
-	cli.CommandLineOnly(c.Flags().Lookup("undo-promotion"))
 	c.Flags().BoolVar(&v.force, "force-failback", false, "roll back a former source that is in use; a snapshot keeps its changes")
-	cli.CommandLineOnly(c.Flags().Lookup("force-failback"))
 	c.Flags().BoolVar(&v.repair, "repair", false, "mend TARGET, and give SOURCE the data that it has lost")
-	cli.CommandLineOnly(c.Flags().Lookup("repair"))
 	v.yes = confirm.Flag(c.Flags())
 	with := func(action func(context.Context, *invocation) error) cli.RunFunc {
 		return cli.Run(func(ctx context.Context, args []string) error {

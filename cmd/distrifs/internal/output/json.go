@@ -8,11 +8,16 @@ import (
 	"github.com/spf13/cobra"
 	"google.golang.org/protobuf/reflect/protoreflect"
 
+	"github.com/distrifs/distrifs/cmd/internal/cli"
 	"github.com/distrifs/distrifs/proto"
 )
 
 // JSONFlag adds --json to a command.
-func JSONFlag(c *cobra.Command) *bool { return c.Flags().Bool("json", false, "print JSON") }
+func JSONFlag(c *cobra.Command) *bool {
+	asJSON := c.Flags().Bool("json", false, "print JSON")
+	cli.MarkSettings(c.Flags(), "json")
+	return asJSON
+}
 
 // WriteJSON writes value as indented JSON.
 func WriteJSON(w io.Writer, value any) error {

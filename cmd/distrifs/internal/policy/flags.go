@@ -42,8 +42,7 @@ func newPolicyFlags(flags *pflag.FlagSet) *policyFlags {
 	flags.BoolVar(&f.toDefault, "default", false, "return PATH to the cluster's default policy; on :/, to that of its first start")
 	for _, name := range setFlags {
 		flag := flags.Lookup(name)
-		cli.CommandLineOnly(flag) // DISTRIFS_REPLICAS and DISTRIFS_LABEL are meant for servers
-		if name != "label" {      // a list, which policy checks
+		if name != "label" { // a list, which policy checks
 			flag.Value = &singleValue{Value: flag.Value}
 		}
 	}

@@ -21,7 +21,7 @@ func IdentitiesCommand(master *string) *cobra.Command {
 		Short: "List the identities of a secure cluster, or revoke one",
 		Long:  "Every 'distrifs join' makes an identity. The default action is 'list'.",
 	}
-	asJSON := c.Flags().Bool("json", false, "print the list as JSON")
+	asJSON := output.JSONFlag(c)
 	list := cli.Run(func(ctx context.Context, _ []string) error {
 		return control.WithSecurity(ctx, *master, func(c control.SecurityClient) error { return listIdentities(ctx, c, *asJSON) })
 	})

@@ -41,6 +41,7 @@ forgets ALL identities, so every machine must join again. Files are not affected
 distrifs init --dir /var/lib/distrifs/restored --rekey`,
 	}
 	dir := c.Flags().String("dir", "", "`directory` of the first master (required)")
+	cli.MarkSettings(c.Flags(), "dir")
 	rekey := c.Flags().Bool("rekey", false, "replace the CA and all identities of the existing cluster in --dir")
 	c.RunE = cli.Run(func(ctx context.Context, _ []string) error {
 		if *dir == "" {

@@ -49,6 +49,7 @@ distrifs join --master 10.0.0.1:9420 --credentials /srv/master/credentials <toke
 	}
 	file := c.Flags().String("token-file", "", "read the token from this `file`")
 	name := c.Flags().String("name", "", "`name` of the identity; by default the token's, or one made of the role and the host")
+	cli.MarkSettings(c.Flags(), "token-file", "name")
 	force := c.Flags().Bool("force", false, "replace existing credentials of the same role")
 	c.RunE = cli.Run(func(ctx context.Context, args []string) error {
 		masters, err := control.ParseMasters(*master)

@@ -44,7 +44,8 @@ password until it is used.`,
 	flags.DurationVar(&o.ttl, "ttl", time.Hour, "how long the token can be used")
 	flags.Uint32Var(&o.uses, "uses", 1, "how many identities can join with the token")
 	flags.StringVar(&o.name, "name", "", "`name` of the identity; by default it is made of the role and the host")
-	asJSON := flags.Bool("json", false, "print JSON")
+	cli.MarkSettings(flags, "role", "export", "read-only", "root-squash", "ttl", "uses", "name")
+	asJSON := output.JSONFlag(c)
 	create := cli.Run(func(ctx context.Context, _ []string) error {
 		request, err := o.request(flags)
 		if err != nil {

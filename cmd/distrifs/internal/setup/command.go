@@ -50,6 +50,7 @@ distrifs setup --join server1 TOKEN --mount /mnt/distrifs`,
 	flags.StringArrayVar(&o.disks, "disk", nil, "store data on the disk that is mounted at this `directory`; repeat for each")
 	flags.StringVar(&o.mount, "mount", "", "mount the cluster at this `directory`, now and at every boot")
 	flags.StringVar(&o.advertise, "advertise", "", "`name` or IP address at which the other hosts reach this server (default: the address that it is set to listen on, or its host name)")
+	cli.MarkSettings(flags, "join", "disk", "mount", "advertise")
 	flags.BoolVar(&o.dryRun, "dry-run", false, "make the checks and print the steps, but change nothing")
 	c.RunE = cli.Run(func(ctx context.Context, args []string) (err error) {
 		switch {

@@ -50,7 +50,6 @@ A snapshot keeps the permissions that its files had, but runs no set-ID program.
 	asJSON := output.JSONFlag(c)
 	v.rule.add(c.Flags())
 	c.Flags().StringVar(&v.users, "users", "", "what users other than root may do in snapshots, `none|read`")
-	cli.CommandLineOnly(c.Flags().Lookup("users"))
 	yes := confirm.Flag(c.Flags())
 	c.Flags().BoolVar(&v.dryRun, "dry-run", false, "list what it would change and refuse, and change nothing")
 	run := func(use remote.Use, check func(*invocation) error, action func(context.Context, *invocation) error) cli.RunFunc {

@@ -33,9 +33,6 @@ func (f *ruleFlags) add(flags *pflag.FlagSet) {
 	flags.Uint32Var(&f.keep, "keep", 0, "the `number` of this rule's snapshots to keep")
 	flags.BoolVar(&f.remove, "remove", false, "remove the rule for --every, and keep its snapshots")
 	flags.StringVar(&f.at, "at", "", "the `time` of day, such as 02:30 in this machine's zone, '02:30 UTC', or none")
-	for _, name := range []string{"every", "keep", "remove", "at"} {
-		cli.CommandLineOnly(flags.Lookup(name))
-	}
 }
 
 func checkSchedule(v *invocation) (err error) {

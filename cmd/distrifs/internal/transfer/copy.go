@@ -91,6 +91,7 @@ tar c docs | distrifs cp - :/docs.tar`,
 	flags.BoolVarP(&cp.update, "update", "u", false, "skip files that are not newer than the destination")
 	flags.BoolVarP(&cp.noTarget, "no-target-directory", "T", false, "copy to the name DST even if it is a directory")
 	flags.BoolVarP(&cp.verbose, "verbose", "v", false, "print each file that is copied")
+	cli.MarkSettings(flags, "no-clobber", "update") // ignoring their variables would overwrite files
 	c.RunE = cli.Run(func(ctx context.Context, args []string) error {
 		cp.recursive, cp.keepAttrs = cp.recursive || cp.archive, cp.keepAttrs || cp.archive
 		if _, err := os.Lstat(standardStream); err == nil && slices.Contains(args, standardStream) {

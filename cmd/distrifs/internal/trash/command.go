@@ -61,7 +61,6 @@ You see and restore what you removed, what you own, and what was in your directo
 		{"to", "restore to this new `path`, in the same volume"},
 	} {
 		flags.String(f[0], "", f[1])
-		cli.CommandLineOnly(flags.Lookup(f[0]))
 	}
 	yes := confirm.Flag(flags)
 	dryRun := flags.Bool("dry-run", false, "list what a restore would bring back and what it could not, and change nothing")

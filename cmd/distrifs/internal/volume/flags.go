@@ -31,9 +31,6 @@ func newQuotaFlags(flags *pflag.FlagSet) *quotaFlags {
 	flags.StringVar(&f.group, "group", "", "only the files of this `group`")
 	flags.StringVar(&f.total, "total", "", "limit files, extended attributes, snapshots and trash together to this `size`")
 	flags.BoolVar(&f.everyUser, "every-user", false, "the default limits of each user who has none")
-	for _, name := range []string{"bytes", "inodes", "total", "user", "group", "every-user"} {
-		cli.CommandLineOnly(flags.Lookup(name))
-	}
 	return f
 }
 
