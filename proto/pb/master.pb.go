@@ -405,7 +405,7 @@ func (x DiskStatus_Reflinks) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use DiskStatus_Reflinks.Descriptor instead.
 func (DiskStatus_Reflinks) EnumDescriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{106, 0}
+	return file_master_proto_rawDescGZIP(), []int{107, 0}
 }
 
 type SessionRequest struct {
@@ -8018,6 +8018,7 @@ type MasterStatus struct {
 	ClockAheadMs    int64                  `protobuf:"varint,10,opt,name=clock_ahead_ms,json=clockAheadMs,proto3" json:"clock_ahead_ms,omitempty"`       // of the answering member, to within a second
 	SlowSyncMs      uint64                 `protobuf:"varint,21,opt,name=slow_sync_ms,json=slowSyncMs,proto3" json:"slow_sync_ms,omitempty"`             // what a sync of its disk takes, if that is slow; else 0
 	CheckpointFault string                 `protobuf:"bytes,27,opt,name=checkpoint_fault,json=checkpointFault,proto3" json:"checkpoint_fault,omitempty"` // why its last checkpoint failed; empty: it did not
+	Hardware        *Hardware              `protobuf:"bytes,28,opt,name=hardware,proto3" json:"hardware,omitempty"`                                      // of its directory; absent: unknown
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -8143,6 +8144,74 @@ func (x *MasterStatus) GetCheckpointFault() string {
 	return ""
 }
 
+func (x *MasterStatus) GetHardware() *Hardware {
+	if x != nil {
+		return x.Hardware
+	}
+	return nil
+}
+
+// Hardware is what a directory is stored on, as far as the kernel tells.
+type Hardware struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Machine       string                 `protobuf:"bytes,1,opt,name=machine,proto3" json:"machine,omitempty"`    // the kernel's boot ID, which its containers share
+	Devices       []string               `protobuf:"bytes,2,rep,name=devices,proto3" json:"devices,omitempty"`    // whole disks, by names that are unique on the machine
+	Volatile      bool                   `protobuf:"varint,3,opt,name=volatile,proto3" json:"volatile,omitempty"` // in memory
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Hardware) Reset() {
+	*x = Hardware{}
+	mi := &file_master_proto_msgTypes[90]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Hardware) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Hardware) ProtoMessage() {}
+
+func (x *Hardware) ProtoReflect() protoreflect.Message {
+	mi := &file_master_proto_msgTypes[90]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Hardware.ProtoReflect.Descriptor instead.
+func (*Hardware) Descriptor() ([]byte, []int) {
+	return file_master_proto_rawDescGZIP(), []int{90}
+}
+
+func (x *Hardware) GetMachine() string {
+	if x != nil {
+		return x.Machine
+	}
+	return ""
+}
+
+func (x *Hardware) GetDevices() []string {
+	if x != nil {
+		return x.Devices
+	}
+	return nil
+}
+
+func (x *Hardware) GetVolatile() bool {
+	if x != nil {
+		return x.Volatile
+	}
+	return false
+}
+
 // BackupStatus describes the master's scheduled backups.
 type BackupStatus struct {
 	state           protoimpl.MessageState `protogen:"open.v1"`
@@ -8161,7 +8230,7 @@ type BackupStatus struct {
 
 func (x *BackupStatus) Reset() {
 	*x = BackupStatus{}
-	mi := &file_master_proto_msgTypes[90]
+	mi := &file_master_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8173,7 +8242,7 @@ func (x *BackupStatus) String() string {
 func (*BackupStatus) ProtoMessage() {}
 
 func (x *BackupStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[90]
+	mi := &file_master_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8186,7 +8255,7 @@ func (x *BackupStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupStatus.ProtoReflect.Descriptor instead.
 func (*BackupStatus) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{90}
+	return file_master_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *BackupStatus) GetDir() string {
@@ -8260,7 +8329,7 @@ type StoredBackup struct {
 
 func (x *StoredBackup) Reset() {
 	*x = StoredBackup{}
-	mi := &file_master_proto_msgTypes[91]
+	mi := &file_master_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8272,7 +8341,7 @@ func (x *StoredBackup) String() string {
 func (*StoredBackup) ProtoMessage() {}
 
 func (x *StoredBackup) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[91]
+	mi := &file_master_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8285,7 +8354,7 @@ func (x *StoredBackup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StoredBackup.ProtoReflect.Descriptor instead.
 func (*StoredBackup) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{91}
+	return file_master_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *StoredBackup) GetRestore() uint64 {
@@ -8342,7 +8411,7 @@ type RestoreStatus struct {
 
 func (x *RestoreStatus) Reset() {
 	*x = RestoreStatus{}
-	mi := &file_master_proto_msgTypes[92]
+	mi := &file_master_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8354,7 +8423,7 @@ func (x *RestoreStatus) String() string {
 func (*RestoreStatus) ProtoMessage() {}
 
 func (x *RestoreStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[92]
+	mi := &file_master_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8367,7 +8436,7 @@ func (x *RestoreStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreStatus.ProtoReflect.Descriptor instead.
 func (*RestoreStatus) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{92}
+	return file_master_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *RestoreStatus) GetTime() int64 {
@@ -8402,7 +8471,7 @@ type RefusedNode struct {
 
 func (x *RefusedNode) Reset() {
 	*x = RefusedNode{}
-	mi := &file_master_proto_msgTypes[93]
+	mi := &file_master_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8414,7 +8483,7 @@ func (x *RefusedNode) String() string {
 func (*RefusedNode) ProtoMessage() {}
 
 func (x *RefusedNode) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[93]
+	mi := &file_master_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8427,7 +8496,7 @@ func (x *RefusedNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RefusedNode.ProtoReflect.Descriptor instead.
 func (*RefusedNode) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{93}
+	return file_master_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *RefusedNode) GetAddress() string {
@@ -8465,7 +8534,7 @@ type RepairStatus struct {
 
 func (x *RepairStatus) Reset() {
 	*x = RepairStatus{}
-	mi := &file_master_proto_msgTypes[94]
+	mi := &file_master_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8477,7 +8546,7 @@ func (x *RepairStatus) String() string {
 func (*RepairStatus) ProtoMessage() {}
 
 func (x *RepairStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[94]
+	mi := &file_master_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8490,7 +8559,7 @@ func (x *RepairStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RepairStatus.ProtoReflect.Descriptor instead.
 func (*RepairStatus) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{94}
+	return file_master_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *RepairStatus) GetWaiting() uint64 {
@@ -8605,7 +8674,7 @@ type NodeStatus struct {
 
 func (x *NodeStatus) Reset() {
 	*x = NodeStatus{}
-	mi := &file_master_proto_msgTypes[95]
+	mi := &file_master_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8617,7 +8686,7 @@ func (x *NodeStatus) String() string {
 func (*NodeStatus) ProtoMessage() {}
 
 func (x *NodeStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[95]
+	mi := &file_master_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8630,7 +8699,7 @@ func (x *NodeStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeStatus.ProtoReflect.Descriptor instead.
 func (*NodeStatus) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{95}
+	return file_master_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *NodeStatus) GetNode() uint32 {
@@ -8789,7 +8858,7 @@ type FsckRequest struct {
 
 func (x *FsckRequest) Reset() {
 	*x = FsckRequest{}
-	mi := &file_master_proto_msgTypes[96]
+	mi := &file_master_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8801,7 +8870,7 @@ func (x *FsckRequest) String() string {
 func (*FsckRequest) ProtoMessage() {}
 
 func (x *FsckRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[96]
+	mi := &file_master_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8814,7 +8883,7 @@ func (x *FsckRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FsckRequest.ProtoReflect.Descriptor instead.
 func (*FsckRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{96}
+	return file_master_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *FsckRequest) GetRepair() bool {
@@ -8871,7 +8940,7 @@ type ComparisonSummary struct {
 
 func (x *ComparisonSummary) Reset() {
 	*x = ComparisonSummary{}
-	mi := &file_master_proto_msgTypes[97]
+	mi := &file_master_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8883,7 +8952,7 @@ func (x *ComparisonSummary) String() string {
 func (*ComparisonSummary) ProtoMessage() {}
 
 func (x *ComparisonSummary) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[97]
+	mi := &file_master_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8896,7 +8965,7 @@ func (x *ComparisonSummary) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ComparisonSummary.ProtoReflect.Descriptor instead.
 func (*ComparisonSummary) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{97}
+	return file_master_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *ComparisonSummary) GetCompared() uint64 {
@@ -8932,7 +9001,7 @@ type ComparisonStatus struct {
 
 func (x *ComparisonStatus) Reset() {
 	*x = ComparisonStatus{}
-	mi := &file_master_proto_msgTypes[98]
+	mi := &file_master_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8944,7 +9013,7 @@ func (x *ComparisonStatus) String() string {
 func (*ComparisonStatus) ProtoMessage() {}
 
 func (x *ComparisonStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[98]
+	mi := &file_master_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8957,7 +9026,7 @@ func (x *ComparisonStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ComparisonStatus.ProtoReflect.Descriptor instead.
 func (*ComparisonStatus) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{98}
+	return file_master_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *ComparisonStatus) GetDiverged() uint64 {
@@ -9000,7 +9069,7 @@ type FsckFinding struct {
 
 func (x *FsckFinding) Reset() {
 	*x = FsckFinding{}
-	mi := &file_master_proto_msgTypes[99]
+	mi := &file_master_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9012,7 +9081,7 @@ func (x *FsckFinding) String() string {
 func (*FsckFinding) ProtoMessage() {}
 
 func (x *FsckFinding) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[99]
+	mi := &file_master_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9025,7 +9094,7 @@ func (x *FsckFinding) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FsckFinding.ProtoReflect.Descriptor instead.
 func (*FsckFinding) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{99}
+	return file_master_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *FsckFinding) GetPath() string {
@@ -9118,7 +9187,7 @@ type FsckSummary struct {
 
 func (x *FsckSummary) Reset() {
 	*x = FsckSummary{}
-	mi := &file_master_proto_msgTypes[100]
+	mi := &file_master_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9130,7 +9199,7 @@ func (x *FsckSummary) String() string {
 func (*FsckSummary) ProtoMessage() {}
 
 func (x *FsckSummary) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[100]
+	mi := &file_master_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9143,7 +9212,7 @@ func (x *FsckSummary) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FsckSummary.ProtoReflect.Descriptor instead.
 func (*FsckSummary) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{100}
+	return file_master_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *FsckSummary) GetFiles() uint64 {
@@ -9244,7 +9313,7 @@ type OperateRequest struct {
 
 func (x *OperateRequest) Reset() {
 	*x = OperateRequest{}
-	mi := &file_master_proto_msgTypes[101]
+	mi := &file_master_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9256,7 +9325,7 @@ func (x *OperateRequest) String() string {
 func (*OperateRequest) ProtoMessage() {}
 
 func (x *OperateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[101]
+	mi := &file_master_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9269,7 +9338,7 @@ func (x *OperateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OperateRequest.ProtoReflect.Descriptor instead.
 func (*OperateRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{101}
+	return file_master_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *OperateRequest) GetMove() Move {
@@ -9318,7 +9387,7 @@ type OperateReply struct {
 
 func (x *OperateReply) Reset() {
 	*x = OperateReply{}
-	mi := &file_master_proto_msgTypes[102]
+	mi := &file_master_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9330,7 +9399,7 @@ func (x *OperateReply) String() string {
 func (*OperateReply) ProtoMessage() {}
 
 func (x *OperateReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[102]
+	mi := &file_master_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9343,7 +9412,7 @@ func (x *OperateReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OperateReply.ProtoReflect.Descriptor instead.
 func (*OperateReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{102}
+	return file_master_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *OperateReply) GetChunks() uint64 {
@@ -9386,7 +9455,7 @@ type ChunkStatus struct {
 
 func (x *ChunkStatus) Reset() {
 	*x = ChunkStatus{}
-	mi := &file_master_proto_msgTypes[103]
+	mi := &file_master_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9398,7 +9467,7 @@ func (x *ChunkStatus) String() string {
 func (*ChunkStatus) ProtoMessage() {}
 
 func (x *ChunkStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[103]
+	mi := &file_master_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9411,7 +9480,7 @@ func (x *ChunkStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChunkStatus.ProtoReflect.Descriptor instead.
 func (*ChunkStatus) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{103}
+	return file_master_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *ChunkStatus) GetTotal() uint64 {
@@ -9505,7 +9574,7 @@ type CodingStatus struct {
 
 func (x *CodingStatus) Reset() {
 	*x = CodingStatus{}
-	mi := &file_master_proto_msgTypes[104]
+	mi := &file_master_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9517,7 +9586,7 @@ func (x *CodingStatus) String() string {
 func (*CodingStatus) ProtoMessage() {}
 
 func (x *CodingStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[104]
+	mi := &file_master_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9530,7 +9599,7 @@ func (x *CodingStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CodingStatus.ProtoReflect.Descriptor instead.
 func (*CodingStatus) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{104}
+	return file_master_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *CodingStatus) GetCoded() uint64 {
@@ -9584,7 +9653,7 @@ type SessionStatus struct {
 
 func (x *SessionStatus) Reset() {
 	*x = SessionStatus{}
-	mi := &file_master_proto_msgTypes[105]
+	mi := &file_master_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9596,7 +9665,7 @@ func (x *SessionStatus) String() string {
 func (*SessionStatus) ProtoMessage() {}
 
 func (x *SessionStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[105]
+	mi := &file_master_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9609,7 +9678,7 @@ func (x *SessionStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SessionStatus.ProtoReflect.Descriptor instead.
 func (*SessionStatus) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{105}
+	return file_master_proto_rawDescGZIP(), []int{106}
 }
 
 func (x *SessionStatus) GetSession() uint64 {
@@ -9694,13 +9763,14 @@ type DiskStatus struct {
 	Failed         bool                   `protobuf:"varint,222,opt,name=failed,proto3" json:"failed,omitempty"`                                 // it takes no writes until a restart
 	ScrubOverdue   bool                   `protobuf:"varint,240,opt,name=scrub_overdue,json=scrubOverdue,proto3" json:"scrub_overdue,omitempty"` // the current pass has outlasted its period
 	Id             string                 `protobuf:"bytes,250,opt,name=id,proto3" json:"id,omitempty"`                                          // UUID of the data directory, shared by its copies; empty: unknown
+	Hardware       *Hardware              `protobuf:"bytes,251,opt,name=hardware,proto3" json:"hardware,omitempty"`                              // absent: unknown
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
 
 func (x *DiskStatus) Reset() {
 	*x = DiskStatus{}
-	mi := &file_master_proto_msgTypes[106]
+	mi := &file_master_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9712,7 +9782,7 @@ func (x *DiskStatus) String() string {
 func (*DiskStatus) ProtoMessage() {}
 
 func (x *DiskStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[106]
+	mi := &file_master_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9725,7 +9795,7 @@ func (x *DiskStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiskStatus.ProtoReflect.Descriptor instead.
 func (*DiskStatus) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{106}
+	return file_master_proto_rawDescGZIP(), []int{107}
 }
 
 func (x *DiskStatus) GetPath() string {
@@ -9896,6 +9966,13 @@ func (x *DiskStatus) GetId() string {
 	return ""
 }
 
+func (x *DiskStatus) GetHardware() *Hardware {
+	if x != nil {
+		return x.Hardware
+	}
+	return nil
+}
+
 // CopyRangeRequest has whole chunks of one file, or of another place in the same file,
 // stand in `to` as well: they are shared from then on. The caller has written back
 // what it had of both files, and made zero what a greater size brings to light; it
@@ -9921,7 +9998,7 @@ type CopyRangeRequest struct {
 
 func (x *CopyRangeRequest) Reset() {
 	*x = CopyRangeRequest{}
-	mi := &file_master_proto_msgTypes[107]
+	mi := &file_master_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9933,7 +10010,7 @@ func (x *CopyRangeRequest) String() string {
 func (*CopyRangeRequest) ProtoMessage() {}
 
 func (x *CopyRangeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[107]
+	mi := &file_master_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9946,7 +10023,7 @@ func (x *CopyRangeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopyRangeRequest.ProtoReflect.Descriptor instead.
 func (*CopyRangeRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{107}
+	return file_master_proto_rawDescGZIP(), []int{108}
 }
 
 func (x *CopyRangeRequest) GetCaller() *Caller {
@@ -10023,7 +10100,7 @@ type CopyRangeReply struct {
 
 func (x *CopyRangeReply) Reset() {
 	*x = CopyRangeReply{}
-	mi := &file_master_proto_msgTypes[108]
+	mi := &file_master_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10035,7 +10112,7 @@ func (x *CopyRangeReply) String() string {
 func (*CopyRangeReply) ProtoMessage() {}
 
 func (x *CopyRangeReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[108]
+	mi := &file_master_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10048,7 +10125,7 @@ func (x *CopyRangeReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopyRangeReply.ProtoReflect.Descriptor instead.
 func (*CopyRangeReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{108}
+	return file_master_proto_rawDescGZIP(), []int{109}
 }
 
 func (x *CopyRangeReply) GetFrom() *Attr {
@@ -10083,7 +10160,7 @@ type SyncedFile struct {
 
 func (x *SyncedFile) Reset() {
 	*x = SyncedFile{}
-	mi := &file_master_proto_msgTypes[109]
+	mi := &file_master_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10095,7 +10172,7 @@ func (x *SyncedFile) String() string {
 func (*SyncedFile) ProtoMessage() {}
 
 func (x *SyncedFile) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[109]
+	mi := &file_master_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10108,7 +10185,7 @@ func (x *SyncedFile) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SyncedFile.ProtoReflect.Descriptor instead.
 func (*SyncedFile) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{109}
+	return file_master_proto_rawDescGZIP(), []int{110}
 }
 
 func (x *SyncedFile) GetInode() uint64 {
@@ -10143,7 +10220,7 @@ type ReportSyncsRequest struct {
 
 func (x *ReportSyncsRequest) Reset() {
 	*x = ReportSyncsRequest{}
-	mi := &file_master_proto_msgTypes[110]
+	mi := &file_master_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10155,7 +10232,7 @@ func (x *ReportSyncsRequest) String() string {
 func (*ReportSyncsRequest) ProtoMessage() {}
 
 func (x *ReportSyncsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[110]
+	mi := &file_master_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10168,7 +10245,7 @@ func (x *ReportSyncsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportSyncsRequest.ProtoReflect.Descriptor instead.
 func (*ReportSyncsRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{110}
+	return file_master_proto_rawDescGZIP(), []int{111}
 }
 
 func (x *ReportSyncsRequest) GetCaller() *Caller {
@@ -10201,7 +10278,7 @@ type ReportSyncsReply struct {
 
 func (x *ReportSyncsReply) Reset() {
 	*x = ReportSyncsReply{}
-	mi := &file_master_proto_msgTypes[111]
+	mi := &file_master_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10213,7 +10290,7 @@ func (x *ReportSyncsReply) String() string {
 func (*ReportSyncsReply) ProtoMessage() {}
 
 func (x *ReportSyncsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[111]
+	mi := &file_master_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10226,7 +10303,7 @@ func (x *ReportSyncsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportSyncsReply.ProtoReflect.Descriptor instead.
 func (*ReportSyncsReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{111}
+	return file_master_proto_rawDescGZIP(), []int{112}
 }
 
 func (x *ReportSyncsReply) GetDiscarded() bool {
@@ -10257,7 +10334,7 @@ type ReclaimRequest struct {
 
 func (x *ReclaimRequest) Reset() {
 	*x = ReclaimRequest{}
-	mi := &file_master_proto_msgTypes[112]
+	mi := &file_master_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10269,7 +10346,7 @@ func (x *ReclaimRequest) String() string {
 func (*ReclaimRequest) ProtoMessage() {}
 
 func (x *ReclaimRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[112]
+	mi := &file_master_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10282,7 +10359,7 @@ func (x *ReclaimRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReclaimRequest.ProtoReflect.Descriptor instead.
 func (*ReclaimRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{112}
+	return file_master_proto_rawDescGZIP(), []int{113}
 }
 
 func (x *ReclaimRequest) GetCaller() *Caller {
@@ -10371,7 +10448,7 @@ type ReclaimReply struct {
 
 func (x *ReclaimReply) Reset() {
 	*x = ReclaimReply{}
-	mi := &file_master_proto_msgTypes[113]
+	mi := &file_master_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10383,7 +10460,7 @@ func (x *ReclaimReply) String() string {
 func (*ReclaimReply) ProtoMessage() {}
 
 func (x *ReclaimReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[113]
+	mi := &file_master_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10396,7 +10473,7 @@ func (x *ReclaimReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReclaimReply.ProtoReflect.Descriptor instead.
 func (*ReclaimReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{113}
+	return file_master_proto_rawDescGZIP(), []int{114}
 }
 
 func (x *ReclaimReply) GetApplied() uint64 {
@@ -10420,7 +10497,7 @@ type NodeProcess struct {
 
 func (x *NodeProcess) Reset() {
 	*x = NodeProcess{}
-	mi := &file_master_proto_msgTypes[114]
+	mi := &file_master_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10432,7 +10509,7 @@ func (x *NodeProcess) String() string {
 func (*NodeProcess) ProtoMessage() {}
 
 func (x *NodeProcess) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[114]
+	mi := &file_master_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10445,7 +10522,7 @@ func (x *NodeProcess) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeProcess.ProtoReflect.Descriptor instead.
 func (*NodeProcess) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{114}
+	return file_master_proto_rawDescGZIP(), []int{115}
 }
 
 func (x *NodeProcess) GetConnections() uint32 {
@@ -10496,7 +10573,7 @@ type LockReport_Entry struct {
 
 func (x *LockReport_Entry) Reset() {
 	*x = LockReport_Entry{}
-	mi := &file_master_proto_msgTypes[116]
+	mi := &file_master_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10508,7 +10585,7 @@ func (x *LockReport_Entry) String() string {
 func (*LockReport_Entry) ProtoMessage() {}
 
 func (x *LockReport_Entry) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[116]
+	mi := &file_master_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11262,7 +11339,7 @@ const file_master_proto_rawDesc = "" +
 	"identities\x18\x02 \x01(\rR\n" +
 	"identities\x12\x1a\n" +
 	"\brotating\x18\x03 \x01(\bR\brotating\x12/\n" +
-	"\x13certificate_expires\x18\x04 \x01(\x03R\x12certificateExpires\"\xb2\x03\n" +
+	"\x13certificate_expires\x18\x04 \x01(\x03R\x12certificateExpires\"\xe2\x03\n" +
 	"\fMasterStatus\x12\x18\n" +
 	"\aaddress\x18\x01 \x01(\tR\aaddress\x12\x12\n" +
 	"\x04role\x18\x02 \x01(\tR\x04role\x12\x10\n" +
@@ -11279,7 +11356,12 @@ const file_master_proto_rawDesc = "" +
 	" \x01(\x03R\fclockAheadMs\x12 \n" +
 	"\fslow_sync_ms\x18\x15 \x01(\x04R\n" +
 	"slowSyncMs\x12)\n" +
-	"\x10checkpoint_fault\x18\x1b \x01(\tR\x0fcheckpointFault\"\xe0\x01\n" +
+	"\x10checkpoint_fault\x18\x1b \x01(\tR\x0fcheckpointFault\x12.\n" +
+	"\bhardware\x18\x1c \x01(\v2\x12.distrifs.HardwareR\bhardware\"Z\n" +
+	"\bHardware\x12\x18\n" +
+	"\amachine\x18\x01 \x01(\tR\amachine\x12\x18\n" +
+	"\adevices\x18\x02 \x03(\tR\adevices\x12\x1a\n" +
+	"\bvolatile\x18\x03 \x01(\bR\bvolatile\"\xe0\x01\n" +
 	"\fBackupStatus\x12\x10\n" +
 	"\x03dir\x18\x01 \x01(\tR\x03dir\x12\x12\n" +
 	"\x04file\x18\x02 \x01(\tR\x04file\x12\x1f\n" +
@@ -11425,7 +11507,7 @@ const file_master_proto_rawDesc = "" +
 	"\x06levels\x18\x05 \x01(\v2\x14.distrifs.LevelRangeR\x06levels\x12\x1a\n" +
 	"\bidentity\x18\x06 \x01(\tR\bidentity\x12.\n" +
 	"\x06limits\x18\xc8\x01 \x01(\v2\x15.distrifs.MountLimitsR\x06limits\x12$\n" +
-	"\rfailed_closes\x18\xc9\x01 \x01(\rR\ffailedCloses\"\xf6\x06\n" +
+	"\rfailed_closes\x18\xc9\x01 \x01(\rR\ffailedCloses\"\xa7\a\n" +
 	"\n" +
 	"DiskStatus\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\tR\x04path\x12\x1f\n" +
@@ -11461,7 +11543,8 @@ const file_master_proto_rawDesc = "" +
 	"\breplicas\x18\xdd\x01 \x01(\x04R\breplicas\x12\x17\n" +
 	"\x06failed\x18\xde\x01 \x01(\bR\x06failed\x12$\n" +
 	"\rscrub_overdue\x18\xf0\x01 \x01(\bR\fscrubOverdue\x12\x0f\n" +
-	"\x02id\x18\xfa\x01 \x01(\tR\x02id\"C\n" +
+	"\x02id\x18\xfa\x01 \x01(\tR\x02id\x12/\n" +
+	"\bhardware\x18\xfb\x01 \x01(\v2\x12.distrifs.HardwareR\bhardware\"C\n" +
 	"\bReflinks\x12\x14\n" +
 	"\x10REFLINKS_UNKNOWN\x10\x00\x12\x0f\n" +
 	"\vREFLINKS_NO\x10\x01\x12\x10\n" +
@@ -11599,7 +11682,7 @@ func file_master_proto_rawDescGZIP() []byte {
 }
 
 var file_master_proto_enumTypes = make([]protoimpl.EnumInfo, 7)
-var file_master_proto_msgTypes = make([]protoimpl.MessageInfo, 117)
+var file_master_proto_msgTypes = make([]protoimpl.MessageInfo, 118)
 var file_master_proto_goTypes = []any{
 	(OpenUse)(0),                      // 0: distrifs.OpenUse
 	(LeaseMode)(0),                    // 1: distrifs.LeaseMode
@@ -11698,52 +11781,53 @@ var file_master_proto_goTypes = []any{
 	(*TableFill)(nil),                 // 94: distrifs.TableFill
 	(*SecurityStatus)(nil),            // 95: distrifs.SecurityStatus
 	(*MasterStatus)(nil),              // 96: distrifs.MasterStatus
-	(*BackupStatus)(nil),              // 97: distrifs.BackupStatus
-	(*StoredBackup)(nil),              // 98: distrifs.StoredBackup
-	(*RestoreStatus)(nil),             // 99: distrifs.RestoreStatus
-	(*RefusedNode)(nil),               // 100: distrifs.RefusedNode
-	(*RepairStatus)(nil),              // 101: distrifs.RepairStatus
-	(*NodeStatus)(nil),                // 102: distrifs.NodeStatus
-	(*FsckRequest)(nil),               // 103: distrifs.FsckRequest
-	(*ComparisonSummary)(nil),         // 104: distrifs.ComparisonSummary
-	(*ComparisonStatus)(nil),          // 105: distrifs.ComparisonStatus
-	(*FsckFinding)(nil),               // 106: distrifs.FsckFinding
-	(*FsckSummary)(nil),               // 107: distrifs.FsckSummary
-	(*OperateRequest)(nil),            // 108: distrifs.OperateRequest
-	(*OperateReply)(nil),              // 109: distrifs.OperateReply
-	(*ChunkStatus)(nil),               // 110: distrifs.ChunkStatus
-	(*CodingStatus)(nil),              // 111: distrifs.CodingStatus
-	(*SessionStatus)(nil),             // 112: distrifs.SessionStatus
-	(*DiskStatus)(nil),                // 113: distrifs.DiskStatus
-	(*CopyRangeRequest)(nil),          // 114: distrifs.CopyRangeRequest
-	(*CopyRangeReply)(nil),            // 115: distrifs.CopyRangeReply
-	(*SyncedFile)(nil),                // 116: distrifs.SyncedFile
-	(*ReportSyncsRequest)(nil),        // 117: distrifs.ReportSyncsRequest
-	(*ReportSyncsReply)(nil),          // 118: distrifs.ReportSyncsReply
-	(*ReclaimRequest)(nil),            // 119: distrifs.ReclaimRequest
-	(*ReclaimReply)(nil),              // 120: distrifs.ReclaimReply
-	(*NodeProcess)(nil),               // 121: distrifs.NodeProcess
-	nil,                               // 122: distrifs.Headroom.LessEntry
-	(*LockReport_Entry)(nil),          // 123: distrifs.LockReport.Entry
-	(*MountState)(nil),                // 124: distrifs.MountState
-	(*CreditRecall)(nil),              // 125: distrifs.CreditRecall
-	(*SecurityState)(nil),             // 126: distrifs.SecurityState
-	(*Export)(nil),                    // 127: distrifs.Export
-	(*MountControl)(nil),              // 128: distrifs.MountControl
-	(*Caller)(nil),                    // 129: distrifs.Caller
-	(*Attr)(nil),                      // 130: distrifs.Attr
-	(*ChunkLocation)(nil),             // 131: distrifs.ChunkLocation
-	(*Replica)(nil),                   // 132: distrifs.Replica
-	(*BlockingClient)(nil),            // 133: distrifs.BlockingClient
-	(*UsableSpace)(nil),               // 134: distrifs.UsableSpace
-	(*PolicyStatus)(nil),              // 135: distrifs.PolicyStatus
-	(*QuotaStatus)(nil),               // 136: distrifs.QuotaStatus
-	(*SpaceReport)(nil),               // 137: distrifs.SpaceReport
-	(*SnapshotSchedule)(nil),          // 138: distrifs.SnapshotSchedule
-	(*Mirror)(nil),                    // 139: distrifs.Mirror
-	(*SpaceCheck)(nil),                // 140: distrifs.SpaceCheck
-	(*MountLimits)(nil),               // 141: distrifs.MountLimits
-	(*DiskCounters)(nil),              // 142: distrifs.DiskCounters
+	(*Hardware)(nil),                  // 97: distrifs.Hardware
+	(*BackupStatus)(nil),              // 98: distrifs.BackupStatus
+	(*StoredBackup)(nil),              // 99: distrifs.StoredBackup
+	(*RestoreStatus)(nil),             // 100: distrifs.RestoreStatus
+	(*RefusedNode)(nil),               // 101: distrifs.RefusedNode
+	(*RepairStatus)(nil),              // 102: distrifs.RepairStatus
+	(*NodeStatus)(nil),                // 103: distrifs.NodeStatus
+	(*FsckRequest)(nil),               // 104: distrifs.FsckRequest
+	(*ComparisonSummary)(nil),         // 105: distrifs.ComparisonSummary
+	(*ComparisonStatus)(nil),          // 106: distrifs.ComparisonStatus
+	(*FsckFinding)(nil),               // 107: distrifs.FsckFinding
+	(*FsckSummary)(nil),               // 108: distrifs.FsckSummary
+	(*OperateRequest)(nil),            // 109: distrifs.OperateRequest
+	(*OperateReply)(nil),              // 110: distrifs.OperateReply
+	(*ChunkStatus)(nil),               // 111: distrifs.ChunkStatus
+	(*CodingStatus)(nil),              // 112: distrifs.CodingStatus
+	(*SessionStatus)(nil),             // 113: distrifs.SessionStatus
+	(*DiskStatus)(nil),                // 114: distrifs.DiskStatus
+	(*CopyRangeRequest)(nil),          // 115: distrifs.CopyRangeRequest
+	(*CopyRangeReply)(nil),            // 116: distrifs.CopyRangeReply
+	(*SyncedFile)(nil),                // 117: distrifs.SyncedFile
+	(*ReportSyncsRequest)(nil),        // 118: distrifs.ReportSyncsRequest
+	(*ReportSyncsReply)(nil),          // 119: distrifs.ReportSyncsReply
+	(*ReclaimRequest)(nil),            // 120: distrifs.ReclaimRequest
+	(*ReclaimReply)(nil),              // 121: distrifs.ReclaimReply
+	(*NodeProcess)(nil),               // 122: distrifs.NodeProcess
+	nil,                               // 123: distrifs.Headroom.LessEntry
+	(*LockReport_Entry)(nil),          // 124: distrifs.LockReport.Entry
+	(*MountState)(nil),                // 125: distrifs.MountState
+	(*CreditRecall)(nil),              // 126: distrifs.CreditRecall
+	(*SecurityState)(nil),             // 127: distrifs.SecurityState
+	(*Export)(nil),                    // 128: distrifs.Export
+	(*MountControl)(nil),              // 129: distrifs.MountControl
+	(*Caller)(nil),                    // 130: distrifs.Caller
+	(*Attr)(nil),                      // 131: distrifs.Attr
+	(*ChunkLocation)(nil),             // 132: distrifs.ChunkLocation
+	(*Replica)(nil),                   // 133: distrifs.Replica
+	(*BlockingClient)(nil),            // 134: distrifs.BlockingClient
+	(*UsableSpace)(nil),               // 135: distrifs.UsableSpace
+	(*PolicyStatus)(nil),              // 136: distrifs.PolicyStatus
+	(*QuotaStatus)(nil),               // 137: distrifs.QuotaStatus
+	(*SpaceReport)(nil),               // 138: distrifs.SpaceReport
+	(*SnapshotSchedule)(nil),          // 139: distrifs.SnapshotSchedule
+	(*Mirror)(nil),                    // 140: distrifs.Mirror
+	(*SpaceCheck)(nil),                // 141: distrifs.SpaceCheck
+	(*MountLimits)(nil),               // 142: distrifs.MountLimits
+	(*DiskCounters)(nil),              // 143: distrifs.DiskCounters
 }
 var file_master_proto_depIdxs = []int32{
 	8,   // 0: distrifs.SessionRequest.hello:type_name -> distrifs.Hello
@@ -11757,7 +11841,7 @@ var file_master_proto_depIdxs = []int32{
 	23,  // 8: distrifs.Hello.chunk_leases:type_name -> distrifs.ChunkLease
 	24,  // 9: distrifs.Hello.range_leases:type_name -> distrifs.RangeLease
 	0,   // 10: distrifs.OpenCount.use:type_name -> distrifs.OpenUse
-	124, // 11: distrifs.KeepAlive.mount:type_name -> distrifs.MountState
+	125, // 11: distrifs.KeepAlive.mount:type_name -> distrifs.MountState
 	15,  // 12: distrifs.SessionEvent.welcome:type_name -> distrifs.Welcome
 	17,  // 13: distrifs.SessionEvent.alive:type_name -> distrifs.Alive
 	18,  // 14: distrifs.SessionEvent.expired:type_name -> distrifs.Expired
@@ -11765,16 +11849,16 @@ var file_master_proto_depIdxs = []int32{
 	20,  // 16: distrifs.SessionEvent.lock_query:type_name -> distrifs.LockQuery
 	29,  // 17: distrifs.SessionEvent.recall:type_name -> distrifs.Recall
 	11,  // 18: distrifs.SessionEvent.position:type_name -> distrifs.LogPosition
-	125, // 19: distrifs.SessionEvent.credit_recall:type_name -> distrifs.CreditRecall
+	126, // 19: distrifs.SessionEvent.credit_recall:type_name -> distrifs.CreditRecall
 	16,  // 20: distrifs.SessionEvent.headroom:type_name -> distrifs.Headroom
-	126, // 21: distrifs.Welcome.security:type_name -> distrifs.SecurityState
-	127, // 22: distrifs.Welcome.export:type_name -> distrifs.Export
+	127, // 21: distrifs.Welcome.security:type_name -> distrifs.SecurityState
+	128, // 22: distrifs.Welcome.export:type_name -> distrifs.Export
 	11,  // 23: distrifs.Welcome.epoch_ends:type_name -> distrifs.LogPosition
 	16,  // 24: distrifs.Welcome.headroom:type_name -> distrifs.Headroom
-	122, // 25: distrifs.Headroom.less:type_name -> distrifs.Headroom.LessEntry
-	126, // 26: distrifs.Alive.security:type_name -> distrifs.SecurityState
-	128, // 27: distrifs.Alive.mount:type_name -> distrifs.MountControl
-	123, // 28: distrifs.LockReport.entries:type_name -> distrifs.LockReport.Entry
+	123, // 25: distrifs.Headroom.less:type_name -> distrifs.Headroom.LessEntry
+	127, // 26: distrifs.Alive.security:type_name -> distrifs.SecurityState
+	129, // 27: distrifs.Alive.mount:type_name -> distrifs.MountControl
+	124, // 28: distrifs.LockReport.entries:type_name -> distrifs.LockReport.Entry
 	24,  // 29: distrifs.Grants.ranges:type_name -> distrifs.RangeLease
 	11,  // 30: distrifs.Grants.position:type_name -> distrifs.LogPosition
 	27,  // 31: distrifs.DataChanges.version:type_name -> distrifs.DataVersion
@@ -11782,16 +11866,16 @@ var file_master_proto_depIdxs = []int32{
 	1,   // 33: distrifs.Recall.keep:type_name -> distrifs.LeaseMode
 	1,   // 34: distrifs.Returned.keep:type_name -> distrifs.LeaseMode
 	12,  // 35: distrifs.Returned.uses:type_name -> distrifs.OpenCount
-	129, // 36: distrifs.AcquireRequest.caller:type_name -> distrifs.Caller
+	130, // 36: distrifs.AcquireRequest.caller:type_name -> distrifs.Caller
 	1,   // 37: distrifs.AcquireRequest.mode:type_name -> distrifs.LeaseMode
 	27,  // 38: distrifs.AcquireRequest.since:type_name -> distrifs.DataVersion
 	25,  // 39: distrifs.AcquireRequest.write:type_name -> distrifs.WriteRange
-	130, // 40: distrifs.AcquireReply.attr:type_name -> distrifs.Attr
+	131, // 40: distrifs.AcquireReply.attr:type_name -> distrifs.Attr
 	22,  // 41: distrifs.AcquireReply.grants:type_name -> distrifs.Grants
 	28,  // 42: distrifs.AcquireReply.changes:type_name -> distrifs.DataChanges
-	131, // 43: distrifs.AcquireReply.chunk:type_name -> distrifs.ChunkLocation
-	129, // 44: distrifs.ReserveRequest.caller:type_name -> distrifs.Caller
-	131, // 45: distrifs.ReserveReply.chunks:type_name -> distrifs.ChunkLocation
+	132, // 43: distrifs.AcquireReply.chunk:type_name -> distrifs.ChunkLocation
+	130, // 44: distrifs.ReserveRequest.caller:type_name -> distrifs.Caller
+	132, // 45: distrifs.ReserveReply.chunks:type_name -> distrifs.ChunkLocation
 	22,  // 46: distrifs.ReserveReply.grants:type_name -> distrifs.Grants
 	36,  // 47: distrifs.ChangesBehind.changes:type_name -> distrifs.ChangeBehind
 	5,   // 48: distrifs.ChangeBehind.kind:type_name -> distrifs.ChangeBehind.Kind
@@ -11799,208 +11883,210 @@ var file_master_proto_depIdxs = []int32{
 	43,  // 50: distrifs.ChangeBehind.mtime:type_name -> distrifs.TimeChange
 	26,  // 51: distrifs.ChangeBehind.modified:type_name -> distrifs.ByteRange
 	86,  // 52: distrifs.ChangeBehind.sync:type_name -> distrifs.CommitSync
-	129, // 53: distrifs.LookupRequest.caller:type_name -> distrifs.Caller
-	129, // 54: distrifs.GetAttrRequest.caller:type_name -> distrifs.Caller
-	130, // 55: distrifs.AttrReply.attr:type_name -> distrifs.Attr
+	130, // 53: distrifs.LookupRequest.caller:type_name -> distrifs.Caller
+	130, // 54: distrifs.GetAttrRequest.caller:type_name -> distrifs.Caller
+	131, // 55: distrifs.AttrReply.attr:type_name -> distrifs.Attr
 	22,  // 56: distrifs.AttrReply.grants:type_name -> distrifs.Grants
-	131, // 57: distrifs.AttrReply.first:type_name -> distrifs.ChunkLocation
-	130, // 58: distrifs.AttrReply.parent:type_name -> distrifs.Attr
+	132, // 57: distrifs.AttrReply.first:type_name -> distrifs.ChunkLocation
+	131, // 58: distrifs.AttrReply.parent:type_name -> distrifs.Attr
 	41,  // 59: distrifs.AttrReply.block_map_patch:type_name -> distrifs.BlockMapPatch
 	11,  // 60: distrifs.AttrReply.position:type_name -> distrifs.LogPosition
-	129, // 61: distrifs.SetAttrRequest.caller:type_name -> distrifs.Caller
+	130, // 61: distrifs.SetAttrRequest.caller:type_name -> distrifs.Caller
 	43,  // 62: distrifs.SetAttrRequest.atime:type_name -> distrifs.TimeChange
 	43,  // 63: distrifs.SetAttrRequest.mtime:type_name -> distrifs.TimeChange
-	129, // 64: distrifs.ReadDirRequest.caller:type_name -> distrifs.Caller
+	130, // 64: distrifs.ReadDirRequest.caller:type_name -> distrifs.Caller
 	46,  // 65: distrifs.ReadDirReply.entries:type_name -> distrifs.Entries
 	22,  // 66: distrifs.ReadDirReply.grants:type_name -> distrifs.Grants
 	47,  // 67: distrifs.ReadDirReply.chains:type_name -> distrifs.Chain
 	45,  // 68: distrifs.ReadDirReply.also:type_name -> distrifs.ReadDirReply
-	132, // 69: distrifs.Chain.replicas:type_name -> distrifs.Replica
-	129, // 70: distrifs.ReadLinkRequest.caller:type_name -> distrifs.Caller
+	133, // 69: distrifs.Chain.replicas:type_name -> distrifs.Replica
+	130, // 70: distrifs.ReadLinkRequest.caller:type_name -> distrifs.Caller
 	22,  // 71: distrifs.ReadLinkReply.grants:type_name -> distrifs.Grants
-	129, // 72: distrifs.CreateRequest.caller:type_name -> distrifs.Caller
-	129, // 73: distrifs.CreateUnnamedRequest.caller:type_name -> distrifs.Caller
-	130, // 74: distrifs.CreateReply.attr:type_name -> distrifs.Attr
-	131, // 75: distrifs.CreateReply.chunk:type_name -> distrifs.ChunkLocation
+	130, // 72: distrifs.CreateRequest.caller:type_name -> distrifs.Caller
+	130, // 73: distrifs.CreateUnnamedRequest.caller:type_name -> distrifs.Caller
+	131, // 74: distrifs.CreateReply.attr:type_name -> distrifs.Attr
+	132, // 75: distrifs.CreateReply.chunk:type_name -> distrifs.ChunkLocation
 	22,  // 76: distrifs.CreateReply.grants:type_name -> distrifs.Grants
-	130, // 77: distrifs.CreateReply.parent:type_name -> distrifs.Attr
-	129, // 78: distrifs.MkdirRequest.caller:type_name -> distrifs.Caller
-	129, // 79: distrifs.MknodRequest.caller:type_name -> distrifs.Caller
-	129, // 80: distrifs.SymlinkRequest.caller:type_name -> distrifs.Caller
-	129, // 81: distrifs.LinkRequest.caller:type_name -> distrifs.Caller
-	129, // 82: distrifs.UnlinkRequest.caller:type_name -> distrifs.Caller
-	130, // 83: distrifs.UnlinkReply.parent:type_name -> distrifs.Attr
-	129, // 84: distrifs.RenameRequest.caller:type_name -> distrifs.Caller
+	131, // 77: distrifs.CreateReply.parent:type_name -> distrifs.Attr
+	130, // 78: distrifs.MkdirRequest.caller:type_name -> distrifs.Caller
+	130, // 79: distrifs.MknodRequest.caller:type_name -> distrifs.Caller
+	130, // 80: distrifs.SymlinkRequest.caller:type_name -> distrifs.Caller
+	130, // 81: distrifs.LinkRequest.caller:type_name -> distrifs.Caller
+	130, // 82: distrifs.UnlinkRequest.caller:type_name -> distrifs.Caller
+	131, // 83: distrifs.UnlinkReply.parent:type_name -> distrifs.Attr
+	130, // 84: distrifs.RenameRequest.caller:type_name -> distrifs.Caller
 	60,  // 85: distrifs.RenameRequest.whiteout:type_name -> distrifs.RenameWhiteout
-	130, // 86: distrifs.RenameReply.parent:type_name -> distrifs.Attr
-	130, // 87: distrifs.RenameReply.new_parent:type_name -> distrifs.Attr
+	131, // 86: distrifs.RenameReply.parent:type_name -> distrifs.Attr
+	131, // 87: distrifs.RenameReply.new_parent:type_name -> distrifs.Attr
 	40,  // 88: distrifs.RenameReply.moved:type_name -> distrifs.AttrReply
-	129, // 89: distrifs.GetXattrRequest.caller:type_name -> distrifs.Caller
-	129, // 90: distrifs.SetXattrRequest.caller:type_name -> distrifs.Caller
-	129, // 91: distrifs.RemoveXattrRequest.caller:type_name -> distrifs.Caller
-	129, // 92: distrifs.StatFSRequest.caller:type_name -> distrifs.Caller
-	129, // 93: distrifs.OpenRequest.caller:type_name -> distrifs.Caller
-	130, // 94: distrifs.OpenReply.attr:type_name -> distrifs.Attr
-	131, // 95: distrifs.OpenReply.chunks:type_name -> distrifs.ChunkLocation
+	130, // 89: distrifs.GetXattrRequest.caller:type_name -> distrifs.Caller
+	130, // 90: distrifs.SetXattrRequest.caller:type_name -> distrifs.Caller
+	130, // 91: distrifs.RemoveXattrRequest.caller:type_name -> distrifs.Caller
+	130, // 92: distrifs.StatFSRequest.caller:type_name -> distrifs.Caller
+	130, // 93: distrifs.OpenRequest.caller:type_name -> distrifs.Caller
+	131, // 94: distrifs.OpenReply.attr:type_name -> distrifs.Attr
+	132, // 95: distrifs.OpenReply.chunks:type_name -> distrifs.ChunkLocation
 	22,  // 96: distrifs.OpenReply.grants:type_name -> distrifs.Grants
 	11,  // 97: distrifs.OpenReply.position:type_name -> distrifs.LogPosition
-	129, // 98: distrifs.ReleaseRequest.caller:type_name -> distrifs.Caller
+	130, // 98: distrifs.ReleaseRequest.caller:type_name -> distrifs.Caller
 	12,  // 99: distrifs.ReleaseRequest.closed:type_name -> distrifs.OpenCount
 	72,  // 100: distrifs.ReleaseRequest.accessed:type_name -> distrifs.Access
 	2,   // 101: distrifs.Lock.mode:type_name -> distrifs.LockMode
-	129, // 102: distrifs.SetLockRequest.caller:type_name -> distrifs.Caller
+	130, // 102: distrifs.SetLockRequest.caller:type_name -> distrifs.Caller
 	74,  // 103: distrifs.SetLockRequest.lock:type_name -> distrifs.Lock
-	130, // 104: distrifs.SetLockReply.attr:type_name -> distrifs.Attr
+	131, // 104: distrifs.SetLockReply.attr:type_name -> distrifs.Attr
 	22,  // 105: distrifs.SetLockReply.grants:type_name -> distrifs.Grants
-	131, // 106: distrifs.SetLockReply.first:type_name -> distrifs.ChunkLocation
+	132, // 106: distrifs.SetLockReply.first:type_name -> distrifs.ChunkLocation
 	77,  // 107: distrifs.SetLockReply.peers:type_name -> distrifs.LockPeers
-	133, // 108: distrifs.SetLockReply.holder:type_name -> distrifs.BlockingClient
-	129, // 109: distrifs.HandLocksRequest.caller:type_name -> distrifs.Caller
+	134, // 108: distrifs.SetLockReply.holder:type_name -> distrifs.BlockingClient
+	130, // 109: distrifs.HandLocksRequest.caller:type_name -> distrifs.Caller
 	74,  // 110: distrifs.HandLocksRequest.locks:type_name -> distrifs.Lock
-	129, // 111: distrifs.TestLockRequest.caller:type_name -> distrifs.Caller
+	130, // 111: distrifs.TestLockRequest.caller:type_name -> distrifs.Caller
 	74,  // 112: distrifs.TestLockRequest.lock:type_name -> distrifs.Lock
 	74,  // 113: distrifs.TestLockReply.lock:type_name -> distrifs.Lock
 	77,  // 114: distrifs.TestLockReply.peers:type_name -> distrifs.LockPeers
-	129, // 115: distrifs.GetChunkLocationRequest.caller:type_name -> distrifs.Caller
-	131, // 116: distrifs.ChunkLocations.chunks:type_name -> distrifs.ChunkLocation
+	130, // 115: distrifs.GetChunkLocationRequest.caller:type_name -> distrifs.Caller
+	132, // 116: distrifs.ChunkLocations.chunks:type_name -> distrifs.ChunkLocation
 	22,  // 117: distrifs.ChunkLocations.grants:type_name -> distrifs.Grants
-	129, // 118: distrifs.AssignChunkRequest.caller:type_name -> distrifs.Caller
-	129, // 119: distrifs.CommitRequest.caller:type_name -> distrifs.Caller
+	130, // 118: distrifs.AssignChunkRequest.caller:type_name -> distrifs.Caller
+	130, // 119: distrifs.CommitRequest.caller:type_name -> distrifs.Caller
 	43,  // 120: distrifs.CommitRequest.mtime:type_name -> distrifs.TimeChange
 	26,  // 121: distrifs.CommitRequest.modified:type_name -> distrifs.ByteRange
 	86,  // 122: distrifs.CommitRequest.sync:type_name -> distrifs.CommitSync
-	129, // 123: distrifs.FallocateRequest.caller:type_name -> distrifs.Caller
-	129, // 124: distrifs.ReportChainFailureRequest.caller:type_name -> distrifs.Caller
-	129, // 125: distrifs.ReportCorruptRequest.caller:type_name -> distrifs.Caller
-	102, // 126: distrifs.StatusReply.nodes:type_name -> distrifs.NodeStatus
-	110, // 127: distrifs.StatusReply.chunks:type_name -> distrifs.ChunkStatus
-	134, // 128: distrifs.StatusReply.usable:type_name -> distrifs.UsableSpace
-	112, // 129: distrifs.StatusReply.sessions:type_name -> distrifs.SessionStatus
-	101, // 130: distrifs.StatusReply.repair:type_name -> distrifs.RepairStatus
-	100, // 131: distrifs.StatusReply.refused:type_name -> distrifs.RefusedNode
+	130, // 123: distrifs.FallocateRequest.caller:type_name -> distrifs.Caller
+	130, // 124: distrifs.ReportChainFailureRequest.caller:type_name -> distrifs.Caller
+	130, // 125: distrifs.ReportCorruptRequest.caller:type_name -> distrifs.Caller
+	103, // 126: distrifs.StatusReply.nodes:type_name -> distrifs.NodeStatus
+	111, // 127: distrifs.StatusReply.chunks:type_name -> distrifs.ChunkStatus
+	135, // 128: distrifs.StatusReply.usable:type_name -> distrifs.UsableSpace
+	113, // 129: distrifs.StatusReply.sessions:type_name -> distrifs.SessionStatus
+	102, // 130: distrifs.StatusReply.repair:type_name -> distrifs.RepairStatus
+	101, // 131: distrifs.StatusReply.refused:type_name -> distrifs.RefusedNode
 	10,  // 132: distrifs.StatusReply.levels:type_name -> distrifs.LevelRange
-	97,  // 133: distrifs.StatusReply.backup:type_name -> distrifs.BackupStatus
-	97,  // 134: distrifs.StatusReply.stored_backup:type_name -> distrifs.BackupStatus
-	99,  // 135: distrifs.StatusReply.restore:type_name -> distrifs.RestoreStatus
+	98,  // 133: distrifs.StatusReply.backup:type_name -> distrifs.BackupStatus
+	98,  // 134: distrifs.StatusReply.stored_backup:type_name -> distrifs.BackupStatus
+	100, // 135: distrifs.StatusReply.restore:type_name -> distrifs.RestoreStatus
 	96,  // 136: distrifs.StatusReply.masters:type_name -> distrifs.MasterStatus
 	95,  // 137: distrifs.StatusReply.security:type_name -> distrifs.SecurityStatus
-	135, // 138: distrifs.StatusReply.policies:type_name -> distrifs.PolicyStatus
-	136, // 139: distrifs.StatusReply.quotas:type_name -> distrifs.QuotaStatus
-	137, // 140: distrifs.StatusReply.space:type_name -> distrifs.SpaceReport
-	138, // 141: distrifs.StatusReply.failing_schedules:type_name -> distrifs.SnapshotSchedule
-	139, // 142: distrifs.StatusReply.mirrors:type_name -> distrifs.Mirror
+	136, // 138: distrifs.StatusReply.policies:type_name -> distrifs.PolicyStatus
+	137, // 139: distrifs.StatusReply.quotas:type_name -> distrifs.QuotaStatus
+	138, // 140: distrifs.StatusReply.space:type_name -> distrifs.SpaceReport
+	139, // 141: distrifs.StatusReply.failing_schedules:type_name -> distrifs.SnapshotSchedule
+	140, // 142: distrifs.StatusReply.mirrors:type_name -> distrifs.Mirror
 	94,  // 143: distrifs.StatusReply.fullest_table:type_name -> distrifs.TableFill
 	93,  // 144: distrifs.StatusReply.client_limits:type_name -> distrifs.ClientLimits
-	97,  // 145: distrifs.MasterStatus.backup:type_name -> distrifs.BackupStatus
+	98,  // 145: distrifs.MasterStatus.backup:type_name -> distrifs.BackupStatus
 	10,  // 146: distrifs.MasterStatus.levels:type_name -> distrifs.LevelRange
-	113, // 147: distrifs.NodeStatus.disks:type_name -> distrifs.DiskStatus
-	10,  // 148: distrifs.NodeStatus.levels:type_name -> distrifs.LevelRange
-	121, // 149: distrifs.NodeStatus.process:type_name -> distrifs.NodeProcess
-	3,   // 150: distrifs.FsckFinding.kind:type_name -> distrifs.FsckKind
-	107, // 151: distrifs.FsckFinding.summary:type_name -> distrifs.FsckSummary
-	104, // 152: distrifs.FsckSummary.comparison:type_name -> distrifs.ComparisonSummary
-	140, // 153: distrifs.FsckSummary.space:type_name -> distrifs.SpaceCheck
-	4,   // 154: distrifs.OperateRequest.move:type_name -> distrifs.Move
-	111, // 155: distrifs.ChunkStatus.coding:type_name -> distrifs.CodingStatus
-	105, // 156: distrifs.ChunkStatus.comparison:type_name -> distrifs.ComparisonStatus
-	10,  // 157: distrifs.SessionStatus.levels:type_name -> distrifs.LevelRange
-	141, // 158: distrifs.SessionStatus.limits:type_name -> distrifs.MountLimits
-	142, // 159: distrifs.DiskStatus.counters:type_name -> distrifs.DiskCounters
-	6,   // 160: distrifs.DiskStatus.reflinks:type_name -> distrifs.DiskStatus.Reflinks
-	129, // 161: distrifs.CopyRangeRequest.caller:type_name -> distrifs.Caller
-	130, // 162: distrifs.CopyRangeReply.from:type_name -> distrifs.Attr
-	130, // 163: distrifs.CopyRangeReply.to:type_name -> distrifs.Attr
-	22,  // 164: distrifs.CopyRangeReply.grants:type_name -> distrifs.Grants
-	129, // 165: distrifs.ReportSyncsRequest.caller:type_name -> distrifs.Caller
-	116, // 166: distrifs.ReportSyncsRequest.files:type_name -> distrifs.SyncedFile
-	129, // 167: distrifs.ReclaimRequest.caller:type_name -> distrifs.Caller
-	98,  // 168: distrifs.NodeProcess.backup:type_name -> distrifs.StoredBackup
-	74,  // 169: distrifs.LockReport.Entry.lock:type_name -> distrifs.Lock
-	7,   // 170: distrifs.Master.Session:input_type -> distrifs.SessionRequest
-	38,  // 171: distrifs.Master.Lookup:input_type -> distrifs.LookupRequest
-	39,  // 172: distrifs.Master.GetAttr:input_type -> distrifs.GetAttrRequest
-	42,  // 173: distrifs.Master.SetAttr:input_type -> distrifs.SetAttrRequest
-	44,  // 174: distrifs.Master.ReadDir:input_type -> distrifs.ReadDirRequest
-	48,  // 175: distrifs.Master.ReadLink:input_type -> distrifs.ReadLinkRequest
-	50,  // 176: distrifs.Master.Create:input_type -> distrifs.CreateRequest
-	51,  // 177: distrifs.Master.CreateUnnamed:input_type -> distrifs.CreateUnnamedRequest
-	53,  // 178: distrifs.Master.Mkdir:input_type -> distrifs.MkdirRequest
-	54,  // 179: distrifs.Master.Mknod:input_type -> distrifs.MknodRequest
-	55,  // 180: distrifs.Master.Symlink:input_type -> distrifs.SymlinkRequest
-	56,  // 181: distrifs.Master.Link:input_type -> distrifs.LinkRequest
-	57,  // 182: distrifs.Master.Unlink:input_type -> distrifs.UnlinkRequest
-	57,  // 183: distrifs.Master.Rmdir:input_type -> distrifs.UnlinkRequest
-	59,  // 184: distrifs.Master.Rename:input_type -> distrifs.RenameRequest
-	62,  // 185: distrifs.Master.GetXattr:input_type -> distrifs.GetXattrRequest
-	39,  // 186: distrifs.Master.ListXattr:input_type -> distrifs.GetAttrRequest
-	65,  // 187: distrifs.Master.SetXattr:input_type -> distrifs.SetXattrRequest
-	66,  // 188: distrifs.Master.RemoveXattr:input_type -> distrifs.RemoveXattrRequest
-	67,  // 189: distrifs.Master.StatFS:input_type -> distrifs.StatFSRequest
-	69,  // 190: distrifs.Master.Open:input_type -> distrifs.OpenRequest
-	71,  // 191: distrifs.Master.Release:input_type -> distrifs.ReleaseRequest
-	75,  // 192: distrifs.Master.SetLock:input_type -> distrifs.SetLockRequest
-	80,  // 193: distrifs.Master.TestLock:input_type -> distrifs.TestLockRequest
-	78,  // 194: distrifs.Master.HandLocks:input_type -> distrifs.HandLocksRequest
-	31,  // 195: distrifs.Master.Acquire:input_type -> distrifs.AcquireRequest
-	33,  // 196: distrifs.Master.Reserve:input_type -> distrifs.ReserveRequest
-	35,  // 197: distrifs.Master.ChangeBehind:input_type -> distrifs.ChangesBehind
-	82,  // 198: distrifs.Master.GetChunkLocation:input_type -> distrifs.GetChunkLocationRequest
-	84,  // 199: distrifs.Master.AssignChunk:input_type -> distrifs.AssignChunkRequest
-	85,  // 200: distrifs.Master.Commit:input_type -> distrifs.CommitRequest
-	87,  // 201: distrifs.Master.Fallocate:input_type -> distrifs.FallocateRequest
-	88,  // 202: distrifs.Master.ReportChainFailure:input_type -> distrifs.ReportChainFailureRequest
-	89,  // 203: distrifs.Master.ReportCorrupt:input_type -> distrifs.ReportCorruptRequest
-	91,  // 204: distrifs.Master.Status:input_type -> distrifs.StatusRequest
-	108, // 205: distrifs.Master.Operate:input_type -> distrifs.OperateRequest
-	103, // 206: distrifs.Master.Fsck:input_type -> distrifs.FsckRequest
-	114, // 207: distrifs.Master.CopyRange:input_type -> distrifs.CopyRangeRequest
-	117, // 208: distrifs.Syncs.ReportSyncs:input_type -> distrifs.ReportSyncsRequest
-	119, // 209: distrifs.Recovery.Reclaim:input_type -> distrifs.ReclaimRequest
-	14,  // 210: distrifs.Master.Session:output_type -> distrifs.SessionEvent
-	40,  // 211: distrifs.Master.Lookup:output_type -> distrifs.AttrReply
-	40,  // 212: distrifs.Master.GetAttr:output_type -> distrifs.AttrReply
-	40,  // 213: distrifs.Master.SetAttr:output_type -> distrifs.AttrReply
-	45,  // 214: distrifs.Master.ReadDir:output_type -> distrifs.ReadDirReply
-	49,  // 215: distrifs.Master.ReadLink:output_type -> distrifs.ReadLinkReply
-	52,  // 216: distrifs.Master.Create:output_type -> distrifs.CreateReply
-	52,  // 217: distrifs.Master.CreateUnnamed:output_type -> distrifs.CreateReply
-	40,  // 218: distrifs.Master.Mkdir:output_type -> distrifs.AttrReply
-	40,  // 219: distrifs.Master.Mknod:output_type -> distrifs.AttrReply
-	40,  // 220: distrifs.Master.Symlink:output_type -> distrifs.AttrReply
-	40,  // 221: distrifs.Master.Link:output_type -> distrifs.AttrReply
-	58,  // 222: distrifs.Master.Unlink:output_type -> distrifs.UnlinkReply
-	58,  // 223: distrifs.Master.Rmdir:output_type -> distrifs.UnlinkReply
-	61,  // 224: distrifs.Master.Rename:output_type -> distrifs.RenameReply
-	63,  // 225: distrifs.Master.GetXattr:output_type -> distrifs.GetXattrReply
-	64,  // 226: distrifs.Master.ListXattr:output_type -> distrifs.ListXattrReply
-	40,  // 227: distrifs.Master.SetXattr:output_type -> distrifs.AttrReply
-	40,  // 228: distrifs.Master.RemoveXattr:output_type -> distrifs.AttrReply
-	68,  // 229: distrifs.Master.StatFS:output_type -> distrifs.StatFSReply
-	70,  // 230: distrifs.Master.Open:output_type -> distrifs.OpenReply
-	73,  // 231: distrifs.Master.Release:output_type -> distrifs.ReleaseReply
-	76,  // 232: distrifs.Master.SetLock:output_type -> distrifs.SetLockReply
-	81,  // 233: distrifs.Master.TestLock:output_type -> distrifs.TestLockReply
-	79,  // 234: distrifs.Master.HandLocks:output_type -> distrifs.HandLocksReply
-	32,  // 235: distrifs.Master.Acquire:output_type -> distrifs.AcquireReply
-	34,  // 236: distrifs.Master.Reserve:output_type -> distrifs.ReserveReply
-	37,  // 237: distrifs.Master.ChangeBehind:output_type -> distrifs.DurableBehind
-	83,  // 238: distrifs.Master.GetChunkLocation:output_type -> distrifs.ChunkLocations
-	83,  // 239: distrifs.Master.AssignChunk:output_type -> distrifs.ChunkLocations
-	40,  // 240: distrifs.Master.Commit:output_type -> distrifs.AttrReply
-	40,  // 241: distrifs.Master.Fallocate:output_type -> distrifs.AttrReply
-	131, // 242: distrifs.Master.ReportChainFailure:output_type -> distrifs.ChunkLocation
-	90,  // 243: distrifs.Master.ReportCorrupt:output_type -> distrifs.ReportCorruptReply
-	92,  // 244: distrifs.Master.Status:output_type -> distrifs.StatusReply
-	109, // 245: distrifs.Master.Operate:output_type -> distrifs.OperateReply
-	106, // 246: distrifs.Master.Fsck:output_type -> distrifs.FsckFinding
-	115, // 247: distrifs.Master.CopyRange:output_type -> distrifs.CopyRangeReply
-	118, // 248: distrifs.Syncs.ReportSyncs:output_type -> distrifs.ReportSyncsReply
-	120, // 249: distrifs.Recovery.Reclaim:output_type -> distrifs.ReclaimReply
-	210, // [210:250] is the sub-list for method output_type
-	170, // [170:210] is the sub-list for method input_type
-	170, // [170:170] is the sub-list for extension type_name
-	170, // [170:170] is the sub-list for extension extendee
-	0,   // [0:170] is the sub-list for field type_name
+	97,  // 147: distrifs.MasterStatus.hardware:type_name -> distrifs.Hardware
+	114, // 148: distrifs.NodeStatus.disks:type_name -> distrifs.DiskStatus
+	10,  // 149: distrifs.NodeStatus.levels:type_name -> distrifs.LevelRange
+	122, // 150: distrifs.NodeStatus.process:type_name -> distrifs.NodeProcess
+	3,   // 151: distrifs.FsckFinding.kind:type_name -> distrifs.FsckKind
+	108, // 152: distrifs.FsckFinding.summary:type_name -> distrifs.FsckSummary
+	105, // 153: distrifs.FsckSummary.comparison:type_name -> distrifs.ComparisonSummary
+	141, // 154: distrifs.FsckSummary.space:type_name -> distrifs.SpaceCheck
+	4,   // 155: distrifs.OperateRequest.move:type_name -> distrifs.Move
+	112, // 156: distrifs.ChunkStatus.coding:type_name -> distrifs.CodingStatus
+	106, // 157: distrifs.ChunkStatus.comparison:type_name -> distrifs.ComparisonStatus
+	10,  // 158: distrifs.SessionStatus.levels:type_name -> distrifs.LevelRange
+	142, // 159: distrifs.SessionStatus.limits:type_name -> distrifs.MountLimits
+	143, // 160: distrifs.DiskStatus.counters:type_name -> distrifs.DiskCounters
+	6,   // 161: distrifs.DiskStatus.reflinks:type_name -> distrifs.DiskStatus.Reflinks
+	97,  // 162: distrifs.DiskStatus.hardware:type_name -> distrifs.Hardware
+	130, // 163: distrifs.CopyRangeRequest.caller:type_name -> distrifs.Caller
+	131, // 164: distrifs.CopyRangeReply.from:type_name -> distrifs.Attr
+	131, // 165: distrifs.CopyRangeReply.to:type_name -> distrifs.Attr
+	22,  // 166: distrifs.CopyRangeReply.grants:type_name -> distrifs.Grants
+	130, // 167: distrifs.ReportSyncsRequest.caller:type_name -> distrifs.Caller
+	117, // 168: distrifs.ReportSyncsRequest.files:type_name -> distrifs.SyncedFile
+	130, // 169: distrifs.ReclaimRequest.caller:type_name -> distrifs.Caller
+	99,  // 170: distrifs.NodeProcess.backup:type_name -> distrifs.StoredBackup
+	74,  // 171: distrifs.LockReport.Entry.lock:type_name -> distrifs.Lock
+	7,   // 172: distrifs.Master.Session:input_type -> distrifs.SessionRequest
+	38,  // 173: distrifs.Master.Lookup:input_type -> distrifs.LookupRequest
+	39,  // 174: distrifs.Master.GetAttr:input_type -> distrifs.GetAttrRequest
+	42,  // 175: distrifs.Master.SetAttr:input_type -> distrifs.SetAttrRequest
+	44,  // 176: distrifs.Master.ReadDir:input_type -> distrifs.ReadDirRequest
+	48,  // 177: distrifs.Master.ReadLink:input_type -> distrifs.ReadLinkRequest
+	50,  // 178: distrifs.Master.Create:input_type -> distrifs.CreateRequest
+	51,  // 179: distrifs.Master.CreateUnnamed:input_type -> distrifs.CreateUnnamedRequest
+	53,  // 180: distrifs.Master.Mkdir:input_type -> distrifs.MkdirRequest
+	54,  // 181: distrifs.Master.Mknod:input_type -> distrifs.MknodRequest
+	55,  // 182: distrifs.Master.Symlink:input_type -> distrifs.SymlinkRequest
+	56,  // 183: distrifs.Master.Link:input_type -> distrifs.LinkRequest
+	57,  // 184: distrifs.Master.Unlink:input_type -> distrifs.UnlinkRequest
+	57,  // 185: distrifs.Master.Rmdir:input_type -> distrifs.UnlinkRequest
+	59,  // 186: distrifs.Master.Rename:input_type -> distrifs.RenameRequest
+	62,  // 187: distrifs.Master.GetXattr:input_type -> distrifs.GetXattrRequest
+	39,  // 188: distrifs.Master.ListXattr:input_type -> distrifs.GetAttrRequest
+	65,  // 189: distrifs.Master.SetXattr:input_type -> distrifs.SetXattrRequest
+	66,  // 190: distrifs.Master.RemoveXattr:input_type -> distrifs.RemoveXattrRequest
+	67,  // 191: distrifs.Master.StatFS:input_type -> distrifs.StatFSRequest
+	69,  // 192: distrifs.Master.Open:input_type -> distrifs.OpenRequest
+	71,  // 193: distrifs.Master.Release:input_type -> distrifs.ReleaseRequest
+	75,  // 194: distrifs.Master.SetLock:input_type -> distrifs.SetLockRequest
+	80,  // 195: distrifs.Master.TestLock:input_type -> distrifs.TestLockRequest
+	78,  // 196: distrifs.Master.HandLocks:input_type -> distrifs.HandLocksRequest
+	31,  // 197: distrifs.Master.Acquire:input_type -> distrifs.AcquireRequest
+	33,  // 198: distrifs.Master.Reserve:input_type -> distrifs.ReserveRequest
+	35,  // 199: distrifs.Master.ChangeBehind:input_type -> distrifs.ChangesBehind
+	82,  // 200: distrifs.Master.GetChunkLocation:input_type -> distrifs.GetChunkLocationRequest
+	84,  // 201: distrifs.Master.AssignChunk:input_type -> distrifs.AssignChunkRequest
+	85,  // 202: distrifs.Master.Commit:input_type -> distrifs.CommitRequest
+	87,  // 203: distrifs.Master.Fallocate:input_type -> distrifs.FallocateRequest
+	88,  // 204: distrifs.Master.ReportChainFailure:input_type -> distrifs.ReportChainFailureRequest
+	89,  // 205: distrifs.Master.ReportCorrupt:input_type -> distrifs.ReportCorruptRequest
+	91,  // 206: distrifs.Master.Status:input_type -> distrifs.StatusRequest
+	109, // 207: distrifs.Master.Operate:input_type -> distrifs.OperateRequest
+	104, // 208: distrifs.Master.Fsck:input_type -> distrifs.FsckRequest
+	115, // 209: distrifs.Master.CopyRange:input_type -> distrifs.CopyRangeRequest
+	118, // 210: distrifs.Syncs.ReportSyncs:input_type -> distrifs.ReportSyncsRequest
+	120, // 211: distrifs.Recovery.Reclaim:input_type -> distrifs.ReclaimRequest
+	14,  // 212: distrifs.Master.Session:output_type -> distrifs.SessionEvent
+	40,  // 213: distrifs.Master.Lookup:output_type -> distrifs.AttrReply
+	40,  // 214: distrifs.Master.GetAttr:output_type -> distrifs.AttrReply
+	40,  // 215: distrifs.Master.SetAttr:output_type -> distrifs.AttrReply
+	45,  // 216: distrifs.Master.ReadDir:output_type -> distrifs.ReadDirReply
+	49,  // 217: distrifs.Master.ReadLink:output_type -> distrifs.ReadLinkReply
+	52,  // 218: distrifs.Master.Create:output_type -> distrifs.CreateReply
+	52,  // 219: distrifs.Master.CreateUnnamed:output_type -> distrifs.CreateReply
+	40,  // 220: distrifs.Master.Mkdir:output_type -> distrifs.AttrReply
+	40,  // 221: distrifs.Master.Mknod:output_type -> distrifs.AttrReply
+	40,  // 222: distrifs.Master.Symlink:output_type -> distrifs.AttrReply
+	40,  // 223: distrifs.Master.Link:output_type -> distrifs.AttrReply
+	58,  // 224: distrifs.Master.Unlink:output_type -> distrifs.UnlinkReply
+	58,  // 225: distrifs.Master.Rmdir:output_type -> distrifs.UnlinkReply
+	61,  // 226: distrifs.Master.Rename:output_type -> distrifs.RenameReply
+	63,  // 227: distrifs.Master.GetXattr:output_type -> distrifs.GetXattrReply
+	64,  // 228: distrifs.Master.ListXattr:output_type -> distrifs.ListXattrReply
+	40,  // 229: distrifs.Master.SetXattr:output_type -> distrifs.AttrReply
+	40,  // 230: distrifs.Master.RemoveXattr:output_type -> distrifs.AttrReply
+	68,  // 231: distrifs.Master.StatFS:output_type -> distrifs.StatFSReply
+	70,  // 232: distrifs.Master.Open:output_type -> distrifs.OpenReply
+	73,  // 233: distrifs.Master.Release:output_type -> distrifs.ReleaseReply
+	76,  // 234: distrifs.Master.SetLock:output_type -> distrifs.SetLockReply
+	81,  // 235: distrifs.Master.TestLock:output_type -> distrifs.TestLockReply
+	79,  // 236: distrifs.Master.HandLocks:output_type -> distrifs.HandLocksReply
+	32,  // 237: distrifs.Master.Acquire:output_type -> distrifs.AcquireReply
+	34,  // 238: distrifs.Master.Reserve:output_type -> distrifs.ReserveReply
+	37,  // 239: distrifs.Master.ChangeBehind:output_type -> distrifs.DurableBehind
+	83,  // 240: distrifs.Master.GetChunkLocation:output_type -> distrifs.ChunkLocations
+	83,  // 241: distrifs.Master.AssignChunk:output_type -> distrifs.ChunkLocations
+	40,  // 242: distrifs.Master.Commit:output_type -> distrifs.AttrReply
+	40,  // 243: distrifs.Master.Fallocate:output_type -> distrifs.AttrReply
+	132, // 244: distrifs.Master.ReportChainFailure:output_type -> distrifs.ChunkLocation
+	90,  // 245: distrifs.Master.ReportCorrupt:output_type -> distrifs.ReportCorruptReply
+	92,  // 246: distrifs.Master.Status:output_type -> distrifs.StatusReply
+	110, // 247: distrifs.Master.Operate:output_type -> distrifs.OperateReply
+	107, // 248: distrifs.Master.Fsck:output_type -> distrifs.FsckFinding
+	116, // 249: distrifs.Master.CopyRange:output_type -> distrifs.CopyRangeReply
+	119, // 250: distrifs.Syncs.ReportSyncs:output_type -> distrifs.ReportSyncsReply
+	121, // 251: distrifs.Recovery.Reclaim:output_type -> distrifs.ReclaimReply
+	212, // [212:252] is the sub-list for method output_type
+	172, // [172:212] is the sub-list for method input_type
+	172, // [172:172] is the sub-list for extension type_name
+	172, // [172:172] is the sub-list for extension extendee
+	0,   // [0:172] is the sub-list for field type_name
 }
 
 func init() { file_master_proto_init() }
@@ -12042,7 +12128,7 @@ func file_master_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_master_proto_rawDesc), len(file_master_proto_rawDesc)),
 			NumEnums:      7,
-			NumMessages:   117,
+			NumMessages:   118,
 			NumExtensions: 0,
 			NumServices:   3,
 		},

@@ -503,7 +503,10 @@ func (x *RemoveMasterRequest) GetAddress() string {
 }
 
 type RemoveMasterReply struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// In a secure cluster, one of these is set.
+	Revoked       string `protobuf:"bytes,1,opt,name=revoked,proto3" json:"revoked,omitempty"`                         // the name of the master's identity
+	NotRevoked    string `protobuf:"bytes,2,opt,name=not_revoked,json=notRevoked,proto3" json:"not_revoked,omitempty"` // why that is still valid, and what to do
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -536,6 +539,20 @@ func (x *RemoveMasterReply) ProtoReflect() protoreflect.Message {
 // Deprecated: Use RemoveMasterReply.ProtoReflect.Descriptor instead.
 func (*RemoveMasterReply) Descriptor() ([]byte, []int) {
 	return file_masters_proto_rawDescGZIP(), []int{7}
+}
+
+func (x *RemoveMasterReply) GetRevoked() string {
+	if x != nil {
+		return x.Revoked
+	}
+	return ""
+}
+
+func (x *RemoveMasterReply) GetNotRevoked() string {
+	if x != nil {
+		return x.NotRevoked
+	}
+	return ""
 }
 
 type TransferLeaderRequest struct {
@@ -838,6 +855,7 @@ type MemberReport struct {
 	WebAddress      string                 `protobuf:"bytes,8,opt,name=web_address,json=webAddress,proto3" json:"web_address,omitempty"`
 	UnixMs          int64                  `protobuf:"varint,9,opt,name=unix_ms,json=unixMs,proto3" json:"unix_ms,omitempty"`                            // its clock
 	CheckpointFault string                 `protobuf:"bytes,27,opt,name=checkpoint_fault,json=checkpointFault,proto3" json:"checkpoint_fault,omitempty"` // why its last checkpoint failed; empty: it did not
+	Hardware        *Hardware              `protobuf:"bytes,32,opt,name=hardware,proto3" json:"hardware,omitempty"`                                      // of its directory
 	Position        *LogPosition           `protobuf:"bytes,31,opt,name=position,proto3" json:"position,omitempty"`                                      // of its state
 	RefusedTerm     uint64                 `protobuf:"varint,30,opt,name=refused_term,json=refusedTerm,proto3" json:"refused_term,omitempty"`            // it does not follow that term's leader, which lacks records that it has
 	SyncUs          uint64                 `protobuf:"varint,26,opt,name=sync_us,json=syncUs,proto3" json:"sync_us,omitempty"`                           // what a sync of its disk typically takes; 0: unknown
@@ -955,6 +973,13 @@ func (x *MemberReport) GetCheckpointFault() string {
 		return x.CheckpointFault
 	}
 	return ""
+}
+
+func (x *MemberReport) GetHardware() *Hardware {
+	if x != nil {
+		return x.Hardware
+	}
+	return nil
 }
 
 func (x *MemberReport) GetPosition() *LogPosition {
@@ -1092,8 +1117,11 @@ const file_masters_proto_rawDesc = "" +
 	"membership\x18\x03 \x01(\fR\n" +
 	"membership\"/\n" +
 	"\x13RemoveMasterRequest\x12\x18\n" +
-	"\aaddress\x18\x01 \x01(\tR\aaddress\"\x13\n" +
-	"\x11RemoveMasterReply\"1\n" +
+	"\aaddress\x18\x01 \x01(\tR\aaddress\"N\n" +
+	"\x11RemoveMasterReply\x12\x18\n" +
+	"\arevoked\x18\x01 \x01(\tR\arevoked\x12\x1f\n" +
+	"\vnot_revoked\x18\x02 \x01(\tR\n" +
+	"notRevoked\"1\n" +
 	"\x15TransferLeaderRequest\x12\x18\n" +
 	"\aaddress\x18\x01 \x01(\tR\aaddress\"\x15\n" +
 	"\x13TransferLeaderReply\"\xa5\x01\n" +
@@ -1110,7 +1138,7 @@ const file_masters_proto_rawDesc = "" +
 	"\x02to\x18\x04 \x01(\x06R\x02to\x12\x18\n" +
 	"\aaddress\x18\x05 \x01(\tR\aaddress\x12\x14\n" +
 	"\x05leads\x18\x06 \x01(\bR\x05leads\x12\x14\n" +
-	"\x05epoch\x18\a \x01(\x04R\x05epoch\"\x8b\x05\n" +
+	"\x05epoch\x18\a \x01(\x04R\x05epoch\"\xbb\x05\n" +
 	"\fMemberReport\x12\x18\n" +
 	"\aapplied\x18\x01 \x01(\x04R\aapplied\x12.\n" +
 	"\x06backup\x18\x14 \x01(\v2\x16.distrifs.BackupStatusR\x06backup\x12)\n" +
@@ -1125,7 +1153,8 @@ const file_masters_proto_rawDesc = "" +
 	"\vweb_address\x18\b \x01(\tR\n" +
 	"webAddress\x12\x17\n" +
 	"\aunix_ms\x18\t \x01(\x03R\x06unixMs\x12)\n" +
-	"\x10checkpoint_fault\x18\x1b \x01(\tR\x0fcheckpointFault\x121\n" +
+	"\x10checkpoint_fault\x18\x1b \x01(\tR\x0fcheckpointFault\x12.\n" +
+	"\bhardware\x18  \x01(\v2\x12.distrifs.HardwareR\bhardware\x121\n" +
 	"\bposition\x18\x1f \x01(\v2\x15.distrifs.LogPositionR\bposition\x12!\n" +
 	"\frefused_term\x18\x1e \x01(\x04R\vrefusedTerm\x12\x17\n" +
 	"\async_us\x18\x1a \x01(\x04R\x06syncUs\x12\x12\n" +
@@ -1177,7 +1206,8 @@ var file_masters_proto_goTypes = []any{
 	(*MasterStatus)(nil),          // 14: distrifs.MasterStatus
 	(*LevelRange)(nil),            // 15: distrifs.LevelRange
 	(*BackupStatus)(nil),          // 16: distrifs.BackupStatus
-	(*LogPosition)(nil),           // 17: distrifs.LogPosition
+	(*Hardware)(nil),              // 17: distrifs.Hardware
+	(*LogPosition)(nil),           // 18: distrifs.LogPosition
 }
 var file_masters_proto_depIdxs = []int32{
 	14, // 0: distrifs.ListMastersReply.masters:type_name -> distrifs.MasterStatus
@@ -1186,26 +1216,27 @@ var file_masters_proto_depIdxs = []int32{
 	12, // 3: distrifs.PeerMessage.report:type_name -> distrifs.MemberReport
 	16, // 4: distrifs.MemberReport.backup:type_name -> distrifs.BackupStatus
 	15, // 5: distrifs.MemberReport.levels:type_name -> distrifs.LevelRange
-	17, // 6: distrifs.MemberReport.position:type_name -> distrifs.LogPosition
-	0,  // 7: distrifs.Masters.Watch:input_type -> distrifs.WatchMastersRequest
-	2,  // 8: distrifs.Masters.List:input_type -> distrifs.ListMastersRequest
-	4,  // 9: distrifs.Masters.Join:input_type -> distrifs.JoinMasterRequest
-	6,  // 10: distrifs.Masters.Remove:input_type -> distrifs.RemoveMasterRequest
-	8,  // 11: distrifs.Masters.Transfer:input_type -> distrifs.TransferLeaderRequest
-	10, // 12: distrifs.Peers.Exchange:input_type -> distrifs.PeerMessage
-	10, // 13: distrifs.Peers.Install:input_type -> distrifs.PeerMessage
-	1,  // 14: distrifs.Masters.Watch:output_type -> distrifs.MasterView
-	3,  // 15: distrifs.Masters.List:output_type -> distrifs.ListMastersReply
-	5,  // 16: distrifs.Masters.Join:output_type -> distrifs.JoinMasterReply
-	7,  // 17: distrifs.Masters.Remove:output_type -> distrifs.RemoveMasterReply
-	9,  // 18: distrifs.Masters.Transfer:output_type -> distrifs.TransferLeaderReply
-	13, // 19: distrifs.Peers.Exchange:output_type -> distrifs.PeerReply
-	13, // 20: distrifs.Peers.Install:output_type -> distrifs.PeerReply
-	14, // [14:21] is the sub-list for method output_type
-	7,  // [7:14] is the sub-list for method input_type
-	7,  // [7:7] is the sub-list for extension type_name
-	7,  // [7:7] is the sub-list for extension extendee
-	0,  // [0:7] is the sub-list for field type_name
+	17, // 6: distrifs.MemberReport.hardware:type_name -> distrifs.Hardware
+	18, // 7: distrifs.MemberReport.position:type_name -> distrifs.LogPosition
+	0,  // 8: distrifs.Masters.Watch:input_type -> distrifs.WatchMastersRequest
+	2,  // 9: distrifs.Masters.List:input_type -> distrifs.ListMastersRequest
+	4,  // 10: distrifs.Masters.Join:input_type -> distrifs.JoinMasterRequest
+	6,  // 11: distrifs.Masters.Remove:input_type -> distrifs.RemoveMasterRequest
+	8,  // 12: distrifs.Masters.Transfer:input_type -> distrifs.TransferLeaderRequest
+	10, // 13: distrifs.Peers.Exchange:input_type -> distrifs.PeerMessage
+	10, // 14: distrifs.Peers.Install:input_type -> distrifs.PeerMessage
+	1,  // 15: distrifs.Masters.Watch:output_type -> distrifs.MasterView
+	3,  // 16: distrifs.Masters.List:output_type -> distrifs.ListMastersReply
+	5,  // 17: distrifs.Masters.Join:output_type -> distrifs.JoinMasterReply
+	7,  // 18: distrifs.Masters.Remove:output_type -> distrifs.RemoveMasterReply
+	9,  // 19: distrifs.Masters.Transfer:output_type -> distrifs.TransferLeaderReply
+	13, // 20: distrifs.Peers.Exchange:output_type -> distrifs.PeerReply
+	13, // 21: distrifs.Peers.Install:output_type -> distrifs.PeerReply
+	15, // [15:22] is the sub-list for method output_type
+	8,  // [8:15] is the sub-list for method input_type
+	8,  // [8:8] is the sub-list for extension type_name
+	8,  // [8:8] is the sub-list for extension extendee
+	0,  // [0:8] is the sub-list for field type_name
 }
 
 func init() { file_masters_proto_init() }
