@@ -4956,10 +4956,12 @@ func (x *LinkRequest) GetName() []byte {
 }
 
 type UnlinkRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Caller        *Caller                `protobuf:"bytes,1,opt,name=caller,proto3" json:"caller,omitempty"`
-	Parent        uint64                 `protobuf:"varint,2,opt,name=parent,proto3" json:"parent,omitempty"`
-	Name          []byte                 `protobuf:"bytes,3,opt,name=name,proto3" json:"name,omitempty"`
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Caller *Caller                `protobuf:"bytes,1,opt,name=caller,proto3" json:"caller,omitempty"`
+	Parent uint64                 `protobuf:"varint,2,opt,name=parent,proto3" json:"parent,omitempty"`
+	Name   []byte                 `protobuf:"bytes,3,opt,name=name,proto3" json:"name,omitempty"`
+	// For Rmdir by a caller that manages volumes: quotas, a trash and schedules do not make it Busy.
+	EndSettings   bool `protobuf:"varint,4,opt,name=end_settings,json=endSettings,proto3" json:"end_settings,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5013,6 +5015,13 @@ func (x *UnlinkRequest) GetName() []byte {
 		return x.Name
 	}
 	return nil
+}
+
+func (x *UnlinkRequest) GetEndSettings() bool {
+	if x != nil {
+		return x.EndSettings
+	}
+	return false
 }
 
 type UnlinkReply struct {
@@ -11081,11 +11090,12 @@ const file_master_proto_rawDesc = "" +
 	"\x06caller\x18\x01 \x01(\v2\x10.distrifs.CallerR\x06caller\x12\x14\n" +
 	"\x05inode\x18\x02 \x01(\x04R\x05inode\x12\x16\n" +
 	"\x06parent\x18\x03 \x01(\x04R\x06parent\x12\x12\n" +
-	"\x04name\x18\x04 \x01(\fR\x04name\"e\n" +
+	"\x04name\x18\x04 \x01(\fR\x04name\"\x88\x01\n" +
 	"\rUnlinkRequest\x12(\n" +
 	"\x06caller\x18\x01 \x01(\v2\x10.distrifs.CallerR\x06caller\x12\x16\n" +
 	"\x06parent\x18\x02 \x01(\x04R\x06parent\x12\x12\n" +
-	"\x04name\x18\x03 \x01(\fR\x04name\"\x86\x01\n" +
+	"\x04name\x18\x03 \x01(\fR\x04name\x12!\n" +
+	"\fend_settings\x18\x04 \x01(\bR\vendSettings\"\x86\x01\n" +
 	"\vUnlinkReply\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x14\n" +
 	"\x05nlink\x18\x02 \x01(\rR\x05nlink\x12#\n" +

@@ -658,12 +658,16 @@ func (x *ListSnapshotsRequest) GetSpace() bool {
 }
 
 type ListSnapshotsReply struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Snapshots     []*SnapshotEntry       `protobuf:"bytes,1,rep,name=snapshots,proto3" json:"snapshots,omitempty"`
-	More          bool                   `protobuf:"varint,2,opt,name=more,proto3" json:"more,omitempty"` // ask again, after the last id
-	Schedules     []*SnapshotSchedule    `protobuf:"bytes,3,rep,name=schedules,proto3" json:"schedules,omitempty"`
-	Closed        bool                   `protobuf:"varint,4,opt,name=closed,proto3" json:"closed,omitempty"`                              // the volume's snapshots are closed to users
-	ClosedAbove   bool                   `protobuf:"varint,5,opt,name=closed_above,json=closedAbove,proto3" json:"closed_above,omitempty"` // those of a volume around the directory are, which includes it
+	state       protoimpl.MessageState `protogen:"open.v1"`
+	Snapshots   []*SnapshotEntry       `protobuf:"bytes,1,rep,name=snapshots,proto3" json:"snapshots,omitempty"`
+	More        bool                   `protobuf:"varint,2,opt,name=more,proto3" json:"more,omitempty"` // ask again, after the last id
+	Schedules   []*SnapshotSchedule    `protobuf:"bytes,3,rep,name=schedules,proto3" json:"schedules,omitempty"`
+	Closed      bool                   `protobuf:"varint,4,opt,name=closed,proto3" json:"closed,omitempty"`                              // the volume's snapshots are closed to users
+	ClosedAbove bool                   `protobuf:"varint,5,opt,name=closed_above,json=closedAbove,proto3" json:"closed_above,omitempty"` // those of a volume around the directory are, which includes it
+	// For a directory without snapshots of its own: its copies in those of the volumes around it, as
+	// far as the caller can reach them. The oldest come first, and are left out of a full reply.
+	Copies        []*DirectoryCopy `protobuf:"bytes,6,rep,name=copies,proto3" json:"copies,omitempty"`
+	OmittedCopies uint32           `protobuf:"varint,7,opt,name=omitted_copies,json=omittedCopies,proto3" json:"omitted_copies,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -733,6 +737,81 @@ func (x *ListSnapshotsReply) GetClosedAbove() bool {
 	return false
 }
 
+func (x *ListSnapshotsReply) GetCopies() []*DirectoryCopy {
+	if x != nil {
+		return x.Copies
+	}
+	return nil
+}
+
+func (x *ListSnapshotsReply) GetOmittedCopies() uint32 {
+	if x != nil {
+		return x.OmittedCopies
+	}
+	return 0
+}
+
+// DirectoryCopy is a directory as a snapshot of a volume around it has it.
+type DirectoryCopy struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Snapshot      string                 `protobuf:"bytes,1,opt,name=snapshot,proto3" json:"snapshot,omitempty"`            // its name
+	UnixNs        int64                  `protobuf:"varint,2,opt,name=unix_ns,json=unixNs,proto3" json:"unix_ns,omitempty"` // the instant that it shows
+	Path          []byte                 `protobuf:"bytes,3,opt,name=path,proto3" json:"path,omitempty"`                    // in the cluster
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DirectoryCopy) Reset() {
+	*x = DirectoryCopy{}
+	mi := &file_snapshotadmin_proto_msgTypes[11]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DirectoryCopy) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DirectoryCopy) ProtoMessage() {}
+
+func (x *DirectoryCopy) ProtoReflect() protoreflect.Message {
+	mi := &file_snapshotadmin_proto_msgTypes[11]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DirectoryCopy.ProtoReflect.Descriptor instead.
+func (*DirectoryCopy) Descriptor() ([]byte, []int) {
+	return file_snapshotadmin_proto_rawDescGZIP(), []int{11}
+}
+
+func (x *DirectoryCopy) GetSnapshot() string {
+	if x != nil {
+		return x.Snapshot
+	}
+	return ""
+}
+
+func (x *DirectoryCopy) GetUnixNs() int64 {
+	if x != nil {
+		return x.UnixNs
+	}
+	return 0
+}
+
+func (x *DirectoryCopy) GetPath() []byte {
+	if x != nil {
+		return x.Path
+	}
+	return nil
+}
+
 // SnapshotSchedule is a rule that takes a snapshot in each interval since 1970, in UTC.
 type SnapshotSchedule struct {
 	state        protoimpl.MessageState `protogen:"open.v1"`
@@ -750,7 +829,7 @@ type SnapshotSchedule struct {
 
 func (x *SnapshotSchedule) Reset() {
 	*x = SnapshotSchedule{}
-	mi := &file_snapshotadmin_proto_msgTypes[11]
+	mi := &file_snapshotadmin_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -762,7 +841,7 @@ func (x *SnapshotSchedule) String() string {
 func (*SnapshotSchedule) ProtoMessage() {}
 
 func (x *SnapshotSchedule) ProtoReflect() protoreflect.Message {
-	mi := &file_snapshotadmin_proto_msgTypes[11]
+	mi := &file_snapshotadmin_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -775,7 +854,7 @@ func (x *SnapshotSchedule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotSchedule.ProtoReflect.Descriptor instead.
 func (*SnapshotSchedule) Descriptor() ([]byte, []int) {
-	return file_snapshotadmin_proto_rawDescGZIP(), []int{11}
+	return file_snapshotadmin_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *SnapshotSchedule) GetEverySeconds() uint32 {
@@ -839,7 +918,7 @@ type SetScheduleRequest struct {
 
 func (x *SetScheduleRequest) Reset() {
 	*x = SetScheduleRequest{}
-	mi := &file_snapshotadmin_proto_msgTypes[12]
+	mi := &file_snapshotadmin_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -851,7 +930,7 @@ func (x *SetScheduleRequest) String() string {
 func (*SetScheduleRequest) ProtoMessage() {}
 
 func (x *SetScheduleRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_snapshotadmin_proto_msgTypes[12]
+	mi := &file_snapshotadmin_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -864,7 +943,7 @@ func (x *SetScheduleRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetScheduleRequest.ProtoReflect.Descriptor instead.
 func (*SetScheduleRequest) Descriptor() ([]byte, []int) {
-	return file_snapshotadmin_proto_rawDescGZIP(), []int{12}
+	return file_snapshotadmin_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *SetScheduleRequest) GetCaller() *Caller {
@@ -904,7 +983,7 @@ type SetScheduleReply struct {
 
 func (x *SetScheduleReply) Reset() {
 	*x = SetScheduleReply{}
-	mi := &file_snapshotadmin_proto_msgTypes[13]
+	mi := &file_snapshotadmin_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -916,7 +995,7 @@ func (x *SetScheduleReply) String() string {
 func (*SetScheduleReply) ProtoMessage() {}
 
 func (x *SetScheduleReply) ProtoReflect() protoreflect.Message {
-	mi := &file_snapshotadmin_proto_msgTypes[13]
+	mi := &file_snapshotadmin_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -929,7 +1008,7 @@ func (x *SetScheduleReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetScheduleReply.ProtoReflect.Descriptor instead.
 func (*SetScheduleReply) Descriptor() ([]byte, []int) {
-	return file_snapshotadmin_proto_rawDescGZIP(), []int{13}
+	return file_snapshotadmin_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *SetScheduleReply) GetMade() bool {
@@ -951,7 +1030,7 @@ type LockVolumeRequest struct {
 
 func (x *LockVolumeRequest) Reset() {
 	*x = LockVolumeRequest{}
-	mi := &file_snapshotadmin_proto_msgTypes[14]
+	mi := &file_snapshotadmin_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -963,7 +1042,7 @@ func (x *LockVolumeRequest) String() string {
 func (*LockVolumeRequest) ProtoMessage() {}
 
 func (x *LockVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_snapshotadmin_proto_msgTypes[14]
+	mi := &file_snapshotadmin_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -976,7 +1055,7 @@ func (x *LockVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LockVolumeRequest.ProtoReflect.Descriptor instead.
 func (*LockVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_snapshotadmin_proto_rawDescGZIP(), []int{14}
+	return file_snapshotadmin_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *LockVolumeRequest) GetCaller() *Caller {
@@ -1016,7 +1095,7 @@ type LockVolumeReply struct {
 
 func (x *LockVolumeReply) Reset() {
 	*x = LockVolumeReply{}
-	mi := &file_snapshotadmin_proto_msgTypes[15]
+	mi := &file_snapshotadmin_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1028,7 +1107,7 @@ func (x *LockVolumeReply) String() string {
 func (*LockVolumeReply) ProtoMessage() {}
 
 func (x *LockVolumeReply) ProtoReflect() protoreflect.Message {
-	mi := &file_snapshotadmin_proto_msgTypes[15]
+	mi := &file_snapshotadmin_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1041,7 +1120,7 @@ func (x *LockVolumeReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LockVolumeReply.ProtoReflect.Descriptor instead.
 func (*LockVolumeReply) Descriptor() ([]byte, []int) {
-	return file_snapshotadmin_proto_rawDescGZIP(), []int{15}
+	return file_snapshotadmin_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *LockVolumeReply) GetVolume() uint32 {
@@ -1061,7 +1140,7 @@ type UnlockVolumeRequest struct {
 
 func (x *UnlockVolumeRequest) Reset() {
 	*x = UnlockVolumeRequest{}
-	mi := &file_snapshotadmin_proto_msgTypes[16]
+	mi := &file_snapshotadmin_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1073,7 +1152,7 @@ func (x *UnlockVolumeRequest) String() string {
 func (*UnlockVolumeRequest) ProtoMessage() {}
 
 func (x *UnlockVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_snapshotadmin_proto_msgTypes[16]
+	mi := &file_snapshotadmin_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1086,7 +1165,7 @@ func (x *UnlockVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnlockVolumeRequest.ProtoReflect.Descriptor instead.
 func (*UnlockVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_snapshotadmin_proto_rawDescGZIP(), []int{16}
+	return file_snapshotadmin_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *UnlockVolumeRequest) GetCaller() *Caller {
@@ -1112,7 +1191,7 @@ type UnlockVolumeReply struct {
 
 func (x *UnlockVolumeReply) Reset() {
 	*x = UnlockVolumeReply{}
-	mi := &file_snapshotadmin_proto_msgTypes[17]
+	mi := &file_snapshotadmin_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1124,7 +1203,7 @@ func (x *UnlockVolumeReply) String() string {
 func (*UnlockVolumeReply) ProtoMessage() {}
 
 func (x *UnlockVolumeReply) ProtoReflect() protoreflect.Message {
-	mi := &file_snapshotadmin_proto_msgTypes[17]
+	mi := &file_snapshotadmin_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1137,7 +1216,7 @@ func (x *UnlockVolumeReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnlockVolumeReply.ProtoReflect.Descriptor instead.
 func (*UnlockVolumeReply) Descriptor() ([]byte, []int) {
-	return file_snapshotadmin_proto_rawDescGZIP(), []int{17}
+	return file_snapshotadmin_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *UnlockVolumeReply) GetNotHeld() bool {
@@ -1196,13 +1275,19 @@ const file_snapshotadmin_proto_rawDesc = "" +
 	"\x06caller\x18\x01 \x01(\v2\x10.distrifs.CallerR\x06caller\x12\x12\n" +
 	"\x04path\x18\x02 \x01(\fR\x04path\x12\x14\n" +
 	"\x05after\x18\x03 \x01(\rR\x05after\x12\x14\n" +
-	"\x05space\x18\x04 \x01(\bR\x05space\"\xd4\x01\n" +
+	"\x05space\x18\x04 \x01(\bR\x05space\"\xac\x02\n" +
 	"\x12ListSnapshotsReply\x125\n" +
 	"\tsnapshots\x18\x01 \x03(\v2\x17.distrifs.SnapshotEntryR\tsnapshots\x12\x12\n" +
 	"\x04more\x18\x02 \x01(\bR\x04more\x128\n" +
 	"\tschedules\x18\x03 \x03(\v2\x1a.distrifs.SnapshotScheduleR\tschedules\x12\x16\n" +
 	"\x06closed\x18\x04 \x01(\bR\x06closed\x12!\n" +
-	"\fclosed_above\x18\x05 \x01(\bR\vclosedAbove\"\xb1\x01\n" +
+	"\fclosed_above\x18\x05 \x01(\bR\vclosedAbove\x12/\n" +
+	"\x06copies\x18\x06 \x03(\v2\x17.distrifs.DirectoryCopyR\x06copies\x12%\n" +
+	"\x0eomitted_copies\x18\a \x01(\rR\romittedCopies\"X\n" +
+	"\rDirectoryCopy\x12\x1a\n" +
+	"\bsnapshot\x18\x01 \x01(\tR\bsnapshot\x12\x17\n" +
+	"\aunix_ns\x18\x02 \x01(\x03R\x06unixNs\x12\x12\n" +
+	"\x04path\x18\x03 \x01(\fR\x04path\"\xb1\x01\n" +
 	"\x10SnapshotSchedule\x12#\n" +
 	"\revery_seconds\x18\x01 \x01(\rR\feverySeconds\x12\x12\n" +
 	"\x04keep\x18\x02 \x01(\rR\x04keep\x12\x14\n" +
@@ -1255,7 +1340,7 @@ func file_snapshotadmin_proto_rawDescGZIP() []byte {
 	return file_snapshotadmin_proto_rawDescData
 }
 
-var file_snapshotadmin_proto_msgTypes = make([]protoimpl.MessageInfo, 18)
+var file_snapshotadmin_proto_msgTypes = make([]protoimpl.MessageInfo, 19)
 var file_snapshotadmin_proto_goTypes = []any{
 	(*SetScheduleAtRequest)(nil),     // 0: distrifs.SetScheduleAtRequest
 	(*SetSnapshotAccessRequest)(nil), // 1: distrifs.SetSnapshotAccessRequest
@@ -1268,50 +1353,52 @@ var file_snapshotadmin_proto_goTypes = []any{
 	(*DeleteSnapshotReply)(nil),      // 8: distrifs.DeleteSnapshotReply
 	(*ListSnapshotsRequest)(nil),     // 9: distrifs.ListSnapshotsRequest
 	(*ListSnapshotsReply)(nil),       // 10: distrifs.ListSnapshotsReply
-	(*SnapshotSchedule)(nil),         // 11: distrifs.SnapshotSchedule
-	(*SetScheduleRequest)(nil),       // 12: distrifs.SetScheduleRequest
-	(*SetScheduleReply)(nil),         // 13: distrifs.SetScheduleReply
-	(*LockVolumeRequest)(nil),        // 14: distrifs.LockVolumeRequest
-	(*LockVolumeReply)(nil),          // 15: distrifs.LockVolumeReply
-	(*UnlockVolumeRequest)(nil),      // 16: distrifs.UnlockVolumeRequest
-	(*UnlockVolumeReply)(nil),        // 17: distrifs.UnlockVolumeReply
-	(*Caller)(nil),                   // 18: distrifs.Caller
+	(*DirectoryCopy)(nil),            // 11: distrifs.DirectoryCopy
+	(*SnapshotSchedule)(nil),         // 12: distrifs.SnapshotSchedule
+	(*SetScheduleRequest)(nil),       // 13: distrifs.SetScheduleRequest
+	(*SetScheduleReply)(nil),         // 14: distrifs.SetScheduleReply
+	(*LockVolumeRequest)(nil),        // 15: distrifs.LockVolumeRequest
+	(*LockVolumeReply)(nil),          // 16: distrifs.LockVolumeReply
+	(*UnlockVolumeRequest)(nil),      // 17: distrifs.UnlockVolumeRequest
+	(*UnlockVolumeReply)(nil),        // 18: distrifs.UnlockVolumeReply
+	(*Caller)(nil),                   // 19: distrifs.Caller
 }
 var file_snapshotadmin_proto_depIdxs = []int32{
-	18, // 0: distrifs.SetScheduleAtRequest.caller:type_name -> distrifs.Caller
-	11, // 1: distrifs.SetScheduleAtRequest.rule:type_name -> distrifs.SnapshotSchedule
-	18, // 2: distrifs.SetSnapshotAccessRequest.caller:type_name -> distrifs.Caller
-	18, // 3: distrifs.CreateSnapshotRequest.caller:type_name -> distrifs.Caller
+	19, // 0: distrifs.SetScheduleAtRequest.caller:type_name -> distrifs.Caller
+	12, // 1: distrifs.SetScheduleAtRequest.rule:type_name -> distrifs.SnapshotSchedule
+	19, // 2: distrifs.SetSnapshotAccessRequest.caller:type_name -> distrifs.Caller
+	19, // 3: distrifs.CreateSnapshotRequest.caller:type_name -> distrifs.Caller
 	3,  // 4: distrifs.CreateSnapshotReply.snapshot:type_name -> distrifs.SnapshotEntry
 	6,  // 5: distrifs.CreateSnapshotReply.affected:type_name -> distrifs.AffectedFile
-	18, // 6: distrifs.DeleteSnapshotRequest.caller:type_name -> distrifs.Caller
-	18, // 7: distrifs.ListSnapshotsRequest.caller:type_name -> distrifs.Caller
+	19, // 6: distrifs.DeleteSnapshotRequest.caller:type_name -> distrifs.Caller
+	19, // 7: distrifs.ListSnapshotsRequest.caller:type_name -> distrifs.Caller
 	3,  // 8: distrifs.ListSnapshotsReply.snapshots:type_name -> distrifs.SnapshotEntry
-	11, // 9: distrifs.ListSnapshotsReply.schedules:type_name -> distrifs.SnapshotSchedule
-	18, // 10: distrifs.SetScheduleRequest.caller:type_name -> distrifs.Caller
-	18, // 11: distrifs.LockVolumeRequest.caller:type_name -> distrifs.Caller
-	18, // 12: distrifs.UnlockVolumeRequest.caller:type_name -> distrifs.Caller
-	4,  // 13: distrifs.SnapshotAdmin.CreateSnapshot:input_type -> distrifs.CreateSnapshotRequest
-	7,  // 14: distrifs.SnapshotAdmin.DeleteSnapshot:input_type -> distrifs.DeleteSnapshotRequest
-	9,  // 15: distrifs.SnapshotAdmin.ListSnapshots:input_type -> distrifs.ListSnapshotsRequest
-	12, // 16: distrifs.SnapshotAdmin.SetSchedule:input_type -> distrifs.SetScheduleRequest
-	14, // 17: distrifs.SnapshotAdmin.LockVolume:input_type -> distrifs.LockVolumeRequest
-	16, // 18: distrifs.SnapshotAdmin.UnlockVolume:input_type -> distrifs.UnlockVolumeRequest
-	1,  // 19: distrifs.SnapshotAccess.SetSnapshotAccess:input_type -> distrifs.SetSnapshotAccessRequest
-	0,  // 20: distrifs.Schedules.SetScheduleAt:input_type -> distrifs.SetScheduleAtRequest
-	5,  // 21: distrifs.SnapshotAdmin.CreateSnapshot:output_type -> distrifs.CreateSnapshotReply
-	8,  // 22: distrifs.SnapshotAdmin.DeleteSnapshot:output_type -> distrifs.DeleteSnapshotReply
-	10, // 23: distrifs.SnapshotAdmin.ListSnapshots:output_type -> distrifs.ListSnapshotsReply
-	13, // 24: distrifs.SnapshotAdmin.SetSchedule:output_type -> distrifs.SetScheduleReply
-	15, // 25: distrifs.SnapshotAdmin.LockVolume:output_type -> distrifs.LockVolumeReply
-	17, // 26: distrifs.SnapshotAdmin.UnlockVolume:output_type -> distrifs.UnlockVolumeReply
-	2,  // 27: distrifs.SnapshotAccess.SetSnapshotAccess:output_type -> distrifs.SetSnapshotAccessReply
-	13, // 28: distrifs.Schedules.SetScheduleAt:output_type -> distrifs.SetScheduleReply
-	21, // [21:29] is the sub-list for method output_type
-	13, // [13:21] is the sub-list for method input_type
-	13, // [13:13] is the sub-list for extension type_name
-	13, // [13:13] is the sub-list for extension extendee
-	0,  // [0:13] is the sub-list for field type_name
+	12, // 9: distrifs.ListSnapshotsReply.schedules:type_name -> distrifs.SnapshotSchedule
+	11, // 10: distrifs.ListSnapshotsReply.copies:type_name -> distrifs.DirectoryCopy
+	19, // 11: distrifs.SetScheduleRequest.caller:type_name -> distrifs.Caller
+	19, // 12: distrifs.LockVolumeRequest.caller:type_name -> distrifs.Caller
+	19, // 13: distrifs.UnlockVolumeRequest.caller:type_name -> distrifs.Caller
+	4,  // 14: distrifs.SnapshotAdmin.CreateSnapshot:input_type -> distrifs.CreateSnapshotRequest
+	7,  // 15: distrifs.SnapshotAdmin.DeleteSnapshot:input_type -> distrifs.DeleteSnapshotRequest
+	9,  // 16: distrifs.SnapshotAdmin.ListSnapshots:input_type -> distrifs.ListSnapshotsRequest
+	13, // 17: distrifs.SnapshotAdmin.SetSchedule:input_type -> distrifs.SetScheduleRequest
+	15, // 18: distrifs.SnapshotAdmin.LockVolume:input_type -> distrifs.LockVolumeRequest
+	17, // 19: distrifs.SnapshotAdmin.UnlockVolume:input_type -> distrifs.UnlockVolumeRequest
+	1,  // 20: distrifs.SnapshotAccess.SetSnapshotAccess:input_type -> distrifs.SetSnapshotAccessRequest
+	0,  // 21: distrifs.Schedules.SetScheduleAt:input_type -> distrifs.SetScheduleAtRequest
+	5,  // 22: distrifs.SnapshotAdmin.CreateSnapshot:output_type -> distrifs.CreateSnapshotReply
+	8,  // 23: distrifs.SnapshotAdmin.DeleteSnapshot:output_type -> distrifs.DeleteSnapshotReply
+	10, // 24: distrifs.SnapshotAdmin.ListSnapshots:output_type -> distrifs.ListSnapshotsReply
+	14, // 25: distrifs.SnapshotAdmin.SetSchedule:output_type -> distrifs.SetScheduleReply
+	16, // 26: distrifs.SnapshotAdmin.LockVolume:output_type -> distrifs.LockVolumeReply
+	18, // 27: distrifs.SnapshotAdmin.UnlockVolume:output_type -> distrifs.UnlockVolumeReply
+	2,  // 28: distrifs.SnapshotAccess.SetSnapshotAccess:output_type -> distrifs.SetSnapshotAccessReply
+	14, // 29: distrifs.Schedules.SetScheduleAt:output_type -> distrifs.SetScheduleReply
+	22, // [22:30] is the sub-list for method output_type
+	14, // [14:22] is the sub-list for method input_type
+	14, // [14:14] is the sub-list for extension type_name
+	14, // [14:14] is the sub-list for extension extendee
+	0,  // [0:14] is the sub-list for field type_name
 }
 
 func init() { file_snapshotadmin_proto_init() }
@@ -1326,7 +1413,7 @@ func file_snapshotadmin_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_snapshotadmin_proto_rawDesc), len(file_snapshotadmin_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   18,
+			NumMessages:   19,
 			NumExtensions: 0,
 			NumServices:   3,
 		},

@@ -310,6 +310,7 @@ type DiffChange struct {
 	LiveParent    uint64                 `protobuf:"varint,9,opt,name=live_parent,json=liveParent,proto3" json:"live_parent,omitempty"`
 	OwnPolicy     bool                   `protobuf:"varint,10,opt,name=own_policy,json=ownPolicy,proto3" json:"own_policy,omitempty"`
 	Recovered     bool                   `protobuf:"varint,11,opt,name=recovered,proto3" json:"recovered,omitempty"`
+	Writer        string                 `protobuf:"bytes,12,opt,name=writer,proto3" json:"writer,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -419,6 +420,13 @@ func (x *DiffChange) GetRecovered() bool {
 		return x.Recovered
 	}
 	return false
+}
+
+func (x *DiffChange) GetWriter() string {
+	if x != nil {
+		return x.Writer
+	}
+	return ""
 }
 
 type ListReflinksRequest struct {
@@ -776,7 +784,7 @@ const file_snapshotdiff_proto_rawDesc = "" +
 	"\awalking\x18\x03 \x01(\bR\awalking\x12\x12\n" +
 	"\x04slot\x18\x04 \x01(\rR\x04slot\x12\x16\n" +
 	"\x06cookie\x18\x05 \x01(\x04R\x06cookie\x12\x18\n" +
-	"\aunnamed\x18\x06 \x01(\x04R\aunnamed\"\x84\x03\n" +
+	"\aunnamed\x18\x06 \x01(\x04R\aunnamed\"\x9c\x03\n" +
 	"\n" +
 	"DiffChange\x12-\n" +
 	"\x04kind\x18\x01 \x01(\x0e2\x19.distrifs.DiffChange.KindR\x04kind\x12\x12\n" +
@@ -792,7 +800,8 @@ const file_snapshotdiff_proto_rawDesc = "" +
 	"\n" +
 	"own_policy\x18\n" +
 	" \x01(\bR\townPolicy\x12\x1c\n" +
-	"\trecovered\x18\v \x01(\bR\trecovered\"9\n" +
+	"\trecovered\x18\v \x01(\bR\trecovered\x12\x16\n" +
+	"\x06writer\x18\f \x01(\tR\x06writer\"9\n" +
 	"\x04Kind\x12\v\n" +
 	"\aUNKNOWN\x10\x00\x12\v\n" +
 	"\aREMOVED\x10\x01\x12\t\n" +
