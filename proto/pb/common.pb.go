@@ -579,6 +579,7 @@ type ChunkLocation struct {
 	ChainToken    []byte                 `protobuf:"bytes,9,opt,name=chain_token,json=chainToken,proto3" json:"chain_token,omitempty"` // likewise for this chain, to write and sync or only to sync
 	Coding        *Coding                `protobuf:"bytes,10,opt,name=coding,proto3" json:"coding,omitempty"`                          // present: the chain is empty, and the chunk is committed, shared and durable
 	Fence         uint32                 `protobuf:"varint,11,opt,name=fence,proto3" json:"fence,omitempty"`                           // a proto.Fence, to be sent with writes and syncs
+	Lost          bool                   `protobuf:"varint,12,opt,name=lost,proto3" json:"lost,omitempty"`                             // no chunkserver has it or can bring it back; only for the first index that is asked for
 	Changed       bool                   `protobuf:"varint,244,opt,name=changed,proto3" json:"changed,omitempty"`                      // it changed after the backup that the master was restored from: it has no addresses
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -689,6 +690,13 @@ func (x *ChunkLocation) GetFence() uint32 {
 		return x.Fence
 	}
 	return 0
+}
+
+func (x *ChunkLocation) GetLost() bool {
+	if x != nil {
+		return x.Lost
+	}
+	return false
 }
 
 func (x *ChunkLocation) GetChanged() bool {
@@ -1081,7 +1089,7 @@ const file_common_proto_rawDesc = "" +
 	"\x0flive_generation\x18n \x01(\rR\x0eliveGeneration\"7\n" +
 	"\aReplica\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\rR\x04node\x12\x18\n" +
-	"\aaddress\x18\x02 \x01(\tR\aaddress\"\xe5\x02\n" +
+	"\aaddress\x18\x02 \x01(\tR\aaddress\"\xf9\x02\n" +
 	"\rChunkLocation\x12\x14\n" +
 	"\x05index\x18\x01 \x01(\x04R\x05index\x12\x14\n" +
 	"\x05chunk\x18\x02 \x01(\x04R\x05chunk\x12\x18\n" +
@@ -1096,7 +1104,8 @@ const file_common_proto_rawDesc = "" +
 	"chainToken\x12(\n" +
 	"\x06coding\x18\n" +
 	" \x01(\v2\x10.distrifs.CodingR\x06coding\x12\x14\n" +
-	"\x05fence\x18\v \x01(\rR\x05fence\x12\x19\n" +
+	"\x05fence\x18\v \x01(\rR\x05fence\x12\x12\n" +
+	"\x04lost\x18\f \x01(\bR\x04lost\x12\x19\n" +
 	"\achanged\x18\xf4\x01 \x01(\bR\achanged\"\xd1\x01\n" +
 	"\x06Coding\x12\x12\n" +
 	"\x04data\x18\x01 \x01(\rR\x04data\x12\x16\n" +
