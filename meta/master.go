@@ -146,6 +146,7 @@ func (m *Master) start() (err error) {
 	m.source.Announce(m.cluster, m.security.Policy().State)              // before the first connection to a peer
 	m.tasks.Go(func(context.Context) { _ = m.lobby.Serve(creds.lobby) }) // it ends only by closeGate
 	m.tasks.Go(func(ctx context.Context) { <-ctx.Done(); m.closeGate() })
+	m.reportHardware()
 	m.tasks.Go(m.security.Run)
 	m.tasks.Go(func(context.Context) { peers.Run() })
 	m.tasks.Go(m.lead)

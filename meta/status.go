@@ -4,6 +4,8 @@ import (
 	"context"
 	"time"
 
+	"github.com/distrifs/distrifs/internal/disk"
+	"github.com/distrifs/distrifs/internal/hardware"
 	"github.com/distrifs/distrifs/internal/printable"
 	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/meta/internal/coherence"
@@ -37,6 +39,12 @@ func (m *Master) addOwnStatus(reply *pb.StatusReply) *pb.StatusReply {
 		reply.Address = *address
 	}
 	return reply
+}
+
+func (m *Master) reportHardware() {
+	if info, err := disk.Describe(m.cfg.FS, m.cfg.Dir); err == nil && info.Device != 0 {
+		m.node.SetHardware(hardware.Of(m.cfg.Dir, info.Device))
+	}
 }
 
 // reportSaves keeps the other masters informed of this one's backups and checkpoints, because any of

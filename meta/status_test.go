@@ -19,7 +19,9 @@ func wantProblems(t *testing.T, s *pb.StatusReply, want ...string) string {
 	v := diagnosis.Of(s, time.Now())
 	var codes []string
 	for _, p := range v.Problems {
-		codes = append(codes, p.Code)
+		if !slices.Contains([]string{"shared_host", "single_master", "open_cluster"}, p.Code) { // true of the harness
+			codes = append(codes, p.Code)
+		}
 	}
 	if !slices.Equal(codes, want) {
 		t.Errorf("the verdict is %v, want %v", v, want)

@@ -54,15 +54,16 @@ func NoLeader(reason string) Verdict {
 
 // Of judges a status.
 func Of(s *pb.StatusReply, now time.Time) Verdict {
-	j := &judge{s, []Problem{}}
+	j := &judge{StatusReply: s, problems: []Problem{}}
 	j.service()
-	j.chunkservers()                    // causes before their effects
-	if !j.has("awaited_chunkservers") { // until then, what seems to be lacking may only be unreported
+	j.chunkservers()                            // causes before their effects
+	if !slices.ContainsFunc(s.Nodes, Awaited) { // until then, what seems to be lacking may only be unreported
 		j.chunks()
 		j.writes()
 		j.reserve()
 		j.policies()
 	}
+	j.exposure()
 	j.singleReplicas()
 	j.disks()
 	j.masters()
@@ -89,7 +90,8 @@ func Of(s *pb.StatusReply, now time.Time) Verdict {
 
 type judge struct {
 	*pb.StatusReply
-	problems []Problem
+	problems  []Problem
+	exposures []string // see Exposures
 }
 
 func (j *judge) add(severity Severity, code, summary, remedy string) {
@@ -104,6 +106,8 @@ func (j *judge) headline(worst Severity) string {
 	switch {
 	case j.has("stale_directory", "restore_pending"):
 		return "The master is not serving clients."
+	case j.refusesAll():
+		return "No chunkserver is in service, because the master refuses them."
 	case j.has("missing_chunks") && j.onlyKeptMissing():
 		return "No live file is missing data, but some data in snapshots or the trash is unavailable."
 	case j.has("missing_chunks"):
@@ -121,14 +125,12 @@ func (j *judge) headline(worst Severity) string {
 		return "Your data is available, but some of it has too few replicas."
 	case j.has("safe_mode", "awaited_chunkservers") || slices.ContainsFunc(j.Nodes, unreported):
 		return "The master is still finding out which replicas exist."
-	case worst > OK && j.hasSingleCopies():
+	case worst > OK && (len(j.exposures) > 0 || j.has("misplaced", "diverged_chunks")):
 		return "Your data is available, but the cluster needs attention."
 	case worst > OK:
 		return "Your data is safe, but the cluster needs attention."
-	case j.Replicas == 1 && len(j.Policies.GetInUse()) <= 1:
-		return "Everything works, but data has only one replica."
-	case j.hasSingleCopies():
-		return "Everything works, but some data has only one replica."
+	case len(j.exposures) > 0:
+		return "Everything works, but " + j.exposures[0] + "."
 	}
 	return "Your data is safe."
 }
@@ -145,10 +147,27 @@ func (j *judge) service() {
 	if j.LogFault != "" {
 		j.add(Critical, "log_fault", "The master accepts no changes: "+j.LogFault, "Free space on the master's disk; it then resumes by itself.")
 	}
+	j.refusals() // waiting does not end them
 	if j.SafeMode {
 		j.add(Warning, "safe_mode", "Repair and deletion are paused until enough chunks have been reported.",
 			"This ends by itself after a start. Start any chunkserver that is down.")
 	}
+}
+
+func (j *judge) refusals() {
+	summary := listed(j.Refused, "chunkserver is refused", "chunkservers are refused",
+		func(r *pb.RefusedNode) string { return r.Address + " (" + r.Reason + ")" })
+	if j.refusesAll() {
+		j.add(Critical, "refused_chunkservers", summary, "Remove the stated cause.")
+	} else if len(j.Refused) > 0 {
+		j.add(Warning, "refused_chunkservers", summary, "Remove the stated cause, or stop the chunkserver.")
+	}
+}
+
+// refusesAll reports whether every chunkserver that has called is refused. Others that a new leader
+// awaits may still come.
+func (j *judge) refusesAll() bool {
+	return len(j.Refused) > 0 && !slices.ContainsFunc(j.Nodes, (*pb.NodeStatus).GetAlive) && len(j.Refused) >= len(filter(j.Nodes, Awaited))
 }
 
 func (j *judge) chunks() {
@@ -282,17 +301,13 @@ func (j *judge) chunkservers() {
 		j.add(Warning, "dead_chunkservers", listed(dead, "chunkserver is down", "chunkservers are down", nodeName),
 			"Start each one again. If one is gone for good, "+first+"run 'distrifs decommission NODE'.")
 	}
-	if awaited := filter(j.Nodes, Awaited); len(awaited) > 0 {
+	if awaited := filter(j.Nodes, Awaited); len(awaited) > 0 && !j.refusesAll() {
 		j.add(Warning, "awaited_chunkservers", listed(awaited, "chunkserver has yet to reach the new leader", "chunkservers have yet to reach the new leader", nodeName),
 			"Check again in a few seconds.")
 	}
 	if cut := filter(j.Nodes, Unreachable); len(cut) > 0 {
 		j.add(Warning, "unreachable_chunkservers", listed(cut, "chunkserver sends heartbeats but cannot exchange data", "chunkservers send heartbeats but cannot exchange data", nodeName),
 			"Check each one's MTU, switch port, firewall and advertised address. It is avoided until other chunkservers reach it again.")
-	}
-	if len(j.Refused) > 0 {
-		j.add(Warning, "refused_chunkservers", listed(j.Refused, "chunkserver is refused", "chunkservers are refused",
-			func(r *pb.RefusedNode) string { return r.Address + " (" + r.Reason + ")" }), "Remove the stated cause, or stop the chunkserver.")
 	}
 	if stale := filter(j.Nodes, func(n *pb.NodeStatus) bool { return n.Alive && n.Process.GetRefusedReload() != "" }); len(stale) > 0 {
 		j.add(Warning, "refused_reload", listed(stale, "chunkserver has refused its new settings", "chunkservers have refused their new settings",
@@ -358,7 +373,7 @@ func (j *judge) masters() {
 		j.add(Warning, "unreachable_masters", listed(down, "master is unreachable", "masters are unreachable", (*pb.MasterStatus).GetAddress),
 			"Start each one again: the cluster stops without a majority. If one is gone for good, run 'distrifs masters remove ADDR'.")
 	}
-	if voters := filter(j.Masters, func(m *pb.MasterStatus) bool { return m.Role == "leader" || m.Role == "follower" }); len(voters) == 2 {
+	if voters := filter(j.Masters, isVoter); len(voters) == 2 {
 		j.add(Warning, "two_masters", "The group has two voting masters, so the loss of either stops the cluster.",
 			"Add a third with 'distrifs setup --join' or 'distrifs-master --join'.")
 	}
@@ -409,7 +424,7 @@ func (j *judge) moves() {
 
 func (j *judge) conversions() {
 	switch lines := Conversions(j.StatusReply); {
-	case j.Policies.GetBlocked() > 0 && !j.has("awaited_chunkservers"):
+	case j.Policies.GetBlocked() > 0 && !slices.ContainsFunc(j.Nodes, Awaited):
 		j.add(Warning, "policy_blocked", "A conversion cannot finish: "+strings.Join(lines, "; ")+".", j.placementRemedy()+" Or set another policy.")
 	case len(lines) > 0:
 		j.add(OK, "policy_conversion", "Converting: "+strings.Join(lines, "; ")+".",

@@ -81,7 +81,7 @@ func TestVerdicts(t *testing.T) {
 		{func(s *status) { s.Usable = &pb.UsableSpace{TotalBytes: 1000, FreeBytes: 99} }, Warning, "low_space", true},
 		{func(s *status) { s.Chunks.UnderReplicated = 1 }, Warning, "under_replicated", false},
 		{func(s *status) { s.Chunks.Missing, s.SafeMode = 1, true }, Critical, "missing_chunks safe_mode", false},
-		{func(s *status) { s.Chunks.CorruptReplicas, s.Chunks.Misplaced = 1, 1 }, Warning, "corrupt_replicas misplaced", true},
+		{func(s *status) { s.Chunks.CorruptReplicas, s.Chunks.Misplaced = 1, 1 }, Warning, "corrupt_replicas misplaced", false},
 		{func(s *status) { s.Chunks.UnderReplicated, s.Chunks.Coding = 2, &pb.CodingStatus{Degraded: 2} }, Warning, "under_replicated", false},
 		{func(s *status) { s.Chunks.Missing, s.Chunks.Coding = 1, &pb.CodingStatus{Lost: 1} }, Critical, "missing_chunks", false},
 		{func(s *status) { s.Policies = &pb.PolicyStatus{Converting: &pb.PolicyAmount{Chunks: 1}} }, OK, "policy_conversion", true},
@@ -95,10 +95,10 @@ func TestVerdicts(t *testing.T) {
 		{func(s *status) { s.Masters = []*pb.MasterStatus{{Reachable: true, CheckpointFault: "EIO"}} }, Warning, "checkpoint_failed", true},
 		{func(s *status) {
 			for _, role := range []string{"leader", "follower", "learner"} {
-				s.Masters = append(s.Masters, &pb.MasterStatus{Role: role, Reachable: true})
+				s.Masters = append(s.Masters, &pb.MasterStatus{Address: role, Role: role, Reachable: true})
 			}
 		}, Warning, "two_masters", true},
-		{func(s *status) { s.Security = &pb.SecurityStatus{Mode: "converting", CertificateExpires: 1} }, Critical, "certificate_expired converting", true},
+		{func(s *status) { s.Security = &pb.SecurityStatus{Mode: "converting", CertificateExpires: 1} }, Critical, "certificate_expired converting", false},
 	} {
 		s := healthy(4)
 		c.change(s)

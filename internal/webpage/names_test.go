@@ -95,7 +95,7 @@ var public = strings.Fields(`
 	DiskStatus.Id DiskStatus.Path DiskStatus.Fault DiskStatus.Filesystem RefusedNode.Address RefusedNode.Reason
 	MasterStatus.Address MasterStatus.Role MasterStatus.Fault MasterStatus.Version MasterStatus.WebAddress MasterStatus.CheckpointFault
 	BackupStatus.Dir BackupStatus.File BackupStatus.Fault RestoreStatus.Pending RepairStatus.PauseReason RepairStatus.Stalled TableFill.Table
-	SecurityStatus.Mode SessionStatus.Identity Mirror.PeerCluster Mirror.SourceUuid
+	Hardware.Machine Hardware.Devices SecurityStatus.Mode SessionStatus.Identity Mirror.PeerCluster Mirror.SourceUuid
 	Policy.Label Policy.ColdLabel PolicyStatus.Unplaceable PolicyInUse.Unplaceable TierStatus.Label TierStatus.Unavailable
 	Snapshot.Rule SnapshotSchedule.At SnapshotSchedule.Zone StoredBackup.Mac
 `)

@@ -110,7 +110,8 @@ func TestPageFollowsAFailureAndItsRepair(t *testing.T) {
 
 	b := newBrowser(t)
 	b.open(strings.Fields(tool(t, c, 0, "needs no login", "web", "login"))[0])
-	b.sees("h1", "Your data is safe.")
+	b.sees("h1", "Everything works, but")
+	b.sees("#verdict", "The cluster is open")
 	b.sees("#clients", strings.Fields(markup)[0]) // an open page has only the host
 	b.until("/read [1-9].*written [1-9]/s.test($('#charts').innerText)", "true")
 	b.sees("#clients", "Commit")
@@ -128,7 +129,7 @@ func TestPageFollowsAFailureAndItsRepair(t *testing.T) {
 	}
 	b.checkNamesStayText()
 	b.check("healthy")
-	tool(t, c, 0, "OK: Your data is safe.", "health")
+	tool(t, c, 0, "OK: Everything works, but", "health")
 	tool(t, c, 0, "onerror", "top")
 	stop()
 
@@ -145,7 +146,7 @@ func TestPageFollowsAFailureAndItsRepair(t *testing.T) {
 	b.check("degraded")
 
 	c.Chunkservers[1].Launch()
-	b.sees("h1", "Your data is safe, but the cluster needs attention.")
+	b.sees("h1", "Your data is available, but the cluster needs attention.")
 	b.sees("#verdict", "1 chunkserver is down")
 	b.sees("#repair", "Chunks copied under this leader")
 	b.emulate(375, true)

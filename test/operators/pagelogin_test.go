@@ -23,7 +23,7 @@ func TestSecureClusterAsksForALogin(t *testing.T) {
 	}
 	tool(t, c, 1, "admin", "web", "login", "--credentials", client)
 	tool(t, c, 2, "admin", "health", "--credentials", client)
-	tool(t, c, 0, "Your data is safe", "health")
+	tool(t, c, 0, "OK: Everything works", "health")
 
 	login := newLogin()
 	page, _, _ := strings.Cut(login.URL, "#")
@@ -43,7 +43,7 @@ func TestSecureClusterAsksForALogin(t *testing.T) {
 	b.sees("#login-error", "This code is wrong")
 	b.check("login")
 	b.eval("($('#code').value = '" + login.Code + "', $('#login button').click())")
-	b.sees("#verdict", "Your data is safe")
+	b.sees("#verdict", "Everything works")
 
 	b.open(newLogin().URL)
 	b.sees("#title", "secure")

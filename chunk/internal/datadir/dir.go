@@ -22,6 +22,7 @@ import (
 	"github.com/distrifs/distrifs/internal/disk"
 	"github.com/distrifs/distrifs/internal/superblock"
 	"github.com/distrifs/distrifs/proto"
+	"github.com/distrifs/distrifs/proto/pb"
 )
 
 // Dir is one locked data directory. Its methods are safe for concurrent use, except those that
@@ -56,6 +57,8 @@ type Dir struct {
 	outdated   atomic.Bool                 // see Outdated
 	mark       atomic.Pointer[RestoreMark] // nil: none
 	unverified atomic.Pointer[uint64]      // see Unverified
+
+	hardware atomic.Pointer[pb.Hardware] // nil: unknown
 
 	tempNumber  atomic.Uint64 // the highest number in a temporary file's name
 	quarantined atomic.Uint64 // files in quarantine

@@ -7,6 +7,7 @@ import (
 	"github.com/distrifs/distrifs/chunk/internal/chunkfile"
 	"github.com/distrifs/distrifs/internal/boottime"
 	"github.com/distrifs/distrifs/internal/disk"
+	"github.com/distrifs/distrifs/internal/hardware"
 )
 
 // MinFree is the free space in bytes below which a directory takes no new replica.
@@ -71,6 +72,9 @@ func (d *Dir) Refresh() (changed bool) {
 	if err != nil {
 		_ = d.Failed("query free space of", d.path, err) // Status reports it
 		return false
+	}
+	if d.hardware.Load() == nil {
+		d.hardware.Store(hardware.Of(d.path, info.Device))
 	}
 	queued := d.unlinks.size() // after the free space, so that no file counts twice
 	usable := free >= MinFree && !d.stillFull()

@@ -19,7 +19,7 @@ func (d *Dir) Status() *pb.DiskStatus {
 		TotalInodes: d.info.Inodes, FreeInodes: d.info.FreeInodes, Filesystem: d.filesystemID(), CanReclaim: true,
 		Quarantined: d.quarantined.Load(), ReadLatencyUs: uint64(d.reads.last.Microseconds()),
 		UnlinkingBytes: d.queued, Reflinks: pb.DiskStatus_REFLINKS_NO, ClonedBytes: d.cloned.sum(time.Now()),
-		Decommissioned: d.IsDecommissioned(), Failed: d.fault != nil,
+		Decommissioned: d.IsDecommissioned(), Failed: d.fault != nil, Hardware: d.hardware.Load(),
 		ScrubOverdue: !d.scrub.deadline.IsZero() && time.Now().After(d.scrub.deadline),
 	}
 	if d.sb.Dir != uuid.Nil {

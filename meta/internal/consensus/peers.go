@@ -204,6 +204,13 @@ func (n *Node) SetWebAddress(address string) {
 	n.report(func(r *pb.MemberReport) { r.WebAddress = address })
 }
 
+// SetHardware tells the other members what this one's directory is stored on.
+func (n *Node) SetHardware(hardware *pb.Hardware) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.report(func(r *pb.MemberReport) { r.Hardware = hardware })
+}
+
 // Receive takes a message from the member that sent hello. An error ends their stream: ErrRemoved
 // concerns the sender, and a Disqualified this member.
 func (n *Node) Receive(hello *pb.PeerHello, message *pb.PeerMessage) error {

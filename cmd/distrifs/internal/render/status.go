@@ -46,6 +46,9 @@ func Status(w io.Writer, s *pb.StatusReply) error {
 		row("restore", "restored from a backup on %s", time.Unix(at, 0).Format(time.DateTime))
 	}
 	row("security", "%s", securityText(s.Security))
+	for _, exposure := range diagnosis.Exposures(s) {
+		row("risk", "%s", exposure)
+	}
 	row("feature level", "%s", FeatureLevel(s))
 	row("log", "at record %s, checkpoint at %s", output.Count(s.LogIndex), output.Count(s.CheckpointIndex))
 	if s.LogFault != "" {
