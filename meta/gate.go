@@ -101,7 +101,7 @@ func (gateCredentials) Info() credentials.ProtocolInfo {
 func (g gateCredentials) Clone() credentials.TransportCredentials { return g }
 func (gateCredentials) OverrideServerName(string) error           { return nil }
 
-func newLobby(m *Master, creds gateCredentials) *grpc.Server {
+func newLobby(m *Master, creds gateCredentials, fromFormerMember func(grpc.ServerStream) bool) *grpc.Server {
 	lobby := grpc.NewServer(
 		grpc.Creds(creds),
 		grpc.MaxRecvMsgSize(lobbyMessage),
@@ -116,6 +116,10 @@ func newLobby(m *Master, creds gateCredentials) *grpc.Server {
 			entry := entryOf(stream.Context())
 			method, _ := grpc.MethodFromServerStream(stream)
 			m.audit.Refused(entry.Who(), method, entry.Refusal)
+			// A master that has missed its removal must still learn of it, in order to stop.
+			if method == pb.Peers_Exchange_FullMethodName && entry.Claimed != nil && m.security.IsRevoked(*entry.Claimed) && fromFormerMember(stream) {
+				return proto.ToStatus(ErrRemoved)
+			}
 			return proto.ToStatus(entry.Refusal)
 		}),
 	)

@@ -139,10 +139,11 @@ func (m *Master) start() (err error) {
 	peers := peer.New(m.tasks.Context(), peer.Config{
 		Group: group, Dial: m.cfg.Dial, Credentials: m.source.PeerDialOption(m.security.Knows), Outdated: m.source.Changed,
 		Log: m.cfg.Logger, Foreign: m.checkForeign, Replaced: m.stopReplaced, Beside: m.follow,
-		Epoch: func() proto.Epoch { return m.store.Config().Epoch },
+		Epoch:  func() proto.Epoch { return m.store.Config().Epoch },
+		Called: func(ctx context.Context, member uint64) { m.security.NoteMember(member, entryOf(ctx).Peer) },
 	})
 	creds := gateCredentials{m.security.Gate(), newHandoff()}
-	m.server, m.lobby = newServer(m, creds, peers), newLobby(m, creds)
+	m.server, m.lobby = newServer(m, creds, peers), newLobby(m, creds, peers.IsFromFormerMember)
 	m.source.Announce(m.cluster, m.security.Policy().State)              // before the first connection to a peer
 	m.tasks.Go(func(context.Context) { _ = m.lobby.Serve(creds.lobby) }) // it ends only by closeGate
 	m.tasks.Go(func(ctx context.Context) { <-ctx.Done(); m.closeGate() })

@@ -86,18 +86,24 @@ func (s mastersServer) Join(ctx context.Context, req *pb.JoinMasterRequest) (rep
 			err = t.security.CheckTrusted(entryOf(ctx).Peer)
 		}
 		if err == nil {
+			s.master.security.NoteMember(req.Member, entryOf(ctx).Peer) // it may be that of the member it replaces
 			reply, err = t.members.Join(ctx, req, wire.OriginOf(ctx))
+		}
+		if err == nil {
+			_ = t.followGroup(ctx) // it has joined all the same, and keepFollowingGroup tries again
 		}
 		return about(err, "admit master", req.Address)
 	})
 	return reply, err
 }
 
-// Remove takes a member out of the group.
-func (s mastersServer) Remove(ctx context.Context, req *pb.RemoveMasterRequest) (*pb.RemoveMasterReply, error) {
-	return &pb.RemoveMasterReply{}, inTerm(s.master, func(t *term) error {
-		return about(t.members.Remove(ctx, req.Address), "remove master", req.Address)
+// Remove takes a member out of the group, and revokes its identity.
+func (s mastersServer) Remove(ctx context.Context, req *pb.RemoveMasterRequest) (reply *pb.RemoveMasterReply, err error) {
+	err = inTerm(s.master, func(t *term) (err error) {
+		reply, err = t.removeMaster(ctx, s.master.security, req.Address)
+		return about(err, "remove master", req.Address)
 	})
+	return reply, err
 }
 
 // Transfer moves the leadership.

@@ -198,7 +198,7 @@ func newTerm(st *store.Store, cfg *Config, p process) (*term, error) {
 	for _, loop := range []func(context.Context){
 		t.expireSessions, t.datanodes.Run, t.chains.Run, t.collector.Run, t.reaper.Run, t.repairs.Run, t.sampleLoad,
 		t.policies.Run, t.reconciler.Run, t.members.Run, t.security.Run, func(ctx context.Context) { t.timeouts.Run(ctx, t.leases.Any) },
-		t.reaper.ExpireTrash,
+		t.reaper.ExpireTrash, t.keepFollowingGroup,
 		t.footprints.Run, t.leases.RecoverAnnounced,
 	} {
 		t.tasks.Go(loop)

@@ -10,5 +10,6 @@
 //
 // # Locks and blocking
 //
-// Service.turn is held across a change, including the waits for members and for the log.
+// Service.turn is held across a change, including the waits for members and for the log. It is taken
+// before the lock of security.Service.
 package membership

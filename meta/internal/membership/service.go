@@ -56,8 +56,8 @@ func New(cfg Config) *Service {
 // SpansHosts reports whether the voters are on more than one host.
 func (s *Service) SpansHosts() bool { return s.spansHosts.Load() }
 
-// exclusively runs change while no other change is in progress.
-func (s *Service) exclusively(ctx context.Context, change func() error) error {
+// Exclusively runs change while no other change is in progress.
+func (s *Service) Exclusively(ctx context.Context, change func() error) error {
 	select {
 	case s.turn <- struct{}{}:
 		defer func() { <-s.turn }()
@@ -96,7 +96,7 @@ func (s *Service) poll(ctx context.Context) consensus.View {
 
 // Join admits a learner. from is the host that the request came from, if that is known.
 func (s *Service) Join(ctx context.Context, req *pb.JoinMasterRequest, from wire.Origin) (reply *pb.JoinMasterReply, err error) {
-	err = s.exclusively(ctx, func() error {
+	err = s.Exclusively(ctx, func() error {
 		if _, repeated := s.node.View().Membership.Find(req.Member); !repeated {
 			if err := s.admit(ctx, req, from); err != nil {
 				return err
@@ -150,18 +150,19 @@ func (s *Service) replace(ctx context.Context, previous consensus.MemberState) e
 	return s.remove(view, previous.Member)
 }
 
-// Remove takes the member with an address out of the group. It succeeds, or finds no such member,
-// only once the others know, because the operator may then switch that member off.
-func (s *Service) Remove(ctx context.Context, address string) error {
-	return s.exclusively(ctx, func() error {
+// Remove takes the member with an address out of the group, and returns its id. It succeeds, or finds
+// no such member, only once the others know, because the operator may then switch that member off.
+func (s *Service) Remove(ctx context.Context, address string) (id uint64, err error) {
+	err = s.Exclusively(ctx, func() error {
 		member, err := s.find(address)
-		if err == nil {
+		if id = member.ID; err == nil {
 			if err = s.remove(s.poll(ctx), member.Member); err != nil {
 				return err
 			}
 		}
 		return cmp.Or(s.awaitSettled(ctx), err)
 	})
+	return id, err
 }
 
 func (s *Service) awaitSettled(ctx context.Context) error {
@@ -200,7 +201,7 @@ var errHandedOver = proto.E(proto.Unavailable, "", "", "the leadership is being 
 
 // Transfer returns nil if the address is this master's, and else hands over to that member.
 func (s *Service) Transfer(ctx context.Context, address string) error {
-	return s.exclusively(ctx, func() error {
+	return s.Exclusively(ctx, func() error {
 		member, err := s.find(address)
 		if err != nil || member.ID == s.node.View().Self {
 			return err
@@ -243,7 +244,7 @@ func (s *Service) Run(ctx context.Context) {
 		audit := false
 		select {
 		case <-again:
-			audit = s.exclusively(ctx, s.promote) == nil
+			audit = s.Exclusively(ctx, s.promote) == nil
 		case <-audits.C:
 			log := s.cfg.Group.Status()
 			intervals++

@@ -41,6 +41,18 @@ func (t *Transport) Exchange(stream incoming) error {
 	})
 }
 
+// IsFromFormerMember reads the hello of a stream that is not admitted, and reports whether its sender
+// has been removed from the group.
+func (t *Transport) IsFromFormerMember(stream grpc.ServerStream) bool {
+	var first pb.PeerMessage
+	if stream.RecvMsg(&first) != nil {
+		return false
+	}
+	id, hello := t.cfg.Group.Identity(), first.GetHello()
+	_, member := t.node.View().Membership.Find(hello.GetFrom())
+	return id.Group != 0 && hello.GetGroup() == id.Group && !member
+}
+
 // Install receives a snapshot.
 func (t *Transport) Install(stream incoming) error {
 	err := t.handle(stream, func(hello *pb.PeerHello) error {
@@ -70,6 +82,9 @@ func (t *Transport) handle(stream incoming, receive func(*pb.PeerHello) error) e
 			err = t.check(first.GetHello())
 		}
 		if err == nil {
+			if t.cfg.Called != nil {
+				t.cfg.Called(stream.Context(), first.GetHello().From)
+			}
 			err = receive(first.GetHello())
 		}
 		done <- err

@@ -64,6 +64,8 @@ type Config struct {
 	// Foreign is told when a member of another group takes this master for one of its own. It
 	// reports whether a restore has replaced that group.
 	Foreign func(*pb.PeerHello) (replaced bool)
+	// Called is told of each stream from a member of the group, with the stream's context. It may be nil.
+	Called func(ctx context.Context, member uint64)
 	// Replaced is told the address of a master that has given that answer to this member.
 	Replaced func(address string)
 	// Beside makes further calls on the connection to another member, until ctx ends. It may be nil.

@@ -10,6 +10,7 @@
 //     cannot impersonate it at a master.
 //   - The log holds hashes of token secrets, and CA secrets encrypted for each master that is not
 //     revoked. A token's use and the identity that it creates are one log record.
+//   - The identity of a removed master is revoked, unless a remaining one uses it (members.go).
 //   - The phase only advances, and only when no known peer would be cut off, unless forced.
 //   - Every operation may be repeated after an unknown outcome.
 //   - A new CA is signed by its predecessor, and renewal needs only the identity's key, so a rotation

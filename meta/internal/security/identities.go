@@ -159,7 +159,7 @@ func (p *Policy) shareCAs(c *change, master *pb.IdentityRecord) error {
 		return err
 	}
 	if len(p.withRole(auth.RoleMaster)) >= maxMasters {
-		return refusal(proto.NoSpace, "there are %d master identities; revoke those of removed masters", maxMasters)
+		return refusal(proto.NoSpace, "there are %d master identities; revoke those that no master uses", maxMasters)
 	}
 	trust := protobuf.CloneOf(p.trust)
 	for i, ca := range p.cas {
@@ -204,19 +204,26 @@ func (s *Service) RevokeIdentity(ctx context.Context, name string) (*pb.RevokeRe
 		if err := s.checkDispensable(ctx, p, id); err != nil {
 			return err
 		}
-		trust := protobuf.CloneOf(p.trust)
 		reply.Role = id.Role
-		revoke(c, trust, protobuf.CloneOf(id), time.Now().Unix())
-		p.revokeTokens(c, func(t *pb.TokenRecord) bool { return t.Info.GetCreatedBy() == name })
-		if auth.Role(id.Role) == auth.RoleMaster {
-			c.put(trustKey, trust)
-		}
+		p.revokeAll(c, id)
 		return nil
 	})
 	if err == nil {
 		s.cfg.SyncRevocations(ctx)
 	}
 	return reply, err
+}
+
+// revokeAll ends identities and the unused tokens that they have created.
+func (p *Policy) revokeAll(c *change, ids ...*pb.IdentityRecord) {
+	trust := protobuf.CloneOf(p.trust)
+	for _, id := range ids {
+		revoke(c, trust, protobuf.CloneOf(id), time.Now().Unix())
+		p.revokeTokens(c, func(t *pb.TokenRecord) bool { return t.Info.GetCreatedBy() == id.Name })
+	}
+	if !protobuf.Equal(trust, p.trust) {
+		c.put(trustKey, trust)
+	}
 }
 
 func (p *Policy) findRevoked(name string, reply *pb.RevokeReply) error {

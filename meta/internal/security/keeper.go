@@ -9,6 +9,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	lru "github.com/hashicorp/golang-lru/v2"
+
 	"github.com/distrifs/distrifs/internal/auth"
 	"github.com/distrifs/distrifs/meta/internal/state"
 	"github.com/distrifs/distrifs/meta/internal/store"
@@ -40,6 +42,8 @@ type Keeper struct {
 	cfg    KeeperConfig
 	gate   *auth.Gate
 	policy atomic.Pointer[Policy]
+	// members has the identities with which masters have called, by their ids in the group.
+	members *lru.Cache[uint64, uint64]
 
 	mu    sync.Mutex
 	nodes map[proto.NodeID]int // heartbeat streams with credentials
@@ -48,6 +52,7 @@ type Keeper struct {
 // NewKeeper returns a Keeper. Run must be started for it to react to changes.
 func NewKeeper(cfg KeeperConfig) *Keeper {
 	k := &Keeper{cfg: cfg, nodes: map[proto.NodeID]int{}}
+	k.members, _ = lru.New[uint64, uint64](maxMasters) // the size is valid
 	k.gate = auth.NewGate(auth.GateConfig{Source: cfg.Source, Open: k.IsOpen, Check: k.Check, Audit: cfg.Audit, MaxConnections: cfg.MaxConnections})
 	return k
 }

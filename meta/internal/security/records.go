@@ -21,7 +21,7 @@ import (
 //	identity/ID    IdentityRecord; ID is 16 hexadecimal digits
 //	token/HASH     TokenRecord; HASH is 64 of them
 //
-// restore.go has two more.
+// restore.go and members.go have more.
 const (
 	trustKey       = "trust"
 	identityPrefix = "identity/"
@@ -55,6 +55,7 @@ type Policy struct {
 	trust      *pb.TrustRecord
 	identities map[uint64]*pb.IdentityRecord
 	tokens     map[string]*pb.TokenRecord // by key
+	members    map[string]uint64          // identities by key; see memberPrefix
 	cas        []*auth.Authority          // as trust.Cas; none if this master cannot unseal them
 	restored   bool                       // see restoredKey
 	unverified []byte                     // see unverifiedKey
@@ -74,6 +75,7 @@ type Policy struct {
 // parsePolicy fails closed: with an unreadable record, nobody is admitted.
 func parsePolicy(records *state.Records, own *auth.Credentials) (*Policy, error) {
 	p := &Policy{records: records, trust: &pb.TrustRecord{}, identities: map[uint64]*pb.IdentityRecord{}, tokens: map[string]*pb.TokenRecord{}}
+	p.members = map[string]uint64{}
 	var failed error
 	for key, value := range records.All() {
 		if err := p.add(key, value); err != nil {
@@ -116,6 +118,11 @@ func (p *Policy) add(key string, value []byte) error {
 		id := new(pb.IdentityRecord)
 		err := protobuf.Unmarshal(value, id)
 		p.identities[id.Id] = id
+		return err
+	case strings.HasPrefix(key, memberPrefix):
+		id := new(pb.IdentityRecord)
+		err := protobuf.Unmarshal(value, id)
+		p.members[key] = id.Id
 		return err
 	case strings.HasPrefix(key, tokenPrefix):
 		p.tokens[key] = &pb.TokenRecord{}

@@ -99,6 +99,7 @@ func listMasters(ctx context.Context, w io.Writer, conn *leader.Conn, asJSON boo
 
 func removeMaster(ctx context.Context, w io.Writer, conn *leader.Conn, address string) error {
 	wasMember, sent := false, false
+	var reply *pb.RemoveMasterReply
 	err := control.Mutate(ctx, conn, func(ctx context.Context) error {
 		if !sent {
 			// Tells a mistyped address from a member that an unanswered attempt has removed.
@@ -108,15 +109,23 @@ func removeMaster(ctx context.Context, w io.Writer, conn *leader.Conn, address s
 			}
 			wasMember = control.FindMaster(group.Masters, address) != nil
 		}
-		_, err := pb.NewMastersClient(conn).Remove(ctx, &pb.RemoveMasterRequest{Address: address})
+		var err error
+		reply, err = pb.NewMastersClient(conn).Remove(ctx, &pb.RemoveMasterRequest{Address: address})
 		if sent && wasMember && proto.KindOf(proto.FromStatus(err)) == proto.NotFound {
 			return nil
 		}
 		sent = true
 		return err
 	})
-	if err == nil {
-		_, err = fmt.Fprintf(w, "master %s is removed; its directory cannot be used again\n", output.Printable(address))
+	if err != nil {
+		return err
 	}
+	text := fmt.Sprintf("master %s is removed; its directory cannot be used again\n", output.Printable(address))
+	if name := reply.GetRevoked(); name != "" {
+		text += fmt.Sprintf("its identity %q is revoked; if you keep its master.pem for restores, save another master's\n", name)
+	} else if why := reply.GetNotRevoked(); why != "" {
+		text += "its identity is still valid: " + output.Printable(why) + "\n"
+	}
+	_, err = io.WriteString(w, text)
 	return err
 }
