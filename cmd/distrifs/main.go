@@ -30,11 +30,11 @@ const (
 	volumeGroup = "Volume Commands:"
 )
 
-// reports are the commands that find their cluster from the working directory.
-var reports = []string{"df", "space", "ls", "status", "health", "top", "events", "locks", "files"}
+// hostCommands act on this host or on a directory, and need no cluster to be chosen.
+var hostCommands = []string{"setup", "up", "down", "init", "restore", "bench", "trace"}
 
 // readOnly are the commands that change nothing. Actions say that themselves.
-var readOnly = append([]string{"cat", "doctor", "du", "stat", "trace"}, reports...)
+var readOnly = []string{"cat", "df", "doctor", "du", "events", "files", "health", "locks", "ls", "space", "stat", "status", "top", "trace"}
 
 func main() { cli.Main(rootCommand()) }
 
@@ -44,9 +44,10 @@ func rootCommand() *cobra.Command {
 		Long: `DistriFS is a distributed POSIX filesystem. 'distrifs up' runs a complete cluster on this
 machine. The administration and file commands work with any cluster and need no mount.
 
-A remote path is HOST:PORT:/path, where HOST:PORT is the master, or :/path for the master
-given by --master or DISTRIFS_MASTER. For a group of masters, use a comma-separated list:
-A:9420,B:9420:/path. A local path inside a mount works too, and finds its own cluster.`,
+A remote path is HOST:PORT:/path, where HOST:PORT is the master, or a comma-separated list of
+masters. A local path inside a mount works too, and finds its own cluster. For :/path, and
+without a path, every command uses the cluster of --master, or else that of the mount that
+holds the working directory, or else this host's.`,
 		Example: `distrifs up --detach --mount /mnt/distrifs
 distrifs cp -r ./documents :/
 distrifs ls -l localhost:9420:/documents
@@ -63,9 +64,7 @@ distrifs down`,
 			if slices.Contains(readOnly, c.Name()) {
 				cli.MarkReadOnly(c)
 			}
-			if slices.Contains(reports, c.Name()) {
-				remote.DefaultToMount(c, master)
-			}
+			needsCluster := !slices.Contains(hostCommands, c.Name())
 			roles := login.AdminRoles
 			if title == fileGroup || c.Name() == "df" {
 				roles = login.FileRoles
@@ -75,6 +74,9 @@ distrifs down`,
 			for _, c := range cli.Tree(c) {
 				if cli.IsReadOnly(c) && c.Name() != "trace" { // it takes a mount point
 					remote.AcceptPrinted(c)
+				}
+				if c.Runnable() && needsCluster {
+					remote.ChooseCluster(c, master)
 				}
 				if c.Runnable() {
 					login.Attach(c, credentials, roles)

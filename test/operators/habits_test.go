@@ -78,14 +78,28 @@ func TestPathInsideAMountOfAnExport(t *testing.T) {
 		is "$(distrifs ls %s:/team/data)" $'as-admin\nas-mount'`, m.Path, c.MasterList()))
 }
 
-func TestReportsFindTheClusterOfTheWorkingDirectory(t *testing.T) {
-	c, other := cluster.Start(t, cluster.Options{Memory: true, Open: true}), cluster.Start(t, cluster.Options{Memory: true, Open: true})
+func TestAllCommandsChooseTheSameCluster(t *testing.T) {
+	c, other := cluster.Start(t, cluster.Options{Memory: true, Secure: true}), cluster.Start(t, cluster.Options{Memory: true, Open: true})
+	m := c.Mount("-o", "credentials="+c.Join("lent", auth.RoleAdmin, nil))
 	script(t, c, fmt.Sprintf(`cd %s; mkdir d; sync .; cd d; HERE=%s OTHER=%s
+		# The mount lends its credentials, with which the other cluster would be refused.
+		SEARCH=$DISTRIFS_CREDENTIALS_PATH DISTRIFS_CREDENTIALS_PATH=/nonexistent
 		is "$(distrifs ls)" d
 		distrifs df | grep -F ${HERE%%%%,*}
-		distrifs status | grep -F ${HERE%%%%,*}
-		is "$(distrifs ls --master $OTHER)" ''
-		is "$(DISTRIFS_MASTER=$OTHER distrifs ls)" '' `, c.Mount().Path, c.MasterList(), other.MasterList()))
+		distrifs masters | grep -F ${HERE%%%%,*}
+		is "$(distrifs ls --master $OTHER 2>&1)" ''
+		is "$(DISTRIFS_MASTER=$OTHER distrifs ls 2>&1)" ''
+
+		distrifs mkdir -p :/v/sub $OTHER:/v/sub; test -d ../v/sub
+		distrifs snapshot create :/v s; distrifs snapshot create $OTHER:/v s
+		distrifs snapshot delete :/v s 2>&1 | grep -F "for good (in the cluster at $HERE)"
+		DISTRIFS_MASTER=$OTHER distrifs snapshot delete :/v s 2>&1 | grep -F "for good (in the cluster at $OTHER)"
+		distrifs volume remove :/v 2>&1 | grep -F "for good (in the cluster at $HERE)"
+		is "$(distrifs ls $OTHER:/v)" sub
+
+		# A directory that is gone still tells its cluster.
+		distrifs rm -r :/d
+		DISTRIFS_CREDENTIALS_PATH=$SEARCH distrifs masters | grep -F ${HERE%%%%,*}`, m.Path, c.MasterList(), other.MasterList()))
 }
 
 func TestViewerIsToldWhyDfIsRefused(t *testing.T) {

@@ -33,6 +33,7 @@ func newReader(t *testing.T, o cluster.Options) *reader {
 	c := cluster.Start(t, o)
 	r := &reader{Cluster: c, t: t, mount: c.Mount()}
 	r.alias("/mnt/distrifs", r.mount.Path)
+	r.alias("cluster at server1:9420", "cluster at "+c.MasterList())
 	return r
 }
 

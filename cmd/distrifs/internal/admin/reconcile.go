@@ -5,10 +5,12 @@ import (
 	"fmt"
 	"os"
 	"path"
+	"slices"
 
 	"github.com/spf13/cobra"
 
 	"github.com/distrifs/distrifs/client"
+	"github.com/distrifs/distrifs/cmd/distrifs/internal/confirm"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/output"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/render"
 	"github.com/distrifs/distrifs/cmd/internal/cli"
@@ -50,11 +52,12 @@ func QuarantineCommand(master *string) *cobra.Command {
 of files that were created after the backup. They also get the bytes that are replaced
 where replicas differ. Nothing deletes them automatically.
 
---purge permanently deletes those of the given chunkservers.`,
+--purge permanently deletes those of the given chunkservers. At a terminal, it asks first.`,
 		Example: `distrifs quarantine
 distrifs quarantine --purge 1 2 3`,
 	}
 	purge := c.Flags().Bool("purge", false, "permanently delete the quarantined replicas of each NODE")
+	yes := confirm.Flag(c.Flags())
 	asJSON := output.JSONFlag(c)
 	c.RunE = cli.Run(func(ctx context.Context, args []string) error {
 		if *purge != (len(args) > 0) {
@@ -65,6 +68,13 @@ distrifs quarantine --purge 1 2 3`,
 				return output.WriteJSON(os.Stdout, quarantineRows(all))
 			} else if !*purge {
 				return printQuarantine(all)
+			}
+			purged := slices.DeleteFunc(all, func(n *pb.NodeStatus) bool { return !slices.Contains(named, n.Node) })
+			if count := render.Quarantined(purged...); count > 0 {
+				warning := fmt.Sprintf("this deletes %s for good", output.Counted(count, "quarantined replica"))
+				if err := confirm.Destruction(ctx, *yes, *master, warning); err != nil {
+					return err
+				}
 			}
 			for _, node := range named {
 				if err := c.PurgeQuarantine(ctx, node); err != nil {

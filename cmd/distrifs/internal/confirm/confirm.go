@@ -21,14 +21,21 @@ func Flag(flags *pflag.FlagSet) *bool {
 	return flags.BoolP("yes", "y", false, "do not ask for confirmation")
 }
 
-// Destruction prints a warning that says what is about to be lost. At a terminal it then asks,
-// unless yes is set, and fails with ErrDeclined if the command must not go on.
-func Destruction(ctx context.Context, yes bool, warning string) error {
-	return stdio().destruction(ctx, yes, warning)
+// Destruction prints a warning that says what is about to be lost, and in the cluster of which
+// masters. At a terminal it then asks, unless yes is set, and fails with ErrDeclined if the command
+// must not go on.
+func Destruction(ctx context.Context, yes bool, masters, warning string) error {
+	return stdio().destruction(ctx, yes, inCluster(warning, masters))
 }
 
-// Ask reports whether the user answers a question with yes. Without a terminal it returns false.
-func Ask(ctx context.Context, question string) bool { return stdio().ask(ctx, question) }
+// Ask reports whether the user agrees to an action in a cluster. Without a terminal it returns false.
+func Ask(ctx context.Context, masters, action string) bool {
+	return stdio().ask(ctx, inCluster(action, masters)+"?")
+}
+
+func inCluster(text, masters string) string {
+	return fmt.Sprintf("%s (in the cluster at %s)", text, masters)
+}
 
 type console struct {
 	in          io.Reader

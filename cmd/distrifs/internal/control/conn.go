@@ -125,6 +125,16 @@ func Reach(ctx context.Context, list string) (string, error) {
 	return conn.Addresses(), nil
 }
 
+// Answers reports whether a cluster that admits this user is at these addresses.
+func Answers(ctx context.Context, list string) bool {
+	c, err := DialGiven(ctx, "", list)
+	if err != nil {
+		return false
+	}
+	defer c.Close()
+	return c.Contact(ctx, 0, contactLimit).Group != nil
+}
+
 // DialGiven connects to just these addresses, and waits only for the resolver. An empty cluster ID
 // means any cluster.
 func DialGiven(ctx context.Context, cluster, list string) (*Conn, error) {

@@ -76,7 +76,7 @@ distrifs fsck --resolve 000000010000002a --keep 2`,
 			if *accept {
 				loss, err := acceptedLoss(ctx, &comparingMaster{Client: c})
 				if first.Accept = loss != ""; first.Accept {
-					err = confirm.Destruction(ctx, *yes, loss)
+					err = confirm.Destruction(ctx, *yes, *master, loss)
 				}
 				if err != nil {
 					return err

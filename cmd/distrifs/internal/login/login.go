@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"path/filepath"
+	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -23,13 +24,30 @@ var (
 type Login struct {
 	Dir   string // the value of --credentials
 	Roles []auth.Role
+
+	mountMasters, mountDir string // see WithMount
 }
 
 type contextKey struct{}
 
 // With returns a context that selects the credentials in dir.
 func With(ctx context.Context, dir string, roles []auth.Role) context.Context {
-	return context.WithValue(ctx, contextKey{}, Login{dir, roles})
+	return context.WithValue(ctx, contextKey{}, Login{Dir: dir, Roles: roles})
+}
+
+// WithMount returns a context that selects a mount's credentials for its masters, and for no other
+// cluster. --credentials overrides them.
+func WithMount(ctx context.Context, masters, dir string) context.Context {
+	l := From(ctx)
+	l.mountMasters, l.mountDir = masters, dir
+	return context.WithValue(ctx, contextKey{}, l)
+}
+
+func (l Login) dirFor(masters string) string {
+	if l.Dir == "" && strings.HasPrefix(masters+",", l.mountMasters+",") { // other members may follow
+		return l.mountDir
+	}
+	return l.Dir
 }
 
 // From returns the selection in ctx. The default is no credentials.
@@ -51,7 +69,7 @@ func Attach(c *cobra.Command, dir *string, roles []auth.Role) {
 
 // Open finds the credentials for the cluster of these masters. There may be none.
 func (l Login) Open(masters string) (*auth.Source, error) {
-	return auth.Open(auth.Options{Dir: l.Dir, Search: auth.SearchPath(masters), Roles: l.Roles})
+	return auth.Open(auth.Options{Dir: l.dirFor(masters), Search: auth.SearchPath(masters), Roles: l.Roles})
 }
 
 // Option returns the value of client.Options.Credentials that selects the same identity as Open.
@@ -63,14 +81,14 @@ func (l Login) Option(masters string) (string, error) {
 	if found := source.Credentials(); found != nil {
 		return found.Path, nil
 	}
-	return l.Dir, nil
+	return l.dirFor(masters), nil
 }
 
 // ExplainViewer replaces the error of a session that could not be opened, if the user has only a
 // viewer's credentials. It would tell them to get credentials.
 func (l Login) ExplainViewer(masters string, err error) error {
 	find := func(roles ...auth.Role) *auth.Credentials {
-		if source, err := (Login{l.Dir, roles}).Open(masters); err == nil {
+		if source, err := (Login{Dir: l.dirFor(masters), Roles: roles}).Open(masters); err == nil {
 			return source.Credentials()
 		}
 		return nil

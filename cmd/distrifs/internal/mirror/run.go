@@ -62,7 +62,7 @@ func (v *invocation) confirmKeep(ctx context.Context) (refusal error) {
 			return err
 		}
 		if refusal = remote.RefuseSymlink(ctx, target.Client, at); refusal == nil {
-			refusal = confirm.Destruction(ctx, *v.yes, fmt.Sprintf("--keep %d deletes at least %d of the %s that %s has, for good",
+			refusal = confirm.Destruction(ctx, *v.yes, at.Master, fmt.Sprintf("--keep %d deletes at least %d of the %s that %s has, for good",
 				v.keep, list[i].Rounds-int(v.keep), output.Counted(uint64(list[i].Rounds), "round"), target.Name))
 		}
 		return nil

@@ -9,13 +9,13 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/distrifs/distrifs/cmd/distrifs/internal/control"
 	"github.com/distrifs/distrifs/internal/mounts"
 )
 
 // FromOutput turns a path in the cluster, as commands print it, into a remote path. It leaves alone
-// what exists locally or is inside a mount. Without --master, the cluster is that of the working
-// directory, or the only one that is mounted. A mistyped local path looks the same, so a command
-// that can destroy something must not use this.
+// what exists locally or is inside a mount. A mistyped local path looks the same, so a command that
+// can destroy something must not use this.
 func FromOutput(c *cobra.Command, text string) string {
 	name := text
 	if unquoted, err := strconv.Unquote(text); err == nil { // see output.Printable
@@ -27,15 +27,13 @@ func FromOutput(c *cobra.Command, text string) string {
 	if _, ok := InMount(Location{Text: name}, Inspect); ok {
 		return name
 	}
-	if c.Flags().Changed("master") {
-		return ":" + name
-	}
-	all := mountedDirectories()
+	master, all := c.Flag("master"), mountedDirectories()
 	isOther := func(l Location) bool { return !l.SharesMaster(all[0]) }
-	if len(all) == 0 || all[0].Text != "." && slices.ContainsFunc(all, isOther) {
+	if master.Changed || len(all) == 0 || slices.ContainsFunc(all, isOther) ||
+		!isOther(Location{Master: master.Value.String()}) || control.Answers(c.Context(), master.Value.String()) {
 		return ":" + name
 	}
-	return all[0].Master + ":" + name
+	return all[0].Master + ":" + name // ":/" leads nowhere, and only one cluster is mounted
 }
 
 // AcceptPrinted applies FromOutput to the operands of a command that only reports.
@@ -77,9 +75,17 @@ func mountedDirectories() (dirs []Location) {
 	}
 	table, _ := mounts.Read() // without it, no path is in a mount
 	for _, m := range table {
-		if m.Type == "fuse.distrifs" {
-			dirs = append(dirs, Location{Text: m.Path, Master: Parse(m.Source+":/", "").Master})
+		if masters := mastersOf(m); masters != "" {
+			dirs = append(dirs, Location{Text: m.Path, Master: masters})
 		}
 	}
 	return dirs
+}
+
+// mastersOf returns the masters that the mount table shows, or "" for another filesystem.
+func mastersOf(m mounts.Mount) string {
+	if m.Type != "fuse.distrifs" {
+		return ""
+	}
+	return Parse(m.Source+":/", "").Master
 }

@@ -64,26 +64,19 @@ func (c *Connections) Open(ctx context.Context, l Location) (*client.Client, Loc
 	return open, l, err
 }
 
-// WithCredentials returns the context in which to connect to a location's cluster.
+// WithCredentials returns the context in which to connect to a location's cluster. A path in a mount
+// selects the mount's credentials, unless the user has some for its cluster.
 func WithCredentials(ctx context.Context, l Location) context.Context {
 	if l.anchor == nil {
 		return ctx
 	}
-	return withMountCredentials(ctx, l)
-}
-
-// withMountCredentials selects the mount's credentials unless the user has some for its cluster.
-func withMountCredentials(ctx context.Context, l Location) context.Context {
-	user := login.From(ctx)
-	if user.Dir != "" || l.anchor.credentials == "" {
-		return ctx
-	}
-	if source, err := user.Open(l.Master); err == nil {
+	ctx = login.WithMount(ctx, l.Master, "") // forget those of the working directory
+	if source, err := login.From(ctx).Open(l.Master); err == nil {
 		if own := source.Credentials(); own != nil && own.Peer.Cluster.String() == l.anchor.dir.Cluster() {
 			return ctx
 		}
 	}
-	return login.With(ctx, l.anchor.credentials, user.Roles)
+	return login.WithMount(ctx, l.Master, l.anchor.credentials)
 }
 
 func (c *Connections) dial(ctx context.Context, master string) (*client.Client, error) {

@@ -3,7 +3,9 @@ package remote
 import (
 	"fmt"
 	"io/fs"
+	"os"
 	"regexp"
+	"strings"
 	"syscall"
 
 	"golang.org/x/sys/unix"
@@ -17,6 +19,18 @@ var (
 	option  = regexp.MustCompile(`(?s)([^,=]+)(?:=((?:\\.|[^,\\])*))?`)
 	escaped = regexp.MustCompile(`(?s)\\(.)`)
 )
+
+// workdirMount returns the FUSE mount that holds the working directory, without asking that mount.
+func workdirMount() (mounts.Mount, bool) {
+	link, _ := os.Readlink("/proc/self/cwd")
+	table, _ := mounts.Read() // without them, no path is in a mount
+	entry := table.Containing(link)
+	var stat unix.Statx_t // unlike the path, the device is right even if a later mount hides it
+	if unix.Statx(unix.AT_FDCWD, "", unix.AT_EMPTY_PATH|unix.AT_STATX_DONT_SYNC, 0, &stat) == nil {
+		entry, _ = table.Of(fmt.Sprintf("%d:%d", stat.Dev_major, stat.Dev_minor))
+	}
+	return entry, strings.HasPrefix(entry.Type, "fuse")
+}
 
 // findMount returns the DistriFS mount that holds a directory.
 func findMount(dir string, info fs.FileInfo) (m mount, ok bool) {

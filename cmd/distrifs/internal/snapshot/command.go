@@ -70,9 +70,9 @@ A snapshot keeps the permissions that its files had, but runs no set-ID program.
 		Long:    "Take a snapshot of PATH, and return when it is durable. It appears as PATH/.snapshots/NAME.",
 		Example: "distrifs snapshot create :/projects before-upgrade",
 	}, cli.Action{
-		Use: "delete PATH NAME...", Flags: "json", Run: run(remote.Modify, nil, remove),
+		Use: "delete PATH NAME...", Flags: "yes json", Run: run(remote.Modify, nil, remove),
 		Short:   "Delete snapshots",
-		Long:    "Delete snapshots of PATH. Their space is freed in the background.",
+		Long:    "Delete snapshots of PATH. At a terminal, ask first. Their space is freed in the background.",
 		Example: "distrifs snapshot delete :/projects before-upgrade",
 	}, cli.Action{
 		Use: "list [PATH]", Flags: "json", ReadOnly: true, Run: run(remote.Inspect, nil, list),

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/distrifs/distrifs/client"
+	"github.com/distrifs/distrifs/cmd/distrifs/internal/confirm"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/output"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/remote"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/volumepath"
@@ -56,6 +57,10 @@ func remove(ctx context.Context, v *invocation) error {
 		}
 	}
 	if _, err := findAll(ctx, v, names); err != nil {
+		return err
+	}
+	warning := fmt.Sprintf("this deletes %s of %s for good", output.Counted(uint64(len(names)), "snapshot"), volumepath.Name(v.at))
+	if err := confirm.Destruction(ctx, v.yes, v.at.Master, warning); err != nil {
 		return err
 	}
 	var rows []map[string]any

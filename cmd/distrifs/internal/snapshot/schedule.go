@@ -174,7 +174,7 @@ func confirmKeep(ctx context.Context, v *invocation) error {
 	for _, s := range surplus {
 		bytes += s.ExclusiveBytes
 	}
-	return confirm.Destruction(ctx, v.yes, fmt.Sprintf("--keep %d deletes %s of %s for good, up to the one of %s, with at least %s that nothing else has",
+	return confirm.Destruction(ctx, v.yes, v.at.Master, fmt.Sprintf("--keep %d deletes %s of %s for good, up to the one of %s, with at least %s that nothing else has",
 		v.rule.keep, output.Counted(uint64(len(surplus)), "snapshot"), volumepath.Name(v.at),
 		time.Unix(0, surplus[len(surplus)-1].UnixNs).Format(time.DateTime), humanize.IBytes(bytes)))
 }

@@ -172,6 +172,6 @@ func (v *invocation) confirmPurge(ctx context.Context) error {
 	if err != nil || names == 0 {
 		return err
 	}
-	return confirm.Destruction(ctx, v.yes, fmt.Sprintf("this deletes %s (%s) from the trash of %s for good",
+	return confirm.Destruction(ctx, v.yes, v.path.Master, fmt.Sprintf("this deletes %s (%s) from the trash of %s for good",
 		output.Counted(names, "name"), humanize.IBytes(bytes), volumepath.Name(v.path)))
 }

@@ -38,7 +38,7 @@ func restore(ctx context.Context, v *invocation) error {
 		Progress: func(restored, total uint64) {
 			progress.Show(fmt.Sprintf("restored %s of %s", output.Count(restored), output.Counted(total, "name")))
 		},
-		Confirm: func(entries []*pb.TrashEntry) bool { return v.yes || askToMerge(ctx, entries) },
+		Confirm: func(entries []*pb.TrashEntry) bool { return v.yes || askToMerge(ctx, v.path.Master, entries) },
 		Omitted: func(o undelete.Omission) {
 			if o.Missing {
 				missing = append(missing, omission{o.Path, o.Reason})
@@ -116,11 +116,11 @@ func printOmissions(kind string, list []omission) {
 }
 
 // askToMerge lists what a restore would put beside existing files, and on a terminal asks about it.
-func askToMerge(ctx context.Context, entries []*pb.TrashEntry) bool {
+func askToMerge(ctx context.Context, masters string, entries []*pb.TrashEntry) bool {
 	rows := make([]row, len(entries))
 	for i, e := range entries {
 		rows[i] = rowOf(e)
 	}
 	return printRows(os.Stderr, rows) == nil &&
-		confirm.Ask(ctx, fmt.Sprintf("Restore %s beside the files that are there now?", output.Counted(uint64(len(entries)), "name")))
+		confirm.Ask(ctx, masters, fmt.Sprintf("Restore %s beside the files that are there now", output.Counted(uint64(len(entries)), "name")))
 }

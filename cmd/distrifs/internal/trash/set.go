@@ -43,6 +43,6 @@ func (v *invocation) confirmSetting(ctx context.Context) error {
 	if err := remote.RefuseSymlink(ctx, v.client, v.path); err != nil || loss.Names == 0 {
 		return err
 	}
-	return confirm.Destruction(ctx, v.yes, fmt.Sprintf("this setting deletes %s (%s) from the trash of %s for good, now or within minutes",
+	return confirm.Destruction(ctx, v.yes, v.path.Master, fmt.Sprintf("this setting deletes %s (%s) from the trash of %s for good, now or within minutes",
 		output.Counted(loss.Names, "name"), humanize.IBytes(loss.Bytes), volumepath.Name(v.path)))
 }

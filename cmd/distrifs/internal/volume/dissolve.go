@@ -35,7 +35,7 @@ func dissolve(ctx context.Context, v *invocation) error {
 		settings = append(settings, "its own trash setting")
 	}
 	if len(settings) > 0 {
-		if err := confirm.Destruction(ctx, v.yes, fmt.Sprintf("%s keeps its files, but loses %s", name, english.WordSeries(settings, "and"))); err != nil {
+		if err := confirm.Destruction(ctx, v.yes, v.at.Master, fmt.Sprintf("%s keeps its files, but loses %s", name, english.WordSeries(settings, "and"))); err != nil {
 			return err
 		}
 	}

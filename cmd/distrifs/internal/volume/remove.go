@@ -38,6 +38,6 @@ func (v *invocation) confirmRemoval(ctx context.Context) error {
 	if names == 0 {
 		return nil
 	}
-	return confirm.Destruction(ctx, v.yes, fmt.Sprintf("this deletes the volume %s with its %s (%s)%s",
+	return confirm.Destruction(ctx, v.yes, v.at.Master, fmt.Sprintf("this deletes the volume %s with its %s (%s)%s",
 		volumepath.Name(v.at), output.Counted(names, "name"), humanize.IBytes(bytes), fate))
 }
