@@ -48,8 +48,12 @@ func (p *plan) planMount(ctx context.Context) error {
 	} else if entry != nil && !strings.Contains(entry.source, ",") {
 		p.notef("%s names only one master for %s; write %s there, so that mounting works while one is down", fstabFile, dir, shortList(p.masters...))
 	}
-	if err := p.addIdentity(auth.RoleClient); err != nil || mounted {
+	if err := p.addIdentity(auth.RoleClient); err != nil {
 		return err
+	}
+	if mounted {
+		p.protectMountPoint(true)
+		return nil
 	}
 	if _, err := os.Stat("/dev/fuse"); err != nil {
 		return fmt.Errorf("this host cannot mount: %w; run 'modprobe fuse'", err)
@@ -65,6 +69,7 @@ func (p *plan) planMount(ctx context.Context) error {
 	case len(names) > 0:
 		return fmt.Errorf("--mount %s is not empty, and a mount would hide its files", dir)
 	}
+	p.protectMountPoint(false)
 	if entry != nil {
 		p.notef("%s has a line for %s already, which stays as it is", fstabFile, dir)
 	} else if err := p.addLines(fstabFile, p.fstabLine()); err != nil {
