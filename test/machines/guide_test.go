@@ -13,34 +13,26 @@ import (
 )
 
 var (
-	shellBlock  = regexp.MustCompile("(?ms)^```sh\n(# On .*?)\n(.*?)^```$")
-	placeholder = regexp.MustCompile(`\b[A-Z]+_TOKEN\b`)
-	setupLine   = regexp.MustCompile(`^ +distrifs setup --join \S+ (\S+) (--disk|--mount) `)
+	shellBlock = regexp.MustCompile("(?ms)^```sh\n(# On .*?)\n(.*?)^```$")
+	joinLine   = regexp.MustCompile(`distrifs setup --join .*`)
 )
-
-// printedToken returns the token in a line of output, and the guide's placeholder for it.
-func printedToken(line string) (name, token string) {
-	if match := setupLine.FindStringSubmatch(line); match != nil {
-		return map[string]string{"--disk": "SERVER_TOKEN", "--mount": "CLIENT_TOKEN"}[match[2]], match[1]
-	}
-	if parsed, err := auth.ParseJoinToken(line); err == nil {
-		return strings.ToUpper(string(parsed.Role)) + "_TOKEN", strings.TrimSpace(line)
-	}
-	return "", ""
-}
 
 // followGuide types each shell block on the hosts that its first line names, and pastes the tokens
 // that earlier blocks have printed.
 func followGuide(t *testing.T, path string, hosts []*host) {
 	page, err := os.ReadFile(path)
 	expect.NoError(t, err)
-	tokens := map[string][]string{}
-	paste := func(name string) (token string) {
-		if len(tokens[name]) == 0 {
-			t.Fatalf("no command has printed a further %s", name)
+	tokens := map[auth.Role][]string{}
+	paste := func(line string) string {
+		role := auth.RoleAdmin
+		if strings.Contains(line, "--mount") {
+			role = auth.RoleClient
 		}
-		token, tokens[name] = tokens[name][0], tokens[name][1:]
-		return token
+		if len(tokens[role]) == 0 {
+			t.Fatalf("no command has printed a further token for the role %s", role)
+		}
+		line, tokens[role] = line+" <<<"+tokens[role][0], tokens[role][1:]
+		return line
 	}
 	for _, block := range shellBlock.FindAllStringSubmatch(string(page), -1) {
 		where, script := block[1], block[2]
@@ -54,11 +46,11 @@ func followGuide(t *testing.T, path string, hosts []*host) {
 				// The guest is so much slower than its peers that a large write can leave it behind.
 				h.await(t, "distrifs health")
 			}
-			out := h.run(t, placeholder.ReplaceAllStringFunc(script, paste))
+			out := h.run(t, joinLine.ReplaceAllStringFunc(script, paste))
 			t.Logf("%s:\n%s", h.name, out)
-			for line := range strings.Lines(out) {
-				if name, token := printedToken(line); name != "" {
-					tokens[name] = append(tokens[name], token)
+			for word := range strings.FieldsSeq(out) {
+				if token, err := auth.ParseJoinToken(word); err == nil {
+					tokens[token.Role] = append(tokens[token.Role], token.Text())
 				}
 			}
 		}

@@ -75,7 +75,7 @@ func (l *lab) create(t *testing.T, version, guide string) {
 		h.upload(t, "load")
 	}
 	followGuide(t, guide, l.hosts)
-	l.server1.run(t, `distrifs join --master server1 $(distrifs token create --role client)
+	l.server1.run(t, `distrifs token create --role client | distrifs join --master server1
 		mkdir /mnt/distrifs
 		echo '`+l.server3.run(t, "grep ' /mnt/distrifs ' /etc/fstab")+`' >>/etc/fstab
 		sync /etc/fstab /mnt

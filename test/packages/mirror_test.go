@@ -19,7 +19,7 @@ func checkMirrorService(t *testing.T, hosts []*host) {
 	h.run(t, `for end in main offsite; do
 			distrifs mkdir :/$end
 			distrifs join --master server1 --name mirror-$end --credentials /var/lib/distrifs-mirror/$end \
-				$(distrifs token create --role client --export /$end --manage 2>/dev/null)
+				< <(distrifs token create --role client --export /$end --manage 2>/dev/null)
 		done
 		distrifs cp :/sample :/main/
 		cat >/etc/distrifs/mirror-db.conf <<<'`+strings.NewReplacer("=main:/db", "=server1:/main", "=offsite:/db", "=server2:/offsite", "=5m", "=2s").Replace(settings)+`'

@@ -13,6 +13,7 @@ import (
 var (
 	codeBlock   = regexp.MustCompile("(?ms)^```(\\w*)\n(.*?)^```$")
 	placeholder = regexp.MustCompile(`\b([A-Z]+)_TOKEN\b`)
+	joinLine    = regexp.MustCompile(`distrifs setup --join .*`)
 	note        = regexp.MustCompile(`(?m)^Note: .*\n`)
 )
 
@@ -46,9 +47,6 @@ func typeBlocks(t *testing.T, hosts []*host, blocks []string) (all string) {
 	tokens := map[auth.Role][]string{}
 	paste := func(name string) string {
 		role := auth.Role(strings.ToLower(strings.TrimSuffix(name, "_TOKEN")))
-		if role == "server" {
-			role = auth.RoleAdmin
-		}
 		if len(tokens[role]) == 0 {
 			t.Fatalf("the page creates too few tokens for the role %s", role)
 		}
@@ -58,6 +56,12 @@ func typeBlocks(t *testing.T, hosts []*host, blocks []string) (all string) {
 	}
 	for _, block := range blocks {
 		where, script, _ := strings.Cut(block, "\n")
+		script = joinLine.ReplaceAllStringFunc(script, func(line string) string { // it asks for a token
+			if strings.Contains(line, "--mount") {
+				return line + " <<<CLIENT_TOKEN"
+			}
+			return line + " <<<ADMIN_TOKEN"
+		})
 		typed := false
 		for _, h := range hosts {
 			if where != "# On every host" && !strings.Contains(where, h.Name) {

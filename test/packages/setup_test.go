@@ -17,9 +17,12 @@ const (
 		stat -c %U /srv/disk1; ls /mnt`
 )
 
-// setupLines returns the lines that setup has printed for other hosts.
-func setupLines(out string) []string {
-	return regexp.MustCompile(`distrifs setup --join .*`).FindAllString(out, -1)
+// setupLines returns the commands that setup has printed for other hosts, with their tokens as input.
+func setupLines(out string) (lines []string) {
+	for _, match := range regexp.MustCompile(`(distrifs setup --join \S+) (--.*)\n +token: (\S+)`).FindAllStringSubmatch(out, -1) {
+		lines = append(lines, match[1]+" <<<"+match[3]+" "+match[2])
+	}
+	return lines
 }
 
 // refuses checks that a command fails with one line that has the cause, and changes nothing.
@@ -65,8 +68,15 @@ func reinstallAll(t *testing.T, hosts []*host) {
 func checkSetupAgain(t *testing.T, hosts []*host) {
 	hosts[2].expect(t, "cat /etc/fstab", strings.TrimSpace(codeBlocks(t, "GETTING-STARTED.md", "fstab")[0]))
 	hosts[2].changesNothing(t, "distrifs setup --mount /mnt/distrifs/")
+
+	// The bare mount point refuses root, also if setup has found it covered by its mount.
+	hosts[2].run(t, `mkdir /run/bare; mount --bind /mnt /run/bare; mount --make-private /run/bare
+		refused() { ! mkdir /run/bare/distrifs/hidden; }
+		refused; chattr -i /run/bare/distrifs
+		distrifs setup --mount /mnt/distrifs
+		refused; umount /run/bare; touch /mnt/distrifs/sample`)
 	for _, h := range hosts {
-		if lines := setupLines(h.changesNothing(t, setupFirst+"/")); len(lines) != 2 || !strings.Contains(lines[0], h.Name+" dfs1-chunkserver-") {
+		if lines := setupLines(h.changesNothing(t, setupFirst+"/")); len(lines) != 2 || !strings.Contains(lines[0], h.Name+" <<<dfs1-chunkserver-") {
 			t.Errorf("%s invites others with %q", h.Name, lines)
 		}
 	}

@@ -173,8 +173,8 @@ func printFirstSteps(id proto.ClusterID, dir, address string, rekey bool, creden
      distrifs-master --dir %[4]s --listen %[5]s
 2. Here, create a token for each machine. The roles are chunkserver, client, master and admin:
      distrifs token create --master %[5]s%[6]s --role chunkserver
-3. On that machine, join and start its program:
-     distrifs join --master %[5]s%[7]s TOKEN
+3. On that machine, join, paste the token when asked, and start its program:
+     distrifs join --master %[5]s%[7]s
      distrifs-chunkd --master %[5]s --listen ITS_ADDRESS:9421 --dir DATADIR    # a chunkserver
      distrifs-mount %[5]s MOUNTPOINT    # a client
 `, what, id, login.CredentialsDir(dir), output.ShellWord(dir), address, credentials, force)

@@ -26,7 +26,7 @@ const maxTokenInput = 4096
 // JoinCommand returns 'distrifs join'.
 func JoinCommand(master *string) *cobra.Command {
 	c := &cobra.Command{
-		Use:   "join [TOKEN | FILE | -]",
+		Use:   "join [TOKEN-FILE]",
 		Short: "Get credentials for this machine with a join token",
 		// Unlike cli.Args, this never repeats an operand, which may be a token.
 		Args: func(_ *cobra.Command, args []string) error {
@@ -42,9 +42,9 @@ The credentials are saved as ROLE.pem in the directory given by --credentials, o
 the default location, where all programs of this user find them. One directory holds one
 identity of each role.
 
-Without an operand, the token is read from standard input. That keeps it out of the process
-list and the shell's history.`,
-		Example: `distrifs join --master 10.0.0.1:9420 TOKEN
+It asks for the token, or reads it from standard input or from TOKEN-FILE. A token also works
+in place of TOKEN-FILE, but other users can then see it in the process list.`,
+		Example: `distrifs join --master 10.0.0.1:9420
 distrifs join --master 10.0.0.1:9420 --credentials /srv/master/credentials <token.txt`,
 	}
 	file := c.Flags().String("token-file", "", "read the token from this `file`")

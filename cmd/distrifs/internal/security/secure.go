@@ -172,7 +172,7 @@ func printNextStep(w io.Writer, masters, credentials string, waiting []*pb.Unsec
 		there += " --credentials MASTERDIR/credentials"
 	}
 	fmt.Fprintf(w, "1. Here:\n     distrifs token create %s --role %s --uses %d\n", here, role, len(names))
-	fmt.Fprintf(w, "2. On the host of each, as the user that runs it:\n     distrifs join %s TOKEN\n", there)
+	fmt.Fprintf(w, "2. On the host of each, as the user that runs it; paste the token when asked:\n     distrifs join %s\n", there)
 	fmt.Fprintf(w, "3. Here:\n     distrifs secure %s\n", here)
 	switch role {
 	case auth.RoleMaster:

@@ -64,9 +64,11 @@ password until it is used.`,
 		Long: `Print a new token for 'distrifs join', and nothing else, on standard output.
 
 The roles are master, chunkserver, client (files only), admin (files and administration) and
-viewer (status, health, events and the web page only).
-The servers enforce a client's --export, --read-only and --root-squash. With --manage, the client
-may also manage the volumes, snapshots, quotas and trash of its export.`,
+viewer (the web page, status, health, events, top by client, and the lists of masters and sessions).
+
+The root of a client's host can read and change all files, unless --export or --read-only limits
+the client. --root-squash treats that root as nobody, but it can still act as any other user. With
+--manage, the client may also manage the volumes, snapshots, quotas and trash of its export.`,
 		Example: `distrifs token create --role chunkserver --uses 3
 distrifs token create --role client --export /projects/a --root-squash --name build-1`,
 	}, cli.Action{
@@ -106,9 +108,9 @@ func (o *tokenOptions) request(flags *pflag.FlagSet) (*pb.CreateTokenRequest, er
 	path := strings.TrimPrefix(o.export, ":")
 	switch {
 	case o.role == "":
-		return nil, cli.Usagef("--role is required: master, chunkserver, client or admin")
+		return nil, cli.Usagef("--role is required: master, chunkserver, client, admin or viewer")
 	case err != nil:
-		return nil, cli.Usagef("invalid --role %q: expected master, chunkserver, client or admin", o.role)
+		return nil, cli.Usagef("invalid --role %q: expected master, chunkserver, client, admin or viewer", o.role)
 	case limited && role != auth.RoleClient:
 		return nil, cli.Usagef("--export, --read-only and --root-squash need --role client")
 	case flags.Changed("export") && !strings.HasPrefix(path, "/"): // an unset shell variable must not export everything

@@ -52,7 +52,7 @@ func (p *plan) findCluster(ctx context.Context) error {
 		err = p.contact(ctx, p.fstab.masters())
 	default:
 		own := p.credentials[roles[slices.IndexFunc(roles, p.has)]]
-		return fmt.Errorf("this host has joined the cluster %v, as %s shows; pass --join SERVER TOKEN to go on with it", own.Peer.Cluster, own.Path)
+		return fmt.Errorf("this host has joined the cluster %v, as %s shows; pass --join SERVER to go on with it", own.Peer.Cluster, own.Path)
 	}
 	rejected := proto.KindOf(err) == proto.WrongCluster && p.has(p.role())
 	for _, role := range roles {
@@ -76,11 +76,11 @@ func (p *plan) ownMasterIsStopped() bool {
 // checkFirstServer takes the masters that the settings name, if any.
 func (p *plan) checkFirstServer(known string) error {
 	if len(p.disks) == 0 {
-		return cli.Usagef("--mount needs --join SERVER TOKEN; the first server needs --disk")
+		return cli.Usagef("--mount needs --join SERVER; the first server needs --disk")
 	}
 	list, _ := cli.ParseMasters(known)
 	if p.master.get("join") != "" || known != "" && !slices.Contains(strings.Split(list, ","), p.master.address) {
-		return fmt.Errorf("the settings in %s name the masters %s; pass --join SERVER TOKEN to join their cluster", settingsDir, known)
+		return fmt.Errorf("the settings in %s name the masters %s; pass --join SERVER to join their cluster", settingsDir, known)
 	}
 	if state, err := unix.Adjtimex(&unix.Timex{}); err == nil && state == unix.TIME_ERROR {
 		p.notef("the clock says %s and is not synchronized; run NTP on every host", time.Now().Format(time.RFC3339))

@@ -28,21 +28,22 @@ type options struct {
 // Command returns 'distrifs setup'.
 func Command() *cobra.Command {
 	c := &cobra.Command{
-		Use:   "setup [--join SERVER TOKEN]",
+		Use:   "setup [--join SERVER [TOKEN-FILE]]",
 		Short: "Make this host a server or a client of a cluster",
 		Args:  cobra.ArbitraryArgs,
 		Long: `Set up this host, as root, after installing the package. Without --join, the first server
 creates a secure cluster and prints the lines to run on the other hosts. The first three servers
-run a master, and each runs a chunkserver. A client gets a mount and a line in /etc/fstab.
+run a master, and each runs a chunkserver. A client gets a mount and a line in /etc/fstab, and
+its mount point refuses writes while nothing is mounted there.
 
 Names, ports, clocks and disks are checked before anything changes. Data and existing settings
 are kept, so it is safe to run the command again: after a failure, to add a disk or a mount,
 or on a master's host to get new lines for other hosts.
 
-TOKEN may also be a file, or - for standard input.`,
+With --join, setup asks for the token, or reads it from standard input or from TOKEN-FILE.`,
 		Example: `distrifs setup --disk /srv/disk1
-distrifs setup --join server1 TOKEN --disk /srv/disk1 --disk /srv/disk2
-distrifs setup --join server1 TOKEN --mount /mnt/distrifs`,
+distrifs setup --join server1 --disk /srv/disk1 --disk /srv/disk2
+distrifs setup --join server1 --mount /mnt/distrifs <token.txt`,
 	}
 	var o options
 	flags := c.Flags()
@@ -55,13 +56,13 @@ distrifs setup --join server1 TOKEN --mount /mnt/distrifs`,
 	c.RunE = cli.Run(func(ctx context.Context, args []string) (err error) {
 		switch {
 		case flags.Changed("master") && o.join == "":
-			return cli.Usagef("setup does not use --master or DISTRIFS_MASTER; unset it, or pass --join SERVER TOKEN")
+			return cli.Usagef("setup does not use --master or DISTRIFS_MASTER; unset it, or pass --join SERVER")
 		case flags.Changed("credentials"):
 			return cli.Usagef("setup does not use --credentials or DISTRIFS_CREDENTIALS: the services expect theirs in fixed places")
 		case len(args) > 0 && o.join == "" || len(args) > 1:
 			return cli.Usagef("unexpected argument %q: a token needs --join SERVER, and each disk its own --disk", args[len(args)-1])
-		case len(args) == 0 && o.join != "" || auth.HasToken(o.join):
-			return cli.Usagef("--join needs a server and then a token; 'distrifs setup' on the first server prints both")
+		case auth.HasToken(o.join):
+			return cli.Usagef("--join needs a server's name; setup then asks for the token")
 		case len(o.disks) == 0 && o.mount == "":
 			return cli.Usagef("pass --disk DIRECTORY for a server, or --mount DIRECTORY for a client")
 		case o.join != "":

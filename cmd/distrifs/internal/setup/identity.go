@@ -71,7 +71,7 @@ func (p *plan) addIdentity(role auth.Role) error {
 		return nil
 	}
 	if role != p.token.Role && p.role() != auth.RoleAdmin {
-		return fmt.Errorf("this host has no credentials for the role %s; pass --join SERVER TOKEN", role)
+		return fmt.Errorf("this host has no credentials for the role %s; pass --join SERVER", role)
 	}
 	o := auth.JoinOptions{Token: p.token, Masters: p.masters, Dir: p.credentialsDir(role)}
 	p.add("join and save "+auth.File(o.Dir, role), func(ctx context.Context) (err error) {
@@ -92,6 +92,13 @@ func (p *plan) createToken(ctx context.Context, role auth.Role) (token auth.Join
 		return err
 	})
 	return token, err
+}
+
+// grants says what a host can do with the token of a role.
+var grants = map[auth.Role]string{
+	auth.RoleAdmin:       "A server. Its root can administer the cluster, and read and change all files.",
+	auth.RoleChunkserver: "A chunkserver. Its root can read and change the data of files.",
+	auth.RoleClient:      "A client. Its root can read and change all files. For less, see 'distrifs token create --help'.",
 }
 
 // printNextSteps ends a successful run. On a master's host, a run without --join invites others.
@@ -115,7 +122,7 @@ func (p *plan) printNextSteps(ctx context.Context) error {
 	for _, dir := range p.disks {
 		disks = append(disks, "--disk", dir)
 	}
-	fmt.Println("\nRun each line on one other host. A line works once, within an hour; keep it secret.")
+	fmt.Println("\nRun each command on one other host, and paste its token when asked. A token works once, within an hour.")
 	for _, role := range append(servers, auth.RoleClient) {
 		token, err := p.createToken(ctx, role)
 		if err != nil {
@@ -125,7 +132,8 @@ func (p *plan) printNextSteps(ctx context.Context) error {
 		if role == auth.RoleClient {
 			flags = []string{"--mount", cmp.Or(p.mount, "/mnt/distrifs")}
 		}
-		fmt.Println(" ", commandLine("distrifs", "setup", "--join", shortList(p.master.address), token.Text()), commandLine(flags...))
+		fmt.Printf("\n%s\n  %s %s\n  token: %s\n", grants[role],
+			commandLine("distrifs", "setup", "--join", shortList(p.master.address)), commandLine(flags...), token.Text())
 	}
 	return nil
 }
