@@ -19,6 +19,7 @@
 //     read. If the base may be the only copy of something, a snapshot that is never pruned keeps that.
 //   - Only the target's record and the names that the mirror chose there decide which of the target's
 //     snapshots are deleted. One is added only by a completed round.
+//   - No round is open to users at the target where the source's snapshots are closed (access.go).
 //   - A volume with data becomes a target only if the two records say that it was the source, and that
 //     the other has been promoted since. Failing back changes both, so it is not repeated.
 //     It is refused while the former source is in use (failback.go), unless Options.ForceFailback is set.

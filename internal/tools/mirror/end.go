@@ -195,6 +195,15 @@ func isRound(s *pb.SnapshotEntry) bool {
 	return s.Schedule == proto.MirrorSchedule && strings.HasPrefix(s.Name, roundPrefix) && !strings.HasPrefix(s.Name, workPrefix)
 }
 
+func roundsIn(list []*pb.SnapshotEntry) (names []string) {
+	for _, s := range list {
+		if isRound(s) {
+			names = append(names, s.Name)
+		}
+	}
+	return names
+}
+
 // newName returns a name for a snapshot that is not in a list.
 func newName(list []*pb.SnapshotEntry, prefix string, now time.Time) string {
 	base := prefix + now.UTC().Format(nameTime)
@@ -213,18 +222,17 @@ func newName(list []*pb.SnapshotEntry, prefix string, now time.Time) string {
 }
 
 // tidy deletes the snapshots that this mirror took for its work and does not hold. At a target it also
-// deletes the oldest rounds. One that cannot be deleted now is left for the next time.
+// deletes the expired rounds. One that cannot be deleted now is left for the next time.
 func (s *side) tidy(ctx context.Context) error {
 	list, err := s.snapshots(ctx)
 	if err != nil {
 		return err
 	}
-	m, rounds := s.record, uint32(0)
+	m, old := s.record, expired(roundsIn(list), s.record.Keep)
 	for _, entry := range slices.Backward(list) {
 		unneeded := strings.HasPrefix(entry.Name, sourcePrefix(m)) || entry.Schedule == proto.MirrorSchedule && strings.HasPrefix(entry.Name, workPrefix)
 		if isRound(entry) && m.Role == pb.Mirror_TARGET {
-			rounds++
-			unneeded = rounds > m.Keep
+			unneeded = old[entry.Name]
 		}
 		if !unneeded || entry.Id == m.Base || entry.Id == m.Next {
 			continue
@@ -243,10 +251,10 @@ func (s *side) discard(ctx context.Context, entry *pb.SnapshotEntry) error {
 	return nil
 }
 
-// pruneSource deletes the rounds that the source got while it was the target, once the target has as
-// many newer ones as it keeps. Their names order them, because the masters' clocks may differ.
+// pruneSource deletes the rounds that the source got while it was the target, when they would have expired
+// among those of the target. Their names order them, because the masters' clocks may differ.
 func (l *link) pruneSource(ctx context.Context) error {
-	source, keep := &l.source, int(l.target.record.Keep)
+	source := &l.source
 	if source.record.Keep == 0 || source.asTarget() != nil { // its rounds are those of another mirror
 		return nil
 	}
@@ -255,19 +263,21 @@ func (l *link) pruneSource(ctx context.Context) error {
 		return err
 	}
 	ours, err := l.target.snapshots(ctx)
-	if ours = slices.DeleteFunc(ours, func(s *pb.SnapshotEntry) bool { return !isRound(s) }); err != nil || len(ours) < keep {
+	keep, newer := l.target.record.Keep, roundsIn(ours)
+	if err != nil || len(newer) < int(keep) {
 		return err
 	}
+	old := expired(slices.SortedFunc(slices.Values(append(roundsIn(theirs), newer...)), compareRounds), keep)
 	for _, entry := range theirs {
-		if err == nil && isRound(entry) && isEarlier(entry.Name, ours[len(ours)-keep].Name) {
+		if err == nil && isRound(entry) && old[entry.Name] && compareRounds(entry.Name, newer[len(newer)-int(keep)]) < 0 {
 			err = source.discard(ctx, entry)
 		}
 	}
 	return err
 }
 
-// isEarlier compares the names of two rounds.
-func isEarlier(a, b string) bool {
+// compareRounds orders the names of two rounds by time.
+func compareRounds(a, b string) int {
 	n := min(len(roundPrefix)+len(nameTime), len(a), len(b))
-	return cmp.Or(cmp.Compare(a[:n], b[:n]), cmp.Compare(len(a), len(b)), cmp.Compare(a, b)) < 0
+	return cmp.Or(cmp.Compare(a[:n], b[:n]), cmp.Compare(len(a), len(b)), cmp.Compare(a, b))
 }

@@ -57,13 +57,18 @@ func (l *link) newVolumes(ctx context.Context) (list []nestedVolume, err error) 
 	return list, nil
 }
 
+// hasNested reports whether a snapshot of the source has a volume's root at its present path.
+func (l *link) hasNested(ctx context.Context, snapshot *pb.SnapshotEntry, v nestedVolume) (same bool, err error) {
+	err = l.source.calls().Locate(ctx, proto.SnapshotID(snapshot.Id), []string{v.path}, func(_ string, attr client.Attr, _ proto.InodeID) {
+		same = attr.IsDir() && attr.Inode.FileNumber() == v.file
+	})
+	return same, err
+}
+
 // makeNested leaves a volume that was moved just before the snapshot to the next round.
 func (l *link) makeNested(ctx context.Context, copied *pb.SnapshotEntry, list []nestedVolume) error {
 	for _, v := range list {
-		var same bool
-		err := l.source.calls().Locate(ctx, proto.SnapshotID(copied.Id), []string{v.path}, func(_ string, attr client.Attr, _ proto.InodeID) {
-			same = attr.IsDir() && attr.Inode.FileNumber() == v.file
-		})
+		same, err := l.hasNested(ctx, copied, v)
 		if same {
 			_, err = l.target.Client.MakeVolume(ctx, l.target.Path+"/"+v.path)
 		}

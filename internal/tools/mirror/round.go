@@ -33,12 +33,16 @@ type attempt struct {
 	base, next *pb.SnapshotEntry // of the source; the first is nil if the two have none in common
 	twin       *pb.SnapshotEntry // of the target, which equals base
 	resumed    bool
-	nested     []nestedVolume
+	nested     []nestedVolume // that the target lacks
+	closed     []nestedVolume // likewise, whose snapshots are closed to users
 }
 
 // round completes the interrupted round, or else makes a new one.
 func (l *link) round(ctx context.Context) (done Round, err error) {
 	began := l.Now()
+	if _, err := l.closeTarget(ctx); err != nil { // also if the round then takes long, or fails
+		return done, err
+	}
 	for afresh := false; ; {
 		l.Meter.Reset()
 		a, err := l.prepare(ctx, afresh)
@@ -48,6 +52,9 @@ func (l *link) round(ctx context.Context) (done Round, err error) {
 		before := protobuf.CloneOf(a.MirrorRound)
 		var taken *pb.SnapshotEntry
 		if err = l.transfer(ctx, a); err == nil {
+			a.closed, err = l.closeBeforeSnapshot(ctx)
+		}
+		if err == nil {
 			taken, err = l.target.takeSnapshot(ctx, a.Name, l.Waiting)
 		}
 		if err == nil {
@@ -65,6 +72,9 @@ func (l *link) complete(ctx context.Context, a *attempt, taken *pb.SnapshotEntry
 	}
 	if err == nil {
 		err = l.makeNested(ctx, a.next, a.nested)
+	}
+	if err == nil {
+		err = l.closeAfterSnapshot(ctx, a.next, a.closed)
 	}
 	if err == nil {
 		err = l.hold(ctx, a.next, taken, nil)

@@ -30,7 +30,7 @@ const maxReconnectDelay = 10 * time.Second
 // Options are all optional.
 type Options struct {
 	Every time.Duration // from the start of one round to the next; 0: stop when the target is current
-	Keep  uint32        // rounds; 0: as the target has recorded, or else DefaultKeep
+	Keep  uint32        // recent rounds, and daily ones; 0: as the target has recorded, or else DefaultKeep
 	Rate  int64         // bytes of data per second; 0: no limit
 	// UndoPromotion lets a promoted target become one again. It applies only when Run begins.
 	UndoPromotion bool
@@ -46,6 +46,7 @@ type Options struct {
 	Now     func() time.Time
 
 	repairs bool // Repair runs it: the target must be one, and keeps its interval
+	reopens bool // the mirror has closed the target's snapshots only for the moment; see access.go
 	limit   *rate.Limiter
 	found   *int64 // the time of the target's last round when Run began
 }

@@ -44,6 +44,8 @@ type Status struct {
 	Rounds   int    // that a target has
 	// The files of the common snapshot that have lost data, at the ends that were asked.
 	LostAtSource, LostAtTarget int
+
+	rounds []string
 }
 
 // State describes the mirror in a few words.
@@ -96,10 +98,8 @@ func (s *side) describe(ctx context.Context, records ...*pb.Mirror) (all []Statu
 	list, err := s.snapshots(ctx)
 	for _, m := range records {
 		status := Status{Mirror: m, Snapshot: byID(list, m.Base).GetName()}
-		for _, entry := range list {
-			if isRound(entry) && m.Role != pb.Mirror_SOURCE {
-				status.Snapshot, status.Rounds = entry.Name, status.Rounds+1
-			}
+		if rounds := roundsIn(list); len(rounds) > 0 && m.Role != pb.Mirror_SOURCE {
+			status.Snapshot, status.Rounds, status.rounds = rounds[len(rounds)-1], len(rounds), rounds
 		}
 		lost := &status.LostAtTarget
 		if m.Role == pb.Mirror_SOURCE {

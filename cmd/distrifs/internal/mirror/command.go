@@ -65,7 +65,7 @@ exit status is 2 if the two must not be mirrored.`,
 	asJSON := output.JSONFlag(c)
 	c.Flags().BoolVar(&v.once, "once", false, "exit when the target is current")
 	c.Flags().StringVar(&v.every, "every", "5m", "the `interval` between the starts of rounds")
-	c.Flags().Uint32Var(&v.keep, "keep", 0, "the `number` of rounds that the target keeps (default: as before, at first 30)")
+	c.Flags().Uint32Var(&v.keep, "keep", 0, "the `number` of recent rounds that the target keeps, and of daily ones up to 30 (default: as before, at first 30)")
 	v.rate = cli.RateFlag(c.Flags(), "rate", 0, "the most file data to send, such as 100MiB/s or 800Mbit/s; 0: no limit")
 	c.Flags().String(sourceFlag, "", "the `directory` with the credentials for SOURCE (default: as --credentials)")
 	c.Flags().String(targetFlag, "", "the `directory` with the credentials for TARGET (default: as --credentials)")

@@ -129,7 +129,7 @@ func statusLines(at mirror.End, s mirror.Status) [][2]string {
 	add(active, "lag", diagnosis.MirrorLag(s.Mirror))
 	add(s.Snapshot != "", "last round", fmt.Sprintf("%s, as of %s", s.Snapshot, time.Unix(0, s.UnixNs).Format(timeFormat)))
 	add(active && s.EverySeconds > 0, "interval", proto.FormatDuration(time.Duration(s.EverySeconds)*time.Second))
-	add(s.Role == pb.Mirror_TARGET, "rounds kept", fmt.Sprintf("%d of at most %d", s.Rounds, s.Keep))
+	add(s.Role == pb.Mirror_TARGET, "rounds kept", fmt.Sprintf("%d of at most %d", s.Rounds, mirror.MostRounds(s.Keep)))
 	add(s.Role == pb.Mirror_TARGET && s.Holder != "", "running on", s.Holder)
 	add(s.Role == pb.Mirror_TARGET && s.Holder == "" && s.Fault == "", "running on", "no host") // after a fault it may be waiting
 	add(s.LostAtTarget > 0, "lost at target", "data of "+output.Counted(uint64(s.LostAtTarget), "file"))

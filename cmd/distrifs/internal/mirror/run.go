@@ -57,13 +57,13 @@ func run(ctx context.Context, v *invocation) error {
 func (v *invocation) confirmKeep(ctx context.Context) (refusal error) {
 	_ = v.withLocation(ctx, v.args[1], targetFlag, false, func(target mirror.End, at remote.Location) error {
 		list, err := mirror.StatusOf(ctx, target)
-		i := slices.IndexFunc(list, func(s mirror.Status) bool { return v.keep < s.Keep && s.Rounds > int(v.keep) })
+		i := slices.IndexFunc(list, func(s mirror.Status) bool { return v.keep < s.Keep && s.Expiring(v.keep) > 0 })
 		if err != nil || i < 0 {
 			return err
 		}
 		if refusal = remote.RefuseSymlink(ctx, target.Client, at); refusal == nil {
 			refusal = confirm.Destruction(ctx, *v.yes, at.Master, fmt.Sprintf("--keep %d deletes at least %d of the %s that %s has, for good",
-				v.keep, list[i].Rounds-int(v.keep), output.Counted(uint64(list[i].Rounds), "round"), target.Name))
+				v.keep, list[i].Expiring(v.keep), output.Counted(uint64(list[i].Rounds), "round"), target.Name))
 		}
 		return nil
 	})
