@@ -3545,8 +3545,9 @@ type DeleteFreed struct {
 	Versions []uint64               `protobuf:"varint,2,rep,packed,name=versions,proto3" json:"versions,omitempty"` // at most; as many
 	// A writer is waiting for space: finish deferred unlinks and measure the disks before
 	// answering. Busy: some unlinks remain.
-	Reclaim       bool `protobuf:"varint,3,opt,name=reclaim,proto3" json:"reclaim,omitempty"`
-	Measure       bool `protobuf:"varint,4,opt,name=measure,proto3" json:"measure,omitempty"` // a client is waiting for statfs: measure the disks before answering
+	Reclaim       bool     `protobuf:"varint,3,opt,name=reclaim,proto3" json:"reclaim,omitempty"`
+	Measure       bool     `protobuf:"varint,4,opt,name=measure,proto3" json:"measure,omitempty"`  // a client is waiting for statfs: measure the disks before answering
+	Lost          []uint64 `protobuf:"varint,5,rep,packed,name=lost,proto3" json:"lost,omitempty"` // those of the chunks whose replicas go to the quarantine instead
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3607,6 +3608,13 @@ func (x *DeleteFreed) GetMeasure() bool {
 		return x.Measure
 	}
 	return false
+}
+
+func (x *DeleteFreed) GetLost() []uint64 {
+	if x != nil {
+		return x.Lost
+	}
+	return nil
 }
 
 // DeleteQuarantined empties the quarantine directories, at an operator's request.
@@ -4638,12 +4646,13 @@ const file_node_proto_rawDesc = "" +
 	"\x05chunk\x18\x01 \x01(\x04R\x05chunk\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\x12\x16\n" +
 	"\x06reason\x18\x03 \x01(\tR\x06reason\x121\n" +
-	"\tagreement\x18\x04 \x01(\x0e2\x13.distrifs.AgreementR\tagreement\"u\n" +
+	"\tagreement\x18\x04 \x01(\x0e2\x13.distrifs.AgreementR\tagreement\"\x89\x01\n" +
 	"\vDeleteFreed\x12\x16\n" +
 	"\x06chunks\x18\x01 \x03(\x04R\x06chunks\x12\x1a\n" +
 	"\bversions\x18\x02 \x03(\x04R\bversions\x12\x18\n" +
 	"\areclaim\x18\x03 \x01(\bR\areclaim\x12\x18\n" +
-	"\ameasure\x18\x04 \x01(\bR\ameasure\"\x13\n" +
+	"\ameasure\x18\x04 \x01(\bR\ameasure\x12\x12\n" +
+	"\x04lost\x18\x05 \x03(\x04R\x04lost\"\x13\n" +
 	"\x11DeleteQuarantined\"\"\n" +
 	"\fBalanceDisks\x12\x12\n" +
 	"\x04rate\x18\x01 \x01(\x04R\x04rate\"/\n" +

@@ -687,8 +687,10 @@ type UntrashRequest struct {
 	Needs []*UntrashNeed `protobuf:"bytes,3,rep,name=needs,proto3" json:"needs,omitempty"`
 	// For the audit log: what the user asked for, and a random number that is the same in all calls
 	// of one restore.
-	Place         *TrashPlace `protobuf:"bytes,120,opt,name=place,proto3" json:"place,omitempty"`
-	Job           uint32      `protobuf:"varint,121,opt,name=job,proto3" json:"job,omitempty"`
+	Place *TrashPlace `protobuf:"bytes,120,opt,name=place,proto3" json:"place,omitempty"`
+	Job   uint32      `protobuf:"varint,121,opt,name=job,proto3" json:"job,omitempty"`
+	// Directories that are mounted read-only for the user of a mount. No entry is taken out of them.
+	ReadOnly      []uint64 `protobuf:"varint,122,rep,packed,name=read_only,json=readOnly,proto3" json:"read_only,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -756,6 +758,13 @@ func (x *UntrashRequest) GetJob() uint32 {
 		return x.Job
 	}
 	return 0
+}
+
+func (x *UntrashRequest) GetReadOnly() []uint64 {
+	if x != nil {
+		return x.ReadOnly
+	}
+	return nil
 }
 
 // UntrashNeed is what a part of a restore will add to the quotas of a directory.
@@ -1374,13 +1383,14 @@ const file_trash_proto_rawDesc = "" +
 	"\x04kept\x18\x11 \x01(\bR\x04kept\x12\x1d\n" +
 	"\n" +
 	"kept_bytes\x18\x12 \x01(\x04R\tkeptBytes\x12\x1a\n" +
-	"\bstranded\x18\x13 \x01(\bR\bstranded\"\xd2\x01\n" +
+	"\bstranded\x18\x13 \x01(\bR\bstranded\"\xef\x01\n" +
 	"\x0eUntrashRequest\x12(\n" +
 	"\x06caller\x18\x01 \x01(\v2\x10.distrifs.CallerR\x06caller\x12+\n" +
 	"\x05items\x18\x02 \x03(\v2\x15.distrifs.UntrashItemR\x05items\x12+\n" +
 	"\x05needs\x18\x03 \x03(\v2\x15.distrifs.UntrashNeedR\x05needs\x12*\n" +
 	"\x05place\x18x \x01(\v2\x14.distrifs.TrashPlaceR\x05place\x12\x10\n" +
-	"\x03job\x18y \x01(\rR\x03job\"\xaf\x01\n" +
+	"\x03job\x18y \x01(\rR\x03job\x12\x1b\n" +
+	"\tread_only\x18z \x03(\x04R\breadOnly\"\xaf\x01\n" +
 	"\vUntrashNeed\x12\x1c\n" +
 	"\tdirectory\x18\x01 \x01(\x04R\tdirectory\x12\x10\n" +
 	"\x03uid\x18\x02 \x01(\rR\x03uid\x12\x10\n" +
