@@ -24,15 +24,6 @@ var (
 // prefixes of bits are decimal: "8Mbit" and "8Mbps" are a million bytes. It refuses "8Mb/s", which
 // may mean either.
 func ParseRate(text string) (Rate, error) {
-	r, doubt, err := parseRate(text)
-	if doubt != "" {
-		return 0, fmt.Errorf("%q may mean bits or bytes: %s", text, doubt)
-	}
-	return r, err
-}
-
-// parseRate reads a doubtful unit as bytes, and returns advice on how to avoid it.
-func parseRate(text string) (r Rate, doubt string, err error) {
 	trimmed := strings.TrimSpace(text)
 	if match := bitsPattern.FindStringSubmatch(trimmed); match != nil {
 		bits, step := times(match[1], 1), big.NewRat(1000, 1)
@@ -45,20 +36,20 @@ func parseRate(text string) (r Rate, doubt string, err error) {
 		n, fits := floor(bits.Quo(bits, big.NewRat(8, 1)))
 		switch {
 		case !fits:
-			return 0, "", fmt.Errorf("rate %q is too large", text)
+			return 0, fmt.Errorf("rate %q is too large", text)
 		case n == 0 && bits.Sign() != 0: // 0 would remove the limit
-			return 0, "", fmt.Errorf("rate %q is less than a byte per second", text)
+			return 0, fmt.Errorf("rate %q is less than a byte per second", text)
 		}
-		return Rate(n), "", nil
+		return Rate(n), nil
 	}
 	size, err := ParseSize(perSecond.ReplaceAllString(trimmed, "/s"))
 	if err != nil {
-		return 0, "", fmt.Errorf("%q is not a rate: expected bytes per second such as 100MiB/s, or bits such as 800Mbit/s", text)
+		return 0, fmt.Errorf("%q is not a rate: expected bytes per second such as 100MiB/s, or bits such as 800Mbit/s", text)
 	}
 	if match := smallB.FindStringSubmatch(trimmed); match != nil && size != 0 {
-		doubt = fmt.Sprintf("write %[1]s%[2]sbit/s for bits, or %[1]s%[2]siB/s for bytes", match[1], strings.ToUpper(match[2]))
+		return 0, fmt.Errorf("%q may mean bits or bytes: write %[2]s%[3]sbit/s for bits, or %[2]s%[3]siB/s for bytes", text, match[1], strings.ToUpper(match[2]))
 	}
-	return Rate(size), doubt, nil
+	return Rate(size), nil
 }
 
 func (r Rate) String() string {
@@ -68,17 +59,13 @@ func (r Rate) String() string {
 	return Size(r).String() + "/s"
 }
 
-// Set implements pflag.Value. Unlike ParseRate, it takes "8Mb/s" for bytes, with a warning, because
-// released versions accept that.
+// Set implements pflag.Value.
 func (r *Rate) Set(text string) error {
-	parsed, doubt, err := parseRate(text)
-	if err != nil {
-		return err
+	parsed, err := ParseRate(text)
+	if err == nil {
+		*r = parsed
 	}
-	if *r = parsed; doubt != "" {
-		PrintError(fmt.Errorf("warning: the rate %q is read as bytes, not bits; %s", text, doubt))
-	}
-	return nil
+	return err
 }
 
 // Type implements pflag.Value.

@@ -1,8 +1,6 @@
 package cli
 
 import (
-	"os"
-	"path/filepath"
 	"strings"
 	"testing"
 )
@@ -24,25 +22,8 @@ func TestRate(t *testing.T) {
 		"8Mb/s": "write 8Mbit/s for bits, or 8MiB/s for bytes", "1 gb": "1Gbit/s", "4bit": "less than a byte", "99999Pbit": "too large",
 		"": "not a rate", "-1M": "not a rate", "Mbit": "not a rate", "1,5Mbit": "not a rate", "8MB/h": "not a rate",
 	} {
-		if got, err := ParseRate(text); err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("ParseRate(%q) = %d, %v; want an error with %q", text, got, err, want)
-		}
-	}
-}
-
-func TestRateFlagWarnsOfAUnitThatMayMeanBits(t *testing.T) {
-	defer func(old *os.File) { os.Stderr = old }(os.Stderr)
-	for text, warns := range map[string]bool{"8Mb/s": true, "8mb": true, "8MB/s": false, "8M": false, "64Mibit": false} {
-		name := filepath.Join(t.TempDir(), "stderr")
-		var err error
-		if os.Stderr, err = os.Create(name); err != nil {
-			t.Fatal(err)
-		}
-		var got Rate
-		err = got.Set(text)
-		os.Stderr.Close()
-		if said, _ := os.ReadFile(name); err != nil || got != 8<<20 || strings.Contains(string(said), "8Mbit/s") != warns {
-			t.Errorf("%q sets %v, %v, and prints %q", text, got, err, said)
+		if err := new(Rate).Set(text); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("Set(%q) = %v; want an error with %q", text, err, want)
 		}
 	}
 }
