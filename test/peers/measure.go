@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"syscall"
 	"time"
 
 	"github.com/distrifs/distrifs/internal/tools/workload"
@@ -184,7 +185,8 @@ func (r *runner) measure(l *lab, t task) (workload.Result, error) {
 			}
 			// After a remount all data crosses the link, whatever else the kernel has cached.
 			if r.kind != kindLink {
-				if err := workload.DropCaches(); err != nil {
+				syscall.Sync() // dirty pages cannot be dropped
+				if err := os.WriteFile("/proc/sys/vm/drop_caches", []byte("3"), 0); err != nil {
 					return err
 				}
 			}

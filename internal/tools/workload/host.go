@@ -3,10 +3,7 @@ package workload
 import (
 	"cmp"
 	"fmt"
-	"os"
 	"os/exec"
-
-	"golang.org/x/sys/unix"
 )
 
 // CheckPrograms returns an error if a workload needs a program that is not installed.
@@ -29,15 +26,4 @@ func Space(list []*Workload) (total int64) {
 		}
 	}
 	return total
-}
-
-const dropCachesFile = "/proc/sys/vm/drop_caches"
-
-// CanDropCaches reports whether this process may call DropCaches.
-func CanDropCaches() bool { return unix.Access(dropCachesFile, unix.W_OK) == nil }
-
-// DropCaches empties the kernel's page, dentry and inode caches for the whole machine.
-func DropCaches() error {
-	unix.Sync() // dirty pages cannot be dropped
-	return os.WriteFile(dropCachesFile, []byte("3"), 0)
 }

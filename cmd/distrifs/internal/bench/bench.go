@@ -40,7 +40,7 @@ func Command() *cobra.Command {
 same directory adds the workloads in which two clients share files; these verify what they read.
 
 The workloads run in a new subdirectory of MOUNT, which is removed at the end. They load the
-cluster fully. As root, the kernel's caches on this machine are dropped before each cold workload.
+cluster fully. Before each cold workload, their files are dropped from the kernel's page cache.
 The group 'data' needs fio, and 'programs' needs tar, git and sqlite3.`,
 		Example: `distrifs bench /mnt/distrifs
 distrifs bench --only seq,rand_read --size 4GiB --seconds 30 /mnt/distrifs
@@ -103,11 +103,7 @@ func selectWorkloads(config workload.Config, only string, mounts int) (list []*w
 func benchNotes(list []*workload.Workload) []string {
 	notes := []string{}
 	if slices.ContainsFunc(list, func(w *workload.Workload) bool { return w.Cold }) {
-		if workload.CanDropCaches() {
-			notes = append(notes, "Cold and random reads follow a drop of the kernel's caches, but the mount keeps its own.")
-		} else {
-			notes = append(notes, "Cannot drop the kernel's caches without root, so cold workloads may read from them.")
-		}
+		notes = append(notes, "Cold workloads start without their files in the page cache, but names and attributes stay cached, and the mount keeps its own caches.")
 	}
 	if slices.ContainsFunc(list, func(w *workload.Workload) bool { return w.In(workload.DirectWrite) }) {
 		notes = append(notes, "DistriFS buffers O_DIRECT writes in the client unless it is mounted with -o strict-direct.")
@@ -128,8 +124,8 @@ func (r *benchReport) measure(ctx context.Context, list []*workload.Workload, di
 	var failed uint64
 	for _, w := range list {
 		result, err := w.Measure(ctx, dirs, func() error {
-			if w.Cold && workload.CanDropCaches() {
-				return workload.DropCaches()
+			if w.Cold {
+				return dropCaches(ctx, dirs[0])
 			}
 			return nil
 		})

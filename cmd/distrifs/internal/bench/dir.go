@@ -1,6 +1,7 @@
 package bench
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -52,6 +53,21 @@ func withBenchDirs(ctx context.Context, mounts []string, space int64, run func(c
 		dirs = append(dirs, second)
 	}
 	return run(ctx, dirs)
+}
+
+// dropCaches evicts the files below dir from the page cache, and nothing else on this machine.
+func dropCaches(ctx context.Context, dir string) error {
+	return filepath.WalkDir(dir, func(name string, entry os.DirEntry, err error) error {
+		if err = cmp.Or(err, context.Cause(ctx)); err != nil || !entry.Type().IsRegular() {
+			return err
+		}
+		f, err := os.Open(name)
+		if err != nil {
+			return err
+		}
+		defer f.Close()
+		return evict(f)
+	})
 }
 
 // oneMount reports whether two paths are the same directory to the kernel, and so have one client.
