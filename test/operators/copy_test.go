@@ -56,7 +56,7 @@ func TestCopy(t *testing.T) {
 		test "$(stat -c %y tree/large)" = "$(stat -c %y back/large)"
 		test "$(stat -c %y tree/sub)" = "$(stat -c %y back/sub)"`)
 
-	// Into a directory that is there; several at once; onto a file, in place.
+	// Into a directory that is there; several at once; onto a file.
 	must("cp", at("tree/sub/text"), at("tree/large"), ":/into/")
 	if out := must("ls", ":/into"); out != "large\nnew\ntext\n" {
 		t.Errorf("ls printed %q", out)

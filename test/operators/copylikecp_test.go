@@ -48,8 +48,31 @@ func TestCopyLikeCp(t *testing.T) {
 		$distrifs cp :/stdin :/pipe :/dev - | cmp - <(cat data data data)
 		if $distrifs cp - :/pipe <$mnt/pipe || $distrifs cp - :/pipe <. || $distrifs cp - :/ <data; then exit 1; fi
 		cmp data $mnt/pipe; $distrifs cp /dev/null :/pipe; test ! -s $mnt/pipe
-		mkfifo idle; exec 3<>idle; $distrifs cp idle :/idle & until test -e $mnt/idle; do sleep 0.01; done
-		kill $!; status=0; wait $! || status=$?; test $status = 1`,
+		mkfifo idle; exec 3<>idle; $distrifs cp idle :/idle & until test -e $mnt/.distrifs-*; do sleep 0.01; done
+		kill $!; status=0; wait $! || status=$?; test $status = 1; test ! -e $mnt/idle -a ! -e $mnt/.distrifs-*`,
+
+		// Only a whole copy gets its name. A replaced file keeps its attributes and its other names.
+		`mkdir $mnt/w; echo old >$mnt/w/old; chown 7:8 $mnt/w/old; chmod 640 $mnt/w/old; setfattr -n user.a -v b $mnt/w/old
+		mkfifo slow; exec 3<>slow; echo whole >whole
+		for name in new old; do
+			$distrifs cp slow :/w/$name & head -c 3M /dev/urandom >&3; kill -KILL $!; wait $! || true
+		done
+		test ! -e $mnt/w/new; test $(<$mnt/w/old) = old
+		$distrifs cp -n whole :/w/new; $distrifs cp whole :/w/old; cmp whole $mnt/w/new; cmp whole $mnt/w/old
+		test $(stat -c %u:%g:%a $mnt/w/old) = 7:8:640; getfattr -n user.a $mnt/w/old
+		ln $mnt/w/old $mnt/w/link; $distrifs cp /dev/null :/w/old; test ! -s $mnt/w/link
+		chmod 666 $mnt/w/new; chmod 777 $mnt/w; chmod 755 .; echo other >other
+		` + asUser + `$distrifs cp other :/w/new; cmp other $mnt/w/new; test $(stat -c %u $mnt/w/new) = 0
+		touch under bound; mount --bind under bound; trap 'umount bound' EXIT; $distrifs cp :/w/new bound; cmp other under`,
+
+		// A move into a volume copies, and changes nothing unless it is complete.
+		`mkdir -p $mnt/m/{t/d,vol/full/t/x}; $distrifs volume create :/m/vol; cd $mnt/m
+		echo one >t/f; ln t/f t/d/hard; ln -s f t/link; chown 7:8 t/f; setfattr -n user.a -v b t/f; echo two >file; echo old >vol/file
+		show() { (cd $1; find . | sort | xargs stat -c '%N %f %h %u:%g %y'; getfattr -Rhd . | sort; cat f); }; before=$(show t)
+		if $distrifs mv :/m/t :/m/vol/full || $distrifs mv :/m :/m/vol; then exit 1; fi; test $(ls -A vol/full) = t
+		$distrifs mv :/m/t/ :/m/file :/m/vol; test $(ls -A) = vol; test $(<vol/file) = two; test "$(show vol/t)" = "$before"
+		mkdir -m 777 pub vol/pub pub/d; touch pub/d/{open,secret}; chmod 600 pub/d/secret
+		if ` + asUser + `$distrifs mv :/m/pub/d :/m/vol/pub; then exit 1; fi; test -e pub/d/open -a -z "$(ls -A vol/pub)"`,
 
 		// Local names with colons.
 		`echo a >:there; echo b >host:9420:there; $distrifs cp :there host:9420:there :/; $distrifs cp :/:there log-12:30:45

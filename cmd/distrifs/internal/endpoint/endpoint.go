@@ -20,13 +20,14 @@ type Endpoint interface {
 	Symlink(ctx context.Context, target, name string) error
 	Mkdir(ctx context.Context, name string, mode uint32) error
 	Remove(ctx context.Context, name string) error
+	Rename(ctx context.Context, from, to string) error
 	Chmod(ctx context.Context, name string, mode uint32) error
 	Link(ctx context.Context, existing, name string) error
 	Mknod(ctx context.Context, name string, i Info) error
-	// TryOpen opens and closes a file.
+	// TryOpen opens and closes a file. One that it creates has the mode 600.
 	TryOpen(ctx context.Context, name string, flags int) error
-	// Xattrs returns the extended attributes of the file i whose names start with prefix.
-	Xattrs(ctx context.Context, name string, i Info, prefix string) ([]Xattr, error)
+	// Xattrs returns the extended attributes of the file i, or only its ACLs.
+	Xattrs(ctx context.Context, name string, i Info, onlyACLs bool) ([]Xattr, error)
 	// Preserve gives the name the owner (where permitted), mode and times of i, and attrs.
 	Preserve(ctx context.Context, name string, i Info, attrs []Xattr) error
 }

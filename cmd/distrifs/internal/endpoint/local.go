@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"errors"
 	"os"
 	"strings"
 	"syscall"
@@ -59,6 +60,10 @@ func (Local) Mkdir(_ context.Context, name string, mode uint32) error {
 
 func (Local) Remove(_ context.Context, name string) error { return os.Remove(name) }
 
+func (Local) Rename(_ context.Context, from, to string) error {
+	return pathError("rename", to, unix.Rename(from, to))
+}
+
 func (Local) Chmod(_ context.Context, name string, mode uint32) error {
 	return pathError("chmod", name, unix.Chmod(name, mode))
 }
@@ -72,14 +77,14 @@ func (Local) Mknod(_ context.Context, name string, i Info) error {
 }
 
 func (Local) TryOpen(_ context.Context, name string, flags int) error {
-	f, err := os.OpenFile(name, flags|unix.O_NONBLOCK, 0)
+	f, err := os.OpenFile(name, flags|unix.O_NONBLOCK, 0o600)
 	if err != nil {
 		return err
 	}
 	return f.Close()
 }
 
-func (Local) Xattrs(_ context.Context, name string, i Info, prefix string) (attrs []Xattr, err error) {
+func (Local) Xattrs(_ context.Context, name string, i Info, onlyACLs bool) (attrs []Xattr, err error) {
 	list, get := unix.Listxattr, unix.Getxattr
 	if i.IsLink() {
 		list, get = unix.Llistxattr, unix.Lgetxattr
@@ -93,13 +98,13 @@ func (Local) Xattrs(_ context.Context, name string, i Info, prefix string) (attr
 		return nil, pathError("list attributes of", name, err)
 	}
 	for key := range strings.SplitSeq(string(buf[:n]), "\x00") {
-		if key == "" || !strings.HasPrefix(key, prefix) {
+		if key == "" || onlyACLs && !(Xattr{name: key}).isACL() {
 			continue
 		}
 		if n, err := get(name, key, buf); err == nil {
 			attrs = append(attrs, Xattr{key, bytes.Clone(buf[:n])})
-		} else if unlessRefused(err) != nil {
-			return nil, pathError("get attribute of", name, err)
+		} else if err := (Xattr{name: key}).failure("get attribute of", name, err); err != nil && !errors.Is(err, unix.EOPNOTSUPP) {
+			return nil, err
 		}
 	}
 	return attrs, nil
@@ -129,7 +134,7 @@ func (p Local) Preserve(ctx context.Context, name string, i Info, attrs []Xattr)
 	}
 	var failed error
 	for _, a := range attrs {
-		failed = cmp.Or(failed, unlessRefused(pathError("set attribute of", name, set(name, a.name, a.value, 0))))
+		failed = cmp.Or(failed, a.failure("set attribute of", name, set(name, a.name, a.value, 0)))
 	}
 	if !i.IsLink() {
 		if err := p.Chmod(ctx, name, i.Perm()); err != nil {

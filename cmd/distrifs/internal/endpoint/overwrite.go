@@ -1,10 +1,15 @@
 package endpoint
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io/fs"
+	"os"
+	"reflect"
+	"slices"
+	"strings"
 
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/remote"
 	"github.com/distrifs/distrifs/internal/fileid"
@@ -64,4 +69,39 @@ func IsWithin(ctx context.Context, p Endpoint, name string, dir fileid.ID) bool 
 		}
 	}
 	return false
+}
+
+// ErrUnlike says that this user cannot make a new file like an existing one.
+var ErrUnlike = errors.New("cannot reproduce the file's attributes")
+
+// CreateLike creates an empty file with the owner, mode and extended attributes of the file model,
+// whose Info is i.
+func CreateLike(ctx context.Context, p Endpoint, name, model string, i Info) error {
+	sorted := func(name string, i Info) ([]Xattr, error) {
+		attrs, err := p.Xattrs(ctx, name, i, false)
+		slices.SortFunc(attrs, func(a, b Xattr) int { return strings.Compare(a.name, b.name) })
+		return attrs, err
+	}
+	want, err := sorted(model, i)
+	if err == nil {
+		err = p.TryOpen(ctx, name, os.O_WRONLY|os.O_CREATE|os.O_EXCL)
+	}
+	if err == nil {
+		err = p.Preserve(ctx, name, i, want)
+	}
+	var made Info
+	if err == nil {
+		made, err = p.Stat(ctx, name, false)
+	}
+	var got []Xattr
+	if err == nil {
+		got, err = sorted(name, made)
+	}
+	switch {
+	case ctx.Err() != nil || proto.KindOf(err) == proto.Unavailable:
+		return cmp.Or(err, context.Cause(ctx))
+	case err != nil || made.Mode != i.Mode || made.UID != i.UID || made.GID != i.GID || !reflect.DeepEqual(got, want):
+		return ErrUnlike
+	}
+	return nil
 }

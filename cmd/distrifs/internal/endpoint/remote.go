@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"path"
-	"strings"
 
 	"github.com/distrifs/distrifs/client"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/remote"
@@ -87,6 +86,10 @@ func (p Remote) Mkdir(ctx context.Context, name string, mode uint32) error {
 
 func (p Remote) Remove(ctx context.Context, name string) error { return p.Client.Remove(ctx, name) }
 
+func (p Remote) Rename(ctx context.Context, from, to string) error {
+	return p.Client.RenamePath(ctx, from, to)
+}
+
 func (p Remote) Chmod(ctx context.Context, name string, mode uint32) error {
 	a, err := p.Client.Stat(ctx, name)
 	if err != nil {
@@ -119,21 +122,21 @@ func (p Remote) Mknod(ctx context.Context, name string, i Info) error {
 }
 
 func (p Remote) TryOpen(ctx context.Context, name string, flags int) error {
-	f, err := p.Client.OpenFile(ctx, name, flags, 0)
+	f, err := p.Client.OpenFile(ctx, name, flags, 0o600)
 	if err != nil {
 		return err
 	}
 	return f.Close()
 }
 
-func (p Remote) Xattrs(ctx context.Context, name string, i Info, prefix string) (attrs []Xattr, err error) {
+func (p Remote) Xattrs(ctx context.Context, name string, i Info, onlyACLs bool) (attrs []Xattr, err error) {
 	ino := proto.InodeID(i.Inode.inode)
 	keys, err := p.Client.ListXattr(ctx, p.Cred, ino)
 	if err != nil {
 		return nil, unlessRefused(pathError("list attributes of", name, err))
 	}
 	for _, key := range keys {
-		if !strings.HasPrefix(key, prefix) {
+		if onlyACLs && !(Xattr{name: key}).isACL() {
 			continue
 		}
 		if value, err := p.Client.GetXattr(ctx, p.Cred, ino, key); err == nil {
@@ -168,7 +171,7 @@ func (p Remote) Preserve(ctx context.Context, name string, i Info, attrs []Xattr
 	var failed error
 	for _, x := range attrs {
 		err := p.Client.SetXattr(ctx, p.Cred, a.Inode, x.name, x.value, 0)
-		failed = cmp.Or(failed, unlessRefused(pathError("set attribute of", name, err)))
+		failed = cmp.Or(failed, x.failure("set attribute of", name, err))
 	}
 	set := client.SetAttr{Atime: &client.TimeSet{Time: i.Atime}, Mtime: &client.TimeSet{Time: i.Mtime}}
 	if perm := i.Perm(); !i.IsLink() {

@@ -1,6 +1,7 @@
 package transfer
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -60,6 +61,12 @@ type side struct {
 	client   *client.Client // nil: local
 }
 
+func newCopier() *copier {
+	cp := &copier{created: map[string]fileid.ID{}, linked: map[endpoint.InodeKey]*firstCopy{}}
+	cp.files.SetLimit(parallelFiles)
+	return cp
+}
+
 // CopyCommand returns 'distrifs cp'.
 func CopyCommand(master *string) *cobra.Command {
 	c := &cobra.Command{
@@ -71,16 +78,18 @@ the destination or both must be remote paths or inside a mount. SRC can be a pip
 standard input. DST can be - for standard output. A progress bar is shown on a terminal.
 
 A file that cannot be copied is reported, the others are still copied, and the exit status
-is 1. Holes stay holes. On success, all data is on every replica of its chunk. An
-interrupted copy leaves a prefix of the file. The setuid and setgid bits are kept only with
--p or -a, and only if the owner is kept too.`,
+is 1. Holes stay holes. On success, all data is on every replica of its chunk. The setuid and
+setgid bits are kept only with -p or -a, and only if the owner is kept too.
+
+Only a whole copy gets its name, so -u and -n can resume an interrupted one. An existing file
+is replaced by one with the same owner, mode and extended attributes. If that is impossible,
+or if it is a symlink or has several names, it is overwritten in place.`,
 		Example: `distrifs cp ./document.pdf localhost:9420:/docs/
 distrifs cp -a :/docs ./backup
 distrifs cp -r :/docs otherhost:9420:/docs
 tar c docs | distrifs cp - :/docs.tar`,
 	}
-	cp := &copier{created: map[string]fileid.ID{}, linked: map[endpoint.InodeKey]*firstCopy{}}
-	cp.files.SetLimit(parallelFiles)
+	cp := newCopier()
 	flags := c.Flags()
 	flags.BoolVarP(&cp.recursive, "recursive", "r", false, "copy directories recursively, and symlinks and special files as they are; also -R")
 	cli.AcceptCapitalR(flags)
@@ -168,7 +177,7 @@ func (cp *copier) report(ctx context.Context, err error) {
 	}
 }
 
-// stopped ends the walk, but not the copies under way: their destinations are truncated already.
+// stopped ends the walk, but not the copies under way.
 func (cp *copier) stopped(ctx context.Context) bool {
 	return ctx.Err() != nil || cp.failures.abortError() != nil
 }
@@ -223,11 +232,16 @@ func (cp *copier) source(ctx context.Context, src, dst remote.Location, into boo
 	case !i.IsDir():
 		cp.created[to] = i.ID
 	}
+	return cp.copyAll(ctx, src.Path, to, i)
+}
+
+// copyAll is tree, but returns only when all is done.
+func (cp *copier) copyAll(ctx context.Context, from, to string, i endpoint.Info) error {
 	if cp.progress.Shown() {
-		cp.progress.Expect(cp.total(ctx, src.Path, i))
+		cp.progress.Expect(cp.total(ctx, from, i))
 	}
 	cp.finish, cp.top = nil, nil
-	err = cp.tree(ctx, src.Path, to, i)
+	err := cp.tree(ctx, from, to, i)
 	_ = cp.files.Wait()
 	for _, finish := range slices.Backward(cp.finish) {
 		if !cp.stopped(ctx) {
@@ -445,22 +459,29 @@ func (cp *copier) hardLink(ctx context.Context, from, first, to string) error {
 func (cp *copier) file(ctx context.Context, from, to string, i endpoint.Info) error {
 	advance := cp.progress.File()
 	options := client.TransferOptions{Parallel: parallelParts, Progress: func(done, _ int64) { advance(min(done, i.Size)) }}
-	var err error
-	switch {
-	case !i.IsRegular():
-		err = cp.special(ctx, from, to, i)
-	case cp.src.client == nil:
-		err = cp.dst.client.Upload(ctx, from, to, options)
-	case cp.dst.client == nil:
-		err = cp.src.client.Download(ctx, from, to, options)
-	default:
-		err = cp.src.client.Copy(ctx, from, cp.dst.client, to, options)
-	}
+	var unpreserved error // the copy is whole all the same
+	err := cp.writeWhole(ctx, i.ID, to, func(name string) (err error) {
+		switch {
+		case !i.IsRegular():
+			err = cp.special(ctx, from, name, i)
+		case cp.src.client == nil:
+			err = cp.dst.client.Upload(ctx, from, name, options)
+		case cp.dst.client == nil:
+			err = cp.src.client.Download(ctx, from, name, options)
+		default:
+			err = cp.src.client.Copy(ctx, from, cp.dst.client, name, options)
+		}
+		if err == nil {
+			unpreserved = asFinal(cp.preserve(ctx, from, name, i), name, to)
+		}
+		return cmp.Or(err, context.Cause(ctx))
+	})
 	if advance(i.Size); err != nil {
 		return fmt.Errorf("copy %s to %s: %w", from, to, err)
 	}
 	cp.failures.succeeded()
-	return cp.preserve(ctx, from, to, i)
+	cp.report(ctx, unpreserved)
+	return nil
 }
 
 // preserve applies -p and -a.
@@ -468,11 +489,7 @@ func (cp *copier) preserve(ctx context.Context, from, to string, i endpoint.Info
 	if !cp.keepAttrs {
 		return nil
 	}
-	prefix := "system.posix_acl_"
-	if cp.archive {
-		prefix = ""
-	}
-	attrs, err := cp.src.endpoint.Xattrs(ctx, from, i, prefix)
+	attrs, err := cp.src.endpoint.Xattrs(ctx, from, i, !cp.archive)
 	if err != nil {
 		return err
 	}

@@ -28,7 +28,10 @@ func (cp *copier) standardInput(ctx context.Context, dst remote.Location, into b
 	if _, err := cp.checkDestination(ctx, os.Stdin.Name(), dst.Path); err != nil {
 		return err
 	}
-	return cp.dst.client.UploadStream(ctx, os.Stdin, dst.Path, 0o666, client.TransferOptions{})
+	input, _ := endpoint.Local{}.Stat(ctx, os.Stdin.Name(), true) // only to recognize the destination
+	return cp.writeWhole(ctx, input.ID, dst.Path, func(name string) error {
+		return cp.dst.client.UploadStream(ctx, os.Stdin, name, 0o666, client.TransferOptions{})
+	})
 }
 
 // special copies what can be read from a pipe or a device.
