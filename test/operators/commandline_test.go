@@ -63,6 +63,11 @@ var commandLines = []struct {
 	{"distrifs --config <(echo DISTRIFS_RECURSIVE=true) rm :/a", 1, "pass it on the command line"},
 	{"DISTRIFS_FORCE=no DISTRIFS_SECURE=false distrifs rm :/missing", 1, "/missing"},
 
+	// A mirror's service has only a settings file.
+	{`distrifs mirror --once --json --config <(echo "SOURCE=:/a"; echo "TARGET=:/copy") 2>/dev/null`, 0, `"snapshot"`},
+	{"distrifs mirror --config <(echo DISTRIFS_EVRY=1m)", 1, "did you mean DISTRIFS_EVERY?"},
+	{"distrifs mirror --config <(echo SOURCE=:/a)", 1, "expected SOURCE TARGET"},
+
 	// Operands may begin with a dash or be the name of a command.
 	{"echo dash >-f; distrifs cp -- -f :/-f", 0, ""},
 	{"distrifs cp :/-f -", 0, "dash\n"},

@@ -21,7 +21,7 @@ var settings = map[string]string{
 	"distrifs down":           "dir",
 	"distrifs init":           "dir",
 	"distrifs join":           "name token-file",
-	"distrifs mirror":         "every keep once rate source-credentials target-credentials",
+	"distrifs mirror":         "every keep once rate source target source-credentials target-credentials",
 	"distrifs mirror forget":  "source-credentials target-credentials",
 	"distrifs mirror promote": "target-credentials",
 	"distrifs mirror status":  "source-credentials target-credentials",

@@ -23,6 +23,7 @@ func checkMirrorService(t *testing.T, hosts []*host) {
 		done
 		distrifs cp :/sample :/main/
 		cat >/etc/distrifs/mirror-db.conf <<<'`+strings.NewReplacer("=main:/db", "=server1:/main", "=offsite:/db", "=server2:/offsite", "=5m", "=2s").Replace(settings)+`'
+		chmod 600 /etc/distrifs/mirror-db.conf; /var/lib/dpkg/info/distrifs.postinst configure
 		systemctl enable --now distrifs-mirror@db
 		systemd-analyze security --threshold=25 distrifs-mirror@db`)
 	h.await(t, "distrifs mirror verify :/main :/offsite || { journalctl -u distrifs-mirror@db; false; }")

@@ -74,6 +74,9 @@ exit status is 2 if the two must not be mirrored.`,
 	c.Flags().BoolVar(&v.force, "force-failback", false, "roll back a former source that is in use; a snapshot keeps its changes")
 	c.Flags().BoolVar(&v.repair, "repair", false, "mend TARGET, and give SOURCE the data that it has lost")
 	v.yes = confirm.Flag(c.Flags())
+	source := c.Flags().String("source", "", "the `path` SOURCE, for a settings file")
+	target := c.Flags().String("target", "", "the `path` TARGET, for a settings file")
+	cli.MarkSettings(c.Flags(), "source", "target")
 	with := func(action func(context.Context, *invocation) error) cli.RunFunc {
 		return cli.Run(func(ctx context.Context, args []string) error {
 			v.master, v.args, v.out, v.asJSON = *master, args, output.Stdout(ctx), *asJSON
@@ -81,7 +84,16 @@ exit status is 2 if the two must not be mirrored.`,
 		})
 	}
 	cli.AddActions(c, cli.Action{
-		Flags: "once every keep rate undo-promotion force-failback yes source-credentials target-credentials json", Ignores: "repair=false", Run: with(run),
+		Flags: "once every keep rate undo-promotion force-failback yes source target source-credentials target-credentials json", Ignores: "repair=false",
+		Run: func(c *cobra.Command, args []string) error {
+			if len(args) == 0 && *source != "" && *target != "" {
+				args = []string{*source, *target}
+			}
+			if err := cli.Args(2, 2)(c, args); err != nil {
+				return err
+			}
+			return with(run)(c, args)
+		},
 	}, cli.Action{
 		Use: "status [[SOURCE] TARGET]", Flags: "source-credentials target-credentials json", Ignores: "repair=false", ReadOnly: true, Run: with(status),
 		Short:   "Show the lag of mirrors",
@@ -110,7 +122,10 @@ exit status is 2 if the two must not be mirrored.`,
 				return cli.Usagef("unknown action %q: expected a path, or one of status, verify, promote, forget", args[0])
 			}
 		}
-		return cli.Args(2, 2)(c, args)
+		if len(args) > 0 && (v.flags.Changed("source") || v.flags.Changed("target")) {
+			return cli.Usagef("give SOURCE and TARGET either as arguments or as flags")
+		}
+		return nil
 	}
 	return c
 }
