@@ -1,6 +1,7 @@
 package fusefs
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"time"
@@ -126,8 +127,22 @@ func hasBareSetGID(attr *client.Attr) bool {
 // isForeignChown reports whether a caller, whose user does not own a file, is known to be in chown
 // without the right to change the mode. Only /proc tells that request from the one before a write.
 func (s *fileSystem) isForeignChown(caller *fuse.Caller, attr *client.Attr) bool {
-	return s.threads.InChown(caller.Pid) == procfs.Yes &&
-		s.backend.StatusOf(caller).HasOver(procfs.CapFOwner, attr.UID, attr.GID) == procfs.No
+	if s.threads.InChown(caller.Pid) != procfs.Yes {
+		return false
+	}
+	return cmp.Or(s.beforeDoubtfulMapping(caller), s.backend.StatusOf(caller)).HasOver(procfs.CapFOwner, attr.UID, attr.GID) == procfs.No
+}
+
+// beforeDoubtfulMapping returns the own status of a caller that sees the filesystem both with an ID
+// mapping and otherwise, or else nil. The mapping may not apply to its request, so it must grant nothing.
+func (s *fileSystem) beforeDoubtfulMapping(caller *fuse.Caller) *procfs.Status {
+	if !s.backend.Guesses() {
+		return nil
+	}
+	if status := s.backend.StatusOf(caller); status != nil && status.Ambiguous {
+		return status.Unmapped
+	}
+	return nil
 }
 
 // mayBeOwner reports whether a caller that sees the filesystem with and without an ID mapping owns a
@@ -144,6 +159,11 @@ func (s *fileSystem) mayBeOwner(caller *fuse.Caller, attr *client.Attr) bool {
 // filesystem, that takes the rights of the owner or, except for chown, of a writer.
 func (s *fileSystem) clearSetIDs(ctx context.Context, caller *fuse.Caller, attr *client.Attr) (client.Attr, error) {
 	set, cred := client.SetAttr{DropSetIDs: true}, s.backend.Cred(caller, 0)
+	if attr.Mode&(unix.S_ISUID|unix.S_ISGID) != 0 && s.threads.InChown(caller.Pid) != procfs.No {
+		if own := s.beforeDoubtfulMapping(caller); own != nil {
+			cred.UID, cred.GID, cred.Groups = own.FSUID, own.FSGID, own.Groups
+		}
+	}
 	owner := cred.UID == attr.UID || s.mayBeOwner(caller, attr)
 	cred.Privileges = 0
 	switch cred = s.forSetGID(caller, cred, attr); {

@@ -31,8 +31,13 @@ func (s *fileSystem) relayFrame(cancel <-chan struct{}, in *fuse.IoctlIn, frame,
 			return nil, proto.E(proto.NotPermitted, "", "",
 				"the mount cannot tell the rights of this process, which is outside its PID namespace, under an unknown ID mapping, or root without capabilities; use credentials")
 		}
-		if items := cmp.Or(req.GetUntrash(), req.GetPreviewUntrash()).GetItems(); len(items) > 0 {
-			if err := s.checkWritable(ctx, in.Pid, s.inode(in.NodeId), items); err != nil {
+		if exact {
+			if err := s.checkDescriptor(ctx, &in.Caller, s.inode(in.NodeId)); err != nil {
+				return nil, err
+			}
+		}
+		if restore := cmp.Or(req.GetUntrash(), req.GetPreviewUntrash()); len(restore.GetItems()) > 0 {
+			if err := s.checkWritable(ctx, in.Pid, s.inode(in.NodeId), restore); err != nil {
 				return nil, err
 			}
 		}
@@ -43,9 +48,28 @@ func (s *fileSystem) relayFrame(cancel <-chan struct{}, in *fuse.IoctlIn, frame,
 	}))
 }
 
+// checkDescriptor refuses a caller that has top open only through a mount that it does not see. Its
+// ID mapping and its read-only directories are taken from the mounts that it sees, and a request does
+// not say which one it came through.
+func (s *fileSystem) checkDescriptor(ctx context.Context, caller *fuse.Caller, top proto.InodeID) error {
+	attr, err := s.backend.GetAttr(ctx, top)
+	if err != nil {
+		return err
+	}
+	status := s.backend.StatusOf(caller)
+	mapped := status == nil || status.Unmapped != nil
+	holds := procfs.HasOpen(caller.Pid, s.device, s.number(attr.Inode, attr.LiveGeneration), mapped)
+	if holds == procfs.No || mapped && (holds != procfs.Yes || status == nil || status.Mappings > 1) {
+		return proto.E(proto.NotPermitted, "", "",
+			"the directory was opened through a mount that this process does not see, or under another ID mapping; use credentials")
+	}
+	return nil
+}
+
 // checkWritable refuses a restore that leads from top through a directory that is mounted read-only
-// for a thread. The permit vouches only for top itself.
-func (s *fileSystem) checkWritable(ctx context.Context, thread uint32, top proto.InodeID, items []*pb.UntrashItem) error {
+// for a thread. The permit vouches only for top itself. Only the master knows where the entries come
+// from, so the request gets those directories.
+func (s *fileSystem) checkWritable(ctx context.Context, thread uint32, top proto.InodeID, req *pb.UntrashRequest) error {
 	paths, err := procfs.ReadOnlyPaths(thread, s.device)
 	if err != nil || len(paths) == 0 {
 		return err
@@ -56,10 +80,10 @@ func (s *fileSystem) checkWritable(ctx context.Context, thread uint32, top proto
 		if err != nil {
 			return err
 		}
-		readOnly[dir] = true
+		readOnly[dir], req.ReadOnly = true, append(req.ReadOnly, uint64(dir))
 	}
 	seen := map[proto.InodeID]bool{0: true, top: true, s.root: true}
-	for _, item := range items {
+	for _, item := range req.Items {
 		for dir := proto.InodeID(item.Parent); !seen[dir]; {
 			if readOnly[dir] {
 				return proto.E(proto.ReadOnly, "", "", "a directory in it is mounted read-only; restore the other names one by one")

@@ -16,13 +16,14 @@ const SyncXattr = "system.distrifs.sync"
 
 // Mount is one line of the table.
 type Mount struct {
-	Device string   // "0:57"
-	Root   string   // the directory of the filesystem that is shown: "/"
-	Path   string   // of the mountpoint
-	Type   string   // "fuse.distrifs"
-	Source string   // may be empty
-	Flags  []string // of the mount: "ro", "noatime"
-	Super  []string // of what is mounted: "rw", "allow_other"
+	ID, Parent string   // of the mount, and of the one that it is attached to
+	Device     string   // "0:57"
+	Root       string   // the directory of the filesystem that is shown: "/"
+	Path       string   // of the mountpoint
+	Type       string   // "fuse.distrifs"
+	Source     string   // may be empty
+	Flags      []string // of the mount: "ro", "noatime"
+	Super      []string // of what is mounted: "rw", "allow_other"
 }
 
 // Table is the table of mounts.
@@ -95,7 +96,7 @@ func Parse(text string) (table Table) {
 			continue
 		}
 		table = append(table, Mount{
-			Device: head[2], Root: unescape(head[3]), Path: unescape(head[4]), Flags: strings.Split(head[5], ","),
+			ID: head[0], Parent: head[1], Device: head[2], Root: unescape(head[3]), Path: unescape(head[4]), Flags: strings.Split(head[5], ","),
 			Type: tail[0], Source: unescape(tail[1]), Super: strings.Split(tail[2], ","),
 		})
 	}

@@ -17,12 +17,12 @@ broken line
 broken
 `
 	want := Table{
-		{Device: "0:22", Root: "/", Path: "/", Type: "ext4", Source: "/dev/root", Flags: []string{"rw", "relatime"}, Super: []string{"rw"}},
-		{Device: "0:58", Root: "/", Path: "/mnt/a b", Type: "fuse.other", Source: `host:9420:/x\y`, Flags: []string{"ro", "nosuid", "noatime"}, Super: []string{"ro", "allow_other"}},
-		{Device: "0:21", Root: "/", Path: "/proc", Type: "proc", Source: "proc", Flags: []string{"rw", "nosuid"}, Super: []string{"rw"}},
-		{Device: "98:0", Root: "/mnt1", Path: "/mnt/a b", Type: "fuse.distrifs", Source: "127.0.0.1:9420", Flags: []string{"rw", "noatime"}, Super: []string{"rw"}},
-		{Device: "98:0", Root: "/", Path: `/back\slash`, Type: "ext4", Source: "/dev/sda1", Flags: []string{"rw"}, Super: []string{"rw"}},
-		{Device: "0:59", Root: "/", Path: "/nameless", Type: "tmpfs", Flags: []string{"rw"}, Super: []string{"rw"}},
+		{ID: "25", Parent: "1", Device: "0:22", Root: "/", Path: "/", Type: "ext4", Source: "/dev/root", Flags: []string{"rw", "relatime"}, Super: []string{"rw"}},
+		{ID: "91", Parent: "25", Device: "0:58", Root: "/", Path: "/mnt/a b", Type: "fuse.other", Source: `host:9420:/x\y`, Flags: []string{"ro", "nosuid", "noatime"}, Super: []string{"ro", "allow_other"}},
+		{ID: "22", Parent: "28", Device: "0:21", Root: "/", Path: "/proc", Type: "proc", Source: "proc", Flags: []string{"rw", "nosuid"}, Super: []string{"rw"}},
+		{ID: "36", Parent: "35", Device: "98:0", Root: "/mnt1", Path: "/mnt/a b", Type: "fuse.distrifs", Source: "127.0.0.1:9420", Flags: []string{"rw", "noatime"}, Super: []string{"rw"}},
+		{ID: "37", Parent: "35", Device: "98:0", Root: "/", Path: `/back\slash`, Type: "ext4", Source: "/dev/sda1", Flags: []string{"rw"}, Super: []string{"rw"}},
+		{ID: "38", Parent: "35", Device: "0:59", Root: "/", Path: "/nameless", Type: "tmpfs", Flags: []string{"rw"}, Super: []string{"rw"}},
 	}
 	got := Parse(text)
 	if !reflect.DeepEqual(got, want) {

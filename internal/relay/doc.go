@@ -2,9 +2,9 @@
 // credentials and the user's IDs.
 //
 // The command opens a directory and sends a pb.RelayRequest in the frames of an ioctl. The kernel
-// tells the mount who is calling, and the open directory proves that the user could get there. An
-// ioctl has room for 16 KiB, so the mount keeps a request until it is complete, and a reply until
-// it is read. That is an exchange.
+// tells the mount who is calling, and the open directory proves that the user could get there, if
+// it is in a mount that the user sees. An ioctl has room for 16 KiB, so the mount keeps a request
+// until it is complete, and a reply until it is read. That is an exchange.
 //
 // The kernel passes on an ioctl even through a read-only bind mount, of which the mount's process
 // knows nothing. It refuses to set an attribute there, so a call that changes something needs a

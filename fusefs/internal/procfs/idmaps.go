@@ -54,7 +54,7 @@ func (s mountSet) views(own Status) (views []Status) {
 	ambiguous := s.opaque || len(views) > 1 || len(views) == 1 && s.plain
 	views = append(views, own)
 	for i := range views {
-		views[i].Ambiguous = ambiguous
+		views[i].Ambiguous, views[i].Mappings = ambiguous, len(s.mappings)
 	}
 	return views
 }

@@ -24,6 +24,7 @@ type Status struct {
 	FSUID, FSGID uint32
 	Groups       []uint32
 	Ambiguous    bool    // it may have called under other IDs; see Identifier.Views
+	Mappings     int     // of the filesystem in its mount namespace
 	Unmapped     *Status // the thread's own status, if this one is translated by an ID mapping
 }
 

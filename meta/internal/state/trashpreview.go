@@ -87,15 +87,20 @@ func (r Reach) Directory(dir proto.InodeID) bool {
 	return kind == proto.OK && r.view.reach(slot) != nil
 }
 
-// Entry reports whether a trash entry exists, and the user can get into its directory.
-func (r Reach) Entry(id TrashID) bool {
+// Entry reports whether a trash entry exists and the user can get into its directory, and whether the
+// way there from below the top leads through one of some directories.
+func (r Reach) Entry(id TrashID, through map[proto.InodeID]bool) (reached, passes bool) {
 	if r.view == nil {
-		return false
+		return false, false
 	}
 	entry := r.view.trash.find(id)
 	if entry == 0 {
-		return false
+		return false, false
 	}
 	record := r.view.trash.record(entry)
-	return r.view.directoryOf(&record) != nil
+	dir := r.view.directoryOf(&record)
+	for at := dir; len(through) > 0 && at != nil && at.parent != nil && !passes; at = at.parent {
+		passes = at.slot != 0 && through[r.view.inodeID(at.slot)]
+	}
+	return dir != nil, passes
 }

@@ -24,6 +24,10 @@ func (s *Service) admitBelow(ctx context.Context, r *session.Call, req *pb.Untra
 	if len(req.Items) > maxUntrash || len(req.Needs) > maxNeeds {
 		return r.Fail(proto.TooLarge, "")
 	}
+	readOnly, refused := map[proto.InodeID]bool{}, false
+	for _, dir := range req.ReadOnly {
+		readOnly[proto.InodeID(dir)] = true
+	}
 	s.cfg.FlushWriteBack()
 	s.cfg.Store.Read(func(st *state.State) {
 		reach := st.ReachFrom(proto.InodeID(req.Place.GetTop()), r.Cred)
@@ -31,7 +35,8 @@ func (s *Service) admitBelow(ctx context.Context, r *session.Call, req *pb.Untra
 			if !reach.Directory(proto.InodeID(item.Parent)) {
 				item.Parent = 0
 			}
-			if !reach.Entry(state.TrashID{Inode: proto.InodeID(item.Inode), Sequence: item.Sequence}) {
+			reached, fixed := reach.Entry(state.TrashID{Inode: proto.InodeID(item.Inode), Sequence: item.Sequence}, readOnly)
+			if refused = refused || fixed; !reached {
 				item.Sequence = 0 // no entry has it, but a repetition is still recognized
 			}
 		}
@@ -39,6 +44,9 @@ func (s *Service) admitBelow(ctx context.Context, r *session.Call, req *pb.Untra
 			return !reach.Directory(proto.InodeID(need.Directory))
 		})
 	})
+	if refused {
+		return r.Fail(proto.ReadOnly, "a directory in it is mounted read-only; restore the other names one by one")
+	}
 	err := s.checkNeeds(ctx, r, req.Needs)
 	ofOthers := func(need *pb.UntrashNeed) bool {
 		return need.Inode == 0 && (need.Uid != r.Cred.UID || !r.Cred.InGroup(need.Gid))
