@@ -149,17 +149,34 @@ func (c *Client) Link(ctx context.Context, cred Cred, ino, parent proto.InodeID,
 // Unlink removes a name of anything but a directory.
 func (c *Client) Unlink(ctx context.Context, cred Cred, parent proto.InodeID, name string) error {
 	cred = c.effective(cred)
-	return c.removeEntry(ctx, cred, metacache.Key{Dir: parent, Name: name}, false)
+	return c.removeEntry(ctx, cred, metacache.Key{Dir: parent, Name: name}, removeFile)
 }
 
-// Rmdir removes an empty directory.
+// Rmdir removes an empty directory. One with a quota, a trash or a snapshot schedule is Busy.
 func (c *Client) Rmdir(ctx context.Context, cred Cred, parent proto.InodeID, name string) error {
 	cred = c.effective(cred)
-	return c.removeEntry(ctx, cred, metacache.Key{Dir: parent, Name: name}, true)
+	return c.removeEntry(ctx, cred, metacache.Key{Dir: parent, Name: name}, removeDir)
 }
 
-func (c *Client) removeEntry(ctx context.Context, cred Cred, key metacache.Key, isDir bool) error {
+// RmdirVolume is Rmdir that also ends the directory's quotas, trash and snapshot schedules, if the
+// client may manage volumes.
+func (c *Client) RmdirVolume(ctx context.Context, cred Cred, parent proto.InodeID, name string) error {
+	cred = c.effective(cred)
+	return c.removeEntry(ctx, cred, metacache.Key{Dir: parent, Name: name}, removeVolume)
+}
+
+// removal says what removeEntry may remove.
+type removal int
+
+const (
+	removeFile removal = iota
+	removeDir
+	removeVolume
+)
+
+func (c *Client) removeEntry(ctx context.Context, cred Cred, key metacache.Key, what removal) error {
 	defer c.passed.forget(key)
+	isDir := what != removeFile
 	attempt := func() bool { return c.cache.Remove(cred, key, isDir) }
 	if c.tryLocally(ctx, key.Dir, attempt) || c.prefetch.BeforeRemove(ctx, key.Dir) && c.tryLocally(ctx, key.Dir, attempt) {
 		c.prefetch.AfterLocalRemove(key.Dir)
@@ -172,7 +189,7 @@ func (c *Client) removeEntry(ctx context.Context, cred Cred, key metacache.Key, 
 	m := c.cache.BeginEntryMutation(key)
 	defer c.cache.ChangingEntries(key)()
 	reply, _, err := session.Mutate(ctx, c.sessions, cred, op, wire.EntryName(key.Dir, key.Name), func(ctx context.Context, who *pb.Caller) (*pb.UnlinkReply, error) {
-		return send(ctx, &pb.UnlinkRequest{Caller: who, Parent: uint64(key.Dir), Name: []byte(key.Name)})
+		return send(ctx, &pb.UnlinkRequest{Caller: who, Parent: uint64(key.Dir), Name: []byte(key.Name), EndSettings: what == removeVolume})
 	})
 	if m.End(nil, err); err != nil {
 		return err

@@ -20,7 +20,9 @@ func (c *Client) RemoveTree(ctx context.Context, name string, progress func(remo
 	return c.removeAtMaster(ctx, name, at, false, progress)
 }
 
-// RemoveVolume is RemoveTree for the root of a volume. It refuses a plain directory (Invalid).
+// RemoveVolume is RemoveTree for the root of a volume. It also removes the directories that have a
+// quota, a trash or a snapshot schedule, which RemoveTree only empties. It refuses a plain directory
+// (Invalid).
 func (c *Client) RemoveVolume(ctx context.Context, name string, progress func(removed uint64)) error {
 	at, err := c.find(ctx, name, noFollow)
 	switch {

@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"github.com/distrifs/distrifs/internal/posix"
+	"github.com/distrifs/distrifs/meta/internal/coherence"
 	"github.com/distrifs/distrifs/meta/internal/state"
 	"github.com/distrifs/distrifs/meta/internal/wire"
 	"github.com/distrifs/distrifs/proto"
@@ -138,7 +139,8 @@ func (s *namespaceService) Rmdir(ctx context.Context, r *request, req *pb.Unlink
 
 func (s *namespaceService) remove(ctx context.Context, r *request, req *pb.UnlinkRequest, dir bool) (*pb.UnlinkReply, error) {
 	c := &state.Unlink{Header: s.header(r), Parent: proto.InodeID(req.Parent), Name: req.Name, Dir: dir}
-	result, err := s.mutate(ctx, r, c, func(st *state.State) proto.Kind { return r.CheckRemove(st, c.Parent, c.Name) })
+	deliberate := req.EndSettings && r.Peer.Manages()
+	result, err := s.mutateKeepingSettings(ctx, r, c, deliberate, func(st *state.State) proto.Kind { return r.CheckRemove(st, c.Parent, c.Name) })
 	if err != nil {
 		return nil, err
 	}
@@ -147,6 +149,23 @@ func (s *namespaceService) remove(ctx context.Context, r *request, req *pb.Unlin
 		reply.ParentChange, reply.Parent = changeIfAbsent(st, c.Parent, c.Name), attrOf(st, c.Parent)
 	})
 	return reply, nil
+}
+
+// mutateKeepingSettings is mutate, but refuses to end the settings of a volume unless that is deliberate.
+func (s *namespaceService) mutateKeepingSettings(ctx context.Context, r *request, c state.Command, deliberate bool, check coherence.Check) (state.Result, error) {
+	var refused bool
+	result, err := s.mutate(ctx, r, c, func(st *state.State) proto.Kind {
+		kind := check(st)
+		if refused = kind == proto.OK && !deliberate && state.EndsSettings(st, c); refused {
+			return proto.Busy
+		}
+		return kind
+	})
+	if refused && proto.KindOf(err) == proto.Busy {
+		err = r.Fail(proto.Busy, "the directory has a quota, a trash or a snapshot schedule; "+
+			"remove it with 'distrifs volume remove', or end those with 'distrifs volume dissolve'")
+	}
+	return result, err
 }
 
 func (s *namespaceService) Rename(ctx context.Context, r *request, req *pb.RenameRequest) (*pb.RenameReply, error) {
@@ -160,7 +179,7 @@ func (s *namespaceService) Rename(ctx context.Context, r *request, req *pb.Renam
 	if req.Whiteout != nil {
 		c.Whiteout, c.NoReplace, c.Exchange = true, req.Whiteout.NoReplace, false
 	}
-	result, err := s.mutate(ctx, r, c, func(st *state.State) proto.Kind {
+	result, err := s.mutateKeepingSettings(ctx, r, c, false, func(st *state.State) proto.Kind {
 		if target, kind := st.Lookup(c.NewParent, c.NewName, r.Cred); kind == proto.OK {
 			r.Cover(target.Inode)
 		} else if kind == proto.NotFound && namesSnapshots(st, c.NewParent, c.NewName) {

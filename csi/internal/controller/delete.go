@@ -51,7 +51,7 @@ func (s *Service) delete(ctx context.Context, c *client.Client, id string) error
 			} else if err != nil {
 				return err
 			}
-			if err := unlessGone(c.RemoveTree(ctx, dir, nil)); err != nil {
+			if err := unlessGone(removeTree(ctx, c, dir)); err != nil {
 				return err
 			}
 		}
@@ -59,12 +59,33 @@ func (s *Service) delete(ctx context.Context, c *client.Client, id string) error
 	return release(ctx, c, v)
 }
 
+// removeTree is RemoveTree, but also removes the directories that have quotas or other settings.
+func removeTree(ctx context.Context, c *client.Client, dir string) error {
+	err := c.RemoveTree(ctx, dir, nil)
+	if proto.KindOf(err) != proto.Busy {
+		return err
+	}
+	volumes, err := c.Volumes(ctx, dir, false)
+	if err != nil {
+		return err
+	}
+	for _, v := range volumes {
+		if err := unlessGone(c.RemoveVolume(ctx, string(v.Path), nil)); err != nil {
+			return err
+		}
+	}
+	return c.RemoveTree(ctx, dir, nil)
+}
+
 // release removes the root of a dynamic volume if it has neither files nor snapshots.
 func release(ctx context.Context, c *client.Client, v volume) error {
 	if !v.dynamic {
 		return nil
 	}
-	err := c.Remove(ctx, v.root)
+	parent, err := c.Stat(ctx, path.Dir(v.root))
+	if err == nil {
+		err = c.RmdirVolume(ctx, client.Cred{}, parent.Inode, path.Base(v.root))
+	}
 	if kind := proto.KindOf(err); kind == proto.NotEmpty || kind == proto.Busy {
 		return nil
 	}

@@ -49,7 +49,7 @@ func destroy(ctx context.Context, c *client.Client, root string) error {
 
 // removeForGood removes a tree, and whatever the trash has kept of it.
 func removeForGood(ctx context.Context, c *client.Client, dir string) error {
-	if err := c.RemoveTree(ctx, dir, nil); err != nil {
+	if err := removeTree(ctx, c, dir); err != nil {
 		return unlessGone(err)
 	}
 	_, err := c.PurgeTrash(ctx, dir, nil)

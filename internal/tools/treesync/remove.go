@@ -134,7 +134,7 @@ func remove(ctx context.Context, c *client.Client, e entry, isDir bool) error {
 	if !isDir {
 		return c.Unlink(ctx, root, e.dir, e.name)
 	}
-	err := c.Rmdir(ctx, root, e.dir, e.name)
+	err := c.RmdirVolume(ctx, root, e.dir, e.name)
 	if proto.KindOf(err) == proto.Busy {
 		return proto.E(proto.Busy, "remove", "the volume at the target", "delete its snapshots there first")
 	}

@@ -100,14 +100,34 @@ func (t *tables) removeVolume(id uint32) {
 }
 
 // holdsSettings reports whether an entry is the root of a volume with a quota, a snapshot schedule
-// or a trash setting. A new directory of that name would have none.
+// or a trash of its own. A new directory of that name would have none.
 func holdsSettings(s *State, l *location) bool {
 	id := s.volume(l.inode)
 	if id == s.volume(l.dir) {
 		return false
 	}
-	_, trashOf := s.trash.setting(id)
-	return s.quotas.has(id) || len(s.SchedulesOf(id)) > 0 || trashOf == id
+	trash, trashOf := s.trash.setting(id)
+	return s.quotas.has(id) || len(s.SchedulesOf(id)) > 0 || trashOf == id && trash.Keep > 0
+}
+
+// EndsSettings reports whether an Unlink or a Rename is aimed at a directory that holds settings. As
+// for a mount point, the caller's permissions count first, and the directory's entries do not. Apply
+// does not ask this, because the logged command is the same when the removal is deliberate.
+func EndsSettings(s *State, c Command) bool {
+	switch c := c.(type) {
+	case *Unlink:
+		if c.Dir {
+			l, _ := s.locate(c.Parent, c.Name, &c.Cred)
+			return l.entry != 0 && holdsSettings(s, &l) && s.mayTake(&l, &c.Cred, true) == proto.OK
+		}
+	case *Rename:
+		if to, _ := s.locate(c.NewParent, c.NewName, &c.Cred); !c.Exchange && to.entry != 0 && holdsSettings(s, &to) {
+			from, _ := s.locate(c.Parent, c.Name, &c.Cred)
+			kind := c.check(&s.tables, &from, &to)
+			return from.inode != to.inode && (kind == proto.OK || kind == proto.NotEmpty || kind == proto.Busy)
+		}
+	}
+	return false
 }
 
 // RemovedBy returns the path that an Unlink has removed or a Rename has replaced, and the caller.

@@ -8,6 +8,7 @@
 //     recalls. A name that has come to mean another inode stays.
 //   - A step visits a bounded number of names, on a bounded number of goroutines that end with it.
 //   - A tree that contains snapshots or the target of a mirror is refused.
+//   - A directory with a quota, a trash or a schedule stays, unless the request is to remove a volume.
 //
 // The package has no locks. A step waits for recalls and for the log.
 package treeremoval

@@ -73,7 +73,7 @@ func (s *Service) Step(ctx context.Context, r *session.Call, req *pb.RemoveTreeR
 	if err := s.mayRemoveTree(r, root.Inode, req.Volume); err != nil {
 		return nil, err
 	}
-	w := &removal{Service: s, caller: r, until: time.Now().Add(removeStepTime), workers: make(chan struct{}, parallelNames)}
+	w := &removal{Service: s, caller: r, endSettings: req.Volume, until: time.Now().Add(removeStepTime), workers: make(chan struct{}, parallelNames)}
 	w.remove(ctx, parent, root)
 	if err := w.failure.Load(); err != nil {
 		return nil, *err
@@ -136,9 +136,10 @@ func isAtOrBelow(st *state.State, dir, top proto.InodeID) bool {
 // removal is one step. Each name is an ordinary unlink, with its checks and recalls.
 type removal struct {
 	*Service
-	caller  *session.Call
-	until   time.Time
-	workers chan struct{}
+	caller      *session.Call
+	endSettings bool
+	until       time.Time
+	workers     chan struct{}
 
 	visited, removed atomic.Uint64
 	failure          atomic.Pointer[error] // a transient one
@@ -172,6 +173,8 @@ func (w *removal) remove(ctx context.Context, dir proto.InodeID, e state.DirEntr
 			return proto.NotFound
 		case c.Dir && now.Size > 0:
 			return proto.NotEmpty
+		case !w.endSettings && state.EndsSettings(st, c):
+			return proto.Busy
 		}
 		return proto.OK
 	})

@@ -162,5 +162,5 @@ func (d *draft) remove(ctx context.Context) error {
 	if err := d.unlock(ctx); err != nil {
 		return err
 	}
-	return d.c.Rmdir(ctx, client.Cred{}, d.parent, d.name)
+	return d.c.RmdirVolume(ctx, client.Cred{}, d.parent, d.name)
 }
