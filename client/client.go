@@ -69,7 +69,8 @@ type Client struct {
 	files    *openfile.Table
 	view     *view.View
 	prefetch *dirprefetch.Prefetcher
-	passed   *passedDirs  // nil except in the file commands
+	passed   *passedDirs // nil except in the file commands
+	goneDirs goneDirs
 	claim    *claim.Claim // nil unless setClaim was called
 
 	background context.Context // of work that no call waits for; ends with Close

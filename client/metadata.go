@@ -37,13 +37,16 @@ func (c *Client) lookup(ctx context.Context, cred Cred, key metacache.Key) (meta
 	snapshots := key.Name == proto.SnapshotDir
 	cacheable := key.Name != ".." && !snapshots && !key.Dir.IsSnapshotDir()
 	found, ok := c.cachedEntry(cred, key)
-	if found.Refetch != 0 { // repeated misses on one name must not start stat-ahead
+	if found.Refetch != 0 && !needsLiveRights(cred, key.Dir) { // repeated misses on one name must not start stat-ahead
 		if attr, err := c.GetAttr(ctx, found.Refetch); proto.KindOf(err) != proto.Stale {
 			return metacache.Found{Attr: attr}, err
 		}
 	}
 	if !ok && cacheable && c.prefetch.BeforeLookup(ctx, key.Dir) {
 		found, ok = c.cachedEntry(cred, key)
+	}
+	if ok && needsLiveRights(cred, key.Dir) {
+		ok = c.stillReachable(ctx, cred, key, &found)
 	}
 	switch c.view.Entries.Count(ok); {
 	case ok && found.Absent:
@@ -116,7 +119,7 @@ func (c *Client) ReadLink(ctx context.Context, ino proto.InodeID) (string, error
 func (c *Client) ReadDir(ctx context.Context, cred Cred, ino proto.InodeID, cookie uint64, want ListAttrs) (page DirPage, err error) {
 	cred = c.effective(cred)
 	attrs, cached := want != NoAttrs, false
-	if cookie == 0 {
+	if cookie == 0 && !needsLiveRights(cred, ino) {
 		page, cached = c.cache.List(cred, ino, attrs)
 	}
 	if !c.view.Listings.Count(cached && (!attrs || dirprefetch.WorthServing(len(page.Entries), c.AttrsHere(page.Entries)))) {

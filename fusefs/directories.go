@@ -49,12 +49,14 @@ type dirHandle struct {
 func (s *fileSystem) OpenDir(cancel <-chan struct{}, in *fuse.OpenIn, out *fuse.OpenOut) fuse.Status {
 	ctx := s.begin(cancel, &in.InHeader)
 	defer ctx.end()
-	if s.isSquashed(&in.Caller) || s.mayBeClosedTo(ctx, &in.Caller, s.inode(in.NodeId)) { // listing the empty tail checks the permission
-		if _, err := s.backend.ReadDir(ctx, s.backend.ReadCred(&in.Caller, s.inode(in.NodeId).InSnapshot()), s.inode(in.NodeId), math.MaxInt64, client.NoAttrs); err != nil {
+	ino := s.inode(in.NodeId)
+	// The kernel knows of no squashing, and in a snapshot only the mode that the directory had.
+	if s.isSquashed(&in.Caller) || ino.InSnapshot() && s.searchCred(&in.Caller, ino, "").UID != 0 {
+		// Listing the empty tail checks the permission.
+		if _, err := s.backend.ReadDir(ctx, s.backend.ReadCred(&in.Caller, ino.InSnapshot()), ino, math.MaxInt64, client.NoAttrs); err != nil {
 			return s.status(err)
 		}
 	}
-	ino := s.inode(in.NodeId)
 	if err := s.backend.OpenDir(ctx, ino); err != nil {
 		return s.status(err)
 	}

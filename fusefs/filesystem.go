@@ -154,7 +154,9 @@ func (s *fileSystem) fillEntry(ctx *call, out *fuse.EntryOut, source coherence.E
 func (s *fileSystem) fillEntryFor(out *fuse.EntryOut, attr *client.Attr, entryTTL, attrTTL time.Duration) {
 	out.NodeId = s.caches.Node(attr.Inode)
 	out.Generation = s.generation(attr)
-	out.SetEntryTimeout(entryTTL)
+	if !attr.Inode.InSnapshot() { // there, a cached entry would let any user past the present permissions
+		out.SetEntryTimeout(entryTTL)
+	}
 	out.SetAttrTimeout(attrTTL)
 	s.fillAttr(&out.Attr, attr)
 }

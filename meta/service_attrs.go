@@ -76,6 +76,9 @@ func (s *attrService) ReadLink(ctx context.Context, r *request, req *pb.ReadLink
 
 func (s *attrService) GetXattr(ctx context.Context, r *request, req *pb.GetXattrRequest) (*pb.GetXattrReply, error) {
 	reply, ino := &pb.GetXattrReply{}, proto.InodeID(req.Inode)
+	if err := s.awaitLiveRights(ctx, r, ino, nil); err != nil {
+		return nil, err
+	}
 	err := r.AdmitRead(ctx, func(st *state.State) (kind proto.Kind) {
 		r.Cover(ino)
 		reply.Value, kind = st.GetXattr(ino, req.Name, r.Cred)

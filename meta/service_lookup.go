@@ -21,6 +21,9 @@ type lookupService struct {
 
 func (s *lookupService) Lookup(ctx context.Context, r *request, req *pb.LookupRequest) (*pb.AttrReply, error) {
 	reply, parent := &pb.AttrReply{}, proto.InodeID(req.Parent)
+	if err := s.awaitLiveRights(ctx, r, parent, req.Name); err != nil {
+		return nil, err
+	}
 	r.EntryIn = parent
 	err := r.AdmitRead(ctx, func(st *state.State) proto.Kind {
 		reply.Attr, reply.First = nil, nil
@@ -67,6 +70,9 @@ const (
 func (s *lookupService) ReadDir(ctx context.Context, r *request, req *pb.ReadDirRequest) (*pb.ReadDirReply, error) {
 	var reply *pb.ReadDirReply
 	ino := proto.InodeID(req.Inode)
+	if err := s.awaitLiveRights(ctx, r, ino, nil); err != nil {
+		return nil, err
+	}
 	list := func(st *state.State) (kind proto.Kind) {
 		if len(req.Also) > maxAlso || req.Deep > maxAlso {
 			return proto.TooLarge

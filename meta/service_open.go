@@ -147,6 +147,9 @@ func (s *openService) locateFirstNew(r *request, created state.Result) (location
 
 func (s *openService) Open(ctx context.Context, r *request, req *pb.OpenRequest) (*pb.OpenReply, error) {
 	ino, truncate := proto.InodeID(req.Inode), req.Flags&syscall.O_TRUNC != 0
+	if err := s.awaitLiveRights(ctx, r, ino, nil); err != nil {
+		return nil, err
+	}
 	r.NoOffers = forWriting(req.Flags)
 	err := r.AdmitRead(ctx, func(st *state.State) proto.Kind {
 		attr, kind := st.Attr(ino)

@@ -18,6 +18,11 @@ const (
 	PrivilegeSetID
 )
 
+// VerifiedAccess also waives the present permissions of a file that is read in a snapshot.
+// PrivilegeAccess alone does not: a mount claims it wherever its kernel has permitted a request, and
+// the kernel sees only the permissions in the snapshot.
+const VerifiedAccess = PrivilegeAccess | PrivilegeSetID
+
 // Squashed marks the credentials of a root-squashed client, whose privileges reach only as far as
 // some user other than root could. The master sets it; it ignores what a client says.
 const Squashed Privileges = 1 << 3

@@ -56,13 +56,24 @@ func (a *Authorizer) ExactCred(caller *fuse.Caller) (cred client.Cred, exact boo
 // the request may have come through another mount.
 func (a *Authorizer) ReadCred(caller *fuse.Caller, inSnapshots bool) client.Cred {
 	cred := a.Cred(caller, 0)
-	if !inSnapshots || cred.UID != 0 || caller.Uid == 0 {
+	if !inSnapshots || caller.Uid == 0 {
+		return cred
+	}
+	if cred.UID != 0 {
+		if readsAll(a.threads.of(caller)) && readsAll(a.threads.refresh(caller)) {
+			cred.Privileges |= proto.VerifiedAccess
+		}
 		return cred
 	}
 	if status := a.threads.of(caller); status == nil || status.Unmapped != nil {
 		return demoted(status)
 	}
 	return cred
+}
+
+// readsAll reports whether a thread may read every live file, as a backup program's may.
+func readsAll(status *procfs.Status) bool {
+	return status.HasGlobally(procfs.CapDACReadSearch) == procfs.Yes || status.HasGlobally(procfs.CapDACOverride) == procfs.Yes
 }
 
 // demoted returns a caller's IDs before its mapping, or else those of nobody. The kernel's check of

@@ -8,6 +8,7 @@
 //
 //   - A capability counts only over an inode's present owner, not the one that the kernel cached.
 //   - An ID mapping never opens a closed snapshot.
+//   - In a snapshot, only a verified capability waives the present permissions of a file.
 //   - An outdated cache entry may cost a second RPC, but causes no refusal.
 //
 // threadCache.mu is a leaf and is not held while /proc is read. Calls block like the backend's.

@@ -36,8 +36,7 @@ func (s *Tracker) ReplyEntry(ctx *Request, source EntrySource, at backend.Entry,
 	current := s.nodes.report(ctx, node, attr) && !withheld
 	entryTTL = s.leases.CacheTTL()
 	leased := entryTTL == 0
-	// Only a lease shows that a snapshot is open to other users too. For newName, see samefile.go.
-	if attr.Inode.InSnapshot() || ctx.newName {
+	if ctx.newName { // see samefile.go
 		entryTTL = 0
 	}
 
@@ -68,7 +67,7 @@ func (s *Tracker) ReplyEntry(ctx *Request, source EntrySource, at backend.Entry,
 
 // ReplyAbsent returns how long the kernel may cache that a name does not exist.
 func (s *Tracker) ReplyAbsent(ctx *Request, at backend.Entry) (ttl time.Duration) {
-	if s.leases.CacheTTL() == 0 {
+	if s.leases.CacheTTL() == 0 && !at.Dir.InSnapshot() { // the next caller may lack the permission
 		ttl, _ = s.leaseEntry(ctx, at, 0, false)
 	}
 	return ttl

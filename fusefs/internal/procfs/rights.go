@@ -7,14 +7,15 @@ type CapabilitySet uint64
 
 // Capabilities that the mount checks.
 const (
-	CapChown       CapabilitySet = 1 << unix.CAP_CHOWN
-	CapDACOverride CapabilitySet = 1 << unix.CAP_DAC_OVERRIDE
-	CapFOwner      CapabilitySet = 1 << unix.CAP_FOWNER
-	CapFSetID      CapabilitySet = 1 << unix.CAP_FSETID
-	CapSysAdmin    CapabilitySet = 1 << unix.CAP_SYS_ADMIN
+	CapChown         CapabilitySet = 1 << unix.CAP_CHOWN
+	CapDACOverride   CapabilitySet = 1 << unix.CAP_DAC_OVERRIDE
+	CapDACReadSearch CapabilitySet = 1 << unix.CAP_DAC_READ_SEARCH
+	CapFOwner        CapabilitySet = 1 << unix.CAP_FOWNER
+	CapFSetID        CapabilitySet = 1 << unix.CAP_FSETID
+	CapSysAdmin      CapabilitySet = 1 << unix.CAP_SYS_ADMIN
 
 	fileCapabilities = CapChown | CapDACOverride | CapFOwner | CapFSetID | CapSysAdmin |
-		1<<unix.CAP_DAC_READ_SEARCH | 1<<unix.CAP_MKNOD | 1<<unix.CAP_SETFCAP
+		CapDACReadSearch | 1<<unix.CAP_MKNOD | 1<<unix.CAP_SETFCAP
 )
 
 // Has tells whether the thread has all of some capabilities in its own user namespace.

@@ -95,7 +95,9 @@ func (c *Caller) MayRead(st *state.State, ino proto.InodeID) bool {
 }
 
 func (c *Caller) anyUserMay(st *state.State, ino proto.InodeID, mask uint32) bool {
-	return !c.Squashed() || st.Access(ino, posix.AnyUser, mask) == proto.OK
+	anyUser := posix.AnyUser
+	anyUser.Privileges |= proto.VerifiedAccess
+	return !c.Squashed() || st.Access(ino, anyUser, mask) == proto.OK
 }
 
 // MayReflink reports whether one file's chunks may be shared with another. A reflink raises no

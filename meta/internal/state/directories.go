@@ -85,6 +85,7 @@ func (t *tables) findEntry(dir uint32, name []byte) (entry ref, cookie uint64) {
 func (e editor) addEntry(name []byte, cookie uint64, child editor) {
 	e.preserveEntry(cookie, name)
 	e.addTypedEntry(name, cookie, child, e.t.inodes.get(child.slot).mode)
+	e.t.noteName(child.slot, entryPlace{e.slot, cookie})
 }
 
 // addTypedEntry adds an entry without preserving it. It takes the child's mode, which saves the
@@ -117,7 +118,10 @@ func (t *tables) newEntry(dir uint32, name []byte, cookie uint64, inode uint32, 
 func (e editor) pointEntry(l *location, child editor) {
 	mode := e.t.inodes.get(child.slot).mode
 	e.preserveEntry(l.cookie, l.name)
+	at := entryPlace{e.slot, l.cookie}
+	e.t.laterNames.forget(entryInode(e.arena().block(l.entry)), at)
 	putEntryInode(e.arena().mut(l.entry), child.slot, mode)
+	e.t.noteName(child.slot, at)
 	child.noteCookie(mode, l.cookie)
 }
 
@@ -132,6 +136,7 @@ func (e editor) removeEntry(cookie uint64) {
 	root, entry := e.t.entryTrie(e.slot).remove(d.root, cookie)
 	d.root = root
 	d.entries--
+	e.t.laterNames.forget(entryInode(e.arena().block(entry)), entryPlace{e.slot, cookie})
 	e.arena().release(entry)
 }
 

@@ -7,9 +7,9 @@ import (
 	"github.com/distrifs/distrifs/proto"
 )
 
-// A snapshot keeps the permissions that its files had. If a volume is closed, only root may use its
-// files in any snapshot: its own, or one of a volume around or inside it. The setting outlives the
-// volume, because the snapshots of the volumes around it do. It needs feature level 12.
+// If a volume is closed, only root may use its files in any snapshot: its own, or one of a volume
+// around or inside it. The setting outlives the volume, because the snapshots of the volumes around it
+// do. It needs feature level 12.
 //
 // Section 60 of a checkpoint has the u32 ids of the closed volumes, in order.
 const (

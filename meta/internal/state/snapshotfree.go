@@ -82,6 +82,9 @@ func (f *freeing) dispose(i uint32) {
 	f.budget--
 	f.snapshots.unlinkVersion(i)
 	f.snapshots.versions.release(i)
+	if f.snapshots.versionFrom(v.slot, 0) == 0 {
+		delete(f.laterNames, v.slot)
+	}
 	if f.inodes.get(v.slot).mode == 0 {
 		f.inodes.live++ // releaseSlot has counted it out once
 		f.open(v.slot).releaseSlot()

@@ -112,6 +112,7 @@ func (l *loader) loadSnapshots() {
 	l.after(v.checkInodes)
 	l.after(v.checkEntries)
 	l.after(v.checkChunks)
+	l.after(l.findLaterNames)
 }
 
 func (l *versionLoader) load() {

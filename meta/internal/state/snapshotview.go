@@ -171,7 +171,7 @@ func (s *State) snapshotAccess(ino proto.InodeID, cred *Cred, mask uint32) proto
 		return proto.Stale
 	case mask&posix.Write != 0:
 		return proto.ReadOnly
-	case s.isClosedTo(ino, cred), ok && !s.may(v.data, cred, mask):
+	case s.isClosedTo(ino, cred), ok && (!s.may(v.data, cred, mask) || v.isWithdrawn(cred, mask)):
 		return proto.Access
 	case ok && mask&posix.Exec != 0 && v.isPrivilegedProgram():
 		// It may have been withdrawn. Root is refused too, because a mount opens programs as root.
@@ -188,7 +188,7 @@ func (t *tables) dirView(ino proto.InodeID, cred *Cred) (view, proto.Kind) {
 		return v, proto.Stale
 	case !t.inodes.get(v.data).isDir():
 		return v, proto.NotDir
-	case !t.may(v.data, cred, posix.Exec):
+	case !t.may(v.data, cred, posix.Exec), v.isWithdrawn(cred, posix.Exec):
 		return v, proto.Access
 	}
 	return v, proto.OK
@@ -263,6 +263,9 @@ func (s *State) snapshotLookup(parent proto.InodeID, name []byte, cred *Cred) (A
 	}
 	if found == 0 {
 		return Attr{}, proto.NotFound
+	}
+	if s.isWithdrawnInode(found, cred, 0) {
+		return Attr{}, proto.Access
 	}
 	return s.Attr(found)
 }

@@ -51,8 +51,9 @@ type tables struct {
 	policyJobs []PolicyJob
 	claims     map[uint32][]claim // by slot of a shared chunk; see policyclaims.go
 
-	flagged   flagSets
-	transient transient
+	laterNames laterNames
+	flagged    flagSets
+	transient  transient
 
 	tombstones      []*Tombstone // oldest first; elements are appended, never overwritten
 	tombstoneInodes int          // in all of them
@@ -101,23 +102,24 @@ type limits struct {
 // number of them that fills whole pages of the allocator (8 KiB).
 func newTables() tables {
 	return tables{
-		level:    1,
-		sites:    map[proto.NodeID]proto.Site{},
-		claims:   map[uint32][]claim{},
-		records:  &Records{},
-		inodes:   newSlab[inode](11), // 40 B: 80 KiB
-		owners:   newOwners(),
-		colds:    newSlab[cold](11), // 32 B: 64 KiB
-		dirs:     newSlab[directory](12),
-		chunks:   chunkTable{slab: newSlab[chunk](11)}, // 24 B: 48 KiB
-		maps:     newSlab[fileMap](13),
-		sessions: sessionTable{slab: newSlab[session](8), slots: newSlab[slotRecord](12)},
-		nodes:    newSlab[node](8),
-		volumes:  volumeTree{newSlab[volumeRecord](10)},
-		usage:    newUsageTable(),
-		quotas:   newQuotaTable(),
-		arenas:   newArenas(),
-		hash:     hashName,
+		level:      1,
+		sites:      map[proto.NodeID]proto.Site{},
+		claims:     map[uint32][]claim{},
+		laterNames: laterNames{},
+		records:    &Records{},
+		inodes:     newSlab[inode](11), // 40 B: 80 KiB
+		owners:     newOwners(),
+		colds:      newSlab[cold](11), // 32 B: 64 KiB
+		dirs:       newSlab[directory](12),
+		chunks:     chunkTable{slab: newSlab[chunk](11)}, // 24 B: 48 KiB
+		maps:       newSlab[fileMap](13),
+		sessions:   sessionTable{slab: newSlab[session](8), slots: newSlab[slotRecord](12)},
+		nodes:      newSlab[node](8),
+		volumes:    volumeTree{newSlab[volumeRecord](10)},
+		usage:      newUsageTable(),
+		quotas:     newQuotaTable(),
+		arenas:     newArenas(),
+		hash:       hashName,
 		limits: limits{
 			slots: MaxInodes, pages: maxArenaPages - sparePages, volumeInodes: MaxVolumeInodes,
 			tombstones: MaxTombstones, tombstoneInodes: maxTombstoneInodes,

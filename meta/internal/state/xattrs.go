@@ -251,6 +251,9 @@ func (s *State) GetXattr(ino proto.InodeID, name []byte, cred Cred) ([]byte, pro
 	if s.isClosedTo(ino, &cred) && !bytes.Equal(name, []byte(acl.AccessXattr)) { // the kernel's checks read that
 		return nil, proto.Access
 	}
+	if bytes.HasPrefix(name, []byte("user.")) && s.isWithdrawnInode(ino, &cred, posix.Read) { // others need no permission
+		return nil, proto.Access
+	}
 	if kind := s.checkXattr(slot, name, &cred, posix.Read); kind != proto.OK {
 		return nil, kind
 	}
