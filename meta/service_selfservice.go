@@ -55,7 +55,7 @@ func (t *term) inspect(ctx context.Context, r *request, req *pb.InspectRequest) 
 	case (closed || closedAbove) && r.Cred.UID != 0:
 		err = r.Fail(proto.Access, "its snapshots are closed to users; only root can read them")
 	default:
-		reply.Snapshots, err = t.describeSnapshots(ctx, r, v, v.Root == attr.Inode, req.Snapshots)
+		reply.Snapshots, err = t.describeSnapshots(ctx, r, attr.Inode, req.Snapshots)
 	}
 	return reply, err
 }

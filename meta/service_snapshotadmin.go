@@ -3,9 +3,13 @@ package meta
 import (
 	"context"
 	"fmt"
+	"path"
+	"slices"
+	"time"
 
 	"github.com/google/uuid"
 
+	"github.com/distrifs/distrifs/meta/internal/quota"
 	"github.com/distrifs/distrifs/meta/internal/snapshot"
 	"github.com/distrifs/distrifs/meta/internal/state"
 	"github.com/distrifs/distrifs/proto"
@@ -71,24 +75,71 @@ func (t *term) deleteSnapshot(ctx context.Context, r *request, req *pb.DeleteSna
 }
 
 func (t *term) listSnapshots(ctx context.Context, r *request, req *pb.ListSnapshotsRequest) (*pb.ListSnapshotsReply, error) {
-	v, isRoot, err := t.findVolume(ctx, &r.Call, string(req.Path))
+	dir, err := t.findDirectory(ctx, sessionless(&r.Call), r.Peer.Root(), string(req.Path))
 	if err != nil {
 		return nil, err
 	}
-	return t.describeSnapshots(ctx, r, v, isRoot, req)
+	return t.describeSnapshots(ctx, r, dir.Inode, req)
 }
 
-func (t *term) describeSnapshots(ctx context.Context, r *request, v state.Volume, isRoot bool, req *pb.ListSnapshotsRequest) (*pb.ListSnapshotsReply, error) {
-	var closed, above bool
-	if t.store.Read(func(st *state.State) { closed, above = st.SnapshotAccess(v.ID) }); !isRoot {
-		return &pb.ListSnapshotsReply{ClosedAbove: closed || above}, nil
+func (t *term) describeSnapshots(ctx context.Context, r *request, dir proto.InodeID, req *pb.ListSnapshotsRequest) (_ *pb.ListSnapshotsReply, err error) {
+	var v state.Volume
+	var exists, closed, above bool
+	t.store.Read(func(st *state.State) {
+		v, exists = st.VolumeOf(dir)
+		closed, above = st.SnapshotAccess(v.ID)
+	})
+	if !exists {
+		return nil, r.Fail(proto.NotFound, "")
 	}
-	reply, err := t.snapshots.List(ctx, v.ID, req)
-	if err != nil {
-		return nil, r.Named(err)
+	reply := &pb.ListSnapshotsReply{ClosedAbove: closed || above}
+	if v.Root == dir {
+		if reply, err = t.snapshots.List(ctx, v.ID, req); err != nil {
+			return nil, r.Named(err)
+		}
+		reply.Closed, reply.ClosedAbove = closed, above
 	}
-	reply.Closed, reply.ClosedAbove = closed, above
+	if len(reply.Snapshots) == 0 && req.After == 0 {
+		t.addCopies(r, dir, reply)
+	}
 	return reply, nil
+}
+
+// maxCopyBytes bounds the names and paths of the copies in a reply.
+const maxCopyBytes = 1 << 20
+
+// addCopies lists a directory's copies in the snapshots of the volumes around it, within the export.
+func (t *term) addCopies(r *request, dir proto.InodeID, reply *pb.ListSnapshotsReply) {
+	var around []proto.SnapshotID
+	t.store.Read(func(st *state.State) {
+		own, exists := st.VolumeOf(dir)
+		for _, info := range st.Snapshots() {
+			if exists && st.Encloses(info.Volume, own.ID) && st.Encloses(r.Peer.Export.GetVolume(), info.Volume) {
+				around = append(around, info.ID)
+			}
+		}
+	})
+	size := 0
+	for _, id := range slices.Backward(around) {
+		t.store.Read(func(st *state.State) {
+			info, exists := st.SnapshotByID(id)
+			if _, kind := st.Parent(dir); kind != proto.OK || !exists || info.Phase != state.SnapshotReady {
+				return
+			}
+			below, ok := st.CopyOf(dir, info, r.Cred)
+			if !ok {
+				return
+			}
+			name := path.Join(quota.PathOf(st, info.Volume, r.Peer.Export), proto.SnapshotDir, info.Name, below)
+			if size += len(info.Name) + len(name); size > maxCopyBytes {
+				reply.OmittedCopies++
+				return
+			}
+			taken := time.Unix(info.Time.Sec, int64(info.Time.Nsec))
+			reply.Copies = append(reply.Copies, &pb.DirectoryCopy{Snapshot: info.Name, UnixNs: taken.UnixNano(), Path: []byte(name)})
+		})
+	}
+	slices.Reverse(reply.Copies)
 }
 
 // markFeatures spares a client that wants all snapshots or mirrors a call for every volume.

@@ -2,7 +2,10 @@ package state
 
 import (
 	"bytes"
+	"slices"
+	"strings"
 
+	"github.com/distrifs/distrifs/internal/posix"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -26,6 +29,36 @@ func (s *State) LocatePath(volume uint32, id proto.SnapshotID, path []byte) (att
 		return Attr{}, 0, kind
 	}
 	return attr, s.liveID(attr.Inode.FileNumber()), proto.OK
+}
+
+// CopyOf returns the path of a live directory below the root of a ready snapshot, with a slash before
+// each name. If the snapshot lacks that directory, one of its present path counts instead. ok is false
+// unless the caller may enter the result.
+func (s *State) CopyOf(dir proto.InodeID, info *SnapshotInfo, cred Cred) (path string, ok bool) {
+	if v, exists := s.viewIn(info, dir.Slot()); exists {
+		path, ok = v.path(), true
+	} else {
+		path, ok = s.PathBelow(s.volumes.info(info.Volume).Root, dir)
+	}
+	attr, kind := s.Attr(s.SnapshotRoot(info))
+	for name := range strings.FieldsFuncSeq(path, func(r rune) bool { return r == '/' }) {
+		if kind == proto.OK {
+			attr, kind = s.Lookup(attr.Inode, []byte(name), cred)
+		}
+	}
+	return path, ok && kind == proto.OK && attr.Mode&typeMask == typeDir && s.Access(attr.Inode, cred, posix.Exec) == proto.OK
+}
+
+// path is CopyOf's result for a directory.
+func (v view) path() string {
+	var names []string
+	for v.slot != v.rootSlot() {
+		parent, cookie := v.place()
+		v, _ = v.t.viewIn(v.snapshot, parent)
+		names = append(names, "/"+string(entryName(v.t.entryAt(parent, v.layers(), cookie))))
+	}
+	slices.Reverse(names)
+	return strings.Join(names, "")
 }
 
 // DiffChunks returns the indexes at which two files in ready snapshots of a volume have different

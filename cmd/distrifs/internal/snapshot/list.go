@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"path"
 	"strings"
 	"time"
 
@@ -85,15 +84,16 @@ func list(ctx context.Context, v *invocation) error {
 		return errors.Join(err, v.printRules(all, "\n"))
 	}
 	v.noteSharedData(ctx, all[0])
+	copies, err2 := v.printCopies(all[0])
 	switch below := v.hintBelow(ctx); {
-	case count == 0 && below != "":
-		_, err = fmt.Fprintf(v.out, "%s has no snapshots%s; %s\n", volumepath.Name(v.at), v.coveringHint(ctx), below)
-	case count == 0:
-		_, err = fmt.Fprintf(v.out, "%s has no snapshots%s\n", volumepath.Name(v.at), v.coveringHint(ctx))
+	case count+copies == 0 && below != "":
+		_, err = fmt.Fprintf(v.out, "%s has no snapshots; %s\n", volumepath.Name(v.at), below)
+	case count+copies == 0:
+		_, err = fmt.Fprintf(v.out, "%s has no snapshots\n", volumepath.Name(v.at))
 	case below != "":
 		fmt.Fprintf(os.Stderr, "note: %s\n", below)
 	}
-	return err
+	return errors.Join(err, err2)
 }
 
 func (v *invocation) printSnapshots(all []listing) (count int, err error) {
@@ -136,15 +136,27 @@ func (v *invocation) noteSharedData(ctx context.Context, l listing) {
 	}
 }
 
-// coveringHint names the nearest directory above the path that has snapshots, if there is one.
-func (v *invocation) coveringHint(ctx context.Context) string {
-	for dir := path.Clean("/" + v.at.Path); dir != "/"; {
-		dir = path.Dir(dir)
-		if reply, err := v.snapshots(ctx, dir, false); err == nil && len(reply.Snapshots) > 0 {
-			return " of its own; see those of " + output.Printable(dir)
+// printCopies shows where the snapshots of the volumes around a directory have it. A user of a mount
+// gets local paths, and none that the mount lacks.
+func (v *invocation) printCopies(l listing) (count int, err error) {
+	table := output.Table(v.out)
+	for _, c := range l.Copies {
+		name := string(c.Path)
+		if v.mount != nil {
+			if name, err = v.mount.Local(name); err != nil {
+				continue
+			}
 		}
+		if count++; count == 1 {
+			fmt.Fprintf(table, "%s has no snapshots of its own, but is in those of a volume around it\n", volumepath.Name(v.at))
+			fmt.Fprintln(table, "NAME\tTAKEN\tPATH")
+		}
+		fmt.Fprintf(table, "%s\t%s\t%s\n", output.Printable(c.Snapshot), time.Unix(0, c.UnixNs).Format(time.DateTime), output.Printable(name))
 	}
-	return ""
+	if l.OmittedCopies > 0 {
+		fmt.Fprintf(table, "and %s\n", output.Counted(uint64(l.OmittedCopies), "older snapshot"))
+	}
+	return count, table.Flush()
 }
 
 // hintBelow names volumes below the path that have snapshots. A mount does not list volumes for its
