@@ -13,10 +13,12 @@ import (
 )
 
 const (
-	pageSize    = 512  // volumes in one reply
-	maxAccounts = 1000 // without a quota, in the description of one volume
-	maxUsers    = 16   // that a request names
-	maxFullest  = 100  // quotas in the status
+	pageSize       = 512    // volumes in one reply
+	maxAccounts    = 1000   // without a quota, in the description of one volume
+	maxListedUsers = 50_000 // under the default quota of one volume, in a listing
+	pageAccounts   = 10_000 // after which a listing's reply takes no further volume
+	maxUsers       = 16     // that a request names
+	maxFullest     = 100    // quotas in the status
 )
 
 // Reporter describes volumes and quotas. It is safe for concurrent use.
@@ -37,18 +39,23 @@ func account(st *state.State, a state.Account) *pb.Account {
 	return out
 }
 
-// limitedAccounts lists the quotas of a volume. That for every user stands for those whom it limits.
-func limitedAccounts(st *state.State, volume uint32) []state.Account {
-	accounts := slices.Collect(st.QuotasOf(volume))
+// defaultUsers lists the users of a volume whom only the quota for every user limits: the fullest, if
+// there are more than limit.
+func defaultUsers(st *state.State, volume uint32, limit int) (users []*pb.Account) {
 	if st.OwnLimit(state.Account{Volume: volume, Scope: state.ScopeEveryUser}) == (state.Usage{}) {
-		return accounts
+		return nil
 	}
-	for _, a := range largestAccounts(st, volume) {
+	for a := range st.Accounts(volume) {
 		if a.Scope == state.ScopeUser && st.OwnLimit(a) == (state.Usage{}) {
-			accounts = append(accounts, a)
+			users = append(users, account(st, a))
 		}
 	}
-	return accounts
+	if len(users) > limit {
+		slices.SortFunc(users, func(a, b *pb.Account) int {
+			return cmp.Or(cmp.Compare(proto.QuotaFill(b), proto.QuotaFill(a)), cmp.Compare(a.Id, b.Id))
+		})
+	}
+	return users[:min(len(users), limit)]
 }
 
 // info describes a volume with its quotas and some further accounts.
@@ -133,15 +140,23 @@ func (r *Reporter) Describe(v state.Volume, export *pb.Export, users []uint32) *
 func (r *Reporter) List(top proto.InodeID, req *pb.ListVolumesRequest, export *pb.Export) *pb.ListVolumesReply {
 	reply := &pb.ListVolumesReply{}
 	r.store.Read(func(st *state.State) {
-		seen := 0
+		seen, accounts := 0, 0
 		for v := range st.Volumes(req.From) {
-			if seen++; seen > store.ScanBatch || len(reply.Volumes) == pageSize {
+			if seen++; seen > store.ScanBatch || len(reply.Volumes) == pageSize || accounts >= pageAccounts {
 				reply.Next = v.ID
 				return
 			}
-			if _, below := st.PathBelow(top, v.Root); below && (!req.WithQuotas || hasQuota(st, v.ID)) {
-				reply.Volumes = append(reply.Volumes, info(st, v, export, nil))
+			if _, below := st.PathBelow(top, v.Root); !below || req.WithQuotas && !hasQuota(st, v.ID) {
+				continue
 			}
+			var users []state.Account
+			if req.WithQuotas {
+				for _, user := range defaultUsers(st, v.ID, maxListedUsers) {
+					users = append(users, state.Account{Volume: v.ID, Scope: state.ScopeUser, ID: user.Id})
+				}
+			}
+			described := info(st, v, export, users)
+			reply.Volumes, accounts = append(reply.Volumes, described), accounts+len(described.Accounts)
 		}
 	})
 	return reply
@@ -153,12 +168,12 @@ func (r *Reporter) Status() *pb.QuotaStatus {
 	var all []*pb.QuotaUse
 	r.store.Read(func(st *state.State) {
 		for a := range st.Quotas() {
-			accounts := []state.Account{a}
+			accounts := []*pb.Account{account(st, a)}
 			if a.Scope == state.ScopeEveryUser {
-				accounts = slices.DeleteFunc(limitedAccounts(st, a.Volume), func(a state.Account) bool { return st.OwnLimit(a) != state.Usage{} })
+				accounts = defaultUsers(st, a.Volume, maxAccounts)
 			}
-			for _, a := range accounts {
-				all = append(all, &pb.QuotaUse{Volume: a.Volume, Account: account(st, a)})
+			for _, used := range accounts {
+				all = append(all, &pb.QuotaUse{Volume: a.Volume, Account: used})
 			}
 		}
 	})

@@ -51,7 +51,7 @@ credentials, and then shows only your own quotas.`,
 	}, cli.Action{
 		Use: "list [PATH]", Flags: "user group every-user json", ReadOnly: true, Run: onPath(master, remote.Inspect, f.list),
 		Short:   "List quotas",
-		Long:    "Show the quotas at or below PATH, or all.",
+		Long:    "Show the quotas at or below PATH, or all, and each user who has files under a default quota.",
 		Example: "distrifs quota list :/home",
 	})
 	for _, action := range c.Commands() {
@@ -130,7 +130,7 @@ func (f *quotaFlags) limited(volumes []*pb.VolumeInfo) []accountRow {
 			rows = append(rows, accountRowsOf(volume)...)
 		} else if own := f.own(volume); own.hasLimit() || f.quota.Scope != pb.QuotaScope_QUOTA_USER || volume.EveryUser == nil {
 			rows = append(rows, own)
-		} else { // a listing lacks the users who have only the default
+		} else { // a listing lacks the users who have no files
 			rows = append(rows, accountRowOf(volume, volume.EveryUser))
 		}
 	}
