@@ -45,6 +45,8 @@ type SnapshotChange struct {
 	// Recovered says that the last change of the live file was the master's: it has recovered the
 	// length that a dead writer left, and may have set the file's times.
 	Recovered bool
+	// Writer names a client that has the live file open for writing, if there is one.
+	Writer string
 }
 
 // DiffSnapshots yields the changes from one snapshot of the volume at dir to another, older or newer,
@@ -98,7 +100,7 @@ func snapshotChange(c *pb.DiffChange) SnapshotChange {
 	}
 	return SnapshotChange{
 		Kind: SnapshotChangeKind(c.Kind), Path: string(c.Path), Parent: proto.InodeID(c.Parent), Old: attr(c.Old), New: attr(c.New),
-		Data: c.Data, Xattrs: c.Xattrs, OwnPolicy: c.OwnPolicy, Recovered: c.Recovered,
+		Data: c.Data, Xattrs: c.Xattrs, OwnPolicy: c.OwnPolicy, Recovered: c.Recovered, Writer: c.Writer,
 		Live: proto.InodeID(c.Live), LiveParent: proto.InodeID(c.LiveParent),
 	}
 }

@@ -40,7 +40,9 @@ func (t *term) diffSnapshots(ctx context.Context, r *request, req *pb.DiffSnapsh
 	d.Exact = req.Exact
 	reply, size := &pb.DiffSnapshotsReply{}, 0
 	add := func(c state.Change) {
-		reply.Changes, size = append(reply.Changes, wireChange(&c)), size+diffChangeBytes+len(c.Path)
+		change := wireChange(&c)
+		change.Writer = clientName(t.sessions.WriterOf(c.Live))
+		reply.Changes, size = append(reply.Changes, change), size+diffChangeBytes+len(c.Path)+len(change.Writer)
 	}
 	for step := 0; step < maxDiffSteps && size < maxDiffBytes && ctx.Err() == nil; step++ {
 		var done bool

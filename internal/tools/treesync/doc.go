@@ -11,6 +11,7 @@
 //   - A new inode gets its owner and, within a cluster, its storage policy before any data or entry.
 //     One that exists keeps its policy.
 //   - A restore checks the net change of usage against the quotas first. They do not apply to its steps.
+//   - A restore changes no file that is open for writing (writers.go).
 //   - After an interruption the tree is valid but mixed. Within a cluster, the diff from a new
 //     snapshot of it completes the work.
 //   - A Transfer is planned from snapshots alone, so every attempt has the same steps. The live tree

@@ -29,11 +29,14 @@ type Progress interface {
 }
 
 // Restore returns the volume at dir to a snapshot, and the name of a new snapshot that undoes that.
-// It locks the volume meanwhile, and changes nothing unless the quotas have room for the outcome.
-// progress may be nil.
+// It locks the volume meanwhile. It changes nothing if the quotas lack room for the outcome, or if a
+// file that would change is open for writing. progress may be nil.
 func Restore(ctx context.Context, c *client.Client, dir, name string, progress Progress) (safety string, err error) {
 	if progress == nil {
 		progress = silent{}
+	}
+	if err := checkWriters(ctx, c, dir, name); err != nil {
+		return "", fmt.Errorf("nothing was restored: %w", err)
 	}
 	unlock, err := c.LockVolumeToRestore(ctx, dir, name)
 	if err != nil {
@@ -46,7 +49,7 @@ func Restore(ctx context.Context, c *client.Client, dir, name string, progress P
 		progress.Saved(saved)
 		s := newSyncer(c, progress.Advance)
 		s.affected = saved.Affected
-		p, err = newPlan(ctx, s, c.DiffSnapshots(ctx, dir, safety, name))
+		p, err = newPlan(ctx, s, withoutWriters(c.DiffSnapshots(ctx, dir, safety, name), s.refuse))
 	}
 	if err == nil {
 		err = checkQuotas(ctx, p, dir)
@@ -91,7 +94,7 @@ func CheckRestore(ctx context.Context, c *client.Client, dir string, changes Cha
 	var mu sync.Mutex
 	s := newSyncer(c, nil)
 	s.refuse = func(err error) error {
-		if !errors.Is(err, errFlagged) && !errors.Is(err, ErrNestedVolume) && proto.KindOf(err) != proto.QuotaExceeded {
+		if !errors.Is(err, errFlagged) && !errors.Is(err, ErrNestedVolume) && !isWriterError(err) && proto.KindOf(err) != proto.QuotaExceeded {
 			return err
 		}
 		mu.Lock()
@@ -99,7 +102,7 @@ func CheckRestore(ctx context.Context, c *client.Client, dir string, changes Cha
 		refusals = append(refusals, err)
 		return nil
 	}
-	p, err := newPlan(ctx, s, changes)
+	p, err := newPlan(ctx, s, withoutWriters(changes, s.refuse))
 	if err == nil {
 		err = s.refuse(checkQuotas(ctx, p, dir))
 	}

@@ -1,6 +1,8 @@
 package session
 
 import (
+	"cmp"
+	"fmt"
 	"syscall"
 
 	"github.com/distrifs/distrifs/internal/posix"
@@ -119,4 +121,20 @@ func (t *Table) Writing() map[proto.SessionID][]proto.InodeID {
 		}
 	}
 	return files
+}
+
+// WriterOf names a client that has a writable descriptor for an inode, as far as it has said, or
+// returns "".
+func (t *Table) WriterOf(ino proto.InodeID) string {
+	t.mu.RLock()
+	defer t.mu.RUnlock()
+	if t.users[ino].writers == 0 {
+		return ""
+	}
+	for id, s := range t.byID {
+		if s.opens[ino].use >= updating {
+			return cmp.Or(s.Client, fmt.Sprint("session ", id))
+		}
+	}
+	return ""
 }
