@@ -36,11 +36,10 @@ func TestSamplesOfSnapshots(t *testing.T) {
 	t.Parallel()
 	cluster.NeedsRoot(t, "for chattr")
 	r := newReader(t, cluster.Options{Chunkservers: 1})
-	r.prepare(`mkdir -p projects/build teams/{blue,red}; cd projects; echo data >report.txt; echo data >ledger`)
+	r.prepare(`mkdir -p projects/build; cd projects; echo data >report.txt; echo data >ledger`)
 	r.follows("docs/SNAPSHOTS.md#snapshots")
-	r.prepare(`distrifs snapshot create :/teams/red monday
-		distrifs snapshot schedule :/teams/blue --at '02:30 Europe/Berlin' --keep 7`)
-	r.awaits("docs/SNAPSHOTS.md#snapshots/2")
+	r.prepare("mkdir -p home/alice; distrifs snapshot create :/home monday")
+	r.follows("docs/SNAPSHOTS.md#snapshots/2")
 	r.follows("docs/SNAPSHOTS.md#who-can-read-a-snapshot")
 	const change = "cd projects; echo more >>ledger; touch notes.txt; "
 	r.prepare("distrifs snapshot create :/projects monday; " + change + "mv build out; sync .")

@@ -182,6 +182,7 @@ func TestMirrorCopiesAcrossTheTargetsOwnVolumes(t *testing.T) {
 		a.must(a.files().Remove("/v/in"))
 		a.wantError(second(mirrorOnce(a, b, mirror.Options{})), "delete its snapshots there")
 		a.must(b.user.DeleteSnapshot(a.Context(), "/copy/in", "own"))
+		a.must(second(b.user.SetQuota(a.Context(), "/copy/in", client.Quota{Bytes: new(uint64(1 << 30))}))) // which does not stop a mirror
 		catchUp(a, b)
 	})
 }

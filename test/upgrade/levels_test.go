@@ -63,7 +63,7 @@ var levelScripts = []struct {
 		refused 'not permitted' rm target/file`},
 	{12, `
 		mkdir -p parent/trashed; distrifs trash set $HERE/parent/trashed --keep 3650d
-		echo kept | tee parent/trashed/{file,purged} removed-at; rm -r parent
+		echo kept | tee parent/trashed/{file,purged} removed-at; distrifs volume remove $HERE/parent/trashed --yes; rm -r parent
 		distrifs trash purge $HERE/parent/trashed/purged
 		mkdir tagged; echo old >tagged/file
 		distrifs snapshot create $HERE/tagged s; echo new >>tagged/file; sync tagged/file

@@ -120,7 +120,7 @@ func TestQuotasOfUsersGroupsAndNestedVolumes(t *testing.T) {
 	if out := s.says("quota list --user 4001"); strings.Count(out, "\n") != 2 {
 		t.Errorf("the quotas of one user:\n%s", out)
 	}
-	s.Shell(m.Path, "rm -r home/inner")
+	s.says("volume remove :/home/inner --yes")
 	if out := s.says("volume list"); strings.Contains(out, "inner") || !strings.Contains(out, "/home") {
 		t.Errorf("after removing a volume:\n%s", out)
 	}

@@ -69,3 +69,21 @@ func TestUsersHelpThemselvesThroughAMount(t *testing.T) {
 		fails "not a remote path" distrifs trash purge /private/home
 		(cd /; ann distrifs --master ` + s.MasterList() + ` trash restore :/private/home/team/d/g --to :/private/home/h); test -e h`)
 }
+
+func TestAUserFindsTheSnapshotsOfTheirHome(t *testing.T) {
+	cluster.NeedsRoot(t, "to act as several users")
+	s := newScene(t, cluster.Options{Secure: true, Chunkservers: 1})
+	m := s.Mount()
+	s.Shell(m.Path, "cp "+cluster.Binary(t, "distrifs")+" .; export PATH=$PWD:$PATH\n"+trashFunctions+`
+		ann() { setpriv --reuid 1001 --regid 1001 --clear-groups env -i PATH=$PATH "$@"; }
+		mkdir -m 711 home; cd home; top=$PWD; distrifs snapshot create . early
+		install -d -m 700 -o 1002 bob bob/guest; chown 1001 bob/guest; distrifs snapshot create . hidden
+		mv bob/guest anne; ann mkdir anne/work; distrifs snapshot create . monday
+		mv anne ann; distrifs snapshot create . tuesday
+		cd ann; out=$(ann distrifs snapshot list .)
+		[[ $out = *monday*" $top/.snapshots/monday/anne"*tuesday*" $top/.snapshots/tuesday/ann" ]]
+		[[ $out != *early* && $out != *hidden* && $out != *bob* ]]
+		ann bash -c 'rmdir work; mkdir work'; says "$top/.snapshots/tuesday/ann/work" ann distrifs snapshot list work
+		says " /home/.snapshots/hidden/bob/guest" distrifs snapshot list .
+		fails "permission denied" ann distrifs snapshot list ../bob`)
+}

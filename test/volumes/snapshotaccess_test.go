@@ -84,3 +84,61 @@ func checkClosedSnapshots(t *testing.T, mountArgs ...string) {
 		t.Errorf("opened again: %q, %v", data, err)
 	}
 }
+
+func TestSnapshotsNeedPresentPermissions(t *testing.T) { checkPresentPermissions(t) }
+
+func TestPresentPermissionsNeedNoLeases(t *testing.T) { checkPresentPermissions(t, "-o", "no-leases") }
+
+func checkPresentPermissions(t *testing.T, mountArgs ...string) {
+	cluster.NeedsRoot(t, "to act as another user")
+	cluster.NeedsProgram(t, "setfacl")
+	cluster.NeedsProgram(t, "setfattr")
+	c := newScene(t, cluster.Options{Chunkservers: 1})
+	m, other := c.Mount(mountArgs...), c.Mount()
+	c.Shell(m.Path, users+`umask 022; mkdir v; cd v; mkdir dir unlisted movedir public; mkdir -m 700 private
+		for f in mode owner group acl local moved linked renamed trashed eased {dir,unlisted,movedir}/f dir/gone; do echo secret >$f; done
+		setfattr -n user.key -v secret mode; chown 2001 owner; chgrp 2001 group; chmod 600 owner eased; chmod 640 group
+		distrifs() { `+cluster.Binary(t, "distrifs")+` "$@"; }; distrifs trash set . --keep 1h; distrifs snapshot create . s
+		here=$PWD; there=`+other.Path+`/v; cd .snapshots/s; before=$(describe .)
+		withdrawn() { # root fills the caches, and the user too
+			user "$1"; eval "$1"; (cd $2; eval "$3"); denied "$1"; eval "$1"; denied "$1"
+		}
+		withdrawn 'cat mode' $there 'chmod 600 mode'; denied 'getfattr -n user.key mode'
+		withdrawn 'cat owner' $there 'chown 2002 owner'
+		withdrawn 'cat group' $there 'chgrp 2002 group'
+		withdrawn 'cat acl' $there 'setfacl -m u:2001:- acl'
+		withdrawn 'cat local' $here 'echo more >>local; chmod 600 local'
+		withdrawn 'cat moved' $there 'mv moved private/'
+		withdrawn 'cat movedir/f' $there 'mv movedir private/'
+		withdrawn 'cat linked' $there 'mkdir new; ln linked new/f; rm linked; chmod 700 new'
+		withdrawn 'ls unlisted' $there 'chmod 711 unlisted'; user 'cat unlisted/f'
+		withdrawn 'stat dir/f' $there 'rm dir/gone; chmod 700 dir'
+		for use in 'ls dir' 'cat dir/f' 'cat dir/gone' 'stat dir/absent'; do eval "$use" || true; denied "$use"; done
+		(cd $there; mv renamed public/f; chmod 600 trashed; rm trashed; chmod 644 eased)
+		user 'cat renamed trashed'; denied 'cat eased'
+		test "$(describe .)" = "$before"
+
+		# Only a capability over all files counts, not one in a user namespace.
+		setpriv --reuid 2001 --regid 2001 --clear-groups --{inh,ambient}-caps=+dac_read_search cat mode dir/f moved
+		if user 'unshare -Ur true'; then denied 'unshare -Ur cat mode'; fi
+		chmod 644 $there/mode; user 'cat mode'; chmod 600 $there/mode; sync $there/mode`)
+
+	c.Master.Kill()
+	c.Master.Launch()
+	user := c.ClientWith(func(o *client.Options) { o.Cred = client.Cred{UID: 2001, GID: 2001} }).OS(t.Context())
+	for name, want := range map[string]error{"mode": fs.ErrPermission, "moved": fs.ErrPermission, "dir/f": fs.ErrPermission, "renamed": nil} {
+		if _, err := user.ReadFile("/v/.snapshots/s/" + name); !errors.Is(err, want) {
+			t.Errorf("the SDK reads %s: %v, want %v", name, err, want)
+		}
+	}
+	expect := func(want error) {
+		t.Helper()
+		_, errRead := user.ReadFile("/v/.snapshots/s/renamed")
+		if _, errList := user.ReadDir("/v/.snapshots/s/public"); !errors.Is(errRead, want) || !errors.Is(errList, want) {
+			t.Errorf("the SDK gets %v and %v, want %v", errRead, errList, want)
+		}
+	}
+	expect(nil)
+	c.Shell(other.Path, "chmod 600 v/public/f; chmod 711 v/public")
+	expect(fs.ErrPermission)
+}

@@ -184,7 +184,7 @@ func TestADissolvedVolumeKeepsItsFiles(t *testing.T) {
 	s.says("volume list", "/v/nested")
 	s.says("events", "dissolved the volume /v")
 	s.says("quota set :/v/nested --bytes 8K")
-	s.Shell(m.Path, "rmdir v/nested; sync v")
+	s.says("volume remove :/v/nested --yes")
 	s.says("events", "setting of /v/nested has ended, because user")
 	s.says("fsck")
 }

@@ -146,14 +146,14 @@ func TestMessagesNameTheCause(t *testing.T) {
 	s.sh(`
 		mkdir -p plain w p/v/sub; touch file w/f p/v/f; ln -s plain link
 		distrifs trash set plain --keep 0; ln file plain/still-no-volume
-		distrifs trash set w --keep 1h; rm -r w; test "$(distrifs trash list w 2>&1 >/dev/null)" = "2 names"
+		distrifs trash set w --keep 1h; distrifs volume remove w --yes; test "$(distrifs trash list w 2>&1 >/dev/null)" = "2 names"
 		fails "nothing of it is in the trash" distrifs trash list nope
 		fails "nothing of it is in the trash" distrifs trash purge nope
 		distrifs snapshot create p/v one
 		fails "remove /p: " distrifs rm -r p; fails "snapshots first" distrifs rm -r p/v; test -e p/v/f
 		fails "snapshot delete" distrifs rm -r p/v/.snapshots/one
 		fails "remove /p/v/sub: " distrifs volume remove p/v/sub
-		says "those of /p/v" distrifs snapshot list p/v/sub
+		says " /p/v/.snapshots/one/sub" distrifs snapshot list p/v/sub
 		fails ": a schedule can keep at most" distrifs snapshot schedule p/v --every 1h --keep 99999
 		fails "/file: not a directory" distrifs volume create file; says /p/v distrifs quota get p/v/f
 		fails "the path is empty" distrifs rm -r ''; fails "symbolic link" distrifs rm -r link/`)

@@ -68,13 +68,14 @@ func TestTrashOutlivesTheParentsOfItsVolume(t *testing.T) {
 			says /a/b/v/sub/f distrifs trash list :/a/b/v; distrifs trash restore :/a/b/v
 			test "$(stat -c %h a/b/v/link) $(cat $OTHER/a/b/v/sub/f)" = "2 data"; says "replicas 2, min" distrifs policy get :/a/b/v/sub
 		}
-		rm -rf a; back
-		distrifs volume remove a; back
-		rm -r a/b/v; mkdir a/new; mv -T a/new a/b; back
-		distrifs rm -r a; mkdir a; back
-		touch a/unkept; rm -rf a; fails "missing: /a: 1 name" distrifs trash restore :/a
-		rm -rf a; mkdir -p a/b/v; back
+		remove() { distrifs volume remove a/b/v --yes; }
+		distrifs volume remove a --yes; back
+		remove; rm -rf a; back
+		remove; mkdir a/new; mv -T a/new a/b; back
+		remove; distrifs rm -r a; mkdir a; back
+		touch a/unkept; remove; rm -rf a; fails "missing: /a: 1 name" distrifs trash restore :/a
+		remove; rm -rf a; mkdir -p a/b/v; back
 		distrifs fsck
-		distrifs trash set a/b/v --keep 1h; rm -rf a; distrifs trash purge :/a/b/v
+		distrifs trash set a/b/v --keep 1h; remove; rm -rf a; distrifs trash purge :/a/b/v
 		until [ "$(distrifs trash list :/ --json)" = "[]" ]; do sleep 0.2; done`)
 }

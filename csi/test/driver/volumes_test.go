@@ -182,7 +182,7 @@ func TestSnapshotsClonesAndTrash(t *testing.T) {
 
 	const look = "cat link; stat -c %h link; stat -c %u:%g:%a .; ls -A"
 	cloned := s.create(fromVolume(request("clone", 8*mib), id))
-	s.expect(h.publish(cloned, "clone", false), look+"; echo mine >link", "new 2 7:8:750 big d link")
+	s.expect(h.publish(cloned, "clone", false), look+"; echo mine >link; mkdir inner", "new 2 7:8:750 big d link")
 	s.expect(dir, "cat link", "new")
 	_, err := s.try(fromSnapshot(request("clone", 8*mib), snapshot))
 	wantCode(t, "the name of a clone with another source", err, codes.AlreadyExists, "source")
@@ -210,6 +210,7 @@ func TestSnapshotsClonesAndTrash(t *testing.T) {
 		check(t, err)
 	}
 	h.release(cloned, "clone")
+	s.Tool("quota", "set", ":"+cloned+"/inner", "--bytes", "1M").Must() // which does not stop the driver
 	s.remove(cloned)
 	if left := s.names(export); left != "restored" {
 		t.Errorf("the export has %q", left)

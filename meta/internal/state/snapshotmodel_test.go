@@ -334,9 +334,43 @@ func (h *history) check() {
 		if len(tree) != len(s.tree) || !maps.Equal(chunks, s.chunks) {
 			h.t.Fatalf("snapshot %d has %d names and the chunks %v, but had %d and %v", s.id, len(tree), chunks, len(s.tree), s.chunks)
 		}
+		h.checkMoves(info)
 		for id := range chunks {
 			if c, _ := h.Chunk(id); !c.Shared() {
 				h.t.Fatalf("chunk %v of snapshot %d is gone or writable: %+v", id, s.id, c)
+			}
+		}
+	}
+}
+
+// checkMoves compares the index of the files' new directories with walks of both trees.
+func (h *history) checkMoves(info *SnapshotInfo) {
+	places := func(top proto.InodeID) map[uint32][]entryPlace {
+		found := map[uint32][]entryPlace{}
+		for dirs := []proto.InodeID{top}; len(dirs) > 0; dirs = dirs[1:] {
+			h.ReadDir(dirs[0], 0, func(e DirEntry) bool {
+				if e.Type == typeDir {
+					dirs = append(dirs, e.Inode)
+				} else {
+					found[e.Inode.FileNumber()] = append(found[e.Inode.FileNumber()], entryPlace{dirs[0].FileNumber(), e.Cookie})
+				}
+				return true
+			})
+		}
+		return found
+	}
+	live := places(top)
+	for slot, old := range places(h.SnapshotRoot(info)) {
+		var want []uint32
+		if !slices.ContainsFunc(live[slot], func(at entryPlace) bool { return slices.Contains(old, at) }) {
+			for _, at := range live[slot] {
+				want = append(want, at.dir)
+			}
+		}
+		slices.Sort(want)
+		for _, s := range []*State{h.State, h.twin} {
+			if v, _ := s.viewIn(info, slot); live[slot] != nil && !slices.Equal(slices.Sorted(slices.Values(v.newParents())), want) {
+				h.t.Fatalf("snapshot %d: inode %d has moved to %v, not %v", info.ID, slot, want, v.newParents())
 			}
 		}
 	}
@@ -432,7 +466,7 @@ func (h *history) finish() {
 		}
 		h.check()
 	}
-	if stats := h.Stats(); stats.Versions != 0 || stats.FrozenCopies != 0 {
+	if stats := h.Stats(); stats.Versions != 0 || stats.FrozenCopies != 0 || len(h.laterNames) != 0 {
 		h.t.Fatalf("without snapshots: %+v", stats)
 	}
 	if h.reloaded(h.State).Hash() != h.twin.Hash() {

@@ -55,5 +55,5 @@ func describeAccess(at remote.Location, list *pb.ListSnapshotsReply) string {
 	case list.Closed:
 		return subject + " are closed to users; only root can read them"
 	}
-	return subject + " are open to users, with the permissions that their files had"
+	return subject + " are open to users, as far as the permissions of their files allow"
 }

@@ -44,7 +44,8 @@ func Command(master *string) *cobra.Command {
 has every write that returned before it was requested, on any mount, and takes space only as
 the volume changes. A plain directory becomes a volume with its first snapshot or schedule.
 
-A snapshot keeps the permissions that its files had, but runs no set-ID program.`,
+While a file exists, a user needs its present permissions as well as those in the snapshot.
+A snapshot runs no set-ID program.`,
 	}
 	v := &invocation{flags: c.Flags()}
 	asJSON := output.JSONFlag(c)
@@ -78,7 +79,8 @@ A snapshot keeps the permissions that its files had, but runs no set-ID program.
 		Use: "list [PATH]", Flags: "json", ReadOnly: true, Run: run(remote.Inspect, nil, list),
 		Short: "List snapshots",
 		Long: `Show the snapshots of PATH, and the data that deleting each would free. Without PATH, show
-those of all volumes, and the schedules. A path in a mount needs no credentials.`,
+those of all volumes, and the schedules. If PATH has none, show where the snapshots of the
+volumes around it have it. A path in a mount needs no credentials.`,
 		Example: "distrifs snapshot list /mnt/distrifs/projects",
 	}, cli.Action{
 		Use: "diff PATH OLD [NEW]", Flags: "json", ReadOnly: true, Run: run(remote.Inspect, nil, diff),
@@ -93,8 +95,9 @@ and NEW. Without NEW, compare OLD with the present state.`,
 		Example: "distrifs snapshot clone :/projects before-upgrade :/experiment",
 	}, cli.Action{
 		Use: "restore PATH NAME", Flags: "dry-run json", Run: run(remote.Modify, nil, restore),
-		Short:   "Return a directory to a snapshot",
-		Long:    "Return PATH to a snapshot, after taking one of its present state. Meanwhile PATH is read-only.",
+		Short: "Return a directory to a snapshot",
+		Long: `Return PATH to a snapshot, after taking one of its present state. Meanwhile PATH is read-only.
+It is refused while a file that would change is open for writing.`,
 		Example: "distrifs snapshot restore :/projects before-upgrade",
 	}, cli.Action{
 		Use: "schedule [PATH]", Flags: "every keep at remove yes json", Run: run(remote.Inspect, checkSchedule, schedule),
