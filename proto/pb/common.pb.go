@@ -303,6 +303,7 @@ type Attr struct {
 	Flags          uint32 `protobuf:"varint,23,opt,name=flags,proto3" json:"flags,omitempty"`                                          // a proto.InodeFlags
 	Revived        bool   `protobuf:"varint,24,opt,name=revived,proto3" json:"revived,omitempty"`                                      // of a directory: it changes with each restore from the trash
 	LiveGeneration uint32 `protobuf:"varint,110,opt,name=live_generation,json=liveGeneration,proto3" json:"live_generation,omitempty"` // in a snapshot: the generation of the inode's id in the live tree
+	LiveGone       bool   `protobuf:"varint,111,opt,name=live_gone,json=liveGone,proto3" json:"live_gone,omitempty"`                   // in a snapshot: the live inode has been freed, which is final
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -510,6 +511,13 @@ func (x *Attr) GetLiveGeneration() uint32 {
 		return x.LiveGeneration
 	}
 	return 0
+}
+
+func (x *Attr) GetLiveGone() bool {
+	if x != nil {
+		return x.LiveGone
+	}
+	return false
 }
 
 // Replica is one chunkserver of a chain.
@@ -1054,7 +1062,7 @@ const file_common_proto_rawDesc = "" +
 	"privileges\x12%\n" +
 	"\x0equotas_checked\x18\t \x01(\bR\rquotasChecked\x12!\n" +
 	"\fvolume_locks\x18\n" +
-	" \x03(\rR\vvolumeLocks\"\x8f\x05\n" +
+	" \x03(\rR\vvolumeLocks\"\xac\x05\n" +
 	"\x04Attr\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x12\n" +
 	"\x04mode\x18\x02 \x01(\rR\x04mode\x12\x14\n" +
@@ -1086,7 +1094,8 @@ const file_common_proto_rawDesc = "" +
 	"\tblock_map\x18\x16 \x01(\fR\bblockMap\x12\x14\n" +
 	"\x05flags\x18\x17 \x01(\rR\x05flags\x12\x18\n" +
 	"\arevived\x18\x18 \x01(\bR\arevived\x12'\n" +
-	"\x0flive_generation\x18n \x01(\rR\x0eliveGeneration\"7\n" +
+	"\x0flive_generation\x18n \x01(\rR\x0eliveGeneration\x12\x1b\n" +
+	"\tlive_gone\x18o \x01(\bR\bliveGone\"7\n" +
 	"\aReplica\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\rR\x04node\x12\x18\n" +
 	"\aaddress\x18\x02 \x01(\tR\aaddress\"\xf9\x02\n" +

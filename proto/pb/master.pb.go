@@ -3954,6 +3954,7 @@ type Entries struct {
 	Flags           []uint32 `protobuf:"varint,46,rep,packed,name=flags,proto3" json:"flags,omitempty"`
 	Revived         []bool   `protobuf:"varint,47,rep,packed,name=revived,proto3" json:"revived,omitempty"`
 	LiveGenerations []uint32 `protobuf:"varint,110,rep,packed,name=live_generations,json=liveGenerations,proto3" json:"live_generations,omitempty"`
+	LiveGones       []bool   `protobuf:"varint,111,rep,packed,name=live_gones,json=liveGones,proto3" json:"live_gones,omitempty"`
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -4236,6 +4237,13 @@ func (x *Entries) GetRevived() []bool {
 func (x *Entries) GetLiveGenerations() []uint32 {
 	if x != nil {
 		return x.LiveGenerations
+	}
+	return nil
+}
+
+func (x *Entries) GetLiveGones() []bool {
+	if x != nil {
+		return x.LiveGones
 	}
 	return nil
 }
@@ -10987,7 +10995,7 @@ const file_master_proto_rawDesc = "" +
 	"\x06change\x18\x05 \x01(\x04R\x06change\x12'\n" +
 	"\x06chains\x18\x06 \x03(\v2\x0f.distrifs.ChainR\x06chains\x12\x14\n" +
 	"\x05inode\x18\a \x01(\x04R\x05inode\x12*\n" +
-	"\x04also\x18\b \x03(\v2\x16.distrifs.ReadDirReplyR\x04also\"\xcd\a\n" +
+	"\x04also\x18\b \x03(\v2\x16.distrifs.ReadDirReplyR\x04also\"\xec\a\n" +
 	"\aEntries\x12\x14\n" +
 	"\x05count\x18\x01 \x01(\rR\x05count\x12\x14\n" +
 	"\x05names\x18\x02 \x01(\fR\x05names\x12\x1d\n" +
@@ -11036,7 +11044,9 @@ const file_master_proto_rawDesc = "" +
 	"\bpolicies\x18- \x03(\rR\bpolicies\x12\x14\n" +
 	"\x05flags\x18. \x03(\rR\x05flags\x12\x18\n" +
 	"\arevived\x18/ \x03(\bR\arevived\x12)\n" +
-	"\x10live_generations\x18n \x03(\rR\x0fliveGenerations\"6\n" +
+	"\x10live_generations\x18n \x03(\rR\x0fliveGenerations\x12\x1d\n" +
+	"\n" +
+	"live_gones\x18o \x03(\bR\tliveGones\"6\n" +
 	"\x05Chain\x12-\n" +
 	"\breplicas\x18\x01 \x03(\v2\x11.distrifs.ReplicaR\breplicas\"Q\n" +
 	"\x0fReadLinkRequest\x12(\n" +
