@@ -32,16 +32,32 @@ func stillPermits(cred Cred, then, now *Attr, mask uint32) bool {
 // stillOpenable reports whether the cache proves that a file of a snapshot may be opened. Only a
 // caller that has just looked the file up knows that it was not moved out of reach.
 func (c *Client) stillOpenable(cred Cred, then *Attr, mask uint32) bool {
+	if then.LiveGone {
+		return true
+	}
 	now, ok := c.cache.Attr(liveInode(then))
 	return ok && c.opts.PermissionsChecked && stillPermits(cred, then, &now, mask)
 }
 
 // stillReachable reports whether the live tree proves that a cached entry of a snapshot may be used:
-// the caller may search the live directory, which has the same entry.
+// the caller may search the live directory, and the entry's inode has not been moved.
 func (c *Client) stillReachable(ctx context.Context, cred Cred, key metacache.Key, found *metacache.Found) bool {
-	then, ok := c.cache.Attr(key.Dir)
-	dir := liveInode(&then)
-	if !ok || c.goneDirs.has(dir) {
+	dir, ok := c.cache.Attr(key.Dir)
+	switch {
+	case !ok, !dir.LiveGone && !c.stillSearchable(ctx, cred, &dir):
+		return false
+	case found.Absent, found.Attr.LiveGone:
+		return true
+	case dir.LiveGone:
+		return false
+	}
+	live, err := c.lookup(ctx, cred, metacache.Key{Dir: liveInode(&dir), Name: key.Name})
+	return err == nil && live.Attr.Inode == liveInode(&found.Attr)
+}
+
+func (c *Client) stillSearchable(ctx context.Context, cred Cred, then *Attr) bool {
+	dir := liveInode(then)
+	if c.goneDirs.has(dir) {
 		return false
 	}
 	now, ok := c.cache.SearchAttr(dir)
@@ -52,17 +68,11 @@ func (c *Client) stillReachable(ctx context.Context, cred Cred, key metacache.Ke
 			return false
 		}
 	}
-	if !stillPermits(cred, &then, &now, posix.Exec) {
-		return false
-	}
-	if found.Absent {
-		return true
-	}
-	live, err := c.lookup(ctx, cred, metacache.Key{Dir: dir, Name: key.Name})
-	return err == nil && live.Attr.Inode == liveInode(&found.Attr)
+	return stillPermits(cred, then, &now, posix.Exec)
 }
 
-// goneDirs holds live directories that were lately found to be gone. It saves asking again in vain.
+// goneDirs holds live directories that were lately found to be gone, if only to the trash. It saves
+// asking again in vain.
 type goneDirs struct {
 	mu   sync.Mutex
 	dirs expiring.Set[proto.InodeID]

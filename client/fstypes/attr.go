@@ -36,6 +36,8 @@ type Attr struct {
 	// LiveGeneration is set in a snapshot. Together with Inode.FileNumber it is the id that the
 	// inode has, or had, in the live tree.
 	LiveGeneration uint32
+	// LiveGone says that the live file has been freed for good. Cached attributes may lag in this.
+	LiveGone bool
 
 	lease    Lease
 	blockMap *blockMap // nil: the file has none

@@ -67,6 +67,7 @@ func Add(to *pb.Entries, e *Entry) {
 	put(&to.Flags, i, a.Flags)
 	put(&to.Revived, i, a.Revived)
 	put(&to.LiveGenerations, i, a.LiveGeneration)
+	put(&to.LiveGones, i, a.LiveGone)
 	put(&to.Chunks, i, e.First.Chunk)
 	put(&to.Versions, i, e.First.Version)
 	put(&to.Shared, i, e.First.Shared)
@@ -190,7 +191,7 @@ func (r *Reader) Next(e *Entry) bool {
 	a.Policy = at(from.Policies, i)
 	a.Volume, a.UsedBlocks = at(from.Volumes, i), at(from.UsedBlocks, i)
 	a.Flags, a.Revived = at(from.Flags, i), at(from.Revived, i)
-	a.LiveGeneration = at(from.LiveGenerations, i)
+	a.LiveGeneration, a.LiveGone = at(from.LiveGenerations, i), at(from.LiveGones, i)
 	e.Attr = a
 	e.First = First{Chunk: at(from.Chunks, i), Version: at(from.Versions, i), Shared: at(from.Shared, i), Chain: at(from.Chains, i)}
 	if end := (i + 1) * tokenBytes; end <= len(from.ReadTokens) {

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"os"
 	"testing"
+	"time"
 
 	"github.com/distrifs/distrifs/client"
 	"github.com/distrifs/distrifs/test/internal/expect"
@@ -20,7 +21,7 @@ func TestCostOfReadingASnapshot(t *testing.T) {
 		}
 		_, err := maker.CreateSnapshot(ctx, "/", "s", nil)
 		expect.NoError(t, err)
-		for uid, limits := range map[uint32]counts{0: {"Lookup": 4, "ReadDir": 3}, 1001: {"Lookup": 8, "ReadDir": 6, "GetAttr": 1, "Open": 4}} {
+		read := func(who string, uid uint32, limits counts) {
 			m, cred := c.mount(), client.Cred{UID: uid, GID: uid}
 			dir, err := m.Stat(ctx, "/.snapshots/s/d")
 			expect.NoError(t, err)
@@ -33,8 +34,13 @@ func TestCostOfReadingASnapshot(t *testing.T) {
 					expect.NoError(t, f.Close())
 				}
 			}
-			c.costs(fmt.Sprint("the first pass of user ", uid), limits, readAll)
-			c.costs(fmt.Sprint("the second pass of user ", uid), counts{}, readAll)
+			c.costs("the first pass of "+who, limits, readAll)
+			c.costs("the second pass of "+who, counts{}, readAll)
 		}
+		read("root", 0, counts{"Lookup": 4, "ReadDir": 3})
+		read("a user", 1001, counts{"Lookup": 8, "ReadDir": 6, "GetAttr": 1, "Open": 4})
+		expect.NoError(t, maker.RemoveTree(ctx, "/d", nil))
+		time.Sleep(time.Minute) // the files are freed
+		read("a user in a removed directory", 1001, counts{"Lookup": 4, "ReadDir": 3})
 	})
 }

@@ -6,6 +6,8 @@ import (
 	"testing"
 
 	"github.com/distrifs/distrifs/client"
+	"github.com/distrifs/distrifs/internal/auth"
+	"github.com/distrifs/distrifs/proto/pb"
 	"github.com/distrifs/distrifs/test/cluster"
 )
 
@@ -117,6 +119,7 @@ func checkPresentPermissions(t *testing.T, mountArgs ...string) {
 		(cd $there; mv renamed public/f; chmod 600 trashed; rm trashed; chmod 644 eased)
 		user 'cat renamed trashed'; denied 'cat eased'
 		test "$(describe .)" = "$before"
+		withdrawn 'cat trashed' $there "distrifs trash restore trashed"
 
 		# Only a capability over all files counts, not one in a user namespace.
 		setpriv --reuid 2001 --regid 2001 --clear-groups --{inh,ambient}-caps=+dac_read_search cat mode dir/f moved
@@ -141,4 +144,18 @@ func checkPresentPermissions(t *testing.T, mountArgs ...string) {
 	expect(nil)
 	c.Shell(other.Path, "chmod 600 v/public/f; chmod 711 v/public")
 	expect(fs.ErrPermission)
+}
+
+func TestPresentPermissionsHoldWhenRootIsSquashed(t *testing.T) {
+	cluster.NeedsRoot(t, "to act as another user")
+	c := newScene(t, cluster.Options{Secure: true, Chunkservers: 1})
+	whole := c.Mount()
+	c.Shell(whole.Path, "umask 022; mkdir -p v/{own,other}; echo secret | tee v/{own,other}/f; chown -R 2001 v/own; chown -R 2002 v/other")
+	c.Tool("snapshot", "create", ":/v", "s").Must()
+	squashed := c.NewMount("--credentials", c.Join("squashed", auth.RoleClient, &pb.Export{Path: "/v", RootSquash: true}))
+	squashed.Launch()
+	squashed.WaitReady()
+	c.Shell(squashed.Path+"/.snapshots/s", users+`user 'grep -r secret'; grep -r secret; chmod -R go= `+whole.Path+`/v/{own,other}
+		test "$(user 'grep -r secret own')" = own/f:secret; denied 'cat other/f'; denied 'ls other'
+		fails 'Permission denied' 'cat own/f'; fails 'Permission denied' 'ls own'`)
 }

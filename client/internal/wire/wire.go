@@ -22,6 +22,7 @@ func Attr(a *pb.Attr) fstypes.Attr {
 		Btime:  time.Unix(a.GetBtimeSec(), int64(a.GetBtimeNsec())),
 		Change: a.GetChange(), Plain: a.GetPlain(), Volume: a.GetVolume(), Policy: a.GetPolicy(),
 		Flags: proto.InodeFlags(a.GetFlags()), Revived: a.GetRevived(), LiveGeneration: a.GetLiveGeneration(),
+		LiveGone: a.GetLiveGone(),
 	}
 	fstypes.SetBlocks(&attr, a.GetBlocks(), a.GetUsedBlocks())
 	if encoded := a.GetBlockMap(); len(encoded) > 0 {

@@ -50,6 +50,7 @@ type Attr struct {
 	Revived bool // of a directory: it changes with each restore from the trash
 
 	LiveGeneration uint32 // in a snapshot: that of the id which the inode has, or had, in the live tree
+	LiveGone       bool   // in a snapshot: that inode has been freed, so not even the trash can bring it back
 }
 
 // Chunk is a chunk as the log knows it: who may be trusted at which version.

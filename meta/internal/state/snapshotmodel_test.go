@@ -44,7 +44,7 @@ func (f *fixture) photograph(dir proto.InodeID) (p picture, chunks map[proto.Chu
 	visit = func(at string, ino, parent proto.InodeID, cookie uint64) {
 		n := pictured{attr: f.attr(ino), parent: parent.FileNumber(), cookie: cookie, blocks: string(f.BlockMap(ino))}
 		n.attr.Inode, n.attr.Atime, n.attr.Change, n.attr.Volume, n.attr.Policy = proto.InodeID(ino.FileNumber()), Time{}, 0, 0, 0
-		if !ino.InSnapshot() {
+		if n.attr.LiveGone = false; !ino.InSnapshot() {
 			n.attr.Revived, n.attr.LiveGeneration = false, ino.Generation()
 		}
 		names, _ := f.ListXattr(ino, root)

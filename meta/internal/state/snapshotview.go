@@ -77,7 +77,7 @@ func (v view) attr() Attr {
 		a.Flags = 0
 	}
 	a.Inode, a.Atime, a.Change, a.Volume, a.Policy = v.id(v.slot), a.Mtime, 1, v.snapshot.Volume, 0
-	a.LiveGeneration = v.t.lastGeneration(v.slot)
+	a.LiveGeneration, a.LiveGone = v.t.lastGeneration(v.slot), v.t.inodes.get(v.slot).mode == 0
 	if v.version != nil {
 		if a.Nlink = v.version.nlink; v.t.inodes.get(v.data).isDir() {
 			a.Size = uint64(v.version.entries)

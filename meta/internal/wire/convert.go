@@ -33,7 +33,7 @@ func PutAttr(to *pb.Attr, a *state.Attr) {
 	to.Size, to.Blocks, to.Change, to.Plain = a.Size, a.Blocks, a.Change, a.Plain
 	to.Volume, to.Policy = a.Volume, a.Policy
 	to.UsedBlocks, to.Flags, to.Revived = a.UsedBlocks, uint32(a.Flags), a.Revived
-	to.LiveGeneration = a.LiveGeneration
+	to.LiveGeneration, to.LiveGone = a.LiveGeneration, a.LiveGone
 	to.AtimeSec, to.AtimeNsec, to.MtimeSec, to.MtimeNsec = a.Atime.Sec, a.Atime.Nsec, a.Mtime.Sec, a.Mtime.Nsec
 	to.CtimeSec, to.CtimeNsec, to.BtimeSec, to.BtimeNsec = a.Ctime.Sec, a.Ctime.Nsec, a.Btime.Sec, a.Btime.Nsec
 }
