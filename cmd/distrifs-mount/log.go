@@ -19,7 +19,7 @@ func (s *settings) openLog(debug, background bool, mountpoint string) (log *slog
 	}
 	out, flush := os.Stderr, func() {}
 	if *s.logFile != "" && !ownmount.Contains(*s.logFile) { // see stderrForNext
-		if out, err = os.OpenFile(*s.logFile, os.O_CREATE|os.O_WRONLY|os.O_APPEND, 0o644); err != nil {
+		if out, err = cli.OpenLog(*s.logFile); err != nil {
 			return nil, nil, fmt.Errorf("log file: %w", err)
 		}
 		_ = runtimedebug.SetCrashOutput(out, runtimedebug.CrashOptions{}) // standard error may lead nowhere

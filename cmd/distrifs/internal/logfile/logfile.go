@@ -8,6 +8,8 @@ import (
 	"io/fs"
 	"os"
 	"strings"
+
+	"github.com/distrifs/distrifs/cmd/internal/cli"
 )
 
 // maxSize is the size in bytes from which a log is rotated: one old part is kept.
@@ -18,7 +20,8 @@ func Open(path string) (log *os.File, size int64, err error) {
 	if err := Rotate(path); err != nil {
 		return nil, 0, err
 	}
-	log, err = os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o644)
+	_ = os.Chmod(path+".1", 0o600) // it may be missing, or from a release that left it readable
+	log, err = cli.OpenLog(path)
 	if err != nil {
 		return nil, 0, err
 	}
@@ -45,7 +48,7 @@ func Rotate(path string) error {
 		return err
 	}
 	defer old.Close()
-	kept, err := os.Create(path + ".1")
+	kept, err := os.OpenFile(path+".1", os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
 	if err != nil {
 		return err
 	}

@@ -12,6 +12,32 @@ import (
 	"testing"
 )
 
+func TestLogsArePrivate(t *testing.T) {
+	for name, before := range map[string]func(path string) error{
+		"new": func(string) error { return nil },
+		"readable": func(path string) error {
+			return errors.Join(os.WriteFile(path, nil, 0o644), os.WriteFile(path+".1", nil, 0o644))
+		},
+	} {
+		path := filepath.Join(t.TempDir(), "x.log")
+		if err := before(path); err != nil {
+			t.Fatal(err)
+		}
+		log, _, err := Open(path)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if err := errors.Join(log.Truncate(maxSize), log.Close(), Rotate(path)); err != nil {
+			t.Fatal(err)
+		}
+		for _, path := range []string{path, path + ".1"} {
+			if info, err := os.Stat(path); err != nil || info.Mode() != 0o600 {
+				t.Errorf("%s %s: %v, %v", name, path, info, err)
+			}
+		}
+	}
+}
+
 func TestLogsAreBounded(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "x.log")
 	log, size, err := Open(path)
