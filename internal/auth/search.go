@@ -72,17 +72,20 @@ func localEntry(address string) string {
 
 // SearchPath returns the default directories for a comma-separated list of masters.
 func SearchPath(masters string) []string {
-	first, _, _ := strings.Cut(masters, ",")
-	entry := localEntry(first)
-	if entry == "" || os.Getenv(SearchVariable) != "" {
-		return defaultDirs()
-	}
-	if !ownmount.Contains(entry) {
-		if target, _ := os.Readlink(entry); target == None {
-			return []string{entry}
+	var entries []string
+	for address := range strings.SplitSeq(masters, ",") {
+		entry := localEntry(address)
+		if entry == "" || os.Getenv(SearchVariable) != "" {
+			break
+		}
+		entries = append(entries, entry)
+		if !ownmount.Contains(entry) {
+			if target, _ := os.Readlink(entry); target == None {
+				return entries
+			}
 		}
 	}
-	return append([]string{entry}, defaultDirs()...)
+	return append(entries, defaultDirs()...)
 }
 
 // RegisterLocal makes dir the user's default for a local cluster's masters. None hides the other
