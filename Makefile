@@ -1,9 +1,9 @@
 # DistriFS. `make up` gives a mounted cluster, `make test` runs the tests, `make help` lists the rest.
 # MOUNT, DIR and PORT say where: make up MOUNT=~/mnt/distrifs DIR=~/cluster PORT=9500
-# MASTERS=3 starts a group of masters, and SECURE=1 a secure cluster.
+# MASTERS=3 starts a group of masters, and SECURE=0 an open cluster.
 
 GO         ?= go
-MOUNT      ?= /mnt/distrifs
+MOUNT      ?= $(shell [ -w /mnt ] || [ -w /mnt/distrifs ] || [ ! -d "$$HOME" ] || echo "$$HOME")/mnt/distrifs
 DIR        ?=
 PORT       ?=
 MASTERS    ?=
@@ -61,7 +61,7 @@ help: ## List the targets
 up: build ## Start and mount a local cluster
 	test/deps up
 	@grep -q ' $(MOUNT) ' /proc/mounts || mkdir -p $(MOUNT) || { echo "make up MOUNT=~/mnt/distrifs mounts it where you may write" >&2; exit 1; }
-	bin/distrifs up --detach --mount $(MOUNT) $(if $(DIR),--dir $(DIR)) $(if $(PORT),--port $(PORT)) $(if $(MASTERS),--masters $(MASTERS)) $(if $(filter-out 0 no false,$(SECURE)),--secure)
+	bin/distrifs up --detach --mount $(MOUNT) $(if $(DIR),--dir $(DIR)) $(if $(PORT),--port $(PORT)) $(if $(MASTERS),--masters $(MASTERS)) $(if $(SECURE),--secure=$(SECURE))
 
 down: build ## Stop the local cluster
 	bin/distrifs down $(if $(DIR),--dir $(DIR))

@@ -43,10 +43,14 @@ type Config struct {
 	Renumber string
 
 	// Credentials is the directory with this master's credentials, or "none". If it is empty, they are
-	// looked for in Dir/credentials and then in CredentialsSearch. Without any, the cluster is open.
+	// looked for in Dir/credentials and then in CredentialsSearch.
 	Credentials         string
 	CredentialsSearch   []string
 	CertificateLifetime time.Duration // of those that this master issues; default 30 days
+
+	// Secure decides what a master without credentials does. If it is set, the master creates them
+	// for a new cluster and refuses an existing one. Otherwise the cluster is open.
+	Secure bool
 
 	// Properties of the cluster. They are fixed when it is created. Afterwards zero accepts the
 	// stored value, and anything else must match it.

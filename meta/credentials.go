@@ -31,22 +31,52 @@ func (c *Config) absoluteDir() string {
 	return c.Dir
 }
 
+func loadCredentials(cfg *Config) (*auth.Source, error) {
+	return auth.Open(auth.Options{Dir: cfg.Credentials, Search: cfg.credentialsSearch(), Roles: []auth.Role{auth.RoleMaster}, Log: cfg.Logger})
+}
+
 // openCredentials loads the master's credentials, and checks that they allow what an empty directory
 // is about to become.
 func openCredentials(cfg *Config) (*auth.Source, error) {
-	source, err := auth.Open(auth.Options{Dir: cfg.Credentials, Search: cfg.credentialsSearch(), Roles: []auth.Role{auth.RoleMaster}, Log: cfg.Logger})
-	if err != nil || source.Credentials() == nil || wal.CheckEmpty(cfg.FS, cfg.Dir) != nil {
+	if cfg.Secure && cfg.Credentials == auth.None {
+		return nil, proto.E(proto.Invalid, "start master", cfg.Dir, "--credentials none is for an open cluster, which also needs "+openSetting)
+	}
+	source, err := loadCredentials(cfg)
+	if err != nil || wal.CheckEmpty(cfg.FS, cfg.Dir) != nil {
 		return source, err
 	}
-	if cfg.Join == "" {
+	switch own := source.Credentials(); {
+	case cfg.Join == "":
 		_, err = newClusterID(source, cfg.Dir)
-	} else if own := source.Credentials(); own.Founding != nil {
+	case own == nil && cfg.Secure:
+		err = proto.E(proto.Invalid, "join", cfg.Join, fmt.Sprintf(
+			"this master has no credentials; get them with 'distrifs join --credentials %s', or for an open cluster start with %s",
+			cfg.credentialsSearch()[0], openSetting))
+	case own != nil && own.Founding != nil:
 		err = proto.E(proto.Invalid, "join", cfg.Join, own.Path+" is from 'distrifs init', which makes a new cluster; to add a master, use 'distrifs join'")
 	}
 	return source, err
 }
 
-// newClusterID returns the id that 'distrifs init' has chosen, or zero for an open cluster.
+const openSetting = "--secure=false or DISTRIFS_SECURE=false"
+
+// createCredentials does what 'distrifs init' does, for a new cluster that must be secure. The open
+// store locks the directory, so any credentials that it replaces are from an interrupted start.
+func (m *Master) createCredentials() (err error) {
+	if !m.cfg.Secure || m.source.Credentials() != nil {
+		return nil
+	}
+	dir := m.cfg.credentialsSearch()[0]
+	if _, err := auth.Found(auth.FoundOptions{MasterDir: dir, AdminDir: dir, Replace: true}); err != nil {
+		return err
+	}
+	m.cfg.Logger.Info("created a secure cluster; each chunkserver and client needs a token from 'distrifs token create --credentials " + dir +
+		" --role ROLE', and 'distrifs join'; for an open cluster, start on a new directory with " + openSetting)
+	m.source, err = loadCredentials(&m.cfg)
+	return err
+}
+
+// newClusterID returns the id in a founder's credentials, or zero for an open cluster.
 func newClusterID(source *auth.Source, dir string) (proto.ClusterID, error) {
 	switch own := source.Credentials(); {
 	case own == nil:
@@ -72,6 +102,10 @@ func (m *Master) startSecurity() error {
 		return err
 	}
 	if m.source.Credentials() == nil {
+		if m.cfg.Secure {
+			return proto.E(proto.Invalid, "start master", m.cfg.Dir, "the cluster is open to anyone who can reach it; its data is kept: start with "+
+				openSetting+", and then run 'distrifs secure' to make that setting unnecessary")
+		}
 		m.cfg.Logger.WarnContext(event.Says("master {self} asks nobody for credentials"),
 			"this cluster is OPEN: anyone who can reach its ports can read and change everything; 'distrifs secure' converts it")
 	}

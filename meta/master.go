@@ -120,7 +120,7 @@ func (m *Master) start() (err error) {
 	group := m.store.Group()
 	m.node, m.cluster = group.Node(), group.Identity().Cluster
 	if group.Identity().Group == 0 {
-		err = initCluster(m.store, &m.cfg, m.source)
+		err = m.initCluster()
 		m.cluster = m.store.Config().Cluster
 	} else if stored := m.store.Config(); stored.ChunkSize != 0 {
 		err = m.cfg.checkAgainst(stored)
@@ -185,23 +185,27 @@ func belongsToChunkserver(fsys disk.FS, dir string) bool {
 
 // initCluster creates a cluster in an empty store, or checks the configuration against an existing
 // one.
-func initCluster(st *store.Store, cfg *Config, source *auth.Source) (err error) {
-	if stored := st.Config(); stored.ChunkSize == 0 {
-		err = createCluster(st, cfg, source)
+func (m *Master) initCluster() (err error) {
+	if stored := m.store.Config(); stored.ChunkSize == 0 {
+		err = m.createCluster()
 	} else {
-		err = cfg.checkAgainst(stored)
+		err = m.cfg.checkAgainst(stored)
 	}
 	if err != nil {
 		return err
 	}
-	return feature.Init(st, cfg.InitialFeatureLevel)
+	return feature.Init(m.store, m.cfg.InitialFeatureLevel)
 }
 
-func createCluster(st *store.Store, cfg *Config, source *auth.Source) error {
+func (m *Master) createCluster() error {
+	st, cfg := m.store, &m.cfg
 	if levels := proto.SupportedLevels(); !levels.Contains(cfg.InitialFeatureLevel) { // an existing cluster ignores it
 		return proto.E(proto.Invalid, "start master", cfg.Dir, "initial-feature-level: this software supports "+levels.String())
 	}
-	chosen, err := newClusterID(source, cfg.Dir)
+	if err := m.createCredentials(); err != nil {
+		return err
+	}
+	chosen, err := newClusterID(m.source, cfg.Dir)
 	if err != nil {
 		return err
 	}

@@ -21,7 +21,7 @@ import (
 
 var storage = service.Storage{
 	IsFormatted: isFormatted,
-	Remedy:      "run 'distrifs init' or 'distrifs join' for it, or for an open cluster distrifs-master --format",
+	Remedy:      "run 'distrifs init' or 'distrifs join' for it, or for an open cluster distrifs-master --format --secure=false",
 }
 
 // isFormatted reports whether dir holds a master's state, or the credentials by which init or join

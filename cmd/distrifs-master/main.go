@@ -58,6 +58,7 @@ type options struct {
 	root       owner
 	formatting *service.Formatting
 
+	secure      bool
 	credentials string
 	lifetime    time.Duration
 }
@@ -77,6 +78,9 @@ Starting on an empty directory creates a new cluster and fixes its --chunk-size,
 and --min-replicas. On later starts, omit these flags or repeat the same values. To
 change the replica counts of an existing cluster, use 'distrifs policy set :/'.
 
+The cluster is secure, and DIR/credentials has its administrator's credentials. Every other
+server and client needs a token from 'distrifs token create', and 'distrifs join'.
+
 With --join, an empty directory joins an existing cluster's masters instead. The new master
 catches up and then votes. Three masters survive the loss of one, and five the loss of two.
 
@@ -93,6 +97,7 @@ distrifs-master --dir /data/master --listen 10.0.0.2:9420 --join 10.0.0.1:9420`,
 	o.flags.StringVar(&o.advertise, "advertise", "", "`address` (host[:port]) at which the others reach this master, if that is not --listen")
 	o.flags.StringVar(&o.join, "join", "", "join the cluster of these `masters` (host[:port], comma-separated); may stay set on later starts")
 	o.flags.Var(&o.renumber, "renumber", "the masters that have moved with their directories, by old and new address; give it to every master for one start")
+	o.flags.BoolVar(&o.secure, "secure", true, "with --secure=false, a master without credentials runs an open cluster, in which anyone who reaches a port can read and change everything")
 	o.flags.StringVar(&o.credentials, "credentials", "", cli.CredentialsUsage+", after DIR/credentials")
 	o.flags.DurationVar(&o.lifetime, "certificate-lifetime", auth.DefaultLifetime, "lifetime of the certificates that this master issues; they are renewed after half of it")
 	o.chunkSize = cli.SizeFlag(o.flags, "chunk-size", proto.DefaultChunkSize, "chunk size, a power of two from 1MiB to 1GiB; fixed at the first start")
@@ -115,7 +120,7 @@ distrifs-master --dir /data/master --listen 10.0.0.2:9420 --join 10.0.0.1:9420`,
 	o.flags.Var(&o.root, "root-owner", "owner of a new cluster's root directory; the default is the user that runs the master")
 	o.flags.Lookup("root-owner").DefValue = ""
 	o.formatting = service.FormatFlags(o.flags)
-	cli.MarkSettings(o.flags, "dir", "listen", "advertise", "join", "renumber", "credentials", "certificate-lifetime",
+	cli.MarkSettings(o.flags, "dir", "listen", "advertise", "join", "renumber", "secure", "credentials", "certificate-lifetime",
 		"chunk-size", "replicas", "min-replicas", "session-timeout", "lease-time", "reclaim-time", "dead-after",
 		"repair-delay", "repair-rate", "repair-streams", "checkpoint-every", "checkpoint-bytes",
 		"initial-feature-level", "backup-dir", "backup-every", "backup-keep", "root-owner", "require-formatted")
@@ -210,7 +215,7 @@ func (o *options) run(ctx context.Context) error {
 func (o *options) config(log *slog.Logger) meta.Config {
 	c := meta.Config{
 		Dir: o.dir, Logger: log, Version: version.Current().ID(), Advertise: o.advertise, Join: o.join, Renumber: o.renumber.String(),
-		Credentials: o.credentials, CredentialsSearch: auth.SearchPath(""), CertificateLifetime: o.lifetime,
+		Secure: o.secure, Credentials: o.credentials, CredentialsSearch: auth.SearchPath(""), CertificateLifetime: o.lifetime,
 		SessionTimeout: o.session, LeaseTime: o.lease, ReclaimTime: o.reclaim, DeadAfter: o.dead, RepairDelay: o.delay, RepairRate: uint64(*o.rate), RepairStreams: o.streams,
 		Heartbeat:       min(3*time.Second, o.dead/3),
 		CheckpointEvery: o.every, CheckpointBytes: int64(*o.bytes),

@@ -103,6 +103,9 @@ func content(t *testing.T, dir string) string {
 		t.Fatal(err)
 	}
 	for _, e := range entries {
+		if e.IsDir() { // the credentials
+			continue
+		}
 		text, err := os.ReadFile(filepath.Join(dir, e.Name()))
 		if err != nil {
 			t.Fatal(err)

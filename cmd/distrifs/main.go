@@ -31,7 +31,7 @@ const (
 )
 
 // hostCommands act on this host or on a directory, and need no cluster to be chosen.
-var hostCommands = []string{"setup", "up", "down", "init", "restore", "bench", "trace"}
+var hostCommands = []string{"setup", "up", "init", "restore", "bench", "trace"}
 
 // readOnly are the commands that change nothing. Actions say that themselves.
 var readOnly = []string{"cat", "df", "doctor", "du", "events", "files", "health", "locks", "ls", "space", "stat", "status", "top", "trace"}

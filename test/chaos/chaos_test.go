@@ -26,8 +26,6 @@ func TestMain(m *testing.M) {
 	cluster.Main(m)
 }
 
-func init() { cluster.SecureEvery(1) }
-
 // Faults of all kinds happen to a cluster with programs working on it, and none of the
 // programs sees an error or a wrong byte (G1 to G7).
 func TestChaos(t *testing.T) {

@@ -92,7 +92,7 @@ func raceByDefault(t testing.TB) bool {
 	if value := os.Getenv(raceVariable); value != "" && value != "only" {
 		return value != "0"
 	}
-	return raceEvery == 0 || crc32.ChecksumIEEE([]byte(t.Name()))>>8%raceEvery == 0 // SecureEvery uses the low bits
+	return raceEvery == 0 || crc32.ChecksumIEEE([]byte(t.Name()))>>8%raceEvery == 0
 }
 
 // NeedsProgram skips a test if a program is not installed. test/run lists the skip, and fails

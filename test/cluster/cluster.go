@@ -38,8 +38,8 @@ type Options struct {
 	Named        []string // with a Network, the programs that advertise host names
 	Racks        int      // if not 0, chunkserver i has its name as --host and is in rack i % Racks
 	Labels       []string // the chunkservers get these in turn
-	Secure       bool     // every process has an identity with its name; see also SecureEvery
-	Open         bool     // never secure, whatever SecureEvery and the environment say
+	Secure       bool     // secure even with DISTRIFS_TEST_SECURE=0; every process has an identity with its name
+	Open         bool     // not secure
 	MasterArgs   []string
 	ChunkdArgs   []string
 
@@ -86,7 +86,7 @@ func Start(t testing.TB, o Options) *Cluster {
 	if (o.Plain || wantsPlain(t)) && os.Getenv(raceVariable) == "only" {
 		t.Skip("runs without the race detector")
 	}
-	o.Secure = o.Secure || !o.Open && secureByDefault(t)
+	o.Secure = o.Secure || !o.Open && secureByDefault()
 	c := &Cluster{Dir: folder(t, o.Memory), t: t, o: o}
 	t.Cleanup(c.cleanUp)
 	if pause, on := backgroundPause(t, o); on {
@@ -195,6 +195,9 @@ func (c *Cluster) server(name, program, host string, port int, args ...string) *
 	c.t.Helper()
 	p := c.process(name, program)
 	p.Dir = filepath.Join(c.Dir, name)
+	if !c.o.Secure {
+		p.Env = []string{"DISTRIFS_SECURE=false"} // the programs of earlier releases would refuse the flag
+	}
 	if c.o.MountDisk != nil {
 		c.o.MountDisk(p.Dir)
 		c.disks = append(c.disks, p.Dir)

@@ -2,11 +2,10 @@ package cluster
 
 import (
 	"context"
-	"hash/crc32"
+	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
-	"testing"
 
 	"google.golang.org/grpc"
 
@@ -16,24 +15,14 @@ import (
 	"github.com/distrifs/distrifs/proto/pb"
 )
 
-// secureEvery is set by SecureEvery; 0 means no test.
-var secureEvery uint32
-
-// SecureEvery makes the clusters of one test in n secure, chosen by the test's name. A package calls
-// it from init. DISTRIFS_TEST_SECURE=1 selects all tests, and DISTRIFS_TEST_SECURE=0 none.
-func SecureEvery(n uint32) { secureEvery = n }
-
-func secureByDefault(t testing.TB) bool {
-	if value := os.Getenv("DISTRIFS_TEST_SECURE"); value != "" {
-		return value != "0"
-	}
-	return secureEvery != 0 && crc32.ChecksumIEEE([]byte(t.Name()))%secureEvery == 0
-}
+// secureByDefault reports whether the cluster of a test that sets neither Secure nor Open is secure.
+func secureByDefault() bool { return os.Getenv("DISTRIFS_TEST_SECURE") != "0" }
 
 // hideDefaultCredentials keeps this process and its children away from the machine's credentials.
 func hideDefaultCredentials() {
 	os.Setenv(auth.SearchVariable, filepath.Join(os.DevNull, "credentials"))
 	os.Unsetenv("DISTRIFS_CREDENTIALS")
+	os.Unsetenv("DISTRIFS_SECURE")
 }
 
 // Secure reports whether the cluster was started as a secure one.
@@ -59,7 +48,15 @@ func (c *Cluster) credentialsDir(name string) string {
 
 // jobEnvironment is the environment of a job that acts as the administrator.
 func (c *Cluster) jobEnvironment(cmd *exec.Cmd) []string {
-	return append(cmd.Environ(), auth.SearchVariable+"="+c.AdminDir())
+	return append(cmd.Environ(), auth.SearchVariable+"="+c.AdminDir()+":"+c.credentialsDir("user"))
+}
+
+// ShareCredentials lets the jobs of one other user act as the administrator too. It needs root.
+func (c *Cluster) ShareCredentials(uid int) {
+	c.t.Helper()
+	if c.o.Secure {
+		c.Shell(filepath.Dir(c.AdminDir()), fmt.Sprintf("chmod o+x .; cp -a admin user; chown -R %d user", uid))
+	}
 }
 
 // found creates the credentials of the first master and the administrator.

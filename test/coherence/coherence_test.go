@@ -16,10 +16,7 @@ import (
 
 func TestMain(m *testing.M) { cluster.Main(m) }
 
-func init() {
-	cluster.SecureEvery(2)
-	cluster.RaceEvery(4)
-}
+func init() { cluster.RaceEvery(4) }
 
 // shippedLease is for tests that kill a process, after which a mount may wait out a lease.
 var shippedLease = []string{"--lease-time", "10s"}

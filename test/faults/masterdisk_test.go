@@ -119,7 +119,7 @@ func TestRunbookReplaceAMaster(t *testing.T) {
 	t.Log("the first master is wiped, and restarted as always: without --join")
 	killAsLeader(c.Master)
 	expect.NoError(t, os.RemoveAll(c.Master.Dir))
-	wantRefusal(t, c.Master, "the directory was empty", "--join")
+	wantRefusal(t, c.Master, "it is empty", "--join")
 	load.Progress()
 	rejoin(t, c.Master, c.MasterList())
 	c.WaitMasters()

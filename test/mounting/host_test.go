@@ -96,6 +96,7 @@ func TestAUserUnmountsTheirOwnMount(t *testing.T) {
 	t.Parallel()
 	s := enter(t, smallCluster(t))
 	s.run(`mount -t distrifs $master $dir; chmod 777 $dir; umount $dir`)
+	s.ShareCredentials(65534)
 	s.run(asUser + `user /mnt/distrifs-mount $master $dir
 		user sh -c "echo mine >$dir/file"
 		if said=$(user sh -c "cd $dir; umount $dir" 2>&1); then exit 1; fi
@@ -112,6 +113,7 @@ func TestAUserUnmountsTheirOwnMount(t *testing.T) {
 func TestAutoUnmount(t *testing.T) {
 	t.Parallel()
 	s := enter(t, smallCluster(t))
+	s.ShareCredentials(65534)
 	s.run(asUser + `for as in env user; do
 			$as /mnt/distrifs-mount -o auto_unmount $master $dir
 			if [ $as = env ]; then mount -t distrifs none $dir -o remount,auto_unmount,noexec; fi

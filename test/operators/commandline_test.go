@@ -140,7 +140,7 @@ func TestCommandLines(t *testing.T) {
 	}
 	env := []string{"PATH=" + bin, "M=" + c.Master.Address, "DISTRIFS_MASTER=" + c.Master.Address, "D=" + t.TempDir()}
 	_, port, _ := strings.Cut(c.Chunkservers[0].Address, ":")
-	env = append(env, "C="+port)
+	env = append(env, "C="+port, "DISTRIFS_CREDENTIALS_PATH="+c.AdminDir())
 	for _, test := range commandLines {
 		var stdout, stderr bytes.Buffer
 		ctx, cancel := context.WithTimeout(t.Context(), cluster.JobLimit)

@@ -11,6 +11,7 @@ func TestCopyLikeCp(t *testing.T) {
 	cluster.NeedsLeases(t) // the mount must see each replaced file at once
 	t.Parallel()
 	c := cluster.Start(t, cluster.Options{Chunkservers: 1, Memory: true, ChunkSize: 4 << 20})
+	c.ShareCredentials(1000)
 	m := c.Mount()
 	for _, script := range []string{
 		// Holes, also between clients and within a chunk. Reading a terabyte would take minutes.

@@ -30,6 +30,7 @@ func TestCommandsMatchCoreutils(t *testing.T) {
 	t.Parallel()
 	c := cluster.Start(t, cluster.Options{Memory: true})
 	m := c.Mount()
+	c.ShareCredentials(1000)
 	for i, command := range []string{
 		"rm -r @a/sub/..", "rm -r @a/. @a/sub/../ @a/./", "rm @f/ @link/ @nowhere/../f", "rm @deep/../f", "rm -r @deep @b/",
 		"mv @link @f", "mv @f @hard", "mv @a/f @b/f @pub", "mv @a/. @c", "mv @a/sub/.. @c", "mv @deep/ @c", "mv @a @deep",
@@ -56,8 +57,8 @@ func TestCommandsMatchCoreutils(t *testing.T) {
 
 func TestCopyComparesByClusterAndInode(t *testing.T) {
 	t.Parallel()
-	c := cluster.Start(t, cluster.Options{Chunkservers: 1, Memory: true})
-	other := cluster.Start(t, cluster.Options{Chunkservers: 1, Memory: true})
+	c := cluster.Start(t, cluster.Options{Chunkservers: 1, Memory: true, Open: true}) // a job has the credentials of one
+	other := cluster.Start(t, cluster.Options{Chunkservers: 1, Memory: true, Open: true})
 	for _, c := range []*cluster.Cluster{c, other} { // with the same inode numbers
 		c.Shell(t.TempDir(), withTool(t, c)+`mkdir -p top/sub; echo $DISTRIFS_MASTER >top/sub/f; $distrifs cp -r top :/`)
 	}

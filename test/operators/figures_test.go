@@ -51,7 +51,7 @@ func (f figures) find(t *testing.T, report, text string, patterns map[string]str
 
 func TestEveryReportGivesTheSameFigures(t *testing.T) {
 	t.Parallel()
-	c := cluster.Start(t, cluster.Options{ChunkSize: 1 << 20, Memory: true, MasterArgs: withPage})
+	c := cluster.Start(t, cluster.Options{ChunkSize: 1 << 20, Memory: true, Open: true, MasterArgs: withPage})
 	m := c.Mount()
 	// Hard links are one file, and the client reserves chunks that hold nothing.
 	c.Shell(m.Path, `mkdir d gone; rmdir gone; for i in $(seq 40); do echo $i >d/$i; done; ln d/1 link; ln -s d symlink; : >empty; sync d/* .`)
@@ -116,7 +116,7 @@ func TestOneReplicaIsPointedOut(t *testing.T) {
 	tool(t, c, 0, "warning: /db: with one replica", "policy", "set", ":/db", "--replicas", "1")
 	write(t, dial(t, c, "writer"), "/db/file", 100)
 	cluster.Until(t, webLimit, "health names the directory", func() error {
-		if out := tool(t, c, 0, "/db (replicas 1", "health"); !strings.Contains(out, "some data has only one replica") {
+		if out := tool(t, c, 0, "/db (replicas 1", "health"); !strings.Contains(out, "keeps only one replica: /db") {
 			return errors.New(out)
 		}
 		return nil

@@ -12,6 +12,7 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/distrifs/distrifs/internal/auth"
 	"github.com/distrifs/distrifs/test/cluster"
 	"github.com/distrifs/distrifs/test/internal/expect"
 )
@@ -21,6 +22,7 @@ type local struct {
 	*cluster.Cluster
 	t          *testing.T
 	dir, mount string
+	config     string // the user's XDG_CONFIG_HOME, through which commands find the credentials
 	port       int
 }
 
@@ -37,6 +39,7 @@ func newLocal(t *testing.T) *local {
 	t.Helper()
 	c := cluster.Bare(t)
 	l := &local{Cluster: c, t: t, dir: filepath.Join(c.Dir, "cluster"), mount: filepath.Join(c.Dir, "mount"), port: cluster.FreePorts(t, 8)}
+	l.config = filepath.Join(c.Dir, "config")
 	expect.NoError(t, os.Mkdir(l.mount, 0o755))
 	t.Cleanup(func() {
 		if _, err := os.Stat(filepath.Join(l.dir, "cluster.json")); errors.Is(err, os.ErrNotExist) {
@@ -56,8 +59,14 @@ func newLocal(t *testing.T) *local {
 // distrifs runs the command to its end.
 func (l *local) distrifs(args ...string) (string, error) {
 	l.t.Helper()
-	command := append([]string{"DISTRIFS_MASTER=127.0.0.1:" + strconv.Itoa(l.port), cluster.Binary(l.t, "distrifs")}, args...)
-	return l.Command(l.Dir, "env", command...).Wait(cluster.JobLimit)
+	return l.asUser(append([]string{cluster.Binary(l.t, "distrifs")}, args...)...).Wait(cluster.JobLimit)
+}
+
+// asUser starts a command in the environment of the cluster's user.
+func (l *local) asUser(command ...string) *cluster.Job {
+	l.t.Helper()
+	env := []string{"DISTRIFS_MASTER=127.0.0.1:" + strconv.Itoa(l.port), "XDG_CONFIG_HOME=" + l.config, auth.SearchVariable + "="}
+	return l.Command(l.Dir, "env", append(env, command...)...)
 }
 
 // must runs a command that has to succeed.
@@ -227,6 +236,7 @@ func TestUpKillDownUp(t *testing.T) {
 
 func TestSideBySide(t *testing.T) {
 	one, two := newLocal(t), newLocal(t)
+	two.config = one.config
 	one.up(one.portFlag(), "--chunkservers", "2", "--replicas", "2")
 	two.up(two.portFlag(), "--chunkservers", "1")
 	one.Shell(one.mount, "echo one >who")
@@ -235,7 +245,13 @@ func TestSideBySide(t *testing.T) {
 		t.Errorf("cat of both: %q", out)
 	}
 	processes := one.members()
-	one.must("down", "--dir", one.dir)
+	other := fmt.Sprint("--master=localhost:", two.port)
+	one.refused([]string{"is not the one in " + one.dir}, other, "down", "--purge", "--dir", one.dir)
+	if out, err := two.asUser("DISTRIFS_DIR="+one.dir, cluster.Binary(t, "distrifs"), "down", "--purge").Wait(cluster.JobLimit); err == nil {
+		t.Fatalf("down with settings that name two clusters: %s", out)
+	}
+	one.Shell(one.mount, `test "$(cat who)" = one`)
+	two.must("down", "--dir", one.dir)
 	one.gone(processes)
 	two.Shell(two.mount, `test "$(cat who)" = two`)
 }
@@ -289,4 +305,25 @@ func TestInFrontUntilCtrlC(t *testing.T) {
 		t.Fatalf("Ctrl-C: %v\n%s", err, out)
 	}
 	l.gone(processes)
+}
+
+func TestDefaultDirectory(t *testing.T) {
+	cluster.NeedsRoot(t, "to hide the machine's directories")
+	for user, want := range map[string]string{"0": "/var/lib/distrifs/local", "1001": "/var/lib/home/.local/share/distrifs/local"} {
+		l := newLocal(t)
+		const prepare = `mount -t tmpfs -o mode=755 none /var/lib; install -D -t /var/lib/bin "$0"/distrifs*; cd /; mount -t tmpfs none /tmp
+			install -d -o $1 /var/lib/home
+			exec setpriv --reuid $1 --regid $1 --clear-groups env -i HOME=/var/lib/home PATH=/var/lib/bin:/usr/bin:/bin \
+				DISTRIFS_MASTER=$DISTRIFS_MASTER DISTRIFS_PORT=${DISTRIFS_MASTER#*:} DISTRIFS_CHUNKSERVERS=1 bash -euxc "$2" "$3"`
+		const use = `trap 'distrifs down' EXIT
+			distrifs up --detach --dir /tmp/distrifs; echo kept | distrifs cp - :/file
+			advice=$(! distrifs up --detach 2>&1)
+			test ! -e "$0"
+			advice=${advice#*move it with: }; eval "${advice%; or leave*}"
+			distrifs up --detach | grep "data in $0$"
+			test "$(distrifs cat :/file)" = kept
+			distrifs fsck`
+		bin := filepath.Dir(cluster.Binary(t, "distrifs"))
+		l.asUser("unshare", "--mount", "bash", "-ec", prepare, bin, user, use, want).Must()
+	}
 }

@@ -24,12 +24,12 @@ func TestListsOfMastersInPathsAndMountSources(t *testing.T) {
 	helper := filepath.Join(l.Dir, "mount.distrifs")
 	expect.NoError(t, os.Symlink(cluster.Binary(t, "distrifs-mount"), helper))
 	source := list + ":/a,b"
-	l.Shell(l.Dir, fmt.Sprintf(`
+	l.asUser("bash", "-ec", fmt.Sprintf(`
 		%[1]s '%[2]s' %[3]s -o noatime
 		trap 'umount %[3]s' EXIT
 		echo hello >%[3]s/file
 		%[1]s '%[2]s' %[3]s -o remount,ro
-		grep -F '%[2]s %[3]s fuse.distrifs ro,' /proc/mounts`, helper, source, l.mount))
+		grep -F '%[2]s %[3]s fuse.distrifs ro,' /proc/mounts`, helper, source, l.mount)).Must()
 	if out := l.must("cat", source+"/file"); out != "hello\n" {
 		t.Errorf("cat: %q", out)
 	}

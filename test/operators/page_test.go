@@ -38,7 +38,7 @@ func tool(t *testing.T, c *cluster.Cluster, status int, want string, args ...str
 }
 
 func dial(t *testing.T, c *cluster.Cluster, name string) *client.Client {
-	one, err := client.Dial(t.Context(), c.MasterList(), client.Options{Name: name})
+	one, err := client.Dial(t.Context(), c.MasterList(), client.Options{Name: name, Credentials: c.Credentials()})
 	expect.NoError(t, err)
 	t.Cleanup(func() { one.Close() })
 	return one
@@ -94,7 +94,7 @@ func TestPageFollowsAFailureAndItsRepair(t *testing.T) {
 	t.Parallel()
 	c := cluster.Start(t, cluster.Options{
 		Chunkservers: 4, ChunkSize: 1 << 20, Memory: true,
-		MasterArgs: append(withPage, "--repair-rate", "1MiB", "--backup-dir", t.TempDir()),
+		Open: true, MasterArgs: append(withPage, "--repair-rate", "1MiB", "--backup-dir", t.TempDir()),
 	})
 	one := dial(t, c, hostile)
 	write(t, one, "/data", 16<<20)
@@ -167,7 +167,7 @@ func TestPageFollowsAFailureAndItsRepair(t *testing.T) {
 func TestFollowerLinksToTheLeader(t *testing.T) {
 	t.Parallel()
 	b := newBrowser(t)
-	c := cluster.Start(t, cluster.Options{Masters: 3, Chunkservers: 1, Memory: true, MasterArgs: withPage})
+	c := cluster.Start(t, cluster.Options{Masters: 3, Chunkservers: 1, Memory: true, Open: true, MasterArgs: withPage})
 	cluster.Until(t, webLimit, "a follower's page links to the leader", func() error {
 		status, err := c.Status()
 		for _, m := range status.GetMasters() {

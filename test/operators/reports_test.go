@@ -53,7 +53,7 @@ func TestReportingCommands(t *testing.T) {
 	tool(t, c, 2, "writes are failing", "health")
 	tool(t, c, 2, "unknown flag", "health", "--jsno")
 	tool(t, c, 0, "BLOCKED", "status")
-	late, err := client.Dial(t.Context(), c.MasterList(), client.Options{IOTimeout: time.Second})
+	late, err := client.Dial(t.Context(), c.MasterList(), client.Options{IOTimeout: time.Second, Credentials: c.Credentials()})
 	expect.NoError(t, err)
 	if err := late.OS(t.Context()).WriteFile("/late", []byte("x"), 0o644); err == nil {
 		t.Error("the warning is wrong: a write succeeded")

@@ -35,7 +35,7 @@ var settings = map[string]string{
 	"distrifs-master": `advertise backup-dir backup-every backup-keep certificate-lifetime checkpoint-bytes
 		checkpoint-every chunk-size credentials dead-after dir http http-cert http-key initial-feature-level
 		join lease-time listen log-format log-level min-replicas pprof reclaim-time renumber repair-delay
-		repair-rate repair-streams replicas require-formatted root-owner session-timeout`,
+		repair-rate repair-streams replicas require-formatted root-owner secure session-timeout`,
 	"distrifs-chunkd": `advertise checksum-cache credentials dir host http label listen log-format log-level
 		master open-chunks pprof rack require-formatted scrub-period`,
 	"distrifs-mount": `cache-dir cache-size credentials dial-timeout foreground hard http io-timeout log-file

@@ -37,6 +37,7 @@ func TestUpWithStaleMasterDirectory(t *testing.T) {
 	}
 	check(os.Rename(master, backup))
 	l.must("restore", backup, "--dir", master)
+	check(os.Rename(filepath.Join(backup, "credentials"), filepath.Join(master, "credentials")))
 	l.must(up...)
 	if out := l.must("ls"); !strings.Contains(out, "early") || strings.Contains(out, "late") {
 		t.Errorf("the restored copy holds %q", out)

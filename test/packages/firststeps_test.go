@@ -90,7 +90,7 @@ func (n *newcomer) processes() (file clusterFile) {
 
 func TestMakeUpInAFreshClone(t *testing.T) {
 	n := arrive(t)
-	n.types("make up MOUNT=~/mnt/distrifs") // as in the README; later calls take it from the environment
+	n.types("make up")
 	n.types(`cd "$MOUNT" && git -C "$OLDPWD" rev-parse HEAD >head && mkdir -p a/b && cp -r "$OLDPWD"/meta a/b/ && diff -r "$OLDPWD"/meta a/b/meta`)
 
 	roles := map[string]int{}

@@ -40,8 +40,8 @@ func checkFormat(t *testing.T, hosts []*host) {
 	h.await(t, "distrifs status --json | grep /srv/new")
 
 	// The masters of an open cluster are formatted explicitly, too.
-	h.run(t, `export DISTRIFS_CREDENTIALS=none
-		serve() { systemd-run -u $1 -p Type=notify -p User=distrifs distrifs-master --credentials none --require-formatted --dir /srv/$1 --listen 127.0.0.1:$2; }
+	h.run(t, `export DISTRIFS_CREDENTIALS=none DISTRIFS_SECURE=false
+		serve() { systemd-run -u $1 -p Type=notify -p User=distrifs distrifs-master --secure=false --credentials none --require-formatted --dir /srv/$1 --listen 127.0.0.1:$2; }
 		distrifs-master --format --dir /srv/open --listen 127.0.0.1:9520 --root-owner 12:34
 		serve open 9520
 		distrifs-master --format --dir /srv/open2 --listen 127.0.0.1:9522 --join 127.0.0.1:9520

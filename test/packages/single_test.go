@@ -21,7 +21,8 @@ func singleHost(t *testing.T) *host {
 		for name in {,u}mount.{,fuse.}distrifs; do ln -sf /usr/local/bin/distrifs-mount /sbin/$name; done
 		sed -i 's/^127.0.0.1 /127.0.0.1 client1 m1 m2 m3 /' /etc/hosts
 		mkdir /mnt/other /mnt/distrifs
-		distrifs up --detach --dir /tmp/cluster --chunkservers 1 --mount /mnt/other`)
+		distrifs up --detach --dir /tmp/cluster --chunkservers 1 --mount /mnt/other
+		install -D -m 600 -t /etc/distrifs/credentials /tmp/cluster/credentials/admin.pem`)
 	return h
 }
 

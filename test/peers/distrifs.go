@@ -108,6 +108,9 @@ func (c distrifsCluster) start(masters int) (err error) {
 	}
 	for i, h := range c.meta {
 		args := c.program("distrifs-master", h.name, "--dir", c.path(h.name), "--listen", h.address)
+		if !c.secure { // a baseline may be too old for the flag
+			args = append([]string{"env", "DISTRIFS_SECURE=false"}, args...)
+		}
 		if h != first {
 			args = append(args, "--join", first.address)
 		}

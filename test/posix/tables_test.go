@@ -17,10 +17,7 @@ import (
 
 func TestMain(m *testing.M) { cluster.Main(m) }
 
-func init() {
-	cluster.WithoutRaceDetector()
-	cluster.SecureEvery(1) // test/run repeats them on open clusters
-}
+func init() { cluster.WithoutRaceDetector() }
 
 var localOnly = flag.Bool("tables.local", false, "ask the local filesystem alone: to write tables with")
 

@@ -246,7 +246,7 @@ func TestUpSecure(t *testing.T) {
 	t.Parallel()
 	u := localTerminal(t)
 	const down = "distrifs down --dir cluster"
-	u.ok("$UP --secure --chunkservers 2", "secure", u.path("cluster/credentials"))
+	u.ok("$UP --chunkservers 2", "secure", "web login", u.path("cluster/credentials"))
 	u.ok("echo hello >mnt/file; distrifs cat :/file; distrifs status", "hello", "secure, 4 identities")
 	u.ok("mkdir two; distrifs-mount $M two; cat two/file; umount two || fusermount3 -u two", "hello")
 	u.ok("grep '\"format\": 1,' cluster/cluster.json")
@@ -257,7 +257,7 @@ func TestUpSecure(t *testing.T) {
 	// It stays secure, grows, and replaces lost credentials, whatever the environment names.
 	u.ok(down + "; rm cluster/credentials/admin.pem")
 	u.refused("$UP --secure=false", "cannot be undone")
-	u.with("DISTRIFS_CREDENTIALS=none").ok("$UP --masters 3 --chunkservers 3", "secure")
+	u.with("DISTRIFS_CREDENTIALS=none", "DISTRIFS_SECURE=false").ok("$UP --masters 3 --chunkservers 3", "secure")
 	u.ok("distrifs identities list; cat mnt/file", "master-2", "chunkserver-2", "hello")
 	u.private("cluster", 7)
 
@@ -283,10 +283,28 @@ func TestOpenUpIgnoresDefaultCredentials(t *testing.T) {
 	t.Parallel()
 	u := localTerminal(t)
 	u.ok("distrifs init --dir other --credentials config/distrifs/credentials")
-	u.ok("cp other/credentials/master.pem config/distrifs/credentials; $UP --chunkservers 1", "OPEN")
+	u.ok("cp other/credentials/master.pem config/distrifs/credentials; $UP --secure=false --chunkservers 1", "OPEN")
 	u.ok("echo hello >mnt/file; distrifs cat :/file; distrifs status", "hello", "OPEN")
 	u.refused("distrifs token create --role client", "distrifs secure")
 	u.refused("distrifs status --credentials other/credentials") // no fallback
 	u.ok("distrifs down --dir cluster")
-	u.refused("$UP --secure", "is open", "distrifs secure")
+	u.refused("$UP", "is open", "--secure=false", "distrifs secure")
+	u.refused("distrifs-master --dir cluster/master --listen $M --log-level error", "is for cluster")
+	u.on("nothing").refused("distrifs-master --dir cluster/master --listen $M --log-level error", "is open", "--secure=false", "distrifs secure")
+	u.ok("DISTRIFS_SECURE=false $UP; cat mnt/file", "OPEN", "hello")
+}
+
+func TestBareMasterIsSecure(t *testing.T) {
+	t.Parallel()
+	u := newTerminal(t, cluster.Bare(t)).at(fmt.Sprint("127.0.0.1:", cluster.FreePort(t)))
+	u.refused("distrifs-master --dir m --listen $M --credentials none", "--secure=false")
+	u.refused("distrifs-master --dir m --listen $M --join 127.0.0.1:1", "distrifs join", "--secure=false")
+	u.ok("test ! -e m")
+	for range 2 {
+		master := u.background("exec distrifs-master --dir m --listen $M")
+		u.eventually("distrifs status --credentials m/credentials | grep 'secure, 2 identities'")
+		u.refused("distrifs sessions list", "credentials")
+		u.private("m", 2)
+		master.Kill()
+	}
 }

@@ -54,7 +54,7 @@ func TestConvertByHand(t *testing.T) {
 func TestConvertLocalCluster(t *testing.T) {
 	t.Parallel()
 	u := localTerminal(t)
-	u.ok("$UP --masters 3; mkdir two; distrifs-mount $M two; grep '\"pid\"' cluster/cluster.json >pids; head -c 300000 /dev/urandom >data", "OPEN")
+	u.ok("$UP --secure=false --masters 3; mkdir two; distrifs-mount $M two; grep '\"pid\"' cluster/cluster.json >pids; head -c 300000 /dev/urandom >data", "OPEN")
 	t.Cleanup(func() { u.ok("umount two || fusermount3 -u two") })
 	writer := u.background(`exec 3>mnt/log; n=0
 		until test -e stop; do n=$((n+1)); echo $n >&3; cp data mnt/$n; sync mnt/$n; cmp data two/$n; echo $n >round; done

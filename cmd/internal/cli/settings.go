@@ -22,6 +22,13 @@ func MarkSettings(flags *pflag.FlagSet, names ...string) {
 
 func isSetting(f *pflag.Flag) bool { return f.Annotations[settingAnnotation] != nil }
 
+const fromEnvironmentAnnotation = "from-environment"
+
+// OnCommandLine reports whether the user has typed a flag, and not given it as a setting.
+func OnCommandLine(f *pflag.Flag) bool {
+	return f.Changed && f.Annotations[fromEnvironmentAnnotation] == nil && f.Annotations[fromFileAnnotation] == nil
+}
+
 // flagNames returns the flags of a program, and for each whether any command has it as a setting.
 func flagNames(root *cobra.Command) map[string]bool {
 	names := map[string]bool{}
@@ -47,6 +54,7 @@ func setFromEnvironment(c *cobra.Command, lookup func(string) (string, bool)) (f
 		switch text, _ := lookup(name); {
 		case text == "" || failed != nil || f.Changed:
 		case isSetting(f):
+			f.Annotations[fromEnvironmentAnnotation] = []string{"yes"}
 			if err := c.Flags().Set(f.Name, text); err != nil {
 				failed = fmt.Errorf("environment variable %s: %w", name, err)
 			}

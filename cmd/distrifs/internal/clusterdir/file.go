@@ -9,6 +9,7 @@ import (
 	"io/fs"
 
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/proc"
+	"github.com/distrifs/distrifs/internal/boottime"
 	"github.com/distrifs/distrifs/internal/disk"
 )
 
@@ -72,6 +73,12 @@ func (f *File) Write(dir string) error {
 		return err
 	}
 	return disk.ReplaceFile(disk.OS, FilePath(dir), append(text, '\n'), 0o644)
+}
+
+// IsUp reports whether the file lists processes of this boot.
+func (f *File) IsUp() bool {
+	boot, err := boottime.BootID()
+	return err == nil && f.Boot == boot && len(f.Processes) > 0
 }
 
 // ExplainMissing explains a missing cluster.json.

@@ -152,7 +152,13 @@ func (f *File) JoinArgs(dir string, m *Master) ([]string, error) {
 
 // DefaultMasters returns the default of --master. If the default local cluster runs on the default
 // port, that is all its masters, so that commands work while the first is down.
-func DefaultMasters() string { return mastersOnDefaultPort(DefaultDir) }
+func DefaultMasters() string {
+	dir, err := FindDefault()
+	if err != nil {
+		return DefaultMaster
+	}
+	return mastersOnDefaultPort(dir)
+}
 
 func mastersOnDefaultPort(dir string) string {
 	if info, err := os.Stat(FilePath(dir)); err != nil || !info.Mode().IsRegular() {

@@ -4,18 +4,25 @@ package local
 
 import (
 	"context"
+	"errors"
 	"fmt"
-	"path/filepath"
+	"slices"
+	"strings"
+	"syscall"
 	"time"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/clusterdir"
+	"github.com/distrifs/distrifs/cmd/distrifs/internal/confirm"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/localauth"
+	"github.com/distrifs/distrifs/cmd/distrifs/internal/output"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/proc"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/supervisor"
 	"github.com/distrifs/distrifs/cmd/internal/cli"
 	"github.com/distrifs/distrifs/internal/boottime"
+	"github.com/distrifs/distrifs/internal/dial"
 )
 
 // supervisorGrace is how long a supervisor may take to end all its children.
@@ -31,22 +38,65 @@ next 'distrifs up'. --purge deletes the data; unrelated files in the directory a
 		Example: `distrifs down
 distrifs down --dir /srv/two --purge`,
 	}
-	dir := c.Flags().String("dir", clusterdir.DefaultDir, "`directory` that was given to 'distrifs up'")
+	dirFlag := c.Flags().String("dir", "", "`directory` that was given to 'distrifs up'"+defaultDirHelp)
 	cli.MarkSettings(c.Flags(), "dir")
 	purge := c.Flags().Bool("purge", false, "also delete the cluster's data permanently")
-	c.RunE = cli.Run(func(ctx context.Context, _ []string) error { return down(*dir, *purge) })
+	yes := confirm.Flag(c.Flags())
+	c.RunE = cli.Run(func(ctx context.Context, _ []string) error {
+		dir, err := resolveDir(*dirFlag)
+		if err != nil {
+			return err
+		}
+		file, err := clusterdir.Read(dir)
+		if err != nil {
+			return clusterdir.ExplainMissing(dir, err)
+		}
+		file.RecoverMasters(dir)
+		if masters := namedMasters(c.Flags()); masters != "" && !isAt(ctx, file, masters) {
+			return fmt.Errorf("the cluster at %s is not the one in %s, so nothing was stopped; name a cluster's directory with --dir alone", masters, dir)
+		}
+		if *purge {
+			warning := fmt.Sprintf("this deletes all data in %s for good", output.Printable(dir))
+			if err := confirm.Destruction(ctx, *yes, strings.Join(file.MasterAddresses(), ","), warning); err != nil {
+				return err
+			}
+		}
+		return down(dir, file, *purge)
+	})
 	return c
 }
 
-func down(dir string, purge bool) error {
-	dir, err := filepath.Abs(dir)
-	if err != nil {
-		return err
+// namedMasters returns the masters by which the user has chosen a cluster, if any. Like a path in
+// other commands, a --dir on the command line overrides the settings and the working directory.
+func namedMasters(flags *pflag.FlagSet) string {
+	master := flags.Lookup("master")
+	chosen := master.Changed || master.Value.String() != master.DefValue
+	if cli.OnCommandLine(master) || chosen && !cli.OnCommandLine(flags.Lookup("dir")) {
+		return master.Value.String()
 	}
-	file, err := clusterdir.Read(dir)
-	if err != nil {
-		return clusterdir.ExplainMissing(dir, err)
+	return ""
+}
+
+// isAt reports whether a list of masters means the cluster of file. While that is stopped, another
+// may have its ports.
+func isAt(ctx context.Context, file *clusterdir.File, masters string) bool {
+	for address := range strings.SplitSeq(strings.ReplaceAll(masters, "localhost:", "127.0.0.1:"), ",") {
+		if !slices.Contains(file.MasterAddresses(), address) {
+			continue
+		}
+		if file.IsUp() {
+			return true
+		}
+		conn, err := dial.TCP(ctx, address)
+		if err == nil {
+			conn.Close()
+		}
+		return errors.Is(err, syscall.ECONNREFUSED)
 	}
+	return false
+}
+
+func down(dir string, file *clusterdir.File, purge bool) error {
 	wasUp := len(file.Processes) > 0
 	if err := stopSupervisor(file); err != nil {
 		return err
@@ -61,7 +111,6 @@ func down(dir string, purge bool) error {
 	}
 	switch {
 	case purge:
-		file.RecoverMasters(dir)
 		if err := clusterdir.Purge(dir, file); err != nil {
 			return err
 		}

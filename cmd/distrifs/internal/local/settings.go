@@ -15,6 +15,7 @@ import (
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/mountpoint"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/proc"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/supervisor"
+	"github.com/distrifs/distrifs/cmd/internal/cli"
 	"github.com/distrifs/distrifs/internal/boottime"
 )
 
@@ -100,15 +101,17 @@ func (o *upOptions) applyMasters(f *clusterdir.File, oldPort int) error {
 	return f.SetMasters(o.dir, wanted, oldPort)
 }
 
-// checkSecurity refuses a --secure that contradicts the existing cluster. f.Masters must be final.
+// checkSecurity refuses a --secure that contradicts the existing cluster. A variable or settings
+// file may remain from before 'distrifs secure'. f.Masters must be final.
 func (o *upOptions) checkSecurity(f *clusterdir.File) error {
 	l := localauth.New(o.dir, f)
 	used := f.HasRun(o.dir)
 	switch secure := l.Secure(); {
-	case secure && !o.secure && o.flags.Changed("secure"):
+	case secure && !o.secure && cli.OnCommandLine(o.flags.Lookup("secure")):
 		return fmt.Errorf("--secure=false: the existing cluster in %s is secure, which cannot be undone; omit the flag or choose another --dir", o.dir)
 	case used && !secure && o.secure:
-		return fmt.Errorf("--secure: the existing cluster in %s is open; start it without the flag and run 'distrifs secure', or choose another --dir", o.dir)
+		return fmt.Errorf("the existing cluster in %s is open to every user of this machine; its data is kept: start it with --secure=false "+
+			"or DISTRIFS_SECURE=false, and then run 'distrifs secure' to make that setting unnecessary", o.dir)
 	}
 	return nil
 }

@@ -21,6 +21,7 @@ import (
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/clusterdir"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/localauth"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/mountpoint"
+	"github.com/distrifs/distrifs/cmd/distrifs/internal/output"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/proc"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/render"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/supervisor"
@@ -61,14 +62,14 @@ clusters, give each its own --dir, --mount and --port.
 their logs, which are in DIR/log. Each chunkserver counts as a host of its own, so six are
 enough for 'distrifs policy set --erasure 4+2'.
 
-Without --secure the cluster is open: every user of this machine has full access to it. A
-secure cluster stays secure, and this user's commands and mounts find its credentials.`,
+The cluster is secure, and this user's commands, mounts and programs find its credentials.
+With --secure=false it is open: every user of this machine has full access to it.`,
 		Example: `distrifs up --detach --mount /mnt/distrifs
-distrifs up --detach --secure --masters 3
+distrifs up --detach --masters 3
 distrifs up --dir /srv/two --mount /mnt/two --port 9520 --chunkservers 5`,
 	}
 	o := &upOptions{flags: c.Flags()}
-	o.flags.StringVar(&o.dir, "dir", clusterdir.DefaultDir, "`directory` for the cluster's data and logs")
+	o.flags.StringVar(&o.dir, "dir", "", "`directory` for the cluster's data and logs"+defaultDirHelp)
 	o.flags.StringVar(&o.mount, "mount", "", "mount the cluster on this `directory`; by default only the servers start")
 	o.flags.IntVar(&o.masters, "masters", 1, "number of masters; 3 survive the loss of one, 5 of two")
 	o.flags.IntVar(&o.chunkservers, "chunkservers", 3, "number of chunkservers")
@@ -76,7 +77,7 @@ distrifs up --dir /srv/two --mount /mnt/two --port 9520 --chunkservers 5`,
 	o.chunkSize = cli.SizeFlag(o.flags, "chunk-size", proto.DefaultChunkSize, "chunk size, a power of two from 1MiB to 1GiB")
 	o.flags.IntVar(&o.port, "port", clusterdir.DefaultPort, "master port on 127.0.0.1; chunkservers and other masters use the following ports")
 	o.flags.StringVar(&o.http, "http", "", "`address` (host:port) of the first master's web page and metrics; by default every process gets a free port on 127.0.0.1; 'none' turns them all off")
-	o.flags.BoolVar(&o.secure, "secure", false, "create a secure cluster, with the administrator's credentials in DIR/credentials")
+	o.flags.BoolVar(&o.secure, "secure", true, "create credentials in DIR/credentials; an open cluster needs --secure=false at each start")
 	o.flags.BoolVar(&o.detach, "detach", false, "run in the background; return once the cluster is ready")
 	o.flags.BoolVar(&o.noRestart, "no-restart", false, "do not restart processes that exit")
 	cli.MarkSettings(o.flags, "dir", "mount", "masters", "chunkservers", "replicas", "chunk-size", "port", "http",
@@ -87,9 +88,12 @@ distrifs up --dir /srv/two --mount /mnt/two --port 9520 --chunkservers 5`,
 }
 
 func (o *upOptions) run(ctx context.Context) error {
-	dir, err := filepath.Abs(o.dir)
+	dir, err := resolveDir(o.dir)
 	if err != nil {
 		return err
+	}
+	if o.dir == "" && dir == clusterdir.FormerDir {
+		return explainFormerDir()
 	}
 	o.dir = dir
 	if err = clusterdir.RefuseNameClash(dir); err == nil {
@@ -157,7 +161,7 @@ func (o *upOptions) supervise(ctx context.Context, report *reporter) error {
 		probe.Close()
 		current := file.Settings
 		current.Replicas = cmp.Or(int(probe.Policy.Replicas), current.Replicas)
-		summary := o.summary(current, file.WebURL(), file.MasterAddresses()...)
+		summary := o.summary(current, file.WebURL(), local.Secure(), file.MasterAddresses()...)
 		if !render.IsPlain(probe.Policy) {
 			summary += fmt.Sprintf("  policy:  %v\n", probe.Policy)
 		}
@@ -195,7 +199,7 @@ func (o *upOptions) children(f *clusterdir.File) ([]*supervisor.Child, error) {
 	return children, missing
 }
 
-func (o *upOptions) summary(s clusterdir.Settings, web string, masters ...string) string {
+func (o *upOptions) summary(s clusterdir.Settings, web string, secure bool, masters ...string) string {
 	var b strings.Builder
 	replicas := english.Plural(s.Replicas, "replica", "") + " per chunk"
 	if s.Replicas > s.Chunkservers {
@@ -204,16 +208,19 @@ func (o *upOptions) summary(s clusterdir.Settings, web string, masters ...string
 	list := strings.Join(masters, ",")
 	fmt.Fprintf(&b, "DistriFS is up: %s on %s, %s, %s, data in %s\n", english.PluralWord(len(masters), "master", ""), list, english.Plural(s.Chunkservers, "chunkserver", ""), replicas, o.dir)
 	master, dir := "", ""
-	if list != clusterdir.DefaultMaster && (o.dir != clusterdir.DefaultDir || s.Port != clusterdir.DefaultPort) {
+	defaultDir, _ := clusterdir.FindDefault()
+	if list != clusterdir.DefaultMaster && (o.dir != defaultDir || s.Port != clusterdir.DefaultPort) {
 		master = " --master " + list
 	}
-	if o.dir != clusterdir.DefaultDir {
-		dir = " --dir " + o.dir
+	if o.dir != defaultDir {
+		dir = " --dir " + output.ShellWord(o.dir)
 	}
 	if o.mount != "" {
 		fmt.Fprintf(&b, "  mount:   %s\n", o.mount)
 	}
-	if web != "" {
+	if web != "" && secure {
+		fmt.Fprintf(&b, "  web:     %s, after 'distrifs%s web login'\n", web, master)
+	} else if web != "" {
 		fmt.Fprintf(&b, "  web:     %s\n", web)
 	}
 	fmt.Fprintf(&b, "  status:  distrifs%s status\n  stop:    distrifs down%s\n", master, dir)

@@ -62,7 +62,7 @@ func TestSettle(t *testing.T) {
 func TestSummaryTellsOfTooFewChunkservers(t *testing.T) {
 	o := &upOptions{dir: "/d"}
 	for replicas, want := range map[int]string{3: "chunkservers, 3 replicas per chunk", 4: "too few for 4 replicas"} {
-		if text := o.summary(clusterdir.Settings{Port: 1, Chunkservers: 3, Replicas: replicas}, ""); !strings.Contains(text, want) {
+		if text := o.summary(clusterdir.Settings{Port: 1, Chunkservers: 3, Replicas: replicas}, "", true); !strings.Contains(text, want) {
 			t.Errorf("%d replicas: %q", replicas, text)
 		}
 	}

@@ -11,7 +11,6 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
-	"syscall"
 
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/clusterdir"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/control"
@@ -48,8 +47,7 @@ func New(dir string, file *clusterdir.File) Cluster { return Cluster{dir, file} 
 // directory. The directory comes from the network, so cluster.json must confirm it.
 func Find(address, masterDirectory string) (cluster Cluster, ok bool) {
 	dir := filepath.Dir(masterDirectory)
-	info, err := os.Lstat(clusterdir.FilePath(dir))
-	if err != nil || !filepath.IsAbs(dir) || !info.Mode().IsRegular() || info.Sys().(*syscall.Stat_t).Uid != uint32(os.Geteuid()) {
+	if !filepath.IsAbs(dir) || !clusterdir.IsOwn(dir) {
 		return cluster, false
 	}
 	file, err := clusterdir.Read(dir)
@@ -218,8 +216,9 @@ func (l Cluster) Login(ctx context.Context) context.Context {
 }
 
 // Environment makes a process use its own credentials, also if it gets them later, and no others.
+// A master may start without any, because Lacking decides that, and must not create its own.
 func (l Cluster) Environment(role string, index int) []string {
-	return []string{"DISTRIFS_CREDENTIALS=", auth.SearchVariable + "=" + l.IdentityOf(role, index).Dir}
+	return []string{"DISTRIFS_SECURE=false", "DISTRIFS_CREDENTIALS=", auth.SearchVariable + "=" + l.IdentityOf(role, index).Dir}
 }
 
 // AccessText describes the security mode for the summary of `up`.
