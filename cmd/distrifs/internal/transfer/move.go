@@ -123,7 +123,10 @@ func moveByCopy(ctx context.Context, c *client.Client, from, to string) error {
 		_ = removeAll(ctx, c, temporary, i) // it may not exist
 		return asFinal(err, temporary, to)
 	}
-	return removeAll(ctx, c, from, i)
+	if err := removeAll(ctx, c, from, i); err != nil {
+		return fmt.Errorf("the copy %s is complete, but its source remains: %w", output.Printable(to), err)
+	}
+	return nil
 }
 
 func removeAll(ctx context.Context, c *client.Client, name string, i endpoint.Info) error {
