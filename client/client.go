@@ -70,7 +70,7 @@ type Client struct {
 	view     *view.View
 	prefetch *dirprefetch.Prefetcher
 	passed   *passedDirs // nil except in the file commands
-	goneDirs goneDirs
+	rights   *cacheRights
 	claim    *claim.Claim // nil unless setClaim was called
 
 	background context.Context // of work that no call waits for; ends with Close
@@ -199,12 +199,14 @@ func newClient(opts Options, conn *leader.Conn) *Client {
 	prefetch := dirprefetch.New(cache, metadata, func(task func(context.Context)) {
 		workers.Go(func() { task(background) })
 	})
-	return &Client{
+	c := &Client{
 		opts: opts, cred: opts.Cred, conn: conn, master: sessions.Master(), data: data,
 		queue: queue, sessions: sessions, locks: locks, atimes: atimes, credit: book, cache: cache, locker: locker,
 		chunks: chunks, replicas: replicas, disk: disk, files: files, view: metadata, prefetch: prefetch,
 		background: background, stop: stop, workers: workers, releaseNow: make(chan chan struct{}),
 	}
+	c.rights = newCacheRights(c)
+	return c
 }
 
 // start runs the background loops. A part that must notify a later one gets it here.

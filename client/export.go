@@ -3,7 +3,6 @@ package client
 import (
 	"fmt"
 
-	"github.com/distrifs/distrifs/client/internal/metacache"
 	"github.com/distrifs/distrifs/internal/posix"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
@@ -42,15 +41,6 @@ func (c *Client) effective(cred Cred) Cred {
 	}
 	who := posix.Cred{UID: cred.UID, GID: cred.GID, Groups: cred.Groups, Privileges: cred.Privileges}.Squash()
 	return Cred{UID: who.UID, GID: who.GID, Groups: who.Groups, Umask: cred.Umask, Privileges: who.Privileges}
-}
-
-// maySearchCached reports whether a lookup may use the cache, which checks no permission.
-func (c *Client) maySearchCached(cred Cred, dir proto.InodeID) bool {
-	if !c.export.RootSquash || cred.UID != posix.Nobody {
-		return c.opts.PermissionsChecked || cred.UID == 0
-	}
-	attr, ok := c.cache.Attr(dir) // whoever has checked may have taken this caller for root
-	return ok && metacache.Permits(cred, &attr, posix.Exec)
 }
 
 // descend follows a path component while the walk is still above the export, of which nothing is

@@ -46,7 +46,7 @@ func (c *Client) lookup(ctx context.Context, cred Cred, key metacache.Key) (meta
 		found, ok = c.cachedEntry(cred, key)
 	}
 	if ok && needsLiveRights(cred, key.Dir) {
-		ok = c.stillReachable(ctx, cred, key, &found)
+		ok = c.rights.stillReachable(ctx, cred, key, &found)
 	}
 	switch c.view.Entries.Count(ok); {
 	case ok && found.Absent:
@@ -83,7 +83,7 @@ func (c *Client) lookup(ctx context.Context, cred Cred, key metacache.Key) (meta
 // cachedEntry is lookup without the master. The cache does not check search permission, so it
 // serves only root and callers that have checked it themselves.
 func (c *Client) cachedEntry(cred Cred, key metacache.Key) (found metacache.Found, ok bool) {
-	if !c.maySearchCached(cred, key.Dir) || len(key.Name) > proto.MaxName || key.Name == "." || key.Name == ".." {
+	if !c.rights.maySearch(cred, key.Dir) || len(key.Name) > proto.MaxName || key.Name == "." || key.Name == ".." {
 		return found, false
 	}
 	if found, ok = c.cache.Lookup(key); ok && !found.Absent && !found.Partial {

@@ -65,7 +65,7 @@ func (c *Client) openLocally(cred Cred, i *openfile.Inode, ino proto.InodeID, fl
 		mask = posix.Exec
 	}
 	attr, ok := c.openDelegated(ino, func(attr Attr) bool {
-		if !attr.IsRegular() || !metacache.Permits(cred, &attr, mask) || needsLiveRights(cred, ino) && !c.stillOpenable(cred, &attr, mask) {
+		if !attr.IsRegular() || !metacache.Permits(cred, &attr, mask) || needsLiveRights(cred, ino) && !c.rights.stillOpenable(cred, &attr, mask) {
 			return false
 		}
 		// The master's reply would locate many chunks that read-ahead would ask for one by one.

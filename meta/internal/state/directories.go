@@ -85,7 +85,7 @@ func (t *tables) findEntry(dir uint32, name []byte) (entry ref, cookie uint64) {
 func (e editor) addEntry(name []byte, cookie uint64, child editor) {
 	e.preserveEntry(cookie, name)
 	e.addTypedEntry(name, cookie, child, e.t.inodes.get(child.slot).mode)
-	e.t.noteName(child.slot, entryPlace{e.slot, cookie})
+	e.t.laterNames.note(e.t, child.slot, entryPlace{e.slot, cookie})
 }
 
 // addTypedEntry adds an entry without preserving it. It takes the child's mode, which saves the
@@ -121,7 +121,7 @@ func (e editor) pointEntry(l *location, child editor) {
 	at := entryPlace{e.slot, l.cookie}
 	e.t.laterNames.forget(entryInode(e.arena().block(l.entry)), at)
 	putEntryInode(e.arena().mut(l.entry), child.slot, mode)
-	e.t.noteName(child.slot, at)
+	e.t.laterNames.note(e.t, child.slot, at)
 	child.noteCookie(mode, l.cookie)
 }
 

@@ -112,7 +112,7 @@ func (l *loader) loadSnapshots() {
 	l.after(v.checkInodes)
 	l.after(v.checkEntries)
 	l.after(v.checkChunks)
-	l.after(l.findLaterNames)
+	l.after(func() { l.laterNames.rebuild(&l.tables) })
 }
 
 func (l *versionLoader) load() {

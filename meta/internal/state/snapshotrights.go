@@ -24,7 +24,7 @@ func (v view) isWithdrawn(cred *Cred, mask uint32) bool {
 		who.Privileges &= proto.Squashed
 	}
 	// With equal permissions, the check of the caller's kernel stands.
-	if !t.may(v.slot, &who, mask) && !t.samePermissions(v.slot, v.data) {
+	if !t.may(v.slot, &who, mask) && !v.hasLivePermissions() {
 		return true
 	}
 	parents := v.newParents()
@@ -34,15 +34,17 @@ func (v view) isWithdrawn(cred *Cred, mask uint32) bool {
 }
 
 // isWithdrawnInode is isWithdrawn for any id.
-func (t *tables) isWithdrawnInode(ino proto.InodeID, cred *Cred, mask uint32) bool {
+func (s *State) isWithdrawnInode(ino proto.InodeID, cred *Cred, mask uint32) bool {
 	if cred.UID == 0 || !ino.InSnapshot() {
 		return false
 	}
-	v, ok := t.view(ino)
+	v, ok := s.view(ino)
 	return ok && v.isWithdrawn(cred, mask)
 }
 
-func (t *tables) samePermissions(a, b uint32) bool {
+// hasLivePermissions reports whether the mode, owners and ACL are those of the live inode.
+func (v view) hasLivePermissions() bool {
+	t, a, b := v.t, v.slot, v.data
 	x, y := t.perms(a), t.perms(b)
 	return x.Mode == y.Mode && x.UID == y.UID && x.GID == y.GID && slices.Equal(t.acl(a, acl.AccessXattr), t.acl(b, acl.AccessXattr))
 }
@@ -110,10 +112,10 @@ type entryPlace struct {
 	cookie uint64
 }
 
-// noteName follows the creation of an entry.
-func (t *tables) noteName(slot uint32, at entryPlace) {
+// note follows the creation of an entry.
+func (n laterNames) note(t *tables, slot uint32, at entryPlace) {
 	if t.snapshots.hasVersions() && !t.inodes.get(slot).isDir() && t.snapshots.copyUpTo(slot, t.snapshots.last) != 0 {
-		t.laterNames[slot] = append(t.laterNames[slot], at)
+		n[slot] = append(n[slot], at)
 	}
 }
 
@@ -126,8 +128,8 @@ func (n laterNames) forget(slot uint32, at entryPlace) {
 	}
 }
 
-// findLaterNames derives laterNames from the versions of directories.
-func (t *tables) findLaterNames() {
+// rebuild fills the index from the versions of directories.
+func (n laterNames) rebuild(t *tables) {
 	found, listed := map[entryPlace]bool{}, uint32(0)
 	t.snapshots.allVersions(func(_ uint32, v *version) {
 		if !t.inodes.get(v.slot).isDir() || v.slot == listed {
@@ -142,7 +144,7 @@ func (t *tables) findLaterNames() {
 			at := entryPlace{v.slot, tr.key(candidate)}
 			if entry, cookie := tr.ceil(live, at.cookie); entry != 0 && cookie == at.cookie && !found[at] {
 				slot := entryInode(tr.block(entry))
-				if t.noteName(slot, at); t.laterNames[slot] != nil {
+				if n.note(t, slot, at); n[slot] != nil {
 					found[at] = true
 				}
 			}
