@@ -224,6 +224,7 @@ func (t *term) applied(st *state.State, c state.Command, before []state.Chunk, r
 		return
 	}
 	t.freshness.Applied(c, r)
+	t.collector.NoteLost(r.Freed, func(c state.Chunk) bool { return t.repairs.IsMissing(st, c) })
 	t.collector.Freed(r.Freed)
 	t.chains.Applied(c, before, r)
 	t.coding.Applied(c)

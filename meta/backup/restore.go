@@ -97,10 +97,7 @@ func readSource(fsys disk.FS, source string) (*state.State, Info, error) {
 				info.Snapshots++
 			}
 		}
-		for range st.Records().All() {
-			info.Secure = true
-			break
-		}
+		info.Secure = security.HasTrust(st.Records())
 	}
 	return st, info, err
 }

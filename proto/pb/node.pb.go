@@ -3545,9 +3545,9 @@ type DeleteFreed struct {
 	Versions []uint64               `protobuf:"varint,2,rep,packed,name=versions,proto3" json:"versions,omitempty"` // at most; as many
 	// A writer is waiting for space: finish deferred unlinks and measure the disks before
 	// answering. Busy: some unlinks remain.
-	Reclaim       bool     `protobuf:"varint,3,opt,name=reclaim,proto3" json:"reclaim,omitempty"`
-	Measure       bool     `protobuf:"varint,4,opt,name=measure,proto3" json:"measure,omitempty"`  // a client is waiting for statfs: measure the disks before answering
-	Lost          []uint64 `protobuf:"varint,5,rep,packed,name=lost,proto3" json:"lost,omitempty"` // those of the chunks whose replicas go to the quarantine instead
+	Reclaim       bool                           `protobuf:"varint,3,opt,name=reclaim,proto3" json:"reclaim,omitempty"`
+	Measure       bool                           `protobuf:"varint,4,opt,name=measure,proto3" json:"measure,omitempty"`                                                                     // a client is waiting for statfs: measure the disks before answering
+	Lost          map[uint64]*DeleteFreed_Origin `protobuf:"bytes,5,rep,name=lost,proto3" json:"lost,omitempty" protobuf_key:"varint,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"` // those of the chunks whose replicas go to the quarantine instead
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3610,7 +3610,7 @@ func (x *DeleteFreed) GetMeasure() bool {
 	return false
 }
 
-func (x *DeleteFreed) GetLost() []uint64 {
+func (x *DeleteFreed) GetLost() map[uint64]*DeleteFreed_Origin {
 	if x != nil {
 		return x.Lost
 	}
@@ -4335,6 +4335,59 @@ func (x *MendChunk_Holder) GetIncomplete() bool {
 	return false
 }
 
+// Origin is the last place of a chunk, or of the one that a shard is part of.
+type DeleteFreed_Origin struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Inode         uint64                 `protobuf:"varint,1,opt,name=inode,proto3" json:"inode,omitempty"`
+	Index         uint64                 `protobuf:"varint,2,opt,name=index,proto3" json:"index,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DeleteFreed_Origin) Reset() {
+	*x = DeleteFreed_Origin{}
+	mi := &file_node_proto_msgTypes[50]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DeleteFreed_Origin) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DeleteFreed_Origin) ProtoMessage() {}
+
+func (x *DeleteFreed_Origin) ProtoReflect() protoreflect.Message {
+	mi := &file_node_proto_msgTypes[50]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DeleteFreed_Origin.ProtoReflect.Descriptor instead.
+func (*DeleteFreed_Origin) Descriptor() ([]byte, []int) {
+	return file_node_proto_rawDescGZIP(), []int{36, 1}
+}
+
+func (x *DeleteFreed_Origin) GetInode() uint64 {
+	if x != nil {
+		return x.Inode
+	}
+	return 0
+}
+
+func (x *DeleteFreed_Origin) GetIndex() uint64 {
+	if x != nil {
+		return x.Index
+	}
+	return 0
+}
+
 var File_node_proto protoreflect.FileDescriptor
 
 const file_node_proto_rawDesc = "" +
@@ -4646,13 +4699,19 @@ const file_node_proto_rawDesc = "" +
 	"\x05chunk\x18\x01 \x01(\x04R\x05chunk\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\x12\x16\n" +
 	"\x06reason\x18\x03 \x01(\tR\x06reason\x121\n" +
-	"\tagreement\x18\x04 \x01(\x0e2\x13.distrifs.AgreementR\tagreement\"\x89\x01\n" +
+	"\tagreement\x18\x04 \x01(\x0e2\x13.distrifs.AgreementR\tagreement\"\xb7\x02\n" +
 	"\vDeleteFreed\x12\x16\n" +
 	"\x06chunks\x18\x01 \x03(\x04R\x06chunks\x12\x1a\n" +
 	"\bversions\x18\x02 \x03(\x04R\bversions\x12\x18\n" +
 	"\areclaim\x18\x03 \x01(\bR\areclaim\x12\x18\n" +
-	"\ameasure\x18\x04 \x01(\bR\ameasure\x12\x12\n" +
-	"\x04lost\x18\x05 \x03(\x04R\x04lost\"\x13\n" +
+	"\ameasure\x18\x04 \x01(\bR\ameasure\x123\n" +
+	"\x04lost\x18\x05 \x03(\v2\x1f.distrifs.DeleteFreed.LostEntryR\x04lost\x1aU\n" +
+	"\tLostEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\x04R\x03key\x122\n" +
+	"\x05value\x18\x02 \x01(\v2\x1c.distrifs.DeleteFreed.OriginR\x05value:\x028\x01\x1a4\n" +
+	"\x06Origin\x12\x14\n" +
+	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x14\n" +
+	"\x05index\x18\x02 \x01(\x04R\x05index\"\x13\n" +
 	"\x11DeleteQuarantined\"\"\n" +
 	"\fBalanceDisks\x12\x12\n" +
 	"\x04rate\x18\x01 \x01(\x04R\x04rate\"/\n" +
@@ -4720,7 +4779,7 @@ func file_node_proto_rawDescGZIP() []byte {
 }
 
 var file_node_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_node_proto_msgTypes = make([]protoimpl.MessageInfo, 49)
+var file_node_proto_msgTypes = make([]protoimpl.MessageInfo, 51)
 var file_node_proto_goTypes = []any{
 	(Agreement)(0),                  // 0: distrifs.Agreement
 	(Reconciliation_Step)(0),        // 1: distrifs.Reconciliation.Step
@@ -4773,21 +4832,23 @@ var file_node_proto_goTypes = []any{
 	(*BlockReportReply)(nil),        // 48: distrifs.BlockReportReply
 	(*NodeSecurity_TokenKey)(nil),   // 49: distrifs.NodeSecurity.TokenKey
 	(*MendChunk_Holder)(nil),        // 50: distrifs.MendChunk.Holder
-	(*DiskStatus)(nil),              // 51: distrifs.DiskStatus
-	(*LevelRange)(nil),              // 52: distrifs.LevelRange
-	(*LogPosition)(nil),             // 53: distrifs.LogPosition
-	(*SecurityState)(nil),           // 54: distrifs.SecurityState
-	(*Coding)(nil),                  // 55: distrifs.Coding
-	(*NodeProcess)(nil),             // 56: distrifs.NodeProcess
-	(SecurityPhase)(0),              // 57: distrifs.SecurityPhase
-	(*StoredBackup)(nil),            // 58: distrifs.StoredBackup
-	(*Replica)(nil),                 // 59: distrifs.Replica
-	(*Failure)(nil),                 // 60: distrifs.Failure
+	nil,                             // 51: distrifs.DeleteFreed.LostEntry
+	(*DeleteFreed_Origin)(nil),      // 52: distrifs.DeleteFreed.Origin
+	(*DiskStatus)(nil),              // 53: distrifs.DiskStatus
+	(*LevelRange)(nil),              // 54: distrifs.LevelRange
+	(*LogPosition)(nil),             // 55: distrifs.LogPosition
+	(*SecurityState)(nil),           // 56: distrifs.SecurityState
+	(*Coding)(nil),                  // 57: distrifs.Coding
+	(*NodeProcess)(nil),             // 58: distrifs.NodeProcess
+	(SecurityPhase)(0),              // 59: distrifs.SecurityPhase
+	(*StoredBackup)(nil),            // 60: distrifs.StoredBackup
+	(*Replica)(nil),                 // 61: distrifs.Replica
+	(*Failure)(nil),                 // 62: distrifs.Failure
 }
 var file_node_proto_depIdxs = []int32{
-	51, // 0: distrifs.RegisterDataNodeRequest.disks:type_name -> distrifs.DiskStatus
-	52, // 1: distrifs.RegisterDataNodeRequest.levels:type_name -> distrifs.LevelRange
-	53, // 2: distrifs.RegisterDataNodeRequest.position:type_name -> distrifs.LogPosition
+	53, // 0: distrifs.RegisterDataNodeRequest.disks:type_name -> distrifs.DiskStatus
+	54, // 1: distrifs.RegisterDataNodeRequest.levels:type_name -> distrifs.LevelRange
+	55, // 2: distrifs.RegisterDataNodeRequest.position:type_name -> distrifs.LogPosition
 	8,  // 3: distrifs.RegisterDataNodeRequest.restored:type_name -> distrifs.RestoreMark
 	14, // 4: distrifs.RegisterDataNodeRequest.inventory:type_name -> distrifs.Inventory
 	4,  // 5: distrifs.RegisterDataNodeRequest.unverified:type_name -> distrifs.Unverified
@@ -4797,21 +4858,21 @@ var file_node_proto_depIdxs = []int32{
 	5,  // 9: distrifs.RegisterDataNodeReply.fence:type_name -> distrifs.WriteFence
 	4,  // 10: distrifs.RegisterDataNodeReply.more:type_name -> distrifs.Unverified
 	5,  // 11: distrifs.ConfirmFence.fence:type_name -> distrifs.WriteFence
-	54, // 12: distrifs.NodeSecurity.state:type_name -> distrifs.SecurityState
+	56, // 12: distrifs.NodeSecurity.state:type_name -> distrifs.SecurityState
 	49, // 13: distrifs.NodeSecurity.token_keys:type_name -> distrifs.NodeSecurity.TokenKey
 	1,  // 14: distrifs.Reconciliation.step:type_name -> distrifs.Reconciliation.Step
 	8,  // 15: distrifs.Reconciliation.mark:type_name -> distrifs.RestoreMark
 	13, // 16: distrifs.Reconciliation.rename:type_name -> distrifs.ShardRenaming
 	11, // 17: distrifs.Reconciliation.rename_clones:type_name -> distrifs.CloneRenaming
-	55, // 18: distrifs.FoundShard.coding:type_name -> distrifs.Coding
+	57, // 18: distrifs.FoundShard.coding:type_name -> distrifs.Coding
 	10, // 19: distrifs.FoundShard.tag:type_name -> distrifs.CloneTag
 	1,  // 20: distrifs.Inventory.step:type_name -> distrifs.Reconciliation.Step
 	16, // 21: distrifs.Inventory.replicas:type_name -> distrifs.ReplicaState
 	12, // 22: distrifs.Inventory.shards:type_name -> distrifs.FoundShard
-	51, // 23: distrifs.HeartbeatRequest.disks:type_name -> distrifs.DiskStatus
+	53, // 23: distrifs.HeartbeatRequest.disks:type_name -> distrifs.DiskStatus
 	16, // 24: distrifs.HeartbeatRequest.changed:type_name -> distrifs.ReplicaState
 	45, // 25: distrifs.HeartbeatRequest.results:type_name -> distrifs.CommandResult
-	56, // 26: distrifs.HeartbeatRequest.process:type_name -> distrifs.NodeProcess
+	58, // 26: distrifs.HeartbeatRequest.process:type_name -> distrifs.NodeProcess
 	10, // 27: distrifs.ReplicaState.tag:type_name -> distrifs.CloneTag
 	29, // 28: distrifs.NodeCommand.set_version:type_name -> distrifs.SetVersion
 	30, // 29: distrifs.NodeCommand.copy:type_name -> distrifs.CopyChunk
@@ -4820,7 +4881,7 @@ var file_node_proto_depIdxs = []int32{
 	44, // 32: distrifs.NodeCommand.register:type_name -> distrifs.RegisterAgain
 	36, // 33: distrifs.NodeCommand.mend:type_name -> distrifs.MendChunk
 	38, // 34: distrifs.NodeCommand.delete_freed:type_name -> distrifs.DeleteFreed
-	53, // 35: distrifs.NodeCommand.position:type_name -> distrifs.LogPosition
+	55, // 35: distrifs.NodeCommand.position:type_name -> distrifs.LogPosition
 	39, // 36: distrifs.NodeCommand.delete_quarantined:type_name -> distrifs.DeleteQuarantined
 	20, // 37: distrifs.NodeCommand.query:type_name -> distrifs.QueryReplica
 	35, // 38: distrifs.NodeCommand.encode:type_name -> distrifs.EncodeChunk
@@ -4841,40 +4902,42 @@ var file_node_proto_depIdxs = []int32{
 	18, // 53: distrifs.NodeCommand.store_backup:type_name -> distrifs.StoreBackup
 	19, // 54: distrifs.NodeCommand.sync_revocations:type_name -> distrifs.SyncRevocations
 	7,  // 55: distrifs.NodeCommand.security:type_name -> distrifs.NodeSecurity
-	57, // 56: distrifs.NodeCommand.phase:type_name -> distrifs.SecurityPhase
+	59, // 56: distrifs.NodeCommand.phase:type_name -> distrifs.SecurityPhase
 	17, // 57: distrifs.NodeCommand.more:type_name -> distrifs.NodeCommand
-	58, // 58: distrifs.StoreBackup.backup:type_name -> distrifs.StoredBackup
-	59, // 59: distrifs.ProbePeer.peer:type_name -> distrifs.Replica
-	59, // 60: distrifs.CompareReplicas.members:type_name -> distrifs.Replica
+	60, // 58: distrifs.StoreBackup.backup:type_name -> distrifs.StoredBackup
+	61, // 59: distrifs.ProbePeer.peer:type_name -> distrifs.Replica
+	61, // 60: distrifs.CompareReplicas.members:type_name -> distrifs.Replica
 	10, // 61: distrifs.SetVersion.tag:type_name -> distrifs.CloneTag
-	59, // 62: distrifs.CopyChunk.sources:type_name -> distrifs.Replica
-	55, // 63: distrifs.CopyChunk.coded:type_name -> distrifs.Coding
+	61, // 62: distrifs.CopyChunk.sources:type_name -> distrifs.Replica
+	57, // 63: distrifs.CopyChunk.coded:type_name -> distrifs.Coding
 	10, // 64: distrifs.CopyChunk.tag:type_name -> distrifs.CloneTag
 	0,  // 65: distrifs.CopyChunk.agreement:type_name -> distrifs.Agreement
-	55, // 66: distrifs.EncodeChunk.coding:type_name -> distrifs.Coding
+	57, // 66: distrifs.EncodeChunk.coding:type_name -> distrifs.Coding
 	50, // 67: distrifs.MendChunk.holders:type_name -> distrifs.MendChunk.Holder
 	0,  // 68: distrifs.DeleteChunk.agreement:type_name -> distrifs.Agreement
-	5,  // 69: distrifs.Acknowledge.fence:type_name -> distrifs.WriteFence
-	60, // 70: distrifs.CommandResult.failure:type_name -> distrifs.Failure
-	16, // 71: distrifs.CommandResult.state:type_name -> distrifs.ReplicaState
-	55, // 72: distrifs.CommandResult.encoded:type_name -> distrifs.Coding
-	16, // 73: distrifs.CommandResult.pending:type_name -> distrifs.ReplicaState
-	28, // 74: distrifs.CommandResult.difference:type_name -> distrifs.ReplicaDifference
-	27, // 75: distrifs.CommandResult.space:type_name -> distrifs.ReplicaSpace
-	47, // 76: distrifs.BlockReportRequest.buckets:type_name -> distrifs.Bucket
-	16, // 77: distrifs.Bucket.replicas:type_name -> distrifs.ReplicaState
-	59, // 78: distrifs.MendChunk.Holder.replica:type_name -> distrifs.Replica
-	2,  // 79: distrifs.DataNodes.RegisterDataNode:input_type -> distrifs.RegisterDataNodeRequest
-	15, // 80: distrifs.DataNodes.Heartbeat:input_type -> distrifs.HeartbeatRequest
-	46, // 81: distrifs.DataNodes.BlockReport:input_type -> distrifs.BlockReportRequest
-	3,  // 82: distrifs.DataNodes.RegisterDataNode:output_type -> distrifs.RegisterDataNodeReply
-	17, // 83: distrifs.DataNodes.Heartbeat:output_type -> distrifs.NodeCommand
-	48, // 84: distrifs.DataNodes.BlockReport:output_type -> distrifs.BlockReportReply
-	82, // [82:85] is the sub-list for method output_type
-	79, // [79:82] is the sub-list for method input_type
-	79, // [79:79] is the sub-list for extension type_name
-	79, // [79:79] is the sub-list for extension extendee
-	0,  // [0:79] is the sub-list for field type_name
+	51, // 69: distrifs.DeleteFreed.lost:type_name -> distrifs.DeleteFreed.LostEntry
+	5,  // 70: distrifs.Acknowledge.fence:type_name -> distrifs.WriteFence
+	62, // 71: distrifs.CommandResult.failure:type_name -> distrifs.Failure
+	16, // 72: distrifs.CommandResult.state:type_name -> distrifs.ReplicaState
+	57, // 73: distrifs.CommandResult.encoded:type_name -> distrifs.Coding
+	16, // 74: distrifs.CommandResult.pending:type_name -> distrifs.ReplicaState
+	28, // 75: distrifs.CommandResult.difference:type_name -> distrifs.ReplicaDifference
+	27, // 76: distrifs.CommandResult.space:type_name -> distrifs.ReplicaSpace
+	47, // 77: distrifs.BlockReportRequest.buckets:type_name -> distrifs.Bucket
+	16, // 78: distrifs.Bucket.replicas:type_name -> distrifs.ReplicaState
+	61, // 79: distrifs.MendChunk.Holder.replica:type_name -> distrifs.Replica
+	52, // 80: distrifs.DeleteFreed.LostEntry.value:type_name -> distrifs.DeleteFreed.Origin
+	2,  // 81: distrifs.DataNodes.RegisterDataNode:input_type -> distrifs.RegisterDataNodeRequest
+	15, // 82: distrifs.DataNodes.Heartbeat:input_type -> distrifs.HeartbeatRequest
+	46, // 83: distrifs.DataNodes.BlockReport:input_type -> distrifs.BlockReportRequest
+	3,  // 84: distrifs.DataNodes.RegisterDataNode:output_type -> distrifs.RegisterDataNodeReply
+	17, // 85: distrifs.DataNodes.Heartbeat:output_type -> distrifs.NodeCommand
+	48, // 86: distrifs.DataNodes.BlockReport:output_type -> distrifs.BlockReportReply
+	84, // [84:87] is the sub-list for method output_type
+	81, // [81:84] is the sub-list for method input_type
+	81, // [81:81] is the sub-list for extension type_name
+	81, // [81:81] is the sub-list for extension extendee
+	0,  // [0:81] is the sub-list for field type_name
 }
 
 func init() { file_node_proto_init() }
@@ -4919,7 +4982,7 @@ func file_node_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_node_proto_rawDesc), len(file_node_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   49,
+			NumMessages:   51,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -95,6 +95,7 @@ type storage interface {
 	Measure()
 	Reserve(id proto.ChunkID, v proto.Version, blocks blockset.Set, create bool) error
 	Release(id proto.ChunkID, blocks blockset.Set) (blockset.Set, error)
+	SetAside(id proto.ChunkID, v proto.Version, epoch proto.Epoch, from *pb.DeleteFreed_Origin) error
 	DeleteQuarantined(ctx context.Context) error
 }
 

@@ -306,7 +306,12 @@ func (s *session) removeFreed(ctx context.Context, cmd *pb.DeleteFreed, epoch pr
 				if err != nil {
 					return err
 				}
-				if err := s.remove(id, proto.Version(cmd.Versions[i]), epoch, "freed"); err != nil {
+				if from, lost := cmd.Lost[cmd.Chunks[i]]; !lost {
+					err = s.remove(id, proto.Version(cmd.Versions[i]), epoch, "freed")
+				} else if err = s.store.SetAside(id, proto.Version(cmd.Versions[i]), epoch, from); err == nil {
+					s.forgetChunk(id)
+				}
+				if err != nil {
 					failed = err
 				}
 				// Also if there was none: a late result may have told the master of a deleted replica.

@@ -8,7 +8,7 @@
 //	lock                         held while a process uses the directory
 //	00/ ... ff/chunk-<uuid>      package chunkfile; the superblock selects the layout
 //	00/ ... ff/chunk-<uuid>.<n>  temporary: an incomplete replica, or a deleted one (unlink.go)
-//	quarantine/chunk-<uuid>.<n>  a duplicate, or unknown to a restored master; for an operator
+//	quarantine/chunk-<uuid>.<n>  a duplicate, unknown to a restored master, or of a lost chunk
 //	boot                         boot.go
 //	origin                       origin.go
 //	unverified                   unverified.go

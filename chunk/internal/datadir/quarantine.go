@@ -24,6 +24,16 @@ func (d *Dir) PreservedPath(file, suffix string) string {
 	return filepath.Join(d.path, quarantineDir, filepath.Base(file)+"."+suffix)
 }
 
+// MoveToQuarantine durably gives a chunk's file its PreservedPath.
+func (d *Dir) MoveToQuarantine(file, suffix string) error {
+	to := d.PreservedPath(file, suffix)
+	if err := d.fs.Rename(file, to); err != nil {
+		return err
+	}
+	d.quarantined.Add(1)
+	return d.fs.SyncDir(filepath.Dir(to))
+}
+
 // ParseQuarantined is the inverse of QuarantinePath.
 func ParseQuarantined(cluster proto.ClusterID, path string) (id proto.ChunkID, suffix uint64, ok bool) {
 	text, digits, _ := strings.Cut(strings.TrimPrefix(filepath.Base(path), ChunkPrefix), ".")

@@ -2,6 +2,7 @@ package replica
 
 import (
 	"errors"
+	"fmt"
 	"io/fs"
 	"os"
 
@@ -41,6 +42,15 @@ func (s *Set) Quarantine(id proto.ChunkID, epoch uint64, markUnclean bool) error
 	}
 	s.drop(r)
 	return nil
+}
+
+// SetAside is Delete for what remains of a lost chunk: the file goes to the quarantine. No master knows
+// the chunk any more, so its name says what a salvage needs.
+func (s *Set) SetAside(id proto.ChunkID, v proto.Version, from *pb.DeleteFreed_Origin) error {
+	return s.remove(id, v, func(r *Replica) error {
+		suffix := fmt.Sprintf("inode-%d.index-%d.version-%d.bytes-%d", from.GetInode(), from.GetIndex(), r.version, r.length)
+		return r.volume.MoveToQuarantine(r.path(), suffix)
+	})
 }
 
 // Quarantined is a replica that an earlier restore has quarantined.

@@ -200,6 +200,22 @@ func (s *Set) replace(r, successor *Replica) {
 
 // Delete removes a replica of at most version v. An absent one counts as removed.
 func (s *Set) Delete(id proto.ChunkID, v proto.Version) error {
+	unlink := func() {}
+	defer func() { unlink() }() // once the replica's file is closed
+	return s.remove(id, v, func(r *Replica) error {
+		vol, temporary := r.volume, r.volume.TempPath(r.id, r.UUID())
+		err := vol.FS().Rename(r.path(), temporary)
+		if err == nil {
+			unlink = func() { vol.UnlinkLater(temporary) }
+		} else if disk.IsFull(err) {
+			err = vol.Remove(r.path())
+		}
+		return err
+	})
+}
+
+// remove forgets a replica of at most version v, after move has taken its file away.
+func (s *Set) remove(id proto.ChunkID, v proto.Version, move func(*Replica) error) error {
 	r := s.FindConfirmed(id)
 	if r == nil {
 		return nil
@@ -212,20 +228,11 @@ func (s *Set) Delete(id proto.ChunkID, v proto.Version) error {
 	if r.version > v {
 		return r.fail(proto.WrongVersion, "delete", fmt.Sprintf("the command applies only up to version %d", v), nil)
 	}
-	temporary := r.volume.TempPath(r.id, r.UUID())
-	err := r.volume.FS().Rename(r.path(), temporary)
-	renamed := err == nil
-	if disk.IsFull(err) {
-		err = r.volume.Remove(r.path())
-	}
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if err := move(r); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return r.volume.Failed("delete", r.subject(), err)
 	}
 	s.drop(r)
 	s.changes.Note(id, false)
-	if renamed {
-		r.volume.UnlinkLater(temporary)
-	}
 	return nil
 }
 

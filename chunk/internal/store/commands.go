@@ -6,6 +6,7 @@ import (
 
 	"github.com/distrifs/distrifs/chunk/internal/replica"
 	"github.com/distrifs/distrifs/proto"
+	"github.com/distrifs/distrifs/proto/pb"
 )
 
 // The master's commands on single replicas. Package chunk documents their contracts and errors, on
@@ -48,6 +49,14 @@ func (s *Store) Delete(id proto.ChunkID, v proto.Version, epoch proto.Epoch) err
 		return err
 	}
 	return s.replicas.Delete(id, v)
+}
+
+// SetAside is Delete, except that the replica goes to the quarantine.
+func (s *Store) SetAside(id proto.ChunkID, v proto.Version, epoch proto.Epoch, from *pb.DeleteFreed_Origin) error {
+	if err := s.identity.AcceptEpoch(epoch); err != nil {
+		return err
+	}
+	return s.replicas.SetAside(id, v, from)
 }
 
 // Copy durably creates a replica of version v from what read returns.

@@ -177,7 +177,7 @@ func (f *fsck) addLost(h health.Chain) {
 		}
 		have = append(have, fmt.Sprintf("chunkserver %d %s", member.Node, what))
 	}
-	// Deleting the file deletes the replicas, and the master does not know of all that may exist.
+	// Deleting the file deletes its other chunks, and the master does not know of all replicas that may exist.
 	const keep = ": keep the file and " + seeSalvaging
 	name := fmt.Sprintf("chunk-%v", f.cluster.Cluster.ChunkUUID(c.ID))
 	var remedy string

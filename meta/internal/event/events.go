@@ -157,6 +157,11 @@ func CorruptReplica(log *slog.Logger, chunk proto.ChunkID, version proto.Version
 		"corrupt replica reported", "chunk", chunk, "version", version, "node", node, "by", client, "host", diagnosis.ClientHost(client), "reason", reason)
 }
 
+// LostChunksFreed logs that chunks were given up while they could not be read. inode had the first.
+func LostChunksFreed(log *slog.Logger, inode proto.InodeID, chunks uint64) {
+	log.WarnContext(Recurs("what remains of them will go to the quarantine"), "lost chunks deleted", "inode", uint64(inode), "chunks", chunks)
+}
+
 // ReplicasDiffer logs that the replicas of a chunk have different bytes.
 func ReplicasDiffer(log *slog.Logger, chunk proto.ChunkID, difference string) {
 	log.ErrorContext(Says("in chunk {chunk}, {difference}"),

@@ -57,6 +57,7 @@ type Config struct {
 type Collector struct {
 	cfg     Config
 	queue   *deleteQueue
+	lost    *lostChunks
 	deleted atomic.Uint64
 	foreign atomic.Uint64 // reports of chunks that were never issued
 
@@ -68,7 +69,8 @@ type Collector struct {
 
 // New returns a Collector that deletes nothing until Run is called.
 func New(cfg Config) *Collector {
-	return &Collector{cfg: cfg, queue: newDeleteQueue(), forQuota: make(chan struct{}, 1), reapNow: make(chan struct{}, 1)}
+	records, _ := cfg.Store.Records()
+	return &Collector{cfg: cfg, queue: newDeleteQueue(), lost: loadLost(records), forQuota: make(chan struct{}, 1), reapNow: make(chan struct{}, 1)}
 }
 
 // AwaitsOrphans delivers a value when a request is waiting for the Reaper.
@@ -85,6 +87,7 @@ func (g *Collector) Run(ctx context.Context) {
 		})
 	})
 	syncx.Every(ctx, deleteEvery, g.queue.wake, func() {
+		g.saveLost()
 		if f := g.queue.takeFlush(); f != nil {
 			f.complete = g.flush(ctx, f.unlink)
 			close(f.done)
@@ -158,6 +161,7 @@ func (g *Collector) deleteBatch(ctx context.Context, node proto.NodeID) {
 	if len(batch.Chunks) == 0 {
 		return
 	}
+	batch.Lost = g.lost.among(batch.Chunks)
 	g.deleted.Add(uint64(len(batch.Chunks)))
 	if err := g.cfg.Commands.DeleteFreed(ctx, node, batch); err != nil {
 		g.cfg.Log.Debug("deleting freed replicas failed; retrying after the next block report",

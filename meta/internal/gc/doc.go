@@ -9,6 +9,8 @@
 //   - A replica is deleted only if this log has freed its chunk, or if it is outside a chain with
 //     all its good replicas and is not newer than that chain. The replicas of a coded chunk are
 //     deleted when it has all its shards, and those of an uncommitted one if they are older.
+//   - The replicas and shards of a chunk that is lost when it is freed go to the quarantine. Only
+//     the list of those is logged (lost.go).
 //   - Nothing is deleted in safe mode. Replicas of freed chunks also stay until the master's
 //     directory is confirmed to be the newest.
 //   - An orphan is reaped only when no client has it open, holds a lease on it, owes one, or may

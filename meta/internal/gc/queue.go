@@ -19,7 +19,7 @@ const (
 
 // deleteQueue holds the replicas of freed chunks.
 type deleteQueue struct {
-	wake chan struct{} // signaled when a flush is requested
+	wake chan struct{} // signaled when a flush is requested, or lost chunks are to be saved
 
 	mu     sync.Mutex
 	byNode map[proto.NodeID]map[proto.ChunkID]proto.Version

@@ -35,20 +35,29 @@ const (
 // could be used before a chunkserver has told the master so.
 func RestoreCommands(records *state.Records, proof []byte) []state.Command {
 	var c change
-	secure := false
+	if !HasTrust(records) {
+		return nil
+	}
 	for key := range records.All() {
-		if secure = true; strings.HasPrefix(key, tokenPrefix) {
+		if strings.HasPrefix(key, tokenPrefix) {
 			c.delete(key)
 		}
-	}
-	if !secure {
-		return nil
 	}
 	c.Records = append(c.Records, state.KeyValue{Key: restoredKey, Value: []byte{1}})
 	if proof != nil {
 		c.Records = append(c.Records, state.KeyValue{Key: unverifiedKey, Value: proof})
 	}
 	return []state.Command{&c.PutRecords}
+}
+
+// HasTrust reports whether the records are those of a cluster that is not open.
+func HasTrust(records *state.Records) bool {
+	for key := range records.All() {
+		if key == trustKey {
+			return true
+		}
+	}
+	return false
 }
 
 // SealBackup returns the MAC of a backup that has the given records and digest, or nil if the

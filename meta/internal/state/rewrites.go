@@ -134,9 +134,12 @@ func (t rewriter) endRewrite(ino proto.InodeID, freed []Chunk) []Chunk {
 	}
 	delete(t.unsynced.rewrites, ino)
 	old, shrinks := t.open(w.old), t.shrinks
-	all := len(freed) + int(t.committedCount(t.inodes.get(w.old).content))
+	first, all := len(freed), len(freed)+int(t.committedCount(t.inodes.get(w.old).content))
 	if freed = old.releaseContent(freed); len(freed) >= all { // no chunk is left to be trimmed
 		t.shrinks = shrinks
+	}
+	for i := range freed[first:] {
+		freed[first+i].Inode = ino // and not the copy that has held them
 	}
 	old.releaseSlot()
 	t.snapshots.dropCopy()

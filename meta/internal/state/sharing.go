@@ -66,7 +66,8 @@ func (e editor) newReference(index uint64, shared uint32) {
 // with the chunk if it was the last one.
 func (t *tables) freeReference(slot uint32, freed []Chunk) []Chunk {
 	shared, clone := t.chunks.get(slot).target(), t.chunks.get(slot).clone()
-	t.dropClaim(shared, t.claimOf(t.chunks.get(slot).inode))
+	file, index := t.chunks.get(slot).inode, t.chunks.get(slot).index()
+	t.dropClaim(shared, t.claimOf(file))
 	t.releaseChunk(slot)
 	t.counts.references--
 	t.shrinks++
@@ -75,7 +76,9 @@ func (t *tables) freeReference(slot uint32, freed []Chunk) []Chunk {
 	}
 	c := t.chunks.mut(shared)
 	if c.inode--; c.inode == chunkShared {
+		first := len(freed)
 		freed = t.freeChunk(shared, freed)
+		freed[first].Inode, freed[first].Index = t.inodeID(file), index // its last place
 	}
 	return freed
 }

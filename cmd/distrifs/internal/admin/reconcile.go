@@ -45,21 +45,29 @@ to them after the backup are then quarantined instead of used.`,
 // QuarantineCommand returns 'distrifs quarantine'.
 func QuarantineCommand(master *string) *cobra.Command {
 	c := &cobra.Command{
-		Use:   "quarantine [--purge NODE...]",
+		Use:   "quarantine [--purge NODE... | --decode FILE...]",
 		Short: "Show or delete quarantined replicas",
 		Args:  cli.Args(0, -1),
 		Long: `Show the directories that hold quarantined replicas. After a restore, these contain the data
 of files that were created after the backup. They also get the bytes that are replaced
-where replicas differ. Nothing deletes them automatically.
+where replicas differ, and what remains of lost chunks when their files are deleted.
+Nothing deletes them automatically.
 
+--decode writes an erasure-coded chunk to standard output, from the files of its shards.
 --purge permanently deletes those of the given chunkservers. At a terminal, it asks first.`,
 		Example: `distrifs quarantine
 distrifs quarantine --purge 1 2 3`,
 	}
 	purge := c.Flags().Bool("purge", false, "permanently delete the quarantined replicas of each NODE")
+	decode := c.Flags().Bool("decode", false, "print the chunk whose shards are in each FILE")
 	yes := confirm.Flag(c.Flags())
 	asJSON := output.JSONFlag(c)
 	c.RunE = cli.Run(func(ctx context.Context, args []string) error {
+		if *decode && (*purge || *asJSON || len(args) == 0) {
+			return cli.Usagef("--decode takes the files of one chunk's shards, and neither --purge nor --json")
+		} else if *decode {
+			return decodeShards(ctx, args)
+		}
 		if *purge != (len(args) > 0) {
 			return cli.Usagef("give both --purge and a NODE, or neither")
 		}
