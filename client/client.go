@@ -282,7 +282,7 @@ func (c *Client) Close() error {
 	if c.closed.Swap(true) {
 		return &proto.Error{Kind: proto.BadHandle, Op: "close client", Err: fs.ErrClosed}
 	}
-	failed := cmp.Or(c.files.CloseAll(), c.Sync(context.Background()))
+	failed := cmp.Or(c.files.CloseAll(), c.Sync(c.background))
 	c.opts.Logger.Debug("directory prefetch", "counters", c.prefetch.Stats())
 	c.reportLastReads()
 	c.sessions.Goodbye()

@@ -19,7 +19,7 @@ func (c *Client) shareParts() {
 		Conn: c.conn, Source: c.opts.source, Logger: c.opts.Logger, Cred: &c.cred, Queue: c.queue, Sessions: c.sessions,
 		Locks: c.locks, Locker: c.locker, Cache: c.cache, Replicas: c.replicas, Disk: c.disk, Files: c.files,
 
-		Start: c.start, Connect: c.connect, Claim: c.setClaim, InheritRoot: c.inheritRoot, InheritFile: c.inheritFile,
+		Start: c.start, Abort: c.stop, Connect: c.connect, Claim: c.setClaim, InheritRoot: c.inheritRoot, InheritFile: c.inheritFile,
 		Handle: c.handleOf, Effective: c.effective, AwaitReleases: c.awaitReleases, ReleaseAll: c.releaseAll,
 		LivePath: c.livePath, LockVolume: c.lockVolume, DiffSnapshots: c.diffSnapshots,
 	}

@@ -16,20 +16,24 @@ import (
 // reports only the first signal.
 const killPoll = 100 * time.Millisecond
 
+const unseenPatience = time.Minute
+
 // call is the context of one request. It is cancelled when the calling process is being killed.
 //
 // The kernel interrupts a request for any signal with a handler, such as git's progress timer or the
 // SIGURG that preempts goroutines. EINTR would break programs that never see it on a local
 // filesystem, and a repeated mkdir could fail. So, as in NFS, only a fatal signal cancels a call.
-// The signals of a caller outside the mount's PID namespace are unknown, so its calls always finish.
+// The signals of a caller that /proc does not show are unknown. Its call is cancelled only if it still
+// waits for unseenPatience after one.
 //
 // The context and its goroutine are created on demand: most calls need neither.
 type call struct {
-	fs        *fileSystem
-	req       coherence.Request
-	interrupt <-chan struct{}
-	anySignal bool   // cancels the call, fatal or not
-	xattrSets uint64 // noXattrsTable.sets when it began
+	fs         *fileSystem
+	req        coherence.Request
+	interrupt  <-chan struct{}
+	anySignal  bool   // cancels the call, fatal or not
+	writesBack bool   // mapped pages, so it has no caller
+	xattrSets  uint64 // noXattrsTable.sets when it began
 
 	mu     sync.Mutex
 	ctx    context.Context // nil until Done
@@ -77,7 +81,7 @@ func (c *call) context() context.Context {
 	return c.ctx
 }
 
-// watch cancels the context once the request is interrupted and its process is dying.
+// watch cancels the context once the request is interrupted and its result is not wanted.
 func (c *call) watch(ctx context.Context, cancel context.CancelFunc) {
 	select {
 	case <-ctx.Done():
@@ -86,7 +90,7 @@ func (c *call) watch(ctx context.Context, cancel context.CancelFunc) {
 	}
 	ticker := time.NewTicker(killPoll)
 	defer ticker.Stop()
-	for !c.anySignal && (c.Thread() == 0 || c.fs.threads.Dying(c.Thread()) != procfs.Yes) {
+	for interrupted := time.Now(); c.isWanted(time.Since(interrupted)); {
 		select {
 		case <-ctx.Done():
 			return
@@ -94,6 +98,18 @@ func (c *call) watch(ctx context.Context, cancel context.CancelFunc) {
 		}
 	}
 	cancel()
+}
+
+// isWanted decides about a call that was interrupted so long ago.
+func (c *call) isWanted(since time.Duration) bool {
+	if c.anySignal || c.fs.requests.Cancelled(c.req.Number) {
+		return false
+	}
+	dying := procfs.Unknown
+	if c.Thread() != 0 {
+		dying = c.fs.threads.Dying(c.Thread())
+	}
+	return dying == procfs.No || dying == procfs.Unknown && (since < unseenPatience || c.writesBack)
 }
 
 // Deadline implements context.Context.

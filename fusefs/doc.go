@@ -24,7 +24,9 @@
 //   - A handler runs in the goroutine that read its request. A call's Done and Hint start another
 //     reader, because their caller is about to block.
 //   - Only a fatal signal cancels a request, so no program sees EINTR from a call that may have
-//     taken effect. Any signal ends the wait for a lock.
+//     taken effect. Any signal ends the wait for a lock. stalls.go ends the requests that get none.
+//   - The handler of a close, sync or unlock may outlive its request. RELEASE waits for it, and so does
+//     the next lock of the same owner (releasing.go).
 //   - The kernel's write-back cache stays off: with it the kernel would own sizes and times.
 //   - Locks are the master's unless Options.LocalLocks is set. flock on a directory is always local,
 //     because the kernel does not pass it on.
@@ -37,5 +39,6 @@
 //
 // marks.mu comes before marker.mu and the client's mutexes, and lockWaits.mu before call.mu. The others
 // are leaves. Two are held during calls to the client that block: dirHandle.mu, so that one request at
-// a time reads a directory handle, and walIndex.mu, which no READ or WRITE takes. Every handler may block for the client's I/O timeout.
+// a time reads a directory handle, and walIndex.mu, which no READ or WRITE takes.
+// Every handler may block for the client's I/O timeout, which on a hard mount has no end.
 package fusefs

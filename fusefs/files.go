@@ -6,6 +6,7 @@ import (
 	"errors"
 	"io"
 	"io/fs"
+	"sync"
 	"sync/atomic"
 
 	"github.com/hanwen/go-fuse/v2/fuse"
@@ -26,6 +27,8 @@ type fileHandle struct {
 	marks  marks
 
 	incapable atomic.Pointer[incapable] // nil: unknown
+
+	calls sync.WaitGroup // whose handlers may outlive their requests; see stalls.go
 
 	lockers   lockOwners
 	lockModes atomic.Uint32 // has a bit for each client.LockMode that was requested through it
@@ -167,9 +170,13 @@ func (s *fileSystem) Write(cancel <-chan struct{}, in *fuse.WriteIn, data []byte
 	}
 	ctx := s.begin(cancel, &in.InHeader)
 	defer ctx.end()
-	s.limitWrite(ctx, h, len(data))
 	back := in.WriteFlags&fuse.WRITE_CACHE != 0
+	ctx.writesBack = back
+	s.limitWrite(ctx, h, len(data))
+	prepare := func() error { return s.beforeWrite(ctx, h, in, len(data)) }
 	if back {
+		kept, size := *in, len(data) // a deferred write-back outlives its request
+		prepare = func() error { return s.beforeWrite(context.Background(), h, &kept, size) }
 		if x := s.indexes.of(in.NodeId); x != nil {
 			n, err := s.writeBackIndex(ctx, x, h, in, data)
 			s.changes.Add(1)
@@ -181,9 +188,7 @@ func (s *fileSystem) Write(cancel <-chan struct{}, in *fuse.WriteIn, data []byte
 	} else {
 		s.guard(h, in.Pid)
 	}
-	n, err := s.caches.Write(&ctx.req, h.caches, in, data,
-		func() error { return s.beforeWrite(ctx, h, in, len(data)) },
-		func() error { return s.afterWrite(ctx, h, in) })
+	n, err := s.caches.Write(&ctx.req, h.caches, in, data, prepare, func() error { return s.afterWrite(ctx, h, in) })
 	if err != nil && back && s.restart.crashed {
 		s.marker.losses.add(in.NodeId, true)
 	}
@@ -211,8 +216,11 @@ func (s *fileSystem) afterWrite(ctx context.Context, h *fileHandle, in *fuse.Wri
 
 // Flush implements fuse.RawFileSystem for close(2).
 func (s *fileSystem) Flush(cancel <-chan struct{}, in *fuse.FlushIn) fuse.Status {
+	owner := lockOwner{in.NodeId, in.LockOwner}
+	s.leaving.begin(owner)
+	defer s.leaving.end(owner)
 	return s.withHandle(cancel, &in.InHeader, in.Fh, func(ctx *call, h *fileHandle) error {
-		unlocking := s.beforeUnlock(&ctx.req, h)
+		unlocking := s.beforeUnlock(&ctx.req, h, true)
 		err := cmp.Or(s.flush(ctx, h, in.LockOwner), unlocking, s.caches.DeferredError(h.caches))
 		s.closedBy(ctx, h, in.LockOwner)
 		switch {
@@ -256,6 +264,8 @@ func (s *fileSystem) withHandle(cancel <-chan struct{}, header *fuse.InHeader, f
 	if !ok {
 		return fuse.EBADF
 	}
+	h.calls.Add(1)
+	defer h.calls.Done()
 	ctx := s.begin(cancel, header)
 	defer ctx.end()
 	s.caches.AwaitDeferred(&ctx.req, h.node)
@@ -266,14 +276,24 @@ func (s *fileSystem) withHandle(cancel <-chan struct{}, header *fuse.InHeader, f
 func (s *fileSystem) Release(cancel <-chan struct{}, in *fuse.ReleaseIn) {
 	s.unlocks.begin(in.NodeId)
 	defer s.unlocks.end(in.NodeId)
-	s.requests.Arrived(in.Unique)
-	if h, ok := s.files.remove(in.Fh); ok {
-		s.caches.AwaitDeferred(&coherence.Request{Number: in.Unique}, h.node)
-		s.unlockReleased(h, in)
-		s.indexes.remove(h)
-		s.caches.Release(h.caches)
-		s.release(h)
+	h, ok := s.files.remove(in.Fh)
+	if !ok {
+		return
 	}
+	owners := h.lockers.list()
+	for _, owner := range owners {
+		s.leaving.begin(lockOwner{h.node, owner.ID})
+	}
+	s.requests.Arrived(in.Unique)
+	h.calls.Wait()
+	s.caches.AwaitDeferred(&coherence.Request{Number: in.Unique}, h.node)
+	s.unlockReleased(h, in)
+	for _, owner := range owners {
+		s.leaving.end(lockOwner{h.node, owner.ID})
+	}
+	s.indexes.remove(h)
+	s.caches.Release(h.caches)
+	s.release(h)
 }
 
 // release closes a handle. close(2) has returned already, so an error can only be logged. It is new

@@ -44,7 +44,8 @@ type fileSystem struct {
 	noXattrs noXattrsTable
 	noHoles  noHolesTable
 	lookedIn lookedIn
-	unlocks  releasing
+	unlocks  releasing[uint64]    // RELEASEs, by node
+	leaving  releasing[lockOwner] // all requests that release locks
 	indexes  walIndexes
 	relays   *relay.Server
 	client   *client.Client // behind backend; nil in tests with a fake
@@ -74,6 +75,7 @@ type settings struct {
 	liveNumbers  bool // see inodenumbers.go
 	strictDirect bool
 	asyncClose   bool
+	hard         bool
 	aclVerdicts  bool // the kernel says whether setting an ACL clears the set-group-ID bit
 }
 
@@ -94,6 +96,7 @@ type requests interface {
 	Waits(request uint64) *waits.Log
 	Arrived(request uint64)
 	AwaitEarlier(ctx context.Context, request uint64)
+	Cancelled(request uint64) bool
 	Paused() bool
 	SetAside(request uint64, wait func())
 }

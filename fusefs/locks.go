@@ -149,6 +149,14 @@ func (s *fileSystem) setLock(ctx *call, in *fuse.LkIn, wait bool) fuse.Status {
 	if !ok || !valid {
 		return fuse.EINVAL
 	}
+	if owner := (lockOwner{in.NodeId, l.Owner}); l.Mode == client.LockNone {
+		h.calls.Add(1)
+		defer h.calls.Done()
+		s.leaving.begin(owner)
+		defer s.leaving.end(owner)
+	} else if !s.leaving.await(ctx, owner) { // a late release would take the new lock along
+		return fuse.EINTR
+	}
 	if l.Mode != client.LockNone { // a handle that has lost data still has its locks to release
 		s.limitLock(ctx, h)
 		if err := s.marker.ready(ctx, h); err != nil {
@@ -160,7 +168,7 @@ func (s *fileSystem) setLock(ctx *call, in *fuse.LkIn, wait bool) fuse.Status {
 	}
 	defer s.marker.locksChanged(h)
 	if l.Mode != client.LockExclusive { // it releases or may downgrade a lock
-		if err := s.beforeUnlock(&ctx.req, h); err != nil {
+		if err := s.beforeUnlock(&ctx.req, h, l.Mode == client.LockNone); err != nil {
 			return s.status(err)
 		}
 	}
@@ -190,8 +198,9 @@ func (s *fileSystem) setLock(ctx *call, in *fuse.LkIn, wait bool) fuse.Status {
 	return fuse.OK
 }
 
-// beforeUnlock writes back the stores to mappings that a lock of the handle may have covered.
-func (s *fileSystem) beforeUnlock(req *coherence.Request, h *fileHandle) error {
+// beforeUnlock writes back the stores to mappings that a lock of the handle may have covered. A
+// final release, unlike a downgrade, cannot be cancelled.
+func (s *fileSystem) beforeUnlock(req *coherence.Request, h *fileHandle, final bool) error {
 	modes := h.lockModes.Load() &^ (1 << client.LockNone)
 	if modes == 0 {
 		return nil
@@ -199,7 +208,7 @@ func (s *fileSystem) beforeUnlock(req *coherence.Request, h *fileHandle) error {
 	if s.limits.On() {
 		defer s.limits.Yield(h.node)()
 	}
-	return s.caches.Unlocking(req, modes&(1<<client.LockExclusive) != 0)
+	return s.caches.Unlocking(req, modes&(1<<client.LockExclusive) != 0, final)
 }
 
 // closedBy releases all fcntl locks that a process holds on a file, through any handle, as POSIX
@@ -221,14 +230,14 @@ func (s *fileSystem) unlock(ctx context.Context, h *fileHandle, owner uint64, fl
 // releasedSince waits for the RELEASEs sent before a request, and reports whether any ended.
 func (s *fileSystem) releasedSince(ctx context.Context, before uint64, header *fuse.InHeader) bool {
 	s.requests.AwaitEarlier(ctx, header.Unique)
-	return s.unlocks.since(before, header.NodeId)
+	return s.unlocks.await(ctx, header.NodeId) && s.unlocks.done() != before
 }
 
 // unlockReleased releases the locks that the open file itself owns.
 func (s *fileSystem) unlockReleased(h *fileHandle, in *fuse.ReleaseIn) {
 	owners := h.lockers.list()
 	if len(owners) > 0 { // a mapping can keep the file open, and be stored to, after its last close
-		if err := s.beforeUnlock(&coherence.Request{Context: context.Background(), Number: in.Unique}, h); err != nil {
+		if err := s.beforeUnlock(&coherence.Request{Context: context.Background(), Number: in.Unique}, h, true); err != nil {
 			s.log.Error("cannot write back mapped pages before an unlock", "inode", h.file.Attr().Inode, "error", err)
 		}
 	}

@@ -83,7 +83,7 @@ func newServer(b backend.Backend, newThreads func(*slog.Logger) procfs.Threads, 
 	fs.client = opts.client
 	fs.settings = settings{
 		description: opts.Description, rootSquash: opts.rootSquash, localLocks: opts.LocalLocks,
-		syncMount: opts.Sync, inode32: opts.Inode32, strictDirect: opts.StrictDirect, asyncClose: opts.AsyncClose,
+		syncMount: opts.Sync, inode32: opts.Inode32, strictDirect: opts.StrictDirect, asyncClose: opts.AsyncClose, hard: opts.Hard,
 		liveNumbers: fs.root.Snapshot() != 0,
 	}
 	fs.limits.Set(limit.Amounts{limit.Read: opts.ReadLimit, limit.Write: opts.WriteLimit, limit.Calls: opts.OpsLimit})
@@ -130,6 +130,7 @@ func (s *Server) abandon(cause error) error {
 func (s *Server) open(fd int, opts *Options, store *succession.Store) (err error) {
 	if s.kernel, err = transport.New(fd, s.fs, fuseOptions(opts), opts.Metrics, opts.Logger); err == nil {
 		s.kernel.Keep(store)
+		s.kernel.JudgeStalls(newStallJudge(opts).judge)
 	}
 	return err
 }
@@ -165,6 +166,7 @@ func (s *Server) adopt(offered transport.Features, opts *Options) {
 		NoDirectMmap:   !offered.Has(fuse.CAP_DIRECT_IO_ALLOW_MMAP),
 		BypassNewFiles: !opts.CacheNewFiles && offered.BypassesNewFiles(),
 		CacheInPlace:   opts.CacheInPlace,
+		DeferAfter:     map[bool]time.Duration{true: exitPatience}[opts.Hard],
 		WeakExpiry:     s.quirks.WeakExpiry,
 		FragileCounts:  s.quirks.FragileCounts,
 	})

@@ -49,6 +49,9 @@ type Options struct {
 	// StrictDirect makes an O_DIRECT write return only when every replica has its data.
 	StrictDirect bool
 
+	// Hard says that the client waits for servers without limit, so that an unmount must not.
+	Hard bool
+
 	// AsyncClose lets close(2) return before the data has reached the servers; see docs/GUARANTEES.md.
 	AsyncClose bool
 

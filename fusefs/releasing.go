@@ -1,50 +1,67 @@
 package fusefs
 
-import "sync"
+import (
+	"context"
+	"sync"
+	"sync/atomic"
+)
 
-// releasing tracks the RELEASEs in progress. close(2) returns before they are handled, but the next
-// lock request must not conflict with a lock that one is about to release.
-type releasing struct {
+// releasing tracks the releases of locks that are in progress, by a key. Their programs may have gone
+// on or ended already, so a later lock request has to wait for them.
+type releasing[K comparable] struct {
+	ended atomic.Uint64
+
 	mu      sync.Mutex
-	ended   uint64
-	pending map[uint64]int
-	changed *sync.Cond // signalled when one has ended; nil before the first
+	pending map[K]int
+	changed chan struct{} // closed when one ends; nil unless somebody waits
 }
 
-func (r *releasing) begin(node uint64) {
+// lockOwner is an owner of locks on a node. The kernel derives the ID from an address, which the next
+// process or open file may get.
+type lockOwner struct{ node, id uint64 }
+
+func (r *releasing[K]) begin(key K) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.pending == nil {
-		r.pending = make(map[uint64]int)
-		r.changed = sync.NewCond(&r.mu)
+		r.pending = make(map[K]int)
 	}
-	r.pending[node]++
+	r.pending[key]++
 }
 
-func (r *releasing) end(node uint64) {
+func (r *releasing[K]) end(key K) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.ended++
-	if r.pending[node]--; r.pending[node] == 0 {
-		delete(r.pending, node)
+	r.ended.Add(1)
+	if r.pending[key]--; r.pending[key] == 0 {
+		delete(r.pending, key)
 	}
-	r.changed.Broadcast()
+	if r.changed != nil {
+		close(r.changed)
+		r.changed = nil
+	}
 }
 
 // done returns how many have ended.
-func (r *releasing) done() uint64 {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return r.ended
-}
+func (r *releasing[K]) done() uint64 { return r.ended.Load() }
 
-// since waits until none is in progress on a node, and reports whether any has ended since done
-// returned before.
-func (r *releasing) since(before, node uint64) bool {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	for r.pending[node] > 0 {
-		r.changed.Wait()
+// await waits until none with a key is in progress. It returns false if ctx ends first.
+func (r *releasing[K]) await(ctx context.Context, key K) bool {
+	for {
+		r.mu.Lock()
+		if r.pending[key] == 0 {
+			r.mu.Unlock()
+			return true
+		}
+		if r.changed == nil {
+			r.changed = make(chan struct{})
+		}
+		changed := r.changed
+		r.mu.Unlock()
+		select {
+		case <-changed:
+		case <-ctx.Done():
+			return false
+		}
 	}
-	return r.ended != before
 }

@@ -96,3 +96,25 @@ func (r *lateRelease) Arrived(request uint64) {
 func (r *lateRelease) Paused() bool                         { return false }
 func (r *lateRelease) SetAside(_ uint64, wait func())       { wait() }
 func (r *lateRelease) AwaitEarlier(context.Context, uint64) { <-r.arrived }
+
+// The next process may get the owner ID of one whose close was dismissed.
+func TestALateUnlockLeavesTheOwnersNextLockAlone(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newFixture(t)
+		node, first := f.create("a", unix.O_RDWR)
+		file := &slowUnlock{f.files.open[first].file.(*memFile), make(chan struct{})}
+		f.files.open[first].file = file
+		second := f.files.add(&fileHandle{file: file.memFile, caches: f.files.open[first].caches})
+		f.want("lock", f.SetLk(nil, lkIn(node, first, 7, unix.F_WRLCK, 0)), 0)
+		go f.Flush(nil, &fuse.FlushIn{InHeader: header(node), Fh: first, LockOwner: 7})
+		synctest.Wait()
+		answer := make(chan fuse.Status, 1)
+		go func() { answer <- f.SetLk(nil, lkIn(node, second, 7, unix.F_WRLCK, 0)) }()
+		synctest.Wait()
+		close(file.proceed)
+		f.want("the next lock", <-answer, 0)
+		if synctest.Wait(); f.m.held == nil {
+			t.Error("it was released")
+		}
+	})
+}

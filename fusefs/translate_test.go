@@ -68,6 +68,7 @@ func (k *fakeKernel) WillBlock(uint64)                     {}
 func (k *fakeKernel) Waits(uint64) *waits.Log              { return nil }
 func (k *fakeKernel) InFlight(uint64) bool                 { return false }
 func (k *fakeKernel) TakeBuffer(uint64) *client.Piece      { return nil }
+func (k *fakeKernel) Cancelled(uint64) bool                { return false }
 func (k *fakeKernel) Paused() bool                         { return false }
 func (k *fakeKernel) SetAside(_ uint64, wait func())       { wait() }
 func (k *fakeKernel) Arrived(uint64)                       {}

@@ -1,26 +1,45 @@
 package fusefs
 
 import (
+	"cmp"
 	"context"
 	"os"
 	"time"
 
 	"github.com/hanwen/go-fuse/v2/fuse"
+	"golang.org/x/sys/unix"
 
 	"github.com/distrifs/distrifs/client"
+	"github.com/distrifs/distrifs/client/hooks"
 	"github.com/distrifs/distrifs/fusefs/internal/procfs"
 	"github.com/distrifs/distrifs/proto"
 )
 
 // syncAll answers a read of mounts.SyncXattr. Only those who may unmount may ask, because a failure
-// can be reported only once.
+// can be reported only once. A hard mount answers EINPROGRESS if the servers save nothing.
 func (s *fileSystem) syncAll(cancel <-chan struct{}, in *fuse.InHeader) fuse.Status {
 	if user := s.userOf(&in.Caller); user != 0 && int(user) != os.Getuid() {
 		return fuse.EACCES
 	}
 	ctx := s.begin(cancel, in)
 	defer ctx.end()
-	return s.status(s.sync(ctx))
+	if !s.hard {
+		return s.status(s.sync(ctx))
+	}
+	saving, stop := context.WithCancel(ctx)
+	defer stop()
+	go func() {
+		defer stop()
+		hooks.Mount(s.client).AwaitStall(saving)
+	}()
+	err := s.caches.DrainDeferred(saving)
+	if err == nil {
+		err = s.backend.Sync(saving)
+	}
+	if proto.KindOf(err) == proto.Interrupted && ctx.Err() == nil {
+		return fuse.Status(unix.EINPROGRESS)
+	}
+	return s.status(cmp.Or(err, s.marker.losses.takeAll()))
 }
 
 // umount(8) probes its target with stat and statfs. If both succeed, it takes the type for plain

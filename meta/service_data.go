@@ -91,6 +91,9 @@ func (s *dataService) GetChunkLocation(ctx context.Context, r *request, req *pb.
 	if err == nil && len(reply.Chunks) > 0 {
 		if c, live := s.store.Chunk(proto.ChunkID(reply.Chunks[0].Chunk)); live {
 			s.chains.Check(c)
+			if reply.Chunks[0].Index == req.First {
+				reply.Chunks[0].Lost = s.chains.ConfirmLost(ctx, c)
+			}
 		}
 	}
 	reply.Grants = r.Grants

@@ -64,7 +64,7 @@ func TestWhatARemountMayChange(t *testing.T) {
 		}
 	}
 	for _, bad := range []string{"io-timeout=4m", "soft", "write-buffer=1GiB", "subtype=x", "fsname=x", "debug", "fd=3", "inode32", "sync"} {
-		if _, err := overlay("none", "remount,"+bad); err == nil || !strings.Contains(err.Error(), strings.Split(bad, "=")[0]) && bad != "soft" {
+		if _, err := overlay("none", "remount,"+bad); err == nil || !strings.Contains(err.Error(), strings.Split(bad, "=")[0]) && !strings.Contains(err.Error(), "hard is true") {
 			t.Errorf("%s: %v", bad, err)
 		}
 	}
@@ -109,6 +109,30 @@ func TestWithoutNamespace(t *testing.T) {
 	for _, args := range []string{"m -N 7 a b", "m a -N7 b", "m a b --namespace 7", "m --namespace=7 a b"} {
 		if got := withoutNamespace(strings.Fields(args)); !slices.Equal(got, []string{"m", "a", "b"}) {
 			t.Errorf("%s: %q", args, got)
+		}
+	}
+}
+
+func TestAMountIsHardUnlessItAsksForSoft(t *testing.T) {
+	for options, want := range map[string]time.Duration{
+		"rw": forever, "soft": time.Minute, "io-timeout=1m": time.Minute, "io-timeout=5s,hard": forever,
+		"hard,io-timeout=5s": forever, "soft,hard": forever, "hard,soft": time.Minute,
+	} {
+		s, p, err := planned(t, options)
+		if err != nil || s.effectiveIOTimeout() != want || p.options.Hard != (want == forever) {
+			t.Fatalf("%s: %v, %v", options, s.effectiveIOTimeout(), err)
+		}
+		args, _ := s.workerArgs("host", p)
+		_, worker := newCommand(nil)
+		if err := worker.flags.Parse(args); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := worker.plan("host", "dir"); err != nil || worker.effectiveIOTimeout() != want {
+			t.Errorf("%s: its worker has %v, %v", options, worker.effectiveIOTimeout(), err)
+		}
+		call := mountCall{options: &[]string{"remount," + options}, sloppy: new(bool)}
+		if _, err := call.overlay(fusefs.Options{Description: p.options.Description}, "none"); err != nil {
+			t.Errorf("%s: remount: %v", options, err)
 		}
 	}
 }

@@ -50,7 +50,7 @@ Mount options (-o):
                        as in mount(8) and mount.fuse(8)
   relatime, noatime, strictatime
                        when access times are updated (default relatime)
-  hard, soft           wait forever for unreachable servers, or fail after io-timeout
+  hard, soft           wait for unreachable servers without limit (default), or for io-timeout
   sync                 make writes and directory changes durable before the call returns
   dirsync              make directory changes durable before the call returns
   auto_unmount         remove the mount if all its processes are killed

@@ -3,6 +3,9 @@ package main
 import (
 	"cmp"
 	"context"
+	"maps"
+	"slices"
+	"strconv"
 
 	"github.com/spf13/pflag"
 
@@ -48,6 +51,9 @@ func (m *mountCall) overlay(running fusefs.Options, source string) (fusefs.Optio
 		return fusefs.Options{}, err
 	}
 	before := s.values()
+	if s.isHard() { // as when mounting, a time-out alone asks for soft
+		s.flags.Lookup("hard").Changed, s.flags.Lookup("io-timeout").Changed = false, false
+	}
 	wanted := fusefs.Options{FSName: running.FSName, Subtype: running.Subtype, Debug: started.Debug, LocalLocks: started.LocalLocks,
 		NoLeases: started.NoLeases, DirSync: started.DirSync, NoShortCircuit: started.NoShortCircuit, CacheNewFiles: started.CacheNewFiles,
 		CacheInPlace: started.CacheInPlace, Inode32: started.Inode32, StrictDirect: started.StrictDirect, IDMap: started.IDMap, NoIDMap: started.NoIDMap,
@@ -63,8 +69,9 @@ func (m *mountCall) overlay(running fusefs.Options, source string) (fusefs.Optio
 			return fusefs.Options{}, err
 		}
 	}
-	for name, value := range s.values() {
-		if before[name] != value {
+	after := s.values()
+	for _, name := range slices.Sorted(maps.Keys(after)) {
+		if before[name] != after[name] {
 			return fusefs.Options{}, fixed(name, before[name])
 		}
 	}
@@ -121,5 +128,8 @@ func ofSuperblock(name string) bool {
 func (s *settings) values() map[string]string {
 	values := map[string]string{"auto_unmount": map[bool]string{false: "off", true: "on"}[s.autoUnmount]}
 	s.mountOptions(func(f *pflag.Flag) { values[f.Name] = f.Value.String() })
+	if values["hard"] = strconv.FormatBool(s.isHard()); s.isHard() {
+		delete(values, "io-timeout")
+	}
 	return values
 }

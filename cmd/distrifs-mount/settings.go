@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"strconv"
 	"strings"
 	"time"
 
@@ -68,9 +69,9 @@ func newSettings(flags *pflag.FlagSet) *settings {
 		restart:     flags.Bool("restart", false, "switch the live mount at MOUNTPOINT, the only argument, to the installed program"),
 		options:     flags.StringArrayP("options", "o", nil, "comma-separated mount `options`; may be repeated"),
 		sloppy:      flags.BoolP("sloppy", "s", false, "ignore unknown mount options"),
-		hard:        flags.Bool("hard", false, "wait forever for unreachable servers; overrides --io-timeout"),
+		hard:        flags.Bool("hard", true, "wait for unreachable servers without limit; off if only --io-timeout is given"),
 		dialTimeout: flags.Duration("dial-timeout", 10*time.Second, "how long to wait for the master when mounting"),
-		ioTimeout:   flags.Duration("io-timeout", time.Minute, "how long an operation waits for unreachable servers before it fails"),
+		ioTimeout:   flags.Duration("io-timeout", time.Minute, "make the mount soft: fail an operation after it has waited so long for unreachable servers"),
 		readAhead:   cli.SizeFlag(flags, "read-ahead", 8<<20, "maximum read-ahead per open file"),
 		writeBuffer: cli.SizeFlag(flags, "write-buffer", 64<<20, "maximum written data not yet acknowledged by all replicas"),
 		memoryLimit: cli.SizeFlag(flags, "memory-limit", 0, "memory to size the buffers for; 0 takes the cgroup's limit"),
@@ -102,8 +103,13 @@ func (p *absolutePath) Set(text string) (err error) {
 // forever is the I/O time-out of a hard mount.
 const forever = 100 * 365 * 24 * time.Hour
 
+// isHard is true unless soft was asked for, or a time-out without hard.
+func (s *settings) isHard() bool {
+	return *s.hard && (s.flags.Changed("hard") || !s.flags.Changed("io-timeout"))
+}
+
 func (s *settings) effectiveIOTimeout() time.Duration {
-	if *s.hard {
+	if s.isHard() {
 		return forever
 	}
 	return *s.ioTimeout
@@ -138,8 +144,7 @@ func (s *settings) setOption(name, value string) (known bool, err error) {
 		if value != "" {
 			return true, errors.New(name + " takes no value")
 		}
-		*s.hard = name == "hard"
-		return true, nil
+		return true, s.flags.Set("hard", strconv.FormatBool(name == "hard"))
 	}
 	s.mountOptions(func(f *pflag.Flag) {
 		if f.Name == name && value != "" {
@@ -202,9 +207,8 @@ func (s *settings) describe(source string, opts *fusefs.Options) string {
 		value := f.Value.String()
 		switch {
 		case f.Name == "hard":
-			if *s.hard {
-				list = append(list, "hard")
-			}
+			list = append(list, map[bool]string{true: "hard", false: "soft"}[s.isHard()])
+		case f.Name == "io-timeout" && s.isHard(): // it has no effect
 		case f.Name == "pprof" && value == "false", f.Name == "memory-limit" && *s.memoryLimit == 0,
 			strings.HasSuffix(f.Name, "-limit") && value == "0", f.Name == "cache-size" && s.cacheDir.path == "":
 			// off, and not worth listing
@@ -236,6 +240,7 @@ func (s *settings) plan(from, mountpoint string) (p plan, err error) {
 	if p.options.AsyncClose && p.options.NoLeases {
 		return plan{}, cli.Usagef("async-close needs leases, so it cannot be combined with no-leases")
 	}
+	p.options.Hard = s.isHard()
 	p.options.DirSync = p.options.DirSync || p.options.Sync
 	if p.options.MemoryLimit, err = s.effectiveMemoryLimit(); err != nil {
 		return plan{}, err

@@ -35,6 +35,7 @@ func newUmountHelper(name string) *cobra.Command {
 		Args: cli.Args(1, 1),
 		Long: `The umount(8) helper for DistriFS. It flushes all written data to the chunkservers' disks
 and then unmounts. If that takes long, it says so; an interrupt leaves the mount in place.
+If the servers of a hard mount store nothing for 25 s, it continues as with -l, and fails.
 With -l or -f it does not wait: the mount process flushes the remaining data after the last
 program has stopped using the mount. Users other than root can unmount their own mounts,
 but cannot use -f or -r.`,
@@ -84,6 +85,10 @@ func (u *umountCall) run(ctx context.Context, names []string) error {
 	}
 	if err != nil {
 		return fmt.Errorf("unmount %s: %w", mountpoint, err)
+	}
+	if errors.Is(unsaved, unix.EINPROGRESS) {
+		return fmt.Errorf("%s was unmounted, but the servers have not stored all changes; its process "+
+			"saves them when they answer, so keep this host running", mountpoint)
 	}
 	awaitExit()
 	if unsaved != nil {

@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"os"
 	"runtime"
+	"sync/atomic"
 	"time"
 
 	"github.com/spf13/pflag"
@@ -140,7 +141,11 @@ func (w *worker) run(ctx context.Context) error {
 	if w.keeper.Serve(serving, w.mount.HandOver) {
 		return nil
 	}
-	err = w.end(server, c)
+	stalled := w.boundShutdown(ctx, c)
+	if err = w.end(server, c); stalled() {
+		err = fmt.Errorf("%s was unmounted, but some written data could not be flushed: the servers saved nothing for %v "+
+			"after the mount was told to stop; 'umount -l' would have waited for them", server.Mountpoint(), hooks.StallTime)
+	}
 	w.keeper.End(err)
 	return err
 }
@@ -253,6 +258,21 @@ func (w *worker) end(server *fusefs.Server, c *client.Client) error {
 		return fmt.Errorf("%s was unmounted, but some written data could not be flushed: %w", server.Mountpoint(), err)
 	}
 	return nil
+}
+
+// boundShutdown makes a hard mount give up on silent servers once it has been told to stop. One that was
+// only unmounted waits for them, as does one that another program keeps. The result tells whether it has
+// given up.
+func (w *worker) boundShutdown(ctx context.Context, c *client.Client) (stalled func() bool) {
+	var gaveUp atomic.Bool
+	if w.isHard() && os.Getenv(keeperVariable) != "" {
+		go func() { // until the process ends
+			w.keeper.AwaitStop(ctx)
+			gaveUp.Store(hooks.Mount(c).AwaitStall(context.Background()))
+			hooks.Mount(c).Abort()
+		}()
+	}
+	return gaveUp.Load
 }
 
 // unmountWait is how long the kernel gets to end the connection after an unmount.

@@ -233,6 +233,14 @@ func (w *Worker) End(result error) {
 	w.enter(w.generation, ended)
 }
 
+// AwaitStop returns when Stop has been called or ctx has ended.
+func (w *Worker) AwaitStop(ctx context.Context) {
+	defer context.AfterFunc(ctx, w.ring)()
+	for seen := w.bell.Load(); ctx.Err() == nil && w.stop.Load() == 0; seen = w.bell.Load() {
+		w.awaitRing(seen)
+	}
+}
+
 // KeeperPID returns the process that called Start or its stand-in, or 0.
 func (m *Mount) KeeperPID() int {
 	pid, _ := m.holder(keeperByte)

@@ -12,7 +12,7 @@ func TestUnreachableFileDoesNotStallOthers(t *testing.T) {
 	cluster.NeedsProgram(t, "fio")
 	t.Parallel()
 	c := cluster.Start(t, cluster.Options{Chunkservers: 1, Memory: true})
-	m := c.Mount("--hard", "--write-buffer", "8MiB")
+	m := c.Mount("--write-buffer", "8MiB")
 	c.Shell(m.Path, "for f in read written; do dd if=/dev/zero of=$f bs=1M count=16 conv=fsync; done")
 	c.Chunkservers[0].Kill()
 	c.AddChunkserver()

@@ -10,12 +10,12 @@ import (
 )
 
 // A call that waits for servers which do not answer ends with the signal that ends its
-// process, whatever it waits for: nobody has to wait for --io-timeout, and nothing is
+// process, whatever it waits for, and nothing is
 // answered that is not known.
 func TestSignalsEndBlockedCalls(t *testing.T) { // L11
 	t.Parallel()
 	c := cluster.Start(t, cluster.Options{ChunkSize: 1 << 20})
-	m := c.Mount("--hard", "-o", "no-leases")
+	m := c.Mount("-o", "no-leases")
 	signals := []syscall.Signal{syscall.SIGINT, syscall.SIGKILL}
 	c.Shell(m.Path, "mkdir dir")
 	for _, sig := range signals { // through no mount, so that no page is cached

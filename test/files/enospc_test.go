@@ -15,15 +15,15 @@ import (
 	"github.com/distrifs/distrifs/test/internal/expect"
 )
 
-// smallDisks mounts a cluster with one chunkserver for each set of tmpfs options. Its io-timeout
-// outlasts the test, so an ENOSPC cannot come from giving up.
+// smallDisks mounts a cluster with one chunkserver for each set of tmpfs options. The mount is
+// hard, so an ENOSPC cannot come from giving up.
 func smallDisks(t *testing.T, options ...string) string {
 	t.Helper()
 	c := cluster.Start(t, cluster.Options{Chunkservers: len(options), DiskBytes: 16 << 20})
 	for i, p := range c.Chunkservers {
 		expect.NoError(t, unix.Mount("", p.Dir, "", unix.MS_REMOUNT, options[i]))
 	}
-	return c.Mount("-o", "io-timeout=1h").Path
+	return c.Mount().Path
 }
 
 func wantENOSPC(t *testing.T, err error) {

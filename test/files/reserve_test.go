@@ -25,7 +25,7 @@ const (
 func smallCluster(t *testing.T, o cluster.Options) (*cluster.Cluster, *cluster.Mount) {
 	o.DiskBytes, o.ChunkSize = 32<<20, 4<<20
 	c := cluster.Start(t, o)
-	m := c.Mount("-o", "io-timeout=1h")
+	m := c.Mount()
 	awaitStatfs(t, m.Path, "all disks", func(st unix.Statfs_t) bool { return st.Blocks*uint64(st.Bsize) >= 32<<20 })
 	return c, m
 }

@@ -165,7 +165,7 @@ func init() {
 }
 
 func TestUnmountAfterACrashNeedsNoServerIfAllIsSaved(t *testing.T) {
-	s := newScene(t, "--hard")
+	s := newScene(t)
 	s.Master.Kill()
 	s.a.Crash()
 	s.a.Stop()

@@ -49,7 +49,7 @@ func TestTheMountLeavesTheCallersSessionLast(t *testing.T) {
 func TestUmountNeedsNoServerIfAllIsSaved(t *testing.T) {
 	t.Parallel()
 	s := enter(t, smallCluster(t))
-	s.run(`mount -t distrifs $master $dir -o hard,no-leases; echo saved >$dir/file; sync $dir/file $dir`)
+	s.run(`mount -t distrifs $master $dir -o no-leases; echo saved >$dir/file; sync $dir/file $dir`)
 	s.Master.Pause()
 	defer s.Master.Resume()
 	if out := s.run(`sleep 1.1 # the root's attributes expire
@@ -60,7 +60,7 @@ func TestUmountNeedsNoServerIfAllIsSaved(t *testing.T) {
 
 func TestUmountSaysWhyItWaits(t *testing.T) {
 	s := enter(t, smallCluster(t))
-	s.run(`mount -t distrifs $master $dir -o hard; echo unsynced >$dir/file`)
+	s.run(`mount -t distrifs $master $dir; echo unsynced >$dir/file`)
 	s.Chunkservers[0].Pause()
 	const reason = "waiting until the cluster has stored the changes"
 

@@ -17,6 +17,7 @@ type Location struct {
 	Shared    bool // reflinked, sealed or coded, so a writer must ask for a copy
 	Fresh     bool // assigned to this client, which has not written to it yet
 	Changed   bool // since the backup that the master was restored from, so it must not be used
+	Lost      bool // waiting for it cannot help; valid only in the reply to Map.Refresh
 	Chain     []pipeline.Hop
 	Fence     proto.Fence
 	Coding    *Coding // nil: replicated; otherwise the chunk is shared and durable, and has no chain
@@ -31,8 +32,8 @@ func FromWire(l *pb.ChunkLocation) Location {
 	return Location{
 		Chunk: proto.ChunkID(l.GetChunk()), Version: proto.Version(l.GetVersion()),
 		Committed: l.GetCommitted(), Shared: l.GetShared() || l.GetCoding() != nil, Fresh: l.GetFresh(),
-		Changed: l.GetChanged(),
-		Chain:   hops(l.GetChain()), Fence: proto.Fence(l.GetFence()), Coding: codingFromWire(l.GetCoding()),
+		Changed: l.GetChanged(), Lost: l.GetLost(),
+		Chain: hops(l.GetChain()), Fence: proto.Fence(l.GetFence()), Coding: codingFromWire(l.GetCoding()),
 		ReadToken: proto.ChunkTokenOf(l.GetReadToken()), ChainToken: proto.ChunkTokenOf(l.GetChainToken()),
 	}
 }

@@ -93,8 +93,11 @@ func (m *Manager) Set(ctx context.Context, f File, l fstypes.Lock, wait bool) (f
 		return fstypes.SeenLeased, err
 	}
 	if m.cfg.Table.releasesExclusive(f.Inode(), l) {
-		// Even a killed process must not pass its lock on before its data.
-		if err := f.Commit(context.WithoutCancel(ctx)); err != nil {
+		commit := ctx
+		if l.Mode == fstypes.LockNone { // even a killed process must release its lock, and its data first
+			commit = context.WithoutCancel(ctx)
+		}
+		if err := f.Commit(commit); err != nil {
 			return fstypes.SeenChanged, err
 		}
 	}

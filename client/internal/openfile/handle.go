@@ -251,7 +251,7 @@ func (h *Handle) Close() error {
 		return h.CheckOpen("close")
 	}
 	i := h.ino
-	err := h.lastFlush(context.Background())
+	err := h.lastFlush(i.Background)
 	h.ahead.Close()
 	i.mu.Lock()
 	delete(i.handles, h)

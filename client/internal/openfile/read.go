@@ -262,7 +262,8 @@ func (i *Inode) locate(ctx context.Context, index uint64) (chunkmap.Location, er
 }
 
 // readFrame fills p, which lies within one chunk, from a good replica. It retries with fresh
-// locations until the I/O timeout, unless all replicas are corrupt twice.
+// locations until the I/O timeout, unless all replicas are corrupt twice or the master says that
+// the chunk is lost.
 func (i *Inode) readFrame(ctx context.Context, p []byte, off int64) error {
 	index, at := uint64(off/i.chunkSize), off%i.chunkSize
 	budget := retry.Start(ctx, i.IOTimeout)
@@ -302,9 +303,8 @@ func (i *Inode) readFrame(ctx context.Context, p []byte, off int64) error {
 			return wire.Interrupted(ctx, "read")
 		}
 		subject := proto.Ref{Inode: i.id, Chunk: loc.Chunk}
-		allCorrupt := func() error { return subject.Wrap(proto.IO, "read", "no good replica is left", last) }
-		if corruptRounds > 1 {
-			return allCorrupt()
+		if corruptRounds > 1 || fresh.Lost && fresh.Chunk == loc.Chunk {
+			return subject.Wrap(proto.IO, "read", "no good replica is left", last)
 		}
 		if !loc.Committed && !committing { // the master repairs only committed chunks
 			committing = true
@@ -312,9 +312,6 @@ func (i *Inode) readFrame(ctx context.Context, p []byte, off int64) error {
 		}
 		i.Chunks.Drop(i.id, index, loc)
 		if i.pauseRead(budget, loc) != nil {
-			if corruptRounds > 0 && ctx.Err() == nil && proto.KindOf(last) == proto.NoReplica { // the master has hidden them
-				return allCorrupt()
-			}
 			return budget.Exhausted("read", subject, last)
 		}
 		if fresh, err = i.Chunks.Refresh(budget.Context(), i.id, index); err != nil {

@@ -10,6 +10,7 @@ import (
 	"github.com/distrifs/distrifs/client/internal/retry"
 	"github.com/distrifs/distrifs/client/internal/unsynced"
 	"github.com/distrifs/distrifs/client/internal/window"
+	"github.com/distrifs/distrifs/client/internal/wire"
 	"github.com/distrifs/distrifs/internal/blockset"
 	"github.com/distrifs/distrifs/internal/invariant"
 	"github.com/distrifs/distrifs/pipeline"
@@ -289,7 +290,8 @@ func (st *stream) takeCachedChunk() {
 // assignChunk gets the stream a chunk. It releases the mutex meanwhile.
 func (st *stream) assignChunk() {
 	i := st.ino
-	count, ctx := i.chunksToAssign(st.index), st.beginRecovery().Context()
+	count, recovery := i.chunksToAssign(st.index), st.beginRecovery()
+	ctx := recovery.Context()
 	err := i.wait(ctx, "write", func() bool { return !i.emptying })
 	var loc chunkmap.Location
 	if err == nil {
@@ -303,11 +305,15 @@ func (st *stream) assignChunk() {
 		i.assigning--
 		i.broadcast()
 	}
-	if err != nil {
-		st.giveUp(err)
-		return
+	again := false
+	if wire.Transient(err) {
+		i.unlocked(func() { again = recovery.Pause() == nil })
 	}
-	st.useChunk(loc)
+	if err == nil {
+		st.useChunk(loc)
+	} else if !again {
+		st.giveUp(err)
+	}
 }
 
 // chunksToAssign returns how many chunks to ask for from index on. The number grows while a writer

@@ -320,19 +320,20 @@ func (t *Table) SyncClosed(ctx context.Context) error {
 
 // CloseAll closes the handles that the application left open, and returns the first error. Later
 // syncs of closed files wait only briefly for a cluster that is down.
-func (t *Table) CloseAll() (failed error) {
+func (t *Table) CloseAll() error {
 	t.closing.Store(true)
 	var open []*Handle
 	t.acquireAll(func(i *Inode) bool {
 		open = slices.AppendSeq(open, maps.Keys(i.handles))
 		return false
 	})
-	for _, h := range open {
+	errs := make([]error, len(open))
+	syncx.Each(open, max(len(open), 1), func(k int, h *Handle) { // a dead chain holds up no other file
 		if err := h.Close(); proto.KindOf(err) != proto.BadHandle {
-			failed = cmp.Or(failed, err)
+			errs[k] = err
 		}
-	}
-	return failed
+	})
+	return cmp.Or(errs...)
 }
 
 // CommitPeriodically commits the files that have been dirty for a whole interval, until the
@@ -365,3 +366,10 @@ func (t *Table) commitDue() {
 
 // DirtyBytes returns how much of the write buffer is in use.
 func (t *Table) DirtyBytes() int64 { return t.dirty.Used() }
+
+// Unsaved measures what is left to save: the dirty bytes, the files and the unsynced chunks.
+func (t *Table) Unsaved() []int64 {
+	t.mu.RLock()
+	defer t.mu.RUnlock()
+	return []int64{t.dirty.Used(), int64(len(t.inodes)), int64(t.unsynced.Len())}
+}

@@ -51,6 +51,7 @@ type Client[File, Change any] struct {
 	Files    *openfile.Table
 
 	Start         func()
+	Abort         func()
 	Connect       func(ctx context.Context, master string) error
 	Claim         func(node string, lost func(error))
 	InheritRoot   func(proto.InodeID, *pb.Export)

@@ -63,6 +63,13 @@ func New(limit int, sync func(context.Context, Chunk) error, log *slog.Logger) *
 	return t
 }
 
+// Len returns the number of chunks.
+func (t *Table) Len() int {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.count
+}
+
 func (f *file) search(id proto.ChunkID) (int, bool) {
 	return slices.BinarySearchFunc(f.chunks, id, func(c Chunk, id proto.ChunkID) int { return cmp.Compare(c.Chunk, id) })
 }

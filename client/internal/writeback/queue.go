@@ -167,6 +167,13 @@ func (q *Queue) Drain(ctx context.Context) error {
 	return q.await(ctx, q.last(), durable)
 }
 
+// Len returns the number of operations that are not known to be durable.
+func (q *Queue) Len() int {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return len(q.pending)
+}
+
 // Sync is Drain limited by the I/O timeout.
 func (q *Queue) Sync(ctx context.Context) error {
 	budget := retry.Start(ctx, q.timeout)

@@ -28,7 +28,9 @@ const (
 	// stopAfter is how long an unmounted filesystem may take to end by itself. A copy of the mount in
 	// another namespace would keep it for ever.
 	stopAfter = 2 * time.Second
-	keepLoss  = time.Hour
+	// saveWait is how long an outage may hold up the end of a pod. The worker goes on saving afterwards.
+	saveWait = 30 * time.Second
+	keepLoss = time.Hour
 )
 
 // spec is what a peer needs, besides the descriptors, to start a worker.
@@ -236,8 +238,10 @@ func (p *Peer) Settings(device string) (options []string, claim string) {
 	return options, claim
 }
 
-// Finish waits until the mounts that were at path have saved their data. It reports a failure once.
+// Finish waits until the mounts that were at path have saved their data, or for saveWait. It reports a
+// failure once.
 func (p *Peer) Finish(ctx context.Context, path string) error {
+	outage := time.After(saveWait)
 	for _, m := range p.list() {
 		if m.Path != path {
 			continue
@@ -246,6 +250,9 @@ func (p *Peer) Finish(ctx context.Context, path string) error {
 		defer stop.Stop()
 		select {
 		case <-m.ended:
+		case <-outage:
+			p.cfg.Log.Warn("an unmounted volume has unsaved data; keep this node running until the servers answer", "path", path)
+			return p.takeLoss(path)
 		case <-ctx.Done():
 			return proto.E(proto.Busy, "unmount", path, "its data is still being saved")
 		}

@@ -126,7 +126,8 @@ func (s *Service) mount(ctx context.Context, id, path string, capability *csi.Vo
 
 var escape = strings.NewReplacer(`\`, `\\`, `,`, `\,`, `"`, `\"`).Replace
 
-// NodeUnstageVolume returns when all that was written is on the chunkservers' disks.
+// NodeUnstageVolume returns when all that was written is on the chunkservers' disks, unless an outage
+// prevents that.
 func (s *Service) NodeUnstageVolume(ctx context.Context, req *csi.NodeUnstageVolumeRequest) (*csi.NodeUnstageVolumeResponse, error) {
 	if err := checkPaths(req.VolumeId, req.StagingTargetPath); err != nil {
 		return nil, err

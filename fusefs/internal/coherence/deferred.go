@@ -3,6 +3,7 @@ package coherence
 import (
 	"context"
 	"slices"
+	"time"
 
 	"github.com/distrifs/distrifs/internal/syncx"
 )
@@ -28,7 +29,7 @@ const (
 // AllNodes selects the write-backs of all files.
 const AllNodes = 0
 
-// serveWriteBack serves a WRITE of mapped pages.
+// serveWriteBack serves a WRITE of mapped pages. prepare may outlive the request.
 func (s *Tracker) serveWriteBack(ctx *Request, h *Handle, w *write, prepare, finish func() error) error {
 	hurry, size := make(chan struct{}, 1), int64(max(len(w.data), maxDeferredBytes/maxDeferred))
 	if s.deferrable.Add(size) <= maxDeferredBytes && ctx.Defer != nil {
@@ -59,34 +60,33 @@ func (s *Tracker) serveWriteBack(ctx *Request, h *Handle, w *write, prepare, fin
 		}
 		return s.writeBack(ctx.Context, h, r, finish)
 	}
-	if err := prepare(); err != nil {
-		end()
-		return err
-	}
 	if !owned && s.nodes.isRevoked(w.node) {
 		syncx.Notify(hurry)
 	}
-	return s.writeBackOrDefer(ctx, h, r, earlier, hurry, finish, end)
+	return s.writeBackOrDefer(ctx, h, r, earlier, hurry, prepare, finish, end)
 }
 
 // writeBackOrDefer writes pages back in a goroutine that can outlive their request, and calls end.
-func (s *Tracker) writeBackOrDefer(ctx *Request, h *Handle, r *pageRequest, earlier []*write, hurry <-chan struct{}, finish func() error, end func()) error {
+func (s *Tracker) writeBackOrDefer(ctx *Request, h *Handle, r *pageRequest, earlier []*write, hurry <-chan struct{}, prepare, finish func() error, end func()) error {
 	w, result := r.write, make(chan error, 1)
 	w.data = slices.Clone(w.data)
 	var done func() // set before the write-back is deferred
 	go func() {
+		err := prepare()
 		awaitFully(earlier)
 		if w.lease == 0 {
 			slots := s.nodes.acquiringSlots(r.pages)
 			slots <- struct{}{}
 			defer func() { <-slots }()
 		}
-		err := s.writeBack(context.Background(), h, r, func() error {
-			if s.nodes.keepRequest(r) {
-				return finish()
-			}
-			return nil
-		})
+		if err == nil {
+			err = s.writeBack(context.Background(), h, r, func() error {
+				if s.nodes.keepRequest(r) {
+					return finish()
+				}
+				return nil
+			})
+		}
 		if !s.nodes.keepRequest(r) {
 			s.noteFailure(r, err)
 			done()
@@ -95,10 +95,15 @@ func (s *Tracker) writeBackOrDefer(ctx *Request, h *Handle, r *pageRequest, earl
 		result <- err
 	}()
 	s.kernel.WillBlock(ctx.Number)
+	var overdue <-chan time.Time
+	if s.deferAfter > 0 {
+		overdue = time.After(s.deferAfter)
+	}
 	select {
 	case err := <-result:
 		return err
 	case <-hurry:
+	case <-overdue:
 	}
 	if done = ctx.Defer(); s.nodes.deferWrite(r) {
 		return nil
@@ -170,7 +175,7 @@ func (s *Tracker) AwaitDeferred(ctx *Request, node uint64) {
 	}
 }
 
-// DrainDeferred waits for all deferred write-backs, once no more requests are read.
+// DrainDeferred waits for all write-backs that have been deferred so far.
 func (s *Tracker) DrainDeferred(ctx context.Context) error {
 	return await(ctx, s.deferredOf(AllNodes))
 }

@@ -56,7 +56,7 @@ func TestRequestsFollowADeferredWriteBack(t *testing.T) { // G3
 		"write":        func(f *fixture) { f.writeBy(9, 1, "w", 0, 0) },
 		"direct write": func(f *fixture) { f.writeBy(9, 1, "w", fuse.WRITE_LOCKOWNER, 0) },
 		"truncation":   func(f *fixture) { f.truncate(9, 1) },
-		"unlock":       func(f *fixture) { f.want("unlock", f.Unlocking(f.request(9), false), 0) },
+		"unlock":       func(f *fixture) { f.want("unlock", f.Unlocking(f.request(9), false, true), 0) },
 		"handover":     func(f *fixture) { f.want("drain", f.DrainDeferred(f.t.Context()), 0) },
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -35,8 +35,12 @@ func (s *Tracker) Locked(ctx *Request, h *Handle, seen client.Seen) {
 
 // Unlocking precedes the release of a lock, and writes back the stores that other clients may
 // need; see mappings.go. For a shared lock that is limited to files known to be mapped, so that
-// readers keep their pages.
-func (s *Tracker) Unlocking(ctx *Request, exclusive bool) error {
+// readers keep their pages. final says that the lock goes even if this fails.
+func (s *Tracker) Unlocking(ctx *Request, exclusive, final bool) error {
+	saving := ctx.Context
+	if final { // even a killed process must not pass its lock on before its stores
+		saving = context.WithoutCancel(saving)
+	}
 	var nodes []uint64
 	s.nodes.mu.Lock()
 	for node := range s.nodes.unowned {
@@ -52,8 +56,7 @@ func (s *Tracker) Unlocking(ctx *Request, exclusive bool) error {
 	s.nodes.mu.Unlock()
 	for node, at := range buffered {
 		s.kernel.WillBlock(ctx.Number)
-		// Even a killed process must not pass its lock on before its stores.
-		if err := s.leases.WriteBack(context.WithoutCancel(ctx.Context), s.Inode(node)); err != nil {
+		if err := s.leases.WriteBack(saving, s.Inode(node)); err != nil {
 			return err
 		}
 		s.nodes.with(node, func(*nodeState) {

@@ -72,6 +72,10 @@ type Config struct {
 	CacheInPlace   bool // likewise
 	WeakExpiry     bool // entry notifications act only on positive dentries; see dirlock.go
 	FragileCounts  bool // other inodes can cancel a short count; see shortread.go
+
+	// DeferAfter, unless 0, defers a write-back that has waited so long. No signal ends the kernel's wait
+	// for it in munmap, close or exit.
+	DeferAfter time.Duration
 }
 
 // Tracker records what the kernel caches, and orders replies against invalidations. Handlers call
@@ -88,6 +92,7 @@ type Tracker struct {
 	expires, noDirectMmap, bypassNewFiles   bool
 	weakExpiry, fragileCounts, cacheInPlace bool
 	readWindow                              int64 // see SetReadWindow
+	deferAfter                              time.Duration
 
 	nodes       nodeTable
 	pending     pendingReplies
@@ -110,9 +115,10 @@ func New(cfg Config) *Tracker {
 		expires: cfg.ExpiresEntries && !cfg.WeakExpiry, noDirectMmap: cfg.NoDirectMmap, bypassNewFiles: cfg.BypassNewFiles,
 		// Without FUSE_EXPIRE_ONLY, notifying a real name would detach mounts. Such kernels always lock.
 		weakExpiry: cfg.ExpiresEntries && cfg.WeakExpiry, fragileCounts: cfg.FragileCounts, cacheInPlace: cfg.CacheInPlace,
-		nodes:   newNodeTable(cfg.Threads),
-		pending: pendingReplies{byThread: map[uint32]*reply{}},
-		decoys:  decoyTable{byNode: map[uint64]decoy{}},
+		deferAfter: cfg.DeferAfter,
+		nodes:      newNodeTable(cfg.Threads),
+		pending:    pendingReplies{byThread: map[uint32]*reply{}},
+		decoys:     decoyTable{byNode: map[uint64]decoy{}},
 	}
 	s.bases.MayOverflow = cfg.MayOverflow
 	s.notifier = newNotifier(s.dropAll)

@@ -30,6 +30,7 @@ type Device struct {
 	log      *slog.Logger
 	metrics  *instruments
 	observer Observer // may be nil
+	judge    Judge    // may be nil
 	arrivals arrivals
 	watchdog *watchdog.Watchdog
 	gate     gate
@@ -49,6 +50,8 @@ type Device struct {
 	blocked []*reader // in a handler that waits
 	parked  []*reader
 	closed  bool
+
+	sweepArmed bool // see stalls.go
 }
 
 const (
@@ -193,7 +196,7 @@ func (d *Device) markBlocked(r *reader) {
 	if r.isBlocked = true; r.number != 0 {
 		r.track()
 	}
-	if d.closed {
+	if d.armSweep(); d.closed {
 		go d.interrupt(r.number)
 	}
 	if len(r.parts[1]) == 0 { // the buffer holds no part of the request

@@ -12,6 +12,7 @@
 // # Invariants
 //
 //   - A waiting handler never keeps other requests from being read.
+//   - A request is answered while its handler still runs only if the Judge says so (stalls.go).
 //   - A WRITE's data belongs to the reader unless the handler calls TakeBuffer.
 //   - The kernel copies the start of each request into the succession.Store, so a successor finds every
 //     request that is unanswered, whenever this process is killed (succession.go).

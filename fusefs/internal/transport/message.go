@@ -46,10 +46,14 @@ const (
 	opRead        = 15 // fuse_opcode
 	opWrite       = 16
 	opRelease     = 18
+	opFsync       = 20
 	opGetXattr    = 22
 	opListXattr   = 23
+	opFlush       = 25
 	opInit        = 26
 	opReleaseDir  = 29
+	opFsyncDir    = 30
+	opSetLk       = 32
 	opSetLkw      = 33
 	opInterrupt   = 36
 	opIoctl       = 39

@@ -41,13 +41,20 @@ func (o Op) String() string {
 	return cmp.Or(opNames[o], "other")
 }
 
-// Blocked is a request that has had to wait. Only its Waits change.
+// Blocked is a request that has had to wait. Of what others may read, only its Waits change.
 type Blocked struct {
 	Request
+	Kind   Kind
+	Size   int    // of a READ or WRITE
 	Name   string // of the entry in Node that it is about, if any
 	Offset uint64 // of a READ
 	Began  time.Time
 	Waits  waits.Log
+
+	Process uint32 // for the Judge to note
+
+	number  uint64
+	verdict Verdict // set by the sweep, under Device.mu
 }
 
 // IsRead reports whether the request is a READ.
@@ -79,7 +86,7 @@ func (r *reader) track() *Blocked {
 	if b := r.tracked.Load(); b != nil {
 		return b
 	}
-	b := &Blocked{Request: r.request.header(), Began: time.Now()}
+	b := &Blocked{Request: r.request.header(), Kind: r.request.kind(), Size: r.request.dataSize(), Began: time.Now(), number: r.number}
 	if at, named := nameOffsets[b.Op]; named && len(r.request) > headerEnd+at {
 		name, _, _ := bytes.Cut(r.request[headerEnd+at:], []byte{0})
 		b.Name = string(name)

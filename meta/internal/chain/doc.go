@@ -18,6 +18,7 @@
 //   - A change that may lose acknowledged bytes raises the age of the version.
 //   - A replica that may be damaged or old becomes authoritative only by the rules of doubt.go.
 //   - A replica that may be from an image of its disk serves only after a comparison (verify.go).
+//   - No client is told that a chunk is lost while a chunkserver may return with it (lost.go).
 //   - The space of deleted data is reclaimed before a writer is told that chunkservers are full.
 //
 // # Locks and blocking

@@ -61,7 +61,7 @@ func (m *Manager) RecoverLength(ctx context.Context, ino proto.InodeID) (known b
 	case answered:
 		recovery.Size = c.Index*m.chunkSize + length
 	case m.isLost(h):
-		if slices.ContainsFunc(h.Members, func(x registry.Member) bool { return !x.Connected }) {
+		if slices.ContainsFunc(h.Members, mayReturn) {
 			return false, nil
 		}
 		m.cfg.Log.ErrorContext(event.Says("inode {inode} may lack the end that a dead client wrote"),

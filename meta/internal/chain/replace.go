@@ -153,13 +153,12 @@ func (m *Manager) recoverChain(ctx context.Context, c state.Chunk, f failure, ou
 	if err == nil && (!outdated || slices.Contains(m.Health(c).Readable(), false)) {
 		c, err = m.replaceOrReclaim(ctx, c, f)
 	}
-	mayReturn := func(x registry.Member) bool { return !x.Connected && !x.Leaving }
 	switch {
 	case proto.KindOf(err) != proto.IO:
 	case f.unwritten && !c.Committed:
 		err = m.discard(c, "has no replicas")
 	case slices.ContainsFunc(m.cfg.Nodes.Members(c), mayReturn):
-		// IO would make the client drop accepted writes; its io-timeout decides how long to wait.
+		// IO would make the client drop accepted writes; it decides how long to wait.
 		err = unavailable("every chunkserver that may have a replica is down")
 	}
 	return c, err

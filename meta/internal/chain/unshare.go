@@ -62,6 +62,9 @@ func (m *Manager) copyOnWrite(ctx context.Context, by state.Cred, ino proto.Inod
 	if shared.Changed {
 		return ErrChanged
 	}
+	if m.ConfirmLost(ctx, shared) {
+		return proto.E(proto.IO, "", command.Subject(shared), "no good replica is left; see 'distrifs fsck'")
+	}
 	if m.fencing.has(id) && !shared.Coded() { // each holder would copy a replica that may differ from the others
 		if err := m.fenceShared(ctx, shared); err != nil {
 			return err
