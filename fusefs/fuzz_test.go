@@ -29,7 +29,7 @@ func FuzzOptions(f *testing.F) {
 				t.Fatalf("%q brings in %q", list, handed)
 			}
 		}
-		if o.NoSuid != (o.flags()&unix.MS_NOSUID != 0) || o.ReadOnly != (o.flags()&unix.MS_RDONLY != 0) {
+		if o.Suid != (o.flags()&unix.MS_NOSUID == 0) || o.ReadOnly != (o.flags()&unix.MS_RDONLY != 0) {
 			t.Fatalf("%+v has flags %#x", o, o.flags())
 		}
 	})

@@ -367,7 +367,7 @@ func TestKernelSeekdir(t *testing.T) {
 
 func TestKernelOptions(t *testing.T) {
 	isRoot := os.Geteuid() == 0 // others get no set-id bits nor devices, and may not ask for read-ahead
-	s := serving(t, "ro,noexec,noatime,nodev,fsname=host:9420:/a b,subtype=sub")
+	s := serving(t, "ro,noexec,noatime,suid,fsname=host:9420:/a b,subtype=sub")
 	wantErrno(t, "write to a read-only mount", os.WriteFile(s.join("a"), nil, 0o644), unix.EROFS)
 	entry, ok, err := mounts.At(s.path)
 	noError(t, err)

@@ -26,7 +26,7 @@ func (o *Options) flags() uintptr {
 		set  bool
 		flag uintptr
 	}{
-		{o.ReadOnly, unix.MS_RDONLY}, {o.NoExec, unix.MS_NOEXEC}, {o.NoSuid, unix.MS_NOSUID}, {o.NoDev, unix.MS_NODEV},
+		{o.ReadOnly, unix.MS_RDONLY}, {o.NoExec, unix.MS_NOEXEC}, {!o.Suid, unix.MS_NOSUID}, {!o.Dev, unix.MS_NODEV},
 		{o.NoAtime, unix.MS_NOATIME}, {o.StrictAtime, unix.MS_STRICTATIME}, {!o.NoAtime && !o.StrictAtime, unix.MS_RELATIME},
 		{o.NoDirAtime, unix.MS_NODIRATIME}, {o.NoSymFollow, unix.MS_NOSYMFOLLOW}, {o.Sync, unix.MS_SYNCHRONOUS}, {o.LazyTime, unix.MS_LAZYTIME},
 	} {

@@ -19,8 +19,8 @@ type Options struct {
 	NoAtime     bool // reads do not move access times; default: as relatime
 	StrictAtime bool // each read does
 	NoExec      bool
-	NoSuid      bool // ignore set-id bits; always so unless mounted by root
-	NoDev       bool // refuse device files; likewise
+	Suid        bool // honour set-ID bits and file capabilities, whichever host has set them; needs root
+	Dev         bool // open device files; likewise
 	AllowOther  bool // open to all users, when not mounted by root
 	LocalLocks  bool // locks are valid within this mount alone: faster, and other mounts see none
 	NoLeases    bool // caches are kept for 1 s, data from close to open; applied by the caller when it dials
@@ -151,8 +151,8 @@ var wordOptions = map[string]func(*Options){
 	"relatime":    func(o *Options) { o.NoAtime, o.StrictAtime = false, false },
 	"strictatime": func(o *Options) { o.NoAtime, o.StrictAtime = false, true },
 	"noexec":      func(o *Options) { o.NoExec = true }, "exec": func(o *Options) { o.NoExec = false },
-	"nosuid": func(o *Options) { o.NoSuid = true }, "suid": func(o *Options) { o.NoSuid = false },
-	"nodev": func(o *Options) { o.NoDev = true }, "dev": func(o *Options) { o.NoDev = false },
+	"nosuid": func(o *Options) { o.Suid = false }, "suid": func(o *Options) { o.Suid = true },
+	"nodev": func(o *Options) { o.Dev = false }, "dev": func(o *Options) { o.Dev = true },
 	"sync": func(o *Options) { o.Sync = true }, "async": func(o *Options) { o.Sync = false },
 	"nodiratime": func(o *Options) { o.NoDirAtime = true }, "diratime": func(o *Options) { o.NoDirAtime = false },
 	"lazytime": func(o *Options) { o.LazyTime = true }, "nolazytime": func(o *Options) { o.LazyTime = false },
@@ -181,7 +181,7 @@ func (o *Options) distrust() {
 	o.distrustIDs()
 }
 
-func (o *Options) distrustIDs() { o.NoSuid, o.NoDev = true, true }
+func (o *Options) distrustIDs() { o.Suid, o.Dev = false, false }
 
 // ofMount tells the options that mount(8) and systemd act upon, or that need no action.
 func ofMount(name string) bool {

@@ -18,7 +18,7 @@ func TestOptions(t *testing.T) {
 	if err := o.Parse(list, nil); err != nil {
 		t.Fatal(err)
 	}
-	want := Options{ReadOnly: true, NoSuid: true, NoDev: true, NoExec: true, NoAtime: true, AllowOther: true, LocalLocks: true, Debug: true, FSName: "a,b", Subtype: "x"}
+	want := Options{ReadOnly: true, NoExec: true, NoAtime: true, AllowOther: true, LocalLocks: true, Debug: true, FSName: "a,b", Subtype: "x"}
 	if o != want {
 		t.Errorf("%+v", o)
 	}
@@ -28,7 +28,7 @@ func TestOptions(t *testing.T) {
 	if got, want := o.helperOptions(), `fsname=a\,b,subtype=x,max_read=1048576,default_permissions,allow_other,ro,noatime,noexec`; got != want {
 		t.Errorf("helper options %s", got)
 	}
-	if got := new(Options).flags(); got != unix.MS_RELATIME {
+	if got := new(Options).flags(); got != unix.MS_RELATIME|unix.MS_NOSUID|unix.MS_NODEV {
 		t.Errorf("default flags %#x", got)
 	}
 	for _, bad := range []string{"sync=1", "fsname", "fsname=", "ro=1", "nonsense", "ro,RW", "context"} { // L14
@@ -51,10 +51,10 @@ func TestTheLaterOptionCounts(t *testing.T) {
 			Context: "u:r:t:s0:c1,c2", ReadOnly: true, FSContext: "a", DefContext: "b", RootContext: "c", FSName: `"x`,
 		},
 
-		"users":                 {NoExec: true, NoSuid: true, NoDev: true},
-		"user=bob,exec":         {NoSuid: true, NoDev: true},
-		"owner,suid":            {NoDev: true},
-		"nosuid,nodev,suid,dev": {},
+		"suid,dev,users":        {NoExec: true},
+		"user=bob,exec":         {},
+		"owner,suid":            {Suid: true},
+		"nosuid,nodev,suid,dev": {Suid: true, Dev: true},
 	} {
 		var o Options
 		if err := o.Parse(list, nil); err != nil || o != want {
@@ -87,7 +87,7 @@ func TestFlagsOfTheKernelsTable(t *testing.T) {
 91 25 0:58 / /mnt/a\040b ro,nosuid,noatime - fuse.other host:9420:/x\134y ro,allow_other
 `
 	got := mounts.Parse(table)
-	for i, flags := range []Options{{}, {ReadOnly: true, NoSuid: true, NoAtime: true}} {
+	for i, flags := range []Options{{Suid: true, Dev: true}, {ReadOnly: true, Dev: true, NoAtime: true}} {
 		var o Options
 		if o.setFlags(&got[i]); o != flags {
 			t.Errorf("flags of %s: %+v", got[i].Path, o)

@@ -41,7 +41,7 @@ func Running(dir string) (Options, error) {
 func (o *Options) setFlags(m *mounts.Mount) {
 	has := func(flag string) bool { return slices.Contains(m.Flags, flag) }
 	o.ReadOnly = has("ro") || slices.Contains(m.Super, "ro")
-	o.NoExec, o.NoSuid, o.NoDev = has("noexec"), has("nosuid"), has("nodev")
+	o.NoExec, o.Suid, o.Dev = has("noexec"), !has("nosuid"), !has("nodev")
 	o.NoAtime, o.NoDirAtime, o.NoSymFollow = has("noatime"), has("nodiratime"), has("nosymfollow")
 	o.Sync, o.LazyTime = slices.Contains(m.Super, "sync"), slices.Contains(m.Super, "lazytime")
 	o.StrictAtime = !o.NoAtime && !has("relatime")

@@ -111,8 +111,13 @@ mount -o remount,ro /mnt/distrifs`,
 }
 
 func (m *mountCall) run(ctx context.Context, names []string) error {
+	command, _ := callingMount()
+	trust := command.trust(names[0], names[1])
 	if *m.namespace != "" {
-		return inNamespace(*m.namespace, os.Args)
+		return inNamespace(*m.namespace, slices.Insert(slices.Clone(os.Args), 1, "-o", trust))
+	}
+	if trust != "" {
+		*m.options = slices.Insert(*m.options, 0, trust)
 	}
 	done := "mounted on"
 	how := m.mount

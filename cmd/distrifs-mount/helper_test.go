@@ -44,22 +44,22 @@ func TestOwnFlagsAsOptions(t *testing.T) {
 }
 
 func TestWhatARemountMayChange(t *testing.T) {
-	_, p, err := planned(t, "io-timeout=5m,hard,nosuid,fsname=name")
+	_, p, err := planned(t, "io-timeout=5m,hard,suid,fsname=name")
 	if err != nil {
 		t.Fatal(err)
 	}
-	running := fusefs.Options{FSName: "name", Subtype: "distrifs", NoSuid: true, Description: p.options.Description}
+	running := fusefs.Options{FSName: "name", Subtype: "distrifs", Suid: true, Description: p.options.Description}
 	overlay := func(source string, options ...string) (fusefs.Options, error) {
 		sloppy := false
 		call := mountCall{options: &options, sloppy: &sloppy}
 		return call.overlay(running, source)
 	}
 	got, err := overlay("host:1:/a,b", "rw,nosuid,user_id=0,group_id=0,max_read=1048576,default_permissions,allow_other", "remount,ro,noatime,io-timeout=300s,hard,fsname=name")
-	if err != nil || !got.ReadOnly || !got.NoAtime || !got.NoSuid {
+	if err != nil || !got.ReadOnly || !got.NoAtime || got.Suid {
 		t.Errorf("%+v, %v", got, err)
 	}
 	for _, source := range []string{"none", "name"} {
-		if got, err := overlay(source, "remount"); err != nil || got.NoSuid {
+		if got, err := overlay(source, "remount"); err != nil || !got.Suid || got.Dev {
 			t.Errorf("from %s: %+v, %v", source, got, err)
 		}
 	}

@@ -18,6 +18,7 @@ func main() {
 	if helper := helperOf(os.Args[0]); helper != nil {
 		os.Exit(runHelper(helper))
 	}
+	os.Args = append(os.Args[:1:1], withoutFuseDefaults(os.Args[1:])...)
 	cmd, _ := newCommand(os.Args[1:])
 	cli.Main(cmd)
 }
@@ -36,9 +37,9 @@ A mount survives a crash of the process that serves it. 'distrifs-mount --restar
 switches it to the program that is now installed, while programs keep their files and locks.
 
 Root needs no other software; other users need fusermount3 from the fuse3 package. A mount
-made by root is accessible to all users and honours setuid bits and device files by
-default. A mount made by another user does not honour them, and needs user_allow_other in
-/etc/fuse.conf to be accessible to others. Permissions are always checked.
+made by root is accessible to all users; another user's needs user_allow_other in
+/etc/fuse.conf for that. Permissions are always checked. Set-ID bits and device files have
+no effect, unless root mounts with -o suid,dev.
 
 To unmount, run umount (or fusermount3 -u), or send SIGTERM or SIGINT. Buffered writes are
 flushed first. A background mount logs to syslog or the journal, unless --log-file is set.

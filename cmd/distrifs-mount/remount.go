@@ -33,8 +33,8 @@ func (m *mountCall) remount(_ context.Context, source, mountpoint string) error 
 }
 
 // overlay gives what the mount is to become. The kernel's flags that the call does not
-// name get their defaults: mount(8) names all that are to stay. What else it does not
-// name stays as it is; the error says what of that was to be changed.
+// name get their defaults: mount(8) names all that are to stay, except suid and dev. What
+// else it does not name stays as it is; the error says what of that was to be changed.
 func (m *mountCall) overlay(running fusefs.Options, source string) (fusefs.Options, error) {
 	_, s := newCommand(nil)
 	*s.sloppy = *m.sloppy
@@ -57,7 +57,7 @@ func (m *mountCall) overlay(running fusefs.Options, source string) (fusefs.Optio
 	wanted := fusefs.Options{FSName: running.FSName, Subtype: running.Subtype, Debug: started.Debug, LocalLocks: started.LocalLocks,
 		NoLeases: started.NoLeases, DirSync: started.DirSync, NoShortCircuit: started.NoShortCircuit, CacheNewFiles: started.CacheNewFiles,
 		CacheInPlace: started.CacheInPlace, Inode32: started.Inode32, StrictDirect: started.StrictDirect, IDMap: started.IDMap, NoIDMap: started.NoIDMap,
-		AsyncClose: started.AsyncClose}
+		AsyncClose: started.AsyncClose, Suid: running.Suid, Dev: running.Dev}
 	for _, list := range *m.options {
 		err := wanted.Parse(list, func(name, value string) (bool, error) {
 			if ofSuperblock(name) {

@@ -105,7 +105,7 @@ func TestSetIDsAndDevices(t *testing.T) {
 	s := enter(t, cluster.Start(t, cluster.Options{}))
 	// whoami runs the set-uid copy of id as nobody.
 	const whoami = `setpriv --reuid 65534 --regid 65534 --clear-groups $dir/id -u`
-	s.run(`mount -t distrifs $master $dir
+	s.run(`mount -t distrifs $master $dir -o suid,dev
 		cp $(command -v id) $dir/id; chmod 4755 $dir/id
 		mknod $dir/null c 1 3; chmod 666 $dir/null
 		test "$(` + whoami + `)" = 0; echo gone >$dir/null
@@ -118,4 +118,49 @@ func TestSetIDsAndDevices(t *testing.T) {
 		mount -t distrifs $master $dir -o users,suid
 		! $dir/id 2>/dev/null; ! cat $dir/null 2>/dev/null
 		umount $dir`)
+}
+
+func TestSuidAndDevOnlyWhenAskedFor(t *testing.T) {
+	t.Parallel()
+	s := enter(t, smallCluster(t))
+	s.run(`PATH=$work/installed/bin:$PATH
+		has() { local got=$(findmnt -no VFS-OPTIONS $dir | grep -Eo 'nosuid|nodev' | xargs); [ "$got" = "$1" ] || { echo "line $BASH_LINENO: $got"; exit 1; }; }
+		gives() { has "$1"; umount $dir; }
+		fstab() { echo "$1 $dir/ $2 $3" >$work/fstab; }
+		export LIBMOUNT_FSTAB=$work/fstab
+		distrifs-mount $master $dir; gives "nosuid nodev"
+		distrifs-mount $master $dir -o dev,suid; gives ""
+		mount -t distrifs $master $dir -o defaults; has "nosuid nodev"
+		mount -o remount,ro $dir; has "nosuid nodev"
+		mount -o remount,suid $dir; has nodev
+		mount -o remount,rw $dir; gives nodev
+		mount -vt distrifs -odev,suid,nosuid $master $dir; gives nosuid
+
+		fstab $master distrifs defaults
+		mount $dir; has "nosuid nodev"
+		mount -o remount,ro $dir; gives "nosuid nodev"
+		mount --options=suid $dir; gives nodev
+		fstab $master distrifs defaults,suid,dev
+		mount -a; has ""
+		mount -o remount,ro $dir; gives ""
+		mount -o nodev --target $dir; gives nodev
+		mount -t distrifs $master $dir; gives "nosuid nodev" # it does not read fstab
+
+		[ -x /sbin/mount.fuse ] || exit 0
+		fstab $work/installed/bin/distrifs-mount#$master fuse defaults
+		mount $dir; gives "nosuid nodev"
+		mount -o dev $dir; gives nosuid
+		fstab $work/installed/bin/distrifs-mount#$master fuse suid
+		mount $dir; gives nodev
+		mount.fuse distrifs-mount#$master $dir; gives "nosuid nodev"
+		mount.fuse distrifs-mount#$master $dir -o suid; gives nodev`)
+}
+
+func TestAnImmutableDirectoryCanBeMountedOn(t *testing.T) {
+	t.Parallel()
+	s := enter(t, smallCluster(t))
+	s.run(`mount -t tmpfs none $dir; dir=$dir/bare; mkdir $dir
+		chattr +i $dir || exit 0 # tmpfs has the flag from Linux 6.0
+		mount -t distrifs $master $dir; echo text >$dir/file; umount $dir
+		if touch $dir/file; then exit 1; fi`)
 }

@@ -103,7 +103,7 @@ func sides(t *testing.T, o cluster.Options) (c *cluster.Cluster, a, b string) {
 	o.ChunkSize, o.Memory = chunkSize, true
 	c = cluster.Start(t, o)
 	// What a mount gives up before it counts as hanging can shrink.
-	options := []string{"-o", "noatime", "--io-timeout", (patience / 4).String()}
+	options := []string{"-o", "noatime,suid,dev", "--io-timeout", (patience / 4).String()}
 	a = c.Mount(options...).Path
 	if mounts() == 1 {
 		return c, a, a

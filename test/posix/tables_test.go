@@ -37,7 +37,7 @@ func TestCalls(t *testing.T) {
 	folders := []struct{ name, path string }{{"tmpfs", localFolder(t, c)}}
 	if !*localOnly {
 		c = cluster.Start(t, cluster.Options{Memory: true})
-		mount := c.Mount().Path
+		mount := c.Mount("-o", "dev").Path
 		folders = append(folders, struct{ name, path string }{"mount", mount})
 		if !kernels.FUSEIDMaps.Missing(t, "the ID-mapped mount") {
 			c.Shell(mount, "mkdir -m 755 mapped")

@@ -20,7 +20,7 @@ func TestSnapshotRunsNoPrivilegedProgram(t *testing.T) {
 	cluster.NeedsRoot(t, "to make set-ID programs")
 	cluster.NeedsProgram(t, "setfattr")
 	c := newScene(t, cluster.Options{Chunkservers: 1})
-	m := c.Mount()
+	m := c.Mount("-o", "suid,dev")
 	const modes = `modes() (cd $1; stat -c '%n %a' suid sgid; getfattr -e hex -n security.capability cap)
 `
 	want := c.Shell(m.Path, users+modes+`mkdir v; cd v; for f in suid sgid cap plain; do cp /usr/bin/id $f; done; mknod -m 666 zero c 1 5
@@ -28,7 +28,7 @@ func TestSnapshotRunsNoPrivilegedProgram(t *testing.T) {
 		test $(user './suid -u') = 0; user 'head -c1 zero' >/dev/null; modes .`)
 	c.Tool("snapshot", "create", ":/v", "s").Must()
 	c.Shell(m.Path+"/v", "rm suid cap zero; chmod 755 sgid")
-	single := c.NewMount()
+	single := c.NewMount("-o", "suid,dev")
 	single.Args[len(single.Args)-2] += ":/v/.snapshots/s"
 	single.Launch()
 	single.WaitReady()

@@ -21,7 +21,8 @@ import (
 
 const fsType = "fuse.distrifs"
 
-// defaultOptions come before a volume's own, which therefore win. Any pod may have made the files.
+// defaultOptions come before a volume's own, which therefore win. They repeat the mount's defaults,
+// because suits compares them with those of mounts that 0.5.0 has made.
 var defaultOptions = []string{"nosuid", "nodev"}
 
 // isOf reports whether a mount shows a volume. The masters in its source may be outdated.
