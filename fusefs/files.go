@@ -199,7 +199,7 @@ func (s *fileSystem) Write(cancel <-chan struct{}, in *fuse.WriteIn, data []byte
 // afterWrite makes a write as durable as its flags require.
 func (s *fileSystem) afterWrite(ctx context.Context, h *fileHandle, in *fuse.WriteIn) error {
 	s.marker.wrote(h)
-	through := s.strictDirect && in.Flags&unix.O_DIRECT != 0 || s.writeThrough.Load()
+	through := in.Flags&unix.O_DIRECT != 0 || s.writeThrough.Load()
 	if in.Flags&unix.O_SYNC == 0 && !through {
 		return nil
 	}

@@ -67,16 +67,15 @@ type fileSystem struct {
 
 // settings come from the options, the export and the kernel.
 type settings struct {
-	description  string
-	rootSquash   bool
-	localLocks   bool
-	syncMount    bool
-	inode32      bool
-	liveNumbers  bool // see inodenumbers.go
-	strictDirect bool
-	asyncClose   bool
-	hard         bool
-	aclVerdicts  bool // the kernel says whether setting an ACL clears the set-group-ID bit
+	description string
+	rootSquash  bool
+	localLocks  bool
+	syncMount   bool
+	inode32     bool
+	liveNumbers bool // see inodenumbers.go
+	asyncClose  bool
+	hard        bool
+	aclVerdicts bool // the kernel says whether setting an ACL clears the set-group-ID bit
 }
 
 // threads inspects calling threads; see package procfs.

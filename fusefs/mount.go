@@ -83,7 +83,7 @@ func newServer(b backend.Backend, newThreads func(*slog.Logger) procfs.Threads, 
 	fs.client = opts.client
 	fs.settings = settings{
 		description: opts.Description, rootSquash: opts.rootSquash, localLocks: opts.LocalLocks,
-		syncMount: opts.Sync, inode32: opts.Inode32, strictDirect: opts.StrictDirect, asyncClose: opts.AsyncClose, hard: opts.Hard,
+		syncMount: opts.Sync, inode32: opts.Inode32, asyncClose: opts.AsyncClose, hard: opts.Hard,
 		liveNumbers: fs.root.Snapshot() != 0,
 	}
 	fs.limits.Set(limit.Amounts{limit.Read: opts.ReadLimit, limit.Write: opts.WriteLimit, limit.Calls: opts.OpsLimit})

@@ -46,9 +46,6 @@ type Options struct {
 	// database. It is the option cache-shared=in-place; see docs/CACHING.md.
 	CacheInPlace bool
 
-	// StrictDirect makes an O_DIRECT write return only when every replica has its data.
-	StrictDirect bool
-
 	// Hard says that the client waits for servers without limit, so that an unmount must not.
 	Hard bool
 
@@ -167,7 +164,7 @@ var wordOptions = map[string]func(*Options){
 	"dirsync":             func(o *Options) { o.DirSync = true },
 	"cache-new-files":     func(o *Options) { o.CacheNewFiles = true },
 	"async-close":         func(o *Options) { o.AsyncClose = true },
-	"strict-direct":       func(o *Options) { o.StrictDirect = true },
+	"strict-direct":       func(o *Options) {}, // is always so
 	"no-short-circuit":    func(o *Options) { o.NoShortCircuit = true },
 	"default_permissions": func(o *Options) {}, // is always so
 	"debug":               func(o *Options) { o.Debug = true },

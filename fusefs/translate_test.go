@@ -358,7 +358,7 @@ func TestSyncOfASingleWrite(t *testing.T) {
 	}
 }
 
-func TestStrictDirectWriteReportsItsOwnFailure(t *testing.T) {
+func TestDirectWriteReportsItsOwnFailure(t *testing.T) {
 	f := newFixture(t)
 	node, fh := f.create("a", unix.O_RDWR|unix.O_DIRECT)
 	write := func(flags uint32) fuse.Status {
@@ -366,9 +366,7 @@ func TestStrictDirectWriteReportsItsOwnFailure(t *testing.T) {
 		_, status := f.Write(nil, &fuse.WriteIn{InHeader: fuse.InHeader{NodeId: node}, Fh: fh, Flags: flags}, []byte("x"))
 		return status
 	}
-	f.want("a direct write by default", write(unix.O_DIRECT), 0)
-	f.strictDirect = true
-	f.want("a strict direct write", write(unix.O_DIRECT), syscall.ENOSPC)
+	f.want("a direct write", write(unix.O_DIRECT), syscall.ENOSPC)
 	f.want("a write after fcntl cleared O_DIRECT", write(0), 0)
 }
 

@@ -66,7 +66,6 @@ Mount options (-o):
   cache-shared=in-place
                        use the page cache for databases that another mount writes (default: never)
   async-close          close does not wait for the servers; fsync reports errors
-  strict-direct        an O_DIRECT write returns only when every replica has it
   credentials=DIR      the credentials for a secure cluster, from 'distrifs join'
   fsname=NAME, subtype=NAME
                        source and type shown in the mount table

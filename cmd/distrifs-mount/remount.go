@@ -56,7 +56,7 @@ func (m *mountCall) overlay(running fusefs.Options, source string) (fusefs.Optio
 	}
 	wanted := fusefs.Options{FSName: running.FSName, Subtype: running.Subtype, Debug: started.Debug, LocalLocks: started.LocalLocks,
 		NoLeases: started.NoLeases, DirSync: started.DirSync, NoShortCircuit: started.NoShortCircuit, CacheNewFiles: started.CacheNewFiles,
-		CacheInPlace: started.CacheInPlace, Inode32: started.Inode32, StrictDirect: started.StrictDirect, IDMap: started.IDMap, NoIDMap: started.NoIDMap,
+		CacheInPlace: started.CacheInPlace, Inode32: started.Inode32, IDMap: started.IDMap, NoIDMap: started.NoIDMap,
 		AsyncClose: started.AsyncClose, Suid: running.Suid, Dev: running.Dev}
 	for _, list := range *m.options {
 		err := wanted.Parse(list, func(name, value string) (bool, error) {
@@ -100,8 +100,6 @@ func (m *mountCall) overlay(running fusefs.Options, source string) (fusefs.Optio
 		return fusefs.Options{}, fixed("cache-shared", map[bool]string{false: "never", true: "in-place"}[started.CacheInPlace])
 	case wanted.AsyncClose != started.AsyncClose:
 		return fusefs.Options{}, fixed("async-close", "off")
-	case wanted.StrictDirect != started.StrictDirect:
-		return fusefs.Options{}, fixed("strict-direct", "off")
 	case wanted.LocalLocks != started.LocalLocks:
 		return fusefs.Options{}, fixed("local_locks", "off")
 	case source != mounted && source != running.FSName && source != "none":

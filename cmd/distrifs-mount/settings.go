@@ -197,9 +197,6 @@ func (s *settings) describe(source string, opts *fusefs.Options) string {
 	if opts.AsyncClose {
 		list = append(list, "async-close")
 	}
-	if opts.StrictDirect {
-		list = append(list, "strict-direct")
-	}
 	if opts.NoShortCircuit {
 		list = append(list, "no-short-circuit")
 	}

@@ -294,7 +294,7 @@ func TestCostOfReadingAFileThatChanges(t *testing.T) {
 	})
 }
 
-func TestCostOfAStrictDirectWrite(t *testing.T) {
+func TestCostOfADirectWrite(t *testing.T) {
 	run(t, func(t *testing.T, c *cluster) {
 		a := c.mount()
 		writeFile(t, a, "/f", noise(0, chunkSize))

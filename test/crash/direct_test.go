@@ -13,13 +13,13 @@ import (
 	"github.com/distrifs/distrifs/test/internal/expect"
 )
 
-// A strict O_DIRECT write survives its mount, whether it overwrites, extends or starts a chunk.
-func TestStrictDirectWritesOutliveTheMount(t *testing.T) {
+// An O_DIRECT write survives its mount, whether it overwrites, extends or starts a chunk.
+func TestDirectWritesOutliveTheMount(t *testing.T) {
 	testsize.Timers(t)
 	t.Parallel()
 	const chunk = 1 << 20
 	c := cluster.Start(t, cluster.Options{ChunkSize: chunk, MasterArgs: []string{"--lease-time", "1s"}})
-	m := c.Mount("-o", "strict-direct")
+	m := c.Mount()
 	c.Shell(m.Path, "head -c 8192 /dev/zero | tee overwritten >extended; fallocate -l 2M allocated; sync *")
 	block := bytes.Repeat([]byte{7}, 4096)
 	offsets := map[string]int64{"overwritten": 4096, "extended": 8192, "allocated": chunk, "new": 0}

@@ -32,7 +32,7 @@ func TestMountAndUmountByType(t *testing.T) {
 func TestFstab(t *testing.T) {
 	t.Parallel()
 	s := enter(t, cluster.Start(t, cluster.Options{}))
-	fstab := s.Master.Address + "  " + s.dir + "  distrifs  defaults,_netdev,nofail,x-systemd.requires=network-online.target,io-timeout=30s,comment=ours  0  0\n"
+	fstab := s.Master.Address + "  " + s.dir + "  distrifs  defaults,_netdev,nofail,x-systemd.requires=network-online.target,io-timeout=30s,strict-direct,comment=ours  0  0\n"
 	expect.NoError(t, os.WriteFile(filepath.Join(s.Dir, "fstab"), []byte(fstab), 0o644))
 	s.run(`mount -a -T $work/fstab
 		echo hello >$dir/file

@@ -7,9 +7,6 @@ import (
 	"github.com/distrifs/distrifs/internal/auth"
 )
 
-// strictDirect is the mount option with which an O_DIRECT write waits for the replicas.
-const strictDirect = "strict-direct"
-
 // cacheShared is the mount option that keeps the page cache beside a remote writer.
 const cacheShared = "cache-shared=in-place"
 

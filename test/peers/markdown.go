@@ -142,11 +142,7 @@ func (r *results) rowsOf(w *workload.Workload) (rows, labels []string) {
 	if !w.In(workload.DirectWrite) {
 		return []string{w.Name}, []string{w.Name}
 	}
-	rows, labels = []string{w.Name}, []string{w.Name + " †"}
-	if r.has(strictRow(w.Name)) {
-		rows, labels = append(rows, strictRow(w.Name)), append(labels, "… with `"+strictDirect+"`")
-	}
-	return rows, labels
+	return []string{w.Name}, []string{w.Name + " †"}
 }
 
 // syncWorkload is the row beside which the table says which systems sync.
@@ -210,8 +206,7 @@ func (r *results) directNote() string {
 	if len(r.measured(workload.DirectWrite)) == 0 {
 		return ""
 	}
-	return wrap("† DistriFS, MooseFS and GlusterFS buffer `O_DIRECT` writes in the client; CephFS does not. With `-o "+strictDirect+
-		"`, a DistriFS write returns only when the replicas have it; that row's ratio is to the best peer of the row above.", "")
+	return wrap("† MooseFS and GlusterFS buffer `O_DIRECT` writes in the client; DistriFS and CephFS wait for the replicas.", "")
 }
 
 func (r *results) failureNote() string {
@@ -219,7 +214,7 @@ func (r *results) failureNote() string {
 	for _, system := range r.Systems {
 		var failures []string
 		for _, w := range allWorkloads(workload.Config{}) {
-			for _, row := range []string{w.Name, strictRow(w.Name), cacheSharedRow(w.Name)} {
+			for _, row := range []string{w.Name, cacheSharedRow(w.Name)} {
 				c, reason := r.cell(system.Name, row), "an error"
 				if c.stale == c.failed {
 					reason = workload.ErrStale.Error()

@@ -22,9 +22,6 @@ type task struct {
 }
 
 func (t task) row() string {
-	if t.options == strictDirect {
-		return strictRow(t.Name)
-	}
 	if t.options == cacheShared {
 		return cacheSharedRow(t.Name)
 	}
@@ -33,7 +30,7 @@ func (t task) row() string {
 
 // tasksFor returns what a system runs in a round.
 func tasksFor(s *system, list []*workload.Workload) []task {
-	var plain, strict []task
+	var plain []task
 	for _, w := range list {
 		supported := w.Mounts <= 2 || s.ours
 		if s.external != nil {
@@ -45,16 +42,8 @@ func tasksFor(s *system, list []*workload.Workload) []task {
 		if s.ours && s.baseline == "" && w.Name == workload.SQLiteReader {
 			plain = append(plain, task{w, cacheShared})
 		}
-		if s.ours && w.In(workload.DirectWrite) {
-			strict = append(strict, task{w, strictDirect})
-		}
 	}
-	// The strict tasks follow the other data workloads, so that they meet the same files and caches.
-	end := slices.IndexFunc(plain, func(t task) bool { return !t.In(workload.Data) })
-	if end < 0 {
-		end = len(plain)
-	}
-	return slices.Insert(plain, end, strict...)
+	return plain
 }
 
 // orderOf rotates the systems, so that each meets another part of each round.

@@ -127,11 +127,11 @@ func TestEachRoundStartsWithAnotherSystem(t *testing.T) {
 	}
 }
 
-func TestOnlyDistriFSRunsStrictAndScalingRows(t *testing.T) {
+func TestOnlyDistriFSRunsScalingRows(t *testing.T) {
 	list, _ := workload.Select(workload.All(workload.Config{}), "mixed,append_both")
 	const mixed = "mixed_70_30_4k_direct_4j"
 	for s, want := range map[*system][]string{
-		distrifs(reference, 1, false): {mixed, mixed + "_strict", "append_both", "append_both_8m"},
+		distrifs(reference, 1, false): {mixed, "append_both", "append_both_8m"},
 		moosefs():                     {mixed, "append_both"},
 		{external: []string{"/mnt"}}:  {mixed},
 	} {

@@ -19,12 +19,11 @@ func exampleResults() *results {
 	}}
 	const stale = -1
 	for row, systems := range map[string][][]float64{
-		"seq_write":                   {{1, 900, 800}, {1600}, {100}, {200}},
-		"untar":                       {{1}, {2}, {2}, {3}},
-		"rand_write_4k_direct":        {{800}, {800}, {100}, {50}},
-		"rand_write_4k_direct_strict": {{100}, {100}},
-		"append_both":                 {{300}, {300}, {100}, {900, stale, 900}},
-		"append_both_8m":              {{450}},
+		"seq_write":            {{1, 900, 800}, {1600}, {100}, {200}},
+		"untar":                {{1}, {2}, {2}, {3}},
+		"rand_write_4k_direct": {{800}, {800}, {100}, {50}},
+		"append_both":          {{300}, {300}, {100}, {900, stale, 900}},
+		"append_both_8m":       {{450}},
 	} {
 		for i, rounds := range systems {
 			for round, value := range rounds {
@@ -67,9 +66,7 @@ func TestTables(t *testing.T) {
 	mustContain(t, r.markdown()+r.scalingTable(),
 		"| seq_write | MB/s | 800 | 1,600 | 100 | 200 | 4.00 |", // a median, and our other set-up is no peer
 		"| untar | s | 1.00 | 2.00 | 2.00 | 3.00 | 2.00 |",      // less time is better
-		"| … with `strict-direct` | IOPS | 100 | 100 |  |  | 1.00 |",
 		"| **Geometric mean of the ratios** |  | 4.00 | 4.00 | 0.79 | 0.69 | **4.00** |",
-		"| … with `strict-direct` |  | 2.00 | 2.00 |  |  | **2.00** |",
 		"| append_both | ops/s | 300 | 300 | 100 | failed | 3.00 |",
 		"- two failed append_both (stale or lost data in 1 of 3 rounds).",
 		"| seq_write | 10.0 / 2,000 |",
@@ -82,7 +79,6 @@ func TestSummaries(t *testing.T) {
 	all := published{kindMemory: memory, kindDisk: disk}
 	mustContain(t, all.summary(),
 		"| One client | 3 | 4.00 | 4.00 | 0.79 | 0.69 |",
-		"| One client, with `strict-direct` | 3 | 2.00 | 2.00 |  |  |",
 		"| One client, on disk | 1 | 2.00 | 1.00 | 1.00 | 0.67 |")
 	mustContain(t, unwrapped(memory.productionCost()), "1.41 of its speed in the data workloads, 0.50 in the programs and 1.00 with two")
 }

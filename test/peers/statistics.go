@@ -85,9 +85,7 @@ func (r *results) mean(system string, list []*workload.Workload, withOptions boo
 	var ratios []float64
 	for _, w := range list {
 		row := w.Name
-		if withOptions && w.In(workload.DirectWrite) {
-			row = strictRow(row)
-		} else if withOptions && w.Name == workload.SQLiteReader {
+		if withOptions && w.Name == workload.SQLiteReader {
 			row = cacheSharedRow(row)
 		}
 		if ratio := r.ratio(system, row, w); ratio > 0 {

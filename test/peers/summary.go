@@ -11,12 +11,12 @@ import (
 )
 
 // mean returns a system's mean ratio over some groups of a run, or "" if there is none.
-func (p published) mean(kind, system string, strict bool, groups ...string) string {
+func (p published) mean(kind, system string, groups ...string) string {
 	r := p[kind]
 	if r == nil {
 		return ""
 	}
-	return ratioText(r.mean(system, r.measured(groups...), strict))
+	return ratioText(r.mean(system, r.measured(groups...), false))
 }
 
 // summary returns the table of all runs' means. It needs the run in memory, for its columns.
@@ -26,26 +26,20 @@ func (p published) summary() string {
 	for _, row := range []struct {
 		label, kind string
 		groups      []string
-		strict      bool
 	}{
-		{"Real programs, slower network", kindProgramsDelay, []string{workload.Everyday}, false},
-		{"Real programs", kindPrograms, []string{workload.Everyday}, false},
-		{"One client", kindMemory, singleClient, false},
-		{"One client, with `" + strictDirect + "`", kindMemory, singleClient, true},
-		{"One client, on disk", kindDisk, singleClient, false},
-		{"Two clients", kindMemory, shared, false},
-		{"Two clients, slower network", kindDelay, shared, false},
+		{"Real programs, slower network", kindProgramsDelay, []string{workload.Everyday}},
+		{"Real programs", kindPrograms, []string{workload.Everyday}},
+		{"One client", kindMemory, singleClient},
+		{"One client, on disk", kindDisk, singleClient},
+		{"Two clients", kindMemory, shared},
+		{"Two clients, slower network", kindDelay, shared},
 	} {
 		if p[row.kind] == nil {
 			continue
 		}
 		cells := []string{row.label, fmt.Sprint(len(p[row.kind].measured(row.groups...)))}
 		for _, s := range p[kindMemory].Systems {
-			mean := ""
-			if s.Ours || !row.strict {
-				mean = p.mean(row.kind, s.Name, row.strict, row.groups...)
-			}
-			cells = append(cells, mean)
+			cells = append(cells, p.mean(row.kind, s.Name, row.groups...))
 		}
 		table += tableRow(cells...)
 	}

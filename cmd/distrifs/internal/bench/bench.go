@@ -105,9 +105,6 @@ func benchNotes(list []*workload.Workload) []string {
 	if slices.ContainsFunc(list, func(w *workload.Workload) bool { return w.Cold }) {
 		notes = append(notes, "Cold workloads start without their files in the page cache, but names and attributes stay cached, and the mount keeps its own caches.")
 	}
-	if slices.ContainsFunc(list, func(w *workload.Workload) bool { return w.In(workload.DirectWrite) }) {
-		notes = append(notes, "DistriFS buffers O_DIRECT writes in the client unless it is mounted with -o strict-direct.")
-	}
 	return notes
 }
 
