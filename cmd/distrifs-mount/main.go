@@ -1,7 +1,9 @@
 package main
 
 import (
+	"cmp"
 	"os"
+	"path/filepath"
 
 	"github.com/spf13/cobra"
 
@@ -114,7 +116,12 @@ umount /mnt/distrifs`,
 		if *s.foreground || inBackground() {
 			return s.keep(cmd.Context(), names[0], p)
 		}
-		return background(cmd.Context(), args, p.mountpoint)
+		resolved, _ := filepath.EvalSymlinks(p.mountpoint) // before it leads into the mount
+		if err := background(cmd.Context(), args, p.mountpoint); err != nil {
+			return err
+		}
+		recordNetdev(cmp.Or(resolved, p.mountpoint))
+		return nil
 	}
 	return cmd, s
 }

@@ -164,3 +164,19 @@ func TestAnImmutableDirectoryCanBeMountedOn(t *testing.T) {
 		mount -t distrifs $master $dir; echo text >$dir/file; umount $dir
 		if touch $dir/file; then exit 1; fi`)
 }
+
+func TestAMountByHandIsANetworkMount(t *testing.T) {
+	t.Parallel()
+	s := enter(t, smallCluster(t))
+	s.run(`export LIBMOUNT_UTAB=$work/utab; dir="$dir/a b"; mkdir "$dir"
+		recorded() { findmnt --mtab -no OPTIONS "$dir" | tr , '\n' | grep -E '^(_netdev|x-)' | xargs; }
+		echo "SRC=nas:/ TARGET=/nfs ROOT=/ OPTS=_netdev" | tee $work/others >$work/utab
+		for options in rw _netdev; do
+			mount -t distrifs $master "$dir" -o $options,x-ours; test "$(recorded)" = "_netdev x-ours"
+			umount "$dir"; cmp $work/others $work/utab
+		done
+		for round in 1 2; do
+			$work/installed/bin/distrifs-mount $master "$dir"; test "$(recorded)" = _netdev
+			/sbin/umount.distrifs "$dir"; test $(wc -l <$work/utab) = 2
+		done`)
+}

@@ -44,7 +44,7 @@ func TestMountsOutliveTheirLogin(t *testing.T) {
 		handled = "distrifs type direct foreground up"
 	)
 	h.expect(t, inLogin(1, "mount /mnt/distrifs; distrifs-mount m1 /mnt/direct; "+linger), "")
-	h.expect(t, inLogin(2, "mount -t distrifs -o _netdev m1 /mnt/type; "+up+"; distrifs-mount -f m1 /mnt/foreground >/dev/null 2>&1 & "+linger), "")
+	h.expect(t, inLogin(2, "mount -t distrifs m1 /mnt/type; "+up+"; distrifs-mount -f m1 /mnt/foreground >/dev/null 2>&1 & "+linger), "")
 	h.await(t, "mountpoint /mnt/foreground")
 	h.await(t, "systemctl show -p After mnt-type.mount | grep -w network.target")
 
