@@ -169,6 +169,9 @@ func newTerm(st *store.Store, cfg *Config, p process) (*term, error) {
 	t.members = membership.New(membership.Config{
 		Group: st.Group(), Lead: st.Leadership(), Cluster: cluster.Cluster, Log: cfg.Logger,
 		Address: p.address, Admit: t.admitMaster, AuditEvery: cfg.AuditEvery,
+		Replacing: func(ctx context.Context, previous, joiner uint64) error {
+			return t.security.HandOn(ctx, t.group(), previous, joiner)
+		},
 	})
 	t.buildPeers(cfg, cluster)
 	t.fence, err = fence.Begin(fence.Config{Store: st, Nodes: t.nodes, Now: cfg.Now})

@@ -58,6 +58,7 @@ func replaceMaster(s *stage, f fault) {
 	s.hold(f.hold)
 	s.say("replace %s by %s", spare.Name, old.Name)
 	old.Args = append(old.Args, "--join", s.c.MasterList())
+	s.c.Reenroll(old)
 	s.exchangeMasters(spare, old)
 	s.c.Masters = first
 }

@@ -75,6 +75,15 @@ func (c *Cluster) enroll(name string, role auth.Role) {
 	}
 }
 
+// Reenroll gives a removed master a new identity, because the removal has revoked its own.
+func (c *Cluster) Reenroll(master *Process) {
+	c.t.Helper()
+	if err := os.RemoveAll(master.Credentials); err != nil {
+		c.t.Fatal(err)
+	}
+	c.enroll(master.Name, auth.RoleMaster)
+}
+
 // Join creates an identity and returns the directory of its credentials, for --credentials or
 // client.Options.Credentials. The export may be nil. With the name of a Process, that is where the
 // process looks.

@@ -326,6 +326,7 @@ func (r *filesRun) failOver() {
 func (r *filesRun) join() {
 	r.say("adding a master")
 	expect.NoError(r.t, r.tool("masters", "remove", r.Master.Address), os.RemoveAll(r.Master.Dir))
+	r.Reenroll(r.Master)
 	master, began := r.Master, time.Now()
 	master.Args = []string{"--dir", master.Dir, "--listen", master.Address, "--join", r.Others(nil)[0].Address}
 	longest, err := r.longestCall(func() error {

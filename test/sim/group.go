@@ -46,6 +46,7 @@ type member struct {
 	joins     atomic.Bool // it is started with Join
 	mayRetire atomic.Bool // it has been removed or rolled back
 	retired   atomic.Bool
+	removed   atomic.Bool                 // so its identity is revoked
 	admitted  atomic.Pointer[time.Time]   // when its present disk was first opened; nil: not yet
 	clock     atomic.Pointer[masterClock] // of its latest process
 	ahead     atomic.Int64                // the error of its next process's wall clock

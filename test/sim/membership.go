@@ -4,10 +4,12 @@ import (
 	"context"
 	"fmt"
 	"math/rand/v2"
+	"os"
 	"slices"
 	"sync"
 	"time"
 
+	"github.com/distrifs/distrifs/internal/auth"
 	"github.com/distrifs/distrifs/internal/leader"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
@@ -94,6 +96,11 @@ func (r *round) interruptChange(random *rand.Rand) {
 // join starts a member that is down on an empty disk.
 func (r *round) join(random *rand.Rand, m *member) {
 	r.history.note("%s joins with an empty disk", m.name)
+	if _, err := os.Stat(auth.File(r.dirOf(m.name), auth.RoleMaster)); m.removed.Swap(false) && r.credentials != "" && err == nil {
+		if _, err := r.enroll(r.keys.tools, m.name, auth.RoleMaster, nil); err != nil {
+			r.history.violate(err)
+		}
+	}
 	if coin(random) {
 		r.group.add(m)
 		return
@@ -114,6 +121,7 @@ func (r *round) remove(m *member) error {
 	if err != nil {
 		return fmt.Errorf("remove %s: %w", m.name, err)
 	}
+	m.removed.Store(true)
 	r.group.drop(m)
 	return nil
 }

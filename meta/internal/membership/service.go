@@ -34,7 +34,9 @@ type Config struct {
 	// Address is where this master listens or is advertised. Its host may be unspecified.
 	Address func() string
 	// Admit refuses a joining master whose settings do not fit.
-	Admit      func(*pb.JoinMasterRequest) error
+	Admit func(*pb.JoinMasterRequest) error
+	// Replacing is called before a member is removed in favor of a joining one at its address.
+	Replacing  func(ctx context.Context, previous, joiner uint64) error
 	AuditEvery time.Duration
 }
 
@@ -124,7 +126,7 @@ func (s *Service) admit(ctx context.Context, req *pb.JoinMasterRequest, from wir
 		return err
 	}
 	if previous, taken := at(view, joiner.Address); taken {
-		if err := s.replace(ctx, previous); err != nil {
+		if err := s.replace(ctx, previous, joiner.ID); err != nil {
 			return err
 		}
 	}
@@ -139,13 +141,16 @@ func (s *Service) admit(ctx context.Context, req *pb.JoinMasterRequest, from wir
 }
 
 // replace removes the member whose address a new one has, which is what a wiped master leaves.
-func (s *Service) replace(ctx context.Context, previous consensus.MemberState) error {
+func (s *Service) replace(ctx context.Context, previous consensus.MemberState, joiner uint64) error {
 	view := s.poll(ctx)
 	if ctx.Err() != nil { // the poll was cut short, and the request may be older than that member
 		return ctx.Err()
 	}
 	if view.Find(previous.ID).Reachable {
 		return proto.E(proto.Exists, "", "", fmt.Sprintf("a running master has the address %s; give each its own", previous.Address))
+	}
+	if err := s.cfg.Replacing(ctx, previous.ID, joiner); err != nil {
+		return err
 	}
 	return s.remove(view, previous.Member)
 }

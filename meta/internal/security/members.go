@@ -108,6 +108,18 @@ func (s *Service) followGroup(p *Policy, c *change, g Group) (names []string) {
 	return names
 }
 
+// HandOn keeps the identity of a member that is being replaced valid if its successor uses it too.
+// Otherwise a failover between the removal and the admission would revoke it.
+func (s *Service) HandOn(ctx context.Context, g Group, previous, joiner uint64) error {
+	_, err := s.update(ctx, func(p *Policy, c *change) error {
+		if id := s.keeper.identityOf(p, g, joiner); id != nil && p.members[g.key(previous)] == id.Id {
+			c.delete(g.key(previous))
+		}
+		return nil
+	})
+	return err
+}
+
 // DescribeRemoval says what FollowGroup has done with the identity of a member that has left g.
 // before is the policy from just before the removal.
 func (s *Service) DescribeRemoval(before *Policy, g Group, member uint64) *pb.RemoveMasterReply {
