@@ -268,3 +268,21 @@ func TestUnstagingReportsUnsavedData(t *testing.T) {
 	wantCode(t, "unstaging", h.unstage(id), codes.Internal, "could not be flushed")
 	check(t, h.unstage(id)) // the kubelet's next attempt
 }
+
+func TestUnstagingEndsInAnOutageAndLosesNothing(t *testing.T) {
+	t.Parallel()
+	s := newSite(t)
+	h, _, _ := s.newNode("a")
+	id := s.create(request("one", 8*mib))
+	_, err := h.NodeStageVolume(s.ctx(), &csi.NodeStageVolumeRequest{VolumeId: id, StagingTargetPath: h.staging(id), VolumeCapability: withFlags()})
+	check(t, err)
+	for _, server := range s.Chunkservers {
+		server.Pause()
+	}
+	s.Shell(h.staging(id), "exec >f; printf unsaved")
+	check(t, h.unstage(id))
+	for _, server := range s.Chunkservers {
+		server.Resume()
+	}
+	s.expect(h.publish(id, "next", false), "cat f", "unsaved")
+}
