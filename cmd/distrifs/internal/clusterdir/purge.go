@@ -14,6 +14,7 @@ import (
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/login"
 	"github.com/distrifs/distrifs/internal/disk"
 	"github.com/distrifs/distrifs/internal/mounts"
+	"github.com/distrifs/distrifs/internal/storedbackup"
 )
 
 // The names of the files that a cluster creates. Its directory may hold the user's files as well.
@@ -23,7 +24,8 @@ var (
 	masterFiles = regexp.MustCompile(`^(lock|incoming|audit\.log(\.1)?|(epochs|member|master-\d{20}\.log|checkpoint-\d{20})(\.[a-z]+)?)$`)
 	storeFiles  = regexp.MustCompile(`^((lock|index|boot|origin|scrub|position|starts|restored|probe)(\.tmp)?|superblock\.tmp)$`)
 	chunkDirs   = regexp.MustCompile(`^([0-9a-f]{2}|quarantine)$`)
-	chunkFiles  = regexp.MustCompile(`^chunk-[0-9a-f-]{36}(\.\d+)?$`)
+	chunkFiles  = regexp.MustCompile(`^chunk-[0-9a-f-]{36}(\.\d+|\.version-\d+|\.inode-\d+\.index-\d+\.version-\d+\.bytes-\d+)?$`)
+	backupFiles = regexp.MustCompile(`^(distrifs-[-0-9a-f]{36}-r\d+-[-\w]+\.backup|incoming\.tmp|revocations(\.tmp)?)$`)
 )
 
 // RefuseNameClash keeps a new cluster from taking over a user's file that has the name of one of
@@ -118,7 +120,7 @@ func removeStore(dir string) error {
 			err = errors.Join(err, removeMatching(filepath.Join(dir, entry.Name()), chunkFiles))
 		}
 	}
-	if err := errors.Join(err, removeMatching(dir, storeFiles)); err != nil {
+	if err := errors.Join(err, removeMatching(filepath.Join(dir, storedbackup.Dir), backupFiles), removeMatching(dir, storeFiles)); err != nil {
 		return err
 	}
 	return errors.Join(os.Remove(filepath.Join(dir, "superblock")), removeIfEmpty(dir))

@@ -25,7 +25,10 @@ func TestPurgeRemovesOnlyOurs(t *testing.T) {
 	ours := []string{"cluster.json", "lock", "log/supervisor.log", "log/chunkserver-1.log.1", "master/lock",
 		"master/master-00000000000000000001.log", "chunkserver-0/superblock", "chunkserver-0/boot",
 		"master-1/master-00000000000000000001.log", "log/master-1.log",
-		"chunkserver-0/ab/" + chunk, "chunkserver-0/quarantine/" + chunk + ".7"}
+		"chunkserver-0/ab/" + chunk, "chunkserver-0/quarantine/" + chunk + ".7",
+		"chunkserver-0/quarantine/" + chunk + ".version-2", "chunkserver-0/quarantine/" + chunk + ".inode-5.index-0.version-2.bytes-9",
+		"chunkserver-0/backups/revocations",
+		"chunkserver-0/backups/distrifs-01234567-89ab-4def-8000-000000000000-r0-s1-i9-20260101T000000Z-0a.backup"}
 	for _, foreign := range [][]string{nil, {"precious/file", "log/notes.txt", "log/app.log", "master/thesis.tex",
 		"chunkserver-0/notes", "chunkserver-0/ab/notes", "chunkserver-0/saved/" + chunk,
 		"chunkserver-1/notes", "chunkserver-0.bak/superblock", "chunkserver-7/superblock", "chunkserver-notes",
