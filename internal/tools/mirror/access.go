@@ -101,7 +101,7 @@ func (l *link) closeAfterSnapshot(ctx context.Context, copied *pb.SnapshotEntry,
 			l.Note(fmt.Sprintf("all snapshots of %s are closed to users, because %q cannot be closed by itself there", l.target.Name, v.path))
 		}
 	}
-	if l.reopens {
+	if l.reopens && len(lacking) > 0 { // otherwise a volume may be gone that a failed round has left open
 		if err := l.target.setClosed(ctx, "", false); err != nil {
 			return err
 		}
