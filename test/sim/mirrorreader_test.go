@@ -9,9 +9,10 @@ import (
 
 	"github.com/distrifs/distrifs/client"
 	"github.com/distrifs/distrifs/internal/tools/mirror"
+	"github.com/distrifs/distrifs/proto"
 )
 
-// A reader that waits for a lost chunk goes on at the first change of the file.
+// A reader of a lost chunk gets EIO until it gets the right bytes.
 func TestHealingShowsAReaderNoHole(t *testing.T) {
 	twoSites(t, func(a, b *site) {
 		a.put("file", 0, 4*chunkSize+5000) // the target's chunks are twice as large
@@ -27,7 +28,15 @@ func TestHealingShowsAReaderNoHole(t *testing.T) {
 			go func() {
 				defer func() { done <- struct{}{} }()
 				got := make([]byte, len(want))
-				if n, err := f.ReadAt(got, off); err != nil || !bytes.Equal(got, want) {
+				n, err := f.ReadAt(got, off)
+				if proto.KindOf(err) != proto.IO {
+					t.Errorf("at %d the read of a lost chunk gave %v", off, err)
+				}
+				for end := time.Now().Add(client.DefaultIOTimeout); proto.KindOf(err) == proto.IO && time.Now().Before(end); {
+					time.Sleep(10 * time.Millisecond)
+					n, err = f.ReadAt(got, off)
+				}
+				if err != nil || !bytes.Equal(got, want) {
 					t.Errorf("at %d the reader got %d bytes, %.10q: %v", off, n, got, err)
 				}
 			}()
