@@ -13,10 +13,14 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/distrifs/distrifs/chunk"
+	"github.com/distrifs/distrifs/internal/auth"
 	"github.com/distrifs/distrifs/internal/disk"
 	"github.com/distrifs/distrifs/meta"
 	"github.com/distrifs/distrifs/proto"
 )
+
+// Clients must not find the credentials of a cluster that the machine belongs to.
+func init() { os.Setenv(auth.SearchVariable, os.DevNull) }
 
 // MasterAddress is where the master listens.
 const MasterAddress = "master:9000"
