@@ -327,3 +327,13 @@ func TestDefaultDirectory(t *testing.T) {
 		l.asUser("unshare", "--mount", "bash", "-ec", prepare, bin, user, use, want).Must()
 	}
 }
+
+func TestDownReportsUnsavedData(t *testing.T) {
+	t.Parallel()
+	l := newLocal(t)
+	l.asUser("DISTRIFS_IO_TIMEOUT=1s", cluster.Binary(t, "distrifs"), "up", "--detach", "--dir", l.dir, "--mount", l.mount,
+		l.portFlag(), "--chunkservers", "1", "--no-restart").Must()
+	l.Shell(l.mount, fmt.Sprintf("head -c 1M /dev/urandom >file; kill -KILL %d", l.members()[1].Pid))
+	l.refused([]string{"not cleanly", "could not be flushed"}, "down", "--dir", l.dir)
+	l.must("down", "--dir", l.dir)
+}

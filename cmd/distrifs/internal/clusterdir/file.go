@@ -26,6 +26,7 @@ type File struct {
 	Boot       string         `json:"boot"`                 // of the kernel that the pids belong to
 	Supervisor *proc.Process  `json:"supervisor,omitempty"` // absent when the cluster is down
 	Processes  []proc.Process `json:"processes"`            // in the order they were started
+	StopError  string         `json:"stop_error,omitempty"` // of the supervisor, until 'down' has reported it
 
 	Masters    []Master `json:"masters,omitempty"`     // the group, also while it is down
 	MasterDirs int      `json:"master_dirs,omitempty"` // masters ever created, removed ones included

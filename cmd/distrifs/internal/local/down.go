@@ -106,7 +106,8 @@ func down(dir string, file *clusterdir.File, purge bool) error {
 		return err
 	}
 	defer lock.Close()
-	if err := stopOrphans(dir); err != nil {
+	stopError, err := stopOrphans(dir)
+	if err != nil {
 		return err
 	}
 	switch {
@@ -115,6 +116,8 @@ func down(dir string, file *clusterdir.File, purge bool) error {
 			return err
 		}
 		fmt.Printf("%s: cluster stopped and its data deleted\n", dir)
+	case stopError != "":
+		return fmt.Errorf("%s: cluster stopped, but not cleanly: %s", dir, stopError)
 	case wasUp:
 		fmt.Printf("%s: cluster stopped; its data is kept for the next 'distrifs up'\n", dir)
 	default:
@@ -136,18 +139,20 @@ func stopSupervisor(file *clusterdir.File) error {
 	return file.Supervisor.Stop(supervisorGrace)
 }
 
-// stopOrphans stops what a killed supervisor left running. The caller holds the lock.
-func stopOrphans(dir string) error {
+// stopOrphans stops what a killed supervisor left running, and takes what the last supervisor had to
+// report. The caller holds the lock.
+func stopOrphans(dir string) (stopError string, err error) {
 	file, err := clusterdir.Read(dir)
 	if err != nil {
-		return clusterdir.ExplainMissing(dir, err)
+		return "", clusterdir.ExplainMissing(dir, err)
 	}
 	if err := supervisor.StopOrphans(file); err != nil {
-		return err
+		return "", err
 	}
 	if file.Supervisor != nil { // after a clean stop, the ports may be another cluster's
 		localauth.New(dir, file).Unregister()
 	}
-	file.Supervisor, file.Processes = nil, nil
-	return file.Write(dir)
+	stopError = file.StopError
+	file.Supervisor, file.Processes, file.StopError = nil, nil, ""
+	return stopError, file.Write(dir)
 }

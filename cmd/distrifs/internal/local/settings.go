@@ -59,7 +59,7 @@ func (o *upOptions) prepare() (*clusterdir.File, error) {
 	}
 	self := proc.Process{Role: "supervisor", Pid: os.Getpid(), Address: o.dir}
 	self.Started, _ = proc.StartTime(self.Pid)
-	file.Supervisor, file.Processes = &self, nil
+	file.Supervisor, file.Processes, file.StopError = &self, nil, ""
 	return file, file.Write(o.dir)
 }
 

@@ -10,6 +10,7 @@ import (
 	"os"
 	"os/signal"
 	"slices"
+	"strings"
 	"syscall"
 	"time"
 
@@ -272,13 +273,22 @@ func (s *Supervisor) retire(c *Child) {
 // that in cluster.json.
 func (s *Supervisor) stopCluster() error {
 	var errs []error
+	mounted := slices.DeleteFunc(s.role(proc.RoleMount), func(c *Child) bool { return !c.running() })
 	for _, role := range []string{proc.RoleMount, proc.RoleChunkserver, proc.RoleMaster} {
 		errs = append(errs, s.stop(s.role(role)))
+	}
+	for _, c := range mounted {
+		if !c.clean && !c.killed { // it may have given up data
+			errs = append(errs, fmt.Errorf("%s (log: %s)", strings.Join(c.logTail(1), ""), c.Log))
+		}
 	}
 	for _, c := range s.role(proc.RoleMount) {
 		errs = append(errs, mountpoint.DetachStale(c.Address))
 	}
 	s.file.Supervisor = nil
+	if err := errors.Join(errs...); err != nil {
+		s.file.StopError = err.Error()
+	}
 	errs = append(errs, s.writeFile())
 	return errors.Join(errs...)
 }
