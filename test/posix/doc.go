@@ -13,7 +13,8 @@
 // Steps end at a semicolon. A number before a call is who makes it, uid[:gid[,group]...];
 // without one it is root. Behind "=" stands the answer: an errno, or what the call gives,
 // 0 if that is nothing. A step without one has to succeed. "= A, locally B" is for the few
-// calls in which the mount differs, and docs/POSIX.md has a line for each of them.
+// calls in which the mount differs, and docs/POSIX.md has a line for each of them. So is
+// "= A, mapped B" for an ID-mapped mount, whose caller also sees the plain one.
 //
 //	x{255}      x 255 times; (ab){3} is ababab
 //	\x00 \n     as in Go

@@ -34,12 +34,13 @@ type testCase struct {
 
 // step is one call of a case.
 type step struct {
-	text  string
-	who   user
-	call  string
-	args  []string
-	want  string // "": any success
-	local string // what tmpfs answers
+	text   string
+	who    user
+	call   string
+	args   []string
+	want   string // "": any success
+	local  string // what tmpfs answers
+	mapped string // on the ID-mapped mount, if that differs
 }
 
 // user is on whose behalf a call is made.
@@ -80,6 +81,7 @@ func parseStep(text string) (s step, err error) {
 	words := strings.Fields(text)
 	if at := slices.Index(words, "="); at >= 0 {
 		answer := strings.Join(words[at+1:], " ")
+		answer, s.mapped, _ = strings.Cut(answer, ", mapped ")
 		s.want, s.local, _ = strings.Cut(answer, ", locally ")
 		s.want = expand(s.want)
 		if s.local = expand(s.local); s.local == "" {

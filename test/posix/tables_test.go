@@ -1,10 +1,12 @@
 package posix
 
 import (
+	"cmp"
 	"flag"
 	"fmt"
 	"math"
 	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -60,6 +62,9 @@ func TestCalls(t *testing.T) {
 					t.Errorf("%s: %v: ...%s", folder.name, err, out[max(0, len(out)-200):])
 				}
 				for _, c := range cases {
+					if folder.name == "ID-mapped mount" {
+						c = c.mapped()
+					}
 					for _, complaint := range c.supported(t, answers, folder.name).check(answers, folder.name == "tmpfs") {
 						t.Errorf("testdata/%s.txt:%d: on the %s %s", name, c.line, folder.name, complaint)
 					}
@@ -67,6 +72,15 @@ func TestCalls(t *testing.T) {
 			}
 		})
 	}
+}
+
+// mapped returns a case with the answers of the ID-mapped mount.
+func (c testCase) mapped() testCase {
+	c.steps = slices.Clone(c.steps)
+	for i, s := range c.steps {
+		c.steps[i].want = cmp.Or(s.mapped, s.want)
+	}
+	return c
 }
 
 // check compares the answers to a case with what it says.
