@@ -337,3 +337,20 @@ func TestDownReportsUnsavedData(t *testing.T) {
 	l.refused([]string{"not cleanly", "could not be flushed"}, "down", "--dir", l.dir)
 	l.must("down", "--dir", l.dir)
 }
+
+func TestTwoClustersOnOneHost(t *testing.T) {
+	cluster.NeedsRoot(t, "for a loopback on which the default port is free")
+	const script = `PATH=$0:$PATH; unset DISTRIFS_MASTER; top=$PWD; ip link set lo up
+		trap 'cd /; distrifs down --dir $top/a; distrifs down --dir $top/b' EXIT
+		distrifs up --detach --chunkservers 1 --dir a
+		distrifs up --detach --chunkservers 1 --dir b --port 9520 --mount mount
+		distrifs mkdir :/data mount/data mount/other
+		cd mount
+		test "$(distrifs ls :/)" = "$(ls)"
+		said=$(! distrifs rm -r :/data 2>&1); grep '127.0.0.1:9520.*127.0.0.1:9420.*--master' <<<$said
+		said=$(! DISTRIFS_DIR=$top/a distrifs down --purge 2>&1); grep 'is not the one' <<<$said
+		test -d data; distrifs stat 127.0.0.1:9420:/data
+		distrifs down --dir $top/a
+		distrifs rm -r :/data; test ! -e data`
+	newLocal(t).asUser("unshare", "--net", "--mount", "bash", "-exc", script, filepath.Dir(cluster.Binary(t, "distrifs"))).Must()
+}

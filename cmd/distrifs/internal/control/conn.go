@@ -125,14 +125,17 @@ func Reach(ctx context.Context, list string) (string, error) {
 	return conn.Addresses(), nil
 }
 
-// Answers reports whether a cluster that admits this user is at these addresses.
-func Answers(ctx context.Context, list string) bool {
+// ClusterAt returns the ID of the cluster at these addresses, or "" if none admits this user.
+func ClusterAt(ctx context.Context, list string) string {
 	c, err := DialGiven(ctx, "", list)
 	if err != nil {
-		return false
+		return ""
 	}
 	defer c.Close()
-	return c.Contact(ctx, 0, contactLimit).Group != nil
+	if group := c.Contact(ctx, 0, contactLimit).Group; group != nil {
+		return group.Cluster
+	}
+	return ""
 }
 
 // DialGiven connects to just these addresses, and waits only for the resolver. An empty cluster ID

@@ -30,7 +30,7 @@ func FromOutput(c *cobra.Command, text string) string {
 	master, all := c.Flag("master"), mountedDirectories()
 	isOther := func(l Location) bool { return !l.SharesMaster(all[0]) }
 	if master.Changed || len(all) == 0 || slices.ContainsFunc(all, isOther) ||
-		!isOther(Location{Master: master.Value.String()}) || control.Answers(c.Context(), master.Value.String()) {
+		!isOther(Location{Master: master.Value.String()}) || control.ClusterAt(c.Context(), master.Value.String()) != "" {
 		return ":" + name
 	}
 	return all[0].Master + ":" + name // ":/" leads nowhere, and only one cluster is mounted
