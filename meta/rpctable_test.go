@@ -149,6 +149,10 @@ var checkedLater = map[string]string{
 	"Untrash.items.inode":  "State.MayUseTrash checks the export",
 	"Untrash.needs.inode":  "State.MayUseTrash checks the export",
 
+	"Untrash.read_only":        "it can only make the handler refuse",
+	"UntrashBelow.read_only":   "it can only make the handler refuse",
+	"PreviewUntrash.read_only": "it can only make the handler refuse",
+
 	"UntrashBelow.items.inode":   "State.MayUseTrash checks the export",
 	"UntrashBelow.needs.inode":   "State.MayUseTrash checks the export",
 	"PreviewUntrash.items.inode": "State.MayUseTrash checks the export",
