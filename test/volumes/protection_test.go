@@ -30,6 +30,9 @@ func TestADirectoryWithSettingsIsBusy(t *testing.T) {
 			}
 		}
 	}
+	s.Shell(m.Path, "mkdir timed other")
+	s.says("snapshot schedule :/timed --every 52w --keep 1")
+	s.Shell(m.Path, snapshotFunctions+`fails busy "rmdir timed"; fails busy "mv -T other timed"`)
 	s.refuses("rm -r :/v", "has a quota, a trash or a snapshot schedule")
 	s.says("quota list", "/v/bytes", "/v/total", "/v/users")
 
