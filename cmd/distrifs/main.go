@@ -112,7 +112,7 @@ distrifs down`,
 		admin.QuarantineCommand(master))
 	group(fileGroup,
 		transfer.CopyCommand(master), files.ListCommand(master), transfer.CatCommand(master),
-		files.RemoveCommand(master), files.MkdirCommand(master), transfer.MoveCommand(master),
+		files.RemoveCommand(master), files.MkdirCommand(master), files.MoveCommand(master),
 		files.StatCommand(master), files.DuCommand(master))
 	warmUp := warm.Command() // it asks the mount, and so needs no credentials
 	warmUp.GroupID = fileGroup

@@ -66,14 +66,9 @@ func TestCopyLikeCp(t *testing.T) {
 		` + asUser + `$distrifs cp other :/w/new; cmp other $mnt/w/new; test $(stat -c %u $mnt/w/new) = 0
 		touch under bound; mount --bind under bound; trap 'umount bound' EXIT; $distrifs cp :/w/new bound; cmp other under`,
 
-		// A move into a volume copies, and changes nothing unless it is complete.
-		`mkdir -p $mnt/m/{t/d,vol/full/t/x}; $distrifs volume create :/m/vol; cd $mnt/m
-		echo one >t/f; ln t/f t/d/hard; ln -s f t/link; chown 7:8 t/f; setfattr -n user.a -v b t/f; echo two >file; echo old >vol/file
-		show() { (cd $1; find . | sort | xargs stat -c '%N %f %h %u:%g %y'; getfattr -Rhd . | sort; cat f); }; before=$(show t)
-		if $distrifs mv :/m/t :/m/vol/full || $distrifs mv :/m :/m/vol; then exit 1; fi; test $(ls -A vol/full) = t
-		$distrifs mv :/m/t/ :/m/file :/m/vol; test $(ls -A) = vol; test $(<vol/file) = two; test "$(show vol/t)" = "$before"
-		mkdir -m 777 pub vol/pub pub/d; touch pub/d/{open,secret}; chmod 600 pub/d/secret
-		if ` + asUser + `$distrifs mv :/m/pub/d :/m/vol/pub; then exit 1; fi; test -e pub/d/open -a -z "$(ls -A vol/pub)"`,
+		// A move into a volume could not notice the changes during a copy.
+		`mkdir -p $mnt/m/vol; $distrifs volume create :/m/vol; echo kept >$mnt/m/file
+		said=$(! $distrifs mv :/m/file :/m/vol 2>&1); grep 'cross-device.*cp -a' <<<$said; test $(<$mnt/m/file) = kept`,
 
 		// Local names with colons.
 		`echo a >:there; echo b >host:9420:there; $distrifs cp :there host:9420:there :/; $distrifs cp :/:there log-12:30:45

@@ -10,7 +10,6 @@ import (
 
 	"github.com/distrifs/distrifs/client"
 	"github.com/distrifs/distrifs/internal/auth"
-	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 	"github.com/distrifs/distrifs/test/cluster"
 	"github.com/distrifs/distrifs/test/internal/expect"
@@ -141,8 +140,6 @@ func TestExportUnderLoadAndAcrossAFailover(t *testing.T) {
 	load.Verify()
 	load.Finish()
 	u := newTerminal(t, c)
-	if err := c.Client().RenamePath(t.Context(), "/projects/a/load-0", "/projects/moved"); proto.KindOf(err) != proto.CrossDevice {
-		t.Errorf("a rename out of the export: %v", err)
-	}
+	u.refused("distrifs mv :/projects/a/load-0 :/projects/moved", "cross-device")
 	u.eventually("distrifs fsck") // it refuses until the chunkservers have reported to the new leader
 }

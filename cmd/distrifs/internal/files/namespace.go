@@ -86,3 +86,75 @@ func MkdirCommand(master *string) *cobra.Command {
 	})
 	return c
 }
+
+// MoveCommand returns 'distrifs mv'.
+func MoveCommand(master *string) *cobra.Command {
+	c := &cobra.Command{
+		Use:   "mv SRC... DST",
+		Short: "Move or rename files within a cluster",
+		Args:  cli.Args(2, -1),
+		Long: `Move files within one cluster like mv(1): into DST if it is a directory, otherwise to the
+name DST. Each move is atomic, so it cannot leave its volume.`,
+		Example: `distrifs mv :/docs/draft.pdf :/docs/final.pdf
+distrifs mv :/a :/b :/archive`,
+	}
+	c.RunE = cli.Run(func(ctx context.Context, args []string) error {
+		sources, err := remote.ParseAll(args[:len(args)-1], *master, remote.Modify)
+		if err != nil {
+			return err
+		}
+		last, err := remote.ParseAll(args[len(args)-1:], *master, remote.FollowDir|remote.Modify)
+		if err != nil {
+			return err
+		}
+		return remote.WithConnections("mv", func(conns *remote.Connections) error {
+			target, to, err := conns.Open(ctx, last[0])
+			if err != nil {
+				return err
+			}
+			m := mover{to: to, several: len(sources) > 1, moved: map[string]bool{}}
+			return conns.Each(ctx, sources, func(c *client.Client, from remote.Location) error {
+				if c.Cluster() != target.Cluster() {
+					return fmt.Errorf("%s and %s are in different clusters; use cp -r, then rm -r", from, to)
+				}
+				return m.move(ctx, c, from)
+			})
+		})
+	})
+	return c
+}
+
+// mover is one run of mv.
+type mover struct {
+	to      remote.Location
+	several bool            // there is more than one source
+	moved   map[string]bool // the sources' new paths
+}
+
+func (m *mover) move(ctx context.Context, c *client.Client, from remote.Location) error {
+	source, err := c.Lstat(ctx, from.Path)
+	if err != nil {
+		return err
+	}
+	name := m.to.Path
+	switch attr, err := c.Stat(ctx, name); {
+	case err == nil && attr.IsDir():
+		name = remote.Join(name, from.Base())
+	case err != nil && !remote.IsDangling(err):
+		return err
+	case m.several || m.to.IsDir && !source.IsDir():
+		return fmt.Errorf("%s: not a directory", m.to)
+	}
+	if m.moved[name] {
+		return endpoint.JustCreatedError(from.Path, name)
+	}
+	cluster := endpoint.Remote{Client: c}
+	if err := endpoint.RefuseSameFile(ctx, cluster, from.Path, cluster, name); err != nil {
+		return err
+	}
+	err = c.RenamePath(ctx, from.Path, name)
+	if m.moved[name] = err == nil; proto.KindOf(err) == proto.CrossDevice {
+		return fmt.Errorf("%w; to move it to another volume, use cp -a, then rm -r", err)
+	}
+	return err
+}

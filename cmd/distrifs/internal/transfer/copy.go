@@ -61,12 +61,6 @@ type side struct {
 	client   *client.Client // nil: local
 }
 
-func newCopier() *copier {
-	cp := &copier{created: map[string]fileid.ID{}, linked: map[endpoint.InodeKey]*firstCopy{}}
-	cp.files.SetLimit(parallelFiles)
-	return cp
-}
-
 // CopyCommand returns 'distrifs cp'.
 func CopyCommand(master *string) *cobra.Command {
 	c := &cobra.Command{
@@ -89,7 +83,8 @@ distrifs cp -a :/docs ./backup
 distrifs cp -r :/docs otherhost:9420:/docs
 tar c docs | distrifs cp - :/docs.tar`,
 	}
-	cp := newCopier()
+	cp := &copier{created: map[string]fileid.ID{}, linked: map[endpoint.InodeKey]*firstCopy{}}
+	cp.files.SetLimit(parallelFiles)
 	flags := c.Flags()
 	flags.BoolVarP(&cp.recursive, "recursive", "r", false, "copy directories recursively, and symlinks and special files as they are; also -R")
 	cli.AcceptCapitalR(flags)
@@ -232,16 +227,11 @@ func (cp *copier) source(ctx context.Context, src, dst remote.Location, into boo
 	case !i.IsDir():
 		cp.created[to] = i.ID
 	}
-	return cp.copyAll(ctx, src.Path, to, i)
-}
-
-// copyAll is tree, but returns only when all is done.
-func (cp *copier) copyAll(ctx context.Context, from, to string, i endpoint.Info) error {
 	if cp.progress.Shown() {
-		cp.progress.Expect(cp.total(ctx, from, i))
+		cp.progress.Expect(cp.total(ctx, src.Path, i))
 	}
 	cp.finish, cp.top = nil, nil
-	err := cp.tree(ctx, from, to, i)
+	err = cp.tree(ctx, src.Path, to, i)
 	_ = cp.files.Wait()
 	for _, finish := range slices.Backward(cp.finish) {
 		if !cp.stopped(ctx) {

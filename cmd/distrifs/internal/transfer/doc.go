@@ -1,4 +1,4 @@
-// Package transfer implements cp, mv and cat, the commands that move file contents.
+// Package transfer implements cp and cat, the commands that move file contents.
 //
 // One goroutine walks the sources and owns the copier's maps. A bounded number of others copy
 // regular files, and share only the progress bar and the failure counters. A directory gets its
