@@ -1,6 +1,7 @@
 package endpoint
 
 import (
+	"cmp"
 	"encoding/binary"
 	"fmt"
 	"slices"
@@ -27,6 +28,20 @@ func (x Xattr) failure(op, name string, err error) error {
 		return nil
 	}
 	return pathError("keep the NFSv4 ACL of", name, fmt.Errorf("%w; see nfs4_getfacl, and use setfacl instead", err))
+}
+
+// setXattrs sets the attributes of a copy. If an ACL is lost, it leaves i the owner's permissions only:
+// the mode's other bits may allow what the ACL has denied.
+func setXattrs(name string, i *Info, attrs []Xattr, set func(Xattr) error) (failed error) {
+	for _, x := range attrs {
+		err := x.failure("set attribute of", name, set(x))
+		if err != nil && x.isACL() {
+			i.Mode &^= 0o077
+			err = fmt.Errorf("%w; only its owner has access", err)
+		}
+		failed = cmp.Or(failed, err)
+	}
+	return failed
 }
 
 // mirrorsMode reports whether an NFSv4 ACL (RFC 7530, 6.2.1) is of the kind that a server derives

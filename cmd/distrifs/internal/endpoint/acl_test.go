@@ -28,6 +28,7 @@ func TestADroppedACLIsReported(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	info.Mode |= 0o066
 	for _, c := range []struct {
 		attr     Xattr
 		reported bool
@@ -42,6 +43,9 @@ func TestADroppedACLIsReported(t *testing.T) {
 		err := Local{}.Preserve(t.Context(), name, info, []Xattr{c.attr})
 		if (err != nil) != c.reported || err != nil && !strings.Contains(err.Error(), "ACL of "+name) {
 			t.Errorf("%s=%q: %v", c.attr.name, c.attr.value, err)
+		}
+		if now, err := os.Stat(name); err != nil || (now.Mode() == 0o600) != c.reported {
+			t.Errorf("%s=%q leaves %v, %v", c.attr.name, c.attr.value, now, err)
 		}
 	}
 }

@@ -132,10 +132,7 @@ func (p Local) Preserve(ctx context.Context, name string, i Info, attrs []Xattr)
 			return err
 		}
 	}
-	var failed error
-	for _, a := range attrs {
-		failed = cmp.Or(failed, a.failure("set attribute of", name, set(name, a.name, a.value, 0)))
-	}
+	failed := setXattrs(name, &i, attrs, func(x Xattr) error { return set(name, x.name, x.value, 0) })
 	if !i.IsLink() {
 		if err := p.Chmod(ctx, name, i.Perm()); err != nil {
 			return err

@@ -168,11 +168,7 @@ func (p Remote) Preserve(ctx context.Context, name string, i Info, attrs []Xattr
 			return err
 		}
 	}
-	var failed error
-	for _, x := range attrs {
-		err := p.Client.SetXattr(ctx, p.Cred, a.Inode, x.name, x.value, 0)
-		failed = cmp.Or(failed, x.failure("set attribute of", name, err))
-	}
+	failed := setXattrs(name, &i, attrs, func(x Xattr) error { return p.Client.SetXattr(ctx, p.Cred, a.Inode, x.name, x.value, 0) })
 	set := client.SetAttr{Atime: &client.TimeSet{Time: i.Atime}, Mtime: &client.TimeSet{Time: i.Mtime}}
 	if perm := i.Perm(); !i.IsLink() {
 		set.Mode = &perm
