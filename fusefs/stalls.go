@@ -1,8 +1,12 @@
 package fusefs
 
 import (
+	"cmp"
+	"log/slog"
 	"os"
 	"time"
+
+	"golang.org/x/time/rate"
 
 	"github.com/distrifs/distrifs/client"
 	"github.com/distrifs/distrifs/fusefs/internal/procfs"
@@ -13,6 +17,9 @@ import (
 // any more, not even SIGKILL, and sees no error. The mount goes on saving them.
 const exitPatience = 5 * time.Second
 
+// longWait is how long a call waits before the log says so. A hard mount gives no error that would.
+const longWait = 10 * time.Second
+
 // stallJudge ends the waits that would keep a process from ending, or hold up other files. call.watch
 // ends the others.
 type stallJudge struct {
@@ -22,10 +29,16 @@ type stallJudge struct {
 
 	exitPatience  time.Duration
 	maxBackground int
+
+	log  *slog.Logger
+	warn rate.Sometimes
 }
 
 func newStallJudge(opts *Options) *stallJudge {
-	j := &stallJudge{procfs.FateOf, procfs.ProcessOf, time.Now, exitPatience, opts.maxBackground()}
+	j := &stallJudge{
+		fateOf: procfs.FateOf, processOf: procfs.ProcessOf, now: time.Now, exitPatience: exitPatience, maxBackground: opts.maxBackground(),
+		log: cmp.Or(opts.Logger, slog.New(slog.DiscardHandler)), warn: rate.Sometimes{Interval: time.Minute},
+	}
 	if opts.NoLeases { // other mounts see the data only after the close
 		j.exitPatience = client.DefaultIOTimeout
 	}
@@ -34,6 +47,11 @@ func newStallJudge(opts *Options) *stallJudge {
 
 // judge is a transport.Judge.
 func (j *stallJudge) judge(b *transport.Blocked, blocked int) transport.Verdict {
+	if waited := j.now().Sub(b.Began); waited >= longWait && !b.IsLockWait() {
+		j.warn.Do(func() {
+			j.log.Warn("calls are waiting; see 'distrifs health' and 'distrifs trace'", "operation", b.Op.String(), "waited", waited.Round(time.Second))
+		})
+	}
 	switch b.Kind {
 	case transport.Flush, transport.Sync, transport.Unlock:
 		// Their handlers may ignore a cancellation, because a lock must not pass on before the data.

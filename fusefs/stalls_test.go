@@ -1,7 +1,9 @@
 package fusefs
 
 import (
+	"log/slog"
 	"os"
+	"strings"
 	"testing"
 	"time"
 
@@ -55,5 +57,23 @@ func TestAFullQueueShedsOnlyReadAhead(t *testing.T) {
 	}
 	if verdict(2, minBackground) != transport.Cancel || verdict(1, minBackground) != transport.Wait || verdict(2, minBackground-1) != transport.Wait {
 		t.Error("wrong verdict")
+	}
+}
+
+func TestALongWaitIsLoggedOnce(t *testing.T) {
+	const opSetLkw, opWrite = 33, 16
+	var out strings.Builder
+	j := newStallJudge(&Options{Logger: slog.New(slog.NewTextHandler(&out, nil))})
+	for _, c := range []struct {
+		op     transport.Op
+		waited time.Duration
+		lines  int
+	}{{opWrite, time.Second, 0}, {opSetLkw, time.Hour, 0}, {opWrite, longWait, 1}, {opWrite, longWait, 1}} {
+		began := time.Now()
+		j.now = func() time.Time { return began.Add(c.waited) }
+		j.judge(&transport.Blocked{Request: transport.Request{Op: c.op}, Began: began}, 1)
+		if strings.Count(out.String(), "distrifs health") != c.lines {
+			t.Fatalf("%v after %v: %s", c.op, c.waited, &out)
+		}
 	}
 }

@@ -113,9 +113,9 @@ func (j *judge) headline(worst Severity) string {
 	case j.has("missing_chunks"):
 		return "Some data is unavailable."
 	case j.has("log_fault", "writes_blocked", "cluster_full", "table_full"):
-		return "Your data can be read, but writes are failing."
+		return "Your data can be read, but writes are blocked."
 	case j.has("policy_unwritable"):
-		return "Your data can be read, but some writes are failing."
+		return "Your data can be read, but some writes are blocked."
 	case j.has("failed_closes"):
 		return "Your data can be read, but some recent writes were lost."
 	case j.has("under_replicated"):

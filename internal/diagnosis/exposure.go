@@ -43,10 +43,10 @@ func (j *judge) exposure() {
 	}
 	const spread = "To survive its loss, run chunkservers on three hosts; see docs/GETTING-STARTED.md."
 	if devices, all := j.fatalDomains(devicesOf); len(devices) > 0 {
-		j.add(OK, "shared_device", listed(devices, "device can hold all copies of a chunk", "devices can each hold all copies of a chunk", strings.TrimSpace), spread)
+		j.add(OK, "shared_device", listed(devices, "device is a single point of failure", "devices are single points of failure", strings.TrimSpace), spread)
 		expose("%s on one device, and would not survive a failure of that disk", extent(all))
 	} else if hosts, all := j.fatalDomains(machineOf); len(hosts) > 0 {
-		j.add(OK, "shared_host", listed(hosts, "machine can hold all copies of a chunk", "machines can each hold all copies of a chunk", strings.TrimSpace), spread)
+		j.add(OK, "shared_host", listed(hosts, "machine is a single point of failure", "machines are single points of failure", strings.TrimSpace), spread)
 		expose("%s on one machine, and would be lost with it", extent(all))
 	}
 

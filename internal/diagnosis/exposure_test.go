@@ -52,7 +52,7 @@ func TestSafeIsSaidOnlyIfNoSingleFailureLosesData(t *testing.T) {
 		"one in memory":      {"a/1 b/2/sda c/3/sda", nil, "", "Your data is safe."},
 		"one device":         {"a/1/sda a/1/sda a/1/sda", nil, "shared_device", "all replicas are on one device"},
 		"containers":         {"a/1/sda b/1/sda c/1/sda", nil, "shared_device", "sda on a"},
-		"overlapping":        {"a/1/sda/sdb a/1/sdb a/1/sdb/sdc", nil, "shared_device", "1 device can hold all copies of a chunk: sdb on a."},
+		"overlapping":        {"a/1/sda/sdb a/1/sdb a/1/sdb/sdc", nil, "shared_device", "1 device is a single point of failure: sdb on a."},
 		"three of four":      {"a/1/sda a/1/sda a/1/sda a/1/sdb", nil, "shared_device", "some data is on one device"},
 		"one host":           {"a/1/sda a/1/sdb a/1/sdc", nil, "shared_host", "all replicas are on one machine"},
 		"one kernel":         {"a/1/sda b/1/sdb c/1/sdc", nil, "shared_host", "all replicas are on one machine"},

@@ -42,7 +42,7 @@ func TestEverythingConfiguredIsJudged(t *testing.T) {
 		"too few hosts": {proto.Policy{Data: 2, Parity: 2}, func(s *status) { s.Policies.InUse[1].Unplaceable = "needs 4 hosts" }, "policy_unplaceable", "needs 4 hosts"},
 		"label full":    {ssd, func(s *status) { s.Policies.InUse[1].Usable = &pb.UsableSpace{TotalBytes: 100, FreeBytes: 9} }, "low_space", "only 9 B of 100 B"},
 		"uneven disks":  {ssd, func(s *status) { s.Usable.FreeBytes = 1 }, "low_space low_space", "Only 1 B of 300 B"},
-		"said once":     {proto.Policy{Replicas: 4}, each(die, 3), "writes_blocked dead_chunkservers", "writes are failing"},
+		"said once":     {proto.Policy{Replicas: 4}, each(die, 3), "writes_blocked dead_chunkservers", "writes are blocked"},
 		"default label": {ssd, func(s *status) { s.Policies.DefaultPolicy.Label = "tape" }, "writes_blocked", `0 chunkservers with the label "tape"`},
 
 		"one replica":           {single, func(*status) {}, "single_replica", "ok Everything works, but some data has only one replica."},

@@ -50,7 +50,7 @@ func TestReportingCommands(t *testing.T) {
 	}
 	tool(t, c, 0, "writes stop if one more chunkserver fails", "maintenance", "1", "on")
 	tool(t, c, 0, "writes stop: 1 chunkserver left for new chunks, but a write needs 2", "maintenance", "2", "on")
-	tool(t, c, 2, "writes are failing", "health")
+	tool(t, c, 2, "writes are blocked", "health")
 	tool(t, c, 2, "unknown flag", "health", "--jsno")
 	tool(t, c, 0, "BLOCKED", "status")
 	late, err := client.Dial(t.Context(), c.MasterList(), client.Options{IOTimeout: time.Second, Credentials: c.Credentials()})

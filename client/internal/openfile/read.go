@@ -304,7 +304,7 @@ func (i *Inode) readFrame(ctx context.Context, p []byte, off int64) error {
 		}
 		subject := proto.Ref{Inode: i.id, Chunk: loc.Chunk}
 		if corruptRounds > 1 || fresh.Lost && fresh.Chunk == loc.Chunk {
-			return subject.Wrap(proto.IO, "read", "no good replica is left", last)
+			return subject.Wrap(proto.IO, "read", "no good replica is left; see 'distrifs fsck'", last)
 		}
 		if !loc.Committed && !committing { // the master repairs only committed chunks
 			committing = true

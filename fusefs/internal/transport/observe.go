@@ -60,6 +60,9 @@ type Blocked struct {
 // IsRead reports whether the request is a READ.
 func (r Request) IsRead() bool { return r.Op == opRead }
 
+// IsLockWait reports whether the request may wait for another program's lock.
+func (r Request) IsLockWait() bool { return r.Op == opSetLkw }
+
 // IsCall reports whether the request counts as a program's call. The kernel sends a release in the
 // background after the last close, and without credentials (fuse_prepare_release).
 func (r Request) IsCall() bool { return r.Op != opRelease && r.Op != opReleaseDir }

@@ -34,7 +34,10 @@ func DownCommand() *cobra.Command {
 		Use:   "down",
 		Short: "Stop a cluster on this machine",
 		Long: `Unmount and stop the cluster that 'distrifs up' started in --dir. Its data is kept for the
-next 'distrifs up'. --purge deletes the data; unrelated files in the directory are kept.`,
+next 'distrifs up'. --purge deletes the data; unrelated files in the directory are kept.
+
+If too many servers are down for the mount to save what was written, that is given up after
+25 s, and the command fails.`,
 		Example: `distrifs down
 distrifs down --dir /srv/two --purge`,
 	}
@@ -53,7 +56,7 @@ distrifs down --dir /srv/two --purge`,
 		}
 		file.RecoverMasters(dir)
 		if masters := namedMasters(c.Flags()); masters != "" && !isAt(ctx, file, masters) {
-			return fmt.Errorf("the cluster at %s is not the one in %s, so nothing was stopped; name a cluster's directory with --dir alone", masters, dir)
+			return fmt.Errorf("--master or the working directory means the cluster at %s, which is not the one in %s, so nothing was stopped; name a cluster's directory with --dir alone", masters, dir)
 		}
 		if *purge {
 			warning := fmt.Sprintf("this deletes all data in %s for good", output.Printable(dir))
