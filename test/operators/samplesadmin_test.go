@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/distrifs/distrifs/test/cluster"
+	"github.com/distrifs/distrifs/test/internal/expect"
 )
 
 func TestSamplesOfAHealthyCluster(t *testing.T) {
@@ -16,7 +17,7 @@ func TestSamplesOfAHealthyCluster(t *testing.T) {
 	r.prepare("mkdir dir; echo data | tee a b; sync .")
 	r.follows("docs/MIGRATING.md#1-prepare")
 	r.follows("docs/BACKUP.md#taking-backups")
-	r.awaits("docs/GETTING-STARTED.md#5-watch-it")
+	expect.Contains(t, "health", r.prepare("distrifs health || true"), "All masters run on one machine")
 	r.awaits("docs/MONITORING.md#health")
 	r.awaits("docs/OPERATIONS.md#checking-health", regexp.MustCompile(`(server|chunkserver-)\d (-|rack\S*) `))
 	r.awaits("docs/OPERATIONS.md#checking-health/2")
