@@ -24,7 +24,7 @@ func TestSamplesOfAHealthyCluster(t *testing.T) {
 	r.follows("docs/OPERATIONS.md#restarting-a-chunkserver")
 	r.awaits("docs/MASTERS.md#checking-the-group", regexp.MustCompile(`(leader|follower) alive`))
 	r.alias("server3:9420", r.Others(r.Leader())[0].Address)
-	r.follows("docs/MASTERS.md#removing-a-master")
+	r.follows("docs/MASTERS.md#removing-a-master", regexp.MustCompile(`"master[^"]*"`))
 }
 
 func TestSamplesOfDecommissioning(t *testing.T) {
