@@ -59,9 +59,12 @@ func (r Rate) String() string {
 	return Size(r).String() + "/s"
 }
 
-// Set implements pflag.Value.
+// Set implements pflag.Value. It also takes a size in lower case, such as "64mb", as all flags do.
 func (r *Rate) Set(text string) error {
 	parsed, err := ParseRate(text)
+	if size, sizeErr := ParseSize(text); sizeErr == nil && text == strings.ToLower(text) && !strings.Contains(text, "/") {
+		parsed, err = Rate(size), nil
+	}
 	if err == nil {
 		*r = parsed
 	}

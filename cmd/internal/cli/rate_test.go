@@ -19,11 +19,18 @@ func TestRate(t *testing.T) {
 		}
 	}
 	for text, want := range map[string]string{
-		"8Mb/s": "write 8Mbit/s for bits, or 8MiB/s for bytes", "1 gb": "1Gbit/s", "4bit": "less than a byte", "99999Pbit": "too large",
+		"8Mb/s": "write 8Mbit/s for bits, or 8MiB/s for bytes", "1 gb/s": "1Gbit/s", "8Mb": "8Mbit/s", "4bit": "less than a byte", "99999Pbit": "too large",
 		"": "not a rate", "-1M": "not a rate", "Mbit": "not a rate", "1,5Mbit": "not a rate", "8MB/h": "not a rate",
 	} {
 		if err := new(Rate).Set(text); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("Set(%q) = %v; want an error with %q", text, err, want)
 		}
+	}
+}
+
+func TestARateFlagTakesASizeInLowerCase(t *testing.T) {
+	var got Rate
+	if err := got.Set("64mb"); err != nil || got != 64<<20 {
+		t.Errorf("got %v, %v", got, err)
 	}
 }
