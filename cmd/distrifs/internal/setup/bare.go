@@ -11,9 +11,9 @@ import (
 	"path/filepath"
 
 	"golang.org/x/sys/unix"
-)
 
-const immutableFlag = 0x10 // FS_IMMUTABLE_FL
+	"github.com/distrifs/distrifs/proto"
+)
 
 // protectMountPoint adds a step that makes the bare mount point refuse writes. The next mount would
 // hide whatever a program saved there.
@@ -28,7 +28,7 @@ func (p *plan) protectMountPoint(mounted bool) {
 		if names, _ := dir.Readdirnames(1); len(names) > 0 {
 			p.notef("the mount hides files that were written to %s while it was absent, such as %q", p.mount, names[0])
 		}
-		if flags, err := unix.IoctlGetUint32(int(dir.Fd()), unix.FS_IOC_GETFLAGS); err == nil && flags&immutableFlag != 0 {
+		if flags, err := unix.IoctlGetUint32(int(dir.Fd()), unix.FS_IOC_GETFLAGS); err == nil && flags&uint32(proto.Immutable) != 0 {
 			return
 		}
 	}
@@ -73,5 +73,5 @@ func makeImmutable(dir *os.File) error {
 	if err != nil {
 		return err
 	}
-	return unix.IoctlSetPointerInt(int(dir.Fd()), unix.FS_IOC_SETFLAGS, int(flags|immutableFlag))
+	return unix.IoctlSetPointerInt(int(dir.Fd()), unix.FS_IOC_SETFLAGS, int(flags|uint32(proto.Immutable)))
 }

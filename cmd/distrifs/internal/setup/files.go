@@ -16,6 +16,8 @@ import (
 	"unicode/utf8"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/distrifs/distrifs/internal/mounts"
 )
 
 const fstabFile = "/etc/fstab"
@@ -36,10 +38,8 @@ func readFstab(file string) (table fstab, err error) {
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, err
 	}
-	for line := range strings.Lines(string(text)) {
-		if fields := append(strings.Fields(line), ""); len(fields) > 3 && !strings.HasPrefix(fields[0], "#") {
-			table = append(table, fstabEntry{fields[0], filepath.Clean(strings.ReplaceAll(fields[1], `\040`, " ")), fields[2], fields[3]})
-		}
+	for _, line := range mounts.ParseFstab(string(text)) {
+		table = append(table, fstabEntry{line.Source, filepath.Clean(line.Path), line.Type, line.Options})
 	}
 	return table, nil
 }
