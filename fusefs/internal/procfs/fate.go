@@ -1,11 +1,7 @@
 package procfs
 
 import (
-	"bytes"
-	"fmt"
-	"os"
-	"strconv"
-
+	system "github.com/prometheus/procfs"
 	"golang.org/x/sys/unix"
 )
 
@@ -26,15 +22,15 @@ func FateOf(thread uint32) Fate {
 	if thread == 0 || checkProc() != nil {
 		return Unseen
 	}
-	stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/task/%[1]d/stat", thread))
+	flags, err := flagsOf(thread)
 	switch {
 	case err != nil && unix.Kill(int(thread), 0) == unix.ESRCH:
 		return Gone
-	case err != nil, flagsOf(stat)&pfKthread != 0:
+	case err != nil, flags&pfKthread != 0:
 		return Unseen
 	case Threads{}.Dying(thread) == Yes:
 		return Killed
-	case flagsOf(stat)&pfExiting != 0:
+	case flags&pfExiting != 0:
 		return Exiting
 	}
 	return Living
@@ -42,13 +38,14 @@ func FateOf(thread uint32) Fate {
 
 const pfExiting, pfKthread = 0x4, 0x200000 // linux/sched.h
 
-// flagsOf reads the format of proc_pid_stat(5).
-func flagsOf(stat []byte) uint64 {
-	const flags = 6 // counted from after the command
-	fields := bytes.Fields(stat[bytes.LastIndexByte(stat, ')')+1:])
-	if len(fields) <= flags {
-		return 0
+func flagsOf(thread uint32) (uint, error) {
+	task, err := system.NewProc(int(thread))
+	if err == nil {
+		task, err = task.Thread(int(thread)) // the process's own file would add up all its threads
 	}
-	bits, _ := strconv.ParseUint(string(fields[flags]), 10, 64)
-	return bits
+	if err != nil {
+		return 0, err
+	}
+	stat, err := task.Stat()
+	return stat.Flags, err
 }
