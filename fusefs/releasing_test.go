@@ -27,15 +27,20 @@ func (f *slowUnlock) Unlock(ctx context.Context, owner uint64, flock bool) error
 	return nil
 }
 
+// openTwice creates a file with two handles, of which the first unlocks slowly.
+func openTwice(f *fixture) (node, first, second uint64, file *slowUnlock) {
+	node, first = f.create("a", unix.O_RDWR)
+	file = &slowUnlock{f.files.open[first].file.(*memFile), make(chan struct{})}
+	f.files.open[first].file = file
+	return node, first, f.files.add(&fileHandle{file: file.memFile, caches: f.files.open[first].caches}), file
+}
+
 // A lock is not refused for that of a file whose last close has returned, nor is that one told of,
 // however long it takes to take it off.
 func TestNoConflictWithAFileThatWasClosed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFixture(t)
-		node, first := f.create("a", unix.O_RDWR)
-		file := &slowUnlock{f.files.open[first].file.(*memFile), make(chan struct{})}
-		f.files.open[first].file = file
-		second := f.files.add(&fileHandle{file: file.memFile, caches: f.files.open[first].caches})
+		node, first, second, file := openTwice(f)
 		f.want("lock", f.SetLk(nil, lkIn(node, first, 7, unix.F_WRLCK, fuse.LK_FLOCK)), 0)
 		f.want("lock before the close", f.SetLk(nil, lkIn(node, second, 8, unix.F_WRLCK, fuse.LK_FLOCK)), syscall.EAGAIN)
 
@@ -101,10 +106,7 @@ func (r *lateRelease) AwaitEarlier(context.Context, uint64) { <-r.arrived }
 func TestALateUnlockLeavesTheOwnersNextLockAlone(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFixture(t)
-		node, first := f.create("a", unix.O_RDWR)
-		file := &slowUnlock{f.files.open[first].file.(*memFile), make(chan struct{})}
-		f.files.open[first].file = file
-		second := f.files.add(&fileHandle{file: file.memFile, caches: f.files.open[first].caches})
+		node, first, second, file := openTwice(f)
 		f.want("lock", f.SetLk(nil, lkIn(node, first, 7, unix.F_WRLCK, 0)), 0)
 		go f.Flush(nil, &fuse.FlushIn{InHeader: header(node), Fh: first, LockOwner: 7})
 		synctest.Wait()
