@@ -10,6 +10,7 @@ import (
 	"github.com/distrifs/distrifs/internal/acl"
 	"github.com/distrifs/distrifs/internal/fileid"
 	"github.com/distrifs/distrifs/internal/mounts"
+	"github.com/distrifs/distrifs/internal/posix"
 	"github.com/distrifs/distrifs/internal/relay"
 	"github.com/distrifs/distrifs/proto"
 )
@@ -112,5 +113,12 @@ func (s *fileSystem) SetXAttr(cancel <-chan struct{}, in *fuse.SetXAttrIn, name 
 func (s *fileSystem) RemoveXAttr(cancel <-chan struct{}, in *fuse.InHeader, name string) fuse.Status {
 	ctx := s.begin(cancel, in)
 	defer ctx.end()
-	return s.changed(ctx, s.backend.RemoveXattr(ctx, s.backend.Cred(&in.Caller, 0), s.inode(in.NodeId), name), in.NodeId)
+	err := s.backend.RemoveXattr(ctx, s.backend.Cred(&in.Caller, 0), s.inode(in.NodeId), name)
+	if acl.IsXattr(name) && proto.KindOf(err) == proto.NoAttr { // no error on a local filesystem, and tar relies on that
+		var attr client.Attr
+		if attr, err = s.backend.GetAttr(ctx, s.inode(in.NodeId)); err == nil && posix.CheckFlags(attr.Flags, posix.Alter) != proto.OK {
+			err = proto.NotPermitted
+		}
+	}
+	return s.changed(ctx, err, in.NodeId)
 }

@@ -49,6 +49,23 @@ var aclScripts = map[string]string{
 		can setfattr -h -n system.posix_acl_access -v 0x02000000 link
 		can getfattr -h -n system.posix_acl_access link
 		as 1001 getfacl -n file`,
+	"removing one that is absent": `
+		as 1000 touch file; as 1000 mkdir dir frozen; as 1000 mkfifo pipe; ln -s file link; chattr +i frozen
+		before=$(stat -c '%a %z' file dir pipe)
+		for name in system.posix_acl_access system.posix_acl_default user.absent; do
+			for path in file dir pipe link frozen; do
+				for who in 1000 1001; do can as $who setfattr -h -x $name $path; done
+			done
+		done
+		for name in system.posix_acl_access system.posix_acl_default; do
+			for path in file dir; do
+				can as 1000 setfattr -n $name $path; can as 1000 setfattr -n $name -v 0x02000000 $path
+			done
+		done
+		chattr -i frozen
+		can test "$before" = "$(stat -c '%a %z' file dir pipe)" | cut -d: -f1
+		setfacl -m g:1001:rwx dir; mkdir copy
+		tar --acls -c dir | tar --acls -x -C copy 2>&1; lists copy`,
 	"who may do what": `
 		as 1000 mkdir -m 700 dir; as 1000 touch dir/file; as 1000 chmod 600 dir/file
 		for who in 1000 1001 1002,2000 1003,3000,2000 1004; do
