@@ -34,6 +34,9 @@ func preferredIO(attr *client.Attr) uint32 {
 func (s *fileSystem) GetAttr(cancel <-chan struct{}, in *fuse.GetAttrIn, out *fuse.AttrOut) fuse.Status {
 	ctx := s.begin(cancel, &in.InHeader)
 	defer ctx.end()
+	if err := s.resumeCall(ctx); err != nil {
+		return s.status(err)
+	}
 	if ctx.req.Behind != 0 { // without a timeout, so that other calls find the decoy stale
 		attr, err := s.backend.GetAttr(ctx, ctx.req.Behind)
 		if err == nil {
@@ -66,6 +69,9 @@ func (s *fileSystem) GetAttr(cancel <-chan struct{}, in *fuse.GetAttrIn, out *fu
 func (s *fileSystem) SetAttr(cancel <-chan struct{}, in *fuse.SetAttrIn, out *fuse.AttrOut) fuse.Status {
 	ctx := s.begin(cancel, &in.InHeader)
 	defer ctx.end()
+	if err := s.awaitDirLocks(ctx, useOfSetAttr(in), in.NodeId); err != nil {
+		return s.status(err)
+	}
 	ino, set := s.inode(in.NodeId), setAttr(in)
 	cred := s.backend.Cred(&in.Caller, 0)
 	if _, ok := in.GetFh(); ok && !set.DropSetIDs {

@@ -7,6 +7,7 @@ import (
 
 	"github.com/hanwen/go-fuse/v2/fuse"
 
+	"github.com/distrifs/distrifs/client"
 	"github.com/distrifs/distrifs/fusefs/internal/coherence"
 	"github.com/distrifs/distrifs/fusefs/internal/procfs"
 	"github.com/distrifs/distrifs/internal/waits"
@@ -30,10 +31,16 @@ const unseenPatience = time.Minute
 type call struct {
 	fs         *fileSystem
 	req        coherence.Request
+	node       uint64
 	interrupt  <-chan struct{}
 	anySignal  bool   // cancels the call, fatal or not
 	writesBack bool   // mapped pages, so it has no caller
 	xattrSets  uint64 // noXattrsTable.sets when it began
+
+	// See dirlockwaits.go.
+	dirLocks  []*client.File  // that it has awaited
+	session   context.Context // its values tie the call to their session; may be nil
+	restarted bool
 
 	mu     sync.Mutex
 	ctx    context.Context // nil until Done
@@ -43,7 +50,7 @@ type call struct {
 // begin returns the context of a request. The handler defers its end.
 func (s *fileSystem) begin(interrupt <-chan struct{}, header *fuse.InHeader) *call {
 	s.requests.Arrived(header.Unique)
-	c := &call{fs: s, interrupt: interrupt, xattrSets: s.noXattrs.sets.Load()}
+	c := &call{fs: s, node: header.NodeId, interrupt: interrupt, xattrSets: s.noXattrs.sets.Load()}
 	c.req = s.caches.Begin(c, header)
 	if s.limits.On() {
 		s.limitCall(c, header)
@@ -142,6 +149,9 @@ func (c *call) Err() error {
 func (c *call) Value(key any) any {
 	if key == (waits.Key{}) {
 		return c.fs.requests.Waits(c.req.Number)
+	}
+	if c.session != nil && c.session.Value(key) != nil {
+		return c.session.Value(key)
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -1,6 +1,7 @@
 package fusefs
 
 import (
+	"cmp"
 	"math"
 
 	"github.com/hanwen/go-fuse/v2/fuse"
@@ -27,7 +28,7 @@ func (s *fileSystem) CopyFileRange(cancel <-chan struct{}, in *fuse.CopyFileRang
 		if err := s.killPrivileges(ctx, to, &in.Caller, s.clearsSetIDs(&in.Caller)); err != nil { // the request does not tell, unlike WRITE
 			return err
 		}
-		if err := s.marker.ready(ctx, from); err != nil {
+		if err := cmp.Or(s.marker.ready(ctx, from), s.awaitDirLocks(ctx, 0, from.node)); err != nil {
 			return err
 		}
 		s.caches.AwaitDeferred(&ctx.req, from.node)

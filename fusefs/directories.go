@@ -49,6 +49,9 @@ type dirHandle struct {
 func (s *fileSystem) OpenDir(cancel <-chan struct{}, in *fuse.OpenIn, out *fuse.OpenOut) fuse.Status {
 	ctx := s.begin(cancel, &in.InHeader)
 	defer ctx.end()
+	if err := s.awaitDirLocks(ctx, byPath, in.NodeId); err != nil {
+		return s.status(err)
+	}
 	ino := s.inode(in.NodeId)
 	// The kernel knows of no squashing, and in a snapshot only the mode that the directory had.
 	if s.isSquashed(&in.Caller) || ino.InSnapshot() && s.searchCred(&in.Caller, ino, "").UID != 0 {
@@ -63,6 +66,7 @@ func (s *fileSystem) OpenDir(cancel <-chan struct{}, in *fuse.OpenIn, out *fuse.
 	h := s.newDirHandle(ino)
 	out.Fh = s.dirs.add(h)
 	s.marker.addDir(h, out.Fh, in.NodeId, in.Unique)
+	s.dirOpened(ino, out.Fh, in.Pid, false)
 	return fuse.OK
 }
 
@@ -78,6 +82,7 @@ func (s *fileSystem) newDirHandle(ino proto.InodeID) *dirHandle {
 func (s *fileSystem) ReleaseDir(in *fuse.ReleaseIn) {
 	if h, ok := s.dirs.remove(in.Fh); ok {
 		s.marker.removeDir(h)
+		s.dirClosed(h.ino, in.Fh)
 		s.backend.CloseDir(h.ino)
 	}
 }
@@ -111,6 +116,9 @@ func (s *fileSystem) ReadDirPlus(cancel <-chan struct{}, in *fuse.ReadIn, out *f
 	}
 	ctx := s.begin(cancel, &in.InHeader)
 	defer ctx.end()
+	if err := s.awaitDirLocksToList(ctx, in); err != nil {
+		return s.status(err)
+	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	reply := dirReply{out: out, call: ctx}

@@ -28,8 +28,8 @@
 //   - The handler of a close, sync or unlock may outlive its request. RELEASE waits for it, and so does
 //     the next lock of the same owner (releasing.go).
 //   - The kernel's write-back cache stays off: with it the kernel would own sizes and times.
-//   - Locks are the master's unless Options.LocalLocks is set. flock on a directory is always local,
-//     because the kernel does not pass it on.
+//   - Locks are the master's unless Options.LocalLocks is set. The kernel grants flock on a directory
+//     by itself, so its holders' requests wait for the master's lock instead (dirlocks.go).
 //   - Under a keeper, a successor can continue from the store whenever this process is killed, and
 //     keeps its locks and reports what was lost (succession.go, marks.go).
 //   - A call that is relayed for a user gets its identity from the kernel alone (relay.go).
@@ -37,8 +37,9 @@
 //
 // # Locks
 //
-// marks.mu comes before marker.mu and the client's mutexes, and lockWaits.mu before call.mu. The others
-// are leaves. Two are held during calls to the client that block: dirHandle.mu, so that one request at
+// marks.mu comes before marker.mu and the client's mutexes, and lockWaits.mu before call.mu.
+// dirLock.mu comes before dirLocks.mu and those of package procfs. The others are leaves.
+// Two are held during calls to the client that block: dirHandle.mu, so that one request at
 // a time reads a directory handle, and walIndex.mu, which no READ or WRITE takes.
 // Every handler may block for the client's I/O timeout, which on a hard mount has no end.
 package fusefs

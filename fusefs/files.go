@@ -23,6 +23,7 @@ type fileHandle struct {
 	file   backend.File
 	node   uint64
 	flags  uint32 // of open(2)
+	opener uint32 // the thread; 0 if it is unknown
 	caches *coherence.Handle
 	marks  marks
 
@@ -42,6 +43,9 @@ type fileHandle struct {
 func (s *fileSystem) Open(cancel <-chan struct{}, in *fuse.OpenIn, out *fuse.OpenOut) fuse.Status {
 	ctx := s.begin(cancel, &in.InHeader)
 	defer ctx.end()
+	if err := s.awaitDirLocks(ctx, useOfOpen(in.Flags), in.NodeId); err != nil {
+		return s.status(err)
+	}
 	cred := s.backend.ReadCred(&in.Caller, s.inode(in.NodeId).InSnapshot())
 	if in.Flags&fuse.FMODE_EXEC != 0 && !s.isSquashed(&in.Caller) && !s.inode(in.NodeId).InSnapshot() {
 		cred = backend.Privileged // execve needs no permission to read
@@ -72,6 +76,9 @@ func (s *fileSystem) Open(cancel <-chan struct{}, in *fuse.OpenIn, out *fuse.Ope
 func (s *fileSystem) Create(cancel <-chan struct{}, in *fuse.CreateIn, name string, out *fuse.CreateOut) fuse.Status {
 	ctx := s.begin(cancel, &in.InHeader)
 	defer ctx.end()
+	if err := s.awaitDirLocks(ctx, changing|byPath, in.NodeId); err != nil {
+		return s.status(err)
+	}
 	f, err := s.backend.CreateInode(ctx, s.backend.Cred(&in.Caller, in.Umask), s.inode(in.NodeId), name, in.Mode&^unix.S_IFMT, in.Flags)
 	if err != nil {
 		return s.status(err)
@@ -84,6 +91,9 @@ func (s *fileSystem) Create(cancel <-chan struct{}, in *fuse.CreateIn, name stri
 func (s *fileSystem) Tmpfile(cancel <-chan struct{}, in *fuse.CreateIn, out *fuse.CreateOut) fuse.Status {
 	ctx := s.begin(cancel, &in.InHeader)
 	defer ctx.end()
+	if err := s.awaitDirLocks(ctx, changing|byPath, in.NodeId); err != nil {
+		return s.status(err)
+	}
 	f, err := s.backend.CreateUnnamed(ctx, s.backend.Cred(&in.Caller, in.Umask), s.inode(in.NodeId), in.Mode&^unix.S_IFMT, in.Flags)
 	if err != nil {
 		return s.status(err)
@@ -111,6 +121,8 @@ func (s *fileSystem) fillOpen(ctx *call, out *fuse.OpenOut, h *fileHandle) {
 	if h.flags&unix.O_ACCMODE == unix.O_RDONLY && s.localLocks {
 		out.OpenFlags |= fuse.FOPEN_NOFLUSH // close has nothing to write or unlock
 	}
+	h.opener = ctx.Thread()
+	s.guardByDirLocks(ctx, h)
 	out.Fh = s.files.add(h)
 	s.marker.addFile(h, out.Fh, ctx.req.Number)
 }
@@ -127,6 +139,9 @@ func (s *fileSystem) Read(cancel <-chan struct{}, in *fuse.ReadIn, buf []byte) (
 	}
 	ctx := s.begin(cancel, &in.InHeader)
 	defer ctx.end()
+	if err := s.awaitDirLocksToRead(ctx, in); err != nil {
+		return nil, s.status(err)
+	}
 	charged := s.limitRead(ctx, h, in)
 	n, err := s.caches.Read(&ctx.req, h.caches, in, buf[:in.Size])
 	if n > charged {
@@ -172,6 +187,9 @@ func (s *fileSystem) Write(cancel <-chan struct{}, in *fuse.WriteIn, data []byte
 	defer ctx.end()
 	back := in.WriteFlags&fuse.WRITE_CACHE != 0
 	ctx.writesBack = back
+	if err := s.awaitDirLocksOf(ctx, h); err != nil {
+		return 0, s.status(err)
+	}
 	s.limitWrite(ctx, h, len(data))
 	prepare := func() error { return s.beforeWrite(ctx, h, in, len(data)) }
 	if back {
@@ -251,7 +269,7 @@ const fsyncData = 1 // FUSE_FSYNC_FDATASYNC of fuse.h: it was fdatasync(2)
 // write runs an operation that modifies or syncs an open file.
 func (s *fileSystem) write(cancel <-chan struct{}, header *fuse.InHeader, fh uint64, how func(*call, *fileHandle) error) fuse.Status {
 	return s.withHandle(cancel, header, fh, func(ctx *call, h *fileHandle) error {
-		if err := s.marker.ready(ctx, h); err != nil {
+		if err := cmp.Or(s.marker.ready(ctx, h), s.awaitDirLocksOf(ctx, h)); err != nil {
 			return err
 		}
 		return how(ctx, h)

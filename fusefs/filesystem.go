@@ -46,6 +46,7 @@ type fileSystem struct {
 	lookedIn lookedIn
 	unlocks  releasing[uint64]    // RELEASEs, by node
 	leaving  releasing[lockOwner] // all requests that release locks
+	dirLocks dirLocks
 	indexes  walIndexes
 	relays   *relay.Server
 	client   *client.Client // behind backend; nil in tests with a fake
@@ -85,6 +86,7 @@ type threads interface {
 	Status(thread uint32) *procfs.Status
 	Dying(thread uint32) procfs.Answer
 	InPathCall(thread uint32) procfs.Answer
+	InRestartableLookup(thread uint32) procfs.Answer
 	InClose(thread uint32) procfs.Answer
 	InChown(thread uint32) procfs.Answer
 }
@@ -109,6 +111,7 @@ func newFileSystem(b backend.Backend, t threads, now func() time.Time, log *slog
 		log:           log,
 		ioErrorLog:    rate.NewLimiter(rate.Every(time.Second), 10),
 		remounted:     func() {},
+		dirLocks:      dirLocks{byInode: map[proto.InodeID]*dirLock{}, restarted: map[uint32]bool{}, missed: map[uint32]backend.Entry{}},
 		relays:        relay.NewServer(),
 	}
 	s.backend = authz.New(b, t.Status, func(attr *client.Attr) (bool, bool) { return s.caches.KnowsOwner(attr) }, now)

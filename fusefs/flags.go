@@ -71,6 +71,9 @@ func (s *fileSystem) setFlags(cancel <-chan struct{}, in *fuse.IoctlIn, flags ui
 	}
 	ctx := s.begin(cancel, &in.InHeader)
 	defer ctx.end()
+	if err := s.awaitDirLocks(ctx, changing, in.NodeId); err != nil {
+		return s.status(err)
+	}
 	attr, err := s.backend.GetAttr(ctx, s.inode(in.NodeId))
 	if err != nil || attr.Flags == proto.InodeFlags(flags) {
 		return s.status(err)

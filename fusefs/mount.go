@@ -171,6 +171,9 @@ func (s *Server) adopt(offered transport.Features, opts *Options) {
 		FragileCounts:  s.quirks.FragileCounts,
 	})
 	s.fs.device = s.device
+	if !opts.LocalLocks && opts.client != nil {
+		s.fs.dirLocks.local = procfs.NewFlocks(s.device, s.fs.now)
+	}
 	if opts.idmapped && offered.Has(fuse.CAP_ALLOW_IDMAP) {
 		s.fs.backend.Identify(procfs.NewIdentifier(s.device, s.fs.now))
 	}

@@ -21,6 +21,9 @@ const decoyTTL = time.Second
 func (s *fileSystem) Lookup(cancel <-chan struct{}, in *fuse.InHeader, name string, out *fuse.EntryOut) fuse.Status {
 	ctx := s.begin(cancel, in)
 	defer ctx.end()
+	if err := s.resumeCall(ctx); err != nil {
+		return s.status(err)
+	}
 	var attr client.Attr
 	var err error
 	var at backend.Entry
@@ -31,7 +34,7 @@ func (s *fileSystem) Lookup(cancel <-chan struct{}, in *fuse.InHeader, name stri
 		attr, err = s.parentOf(ctx, s.inode(in.NodeId))
 	default:
 		at = s.entry(in.NodeId, name)
-		attr, err = s.backend.Find(ctx, s.searchCred(&in.Caller, at.Dir, name), at.Dir, name)
+		attr, err = s.find(ctx, s.searchCred(&in.Caller, at.Dir, name), at)
 	}
 	if err == nil && s.hides(attr.Inode) {
 		return fuse.ENOENT
@@ -80,6 +83,9 @@ func (s *fileSystem) Forget(node, lookups uint64) { s.caches.Forget(node, lookup
 func (s *fileSystem) Mkdir(cancel <-chan struct{}, in *fuse.MkdirIn, name string, out *fuse.EntryOut) fuse.Status {
 	ctx := s.begin(cancel, &in.InHeader)
 	defer ctx.end()
+	if err := s.awaitDirLocks(ctx, changing|byPath, in.NodeId); err != nil {
+		return s.status(err)
+	}
 	attr, err := s.backend.Mkdir(ctx, s.backend.Cred(&in.Caller, in.Umask), s.inode(in.NodeId), name, in.Mode)
 	return s.newEntry(ctx, out, &in.InHeader, name, &attr, err)
 }
@@ -88,6 +94,9 @@ func (s *fileSystem) Mkdir(cancel <-chan struct{}, in *fuse.MkdirIn, name string
 func (s *fileSystem) Mknod(cancel <-chan struct{}, in *fuse.MknodIn, name string, out *fuse.EntryOut) fuse.Status {
 	ctx := s.begin(cancel, &in.InHeader)
 	defer ctx.end()
+	if err := s.awaitDirLocks(ctx, changing|ifByPath, in.NodeId); err != nil {
+		return s.status(err)
+	}
 	attr, err := s.backend.Mknod(ctx, s.backend.Cred(&in.Caller, in.Umask), s.inode(in.NodeId), name, in.Mode, in.Rdev)
 	return s.newEntry(ctx, out, &in.InHeader, name, &attr, err)
 }
@@ -96,6 +105,9 @@ func (s *fileSystem) Mknod(cancel <-chan struct{}, in *fuse.MknodIn, name string
 func (s *fileSystem) Symlink(cancel <-chan struct{}, in *fuse.InHeader, target, name string, out *fuse.EntryOut) fuse.Status {
 	ctx := s.begin(cancel, in)
 	defer ctx.end()
+	if err := s.awaitDirLocks(ctx, changing|byPath, in.NodeId); err != nil {
+		return s.status(err)
+	}
 	attr, err := s.backend.Symlink(ctx, s.backend.Cred(&in.Caller, 0), s.inode(in.NodeId), name, target)
 	return s.newEntry(ctx, out, in, name, &attr, err)
 }
@@ -116,6 +128,9 @@ func (s *fileSystem) Readlink(cancel <-chan struct{}, in *fuse.InHeader) ([]byte
 func (s *fileSystem) Link(cancel <-chan struct{}, in *fuse.LinkIn, name string, out *fuse.EntryOut) fuse.Status {
 	ctx := s.begin(cancel, &in.InHeader)
 	defer ctx.end()
+	if err := s.awaitDirLocks(ctx, changing|byPath, in.NodeId, in.Oldnodeid); err != nil {
+		return s.status(err)
+	}
 	attr, err := s.backend.Link(ctx, s.backend.Cred(&in.Caller, 0), s.caches.RealInode(in.Oldnodeid), s.inode(in.NodeId), name)
 	status := s.newEntry(ctx, out, &in.InHeader, name, &attr, err)
 	out.SetAttrTimeout(0) // the kernel applies this reply even after a notification
@@ -126,6 +141,9 @@ func (s *fileSystem) Link(cancel <-chan struct{}, in *fuse.LinkIn, name string, 
 func (s *fileSystem) Unlink(cancel <-chan struct{}, in *fuse.InHeader, name string) fuse.Status {
 	ctx := s.begin(cancel, in)
 	defer ctx.end()
+	if err := s.awaitDirLocks(ctx, changing|byPath, in.NodeId); err != nil {
+		return s.status(err)
+	}
 	at := s.entry(in.NodeId, name)
 	err := s.backend.Unlink(ctx, s.backend.Cred(&in.Caller, 0), at.Dir, name)
 	s.caches.ChangedEntries(at)
@@ -136,6 +154,9 @@ func (s *fileSystem) Unlink(cancel <-chan struct{}, in *fuse.InHeader, name stri
 func (s *fileSystem) Rmdir(cancel <-chan struct{}, in *fuse.InHeader, name string) fuse.Status {
 	ctx := s.begin(cancel, in)
 	defer ctx.end()
+	if err := s.awaitDirLocks(ctx, changing|byPath, in.NodeId); err != nil {
+		return s.status(err)
+	}
 	at := s.entry(in.NodeId, name)
 	err := s.backend.Rmdir(ctx, s.backend.Cred(&in.Caller, 0), at.Dir, name)
 	s.caches.ChangedEntries(at)
@@ -151,6 +172,9 @@ func (s *fileSystem) Rename(cancel <-chan struct{}, in *fuse.RenameIn, name, new
 	}
 	ctx := s.begin(cancel, &in.InHeader)
 	defer ctx.end()
+	if err := s.awaitDirLocks(ctx, changing|byPath, in.NodeId, in.Newdir); err != nil {
+		return s.status(err)
+	}
 	from, to := s.entry(in.NodeId, name), s.entry(in.Newdir, newName)
 	err := s.beforeMove(ctx, from)
 	if err == nil && in.Flags == unix.RENAME_EXCHANGE {

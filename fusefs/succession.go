@@ -107,6 +107,7 @@ func (k *Succession) Inherit(fd int, from *succession.Handover, opts Options, be
 		defer s.fs.limits.Suspend()() // other clients wait for the leases meanwhile
 		invalidate(ctx)
 	})
+	s.fs.pollDirLocks()
 	s.serve(&opts)
 	return s, nil
 }
@@ -174,12 +175,15 @@ func (k *Succession) inheritHandles(from *succession.Handover, unanswered map[ui
 		switch ino := s.inode(table.Get(r, succession.HandleNode)); {
 		case unanswered[table.Get(r, succession.HandleRequest)]: // the kernel never got it
 			table.Free(r)
+		case table.Get(r, succession.HandleMarks) == succession.MarkDirectory|succession.MarkLocked:
+			k.inheritDirLock(ino, r)
 		case table.Get(r, succession.HandleMarks)&succession.MarkDirectory != 0:
 			k.Client.InheritDir(ino)
 			h := s.newDirHandle(ino)
 			h.record = r
 			h.offsets.inherit(from.Offsets[handle])
 			s.dirs.put(handle, h)
+			s.dirOpened(ino, handle, 0, true)
 		default:
 			s.files.put(handle, k.inheritFile(r, owners[handle], from.Owners[handle]))
 		}
@@ -284,7 +288,8 @@ func (k *Succession) rest(ctx context.Context, limit time.Duration) (*succession
 	defer cancel()
 	s := k.fs
 	s.lockWaits.interrupt()
-	if k.device.Drain(ctx) != nil || s.caches.DrainDeferred(ctx) != nil {
+	s.dirLocks.frozen.Store(false)
+	if k.device.Drain(ctx) != nil || s.freezeDirLocks(ctx) != nil || s.caches.DrainDeferred(ctx) != nil {
 		return nil, proto.E(proto.Busy, "finish", "the requests in progress", "they wait for a server or for other requests")
 	}
 	for _, h := range s.files.all() {

@@ -95,6 +95,9 @@ func (s *fileSystem) SetXAttr(cancel <-chan struct{}, in *fuse.SetXAttrIn, name 
 	}
 	ctx := s.begin(cancel, &in.InHeader)
 	defer ctx.end()
+	if err := s.awaitDirLocks(ctx, changing, in.NodeId); err != nil {
+		return s.status(err)
+	}
 	ino := s.inode(in.NodeId)
 	cred := s.backend.Cred(&in.Caller, 0)
 	if name == acl.AccessXattr && s.aclVerdicts && in.SetXAttrFlags&fuse.SETXATTR_ACL_KILL_SGID == 0 {
@@ -113,6 +116,9 @@ func (s *fileSystem) SetXAttr(cancel <-chan struct{}, in *fuse.SetXAttrIn, name 
 func (s *fileSystem) RemoveXAttr(cancel <-chan struct{}, in *fuse.InHeader, name string) fuse.Status {
 	ctx := s.begin(cancel, in)
 	defer ctx.end()
+	if err := s.awaitDirLocks(ctx, changing, in.NodeId); err != nil {
+		return s.status(err)
+	}
 	err := s.backend.RemoveXattr(ctx, s.backend.Cred(&in.Caller, 0), s.inode(in.NodeId), name)
 	if acl.IsXattr(name) && proto.KindOf(err) == proto.NoAttr { // no error on a local filesystem, and tar relies on that
 		var attr client.Attr

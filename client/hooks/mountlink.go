@@ -40,6 +40,12 @@ func (l MountLink) LocalReplica(ino proto.InodeID, off uint64) (waits.Cause, boo
 	return l.parts.Replicas.LocalCause(ino, off/uint64(l.parts.Sessions.ChunkSize()))
 }
 
+// ConfirmLocks fails if a lock that was taken through f is lost. A change whose context has the values
+// of the result takes effect only in the session that holds those locks.
+func (l MountLink) ConfirmLocks(ctx context.Context, f *client.File) (context.Context, error) {
+	return l.parts.Handle(f).ConfirmLocks(ctx)
+}
+
 // StartFlush flushes a file in the background. A write error then goes to the next sync of the file
 // or the client, and not to File.Close. If it returns false, the caller must use File.FlushFor.
 func (l MountLink) StartFlush(f *client.File) bool { return l.parts.Handle(f).StartFlush() }

@@ -181,6 +181,16 @@ func (s *Succession) InheritFile(ino proto.InodeID, cred client.Cred, flags uint
 	return f
 }
 
+// InheritLock is InheritFile for a file that served only for one owner's lock. If the previous process
+// has relied on a lock that is gone, the file is fenced.
+func (s *Succession) InheritLock(ino proto.InodeID, owner succession.Owner, granted bool) *client.File {
+	var marks uint64
+	if granted && !s.c.Locks.Has(ino, filelock.Owner(owner)) {
+		marks = succession.MarkLockLost
+	}
+	return s.InheritFile(ino, client.Cred{}, 0, []succession.Owner{owner}, marks)
+}
+
 // InheritDir is InheritFile for a directory. CloseDir ends it.
 func (s *Succession) InheritDir(ino proto.InodeID) {
 	s.c.Files.OpenDir(ino)

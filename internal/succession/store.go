@@ -115,7 +115,8 @@ const (
 	handleWords
 )
 
-// The bits of HandleMarks.
+// The bits of HandleMarks. A record with just MarkDirectory and MarkLocked is no handle, but the mount's
+// own lock on a directory. Its HandleFlags are the pb.LockMode that the master has granted.
 const (
 	MarkDirectory = 1 << iota
 	MarkWritten   // at some time

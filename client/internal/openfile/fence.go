@@ -8,6 +8,7 @@ import (
 	"github.com/distrifs/distrifs/client/fstypes"
 	"github.com/distrifs/distrifs/client/internal/commit"
 	"github.com/distrifs/distrifs/client/internal/filelock"
+	"github.com/distrifs/distrifs/client/internal/retry"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -42,6 +43,23 @@ func (h *Handle) Guard(other *Handle) {
 
 // LostLock reports whether a lock that was taken through the handle has ended with its session.
 func (h *Handle) LostLock() bool { return h.locks.lost.Load() }
+
+// ConfirmLocks fails if the handle is fenced, and otherwise returns a context that is bound to the session.
+func (h *Handle) ConfirmLocks(ctx context.Context) (context.Context, error) {
+	i := h.ino
+	if i.Session.Peek(true) == nil { // the change may need no lease, which would prove the session
+		budget := retry.Start(ctx, i.IOTimeout)
+		defer budget.End()
+		if _, err := i.Session.Await(budget.Context(), true); err != nil {
+			return nil, budget.Exhausted("confirm a lock on", i.name(), err)
+		}
+	}
+	s, err := i.admit(ctx, h, false)
+	if err != nil {
+		return nil, err
+	}
+	return s.Bind(context.Background()), nil
+}
 
 // lostGuard needs the inode's mutex.
 func (h *Handle) lostGuard() bool { return slices.ContainsFunc(h.locks.guards, (*Handle).LostLock) }
@@ -141,7 +159,7 @@ func (i *Inode) fenceHandles() {
 func (h *Handle) isFenced(mapped bool) bool {
 	i := h.ino
 	if mapped { // the kernel writes pages back through any handle of the inode
-		return len(i.fenced) > 0 && !i.Locks.HasAny(i.id)
+		return len(i.fenced) > 0 && !i.Locks.HasAny(i.id) || h.lostGuard()
 	}
 	return h.LostLock() || h.lostGuard() || h.locks.bystander && slices.ContainsFunc(i.fenced, func(other *Handle) bool { return other.locks.lostFcntl })
 }

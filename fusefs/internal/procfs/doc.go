@@ -17,6 +17,8 @@
 //
 //   - [Threads.InPathCall]. Unknown costs a round trip. A wrong Yes would show stat(2) a directory's
 //     stale size and times, so numbers that a 32-bit program uses for stat never count.
+//   - [Threads.InRestartableLookup]. FAULT: with Unknown, the holder of a directory's lock can miss a
+//     name that a holder on another host has yet to create. A wrong Yes fails the call with ESTALE.
 //   - [Threads.InClose]. After a crash has lost a file's data, Unknown fails close(2) without counting
 //     the loss as reported, so it is reported again.
 //   - [Threads.InChown]. Unknown is taken for a write. FAULT: a user who may write to a file can then
@@ -51,6 +53,15 @@
 //     250 ms and is repeated, and the probe of the kernel relies on its second test. A wrong Yes would
 //     let a read end in zeros.
 //
+// About locks on directories:
+//
+//   - [Flocks.HeldBy] finds only the locks of processes that the mount may inspect, and misses a descriptor
+//     that came through a socket. FAULT: such a lock is local to the host.
+//   - [Flocks.Current]. Unknown keeps the master's lock. A wrong No lets another host work before the
+//     holder's next request.
+//   - [Flocks.Descends]. With Unknown, a wait for another host may be taken for a deadlock, and the
+//     write-back of a mapping for that of the lock's holder.
+//
 // About a thread's rights:
 //
 //   - [Status.Has], [Status.HasOver], [Status.HasGlobally] and [Status.HasFileCapabilities]. With Unknown,
@@ -66,5 +77,6 @@
 //     outsiders have no user.
 //   - [ProcessOf] only labels diagnostics.
 //
-// All mutexes are leaves. Each call reads /proc and may block briefly.
+// Flocks.mu comes before those of its open files. All others are leaves.
+// Each call reads /proc and may block briefly.
 package procfs

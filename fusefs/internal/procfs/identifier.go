@@ -49,7 +49,7 @@ func (i *Identifier) IDs(thread uint32) (uid, gid uint32, ok bool) {
 		return 0, 0, false
 	}
 	info := unix.PidfdInfo{Mask: unix.PIDFD_INFO_CREDS}
-	err := i.pidfds.of(thread).use(thread,
+	err := i.pidfds.of(thread).use(uint64(thread),
 		func() (int, error) { return unix.PidfdOpen(int(thread), unix.PIDFD_THREAD) },
 		func(fd int) error { return unix.IoctlPidfdInfo(fd, &info) })
 	if err == unix.ENOTTY {

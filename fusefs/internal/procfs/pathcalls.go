@@ -31,19 +31,19 @@ var pathCalls = append([]int{
 type callFiles [16]callFile
 
 type callFile struct {
-	mu     sync.Mutex
-	thread uint32
-	file   *os.File // closed by the garbage collector once the mount is gone
+	mu   sync.Mutex
+	key  uint64
+	file *os.File // closed by the garbage collector once the mount is gone
 }
 
 func (c *callFiles) of(thread uint32) *callFile { return &c[thread%uint32(len(c))] }
 
-// use calls try with the thread's file, and with a newly opened one if that fails.
-func (f *callFile) use(thread uint32, open func() (int, error), try func(fd int) error) error {
+// use calls try with the file of a key, and with a newly opened one if that fails.
+func (f *callFile) use(key uint64, open func() (int, error), try func(fd int) error) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.file != nil {
-		if f.thread == thread && try(int(f.file.Fd())) == nil {
+		if f.key == key && try(int(f.file.Fd())) == nil {
 			return nil
 		}
 		_ = f.file.Close() // nothing was written
@@ -53,13 +53,13 @@ func (f *callFile) use(thread uint32, open func() (int, error), try func(fd int)
 	if err != nil {
 		return err
 	}
-	f.thread, f.file = thread, os.NewFile(uintptr(fd), "thread")
+	f.key, f.file = key, os.NewFile(uintptr(fd), "thread")
 	return try(fd)
 }
 
 // readCall returns the length of the text.
 func (c *callFiles) readCall(thread uint32, text []byte) (n int, err error) {
-	err = c.of(thread).use(thread, func() (int, error) {
+	err = c.of(thread).use(uint64(thread), func() (int, error) {
 		return unix.Open("/proc/"+strconv.FormatUint(uint64(thread), 10)+"/syscall", unix.O_RDONLY|unix.O_CLOEXEC, 0)
 	}, func(fd int) (err error) {
 		n, err = unix.Pread(fd, text, 0)
@@ -86,6 +86,12 @@ var chownCalls = append([]int{unix.SYS_FCHOWN, unix.SYS_FCHOWNAT}, legacyChownCa
 
 // renameCalls rename. No call of a 32-bit program that keeps a directory has one of these numbers.
 var renameCalls = append([]int{unix.SYS_RENAMEAT2}, legacyRenameCalls...)
+
+// restartableLookups start again if a lookup fails with ESTALE, unlike mkdir or link (retry_estale).
+var restartableLookups = append([]int{
+	unix.SYS_OPENAT, unix.SYS_OPENAT2, unix.SYS_STATX, unix.SYS_FACCESSAT, unix.SYS_FACCESSAT2, unix.SYS_READLINKAT,
+	unix.SYS_UNLINKAT, unix.SYS_RENAMEAT2, unix.SYS_FCHMODAT, unix.SYS_FCHOWNAT, unix.SYS_CHDIR, unix.SYS_EXECVE,
+}, legacyLookups...)
 
 // awaitCall is blockedIn for an answer that decides which call gets an error. It waits for a caller that
 // was preempted before it went to sleep.

@@ -10,6 +10,11 @@ var legacyPathCalls = []int{
 	unix.SYS_UNLINK, unix.SYS_RENAME, unix.SYS_RENAMEAT, unix.SYS_ACCESS,
 }
 
+var legacyLookups = []int{
+	unix.SYS_NEWFSTATAT, unix.SYS_STAT, unix.SYS_LSTAT, unix.SYS_OPEN, unix.SYS_CREAT, unix.SYS_ACCESS,
+	unix.SYS_UNLINK, unix.SYS_RMDIR, unix.SYS_RENAME, unix.SYS_RENAMEAT,
+}
+
 var legacyChownCalls = []int{unix.SYS_CHOWN, unix.SYS_LCHOWN}
 
 var legacyRenameCalls = []int{unix.SYS_RENAME, unix.SYS_RENAMEAT}

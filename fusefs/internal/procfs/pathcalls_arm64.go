@@ -4,6 +4,8 @@ import "golang.org/x/sys/unix"
 
 var legacyPathCalls = []int{unix.SYS_RENAMEAT}
 
+var legacyLookups = []int{unix.SYS_FSTATAT, unix.SYS_RENAMEAT}
+
 var widePathCalls, legacyChownCalls []int
 
 var legacyRenameCalls = []int{unix.SYS_RENAMEAT}

@@ -2,6 +2,6 @@
 
 package procfs
 
-var legacyPathCalls []int
+var legacyPathCalls, legacyLookups []int
 
 var widePathCalls, legacyChownCalls, legacyRenameCalls, compatRenameCalls []int

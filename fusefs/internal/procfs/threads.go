@@ -46,6 +46,11 @@ func (t Threads) InPathCall(thread uint32) Answer {
 	return isPathCall(text)
 }
 
+// InRestartableLookup tells whether a thread is in a call that starts again if a lookup gives ESTALE.
+func (t Threads) InRestartableLookup(thread uint32) Answer {
+	return isOneOf(t.calls.awaitCall(thread), restartableLookups...)
+}
+
 // InClose tells whether a thread is in close(2).
 func (t Threads) InClose(thread uint32) Answer {
 	return isOneOf(t.calls.awaitCall(thread), unix.SYS_CLOSE)

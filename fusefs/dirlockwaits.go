@@ -1,0 +1,309 @@
+package fusefs
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"github.com/hanwen/go-fuse/v2/fuse"
+	"golang.org/x/sys/unix"
+
+	"github.com/distrifs/distrifs/client"
+	"github.com/distrifs/distrifs/client/hooks"
+	"github.com/distrifs/distrifs/fusefs/internal/backend"
+	"github.com/distrifs/distrifs/fusefs/internal/procfs"
+	"github.com/distrifs/distrifs/internal/waits"
+	"github.com/distrifs/distrifs/proto"
+)
+
+// A request waits until the master has granted the locks that its caller holds on the directories
+// above it. For most requests the kernel holds the lock of an inode or a page meanwhile, which would
+// stop programs that hold no flock, and recalls. So a call with a path is restarted with ESTALE, and
+// waits in the first request of its second walk. That walk also finds the names as the last holder
+// has left them. A call that cannot be restarted waits only briefly.
+
+// use describes a request to awaitDirLocks.
+type use uint8
+
+const (
+	changing  use = 1 << iota // it fails if a lock was lost
+	byPath                    // the kernel starts its call again after ESTALE, once
+	unhurried                 // the kernel holds no lock for it, and a successor can repeat it
+	inPages                   // a recall or the session's recovery may wait for its pages
+	ifByPath                  // byPath if its caller is in such a call, since a descriptor's may not restart
+	optional                  // it gets errDirBusy rather than wait for another host
+)
+
+const (
+	briefWait    = 5 * time.Second  // well below the lease time
+	deadlockWait = 20 * time.Second // of a caller with another lock, for which the other host may wait
+)
+
+var (
+	errRestart  = proto.E(proto.Stale, "wait for", "the lock of a directory", "the call must start again")
+	errDirBusy  = proto.E(proto.NoLocks, "wait for", "the lock of a directory", "another host holds it, and this call cannot wait longer")
+	errDeadlock = proto.E(proto.Deadlock, "wait for", "the lock of a directory", "another host holds it, and may be waiting for a lock of this program")
+)
+
+func useOfOpen(flags uint32) use {
+	if flags&unix.O_TRUNC != 0 {
+		return changing | byPath
+	}
+	return byPath
+}
+
+func useOfSetAttr(in *fuse.SetAttrIn) use {
+	if in.Valid&(fuse.FATTR_ATIME|fuse.FATTR_MTIME) != 0 { // utimensat is also the call for a descriptor
+		return changing
+	}
+	return changing | ifByPath
+}
+
+// awaitDirLocksToRead lets a READ for the page cache pass, since a recall would wait for its pages.
+func (s *fileSystem) awaitDirLocksToRead(ctx *call, in *fuse.ReadIn) error {
+	if in.ReadFlags&fuse.READ_LOCKOWNER == 0 {
+		return nil
+	}
+	return s.awaitDirLocks(ctx, unhurried, in.NodeId)
+}
+
+func (s *fileSystem) awaitDirLocksToList(ctx *call, in *fuse.ReadIn) error {
+	if in.Offset != 0 {
+		return nil
+	}
+	return s.awaitDirLocks(ctx, 0, in.NodeId)
+}
+
+// above returns the open directories that may be at or above a node, the outermost first.
+func (s *fileSystem) above(node uint64) (dirs []*dirLock) {
+	l := &s.dirLocks
+	path, complete := s.caches.AppendPath(make([]proto.InodeID, 0, 16), node)
+	if !complete {
+		return l.all()
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for _, ino := range slices.Backward(path) {
+		if d := l.byInode[ino]; d != nil {
+			dirs = append(dirs, d)
+		}
+	}
+	return dirs
+}
+
+// awaitDirLocks precedes a request's use of nodes. It costs nothing while no directory is open.
+func (s *fileSystem) awaitDirLocks(ctx *call, how use, nodes ...uint64) error {
+	if s.dirLocks.count.Load() == 0 {
+		return nil
+	}
+	for _, node := range nodes {
+		for _, d := range s.above(node) {
+			if err := s.awaitDirLock(ctx, d, how, ctx.Thread()); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// awaitDirLocksOf is awaitDirLocks for a change through a handle. Mapped pages have no caller, and
+// count as written by the thread that opened the file, or by a lock's holder if that is unknown.
+func (s *fileSystem) awaitDirLocksOf(ctx *call, h *fileHandle) error {
+	if s.dirLocks.count.Load() == 0 {
+		return nil
+	}
+	for _, d := range s.above(h.node) {
+		thread := ctx.Thread()
+		if ctx.writesBack {
+			if thread = h.opener; s.dirLocks.local.Descends(thread, thread) != procfs.Yes {
+				d.mu.Lock()
+				s.look(d)
+				thread = d.wanted.Process
+				d.mu.Unlock()
+			}
+		}
+		if err := s.awaitDirLock(ctx, d, changing|inPages, thread); err != nil {
+			return err
+		}
+	}
+	s.guardByDirLocks(ctx, h)
+	return nil
+}
+
+// guardByDirLocks makes the client fail a handle's writes if it loses a lock that a request has awaited.
+func (s *fileSystem) guardByDirLocks(ctx *call, h *fileHandle) {
+	for _, lock := range ctx.dirLocks {
+		lock.Guard(h.clientFile())
+	}
+}
+
+// find looks a name up. Only a miss waits for locks, because an error for a name that exists would make
+// the kernel drop its dentry, and the mounts below it.
+func (s *fileSystem) find(ctx *call, cred client.Cred, at backend.Entry) (client.Attr, error) {
+	attr, missing := s.backend.Find(ctx, cred, at.Dir, at.Name)
+	if proto.KindOf(missing) != proto.NotFound {
+		return attr, missing
+	}
+	if err := s.awaitDirLocks(ctx, optional, ctx.node); err == nil && len(ctx.dirLocks) > 0 {
+		return s.backend.Find(ctx, cred, at.Dir, at.Name) // the lock may have come since
+	} else if err != errDirBusy {
+		return attr, cmp.Or(err, missing)
+	}
+	// The kernel swallows the error of a revalidation, and then looks the name up once more.
+	l, thread := &s.dirLocks, ctx.Thread()
+	l.mu.Lock()
+	repeats := l.missed[thread] == at
+	l.missed[thread] = at
+	l.mu.Unlock()
+	if (repeats || !s.caches.MayHaveEntry(at)) && s.threads.InRestartableLookup(thread) == procfs.Yes && s.restartCall(ctx, byPath) {
+		return attr, errRestart
+	}
+	return attr, missing
+}
+
+// resumeCall precedes the requests of a path walk. It waits if the call was restarted for a lock.
+func (s *fileSystem) resumeCall(ctx *call) error {
+	l := &s.dirLocks
+	if l.count.Load() == 0 || !l.takeRestart(ctx.Thread()) && !s.restart.unanswered[ctx.req.Number] {
+		return nil
+	}
+	for _, d := range l.all() {
+		if err := s.awaitDirLock(ctx, d, unhurried, ctx.Thread()); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (l *dirLocks) takeRestart(thread uint32) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.restarted[thread] {
+		delete(l.missed, thread)
+	}
+	defer delete(l.restarted, thread)
+	return l.restarted[thread]
+}
+
+// restartCall reports whether a request should fail with errRestart, and prepares for that.
+func (s *fileSystem) restartCall(ctx *call, how use) bool {
+	l, thread := &s.dirLocks, ctx.Thread()
+	if how&byPath == 0 && (how&ifByPath == 0 || s.threads.InPathCall(thread) != procfs.Yes) {
+		return false
+	}
+	if ctx.restarted = ctx.restarted || l.takeRestart(thread); ctx.restarted { // its walk has sent no request
+		return false
+	}
+	l.mu.Lock()
+	l.restarted[thread] = true
+	l.mu.Unlock()
+	s.caches.DropAttrs(s.inode(s.caches.DirectoryOf(ctx.node))) // so that a walk of one name sends one
+	return true
+}
+
+// awaitDirLock returns at once unless the thread holds a lock on the directory.
+func (s *fileSystem) awaitDirLock(ctx *call, d *dirLock, how use, thread uint32) error {
+	var patience <-chan time.Time
+	for waited := false; ; waited = true {
+		local, known := s.dirLocks.local.HeldBy(s.number(d.ino, 0), thread)
+		if !local.Held {
+			return nil
+		}
+		d.mu.Lock()
+		err := d.err
+		if !known || !d.held {
+			s.look(d)
+		}
+		if how&inPages != 0 && d.granted == modeOf(local) && d.granted == modeOf(d.wanted) && !d.file.LostLock() {
+			d.held = true // the release may be waiting for these pages
+		}
+		lock, wanted, recent, since, changes := d.file, d.wanted.Held, d.recent, d.blocked, d.changes()
+		blocked := !since.IsZero()
+		ready := d.held && !(blocked && how&unhurried != 0) // that can wait for stale pages to go
+		if ready && how&(unhurried|byPath) != 0 {
+			d.recent = false
+		}
+		d.mu.Unlock()
+		switch {
+		case waited && err != nil:
+			return err
+		case !wanted: // it was released just now
+			return nil
+		case (ready && recent || blocked) && s.restartCall(ctx, how):
+			return errRestart
+		case ready:
+			return s.useDirLock(ctx, lock, how)
+		case blocked && how&optional != 0:
+			return errDirBusy
+		case !blocked:
+			patience = nil // an outage of the master is no reason to fail
+		case patience == nil && how&unhurried != 0:
+			patience = time.After(deadlockWait)
+		case ctx.writesBack: // one recall may need many of them
+			patience = time.After(briefWait - time.Since(since))
+		case patience == nil:
+			patience = time.After(briefWait)
+		}
+		switch expired := s.awaitChange(ctx, how, changes, patience); {
+		case ctx.Err() != nil:
+			return proto.Interrupted
+		case expired && how&unhurried == 0:
+			return s.logRefusal(d, errDirBusy)
+		case expired && s.holdsOtherLock(thread, d):
+			return s.logRefusal(d, errDeadlock)
+		case expired:
+			patience = nil
+		}
+	}
+}
+
+func (s *fileSystem) awaitChange(ctx *call, how use, changes <-chan struct{}, patience <-chan time.Time) (expired bool) {
+	defer waits.Begin(ctx, waits.Lock).End()
+	wait := func() {
+		select {
+		case <-changes:
+		case <-ctx.Done():
+		case <-patience:
+			expired = true
+		}
+	}
+	if how&unhurried != 0 {
+		s.requests.SetAside(ctx.req.Number, wait)
+	} else {
+		wait()
+	}
+	return expired
+}
+
+func (s *fileSystem) logRefusal(d *dirLock, err error) error {
+	if s.ioErrorLog.AllowN(s.now(), 1) {
+		s.log.Error("a call was refused", "inode", d.ino, "error", err)
+	}
+	return err
+}
+
+// useDirLock ties a change to the session that holds the lock. A write under a lease needs only the
+// guard, and must not wait for the session outside the Tracker.
+func (s *fileSystem) useDirLock(ctx *call, lock *client.File, how use) (err error) {
+	ctx.dirLocks = append(ctx.dirLocks, lock)
+	if how&changing != 0 && (how&inPages == 0 || s.backend.CacheTTL() > 0) {
+		ctx.session, err = hooks.Mount(s.client).ConfirmLocks(ctx, lock)
+	}
+	return err
+}
+
+// holdsOtherLock reports whether a thread may hold a lock besides that of a directory.
+func (s *fileSystem) holdsOtherLock(thread uint32, d *dirLock) bool {
+	l := &s.dirLocks
+	for _, h := range s.files.all() {
+		if len(h.lockers.list()) > 0 && l.local.Descends(thread, h.opener) != procfs.No {
+			return true
+		}
+	}
+	return slices.ContainsFunc(l.all(), func(other *dirLock) bool {
+		local, _ := l.local.HeldBy(s.number(other.ino, 0), thread)
+		other.mu.Lock()
+		defer other.mu.Unlock()
+		return other != d && other.held && local.Held
+	})
+}

@@ -1,0 +1,112 @@
+package procfs
+
+import (
+	"bytes"
+	"fmt"
+	"os"
+	"strconv"
+	"strings"
+	"time"
+
+	"golang.org/x/sys/unix"
+)
+
+// descriptors reads /proc/PID/fdinfo; see proc_pid_fdinfo(5). Unlike the links in /proc/PID/fd, that
+// never enters a filesystem. It is not safe for concurrent use.
+type descriptors struct {
+	device string
+	locked string // the device as the lines for locks show it
+	now    func() time.Time
+
+	files  [256]callFile // each shows whatever has its number at the time of the read
+	buffer [512]byte
+	reads  uint64
+
+	mounts   map[string]bool // by ID: it is of the device
+	mountsAt time.Time
+}
+
+// descriptor is zero if it is closed or hidden, or was opened with O_PATH.
+type descriptor struct {
+	number uint64 // st_ino
+	mount  string
+	locks  []Flock // at most one, on the device
+}
+
+func newDescriptors(device string, now func() time.Time) descriptors {
+	var major, minor int
+	_, _ = fmt.Sscanf(device, "%d:%d", &major, &minor) // otherwise no lock matches
+	return descriptors{device: device, locked: fmt.Sprintf("%02x:%02x:", major, minor), now: now}
+}
+
+func fdinfoOf(process uint32) string {
+	return "/proc/" + strconv.FormatUint(uint64(process), 10) + "/fdinfo/"
+}
+
+func (t *descriptors) read(process uint32, fd int) descriptor {
+	if fd < 0 {
+		return descriptor{}
+	}
+	t.reads++
+	n := 0
+	err := t.files[(int(process)*19+fd)%len(t.files)].use(uint64(process)<<32|uint64(fd), func() (int, error) {
+		return unix.Open(fdinfoOf(process)+strconv.Itoa(fd), unix.O_RDONLY|unix.O_CLOEXEC, 0)
+	}, func(file int) (err error) {
+		n, err = unix.Pread(file, t.buffer[:], 0)
+		return err
+	})
+	if err != nil {
+		return descriptor{}
+	}
+	return parseDescriptor(t.buffer[:n], t.locked)
+}
+
+func parseDescriptor(text []byte, device string) (d descriptor) {
+	for line := range bytes.Lines(text) {
+		switch key, value, _ := bytes.Cut(bytes.TrimSpace(line), []byte(":\t")); string(key) {
+		case "flags":
+			if flags, _ := strconv.ParseUint(string(value), 8, 64); flags&unix.O_PATH != 0 {
+				return descriptor{}
+			}
+		case "mnt_id":
+			d.mount = string(value)
+		case "ino":
+			d.number, _ = strconv.ParseUint(string(value), 10, 64)
+		case "lock": // 1: FLOCK  ADVISORY  WRITE 4711 00:39:2 0 EOF
+			if f := strings.Fields(string(value)); len(f) > 5 && f[1] == "FLOCK" && strings.HasPrefix(f[5], device) {
+				process, _ := strconv.ParseUint(f[4], 10, 32)
+				d.locks = []Flock{{Held: true, Exclusive: f[3] == "WRITE", Process: uint32(process)}}
+			}
+		}
+	}
+	return d
+}
+
+// isOfMount reports whether a descriptor is known to be of the device. Another mount of the cluster
+// has the same inode numbers.
+func (t *descriptors) isOfMount(process uint32, d descriptor) bool {
+	if now := t.now(); now.Sub(t.mountsAt) >= taskTTL { // IDs are used again
+		t.mounts, t.mountsAt = map[string]bool{}, now
+	}
+	if _, known := t.mounts[d.mount]; !known {
+		table, _ := mountsByID(process)
+		t.mounts[d.mount] = table[d.mount].Device == t.device
+	}
+	return t.mounts[d.mount]
+}
+
+// numbersIn lists the names in a directory that are numbers. What it has read before an error counts.
+func numbersIn(path string) (numbers []int) {
+	dir, err := os.Open(path)
+	if err != nil {
+		return nil
+	}
+	defer dir.Close()
+	names, _ := dir.Readdirnames(0)
+	for _, name := range names {
+		if n, err := strconv.Atoi(name); err == nil {
+			numbers = append(numbers, n)
+		}
+	}
+	return numbers
+}

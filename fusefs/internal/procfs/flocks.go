@@ -1,0 +1,217 @@
+package procfs
+
+import (
+	"maps"
+	"slices"
+	"sync"
+	"time"
+)
+
+// The kernel keeps flock on a FUSE directory to itself, and shows it only in /proc. A read of
+// /proc/locks can wait several milliseconds for an RCU grace period, and grows with all locks of the
+// host. So Flocks reads the fdinfo of the directory's descriptors, which takes about a microsecond.
+//
+// A process has a descriptor from its birth or from an open of its own. So one scan of its descriptors
+// holds until it opens a directory, or until one of those that were found is gone.
+
+const (
+	// installTime is how long scans are repeated after an open, unless the thread calls again. It gets
+	// the descriptor only when it next runs.
+	installTime = time.Second
+	nearby      = 8 // how far from the last descriptor number the next is looked for before a scan
+	maxSearches = 8 // rounds over the processes that were born during the round before
+)
+
+// Flock is a lock on a directory. The zero value is none.
+type Flock struct {
+	Held, Exclusive bool
+	Process         uint32 // that took it; 0 outside the first PID namespace once it has exited
+}
+
+// Flocks finds the locks on the open directories of a mount, which it knows by st_ino.
+type Flocks struct {
+	mu    sync.Mutex
+	dirs  map[uint64]*directory
+	tasks tasks
+	infos descriptors
+}
+
+type directory struct {
+	handles     map[uint64]*opening
+	descriptors map[uint32][]int // by process
+	locks       []Flock          // as of the last call of Current
+	strayed     bool             // a lock may live on in a process that is not known
+}
+
+type opening struct {
+	thread, process uint32 // thread is 0 once it has called again
+	installed       time.Time
+	traceable       bool // its descriptor is worth a search, if the process has none
+}
+
+// NewFlocks takes the mount's device, such as "0:57".
+func NewFlocks(device string, now func() time.Time) *Flocks {
+	return &Flocks{dirs: map[uint64]*directory{}, tasks: tasks{now: now}, infos: newDescriptors(device, now)}
+}
+
+// Opened precedes the reply to an open. inherited says that a predecessor gave it, to an unknown thread.
+func (f *Flocks) Opened(number, handle uint64, thread uint32, inherited bool) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	d := f.dirs[number]
+	if d == nil {
+		d = &directory{handles: map[uint64]*opening{}, descriptors: map[uint32][]int{}}
+		f.dirs[number] = d
+	}
+	process := f.tasks.get(thread).PID
+	d.handles[handle] = &opening{thread, process, f.tasks.now().Add(installTime), process != 0 || inherited}
+	if process != 0 && d.descriptors[process] == nil {
+		d.descriptors[process] = []int{f.tasks.get(process).lastFound} // a guess, which locksOf corrects
+	}
+}
+
+// Closed follows the release of a handle.
+func (f *Flocks) Closed(number, handle uint64) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	d := f.dirs[number]
+	if delete(d.handles, handle); len(d.handles) == 0 {
+		delete(f.dirs, number)
+	}
+}
+
+// HeldBy returns the lock that the process of a calling thread holds on a directory, or else its
+// nearest ancestor: flock(1) keeps the descriptor from its command if asked to. known says that the
+// last call of Current has counted it.
+func (f *Flocks) HeldBy(number uint64, thread uint32) (_ Flock, known bool) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	d := f.dirs[number]
+	if d == nil {
+		return Flock{}, false
+	}
+	for _, o := range d.handles {
+		if o.thread == thread && thread != 0 {
+			o.thread, o.installed = 0, f.tasks.now()
+		}
+	}
+	for process := range f.tasks.lineage(thread) {
+		if locks := f.locksOf(process, number); len(locks) > 0 {
+			return locks[0], slices.Contains(d.locks, locks[0])
+		}
+	}
+	return Flock{}, false
+}
+
+// Current returns one of the locks on a directory; all have the same mode. continued is No if all
+// that the last call has counted are gone.
+func (f *Flocks) Current(number uint64) (_ Flock, continued Answer) {
+	if checkProc() != nil {
+		return Flock{}, Unknown
+	}
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	d := f.dirs[number]
+	if d == nil {
+		return Flock{}, No
+	}
+	var locks []Flock
+	for _, process := range slices.Collect(maps.Keys(d.descriptors)) {
+		locks = append(locks, f.locksOf(process, number)...)
+	}
+	for _, o := range d.handles {
+		if o.traceable && len(d.descriptors[o.process]) == 0 {
+			o.traceable, d.strayed = false, true
+		}
+	}
+	isExclusive := len(locks) > 0 && locks[0].Exclusive // so there is no other
+	if d.strayed && !isExclusive && !continues(d.locks, locks) {
+		locks = f.search(number)
+		d.strayed = false
+	}
+	continued = answer(true, continues(d.locks, locks))
+	if d.locks = locks; len(locks) == 0 {
+		return Flock{}, No
+	}
+	return locks[0], continued
+}
+
+func continues(before, now []Flock) bool {
+	return slices.ContainsFunc(now, func(l Flock) bool { return len(before) == 0 || l.Process == 0 || slices.Contains(before, l) })
+}
+
+// search looks at all processes. It lets other calls in between them.
+func (f *Flocks) search(number uint64) (locks []Flock) {
+	seen := map[int]bool{}
+	for round, before := 0, -1; round < maxSearches && len(seen) > before; round++ {
+		before = len(seen)
+		for _, process := range numbersIn("/proc") {
+			if !seen[process] {
+				seen[process], locks = true, append(locks, f.locksOf(uint32(process), number)...)
+				f.mu.Unlock()
+				f.mu.Lock() //lint:ignore SA2001 it only yields
+			}
+		}
+	}
+	return locks
+}
+
+// locksOf returns the locks that a process has on a directory. f.mu is held.
+func (f *Flocks) locksOf(process uint32, number uint64) (locks []Flock) {
+	d, p := f.dirs[number], f.tasks.get(process)
+	if d == nil {
+		return nil
+	}
+	opener, outdated := false, p.scanned.IsZero()
+	for _, o := range d.handles {
+		if o.process == process {
+			opener, outdated = true, outdated || p.scanned.Before(o.installed)
+		}
+	}
+	known := d.descriptors[process]
+	if opener && len(d.handles) == 1 && len(known) > 0 { // any descriptor will do, as all are of one open file
+		for k := range 2*nearby + 1 {
+			fd := known[0] + (k+1)/2*(k%2*2-1) // 0, 1, -1, 2, ...
+			if info := f.infos.read(process, fd); info.number == number && f.infos.isOfMount(process, info) {
+				p.lastFound, d.descriptors[process] = fd, append(known[:0], fd)
+				return info.locks
+			}
+		}
+		outdated = true
+	}
+	for _, fd := range known {
+		if info := f.infos.read(process, fd); info.number == number {
+			locks = append(locks, info.locks...)
+		} else {
+			outdated, d.strayed = true, d.strayed || len(d.locks) > 0
+		}
+	}
+	if !outdated {
+		return locks
+	}
+	delete(d.descriptors, process)
+	return f.scan(process, p, number)
+}
+
+// scan notes a process's descriptors of all open directories, and returns its locks on one.
+func (f *Flocks) scan(process uint32, p *task, number uint64) (locks []Flock) {
+	p.scanned = f.tasks.now()
+	for _, fd := range numbersIn(fdinfoOf(process)) {
+		info := f.infos.read(process, fd)
+		if d := f.dirs[info.number]; d != nil && !slices.Contains(d.descriptors[process], fd) {
+			d.descriptors[process] = append(d.descriptors[process], fd)
+		}
+		if info.number == number {
+			p.lastFound, locks = fd, append(locks, info.locks...)
+		}
+	}
+	return locks
+}
+
+// Descends tells whether a thread belongs to the process of another, or to a descendant of that.
+func (f *Flocks) Descends(thread, from uint32) Answer {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	ancestor := f.tasks.get(from).PID
+	return answer(ancestor != 0, slices.Contains(slices.Collect(f.tasks.lineage(thread)), ancestor))
+}
