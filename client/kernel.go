@@ -17,7 +17,17 @@ import (
 const EntrySlack = kernelcache.EntrySlack
 
 // SetCaches sets the caches that the client invalidates before a lease ends.
-func (c *Client) SetCaches(caches Caches) { c.cache.AttachKernel(caches) }
+func (c *Client) SetCaches(caches Caches) {
+	c.cache.AttachKernel(caches)
+	if sizes, ok := caches.(fstypes.SizeCache); ok {
+		c.sessions.AttachSizes(sizes)
+	}
+}
+
+// PushSize waits until the other mounts that have the file open know how far this client has extended
+// it. Syncs, closes and unlocks include that. But if the Caches are a [fstypes.SizeCache], then SyncAs and
+// writes with O_SYNC leave it to the caller, who must first release the pages that the write has locked.
+func (f *File) PushSize(ctx context.Context) error { return f.named(f.h.PushSize(ctx)) }
 
 // CacheTTL returns how long the caller may cache metadata that no invalidation covers: 1 s without
 // leases, otherwise 0.

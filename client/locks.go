@@ -23,6 +23,9 @@ func (f *File) SetLock(ctx context.Context, l Lock, wait bool) (seen Seen, err e
 	if l.Mode != LockNone {
 		f.h.AddOwner(filelock.OwnerOf(l))
 	}
+	if l.Mode != LockExclusive && f.c.locks.Has(f.Inode(), filelock.OwnerOf(l)) {
+		f.h.BeforeUnlock(ctx)
+	}
 	if seen, err = f.c.locker.Set(ctx, lockedFile{f}, l, wait); err == nil && l.Mode != LockNone {
 		f.h.Locked(l)
 	}

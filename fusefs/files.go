@@ -210,6 +210,10 @@ func (s *fileSystem) Write(cancel <-chan struct{}, in *fuse.WriteIn, data []byte
 	if err != nil && back && s.restart.crashed {
 		s.marker.losses.add(in.NodeId, true)
 	}
+	// Only a direct write names a lock owner. An FSYNC follows any other, which keeps pages locked.
+	if err == nil && in.Flags&unix.O_SYNC != 0 && in.WriteFlags&fuse.WRITE_LOCKOWNER != 0 {
+		err = h.file.PushSize(ctx)
+	}
 	s.changes.Add(1)
 	return uint32(n), s.status(err)
 }
@@ -260,6 +264,9 @@ func (s *fileSystem) Fsync(cancel <-chan struct{}, in *fuse.FsyncIn) fuse.Status
 	return s.write(cancel, &in.InHeader, in.Fh, func(ctx *call, h *fileHandle) error {
 		s.guard(h, in.Pid)
 		err := s.marker.saving(h, func() error { return h.file.SyncAs(ctx, how) })
+		if err == nil {
+			err = h.file.PushSize(ctx)
+		}
 		return cmp.Or(s.marker.losses.take(h.node), err, s.caches.DeferredError(h.caches))
 	})
 }

@@ -617,6 +617,8 @@ func (f *memFile) ReadWithin(ctx context.Context, p []byte, off, _ int64) (int, 
 	return f.ReadAtContext(ctx, p, off)
 }
 
+func (f *memFile) PushSize(context.Context) error { return nil }
+
 func (f *memFile) SyncAs(ctx context.Context, flags uint32) error {
 	if flags&unix.O_DSYNC == 0 {
 		return nil

@@ -142,6 +142,9 @@ var rpcs = map[string]rpc{
 			func(s scope, q *pb.CopyRangeRequest) use { return s.Inode(&q.From).Inode(&q.To).Writes() })},
 	pb.Syncs_ReportSyncs_FullMethodName: {forFiles, notAudited,
 		clientCall((*term).reportSyncs, anonymous, "report syncs", noSubject, noChunks, access.Scope.ReportSyncs)},
+	pb.Syncs_PushSize_FullMethodName: {forFiles, notAudited,
+		clientCall((*term).pushSize, inSession, "push the size of", inodeSubject, noChunks,
+			func(s scope, q *pb.PushSizeRequest) use { return s.Inode(&q.Inode).Writes() })},
 	pb.Recovery_Reclaim_FullMethodName: {forFiles, notAudited,
 		clientCall((*term).Reclaim, inSession, "reclaim",
 			func(_ context.Context, q *pb.ReclaimRequest) string {

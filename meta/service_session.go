@@ -111,6 +111,9 @@ func (s *sessionService) serve(stream sessionStream) error {
 	if err = stream.Send(s.welcome(who, client, full, headroom, keptLocks)); err == nil {
 		err = s.sendRecalls(stream, client, s.leases.OutstandingRecalls(client))
 	}
+	if err == nil {
+		err = s.sendSizes(stream, client, feed)
+	}
 	var polled <-chan struct{} // nil unless it is a mount
 	for err == nil {
 		select {
@@ -124,12 +127,17 @@ func (s *sessionService) serve(stream sessionStream) error {
 				s.footprints.Recalled(client)
 			} else if report := message.GetLockReport(); report != nil {
 				feed.AnswerLockQuery(report)
+			} else if ino := message.GetSizeTaken(); ino != 0 {
+				s.sessions.SizeTaken(client, feed, proto.InodeID(ino))
 			} else if message.GetKeepAlive().GetGoodbye() {
 				if !s.endSession(client, goodbye) {
 					return proto.E(proto.Unavailable, "end session", wire.SessionName(client.ID), "its end could not be logged")
 				}
 				return nil
 			} else {
+				if message.GetKeepAlive().GetTakesSizes() {
+					client.TakeSizes()
+				}
 				var control *pb.MountControl
 				if mount := message.GetKeepAlive().GetMount(); mount != nil {
 					control, polled = s.mounts.KeepAlive(client.ID, mount)
@@ -144,6 +152,9 @@ func (s *sessionService) serve(stream sessionStream) error {
 		case <-feed.Wake():
 			if err = sendLockGrants(stream, feed); err == nil {
 				err = s.sendRecalls(stream, client, s.leases.TakeRecalls(client, feed))
+			}
+			if err == nil {
+				err = s.sendSizes(stream, client, feed)
 			}
 			if err == nil && feed.TakeLockQuery() {
 				err = stream.Send(&pb.SessionEvent{Event: &pb.SessionEvent_LockQuery{LockQuery: &pb.LockQuery{}}})
@@ -225,6 +236,9 @@ func (s *sessionService) open(who *access.Caller, hello *pb.Hello) (client *sess
 	if client, err = s.sessions.OpenFor(who, hello); err != nil {
 		return nil, false, err
 	}
+	if hello.TakesSizes {
+		client.TakeSizes()
+	}
 	if keptLocks, err = s.replace(who, client, predecessors, hello); err != nil {
 		return nil, false, err
 	}
@@ -252,6 +266,9 @@ func (s *sessionService) replace(who *access.Caller, client *session.Session, pr
 	}
 	if who.Restricted() {
 		s.store.Read(func(st *state.State) { who.ConfineHello(st, hello) })
+	}
+	for _, dead := range predecessors {
+		s.sessions.InheritPushes(client, dead)
 	}
 	s.sessions.RestoreOpens(client, hello)
 	s.locks.NoteWriteBack(client, hello)
@@ -293,6 +310,9 @@ func (s *sessionService) resume(who *access.Caller, hello *pb.Hello) (*session.S
 	}
 	if err := errors.Join(s.sessions.Bind(client, who), s.sessions.ClearSilence(client)); err != nil {
 		return nil, proto.E(proto.Unavailable, "resume session", wire.SessionName(client.ID), err.Error())
+	}
+	if hello.TakesSizes {
+		client.TakeSizes()
 	}
 	s.sessions.RestoreOpens(client, hello)
 	for _, ino := range s.sessions.Writable(client) {
@@ -386,6 +406,15 @@ func (s *sessionService) sendRecalls(stream sessionStream, client *session.Sessi
 		recall := &pb.Recall{Number: r.Number, Keep: pb.LeaseMode(r.Keep), Unnamed: r.Unnamed, Inodes: wire.IDs[uint64](r.Inodes)}
 		recall.Changing = s.leases.Changing(client, r)
 		if err := stream.Send(&pb.SessionEvent{Event: &pb.SessionEvent_Recall{Recall: recall}}); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (s *sessionService) sendSizes(stream sessionStream, client *session.Session, feed *session.Feed) error {
+	for _, size := range s.sessions.TakePushes(client, feed) {
+		if err := stream.Send(&pb.SessionEvent{Event: &pb.SessionEvent_Size{Size: size}}); err != nil {
 			return err
 		}
 	}

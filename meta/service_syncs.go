@@ -2,6 +2,7 @@ package meta
 
 import (
 	"context"
+	"math"
 
 	"github.com/distrifs/distrifs/meta/internal/state"
 	"github.com/distrifs/distrifs/proto"
@@ -9,6 +10,13 @@ import (
 )
 
 const maxSyncedFiles = 4096 // in one request
+
+func (t *term) pushSize(ctx context.Context, r *request, req *pb.PushSizeRequest) (*pb.PushSizeReply, error) {
+	if req.Size > math.MaxInt64 {
+		return nil, r.Fail(proto.FileTooBig, "")
+	}
+	return r.PushSize(ctx, proto.InodeID(req.Inode), req.Size)
+}
 
 // reportSyncs needs no permission on the files: a false report only turns a loss into an alarm.
 func (t *term) reportSyncs(_ context.Context, r *request, req *pb.ReportSyncsRequest) (*pb.ReportSyncsReply, error) {

@@ -67,3 +67,11 @@ type KernelCaches interface {
 	// waits for no read or write, because those may need the master.
 	Discard(ctx context.Context, ino proto.InodeID)
 }
+
+// SizeCache is implemented by Caches that keep using the size of an open file after its lease has ended,
+// as the kernel does for copy_file_range(2).
+type SizeCache interface {
+	// RaiseSize reports that another client has extended a file, which had this size at this change
+	// counter. That client's sync, close or unlock waits for the call, which may call this client.
+	RaiseSize(ctx context.Context, ino proto.InodeID, size, change uint64)
+}

@@ -416,6 +416,7 @@ type SessionRequest struct {
 	//	*SessionRequest_KeepAlive
 	//	*SessionRequest_Returned
 	//	*SessionRequest_LockReport
+	//	*SessionRequest_SizeTaken
 	Request       isSessionRequest_Request `protobuf_oneof:"request"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -494,6 +495,15 @@ func (x *SessionRequest) GetLockReport() *LockReport {
 	return nil
 }
 
+func (x *SessionRequest) GetSizeTaken() uint64 {
+	if x != nil {
+		if x, ok := x.Request.(*SessionRequest_SizeTaken); ok {
+			return x.SizeTaken
+		}
+	}
+	return 0
+}
+
 type isSessionRequest_Request interface {
 	isSessionRequest_Request()
 }
@@ -514,6 +524,10 @@ type SessionRequest_LockReport struct {
 	LockReport *LockReport `protobuf:"bytes,220,opt,name=lock_report,json=lockReport,proto3,oneof"` // the answer to a LockQuery
 }
 
+type SessionRequest_SizeTaken struct {
+	SizeTaken uint64 `protobuf:"varint,250,opt,name=size_taken,json=sizeTaken,proto3,oneof"` // the inode of a FileSize that came on this stream
+}
+
 func (*SessionRequest_Hello) isSessionRequest_Request() {}
 
 func (*SessionRequest_KeepAlive) isSessionRequest_Request() {}
@@ -521,6 +535,8 @@ func (*SessionRequest_KeepAlive) isSessionRequest_Request() {}
 func (*SessionRequest_Returned) isSessionRequest_Request() {}
 
 func (*SessionRequest_LockReport) isSessionRequest_Request() {}
+
+func (*SessionRequest_SizeTaken) isSessionRequest_Request() {}
 
 type Hello struct {
 	state       protoimpl.MessageState `protogen:"open.v1"`
@@ -551,6 +567,7 @@ type Hello struct {
 	// The highest log index of `epoch` that a reply has reflected. A master whose log lacks it refuses
 	// this client, whose change counters and inode ids would be issued again.
 	SeenIndex     uint64 `protobuf:"varint,231,opt,name=seen_index,json=seenIndex,proto3" json:"seen_index,omitempty"`
+	TakesSizes    bool   `protobuf:"varint,250,opt,name=takes_sizes,json=takesSizes,proto3" json:"takes_sizes,omitempty"` // it answers a FileSize
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -723,6 +740,13 @@ func (x *Hello) GetSeenIndex() uint64 {
 		return x.SeenIndex
 	}
 	return 0
+}
+
+func (x *Hello) GetTakesSizes() bool {
+	if x != nil {
+		return x.TakesSizes
+	}
+	return false
 }
 
 // Opening lets the master end the sessions of earlier Hellos whose Welcome was lost.
@@ -959,6 +983,7 @@ type KeepAlive struct {
 	ReadBytes     uint64                 `protobuf:"varint,2,opt,name=read_bytes,json=readBytes,proto3" json:"read_bytes,omitempty"` // of file data since the previous keepalive, for operators
 	WrittenBytes  uint64                 `protobuf:"varint,3,opt,name=written_bytes,json=writtenBytes,proto3" json:"written_bytes,omitempty"`
 	Mount         *MountState            `protobuf:"bytes,200,opt,name=mount,proto3" json:"mount,omitempty"`
+	TakesSizes    bool                   `protobuf:"varint,250,opt,name=takes_sizes,json=takesSizes,proto3" json:"takes_sizes,omitempty"` // as in Hello, for a client that was mounted after that
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1021,6 +1046,13 @@ func (x *KeepAlive) GetMount() *MountState {
 	return nil
 }
 
+func (x *KeepAlive) GetTakesSizes() bool {
+	if x != nil {
+		return x.TakesSizes
+	}
+	return false
+}
+
 type SessionEvent struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Types that are valid to be assigned to Event:
@@ -1035,6 +1067,7 @@ type SessionEvent struct {
 	//	*SessionEvent_Full
 	//	*SessionEvent_CreditRecall
 	//	*SessionEvent_Headroom
+	//	*SessionEvent_Size
 	//	*SessionEvent_Poll
 	Event         isSessionEvent_Event `protobuf_oneof:"event"`
 	unknownFields protoimpl.UnknownFields
@@ -1168,6 +1201,15 @@ func (x *SessionEvent) GetHeadroom() *Headroom {
 	return nil
 }
 
+func (x *SessionEvent) GetSize() *FileSize {
+	if x != nil {
+		if x, ok := x.Event.(*SessionEvent_Size); ok {
+			return x.Size
+		}
+	}
+	return nil
+}
+
 func (x *SessionEvent) GetPoll() bool {
 	if x != nil {
 		if x, ok := x.Event.(*SessionEvent_Poll); ok {
@@ -1221,6 +1263,10 @@ type SessionEvent_Headroom struct {
 	Headroom *Headroom `protobuf:"bytes,240,opt,name=headroom,proto3,oneof"` // Welcome.headroom has changed; only for clients of feature level 17
 }
 
+type SessionEvent_Size struct {
+	Size *FileSize `protobuf:"bytes,250,opt,name=size,proto3,oneof"` // an open file has grown; only after takes_sizes, and one at a time for each file
+}
+
 type SessionEvent_Poll struct {
 	Poll bool `protobuf:"varint,200,opt,name=poll,proto3,oneof"` // a KeepAlive is wanted now; only after one with `mount`
 }
@@ -1244,6 +1290,8 @@ func (*SessionEvent_Full) isSessionEvent_Event() {}
 func (*SessionEvent_CreditRecall) isSessionEvent_Event() {}
 
 func (*SessionEvent_Headroom) isSessionEvent_Event() {}
+
+func (*SessionEvent_Size) isSessionEvent_Event() {}
 
 func (*SessionEvent_Poll) isSessionEvent_Event() {}
 
@@ -1756,7 +1804,10 @@ type Grants struct {
 	Withheld   []uint64 `protobuf:"varint,61,rep,packed,name=withheld,proto3" json:"withheld,omitempty"`
 	// The state that the reply reflects. Two offers of one key name the same
 	// data only if one log contains both positions: a rollback of the disks makes keys repeat.
-	Position      *LogPosition `protobuf:"bytes,62,opt,name=position,proto3" json:"position,omitempty"`
+	Position *LogPosition `protobuf:"bytes,62,opt,name=position,proto3" json:"position,omitempty"`
+	// Files that the caller has changed or leases exclusively, and that are open in another session that
+	// takes sizes. If the caller extends one, it calls PushSize.
+	Watched       []uint64 `protobuf:"varint,63,rep,packed,name=watched,proto3" json:"watched,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1864,6 +1915,13 @@ func (x *Grants) GetWithheld() []uint64 {
 func (x *Grants) GetPosition() *LogPosition {
 	if x != nil {
 		return x.Position
+	}
+	return nil
+}
+
+func (x *Grants) GetWatched() []uint64 {
+	if x != nil {
+		return x.Watched
 	}
 	return nil
 }
@@ -10166,6 +10224,178 @@ func (x *CopyRangeReply) GetGrants() *Grants {
 	return nil
 }
 
+type FileSize struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Inode         uint64                 `protobuf:"varint,1,opt,name=inode,proto3" json:"inode,omitempty"`
+	Size          uint64                 `protobuf:"varint,2,opt,name=size,proto3" json:"size,omitempty"`
+	Change        uint64                 `protobuf:"varint,3,opt,name=change,proto3" json:"change,omitempty"` // Attr.change
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *FileSize) Reset() {
+	*x = FileSize{}
+	mi := &file_master_proto_msgTypes[110]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *FileSize) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*FileSize) ProtoMessage() {}
+
+func (x *FileSize) ProtoReflect() protoreflect.Message {
+	mi := &file_master_proto_msgTypes[110]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use FileSize.ProtoReflect.Descriptor instead.
+func (*FileSize) Descriptor() ([]byte, []int) {
+	return file_master_proto_rawDescGZIP(), []int{110}
+}
+
+func (x *FileSize) GetInode() uint64 {
+	if x != nil {
+		return x.Inode
+	}
+	return 0
+}
+
+func (x *FileSize) GetSize() uint64 {
+	if x != nil {
+		return x.Size
+	}
+	return 0
+}
+
+func (x *FileSize) GetChange() uint64 {
+	if x != nil {
+		return x.Change
+	}
+	return 0
+}
+
+type PushSizeRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Caller        *Caller                `protobuf:"bytes,1,opt,name=caller,proto3" json:"caller,omitempty"`
+	Inode         uint64                 `protobuf:"varint,2,opt,name=inode,proto3" json:"inode,omitempty"`
+	Size          uint64                 `protobuf:"varint,3,opt,name=size,proto3" json:"size,omitempty"` // counts only from the holder of the exclusive lease, who may have synced without a commit
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PushSizeRequest) Reset() {
+	*x = PushSizeRequest{}
+	mi := &file_master_proto_msgTypes[111]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PushSizeRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PushSizeRequest) ProtoMessage() {}
+
+func (x *PushSizeRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_master_proto_msgTypes[111]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PushSizeRequest.ProtoReflect.Descriptor instead.
+func (*PushSizeRequest) Descriptor() ([]byte, []int) {
+	return file_master_proto_rawDescGZIP(), []int{111}
+}
+
+func (x *PushSizeRequest) GetCaller() *Caller {
+	if x != nil {
+		return x.Caller
+	}
+	return nil
+}
+
+func (x *PushSizeRequest) GetInode() uint64 {
+	if x != nil {
+		return x.Inode
+	}
+	return 0
+}
+
+func (x *PushSizeRequest) GetSize() uint64 {
+	if x != nil {
+		return x.Size
+	}
+	return 0
+}
+
+type PushSizeReply struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Watched       bool                   `protobuf:"varint,1,opt,name=watched,proto3" json:"watched,omitempty"` // another mount had the file open
+	Size          uint64                 `protobuf:"varint,2,opt,name=size,proto3" json:"size,omitempty"`       // what was pushed
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PushSizeReply) Reset() {
+	*x = PushSizeReply{}
+	mi := &file_master_proto_msgTypes[112]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PushSizeReply) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PushSizeReply) ProtoMessage() {}
+
+func (x *PushSizeReply) ProtoReflect() protoreflect.Message {
+	mi := &file_master_proto_msgTypes[112]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PushSizeReply.ProtoReflect.Descriptor instead.
+func (*PushSizeReply) Descriptor() ([]byte, []int) {
+	return file_master_proto_rawDescGZIP(), []int{112}
+}
+
+func (x *PushSizeReply) GetWatched() bool {
+	if x != nil {
+		return x.Watched
+	}
+	return false
+}
+
+func (x *PushSizeReply) GetSize() uint64 {
+	if x != nil {
+		return x.Size
+	}
+	return 0
+}
+
 type SyncedFile struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Inode         uint64                 `protobuf:"varint,1,opt,name=inode,proto3" json:"inode,omitempty"`
@@ -10177,7 +10407,7 @@ type SyncedFile struct {
 
 func (x *SyncedFile) Reset() {
 	*x = SyncedFile{}
-	mi := &file_master_proto_msgTypes[110]
+	mi := &file_master_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10189,7 +10419,7 @@ func (x *SyncedFile) String() string {
 func (*SyncedFile) ProtoMessage() {}
 
 func (x *SyncedFile) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[110]
+	mi := &file_master_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10202,7 +10432,7 @@ func (x *SyncedFile) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SyncedFile.ProtoReflect.Descriptor instead.
 func (*SyncedFile) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{110}
+	return file_master_proto_rawDescGZIP(), []int{113}
 }
 
 func (x *SyncedFile) GetInode() uint64 {
@@ -10237,7 +10467,7 @@ type ReportSyncsRequest struct {
 
 func (x *ReportSyncsRequest) Reset() {
 	*x = ReportSyncsRequest{}
-	mi := &file_master_proto_msgTypes[111]
+	mi := &file_master_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10249,7 +10479,7 @@ func (x *ReportSyncsRequest) String() string {
 func (*ReportSyncsRequest) ProtoMessage() {}
 
 func (x *ReportSyncsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[111]
+	mi := &file_master_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10262,7 +10492,7 @@ func (x *ReportSyncsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportSyncsRequest.ProtoReflect.Descriptor instead.
 func (*ReportSyncsRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{111}
+	return file_master_proto_rawDescGZIP(), []int{114}
 }
 
 func (x *ReportSyncsRequest) GetCaller() *Caller {
@@ -10295,7 +10525,7 @@ type ReportSyncsReply struct {
 
 func (x *ReportSyncsReply) Reset() {
 	*x = ReportSyncsReply{}
-	mi := &file_master_proto_msgTypes[112]
+	mi := &file_master_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10307,7 +10537,7 @@ func (x *ReportSyncsReply) String() string {
 func (*ReportSyncsReply) ProtoMessage() {}
 
 func (x *ReportSyncsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[112]
+	mi := &file_master_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10320,7 +10550,7 @@ func (x *ReportSyncsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportSyncsReply.ProtoReflect.Descriptor instead.
 func (*ReportSyncsReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{112}
+	return file_master_proto_rawDescGZIP(), []int{115}
 }
 
 func (x *ReportSyncsReply) GetDiscarded() bool {
@@ -10351,7 +10581,7 @@ type ReclaimRequest struct {
 
 func (x *ReclaimRequest) Reset() {
 	*x = ReclaimRequest{}
-	mi := &file_master_proto_msgTypes[113]
+	mi := &file_master_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10363,7 +10593,7 @@ func (x *ReclaimRequest) String() string {
 func (*ReclaimRequest) ProtoMessage() {}
 
 func (x *ReclaimRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[113]
+	mi := &file_master_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10376,7 +10606,7 @@ func (x *ReclaimRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReclaimRequest.ProtoReflect.Descriptor instead.
 func (*ReclaimRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{113}
+	return file_master_proto_rawDescGZIP(), []int{116}
 }
 
 func (x *ReclaimRequest) GetCaller() *Caller {
@@ -10465,7 +10695,7 @@ type ReclaimReply struct {
 
 func (x *ReclaimReply) Reset() {
 	*x = ReclaimReply{}
-	mi := &file_master_proto_msgTypes[114]
+	mi := &file_master_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10477,7 +10707,7 @@ func (x *ReclaimReply) String() string {
 func (*ReclaimReply) ProtoMessage() {}
 
 func (x *ReclaimReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[114]
+	mi := &file_master_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10490,7 +10720,7 @@ func (x *ReclaimReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReclaimReply.ProtoReflect.Descriptor instead.
 func (*ReclaimReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{114}
+	return file_master_proto_rawDescGZIP(), []int{117}
 }
 
 func (x *ReclaimReply) GetApplied() uint64 {
@@ -10514,7 +10744,7 @@ type NodeProcess struct {
 
 func (x *NodeProcess) Reset() {
 	*x = NodeProcess{}
-	mi := &file_master_proto_msgTypes[115]
+	mi := &file_master_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10526,7 +10756,7 @@ func (x *NodeProcess) String() string {
 func (*NodeProcess) ProtoMessage() {}
 
 func (x *NodeProcess) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[115]
+	mi := &file_master_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10539,7 +10769,7 @@ func (x *NodeProcess) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeProcess.ProtoReflect.Descriptor instead.
 func (*NodeProcess) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{115}
+	return file_master_proto_rawDescGZIP(), []int{118}
 }
 
 func (x *NodeProcess) GetConnections() uint32 {
@@ -10590,7 +10820,7 @@ type LockReport_Entry struct {
 
 func (x *LockReport_Entry) Reset() {
 	*x = LockReport_Entry{}
-	mi := &file_master_proto_msgTypes[117]
+	mi := &file_master_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10602,7 +10832,7 @@ func (x *LockReport_Entry) String() string {
 func (*LockReport_Entry) ProtoMessage() {}
 
 func (x *LockReport_Entry) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[117]
+	mi := &file_master_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10657,15 +10887,17 @@ var File_master_proto protoreflect.FileDescriptor
 
 const file_master_proto_rawDesc = "" +
 	"\n" +
-	"\fmaster.proto\x12\bdistrifs\x1a\fcommon.proto\x1a\x0fdiagnosis.proto\x1a\fmirror.proto\x1a\fpolicy.proto\x1a\x13snapshotadmin.proto\x1a\vspace.proto\x1a\fvolume.proto\"\xe6\x01\n" +
+	"\fmaster.proto\x12\bdistrifs\x1a\fcommon.proto\x1a\x0fdiagnosis.proto\x1a\fmirror.proto\x1a\fpolicy.proto\x1a\x13snapshotadmin.proto\x1a\vspace.proto\x1a\fvolume.proto\"\x88\x02\n" +
 	"\x0eSessionRequest\x12'\n" +
 	"\x05hello\x18\x01 \x01(\v2\x0f.distrifs.HelloH\x00R\x05hello\x124\n" +
 	"\n" +
 	"keep_alive\x18\x02 \x01(\v2\x13.distrifs.KeepAliveH\x00R\tkeepAlive\x120\n" +
 	"\breturned\x18\x03 \x01(\v2\x12.distrifs.ReturnedH\x00R\breturned\x128\n" +
 	"\vlock_report\x18\xdc\x01 \x01(\v2\x14.distrifs.LockReportH\x00R\n" +
-	"lockReportB\t\n" +
-	"\arequest\"\xb6\x05\n" +
+	"lockReport\x12 \n" +
+	"\n" +
+	"size_taken\x18\xfa\x01 \x01(\x04H\x00R\tsizeTakenB\t\n" +
+	"\arequest\"\xd8\x05\n" +
 	"\x05Hello\x12\x16\n" +
 	"\x06client\x18\x01 \x01(\tR\x06client\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\tR\aversion\x12\x16\n" +
@@ -10690,7 +10922,9 @@ const file_master_proto_rawDesc = "" +
 	"\n" +
 	"disk_cache\x18\xe6\x01 \x01(\bR\tdiskCache\x12\x1e\n" +
 	"\n" +
-	"seen_index\x18\xe7\x01 \x01(\x04R\tseenIndex\"9\n" +
+	"seen_index\x18\xe7\x01 \x01(\x04R\tseenIndex\x12 \n" +
+	"\vtakes_sizes\x18\xfa\x01 \x01(\bR\n" +
+	"takesSizes\"9\n" +
 	"\aOpening\x12\x14\n" +
 	"\x05nonce\x18\x01 \x01(\x06R\x05nonce\x12\x18\n" +
 	"\aattempt\x18\x02 \x01(\x04R\aattempt\"0\n" +
@@ -10705,13 +10939,15 @@ const file_master_proto_rawDesc = "" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x14\n" +
 	"\x05count\x18\x02 \x01(\rR\x05count\x12#\n" +
 	"\x03use\x18\x03 \x01(\x0e2\x11.distrifs.OpenUseR\x03use\x12\x19\n" +
-	"\bin_place\x18\x04 \x01(\bR\ainPlace\"\x96\x01\n" +
+	"\bin_place\x18\x04 \x01(\bR\ainPlace\"\xb8\x01\n" +
 	"\tKeepAlive\x12\x18\n" +
 	"\agoodbye\x18\x01 \x01(\bR\agoodbye\x12\x1d\n" +
 	"\n" +
 	"read_bytes\x18\x02 \x01(\x04R\treadBytes\x12#\n" +
 	"\rwritten_bytes\x18\x03 \x01(\x04R\fwrittenBytes\x12+\n" +
-	"\x05mount\x18\xc8\x01 \x01(\v2\x14.distrifs.MountStateR\x05mount\"\x88\x04\n" +
+	"\x05mount\x18\xc8\x01 \x01(\v2\x14.distrifs.MountStateR\x05mount\x12 \n" +
+	"\vtakes_sizes\x18\xfa\x01 \x01(\bR\n" +
+	"takesSizes\"\xb3\x04\n" +
 	"\fSessionEvent\x12-\n" +
 	"\awelcome\x18\x01 \x01(\v2\x11.distrifs.WelcomeH\x00R\awelcome\x12'\n" +
 	"\x05alive\x18\x02 \x01(\v2\x0f.distrifs.AliveH\x00R\x05alive\x12-\n" +
@@ -10723,7 +10959,8 @@ const file_master_proto_rawDesc = "" +
 	"\bposition\x18\x06 \x01(\v2\x15.distrifs.LogPositionH\x00R\bposition\x12\x14\n" +
 	"\x04full\x18\a \x01(\bH\x00R\x04full\x12=\n" +
 	"\rcredit_recall\x18\x14 \x01(\v2\x16.distrifs.CreditRecallH\x00R\fcreditRecall\x121\n" +
-	"\bheadroom\x18\xf0\x01 \x01(\v2\x12.distrifs.HeadroomH\x00R\bheadroom\x12\x15\n" +
+	"\bheadroom\x18\xf0\x01 \x01(\v2\x12.distrifs.HeadroomH\x00R\bheadroom\x12)\n" +
+	"\x04size\x18\xfa\x01 \x01(\v2\x12.distrifs.FileSizeH\x00R\x04size\x12\x15\n" +
 	"\x04poll\x18\xc8\x01 \x01(\bH\x00R\x04pollB\a\n" +
 	"\x05event\"\x81\x05\n" +
 	"\aWelcome\x12\x18\n" +
@@ -10775,7 +11012,7 @@ const file_master_proto_rawDesc = "" +
 	"\awaiting\x18\x02 \x01(\bR\awaiting\x12\x15\n" +
 	"\x06age_ms\x18\x03 \x01(\x04R\x05ageMs\x12!\n" +
 	"\fprocess_name\x18\x04 \x01(\tR\vprocessName\x12%\n" +
-	"\x0eprocess_exited\x18\x05 \x01(\bR\rprocessExited\"\xe7\x02\n" +
+	"\x0eprocess_exited\x18\x05 \x01(\bR\rprocessExited\"\x81\x03\n" +
 	"\x06Grants\x12\x18\n" +
 	"\arecalls\x18\x01 \x01(\x04R\arecalls\x12\x16\n" +
 	"\x06shared\x18\x02 \x03(\x04R\x06shared\x12\x1c\n" +
@@ -10788,7 +11025,8 @@ const file_master_proto_rawDesc = "" +
 	"\vcache_epoch\x18< \x01(\x06R\n" +
 	"cacheEpoch\x12\x1a\n" +
 	"\bwithheld\x18= \x03(\x04R\bwithheld\x121\n" +
-	"\bposition\x18> \x01(\v2\x15.distrifs.LogPositionR\bpositionJ\x04\b\x05\x10\x06\"J\n" +
+	"\bposition\x18> \x01(\v2\x15.distrifs.LogPositionR\bposition\x12\x18\n" +
+	"\awatched\x18? \x03(\x04R\awatchedJ\x04\b\x05\x10\x06\"J\n" +
 	"\n" +
 	"ChunkLease\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x14\n" +
@@ -11584,7 +11822,18 @@ const file_master_proto_rawDesc = "" +
 	"\x0eCopyRangeReply\x12\"\n" +
 	"\x04from\x18\x01 \x01(\v2\x0e.distrifs.AttrR\x04from\x12\x1e\n" +
 	"\x02to\x18\x02 \x01(\v2\x0e.distrifs.AttrR\x02to\x12(\n" +
-	"\x06grants\x18\x03 \x01(\v2\x10.distrifs.GrantsR\x06grants\"N\n" +
+	"\x06grants\x18\x03 \x01(\v2\x10.distrifs.GrantsR\x06grants\"L\n" +
+	"\bFileSize\x12\x14\n" +
+	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x12\n" +
+	"\x04size\x18\x02 \x01(\x04R\x04size\x12\x16\n" +
+	"\x06change\x18\x03 \x01(\x04R\x06change\"e\n" +
+	"\x0fPushSizeRequest\x12(\n" +
+	"\x06caller\x18\x01 \x01(\v2\x10.distrifs.CallerR\x06caller\x12\x14\n" +
+	"\x05inode\x18\x02 \x01(\x04R\x05inode\x12\x12\n" +
+	"\x04size\x18\x03 \x01(\x04R\x04size\"=\n" +
+	"\rPushSizeReply\x12\x18\n" +
+	"\awatched\x18\x01 \x01(\bR\awatched\x12\x12\n" +
+	"\x04size\x18\x02 \x01(\x04R\x04size\"N\n" +
 	"\n" +
 	"SyncedFile\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x12\n" +
@@ -11683,9 +11932,10 @@ const file_master_proto_rawDesc = "" +
 	"\x06Status\x12\x17.distrifs.StatusRequest\x1a\x15.distrifs.StatusReply\x12;\n" +
 	"\aOperate\x12\x18.distrifs.OperateRequest\x1a\x16.distrifs.OperateReply\x126\n" +
 	"\x04Fsck\x12\x15.distrifs.FsckRequest\x1a\x15.distrifs.FsckFinding0\x01\x12A\n" +
-	"\tCopyRange\x12\x1a.distrifs.CopyRangeRequest\x1a\x18.distrifs.CopyRangeReply2P\n" +
+	"\tCopyRange\x12\x1a.distrifs.CopyRangeRequest\x1a\x18.distrifs.CopyRangeReply2\x90\x01\n" +
 	"\x05Syncs\x12G\n" +
-	"\vReportSyncs\x12\x1c.distrifs.ReportSyncsRequest\x1a\x1a.distrifs.ReportSyncsReply2G\n" +
+	"\vReportSyncs\x12\x1c.distrifs.ReportSyncsRequest\x1a\x1a.distrifs.ReportSyncsReply\x12>\n" +
+	"\bPushSize\x12\x19.distrifs.PushSizeRequest\x1a\x17.distrifs.PushSizeReply2G\n" +
 	"\bRecovery\x12;\n" +
 	"\aReclaim\x12\x18.distrifs.ReclaimRequest\x1a\x16.distrifs.ReclaimReplyB'Z%github.com/distrifs/distrifs/proto/pbb\x06proto3"
 
@@ -11702,7 +11952,7 @@ func file_master_proto_rawDescGZIP() []byte {
 }
 
 var file_master_proto_enumTypes = make([]protoimpl.EnumInfo, 7)
-var file_master_proto_msgTypes = make([]protoimpl.MessageInfo, 118)
+var file_master_proto_msgTypes = make([]protoimpl.MessageInfo, 121)
 var file_master_proto_goTypes = []any{
 	(OpenUse)(0),                      // 0: distrifs.OpenUse
 	(LeaseMode)(0),                    // 1: distrifs.LeaseMode
@@ -11821,33 +12071,36 @@ var file_master_proto_goTypes = []any{
 	(*DiskStatus)(nil),                // 114: distrifs.DiskStatus
 	(*CopyRangeRequest)(nil),          // 115: distrifs.CopyRangeRequest
 	(*CopyRangeReply)(nil),            // 116: distrifs.CopyRangeReply
-	(*SyncedFile)(nil),                // 117: distrifs.SyncedFile
-	(*ReportSyncsRequest)(nil),        // 118: distrifs.ReportSyncsRequest
-	(*ReportSyncsReply)(nil),          // 119: distrifs.ReportSyncsReply
-	(*ReclaimRequest)(nil),            // 120: distrifs.ReclaimRequest
-	(*ReclaimReply)(nil),              // 121: distrifs.ReclaimReply
-	(*NodeProcess)(nil),               // 122: distrifs.NodeProcess
-	nil,                               // 123: distrifs.Headroom.LessEntry
-	(*LockReport_Entry)(nil),          // 124: distrifs.LockReport.Entry
-	(*MountState)(nil),                // 125: distrifs.MountState
-	(*CreditRecall)(nil),              // 126: distrifs.CreditRecall
-	(*SecurityState)(nil),             // 127: distrifs.SecurityState
-	(*Export)(nil),                    // 128: distrifs.Export
-	(*MountControl)(nil),              // 129: distrifs.MountControl
-	(*Caller)(nil),                    // 130: distrifs.Caller
-	(*Attr)(nil),                      // 131: distrifs.Attr
-	(*ChunkLocation)(nil),             // 132: distrifs.ChunkLocation
-	(*Replica)(nil),                   // 133: distrifs.Replica
-	(*BlockingClient)(nil),            // 134: distrifs.BlockingClient
-	(*UsableSpace)(nil),               // 135: distrifs.UsableSpace
-	(*PolicyStatus)(nil),              // 136: distrifs.PolicyStatus
-	(*QuotaStatus)(nil),               // 137: distrifs.QuotaStatus
-	(*SpaceReport)(nil),               // 138: distrifs.SpaceReport
-	(*SnapshotSchedule)(nil),          // 139: distrifs.SnapshotSchedule
-	(*Mirror)(nil),                    // 140: distrifs.Mirror
-	(*SpaceCheck)(nil),                // 141: distrifs.SpaceCheck
-	(*MountLimits)(nil),               // 142: distrifs.MountLimits
-	(*DiskCounters)(nil),              // 143: distrifs.DiskCounters
+	(*FileSize)(nil),                  // 117: distrifs.FileSize
+	(*PushSizeRequest)(nil),           // 118: distrifs.PushSizeRequest
+	(*PushSizeReply)(nil),             // 119: distrifs.PushSizeReply
+	(*SyncedFile)(nil),                // 120: distrifs.SyncedFile
+	(*ReportSyncsRequest)(nil),        // 121: distrifs.ReportSyncsRequest
+	(*ReportSyncsReply)(nil),          // 122: distrifs.ReportSyncsReply
+	(*ReclaimRequest)(nil),            // 123: distrifs.ReclaimRequest
+	(*ReclaimReply)(nil),              // 124: distrifs.ReclaimReply
+	(*NodeProcess)(nil),               // 125: distrifs.NodeProcess
+	nil,                               // 126: distrifs.Headroom.LessEntry
+	(*LockReport_Entry)(nil),          // 127: distrifs.LockReport.Entry
+	(*MountState)(nil),                // 128: distrifs.MountState
+	(*CreditRecall)(nil),              // 129: distrifs.CreditRecall
+	(*SecurityState)(nil),             // 130: distrifs.SecurityState
+	(*Export)(nil),                    // 131: distrifs.Export
+	(*MountControl)(nil),              // 132: distrifs.MountControl
+	(*Caller)(nil),                    // 133: distrifs.Caller
+	(*Attr)(nil),                      // 134: distrifs.Attr
+	(*ChunkLocation)(nil),             // 135: distrifs.ChunkLocation
+	(*Replica)(nil),                   // 136: distrifs.Replica
+	(*BlockingClient)(nil),            // 137: distrifs.BlockingClient
+	(*UsableSpace)(nil),               // 138: distrifs.UsableSpace
+	(*PolicyStatus)(nil),              // 139: distrifs.PolicyStatus
+	(*QuotaStatus)(nil),               // 140: distrifs.QuotaStatus
+	(*SpaceReport)(nil),               // 141: distrifs.SpaceReport
+	(*SnapshotSchedule)(nil),          // 142: distrifs.SnapshotSchedule
+	(*Mirror)(nil),                    // 143: distrifs.Mirror
+	(*SpaceCheck)(nil),                // 144: distrifs.SpaceCheck
+	(*MountLimits)(nil),               // 145: distrifs.MountLimits
+	(*DiskCounters)(nil),              // 146: distrifs.DiskCounters
 }
 var file_master_proto_depIdxs = []int32{
 	8,   // 0: distrifs.SessionRequest.hello:type_name -> distrifs.Hello
@@ -11861,7 +12114,7 @@ var file_master_proto_depIdxs = []int32{
 	23,  // 8: distrifs.Hello.chunk_leases:type_name -> distrifs.ChunkLease
 	24,  // 9: distrifs.Hello.range_leases:type_name -> distrifs.RangeLease
 	0,   // 10: distrifs.OpenCount.use:type_name -> distrifs.OpenUse
-	125, // 11: distrifs.KeepAlive.mount:type_name -> distrifs.MountState
+	128, // 11: distrifs.KeepAlive.mount:type_name -> distrifs.MountState
 	15,  // 12: distrifs.SessionEvent.welcome:type_name -> distrifs.Welcome
 	17,  // 13: distrifs.SessionEvent.alive:type_name -> distrifs.Alive
 	18,  // 14: distrifs.SessionEvent.expired:type_name -> distrifs.Expired
@@ -11869,244 +12122,248 @@ var file_master_proto_depIdxs = []int32{
 	20,  // 16: distrifs.SessionEvent.lock_query:type_name -> distrifs.LockQuery
 	29,  // 17: distrifs.SessionEvent.recall:type_name -> distrifs.Recall
 	11,  // 18: distrifs.SessionEvent.position:type_name -> distrifs.LogPosition
-	126, // 19: distrifs.SessionEvent.credit_recall:type_name -> distrifs.CreditRecall
+	129, // 19: distrifs.SessionEvent.credit_recall:type_name -> distrifs.CreditRecall
 	16,  // 20: distrifs.SessionEvent.headroom:type_name -> distrifs.Headroom
-	127, // 21: distrifs.Welcome.security:type_name -> distrifs.SecurityState
-	128, // 22: distrifs.Welcome.export:type_name -> distrifs.Export
-	11,  // 23: distrifs.Welcome.epoch_ends:type_name -> distrifs.LogPosition
-	16,  // 24: distrifs.Welcome.headroom:type_name -> distrifs.Headroom
-	123, // 25: distrifs.Headroom.less:type_name -> distrifs.Headroom.LessEntry
-	127, // 26: distrifs.Alive.security:type_name -> distrifs.SecurityState
-	129, // 27: distrifs.Alive.mount:type_name -> distrifs.MountControl
-	124, // 28: distrifs.LockReport.entries:type_name -> distrifs.LockReport.Entry
-	24,  // 29: distrifs.Grants.ranges:type_name -> distrifs.RangeLease
-	11,  // 30: distrifs.Grants.position:type_name -> distrifs.LogPosition
-	27,  // 31: distrifs.DataChanges.version:type_name -> distrifs.DataVersion
-	26,  // 32: distrifs.DataChanges.modified:type_name -> distrifs.ByteRange
-	1,   // 33: distrifs.Recall.keep:type_name -> distrifs.LeaseMode
-	1,   // 34: distrifs.Returned.keep:type_name -> distrifs.LeaseMode
-	12,  // 35: distrifs.Returned.uses:type_name -> distrifs.OpenCount
-	130, // 36: distrifs.AcquireRequest.caller:type_name -> distrifs.Caller
-	1,   // 37: distrifs.AcquireRequest.mode:type_name -> distrifs.LeaseMode
-	27,  // 38: distrifs.AcquireRequest.since:type_name -> distrifs.DataVersion
-	25,  // 39: distrifs.AcquireRequest.write:type_name -> distrifs.WriteRange
-	131, // 40: distrifs.AcquireReply.attr:type_name -> distrifs.Attr
-	22,  // 41: distrifs.AcquireReply.grants:type_name -> distrifs.Grants
-	28,  // 42: distrifs.AcquireReply.changes:type_name -> distrifs.DataChanges
-	132, // 43: distrifs.AcquireReply.chunk:type_name -> distrifs.ChunkLocation
-	130, // 44: distrifs.ReserveRequest.caller:type_name -> distrifs.Caller
-	132, // 45: distrifs.ReserveReply.chunks:type_name -> distrifs.ChunkLocation
-	22,  // 46: distrifs.ReserveReply.grants:type_name -> distrifs.Grants
-	36,  // 47: distrifs.ChangesBehind.changes:type_name -> distrifs.ChangeBehind
-	5,   // 48: distrifs.ChangeBehind.kind:type_name -> distrifs.ChangeBehind.Kind
-	43,  // 49: distrifs.ChangeBehind.atime:type_name -> distrifs.TimeChange
-	43,  // 50: distrifs.ChangeBehind.mtime:type_name -> distrifs.TimeChange
-	26,  // 51: distrifs.ChangeBehind.modified:type_name -> distrifs.ByteRange
-	86,  // 52: distrifs.ChangeBehind.sync:type_name -> distrifs.CommitSync
-	130, // 53: distrifs.LookupRequest.caller:type_name -> distrifs.Caller
-	130, // 54: distrifs.GetAttrRequest.caller:type_name -> distrifs.Caller
-	131, // 55: distrifs.AttrReply.attr:type_name -> distrifs.Attr
-	22,  // 56: distrifs.AttrReply.grants:type_name -> distrifs.Grants
-	132, // 57: distrifs.AttrReply.first:type_name -> distrifs.ChunkLocation
-	131, // 58: distrifs.AttrReply.parent:type_name -> distrifs.Attr
-	41,  // 59: distrifs.AttrReply.block_map_patch:type_name -> distrifs.BlockMapPatch
-	11,  // 60: distrifs.AttrReply.position:type_name -> distrifs.LogPosition
-	130, // 61: distrifs.SetAttrRequest.caller:type_name -> distrifs.Caller
-	43,  // 62: distrifs.SetAttrRequest.atime:type_name -> distrifs.TimeChange
-	43,  // 63: distrifs.SetAttrRequest.mtime:type_name -> distrifs.TimeChange
-	130, // 64: distrifs.ReadDirRequest.caller:type_name -> distrifs.Caller
-	46,  // 65: distrifs.ReadDirReply.entries:type_name -> distrifs.Entries
-	22,  // 66: distrifs.ReadDirReply.grants:type_name -> distrifs.Grants
-	47,  // 67: distrifs.ReadDirReply.chains:type_name -> distrifs.Chain
-	45,  // 68: distrifs.ReadDirReply.also:type_name -> distrifs.ReadDirReply
-	133, // 69: distrifs.Chain.replicas:type_name -> distrifs.Replica
-	130, // 70: distrifs.ReadLinkRequest.caller:type_name -> distrifs.Caller
-	22,  // 71: distrifs.ReadLinkReply.grants:type_name -> distrifs.Grants
-	130, // 72: distrifs.CreateRequest.caller:type_name -> distrifs.Caller
-	130, // 73: distrifs.CreateUnnamedRequest.caller:type_name -> distrifs.Caller
-	131, // 74: distrifs.CreateReply.attr:type_name -> distrifs.Attr
-	132, // 75: distrifs.CreateReply.chunk:type_name -> distrifs.ChunkLocation
-	22,  // 76: distrifs.CreateReply.grants:type_name -> distrifs.Grants
-	131, // 77: distrifs.CreateReply.parent:type_name -> distrifs.Attr
-	130, // 78: distrifs.MkdirRequest.caller:type_name -> distrifs.Caller
-	130, // 79: distrifs.MknodRequest.caller:type_name -> distrifs.Caller
-	130, // 80: distrifs.SymlinkRequest.caller:type_name -> distrifs.Caller
-	130, // 81: distrifs.LinkRequest.caller:type_name -> distrifs.Caller
-	130, // 82: distrifs.UnlinkRequest.caller:type_name -> distrifs.Caller
-	131, // 83: distrifs.UnlinkReply.parent:type_name -> distrifs.Attr
-	130, // 84: distrifs.RenameRequest.caller:type_name -> distrifs.Caller
-	60,  // 85: distrifs.RenameRequest.whiteout:type_name -> distrifs.RenameWhiteout
-	131, // 86: distrifs.RenameReply.parent:type_name -> distrifs.Attr
-	131, // 87: distrifs.RenameReply.new_parent:type_name -> distrifs.Attr
-	40,  // 88: distrifs.RenameReply.moved:type_name -> distrifs.AttrReply
-	130, // 89: distrifs.GetXattrRequest.caller:type_name -> distrifs.Caller
-	130, // 90: distrifs.SetXattrRequest.caller:type_name -> distrifs.Caller
-	130, // 91: distrifs.RemoveXattrRequest.caller:type_name -> distrifs.Caller
-	130, // 92: distrifs.StatFSRequest.caller:type_name -> distrifs.Caller
-	130, // 93: distrifs.OpenRequest.caller:type_name -> distrifs.Caller
-	131, // 94: distrifs.OpenReply.attr:type_name -> distrifs.Attr
-	132, // 95: distrifs.OpenReply.chunks:type_name -> distrifs.ChunkLocation
-	22,  // 96: distrifs.OpenReply.grants:type_name -> distrifs.Grants
-	11,  // 97: distrifs.OpenReply.position:type_name -> distrifs.LogPosition
-	130, // 98: distrifs.ReleaseRequest.caller:type_name -> distrifs.Caller
-	12,  // 99: distrifs.ReleaseRequest.closed:type_name -> distrifs.OpenCount
-	72,  // 100: distrifs.ReleaseRequest.accessed:type_name -> distrifs.Access
-	2,   // 101: distrifs.Lock.mode:type_name -> distrifs.LockMode
-	130, // 102: distrifs.SetLockRequest.caller:type_name -> distrifs.Caller
-	74,  // 103: distrifs.SetLockRequest.lock:type_name -> distrifs.Lock
-	131, // 104: distrifs.SetLockReply.attr:type_name -> distrifs.Attr
-	22,  // 105: distrifs.SetLockReply.grants:type_name -> distrifs.Grants
-	132, // 106: distrifs.SetLockReply.first:type_name -> distrifs.ChunkLocation
-	77,  // 107: distrifs.SetLockReply.peers:type_name -> distrifs.LockPeers
-	134, // 108: distrifs.SetLockReply.holder:type_name -> distrifs.BlockingClient
-	130, // 109: distrifs.HandLocksRequest.caller:type_name -> distrifs.Caller
-	74,  // 110: distrifs.HandLocksRequest.locks:type_name -> distrifs.Lock
-	130, // 111: distrifs.TestLockRequest.caller:type_name -> distrifs.Caller
-	74,  // 112: distrifs.TestLockRequest.lock:type_name -> distrifs.Lock
-	74,  // 113: distrifs.TestLockReply.lock:type_name -> distrifs.Lock
-	77,  // 114: distrifs.TestLockReply.peers:type_name -> distrifs.LockPeers
-	130, // 115: distrifs.GetChunkLocationRequest.caller:type_name -> distrifs.Caller
-	132, // 116: distrifs.ChunkLocations.chunks:type_name -> distrifs.ChunkLocation
-	22,  // 117: distrifs.ChunkLocations.grants:type_name -> distrifs.Grants
-	130, // 118: distrifs.AssignChunkRequest.caller:type_name -> distrifs.Caller
-	130, // 119: distrifs.CommitRequest.caller:type_name -> distrifs.Caller
-	43,  // 120: distrifs.CommitRequest.mtime:type_name -> distrifs.TimeChange
-	26,  // 121: distrifs.CommitRequest.modified:type_name -> distrifs.ByteRange
-	86,  // 122: distrifs.CommitRequest.sync:type_name -> distrifs.CommitSync
-	130, // 123: distrifs.FallocateRequest.caller:type_name -> distrifs.Caller
-	130, // 124: distrifs.ReportChainFailureRequest.caller:type_name -> distrifs.Caller
-	130, // 125: distrifs.ReportCorruptRequest.caller:type_name -> distrifs.Caller
-	103, // 126: distrifs.StatusReply.nodes:type_name -> distrifs.NodeStatus
-	111, // 127: distrifs.StatusReply.chunks:type_name -> distrifs.ChunkStatus
-	135, // 128: distrifs.StatusReply.usable:type_name -> distrifs.UsableSpace
-	113, // 129: distrifs.StatusReply.sessions:type_name -> distrifs.SessionStatus
-	102, // 130: distrifs.StatusReply.repair:type_name -> distrifs.RepairStatus
-	101, // 131: distrifs.StatusReply.refused:type_name -> distrifs.RefusedNode
-	10,  // 132: distrifs.StatusReply.levels:type_name -> distrifs.LevelRange
-	98,  // 133: distrifs.StatusReply.backup:type_name -> distrifs.BackupStatus
-	98,  // 134: distrifs.StatusReply.stored_backup:type_name -> distrifs.BackupStatus
-	100, // 135: distrifs.StatusReply.restore:type_name -> distrifs.RestoreStatus
-	96,  // 136: distrifs.StatusReply.masters:type_name -> distrifs.MasterStatus
-	95,  // 137: distrifs.StatusReply.security:type_name -> distrifs.SecurityStatus
-	136, // 138: distrifs.StatusReply.policies:type_name -> distrifs.PolicyStatus
-	137, // 139: distrifs.StatusReply.quotas:type_name -> distrifs.QuotaStatus
-	138, // 140: distrifs.StatusReply.space:type_name -> distrifs.SpaceReport
-	139, // 141: distrifs.StatusReply.failing_schedules:type_name -> distrifs.SnapshotSchedule
-	140, // 142: distrifs.StatusReply.mirrors:type_name -> distrifs.Mirror
-	94,  // 143: distrifs.StatusReply.fullest_table:type_name -> distrifs.TableFill
-	93,  // 144: distrifs.StatusReply.client_limits:type_name -> distrifs.ClientLimits
-	98,  // 145: distrifs.MasterStatus.backup:type_name -> distrifs.BackupStatus
-	10,  // 146: distrifs.MasterStatus.levels:type_name -> distrifs.LevelRange
-	97,  // 147: distrifs.MasterStatus.hardware:type_name -> distrifs.Hardware
-	114, // 148: distrifs.NodeStatus.disks:type_name -> distrifs.DiskStatus
-	10,  // 149: distrifs.NodeStatus.levels:type_name -> distrifs.LevelRange
-	122, // 150: distrifs.NodeStatus.process:type_name -> distrifs.NodeProcess
-	3,   // 151: distrifs.FsckFinding.kind:type_name -> distrifs.FsckKind
-	108, // 152: distrifs.FsckFinding.summary:type_name -> distrifs.FsckSummary
-	105, // 153: distrifs.FsckSummary.comparison:type_name -> distrifs.ComparisonSummary
-	141, // 154: distrifs.FsckSummary.space:type_name -> distrifs.SpaceCheck
-	4,   // 155: distrifs.OperateRequest.move:type_name -> distrifs.Move
-	112, // 156: distrifs.ChunkStatus.coding:type_name -> distrifs.CodingStatus
-	106, // 157: distrifs.ChunkStatus.comparison:type_name -> distrifs.ComparisonStatus
-	10,  // 158: distrifs.SessionStatus.levels:type_name -> distrifs.LevelRange
-	142, // 159: distrifs.SessionStatus.limits:type_name -> distrifs.MountLimits
-	143, // 160: distrifs.DiskStatus.counters:type_name -> distrifs.DiskCounters
-	6,   // 161: distrifs.DiskStatus.reflinks:type_name -> distrifs.DiskStatus.Reflinks
-	97,  // 162: distrifs.DiskStatus.hardware:type_name -> distrifs.Hardware
-	130, // 163: distrifs.CopyRangeRequest.caller:type_name -> distrifs.Caller
-	131, // 164: distrifs.CopyRangeReply.from:type_name -> distrifs.Attr
-	131, // 165: distrifs.CopyRangeReply.to:type_name -> distrifs.Attr
-	22,  // 166: distrifs.CopyRangeReply.grants:type_name -> distrifs.Grants
-	130, // 167: distrifs.ReportSyncsRequest.caller:type_name -> distrifs.Caller
-	117, // 168: distrifs.ReportSyncsRequest.files:type_name -> distrifs.SyncedFile
-	130, // 169: distrifs.ReclaimRequest.caller:type_name -> distrifs.Caller
-	99,  // 170: distrifs.NodeProcess.backup:type_name -> distrifs.StoredBackup
-	74,  // 171: distrifs.LockReport.Entry.lock:type_name -> distrifs.Lock
-	7,   // 172: distrifs.Master.Session:input_type -> distrifs.SessionRequest
-	38,  // 173: distrifs.Master.Lookup:input_type -> distrifs.LookupRequest
-	39,  // 174: distrifs.Master.GetAttr:input_type -> distrifs.GetAttrRequest
-	42,  // 175: distrifs.Master.SetAttr:input_type -> distrifs.SetAttrRequest
-	44,  // 176: distrifs.Master.ReadDir:input_type -> distrifs.ReadDirRequest
-	48,  // 177: distrifs.Master.ReadLink:input_type -> distrifs.ReadLinkRequest
-	50,  // 178: distrifs.Master.Create:input_type -> distrifs.CreateRequest
-	51,  // 179: distrifs.Master.CreateUnnamed:input_type -> distrifs.CreateUnnamedRequest
-	53,  // 180: distrifs.Master.Mkdir:input_type -> distrifs.MkdirRequest
-	54,  // 181: distrifs.Master.Mknod:input_type -> distrifs.MknodRequest
-	55,  // 182: distrifs.Master.Symlink:input_type -> distrifs.SymlinkRequest
-	56,  // 183: distrifs.Master.Link:input_type -> distrifs.LinkRequest
-	57,  // 184: distrifs.Master.Unlink:input_type -> distrifs.UnlinkRequest
-	57,  // 185: distrifs.Master.Rmdir:input_type -> distrifs.UnlinkRequest
-	59,  // 186: distrifs.Master.Rename:input_type -> distrifs.RenameRequest
-	62,  // 187: distrifs.Master.GetXattr:input_type -> distrifs.GetXattrRequest
-	39,  // 188: distrifs.Master.ListXattr:input_type -> distrifs.GetAttrRequest
-	65,  // 189: distrifs.Master.SetXattr:input_type -> distrifs.SetXattrRequest
-	66,  // 190: distrifs.Master.RemoveXattr:input_type -> distrifs.RemoveXattrRequest
-	67,  // 191: distrifs.Master.StatFS:input_type -> distrifs.StatFSRequest
-	69,  // 192: distrifs.Master.Open:input_type -> distrifs.OpenRequest
-	71,  // 193: distrifs.Master.Release:input_type -> distrifs.ReleaseRequest
-	75,  // 194: distrifs.Master.SetLock:input_type -> distrifs.SetLockRequest
-	80,  // 195: distrifs.Master.TestLock:input_type -> distrifs.TestLockRequest
-	78,  // 196: distrifs.Master.HandLocks:input_type -> distrifs.HandLocksRequest
-	31,  // 197: distrifs.Master.Acquire:input_type -> distrifs.AcquireRequest
-	33,  // 198: distrifs.Master.Reserve:input_type -> distrifs.ReserveRequest
-	35,  // 199: distrifs.Master.ChangeBehind:input_type -> distrifs.ChangesBehind
-	82,  // 200: distrifs.Master.GetChunkLocation:input_type -> distrifs.GetChunkLocationRequest
-	84,  // 201: distrifs.Master.AssignChunk:input_type -> distrifs.AssignChunkRequest
-	85,  // 202: distrifs.Master.Commit:input_type -> distrifs.CommitRequest
-	87,  // 203: distrifs.Master.Fallocate:input_type -> distrifs.FallocateRequest
-	88,  // 204: distrifs.Master.ReportChainFailure:input_type -> distrifs.ReportChainFailureRequest
-	89,  // 205: distrifs.Master.ReportCorrupt:input_type -> distrifs.ReportCorruptRequest
-	91,  // 206: distrifs.Master.Status:input_type -> distrifs.StatusRequest
-	109, // 207: distrifs.Master.Operate:input_type -> distrifs.OperateRequest
-	104, // 208: distrifs.Master.Fsck:input_type -> distrifs.FsckRequest
-	115, // 209: distrifs.Master.CopyRange:input_type -> distrifs.CopyRangeRequest
-	118, // 210: distrifs.Syncs.ReportSyncs:input_type -> distrifs.ReportSyncsRequest
-	120, // 211: distrifs.Recovery.Reclaim:input_type -> distrifs.ReclaimRequest
-	14,  // 212: distrifs.Master.Session:output_type -> distrifs.SessionEvent
-	40,  // 213: distrifs.Master.Lookup:output_type -> distrifs.AttrReply
-	40,  // 214: distrifs.Master.GetAttr:output_type -> distrifs.AttrReply
-	40,  // 215: distrifs.Master.SetAttr:output_type -> distrifs.AttrReply
-	45,  // 216: distrifs.Master.ReadDir:output_type -> distrifs.ReadDirReply
-	49,  // 217: distrifs.Master.ReadLink:output_type -> distrifs.ReadLinkReply
-	52,  // 218: distrifs.Master.Create:output_type -> distrifs.CreateReply
-	52,  // 219: distrifs.Master.CreateUnnamed:output_type -> distrifs.CreateReply
-	40,  // 220: distrifs.Master.Mkdir:output_type -> distrifs.AttrReply
-	40,  // 221: distrifs.Master.Mknod:output_type -> distrifs.AttrReply
-	40,  // 222: distrifs.Master.Symlink:output_type -> distrifs.AttrReply
-	40,  // 223: distrifs.Master.Link:output_type -> distrifs.AttrReply
-	58,  // 224: distrifs.Master.Unlink:output_type -> distrifs.UnlinkReply
-	58,  // 225: distrifs.Master.Rmdir:output_type -> distrifs.UnlinkReply
-	61,  // 226: distrifs.Master.Rename:output_type -> distrifs.RenameReply
-	63,  // 227: distrifs.Master.GetXattr:output_type -> distrifs.GetXattrReply
-	64,  // 228: distrifs.Master.ListXattr:output_type -> distrifs.ListXattrReply
-	40,  // 229: distrifs.Master.SetXattr:output_type -> distrifs.AttrReply
-	40,  // 230: distrifs.Master.RemoveXattr:output_type -> distrifs.AttrReply
-	68,  // 231: distrifs.Master.StatFS:output_type -> distrifs.StatFSReply
-	70,  // 232: distrifs.Master.Open:output_type -> distrifs.OpenReply
-	73,  // 233: distrifs.Master.Release:output_type -> distrifs.ReleaseReply
-	76,  // 234: distrifs.Master.SetLock:output_type -> distrifs.SetLockReply
-	81,  // 235: distrifs.Master.TestLock:output_type -> distrifs.TestLockReply
-	79,  // 236: distrifs.Master.HandLocks:output_type -> distrifs.HandLocksReply
-	32,  // 237: distrifs.Master.Acquire:output_type -> distrifs.AcquireReply
-	34,  // 238: distrifs.Master.Reserve:output_type -> distrifs.ReserveReply
-	37,  // 239: distrifs.Master.ChangeBehind:output_type -> distrifs.DurableBehind
-	83,  // 240: distrifs.Master.GetChunkLocation:output_type -> distrifs.ChunkLocations
-	83,  // 241: distrifs.Master.AssignChunk:output_type -> distrifs.ChunkLocations
-	40,  // 242: distrifs.Master.Commit:output_type -> distrifs.AttrReply
-	40,  // 243: distrifs.Master.Fallocate:output_type -> distrifs.AttrReply
-	132, // 244: distrifs.Master.ReportChainFailure:output_type -> distrifs.ChunkLocation
-	90,  // 245: distrifs.Master.ReportCorrupt:output_type -> distrifs.ReportCorruptReply
-	92,  // 246: distrifs.Master.Status:output_type -> distrifs.StatusReply
-	110, // 247: distrifs.Master.Operate:output_type -> distrifs.OperateReply
-	107, // 248: distrifs.Master.Fsck:output_type -> distrifs.FsckFinding
-	116, // 249: distrifs.Master.CopyRange:output_type -> distrifs.CopyRangeReply
-	119, // 250: distrifs.Syncs.ReportSyncs:output_type -> distrifs.ReportSyncsReply
-	121, // 251: distrifs.Recovery.Reclaim:output_type -> distrifs.ReclaimReply
-	212, // [212:252] is the sub-list for method output_type
-	172, // [172:212] is the sub-list for method input_type
-	172, // [172:172] is the sub-list for extension type_name
-	172, // [172:172] is the sub-list for extension extendee
-	0,   // [0:172] is the sub-list for field type_name
+	117, // 21: distrifs.SessionEvent.size:type_name -> distrifs.FileSize
+	130, // 22: distrifs.Welcome.security:type_name -> distrifs.SecurityState
+	131, // 23: distrifs.Welcome.export:type_name -> distrifs.Export
+	11,  // 24: distrifs.Welcome.epoch_ends:type_name -> distrifs.LogPosition
+	16,  // 25: distrifs.Welcome.headroom:type_name -> distrifs.Headroom
+	126, // 26: distrifs.Headroom.less:type_name -> distrifs.Headroom.LessEntry
+	130, // 27: distrifs.Alive.security:type_name -> distrifs.SecurityState
+	132, // 28: distrifs.Alive.mount:type_name -> distrifs.MountControl
+	127, // 29: distrifs.LockReport.entries:type_name -> distrifs.LockReport.Entry
+	24,  // 30: distrifs.Grants.ranges:type_name -> distrifs.RangeLease
+	11,  // 31: distrifs.Grants.position:type_name -> distrifs.LogPosition
+	27,  // 32: distrifs.DataChanges.version:type_name -> distrifs.DataVersion
+	26,  // 33: distrifs.DataChanges.modified:type_name -> distrifs.ByteRange
+	1,   // 34: distrifs.Recall.keep:type_name -> distrifs.LeaseMode
+	1,   // 35: distrifs.Returned.keep:type_name -> distrifs.LeaseMode
+	12,  // 36: distrifs.Returned.uses:type_name -> distrifs.OpenCount
+	133, // 37: distrifs.AcquireRequest.caller:type_name -> distrifs.Caller
+	1,   // 38: distrifs.AcquireRequest.mode:type_name -> distrifs.LeaseMode
+	27,  // 39: distrifs.AcquireRequest.since:type_name -> distrifs.DataVersion
+	25,  // 40: distrifs.AcquireRequest.write:type_name -> distrifs.WriteRange
+	134, // 41: distrifs.AcquireReply.attr:type_name -> distrifs.Attr
+	22,  // 42: distrifs.AcquireReply.grants:type_name -> distrifs.Grants
+	28,  // 43: distrifs.AcquireReply.changes:type_name -> distrifs.DataChanges
+	135, // 44: distrifs.AcquireReply.chunk:type_name -> distrifs.ChunkLocation
+	133, // 45: distrifs.ReserveRequest.caller:type_name -> distrifs.Caller
+	135, // 46: distrifs.ReserveReply.chunks:type_name -> distrifs.ChunkLocation
+	22,  // 47: distrifs.ReserveReply.grants:type_name -> distrifs.Grants
+	36,  // 48: distrifs.ChangesBehind.changes:type_name -> distrifs.ChangeBehind
+	5,   // 49: distrifs.ChangeBehind.kind:type_name -> distrifs.ChangeBehind.Kind
+	43,  // 50: distrifs.ChangeBehind.atime:type_name -> distrifs.TimeChange
+	43,  // 51: distrifs.ChangeBehind.mtime:type_name -> distrifs.TimeChange
+	26,  // 52: distrifs.ChangeBehind.modified:type_name -> distrifs.ByteRange
+	86,  // 53: distrifs.ChangeBehind.sync:type_name -> distrifs.CommitSync
+	133, // 54: distrifs.LookupRequest.caller:type_name -> distrifs.Caller
+	133, // 55: distrifs.GetAttrRequest.caller:type_name -> distrifs.Caller
+	134, // 56: distrifs.AttrReply.attr:type_name -> distrifs.Attr
+	22,  // 57: distrifs.AttrReply.grants:type_name -> distrifs.Grants
+	135, // 58: distrifs.AttrReply.first:type_name -> distrifs.ChunkLocation
+	134, // 59: distrifs.AttrReply.parent:type_name -> distrifs.Attr
+	41,  // 60: distrifs.AttrReply.block_map_patch:type_name -> distrifs.BlockMapPatch
+	11,  // 61: distrifs.AttrReply.position:type_name -> distrifs.LogPosition
+	133, // 62: distrifs.SetAttrRequest.caller:type_name -> distrifs.Caller
+	43,  // 63: distrifs.SetAttrRequest.atime:type_name -> distrifs.TimeChange
+	43,  // 64: distrifs.SetAttrRequest.mtime:type_name -> distrifs.TimeChange
+	133, // 65: distrifs.ReadDirRequest.caller:type_name -> distrifs.Caller
+	46,  // 66: distrifs.ReadDirReply.entries:type_name -> distrifs.Entries
+	22,  // 67: distrifs.ReadDirReply.grants:type_name -> distrifs.Grants
+	47,  // 68: distrifs.ReadDirReply.chains:type_name -> distrifs.Chain
+	45,  // 69: distrifs.ReadDirReply.also:type_name -> distrifs.ReadDirReply
+	136, // 70: distrifs.Chain.replicas:type_name -> distrifs.Replica
+	133, // 71: distrifs.ReadLinkRequest.caller:type_name -> distrifs.Caller
+	22,  // 72: distrifs.ReadLinkReply.grants:type_name -> distrifs.Grants
+	133, // 73: distrifs.CreateRequest.caller:type_name -> distrifs.Caller
+	133, // 74: distrifs.CreateUnnamedRequest.caller:type_name -> distrifs.Caller
+	134, // 75: distrifs.CreateReply.attr:type_name -> distrifs.Attr
+	135, // 76: distrifs.CreateReply.chunk:type_name -> distrifs.ChunkLocation
+	22,  // 77: distrifs.CreateReply.grants:type_name -> distrifs.Grants
+	134, // 78: distrifs.CreateReply.parent:type_name -> distrifs.Attr
+	133, // 79: distrifs.MkdirRequest.caller:type_name -> distrifs.Caller
+	133, // 80: distrifs.MknodRequest.caller:type_name -> distrifs.Caller
+	133, // 81: distrifs.SymlinkRequest.caller:type_name -> distrifs.Caller
+	133, // 82: distrifs.LinkRequest.caller:type_name -> distrifs.Caller
+	133, // 83: distrifs.UnlinkRequest.caller:type_name -> distrifs.Caller
+	134, // 84: distrifs.UnlinkReply.parent:type_name -> distrifs.Attr
+	133, // 85: distrifs.RenameRequest.caller:type_name -> distrifs.Caller
+	60,  // 86: distrifs.RenameRequest.whiteout:type_name -> distrifs.RenameWhiteout
+	134, // 87: distrifs.RenameReply.parent:type_name -> distrifs.Attr
+	134, // 88: distrifs.RenameReply.new_parent:type_name -> distrifs.Attr
+	40,  // 89: distrifs.RenameReply.moved:type_name -> distrifs.AttrReply
+	133, // 90: distrifs.GetXattrRequest.caller:type_name -> distrifs.Caller
+	133, // 91: distrifs.SetXattrRequest.caller:type_name -> distrifs.Caller
+	133, // 92: distrifs.RemoveXattrRequest.caller:type_name -> distrifs.Caller
+	133, // 93: distrifs.StatFSRequest.caller:type_name -> distrifs.Caller
+	133, // 94: distrifs.OpenRequest.caller:type_name -> distrifs.Caller
+	134, // 95: distrifs.OpenReply.attr:type_name -> distrifs.Attr
+	135, // 96: distrifs.OpenReply.chunks:type_name -> distrifs.ChunkLocation
+	22,  // 97: distrifs.OpenReply.grants:type_name -> distrifs.Grants
+	11,  // 98: distrifs.OpenReply.position:type_name -> distrifs.LogPosition
+	133, // 99: distrifs.ReleaseRequest.caller:type_name -> distrifs.Caller
+	12,  // 100: distrifs.ReleaseRequest.closed:type_name -> distrifs.OpenCount
+	72,  // 101: distrifs.ReleaseRequest.accessed:type_name -> distrifs.Access
+	2,   // 102: distrifs.Lock.mode:type_name -> distrifs.LockMode
+	133, // 103: distrifs.SetLockRequest.caller:type_name -> distrifs.Caller
+	74,  // 104: distrifs.SetLockRequest.lock:type_name -> distrifs.Lock
+	134, // 105: distrifs.SetLockReply.attr:type_name -> distrifs.Attr
+	22,  // 106: distrifs.SetLockReply.grants:type_name -> distrifs.Grants
+	135, // 107: distrifs.SetLockReply.first:type_name -> distrifs.ChunkLocation
+	77,  // 108: distrifs.SetLockReply.peers:type_name -> distrifs.LockPeers
+	137, // 109: distrifs.SetLockReply.holder:type_name -> distrifs.BlockingClient
+	133, // 110: distrifs.HandLocksRequest.caller:type_name -> distrifs.Caller
+	74,  // 111: distrifs.HandLocksRequest.locks:type_name -> distrifs.Lock
+	133, // 112: distrifs.TestLockRequest.caller:type_name -> distrifs.Caller
+	74,  // 113: distrifs.TestLockRequest.lock:type_name -> distrifs.Lock
+	74,  // 114: distrifs.TestLockReply.lock:type_name -> distrifs.Lock
+	77,  // 115: distrifs.TestLockReply.peers:type_name -> distrifs.LockPeers
+	133, // 116: distrifs.GetChunkLocationRequest.caller:type_name -> distrifs.Caller
+	135, // 117: distrifs.ChunkLocations.chunks:type_name -> distrifs.ChunkLocation
+	22,  // 118: distrifs.ChunkLocations.grants:type_name -> distrifs.Grants
+	133, // 119: distrifs.AssignChunkRequest.caller:type_name -> distrifs.Caller
+	133, // 120: distrifs.CommitRequest.caller:type_name -> distrifs.Caller
+	43,  // 121: distrifs.CommitRequest.mtime:type_name -> distrifs.TimeChange
+	26,  // 122: distrifs.CommitRequest.modified:type_name -> distrifs.ByteRange
+	86,  // 123: distrifs.CommitRequest.sync:type_name -> distrifs.CommitSync
+	133, // 124: distrifs.FallocateRequest.caller:type_name -> distrifs.Caller
+	133, // 125: distrifs.ReportChainFailureRequest.caller:type_name -> distrifs.Caller
+	133, // 126: distrifs.ReportCorruptRequest.caller:type_name -> distrifs.Caller
+	103, // 127: distrifs.StatusReply.nodes:type_name -> distrifs.NodeStatus
+	111, // 128: distrifs.StatusReply.chunks:type_name -> distrifs.ChunkStatus
+	138, // 129: distrifs.StatusReply.usable:type_name -> distrifs.UsableSpace
+	113, // 130: distrifs.StatusReply.sessions:type_name -> distrifs.SessionStatus
+	102, // 131: distrifs.StatusReply.repair:type_name -> distrifs.RepairStatus
+	101, // 132: distrifs.StatusReply.refused:type_name -> distrifs.RefusedNode
+	10,  // 133: distrifs.StatusReply.levels:type_name -> distrifs.LevelRange
+	98,  // 134: distrifs.StatusReply.backup:type_name -> distrifs.BackupStatus
+	98,  // 135: distrifs.StatusReply.stored_backup:type_name -> distrifs.BackupStatus
+	100, // 136: distrifs.StatusReply.restore:type_name -> distrifs.RestoreStatus
+	96,  // 137: distrifs.StatusReply.masters:type_name -> distrifs.MasterStatus
+	95,  // 138: distrifs.StatusReply.security:type_name -> distrifs.SecurityStatus
+	139, // 139: distrifs.StatusReply.policies:type_name -> distrifs.PolicyStatus
+	140, // 140: distrifs.StatusReply.quotas:type_name -> distrifs.QuotaStatus
+	141, // 141: distrifs.StatusReply.space:type_name -> distrifs.SpaceReport
+	142, // 142: distrifs.StatusReply.failing_schedules:type_name -> distrifs.SnapshotSchedule
+	143, // 143: distrifs.StatusReply.mirrors:type_name -> distrifs.Mirror
+	94,  // 144: distrifs.StatusReply.fullest_table:type_name -> distrifs.TableFill
+	93,  // 145: distrifs.StatusReply.client_limits:type_name -> distrifs.ClientLimits
+	98,  // 146: distrifs.MasterStatus.backup:type_name -> distrifs.BackupStatus
+	10,  // 147: distrifs.MasterStatus.levels:type_name -> distrifs.LevelRange
+	97,  // 148: distrifs.MasterStatus.hardware:type_name -> distrifs.Hardware
+	114, // 149: distrifs.NodeStatus.disks:type_name -> distrifs.DiskStatus
+	10,  // 150: distrifs.NodeStatus.levels:type_name -> distrifs.LevelRange
+	125, // 151: distrifs.NodeStatus.process:type_name -> distrifs.NodeProcess
+	3,   // 152: distrifs.FsckFinding.kind:type_name -> distrifs.FsckKind
+	108, // 153: distrifs.FsckFinding.summary:type_name -> distrifs.FsckSummary
+	105, // 154: distrifs.FsckSummary.comparison:type_name -> distrifs.ComparisonSummary
+	144, // 155: distrifs.FsckSummary.space:type_name -> distrifs.SpaceCheck
+	4,   // 156: distrifs.OperateRequest.move:type_name -> distrifs.Move
+	112, // 157: distrifs.ChunkStatus.coding:type_name -> distrifs.CodingStatus
+	106, // 158: distrifs.ChunkStatus.comparison:type_name -> distrifs.ComparisonStatus
+	10,  // 159: distrifs.SessionStatus.levels:type_name -> distrifs.LevelRange
+	145, // 160: distrifs.SessionStatus.limits:type_name -> distrifs.MountLimits
+	146, // 161: distrifs.DiskStatus.counters:type_name -> distrifs.DiskCounters
+	6,   // 162: distrifs.DiskStatus.reflinks:type_name -> distrifs.DiskStatus.Reflinks
+	97,  // 163: distrifs.DiskStatus.hardware:type_name -> distrifs.Hardware
+	133, // 164: distrifs.CopyRangeRequest.caller:type_name -> distrifs.Caller
+	134, // 165: distrifs.CopyRangeReply.from:type_name -> distrifs.Attr
+	134, // 166: distrifs.CopyRangeReply.to:type_name -> distrifs.Attr
+	22,  // 167: distrifs.CopyRangeReply.grants:type_name -> distrifs.Grants
+	133, // 168: distrifs.PushSizeRequest.caller:type_name -> distrifs.Caller
+	133, // 169: distrifs.ReportSyncsRequest.caller:type_name -> distrifs.Caller
+	120, // 170: distrifs.ReportSyncsRequest.files:type_name -> distrifs.SyncedFile
+	133, // 171: distrifs.ReclaimRequest.caller:type_name -> distrifs.Caller
+	99,  // 172: distrifs.NodeProcess.backup:type_name -> distrifs.StoredBackup
+	74,  // 173: distrifs.LockReport.Entry.lock:type_name -> distrifs.Lock
+	7,   // 174: distrifs.Master.Session:input_type -> distrifs.SessionRequest
+	38,  // 175: distrifs.Master.Lookup:input_type -> distrifs.LookupRequest
+	39,  // 176: distrifs.Master.GetAttr:input_type -> distrifs.GetAttrRequest
+	42,  // 177: distrifs.Master.SetAttr:input_type -> distrifs.SetAttrRequest
+	44,  // 178: distrifs.Master.ReadDir:input_type -> distrifs.ReadDirRequest
+	48,  // 179: distrifs.Master.ReadLink:input_type -> distrifs.ReadLinkRequest
+	50,  // 180: distrifs.Master.Create:input_type -> distrifs.CreateRequest
+	51,  // 181: distrifs.Master.CreateUnnamed:input_type -> distrifs.CreateUnnamedRequest
+	53,  // 182: distrifs.Master.Mkdir:input_type -> distrifs.MkdirRequest
+	54,  // 183: distrifs.Master.Mknod:input_type -> distrifs.MknodRequest
+	55,  // 184: distrifs.Master.Symlink:input_type -> distrifs.SymlinkRequest
+	56,  // 185: distrifs.Master.Link:input_type -> distrifs.LinkRequest
+	57,  // 186: distrifs.Master.Unlink:input_type -> distrifs.UnlinkRequest
+	57,  // 187: distrifs.Master.Rmdir:input_type -> distrifs.UnlinkRequest
+	59,  // 188: distrifs.Master.Rename:input_type -> distrifs.RenameRequest
+	62,  // 189: distrifs.Master.GetXattr:input_type -> distrifs.GetXattrRequest
+	39,  // 190: distrifs.Master.ListXattr:input_type -> distrifs.GetAttrRequest
+	65,  // 191: distrifs.Master.SetXattr:input_type -> distrifs.SetXattrRequest
+	66,  // 192: distrifs.Master.RemoveXattr:input_type -> distrifs.RemoveXattrRequest
+	67,  // 193: distrifs.Master.StatFS:input_type -> distrifs.StatFSRequest
+	69,  // 194: distrifs.Master.Open:input_type -> distrifs.OpenRequest
+	71,  // 195: distrifs.Master.Release:input_type -> distrifs.ReleaseRequest
+	75,  // 196: distrifs.Master.SetLock:input_type -> distrifs.SetLockRequest
+	80,  // 197: distrifs.Master.TestLock:input_type -> distrifs.TestLockRequest
+	78,  // 198: distrifs.Master.HandLocks:input_type -> distrifs.HandLocksRequest
+	31,  // 199: distrifs.Master.Acquire:input_type -> distrifs.AcquireRequest
+	33,  // 200: distrifs.Master.Reserve:input_type -> distrifs.ReserveRequest
+	35,  // 201: distrifs.Master.ChangeBehind:input_type -> distrifs.ChangesBehind
+	82,  // 202: distrifs.Master.GetChunkLocation:input_type -> distrifs.GetChunkLocationRequest
+	84,  // 203: distrifs.Master.AssignChunk:input_type -> distrifs.AssignChunkRequest
+	85,  // 204: distrifs.Master.Commit:input_type -> distrifs.CommitRequest
+	87,  // 205: distrifs.Master.Fallocate:input_type -> distrifs.FallocateRequest
+	88,  // 206: distrifs.Master.ReportChainFailure:input_type -> distrifs.ReportChainFailureRequest
+	89,  // 207: distrifs.Master.ReportCorrupt:input_type -> distrifs.ReportCorruptRequest
+	91,  // 208: distrifs.Master.Status:input_type -> distrifs.StatusRequest
+	109, // 209: distrifs.Master.Operate:input_type -> distrifs.OperateRequest
+	104, // 210: distrifs.Master.Fsck:input_type -> distrifs.FsckRequest
+	115, // 211: distrifs.Master.CopyRange:input_type -> distrifs.CopyRangeRequest
+	121, // 212: distrifs.Syncs.ReportSyncs:input_type -> distrifs.ReportSyncsRequest
+	118, // 213: distrifs.Syncs.PushSize:input_type -> distrifs.PushSizeRequest
+	123, // 214: distrifs.Recovery.Reclaim:input_type -> distrifs.ReclaimRequest
+	14,  // 215: distrifs.Master.Session:output_type -> distrifs.SessionEvent
+	40,  // 216: distrifs.Master.Lookup:output_type -> distrifs.AttrReply
+	40,  // 217: distrifs.Master.GetAttr:output_type -> distrifs.AttrReply
+	40,  // 218: distrifs.Master.SetAttr:output_type -> distrifs.AttrReply
+	45,  // 219: distrifs.Master.ReadDir:output_type -> distrifs.ReadDirReply
+	49,  // 220: distrifs.Master.ReadLink:output_type -> distrifs.ReadLinkReply
+	52,  // 221: distrifs.Master.Create:output_type -> distrifs.CreateReply
+	52,  // 222: distrifs.Master.CreateUnnamed:output_type -> distrifs.CreateReply
+	40,  // 223: distrifs.Master.Mkdir:output_type -> distrifs.AttrReply
+	40,  // 224: distrifs.Master.Mknod:output_type -> distrifs.AttrReply
+	40,  // 225: distrifs.Master.Symlink:output_type -> distrifs.AttrReply
+	40,  // 226: distrifs.Master.Link:output_type -> distrifs.AttrReply
+	58,  // 227: distrifs.Master.Unlink:output_type -> distrifs.UnlinkReply
+	58,  // 228: distrifs.Master.Rmdir:output_type -> distrifs.UnlinkReply
+	61,  // 229: distrifs.Master.Rename:output_type -> distrifs.RenameReply
+	63,  // 230: distrifs.Master.GetXattr:output_type -> distrifs.GetXattrReply
+	64,  // 231: distrifs.Master.ListXattr:output_type -> distrifs.ListXattrReply
+	40,  // 232: distrifs.Master.SetXattr:output_type -> distrifs.AttrReply
+	40,  // 233: distrifs.Master.RemoveXattr:output_type -> distrifs.AttrReply
+	68,  // 234: distrifs.Master.StatFS:output_type -> distrifs.StatFSReply
+	70,  // 235: distrifs.Master.Open:output_type -> distrifs.OpenReply
+	73,  // 236: distrifs.Master.Release:output_type -> distrifs.ReleaseReply
+	76,  // 237: distrifs.Master.SetLock:output_type -> distrifs.SetLockReply
+	81,  // 238: distrifs.Master.TestLock:output_type -> distrifs.TestLockReply
+	79,  // 239: distrifs.Master.HandLocks:output_type -> distrifs.HandLocksReply
+	32,  // 240: distrifs.Master.Acquire:output_type -> distrifs.AcquireReply
+	34,  // 241: distrifs.Master.Reserve:output_type -> distrifs.ReserveReply
+	37,  // 242: distrifs.Master.ChangeBehind:output_type -> distrifs.DurableBehind
+	83,  // 243: distrifs.Master.GetChunkLocation:output_type -> distrifs.ChunkLocations
+	83,  // 244: distrifs.Master.AssignChunk:output_type -> distrifs.ChunkLocations
+	40,  // 245: distrifs.Master.Commit:output_type -> distrifs.AttrReply
+	40,  // 246: distrifs.Master.Fallocate:output_type -> distrifs.AttrReply
+	135, // 247: distrifs.Master.ReportChainFailure:output_type -> distrifs.ChunkLocation
+	90,  // 248: distrifs.Master.ReportCorrupt:output_type -> distrifs.ReportCorruptReply
+	92,  // 249: distrifs.Master.Status:output_type -> distrifs.StatusReply
+	110, // 250: distrifs.Master.Operate:output_type -> distrifs.OperateReply
+	107, // 251: distrifs.Master.Fsck:output_type -> distrifs.FsckFinding
+	116, // 252: distrifs.Master.CopyRange:output_type -> distrifs.CopyRangeReply
+	122, // 253: distrifs.Syncs.ReportSyncs:output_type -> distrifs.ReportSyncsReply
+	119, // 254: distrifs.Syncs.PushSize:output_type -> distrifs.PushSizeReply
+	124, // 255: distrifs.Recovery.Reclaim:output_type -> distrifs.ReclaimReply
+	215, // [215:256] is the sub-list for method output_type
+	174, // [174:215] is the sub-list for method input_type
+	174, // [174:174] is the sub-list for extension type_name
+	174, // [174:174] is the sub-list for extension extendee
+	0,   // [0:174] is the sub-list for field type_name
 }
 
 func init() { file_master_proto_init() }
@@ -12126,6 +12383,7 @@ func file_master_proto_init() {
 		(*SessionRequest_KeepAlive)(nil),
 		(*SessionRequest_Returned)(nil),
 		(*SessionRequest_LockReport)(nil),
+		(*SessionRequest_SizeTaken)(nil),
 	}
 	file_master_proto_msgTypes[7].OneofWrappers = []any{
 		(*SessionEvent_Welcome)(nil),
@@ -12138,6 +12396,7 @@ func file_master_proto_init() {
 		(*SessionEvent_Full)(nil),
 		(*SessionEvent_CreditRecall)(nil),
 		(*SessionEvent_Headroom)(nil),
+		(*SessionEvent_Size)(nil),
 		(*SessionEvent_Poll)(nil),
 	}
 	file_master_proto_msgTypes[26].OneofWrappers = []any{}
@@ -12148,7 +12407,7 @@ func file_master_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_master_proto_rawDesc), len(file_master_proto_rawDesc)),
 			NumEnums:      7,
-			NumMessages:   118,
+			NumMessages:   121,
 			NumExtensions: 0,
 			NumServices:   3,
 		},

@@ -1556,6 +1556,7 @@ var Master_ServiceDesc = grpc.ServiceDesc{
 
 const (
 	Syncs_ReportSyncs_FullMethodName = "/distrifs.Syncs/ReportSyncs"
+	Syncs_PushSize_FullMethodName    = "/distrifs.Syncs/PushSize"
 )
 
 // SyncsClient is the client API for Syncs service.
@@ -1567,6 +1568,9 @@ type SyncsClient interface {
 	// ReportSyncs tells the master what the caller has synced, so that it is not discarded after a
 	// power cut. A client calls it before it acknowledges a sync, unless a commit has said the same.
 	ReportSyncs(ctx context.Context, in *ReportSyncsRequest, opts ...grpc.CallOption) (*ReportSyncsReply, error)
+	// PushSize waits until all other mounts that have a file open have given its size to their kernels.
+	// A mount that does not answer expires, as after a recall.
+	PushSize(ctx context.Context, in *PushSizeRequest, opts ...grpc.CallOption) (*PushSizeReply, error)
 }
 
 type syncsClient struct {
@@ -1587,6 +1591,16 @@ func (c *syncsClient) ReportSyncs(ctx context.Context, in *ReportSyncsRequest, o
 	return out, nil
 }
 
+func (c *syncsClient) PushSize(ctx context.Context, in *PushSizeRequest, opts ...grpc.CallOption) (*PushSizeReply, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(PushSizeReply)
+	err := c.cc.Invoke(ctx, Syncs_PushSize_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // SyncsServer is the server API for Syncs service.
 // All implementations must embed UnimplementedSyncsServer
 // for forward compatibility.
@@ -1596,6 +1610,9 @@ type SyncsServer interface {
 	// ReportSyncs tells the master what the caller has synced, so that it is not discarded after a
 	// power cut. A client calls it before it acknowledges a sync, unless a commit has said the same.
 	ReportSyncs(context.Context, *ReportSyncsRequest) (*ReportSyncsReply, error)
+	// PushSize waits until all other mounts that have a file open have given its size to their kernels.
+	// A mount that does not answer expires, as after a recall.
+	PushSize(context.Context, *PushSizeRequest) (*PushSizeReply, error)
 	mustEmbedUnimplementedSyncsServer()
 }
 
@@ -1608,6 +1625,9 @@ type UnimplementedSyncsServer struct{}
 
 func (UnimplementedSyncsServer) ReportSyncs(context.Context, *ReportSyncsRequest) (*ReportSyncsReply, error) {
 	return nil, status.Error(codes.Unimplemented, "method ReportSyncs not implemented")
+}
+func (UnimplementedSyncsServer) PushSize(context.Context, *PushSizeRequest) (*PushSizeReply, error) {
+	return nil, status.Error(codes.Unimplemented, "method PushSize not implemented")
 }
 func (UnimplementedSyncsServer) mustEmbedUnimplementedSyncsServer() {}
 func (UnimplementedSyncsServer) testEmbeddedByValue()               {}
@@ -1648,6 +1668,24 @@ func _Syncs_ReportSyncs_Handler(srv interface{}, ctx context.Context, dec func(i
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Syncs_PushSize_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(PushSizeRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(SyncsServer).PushSize(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Syncs_PushSize_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(SyncsServer).PushSize(ctx, req.(*PushSizeRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // Syncs_ServiceDesc is the grpc.ServiceDesc for Syncs service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -1658,6 +1696,10 @@ var Syncs_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "ReportSyncs",
 			Handler:    _Syncs_ReportSyncs_Handler,
+		},
+		{
+			MethodName: "PushSize",
+			Handler:    _Syncs_PushSize_Handler,
 		},
 	},
 	Streams:  []grpc.StreamDesc{},

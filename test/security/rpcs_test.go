@@ -34,7 +34,7 @@ var rpcTable = map[string]string{
 		Master/StatFS Master/Open Master/Release Master/SetLock Master/TestLock Master/HandLocks Master/Acquire
 		Master/Reserve Master/ChangeBehind Master/GetChunkLocation Master/AssignChunk Master/Commit
 		Master/Fallocate Master/ReportChainFailure Master/ReportCorrupt Master/CopyRange Recovery/Reclaim Syncs/ReportSyncs
-		Policies/SetPolicy Policies/GetPolicy Calls/Carry
+		Syncs/PushSize Policies/SetPolicy Policies/GetPolicy Calls/Carry
 		Volumes/GetVolume Volumes/ListVolumes Spaces/ReportSpace Volumes/SetQuota Credit/Borrow Credit/Return
 		Trash/ListTrash Trash/Untrash Trees/RemoveTree Flags/SetFlags
 		SnapshotAdmin/ListSnapshots Previews/PreviewLoss Previews/PreviewUntrash

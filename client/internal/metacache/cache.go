@@ -156,6 +156,7 @@ type Cache struct {
 	uncacheable expiring.Set[proto.InodeID]
 	// A mutation went unanswered. It may be applied without a recall, so no lease covers pages.
 	unanswered expiring.Set[proto.InodeID]
+	watched    expiring.Set[proto.InodeID]    // see watched.go
 	sharing    map[*acquisition]proto.InodeID // requests for shared leases
 	hints      hints
 }
@@ -181,6 +182,7 @@ type lease struct {
 	handOff     bool // another client will probably change it next, so a recall takes it all
 	writeShared bool // at the last grant, another client had the file open for writing
 	private     bool // at the last exclusive grant, no other client had the file open
+	watched     bool // see watched.go
 	taken       bool // a listing has brought it exclusively (sweep.go)
 	swept       bool // its attributes were changed here
 	hasAttr     bool
@@ -214,6 +216,7 @@ func New(ctx context.Context, cfg Config) *Cache {
 		rangeLeases: map[proto.InodeID]*rangeLease{},
 		dirs:        dirIndex{changing: map[Key]int{}, parents: map[proto.InodeID]proto.InodeID{}},
 		uncacheable: expiring.Set[proto.InodeID]{TTL: cfg.DoubtTime},
+		watched:     expiring.Set[proto.InodeID]{TTL: watchedTime},
 		unanswered:  expiring.Set[proto.InodeID]{TTL: cfg.DoubtTime},
 		sharing:     map[*acquisition]proto.InodeID{},
 		hints:       newHints(),
@@ -321,6 +324,7 @@ func (c *Cache) insert(ino proto.InodeID, since uint64) *lease {
 
 // admit takes the grants of a reply to a request that began at the given clock.
 func (c *Cache) admit(began uint64, g *pb.Grants) {
+	defer c.noteWatched(g)
 	if g == nil || !c.Enabled() || began < c.session.oldest {
 		return
 	}

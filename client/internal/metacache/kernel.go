@@ -299,6 +299,7 @@ func (c *Cache) OwnsPages(ino proto.InodeID, generation fstypes.LeaseGeneration)
 	}
 	if l.kernel.dirty = true; l.recall != nil {
 		l.recall.keep = noLease
+		c.changed.Broadcast() // for AwaitDirtyRecall
 	}
 	return true
 }

@@ -173,7 +173,7 @@ func (c *Cache) process(files Files, l *lease) {
 		c.remove(l)
 	} else {
 		l.mode, l.changes, l.turn = r.keep, 0, nil
-		l.taken, l.swept = false, false
+		l.taken, l.swept, l.watched = false, false, false
 		l.downgrades++
 		fstypes.SetBlockMap(&l.attr, nil, false) // only a writer needs it
 		if l.dir != nil {

@@ -68,7 +68,7 @@ func (a *asyncCloses) countFailed(more uint32) uint32 {
 
 // StartFlush is FlushFor without the wait. It returns false if the caller must use that instead:
 // there is an error to report, no lease makes the data visible, space for it is not assured, it
-// replaces the file's old content, or a bound is reached.
+// replaces the file's old content, other mounts need its size, or a bound is reached.
 func (h *Handle) StartFlush() bool {
 	i := h.ino
 	if !i.Cache.HoldsExclusive(i.id) || !i.Queue.HasRoomForLosses() {
@@ -79,7 +79,7 @@ func (h *Handle) StartFlush() bool {
 		return false
 	}
 	i.mu.Lock()
-	ok, dirty := !h.owesError() && len(h.locks.unreported) == 0 && !i.isSaving() && i.hasHeadroom(), i.isDirty()
+	ok, dirty := !h.owesError() && len(h.locks.unreported) == 0 && !i.isSaving() && !i.mayPush() && i.hasHeadroom(), i.isDirty()
 	if h.async = h.async || ok; ok && dirty {
 		i.closing.Add(1)
 	}

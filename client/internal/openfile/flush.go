@@ -328,6 +328,7 @@ func (i *Inode) applied(p *plan, attr fstypes.Attr, mark writeback.Mark) {
 		i.absorbOwn(attr, mark)
 	}
 	i.trimEnd()
+	i.noteWatch()
 	i.mu.Unlock()
 	i.Cache.InvalidateKernelAttrs(i.id)
 }

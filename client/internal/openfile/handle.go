@@ -142,7 +142,7 @@ func (h *Handle) check(op string, forbidden uint32, detail string) error {
 
 // Flush waits until all earlier writes are on their whole chains and the master has received their
 // commit. It reports a pending write error.
-func (h *Handle) Flush(ctx context.Context) error { return h.finish(ctx, commit.Flush) }
+func (h *Handle) Flush(ctx context.Context) error { return h.publish(ctx, commit.Flush) }
 
 // FlushData is Flush, except that it leaves an overwrite's modification time for a later commit.
 func (h *Handle) FlushData(ctx context.Context) error {
@@ -164,24 +164,37 @@ func (h *Handle) FlushData(ctx context.Context) error {
 	if state.InPlace() { // perhaps only thanks to a commit that is still queued
 		return i.Queue.AwaitReceived(ctx, i.id, last)
 	}
-	return h.Flush(ctx)
+	return h.finish(ctx, commit.Flush)
 }
 
 // Sync is Flush, and puts data and metadata on stable storage.
-func (h *Handle) Sync(ctx context.Context) error { return h.finish(ctx, commit.Sync) }
+func (h *Handle) Sync(ctx context.Context) error { return h.publish(ctx, commit.Sync) }
 
 // SyncData is Sync, except for the modification time.
-func (h *Handle) SyncData(ctx context.Context) error { return h.finish(ctx, commit.DataSync) }
+func (h *Handle) SyncData(ctx context.Context) error { return h.publish(ctx, commit.DataSync) }
 
-// SyncAs syncs as O_SYNC or O_DSYNC in flags require after a write.
+// SyncAs syncs as O_SYNC or O_DSYNC in flags require after a write. A mount pushes the size itself,
+// because another mount's answer may wait for the pages that this write keeps locked.
 func (h *Handle) SyncAs(ctx context.Context, flags uint32) error {
+	why := commit.DataSync
 	switch {
 	case flags&syscall.O_SYNC == syscall.O_SYNC: // includes O_DSYNC on Linux
-		return h.Sync(ctx)
-	case flags&syscall.O_DSYNC != 0:
-		return h.SyncData(ctx)
+		why = commit.Sync
+	case flags&syscall.O_DSYNC == 0:
+		return nil
 	}
-	return nil
+	if h.ino.Session.Sizes() != nil {
+		return h.finish(ctx, why)
+	}
+	return h.publish(ctx, why)
+}
+
+// publish is finish, and pushes the size.
+func (h *Handle) publish(ctx context.Context, why commit.Reason) error {
+	if err := h.finish(ctx, why); err != nil {
+		return err
+	}
+	return h.ino.pushSize(ctx)
 }
 
 func (h *Handle) finish(ctx context.Context, why commit.Reason) error {
@@ -210,6 +223,9 @@ func (h *Handle) finish(ctx context.Context, why commit.Reason) error {
 // descriptor does not take the error away from the writer.
 func (h *Handle) FlushFor(ctx context.Context, process uint64) error {
 	interrupted := h.ino.flushFully(ctx, commit.Flush)
+	if interrupted == nil {
+		interrupted = h.ino.pushSize(ctx)
+	}
 	h.ino.mu.Lock()
 	defer h.ino.mu.Unlock()
 	if err := h.takeError(); err != nil {

@@ -70,6 +70,7 @@ type Inode struct {
 	mtimeDirty bool
 	writer     fstypes.Cred // of the last write
 	growth     growth
+	watch      watch
 	wasDirty   bool // at the last periodic check
 	durable    bool // all data outside the streams is on stable storage
 	recalled   bool // the lease has ended since an unsynced write
@@ -189,7 +190,8 @@ func (i *Inode) absorb(attr fstypes.Attr, own bool) {
 	}
 	fstypes.InheritBlockMap(&attr, &i.attr)
 	foreign := known && !own && attr.Change != i.attr.Change
-	if i.attr, i.attrAt = attr, time.Now(); !foreign {
+	i.attr, i.attrAt = attr, time.Now()
+	if i.watch.pushed = min(i.watch.pushed, i.size()); !foreign {
 		return
 	}
 	i.growth, i.durable = growth{}, false

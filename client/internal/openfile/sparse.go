@@ -50,7 +50,7 @@ func (h *Handle) changeSpace(ctx context.Context, op string, off, n int64, chang
 	case n > math.MaxInt64-off:
 		return i.name().E(proto.FileTooBig, op, tooBig)
 	}
-	return i.modify(ctx, h, false, func(ctx context.Context) error {
+	err := i.modify(ctx, h, false, func(ctx context.Context) error {
 		release, _, err := i.pin(ctx, false)
 		if err != nil {
 			return err
@@ -66,6 +66,10 @@ func (h *Handle) changeSpace(ctx context.Context, op string, off, n int64, chang
 		i.resetGrowth() // replicas may become longer than the file
 		return change(ctx)
 	})
+	if err != nil {
+		return err
+	}
+	return i.pushSize(ctx)
 }
 
 func (i *Inode) resetGrowth() {
@@ -102,6 +106,9 @@ func (h *Handle) fallocate(ctx context.Context, req *pb.FallocateRequest, keepSi
 func (i *Inode) resized(attr fstypes.Attr) {
 	i.table.MergeOwn(attr, writeback.Mark{})
 	i.Cache.InvalidateKernelAttrs(i.id)
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	i.noteWatch()
 }
 
 // zeroEnds zeroes the partial chunks at both ends of a range within the file, and waits for that.

@@ -5,6 +5,7 @@ import (
 	"context"
 	"maps"
 	"slices"
+	"syscall"
 
 	"github.com/distrifs/distrifs/client/fstypes"
 	"github.com/distrifs/distrifs/client/internal/commit"
@@ -43,6 +44,9 @@ func (t *Table) Inherit(id proto.InodeID, cred fstypes.Cred, flags uint32) *Hand
 	h := &Handle{ino: i, cred: cred, flags: flags, ahead: t.prefetched.NewStream(i, i.ReadAhead)}
 	i.handles[h] = struct{}{}
 	i.attr.Inode, i.attr.Mode = id, posix.TypeRegular
+	if flags&syscall.O_ACCMODE != syscall.O_RDONLY {
+		i.watch.changes++ // the predecessor may have left a push undone
+	}
 	return h
 }
 

@@ -304,7 +304,9 @@ func (t *Table) Sync(ctx context.Context) error {
 	syncx.Each(open, commitParallel, func(k int, i *Inode) { // each waits for a busy link anew
 		defer i.Release()
 		failures := i.failureCount()
-		errs[k] = cmp.Or(i.flush(ctx, commit.Sync), i.failureSince(failures))
+		if errs[k] = cmp.Or(i.flush(ctx, commit.Sync), i.failureSince(failures)); errs[k] == nil {
+			errs[k] = i.pushSize(ctx)
+		}
 	})
 	return cmp.Or(errs...)
 }

@@ -82,6 +82,9 @@ func (i *Inode) truncate(ctx context.Context, h *Handle, cred fstypes.Cred, set 
 		attr, err = i.tryTruncate(ctx, cred, set, h == nil)
 		return err
 	})
+	if err == nil && attr.Size > 0 {
+		i.pushTruncated(ctx)
+	}
 	return attr, err
 }
 
@@ -174,6 +177,8 @@ func (i *Inode) truncated(size int64) fstypes.Attr {
 	if size == 0 { // the master keeps the old content until it learns of a sync
 		i.exposed, i.emptied, i.rewriting = true, true, true
 	}
+	i.watch.pushed = min(i.watch.pushed, size)
+	i.noteWatch()
 	i.contentChanged(size, math.MaxInt64)
 	return i.overlay(i.attr)
 }

@@ -33,6 +33,7 @@ type Config struct {
 // Run recovers each session that expires, until ctx ends or the client closes.
 func Run(ctx context.Context, cfg Config) {
 	cfg.Sessions.AwaitReplaced(ctx)
+	cfg.Go(cfg.Files.PullSizes)
 	for e := cfg.Sessions.NextExpiry(ctx); e != nil; e = cfg.Sessions.NextExpiry(ctx) {
 		r := &recovery{Config: cfg, expiry: e, files: cfg.Files.Expire()}
 		cfg.Locks.ForgetLost() // Files.Expire has fenced their handles
@@ -151,4 +152,5 @@ func (r *recovery) reopen(ctx context.Context) {
 		_ = open(ino, syscall.O_RDONLY)
 		r.Files.CloseDir(ino)
 	}
+	r.Go(r.Files.PullSizes)
 }

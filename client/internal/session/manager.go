@@ -88,6 +88,7 @@ type Manager struct {
 
 	headroom atomic.Pointer[pb.Headroom]
 	mount    atomic.Pointer[Mount]
+	sizes    atomic.Pointer[fstypes.SizeCache]
 
 	// Set by the first Welcome, before any call can proceed.
 	clusterID proto.ClusterID

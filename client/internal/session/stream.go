@@ -195,6 +195,7 @@ type stream struct {
 	helloSent  time.Time
 	keepAlives []keepAlive         // unanswered
 	lockReport chan *pb.LockReport // nil: none is being made
+	sizeTaken  chan uint64         // see takeSize
 	welcomed   bool
 	watched    bool // see mount.go
 	ended      bool // the master has confirmed a goodbye
@@ -233,8 +234,9 @@ func (s *stream) serve(ctx context.Context) (err error) {
 		return err
 	}
 	s.events, s.broken = make(chan *pb.SessionEvent), make(chan error, 1)
+	s.sizeTaken = make(chan uint64)
 	go s.receive(ctx)
-	return s.loop()
+	return s.loop(ctx)
 }
 
 func (s *stream) receive(ctx context.Context) {
@@ -254,7 +256,7 @@ func (s *stream) receive(ctx context.Context) {
 	}
 }
 
-func (s *stream) loop() (err error) {
+func (s *stream) loop(ctx context.Context) (err error) {
 	m := s.m
 	silence, tick := time.NewTimer(s.timeout), time.NewTimer(s.interval)
 	defer silence.Stop()
@@ -303,6 +305,10 @@ func (s *stream) loop() (err error) {
 			case *pb.SessionEvent_LockQuery:
 				s.beginLockReport()
 				continue // nor does this
+			case *pb.SessionEvent_Size:
+				activity.Note()
+				s.takeSize(ctx, e.Size)
+				continue // nor does this
 			case *pb.SessionEvent_LockTurn:
 				s.Locks.Wake(e.LockTurn.Ticket)
 			case *pb.SessionEvent_Expired:
@@ -324,6 +330,8 @@ func (s *stream) loop() (err error) {
 		case report := <-s.lockReport:
 			s.lockReport = nil
 			err = s.send(&pb.SessionRequest{Request: &pb.SessionRequest_LockReport{LockReport: report}})
+		case ino := <-s.sizeTaken:
+			err = s.send(&pb.SessionRequest{Request: &pb.SessionRequest_SizeTaken{SizeTaken: ino}})
 		case <-m.resync:
 			if stale = true; s.welcomed {
 				return nil
@@ -353,7 +361,7 @@ func (s *stream) send(request *pb.SessionRequest) error {
 
 func (s *stream) sendKeepAlive(goodbye bool) error {
 	message := s.m.Traffic.keepAlive(goodbye)
-	message.Mount = s.m.mountState()
+	message.Mount, message.TakesSizes = s.m.mountState(), s.m.Sizes() != nil
 	return s.send(&pb.SessionRequest{Request: &pb.SessionRequest_KeepAlive{KeepAlive: message}})
 }
 
@@ -415,7 +423,7 @@ func (s *stream) hello(exclusive []uint64, ranges []*pb.RangeLease) *pb.Hello {
 	hello := &pb.Hello{
 		Client: m.cfg.Name, Version: softwareVersion, Leases: m.cfg.Leases, Levels: proto.SupportedLevels().Wire(),
 		Cluster: m.cluster, Epoch: m.epoch, LogIndex: m.logIndex, SeenIndex: m.seenIndex, WritingBack: m.writingBack,
-		ReportsLocks: s.ReportLocks != nil, DiskCache: m.cfg.DiskCache,
+		ReportsLocks: s.ReportLocks != nil, DiskCache: m.cfg.DiskCache, TakesSizes: m.Sizes() != nil,
 	}
 	for ino, count := range m.opens { // a new session has only inherited ones
 		hello.Open = append(hello.Open, m.stateUse(ino, count))

@@ -105,6 +105,7 @@ type File interface {
 	FlushData(ctx context.Context) error
 	FlushFor(ctx context.Context, process uint64) error
 	SyncAs(ctx context.Context, flags uint32) error // O_SYNC: fsync, O_DSYNC: fdatasync
+	PushSize(ctx context.Context) error
 	SetLock(ctx context.Context, l client.Lock, wait bool) (client.Seen, error)
 	TestLock(ctx context.Context, l client.Lock) (other client.Lock, ok bool, err error)
 	LockPeers() client.LockPeers

@@ -56,6 +56,7 @@ func (s *Tracker) Open(ctx *Request, node uint64, file File, flags uint32) *Hand
 	s.refresh(h)
 	if flags&unix.O_TRUNC == 0 { // otherwise READs may be waiting for this reply
 		attr := file.Attr()
+		s.nodes.addPushed(node, &attr)
 		s.fitSize(ctx, &attr, false) // mappings, splice and appends do not ask for attributes
 	}
 	return h

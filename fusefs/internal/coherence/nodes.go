@@ -76,6 +76,8 @@ type nodeState struct {
 	truncations   int32  // in progress
 	emptying      bool   // the last of them is to size 0
 
+	pushed pushedSize // the last; see pushedsize.go
+
 	names  []sighting  // the oldest first
 	dir    *dirState   // of a directory with entries; may be nil
 	dentry *lastDentry // of a directory; may be nil

@@ -183,6 +183,7 @@ func (c *Claim) Grant(read func(st *state.State)) {
 		c.noteGrowing(st)
 		if c.count > 0 && !l.disabled() {
 			l.update(c.grant)
+			c.noteWatched()
 		}
 	})
 }
@@ -383,7 +384,9 @@ func (c *Claim) grant(t *leases.Table) {
 			g.Shared = append(g.Shared, uint64(ino))
 		case leases.Exclusive:
 			g.Private = (g.Private || len(g.Exclusive) == 0) && sessions.IsOpenOnlyBy(c.call.Session, ino)
-			g.Exclusive = append(g.Exclusive, uint64(ino))
+			if g.Exclusive = append(g.Exclusive, uint64(ino)); !g.Private && c.watched(ino) {
+				g.Watched = append(g.Watched, uint64(ino))
+			}
 		}
 		if got == leases.None {
 			return got

@@ -3,7 +3,8 @@
 // conflicting leases of other sessions have been released.
 //
 // It also decides which directories are contended (contention.go) and which bytes concurrent writers
-// get (ranges.go), and remembers the ranges that commits have modified (journal.go).
+// get (ranges.go), remembers the ranges that commits have modified (journal.go), and tells writers
+// when other mounts need a file's size (sizes.go).
 //
 // Leases and locks are not logged. At the start of a term, sessions restate their exclusive leases,
 // range leases and locks; until a session has, requests that conflict with its logged footprint wait
@@ -45,5 +46,5 @@
 // The Admit methods, Acquire, Revoke, Locks.Set and Locks.Test wait for recalls, for absent
 // sessions and for length recovery, and Acquire also for the log and for chunkservers. They return
 // when their context, session or term ends. DowngradeIfMustAsk waits for a recall until its context or term ends.
-// Footprints.Cover and Footprints.OpenSession may wait for the log.
+// PushSize waits for other mounts and absent sessions. Footprints.Cover and Footprints.OpenSession may wait for the log.
 package coherence

@@ -317,11 +317,11 @@ func (l *Leases) Return(s *session.Session, from *session.Feed, answer *pb.Retur
 	}
 }
 
-// Overdue lists the sessions with outstanding recalls whose leases have run out.
+// Overdue lists the sessions with outstanding recalls or pushed sizes whose leases have run out.
 func (l *Leases) Overdue() (list []*session.Session) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	for _, id := range l.table.Owing() {
+	for _, id := range append(l.table.Owing(), l.cfg.Sessions.OwingSizes()...) {
 		if s := l.cfg.Sessions.Unrenewed(id, l.cfg.Period); s != nil {
 			list = append(list, s)
 		}
@@ -329,11 +329,11 @@ func (l *Leases) Overdue() (list []*session.Session) {
 	return list
 }
 
-// IgnoresRecall reports whether a session has left a recall unanswered for RecallTimeout. Its
-// keepalives must not be answered, so that its leases run out and it becomes overdue.
+// IgnoresRecall reports whether a session has left a recall or a pushed size unanswered for RecallTimeout.
+// Its keepalives must not be answered, so that its leases run out and it becomes overdue.
 func (l *Leases) IgnoresRecall(s *session.Session) bool {
 	age, outstanding := l.RecallAge(s.ID)
-	return outstanding && age >= RecallTimeout
+	return outstanding && age >= RecallTimeout || l.cfg.Sessions.PushAge(s.ID) >= RecallTimeout
 }
 
 // RecallAge returns the age of the oldest recall that a session is obliged to answer.

@@ -16,6 +16,7 @@
 //     both as logged.
 //   - An orphan that Doom has returned cannot be opened.
 //   - Only a session's newest stream may report delegated opens or receive recalls.
+//   - A pushed size is sent on each stream of a session until it is answered (sizes.go).
 //   - Silence is measured on a Clock that stands still while the master is paused. That of an
 //     absent session adds up over terms.
 //

@@ -263,11 +263,15 @@ func (t *Table) IsOpenOnlyBy(s *Session, ino proto.InodeID) bool {
 	if s == nil || t.absentMayHold(footprint.Cached, ino) {
 		return false
 	}
-	own := s.opens[ino].count
+	return t.opens[ino] == s.opensOf(ino)
+}
+
+// opensOf returns the session's part of Table.opens. It needs Table.mu.
+func (s *Session) opensOf(ino proto.InodeID) uint32 {
 	if s.delegated[ino] {
-		own++
+		return s.opens[ino].count + 1
 	}
-	return t.opens[ino] == own
+	return s.opens[ino].count
 }
 
 // Doom filters orphans, in place, to those that are not open, and refuses to open them until its

@@ -28,6 +28,8 @@ type Table struct {
 	users  map[proto.InodeID]users  // summed likewise
 	doomed map[proto.InodeID]bool   // orphans that are being reaped
 
+	pushes map[proto.SessionID]map[proto.InodeID]*push // unanswered; see sizes.go
+
 	absent    map[proto.SessionID]*absence // they keep the grace period going
 	newInodes map[proto.InodeID]bool       // created during it
 }
@@ -43,6 +45,8 @@ type Session struct {
 	identity atomic.Uint64
 	evicted  atomic.Bool
 	caches   atomic.Bool
+
+	takesSizes atomic.Bool
 
 	slotsMu sync.Mutex
 	slots   []*slot // by number, allocated on first use: many sessions change nothing
@@ -85,7 +89,7 @@ func NewTable(st *store.Store, clock *Clock) *Table {
 	t := &Table{
 		store: st, clock: clock, byID: map[proto.SessionID]*Session{}, logging: make(chan struct{}, 1),
 		ending: map[proto.SessionID]bool{}, opens: map[proto.InodeID]uint32{},
-		users:  map[proto.InodeID]users{},
+		users: map[proto.InodeID]users{}, pushes: map[proto.SessionID]map[proto.InodeID]*push{},
 		absent: map[proto.SessionID]*absence{}, newInodes: map[proto.InodeID]bool{},
 	}
 	for _, info := range logged(st) {
@@ -237,6 +241,7 @@ func (t *Table) Finish(s *Session) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	delete(t.ending, s.ID)
+	t.dropPushes(s)
 	t.endAbsence(s)
 }
 
