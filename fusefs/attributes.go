@@ -87,10 +87,20 @@ func (s *fileSystem) SetAttr(cancel <-chan struct{}, in *fuse.SetAttrIn, out *fu
 		}
 		cred = s.forSetGID(&in.Caller, cred, &attr)
 	}
+	var attr client.Attr
+	var err error
+	ignored := s.followsRefusal(in)
+	if ignored {
+		if attr, err = s.backend.GetAttr(ctx, ino); err == nil {
+			set.Size = &attr.Size
+		}
+	}
 	if set.Size != nil {
 		defer s.caches.BeginTruncate(&ctx.req, in.NodeId, *set.Size)()
 	}
-	attr, err := s.applySetAttr(ctx, in, cred, set)
+	if !ignored {
+		attr, err = s.applySetAttr(ctx, in, cred, set)
+	}
 	s.changes.Add(1)
 	if err != nil {
 		return s.status(err)

@@ -8,6 +8,7 @@ import (
 	"github.com/hanwen/go-fuse/v2/fuse"
 
 	"github.com/distrifs/distrifs/client"
+	"github.com/distrifs/distrifs/client/fstypes"
 	"github.com/distrifs/distrifs/fusefs/internal/coherence"
 	"github.com/distrifs/distrifs/fusefs/internal/procfs"
 	"github.com/distrifs/distrifs/internal/waits"
@@ -41,6 +42,11 @@ type call struct {
 	dirLocks  []*client.File  // that it has awaited
 	session   context.Context // its values tie the call to their session; may be nil
 	restarted bool
+
+	// Of a WRITE; see appendflags.go.
+	doubted     *client.Attr // the file as checkDoubtful found it
+	expectsSize bool         // it takes effect only if the file still has this size
+	size        int64
 
 	mu     sync.Mutex
 	ctx    context.Context // nil until Done
@@ -152,6 +158,9 @@ func (c *call) Value(key any) any {
 	}
 	if c.session != nil && c.session.Value(key) != nil {
 		return c.session.Value(key)
+	}
+	if key == (fstypes.ExpectedSize{}) && c.expectsSize {
+		return &c.size
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()

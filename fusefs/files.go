@@ -26,6 +26,7 @@ type fileHandle struct {
 	opener uint32 // the thread; 0 if it is unknown
 	caches *coherence.Handle
 	marks  marks
+	doubts doubts
 
 	incapable atomic.Pointer[incapable] // nil: unknown
 
@@ -183,8 +184,13 @@ func (s *fileSystem) Write(cancel <-chan struct{}, in *fuse.WriteIn, data []byte
 	if !ok {
 		return 0, fuse.EBADF
 	}
+	await, end := s.orderParts(h, in)
 	ctx := s.begin(cancel, &in.InHeader)
 	defer ctx.end()
+	if await != nil {
+		defer end()
+		await(ctx)
+	}
 	back := in.WriteFlags&fuse.WRITE_CACHE != 0
 	ctx.writesBack = back
 	if err := s.awaitDirLocksOf(ctx, h); err != nil {
@@ -206,12 +212,13 @@ func (s *fileSystem) Write(cancel <-chan struct{}, in *fuse.WriteIn, data []byte
 	} else {
 		s.guard(h, in.Pid)
 	}
-	n, err := s.caches.Write(&ctx.req, h.caches, in, data, prepare, func() error { return s.afterWrite(ctx, h, in) })
+	n, err := s.placeWrite(ctx, h, in, func() (int, error) {
+		return s.caches.Write(&ctx.req, h.caches, in, data, prepare, func() error { return s.afterWrite(ctx, h, in) })
+	})
 	if err != nil && back && s.restart.crashed {
 		s.marker.losses.add(in.NodeId, true)
 	}
-	// Only a direct write names a lock owner. An FSYNC follows any other, which keeps pages locked.
-	if err == nil && in.Flags&unix.O_SYNC != 0 && in.WriteFlags&fuse.WRITE_LOCKOWNER != 0 {
+	if err == nil && in.Flags&unix.O_SYNC != 0 && isDirect(in) { // an FSYNC follows one that keeps pages locked
 		err = h.file.PushSize(ctx)
 	}
 	s.changes.Add(1)

@@ -102,6 +102,7 @@ const (
 	ringCompletionSize    = 16
 	ringOpPollAdd         = 6
 	ringOpStatx           = 21
+	ringOpWrite           = 23
 	ringLinkNext          = 1 << 2
 	ringEnterGetEvents    = 1
 )
@@ -178,6 +179,11 @@ func (r *ring) completed() uint32 {
 
 // await consumes the next completion.
 func (r *ring) await() error {
+	_, err := r.awaitCount()
+	return err
+}
+
+func (r *ring) awaitCount() (int, error) {
 	for r.completed() == 0 {
 		r.enter(0, 1, ringEnterGetEvents)
 	}
@@ -185,9 +191,9 @@ func (r *ring) await() error {
 	result := int32(r.word(r.params.cq.cqes + head.Load()%r.params.cqEntries*ringCompletionSize + 8).Load())
 	head.Add(1)
 	if result < 0 {
-		return unix.Errno(-result)
+		return 0, unix.Errno(-result)
 	}
-	return nil
+	return int(result), nil
 }
 
 // createWorkerDuringOpen starts the ring's first statx while this thread is blocked in the open of

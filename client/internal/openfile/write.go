@@ -34,6 +34,8 @@ type Write struct {
 	// Piece, if set, is the memory of Data, for which FillsPiece holds. It is not copied, and
 	// belongs to the file if any byte was written.
 	Piece *pipeline.Buffer
+
+	size *int64 // see fstypes.ExpectedSize; may be nil
 }
 
 // Write buffers data, and syncs it if the handle's flags say so. A short count comes with an error.
@@ -41,6 +43,7 @@ func (h *Handle) Write(ctx context.Context, w Write) (int, error) {
 	if err := h.CheckWritable("write"); err != nil {
 		return 0, err
 	}
+	w.size, _ = ctx.Value(fstypes.ExpectedSize{}).(*int64)
 	n, err := h.write(ctx, w)
 	h.ino.Session.Traffic.Written.Add(uint64(n))
 	if err == nil {
@@ -80,7 +83,7 @@ func (h *Handle) writeBuffered(ctx context.Context, w Write) (n int, err error) 
 			k, err = h.pinAndWrite(ctx, w, true)
 		}
 		if k > 0 { // a later attempt writes the rest
-			n, w.Data, w.Offset, w.Placed, w.Piece = n+k, w.Data[k:], w.Offset+int64(k), nil, nil
+			n, w.Data, w.Offset, w.Placed, w.Piece, w.size = n+k, w.Data[k:], w.Offset+int64(k), nil, nil, nil
 		}
 		return err
 	})
@@ -191,6 +194,8 @@ func (h *Handle) place(ctx context.Context, w Write, pin fstypes.Pin) (off int64
 	}
 	switch {
 	case err != nil:
+	case w.size != nil && *w.size != size:
+		err = fstypes.ErrResized
 	case off < 0:
 		err = i.name().E(proto.Invalid, "write", "negative offset")
 	case off > math.MaxInt64-int64(len(w.Data)):

@@ -15,6 +15,7 @@
 //   - A recall ends only when the pages read under the lease are gone (revoke.go).
 //   - The kernel's size grows only after the zero-padded last page is dropped or written (filesize.go).
 //   - A size that another client pushes reaches the kernel before the answer (pushedsize.go).
+//   - Every offset that the kernel may have chosen for an append is known (appendoffsets.go).
 //   - A READ raises the size for mappings only if that needs no drop (mappedsize.go).
 //   - The kernel keeps an old mtime only within one lease, and no program sees it (mtime.go).
 //   - A buffered write waits for the threads that would zero its page, or is refused (cuts.go).

@@ -167,12 +167,14 @@ func (s *Tracker) extend(ctx *Request, attr *client.Attr, g *growth) bool {
 	}
 	s.kernel.ExtendInode(node, size)
 	s.nodes.endNotification(sent, span{node: node})
+	defer s.sizeRaised(node, size)
 	s.notify(node, int64(size-1), 1) // the empty page that this left
 	return true
 }
 
 // mayReach raises the bound on the kernel's size, also for the READs in progress.
 func (n *nodeState) mayReach(size uint64) {
+	n.noteSize(size)
 	n.maxSize, n.likelySize = max(n.maxSize, size), max(n.likelySize, size)
 	if n.pages != nil {
 		for _, r := range n.pages.requests {
@@ -203,6 +205,7 @@ func (n *nodeState) resize(ctx *Request, size uint64) {
 // wrote precedes the reply to a WRITE, which extends the kernel's size and cancels short counts.
 func (s *Tracker) wrote(ctx *Request, w span, own *pageRequest) {
 	s.afterShortReads(w.node, own, func(n *nodeState) {
+		n.noteWritten(w)
 		n.maxSize, n.likelySize, n.written = max(n.maxSize, w.end), max(n.likelySize, w.end), max(n.written, w.end)
 		s.nodes.cancelReplies(n)
 		if n.pages.readers > 0 {

@@ -58,6 +58,8 @@ func (s *Tracker) Open(ctx *Request, node uint64, file File, flags uint32) *Hand
 		attr := file.Attr()
 		s.nodes.addPushed(node, &attr)
 		s.fitSize(ctx, &attr, false) // mappings, splice and appends do not ask for attributes
+	} else {
+		s.nodes.sizeSet(node)
 	}
 	return h
 }
@@ -131,6 +133,9 @@ func (t *nodeTable) countHandle(h *Handle, delta int) {
 		return
 	}
 	p := t.pagesOf(h.node)
+	if n := t.nodes[h.node]; h.flags&unix.O_ACCMODE != unix.O_RDONLY {
+		n.writable = max(0, n.writable+int32(delta))
+	}
 	h.failures = p.failures
 	if p.handles = max(0, p.handles+delta); p.handles == 0 {
 		delete(t.unowned, h.node)

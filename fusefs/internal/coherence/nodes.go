@@ -76,7 +76,9 @@ type nodeState struct {
 	truncations   int32  // in progress
 	emptying      bool   // the last of them is to size 0
 
-	pushed pushedSize // the last; see pushedsize.go
+	pushed   pushedSize // the last; see pushedsize.go
+	offsets  appendOffsets
+	writable int32 // handles
 
 	names  []sighting  // the oldest first
 	dir    *dirState   // of a directory with entries; may be nil
@@ -159,6 +161,9 @@ func (t *nodeTable) report(ctx *Request, id uint64, attr *client.Attr) (cacheabl
 		n.pages.settled = span{}
 	}
 	n.lastChange = attr.Change
+	if n.notifiedAt <= ctx.began || attr.Size > n.maxSize {
+		n.noteSize(attr.Size)
+	}
 	latest := attr.Change >= n.change
 	if latest {
 		n.change, n.maxSize = attr.Change, max(n.maxSize, attr.Size)

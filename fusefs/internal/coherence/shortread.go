@@ -146,6 +146,7 @@ func (s *Tracker) reachedEnd(ctx *Request, r *pageRequest, end uint64) error {
 		p.short = &shortRead{reply: &reply{thread: ctx.Thread, request: ctx.Number}, end: end}
 		disturbed := fragile && end < n.likelySize && p.settledAt != s.nodes.bumps
 		if p.settled.overlaps(&r.span) && p.lastWrite == nil && !disturbed || end >= n.maxSize {
+			n.noteSize(min(n.maxSize, end))
 			n.maxSize, n.likelySize, n.written = min(n.maxSize, end), min(n.likelySize, end), 0
 			s.nodes.cancelReplies(n)
 		} else {

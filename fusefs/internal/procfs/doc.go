@@ -29,6 +29,8 @@
 //   - [Threads.InRead]. Asked only on kernels without reliable short reads. Unknown is taken for a page
 //     fault, which an error would turn into SIGBUS. FAULT: a read that meets another mount's truncation
 //     can then end in zeros.
+//   - [Threads.WriteFlags]. Asked only if RWF_APPEND or RWF_NOAPPEND would move a write. With unknown
+//     flags, a write that may be an append and would overwrite data fails once.
 //
 // About a thread's process:
 //

@@ -96,9 +96,13 @@ var restartableLookups = append([]int{
 // awaitCall is blockedIn for an answer that decides which call gets an error. It waits for a caller that
 // was preempted before it went to sleep.
 func (c *callReader) awaitCall(thread uint32) []byte {
-	const looks, pause = 100, 200 * time.Microsecond
+	return c.awaitCallFor(thread, 20*time.Millisecond)
+}
+
+func (c *callReader) awaitCallFor(thread uint32, patience time.Duration) []byte {
+	const pause = 200 * time.Microsecond
 	buffer := make([]byte, 256)
-	for range looks {
+	for range patience / pause {
 		if text, _ := c.blockedIn(thread, buffer); !isRunning(text) {
 			return text
 		}

@@ -1,0 +1,154 @@
+package coherence
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/distrifs/distrifs/client"
+)
+
+// The offset of an append is the size that the kernel had when the call began (generic_write_checks), or
+// the end of its previous WRITE. A notification or a reply may have changed that size since. The call holds
+// the inode's lock, so a former size is ruled out once anything else has had that lock.
+
+const (
+	maxAppendOffsets = 64
+	// lockPatience only spares a write at the former size from being doubted.
+	lockPatience = time.Millisecond
+)
+
+// appendOffsets are those that an append may have, besides nodeState.maxSize.
+type appendOffsets struct {
+	list    []uint64
+	floor   uint64 // the kernel's size is at least this
+	unknown bool   // a predecessor has crashed, so the list is incomplete
+	locking bool   // a notification waits for the inode's lock
+}
+
+// noteSize precedes a change of the kernel's size to this, which may not happen.
+func (n *nodeState) noteSize(size uint64) {
+	if !n.isOpen() {
+		n.offsets = appendOffsets{}
+		return
+	}
+	a := &n.offsets
+	for _, offset := range [...]uint64{n.maxSize, size} {
+		if !slices.Contains(a.list, offset) {
+			a.list = append(a.list, offset)
+		}
+	}
+	if a.floor = min(a.floor, size); len(a.list) > maxAppendOffsets { // the first may be that of a waiting call
+		a.list = slices.Delete(a.list, maxAppendOffsets/2, maxAppendOffsets/2+2)
+	}
+}
+
+// noteWritten precedes a reply that gives the kernel at least the end of a range, under the inode's lock.
+func (n *nodeState) noteWritten(w span) {
+	a := &n.offsets
+	if slices.Contains(a.list, w.start) && !slices.Contains(a.list, w.end) {
+		a.list = append(a.list, w.end)
+	}
+	a.ruleOutBelow(w.end)
+}
+
+func (a *appendOffsets) ruleOutBelow(size uint64) {
+	a.list = slices.DeleteFunc(a.list, func(offset uint64) bool { return offset < size })
+}
+
+// sizeSet follows a truncation or another reply that the kernel applies under the inode's lock.
+func (t *nodeTable) sizeSet(id uint64) {
+	t.with(id, func(n *nodeState) { n.offsets = appendOffsets{locking: n.offsets.locking} })
+}
+
+// sizeRaised follows a notification of a size. It rules out the former ones by means of an entry
+// notification, which takes the inode's lock before it finds that this is no directory.
+func (s *Tracker) sizeRaised(node, size uint64) {
+	locks := false
+	s.nodes.with(node, func(n *nodeState) {
+		a := &n.offsets
+		if a.floor = size; n.writable == 0 {
+			a.ruleOutBelow(size)
+		} else if locks = !a.locking && !s.weakExpiry; locks {
+			a.locking = true
+		}
+	})
+	if !locks {
+		return
+	}
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		for again := true; again; {
+			s.kernel.ExpireEntry(node, "-")
+			again = false
+			s.nodes.with(node, func(n *nodeState) {
+				a := &n.offsets
+				a.ruleOutBelow(min(size, a.floor))
+				again, size = a.floor > size, a.floor
+				a.locking, a.unknown = again, false
+			})
+		}
+	}()
+	select {
+	case <-done:
+	case <-time.After(lockPatience):
+	}
+}
+
+// AppendOffset describes the offset of a WRITE.
+type AppendOffset struct {
+	Possible bool // an append may have it
+	Unknown  bool // that cannot be ruled out
+	Beyond   bool // it is at or beyond such an offset
+}
+
+// CheckOffset compares an offset with those that an append to a node may have.
+func (s *Tracker) CheckOffset(node, offset uint64) (o AppendOffset) {
+	s.nodes.with(node, func(n *nodeState) {
+		list := n.offsets.list
+		o.Possible, o.Unknown = offset == n.maxSize || slices.Contains(list, offset), n.offsets.unknown
+		o.Beyond = offset >= n.maxSize || len(list) > 0 && offset >= slices.Min(list)
+	})
+	return o
+}
+
+// KernelSize returns the most that the kernel may take for a file's size.
+func (s *Tracker) KernelSize(node uint64) (size uint64) {
+	s.nodes.with(node, func(n *nodeState) { size = n.maxSize })
+	return size
+}
+
+// MoveAppends makes the next append begin elsewhere than a WRITE whose offset is not the size in attr. It
+// may wait for the file's pages.
+//
+// Only a reply can lower the kernel's size. So after another client's truncation, it raises that size by
+// one more byte, and first tells overstating where an append will begin.
+func (s *Tracker) MoveAppends(ctx context.Context, attr client.Attr, offset uint64, overstating func(size uint64)) {
+	if attr.Size > offset {
+		s.raise(ctx, attr, true)
+		return
+	}
+	node, size := s.Node(attr.Inode), uint64(0)
+	s.nodes.with(node, func(n *nodeState) {
+		if n.maxSize >= offset {
+			size = n.maxSize + 1
+			n.mayReach(size)
+		}
+	})
+	if size > 0 {
+		overstating(size)
+		s.kernel.ExtendInode(node, size)
+		s.sizeRaised(node, size)
+	}
+}
+
+// RuleOut forgets offsets that are surely not the kernel's size. A WRITE that has one of them is in
+// progress, so no append that began earlier is.
+func (s *Tracker) RuleOut(node uint64, offsets ...uint64) {
+	s.nodes.with(node, func(n *nodeState) {
+		n.offsets.list = slices.DeleteFunc(n.offsets.list, func(offset uint64) bool {
+			return slices.Contains(offsets, offset) && (offset > n.maxSize || offset < max(n.offsets.floor, n.size, n.written))
+		})
+	})
+}

@@ -1,0 +1,34 @@
+package procfs
+
+import (
+	"bytes"
+	"slices"
+	"strconv"
+	"time"
+
+	"golang.org/x/sys/unix"
+)
+
+// plainWrites take no flags. No call of a 32-bit program that writes data has one of these numbers.
+var plainWrites = []int{
+	unix.SYS_WRITE, unix.SYS_PWRITE64, unix.SYS_WRITEV, unix.SYS_PWRITEV, unix.SYS_SENDFILE, unix.SYS_SPLICE, unix.SYS_COPY_FILE_RANGE,
+}
+
+// WriteFlags returns the RWF flags of the write that a thread waits for. Those of io_uring and AIO are
+// unknown. A kernel thread, such as nfsd, has none.
+func (t Threads) WriteFlags(thread uint32) (flags uint64, known bool) {
+	if flags, known = writeFlags(t.calls.awaitCallFor(thread, time.Second)); known || !t.Visible(thread) {
+		return flags, known
+	}
+	task, err := flagsOf(thread)
+	return 0, err == nil && task&pfKthread != 0
+}
+
+func writeFlags(text []byte) (flags uint64, known bool) {
+	number, ok := programsCall(text)
+	if fields := bytes.Fields(text); ok && number == unix.SYS_PWRITEV2 && len(fields) > 6 {
+		flags, err := strconv.ParseUint(string(fields[6]), 0, 64)
+		return flags, err == nil
+	}
+	return 0, ok && slices.Contains(plainWrites, number)
+}
