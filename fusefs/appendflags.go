@@ -56,7 +56,7 @@ func (s *fileSystem) chooseOffset(ctx *call, h *fileHandle, in *fuse.WriteIn, si
 		case flags&unix.RWF_APPEND != 0, !known && h.doubts.isRetry(in.Offset, size):
 			in.Flags |= unix.O_APPEND
 			return nil
-		case flags&unix.RWF_NOAPPEND != 0, !known && flagged && !at.Possible && !at.Unknown:
+		case flags&unix.RWF_NOAPPEND != 0, !known && flagged && at.Excluded:
 			in.Flags &^= unix.O_APPEND
 			return nil
 		case known || flagged || !at.Possible:
@@ -163,7 +163,7 @@ func (s *fileSystem) orderParts(h *fileHandle, in *fuse.WriteIn) (await func(*ca
 	}
 	at := s.caches.CheckOffset(in.NodeId, in.Offset)
 	if !at.Beyond || at.Possible && in.Size < minPart ||
-		s.backend.Private(s.inode(in.NodeId)) && s.caches.KernelSize(in.NodeId) <= h.file.Attr().Size {
+		in.Flags&unix.O_APPEND == 0 && s.backend.Private(s.inode(in.NodeId)) && at.Size == h.file.Attr().Size {
 		return nil, nil
 	}
 	number, done := in.Unique, make(chan struct{})

@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/distrifs/distrifs/fusefs/internal/coherence"
+	"github.com/distrifs/distrifs/proto"
 )
 
 func TestWhichNewFilesBypassTheCache(t *testing.T) {
@@ -89,7 +90,8 @@ func TestAnOlderPageDoesNotUndoAnAppend(t *testing.T) {
 	kernel := &dirtyKernel{fakeKernel: f.kernel}
 	f.useKernel(coherence.Config{Kernel: kernel})
 	node, fh := f.create("a", unix.O_RDWR|unix.O_APPEND)
-	f.write(fh, 0, "......", 0, 0)
+	f.write(fh, 0, "...", 0, 0)
+	f.m.inodes[proto.InodeID(node)].data = []byte("......")
 	page := make([]byte, 8)
 	in := &fuse.ReadIn{InHeader: header(node), Fh: fh, Size: 8}
 	f.Read(nil, in, page)

@@ -15,6 +15,7 @@
 //     In every other run, the workers contend for files and the directories (sharing.go).
 //   - A snapshot of the workers' files counts as a read in that history. A clone equals its snapshot,
 //     the mirror ends equal to its source, and each backup can be restored (features.go).
+//   - A reader that keeps a file open is told its size before another client's sync returns (shipper.go).
 //   - In the end, all replicas of each chunk are equal byte for byte, and shards match their parity
 //     (equality.go). Checksums cannot tell: the blocks of the archive and of one shared file all have
 //     the same, and that file is overwritten while chunkservers are away (pages.go, resident.go).

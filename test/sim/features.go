@@ -34,6 +34,7 @@ type features struct {
 	*cluster
 	operator *mount
 	target   *mount // of the mirror, which locks its volume
+	shipper  *shipper
 	kept     string // the last snapshot
 }
 
@@ -49,6 +50,7 @@ func (f *features) activities() []activity {
 		{"the mirror", 60 * time.Second, func(*rand.Rand) error { return f.mirror(context.Background()) }},
 		{"the workers' policy", 30 * time.Second, f.changePolicy},
 		{"backups", 90 * time.Second, f.backUp},
+		{"the log shipper", 8 * time.Second, f.shipper.step},
 	}
 }
 
@@ -76,14 +78,18 @@ func (c *cluster) turnFeaturesOn() (*features, error) {
 		p.kill()
 		return nil, err
 	}
-	return &features{cluster: c, operator: c.mounts[0], target: &mount{process: p, client: target}}, nil
+	f := &features{cluster: c, operator: c.mounts[0], target: &mount{process: p, client: target}}
+	if f.shipper, err = c.newShipper(f.operator); err != nil {
+		return nil, errors.Join(err, f.target.close())
+	}
+	return f, nil
 }
 
 func (f *features) close() error {
 	if f == nil {
 		return nil
 	}
-	return f.target.close()
+	return errors.Join(f.target.close(), f.shipper.reader.close())
 }
 
 // snapshots takes one snapshot or a few back to back, and deletes each after the next.

@@ -26,10 +26,12 @@ func (c *Cache) noteWatched(g *pb.Grants) {
 	}
 }
 
-// Watched reports whether another mount had a file open at the change that this client has just made.
-func (c *Cache) Watched(ino proto.InodeID) bool {
+// TakeWatched reports whether another mount had a file open at the change that this client has just made.
+// Without the lease, it does so once for each reply.
+func (c *Cache) TakeWatched(ino proto.InodeID) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	defer c.watched.Remove(ino)
 	l := c.held[ino]
 	return l != nil && l.watched || c.watched.Has(ino)
 }
@@ -48,7 +50,6 @@ func (c *Cache) BeginPush(ino proto.InodeID) (unwatched func()) {
 		defer c.mu.Unlock()
 		if c.held[ino] == l && l.downgrades == downgrades {
 			l.watched = false
-			c.watched.Remove(ino)
 		}
 	}
 }

@@ -94,8 +94,8 @@ type Cache interface {
 	ExclusiveSize(proto.InodeID) (uint64, bool)
 	// Commit applies a commit locally and queues it, if its outcome is certain.
 	Commit(proto.InodeID, *commit.Request) (fstypes.Attr, writeback.Mark, bool)
-	// Watched, BeginPush and AwaitDirtyRecall serve sizes.go. The last one blocks.
-	Watched(proto.InodeID) bool
+	// TakeWatched, BeginPush and AwaitDirtyRecall serve sizes.go. The last one blocks.
+	TakeWatched(proto.InodeID) bool
 	BeginPush(proto.InodeID) (unwatched func())
 	AwaitDirtyRecall(context.Context, proto.InodeID)
 	// AvoidHead keeps new files from starting with a chain that has this head.

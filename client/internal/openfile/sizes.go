@@ -21,14 +21,18 @@ type watch struct {
 
 // noteWatch follows a change that the master has or that is queued. i.mu is held.
 func (i *Inode) noteWatch() {
-	if i.Cache.Watched(i.id) {
+	if i.Cache.TakeWatched(i.id) {
 		i.watch.changes++
 	}
 }
 
 // mayPush reports whether a flush may have to be followed by a push. i.mu is held.
 func (i *Inode) mayPush() bool {
-	return i.size() > i.watch.pushed && (i.watch.changes > 0 || i.isDirty() && (i.Cache.Watched(i.id) || !i.Cache.HoldsExclusive(i.id)))
+	dirty := i.isDirty()
+	if dirty {
+		i.noteWatch()
+	}
+	return i.size() > i.watch.pushed && (i.watch.changes > 0 || dirty && !i.Cache.HoldsExclusive(i.id))
 }
 
 // PushSize waits until other mounts know the size, if this client has changed it.

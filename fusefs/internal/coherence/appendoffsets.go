@@ -22,7 +22,7 @@ const (
 type appendOffsets struct {
 	list    []uint64
 	floor   uint64 // the kernel's size is at least this
-	unknown bool   // a predecessor has crashed, so the list is incomplete
+	unknown bool   // the list lacks what a predecessor knew
 	locking bool   // a notification waits for the inode's lock
 }
 
@@ -50,15 +50,22 @@ func (n *nodeState) noteWritten(w span) {
 		a.list = append(a.list, w.end)
 	}
 	a.ruleOutBelow(w.end)
+	a.unknown = a.unknown && n.change == 0 // after a crash, maxSize is unknown too
 }
 
 func (a *appendOffsets) ruleOutBelow(size uint64) {
 	a.list = slices.DeleteFunc(a.list, func(offset uint64) bool { return offset < size })
 }
 
-// sizeSet follows a truncation or another reply that the kernel applies under the inode's lock.
-func (t *nodeTable) sizeSet(id uint64) {
-	t.with(id, func(n *nodeState) { n.offsets = appendOffsets{locking: n.offsets.locking} })
+// sizeSet precedes a reply whose size the kernel always applies. Only O_TRUNC does so without the inode's lock.
+func (t *nodeTable) sizeSet(id uint64, locked bool) {
+	t.with(id, func(n *nodeState) {
+		if locked || n.writable <= 1 {
+			n.offsets = appendOffsets{locking: n.offsets.locking}
+		} else {
+			n.noteSize(0)
+		}
+	})
 }
 
 // sizeRaised follows a notification of a size. It rules out the former ones by means of an entry
@@ -98,9 +105,11 @@ func (s *Tracker) sizeRaised(node, size uint64) {
 
 // AppendOffset describes the offset of a WRITE.
 type AppendOffset struct {
-	Possible bool // an append may have it
-	Unknown  bool // that cannot be ruled out
-	Beyond   bool // it is at or beyond such an offset
+	Possible bool   // an append may have it
+	Unknown  bool   // a predecessor may have known more such offsets
+	Excluded bool   // none can have it
+	Beyond   bool   // it is at or beyond such an offset
+	Size     uint64 // the most that the kernel takes for the size
 }
 
 // CheckOffset compares an offset with those that an append to a node may have.
@@ -108,15 +117,11 @@ func (s *Tracker) CheckOffset(node, offset uint64) (o AppendOffset) {
 	s.nodes.with(node, func(n *nodeState) {
 		list := n.offsets.list
 		o.Possible, o.Unknown = offset == n.maxSize || slices.Contains(list, offset), n.offsets.unknown
+		o.Excluded = !o.Possible && !o.Unknown && (offset < max(n.size, n.written) || offset > n.maxSize && !n.inherited)
+		o.Size = n.maxSize
 		o.Beyond = offset >= n.maxSize || len(list) > 0 && offset >= slices.Min(list)
 	})
 	return o
-}
-
-// KernelSize returns the most that the kernel may take for a file's size.
-func (s *Tracker) KernelSize(node uint64) (size uint64) {
-	s.nodes.with(node, func(n *nodeState) { size = n.maxSize })
-	return size
 }
 
 // MoveAppends makes the next append begin elsewhere than a WRITE whose offset is not the size in attr. It

@@ -32,7 +32,7 @@ func (s *Tracker) ReplySetAttr(ctx *Request, attr *client.Attr, truncated bool) 
 	s.nodes.notified(node)
 	ctx.began = s.nodes.clock.Load()
 	s.nodes.report(ctx, node, attr)
-	s.nodes.sizeSet(node)
+	s.nodes.sizeSet(node, true)
 	s.nodes.with(node, func(n *nodeState) { n.ownerMoved, n.modeMoved = false, false }) // the kernel holds the inode's lock
 	return s.leases.CacheTTL()
 }

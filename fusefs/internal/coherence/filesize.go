@@ -205,7 +205,9 @@ func (n *nodeState) resize(ctx *Request, size uint64) {
 // wrote precedes the reply to a WRITE, which extends the kernel's size and cancels short counts.
 func (s *Tracker) wrote(ctx *Request, w span, own *pageRequest) {
 	s.afterShortReads(w.node, own, func(n *nodeState) {
-		n.noteWritten(w)
+		if own == nil || !own.write.back { // which holds no lock
+			n.noteWritten(w)
+		}
 		n.maxSize, n.likelySize, n.written = max(n.maxSize, w.end), max(n.likelySize, w.end), max(n.written, w.end)
 		s.nodes.cancelReplies(n)
 		if n.pages.readers > 0 {

@@ -59,7 +59,7 @@ func (s *Tracker) Open(ctx *Request, node uint64, file File, flags uint32) *Hand
 		s.nodes.addPushed(node, &attr)
 		s.fitSize(ctx, &attr, false) // mappings, splice and appends do not ask for attributes
 	} else {
-		s.nodes.sizeSet(node)
+		s.nodes.sizeSet(node, false)
 	}
 	return h
 }
