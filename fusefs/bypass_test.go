@@ -91,7 +91,9 @@ func TestAnOlderPageDoesNotUndoAnAppend(t *testing.T) {
 	f.useKernel(coherence.Config{Kernel: kernel})
 	node, fh := f.create("a", unix.O_RDWR|unix.O_APPEND)
 	f.write(fh, 0, "...", 0, 0)
-	f.m.inodes[proto.InodeID(node)].data = []byte("......")
+	file := f.m.inodes[proto.InodeID(node)]
+	file.resize(6)
+	copy(file.data, "......")
 	page := make([]byte, 8)
 	in := &fuse.ReadIn{InHeader: header(node), Fh: fh, Size: 8}
 	f.Read(nil, in, page)

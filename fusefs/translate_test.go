@@ -384,8 +384,10 @@ func TestAppendGoesToTheEndAndTheKernelLearnsOfIt(t *testing.T) {
 		f.write(fh, 1, "N", 0, fuse.WRITE_CACHE) // through a mapping
 		_, later := f.create("plain", unix.O_RDWR)
 		f.write(later, 0, "12", 0, 0)
-		f.files.open[later].file.(*memFile).n.data = []byte("1234") // another mount
-		f.write(later, 2, "56", unix.O_APPEND, 0)                   // O_APPEND set by fcntl
+		plain := f.files.open[later].file.(*memFile).n
+		plain.resize(4) // another mount
+		copy(plain.data, "1234")
+		f.write(later, 2, "56", unix.O_APPEND, 0) // O_APPEND set by fcntl
 		_, once := f.create("once", unix.O_RDWR|unix.O_APPEND)
 		f.write(once, 0, "1234", unix.O_APPEND, 0)
 		f.write(once, 0, "56", 0, 0) // O_APPEND taken away by fcntl

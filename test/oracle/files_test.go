@@ -51,14 +51,8 @@ func pwrite(s *side, c *call) answer {
 	return onSlot(s, c, func(fd int) (int, error) { return unix.Pwrite(fd, pattern(c.fill, c.size), c.at) })
 }
 
-// pwritev2 has the kernel look where the end is before RWF_APPEND: it says an offset to the filesystem,
-// not the flag.
 func pwritev2(s *side, c *call) answer {
 	return onSlot(s, c, func(fd int) (int, error) {
-		var st unix.Stat_t
-		if c.flags&unix.RWF_APPEND != 0 && unix.Fstat(fd, &st) != nil {
-			return 0, unix.EBADF
-		}
 		data := pattern(c.fill, c.size)
 		return unix.Pwritev2(fd, [][]byte{data[:len(data)/3], data[len(data)/3:]}, c.at, int(c.flags))
 	})
