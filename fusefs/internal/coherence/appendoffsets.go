@@ -14,8 +14,8 @@ import (
 
 const (
 	maxAppendOffsets = 64
-	// lockPatience only spares a write at the former size from being doubted.
-	lockPatience = time.Millisecond
+	// ruleOutPatience only spares a write at the former size from being doubted.
+	ruleOutPatience = time.Millisecond
 )
 
 // appendOffsets are those that an append may have, besides nodeState.maxSize.
@@ -99,7 +99,7 @@ func (s *Tracker) sizeRaised(node, size uint64) {
 	}()
 	select {
 	case <-done:
-	case <-time.After(lockPatience):
+	case <-time.After(ruleOutPatience):
 	}
 }
 
@@ -131,7 +131,7 @@ func (s *Tracker) CheckOffset(node, offset uint64) (o AppendOffset) {
 // one more byte, and first tells overstating where an append will begin.
 func (s *Tracker) MoveAppends(ctx context.Context, attr client.Attr, offset uint64, overstating func(size uint64)) {
 	if attr.Size > offset {
-		s.raise(ctx, attr, true)
+		s.raiseTo(ctx, attr, true)
 		return
 	}
 	node, size := s.Node(attr.Inode), uint64(0)

@@ -26,14 +26,14 @@ type pushedSize struct{ size, change uint64 }
 func (s *Tracker) RaiseSize(ctx context.Context, ino proto.InodeID, size, change uint64) {
 	s.nodes.with(s.Node(ino), func(n *nodeState) { n.pushed = pushedSize{size, change} })
 	attr := client.Attr{Inode: ino, Nlink: 1, Size: size, Change: change}
-	if !s.raise(ctx, attr, false) {
-		go s.raise(context.WithoutCancel(ctx), attr, true)
+	if !s.raiseTo(ctx, attr, false) {
+		go s.raiseTo(context.WithoutCancel(ctx), attr, true)
 	}
 }
 
-// raise repeats fitSize, which gives way to newer attributes and to local changes, until the kernel has
+// raiseTo repeats fitSize, which gives way to newer attributes and to local changes, until the kernel has
 // the size. It returns false if it would have to wait for a truncation and may not.
-func (s *Tracker) raise(ctx context.Context, attr client.Attr, waits bool) bool {
+func (s *Tracker) raiseTo(ctx context.Context, attr client.Attr, waits bool) bool {
 	ctx, cancel := context.WithTimeout(ctx, raisePatience)
 	defer cancel()
 	for attempt, delays := 0, raiseDelay.Start(); ; attempt++ {
