@@ -97,13 +97,7 @@ func (s *fileSystem) FsyncDir(cancel <-chan struct{}, in *fuse.FsyncIn) fuse.Sta
 		inside := func(node uint64) bool { return s.caches.DirectoryOf(node) == in.NodeId }
 		return s.status(cmp.Or(s.backend.SyncDir(ctx, s.inode(in.NodeId)), s.lateError(ctx, inside)))
 	}
-	return s.status(s.sync(ctx))
-}
-
-// sync makes everything durable that was written through the mount.
-func (s *fileSystem) sync(ctx *call) error {
-	s.caches.AwaitDeferred(&ctx.req, coherence.AllNodes)
-	return cmp.Or(s.backend.Sync(ctx), s.marker.losses.takeAll())
+	return s.status(s.syncRoot(ctx, in.Unique))
 }
 
 // ReadDirPlus implements fuse.RawFileSystem; the kernel sends no plain READDIR. It fills the reply

@@ -6,6 +6,7 @@
 //   - transport: /dev/fuse, the reader pool and notifications;
 //   - coherence: what the kernel caches, and the order of replies and invalidations;
 //   - probe: the faults of the kernel that INIT does not reveal;
+//   - sentinel: the hidden inode through which syncfs reaches the mount (see also sync.go);
 //   - authz: the credentials that the master gets for a caller;
 //   - observe and limit: what 'distrifs top' and 'trace' show, and the limits on calls;
 //   - procfs, mountpoint and backend: /proc, mount(2), and the interface to the client.

@@ -215,8 +215,8 @@ func (s *fileSystem) Write(cancel <-chan struct{}, in *fuse.WriteIn, data []byte
 	n, err := s.placeWrite(ctx, h, in, func() (int, error) {
 		return s.caches.Write(&ctx.req, h.caches, in, data, prepare, func() error { return s.afterWrite(ctx, h, in) })
 	})
-	if err != nil && back && s.restart.crashed {
-		s.marker.losses.add(in.NodeId, true)
+	if err != nil && back {
+		s.lostStores(in.NodeId)
 	}
 	if err == nil && in.Flags&unix.O_SYNC != 0 && isDirect(in) { // an FSYNC follows one that keeps pages locked
 		err = h.file.PushSize(ctx)

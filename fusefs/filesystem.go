@@ -48,6 +48,7 @@ type fileSystem struct {
 	leaving  releasing[lockOwner] // all requests that release locks
 	dirLocks dirLocks
 	indexes  walIndexes
+	syncs    mountSyncs
 	relays   *relay.Server
 	client   *client.Client // behind backend; nil in tests with a fake
 

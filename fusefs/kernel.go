@@ -8,9 +8,14 @@ import (
 
 	"github.com/distrifs/distrifs/fusefs/internal/mountpoint"
 	"github.com/distrifs/distrifs/fusefs/internal/probe"
+	"github.com/distrifs/distrifs/fusefs/internal/sentinel"
 	"github.com/distrifs/distrifs/fusefs/internal/transport"
 	"github.com/distrifs/distrifs/internal/succession"
 )
+
+// HelperName is the name of a short-lived child process, through which syncfs(2) reaches a mount. It
+// runs the calling program, and ends before that reaches main.
+const HelperName = sentinel.HelperName
 
 // KernelGap is something that the kernel lacks, and that a mount can do without.
 type KernelGap struct {
@@ -54,6 +59,9 @@ func gapsOf(offered transport.Features, quirks succession.Quirks) (gaps []Kernel
 	}
 	if quirks.FragileCounts {
 		gaps = append(gaps, KernelGap{"reliable short reads", "a read can fail with EINTR while another mount truncates the file"})
+	}
+	if quirks.NoSyncFS {
+		gaps = append(gaps, KernelGap{"a way to pass syncfs on", "sync and syncfs wait for nothing; use 'sync MOUNTPOINT'"})
 	}
 	return gaps
 }

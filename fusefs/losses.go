@@ -47,6 +47,13 @@ func (l *losses) add(node uint64, mapped bool) {
 	}
 }
 
+// lostStores follows the failure of a write-back.
+func (s *fileSystem) lostStores(node uint64) {
+	if s.syncs.failures.Add(1); s.restart.crashed {
+		s.marker.losses.add(node, true)
+	}
+}
+
 // take reports a file's loss, once.
 func (l *losses) take(node uint64) error {
 	l.mu.Lock()
@@ -58,6 +65,12 @@ func (l *losses) take(node uint64) error {
 	delete(l.byNode, node)
 	l.table.Free(r)
 	return errLost
+}
+
+func (l *losses) count() uint64 {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return uint64(len(l.byNode))
 }
 
 // takeAll reports any loss, once.

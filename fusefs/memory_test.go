@@ -99,6 +99,9 @@ func (m *memory) EntriesApplied(proto.InodeID, []string) {}
 
 func (m *memory) SetCaches(client.Caches) {}
 
+func (m *memory) SyncKeepingLosses(ctx context.Context) error { return m.Sync(ctx) }
+func (m *memory) WriteErrors() uint64                         { return 0 }
+
 func (m *memory) SyncDir(context.Context, proto.InodeID) error { return nil }
 
 func (m *memory) SetAtime(client.Atime) {}

@@ -174,6 +174,7 @@ func (s *Server) adopt(offered transport.Features, opts *Options) {
 	if !opts.LocalLocks && opts.client != nil {
 		s.fs.dirLocks.local = procfs.NewFlocks(s.device, s.fs.now)
 	}
+	s.startSyncs(offered.DropWaits())
 	if opts.idmapped && offered.Has(fuse.CAP_ALLOW_IDMAP) {
 		s.fs.backend.Identify(procfs.NewIdentifier(s.device, s.fs.now))
 	}
@@ -195,7 +196,12 @@ func (s *Server) serve(opts *Options) {
 		_ = s.fs.caches.DrainDeferred(context.Background()) // fails only when its context ends
 		stopWatching()
 		stopDiagnosis()
+		s.fs.syncs.sentinel.Close()
 	}()
+	// After a crash the sentinel is as dirty as it was, and an idle mount may be unmounted at any moment.
+	if open, mappable := s.fs.OpenFiles(); mappable || !opts.ReadOnly && (open || !s.fs.restart.crashed) {
+		s.fs.syncs.sentinel.Start()
+	}
 }
 
 // adjust applies the settings that depend on the kernel's mount table: read-ahead and access times.
@@ -299,6 +305,7 @@ func (s *Server) takeDown(how func(mountpoint string) error) error {
 	if s.device != "" && (!ok || entry.Device != s.device) {
 		return errDetached
 	}
+	s.fs.syncs.sentinel.Settle()
 	return how(s.mountpoint)
 }
 

@@ -22,6 +22,12 @@ func TestProbeFindsWhatAKernelLacks(t *testing.T) {
 	native, err := ProbeKernel()
 	noError(t, err)
 	t.Logf("this kernel lacks %v", native)
+	lacks := func(feature string) bool {
+		return slices.ContainsFunc(native, func(gap KernelGap) bool { return gap.Feature == feature })
+	}
+	if lacks("a way to pass syncfs on") && !lacks("FUSE_TMPFILE") {
+		t.Error("syncfs does not reach a mount, although the kernel is recent")
+	}
 	for kernel, want := range map[string][]string{
 		"5.14": {"FUSE_TMPFILE", "FUSE_HAS_EXPIRE_ONLY", "reliable short reads"},
 		"5.15": {"FUSE_TMPFILE", "FUSE_HAS_EXPIRE_ONLY"},

@@ -30,6 +30,7 @@ type restarter struct {
 	program    string
 	unanswered map[uint64]bool // the requests of the predecessor
 	crashed    bool
+	serving    chan struct{} // closed once a successor has started
 }
 
 func (s *fileSystem) restartMount(cancel <-chan struct{}, in *fuse.InHeader, dest []byte) (uint32, fuse.Status) {
@@ -45,6 +46,8 @@ func (s *fileSystem) restartMount(cancel <-chan struct{}, in *fuse.InHeader, des
 		outcome = "the mount crashed meanwhile, and now runs " + r.program
 	case r.unanswered[in.Unique]:
 		outcome = restartOK + r.program
+		s.requests.WillBlock(in.Unique)
+		<-r.serving // so that an unmount may follow
 	default:
 		ctx := s.begin(cancel, in)
 		defer ctx.end()

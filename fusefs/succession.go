@@ -108,7 +108,9 @@ func (k *Succession) Inherit(fd int, from *succession.Handover, opts Options, be
 		invalidate(ctx)
 	})
 	s.fs.pollDirLocks()
+	s.fs.syncs.toldRoot.Store(s.fs.syncs.failures.Add(s.fs.marker.losses.count())) // it has its own record of them
 	s.serve(&opts)
+	close(s.fs.restart.serving)
 	return s, nil
 }
 
@@ -159,7 +161,7 @@ func (k *Succession) keep(s *Server, from *succession.Handover) {
 	if saved, err := k.Store.Session.Load(); err == nil && len(saved.Limits) >= len(limit.Amounts{}) {
 		fs.limits.Set(limit.Amounts(saved.Limits))
 	}
-	fs.restart = restarter{start: k.Restart, program: k.Program}
+	fs.restart = restarter{start: k.Restart, program: k.Program, serving: make(chan struct{})}
 }
 
 func (k *Succession) inheritHandles(from *succession.Handover, unanswered map[uint64]bool) {

@@ -1,7 +1,6 @@
 package fusefs
 
 import (
-	"cmp"
 	"context"
 	"os"
 	"time"
@@ -10,7 +9,6 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/distrifs/distrifs/client"
-	"github.com/distrifs/distrifs/client/hooks"
 	"github.com/distrifs/distrifs/fusefs/internal/procfs"
 	"github.com/distrifs/distrifs/proto"
 )
@@ -23,23 +21,14 @@ func (s *fileSystem) syncAll(cancel <-chan struct{}, in *fuse.InHeader) fuse.Sta
 	}
 	ctx := s.begin(cancel, in)
 	defer ctx.end()
-	if !s.hard {
-		return s.status(s.sync(ctx))
-	}
-	saving, stop := context.WithCancel(ctx)
+	defer s.syncs.sentinel.Settle()
+	saving, stop := s.untilStall(ctx)
 	defer stop()
-	go func() {
-		defer stop()
-		hooks.Mount(s.client).AwaitStall(saving)
-	}()
-	err := s.caches.DrainDeferred(saving)
-	if err == nil {
-		err = s.backend.Sync(saving)
-	}
+	err := s.syncRoot(saving, in.Unique)
 	if proto.KindOf(err) == proto.Interrupted && ctx.Err() == nil {
 		return fuse.Status(unix.EINPROGRESS)
 	}
-	return s.status(cmp.Or(err, s.marker.losses.takeAll()))
+	return s.status(err)
 }
 
 // umount(8) probes its target with stat and statfs. If both succeed, it takes the type for plain

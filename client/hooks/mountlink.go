@@ -1,6 +1,7 @@
 package hooks
 
 import (
+	"cmp"
 	"context"
 	"errors"
 
@@ -61,6 +62,19 @@ func (l MountLink) LateErrors(ctx context.Context) (map[proto.InodeID]error, err
 	err := l.parts.Files.AwaitCloses(ctx)
 	return l.parts.Queue.AllLostData(), err
 }
+
+// SyncKeepingLosses is Client.Sync, but leaves the earlier losses of files and directories to their own
+// syncs.
+func (l MountLink) SyncKeepingLosses(ctx context.Context) error {
+	failed := l.parts.Files.Sync(ctx)
+	if err := l.parts.Queue.Sync(ctx); err != nil {
+		return cmp.Or(failed, err)
+	}
+	return cmp.Or(failed, l.parts.Files.SyncClosed(ctx), l.parts.Queue.Sync(ctx))
+}
+
+// WriteErrors grows whenever a write or an operation fails after its call has returned.
+func (l MountLink) WriteErrors() uint64 { return l.parts.Files.Failures() + l.parts.Queue.Failures() }
 
 // Relay makes a call that a user of a mount has asked for, as cred and confined to what cred can
 // reach from the directory top. It replaces the caller and the top that the request names.

@@ -9,6 +9,7 @@
 //   - ready pipe: by which the process in the background tells the one that
 //     started it that the mount answers, or why there is none.
 //   - keeper, worker: the two processes of a mount; see keep.go, worker.go and internal/keeper.
+//     The worker also runs this program for a moment as fusefs.HelperName.
 //
 // # Invariants
 //

@@ -137,8 +137,14 @@ func dismissUnlessDead(dismissUnmounter func(), result error) {
 
 // supervise passes signals on, and returns when the mount has ended.
 func supervise(ctx context.Context, m *keeper.Mount, cmd keeper.Command) error {
-	signals := make(chan os.Signal, 2)
+	signals, ends := make(chan os.Signal, 2), make(chan os.Signal, 1)
 	signal.Notify(signals, syscall.SIGHUP, syscall.SIGCONT)
+	signal.Notify(ends, syscall.SIGCHLD)
+	go func() {
+		for range ends {
+			reapHelpers()
+		}
+	}()
 	go func() {
 		for received := range signals {
 			if m.Continue(); received == syscall.SIGHUP {

@@ -57,6 +57,7 @@ type Quirks struct {
 	Probed        bool // false: they are assumed, or 0.3.0 has made the mount
 	WeakExpiry    bool // an entry notification ignores negative entries, or skips the directory's lock
 	FragileCounts bool // a short READ lowers no size if another inode was updated last
+	NoSyncFS      bool // syncfs cannot be made to reach the mount
 }
 
 // Session describes the latest session at the master.

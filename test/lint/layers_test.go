@@ -38,7 +38,8 @@ var layers = map[string][][]string{
 	},
 	"fusefs": {
 		{"backend", "procfs", "mountpoint", "transport", "mapped", "limit"},
-		{"authz", "coherence", "observe", "probe"},
+		{"authz", "coherence", "observe", "sentinel"},
+		{"probe"},
 	},
 	"meta": {
 		{"event", "state"},

@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/distrifs/distrifs/fusefs"
 	"github.com/distrifs/distrifs/internal/mounts"
 	"github.com/distrifs/distrifs/test/cluster"
 	"github.com/distrifs/distrifs/test/internal/expect"
@@ -61,14 +62,16 @@ func limitedCgroup(t *testing.T) string {
 	return ""
 }
 
-// family returns a process and its descendants.
+// family returns a process and its descendants, apart from the short-lived helper.
 func family(pid string) []string {
 	pids := []string{pid}
 	lists, _ := filepath.Glob("/proc/" + pid + "/task/*/children")
 	for _, list := range lists {
 		children, _ := os.ReadFile(list)
 		for child := range strings.FieldsSeq(string(children)) {
-			pids = append(pids, family(child)...)
+			if args, _ := os.ReadFile("/proc/" + child + "/cmdline"); len(args) > 0 && string(args) != fusefs.HelperName+"\x00" {
+				pids = append(pids, family(child)...)
+			}
 		}
 	}
 	slices.Sort(pids)

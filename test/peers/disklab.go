@@ -43,7 +43,7 @@ func (d *diskLab) pause(length time.Duration) {
 	d.step(func() error { return syncx.Sleep(d.ctx, length) })
 }
 
-// sync syncs the whole mount. FUSE does not pass syncfs on, so DistriFS needs an fsync of its root.
+// sync syncs the whole mount. Most FUSE filesystems ignore syncfs, so it also syncs the root.
 func (d *diskLab) sync() {
 	root := filepath.Dir(d.work[0])
 	d.step(func() error { return d.runAll(nil, []string{"sync", root}, []string{"sync", "-f", root}) })

@@ -229,6 +229,7 @@ func (i *Inode) fail(err error) {
 	i.growth.Chunk = 0
 	i.failure = err
 	i.failures++
+	i.table.failures.Add(1)
 	i.Logger.Error("write failed", "inode", uint64(i.id), "error", err)
 	if i.closing.Load() > 0 {
 		i.table.FailClosed(i.id, err)

@@ -49,6 +49,7 @@ type Table struct {
 	// singleWrites says that the last file flushed was written with one call and not synced.
 	singleWrites atomic.Bool
 	closing      atomic.Bool
+	failures     atomic.Uint64               // of all files
 	lastFailure  atomic.Pointer[waits.Cause] // of any file; see Inode.noteFailure
 	observer     atomic.Pointer[FlushObserver]
 
@@ -310,6 +311,9 @@ func (t *Table) Sync(ctx context.Context) error {
 	})
 	return cmp.Or(errs...)
 }
+
+// Failures counts the write errors so far.
+func (t *Table) Failures() uint64 { return t.failures.Load() }
 
 // SyncClosed syncs the data that closed files left unsynced.
 func (t *Table) SyncClosed(ctx context.Context) error {

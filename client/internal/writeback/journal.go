@@ -140,6 +140,7 @@ func (q *Queue) Keep(store *succession.Store) {
 	q.journal.table, q.journal.failed, q.failed = store.Queued, store.Failed, map[proto.InodeID]loss{}
 	for r, dir := range store.Failed.All() {
 		q.failed[proto.InodeID(dir)] = loss{ErrCrashed, r, true}
+		q.failures++
 	}
 }
 

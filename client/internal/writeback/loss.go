@@ -124,7 +124,7 @@ func (q *Queue) fail(ino uint64, err error) { q.addLoss(proto.InodeID(ino), err,
 func (q *Queue) addLoss(ino proto.InodeID, err error, data bool) (first bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if ino == 0 || len(q.failed) >= maxFailed {
+	if q.failures++; ino == 0 || len(q.failed) >= maxFailed {
 		return data
 	}
 	if q.failed == nil {
@@ -176,6 +176,13 @@ func (q *Queue) TakeLostData(file proto.InodeID) error {
 		return nil
 	}
 	return q.takeLoss(file)
+}
+
+// Failures grows with each loss.
+func (q *Queue) Failures() uint64 {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return q.failures
 }
 
 // HasLosses reports whether any error waits for a sync.

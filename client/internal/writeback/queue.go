@@ -72,6 +72,7 @@ type Queue struct {
 
 	unreported int                    // losses that Reported has not been called for
 	failed     map[proto.InodeID]loss // for the next sync of each directory
+	failures   uint64                 // the losses so far
 	journal    journal
 
 	inheritedNothing bool // so no sync waits for the first recovery, which needs the master

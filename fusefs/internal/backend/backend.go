@@ -67,6 +67,8 @@ type Backend interface {
 	SetXattr(ctx context.Context, cred client.Cred, ino proto.InodeID, name string, value []byte, flags uint32) error
 	RemoveXattr(ctx context.Context, cred client.Cred, ino proto.InodeID, name string) error
 	Sync(ctx context.Context) error // the dirty data of all files
+	SyncKeepingLosses(ctx context.Context) error
+	WriteErrors() uint64
 	SyncDir(ctx context.Context, dir proto.InodeID) error
 	SetAtime(mode client.Atime)
 	SetDirAtime(on bool)
@@ -129,6 +131,14 @@ func (b Client) GetXattr(ctx context.Context, cred client.Cred, ino proto.InodeI
 func (b Client) LeasePages(ctx context.Context, ino proto.InodeID) (client.LeaseGeneration, func(context.Context) error, error) {
 	return hooks.Mount(b.Client).LeasePages(ctx, ino)
 }
+
+// SyncKeepingLosses implements Backend; see hooks.MountLink.
+func (b Client) SyncKeepingLosses(ctx context.Context) error {
+	return hooks.Mount(b.Client).SyncKeepingLosses(ctx)
+}
+
+// WriteErrors implements Backend; see hooks.MountLink.
+func (b Client) WriteErrors() uint64 { return hooks.Mount(b.Client).WriteErrors() }
 
 // Relay implements Backend.
 func (b Client) Relay(ctx context.Context, cred client.Cred, top proto.InodeID, req *pb.RelayRequest) (*pb.RelayReply, error) {

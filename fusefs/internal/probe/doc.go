@@ -7,5 +7,5 @@
 //   - While its own thread holds a directory's lock and another waits for that, the request is unread.
 //     So SIGKILL still ends both.
 //
-// The package has no locks. Run blocks for a few milliseconds.
+// The package has no locks. Run blocks for some milliseconds, and starts the helper of package sentinel.
 package probe

@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/distrifs/distrifs/fusefs/internal/procfs"
+	"github.com/distrifs/distrifs/fusefs/internal/sentinel"
 	"github.com/distrifs/distrifs/fusefs/internal/transport"
 	"github.com/distrifs/distrifs/internal/succession"
 	"github.com/distrifs/distrifs/internal/syncx"
@@ -40,17 +41,21 @@ func Run(mount func() (device, root int, err error)) (r Result, err error) {
 	defer unix.Close(root) // ends the mount, and so Serve
 	log := slog.New(slog.DiscardHandler)
 	p := &prober{RawFileSystem: fuse.NewDefaultRawFileSystem(), fd: fd, root: root}
-	opts := &fuse.MountOptions{DisabledCapabilities: fuse.CAP_PASSTHROUGH | fuse.CAP_ALLOW_IDMAP, Logger: slog.NewLogLogger(log.Handler(), 0)}
+	opts := &fuse.MountOptions{
+		ExtraCapabilities: fuse.CAP_ASYNC_DIO, DisabledCapabilities: fuse.CAP_PASSTHROUGH | fuse.CAP_ALLOW_IDMAP,
+		Logger: slog.NewLogLogger(log.Handler(), 0),
+	}
 	if p.kernel, err = transport.New(fd, p, opts, nil, log); err != nil {
 		return r, err
 	}
 	if r.Offered, err = p.kernel.Init(); err != nil {
 		return r, errors.Join(err, p.kernel.Close())
 	}
+	syncs := sentinel.NewProbe(p.kernel)
 	locks, lockErr := p.notificationLocks(func() { go p.kernel.Serve() })
 	expires, expireErr := p.negativeEntryExpires()
 	lowers, readErr := p.shortCountLowersSize()
-	r.Quirks = succession.Quirks{Probed: true, WeakExpiry: !locks || !expires, FragileCounts: !lowers}
+	r.Quirks = succession.Quirks{Probed: true, WeakExpiry: !locks || !expires, FragileCounts: !lowers, NoSyncFS: syncs.Fails(root)}
 	return r, errors.Join(lockErr, expireErr, readErr)
 }
 

@@ -64,6 +64,11 @@
 //   - [Flocks.Descends]. With Unknown, a wait for another host may be taken for a deadlock, and the
 //     write-back of a mapping for that of the lock's holder.
 //
+// About the kernel's flusher:
+//
+//   - [FlushesUnasked]. With Unknown, periodic write-back syncs the mount and drops the pages of files that
+//     can be mapped for writing. A wrong Yes would let syncfs return early.
+//
 // About a thread's rights:
 //
 //   - [Status.Has], [Status.HasOver], [Status.HasGlobally] and [Status.HasFileCapabilities]. With Unknown,

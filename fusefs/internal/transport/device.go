@@ -31,6 +31,7 @@ type Device struct {
 	metrics  *instruments
 	observer Observer // may be nil
 	judge    Judge    // may be nil
+	sentinel Sentinel // may be nil
 	arrivals arrivals
 	watchdog *watchdog.Watchdog
 	gate     gate
@@ -144,7 +145,7 @@ func (d *Device) dispatch(r *reader, inRow int) {
 	if d.poller == r {
 		d.poller = nil
 	}
-	r.number = r.request.number()
+	r.number, r.writesBack = r.request.number(), r.request.writesBack()
 	switch dataSize := r.request.dataSize(); {
 	case d.poller != nil:
 	case dataSize >= largeTransfer, dataSize > 0 && inRow > 0, inRow >= backlog && len(d.active) < runtime.GOMAXPROCS(0):

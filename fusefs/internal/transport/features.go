@@ -41,11 +41,14 @@ func parseInit(m message) (Features, error) {
 // Has reports whether the kernel offers a capability.
 func (f Features) Has(flag uint64) bool { return f.flags&flag != 0 }
 
-// BypassesNewFiles reports whether new files may skip the page cache. That needs
-// mappings of such descriptors, and invalidation that waits for write-back. The latter came with
-// protocol 7.44 (Linux 6.16) and has no flag.
+// DropWaits reports whether invalidation waits for the write-backs in progress. That came with protocol
+// 7.44 (Linux 6.16) and has no flag.
+func (f Features) DropWaits() bool { return f.minor >= 44 }
+
+// BypassesNewFiles reports whether new files may skip the page cache. That also needs mappings of such
+// descriptors.
 func (f Features) BypassesNewFiles() bool {
-	return f.Has(fuse.CAP_DIRECT_IO_ALLOW_MMAP) && f.minor >= 44
+	return f.Has(fuse.CAP_DIRECT_IO_ALLOW_MMAP) && f.DropWaits()
 }
 
 // The protocol versions that brought requests without a flag.

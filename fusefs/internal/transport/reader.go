@@ -41,10 +41,11 @@ type reader struct {
 	tracked atomic.Pointer[Blocked] // nil unless the request has had to wait; set under Device.mu
 
 	// Guarded by Device.mu.
-	number    uint64 // of the request being handled, or 0
-	watched   uint64 // number at the watchdog's last check
-	isBlocked bool
-	repeats   bool // the request of a predecessor, and then exits
+	number     uint64 // of the request being handled, or 0
+	watched    uint64 // number at the watchdog's last check
+	writesBack bool   // that request does
+	isBlocked  bool
+	repeats    bool // the request of a predecessor, and then exits
 }
 
 const (
@@ -239,6 +240,10 @@ func (r *reader) reply() []byte {
 		r.retrieved()
 		return nil
 	}
+	sentinel := r.d.sentinel
+	if sentinel != nil && sentinel.Serve(r.request.header(), r.request.number(), r.request[headerEnd:]) {
+		return nil
+	}
 	out := r.replyBuffer(r.request.replySize())
 	var n int
 	if in := r.d.metrics; in != nil { // after the reply, so that the caller does not wait for it
@@ -256,6 +261,9 @@ func (r *reader) reply() []byte {
 	r.d.emulated.observe(r.d, r.request, out[:n])
 	if n == 0 {
 		return nil
+	}
+	if sentinel != nil {
+		n = r.cover(out[:n])
 	}
 	r.observe(began, out[:n])
 	switch _, err := unix.Write(r.d.fd, out[:n]); err {

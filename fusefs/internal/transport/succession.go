@@ -112,7 +112,7 @@ func (d *Device) repeatInherited() {
 			continue
 		}
 		r.request = r.small[:copy(r.small[:], m[:length])]
-		r.parts[0], r.number, r.isBlocked, r.repeats = r.request, m.number(), true, true
+		r.parts[0], r.number, r.writesBack, r.isBlocked, r.repeats = r.request, m.number(), writesBack, true, true
 		d.blocked = append(d.blocked, r)
 		r.track()
 		d.gate.inside.Add(1)
@@ -133,12 +133,14 @@ func (d *Device) repeatInherited() {
 // repeatable reports whether a request may be handled twice. Setting or releasing a lock again
 // changes nothing, and a predecessor that has handed over leaves only requests that have had no effect.
 func (m message) repeatable() bool {
-	const lookup, getAttr, readLink, open, statFS, fsync, flush, openDir = 1, 3, 5, 14, 17, 20, 25, 27
+	const lookup, getAttr, setAttr, readLink, open, statFS, fsync, flush, openDir = 1, 3, 4, 5, 14, 17, 20, 25, 27
 	const fsyncDir, getLk, setLk, access, destroy, poll, lseek, syncFS, statx = 30, 31, 32, 34, 38, 40, 46, 50, 52
 	switch m.op() {
 	case lookup, getAttr, readLink, opRead, statFS, opRelease, fsync, opGetXattr, opListXattr, flush, openDir, opReleaseDir,
 		fsyncDir, getLk, setLk, opSetLkw, access, destroy, poll, opReadDirPlus, lseek, syncFS, statx:
 		return true
+	case setAttr:
+		return m.header().Node == SentinelNode
 	case open:
 		return binary.NativeEndian.Uint32(m[headerEnd:])&unix.O_TRUNC == 0 // fuse_open_in
 	case opIoctl:

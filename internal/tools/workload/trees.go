@@ -6,8 +6,8 @@ import (
 	"path/filepath"
 )
 
-// syncMount makes a filesystem finish the work that it has put off. FUSE drops syncfs, so it syncs
-// the mount's root.
+// syncMount makes a filesystem finish the work that it has put off. Most FUSE filesystems ignore
+// syncfs, so it syncs the mount's root.
 const syncMount = `sync "$(stat -c %m .)"`
 
 // TreeFiles is the number of files in each tree.

@@ -1,0 +1,145 @@
+package sentinel
+
+import (
+	"bufio"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"syscall"
+	"time"
+
+	"golang.org/x/sys/unix"
+)
+
+// HelperName is the name under which the mount's program is the helper.
+const HelperName = "distrifs-sync"
+
+const (
+	helperIdle    = 250 * time.Millisecond // until it is ended; frequent syncs share one
+	helperTimeout = 20 * time.Second       // of a job
+	passedFile    = 3                      // the descriptor of helper.file
+)
+
+// The helper reads one job from each line, and answers with a line that is empty or has an error.
+const (
+	jobFormat                 = "%s %s %d\n" // the job, the device and a calling thread
+	jobArm, jobFail, jobProbe = "arm", "fail", "probe"
+)
+
+var errNoHelper = errors.New("cannot run " + HelperName)
+
+func init() {
+	if len(os.Args) != 1 || os.Args[0] != HelperName {
+		return
+	}
+	_ = os.WriteFile("/proc/self/comm", []byte(HelperName), 0)
+	for jobs := bufio.NewReader(os.Stdin); ; fmt.Println() {
+		job, device, thread := "", "", uint32(0)
+		if _, err := fmt.Fscanf(jobs, jobFormat, &job, &device, &thread); err != nil {
+			os.Exit(0)
+		}
+		if err := work(job, device, thread); err != nil {
+			fmt.Print(err)
+		}
+	}
+}
+
+// work runs on the main thread, as init does, so its requests carry the ID of the process.
+func work(job, device string, thread uint32) error {
+	if job == jobProbe {
+		return probe(passedFile)
+	}
+	dir, err := reach(device, thread)
+	if err != nil {
+		return err
+	}
+	defer unix.Close(dir)
+	if job == jobFail {
+		return failWriteBack(dir)
+	}
+	return dirty(dir, passedFile)
+}
+
+// helper starts the helper process on demand.
+type helper struct {
+	file *os.File      // an inotify instance or nil; for a probe, the root
+	pid  atomic.Uint32 // 0 unless it is at work
+
+	mu      sync.Mutex
+	process *exec.Cmd // may be nil
+	socket  *os.File
+	idle    *time.Timer
+}
+
+// run needs h.mu.
+func (h *helper) run(job, device string, thread uint32) error {
+	if h.process == nil {
+		if err := h.start(); err != nil {
+			return fmt.Errorf("%w: %w", errNoHelper, err)
+		}
+	}
+	h.pid.Store(uint32(h.process.Process.Pid))
+	defer h.pid.Store(0)
+	h.idle.Stop()
+	defer h.idle.Reset(helperIdle)
+	_ = h.socket.SetDeadline(time.Now().Add(helperTimeout))
+	_, _ = fmt.Fprintf(h.socket, jobFormat, job, device, thread) // then the read fails too
+	answer, err := bufio.NewReader(h.socket).ReadString('\n')
+	if err != nil {
+		h.stop()
+		return fmt.Errorf("%w: no answer: %w", errNoHelper, err)
+	}
+	if answer != "\n" {
+		return errors.New(strings.TrimSpace(answer))
+	}
+	return nil
+}
+
+func (h *helper) start() error {
+	pair, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_STREAM|unix.SOCK_CLOEXEC, 0)
+	if err != nil {
+		return err
+	}
+	_ = unix.SetNonblock(pair[0], true) // for deadlines
+	ours, theirs := os.NewFile(uintptr(pair[0]), HelperName), os.NewFile(uintptr(pair[1]), HelperName)
+	defer theirs.Close()
+	cmd := &exec.Cmd{
+		Path: "/proc/self/exe", Args: []string{HelperName}, Dir: "/", // the mount may cover the program's path
+		Env:   []string{}, // it has no role in the mount
+		Stdin: theirs, Stdout: theirs, Stderr: theirs, ExtraFiles: []*os.File{h.file},
+		SysProcAttr: &syscall.SysProcAttr{Pdeathsig: unix.SIGKILL}, // or it could disturb that of a successor
+	}
+	if err := cmd.Start(); err != nil {
+		return errors.Join(err, ours.Close())
+	}
+	h.process, h.socket = cmd, ours
+	h.idle = time.AfterFunc(helperTimeout, func() {
+		h.mu.Lock()
+		defer h.mu.Unlock()
+		if h.process == cmd {
+			h.stop()
+		}
+	})
+	return nil
+}
+
+func (h *helper) close() {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.stop()
+	_ = h.file.Close()
+}
+
+// stop needs h.mu. It does not wait, because the process may need a reply before it can end.
+func (h *helper) stop() {
+	if h.process != nil {
+		_ = h.process.Process.Kill()
+		_ = h.socket.Close()
+		go h.process.Wait()
+		h.process = nil
+	}
+}

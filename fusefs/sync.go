@@ -1,0 +1,116 @@
+package fusefs
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"sync/atomic"
+
+	"github.com/distrifs/distrifs/client/hooks"
+	"github.com/distrifs/distrifs/fusefs/internal/sentinel"
+	"github.com/distrifs/distrifs/proto"
+)
+
+var errEarlierWrite = proto.E(proto.IO, "sync", "written data", "an earlier write has failed; the mount's log has the cause")
+
+// mountSyncs is the state of the syncs of the whole mount: syncfs, and fsync of the root.
+type mountSyncs struct {
+	sentinel *sentinel.Sentinel // nil if syncfs cannot reach the mount
+	// awaitWriteBacks follows a drop of pages. It is nil if the drop waits for those that had begun.
+	awaitWriteBacks func(ctx context.Context, request uint64) error
+
+	// Both kinds of sync report each failure once: of a write-back, or of an earlier syncfs.
+	failures, toldRoot, toldSyncFS atomic.Uint64
+}
+
+// startSyncs precedes the first request after INIT.
+func (s *Server) startSyncs(dropWaits bool) {
+	syncs := &s.fs.syncs
+	if !dropWaits {
+		syncs.awaitWriteBacks = s.kernel.AwaitWriteBacks
+	}
+	if s.quirks.NoSyncFS || s.device == "" {
+		return
+	}
+	syncs.sentinel = sentinel.New(s.kernel, s.fs, s.device, s.fs.threads.Visible, s.fs.log)
+	if !dropWaits {
+		syncs.awaitWriteBacks = func(ctx context.Context, _ uint64) error { return syncs.sentinel.AwaitWriteBacks(ctx) }
+	}
+}
+
+// mappableNodes returns the open files that can be mapped for writing.
+func (s *fileSystem) mappableNodes() (nodes []uint64) {
+	for _, h := range s.files.all() {
+		if h.mappable() {
+			nodes = append(nodes, h.node)
+		}
+	}
+	slices.Sort(nodes)
+	return slices.Compact(nodes)
+}
+
+// OpenFiles implements sentinel.Mount.
+func (s *fileSystem) OpenFiles() (open, mappable bool) {
+	return len(s.files.all()) > 0, len(s.mappableNodes()) > 0
+}
+
+// saveStores passes the stores to mappings to the client. request may be 0.
+func (s *fileSystem) saveStores(ctx context.Context, request uint64) (err error) {
+	if nodes := s.mappableNodes(); len(nodes) > 0 {
+		if err = s.caches.WriteBackStores(ctx, nodes); err == nil && s.syncs.awaitWriteBacks != nil {
+			err = s.syncs.awaitWriteBacks(ctx, request)
+		}
+	}
+	return cmp.Or(err, s.caches.DrainDeferred(ctx))
+}
+
+// syncRoot makes everything durable that was written through the mount, and reports all losses.
+func (s *fileSystem) syncRoot(ctx context.Context, request uint64) error {
+	err := cmp.Or(s.saveStores(ctx, request), s.backend.Sync(ctx))
+	if proto.KindOf(err) == proto.Interrupted {
+		return err
+	}
+	return cmp.Or(err, s.marker.losses.takeAll(), reportOnce(&s.syncs.toldRoot, s.syncs.failures.Load()))
+}
+
+// SyncChanges implements sentinel.Mount.
+func (s *fileSystem) SyncChanges(ctx context.Context) error {
+	err := s.backend.SyncKeepingLosses(ctx)
+	if err != nil && ctx.Err() == nil {
+		s.syncs.failures.Add(1)
+	}
+	return err
+}
+
+// SyncFS implements sentinel.Mount. Its caller may be sync(2) or nobody, so each file and directory keeps
+// its own error. Even a hard mount gives up, because no signal ends the wait and an unmount would join it.
+func (s *fileSystem) SyncFS(ctx context.Context) error {
+	ctx, stop := s.untilStall(ctx)
+	defer stop()
+	err := cmp.Or(s.saveStores(ctx, 0), s.SyncChanges(ctx))
+	if err == nil || ctx.Err() == nil {
+		err = cmp.Or(err, reportOnce(&s.syncs.toldSyncFS, s.syncs.failures.Load()+s.backend.WriteErrors()))
+	}
+	return err
+}
+
+func reportOnce(told *atomic.Uint64, failures uint64) error {
+	for before := told.Load(); before < failures; before = told.Load() {
+		if told.CompareAndSwap(before, failures) {
+			return errEarlierWrite
+		}
+	}
+	return nil
+}
+
+// untilStall returns a context that ends if the servers of a hard mount save nothing.
+func (s *fileSystem) untilStall(ctx context.Context) (context.Context, context.CancelFunc) {
+	ctx, stop := context.WithCancel(ctx)
+	if s.hard {
+		go func() {
+			defer stop()
+			hooks.Mount(s.client).AwaitStall(ctx)
+		}()
+	}
+	return ctx, stop
+}
