@@ -46,7 +46,7 @@ type directory struct {
 type opening struct {
 	thread, process uint32 // thread is 0 once it has called again
 	installed       time.Time
-	traceable       bool // its descriptor is worth a search, if the process has none
+	missed          int // calls of Current that have found no descriptor in the process
 }
 
 // NewFlocks takes the mount's device, such as "0:57".
@@ -64,8 +64,8 @@ func (f *Flocks) Opened(number, handle uint64, thread uint32, inherited bool) {
 		f.dirs[number] = d
 	}
 	process := f.tasks.get(thread).PID
-	d.handles[handle] = &opening{thread, process, f.tasks.now().Add(installTime), process != 0 || inherited}
-	if process != 0 && d.descriptors[process] == nil {
+	d.handles[handle] = &opening{thread, process, f.tasks.now().Add(installTime), 0}
+	if d.strayed = d.strayed || inherited; process != 0 && d.descriptors[process] == nil {
 		d.descriptors[process] = []int{f.tasks.get(process).lastFound} // a guess, which locksOf corrects
 	}
 }
@@ -120,8 +120,9 @@ func (f *Flocks) Current(number uint64) (_ Flock, continued Answer) {
 		locks = append(locks, f.locksOf(process, number)...)
 	}
 	for _, o := range d.handles {
-		if o.traceable && len(d.descriptors[o.process]) == 0 {
-			o.traceable, d.strayed = false, true
+		if o.process != 0 && len(d.descriptors[o.process]) == 0 {
+			o.missed++
+			d.strayed = d.strayed || o.missed == 2 // at first its release is probably on the way
 		}
 	}
 	isExclusive := len(locks) > 0 && locks[0].Exclusive // so there is no other
