@@ -67,11 +67,12 @@ func (s *fileSystem) awaitDirLocksToRead(ctx *call, in *fuse.ReadIn) error {
 	return s.awaitDirLocks(ctx, unhurried, in.NodeId)
 }
 
+// awaitDirLocksToList concerns only the directory itself, which may have been locked since its open.
 func (s *fileSystem) awaitDirLocksToList(ctx *call, in *fuse.ReadIn) error {
-	if in.Offset != 0 {
-		return nil
+	if dir := s.inode(in.NodeId); in.Offset == 0 && s.mirrorsLocks(dir) {
+		return s.awaitDirLock(ctx, s.dirLockOf(dir, 0), 0, in.Pid)
 	}
-	return s.awaitDirLocks(ctx, 0, in.NodeId)
+	return nil
 }
 
 // above returns the open directories that may be at or above a node, the outermost first.

@@ -16,7 +16,6 @@ import (
 type descriptors struct {
 	device string
 	locked string // the device as the lines for locks show it
-	now    func() time.Time
 
 	files  [256]callFile // each shows whatever has its number at the time of the read
 	buffer [512]byte
@@ -33,32 +32,29 @@ type descriptor struct {
 	locks  []Flock // at most one, on the device
 }
 
-func newDescriptors(device string, now func() time.Time) descriptors {
+func newDescriptors(device string) descriptors {
 	var major, minor int
 	_, _ = fmt.Sscanf(device, "%d:%d", &major, &minor) // otherwise no lock matches
-	return descriptors{device: device, locked: fmt.Sprintf("%02x:%02x:", major, minor), now: now}
+	return descriptors{device: device, locked: fmt.Sprintf("%02x:%02x:", major, minor)}
 }
 
 func fdinfoOf(process uint32) string {
 	return "/proc/" + strconv.FormatUint(uint64(process), 10) + "/fdinfo/"
 }
 
-func (t *descriptors) read(process uint32, fd int) descriptor {
+func (t *descriptors) read(p *task, fd int) descriptor {
 	if fd < 0 {
 		return descriptor{}
 	}
 	t.reads++
 	n := 0
-	err := t.files[(int(process)*19+fd)%len(t.files)].use(uint64(process)<<32|uint64(fd), func() (int, error) {
-		return unix.Open(fdinfoOf(process)+strconv.Itoa(fd), unix.O_RDONLY|unix.O_CLOEXEC, 0)
-	}, func(file int) (err error) {
-		n, err = unix.Pread(file, t.buffer[:], 0)
-		return err
+	_ = t.files[(int(p.PID)*19+fd)%len(t.files)].use(p.identity<<32|uint64(fd), func() (int, error) {
+		return unix.Open(fdinfoOf(p.PID)+strconv.Itoa(fd), unix.O_RDONLY|unix.O_CLOEXEC, 0)
+	}, func(file int) error {
+		n, _ = unix.Pread(file, t.buffer[:], 0) // it fails while the number is not in use
+		return nil
 	})
-	if err != nil {
-		return descriptor{}
-	}
-	return parseDescriptor(t.buffer[:n], t.locked)
+	return parseDescriptor(t.buffer[:max(n, 0)], t.locked)
 }
 
 func parseDescriptor(text []byte, device string) (d descriptor) {
@@ -84,8 +80,8 @@ func parseDescriptor(text []byte, device string) (d descriptor) {
 
 // isOfMount reports whether a descriptor is known to be of the device. Another mount of the cluster
 // has the same inode numbers.
-func (t *descriptors) isOfMount(process uint32, d descriptor) bool {
-	if now := t.now(); now.Sub(t.mountsAt) >= taskTTL { // IDs are used again
+func (t *descriptors) isOfMount(process uint32, d descriptor, now time.Time) bool {
+	if now.Sub(t.mountsAt) >= taskTTL { // IDs are used again
 		t.mounts, t.mountsAt = map[string]bool{}, now
 	}
 	if _, known := t.mounts[d.mount]; !known {

@@ -30,6 +30,8 @@ type Flock struct {
 
 // Flocks finds the locks on the open directories of a mount, which it knows by st_ino.
 type Flocks struct {
+	now func() time.Time
+
 	mu    sync.Mutex
 	dirs  map[uint64]*directory
 	tasks tasks
@@ -37,13 +39,15 @@ type Flocks struct {
 }
 
 type directory struct {
-	handles     map[uint64]*opening
+	number      uint64
+	handles     []*opening
 	descriptors map[uint32][]int // by process
 	locks       []Flock          // as of the last call of Current
 	strayed     bool             // a lock may live on in a process that is not known
 }
 
 type opening struct {
+	handle          uint64
 	thread, process uint32 // thread is 0 once it has called again
 	installed       time.Time
 	missed          int // calls of Current that have found no descriptor in the process
@@ -51,20 +55,25 @@ type opening struct {
 
 // NewFlocks takes the mount's device, such as "0:57".
 func NewFlocks(device string, now func() time.Time) *Flocks {
-	return &Flocks{dirs: map[uint64]*directory{}, tasks: tasks{now: now}, infos: newDescriptors(device, now)}
+	return &Flocks{dirs: map[uint64]*directory{}, now: now, infos: newDescriptors(device)}
+}
+
+func (f *Flocks) lock() {
+	f.mu.Lock()
+	f.tasks.now = f.now()
 }
 
 // Opened precedes the reply to an open. inherited says that a predecessor gave it, to an unknown thread.
 func (f *Flocks) Opened(number, handle uint64, thread uint32, inherited bool) {
-	f.mu.Lock()
+	f.lock()
 	defer f.mu.Unlock()
 	d := f.dirs[number]
 	if d == nil {
-		d = &directory{handles: map[uint64]*opening{}, descriptors: map[uint32][]int{}}
+		d = &directory{number: number, descriptors: map[uint32][]int{}}
 		f.dirs[number] = d
 	}
 	process := f.tasks.get(thread).PID
-	d.handles[handle] = &opening{thread, process, f.tasks.now().Add(installTime), 0}
+	d.handles = append(d.handles, &opening{handle, thread, process, f.tasks.now.Add(installTime), 0})
 	if d.strayed = d.strayed || inherited; process != 0 && d.descriptors[process] == nil {
 		d.descriptors[process] = []int{f.tasks.get(process).lastFound} // a guess, which locksOf corrects
 	}
@@ -72,10 +81,10 @@ func (f *Flocks) Opened(number, handle uint64, thread uint32, inherited bool) {
 
 // Closed follows the release of a handle.
 func (f *Flocks) Closed(number, handle uint64) {
-	f.mu.Lock()
+	f.lock()
 	defer f.mu.Unlock()
 	d := f.dirs[number]
-	if delete(d.handles, handle); len(d.handles) == 0 {
+	if d.handles = slices.DeleteFunc(d.handles, func(o *opening) bool { return o.handle == handle }); len(d.handles) == 0 {
 		delete(f.dirs, number)
 	}
 }
@@ -84,7 +93,7 @@ func (f *Flocks) Closed(number, handle uint64) {
 // nearest ancestor: flock(1) keeps the descriptor from its command if asked to. known says that the
 // last call of Current has counted it.
 func (f *Flocks) HeldBy(number uint64, thread uint32) (_ Flock, known bool) {
-	f.mu.Lock()
+	f.lock()
 	defer f.mu.Unlock()
 	d := f.dirs[number]
 	if d == nil {
@@ -92,11 +101,11 @@ func (f *Flocks) HeldBy(number uint64, thread uint32) (_ Flock, known bool) {
 	}
 	for _, o := range d.handles {
 		if o.thread == thread && thread != 0 {
-			o.thread, o.installed = 0, f.tasks.now()
+			o.thread, o.installed = 0, f.tasks.now
 		}
 	}
 	for process := range f.tasks.lineage(thread) {
-		if locks := f.locksOf(process, number); len(locks) > 0 {
+		if locks := f.locksOf(process, d); len(locks) > 0 {
 			return locks[0], slices.Contains(d.locks, locks[0])
 		}
 	}
@@ -109,7 +118,7 @@ func (f *Flocks) Current(number uint64) (_ Flock, continued Answer) {
 	if checkProc() != nil {
 		return Flock{}, Unknown
 	}
-	f.mu.Lock()
+	f.lock()
 	defer f.mu.Unlock()
 	d := f.dirs[number]
 	if d == nil {
@@ -117,7 +126,12 @@ func (f *Flocks) Current(number uint64) (_ Flock, continued Answer) {
 	}
 	var locks []Flock
 	for _, process := range slices.Collect(maps.Keys(d.descriptors)) {
-		locks = append(locks, f.locksOf(process, number)...)
+		if p := f.tasks.get(process); p.PID == process {
+			locks = append(locks, f.locksOf(p, d)...)
+		} else {
+			delete(d.descriptors, process)
+			d.strayed = d.strayed || len(d.locks) > 0
+		}
 	}
 	for _, o := range d.handles {
 		if o.process != 0 && len(d.descriptors[o.process]) == 0 {
@@ -127,7 +141,7 @@ func (f *Flocks) Current(number uint64) (_ Flock, continued Answer) {
 	}
 	isExclusive := len(locks) > 0 && locks[0].Exclusive // so there is no other
 	if d.strayed && !isExclusive && !continues(d.locks, locks) {
-		locks = f.search(number)
+		locks = f.search(d)
 		d.strayed = false
 	}
 	continued = answer(true, continues(d.locks, locks))
@@ -142,15 +156,15 @@ func continues(before, now []Flock) bool {
 }
 
 // search looks at all processes. It lets other calls in between them.
-func (f *Flocks) search(number uint64) (locks []Flock) {
+func (f *Flocks) search(d *directory) (locks []Flock) {
 	seen := map[int]bool{}
 	for round, before := 0, -1; round < maxSearches && len(seen) > before; round++ {
 		before = len(seen)
 		for _, process := range numbersIn("/proc") {
 			if !seen[process] {
-				seen[process], locks = true, append(locks, f.locksOf(uint32(process), number)...)
+				seen[process], locks = true, append(locks, f.locksOf(f.tasks.get(uint32(process)), d)...)
 				f.mu.Unlock()
-				f.mu.Lock() //lint:ignore SA2001 it only yields
+				f.lock()
 			}
 		}
 	}
@@ -158,11 +172,8 @@ func (f *Flocks) search(number uint64) (locks []Flock) {
 }
 
 // locksOf returns the locks that a process has on a directory. f.mu is held.
-func (f *Flocks) locksOf(process uint32, number uint64) (locks []Flock) {
-	d, p := f.dirs[number], f.tasks.get(process)
-	if d == nil {
-		return nil
-	}
+func (f *Flocks) locksOf(p *task, d *directory) (locks []Flock) {
+	process, number := p.PID, d.number
 	opener, outdated := false, p.scanned.IsZero()
 	for _, o := range d.handles {
 		if o.process == process {
@@ -173,7 +184,7 @@ func (f *Flocks) locksOf(process uint32, number uint64) (locks []Flock) {
 	if opener && len(d.handles) == 1 && len(known) > 0 { // any descriptor will do, as all are of one open file
 		for k := range 2*nearby + 1 {
 			fd := known[0] + (k+1)/2*(k%2*2-1) // 0, 1, -1, 2, ...
-			if info := f.infos.read(process, fd); info.number == number && f.infos.isOfMount(process, info) {
+			if info := f.infos.read(p, fd); info.number == number && f.infos.isOfMount(process, info, f.tasks.now) {
 				p.lastFound, d.descriptors[process] = fd, append(known[:0], fd)
 				return info.locks
 			}
@@ -181,7 +192,7 @@ func (f *Flocks) locksOf(process uint32, number uint64) (locks []Flock) {
 		outdated = true
 	}
 	for _, fd := range known {
-		if info := f.infos.read(process, fd); info.number == number {
+		if info := f.infos.read(p, fd); info.number == number {
 			locks = append(locks, info.locks...)
 		} else {
 			outdated, d.strayed = true, d.strayed || len(d.locks) > 0
@@ -191,14 +202,15 @@ func (f *Flocks) locksOf(process uint32, number uint64) (locks []Flock) {
 		return locks
 	}
 	delete(d.descriptors, process)
-	return f.scan(process, p, number)
+	return f.scan(p, number)
 }
 
 // scan notes a process's descriptors of all open directories, and returns its locks on one.
-func (f *Flocks) scan(process uint32, p *task, number uint64) (locks []Flock) {
-	p.scanned = f.tasks.now()
+func (f *Flocks) scan(p *task, number uint64) (locks []Flock) {
+	process := p.PID
+	p.scanned = f.tasks.now
 	for _, fd := range numbersIn(fdinfoOf(process)) {
-		info := f.infos.read(process, fd)
+		info := f.infos.read(p, fd)
 		if d := f.dirs[info.number]; d != nil && !slices.Contains(d.descriptors[process], fd) {
 			d.descriptors[process] = append(d.descriptors[process], fd)
 		}
@@ -211,8 +223,8 @@ func (f *Flocks) scan(process uint32, p *task, number uint64) (locks []Flock) {
 
 // Descends tells whether a thread belongs to the process of another, or to a descendant of that.
 func (f *Flocks) Descends(thread, from uint32) Answer {
-	f.mu.Lock()
+	f.lock()
 	defer f.mu.Unlock()
 	ancestor := f.tasks.get(from).PID
-	return answer(ancestor != 0, slices.Contains(slices.Collect(f.tasks.lineage(thread)), ancestor))
+	return answer(ancestor != 0, slices.ContainsFunc(slices.Collect(f.tasks.lineage(thread)), func(p *task) bool { return p.PID == ancestor }))
 }

@@ -16,7 +16,7 @@ const (
 
 // tasks caches the processes of threads. It is not safe for concurrent use.
 type tasks struct {
-	now  func() time.Time
+	now  time.Time // its user sets it before each series of calls
 	byID map[uint32]*task
 }
 
@@ -32,8 +32,8 @@ type task struct {
 }
 
 func (t *tasks) get(id uint32) *task {
-	known, now := t.byID[id], t.now()
-	if known != nil && now.Sub(known.checked) < taskTTL {
+	known := t.byID[id]
+	if known != nil && t.now.Sub(known.checked) < taskTTL {
 		return known
 	}
 	var stat unix.Stat_t
@@ -47,14 +47,14 @@ func (t *tasks) get(id uint32) *task {
 		known = &task{identity: stat.Ino}
 		t.byID[id] = known
 	}
-	known.Process, known.checked = ProcessOf(id), now
+	known.Process, known.checked = ProcessOf(id), t.now
 	return known
 }
 
 // lineage yields the process of a thread, and then its ancestors.
-func (t *tasks) lineage(thread uint32) iter.Seq[uint32] {
-	return func(yield func(uint32) bool) {
-		for p, n := t.get(thread), 0; p.PID != 0 && n < maxAncestors && yield(p.PID) && p.Parent != 0; n++ {
+func (t *tasks) lineage(thread uint32) iter.Seq[*task] {
+	return func(yield func(*task) bool) {
+		for p, n := t.get(t.get(thread).PID), 0; p.PID != 0 && n < maxAncestors && yield(p); n++ {
 			p = t.get(p.Parent)
 		}
 	}
