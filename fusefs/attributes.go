@@ -37,14 +37,6 @@ func (s *fileSystem) GetAttr(cancel <-chan struct{}, in *fuse.GetAttrIn, out *fu
 	if err := s.resumeCall(ctx); err != nil {
 		return s.status(err)
 	}
-	if ctx.req.Behind != 0 { // without a timeout, so that other calls find the decoy stale
-		attr, err := s.backend.GetAttr(ctx, ctx.req.Behind)
-		if err == nil {
-			s.fillAttr(&out.Attr, &attr)
-			out.SetTimeout(0)
-		}
-		return s.status(err)
-	}
 	s.caches.AwaitFence(&ctx.req, in.NodeId)
 	if attr, ok := s.backend.SearchAttr(s.inode(in.NodeId)); ok && s.threads.InPathCall(in.Pid) == procfs.Yes {
 		s.caches.ReplySearchAttr(&ctx.req, &attr)

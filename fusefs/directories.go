@@ -94,7 +94,7 @@ func (s *fileSystem) FsyncDir(cancel <-chan struct{}, in *fuse.FsyncIn) fuse.Sta
 	ctx := s.begin(cancel, &in.InHeader)
 	defer ctx.end()
 	if in.NodeId != fuse.FUSE_ROOT_ID {
-		inside := func(node uint64) bool { return s.caches.DirectoryOf(node) == in.NodeId }
+		inside := func(node uint64) bool { return s.caches.DirectoryOf(node) == s.caches.DirectoryOf(in.NodeId) }
 		return s.status(cmp.Or(s.backend.SyncDir(ctx, s.inode(in.NodeId)), s.lateError(ctx, inside)))
 	}
 	return s.status(s.syncRoot(ctx, in.Unique))
@@ -156,12 +156,12 @@ func (s *fileSystem) add(a *dirReply, e fuse.DirEntry, attr *client.Attr) bool {
 		return false
 	}
 	a.sent++
-	if attr != nil {
+	if attr != nil && !a.listing.Omits(attr) {
 		attrTTL := a.attrTTL
 		if !a.listing.Add(e.Name, attr) {
 			attrTTL = 0
 		}
-		s.fillEntryFor(entry, attr, a.entryTTL, attrTTL)
+		s.fillEntryFor(a.call, entry, attr, a.entryTTL, attrTTL)
 		if s.backend.CacheTTL() > 0 {
 			s.noXattrs.note(a.call.xattrSets, attr, a.now.Add(a.entryTTL))
 		}

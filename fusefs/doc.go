@@ -14,6 +14,7 @@
 // # Terms
 //
 //   - node: the kernel's name for an inode. It is the InodeID, except that the root is 1.
+//     A directory that another mount has moved can have further ones, its aliases.
 //   - handle: an open file or directory. Its number is never reused.
 //   - call: one request in progress (call.go).
 //   - cookie: a directory offset: 0 is the start, 1 follows ".", and 2 follows "..".

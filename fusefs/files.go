@@ -107,7 +107,7 @@ func (s *fileSystem) Tmpfile(cancel <-chan struct{}, in *fuse.CreateIn, out *fus
 func (s *fileSystem) created(ctx *call, f backend.File, flags uint32, at backend.Entry, out *fuse.CreateOut) {
 	s.changes.Add(1)
 	if at.Dir != 0 {
-		s.caches.Changed(&ctx.req, s.caches.Node(at.Dir))
+		s.caches.Changed(&ctx.req, s.caches.NodeIn(&ctx.req, at.Dir))
 	}
 	attr := f.Attr()
 	s.noteNoXattrs(ctx, &attr)

@@ -87,7 +87,6 @@ type threads interface {
 	Status(thread uint32) *procfs.Status
 	Dying(thread uint32) procfs.Answer
 	InPathCall(thread uint32) procfs.Answer
-	InRestartableLookup(thread uint32) procfs.Answer
 	InClose(thread uint32) procfs.Answer
 	InChown(thread uint32) procfs.Answer
 	WriteFlags(thread uint32) (flags uint64, known bool)
@@ -154,12 +153,12 @@ func (s *fileSystem) status(err error) fuse.Status {
 // fillEntry replies with an inode. at is zero if it was not reached by a name.
 func (s *fileSystem) fillEntry(ctx *call, out *fuse.EntryOut, source coherence.EntrySource, at backend.Entry, attr *client.Attr) {
 	entryTTL, attrTTL := s.caches.ReplyEntry(&ctx.req, source, at, attr)
-	s.fillEntryFor(out, attr, entryTTL, attrTTL)
+	s.fillEntryFor(ctx, out, attr, entryTTL, attrTTL)
 }
 
 // fillEntryFor is fillEntry where the lookup is counted and the timeouts are known.
-func (s *fileSystem) fillEntryFor(out *fuse.EntryOut, attr *client.Attr, entryTTL, attrTTL time.Duration) {
-	out.NodeId = s.caches.Node(attr.Inode)
+func (s *fileSystem) fillEntryFor(ctx *call, out *fuse.EntryOut, attr *client.Attr, entryTTL, attrTTL time.Duration) {
+	out.NodeId = s.caches.NodeIn(&ctx.req, attr.Inode)
 	out.Generation = s.generation(attr)
 	if !attr.Inode.InSnapshot() { // there, a cached entry would let any user past the present permissions
 		out.SetEntryTimeout(entryTTL)

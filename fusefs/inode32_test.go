@@ -17,7 +17,7 @@ func TestInode32DropsTheGeneration(t *testing.T) {
 	for narrow, want := range map[bool]uint64{false: 3<<32 | 7, true: 7} {
 		var out fuse.EntryOut
 		f.inode32 = narrow
-		if f.fillEntryFor(&out, &attr, 0, 0); out.Ino != want || out.NodeId != uint64(attr.Inode) {
+		if f.fillEntryFor(&call{}, &out, &attr, 0, 0); out.Ino != want || out.NodeId != uint64(attr.Inode) {
 			t.Errorf("inode32 %v: number %d, node %d", narrow, out.Ino, out.NodeId)
 		}
 	}

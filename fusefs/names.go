@@ -1,6 +1,7 @@
 package fusefs
 
 import (
+	"context"
 	"time"
 
 	"github.com/hanwen/go-fuse/v2/fuse"
@@ -46,8 +47,8 @@ func (s *fileSystem) Lookup(cancel <-chan struct{}, in *fuse.InHeader, name stri
 		if decoy := s.caches.CheckLookup(&ctx.req, at, &attr); decoy != 0 {
 			out.NodeId = decoy
 			switch attr.Mode & unix.S_IFMT {
-			case unix.S_IFDIR, unix.S_IFIFO, unix.S_IFCHR, unix.S_IFBLK:
-				// chdir, and open of a special file, send no request but the permission check.
+			case unix.S_IFIFO, unix.S_IFCHR, unix.S_IFBLK:
+				// The open of a special file sends no request but the permission check.
 				// That must find the decoy stale.
 			default:
 				out.SetAttrTimeout(decoyTTL)
@@ -139,26 +140,24 @@ func (s *fileSystem) Link(cancel <-chan struct{}, in *fuse.LinkIn, name string, 
 
 // Unlink implements fuse.RawFileSystem.
 func (s *fileSystem) Unlink(cancel <-chan struct{}, in *fuse.InHeader, name string) fuse.Status {
-	ctx := s.begin(cancel, in)
-	defer ctx.end()
-	if err := s.awaitDirLocks(ctx, changing|byPath, in.NodeId); err != nil {
-		return s.status(err)
-	}
-	at := s.entry(in.NodeId, name)
-	err := s.backend.Unlink(ctx, s.backend.Cred(&in.Caller, 0), at.Dir, name)
-	s.caches.ChangedEntries(at)
-	return s.changed(ctx, err, in.NodeId)
+	return s.remove(cancel, in, name, s.backend.Unlink)
 }
 
 // Rmdir implements fuse.RawFileSystem.
 func (s *fileSystem) Rmdir(cancel <-chan struct{}, in *fuse.InHeader, name string) fuse.Status {
+	return s.remove(cancel, in, name, s.backend.Rmdir)
+}
+
+func (s *fileSystem) remove(cancel <-chan struct{}, in *fuse.InHeader, name string, remove func(context.Context, client.Cred, proto.InodeID, string) error) fuse.Status {
 	ctx := s.begin(cancel, in)
 	defer ctx.end()
 	if err := s.awaitDirLocks(ctx, changing|byPath, in.NodeId); err != nil {
 		return s.status(err)
 	}
-	at := s.entry(in.NodeId, name)
-	err := s.backend.Rmdir(ctx, s.backend.Cred(&in.Caller, 0), at.Dir, name)
+	at := coherence.Place{Dir: in.NodeId, Name: name}
+	end := s.caches.BeginRemoval(&ctx.req, at)
+	err := remove(ctx, s.backend.Cred(&in.Caller, 0), s.inode(in.NodeId), name)
+	end(err)
 	s.caches.ChangedEntries(at)
 	return s.changed(ctx, err, in.NodeId)
 }
@@ -183,14 +182,19 @@ func (s *fileSystem) Rename(cancel <-chan struct{}, in *fuse.RenameIn, name, new
 	if err != nil {
 		return s.status(err)
 	}
-	defer s.caches.BeginRename(&ctx.req, from, to)()
+	source, target := coherence.Place{Dir: in.NodeId, Name: name}, coherence.Place{Dir: in.Newdir, Name: newName}
+	defer s.caches.BeginRename(&ctx.req, source, target)()
+	endRemoval := func(error) {}
+	if in.Flags&(unix.RENAME_EXCHANGE|unix.RENAME_NOREPLACE) == 0 {
+		endRemoval = s.caches.BeginRemoval(&ctx.req, target)
+	}
 	moved, err := s.backend.Rename(ctx, s.backend.Cred(&in.Caller, 0), from.Dir, name, to.Dir, newName, in.Flags)
-	if err == nil {
-		s.caches.Renamed(&ctx.req, moved[0], from, to)
+	if endRemoval(err); err == nil {
+		s.caches.Renamed(&ctx.req, moved[0], source, target)
 	}
 	if err == nil && moved[1] != 0 {
-		s.caches.Renamed(&ctx.req, moved[1], to, from)
+		s.caches.Renamed(&ctx.req, moved[1], target, source)
 	}
-	s.caches.ChangedEntries(from, to)
+	s.caches.ChangedEntries(source, target)
 	return s.changed(ctx, err, in.NodeId, in.Newdir)
 }

@@ -18,7 +18,6 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/distrifs/distrifs/client"
-	"github.com/distrifs/distrifs/fusefs/internal/backend"
 	"github.com/distrifs/distrifs/fusefs/internal/coherence"
 	"github.com/distrifs/distrifs/fusefs/internal/procfs"
 	"github.com/distrifs/distrifs/internal/waits"
@@ -29,10 +28,6 @@ import (
 type fakeKernel struct {
 	mu    sync.Mutex
 	nodes map[uint64][]int64 // offsets by node
-
-	forgotten []backend.Entry
-	used      uint64 // node that it knows; others it does not
-	usesAll   bool
 }
 
 func (k *fakeKernel) InodeNotify(node uint64, off, length int64) fuse.Status {
@@ -42,9 +37,6 @@ func (k *fakeKernel) InodeNotify(node uint64, off, length int64) fuse.Status {
 		k.nodes = map[uint64][]int64{}
 	}
 	k.nodes[node] = append(k.nodes[node], off)
-	if node == k.used || k.usesAll {
-		return fuse.OK
-	}
 	return fuse.ENOENT
 }
 
@@ -52,11 +44,7 @@ func (k *fakeKernel) ExtendInode(node, size uint64) {}
 
 func (k *fakeKernel) ExpireEntry(uint64, string) bool { return false }
 
-func (k *fakeKernel) ForgetEntry(dir uint64, name string) {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	k.forgotten = append(k.forgotten, backend.Entry{Dir: proto.InodeID(dir), Name: name})
-}
+func (k *fakeKernel) ForgetEntry(uint64, string) {}
 
 func (k *fakeKernel) notified(node uint64) []int64 {
 	k.mu.Lock()

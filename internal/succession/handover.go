@@ -20,7 +20,7 @@ type Handover struct {
 
 // Sighting is a name under which a call that is still in progress may have found a node.
 type Sighting struct {
-	Node, Dir uint64 // Dir is an inode
+	Node, Dir uint64
 	Name      string
 }
 
@@ -28,7 +28,6 @@ type Sighting struct {
 type Dentry struct {
 	Dir, FormerDir   uint64
 	Name, FormerName string
-	Retries          int
 }
 
 // Owner is an owner of locks.

@@ -102,7 +102,7 @@ const (
 	nodeWords
 
 	// NodeName is the same word without a Handover. If its top bit is set, the others are the XXH64 of
-	// the node's last name XOR the directory's inode, or 0 for several names.
+	// the node's last name XOR the directory's node, or 0 for several names.
 	NodeName = NodeLookups
 )
 

@@ -232,22 +232,28 @@ func TestAJobIsClaimedOnceDuringACrash(t *testing.T) { // G4
 	c.Job("claim during crashes", c.Mount().Path, c.Mount().Path).Must()
 }
 
+func workerOf(mount string) (pid int) {
+	process := make([]byte, unix.PathMax)
+	_, err := unix.Getxattr(mount, "system.distrifs.process", process)
+	orPanic(err)
+	_, err = fmt.Sscan(string(process), &pid)
+	orPanic(err)
+	return pid
+}
+
 func claimDuringCrashes(mounts []string) error {
 	const crashes, underWay = 6, 20 * time.Millisecond
 	c := &check{}
 	for round := range crashes {
 		path := func(mount int, name string) string { return filepath.Join(mounts[mount], fmt.Sprint(round), name) }
 		orPanic(errors.Join(os.Mkdir(path(1, ""), 0o755), os.WriteFile(path(1, "job"), nil, 0o644)))
-		process, worker := make([]byte, unix.PathMax), 0
-		_, err := unix.Getxattr(mounts[0], "system.distrifs.process", process)
-		orPanic(err)
-		_, err = fmt.Sscan(string(process), &worker)
-		orPanic(err)
+		worker := workerOf(mounts[0])
 		for range 3 { // caches the path
 			orPanic(unix.Stat(path(0, "job"), new(unix.Stat_t)))
 		}
 		orPanic(unix.Kill(worker, unix.SIGSTOP))
 		for stat := []byte{}; !bytes.Contains(stat, []byte(") T ")); time.Sleep(time.Millisecond) {
+			var err error
 			stat, err = os.ReadFile(fmt.Sprintf("/proc/%d/stat", worker))
 			orPanic(err)
 		}

@@ -13,5 +13,5 @@
 // it checks the lease, so that an invalidation that starts later finds the entry.
 //
 // The Tracker's mutex is a leaf and is never held during a call to the kernel. Only Revoke,
-// DropNamesOf, DropMoved, FenceChange, DiscardFile and Wait block.
+// DropEntries, DropNamesOf, DropMoved, FenceChange, DiscardFile and Wait block.
 package kernelcache

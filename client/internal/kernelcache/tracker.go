@@ -175,9 +175,17 @@ func (t *Tracker) Revoke(ctx context.Context, ino proto.InodeID, writesBlocked <
 	t.mu.Lock()
 	kernel := t.kernel
 	t.mu.Unlock()
+	t.DropEntries(ino)
+	return kernel.Revoke(ctx, ino, writesBlocked)
+}
+
+// DropEntries returns when the kernel uses none of the cached entries in or for an inode.
+func (t *Tracker) DropEntries(ino proto.InodeID) {
+	t.mu.Lock()
+	kernel := t.kernel
+	t.mu.Unlock()
 	t.dropEntries(kernel, ino)
 	t.DropNamesOf(ino)
-	return kernel.Revoke(ctx, ino, writesBlocked)
 }
 
 // Discard starts to invalidate everything that the kernel caches of inodes whose leases are lost or

@@ -204,6 +204,9 @@ func (c *Cache) PageTTL(dir proto.InodeID, version fstypes.DirVersion, entries [
 	return min(ttl, kernelcache.EntryTTL), ttl
 }
 
+// DropEntries is that of kernelcache.Tracker.
+func (c *Cache) DropEntries(dir proto.InodeID) { c.kernel.DropEntries(dir) }
+
 // EntriesApplied records that the kernel's timeouts of entries may have started as late as now.
 func (c *Cache) EntriesApplied(dir proto.InodeID, names []string) {
 	c.mu.Lock()

@@ -18,7 +18,7 @@ func (s *Tracker) AppendPath(path []proto.InodeID, node uint64) (_ []proto.Inode
 		if at.Dir == 0 || !isDir && len(s.nodes.nodes[node].names) > 1 {
 			break
 		}
-		node = s.Node(at.Dir)
+		node = at.Dir
 	}
 	return path, node == fuse.FUSE_ROOT_ID && path[len(path)-1] == s.root
 }
@@ -29,7 +29,7 @@ func (s *Tracker) MayHaveEntry(at backend.Entry) bool {
 	defer s.nodes.mu.Unlock()
 	for _, n := range s.nodes.nodes {
 		for _, seen := range n.names {
-			if seen.at == at {
+			if seen.at.Name == at.Name && s.Inode(seen.at.Dir) == at.Dir {
 				return true
 			}
 		}

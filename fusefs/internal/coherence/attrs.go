@@ -11,8 +11,9 @@ import (
 // with newer attributes.
 func (s *Tracker) ReplyAttr(ctx *Request, attr *client.Attr) time.Duration {
 	s.preparePages(ctx, attr)
+	s.awaitRemovals(ctx, attr)
 	withheld := s.withholdMtime(ctx, attr, !ctx.sizeOnly)
-	if !s.nodes.report(ctx, s.Node(attr.Inode), attr) || withheld {
+	if !s.nodes.report(ctx, s.NodeIn(ctx, attr.Inode), attr) || withheld {
 		return 0
 	}
 	return s.leases.AttrTTL(attr)
@@ -20,7 +21,7 @@ func (s *Tracker) ReplyAttr(ctx *Request, attr *client.Attr) time.Duration {
 
 // ReplySearchAttr precedes a reply with attributes that serve only one permission check.
 func (s *Tracker) ReplySearchAttr(ctx *Request, attr *client.Attr) {
-	s.nodes.report(ctx, s.Node(attr.Inode), attr)
+	s.nodes.report(ctx, s.NodeIn(ctx, attr.Inode), attr)
 }
 
 // ReplySetAttr is ReplyAttr for SETATTR, whose reply the kernel applies whatever came in between.
@@ -28,7 +29,7 @@ func (s *Tracker) ReplySetAttr(ctx *Request, attr *client.Attr, truncated bool) 
 	if !truncated { // during a truncation the kernel cannot write pages back
 		s.preparePages(ctx, attr)
 	}
-	node := s.Node(attr.Inode)
+	node := s.NodeIn(ctx, attr.Inode)
 	s.nodes.notified(node)
 	ctx.began = s.nodes.clock.Load()
 	s.nodes.report(ctx, node, attr)

@@ -46,6 +46,6 @@ func (s *Tracker) DropPages(ino proto.InodeID) { s.dropAll(s.Node(ino)) }
 func (s *Tracker) DropNames(dir proto.InodeID, names []string) {
 	node := s.Node(dir)
 	for _, name := range names {
-		s.kernel.ExpireEntry(node, name)
+		s.expireEntry(node, name)
 	}
 }

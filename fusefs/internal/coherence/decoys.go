@@ -6,34 +6,25 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/distrifs/distrifs/fusefs/internal/backend"
 	"github.com/distrifs/distrifs/proto"
 )
 
-// A decoy is a node that stands in for an inode in the reply to one lookup, and that the master does
+// A decoy is a node that stands in for a file in the reply to one lookup, and that the master does
 // not know. ESTALE in its place would reach the program from mkdir and link, which do not retry
 // (filename_create). Those need only know that the name exists, stat uses the reply's attributes, and
 // a rename sends only names and so reaches the master.
 //
-// LINK and GETXATTR, whose callers may hold a directory's lock, act on the real inode. So does the
-// GETATTR with which a rename checks a directory that it moves, if /proc shows that call. Any other
-// request for a decoy is stale, and the kernel starts the call again, once. So that this gets no decoy
-// anywhere in its path, the request voids the caller's sightings. Those of a hidden caller may be
-// another's, so it must wait until the directories' locks have been free.
+// LINK and GETXATTR, whose callers may hold a directory's lock, act on the real inode. Any other
+// request for a decoy is stale, and the kernel starts the call again, once. So that this gets no decoy,
+// the request voids the caller's sightings. Those of a hidden caller may be another's, so it must wait
+// until the directories' locks have been free.
 
 const maxRestarts = 1024 // threads that are remembered
 
-// restart is the last time that a decoy made the kernel start a thread's call again.
-type restart struct {
-	at       uint64 // the thread's sightings up to this clock are from earlier calls
-	inRename bool   // the call is a rename that has not been sent yet
-}
-
 type decoy struct {
 	inode proto.InodeID
-	at    backend.Entry // zero if a predecessor made it
-	lost  []backend.Entry
-	made  uint64 // the clock of its lookup
+	at    Place // zero if a predecessor made it
+	lost  []Place
 }
 
 // decoyTable holds the decoys that the kernel has not forgotten.
@@ -46,12 +37,12 @@ type decoyTable struct {
 // isDecoy relies on slot 0 never being used.
 func isDecoy(node uint64) bool { return proto.InodeID(node).Slot() == 0 }
 
-func (t *decoyTable) add(ino proto.InodeID, at backend.Entry, lost []backend.Entry, clock uint64) (node uint64) {
+func (t *decoyTable) add(ino proto.InodeID, at Place, lost []Place) (node uint64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.last++
 	node = proto.MakeID(0, t.last|1<<31)
-	t.byNode[node] = decoy{ino, at, lost, clock}
+	t.byNode[node] = decoy{ino, at, lost}
 	return node
 }
 
@@ -73,7 +64,7 @@ func (t *decoyTable) forget(node uint64) {
 }
 
 // behind returns the inodes whose decoys were found at some entries.
-func (t *decoyTable) behind(entries []backend.Entry) (inodes []proto.InodeID) {
+func (t *decoyTable) behind(entries []Place) (inodes []proto.InodeID) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for _, d := range t.byNode {
@@ -86,7 +77,7 @@ func (t *decoyTable) behind(entries []backend.Entry) (inodes []proto.InodeID) {
 
 // ChangedEntries precedes the reply to a removal or rename. The kernel updates the link count and ctime
 // of the inodes that it has found at the entries. For a decoy, the real inode must be told instead.
-func (s *Tracker) ChangedEntries(entries ...backend.Entry) {
+func (s *Tracker) ChangedEntries(entries ...Place) {
 	for _, ino := range s.decoys.behind(entries) {
 		s.notify(s.Node(ino), -1, 0)
 	}
@@ -101,11 +92,10 @@ func (s *Tracker) RealInode(node uint64) proto.InodeID {
 }
 
 // prepareRestart is called for a request that names a decoy.
-func (s *Tracker) prepareRestart(ctx Request, d decoy, opcode uint32, inRename bool) {
+func (s *Tracker) prepareRestart(ctx Request, d decoy) {
 	began := s.nodes.clock.Add(1)
-	s.nodes.withDentry(s.Node(d.inode), func(dentry *lastDentry) { dentry.needed = true })
 	if ctx.Thread != 0 {
-		s.nodes.noteRestart(ctx.Thread, restart{began, inRename})
+		s.nodes.noteRestart(ctx.Thread, began)
 		return
 	}
 	s.nodes.mu.Lock()
@@ -128,35 +118,12 @@ func (s *Tracker) prepareRestart(ctx Request, d decoy, opcode uint32, inRename b
 		close(othersDone)
 	}()
 	s.kernel.WillBlock(ctx.Number)
-	if opcode == opGetAttr { // that may be the permission check of a rename, which holds the lock
-		s.voidBeforeDecoys()
-	} else {
-		waitFor(context.Background(), ownDone, maxReplyWait)
-	}
-	waitFor(context.Background(), othersDone, renameWait)
-}
-
-// voidBeforeDecoys voids sightings without waiting for a lock. The kernel makes an inode of a decoy only
-// in a lookup that holds the directory's lock (fuse_lookup), so no other call's earlier lookups there
-// matter any more. It covers all decoys, because an exchange can have two and names only the first.
-func (s *Tracker) voidBeforeDecoys() {
-	if s.leases.CacheTTL() > 0 { // the lost names may still be cached
-		return
-	}
-	s.decoys.mu.Lock()
-	all := maps.Clone(s.decoys.byNode)
-	s.decoys.mu.Unlock()
-	for node, d := range all {
-		dir, useful := s.Node(d.at.Dir), false
-		s.nodes.with(dir, func(n *nodeState) { useful = d.made > n.dirOf().freeAt })
-		if useful && s.isCached(node) {
-			s.nodes.wasFree(dir, d.made)
-		}
-	}
+	waitFor(context.Background(), ownDone, maxReplyWait)
+	waitFor(context.Background(), othersDone, calmTime)
 }
 
 // noteRestart records that a thread is not between the two lookups of a rename.
-func (t *nodeTable) noteRestart(thread uint32, r restart) {
+func (t *nodeTable) noteRestart(thread uint32, clock uint64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for other := range t.restarts {
@@ -165,18 +132,17 @@ func (t *nodeTable) noteRestart(thread uint32, r restart) {
 		}
 		delete(t.restarts, other)
 	}
-	t.restarts[thread] = r
+	t.restarts[thread] = clock
 }
 
 // voidSighting waits for the directory's lock, and forgets a name unless it was given after clock.
-func (s *Tracker) voidSighting(node uint64, at backend.Entry, clock uint64) {
-	dir := s.Node(at.Dir)
+func (s *Tracker) voidSighting(node uint64, at Place, clock uint64) {
 	if s.expires {
-		s.kernel.ExpireEntry(dir, at.Name) // without a lease it may still be cached
-	} else if !s.awaitLock(dir, at.Name) {
+		s.expireEntry(at.Dir, at.Name) // without a lease it may still be cached
+	} else if !s.awaitLock(at.Dir, at.Name) {
 		return
 	}
-	s.nodes.wasFree(dir, clock)
+	s.nodes.wasFree(at.Dir, clock)
 	s.nodes.with(node, func(n *nodeState) {
 		n.names = slices.DeleteFunc(n.names, func(seen sighting) bool { return seen.at == at && seen.given < clock })
 	})

@@ -28,7 +28,7 @@ func withMovedFile(t *testing.T, test func(f *fixture)) {
 func (f *fixture) lookUp(thread uint32, name string, cached bool) (decoy uint64) {
 	at := backend.Entry{Dir: proto.RootInode, Name: name}
 	if decoy = f.CheckLookup(f.request(thread), at, new(f.file.attr)); decoy == 0 {
-		f.sight(f.request(thread), f.id, at, true, cached)
+		f.sight(f.request(thread), f.id, Place{fuse.FUSE_ROOT_ID, name}, true, cached)
 	}
 	return decoy
 }
@@ -59,10 +59,10 @@ func TestTargetOfARenameIsNotItsSource(t *testing.T) {
 			f.lookUp(9, "third", false)
 		}},
 		"it is renamed in another directory": {7, false, func(f *fixture) {
-			f.Renamed(f.request(8), f.file.attr.Inode, backend.Entry{Dir: 5, Name: "a"}, backend.Entry{Dir: 5, Name: "b"})
+			f.Renamed(f.request(8), f.file.attr.Inode, Place{5, "a"}, Place{5, "b"})
 		}},
 		"the directory is renamed": {7, false, func(f *fixture) {
-			f.Renamed(f.request(8), proto.RootInode, backend.Entry{Dir: 5, Name: "a"}, backend.Entry{Dir: 5, Name: "b"})
+			f.Renamed(f.request(8), proto.RootInode, Place{5, "a"}, Place{5, "b"})
 		}},
 		"the recall that began earlier ends": {7, true, func(f *fixture) { f.Revoke(f.t.Context(), proto.RootInode, nil)() }},
 		"the mount restarts twice": {7, false, func(f *fixture) {
@@ -156,34 +156,6 @@ func TestNoDecoyOnceTheLockWasFree(t *testing.T) {
 		}
 		if f.Changed(f.request(8), fuse.FUSE_ROOT_ID); f.lookUp(7, "c", false) != 0 {
 			t.Error("a decoy after a change of the directory")
-		}
-	})
-}
-
-// An exchange of two directories checks its first decoy's permissions with both locks held. It then
-// starts again, and may get the locks before any notification does.
-func TestRestartedExchangeGetsNoDecoy(t *testing.T) {
-	withMovedFile(t, func(f *fixture) {
-		lookUp := func(parent proto.InodeID, name string) (decoy uint64) {
-			at, attr := backend.Entry{Dir: parent, Name: name}, client.Attr{Inode: parent + 10, Mode: unix.S_IFDIR}
-			if decoy = f.CheckLookup(f.request(hiddenThread), at, &attr); decoy == 0 {
-				f.ReplyEntry(f.request(hiddenThread), FromLookup, at, &attr)
-			}
-			return decoy
-		}
-		const p, q = 5, 6
-		defer f.lockDirectory()()
-		for _, parent := range []proto.InodeID{p, q} {
-			f.nodes.addLookup(f.Node(parent))
-			lookUp(parent, "old")
-		}
-		source, target := lookUp(p, "new"), lookUp(q, "new")
-		if source == 0 || target == 0 {
-			t.Error("the first attempt lacks a decoy")
-		}
-		f.Begin(f.t.Context(), &fuse.InHeader{Opcode: opGetAttr, NodeId: source})
-		if lookUp(p, "new") != 0 || lookUp(q, "new") != 0 {
-			t.Error("the second attempt got a decoy")
 		}
 	})
 }

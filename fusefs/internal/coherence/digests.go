@@ -6,7 +6,6 @@ import (
 
 	"github.com/cespare/xxhash/v2"
 
-	"github.com/distrifs/distrifs/fusefs/internal/backend"
 	"github.com/distrifs/distrifs/internal/succession"
 )
 
@@ -22,20 +21,18 @@ const (
 	oldEntryLifetime = succession.MaxEntryTTL + 100*time.Millisecond // the kernel rounds timeouts up
 )
 
-func digestOf(at backend.Entry) uint64 {
-	return (xxhash.Sum64String(at.Name) ^ uint64(at.Dir)) | digestBit
+func digestOf(at Place) uint64 {
+	return (xxhash.Sum64String(at.Name) ^ at.Dir) | digestBit
 }
 
 // recordName stores the digest of a node's sightings. nodeTable.mu is held.
 func (s *Tracker) recordName(n *nodeState) {
-	last := len(n.names) - 1
-	if last < 0 {
-		return
-	}
-	digest := digestOf(n.names[last].at)
-	// A file's other names may still be cached, but a directory has only one dentry.
-	if last > 0 && n.dentry == nil || slices.ContainsFunc(n.names[:last], s.mayMatter) {
-		digest = severalNames
+	digest := uint64(severalNames)
+	switch last := len(n.names) - 1; {
+	case n.dentry == nil && last == 0: // a file's other names may still be cached
+		digest = digestOf(n.names[0].at)
+	case n.dentry != nil && !n.dentry.unsure && !slices.ContainsFunc(n.names[:max(last, 0)], s.mayMatter):
+		digest = digestOf(n.dentry.at)
 	}
 	s.nodes.records.Set(n.record, succession.NodeName, digest)
 }
@@ -69,10 +66,10 @@ func (s *Tracker) inheritDigests() {
 
 // sightedBeforeCrash reports whether the caller may have got a node from a crashed predecessor, under
 // another name than at.
-func (s *Tracker) sightedBeforeCrash(ctx *Request, node uint64, at backend.Entry) (may bool) {
-	t, dir, oldEntries := &s.nodes, s.Node(at.Dir), false
+func (s *Tracker) sightedBeforeCrash(ctx *Request, node uint64, at Place) (may bool) {
+	t, dir, oldEntries := &s.nodes, at.Dir, false
 	t.with(node, func(n *nodeState) {
-		if n.oldName == 0 || n.oldName == digestOf(at) || t.restarts[ctx.Thread].at != 0 {
+		if n.oldName == 0 || n.oldName == digestOf(at) || t.restarts[ctx.Thread] != 0 {
 			return
 		}
 		if d := t.nodes[dir]; d != nil && (d.unswept || t.oldEntries) {
@@ -84,13 +81,20 @@ func (s *Tracker) sightedBeforeCrash(ctx *Request, node uint64, at backend.Entry
 		return may
 	}
 	// A caller that only revalidates a hard link holds no lock, and should keep its dentry.
-	free, began := make(chan struct{}), t.clock.Add(1)
-	go func() {
-		if s.awaitLock(dir, at.Name) {
-			t.wasFree(dir, began)
-			close(free)
+	return !s.isUnlocked(ctx, at)
+}
+
+// inheritDentries places the nodes of a directory where it is first found after a crash. That is sure only
+// for the one whose digest matches. nodeTable.mu is held.
+func (s *Tracker) inheritDentries(nodes []uint64, at Place) {
+	t := &s.nodes
+	for _, node := range nodes {
+		if n := t.nodes[node]; n.dentry == nil && n.oldName != 0 {
+			n.lookups = max(n.lookups, 1) // or a refused reply would end the record
+			n.dentry = &lastDentry{at: at, former: at, unsure: n.oldName != digestOf(at)}
+			if t.subdirs[at] == 0 || !n.dentry.unsure {
+				t.subdirs[at] = node
+			}
 		}
-	}()
-	s.kernel.WillBlock(ctx.Number)
-	return !waitFor(ctx, free, forgetWait)
+	}
 }

@@ -3,8 +3,6 @@ package coherence
 import (
 	"context"
 	"time"
-
-	"github.com/distrifs/distrifs/fusefs/internal/backend"
 )
 
 // An entry notification takes the directory's lock before it looks for the name, so its return shows
@@ -21,10 +19,10 @@ const noName = "/" // no entry has this name
 // there. Only with weakExpiry can it return false.
 func (s *Tracker) awaitLock(dir uint64, name string) (wasFree bool) {
 	if !s.weakExpiry {
-		s.kernel.ExpireEntry(dir, noName)
+		s.expireEntry(dir, noName)
 		return true
 	}
-	if name != "" && s.kernel.ExpireEntry(dir, name) {
+	if name != "" && s.expireEntry(dir, name) {
 		return true
 	}
 	last := ""
@@ -33,34 +31,55 @@ func (s *Tracker) awaitLock(dir uint64, name string) (wasFree bool) {
 			last = n.dir.lastName
 		}
 	})
-	return last != "" && last != name && s.kernel.ExpireEntry(dir, last)
+	return last != "" && last != name && s.expireEntry(dir, last)
 }
 
-// awaitUnlock is awaitLock for a caller that needs no proof. It falls back on the requests that it
-// knows to hold the lock.
-func (s *Tracker) awaitUnlock(at backend.Entry) {
-	dir := s.Node(at.Dir)
-	if s.awaitLock(dir, at.Name) {
-		return
-	}
-	ctx, cancel := context.WithTimeout(context.Background(), renameWait)
-	defer cancel()
-	s.poll(ctx, func() bool {
-		changing := false
-		s.nodes.with(dir, func(n *nodeState) { changing = n.dirOf().changer.active > 0 })
-		return !changing
+// expireEntry lets the last attempt to move a dentry out of the directory go first; see moved.go.
+func (s *Tracker) expireEntry(dir uint64, name string) (found bool) {
+	var moving *reply
+	d := &dirState{}
+	s.nodes.with(dir, func(n *nodeState) {
+		if d := s.nodes.attempt.dentry; d != nil && d.former.Dir == dir {
+			moving = s.nodes.attempt.reply
+		}
+		d = n.dirOf()
+		d.notifying.Add(1)
 	})
-	time.Sleep(unlockTime)
+	defer d.notifying.Add(-1)
+	s.awaitReply(context.Background(), moving)
+	return s.kernel.ExpireEntry(dir, name)
+}
+
+// isUnlocked reports whether a lookup at a place is shown in time to hold no lock.
+func (s *Tracker) isUnlocked(ctx *Request, at Place) bool {
+	free, began := make(chan struct{}), s.nodes.clock.Add(1)
+	go func() {
+		if s.awaitLock(at.Dir, at.Name) {
+			s.nodes.wasFree(at.Dir, began)
+			close(free)
+		}
+	}()
+	s.kernel.WillBlock(ctx.Number)
+	return waitFor(ctx, free, moveWait)
+}
+
+func waitFor(ctx context.Context, done <-chan struct{}, atMost time.Duration) bool {
+	select {
+	case <-done:
+		return true
+	case <-ctx.Done():
+	case <-time.After(atMost):
+	}
+	return false
 }
 
 // clearTarget keeps a hidden caller from getting a second decoy at an entry, although the lost names
 // may have no dentries left. The first decoy has one, and a rename holds its target's lock too. Other
 // lookups replace that dentry, so it may be missing for a moment.
-func (s *Tracker) clearTarget(at backend.Entry, clock uint64) {
-	ctx, cancel := context.WithTimeout(context.Background(), forgetWait)
+func (s *Tracker) clearTarget(at Place, clock uint64) {
+	ctx, cancel := context.WithTimeout(context.Background(), moveWait)
 	defer cancel()
-	dir := s.Node(at.Dir)
-	if s.poll(ctx, func() bool { return s.awaitLock(dir, at.Name) }) {
-		s.nodes.with(dir, func(n *nodeState) { n.dirOf().clearedAt = max(n.dirOf().clearedAt, clock) })
+	if s.poll(ctx, func() bool { return s.awaitLock(at.Dir, at.Name) }) {
+		s.nodes.with(at.Dir, func(n *nodeState) { n.dirOf().clearedAt = max(n.dirOf().clearedAt, clock) })
 	}
 }

@@ -27,6 +27,9 @@
 //   - A lock orders stores to mappings and the positions of appends (locks.go).
 //   - The kernel never takes the source and target of a rename for one file by mistake (samefile.go),
 //     even if the worker crashes between the two lookups (digests.go).
+//   - A lookup asks the kernel to move a directory's dentry only if a failure cannot reach the program
+//     (moved.go, dentries.go). Nothing is cached of a directory that has several nodes (aliases.go).
+//   - A removal makes the kernel refuse no inode that still exists (removals.go).
 //   - A directory's lock counts as free only when a notification has had it (dirlock.go).
 //   - Nothing that a predecessor gave the kernel is used once its leases may be gone (succession.go).
 //
@@ -34,7 +37,7 @@
 //
 // # Locks
 //
-// pendingReplies.listings and pageState.saving come first. Succession reads the bases under
-// nodeTable.mu. All other mutexes are leaves. None is held during a notification that can block, and
-// only pageState.saving during a call to the client that can.
+// pendingReplies.listings and pageState.saving come first, and then pendingReplies.mu. Succession
+// reads the bases under nodeTable.mu. All other mutexes are leaves. None is held during a notification
+// that can block, and only pageState.saving during a call to the client that can.
 package coherence

@@ -3,8 +3,6 @@ package coherence
 import (
 	"time"
 
-	"golang.org/x/sys/unix"
-
 	"github.com/distrifs/distrifs/client"
 	"github.com/distrifs/distrifs/fusefs/internal/backend"
 	"github.com/distrifs/distrifs/proto"
@@ -20,33 +18,53 @@ const (
 	FromCreate
 )
 
-// ReplyEntry precedes a reply with an inode, counts the lookup, and returns the timeouts. at is
-// zero if the inode was not reached by a name. It may replace attr with newer attributes.
-func (s *Tracker) ReplyEntry(ctx *Request, source EntrySource, at backend.Entry, attr *client.Attr) (entryTTL, attrTTL time.Duration) {
-	node := s.Node(attr.Inode)
-	isDir := attr.Mode&unix.S_IFMT == unix.S_IFDIR && at != (backend.Entry{})
+// ReplyEntry precedes a reply with an inode, counts the lookup, and returns the timeouts. NodeIn then has
+// its node. entry is zero if it was not reached by a name. It may replace attr with newer attributes.
+func (s *Tracker) ReplyEntry(ctx *Request, source EntrySource, entry backend.Entry, attr *client.Attr) (entryTTL, attrTTL time.Duration) {
+	at := s.placeOf(ctx, entry)
+	isDir := attr.IsDir() && at != (Place{})
+	if isDir {
+		s.chooseNode(ctx, source, at, attr)
+	}
+	node := s.NodeIn(ctx, attr.Inode)
 	s.preparePages(ctx, attr)
 	sleeps := s.nodes.mayDropPages(node, attr)
 	withheld := source == FromLookup && s.withholdMtime(ctx, attr, false)
-	known := s.addLookup(node)
-	s.nodes.noteDentry(node, at, isDir)
+	if removals, before := s.earlyCount(attr); source == FromLookup && removals != nil {
+		attr.Nlink, withheld = before, true
+	}
+	known := ctx.known
+	if !isDir {
+		known = s.addLookup(node)
+	} else if !known {
+		s.pruner.nodeAdded(&s.nodes)
+	}
+	if isAlias(node) {
+		if !isDir {
+			s.nodes.with(node, func(n *nodeState) { n.dirOf().openedAt = s.now() })
+		}
+		s.uncache(ctx, attr.Inode)
+	}
 	if source == FromCreate {
-		s.nodes.withChange(s.Node(at.Dir), ctx.Number, func(c *ownChange) { c.created, c.maySleep = node, sleeps })
+		if !isDir {
+			s.nodes.with(at.Dir, func(*nodeState) { s.noteDentry(0, at) })
+		}
+		s.nodes.withChange(at.Dir, ctx.Number, func(c *ownChange) { c.created, c.maySleep = node, sleeps })
 	}
 	current := s.nodes.report(ctx, node, attr) && !withheld
 	entryTTL = s.leases.CacheTTL()
 	leased := entryTTL == 0
-	if ctx.newName { // see samefile.go
+	if ctx.newName || !leased && (isAlias(node) || s.nodes.hasAlias(entry.Dir)) { // see samefile.go and aliases.go
 		entryTTL = 0
 	}
 
 	// Without cacheable attributes, a new lookup is the cheapest way to get those of a file. A walk
 	// through a directory asks for them after its lookup anyway.
 	var tracked *reply
-	if leased && current && at != (backend.Entry{}) && !sleeps && !ctx.newName && (isDir || s.leases.AttrTTL(attr) > 0) {
-		entryTTL, tracked = s.leaseEntry(ctx, at, attr.Inode, known)
+	if leased && current && at != (Place{}) && !sleeps && !ctx.newName && (isDir || s.leases.AttrTTL(attr) > 0) {
+		entryTTL, tracked = s.leaseEntry(ctx, entry, attr.Inode, known)
 	}
-	if at != (backend.Entry{}) {
+	if at != (Place{}) {
 		s.sight(ctx, node, at, source == FromLookup, leased && entryTTL > 0)
 	}
 	cacheable := tracked != nil
@@ -97,23 +115,25 @@ func (s *Tracker) leaseEntry(ctx *Request, at backend.Entry, ino proto.InodeID, 
 
 // BeginRename waits for replies with the entries that a rename moves: a dentry takes its timeout
 // along, and the client has to know when that ends.
-func (s *Tracker) BeginRename(ctx *Request, from, to backend.Entry) (end func()) {
-	ctx.held = &heldDentries{from, s.nodes.subdirAt(from), s.nodes.subdirAt(to)}
-	s.nodes.endRetry(ctx.Thread)
+func (s *Tracker) BeginRename(ctx *Request, from, to Place) (end func()) {
+	if from.Dir != to.Dir {
+		s.beginChange(ctx, to.Dir)
+		s.nodes.withChange(from.Dir, ctx.Number, func(c *ownChange) { c.otherDir = to.Dir })
+		s.nodes.withChange(to.Dir, ctx.Number, func(c *ownChange) { c.otherDir = from.Dir })
+	}
+	source, _ := s.heldAt(from)
+	target, _ := s.heldAt(to)
+	ctx.held = map[Place]uint64{from: source, to: target}
 	s.pending.renames.Add(1)
-	for _, r := range s.pending.list(func(r *reply) bool { return r.mayHave(from) || r.mayHave(to) }) {
+	for _, r := range s.pending.list(func(r *reply) bool {
+		return r.mayHave(s.Inode(from.Dir), from.Name) || r.mayHave(s.Inode(to.Dir), to.Name)
+	}) {
 		s.awaitReply(ctx, r)
 	}
-	if from.Dir == to.Dir {
-		return func() { s.pending.renames.Add(-1) }
-	}
-	source, target := s.Node(from.Dir), s.Node(to.Dir)
-	s.beginChange(ctx, target)
-	s.nodes.withChange(source, ctx.Number, func(c *ownChange) { c.otherDir = target })
-	s.nodes.withChange(target, ctx.Number, func(c *ownChange) { c.otherDir = source })
-	ended := s.renames.begin()
 	return func() {
-		ended()
+		if from.Dir != to.Dir {
+			s.nodes.with(to.Dir, func(*nodeState) { s.nodes.renamedAt = s.now() })
+		}
 		s.pending.renames.Add(-1)
 	}
 }

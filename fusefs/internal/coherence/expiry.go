@@ -5,7 +5,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/distrifs/distrifs/fusefs/internal/backend"
 	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/proto"
 )
@@ -107,9 +106,9 @@ func (d *dirState) isFenced() bool {
 }
 
 // startExpiry expires entries in the background. It returns nil if the kernel has no such directory.
-func (s *Tracker) startExpiry(dir proto.InodeID, entries Entries) (d *dirState, e *expiry) {
+func (s *Tracker) startExpiry(dir uint64, entries Entries) (d *dirState, e *expiry) {
 	e = &expiry{Entries: entries, safe: make(chan struct{}), done: make(chan struct{})}
-	s.nodes.with(s.Node(dir), func(n *nodeState) {
+	s.nodes.with(dir, func(n *nodeState) {
 		d = n.dirOf()
 		d.expiries = append(d.expiries, e)
 	})
@@ -117,7 +116,9 @@ func (s *Tracker) startExpiry(dir proto.InodeID, entries Entries) (d *dirState, 
 		return nil, nil
 	}
 	go func() {
-		s.DropNames(dir, e.Names())
+		for _, name := range e.Names() {
+			s.expireEntry(dir, name)
+		}
 		e.Expired()
 		s.nodes.mu.Lock()
 		defer s.nodes.mu.Unlock()
@@ -143,7 +144,7 @@ func (t *nodeTable) fenceIf(d *dirState, e *expiry, condition func(*changer) boo
 
 // ExpireEntries returns when no path walk that begins later can use the entries.
 func (s *Tracker) ExpireEntries(ctx context.Context, dir proto.InodeID, entries Entries) {
-	d, e := s.startExpiry(dir, entries)
+	d, e := s.startExpiry(s.Node(dir), entries)
 	if d == nil {
 		return
 	}
@@ -173,11 +174,27 @@ func (s *Tracker) ExpireEntries(ctx context.Context, dir proto.InodeID, entries 
 // ExpireMoved is ExpireEntries for the name that the rename in progress is about to give an entry.
 // The rename holds the lock, so the expiry follows it.
 func (s *Tracker) ExpireMoved(ctx context.Context, dir proto.InodeID, entries Entries) {
+	s.expireMoved(ctx, s.Node(dir), entries)
+}
+
+func (s *Tracker) expireMoved(ctx context.Context, dir uint64, entries Entries) {
 	if d, e := s.startExpiry(dir, entries); d != nil {
 		s.nodes.fenceIf(d, e, func(*changer) bool { return true })
-		s.invalidateAttrs(ctx, s.Node(dir))
+		s.invalidateAttrs(ctx, dir)
 	}
 }
+
+// movedEntry is the Entries for a dentry that takes its timeout into an alias, where no recall expires it.
+type movedEntry struct {
+	name    string
+	timeout time.Time
+}
+
+func (e movedEntry) Names() []string          { return []string{e.name} }
+func (e movedEntry) Timeout() time.Time       { return e.timeout }
+func (movedEntry) Inode(string) proto.InodeID { return 0 }
+func (movedEntry) Waited()                    {}
+func (movedEntry) Expired()                   {}
 
 // fencesOf returns the expiries for which a directory is fenced.
 func (t *nodeTable) fencesOf(dir uint64) (list []*expiry) {
@@ -194,8 +211,8 @@ func (t *nodeTable) fencesOf(dir uint64) (list []*expiry) {
 
 // awaitMisnamed waits out the timeout of a dentry that a rename is about to move, if another mount
 // has meanwhile given its name to another inode. A walk that is past the fence could use it.
-func (s *Tracker) awaitMisnamed(ctx *Request, from backend.Entry, moved proto.InodeID) {
-	for _, e := range s.nodes.fencesOf(s.Node(from.Dir)) {
+func (s *Tracker) awaitMisnamed(ctx *Request, from Place, moved proto.InodeID) {
+	for _, e := range s.nodes.fencesOf(from.Dir) {
 		if slices.Contains(e.Names(), from.Name) && e.Inode(from.Name) != moved {
 			s.awaitExpiry(ctx, e)
 		}

@@ -123,6 +123,10 @@ func (*fixture) InRename(thread uint32) procfs.Answer {
 	return either(thread == openingThread, procfs.No, procfs.Unknown)
 }
 
+func (*fixture) InRestartableLookup(thread uint32) procfs.Answer {
+	return either(thread == openingThread, procfs.Yes, procfs.Unknown)
+}
+
 func (*fixture) InRead(thread, _ uint32) procfs.Answer {
 	return either(thread == faultingThread, procfs.Unknown, procfs.Yes)
 }

@@ -2,7 +2,6 @@ package coherence
 
 import (
 	"github.com/distrifs/distrifs/client"
-	"github.com/distrifs/distrifs/fusefs/internal/backend"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -27,7 +26,19 @@ func (s *Tracker) BeginListing(ctx *Request, dir proto.InodeID, empty bool) List
 }
 
 // Cacheable reports whether the kernel may cache the entries.
-func (l *Listing) Cacheable() bool { return !l.leased && !l.dir.InSnapshot() || l.tracked != nil }
+func (l *Listing) Cacheable() bool {
+	return !l.leased && !l.dir.InSnapshot() && !l.s.nodes.hasAlias(l.dir) || l.tracked != nil
+}
+
+// Omits reports whether an entry must go without attributes, because only a lookup can get it right.
+func (l *Listing) Omits(attr *client.Attr) (omits bool) {
+	if !attr.IsDir() {
+		removals, _ := l.s.earlyCount(attr)
+		return removals != nil
+	}
+	l.s.nodes.with(l.s.Node(attr.Inode), func(n *nodeState) { omits = n.dead })
+	return omits || l.s.nodes.hasAlias(attr.Inode)
+}
 
 // Add counts the lookup of an entry with attributes, and reports whether those are cacheable.
 func (l *Listing) Add(name string, attr *client.Attr) (cacheable bool) {
@@ -38,9 +49,17 @@ func (l *Listing) Add(name string, attr *client.Attr) (cacheable bool) {
 	if known := s.addLookup(node); l.tracked != nil {
 		s.pending.addEntry(l.tracked, name, node, known)
 	}
-	at := backend.Entry{Dir: l.dir, Name: name}
+	at, subdir := Place{s.Node(l.dir), name}, uint64(0)
+	if attr.IsDir() { // the kernel ignores a failure to move it
+		subdir = node
+	}
+	s.nodes.with(node, func(*nodeState) {
+		if subdir != 0 {
+			s.inheritDentries([]uint64{node}, at)
+		}
+		s.noteDentry(subdir, at)
+	})
 	s.sight(l.ctx, node, at, false, l.tracked != nil)
-	s.nodes.noteDentry(node, at, attr.IsDir())
 	cacheable = s.nodes.report(l.ctx, node, attr)
 	s.nodes.with(node, func(n *nodeState) { n.cachedEntry = true })
 	return cacheable

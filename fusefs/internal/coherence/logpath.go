@@ -33,7 +33,7 @@ func (s *Tracker) PathForLog(ino proto.InodeID) (path string, ok bool) {
 			break
 		}
 		at := n.names[len(n.names)-1].at
-		node, names, length, ok = s.Node(at.Dir), append(names, at.Name), length+len(at.Name)+1, true
+		node, names, length, ok = at.Dir, append(names, at.Name), length+len(at.Name)+1, true
 	}
 	slices.Reverse(names)
 	return strings.Join(names, "/"), ok || len(names) == 0

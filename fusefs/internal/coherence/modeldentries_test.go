@@ -141,7 +141,7 @@ func (m *dentryModel) rename(t *thread, from, to string) (err error) {
 	m.permission(t) // may_delete
 	m.call(t, func(r *Request) {
 		m.tracker.beginChange(r, fuse.FUSE_ROOT_ID)
-		oldEntry, newEntry := backend.Entry{Dir: proto.RootInode, Name: from}, backend.Entry{Dir: proto.RootInode, Name: to}
+		oldEntry, newEntry := Place{fuse.FUSE_ROOT_ID, from}, Place{fuse.FUSE_ROOT_ID, to}
 		defer m.tracker.BeginRename(r, oldEntry, newEntry)()
 		m.carry(r, from, to)
 		var moved proto.InodeID

@@ -570,10 +570,11 @@ func (k *modelKernel) Activity(id uint32) (a procfs.Activity) {
 	return a
 }
 
-func (*modelKernel) Visible(id uint32) bool           { return id != 0 }
-func (*modelKernel) ExpireEntry(uint64, string) bool  { return false }
-func (*modelKernel) InRename(uint32) procfs.Answer    { return procfs.Unknown }
-func (*modelKernel) InRead(_, _ uint32) procfs.Answer { return procfs.Yes }
-func (*modelKernel) ForgetEntry(uint64, string)       {}
-func (*modelKernel) WillBlock(uint64)                 {}
-func (*modelKernel) TakeBuffer(uint64) *client.Piece  { return nil }
+func (*modelKernel) Visible(id uint32) bool                   { return id != 0 }
+func (*modelKernel) ExpireEntry(uint64, string) bool          { return false }
+func (*modelKernel) InRestartableLookup(uint32) procfs.Answer { return procfs.Unknown }
+func (*modelKernel) InRename(uint32) procfs.Answer            { return procfs.Unknown }
+func (*modelKernel) InRead(_, _ uint32) procfs.Answer         { return procfs.Yes }
+func (*modelKernel) ForgetEntry(uint64, string)               {}
+func (*modelKernel) WillBlock(uint64)                         {}
+func (*modelKernel) TakeBuffer(uint64) *client.Piece          { return nil }

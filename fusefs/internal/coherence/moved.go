@@ -1,244 +1,174 @@
 package coherence
 
 import (
-	"context"
-	"sync/atomic"
+	"slices"
 	"time"
 
-	"github.com/hanwen/go-fuse/v2/fuse"
-
-	"github.com/distrifs/distrifs/fusefs/internal/backend"
+	"github.com/distrifs/distrifs/client"
 	"github.com/distrifs/distrifs/fusefs/internal/procfs"
-	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/proto"
 )
 
-// The kernel knows a directory that another mount has moved at its old path until a lookup finds it
-// at the new one. Moving the dentry takes the lock of the old parent and that of cross-directory
-// renames, and the kernel waits for neither (__d_unalias). The lookup then fails with ESTALE, after
-// which most calls start again once, but mkdir and link do not. So before the lookup is answered, the
-// old dentry is invalidated. If it is in use and stays, the lookup waits for the locks. If they stay
-// taken, perhaps by the caller itself, it gets a decoy (decoys.go).
+// When a lookup finds a directory that another mount has moved, the kernel moves its dentry, and with it
+// working directories and mounts. That takes the lock of the old parent and that of renames, and the kernel
+// waits for neither (__d_unalias). The call then fails with ESTALE and starts again once. A call that
+// creates a name does not even that (filename_create).
 //
-// Nothing shows whether the caller holds the lock of renames. So a rename gets a decoy at once, which
-// serves as its source or target. As a parent it restarts the call, which then gets no further one.
+// An alias (aliases.go) has no dentry to move, and so cannot fail. It is the answer unless the move can be
+// attempted without that risk:
+//
+//   - One attempt at a time, and none after one that may have failed, so that a restarted call gets aliases.
+//   - If the caller may not start again, only while nothing on this mount has been taking those locks.
+//
+// The waits here only decide between the two answers. The oldest node stays the first choice, so that its
+// users catch up at a later lookup.
 
 const (
-	furtherLookups = 4                      // of a moved directory, whose first lookup may not have moved it
-	forgetWait     = 50 * time.Millisecond  // the caller may hold the lock that invalidation needs
-	usePoll        = 2 * time.Millisecond   // nothing announces the end of a dentry's use in time
-	renameWait     = time.Second            // longer than a healthy rename
-	unlockTime     = 200 * time.Microsecond // for the kernel to apply a rename's reply and unlock
+	calmTime = time.Second
+	moveWait = 50 * time.Millisecond // for evidence; without it the answer is an alias
 )
 
-// lastDentry is where the kernel knows a directory.
-type lastDentry struct {
-	at      backend.Entry
-	given   backend.Entry // in the last reply; its key in nodeTable.subdirs
-	former  backend.Entry // in another parent
-	retries int           // lookups for which the kernel may still have former
-	needed  bool          // a decoy was not enough for its caller
+// attempt is the last reply that has asked the kernel to move a dentry.
+type attempt struct {
+	*reply
+	node   uint64
+	dentry *lastDentry
+	used   bool // the thread has gone on to the node
 }
 
-// move is what a lookup must prepare.
-type move struct {
-	former        backend.Entry // the dentry that may be in the way; zero: none
-	first, needed bool
-}
-
-// found records a lookup.
-func (d *lastDentry) found(at backend.Entry) (m move) {
+// chooseNode counts a reply with a directory at a place, and sets ctx.given.
+func (s *Tracker) chooseNode(ctx *Request, source EntrySource, at Place, attr *client.Attr) {
+	t := &s.nodes
+	var avoid []uint64
+	if source == FromLookup {
+		s.confirm(ctx, at, attr.Inode)
+		avoid = s.mistakable(ctx, at, attr)
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	moves := source == FromLookup && s.awaitMovable(ctx, attr.Inode, at, avoid)
+	if old := t.subdirs[at]; moves && old != 0 && old != s.usableNodes(attr.Inode)[0] {
+		// The lookup may only revalidate the old dentry. The attempt is then left to the one that follows.
+		t.mu.Unlock()
+		free := s.isUnlocked(ctx, at)
+		if t.mu.Lock(); free && t.subdirs[at] == old {
+			s.noteDentry(0, at)
+			avoid = append(avoid, old)
+		}
+		moves = s.awaitMovable(ctx, attr.Inode, at, avoid)
+	}
+	nodes := s.usableNodes(attr.Inode)
+	fits := func(node uint64) bool { return t.fits(node, at) && !slices.Contains(avoid, node) }
+	wanted := slices.IndexFunc(nodes, func(node uint64) bool { return fits(node) && s.isRecent(t.nodes[node].dirOf().openedAt) })
+	if wanted < 0 {
+		wanted = slices.IndexFunc(nodes, fits)
+	}
+	node, revalidates := s.Node(attr.Inode), source == FromLookup && t.revalidates(ctx, at.Dir)
 	switch {
-	case d.at == at && d.retries > 0:
-		d.retries--
-		m.former = d.former
-	case d.at.Dir != at.Dir: // a move within the parent needs no lock
-		if d.given.Dir == d.at.Dir { // the last lookup there may have got a decoy
-			d.at = d.given
+	case len(nodes) == 0 && t.nodes[node] == nil:
+	case revalidates && slices.Contains(nodes, t.subdirs[at]): // which keeps the dentry
+		node = t.subdirs[at]
+	case moves:
+		node = nodes[0]
+		d := t.nodes[node].dentry
+		t.attempt = attempt{reply: &reply{thread: ctx.Thread, request: ctx.Number, at: s.now()}, node: node, dentry: d}
+	case wanted >= 0 || revalidates && len(nodes) > 0:
+		node = nodes[max(wanted, 0)]
+	case t.unusedAlias(attr.Inode) != 0:
+		node = t.unusedAlias(attr.Inode)
+		s.forgetDentries(nodes, at)
+	}
+	n := t.get(node)
+	if n.lookups++; !revalidates {
+		s.noteDentry(node, at)
+	}
+	ctx.given, ctx.known = node, n.lookups > 1 || n.inherited
+}
+
+func (s *Tracker) isRecent(at time.Time) bool { return s.now().Sub(at) < calmTime }
+
+// awaitMovable reports whether the kernel should attempt to move a directory's oldest node. nodeTable.mu is
+// held, but not while it waits.
+func (s *Tracker) awaitMovable(ctx *Request, ino proto.InodeID, to Place, avoid []uint64) bool {
+	t := &s.nodes
+	var mayRestart, inRename bool
+	for began, asked := s.now(), false; ; asked = true {
+		nodes := s.usableNodes(ino)
+		if len(nodes) == 0 || t.fits(nodes[0], to) || slices.Contains(avoid, nodes[0]) || isAlias(to.Dir) ||
+			t.revalidates(ctx, to.Dir) || t.isAbove(nodes[0], to.Dir) {
+			return false
 		}
-		d.former, d.retries = d.at, furtherLookups
-		m.former, m.first = d.at, true
-	}
-	d.at, d.needed, m.needed = at, false, d.needed
-	return m
-}
-
-// noteDentry records that the kernel gets a node under a name. That is a directory's place only if it is
-// the first, because a listing may fail to move its dentry.
-func (t *nodeTable) noteDentry(id uint64, at backend.Entry, isDir bool) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	n := t.nodes[id]
-	if n == nil || !isDir {
-		delete(t.subdirs, at)
-		return
-	}
-	if n.dentry == nil {
-		n.dentry = &lastDentry{at: at}
-	}
-	t.dropSubdir(id, n)
-	t.subdirs[at], n.dentry.given = id, at
-}
-
-// dropSubdir needs t.mu.
-func (t *nodeTable) dropSubdir(id uint64, n *nodeState) {
-	if n.dentry != nil && t.subdirs[n.dentry.given] == id {
-		delete(t.subdirs, n.dentry.given)
-	}
-}
-
-// subdirAt returns the node that the kernel last got under a name, or 0 if that is no directory.
-func (t *nodeTable) subdirAt(at backend.Entry) uint64 {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	return t.subdirs[at]
-}
-
-// heldDentries are the directories at the two names of a rename, as subdirAt returns them.
-type heldDentries struct {
-	from           backend.Entry
-	source, target uint64
-}
-
-// moveDentry follows a rename. The kernel moves the dentry that it has looked up, even if another mount
-// has since given that name to another inode. Both inodes then look as if that mount had moved them.
-func (t *nodeTable) moveDentry(held *heldDentries, from, to backend.Entry) {
-	if held == nil {
-		return
-	}
-	id := held.target
-	if from == held.from {
-		id = held.source
-	}
-	t.noteDentry(id, to, id != 0)
-	t.withDentry(id, func(d *lastDentry) { *d = lastDentry{at: to, given: to} })
-}
-
-// withDentry calls fn if the kernel knows a node as a directory.
-func (t *nodeTable) withDentry(id uint64, fn func(*lastDentry)) {
-	t.with(id, func(n *nodeState) {
-		if n.dentry != nil {
-			fn(n.dentry)
+		if asked {
+			if movable := s.movable(ctx, nodes[0], to, mayRestart, inRename); movable != procfs.Unknown || s.now().Sub(began) >= moveWait {
+				return movable == procfs.Yes
+			}
 		}
-	})
+		origin, inFlight := t.nodes[nodes[0]].dentry.origin(), s.mayBeInFlight(nodes[0], to)
+		t.mu.Unlock()
+		switch s.kernel.WillBlock(ctx.Number); {
+		case asked && inFlight:
+			s.isUnlocked(ctx, origin)
+		case asked:
+			time.Sleep(pollBackoff.Min)
+		default:
+			inRename = s.threads.InRename(ctx.Thread) == procfs.Yes // which may hold the locks itself
+			mayRestart = !inRename && s.threads.InRestartableLookup(ctx.Thread) == procfs.Yes
+		}
+		t.mu.Lock()
+	}
 }
 
-// prepareMove enables the kernel to move the dentry of a directory that was found at an entry. If it
-// fails, the lookup must return a decoy.
-func (s *Tracker) prepareMove(ctx *Request, at backend.Entry, dir proto.InodeID) (movable bool) {
-	node := s.Node(dir)
-	s.awaitForget(ctx, node)
-	var m move
-	s.nodes.withDentry(node, func(d *lastDentry) { m = d.found(at) })
-	if m.former == (backend.Entry{}) || !s.isCached(node) {
-		return true
+// mayBeInFlight reports whether a reply may still be about to put a node in its old parent, whose lock it
+// holds until then. After an attempt it would have to move the dentry back. nodeTable.mu is held.
+func (s *Tracker) mayBeInFlight(node uint64, to Place) bool {
+	d := s.nodes.nodes[node].dentry
+	from := s.nodes.nodes[d.origin().Dir]
+	return !s.weakExpiry && from != nil && d.origin().Dir != to.Dir && from.dirOf().freeAt < d.givenAt
+}
+
+// movable tells whether a node's move may be attempted, or Unknown if that may be so in a moment.
+// nodeTable.mu is held.
+func (s *Tracker) movable(ctx *Request, node uint64, to Place, mayRestart, inRename bool) procfs.Answer {
+	t, last, from := &s.nodes, &s.nodes.attempt, &dirState{}
+	if n := t.nodes[t.nodes[node].dentry.origin().Dir]; n != nil && n != t.nodes[to.Dir] {
+		from = n.dirOf()
 	}
-	unlocked := s.forget(ctx.Context, m.former, node)
-	if unlocked && m.first { // calls that are under way may be using the dentry
-		for waited := time.Duration(0); waited < forgetWait && s.isCached(node); waited += usePoll {
-			time.Sleep(usePoll)
+	// A restarted call uses the node too if it begins there, and a hidden user may be another thread.
+	wentOn := last.used && last.thread != 0 && (last.node != node || inRename)
+	mayHaveFailed := last.reply != nil && last.dentry.unsure && last.dentry.foundAt.IsZero() && !wentOn
+	calm := !s.isRecent(t.renamedAt) && !s.isRecent(from.changer.began)
+	switch {
+	case !calm && (!mayRestart || mayHaveFailed && last.thread == ctx.Thread):
+		return procfs.No
+	case mayHaveFailed && s.now().Sub(last.at) < moveWait:
+		return procfs.Unknown
+	case mayHaveFailed && s.isRecent(last.at):
+		return procfs.No
+	case s.pending.renames.Load() > 0 || from.changer.active > 0 || from.notifying.Load() > 0 || s.mayBeInFlight(node, to):
+		return procfs.Unknown
+	}
+	return procfs.Yes
+}
+
+// forgetDentries removes the dentries that nodes have left behind, so that the kernel forgets the unused
+// ones. An alias then stays, and its own users keep their dentry. nodeTable.mu is held.
+func (s *Tracker) forgetDentries(nodes []uint64, keep Place) {
+	for _, node := range nodes {
+		n := s.nodes.nodes[node]
+		d := n.dentry
+		if d == nil || d.forgotten {
+			continue
 		}
-	}
-	if !s.isCached(node) {
-		return true
-	}
-	mayHoldLock := m.first && !m.needed && !s.nodes.isRetrying(ctx.Thread) && s.threads.InRename(ctx.Thread) == procfs.Yes
-	if !mayHoldLock && (s.renames.wait(ctx) || unlocked || m.needed) {
-		free := make(chan struct{})
+		n.dead = d.unsure && node != nodes[0] // it would never fit again
+		at := d.origin()
+		if other := s.nodes.subdirs[at]; at == keep || other != 0 && other != node {
+			continue
+		}
+		d.forgotten = true
 		go func() {
-			defer close(free)
-			s.awaitUnlock(m.former)
+			if isAlias(node) || !s.carriesMounts() { // it would detach them
+				s.kernel.ForgetEntry(at.Dir, at.Name)
+			}
 		}()
-		if waitFor(ctx, free, forgetWait) || m.needed {
-			return true
-		}
-	}
-	s.nodes.withDentry(node, func(d *lastDentry) { *d = lastDentry{at: m.former, given: d.given} })
-	return false
-}
-
-func (t *nodeTable) isRetrying(thread uint32) bool {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	return t.restarts[thread].inRename
-}
-
-func (t *nodeTable) endRetry(thread uint32) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if last := t.restarts[thread]; last.inRename {
-		t.restarts[thread] = restart{at: last.at}
-	}
-}
-
-func (s *Tracker) isCached(node uint64) bool { return s.kernel.InodeNotify(node, -1, 0) != fuse.ENOENT }
-
-// forget invalidates the dentry of a node's former name, unless it may be valid or that could detach a
-// mount. It reports whether the directory's lock was free.
-func (s *Tracker) forget(ctx context.Context, former backend.Entry, node uint64) (unlocked bool) {
-	now, err := s.leases.Find(ctx, backend.Privileged, former.Dir, former.Name)
-	successor := s.Node(now.Inode)
-	// An exchange in progress may be about to put the successor's dentry there.
-	leftBehind := successor != node && s.renames.current.Load() == nil && s.nodes.subdirAt(former) == node
-	stale := proto.KindOf(err) == proto.NotFound || err == nil && (leftBehind || !s.isCached(successor))
-	done := make(chan struct{})
-	if stale {
-		s.nodes.with(s.Node(former.Dir), func(n *nodeState) { n.dirOf().forgotten = done })
-	}
-	go func() {
-		defer close(done)
-		if stale && !s.carriesMounts() {
-			s.kernel.ForgetEntry(s.Node(former.Dir), former.Name)
-		} else {
-			s.awaitUnlock(former)
-		}
-	}()
-	return waitFor(ctx, done, forgetWait)
-}
-
-// awaitForget delays the lookup of a directory while an invalidation waits for its lock. A rename that
-// has held the lock and starts again could otherwise take it first, and fail again.
-func (s *Tracker) awaitForget(ctx *Request, dir uint64) {
-	var done chan struct{}
-	s.nodes.with(dir, func(n *nodeState) {
-		if n.dir != nil {
-			done = n.dir.forgotten
-		}
-	})
-	if done != nil && !syncx.IsClosed(done) {
-		waitFor(ctx, done, renameWait)
-	}
-}
-
-// renames tracks the cross-directory rename in progress. The kernel sends one at a time.
-type renames struct{ current atomic.Pointer[chan struct{}] }
-
-func (r *renames) begin() (ended func()) {
-	done := make(chan struct{})
-	r.current.Store(&done)
-	return func() {
-		r.current.Store(nil)
-		close(done)
-	}
-}
-
-// wait returns when the kernel has released the current rename's lock, and reports if there was one.
-func (r *renames) wait(ctx context.Context) bool {
-	current := r.current.Load()
-	if current != nil {
-		waitFor(ctx, *current, renameWait)
-		time.Sleep(unlockTime)
-	}
-	return current != nil
-}
-
-func waitFor(ctx context.Context, done <-chan struct{}, atMost time.Duration) bool {
-	ctx, cancel := context.WithTimeout(ctx, atMost)
-	defer cancel()
-	select {
-	case <-done:
-		return true
-	case <-ctx.Done():
-		return false
 	}
 }

@@ -4,12 +4,13 @@ import (
 	"math"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/hanwen/go-fuse/v2/fuse"
 
 	"github.com/distrifs/distrifs/client"
-	"github.com/distrifs/distrifs/fusefs/internal/backend"
 	"github.com/distrifs/distrifs/internal/succession"
+	"github.com/distrifs/distrifs/proto"
 )
 
 // nodeTable has a record of every inode that the kernel has, or will have once it applies a reply.
@@ -27,11 +28,15 @@ type nodeTable struct {
 	deferred map[*write]bool // see deferred.go
 	bumps    uint64          // counts the events that advance the connection's attr_version
 
-	subdirs map[backend.Entry]uint64 // the names under which the kernel last got a directory; see moved.go
+	// See dentries.go, aliases.go and moved.go.
+	subdirs   map[Place]uint64 // where the kernel last got a directory
+	aliases   map[proto.InodeID][]uint64
+	attempt   attempt
+	renamedAt time.Time // the end of the last rename between directories
 
 	// See samefile.go.
-	sweeping map[uint64]bool    // directories
-	restarts map[uint32]restart // by thread
+	sweeping map[uint64]bool   // directories
+	restarts map[uint32]uint64 // by thread: the clock when a decoy last made its call start again
 
 	oldEntries bool // those of a crashed predecessor may not have expired; see digests.go
 
@@ -66,9 +71,11 @@ type nodeState struct {
 	change     uint64 // the highest
 	lastChange uint64
 	access     access
-	unchanged  bool // no write or notification came after them
-	ownerMoved bool // the kernel may have known another owner; see owners.go
-	modeMoved  bool // or another mode
+	links      uint32
+	linksAt    uint64 // the clock when that changed
+	unchanged  bool   // no write or notification came after them
+	ownerMoved bool   // the kernel may have known another owner; see owners.go
+	modeMoved  bool   // or another mode
 
 	size, maxSize uint64 // the kernel's i_size is between these
 	likelySize    uint64 // it is this, unless a reply was cancelled unseen
@@ -83,6 +90,7 @@ type nodeState struct {
 	names  []sighting  // the oldest first
 	dir    *dirState   // of a directory with entries; may be nil
 	dentry *lastDentry // of a directory; may be nil
+	dead   bool        // never to be given again
 	pages  *pageState  // nil until the file is opened or resized
 }
 
@@ -96,9 +104,9 @@ const severalThreads = math.MaxUint32
 func newNodeTable(threads Threads) nodeTable {
 	return nodeTable{
 		threads: threads, nodes: map[uint64]*nodeState{fuse.FUSE_ROOT_ID: {lookups: 1}}, revoked: map[uint64]int{},
-		sweeping: map[uint64]bool{}, restarts: map[uint32]restart{}, deferred: map[*write]bool{},
+		sweeping: map[uint64]bool{}, restarts: map[uint32]uint64{}, deferred: map[*write]bool{},
 		stale: map[uint64]bool{}, unowned: map[uint64]uint64{}, buffered: map[uint64]uint64{}, appenders: map[uint64]int{},
-		subdirs: map[backend.Entry]uint64{},
+		subdirs: map[Place]uint64{}, aliases: map[proto.InodeID][]uint64{},
 	}
 }
 
@@ -108,6 +116,7 @@ func (t *nodeTable) get(id uint64) *nodeState {
 	if n == nil {
 		n = &nodeState{record: t.records.Add(id, 0)}
 		t.nodes[id] = n
+		t.addAlias(id)
 	}
 	return n
 }
@@ -136,9 +145,12 @@ func (t *nodeTable) forget(id, lookups uint64) (outdated bool) {
 		if n.lookups -= min(lookups, n.lookups); n.lookups == 0 {
 			t.records.Free(n.record)
 			t.dropSubdir(id, n)
+			t.dropAlias(id)
 			delete(t.nodes, id)
 			delete(t.stale, id)
 			delete(t.unowned, id)
+		} else if n.dentry != nil && !n.dentry.foundAt.IsZero() { // the revalidated dentry was another's
+			n.dentry.unsure, n.dentry.foundAt = true, time.Time{}
 		}
 		outdated = n.lookups > 0 && n.notifiedAt > 0
 	})
@@ -173,6 +185,9 @@ func (t *nodeTable) report(ctx *Request, id uint64, attr *client.Attr) (cacheabl
 		if n.access != accessOf(attr) && (n.access != access{} || id == fuse.FUSE_ROOT_ID) {
 			n.unapplied = &reply{thread: ctx.Thread, request: ctx.Number} // a permission check needs it
 		}
+		if n.links != attr.Nlink {
+			n.links, n.linksAt = attr.Nlink, t.clock.Load()
+		}
 		n.access, n.unchanged = accessOf(attr), true
 		if n.pages != nil {
 			n.pages.mtime.set(attr)
@@ -185,6 +200,12 @@ func (t *nodeTable) report(ctx *Request, id uint64, attr *client.Attr) (cacheabl
 	}
 	if n.dir != nil {
 		n.dir.noteRequest(ctx)
+	}
+	if id == t.attempt.node && ctx.node == id && ctx.Thread == t.attempt.thread {
+		t.attempt.used = true
+	}
+	if len(t.aliases[attr.Inode]) > 0 || id == t.attempt.node && !t.attempt.used && t.attempt.dentry.unsure {
+		return false
 	}
 	return n.changedAt <= ctx.began && (n.dir == nil || !n.dir.isFenced())
 }

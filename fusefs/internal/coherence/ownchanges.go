@@ -26,6 +26,8 @@ const inspectAfter = 500 * time.Microsecond
 type ownChange struct {
 	pending  bool
 	request  uint64
+	removes  string // a name, since the clock began; see removals.go
+	began    uint64
 	otherDir uint64 // of a rename between directories
 	created  uint64 // a node that the reply brings to the kernel
 	maySleep bool   // the caller, before it updates the dentry
@@ -66,9 +68,18 @@ func (t *nodeTable) withChange(dir, request uint64, fn func(*ownChange)) {
 // FenceChange returns when no path walk that begins later can miss the change in progress in a
 // directory. remaining tells how much longer the kernel may cache the affected entries of a directory.
 func (s *Tracker) FenceChange(ctx context.Context, dir proto.InodeID, remaining func(proto.InodeID) time.Duration) {
+	s.nodes.mu.Lock()
+	nodes := s.nodesOf(dir)
+	s.nodes.mu.Unlock()
+	for _, node := range nodes {
+		s.fenceChange(ctx, node, remaining)
+	}
+}
+
+func (s *Tracker) fenceChange(ctx context.Context, dir uint64, remaining func(proto.InodeID) time.Duration) {
 	var c ownChange
 	var thread uint32
-	s.nodes.with(s.Node(dir), func(n *nodeState) {
+	s.nodes.with(dir, func(n *nodeState) {
 		if n.dir != nil {
 			c, thread = n.dir.change, n.dir.changer.thread
 		}
@@ -76,7 +87,7 @@ func (s *Tracker) FenceChange(ctx context.Context, dir proto.InodeID, remaining 
 	if !c.pending {
 		return
 	}
-	for _, node := range []uint64{s.Node(dir), c.otherDir} {
+	for _, node := range []uint64{dir, c.otherDir} {
 		left := func() time.Duration { return remaining(s.Inode(node)) }
 		if node == 0 || !s.hasLateEntries(s.Inode(node)) && left() <= 0 {
 			continue

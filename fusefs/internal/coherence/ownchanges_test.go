@@ -9,7 +9,6 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/distrifs/distrifs/client"
-	"github.com/distrifs/distrifs/fusefs/internal/backend"
 	"github.com/distrifs/distrifs/fusefs/internal/procfs"
 	"github.com/distrifs/distrifs/proto"
 )
@@ -18,7 +17,7 @@ import (
 func (f *fixture) beginRename(to proto.InodeID) {
 	f.nodes.addLookup(f.Node(to))
 	r := f.Begin(f.t.Context(), &fuse.InHeader{Opcode: opRename, Unique: 100, NodeId: fuse.FUSE_ROOT_ID, Caller: fuse.Caller{Pid: 7}})
-	f.BeginRename(&r, backend.Entry{Dir: proto.RootInode, Name: "a"}, backend.Entry{Dir: to, Name: "a"})
+	f.BeginRename(&r, Place{fuse.FUSE_ROOT_ID, "a"}, Place{f.Node(to), "a"})
 }
 
 // Each event lifts the fence alone, also in the other directory of a rename. G4

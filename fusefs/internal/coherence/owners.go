@@ -8,10 +8,15 @@ import "github.com/distrifs/distrifs/client"
 // KnowsOwner reports whether the kernel was last told the owner and group in attr. settled: it has
 // known no others since it last changed the inode, so no check in progress can have used others.
 func (s *Tracker) KnowsOwner(attr *client.Attr) (current, settled bool) {
-	s.nodes.with(s.Node(attr.Inode), func(n *nodeState) {
-		current = n.access != access{} && n.access.uid == attr.UID && n.access.gid == attr.GID
-		settled = current && !n.ownerMoved
-	})
+	s.nodes.mu.Lock()
+	defer s.nodes.mu.Unlock()
+	nodes := s.nodesOf(attr.Inode)
+	current, settled = len(nodes) > 0, len(nodes) > 0
+	for _, node := range nodes {
+		n := s.nodes.nodes[node]
+		current = current && n.access != access{} && n.access.uid == attr.UID && n.access.gid == attr.GID
+		settled = settled && current && !n.ownerMoved
+	}
 	return current, settled
 }
 

@@ -3,7 +3,6 @@ package coherence
 import (
 	"github.com/hanwen/go-fuse/v2/fuse"
 
-	"github.com/distrifs/distrifs/fusefs/internal/backend"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -11,7 +10,7 @@ import (
 const maxDepth = 64
 
 // lastName returns the entry under which the kernel last got a node. nodeTable.mu is held.
-func (t *nodeTable) lastName(id uint64) (at backend.Entry, isDir bool) {
+func (t *nodeTable) lastName(id uint64) (at Place, isDir bool) {
 	switch n := t.nodes[id]; {
 	case n == nil || id == fuse.FUSE_ROOT_ID:
 	case n.dentry != nil:
@@ -19,7 +18,7 @@ func (t *nodeTable) lastName(id uint64) (at backend.Entry, isDir bool) {
 	case len(n.names) > 0:
 		return n.names[len(n.names)-1].at, false
 	}
-	return backend.Entry{}, false
+	return Place{}, false
 }
 
 // PathOf returns the last known path of a node, for people. It leads down from top, which is the
@@ -32,7 +31,7 @@ func (s *Tracker) PathOf(node uint64) (top proto.InodeID, below string) {
 		if at.Dir == 0 {
 			break
 		}
-		node, below = s.Node(at.Dir), "/"+at.Name+below
+		node, below = at.Dir, "/"+at.Name+below
 	}
 	return s.Inode(node), below
 }
@@ -42,21 +41,21 @@ func (s *Tracker) MayBeBelow(node, dir uint64) bool {
 	s.nodes.mu.Lock()
 	defer s.nodes.mu.Unlock()
 	for range maxDepth {
-		if at, _ := s.nodes.lastName(node); at.Dir != 0 && node != dir {
-			node = s.Node(at.Dir)
+		if at, _ := s.nodes.lastName(node); at.Dir != 0 && s.Inode(node) != s.Inode(dir) {
+			node = at.Dir
 		}
 	}
 	return node != fuse.FUSE_ROOT_ID
 }
 
-// DirectoryOf returns the last known directory of a file, and any other node itself.
+// DirectoryOf returns the last known directory of a file, and any other node itself. It is no alias.
 func (s *Tracker) DirectoryOf(node uint64) uint64 {
 	s.nodes.mu.Lock()
 	defer s.nodes.mu.Unlock()
 	if at, isDir := s.nodes.lastName(node); at.Dir != 0 && !isDir {
-		return s.Node(at.Dir)
+		node = at.Dir
 	}
-	return node
+	return s.Node(s.Inode(node))
 }
 
 // InAppend reports whether a lease is pinned for the next WRITE of a node; see appends.go.

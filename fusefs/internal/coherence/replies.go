@@ -10,7 +10,6 @@ import (
 	"github.com/hanwen/go-fuse/v2/fuse"
 
 	"github.com/distrifs/distrifs/client"
-	"github.com/distrifs/distrifs/fusefs/internal/backend"
 	"github.com/distrifs/distrifs/fusefs/internal/procfs"
 	"github.com/distrifs/distrifs/internal/backoff"
 	"github.com/distrifs/distrifs/internal/syncx"
@@ -50,8 +49,8 @@ type reply struct {
 }
 
 // mayHave tells whether a reply has an entry, or is still being filled. pendingReplies.mu is held.
-func (r *reply) mayHave(e backend.Entry) bool {
-	return r.dir == e.Dir && (len(r.names) == 0 || slices.Contains(r.names, e.Name))
+func (r *reply) mayHave(dir proto.InodeID, name string) bool {
+	return r.dir == dir && (len(r.names) == 0 || slices.Contains(r.names, name))
 }
 
 // pendingReplies holds each thread's last reply, if that had cacheable entries or a new inode.
@@ -89,7 +88,7 @@ func (s *Tracker) trackEntries(ctx *Request, dir proto.InodeID) *reply {
 	if len(p.byThread) >= maxPendingReplies/2 && p.sweeping.CompareAndSwap(false, true) {
 		go s.sweepReplies()
 	}
-	if len(p.byThread) >= maxPendingReplies {
+	if len(p.byThread) >= maxPendingReplies || s.nodes.hasAlias(dir) { // under p.mu, or uncache could miss r
 		return nil
 	}
 	r := &reply{thread: ctx.Thread, request: ctx.Number, dir: dir, at: s.now()}

@@ -3,12 +3,13 @@ package coherence
 import (
 	"context"
 	"errors"
+	"maps"
+	"slices"
 	"time"
 
 	"github.com/hanwen/go-fuse/v2/fuse"
 	"golang.org/x/sys/unix"
 
-	"github.com/distrifs/distrifs/fusefs/internal/backend"
 	"github.com/distrifs/distrifs/internal/succession"
 	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/proto"
@@ -34,10 +35,11 @@ func (s *Tracker) Keep(store *succession.Store, from *succession.Handover) {
 	s.bases.Keep(store.Bases)
 	for r, id := range t.records.All() {
 		n := &nodeState{record: r, inherited: true, oldPages: true, ownerMoved: true}
+		t.addAlias(id)
 		if t.nodes[id] = n; from != nil {
 			n.lookups = t.records.Get(r, succession.NodeLookups)
 			if d, ok := from.Dentries[id]; ok {
-				n.dentry = inheritDentry(d)
+				s.inheritDentry(id, d)
 			}
 		}
 	}
@@ -52,14 +54,17 @@ func (s *Tracker) Keep(store *succession.Store, from *succession.Handover) {
 // The kernel keeps its expired dentries through a restart, so they can still be in the way of a move.
 
 func (d *lastDentry) handOver() succession.Dentry {
-	return succession.Dentry{Dir: uint64(d.at.Dir), Name: d.at.Name, FormerDir: uint64(d.former.Dir), FormerName: d.former.Name, Retries: d.retries}
+	to := succession.Dentry{Dir: d.at.Dir, Name: d.at.Name}
+	if d.unsure {
+		to.FormerDir, to.FormerName = d.former.Dir, d.former.Name
+	}
+	return to
 }
 
-func inheritDentry(d succession.Dentry) *lastDentry {
-	return &lastDentry{
-		at:     backend.Entry{Dir: proto.InodeID(d.Dir), Name: d.Name},
-		former: backend.Entry{Dir: proto.InodeID(d.FormerDir), Name: d.FormerName}, retries: d.Retries,
-	}
+func (s *Tracker) inheritDentry(node uint64, from succession.Dentry) {
+	s.nodes.moveDentry(node, Place{s.Node(proto.InodeID(from.Dir)), from.Name})
+	d := s.nodes.nodes[node].dentry
+	d.former, d.unsure = Place{s.Node(proto.InodeID(from.FormerDir)), from.FormerName}, from.FormerDir != 0
 }
 
 // A restart can fall between the two lookups of a rename; see samefile.go.
@@ -68,7 +73,7 @@ func inheritDentry(d succession.Dentry) *lastDentry {
 func (s *Tracker) appendSightings(list []succession.Sighting, id uint64, n *nodeState) []succession.Sighting {
 	for _, seen := range n.names {
 		if s.mayMatter(seen) {
-			list = append(list, succession.Sighting{Node: id, Dir: uint64(seen.at.Dir), Name: seen.at.Name})
+			list = append(list, succession.Sighting{Node: id, Dir: seen.at.Dir, Name: seen.at.Name})
 		}
 	}
 	return list
@@ -76,15 +81,15 @@ func (s *Tracker) appendSightings(list []succession.Sighting, id uint64, n *node
 
 // inheritSighting counts it for all threads, until the directory's lock is free. nodeTable.mu is held.
 func (s *Tracker) inheritSighting(seen succession.Sighting) {
-	at := backend.Entry{Dir: proto.InodeID(seen.Dir), Name: seen.Name}
-	n, dir := s.nodes.nodes[seen.Node], s.nodes.nodes[s.Node(at.Dir)]
+	at := Place{s.Node(proto.InodeID(seen.Dir)), seen.Name}
+	n, dir := s.nodes.nodes[seen.Node], s.nodes.nodes[at.Dir]
 	if n == nil || dir == nil {
 		return
 	}
 	now := s.nodes.clock.Add(1)
 	n.names = append(n.names, sighting{at: at, given: now, lookedUp: now, thread: severalThreads})
 	dir.dirOf().sightedAt, dir.dirOf().lastName = now, at.Name
-	s.sweep(s.Node(at.Dir), dir.dir)
+	s.sweep(at.Dir, dir.dir)
 }
 
 // InheritHandle is Open for a handle that a predecessor opened with these FOPEN flags.
@@ -112,6 +117,7 @@ func (s *Tracker) InheritFiles(from *succession.Handover) (invalidate func(conte
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if from != nil {
+		sighted = slices.Collect(maps.Keys(from.Dentries))
 		for _, seen := range from.Sightings {
 			s.inheritSighting(seen)
 			sighted = append(sighted, seen.Node)

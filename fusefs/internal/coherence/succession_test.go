@@ -7,19 +7,9 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/distrifs/distrifs/fusefs/internal/backend"
 	"github.com/distrifs/distrifs/internal/succession"
 	"github.com/distrifs/distrifs/proto"
 )
-
-func TestSuccessorKnowsTheFormerDentryOfADirectory(t *testing.T) {
-	from, to := backend.Entry{Dir: 2, Name: "a"}, backend.Entry{Dir: 3, Name: "b"}
-	d := inheritDentry((&lastDentry{at: from}).handOver())
-	d.found(to)
-	if former := inheritDentry(d.handOver()).found(to).former; former != from {
-		t.Errorf("the kernel's retry finds %v in the way, want %v", former, from)
-	}
-}
 
 // A notification cancels the GETATTR of a SEEK_END that has waited for the successor.
 func TestSuccessorNotifiesOnlyFilesWithPages(t *testing.T) {

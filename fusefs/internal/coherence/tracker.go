@@ -33,6 +33,7 @@ type Threads interface {
 	Activity(thread uint32) procfs.Activity
 	InRead(thread, inode uint32) procfs.Answer
 	InRename(thread uint32) procfs.Answer
+	InRestartableLookup(thread uint32) procfs.Answer
 }
 
 // Leases decides what the kernel may cache; see client.Client.
@@ -42,6 +43,7 @@ type Leases interface {
 	AttrTTL(attr *client.Attr) time.Duration
 	EntryTTL(dir proto.InodeID, name string, ino proto.InodeID) time.Duration
 	EntriesApplied(dir proto.InodeID, names []string)
+	DropEntries(dir proto.InodeID)
 	LeasePages(ctx context.Context, ino proto.InodeID) (_ client.LeaseGeneration, recovered func(context.Context) error, _ error)
 	KeepsPages(ino proto.InodeID) bool
 	OwnsPages(ino proto.InodeID, lease client.LeaseGeneration) bool
@@ -97,7 +99,6 @@ type Tracker struct {
 	nodes       nodeTable
 	pending     pendingReplies
 	bases       mapped.Table
-	renames     renames
 	notifier    *notifier
 	appendPins  sync.Map // node to *appendPin
 	strictAtime atomic.Bool
@@ -136,10 +137,13 @@ func (s *Tracker) Inode(node uint64) proto.InodeID {
 	if node == fuse.FUSE_ROOT_ID {
 		return s.root
 	}
+	if isAlias(node) {
+		return aliasedInode(node)
+	}
 	return proto.InodeID(node)
 }
 
-// Node is the inverse of Inode. Inode 1 cannot be reached from a mounted subdirectory.
+// Node returns an inode's own node, which is no alias. Inode 1 cannot be reached from a mounted subdirectory.
 func (s *Tracker) Node(ino proto.InodeID) uint64 {
 	if ino == s.root {
 		return fuse.FUSE_ROOT_ID
@@ -153,13 +157,11 @@ type Request struct {
 	Number uint64
 	Thread uint32 // 0: the caller is outside the mount's PID namespace
 
-	// Behind is set for a GETATTR that sees through a decoy to this inode; see decoys.go.
-	Behind proto.InodeID
-
 	// Defer, if set, allows a write-back to be answered before it takes effect; see deferred.go. It is
 	// called before such a reply, and done when the data has been written or has failed.
 	Defer func() (done func())
 
+	node     uint64
 	began    uint64 // nodeTable.clock
 	leased   bool   // a recall waits for its attributes
 	leasedAt uint64 // the clock when those were asked for
@@ -167,12 +169,16 @@ type Request struct {
 	newName  bool   // a lookup that would have got a decoy in a rename; see samefile.go
 	finish   func() // may be nil
 
+	// Of a reply with a directory; see moved.go.
+	given uint64 // its node, whose lookup is counted
+	known bool
+
 	nodes    *nodeTable
-	changing []*dirState   // directories whose locks its caller holds
-	held     *heldDentries // of a rename
+	changing []*dirState      // directories whose locks its caller holds
+	held     map[Place]uint64 // by a rename; see Tracker.heldAt
 }
 
-const opGetAttr, opRead, opGetXattr = 3, 15, 22
+const opRead, opGetXattr = 15, 22
 
 // Begin starts a request.
 func (s *Tracker) Begin(ctx context.Context, header *fuse.InHeader) Request {
@@ -180,13 +186,9 @@ func (s *Tracker) Begin(ctx context.Context, header *fuse.InHeader) Request {
 	if header.Opcode != opRead && header.Opcode != opGetXattr {
 		s.movedOn(header.Pid)
 	}
-	r := Request{Context: ctx, Number: header.Unique, Thread: header.Pid, began: s.nodes.clock.Load(), nodes: &s.nodes}
+	r := Request{Context: ctx, Number: header.Unique, Thread: header.Pid, node: header.NodeId, began: s.nodes.clock.Load(), nodes: &s.nodes}
 	if d, ok := s.decoys.get(header.NodeId); ok && header.Opcode != opGetXattr {
-		if inRename := s.threads.InRename(r.Thread) == procfs.Yes; inRename && header.Opcode == opGetAttr {
-			r.Behind = d.inode
-		} else {
-			s.prepareRestart(r, d, header.Opcode, inRename)
-		}
+		s.prepareRestart(r, d)
 	}
 	if locksDirectory(header.Opcode) {
 		s.beginChange(&r, header.NodeId)
