@@ -14,6 +14,7 @@
 //
 //   - link resolves its source, and any call its parent directory, before the call takes effect.
 //   - A rename that fails because of its target may have looked up its source earlier.
+//   - On the local filesystem alone, a call may fail with ENOENT just before a removal takes effect.
 //   - A read is atomic only byte by byte.
 //   - A mapped store takes effect between the store and the return of msync or unlock.
 //   - A mount may see its own buffered write or mapped store before that takes effect.
@@ -24,6 +25,4 @@
 //
 //   - After another mount's truncation, SEEK_END may give a size that the kernel has kept, and a read
 //     may end early (kernelsize_test.go).
-//   - A call may fail with ESTALE during a cross-directory rename on its mount.
-//   - A call may fail with ENOENT just before a removal on its mount takes effect.
 package linearizable

@@ -20,8 +20,6 @@ type excuse struct {
 var (
 	largeSeekEnd    = &excuse{what: "SEEK_END calls gave an outdated size", percent: 3}
 	interruptedRead = &excuse{what: "reads were interrupted by a truncation", percent: 2}
-	staleName       = &excuse{what: "calls on names failed with ESTALE", percent: 1}
-	earlyNoEntry    = &excuse{what: "rounds had ENOENT before the removal took effect", percent: 10}
 )
 
 // excusedAnyway keeps a short run from failing by chance.
@@ -40,7 +38,7 @@ func (e *excuse) check() error {
 
 // reportExcuses prints the counts, and fails if a share is too large.
 func reportExcuses() (err error) {
-	for _, e := range []*excuse{largeSeekEnd, interruptedRead, staleName, earlyNoEntry} {
+	for _, e := range []*excuse{largeSeekEnd, interruptedRead} {
 		if e.checked.Load() > 0 {
 			fmt.Println("excused:", e)
 		}

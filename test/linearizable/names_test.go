@@ -6,7 +6,6 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"testing"
 
 	"github.com/anishathalye/porcupine"
 	"golang.org/x/sys/unix"
@@ -38,9 +37,7 @@ func names(mix []verb) func(*round) error {
 			if !quiescent {
 				c.links = 0 // stat reads the count after its lookup
 			}
-			staleName.checked.Add(1)
-			mayBeStale := !quiescent && !r.local && slices.Contains(mix, mkdir) // see dropStale
-			if err != nil && (!errors.As(err, &c.errno) || !slices.Contains(nameErrors, c.errno) && (c.errno != unix.ESTALE || !mayBeStale)) {
+			if err != nil && (!errors.As(err, &c.errno) || !slices.Contains(nameErrors, c.errno)) {
 				return c, fmt.Errorf("%v: %w", c, err)
 			}
 			histories[t.id] = append(histories[t.id], t.record(began, c))
@@ -67,64 +64,17 @@ func names(mix []verb) func(*round) error {
 				}
 			}
 		}
-		all := slices.Concat(histories...)
-		history, err := dropStale(all)
-		if err != nil {
-			return err
+		history := slices.Concat(histories...)
+		if err = checkNames(history); err != nil && r.local {
+			return checkNames(dropEarlyNoEntry(history))
 		}
-		staleName.excused.Add(int64(len(all) - len(history)))
-		earlyNoEntry.checked.Add(1)
-		if checkNames(history) == nil {
-			return nil
-		}
-		earlyNoEntry.excused.Add(1)
-		return checkNames(r.dropEarlyNoEntry(history))
+		return err
 	}
 }
 
-// dropStale leaves out the calls that failed with ESTALE, which must therefore have had no effect.
-// The kernel fails so if it finds a directory that another mount has moved, while a cross-directory
-// rename on its own mount keeps it from moving the dentry (__d_unalias). Any other ESTALE is an error.
-func dropStale(calls []porcupine.Operation) (rest []porcupine.Operation, _ error) {
-	for _, op := range calls {
-		if op.Input.(nameCall).errno != unix.ESTALE {
-			rest = append(rest, op)
-			continue
-		}
-		var movedElsewhere, renamingHere bool
-		for _, other := range calls {
-			c := other.Input.(nameCall)
-			if !c.verb.isRename() || filepath.Dir(paths[c.path]) == filepath.Dir(paths[c.to]) {
-				continue
-			}
-			if other.ClientId%mounts == op.ClientId%mounts {
-				renamingHere = renamingHere || overlap(op, other)
-			} else {
-				movedElsewhere = movedElsewhere || c.errno == 0 && other.Call <= op.Return
-			}
-		}
-		if !movedElsewhere || !renamingHere {
-			return nil, fmt.Errorf("mount %d thread %d: %v (after a move on another mount: %v; during one on this mount: %v)%s",
-				op.ClientId%mounts, op.ClientId, op.Input, movedElsewhere, renamingHere, callsUntil(calls, op.Return))
-		}
-	}
-	return rest, nil
-}
-
-// callsUntil lists the calls that had begun by some time, each on a new line.
-func callsUntil(calls []porcupine.Operation, end int64) (text string) {
-	for _, op := range calls {
-		if op.Call <= end {
-			text += fmt.Sprintf("\n%d to %d: mount %d thread %d: %v", op.Call, op.Return, op.ClientId%mounts, op.ClientId, op.Input)
-		}
-	}
-	return text
-}
-
-// dropEarlyNoEntry leaves out the calls whose ENOENT may precede a stat that still finds the name.
-// vfs_unlink and vfs_rmdir mark an inode as removed before they drop its dentry, and other calls
-// in the same kernel can see that.
-func (r *round) dropEarlyNoEntry(calls []porcupine.Operation) []porcupine.Operation {
+// dropEarlyNoEntry leaves out the calls whose ENOENT may precede a stat that still finds the name on a
+// local filesystem. vfs_unlink and vfs_rmdir mark an inode as removed before they drop its dentry.
+func dropEarlyNoEntry(calls []porcupine.Operation) []porcupine.Operation {
 	return slices.DeleteFunc(slices.Clone(calls), func(op porcupine.Operation) bool {
 		failed, removal := op.Input.(nameCall), rmdir
 		if failed.verb == link {
@@ -132,31 +82,9 @@ func (r *round) dropEarlyNoEntry(calls []porcupine.Operation) []porcupine.Operat
 		}
 		return failed.hasTwoSteps() && failed.errno == unix.ENOENT && slices.ContainsFunc(calls, func(other porcupine.Operation) bool {
 			c := other.Input.(nameCall)
-			return c.verb == removal && c.errno == 0 && overlap(op, other) && r.kernel(c.thread%mounts) == r.kernel(failed.thread%mounts)
+			return c.verb == removal && c.errno == 0 && overlap(op, other)
 		})
 	})
-}
-
-func TestOnlyARenameOnTheSameMountExcusesESTALE(t *testing.T) {
-	op := func(thread int, from, to int64, c nameCall) porcupine.Operation {
-		return porcupine.Operation{ClientId: thread, Call: from, Return: to, Input: c}
-	}
-	across, within := nameCall{verb: rename, to: 2}, nameCall{verb: rename, to: 1}
-	moved, stale := op(1, 1, 2, across), op(0, 5, 6, nameCall{verb: stat, errno: unix.ESTALE})
-	for name, test := range map[string]struct {
-		others  []porcupine.Operation
-		excused bool
-	}{
-		"the kernel's race":          {[]porcupine.Operation{moved, op(mounts, 4, 7, across)}, true},
-		"nothing was moved":          {[]porcupine.Operation{op(mounts, 4, 7, across)}, false},
-		"an earlier rename":          {[]porcupine.Operation{moved, op(mounts, 3, 4, across)}, false},
-		"a rename on another mount":  {[]porcupine.Operation{moved, op(2, 4, 7, across)}, false},
-		"a rename within its parent": {[]porcupine.Operation{moved, op(mounts, 4, 7, within)}, false},
-	} {
-		if _, err := dropStale(append(test.others, stale)); (err == nil) != test.excused {
-			t.Errorf("%s: want excused %v, got %v", name, test.excused, err)
-		}
-	}
 }
 
 // nameErrors are the errors that the model can predict.
