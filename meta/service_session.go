@@ -271,7 +271,7 @@ func (s *sessionService) replace(who *access.Caller, client *session.Session, pr
 		s.sessions.InheritPushes(client, dead)
 	}
 	s.sessions.RestoreOpens(client, hello)
-	s.locks.NoteWriteBack(client, hello)
+	s.leases.NoteWriteBack(client, hello)
 	if stated > 0 && len(predecessors) > 0 {
 		if keptLocks = len(hello.Locks) == stated && s.locks.Inherit(client, predecessors, hello.Locks); keptLocks {
 			err = s.footprints.OpenSession(client)
@@ -324,7 +324,7 @@ func (s *sessionService) resume(who *access.Caller, hello *pb.Hello) (*session.S
 	if s.sessions.IsAbsent(client) {
 		s.restoreWriter(client)
 	}
-	s.locks.NoteWriteBack(client, hello)
+	s.leases.NoteWriteBack(client, hello)
 	if lost := s.locks.Restore(client, hello.Locks); lost > 0 {
 		s.cfg.Logger.WarnContext(event.Says("{client} has lost {locks} of the locks of session {session}"),
 			"a client reclaimed locks that cannot be granted",

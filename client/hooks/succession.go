@@ -166,7 +166,7 @@ func (s *Succession) Inherit(from *succession.Handover) error {
 	return c.Sessions.Continue(w, s.store.FirstNumber())
 }
 
-// WritingBack makes other clients wait for locks on the files that are locked or open for writing
+// WritingBack makes other clients wait to lock or change the files that are locked or open for writing
 // here, until done is called. It precedes Resume.
 func (s *Succession) WritingBack() (done func()) { return s.c.Sessions.WritingBack() }
 

@@ -560,7 +560,7 @@ type Hello struct {
 	// All processes that replace one session use the same Opening.nonce.
 	Replaces uint64 `protobuf:"varint,51,opt,name=replaces,proto3" json:"replaces,omitempty"`
 	// The client is still writing back what was stored to mappings under its predecessor. Until a
-	// Hello without this flag, other sessions wait for locks on the files that it has locked or open for writing.
+	// Hello without this flag, other sessions wait to lock or change the files that it has locked or open for writing.
 	WritingBack  bool `protobuf:"varint,52,opt,name=writing_back,json=writingBack,proto3" json:"writing_back,omitempty"`
 	ReportsLocks bool `protobuf:"varint,220,opt,name=reports_locks,json=reportsLocks,proto3" json:"reports_locks,omitempty"` // it answers a LockQuery
 	DiskCache    bool `protobuf:"varint,230,opt,name=disk_cache,json=diskCache,proto3" json:"disk_cache,omitempty"`          // it wants Grants.cache_epoch

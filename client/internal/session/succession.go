@@ -34,7 +34,7 @@ func (m *Manager) Replace(w *pb.Welcome, pending Pending, nonce, attempt uint64)
 	return nil
 }
 
-// WritingBack has other clients wait for locks on the files that this one has locked or open for
+// WritingBack has other clients wait to lock or change the files that this one has locked or open for
 // writing, until done is called.
 func (m *Manager) WritingBack() (done func()) {
 	m.writingBack = true

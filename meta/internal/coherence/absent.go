@@ -81,12 +81,16 @@ func (l *Leases) absentConflict(id proto.SessionID, ino proto.InodeID, want leas
 	return !l.leasesKnown(id, ino) && l.cfg.Sessions.AbsentMayHold(conflicting(want), ino)
 }
 
-// awaitsAbsent reports whether the request must wait for an absent session. It then leaves the
-// queues, so that requests for its other inodes do not wait behind it.
+// awaitsAbsent reports whether the request must wait for an absent session, or for a mount's
+// write-back (writingback.go). It then leaves the queues, so that requests for its other inodes do not
+// wait behind it.
 func (c *Claim) awaitsAbsent(t *leases.Table, want leases.Want) bool {
 	l, id := c.leases, c.call.SessionID()
 	c.absent, c.restated = nil, nil
 	for _, ino := range c.covered() {
+		if over := l.awaitedWriteBack(id, ino); over != nil && want >= leases.Write {
+			c.absent = over
+		}
 		if l.leasesKnown(id, ino) || c.DataPath && t.HoldsRanges(id, ino) {
 			continue
 		}

@@ -401,7 +401,7 @@ func (c *Claim) grant(t *leases.Table) {
 	mode := func(ino proto.InodeID, exclusive bool) leases.Mode {
 		if exclusive && !c.paused(ino) && !c.LockedOut(c.st, ino) && (c.OpensForWriting || sessions.IsOpenOnlyBy(c.call.Session, ino)) &&
 			c.call.Peer.MayWrite(c.st, ino) && !c.MustAsk(c.st, ino) && !c.leases.absentConflict(id, ino, leases.Own) &&
-			flagsAllowWriter(c.st, ino) {
+			flagsAllowWriter(c.st, ino) && c.leases.awaitedWriteBack(id, ino) == nil {
 			return leases.Exclusive
 		}
 		return leases.Shared

@@ -105,6 +105,37 @@ func (f *fixture) blocked(fn func() error) <-chan error {
 	return done
 }
 
+func TestWritersWaitForTheWriteBackOfASuccessor(t *testing.T) { // G3
+	for name, end := range map[string]func(*peer){
+		"it is done":       func(a *peer) { a.leases.NoteWriteBack(a.session, &pb.Hello{}) },
+		"its session ends": func(a *peer) { a.leases.EndSession(a.session) },
+		"it is stuck":      func(*peer) { time.Sleep(RecallTimeout) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			withFixture(t, func(f *fixture) {
+				a, b := f.connect(), f.connect()
+				a.own()
+				write := b.claim()
+				defer write.Release()
+				done := f.blocked(func() error { return write.Acquire(f.t.Context(), true, write.Exists(f.file)) })
+				f.leases.NoteWriteBack(a.session, &pb.Hello{WritingBack: true, Open: []*pb.OpenCount{{Inode: uint64(f.file), Use: pb.OpenUse_USE_WRITE}}})
+				a.answer(leases.None)
+				if synctest.Wait(); len(done) > 0 {
+					t.Fatal("the writer goes first")
+				}
+				own := a.claim()
+				if err := own.AdmitWrite(f.t.Context(), own.Exists(f.file)); err != nil {
+					t.Fatal(err)
+				}
+				own.Release()
+				if end(a); <-done != nil {
+					t.Error("the writer fails")
+				}
+			})
+		})
+	}
+}
+
 func TestReadDowngradesAndWriteRevokes(t *testing.T) {
 	withFixture(t, func(f *fixture) {
 		a, b := f.connect(), f.connect()

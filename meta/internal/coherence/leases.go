@@ -76,11 +76,12 @@ type Leases struct {
 
 	awaitingAbsent atomic.Int32 // requests that wait outside the table
 
-	mu         sync.Mutex // protects the fields below
-	table      *leases.Table
-	contention contention
-	waiting    map[proto.SessionID]waitRecord
-	changers   map[proto.InodeID]*Claim // the last claim that had to wait to change it (changers.go)
+	mu          sync.Mutex // protects the fields below
+	table       *leases.Table
+	contention  contention
+	waiting     map[proto.SessionID]waitRecord
+	changers    map[proto.InodeID]*Claim // the last claim that had to wait to change it (changers.go)
+	writingBack map[proto.SessionID]writeBack
 	// orphans were not open in the reaper's last round. They are leased only to sessions that have
 	// them open; otherwise repeated lookups could keep one alive forever.
 	orphans map[proto.InodeID]bool
@@ -100,6 +101,7 @@ func NewLeases(cfg LeaseConfig) *Leases {
 		table: leases.New(limits, cfg.Sessions.Now), contention: newContention(cfg.Sessions.Now),
 		changers: map[proto.InodeID]*Claim{}, waiting: map[proto.SessionID]waitRecord{},
 		restated: map[proto.InodeID]bool{}, watched: map[proto.InodeID]chan struct{}{},
+		writingBack: map[proto.SessionID]writeBack{},
 	}
 	l.mutations.current.Store(new(atomic.Int64))
 	l.CheckGrace()
@@ -157,6 +159,7 @@ func (l *Leases) EndSession(s *session.Session) {
 	l.update(func(t *leases.Table) {
 		t.End(s.ID)
 		delete(l.waiting, s.ID)
+		l.endWriteBack(s.ID)
 	})
 }
 

@@ -35,8 +35,6 @@ type Locks struct {
 
 	mu    sync.Mutex // protects the fields below
 	table *locks.Table
-	// writingBack has the files of each session whose Hello said writing_back.
-	writingBack map[proto.SessionID]map[proto.InodeID]bool
 	// lastAbsent is the last session that ended without stating which locks it held.
 	lastAbsent proto.SessionID
 	// handedOver has the files whose locks one session had alone in this term. No session that was lost
@@ -47,7 +45,6 @@ type Locks struct {
 // NewLocks returns an empty table, in its grace period if any session is absent.
 func NewLocks(leases *Leases) *Locks {
 	l := &Locks{leases: leases, sessions: leases.cfg.Sessions, table: locks.New(lockLimits)}
-	l.writingBack = map[proto.SessionID]map[proto.InodeID]bool{}
 	l.handedOver, _ = simplelru.NewLRU[proto.InodeID, struct{}](maxHandedOver, nil) // the size is valid
 	l.CheckGrace()
 	return l
@@ -79,7 +76,7 @@ func (l *Locks) EndSession(s *session.Session) {
 	unknown := l.sessions.IsAbsent(s)
 	l.update(func(t *locks.Table) {
 		t.EndSession(s.ID)
-		if delete(l.writingBack, s.ID); unknown {
+		if unknown {
 			l.lastAbsent = s.ID
 		}
 	})
@@ -107,34 +104,6 @@ func (l *Locks) Inherit(heir *session.Session, predecessors []*session.Session, 
 		return proto.OK
 	})
 	return ok
-}
-
-// NoteWriteBack follows each Hello, and starts or ends what its flag writing_back asks for.
-func (l *Locks) NoteWriteBack(s *session.Session, hello *pb.Hello) {
-	l.updateFor(s, func(*locks.Table) proto.Kind {
-		if delete(l.writingBack, s.ID); hello.WritingBack {
-			l.writingBack[s.ID] = map[proto.InodeID]bool{}
-			for _, lock := range hello.Locks {
-				l.writingBack[s.ID][proto.InodeID(lock.GetInode())] = true
-			}
-			for _, open := range hello.Open {
-				if open.GetUse() == pb.OpenUse_USE_WRITE {
-					l.writingBack[s.ID][proto.InodeID(open.Inode)] = true
-				}
-			}
-		}
-		return proto.OK
-	})
-}
-
-// awaitsWriteBack reports whether a session must wait for another one's mapped pages. It needs mu.
-func (l *Locks) awaitsWriteBack(asker proto.SessionID, ino proto.InodeID) bool {
-	for id, files := range l.writingBack {
-		if id != asker && files[ino] {
-			return true
-		}
-	}
-	return false
 }
 
 // Peers describes the other holders of a file's locks to a session. It is nil if there is no news.
@@ -231,9 +200,7 @@ func (l *Locks) Delegable(c *Claim, ino proto.InodeID) (ok bool) {
 	l.leases.cfg.Store.Read(func(st *state.State) { // the expiry of a lock's holder is logged before its release
 		ok = l.Unused(ino) && !c.MustAsk(st, ino)
 	})
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return ok && !l.awaitsWriteBack(c.call.SessionID(), ino)
+	return ok && !l.leases.lockAwaitsWriteBack(c.call.SessionID(), ino)
 }
 
 // Set takes, queues for or releases a lock, or delegates the file's locks to the caller. The
@@ -297,7 +264,7 @@ func (l *Locks) withAllLocks(ctx context.Context, c *Claim, ino proto.InodeID, f
 				return
 			}
 			kind = l.updateFor(s, func(t *locks.Table) proto.Kind {
-				if l.awaitsWriteBack(s.ID, ino) {
+				if l.leases.lockAwaitsWriteBack(s.ID, ino) {
 					return proto.Unavailable
 				}
 				self, other := l.leases.exclusiveHolder(s.ID, ino)
