@@ -160,7 +160,8 @@ func (f *File) WriteMappedAt(ctx context.Context, p []byte, off int64) (int, err
 }
 
 // MergeMappedAt is WriteMappedAt for data that depends on the file's contents. merge returns it; it
-// runs under the exclusive lease, may read the file, and runs again if that lease is lost.
+// runs under the exclusive lease, may read the file, and runs again if that lease is lost. It returns
+// when the data would survive the loss of this client.
 func (f *File) MergeMappedAt(ctx context.Context, off int64, merge func(LeaseGeneration) ([]byte, error)) error {
 	return f.named(f.h.MergeMapped(ctx, off, merge))
 }

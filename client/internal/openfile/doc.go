@@ -41,12 +41,13 @@
 //
 //	a pin of the inode's lease  no token is held while waiting for a lease
 //	Inode.writing               one modification; of two inodes, the lower ID first
+//	Inode.awaiting              one write-back of a mapping that waits for the chunkservers
 //	Inode.committing            one commit, sync, or change of size or time
 //	Table.mu                    which inodes are open
 //	Inode.mu                    all other state of an inode, its streams and its handles
 //	the locks of the packages in Config
 //
-// The two tokens are held across RPCs; the mutexes never are. Streams share Inode.mu because size,
+// The tokens are held across RPCs; the mutexes never are. Streams share Inode.mu because size,
 // commit and session recovery each need one consistent view of attributes and dirty data.
 //
 // # Blocking

@@ -136,7 +136,10 @@ func (r *Recovery) Refuse(refused map[proto.InodeID]error) {
 		if err := refused[i.id]; err != nil && r.Claims[i.id] != nil {
 			i.mu.Lock()
 			i.discardWrites()
-			i.loseChanges(err)
+			i.forgetChanges()
+			if i.refusals++; i.awaitedSeq == 0 || i.awaitedSeq != i.mtimeSeq {
+				i.fail(err)
+			}
 			i.mu.Unlock()
 		}
 	}
@@ -185,16 +188,16 @@ func (t *Table) Fail(id proto.InodeID, err error) (open bool) {
 	t.cfg.Chunks.SetChange(id, 0)
 	t.update(id, func(i *Inode) {
 		open = true
-		i.loseChanges(err)
+		i.forgetChanges()
+		i.fail(err)
 	})
 	return open
 }
 
-// loseChanges fails the handles, and lets the master's next attributes win. The cached ones include
-// lost changes, so their change counter may equal or exceed the true one. i.mu is held.
-func (i *Inode) loseChanges(err error) {
+// forgetChanges lets the master's next attributes win. The cached ones include lost changes, so their
+// change counter may equal or exceed the true one. i.mu is held.
+func (i *Inode) forgetChanges() {
 	i.attr.Change = 0
 	i.content++
 	i.Chunks.SetChange(i.id, 0)
-	i.fail(err)
 }

@@ -139,7 +139,11 @@ func (h *Handle) Drain(ctx context.Context) error { return h.ino.drain(ctx, fals
 func (i *Inode) drain(ctx context.Context, sync bool) error {
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	last := i.sealAll(sync, true)
+	return i.awaitAcknowledged(ctx, i.sealAll(sync, true))
+}
+
+// awaitAcknowledged waits for the extents up to a sequence number. i.mu is held, and released meanwhile.
+func (i *Inode) awaitAcknowledged(ctx context.Context, last uint64) error {
 	return i.wait(ctx, "flush", func() bool {
 		return !i.anyStream(func(st *stream) bool { return !st.isPast(last) })
 	})

@@ -154,6 +154,14 @@ func (h *Handle) FlushData(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	interrupted = i.commitUnlessInPlace(ctx)
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	return cmp.Or(h.takeError(), interrupted)
+}
+
+// commitUnlessInPlace follows drain, and makes the data part of the file.
+func (i *Inode) commitUnlessInPlace(ctx context.Context) error {
 	if err := i.committing.acquire(ctx, "flush"); err != nil {
 		return err
 	}
@@ -164,7 +172,7 @@ func (h *Handle) FlushData(ctx context.Context) error {
 	if state.InPlace() { // perhaps only thanks to a commit that is still queued
 		return i.Queue.AwaitReceived(ctx, i.id, last)
 	}
-	return h.finish(ctx, commit.Flush)
+	return i.flushFully(ctx, commit.Flush)
 }
 
 // Sync is Flush, and puts data and metadata on stable storage.

@@ -29,7 +29,7 @@ type Inode struct {
 	chunkSize int64
 	refs      int // Table.mu
 
-	writing, committing token
+	writing, awaiting, committing token
 
 	// Guarded by the writing token.
 	reflinkRefusedAt time.Time // when the master last refused one
@@ -97,6 +97,8 @@ type Inode struct {
 
 	// Session expiry.
 	discards   uint64    // how often one discarded uncommitted data
+	refusals   uint64    // how often the master refused a claim
+	awaitedSeq uint64    // equals mtimeSeq if all that is dirty is from MergeMapped, so that a refusal loses nothing
 	sentMtime  int64     // of the last Commit RPC that carried a write, in Unix nanoseconds
 	reclaiming int       // recoveries that have yet to commit; modifications wait
 	fenced     []*Handle // that lost a lock
@@ -118,7 +120,7 @@ type growth struct {
 func newInode(t *Table, id proto.InodeID) *Inode {
 	return &Inode{
 		Config: &t.cfg, table: t, id: id, chunkSize: t.cfg.Session.ChunkSize(),
-		writing: newToken(), committing: newToken(),
+		writing: newToken(), awaiting: newToken(), committing: newToken(),
 		handles: map[*Handle]struct{}{}, streams: map[uint64]*stream{},
 		prefetched: t.prefetched.Take(id, t.cfg.Cache.StableGeneration), retention: t.takeCopy(id),
 	}

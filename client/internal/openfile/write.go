@@ -29,6 +29,8 @@ type Write struct {
 	Mapped bool // write-back of a mapping, which a recall may be waiting for
 	Pinned bool // the caller has pinned the lease
 
+	awaited bool // by MergeMapped
+
 	// Placed, if set, gets the offset before the data becomes visible. It must not block.
 	Placed func(off int64)
 	// Piece, if set, is the memory of Data, for which FillsPiece holds. It is not copied, and
@@ -119,6 +121,9 @@ func (h *Handle) buffer(ctx context.Context, w Write, pin fstypes.Pin) (n int, e
 	if pin.Held && invariant.Enabled() {
 		i.checkLeased(ctx)
 	}
+	if w.awaited {
+		defer i.noteAwaited()()
+	}
 	off, err := h.place(ctx, w, pin)
 	if err != nil {
 		return 0, err
@@ -144,6 +149,20 @@ func (h *Handle) buffer(ctx context.Context, w Write, pin fstypes.Pin) (n int, e
 		i.sealAll(false, true)
 	}
 	return n, nil
+}
+
+// noteAwaited brackets a write of MergeMapped, and maintains awaitedSeq. The writing token is held.
+func (i *Inode) noteAwaited() (end func()) {
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	only := i.awaitedSeq == i.mtimeSeq || !i.isDirty()
+	return func() {
+		i.mu.Lock()
+		defer i.mu.Unlock()
+		if only {
+			i.awaitedSeq = i.mtimeSeq
+		}
+	}
 }
 
 // payAndBuffer writes nothing unless the quotas have room for all of it. The writing token is held.
@@ -180,7 +199,7 @@ func (h *Handle) place(ctx context.Context, w Write, pin fstypes.Pin) (off int64
 		}
 	}
 	i.mu.Lock()
-	if err = i.lost; err == nil {
+	if err = i.lost; err == nil && (!w.awaited || len(h.locks.unreported) > 0) { // an older write's error must cost no stores
 		err = h.takeError()
 	}
 	size, streams := i.size(), len(i.streams)
@@ -432,11 +451,18 @@ func (h *Handle) PinLease(ctx context.Context) (release func(), err error) {
 
 // MergeMapped writes back mapped data that depends on the file's contents. merge returns it; it
 // runs under the exclusive lease, may read the file, and runs again if the lease is lost.
+//
+// It returns when the data would survive the loss of this client. Until then the caller still has the
+// stores, so data that is discarded with a session is merged and written again.
 func (h *Handle) MergeMapped(ctx context.Context, off int64, merge func(fstypes.LeaseGeneration) ([]byte, error)) error {
 	i := h.ino
-	err := h.CheckWritable("write")
-	for written := false; err == nil && !written; {
-		err = i.modify(ctx, h, true, func(ctx context.Context) error {
+	if err := h.CheckWritable("write"); err != nil {
+		return err
+	}
+	for {
+		var failures, refusals uint64
+		written := false
+		err := i.modify(ctx, h, true, func(ctx context.Context) error {
 			release, held, err := i.pin(ctx, true)
 			if err != nil {
 				return err
@@ -445,13 +471,59 @@ func (h *Handle) MergeMapped(ctx context.Context, off int64, merge func(fstypes.
 			lease := i.Cache.PageGeneration(i.id)
 			p, err := merge(lease)
 			if written = err == nil && (!held || lease != 0 && i.Cache.PageGeneration(i.id) == lease); written {
-				_, err = h.writePinned(ctx, Write{Data: p, Offset: off, Mapped: true}, fstypes.Pin{Held: held})
+				i.mu.Lock()
+				failures, refusals = i.failures, i.refusals
+				i.mu.Unlock()
+				_, err = h.writePinned(ctx, Write{Data: p, Offset: off, Mapped: true, awaited: true}, fstypes.Pin{Held: held})
 			}
 			return err
 		})
+		if err == nil && written {
+			err = i.saveMapped(ctx)
+		}
+		if err != nil {
+			return err
+		}
+		if !written {
+			continue
+		}
+		if again, err := h.outcomeSince(failures, refusals); err != nil {
+			return err
+		} else if !again {
+			return h.SyncAs(ctx, h.flags)
+		}
 	}
-	if err != nil {
+}
+
+// saveMapped is FlushData for write-backs. The kernel sends thousands at once, so they take turns at
+// waiting: each acknowledgement would wake them all.
+func (i *Inode) saveMapped(ctx context.Context) error {
+	i.mu.Lock()
+	last := i.sealAll(false, true)
+	i.mu.Unlock()
+	if err := i.awaiting.acquire(ctx, "write back"); err != nil {
 		return err
 	}
-	return h.SyncAs(ctx, h.flags)
+	defer i.awaiting.release()
+	i.mu.Lock()
+	err := i.awaitAcknowledged(ctx, last)
+	if i.mu.Unlock(); err != nil {
+		return err
+	}
+	return i.commitUnlessInPlace(ctx)
+}
+
+// outcomeSince tells whether the data that was buffered at these counts has failed, or must be written
+// again. The handle goes on owing the errors from before.
+func (h *Handle) outcomeSince(failures, refusals uint64) (again bool, err error) {
+	i := h.ino
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	if i.failures == failures || proto.KindOf(i.failure) == proto.SessionExpired {
+		return i.failures != failures || i.refusals != refusals, nil
+	}
+	if h.reported == failures {
+		h.reported = i.failures
+	}
+	return false, i.failure
 }
