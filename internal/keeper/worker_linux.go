@@ -99,11 +99,14 @@ func (w *Worker) TakeOver(ctx context.Context, prove func() error) (store *succe
 	case ended:
 		return nil, nil, ErrEnded
 	case handedOver:
-		handover, err := w.handover().Load()
+		handover, err := succession.LoadHandover(w.store())
 		if err != nil {
 			return nil, nil, err
 		}
 		from = &handover
+	}
+	if err := succession.Prepare(w.store(), from, zero); err != nil {
+		return nil, nil, err
 	}
 	w.handled = w.asked.Load()
 	w.paused.Store(0)
@@ -111,8 +114,11 @@ func (w *Worker) TakeOver(ctx context.Context, prove func() error) (store *succe
 	return succession.Open(w.store(), w.generation), from, nil
 }
 
-func (w *Worker) handover() *succession.Cell[succession.Handover] {
-	return succession.NewCell[succession.Handover](succession.HandoverMemory(w.store()))
+// zero frees shared memory, which then reads as zeros.
+func zero(memory []byte) {
+	if unix.Madvise(memory, unix.MADV_REMOVE) != nil {
+		clear(memory)
+	}
 }
 
 // Deposit gives the keeper a hold on the FUSE device of a new mount.
@@ -216,7 +222,7 @@ func (w *Worker) tryHandOver(ctx context.Context, handOver HandOver, unasked boo
 		cancel()
 	}()
 	return handOver(ctx, func(h *succession.Handover) error {
-		if err := w.handover().Store(*h); err != nil {
+		if err := succession.StoreHandover(w.store(), h); err != nil {
 			return err
 		}
 		if !wanted() {

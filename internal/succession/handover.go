@@ -56,6 +56,7 @@ type File struct {
 	Mode, UID, GID uint32
 	Mapped         bool
 	NoPages        bool // the kernel caches none
+	Failed         bool // a write-back, and no handle has reported that
 	Bases          Bases
 }
 

@@ -31,6 +31,10 @@ type Store struct {
 	Locks     *Table // locked ranges
 	Owners    *Table // who has requested locks through each handle
 	Bases     *Table // the clean contents of pages that a mapping may have changed
+
+	// These are valid after Prepare.
+	Sums     *Table // the checksums of further such pages
+	Deferred *Table // pages whose write-back was answered, but is not saved yet
 }
 
 // FirstNumber is above all handles and sequence numbers that earlier workers used.
@@ -198,6 +202,23 @@ const (
 	BaseBytes            // one page
 )
 
+// The words of a record in Sums, whose key is the node.
+const (
+	SumBlock  = 1 + iota // the index of the first page, divided by SumsPerBlock
+	SumOrder             // of two sums of a page, the one with the higher order counts
+	SumValues            // each is one of Bases.Hashes, above one of Bases.Sums
+
+	SumsPerBlock = 512
+)
+
+// The words of a record in Deferred, whose key is the node.
+const (
+	DeferredOrder  = 1 + iota // in which they must be written
+	DeferredOffset            // in the file
+	DeferredLength            // 0: a write-back has failed, and that is still to be reported
+	DeferredBytes             // at most one page
+)
+
 // The layout: each part's offset in MiB. A part ends where the next begins.
 const (
 	atKernel    = 0
@@ -215,6 +236,11 @@ const (
 	atBases     = 432
 	atHandover  = 512
 	atEnd       = 832
+
+	// The first half of the handover's cell; see Prepare.
+	atSums       = 513
+	atDeferred   = 663
+	atSecondHalf = 672
 
 	// Size is the size of the memory in bytes.
 	Size = atEnd << 20
@@ -240,6 +266,8 @@ func Open(memory []byte, generation uint64) *Store {
 		Locks:      table(atLocks, atOwners, lockWords),
 		Owners:     table(atOwners, atBases, ownerWords),
 		Bases:      table(atBases, atHandover, BaseBytes+os.Getpagesize()/wordSize),
+		Sums:       table(atSums, atDeferred, SumValues+SumsPerBlock),
+		Deferred:   table(atDeferred, atSecondHalf, DeferredBytes+os.Getpagesize()/wordSize),
 	}
 }
 
@@ -264,5 +292,41 @@ func NotifierTable(memory []byte) *Table {
 	return NewTable(part(memory, atNotifiers, atFailed), wordSize)
 }
 
-// HandoverMemory returns the memory of the cell with the Handover. It may be zeroed after use.
-func HandoverMemory(memory []byte) []byte { return part(memory, atHandover, atEnd) }
+func handoverCell(memory []byte) *Cell[Handover] {
+	return NewCell[Handover](part(memory, atHandover, atEnd))
+}
+
+// LoadHandover returns the value of StoreHandover.
+func LoadHandover(memory []byte) (Handover, error) { return handoverCell(memory).Load() }
+
+// StoreHandover writes a handover to the second half of its cell.
+func StoreHandover(memory []byte, h *Handover) error {
+	cell := handoverCell(memory)
+	wordAt(cell.memory, 0).Store(0)
+	return cell.Store(*h)
+}
+
+// HandoverMemory returns the memory that StoreHandover fills. It may be zeroed after use.
+func HandoverMemory(memory []byte) []byte { return part(memory, atSecondHalf, atEnd) }
+
+// tablesMark begins the first half of the handover's cell if that holds tables. No gob does.
+const tablesMark = 0x8080_7461_626c_8080
+
+// Prepare precedes Open. The memory cannot grow, because 0.5.0 checks its size, so Sums and Deferred lie
+// in the first half of the handover's cell. 0.5.0 zeroes that when it takes over, and writes there only
+// if it repeats a handover. Prepare empties the two tables unless a crashed worker has left them.
+func Prepare(memory []byte, from *Handover, zero func([]byte)) error {
+	cell := handoverCell(memory)
+	mark := wordAt(cell.memory, wordSize)
+	if from == nil && mark.Load() == tablesMark {
+		return nil
+	}
+	if from != nil && wordAt(cell.memory, 0).Load()&1 == 0 {
+		if err := cell.Store(*from); err != nil {
+			return err
+		}
+	}
+	zero(part(memory, atSums, atSecondHalf))
+	mark.Store(tablesMark)
+	return nil
+}

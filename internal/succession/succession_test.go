@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"encoding/json"
 	"flag"
+	"errors"
 	"fmt"
 	"maps"
 	"math/rand/v2"
@@ -121,7 +122,7 @@ func TestLayoutStays(t *testing.T) {
 		fmt.Fprintln(text, "table at", Size-cap(table.memory), "of", len(table.memory), "with records of", table.size)
 	}
 	fmt.Fprintln(text, "pages at", Size-cap(s.Bases.memory), "of", len(s.Bases.memory)) // their size varies
-	fmt.Fprintln(text, "cells at", Size-cap(s.Kernel.memory), Size-cap(s.Session.memory), Size-cap(HandoverMemory(memory)), "in", Size)
+	fmt.Fprintln(text, "cells at", Size-cap(s.Kernel.memory), Size-cap(s.Session.memory), Size-cap(handoverCell(memory).memory), "in", Size)
 	fmt.Fprintln(text, "first number", s.FirstNumber())
 	fmt.Fprintln(text, "words", NodeLookups, HandleNode, HandleFlags, HandleReplyFlags, HandleRequest, HandleMarks, RequestBytes,
 		QueuedSession, QueuedOffset, QueuedLength, QueuedBytes, UnsyncedIndex, UnsyncedChunk, UnsyncedVersion, UnsyncedShared, LostMapped)
@@ -130,6 +131,44 @@ func TestLayoutStays(t *testing.T) {
 	fmt.Fprintln(text, "marks", MarkDirectory, MarkWritten, MarkUnsaved, MarkBroken, MarkLocked, MarkFcntl, MarkLockLost, MarkBystander)
 	if want := golden(t, "layout", text.Bytes()); !bytes.Equal(text.Bytes(), want) {
 		t.Errorf("the layout has changed without a new Version:\n%s\nwant:\n%s", text, want)
+	}
+
+	text.Reset() // what 0.5.0 ignores
+	fmt.Fprintln(text, "sums at", Size-cap(s.Sums.memory), "of", len(s.Sums.memory), "with records of", s.Sums.size)
+	fmt.Fprintln(text, "deferred at", Size-cap(s.Deferred.memory), "of", len(s.Deferred.memory))
+	fmt.Fprintln(text, "words", SumBlock, SumOrder, SumValues, DeferredOrder, DeferredOffset, DeferredLength, DeferredBytes, uint64(tablesMark))
+	if want := golden(t, "additions", text.Bytes()); !bytes.Equal(text.Bytes(), want) {
+		t.Errorf("the layout has changed without a new Version:\n%s\nwant:\n%s", text, want)
+	}
+}
+
+func TestTablesShareTheCellOfTheHandover(t *testing.T) {
+	large := Handover{Files: []File{{Bases: Bases{Copies: map[uint64][]byte{1: bytes.Repeat([]byte{7}, 2<<20)}}}}}
+	memory := make([]byte, Size)
+	takeOver := func(from *Handover) (records int) {
+		t.Helper()
+		if err := Prepare(memory, from, func(b []byte) { clear(b[:4<<20]) }); err != nil { // the test uses no more
+			t.Fatal(err)
+		}
+		sums := Open(memory, 1).Sums
+		records = len(maps.Collect(sums.All()))
+		sums.Add(1)
+		if got, err := LoadHandover(memory); from != nil && (err != nil || !reflect.DeepEqual(got, *from)) {
+			t.Errorf("the tables have damaged the handover: %v", err)
+		}
+		return records
+	}
+	takeOver(nil)
+	if err := errors.Join(StoreHandover(memory, &large), StoreHandover(memory, &large)); err != nil || takeOver(nil) != 1 {
+		t.Errorf("a withdrawn handover has damaged the tables: %v", err)
+	}
+	if takeOver(&large) != 0 {
+		t.Error("the tables outlast a handover")
+	}
+	for _, from := range []*Handover{nil, &large} {
+		if err := handoverCell(memory).Store(large); err != nil || takeOver(from) != 0 { // as 0.5.0 repeats one
+			t.Errorf("a handover in the first half is taken for tables: %v", err)
+		}
 	}
 }
 

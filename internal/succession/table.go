@@ -120,6 +120,12 @@ func (t *Table) Bytes(r Ref, word int) []byte {
 	return t.memory[int(r)*t.size+word*wordSize : end : end]
 }
 
+// Words is Bytes as words.
+func (t *Table) Words(r Ref, word int) []uint64 {
+	memory := t.Bytes(r, word)
+	return unsafe.Slice((*uint64)(unsafe.Pointer(unsafe.SliceData(memory))), len(memory)/wordSize)
+}
+
 // All yields the records in use, and their keys.
 func (t *Table) All() iter.Seq2[Ref, uint64] {
 	return func(yield func(Ref, uint64) bool) {
