@@ -291,8 +291,8 @@ func (s *fileSystem) unlockDir(d *dirLock) {
 }
 
 // saveBelow writes back what no recall would: mapped pages, and without leases all buffered data.
-func (s *fileSystem) saveBelow(dir proto.InodeID, exclusive bool) error {
-	err := s.caches.Unlocking(&coherence.Request{Context: context.Background()}, exclusive, true)
+func (s *fileSystem) saveBelow(dir proto.InodeID, exclusive bool) (err error) {
+	s.caches.Unlocking(&coherence.Request{Context: context.Background()}, exclusive)
 	for _, h := range s.files.all() {
 		if s.backend.CacheTTL() > 0 && h.flags&unix.O_ACCMODE != unix.O_RDONLY && s.caches.MayBeBelow(h.node, s.caches.Node(dir)) {
 			err = errors.Join(err, s.backend.WriteBack(context.Background(), s.inode(h.node)))

@@ -206,9 +206,7 @@ func (s *fileSystem) Write(cancel <-chan struct{}, in *fuse.WriteIn, data []byte
 			s.changes.Add(1)
 			return uint32(n), s.status(err)
 		}
-		if !s.writeThrough.Load() && !h.marks.broken {
-			ctx.req.Defer = func() func() { return s.marker.deferring(h) }
-		}
+		ctx.req.Deferred = func() { s.lostStores(h.node) }
 	} else {
 		s.guard(h, in.Pid)
 	}
@@ -249,8 +247,8 @@ func (s *fileSystem) Flush(cancel <-chan struct{}, in *fuse.FlushIn) fuse.Status
 	s.leaving.begin(owner)
 	defer s.leaving.end(owner)
 	return s.withHandle(cancel, &in.InHeader, in.Fh, func(ctx *call, h *fileHandle) error {
-		unlocking := s.beforeUnlock(&ctx.req, h, true)
-		err := cmp.Or(s.flush(ctx, h, in.LockOwner), unlocking, s.caches.DeferredError(h.caches))
+		s.beforeUnlock(&ctx.req, h)
+		err := cmp.Or(s.flush(ctx, h, in.LockOwner), s.caches.DeferredError(h.caches))
 		s.closedBy(ctx, h, in.LockOwner)
 		switch {
 		case !h.marks.broken:

@@ -168,9 +168,7 @@ func (s *fileSystem) setLock(ctx *call, in *fuse.LkIn, wait bool) fuse.Status {
 	}
 	defer s.marker.locksChanged(h)
 	if l.Mode != client.LockExclusive { // it releases or may downgrade a lock
-		if err := s.beforeUnlock(&ctx.req, h, l.Mode == client.LockNone); err != nil {
-			return s.status(err)
-		}
+		s.beforeUnlock(&ctx.req, h)
 	}
 	if err := s.beforeIndexLock(ctx, h, l); err != nil {
 		return s.status(err)
@@ -198,17 +196,16 @@ func (s *fileSystem) setLock(ctx *call, in *fuse.LkIn, wait bool) fuse.Status {
 	return fuse.OK
 }
 
-// beforeUnlock writes back the stores to mappings that a lock of the handle may have covered. A
-// final release, unlike a downgrade, cannot be cancelled.
-func (s *fileSystem) beforeUnlock(req *coherence.Request, h *fileHandle, final bool) error {
+// beforeUnlock writes back the stores to mappings that a lock of the handle may have covered.
+func (s *fileSystem) beforeUnlock(req *coherence.Request, h *fileHandle) {
 	modes := h.lockModes.Load() &^ (1 << client.LockNone)
 	if modes == 0 {
-		return nil
+		return
 	}
 	if s.limits.On() {
 		defer s.limits.Yield(h.node)()
 	}
-	return s.caches.Unlocking(req, modes&(1<<client.LockExclusive) != 0, final)
+	s.caches.Unlocking(req, modes&(1<<client.LockExclusive) != 0)
 }
 
 // closedBy releases all fcntl locks that a process holds on a file, through any handle, as POSIX
@@ -237,9 +234,7 @@ func (s *fileSystem) releasedSince(ctx context.Context, before uint64, header *f
 func (s *fileSystem) unlockReleased(h *fileHandle, in *fuse.ReleaseIn) {
 	owners := h.lockers.list()
 	if len(owners) > 0 { // a mapping can keep the file open, and be stored to, after its last close
-		if err := s.beforeUnlock(&coherence.Request{Context: context.Background(), Number: in.Unique}, h, true); err != nil {
-			s.log.Error("cannot write back mapped pages before an unlock", "inode", h.file.Attr().Inode, "error", err)
-		}
+		s.beforeUnlock(&coherence.Request{Context: context.Background(), Number: in.Unique}, h)
 	}
 	if in.ReleaseFlags&fuse.FUSE_RELEASE_FLOCK_UNLOCK != 0 {
 		s.unlock(context.Background(), h, in.LockOwner, true)

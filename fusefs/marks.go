@@ -34,11 +34,10 @@ type marks struct {
 
 	unloaded atomic.Bool // inherited, and its attributes are unknown
 
-	mu       sync.Mutex
-	bits     uint64
-	writes   uint64 // so far
-	deferred int    // write-backs that were answered, but have not reached the client
-	owed     bool   // a flush is in progress or has failed, so the program may not know of an error
+	mu     sync.Mutex
+	bits   uint64
+	writes uint64 // so far
+	owed   bool   // a flush is in progress or has failed, so the program may not know of an error
 }
 
 // marker maintains the marks of all handles. Without a store it does nothing.
@@ -120,7 +119,7 @@ func (m *marker) wrote(h *fileHandle) {
 
 // owesError reports whether a crash could keep an error from the handle's program. h.marks.mu is held.
 func (m *marker) owesError(h *fileHandle) bool {
-	return h.marks.owed || h.marks.deferred > 0 || m.client.OwesError(h.clientFile())
+	return h.marks.owed || m.client.OwesError(h.clientFile())
 }
 
 // flushing precedes the client's flush of a file, such as for another descriptor, a sync of the mount
@@ -147,23 +146,13 @@ func (m *marker) flushing(ino proto.InodeID) (saved func()) {
 	}
 }
 
-// deferring precedes the early reply to a write-back, and done follows its write.
-func (m *marker) deferring(h *fileHandle) (done func()) {
-	m.with(h, func() { h.marks.deferred++ })
-	m.wrote(h)
-	return func() {
-		m.wrote(h)
-		m.with(h, func() { h.marks.deferred-- })
-	}
-}
-
 // saving runs a flush or a sync.
 func (m *marker) saving(h *fileHandle, save func() error) error {
 	var writes uint64
 	m.with(h, func() { writes, h.marks.owed = h.marks.writes, true })
 	err := save()
 	m.with(h, func() {
-		if h.marks.owed = err != nil && proto.KindOf(err) != proto.Interrupted; err == nil && writes == h.marks.writes && h.marks.deferred == 0 {
+		if h.marks.owed = err != nil && proto.KindOf(err) != proto.Interrupted; err == nil && writes == h.marks.writes {
 			m.set(h, succession.MarkUnsaved, false)
 		}
 	})

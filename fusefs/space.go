@@ -24,7 +24,7 @@ func (s *fileSystem) Fallocate(cancel <-chan struct{}, in *fuse.FallocateIn) fus
 		defer s.marker.wrote(h)
 		err := how(h.file, ctx, int64(in.Offset), int64(in.Length), keepSize)
 		if err == nil && in.Mode&^unix.FALLOC_FL_KEEP_SIZE != 0 {
-			s.caches.Zeroed(in.NodeId, in.Offset, in.Length)
+			s.caches.Zeroed(&ctx.req, h.caches, in.Offset, in.Length)
 		}
 		if err == nil && !keepSize {
 			s.caches.Extended(&ctx.req, in.NodeId, in.Offset+in.Length)

@@ -8,9 +8,12 @@ import (
 	"slices"
 	"time"
 
+	"github.com/hanwen/go-fuse/v2/fuse"
+
 	"github.com/distrifs/distrifs/client"
 	"github.com/distrifs/distrifs/client/hooks"
 	"github.com/distrifs/distrifs/fusefs/internal/backend"
+	"github.com/distrifs/distrifs/fusefs/internal/coherence"
 	"github.com/distrifs/distrifs/fusefs/internal/limit"
 	"github.com/distrifs/distrifs/fusefs/internal/mountpoint"
 	"github.com/distrifs/distrifs/fusefs/internal/procfs"
@@ -105,6 +108,7 @@ func (k *Succession) Inherit(fd int, from *succession.Handover, opts Options, be
 	k.saveMappings()
 	k.Client.Resume(func(ctx context.Context) {
 		defer s.fs.limits.Suspend()() // other clients wait for the leases meanwhile
+		s.kernel.AwaitRetrieved()
 		invalidate(ctx)
 	})
 	s.fs.pollDirLocks()
@@ -115,14 +119,23 @@ func (k *Succession) Inherit(fd int, from *succession.Handover, opts Options, be
 }
 
 // saveMappings starts to write back what programs stored to mappings under a predecessor. Its leases
-// no longer make other clients wait for that, so their locks wait instead.
+// no longer make other clients wait for that, so the master holds back their writes and locks instead.
 func (k *Succession) saveMappings() {
-	s, mappable, damaged := k.fs, map[uint64]bool{}, false
+	s, mappable, damaged := k.fs, map[uint64]*fileHandle{}, false
 	for _, h := range s.files.all() {
 		if h.mappable() {
-			mappable[h.node], damaged = true, damaged || h.marks.broken
+			mappable[h.node], damaged = h, damaged || h.marks.broken
 		}
 	}
+	s.caches.ResumeWriteBacks(func(node uint64) (*coherence.Handle, func() error) {
+		h := mappable[node]
+		if h == nil {
+			return nil, nil
+		}
+		return h.caches, func() error {
+			return s.beforeWrite(context.Background(), h, &fuse.WriteIn{WriteFlags: fuse.WRITE_CACHE}, 0)
+		}
+	}, s.lostStores)
 	if len(mappable) == 0 {
 		return
 	}
@@ -133,10 +146,11 @@ func (k *Succession) saveMappings() {
 	go func() {
 		defer done()
 		defer s.limits.Suspend()()
+		k.device.AwaitRetrieved()
 		syncx.Each(slices.Collect(maps.Keys(mappable)), parallelWriteBacks, func(_ int, node uint64) {
 			s.caches.DropInherited(node)
-			if err := errors.Join(s.backend.WriteBack(context.Background(), s.inode(node)), s.repairIndex(node)); err != nil {
-				s.log.Error("cannot write back mapped pages of the previous worker", "inode", s.inode(node), "error", err)
+			if err := s.repairIndex(node); err != nil {
+				s.log.Error("cannot invalidate the index of an SQLite log", "inode", s.inode(node), "error", err)
 			}
 		})
 	}()
@@ -240,8 +254,6 @@ const (
 	leaveTimeout = time.Minute
 )
 
-var errDirtyPages = proto.E(proto.Busy, "write back", "the cached pages of a file", "another client has it open, and too many may be dirty")
-
 // HandOver brings the mount to rest and passes its state to commit. If that succeeds, no more requests
 // are read and the process must exit. Otherwise the mount goes on as before.
 func (k *Succession) HandOver(ctx context.Context, commit func(*succession.Handover) error) error {
@@ -273,7 +285,7 @@ func (k *Succession) handOver(ctx context.Context, commit func(*succession.Hando
 			return err
 		}
 		resume()
-		if try >= shortPauses && (err != errDirtyPages || limited.Err() != nil) { // those are written between pauses
+		if try >= shortPauses {
 			pause *= 2
 		}
 		if pause > lastPause || ctx.Err() != nil {
@@ -293,14 +305,6 @@ func (k *Succession) rest(ctx context.Context, limit time.Duration) (*succession
 	s.dirLocks.frozen.Store(false)
 	if k.device.Drain(ctx) != nil || s.freezeDirLocks(ctx) != nil || s.caches.DrainDeferred(ctx) != nil {
 		return nil, proto.E(proto.Busy, "finish", "the requests in progress", "they wait for a server or for other requests")
-	}
-	for _, h := range s.files.all() {
-		if err := s.caches.RenewBases(ctx, h.caches); err != nil {
-			return nil, proto.E(proto.Busy, "read", "partly written pages", "there are too many for the pause, or a server is slow")
-		}
-		if !s.caches.CopyBases(ctx, h.caches) {
-			return nil, errDirtyPages
-		}
 	}
 	to := &succession.Handover{Owners: map[uint64][]succession.Owner{}, Offsets: map[uint64][]succession.Offset{}}
 	if err := k.Client.HandOver(ctx, to); err != nil {

@@ -174,8 +174,8 @@ func (s *fileSystem) guard(h *fileHandle, thread uint32) {
 	h.guardedAt.Store(added)
 }
 
-// writeBackIndex is Write for mapped pages of an index. Nothing stays buffered, because a crash would
-// take it from connections that live on.
+// writeBackIndex is Write for mapped pages of an index. It is never deferred, because its failure must
+// be known before the next lock.
 func (s *fileSystem) writeBackIndex(ctx *call, x *walIndex, h *fileHandle, in *fuse.WriteIn, data []byte) (int, error) {
 	if x.invalidating.Load() && in.Offset == 0 && isValidIndex(data) {
 		data[indexIsInit] = 0
@@ -188,7 +188,10 @@ func (s *fileSystem) writeBackIndex(ctx *call, x *walIndex, h *fileHandle, in *f
 			}
 		}
 		return s.beforeWrite(ctx, h, in, len(data))
-	}, func() error { return h.file.FlushData(ctx) })
+	}, nil)
+	if err == nil {
+		err = h.file.FlushData(ctx) // fails if an earlier write has
+	}
 	if err != nil {
 		x.suspect.Store(true)
 	}

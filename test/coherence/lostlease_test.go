@@ -38,11 +38,6 @@ func TestMappingAfterLostLease(t *testing.T) {
 			t.Parallel()
 			cluster.NeedsLeases(t)
 			o := cluster.Options{ChunkSize: 1 << 20, MasterArgs: []string{"--lease-time", "3s"}, Memory: true}
-			if name == "session end" {
-				// A leader transfer would write the page back first. The store is then a pending write,
-				// which an expired session loses with EIO.
-				o.Background = -1
-			}
 			c := cluster.Start(t, o)
 			a, b := c.Mount(), c.Mount()
 			c.Shell(b.Path, "printf 'old.%4092sold.%4092s' '' '' >file")

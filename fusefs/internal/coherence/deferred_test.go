@@ -3,7 +3,7 @@ package coherence
 import (
 	"context"
 	"errors"
-	"sync/atomic"
+	"maps"
 	"testing"
 	"testing/synctest"
 
@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/distrifs/distrifs/client"
+	"github.com/distrifs/distrifs/internal/succession"
 )
 
 // leaselessFile has write-backs that wait for their result.
@@ -27,16 +28,14 @@ func (leaselessFile) ReadAtContext(_ context.Context, p []byte, _ int64) (int, e
 	return len(p), nil
 }
 
-// deferWriteBack has a write-back answered by a recall. pending counts it until it gets its result.
-func (f *fixture) deferWriteBack() (result chan error, pending *atomic.Int32) {
-	result, pending = make(chan error), new(atomic.Int32)
+// deferWriteBack has a write-back answered by a recall. pending counts its records in shared memory.
+func (f *fixture) deferWriteBack() (result chan error, pending func() int) {
+	f.deferredPages = succession.NewTable(make([]byte, 8*kernelPage), 8*succession.DeferredBytes+kernelPage)
+	result, pending = make(chan error), func() int { return len(maps.Collect(f.deferredPages.All())) }
 	f.file.shared, f.h.file = true, leaselessFile{f.file, result}
 	r, in, nothing := f.request(0), writeIn(f.id, 0, 0), func() error { return nil }
 	in.WriteFlags = fuse.WRITE_CACHE
-	r.Defer = func() func() {
-		pending.Add(1)
-		return func() { pending.Add(-1) }
-	}
+	r.Deferred = func() {}
 	waitsFor(f.t, func() {
 		_, err := f.Write(r, f.h, in, []byte("new"), nothing, nothing)
 		f.want("write back", err, 0)
@@ -56,18 +55,18 @@ func TestRequestsFollowADeferredWriteBack(t *testing.T) { // G3
 		"write":        func(f *fixture) { f.writeBy(9, 1, "w", 0, 0) },
 		"direct write": func(f *fixture) { f.writeBy(9, 1, "w", fuse.WRITE_LOCKOWNER, 0) },
 		"truncation":   func(f *fixture) { f.truncate(9, 1) },
-		"unlock":       func(f *fixture) { f.want("unlock", f.Unlocking(f.request(9), false, true), 0) },
+		"unlock":       func(f *fixture) { f.Unlocking(f.request(9), false) },
 		"handover":     func(f *fixture) { f.want("drain", f.DrainDeferred(f.t.Context()), 0) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			withSharedFile(t, func(f *fixture, _ uint64) {
 				result, pending := f.deferWriteBack()
-				if pending.Load() != 1 {
-					t.Error("a crash would lose the stores unnoticed")
+				if pending() != 1 {
+					t.Error("a crash would lose the stores")
 				}
 				waitsFor(f.t, func() { request(f) }, func() { result <- nil })
-				if pending.Load() != 0 || f.deferrable.Load() != 0 || f.DeferredError(f.h) != nil {
-					t.Errorf("%d write-backs and %d bytes are left", pending.Load(), f.deferrable.Load())
+				if pending() != 0 || f.deferrable.Load() != 0 || f.DeferredError(f.h) != nil {
+					t.Errorf("%d write-backs and %d bytes are left", pending(), f.deferrable.Load())
 				}
 			})
 		})

@@ -23,7 +23,7 @@
 //   - A READ that ends below the kernel's size is repeated until its count lowers that (shortread.go).
 //   - No page with older data outlasts a WRITE, and no write-back undoes one (writes.go).
 //   - A page that may be dirty has a base or the exclusive lease (mappings.go).
-//   - A write-back that waits for a recall is answered early, and precedes later requests (deferred.go).
+//   - A write-back is answered once the servers or the keeper have it, and precedes later requests (deferred.go).
 //   - A lock orders stores to mappings and the positions of appends (locks.go).
 //   - The kernel never takes the source and target of a rename for one file by mistake (samefile.go),
 //     even if the worker crashes between the two lookups (digests.go).
@@ -37,7 +37,7 @@
 //
 // # Locks
 //
-// pendingReplies.listings and pageState.saving come first, and then pendingReplies.mu. Succession
+// pendingReplies.listings and Tracker.saving come first, and then pendingReplies.mu. Succession
 // reads the bases under nodeTable.mu. All other mutexes are leaves. None is held during a notification
-// that can block, and only pageState.saving during a call to the client that can.
+// that can block, and only Tracker.saving during a call to the client that can.
 package coherence

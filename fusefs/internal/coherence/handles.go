@@ -116,6 +116,7 @@ func (s *Tracker) Release(h *Handle) {
 	}
 	if h.flags&unix.O_ACCMODE == unix.O_RDWR {
 		s.bases.Close(h.node)
+		_ = s.DeferredError(h) // nobody is left to get it
 	}
 	s.nodes.countHandle(h, -1)
 }
@@ -139,7 +140,6 @@ func (t *nodeTable) countHandle(h *Handle, delta int) {
 	h.failures = p.failures
 	if p.handles = max(0, p.handles+delta); p.handles == 0 {
 		delete(t.unowned, h.node)
-		delete(t.buffered, h.node)
 		p.writers, p.readShared = nil, false
 	}
 	if !h.bypasses && h.flags&unix.O_ACCMODE != unix.O_WRONLY {

@@ -35,12 +35,8 @@ func (s *Tracker) Locked(ctx *Request, h *Handle, seen client.Seen) {
 
 // Unlocking precedes the release of a lock, and writes back the stores that other clients may
 // need; see mappings.go. For a shared lock that is limited to files known to be mapped, so that
-// readers keep their pages. final says that the lock goes even if this fails.
-func (s *Tracker) Unlocking(ctx *Request, exclusive, final bool) error {
-	saving := ctx.Context
-	if final { // even a killed process must not pass its lock on before its stores
-		saving = context.WithoutCancel(saving)
-	}
+// readers keep their pages. Even a killed process waits for that.
+func (s *Tracker) Unlocking(ctx *Request, exclusive bool) {
 	var nodes []uint64
 	s.nodes.mu.Lock()
 	for node := range s.nodes.unowned {
@@ -50,22 +46,10 @@ func (s *Tracker) Unlocking(ctx *Request, exclusive, final bool) error {
 	}
 	s.nodes.mu.Unlock()
 	s.dropEach(ctx, nodes)
-	s.AwaitDeferred(ctx, AllNodes)
-	s.nodes.mu.Lock()
-	buffered := maps.Clone(s.nodes.buffered)
-	s.nodes.mu.Unlock()
-	for node, at := range buffered {
-		s.kernel.WillBlock(ctx.Number)
-		if err := s.leases.WriteBack(saving, s.Inode(node)); err != nil {
-			return err
-		}
-		s.nodes.with(node, func(*nodeState) {
-			if s.nodes.buffered[node] == at {
-				delete(s.nodes.buffered, node)
-			}
-		})
+	for _, node := range nodes {
+		s.awaitWriteBacks(node)
 	}
-	return nil
+	s.AwaitDeferred(ctx, AllNodes)
 }
 
 // dropEach waits for READs and WRITEs, none of which waits for a lock request.

@@ -6,8 +6,6 @@ import (
 	"io"
 	"slices"
 
-	"golang.org/x/sys/unix"
-
 	"github.com/distrifs/distrifs/client"
 	"github.com/distrifs/distrifs/fusefs/internal/mapped"
 	"github.com/distrifs/distrifs/proto"
@@ -22,10 +20,23 @@ import (
 //   - Other such pages are dropped before a lock is released, on whatever file.
 //
 // A mount that dies answers no recall. So the second rule also applies under an exclusive lease if
-// another client has the file open, and the unlock waits until the chunkservers have the pages.
+// another client has the file open.
+//
+// A write-back ends only when the servers have its pages, because the kernel then forgets the stores.
 
 // maxOwnAttempts is for a file whose exclusive lease cannot be had, or kept for one READ.
 const maxOwnAttempts = 16
+
+// saveWrites precedes a READ for a mapping whose pages will get only checksums. Those must be of bytes that
+// the servers have: if a crash or an expiry took an earlier write, its pages would seem changed by others.
+func (s *Tracker) saveWrites(ctx *Request, r *pageRequest, size int) error {
+	isMapped := false
+	s.nodes.with(r.node, func(*nodeState) { isMapped = r.pages.mapped })
+	if !isMapped || !s.bases.Crowded(r.node, size) {
+		return nil
+	}
+	return s.leases.WriteBack(ctx.Context, s.Inode(r.node))
+}
 
 // recordBases records the bases of a READ's pages, of which n bytes are data. It fails if they need
 // the exclusive lease.
@@ -69,15 +80,14 @@ func (s *Tracker) recordWrite(ctx context.Context, r *pageRequest) (end func(), 
 		return func() {}, nil
 	}
 	for _, part := range w.partialPages() {
-		if err := s.renewBase(ctx, w, pageStart(part.start)); err != nil {
+		if err := s.renewBase(ctx, w.node, w.file, part.start, w.data[part.start-w.start:part.end-w.start]); err != nil {
 			return nil, err
 		}
 	}
 	w.lease = w.file.Generation()
 	record := mapped.Write{Off: w.start, Data: w.data, Lease: w.lease, Reread: w.reread}
 	record.Waits = s.nodes.isRevoked(w.node) || !s.leases.OwnsPages(s.Inode(w.node), w.lease)
-	r.pages.saving.Lock()
-	defer r.pages.saving.Unlock()
+	defer s.lockBases(w.node)()
 	w.copied = s.bases.Wrote(w.node, record)
 	// saveBases may copy a partly written page before the file has the write, so that part is recorded
 	// again afterwards. By then the file may have taken the request's buffer.
@@ -89,8 +99,7 @@ func (s *Tracker) recordWrite(ctx context.Context, r *pageRequest) (end func(), 
 		}
 	}
 	return func() {
-		r.pages.saving.Lock()
-		defer r.pages.saving.Unlock()
+		defer s.lockBases(w.node)()
 		for _, part := range again {
 			s.bases.Wrote(w.node, part)
 		}
@@ -104,15 +113,15 @@ func (s *span) partialPages() []span {
 	return slices.DeleteFunc(parts, func(part span) bool { return part.start == part.end })
 }
 
-// renewBase precedes a partial write, which voids a page's checksum. If the page is older than the lease,
-// as after a restart, nothing could show afterwards that no other client has changed it.
-func (s *Tracker) renewBase(ctx context.Context, w *write, off uint64) error {
-	for attempt := 0; attempt < maxOwnAttempts && s.bases.NeedsRenewal(w.node, off, w.file.Generation()); attempt++ {
-		if err := s.leases.OwnPages(ctx, s.Inode(w.node)); err != nil {
+// renewBase precedes a write to a part of a page, and gives it a new base if it has only a checksum.
+func (s *Tracker) renewBase(ctx context.Context, node uint64, file File, off uint64, part []byte) error {
+	at := mapped.Range{Start: pageStart(off), End: pageStart(off) + uint64(kernelPage)}
+	for attempt := 0; attempt < maxOwnAttempts && s.bases.NeedsRenewal(node, off); attempt++ {
+		if err := s.leases.OwnPages(ctx, s.Inode(node)); err != nil {
 			return err
 		}
-		if page, lease := s.readLeased(ctx, w.node, w.file, mapped.Range{Start: off, End: off + uint64(kernelPage)}); lease != 0 {
-			s.bases.Renew(w.node, off, page, lease)
+		if page, lease := s.readLeased(ctx, node, file, at); lease != 0 {
+			s.bases.Renew(node, off, part, page, lease)
 			break
 		}
 	}
@@ -131,14 +140,20 @@ func (s *Tracker) saveBases(ctx context.Context, node uint64) {
 		if !w.back { // its other pages are gone
 			at.Start = w.lastPage().start
 		}
-		r.pages.saving.Lock()
+		unlock := s.lockBases(node)
 		if at = s.bases.Unsaved(node, at); at.End > 0 {
 			if current, lease := s.readLeased(ctx, node, w.file, at); lease != 0 {
 				s.bases.Save(node, at.Start, current, lease)
 			}
 		}
-		r.pages.saving.Unlock()
+		unlock()
 	}
+}
+
+// lockBases orders saveBases against the writes that change a file's bases.
+func (s *Tracker) lockBases(node uint64) (unlock func()) {
+	unlock, _ = s.saving.Lock(context.Background(), node) // fails only when its context ends
+	return unlock
 }
 
 // readLeased reads whole pages under the exclusive lease. If it cannot, the lease is 0.
@@ -153,40 +168,6 @@ func (s *Tracker) readLeased(ctx context.Context, node uint64, file File, at map
 	}
 	clear(data[n:])
 	return data, lease
-}
-
-// RenewBases precedes a handover, when no request is in progress. It computes the checksums that partial
-// writes have voided, because the successor has no lease to vouch for those pages.
-func (s *Tracker) RenewBases(ctx context.Context, h *Handle) error {
-	if h.flags&unix.O_ACCMODE != unix.O_RDWR {
-		return nil
-	}
-	for _, off := range s.bases.Unknown(h.node, h.file.Generation()) {
-		if page, lease := s.readLeased(ctx, h.node, h.file, mapped.Range{Start: off, End: off + uint64(kernelPage)}); lease != 0 {
-			s.bases.WroteBack(h.node, off, page, page)
-		} else if ctx.Err() != nil {
-			return ctx.Err()
-		}
-	}
-	return nil
-}
-
-// CopyBases follows RenewBases, and reports whether the handover may go ahead. A successor writes
-// pages back only after other clients have had the lease, so those of a shared file need copies.
-func (s *Tracker) CopyBases(ctx context.Context, h *Handle) bool {
-	if h.flags&unix.O_ACCMODE != unix.O_RDWR || s.leases.CacheTTL() > 0 || s.leases.Private(s.Inode(h.node)) {
-		return true
-	}
-	exposed, fit := s.bases.PrepareExport(h.node)
-	if fit {
-		for _, at := range exposed {
-			if current, lease := s.readLeased(ctx, h.node, h.file, at); lease != 0 {
-				s.bases.Save(h.node, at.Start, current, lease)
-			}
-		}
-		exposed, _ = s.bases.PrepareExport(h.node)
-	}
-	return len(exposed) == 0
 }
 
 // keepsBases reports whether the kernel may keep the pages of a buffered WRITE that has taken effect.
@@ -226,16 +207,17 @@ func (s *Tracker) beginDrop(node uint64) (completed func()) {
 	}
 }
 
-// writeBack writes pages that were changed through a mapping. finish runs before their bases change,
-// so that a successor that repeats the request still finds the stores.
-func (s *Tracker) writeBack(ctx context.Context, h *Handle, r *pageRequest, finish func() error) error {
+// writeBack writes pages that were changed through a mapping. Their bases change only afterwards, so
+// that a successor that repeats it still finds the stores.
+func (s *Tracker) writeBack(ctx context.Context, h *Handle, r *pageRequest) error {
 	w := r.write
-	off, conflict := int64(w.start), false
+	off := int64(w.start)
 	var inFile []byte
+	var conflicts []uint64
 	err := h.file.MergeMappedAt(ctx, off, func(lease client.LeaseGeneration) ([]byte, error) {
 		s.leases.OwnsPages(s.Inode(w.node), lease) // others must not see only some of the stores
 		if len(w.spares) == 0 && !s.bases.NeedMerge(w.node, w.start, w.data, lease) {
-			inFile = w.data
+			inFile, conflicts = w.data, nil
 			return inFile, nil
 		}
 		current := make([]byte, len(w.data))
@@ -243,28 +225,25 @@ func (s *Tracker) writeBack(ctx context.Context, h *Handle, r *pageRequest, fini
 		if err != nil && !errors.Is(err, io.EOF) {
 			return nil, err
 		}
-		conflict = s.bases.Merge(w.node, w.start, w.data, current[:n], lease, w.spares)
+		conflicts = s.bases.Merge(w.node, w.start, w.data, current[:n], lease, w.spares)
 		inFile = current[:n]
 		return inFile, nil
 	})
-	if err == nil && !s.leases.Private(s.Inode(w.node)) {
-		s.nodes.with(w.node, func(*nodeState) { s.nodes.buffered[w.node] = s.nodes.clock.Add(1) })
+	if err != nil {
+		return err
 	}
-	if err == nil {
-		err = finish()
+	defer s.lockBases(w.node)()
+	if s.bases.WroteBack(w.node, w.start, w.data, inFile, conflicts); len(conflicts) > 0 {
+		return proto.Ref{Inode: s.Inode(w.node)}.E(proto.IO, "write back mapped pages of", "another client changed them while this mount had lost its lease")
 	}
-	if err == nil && !conflict {
-		r.pages.saving.Lock()
-		s.bases.WroteBack(w.node, w.start, w.data, inFile)
-		r.pages.saving.Unlock()
-	} else if err == nil {
-		err = proto.Ref{Inode: s.Inode(w.node)}.E(proto.IO, "write back mapped pages of", "the mount crashed, or its session expired and another client has changed them")
-	}
-	return err
+	return nil
 }
 
-// Zeroed precedes the reply to a FALLOCATE that zeroes a range.
-func (s *Tracker) Zeroed(node, off, length uint64) {
-	s.bases.Zeroed(node, off, off+length, true)
-	s.nodes.revealMtime(node)
+// Zeroed precedes the reply to a FALLOCATE that has zeroed a range.
+func (s *Tracker) Zeroed(ctx *Request, h *Handle, off, length uint64) {
+	for _, part := range (&span{h.node, off, off + length}).partialPages() {
+		_ = s.renewBase(ctx.Context, h.node, h.file, part.start, nil) // with the old checksum, a merge fails
+	}
+	s.bases.Zeroed(h.node, off, off+length, true)
+	s.nodes.revealMtime(h.node)
 }

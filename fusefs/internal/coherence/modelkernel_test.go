@@ -220,7 +220,7 @@ func (k *modelKernel) beginWriteBack(t *thread, off uint64, p *page) {
 	k.trace(t, "write back", off, data[:headerSize])
 	k.writeBacks++
 	k.send(&thread{}, func(r *Request) {
-		r.Defer = func() func() { return func() {} }
+		r.Deferred = func() {}
 		k.file.check(k.serveWrite(r, h, off, data, fuse.WRITE_CACHE))
 	}, func() { p.writeBack, k.writeBacks = false, k.writeBacks-1 })
 }

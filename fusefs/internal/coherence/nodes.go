@@ -43,7 +43,6 @@ type nodeTable struct {
 	// The nodes that matter to locks.
 	stale     map[uint64]bool   // have pages without a lease
 	unowned   map[uint64]uint64 // may have dirty pages that an unlock must write back; the clock of the last
-	buffered  map[uint64]uint64 // have written-back pages that only this client may have; likewise
 	appenders map[uint64]int    // handles with O_APPEND
 }
 
@@ -105,7 +104,7 @@ func newNodeTable(threads Threads) nodeTable {
 	return nodeTable{
 		threads: threads, nodes: map[uint64]*nodeState{fuse.FUSE_ROOT_ID: {lookups: 1}}, revoked: map[uint64]int{},
 		sweeping: map[uint64]bool{}, restarts: map[uint32]uint64{}, deferred: map[*write]bool{},
-		stale: map[uint64]bool{}, unowned: map[uint64]uint64{}, buffered: map[uint64]uint64{}, appenders: map[uint64]int{},
+		stale: map[uint64]bool{}, unowned: map[uint64]uint64{}, appenders: map[uint64]int{},
 		subdirs: map[Place]uint64{}, aliases: map[proto.InodeID][]uint64{},
 	}
 }

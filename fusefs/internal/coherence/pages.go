@@ -6,16 +6,16 @@ import (
 	"io"
 	"math"
 	"slices"
-	"sync"
 
 	"github.com/hanwen/go-fuse/v2/fuse"
 
 	"github.com/distrifs/distrifs/client"
 	"github.com/distrifs/distrifs/fusefs/internal/mapped"
+	"github.com/distrifs/distrifs/internal/succession"
 	"github.com/distrifs/distrifs/internal/waits"
 )
 
-// pageState describes a file's page cache. It is guarded by nodeTable.mu, apart from saving.
+// pageState describes a file's page cache. It is guarded by nodeTable.mu.
 type pageState struct {
 	handles     int
 	readers     int  // open handles that read through the page cache
@@ -45,13 +45,13 @@ type pageState struct {
 	short     *shortRead // changes of the size wait for it; may be nil
 
 	// See mappings.go and deferred.go.
-	saving     sync.Mutex    // orders saveBases against the writes that change bases
 	acquiring  chan struct{} // slots; see maxAcquiring
 	writeBacks uint64        // so far
 	failure    error         // of the last deferred one that failed
 	failures   uint64
-	ownedAt    uint64 // writeBacks when a READ last took the exclusive lease
-	readShared bool   // see ownPages
+	unreported succession.Ref // tells a successor that no handle has reported it
+	ownedAt    uint64         // writeBacks when a READ last took the exclusive lease
+	readShared bool           // see ownPages
 
 	// Pages without a lease may exist while dropped is less than stale.
 	stale, dropped uint64
@@ -237,6 +237,9 @@ func (s *Tracker) Read(ctx *Request, h *Handle, in *fuse.ReadIn, buf []byte) (in
 // fetch reads the data of pages, and returns the lease that covers them.
 func (s *Tracker) fetch(ctx *Request, h *Handle, r *pageRequest, buf []byte) (n int, lease client.LeaseGeneration, err error) {
 	if lease, err = s.leaseRead(ctx, r); err == nil {
+		err = s.saveWrites(ctx, r, len(buf))
+	}
+	if err == nil {
 		n, err = h.file.ReadWithin(ctx.Context, buf, int64(r.start), s.readWindow)
 	}
 	if errors.Is(err, io.EOF) {

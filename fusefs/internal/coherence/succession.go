@@ -32,7 +32,8 @@ const parallelDiscards = 64
 func (s *Tracker) Keep(store *succession.Store, from *succession.Handover) {
 	t := &s.nodes
 	t.records = store.Nodes
-	s.bases.Keep(store.Bases)
+	s.bases.Keep(store)
+	s.deferredPages, s.firstOrder = store.Deferred, store.FirstNumber()
 	for r, id := range t.records.All() {
 		n := &nodeState{record: r, inherited: true, oldPages: true, ownerMoved: true}
 		t.addAlias(id)
@@ -140,6 +141,9 @@ func (s *Tracker) InheritFiles(from *succession.Handover) (invalidate func(conte
 		if s.bases.Import(id, f.Bases); s.bases.Writable(id) {
 			t.unowned[id] = t.clock.Add(1)
 		}
+		if f.Failed {
+			s.noteFailure(id, errEarlierWriteBack)
+		}
 		if f.NoPages {
 			s.bases.BeginDrop(id)() // the predecessor has dropped them, and no other drop will say so
 		} else {
@@ -165,6 +169,7 @@ func (s *Tracker) DropInherited(node uint64) {
 	if s.nodes.with(node, func(*nodeState) { empty = s.nodes.pagesOf(node).isEmpty() }); !empty {
 		s.dropAll(node)
 	}
+	s.awaitWriteBacks(node)
 }
 
 // noteOldPages precedes an open, and marks the pages of a predecessor as stale.
@@ -237,7 +242,7 @@ func (s *Tracker) HandOver(to *succession.Handover) error {
 		if t.records.Set(n.record, succession.NodeLookups, n.lookups); n.isOpen() {
 			to.Files = append(to.Files, succession.File{
 				Node: id, Size: n.size, MaxSize: n.maxSize, Change: n.change, Mode: n.access.mode, UID: n.access.uid, GID: n.access.gid,
-				Mapped: n.pages.mapped, NoPages: n.pages.isEmpty(), Bases: s.bases.Export(id),
+				Mapped: n.pages.mapped, NoPages: n.pages.isEmpty(), Bases: s.bases.Export(id), Failed: n.pages.unreported != 0,
 			})
 		}
 	}

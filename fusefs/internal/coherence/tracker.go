@@ -12,6 +12,8 @@ import (
 	"github.com/distrifs/distrifs/client"
 	"github.com/distrifs/distrifs/fusefs/internal/mapped"
 	"github.com/distrifs/distrifs/fusefs/internal/procfs"
+	"github.com/distrifs/distrifs/internal/succession"
+	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -99,6 +101,7 @@ type Tracker struct {
 	nodes       nodeTable
 	pending     pendingReplies
 	bases       mapped.Table
+	saving      syncx.LockTable[uint64] // see lockBases
 	notifier    *notifier
 	appendPins  sync.Map // node to *appendPin
 	strictAtime atomic.Bool
@@ -106,6 +109,9 @@ type Tracker struct {
 	pruner      pruner
 	dropping    atomic.Int32 // WRITEs that wait for pages to be dropped
 	deferrable  atomic.Int64 // bytes of the write-backs that are deferred or may be
+
+	deferredPages *succession.Table // may be nil
+	firstOrder    uint64            // of this worker's records in it
 }
 
 // New returns a Tracker for a kernel that knows only the root.
@@ -157,9 +163,9 @@ type Request struct {
 	Number uint64
 	Thread uint32 // 0: the caller is outside the mount's PID namespace
 
-	// Defer, if set, allows a write-back to be answered before it takes effect; see deferred.go. It is
-	// called before such a reply, and done when the data has been written or has failed.
-	Defer func() (done func())
+	// Deferred, if set, allows a write-back to be answered before it takes effect; see deferred.go. It is
+	// called if the write-back then fails.
+	Deferred func()
 
 	node     uint64
 	began    uint64 // nodeTable.clock

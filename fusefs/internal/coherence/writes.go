@@ -64,12 +64,13 @@ type recentRead struct {
 	request uint64
 }
 
-// Write serves a WRITE. prepare runs before the data is written, and finish after that.
+// Write serves a WRITE. prepare runs before the data is written, and finish after that
+// unless it is a write-back.
 func (s *Tracker) Write(ctx *Request, h *Handle, in *fuse.WriteIn, data []byte, prepare, finish func() error) (n int, err error) {
 	back, phase := in.WriteFlags&fuse.WRITE_CACHE != 0, phaseWriting
 	w := &write{span: spanOf(in.NodeId, in.Offset, len(data)), file: h.file, data: data, back: back, done: make(chan struct{})}
 	if back {
-		return len(data), s.serveWriteBack(ctx, h, w, prepare, finish)
+		return len(data), s.serveWriteBack(ctx, h, w, prepare)
 	}
 	if h.bypasses || in.WriteFlags&fuse.WRITE_LOCKOWNER != 0 { // only those name a lock owner
 		phase = phaseDirect

@@ -1,6 +1,7 @@
 package mapped
 
 import (
+	"bytes"
 	"cmp"
 	"hash/crc32"
 	"iter"
@@ -17,22 +18,23 @@ import (
 
 // Limits of a Table.
 const (
-	maxCopyBytes   = 64 << 20
-	reserveBytes   = 8 << 20 // of those, for the pages of writes that wait for a lease
-	smallFileBytes = 1 << 20 // larger files get no copies once MaxFileBytes are in use
-	maxGenerations = 16      // per file, before dropped ones are retired
-	sumsPerBlock   = 512
-	maxSumBlocks   = 32768 // of 4 KiB each, for 64 GiB of pages
+	maxCopyBytes    = 64 << 20
+	reserveBytes    = 8 << 20  // of those, for the pages of writes that wait for a lease
+	maxRenewedBytes = 48 << 20 // up to this, partly written pages get copies, so that each is read only once
+	smallFileBytes  = 1 << 20  // larger files get no copies once MaxFileBytes are in use
+	maxGenerations  = 16       // per file, before dropped ones are retired
+	sumsPerBlock    = succession.SumsPerBlock
+	maxSumBlocks    = 32768 // of 4 KiB each, for 64 GiB of pages
 )
 
 // MaxFileBytes is how much of one file can have copies without overflow memory.
 const MaxFileBytes = maxCopyBytes / 2
 
 // A sum has a hash of the page in its high half, because different pages often share a CRC-32C. The
-// low half has that CRC, which a restart into 0.5.0 needs, or one of these.
+// low half has that CRC, which a restart into 0.5.0 needs, but at least minCRC.
 const (
-	noSum = iota
-	unknownSum
+	noSum  = 0
+	minCRC = 2 // for 0.5.0, 1 matches no page
 )
 
 var (
@@ -52,8 +54,11 @@ type Table struct {
 	mu             sync.Mutex
 	files          map[uint64]*file
 	copies, blocks int
-	segments       int               // of overflow memory
-	records        *succession.Table // has the memory of the copies, as far as it can; may be nil
+	segments       int    // of overflow memory
+	order          uint64 // of the newest generation
+
+	// These have the memory of the copies and the sums, as far as they can. They may be nil.
+	records, sumRecords *succession.Table
 }
 
 type file struct {
@@ -68,24 +73,30 @@ type file struct {
 // generation is the pages that the kernel got under one lease, between two drops.
 type generation struct {
 	lease    client.LeaseGeneration    // 0: its pages must be merged under any lease
+	order    uint64                    // among generations; 0 for the retired one
 	copies   map[uint64][]byte         // by page index
 	records  map[uint64]succession.Ref // of the copies outside overflow
 	overflow overflow
 	written  map[uint64][]byte // some of the copies, with buffered writes that their pages may lack
 	saved    map[uint64]bool   // the copies that Save made, which may have writes that their pages lack
-	sums     map[uint64]*[sumsPerBlock]uint64
+	sums     map[uint64]sumBlock
 	holds    int  // by write-backs in progress
 	sealed   bool // a drop has begun
 	dropped  bool // and ended
+}
+
+type sumBlock struct {
+	values []uint64
+	record succession.Ref
 }
 
 // base is what is known of one page. gen is nil if that is nothing.
 type base struct {
 	gen     *generation
 	copy    []byte
-	written []byte // see generation; the same slice as copy if there are no such writes
-	sum     *uint64
-	doubted bool // it is merged under any lease
+	written []byte  // see generation; the same slice as copy if there are no such writes
+	sum     *uint64 // if there is a copy too, that counts
+	doubted bool    // it is merged under any lease
 }
 
 // Open counts a handle that can be mapped for writing. For the first one, the caller must drop the
@@ -138,6 +149,9 @@ func (t *Table) free(f *file, g *generation) {
 	for _, r := range g.records {
 		t.records.Free(r)
 	}
+	for _, block := range g.sums {
+		t.sumRecords.Free(block.record)
+	}
 	g.copies, g.records, g.written, g.saved, g.sums = nil, nil, nil, nil, nil
 }
 
@@ -171,15 +185,11 @@ func (t *Table) retire(f *file, dropped []*generation) {
 			break
 		}
 		g := f.generations[0]
-		for block, sums := range g.sums {
-			for i, sum := range sums {
-				if sum != noSum {
-					t.setSum(&f.retired, block*sumsPerBlock+uint64(i), sum)
-				}
-			}
+		for index, sum := range g.allSums {
+			t.setSum(f, &f.retired, index, sum)
 		}
 		for index, page := range g.copies {
-			t.setSum(&f.retired, index, sumOf(page))
+			t.setSum(f, &f.retired, index, sumOf(page))
 		}
 		t.free(f, g)
 		f.generations = slices.Delete(f.generations, 0, 1)
@@ -227,6 +237,12 @@ func (t *Table) Fill(node, off uint64, data []byte, lease client.LeaseGeneration
 	return ok
 }
 
+// Crowded reports whether Fill would give so many bytes only checksums.
+func (t *Table) Crowded(node uint64, size int) (is bool) {
+	t.with(node, func(f *file) { is = !t.hasRoom(f, size/int(pageSize)) })
+	return is
+}
+
 // Overflows reports whether the checksums exceed their limit, so that the caller should drop pages.
 func (t *Table) Overflows() bool {
 	t.mu.Lock()
@@ -245,9 +261,10 @@ func (t *Table) hasRoom(f *file, pages int) bool {
 func (t *Table) fits(pages, limit int) bool { return (t.copies+pages)*int(pageSize) <= limit }
 
 // current returns the generation of the pages that the kernel gets now.
-func (f *file) current(lease client.LeaseGeneration) *generation {
+func (t *Table) current(f *file, lease client.LeaseGeneration) *generation {
 	if n := len(f.generations); n == 0 || f.generations[n-1].lease != lease || f.generations[n-1].sealed {
-		f.generations = append(f.generations, &generation{lease: lease, copies: map[uint64][]byte{}})
+		t.order++
+		f.generations = append(f.generations, &generation{lease: lease, order: t.order, copies: map[uint64][]byte{}})
 	}
 	return f.generations[len(f.generations)-1]
 }
@@ -265,32 +282,40 @@ func (t *Table) supersede(f *file, g *generation, off uint64) {
 
 // set records a whole page, and reports whether it has a copy outside the reserve.
 func (t *Table) set(f *file, off uint64, page []byte, lease client.LeaseGeneration, useReserve bool) (copied bool) {
-	g, index := f.current(lease), off/pageSize
+	g, index := t.current(f, lease), off/pageSize
 	t.supersede(f, g, off)
 	switch {
 	case g.copies[index] != nil:
 		copy(g.copies[index], page)
+		g.find(index).resum()
 	case t.hasRoom(f, 1):
 		t.addCopy(f, g, index, page)
 	case useReserve && t.fits(1, maxCopyBytes):
 		t.addCopy(f, g, index, page)
 		return false
 	default:
-		t.setSum(g, index, sumOf(page))
+		t.setSum(f, g, index, sumOf(page))
 		return false
 	}
 	return true
 }
 
-func (t *Table) setSum(g *generation, index uint64, sum uint64) {
-	if g.sums == nil {
-		g.sums = map[uint64]*[sumsPerBlock]uint64{}
+func (t *Table) setSum(f *file, g *generation, index, sum uint64) {
+	if g.sums[index/sumsPerBlock].values == nil {
+		t.addSums(f, g, index/sumsPerBlock)
 	}
-	if g.sums[index/sumsPerBlock] == nil {
-		g.sums[index/sumsPerBlock] = new([sumsPerBlock]uint64)
-		t.blocks++
+	g.sums[index/sumsPerBlock].values[index%sumsPerBlock] = sum
+}
+
+// allSums yields the sums by page index.
+func (g *generation) allSums(yield func(index, sum uint64) bool) {
+	for number, block := range g.sums {
+		for i, sum := range block.values {
+			if sum != noSum && !yield(number*sumsPerBlock+uint64(i), sum) {
+				return
+			}
+		}
 	}
-	g.sums[index/sumsPerBlock][index%sumsPerBlock] = sum
 }
 
 // sumOf returns the checksum of a page that holds data and then zeros.
@@ -298,7 +323,7 @@ func sumOf(data []byte) uint64 {
 	if len(data) < len(zeroPage) {
 		data = slices.Concat(data, zeroPage[len(data):])
 	}
-	return max(xxhash.Sum64(data)>>32, 1)<<32 | uint64(max(crc32.Checksum(data, castagnoli), unknownSum+1))
+	return max(xxhash.Sum64(data)>>32, 1)<<32 | uint64(max(crc32.Checksum(data, castagnoli), minCRC))
 }
 
 // matches reports whether a page has this sum. One that 0.5.0 took over from 0.3.0 has no hash.
@@ -317,16 +342,30 @@ func (f *file) find(off uint64) base {
 }
 
 func (g *generation) find(index uint64) base {
-	if page := g.copies[index]; page != nil {
-		if written := g.written[index]; written != nil {
-			return base{gen: g, copy: page, written: written, doubted: true}
-		}
-		return base{gen: g, copy: page, written: page}
+	b := base{gen: g, copy: g.copies[index], written: g.written[index]}
+	if b.doubted = b.written != nil; !b.doubted {
+		b.written = b.copy
 	}
-	if sums := g.sums[index/sumsPerBlock]; sums != nil && sums[index%sumsPerBlock] != noSum {
-		return base{gen: g, sum: &sums[index%sumsPerBlock]}
+	if sums := g.sums[index/sumsPerBlock].values; sums != nil && sums[index%sumsPerBlock] != noSum {
+		b.sum = &sums[index%sumsPerBlock]
+	} else if b.copy == nil {
+		return base{}
 	}
-	return base{}
+	return b
+}
+
+func (b base) onlySum() bool { return b.sum != nil && b.copy == nil }
+
+// resum follows a change of the copy. A successor gets only the sum of a copy in overflow memory.
+func (b base) resum() {
+	if b.sum != nil && b.copy != nil {
+		*b.sum = sumOf(b.copy)
+	}
+}
+
+// isIn reports whether the file, whose page was read under an exclusive lease, has a base that is only a sum.
+func (b base) isIn(page []byte, lease client.LeaseGeneration) bool {
+	return b.onlySum() && (!b.outlived(lease) || matches(*b.sum, page))
 }
 
 func (b base) outlived(lease client.LeaseGeneration) bool {
@@ -384,6 +423,7 @@ func (t *Table) Wrote(node uint64, w Write) (copied bool) {
 	return copied
 }
 
+// patch records a write to a part of a page. For one without a copy, Renew does.
 func (b base) patch(off uint64, part []byte, reread bool) {
 	switch {
 	case b.copy != nil && reread:
@@ -391,8 +431,7 @@ func (b base) patch(off uint64, part []byte, reread bool) {
 	case b.copy != nil:
 		copy(b.copy[off%pageSize:], part)
 		copy(b.written[off%pageSize:], part)
-	case b.sum != nil:
-		*b.sum = unknownSum
+		b.resum()
 	}
 }
 
@@ -400,7 +439,7 @@ func (b base) patch(off uint64, part []byte, reread bool) {
 func (t *Table) Unsaved(node uint64, within Range) (r Range) {
 	t.with(node, func(f *file) {
 		for off := within.Start - within.Start%pageSize; off < within.End; off += pageSize {
-			if f.find(off).sum == nil {
+			if !f.find(off).onlySum() {
 				continue
 			}
 			if r.End == 0 {
@@ -417,70 +456,54 @@ func (t *Table) Unsaved(node uint64, within Range) (r Range) {
 func (t *Table) Save(node, off uint64, current []byte, lease client.LeaseGeneration) {
 	t.with(node, func(f *file) {
 		for at, page := range byPage(off, current) {
-			b := f.find(at)
-			if b.sum == nil || b.gen == &f.retired || !t.fits(1, maxCopyBytes) {
-				continue
-			}
-			if *b.sum == unknownSum && !b.outlived(lease) || matches(*b.sum, page) {
+			if b := f.find(at); b.isIn(page, lease) && b.gen != &f.retired && t.fits(1, maxCopyBytes) {
 				if b.gen.saved == nil {
 					b.gen.saved = map[uint64]bool{}
 				}
-				*b.sum, b.gen.saved[at/pageSize] = noSum, true
+				b.gen.saved[at/pageSize] = true
 				t.addCopy(f, b.gen, at/pageSize, page)
 			}
 		}
 	})
 }
 
-// NeedsRenewal reports whether a page may be cached, and only its checksum can show that it is still
-// valid under a lease.
-func (t *Table) NeedsRenewal(node, off uint64, lease client.LeaseGeneration) (needs bool) {
+// NeedsRenewal reports whether a page may be cached and has only a checksum.
+func (t *Table) NeedsRenewal(node, off uint64) (needs bool) {
 	t.with(node, func(f *file) {
 		b := f.find(off)
-		needs = b.sum != nil && *b.sum != unknownSum && b.outlived(lease) && !b.gen.dropped && b.gen != &f.retired
+		needs = b.onlySum() && !b.gen.dropped && b.gen != &f.retired
 	})
 	return needs
 }
 
-// Renew moves such a page to the exclusive lease under which current was read, if that has its checksum.
-func (t *Table) Renew(node, off uint64, current []byte, lease client.LeaseGeneration) {
+// Renew precedes Wrote for a part of such a page, whose checksum cannot be patched. current is the file's
+// page, read under an exclusive lease. Unless another client has changed it, it gives the new base.
+func (t *Table) Renew(node, off uint64, part, current []byte, lease client.LeaseGeneration) {
 	t.with(node, func(f *file) {
-		if b := f.find(off); b.sum != nil && matches(*b.sum, current) {
-			t.set(f, off, current, lease, false)
+		if !f.find(off).isIn(current, lease) {
+			return
+		}
+		if g := t.current(f, lease); t.fits(1, cmp.Or(t.Limit, maxRenewedBytes)) {
+			t.addCopy(f, g, off/pageSize, current)
+		} else {
+			copy(current[off%pageSize:], part)
+			t.setSum(f, g, off/pageSize, sumOf(current))
 		}
 	})
 }
 
-// Unknown returns the offsets of the pages under a lease whose checksums partial writes have voided.
-// While the lease holds, the file has their bases, and WroteBack can take those.
-func (t *Table) Unknown(node uint64, lease client.LeaseGeneration) (offsets []uint64) {
-	t.with(node, func(f *file) {
-		for _, g := range f.generations {
-			if g.dropped || g.lease != lease {
-				continue
-			}
-			for block, sums := range g.sums {
-				for i, sum := range sums {
-					if off := (block*sumsPerBlock + uint64(i)) * pageSize; sum == unknownSum && f.find(off).gen == g {
-						offsets = append(offsets, off)
-					}
-				}
-			}
-		}
-	})
-	return offsets
-}
-
-// WroteBack records that pages are clean again. inFile is what the file has for them after the merge.
-func (t *Table) WroteBack(node, off uint64, data, inFile []byte) {
+// WroteBack records that pages are clean again, except those at the offsets in conflicts. inFile is what
+// the file has for them after the merge.
+func (t *Table) WroteBack(node, off uint64, data, inFile []byte, conflicts []uint64) {
 	t.with(node, func(f *file) {
 		for at, page := range byPage(off, data) {
 			b := f.find(at)
 			copy(b.copy, page)
 			copy(b.written, page)
+			b.resum()
 		}
 		for at, page := range byPage(off, inFile) {
-			if b := f.find(at); b.sum != nil {
+			if b := f.find(at); b.onlySum() && !slices.Contains(conflicts, at) {
 				*b.sum = sumOf(page)
 			}
 		}
@@ -493,7 +516,7 @@ func (t *Table) Zeroed(node, start, end uint64, inFile bool) {
 	t.with(node, func(f *file) {
 		for _, off := range []uint64{start - start%pageSize, end - end%pageSize} {
 			b, from, to := f.find(off), max(start, off)-off, min(end-off, pageSize)
-			if from < to && (inFile || b.copy != nil) {
+			if from < to {
 				b.patch(off+from, zeroPage[from:to], false)
 			}
 			if !inFile && b.copy != nil {
@@ -519,16 +542,17 @@ type Range struct{ Start, End uint64 }
 
 // Merge applies the stores in a write-back to the file's current bytes, which may be fewer. The pages
 // may lack this client's writes to the ranges in written. Merge leaves out the pages whose stores it
-// cannot tell from another client's changes.
-func (t *Table) Merge(node, off uint64, data, current []byte, lease client.LeaseGeneration, written []Range) (conflict bool) {
+// cannot tell from another client's changes, and returns their offsets.
+func (t *Table) Merge(node, off uint64, data, current []byte, lease client.LeaseGeneration, written []Range) (conflicts []uint64) {
 	t.with(node, func(f *file) {
 		for at, theirs := range byPage(off, current) {
 			ours, end := data[at-off:][:len(theirs)], at+uint64(len(theirs))
 			lacks := slices.ContainsFunc(written, func(r Range) bool { return r.Start < end && at < r.End })
 			before := slices.Clone(theirs)
 			switch b := f.find(at); {
+			case bytes.Equal(ours, theirs): // as when a predecessor has written it, but not its new base
 			case b.gen == nil && f.lost:
-				conflict = true
+				conflicts = append(conflicts, at)
 			case b.copy != nil && (lacks || b.outlived(lease)):
 				for i, c := range ours {
 					if c != b.copy[i] && c != b.written[i] {
@@ -541,7 +565,7 @@ func (t *Table) Merge(node, off uint64, data, current []byte, lease client.Lease
 			case !b.outlived(lease), b.sum != nil && matches(*b.sum, theirs):
 				copy(theirs, ours)
 			default:
-				conflict = true
+				conflicts = append(conflicts, at)
 			}
 			for _, r := range written {
 				if from, to := max(r.Start, at), min(r.End, end); from < to {
@@ -550,5 +574,5 @@ func (t *Table) Merge(node, off uint64, data, current []byte, lease client.Lease
 			}
 		}
 	})
-	return conflict
+	return conflicts
 }

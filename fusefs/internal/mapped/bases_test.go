@@ -31,7 +31,7 @@ func TestMergeOfPagesThatOutlivedTheirLease(t *testing.T) { // G3
 		if b.NeedMerge(1, 0, ours, 5) || !b.NeedMerge(1, 0, ours, 6) {
 			t.Errorf("%s: a merge is due exactly under another lease", c.name)
 		}
-		if conflict := b.Merge(1, 0, ours, current, 6, nil); string(current) != c.want || conflict != c.conflict {
+		if conflict := b.Merge(1, 0, ours, current, 6, nil) != nil; string(current) != c.want || conflict != c.conflict {
 			t.Errorf("%s: %q, conflict %v", c.name, current, conflict)
 		}
 		if b.Close(1); b.copies != c.copies || b.blocks != 0 {
@@ -46,7 +46,7 @@ func TestMergeKeepsAWriteThatThePageLacks(t *testing.T) { // G3
 		b.Open(1)
 		b.Fill(1, 0, page("old."), 5, true)
 		current := []byte("NEW.")
-		if conflict := b.Merge(1, 0, []byte("old!"), current, 5, []Range{{0, 3}}); conflict || string(current) != "NEW!" {
+		if conflict := b.Merge(1, 0, []byte("old!"), current, 5, []Range{{0, 3}}) != nil; conflict || string(current) != "NEW!" {
 			t.Errorf("with %d copies in use: %q, conflict %v", copies, current, conflict)
 		}
 	}
@@ -66,7 +66,7 @@ func TestMergeDoesNotRepeatABufferedWrite(t *testing.T) { // G3
 		{"a second one", func(b *Table) { b.Wrote(1, Write{Data: []byte("2"), Lease: 5, Reread: true}) }, "2wN!", "XYZ!"},
 		{"stored after another write", func(b *Table) { b.Wrote(1, Write{Off: 1, Data: []byte("22"), Lease: 5}) }, "owN.", "XwN."},
 		{"stored after zeroing", func(b *Table) { b.Zeroed(1, 1, 3, true) }, "owN.", "XwN."},
-		{"stored after a write-back", func(b *Table) { b.WroteBack(1, 0, []byte("oSS."), nil) }, "owN.", "XwN."},
+		{"stored after a write-back", func(b *Table) { b.WroteBack(1, 0, []byte("oSS."), nil, nil) }, "owN.", "XwN."},
 		{"stored after a read", func(b *Table) { b.Fill(1, 0, page("oRR."), 0, false) }, "owN.", "XwN."},
 	} {
 		var b Table
@@ -75,7 +75,7 @@ func TestMergeDoesNotRepeatABufferedWrite(t *testing.T) { // G3
 		b.Wrote(1, Write{Off: 1, Data: []byte("wN"), Lease: 5, Reread: true})
 		c.then(&b)
 		current := []byte("XYZ.")
-		if conflict := b.Merge(1, 0, []byte(c.ours), current, 6, nil); conflict || string(current) != c.want {
+		if conflict := b.Merge(1, 0, []byte(c.ours), current, 6, nil) != nil; conflict || string(current) != c.want {
 			t.Errorf("%s: %q, conflict %v; want %q", c.name, current, conflict, c.want)
 		}
 	}
@@ -122,7 +122,7 @@ func TestWriteBackOutlastsItsPage(t *testing.T) { // G3
 		for range 3 {
 			b.BeginDrop(1)()
 		}
-		if conflict := b.Merge(1, 0, ours, current, 6, nil); string(current) != c.want || conflict != c.conflict {
+		if conflict := b.Merge(1, 0, ours, current, 6, nil) != nil; string(current) != c.want || conflict != c.conflict {
 			t.Errorf("%s: %q, conflict %v", c.name, current, conflict)
 		}
 	}
@@ -168,10 +168,10 @@ func TestMergeSeesAChangeThatKeepsTheCRC(t *testing.T) { // G3
 	successor.Import(1, first.Export(1))
 	for _, b := range []*Table{first, successor} {
 		ours, current := crctest.Blocks('S', blocks), crctest.Blocks('N', blocks)
-		if !b.Merge(1, 0, ours, current, 6, nil) || !bytes.Equal(current, crctest.Blocks('N', blocks)) {
+		if b.Merge(1, 0, ours, current, 6, nil) == nil || !bytes.Equal(current, crctest.Blocks('N', blocks)) {
 			t.Error("the page replaced another client's write")
 		}
-		if current = crctest.Blocks('O', blocks); b.Merge(1, 0, ours, current, 6, nil) || !bytes.Equal(current, ours) {
+		if current = crctest.Blocks('O', blocks); b.Merge(1, 0, ours, current, 6, nil) != nil || !bytes.Equal(current, ours) {
 			t.Error("the stores to an unchanged page were left out")
 		}
 	}
@@ -205,8 +205,8 @@ func TestSaveTakesTheBaseFromTheFile(t *testing.T) { // G3
 	}{
 		{"checksum", false, 6, "old.", "wNd!"},
 		{"another checksum", false, 6, "Old.", "XNd."},
-		{"voided checksum", true, 5, "old.", "XNd!"},
-		{"voided under another lease", true, 6, "old.", "XNd."},
+		{"written", true, 5, "old.", "XNd!"},
+		{"written, and changed under another lease", true, 6, "Old.", "XNd."},
 	} {
 		b := withoutCopies()
 		if c.wrote {
@@ -217,36 +217,48 @@ func TestSaveTakesTheBaseFromTheFile(t *testing.T) { // G3
 			b.Wrote(1, write)
 		}
 		current := []byte("XNd.")
-		if conflict := b.Merge(1, 0, []byte("wld!"), current, 7, nil); string(current) != c.want || conflict != (c.want == "XNd.") {
+		if conflict := b.Merge(1, 0, []byte("wld!"), current, 7, nil) != nil; string(current) != c.want || conflict != (c.want == "XNd.") {
 			t.Errorf("%s: %q, conflict %v; want %q", c.name, current, conflict, c.want)
 		}
 	}
 }
 
-func TestRenewedChecksumsPassToASuccessor(t *testing.T) { // G3
-	b, successor := withoutCopies(), new(Table)
-	b.Wrote(1, Write{Data: []byte("w"), Lease: 5})
-	if got := b.Unknown(1, 5); !slices.Equal(got, []uint64{0}) || b.Unknown(1, 6) != nil {
-		t.Fatalf("the voided checksums are at %v", got)
-	}
-	b.WroteBack(1, 0, page("wld."), page("wld."))
-	successor.Open(1)
-	successor.Import(1, b.Export(1))
-	if current := page("wld."); successor.Merge(1, 0, page("wld!"), current, 1, nil) || current[3] != '!' {
-		t.Error("the store is lost")
+func TestPartialWriteKeepsTheBaseOfAPage(t *testing.T) { // G3
+	for _, c := range []struct {
+		name         string
+		limit        int
+		lease        client.LeaseGeneration
+		before, want string // the file
+	}{
+		{"the same lease", 1, 5, "old.", "wld!"},
+		{"a later lease", 1, 6, "old.", "wld!"},
+		{"room for a copy", 0, 6, "old.", "wld!"},
+		{"changed elsewhere", 1, 6, "oXd.", "wXd."},
+	} {
+		b := withoutCopies()
+		if b.Limit = c.limit; !b.NeedsRenewal(1, 0) {
+			t.Errorf("%s: no renewal is due", c.name)
+		}
+		b.Renew(1, 0, []byte("w"), page(c.before), c.lease)
+		b.Wrote(1, Write{Data: []byte("w"), Lease: c.lease})
+		current := page("w" + c.before[1:])
+		if conflict := b.Merge(1, 0, page("wld!"), current, 7, nil) != nil; string(current[:4]) != c.want || conflict != (c.want[3] != '!') {
+			t.Errorf("%s: %q, conflict %v", c.name, current[:4], conflict)
+		}
 	}
 }
 
-func TestRenewedPageTakesAPartialWrite(t *testing.T) { // G3
-	for file, wantMerge := range map[string]bool{"old.": false, "NEW.": true} {
-		b := withoutCopies()
-		if b.NeedsRenewal(1, 0, 5) || !b.NeedsRenewal(1, 0, 6) {
-			t.Error("a renewal is due exactly under another lease")
-		}
-		b.Renew(1, 0, page(file), 6)
-		b.Wrote(1, Write{Data: []byte("w"), Lease: 6})
-		if got := b.NeedMerge(1, 0, zeroPage, 6); got != wantMerge {
-			t.Errorf("the file has %q, and the page needs a merge: %v", file, got)
+func TestAConflictConcernsOnlyItsPage(t *testing.T) { // G3
+	b := &Table{Limit: 1}
+	b.Open(1)
+	b.Fill(1, 0, slices.Concat(page("old."), page("old.")), 5, true)
+	file := slices.Concat(page("NEW."), page("old."))
+	for _, text := range []string{"old1", "old2"} {
+		ours := slices.Concat(page(text), page(text))
+		conflicts := b.Merge(1, 0, ours, file, 6, nil)
+		b.WroteBack(1, 0, ours, file, conflicts)
+		if !slices.Equal(conflicts, []uint64{0}) || !bytes.Equal(file, slices.Concat(page("NEW."), page(text))) {
+			t.Errorf("conflicts at %v; the pages have %q and %q", conflicts, file[:4], file[pageSize:][:4])
 		}
 	}
 }
@@ -268,7 +280,7 @@ func TestOverflowMemoryIsBoundedAndFreed(t *testing.T) { // G3
 	if !b.FillShared(1, 0, page("old."), 5) || b.FillShared(1, pageSize, make([]byte, segmentBytes), 5) {
 		t.Error("there is not room for exactly one segment")
 	}
-	if current := []byte("NEW."); b.Merge(1, 0, []byte("old!"), current, 6, nil) || string(current) != "NEW!" {
+	if current := []byte("NEW."); b.Merge(1, 0, []byte("old!"), current, 6, nil) != nil || string(current) != "NEW!" {
 		t.Errorf("the merge gives %q", current)
 	}
 	if exported := b.Export(1); len(exported.Copies) > 0 || exported.Sums[0][0] == noSum {
@@ -277,35 +289,5 @@ func TestOverflowMemoryIsBoundedAndFreed(t *testing.T) { // G3
 	b.BeginDrop(1)()
 	if b.BeginDrop(1)(); b.segments != 0 || b.copies != maxCopies {
 		t.Errorf("%d segments and %d copies after two drops", b.segments, b.copies)
-	}
-}
-
-func TestAPreparedExportMergesEveryCachedPage(t *testing.T) { // G3
-	b := &Table{Limit: 1, MayOverflow: func(int64) bool { return true }}
-	b.Open(1)
-	b.Fill(1, 9*pageSize, page("gone"), 3, true)
-	b.BeginDrop(1)()
-	b.FillShared(1, 0, page("old."), 4)
-	owned := slices.Concat(page("old."), page("old."))
-	b.Fill(1, pageSize, owned, 5, true)
-	if exposed, fit := b.PrepareExport(1); !fit || !slices.Equal(exposed, []Range{{pageSize, 3 * pageSize}}) {
-		t.Fatalf("exposed: %v, fit: %v", exposed, fit)
-	}
-	b.Save(1, pageSize, owned, 5)
-	if exposed, _ := b.PrepareExport(1); exposed != nil {
-		t.Errorf("still exposed: %v", exposed)
-	}
-
-	var successor Table
-	successor.Open(1)
-	successor.Import(1, b.Export(1))
-	for index := range uint64(3) {
-		current := []byte("NEW.")
-		if conflict := successor.Merge(1, index*pageSize, []byte("old!"), current, 1, nil); conflict || string(current) != "NEW!" {
-			t.Errorf("page %d: %q, conflict %v", index, current, conflict)
-		}
-	}
-	if b.Close(1); b.copies != 0 || b.segments != 0 {
-		t.Errorf("%d copies and %d segments are counted after close", b.copies, b.segments)
 	}
 }

@@ -17,16 +17,14 @@
 //   - A buffered write is no store: merged again, it would undo later writes of other clients. If a
 //     page may lack one, its copy gets a second version with it, and a store differs from both.
 //     That version does not pass to a successor.
-//   - A page with only a checksum outlives its lease only if the session expires or the mount restarts.
-//     It is still written if the file's page has that checksum. A partial write voids the checksum, so
-//     the caller computes those again before a restart (Unknown), and moves an older page to the present
-//     lease before it writes to part of it (Renew).
-//     If another client has the file open, a restart waits until its pages have copies (PrepareExport).
+//   - A page with only a checksum outlives its lease only if the session expires or the worker is replaced.
+//     It is still written if the file's page has that checksum. So a checksum follows every change of the
+//     page by this mount; for a partial write, the caller reads the rest from the file (Renew).
 //   - A base outlasts its page, because before Linux 6.16 a drop does not wait for a write-back. It
 //     is reduced to a checksum only when room is short, another drop has passed, and no write-back
 //     holds it. So even a write-back that is later than that cannot undo another client's write.
-//   - Bases pass to a successor. The copies lie in shared memory, so they also survive a crash.
-//     Pages from before a crash that have no copy are not written.
+//   - Bases pass to a successor. Copies and checksums lie in shared memory, so they also survive a crash.
+//     Pages from before a crash that have neither are not written.
 //
 // Table.mu is a leaf. Nothing blocks.
 package mapped

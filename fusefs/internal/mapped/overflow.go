@@ -21,7 +21,7 @@ type overflow struct {
 func (t *Table) FillShared(node, off uint64, data []byte, lease client.LeaseGeneration) (ok bool) {
 	ok = true
 	t.with(node, func(f *file) {
-		g := f.current(lease)
+		g := t.current(f, lease)
 		for at, page := range byPage(off, data) {
 			if ok = g.copies[at/pageSize] != nil || t.reserveOverflow(&g.overflow); !ok {
 				return
@@ -31,6 +31,7 @@ func (t *Table) FillShared(node, off uint64, data []byte, lease client.LeaseGene
 				g.copies[at/pageSize], o.unused, o.copies = o.unused[:pageSize], o.unused[pageSize:], o.copies+1
 			}
 			copy(g.copies[at/pageSize], page)
+			t.setSum(f, g, at/pageSize, sumOf(page))
 		}
 	})
 	return ok

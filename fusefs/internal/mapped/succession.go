@@ -1,58 +1,11 @@
 package mapped
 
 import (
+	"cmp"
 	"slices"
 
 	"github.com/distrifs/distrifs/internal/succession"
 )
-
-// maxExposedBytes bounds each range of PrepareExport, which the caller reads at once.
-const maxExposedBytes = 1 << 20
-
-// PrepareExport moves the copies of cached pages out of overflow memory, as far as there is room. It
-// returns the cached pages that Export would still give no copy, and whether Save has room for them.
-func (t *Table) PrepareExport(node uint64) (exposed []Range, fit bool) {
-	var indexes []uint64
-	t.with(node, func(f *file) {
-		for _, g := range f.generations {
-			if !g.dropped {
-				indexes = append(indexes, t.prepareExport(f, g)...)
-			}
-		}
-		fit = t.fits(len(indexes), maxCopyBytes-reserveBytes)
-	})
-	slices.Sort(indexes)
-	for _, index := range indexes {
-		off := index * pageSize
-		if n := len(exposed); n > 0 && exposed[n-1].End == off && off%maxExposedBytes != 0 {
-			exposed[n-1].End += pageSize
-		} else {
-			exposed = append(exposed, Range{off, off + pageSize})
-		}
-	}
-	return exposed, fit
-}
-
-func (t *Table) prepareExport(f *file, g *generation) (exposed []uint64) {
-	for index, page := range g.copies {
-		switch _, recorded := g.records[index]; {
-		case recorded || f.find(index*pageSize).gen != g:
-		case t.fits(1, maxCopyBytes-reserveBytes):
-			t.addCopy(f, g, index, page)
-			g.overflow.copies--
-		default:
-			exposed = append(exposed, index)
-		}
-	}
-	for block, sums := range g.sums {
-		for i := range sums {
-			if index := block*sumsPerBlock + uint64(i); sums[i] != noSum && f.find(index*pageSize).sum == &sums[i] {
-				exposed = append(exposed, index)
-			}
-		}
-	}
-	return exposed
-}
 
 // Export returns the newest base of each page of a file, sharing the table's memory. Those of dropped
 // pages are reduced to checksums, because only a late write-back can need them. So are those in
@@ -70,12 +23,8 @@ func (t *Table) Export(node uint64) (b succession.Bases) {
 	t.with(node, func(f *file) {
 		b = succession.Bases{Copies: map[uint64][]byte{}, Sums: map[uint64][]uint32{}, Hashes: map[uint64][]uint32{}, Lost: f.lost}
 		for _, g := range slices.Concat([]*generation{&f.retired}, f.generations) {
-			for block, sums := range g.sums {
-				for i, sum := range sums {
-					if sum != noSum {
-						setSum(block*sumsPerBlock+uint64(i), sum)
-					}
-				}
+			for index, sum := range g.allSums {
+				setSum(index, sum)
 			}
 			for index, page := range g.copies {
 				_, fits := g.records[index]
@@ -91,7 +40,7 @@ func (t *Table) Export(node uint64) (b succession.Bases) {
 // Import takes over a predecessor's bases of an open file, as pages that have outlived their lease.
 func (t *Table) Import(node uint64, b succession.Bases) {
 	t.with(node, func(f *file) {
-		g := &generation{copies: map[uint64][]byte{}, sealed: true}
+		g := t.current(f, 0)
 		for index, page := range b.Copies {
 			t.addCopy(f, g, index, page)
 		}
@@ -101,15 +50,38 @@ func (t *Table) Import(node uint64, b succession.Bases) {
 				if hashes := b.Hashes[block]; i < len(hashes) {
 					sum |= uint64(hashes[i]) << 32
 				}
-				t.setSum(g, block*sumsPerBlock+uint64(i), sum)
+				t.setSum(f, g, block*sumsPerBlock+uint64(i), sum)
 			}
 		}
-		f.generations, f.lost = append(f.generations, g), b.Lost
+		g.sealed, f.lost = true, b.Lost
 	})
 }
 
-// Keep puts the copies into shared memory from now on. It precedes all other calls.
-func (t *Table) Keep(records *succession.Table) { t.records = records }
+// Keep puts the copies and sums into shared memory from now on. It precedes all other calls.
+func (t *Table) Keep(store *succession.Store) { t.records, t.sumRecords = store.Bases, store.Sums }
+
+// addSums adds an empty block to a generation. t.mu is held.
+func (t *Table) addSums(f *file, g *generation, number uint64) {
+	r := t.sumRecords.Reserve()
+	if r == 0 {
+		t.adoptSums(g, number, sumBlock{values: make([]uint64, sumsPerBlock)})
+		return
+	}
+	values := t.sumRecords.Words(r, succession.SumValues)
+	clear(values)
+	t.sumRecords.Set(r, succession.SumBlock, number)
+	t.sumRecords.Set(r, succession.SumOrder, g.order)
+	t.sumRecords.Set(r, succession.Key, f.node)
+	t.adoptSums(g, number, sumBlock{values, r})
+}
+
+func (t *Table) adoptSums(g *generation, number uint64, block sumBlock) {
+	if g.sums == nil {
+		g.sums = map[uint64]sumBlock{}
+	}
+	g.sums[number] = block
+	t.blocks++
+}
 
 // addCopy needs t.mu.
 func (t *Table) addCopy(f *file, g *generation, index uint64, page []byte) {
@@ -133,19 +105,38 @@ func (t *Table) adopt(f *file, g *generation, index uint64, page []byte, r succe
 	f.copies, t.copies = f.copies+1, t.copies+1
 }
 
-// Recover takes over the copies that a crashed predecessor has left of the open files, as pages that
-// have outlived their lease. Pages that had only a checksum are lost.
+// Recover takes over the bases that a crashed predecessor has left of the open files, as pages that have
+// outlived their lease.
 func (t *Table) Recover() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	for _, f := range t.files {
-		f.generations, f.lost = []*generation{{copies: map[uint64][]byte{}, sealed: true}}, true
+	for r, node := range t.sumRecords.All() {
+		order := t.sumRecords.Get(r, succession.SumOrder)
+		if t.order = max(t.order, order); t.files[node] == nil {
+			t.sumRecords.Free(r)
+		} else {
+			block := sumBlock{t.sumRecords.Words(r, succession.SumValues), r}
+			t.adoptSums(t.files[node].recovered(order), t.sumRecords.Get(r, succession.SumBlock), block)
+		}
 	}
+	t.order++ // a copy is the newest base of its page
 	for r, node := range t.records.All() {
 		if f, page := t.files[node], t.records.Get(r, succession.BasePage); f == nil || page == 0 {
 			t.records.Free(r)
 		} else {
-			t.adopt(f, f.generations[0], page-1, t.records.Bytes(r, succession.BaseBytes), r)
+			t.adopt(f, f.recovered(t.order), page-1, t.records.Bytes(r, succession.BaseBytes), r)
 		}
 	}
+}
+
+// recovered returns a predecessor's generation, which it adds if need be.
+func (f *file) recovered(order uint64) *generation {
+	if order == 0 {
+		return &f.retired
+	}
+	i, found := slices.BinarySearchFunc(f.generations, order, func(g *generation, order uint64) int { return cmp.Compare(g.order, order) })
+	if !found {
+		f.generations = slices.Insert(f.generations, i, &generation{order: order, copies: map[uint64][]byte{}, sealed: true})
+	}
+	return f.generations[i]
 }

@@ -9,6 +9,7 @@ import (
 	"runtime"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"syscall"
 
 	"github.com/hanwen/go-fuse/v2/fuse"
@@ -40,7 +41,9 @@ type Device struct {
 	// For a successor; see succession.go. The tables may be nil.
 	requests, notifiers *succession.Table
 	inherited           []*reader
-	retrievals          sync.Map // the number of a NOTIFY_REPLY to the channel for its data
+	retrievals          sync.Map    // the number of a NOTIFY_REPLY to the channel for its data
+	mapped              atomic.Bool // there has been a write-back
+	retrieving          sync.WaitGroup
 
 	readers sync.WaitGroup
 	ended   chan struct{} // closed when the kernel ends the connection

@@ -21,9 +21,10 @@ import (
 
 // reader reads requests and handles them, one at a time.
 type reader struct {
-	d    *Device
-	wake chan struct{} // activates a parked reader
-	in   *client.Piece // receives large requests; nil until needed, or after a handler took it
+	d        *Device
+	wake     chan struct{} // activates a parked reader
+	in       *client.Piece // receives large requests; nil until needed, or after a handler took it
+	resident bool          // see prefault
 
 	tryRead func(fd uintptr) bool // try, for the poller
 	waited  bool                  // tryRead found no request at first
@@ -209,8 +210,9 @@ func (r *reader) spin() (found bool) {
 // handler may keep. After a success the reader is inside the gate.
 func (r *reader) try(fd int) error {
 	if r.in == nil {
-		r.in = client.NewPiece()
+		r.in, r.resident = client.NewPiece(), false
 	}
+	r.prefault()
 	if !r.d.gate.tryEnter() {
 		return errPaused
 	}
@@ -230,7 +232,9 @@ func (r *reader) try(fd int) error {
 		r.request = append(r.request, r.parts[1]...)
 		r.parts[1] = nil
 	}
-	r.parts[0] = r.request
+	if r.parts[0] = r.request; r.request.writesBack() {
+		r.d.mapped.Store(true)
+	}
 	return nil
 }
 

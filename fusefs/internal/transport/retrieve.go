@@ -27,6 +27,17 @@ func (m message) writesBack() bool {
 	return m.op() == opWrite && m.size(writeFlags)&fuse.WRITE_CACHE != 0
 }
 
+// prefault precedes a read, once the mount has had a write-back. If the process is killed while the kernel
+// copies a request to memory that needs a page fault, the kernel fails that request (__get_user_pages).
+func (r *reader) prefault() {
+	if !r.resident && r.d.mapped.Load() {
+		for at := 0; at < len(r.in.Bytes); at += pageSize {
+			r.in.Bytes[at] = 0
+		}
+		r.resident = true
+	}
+}
+
 // retrieve completes an inherited WRITE with the present contents of its pages, and reports whether
 // the kernel had them all. fuse_retrieve takes no page lock.
 //
@@ -39,6 +50,7 @@ func (m message) writesBack() bool {
 //	40  uint32  size
 func (r *reader) retrieve() bool {
 	d, number, size := r.d, r.request.number()|retrievalBit, r.request.dataSize()
+	defer d.retrieving.Done()
 	m := make([]byte, 48)
 	order := binary.NativeEndian
 	order.PutUint32(m[0:], uint32(len(m)))
@@ -59,6 +71,9 @@ func (r *reader) retrieve() bool {
 	}
 	return len(r.parts[1]) == size
 }
+
+// AwaitRetrieved precedes a successor's first drop, which before Linux 6.16 would take those pages.
+func (d *Device) AwaitRetrieved() { d.retrieving.Wait() }
 
 // retrieved handles a NOTIFY_REPLY, whose head is as long as that of a WRITE. It needs no reply.
 func (r *reader) retrieved() {

@@ -85,7 +85,10 @@ func (d *Device) Inherit(k succession.Kernel, crashed bool) (offered Features, u
 		if crashed && m.op() != opSetLkw {
 			d.requests.Set(record, succession.Key, repeats+1)
 		}
-		unanswered[m.number()] = true
+		if unanswered[m.number()] = true; m.writesBack() {
+			d.retrieving.Add(1)
+			d.mapped.Store(true)
+		}
 		d.inherited = append(d.inherited, newReader(d, record))
 	}
 	return offered, unanswered, nil
@@ -108,7 +111,9 @@ func (d *Device) repeatInherited() {
 		}
 		if length < headerEnd || length > len(m) || !writesBack && !m.repeatable() || d.requests.Get(r.record, succession.Key) > maxRepeats {
 			_, _ = unix.Write(d.fd, errorReply(m.number(), unix.EIO)) // fails if the mount is gone
-			r.discard()
+			if r.discard(); writesBack {
+				d.retrieving.Done()
+			}
 			continue
 		}
 		r.request = r.small[:copy(r.small[:], m[:length])]
