@@ -22,6 +22,7 @@ type mappingScenario struct {
 	truncations   bool // by this mount, of pages that nobody uses
 	syncs         bool
 	overflow      bool // further pages get copies too, as after a time without stores
+	expiries      bool // the lease ends without a recall, and nobody else changes the file
 	elsewhere     bool // another client writes to the same pages; otherwise only snapshots recall the lease
 }
 
@@ -48,6 +49,7 @@ func TestKernelModelOfMappings(t *testing.T) {
 		"few pages":         {pages: 3, copies: 1, writes: true, syncs: true, elsewhere: true},
 		"whole pages":       {pages: 3, copies: 1, writes: true, wholePages: true, syncs: true},
 		"overflow":          {pages: 6, copies: 1, writes: true, syncs: true, elsewhere: true, overflow: true},
+		"expiries":          {pages: 4, copies: 1, writes: true, syncs: true, expiries: true},
 		"shared":            {pages: 2, copies: large, syncs: true, elsewhere: true},
 		"shared and writes": {pages: 2, copies: large, writes: true, syncs: true, elsewhere: true},
 	} {
@@ -170,6 +172,13 @@ func (m *mappingModel) recallLeases(t *thread, _ *Handle, random *rand.Rand) {
 	for range mappingRecalls {
 		t.activity = asleep
 		m.unlocked(func() { time.Sleep(time.Duration(random.Int64N(int64(20 * time.Millisecond)))) })
+		if f := m.file; m.with.expiries {
+			f.until(func() bool { return f.pins == 0 })
+			f.lease, f.exclusive, f.elsewhere = 0, false, true
+			f.unlocked(func() { f.tracker.Discard(f.t.Context(), modelNode) })
+			f.elsewhere = false
+			continue
+		}
 		m.file.changeElsewhere(false, func() {
 			m.tracker.nodes.with(modelNode, func(n *nodeState) { n.pages.readShared, n.pages.ownedAt = true, n.pages.writeBacks })
 			for page := 0; page < m.with.pages && m.with.elsewhere; page++ {

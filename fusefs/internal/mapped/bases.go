@@ -467,11 +467,11 @@ func (t *Table) Save(node, off uint64, current []byte, lease client.LeaseGenerat
 	})
 }
 
-// NeedsRenewal reports whether a page may be cached and has only a checksum.
+// NeedsRenewal reports whether a page has only a checksum, and may be cached or is being written back.
 func (t *Table) NeedsRenewal(node, off uint64) (needs bool) {
 	t.with(node, func(f *file) {
 		b := f.find(off)
-		needs = b.onlySum() && !b.gen.dropped && b.gen != &f.retired
+		needs = b.onlySum() && (b.gen.holds > 0 || !b.gen.dropped && b.gen != &f.retired)
 	})
 	return needs
 }
@@ -548,6 +548,14 @@ func (t *Table) Merge(node, off uint64, data, current []byte, lease client.Lease
 		for at, theirs := range byPage(off, current) {
 			ours, end := data[at-off:][:len(theirs)], at+uint64(len(theirs))
 			lacks := slices.ContainsFunc(written, func(r Range) bool { return r.Start < end && at < r.End })
+			copyWritten := func(to, from []byte) []byte {
+				for _, r := range written {
+					if start, end := max(r.Start, at), min(r.End, end); start < end {
+						copy(to[start-at:end-at], from[start-at:])
+					}
+				}
+				return to
+			}
 			before := slices.Clone(theirs)
 			switch b := f.find(at); {
 			case bytes.Equal(ours, theirs): // as when a predecessor has written it, but not its new base
@@ -562,16 +570,13 @@ func (t *Table) Merge(node, off uint64, data, current []byte, lease client.Lease
 				if !b.gen.saved[at/pageSize] {
 					continue
 				}
-			case !b.outlived(lease), b.sum != nil && matches(*b.sum, theirs):
+			case !b.outlived(lease), b.sum != nil && matches(*b.sum, theirs),
+				b.sum != nil && lacks && matches(*b.sum, copyWritten(slices.Clone(theirs), ours)): // the sum lacks them too
 				copy(theirs, ours)
 			default:
 				conflicts = append(conflicts, at)
 			}
-			for _, r := range written {
-				if from, to := max(r.Start, at), min(r.End, end); from < to {
-					copy(theirs[from-at:to-at], before[from-at:])
-				}
-			}
+			copyWritten(theirs, before)
 		}
 	})
 	return conflicts

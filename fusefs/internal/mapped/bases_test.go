@@ -248,6 +248,15 @@ func TestPartialWriteKeepsTheBaseOfAPage(t *testing.T) { // G3
 	}
 }
 
+func TestAPageThatWasReadDuringAWriteIsNoConflict(t *testing.T) { // G3
+	for file, want := range map[string]string{"wld.": "wld!", "wXd.": "wXd."} {
+		current := page(file)
+		if withoutCopies().Merge(1, 0, page("old!"), current, 6, []Range{{0, 1}}); string(current[:4]) != want {
+			t.Errorf("%q becomes %q, want %q", file, current[:4], want)
+		}
+	}
+}
+
 func TestAConflictConcernsOnlyItsPage(t *testing.T) { // G3
 	b := &Table{Limit: 1}
 	b.Open(1)
