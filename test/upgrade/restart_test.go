@@ -29,6 +29,9 @@ type liveMount struct {
 	written                          string // to dirty, unlinked and memory
 }
 
+// mappedTail is beyond the pages that a mount keeps copies of.
+const mappedTail = 33 << 20
+
 func (l *liveMount) open(m *cluster.Mount, name string) *os.File {
 	l.t.Helper()
 	f, err := os.OpenFile(filepath.Join(m.Path, name), os.O_CREATE|os.O_RDWR, 0o644)
@@ -54,9 +57,9 @@ func startLiveMount(t *testing.T) *liveMount {
 
 	l.dirty, l.unlinked, l.mapped = l.open(m, "dirty"), l.open(m, "unlinked"), l.open(m, "mapped")
 	l.flocked, l.ranged = l.open(m, "flocked"), l.open(m, "ranged")
-	expect.NoError(t, os.Remove(l.unlinked.Name()), tryFlock(l.flocked), tryRange(l.ranged), l.mapped.Truncate(4096))
+	expect.NoError(t, os.Remove(l.unlinked.Name()), tryFlock(l.flocked), tryRange(l.ranged), l.mapped.Truncate(mappedTail+4096))
 	var err error
-	l.memory, err = unix.Mmap(int(l.mapped.Fd()), 0, 4096, unix.PROT_READ|unix.PROT_WRITE, unix.MAP_SHARED)
+	l.memory, err = unix.Mmap(int(l.mapped.Fd()), 0, mappedTail+4096, unix.PROT_READ|unix.PROT_WRITE, unix.MAP_SHARED)
 	expect.NoError(t, err)
 	t.Cleanup(func() { _ = unix.Munmap(l.memory) })
 	return l
@@ -67,6 +70,12 @@ func (l *liveMount) restartInto(binaries string) {
 	l.t.Helper()
 	line := fmt.Sprintln("line at", len(l.written))
 	copy(l.memory[len(l.written):], line)
+	for at := 4096; at < mappedTail; at += 4096 {
+		if l.memory[at] != 0 {
+			l.t.Fatalf("byte %d of the mapping has changed", at)
+		}
+	}
+	copy(l.memory[mappedTail+len(l.written):], line)
 	for _, f := range []*os.File{l.dirty, l.unlinked} {
 		_, err := f.WriteString(line)
 		expect.NoError(l.t, err)
@@ -98,9 +107,11 @@ func (l *liveMount) wantLocksHeld() {
 func (l *liveMount) wantWritten() {
 	l.t.Helper()
 	expect.NoError(l.t, l.dirty.Sync(), l.unlinked.Sync(), unix.Msync(l.memory, unix.MS_SYNC))
-	for _, f := range []*os.File{l.unlinked, l.open(l.second, "dirty"), l.open(l.second, "mapped")} {
+	for f, off := range map[*os.File]int64{
+		l.unlinked: 0, l.open(l.second, "dirty"): 0, l.open(l.second, "mapped"): 0, l.open(l.second, "mapped"): mappedTail,
+	} {
 		data := make([]byte, 4096)
-		n, err := unix.Pread(int(f.Fd()), data, 0)
+		n, err := unix.Pread(int(f.Fd()), data, off)
 		if got := strings.TrimRight(string(data[:max(n, 0)]), "\x00"); got != l.written {
 			l.t.Fatalf("%s holds %q (%v), want %q", f.Name(), got, err, l.written)
 		}
@@ -125,7 +136,9 @@ func TestReleasedMountRestartsIntoThisBuild(t *testing.T) {
 	cluster.Until(t, cluster.StopLimit, "the locks are released", func() error { return errors.Join(tryFlock(flocked), tryRange(ranged)) })
 
 	l.load.Stop(l.mount)
+	l.memory[mappedTail+4095] = 1
 	l.mount.Crash()
+	expect.NoError(t, unix.Msync(l.memory, unix.MS_SYNC))
 	l.wantManifest(l.mount, l.want)
 	l.load.Finish()
 	l.useLevels(l.mount, l.from)
