@@ -157,15 +157,14 @@ func (d *Device) dispatch(r *reader, inRow int) {
 }
 
 // WillBlock reports that the handler of a request is about to wait, so that another reader takes
-// over.
+// over. Work that serves no request passes 0, which is also the number of an idle reader.
 func (d *Device) WillBlock(number uint64) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	i := slices.IndexFunc(d.active, func(r *reader) bool { return r.number == number })
-	if i < 0 {
-		return // already blocked
+	if i >= 0 && number != 0 {
+		d.markBlocked(d.active[i])
 	}
-	d.markBlocked(d.active[i])
 }
 
 // InFlight reports whether the reply to a request that was read has yet to be sent.

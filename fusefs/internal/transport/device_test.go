@@ -209,3 +209,12 @@ func TestHandlersAreInterruptedAtTheEnd(t *testing.T) {
 		<-served
 	}
 }
+
+func TestWorkWithoutARequestLeavesAnIdleReaderAlone(t *testing.T) {
+	idle := &reader{in: client.NewPiece()}
+	defer idle.release()
+	d := &Device{active: []*reader{idle, {}}}
+	if d.WillBlock(0); idle.isBlocked || idle.in == nil {
+		t.Error("the reader has lost the buffer into which it reads")
+	}
+}
