@@ -21,6 +21,11 @@ import (
 // These tests look at the replicas, because a read through any mount would fetch unsaved data. test/power
 // shows that the same syncs survive a power cut.
 
+// newSyncScene has small chunks, whose files are quick to search.
+func newSyncScene(t *testing.T) *scene {
+	return newSceneOf(t, cluster.Options{Memory: true, MasterArgs: longLeases, ChunkSize: 1 << 20})
+}
+
 func wantStored(t *testing.T, c *cluster.Cluster, what, text string) {
 	t.Helper()
 	for _, files := range c.ChunkFiles() {
@@ -44,7 +49,7 @@ func unassisted(t *testing.T, log string) {
 }
 
 func TestSyncfsSavesWrites(t *testing.T) {
-	s := newScene(t)
+	s := newSyncScene(t)
 	root, f := s.open(s.a, ".", unix.O_RDONLY), s.open(s.a, "file", unix.O_WRONLY|unix.O_CREAT)
 	for what, between := range map[string]func(){"nothing": func() {}, "restart": s.restart, "crash": s.a.Crash} {
 		between()
@@ -79,7 +84,7 @@ func TestSyncfsSavesWrites(t *testing.T) {
 
 func TestSyncsOfTheMountSaveStores(t *testing.T) {
 	cluster.NeedsRoot(t, "to move and cover a mount")
-	s := newScene(t)
+	s := newSyncScene(t)
 	size := 300 * os.Getpagesize()
 	root, f := s.open(s.a, ".", unix.O_RDONLY), s.create("file", strings.Repeat("-", size))
 	memory := s.mapShared(f, size)
@@ -112,9 +117,24 @@ func TestSyncsOfTheMountSaveStores(t *testing.T) {
 	unassisted(t, s.a.Output())
 }
 
+// A remount empties the dentry cache, as a lack of memory does. The helper's next lookup then waits for a
+// caller that holds the lock of the root.
+func TestSyncfsAfterTheKernelHasDroppedItsEntries(t *testing.T) {
+	cluster.NeedsRoot(t, "to remount")
+	s := newSyncScene(t)
+	root := s.open(s.a, ".", unix.O_RDONLY)
+	s.must(syncfs(root))
+	s.Command("/", "mount", "-i", "-o", "remount", s.a.Path).Must()
+	f, text := s.open(s.a, "file", unix.O_WRONLY|unix.O_CREAT), rand.Text()
+	s.write(f, 0, text)
+	s.must(syncfs(root))
+	wantStored(t, s.Cluster, "syncfs", text)
+	unassisted(t, s.a.Output())
+}
+
 // No path leads to it, so each change is synced.
 func TestSyncfsOfADetachedMount(t *testing.T) {
-	s := newScene(t)
+	s := newSyncScene(t)
 	f := s.open(s.a, "file", unix.O_WRONLY|unix.O_CREAT)
 	s.Command("/", "fusermount3", "-uz", s.a.Path).Must()
 	for range 3 {
@@ -191,7 +211,7 @@ func TestSyncOfTheRootReportsAFailedWriteBack(t *testing.T) {
 
 func TestSyncOfTheRootKeepsPagesThatCannotBeDirty(t *testing.T) {
 	cluster.NeedsLeases(t)
-	s := newScene(t)
+	s := newSyncScene(t)
 	s.must(os.WriteFile(filepath.Join(s.a.Path, "file"), []byte("text"), 0o644))
 	root, f := s.open(s.a, ".", unix.O_RDONLY), s.open(s.a, "file", unix.O_RDONLY)
 	s.mapShared(s.create("other", "text"), 4)[0]++

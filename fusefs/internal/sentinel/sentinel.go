@@ -47,7 +47,7 @@ type Sentinel struct {
 	// It is armed while these are equal: the first counts the times that it may have become clean.
 	cleanings, armedAt atomic.Uint64
 
-	caller  atomic.Uint32 // the last thread that has needed the helper
+	caller  atomic.Uint32 // the last thread that has changed anything
 	pruned  atomic.Bool   // the helper must look its directory up, under the lock of the root
 	failing atomic.Bool   // a sync has failed, and the SETATTR is still unanswered
 }
@@ -168,11 +168,10 @@ func (s *Sentinel) admit(r transport.Request, number uint64) bool {
 
 // Cover implements transport.Sentinel.
 func (s *Sentinel) Cover(r transport.Request, number uint64) error {
-	if s.isArmed() {
+	if s.caller.Store(r.Thread); s.isArmed() {
 		return nil
 	}
 	s.files.kernel.WillBlock(number)
-	s.caller.Store(r.Thread)
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
 	patience := armPatience
