@@ -8,6 +8,7 @@ import (
 
 	"github.com/distrifs/distrifs/client/hooks"
 	"github.com/distrifs/distrifs/fusefs/internal/sentinel"
+	"github.com/distrifs/distrifs/fusefs/internal/transport"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -16,8 +17,8 @@ var errEarlierWrite = proto.E(proto.IO, "sync", "written data", "an earlier writ
 // mountSyncs is the state of the syncs of the whole mount: syncfs, and fsync of the root.
 type mountSyncs struct {
 	sentinel *sentinel.Sentinel // nil if syncfs cannot reach the mount
-	// awaitWriteBacks follows a drop of pages. It is nil if the drop waits for those that had begun.
-	awaitWriteBacks func(ctx context.Context, request uint64) error
+	// lax is the kernel if its drops of pages ignore the write-backs in progress, and otherwise nil.
+	lax *transport.Device
 
 	// Both kinds of sync report each failure once: of a write-back, or of an earlier syncfs.
 	failures, toldRoot, toldSyncFS atomic.Uint64
@@ -25,16 +26,11 @@ type mountSyncs struct {
 
 // startSyncs precedes the first request after INIT.
 func (s *Server) startSyncs(dropWaits bool) {
-	syncs := &s.fs.syncs
 	if !dropWaits {
-		syncs.awaitWriteBacks = s.kernel.AwaitWriteBacks
+		s.fs.syncs.lax = s.kernel
 	}
-	if s.quirks.NoSyncFS || s.device == "" {
-		return
-	}
-	syncs.sentinel = sentinel.New(s.kernel, s.fs, s.device, s.fs.threads.Visible, s.fs.log)
-	if !dropWaits {
-		syncs.awaitWriteBacks = func(ctx context.Context, _ uint64) error { return syncs.sentinel.AwaitWriteBacks(ctx) }
+	if !s.quirks.NoSyncFS && s.device != "" {
+		s.fs.syncs.sentinel = sentinel.New(s.kernel, s.fs, s.device, s.fs.threads.Visible, s.fs.log)
 	}
 }
 
@@ -54,12 +50,20 @@ func (s *fileSystem) OpenFiles() (open, mappable bool) {
 	return len(s.files.all()) > 0, len(s.mappableNodes()) > 0
 }
 
-// saveStores passes the stores to mappings to the client. request may be 0.
+// saveStores passes the stores to mappings to the client. request is 0 for the sentinel's.
 func (s *fileSystem) saveStores(ctx context.Context, request uint64) (err error) {
-	if nodes := s.mappableNodes(); len(nodes) > 0 {
-		if err = s.caches.WriteBackStores(ctx, nodes); err == nil && s.syncs.awaitWriteBacks != nil {
-			err = s.syncs.awaitWriteBacks(ctx, request)
-		}
+	nodes, lax := s.mappableNodes(), s.syncs.lax
+	if len(nodes) == 0 {
+		return s.caches.DrainDeferred(ctx)
+	}
+	if lax != nil {
+		lax.AwaitRetrieved()
+	}
+	if err = s.caches.WriteBackStores(ctx, nodes); err == nil && lax != nil && s.syncs.sentinel != nil {
+		request, err = s.syncs.sentinel.Barrier()
+	}
+	if err == nil && lax != nil {
+		err = lax.AwaitWriteBacks(ctx, request)
 	}
 	return cmp.Or(err, s.caches.DrainDeferred(ctx))
 }

@@ -257,11 +257,9 @@ func (s *Sentinel) rearm() bool {
 	return false
 }
 
-// AwaitWriteBacks waits for all write-backs that the kernel has begun. It queues its background requests
-// in order, so one of the helper comes after them.
-func (s *Sentinel) AwaitWriteBacks(ctx context.Context) error {
-	if err := s.runAlone(jobArm); err != nil {
-		return err
-	}
-	return s.files.kernel.AwaitWriteBacks(ctx, s.files.lastRead.Load())
+// Barrier returns the number of a request that follows all write-backs that the kernel has begun. It sends
+// its background requests in order, and the helper's READs are among them.
+func (s *Sentinel) Barrier() (request uint64, err error) {
+	err = s.runAlone(jobArm)
+	return s.files.lastRead.Load(), err
 }
