@@ -44,14 +44,18 @@ func (s *fileSystem) GetAttr(cancel <-chan struct{}, in *fuse.GetAttrIn, out *fu
 		s.fillAttr(&out.Attr, &attr)
 		return fuse.OK
 	}
-	if in.Flags()&fuse.FUSE_GETATTR_FH != 0 { // for lseek or read; stat uses the reply itself
-		defer s.caches.QuerySize(&ctx.req, in.NodeId)()
+	h, sizeOnly := s.files.get(in.Fh()) // for lseek or read; stat uses the reply itself
+	if sizeOnly = sizeOnly && in.Flags()&fuse.FUSE_GETATTR_FH != 0; sizeOnly {
+		defer s.caches.QuerySize(&ctx.req, h.caches)()
 	}
 	attr, err := s.getAttr(ctx, in.NodeId)
 	if err != nil {
 		return s.status(err)
 	}
 	out.SetTimeout(s.caches.ReplyAttr(&ctx.req, &attr))
+	if sizeOnly && ctx.req.SizeError != nil {
+		return s.status(ctx.req.SizeError)
+	}
 	s.fillAttr(&out.Attr, &attr)
 	s.noteNoXattrs(ctx, &attr)
 	return fuse.OK

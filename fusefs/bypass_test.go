@@ -25,13 +25,13 @@ func TestWhichNewFilesBypassTheCache(t *testing.T) {
 		{unix.O_WRONLY, true, true},
 		{unix.O_WRONLY | unix.O_EXCL, true, true},
 		{unix.O_RDWR | unix.O_TRUNC, true, true},
-		{unix.O_RDWR, true, false},
-		{unix.O_RDWR | unix.O_EXCL, true, false},
+		{unix.O_RDWR, true, true},
+		{unix.O_RDWR, false, false},
 		{unix.O_RDONLY, true, false},
-		{unix.O_WRONLY, false, false},
+		{unix.O_WRONLY, false, true},
 	} {
 		f := newFixture(t)
-		f.useKernel(coherence.Config{BypassNewFiles: c.may})
+		f.useKernel(coherence.Config{DirectWrites: c.may})
 		var out fuse.CreateOut
 		f.want("create", f.Create(nil, &fuse.CreateIn{InHeader: header(1), Flags: c.flags, Mode: 0o644}, "a", &out), 0)
 		if got := out.OpenFlags&fuse.FOPEN_DIRECT_IO != 0; got != c.want {
@@ -60,7 +60,7 @@ func (k *dirtyKernel) InodeNotify(node uint64, off, length int64) fuse.Status {
 func TestAnOlderPageDoesNotUndoABypassingWrite(t *testing.T) {
 	f := newFixture(t)
 	kernel := &dirtyKernel{fakeKernel: f.kernel}
-	f.useKernel(coherence.Config{Kernel: kernel, BypassNewFiles: true})
+	f.useKernel(coherence.Config{Kernel: kernel, DirectWrites: true})
 	node, fh := f.create("a", unix.O_RDWR|unix.O_TRUNC)
 	read := func(flags uint32) string {
 		buf := make([]byte, 8)
@@ -224,7 +224,7 @@ func TestWhichHandlesBypassTheCache(t *testing.T) {
 		want                      bool
 	}{
 		"reader":                   {thread: 7},
-		"reader and writer":        {thread: 7, flags: unix.O_RDWR},
+		"reader and writer":        {thread: 7, flags: unix.O_RDWR, want: true},
 		"writer":                   {thread: 7, flags: unix.O_WRONLY, want: true},
 		"shared":                   {thread: 7, shared: true, want: true},
 		"hidden caller":            {want: true},
@@ -233,7 +233,7 @@ func TestWhichHandlesBypassTheCache(t *testing.T) {
 		"shared writer, Linux 6.1": {thread: 7, flags: unix.O_WRONLY, shared: true, oldKernel: true, want: true},
 	} {
 		f := starvedFixture(t)
-		f.useKernel(coherence.Config{NoDirectMmap: c.oldKernel, BypassNewFiles: !c.oldKernel})
+		f.useKernel(coherence.Config{NoDirectMmap: c.oldKernel, DirectWrites: !c.oldKernel})
 		f.m.sharing = c.shared
 		f.setAtime(&Options{StrictAtime: c.strict})
 		var out fuse.OpenOut

@@ -35,7 +35,7 @@ func (s *fileSystem) CopyFileRange(cancel <-chan struct{}, in *fuse.CopyFileRang
 		defer s.marker.wrote(to)
 		copied, err = s.backend.CopyRange(ctx, from.file, to.file, int64(in.OffIn), int64(in.OffOut), int64(min(in.Len, mostCopied)))
 		if copied > 0 {
-			s.caches.Copied(&ctx.req, to.caches, in.OffOut+uint64(copied))
+			err = cmp.Or(err, s.caches.Extended(&ctx.req, to.caches, in.OffOut+uint64(copied)))
 		}
 		if err == nil && s.syncMount { // the kernel asks for it only with a WRITE
 			err = to.file.SyncAs(ctx, unix.O_DSYNC)

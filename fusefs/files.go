@@ -69,6 +69,11 @@ func (s *fileSystem) Open(cancel <-chan struct{}, in *fuse.OpenIn, out *fuse.Ope
 		}
 	}
 	h.caches = s.caches.Open(&ctx.req, in.NodeId, f, in.Flags)
+	if err := ctx.req.SizeError; err != nil {
+		s.caches.Release(h.caches)
+		s.release(h)
+		return s.status(err)
+	}
 	s.fillOpen(ctx, out, h)
 	return fuse.OK
 }
@@ -112,7 +117,7 @@ func (s *fileSystem) created(ctx *call, f backend.File, flags uint32, at backend
 	attr := f.Attr()
 	s.noteNoXattrs(ctx, &attr)
 	s.fillEntry(ctx, &out.EntryOut, coherence.FromCreate, at, &attr)
-	caches := s.caches.Create(&ctx.req, out.NodeId, f, flags, at.Dir != 0)
+	caches := s.caches.Create(&ctx.req, out.NodeId, f, flags)
 	s.fillOpen(ctx, &out.OpenOut, &fileHandle{file: f, node: out.NodeId, flags: flags, caches: caches})
 }
 

@@ -39,13 +39,6 @@ type Options struct {
 	// NoShortCircuit has everything go to the servers by TCP; applied by the caller too.
 	NoShortCircuit bool
 
-	// CacheNewFiles has the descriptor that makes a file use the page cache like any other.
-	CacheNewFiles bool
-
-	// CacheInPlace keeps the page cache for a file that other mounts update in place, such as a
-	// database. It is the option cache-shared=in-place; see docs/CACHING.md.
-	CacheInPlace bool
-
 	// Hard says that the client waits for servers without limit, so that an unmount must not.
 	Hard bool
 
@@ -88,13 +81,6 @@ func (o *Options) Parse(list string, other func(name, value string) (known bool,
 		name, value, hasValue := strings.Cut(strings.TrimLeft(option, " \t"), "=")
 		if set, ok := valueOptions[name]; ok && value != "" {
 			set(o, value)
-			continue
-		}
-		if name == "cache-shared" {
-			if value != "in-place" && value != "never" {
-				return badOption(option, "expected in-place or never")
-			}
-			o.CacheInPlace = value == "in-place"
 			continue
 		}
 		if set, ok := wordOptions[name]; ok {
@@ -155,19 +141,16 @@ var wordOptions = map[string]func(*Options){
 	"lazytime": func(o *Options) { o.LazyTime = true }, "nolazytime": func(o *Options) { o.LazyTime = false },
 	"nosymfollow": func(o *Options) { o.NoSymFollow = true }, "symfollow": func(o *Options) { o.NoSymFollow = false },
 	"inode32": func(o *Options) { o.Inode32 = true }, "inode64": func(o *Options) { o.Inode32 = false },
-	"idmap":               func(o *Options) { o.IDMap, o.NoIDMap = true, false },
-	"noidmap":             func(o *Options) { o.IDMap, o.NoIDMap = false, true },
-	"nostrictatime":       func(o *Options) { o.StrictAtime = false },
-	"allow_other":         func(o *Options) { o.AllowOther = true },
-	"local_locks":         func(o *Options) { o.LocalLocks = true },
-	"no-leases":           func(o *Options) { o.NoLeases = true },
-	"dirsync":             func(o *Options) { o.DirSync = true },
-	"cache-new-files":     func(o *Options) { o.CacheNewFiles = true },
-	"async-close":         func(o *Options) { o.AsyncClose = true },
-	"strict-direct":       func(o *Options) {}, // is always so
-	"no-short-circuit":    func(o *Options) { o.NoShortCircuit = true },
-	"default_permissions": func(o *Options) {}, // is always so
-	"debug":               func(o *Options) { o.Debug = true },
+	"idmap":            func(o *Options) { o.IDMap, o.NoIDMap = true, false },
+	"noidmap":          func(o *Options) { o.IDMap, o.NoIDMap = false, true },
+	"nostrictatime":    func(o *Options) { o.StrictAtime = false },
+	"allow_other":      func(o *Options) { o.AllowOther = true },
+	"local_locks":      func(o *Options) { o.LocalLocks = true },
+	"no-leases":        func(o *Options) { o.NoLeases = true },
+	"dirsync":          func(o *Options) { o.DirSync = true },
+	"async-close":      func(o *Options) { o.AsyncClose = true },
+	"no-short-circuit": func(o *Options) { o.NoShortCircuit = true },
+	"debug":            func(o *Options) { o.Debug = true },
 	// What mount(8) lets users mount is not trusted.
 	"user": (*Options).distrust, "users": (*Options).distrust,
 	"owner": (*Options).distrustIDs, "group": (*Options).distrustIDs,
@@ -188,6 +171,8 @@ func ofMount(name string) bool {
 		return true
 	case "norelatime", "iversion", "noiversion", "mand", "nomand", "silent", "loud", "seclabel":
 		return true // Linux gives them no effect on a FUSE mount
+	case "default_permissions", "strict-direct", "cache-new-files", "cache-shared":
+		return true // the mount decides
 	}
 	return strings.HasPrefix(name, "x-") || strings.HasPrefix(name, "X-")
 }

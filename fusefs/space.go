@@ -27,7 +27,7 @@ func (s *fileSystem) Fallocate(cancel <-chan struct{}, in *fuse.FallocateIn) fus
 			s.caches.Zeroed(&ctx.req, h.caches, in.Offset, in.Length)
 		}
 		if err == nil && !keepSize {
-			s.caches.Extended(&ctx.req, in.NodeId, in.Offset+in.Length)
+			err = s.caches.Extended(&ctx.req, h.caches, in.Offset+in.Length)
 		}
 		return err
 	})

@@ -64,9 +64,6 @@ Mount options (-o):
   no-short-circuit     use TCP even for servers on this host
   cache-dir=DIR, cache-size=SIZE
                        keep the data that is read on a local disk; see 'distrifs warmup'
-  cache-new-files      faster reads, slower writes on the descriptor that created a file
-  cache-shared=in-place
-                       use the page cache for databases that another mount writes (default: never)
   async-close          close does not wait for the servers; fsync reports errors
   credentials=DIR      the credentials for a secure cluster, from 'distrifs join'
   fsname=NAME, subtype=NAME

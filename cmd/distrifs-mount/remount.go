@@ -55,8 +55,8 @@ func (m *mountCall) overlay(running fusefs.Options, source string) (fusefs.Optio
 		s.flags.Lookup("hard").Changed, s.flags.Lookup("io-timeout").Changed = false, false
 	}
 	wanted := fusefs.Options{FSName: running.FSName, Subtype: running.Subtype, Debug: started.Debug, LocalLocks: started.LocalLocks,
-		NoLeases: started.NoLeases, DirSync: started.DirSync, NoShortCircuit: started.NoShortCircuit, CacheNewFiles: started.CacheNewFiles,
-		CacheInPlace: started.CacheInPlace, Inode32: started.Inode32, IDMap: started.IDMap, NoIDMap: started.NoIDMap,
+		NoLeases: started.NoLeases, DirSync: started.DirSync, NoShortCircuit: started.NoShortCircuit,
+		Inode32: started.Inode32, IDMap: started.IDMap, NoIDMap: started.NoIDMap,
 		AsyncClose: started.AsyncClose, Suid: running.Suid, Dev: running.Dev}
 	for _, list := range *m.options {
 		err := wanted.Parse(list, func(name, value string) (bool, error) {
@@ -94,10 +94,6 @@ func (m *mountCall) overlay(running fusefs.Options, source string) (fusefs.Optio
 		return fusefs.Options{}, fixed("idmap", map[bool]string{true: "on"}[started.IDMap]+map[bool]string{true: "off"}[started.NoIDMap])
 	case wanted.NoShortCircuit != started.NoShortCircuit:
 		return fusefs.Options{}, fixed("no-short-circuit", "off")
-	case wanted.CacheNewFiles != started.CacheNewFiles:
-		return fusefs.Options{}, fixed("cache-new-files", "off")
-	case wanted.CacheInPlace != started.CacheInPlace:
-		return fusefs.Options{}, fixed("cache-shared", map[bool]string{false: "never", true: "in-place"}[started.CacheInPlace])
 	case wanted.AsyncClose != started.AsyncClose:
 		return fusefs.Options{}, fixed("async-close", "off")
 	case wanted.LocalLocks != started.LocalLocks:

@@ -188,12 +188,6 @@ func (s *settings) describe(source string, opts *fusefs.Options) string {
 	if opts.NoIDMap {
 		list = append(list, "noidmap")
 	}
-	if opts.CacheNewFiles {
-		list = append(list, "cache-new-files")
-	}
-	if opts.CacheInPlace {
-		list = append(list, "cache-shared=in-place")
-	}
 	if opts.AsyncClose {
 		list = append(list, "async-close")
 	}

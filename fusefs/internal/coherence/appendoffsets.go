@@ -68,13 +68,13 @@ func (t *nodeTable) sizeSet(id uint64, locked bool) {
 	})
 }
 
-// sizeRaised follows a notification of a size. It rules out the former ones by means of an entry
-// notification, which takes the inode's lock before it finds that this is no directory.
-func (s *Tracker) sizeRaised(node, size uint64) {
+// sizeRaised follows a notification of a size. It rules out the former ones once the inode lock has been
+// free, or at once if the caller holds that.
+func (s *Tracker) sizeRaised(node, size uint64, locked bool) {
 	locks := false
 	s.nodes.with(node, func(n *nodeState) {
 		a := &n.offsets
-		if a.floor = size; n.writable == 0 {
+		if a.floor = size; n.writable == 0 || locked {
 			a.ruleOutBelow(size)
 		} else if locks = !a.locking && !s.weakExpiry; locks {
 			a.locking = true
@@ -87,7 +87,7 @@ func (s *Tracker) sizeRaised(node, size uint64) {
 	go func() {
 		defer close(done)
 		for again := true; again; {
-			s.kernel.ExpireEntry(node, "-")
+			<-s.whenUnlocked(node)
 			again = false
 			s.nodes.with(node, func(n *nodeState) {
 				a := &n.offsets
@@ -97,10 +97,7 @@ func (s *Tracker) sizeRaised(node, size uint64) {
 			})
 		}
 	}()
-	select {
-	case <-done:
-	case <-time.After(ruleOutPatience):
-	}
+	waitFor(context.Background(), done, ruleOutPatience)
 }
 
 // AppendOffset describes the offset of a WRITE.
@@ -144,7 +141,7 @@ func (s *Tracker) MoveAppends(ctx context.Context, attr client.Attr, offset uint
 	if size > 0 {
 		overstating(size)
 		s.kernel.ExtendInode(node, size)
-		s.sizeRaised(node, size)
+		s.sizeRaised(node, size, false)
 	}
 }
 

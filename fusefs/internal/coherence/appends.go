@@ -11,10 +11,8 @@ import (
 // a partial page that it has not cached, and sends the rest in a second one (fuse_fill_write_pages).
 // The mount pins the lease in between so that no other client appends there.
 //
-// Nothing says whether a second WRITE follows. But write(2) holds the inode lock throughout, and an
-// entry notification takes that lock before it finds that the inode is no directory
-// (fuse_reverse_inval_entry in Linux 6.1). When the notification returns, the call is over. Where it
-// takes no lock (dirlock.go), the pin lasts until the next append, the close or maxAppendPin.
+// Nothing says whether a second WRITE follows. But write(2) holds the inode lock throughout. Where the
+// mount cannot watch that, the pin lasts until the next append, the close or maxAppendPin.
 
 // maxAppendPin breaks a deadlock: the next holder of the inode lock may be waiting for the recall.
 const maxAppendPin = 5 * time.Second
@@ -26,11 +24,13 @@ type appendPin struct {
 }
 
 // appendBuffered serves a WRITE that appends through the page cache.
-func (s *Tracker) appendBuffered(ctx context.Context, h *Handle, w *write) (int, error) {
+func (s *Tracker) appendBuffered(ctx context.Context, h *Handle, r *pageRequest) (int, error) {
+	w := r.write
 	found := func(end int64) {
 		// The kernel has copied the bytes to where it takes the file to end. They show there if
 		// they fill a page, or if the page was read before.
 		if uint64(end) != w.start && (len(w.data) >= kernelPage || s.nodes.wasRead(w.node)) {
+			s.nodes.cover(r, end)
 			w.reread = true
 		}
 	}
@@ -55,7 +55,7 @@ func (s *Tracker) appendBuffered(ctx context.Context, h *Handle, w *write) (int,
 	} else {
 		go func() {
 			defer time.AfterFunc(maxAppendPin, pin.release).Stop()
-			s.kernel.ExpireEntry(w.node, "-")
+			<-s.whenUnlocked(w.node)
 			s.unpin(pin)
 		}()
 	}

@@ -106,7 +106,7 @@ func (r remoteAttrs) GetAttr(ctx context.Context, _ proto.InodeID) (client.Attr,
 func TestALockThatIsInterruptedTooLateStillOrdersAppends(t *testing.T) {
 	f := newFixture(t)
 	f.Tracker.leases = remoteAttrs{f.file}
-	h := f.Create(f.request(0), f.id, f.file, unix.O_WRONLY|unix.O_APPEND, true)
+	h := f.Create(f.request(0), f.id, f.file, unix.O_WRONLY|unix.O_APPEND)
 	f.file.resize(100)
 	ctx, interrupt := context.WithCancel(t.Context())
 	interrupt()

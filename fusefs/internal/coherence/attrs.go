@@ -13,7 +13,7 @@ func (s *Tracker) ReplyAttr(ctx *Request, attr *client.Attr) time.Duration {
 	s.preparePages(ctx, attr)
 	s.awaitRemovals(ctx, attr)
 	withheld := s.withholdMtime(ctx, attr, !ctx.sizeOnly)
-	if !s.nodes.report(ctx, s.NodeIn(ctx, attr.Inode), attr) || withheld {
+	if !s.report(ctx, s.NodeIn(ctx, attr.Inode), attr) || withheld {
 		return 0
 	}
 	return s.leases.AttrTTL(attr)
@@ -21,20 +21,25 @@ func (s *Tracker) ReplyAttr(ctx *Request, attr *client.Attr) time.Duration {
 
 // ReplySearchAttr precedes a reply with attributes that serve only one permission check.
 func (s *Tracker) ReplySearchAttr(ctx *Request, attr *client.Attr) {
-	s.nodes.report(ctx, s.NodeIn(ctx, attr.Inode), attr)
+	s.report(ctx, s.NodeIn(ctx, attr.Inode), attr)
 }
 
 // ReplySetAttr is ReplyAttr for SETATTR, whose reply the kernel applies whatever came in between.
 func (s *Tracker) ReplySetAttr(ctx *Request, attr *client.Attr, truncated bool) time.Duration {
-	if !truncated { // during a truncation the kernel cannot write pages back
+	node := s.NodeIn(ctx, attr.Inode)
+	if ctx.locked = true; truncated { // the kernel cannot write pages back now
+		s.shrinkTo(ctx, node, attr.Size)
+	} else {
 		s.preparePages(ctx, attr)
 	}
-	node := s.NodeIn(ctx, attr.Inode)
 	s.nodes.notified(node)
 	ctx.began = s.nodes.clock.Load()
-	s.nodes.report(ctx, node, attr)
+	cacheable := s.report(ctx, node, attr)
 	s.nodes.sizeSet(node, true)
 	s.nodes.with(node, func(n *nodeState) { n.ownerMoved, n.modeMoved = false, false }) // the kernel holds the inode's lock
+	if !cacheable {
+		return 0
+	}
 	return s.leases.CacheTTL()
 }
 

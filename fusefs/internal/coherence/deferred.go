@@ -121,7 +121,7 @@ func (b *pendingWriteBack) run(ctx context.Context, prepare func() error) error 
 	for _, r := range b.records {
 		s.deferredPages.Free(r)
 	}
-	s.endWrite(&Request{}, b.h, b.pageRequest) // it needs the request only for other WRITEs
+	_ = s.endWrite(&Request{}, b.h, b.pageRequest, nil) // it needs the request only for other WRITEs
 	if b.release(); b.counted {
 		s.deferrable.Add(-w.deferredSize())
 	}

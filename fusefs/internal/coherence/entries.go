@@ -51,7 +51,7 @@ func (s *Tracker) ReplyEntry(ctx *Request, source EntrySource, entry backend.Ent
 		}
 		s.nodes.withChange(at.Dir, ctx.Number, func(c *ownChange) { c.created, c.maySleep = node, sleeps })
 	}
-	current := s.nodes.report(ctx, node, attr) && !withheld
+	current := s.report(ctx, node, attr) && !withheld
 	entryTTL = s.leases.CacheTTL()
 	leased := entryTTL == 0
 	if ctx.newName || !leased && (isAlias(node) || s.nodes.hasAlias(entry.Dir)) { // see samefile.go and aliases.go

@@ -1,19 +1,18 @@
 package coherence
 
 import (
-	"cmp"
+	"context"
+	"errors"
 	"os"
 	"slices"
+	"sync/atomic"
 
 	"github.com/distrifs/distrifs/client"
 )
 
-// The kernel pads a short READ with zeros, and readers see them wherever i_size says there is data.
-//
-// Growth. When attributes bring a new size, the calling thread raises i_size, then zeroes the last
-// page beyond that size, then drops the pages, all while others read (fuse_change_attributes). They
-// would see the old padding, or zeros over what a later size has added. So the mount does it in the
-// safe order before it replies: it drops the pages and then raises i_size by a notification.
+// Growth. A reply that brings a larger size makes the calling thread cut the file and drop its pages,
+// while others read (cuts.go). So the mount clears the tails and raises the size by a notification before
+// it replies.
 //
 // Truncation. Only a reply can lower i_size, and any notification or other attributes cancel the
 // replies in flight. So while a file has readers, its size and its pages are reported only under a
@@ -22,24 +21,40 @@ import (
 
 var kernelPage = os.Getpagesize()
 
+var errYield = errors.New("a recall waits for this request")
+
 // preparePages makes the page cache fit attributes that are about to be reported. It may replace
-// them with newer ones.
-func (s *Tracker) preparePages(ctx *Request, attr *client.Attr) { s.fitSize(ctx, attr, true) }
+// them with newer ones. If it fails, report keeps the new size from the kernel.
+func (s *Tracker) preparePages(ctx *Request, attr *client.Attr) {
+	ctx.SizeError = s.fitSize(ctx, attr, true)
+}
 
 // fitSize is preparePages, also for a reply that carries no attributes.
-func (s *Tracker) fitSize(ctx *Request, attr *client.Attr, reported bool) {
+func (s *Tracker) fitSize(ctx *Request, attr *client.Attr, reported bool) error {
 	node, needsLease := s.Node(attr.Inode), false
-	s.nodes.with(node, func(n *nodeState) { needsLease = n.isOpen() && (n.pages.readers > 0 || attr.Size < n.maxSize) })
+	s.poll(ctx, func() (ready bool) { // see clearForWrite
+		ready = true
+		s.nodes.with(node, func(n *nodeState) {
+			needsLease = n.isOpen() && (n.pages.readers > 0 || attr.Size < n.maxSize)
+			ready = n.pages == nil || n.pages.extending == 0
+		})
+		if !ready {
+			s.kernel.WillBlock(ctx.Number)
+		}
+		return ready
+	})
 	if !needsLease || s.leases.CacheTTL() > 0 {
-		s.fitPages(ctx, attr, reported)
-		return
+		return s.fitPages(ctx, attr, reported)
 	}
 	r, _ := s.nodes.beginPages(ctx, span{node: node}, phaseQueued, nil)
 	ctx.finish = func() { s.nodes.endPages(r) }
-	for s.leaseAttr(ctx, r, attr); s.fitPages(ctx, attr, reported); s.leaseAttr(ctx, r, attr) {
+	for {
+		s.leaseAttr(ctx, r, attr)
+		if err := s.fitPages(ctx, attr, reported); err != errYield {
+			return err
+		}
 		ctx.leased = false
 		s.nodes.setPhase(r, phaseQueued)
-		s.awaitCutters(ctx, node)
 	}
 }
 
@@ -76,47 +91,159 @@ func (p *pageState) limitGrowth(r *pageRequest, end uint64) {
 	}
 }
 
-// fitPages drops pages without a lease, and grows the file to the size in attr. It does neither if
-// the request has a lease and must yield to its recall.
-func (s *Tracker) fitPages(ctx *Request, attr *client.Attr, reported bool) (yielded bool) {
+// fitPages drops pages without a lease, and grows the file to the size in attr. A request with a lease
+// yields to a recall if a user sleeps for a page. That may be another mount's, and wait for the same recall.
+func (s *Tracker) fitPages(ctx *Request, attr *client.Attr, reported bool) (err error) {
 	node := s.Node(attr.Inode)
 	var p *pageState
 	var g *growth
-	var cached, appended, intact bool
+	var drops, writes bool
 	s.afterShortReads(node, nil, func(n *nodeState) {
-		cached = n.inPageCache()
-		intact = cached && n.grewByOwnWrites(attr)
-		if intact && ctx.Thread != 0 && n.pages.lastAppend == (appendBy{ctx.Thread, attr.Size}) {
+		cached := n.inPageCache()
+		if p = n.pages; !cached && !n.isOpen() {
+			return
+		}
+		if len(p.growths) == 0 && !n.growsTo(ctx, attr) {
+			p.growthGap = span{}
+		}
+		_, hasTail := p.tailBelow(attr.Size)
+		drops = cached && (hasTail || !n.grewByOwnWrites(attr))
+		if cached && !drops && ctx.Thread != 0 && p.lastAppend == (appendBy{ctx.Thread, attr.Size}) {
 			n.size = max(n.size, attr.Size) // the thread has returned from that write
 		}
-		// The notifications cancel this reply too, and with it new permissions.
-		grows := n.growsTo(ctx, attr) && (cached || n.isOpen() && attr.Size > n.written) && (!reported || n.access == accessOf(attr))
-		appended = grows && cached && attr.Size > n.written // by another client
-		if grows || cached && n.pages.dropped < n.pages.stale {
-			p, g = n.pages, &growth{size: attr.Size, since: s.nodes.clock.Add(1)}
+		grows := n.growsTo(ctx, attr) && (cached || attr.Size > n.written)
+		writes = grows && cached && attr.Size > n.written && n.mayWriteUnannounced() && !ctx.locked
+		if grows || hasTail || cached && p.dropped < p.stale {
+			g = &growth{size: attr.Size, since: s.nodes.clock.Add(1)}
+			p.growths = append(p.growths, g)
+		}
+		if writes {
+			if p.growthGap.end == 0 {
+				p.growthGap.start = n.likelySize
+			}
+			p.growthGap.end = attr.Size
+		}
+	})
+	if g == nil {
+		return nil
+	}
+	defer s.nodes.with(node, func(*nodeState) {
+		if p.endGrowth(g); err != errYield && len(p.growths) == 0 {
+			p.growthGap = span{}
+		}
+	})
+	s.kernel.WillBlock(ctx.Number)
+	s.awaitUnapplied(ctx, node)
+	onPage := func(bool) error {
+		if ctx.leased && s.nodes.isRevoked(node) {
+			return errYield
+		}
+		return nil
+	}
+	if !writes {
+		onPage = onlyCutters(onPage)
+	}
+	drop := func(uint64) {
+		if drops {
+			s.dropAll(node)
+		}
+	}
+	for again := true; again; drops = true {
+		if err := s.clearTails(ctx, node, attr.Size, writes, onPage, drop); err != nil {
+			return err
+		}
+		s.nodes.with(node, func(*nodeState) { _, again = p.tailBelow(g.size) })
+	}
+	if !s.extend(ctx, attr, g, reported) {
+		return nil
+	}
+	if writes { // no reader has begun since, and none may until the pages that it spoils are gone
+		if s.weakExpiry || !s.writesEnd(ctx, node) {
+			s.searchUsers(node, true)
+			if err := s.awaitUsers(ctx, node, true, onPage); err != nil {
+				return err
+			}
+		}
+		s.dropAll(node)
+	}
+	s.nodes.with(node, func(n *nodeState) {
+		if t, _ := p.tailBelow(g.size); n.growsTo(ctx, attr) {
+			n.size = max(n.size, min(g.size, t.off))
+		}
+	})
+	return nil
+}
+
+// mayWriteUnannounced reports whether a buffered write may be in progress that has sent no request yet. An
+// append has its offset even before it announces itself.
+func (n *nodeState) mayWriteUnannounced() bool {
+	return n.pages.buffering > 0 && (n.noSec || n.inherited || n.pages.appending > 0)
+}
+
+// growForMapping precedes the reply to a READ whose pages a lease covers. A fault beyond the kernel's size
+// raises SIGBUS without a request. But a program such as LMDB learns of new data from the file's header,
+// which the recall has dropped. So that READ raises the size, if it needs to wait for no page.
+func (s *Tracker) growForMapping(ctx *Request, h *Handle, r *pageRequest) {
+	attr, p := h.file.Attr(), r.pages
+	var g *growth
+	s.nodes.with(r.node, func(n *nodeState) {
+		if !n.growsTo(ctx, &attr) || pageStart(attr.Size-1) < max(n.size, n.written, r.end) || n.mayWriteUnannounced() {
+			return
+		}
+		if t, _ := p.tailBelow(attr.Size); t.at <= p.emptiedAt && p.dropped == p.stale && p.short == nil &&
+			!slices.ContainsFunc(p.requests, func(other *pageRequest) bool { return other.write != nil }) {
+			g = &growth{size: attr.Size, since: s.nodes.clock.Add(1)}
 			p.growths = append(p.growths, g)
 		}
 	})
 	if g == nil {
-		return false
+		return
+	}
+	defer s.nodes.with(r.node, func(*nodeState) { p.endGrowth(g) })
+	if s.leases.CacheTTL() > 0 || s.clearTails(ctx, r.node, attr.Size, false, onlyCutters(failOnPage), func(uint64) {}) != nil {
+		return
 	}
 	s.kernel.WillBlock(ctx.Number)
-	s.awaitUnapplied(ctx, node)
-	if appended {
-		s.nodes.expectWriters(node)
-	}
-	yielded = cached && !intact && s.dropAfterCutters(ctx, node)
-	extended := !yielded && s.extend(ctx, attr, g)
-	if extended && appended && s.nodes.expectWriters(node) {
-		yielded = s.dropAfterCutters(ctx, node)
-	}
-	s.nodes.with(node, func(n *nodeState) {
-		p.endGrowth(g)
-		if extended && !yielded && n.growsTo(ctx, attr) {
+	s.awaitUnapplied(ctx, r.node)
+	request := &Request{began: ctx.began}
+	s.startExtension(ctx, r.node, g, func() { s.extend(request, &attr, g, false) })
+	s.nodes.with(r.node, func(n *nodeState) {
+		if g.sent && n.growsTo(ctx, &attr) && !n.mayWriteUnannounced() {
 			n.size = max(n.size, g.size)
 		}
+		g.size = 0 // the size is void once the lease may end
 	})
-	return yielded
+}
+
+// startExtension returns once extend has raised the size. It may then wait for a page, which waits for the
+// caller.
+func (s *Tracker) startExtension(ctx *Request, node uint64, g *growth, extend func()) {
+	var done atomic.Bool
+	s.kernel.WillBlock(ctx.Number)
+	go func() {
+		extend()
+		done.Store(true)
+	}()
+	s.poll(context.WithoutCancel(ctx), func() bool {
+		sent := false
+		s.nodes.with(node, func(*nodeState) { sent = g.sent })
+		_, asleep := s.notifications(node)
+		return done.Load() || sent && asleep
+	})
+}
+
+// shrinkTo precedes the reply to a truncation. If that extends the file, the kernel zeroes its pages from
+// its old size on, where another client may have appended, and a mapping would store those zeros. So the
+// size first goes beyond the new one.
+func (s *Tracker) shrinkTo(ctx *Request, node, size uint64) {
+	extends := s.bases.Writable(node)
+	s.nodes.with(node, func(n *nodeState) {
+		extends = extends && n.pages.read && size > max(n.size, n.written) && (size|n.size|n.maxSize)%uint64(kernelPage) != 0
+	})
+	if extends {
+		g := &growth{size: size + 1}
+		s.startExtension(ctx, node, g, func() { s.raise(node, g, func(*nodeState) bool { return true }) })
+	}
 }
 
 // appendBy is a successful WRITE that has extended a file.
@@ -141,33 +268,37 @@ func (n *nodeState) grewByOwnWrites(attr *client.Attr) bool {
 		!slices.ContainsFunc(p.requests, func(r *pageRequest) bool { return r.write != nil && r.end > n.size })
 }
 
-// dropAfterCutters drops the pages once no thread is about to zero them, unless it yields to a recall.
-func (s *Tracker) dropAfterCutters(ctx *Request, node uint64) (yielded bool) {
-	if _, yielded = s.awaitCuttersOrYield(ctx, node, ctx.leased); !yielded {
-		s.dropAll(node)
+// extend raises the kernel's size up to the first tail, unless attr is outdated by now. That cancels the
+// reply, so one that must bring new permissions raises the size itself.
+func (s *Tracker) extend(ctx *Request, attr *client.Attr, g *growth, reported bool) bool {
+	node, size := s.Node(attr.Inode), uint64(0)
+	raised := s.raise(node, g, func(n *nodeState) bool {
+		t, _ := n.pages.tailBelow(g.size)
+		g.size = min(g.size, t.off)
+		size = g.size
+		return n.growsTo(ctx, attr) && size > n.size && (!reported || n.access == accessOf(attr))
+	})
+	if raised {
+		s.sizeRaised(node, size, ctx.locked)
 	}
-	return yielded
+	return raised
 }
 
-// extend raises the kernel's size after the pages were dropped, unless attr is outdated by now.
-func (s *Tracker) extend(ctx *Request, attr *client.Attr, g *growth) bool {
-	node := s.Node(attr.Inode)
+// raise sends the notification for a growth, if it is still due.
+func (s *Tracker) raise(node uint64, g *growth, due func(*nodeState) bool) bool {
 	var size uint64
 	var sent *notification
 	s.afterShortReads(node, nil, func(n *nodeState) {
-		if !n.growsTo(ctx, attr) || g.size <= n.size {
-			return
+		if due(n) {
+			size, sent, g.sent = g.size, s.nodes.beginNotification(n), true
+			n.mayReach(size)
 		}
-		size, sent, g.sent = g.size, s.nodes.beginNotification(n), true
-		n.pages.grownFrom = cmp.Or(n.pages.grownFrom, n.size)
-		n.mayReach(size)
 	})
 	if size == 0 {
 		return false
 	}
 	s.kernel.ExtendInode(node, size)
 	s.nodes.endNotification(sent, span{node: node})
-	defer s.sizeRaised(node, size)
 	s.notify(node, int64(size-1), 1) // the empty page that this left
 	return true
 }
@@ -194,7 +325,7 @@ func (n *nodeState) resize(ctx *Request, size uint64) {
 	if size < n.maxSize && (n.inPageCache() || n.isOpen()) {
 		n.unapplied = &reply{thread: ctx.Thread, request: ctx.Number}
 	}
-	if n.likelySize = size; size <= max(n.size, n.written) || !n.isOpen() || n.truncations > 0 {
+	if n.likelySize = size; size <= max(n.size, n.written) || !n.isOpen() || n.truncations > 0 && ctx.locked {
 		n.size, n.written = size, 0
 	}
 	if !ctx.leased || n.pages.readers == 0 || size > n.maxSize {
@@ -210,35 +341,26 @@ func (s *Tracker) wrote(ctx *Request, w span, own *pageRequest) {
 		}
 		n.maxSize, n.likelySize, n.written = max(n.maxSize, w.end), max(n.likelySize, w.end), max(n.written, w.end)
 		s.nodes.cancelReplies(n)
-		if n.pages.readers > 0 {
+		if n.pages.wroteAt = n.notifiedAt; n.pages.readers > 0 {
 			n.pages.lastWrite = &reply{thread: ctx.Thread, request: ctx.Number}
-		}
-		if c := n.pendingCut(); c != nil && !c.hidden && w.end >= c.size {
-			c.passed = true
 		}
 	})
 }
 
-// Copied precedes the reply to a COPY_FILE_RANGE that has written up to end. Before Linux 5.16 that
-// reply neither raises the kernel's size nor cancels older attributes, and no flag says so. The mount
-// therefore does both itself.
-func (s *Tracker) Copied(ctx *Request, h *Handle, end uint64) {
+// Extended precedes the reply to a FALLOCATE or COPY_FILE_RANGE that has changed a file up to end. The
+// mount raises the size itself. Otherwise the kernel would zero what lies beyond its old size, and before
+// Linux 5.16 a copy would neither raise the size nor cancel older attributes.
+func (s *Tracker) Extended(ctx *Request, h *Handle, end uint64) error {
 	attr := h.file.Attr()
 	attr.Size = end
-	s.fitPages(&Request{Context: ctx.Context, Number: ctx.Number, began: s.nodes.clock.Load()}, &attr, false)
-	s.notify(h.node, -1, 0)
-	s.Extended(ctx, h.node, end)
-}
-
-// Extended precedes the reply to a request other than WRITE that may extend a file to end. The kernel
-// may zero the page at its old size, which it must then read again.
-func (s *Tracker) Extended(ctx *Request, node, end uint64) {
-	s.nodes.revealMtime(node)
-	cached := false
-	s.nodes.with(node, func(n *nodeState) { cached = s.nodes.pagesOf(node).used && end > n.size })
-	if s.wrote(ctx, span{node, end, end}, nil); cached {
-		s.dropLater(node)
+	s.nodes.revealMtime(h.node)
+	own := &Request{Context: ctx.Context, Number: ctx.Number, Thread: ctx.Thread, began: s.nodes.clock.Load(), locked: true}
+	if err := s.fitPages(own, &attr, false); err != nil {
+		return err
 	}
+	s.notify(h.node, -1, 0)
+	s.wrote(ctx, span{h.node, end, end}, nil)
+	return nil
 }
 
 // truncating tells whether this mount is truncating a file. Until the reply, the kernel accepts no
@@ -255,6 +377,9 @@ func (s *Tracker) BeginTruncate(ctx *Request, id, size uint64) (end func()) {
 	t.with(id, func(n *nodeState) { n.truncations, n.emptying = n.truncations+1, size == 0 })
 	s.AwaitDeferred(ctx, id)
 	s.awaitNotifications(ctx, id) // an extension must not take effect afterwards
+	if size > 0 {                 // a starved cutter is no reason to fail
+		_ = s.awaitUsers(ctx, id, false, skipOnPage)
+	}
 	return func() {
 		t.with(id, func(n *nodeState) {
 			n.truncations--

@@ -115,6 +115,7 @@ type fixture struct {
 	kernel   *fakeKernel
 	file     *fakeFile
 	activity func(thread uint32) procfs.Activity
+	using    []uint32 // what a search finds
 	id       uint64
 	h        *Handle
 }
@@ -131,6 +132,7 @@ func (*fixture) InRead(thread, _ uint32) procfs.Answer {
 	return either(thread == faultingThread, procfs.Unknown, procfs.Yes)
 }
 
+func (f *fixture) Using(uint32) []uint32                  { return f.using }
 func (*fixture) Visible(uint32) bool                      { return true }
 func (f *fixture) Activity(thread uint32) procfs.Activity { return f.activity(thread) }
 
@@ -141,7 +143,7 @@ func newFixture(t *testing.T) *fixture {
 	f.Tracker = New(Config{Kernel: f.kernel, Threads: f, Leases: f.file, Now: time.Now, Log: slog.New(slog.DiscardHandler)})
 	f.Keep(&succession.Store{Nodes: succession.NewTable(make([]byte, 256), 16)}, nil)
 	f.ReplyEntry(f.request(0), FromCreate, backend.Entry{}, new(f.file.attr))
-	f.h = f.Create(f.request(0), f.id, f.file, unix.O_RDWR, true)
+	f.h = f.Create(f.request(0), f.id, f.file, unix.O_RDWR)
 	return f
 }
 

@@ -10,15 +10,15 @@ import (
 	"github.com/distrifs/distrifs/fusefs/internal/mapped"
 )
 
-// The kernel changes a file's size and its pages without excluding readers and writers, so a handle
-// uses the page cache only where those races are unlikely and the mount can order them. These
-// handles bypass it (FOPEN_DIRECT_IO), if the kernel can still map them:
+// The races of the page cache come from a file's partial last page (tails.go), and cost waits and at
+// worst an error. So a file that is being written keeps the cache only if it has whole pages, as a
+// database does. These handles bypass it (FOPEN_DIRECT_IO), if the kernel can still map them:
 //
-//   - Those of a file that is shared with a writer on another mount, unless cachesShared.
+//   - Writable ones, and those of a file that is shared with a writer on another mount, unless the file
+//     has whole pages.
+//   - Write-only ones, because allocating pages is a quarter of a write's cost.
 //   - Those of a caller that /proc does not show, because the mount could not wait for its threads.
 //   - Those with O_APPEND, whose data the kernel may cache at the wrong offset, or O_DIRECT.
-//   - Write-only handles, and those that create a file with O_TRUNC but not O_EXCL. They seldom read,
-//     and allocating pages is a quarter of a write's cost.
 //   - All under strictatime, because a read from the page cache sends no request.
 
 // File is an open file's data; see client.File.
@@ -52,24 +52,20 @@ type Handle struct {
 
 // Open precedes the reply to OPEN.
 func (s *Tracker) Open(ctx *Request, node uint64, file File, flags uint32) *Handle {
-	h := s.addHandle(ctx, node, file, flags, false)
+	h := s.Create(ctx, node, file, flags)
 	s.refresh(h)
 	if flags&unix.O_TRUNC == 0 { // otherwise READs may be waiting for this reply
 		attr := file.Attr()
 		s.nodes.addPushed(node, &attr)
-		s.fitSize(ctx, &attr, false) // mappings, splice and appends do not ask for attributes
+		ctx.SizeError = s.fitSize(ctx, &attr, false) // mappings, splice and appends do not ask for attributes
 	} else {
 		s.nodes.sizeSet(node, false)
 	}
 	return h
 }
 
-// Create is Open for CREATE, or for TMPFILE if the file is not named. It follows ReplyEntry.
-func (s *Tracker) Create(ctx *Request, node uint64, file File, flags uint32, named bool) *Handle {
-	return s.addHandle(ctx, node, file, flags, named && flags&(unix.O_EXCL|unix.O_TRUNC) == unix.O_TRUNC)
-}
-
-func (s *Tracker) addHandle(ctx *Request, node uint64, file File, flags uint32, created bool) *Handle {
+// Create adds a handle. For CREATE and TMPFILE it follows ReplyEntry.
+func (s *Tracker) Create(ctx *Request, node uint64, file File, flags uint32) *Handle {
 	s.nodes.noteOldPages(node)
 	h, access := &Handle{node: node, file: file, flags: flags}, flags&unix.O_ACCMODE
 	lacksBases := access == unix.O_RDWR && s.bases.Open(node) && s.nodes.hasPages(node)
@@ -80,8 +76,7 @@ func (s *Tracker) addHandle(ctx *Request, node uint64, file File, flags uint32, 
 	case s.noDirectMmap && access != unix.O_WRONLY:
 	case flags&(unix.O_APPEND|unix.O_DIRECT) != 0:
 		h.OpenFlags |= fuse.FOPEN_DIRECT_IO | fuse.FOPEN_PARALLEL_DIRECT_WRITES
-	case file.WriteShared() && !s.cachesShared(file, access), !s.threads.Visible(ctx.Thread), s.strictAtime.Load(),
-		s.bypassNewFiles && (access == unix.O_WRONLY || access == unix.O_RDWR && created):
+	case !s.caches(node, file, access), !s.threads.Visible(ctx.Thread), s.strictAtime.Load():
 		h.OpenFlags |= fuse.FOPEN_DIRECT_IO
 	}
 	if h.bypasses = h.OpenFlags&fuse.FOPEN_DIRECT_IO != 0; !h.bypasses && s.strictAtime.Load() {
@@ -97,16 +92,17 @@ func (s *Tracker) addHandle(ctx *Request, node uint64, file File, flags uint32, 
 	return h
 }
 
-// cachesShared reports whether a handle of a write-shared file may use the page cache. The races come
-// from the zeros that pad a last page and from truncations, so they spare a file that keeps whole
-// pages and does not shrink. Only the writers' flags suggest that it will, hence the option.
-func (s *Tracker) cachesShared(file File, access uint32) bool {
-	if !s.cacheInPlace || !file.WrittenInPlace() {
-		return false
-	}
+// caches reports whether a file's size and its writers let a handle use the page cache.
+func (s *Tracker) caches(node uint64, file File, access uint32) bool {
 	size := file.Attr().Size
-	// To read more pages than can have bases, an O_RDWR handle would take the writer's lease.
-	return size > 0 && size == pageStart(size) && (access == unix.O_RDONLY || size <= mapped.MaxFileBytes)
+	wholePages := size > 0 && size == pageStart(size) && access != unix.O_WRONLY
+	if file.WriteShared() {
+		// A log may have whole pages by chance. And to read more pages than can have bases, an O_RDWR
+		// handle would take the writer's lease.
+		return wholePages && file.WrittenInPlace() && (access == unix.O_RDONLY || size <= mapped.MaxFileBytes)
+	}
+	// An older kernel orders only a buffered write against the write-back of a mapping.
+	return wholePages || access == unix.O_RDONLY || !s.directWrites && s.bases.Writable(node)
 }
 
 // Release ends a handle. It follows AwaitDeferred.
@@ -140,9 +136,14 @@ func (t *nodeTable) countHandle(h *Handle, delta int) {
 	h.failures = p.failures
 	if p.handles = max(0, p.handles+delta); p.handles == 0 {
 		delete(t.unowned, h.node)
-		p.writers, p.readShared = nil, false
+		p.readShared = false
 	}
 	if !h.bypasses && h.flags&unix.O_ACCMODE != unix.O_WRONLY {
 		p.readers = max(0, p.readers+delta)
+	}
+	if !h.bypasses && h.flags&unix.O_ACCMODE != unix.O_RDONLY {
+		if p.buffering = max(0, p.buffering+delta); h.flags&unix.O_APPEND != 0 {
+			p.appending = max(0, p.appending+delta)
+		}
 	}
 }

@@ -11,29 +11,34 @@ import (
 
 type sharedFile struct {
 	File
-	size    int
-	inPlace bool
+	size            int
+	shared, inPlace bool
 }
 
 func (f sharedFile) Attr() client.Attr    { return client.Attr{Size: uint64(f.size)} }
+func (f sharedFile) WriteShared() bool    { return f.shared }
 func (f sharedFile) WrittenInPlace() bool { return f.inPlace }
 
-func TestWhichSharedFilesAreCached(t *testing.T) {
+func TestWhichFilesAreCached(t *testing.T) {
 	large := mapped.MaxFileBytes + kernelPage
 	for _, c := range []struct {
-		file         sharedFile
-		access       uint32
-		option, want bool
+		file   sharedFile
+		access uint32
+		want   bool
 	}{
-		{sharedFile{nil, kernelPage, true}, unix.O_RDWR, true, true},
-		{sharedFile{nil, kernelPage, true}, unix.O_RDWR, false, false},
-		{sharedFile{nil, kernelPage, false}, unix.O_RDONLY, true, false},
-		{sharedFile{nil, kernelPage + 1, true}, unix.O_RDONLY, true, false},
-		{sharedFile{nil, 0, true}, unix.O_RDONLY, true, false},
-		{sharedFile{nil, large, true}, unix.O_RDONLY, true, true},
-		{sharedFile{nil, large, true}, unix.O_RDWR, true, false},
+		{sharedFile{size: 1}, unix.O_RDONLY, true},
+		{sharedFile{size: 1}, unix.O_RDWR, false},
+		{sharedFile{size: 0}, unix.O_RDWR, false},
+		{sharedFile{size: large}, unix.O_RDWR, true},
+		{sharedFile{size: kernelPage}, unix.O_WRONLY, false},
+		{sharedFile{nil, kernelPage, true, true}, unix.O_RDWR, true},
+		{sharedFile{nil, kernelPage, true, false}, unix.O_RDONLY, false},
+		{sharedFile{nil, kernelPage + 1, true, true}, unix.O_RDONLY, false},
+		{sharedFile{nil, 0, true, true}, unix.O_RDONLY, false},
+		{sharedFile{nil, large, true, true}, unix.O_RDONLY, true},
+		{sharedFile{nil, large, true, true}, unix.O_RDWR, false},
 	} {
-		if got := (&Tracker{cacheInPlace: c.option}).cachesShared(c.file, c.access); got != c.want {
+		if got := (&Tracker{directWrites: true}).caches(2, c.file, c.access); got != c.want {
 			t.Errorf("%+v: %v", c, got)
 		}
 	}

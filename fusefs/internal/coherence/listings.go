@@ -60,7 +60,7 @@ func (l *Listing) Add(name string, attr *client.Attr) (cacheable bool) {
 		s.noteDentry(subdir, at)
 	})
 	s.sight(l.ctx, node, at, false, l.tracked != nil)
-	cacheable = s.nodes.report(l.ctx, node, attr)
+	cacheable = s.report(l.ctx, node, attr)
 	s.nodes.with(node, func(n *nodeState) { n.cachedEntry = true })
 	return cacheable
 }

@@ -216,7 +216,8 @@ func (s *Tracker) writeBack(ctx context.Context, h *Handle, r *pageRequest) erro
 	var conflicts []uint64
 	err := h.file.MergeMappedAt(ctx, off, func(lease client.LeaseGeneration) ([]byte, error) {
 		s.leases.OwnsPages(s.Inode(w.node), lease) // others must not see only some of the stores
-		if len(w.spares) == 0 && !s.bases.NeedMerge(w.node, w.start, w.data, lease) {
+		// The kernel's size may be too large, and its padding must not extend the file.
+		if len(w.spares) == 0 && w.end <= h.file.Attr().Size && !s.bases.NeedMerge(w.node, w.start, w.data, lease) {
 			inFile, conflicts = w.data, nil
 			return inFile, nil
 		}
@@ -244,6 +245,6 @@ func (s *Tracker) Zeroed(ctx *Request, h *Handle, off, length uint64) {
 	for _, part := range (&span{h.node, off, off + length}).partialPages() {
 		_ = s.renewBase(ctx.Context, h.node, h.file, part.start, nil) // with the old checksum, a merge fails
 	}
-	s.bases.Zeroed(h.node, off, off+length, true)
+	s.bases.Zeroed(h.node, off, off+length)
 	s.nodes.revealMtime(h.node)
 }

@@ -2,12 +2,12 @@ package coherence
 
 import (
 	"bytes"
-	"errors"
 	"flag"
 	"fmt"
 	"log/slog"
 	"math/rand/v2"
 	"runtime"
+	"runtime/debug"
 	"slices"
 	"testing"
 	"testing/synctest"
@@ -19,11 +19,13 @@ import (
 	"github.com/distrifs/distrifs/fusefs/internal/backend"
 	"github.com/distrifs/distrifs/internal/invariant/invarianttest"
 	"github.com/distrifs/distrifs/internal/testsize"
+	"github.com/distrifs/distrifs/proto"
 )
 
 var (
 	modelSeed  = flag.Uint64("model.seed", 1, "the first seed of the kernel model")
 	modelSeeds = flag.Uint64("model.seeds", 60, "seeds of each scenario")
+	modelTrace = flag.Int("model.trace", 40, "steps to show before a failure")
 )
 
 const (
@@ -49,8 +51,9 @@ type scenario struct {
 	shared      bool // the handles are opened after the file is shared
 	hidden      bool // the callers are outside the mount's PID namespace
 	twoPages    bool // the end of the file is in another page than the header
-	// wholePages is for how many changes the file keeps whole pages and does not shrink. The mount then
-	// has cache-shared=in-place.
+	appends     bool // local writes have O_APPEND
+	oldKernel   bool // it cannot map direct handles, so all that can read use the page cache
+	// wholePages is for how many changes the file keeps whole pages and does not shrink.
 	wholePages int
 }
 
@@ -75,10 +78,12 @@ func TestKernelModel(t *testing.T) {
 		"two pages":          {truncations: true, localWrites: true, mapping: true, lostLeases: true, twoPages: true},
 		"whole pages":        {localWrites: true, mapping: true, lostLeases: true, shared: true, wholePages: modelSteps},
 		"growing pages":      {localWrites: true, mapping: true, shared: true, wholePages: 20, follows: true},
+		"appends here":       {truncations: true, localWrites: true, appends: true, mapping: true},
 		"leaves whole pages": {truncations: true, localWrites: true, mapping: true, lostLeases: true, shared: true, wholePages: 10},
 	} {
 		t.Run(name, func(t *testing.T) {
-			for seed := *modelSeed; seed < *modelSeed+uint64(testsize.Seeds(t, 3, int(*modelSeeds))); seed++ {
+			for seed := *modelSeed; seed < *modelSeed+uint64(testsize.Seeds(t, 4, int(*modelSeeds))); seed++ {
+				s.oldKernel = seed%2 == 0 && !s.hidden
 				t.Run(fmt.Sprint(seed), func(t *testing.T) { synctest.Test(t, func(t *testing.T) { newModel(t, s, seed).run() }) })
 			}
 		})
@@ -95,7 +100,7 @@ type model struct {
 	leftWholePages bool
 
 	completed   int    // the index in the history of the last change that has returned
-	blindBefore int    // blindSpots then
+	lostBefore  int    // lostCounts then
 	localChange []byte // the contents after the local write in progress, or nil
 	truncated   int    // odd during a local truncation
 	header      [headerSize]byte
@@ -119,13 +124,27 @@ func newModelOf(t *testing.T, s scenario, seed uint64, initial []byte) *model {
 		schedule: sched, file: file, size: uint64(len(initial)), mtime: 1, maxSize: max(maxModelSize, uint64(len(initial))),
 		threads: map[uint32]*thread{}, inFlight: map[uint64]bool{}, pages: map[uint64]*page{},
 	}
-	k.tracker = New(Config{Kernel: k, Threads: k, Leases: file, Now: time.Now, Log: slog.New(slog.DiscardHandler), BypassNewFiles: true, CacheInPlace: s.wholePages > 0})
+	k.tracker = New(Config{Kernel: k, Threads: k, Leases: file, Now: time.Now, Log: slog.New(slog.DiscardHandler), DirectWrites: !s.oldKernel, NoDirectMmap: s.oldKernel})
 	file.tracker = k.tracker
 	k.tracker.ReplyEntry(new(k.tracker.Begin(t.Context(), &fuse.InHeader{})), FromLookup, backend.Entry{}, new(file.attr()))
-	return &model{modelKernel: k, scenario: s, header: [headerSize]byte(initial)}
+	m := &model{modelKernel: k, scenario: s, header: [headerSize]byte(initial)}
+	file.fail = m.fail
+	return m
+}
+
+// watch ends the tests if a scenario takes as long as a wait that gives up.
+func (m *model) watch() (stop func() bool) {
+	return time.AfterFunc(maxReplyWait/2, func() {
+		for _, step := range m.steps[max(0, len(m.steps)-*modelTrace):] {
+			fmt.Println(step...)
+		}
+		debug.SetTraceback("all")
+		panic(m.file.t.Name() + " hangs")
+	}).Stop
 }
 
 func (m *model) run() {
+	stop := m.watch()
 	m.locked(func() {
 		for range 3 {
 			m.start(unix.O_RDONLY, m.readTheEnd)
@@ -140,13 +159,15 @@ func (m *model) run() {
 			m.start(unix.O_RDONLY, m.watchHeader)
 			m.start(unix.O_RDONLY, m.watchHeader)
 		}
-		m.start(unix.O_RDWR, m.modify)
+		m.backHandle = m.open(m.newProgram(), unix.O_RDWR)
+		m.start(unix.O_RDWR|either[uint32](m.appends, unix.O_APPEND, 0), m.modify)
 		m.until(func() bool { return m.programs == 0 })
 		m.unmap()
 		if got := m.file.data()[:headerSize]; !bytes.Equal(got, m.header[:]) {
 			m.fail("the header is %v after the stores and writes %v", got, m.header)
 		}
 	})
+	stop()
 	time.Sleep(time.Minute) // for background invalidations
 }
 
@@ -158,31 +179,46 @@ func (m *model) unmap() {
 }
 
 func (m *model) fail(format string, args ...any) {
-	for _, step := range m.steps[max(0, len(m.steps)-40):] {
+	if m.file.t.Failed() {
+		return
+	}
+	for _, step := range m.steps[max(0, len(m.steps)-*modelTrace):] {
 		m.file.t.Log(step...)
 	}
 	m.file.check(fmt.Errorf(format, args...))
 	m.done = true
 }
 
-// start opens the file and repeats a step on a new thread until the writer is done.
-func (m *model) start(flags uint32, step func(*thread, *Handle, *rand.Rand)) {
-	m.programs++
-	t, random := m.newThread(), rand.New(rand.NewPCG(m.seed, uint64(m.programs)))
-	if !m.hidden {
-		t.id = 1<<30 + uint32(m.programs) // no thread of this process has that
+// newProgram returns a thread that has sent no request yet.
+func (m *model) newProgram() *thread {
+	t := m.newThread()
+	if t.activity = asleep; !m.hidden {
+		t.id = 1<<30 + t.number // no thread of this process has that
 		m.threads[t.id] = t
 	}
-	var h *Handle
+	return t
+}
+
+// open is fuse_open.
+func (m *model) open(t *thread, flags uint32) (h *Handle) {
 	if m.call(t, func(r *Request) { h = m.tracker.Open(r, modelNode, m.file, flags) }); flags == unix.O_RDWR {
 		m.backHandle = h
 	}
 	if m.wholePages > 0 && h.bypasses {
 		m.fail("a file of whole pages is not cached")
 	}
-	if h.OpenFlags&fuse.FOPEN_KEEP_CACHE == 0 { // fuse_open
+	if h.OpenFlags&fuse.FOPEN_KEEP_CACHE == 0 {
 		m.invalidate(t, 0, m.maxSize)
 	}
+	t.activity = asleep
+	return h
+}
+
+// start opens the file and repeats a step on a new thread until the writer is done.
+func (m *model) start(flags uint32, step func(*thread, *Handle, *rand.Rand)) {
+	m.programs++
+	t, random := m.newProgram(), rand.New(rand.NewPCG(m.seed, uint64(m.programs)))
+	h := m.open(t, flags)
 	go m.locked(func() {
 		for !m.done {
 			step(t, h, random)
@@ -194,9 +230,12 @@ func (m *model) start(flags uint32, step func(*thread, *Handle, *rand.Rand)) {
 }
 
 func (m *model) readTheEnd(t *thread, h *Handle, random *rand.Rand) {
-	first, truncated, blind := m.completed, m.truncated, m.blindBefore
+	first, truncated, lost := m.completed, m.truncated, m.lostBefore
+	if random.IntN(12) == 0 {
+		m.seekEnd(t, h)
+	}
 	if random.IntN(4) == 0 {
-		size, mtime := m.getattr(t, false)
+		size, mtime := m.getattr(t, nil)
 		if int(mtime) <= first && !m.mapping { // the model's write-backs invalidate no times
 			m.fail("stat shows the time of change %d after change %d", mtime, first+1)
 		}
@@ -220,7 +259,7 @@ func (m *model) readTheEnd(t *thread, h *Handle, random *rand.Rand) {
 	}
 	for i, c := range got {
 		at := int(off) + i
-		if c == 0 && (m.wholePages == 0 || m.leftWholePages) && (besideTruncation || m.blindSpots > blind) {
+		if c == 0 && (besideTruncation || m.lostCounts > lost) {
 			continue
 		}
 		if !slices.ContainsFunc(candidates, func(s []byte) bool { return at < len(s) && s[at] == c }) {
@@ -234,7 +273,8 @@ func (m *model) readTheEnd(t *thread, h *Handle, random *rand.Rand) {
 // zeros. That takes a handle from before the file was shared or left whole pages, and an empty page
 // or a lost lease.
 func (m *model) mayFail(err error) bool {
-	return m.truncations && (!m.shared || m.leftWholePages) && !m.hidden && (err == errOnlyAttempt || m.lostLeases)
+	return m.truncations && (!m.shared || m.leftWholePages || m.oldKernel) && !m.hidden &&
+		(err == errOnlyAttempt || m.lostLeases || m.appends || m.localWrites && (m.oldKernel || m.leftWholePages))
 }
 
 // followHeader checks that a size which a READ has raised shows no padding.
@@ -272,7 +312,7 @@ func (m *model) modify(t *thread, h *Handle, random *rand.Rand) {
 	for step := 2; step < modelSteps && !m.done; step++ {
 		size := uint64(len(m.file.data()))
 		off := size - uint64(random.IntN(2)*random.IntN(100))
-		data := bytes.Repeat([]byte{byte(step)}, min(1+random.IntN(120), kernelPage-int(off-pageStart(off))))
+		data := bytes.Repeat([]byte{byte(step)}, 1+random.IntN(120))
 		shorter, lost := size-1-uint64(random.IntN(250)), m.lostLeases && random.IntN(3) == 0
 		local, truncate := m.localWrites && random.IntN(2) == 0, m.truncations && random.IntN(3) == 0
 		if m.mostlyLocal && random.IntN(4) > 0 {
@@ -292,7 +332,8 @@ func (m *model) modify(t *thread, h *Handle, random *rand.Rand) {
 			m.truncate(t, shorter)
 			m.truncated++
 		case local:
-			m.writeHere(t, h, off, data)
+			t.activity = asleep
+			m.writeHere(either(random.IntN(2) == 0, t, m.newProgram()), h, either(m.appends, size, off), data)
 		case truncate:
 			t.activity = asleep
 			m.file.changeElsewhere(lost, func() { m.file.cutTo(shorter) })
@@ -305,20 +346,32 @@ func (m *model) modify(t *thread, h *Handle, random *rand.Rand) {
 				m.file.put(off, data)
 			})
 		}
-		m.completed, m.blindBefore, t.activity = len(m.file.history)-1, m.blindSpots, asleep
+		m.completed, m.lostBefore, t.activity = len(m.file.history)-1, m.lostCounts, asleep
 		m.unlocked(func() { time.Sleep(time.Duration(random.Int64N(int64(3 * time.Millisecond)))) })
 	}
 	m.done = true
 }
 
+// writeHere repeats a write that is interrupted or short, as programs do. Only a buffered one may be
+// interrupted, and only in a file without whole pages.
 func (m *model) writeHere(t *thread, h *Handle, off uint64, data []byte) {
 	m.localChange = append(slices.Clone(m.file.data()[:off]), data...)
-	defer func() { m.localChange = nil }()
-	err := m.write(t, h, off, data)
-	if errors.Is(err, errCut) { // EINTR
-		err = m.write(t, h, off, data)
+	defer func() { m.localChange, t.activity = nil, asleep }()
+	for done, interrupts := 0, 0; done < len(data) && !m.done; {
+		n, err := m.write(t, h, off+uint64(done), data[done:])
+		if done += n; err == nil {
+			continue
+		}
+		if err == errHeld && m.appends { // the data is written
+			return
+		}
+		if interrupts++; proto.KindOf(err) != proto.Interrupted || h.bypasses || m.wholePages > 0 && !m.leftWholePages || interrupts > 20 {
+			m.fail("write at %d: %v", off, err)
+		}
+		t.activity = asleep
+		m.unlocked(func() { time.Sleep(time.Millisecond) })
 	}
-	if stored := m.file.data(); err != nil || !bytes.HasPrefix(stored[off:], data) {
-		m.fail("%d bytes were written at %d (%v), but the file has %v", len(data), off, err, stored[off:])
+	if stored := m.file.data(); !bytes.HasPrefix(stored[off:], data) {
+		m.fail("%d bytes were written at %d, but the file has %v", len(data), off, stored[off:])
 	}
 }

@@ -22,6 +22,7 @@ type modelFile struct {
 	Leases
 	*schedule
 	t       *testing.T
+	fail    func(format string, args ...any)
 	tracker *Tracker
 	shared  bool // for WriteShared
 	resumes bool // the master answers reads between the loss of a lease and the Welcome
@@ -222,12 +223,29 @@ func (f *modelFile) PlaceAt(_ context.Context, p []byte, off int64) (int, error)
 	return len(p), nil
 }
 
+func (f *modelFile) AppendContext(_ context.Context, p []byte, found func(int64)) (int, error) {
+	f.exclusively(false, func() {
+		f.unlocked(func() { found(int64(len(f.data()))) })
+		f.put(uint64(len(f.data())), p)
+	})
+	return len(p), nil
+}
+
+func (f *modelFile) AppendPinned(ctx context.Context, p []byte, found func(int64)) (int, error) {
+	return f.AppendContext(ctx, p, found)
+}
+
+// PinLease needs to do nothing, because the model makes one change at a time.
+func (*modelFile) PinLease(context.Context) (func(), error) { return func() {}, nil }
+
 func (f *modelFile) MergeMappedAt(_ context.Context, off int64, merge func(client.LeaseGeneration) ([]byte, error)) (err error) {
 	f.exclusively(true, func() {
 		var p []byte
 		lease := f.lease
-		if f.unlocked(func() { p, err = merge(lease) }); err == nil {
-			f.put(uint64(off), p)
+		if f.unlocked(func() { p, err = merge(lease) }); err == nil && len(p) > 0 {
+			if f.put(uint64(off), p); bytes.IndexByte(p, 0) >= 0 && !f.inPlace {
+				f.fail("a write-back stores a zero at %d", int(off)+bytes.IndexByte(p, 0))
+			}
 		}
 	})
 	return err

@@ -19,8 +19,8 @@ import (
 
 // modelKernel is the kernel's side of one regular file: its size, attribute version, pages and page
 // locks. Each method names the function of Linux that it stands for. A thread can be descheduled at
-// every call of preempt, for a time that the seed decides. The windows that nothing can close are left out
-// or excused; docs/GUARANTEES.md lists them under "Page cache races".
+// every call of preempt, for a time that the seed decides. The kernel is preemptible, and
+// zeroes the gap before a buffered write.
 //
 // Kernel code runs with mu held, and releases it whenever it waits.
 type modelKernel struct {
@@ -41,16 +41,12 @@ type modelKernel struct {
 	sizeUnstable bool // FUSE_I_SIZE_UNSTABLE
 	noSec        bool // S_NOSEC
 	inodeLocked  bool
-	stored       bool // to a mapping, ever
 	noWrite      bool // fuse_set_nowrite
 	writeBacks   int
-	// blindSpots counts how often a buffered write has left zeros in a page before any request showed it.
-	blindSpots    int
-	cuts          int
-	unawaitedCuts [2]int           // the last that began during a buffered write
-	pages         map[uint64]*page // by offset
-	backHandle    *Handle          // for write-backs
-	maxSize       uint64
+	lostCounts   int              // short READs that a buffered write has made the kernel ignore; see shortread.go
+	pages        map[uint64]*page // by offset
+	backHandle   *Handle          // for write-backs
+	maxSize      uint64
 }
 
 type page struct {
@@ -62,11 +58,10 @@ type page struct {
 }
 
 type thread struct {
-	id       uint32 // 0 if it is not visible
-	number   uint32 // unique
-	activity procfs.Activity
-
-	hasWritten bool // through the page cache
+	id          uint32 // 0 if it is not visible
+	number      uint32 // unique
+	activity    procfs.Activity
+	outsideRead bool
 }
 
 func (k *modelKernel) newThread() *thread {
@@ -246,16 +241,12 @@ func (k *modelKernel) sync(t *thread, h *Handle, start, end uint64) {
 
 // cut is truncate_pagecache.
 func (k *modelKernel) cut(t *thread, size uint64) {
-	k.cuts++
-	number := k.cuts
 	k.preempt(t)
 	for off := pageStart(size); off < k.maxSize; off += uint64(kernelPage) {
 		if p := k.lockPage(t, off, false); p != nil {
 			if p.locked = false; off < size {
 				k.trace(t, "zero from", size)
-				if clear(p.data[size-off:]); number > k.unawaitedCuts[0] && number <= k.unawaitedCuts[1] {
-					k.blindSpots++
-				}
+				clear(p.data[size-off:])
 			} else {
 				delete(k.pages, off)
 			}
@@ -265,8 +256,9 @@ func (k *modelKernel) cut(t *thread, size uint64) {
 	k.invalidate(t, 0, k.maxSize)
 }
 
-// getattr is fuse_update_get_attr and fuse_change_attributes. It returns what stat(2) shows.
-func (k *modelKernel) getattr(t *thread, forRead bool) (size, mtime uint64) {
+// getattr is fuse_update_get_attr and fuse_change_attributes. It returns what stat(2) shows, which
+// has no handle.
+func (k *modelKernel) getattr(t *thread, h *Handle) (size, mtime uint64) {
 	if time.Now().Before(k.attrsUntil) {
 		return k.size, k.mtime
 	}
@@ -275,11 +267,12 @@ func (k *modelKernel) getattr(t *thread, forRead bool) (size, mtime uint64) {
 	version := k.version
 	k.preempt(t)
 	k.call(t, func(r *Request) {
-		if forRead {
-			defer k.tracker.QuerySize(r, modelNode)()
+		if h != nil {
+			defer k.tracker.QuerySize(r, h)()
 		}
 		attr, _ = k.file.GetAttr(r, modelNode)
 		ttl = k.tracker.ReplyAttr(r, &attr)
+		k.file.check(r.SizeError)
 	})
 	k.trace(t, "GETATTR of version", version, "gives", attr.Size, ttl)
 	mtime = uint64(attr.Mtime.Unix())
@@ -316,8 +309,8 @@ func (k *modelKernel) fill(h *Handle, off uint64, pages ...*page) (handler func(
 			if err != nil || n == len(buf) {
 				return
 			}
-			if end := off + uint64(n); k.sizeUnstable {
-				k.blindSpots++
+			if end := off + uint64(n); end < k.size && k.sizeUnstable {
+				k.lostCounts++
 			} else if end < k.size && k.version == version {
 				k.size, k.version = end, k.version+1
 			}
@@ -360,11 +353,17 @@ func (k *modelKernel) read(t *thread, h *Handle, off uint64, size int) (data []b
 		k.call(t, func(r *Request) { n, _ = k.tracker.Read(r, h, in, data) })
 		return data[:n], nil
 	}
-	k.getattr(t, true)
+	k.getattr(t, h)
 	for k.preempt(t); len(data) < size && off < k.size; {
 		p, err := k.getPage(t, h, pageStart(off))
-		if err != nil || off >= k.size {
+		if err != nil {
 			return data, err
+		}
+		if next := k.pages[pageStart(off)+uint64(kernelPage)]; next != nil && !next.uptodate && off+uint64(size-len(data)) > pageStart(off)+uint64(kernelPage) {
+			k.sleep(t, onPage, func() bool { return !next.locked }) // it is the last of the batch
+		}
+		if k.preempt(t); off >= k.size {
+			break
 		}
 		rest := p.data[off-pageStart(off):]
 		n := min(len(rest), size-len(data), int(k.size-off))
@@ -377,7 +376,7 @@ func (k *modelKernel) read(t *thread, h *Handle, off uint64, size int) (data []b
 
 func (k *modelKernel) serveWrite(r *Request, h *Handle, off uint64, data []byte, flags uint32) error {
 	in, nothing := writeIn(modelNode, off, r.Number), func() error { return nil }
-	in.WriteFlags = flags
+	in.WriteFlags, in.Flags = flags, h.flags
 	_, err := k.tracker.Write(r, h, in, data, nothing, nothing)
 	return err
 }
@@ -388,69 +387,83 @@ func (k *modelKernel) lockInode(t *thread) (unlock func()) {
 	return func() { k.inodeLocked = false }
 }
 
-// write is fuse_file_write_iter, within one page.
-func (k *modelKernel) write(t *thread, h *Handle, off uint64, data []byte) (err error) {
+// seekEnd is fuse_file_llseek.
+func (k *modelKernel) seekEnd(t *thread, h *Handle) {
 	defer k.lockInode(t)()
-	end := off + uint64(len(data))
-	if h.bypasses {
-		k.invalidate(t, off, end)
-		k.call(t, func(r *Request) { err = k.serveWrite(r, h, off, data, fuse.WRITE_LOCKOWNER) })
-	} else {
-		err = k.writePage(t, h, off, data)
-	}
-	k.trace(t, "wrote", off, end, err)
-	if err == nil { // fuse_write_update_attr
-		k.size = max(k.size, end)
-	}
-	k.version, k.attrsUntil, k.sizeUnstable = k.version+1, time.Time{}, false
-	return err
+	t.outsideRead = true
+	k.getattr(t, h)
+	t.outsideRead = false
 }
 
-// writePage is file_remove_privs and fuse_perform_write.
-func (k *modelKernel) writePage(t *thread, h *Handle, off uint64, data []byte) (err error) {
-	announced := !k.noSec
-	if announced {
+// write is fuse_file_write_iter.
+func (k *modelKernel) write(t *thread, h *Handle, off uint64, data []byte) (n int, err error) {
+	defer k.lockInode(t)()
+	if h.flags&unix.O_APPEND != 0 {
+		off = k.size
+	}
+	if end := off + uint64(len(data)); h.bypasses {
+		k.invalidate(t, off, end)
+		if k.call(t, func(r *Request) { err = k.serveWrite(r, h, off, data, fuse.WRITE_LOCKOWNER) }); err == nil {
+			n = len(data)
+			k.invalidate(t, off, end)
+		}
+	} else {
+		n, err = k.writePages(t, h, off, data)
+	}
+	k.trace(t, "wrote", off, n, err)
+	if n > 0 { // fuse_write_update_attr
+		k.size = max(k.size, off+uint64(n))
+	}
+	k.version, k.attrsUntil, k.sizeUnstable = k.version+1, time.Time{}, false
+	return n, err
+}
+
+// writePages is file_remove_privs and fuse_perform_write. It makes one request, so it may be short.
+func (k *modelKernel) writePages(t *thread, h *Handle, off uint64, data []byte) (n int, err error) {
+	if !k.noSec {
 		k.call(t, func(r *Request) { k.tracker.BeforeBufferedWrite(r, modelNode) })
 		k.noSec = true
 	}
-	cuts := k.cuts
-	defer func() {
-		if k.cuts > cuts {
-			k.unawaitedCuts = [2]int{cuts, k.cuts}
-		}
-	}()
 	k.preempt(t)
+	k.zeroGap(t, k.size, off)
 	k.sizeUnstable = off+uint64(len(data)) > k.size
-	// The WRITE does not wait for the drop of a dirty page, which a read in progress may then find.
-	k.zeroGap(t, k.size, off, announced || t.hasWritten && !k.stored)
-	t.hasWritten = t.id != 0
-	p := k.lockPage(t, pageStart(off), true)
-	k.sleep(t, onPage, func() bool { return !p.writeBack })
-	inPage := p.data[off-pageStart(off):][:len(data)]
-	copy(inPage, data)
-	p.uptodate = p.uptodate || len(data) == kernelPage
-	keepsLock := !p.uptodate
-	p.locked, p.attempted = keepsLock, false
+	var pages []*page
+	var parts [][]byte
+	keepsLock := false
+	for n < len(data) && !keepsLock {
+		at := off + uint64(n)
+		p := k.lockPage(t, pageStart(at), true)
+		k.sleep(t, onPage, func() bool { return !p.writeBack })
+		copied := copy(p.data[at-pageStart(at):], data[n:])
+		pages, parts, n = append(pages, p), append(parts, p.data[at-pageStart(at):][:copied]), n+copied
+		p.uptodate = p.uptodate || copied == kernelPage
+		keepsLock = !p.uptodate
+		p.locked, p.attempted = keepsLock, false
+	}
 	k.call(t, func(r *Request) {
-		k.locked(func() { data = slices.Clone(inPage) }) // the mount reads the request
+		k.locked(func() { data = slices.Concat(parts...) }) // the mount reads the request
 		err = k.serveWrite(r, h, off, data, 0)
 	})
-	p.uptodate = p.uptodate && (err == nil || p.dirty)
-	p.locked = p.locked && !keepsLock
-	return err
+	for _, p := range pages {
+		p.uptodate = p.uptodate && (err == nil || p.dirty)
+	}
+	if keepsLock {
+		pages[len(pages)-1].locked = false
+	}
+	return either(err == nil, n, 0), err
 }
 
-// zeroGap is truncate_pagecache_range, which a write beyond the size calls since Linux 7.3. expected
-// says that the mount can know of the thread.
-func (k *modelKernel) zeroGap(t *thread, from, to uint64, expected bool) {
+// zeroGap is truncate_pagecache_range, which a change beyond the size calls.
+func (k *modelKernel) zeroGap(t *thread, from, to uint64) {
 	for off := pageStart(from); from < to && off < to; off += uint64(kernelPage) {
 		k.preempt(t)
 		if p := k.lockPage(t, off, false); p != nil {
-			if k.trace(t, "zero the gap", from, to); !expected {
-				k.blindSpots++
+			k.trace(t, "zero the gap", from, to)
+			if p.locked = false; from <= off && off+uint64(kernelPage) <= to {
+				delete(k.pages, off)
+			} else {
+				clear(p.data[max(from, off)-off : min(to-off, uint64(kernelPage))])
 			}
-			clear(p.data[max(from, off)-off : min(to-off, uint64(kernelPage))])
-			p.locked = false
 		}
 	}
 }
@@ -472,6 +485,7 @@ func (k *modelKernel) truncate(t *thread, size uint64) {
 	k.version++
 	k.size, k.mtime, k.attrsUntil, k.noSec, k.noWrite = size, attr.Change, time.Time{}, false, false
 	if old != size {
+		k.zeroGap(t, old, size)
 		k.cut(t, size)
 	}
 	k.sizeUnstable = false
@@ -479,6 +493,8 @@ func (k *modelKernel) truncate(t *thread, size uint64) {
 
 // fault is filemap_fault. It maps the page at an offset.
 func (k *modelKernel) fault(t *thread, h *Handle, off uint64) (*page, error) {
+	t.outsideRead = true
+	defer func() { t.outsideRead = false }()
 	for {
 		p, err := k.getPage(t, h, pageStart(off))
 		if err != nil {
@@ -513,7 +529,7 @@ func (k *modelKernel) store(t *thread, h *Handle, off uint64, value byte) error 
 	p.locked = true
 	k.sleep(t, onPage, func() bool { return !p.writeBack })
 	k.trace(t, "store", off, value)
-	p.data[off-pageStart(off)], p.dirty, p.mapped, p.locked, k.stored = value, true, true, false, true
+	p.data[off-pageStart(off)], p.dirty, p.mapped, p.locked = value, true, true, false
 	return nil
 }
 
@@ -556,6 +572,34 @@ func (k *modelKernel) ExtendInode(_, size uint64) {
 	})
 }
 
+// ExpireEntry is fuse_reverse_inval_entry.
+func (k *modelKernel) ExpireEntry(uint64, string) bool {
+	k.notification(func(t *thread) { k.lockInode(t)() })
+	return false
+}
+
+func (k *modelKernel) InRead(id, _ uint32) (a procfs.Answer) {
+	k.locked(func() {
+		if t := k.threads[id]; t != nil {
+			a = either(t.outsideRead, procfs.No, procfs.Yes)
+		}
+	})
+	return a
+}
+
+func (k *modelKernel) Using(uint32) (ids []uint32) {
+	k.delay(5)
+	k.locked(func() {
+		for id, t := range k.threads {
+			if t.id != 0 && t.activity != asleep {
+				ids = append(ids, id)
+			}
+		}
+	})
+	slices.Sort(ids)
+	return ids
+}
+
 func (k *modelKernel) InFlight(request uint64) (is bool) {
 	k.locked(func() { is = k.inFlight[request] })
 	return is
@@ -571,10 +615,8 @@ func (k *modelKernel) Activity(id uint32) (a procfs.Activity) {
 }
 
 func (*modelKernel) Visible(id uint32) bool                   { return id != 0 }
-func (*modelKernel) ExpireEntry(uint64, string) bool          { return false }
 func (*modelKernel) InRestartableLookup(uint32) procfs.Answer { return procfs.Unknown }
 func (*modelKernel) InRename(uint32) procfs.Answer            { return procfs.Unknown }
-func (*modelKernel) InRead(_, _ uint32) procfs.Answer         { return procfs.Yes }
 func (*modelKernel) ForgetEntry(uint64, string)               {}
 func (*modelKernel) WillBlock(uint64)                         {}
 func (*modelKernel) TakeBuffer(uint64) *client.Piece          { return nil }

@@ -88,6 +88,7 @@ func runMappingModel(t *testing.T, s mappingScenario, seed uint64) {
 	for i := range m.want {
 		copy(m.want[i][:], m.file.data())
 	}
+	stop := m.watch()
 	m.locked(func() {
 		for slot := range storers {
 			m.start(unix.O_RDWR, func(t *thread, h *Handle, random *rand.Rand) { m.storeToPages(t, h, random, slot) })
@@ -108,6 +109,7 @@ func runMappingModel(t *testing.T, s mappingScenario, seed uint64) {
 			}
 		}
 	})
+	stop()
 	time.Sleep(time.Minute) // for background invalidations
 }
 
@@ -156,7 +158,7 @@ func (m *mappingModel) writeToPages(t *thread, h *Handle, random *rand.Rand) {
 			data[remoteSlot], m.want[page] = firstValue, [mappingSlots]byte{remoteSlot: firstValue}
 			m.replacing[page]++
 		}
-		if err := m.write(t, h, off, data); err != nil {
+		if _, err := m.write(t, h, off, data); err != nil {
 			m.fail("write: %v", err)
 		}
 		if m.want[page][writerSlot] = data[0]; whole {

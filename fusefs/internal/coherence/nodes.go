@@ -81,6 +81,7 @@ type nodeState struct {
 	written       uint64 // and will reach this by local writes
 	truncations   int32  // in progress
 	emptying      bool   // the last of them is to size 0
+	noSec         bool   // a buffered write may come unannounced; see cuts.go
 
 	pushed   pushedSize // the last; see pushedsize.go
 	offsets  appendOffsets
@@ -157,8 +158,8 @@ func (t *nodeTable) forget(id, lookups uint64) (outdated bool) {
 }
 
 // report records the attributes of a reply. They are not cacheable if this mount changed the node
-// during the request.
-func (t *nodeTable) report(ctx *Request, id uint64, attr *client.Attr) (cacheable bool) {
+// during the request. The other results are those of noteUser.
+func (t *nodeTable) report(ctx *Request, id uint64, attr *client.Attr) (cacheable bool, cutter *user, cancel bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	n := t.get(id)
@@ -167,7 +168,7 @@ func (t *nodeTable) report(ctx *Request, id uint64, attr *client.Attr) (cacheabl
 	} else {
 		n.recipient = severalThreads
 	}
-	t.noteCutter(ctx, id, attr)
+	cutter, cancel = t.noteUser(ctx, id, attr)
 	if n.pages != nil && !ctx.leased { // the size may be outdated, and cancel a short count
 		n.pages.settled = span{}
 	}
@@ -203,10 +204,9 @@ func (t *nodeTable) report(ctx *Request, id uint64, attr *client.Attr) (cacheabl
 	if id == t.attempt.node && ctx.node == id && ctx.Thread == t.attempt.thread {
 		t.attempt.used = true
 	}
-	if len(t.aliases[attr.Inode]) > 0 || id == t.attempt.node && !t.attempt.used && t.attempt.dentry.unsure {
-		return false
-	}
-	return n.changedAt <= ctx.began && (n.dir == nil || !n.dir.isFenced())
+	withheld := n.pages != nil && n.pages.withholdAttrs() ||
+		len(t.aliases[attr.Inode]) > 0 || id == t.attempt.node && !t.attempt.used && t.attempt.dentry.unsure
+	return !withheld && n.changedAt <= ctx.began && (n.dir == nil || !n.dir.isFenced()), cutter, cancel
 }
 
 // changedBy records a change and tells whether another thread may have older attributes in flight.

@@ -19,6 +19,8 @@ import (
 type pageState struct {
 	handles     int
 	readers     int  // open handles that read through the page cache
+	buffering   int  // those that write through it
+	appending   int  // with O_APPEND
 	used        bool // the kernel has been given pages
 	read        bool // some of them by a READ
 	mapped      bool // some are known to be mapped
@@ -26,21 +28,24 @@ type pageState struct {
 	recentReads []recentRead
 	spared      []*span // finished writes that a page may lack; see dropReread
 	growths     []*growth
-	grownFor    growthNotice
 	lastAppend  appendBy
 	mtime       kernelMtime
 
-	// See cuts.go and gaps.go.
-	writers   []writer // the latest last
-	cutters   []*reply // whose threads may still be cutting the pages to a new size
-	cut       *cut     // may be nil
-	grownFrom uint64   // the size before the extensions since the last announced write, or 0
+	// See users.go, tails.go and cuts.go.
+	users      []*user
+	announced  bool // all readers are among the users
+	announcing int  // for so many more replies
+	tails      []tail
+	extending  int    // WRITEs that are clearing tails
+	wroteAt    uint64 // the clock at the last WRITE
+	cut        *cut   // may be nil
+	growthGap  span   // see cropWriteBack
 
 	// See shortread.go.
 	notifying []*notification
 	settled   span
 	settledAt uint64     // nodeTable.bumps then
-	queries   []uint64   // the requests in progress that ask for the size
+	queries   []*Request // the requests in progress that ask for the size
 	lastWrite *reply     // the last WRITE, until a READ has waited for it; may be nil
 	short     *shortRead // changes of the size wait for it; may be nil
 
@@ -161,8 +166,13 @@ func (t *nodeTable) endPages(r *pageRequest) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	r.pages.requests = slices.DeleteFunc(r.pages.requests, func(other *pageRequest) bool { return other == r })
-	if r.write != nil {
-		r.write.earlier = nil
+	if w := r.write; w != nil && !w.back {
+		r.pages.growthGap.start = max(r.pages.growthGap.start, w.end) // it has dropped its gap
+		if w.held {
+			r.pages.extending--
+		}
+	} else if w != nil {
+		w.earlier = nil
 	}
 	if r.end > r.start {
 		r.pages.filledAt = t.clock.Add(1)
@@ -283,7 +293,7 @@ func (s *Tracker) finishRead(ctx *Request, h *Handle, r *pageRequest, n int, lea
 	if lease == 0 || h.file.Generation() != lease {
 		s.dropLater(r.node)
 	} else if r.start+uint64(n) == r.end {
-		s.growForMapping(ctx, h, r, lease)
+		s.growForMapping(ctx, h, r)
 	}
 	return nil
 }

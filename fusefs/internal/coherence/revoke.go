@@ -168,7 +168,8 @@ func (p *pageState) reporting() bool {
 
 // pagesBlocked tells whether dropping all pages may have to wait for the end of this revocation.
 func (v revocation) pagesBlocked() bool {
-	return v.nodes.truncating(v.id) || v.writersWait() && len(v.nodes.requestsIn(v.id, phaseWriting, phaseQueued)) > 0
+	return v.nodes.truncating(v.id) || v.writersWait() && len(v.nodes.requestsIn(v.id, phaseWriting, phaseQueued)) > 0 ||
+		slices.ContainsFunc(v.nodes.requestsIn(v.id, phaseDirect), func(r *pageRequest) bool { return r.write.buffered })
 }
 
 func (v revocation) writersWait() bool {
@@ -210,6 +211,9 @@ func (v revocation) surveyWrites(ctx context.Context) (state writeState) {
 		for _, r := range p.requests { // the earlier ones first
 			w := r.write
 			if w == nil || syncx.IsClosed(w.done) {
+				if w != nil && w.buffered { // it may be dropping a page that a held READ keeps locked
+					state.blocked = append(state.blocked, r)
+				}
 				continue
 			}
 			waits := writersWait
@@ -325,7 +329,7 @@ func (v revocation) dropAround(skipped []*pageRequest, abandoned *atomic.Bool) f
 		switch last := r.lastPage(); {
 		case r.write == nil || r.write.back || v.leaseLost:
 			locked = append(locked, r.span)
-		case r.end-max(r.start, last.start) < uint64(kernelPage): // see dropReread
+		case r.mayKeepLock():
 			doubtful, around = append(doubtful, r.write), append(around, last)
 		}
 	}

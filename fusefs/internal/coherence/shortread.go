@@ -24,7 +24,8 @@ import (
 //
 // Some kernels, such as RHEL 9's, also ignore the count if any other inode's attr_version has changed
 // since this one's. So there, such a change unsettles the pages for read(2), which can be repeated. A
-// page fault cannot, and shows the padding anyway.
+// page fault cannot, and shows the padding anyway. Likewise, every kernel ignores the count once a buffered
+// write has begun to extend the file, so the inode lock must be free.
 //
 // A count cancels the attributes in flight too, and one from beyond the end lowers the size only to its
 // own offset. SEEK_END would return that size, so the READ lets the GETATTRs in progress go first. It
@@ -128,26 +129,31 @@ func (t *nodeTable) endNotification(sent *notification, dropped span) {
 // reachedEnd handles a READ that found the end of the file. It fails if the kernel may keep a
 // larger size.
 func (s *Tracker) reachedEnd(ctx *Request, r *pageRequest, end uint64) error {
-	p, below := r.pages, false
+	p, below, unstable := r.pages, false, false
 	s.nodes.with(r.node, func(n *nodeState) {
 		p.limitGrowth(r, end)
+		unstable = n.mayWriteUnannounced() && end < n.likelySize
 		// A mapping shows the padding anyway. And until a count is applied, this one could cancel it.
 		below = p.readers > 0 && (end < min(r.expected, n.maxSize) || p.short != nil)
-		n.size = min(n.size, end)
+		if n.size, n.written = min(n.size, end), min(n.written, end); !below {
+			n.addTail(tail{end, r.admittedAt, true})
+		}
 	})
 	if !below {
 		return nil
 	}
 	s.awaitQueries(ctx, r)
 	s.awaitUnapplied(ctx, r.node)
-	fragile := s.fragileCounts && s.threads.InRead(ctx.Thread, s.Inode(r.node).Slot()) == procfs.Yes
+	unstable = unstable && !s.writesEnd(ctx, r.node)
+	repeatable := (s.fragileCounts || unstable) && s.threads.InRead(ctx.Thread, s.Inode(r.node).Slot()) == procfs.Yes
 	var sent *notification
 	s.afterShortReads(r.node, r, func(n *nodeState) {
 		p.short = &shortRead{reply: &reply{thread: ctx.Thread, request: ctx.Number}, end: end}
-		disturbed := fragile && end < n.likelySize && p.settledAt != s.nodes.bumps
+		disturbed := repeatable && end < n.likelySize && (unstable || p.settledAt != s.nodes.bumps)
 		if p.settled.overlaps(&r.span) && p.lastWrite == nil && !disturbed || end >= n.maxSize {
 			n.noteSize(min(n.maxSize, end))
 			n.maxSize, n.likelySize, n.written = min(n.maxSize, end), min(n.likelySize, end), 0
+			n.addTail(tail{end, r.admittedAt, true})
 			s.nodes.cancelReplies(n)
 		} else {
 			p.short.failed, sent = r, s.nodes.beginNotification(n)
@@ -162,17 +168,17 @@ func (s *Tracker) reachedEnd(ctx *Request, r *pageRequest, end uint64) error {
 }
 
 // QuerySize is called for a GETATTR whose caller will use the kernel's size, and end after ReplyAttr.
-func (s *Tracker) QuerySize(ctx *Request, node uint64) (end func()) {
-	p := &pageState{}
-	ctx.sizeOnly = true
+func (s *Tracker) QuerySize(ctx *Request, h *Handle) (end func()) {
+	p, node := &pageState{}, h.node
+	ctx.sizeOnly, ctx.locked = true, h.bypasses // only lseek asks through such a handle
 	s.nodes.with(node, func(*nodeState) {
 		p = s.nodes.pagesOf(node)
-		p.queries = append(p.queries, ctx.Number)
+		p.queries = append(p.queries, ctx)
 	})
 	return func() {
 		s.nodes.mu.Lock()
 		defer s.nodes.mu.Unlock()
-		p.queries = slices.DeleteFunc(p.queries, func(number uint64) bool { return number == ctx.Number })
+		p.queries = slices.DeleteFunc(p.queries, func(other *Request) bool { return other == ctx })
 	}
 }
 
@@ -183,7 +189,7 @@ func (s *Tracker) awaitQueries(ctx *Request, r *pageRequest) {
 		s.nodes.mu.Lock()
 		defer s.nodes.mu.Unlock()
 		p := r.pages
-		return len(p.queries) == 0 || s.nodes.revoked[r.node] > 0 || len(p.growths) > 0 || p.short != nil && p.short.failed != nil
+		return len(p.queries) == 0 || s.nodes.revoked[r.node] > 0 || len(p.growths)+p.extending > 0 || p.short != nil && p.short.failed != nil
 	}
 	if !over() {
 		limited, cancel := context.WithTimeout(ctx, retryPatience)
@@ -192,16 +198,30 @@ func (s *Tracker) awaitQueries(ctx *Request, r *pageRequest) {
 	}
 }
 
-// awaitLastWrite waits until the last WRITE's thread has changed attr_version.
+// awaitLastWrite waits until the last WRITE's thread has changed attr_version, unless it sleeps for a
+// page. A direct write first drops its pages again (fuse_direct_io).
 func (s *Tracker) awaitLastWrite(ctx context.Context, node uint64) {
 	var last *reply
 	s.nodes.with(node, func(*nodeState) { last = s.nodes.pagesOf(node).lastWrite })
-	s.awaitReply(ctx, last)
+	if s.awaitReply(ctx, last); last == nil {
+		return
+	}
+	if s.threads.Visible(last.thread) && s.threads.Activity(last.thread).WaitsForPage() == procfs.Yes {
+		last.applied.Store(false)
+		return
+	}
 	s.nodes.with(node, func(*nodeState) {
 		if p := s.nodes.pagesOf(node); p.lastWrite == last {
 			p.lastWrite = nil
 		}
 	})
+}
+
+// endLastWrite is called for a thread's later request. nodeTable.mu is held.
+func (p *pageState) endLastWrite(thread uint32) {
+	if thread != 0 && p.lastWrite != nil && p.lastWrite.thread == thread {
+		p.lastWrite = nil
+	}
 }
 
 // settlePages cancels the attributes in flight, and waits until nothing else can cancel a count.

@@ -183,7 +183,7 @@ func TestShortReadWaitsForASizeQuery(t *testing.T) { // G3
 		f.dropAll(f.id)
 		f.resizeElsewhere(100)
 		seek := f.request(7)
-		end := f.QuerySize(seek, f.id)
+		end := f.QuerySize(seek, f.h)
 		go func() {
 			f.readPage(page, 0)
 			answered.Store(true)

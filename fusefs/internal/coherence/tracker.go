@@ -36,6 +36,7 @@ type Threads interface {
 	InRead(thread, inode uint32) procfs.Answer
 	InRename(thread uint32) procfs.Answer
 	InRestartableLookup(thread uint32) procfs.Answer
+	Using(inode uint32) []uint32
 }
 
 // Leases decides what the kernel may cache; see client.Client.
@@ -72,8 +73,7 @@ type Config struct {
 
 	ExpiresEntries bool // FUSE_HAS_EXPIRE_ONLY
 	NoDirectMmap   bool // the kernel refuses shared mappings of FOPEN_DIRECT_IO handles
-	BypassNewFiles bool // see handles.go
-	CacheInPlace   bool // likewise
+	DirectWrites   bool // a direct write waits for all write-backs of its pages; see handles.go
 	WeakExpiry     bool // entry notifications act only on positive dentries; see dirlock.go
 	FragileCounts  bool // other inodes can cancel a short count; see shortread.go
 
@@ -92,11 +92,11 @@ type Tracker struct {
 	log     *slog.Logger
 	root    proto.InodeID
 
-	carriesMounts                           func() bool
-	expires, noDirectMmap, bypassNewFiles   bool
-	weakExpiry, fragileCounts, cacheInPlace bool
-	readWindow                              int64 // see SetReadWindow
-	deferAfter                              time.Duration
+	carriesMounts                       func() bool
+	expires, noDirectMmap, directWrites bool
+	weakExpiry, fragileCounts           bool
+	readWindow                          int64 // see SetReadWindow
+	deferAfter                          time.Duration
 
 	nodes       nodeTable
 	pending     pendingReplies
@@ -119,9 +119,9 @@ func New(cfg Config) *Tracker {
 	s := &Tracker{
 		kernel: cfg.Kernel, threads: cfg.Threads, leases: cfg.Leases, now: cfg.Now, log: cfg.Log,
 		root: cfg.Leases.Root(), carriesMounts: cfg.CarriesMounts,
-		expires: cfg.ExpiresEntries && !cfg.WeakExpiry, noDirectMmap: cfg.NoDirectMmap, bypassNewFiles: cfg.BypassNewFiles,
+		expires: cfg.ExpiresEntries && !cfg.WeakExpiry, noDirectMmap: cfg.NoDirectMmap, directWrites: cfg.DirectWrites,
 		// Without FUSE_EXPIRE_ONLY, notifying a real name would detach mounts. Such kernels always lock.
-		weakExpiry: cfg.ExpiresEntries && cfg.WeakExpiry, fragileCounts: cfg.FragileCounts, cacheInPlace: cfg.CacheInPlace,
+		weakExpiry: cfg.ExpiresEntries && cfg.WeakExpiry, fragileCounts: cfg.FragileCounts,
 		deferAfter: cfg.DeferAfter,
 		nodes:      newNodeTable(cfg.Threads),
 		pending:    pendingReplies{byThread: map[uint32]*reply{}},
@@ -167,8 +167,12 @@ type Request struct {
 	// called if the write-back then fails.
 	Deferred func()
 
+	// SizeError says why the kernel could not be given the size in a reply.
+	SizeError error
+
 	node     uint64
 	began    uint64 // nodeTable.clock
+	locked   bool   // its caller holds the file's inode lock
 	leased   bool   // a recall waits for its attributes
 	leasedAt uint64 // the clock when those were asked for
 	sizeOnly bool   // no program sees its attributes; see QuerySize

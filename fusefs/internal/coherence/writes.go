@@ -1,6 +1,7 @@
 package coherence
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"sync/atomic"
@@ -42,7 +43,8 @@ type write struct {
 	unlocked bool                   // its last page is being written back, so it has not kept that locked. Guarded by nodeTable.mu
 	reads    []uint64               // such READs, which may still have the pages locked
 	covered  span                   // where write-backs must not undo it
-	gap      span                   // see repairGap
+	held     bool                   // a reader may hold a page that it has spoilt; see checkTail
+	buffered bool                   // it goes through the page cache
 	spares   []mapped.Range         // what the earlier WRITEs of a write-back cover
 	earlier  []*write               // what a write-back waits for
 	hurry    chan struct{}          // asks for an early reply; nil if there can be none. Guarded by nodeTable.mu
@@ -53,6 +55,10 @@ type write struct {
 func (w *write) noteBeside(other *write) {
 	w.unlocked = w.unlocked || other.back && other.overlaps(new(w.lastPage()))
 }
+
+// mayKeepLock reports whether the last page of a buffered WRITE is locked until the reply if it was not
+// cached. It then has no data.
+func (s *span) mayKeepLock() bool { return s.end-max(s.start, s.lastPage().start) < uint64(kernelPage) }
 
 // lastPage returns the end of a range, from the start of the page.
 func (s *span) lastPage() span { return span{s.node, pageStart(s.end - 1), s.end} }
@@ -68,26 +74,31 @@ type recentRead struct {
 // unless it is a write-back.
 func (s *Tracker) Write(ctx *Request, h *Handle, in *fuse.WriteIn, data []byte, prepare, finish func() error) (n int, err error) {
 	back, phase := in.WriteFlags&fuse.WRITE_CACHE != 0, phaseWriting
+	size := len(data)
+	if back {
+		if data = data[:s.nodes.cropWriteBack(spanOf(in.NodeId, in.Offset, size))]; len(data) == 0 {
+			return size, nil
+		}
+	}
 	w := &write{span: spanOf(in.NodeId, in.Offset, len(data)), file: h.file, data: data, back: back, done: make(chan struct{})}
 	if back {
-		return len(data), s.serveWriteBack(ctx, h, w, prepare)
+		return size, s.serveWriteBack(ctx, h, w, prepare)
 	}
 	if h.bypasses || in.WriteFlags&fuse.WRITE_LOCKOWNER != 0 { // only those name a lock owner
 		phase = phaseDirect
-		s.awaitCut(ctx, w.node, true)
-	} else {
-		w.gap = s.repairGap(ctx, h, w.start)
-		if err := s.nodes.checkUncut(ctx, w); err != nil {
-			s.dropReread(ctx, w.gap, nil)
+	}
+	w.buffered, ctx.locked = phase == phaseWriting, true
+	r, earlier := s.nodes.beginPages(ctx, w.span, phase, w)
+	defer func() { err = s.endWrite(ctx, h, r, err) }()
+	if w.buffered {
+		if err := cmp.Or(s.checkTail(ctx, w, in.Flags&unix.O_APPEND != 0), s.nodes.checkUncut(ctx, w)); err != nil {
 			return 0, err
 		}
 	}
-	r, earlier := s.nodes.beginPages(ctx, w.span, phase, w)
-	defer s.endWrite(ctx, h, r)
 	if err := await(ctx, earlier); err != nil {
 		return 0, err
 	}
-	if phase == phaseWriting {
+	if w.buffered {
 		end, err := s.recordWrite(ctx.Context, r)
 		if err != nil {
 			return 0, err
@@ -123,7 +134,7 @@ func (s *Tracker) writeData(ctx *Request, h *Handle, r *pageRequest, in *fuse.Wr
 	case appends && direct: // a write-back in progress cannot reach beyond the old end
 		n, err = h.file.AppendContext(ctx.Context, w.data, func(end int64) { s.nodes.cover(r, end) })
 	case appends:
-		n, err = s.appendBuffered(ctx.Context, h, w)
+		n, err = s.appendBuffered(ctx.Context, h, r)
 	case piece != nil:
 		n, err = h.file.HandOver(ctx.Context, piece, off)
 	default:
@@ -140,8 +151,8 @@ func (s *Tracker) writeData(ctx *Request, h *Handle, r *pageRequest, in *fuse.Wr
 	return n, nil
 }
 
-// endWrite drops the pages with older data, and those that no lease covers.
-func (s *Tracker) endWrite(ctx *Request, h *Handle, r *pageRequest) {
+// endWrite drops the pages with older data, and those that no lease covers. It returns the WRITE's result.
+func (s *Tracker) endWrite(ctx *Request, h *Handle, r *pageRequest, err error) error {
 	defer s.nodes.endPages(r)
 	w := r.write
 	if r.phase == phaseWriting && !(s.leases.KeepsPages(s.Inode(w.node)) && (w.back || s.keepsBases(h, w))) {
@@ -155,19 +166,27 @@ func (s *Tracker) endWrite(ctx *Request, h *Handle, r *pageRequest) {
 		delete(s.nodes.deferred, w)
 	})
 	close(w.done)
-	covers := w.covered != span{} && s.nodes.hasPages(w.node)
-	if !w.reread && !covers && w.gap == (span{}) {
-		return
+	if w.reread || !w.buffered && w.covered != (span{}) && s.nodes.hasPages(w.node) {
+		announced := s.withdrawWrite(ctx, w.node)
+		if w.reread { // an append may have landed before its offset
+			s.dropReread(ctx, span{w.node, min(w.start, cmp.Or(w.covered, w.span).start), w.end}, w.reads)
+		} else {
+			s.dropPages(ctx, w.covered)
+		}
+		if announced {
+			s.wrote(ctx, w.span, r)
+		}
 	}
-	if s.withdrawWrite(ctx, w.node) {
-		defer s.wrote(ctx, w.span, r)
+	if w.back {
+		return err
 	}
-	if w.reread {
-		s.dropReread(ctx, w.span, w.reads)
-	} else if covers {
-		s.dropPages(ctx, w.covered)
+	if err == nil {
+		err = s.clearForWrite(ctx, r)
 	}
-	s.dropReread(ctx, w.gap, nil)
+	if err != nil { // a failed write cancels short counts too
+		s.wrote(ctx, span{node: w.node}, r)
+	}
+	return err
 }
 
 // withdrawWrite undoes wrote's announcement of a reply, and reports whether there was one. Recalls and
@@ -198,6 +217,7 @@ func await(ctx context.Context, writes []*write) error {
 func (p *pageState) noteRead(ctx *Request, at span) {
 	p.read = true
 	p.spared = slices.DeleteFunc(p.spared, at.overlaps)
+	p.addReader(ctx)
 	if len(p.recentReads) == maxRecentReads {
 		oldest, next := p.recentReads[0], &p.recentReads[1]
 		next.start, next.end = min(next.start, oldest.start), max(next.end, oldest.end)
@@ -253,7 +273,7 @@ func (s *Tracker) dropPages(ctx *Request, stale span) {
 // reply if it was not cached; then it has no data and needs no drop, but nothing says so. The WRITE
 // therefore stops waiting when the drop is asleep and no READ can be the cause.
 func (s *Tracker) dropReread(ctx *Request, at span, reads []uint64) {
-	if at == (span{}) {
+	if at.start >= at.end {
 		return
 	}
 	whole := pageStart(at.end)

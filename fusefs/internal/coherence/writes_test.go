@@ -107,12 +107,12 @@ func TestCopyRaisesTheSizeAndCancelsOlderAttributes(t *testing.T) { // G3
 	withSharedFile(t, func(f *fixture, page uint64) {
 		var notified []int64
 		f.kernel.before = func(off int64) { notified = append(notified, off) }
-		f.Copied(f.request(7), f.h, page)
+		f.want("copy", f.Extended(f.request(7), f.h, page), 0)
 		if len(notified) != 1 || notified[0] != -1 || f.kernel.extended > 3*page {
 			t.Errorf("a copy within the file: notifications at %v, size %d", notified, f.kernel.extended)
 		}
 		f.file.resize(4*page + 5)
-		if f.Copied(f.request(7), f.h, 4*page+5); f.kernel.extended != 4*page+5 || notified[1] != 0 {
+		if f.want("copy", f.Extended(f.request(7), f.h, 4*page+5), 0); f.kernel.extended != 4*page+5 || notified[1] != 0 {
 			t.Errorf("a copy beyond the end: notifications at %v, size %d", notified, f.kernel.extended)
 		}
 	})

@@ -511,16 +511,12 @@ func (t *Table) WroteBack(node, off uint64, data, inFile []byte, conflicts []uin
 }
 
 // Zeroed records that the kernel zeroes a range of its pages; it drops those that lie wholly within.
-// Unless inFile is set, the file keeps its data there.
-func (t *Table) Zeroed(node, start, end uint64, inFile bool) {
+func (t *Table) Zeroed(node, start, end uint64) {
 	t.with(node, func(f *file) {
 		for _, off := range []uint64{start - start%pageSize, end - end%pageSize} {
 			b, from, to := f.find(off), max(start, off)-off, min(end-off, pageSize)
 			if from < to {
 				b.patch(off+from, zeroPage[from:to], false)
-			}
-			if !inFile && b.copy != nil {
-				b.gen.mayHave(off, nil)
 			}
 		}
 	})

@@ -65,7 +65,7 @@ func TestMergeDoesNotRepeatABufferedWrite(t *testing.T) { // G3
 		{"a store over it", func(*Table) {}, "oSN.", "XSZ."},
 		{"a second one", func(b *Table) { b.Wrote(1, Write{Data: []byte("2"), Lease: 5, Reread: true}) }, "2wN!", "XYZ!"},
 		{"stored after another write", func(b *Table) { b.Wrote(1, Write{Off: 1, Data: []byte("22"), Lease: 5}) }, "owN.", "XwN."},
-		{"stored after zeroing", func(b *Table) { b.Zeroed(1, 1, 3, true) }, "owN.", "XwN."},
+		{"stored after zeroing", func(b *Table) { b.Zeroed(1, 1, 3) }, "owN.", "XwN."},
 		{"stored after a write-back", func(b *Table) { b.WroteBack(1, 0, []byte("oSS."), nil, nil) }, "owN.", "XwN."},
 		{"stored after a read", func(b *Table) { b.Fill(1, 0, page("oRR."), 0, false) }, "owN.", "XwN."},
 	} {

@@ -45,9 +45,9 @@ func (f Features) Has(flag uint64) bool { return f.flags&flag != 0 }
 // 7.44 (Linux 6.16) and has no flag.
 func (f Features) DropWaits() bool { return f.minor >= 44 }
 
-// BypassesNewFiles reports whether new files may skip the page cache. That also needs mappings of such
+// HasDirectWrites reports whether all writes may skip the page cache. That also needs mappings of such
 // descriptors.
-func (f Features) BypassesNewFiles() bool {
+func (f Features) HasDirectWrites() bool {
 	return f.Has(fuse.CAP_DIRECT_IO_ALLOW_MMAP) && f.DropWaits()
 }
 
@@ -98,7 +98,7 @@ func (f Features) Gaps() (gaps []Gap) {
 		{f.Has(fuse.CAP_HAS_EXPIRE_ONLY), "FUSE_HAS_EXPIRE_ONLY", "the kernel caches no directory entries, so lookups are slower"},
 		{f.Has(fuse.CAP_DIRECT_IO_ALLOW_MMAP), "FUSE_DIRECT_IO_ALLOW_MMAP", "read-write O_APPEND and O_DIRECT descriptors are slower"},
 		{f.minor >= minorStatx, "FUSE_STATX", "statx reports no birth time"},
-		{f.BypassesNewFiles(), "protocol 7.44", "new files are written through the page cache, which is slower"},
+		{f.HasDirectWrites(), "protocol 7.44", "new files are written through the page cache, which is slower"},
 		{f.CanPrune(), "FUSE_NOTIFY_PRUNE", "a memory limit does not bound the inodes that the kernel caches"},
 	} {
 		if !w.present {

@@ -27,7 +27,7 @@ func TestFeaturesFollowInitFlags(t *testing.T) {
 		order.PutUint32(m[initFlags:], uint32(c.offered.flags))
 		order.PutUint32(m[initFlags2:], uint32(c.offered.flags>>32))
 		f, err := parseInit(m)
-		if err != nil || f.Has(expire) != c.expires || f.BypassesNewFiles() != c.bypasses {
+		if err != nil || f.Has(expire) != c.expires || f.HasDirectWrites() != c.bypasses {
 			t.Errorf("%s: %+v, %v", name, f, err)
 		}
 		if gaps := fmt.Sprint(f.Gaps()); strings.Contains(gaps, "FUSE_HAS_EXPIRE_ONLY") == c.expires {

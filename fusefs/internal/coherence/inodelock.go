@@ -1,0 +1,60 @@
+package coherence
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/distrifs/distrifs/fusefs/internal/procfs"
+	"github.com/distrifs/distrifs/internal/syncx"
+)
+
+// Writes, lseek and changes of attributes hold a file's inode lock throughout. So the lock shows when such
+// a call is over, even one that has sent no request yet or that /proc hides.
+
+// lockPatience is how long a free inode lock may take to show that it is free.
+const lockPatience = 10 * time.Millisecond
+
+// whenUnlocked returns a channel that closes once the lock has been free. An entry notification takes it
+// before it finds that the inode is no directory (fuse_reverse_inval_entry), unless the kernel has weak expiry.
+func (s *Tracker) whenUnlocked(node uint64) <-chan struct{} {
+	unlocked := make(chan struct{})
+	go func() {
+		s.kernel.ExpireEntry(node, "-")
+		close(unlocked)
+	}()
+	return unlocked
+}
+
+// writesEnd reports whether the writes that have begun are known to be over after a short wait. The lock's
+// holder may be waiting for the caller, or be the caller.
+func (s *Tracker) writesEnd(ctx *Request, node uint64) bool {
+	s.kernel.WillBlock(ctx.Number)
+	unlocked := s.whenUnlocked(node)
+	over := func() bool { return syncx.IsClosed(unlocked) || s.seeking(node) }
+	if !s.threads.Visible(ctx.Thread) {
+		return waitFor(ctx, unlocked, lockPatience)
+	}
+	limited, cancel := context.WithTimeout(ctx, 5*lockPatience)
+	defer cancel()
+	return waitFor(ctx, unlocked, pollBackoff.Min) || s.poll(limited, over)
+}
+
+// seeking reports whether lseek holds the lock.
+func (s *Tracker) seeking(node uint64) bool {
+	var threads []uint32
+	s.nodes.with(node, func(n *nodeState) {
+		for _, q := range n.pages.queries {
+			threads = append(threads, q.Thread)
+		}
+	})
+	return slices.ContainsFunc(threads, func(thread uint32) bool { return s.threads.InRead(thread, s.Inode(node).Slot()) == procfs.No })
+}
+
+// writing reports whether a WRITE is in progress whose caller holds the lock.
+func (t *nodeTable) writing(node uint64) (is bool) {
+	t.with(node, func(*nodeState) {
+		is = slices.ContainsFunc(t.pagesOf(node).requests, func(r *pageRequest) bool { return r.write != nil && !r.write.back })
+	})
+	return is
+}

@@ -1,0 +1,171 @@
+package coherence
+
+import (
+	"math"
+	"slices"
+)
+
+// Beyond its size, the kernel takes a file's cached bytes for its own. Three kinds of users put zeros there
+// or rely on them, each with a size that may be long outdated when it acts:
+//
+//   - A reader finds the padded last page, and only then looks at the size (filemap_read).
+//   - A thread that applies a new size zeroes the page beyond it (cuts.go).
+//   - A buffered write zeroes the pages from the size up to its offset (fuse_perform_write).
+//
+// That is harmless while the size stays. So one rule covers them all: before the size grows over such a
+// tail, by a notification or by a reply, the mount drops the tail and waits for the users. A file that
+// keeps whole pages has no tail, and so grows without a wait for its readers.
+
+// tail is an offset beyond which the kernel may have wrong bytes, or may discard pages.
+type tail struct {
+	off   uint64
+	at    uint64 // a drop that begins after this clock removes it
+	zeros bool   // a reader may hold such bytes
+}
+
+// maxTails bounds the tails of a file. More are summed up.
+const maxTails = 8
+
+// addTail needs nodeTable.mu.
+func (n *nodeState) addTail(t tail) {
+	p := n.pages
+	p.tails = slices.DeleteFunc(p.tails, func(old tail) bool { return old.off == t.off && old.zeros == t.zeros && old.at <= t.at })
+	if len(p.tails) == maxTails {
+		sum, _ := p.tailBelow(math.MaxUint64)
+		p.tails = []tail{sum}
+	}
+	p.tails, n.size, n.written = append(p.tails, t), min(n.size, t.off), min(n.written, t.off)
+}
+
+// tailBelow sums up the tails that a size would reveal.
+func (p *pageState) tailBelow(size uint64) (sum tail, found bool) {
+	sum.off = math.MaxUint64
+	for _, t := range p.tails {
+		if t.off < size {
+			sum, found = tail{min(sum.off, t.off), max(sum.at, t.at), sum.zeros || t.zeros}, true
+		}
+	}
+	return sum, found
+}
+
+func (t *nodeTable) tailBelow(node, size uint64) (sum tail, found bool) {
+	t.with(node, func(*nodeState) { sum, found = t.pagesOf(node).tailBelow(size) })
+	return sum, found
+}
+
+// clearTails removes the present tails below a size, whose pages drop removes. It waits for the readers
+// if a tail has zeros or readers is set. onPage is that of awaitUsers.
+func (s *Tracker) clearTails(ctx *Request, node, size uint64, readers bool, onPage func(bool) error, drop func(from uint64)) error {
+	var cut *cut
+	began := s.nodes.clock.Add(1)
+	s.nodes.with(node, func(n *nodeState) { cut = n.pages.cut })
+	if err := s.awaitUsers(ctx, node, false, onPage); err != nil {
+		return err
+	}
+	t, _ := s.nodes.tailBelow(node, size)
+	drop(t.off)
+	s.nodes.with(node, func(n *nodeState) {
+		t, _ = n.pages.tailBelow(size) // with the READs that the drop has waited for
+		readers = (readers || t.zeros) && n.pages.readers > 0
+	})
+	if readers {
+		s.kernel.WillBlock(ctx.Number)
+		s.searchUsers(node, false)
+		if err := s.awaitUsers(ctx, node, true, onPage); err != nil {
+			return err
+		}
+	}
+	s.nodes.with(node, func(n *nodeState) {
+		n.pages.tails = slices.DeleteFunc(n.pages.tails, func(t tail) bool { return t.off < size && t.at < began })
+		if c := n.pages.cut; c != nil && c == cut && c.size < size {
+			n.pages.cut = nil
+		}
+	})
+	return nil
+}
+
+// checkTail precedes the data of a buffered WRITE. The page at the kernel's size may be spoilt: if another
+// client has changed the size, the kernel has zeroed a gap there, or put an append in the wrong place. Or a
+// later READ has replaced the page.
+//
+// The WRITE keeps a partial last page locked, so it cannot wait for a thread that sleeps for that page.
+// A reader may then hold the spoilt page before it, and a cutter would zero the write. So the write fails.
+func (s *Tracker) checkTail(ctx *Request, w *write, appends bool) error {
+	size, cut := w.file.Attr().Size, false
+	replaced := slices.ContainsFunc(w.reads, func(read uint64) bool { return read > ctx.Number })
+	s.nodes.with(w.node, func(n *nodeState) {
+		from := max(n.size, n.written)
+		spoilt := from < min(size, w.start) && (from|n.maxSize|w.start)%uint64(kernelPage) != 0
+		if appends {
+			from, spoilt = min(w.start, size), size != w.start
+		}
+		if spoilt && n.pages.read {
+			n.addTail(tail{from, s.nodes.clock.Add(1), true})
+		}
+		w.held = w.mayKeepLock() && (spoilt && !n.pages.isEmpty() || replaced) && n.pages.readers > 0 &&
+			from < w.lastPage().start && pageStart(w.start) <= from+uint64(kernelPage)
+		if w.held { // until the reply, so that no reader begins
+			n.pages.extending++
+		}
+		_, cut = n.pages.tailBelow(w.end)
+	})
+	if !w.held && !(cut && w.mayKeepLock()) {
+		return nil
+	}
+	if w.held {
+		s.searchUsers(w.node, false)
+	}
+	return s.awaitUsers(ctx, w.node, w.held, failOnPage)
+}
+
+// clearForWrite precedes the reply to a WRITE, which raises the kernel's size to its end.
+func (s *Tracker) clearForWrite(ctx *Request, r *pageRequest) error {
+	w, onPage := r.write, onlyCutters(waitOnPage)
+	drop := func(from uint64) {
+		if from < w.end && s.nodes.hasPages(w.node) {
+			s.kernel.WillBlock(ctx.Number)
+			s.notify(w.node, int64(from), int64(w.end-from))
+		}
+	}
+	if w.buffered { // it has replaced the tail within its own range
+		onPage = skipOnPage
+		if w.held { // the data is written, so the program must not repeat an append
+			onPage = func(bool) error { return errHeld }
+		}
+		drop = func(from uint64) { s.dropReread(ctx, span{w.node, from, w.start}, nil) }
+	}
+	var t tail
+	found := false
+	s.nodes.with(w.node, func(*nodeState) {
+		if t, found = r.pages.tailBelow(w.end); found {
+			r.pages.extending++
+		}
+	})
+	if !found {
+		return nil
+	}
+	defer s.nodes.with(w.node, func(n *nodeState) {
+		if r.pages.extending--; w.buffered && t.zeros && t.off >= w.lastPage().start && w.end != pageStart(w.end) {
+			n.addTail(tail{w.end, s.nodes.clock.Add(1), true}) // the page stays, with less padding
+		}
+	})
+	for ; found; _, found = s.nodes.tailBelow(w.node, w.end) {
+		s.withdrawWrite(ctx, w.node)
+		if err := s.clearTails(ctx, w.node, w.end, false, onPage, drop); err != nil {
+			return err
+		}
+		s.wrote(ctx, w.span, r)
+	}
+	return nil
+}
+
+// cropWriteBack returns how many bytes of a write-back count. The kernel crops it at its size, but that may
+// just have grown over a spoilt page. No program has learnt of that size yet, so none has stored there.
+func (t *nodeTable) cropWriteBack(at span) uint64 {
+	t.with(at.node, func(*nodeState) {
+		if gap := t.pagesOf(at.node).growthGap; gap.start < gap.end && gap.overlaps(&at) {
+			at.end = max(at.start, gap.start)
+		}
+	})
+	return at.end - at.start
+}

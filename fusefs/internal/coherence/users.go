@@ -1,0 +1,175 @@
+package coherence
+
+import (
+	"cmp"
+	"errors"
+	"slices"
+	"sync/atomic"
+
+	"github.com/distrifs/distrifs/fusefs/internal/procfs"
+	"github.com/distrifs/distrifs/proto"
+)
+
+// A thread in the kernel can look at a file's size or pages, and act on that any time later. The mount
+// calls such a thread a user of the file, and waits for it before the size grows (tails.go).
+//
+// Most users are known from their requests. A read(2) sends none while the attributes are cached, so the
+// mount must then search /proc. To make that rare, the attributes of a growing file are not cacheable.
+
+const (
+	maxUsers = 256 // beyond that, the oldest is left to a search
+	// searchCost is about how many requests take as long as a search.
+	searchCost = 1024
+)
+
+var (
+	errStarved = proto.E(proto.IO, "extend", "", "another thread that uses the file gets no processor time")
+	errOnPage  = proto.E(proto.Interrupted, "extend", "", "another thread uses the file's last page")
+	errHeld    = proto.E(proto.IO, "extend", "", "another thread uses the file's last page")
+	errSkip    = errors.New("the thread does not matter")
+)
+
+// user is guarded by nodeTable.mu, apart from done.
+type user struct {
+	thread  uint32
+	request uint64 // its last, or 0
+	reading bool   // that is a READ
+	cuts    bool   // that brings a new size
+	done    atomic.Bool
+}
+
+// addUser records a reply with attributes. The thread has finished its earlier calls.
+func (p *pageState) addUser(ctx *Request, cuts bool) *user {
+	p.endLastWrite(ctx.Thread)
+	p.users = slices.DeleteFunc(p.users, func(u *user) bool {
+		if u.thread == ctx.Thread {
+			u.done.Store(true)
+		}
+		return u.done.Load()
+	})
+	if len(p.users) >= maxUsers {
+		p.users, p.announced = slices.Delete(p.users, 0, 1), false
+	}
+	u := &user{thread: ctx.Thread, request: ctx.Number, cuts: cuts}
+	p.users = append(p.users, u)
+	return u
+}
+
+// addReader records a READ. While a write extends the file, new readers must not prolong its wait.
+func (p *pageState) addReader(ctx *Request) {
+	if ctx.Thread == 0 || p.readers == 0 {
+		return
+	}
+	p.endLastWrite(ctx.Thread)
+	known := false
+	for _, u := range p.users {
+		if u.thread == ctx.Thread && !u.done.Load() {
+			known, u.request, u.reading, u.cuts = true, ctx.Number, true, false
+		}
+	}
+	if !known && p.extending == 0 {
+		p.addUser(ctx, false).reading = true
+	}
+}
+
+// withholdAttrs reports whether a reply must not be cacheable, so that each read(2) announces itself.
+func (p *pageState) withholdAttrs() bool {
+	if p.announcing == 0 || p.readers == 0 {
+		p.announced, p.announcing = false, 0
+		return false
+	}
+	p.announcing--
+	return true
+}
+
+// searchUsers adds the users that have sent no request. Unless always is set, it looks only for readers.
+func (s *Tracker) searchUsers(node uint64, always bool) {
+	s.nodes.with(node, func(*nodeState) {
+		p := s.nodes.pagesOf(node)
+		always, p.announcing = always || p.readers > 0 && !p.announced, searchCost
+	})
+	if !always {
+		return
+	}
+	s.notify(node, -1, 0)
+	threads := s.threads.Using(s.Inode(node).Slot())
+	s.nodes.with(node, func(*nodeState) {
+		p := s.nodes.pagesOf(node)
+		for _, thread := range threads {
+			p.users = append(p.users, &user{thread: thread})
+		}
+		p.announced = p.announcing > 0
+	})
+}
+
+// awaitUsers waits until the present users have moved on: all of them, or those that cut. A thread that
+// sleeps for a page may be waiting for the caller, so onPage decides: nil waits on, errSkip leaves the
+// thread, and another error ends the wait.
+func (s *Tracker) awaitUsers(ctx *Request, node uint64, all bool, onPage func(cuts bool) error) error {
+	var users []*user
+	s.nodes.with(node, func(*nodeState) {
+		p := s.nodes.pagesOf(node)
+		p.users = slices.DeleteFunc(p.users, func(u *user) bool { return u.done.Load() })
+		users = slices.DeleteFunc(slices.Clone(p.users), func(u *user) bool { return !all && !u.cuts })
+	})
+	for _, u := range users {
+		s.kernel.WillBlock(ctx.Number)
+		var first procfs.Activity
+		var err error
+		if !s.poll(ctx, func() bool {
+			done, sleeps, cuts := s.sample(ctx, u, &first)
+			if done {
+				u.done.Store(true)
+			} else if sleeps {
+				err = onPage(cuts)
+			}
+			return done || err != nil
+		}) {
+			return errStarved
+		}
+		if err != nil && err != errSkip {
+			return err
+		}
+	}
+	return nil
+}
+
+// sample reports whether a user has moved on, or sleeps for a page. It keeps its first sample in first.
+func (s *Tracker) sample(ctx *Request, u *user, first *procfs.Activity) (done, sleeps, cuts bool) {
+	s.nodes.mu.Lock()
+	request, reading, cuts := u.request, u.reading, u.cuts
+	s.nodes.mu.Unlock()
+	if !s.threads.Visible(u.thread) { // see watchInodeLock
+		return u.done.Load() || !cuts || ctx.locked, true, cuts
+	}
+	if u.done.Load() || u.thread == ctx.Thread { // a reader goes on after its READ
+		return u.done.Load() || !reading || request != ctx.Number, true, cuts
+	}
+	inFlight := request != 0 && s.kernel.InFlight(request)
+	if inFlight && !reading {
+		return false, false, cuts
+	}
+	now := s.threads.Activity(u.thread)
+	if now.Blocked() == procfs.Yes && now.WaitsForPage() != procfs.No || inFlight && now.Idle() == procfs.Yes {
+		*first = procfs.Activity{}
+		return false, true, cuts
+	}
+	*first = cmp.Or(*first, now)
+	return now.ProgressedSince(*first) == procfs.Yes, false, cuts
+}
+
+// Ways to treat a user that sleeps for a page.
+
+func waitOnPage(bool) error { return nil }
+func skipOnPage(bool) error { return errSkip }
+func failOnPage(bool) error { return errOnPage }
+
+// onlyCutters leaves readers: such a reader holds no page before the one that it waits for.
+func onlyCutters(onPage func(bool) error) func(bool) error {
+	return func(cuts bool) error {
+		if !cuts {
+			return errSkip
+		}
+		return onPage(cuts)
+	}
+}
