@@ -26,13 +26,13 @@ type appendOffsets struct {
 	locking bool   // a notification waits for the inode's lock
 }
 
-// noteSize precedes a change of the kernel's size to this, which may not happen.
+// noteSize precedes a change of the kernel's size to this, which may not happen, even while the file is
+// closed. The first attributes always apply.
 func (n *nodeState) noteSize(size uint64) {
-	if !n.isOpen() {
-		n.offsets = appendOffsets{}
+	a := &n.offsets
+	if !n.isOpen() && (size == n.maxSize || n.access == access{}) {
 		return
 	}
-	a := &n.offsets
 	for _, offset := range [...]uint64{n.maxSize, size} {
 		if !slices.Contains(a.list, offset) {
 			a.list = append(a.list, offset)
@@ -114,9 +114,10 @@ func (s *Tracker) CheckOffset(node, offset uint64) (o AppendOffset) {
 	s.nodes.with(node, func(n *nodeState) {
 		list := n.offsets.list
 		o.Possible, o.Unknown = offset == n.maxSize || slices.Contains(list, offset), n.offsets.unknown
-		o.Excluded = !o.Possible && !o.Unknown && (offset < max(n.size, n.written) || offset > n.maxSize && !n.inherited)
 		o.Size = n.maxSize
 		o.Beyond = offset >= n.maxSize || len(list) > 0 && offset >= slices.Min(list)
+		o.Excluded = !o.Possible && !o.Unknown && (!o.Beyond && offset < max(n.size, n.written) ||
+			offset > slices.Max(append([]uint64{n.maxSize}, list...)) && !n.inherited)
 	})
 	return o
 }

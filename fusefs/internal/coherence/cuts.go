@@ -88,7 +88,6 @@ func (t *nodeTable) noteUser(ctx *Request, id uint64, attr *client.Attr) (cutter
 	_, revealsTail := p.tailBelow(attr.Size)
 	besideWrite := p.wroteAt > ctx.began || slices.ContainsFunc(p.requests, func(r *pageRequest) bool { return r.write != nil && r.write.buffered })
 	if cancel = n.isOpen() && n.truncations == 0 && n.access == accessOf(attr) && (revealsTail || besideWrite); cancel {
-		t.cancelReplies(n)
 		if ctx.Thread != 0 {
 			p.addUser(ctx, false)
 		}

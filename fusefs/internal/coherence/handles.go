@@ -2,6 +2,7 @@ package coherence
 
 import (
 	"context"
+	"slices"
 
 	"github.com/hanwen/go-fuse/v2/fuse"
 	"golang.org/x/sys/unix"
@@ -132,6 +133,9 @@ func (t *nodeTable) countHandle(h *Handle, delta int) {
 	p := t.pagesOf(h.node)
 	if n := t.nodes[h.node]; h.flags&unix.O_ACCMODE != unix.O_RDONLY {
 		n.writable = max(0, n.writable+int32(delta))
+	}
+	if n := t.nodes[h.node]; p.handles == 0 && len(n.offsets.list) > 0 { // the kernel may have ignored the later sizes
+		n.size = min(n.size, slices.Min(n.offsets.list))
 	}
 	h.failures = p.failures
 	if p.handles = max(0, p.handles+delta); p.handles == 0 {

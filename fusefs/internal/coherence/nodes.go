@@ -173,15 +173,16 @@ func (t *nodeTable) report(ctx *Request, id uint64, attr *client.Attr) (cacheabl
 		n.pages.settled = span{}
 	}
 	n.lastChange = attr.Change
-	if n.notifiedAt <= ctx.began || attr.Size > n.maxSize {
+	if !cancel || attr.Size > n.maxSize {
 		n.noteSize(attr.Size)
 	}
 	latest := attr.Change >= n.change
 	if latest {
 		n.change, n.maxSize = attr.Change, max(n.maxSize, attr.Size)
 	}
-	n.noteOwner(attr, n.notifiedAt > ctx.began)
-	if n.notifiedAt <= ctx.began {
+	ignored := cancel || n.notifiedAt > ctx.began
+	n.noteOwner(attr, ignored)
+	if !ignored {
 		if n.access != accessOf(attr) && (n.access != access{} || id == fuse.FUSE_ROOT_ID) {
 			n.unapplied = &reply{thread: ctx.Thread, request: ctx.Number} // a permission check needs it
 		}
