@@ -130,7 +130,9 @@ func (m *Mount) launch(ctx context.Context, cmd Command, file string, role Role,
 		report, words = readStatus(status)
 		said <- report
 	}()
+	var look <-chan time.Time
 	if role == Spare {
+		look = time.Tick(haltPoll)
 		cmd.idle() // a shortage of memory may have killed the last worker, and the new one adds to it
 	}
 	var again <-chan time.Time
@@ -148,6 +150,11 @@ func (m *Mount) launch(ctx context.Context, cmd Command, file string, role Role,
 			done, again = nil, time.Tick(haltPoll/4)
 		case <-again: // it may not be listening yet. It says how that went.
 			_ = child.Process.Signal(giveUp)
+		case <-look: // if it was killed in a notification, it closes the pipe only once it has a successor
+			now, _ := m.current()
+			if _, held := m.holder(now); now == before+1 && held && m.halted(now) {
+				return nil
+			}
 		case <-unclaimed:
 			if _, claimed := m.holder(before + 1); !claimed {
 				_ = child.Process.Kill() // an error says that it has ended
