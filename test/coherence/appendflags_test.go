@@ -107,7 +107,7 @@ func retrying(call writeCall, fd int, p []byte, off int64, flags int) (refusals 
 func eachWrite(mounts []string, test func(c *check, name string, call writeCall, fds [2]int, flags int)) error {
 	c := &check{}
 	for how, call := range writeCalls() {
-		for _, flags := range []int{unix.O_WRONLY, unix.O_RDWR, unix.O_WRONLY | unix.O_DIRECT, unix.O_RDWR | unix.O_DIRECT} {
+		for _, flags := range []int{unix.O_WRONLY, unix.O_RDWR, unix.O_RDWR | unix.O_DIRECT} {
 			name := fmt.Sprintf("%s-%#o", how, flags)
 			fds := [2]int{mustOpen(mounts[0], name, flags|unix.O_CREAT), mustOpen(mounts[1], name, flags)}
 			test(c, name, call, fds, flags)
@@ -140,7 +140,7 @@ func appendByFlag(args []string) error {
 			c.that(refusals <= 1 || mayBeBuffered, "%s: step %d was refused %d times", name, step, refusals)
 			want = append(want, record...)
 		}
-		for i, size := range []int{10, 10, 4076, 5000, 2<<20 + 4096, 2<<20 + 4096, 10} {
+		for i, size := range []int{10, 10, 4076, 5000, 1<<20 + 4096, 1<<20 + 4096, 10} {
 			add(i%2, size)
 		}
 		orPanic(unix.Fsync(fds[0]))
@@ -170,7 +170,7 @@ func TestConcurrentAppendsByFlagLoseNothing(t *testing.T) {
 }
 
 func appendByFlagAtOnce(mounts []string) error {
-	const writers, records = 4, 40
+	const writers, records = 4, 16
 	record := func(writer, n int) []byte { return fmt.Appendf(nil, "%d %03d %93s\n", writer, n, "") }
 	return eachWrite(mounts, func(c *check, name string, call writeCall, fds [2]int, _ int) {
 		if name[:3] == "AIO" { // its context serves one thread

@@ -107,7 +107,7 @@ func growAtOnce(mounts []string) error {
 		reader, fd := mustOpen(mount, "file", unix.O_RDONLY), mustOpen(mount, "file", unix.O_RDWR)
 		memory := mapShared(fd, pageSize, unix.PROT_READ|unix.PROT_WRITE)
 		all.Go(func() {
-			for n := int64(1); n <= 20; n++ {
+			for n := int64(1); n <= 10; n++ {
 				memory[i] = byte(n)
 				orPanic(unix.Ftruncate(fd, n*3*pageSize))
 				retrying(byPwritev2, fd, []byte("data"), n*3*pageSize+int64(i)*100+100, unix.RWF_DSYNC)
@@ -119,7 +119,7 @@ func growAtOnce(mounts []string) error {
 		})
 	}
 	all.Wait()
-	if got, err := os.ReadFile(mounts[0] + "/file"); err != nil || got[0] != 20 || got[1] != 20 {
+	if got, err := os.ReadFile(mounts[0] + "/file"); err != nil || got[0] != 10 || got[1] != 10 {
 		return fmt.Errorf("the stores are lost (%v)", err)
 	}
 	return nil

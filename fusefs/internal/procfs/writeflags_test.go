@@ -1,0 +1,28 @@
+package procfs
+
+import (
+	"fmt"
+	"testing"
+
+	"golang.org/x/sys/unix"
+)
+
+func TestWriteFlagsAreKnownOnlyForCallsThatShowThem(t *testing.T) {
+	const rest = " 0x3 0x1000 0x1 0x0 0x0 0x10 0x7ffd0 "
+	for _, c := range []struct {
+		text  string
+		flags uint64
+		known bool
+	}{
+		{fmt.Sprint(unix.SYS_PWRITEV2, rest, "0x4012ab\n"), unix.RWF_APPEND, true},
+		{fmt.Sprint(unix.SYS_PWRITE64, rest, "0x4012ab\n"), 0, true},
+		{fmt.Sprint(unix.SYS_IO_SUBMIT, rest, "0x4012ab\n"), 0, false},
+		{fmt.Sprint(unix.SYS_PWRITEV2, rest, "0x0\n"), 0, false}, // a worker of io_uring
+		{"running\n", 0, false},
+		{"", 0, false},
+	} {
+		if flags, known := writeFlags([]byte(c.text)); flags != c.flags || known != c.known {
+			t.Errorf("%q: %#x, %v", c.text, flags, known)
+		}
+	}
+}
