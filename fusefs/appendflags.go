@@ -10,7 +10,7 @@ import (
 	"github.com/hanwen/go-fuse/v2/fuse"
 	"golang.org/x/sys/unix"
 
-	"github.com/distrifs/distrifs/client/fstypes"
+	"github.com/distrifs/distrifs/client/hooks"
 	"github.com/distrifs/distrifs/fusefs/internal/backend"
 	"github.com/distrifs/distrifs/proto"
 )
@@ -41,15 +41,23 @@ type doubts struct {
 	retry   [2]uint64 // the offset and length that the retry has if it is an append
 }
 
+// placement decides where one WRITE goes.
+type placement struct {
+	ctx *call
+	h   *fileHandle
+	in  *fuse.WriteIn
+}
+
 // chooseOffset corrects O_APPEND in a WRITE, which has its lease. Under a range lease, the file may be longer
 // than the client knows, but has no other client's data in the WRITE's range.
-func (s *fileSystem) chooseOffset(ctx *call, h *fileHandle, in *fuse.WriteIn, size int, rangeLease bool) error {
+func (p placement) chooseOffset(size int, rangeLease bool) error {
+	s, ctx, h, in := p.ctx.fs, p.ctx, p.h, p.in
 	at, flagged := s.caches.CheckOffset(in.NodeId, in.Offset), in.Flags&unix.O_APPEND != 0
 	if !flagged && !at.Possible && !at.Unknown {
 		return nil
 	}
 	end := h.file.Attr().Size
-	if in.Offset != end || rangeLease || s.splitsAppend(in, size) {
+	if in.Offset != end || rangeLease || p.splitsAppend(size) {
 		s.requests.WillBlock(in.Unique)
 		flags, known := s.threads.WriteFlags(in.Pid)
 		switch {
@@ -62,7 +70,7 @@ func (s *fileSystem) chooseOffset(ctx *call, h *fileHandle, in *fuse.WriteIn, si
 		case known || flagged || !at.Possible:
 			return nil
 		case in.Offset != end:
-			return s.checkDoubtful(ctx, h, in)
+			return p.checkDoubtful()
 		}
 	}
 	ctx.size, ctx.expectsSize = int64(end), true
@@ -71,7 +79,8 @@ func (s *fileSystem) chooseOffset(ctx *call, h *fileHandle, in *fuse.WriteIn, si
 
 // splitsAppend reports whether another client could append between this WRITE and the next of its call,
 // which only a known append prevents.
-func (s *fileSystem) splitsAppend(in *fuse.WriteIn, size int) bool {
+func (p placement) splitsAppend(size int) bool {
+	s, in := p.ctx.fs, p.in
 	page := uint64(unix.Getpagesize())
 	return in.Flags&unix.O_APPEND == 0 && !isDirect(in) && in.Offset%page != 0 && (in.Offset+uint64(size))%page == 0 &&
 		!s.backend.Private(s.inode(in.NodeId))
@@ -112,10 +121,11 @@ func (s *fileSystem) followsRefusal(in *fuse.SetAttrIn) bool {
 }
 
 // checkDoubtful returns errDoubtful unless a WRITE can go to its offset.
-func (s *fileSystem) checkDoubtful(ctx *call, h *fileHandle, in *fuse.WriteIn) error {
+func (p placement) checkDoubtful() error {
+	s, ctx, h, in := p.ctx.fs, p.ctx, p.h, p.in
 	attr, err := s.backend.GetAttr(ctx, s.inode(in.NodeId))
 	if err != nil || attr.Size == in.Offset {
-		return cmp.Or(err, fstypes.ErrResized)
+		return cmp.Or(err, hooks.ErrResized)
 	}
 	if ctx.doubted = &attr; attr.Size < in.Offset {
 		return errDoubtful
@@ -138,7 +148,8 @@ func (s *fileSystem) checkDoubtful(ctx *call, h *fileHandle, in *fuse.WriteIn) e
 }
 
 // moveAppends follows checkDoubtful, so that the next WRITE is not doubtful.
-func (s *fileSystem) moveAppends(ctx *call, h *fileHandle, in *fuse.WriteIn) {
+func (p placement) moveAppends() {
+	s, ctx, h, in := p.ctx.fs, p.ctx, p.h, p.in
 	attr, offset, size := *ctx.doubted, in.Offset, uint64(in.Size)
 	move := func(ctx context.Context) {
 		s.caches.MoveAppends(ctx, attr, offset, func(next uint64) {
@@ -186,17 +197,18 @@ func (s *fileSystem) orderParts(h *fileHandle, in *fuse.WriteIn) (await func(*ca
 	}
 }
 
-// placeWrite calls write, which calls chooseOffset, until the data has a place or is refused.
-func (s *fileSystem) placeWrite(ctx *call, h *fileHandle, in *fuse.WriteIn, write func() (int, error)) (n int, err error) {
+// run calls write, which calls chooseOffset, until the data has a place or is refused.
+func (p placement) run(write func() (int, error)) (n int, err error) {
+	ctx, h, in := p.ctx, p.h, p.in
 	if isDirect(in) && h.doubts.refuse(in, false) {
 		return 0, proto.Interrupted
 	}
-	for err = fstypes.ErrResized; errors.Is(err, fstypes.ErrResized); {
+	for err = hooks.ErrResized; errors.Is(err, hooks.ErrResized); {
 		ctx.expectsSize = false
 		n, err = write()
 	}
 	if ctx.doubted != nil {
-		s.moveAppends(ctx, h, in)
+		p.moveAppends()
 	}
 	if !errors.Is(err, errDoubtful) {
 		return n, err

@@ -8,7 +8,7 @@ import (
 	"github.com/hanwen/go-fuse/v2/fuse"
 
 	"github.com/distrifs/distrifs/client"
-	"github.com/distrifs/distrifs/client/fstypes"
+	"github.com/distrifs/distrifs/client/hooks"
 	"github.com/distrifs/distrifs/fusefs/internal/coherence"
 	"github.com/distrifs/distrifs/fusefs/internal/procfs"
 	"github.com/distrifs/distrifs/internal/waits"
@@ -159,7 +159,7 @@ func (c *call) Value(key any) any {
 	if c.session != nil && c.session.Value(key) != nil {
 		return c.session.Value(key)
 	}
-	if key == (fstypes.ExpectedSize{}) && c.expectsSize {
+	if key == (hooks.ExpectedSize{}) && c.expectsSize {
 		return &c.size
 	}
 	c.mu.Lock()

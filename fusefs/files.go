@@ -215,7 +215,7 @@ func (s *fileSystem) Write(cancel <-chan struct{}, in *fuse.WriteIn, data []byte
 	} else {
 		s.guard(h, in.Pid)
 	}
-	n, err := s.placeWrite(ctx, h, in, func() (int, error) {
+	n, err := placement{ctx, h, in}.run(func() (int, error) {
 		return s.caches.Write(&ctx.req, h.caches, in, data, prepare, func() error { return s.afterWrite(ctx, h, in) })
 	})
 	if err != nil && back {

@@ -49,7 +49,7 @@ func (s *fileSystem) beforeWrite(ctx context.Context, h *fileHandle, in *fuse.Wr
 		}
 		unprivileged, err := h.file.PrepareWrite(ctx, int64(in.Offset), size, in.Flags&unix.O_APPEND != 0)
 		if err == nil {
-			err = s.chooseOffset(ctx.(*call), h, in, size, unprivileged)
+			err = placement{ctx.(*call), h, in}.chooseOffset(size, unprivileged)
 		}
 		if unprivileged || err != nil {
 			return err

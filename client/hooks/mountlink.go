@@ -6,6 +6,7 @@ import (
 	"errors"
 
 	"github.com/distrifs/distrifs/client"
+	"github.com/distrifs/distrifs/client/fstypes"
 	"github.com/distrifs/distrifs/client/internal/parts"
 	"github.com/distrifs/distrifs/client/internal/session"
 	"github.com/distrifs/distrifs/client/internal/wire"
@@ -153,3 +154,9 @@ func (l MountLink) WarmUp(ctx context.Context, f *client.File, req warmup.Reques
 	}
 	return reply
 }
+
+// ExpectedSize is a context key that makes a write depend on the file's size; see fstypes.ExpectedSize.
+type ExpectedSize = fstypes.ExpectedSize
+
+// ErrResized is the error of such a write.
+var ErrResized = fstypes.ErrResized
