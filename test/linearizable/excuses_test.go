@@ -1,7 +1,6 @@
 package linearizable
 
 import (
-	"errors"
 	"fmt"
 	"sync/atomic"
 	"testing"
@@ -16,11 +15,8 @@ type excuse struct {
 	checked, excused atomic.Int64
 }
 
-// A job runs one workload, so these count for that workload.
-var (
-	largeSeekEnd    = &excuse{what: "SEEK_END calls gave an outdated size", percent: 3}
-	interruptedRead = &excuse{what: "reads were interrupted by a truncation", percent: 2}
-)
+// A job runs one workload, so this counts for that workload.
+var largeSeekEnd = &excuse{what: "SEEK_END calls gave an outdated size", percent: 3}
 
 // excusedAnyway keeps a short run from failing by chance.
 const excusedAnyway = 3
@@ -36,15 +32,12 @@ func (e *excuse) check() error {
 	return nil
 }
 
-// reportExcuses prints the counts, and fails if a share is too large.
-func reportExcuses() (err error) {
-	for _, e := range []*excuse{largeSeekEnd, interruptedRead} {
-		if e.checked.Load() > 0 {
-			fmt.Println("excused:", e)
-		}
-		err = errors.Join(err, e.check())
+// report prints the count, and fails if the share is too large.
+func (e *excuse) report() error {
+	if e.checked.Load() > 0 {
+		fmt.Println("excused:", e)
 	}
-	return err
+	return e.check()
 }
 
 func TestTooManyExcusesFail(t *testing.T) {

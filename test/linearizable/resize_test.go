@@ -2,7 +2,6 @@ package linearizable
 
 import (
 	"bytes"
-	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -156,15 +155,6 @@ func (f *resizedFile) observe(h *handle) error {
 		n = known - offset
 	}
 	got, err := h.read(offset, n)
-	interruptedRead.checked.Add(1)
-	if h.access != direct && interrupted(offset+len(got), err) && len(got) < n && kernel.mayHaveMissedTruncation() {
-		failed := err != nil
-		var rest []byte
-		if rest, err = h.read(offset+len(got), n-len(got)); failed || len(rest) > 0 {
-			interruptedRead.excused.Add(1)
-		}
-		got = append(got, rest...)
-	}
 	if err != nil {
 		return err
 	}
@@ -184,12 +174,6 @@ func (f *resizedFile) observe(h *handle) error {
 		}
 	}
 	return nil
-}
-
-// interrupted reports whether a read may have ended as it does at a signal, which a truncation
-// elsewhere can cause (fuse_read_update_size; see GUARANTEES.md). The next read must succeed.
-func interrupted(end int, err error) bool {
-	return errors.Is(err, unix.EINTR) || err == nil && end%pageSize == 0
 }
 
 func (h *handle) size(bySeeking bool) (call string, size int, err error) {

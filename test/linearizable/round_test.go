@@ -47,7 +47,7 @@ func runWorkload(args []string) error {
 			fmt.Print(failoverDue(phase))
 		}
 	}
-	return reportExcuses()
+	return largeSeekEnd.report()
 }
 
 // round is one short run of a workload, in a directory of its own.

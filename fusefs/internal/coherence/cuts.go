@@ -110,7 +110,7 @@ func (s *Tracker) BeforeBufferedWrite(ctx *Request, node uint64) {
 		announced = true
 		s.nodes.with(node, func(n *nodeState) {
 			if cutting = n.isOpen() && n.pages.buffering > 0; cutting {
-				pending, announced = n.pages.cut, n.mayWriteUnannounced() || len(n.pages.growths) == 0 // those expect no write
+				pending, announced = n.pages.cut, n.mayWriteUnannounced() || n.pages.growth == nil // which expects no write
 			}
 			n.noSec = n.noSec || announced
 		})

@@ -1,6 +1,7 @@
 package coherence
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"os"
@@ -8,6 +9,7 @@ import (
 	"sync/atomic"
 
 	"github.com/distrifs/distrifs/client"
+	"github.com/distrifs/distrifs/internal/syncx"
 )
 
 // Growth. A reply that brings a larger size makes the calling thread cut the file and drop its pages,
@@ -31,11 +33,12 @@ func (s *Tracker) preparePages(ctx *Request, attr *client.Attr) {
 
 // fitSize is preparePages, also for a reply that carries no attributes.
 func (s *Tracker) fitSize(ctx *Request, attr *client.Attr, reported bool) error {
-	node, needsLease := s.Node(attr.Inode), false
+	node, needsLease, shrinks := s.Node(attr.Inode), false, false
 	s.poll(ctx, func() (ready bool) { // see clearForWrite
 		ready = true
 		s.nodes.with(node, func(n *nodeState) {
-			needsLease = n.isOpen() && (n.pages.readers > 0 || attr.Size < n.maxSize)
+			shrinks = n.isOpen() && attr.Size < n.maxSize
+			needsLease = shrinks || n.isOpen() && n.pages.readers > 0
 			ready = n.pages == nil || n.pages.extending == 0
 		})
 		if !ready {
@@ -43,6 +46,10 @@ func (s *Tracker) fitSize(ctx *Request, attr *client.Attr, reported bool) error 
 		}
 		return ready
 	})
+	if shrinks { // a READ would have to fail while a write waits for its page
+		s.kernel.WillBlock(ctx.Number)
+		s.awaitLastWrite(ctx, node)
+	}
 	if !needsLease || s.leases.CacheTTL() > 0 {
 		return s.fitPages(ctx, attr, reported)
 	}
@@ -78,17 +85,10 @@ type growth struct {
 	sent  bool
 }
 
-func (p *pageState) endGrowth(g *growth) {
-	p.growths = slices.DeleteFunc(p.growths, func(other *growth) bool { return g == other })
-}
-
-// limitGrowth keeps the kernel's size from rising over the padding of a READ that knows better.
-func (p *pageState) limitGrowth(r *pageRequest, end uint64) {
-	for _, g := range p.growths {
-		if r.admittedAt > g.since {
-			g.size = min(g.size, end)
-		}
-	}
+// beginGrowth needs t.mu. A file has one growth at a time.
+func (t *nodeTable) beginGrowth(p *pageState, size uint64) *growth {
+	p.growth = &growth{size: size, since: t.clock.Add(1)}
+	return p.growth
 }
 
 // fitPages drops pages without a lease, and grows the file to the size in attr. A request with a lease
@@ -97,14 +97,14 @@ func (s *Tracker) fitPages(ctx *Request, attr *client.Attr, reported bool) (err 
 	node := s.Node(attr.Inode)
 	var p *pageState
 	var g *growth
-	var drops, writes bool
-	s.afterShortReads(node, nil, func(n *nodeState) {
+	var drops, writes, quiet, busy bool
+	begin := func(n *nodeState) {
 		cached := n.inPageCache()
-		if p = n.pages; !cached && !n.isOpen() {
+		if p, busy = n.pages, false; !cached && !n.isOpen() {
 			return
 		}
-		if len(p.growths) == 0 && !n.growsTo(ctx, attr) {
-			p.growthGap = span{}
+		if busy = p.growth != nil; busy {
+			return
 		}
 		_, hasTail := p.tailBelow(attr.Size)
 		drops = cached && (hasTail || !n.grewByOwnWrites(attr))
@@ -113,34 +113,42 @@ func (s *Tracker) fitPages(ctx *Request, attr *client.Attr, reported bool) (err 
 		}
 		grows := n.growsTo(ctx, attr) && (cached || attr.Size > n.written)
 		writes = grows && cached && attr.Size > n.written && n.mayWriteUnannounced() && !ctx.locked
+		// If the size may be too large, a READ of the empty page that raise leaves would have to fail.
+		quiet = writes || grows && n.maxSize > attr.Size
 		if grows || hasTail || cached && p.dropped < p.stale {
-			g = &growth{size: attr.Size, since: s.nodes.clock.Add(1)}
-			p.growths = append(p.growths, g)
+			g = s.nodes.beginGrowth(p, attr.Size)
 		}
-		if writes {
-			if p.growthGap.end == 0 {
-				p.growthGap.start = n.likelySize
-			}
+		if !writes {
+			p.growthGap = span{}
+		} else if p.growthGap.end == 0 {
+			p.growthGap = span{node, n.likelySize, attr.Size}
+		} else {
 			p.growthGap.end = attr.Size
 		}
-	})
-	if g == nil {
-		return nil
 	}
-	defer s.nodes.with(node, func(*nodeState) {
-		if p.endGrowth(g); err != errYield && len(p.growths) == 0 {
-			p.growthGap = span{}
-		}
-	})
-	s.kernel.WillBlock(ctx.Number)
-	s.awaitUnapplied(ctx, node)
 	onPage := func(bool) error {
 		if ctx.leased && s.nodes.isRevoked(node) {
 			return errYield
 		}
 		return nil
 	}
-	if !writes {
+	for s.afterShortReads(node, nil, begin); busy; s.afterShortReads(node, nil, begin) {
+		s.kernel.WillBlock(ctx.Number)
+		if err := cmp.Or(onPage(false), syncx.Sleep(ctx, pollBackoff.Min)); err != nil {
+			return err
+		}
+	}
+	if g == nil {
+		return nil
+	}
+	defer s.nodes.with(node, func(*nodeState) {
+		if p.growth = nil; err != errYield {
+			p.growthGap = span{}
+		}
+	})
+	s.kernel.WillBlock(ctx.Number)
+	s.awaitUnapplied(ctx, node)
+	if !quiet {
 		onPage = onlyCutters(onPage)
 	}
 	drop := func(uint64) {
@@ -149,7 +157,7 @@ func (s *Tracker) fitPages(ctx *Request, attr *client.Attr, reported bool) (err 
 		}
 	}
 	for again := true; again; drops = true {
-		if err := s.clearTails(ctx, node, attr.Size, writes, onPage, drop); err != nil {
+		if err := s.clearTails(ctx, node, attr.Size, quiet, onPage, drop); err != nil {
 			return err
 		}
 		s.nodes.with(node, func(*nodeState) { _, again = p.tailBelow(g.size) })
@@ -190,16 +198,15 @@ func (s *Tracker) growForMapping(ctx *Request, h *Handle, r *pageRequest) {
 		if !n.growsTo(ctx, &attr) || pageStart(attr.Size-1) < max(n.size, n.written, r.end) || n.mayWriteUnannounced() {
 			return
 		}
-		if t, _ := p.tailBelow(attr.Size); t.at <= p.emptiedAt && p.dropped == p.stale && p.short == nil &&
+		if t, _ := p.tailBelow(attr.Size); t.at <= p.emptiedAt && p.dropped == p.stale && p.short == nil && p.growth == nil &&
 			!slices.ContainsFunc(p.requests, func(other *pageRequest) bool { return other.write != nil }) {
-			g = &growth{size: attr.Size, since: s.nodes.clock.Add(1)}
-			p.growths = append(p.growths, g)
+			g = s.nodes.beginGrowth(p, attr.Size)
 		}
 	})
 	if g == nil {
 		return
 	}
-	defer s.nodes.with(r.node, func(*nodeState) { p.endGrowth(g) })
+	defer s.nodes.with(r.node, func(*nodeState) { p.growth = nil })
 	if s.leases.CacheTTL() > 0 || s.clearTails(ctx, r.node, attr.Size, false, onlyCutters(failOnPage), func(uint64) {}) != nil {
 		return
 	}

@@ -27,7 +27,7 @@ type pageState struct {
 	requests    []*pageRequest
 	recentReads []recentRead
 	spared      []*span // finished writes that a page may lack; see dropReread
-	growths     []*growth
+	growth      *growth // in progress; may be nil
 	lastAppend  appendBy
 	mtime       kernelMtime
 

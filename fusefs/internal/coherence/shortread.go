@@ -131,7 +131,9 @@ func (t *nodeTable) endNotification(sent *notification, dropped span) {
 func (s *Tracker) reachedEnd(ctx *Request, r *pageRequest, end uint64) error {
 	p, below, unstable := r.pages, false, false
 	s.nodes.with(r.node, func(n *nodeState) {
-		p.limitGrowth(r, end)
+		if g := p.growth; g != nil && r.admittedAt > g.since { // this READ knows better
+			g.size = min(g.size, end)
+		}
 		unstable = n.mayWriteUnannounced() && end < n.likelySize
 		// A mapping shows the padding anyway. And until a count is applied, this one could cancel it.
 		below = p.readers > 0 && (end < min(r.expected, n.maxSize) || p.short != nil)
@@ -189,7 +191,7 @@ func (s *Tracker) awaitQueries(ctx *Request, r *pageRequest) {
 		s.nodes.mu.Lock()
 		defer s.nodes.mu.Unlock()
 		p := r.pages
-		return len(p.queries) == 0 || s.nodes.revoked[r.node] > 0 || len(p.growths)+p.extending > 0 || p.short != nil && p.short.failed != nil
+		return len(p.queries) == 0 || s.nodes.revoked[r.node] > 0 || p.growth != nil || p.extending > 0 || p.short != nil && p.short.failed != nil
 	}
 	if !over() {
 		limited, cancel := context.WithTimeout(ctx, retryPatience)
@@ -203,9 +205,10 @@ func (s *Tracker) awaitQueries(ctx *Request, r *pageRequest) {
 func (s *Tracker) awaitLastWrite(ctx context.Context, node uint64) {
 	var last *reply
 	s.nodes.with(node, func(*nodeState) { last = s.nodes.pagesOf(node).lastWrite })
-	if s.awaitReply(ctx, last); last == nil {
+	if last == nil {
 		return
 	}
+	s.awaitReply(ctx, last)
 	if s.threads.Visible(last.thread) && s.threads.Activity(last.thread).WaitsForPage() == procfs.Yes {
 		last.applied.Store(false)
 		return

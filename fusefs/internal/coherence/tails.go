@@ -127,6 +127,10 @@ func (s *Tracker) clearForWrite(ctx *Request, r *pageRequest) error {
 			s.notify(w.node, int64(from), int64(w.end-from))
 		}
 	}
+	if size := w.covered.end; !w.buffered && size > 0 && size < w.end { // an append to a truncated file
+		onPage = waitOnPage
+		s.nodes.with(w.node, func(n *nodeState) { n.addTail(tail{size, s.nodes.clock.Add(1), n.pages.read}) })
+	}
 	if w.buffered { // it has replaced the tail within its own range
 		onPage = skipOnPage
 		if w.held { // the data is written, so the program must not repeat an append
