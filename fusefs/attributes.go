@@ -50,6 +50,9 @@ func (s *fileSystem) GetAttr(cancel <-chan struct{}, in *fuse.GetAttrIn, out *fu
 	}
 	attr, err := s.getAttr(ctx, in.NodeId)
 	if err != nil {
+		if proto.KindOf(err) == proto.Stale {
+			s.dirLocks.noteRestart(in.Pid)
+		}
 		return s.status(err)
 	}
 	out.SetTimeout(s.caches.ReplyAttr(&ctx.req, &attr))

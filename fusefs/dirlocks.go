@@ -42,7 +42,7 @@ type dirLocks struct {
 
 	mu        sync.Mutex
 	byInode   map[proto.InodeID]*dirLock
-	restarted map[uint32]bool          // threads whose calls are starting again
+	restarted map[uint32][]*dirLock    // by thread: the locks for which its call is starting again
 	missed    map[uint32]backend.Entry // by thread: its last lookup in vain while another host had the lock
 }
 

@@ -142,7 +142,10 @@ func (s *fileSystem) guardByDirLocks(ctx *call, h *fileHandle) {
 // the kernel drop its dentry, and the mounts below it.
 func (s *fileSystem) find(ctx *call, cred client.Cred, at backend.Entry) (client.Attr, error) {
 	attr, missing := s.backend.Find(ctx, cred, at.Dir, at.Name)
-	if proto.KindOf(missing) != proto.NotFound {
+	if kind := proto.KindOf(missing); kind != proto.NotFound {
+		if kind == proto.Stale {
+			s.dirLocks.noteRestart(ctx.Thread())
+		}
 		return attr, missing
 	}
 	if err := s.awaitDirLocks(ctx, optional, ctx.node); err == nil && len(ctx.dirLocks) > 0 {
@@ -156,7 +159,7 @@ func (s *fileSystem) find(ctx *call, cred client.Cred, at backend.Entry) (client
 	repeats := l.missed[thread] == at
 	l.missed[thread] = at
 	l.mu.Unlock()
-	if (repeats || !s.caches.MayHaveEntry(at)) && s.threads.InRestartableLookup(thread) == procfs.Yes && s.restartCall(ctx, byPath) {
+	if (repeats || !s.caches.MayHaveEntry(at)) && s.threads.InRestartableLookup(thread) == procfs.Yes && s.restartCall(ctx, byPath, s.above(ctx.node)...) {
 		return attr, errRestart
 	}
 	return attr, missing
@@ -165,10 +168,14 @@ func (s *fileSystem) find(ctx *call, cred client.Cred, at backend.Entry) (client
 // resumeCall precedes the requests of a path walk. It waits if the call was restarted for a lock.
 func (s *fileSystem) resumeCall(ctx *call) error {
 	l := &s.dirLocks
-	if l.count.Load() == 0 || !l.takeRestart(ctx.Thread()) && !s.restart.unanswered[ctx.req.Number] {
+	if l.count.Load() == 0 {
 		return nil
 	}
-	for _, d := range l.all() {
+	first, restarted := l.takeRestart(ctx.Thread())
+	if !restarted && !s.restart.unanswered[ctx.req.Number] {
+		return nil
+	}
+	for _, d := range append(first, l.all()...) { // it must not hoard the others while it waits
 		if err := s.awaitDirLock(ctx, d, unhurried, ctx.Thread()); err != nil {
 			return err
 		}
@@ -176,28 +183,36 @@ func (s *fileSystem) resumeCall(ctx *call) error {
 	return nil
 }
 
-func (l *dirLocks) takeRestart(thread uint32) bool {
+// noteRestart precedes ESTALE for any reason, since the kernel would pass on a second one.
+func (l *dirLocks) noteRestart(thread uint32, cause ...*dirLock) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.restarted[thread] {
+	if len(l.byInode) > 0 {
+		l.restarted[thread] = cause
+	}
+}
+
+func (l *dirLocks) takeRestart(thread uint32) (cause []*dirLock, restarted bool) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if cause, restarted = l.restarted[thread]; restarted {
+		delete(l.restarted, thread)
 		delete(l.missed, thread)
 	}
-	defer delete(l.restarted, thread)
-	return l.restarted[thread]
+	return cause, restarted
 }
 
 // restartCall reports whether a request should fail with errRestart, and prepares for that.
-func (s *fileSystem) restartCall(ctx *call, how use) bool {
+func (s *fileSystem) restartCall(ctx *call, how use, cause ...*dirLock) bool {
 	l, thread := &s.dirLocks, ctx.Thread()
 	if how&byPath == 0 && (how&ifByPath == 0 || s.threads.InPathCall(thread) != procfs.Yes) {
 		return false
 	}
-	if ctx.restarted = ctx.restarted || l.takeRestart(thread); ctx.restarted { // its walk has sent no request
+	if _, restarted := l.takeRestart(thread); restarted || ctx.restarted { // its walk has sent no request
+		ctx.restarted = true
 		return false
 	}
-	l.mu.Lock()
-	l.restarted[thread] = true
-	l.mu.Unlock()
+	l.noteRestart(thread, cause...)
 	s.caches.DropAttrs(s.inode(s.caches.DirectoryOf(ctx.node))) // so that a walk of one name sends one
 	return true
 }
@@ -230,7 +245,7 @@ func (s *fileSystem) awaitDirLock(ctx *call, d *dirLock, how use, thread uint32)
 			return err
 		case !wanted: // it was released just now
 			return nil
-		case (ready && recent || blocked) && s.restartCall(ctx, how):
+		case (ready && recent || blocked) && s.restartCall(ctx, how, d):
 			return errRestart
 		case ready:
 			return s.useDirLock(ctx, lock, how)

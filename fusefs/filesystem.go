@@ -112,7 +112,7 @@ func newFileSystem(b backend.Backend, t threads, now func() time.Time, log *slog
 		log:           log,
 		ioErrorLog:    rate.NewLimiter(rate.Every(time.Second), 10),
 		remounted:     func() {},
-		dirLocks:      dirLocks{byInode: map[proto.InodeID]*dirLock{}, restarted: map[uint32]bool{}, missed: map[uint32]backend.Entry{}},
+		dirLocks:      dirLocks{byInode: map[proto.InodeID]*dirLock{}, restarted: map[uint32][]*dirLock{}, missed: map[uint32]backend.Entry{}},
 		relays:        relay.NewServer(),
 	}
 	s.backend = authz.New(b, t.Status, func(attr *client.Attr) (bool, bool) { return s.caches.KnowsOwner(attr) }, now)
