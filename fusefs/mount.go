@@ -216,9 +216,7 @@ func (s *Server) adjust(opts *Options) (stop func()) {
 	} else if os.Geteuid() == 0 {
 		fs.caches.SetReadWindow(2 * opts.KernelReadAhead) // it starts a window when the reader enters the one before
 	}
-	watcher := watchFlags(s.device, fs.setAtime, opts.Logger)
-	fs.remounted = watcher.poll
-	return watcher.close
+	return fs.watchFlags()
 }
 
 func (o *Options) setDefaults() {

@@ -1,56 +1,35 @@
 package fusefs
 
 import (
-	"log/slog"
+	"context"
 	"time"
 
 	"github.com/distrifs/distrifs/internal/mounts"
+	"github.com/distrifs/distrifs/internal/syncx"
 )
 
 // flagsTTL is how long the kernel's flags of the mount are cached.
 const flagsTTL = 30 * time.Second
 
-// flagWatcher follows the kernel's mount flags, which a remount changes without notice, and sets
-// the access time mode. It polls, because kernels do not report every remount on the
-// mount table. Remount also triggers it.
-type flagWatcher struct {
-	device string
-	apply  func(*Options)
-	log    *slog.Logger
-	stop   chan struct{}
+// watchFlags follows the kernel's mount flags, which a remount changes without notice. It polls,
+// because kernels do not report every remount on the mount table. Remount also triggers it.
+func (s *fileSystem) watchFlags() (stop func()) {
+	ctx, stop := context.WithCancel(context.Background())
+	s.remounted = s.readFlags
+	s.readFlags()
+	go syncx.Every(ctx, flagsTTL, nil, s.readFlags)
+	return stop
 }
 
-func watchFlags(device string, apply func(*Options), log *slog.Logger) *flagWatcher {
-	w := &flagWatcher{device: device, apply: apply, log: log, stop: make(chan struct{})}
-	w.poll()
-	go w.run()
-	return w
-}
-
-func (w *flagWatcher) run() {
-	ticker := time.NewTicker(flagsTTL)
-	defer ticker.Stop()
-	for {
-		select {
-		case <-ticker.C:
-			w.poll()
-		case <-w.stop:
-			return
-		}
-	}
-}
-
-// poll reads the flags without touching the mount. A detached mount keeps its last ones.
-func (w *flagWatcher) poll() {
+// readFlags sets the access time mode without touching the mount. A detached mount keeps its last one.
+func (s *fileSystem) readFlags() {
 	table, err := mounts.Read()
 	if err != nil {
-		w.log.Error("cannot read the mount flags", "error", err)
+		s.log.Error("cannot read the mount flags", "error", err)
 	}
-	if entry, ok := table.Of(w.device); ok {
+	if entry, ok := table.Of(s.device); ok {
 		var opts Options
 		opts.setFlags(&entry)
-		w.apply(&opts)
+		s.setAtime(&opts)
 	}
 }
-
-func (w *flagWatcher) close() { close(w.stop) }
