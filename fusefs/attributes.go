@@ -68,7 +68,7 @@ func (s *fileSystem) GetAttr(cancel <-chan struct{}, in *fuse.GetAttrIn, out *fu
 func (s *fileSystem) SetAttr(cancel <-chan struct{}, in *fuse.SetAttrIn, out *fuse.AttrOut) fuse.Status {
 	ctx := s.begin(cancel, &in.InHeader)
 	defer ctx.end()
-	if err := s.awaitDirLocks(ctx, useOfSetAttr(in), in.NodeId); err != nil {
+	if err := s.awaitDirLocks(ctx, changing|ifByPath, in.NodeId); err != nil {
 		return s.status(err)
 	}
 	ino, set := s.inode(in.NodeId), setAttr(in)

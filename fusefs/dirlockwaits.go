@@ -30,7 +30,7 @@ const (
 	byPath                    // the kernel starts its call again after ESTALE, once
 	unhurried                 // the kernel holds no lock for it, and a successor can repeat it
 	inPages                   // a recall or the session's recovery may wait for its pages
-	ifByPath                  // byPath if its caller is in such a call, since a descriptor's may not restart
+	ifByPath                  // byPath if /proc shows such a call
 	optional                  // it gets errDirBusy rather than wait for another host
 )
 
@@ -52,11 +52,11 @@ func useOfOpen(flags uint32) use {
 	return byPath
 }
 
-func useOfSetAttr(in *fuse.SetAttrIn) use {
-	if in.Valid&(fuse.FATTR_ATIME|fuse.FATTR_MTIME) != 0 { // utimensat is also the call for a descriptor
+func useOfMknod(mode uint32) use {
+	if mode&unix.S_IFMT == unix.S_IFSOCK { // bind does not start again
 		return changing
 	}
-	return changing | ifByPath
+	return changing | byPath
 }
 
 // awaitDirLocksToRead lets a READ for the page cache pass, since a recall would wait for its pages.
@@ -159,7 +159,7 @@ func (s *fileSystem) find(ctx *call, cred client.Cred, at backend.Entry) (client
 	repeats := l.missed[thread] == at
 	l.missed[thread] = at
 	l.mu.Unlock()
-	if (repeats || !s.caches.MayHaveEntry(at)) && s.threads.InRestartableLookup(thread) == procfs.Yes && s.restartCall(ctx, byPath, s.above(ctx.node)...) {
+	if (repeats || !s.caches.MayHaveEntry(at)) && s.restartCall(ctx, ifByPath, s.above(ctx.node)...) {
 		return attr, errRestart
 	}
 	return attr, missing
@@ -205,7 +205,7 @@ func (l *dirLocks) takeRestart(thread uint32) (cause []*dirLock, restarted bool)
 // restartCall reports whether a request should fail with errRestart, and prepares for that.
 func (s *fileSystem) restartCall(ctx *call, how use, cause ...*dirLock) bool {
 	l, thread := &s.dirLocks, ctx.Thread()
-	if how&byPath == 0 && (how&ifByPath == 0 || s.threads.InPathCall(thread) != procfs.Yes) {
+	if how&byPath == 0 && (how&ifByPath == 0 || s.threads.InRestartableLookup(thread) != procfs.Yes) {
 		return false
 	}
 	if _, restarted := l.takeRestart(thread); restarted || ctx.restarted { // its walk has sent no request
@@ -263,6 +263,8 @@ func (s *fileSystem) awaitDirLock(ctx *call, d *dirLock, how use, thread uint32)
 		switch expired := s.awaitChange(ctx, how, changes, patience); {
 		case ctx.Err() != nil:
 			return proto.Interrupted
+		case expired && s.restartCall(ctx, how, d): // /proc may not have shown the call before
+			return errRestart
 		case expired && how&unhurried == 0:
 			return s.logRefusal(d, errDirBusy)
 		case expired && s.holdsOtherLock(thread, d):

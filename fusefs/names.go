@@ -95,7 +95,7 @@ func (s *fileSystem) Mkdir(cancel <-chan struct{}, in *fuse.MkdirIn, name string
 func (s *fileSystem) Mknod(cancel <-chan struct{}, in *fuse.MknodIn, name string, out *fuse.EntryOut) fuse.Status {
 	ctx := s.begin(cancel, &in.InHeader)
 	defer ctx.end()
-	if err := s.awaitDirLocks(ctx, changing|ifByPath, in.NodeId); err != nil {
+	if err := s.awaitDirLocks(ctx, useOfMknod(in.Mode), in.NodeId); err != nil {
 		return s.status(err)
 	}
 	attr, err := s.backend.Mknod(ctx, s.backend.Cred(&in.Caller, in.Umask), s.inode(in.NodeId), name, in.Mode, in.Rdev)

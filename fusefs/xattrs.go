@@ -95,7 +95,7 @@ func (s *fileSystem) SetXAttr(cancel <-chan struct{}, in *fuse.SetXAttrIn, name 
 	}
 	ctx := s.begin(cancel, &in.InHeader)
 	defer ctx.end()
-	if err := s.awaitDirLocks(ctx, changing, in.NodeId); err != nil {
+	if err := s.awaitDirLocks(ctx, changing|ifByPath, in.NodeId); err != nil {
 		return s.status(err)
 	}
 	ino := s.inode(in.NodeId)
@@ -116,7 +116,7 @@ func (s *fileSystem) SetXAttr(cancel <-chan struct{}, in *fuse.SetXAttrIn, name 
 func (s *fileSystem) RemoveXAttr(cancel <-chan struct{}, in *fuse.InHeader, name string) fuse.Status {
 	ctx := s.begin(cancel, in)
 	defer ctx.end()
-	if err := s.awaitDirLocks(ctx, changing, in.NodeId); err != nil {
+	if err := s.awaitDirLocks(ctx, changing|ifByPath, in.NodeId); err != nil {
 		return s.status(err)
 	}
 	err := s.backend.RemoveXattr(ctx, s.backend.Cred(&in.Caller, 0), s.inode(in.NodeId), name)

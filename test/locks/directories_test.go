@@ -112,11 +112,11 @@ func TestDirectoryLockIsAdvisory(t *testing.T) {
 	h := newHosts(t, nil)
 	for _, command := range []string{
 		"mkdir new", "echo >new", "echo >old", "ln -s old new", "ln old new", "mkfifo new", "mv old new", "unlink old", "rmdir sub",
-		"chmod 600 old", "test -e late", "ls | grep late", "grep replaced old",
+		"chmod 600 old", "chown 1 old", "test -e late", "ls | grep late", "grep replaced old",
 	} {
 		t.Log(command)
 		h.Shell(h.a.Path, "cd db; rm -rf ./*; mkdir sub; echo old >old")
-		const state = "stat -c '%n %a %s' new old sub 2>&1 || :"
+		const state = "stat -c '%n %a %u %s' new old sub 2>&1 || :"
 		before := h.Shell(h.a.Path+"/db", state)
 		holder := h.run(h.a, "cd db; exec 9<.; flock 9; : >mine; pause; : >late; echo replaced >x; mv x old").paused()
 		waiter := h.run(h.b, "cd db; exec 9<.; flock 9; "+command)

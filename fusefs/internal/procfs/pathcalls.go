@@ -87,10 +87,12 @@ var chownCalls = append([]int{unix.SYS_FCHOWN, unix.SYS_FCHOWNAT}, legacyChownCa
 // renameCalls rename. No call of a 32-bit program that keeps a directory has one of these numbers.
 var renameCalls = append([]int{unix.SYS_RENAMEAT2}, legacyRenameCalls...)
 
-// restartableLookups start again if a lookup fails with ESTALE, unlike mkdir or link (retry_estale).
+// restartableLookups start again after any ESTALE (retry_estale). mkdir and link do not if their lookup
+// fails, nor does utimensat for a descriptor.
 var restartableLookups = append([]int{
 	unix.SYS_OPENAT, unix.SYS_OPENAT2, unix.SYS_STATX, unix.SYS_FACCESSAT, unix.SYS_FACCESSAT2, unix.SYS_READLINKAT,
 	unix.SYS_UNLINKAT, unix.SYS_RENAMEAT2, unix.SYS_FCHMODAT, unix.SYS_FCHOWNAT, unix.SYS_CHDIR, unix.SYS_EXECVE,
+	unix.SYS_TRUNCATE, unix.SYS_SETXATTR, unix.SYS_LSETXATTR, unix.SYS_REMOVEXATTR, unix.SYS_LREMOVEXATTR,
 }, legacyLookups...)
 
 // awaitCall is blockedIn for an answer that decides which call gets an error. It waits for a caller that

@@ -12,7 +12,7 @@ var legacyPathCalls = []int{
 
 var legacyLookups = []int{
 	unix.SYS_NEWFSTATAT, unix.SYS_STAT, unix.SYS_LSTAT, unix.SYS_OPEN, unix.SYS_CREAT, unix.SYS_ACCESS,
-	unix.SYS_UNLINK, unix.SYS_RMDIR, unix.SYS_RENAME, unix.SYS_RENAMEAT,
+	unix.SYS_UNLINK, unix.SYS_RMDIR, unix.SYS_RENAME, unix.SYS_RENAMEAT, unix.SYS_CHMOD, unix.SYS_CHOWN, unix.SYS_LCHOWN,
 }
 
 var legacyChownCalls = []int{unix.SYS_CHOWN, unix.SYS_LCHOWN}
