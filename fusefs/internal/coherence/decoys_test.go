@@ -1,6 +1,7 @@
 package coherence
 
 import (
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -103,6 +104,20 @@ func TestTargetOfARenameIsNotItsSource(t *testing.T) {
 			})
 		})
 	}
+}
+
+// Before a restart, the client discards a directory and only then expires its entries. G4
+func TestRenameThatUsesAnEntryAfterItsDiscard(t *testing.T) {
+	withMovedFile(t, func(f *fixture) {
+		f.lookUp(8, "source", true)
+		f.Discard(t.Context(), proto.RootInode)
+		synctest.Wait()
+		defer f.lockDirectory()()
+		f.ExpireEntries(t.Context(), proto.RootInode, staleEntries{map[string]proto.InodeID{"source": 2}, time.Now().Add(time.Second), new(atomic.Int32)})
+		if f.restart(); f.lookUp(7, "target", false) == 0 {
+			t.Error("the target is no decoy")
+		}
+	})
 }
 
 // A rename in progress must not find its target in the entry that another call got. G4

@@ -163,6 +163,9 @@ func (s *Tracker) ExpireEntries(ctx context.Context, dir proto.InodeID, entries 
 		}
 		if !s.now().Before(e.Timeout()) {
 			e.Waited()
+			// The lock's holder may have used an entry after an earlier probe, such as that of Discard.
+			s.nodes.with(s.Node(dir), func(*nodeState) { d.cachedNames = true })
+			s.probe(s.Node(dir))
 			return
 		}
 		if s.nodes.fenceIf(d, e, func(c *changer) bool { return c.active > 0 && s.now().Sub(c.began) >= stuckTime }) {
