@@ -1,6 +1,9 @@
 package coherence
 
 import (
+	"runtime"
+	"strings"
+
 	"github.com/hanwen/go-fuse/v2/fuse"
 
 	"github.com/distrifs/distrifs/proto"
@@ -26,6 +29,10 @@ func (t *nodeTable) lastName(id uint64) (at Place, isDir bool) {
 func (s *Tracker) PathOf(node uint64) (top proto.InodeID, below string) {
 	s.nodes.mu.Lock()
 	defer s.nodes.mu.Unlock()
+	return s.pathOf(node)
+}
+
+func (s *Tracker) pathOf(node uint64) (top proto.InodeID, below string) {
 	for range maxDepth {
 		at, _ := s.nodes.lastName(node)
 		if at.Dir == 0 {
@@ -34,6 +41,24 @@ func (s *Tracker) PathOf(node uint64) (top proto.InodeID, below string) {
 		node, below = at.Dir, "/"+at.Name+below
 	}
 	return s.Inode(node), below
+}
+
+// PathForLog returns the last known path of an inode below the mount point. ok is false if it has none.
+// Whoever logs may hold the table's lock, so this gives up rather than wait.
+func (s *Tracker) PathForLog(ino proto.InodeID) (path string, ok bool) {
+	const attempts = 1000
+	for attempt := 0; !s.nodes.mu.TryLock(); attempt++ {
+		if attempt == attempts {
+			return "", false
+		}
+		runtime.Gosched()
+	}
+	defer s.nodes.mu.Unlock()
+	top, below := s.pathOf(s.Node(ino))
+	if top != s.root {
+		return "..." + below, below != ""
+	}
+	return strings.TrimPrefix(below, "/"), true
 }
 
 // MayBeBelow reports whether the last known path of a node passes through a directory, or is incomplete.
