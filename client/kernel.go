@@ -58,9 +58,6 @@ func (c *Client) Keep(dir proto.InodeID, page *DirPage, entries []DirEntry) (ent
 	return c.cache.PageTTL(dir, fstypes.VersionOf(page), entries)
 }
 
-// DropEntries returns when the kernel uses none of the cached entries in or for a directory.
-func (c *Client) DropEntries(dir proto.InodeID) { c.cache.DropEntries(dir) }
-
 // EntriesApplied reports that the timeouts of entries may have started as late as now.
 func (c *Client) EntriesApplied(dir proto.InodeID, names []string) {
 	c.cache.EntriesApplied(dir, names)

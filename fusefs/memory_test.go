@@ -95,8 +95,6 @@ func (m *memory) WriteBack(context.Context, proto.InodeID) error       { return 
 func (m *memory) Guard(backend.File, ...backend.File)                  {}
 func (m *memory) Written(proto.InodeID)                                {}
 
-func (m *memory) DropEntries(proto.InodeID) {}
-
 func (m *memory) EntriesApplied(proto.InodeID, []string) {}
 
 func (m *memory) SetCaches(client.Caches) {}

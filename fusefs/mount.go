@@ -14,6 +14,7 @@ import (
 	"github.com/hanwen/go-fuse/v2/fuse"
 
 	"github.com/distrifs/distrifs/client"
+	"github.com/distrifs/distrifs/client/hooks"
 	"github.com/distrifs/distrifs/fusefs/internal/backend"
 	"github.com/distrifs/distrifs/fusefs/internal/coherence"
 	"github.com/distrifs/distrifs/fusefs/internal/limit"
@@ -161,6 +162,7 @@ func (s *Server) adopt(offered transport.Features, opts *Options) {
 	s.fs.attach(s.kernel, coherence.Config{
 		Kernel:         s.kernel,
 		CarriesMounts:  func() bool { return mountpoint.CarriesMounts(s.mountpoint) },
+		DropEntries:    func(dir proto.InodeID) { hooks.Mount(s.fs.client).DropEntries(dir) },
 		MayOverflow:    opts.mayOverflow,
 		ExpiresEntries: offered.Has(fuse.CAP_HAS_EXPIRE_ONLY),
 		NoDirectMmap:   !offered.Has(fuse.CAP_DIRECT_IO_ALLOW_MMAP),

@@ -100,6 +100,7 @@ func (f *fixture) useKernel(cfg coherence.Config) {
 	if cfg.Kernel == nil {
 		cfg.Kernel = f.kernel
 	}
+	cfg.DropEntries = func(proto.InodeID) {}
 	cfg.CarriesMounts = func() bool { return false }
 	f.attach(f.kernel, cfg)
 }

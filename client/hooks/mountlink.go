@@ -28,6 +28,9 @@ func Mount(c *client.Client) MountLink { return MountLink{parts.Of(c)} }
 // Attach has a mount take part in the keepalives.
 func (l MountLink) Attach(mount session.Mount) { l.parts.Sessions.AttachMount(mount) }
 
+// DropEntries returns when the kernel uses none of the cached entries in or for a directory.
+func (l MountLink) DropEntries(dir proto.InodeID) { l.parts.Cache.DropEntries(dir) }
+
 // Ping sends a keepalive and waits for its answer.
 func (l MountLink) Ping(ctx context.Context) error { return l.parts.Sessions.AwaitReturned(ctx) }
 

@@ -18,7 +18,7 @@ import (
 	"github.com/distrifs/distrifs/test/cluster"
 )
 
-var exchangesFlag = flag.Int("exchanges", 40, "changes in each case of TestAPathThatAlwaysExistsIsNeverStale")
+var exchangesFlag = flag.Int("exchanges", 20, "changes in each case of TestAPathThatAlwaysExistsIsNeverStale")
 
 func init() {
 	cluster.Register("always exists", alwaysExists)

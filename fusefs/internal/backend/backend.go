@@ -32,7 +32,6 @@ type Backend interface {
 	CacheTTL() time.Duration
 	AttrTTL(attr *client.Attr) time.Duration
 	EntryTTL(dir proto.InodeID, name string, ino proto.InodeID) time.Duration // ino 0: a negative entry
-	DropEntries(dir proto.InodeID)
 	EntriesApplied(dir proto.InodeID, names []string)
 	LeasePages(ctx context.Context, ino proto.InodeID) (_ client.LeaseGeneration, recovered func(context.Context) error, _ error)
 	KeepsPages(ino proto.InodeID) bool

@@ -96,8 +96,8 @@ func (s *Tracker) NodeIn(ctx *Request, ino proto.InodeID) uint64 {
 }
 
 // uncache precedes a reply with an alias, and ends what the kernel cached before there was one.
-func (s *Tracker) uncache(ctx *Request, ino proto.InodeID) {
+func (s dentries) uncache(ctx *Request, ino proto.InodeID) {
 	s.kernel.WillBlock(ctx.Number)
-	s.leases.DropEntries(ino)
+	s.dropEntries(ino)
 	s.invalidateAttrs(ctx, s.Node(ino))
 }

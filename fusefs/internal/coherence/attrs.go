@@ -11,7 +11,7 @@ import (
 // with newer attributes.
 func (s *Tracker) ReplyAttr(ctx *Request, attr *client.Attr) time.Duration {
 	s.preparePages(ctx, attr)
-	s.awaitRemovals(ctx, attr)
+	s.removals.awaitRemovals(ctx, attr)
 	withheld := s.withholdMtime(ctx, attr, !ctx.sizeOnly)
 	if !s.report(ctx, s.NodeIn(ctx, attr.Inode), attr) || withheld {
 		return 0

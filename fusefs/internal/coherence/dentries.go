@@ -14,6 +14,9 @@ import (
 
 const maxShuffles = 256 // per directory
 
+// dentries is the part of a Tracker that follows directories' dentries and chooses their nodes.
+type dentries struct{ *Tracker }
+
 // Place is a name in a node.
 type Place struct {
 	Dir  uint64
@@ -30,8 +33,8 @@ type lastDentry struct {
 	givenAt   uint64    // the clock then
 	former    Place     // where it may have stayed, if unsure
 	unsure    bool      // of its parent
-	foundAt   time.Time // when a lookup showed that some dentry is at at; see Tracker.confirm
-	forgotten bool      // see Tracker.forgetDentries
+	foundAt   time.Time // when a lookup showed that some dentry is at at; see dentries.confirm
+	forgotten bool      // see dentries.forgetDentries
 }
 
 // origin is the last place where the dentry is known to have been.
@@ -54,7 +57,7 @@ type shuffle struct {
 }
 
 // noteDentry records that the kernel gets a node at a place. node is 0 for a file. nodeTable.mu is held.
-func (s *Tracker) noteDentry(node uint64, at Place) {
+func (s dentries) noteDentry(node uint64, at Place) {
 	t := &s.nodes
 	if old := t.subdirs[at]; old != 0 && old != node {
 		s.noteShuffle(old, at)
@@ -77,7 +80,7 @@ func (s *Tracker) noteDentry(node uint64, at Place) {
 }
 
 // noteShuffle keeps a shuffle until the directory's lock has been free and entries have timed out. nodeTable.mu is held.
-func (s *Tracker) noteShuffle(node uint64, at Place) {
+func (s dentries) noteShuffle(node uint64, at Place) {
 	if n := s.nodes.nodes[at.Dir]; n != nil {
 		d := n.dirOf()
 		d.sightedAt = s.nodes.clock.Add(1)
@@ -109,7 +112,7 @@ func (t *nodeTable) dropSubdir(node uint64, n *nodeState) {
 
 // heldAt returns the directory that a change in progress has probably found at a place, or 0. Those that
 // it may have found instead become unsure.
-func (s *Tracker) heldAt(at Place) (probable uint64, possible []uint64) {
+func (s dentries) heldAt(at Place) (probable uint64, possible []uint64) {
 	t := &s.nodes
 	t.with(at.Dir, func(dir *nodeState) {
 		d := dir.dirOf()
@@ -127,7 +130,7 @@ func (s *Tracker) heldAt(at Place) (probable uint64, possible []uint64) {
 
 // confirm finds out whether an unsure node has arrived where a lookup finds it again. A free lock shows that
 // there is a dentry to revalidate. If that is another node's, the kernel answers the reply with a FORGET.
-func (s *Tracker) confirm(ctx *Request, at Place, ino proto.InodeID) {
+func (s dentries) confirm(ctx *Request, at Place, ino proto.InodeID) {
 	t, probe := &s.nodes, false
 	var d *lastDentry
 	t.with(at.Dir, func(*nodeState) {
@@ -155,7 +158,7 @@ func (t *nodeTable) revalidates(ctx *Request, dir uint64) bool {
 }
 
 // usableNodes is nodesOf without the dead ones. nodeTable.mu is held.
-func (s *Tracker) usableNodes(ino proto.InodeID) []uint64 {
+func (s dentries) usableNodes(ino proto.InodeID) []uint64 {
 	return slices.DeleteFunc(s.nodesOf(ino), func(node uint64) bool { return s.nodes.nodes[node].dead })
 }
 

@@ -86,7 +86,7 @@ func (s *Tracker) sightedBeforeCrash(ctx *Request, node uint64, at Place) (may b
 
 // inheritDentries places the nodes of a directory where it is first found after a crash. That is sure only
 // for the one whose digest matches. nodeTable.mu is held.
-func (s *Tracker) inheritDentries(nodes []uint64, at Place) {
+func (s dentries) inheritDentries(nodes []uint64, at Place) {
 	t := &s.nodes
 	for _, node := range nodes {
 		if n := t.nodes[node]; n.dentry == nil && n.oldName != 0 {

@@ -24,13 +24,13 @@ func (s *Tracker) ReplyEntry(ctx *Request, source EntrySource, entry backend.Ent
 	at := s.placeOf(ctx, entry)
 	isDir := attr.IsDir() && at != (Place{})
 	if isDir {
-		s.chooseNode(ctx, source, at, attr)
+		s.dentries.chooseNode(ctx, source, at, attr)
 	}
 	node := s.NodeIn(ctx, attr.Inode)
 	s.preparePages(ctx, attr)
 	sleeps := s.nodes.mayDropPages(node, attr)
 	withheld := source == FromLookup && s.withholdMtime(ctx, attr, false)
-	if removals, before := s.earlyCount(attr); source == FromLookup && removals != nil {
+	if removals, before := s.removals.earlyCount(attr); source == FromLookup && removals != nil {
 		attr.Nlink, withheld = before, true
 	}
 	known := ctx.known
@@ -43,11 +43,11 @@ func (s *Tracker) ReplyEntry(ctx *Request, source EntrySource, entry backend.Ent
 		if !isDir {
 			s.nodes.with(node, func(n *nodeState) { n.dirOf().openedAt = s.now() })
 		}
-		s.uncache(ctx, attr.Inode)
+		s.dentries.uncache(ctx, attr.Inode)
 	}
 	if source == FromCreate {
 		if !isDir {
-			s.nodes.with(at.Dir, func(*nodeState) { s.noteDentry(0, at) })
+			s.nodes.with(at.Dir, func(*nodeState) { s.dentries.noteDentry(0, at) })
 		}
 		s.nodes.withChange(at.Dir, ctx.Number, func(c *ownChange) { c.created, c.maySleep = node, sleeps })
 	}
@@ -121,8 +121,8 @@ func (s *Tracker) BeginRename(ctx *Request, from, to Place) (end func()) {
 		s.nodes.withChange(from.Dir, ctx.Number, func(c *ownChange) { c.otherDir = to.Dir })
 		s.nodes.withChange(to.Dir, ctx.Number, func(c *ownChange) { c.otherDir = from.Dir })
 	}
-	source, _ := s.heldAt(from)
-	target, _ := s.heldAt(to)
+	source, _ := s.dentries.heldAt(from)
+	target, _ := s.dentries.heldAt(to)
 	ctx.held = map[Place]uint64{from: source, to: target}
 	s.pending.renames.Add(1)
 	for _, r := range s.pending.list(func(r *reply) bool {

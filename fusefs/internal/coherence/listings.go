@@ -33,7 +33,7 @@ func (l *Listing) Cacheable() bool {
 // Omits reports whether an entry must go without attributes, because only a lookup can get it right.
 func (l *Listing) Omits(attr *client.Attr) (omits bool) {
 	if !attr.IsDir() {
-		removals, _ := l.s.earlyCount(attr)
+		removals, _ := l.s.removals.earlyCount(attr)
 		return removals != nil
 	}
 	l.s.nodes.with(l.s.Node(attr.Inode), func(n *nodeState) { omits = n.dead })
@@ -55,9 +55,9 @@ func (l *Listing) Add(name string, attr *client.Attr) (cacheable bool) {
 	}
 	s.nodes.with(node, func(*nodeState) {
 		if subdir != 0 {
-			s.inheritDentries([]uint64{node}, at)
+			s.dentries.inheritDentries([]uint64{node}, at)
 		}
-		s.noteDentry(subdir, at)
+		s.dentries.noteDentry(subdir, at)
 	})
 	s.sight(l.ctx, node, at, false, l.tracked != nil)
 	cacheable = s.report(l.ctx, node, attr)

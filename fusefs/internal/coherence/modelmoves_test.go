@@ -60,11 +60,11 @@ func newMoveModel(t *testing.T, seed uint64) *moveModel {
 
 func (m *moveModel) start(store *succession.Store, from *succession.Handover) {
 	m.tracker = New(Config{Kernel: m, Threads: m, Leases: m, Now: time.Now, Log: slog.New(slog.DiscardHandler), CarriesMounts: func() bool { return false }})
+	m.tracker.dropEntries = func(proto.InodeID) {}
 	m.tracker.Keep(store, from)
 	m.tracker.InheritFiles(from)(m.t.Context())
 }
 
-func (*moveModel) DropEntries(proto.InodeID)                     {}
 func (*moveModel) Visible(uint32) bool                           { return false }
 func (m *moveModel) InRename(id uint32) procfs.Answer            { return m.In(id, "rename") }
 func (m *moveModel) InRestartableLookup(id uint32) procfs.Answer { return m.In(id, "stat") }

@@ -37,7 +37,7 @@ type attempt struct {
 }
 
 // chooseNode counts a reply with a directory at a place, and sets ctx.given.
-func (s *Tracker) chooseNode(ctx *Request, source EntrySource, at Place, attr *client.Attr) {
+func (s dentries) chooseNode(ctx *Request, source EntrySource, at Place, attr *client.Attr) {
 	t := &s.nodes
 	var avoid []uint64
 	if source == FromLookup {
@@ -85,11 +85,11 @@ func (s *Tracker) chooseNode(ctx *Request, source EntrySource, at Place, attr *c
 	ctx.given, ctx.known = node, n.lookups > 1 || n.inherited
 }
 
-func (s *Tracker) isRecent(at time.Time) bool { return s.now().Sub(at) < calmTime }
+func (s dentries) isRecent(at time.Time) bool { return s.now().Sub(at) < calmTime }
 
 // awaitMovable reports whether the kernel should attempt to move a directory's oldest node. nodeTable.mu is
 // held, but not while it waits.
-func (s *Tracker) awaitMovable(ctx *Request, ino proto.InodeID, to Place, avoid []uint64) bool {
+func (s dentries) awaitMovable(ctx *Request, ino proto.InodeID, to Place, avoid []uint64) bool {
 	t := &s.nodes
 	var mayRestart, inRename bool
 	for began, asked := s.now(), false; ; asked = true {
@@ -120,7 +120,7 @@ func (s *Tracker) awaitMovable(ctx *Request, ino proto.InodeID, to Place, avoid 
 
 // mayBeInFlight reports whether a reply may still be about to put a node in its old parent, whose lock it
 // holds until then. After an attempt it would have to move the dentry back. nodeTable.mu is held.
-func (s *Tracker) mayBeInFlight(node uint64, to Place) bool {
+func (s dentries) mayBeInFlight(node uint64, to Place) bool {
 	d := s.nodes.nodes[node].dentry
 	from := s.nodes.nodes[d.origin().Dir]
 	return !s.weakExpiry && from != nil && d.origin().Dir != to.Dir && from.dirOf().freeAt < d.givenAt
@@ -128,7 +128,7 @@ func (s *Tracker) mayBeInFlight(node uint64, to Place) bool {
 
 // movable tells whether a node's move may be attempted, or Unknown if that may be so in a moment.
 // nodeTable.mu is held.
-func (s *Tracker) movable(ctx *Request, node uint64, to Place, mayRestart, inRename bool) procfs.Answer {
+func (s dentries) movable(ctx *Request, node uint64, to Place, mayRestart, inRename bool) procfs.Answer {
 	t, last, from := &s.nodes, &s.nodes.attempt, &dirState{}
 	if n := t.nodes[t.nodes[node].dentry.origin().Dir]; n != nil && n != t.nodes[to.Dir] {
 		from = n.dirOf()
@@ -152,7 +152,7 @@ func (s *Tracker) movable(ctx *Request, node uint64, to Place, mayRestart, inRen
 
 // forgetDentries removes the dentries that nodes have left behind, so that the kernel forgets the unused
 // ones. An alias then stays, and its own users keep their dentry. nodeTable.mu is held.
-func (s *Tracker) forgetDentries(nodes []uint64, keep Place) {
+func (s dentries) forgetDentries(nodes []uint64, keep Place) {
 	for _, node := range nodes {
 		n := s.nodes.nodes[node]
 		d := n.dentry

@@ -16,10 +16,13 @@ import (
 //   - The kernel gets no lower count before it has applied the removal.
 //   - If its count is too low already, a call that may be link(2) gets a decoy (decoys.go).
 
+// removals is the part of a Tracker that guards link counts.
+type removals struct{ *Tracker }
+
 // BeginRemoval precedes an unlink, an rmdir or a rename that may replace its target.
 func (s *Tracker) BeginRemoval(ctx *Request, at Place) (end func(error)) {
 	s.nodes.withChange(at.Dir, ctx.Number, func(c *ownChange) { c.removes, c.began = at.Name, s.nodes.clock.Add(1) })
-	probable, possible := s.heldAt(at)
+	probable, possible := s.dentries.heldAt(at)
 	return func(err error) {
 		if err != nil {
 			s.nodes.withChange(at.Dir, ctx.Number, func(c *ownChange) { c.removes = "" })
@@ -45,7 +48,7 @@ func (t *nodeTable) removalsOf(n *nodeState, after uint64) (places []Place) {
 }
 
 // earlyCount returns the removals that a file's link count may already include, and the count before them.
-func (s *Tracker) earlyCount(attr *client.Attr) (removals []Place, before uint32) {
+func (s removals) earlyCount(attr *client.Attr) (removals []Place, before uint32) {
 	s.nodes.with(s.Node(attr.Inode), func(n *nodeState) {
 		if before = n.links; attr.Nlink > 0 && attr.Nlink < before && !attr.IsDir() {
 			removals = s.nodes.removalsOf(n, 0)
@@ -56,7 +59,7 @@ func (s *Tracker) earlyCount(attr *client.Attr) (removals []Place, before uint32
 
 // awaitRemovals precedes a reply whose link count a program may see. The caller of a removal holds its
 // directory's lock until it has applied the reply.
-func (s *Tracker) awaitRemovals(ctx *Request, attr *client.Attr) {
+func (s removals) awaitRemovals(ctx *Request, attr *client.Attr) {
 	removals, _ := s.earlyCount(attr)
 	for _, at := range removals {
 		s.isUnlocked(ctx, at)
@@ -65,7 +68,7 @@ func (s *Tracker) awaitRemovals(ctx *Request, attr *client.Attr) {
 
 // lastLinks returns the other names whose removal may leave a file that is found at a place without links
 // in the kernel, unless the caller is known not to be linking it.
-func (s *Tracker) lastLinks(ctx *Request, node uint64, at Place) (removals []Place) {
+func (s removals) lastLinks(ctx *Request, node uint64, at Place) (removals []Place) {
 	s.nodes.with(node, func(n *nodeState) {
 		if n.links <= 1 {
 			removals = slices.DeleteFunc(s.nodes.removalsOf(n, max(n.linksAt, s.nodes.restarts[ctx.Thread])), func(p Place) bool { return p == at })

@@ -32,7 +32,6 @@ func (f *fixture) remove(name string) (apply func()) {
 	return apply
 }
 
-func (*fakeFile) DropEntries(proto.InodeID)                                   {}
 func (*fakeFile) EntryTTL(proto.InodeID, string, proto.InodeID) time.Duration { return 0 }
 
 // link(2) of the remaining name would fail with ENOENT. G4
@@ -71,7 +70,7 @@ func TestAFileThatWasLinkedBeforeItsRemovalCanBeLinked(t *testing.T) { // G4
 // Another mount exchanges two directories after the kernel has looked one up for rmdir. G4
 func TestADirectoryThatTheKernelTakesForRemovedGetsAnAlias(t *testing.T) {
 	withMovedFile(t, func(f *fixture) {
-		f.carriesMounts = func() bool { return true }
+		f.carriesMounts, f.dropEntries = func() bool { return true }, func(proto.InodeID) {}
 		dir := client.Attr{Inode: 9, Mode: unix.S_IFDIR, Nlink: 2}
 		f.find(7, "a", dir)
 		f.remove("a")()

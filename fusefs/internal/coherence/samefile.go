@@ -210,7 +210,7 @@ func (s *Tracker) lostNames(ctx *Request, node uint64, at Place, attr *client.At
 }
 
 // mistakable returns the nodes of a directory that a rename may just have found as its source.
-func (s *Tracker) mistakable(ctx *Request, at Place, attr *client.Attr) []uint64 {
+func (s dentries) mistakable(ctx *Request, at Place, attr *client.Attr) []uint64 {
 	s.nodes.mu.Lock()
 	nodes := s.usableNodes(attr.Inode)
 	s.nodes.mu.Unlock()
@@ -224,10 +224,10 @@ func (s *Tracker) CheckLookup(ctx *Request, entry backend.Entry, attr *client.At
 		return 0
 	}
 	node, at := s.Node(attr.Inode), s.placeOf(ctx, entry)
-	if lost := append(s.lostNames(ctx, node, at, attr), s.lastLinks(ctx, node, at)...); lost != nil {
+	if lost := append(s.lostNames(ctx, node, at, attr), s.removals.lastLinks(ctx, node, at)...); lost != nil {
 		decoy = s.decoys.add(attr.Inode, at, lost)
 	}
-	s.nodes.with(at.Dir, func(*nodeState) { s.noteDentry(0, at) })
+	s.nodes.with(at.Dir, func(*nodeState) { s.dentries.noteDentry(0, at) })
 	return decoy
 }
 

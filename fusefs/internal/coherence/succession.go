@@ -40,7 +40,7 @@ func (s *Tracker) Keep(store *succession.Store, from *succession.Handover) {
 		if t.nodes[id] = n; from != nil {
 			n.lookups = t.records.Get(r, succession.NodeLookups)
 			if d, ok := from.Dentries[id]; ok {
-				s.inheritDentry(id, d)
+				s.dentries.inheritDentry(id, d)
 			}
 		}
 	}
@@ -62,7 +62,7 @@ func (d *lastDentry) handOver() succession.Dentry {
 	return to
 }
 
-func (s *Tracker) inheritDentry(node uint64, from succession.Dentry) {
+func (s dentries) inheritDentry(node uint64, from succession.Dentry) {
 	s.nodes.moveDentry(node, Place{s.Node(proto.InodeID(from.Dir)), from.Name})
 	d := s.nodes.nodes[node].dentry
 	d.former, d.unsure = Place{s.Node(proto.InodeID(from.FormerDir)), from.FormerName}, from.FormerDir != 0

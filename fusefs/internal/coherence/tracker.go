@@ -46,7 +46,6 @@ type Leases interface {
 	AttrTTL(attr *client.Attr) time.Duration
 	EntryTTL(dir proto.InodeID, name string, ino proto.InodeID) time.Duration
 	EntriesApplied(dir proto.InodeID, names []string)
-	DropEntries(dir proto.InodeID)
 	LeasePages(ctx context.Context, ino proto.InodeID) (_ client.LeaseGeneration, recovered func(context.Context) error, _ error)
 	KeepsPages(ino proto.InodeID) bool
 	OwnsPages(ino proto.InodeID, lease client.LeaseGeneration) bool
@@ -68,6 +67,8 @@ type Config struct {
 
 	// CarriesMounts reports whether anything is mounted below this mount.
 	CarriesMounts func() bool
+	// DropEntries returns when the kernel uses none of the cached entries in or for a directory.
+	DropEntries func(dir proto.InodeID)
 	// MayOverflow is that of mapped.Table.
 	MayOverflow func(bytes int64) bool
 
@@ -92,6 +93,7 @@ type Tracker struct {
 	log     *slog.Logger
 	root    proto.InodeID
 
+	dropEntries                         func(dir proto.InodeID)
 	carriesMounts                       func() bool
 	expires, noDirectMmap, directWrites bool
 	weakExpiry, fragileCounts           bool
@@ -102,6 +104,8 @@ type Tracker struct {
 	pending     pendingReplies
 	bases       mapped.Table
 	saving      syncx.LockTable[uint64] // see lockBases
+	dentries    dentries
+	removals    removals
 	notifier    *notifier
 	appendPins  sync.Map // node to *appendPin
 	strictAtime atomic.Bool
@@ -118,7 +122,7 @@ type Tracker struct {
 func New(cfg Config) *Tracker {
 	s := &Tracker{
 		kernel: cfg.Kernel, threads: cfg.Threads, leases: cfg.Leases, now: cfg.Now, log: cfg.Log,
-		root: cfg.Leases.Root(), carriesMounts: cfg.CarriesMounts,
+		root: cfg.Leases.Root(), carriesMounts: cfg.CarriesMounts, dropEntries: cfg.DropEntries,
 		expires: cfg.ExpiresEntries && !cfg.WeakExpiry, noDirectMmap: cfg.NoDirectMmap, directWrites: cfg.DirectWrites,
 		// Without FUSE_EXPIRE_ONLY, notifying a real name would detach mounts. Such kernels always lock.
 		weakExpiry: cfg.ExpiresEntries && cfg.WeakExpiry, fragileCounts: cfg.FragileCounts,
@@ -128,6 +132,7 @@ func New(cfg Config) *Tracker {
 		decoys:     decoyTable{byNode: map[uint64]decoy{}},
 	}
 	s.bases.MayOverflow = cfg.MayOverflow
+	s.dentries, s.removals = dentries{s}, removals{s}
 	s.notifier = newNotifier(s.dropAll)
 	return s
 }
@@ -185,7 +190,7 @@ type Request struct {
 
 	nodes    *nodeTable
 	changing []*dirState      // directories whose locks its caller holds
-	held     map[Place]uint64 // by a rename; see Tracker.heldAt
+	held     map[Place]uint64 // by a rename; see dentries.heldAt
 }
 
 const opRead, opGetXattr = 15, 22
