@@ -6,20 +6,19 @@
 //
 // # Invariants
 //
-//   - A handle of a write-shared file, or of a caller that /proc hides, bypasses the page cache
-//     (handles.go). The rules on sizes below serve the handles that were opened earlier.
+//   - A file that is being written keeps the page cache only if it has whole pages (handles.go). No other
+//     rule relies on that.
 //   - No reply in flight undoes an invalidation, however late it is applied (replies.go).
 //   - No path walk that begins after a recall uses an entry from before it (expiry.go).
 //   - No path walk misses a change of this mount that another client has seen (ownchanges.go).
 //   - A READ waits for its lease while the session recovers (pages.go).
 //   - A recall ends only when the pages read under the lease are gone (revoke.go).
-//   - The kernel's size grows only after the zero-padded last page is dropped or written (filesize.go).
+//   - The kernel's size grows only after its tail is dropped, and no thread uses that (tails.go, users.go).
+//     A file has one such growth at a time (filesize.go).
 //   - A size that another client pushes reaches the kernel before the answer (pushedsize.go).
 //   - Every offset that the kernel may have chosen for an append is known (appendoffsets.go).
-//   - A READ raises the size for mappings only if that needs no drop (mappedsize.go).
 //   - The kernel keeps an old mtime only within one lease, and no program sees it (mtime.go).
 //   - A buffered write waits for the threads that would zero its page, or is refused (cuts.go).
-//   - Another client's append is reported only when no known writer can still zero it (gaps.go).
 //   - A READ that ends below the kernel's size is repeated until its count lowers that (shortread.go).
 //   - No page with older data outlasts a WRITE, and no write-back undoes one (writes.go).
 //   - A page that may be dirty has a base or the exclusive lease (mappings.go).

@@ -28,7 +28,7 @@
 //   - [Threads.InRename]. With Unknown, a lookup that races with another mount's rename gets a decoy.
 //     FAULT: a call that does not retry, such as connect(2), then misses the file. A wrong No would
 //     let a rename succeed on two mounts.
-//   - [Threads.InRead]. Asked only on kernels without reliable short reads. Unknown is taken for a page
+//   - [Threads.InRead]. Asked only if the kernel may ignore a short read. Unknown is taken for a page
 //     fault, which an error would turn into SIGBUS. FAULT: a read that meets another mount's truncation
 //     can then end in zeros.
 //   - [Threads.WriteFlags]. Asked only if RWF_APPEND or RWF_NOAPPEND would move a write. With unknown
@@ -41,18 +41,18 @@
 //   - [Threads.IsUmount]. With Unknown, umount(8) may skip the helper, and return before the data is
 //     saved. Another program of that name gets EAGAIN from statfs(2).
 //   - [Threads.Visible] says whether the questions on an Activity can be answered. If not, the caller
-//     gets no cached entries or pages. FAULT: no write can wait while such a caller applies a new size,
-//     so a read can end in zeros, and zeros can replace a write to a page that a mapping also changes.
+//     gets no cached entries, and from Linux 6.6 no cached pages.
+//   - [Threads.Using] finds the threads that may be reading a file from the page cache. FAULT: it misses
+//     hidden ones, which can then read zeros if they are preempted while the file grows.
 //
 // About a thread's progress:
 //
-//   - [Activity.Idle]. Unknown keeps a reply tracked, and a READ from raising the size for a mapping,
-//     which can then get SIGBUS beyond the old size. A wrong Yes costs the same as the next one.
+//   - [Activity.Idle]. Unknown keeps a reply tracked. A wrong Yes costs the same as the next one.
 //   - [Activity.ProgressedSince]. Unknown delays a recall or a write. FAULT: the wait ends after 30 s,
 //     with a warning, and the kernel may then cache a stale entry until it times out. A wrong Yes
 //     would have that effect at once.
-//   - [Activity.WaitsForPage]. Unknown delays a write by up to 30 s, which then fails with EINTR if it
-//     may have been zeroed. A wrong No would store zeros.
+//   - [Activity.WaitsForPage]. Unknown delays a file's growth by up to 30 s, which then fails. A wrong No
+//     would store zeros.
 //   - [Activity.Blocked]. Asked about the mount's own threads. With Unknown, a short READ fails after
 //     250 ms and is repeated, and the probe of the kernel relies on its second test. A wrong Yes would
 //     let a read end in zeros.
