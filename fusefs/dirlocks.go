@@ -301,10 +301,10 @@ func (s *fileSystem) saveBelow(dir proto.InodeID, exclusive bool) (err error) {
 	return err
 }
 
-// freezeDirLocks leaves the master's queues for a handover, and waits for the steps in progress.
-func (s *fileSystem) freezeDirLocks(ctx context.Context) error {
-	s.dirLocks.frozen.Store(true)
-	for _, d := range s.dirLocks.all() {
+// freeze leaves the master's queues for a handover, and waits for the steps in progress.
+func (l *dirLocks) freeze(ctx context.Context) error {
+	l.frozen.Store(true)
+	for _, d := range l.all() {
 		d.mu.Lock()
 		for d.cancel != nil && ctx.Err() == nil {
 			d.cancel()
@@ -327,7 +327,8 @@ func (k *Succession) inheritDirLock(ino proto.InodeID, r succession.Ref) {
 }
 
 // pollDirLocks starts the polls of all directories, once a successor has inherited them.
-func (s *fileSystem) pollDirLocks() {
+func (k *Succession) pollDirLocks() {
+	s := k.fs
 	for _, d := range s.dirLocks.all() {
 		d.mu.Lock()
 		s.pollIn(d, firstPoll)

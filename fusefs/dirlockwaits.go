@@ -127,13 +127,13 @@ func (s *fileSystem) awaitDirLocksOf(ctx *call, h *fileHandle) error {
 			return err
 		}
 	}
-	s.guardByDirLocks(ctx, h)
+	ctx.guardByDirLocks(h)
 	return nil
 }
 
 // guardByDirLocks makes the client fail a handle's writes if it loses a lock that a request has awaited.
-func (s *fileSystem) guardByDirLocks(ctx *call, h *fileHandle) {
-	for _, lock := range ctx.dirLocks {
+func (c *call) guardByDirLocks(h *fileHandle) {
+	for _, lock := range c.dirLocks {
 		lock.Guard(h.clientFile())
 	}
 }

@@ -128,7 +128,7 @@ func (s *fileSystem) fillOpen(ctx *call, out *fuse.OpenOut, h *fileHandle) {
 		out.OpenFlags |= fuse.FOPEN_NOFLUSH // close has nothing to write or unlock
 	}
 	h.opener = ctx.Thread()
-	s.guardByDirLocks(ctx, h)
+	ctx.guardByDirLocks(h)
 	out.Fh = s.files.add(h)
 	s.marker.addFile(h, out.Fh, ctx.req.Number)
 }

@@ -111,7 +111,7 @@ func (k *Succession) Inherit(fd int, from *succession.Handover, opts Options, be
 		s.kernel.AwaitRetrieved()
 		invalidate(ctx)
 	})
-	s.fs.pollDirLocks()
+	k.pollDirLocks()
 	s.fs.syncs.toldRoot.Store(s.fs.syncs.failures.Add(s.fs.marker.losses.count())) // it has its own record of them
 	s.serve(&opts)
 	close(s.fs.restart.serving)
@@ -303,7 +303,7 @@ func (k *Succession) rest(ctx context.Context, limit time.Duration) (*succession
 	s := k.fs
 	s.lockWaits.interrupt()
 	s.dirLocks.frozen.Store(false)
-	if k.device.Drain(ctx) != nil || s.freezeDirLocks(ctx) != nil || s.caches.DrainDeferred(ctx) != nil {
+	if k.device.Drain(ctx) != nil || s.dirLocks.freeze(ctx) != nil || s.caches.DrainDeferred(ctx) != nil {
 		return nil, proto.E(proto.Busy, "finish", "the requests in progress", "they wait for a server or for other requests")
 	}
 	to := &succession.Handover{Owners: map[uint64][]succession.Owner{}, Offsets: map[uint64][]succession.Offset{}}
