@@ -272,7 +272,9 @@ func (m *moveModel) run(thread uint32, calm bool) {
 		case choice < 2:
 			m.exchangeAtMaster(from, to)
 		case choice == 2:
-			ok = m.exchange(thread, from, to) || m.exchange(thread, from, to)
+			if !m.exchange(thread, from, to) { // retry_estale
+				ok = m.exchange(thread, from, to)
+			}
 		case choice == 3 && !calm:
 			ok = m.mkdir(thread, from)
 		default:
