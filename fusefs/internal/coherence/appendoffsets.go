@@ -87,7 +87,7 @@ func (s *Tracker) sizeRaised(node, size uint64, locked bool) {
 	go func() {
 		defer close(done)
 		for again := true; again; {
-			<-s.whenUnlocked(node)
+			<-s.file(node).whenUnlocked()
 			again = false
 			s.nodes.with(node, func(n *nodeState) {
 				a := &n.offsets

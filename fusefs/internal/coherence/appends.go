@@ -55,7 +55,7 @@ func (s *Tracker) appendBuffered(ctx context.Context, h *Handle, r *pageRequest)
 	} else {
 		go func() {
 			defer time.AfterFunc(maxAppendPin, pin.release).Stop()
-			<-s.whenUnlocked(w.node)
+			<-s.file(w.node).whenUnlocked()
 			s.unpin(pin)
 		}()
 	}

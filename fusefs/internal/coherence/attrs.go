@@ -28,7 +28,7 @@ func (s *Tracker) ReplySearchAttr(ctx *Request, attr *client.Attr) {
 func (s *Tracker) ReplySetAttr(ctx *Request, attr *client.Attr, truncated bool) time.Duration {
 	node := s.NodeIn(ctx, attr.Inode)
 	if ctx.locked = true; truncated { // the kernel cannot write pages back now
-		s.shrinkTo(ctx, node, attr.Size)
+		s.file(node).shrinkTo(ctx, attr.Size)
 	} else {
 		s.preparePages(ctx, attr)
 	}

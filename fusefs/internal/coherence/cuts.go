@@ -2,6 +2,7 @@ package coherence
 
 import (
 	"bytes"
+	"context"
 	"slices"
 
 	"golang.org/x/sys/unix"
@@ -36,15 +37,19 @@ func (n *nodeState) mayResize(attr *client.Attr) bool {
 func (s *Tracker) report(ctx *Request, node uint64, attr *client.Attr) (cacheable bool) {
 	var unlocked <-chan struct{}
 	if !s.threads.Visible(ctx.Thread) {
-		unlocked = s.watchInodeLock(ctx, node, attr)
+		unlocked = s.file(node).watchInodeLock(ctx, attr)
 	}
 	cacheable, cutter, cancel := s.nodes.report(ctx, node, attr)
 	if cancel {
 		s.notify(node, -1, 0)
 	}
 	if cutter != nil && unlocked != nil {
+		patience := retryPatience // another caller may have had the lock, and the next may wait for this one
+		if ctx.locked {
+			patience = maxReplyWait
+		}
 		go func() {
-			<-unlocked
+			waitFor(context.Background(), unlocked, patience)
 			cutter.done.Store(true)
 		}()
 	} else if cutter != nil && !s.threads.Visible(ctx.Thread) {
@@ -56,21 +61,21 @@ func (s *Tracker) report(ctx *Request, node uint64, attr *client.Attr) (cacheabl
 // watchInodeLock handles a new size for a caller that /proc hides. If the caller holds the inode lock, as
 // for lseek, the channel closes when it has finished. Any other reply is cancelled unless
 // it brings new permissions. stat(2) still shows it, and a read finds the end by its READ.
-func (s *Tracker) watchInodeLock(ctx *Request, node uint64, attr *client.Attr) <-chan struct{} {
-	exposed := s.bases.Writable(node)
-	s.nodes.with(node, func(n *nodeState) {
+func (f cachedFile) watchInodeLock(ctx *Request, attr *client.Attr) <-chan struct{} {
+	exposed := f.bases.Writable(f.node)
+	f.nodes.with(f.node, func(n *nodeState) {
 		exposed = n.isOpen() && (exposed || n.pages.readers > 0) && n.mayResize(attr) && n.truncations == 0 && (ctx.locked || n.access == accessOf(attr))
 	})
 	if !exposed {
 		return nil
 	}
-	if ctx.locked || ctx.sizeOnly && !s.nodes.writing(node) {
-		unlocked := s.whenUnlocked(node)
-		if ctx.locked || s.weakExpiry || !waitFor(ctx, unlocked, lockPatience) {
+	if ctx.locked || ctx.sizeOnly && !f.nodes.writing(f.node) {
+		unlocked := f.whenUnlocked()
+		if ctx.locked || f.weakExpiry || !waitFor(ctx, unlocked, lockPatience) {
 			return unlocked
 		}
 	}
-	s.notify(node, -1, 0)
+	f.notify(f.node, -1, 0)
 	return nil
 }
 
@@ -120,7 +125,7 @@ func (s *Tracker) BeforeBufferedWrite(ctx *Request, node uint64) {
 		return announced
 	})
 	ctx.locked = true
-	if !cutting || s.awaitUsers(ctx, node, false, waitOnPage) != nil {
+	if !cutting || s.file(node).awaitUsers(ctx, false, waitOnPage) != nil {
 		return
 	}
 	s.nodes.with(node, func(n *nodeState) {

@@ -103,6 +103,11 @@ func (s *Tracker) fitPages(ctx *Request, attr *client.Attr, reported bool) (err 
 		if p, busy = n.pages, false; !cached && !n.isOpen() {
 			return
 		}
+		for _, u := range p.users {
+			if ctx.locked && !s.threads.Visible(u.thread) { // it no longer holds the lock
+				u.done.Store(true)
+			}
+		}
 		if busy = p.growth != nil; busy {
 			return
 		}
@@ -157,7 +162,7 @@ func (s *Tracker) fitPages(ctx *Request, attr *client.Attr, reported bool) (err 
 		}
 	}
 	for again := true; again; drops = true {
-		if err := s.clearTails(ctx, node, attr.Size, quiet, onPage, drop); err != nil {
+		if err := s.file(node).clearTails(ctx, attr.Size, quiet, onPage, drop); err != nil {
 			return err
 		}
 		s.nodes.with(node, func(*nodeState) { _, again = p.tailBelow(g.size) })
@@ -166,9 +171,9 @@ func (s *Tracker) fitPages(ctx *Request, attr *client.Attr, reported bool) (err 
 		return nil
 	}
 	if writes { // no reader has begun since, and none may until the pages that it spoils are gone
-		if s.weakExpiry || !s.writesEnd(ctx, node) {
-			s.searchUsers(node, true)
-			if err := s.awaitUsers(ctx, node, true, onPage); err != nil {
+		if s.weakExpiry || !s.file(node).writesEnd(ctx) {
+			s.file(node).searchUsers(true)
+			if err := s.file(node).awaitUsers(ctx, true, onPage); err != nil {
 				return err
 			}
 		}
@@ -207,13 +212,13 @@ func (s *Tracker) growForMapping(ctx *Request, h *Handle, r *pageRequest) {
 		return
 	}
 	defer s.nodes.with(r.node, func(*nodeState) { p.growth = nil })
-	if s.leases.CacheTTL() > 0 || s.clearTails(ctx, r.node, attr.Size, false, onlyCutters(failOnPage), func(uint64) {}) != nil {
+	if s.leases.CacheTTL() > 0 || s.file(r.node).clearTails(ctx, attr.Size, false, onlyCutters(failOnPage), func(uint64) {}) != nil {
 		return
 	}
 	s.kernel.WillBlock(ctx.Number)
 	s.awaitUnapplied(ctx, r.node)
 	request := &Request{began: ctx.began}
-	s.startExtension(ctx, r.node, g, func() { s.extend(request, &attr, g, false) })
+	s.file(r.node).startExtension(ctx, g, func() { s.extend(request, &attr, g, false) })
 	s.nodes.with(r.node, func(n *nodeState) {
 		if g.sent && n.growsTo(ctx, &attr) && !n.mayWriteUnannounced() {
 			n.size = max(n.size, g.size)
@@ -224,17 +229,17 @@ func (s *Tracker) growForMapping(ctx *Request, h *Handle, r *pageRequest) {
 
 // startExtension returns once extend has raised the size. It may then wait for a page, which waits for the
 // caller.
-func (s *Tracker) startExtension(ctx *Request, node uint64, g *growth, extend func()) {
+func (f cachedFile) startExtension(ctx *Request, g *growth, extend func()) {
 	var done atomic.Bool
-	s.kernel.WillBlock(ctx.Number)
+	f.kernel.WillBlock(ctx.Number)
 	go func() {
 		extend()
 		done.Store(true)
 	}()
-	s.poll(context.WithoutCancel(ctx), func() bool {
+	f.poll(context.WithoutCancel(ctx), func() bool {
 		sent := false
-		s.nodes.with(node, func(*nodeState) { sent = g.sent })
-		_, asleep := s.notifications(node)
+		f.nodes.with(f.node, func(*nodeState) { sent = g.sent })
+		_, asleep := f.notifications(f.node)
 		return done.Load() || sent && asleep
 	})
 }
@@ -242,14 +247,14 @@ func (s *Tracker) startExtension(ctx *Request, node uint64, g *growth, extend fu
 // shrinkTo precedes the reply to a truncation. If that extends the file, the kernel zeroes its pages from
 // its old size on, where another client may have appended, and a mapping would store those zeros. So the
 // size first goes beyond the new one.
-func (s *Tracker) shrinkTo(ctx *Request, node, size uint64) {
-	extends := s.bases.Writable(node)
-	s.nodes.with(node, func(n *nodeState) {
+func (f cachedFile) shrinkTo(ctx *Request, size uint64) {
+	extends := f.bases.Writable(f.node)
+	f.nodes.with(f.node, func(n *nodeState) {
 		extends = extends && n.pages.read && size > max(n.size, n.written) && (size|n.size|n.maxSize)%uint64(kernelPage) != 0
 	})
 	if extends {
 		g := &growth{size: size + 1}
-		s.startExtension(ctx, node, g, func() { s.raise(node, g, func(*nodeState) bool { return true }) })
+		f.startExtension(ctx, g, func() { f.raise(g, func(*nodeState) bool { return true }) })
 	}
 }
 
@@ -279,7 +284,7 @@ func (n *nodeState) grewByOwnWrites(attr *client.Attr) bool {
 // reply, so one that must bring new permissions raises the size itself.
 func (s *Tracker) extend(ctx *Request, attr *client.Attr, g *growth, reported bool) bool {
 	node, size := s.Node(attr.Inode), uint64(0)
-	raised := s.raise(node, g, func(n *nodeState) bool {
+	raised := s.file(node).raise(g, func(n *nodeState) bool {
 		t, _ := n.pages.tailBelow(g.size)
 		g.size = min(g.size, t.off)
 		size = g.size
@@ -292,21 +297,21 @@ func (s *Tracker) extend(ctx *Request, attr *client.Attr, g *growth, reported bo
 }
 
 // raise sends the notification for a growth, if it is still due.
-func (s *Tracker) raise(node uint64, g *growth, due func(*nodeState) bool) bool {
+func (f cachedFile) raise(g *growth, due func(*nodeState) bool) bool {
 	var size uint64
 	var sent *notification
-	s.afterShortReads(node, nil, func(n *nodeState) {
+	f.afterShortReads(f.node, nil, func(n *nodeState) {
 		if due(n) {
-			size, sent, g.sent = g.size, s.nodes.beginNotification(n), true
+			size, sent, g.sent = g.size, f.nodes.beginNotification(n), true
 			n.mayReach(size)
 		}
 	})
 	if size == 0 {
 		return false
 	}
-	s.kernel.ExtendInode(node, size)
-	s.nodes.endNotification(sent, span{node: node})
-	s.notify(node, int64(size-1), 1) // the empty page that this left
+	f.kernel.ExtendInode(f.node, size)
+	f.nodes.endNotification(sent, span{node: f.node})
+	f.notify(f.node, int64(size-1), 1) // the empty page that this left
 	return true
 }
 
@@ -385,7 +390,7 @@ func (s *Tracker) BeginTruncate(ctx *Request, id, size uint64) (end func()) {
 	s.AwaitDeferred(ctx, id)
 	s.awaitNotifications(ctx, id) // an extension must not take effect afterwards
 	if size > 0 {                 // a starved cutter is no reason to fail
-		_ = s.awaitUsers(ctx, id, false, skipOnPage)
+		_ = s.file(id).awaitUsers(ctx, false, skipOnPage)
 	}
 	return func() {
 		t.with(id, func(n *nodeState) {

@@ -17,10 +17,10 @@ const lockPatience = 10 * time.Millisecond
 
 // whenUnlocked returns a channel that closes once the lock has been free. An entry notification takes it
 // before it finds that the inode is no directory (fuse_reverse_inval_entry), unless the kernel has weak expiry.
-func (s *Tracker) whenUnlocked(node uint64) <-chan struct{} {
+func (f cachedFile) whenUnlocked() <-chan struct{} {
 	unlocked := make(chan struct{})
 	go func() {
-		s.kernel.ExpireEntry(node, "-")
+		f.kernel.ExpireEntry(f.node, "-")
 		close(unlocked)
 	}()
 	return unlocked
@@ -28,27 +28,27 @@ func (s *Tracker) whenUnlocked(node uint64) <-chan struct{} {
 
 // writesEnd reports whether the writes that have begun are known to be over after a short wait. The lock's
 // holder may be waiting for the caller, or be the caller.
-func (s *Tracker) writesEnd(ctx *Request, node uint64) bool {
-	s.kernel.WillBlock(ctx.Number)
-	unlocked := s.whenUnlocked(node)
-	over := func() bool { return syncx.IsClosed(unlocked) || s.seeking(node) }
-	if !s.threads.Visible(ctx.Thread) {
+func (f cachedFile) writesEnd(ctx *Request) bool {
+	f.kernel.WillBlock(ctx.Number)
+	unlocked := f.whenUnlocked()
+	over := func() bool { return syncx.IsClosed(unlocked) || f.seeking() }
+	if !f.threads.Visible(ctx.Thread) {
 		return waitFor(ctx, unlocked, lockPatience)
 	}
 	limited, cancel := context.WithTimeout(ctx, 5*lockPatience)
 	defer cancel()
-	return waitFor(ctx, unlocked, pollBackoff.Min) || s.poll(limited, over)
+	return waitFor(ctx, unlocked, pollBackoff.Min) || f.poll(limited, over)
 }
 
 // seeking reports whether lseek holds the lock.
-func (s *Tracker) seeking(node uint64) bool {
+func (f cachedFile) seeking() bool {
 	var threads []uint32
-	s.nodes.with(node, func(n *nodeState) {
+	f.nodes.with(f.node, func(n *nodeState) {
 		for _, q := range n.pages.queries {
 			threads = append(threads, q.Thread)
 		}
 	})
-	return slices.ContainsFunc(threads, func(thread uint32) bool { return s.threads.InRead(thread, s.Inode(node).Slot()) == procfs.No })
+	return slices.ContainsFunc(threads, func(thread uint32) bool { return f.threads.InRead(thread, f.Inode(f.node).Slot()) == procfs.No })
 }
 
 // writing reports whether a WRITE is in progress whose caller holds the lock.

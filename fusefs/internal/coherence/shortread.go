@@ -146,7 +146,7 @@ func (s *Tracker) reachedEnd(ctx *Request, r *pageRequest, end uint64) error {
 	}
 	s.awaitQueries(ctx, r)
 	s.awaitUnapplied(ctx, r.node)
-	unstable = unstable && !s.writesEnd(ctx, r.node)
+	unstable = unstable && !s.file(r.node).writesEnd(ctx)
 	repeatable := (s.fragileCounts || unstable) && s.threads.InRead(ctx.Thread, s.Inode(r.node).Slot()) == procfs.Yes
 	var sent *notification
 	s.afterShortReads(r.node, r, func(n *nodeState) {

@@ -55,27 +55,27 @@ func (t *nodeTable) tailBelow(node, size uint64) (sum tail, found bool) {
 
 // clearTails removes the present tails below a size, whose pages drop removes. It waits for the readers
 // if a tail has zeros or readers is set. onPage is that of awaitUsers.
-func (s *Tracker) clearTails(ctx *Request, node, size uint64, readers bool, onPage func(bool) error, drop func(from uint64)) error {
+func (f cachedFile) clearTails(ctx *Request, size uint64, readers bool, onPage func(bool) error, drop func(from uint64)) error {
 	var cut *cut
-	began := s.nodes.clock.Add(1)
-	s.nodes.with(node, func(n *nodeState) { cut = n.pages.cut })
-	if err := s.awaitUsers(ctx, node, false, onPage); err != nil {
+	began := f.nodes.clock.Add(1)
+	f.nodes.with(f.node, func(n *nodeState) { cut = n.pages.cut })
+	if err := f.awaitUsers(ctx, false, onPage); err != nil {
 		return err
 	}
-	t, _ := s.nodes.tailBelow(node, size)
+	t, _ := f.nodes.tailBelow(f.node, size)
 	drop(t.off)
-	s.nodes.with(node, func(n *nodeState) {
+	f.nodes.with(f.node, func(n *nodeState) {
 		t, _ = n.pages.tailBelow(size) // with the READs that the drop has waited for
 		readers = (readers || t.zeros) && n.pages.readers > 0
 	})
 	if readers {
-		s.kernel.WillBlock(ctx.Number)
-		s.searchUsers(node, false)
-		if err := s.awaitUsers(ctx, node, true, onPage); err != nil {
+		f.kernel.WillBlock(ctx.Number)
+		f.searchUsers(false)
+		if err := f.awaitUsers(ctx, true, onPage); err != nil {
 			return err
 		}
 	}
-	s.nodes.with(node, func(n *nodeState) {
+	f.nodes.with(f.node, func(n *nodeState) {
 		n.pages.tails = slices.DeleteFunc(n.pages.tails, func(t tail) bool { return t.off < size && t.at < began })
 		if c := n.pages.cut; c != nil && c == cut && c.size < size {
 			n.pages.cut = nil
@@ -113,9 +113,9 @@ func (s *Tracker) checkTail(ctx *Request, w *write, appends bool) error {
 		return nil
 	}
 	if w.held {
-		s.searchUsers(w.node, false)
+		s.file(w.node).searchUsers(false)
 	}
-	return s.awaitUsers(ctx, w.node, w.held, failOnPage)
+	return s.file(w.node).awaitUsers(ctx, w.held, failOnPage)
 }
 
 // clearForWrite precedes the reply to a WRITE, which raises the kernel's size to its end.
@@ -155,7 +155,7 @@ func (s *Tracker) clearForWrite(ctx *Request, r *pageRequest) error {
 	})
 	for ; found; _, found = s.nodes.tailBelow(w.node, w.end) {
 		s.withdrawWrite(ctx, w.node)
-		if err := s.clearTails(ctx, w.node, w.end, false, onPage, drop); err != nil {
+		if err := s.file(w.node).clearTails(ctx, w.end, false, onPage, drop); err != nil {
 			return err
 		}
 		s.wrote(ctx, w.span, r)

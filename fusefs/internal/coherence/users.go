@@ -29,6 +29,14 @@ var (
 	errSkip    = errors.New("the thread does not matter")
 )
 
+// cachedFile waits for the users of one file.
+type cachedFile struct {
+	*Tracker
+	node uint64
+}
+
+func (s *Tracker) file(node uint64) cachedFile { return cachedFile{s, node} }
+
 // user is guarded by nodeTable.mu, apart from done.
 type user struct {
 	thread  uint32
@@ -83,18 +91,18 @@ func (p *pageState) withholdAttrs() bool {
 }
 
 // searchUsers adds the users that have sent no request. Unless always is set, it looks only for readers.
-func (s *Tracker) searchUsers(node uint64, always bool) {
-	s.nodes.with(node, func(*nodeState) {
-		p := s.nodes.pagesOf(node)
+func (f cachedFile) searchUsers(always bool) {
+	f.nodes.with(f.node, func(*nodeState) {
+		p := f.nodes.pagesOf(f.node)
 		always, p.announcing = always || p.readers > 0 && !p.announced, searchCost
 	})
 	if !always {
 		return
 	}
-	s.notify(node, -1, 0)
-	threads := s.threads.Using(s.Inode(node).Slot())
-	s.nodes.with(node, func(*nodeState) {
-		p := s.nodes.pagesOf(node)
+	f.notify(f.node, -1, 0)
+	threads := f.threads.Using(f.Inode(f.node).Slot())
+	f.nodes.with(f.node, func(*nodeState) {
+		p := f.nodes.pagesOf(f.node)
 		for _, thread := range threads {
 			p.users = append(p.users, &user{thread: thread})
 		}
@@ -105,19 +113,19 @@ func (s *Tracker) searchUsers(node uint64, always bool) {
 // awaitUsers waits until the present users have moved on: all of them, or those that cut. A thread that
 // sleeps for a page may be waiting for the caller, so onPage decides: nil waits on, errSkip leaves the
 // thread, and another error ends the wait.
-func (s *Tracker) awaitUsers(ctx *Request, node uint64, all bool, onPage func(cuts bool) error) error {
+func (f cachedFile) awaitUsers(ctx *Request, all bool, onPage func(cuts bool) error) error {
 	var users []*user
-	s.nodes.with(node, func(*nodeState) {
-		p := s.nodes.pagesOf(node)
+	f.nodes.with(f.node, func(*nodeState) {
+		p := f.nodes.pagesOf(f.node)
 		p.users = slices.DeleteFunc(p.users, func(u *user) bool { return u.done.Load() })
 		users = slices.DeleteFunc(slices.Clone(p.users), func(u *user) bool { return !all && !u.cuts })
 	})
 	for _, u := range users {
-		s.kernel.WillBlock(ctx.Number)
+		f.kernel.WillBlock(ctx.Number)
 		var first procfs.Activity
 		var err error
-		if !s.poll(ctx, func() bool {
-			done, sleeps, cuts := s.sample(ctx, u, &first)
+		if !f.poll(ctx, func() bool {
+			done, sleeps, cuts := f.sample(ctx, u, &first)
 			if done {
 				u.done.Store(true)
 			} else if sleeps {
@@ -135,21 +143,21 @@ func (s *Tracker) awaitUsers(ctx *Request, node uint64, all bool, onPage func(cu
 }
 
 // sample reports whether a user has moved on, or sleeps for a page. It keeps its first sample in first.
-func (s *Tracker) sample(ctx *Request, u *user, first *procfs.Activity) (done, sleeps, cuts bool) {
-	s.nodes.mu.Lock()
+func (f cachedFile) sample(ctx *Request, u *user, first *procfs.Activity) (done, sleeps, cuts bool) {
+	f.nodes.mu.Lock()
 	request, reading, cuts := u.request, u.reading, u.cuts
-	s.nodes.mu.Unlock()
-	if !s.threads.Visible(u.thread) { // see watchInodeLock
-		return u.done.Load() || !cuts || ctx.locked, true, cuts
+	f.nodes.mu.Unlock()
+	if !f.threads.Visible(u.thread) { // see watchInodeLock
+		return u.done.Load() || !cuts || ctx.locked || f.seeking(), true, cuts
 	}
 	if u.done.Load() || u.thread == ctx.Thread { // a reader goes on after its READ
 		return u.done.Load() || !reading || request != ctx.Number, true, cuts
 	}
-	inFlight := request != 0 && s.kernel.InFlight(request)
+	inFlight := request != 0 && f.kernel.InFlight(request)
 	if inFlight && !reading {
 		return false, false, cuts
 	}
-	now := s.threads.Activity(u.thread)
+	now := f.threads.Activity(u.thread)
 	if now.Blocked() == procfs.Yes && now.WaitsForPage() != procfs.No || inFlight && now.Idle() == procfs.Yes {
 		*first = procfs.Activity{}
 		return false, true, cuts
