@@ -92,7 +92,7 @@ func (t *nodeTable) noteUser(ctx *Request, id uint64, attr *client.Attr) (cutter
 	p := t.pagesOf(id)
 	_, revealsTail := p.tailBelow(attr.Size)
 	besideWrite := p.wroteAt > ctx.began || slices.ContainsFunc(p.requests, func(r *pageRequest) bool { return r.write != nil && r.write.buffered })
-	if cancel = n.isOpen() && n.truncations == 0 && n.access == accessOf(attr) && (revealsTail || besideWrite); cancel {
+	if cancel = n.isOpen() && n.truncations == 0 && n.access == accessOf(attr) && (revealsTail || besideWrite || attr.Change < n.change); cancel {
 		if ctx.Thread != 0 {
 			p.addUser(ctx, false)
 		}

@@ -166,13 +166,10 @@ func (t *nodeTable) endPages(r *pageRequest) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	r.pages.requests = slices.DeleteFunc(r.pages.requests, func(other *pageRequest) bool { return other == r })
-	if w := r.write; w != nil && !w.back {
-		r.pages.growthGap.start = max(r.pages.growthGap.start, w.end) // it has dropped its gap
-		if w.held {
+	if w := r.write; w != nil {
+		if w.earlier = nil; w.held {
 			r.pages.extending--
 		}
-	} else if w != nil {
-		w.earlier = nil
 	}
 	if r.end > r.start {
 		r.pages.filledAt = t.clock.Add(1)

@@ -107,7 +107,8 @@ func (s *Tracker) checkTail(ctx *Request, w *write, appends bool) error {
 		if w.held { // until the reply, so that no reader begins
 			n.pages.extending++
 		}
-		_, cut = n.pages.tailBelow(w.end)
+		t, _ := n.pages.tailBelow(w.end)
+		cut = t.zeros
 	})
 	if !w.held && !(cut && w.mayKeepLock()) {
 		return nil

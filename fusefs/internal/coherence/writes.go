@@ -185,8 +185,10 @@ func (s *Tracker) endWrite(ctx *Request, h *Handle, r *pageRequest, err error) e
 	}
 	if err != nil { // a failed write cancels short counts too
 		s.wrote(ctx, span{node: w.node}, r)
+		return err
 	}
-	return err
+	s.nodes.with(w.node, func(*nodeState) { r.pages.growthGap.start = max(r.pages.growthGap.start, w.end) }) // it has dropped its gap
+	return nil
 }
 
 // withdrawWrite undoes wrote's announcement of a reply, and reports whether there was one. Recalls and
