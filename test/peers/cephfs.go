@@ -20,7 +20,7 @@ func cephfs() *system {
 		programs: []string{"ceph", "monmaptool", "ceph-mon", "ceph-osd", "ceph-mds", "ceph-fuse"},
 		version:  []string{"ceph-fuse", "--version"},
 		start:    startCephFS,
-		mount:    func(l *lab, h *host, dir, _ string) error { return l.daemon(h, h.name, "ceph-fuse", "-f", dir) },
+		mount:    func(l *lab, h *host, dir string) error { return l.daemon(h, h.name, "ceph-fuse", "-f", dir) },
 		ready:    cephfsReady,
 	}
 }

@@ -22,7 +22,7 @@ func (r *results) chart() ([]byte, error) {
 		}
 		labels = append(labels, group.label)
 		for i, s := range r.Systems {
-			mean := r.mean(s.Name, list, false)
+			mean := r.mean(s.Name, list)
 			data[i], highest = append(data[i], mean), max(highest, mean)
 		}
 	}

@@ -84,7 +84,7 @@ func (d *diskLab) stopServer(h *host) error {
 
 // dropCaches restarts the client and the chunkservers, and mounts the disks again.
 func (d *diskLab) dropCaches() {
-	d.step(func() error { return d.setMounts(0, "") })
+	d.step(func() error { return d.setMounts(0) })
 	d.eachServer(d.stopServer)
 	d.eachServer(func(h *host) error {
 		if err := d.await("the unmount", func() error { return unix.Unmount(h.disk.dir, 0) }); err != nil {

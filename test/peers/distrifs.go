@@ -7,9 +7,6 @@ import (
 	"github.com/distrifs/distrifs/internal/auth"
 )
 
-// cacheShared is the mount option that keeps the page cache beside a remote writer.
-const cacheShared = "cache-shared=in-place"
-
 // hostDir stands for a directory of the client's own in -mount-options, such as that of a cache.
 const hostDir = "%d"
 
@@ -19,8 +16,8 @@ func distrifs(name string, masters int, secure bool) *system {
 		version:   []string{"git", "describe", "--always"},
 		start:     func(l *lab) error { return distrifsCluster{l, secure}.start(masters) },
 		startData: func(l *lab, h *host) error { return distrifsCluster{l, secure}.startData(h) },
-		mount: func(l *lab, h *host, dir, options string) error {
-			return distrifsCluster{l, secure}.mount(h, dir, options)
+		mount: func(l *lab, h *host, dir string) error {
+			return distrifsCluster{l, secure}.mount(h, dir)
 		},
 	}
 }
@@ -144,7 +141,7 @@ func (c distrifsCluster) startData(h *host) error {
 	return c.daemon(h, h.name, args...)
 }
 
-func (c distrifsCluster) mount(h *host, dir, options string) error {
+func (c distrifsCluster) mount(h *host, dir string) error {
 	if err := c.enroll(h, auth.RoleClient); err != nil {
 		return err
 	}
@@ -154,8 +151,7 @@ func (c distrifsCluster) mount(h *host, dir, options string) error {
 			return err
 		}
 	}
-	extra := strings.ReplaceAll(c.extraOptions, hostDir, c.path(h.name, "local"))
-	if options = strings.Trim(extra+","+options, ","); options != "" {
+	if options := strings.ReplaceAll(c.extraOptions, hostDir, c.path(h.name, "local")); options != "" {
 		args = append(args, "-o", options)
 	}
 	return c.daemon(h, h.name, args...)

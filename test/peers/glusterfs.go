@@ -12,7 +12,7 @@ func glusterfs() *system {
 		programs: []string{"glusterd", "gluster", "glusterfs"},
 		version:  []string{"glusterfs", "--version"},
 		start:    startGlusterFS,
-		mount: func(l *lab, h *host, dir, _ string) error {
+		mount: func(l *lab, h *host, dir string) error {
 			return l.daemon(h, h.name, "glusterfs", "--no-daemon", "--volfile-server="+l.data[0].address,
 				"--volfile-id=/bench", "--log-file="+l.path(h.name+".log"), dir)
 		},

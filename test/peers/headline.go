@@ -58,7 +58,7 @@ func (p published) headline() string {
 				return r.cell(system, row.workload).text(func(c cell) string { return workload.FormatValue(row.amount / c.Value) })
 			})
 			table += tableRow(append([]string{row.label, row.unit}, rates...)...)
-			ratio := r.ratio(production, row.workload, &workload.Workload{Name: row.workload, Unit: "s"})
+			ratio := r.ratio(production, &workload.Workload{Name: row.workload, Unit: "s"})
 			if r.has(row.workload) && (worstRow == "" || ratio < worst) {
 				worstRow, worst = fmt.Sprintf("%q %s", row.label, condition), ratio
 			}
@@ -82,7 +82,7 @@ func (p published) worstSentence() string {
 	name, worst := "", 0.0
 	for _, kind := range slices.Sorted(maps.Keys(p)) {
 		for _, w := range allWorkloads(workload.Config{}) {
-			if ratio := p[kind].ratio(production, w.Name, w); ratio > 0 && (name == "" || ratio < worst) {
+			if ratio := p[kind].ratio(production, w); ratio > 0 && (name == "" || ratio < worst) {
 				name, worst = w.Name, ratio
 			}
 		}

@@ -40,7 +40,6 @@ type lab struct {
 	bridge              *host
 	meta, data, clients []*host
 	mounted             int      // the first clients
-	mountOptions        string   // of those
 	work                []string // the directory for the workloads, through each client
 
 	mu    sync.Mutex // guards hosts against kill
@@ -89,7 +88,7 @@ func startLab(ctx context.Context, s *system, o *options, dir string) (l *lab, e
 
 // mountFirst mounts one client, and waits until its files get all copies.
 func (l *lab) mountFirst() error {
-	if err := l.setMounts(1, ""); err != nil || l.system.ready == nil {
+	if err := l.setMounts(1); err != nil || l.system.ready == nil {
 		return err
 	}
 	client := l.clients[0]
@@ -142,16 +141,12 @@ func (l *lab) makeDirs(names ...string) (err error) {
 	return err
 }
 
-// setMounts leaves exactly n clients mounted, with these options.
-func (l *lab) setMounts(n int, options string) error {
+// setMounts leaves exactly n clients mounted.
+func (l *lab) setMounts(n int) error {
 	if l.system.external != nil {
 		return nil
 	}
-	keep := n
-	if options != l.mountOptions {
-		keep, l.mountOptions = 0, options
-	}
-	for ; l.mounted > keep; l.mounted-- {
+	for ; l.mounted > n; l.mounted-- {
 		if err := l.unmount(l.clients[l.mounted-1]); err != nil {
 			return err
 		}
@@ -172,10 +167,10 @@ func (l *lab) setMounts(n int, options string) error {
 // remount replaces the client processes, which empties their caches.
 func (l *lab) remount() error {
 	n := l.mounted
-	if err := l.setMounts(0, l.mountOptions); err != nil {
+	if err := l.setMounts(0); err != nil {
 		return err
 	}
-	return l.setMounts(n, l.mountOptions)
+	return l.setMounts(n)
 }
 
 func (l *lab) addClient() error {
@@ -194,7 +189,7 @@ func (l *lab) addClient() error {
 
 func (l *lab) mount(h *host) error {
 	dir := l.mountPoint(h)
-	if err := l.system.mount(l, h, dir, l.mountOptions); err != nil {
+	if err := l.system.mount(l, h, dir); err != nil {
 		return err
 	}
 	return l.await("the mount", func() error {

@@ -134,15 +134,12 @@ func (r *results) conditions() string {
 	return text
 }
 
-// rowsOf returns the rows that a workload has, and their labels.
-func (r *results) rowsOf(w *workload.Workload) (rows, labels []string) {
-	if r.has(cacheSharedRow(w.Name)) {
-		return []string{w.Name, cacheSharedRow(w.Name)}, []string{w.Name, "… with `" + cacheShared + "`"}
+// rowLabel marks the workloads that directNote is about.
+func rowLabel(w *workload.Workload) string {
+	if w.In(workload.DirectWrite) {
+		return w.Name + " †"
 	}
-	if !w.In(workload.DirectWrite) {
-		return []string{w.Name}, []string{w.Name}
-	}
-	return []string{w.Name}, []string{w.Name + " †"}
+	return w.Name
 }
 
 // syncWorkload is the row beside which the table says which systems sync.
@@ -156,34 +153,15 @@ func (r *results) comparison(title string, list []*workload.Workload) string {
 		return slices.Concat([]string{label, unit}, cells, []string{ratio})
 	}
 	table := tableHead(2, line(title, "Unit", r.titles(), "Ratio")...)
-	option := "" // of the further rows
 	for _, w := range list {
-		rows, labels := r.rowsOf(w)
-		if len(rows) > 1 {
-			option = labels[1]
-		}
-		for i, row := range rows {
-			table += tableRow(line(labels[i], w.Unit, r.cells(row, figure), ratioText(r.ratio(r.subject(), row, w)))...)
-		}
+		table += tableRow(line(rowLabel(w), w.Unit, r.cells(w.Name, figure), ratioText(r.ratio(r.subject(), w)))...)
 		if w.Name == syncWorkload && r.has(syncsRow) {
 			table += tableRow(line("… syncs every copy?", "calls", r.cells(syncsRow, syncVerdict), "")...)
 		}
 	}
-	means := func(label string, withOptions bool) string {
-		mean := func(system string) string { return ratioText(r.mean(system, list, withOptions)) }
-		cells := r.perSystem(func(system string) string {
-			if withOptions && !slices.ContainsFunc(r.Systems, func(c column) bool { return c.Name == system && c.Ours }) {
-				return ""
-			}
-			return mean(system)
-		})
-		return tableRow(line(label, "", cells, bold(mean(r.subject())))...)
-	}
-	if r.mean(r.subject(), list, false) > 0 {
-		table += means("**Geometric mean of the ratios**", false)
-		if option != "" {
-			table += means(option, true)
-		}
+	mean := func(system string) string { return ratioText(r.mean(system, list)) }
+	if ours := mean(r.subject()); ours != "" {
+		table += tableRow(line("**Geometric mean of the ratios**", "", r.perSystem(mean), bold(ours))...)
 	}
 	return table
 }
@@ -214,14 +192,12 @@ func (r *results) failureNote() string {
 	for _, system := range r.Systems {
 		var failures []string
 		for _, w := range allWorkloads(workload.Config{}) {
-			for _, row := range []string{w.Name, cacheSharedRow(w.Name)} {
-				c, reason := r.cell(system.Name, row), "an error"
-				if c.stale == c.failed {
-					reason = workload.ErrStale.Error()
-				}
-				if c.failed > 0 {
-					failures = append(failures, fmt.Sprintf("%s (%s in %d of %d rounds)", row, reason, c.failed, c.rounds))
-				}
+			c, reason := r.cell(system.Name, w.Name), "an error"
+			if c.stale == c.failed {
+				reason = workload.ErrStale.Error()
+			}
+			if c.failed > 0 {
+				failures = append(failures, fmt.Sprintf("%s (%s in %d of %d rounds)", w.Name, reason, c.failed, c.rounds))
 			}
 		}
 		if len(failures) > 0 {
@@ -239,10 +215,7 @@ func (r *results) latencyTable() string {
 	percentiles := func(c cell) string { return workload.FormatValue(c.P50) + " / " + workload.FormatValue(c.P99) }
 	table := tableHead(1, append([]string{"Latency in µs, p50 / p99"}, r.titles()...)...)
 	for _, w := range list {
-		rows, labels := r.rowsOf(w)
-		for i, row := range rows {
-			table += tableRow(append([]string{labels[i]}, r.cells(row, percentiles)...)...)
-		}
+		table += tableRow(append([]string{rowLabel(w)}, r.cells(w.Name, percentiles)...)...)
 	}
 	return table
 }

@@ -15,35 +15,14 @@ import (
 	"github.com/distrifs/distrifs/internal/tools/workload"
 )
 
-// task is a workload with the options of its mounts.
-type task struct {
-	*workload.Workload
-	options string
-}
-
-func (t task) row() string {
-	if t.options == cacheShared {
-		return cacheSharedRow(t.Name)
-	}
-	return t.Name
-}
-
 // tasksFor returns what a system runs in a round.
-func tasksFor(s *system, list []*workload.Workload) []task {
-	var plain []task
-	for _, w := range list {
-		supported := w.Mounts <= 2 || s.ours
+func tasksFor(s *system, list []*workload.Workload) []*workload.Workload {
+	return slices.DeleteFunc(slices.Clone(list), func(w *workload.Workload) bool {
 		if s.external != nil {
-			supported = w.Mounts <= len(s.external)
+			return w.Mounts > len(s.external)
 		}
-		if supported {
-			plain = append(plain, task{w, ""})
-		}
-		if s.ours && s.baseline == "" && w.Name == workload.SQLiteReader {
-			plain = append(plain, task{w, cacheShared})
-		}
-	}
-	return plain
+		return w.Mounts > 2 && !s.ours
+	})
 }
 
 // orderOf rotates the systems, so that each meets another part of each round.
@@ -131,7 +110,7 @@ func (r *runner) measureSystem(ctx context.Context, s *system, endTurn func() bo
 			}
 			result, failure := r.measure(l, tasks[0])
 			if ctx.Err() == nil {
-				err = r.record(l, tasks[0].row(), tasks[0].Unit, result, failure)
+				err = r.record(l, tasks[0].Name, tasks[0].Unit, result, failure)
 			}
 			healthy = l.ctx.Err() == nil && l.failure.Load() == nil
 		}
@@ -155,14 +134,14 @@ func (r *runner) probe(l *lab) error {
 	return r.record(l, syncsRow, "calls", workload.Result{Value: syncs}, err)
 }
 
-func (r *runner) measure(l *lab, t task) (workload.Result, error) {
+func (r *runner) measure(l *lab, t *workload.Workload) (workload.Result, error) {
 	limit := time.Minute*time.Duration(1+r.config.Size>>27) + 2*r.config.Duration // a minute per 128 MiB
 	if slices.ContainsFunc(programGroups, t.In) {
 		limit *= 5 // for its preparation and its repeats
 	}
 	watchdog := time.AfterFunc(limit, func() { l.cancel(fmt.Errorf("no result within %v", limit)) })
 	defer watchdog.Stop()
-	if err := l.setMounts(t.Mounts, t.options); err != nil {
+	if err := l.setMounts(t.Mounts); err != nil {
 		l.cancel(err)
 		return workload.Result{}, err
 	}

@@ -15,7 +15,7 @@ func moosefs() *system {
 		version:   []string{"mfsmaster", "-v"},
 		start:     startMooseFS,
 		startData: startMooseFSData,
-		mount: func(l *lab, h *host, dir, _ string) error {
+		mount: func(l *lab, h *host, dir string) error {
 			return l.daemon(h, h.name, "mfsmount", dir, "-f", "-H", l.meta[0].address)
 		},
 		ready:   moosefsReady,

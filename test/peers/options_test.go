@@ -137,7 +137,7 @@ func TestOnlyDistriFSRunsScalingRows(t *testing.T) {
 	} {
 		var rows []string
 		for _, task := range tasksFor(s, list) {
-			rows = append(rows, task.row())
+			rows = append(rows, task.Name)
 		}
 		if !slices.Equal(rows, want) {
 			t.Errorf("%s runs %v, want %v", s.name, rows, want)

@@ -32,7 +32,7 @@ func publish(root string, r *results) error {
 		if slowest, _ := r.linkSpeeds(); slowest == 0 {
 			return errors.New("a run with -rate cannot be published without all figures of sequential I/O")
 		}
-	} else if r.mean(r.subject(), r.measured(append([]string{workload.Shared, workload.Everyday}, singleClient...)...), false) == 0 {
+	} else if r.mean(r.subject(), r.measured(append([]string{workload.Shared, workload.Everyday}, singleClient...)...)) == 0 {
 		return fmt.Errorf("a run cannot be published without figures of both %s and a peer", r.subject())
 	}
 	if err := r.save(publishedFile(root, r.Kind)); err != nil {

@@ -132,16 +132,6 @@ func TestTreesAndDatabasesHaveTheirOwnMeans(t *testing.T) {
 	mustContain(t, r.markdown(), "**3.00** |\n\n| Trees |", "**7.00** |\n\n| Databases |", "moosefs failed gdbm")
 }
 
-func TestTheReaderIsShownWithAndWithoutItsOption(t *testing.T) {
-	r := examplePrograms()
-	r.Samples = append(r.Samples, []sample{
-		{System: production, Row: workload.SQLiteReader, Result: workload.Result{Value: 3}},
-		{System: production, Row: cacheSharedRow(workload.SQLiteReader), Result: workload.Result{Value: 1}},
-		{System: "moosefs", Row: workload.SQLiteReader, Result: workload.Result{Value: 1}},
-	}...)
-	mustContain(t, r.markdown(), "| … with `cache-shared=in-place` | s |  | 1.00 |  |  | 1.00 |", "| **1.00** |", "| **1.73** |")
-}
-
 func unwrapped(text string) string { return strings.Join(strings.Fields(text), " ") }
 
 func TestOnlyAFullLinkIsCalledFull(t *testing.T) {

@@ -22,8 +22,6 @@ const (
 	syncsRow     = "syncs_per_fsync"
 )
 
-func cacheSharedRow(name string) string { return name + "_cache_shared" }
-
 // results is everything that is known about a run.
 type results struct {
 	Kind     string  `json:"kind"`

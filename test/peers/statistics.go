@@ -56,39 +56,34 @@ func (r *results) cell(system, row string) (c cell) {
 }
 
 // speed is a cell's figure such that more is better, or 0 if it has none.
-func (r *results) speed(system, row string, w *workload.Workload) float64 {
-	value := r.cell(system, row).Value
+func (r *results) speed(system string, w *workload.Workload) float64 {
+	value := r.cell(system, w.Name).Value
 	if w.LowerIsBetter() && value > 0 {
 		return 1 / value
 	}
 	return value
 }
 
-// ratio divides a system's speed in a row by that of the best peer in the row's workload. It is 0
-// if either has no figure.
-func (r *results) ratio(system, row string, w *workload.Workload) float64 {
+// ratio divides a system's speed in a workload by that of the best peer. It is 0 if either
+// has no figure.
+func (r *results) ratio(system string, w *workload.Workload) float64 {
 	best := 0.0
 	for _, peer := range r.Systems {
 		if peer.isPeer() {
-			best = max(best, r.speed(peer.Name, w.Name, w))
+			best = max(best, r.speed(peer.Name, w))
 		}
 	}
 	if best == 0 {
 		return 0
 	}
-	return r.speed(system, row, w) / best
+	return r.speed(system, w) / best
 }
 
-// mean is the geometric mean of a system's ratios, without the workloads in which it has none. With
-// withOptions, a workload that also runs with a mount option counts with that figure.
-func (r *results) mean(system string, list []*workload.Workload, withOptions bool) float64 {
+// mean is the geometric mean of a system's ratios, without the workloads in which it has none.
+func (r *results) mean(system string, list []*workload.Workload) float64 {
 	var ratios []float64
 	for _, w := range list {
-		row := w.Name
-		if withOptions && w.Name == workload.SQLiteReader {
-			row = cacheSharedRow(row)
-		}
-		if ratio := r.ratio(system, row, w); ratio > 0 {
+		if ratio := r.ratio(system, w); ratio > 0 {
 			ratios = append(ratios, ratio)
 		}
 	}

@@ -16,7 +16,7 @@ func (p published) mean(kind, system string, groups ...string) string {
 	if r == nil {
 		return ""
 	}
-	return ratioText(r.mean(system, r.measured(groups...), false))
+	return ratioText(r.mean(system, r.measured(groups...)))
 }
 
 // summary returns the table of all runs' means. It needs the run in memory, for its columns.
@@ -55,7 +55,7 @@ func (r *results) productionCost() string {
 	} {
 		var ratios []float64
 		for _, w := range r.measured(group.name) {
-			if open, secure := r.speed(reference, w.Name, w), r.speed(production, w.Name, w); open > 0 && secure > 0 {
+			if open, secure := r.speed(reference, w), r.speed(production, w); open > 0 && secure > 0 {
 				ratios = append(ratios, secure/open)
 			}
 		}

@@ -18,7 +18,7 @@ type system struct {
 	// startData starts one chunkserver. Only the systems of bench-disks have it.
 	startData func(l *lab, h *host) error
 	// mount starts a client on a host. It need not wait for the mount to appear.
-	mount func(l *lab, h *host, dir, options string) error
+	mount func(l *lab, h *host, dir string) error
 	// ready returns nil once new files in dir get three copies. It is retried, and may be nil.
 	ready func(l *lab, h *host, dir string) error
 	// lingers means that the client idles for seconds after an unmount, and need not be waited for.
