@@ -35,10 +35,9 @@ func isDirect(in *fuse.WriteIn) bool { return in.WriteFlags&fuse.WRITE_LOCKOWNER
 type doubts struct {
 	parts sync.Map // request number to a channel that its end closes; see orderParts
 
-	mu      sync.Mutex
-	refused bool      // the last direct WRITE
-	next    uint64    // the offset of the next WRITE of that call, or 0
-	retry   [2]uint64 // the offset and length that the retry has if it is an append
+	mu    sync.Mutex
+	next  uint64    // the offset of the next WRITE of a refused call, or 0
+	retry [2]uint64 // the offset and length that the retry has if it is an append
 }
 
 // placement decides where one WRITE goes.
@@ -99,25 +98,18 @@ func (d *doubts) isRetry(offset uint64, size int) bool {
 func (d *doubts) refuse(in *fuse.WriteIn, doubtful bool) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.refused = doubtful || d.next != 0 && d.next == in.Offset
-	if d.next = 0; d.refused && in.Size >= minPart {
+	refused := doubtful || d.next != 0 && d.next == in.Offset
+	if d.next = 0; refused && in.Size >= minPart {
 		d.next = in.Offset + uint64(in.Size)
 	}
-	return d.refused
+	return refused
 }
 
-// followsRefusal recognizes the truncation to its own size with which the kernel follows a failed
-// asynchronous write (fuse_direct_IO). That would cut off what other clients have appended.
-func (s *fileSystem) followsRefusal(in *fuse.SetAttrIn) bool {
-	h, ok := s.files.get(in.Fh)
-	if !ok || in.Valid&(fuse.FATTR_FH|fuse.FATTR_SIZE) != fuse.FATTR_FH|fuse.FATTR_SIZE {
-		return false
-	}
-	h.doubts.mu.Lock()
-	defer h.doubts.mu.Unlock()
-	refused := h.doubts.refused
-	h.doubts.refused, h.doubts.next = false, 0
-	return refused && s.caches.CheckOffset(in.NodeId, in.Size).Possible
+// endCall notes that a refused call has no further parts.
+func (d *doubts) endCall() {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.next = 0
 }
 
 // checkDoubtful returns errDoubtful unless a WRITE can go to its offset.

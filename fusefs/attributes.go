@@ -86,13 +86,12 @@ func (s *fileSystem) SetAttr(cancel <-chan struct{}, in *fuse.SetAttrIn, out *fu
 		}
 		cred = s.forSetGID(&in.Caller, cred, &attr)
 	}
-	var attr client.Attr
-	var err error
-	ignored := s.followsRefusal(in)
+	attr, ignored, err := skipRollback(ctx, in)
+	if err != nil {
+		return s.status(err)
+	}
 	if ignored {
-		if attr, err = s.backend.GetAttr(ctx, ino); err == nil {
-			set.Size = &attr.Size
-		}
+		set.Size = &attr.Size
 	}
 	if set.Size != nil {
 		defer s.caches.BeginTruncate(&ctx.req, in.NodeId, *set.Size)()

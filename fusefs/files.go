@@ -27,6 +27,7 @@ type fileHandle struct {
 	caches *coherence.Handle
 	marks  marks
 	doubts doubts
+	failed failedWrites
 
 	incapable atomic.Pointer[incapable] // nil: unknown
 
@@ -184,11 +185,12 @@ func (b inPlace) Readv(dst [][]byte) (int, fuse.Status) {
 }
 
 // Write implements fuse.RawFileSystem. data is valid only until it returns.
-func (s *fileSystem) Write(cancel <-chan struct{}, in *fuse.WriteIn, data []byte) (uint32, fuse.Status) {
+func (s *fileSystem) Write(cancel <-chan struct{}, in *fuse.WriteIn, data []byte) (_ uint32, status fuse.Status) {
 	h, ok := s.files.get(in.Fh)
 	if !ok {
 		return 0, fuse.EBADF
 	}
+	defer func() { h.failed.note(in, status) }()
 	await, end := s.orderParts(h, in)
 	ctx := s.begin(cancel, &in.InHeader)
 	defer ctx.end()

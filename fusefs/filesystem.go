@@ -89,6 +89,7 @@ type threads interface {
 	InPathCall(thread uint32) procfs.Answer
 	InClose(thread uint32) procfs.Answer
 	InChown(thread uint32) procfs.Answer
+	InFtruncate(thread uint32) procfs.Answer
 	WriteFlags(thread uint32) (flags uint64, known bool)
 }
 

@@ -19,6 +19,7 @@ import (
 func init() {
 	cluster.Register("append by flag", appendByFlag)
 	cluster.Register("append by flag at once", appendByFlagAtOnce)
+	cluster.Register("fail writes", failWrites)
 	cluster.Register("write parts", writeParts)
 	cluster.Register("write without appending", writeWithoutAppending)
 }
@@ -217,6 +218,48 @@ func writeParts(mounts []string) error {
 		write(1, 0)
 		write(0, part)
 		c.holds(mounts[0], name, want)
+	})
+}
+
+// The kernel follows a failed write with a truncation to its stale size. Only the program's own counts. G3
+func TestFailedWritesCutNothingOff(t *testing.T) {
+	eachMounter(t, func(c *cluster.Cluster, mount mounter) {
+		c.Tool("quota", "set", ":/", "--bytes", "96K").Must()
+		c.Job("fail writes", mount(c).Path, mount(c).Path).Must()
+	})
+}
+
+func failWrites(mounts []string) error {
+	return eachWrite(mounts, func(c *check, name string, call writeCall, fds [2]int, flags int) {
+		if flags == unix.O_RDWR { // it may be buffered, and then the write is short
+			return
+		}
+		fail := func(call writeCall, size int) {
+			n, err := call(fds[0], make([]byte, size), 1<<20, 0)
+			c.that(err == unix.EDQUOT, "%s: a write of %d bytes gave %d, %v", name, size, n, err)
+		}
+		const tooMuch = 100 << 10
+		retrying(byPwritev2, fds[0], []byte("one"), 0, 0)
+		fail(byPwritev2, tooMuch)
+		err := unix.Ftruncate(fds[0], 3)
+		c.that(err == nil, "%s: a rollback to the same size gave %v", name, err)
+
+		retrying(byPwritev2, fds[1], []byte("two"), 3, 0)
+		fail(call, tooMuch)
+		c.holds(mounts[1], name, []byte("onetwo"))
+
+		fail(byPwritev2, tooMuch)
+		if err = unix.Ftruncate(fds[0], 3); err == unix.EINTR {
+			err = unix.Ftruncate(fds[0], 3)
+		}
+		c.that(err == nil, "%s: a rollback gave %v", name, err)
+		c.holds(mounts[1], name, []byte("one"))
+
+		retrying(byPwritev2, fds[1], []byte("two"), 3, 0)
+		fail(call, 1<<20+4096) // its last part fits
+		got, err := os.ReadFile(mounts[1] + "/" + name)
+		c.that(bytes.HasPrefix(got, []byte("onetwo")), "%s begins with %.6q (%v)", name, got, err)
+		orPanic(unix.Ftruncate(fds[1], 0))
 	})
 }
 

@@ -32,3 +32,17 @@ func writeFlags(text []byte) (flags uint64, known bool) {
 	}
 	return 0, ok && slices.Contains(plainWrites, number)
 }
+
+// InFtruncate tells whether a thread that truncates an open file is in ftruncate(2), as opposed to a write.
+// A worker of io_uring may be in either.
+func (t Threads) InFtruncate(thread uint32) Answer {
+	return isFtruncate(t.calls.awaitCallFor(thread, time.Second))
+}
+
+// No call of a 32-bit program that truncates has the number of a write.
+func isFtruncate(text []byte) Answer {
+	number, ok := programsCall(text)
+	writes := slices.Contains(plainWrites, number) || number == unix.SYS_PWRITEV2 ||
+		number == unix.SYS_IO_SUBMIT || number == unix.SYS_IO_URING_ENTER // which leaves truncations to workers
+	return answer(ok && (writes || number == unix.SYS_FTRUNCATE), !writes)
+}

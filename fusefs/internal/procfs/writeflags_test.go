@@ -26,3 +26,18 @@ func TestWriteFlagsAreKnownOnlyForCallsThatShowThem(t *testing.T) {
 		}
 	}
 }
+
+func TestFtruncateIsToldFromAWrite(t *testing.T) {
+	const rest = " 0x3 0x1000 0x1 0x0 0x0 0x10 0x7ffd0 "
+	for text, want := range map[string]Answer{
+		fmt.Sprint(unix.SYS_FTRUNCATE, rest, "0x4012ab\n"): Yes,
+		fmt.Sprint(unix.SYS_IO_SUBMIT, rest, "0x4012ab\n"): No,
+		fmt.Sprint(unix.SYS_PWRITE64, rest, "0x4012ab\n"):  No,
+		fmt.Sprint(unix.SYS_IO_URING_ENTER, rest, "0x0\n"): Unknown, // a worker
+		"": Unknown,
+	} {
+		if got := isFtruncate([]byte(text)); got != want {
+			t.Errorf("%q: %v", text, got)
+		}
+	}
+}

@@ -1,0 +1,80 @@
+package fusefs
+
+import (
+	"cmp"
+	"sync"
+
+	"github.com/hanwen/go-fuse/v2/fuse"
+
+	"github.com/distrifs/distrifs/client"
+	"github.com/distrifs/distrifs/fusefs/internal/backend"
+	"github.com/distrifs/distrifs/fusefs/internal/procfs"
+	"github.com/distrifs/distrifs/proto"
+)
+
+// After an extending write has failed in fuse_direct_IO, the kernel rolls the file back to the size that it
+// knows. That would cut off what other clients have appended. The SETATTR is the same as that of
+// ftruncate(2), so only /proc tells them apart. If it cannot, and the difference matters, the request fails:
+// the kernel ignores that, and a program's retry works.
+
+// failedWrites describes a handle's direct WRITEs since its last truncation.
+type failedWrites struct {
+	mu             sync.Mutex
+	latest, failed uint64 // request numbers
+	endedCall      bool   // the failed one was the last part of its call
+	parts          bool   // a call may have had several, and the kernel's size ignores all if one fails
+}
+
+func (f *failedWrites) note(in *fuse.WriteIn, status fuse.Status) {
+	if !isDirect(in) {
+		return
+	}
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.latest, f.parts = max(f.latest, in.Unique), f.parts || in.Size >= minPart
+	if !status.Ok() && in.Unique > f.failed {
+		f.failed, f.endedCall = in.Unique, in.Size < minPart
+	}
+}
+
+// take reports whether a rollback may be due. None is once another call has had the inode's lock.
+func (f *failedWrites) take() (due, parts bool) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	due, parts = f.failed != 0 && (f.failed == f.latest || !f.endedCall), f.parts
+	f.latest, f.failed, f.parts = 0, 0, false
+	return due, parts
+}
+
+// skipRollback returns the file's attributes if a SETATTR must leave its size alone.
+func skipRollback(ctx *call, in *fuse.SetAttrIn) (attr client.Attr, skipped bool, err error) {
+	if in.Valid&^(fuse.FATTR_LOCKOWNER|fuse.FATTR_KILL_SUIDGID) != fuse.FATTR_FH|fuse.FATTR_SIZE {
+		return attr, false, nil
+	}
+	s := ctx.fs
+	h, ok := s.files.get(in.Fh)
+	if !ok {
+		return attr, false, nil
+	}
+	failed, parts := h.failed.take()
+	h.doubts.endCall()
+	at := s.caches.CheckOffset(in.NodeId, in.Size)
+	kernelsSize := at.Possible || at.Unknown
+	if !failed && !kernelsSize { // a write can also fail without a WRITE, as with EFAULT
+		return attr, false, nil
+	}
+	s.requests.WillBlock(in.Unique)
+	own := s.threads.InFtruncate(in.Pid)
+	if own == procfs.Yes || own == procfs.Unknown && !(failed && (kernelsSize || parts)) {
+		return attr, false, nil
+	}
+	if attr, err = s.backend.GetAttr(ctx, s.inode(in.NodeId)); err != nil || own == procfs.No {
+		return attr, true, err
+	}
+	if err = s.marker.ready(ctx, h); err != nil || attr.Size != in.Size {
+		return attr, true, cmp.Or[error](err, proto.Interrupted)
+	}
+	// This is all that ftruncate would change.
+	attr, err = h.file.SetAttr(ctx, backend.Privileged, client.SetAttr{Mtime: &client.TimeSet{Now: true}})
+	return attr, true, err
+}
