@@ -153,7 +153,8 @@ func TestSyncfsOfAUsersMount(t *testing.T) {
 	s.ShareCredentials(65534)
 	text := rand.Text()
 	job := s.start(asUser + fmt.Sprintf(`install -o 65534 /dev/null /mnt/log
-		user /mnt/distrifs-mount --log-file /mnt/log $master:/sub $dir
+		user /mnt/distrifs-mount -f --log-file /mnt/log $master:/sub $dir &
+		until findmnt $dir >/dev/null; do kill -0 $!; sleep 0.02; done
 		user perl -e 'open F, ">", $ARGV[0] or die $!;
 			for ("first", "%s") { syswrite F, $_ or die $!; syscall(%d, fileno F) == 0 or die $! }
 			open LOG, "/mnt/log"; $| = 1; print <LOG>, "synced\n"; sleep' $dir/file`, text, unix.SYS_SYNCFS))
