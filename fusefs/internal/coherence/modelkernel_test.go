@@ -216,7 +216,9 @@ func (k *modelKernel) beginWriteBack(t *thread, off uint64, p *page) {
 	k.writeBacks++
 	k.send(&thread{}, func(r *Request) {
 		r.Deferred = func() {}
-		k.file.check(k.serveWrite(r, h, off, data, fuse.WRITE_CACHE))
+		if err := k.serveWrite(r, h, off, data, fuse.WRITE_CACHE); err != nil {
+			k.locked(func() { k.file.fail("write-back at %d: %v", off, err) })
+		}
 	}, func() { p.writeBack, k.writeBacks = false, k.writeBacks-1 })
 }
 

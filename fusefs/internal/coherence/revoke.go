@@ -348,15 +348,29 @@ func (v revocation) dropAround(skipped []*pageRequest, abandoned *atomic.Bool) f
 	status := v.notify(v.id, int64(from), 0)
 	for _, w := range doubtful {
 		at := w.lastPage()
-		unlocked := func() (is bool) {
-			v.nodes.with(v.id, func(*nodeState) { is = w.unlocked })
-			return is
-		}
 		if !slices.ContainsFunc(locked, func(l span) bool { return l.overlaps(&at) }) {
-			v.dropUnlessLocked(at, lockedPageTimeout, unlocked, func() {})
+			v.dropUnlessLocked(at, lockedPageTimeout, v.otherHolder(w), func() {})
 		}
 	}
 	return status
+}
+
+// otherHolder returns a function that reports whether a drop of a WRITE's last page may be waiting for
+// another request: a READ, or a write-back, which may have yet to arrive.
+func (v revocation) otherHolder(w *write) func() bool {
+	began, at := v.now(), w.lastPage()
+	return func() (may bool) {
+		var reads []uint64
+		v.nodes.with(v.id, func(n *nodeState) {
+			may, reads = w.unlocked || n.pages.writeBacks > 0 && v.now().Sub(began) < 2*lockPatience, slices.Clone(w.reads)
+			for _, r := range n.pages.recentReads {
+				if r.overlaps(&at) {
+					reads = append(reads, r.request)
+				}
+			}
+		})
+		return may || slices.ContainsFunc(reads, v.kernel.InFlight)
+	}
 }
 
 func pageStart(off uint64) uint64 { return off &^ uint64(kernelPage-1) }
