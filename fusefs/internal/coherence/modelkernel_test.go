@@ -215,7 +215,7 @@ func (k *modelKernel) beginWriteBack(t *thread, off uint64, p *page) {
 	k.trace(t, "write back", off, data[:headerSize])
 	k.writeBacks++
 	k.send(&thread{}, func(r *Request) {
-		r.Deferred = func() {}
+		r.Deferred = func() { k.locked(func() { k.file.fail("the deferred write-back at %d fails", off) }) }
 		if err := k.serveWrite(r, h, off, data, fuse.WRITE_CACHE); err != nil {
 			k.locked(func() { k.file.fail("write-back at %d: %v", off, err) })
 		}
