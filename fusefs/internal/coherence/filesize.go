@@ -97,7 +97,7 @@ func (s *Tracker) fitPages(ctx *Request, attr *client.Attr, reported bool) (err 
 	node := s.Node(attr.Inode)
 	var p *pageState
 	var g *growth
-	var drops, writes, quiet, busy bool
+	var drops, writes, spoils, quiet, busy bool
 	begin := func(n *nodeState) {
 		cached := n.inPageCache()
 		if p, busy = n.pages, false; !cached && !n.isOpen() {
@@ -118,12 +118,13 @@ func (s *Tracker) fitPages(ctx *Request, attr *client.Attr, reported bool) (err 
 		}
 		grows := n.growsTo(ctx, attr) && (cached || attr.Size > n.written)
 		writes = grows && cached && attr.Size > n.written && n.mayWriteUnannounced() && !ctx.locked
+		spoils = writes || grows && s.mayZeroTail(n)
 		// If the size may be too large, a READ of the empty page that raise leaves would have to fail.
-		quiet = writes || grows && n.maxSize > attr.Size
+		quiet = spoils || grows && n.maxSize > attr.Size
 		if grows || hasTail || cached && p.dropped < p.stale {
 			g = s.nodes.beginGrowth(p, attr.Size)
 		}
-		if !writes {
+		if !spoils {
 			p.growthGap = span{}
 		} else if p.growthGap.end == 0 {
 			p.growthGap = span{node, n.likelySize, attr.Size}
@@ -170,13 +171,13 @@ func (s *Tracker) fitPages(ctx *Request, attr *client.Attr, reported bool) (err 
 	if !s.extend(ctx, attr, g, reported) {
 		return nil
 	}
-	if writes { // no reader has begun since, and none may until the pages that it spoils are gone
-		if s.weakExpiry || !s.file(node).writesEnd(ctx) {
-			s.file(node).searchUsers(true)
-			if err := s.file(node).awaitUsers(ctx, true, onPage); err != nil {
-				return err
-			}
+	if writes && (s.weakExpiry || !s.file(node).writesEnd(ctx)) {
+		s.file(node).searchUsers(true)
+		if err := s.file(node).awaitUsers(ctx, true, onPage); err != nil {
+			return err
 		}
+	}
+	if spoils { // no reader has begun since, and none may until the spoilt pages are gone
 		s.dropAll(node)
 	}
 	s.nodes.with(node, func(n *nodeState) {
@@ -193,6 +194,13 @@ func (n *nodeState) mayWriteUnannounced() bool {
 	return n.pages.buffering > 0 && (n.noSec || n.inherited || n.pages.appending > 0)
 }
 
+// mayZeroTail reports whether a write-back may zero the page that the kernel's size ends in. Kernels without
+// direct writes predate that, unless they are emulated. nodeTable.mu is held.
+func (s *Tracker) mayZeroTail(n *nodeState) bool {
+	p := n.pages
+	return p.read && p.mappable > 0 && (s.directWrites || p.writeBacks > 0) && (max(n.size, n.written)|n.maxSize)%uint64(kernelPage) != 0
+}
+
 // growForMapping precedes the reply to a READ whose pages a lease covers. A fault beyond the kernel's size
 // raises SIGBUS without a request. But a program such as LMDB learns of new data from the file's header,
 // which the recall has dropped. So that READ raises the size, if it needs to wait for no page.
@@ -200,7 +208,8 @@ func (s *Tracker) growForMapping(ctx *Request, h *Handle, r *pageRequest) {
 	attr, p := h.file.Attr(), r.pages
 	var g *growth
 	s.nodes.with(r.node, func(n *nodeState) {
-		if !n.growsTo(ctx, &attr) || pageStart(attr.Size-1) < max(n.size, n.written, r.end) || n.mayWriteUnannounced() {
+		if !n.growsTo(ctx, &attr) || pageStart(attr.Size-1) < max(n.size, n.written, r.end) ||
+			n.mayWriteUnannounced() || s.mayZeroTail(n) {
 			return
 		}
 		if t, _ := p.tailBelow(attr.Size); t.at <= p.emptiedAt && p.dropped == p.stale && p.short == nil && p.growth == nil &&

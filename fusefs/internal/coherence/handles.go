@@ -142,6 +142,9 @@ func (t *nodeTable) countHandle(h *Handle, delta int) {
 		delete(t.unowned, h.node)
 		p.readShared = false
 	}
+	if h.flags&unix.O_ACCMODE == unix.O_RDWR {
+		p.mappable = max(0, p.mappable+delta)
+	}
 	if !h.bypasses && h.flags&unix.O_ACCMODE != unix.O_WRONLY {
 		p.readers = max(0, p.readers+delta)
 	}

@@ -234,6 +234,9 @@ func (s *Tracker) writeBack(ctx context.Context, h *Handle, r *pageRequest) erro
 		return err
 	}
 	defer s.lockBases(w.node)()
+	if rest := -w.end % uint64(kernelPage); rest > 0 { // the kernel may have zeroed it, which is no store
+		s.bases.Wrote(w.node, mapped.Write{Off: w.end, Data: make([]byte, rest), Reread: true})
+	}
 	if s.bases.WroteBack(w.node, w.start, w.data, inFile, conflicts); len(conflicts) > 0 {
 		return proto.Ref{Inode: s.Inode(w.node)}.E(proto.IO, "write back mapped pages of", "another client changed them while this mount had lost its lease")
 	}

@@ -121,7 +121,7 @@ func newModelOf(t *testing.T, s scenario, seed uint64, initial []byte) *model {
 	sched.changed.L = &sched.mu
 	file := &modelFile{schedule: sched, t: t, history: [][]byte{initial}, shared: s.shared, resumes: s.resumes}
 	k := &modelKernel{
-		schedule: sched, file: file, size: uint64(len(initial)), mtime: 1, maxSize: max(maxModelSize, uint64(len(initial))),
+		schedule: sched, file: file, zeroesOnWriteBack: !s.oldKernel, size: uint64(len(initial)), mtime: 1, maxSize: max(maxModelSize, uint64(len(initial))),
 		threads: map[uint32]*thread{}, inFlight: map[uint64]bool{}, pages: map[uint64]*page{},
 	}
 	k.tracker = New(Config{Kernel: k, Threads: k, Leases: file, Now: time.Now, Log: slog.New(slog.DiscardHandler), DirectWrites: !s.oldKernel, NoDirectMmap: s.oldKernel})
@@ -301,7 +301,9 @@ func (m *model) storeToHeader(t *thread, h *Handle, random *rand.Rand) {
 	slot := random.IntN(slots)
 	value := m.header[slot]%255 + 1
 	if err := m.store(t, h, uint64(slot), value); err == nil {
-		m.header[slot] = value
+		if m.header[slot] = value; random.IntN(4) == 0 {
+			m.sync(t, h, 0, headerSize)
+		}
 	} else if !m.mayFail(err) {
 		m.fail("page fault: %v", err)
 	}

@@ -34,19 +34,21 @@ type modelKernel struct {
 	steps    [][]any // for a failure's report
 	started  uint32
 
-	size         uint64
-	version      uint64 // attr_version
-	mtime        uint64
-	attrsUntil   time.Time
-	sizeUnstable bool // FUSE_I_SIZE_UNSTABLE
-	noSec        bool // S_NOSEC
-	inodeLocked  bool
-	noWrite      bool // fuse_set_nowrite
-	writeBacks   int
-	lostCounts   int              // short READs that a buffered write has made the kernel ignore; see shortread.go
-	pages        map[uint64]*page // by offset
-	backHandle   *Handle          // for write-backs
-	maxSize      uint64
+	size              uint64
+	version           uint64 // attr_version
+	mtime             uint64
+	attrsUntil        time.Time
+	sizeUnstable      bool // FUSE_I_SIZE_UNSTABLE
+	noSec             bool // S_NOSEC
+	inodeLocked       bool
+	writing           span // through the page cache; a write-back leaves those pages alone
+	zeroesOnWriteBack bool
+	noWrite           bool // fuse_set_nowrite
+	writeBacks        int
+	lostCounts        int              // short READs that a buffered write has made the kernel ignore; see shortread.go
+	pages             map[uint64]*page // by offset
+	backHandle        *Handle          // for write-backs
+	maxSize           uint64
 }
 
 type page struct {
@@ -208,6 +210,10 @@ func (k *modelKernel) launder(t *thread, off uint64, p *page) {
 func (k *modelKernel) beginWriteBack(t *thread, off uint64, p *page) {
 	if !p.dirty {
 		return
+	}
+	if size := k.size; size < off+uint64(kernelPage) && k.zeroesOnWriteBack && !k.writing.overlaps(&span{0, off, off + uint64(kernelPage)}) { // iomap_writeback_handle_eof
+		clear(p.data[max(size, off)-off:])
+		k.preempt(t)
 	}
 	k.sleep(t, onPage, func() bool { return !k.noWrite })
 	data, h := slices.Clone(p.data[:min(uint64(kernelPage), k.size-off)]), k.backHandle
@@ -416,7 +422,7 @@ func (k *modelKernel) write(t *thread, h *Handle, off uint64, data []byte) (n in
 	if n > 0 { // fuse_write_update_attr
 		k.size = max(k.size, off+uint64(n))
 	}
-	k.version, k.attrsUntil, k.sizeUnstable = k.version+1, time.Time{}, false
+	k.version, k.attrsUntil, k.sizeUnstable, k.writing = k.version+1, time.Time{}, false, span{}
 	return n, err
 }
 
@@ -428,7 +434,7 @@ func (k *modelKernel) writePages(t *thread, h *Handle, off uint64, data []byte) 
 	}
 	k.preempt(t)
 	k.zeroGap(t, k.size, off)
-	k.sizeUnstable = off+uint64(len(data)) > k.size
+	k.sizeUnstable, k.writing = off+uint64(len(data)) > k.size, spanOf(0, off, len(data))
 	var pages []*page
 	var parts [][]byte
 	keepsLock := false

@@ -20,6 +20,7 @@ type pageState struct {
 	handles     int
 	readers     int  // open handles that read through the page cache
 	buffering   int  // those that write through it
+	mappable    int  // those with O_RDWR
 	appending   int  // with O_APPEND
 	used        bool // the kernel has been given pages
 	read        bool // some of them by a READ

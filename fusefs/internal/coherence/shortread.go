@@ -138,6 +138,7 @@ func (s *Tracker) reachedEnd(ctx *Request, r *pageRequest, end uint64) error {
 		// A mapping shows the padding anyway. And until a count is applied, this one could cancel it.
 		below = p.readers > 0 && (end < min(r.expected, n.maxSize) || p.short != nil)
 		if n.size, n.written = min(n.size, end), min(n.written, end); !below {
+			n.likelySize = min(n.likelySize, end)
 			n.addTail(tail{end, r.admittedAt, true})
 		}
 	})

@@ -5,16 +5,20 @@ import (
 	"slices"
 )
 
-// Beyond its size, the kernel takes a file's cached bytes for its own. Three kinds of users put zeros there
+// Beyond its size, the kernel takes a file's cached bytes for its own. Four kinds of users put zeros there
 // or rely on them, each with a size that may be long outdated when it acts:
 //
 //   - A reader finds the padded last page, and only then looks at the size (filemap_read).
 //   - A thread that applies a new size zeroes the page beyond it (cuts.go).
 //   - A buffered write zeroes the pages from the size up to its offset (fuse_perform_write).
+//   - A write-back zeroes the rest of the page that the size ends in (iomap_writeback_handle_eof).
 //
 // That is harmless while the size stays. So one rule covers them all: before the size grows over such a
 // tail, by a notification or by a reply, the mount drops the tail and waits for the users. A file that
 // keeps whole pages has no tail, and so grows without a wait for its readers.
+//
+// The last two kinds begin unannounced. Where they can, the mount keeps readers out, raises the size, and
+// drops the page once more. Meanwhile it crops write-backs at the old size.
 
 // tail is an offset beyond which the kernel may have wrong bytes, or may discard pages.
 type tail struct {
@@ -140,24 +144,41 @@ func (s *Tracker) clearForWrite(ctx *Request, r *pageRequest) error {
 		drop = func(from uint64) { s.dropReread(ctx, span{w.node, from, w.start}, nil) }
 	}
 	var t tail
-	found := false
+	found, spoils := false, w.gap.start < w.gap.end
 	s.nodes.with(w.node, func(*nodeState) {
-		if t, found = r.pages.tailBelow(w.end); found {
+		if t, found = r.pages.tailBelow(w.end); found || spoils {
 			r.pages.extending++
 		}
 	})
-	if !found {
+	if !found && !spoils {
 		return nil
+	}
+	if spoils && !w.buffered {
+		onPage = waitOnPage
 	}
 	defer s.nodes.with(w.node, func(n *nodeState) {
 		if r.pages.extending--; w.buffered && t.zeros && t.off >= w.lastPage().start && w.end != pageStart(w.end) {
 			n.addTail(tail{w.end, s.nodes.clock.Add(1), true}) // the page stays, with less padding
 		}
 	})
-	for ; found; _, found = s.nodes.tailBelow(w.node, w.end) {
+	for again := true; again; _, again = s.nodes.tailBelow(w.node, w.end) {
 		s.withdrawWrite(ctx, w.node)
-		if err := s.file(w.node).clearTails(ctx, w.end, false, onPage, drop); err != nil {
+		if err := s.file(w.node).clearTails(ctx, w.end, spoils, onPage, drop); err != nil {
 			return err
+		}
+		if spoils {
+			g, file := &growth{size: min(w.end, w.file.Attr().Size)}, s.file(w.node)
+			file.startExtension(ctx, g, func() {
+				file.raise(g, func(n *nodeState) bool {
+					t, _ := n.pages.tailBelow(g.size)
+					g.size = min(g.size, t.off)
+					return g.size > 0
+				})
+			})
+			if drop(w.gap.start); w.buffered {
+				s.dropReread(ctx, w.span, nil)
+			}
+			spoils = false
 		}
 		s.wrote(ctx, w.span, r)
 	}
@@ -168,8 +189,17 @@ func (s *Tracker) clearForWrite(ctx *Request, r *pageRequest) error {
 // just have grown over a spoilt page. No program has learnt of that size yet, so none has stored there.
 func (t *nodeTable) cropWriteBack(at span) uint64 {
 	t.with(at.node, func(*nodeState) {
-		if gap := t.pagesOf(at.node).growthGap; gap.start < gap.end && gap.overlaps(&at) {
-			at.end = max(at.start, gap.start)
+		crop := func(gap span) {
+			if gap.start < gap.end && gap.overlaps(&at) {
+				at.end = max(at.start, gap.start)
+			}
+		}
+		p := t.pagesOf(at.node)
+		crop(p.growthGap)
+		for _, r := range p.requests {
+			if r.write != nil {
+				crop(r.write.gap)
+			}
 		}
 	})
 	return at.end - at.start
