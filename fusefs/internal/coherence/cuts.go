@@ -39,6 +39,9 @@ func (s *Tracker) report(ctx *Request, node uint64, attr *client.Attr) (cacheabl
 	if !s.threads.Visible(ctx.Thread) {
 		unlocked = s.file(node).watchInodeLock(ctx, attr)
 	}
+	if ctx.sizeOnly && !ctx.locked {
+		s.file(node).admitReader(ctx)
+	}
 	cacheable, cutter, cancel := s.nodes.report(ctx, node, attr)
 	if cancel {
 		s.notify(node, -1, 0)

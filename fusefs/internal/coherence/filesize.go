@@ -83,6 +83,7 @@ type growth struct {
 	size  uint64
 	since uint64 // the clock when the size was known
 	sent  bool
+	quiet bool // no read(2) may be in progress
 }
 
 // beginGrowth needs t.mu. A file has one growth at a time.
@@ -123,6 +124,7 @@ func (s *Tracker) fitPages(ctx *Request, attr *client.Attr, reported bool) (err 
 		quiet = spoils || grows && n.maxSize > attr.Size
 		if grows || hasTail || cached && p.dropped < p.stale {
 			g = s.nodes.beginGrowth(p, attr.Size)
+			g.quiet = quiet
 		}
 		if !spoils {
 			p.growthGap = span{}

@@ -94,13 +94,13 @@ func (f cachedFile) clearTails(ctx *Request, size uint64, readers bool, onPage f
 //
 // The WRITE keeps a partial last page locked, so it cannot wait for a thread that sleeps for that page.
 // A reader may then hold the spoilt page before it, and a cutter would zero the write. So the write fails.
-func (s *Tracker) checkTail(ctx *Request, w *write, appends bool) error {
+func (s *Tracker) checkTail(ctx *Request, w *write) error {
 	size, cut := w.file.Attr().Size, false
 	replaced := slices.ContainsFunc(w.reads, func(read uint64) bool { return read > ctx.Number })
 	s.nodes.with(w.node, func(n *nodeState) {
 		from := max(n.size, n.written)
 		spoilt := from < min(size, w.start) && (from|n.maxSize|w.start)%uint64(kernelPage) != 0
-		if appends {
+		if w.appends {
 			from, spoilt = min(w.start, size), size != w.start
 		}
 		if spoilt && n.pages.read {
@@ -138,8 +138,10 @@ func (s *Tracker) clearForWrite(ctx *Request, r *pageRequest) error {
 	}
 	if w.buffered { // it has replaced the tail within its own range
 		onPage = skipOnPage
-		if w.held { // the data is written, so the program must not repeat an append
+		if w.held && w.appends { // the data is written, so the program must not repeat that
 			onPage = func(bool) error { return errHeld }
+		} else if w.held {
+			onPage = failOnPage
 		}
 		drop = func(from uint64) { s.dropReread(ctx, span{w.node, from, w.start}, nil) }
 	}

@@ -48,6 +48,10 @@ type user struct {
 
 // addUser records a reply with attributes. The thread has finished its earlier calls.
 func (p *pageState) addUser(ctx *Request, cuts bool) *user {
+	if i := slices.IndexFunc(p.users, func(u *user) bool { return u.request == ctx.Number && u.thread == ctx.Thread && !u.done.Load() }); i >= 0 {
+		p.users[i].cuts = cuts
+		return p.users[i]
+	}
 	p.endLastWrite(ctx.Thread)
 	p.users = slices.DeleteFunc(p.users, func(u *user) bool {
 		if u.thread == ctx.Thread {
@@ -78,6 +82,28 @@ func (p *pageState) addReader(ctx *Request) {
 	if !known && p.extending == 0 {
 		p.addUser(ctx, false).reading = true
 	}
+}
+
+// admitReader precedes the reply that lets a read(2) begin, and holds it back while the size changes. It
+// gives up its lease for that, because the change may wait for a recall.
+func (f cachedFile) admitReader(ctx *Request) {
+	f.poll(ctx, func() (admitted bool) {
+		admitted = true
+		f.nodes.with(f.node, func(n *nodeState) {
+			p := n.pages
+			if admitted = p.readers == 0 || p.extending == 0 && (p.growth == nil || !p.growth.quiet); admitted && p.readers > 0 && ctx.Thread != 0 {
+				p.addUser(ctx, false)
+			}
+		})
+		if !admitted {
+			f.kernel.WillBlock(ctx.Number)
+			if ctx.finish != nil {
+				ctx.finish()
+			}
+			ctx.finish, ctx.leased = nil, false
+		}
+		return admitted
+	})
 }
 
 // withholdAttrs reports whether a reply must not be cacheable, so that each read(2) announces itself.

@@ -45,6 +45,7 @@ type write struct {
 	covered  span                   // where write-backs must not undo it
 	held     bool                   // a reader may hold a page that it has spoilt; see checkTail
 	gap      span                   // what it adds to the size, if a write-back may zero that; see tails.go
+	appends  bool                   // the descriptor has O_APPEND
 	buffered bool                   // it goes through the page cache
 	spares   []mapped.Range         // what the earlier WRITEs of a write-back cover
 	earlier  []*write               // what a write-back waits for
@@ -88,7 +89,7 @@ func (s *Tracker) Write(ctx *Request, h *Handle, in *fuse.WriteIn, data []byte, 
 	if h.bypasses || in.WriteFlags&fuse.WRITE_LOCKOWNER != 0 { // only those name a lock owner
 		phase = phaseDirect
 	}
-	w.buffered, ctx.locked = phase == phaseWriting, true
+	w.buffered, w.appends, ctx.locked = phase == phaseWriting, in.Flags&unix.O_APPEND != 0, true
 	s.nodes.with(w.node, func(n *nodeState) {
 		if n.isOpen() && s.mayZeroTail(n) {
 			w.gap = span{w.node, n.likelySize, w.end}
@@ -97,7 +98,7 @@ func (s *Tracker) Write(ctx *Request, h *Handle, in *fuse.WriteIn, data []byte, 
 	r, earlier := s.nodes.beginPages(ctx, w.span, phase, w)
 	defer func() { err = s.endWrite(ctx, h, r, err) }()
 	if w.buffered {
-		if err := cmp.Or(s.checkTail(ctx, w, in.Flags&unix.O_APPEND != 0), s.nodes.checkUncut(ctx, w)); err != nil {
+		if err := cmp.Or(s.checkTail(ctx, w), s.nodes.checkUncut(ctx, w)); err != nil {
 			return 0, err
 		}
 	}
