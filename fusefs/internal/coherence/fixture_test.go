@@ -116,6 +116,7 @@ type fixture struct {
 	file     *fakeFile
 	activity func(thread uint32) procfs.Activity
 	using    []uint32 // what a search finds
+	searches int
 	id       uint64
 	h        *Handle
 }
@@ -132,7 +133,11 @@ func (*fixture) InRead(thread, _ uint32) procfs.Answer {
 	return either(thread == faultingThread, procfs.Unknown, procfs.Yes)
 }
 
-func (f *fixture) Using(uint32) []uint32                  { return f.using }
+func (f *fixture) Using(uint32) []uint32 {
+	f.searches++
+	return f.using
+}
+
 func (*fixture) Visible(uint32) bool                      { return true }
 func (f *fixture) Activity(thread uint32) procfs.Activity { return f.activity(thread) }
 

@@ -1,0 +1,111 @@
+package coherence
+
+import (
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/hanwen/go-fuse/v2/fuse"
+
+	"github.com/distrifs/distrifs/fusefs/internal/procfs"
+)
+
+const silentThread = 11 // it has sent no request
+
+// withPadding runs a test on a file whose last page is cached with padding.
+func withPadding(t *testing.T, test func(f *fixture, size uint64)) {
+	withSharedFile(t, func(f *fixture, page uint64) {
+		f.writeBy(writeThread, 3*page, "a", 0, 0)
+		f.stat()
+		f.readPage(3*page, 0)
+		test(f, 3*page+1)
+	})
+}
+
+// starve makes a search find a runnable thread, until run is called.
+func (f *fixture) starve() (run func()) {
+	var ran atomic.Bool
+	f.using = []uint32{silentThread}
+	f.activity = func(thread uint32) procfs.Activity {
+		return either(thread == silentThread && !ran.Load(), procfs.Running, procfs.Idle)
+	}
+	return func() { ran.Store(true) }
+}
+
+func TestGrowthWaitsForAReaderOfThePadding(t *testing.T) { // G3
+	for name, grow := range map[string]func(f *fixture, size uint64){
+		"elsewhere":    func(f *fixture, size uint64) { f.resizeElsewhere(size + 10); f.stat() },
+		"direct write": func(f *fixture, size uint64) { f.writeBy(writeThread, size, "b", fuse.WRITE_LOCKOWNER, 0) },
+		"fallocate": func(f *fixture, size uint64) {
+			f.resizeElsewhere(size + 10)
+			f.want("fallocate", f.Extended(f.request(writeThread), f.h, size+10), 0)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withPadding(t, func(f *fixture, size uint64) {
+				run := f.starve()
+				waitsFor(t, func() { grow(f, size) }, run)
+			})
+		})
+	}
+}
+
+func TestGrowthFailsIfAReaderNeverRuns(t *testing.T) { // G3
+	withPadding(t, func(f *fixture, size uint64) {
+		f.starve()
+		f.resizeElsewhere(size + 10)
+		r := f.request(statThread)
+		if f.ReplyAttr(r, new(f.file.attr)); r.SizeError != errStarved || f.kernel.extended > size {
+			t.Errorf("the error is %v, and the kernel's size %d", r.SizeError, f.kernel.extended)
+		}
+	})
+}
+
+func TestOneSearchServesLaterGrowths(t *testing.T) {
+	withPadding(t, func(f *fixture, size uint64) {
+		for range 10 {
+			size++
+			f.resizeElsewhere(size)
+			f.stat()
+			f.readPage(pageStart(size), 0)
+		}
+		if f.searches != 1 || f.kernel.extended != size {
+			t.Errorf("%d searches, and the kernel's size is %d", f.searches, f.kernel.extended)
+		}
+	})
+}
+
+func TestWholePagesGrowWithoutASearch(t *testing.T) {
+	withSharedFile(t, func(f *fixture, page uint64) {
+		f.readPage(2*page, 0)
+		f.resizeElsewhere(5 * page)
+		if f.stat(); f.searches != 0 || f.kernel.extended != 5*page {
+			t.Errorf("%d searches, and the kernel's size is %d", f.searches, f.kernel.extended)
+		}
+	})
+}
+
+// The WRITE drops its gap, where a READ waits for the recall. That must not wait for the WRITE's last page.
+func TestRecallSkipsThePageOfAWriteThatDropsItsGap(t *testing.T) {
+	withPadding(t, func(f *fixture, size uint64) {
+		last, recalled := pageStart(size)+uint64(kernelPage), make(chan struct{})
+		f.activity = func(thread uint32) procfs.Activity {
+			return either(thread > openingThread, procfs.Blocked, procfs.Idle)
+		}
+		var covered atomic.Bool
+		f.kernel.before = func(off int64) {
+			covered.Store(covered.Load() || off == int64(last)+int64(kernelPage))
+			if off == int64(size) || off == int64(last) {
+				<-recalled
+			}
+		}
+		f.resizeElsewhere(last + 10)
+		go f.writeBy(writeThread, last+10, "b", 0, 0)
+		time.Sleep(time.Millisecond)
+		f.Revoke(t.Context(), f.Inode(f.id), nil)()
+		if close(recalled); !covered.Load() {
+			t.Error("the recall has not gone around the locked page")
+		}
+		time.Sleep(time.Minute)
+	})
+}
