@@ -3,7 +3,9 @@ package mounting
 import (
 	"bytes"
 	"errors"
+	"maps"
 	"os"
+	"slices"
 	"testing"
 	"time"
 
@@ -27,12 +29,16 @@ var pageSize = os.Getpagesize()
 // inLargeMappings runs each case on a file of its own, and checks that the file ends up as it wants.
 func inLargeMappings(s *scene, cases map[string]func(*largeMapping)) {
 	const head = 32 << 20
-	for name, run := range cases {
+	for i, name := range slices.Sorted(maps.Keys(cases)) {
 		s.t.Run(name, func(t *testing.T) {
 			own := *s
 			own.t = t
 			m := &largeMapping{scene: &own, file: own.create(name, ""), want: make([]byte, tailPages*pageSize)}
 			m.must(m.file.Truncate(int64(tailStart + len(m.want))))
+			if i%2 == 0 { // now that it has whole pages, a descriptor uses the page cache
+				m.must(m.file.Close())
+				m.file = m.open(m.a, name, unix.O_RDWR)
+			}
 			memory := m.mapShared(m.file, tailStart+len(m.want))
 			for _, part := range [][]byte{memory[:head], memory[tailStart:]} {
 				for at := 0; at < len(part); at += pageSize {
@@ -42,7 +48,7 @@ func inLargeMappings(s *scene, cases map[string]func(*largeMapping)) {
 				}
 			}
 			m.tail = memory[tailStart:]
-			run(m)
+			cases[name](m)
 			m.must(m.msync())
 			got := make([]byte, len(m.want))
 			_, err := m.open(m.b, name, unix.O_RDONLY).ReadAt(got, tailStart)

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"maps"
+	"math"
 	"slices"
 	"time"
 
@@ -136,7 +137,9 @@ func (s *Tracker) InheritFiles(from *succession.Handover) (invalidate func(conte
 		f, ok := known[id]
 		f.Bases.Lost = f.Bases.Lost || !ok
 		n.size, n.maxSize, n.change, n.access = f.Size, f.MaxSize, f.Change, access{f.Mode, f.UID, f.GID}
-		n.likelySize, n.offsets.unknown = f.MaxSize, true
+		if n.likelySize, n.offsets.unknown = f.MaxSize, true; !ok { // any page may have stores; see cropWriteBack
+			n.likelySize = math.MaxUint64
+		}
 		n.oldPages, n.pages.used, n.pages.read, n.pages.mapped = false, true, true, f.Mapped
 		if s.bases.Import(id, f.Bases); s.bases.Writable(id) {
 			t.unowned[id] = t.clock.Add(1)

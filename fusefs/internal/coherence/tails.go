@@ -189,14 +189,16 @@ func (s *Tracker) clearForWrite(ctx *Request, r *pageRequest) error {
 
 // cropWriteBack returns how many bytes of a write-back count. The kernel crops it at its size, but that may
 // just have grown over a spoilt page. No program has learnt of that size yet, so none has stored there.
-func (t *nodeTable) cropWriteBack(at span) uint64 {
+// The old size is not certain, so a page that shows no sign of that is left whole.
+func (t *nodeTable) cropWriteBack(at span, data []byte) uint64 {
 	t.with(at.node, func(*nodeState) {
+		p := t.pagesOf(at.node)
 		crop := func(gap span) {
-			if gap.start < gap.end && gap.overlaps(&at) {
-				at.end = max(at.start, gap.start)
+			from := max(at.start, gap.start)
+			if gap.start < gap.end && gap.overlaps(&at) && (data[from-at.start] == 0 || p.appending > 0) {
+				at.end = from
 			}
 		}
-		p := t.pagesOf(at.node)
 		crop(p.growthGap)
 		for _, r := range p.requests {
 			if r.write != nil {

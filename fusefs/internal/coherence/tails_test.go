@@ -1,11 +1,13 @@
 package coherence
 
 import (
+	"io"
 	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/hanwen/go-fuse/v2/fuse"
+	"golang.org/x/sys/unix"
 
 	"github.com/distrifs/distrifs/fusefs/internal/procfs"
 )
@@ -107,5 +109,33 @@ func TestRecallSkipsThePageOfAWriteThatDropsItsGap(t *testing.T) {
 			t.Error("the recall has not gone around the locked page")
 		}
 		time.Sleep(time.Minute)
+	})
+}
+
+// A successor does not know the kernel's size, so it must not take the whole file for a gap.
+func TestGrowthAfterACrashCropsNoWriteBack(t *testing.T) { // G1
+	withSharedFile(t, func(f *fixture, page uint64) {
+		f.Tracker = New(Config{Kernel: f.kernel, Threads: f, Leases: f.file, Now: f.now, Log: f.log})
+		f.h = f.InheritHandle(f.id, f.file, unix.O_RDWR, 0)
+		f.nodes.nodes[f.id].inherited = true
+		f.InheritFiles(nil)
+		kept := page
+		f.kernel.before = func(int64) { kept = min(kept, f.nodes.cropWriteBack(span{f.id, 0, page}, make([]byte, page))) }
+		if f.stat(); kept != page || f.kernel.extended != 3*page {
+			t.Errorf("%d bytes of a page are written back, and the size is %d", kept, f.kernel.extended)
+		}
+	})
+}
+
+// The handler may repeat a write that has failed, and then wait for a recall.
+func TestRecallDoesNotWaitForAFailedWrite(t *testing.T) {
+	withSharedFile(t, func(f *fixture, _ uint64) {
+		f.kernel.inFlight = func(request uint64) bool { return request == writeThread }
+		fail := func() error { return io.ErrNoProgress }
+		_, err := f.Write(f.request(writeThread), f.h, writeIn(f.id, 0, 0), []byte("a"), fail, fail)
+		began := time.Now()
+		if f.Revoke(t.Context(), f.Inode(f.id), nil)(); err == nil || time.Since(began) > time.Second {
+			t.Errorf("the write gave %v, and the recall took %v", err, time.Since(began))
+		}
 	})
 }

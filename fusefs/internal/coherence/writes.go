@@ -78,7 +78,7 @@ func (s *Tracker) Write(ctx *Request, h *Handle, in *fuse.WriteIn, data []byte, 
 	back, phase := in.WriteFlags&fuse.WRITE_CACHE != 0, phaseWriting
 	size := len(data)
 	if back {
-		if data = data[:s.nodes.cropWriteBack(spanOf(in.NodeId, in.Offset, size))]; len(data) == 0 {
+		if data = data[:s.nodes.cropWriteBack(spanOf(in.NodeId, in.Offset, size), data)]; len(data) == 0 {
 			return size, nil
 		}
 	}
@@ -190,8 +190,9 @@ func (s *Tracker) endWrite(ctx *Request, h *Handle, r *pageRequest, err error) e
 	if err == nil {
 		err = s.clearForWrite(ctx, r)
 	}
-	if err != nil { // a failed write cancels short counts too
-		s.wrote(ctx, span{node: w.node}, r)
+	if err != nil { // its reply cancels short counts too, but the handler may first try again
+		s.withdrawWrite(ctx, w.node)
+		ctx.finish = func() { s.wrote(ctx, span{node: w.node}, nil) }
 		return err
 	}
 	s.nodes.with(w.node, func(*nodeState) { r.pages.growthGap.start = max(r.pages.growthGap.start, w.end) }) // it has dropped its gap
