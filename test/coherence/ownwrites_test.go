@@ -31,6 +31,11 @@ func ownWrites(args []string) error {
 		return total(counts)
 	}
 	for name, flags := range map[string]int{"cached": 0, "bypassing": unix.O_TRUNC} {
+		if flags == 0 { // only a file of whole pages is written through the cache
+			empty := mustOpen(args[0], name, unix.O_WRONLY|unix.O_CREAT)
+			orPanic(unix.Ftruncate(empty, int64(pageSize)))
+			orPanic(unix.Close(empty))
+		}
 		before, fd := fetches(), mustOpen(args[0], name, unix.O_RDWR|unix.O_CREAT|flags)
 		var want []byte
 		write := func(fd, off, n int) {

@@ -98,6 +98,7 @@ func (s *Tracker) fitPages(ctx *Request, attr *client.Attr, reported bool) (err 
 	node := s.Node(attr.Inode)
 	var p *pageState
 	var g *growth
+	var from uint64 // the least size that the kernel has
 	var drops, writes, spoils, quiet, busy bool
 	begin := func(n *nodeState) {
 		cached := n.inPageCache()
@@ -117,6 +118,7 @@ func (s *Tracker) fitPages(ctx *Request, attr *client.Attr, reported bool) (err 
 		if cached && !drops && ctx.Thread != 0 && p.lastAppend == (appendBy{ctx.Thread, attr.Size}) {
 			n.size = max(n.size, attr.Size) // the thread has returned from that write
 		}
+		from = n.size
 		grows := n.growsTo(ctx, attr) && (cached || attr.Size > n.written)
 		writes = grows && cached && attr.Size > n.written && n.mayWriteUnannounced() && !ctx.locked
 		spoils = writes || grows && s.mayZeroTail(n)
@@ -180,7 +182,7 @@ func (s *Tracker) fitPages(ctx *Request, attr *client.Attr, reported bool) (err 
 		}
 	}
 	if spoils { // no reader has begun since, and none may until the spoilt pages are gone
-		s.dropAll(node)
+		s.notify(node, int64(pageStart(from)), 0)
 	}
 	s.nodes.with(node, func(n *nodeState) {
 		if t, _ := p.tailBelow(g.size); n.growsTo(ctx, attr) {
