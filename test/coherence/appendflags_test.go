@@ -48,9 +48,9 @@ func byRing(fd int, p []byte, off int64, flags int) (int, error) {
 func byAIO(fd int, p []byte, off int64, flags int) (int, error) {
 	const opWrite = 1
 	type iocb struct { // of io_submit(2)
-		data               uint64
-		key, flags         uint32
-		opcode, priority   uint16
+		_                  uint64
+		_, flags           uint32
+		opcode, _          uint16
 		fd                 uint32
 		buf, length, start uint64
 		_                  [2]uint64
