@@ -232,7 +232,7 @@ func (h *Handle) finish(ctx context.Context, why commit.Reason) error {
 func (h *Handle) FlushFor(ctx context.Context, process uint64) error {
 	interrupted := h.ino.flushFully(ctx, commit.Flush)
 	if interrupted == nil {
-		interrupted = h.ino.pushSize(ctx)
+		interrupted = h.ino.pushClosed(ctx)
 	}
 	h.ino.mu.Lock()
 	defer h.ino.mu.Unlock()

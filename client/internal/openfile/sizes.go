@@ -15,8 +15,9 @@ import (
 
 // watch is what other mounts know of a file's size. Inode.mu guards it.
 type watch struct {
-	changes uint64 // that this client has made while another mount had the file open; 0: none has
-	pushed  int64  // they know this size
+	changes   uint64 // that this client has made while another mount had the file open; 0: none has
+	inherited uint64 // of those, which a predecessor may have made
+	pushed    int64  // they know this size
 }
 
 // noteWatch follows a change that the master has or that is queued. i.mu is held.
@@ -54,10 +55,21 @@ func (i *Inode) pushSize(ctx context.Context) error {
 	}
 	i.watch.pushed = min(max(i.watch.pushed, int64(reply.GetSize())), i.size())
 	if !reply.GetWatched() && changes == i.watch.changes {
-		i.watch.changes = 0
+		i.watch.changes, i.watch.inherited = 0, 0
 		unwatched()
 	}
 	return nil
+}
+
+// pushClosed is pushSize for close(2), which needs no master unless this client has changed the file. A
+// forked child closes all descriptors, also during an outage.
+func (i *Inode) pushClosed(ctx context.Context) error {
+	i.mu.Lock()
+	changed := i.watch.changes > i.watch.inherited
+	if i.mu.Unlock(); !changed {
+		return nil
+	}
+	return i.pushSize(ctx)
 }
 
 // pushTruncated is pushSize after a truncation. Until that returns, a kernel writes no page back, so it

@@ -46,6 +46,7 @@ func (t *Table) Inherit(id proto.InodeID, cred fstypes.Cred, flags uint32) *Hand
 	i.attr.Inode, i.attr.Mode = id, posix.TypeRegular
 	if flags&syscall.O_ACCMODE != syscall.O_RDONLY {
 		i.watch.changes++ // the predecessor may have left a push undone
+		i.watch.inherited++
 	}
 	return h
 }
