@@ -19,7 +19,7 @@ func TestSuccessorKnowsTheMastersThatJoinedLater(t *testing.T) {
 	s.WaitMasters()
 	s.Tool("masters", "remove", first.Address).Must()
 	s.Leader(first)
-	first.Kill()
+	first.Wait(cluster.JobLimit) // a removed master stops by itself
 	s.must(os.WriteFile(s.a.Path+"/file", []byte("text"), 0o644))
 	s.restart()
 	s.a.Crash()
