@@ -261,11 +261,13 @@ func (f cachedFile) startExtension(ctx *Request, g *growth, extend func()) {
 // its old size on, where another client may have appended, and a mapping would store those zeros. So the
 // size first goes beyond the new one.
 func (f cachedFile) shrinkTo(ctx *Request, size uint64) {
-	extends := f.bases.Writable(f.node)
+	extends, old := f.bases.Writable(f.node), uint64(0)
 	f.nodes.with(f.node, func(n *nodeState) {
+		old = n.likelySize
 		extends = extends && n.pages.read && size > max(n.size, n.written) && (size|n.size|n.maxSize)%uint64(kernelPage) != 0
 	})
 	if extends {
+		f.zeroedBeyond(old) // by a write-back that waits for this truncation
 		g := &growth{size: size + 1}
 		f.startExtension(ctx, g, func() { f.raise(g, func(*nodeState) bool { return true }) })
 	}

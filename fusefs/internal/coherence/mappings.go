@@ -234,9 +234,7 @@ func (s *Tracker) writeBack(ctx context.Context, h *Handle, r *pageRequest) erro
 		return err
 	}
 	defer s.lockBases(w.node)()
-	if rest := -w.end % uint64(kernelPage); rest > 0 { // the kernel may have zeroed it, which is no store
-		s.bases.Wrote(w.node, mapped.Write{Off: w.end, Data: make([]byte, rest), Reread: true})
-	}
+	s.file(w.node).zeroedBeyond(w.end)
 	if s.bases.WroteBack(w.node, w.start, w.data, inFile, conflicts); len(conflicts) > 0 {
 		return proto.Ref{Inode: s.Inode(w.node)}.E(proto.IO, "write back mapped pages of", "another client changed them while this mount had lost its lease")
 	}
@@ -250,4 +248,11 @@ func (s *Tracker) Zeroed(ctx *Request, h *Handle, off, length uint64) {
 	}
 	s.bases.Zeroed(h.node, off, off+length)
 	s.nodes.revealMtime(h.node)
+}
+
+// zeroedBeyond records that the kernel may have zeroed the rest of a page, which is no store.
+func (f cachedFile) zeroedBeyond(size uint64) {
+	if rest := -size % uint64(kernelPage); rest > 0 {
+		f.bases.Wrote(f.node, mapped.Write{Off: size, Data: make([]byte, rest), Reread: true})
+	}
 }

@@ -270,11 +270,11 @@ func (m *model) readTheEnd(t *thread, h *Handle, random *rand.Rand) {
 }
 
 // mayFail reports whether a READ that finds another client's truncation may fail in place of showing
-// zeros. That takes a handle from before the file was shared or left whole pages, and an empty page
-// or a lost lease.
+// zeros. That takes a handle from before the file was shared or left whole pages, and an empty page,
+// a lost lease or a local write.
 func (m *model) mayFail(err error) bool {
 	return m.truncations && (!m.shared || m.leftWholePages || m.oldKernel) && !m.hidden &&
-		(err == errOnlyAttempt || m.lostLeases || m.appends || m.localWrites && (m.oldKernel || m.leftWholePages))
+		(err == errOnlyAttempt || m.lostLeases || m.localWrites)
 }
 
 // followHeader checks that a size which a READ has raised shows no padding.

@@ -209,10 +209,17 @@ func (s *Tracker) awaitLastWrite(ctx context.Context, node uint64) {
 	if last == nil {
 		return
 	}
-	s.awaitReply(ctx, last)
-	if s.threads.Visible(last.thread) && s.threads.Activity(last.thread).WaitsForPage() == procfs.Yes {
-		last.applied.Store(false)
-		return
+	s.poll(ctx, func() bool { return last.applied.Load() || !s.kernel.InFlight(last.request) })
+	if !last.applied.Load() && s.threads.Visible(last.thread) {
+		first, sleeps := s.threads.Activity(last.thread), false
+		s.poll(ctx, func() bool {
+			now := s.threads.Activity(last.thread)
+			sleeps = now.WaitsForPage() == procfs.Yes
+			return sleeps || last.applied.Load() || now.ProgressedSince(first) == procfs.Yes
+		})
+		if sleeps {
+			return
+		}
 	}
 	s.nodes.with(node, func(*nodeState) {
 		if p := s.nodes.pagesOf(node); p.lastWrite == last {

@@ -1,6 +1,7 @@
 package coherence
 
 import (
+	"bytes"
 	"math"
 	"slices"
 )
@@ -189,14 +190,19 @@ func (s *Tracker) clearForWrite(ctx *Request, r *pageRequest) error {
 
 // cropWriteBack returns how many bytes of a write-back count. The kernel crops it at its size, but that may
 // just have grown over a spoilt page. No program has learnt of that size yet, so none has stored there.
-// The old size is not certain, so a page that shows no sign of that is left whole.
+// The old size is not certain, so it ends only at the first zero, unless an append may be misplaced.
 func (t *nodeTable) cropWriteBack(at span, data []byte) uint64 {
 	t.with(at.node, func(*nodeState) {
 		p := t.pagesOf(at.node)
 		crop := func(gap span) {
-			from := max(at.start, gap.start)
-			if gap.start < gap.end && gap.overlaps(&at) && (data[from-at.start] == 0 || p.appending > 0) {
+			from, to := max(at.start, gap.start), min(at.end, gap.end)
+			if from >= to {
+				return
+			}
+			if p.appending > 0 {
 				at.end = from
+			} else if zero := bytes.IndexByte(data[from-at.start:to-at.start], 0); zero >= 0 {
+				at.end = from + uint64(zero)
 			}
 		}
 		crop(p.growthGap)
