@@ -223,7 +223,7 @@ func (s *Tracker) awaitLastWrite(ctx context.Context, node uint64) {
 	}
 	s.nodes.with(node, func(*nodeState) {
 		if p := s.nodes.pagesOf(node); p.lastWrite == last {
-			p.lastWrite = nil
+			p.lastWrite, p.settled = nil, span{} // a READ in flight may be older than its change
 		}
 	})
 }
@@ -231,7 +231,7 @@ func (s *Tracker) awaitLastWrite(ctx context.Context, node uint64) {
 // endLastWrite is called for a thread's later request. nodeTable.mu is held.
 func (p *pageState) endLastWrite(thread uint32) {
 	if thread != 0 && p.lastWrite != nil && p.lastWrite.thread == thread {
-		p.lastWrite = nil
+		p.lastWrite, p.settled = nil, span{} // a READ in flight may be older than its change
 	}
 }
 
