@@ -2,6 +2,7 @@ package linearizable
 
 import (
 	"encoding/json"
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"os"
@@ -47,7 +48,7 @@ func runWorkload(args []string) error {
 			fmt.Print(failoverDue(phase))
 		}
 	}
-	return largeSeekEnd.report()
+	return errors.Join(largeSeekEnd.report(), interruptedRead.report())
 }
 
 // round is one short run of a workload, in a directory of its own.
