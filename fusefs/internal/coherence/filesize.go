@@ -80,16 +80,25 @@ func (s *Tracker) leaseAttr(ctx *Request, r *pageRequest, attr *client.Attr) {
 
 // growth is a size that fitPages is about to give the kernel.
 type growth struct {
-	size  uint64
-	since uint64 // the clock when the size was known
-	sent  bool
-	quiet bool // no read(2) may be in progress
+	size      uint64
+	since     uint64 // the clock when the size was known
+	sent      bool
+	quiet     bool // no read(2) may be in progress
+	forgotten bool // the node's lookups have reached 0 meanwhile
 }
 
 // beginGrowth needs t.mu. A file has one growth at a time.
 func (t *nodeTable) beginGrowth(p *pageState, size uint64) *growth {
 	p.growth = &growth{size: size, since: t.clock.Add(1)}
 	return p.growth
+}
+
+// endGrowth needs t.mu.
+func (t *nodeTable) endGrowth(id uint64, n *nodeState) {
+	forgotten := n.pages.growth.forgotten
+	if n.pages.growth = nil; forgotten && n.lookups == 0 {
+		t.free(id, n)
+	}
 }
 
 // fitPages drops pages without a lease, and grows the file to the size in attr. A request with a lease
@@ -102,7 +111,7 @@ func (s *Tracker) fitPages(ctx *Request, attr *client.Attr, reported bool) (err 
 	var drops, writes, spoils, quiet, busy bool
 	begin := func(n *nodeState) {
 		cached := n.inPageCache()
-		if p, busy = n.pages, false; !cached && !n.isOpen() {
+		if p = n.pages; !cached && !n.isOpen() {
 			return
 		}
 		for _, u := range p.users {
@@ -143,6 +152,7 @@ func (s *Tracker) fitPages(ctx *Request, attr *client.Attr, reported bool) (err 
 		return nil
 	}
 	for s.afterShortReads(node, nil, begin); busy; s.afterShortReads(node, nil, begin) {
+		busy = false // the node may be gone by the next round
 		s.kernel.WillBlock(ctx.Number)
 		if err := cmp.Or(onPage(false), syncx.Sleep(ctx, pollBackoff.Min)); err != nil {
 			return err
@@ -151,8 +161,8 @@ func (s *Tracker) fitPages(ctx *Request, attr *client.Attr, reported bool) (err 
 	if g == nil {
 		return nil
 	}
-	defer s.nodes.with(node, func(*nodeState) {
-		if p.growth = nil; err != errYield {
+	defer s.nodes.with(node, func(n *nodeState) {
+		if s.nodes.endGrowth(node, n); err != errYield {
 			p.growthGap = span{}
 		}
 	})
@@ -224,7 +234,7 @@ func (s *Tracker) growForMapping(ctx *Request, h *Handle, r *pageRequest) {
 	if g == nil {
 		return
 	}
-	defer s.nodes.with(r.node, func(*nodeState) { p.growth = nil })
+	defer s.nodes.with(r.node, func(n *nodeState) { s.nodes.endGrowth(r.node, n) })
 	if s.leases.CacheTTL() > 0 || s.file(r.node).clearTails(ctx, attr.Size, false, onlyCutters(failOnPage), func(uint64) {}) != nil {
 		return
 	}

@@ -41,3 +41,23 @@ func TestRecallDoesNotWaitForACutterThatWaitsForAPage(t *testing.T) {
 		}
 	})
 }
+
+// No request holds the inode for a pushed size, so the kernel can forget it and look it up again meanwhile.
+func TestPushedSizeOutlastsTheInode(t *testing.T) {
+	for _, lookedUp := range []bool{false, true} {
+		withSharedFile(t, func(f *fixture, page uint64) {
+			f.resizeElsewhere(5 * page)
+			f.kernel.before = func(int64) {
+				f.kernel.before = nil
+				f.Release(f.h)
+				if f.Forget(f.id, 1); lookedUp {
+					f.nodes.addLookup(f.id)
+				}
+			}
+			f.RaiseSize(f.t.Context(), f.file.attr.Inode, 5*page, f.file.attr.Change)
+			if kept := f.nodes.nodes[f.id] != nil; kept != lookedUp {
+				f.t.Errorf("looked up again: %v, but the record is kept: %v", lookedUp, kept)
+			}
+		})
+	}
+}

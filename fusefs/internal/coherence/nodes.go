@@ -143,18 +143,28 @@ func (t *nodeTable) addLookup(id uint64) (known bool) {
 func (t *nodeTable) forget(id, lookups uint64) (outdated bool) {
 	t.with(id, func(n *nodeState) {
 		if n.lookups -= min(lookups, n.lookups); n.lookups == 0 {
-			t.records.Free(n.record)
-			t.dropSubdir(id, n)
-			t.dropAlias(id)
-			delete(t.nodes, id)
-			delete(t.stale, id)
-			delete(t.unowned, id)
+			t.free(id, n)
 		} else if n.dentry != nil && !n.dentry.foundAt.IsZero() { // the revalidated dentry was another's
 			n.dentry.unsure, n.dentry.foundAt = true, time.Time{}
 		}
 		outdated = n.lookups > 0 && n.notifiedAt > 0
 	})
 	return outdated
+}
+
+// free removes a node that the kernel has forgotten. A growth needs the record until its end, and no
+// request holds the inode for a pushed size or a lookup. t.mu is held.
+func (t *nodeTable) free(id uint64, n *nodeState) {
+	if n.pages != nil && n.pages.growth != nil {
+		n.pages.growth.forgotten = true
+		return
+	}
+	t.records.Free(n.record)
+	t.dropSubdir(id, n)
+	t.dropAlias(id)
+	delete(t.nodes, id)
+	delete(t.stale, id)
+	delete(t.unowned, id)
 }
 
 // report records the attributes of a reply. They are not cacheable if this mount changed the node
