@@ -6,6 +6,7 @@ import (
 	"github.com/hanwen/go-fuse/v2/fuse"
 
 	"github.com/distrifs/distrifs/client"
+	"github.com/distrifs/distrifs/client/fstypes"
 	"github.com/distrifs/distrifs/fusefs/internal/coherence"
 	"github.com/distrifs/distrifs/fusefs/internal/limit"
 	"github.com/distrifs/distrifs/proto"
@@ -67,47 +68,56 @@ func (s *fileSystem) limitCopy(ctx *call, from *fileHandle, in *fuse.CopyFileRan
 	}
 }
 
-// yieldingCaches keeps delayed calls from holding up an invalidation of the kernel's caches.
+// yieldingCaches keeps delayed calls from holding up an invalidation of the kernel's caches. It does
+// not embed the tracker, so that no method can be left out.
 type yieldingCaches struct {
-	*coherence.Tracker
+	caches *coherence.Tracker
 	limits *limit.Limiter
 }
 
-var _ client.KernelCaches = yieldingCaches{}
+var _ interface {
+	client.KernelCaches
+	fstypes.SizeCache
+} = yieldingCaches{}
 
-func (c yieldingCaches) yield(ino proto.InodeID) (done func()) { return c.limits.Yield(c.Node(ino)) }
+func (c yieldingCaches) yield(ino proto.InodeID) (done func()) { return c.limits.Yield(c.caches.Node(ino)) }
 
 func (c yieldingCaches) AwaitEntries(ctx context.Context, dir proto.InodeID) {
 	defer c.yield(dir)()
-	c.Tracker.AwaitEntries(ctx, dir)
+	c.caches.AwaitEntries(ctx, dir)
 }
 
 func (c yieldingCaches) ExpireEntries(ctx context.Context, dir proto.InodeID, entries coherence.Entries) {
 	defer c.yield(dir)()
-	c.Tracker.ExpireEntries(ctx, dir, entries)
+	c.caches.ExpireEntries(ctx, dir, entries)
 }
 
 func (c yieldingCaches) Revoke(ctx context.Context, ino proto.InodeID, writesBlocked <-chan struct{}) (resume func()) {
 	defer c.yield(ino)()
-	return c.Tracker.Revoke(ctx, ino, writesBlocked)
+	return c.caches.Revoke(ctx, ino, writesBlocked)
 }
 
 func (c yieldingCaches) Discard(ctx context.Context, ino proto.InodeID) {
 	defer c.yield(ino)()
-	c.Tracker.Discard(ctx, ino)
+	c.caches.Discard(ctx, ino)
 }
 
 func (c yieldingCaches) DropAttrs(ino proto.InodeID) (known bool) {
 	defer c.yield(ino)()
-	return c.Tracker.DropAttrs(ino)
+	return c.caches.DropAttrs(ino)
 }
 
 func (c yieldingCaches) DropPages(ino proto.InodeID) {
 	defer c.yield(ino)()
-	c.Tracker.DropPages(ino)
+	c.caches.DropPages(ino)
 }
 
 func (c yieldingCaches) DropNames(dir proto.InodeID, names []string) {
 	defer c.yield(dir)()
-	c.Tracker.DropNames(dir, names)
+	c.caches.DropNames(dir, names)
+}
+
+func (c yieldingCaches) RaiseSize(ctx context.Context, ino proto.InodeID, size, change uint64) {
+	defer c.yield(ino)()
+	c.caches.RaiseSize(ctx, ino, size, change)
 }

@@ -178,6 +178,17 @@ func TestLimitsOfAMount(t *testing.T) {
 	waiting("shared")
 	if !cluster.WithoutLeases() {
 		expect.Exit(t, "a write beside the reader", c.Command(b.Path, "sh", "-c", "echo more >>shared"), 10*time.Second, 0)
+
+		// So does the size that a close pushes, after the reader has gone on to later pages.
+		log, err := os.OpenFile(b.Path+"/shared", os.O_WRONLY|os.O_APPEND, 0)
+		expect.NoError(t, err)
+		_, err = log.WriteString("more")
+		expect.NoError(t, err)
+		waiting("shared")
+		began := time.Now()
+		if expect.NoError(t, log.Close()); time.Since(began) > 10*time.Second {
+			t.Errorf("a close beside the reader took %v", time.Since(began))
+		}
 	}
 
 	// Neither do delayed calls keep the mount from restarting.
