@@ -23,7 +23,6 @@ type File struct {
 	path        string // as it was opened; empty: by inode
 	unchanged   bool
 	writeShared bool
-	inPlace     bool
 	closed      atomic.Bool
 
 	posMu sync.Mutex
@@ -55,10 +54,6 @@ func (f *File) KeepCache() bool { return f.unchanged }
 // It is a hint, and coherence does not depend on it. An open for reading under a lease misses a
 // writer that has opened the file since that lease was granted and has not yet written.
 func (f *File) WriteShared() bool { return f.writeShared }
-
-// WrittenInPlace reports whether the file was WriteShared when it was opened, and all its writers had
-// opened it with O_RDWR and without O_APPEND, as databases do. It is a hint.
-func (f *File) WrittenInPlace() bool { return f.inPlace }
 
 // Read implements io.Reader.
 func (f *File) Read(p []byte) (int, error) {

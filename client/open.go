@@ -43,14 +43,14 @@ func (c *Client) OpenInode(ctx context.Context, cred Cred, ino proto.InodeID, fl
 // addWriter counts an open if it is for writing, so that the master can tell other clients.
 func (c *Client) addWriter(ino proto.InodeID, flags uint32) {
 	if flags&syscall.O_ACCMODE != syscall.O_RDONLY {
-		c.sessions.AddWriter(ino, flags)
+		c.sessions.AddWriter(ino)
 	}
 }
 
 // removeWriter undoes addWriter.
 func (c *Client) removeWriter(ino proto.InodeID, flags uint32) {
 	if flags&syscall.O_ACCMODE != syscall.O_RDONLY {
-		c.sessions.RemoveWriter(ino, flags, c.cache.HoldsExclusive)
+		c.sessions.RemoveWriter(ino, c.cache.HoldsExclusive)
 	}
 }
 
@@ -128,7 +128,6 @@ func (c *Client) requestOpen(ctx context.Context, cred Cred, i *openfile.Inode, 
 		c.cache.Admit(began, reply.Grants).PutAttr(&attr)
 	}
 	f := c.newFile(cred, i, flags, attr, stamp, reply.WriteShared)
-	f.inPlace = reply.InPlace
 	for _, chunk := range reply.Chunks {
 		c.chunks.Fill(stamp, ino, chunk.Index, chunkmap.FromWire(chunk))
 	}
@@ -195,7 +194,6 @@ func (c *Client) CreateInode(ctx context.Context, cred Cred, parent proto.InodeI
 		return &File{c: c, h: h}, nil
 	}
 	f := c.newFile(cred, i, flags, attr, c.chunks.Stamp(), reply.WriteShared)
-	f.inPlace = reply.InPlace
 	if flags&syscall.O_TRUNC == 0 {
 		return f, nil
 	}

@@ -534,8 +534,6 @@ func (f *memFile) Attr() client.Attr {
 
 func (f *memFile) WriteShared() bool { return f.m.sharing }
 
-func (*memFile) WrittenInPlace() bool { return false }
-
 func (f *memFile) KeepCache() bool { return f.flags&unix.O_TRUNC == 0 }
 
 func (f *memFile) ReadAtContext(ctx context.Context, p []byte, off int64) (int, error) {

@@ -91,7 +91,7 @@ func (s *openService) createExisting(ctx context.Context, r *request, req *pb.Cr
 	shared := req.Open && s.sessions.WriteShared(r.Session, attr.Inode, forWriting(req.Flags))
 	return &pb.CreateReply{
 		Attr: entry.Attr, Grants: entry.Grants, ParentChange: entry.ParentChange, Parent: entry.Parent,
-		WriteShared: shared, InPlace: shared && s.sessions.InPlace(attr.Inode),
+		WriteShared: shared,
 	}, nil
 }
 
@@ -186,7 +186,6 @@ func (s *openService) Open(ctx context.Context, r *request, req *pb.OpenRequest)
 		return kind
 	})
 	reply.Grants, reply.WriteShared = r.Grants, s.sessions.WriteShared(r.Session, ino, forWriting(req.Flags))
-	reply.InPlace = reply.WriteShared && s.sessions.InPlace(ino)
 	reply.Alone = err == nil && s.locks.Delegable(&r.Claim, ino)
 	s.addBlockMap(r, reply.Attr)
 	return reply, err

@@ -2,7 +2,6 @@ package posix
 
 import (
 	"slices"
-	"syscall"
 
 	"github.com/distrifs/distrifs/internal/acl"
 	"github.com/distrifs/distrifs/proto"
@@ -94,10 +93,4 @@ func (c *Cred) May(n Inode, mask uint32) bool {
 // replace the entry for n. The caller also needs Write and Exec on dir.
 func (c *Cred) StickyAllows(dir, n Inode) bool {
 	return dir.Mode&Sticky == 0 || c.UID == dir.UID || c.Owns(n)
-}
-
-// WritesInPlace reports whether the flags of open(2) are those of a program that updates a file, as
-// databases do. Programs that produce a log or a copy open it write-only or with O_APPEND.
-func WritesInPlace(flags uint32) bool {
-	return flags&(syscall.O_ACCMODE|syscall.O_APPEND) == syscall.O_RDWR
 }

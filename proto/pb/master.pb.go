@@ -912,9 +912,8 @@ func (x *LogPosition) GetIndex() uint64 {
 type OpenCount struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Inode         uint64                 `protobuf:"varint,1,opt,name=inode,proto3" json:"inode,omitempty"`
-	Count         uint32                 `protobuf:"varint,2,opt,name=count,proto3" json:"count,omitempty"`                    // ignored in Returned
-	Use           OpenUse                `protobuf:"varint,3,opt,name=use,proto3,enum=distrifs.OpenUse" json:"use,omitempty"`  // ignored in Release
-	InPlace       bool                   `protobuf:"varint,4,opt,name=in_place,json=inPlace,proto3" json:"in_place,omitempty"` // with USE_WRITE: every writable descriptor is O_RDWR without O_APPEND
+	Count         uint32                 `protobuf:"varint,2,opt,name=count,proto3" json:"count,omitempty"`                   // ignored in Returned
+	Use           OpenUse                `protobuf:"varint,3,opt,name=use,proto3,enum=distrifs.OpenUse" json:"use,omitempty"` // ignored in Release
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -968,13 +967,6 @@ func (x *OpenCount) GetUse() OpenUse {
 		return x.Use
 	}
 	return OpenUse_USE_READ
-}
-
-func (x *OpenCount) GetInPlace() bool {
-	if x != nil {
-		return x.InPlace
-	}
-	return false
 }
 
 type KeepAlive struct {
@@ -4642,7 +4634,6 @@ type CreateReply struct {
 	ParentChange  uint64                 `protobuf:"varint,5,opt,name=parent_change,json=parentChange,proto3" json:"parent_change,omitempty"`
 	Parent        *Attr                  `protobuf:"bytes,6,opt,name=parent,proto3" json:"parent,omitempty"`                               // as of parent_change
 	WriteShared   bool                   `protobuf:"varint,7,opt,name=write_shared,json=writeShared,proto3" json:"write_shared,omitempty"` // as in OpenReply
-	InPlace       bool                   `protobuf:"varint,8,opt,name=in_place,json=inPlace,proto3" json:"in_place,omitempty"`             // likewise
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4722,13 +4713,6 @@ func (x *CreateReply) GetParent() *Attr {
 func (x *CreateReply) GetWriteShared() bool {
 	if x != nil {
 		return x.WriteShared
-	}
-	return false
-}
-
-func (x *CreateReply) GetInPlace() bool {
-	if x != nil {
-		return x.InPlace
 	}
 	return false
 }
@@ -5912,9 +5896,8 @@ type OpenReply struct {
 	Grants *Grants                `protobuf:"bytes,3,opt,name=grants,proto3" json:"grants,omitempty"` // exclusive, if it was opened for writing and nobody else has a lease
 	// A hint: another session has the file open for writing, or at all if this open is for writing.
 	WriteShared   bool         `protobuf:"varint,4,opt,name=write_shared,json=writeShared,proto3" json:"write_shared,omitempty"`
-	InPlace       bool         `protobuf:"varint,5,opt,name=in_place,json=inPlace,proto3" json:"in_place,omitempty"` // a hint: it is write-shared, and all its writers are as in OpenCount.in_place
-	Alone         bool         `protobuf:"varint,50,opt,name=alone,proto3" json:"alone,omitempty"`                   // as in SetLockReply, under the exclusive lease in grants
-	Position      *LogPosition `protobuf:"bytes,230,opt,name=position,proto3" json:"position,omitempty"`             // as in Grants, if there are none
+	Alone         bool         `protobuf:"varint,50,opt,name=alone,proto3" json:"alone,omitempty"`       // as in SetLockReply, under the exclusive lease in grants
+	Position      *LogPosition `protobuf:"bytes,230,opt,name=position,proto3" json:"position,omitempty"` // as in Grants, if there are none
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5973,13 +5956,6 @@ func (x *OpenReply) GetGrants() *Grants {
 func (x *OpenReply) GetWriteShared() bool {
 	if x != nil {
 		return x.WriteShared
-	}
-	return false
-}
-
-func (x *OpenReply) GetInPlace() bool {
-	if x != nil {
-		return x.InPlace
 	}
 	return false
 }
@@ -10934,12 +10910,11 @@ const file_master_proto_rawDesc = "" +
 	"\x03max\x18\x02 \x01(\rR\x03max\"9\n" +
 	"\vLogPosition\x12\x14\n" +
 	"\x05epoch\x18\x01 \x01(\x04R\x05epoch\x12\x14\n" +
-	"\x05index\x18\x02 \x01(\x04R\x05index\"w\n" +
+	"\x05index\x18\x02 \x01(\x04R\x05index\"b\n" +
 	"\tOpenCount\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x14\n" +
 	"\x05count\x18\x02 \x01(\rR\x05count\x12#\n" +
-	"\x03use\x18\x03 \x01(\x0e2\x11.distrifs.OpenUseR\x03use\x12\x19\n" +
-	"\bin_place\x18\x04 \x01(\bR\ainPlace\"\xb8\x01\n" +
+	"\x03use\x18\x03 \x01(\x0e2\x11.distrifs.OpenUseR\x03useJ\x04\b\x04\x10\x05\"\xb8\x01\n" +
 	"\tKeepAlive\x12\x18\n" +
 	"\agoodbye\x18\x01 \x01(\bR\agoodbye\x12\x1d\n" +
 	"\n" +
@@ -11307,7 +11282,7 @@ const file_master_proto_rawDesc = "" +
 	"\x06caller\x18\x01 \x01(\v2\x10.distrifs.CallerR\x06caller\x12\x16\n" +
 	"\x06parent\x18\x02 \x01(\x04R\x06parent\x12\x12\n" +
 	"\x04mode\x18\x03 \x01(\rR\x04mode\x12\x14\n" +
-	"\x05flags\x18\x04 \x01(\rR\x05flags\"\xaf\x02\n" +
+	"\x05flags\x18\x04 \x01(\rR\x05flags\"\x9a\x02\n" +
 	"\vCreateReply\x12\"\n" +
 	"\x04attr\x18\x01 \x01(\v2\x0e.distrifs.AttrR\x04attr\x12\x18\n" +
 	"\acreated\x18\x02 \x01(\bR\acreated\x12-\n" +
@@ -11315,8 +11290,7 @@ const file_master_proto_rawDesc = "" +
 	"\x06grants\x18\x04 \x01(\v2\x10.distrifs.GrantsR\x06grants\x12#\n" +
 	"\rparent_change\x18\x05 \x01(\x04R\fparentChange\x12&\n" +
 	"\x06parent\x18\x06 \x01(\v2\x0e.distrifs.AttrR\x06parent\x12!\n" +
-	"\fwrite_shared\x18\a \x01(\bR\vwriteShared\x12\x19\n" +
-	"\bin_place\x18\b \x01(\bR\ainPlace\"\xa1\x01\n" +
+	"\fwrite_shared\x18\a \x01(\bR\vwriteSharedJ\x04\b\b\x10\t\"\xa1\x01\n" +
 	"\fMkdirRequest\x12(\n" +
 	"\x06caller\x18\x01 \x01(\v2\x10.distrifs.CallerR\x06caller\x12\x16\n" +
 	"\x06parent\x18\x02 \x01(\x04R\x06parent\x12\x12\n" +
@@ -11409,15 +11383,14 @@ const file_master_proto_rawDesc = "" +
 	"\x06caller\x18\x01 \x01(\v2\x10.distrifs.CallerR\x06caller\x12\x14\n" +
 	"\x05inode\x18\x02 \x01(\x04R\x05inode\x12\x14\n" +
 	"\x05flags\x18\x03 \x01(\rR\x05flags\x12\x1c\n" +
-	"\tlocations\x18\x04 \x01(\rR\tlocations\"\x92\x02\n" +
+	"\tlocations\x18\x04 \x01(\rR\tlocations\"\xfd\x01\n" +
 	"\tOpenReply\x12\"\n" +
 	"\x04attr\x18\x01 \x01(\v2\x0e.distrifs.AttrR\x04attr\x12/\n" +
 	"\x06chunks\x18\x02 \x03(\v2\x17.distrifs.ChunkLocationR\x06chunks\x12(\n" +
 	"\x06grants\x18\x03 \x01(\v2\x10.distrifs.GrantsR\x06grants\x12!\n" +
-	"\fwrite_shared\x18\x04 \x01(\bR\vwriteShared\x12\x19\n" +
-	"\bin_place\x18\x05 \x01(\bR\ainPlace\x12\x14\n" +
+	"\fwrite_shared\x18\x04 \x01(\bR\vwriteShared\x12\x14\n" +
 	"\x05alone\x182 \x01(\bR\x05alone\x122\n" +
-	"\bposition\x18\xe6\x01 \x01(\v2\x15.distrifs.LogPositionR\bposition\"\x95\x01\n" +
+	"\bposition\x18\xe6\x01 \x01(\v2\x15.distrifs.LogPositionR\bpositionJ\x04\b\x05\x10\x06\"\x95\x01\n" +
 	"\x0eReleaseRequest\x12(\n" +
 	"\x06caller\x18\x01 \x01(\v2\x10.distrifs.CallerR\x06caller\x12+\n" +
 	"\x06closed\x18\x02 \x03(\v2\x13.distrifs.OpenCountR\x06closed\x12,\n" +

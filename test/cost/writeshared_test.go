@@ -76,28 +76,6 @@ func TestWriteSharedWhileAnotherClientWrites(t *testing.T) {
 	})
 }
 
-func TestWrittenInPlaceFollowsTheWritersFlags(t *testing.T) {
-	withWriter(t, func(t *testing.T, c *cluster, a, b *client.Client, w *client.File) {
-		want := func(inPlace bool, when string) {
-			t.Helper()
-			synctest.Wait()
-			f := open(t, b, "/d/f", os.O_RDONLY)
-			if expect.NoError(t, f.Close()); f.WrittenInPlace() != inPlace {
-				t.Errorf("%s, WrittenInPlace is %v", when, !inPlace)
-			}
-		}
-		want(true, "beside an O_RDWR writer")
-		for _, flags := range []int{os.O_WRONLY, os.O_RDWR | os.O_APPEND} {
-			other := open(t, a, "/d/f", flags)
-			want(false, fmt.Sprintf("beside a writer with the flags %#o", flags))
-			expect.NoError(t, other.Close())
-			want(true, "after that one has closed")
-		}
-		expect.NoError(t, w.Close())
-		want(false, "without a writer")
-	})
-}
-
 func TestWriteSharedAfterAListing(t *testing.T) {
 	withWriter(t, func(t *testing.T, c *cluster, a, b *client.Client, w *client.File) {
 		_, err := c.mount().Stat(t.Context(), "/d/f") // so that the listing can lease the file

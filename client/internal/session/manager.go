@@ -127,7 +127,7 @@ type Manager struct {
 	opens     map[proto.InodeID]uint32 // the counts that the master should have
 	closed    map[proto.InodeID]uint32 // the part of opens that is to be released
 	delegated delegatedOpens
-	writers   map[proto.InodeID]writers  // writable descriptors; they outlive a session
+	writers   map[proto.InodeID]int      // writable descriptors; they outlive a session
 	stopped   map[proto.InodeID]struct{} // of opens: the master is to be told that the last writer closed
 }
 
@@ -139,7 +139,7 @@ func New(cfg Config) *Manager {
 		releases: make(chan struct{}, 1), expired: make(chan struct{}, 1),
 		bye: make(chan struct{}), done: make(chan struct{}), changed: make(chan struct{}),
 		opens: map[proto.InodeID]uint32{}, closed: map[proto.InodeID]uint32{},
-		writers: map[proto.InodeID]writers{}, stopped: map[proto.InodeID]struct{}{},
+		writers: map[proto.InodeID]int{}, stopped: map[proto.InodeID]struct{}{},
 	}
 }
 

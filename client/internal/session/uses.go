@@ -1,7 +1,6 @@
 package session
 
 import (
-	"github.com/distrifs/distrifs/internal/posix"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
@@ -9,40 +8,24 @@ import (
 // The master tells a client that opens a file whether it is write-shared. Open counts do not show
 // that: they are released late and all at once, and include reserved inodes. So the client states
 // its use of each counted open in Hello, when it returns the inode's lease, and when it closes the
-// last writable descriptor, or the last one that does not write in place.
-
-// writers counts the writable descriptors of an inode, and those that do not write in place.
-type writers struct{ all, streaming int }
-
-// countWriter adds 1 or -1. It needs m.mu.
-func (m *Manager) countWriter(ino proto.InodeID, flags uint32, by int) {
-	w := m.writers[ino]
-	if !posix.WritesInPlace(flags) {
-		w.streaming += by
-	}
-	if w.all += by; w.all > 0 {
-		m.writers[ino] = w
-	} else {
-		delete(m.writers, ino)
-	}
-}
+// last writable descriptor.
 
 // AddWriter counts a writable descriptor. Call it before the open is counted.
-func (m *Manager) AddWriter(ino proto.InodeID, flags uint32) {
+func (m *Manager) AddWriter(ino proto.InodeID) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.countWriter(ino, flags, 1)
+	m.writers[ino]++
 }
 
 // RemoveWriter undoes AddWriter. exclusive runs under Manager.mu and reports whether the inode is
 // leased exclusively. If so, no message is needed: another client's open recalls the lease first.
-func (m *Manager) RemoveWriter(ino proto.InodeID, flags uint32, exclusive func(proto.InodeID) bool) {
+func (m *Manager) RemoveWriter(ino proto.InodeID, exclusive func(proto.InodeID) bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.countWriter(ino, flags, -1)
-	if left := m.writers[ino]; left.streaming > 0 || left.all > 0 && posix.WritesInPlace(flags) {
-		return // the use is the same
+	if m.writers[ino]--; m.writers[ino] > 0 {
+		return
 	}
+	delete(m.writers, ino)
 	if m.opens[ino] > 0 && !exclusive(ino) {
 		m.stopped[ino] = struct{}{}
 		m.SendReturned()
@@ -60,7 +43,7 @@ func (m *Manager) IsOpen(ino proto.InodeID) bool {
 func (m *Manager) use(ino proto.InodeID) pb.OpenUse {
 	_, delegated := m.delegated.open[ino]
 	switch {
-	case m.writers[ino].all > 0:
+	case m.writers[ino] > 0:
 		return pb.OpenUse_USE_WRITE
 	case delegated || m.opens[ino] > m.closed[ino]:
 		return pb.OpenUse_USE_READ
@@ -70,8 +53,7 @@ func (m *Manager) use(ino proto.InodeID) pb.OpenUse {
 
 // stateUse needs m.mu.
 func (m *Manager) stateUse(ino proto.InodeID, count uint32) *pb.OpenCount {
-	w := m.writers[ino]
-	return &pb.OpenCount{Inode: uint64(ino), Count: count, Use: m.use(ino), InPlace: w.all > 0 && w.streaming == 0}
+	return &pb.OpenCount{Inode: uint64(ino), Count: count, Use: m.use(ino)}
 }
 
 // addUses adds the uses of the returned inodes to replies to recalls, and further messages for the

@@ -87,7 +87,6 @@ type File interface {
 	Attr() client.Attr
 	KeepCache() bool
 	WriteShared() bool
-	WrittenInPlace() bool
 	ReadAtContext(ctx context.Context, p []byte, off int64) (int, error)
 	ReadWithin(ctx context.Context, p []byte, off, window int64) (int, error)
 	AppendContext(ctx context.Context, p []byte, found func(off int64)) (int, error)

@@ -27,7 +27,6 @@ type File interface {
 	Attr() client.Attr
 	KeepCache() bool
 	WriteShared() bool
-	WrittenInPlace() bool
 	Generation() client.LeaseGeneration
 	ReadAtContext(ctx context.Context, p []byte, off int64) (int, error)
 	ReadWithin(ctx context.Context, p []byte, off, window int64) (int, error)
@@ -98,9 +97,8 @@ func (s *Tracker) caches(node uint64, file File, access uint32) bool {
 	size := file.Attr().Size
 	wholePages := size > 0 && size == pageStart(size) && access != unix.O_WRONLY
 	if file.WriteShared() {
-		// A log may have whole pages by chance. And to read more pages than can have bases, an O_RDWR
-		// handle would take the writer's lease.
-		return wholePages && file.WrittenInPlace() && (access == unix.O_RDONLY || size <= mapped.MaxFileBytes)
+		// To read more pages than can have bases, an O_RDWR handle would take the writer's lease.
+		return wholePages && (access == unix.O_RDONLY || size <= mapped.MaxFileBytes)
 	}
 	// An older kernel orders only a buffered write against the write-back of a mapping.
 	return wholePages || access == unix.O_RDONLY || !s.directWrites && s.bases.Writable(node)

@@ -11,13 +11,12 @@ import (
 
 type sharedFile struct {
 	File
-	size            int
-	shared, inPlace bool
+	size   int
+	shared bool
 }
 
-func (f sharedFile) Attr() client.Attr    { return client.Attr{Size: uint64(f.size)} }
-func (f sharedFile) WriteShared() bool    { return f.shared }
-func (f sharedFile) WrittenInPlace() bool { return f.inPlace }
+func (f sharedFile) Attr() client.Attr { return client.Attr{Size: uint64(f.size)} }
+func (f sharedFile) WriteShared() bool { return f.shared }
 
 func TestWhichFilesAreCached(t *testing.T) {
 	large := mapped.MaxFileBytes + kernelPage
@@ -31,12 +30,11 @@ func TestWhichFilesAreCached(t *testing.T) {
 		{sharedFile{size: 0}, unix.O_RDWR, false},
 		{sharedFile{size: large}, unix.O_RDWR, true},
 		{sharedFile{size: kernelPage}, unix.O_WRONLY, false},
-		{sharedFile{nil, kernelPage, true, true}, unix.O_RDWR, true},
-		{sharedFile{nil, kernelPage, true, false}, unix.O_RDONLY, false},
-		{sharedFile{nil, kernelPage + 1, true, true}, unix.O_RDONLY, false},
-		{sharedFile{nil, 0, true, true}, unix.O_RDONLY, false},
-		{sharedFile{nil, large, true, true}, unix.O_RDONLY, true},
-		{sharedFile{nil, large, true, true}, unix.O_RDWR, false},
+		{sharedFile{nil, kernelPage, true}, unix.O_RDWR, true},
+		{sharedFile{nil, kernelPage + 1, true}, unix.O_RDONLY, false},
+		{sharedFile{nil, 0, true}, unix.O_RDONLY, false},
+		{sharedFile{nil, large, true}, unix.O_RDONLY, true},
+		{sharedFile{nil, large, true}, unix.O_RDWR, false},
 	} {
 		if got := (&Tracker{directWrites: true}).caches(2, c.file, c.access); got != c.want {
 			t.Errorf("%+v: %v", c, got)

@@ -144,7 +144,6 @@ func (*modelFile) Root() proto.InodeID     { return proto.RootInode }
 func (*modelFile) CacheTTL() time.Duration { return 0 }
 func (*modelFile) Written(proto.InodeID)   {}
 func (*modelFile) KeepCache() bool         { return true }
-func (*modelFile) WrittenInPlace() bool    { return true }
 func (f *modelFile) WriteShared() bool     { return f.shared }
 
 func (f *modelFile) Attr() (attr client.Attr) {

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"syscall"
 
-	"github.com/distrifs/distrifs/internal/posix"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
@@ -19,17 +18,13 @@ type use uint8
 const (
 	unused use = iota
 	reading
-	updating // all its writable descriptors write in place; see posix.WritesInPlace
 	writing
 )
 
 // useFor returns the use of an open with these flags.
 func useFor(flags uint32) use {
-	switch {
-	case flags&syscall.O_ACCMODE == syscall.O_RDONLY:
+	if flags&syscall.O_ACCMODE == syscall.O_RDONLY {
 		return reading
-	case posix.WritesInPlace(flags):
-		return updating
 	}
 	return writing
 }
@@ -39,26 +34,20 @@ func useOf(stated *pb.OpenCount) use {
 	case pb.OpenUse_USE_NONE:
 		return unused
 	case pb.OpenUse_USE_WRITE:
-		if stated.InPlace {
-			return updating
-		}
 		return writing
 	}
 	return reading
 }
 
 // users counts the uses of an inode. A session's delegated open counts apart from its other opens.
-type users struct{ all, writers, updaters int32 }
+type users struct{ all, writers int32 }
 
 func (u *users) add(what use, n int32) {
 	if what != unused {
 		u.all += n
 	}
-	if what >= updating {
+	if what == writing {
 		u.writers += n
-	}
-	if what == updating {
-		u.updaters += n
 	}
 }
 
@@ -101,13 +90,6 @@ func (t *Table) WriteShared(s *Session, ino proto.InodeID, writes bool) bool {
 	return others.writers > 0 || writes && others.all > 0
 }
 
-// InPlace reports whether all writers of an inode write in place. It is a hint.
-func (t *Table) InPlace(ino proto.InodeID) bool {
-	t.mu.RLock()
-	defer t.mu.RUnlock()
-	return t.users[ino].writers == t.users[ino].updaters
-}
-
 // Writing lists the inodes for which each session has a writable descriptor, as far as it has said.
 func (t *Table) Writing() map[proto.SessionID][]proto.InodeID {
 	t.mu.RLock()
@@ -115,7 +97,7 @@ func (t *Table) Writing() map[proto.SessionID][]proto.InodeID {
 	files := map[proto.SessionID][]proto.InodeID{}
 	for id, s := range t.byID {
 		for ino, o := range s.opens {
-			if o.use >= updating {
+			if o.use == writing {
 				files[id] = append(files[id], ino)
 			}
 		}
@@ -132,7 +114,7 @@ func (t *Table) WriterOf(ino proto.InodeID) string {
 		return ""
 	}
 	for id, s := range t.byID {
-		if s.opens[ino].use >= updating {
+		if s.opens[ino].use == writing {
 			return cmp.Or(s.Client, fmt.Sprint("session ", id))
 		}
 	}
