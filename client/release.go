@@ -6,7 +6,6 @@ import (
 
 	"github.com/distrifs/distrifs/client/internal/atime"
 	"github.com/distrifs/distrifs/client/internal/session"
-	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/proto/pb"
 )
 
@@ -31,7 +30,7 @@ func (c *Client) releaseLoop() {
 		var done chan struct{}
 		select {
 		case <-c.sessions.ReleaseDue():
-			c.gatherReleases()
+			done = c.gatherReleases()
 		case done = <-c.releaseNow:
 		case <-ticker.C:
 			c.cache.ShrinkPool()
@@ -50,18 +49,30 @@ func (c *Client) releaseLoop() {
 }
 
 // gatherReleases waits for more closes. Each report of access times costs a log sync and nobody waits
-// for it, so those gather for longer while a program goes on reading files.
-func (c *Client) gatherReleases() {
+// for it, so those gather for longer while a program goes on reading files. It returns at once with a
+// request from releaseNow.
+func (c *Client) gatherReleases() (done chan struct{}) {
 	for range maxDelays {
-		if syncx.Sleep(c.background, releaseDelay) != nil || c.sessions.AnyClosed() {
-			return
+		if done = c.pauseReleases(releaseDelay); done != nil || c.sessions.AnyClosed() {
+			break
 		}
 		select {
 		case <-c.sessions.ReleaseDue():
 		default:
-			return
+			return nil
 		}
 	}
+	return done
+}
+
+// pauseReleases sleeps, unless a request comes from releaseNow.
+func (c *Client) pauseReleases(d time.Duration) (done chan struct{}) {
+	select {
+	case done = <-c.releaseNow:
+	case <-time.After(d):
+	case <-c.background.Done():
+	}
+	return done
 }
 
 // awaitReleases waits until the master knows which files have been closed, unless that takes long.
@@ -96,14 +107,11 @@ func (c *Client) yieldToWriteBack() (done chan struct{}) {
 		if _, empty := c.queue.Sequence(); empty {
 			break
 		}
-		select {
-		case done = <-c.releaseNow:
-			return done
-		case <-time.After(poll):
-		case <-c.background.Done():
+		if done = c.pauseReleases(poll); done != nil {
+			break
 		}
 	}
-	return nil
+	return done
 }
 
 // reportLastReads sends the remaining access times before the session ends, unless that takes long.

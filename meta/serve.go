@@ -69,6 +69,9 @@ func clientCall[Q, R any](handle func(*term, context.Context, *request, *Q) (*R,
 		}
 		defer r.end()
 		reply, err := handle(t, ctx, r, req.(*Q))
+		if proto.KindOf(err) == proto.Stale {
+			t.reaper.NoteStale()
+		}
 		return covered(t.footprints, r, reply, err)
 	}
 	return c

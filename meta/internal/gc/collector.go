@@ -64,17 +64,18 @@ type Collector struct {
 	measured measurement
 	yielding yielding
 	forQuota chan struct{} // held while the trash gives way to a total
-	reapNow  chan struct{}
+	reapNow  chan []proto.InodeID
 }
 
 // New returns a Collector that deletes nothing until Run is called.
 func New(cfg Config) *Collector {
 	records, _ := cfg.Store.Records()
-	return &Collector{cfg: cfg, queue: newDeleteQueue(), lost: loadLost(records), forQuota: make(chan struct{}, 1), reapNow: make(chan struct{}, 1)}
+	return &Collector{cfg: cfg, queue: newDeleteQueue(), lost: loadLost(records), forQuota: make(chan struct{}, 1), reapNow: make(chan []proto.InodeID, 1)}
 }
 
-// AwaitsOrphans delivers a value when a request is waiting for the Reaper.
-func (g *Collector) AwaitsOrphans() <-chan struct{} { return g.reapNow }
+// AwaitsOrphans delivers a value when a request is waiting for the Reaper. It lists the orphans that
+// may be freed however young they are.
+func (g *Collector) AwaitsOrphans() <-chan []proto.InodeID { return g.reapNow }
 
 // Run deletes replicas until ctx ends.
 func (g *Collector) Run(ctx context.Context) {

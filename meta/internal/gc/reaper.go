@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/distrifs/distrifs/internal/footprint"
-	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/meta/internal/state"
 	"github.com/distrifs/distrifs/meta/internal/store"
 	"github.com/distrifs/distrifs/meta/registry"
@@ -29,6 +28,8 @@ const (
 	revokeTimeout = time.Minute
 	// minOrphanAge is the least time between the two rounds that see an orphan.
 	minOrphanAge = 100 * time.Millisecond
+	// cautiousFor is how long after a stale request even awaited orphans must have that age.
+	cautiousFor = time.Second
 )
 
 // Opens is Sessions for the Reaper.
@@ -66,13 +67,18 @@ type Reaper struct {
 	Log        *slog.Logger
 	Now        func() time.Time
 	Ages       func() state.Ages
-	Grace      time.Duration   // how long an unused uncommitted chunk is kept
-	Hurry      <-chan struct{} // requests a round
+	Grace      time.Duration          // how long an unused uncommitted chunk is kept
+	Hurry      <-chan []proto.InodeID // requests a round, and names the orphans that a call awaits
 
-	spared  spared
-	patrol  uint32        // the slot where the next round goes on through all orphans
-	visited atomic.Uint64 // orphans and chunks
+	spared    spared
+	patrol    uint32        // the slot where the next round goes on through all orphans
+	visited   atomic.Uint64 // orphans and chunks
+	lastStale atomic.Int64  // in Unix nanoseconds
 }
+
+// NoteStale is told of each request that came too late for its inode. The kernel then looks the
+// path up again, but only once, so the file that it finds must not be freed early too.
+func (r *Reaper) NoteStale() { r.lastStale.Store(r.Now().UnixNano()) }
 
 // keptForAbsent reports whether a session that has not restated its opens in this term may need an
 // orphan. Call it before IsOpen. An empty orphan may be the result of a request whose reply was
@@ -96,20 +102,29 @@ func (r *Reaper) Run(ctx context.Context) {
 	var orphans map[proto.InodeID]time.Time
 	var unused map[proto.ChunkID]time.Time
 	var lastDrop time.Time
-	syncx.Every(ctx, reapEvery, r.Hurry, func() {
+	ticker := time.NewTicker(reapEvery)
+	defer ticker.Stop()
+	for {
+		var awaited []proto.InodeID
+		select {
+		case <-ctx.Done():
+			return
+		case <-ticker.C:
+		case awaited = <-r.Hurry:
+		}
 		now := r.Now()
-		orphans = r.reapRound(orphans)
+		orphans = r.reapRound(orphans, awaited)
 		due := now.Sub(lastDrop) >= r.Grace/4 // less often, because reserved inodes have such chunks
 		if due && r.Sessions.GraceOver() && !r.Store.LastRestore().Pending {
 			lastDrop, unused = now, r.dropRound(ctx, unused)
 		}
-	})
+	}
 }
 
-// reapRound frees the orphans that earlier rounds saw too, and returns since when it has seen the
-// rest. Waiting lets an open arrive that follows a lookup. Leases are checked before opens, because
-// a client reports its delegated opens before it releases a lease.
-func (r *Reaper) reapRound(previous map[proto.InodeID]time.Time) map[proto.InodeID]time.Time {
+// reapRound frees the orphans that earlier rounds saw too or that are awaited, and returns since when
+// it has seen the rest. Waiting lets an open arrive that follows a lookup. Leases are checked before
+// opens, because a client reports its delegated opens before it releases a lease.
+func (r *Reaper) reapRound(previous map[proto.InodeID]time.Time, awaited []proto.InodeID) map[proto.InodeID]time.Time {
 	spared, end := r.spared.beginRound()
 	defer end()
 	var orphans []proto.InodeID
@@ -127,9 +142,12 @@ func (r *Reaper) reapRound(previous map[proto.InodeID]time.Time) map[proto.Inode
 	for _, ino := range orphans {
 		seen[ino] = cmp.Or(previous[ino], now)
 	}
+	if slices.Sort(awaited); now.Sub(time.Unix(0, r.lastStale.Load())) < cautiousFor {
+		awaited = nil
+	}
 	var due []proto.InodeID
 	for _, ino := range r.Leases.RecallOrphans(orphans) {
-		if now.Sub(seen[ino]) >= minOrphanAge {
+		if _, urgent := slices.BinarySearch(awaited, ino); urgent || now.Sub(seen[ino]) >= minOrphanAge {
 			due = append(due, ino)
 			delete(seen, ino)
 		}

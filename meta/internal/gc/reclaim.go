@@ -7,7 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/distrifs/distrifs/internal/syncx"
+	"github.com/distrifs/distrifs/internal/backoff"
 	"github.com/distrifs/distrifs/meta/internal/health"
 	"github.com/distrifs/distrifs/meta/internal/state"
 	"github.com/distrifs/distrifs/meta/internal/store"
@@ -29,6 +29,9 @@ const (
 	// flushFor is when a flush starts no further round: writers can use what is free by then.
 	flushFor = time.Second
 )
+
+// reapDelays separate the rounds that a call asks for. A recall and a log sync usually take little.
+var reapDelays = backoff.Policy{Min: 250 * time.Microsecond, Max: orphanPoll}
 
 // WithReclaim runs try, and then AfterReclaim if it fails with NoSpace.
 func (g *Collector) WithReclaim(ctx context.Context, try func() error) error {
@@ -133,9 +136,10 @@ func (g *Collector) AwaitDeletions(ctx context.Context, volume uint32) {
 // awaitOrphans waits up to limit for the reaper to free the files that have been unlinked, and are
 // closed within grace. It returns false if some of them are kept for an absent session.
 func (g *Collector) awaitOrphans(ctx context.Context, orphans []proto.InodeID, grace, limit time.Duration) bool {
-	drained := true
+	drained, delays := true, reapDelays.Start()
 	for began := time.Now(); len(orphans) > 0 && time.Since(began) < limit; {
 		released := time.Since(began) >= grace
+		var written []proto.InodeID // an empty orphan may be one whose creation has yet to open it
 		g.cfg.Store.Read(func(st *state.State) {
 			orphans = slices.DeleteFunc(orphans, func(ino proto.InodeID) bool {
 				attr, kind := st.Attr(ino)
@@ -143,15 +147,20 @@ func (g *Collector) awaitOrphans(ctx context.Context, orphans []proto.InodeID, g
 					return true
 				}
 				kept := keptForAbsent(g.cfg.Sessions, st, ino)
-				drained = drained && !kept
+				if drained = drained && !kept; attr.Size > 0 || attr.Blocks > 0 {
+					written = append(written, ino)
+				}
 				return kept || released && g.cfg.Sessions.IsOpen(ino)
 			})
 		})
 		if len(orphans) == 0 {
 			break
 		}
-		syncx.Notify(g.reapNow)
-		if !g.wait(ctx, nil, orphanPoll) {
+		select {
+		case g.reapNow <- written:
+		default:
+		}
+		if !g.wait(ctx, nil, delays.Next()) {
 			return false
 		}
 	}

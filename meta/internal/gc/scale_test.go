@@ -43,7 +43,7 @@ func TestReaperPassesOverFilesAndMostReservedInodes(t *testing.T) {
 			var seen map[proto.InodeID]time.Time
 			for range rounds {
 				time.Sleep(reapEvery)
-				seen = r.reapRound(seen)
+				seen = r.reapRound(seen, nil)
 				r.dropRound(t.Context(), nil)
 			}
 			if kept := c.Store.Attr(closed).Inode != 0; kept || r.Visited() > rounds*(maxPatrol+uncommitted+2) {
