@@ -166,7 +166,7 @@ func newClient(opts Options, conn *leader.Conn) *Client {
 	data := opts.newDataPlane()
 	queue, locks := writeback.New(opts.IOTimeout, log), filelock.NewTable()
 	sessions := session.New(session.Config{
-		Conn: conn, Name: opts.Name, Leases: !opts.NoLeases, Timeout: opts.IOTimeout, Barrier: queue.Drain, Logger: log,
+		Conn: conn, Name: opts.Name, Leases: !opts.NoLeases, Timeout: opts.IOTimeout, Queue: queue, Logger: log,
 		Announce: opts.source.Announce, Adopt: opts.source.AdoptAfter, Welcomed: parts.Of(&opts).Welcomed, DiskCache: opts.CacheDir != "",
 	})
 	atimes := atime.New(sessions.Now)

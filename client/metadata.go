@@ -56,7 +56,7 @@ func (c *Client) lookup(ctx context.Context, cred Cred, key metacache.Key) (meta
 	}
 	leased := cacheable && c.cache.Enabled()
 	began, stamp := c.cache.Begin(), c.chunks.Stamp()
-	reply, err := session.Call(ctx, c.sessions, cred, "lookup", wire.EntryName(key.Dir, key.Name), func(ctx context.Context, who *pb.Caller) (*pb.AttrReply, error) {
+	reply, err := session.Lookup(ctx, c.sessions, cred, key.Dir, key.Name, func(ctx context.Context, who *pb.Caller) (*pb.AttrReply, error) {
 		return c.master.Lookup(ctx, &pb.LookupRequest{
 			Caller: who, Parent: uint64(key.Dir), Name: []byte(key.Name), Absent: leased, First: leased, Snapshots: snapshots,
 		})
@@ -102,7 +102,7 @@ func (c *Client) ReadLink(ctx context.Context, ino proto.InodeID) (string, error
 	target, ok := c.cache.Target(ino)
 	if !ok {
 		began := c.cache.Begin()
-		reply, err := session.Call(ctx, c.sessions, c.cred, "readlink", wire.InodeName(ino), func(ctx context.Context, who *pb.Caller) (*pb.ReadLinkReply, error) {
+		reply, _, err := session.Read(ctx, c.sessions, c.cred, "readlink", wire.InodeName(ino), ino, func(ctx context.Context, who *pb.Caller) (*pb.ReadLinkReply, error) {
 			return c.master.ReadLink(ctx, &pb.ReadLinkRequest{Caller: who, Inode: uint64(ino)})
 		})
 		if err != nil {

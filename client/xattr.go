@@ -29,7 +29,7 @@ func (c *Client) GetXattr(ctx context.Context, cred Cred, ino proto.InodeID, nam
 		return nil, proto.NoAttr
 	}
 	query := c.cache.BeginXattrQuery(ino)
-	reply, err := session.Call(ctx, c.sessions, cred, "getxattr", proto.Ref{Inode: ino, Text: name}, func(ctx context.Context, who *pb.Caller) (*pb.GetXattrReply, error) {
+	reply, _, err := session.Read(ctx, c.sessions, cred, "getxattr", proto.Ref{Inode: ino, Text: name}, ino, func(ctx context.Context, who *pb.Caller) (*pb.GetXattrReply, error) {
 		return c.master.GetXattr(ctx, &pb.GetXattrRequest{Caller: who, Inode: uint64(ino), Name: []byte(name)})
 	})
 	if proto.KindOf(err) == proto.NoAttr {
@@ -48,7 +48,7 @@ func (c *Client) ListXattr(ctx context.Context, cred Cred, ino proto.InodeID) ([
 		return names, nil
 	}
 	query := c.cache.BeginXattrQuery(ino)
-	reply, err := session.Call(ctx, c.sessions, cred, "listxattr", wire.InodeName(ino), func(ctx context.Context, who *pb.Caller) (*pb.ListXattrReply, error) {
+	reply, _, err := session.Read(ctx, c.sessions, cred, "listxattr", wire.InodeName(ino), ino, func(ctx context.Context, who *pb.Caller) (*pb.ListXattrReply, error) {
 		return c.master.ListXattr(ctx, &pb.GetAttrRequest{Caller: who, Inode: uint64(ino)})
 	})
 	if err != nil {

@@ -25,10 +25,11 @@ type Master struct {
 
 // GetChunkLocation implements chunkmap.Master.
 func (m *Master) GetChunkLocation(ctx context.Context, req *pb.GetChunkLocationRequest) (*pb.ChunkLocations, error) {
-	return session.Call(ctx, m.Sessions, m.Cred, "locate chunk of", wire.InodeName(req.Inode), func(ctx context.Context, who *pb.Caller) (*pb.ChunkLocations, error) {
+	reply, _, err := session.Read(ctx, m.Sessions, m.Cred, "locate chunk of", wire.InodeName(req.Inode), proto.InodeID(req.Inode), func(ctx context.Context, who *pb.Caller) (*pb.ChunkLocations, error) {
 		req.Caller = who
 		return m.Sessions.Master().GetChunkLocation(ctx, req)
 	})
+	return reply, err
 }
 
 // AssignChunk implements chunkmap.Master.
@@ -59,7 +60,7 @@ func (m *Master) ReportCorrupt(ctx context.Context, req *pb.ReportCorruptRequest
 // GetAttr implements openfile.Master.
 func (m *Master) GetAttr(ctx context.Context, ino proto.InodeID) (fstypes.Attr, error) {
 	began := m.Cache.Begin()
-	reply, err := session.Call(ctx, m.Sessions, m.Cred, "getattr", wire.InodeName(ino), func(ctx context.Context, who *pb.Caller) (*pb.AttrReply, error) {
+	reply, _, err := session.Read(ctx, m.Sessions, m.Cred, "getattr", wire.InodeName(ino), ino, func(ctx context.Context, who *pb.Caller) (*pb.AttrReply, error) {
 		return m.Sessions.Master().GetAttr(ctx, &pb.GetAttrRequest{Caller: who, Inode: uint64(ino)})
 	})
 	if err != nil {

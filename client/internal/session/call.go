@@ -31,18 +31,26 @@ const (
 // Call sends an idempotent request, and retries it after transient errors. op and subject describe
 // it in errors.
 func Call[R any](ctx context.Context, m *Manager, cred fstypes.Cred, op string, subject proto.Ref, send func(context.Context, *pb.Caller) (R, error)) (R, error) {
+	reply, _, err := Read(ctx, m, cred, op, subject, 0, send)
+	return reply, err
+}
+
+// Read is Call for a request that reads one inode, or all for 0. If the reply describes others too,
+// the caller must not use what it says about those that are outdated.
+func Read[R any](ctx context.Context, m *Manager, cred fstypes.Cred, op string, subject proto.Ref, ino proto.InodeID,
+	send func(context.Context, *pb.Caller) (R, error)) (_ R, outdated func(proto.InodeID) bool, err error) {
 	defer waits.Begin(ctx, waits.Master).End()
 	budget := retry.Start(ctx, m.cfg.Timeout)
 	defer budget.End()
 	var none R
 	var last error
-	if err := m.cfg.Barrier(budget.Context()); err != nil {
-		return none, budget.Exhausted(op, subject, err)
+	if outdated, err = m.barrier(budget.Context(), ino); err != nil {
+		return none, nil, budget.Exhausted(op, subject, err)
 	}
 	for {
 		s, err := m.Await(budget.Context(), false)
 		if err != nil {
-			return none, budget.Exhausted(op, subject, errors.Join(last, err))
+			return none, nil, budget.Exhausted(op, subject, errors.Join(last, err))
 		}
 		rerouted := m.Rerouted()
 		attempt := lazyctx.WithTimeout(budget.Context(), AttemptTimeout)
@@ -50,10 +58,10 @@ func Call[R any](ctx context.Context, m *Manager, cred fstypes.Cred, op string, 
 		attempt.End()
 		if err == nil {
 			m.notePosition(reply)
-			return reply, nil
+			return reply, outdated, nil
 		}
 		if last = m.checkRefusal(proto.FromStatus(err)); !wire.Transient(last) {
-			return none, describe(op, subject, last)
+			return none, nil, describe(op, subject, last)
 		}
 		if proto.KindOf(last) == proto.SessionExpired {
 			err = m.Verify(budget.Context(), s)
@@ -61,26 +69,47 @@ func Call[R any](ctx context.Context, m *Manager, cred fstypes.Cred, op string, 
 			err = budget.PauseUnless(rerouted)
 		}
 		if err != nil {
-			return none, budget.Exhausted(op, subject, last)
+			return none, nil, budget.Exhausted(op, subject, last)
 		}
 	}
+}
+
+// Lookup is Read for a directory entry. It asks again if the entry's inode was outdated.
+func Lookup(ctx context.Context, m *Manager, cred fstypes.Cred, dir proto.InodeID, name string,
+	send func(context.Context, *pb.Caller) (*pb.AttrReply, error)) (*pb.AttrReply, error) {
+	subject := wire.EntryName(dir, name)
+	reply, outdated, err := Read(ctx, m, cred, "lookup", subject, dir, send)
+	if err == nil && outdated(proto.InodeID(reply.Attr.GetInode())) {
+		return Call(ctx, m, cred, "lookup", subject, send)
+	}
+	return reply, err
+}
+
+// barrier waits for the queued operations that a request for an inode depends on, or for all if that
+// is 0. Access to a snapshot depends on live inodes that the request does not name.
+func (m *Manager) barrier(ctx context.Context, ino proto.InodeID) (outdated func(proto.InodeID) bool, err error) {
+	if ino == 0 || ino.InSnapshot() || ino.IsSnapshotDir() {
+		return func(proto.InodeID) bool { return false }, m.cfg.Queue.Drain(ctx)
+	}
+	return m.cfg.Queue.DrainFor(ctx, ino)
 }
 
 // Mutate sends a request that the master must apply at most once, and also returns the session in
 // which it was sent. It fails with SessionExpired if that session ends after an attempt whose
 // outcome is unknown, because the next session could apply the request again.
 func Mutate[R any](ctx context.Context, m *Manager, cred fstypes.Cred, op string, subject proto.Ref, send func(context.Context, *pb.Caller) (R, error)) (R, *Session, error) {
-	return mutate(ctx, m, cred, op, subject, false, send)
+	return mutate(ctx, m, cred, op, subject, false, 0, send)
 }
 
-// mutate is Mutate. If the request's whole effect ends with its session, the next may repeat it.
+// mutate is Mutate. If the request's whole effect ends with its session, the next may repeat it. If
+// it changes nothing that the queue orders, reads is the one inode that it depends on, and otherwise 0.
 func mutate[R any](ctx context.Context, m *Manager, cred fstypes.Cred, op string, subject proto.Ref, endsWithSession bool,
-	send func(context.Context, *pb.Caller) (R, error)) (R, *Session, error) {
+	reads proto.InodeID, send func(context.Context, *pb.Caller) (R, error)) (R, *Session, error) {
 	defer waits.Begin(ctx, waits.Master).End()
 	budget := retry.Start(ctx, m.cfg.Timeout)
 	defer budget.End()
 	var none R
-	if err := m.cfg.Barrier(budget.Context()); err != nil {
+	if _, err := m.barrier(budget.Context(), reads); err != nil {
 		return none, nil, budget.Exhausted(op, subject, err)
 	}
 	commit := ctx.Value(commitKey{}) != nil

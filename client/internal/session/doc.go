@@ -12,7 +12,8 @@
 //
 //   - A mutation keeps its slot and sequence number through all retries, so the master applies it
 //     at most once. It moves to the next session only if no attempt can have been applied.
-//   - Call and Mutate pass Config.Barrier first, so no reply lacks an earlier local operation.
+//   - Call and Mutate drain Config.Queue first, so no reply lacks an earlier local operation. Read and
+//     an open for reading wait only for the operations on their inode.
 //   - The master counts every open inode, or the client holds a lease on it. The master learns of a
 //     delegated open no later than it gets that lease back.
 //   - A Hello sets the master's open counts. If a call changes them while a Hello is in flight,

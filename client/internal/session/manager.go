@@ -28,15 +28,22 @@ type Config struct {
 	Leases    bool          // ask the master for leases
 	DiskCache bool          // and for offers to a disk cache
 	Timeout   time.Duration // how long a call retries
-	// Barrier waits until the master has applied every operation that was completed locally.
-	Barrier func(context.Context) error
-	Logger  *slog.Logger
+	Queue     Queue
+	Logger    *slog.Logger
 	// Announce is told the security state of each Welcome and keepalive reply. It may be nil.
 	Announce func(proto.ClusterID, *pb.SecurityState)
 	// Adopt is told a refusal, and reports whether new credentials will overcome it. It may be nil.
 	Adopt func(refusal error) bool
 	// Welcomed is told each Welcome under Manager.mu, before any call can use it. It may be nil.
 	Welcomed func(*pb.Welcome)
+}
+
+// Queue holds the operations that were completed locally, until the master has applied them.
+type Queue interface {
+	// Drain waits for all of them.
+	Drain(context.Context) error
+	// DrainFor waits for those on one inode. outdated is true for the inodes of the others.
+	DrainFor(context.Context, proto.InodeID) (outdated func(proto.InodeID) bool, err error)
 }
 
 // Session is one session at the master.

@@ -196,11 +196,16 @@ func TestSteadyOpensCauseNoFurtherHellos(t *testing.T) {
 	})
 }
 
+// stuckQueue never drains.
+type stuckQueue struct{ session.Queue }
+
+func (stuckQueue) Drain(ctx context.Context) error { <-ctx.Done(); return ctx.Err() }
+
 func TestBarrierPrecedesMutations(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster := memcluster.Start(t, memcluster.Options{Replicas: 1})
 		cfg := sessiontest.Config(t, cluster.Conn())
-		cfg.Barrier = func(ctx context.Context) error { <-ctx.Done(); return ctx.Err() }
+		cfg.Queue = stuckQueue{}
 		m := session.New(cfg)
 		sessiontest.Run(t, m, session.Handler{})
 		if err := mkdir(t.Context(), m, "d"); proto.KindOf(err) != proto.Timeout || cluster.Count("Mkdir") != 0 {

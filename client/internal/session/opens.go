@@ -61,7 +61,11 @@ func (m *Manager) Open(ctx context.Context, cred fstypes.Cred, ino proto.InodeID
 	send := func(ctx context.Context, who *pb.Caller) (*pb.OpenReply, error) {
 		return m.master.Open(ctx, &pb.OpenRequest{Caller: who, Inode: uint64(ino), Flags: hostflags.ToWire(flags), Locations: openLocations})
 	}
-	reply, s, err := mutate(ctx, m, cred, "open", wire.InodeName(ino), flags&uint32(os.O_TRUNC) == 0, send)
+	var reads proto.InodeID
+	if flags&uint32(os.O_WRONLY|os.O_RDWR|os.O_TRUNC) == 0 {
+		reads = ino
+	}
+	reply, s, err := mutate(ctx, m, cred, "open", wire.InodeName(ino), flags&uint32(os.O_TRUNC) == 0, reads, send)
 	if err != nil {
 		m.OpenFailed(err)
 		return nil, err

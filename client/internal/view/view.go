@@ -97,12 +97,12 @@ func (v *View) TryAcquire(ctx context.Context, ino proto.InodeID) (attr fstypes.
 }
 
 // ReadPage reads one page of a directory from the master. It also caches the other directories that
-// come with the reply.
+// come with the reply. An inode with queued changes gets its cached attributes, or none.
 func (v *View) ReadPage(ctx context.Context, cred fstypes.Cred, req *pb.ReadDirRequest) (fstypes.DirPage, error) {
 	ino := proto.InodeID(req.Inode)
 	req.MaxBytes, req.First = pageBytes, req.Attrs && v.Cache.Enabled()
 	began, stamp := v.Cache.Begin(), v.Chunks.Stamp()
-	reply, err := session.Call(ctx, v.Sessions, cred, "readdir", wire.InodeName(ino), func(ctx context.Context, who *pb.Caller) (*pb.ReadDirReply, error) {
+	reply, outdated, err := session.Read(ctx, v.Sessions, cred, "readdir", wire.InodeName(ino), ino, func(ctx context.Context, who *pb.Caller) (*pb.ReadDirReply, error) {
 		req.Caller = who
 		return v.Sessions.Master().ReadDir(ctx, req)
 	})
@@ -119,7 +119,7 @@ func (v *View) ReadPage(ctx context.Context, cred fstypes.Cred, req *pb.ReadDirR
 		attrs, firsts := make([]fstypes.Attr, 0, from.Len()), make([]chunkmap.First, 0, from.Len())
 		for e := (listing.Entry{}); from.Next(&e); {
 			entry := fstypes.DirEntry{Name: string(e.Name), Inode: proto.InodeID(e.Inode), Type: e.Type, Cookie: e.Cookie}
-			if e.Attr != nil {
+			if e.Attr != nil && !outdated(entry.Inode) {
 				attrs = append(attrs, wire.Attr(e.Attr))
 				firsts = append(firsts, chunkmap.First{Location: chains.Location(e.First), Stamp: stamp, Change: e.Attr.Change})
 				entry.Attr = &attrs[len(attrs)-1]
@@ -131,6 +131,11 @@ func (v *View) ReadPage(ctx context.Context, cred fstypes.Cred, req *pb.ReadDirR
 			*attr = v.Files.Merge(*attr)
 		}
 		v.Atimes.OverlayAll(attrsIn(entries))
+		for i := range entries {
+			if req.Attrs && outdated(entries[i].Inode) {
+				v.CachedAttrs(entries[i : i+1])
+			}
+		}
 		if req.First {
 			v.Files.Listed(dir, cookie, entries)
 		}
@@ -138,7 +143,7 @@ func (v *View) ReadPage(ctx context.Context, cred fstypes.Cred, req *pb.ReadDirR
 	}
 	page, err := decode(ino, req.Cookie, reply)
 	for _, other := range reply.Also {
-		if err == nil {
+		if err == nil && !outdated(proto.InodeID(other.Inode)) {
 			_, err = decode(proto.InodeID(other.Inode), 0, other)
 		}
 	}

@@ -168,6 +168,40 @@ func (q *Queue) Drain(ctx context.Context) error {
 	return q.await(ctx, q.last(), durable)
 }
 
+// DrainFor is Drain for the operations on one inode. outdated tells whether a reply that is requested
+// afterwards may lack an earlier operation on another.
+func (q *Queue) DrainFor(ctx context.Context, ino proto.InodeID) (outdated func(proto.InodeID) bool, err error) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if q.unreported > 0 || q.resending() { // the cache has shown operations that are not in the queue
+		return touchedBy(nil), q.await(ctx, q.last(), durable)
+	}
+	later := q.pending
+	for k, op := range slices.Backward(later) {
+		if inodes := inodesOf(op); slices.Contains(inodes[:], uint64(ino)) {
+			q.drained = true
+			return touchedBy(later[k+1:]), q.await(ctx, Mark{q.round, q.acked[durable] + uint64(k) + 1}, durable)
+		}
+	}
+	return touchedBy(later), nil
+}
+
+// touchedBy returns a test, for one goroutine, of whether any of the operations changes an inode.
+func touchedBy(ops []*pb.ChangeBehind) func(proto.InodeID) bool {
+	var touched map[uint64]bool
+	return func(ino proto.InodeID) bool {
+		if touched == nil && len(ops) > 0 {
+			touched = map[uint64]bool{}
+			for _, op := range ops {
+				for _, id := range inodesOf(op) {
+					touched[id] = id != 0
+				}
+			}
+		}
+		return touched[uint64(ino)]
+	}
+}
+
 // Len returns the number of operations that are not known to be durable.
 func (q *Queue) Len() int {
 	q.mu.Lock()

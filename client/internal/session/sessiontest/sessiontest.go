@@ -9,6 +9,7 @@ import (
 
 	"github.com/distrifs/distrifs/client/internal/session"
 	"github.com/distrifs/distrifs/internal/leader"
+	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
 
@@ -16,7 +17,7 @@ import (
 func Config(t testing.TB, conn *leader.Conn) session.Config {
 	return session.Config{
 		Conn: conn, Name: t.Name(), Timeout: 20 * time.Second, Logger: slog.New(slog.DiscardHandler),
-		Barrier: func(context.Context) error { return nil },
+		Queue: emptyQueue{},
 	}
 }
 
@@ -76,3 +77,11 @@ func (noLocks) All() []*pb.Lock { return nil }
 func (noLocks) Wake(uint64)     {}
 func (noLocks) WakeAll()        {}
 func (noLocks) Expire()         {}
+
+type emptyQueue struct{}
+
+func (emptyQueue) Drain(context.Context) error { return nil }
+
+func (emptyQueue) DrainFor(context.Context, proto.InodeID) (func(proto.InodeID) bool, error) {
+	return func(proto.InodeID) bool { return false }, nil
+}
