@@ -44,6 +44,9 @@ func (s *fileSystem) GetAttr(cancel <-chan struct{}, in *fuse.GetAttrIn, out *fu
 		s.fillAttr(&out.Attr, &attr)
 		return fuse.OK
 	}
+	if s.caches.MtimeDue(in.NodeId) {
+		s.askForTouch(ctx)
+	}
 	h, sizeOnly := s.files.get(in.Fh()) // for lseek or read; stat uses the reply itself
 	if sizeOnly = sizeOnly && in.Flags()&fuse.FUSE_GETATTR_FH != 0; sizeOnly {
 		defer s.caches.QuerySize(&ctx.req, h.caches)()
@@ -68,6 +71,9 @@ func (s *fileSystem) GetAttr(cancel <-chan struct{}, in *fuse.GetAttrIn, out *fu
 func (s *fileSystem) SetAttr(cancel <-chan struct{}, in *fuse.SetAttrIn, out *fuse.AttrOut) fuse.Status {
 	ctx := s.begin(cancel, &in.InHeader)
 	defer ctx.end()
+	if s.toucher.Touches(in.Pid) {
+		return s.answerTouch(ctx, out)
+	}
 	if err := s.awaitDirLocks(ctx, changing|ifByPath, in.NodeId); err != nil {
 		return s.status(err)
 	}

@@ -15,6 +15,7 @@ import (
 	"github.com/distrifs/distrifs/fusefs/internal/coherence"
 	"github.com/distrifs/distrifs/fusefs/internal/limit"
 	"github.com/distrifs/distrifs/fusefs/internal/procfs"
+	"github.com/distrifs/distrifs/fusefs/internal/sentinel"
 	"github.com/distrifs/distrifs/internal/relay"
 	"github.com/distrifs/distrifs/internal/waits"
 	"github.com/distrifs/distrifs/proto"
@@ -30,6 +31,7 @@ type fileSystem struct {
 	root       proto.InodeID // node 1
 	device     string        // such as "0:57"
 	threads    threads
+	toucher    *sentinel.Toucher // may be nil
 	now        func() time.Time
 	log        *slog.Logger
 	ioErrorLog *rate.Limiter
@@ -91,6 +93,7 @@ type threads interface {
 	InChown(thread uint32) procfs.Answer
 	InFtruncate(thread uint32) procfs.Answer
 	WriteFlags(thread uint32) (flags uint64, known bool)
+	Descriptor(thread uint32) (fd int, known bool)
 }
 
 // requests schedules and orders the handlers; see package transport.

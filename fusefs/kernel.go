@@ -13,7 +13,7 @@ import (
 	"github.com/distrifs/distrifs/internal/succession"
 )
 
-// HelperName is the name of a short-lived child process, through which syncfs(2) reaches a mount. It
+// HelperName is the name of a short-lived child process, which makes system calls on a mount. It
 // runs the calling program, and ends before that reaches main.
 const HelperName = sentinel.HelperName
 

@@ -80,7 +80,9 @@ var _ interface {
 	fstypes.SizeCache
 } = yieldingCaches{}
 
-func (c yieldingCaches) yield(ino proto.InodeID) (done func()) { return c.limits.Yield(c.caches.Node(ino)) }
+func (c yieldingCaches) yield(ino proto.InodeID) (done func()) {
+	return c.limits.Yield(c.caches.Node(ino))
+}
 
 func (c yieldingCaches) AwaitEntries(ctx context.Context, dir proto.InodeID) {
 	defer c.yield(dir)()

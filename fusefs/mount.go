@@ -20,6 +20,7 @@ import (
 	"github.com/distrifs/distrifs/fusefs/internal/limit"
 	"github.com/distrifs/distrifs/fusefs/internal/mountpoint"
 	"github.com/distrifs/distrifs/fusefs/internal/procfs"
+	"github.com/distrifs/distrifs/fusefs/internal/sentinel"
 	"github.com/distrifs/distrifs/fusefs/internal/transport"
 	"github.com/distrifs/distrifs/internal/logpaths"
 	"github.com/distrifs/distrifs/internal/mounts"
@@ -176,6 +177,9 @@ func (s *Server) adopt(offered transport.Features, opts *Options) {
 		s.fs.dirLocks.local = procfs.NewFlocks(s.device, s.fs.now)
 	}
 	s.startSyncs(offered.DropWaits())
+	if s.device != "" {
+		s.fs.toucher = sentinel.NewToucher(s.device)
+	}
 	if opts.idmapped && offered.Has(fuse.CAP_ALLOW_IDMAP) {
 		s.fs.backend.Identify(procfs.NewIdentifier(s.device, s.fs.now))
 	}
@@ -198,6 +202,7 @@ func (s *Server) serve(opts *Options) {
 		stopWatching()
 		stopDiagnosis()
 		s.fs.syncs.sentinel.Close()
+		s.fs.toucher.Close()
 	}()
 	// After a crash the sentinel is as dirty as it was, and an idle mount may be unmounted at any moment.
 	if open, mappable := s.fs.OpenFiles(); mappable || !opts.ReadOnly && (open || !s.fs.restart.crashed) {
@@ -305,6 +310,7 @@ func (s *Server) takeDown(how func(mountpoint string) error) error {
 		return errDetached
 	}
 	s.fs.syncs.sentinel.Settle()
+	s.fs.toucher.Close()
 	return how(s.mountpoint)
 }
 

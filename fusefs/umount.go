@@ -22,6 +22,7 @@ func (s *fileSystem) syncAll(cancel <-chan struct{}, in *fuse.InHeader) fuse.Sta
 	ctx := s.begin(cancel, in)
 	defer ctx.end()
 	defer s.syncs.sentinel.Settle()
+	s.toucher.Close()
 	saving, stop := s.untilStall(ctx)
 	defer stop()
 	err := s.syncRoot(saving, in.Unique)

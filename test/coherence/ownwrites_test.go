@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"fmt"
 	"math/rand/v2"
+	"os"
 	"testing"
 
 	"golang.org/x/sys/unix"
@@ -12,7 +13,10 @@ import (
 	"github.com/distrifs/distrifs/test/internal/pagecache"
 )
 
-func init() { cluster.Register("own writes", ownWrites) }
+func init() {
+	cluster.Register("own writes", ownWrites)
+	cluster.Register("scans after writes", scansAfterWrites)
+}
 
 // A mount fetches nothing that it has written, stat shows each write, and other mounts' writes are
 // still seen. G3
@@ -82,5 +86,53 @@ func ownWrites(args []string) error {
 		write(fd, 0, 200)
 		scan()
 	}
+	return c.err()
+}
+
+// A scan after the mount's own write neither asks for each page nor loads the file again.
+func TestScansAfterOwnWritesRunFromThePageCache(t *testing.T) {
+	t.Parallel()
+	c, a, b, addresses := measured(t)
+	defer pagecache.Keep(t)()
+	c.Job("scans after writes", a.Path, b.Path, addresses[0]).Must()
+}
+
+func scansAfterWrites(args []string) error {
+	const size, rounds = 8 * mebibyte, 40
+	c, want := &check{}, bytes.Repeat([]byte{1}, size)
+	orPanic(os.WriteFile(args[0]+"/db", want, 0o644))
+	fd, page := mustOpen(args[0], "db", unix.O_RDWR), make([]byte, pageSize)
+	change := func(through, round int) {
+		off := round * pageSize
+		want[off]++
+		_, err := unix.Pwrite(through, want[off:off+pageSize], int64(off))
+		orPanic(err)
+		for off := 0; off < size; off += pageSize {
+			_, err := unix.Pread(fd, page, int64(off))
+			c.that(err == nil && bytes.Equal(page, want[off:off+pageSize]), "round %d: wrong bytes at %d (%v)", round, off, err)
+		}
+	}
+	requests := func() int {
+		counts, err := countsOf("distrifs_mount_request_duration_seconds_count", args[2])
+		orPanic(err)
+		return counts["getattr"] + counts["read"]
+	}
+	change(fd, 0)
+	var cheap int
+	for round := range rounds {
+		before := requests()
+		change(fd, round)
+		var here, there unix.Stat_t
+		if orPanic(unix.Fstat(fd, &here)); requests()-before <= 16 {
+			cheap++
+		}
+		if round == rounds-1 {
+			orPanic(unix.Stat(args[1]+"/db", &there))
+			c.that(here.Mtim == there.Mtim && there.Ctim == there.Mtim, "the times are %+v here and %+v there", here, there)
+		}
+	}
+	// A reader does not wait long for the helper, so a round may cost more on a busy machine.
+	c.that(cheap >= rounds/2, "only %d of %d scans took at most 16 requests", cheap, rounds)
+	change(mustOpen(args[1], "db", unix.O_WRONLY), 0)
 	return c.err()
 }

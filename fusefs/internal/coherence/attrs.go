@@ -31,6 +31,11 @@ func (s *Tracker) ReplySetAttr(ctx *Request, attr *client.Attr, truncated bool) 
 		s.file(node).shrinkTo(ctx, attr.Size)
 	} else {
 		s.preparePages(ctx, attr)
+		s.nodes.with(node, func(n *nodeState) {
+			if n.pages != nil {
+				n.pages.mtime.setKeepingPages(attr)
+			}
+		})
 	}
 	s.nodes.notified(node)
 	ctx.began = s.nodes.clock.Load()

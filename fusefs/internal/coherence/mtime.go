@@ -13,11 +13,14 @@ import (
 //   - stat gets the new one. It returns the reply itself, even if a notification has made the kernel
 //     ignore that (fuse_do_getattr).
 //
-// Each read then costs a GETATTR. Once those since the last write have cost as much as refilling the
-// cache would, the kernel gets the new mtime.
+// Each read then costs a GETATTR. After a few of those, the mount provokes a SETATTR, whose reply drops no
+// pages. Where it cannot, the kernel gets the new mtime once the requests since the last write have cost as
+// much as refilling the cache would.
 
-// requestBytes is how many bytes cost as much to bring into the page cache as one request does.
-const requestBytes = 64 << 10
+const (
+	requestBytes = 64 << 10 // cost as much to bring into the page cache as one request does
+	touchCost    = 8        // of provoking a SETATTR, in requests
+)
 
 // kernelMtime is guarded by nodeTable.mu. If it is wrong about the kernel, that only drops the pages.
 type kernelMtime struct {
@@ -25,6 +28,7 @@ type kernelMtime struct {
 	lease  any    // under which the file had that time; may be nil
 	refill uint64 // the cost of the cached pages, in bytes
 	credit uint64 // replies that may still withhold a newer time
+	spent  uint64 // those that have, since the last write
 }
 
 // set records attributes that the kernel has or will apply.
@@ -45,6 +49,9 @@ func (m *kernelMtime) sameLease(attr *client.Attr) bool {
 func (m *kernelMtime) count(r *pageRequest, size uint64) {
 	if r.locksPages() {
 		m.refill += r.end - r.start
+	}
+	if r.write != nil && !r.write.back {
+		m.spent = 0
 	}
 	switch pages := size / uint64(kernelPage); {
 	case r.write != nil && r.write.back:
@@ -71,7 +78,7 @@ func (s *Tracker) withholdMtime(ctx *Request, attr *client.Attr, visible bool) (
 		}
 		m := &n.pages.mtime
 		if withheld = m.credit > 0 && m.sameLease(attr) && !m.time.Equal(attr.Mtime); withheld {
-			if m.credit--; !visible {
+			if m.credit, m.spent = m.credit-1, m.spent+1; !visible {
 				attr.Mtime = m.time
 			}
 		}
@@ -81,6 +88,34 @@ func (s *Tracker) withholdMtime(ctx *Request, attr *client.Attr, visible bool) (
 		s.notify(node, -1, 0)
 	}
 	return withheld
+}
+
+// MtimeDue reports whether a SETATTR should give the kernel the withheld mtime now. The attempts become
+// rarer if they fail.
+func (s *Tracker) MtimeDue(node uint64) (due bool) {
+	s.nodes.with(node, func(n *nodeState) {
+		if n.pages != nil {
+			m := &n.pages.mtime
+			due = m.spent >= touchCost && m.spent&(m.spent-1) == 0 && m.credit > touchCost
+		}
+	})
+	return due
+}
+
+// OwnsMtime reports whether the kernel may take attributes and keep its pages: only this mount's WRITEs
+// have changed the file.
+func (s *Tracker) OwnsMtime(attr *client.Attr) (owns bool) {
+	s.nodes.with(s.Node(attr.Inode), func(n *nodeState) {
+		owns = n.pages != nil && n.pages.mtime.sameLease(attr) && attr.Size == n.maxSize
+	})
+	return owns
+}
+
+// setKeepingPages is set for the reply to a SETATTR.
+func (m *kernelMtime) setKeepingPages(attr *client.Attr) {
+	refill := m.refill
+	m.set(attr)
+	m.refill = refill
 }
 
 // revealMtime follows a change of data other than a WRITE, which is not ordered against READs.

@@ -81,6 +81,11 @@ var readCalls = []int{
 	unix.SYS_READ, unix.SYS_PREAD64, unix.SYS_READV, unix.SYS_PREADV, unix.SYS_PREADV2, unix.SYS_SENDFILE, unix.SYS_SPLICE,
 }
 
+// queryCalls read a file or its attributes, and have a descriptor as their first argument.
+var queryCalls = append([]int{
+	unix.SYS_READ, unix.SYS_PREAD64, unix.SYS_READV, unix.SYS_PREADV, unix.SYS_PREADV2, unix.SYS_STATX,
+}, legacyQueryCalls...)
+
 // chownCalls change an owner. No call of a 32-bit program that writes data has one of these numbers.
 var chownCalls = append([]int{unix.SYS_FCHOWN, unix.SYS_FCHOWNAT}, legacyChownCalls...)
 
@@ -162,6 +167,15 @@ func isOneOf(text []byte, calls ...int) Answer {
 		return Yes
 	}
 	return answer(ok && isWide(text), false)
+}
+
+func descriptorOf(text []byte) (fd int, known bool) {
+	fields := bytes.Fields(text)
+	if len(fields) < 2 || isOneOf(text, queryCalls...) != Yes {
+		return 0, false
+	}
+	first, err := strconv.ParseUint(string(fields[1]), 0, 31) // fails for AT_FDCWD
+	return int(first), err == nil
 }
 
 func isPathCall(text []byte) Answer {

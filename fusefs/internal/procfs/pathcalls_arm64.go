@@ -6,6 +6,8 @@ var legacyPathCalls = []int{unix.SYS_RENAMEAT}
 
 var legacyLookups = []int{unix.SYS_FSTATAT, unix.SYS_RENAMEAT}
 
+var legacyQueryCalls = []int{unix.SYS_FSTAT, unix.SYS_FSTATAT}
+
 var widePathCalls, legacyChownCalls []int
 
 var legacyRenameCalls = []int{unix.SYS_RENAMEAT}

@@ -2,6 +2,6 @@
 
 package procfs
 
-var legacyPathCalls, legacyLookups []int
+var legacyPathCalls, legacyLookups, legacyQueryCalls []int
 
 var widePathCalls, legacyChownCalls, legacyRenameCalls, compatRenameCalls []int

@@ -87,3 +87,18 @@ func TestAThreadInOpenIsRecognized(t *testing.T) {
 		t.Error("an unknown thread is in a path call")
 	}
 }
+
+func TestDescriptorOf(t *testing.T) {
+	const rest = " 0x1 0x2 0x3 0x4 0x5 0x7ffc00000000 0x7f0000000000\n"
+	for text, want := range map[string]int{
+		fmt.Sprint(unix.SYS_PREAD64, " 0x11", rest):     17,
+		fmt.Sprint(unix.SYS_STATX, " 0xffffff9c", rest): -1, // AT_FDCWD
+		fmt.Sprint(unix.SYS_LSEEK, " 0x11", rest):       -1, // it holds the inode's lock
+		"running\n":                    -1,
+		fmt.Sprint(unix.SYS_READ, " "): -1,
+	} {
+		if fd, known := descriptorOf([]byte(text)); known != (want >= 0) || known && fd != want {
+			t.Errorf("%q: %d, %v", text, fd, known)
+		}
+	}
+}

@@ -73,6 +73,13 @@ func (t Threads) InRead(thread, inode uint32) Answer {
 	return isOneOf(t.calls.awaitCall(thread), readCalls...)
 }
 
+// Descriptor returns the first argument of a read or a stat that a thread waits for, which is usually the
+// file's descriptor. Those calls hold no inode lock.
+func (t Threads) Descriptor(thread uint32) (fd int, known bool) {
+	text, _ := t.calls.blockedIn(thread, make([]byte, 256))
+	return descriptorOf(text)
+}
+
 // IsUmount tells whether the thread runs umount(8).
 func (t Threads) IsUmount(thread uint32) Answer {
 	if !t.Visible(thread) {

@@ -6,7 +6,8 @@
 // is reported by failing the write-back of a second hidden file.
 //
 // Only system calls on the mount can do either, and the process that serves it must make none. It starts
-// its own program as a helper, which this package's init function takes over (helper.go).
+// its own program as a helper, which this package's init function takes over (helper.go). A second
+// helper makes the kernel send a SETATTR for an open file (touch.go).
 //
 // # Invariants
 //
@@ -18,5 +19,5 @@
 //   - The helper keeps the mount busy only while it works. It does so for a caller, for open files or for a
 //     failed sync, so an idle mount can always be unmounted.
 //
-// Sentinel.helper.mu is held while the helper works, and no request of the helper needs it.
+// A helper's mu is held while it works, and none of its requests needs that. Neither is held with the other.
 package sentinel

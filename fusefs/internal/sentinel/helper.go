@@ -19,16 +19,24 @@ import (
 const HelperName = "distrifs-sync"
 
 const (
-	helperIdle    = 250 * time.Millisecond // until it is ended; frequent syncs share one
-	helperTimeout = 20 * time.Second       // of a job
-	passedFile    = 3                      // the descriptor of helper.file
+	helperTimeout = 20 * time.Second // of a job
+	passedFile    = 3                // the descriptor of helper.file
 )
 
 // The helper reads one job from each line, and answers with a line that is empty or has an error.
 const (
-	jobFormat                 = "%s %s %d\n" // the job, the device and a calling thread
-	jobArm, jobFail, jobProbe = "arm", "fail", "probe"
+	jobFormat                           = "%s %s %d %d %d\n"
+	jobArm, jobFail, jobProbe, jobTouch = "arm", "fail", "probe", "touch"
 )
+
+type job struct {
+	kind, device string
+	thread       uint32 // a caller of the mount
+
+	// Of jobTouch: the thread's descriptor, and its st_ino.
+	fd     int
+	number uint64
+}
 
 var errNoHelper = errors.New("cannot run " + HelperName)
 
@@ -38,27 +46,30 @@ func init() {
 	}
 	_ = os.WriteFile("/proc/self/comm", []byte(HelperName), 0)
 	for jobs := bufio.NewReader(os.Stdin); ; fmt.Println() {
-		job, device, thread := "", "", uint32(0)
-		if _, err := fmt.Fscanf(jobs, jobFormat, &job, &device, &thread); err != nil {
+		var j job
+		if _, err := fmt.Fscanf(jobs, jobFormat, &j.kind, &j.device, &j.thread, &j.fd, &j.number); err != nil {
 			os.Exit(0)
 		}
-		if err := work(job, device, thread); err != nil {
+		if err := work(j); err != nil {
 			fmt.Print(err)
 		}
 	}
 }
 
 // work runs on the main thread, as init does, so its requests carry the ID of the process.
-func work(job, device string, thread uint32) error {
-	if job == jobProbe {
+func work(j job) error {
+	switch j.kind {
+	case jobProbe:
 		return probe(passedFile)
+	case jobTouch:
+		return touch(j)
 	}
-	dir, err := reach(device, thread)
+	dir, err := reach(j.device, j.thread)
 	if err != nil {
 		return err
 	}
 	defer unix.Close(dir)
-	if job == jobFail {
+	if j.kind == jobFail {
 		return failWriteBack(dir)
 	}
 	return dirty(dir, passedFile)
@@ -66,8 +77,9 @@ func work(job, device string, thread uint32) error {
 
 // helper starts the helper process on demand.
 type helper struct {
-	file *os.File      // an inotify instance or nil; for a probe, the root
-	pid  atomic.Uint32 // 0 unless it is at work
+	file   *os.File      // an inotify instance or nil; for a probe, the root
+	linger time.Duration // how long the process waits for another job
+	pid    atomic.Uint32 // 0 unless it is at work
 
 	mu      sync.Mutex
 	process *exec.Cmd // may be nil
@@ -76,7 +88,7 @@ type helper struct {
 }
 
 // run needs h.mu.
-func (h *helper) run(job, device string, thread uint32) error {
+func (h *helper) run(j job) error {
 	if h.process == nil {
 		if err := h.start(); err != nil {
 			return fmt.Errorf("%w: %w", errNoHelper, err)
@@ -85,9 +97,9 @@ func (h *helper) run(job, device string, thread uint32) error {
 	h.pid.Store(uint32(h.process.Process.Pid))
 	defer h.pid.Store(0)
 	h.idle.Stop()
-	defer h.idle.Reset(helperIdle)
+	defer h.idle.Reset(h.linger)
 	_ = h.socket.SetDeadline(time.Now().Add(helperTimeout))
-	_, _ = fmt.Fprintf(h.socket, jobFormat, job, device, thread) // then the read fails too
+	_, _ = fmt.Fprintf(h.socket, jobFormat, j.kind, j.device, j.thread, j.fd, j.number) // then the read fails too
 	answer, err := bufio.NewReader(h.socket).ReadString('\n')
 	if err != nil {
 		h.stop()

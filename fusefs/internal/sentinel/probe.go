@@ -44,7 +44,7 @@ func (p *Probe) Fails(root int) bool {
 	defer p.setRound(nil)
 	p.helper.mu.Lock()
 	defer p.helper.mu.Unlock()
-	err = p.helper.run(jobProbe, "-", 0)
+	err = p.helper.run(job{kind: jobProbe, device: "-"})
 	return !errors.Is(err, errNoHelper) && (err != nil || !p.flushed.Load())
 }
 

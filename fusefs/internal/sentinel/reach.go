@@ -56,12 +56,14 @@ func openOn(device, path string) int {
 	}
 	var st unix.Statx_t
 	err = unix.Statx(fd, "", unix.AT_EMPTY_PATH|unix.AT_STATX_DONT_SYNC, unix.STATX_TYPE, &st)
-	if err != nil || st.Mode&unix.S_IFMT != unix.S_IFDIR || fmt.Sprintf("%d:%d", st.Dev_major, st.Dev_minor) != device {
+	if err != nil || st.Mode&unix.S_IFMT != unix.S_IFDIR || deviceOf(&st) != device {
 		unix.Close(fd)
 		return -1
 	}
 	return fd
 }
+
+func deviceOf(st *unix.Statx_t) string { return fmt.Sprintf("%d:%d", st.Dev_major, st.Dev_minor) }
 
 // uncover is openOn in a copy of the mount namespace, from which it removes what covers the path. Only
 // root can do that. The copy ends with the goroutine, which takes its thread along.

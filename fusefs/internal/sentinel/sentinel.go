@@ -17,9 +17,10 @@ import (
 )
 
 const (
-	armPatience    = time.Second           // until a change is synced instead
-	lockedPatience = 20 * time.Millisecond // the same, if its caller may keep the helper waiting
-	idlePatience   = 2 * time.Second       // of a sync that nobody waits for; an unmount would
+	armPatience    = time.Second            // until a change is synced instead
+	lockedPatience = 20 * time.Millisecond  // the same, if its caller may keep the helper waiting
+	idlePatience   = 2 * time.Second        // of a sync that nobody waits for; an unmount would
+	helperLinger   = 250 * time.Millisecond // so that frequent syncs share one process
 	retryPause     = time.Second
 	killPoll       = 100 * time.Millisecond
 )
@@ -56,6 +57,7 @@ type Sentinel struct {
 func New(kernel *transport.Device, mount Mount, device string, visible func(uint32) bool, log *slog.Logger) *Sentinel {
 	s := &Sentinel{mount: mount, device: device, visible: visible, log: log, warn: rate.Sometimes{Interval: time.Minute}}
 	s.files.kernel, s.files.writeBack = kernel, s.writeBack
+	s.helper.linger = helperLinger
 	s.cleanings.Store(1)
 	s.pruned.Store(true)
 	if fd, err := unix.InotifyInit1(unix.IN_CLOEXEC); err == nil {
@@ -96,9 +98,9 @@ func (s *Sentinel) Close() {
 func (s *Sentinel) isArmed() bool { return s.armedAt.Load() == s.cleanings.Load() }
 
 // run has the helper do a job. s.helper.mu is held.
-func (s *Sentinel) run(job string) (err error) {
+func (s *Sentinel) run(kind string) (err error) {
 	for try := 0; try < 2 && !syncx.IsClosed(s.files.kernel.Ended()); try++ { // an idle helper may have been killed
-		err = s.helper.run(job, s.device, s.caller.Load())
+		err = s.helper.run(job{kind: kind, device: s.device, thread: s.caller.Load()})
 		if s.files.setRound(nil); err == nil {
 			s.pruned.Store(false)
 			return nil
@@ -111,10 +113,10 @@ func (s *Sentinel) run(job string) (err error) {
 	return err
 }
 
-func (s *Sentinel) runAlone(job string) error {
+func (s *Sentinel) runAlone(kind string) error {
 	s.helper.mu.Lock()
 	defer s.helper.mu.Unlock()
-	return s.run(job)
+	return s.run(kind)
 }
 
 // arm reports whether the sentinel has been dirty at some time during the call. A sync that has cleaned

@@ -1,0 +1,25 @@
+package fusefs
+
+import "github.com/hanwen/go-fuse/v2/fuse"
+
+// Only the reply to a SETATTR gives the kernel a new mtime without a drop of the file's pages. So after
+// the mount's own writes, a helper touches the file; see coherence.Tracker.MtimeDue.
+
+// askForTouch holds a GETATTR back meanwhile, so its caller keeps the file open and sends no other.
+func (s *fileSystem) askForTouch(ctx *call) {
+	if fd, known := s.threads.Descriptor(ctx.Thread()); known {
+		s.requests.WillBlock(ctx.req.Number)
+		s.toucher.Touch(ctx.Thread(), fd, s.number(s.inode(ctx.node), 0))
+	}
+}
+
+// answerTouch changes nothing.
+func (s *fileSystem) answerTouch(ctx *call, out *fuse.AttrOut) fuse.Status {
+	attr, err := s.backend.GetAttr(ctx, s.inode(ctx.node))
+	if err != nil || !s.caches.OwnsMtime(&attr) {
+		return fuse.EAGAIN
+	}
+	out.SetTimeout(s.caches.ReplySetAttr(&ctx.req, &attr, false))
+	s.fillAttr(&out.Attr, &attr)
+	return fuse.OK
+}
