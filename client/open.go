@@ -142,7 +142,9 @@ func (c *Client) newFile(cred Cred, i *openfile.Inode, flags uint32, attr Attr, 
 	}
 	same, sinceOpen := c.chunks.ObserveAtOpen(attr.Inode, attr.Change, stamp)
 	unchanged := same && flags&syscall.O_TRUNC == 0
-	writeShared = writeShared || c.cache.ChangedWhileOpen(attr.Inode)
+	if writeShared = writeShared || c.cache.ChangedWhileOpen(attr.Inode); writeShared {
+		i.NoteWriteShared()
+	}
 	return &File{c: c, h: i.Open(cred, flags, attr, unchanged), unchanged: unchanged && sinceOpen, writeShared: writeShared}
 }
 

@@ -1,6 +1,7 @@
 package datacache
 
 import (
+	"math"
 	"math/rand/v2"
 	"sync"
 
@@ -98,35 +99,43 @@ func (f *File) Read(epoch Epoch, p []byte, off int64) (n int) {
 	return n
 }
 
-// Put stores the whole blocks of p, which was read at off.
-func (f *File) Put(epoch Epoch, p []byte, off int64) {
+// IsLarge reports whether a change of one block would leave some of the file's data in the cache.
+func (f *File) IsLarge() bool {
+	f.cache.mu.Lock()
+	defer f.cache.mu.Unlock()
+	return len(f.cells) > 1
+}
+
+// Put stores p, which was read at off from a file of this size.
+func (f *File) Put(epoch Epoch, p []byte, off, size int64) {
 	c := f.cache
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if epoch != f.epoch || f.cells == nil || c.maxCells == 0 {
-		return
-	}
-	skip := min(int64(len(p)), (blockSize-off%blockSize)%blockSize)
-	for p, off = p[skip:], off+skip; len(p) >= blockSize; p, off = p[blockSize:], off+blockSize {
-		cl := f.cells[off/cellSize]
-		if cl == nil {
-			cl = c.add(f, off/cellSize)
-		}
-		copy(cl.data[off%cellSize:], p[:blockSize])
-		cl.present |= 1 << (off % cellSize / blockSize)
+	if epoch == f.epoch && c.maxCells > 0 {
+		f.store(p, off, size, math.MaxInt64)
 	}
 }
 
 // Update stores p, which the file now has at off. Apart from p, it has only zeros from size on. Offsets
-// beyond the cache's limit are left out, so that streaming a large file costs little.
+// beyond the cache's limit take no new memory, so that streaming a large file costs little.
 func (f *File) Update(p []byte, off, size int64) {
 	c := f.cache
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	for n := 0; len(p) > 0 && f.cells != nil && off/cellSize < int64(c.maxCells); p, off = p[n:], off+int64(n) {
+	f.store(p, off, size, int64(c.maxCells))
+}
+
+// store adds only cells with an index below limit. The cache's mutex is held.
+func (f *File) store(p []byte, off, size, limit int64) {
+	c := f.cache
+	for n := 0; len(p) > 0 && f.cells != nil; p, off = p[n:], off+int64(n) {
 		within := int(off % blockSize)
 		n = min(len(p), blockSize-within)
 		start, cl := off-int64(within), f.cells[off/cellSize]
+		if cl == nil && off/cellSize >= limit {
+			n = min(len(p), int(cellSize-off%cellSize))
+			continue
+		}
 		if n == blockSize || start >= size || within == 0 && off+int64(n) >= size { // the whole block is known
 			if cl == nil {
 				cl = c.add(f, off/cellSize)

@@ -22,9 +22,9 @@ func TestAgainstAFile(t *testing.T) {
 				content[k] = byte(step + k)
 			}
 			epoch = f.Invalidate(func(from, to uint64) bool { return from < uint64(end) && uint64(off) < to })
-			f.Put(before, old, int64(off)) // a slow read
+			f.Put(before, old, int64(off), size) // a slow read
 		case 1, 2, 3:
-			f.Put(epoch, content[off:end], int64(off))
+			f.Put(epoch, content[off:end], int64(off), size)
 		default:
 			p := make([]byte, end-off)
 			n := f.Read(epoch, p, int64(off))
@@ -37,7 +37,7 @@ func TestAgainstAFile(t *testing.T) {
 		}
 	}
 	f.Close()
-	if f.Put(epoch, content, 0); hits == 0 || c.Used() != 0 {
+	if f.Put(epoch, content, 0, size); hits == 0 || c.Used() != 0 {
 		t.Errorf("%d bytes were served; %d are in use after Close", hits, c.Used())
 	}
 }

@@ -8,8 +8,8 @@
 //
 //   - Data is stored and served only in the file's current epoch, so a slow read cannot bring back
 //     what an invalidation has dropped.
-//   - Put stores only whole blocks, so never the end of a file, which an append changes. Update is for
-//     a caller that sees every write, and pads the end with zeros. A file uses only one of the two.
+//   - Only whole blocks are stored. The end of a file is padded with zeros, so a caller that does not
+//     see the write that extends it must invalidate it.
 //   - Memory is bounded. A full cache evicts at random: LRU would never hit in a repeated scan of a
 //     larger file.
 //

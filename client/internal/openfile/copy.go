@@ -84,6 +84,7 @@ func (h *Handle) copyBytes(ctx context.Context, dst *Handle, off, dstOff, n int6
 	buffer := make([]byte, min(n, pieceSize))
 	for copied < n {
 		k, err := h.ino.read(ctx, &h.ahead, buffer[:min(n-copied, pieceSize)], off+copied)
+		h.ino.Session.Traffic.Read.Add(uint64(k))
 		if err != nil && err != io.EOF && copied == 0 {
 			return 0, err
 		}

@@ -33,7 +33,7 @@
 //   - With leases, data is dirty only under an exclusive lease or a range lease.
 //   - While it may have a range lease, no holder of a token sends a request that would recall it.
 //   - A modification takes effect only in the session in which its lease and locks were checked.
-//   - A working copy is used only while its lease lasts and it has every change (working.go).
+//   - A file's copy is used only while its lease lasts and it has every change (retain.go).
 //   - A sync, close or unlock ends only when the other mounts that have the file open know its size (sizes.go).
 //   - Dirty data never exceeds Config.WriteBuffer. A pooled buffer belongs to one extent.
 //

@@ -45,7 +45,7 @@ func (i *Inode) Open(cred fstypes.Cred, flags uint32, attr fstypes.Attr, unchang
 		i.emptied, i.rewriting = true, true
 	}
 	i.revalidate(attr, unchanged)
-	i.openWorking(flags)
+	i.openCopy(flags)
 	return h
 }
 

@@ -54,7 +54,8 @@ func (i *Inode) hashFrame(ctx context.Context, into []blockhash.Hash, off int64,
 		return nil
 	}
 	data := make([]byte, n)
-	if _, err := i.read(ctx, nil, data, off); err != nil {
+	got, err := i.read(ctx, nil, data, off)
+	if i.Session.Traffic.Read.Add(uint64(got)); err != nil {
 		return err
 	}
 	copy(into, blockhash.Of(data))

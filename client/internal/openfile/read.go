@@ -48,11 +48,12 @@ func (h *Handle) ReadWithin(ctx context.Context, p []byte, off, window int64) (i
 	if window >= h.ino.ReadAhead {
 		ahead = nil
 	}
-	read := (*Inode).readWorking
+	read := (*Inode).readRetaining
 	if h.flags&hostflags.Direct != 0 {
 		read = (*Inode).read
 	}
 	n, err := read(h.ino, ctx, ahead, p, off)
+	h.ino.Session.Traffic.Read.Add(uint64(n))
 	if err == nil || err == io.EOF {
 		h.accessed()
 	}
@@ -61,7 +62,9 @@ func (h *Handle) ReadWithin(ctx context.Context, p []byte, off, window int64) (i
 
 // ReadDirect is Read without read-ahead or an access time, for a caller that reads ahead itself.
 func (h *Handle) ReadDirect(ctx context.Context, p []byte, off int64) (int, error) {
-	return h.ino.read(ctx, nil, p, off)
+	n, err := h.ino.read(ctx, nil, p, off)
+	h.ino.Session.Traffic.Read.Add(uint64(n))
+	return n, err
 }
 
 // read is Read, through ahead unless that is nil.
@@ -70,7 +73,6 @@ func (h *Handle) ReadDirect(ctx context.Context, p []byte, off int64) (int, erro
 // the file never held those zeros. So a read that met either is repeated if the file changed
 // meanwhile. The same goes for a block of zeros, which may be a freed tail.
 func (i *Inode) read(ctx context.Context, ahead *readahead.Stream, p []byte, off int64) (n int, err error) {
-	defer func() { i.Session.Traffic.Read.Add(uint64(n)) }()
 	if off < 0 {
 		return 0, i.name().E(proto.Invalid, "read", "negative offset")
 	}
@@ -125,19 +127,17 @@ func (i *Inode) readOnce(ctx context.Context, ahead *readahead.Stream, p []byte,
 	i.mu.Lock()
 	size, content, prefetched, err := i.size(), i.content, i.prefetched, i.lost
 	p = p[:min(int64(len(p)), max(size-off, 0))]
-	retained := i.noteRead(off, len(p))
 	i.mu.Unlock()
 	switch {
 	case err != nil || len(p) == 0:
 	case prefetched != nil && i.readPrefetched(ctx, prefetched, p, off, content):
 	default:
 		defer i.Cache.BeginRead(i.id)()
-		err = i.readRetaining(ctx, retained, content, p, off, func(p []byte, off int64) error {
-			if ahead != nil && !i.Replicas.IsLocal(i.id, uint64(off/i.chunkSize)) {
-				return ahead.Read(ctx, p, off, size, content)
-			}
-			return i.Load(ctx, p, off)
-		})
+		if ahead != nil && !i.Replicas.IsLocal(i.id, uint64(off/i.chunkSize)) {
+			err = ahead.Read(ctx, p, off, size, content)
+		} else {
+			err = i.Load(ctx, p, off)
+		}
 	}
 	return len(p), content, err
 }

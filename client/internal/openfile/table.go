@@ -111,10 +111,9 @@ func (i *Inode) Release() {
 	if i.emptied && i.exposed { // no chunk reminds SyncClosed of this file
 		t.reports.add(i.id, commit.Synced{})
 	}
-	i.closeWorking()
+	i.closeCopy()
 	i.discardDirty()
 	i.dropPrefetched()
-	i.retention.drop()
 	delete(t.inodes, i.id)
 	t.cfg.Replicas.Forget(i.id)
 	if t.dirs[i.id] == 0 {

@@ -292,7 +292,6 @@ func (i *Inode) noteWrite(p []byte, off int64) {
 	i.contentWritten(p, off)
 	i.noteBlocks(off, end)
 	i.end, i.lastEnd, i.modified = max(i.end, end), end, i.modified.With(off, end)
-	i.retention.changedHere()
 	if i.mtime = i.Session.Now(); !i.mtime.After(i.attr.Ctime) {
 		i.mtime = i.attr.Ctime.Add(1) // the write must show even if this clock lags the master's
 	}
