@@ -189,7 +189,7 @@ func newClient(opts Options, conn *leader.Conn) *Client {
 		Background: background, Go: workers.Go, Logger: log,
 	})
 	files := openfile.New(openfile.Config{
-		ReadAhead: opts.ReadAhead, ReadBuffer: opts.ReadBuffer, WriteBuffer: opts.WriteBuffer,
+		ReadAhead: opts.ReadAhead, ReadBuffer: opts.ReadBuffer, WriteBuffer: opts.WriteBuffer, MaxWriteBuffer: opts.maxWriteBuffer,
 		IOTimeout: opts.IOTimeout, AttrTTL: metacache.UnleasedTTL, KeepSetIDs: opts.KeepSetIDs,
 		Session: sessions, Master: rpc, Cache: cache, Queue: queue, Locks: locks,
 		Chains: data, Chunks: chunks, Replicas: replicas, Atimes: atimes, Credit: book, Disk: disk, Offer: cache.Offers.Key,

@@ -32,8 +32,9 @@ const (
 )
 
 const (
-	minBuffer  = 4 * PieceSize // so that no file waits for its own buffers
-	maxMessage = 32 << 20      // bytes of a message to or from the master
+	minBuffer      = 4 * PieceSize // so that no file waits for its own buffers
+	maxWriteBuffer = 256 << 20
+	maxMessage     = 32 << 20 // bytes of a message to or from the master
 
 	ampleMemory = 1 << 30 // bytes
 )
@@ -73,7 +74,8 @@ type Options struct {
 	CacheFS disk.FS
 	// MemoryLimit is the bytes that the process may use, or 0. Below 1 GiB it shrinks the metadata
 	// cache and the defaults of ReadBuffer and WriteBuffer in proportion, and the buffer pools, which all
-	// clients of the process share.
+	// clients of the process share. Above that, the default of WriteBuffer grows to a sixteenth of it, or at
+	// most 256 MiB, while the chunkservers take that much within 4 s.
 	MemoryLimit int64
 
 	// Atime selects which reads update access times. Default: none.
@@ -109,10 +111,11 @@ type Options struct {
 	DialOptions []grpc.DialOption
 
 	hiddenOptions
-	source       *auth.Source              // set by Dial
-	processUmask bool                      // Cred is the default; see creator
-	maxLeases    int                       // for tests; 0 selects the default
-	wrapData     func(dataPlane) dataPlane // for tests; may be nil
+	source         *auth.Source              // set by Dial
+	processUmask   bool                      // Cred is the default; see creator
+	maxWriteBuffer int64                     // what the default of WriteBuffer may grow to
+	maxLeases      int                       // for tests; 0 selects the default
+	wrapData       func(dataPlane) dataPlane // for tests; may be nil
 }
 
 func (o *Options) setDefaults() {
@@ -130,6 +133,9 @@ func (o *Options) setDefaults() {
 	}
 	o.ReadAhead = cmp.Or(o.ReadAhead, DefaultReadAhead)
 	o.ReadBuffer = positiveOr(o.ReadBuffer, o.fit(DefaultReadBuffer))
+	if o.WriteBuffer <= 0 {
+		o.maxWriteBuffer = min(o.MemoryLimit/16, maxWriteBuffer)
+	}
 	o.WriteBuffer = max(positiveOr(o.WriteBuffer, o.fit(DefaultWriteBuffer)), minBuffer)
 	o.maxLeases = cmp.Or(o.maxLeases, int(o.fit(metacache.DefaultMaxLeases)))
 	if o.Logger == nil {

@@ -26,7 +26,7 @@
 //     them, and no location that it knew or had requested earlier leads to a write afterwards.
 //   - The size of a file is the greater of the master's and the end of its dirty or uncommitted
 //     data. Nothing is read beyond it.
-//   - Prefetched and dirty data never exceed Options.ReadBuffer and Options.WriteBuffer. A pooled
+//   - Prefetched and dirty data never exceed what Options.ReadBuffer and WriteBuffer allow. A pooled
 //     buffer has one owner, which releases it (L12).
 //
 // Leases:

@@ -11,6 +11,7 @@ type Pool struct {
 	size int64
 
 	mu      sync.Mutex
+	target  int64 // at most size
 	used    int64
 	waiters []*waiter
 }
@@ -25,7 +26,7 @@ type waiter struct {
 }
 
 // New returns a pool of size bytes.
-func New(size int64) *Pool { return &Pool{size: size} }
+func New(size int64) *Pool { return &Pool{size: size, target: size} }
 
 // Used returns how many bytes all accounts hold.
 func (p *Pool) Used() int64 {
@@ -39,6 +40,21 @@ func (p *Pool) TryAcquire(a *Account, bytes int64) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.charge(a, bytes)
+}
+
+// TryAcquireSpare is TryAcquire for bytes that will be kept long. It leaves a third of the pool free.
+func (p *Pool) TryAcquireSpare(a *Account, bytes int64) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.used+bytes <= p.target-p.target/3 && p.charge(a, bytes)
+}
+
+// SetTarget makes the pool act as a smaller one, except for accounts that hold nothing: a stuck account
+// may keep more than the target. Requests that wait see it at the next Release.
+func (p *Pool) SetTarget(size int64) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.target = min(size, p.size)
 }
 
 // Acquire waits until it can charge bytes to the account. On error it charges nothing.
@@ -84,7 +100,7 @@ func (p *Pool) Release(a *Account, bytes int64) {
 func (p *Pool) charge(a *Account, bytes int64) bool {
 	limit := p.size
 	if a.held > 0 {
-		limit -= p.size / 4
+		limit = p.target - p.target/4
 	}
 	if p.used+bytes > limit {
 		return false

@@ -46,3 +46,13 @@ func TestCancelledWaiterIsNotCharged(t *testing.T) {
 		t.Fatalf("%d in use, want 3", p.Used())
 	}
 }
+
+func TestALowerTargetStarvesNobody(t *testing.T) {
+	p := New(16)
+	var stuck, other Account
+	for p.TryAcquire(&stuck, 1) {
+	}
+	if p.SetTarget(4); !p.TryAcquire(&other, 1) || p.TryAcquire(&other, 1) {
+		t.Errorf("the accounts hold %d and %d bytes, want 12 and 1", stuck.held, other.held)
+	}
+}

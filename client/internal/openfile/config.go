@@ -26,12 +26,13 @@ import (
 
 // Config holds the settings and dependencies of a Table.
 type Config struct {
-	ReadAhead   int64 // bytes per handle; less than a piece turns it off
-	ReadBuffer  int64 // bytes of all prefetched data
-	WriteBuffer int64 // bytes of all dirty data
-	IOTimeout   time.Duration
-	AttrTTL     time.Duration // how long attributes are trusted without leases
-	KeepSetIDs  bool          // the caller clears set-ID bits on write itself
+	ReadAhead      int64 // bytes per handle; less than a piece turns it off
+	ReadBuffer     int64 // bytes of all prefetched data
+	WriteBuffer    int64 // bytes of all dirty data
+	MaxWriteBuffer int64 // what that may grow to while the chunkservers keep up
+	IOTimeout      time.Duration
+	AttrTTL        time.Duration // how long attributes are trusted without leases
+	KeepSetIDs     bool          // the caller clears set-ID bits on write itself
 
 	Session  *session.Manager
 	Master   Master

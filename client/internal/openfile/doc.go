@@ -6,7 +6,8 @@
 //   - Inode: the state that all open files of one inode share. Handle: one open file.
 //   - Piece: an aligned range of 1 MiB, the most that one frame carries.
 //   - Extent: a contiguous range of dirty bytes within a piece. It grows while writes extend it, is
-//     then sealed and sent, and is kept until its whole chain has acknowledged it.
+//     then sealed and sent, and is kept until its whole chain has acknowledged it. One that is likely
+//     to be overwritten is first held for a while (hold.go).
 //   - Stream: the queue of an inode's extents for one chunk.
 //   - Commit: the mutation that makes acknowledged data part of the file; see package commit.
 //
@@ -35,7 +36,8 @@
 //   - A modification takes effect only in the session in which its lease and locks were checked.
 //   - A file's copy is used only while its lease lasts and it has every change (retain.go).
 //   - A sync, close or unlock ends only when the other mounts that have the file open know its size (sizes.go).
-//   - Dirty data never exceeds Config.WriteBuffer. A pooled buffer belongs to one extent.
+//   - Dirty data never exceeds Config.WriteBuffer, or MaxWriteBuffer if that is larger. Held extents
+//     leave a third of the buffer to other writes. A pooled buffer belongs to one extent.
 //
 // # Lock order
 //

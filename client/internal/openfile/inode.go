@@ -90,6 +90,7 @@ type Inode struct {
 	nextAssign  uint64 // index after the chunks assigned last
 	assignCount uint32 // their number
 	timerArmed  bool   // to seal extents that do not fill
+	holdArmed   bool   // likewise those that are held
 
 	// Truncation to zero.
 	assigning int  // requests for chunks in flight

@@ -204,9 +204,13 @@ func (i *Inode) readDirty(ctx context.Context, p []byte, off int64) (done bool, 
 			e.read(p, at)
 			return true, nil
 		}
-		if e == st.filling {
+		if st.filling != nil && st.filling.overlaps(at, n) {
 			st.seal()
 		}
+		if st.sealHeld(at, at+n) {
+			st.schedule()
+		}
+		e = st.newest(at, n)
 		if err := i.wait(ctx, "read", func() bool { return st.isPast(e.seq) }); err != nil {
 			return false, err
 		}
@@ -221,6 +225,9 @@ func (st *stream) newest(off, n int64) *extent {
 	}
 	if st.filling != nil && st.filling.overlaps(off, n) {
 		return st.filling
+	}
+	if first, limit := st.heldWithin(off, off+n); first < limit {
+		return st.held[first]
 	}
 	for k := len(st.queue) - 1; k >= 0; k-- {
 		if st.queue[k].overlaps(off, n) {

@@ -40,6 +40,9 @@ func (st *stream) rewritable(off, n int64) *extent {
 	if st == nil || st.backlog == nil || st.filling != nil && st.filling.overlaps(off, n) {
 		return nil
 	}
+	if first, limit := st.heldWithin(off, off+n); first < limit {
+		return nil
+	}
 	e := st.backlog[off/pieceSize]
 	for range maxRewriteSearch {
 		switch {
@@ -55,13 +58,21 @@ func (st *stream) rewritable(off, n int64) *extent {
 	return nil
 }
 
-// rewrite puts a write within one piece into an unsent extent, if it can. i.mu is held.
+// rewrite puts a write within one piece into an unsent or held extent, if it can. Otherwise the held
+// extents that it overlaps are sealed, to precede it. i.mu is held.
 func (i *Inode) rewrite(p []byte, off int64) bool {
-	at := off % i.chunkSize
-	e := i.streams[uint64(off/i.chunkSize)].rewritable(at, int64(len(p)))
-	if e != nil {
+	index, at, n := uint64(off/i.chunkSize), off%i.chunkSize, int64(len(p))
+	if e := i.streams[index].rewritable(at, n); e != nil {
 		e.put(p, at)
 		i.noteWrite(p, off)
+		return true
 	}
-	return e != nil
+	if i.hold(p, off) {
+		return true
+	}
+	if st := i.streams[index]; st != nil {
+		st.sealHeld(at, at+n)
+		st.schedule()
+	}
+	return false
 }

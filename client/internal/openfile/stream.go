@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/distrifs/distrifs/client/internal/chunkmap"
 	"github.com/distrifs/distrifs/client/internal/retry"
@@ -36,6 +37,7 @@ type stream struct {
 	index uint64 // of the chunk in the file
 
 	filling  *extent   // may still grow; nil: none
+	held     []*extent // wait for more writes; see hold.go
 	queue    []*extent // sealed, in order
 	next     int       // queue[:next] has been sent to the current chain
 	backlog  backlog   // finds the extents that were never sent
@@ -79,7 +81,7 @@ func (i *Inode) stream(index uint64) *stream {
 // base returns the offset of the chunk in the file.
 func (st *stream) base() int64 { return int64(st.index) * st.ino.chunkSize }
 
-func (st *stream) isBuffering() bool { return st.filling != nil || len(st.queue) > 0 }
+func (st *stream) isBuffering() bool { return st.filling != nil || len(st.held)+len(st.queue) > 0 }
 func (st *stream) isDirty() bool     { return st.isBuffering() || st.uncommitted }
 func (st *stream) isUnsynced() bool  { return st.syncedSeq < st.ackedSeq }
 
@@ -91,9 +93,10 @@ func (st *stream) seal() {
 	}
 }
 
-// submit has an extent sent, after the one that is being filled.
+// submit has an extent sent, after the one that is being filled and the held ones that it overlaps.
 func (st *stream) submit(e *extent) {
 	st.seal()
+	st.sealHeld(e.off, e.end())
 	st.enqueue(e)
 	st.schedule()
 }
@@ -247,6 +250,7 @@ func (st *stream) retire() {
 		st.queue, st.next, st.ackedSeq = st.queue[1:], st.next-1, e.seq
 		if e.buf != nil {
 			i.table.recent.add(e.n + extentOverhead)
+			i.table.fitWriteBuffer(e.n)
 		}
 		st.endRecovery()
 		if e.seq > st.discardedSeq {
@@ -500,10 +504,10 @@ func (st *stream) discard() {
 		i.free(st.filling)
 		st.filling = nil
 	}
-	for _, e := range st.queue[st.next:] {
+	for _, e := range slices.Concat(st.held, st.queue[st.next:]) {
 		i.free(e)
 	}
-	st.queue = st.queue[:st.next]
+	st.held, st.queue = nil, st.queue[:st.next]
 	st.schedule()
 	st.discardedSeq, st.uncommitted = i.sealed, false
 	st.prune()
@@ -538,6 +542,9 @@ func (i *Inode) recountEnd() {
 		}
 		if st.filling != nil {
 			i.end = max(i.end, st.base()+st.filling.end())
+		}
+		if n := len(st.held); n > 0 {
+			i.end = max(i.end, st.base()+st.held[n-1].end())
 		}
 	}
 	i.written = i.written.Without(blockset.Beyond(uint64(i.end)))

@@ -43,7 +43,8 @@ type Table struct {
 	unsynced   *unsynced.Table
 	reports    syncReports
 	closes     asyncCloses
-	recent     recentWrites
+	recent     recentWrites // the space that they take
+	drained    recentWrites // their bytes
 	retained   *datacache.Cache
 
 	// singleWrites says that the last file flushed was written with one call and not synced.
@@ -62,12 +63,13 @@ type Table struct {
 // New returns an empty Table. The caller must run CommitPeriodically.
 func New(cfg Config) *Table {
 	t := &Table{
-		cfg: cfg, dirty: budget.New(cfg.WriteBuffer),
+		cfg: cfg, dirty: budget.New(max(cfg.WriteBuffer, cfg.MaxWriteBuffer)),
 		prefetched: readahead.NewTable(cfg.ReadBuffer, cfg.Go), predictor: readahead.NewPredictor(cfg.Cache),
 		retained: datacache.New(cfg.ReadBuffer / retainedShare),
 		inodes:   map[proto.InodeID]*Inode{}, dirs: map[proto.InodeID]int{},
 	}
-	t.recent.origin = time.Now()
+	t.dirty.SetTarget(cfg.WriteBuffer)
+	t.recent.origin, t.drained.origin = time.Now(), time.Now()
 	t.closes.pending = map[chan struct{}]struct{}{}
 	t.unsynced = unsynced.New(maxUnsynced, t.syncReleased, cfg.Logger)
 	return t

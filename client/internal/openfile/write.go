@@ -309,7 +309,9 @@ func (i *Inode) wrote(st *stream, p []byte, off int64) {
 			i.mu.Lock()
 			defer i.mu.Unlock()
 			i.timerArmed = false
-			i.sealAll(false, false)
+			for _, st := range i.streams {
+				st.seal()
+			}
 		})
 	}
 }
@@ -328,6 +330,15 @@ func (i *Inode) grow(e *extent, end int64) bool {
 	i.free(e)
 	e.mem, e.buf = mem, mem.Bytes[:size]
 	return true
+}
+
+// fitWriteBuffer follows the acknowledgement of so many bytes. Beyond Config.WriteBuffer, the buffer holds
+// what the chunkservers have lately taken within a few seconds, so that on a slow network a close or
+// a recall has no more to wait for.
+func (t *Table) fitWriteBuffer(bytes int64) {
+	if t.cfg.MaxWriteBuffer > t.cfg.WriteBuffer {
+		t.dirty.SetTarget(max(t.drained.add(bytes), t.cfg.WriteBuffer))
+	}
 }
 
 // reserve waits for memory in the write buffer. i.mu is held, and released while waiting.
@@ -351,8 +362,11 @@ func (i *Inode) reserve(ctx context.Context, size int) (err error) {
 func (i *Inode) sealAll(sync, inline bool) (last uint64) {
 	var sealed []*stream
 	for _, st := range i.streams {
+		if st.sealHeld(0, i.chunkSize) || st.filling != nil {
+			sealed = append(sealed, st)
+		}
 		if e := st.filling; e != nil {
-			st.filling, sealed = nil, append(sealed, st)
+			st.filling = nil
 			st.enqueue(e)
 		}
 		if sync && st.next < len(st.queue) {
