@@ -25,11 +25,11 @@ func planned(t *testing.T, options ...string) (*settings, plan, error) {
 }
 
 func TestOwnFlagsAsOptions(t *testing.T) {
-	s, p, err := planned(t, "ro,io-timeout=5m,read-ahead=1MiB", "write-buffer=8MiB,dial-timeout=1s,log-file=/l,log-level=debug,hard")
+	s, p, err := planned(t, "ro,io-timeout=5m,read-limit=1MiB", "memory-limit=80MiB,dial-timeout=1s,log-file=/l,log-level=debug,hard")
 	if err != nil {
 		t.Fatal(err)
 	}
-	if !p.options.ReadOnly || *s.ioTimeout != 5*time.Minute || *s.readAhead != 1<<20 || *s.writeBuffer != 8<<20 ||
+	if !p.options.ReadOnly || *s.ioTimeout != 5*time.Minute || *s.readLimit != 1<<20 || *s.memoryLimit != 80<<20 ||
 		*s.dialTimeout != time.Second || *s.logFile != "/l" || s.effectiveIOTimeout() != forever {
 		t.Errorf("%+v, %v", p.options, s.values())
 	}
@@ -40,6 +40,22 @@ func TestOwnFlagsAsOptions(t *testing.T) {
 		if _, _, err := planned(t, bad); !cli.IsUsage(err) {
 			t.Errorf("%s: %v", bad, err)
 		}
+	}
+}
+
+func TestBufferSizesAreAcceptedWithoutEffect(t *testing.T) {
+	cmd, s := newCommand(nil)
+	if err := cmd.ParseFlags([]string{"--read-ahead", "1MiB", "--write-buffer=8MiB", "-o", "read-ahead=2MiB,write-buffer=1GiB"}); err != nil {
+		t.Fatal(err)
+	}
+	p, err := s.plan("host:1", "mountpoint")
+	if shown := p.options.Description + cmd.UsageString(); err != nil || strings.Contains(shown, "read-ahead") || strings.Contains(shown, "write-buffer") {
+		t.Errorf("%s: %v", shown, err)
+	}
+	running := fusefs.Options{Description: p.options.Description + ",read-ahead=8MiB,write-buffer=64MiB"}
+	call := mountCall{options: &[]string{"remount,ro,write-buffer=4MiB"}, sloppy: new(bool)}
+	if _, err := call.overlay(running, "none"); err != nil {
+		t.Error(err)
 	}
 }
 
@@ -63,7 +79,7 @@ func TestWhatARemountMayChange(t *testing.T) {
 			t.Errorf("from %s: %+v, %v", source, got, err)
 		}
 	}
-	for _, bad := range []string{"io-timeout=4m", "soft", "write-buffer=1GiB", "subtype=x", "fsname=x", "debug", "fd=3", "inode32", "sync"} {
+	for _, bad := range []string{"io-timeout=4m", "soft", "memory-limit=1GiB", "subtype=x", "fsname=x", "debug", "fd=3", "inode32", "sync"} {
 		if _, err := overlay("none", "remount,"+bad); err == nil || !strings.Contains(err.Error(), strings.Split(bad, "=")[0]) && !strings.Contains(err.Error(), "hard is true") {
 			t.Errorf("%s: %v", bad, err)
 		}

@@ -41,14 +41,6 @@ func (s *settings) effectiveMemoryLimit() (int64, error) {
 	return 0, nil
 }
 
-// effectiveWriteBuffer is 0 unless it was set, so that the client fits it to the memory limit.
-func (s *settings) effectiveWriteBuffer() int64 {
-	if !s.flags.Changed("write-buffer") {
-		return 0
-	}
-	return int64(*s.writeBuffer)
-}
-
 // tuneMemory paces the collector where the environment does not. The caller keeps the ballast alive.
 // It is never touched, so it takes no memory, but it would distort a user's GOGC or GOMEMLIMIT.
 func tuneMemory(limit int64, log *slog.Logger) (ballast []byte) {

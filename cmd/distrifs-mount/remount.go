@@ -121,7 +121,11 @@ func ofSuperblock(name string) bool {
 // values are the flags that can be mount options.
 func (s *settings) values() map[string]string {
 	values := map[string]string{"auto_unmount": map[bool]string{false: "off", true: "on"}[s.autoUnmount]}
-	s.mountOptions(func(f *pflag.Flag) { values[f.Name] = f.Value.String() })
+	s.mountOptions(func(f *pflag.Flag) {
+		if !f.Hidden { // it has no effect
+			values[f.Name] = f.Value.String()
+		}
+	})
 	if values["hard"] = strconv.FormatBool(s.isHard()); s.isHard() {
 		delete(values, "io-timeout")
 	}

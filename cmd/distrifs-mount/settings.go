@@ -30,8 +30,6 @@ type settings struct {
 	hard        *bool
 	dialTimeout *time.Duration
 	ioTimeout   *time.Duration
-	readAhead   *cli.Size
-	writeBuffer *cli.Size
 	memoryLimit *cli.Size
 	cacheDir    *absolutePath
 	cacheSize   *cli.Size
@@ -57,6 +55,10 @@ func newSettings(flags *pflag.FlagSet) *settings {
 	flags.Var(opsLimit, "ops-limit", "calls per second that programs may make; 0 is no limit")
 	cacheDir := new(absolutePath)
 	flags.Var(cacheDir, "cache-dir", "keep the data that is read in this `directory` on a local disk")
+	for _, name := range []string{"read-ahead", "write-buffer"} {
+		cli.SizeFlag(flags, name, 0, "no effect; the mount sizes its buffers itself")
+		flags.Lookup(name).Hidden = true
+	}
 	return &settings{
 		cacheDir:    cacheDir,
 		cacheSize:   cli.SizeFlag(flags, "cache-size", client.DefaultCacheSize, "maximum space of --cache-dir"),
@@ -72,8 +74,6 @@ func newSettings(flags *pflag.FlagSet) *settings {
 		hard:        flags.Bool("hard", true, "wait for unreachable servers without limit; off if only --io-timeout is given"),
 		dialTimeout: flags.Duration("dial-timeout", 10*time.Second, "how long to wait for the master when mounting"),
 		ioTimeout:   flags.Duration("io-timeout", time.Minute, "make the mount soft: fail an operation after it has waited so long for unreachable servers"),
-		readAhead:   cli.SizeFlag(flags, "read-ahead", 8<<20, "maximum read-ahead per open file"),
-		writeBuffer: cli.SizeFlag(flags, "write-buffer", 64<<20, "maximum written data not yet acknowledged by all replicas"),
 		memoryLimit: cli.SizeFlag(flags, "memory-limit", 0, "memory to size the buffers for; 0 takes the cgroup's limit"),
 		logFile:     flags.String("log-file", "", "append the log to this `file` instead of standard error or syslog"),
 		http:        monitor.NewFlags(flags, "mount", cli.MountHTTPPort),
@@ -199,7 +199,7 @@ func (s *settings) describe(source string, opts *fusefs.Options) string {
 		switch {
 		case f.Name == "hard":
 			list = append(list, map[bool]string{true: "hard", false: "soft"}[s.isHard()])
-		case f.Name == "io-timeout" && s.isHard(): // it has no effect
+		case f.Hidden, f.Name == "io-timeout" && s.isHard(): // it has no effect
 		case f.Name == "pprof" && value == "false", f.Name == "memory-limit" && *s.memoryLimit == 0,
 			strings.HasSuffix(f.Name, "-limit") && value == "0", f.Name == "cache-size" && s.cacheDir.path == "":
 			// off, and not worth listing

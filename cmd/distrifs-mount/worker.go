@@ -17,6 +17,7 @@ import (
 	"github.com/distrifs/distrifs/client"
 	"github.com/distrifs/distrifs/client/hooks"
 	"github.com/distrifs/distrifs/cmd/internal/cli"
+	"github.com/distrifs/distrifs/cmd/internal/machine"
 	"github.com/distrifs/distrifs/cmd/internal/monitor"
 	"github.com/distrifs/distrifs/cmd/internal/sysmon"
 	"github.com/distrifs/distrifs/cmd/internal/version"
@@ -303,9 +304,7 @@ func (w *worker) clientOptions() client.Options {
 		Credentials:    w.credentials.String(),
 		DialTimeout:    *w.dialTimeout,
 		IOTimeout:      w.effectiveIOTimeout(),
-		ReadAhead:      int64(*w.readAhead),
-		WriteBuffer:    w.effectiveWriteBuffer(),
-		MemoryLimit:    p.options.MemoryLimit,
+		MemoryLimit:    cmp.Or(p.options.MemoryLimit, machine.RAM()),
 		CacheDir:       w.cacheDir.String(),
 		CacheSize:      w.effectiveCacheSize(),
 		KeepSetIDs:     true, // the kernel says which writes take them away

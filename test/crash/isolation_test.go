@@ -12,8 +12,8 @@ func TestUnreachableFileDoesNotStallOthers(t *testing.T) {
 	cluster.NeedsProgram(t, "fio")
 	t.Parallel()
 	c := cluster.Start(t, cluster.Options{Chunkservers: 1, Memory: true})
-	m := c.Mount("--write-buffer", "8MiB")
-	c.Shell(m.Path, "for f in read written; do dd if=/dev/zero of=$f bs=1M count=16 conv=fsync; done")
+	m := c.Mount() // its write buffer has 64 MiB
+	c.Shell(m.Path, "dd if=/dev/zero of=read bs=1M count=16 conv=fsync; dd if=/dev/zero of=written bs=1M count=128 conv=fsync")
 	c.Chunkservers[0].Kill()
 	c.AddChunkserver()
 	c.WaitAlive()
@@ -22,7 +22,7 @@ func TestUnreachableFileDoesNotStallOthers(t *testing.T) {
 	stuck := []*cluster.Job{
 		c.Command(m.Path, "fio", "--thread", "--name=vm", "--filename=read", "--readonly",
 			"--rw=randread", "--bs=4k", "--direct=1", "--ioengine=libaio", "--iodepth=512", "--io_size=2M"),
-		c.Command(m.Path, "dd", "if=/dev/zero", "of=written", "bs=1M", "count=16", "conv=notrunc,fsync"),
+		c.Command(m.Path, "dd", "if=/dev/zero", "of=written", "bs=1M", "count=128", "conv=notrunc,fsync"),
 	}
 	cluster.Until(t, cluster.StartLimit, "the writer waits", stuck[1].Blocked)
 	// Several rounds, because fio does not say when its queue is full.

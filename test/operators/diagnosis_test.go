@@ -83,7 +83,7 @@ func TestOneCommandNamesEachCulprit(t *testing.T) {
 		}
 		return fmt.Errorf("the chunkservers are %v: %v", status.GetNodes(), err)
 	})
-	a, b := c.Mount("--write-buffer", "4MiB"), c.Mount()
+	a, b := c.Mount("--memory-limit", "64MiB"), c.Mount() // for a write buffer of 4 MiB
 	other := sessionOf(t, c, b)
 	trace := func(job *cluster.Job) []string { return []string{"trace", a.Path, "--pid", strconv.Itoa(job.Pid())} }
 	write := func(name string, args ...string) *cluster.Job {

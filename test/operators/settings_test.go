@@ -39,8 +39,7 @@ var settings = map[string]string{
 	"distrifs-chunkd": `advertise checksum-cache credentials dir host http label listen log-format log-level
 		master open-chunks pprof rack require-formatted scrub-period`,
 	"distrifs-mount": `cache-dir cache-size credentials dial-timeout foreground hard http io-timeout log-file
-		log-format log-level memory-limit ops-limit options pprof read-ahead read-limit sloppy write-buffer
-		write-limit`,
+		log-format log-level memory-limit ops-limit options pprof read-limit sloppy write-limit`,
 	"mount.distrifs": "options sloppy",
 }
 
