@@ -21,7 +21,7 @@ func (c *Client) shareParts() {
 
 		Start: c.start, Abort: c.stop, Connect: c.connect, Claim: c.setClaim, InheritRoot: c.inheritRoot, InheritFile: c.inheritFile,
 		Handle: c.handleOf, Effective: c.effective, AwaitReleases: c.awaitReleases, ReleaseAll: c.releaseAll,
-		LivePath: c.livePath, LockVolume: c.lockVolume, DiffSnapshots: c.diffSnapshots,
+		LivePath: c.livePath, LockVolume: c.lockVolume, DiffSnapshots: c.diffSnapshots, NewTreeLister: c.newTreeLister,
 	}
 }
 

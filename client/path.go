@@ -120,20 +120,25 @@ func (c *Client) List(ctx context.Context, name string) ([]DirEntry, error) {
 
 // listInode returns all entries, sorted by name. Each has its attributes.
 func (c *Client) listInode(ctx context.Context, ino proto.InodeID) ([]DirEntry, error) {
-	var entries []DirEntry
-	cookie := uint64(0)
+	page, err := c.ReadDir(ctx, c.cred, ino, 0, AllAttrs)
+	if err != nil {
+		return nil, err
+	}
+	return c.listFrom(ctx, ino, page)
+}
+
+// listFrom is listInode for a caller that has the first page.
+func (c *Client) listFrom(ctx context.Context, ino proto.InodeID, page DirPage) (entries []DirEntry, err error) {
 	for {
-		page, err := c.ReadDir(ctx, c.cred, ino, cookie, AllAttrs)
-		if err != nil {
-			return nil, err
-		}
 		if entries, err = c.appendWithAttrs(ctx, entries, ino, page.Entries); err != nil {
 			return nil, err
 		}
 		if page.End || len(page.Entries) == 0 {
 			break
 		}
-		cookie = page.Entries[len(page.Entries)-1].Cookie
+		if page, err = c.ReadDir(ctx, c.cred, ino, page.Entries[len(page.Entries)-1].Cookie, AllAttrs); err != nil {
+			return nil, err
+		}
 	}
 	slices.SortFunc(entries, func(a, b DirEntry) int { return strings.Compare(a.Name, b.Name) })
 	return entries, nil

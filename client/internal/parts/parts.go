@@ -63,4 +63,5 @@ type Client[File, Change any] struct {
 	LivePath      func(ctx context.Context, op, name string) ([]byte, error)
 	LockVolume    func(ctx context.Context, dir string, mirror bool, restores string) (func(context.Context) error, error)
 	DiffSnapshots func(ctx context.Context, dir, from, to string, exact bool) iter.Seq2[Change, error]
+	NewTreeLister func() func(ctx context.Context, name string, dir *fstypes.Attr) ([]fstypes.DirEntry, error)
 }

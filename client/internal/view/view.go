@@ -99,6 +99,11 @@ func (v *View) TryAcquire(ctx context.Context, ino proto.InodeID) (attr fstypes.
 // ReadPage reads one page of a directory from the master. It also caches the other directories that
 // come with the reply. An inode with queued changes gets its cached attributes, or none.
 func (v *View) ReadPage(ctx context.Context, cred fstypes.Cred, req *pb.ReadDirRequest) (fstypes.DirPage, error) {
+	return v.ReadPages(ctx, cred, req, func(proto.InodeID, fstypes.DirPage) {})
+}
+
+// ReadPages is ReadPage, and also passes each of the other directories to also.
+func (v *View) ReadPages(ctx context.Context, cred fstypes.Cred, req *pb.ReadDirRequest, also func(proto.InodeID, fstypes.DirPage)) (fstypes.DirPage, error) {
 	ino := proto.InodeID(req.Inode)
 	req.MaxBytes, req.First = pageBytes, req.Attrs && v.Cache.Enabled()
 	began, stamp := v.Cache.Begin(), v.Chunks.Stamp()
@@ -142,12 +147,20 @@ func (v *View) ReadPage(ctx context.Context, cred fstypes.Cred, req *pb.ReadDirR
 		return fill.PutPage(dir, cookie, reply, entries), nil
 	}
 	page, err := decode(ino, req.Cookie, reply)
-	for _, other := range reply.Also {
-		if err == nil && !outdated(proto.InodeID(other.Inode)) {
-			_, err = decode(proto.InodeID(other.Inode), 0, other)
-		}
+	if err != nil {
+		return page, err
 	}
-	return page, err
+	for _, other := range reply.Also {
+		if outdated(proto.InodeID(other.Inode)) {
+			continue
+		}
+		whole, err := decode(proto.InodeID(other.Inode), 0, other)
+		if err != nil {
+			return page, err
+		}
+		also(proto.InodeID(other.Inode), whole)
+	}
+	return page, nil
 }
 
 func attrsIn(entries []fstypes.DirEntry) iter.Seq[*fstypes.Attr] {

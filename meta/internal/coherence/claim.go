@@ -80,7 +80,8 @@ type Claim struct {
 type Listing struct {
 	// Entries lose their attributes where another session holds an exclusive lease.
 	Entries *pb.Entries
-	// Also holds further directories. End is cleared in those that cannot be leased.
+	// Also holds further directories. End is cleared in those that cannot be leased or, for a session
+	// without leases, read at once.
 	Also []*pb.ReadDirReply
 	// Exclusive asks for exclusive leases on the entries, as WantExclusive does.
 	Exclusive bool
@@ -433,7 +434,7 @@ func (c *Claim) grant(t *leases.Table) {
 		if readable(ino) {
 			got = add(ino, want)
 		}
-		if dir.End = got != leases.None; dir.End {
+		if dir.End = got != leases.None || readable(ino) && !sessions.UsesLeases(id); dir.End {
 			pages = append(pages, dir.Entries)
 		} else if c.Listing.Recall { // its entries too, or they would take another round
 			for i := range int(dir.Entries.Count) {

@@ -1,16 +1,17 @@
 package files
 
 import (
+	"bufio"
 	"cmp"
 	"context"
 	"fmt"
-	"io"
 	"strconv"
 
 	"github.com/dustin/go-humanize"
 	"github.com/spf13/cobra"
 
 	"github.com/distrifs/distrifs/client"
+	"github.com/distrifs/distrifs/client/hooks"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/output"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/remote"
 	"github.com/distrifs/distrifs/cmd/internal/cli"
@@ -30,7 +31,8 @@ type usage struct {
 type usageWalk struct {
 	depth                        int // the deepest level to print; negative: all
 	all, apparent, exact, asJSON bool
-	out                          io.Writer
+	out                          *bufio.Writer
+	list                         hooks.TreeLister       // of the current operand
 	linked                       map[proto.InodeID]bool // hard links seen below the current operand
 	rows                         []usage                // for JSON
 	failures                     failures
@@ -65,7 +67,7 @@ distrifs du -s :/home :/projects`,
 		if *summarize {
 			w.depth = 0
 		}
-		w.out, w.asJSON, w.exact, w.apparent = output.Stdout(ctx), *asJSON, *bytes, w.apparent || *bytes
+		w.out, w.asJSON, w.exact, w.apparent = bufio.NewWriter(output.Stdout(ctx)), *asJSON, *bytes, w.apparent || *bytes
 		err := remote.Each(ctx, "du", args, *master, remote.Inspect, func(c *client.Client, at remote.Location) error {
 			stat := c.Lstat
 			if at.IsDir {
@@ -75,11 +77,11 @@ distrifs du -s :/home :/projects`,
 			if err != nil {
 				return err
 			}
-			w.linked, w.failures = map[proto.InodeID]bool{}, failures{}
+			w.list, w.linked, w.failures = hooks.NewTreeLister(c), map[proto.InodeID]bool{}, failures{}
 			_, err = w.visit(ctx, c, remote.DisplayPath(at.Path), attr, 0, 0)
-			return cmp.Or(err, w.failures.err())
+			return cmp.Or(err, w.out.Flush(), w.failures.err())
 		})
-		return output.FinishJSON(w.out, w.asJSON, w.rows, err)
+		return output.FinishJSON(output.Stdout(ctx), w.asJSON, w.rows, err)
 	})
 	return c
 }
@@ -107,7 +109,7 @@ func (w *usageWalk) visit(ctx context.Context, c *client.Client, name string, at
 				return counted, nil
 			}
 		}
-		entries, err := c.List(ctx, name)
+		entries, err := w.list(ctx, name, &attr)
 		if ctx.Err() != nil {
 			return sum, context.Cause(ctx)
 		} else if err != nil {
@@ -127,6 +129,9 @@ func (w *usageWalk) visit(ctx context.Context, c *client.Client, name string, at
 		return usage{}, nil
 	} else if attr.Nlink > 1 {
 		w.linked[attr.Inode] = true
+	}
+	if level == 1 && attr.IsDir() && w.depth != 0 { // the next such line may take long
+		return sum, cmp.Or(w.print(sum), w.out.Flush())
 	}
 	if level == 0 || (attr.IsDir() || w.all) && (w.depth < 0 || level <= w.depth) {
 		return sum, w.print(sum)

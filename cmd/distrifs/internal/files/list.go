@@ -14,6 +14,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/distrifs/distrifs/client"
+	"github.com/distrifs/distrifs/client/hooks"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/output"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/remote"
 	"github.com/distrifs/distrifs/cmd/internal/cli"
@@ -25,7 +26,8 @@ import (
 type lister struct {
 	long, recursive, human, dots, directories bool
 	byTime, bySize, reverse                   bool
-	failures                                  failures // of the current operand
+	failures                                  failures         // of the current operand
+	tree                                      hooks.TreeLister // likewise
 	out                                       *bufio.Writer
 	headings                                  bool // name each directory before its entries
 	printed                                   bool // the next heading needs a blank line before it
@@ -65,7 +67,7 @@ distrifs ls -l -R localhost:9420:/docs`,
 			use = remote.Inspect
 		}
 		err := remote.Each(ctx, "ls", args, *master, use, func(c *client.Client, at remote.Location) error {
-			l.failures = failures{}
+			l.failures, l.tree = failures{}, hooks.NewTreeLister(c)
 			return cmp.Or(l.list(ctx, c, at), l.out.Flush(), l.failures.err())
 		})
 		return output.FinishJSON(output.Stdout(ctx), *l.asJSON, l.files, err)
@@ -79,7 +81,7 @@ func (l *lister) list(ctx context.Context, c *client.Client, at remote.Location)
 		return err
 	}
 	if err == nil && attr.IsDir() && !l.directories {
-		return l.directory(ctx, c, remote.DisplayPath(at.Path))
+		return l.directory(ctx, c, remote.DisplayPath(at.Path), &attr)
 	}
 	if attr, err = c.Lstat(ctx, at.Path); err != nil {
 		return err
@@ -87,8 +89,8 @@ func (l *lister) list(ctx context.Context, c *client.Client, at remote.Location)
 	return l.entries(ctx, c, "", []client.DirEntry{{Name: remote.DisplayPath(at.Path), Inode: attr.Inode, Attr: &attr}})
 }
 
-func (l *lister) directory(ctx context.Context, c *client.Client, name string) error {
-	entries, err := l.read(ctx, c, name)
+func (l *lister) directory(ctx context.Context, c *client.Client, name string, dir *client.Attr) error {
+	entries, err := l.read(ctx, c, name, dir)
 	if kind := proto.KindOf(err); kind == proto.Unavailable || kind == proto.Timeout || ctx.Err() != nil {
 		return cmp.Or(err, context.Cause(ctx))
 	} else if err != nil {
@@ -110,7 +112,7 @@ func (l *lister) directory(ctx context.Context, c *client.Client, name string) e
 	}
 	for _, entry := range entries {
 		if entry.Type == syscall.S_IFDIR && entry.Name != "." && entry.Name != ".." {
-			if err := l.directory(ctx, c, remote.Join(name, entry.Name)); err != nil {
+			if err := l.directory(ctx, c, remote.Join(name, entry.Name), entry.Attr); err != nil {
 				return err
 			}
 		}
@@ -119,8 +121,8 @@ func (l *lister) directory(ctx context.Context, c *client.Client, name string) e
 }
 
 // read returns a directory's entries in the order to print them.
-func (l *lister) read(ctx context.Context, c *client.Client, name string) ([]client.DirEntry, error) {
-	entries, err := c.List(ctx, name)
+func (l *lister) read(ctx context.Context, c *client.Client, name string, dir *client.Attr) ([]client.DirEntry, error) {
+	entries, err := l.tree(ctx, name, dir)
 	if err != nil {
 		return nil, err
 	}

@@ -137,6 +137,9 @@ func describeFile(ctx context.Context, c *client.Client, name string, a *client.
 }
 
 func unixSeconds(t time.Time) json.Number {
+	if t.Unix() >= 0 { // the general case takes half the time of ls --json
+		return json.Number(fmt.Sprintf("%d.%09d", t.Unix(), t.Nanosecond()))
+	}
 	seconds := big.NewRat(int64(t.Nanosecond()), 1e9)
 	return json.Number(seconds.Add(seconds, big.NewRat(t.Unix(), 1)).FloatString(9))
 }
