@@ -16,12 +16,17 @@ const maxPassedDirs = 1 << 14
 // remembers nothing.
 type passedDirs struct {
 	mu    sync.Mutex
-	dirs  *simplelru.LRU[metacache.Key, proto.InodeID]
-	epoch uint64 // advances when this client removes or moves an entry
+	dirs  *simplelru.LRU[metacache.Key, passedDir]
+	added uint64 // entries so far
+}
+
+type passedDir struct {
+	inode  proto.InodeID // 0 until a lookup has found it
+	serial uint64        // tells this entry from one that was forgotten during a lookup
 }
 
 func newPassedDirs() *passedDirs {
-	dirs, _ := simplelru.NewLRU[metacache.Key, proto.InodeID](maxPassedDirs, nil) // the size is valid
+	dirs, _ := simplelru.NewLRU[metacache.Key, passedDir](maxPassedDirs, nil) // the size is valid
 	return &passedDirs{dirs: dirs}
 }
 
@@ -34,23 +39,34 @@ func (p *passedDirs) with(fn func()) {
 	}
 }
 
-func (p *passedDirs) find(dir proto.InodeID, name string) (ino proto.InodeID, ok bool) {
-	p.with(func() { ino, ok = p.dirs.Get(metacache.Key{Dir: dir, Name: name}) })
-	return ino, ok
+func (p *passedDirs) find(dir proto.InodeID, name string) (_ proto.InodeID, ok bool) {
+	var d passedDir
+	p.with(func() { d, _ = p.dirs.Get(metacache.Key{Dir: dir, Name: name}) })
+	return d.inode, d.inode != 0
 }
 
-// begin precedes a lookup, and returns the epoch for found.
-func (p *passedDirs) begin() (epoch uint64) {
-	p.with(func() { epoch = p.epoch })
-	return epoch
-}
-
-// found takes the result of a lookup, unless a change by this client may have overtaken it. attr is
-// zero if the lookup failed.
-func (p *passedDirs) found(epoch uint64, dir proto.InodeID, name string, attr *Attr) {
+// begin precedes a lookup, and returns the serial for found.
+func (p *passedDirs) begin(dir proto.InodeID, name string) (serial uint64) {
 	p.with(func() {
-		if key := (metacache.Key{Dir: dir, Name: name}); attr.IsDir() && epoch == p.epoch {
-			p.dirs.Add(key, attr.Inode)
+		key := metacache.Key{Dir: dir, Name: name}
+		d, ok := p.dirs.Get(key)
+		if !ok {
+			p.added++
+			d.serial = p.added
+			p.dirs.Add(key, d)
+		}
+		serial = d.serial
+	})
+	return serial
+}
+
+// found takes the result of a lookup, unless this client's change of that entry may have overtaken
+// it. attr is zero if the lookup failed.
+func (p *passedDirs) found(serial uint64, dir proto.InodeID, name string, attr *Attr) {
+	p.with(func() {
+		key := metacache.Key{Dir: dir, Name: name}
+		if d, _ := p.dirs.Peek(key); attr.IsDir() && d.serial == serial {
+			p.dirs.Add(key, passedDir{attr.Inode, serial})
 		} else {
 			p.dirs.Remove(key)
 		}
@@ -60,7 +76,6 @@ func (p *passedDirs) found(epoch uint64, dir proto.InodeID, name string, attr *A
 // forget follows an attempt to remove or replace entries.
 func (p *passedDirs) forget(keys ...metacache.Key) {
 	p.with(func() {
-		p.epoch++
 		for _, key := range keys {
 			p.dirs.Remove(key)
 		}

@@ -239,6 +239,11 @@ func (c *Client) RemoveAll(ctx context.Context, name string) error {
 		if err != nil {
 			return pathError("remove", name, err)
 		}
+		if at.attr.IsDir() && !c.opts.NamesBehind { // each name would cost a round trip and a log sync
+			if gone, err := c.removeAtMaster(ctx, name, at, false, nil); gone || wire.Transient(err) {
+				return err
+			}
+		}
 		return c.removeTree(ctx, name, at)
 	})
 	if proto.KindOf(err) == proto.NotFound {
@@ -297,11 +302,18 @@ func (c *Client) RenamePath(ctx context.Context, from, to string) error {
 }
 
 func (c *Client) renamePath(ctx context.Context, from, to string) error {
-	src, err := c.find(ctx, from, noFollow)
+	mode := noFollow
+	if !c.cache.Enabled() && !strings.HasSuffix(to, "/") { // lookups would only repeat the master's checks
+		mode = onlyParent
+	}
+	src, err := c.resolve(ctx, from, mode)
+	if err == nil && !src.exists && (mode != onlyParent || src.slash) {
+		err = proto.NotFound
+	}
 	if err != nil {
 		return pathError("rename", from, err)
 	}
-	dst, err := c.resolve(ctx, to, noFollow)
+	dst, err := c.resolve(ctx, to, mode)
 	switch {
 	case err != nil:
 	case from == "" || to == "":
@@ -315,6 +327,9 @@ func (c *Client) renamePath(ctx context.Context, from, to string) error {
 		return pathError("rename", to, err)
 	}
 	_, err = c.Rename(ctx, c.cred, src.parent, src.name, dst.parent, dst.name, 0)
+	if mode == onlyParent && proto.KindOf(err) == proto.NotFound {
+		return pathError("rename", from, err)
+	}
 	return pathError("rename", from+" to "+to, err)
 }
 

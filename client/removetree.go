@@ -9,15 +9,14 @@ import (
 	"github.com/distrifs/distrifs/proto/pb"
 )
 
-// RemoveTree is RemoveAll done by the master, which saves the round trips for each name. It calls
-// progress, unless that is nil, with the number of names removed so far. It removes nothing of a tree
-// in which a volume has snapshots (Busy).
+// RemoveTree is RemoveAll that calls progress, unless that is nil, with the number of names removed
+// so far. It removes nothing of a tree in which a volume has snapshots (Busy).
 func (c *Client) RemoveTree(ctx context.Context, name string, progress func(removed uint64)) error {
 	at, err := c.find(ctx, name, noFollow)
 	if err != nil || at.parent == 0 || !at.attr.IsDir() {
 		return c.RemoveAll(ctx, name)
 	}
-	return c.removeAtMaster(ctx, name, at, false, progress)
+	return c.removeWhole(ctx, name, at, false, progress)
 }
 
 // RemoveVolume is RemoveTree for the root of a volume. It also removes the directories that have a
@@ -35,10 +34,19 @@ func (c *Client) RemoveVolume(ctx context.Context, name string, progress func(re
 	case at.parent == 0:
 		return proto.E(proto.Invalid, "remove", name, `refusing a path that ends in "." or ".."`)
 	}
-	return c.removeAtMaster(ctx, name, at, true, progress)
+	return c.removeWhole(ctx, name, at, true, progress)
 }
 
-func (c *Client) removeAtMaster(ctx context.Context, name string, at resolved, volume bool, progress func(uint64)) error {
+func (c *Client) removeWhole(ctx context.Context, name string, at resolved, volume bool, progress func(uint64)) error {
+	if gone, err := c.removeAtMaster(ctx, name, at, volume, progress); gone || err != nil {
+		return err
+	}
+	return c.ensureRemoved(ctx, name, at) // this finds out why, and removes what lies beyond the refusals
+}
+
+// removeAtMaster has the master remove a tree, until that is gone or the master gets no further.
+func (c *Client) removeAtMaster(ctx context.Context, name string, at resolved, volume bool, progress func(uint64)) (gone bool, _ error) {
+	defer c.passed.forgetAll()
 	for removed := uint64(0); ; {
 		reply, err := session.Call(ctx, c.sessions, c.cred, "remove", proto.Ref{Text: name}, func(ctx context.Context, who *pb.Caller) (*pb.RemoveTreeReply, error) {
 			return pb.NewTreesClient(c.conn).RemoveTree(ctx, &pb.RemoveTreeRequest{
@@ -49,16 +57,13 @@ func (c *Client) removeAtMaster(ctx context.Context, name string, at resolved, v
 			e.Subject = name // the master knows only the directory's inode
 		}
 		if err != nil {
-			return err
+			return false, err
 		}
 		if removed += reply.Removed; progress != nil {
 			progress(removed)
 		}
-		switch {
-		case reply.Gone:
-			return nil
-		case reply.Removed == 0: // this finds out why, and removes what lies beyond the refusals
-			return c.ensureRemoved(ctx, name, at)
+		if reply.Gone || reply.Removed == 0 {
+			return reply.Gone, nil
 		}
 	}
 }

@@ -68,6 +68,7 @@ const (
 	followLast  pathMode = 1 // follow a symlink
 	refuseSlash pathMode = 2 // fail with IsDir if a slash follows, as O_CREAT does
 	withPath    pathMode = 4 // fill in resolved.path if the entry exists
+	onlyParent  pathMode = 8 // do not look up a plain name, so that it seems not to exist
 )
 
 // followIfSlash is the mode of lstat(2): a trailing slash asks for what a symlink points to.
@@ -121,14 +122,18 @@ func (c *Client) walkFromRoot(ctx context.Context, name string, mode pathMode) (
 			if at.slash && mode&refuseSlash != 0 {
 				return resolved{}, cmp.Or(c.checkSearch(ctx, dir), error(proto.IsDir))
 			}
+			if mode&onlyParent != 0 && !at.slash {
+				at.parent = dir
+				return at, nil
+			}
 			lookup = c.Lookup
 		} else if ino, ok := c.passed.find(dir, at.name); ok {
 			dirs = append(dirs, entered{ino, at.name})
 			continue
 		}
-		epoch := c.passed.begin()
+		serial := c.passed.begin(dir, at.name)
 		attr, err := lookup(ctx, c.cred, dir, at.name)
-		c.passed.found(epoch, dir, at.name, &attr)
+		c.passed.found(serial, dir, at.name, &attr)
 		switch {
 		case last && proto.KindOf(err) == proto.NotFound:
 			at.parent = dir

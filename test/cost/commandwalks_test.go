@@ -4,8 +4,10 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"sync"
 	"syscall"
 	"testing"
+	"time"
 
 	"github.com/distrifs/distrifs/client"
 	"github.com/distrifs/distrifs/client/hooks"
@@ -91,6 +93,62 @@ func TestACommandsWalkFindsWhatPathsDo(t *testing.T) {
 			if !slices.Contains(got, line) {
 				t.Errorf("no %q in %q", line, got[:20])
 			}
+		}
+	})
+}
+
+// cp -r renames each file into place while it enters new directories.
+func TestCostOfRenamesWithoutLeases(t *testing.T) {
+	run(t, func(t *testing.T, c *cluster) {
+		const dirs = 20
+		ctx, command, owner := t.Context(), c.command(), c.owner()
+		makeTree(t, owner, mkdir(t, owner, proto.RootInode, "tree"), dirs, 2)
+		_, err := command.Stat(ctx, "/tree")
+		expect.NoError(t, err)
+		c.costs("rename", counts{"Lookup": dirs, "Rename": 2 * dirs}, func() {
+			var renames sync.WaitGroup
+			for i := range dirs {
+				renames.Go(func() {
+					for file := range 2 {
+						name := fmt.Sprint("/tree/", i, "/", file)
+						if err := command.RenamePath(ctx, name, name+".new"); err != nil {
+							t.Error(err)
+						}
+					}
+				})
+			}
+			renames.Wait()
+		})
+		for _, test := range []struct {
+			from, to string
+			want     proto.Kind
+		}{
+			{"/tree/none", "/x", proto.NotFound}, {"/tree/none/", "/x", proto.NotFound}, {"/tree/none", "/x/", proto.NotFound},
+			{"/tree/0/0.new/", "/x", proto.NotDir}, {"/tree/0/0.new", "/x/", proto.NotDir}, {"/tree/0/.", "/x", proto.Busy},
+			{"/tree/0", "/tree/1/..", proto.Busy}, {"", "/x", proto.NotFound}, {"/tree/0/", "/x", proto.OK}, {"/x", "/y/", proto.OK},
+		} {
+			if err := command.RenamePath(ctx, test.from, test.to); proto.KindOf(err) != test.want {
+				t.Errorf("rename %q to %q: %v, want %v", test.from, test.to, err, test.want)
+			}
+		}
+	})
+}
+
+func TestCostOfRemoveAll(t *testing.T) {
+	run(t, func(t *testing.T, c *cluster) {
+		ctx, sdk := t.Context(), c.mount(func(o *client.Options) { o.NamesBehind = false })
+		makeTree(t, sdk, mkdir(t, sdk, proto.RootInode, "tree"), 10, 20)
+		kept := open(t, sdk, "/tree/3/3", syscall.O_RDWR)
+		write(t, kept, noise(1, small), 0)
+		expect.NoError(t, kept.Sync(ctx))
+		c.costs("RemoveAll", counts{"Lookup": 1, "RemoveTree": 1}, func() { expect.NoError(t, sdk.RemoveAll(ctx, "/tree")) })
+		if _, err := sdk.Stat(ctx, "/tree/0/0"); proto.KindOf(err) != proto.NotFound {
+			t.Errorf("the client still finds a file: %v", err)
+		}
+		time.Sleep(5 * time.Second) // the master frees what is not open
+		got := make([]byte, small)
+		if _, err := kept.ReadAt(got, 0); err != nil || !slices.Equal(got, noise(1, small)) {
+			t.Errorf("an open file has lost its data: %v", err)
 		}
 	})
 }
