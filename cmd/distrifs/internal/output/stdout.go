@@ -8,6 +8,7 @@ import (
 	"io/fs"
 	"os"
 	"slices"
+	"sync"
 	"syscall"
 )
 
@@ -26,17 +27,23 @@ func Stdout(ctx context.Context) io.Writer { return interruptibleOutput{ctx} }
 
 type interruptibleOutput struct{ ctx context.Context }
 
+var copies = sync.Pool{New: func() any { return new(bytes.Buffer) }}
+
 func (o interruptibleOutput) Write(p []byte) (int, error) {
 	if o.ctx.Err() != nil {
 		return 0, context.Cause(o.ctx)
 	}
 	var n int
 	done := make(chan error, 1)
-	go func(p []byte) {
+	own := copies.Get().(*bytes.Buffer) // the write may outlive this call
+	own.Reset()
+	own.Write(p)
+	go func() {
 		var err error
-		n, err = os.Stdout.Write(p)
+		n, err = os.Stdout.Write(own.Bytes())
+		copies.Put(own)
 		done <- err
-	}(bytes.Clone(p)) // the write may outlive this call
+	}()
 	select {
 	case <-o.ctx.Done():
 		return 0, context.Cause(o.ctx)

@@ -13,8 +13,11 @@ import (
 	"github.com/distrifs/distrifs/cmd/internal/cli"
 )
 
-// catBuffer is how much is read and printed at once, in bytes.
-const catBuffer = 1 << 20
+// How much is read and printed at once, in bytes. A small file gets a small buffer.
+const (
+	minCatBuffer = 16 << 10
+	catBuffer    = 1 << 20
+)
 
 // CatCommand returns 'distrifs cat'.
 func CatCommand(master *string) *cobra.Command {
@@ -46,7 +49,7 @@ func cat(ctx context.Context, c *client.Client, name string, out io.Writer) erro
 		return err
 	}
 	defer f.Close()
-	buf := make([]byte, catBuffer)
+	buf := make([]byte, min(attr.Size+minCatBuffer, catBuffer))
 	for off := int64(0); ; {
 		n, err := f.ReadAtContext(ctx, buf, off)
 		off += int64(n)
