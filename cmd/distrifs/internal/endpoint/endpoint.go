@@ -15,7 +15,7 @@ import (
 // fs.ErrNotExist.
 type Endpoint interface {
 	Stat(ctx context.Context, name string, follow bool) (Info, error)
-	List(ctx context.Context, name string) ([]string, error)
+	List(ctx context.Context, name string) ([]Entry, error)
 	ReadLink(ctx context.Context, name string) (string, error)
 	Symlink(ctx context.Context, target, name string) error
 	Mkdir(ctx context.Context, name string, mode uint32) error
@@ -42,6 +42,21 @@ type Info struct {
 	Rdev         uint32
 	ID           fileid.ID
 	Inode        InodeKey
+	plain        bool // known to have no extended attributes
+}
+
+// Entry is a name in a directory.
+type Entry struct {
+	Name string
+	info *Info // if the listing had it
+}
+
+// Stat returns the attributes of the entry, whose path on p is name.
+func (e Entry) Stat(ctx context.Context, p Endpoint, name string) (Info, error) {
+	if e.info != nil {
+		return *e.info, nil
+	}
+	return p.Stat(ctx, name, false)
 }
 
 // InodeKey is equal for the hard links of a file.

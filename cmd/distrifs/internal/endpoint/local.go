@@ -36,14 +36,14 @@ func (Local) Stat(_ context.Context, name string, follow bool) (Info, error) {
 	}, nil
 }
 
-func (Local) List(_ context.Context, name string) ([]string, error) {
+func (Local) List(_ context.Context, name string) ([]Entry, error) {
 	entries, err := os.ReadDir(name)
 	if err != nil {
 		return nil, err
 	}
-	names := make([]string, len(entries))
+	names := make([]Entry, len(entries))
 	for i, entry := range entries {
-		names[i] = entry.Name()
+		names[i].Name = entry.Name()
 	}
 	return names, nil
 }

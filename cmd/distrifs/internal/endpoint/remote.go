@@ -30,21 +30,25 @@ func (p Remote) Stat(ctx context.Context, name string, follow bool) (Info, error
 	if err != nil {
 		return Info{}, err
 	}
+	return p.info(&a), nil
+}
+
+func (p Remote) info(a *client.Attr) Info {
 	return Info{
 		Mode: a.Mode, UID: a.UID, GID: a.GID, Size: int64(a.Size), Atime: a.Atime, Mtime: a.Mtime,
 		Links: uint64(a.Nlink), ID: fileid.Remote(p.Client.Cluster(), a.Inode, a.Ctime),
-		Rdev: a.Rdev, Inode: InodeKey{cluster: p.Client.Cluster(), inode: uint64(a.Inode)},
-	}, nil
+		Rdev: a.Rdev, Inode: InodeKey{cluster: p.Client.Cluster(), inode: uint64(a.Inode)}, plain: a.Plain,
+	}
 }
 
-func (p Remote) List(ctx context.Context, name string) ([]string, error) {
+func (p Remote) List(ctx context.Context, name string) ([]Entry, error) {
 	entries, err := p.Client.List(ctx, name)
 	if err != nil {
 		return nil, err
 	}
-	names := make([]string, len(entries))
+	names := make([]Entry, len(entries))
 	for i, entry := range entries {
-		names[i] = entry.Name
+		names[i] = Entry{entry.Name, new(p.info(entry.Attr))}
 	}
 	return names, nil
 }
@@ -130,6 +134,9 @@ func (p Remote) TryOpen(ctx context.Context, name string, flags int) error {
 }
 
 func (p Remote) Xattrs(ctx context.Context, name string, i Info, onlyACLs bool) (attrs []Xattr, err error) {
+	if i.plain {
+		return nil, nil
+	}
 	ino := proto.InodeID(i.Inode.inode)
 	keys, err := p.Client.ListXattr(ctx, p.Cred, ino)
 	if err != nil {

@@ -6,12 +6,15 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"maps"
 	"os"
 	"slices"
+	"strings"
+	"sync"
 	"syscall"
 
 	"github.com/spf13/cobra"
-	"golang.org/x/sync/errgroup"
+	"golang.org/x/sync/semaphore"
 
 	"github.com/distrifs/distrifs/client"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/endpoint"
@@ -23,8 +26,9 @@ import (
 )
 
 const (
-	parallelFiles = 8 // files copied at once by cp -r
-	parallelParts = 4 // parts of one file at once
+	parallelFiles = 64 // small files copied at once, which share the syncs of the master's log
+	largeWeight   = 8  // how many of those a file counts for if it has several parts
+	parallelParts = 4  // parts of one file at once
 )
 
 // copier is one run of cp.
@@ -41,11 +45,12 @@ type copier struct {
 	src, dst side
 	progress *output.Bar
 	failures failures
-	created  map[string]fileid.ID             // the source of each destination named so far, directories aside
-	linked   map[endpoint.InodeKey]*firstCopy // sources with several names, for archive
-	top      *fileid.ID                       // the directory that the present source is copied to, once it exists
-	files    errgroup.Group                   // copies of regular files under way; they return no error
-	finish   []func(context.Context) error    // set directories' attributes after their contents
+	created  map[string]fileid.ID                  // the source of each destination named so far, directories aside
+	linked   map[endpoint.InodeKey]*firstCopy      // sources with several names, for archive
+	top      *fileid.ID                            // the directory that the present source is copied to, once it exists
+	running  sync.WaitGroup                        // the background work
+	slots    *semaphore.Weighted                   // bounds it
+	finish   map[int][]func(context.Context) error // by depth; they set directories' attributes after their contents
 }
 
 // firstCopy is the destination that later names of a file are linked to.
@@ -84,7 +89,7 @@ distrifs cp -r :/docs otherhost:9420:/docs
 tar c docs | distrifs cp - :/docs.tar`,
 	}
 	cp := &copier{created: map[string]fileid.ID{}, linked: map[endpoint.InodeKey]*firstCopy{}}
-	cp.files.SetLimit(parallelFiles)
+	cp.slots = semaphore.NewWeighted(parallelFiles)
 	flags := c.Flags()
 	flags.BoolVarP(&cp.recursive, "recursive", "r", false, "copy directories recursively, and symlinks and special files as they are; also -R")
 	cli.AcceptCapitalR(flags)
@@ -230,19 +235,38 @@ func (cp *copier) source(ctx context.Context, src, dst remote.Location, into boo
 	if cp.progress.Shown() {
 		cp.progress.Expect(cp.total(ctx, src.Path, i))
 	}
-	cp.finish, cp.top = nil, nil
-	err = cp.tree(ctx, src.Path, to, i)
-	_ = cp.files.Wait()
-	for _, finish := range slices.Backward(cp.finish) {
-		if !cp.stopped(ctx) {
-			cp.report(ctx, finish(ctx))
+	cp.finish, cp.top = map[int][]func(context.Context) error{}, nil
+	err = cp.tree(ctx, src.Path, to, i, false)
+	cp.running.Wait()
+	for _, depth := range slices.Backward(slices.Sorted(maps.Keys(cp.finish))) { // a mode may close the way down
+		for _, finish := range cp.finish[depth] {
+			if !cp.stopped(ctx) {
+				cp.start(1, func() { cp.report(ctx, finish(ctx)) })
+			}
 		}
+		cp.running.Wait()
 	}
 	return err
 }
 
-// tree copies whatever is at from. Regular files are copied in the background.
-func (cp *copier) tree(ctx context.Context, from, to string, i endpoint.Info) error {
+// start runs work in the background, once there is room for it.
+func (cp *copier) start(weight int64, work func()) {
+	_ = cp.slots.Acquire(context.Background(), weight) // an interruption ends the work that holds them
+	cp.running.Go(func() {
+		defer cp.slots.Release(weight)
+		work()
+	})
+}
+
+// afterContents defers a change of the directory to until everything below it is complete.
+func (cp *copier) afterContents(to string, finish func(context.Context) error) {
+	depth := len(strings.FieldsFunc(to, func(r rune) bool { return r == '/' }))
+	cp.finish[depth] = append(cp.finish[depth], finish)
+}
+
+// tree copies whatever is at from. Regular files are copied in the background. inNew says that this
+// command has made the directory that holds to.
+func (cp *copier) tree(ctx context.Context, from, to string, i endpoint.Info, inNew bool) error {
 	if i.IsDir() {
 		return cp.directory(ctx, from, to, i)
 	}
@@ -271,17 +295,28 @@ func (cp *copier) tree(ctx context.Context, from, to string, i endpoint.Info) er
 		done(cp.node(ctx, from, to, i))
 		return nil
 	}
-	switch aliased, err := cp.checkDestination(ctx, from, to); {
+	weight := int64(1)
+	if i.Size > client.PieceSize || !i.IsRegular() {
+		weight = largeWeight
+	}
+	if inNew { // no two names there lead to one file, so the walk need not wait for the check
+		cp.start(weight, func() {
+			there, err := cp.checkDestination(ctx, from, to)
+			if err == nil {
+				err = cp.file(ctx, from, to, i, there)
+			}
+			done(err)
+		})
+		return nil
+	}
+	switch there, err := cp.checkDestination(ctx, from, to); {
 	case err != nil:
 		done(err)
-	case aliased: // concurrent copies to two names of one file would mix their bytes
-		_ = cp.files.Wait()
-		done(cp.file(ctx, from, to, i))
+	case there == aliased: // concurrent copies to two names of one file would mix their bytes
+		cp.running.Wait()
+		done(cp.file(ctx, from, to, i, there))
 	default:
-		cp.files.Go(func() error {
-			done(cp.file(ctx, from, to, i))
-			return nil
-		})
+		cp.start(weight, func() { done(cp.file(ctx, from, to, i, there)) })
 	}
 	return nil
 }
@@ -304,30 +339,41 @@ func (cp *copier) skips(ctx context.Context, to string, i endpoint.Info) (bool, 
 	return skip, err
 }
 
-// checkDestination prepares the destination of a file's contents, and reports whether it has other
-// names. The client refuses the source itself.
-func (cp *copier) checkDestination(ctx context.Context, from, to string) (aliased bool, err error) {
+// occupant is what has the name of a file's destination.
+type occupant int
+
+const (
+	vacant  occupant = iota
+	single           // a file without other names
+	aliased          // a symlink, or a file with other names
+)
+
+// checkDestination prepares the destination of a file's contents. The client refuses the source itself.
+func (cp *copier) checkDestination(ctx context.Context, from, to string) (occupant, error) {
 	there, err := cp.dst.endpoint.Stat(ctx, to, false)
-	aliased = there.IsLink() || there.Links > 1
+	found := single
+	if there.IsLink() || there.Links > 1 {
+		found = aliased
+	}
 	if there.IsLink() {
 		if there, err = cp.dst.endpoint.Stat(ctx, to, true); errors.Is(err, fs.ErrNotExist) {
-			return false, fmt.Errorf("%s: not writing through a dangling symlink", to)
+			return found, fmt.Errorf("%s: not writing through a dangling symlink", to)
 		}
 	}
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
-		return aliased, nil
+		return vacant, nil
 	case err != nil:
-		return false, err
+		return found, err
 	case there.IsDir():
-		return false, fmt.Errorf("%s: cannot overwrite a directory with a file", to)
+		return found, fmt.Errorf("%s: cannot overwrite a directory with a file", to)
 	case cp.force && there.IsRegular() && isUnwritable(cp.dst.endpoint.TryOpen(ctx, to, os.O_WRONLY)):
 		if err := cp.src.endpoint.TryOpen(ctx, from, os.O_RDONLY); err != nil {
-			return false, err
+			return found, err
 		}
-		return false, cp.removeDestination(ctx, from, to)
+		return vacant, cp.removeDestination(ctx, from, to)
 	}
-	return aliased, nil
+	return found, nil
 }
 
 func isUnwritable(err error) bool {
@@ -339,8 +385,9 @@ func (cp *copier) directory(ctx context.Context, from, to string, i endpoint.Inf
 		return endpoint.IntoItselfError(from, to)
 	}
 	there, err := cp.dst.endpoint.Stat(ctx, to, false)
+	isNew := errors.Is(err, fs.ErrNotExist)
 	switch {
-	case errors.Is(err, fs.ErrNotExist):
+	case isNew:
 		if err := cp.makeDirectory(ctx, to, i); err != nil {
 			return err
 		}
@@ -356,17 +403,17 @@ func (cp *copier) directory(ctx context.Context, from, to string, i endpoint.Inf
 		cp.top = &there.ID
 	}
 	if cp.keepAttrs {
-		cp.finish = append(cp.finish, func(ctx context.Context) error { return cp.preserve(ctx, from, to, i) })
+		cp.afterContents(to, func(ctx context.Context) error { return cp.preserve(ctx, from, to, i) })
 	}
-	names, err := cp.src.endpoint.List(ctx, from)
-	for _, name := range names {
+	entries, err := cp.src.endpoint.List(ctx, from)
+	for _, entry := range entries {
 		if cp.stopped(ctx) {
 			break
 		}
-		below := remote.Join(from, name)
-		child, err := cp.src.endpoint.Stat(ctx, below, false)
+		below := remote.Join(from, entry.Name)
+		child, err := entry.Stat(ctx, cp.src.endpoint, below)
 		if err == nil {
-			err = cp.tree(ctx, below, remote.Join(to, name), child)
+			err = cp.tree(ctx, below, remote.Join(to, entry.Name), child, isNew)
 		}
 		cp.report(ctx, err)
 	}
@@ -386,7 +433,7 @@ func (cp *copier) makeDirectory(ctx context.Context, to string, i endpoint.Info)
 		return err
 	}
 	mode := made.Perm() &^ (0o700 &^ i.Perm())
-	cp.finish = append(cp.finish, func(ctx context.Context) error { return cp.dst.endpoint.Chmod(ctx, to, mode) })
+	cp.afterContents(to, func(ctx context.Context) error { return cp.dst.endpoint.Chmod(ctx, to, mode) })
 	return nil
 }
 
@@ -446,11 +493,11 @@ func (cp *copier) hardLink(ctx context.Context, from, first, to string) error {
 	return err
 }
 
-func (cp *copier) file(ctx context.Context, from, to string, i endpoint.Info) error {
+func (cp *copier) file(ctx context.Context, from, to string, i endpoint.Info, there occupant) error {
 	advance := cp.progress.File()
 	options := client.TransferOptions{Parallel: parallelParts, Progress: func(done, _ int64) { advance(min(done, i.Size)) }}
 	var unpreserved error // the copy is whole all the same
-	err := cp.writeWhole(ctx, i.ID, to, func(name string) (err error) {
+	err := cp.writeWhole(ctx, i.ID, to, there, func(name string) (err error) {
 		switch {
 		case !i.IsRegular():
 			err = cp.special(ctx, from, name, i)
@@ -494,10 +541,10 @@ func (cp *copier) total(ctx context.Context, name string, i endpoint.Info) (sum 
 	if !i.IsDir() {
 		return 0
 	}
-	names, _ := cp.src.endpoint.List(ctx, name)
-	for _, below := range names {
-		child := remote.Join(name, below)
-		ci, err := cp.src.endpoint.Stat(ctx, child, false)
+	entries, _ := cp.src.endpoint.List(ctx, name)
+	for _, entry := range entries {
+		child := remote.Join(name, entry.Name)
+		ci, err := entry.Stat(ctx, cp.src.endpoint, child)
 		if ctx.Err() != nil || proto.KindOf(err) == proto.Unavailable {
 			break
 		}

@@ -25,11 +25,12 @@ func (cp *copier) standardInput(ctx context.Context, dst remote.Location, into b
 	if skip, err := cp.skips(ctx, dst.Path, endpoint.Info{Mtime: time.Now()}); skip || err != nil {
 		return err
 	}
-	if _, err := cp.checkDestination(ctx, os.Stdin.Name(), dst.Path); err != nil {
+	there, err := cp.checkDestination(ctx, os.Stdin.Name(), dst.Path)
+	if err != nil {
 		return err
 	}
 	input, _ := endpoint.Local{}.Stat(ctx, os.Stdin.Name(), true) // only to recognize the destination
-	return cp.writeWhole(ctx, input.ID, dst.Path, func(name string) error {
+	return cp.writeWhole(ctx, input.ID, dst.Path, there, func(name string) error {
 		return cp.dst.client.UploadStream(ctx, os.Stdin, name, 0o666, client.TransferOptions{})
 	})
 }

@@ -27,14 +27,18 @@ func temporaryName(to string) string {
 
 // writeWhole has write fill a temporary file, and then renames that to its destination. A file that
 // a new one cannot stand in for is overwritten in place, as by cp(1).
-func (cp *copier) writeWhole(ctx context.Context, source fileid.ID, to string, write func(name string) error) error {
+func (cp *copier) writeWhole(ctx context.Context, source fileid.ID, to string, there occupant, write func(name string) error) error {
 	dst, temporary := cp.dst.endpoint, temporaryName(to)
 	discard := func() {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanupLimit)
 		defer cancel()
 		_ = dst.Remove(ctx, temporary) // it may not exist
 	}
-	switch old, err := dst.Stat(ctx, to, false); {
+	old, err := endpoint.Info{}, fs.ErrNotExist
+	if there != vacant { // other copies may have changed its number of names since
+		old, err = dst.Stat(ctx, to, false)
+	}
+	switch {
 	case errors.Is(err, fs.ErrNotExist):
 	case err != nil:
 		return err
@@ -48,7 +52,7 @@ func (cp *copier) writeWhole(ctx context.Context, source fileid.ID, to string, w
 			return write(to)
 		}
 	}
-	err := write(temporary)
+	err = write(temporary)
 	if err == nil {
 		err = dst.Rename(ctx, temporary, to)
 	}
