@@ -1,6 +1,8 @@
 package client
 
 import (
+	"context"
+
 	"github.com/distrifs/distrifs/client/internal/openfile"
 	"github.com/distrifs/distrifs/client/internal/parts"
 	"github.com/distrifs/distrifs/proto"
@@ -21,7 +23,11 @@ func (c *Client) shareParts() {
 
 		Start: c.start, Abort: c.stop, Connect: c.connect, Claim: c.setClaim, InheritRoot: c.inheritRoot, InheritFile: c.inheritFile,
 		Handle: c.handleOf, Effective: c.effective, AwaitReleases: c.awaitReleases, ReleaseAll: c.releaseAll,
-		LivePath: c.livePath, LockVolume: c.lockVolume, DiffSnapshots: c.diffSnapshots, NewTreeLister: c.newTreeLister,
+		LivePath: c.livePath, LockVolume: c.lockVolume, DiffSnapshots: c.diffSnapshots,
+		ReadPages: c.view.ReadPages,
+		ListFrom: func(ctx context.Context, dir proto.InodeID, first DirPage) ([]DirEntry, error) {
+			return listFrom(ctx, c, dir, first)
+		},
 	}
 }
 

@@ -124,11 +124,11 @@ func (c *Client) listInode(ctx context.Context, ino proto.InodeID) ([]DirEntry, 
 	if err != nil {
 		return nil, err
 	}
-	return c.listFrom(ctx, ino, page)
+	return listFrom(ctx, c, ino, page)
 }
 
 // listFrom is listInode for a caller that has the first page.
-func (c *Client) listFrom(ctx context.Context, ino proto.InodeID, page DirPage) (entries []DirEntry, err error) {
+func listFrom(ctx context.Context, c *Client, ino proto.InodeID, page DirPage) (entries []DirEntry, err error) {
 	for {
 		if entries, err = c.appendWithAttrs(ctx, entries, ino, page.Entries); err != nil {
 			return nil, err

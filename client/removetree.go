@@ -16,7 +16,7 @@ func (c *Client) RemoveTree(ctx context.Context, name string, progress func(remo
 	if err != nil || at.parent == 0 || !at.attr.IsDir() {
 		return c.RemoveAll(ctx, name)
 	}
-	return c.removeWhole(ctx, name, at, false, progress)
+	return removeWhole(ctx, c, name, at, false, progress)
 }
 
 // RemoveVolume is RemoveTree for the root of a volume. It also removes the directories that have a
@@ -34,10 +34,10 @@ func (c *Client) RemoveVolume(ctx context.Context, name string, progress func(re
 	case at.parent == 0:
 		return proto.E(proto.Invalid, "remove", name, `refusing a path that ends in "." or ".."`)
 	}
-	return c.removeWhole(ctx, name, at, true, progress)
+	return removeWhole(ctx, c, name, at, true, progress)
 }
 
-func (c *Client) removeWhole(ctx context.Context, name string, at resolved, volume bool, progress func(uint64)) error {
+func removeWhole(ctx context.Context, c *Client, name string, at resolved, volume bool, progress func(uint64)) error {
 	if gone, err := c.removeAtMaster(ctx, name, at, volume, progress); gone || err != nil {
 		return err
 	}

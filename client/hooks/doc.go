@@ -4,7 +4,7 @@
 //   - [MountLink] serves a mount's diagnostics, asynchronous closes, disk cache and relayed calls.
 //   - [Succession] lets a mount's client outlive its process.
 //   - [MirrorEnd] has the calls that mirrors and snapshot restores make about a volume.
-//   - [TreeLister] lists a tree for du and ls.
+//   - [Listings] reads many directories at once for du and ls.
 //
 // The invariants and the lock order are those of client/internal. The only lock here is
 // Succession.mu, a leaf.

@@ -10,13 +10,13 @@ import (
 	"time"
 
 	"github.com/distrifs/distrifs/client"
-	"github.com/distrifs/distrifs/client/hooks"
+	"github.com/distrifs/distrifs/internal/tools/treelist"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/test/internal/expect"
 )
 
 // describeTree walks as du does, and returns a line for each entry and each failure.
-func describeTree(t *testing.T, c *client.Client, name string, list hooks.TreeLister) (lines []string) {
+func describeTree(t *testing.T, c *client.Client, name string, list func(context.Context, string, *client.Attr) ([]client.DirEntry, error)) (lines []string) {
 	var visit func(name string, dir *client.Attr)
 	visit = func(name string, dir *client.Attr) {
 		entries, err := list(t.Context(), name, dir)
@@ -55,7 +55,7 @@ func TestCostOfACommandsWalk(t *testing.T) {
 				entries := makeTree(t, owner, mkdir(t, owner, proto.RootInode, "tree"), test.shape...)
 				var lines []string
 				c.costs("du", counts{"Lookup": 2, "ReadDir": test.requests}, func() { // the owner has all leases
-					lines = describeTree(t, command, "/tree", hooks.NewTreeLister(command))
+					lines = describeTree(t, command, "/tree", treelist.New(command).List)
 				})
 				if want := describeByPaths(t, command, "/tree"); len(lines) != entries || !slices.Equal(lines, want) {
 					t.Errorf("found %d of %d entries:\n%q\nwant\n%q", len(lines), entries, lines, want)
@@ -85,7 +85,7 @@ func TestACommandsWalkFindsWhatPathsDo(t *testing.T) {
 		user := c.mount(func(o *client.Options) {
 			o.NoLeases, o.NamesBehind, o.PermissionsChecked, o.Cred = true, false, false, client.Cred{UID: 7, GID: 7}
 		})
-		got, want := describeTree(t, user, "/tree", hooks.NewTreeLister(user)), describeByPaths(t, user, "/tree")
+		got, want := describeTree(t, user, "/tree", treelist.New(user).List), describeByPaths(t, user, "/tree")
 		if !slices.Equal(got, want) {
 			t.Errorf("found\n%q\nwant\n%q", got, want)
 		}

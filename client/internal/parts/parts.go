@@ -63,5 +63,6 @@ type Client[File, Change any] struct {
 	LivePath      func(ctx context.Context, op, name string) ([]byte, error)
 	LockVolume    func(ctx context.Context, dir string, mirror bool, restores string) (func(context.Context) error, error)
 	DiffSnapshots func(ctx context.Context, dir, from, to string, exact bool) iter.Seq2[Change, error]
-	NewTreeLister func() func(ctx context.Context, name string, dir *fstypes.Attr) ([]fstypes.DirEntry, error)
+	ReadPages     func(context.Context, fstypes.Cred, *pb.ReadDirRequest, func(proto.InodeID, fstypes.DirPage)) (fstypes.DirPage, error)
+	ListFrom      func(ctx context.Context, dir proto.InodeID, first fstypes.DirPage) ([]fstypes.DirEntry, error)
 }

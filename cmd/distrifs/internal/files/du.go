@@ -11,10 +11,10 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/distrifs/distrifs/client"
-	"github.com/distrifs/distrifs/client/hooks"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/output"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/remote"
 	"github.com/distrifs/distrifs/cmd/internal/cli"
+	"github.com/distrifs/distrifs/internal/tools/treelist"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -32,7 +32,7 @@ type usageWalk struct {
 	depth                        int // the deepest level to print; negative: all
 	all, apparent, exact, asJSON bool
 	out                          *bufio.Writer
-	list                         hooks.TreeLister       // of the current operand
+	tree                         *treelist.Lister       // of the current operand
 	linked                       map[proto.InodeID]bool // hard links seen below the current operand
 	rows                         []usage                // for JSON
 	failures                     failures
@@ -77,7 +77,7 @@ distrifs du -s :/home :/projects`,
 			if err != nil {
 				return err
 			}
-			w.list, w.linked, w.failures = hooks.NewTreeLister(c), map[proto.InodeID]bool{}, failures{}
+			w.tree, w.linked, w.failures = treelist.New(c), map[proto.InodeID]bool{}, failures{}
 			_, err = w.visit(ctx, c, remote.DisplayPath(at.Path), attr, 0, 0)
 			return cmp.Or(err, w.out.Flush(), w.failures.err())
 		})
@@ -109,7 +109,7 @@ func (w *usageWalk) visit(ctx context.Context, c *client.Client, name string, at
 				return counted, nil
 			}
 		}
-		entries, err := w.list(ctx, name, &attr)
+		entries, err := w.tree.List(ctx, name, &attr)
 		if ctx.Err() != nil {
 			return sum, context.Cause(ctx)
 		} else if err != nil {

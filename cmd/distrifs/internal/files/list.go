@@ -14,11 +14,11 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/distrifs/distrifs/client"
-	"github.com/distrifs/distrifs/client/hooks"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/output"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/remote"
 	"github.com/distrifs/distrifs/cmd/internal/cli"
 	"github.com/distrifs/distrifs/internal/errpaths"
+	"github.com/distrifs/distrifs/internal/tools/treelist"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -27,7 +27,7 @@ type lister struct {
 	long, recursive, human, dots, directories bool
 	byTime, bySize, reverse                   bool
 	failures                                  failures         // of the current operand
-	tree                                      hooks.TreeLister // likewise
+	tree                                      *treelist.Lister // likewise
 	out                                       *bufio.Writer
 	headings                                  bool // name each directory before its entries
 	printed                                   bool // the next heading needs a blank line before it
@@ -67,7 +67,7 @@ distrifs ls -l -R localhost:9420:/docs`,
 			use = remote.Inspect
 		}
 		err := remote.Each(ctx, "ls", args, *master, use, func(c *client.Client, at remote.Location) error {
-			l.failures, l.tree = failures{}, hooks.NewTreeLister(c)
+			l.failures, l.tree = failures{}, treelist.New(c)
 			return cmp.Or(l.list(ctx, c, at), l.out.Flush(), l.failures.err())
 		})
 		return output.FinishJSON(output.Stdout(ctx), *l.asJSON, l.files, err)
@@ -122,7 +122,7 @@ func (l *lister) directory(ctx context.Context, c *client.Client, name string, d
 
 // read returns a directory's entries in the order to print them.
 func (l *lister) read(ctx context.Context, c *client.Client, name string, dir *client.Attr) ([]client.DirEntry, error) {
-	entries, err := l.tree(ctx, name, dir)
+	entries, err := l.tree.List(ctx, name, dir)
 	if err != nil {
 		return nil, err
 	}

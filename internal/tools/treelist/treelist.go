@@ -1,13 +1,13 @@
-package client
+package treelist
 
 import (
 	"context"
 	"slices"
 
-	"github.com/distrifs/distrifs/client/internal/metacache"
-	"github.com/distrifs/distrifs/internal/posix"
+	"github.com/distrifs/distrifs/client"
+	"github.com/distrifs/distrifs/client/hooks"
+	"github.com/distrifs/distrifs/internal/errpaths"
 	"github.com/distrifs/distrifs/proto"
-	"github.com/distrifs/distrifs/proto/pb"
 )
 
 const (
@@ -16,11 +16,10 @@ const (
 	maxAheadEntries = 1 << 16 // listed and not yet asked for, give or take one reply
 )
 
-// treeLister lists the directories of one depth-first walk, many in each request. It does for a
-// client without leases what package dirprefetch does through the cache. A listing may be as old as
-// the walk, so the public API does not offer this. It is not safe for concurrent use.
-type treeLister struct {
-	c *Client
+// Lister serves one walk, in one goroutine.
+type Lister struct {
+	c        *client.Client
+	listings hooks.Listings
 
 	// due has the directories that the walk will reach and whose parents the user may search.
 	due     map[proto.InodeID]*dueDir
@@ -30,23 +29,24 @@ type treeLister struct {
 }
 
 type dueDir struct {
-	attr *Attr
-	page *DirPage // all its entries, if it was listed ahead
+	attr *client.Attr
+	page *client.DirPage // all its entries, if it was listed ahead
 }
 
-func (c *Client) newTreeLister() func(context.Context, string, *Attr) ([]DirEntry, error) {
-	return (&treeLister{c: c, due: map[proto.InodeID]*dueDir{}, window: 1}).list
+// New returns the Lister for a new walk.
+func New(c *client.Client) *Lister {
+	return &Lister{c: c, listings: hooks.List(c), due: map[proto.InodeID]*dueDir{}, window: 1}
 }
 
-// list is Client.List for the directory with that path and those attributes.
-func (l *treeLister) list(ctx context.Context, name string, dir *Attr) (entries []DirEntry, err error) {
+// List is [client.Client.List] for the directory with that path and those attributes.
+func (l *Lister) List(ctx context.Context, name string, dir *client.Attr) (entries []client.DirEntry, err error) {
 	due := l.due[dir.Inode]
 	delete(l.due, dir.Inode)
 	if due != nil {
 		entries, err = l.listDue(ctx, due)
-		err = pathError("list", name, err)
+		err = errpaths.Name(name, err)
 	}
-	if due == nil || proto.KindOf(err) == proto.Stale { // the master checks each step of the path
+	if kind := proto.KindOf(err); due == nil || kind == proto.Stale || kind == proto.Access { // for the error of the path
 		entries, err = l.c.List(ctx, name)
 	}
 	l.expect(dir, entries)
@@ -55,13 +55,12 @@ func (l *treeLister) list(ctx context.Context, name string, dir *Attr) (entries 
 
 // expect makes the subdirectories of dir the next to be listed. It leaves out other volumes, which
 // du does not enter, and whatever the user may not be able to reach.
-func (l *treeLister) expect(dir *Attr, entries []DirEntry) {
-	cred := l.c.effective(l.c.cred)
-	if !metacache.Permits(cred, dir, posix.Exec) {
+func (l *Lister) expect(dir *client.Attr, entries []client.DirEntry) {
+	if !l.listings.MaySearch(dir) {
 		return
 	}
 	for _, e := range slices.Backward(entries) {
-		if e.Attr == nil || !e.Attr.IsDir() || e.Attr.Volume != dir.Volume || needsLiveRights(cred, e.Inode) {
+		if e.Attr == nil || !e.Attr.IsDir() || e.Attr.Volume != dir.Volume {
 			continue
 		}
 		if l.due[e.Inode] == nil {
@@ -74,21 +73,21 @@ func (l *treeLister) expect(dir *Attr, entries []DirEntry) {
 
 // listDue returns the entries of a directory. If it has to ask the master, the next directories are
 // listed in the same request.
-func (l *treeLister) listDue(ctx context.Context, dir *dueDir) ([]DirEntry, error) {
+func (l *Lister) listDue(ctx context.Context, dir *dueDir) ([]client.DirEntry, error) {
 	if dir.page != nil {
 		l.entries -= len(dir.page.Entries) + 1
-		return l.c.listFrom(ctx, dir.attr.Inode, *dir.page)
+		return l.listings.Complete(ctx, dir.attr.Inode, *dir.page)
 	}
-	req := &pb.ReadDirRequest{Inode: uint64(dir.attr.Inode), Attrs: true, Recall: true, Wait: true}
+	var inodes []uint64
 	var ahead []*dueDir
 	for len(l.next) > 0 && len(ahead) < l.window && l.entries < maxAheadEntries {
 		next := l.due[l.next[len(l.next)-1]]
 		if l.next = l.next[:len(l.next)-1]; next != nil && next.page == nil {
-			ahead, req.Also = append(ahead, next), append(req.Also, uint64(next.attr.Inode))
+			ahead, inodes = append(ahead, next), append(inodes, uint64(next.attr.Inode))
 		}
 	}
 	listed := 0
-	first, err := l.c.view.ReadPages(ctx, l.c.effective(l.c.cred), req, func(ino proto.InodeID, page DirPage) {
+	first, err := l.listings.Begin(ctx, dir.attr.Inode, inodes, func(ino proto.InodeID, page client.DirPage) {
 		if next := l.due[ino]; next != nil && next.page == nil {
 			next.page, listed = &page, listed+1
 			l.entries += len(page.Entries) + 1
@@ -107,5 +106,5 @@ func (l *treeLister) listDue(ctx context.Context, dir *dueDir) ([]DirEntry, erro
 	if err != nil {
 		return nil, err
 	}
-	return l.c.listFrom(ctx, dir.attr.Inode, first)
+	return l.listings.Complete(ctx, dir.attr.Inode, first)
 }
