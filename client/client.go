@@ -173,7 +173,7 @@ func newClient(opts Options, conn *leader.Conn) *Client {
 	atimes.SetMode(opts.Atime)
 	book := credit.New(background, credit.NewMaster(sessions, conn), workers.Go)
 	rpc := &datarpc.Master{Sessions: sessions, Atimes: atimes, Cred: opts.Cred}
-	chunks, disk := chunkmap.New(rpc, log), opts.openDiskCache()
+	chunks, disk := chunkmap.New(rpc, log, opts.maxLeases), opts.openDiskCache()
 	cache := metacache.New(background, metacache.Config{
 		Leases: !opts.NoLeases, WriteBack: opts.NamesBehind, MaxLeases: opts.maxLeases,
 		AcquireTimeout: opts.IOTimeout, DoubtTime: session.AttemptTimeout + 5*time.Second,

@@ -12,8 +12,7 @@ import (
 )
 
 const (
-	maxLocations   = 1 << 16 // of all files together
-	maxFiles       = 1 << 15
+	minFiles       = 1 << 15 // the least capacity
 	uncommittedTTL = time.Second
 )
 
@@ -28,8 +27,9 @@ const current Stamp = math.MaxUint64
 
 // Map caches chunk locations. It is safe for concurrent use.
 type Map struct {
-	master Master
-	log    *slog.Logger
+	master       Master
+	log          *slog.Logger
+	maxLocations int // of all files together
 
 	mu    sync.Mutex
 	files *simplelru.LRU[proto.InodeID, *file]
@@ -55,9 +55,11 @@ type entry struct {
 	since   Stamp     // replies requested up to this stamp may name the chunk that this one replaced
 }
 
-// New returns an empty Map.
-func New(master Master, log *slog.Logger) *Map {
-	m := &Map{master: master, log: log}
+// New returns an empty Map for a client that keeps up to so many leases. It has room for more files
+// than that, because an open of a file without a record drops the kernel's pages.
+func New(master Master, log *slog.Logger, leases int) *Map {
+	maxFiles := max(leases+leases/4, minFiles)
+	m := &Map{master: master, log: log, maxLocations: maxFiles + minFiles}
 	m.files, _ = simplelru.NewLRU(maxFiles, func(_ proto.InodeID, f *file) { // the size is valid
 		m.total -= f.drop(0, End)
 		m.floor = max(m.floor, f.since)
@@ -247,10 +249,10 @@ func (m *Map) fill(stamp Stamp, f *file, index uint64, loc Location) {
 	if !had {
 		m.total++
 	}
-	for m.total > maxLocations && m.files.Len() > 1 {
+	for m.total > m.maxLocations && m.files.Len() > 1 {
 		m.files.RemoveOldest()
 	}
-	if m.total > maxLocations {
+	if m.total > m.maxLocations {
 		for victim := range f.others {
 			f.since = max(f.since, f.others[victim].since)
 			delete(f.others, victim)

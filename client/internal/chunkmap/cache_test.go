@@ -9,13 +9,13 @@ import (
 )
 
 func TestLocationsAreBounded(t *testing.T) {
-	m := New(nil, nil)
+	m := New(nil, nil, 0)
 	for ino := range proto.InodeID(100) {
 		for index := range uint64(1000) {
 			m.Put(ino, index, Location{Chunk: 1, Committed: true})
 		}
 	}
-	if m.total > maxLocations {
+	if m.total > m.maxLocations {
 		t.Errorf("%d locations", m.total)
 	}
 	if _, ok := m.Get(99, 999); !ok {
@@ -24,23 +24,23 @@ func TestLocationsAreBounded(t *testing.T) {
 	if _, ok := m.Get(0, 0); ok {
 		t.Error("the oldest was kept")
 	}
-	for index := range uint64(2 * maxLocations) { // one huge file
+	for index := range uint64(2 * m.maxLocations) { // one huge file
 		m.Put(7, index, Location{Chunk: 1, Committed: true})
 	}
-	if m.total > maxLocations || m.files.Len() != 1 {
+	if m.total > m.maxLocations || m.files.Len() != 1 {
 		t.Errorf("%d locations of %d files", m.total, m.files.Len())
 	}
-	for ino := range proto.InodeID(2 * maxFiles) {
+	for ino := range proto.InodeID(2 * minFiles) {
 		m.Observe(ino, 1, m.Stamp())
 	}
-	if m.files.Len() > maxFiles {
+	if m.files.Len() > minFiles {
 		t.Errorf("%d files", m.files.Len())
 	}
 }
 
 func TestHolesAreForgottenSoon(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		m := New(nil, nil)
+		m := New(nil, nil, 0)
 		m.Put(1, 0, Location{})
 		m.Put(1, 1, Location{Chunk: 5, Fresh: true}) // assigned, not committed
 		m.Put(1, 2, Location{Chunk: 6, Committed: true})
@@ -68,7 +68,7 @@ func TestHolesAreForgottenSoon(t *testing.T) {
 }
 
 func TestVersionsOnlyGrow(t *testing.T) {
-	m := New(nil, nil)
+	m := New(nil, nil, 0)
 	m.Put(1, 0, Location{Chunk: 5, Version: 3, Committed: true})
 	m.Put(1, 0, Location{Chunk: 5, Version: 2})
 	if loc, _ := m.Get(1, 0); loc.Version != 3 {
@@ -85,7 +85,7 @@ func TestVersionsOnlyGrow(t *testing.T) {
 }
 
 func TestForeignChangeDropsLocations(t *testing.T) {
-	m := New(nil, nil)
+	m := New(nil, nil, 0)
 	m.SetChange(1, 1)
 	m.Put(1, 0, Location{Chunk: 5, Committed: true})
 	m.ObserveOwn(1, 2)
@@ -105,10 +105,10 @@ func TestForeignChangeDropsLocations(t *testing.T) {
 
 func TestRepliesFromBeforeAnInvalidationAreIgnored(t *testing.T) {
 	for _, evict := range []bool{false, true} {
-		m := New(nil, nil)
+		m := New(nil, nil, 0)
 		stamp, loc := m.Stamp(), Location{Chunk: 5, Committed: true}
 		m.Invalidate(1, 0, 1)
-		for ino := proto.InodeID(2); evict && ino < maxFiles+2; ino++ {
+		for ino := proto.InodeID(2); evict && ino < minFiles+2; ino++ {
 			m.SetChange(ino, 1)
 		}
 		m.Fill(stamp, 1, 0, loc)
@@ -124,7 +124,7 @@ func TestRepliesFromBeforeAnInvalidationAreIgnored(t *testing.T) {
 }
 
 func TestAnOpenLearnsOfAChangeThatWasObservedBefore(t *testing.T) {
-	m := New(nil, nil)
+	m := New(nil, nil, 0)
 	m.SetChange(1, 5)
 	open := func(change uint64, want bool, when string) {
 		t.Helper()
@@ -142,7 +142,7 @@ func TestAnOpenLearnsOfAChangeThatWasObservedBefore(t *testing.T) {
 }
 
 func TestSharedChunksAreNotTaken(t *testing.T) {
-	m := New(nil, nil)
+	m := New(nil, nil, 0)
 	m.Put(1, 0, Location{Chunk: 5, Committed: true, Shared: true})
 	m.Put(1, 0, Location{Chunk: 5, Committed: true})
 	if _, ok := m.Take(1, 0); ok {
@@ -181,7 +181,7 @@ func TestReplacedChunkDoesNotComeBack(t *testing.T) {
 			"assigned":  func(m *Map) { m.Fill(m.Stamp(), 1, 0, clone) },
 			"committed": func(m *Map) { m.Put(1, 0, clone) },
 		} {
-			m := New(nil, nil)
+			m := New(nil, nil, 0)
 			m.SetChange(1, 7)
 			old := First{Location: shared, Stamp: m.Stamp(), Change: 7}
 			learn(m)
@@ -189,6 +189,18 @@ func TestReplacedChunkDoesNotComeBack(t *testing.T) {
 			m.FillFirst(1, old)
 			if loc, _ := m.Get(1, 0); loc.Chunk == shared.Chunk {
 				t.Errorf("the clone was %s and %s: got the original", how, name)
+			}
+		}
+	}
+}
+
+func TestEveryLeasedFileKeepsItsRecord(t *testing.T) {
+	const leases = 2 * minFiles
+	m := New(nil, nil, leases)
+	for pass := range 2 {
+		for ino := range proto.InodeID(leases) {
+			if _, unchanged := m.ObserveAtOpen(ino, 1, m.Stamp()); unchanged != (pass == 1) {
+				t.Fatalf("pass %d: file %d counts as unchanged: %v", pass, ino, unchanged)
 			}
 		}
 	}

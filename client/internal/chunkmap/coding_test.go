@@ -9,7 +9,7 @@ import (
 )
 
 func TestASlowReplyDoesNotBringBackAReplacedChunk(t *testing.T) {
-	m := New(nil, slog.New(slog.DiscardHandler))
+	m := New(nil, slog.New(slog.DiscardHandler), 0)
 	slow := m.Stamp()
 	m.Put(1, 0, Location{Chunk: 8, Version: 1, Committed: true})
 	m.Fill(m.Stamp(), 1, 0, Location{Chunk: 8, Version: 2, Committed: true})
@@ -31,7 +31,7 @@ func TestAnUnknownCodingIsNeitherAHoleNorWritable(t *testing.T) {
 }
 
 func TestAnUnsealedChunkIsWritable(t *testing.T) {
-	m := New(nil, nil)
+	m := New(nil, nil, 0)
 	m.Put(1, 0, Location{Chunk: 5, Version: 3, Committed: true, Shared: true})
 	m.Put(1, 0, Location{Chunk: 5, Version: 4, Committed: true})
 	if _, ok := m.Take(1, 0); !ok {

@@ -19,7 +19,7 @@ type fakeMaster struct {
 	reports []*pb.ReportChainFailureRequest
 }
 
-func newMap(master *fakeMaster) *Map { return New(master, slog.New(slog.DiscardHandler)) }
+func newMap(master *fakeMaster) *Map { return New(master, slog.New(slog.DiscardHandler), 0) }
 
 func (f *fakeMaster) GetChunkLocation(context.Context, *pb.GetChunkLocationRequest) (*pb.ChunkLocations, error) {
 	return f.reply, nil

@@ -19,7 +19,6 @@ import (
 	"github.com/distrifs/distrifs/client/internal/kernelcache"
 	"github.com/distrifs/distrifs/client/internal/writeback"
 	"github.com/distrifs/distrifs/internal/boottime"
-	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
@@ -29,9 +28,6 @@ const (
 	DefaultMaxLeases = 1 << 17
 
 	maxEntries = 1 << 18 // cached in all directories together
-	evictShare = 16      // an eviction frees this fraction of a limit
-
-	parallelEvictions = parallelRecalls / 2 // so that recalls need not queue behind them
 
 	paysAfter = 16 // local changes that outweigh acquiring and returning a directory's lease
 
@@ -136,8 +132,9 @@ type Cache struct {
 	clock   uint64 // advances with each new lease and each mutation; orders them against requests
 
 	held      map[proto.InodeID]*lease
-	lru       list.List // of *lease, most recently used first
-	evicting  int       // leases whose eviction is in progress
+	lru       list.List       // of *lease, most recently used first
+	evicting  int             // leases whose eviction is in progress
+	victims   []proto.InodeID // a sample of recent evictions, oldest first
 	acquiring map[proto.InodeID]*acquisition
 	returned  []*pb.Returned // to be sent
 	due       []func(Files)  // recalls for Run to start; at most one per lease
@@ -398,38 +395,4 @@ func (c *Cache) remove(l *lease) {
 	c.lru.Remove(l.elem)
 	delete(c.held, l.ino)
 	l.removed = true
-}
-
-// evict returns the least recently used leases when there are too many leases or entries.
-func (c *Cache) evict() {
-	limit := c.cfg.MaxLeases
-	if len(c.held)-c.evicting <= limit && c.dirs.entries <= maxEntries {
-		return
-	}
-	leaving := 0
-	var busy []*lease // these need what a recall does
-	tooManyLeases := func() bool { return len(c.held)-leaving > limit-limit/evictShare }
-	for e := c.lru.Back(); e != nil && (tooManyLeases() || c.dirs.entries > maxEntries-maxEntries/evictShare); {
-		l := e.Value.(*lease)
-		e = e.Prev()
-		switch {
-		case l.recall != nil:
-			leaving++
-		case l.pins > 0 || !tooManyLeases() && l.dir == nil:
-		case l.exclusive() || l.kernel.any:
-			l.recall = &recall{eviction: true}
-			c.evicting++
-			leaving++
-			c.dropEntries(l)
-			busy = append(busy, l)
-		default:
-			c.remove(l)
-			c.release(0, noLease, l.ino)
-		}
-	}
-	if len(busy) > 0 {
-		c.schedule(func(files Files) {
-			syncx.Each(busy, parallelEvictions, func(_ int, l *lease) { c.process(files, l) })
-		})
-	}
 }

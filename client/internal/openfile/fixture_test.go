@@ -58,7 +58,7 @@ func newFixture(t *testing.T, opts memcluster.Options) *fixture {
 	f.Table = New(Config{
 		ReadAhead: 8 << 20, ReadBuffer: 16 << 20, WriteBuffer: 8 << 20, IOTimeout: timeout, AttrTTL: time.Second,
 		Session: f.sessions, Master: master, Cache: cache, Queue: writeback.New(timeout, log),
-		Locks: filelock.NewTable(), Chains: data, Chunks: chunkmap.New(master, log),
+		Locks: filelock.NewTable(), Chains: data, Chunks: chunkmap.New(master, log, 0),
 		Replicas: replica.New(replica.Config{Transport: data, Cluster: f.sessions, Master: master, Background: ctx, Go: workers.Go, Logger: log}),
 		Atimes:   master.Atimes, Background: ctx, Go: workers.Go, Logger: log,
 	})

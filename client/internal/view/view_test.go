@@ -27,7 +27,7 @@ func TestListedAttributesAreCachedAndShowReads(t *testing.T) {
 		cfg.Leases = true
 		v := &View{Sessions: session.New(cfg), Cache: metacache.New(ctx, metacache.Config{Leases: true}), Atimes: atime.New(time.Now)}
 		v.RPC = &datarpc.Master{Sessions: v.Sessions, Cache: v.Cache, Atimes: v.Atimes}
-		v.Chunks = chunkmap.New(v.RPC, slog.New(slog.DiscardHandler))
+		v.Chunks = chunkmap.New(v.RPC, slog.New(slog.DiscardHandler), 0)
 		v.Files = openfile.New(openfile.Config{Cache: v.Cache, WriteBuffer: 1 << 20})
 		v.Atimes.SetMode(fstypes.StrictAtime)
 		sessiontest.Run(t, v.Sessions, session.Handler{Leases: v.Cache})

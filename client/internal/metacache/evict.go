@@ -1,0 +1,92 @@
+package metacache
+
+import (
+	"slices"
+
+	"github.com/distrifs/distrifs/internal/syncx"
+	"github.com/distrifs/distrifs/proto"
+)
+
+// The least recently used leases go first. In a repeated scan that does not quite fit, those are the
+// very next to be needed, and nothing would hit. So while evicted leases keep coming back, the victims
+// are spread evenly over all but the most recent ones.
+
+const (
+	evictShare = 16 // an eviction frees this fraction of a limit
+	hotShare   = 8  // it spares this fraction of the leases even if it is spread
+
+	victimsPerRound = 16                           // sampled
+	maxVictims      = victimsPerRound * evictShare // they span as many evictions as there are leases
+
+	parallelEvictions = parallelRecalls / 2 // so that recalls need not queue behind them
+)
+
+// evict returns leases when there are too many leases or entries.
+func (c *Cache) evict() {
+	limit := c.cfg.MaxLeases
+	if len(c.held)-c.evicting <= limit && c.dirs.entries <= maxEntries {
+		return
+	}
+	target, leaving := limit-limit/evictShare, 0
+	tooManyLeases := func() bool { return len(c.held)-leaving > target }
+	tooMany := func() bool { return tooManyLeases() || c.dirs.entries > maxEntries-maxEntries/evictShare }
+	var evicted []proto.InodeID
+	var busy []*lease // these need what a recall does
+	pass := func(stride int) {
+		leaving = 0
+		for e, candidates := c.lru.Back(), 0; e != nil && tooMany(); {
+			l := e.Value.(*lease)
+			if e = e.Prev(); l.recall != nil {
+				leaving++
+				continue
+			}
+			if l.pins > 0 || !tooManyLeases() && l.dir == nil {
+				continue
+			}
+			if candidates++; candidates%stride != 0 {
+				continue
+			}
+			if evicted = append(evicted, l.ino); l.exclusive() || l.kernel.any {
+				l.recall = &recall{eviction: true}
+				c.evicting++
+				leaving++
+				c.dropEntries(l)
+				busy = append(busy, l)
+			} else {
+				c.remove(l)
+				c.release(0, noLease, l.ino)
+			}
+		}
+	}
+	if c.victimsReturned() {
+		excess := max(len(c.held)-c.evicting-target, limit/evictShare, 1)
+		pass(max((limit-limit/hotShare)/excess, 1))
+	}
+	if tooMany() {
+		pass(1)
+	}
+	c.sampleVictims(evicted)
+	if len(busy) > 0 {
+		c.schedule(func(files Files) {
+			syncx.Each(busy, parallelEvictions, func(_ int, l *lease) { c.process(files, l) })
+		})
+	}
+}
+
+// victimsReturned reports whether a fair part of the leases since the last call had been evicted.
+func (c *Cache) victimsReturned() bool {
+	before := len(c.victims)
+	c.victims = slices.DeleteFunc(c.victims, func(ino proto.InodeID) bool {
+		l := c.held[ino]
+		return l != nil && l.recall == nil
+	})
+	return before-len(c.victims) >= victimsPerRound/4
+}
+
+func (c *Cache) sampleVictims(evicted []proto.InodeID) {
+	n := min(len(evicted), victimsPerRound)
+	for i := range n {
+		c.victims = append(c.victims, evicted[i*len(evicted)/n])
+	}
+	c.victims = slices.Delete(c.victims, 0, max(len(c.victims)-maxVictims, 0))
+}
