@@ -38,7 +38,9 @@ func (r *cacheRights) maySearch(cred Cred, dir proto.InodeID) bool {
 // nothing was withdrawn. Otherwise the master decides.
 
 // needsLiveRights reports whether a caller's access to an inode depends on the live tree.
-func needsLiveRights(cred Cred, ino proto.InodeID) bool { return ino.InSnapshot() && cred.UID != 0 }
+func needsLiveRights(cred Cred, ino proto.InodeID) bool {
+	return ino.InSnapshot() && !ino.IsSnapshotDir() && cred.UID != 0
+}
 
 // liveInode returns the id that an inode of a snapshot has, or had, in the live tree.
 func liveInode(attr *Attr) proto.InodeID {

@@ -33,9 +33,8 @@ func (c *Client) Find(ctx context.Context, cred Cred, parent proto.InodeID, name
 }
 
 func (c *Client) lookup(ctx context.Context, cred Cred, key metacache.Key) (metacache.Found, error) {
-	// No lease says which snapshots there are.
 	snapshots := key.Name == proto.SnapshotDir
-	cacheable := key.Name != ".." && !snapshots && !key.Dir.IsSnapshotDir()
+	cacheable := key.Name != ".." && !snapshots
 	found, ok := c.cachedEntry(cred, key)
 	if found.Refetch != 0 && !needsLiveRights(cred, key.Dir) { // repeated misses on one name must not start stat-ahead
 		if attr, err := c.GetAttr(ctx, found.Refetch); proto.KindOf(err) != proto.Stale {
@@ -68,6 +67,8 @@ func (c *Client) lookup(ctx context.Context, cred Cred, key metacache.Key) (meta
 	if cacheable {
 		fill.PutEntry(key, proto.InodeID(reply.Attr.GetInode()), reply.ParentChange)
 		defer c.prefetch.AfterLookup(ctx, key.Dir, key.Name, reply.Attr != nil)
+	} else if snapshots {
+		fill.PutSnapshotDir(key, proto.InodeID(reply.Attr.GetInode()))
 	}
 	if reply.Attr == nil {
 		return metacache.Found{}, proto.NotFound

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/distrifs/distrifs/client"
+	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/test/internal/expect"
 )
 
@@ -43,4 +44,54 @@ func TestCostOfReadingASnapshot(t *testing.T) {
 		time.Sleep(time.Minute) // the files are freed
 		read("a user in a removed directory", 1001, counts{"Lookup": 4, "ReadDir": 3})
 	})
+}
+
+func TestPathsIntoASnapshotAreCached(t *testing.T) {
+	for _, uid := range []uint32{0, 1001} {
+		run(t, func(t *testing.T, c *cluster) {
+			ctx, maker := t.Context(), c.mount()
+			m := c.mount(func(o *client.Options) { o.Cred = client.Cred{UID: uid, GID: uid} })
+			want := func(name string, kind proto.Kind) client.Attr {
+				t.Helper()
+				attr, err := m.Stat(ctx, name)
+				if proto.KindOf(err) != kind {
+					t.Errorf("user %d: stat %s: %v, want %v", uid, name, err, kind)
+				}
+				return attr
+			}
+			take := func(name string) {
+				_, err := maker.CreateSnapshot(ctx, "/", name, nil)
+				expect.NoError(t, err)
+			}
+			writeFile(t, maker, "/f", nil)
+			want("/.snapshots", proto.NotFound)
+			take("first")
+			walk := func() {
+				want("/.snapshots/first/f", proto.OK)
+				want("/.snapshots/second", proto.NotFound)
+			}
+			walk()
+			walk()
+			c.costs("another walk", counts{}, walk)
+
+			take("second")
+			want("/.snapshots/second/f", proto.OK)
+			if size := want("/.snapshots", proto.OK).Size; size != 2 {
+				t.Errorf("it seems to have %d snapshots", size)
+			}
+			for _, closed := range []bool{true, false} {
+				_, err := maker.SetSnapshotAccess(ctx, "/", closed)
+				expect.NoError(t, err)
+				if closed && uid != 0 {
+					want("/.snapshots/first", proto.Access)
+				} else if mode := want("/.snapshots", proto.OK).Mode; (mode&0o005 == 0) != closed {
+					t.Errorf("closed: %v, but the mode is %o", closed, mode)
+				}
+			}
+			expect.NoError(t, maker.DeleteSnapshot(ctx, "/", "second"))
+			walk()
+			expect.NoError(t, maker.DeleteSnapshot(ctx, "/", "first"))
+			want("/.snapshots", proto.NotFound)
+		})
+	}
 }

@@ -87,6 +87,16 @@ func (r Reply) PutEntry(key Key, ino proto.InodeID, change uint64) {
 	}
 }
 
+// PutSnapshotDir caches the name of a proto.SnapshotDir. That comes and goes without a change of its
+// parent, and no entry can replace it, so its own lease covers the name.
+func (r Reply) PutSnapshotDir(key Key, ino proto.InodeID) {
+	r.c.mu.Lock()
+	defer r.c.mu.Unlock()
+	if l := r.lease(ino); l != nil && ino.IsSnapshotDir() {
+		r.c.names.put(l, key)
+	}
+}
+
 // PutPage caches the entries that follow a cookie, and returns them as a page.
 func (r Reply) PutPage(dir proto.InodeID, cookie uint64, reply *pb.ReadDirReply, entries []fstypes.DirEntry) fstypes.DirPage {
 	page := fstypes.DirPage{Entries: entries, End: reply.End, Parent: proto.InodeID(reply.Parent)}

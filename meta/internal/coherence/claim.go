@@ -69,6 +69,8 @@ type Claim struct {
 	restated      <-chan struct{} // also ends that wait
 	changing      []proto.InodeID // its keys in Leases.changers
 
+	changesSnapshotDir bool // the one write that is admitted in a snapshot
+
 	mutating *atomic.Int64 // see countMutation
 
 	given    []uint64 // see Give

@@ -31,7 +31,7 @@
 //   - A session that others wait for expires one lease time after its last answered keepalive
 //     (L8). If it keeps sending keepalives but ignores a recall, they are no longer answered.
 //   - A mount's new worker writes its mapped pages back before others change its files (writingback.go).
-//   - An inode in a snapshot gets only shared leases, and no write is admitted (snapshots.go).
+//   - An inode in a snapshot gets only shared leases, and no client's write is admitted (snapshots.go).
 //   - A request that waits for a file lock or for an absent session holds no claim.
 //   - A session's logged footprint covers every lease, open and lock that its client knows of
 //     (footprints.go).

@@ -6,6 +6,7 @@
 //  2. Write leases in the volumes are recalled again, and none is granted until step 3 has ended.
 //  3. Inside a new write fence (package fence), the snapshots are logged as pending.
 //  4. The chunkservers sync, and the snapshots are logged as ready, which makes them visible.
+//     The leases on the directories that list them are recalled first.
 //
 // # Invariants
 //

@@ -29,6 +29,7 @@ type Leases interface {
 	FlushWrites(context.Context, state.VolumeSet) error
 	PauseWrites(context.Context, state.VolumeSet) (resume func(), err error)
 	AwaitMutations(context.Context) error
+	RevokeSnapshotDir(ctx context.Context, volume uint32) (release func(), err error)
 	RevokeSnapshot(context.Context, proto.SnapshotID) error
 }
 

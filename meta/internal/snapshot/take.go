@@ -135,15 +135,27 @@ func (s *Service) attempt(term, ctx context.Context, j *job) (taken []*state.Sna
 	if err := s.cfg.Fence.Sync(ctx, written); err != nil {
 		return nil, err
 	}
-	for _, id := range ids {
+	j.await("the clients to forget the list of snapshots")
+	for i, id := range ids {
 		info := s.byID(id)
-		if _, err := s.cfg.Store.Propose(&state.ReadySnapshot{ID: id}); err != nil {
+		if err := s.publish(ctx, j.wanted[i].Volume, id); err != nil {
 			return nil, err
 		}
 		taken = append(taken, info)
 		event.Routine(s.cfg.Log, "snapshot taken", "volume", info.Volume, "name", info.Name, "id", id)
 	}
 	return taken, nil
+}
+
+// publish makes a snapshot appear in its volume's proto.SnapshotDir.
+func (s *Service) publish(ctx context.Context, volume uint32, id proto.SnapshotID) error {
+	release, err := s.cfg.Leases.RevokeSnapshotDir(ctx, volume)
+	if err != nil {
+		return err
+	}
+	defer release()
+	_, err = s.cfg.Store.Propose(&state.ReadySnapshot{ID: id})
+	return err
 }
 
 // checkNames finds what would fail before any writer is paused. It returns the result of a repeated

@@ -124,6 +124,9 @@ func (s *State) Guarded(ino proto.InodeID) bool {
 	if !ino.InSnapshot() {
 		return false
 	}
+	if ino.IsSnapshotDir() {
+		return s.isClosedInode(ino)
+	}
 	v, ok := s.view(ino)
 	return ok && (v.isClosed() || v.isPrivilegedProgram())
 }
