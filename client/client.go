@@ -174,11 +174,13 @@ func newClient(opts Options, conn *leader.Conn) *Client {
 	book := credit.New(background, credit.NewMaster(sessions, conn), workers.Go)
 	rpc := &datarpc.Master{Sessions: sessions, Atimes: atimes, Cred: opts.Cred}
 	chunks, disk := chunkmap.New(rpc, log, opts.maxLeases), opts.openDiskCache()
+	var c *Client
 	cache := metacache.New(background, metacache.Config{
 		Leases: !opts.NoLeases, WriteBack: opts.NamesBehind, MaxLeases: opts.maxLeases,
 		AcquireTimeout: opts.IOTimeout, DoubtTime: session.AttemptTimeout + 5*time.Second,
 		Master: sessions, Queue: queue, Locks: locks, Credit: book, Now: sessions.Now, Go: workers.Go,
-		NewLease: chunks.Forget, // before it, a writer may have replaced a chunk and died without a commit
+		AwaitReleases: func(ctx context.Context) { c.awaitReleases(ctx) },
+		NewLease:      chunks.Forget, // before it, a writer may have replaced a chunk and died without a commit
 	})
 	rpc.Cache = cache
 	locker := filelock.New(filelock.Config{
@@ -199,7 +201,7 @@ func newClient(opts Options, conn *leader.Conn) *Client {
 	prefetch := dirprefetch.New(cache, metadata, func(task func(context.Context)) {
 		workers.Go(func() { task(background) })
 	})
-	c := &Client{
+	c = &Client{
 		opts: opts, cred: opts.Cred, conn: conn, master: sessions.Master(), data: data,
 		queue: queue, sessions: sessions, locks: locks, atimes: atimes, credit: book, cache: cache, locker: locker,
 		chunks: chunks, replicas: replicas, disk: disk, files: files, view: metadata, prefetch: prefetch,

@@ -21,6 +21,9 @@ const poolWaits = 8 // for reserved inodes, before a create goes to the master
 // client's buffered writes.
 func (c *Client) SetAttr(ctx context.Context, cred Cred, ino proto.InodeID, set SetAttr) (Attr, error) {
 	cred = c.effective(cred)
+	if set.Size != nil && c.sessions.EndKept(ino) { // the master checks no permission of a writer
+		c.awaitReleases(ctx)
+	}
 	c.prefetch.BeforeSetAttr(ctx, ino, c.cache.Sweeps.NoteAttrChange(cred, ino, &set))
 	attr, err := c.files.SetAttr(ctx, cred, ino, set)
 	if err != nil {

@@ -54,17 +54,19 @@ func (c *Client) removeWriter(ino proto.InodeID, flags uint32) {
 	}
 }
 
-// openLocally opens a file for reading under a lease. It returns nil if the master must be asked.
-// Opens for writing always go there, because the master checks the permission only at the open.
+// openLocally opens a file under a lease, and for writing also with a kept open. It returns nil if the
+// master must be asked.
 func (c *Client) openLocally(cred Cred, i *openfile.Inode, ino proto.InodeID, flags uint32) *File {
-	if flags&syscall.O_ACCMODE != syscall.O_RDONLY {
-		return nil
-	}
 	mask := uint32(posix.Read)
-	if flags&hostflags.Exec != 0 {
+	switch access := flags & syscall.O_ACCMODE; {
+	case access == syscall.O_WRONLY:
+		mask = posix.Write
+	case access != syscall.O_RDONLY:
+		mask |= posix.Write
+	case flags&hostflags.Exec != 0:
 		mask = posix.Exec
 	}
-	attr, ok := c.openDelegated(ino, func(attr Attr) bool {
+	attr, ok := c.openLeased(ino, mask&posix.Write != 0, func(attr Attr) bool {
 		if !attr.IsRegular() || !metacache.Permits(cred, &attr, mask) || needsLiveRights(cred, ino) && !c.rights.stillOpenable(cred, &attr, mask) {
 			return false
 		}
@@ -76,16 +78,25 @@ func (c *Client) openLocally(cred Cred, i *openfile.Inode, ino proto.InodeID, fl
 		return nil
 	}
 	f := c.newFile(cred, i, flags, attr, c.chunks.Stamp(), false)
-	c.files.PrefetchAfter(ino)
+	if mask&posix.Write == 0 {
+		c.files.PrefetchAfter(ino)
+	}
 	return f
 }
 
-// openDelegated records an open for reading without the master, if a lease and may allow that.
-func (c *Client) openDelegated(ino proto.InodeID, may func(Attr) bool) (attr Attr, ok bool) {
-	ok = c.sessions.OpenDelegated(ino, func() (leased bool) {
-		attr, leased = c.cache.Openable(ino)
-		return leased && may(attr)
-	})
+// openLeased records an open without the master, if a lease and may allow that.
+func (c *Client) openLeased(ino proto.InodeID, writes bool, may func(Attr) bool) (attr Attr, ok bool) {
+	if writes {
+		ok = c.sessions.Reopen(ino, func() (leased bool) {
+			attr, leased = c.cache.Reopenable(ino)
+			return leased && may(attr)
+		})
+	} else {
+		ok = c.sessions.OpenDelegated(ino, func() (leased bool) {
+			attr, leased = c.cache.Openable(ino)
+			return leased && may(attr)
+		})
+	}
 	return attr, ok
 }
 
@@ -108,7 +119,7 @@ func (c *Client) requestOpen(ctx context.Context, cred Cred, i *openfile.Inode, 
 	if flags&syscall.O_TRUNC != 0 {
 		truncation = c.cache.BeginMutation(ino)
 	}
-	began, stamp := c.cache.Begin(), c.chunks.Stamp()
+	began, stamp, wasExclusive := c.cache.Begin(), c.chunks.Stamp(), c.cache.HoldsExclusive(ino)
 	reply, err := c.sessions.Open(ctx, cred, ino, flags)
 	if truncation != nil {
 		truncation.End(reply.GetGrants(), err)
@@ -124,8 +135,9 @@ func (c *Client) requestOpen(ctx context.Context, cred Cred, i *openfile.Inode, 
 	}
 	if truncation != nil {
 		truncation.PutAttr(&attr)
-	} else {
-		c.cache.Admit(began, reply.Grants).PutAttr(&attr)
+		c.cache.Emptied(ino)
+	} else if c.cache.Admit(began, reply.Grants).PutAttr(&attr); flags&syscall.O_ACCMODE != syscall.O_RDONLY {
+		c.sessions.Keep(ino, func() bool { return c.cache.KeepOpen(ino, reply.Grants, wasExclusive) })
 	}
 	f := c.newFile(cred, i, flags, attr, stamp, reply.WriteShared)
 	for _, chunk := range reply.Chunks {
@@ -232,7 +244,7 @@ func (c *Client) CreateUnnamed(ctx context.Context, cred Cred, parent proto.Inod
 // OpenDir keeps a directory's inode alive until CloseDir, even if the directory is removed.
 func (c *Client) OpenDir(ctx context.Context, ino proto.InodeID) error {
 	c.files.OpenDir(ino)
-	if _, ok := c.openDelegated(ino, Attr.IsDir); ok {
+	if _, ok := c.openLeased(ino, false, Attr.IsDir); ok {
 		return nil
 	}
 	began := c.cache.Begin()

@@ -13,6 +13,7 @@ const (
 	releaseDelay = 20 * time.Millisecond // so that closes in quick succession share one Release
 	maxDelays    = 12                    // of those, while only access times gather
 	releaseWait  = 2 * time.Second       // that StatFS waits for it
+	keptTime     = 5 * time.Second       // an idle kept open lasts between one and two of these
 	atimeDelay   = 30 * time.Second      // after which reads of files that are still open are reported
 )
 
@@ -26,12 +27,17 @@ func (c *Client) SetDirAtime(on bool) { c.atimes.SkipDirs(!on) }
 func (c *Client) releaseLoop() {
 	ticker := time.NewTicker(atimeDelay)
 	defer ticker.Stop()
+	kept := time.NewTicker(keptTime)
+	defer kept.Stop()
 	for {
 		var done chan struct{}
 		select {
 		case <-c.sessions.ReleaseDue():
 			done = c.gatherReleases()
 		case done = <-c.releaseNow:
+		case <-kept.C:
+			c.sessions.ExpireKept()
+			continue
 		case <-ticker.C:
 			c.cache.ShrinkPool()
 		case <-c.background.Done():

@@ -28,7 +28,8 @@ const (
 	bitUsed     = 1 << 2 // granted again since it was last looked at for giving back
 	bitOwed     = 1 << 3 // the session has a debt for it
 	bitPartial  = 1 << 4 // a search lease or a range lease; see partial.go
-	accountBits = 5      // where the place of the account begins
+	bitSpent    = 1 << 5 // see Table.Spend
+	accountBits = 6      // where the place of the account begins
 )
 
 func (l *lease) mode() Mode        { return Mode(l.who & modeBits) }

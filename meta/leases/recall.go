@@ -55,10 +55,14 @@ func (t *Table) Ask(inodes []proto.InodeID) (leased []proto.InodeID) {
 		return owes
 	}
 	for _, ino := range inodes {
-		if t.byInode[ino].first != 0 || slices.ContainsFunc(debtors, func(a *account) bool { return owed(a, ino) }) {
+		place := t.byInode[ino].first
+		if place != 0 && t.leases.at(place).has(bitSpent) && t.leases.at(place).mode() == Exclusive { // so the only one
+			place = 0
+		}
+		if place != 0 || slices.ContainsFunc(debtors, func(a *account) bool { return owed(a, ino) }) {
 			leased = append(leased, ino)
 		}
-		for place := t.byInode[ino].first; place != 0; {
+		for place != 0 {
 			l := t.leases.at(place)
 			if a := t.places[l.account()]; !owed(a, ino) {
 				a.debts[ino] = debt{keep: None, since: t.now(), unnamed: true}

@@ -114,7 +114,7 @@ func (t *Table) grant(a *account, ino proto.InodeID, mode Mode, limits Limits, c
 		if l.has(bitOwed) {
 			return None
 		}
-		l.who |= bitUsed
+		l.who = l.who&^bitSpent | bitUsed
 		if l.has(bitPartial) {
 			return t.widen(a, l, mode, claimed)
 		}
@@ -230,6 +230,14 @@ func (t *Table) Restore(id proto.SessionID, ino proto.InodeID) bool {
 func (t *Table) refuse(a *account, ino proto.InodeID) {
 	a.debts[ino] = debt{keep: None, since: t.now()}
 	t.tell(a, ino)
+}
+
+// Spend notes that a session has an inode without a name not open, and will not use its exclusive
+// lease again. Until the next grant, Ask passes over that lease. Claims still recall it.
+func (t *Table) Spend(id proto.SessionID, ino proto.InodeID) {
+	if t.Holds(id, ino) == Exclusive {
+		t.find(id, ino).who |= bitSpent
+	}
 }
 
 // Forget drops the leases on an inode that is no more.

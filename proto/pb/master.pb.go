@@ -293,9 +293,9 @@ type ChangeBehind_Kind int32
 const (
 	ChangeBehind_NONE         ChangeBehind_Kind = 0
 	ChangeBehind_MAKE         ChangeBehind_Kind = 1 // inode, parent, name, mode with type, umask, rdev, target
-	ChangeBehind_UNLINK       ChangeBehind_Kind = 2 // inode, parent, name
+	ChangeBehind_UNLINK       ChangeBehind_Kind = 2 // inode, parent, name, spent
 	ChangeBehind_RMDIR        ChangeBehind_Kind = 3 // likewise
-	ChangeBehind_RENAME       ChangeBehind_Kind = 4 // inode, parent, name, new_parent, new_name, replaced
+	ChangeBehind_RENAME       ChangeBehind_Kind = 4 // inode, parent, name, new_parent, new_name, replaced, spent
 	ChangeBehind_SET_ATTR     ChangeBehind_Kind = 5 // inode, set, mode, uid, gid, atime, mtime
 	ChangeBehind_COMMIT       ChangeBehind_Kind = 6 // inode, size, chunks, mtime, growing, written, modified, sync
 	ChangeBehind_LINK         ChangeBehind_Kind = 7 // inode, parent, name
@@ -2907,6 +2907,7 @@ type ChangeBehind struct {
 	Written       []byte                 `protobuf:"bytes,40,opt,name=written,proto3" json:"written,omitempty"`
 	Modified      *ByteRange             `protobuf:"bytes,41,opt,name=modified,proto3" json:"modified,omitempty"`
 	Sync          *CommitSync            `protobuf:"bytes,42,opt,name=sync,proto3" json:"sync,omitempty"`
+	Spent         bool                   `protobuf:"varint,43,opt,name=spent,proto3" json:"spent,omitempty"` // what loses its last name is not open, and its lease will not be used again
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3135,6 +3136,13 @@ func (x *ChangeBehind) GetSync() *CommitSync {
 		return x.Sync
 	}
 	return nil
+}
+
+func (x *ChangeBehind) GetSpent() bool {
+	if x != nil {
+		return x.Spent
+	}
+	return false
 }
 
 // DurableBehind tells how far the changes of a session have come. It is sent when the client
@@ -11080,7 +11088,7 @@ const file_master_proto_rawDesc = "" +
 	"\x05first\x18\x02 \x01(\x04R\x05first\x120\n" +
 	"\achanges\x18\x03 \x03(\v2\x16.distrifs.ChangeBehindR\achanges\x12#\n" +
 	"\rtell_received\x18\x04 \x01(\bR\ftellReceived\x12!\n" +
-	"\ftell_durable\x18\x05 \x01(\bR\vtellDurable\"\x9a\a\n" +
+	"\ftell_durable\x18\x05 \x01(\bR\vtellDurable\"\xb0\a\n" +
 	"\fChangeBehind\x12/\n" +
 	"\x04kind\x18\x01 \x01(\x0e2\x1b.distrifs.ChangeBehind.KindR\x04kind\x12\x1d\n" +
 	"\n" +
@@ -11113,7 +11121,8 @@ const file_master_proto_rawDesc = "" +
 	"\x05value\x18\x19 \x01(\fR\x05value\x12\x18\n" +
 	"\awritten\x18( \x01(\fR\awritten\x12/\n" +
 	"\bmodified\x18) \x01(\v2\x13.distrifs.ByteRangeR\bmodified\x12(\n" +
-	"\x04sync\x18* \x01(\v2\x14.distrifs.CommitSyncR\x04sync\"\x82\x01\n" +
+	"\x04sync\x18* \x01(\v2\x14.distrifs.CommitSyncR\x04sync\x12\x14\n" +
+	"\x05spent\x18+ \x01(\bR\x05spent\"\x82\x01\n" +
 	"\x04Kind\x12\b\n" +
 	"\x04NONE\x10\x00\x12\b\n" +
 	"\x04MAKE\x10\x01\x12\n" +

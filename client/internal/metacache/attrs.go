@@ -140,6 +140,7 @@ func (c *Cache) Openable(ino proto.InodeID) (fstypes.Attr, bool) {
 	if l == nil || c.session.resuming || !l.hasAttr || !c.quiet(l) || l.attr.Nlink == 0 || l.writeShared {
 		return fstypes.Attr{}, false
 	}
+	l.opens++
 	return l.attr, true
 }
 

@@ -48,6 +48,9 @@ type Master interface {
 	Reserve(ctx context.Context, req *pb.ReserveRequest) (*pb.ReserveReply, error)
 	// Closed releases a reserved inode that will not be used.
 	Closed(ino proto.InodeID)
+	// EndKept stops keeping an open, and reports whether that has scheduled its release. It is called
+	// without the cache's mutex.
+	EndKept(ino proto.InodeID) bool
 	// IsOpen reports whether an inode is open. It is called without the cache's mutex.
 	IsOpen(ino proto.InodeID) bool
 	// SendReturned signals that TakeReturned has work. It is called with the cache's mutex held.
@@ -108,6 +111,8 @@ type Config struct {
 	Credit *credit.Book
 	Now    func() time.Time // the master's wall clock
 	Go     func(func())     // starts a background task
+	// AwaitReleases waits until the scheduled releases of opens are done, unless that takes long.
+	AwaitReleases func(context.Context)
 	// NewLease, if set, is called with the cache's mutex held before a new lease covers anything.
 	NewLease func(proto.InodeID)
 }
@@ -135,6 +140,7 @@ type Cache struct {
 	lru       list.List       // of *lease, most recently used first
 	evicting  int             // leases whose eviction is in progress
 	victims   []proto.InodeID // a sample of recent evictions, oldest first
+	spent     []*lease        // to be dropped
 	acquiring map[proto.InodeID]*acquisition
 	returned  []*pb.Returned // to be sent
 	due       []func(Files)  // recalls for Run to start; at most one per lease
@@ -173,15 +179,19 @@ type lease struct {
 	downgrades uint32 // from exclusive to shared
 	resets     uint32 // how often dir was dropped
 	changes    uint32 // local ones to a directory's entries, since the lease became exclusive
+	opens      uint32 // without the master
 	unopposed  uint32 // changes at the master under a shared lease, with no sign of other clients
 
-	removed     bool // from Cache.held
-	handOff     bool // another client will probably change it next, so a recall takes it all
-	writeShared bool // at the last grant, another client had the file open for writing
-	private     bool // at the last exclusive grant, no other client had the file open
-	watched     bool // see watched.go
-	taken       bool // a listing has brought it exclusively (sweep.go)
-	swept       bool // its attributes were changed here
+	removed     bool     // from Cache.held
+	handOff     bool     // another client will probably change it next, so a recall takes it all
+	writeShared bool     // at the last grant, another client had the file open for writing
+	private     bool     // at the last exclusive grant, no other client had the file open
+	watched     bool     // see watched.go
+	taken       bool     // a listing has brought it exclusively (sweep.go)
+	swept       bool     // its attributes were changed here
+	keptOpen    bool     // see keptopens.go
+	emptied     bool     // it was opened with O_TRUNC
+	spending    spending // see spent.go
 	hasAttr     bool
 	partial     bool // a directory's attr is valid except for size, links, times and change counter
 	locks       lockState
@@ -283,7 +293,7 @@ func (l *lease) ending() bool { return l.recall != nil && (l.recall.lost || l.re
 
 // valid reports whether what a lease covers may be used at a boottime.
 func (c *Cache) valid(l *lease, now time.Time) bool {
-	return now.Before(c.session.validUntil) && !l.lost() && (!c.session.resuming || l.exclusive())
+	return now.Before(c.session.validUntil) && !l.lost() && l.spending == unspent && (!c.session.resuming || l.exclusive())
 }
 
 // usable returns the valid lease on an inode, or nil, and marks it as used.
@@ -368,6 +378,9 @@ func (c *Cache) grant(began uint64, ino proto.InodeID, mode pb.LeaseMode, g *pb.
 		if mode == shared {
 			l.turn = c.hints.newReadTurn(ino)
 		}
+	}
+	if l.spending != unspent { // the inode is wanted after all, under a new lease
+		c.dropSpent()
 	}
 	if l.recall != nil {
 		return

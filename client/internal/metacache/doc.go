@@ -23,6 +23,8 @@
 //     which the cache changed. Whatever is in doubt is left to the master.
 //   - A recall is answered only after the kernel's caches are invalidated, pins are released, dirty
 //     data and queued operations are durable, and delegated locks are handed over.
+//   - An open for writing is kept only under an exclusive lease on a file that no other client has open.
+//   - A spent lease covers nothing, and ends only after the operation that spent it is durable.
 //   - Locks are delegated only under an exclusive lease, and do not change while they are being
 //     handed over or between a Hello and its Welcome.
 //   - The leases, the cached entries and the recall log are bounded.

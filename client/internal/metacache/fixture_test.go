@@ -87,6 +87,7 @@ func (f *fakes) AwaitReturned(context.Context) error {
 	return nil
 }
 
+func (f *fakes) EndKept(proto.InodeID) bool      { return false }
 func (f *fakes) IsOpen(proto.InodeID) bool       { return false }
 func (f *fakes) SendReturned()                   {}
 func (f *fakes) WriteBack(proto.InodeID)         { f.log("write back") }

@@ -259,6 +259,7 @@ func (c *Cache) Link(cred fstypes.Cred, ino proto.InodeID, key Key) (Applied, bo
 func (c *Cache) Remove(cred fstypes.Cred, key Key, isDir bool) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	closed := c.closedTarget(key)
 	dir, ino := c.mutableEntry(cred, key)
 	if !c.mayQueue() || ino == 0 {
 		return false
@@ -275,6 +276,9 @@ func (c *Cache) Remove(cred fstypes.Cred, key Key, isDir bool) bool {
 	if op.Parent, op.Name = uint64(key.Dir), []byte(key.Name); isDir {
 		op.Kind = pb.ChangeBehind_RMDIR
 	}
+	if l == closed {
+		c.spend(l, op)
+	}
 	c.enqueue(op)
 	return true
 }
@@ -284,6 +288,7 @@ func (c *Cache) Remove(cred fstypes.Cred, key Key, isDir bool) bool {
 func (c *Cache) Rename(cred fstypes.Cred, from, to Key, noReplace bool) (proto.InodeID, bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	closed := c.closedTarget(to)
 	src, ino := c.mutableEntry(cred, from)
 	dst, old := c.mutableEntry(cred, to)
 	if !c.mayQueue() || dst == nil || ino == 0 || ino == old || old == from.Dir || old != 0 && noReplace {
@@ -319,6 +324,9 @@ func (c *Cache) Rename(cred fstypes.Cred, from, to Key, noReplace bool) (proto.I
 	op := newOp(pb.ChangeBehind_RENAME, cred, ino, now, src, dst)
 	op.Parent, op.Name = uint64(from.Dir), []byte(from.Name)
 	op.NewParent, op.NewName, op.Replaced = uint64(to.Dir), []byte(to.Name), uint64(old)
+	if replaced != nil && replaced == closed {
+		c.spend(replaced, op)
+	}
 	c.enqueue(op)
 	return ino, true
 }

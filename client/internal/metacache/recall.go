@@ -141,9 +141,10 @@ func (c *Cache) process(files Files, l *lease) {
 		c.unlocked(func() { c.kernel.FenceChange(l.ino, c.kernel.RemainingIn) })
 	}
 	// After a hand-off the next change would take a second recall. Dirty pages must be written back.
-	if l.handOff && !inUse || l.kernel.dirty && inUse {
+	if l.handOff && !inUse || l.kernel.dirty && inUse || l.spending != unspent {
 		r.keep = noLease
 	}
+	c.releaseKept(l)
 	for {
 		keep := r.keep
 		r.sealed = false
@@ -198,7 +199,7 @@ func (c *Cache) processUnlinked(files Files, leases []*lease) {
 		inUse := files.InUse(l.ino)
 		c.mu.Lock()
 		defer c.mu.Unlock()
-		if inUse = inUse || l.locks != locksAtMaster || l.hasAttr && l.attr.Nlink > 0; inUse {
+		if inUse = inUse || l.locks != locksAtMaster && len(c.cfg.Locks.Of(l.ino)) > 0 || l.hasAttr && l.attr.Nlink > 0; inUse {
 			c.schedule(func(files Files) { c.process(files, l) })
 		}
 		return inUse
@@ -212,8 +213,9 @@ func (c *Cache) processUnlinked(files Files, leases []*lease) {
 		if l.hasAttr && l.attr.Nlink == 0 {
 			files.Deleted(l.ino)
 		}
-		c.remove(l)
-		if !l.recall.lost {
+		if c.remove(l); l.spending == spent && l.recall.number == 0 {
+			c.mutatedUnleased.add(l.ino, c.tick()) // no recall voids the grants in flight
+		} else if !l.recall.lost {
 			byRecall[l.recall.number] = append(byRecall[l.recall.number], l.ino)
 		}
 		l.recall = nil

@@ -238,6 +238,7 @@ func (c *Cache) invalidateAttr(ino proto.InodeID, permissions bool) {
 
 // Touched invalidates the attributes of an inode that the reply says has lost a name.
 func (m *Mutation) Touched(ino proto.InodeID) {
+	m.c.cfg.Master.EndKept(ino)
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
 	m.c.invalidateAttr(ino, false)

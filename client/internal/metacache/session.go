@@ -56,6 +56,9 @@ func (c *Cache) Suspend() (claims []uint64) {
 		if l.exclusive() && !l.lost() {
 			claim(ino)
 		}
+		if l.spending == spent {
+			l.spending = spentButClaimed
+		}
 		if l.recall != nil {
 			l.recall.number = 0 // a new master would take it for one of its own
 		}

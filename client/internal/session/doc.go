@@ -16,6 +16,7 @@
 //     an open for reading wait only for the operations on their inode.
 //   - The master counts every open inode, or the client holds a lease on it. The master learns of a
 //     delegated open no later than it gets that lease back.
+//   - The master counts every open for writing. It may be one that was kept from an earlier close.
 //   - A Hello sets the master's open counts. If a call changes them while a Hello is in flight,
 //     another Hello follows.
 //   - After an expiry no call uses the next session until Recovered has been called. A context from

@@ -39,6 +39,7 @@ func (m *Manager) expire(h Handler) {
 	m.current, m.delegated = nil, delegatedOpens{}
 	clear(m.opens)
 	clear(m.closed)
+	clear(m.kept)
 	clear(m.stopped)
 	m.expiries = append(m.expiries, &Expiry{s.ID(), h.Leases.Expire()})
 	h.Locks.Expire() // after the leases, so that no delegated lock is added later

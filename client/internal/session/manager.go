@@ -133,6 +133,7 @@ type Manager struct {
 
 	opens     map[proto.InodeID]uint32 // the counts that the master should have
 	closed    map[proto.InodeID]uint32 // the part of opens that is to be released
+	kept      map[proto.InodeID]keptOpen
 	delegated delegatedOpens
 	writers   map[proto.InodeID]int      // writable descriptors; they outlive a session
 	stopped   map[proto.InodeID]struct{} // of opens: the master is to be told that the last writer closed
@@ -145,7 +146,7 @@ func New(cfg Config) *Manager {
 		resync: make(chan struct{}, 1), returns: make(chan struct{}, 1), pings: make(chan struct{}, 1),
 		releases: make(chan struct{}, 1), expired: make(chan struct{}, 1),
 		bye: make(chan struct{}), done: make(chan struct{}), changed: make(chan struct{}),
-		opens: map[proto.InodeID]uint32{}, closed: map[proto.InodeID]uint32{},
+		opens: map[proto.InodeID]uint32{}, closed: map[proto.InodeID]uint32{}, kept: map[proto.InodeID]keptOpen{},
 		writers: map[proto.InodeID]int{}, stopped: map[proto.InodeID]struct{}{},
 	}
 }

@@ -127,15 +127,18 @@ func (m *Manager) Reserve(ctx context.Context, request *pb.ReserveRequest) (*pb.
 	return reply, nil
 }
 
-// Closed schedules the release of all opens of an inode counted so far. The caller must ensure that
-// the inode is neither open nor being opened.
+// Closed schedules the release of all opens of an inode counted so far, except a kept one. The
+// caller must ensure that the inode is neither open nor being opened.
 func (m *Manager) Closed(ino proto.InodeID) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.delegated.remove(ino) {
 		m.SendReturned()
 	}
-	if n := m.opens[ino]; n > 0 {
+	if k, kept := m.kept[ino]; kept && !k.idle {
+		m.kept[ino] = keptOpen{idle: true}
+	}
+	if n := m.opens[ino] - m.idleKept(ino); n > 0 {
 		m.closed[ino] = n
 		m.ScheduleRelease()
 	}
@@ -213,8 +216,7 @@ func subtract(counts map[proto.InodeID]uint32, ino proto.InodeID, n uint32) {
 //
 // The master keeps the inode while that lease is held, and the reply to its recall reports the
 // open. Checking and recording are one step, so the open falls wholly before or after that reply
-// and any Hello. Opens for writing always go to the master, which lets a session that has one write
-// regardless of later permission changes.
+// and any Hello.
 func (m *Manager) OpenDelegated(ino proto.InodeID, leased func() bool) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -45,7 +45,7 @@ func (m *Manager) use(ino proto.InodeID) pb.OpenUse {
 	switch {
 	case m.writers[ino] > 0:
 		return pb.OpenUse_USE_WRITE
-	case delegated || m.opens[ino] > m.closed[ino]:
+	case delegated || m.opens[ino] > m.closed[ino]+m.idleKept(ino):
 		return pb.OpenUse_USE_READ
 	}
 	return pb.OpenUse_USE_NONE

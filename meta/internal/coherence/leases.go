@@ -186,6 +186,11 @@ func (l *Leases) Owns(id proto.SessionID, inodes [4]proto.InodeID) bool {
 	return true
 }
 
+// Spend lets the reaper free an inode without recalling a session's lease on it.
+func (l *Leases) Spend(id proto.SessionID, ino proto.InodeID) {
+	l.update(func(t *leases.Table) { t.Spend(id, ino) })
+}
+
 // AtLimit reports whether a session, or all together, hold as many leases as they may.
 func (l *Leases) AtLimit(id proto.SessionID) bool {
 	l.mu.Lock()

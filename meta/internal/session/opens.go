@@ -15,8 +15,8 @@ import (
 //   - If another client removes the file's last name, the leases are recalled first, and each
 //     holder lists its delegated opens in the answer, before the lease is released.
 //   - If the holder removes the name itself, its lease stays, so a leased orphan may be open. The
-//     reaper asks for the lease and waits for the answer. The client makes no new delegated open
-//     of a file that it knows to be unlinked.
+//     reaper asks for the lease and waits for the answer, unless the removal said that it is spent.
+//     The client makes no new delegated open of a file that it knows to be unlinked.
 //   - After a broken stream or a new term, Hello lists all of them, and the client makes no more
 //     until it is welcomed.
 //   - They end with the session.

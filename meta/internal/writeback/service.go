@@ -1,6 +1,7 @@
 package writeback
 
 import (
+	"cmp"
 	"maps"
 	"slices"
 	"sync"
@@ -24,6 +25,8 @@ type Leases interface {
 	// Owns reports whether a session holds exclusive leases on the non-zero inodes. An array does
 	// not escape to the heap as a slice would.
 	Owns(id proto.SessionID, inodes [4]proto.InodeID) bool
+	// Spend is told that a session will not use its lease on an inode again.
+	Spend(id proto.SessionID, ino proto.InodeID)
 	// Committed is told the outcome of each commit, and the bytes that it says were written.
 	Committed(ino proto.InodeID, modified *pb.ByteRange, r *state.Result, err error)
 	// ForgetChanges follows an operation that failed. The client drops the later ones, commits too.
@@ -226,6 +229,9 @@ func (w *Service) accept(s *stream, sequence uint64, change *pb.ChangeBehind) er
 	}
 	if err != nil {
 		return err
+	}
+	if change.Spent {
+		w.leases.Spend(id, proto.InodeID(cmp.Or(change.Replaced, change.Inode)))
 	}
 	if change.Kind == pb.ChangeBehind_COMMIT && len(change.Chunks) == 0 {
 		w.touch(proto.InodeID(change.Inode), change.Modified.GetStart())

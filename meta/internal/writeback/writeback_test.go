@@ -25,6 +25,8 @@ func (fakeLeases) Committed(proto.InodeID, *pb.ByteRange, *state.Result, error) 
 
 func (fakeLeases) ForgetChanges() {}
 
+func (fakeLeases) Spend(proto.SessionID, proto.InodeID) {}
+
 func (fakeLeases) Owns(_ proto.SessionID, inodes [4]proto.InodeID) bool {
 	return !slices.Contains(inodes[:], forbidden)
 }
