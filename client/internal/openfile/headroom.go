@@ -27,8 +27,8 @@ type recentWrites struct {
 	seconds [reportLag + 1]struct{ number, bytes int64 }
 }
 
-// add counts bytes, and returns the sum.
-func (r *recentWrites) add(bytes int64) (sum int64) {
+// add counts bytes, and returns the sum and that of the busiest second.
+func (r *recentWrites) add(bytes int64) (sum, peak int64) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	now := int64(time.Since(r.origin) / time.Second)
@@ -39,10 +39,10 @@ func (r *recentWrites) add(bytes int64) (sum int64) {
 	current.bytes += bytes
 	for _, second := range r.seconds {
 		if now-second.number <= reportLag {
-			sum += second.bytes
+			sum, peak = sum+second.bytes, max(peak, second.bytes)
 		}
 	}
-	return sum
+	return sum, peak
 }
 
 // hasHeadroom reports whether space for the file's buffered data is assured. i.mu is held.
@@ -50,7 +50,8 @@ func (i *Inode) hasHeadroom() bool {
 	headroom := i.Session.Headroom()
 	// The buffer is read first, so that an extent that is stored meanwhile is not missed.
 	need := i.table.dirty.Used() + maxPendingCloses*extentOverhead
-	need += i.table.recent.add(0)
+	stored, _ := i.table.recent.add(0)
+	need += stored
 	return !i.anyStream(func(st *stream) bool {
 		return st.isBuffering() && st.share(headroom) < uint64(need)
 	})

@@ -17,8 +17,9 @@ import (
 )
 
 const (
-	sealDelay  = 20 * time.Millisecond // before an extent that does not fill is sent
-	maxStreams = 4096                  // of one file; then a write commits and syncs them
+	sealDelay    = 20 * time.Millisecond // before an extent that does not fill is sent
+	drainSeconds = 4                     // see fitWriteBuffer
+	maxStreams   = 4096                  // of one file; then a write commits and syncs them
 )
 
 // Write describes a write.
@@ -333,11 +334,12 @@ func (i *Inode) grow(e *extent, end int64) bool {
 }
 
 // fitWriteBuffer follows the acknowledgement of so many bytes. Beyond Config.WriteBuffer, the buffer holds
-// what the chunkservers have lately taken within a few seconds, so that on a slow network a close or
-// a recall has no more to wait for.
+// what the chunkservers take in drainSeconds at their recent speed, so that on a slow network a close
+// or a recall has no more to wait for.
 func (t *Table) fitWriteBuffer(bytes int64) {
 	if t.cfg.MaxWriteBuffer > t.cfg.WriteBuffer {
-		t.dirty.SetTarget(max(t.drained.add(bytes), t.cfg.WriteBuffer))
+		_, perSecond := t.drained.add(bytes)
+		t.dirty.SetTarget(max(drainSeconds*perSecond, t.cfg.WriteBuffer))
 	}
 }
 
