@@ -34,6 +34,8 @@ type (
 	Caches = fstypes.Caches
 	// KernelCaches are Caches that apply a reply at an unknown time after it was given.
 	KernelCaches = fstypes.KernelCaches
+	// SizeCache is implemented by Caches that use the size of an open file without a lease.
+	SizeCache = fstypes.SizeCache
 )
 
 // Values of Atime, as in mount(8).

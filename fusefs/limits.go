@@ -6,7 +6,6 @@ import (
 	"github.com/hanwen/go-fuse/v2/fuse"
 
 	"github.com/distrifs/distrifs/client"
-	"github.com/distrifs/distrifs/client/fstypes"
 	"github.com/distrifs/distrifs/fusefs/internal/coherence"
 	"github.com/distrifs/distrifs/fusefs/internal/limit"
 	"github.com/distrifs/distrifs/proto"
@@ -77,7 +76,7 @@ type yieldingCaches struct {
 
 var _ interface {
 	client.KernelCaches
-	fstypes.SizeCache
+	client.SizeCache
 } = yieldingCaches{}
 
 func (c yieldingCaches) yield(ino proto.InodeID) (done func()) {
