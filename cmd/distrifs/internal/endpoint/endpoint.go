@@ -42,6 +42,7 @@ type Info struct {
 	Rdev         uint32
 	ID           fileid.ID
 	Inode        InodeKey
+	Listed       bool // it is as old as the listing of its directory
 	plain        bool // known to have no extended attributes
 }
 

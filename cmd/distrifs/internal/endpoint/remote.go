@@ -49,6 +49,7 @@ func (p Remote) List(ctx context.Context, name string) ([]Entry, error) {
 	names := make([]Entry, len(entries))
 	for i, entry := range entries {
 		names[i] = Entry{entry.Name, new(p.info(entry.Attr))}
+		names[i].info.Listed = true
 	}
 	return names, nil
 }

@@ -494,6 +494,12 @@ func (cp *copier) hardLink(ctx context.Context, from, first, to string) error {
 }
 
 func (cp *copier) file(ctx context.Context, from, to string, i endpoint.Info, there occupant) error {
+	if i.Listed && cp.keepAttrs { // an old mode or ACL could expose the present contents
+		var err error
+		if i, err = cp.src.endpoint.Stat(ctx, from, false); err != nil {
+			return err
+		}
+	}
 	advance := cp.progress.File()
 	options := client.TransferOptions{Parallel: parallelParts, Progress: func(done, _ int64) { advance(min(done, i.Size)) }}
 	var unpreserved error // the copy is whole all the same
