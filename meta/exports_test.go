@@ -239,6 +239,7 @@ func (e *exported) calls(dir uint64, name string, f *pb.CreateReply) map[string]
 		"AssignChunk":        {&pb.AssignChunkRequest{Inode: ino, First: 1, Count: 1}, true},
 		"Commit":             {&pb.CommitRequest{Inode: ino, Size: 1 << 20}, true},
 		"Fallocate":          {&pb.FallocateRequest{Inode: ino, Length: 1 << 30, Hole: true}, true},
+		"ReserveSpace":       {&pb.ReserveSpaceRequest{Inode: ino, Chunk: f.Chunk.Chunk, Length: 1}, true},
 		"CopyRange":          {&pb.CopyRangeRequest{From: ino, To: ino, ToIndex: 1, Count: 1}, true},
 		"ReportChainFailure": {&pb.ReportChainFailureRequest{Inode: ino, Chunk: f.Chunk.Chunk, Version: f.Chunk.Version}, true},
 	}

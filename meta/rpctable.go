@@ -127,6 +127,8 @@ var rpcs = map[string]rpc{
 	pb.Master_Fallocate_FullMethodName: {forFiles, notAudited,
 		clientCall((*term).Fallocate, atMostOnce, "fallocate", inodeSubject, attrChunks,
 			func(s scope, q *pb.FallocateRequest) use { return s.Inode(&q.Inode).Writes() })},
+	pb.Master_ReserveSpace_FullMethodName: {forFiles, notAudited,
+		clientCall((*term).ReserveSpace, inSession, "reserve space for", inodeSubject, noChunks, access.Scope.ReserveSpace)},
 	pb.Master_ReportChainFailure_FullMethodName: {forFiles, notAudited,
 		clientCall((*term).ReportChainFailure, inSession, "replace chain of",
 			func(_ context.Context, q *pb.ReportChainFailureRequest) string {

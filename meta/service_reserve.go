@@ -55,6 +55,43 @@ func (s *dataService) reserve(ctx context.Context, r *request, req *pb.Fallocate
 	return s.mutateInode(ctx, r, v.ino, c, v.mayChange)
 }
 
+// ReserveSpace is the part of a fallocate that the holder of an exclusive lease cannot do itself. It
+// waits for no log record, and leaves reclaiming space and replacing a chain to Fallocate.
+func (s *dataService) ReserveSpace(ctx context.Context, r *request, req *pb.ReserveSpaceRequest) (*pb.ReserveSpaceReply, error) {
+	ino, id, size := proto.InodeID(req.Inode), proto.ChunkID(req.Chunk), s.cluster.ChunkSize
+	var kind proto.Kind
+	var marked bool
+	s.store.Read(func(st *state.State) {
+		c, live := st.Chunk(id)
+		switch kind, marked = s.mayWrite(st, r, ino), st.Reserving(ino); {
+		case kind != proto.OK:
+		case !live || c.Inode != ino || c.Index != req.Offset/size:
+			kind = proto.NotFound
+		case req.Length == 0 || req.Length > size-req.Offset%size:
+			kind = proto.Invalid
+		default:
+			_, kind = s.checkFree(st, ino, req.Length)
+		}
+	})
+	if kind != proto.OK {
+		return nil, r.Fail(kind, "")
+	}
+	if !s.leases.Owns(r.Session.ID, [4]proto.InodeID{ino}) {
+		return nil, r.Fail(proto.Busy, "the session lacks an exclusive lease")
+	}
+	if !marked { // if a failover loses the mark, a truncation merely frees less
+		if err := s.store.Submit(&state.MarkReserving{Inode: ino}, func(state.Result, error) {}); err != nil {
+			return nil, r.Wrap(err)
+		}
+	}
+	defer s.capacity.Withhold(req.Length)()
+	blocks := blockset.Of(blockset.Covering(req.Offset%size, req.Offset%size+req.Length))
+	if err := s.chains.TryReserve(ctx, id, blocks, req.Fresh); err != nil {
+		return nil, r.Wrap(err)
+	}
+	return &pb.ReserveSpaceReply{}, nil
+}
+
 func (v *reservation) mayChange(st *state.State) proto.Kind {
 	v.r.Cover(v.ino)
 	return v.mayWrite(st, v.r, v.ino)

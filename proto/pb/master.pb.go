@@ -405,7 +405,7 @@ func (x DiskStatus_Reflinks) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use DiskStatus_Reflinks.Descriptor instead.
 func (DiskStatus_Reflinks) EnumDescriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{107, 0}
+	return file_master_proto_rawDescGZIP(), []int{109, 0}
 }
 
 type SessionRequest struct {
@@ -7208,6 +7208,129 @@ func (x *FallocateRequest) GetReservedChunks() uint64 {
 	return 0
 }
 
+// ReserveSpaceRequest has the replicas of one chunk reserve space, for the holder of the file's
+// exclusive lease. It changes no attribute: the caller then queues a commit of the chunk and the
+// blocks. The file's creation may still be queued. After any error, the caller sends a Fallocate.
+type ReserveSpaceRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Caller        *Caller                `protobuf:"bytes,1,opt,name=caller,proto3" json:"caller,omitempty"`
+	Inode         uint64                 `protobuf:"varint,2,opt,name=inode,proto3" json:"inode,omitempty"`
+	Chunk         uint64                 `protobuf:"varint,3,opt,name=chunk,proto3" json:"chunk,omitempty"`
+	Offset        uint64                 `protobuf:"varint,4,opt,name=offset,proto3" json:"offset,omitempty"` // in the file
+	Length        uint64                 `protobuf:"varint,5,opt,name=length,proto3" json:"length,omitempty"`
+	Fresh         bool                   `protobuf:"varint,6,opt,name=fresh,proto3" json:"fresh,omitempty"` // nothing was written to the chunk, so its replicas are to be created
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReserveSpaceRequest) Reset() {
+	*x = ReserveSpaceRequest{}
+	mi := &file_master_proto_msgTypes[81]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReserveSpaceRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReserveSpaceRequest) ProtoMessage() {}
+
+func (x *ReserveSpaceRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_master_proto_msgTypes[81]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReserveSpaceRequest.ProtoReflect.Descriptor instead.
+func (*ReserveSpaceRequest) Descriptor() ([]byte, []int) {
+	return file_master_proto_rawDescGZIP(), []int{81}
+}
+
+func (x *ReserveSpaceRequest) GetCaller() *Caller {
+	if x != nil {
+		return x.Caller
+	}
+	return nil
+}
+
+func (x *ReserveSpaceRequest) GetInode() uint64 {
+	if x != nil {
+		return x.Inode
+	}
+	return 0
+}
+
+func (x *ReserveSpaceRequest) GetChunk() uint64 {
+	if x != nil {
+		return x.Chunk
+	}
+	return 0
+}
+
+func (x *ReserveSpaceRequest) GetOffset() uint64 {
+	if x != nil {
+		return x.Offset
+	}
+	return 0
+}
+
+func (x *ReserveSpaceRequest) GetLength() uint64 {
+	if x != nil {
+		return x.Length
+	}
+	return 0
+}
+
+func (x *ReserveSpaceRequest) GetFresh() bool {
+	if x != nil {
+		return x.Fresh
+	}
+	return false
+}
+
+type ReserveSpaceReply struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReserveSpaceReply) Reset() {
+	*x = ReserveSpaceReply{}
+	mi := &file_master_proto_msgTypes[82]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReserveSpaceReply) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReserveSpaceReply) ProtoMessage() {}
+
+func (x *ReserveSpaceReply) ProtoReflect() protoreflect.Message {
+	mi := &file_master_proto_msgTypes[82]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReserveSpaceReply.ProtoReflect.Descriptor instead.
+func (*ReserveSpaceReply) Descriptor() ([]byte, []int) {
+	return file_master_proto_rawDescGZIP(), []int{82}
+}
+
 // ReportChainFailureRequest asks for a chain that works in place of one that
 // does not. The answer has a higher version, which the survivors know already.
 type ReportChainFailureRequest struct {
@@ -7226,7 +7349,7 @@ type ReportChainFailureRequest struct {
 
 func (x *ReportChainFailureRequest) Reset() {
 	*x = ReportChainFailureRequest{}
-	mi := &file_master_proto_msgTypes[81]
+	mi := &file_master_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7238,7 +7361,7 @@ func (x *ReportChainFailureRequest) String() string {
 func (*ReportChainFailureRequest) ProtoMessage() {}
 
 func (x *ReportChainFailureRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[81]
+	mi := &file_master_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7251,7 +7374,7 @@ func (x *ReportChainFailureRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportChainFailureRequest.ProtoReflect.Descriptor instead.
 func (*ReportChainFailureRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{81}
+	return file_master_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *ReportChainFailureRequest) GetCaller() *Caller {
@@ -7323,7 +7446,7 @@ type ReportCorruptRequest struct {
 
 func (x *ReportCorruptRequest) Reset() {
 	*x = ReportCorruptRequest{}
-	mi := &file_master_proto_msgTypes[82]
+	mi := &file_master_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7335,7 +7458,7 @@ func (x *ReportCorruptRequest) String() string {
 func (*ReportCorruptRequest) ProtoMessage() {}
 
 func (x *ReportCorruptRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[82]
+	mi := &file_master_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7348,7 +7471,7 @@ func (x *ReportCorruptRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportCorruptRequest.ProtoReflect.Descriptor instead.
 func (*ReportCorruptRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{82}
+	return file_master_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *ReportCorruptRequest) GetCaller() *Caller {
@@ -7394,7 +7517,7 @@ type ReportCorruptReply struct {
 
 func (x *ReportCorruptReply) Reset() {
 	*x = ReportCorruptReply{}
-	mi := &file_master_proto_msgTypes[83]
+	mi := &file_master_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7406,7 +7529,7 @@ func (x *ReportCorruptReply) String() string {
 func (*ReportCorruptReply) ProtoMessage() {}
 
 func (x *ReportCorruptReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[83]
+	mi := &file_master_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7419,7 +7542,7 @@ func (x *ReportCorruptReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportCorruptReply.ProtoReflect.Descriptor instead.
 func (*ReportCorruptReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{83}
+	return file_master_proto_rawDescGZIP(), []int{85}
 }
 
 type StatusRequest struct {
@@ -7430,7 +7553,7 @@ type StatusRequest struct {
 
 func (x *StatusRequest) Reset() {
 	*x = StatusRequest{}
-	mi := &file_master_proto_msgTypes[84]
+	mi := &file_master_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7442,7 +7565,7 @@ func (x *StatusRequest) String() string {
 func (*StatusRequest) ProtoMessage() {}
 
 func (x *StatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[84]
+	mi := &file_master_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7455,7 +7578,7 @@ func (x *StatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatusRequest.ProtoReflect.Descriptor instead.
 func (*StatusRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{84}
+	return file_master_proto_rawDescGZIP(), []int{86}
 }
 
 type StatusReply struct {
@@ -7512,7 +7635,7 @@ type StatusReply struct {
 
 func (x *StatusReply) Reset() {
 	*x = StatusReply{}
-	mi := &file_master_proto_msgTypes[85]
+	mi := &file_master_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7524,7 +7647,7 @@ func (x *StatusReply) String() string {
 func (*StatusReply) ProtoMessage() {}
 
 func (x *StatusReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[85]
+	mi := &file_master_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7537,7 +7660,7 @@ func (x *StatusReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatusReply.ProtoReflect.Descriptor instead.
 func (*StatusReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{85}
+	return file_master_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *StatusReply) GetCluster() string {
@@ -7875,7 +7998,7 @@ type ClientLimits struct {
 
 func (x *ClientLimits) Reset() {
 	*x = ClientLimits{}
-	mi := &file_master_proto_msgTypes[86]
+	mi := &file_master_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7887,7 +8010,7 @@ func (x *ClientLimits) String() string {
 func (*ClientLimits) ProtoMessage() {}
 
 func (x *ClientLimits) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[86]
+	mi := &file_master_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7900,7 +8023,7 @@ func (x *ClientLimits) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClientLimits.ProtoReflect.Descriptor instead.
 func (*ClientLimits) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{86}
+	return file_master_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *ClientLimits) GetConnections() uint32 {
@@ -7943,7 +8066,7 @@ type TableFill struct {
 
 func (x *TableFill) Reset() {
 	*x = TableFill{}
-	mi := &file_master_proto_msgTypes[87]
+	mi := &file_master_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7955,7 +8078,7 @@ func (x *TableFill) String() string {
 func (*TableFill) ProtoMessage() {}
 
 func (x *TableFill) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[87]
+	mi := &file_master_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7968,7 +8091,7 @@ func (x *TableFill) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TableFill.ProtoReflect.Descriptor instead.
 func (*TableFill) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{87}
+	return file_master_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *TableFill) GetTable() string {
@@ -8005,7 +8128,7 @@ type SecurityStatus struct {
 
 func (x *SecurityStatus) Reset() {
 	*x = SecurityStatus{}
-	mi := &file_master_proto_msgTypes[88]
+	mi := &file_master_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8017,7 +8140,7 @@ func (x *SecurityStatus) String() string {
 func (*SecurityStatus) ProtoMessage() {}
 
 func (x *SecurityStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[88]
+	mi := &file_master_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8030,7 +8153,7 @@ func (x *SecurityStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SecurityStatus.ProtoReflect.Descriptor instead.
 func (*SecurityStatus) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{88}
+	return file_master_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *SecurityStatus) GetMode() string {
@@ -8084,7 +8207,7 @@ type MasterStatus struct {
 
 func (x *MasterStatus) Reset() {
 	*x = MasterStatus{}
-	mi := &file_master_proto_msgTypes[89]
+	mi := &file_master_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8096,7 +8219,7 @@ func (x *MasterStatus) String() string {
 func (*MasterStatus) ProtoMessage() {}
 
 func (x *MasterStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[89]
+	mi := &file_master_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8109,7 +8232,7 @@ func (x *MasterStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MasterStatus.ProtoReflect.Descriptor instead.
 func (*MasterStatus) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{89}
+	return file_master_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *MasterStatus) GetAddress() string {
@@ -8222,7 +8345,7 @@ type Hardware struct {
 
 func (x *Hardware) Reset() {
 	*x = Hardware{}
-	mi := &file_master_proto_msgTypes[90]
+	mi := &file_master_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8234,7 +8357,7 @@ func (x *Hardware) String() string {
 func (*Hardware) ProtoMessage() {}
 
 func (x *Hardware) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[90]
+	mi := &file_master_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8247,7 +8370,7 @@ func (x *Hardware) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Hardware.ProtoReflect.Descriptor instead.
 func (*Hardware) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{90}
+	return file_master_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *Hardware) GetMachine() string {
@@ -8289,7 +8412,7 @@ type BackupStatus struct {
 
 func (x *BackupStatus) Reset() {
 	*x = BackupStatus{}
-	mi := &file_master_proto_msgTypes[91]
+	mi := &file_master_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8301,7 +8424,7 @@ func (x *BackupStatus) String() string {
 func (*BackupStatus) ProtoMessage() {}
 
 func (x *BackupStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[91]
+	mi := &file_master_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8314,7 +8437,7 @@ func (x *BackupStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupStatus.ProtoReflect.Descriptor instead.
 func (*BackupStatus) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{91}
+	return file_master_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *BackupStatus) GetDir() string {
@@ -8388,7 +8511,7 @@ type StoredBackup struct {
 
 func (x *StoredBackup) Reset() {
 	*x = StoredBackup{}
-	mi := &file_master_proto_msgTypes[92]
+	mi := &file_master_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8400,7 +8523,7 @@ func (x *StoredBackup) String() string {
 func (*StoredBackup) ProtoMessage() {}
 
 func (x *StoredBackup) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[92]
+	mi := &file_master_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8413,7 +8536,7 @@ func (x *StoredBackup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StoredBackup.ProtoReflect.Descriptor instead.
 func (*StoredBackup) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{92}
+	return file_master_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *StoredBackup) GetRestore() uint64 {
@@ -8470,7 +8593,7 @@ type RestoreStatus struct {
 
 func (x *RestoreStatus) Reset() {
 	*x = RestoreStatus{}
-	mi := &file_master_proto_msgTypes[93]
+	mi := &file_master_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8482,7 +8605,7 @@ func (x *RestoreStatus) String() string {
 func (*RestoreStatus) ProtoMessage() {}
 
 func (x *RestoreStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[93]
+	mi := &file_master_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8495,7 +8618,7 @@ func (x *RestoreStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreStatus.ProtoReflect.Descriptor instead.
 func (*RestoreStatus) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{93}
+	return file_master_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *RestoreStatus) GetTime() int64 {
@@ -8530,7 +8653,7 @@ type RefusedNode struct {
 
 func (x *RefusedNode) Reset() {
 	*x = RefusedNode{}
-	mi := &file_master_proto_msgTypes[94]
+	mi := &file_master_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8542,7 +8665,7 @@ func (x *RefusedNode) String() string {
 func (*RefusedNode) ProtoMessage() {}
 
 func (x *RefusedNode) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[94]
+	mi := &file_master_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8555,7 +8678,7 @@ func (x *RefusedNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RefusedNode.ProtoReflect.Descriptor instead.
 func (*RefusedNode) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{94}
+	return file_master_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *RefusedNode) GetAddress() string {
@@ -8593,7 +8716,7 @@ type RepairStatus struct {
 
 func (x *RepairStatus) Reset() {
 	*x = RepairStatus{}
-	mi := &file_master_proto_msgTypes[95]
+	mi := &file_master_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8605,7 +8728,7 @@ func (x *RepairStatus) String() string {
 func (*RepairStatus) ProtoMessage() {}
 
 func (x *RepairStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[95]
+	mi := &file_master_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8618,7 +8741,7 @@ func (x *RepairStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RepairStatus.ProtoReflect.Descriptor instead.
 func (*RepairStatus) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{95}
+	return file_master_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *RepairStatus) GetWaiting() uint64 {
@@ -8733,7 +8856,7 @@ type NodeStatus struct {
 
 func (x *NodeStatus) Reset() {
 	*x = NodeStatus{}
-	mi := &file_master_proto_msgTypes[96]
+	mi := &file_master_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8745,7 +8868,7 @@ func (x *NodeStatus) String() string {
 func (*NodeStatus) ProtoMessage() {}
 
 func (x *NodeStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[96]
+	mi := &file_master_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8758,7 +8881,7 @@ func (x *NodeStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeStatus.ProtoReflect.Descriptor instead.
 func (*NodeStatus) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{96}
+	return file_master_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *NodeStatus) GetNode() uint32 {
@@ -8917,7 +9040,7 @@ type FsckRequest struct {
 
 func (x *FsckRequest) Reset() {
 	*x = FsckRequest{}
-	mi := &file_master_proto_msgTypes[97]
+	mi := &file_master_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8929,7 +9052,7 @@ func (x *FsckRequest) String() string {
 func (*FsckRequest) ProtoMessage() {}
 
 func (x *FsckRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[97]
+	mi := &file_master_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8942,7 +9065,7 @@ func (x *FsckRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FsckRequest.ProtoReflect.Descriptor instead.
 func (*FsckRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{97}
+	return file_master_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *FsckRequest) GetRepair() bool {
@@ -8999,7 +9122,7 @@ type ComparisonSummary struct {
 
 func (x *ComparisonSummary) Reset() {
 	*x = ComparisonSummary{}
-	mi := &file_master_proto_msgTypes[98]
+	mi := &file_master_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9011,7 +9134,7 @@ func (x *ComparisonSummary) String() string {
 func (*ComparisonSummary) ProtoMessage() {}
 
 func (x *ComparisonSummary) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[98]
+	mi := &file_master_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9024,7 +9147,7 @@ func (x *ComparisonSummary) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ComparisonSummary.ProtoReflect.Descriptor instead.
 func (*ComparisonSummary) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{98}
+	return file_master_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *ComparisonSummary) GetCompared() uint64 {
@@ -9060,7 +9183,7 @@ type ComparisonStatus struct {
 
 func (x *ComparisonStatus) Reset() {
 	*x = ComparisonStatus{}
-	mi := &file_master_proto_msgTypes[99]
+	mi := &file_master_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9072,7 +9195,7 @@ func (x *ComparisonStatus) String() string {
 func (*ComparisonStatus) ProtoMessage() {}
 
 func (x *ComparisonStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[99]
+	mi := &file_master_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9085,7 +9208,7 @@ func (x *ComparisonStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ComparisonStatus.ProtoReflect.Descriptor instead.
 func (*ComparisonStatus) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{99}
+	return file_master_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *ComparisonStatus) GetDiverged() uint64 {
@@ -9128,7 +9251,7 @@ type FsckFinding struct {
 
 func (x *FsckFinding) Reset() {
 	*x = FsckFinding{}
-	mi := &file_master_proto_msgTypes[100]
+	mi := &file_master_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9140,7 +9263,7 @@ func (x *FsckFinding) String() string {
 func (*FsckFinding) ProtoMessage() {}
 
 func (x *FsckFinding) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[100]
+	mi := &file_master_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9153,7 +9276,7 @@ func (x *FsckFinding) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FsckFinding.ProtoReflect.Descriptor instead.
 func (*FsckFinding) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{100}
+	return file_master_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *FsckFinding) GetPath() string {
@@ -9246,7 +9369,7 @@ type FsckSummary struct {
 
 func (x *FsckSummary) Reset() {
 	*x = FsckSummary{}
-	mi := &file_master_proto_msgTypes[101]
+	mi := &file_master_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9258,7 +9381,7 @@ func (x *FsckSummary) String() string {
 func (*FsckSummary) ProtoMessage() {}
 
 func (x *FsckSummary) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[101]
+	mi := &file_master_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9271,7 +9394,7 @@ func (x *FsckSummary) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FsckSummary.ProtoReflect.Descriptor instead.
 func (*FsckSummary) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{101}
+	return file_master_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *FsckSummary) GetFiles() uint64 {
@@ -9372,7 +9495,7 @@ type OperateRequest struct {
 
 func (x *OperateRequest) Reset() {
 	*x = OperateRequest{}
-	mi := &file_master_proto_msgTypes[102]
+	mi := &file_master_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9384,7 +9507,7 @@ func (x *OperateRequest) String() string {
 func (*OperateRequest) ProtoMessage() {}
 
 func (x *OperateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[102]
+	mi := &file_master_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9397,7 +9520,7 @@ func (x *OperateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OperateRequest.ProtoReflect.Descriptor instead.
 func (*OperateRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{102}
+	return file_master_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *OperateRequest) GetMove() Move {
@@ -9446,7 +9569,7 @@ type OperateReply struct {
 
 func (x *OperateReply) Reset() {
 	*x = OperateReply{}
-	mi := &file_master_proto_msgTypes[103]
+	mi := &file_master_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9458,7 +9581,7 @@ func (x *OperateReply) String() string {
 func (*OperateReply) ProtoMessage() {}
 
 func (x *OperateReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[103]
+	mi := &file_master_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9471,7 +9594,7 @@ func (x *OperateReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OperateReply.ProtoReflect.Descriptor instead.
 func (*OperateReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{103}
+	return file_master_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *OperateReply) GetChunks() uint64 {
@@ -9514,7 +9637,7 @@ type ChunkStatus struct {
 
 func (x *ChunkStatus) Reset() {
 	*x = ChunkStatus{}
-	mi := &file_master_proto_msgTypes[104]
+	mi := &file_master_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9526,7 +9649,7 @@ func (x *ChunkStatus) String() string {
 func (*ChunkStatus) ProtoMessage() {}
 
 func (x *ChunkStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[104]
+	mi := &file_master_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9539,7 +9662,7 @@ func (x *ChunkStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChunkStatus.ProtoReflect.Descriptor instead.
 func (*ChunkStatus) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{104}
+	return file_master_proto_rawDescGZIP(), []int{106}
 }
 
 func (x *ChunkStatus) GetTotal() uint64 {
@@ -9633,7 +9756,7 @@ type CodingStatus struct {
 
 func (x *CodingStatus) Reset() {
 	*x = CodingStatus{}
-	mi := &file_master_proto_msgTypes[105]
+	mi := &file_master_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9645,7 +9768,7 @@ func (x *CodingStatus) String() string {
 func (*CodingStatus) ProtoMessage() {}
 
 func (x *CodingStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[105]
+	mi := &file_master_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9658,7 +9781,7 @@ func (x *CodingStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CodingStatus.ProtoReflect.Descriptor instead.
 func (*CodingStatus) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{105}
+	return file_master_proto_rawDescGZIP(), []int{107}
 }
 
 func (x *CodingStatus) GetCoded() uint64 {
@@ -9712,7 +9835,7 @@ type SessionStatus struct {
 
 func (x *SessionStatus) Reset() {
 	*x = SessionStatus{}
-	mi := &file_master_proto_msgTypes[106]
+	mi := &file_master_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9724,7 +9847,7 @@ func (x *SessionStatus) String() string {
 func (*SessionStatus) ProtoMessage() {}
 
 func (x *SessionStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[106]
+	mi := &file_master_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9737,7 +9860,7 @@ func (x *SessionStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SessionStatus.ProtoReflect.Descriptor instead.
 func (*SessionStatus) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{106}
+	return file_master_proto_rawDescGZIP(), []int{108}
 }
 
 func (x *SessionStatus) GetSession() uint64 {
@@ -9829,7 +9952,7 @@ type DiskStatus struct {
 
 func (x *DiskStatus) Reset() {
 	*x = DiskStatus{}
-	mi := &file_master_proto_msgTypes[107]
+	mi := &file_master_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9841,7 +9964,7 @@ func (x *DiskStatus) String() string {
 func (*DiskStatus) ProtoMessage() {}
 
 func (x *DiskStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[107]
+	mi := &file_master_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9854,7 +9977,7 @@ func (x *DiskStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiskStatus.ProtoReflect.Descriptor instead.
 func (*DiskStatus) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{107}
+	return file_master_proto_rawDescGZIP(), []int{109}
 }
 
 func (x *DiskStatus) GetPath() string {
@@ -10057,7 +10180,7 @@ type CopyRangeRequest struct {
 
 func (x *CopyRangeRequest) Reset() {
 	*x = CopyRangeRequest{}
-	mi := &file_master_proto_msgTypes[108]
+	mi := &file_master_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10069,7 +10192,7 @@ func (x *CopyRangeRequest) String() string {
 func (*CopyRangeRequest) ProtoMessage() {}
 
 func (x *CopyRangeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[108]
+	mi := &file_master_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10082,7 +10205,7 @@ func (x *CopyRangeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopyRangeRequest.ProtoReflect.Descriptor instead.
 func (*CopyRangeRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{108}
+	return file_master_proto_rawDescGZIP(), []int{110}
 }
 
 func (x *CopyRangeRequest) GetCaller() *Caller {
@@ -10159,7 +10282,7 @@ type CopyRangeReply struct {
 
 func (x *CopyRangeReply) Reset() {
 	*x = CopyRangeReply{}
-	mi := &file_master_proto_msgTypes[109]
+	mi := &file_master_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10171,7 +10294,7 @@ func (x *CopyRangeReply) String() string {
 func (*CopyRangeReply) ProtoMessage() {}
 
 func (x *CopyRangeReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[109]
+	mi := &file_master_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10184,7 +10307,7 @@ func (x *CopyRangeReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopyRangeReply.ProtoReflect.Descriptor instead.
 func (*CopyRangeReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{109}
+	return file_master_proto_rawDescGZIP(), []int{111}
 }
 
 func (x *CopyRangeReply) GetFrom() *Attr {
@@ -10219,7 +10342,7 @@ type FileSize struct {
 
 func (x *FileSize) Reset() {
 	*x = FileSize{}
-	mi := &file_master_proto_msgTypes[110]
+	mi := &file_master_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10231,7 +10354,7 @@ func (x *FileSize) String() string {
 func (*FileSize) ProtoMessage() {}
 
 func (x *FileSize) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[110]
+	mi := &file_master_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10244,7 +10367,7 @@ func (x *FileSize) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FileSize.ProtoReflect.Descriptor instead.
 func (*FileSize) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{110}
+	return file_master_proto_rawDescGZIP(), []int{112}
 }
 
 func (x *FileSize) GetInode() uint64 {
@@ -10279,7 +10402,7 @@ type PushSizeRequest struct {
 
 func (x *PushSizeRequest) Reset() {
 	*x = PushSizeRequest{}
-	mi := &file_master_proto_msgTypes[111]
+	mi := &file_master_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10291,7 +10414,7 @@ func (x *PushSizeRequest) String() string {
 func (*PushSizeRequest) ProtoMessage() {}
 
 func (x *PushSizeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[111]
+	mi := &file_master_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10304,7 +10427,7 @@ func (x *PushSizeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PushSizeRequest.ProtoReflect.Descriptor instead.
 func (*PushSizeRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{111}
+	return file_master_proto_rawDescGZIP(), []int{113}
 }
 
 func (x *PushSizeRequest) GetCaller() *Caller {
@@ -10338,7 +10461,7 @@ type PushSizeReply struct {
 
 func (x *PushSizeReply) Reset() {
 	*x = PushSizeReply{}
-	mi := &file_master_proto_msgTypes[112]
+	mi := &file_master_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10350,7 +10473,7 @@ func (x *PushSizeReply) String() string {
 func (*PushSizeReply) ProtoMessage() {}
 
 func (x *PushSizeReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[112]
+	mi := &file_master_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10363,7 +10486,7 @@ func (x *PushSizeReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PushSizeReply.ProtoReflect.Descriptor instead.
 func (*PushSizeReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{112}
+	return file_master_proto_rawDescGZIP(), []int{114}
 }
 
 func (x *PushSizeReply) GetWatched() bool {
@@ -10391,7 +10514,7 @@ type SyncedFile struct {
 
 func (x *SyncedFile) Reset() {
 	*x = SyncedFile{}
-	mi := &file_master_proto_msgTypes[113]
+	mi := &file_master_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10403,7 +10526,7 @@ func (x *SyncedFile) String() string {
 func (*SyncedFile) ProtoMessage() {}
 
 func (x *SyncedFile) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[113]
+	mi := &file_master_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10416,7 +10539,7 @@ func (x *SyncedFile) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SyncedFile.ProtoReflect.Descriptor instead.
 func (*SyncedFile) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{113}
+	return file_master_proto_rawDescGZIP(), []int{115}
 }
 
 func (x *SyncedFile) GetInode() uint64 {
@@ -10451,7 +10574,7 @@ type ReportSyncsRequest struct {
 
 func (x *ReportSyncsRequest) Reset() {
 	*x = ReportSyncsRequest{}
-	mi := &file_master_proto_msgTypes[114]
+	mi := &file_master_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10463,7 +10586,7 @@ func (x *ReportSyncsRequest) String() string {
 func (*ReportSyncsRequest) ProtoMessage() {}
 
 func (x *ReportSyncsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[114]
+	mi := &file_master_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10476,7 +10599,7 @@ func (x *ReportSyncsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportSyncsRequest.ProtoReflect.Descriptor instead.
 func (*ReportSyncsRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{114}
+	return file_master_proto_rawDescGZIP(), []int{116}
 }
 
 func (x *ReportSyncsRequest) GetCaller() *Caller {
@@ -10509,7 +10632,7 @@ type ReportSyncsReply struct {
 
 func (x *ReportSyncsReply) Reset() {
 	*x = ReportSyncsReply{}
-	mi := &file_master_proto_msgTypes[115]
+	mi := &file_master_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10521,7 +10644,7 @@ func (x *ReportSyncsReply) String() string {
 func (*ReportSyncsReply) ProtoMessage() {}
 
 func (x *ReportSyncsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[115]
+	mi := &file_master_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10534,7 +10657,7 @@ func (x *ReportSyncsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportSyncsReply.ProtoReflect.Descriptor instead.
 func (*ReportSyncsReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{115}
+	return file_master_proto_rawDescGZIP(), []int{117}
 }
 
 func (x *ReportSyncsReply) GetDiscarded() bool {
@@ -10565,7 +10688,7 @@ type ReclaimRequest struct {
 
 func (x *ReclaimRequest) Reset() {
 	*x = ReclaimRequest{}
-	mi := &file_master_proto_msgTypes[116]
+	mi := &file_master_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10577,7 +10700,7 @@ func (x *ReclaimRequest) String() string {
 func (*ReclaimRequest) ProtoMessage() {}
 
 func (x *ReclaimRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[116]
+	mi := &file_master_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10590,7 +10713,7 @@ func (x *ReclaimRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReclaimRequest.ProtoReflect.Descriptor instead.
 func (*ReclaimRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{116}
+	return file_master_proto_rawDescGZIP(), []int{118}
 }
 
 func (x *ReclaimRequest) GetCaller() *Caller {
@@ -10679,7 +10802,7 @@ type ReclaimReply struct {
 
 func (x *ReclaimReply) Reset() {
 	*x = ReclaimReply{}
-	mi := &file_master_proto_msgTypes[117]
+	mi := &file_master_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10691,7 +10814,7 @@ func (x *ReclaimReply) String() string {
 func (*ReclaimReply) ProtoMessage() {}
 
 func (x *ReclaimReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[117]
+	mi := &file_master_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10704,7 +10827,7 @@ func (x *ReclaimReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReclaimReply.ProtoReflect.Descriptor instead.
 func (*ReclaimReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{117}
+	return file_master_proto_rawDescGZIP(), []int{119}
 }
 
 func (x *ReclaimReply) GetApplied() uint64 {
@@ -10728,7 +10851,7 @@ type NodeProcess struct {
 
 func (x *NodeProcess) Reset() {
 	*x = NodeProcess{}
-	mi := &file_master_proto_msgTypes[118]
+	mi := &file_master_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10740,7 +10863,7 @@ func (x *NodeProcess) String() string {
 func (*NodeProcess) ProtoMessage() {}
 
 func (x *NodeProcess) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[118]
+	mi := &file_master_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10753,7 +10876,7 @@ func (x *NodeProcess) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeProcess.ProtoReflect.Descriptor instead.
 func (*NodeProcess) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{118}
+	return file_master_proto_rawDescGZIP(), []int{120}
 }
 
 func (x *NodeProcess) GetConnections() uint32 {
@@ -10804,7 +10927,7 @@ type LockReport_Entry struct {
 
 func (x *LockReport_Entry) Reset() {
 	*x = LockReport_Entry{}
-	mi := &file_master_proto_msgTypes[120]
+	mi := &file_master_proto_msgTypes[122]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10816,7 +10939,7 @@ func (x *LockReport_Entry) String() string {
 func (*LockReport_Entry) ProtoMessage() {}
 
 func (x *LockReport_Entry) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[120]
+	mi := &file_master_proto_msgTypes[122]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11495,7 +11618,15 @@ const file_master_proto_rawDesc = "" +
 	"\x0fknows_block_map\x18\b \x01(\bR\rknowsBlockMap\x12\x18\n" +
 	"\areserve\x18\t \x01(\bR\areserve\x12'\n" +
 	"\x0freserved_chunks\x18\n" +
-	" \x01(\x04R\x0ereservedChunks\"\xed\x01\n" +
+	" \x01(\x04R\x0ereservedChunks\"\xb1\x01\n" +
+	"\x13ReserveSpaceRequest\x12(\n" +
+	"\x06caller\x18\x01 \x01(\v2\x10.distrifs.CallerR\x06caller\x12\x14\n" +
+	"\x05inode\x18\x02 \x01(\x04R\x05inode\x12\x14\n" +
+	"\x05chunk\x18\x03 \x01(\x04R\x05chunk\x12\x16\n" +
+	"\x06offset\x18\x04 \x01(\x04R\x06offset\x12\x16\n" +
+	"\x06length\x18\x05 \x01(\x04R\x06length\x12\x14\n" +
+	"\x05fresh\x18\x06 \x01(\bR\x05fresh\"\x13\n" +
+	"\x11ReserveSpaceReply\"\xed\x01\n" +
 	"\x19ReportChainFailureRequest\x12(\n" +
 	"\x06caller\x18\x01 \x01(\v2\x10.distrifs.CallerR\x06caller\x12\x14\n" +
 	"\x05inode\x18\x02 \x01(\x04R\x05inode\x12\x14\n" +
@@ -11875,7 +12006,7 @@ const file_master_proto_rawDesc = "" +
 	"\tMOVE_NONE\x10\x00\x12\x15\n" +
 	"\x11MOVE_DECOMMISSION\x10\x01\x12\x14\n" +
 	"\x10MOVE_MAINTENANCE\x10\x02\x12\x12\n" +
-	"\x0eMOVE_REBALANCE\x10\x032\xc8\x12\n" +
+	"\x0eMOVE_REBALANCE\x10\x032\x94\x13\n" +
 	"\x06Master\x12?\n" +
 	"\aSession\x12\x18.distrifs.SessionRequest\x1a\x16.distrifs.SessionEvent(\x010\x01\x126\n" +
 	"\x06Lookup\x12\x17.distrifs.LookupRequest\x1a\x13.distrifs.AttrReply\x128\n" +
@@ -11908,7 +12039,8 @@ const file_master_proto_rawDesc = "" +
 	"\x10GetChunkLocation\x12!.distrifs.GetChunkLocationRequest\x1a\x18.distrifs.ChunkLocations\x12E\n" +
 	"\vAssignChunk\x12\x1c.distrifs.AssignChunkRequest\x1a\x18.distrifs.ChunkLocations\x126\n" +
 	"\x06Commit\x12\x17.distrifs.CommitRequest\x1a\x13.distrifs.AttrReply\x12<\n" +
-	"\tFallocate\x12\x1a.distrifs.FallocateRequest\x1a\x13.distrifs.AttrReply\x12R\n" +
+	"\tFallocate\x12\x1a.distrifs.FallocateRequest\x1a\x13.distrifs.AttrReply\x12J\n" +
+	"\fReserveSpace\x12\x1d.distrifs.ReserveSpaceRequest\x1a\x1b.distrifs.ReserveSpaceReply\x12R\n" +
 	"\x12ReportChainFailure\x12#.distrifs.ReportChainFailureRequest\x1a\x17.distrifs.ChunkLocation\x12M\n" +
 	"\rReportCorrupt\x12\x1e.distrifs.ReportCorruptRequest\x1a\x1c.distrifs.ReportCorruptReply\x128\n" +
 	"\x06Status\x12\x17.distrifs.StatusRequest\x1a\x15.distrifs.StatusReply\x12;\n" +
@@ -11934,7 +12066,7 @@ func file_master_proto_rawDescGZIP() []byte {
 }
 
 var file_master_proto_enumTypes = make([]protoimpl.EnumInfo, 7)
-var file_master_proto_msgTypes = make([]protoimpl.MessageInfo, 121)
+var file_master_proto_msgTypes = make([]protoimpl.MessageInfo, 123)
 var file_master_proto_goTypes = []any{
 	(OpenUse)(0),                      // 0: distrifs.OpenUse
 	(LeaseMode)(0),                    // 1: distrifs.LeaseMode
@@ -12024,65 +12156,67 @@ var file_master_proto_goTypes = []any{
 	(*CommitRequest)(nil),             // 85: distrifs.CommitRequest
 	(*CommitSync)(nil),                // 86: distrifs.CommitSync
 	(*FallocateRequest)(nil),          // 87: distrifs.FallocateRequest
-	(*ReportChainFailureRequest)(nil), // 88: distrifs.ReportChainFailureRequest
-	(*ReportCorruptRequest)(nil),      // 89: distrifs.ReportCorruptRequest
-	(*ReportCorruptReply)(nil),        // 90: distrifs.ReportCorruptReply
-	(*StatusRequest)(nil),             // 91: distrifs.StatusRequest
-	(*StatusReply)(nil),               // 92: distrifs.StatusReply
-	(*ClientLimits)(nil),              // 93: distrifs.ClientLimits
-	(*TableFill)(nil),                 // 94: distrifs.TableFill
-	(*SecurityStatus)(nil),            // 95: distrifs.SecurityStatus
-	(*MasterStatus)(nil),              // 96: distrifs.MasterStatus
-	(*Hardware)(nil),                  // 97: distrifs.Hardware
-	(*BackupStatus)(nil),              // 98: distrifs.BackupStatus
-	(*StoredBackup)(nil),              // 99: distrifs.StoredBackup
-	(*RestoreStatus)(nil),             // 100: distrifs.RestoreStatus
-	(*RefusedNode)(nil),               // 101: distrifs.RefusedNode
-	(*RepairStatus)(nil),              // 102: distrifs.RepairStatus
-	(*NodeStatus)(nil),                // 103: distrifs.NodeStatus
-	(*FsckRequest)(nil),               // 104: distrifs.FsckRequest
-	(*ComparisonSummary)(nil),         // 105: distrifs.ComparisonSummary
-	(*ComparisonStatus)(nil),          // 106: distrifs.ComparisonStatus
-	(*FsckFinding)(nil),               // 107: distrifs.FsckFinding
-	(*FsckSummary)(nil),               // 108: distrifs.FsckSummary
-	(*OperateRequest)(nil),            // 109: distrifs.OperateRequest
-	(*OperateReply)(nil),              // 110: distrifs.OperateReply
-	(*ChunkStatus)(nil),               // 111: distrifs.ChunkStatus
-	(*CodingStatus)(nil),              // 112: distrifs.CodingStatus
-	(*SessionStatus)(nil),             // 113: distrifs.SessionStatus
-	(*DiskStatus)(nil),                // 114: distrifs.DiskStatus
-	(*CopyRangeRequest)(nil),          // 115: distrifs.CopyRangeRequest
-	(*CopyRangeReply)(nil),            // 116: distrifs.CopyRangeReply
-	(*FileSize)(nil),                  // 117: distrifs.FileSize
-	(*PushSizeRequest)(nil),           // 118: distrifs.PushSizeRequest
-	(*PushSizeReply)(nil),             // 119: distrifs.PushSizeReply
-	(*SyncedFile)(nil),                // 120: distrifs.SyncedFile
-	(*ReportSyncsRequest)(nil),        // 121: distrifs.ReportSyncsRequest
-	(*ReportSyncsReply)(nil),          // 122: distrifs.ReportSyncsReply
-	(*ReclaimRequest)(nil),            // 123: distrifs.ReclaimRequest
-	(*ReclaimReply)(nil),              // 124: distrifs.ReclaimReply
-	(*NodeProcess)(nil),               // 125: distrifs.NodeProcess
-	nil,                               // 126: distrifs.Headroom.LessEntry
-	(*LockReport_Entry)(nil),          // 127: distrifs.LockReport.Entry
-	(*MountState)(nil),                // 128: distrifs.MountState
-	(*CreditRecall)(nil),              // 129: distrifs.CreditRecall
-	(*SecurityState)(nil),             // 130: distrifs.SecurityState
-	(*Export)(nil),                    // 131: distrifs.Export
-	(*MountControl)(nil),              // 132: distrifs.MountControl
-	(*Caller)(nil),                    // 133: distrifs.Caller
-	(*Attr)(nil),                      // 134: distrifs.Attr
-	(*ChunkLocation)(nil),             // 135: distrifs.ChunkLocation
-	(*Replica)(nil),                   // 136: distrifs.Replica
-	(*BlockingClient)(nil),            // 137: distrifs.BlockingClient
-	(*UsableSpace)(nil),               // 138: distrifs.UsableSpace
-	(*PolicyStatus)(nil),              // 139: distrifs.PolicyStatus
-	(*QuotaStatus)(nil),               // 140: distrifs.QuotaStatus
-	(*SpaceReport)(nil),               // 141: distrifs.SpaceReport
-	(*SnapshotSchedule)(nil),          // 142: distrifs.SnapshotSchedule
-	(*Mirror)(nil),                    // 143: distrifs.Mirror
-	(*SpaceCheck)(nil),                // 144: distrifs.SpaceCheck
-	(*MountLimits)(nil),               // 145: distrifs.MountLimits
-	(*DiskCounters)(nil),              // 146: distrifs.DiskCounters
+	(*ReserveSpaceRequest)(nil),       // 88: distrifs.ReserveSpaceRequest
+	(*ReserveSpaceReply)(nil),         // 89: distrifs.ReserveSpaceReply
+	(*ReportChainFailureRequest)(nil), // 90: distrifs.ReportChainFailureRequest
+	(*ReportCorruptRequest)(nil),      // 91: distrifs.ReportCorruptRequest
+	(*ReportCorruptReply)(nil),        // 92: distrifs.ReportCorruptReply
+	(*StatusRequest)(nil),             // 93: distrifs.StatusRequest
+	(*StatusReply)(nil),               // 94: distrifs.StatusReply
+	(*ClientLimits)(nil),              // 95: distrifs.ClientLimits
+	(*TableFill)(nil),                 // 96: distrifs.TableFill
+	(*SecurityStatus)(nil),            // 97: distrifs.SecurityStatus
+	(*MasterStatus)(nil),              // 98: distrifs.MasterStatus
+	(*Hardware)(nil),                  // 99: distrifs.Hardware
+	(*BackupStatus)(nil),              // 100: distrifs.BackupStatus
+	(*StoredBackup)(nil),              // 101: distrifs.StoredBackup
+	(*RestoreStatus)(nil),             // 102: distrifs.RestoreStatus
+	(*RefusedNode)(nil),               // 103: distrifs.RefusedNode
+	(*RepairStatus)(nil),              // 104: distrifs.RepairStatus
+	(*NodeStatus)(nil),                // 105: distrifs.NodeStatus
+	(*FsckRequest)(nil),               // 106: distrifs.FsckRequest
+	(*ComparisonSummary)(nil),         // 107: distrifs.ComparisonSummary
+	(*ComparisonStatus)(nil),          // 108: distrifs.ComparisonStatus
+	(*FsckFinding)(nil),               // 109: distrifs.FsckFinding
+	(*FsckSummary)(nil),               // 110: distrifs.FsckSummary
+	(*OperateRequest)(nil),            // 111: distrifs.OperateRequest
+	(*OperateReply)(nil),              // 112: distrifs.OperateReply
+	(*ChunkStatus)(nil),               // 113: distrifs.ChunkStatus
+	(*CodingStatus)(nil),              // 114: distrifs.CodingStatus
+	(*SessionStatus)(nil),             // 115: distrifs.SessionStatus
+	(*DiskStatus)(nil),                // 116: distrifs.DiskStatus
+	(*CopyRangeRequest)(nil),          // 117: distrifs.CopyRangeRequest
+	(*CopyRangeReply)(nil),            // 118: distrifs.CopyRangeReply
+	(*FileSize)(nil),                  // 119: distrifs.FileSize
+	(*PushSizeRequest)(nil),           // 120: distrifs.PushSizeRequest
+	(*PushSizeReply)(nil),             // 121: distrifs.PushSizeReply
+	(*SyncedFile)(nil),                // 122: distrifs.SyncedFile
+	(*ReportSyncsRequest)(nil),        // 123: distrifs.ReportSyncsRequest
+	(*ReportSyncsReply)(nil),          // 124: distrifs.ReportSyncsReply
+	(*ReclaimRequest)(nil),            // 125: distrifs.ReclaimRequest
+	(*ReclaimReply)(nil),              // 126: distrifs.ReclaimReply
+	(*NodeProcess)(nil),               // 127: distrifs.NodeProcess
+	nil,                               // 128: distrifs.Headroom.LessEntry
+	(*LockReport_Entry)(nil),          // 129: distrifs.LockReport.Entry
+	(*MountState)(nil),                // 130: distrifs.MountState
+	(*CreditRecall)(nil),              // 131: distrifs.CreditRecall
+	(*SecurityState)(nil),             // 132: distrifs.SecurityState
+	(*Export)(nil),                    // 133: distrifs.Export
+	(*MountControl)(nil),              // 134: distrifs.MountControl
+	(*Caller)(nil),                    // 135: distrifs.Caller
+	(*Attr)(nil),                      // 136: distrifs.Attr
+	(*ChunkLocation)(nil),             // 137: distrifs.ChunkLocation
+	(*Replica)(nil),                   // 138: distrifs.Replica
+	(*BlockingClient)(nil),            // 139: distrifs.BlockingClient
+	(*UsableSpace)(nil),               // 140: distrifs.UsableSpace
+	(*PolicyStatus)(nil),              // 141: distrifs.PolicyStatus
+	(*QuotaStatus)(nil),               // 142: distrifs.QuotaStatus
+	(*SpaceReport)(nil),               // 143: distrifs.SpaceReport
+	(*SnapshotSchedule)(nil),          // 144: distrifs.SnapshotSchedule
+	(*Mirror)(nil),                    // 145: distrifs.Mirror
+	(*SpaceCheck)(nil),                // 146: distrifs.SpaceCheck
+	(*MountLimits)(nil),               // 147: distrifs.MountLimits
+	(*DiskCounters)(nil),              // 148: distrifs.DiskCounters
 }
 var file_master_proto_depIdxs = []int32{
 	8,   // 0: distrifs.SessionRequest.hello:type_name -> distrifs.Hello
@@ -12096,7 +12230,7 @@ var file_master_proto_depIdxs = []int32{
 	23,  // 8: distrifs.Hello.chunk_leases:type_name -> distrifs.ChunkLease
 	24,  // 9: distrifs.Hello.range_leases:type_name -> distrifs.RangeLease
 	0,   // 10: distrifs.OpenCount.use:type_name -> distrifs.OpenUse
-	128, // 11: distrifs.KeepAlive.mount:type_name -> distrifs.MountState
+	130, // 11: distrifs.KeepAlive.mount:type_name -> distrifs.MountState
 	15,  // 12: distrifs.SessionEvent.welcome:type_name -> distrifs.Welcome
 	17,  // 13: distrifs.SessionEvent.alive:type_name -> distrifs.Alive
 	18,  // 14: distrifs.SessionEvent.expired:type_name -> distrifs.Expired
@@ -12104,17 +12238,17 @@ var file_master_proto_depIdxs = []int32{
 	20,  // 16: distrifs.SessionEvent.lock_query:type_name -> distrifs.LockQuery
 	29,  // 17: distrifs.SessionEvent.recall:type_name -> distrifs.Recall
 	11,  // 18: distrifs.SessionEvent.position:type_name -> distrifs.LogPosition
-	129, // 19: distrifs.SessionEvent.credit_recall:type_name -> distrifs.CreditRecall
+	131, // 19: distrifs.SessionEvent.credit_recall:type_name -> distrifs.CreditRecall
 	16,  // 20: distrifs.SessionEvent.headroom:type_name -> distrifs.Headroom
-	117, // 21: distrifs.SessionEvent.size:type_name -> distrifs.FileSize
-	130, // 22: distrifs.Welcome.security:type_name -> distrifs.SecurityState
-	131, // 23: distrifs.Welcome.export:type_name -> distrifs.Export
+	119, // 21: distrifs.SessionEvent.size:type_name -> distrifs.FileSize
+	132, // 22: distrifs.Welcome.security:type_name -> distrifs.SecurityState
+	133, // 23: distrifs.Welcome.export:type_name -> distrifs.Export
 	11,  // 24: distrifs.Welcome.epoch_ends:type_name -> distrifs.LogPosition
 	16,  // 25: distrifs.Welcome.headroom:type_name -> distrifs.Headroom
-	126, // 26: distrifs.Headroom.less:type_name -> distrifs.Headroom.LessEntry
-	130, // 27: distrifs.Alive.security:type_name -> distrifs.SecurityState
-	132, // 28: distrifs.Alive.mount:type_name -> distrifs.MountControl
-	127, // 29: distrifs.LockReport.entries:type_name -> distrifs.LockReport.Entry
+	128, // 26: distrifs.Headroom.less:type_name -> distrifs.Headroom.LessEntry
+	132, // 27: distrifs.Alive.security:type_name -> distrifs.SecurityState
+	134, // 28: distrifs.Alive.mount:type_name -> distrifs.MountControl
+	129, // 29: distrifs.LockReport.entries:type_name -> distrifs.LockReport.Entry
 	24,  // 30: distrifs.Grants.ranges:type_name -> distrifs.RangeLease
 	11,  // 31: distrifs.Grants.position:type_name -> distrifs.LogPosition
 	27,  // 32: distrifs.DataChanges.version:type_name -> distrifs.DataVersion
@@ -12122,16 +12256,16 @@ var file_master_proto_depIdxs = []int32{
 	1,   // 34: distrifs.Recall.keep:type_name -> distrifs.LeaseMode
 	1,   // 35: distrifs.Returned.keep:type_name -> distrifs.LeaseMode
 	12,  // 36: distrifs.Returned.uses:type_name -> distrifs.OpenCount
-	133, // 37: distrifs.AcquireRequest.caller:type_name -> distrifs.Caller
+	135, // 37: distrifs.AcquireRequest.caller:type_name -> distrifs.Caller
 	1,   // 38: distrifs.AcquireRequest.mode:type_name -> distrifs.LeaseMode
 	27,  // 39: distrifs.AcquireRequest.since:type_name -> distrifs.DataVersion
 	25,  // 40: distrifs.AcquireRequest.write:type_name -> distrifs.WriteRange
-	134, // 41: distrifs.AcquireReply.attr:type_name -> distrifs.Attr
+	136, // 41: distrifs.AcquireReply.attr:type_name -> distrifs.Attr
 	22,  // 42: distrifs.AcquireReply.grants:type_name -> distrifs.Grants
 	28,  // 43: distrifs.AcquireReply.changes:type_name -> distrifs.DataChanges
-	135, // 44: distrifs.AcquireReply.chunk:type_name -> distrifs.ChunkLocation
-	133, // 45: distrifs.ReserveRequest.caller:type_name -> distrifs.Caller
-	135, // 46: distrifs.ReserveReply.chunks:type_name -> distrifs.ChunkLocation
+	137, // 44: distrifs.AcquireReply.chunk:type_name -> distrifs.ChunkLocation
+	135, // 45: distrifs.ReserveRequest.caller:type_name -> distrifs.Caller
+	137, // 46: distrifs.ReserveReply.chunks:type_name -> distrifs.ChunkLocation
 	22,  // 47: distrifs.ReserveReply.grants:type_name -> distrifs.Grants
 	36,  // 48: distrifs.ChangesBehind.changes:type_name -> distrifs.ChangeBehind
 	5,   // 49: distrifs.ChangeBehind.kind:type_name -> distrifs.ChangeBehind.Kind
@@ -12139,213 +12273,216 @@ var file_master_proto_depIdxs = []int32{
 	43,  // 51: distrifs.ChangeBehind.mtime:type_name -> distrifs.TimeChange
 	26,  // 52: distrifs.ChangeBehind.modified:type_name -> distrifs.ByteRange
 	86,  // 53: distrifs.ChangeBehind.sync:type_name -> distrifs.CommitSync
-	133, // 54: distrifs.LookupRequest.caller:type_name -> distrifs.Caller
-	133, // 55: distrifs.GetAttrRequest.caller:type_name -> distrifs.Caller
-	134, // 56: distrifs.AttrReply.attr:type_name -> distrifs.Attr
+	135, // 54: distrifs.LookupRequest.caller:type_name -> distrifs.Caller
+	135, // 55: distrifs.GetAttrRequest.caller:type_name -> distrifs.Caller
+	136, // 56: distrifs.AttrReply.attr:type_name -> distrifs.Attr
 	22,  // 57: distrifs.AttrReply.grants:type_name -> distrifs.Grants
-	135, // 58: distrifs.AttrReply.first:type_name -> distrifs.ChunkLocation
-	134, // 59: distrifs.AttrReply.parent:type_name -> distrifs.Attr
+	137, // 58: distrifs.AttrReply.first:type_name -> distrifs.ChunkLocation
+	136, // 59: distrifs.AttrReply.parent:type_name -> distrifs.Attr
 	41,  // 60: distrifs.AttrReply.block_map_patch:type_name -> distrifs.BlockMapPatch
 	11,  // 61: distrifs.AttrReply.position:type_name -> distrifs.LogPosition
-	133, // 62: distrifs.SetAttrRequest.caller:type_name -> distrifs.Caller
+	135, // 62: distrifs.SetAttrRequest.caller:type_name -> distrifs.Caller
 	43,  // 63: distrifs.SetAttrRequest.atime:type_name -> distrifs.TimeChange
 	43,  // 64: distrifs.SetAttrRequest.mtime:type_name -> distrifs.TimeChange
-	133, // 65: distrifs.ReadDirRequest.caller:type_name -> distrifs.Caller
+	135, // 65: distrifs.ReadDirRequest.caller:type_name -> distrifs.Caller
 	46,  // 66: distrifs.ReadDirReply.entries:type_name -> distrifs.Entries
 	22,  // 67: distrifs.ReadDirReply.grants:type_name -> distrifs.Grants
 	47,  // 68: distrifs.ReadDirReply.chains:type_name -> distrifs.Chain
 	45,  // 69: distrifs.ReadDirReply.also:type_name -> distrifs.ReadDirReply
-	136, // 70: distrifs.Chain.replicas:type_name -> distrifs.Replica
-	133, // 71: distrifs.ReadLinkRequest.caller:type_name -> distrifs.Caller
+	138, // 70: distrifs.Chain.replicas:type_name -> distrifs.Replica
+	135, // 71: distrifs.ReadLinkRequest.caller:type_name -> distrifs.Caller
 	22,  // 72: distrifs.ReadLinkReply.grants:type_name -> distrifs.Grants
-	133, // 73: distrifs.CreateRequest.caller:type_name -> distrifs.Caller
-	133, // 74: distrifs.CreateUnnamedRequest.caller:type_name -> distrifs.Caller
-	134, // 75: distrifs.CreateReply.attr:type_name -> distrifs.Attr
-	135, // 76: distrifs.CreateReply.chunk:type_name -> distrifs.ChunkLocation
+	135, // 73: distrifs.CreateRequest.caller:type_name -> distrifs.Caller
+	135, // 74: distrifs.CreateUnnamedRequest.caller:type_name -> distrifs.Caller
+	136, // 75: distrifs.CreateReply.attr:type_name -> distrifs.Attr
+	137, // 76: distrifs.CreateReply.chunk:type_name -> distrifs.ChunkLocation
 	22,  // 77: distrifs.CreateReply.grants:type_name -> distrifs.Grants
-	134, // 78: distrifs.CreateReply.parent:type_name -> distrifs.Attr
-	133, // 79: distrifs.MkdirRequest.caller:type_name -> distrifs.Caller
-	133, // 80: distrifs.MknodRequest.caller:type_name -> distrifs.Caller
-	133, // 81: distrifs.SymlinkRequest.caller:type_name -> distrifs.Caller
-	133, // 82: distrifs.LinkRequest.caller:type_name -> distrifs.Caller
-	133, // 83: distrifs.UnlinkRequest.caller:type_name -> distrifs.Caller
-	134, // 84: distrifs.UnlinkReply.parent:type_name -> distrifs.Attr
-	133, // 85: distrifs.RenameRequest.caller:type_name -> distrifs.Caller
+	136, // 78: distrifs.CreateReply.parent:type_name -> distrifs.Attr
+	135, // 79: distrifs.MkdirRequest.caller:type_name -> distrifs.Caller
+	135, // 80: distrifs.MknodRequest.caller:type_name -> distrifs.Caller
+	135, // 81: distrifs.SymlinkRequest.caller:type_name -> distrifs.Caller
+	135, // 82: distrifs.LinkRequest.caller:type_name -> distrifs.Caller
+	135, // 83: distrifs.UnlinkRequest.caller:type_name -> distrifs.Caller
+	136, // 84: distrifs.UnlinkReply.parent:type_name -> distrifs.Attr
+	135, // 85: distrifs.RenameRequest.caller:type_name -> distrifs.Caller
 	60,  // 86: distrifs.RenameRequest.whiteout:type_name -> distrifs.RenameWhiteout
-	134, // 87: distrifs.RenameReply.parent:type_name -> distrifs.Attr
-	134, // 88: distrifs.RenameReply.new_parent:type_name -> distrifs.Attr
+	136, // 87: distrifs.RenameReply.parent:type_name -> distrifs.Attr
+	136, // 88: distrifs.RenameReply.new_parent:type_name -> distrifs.Attr
 	40,  // 89: distrifs.RenameReply.moved:type_name -> distrifs.AttrReply
-	133, // 90: distrifs.GetXattrRequest.caller:type_name -> distrifs.Caller
-	133, // 91: distrifs.SetXattrRequest.caller:type_name -> distrifs.Caller
-	133, // 92: distrifs.RemoveXattrRequest.caller:type_name -> distrifs.Caller
-	133, // 93: distrifs.StatFSRequest.caller:type_name -> distrifs.Caller
-	133, // 94: distrifs.OpenRequest.caller:type_name -> distrifs.Caller
-	134, // 95: distrifs.OpenReply.attr:type_name -> distrifs.Attr
-	135, // 96: distrifs.OpenReply.chunks:type_name -> distrifs.ChunkLocation
+	135, // 90: distrifs.GetXattrRequest.caller:type_name -> distrifs.Caller
+	135, // 91: distrifs.SetXattrRequest.caller:type_name -> distrifs.Caller
+	135, // 92: distrifs.RemoveXattrRequest.caller:type_name -> distrifs.Caller
+	135, // 93: distrifs.StatFSRequest.caller:type_name -> distrifs.Caller
+	135, // 94: distrifs.OpenRequest.caller:type_name -> distrifs.Caller
+	136, // 95: distrifs.OpenReply.attr:type_name -> distrifs.Attr
+	137, // 96: distrifs.OpenReply.chunks:type_name -> distrifs.ChunkLocation
 	22,  // 97: distrifs.OpenReply.grants:type_name -> distrifs.Grants
 	11,  // 98: distrifs.OpenReply.position:type_name -> distrifs.LogPosition
-	133, // 99: distrifs.ReleaseRequest.caller:type_name -> distrifs.Caller
+	135, // 99: distrifs.ReleaseRequest.caller:type_name -> distrifs.Caller
 	12,  // 100: distrifs.ReleaseRequest.closed:type_name -> distrifs.OpenCount
 	72,  // 101: distrifs.ReleaseRequest.accessed:type_name -> distrifs.Access
 	2,   // 102: distrifs.Lock.mode:type_name -> distrifs.LockMode
-	133, // 103: distrifs.SetLockRequest.caller:type_name -> distrifs.Caller
+	135, // 103: distrifs.SetLockRequest.caller:type_name -> distrifs.Caller
 	74,  // 104: distrifs.SetLockRequest.lock:type_name -> distrifs.Lock
-	134, // 105: distrifs.SetLockReply.attr:type_name -> distrifs.Attr
+	136, // 105: distrifs.SetLockReply.attr:type_name -> distrifs.Attr
 	22,  // 106: distrifs.SetLockReply.grants:type_name -> distrifs.Grants
-	135, // 107: distrifs.SetLockReply.first:type_name -> distrifs.ChunkLocation
+	137, // 107: distrifs.SetLockReply.first:type_name -> distrifs.ChunkLocation
 	77,  // 108: distrifs.SetLockReply.peers:type_name -> distrifs.LockPeers
-	137, // 109: distrifs.SetLockReply.holder:type_name -> distrifs.BlockingClient
-	133, // 110: distrifs.HandLocksRequest.caller:type_name -> distrifs.Caller
+	139, // 109: distrifs.SetLockReply.holder:type_name -> distrifs.BlockingClient
+	135, // 110: distrifs.HandLocksRequest.caller:type_name -> distrifs.Caller
 	74,  // 111: distrifs.HandLocksRequest.locks:type_name -> distrifs.Lock
-	133, // 112: distrifs.TestLockRequest.caller:type_name -> distrifs.Caller
+	135, // 112: distrifs.TestLockRequest.caller:type_name -> distrifs.Caller
 	74,  // 113: distrifs.TestLockRequest.lock:type_name -> distrifs.Lock
 	74,  // 114: distrifs.TestLockReply.lock:type_name -> distrifs.Lock
 	77,  // 115: distrifs.TestLockReply.peers:type_name -> distrifs.LockPeers
-	133, // 116: distrifs.GetChunkLocationRequest.caller:type_name -> distrifs.Caller
-	135, // 117: distrifs.ChunkLocations.chunks:type_name -> distrifs.ChunkLocation
+	135, // 116: distrifs.GetChunkLocationRequest.caller:type_name -> distrifs.Caller
+	137, // 117: distrifs.ChunkLocations.chunks:type_name -> distrifs.ChunkLocation
 	22,  // 118: distrifs.ChunkLocations.grants:type_name -> distrifs.Grants
-	133, // 119: distrifs.AssignChunkRequest.caller:type_name -> distrifs.Caller
-	133, // 120: distrifs.CommitRequest.caller:type_name -> distrifs.Caller
+	135, // 119: distrifs.AssignChunkRequest.caller:type_name -> distrifs.Caller
+	135, // 120: distrifs.CommitRequest.caller:type_name -> distrifs.Caller
 	43,  // 121: distrifs.CommitRequest.mtime:type_name -> distrifs.TimeChange
 	26,  // 122: distrifs.CommitRequest.modified:type_name -> distrifs.ByteRange
 	86,  // 123: distrifs.CommitRequest.sync:type_name -> distrifs.CommitSync
-	133, // 124: distrifs.FallocateRequest.caller:type_name -> distrifs.Caller
-	133, // 125: distrifs.ReportChainFailureRequest.caller:type_name -> distrifs.Caller
-	133, // 126: distrifs.ReportCorruptRequest.caller:type_name -> distrifs.Caller
-	103, // 127: distrifs.StatusReply.nodes:type_name -> distrifs.NodeStatus
-	111, // 128: distrifs.StatusReply.chunks:type_name -> distrifs.ChunkStatus
-	138, // 129: distrifs.StatusReply.usable:type_name -> distrifs.UsableSpace
-	113, // 130: distrifs.StatusReply.sessions:type_name -> distrifs.SessionStatus
-	102, // 131: distrifs.StatusReply.repair:type_name -> distrifs.RepairStatus
-	101, // 132: distrifs.StatusReply.refused:type_name -> distrifs.RefusedNode
-	10,  // 133: distrifs.StatusReply.levels:type_name -> distrifs.LevelRange
-	98,  // 134: distrifs.StatusReply.backup:type_name -> distrifs.BackupStatus
-	98,  // 135: distrifs.StatusReply.stored_backup:type_name -> distrifs.BackupStatus
-	100, // 136: distrifs.StatusReply.restore:type_name -> distrifs.RestoreStatus
-	96,  // 137: distrifs.StatusReply.masters:type_name -> distrifs.MasterStatus
-	95,  // 138: distrifs.StatusReply.security:type_name -> distrifs.SecurityStatus
-	139, // 139: distrifs.StatusReply.policies:type_name -> distrifs.PolicyStatus
-	140, // 140: distrifs.StatusReply.quotas:type_name -> distrifs.QuotaStatus
-	141, // 141: distrifs.StatusReply.space:type_name -> distrifs.SpaceReport
-	142, // 142: distrifs.StatusReply.failing_schedules:type_name -> distrifs.SnapshotSchedule
-	143, // 143: distrifs.StatusReply.mirrors:type_name -> distrifs.Mirror
-	94,  // 144: distrifs.StatusReply.fullest_table:type_name -> distrifs.TableFill
-	93,  // 145: distrifs.StatusReply.client_limits:type_name -> distrifs.ClientLimits
-	98,  // 146: distrifs.MasterStatus.backup:type_name -> distrifs.BackupStatus
-	10,  // 147: distrifs.MasterStatus.levels:type_name -> distrifs.LevelRange
-	97,  // 148: distrifs.MasterStatus.hardware:type_name -> distrifs.Hardware
-	114, // 149: distrifs.NodeStatus.disks:type_name -> distrifs.DiskStatus
-	10,  // 150: distrifs.NodeStatus.levels:type_name -> distrifs.LevelRange
-	125, // 151: distrifs.NodeStatus.process:type_name -> distrifs.NodeProcess
-	3,   // 152: distrifs.FsckFinding.kind:type_name -> distrifs.FsckKind
-	108, // 153: distrifs.FsckFinding.summary:type_name -> distrifs.FsckSummary
-	105, // 154: distrifs.FsckSummary.comparison:type_name -> distrifs.ComparisonSummary
-	144, // 155: distrifs.FsckSummary.space:type_name -> distrifs.SpaceCheck
-	4,   // 156: distrifs.OperateRequest.move:type_name -> distrifs.Move
-	112, // 157: distrifs.ChunkStatus.coding:type_name -> distrifs.CodingStatus
-	106, // 158: distrifs.ChunkStatus.comparison:type_name -> distrifs.ComparisonStatus
-	10,  // 159: distrifs.SessionStatus.levels:type_name -> distrifs.LevelRange
-	145, // 160: distrifs.SessionStatus.limits:type_name -> distrifs.MountLimits
-	146, // 161: distrifs.DiskStatus.counters:type_name -> distrifs.DiskCounters
-	6,   // 162: distrifs.DiskStatus.reflinks:type_name -> distrifs.DiskStatus.Reflinks
-	97,  // 163: distrifs.DiskStatus.hardware:type_name -> distrifs.Hardware
-	133, // 164: distrifs.CopyRangeRequest.caller:type_name -> distrifs.Caller
-	134, // 165: distrifs.CopyRangeReply.from:type_name -> distrifs.Attr
-	134, // 166: distrifs.CopyRangeReply.to:type_name -> distrifs.Attr
-	22,  // 167: distrifs.CopyRangeReply.grants:type_name -> distrifs.Grants
-	133, // 168: distrifs.PushSizeRequest.caller:type_name -> distrifs.Caller
-	133, // 169: distrifs.ReportSyncsRequest.caller:type_name -> distrifs.Caller
-	120, // 170: distrifs.ReportSyncsRequest.files:type_name -> distrifs.SyncedFile
-	133, // 171: distrifs.ReclaimRequest.caller:type_name -> distrifs.Caller
-	99,  // 172: distrifs.NodeProcess.backup:type_name -> distrifs.StoredBackup
-	74,  // 173: distrifs.LockReport.Entry.lock:type_name -> distrifs.Lock
-	7,   // 174: distrifs.Master.Session:input_type -> distrifs.SessionRequest
-	38,  // 175: distrifs.Master.Lookup:input_type -> distrifs.LookupRequest
-	39,  // 176: distrifs.Master.GetAttr:input_type -> distrifs.GetAttrRequest
-	42,  // 177: distrifs.Master.SetAttr:input_type -> distrifs.SetAttrRequest
-	44,  // 178: distrifs.Master.ReadDir:input_type -> distrifs.ReadDirRequest
-	48,  // 179: distrifs.Master.ReadLink:input_type -> distrifs.ReadLinkRequest
-	50,  // 180: distrifs.Master.Create:input_type -> distrifs.CreateRequest
-	51,  // 181: distrifs.Master.CreateUnnamed:input_type -> distrifs.CreateUnnamedRequest
-	53,  // 182: distrifs.Master.Mkdir:input_type -> distrifs.MkdirRequest
-	54,  // 183: distrifs.Master.Mknod:input_type -> distrifs.MknodRequest
-	55,  // 184: distrifs.Master.Symlink:input_type -> distrifs.SymlinkRequest
-	56,  // 185: distrifs.Master.Link:input_type -> distrifs.LinkRequest
-	57,  // 186: distrifs.Master.Unlink:input_type -> distrifs.UnlinkRequest
-	57,  // 187: distrifs.Master.Rmdir:input_type -> distrifs.UnlinkRequest
-	59,  // 188: distrifs.Master.Rename:input_type -> distrifs.RenameRequest
-	62,  // 189: distrifs.Master.GetXattr:input_type -> distrifs.GetXattrRequest
-	39,  // 190: distrifs.Master.ListXattr:input_type -> distrifs.GetAttrRequest
-	65,  // 191: distrifs.Master.SetXattr:input_type -> distrifs.SetXattrRequest
-	66,  // 192: distrifs.Master.RemoveXattr:input_type -> distrifs.RemoveXattrRequest
-	67,  // 193: distrifs.Master.StatFS:input_type -> distrifs.StatFSRequest
-	69,  // 194: distrifs.Master.Open:input_type -> distrifs.OpenRequest
-	71,  // 195: distrifs.Master.Release:input_type -> distrifs.ReleaseRequest
-	75,  // 196: distrifs.Master.SetLock:input_type -> distrifs.SetLockRequest
-	80,  // 197: distrifs.Master.TestLock:input_type -> distrifs.TestLockRequest
-	78,  // 198: distrifs.Master.HandLocks:input_type -> distrifs.HandLocksRequest
-	31,  // 199: distrifs.Master.Acquire:input_type -> distrifs.AcquireRequest
-	33,  // 200: distrifs.Master.Reserve:input_type -> distrifs.ReserveRequest
-	35,  // 201: distrifs.Master.ChangeBehind:input_type -> distrifs.ChangesBehind
-	82,  // 202: distrifs.Master.GetChunkLocation:input_type -> distrifs.GetChunkLocationRequest
-	84,  // 203: distrifs.Master.AssignChunk:input_type -> distrifs.AssignChunkRequest
-	85,  // 204: distrifs.Master.Commit:input_type -> distrifs.CommitRequest
-	87,  // 205: distrifs.Master.Fallocate:input_type -> distrifs.FallocateRequest
-	88,  // 206: distrifs.Master.ReportChainFailure:input_type -> distrifs.ReportChainFailureRequest
-	89,  // 207: distrifs.Master.ReportCorrupt:input_type -> distrifs.ReportCorruptRequest
-	91,  // 208: distrifs.Master.Status:input_type -> distrifs.StatusRequest
-	109, // 209: distrifs.Master.Operate:input_type -> distrifs.OperateRequest
-	104, // 210: distrifs.Master.Fsck:input_type -> distrifs.FsckRequest
-	115, // 211: distrifs.Master.CopyRange:input_type -> distrifs.CopyRangeRequest
-	121, // 212: distrifs.Syncs.ReportSyncs:input_type -> distrifs.ReportSyncsRequest
-	118, // 213: distrifs.Syncs.PushSize:input_type -> distrifs.PushSizeRequest
-	123, // 214: distrifs.Recovery.Reclaim:input_type -> distrifs.ReclaimRequest
-	14,  // 215: distrifs.Master.Session:output_type -> distrifs.SessionEvent
-	40,  // 216: distrifs.Master.Lookup:output_type -> distrifs.AttrReply
-	40,  // 217: distrifs.Master.GetAttr:output_type -> distrifs.AttrReply
-	40,  // 218: distrifs.Master.SetAttr:output_type -> distrifs.AttrReply
-	45,  // 219: distrifs.Master.ReadDir:output_type -> distrifs.ReadDirReply
-	49,  // 220: distrifs.Master.ReadLink:output_type -> distrifs.ReadLinkReply
-	52,  // 221: distrifs.Master.Create:output_type -> distrifs.CreateReply
-	52,  // 222: distrifs.Master.CreateUnnamed:output_type -> distrifs.CreateReply
-	40,  // 223: distrifs.Master.Mkdir:output_type -> distrifs.AttrReply
-	40,  // 224: distrifs.Master.Mknod:output_type -> distrifs.AttrReply
-	40,  // 225: distrifs.Master.Symlink:output_type -> distrifs.AttrReply
-	40,  // 226: distrifs.Master.Link:output_type -> distrifs.AttrReply
-	58,  // 227: distrifs.Master.Unlink:output_type -> distrifs.UnlinkReply
-	58,  // 228: distrifs.Master.Rmdir:output_type -> distrifs.UnlinkReply
-	61,  // 229: distrifs.Master.Rename:output_type -> distrifs.RenameReply
-	63,  // 230: distrifs.Master.GetXattr:output_type -> distrifs.GetXattrReply
-	64,  // 231: distrifs.Master.ListXattr:output_type -> distrifs.ListXattrReply
-	40,  // 232: distrifs.Master.SetXattr:output_type -> distrifs.AttrReply
-	40,  // 233: distrifs.Master.RemoveXattr:output_type -> distrifs.AttrReply
-	68,  // 234: distrifs.Master.StatFS:output_type -> distrifs.StatFSReply
-	70,  // 235: distrifs.Master.Open:output_type -> distrifs.OpenReply
-	73,  // 236: distrifs.Master.Release:output_type -> distrifs.ReleaseReply
-	76,  // 237: distrifs.Master.SetLock:output_type -> distrifs.SetLockReply
-	81,  // 238: distrifs.Master.TestLock:output_type -> distrifs.TestLockReply
-	79,  // 239: distrifs.Master.HandLocks:output_type -> distrifs.HandLocksReply
-	32,  // 240: distrifs.Master.Acquire:output_type -> distrifs.AcquireReply
-	34,  // 241: distrifs.Master.Reserve:output_type -> distrifs.ReserveReply
-	37,  // 242: distrifs.Master.ChangeBehind:output_type -> distrifs.DurableBehind
-	83,  // 243: distrifs.Master.GetChunkLocation:output_type -> distrifs.ChunkLocations
-	83,  // 244: distrifs.Master.AssignChunk:output_type -> distrifs.ChunkLocations
-	40,  // 245: distrifs.Master.Commit:output_type -> distrifs.AttrReply
-	40,  // 246: distrifs.Master.Fallocate:output_type -> distrifs.AttrReply
-	135, // 247: distrifs.Master.ReportChainFailure:output_type -> distrifs.ChunkLocation
-	90,  // 248: distrifs.Master.ReportCorrupt:output_type -> distrifs.ReportCorruptReply
-	92,  // 249: distrifs.Master.Status:output_type -> distrifs.StatusReply
-	110, // 250: distrifs.Master.Operate:output_type -> distrifs.OperateReply
-	107, // 251: distrifs.Master.Fsck:output_type -> distrifs.FsckFinding
-	116, // 252: distrifs.Master.CopyRange:output_type -> distrifs.CopyRangeReply
-	122, // 253: distrifs.Syncs.ReportSyncs:output_type -> distrifs.ReportSyncsReply
-	119, // 254: distrifs.Syncs.PushSize:output_type -> distrifs.PushSizeReply
-	124, // 255: distrifs.Recovery.Reclaim:output_type -> distrifs.ReclaimReply
-	215, // [215:256] is the sub-list for method output_type
-	174, // [174:215] is the sub-list for method input_type
-	174, // [174:174] is the sub-list for extension type_name
-	174, // [174:174] is the sub-list for extension extendee
-	0,   // [0:174] is the sub-list for field type_name
+	135, // 124: distrifs.FallocateRequest.caller:type_name -> distrifs.Caller
+	135, // 125: distrifs.ReserveSpaceRequest.caller:type_name -> distrifs.Caller
+	135, // 126: distrifs.ReportChainFailureRequest.caller:type_name -> distrifs.Caller
+	135, // 127: distrifs.ReportCorruptRequest.caller:type_name -> distrifs.Caller
+	105, // 128: distrifs.StatusReply.nodes:type_name -> distrifs.NodeStatus
+	113, // 129: distrifs.StatusReply.chunks:type_name -> distrifs.ChunkStatus
+	140, // 130: distrifs.StatusReply.usable:type_name -> distrifs.UsableSpace
+	115, // 131: distrifs.StatusReply.sessions:type_name -> distrifs.SessionStatus
+	104, // 132: distrifs.StatusReply.repair:type_name -> distrifs.RepairStatus
+	103, // 133: distrifs.StatusReply.refused:type_name -> distrifs.RefusedNode
+	10,  // 134: distrifs.StatusReply.levels:type_name -> distrifs.LevelRange
+	100, // 135: distrifs.StatusReply.backup:type_name -> distrifs.BackupStatus
+	100, // 136: distrifs.StatusReply.stored_backup:type_name -> distrifs.BackupStatus
+	102, // 137: distrifs.StatusReply.restore:type_name -> distrifs.RestoreStatus
+	98,  // 138: distrifs.StatusReply.masters:type_name -> distrifs.MasterStatus
+	97,  // 139: distrifs.StatusReply.security:type_name -> distrifs.SecurityStatus
+	141, // 140: distrifs.StatusReply.policies:type_name -> distrifs.PolicyStatus
+	142, // 141: distrifs.StatusReply.quotas:type_name -> distrifs.QuotaStatus
+	143, // 142: distrifs.StatusReply.space:type_name -> distrifs.SpaceReport
+	144, // 143: distrifs.StatusReply.failing_schedules:type_name -> distrifs.SnapshotSchedule
+	145, // 144: distrifs.StatusReply.mirrors:type_name -> distrifs.Mirror
+	96,  // 145: distrifs.StatusReply.fullest_table:type_name -> distrifs.TableFill
+	95,  // 146: distrifs.StatusReply.client_limits:type_name -> distrifs.ClientLimits
+	100, // 147: distrifs.MasterStatus.backup:type_name -> distrifs.BackupStatus
+	10,  // 148: distrifs.MasterStatus.levels:type_name -> distrifs.LevelRange
+	99,  // 149: distrifs.MasterStatus.hardware:type_name -> distrifs.Hardware
+	116, // 150: distrifs.NodeStatus.disks:type_name -> distrifs.DiskStatus
+	10,  // 151: distrifs.NodeStatus.levels:type_name -> distrifs.LevelRange
+	127, // 152: distrifs.NodeStatus.process:type_name -> distrifs.NodeProcess
+	3,   // 153: distrifs.FsckFinding.kind:type_name -> distrifs.FsckKind
+	110, // 154: distrifs.FsckFinding.summary:type_name -> distrifs.FsckSummary
+	107, // 155: distrifs.FsckSummary.comparison:type_name -> distrifs.ComparisonSummary
+	146, // 156: distrifs.FsckSummary.space:type_name -> distrifs.SpaceCheck
+	4,   // 157: distrifs.OperateRequest.move:type_name -> distrifs.Move
+	114, // 158: distrifs.ChunkStatus.coding:type_name -> distrifs.CodingStatus
+	108, // 159: distrifs.ChunkStatus.comparison:type_name -> distrifs.ComparisonStatus
+	10,  // 160: distrifs.SessionStatus.levels:type_name -> distrifs.LevelRange
+	147, // 161: distrifs.SessionStatus.limits:type_name -> distrifs.MountLimits
+	148, // 162: distrifs.DiskStatus.counters:type_name -> distrifs.DiskCounters
+	6,   // 163: distrifs.DiskStatus.reflinks:type_name -> distrifs.DiskStatus.Reflinks
+	99,  // 164: distrifs.DiskStatus.hardware:type_name -> distrifs.Hardware
+	135, // 165: distrifs.CopyRangeRequest.caller:type_name -> distrifs.Caller
+	136, // 166: distrifs.CopyRangeReply.from:type_name -> distrifs.Attr
+	136, // 167: distrifs.CopyRangeReply.to:type_name -> distrifs.Attr
+	22,  // 168: distrifs.CopyRangeReply.grants:type_name -> distrifs.Grants
+	135, // 169: distrifs.PushSizeRequest.caller:type_name -> distrifs.Caller
+	135, // 170: distrifs.ReportSyncsRequest.caller:type_name -> distrifs.Caller
+	122, // 171: distrifs.ReportSyncsRequest.files:type_name -> distrifs.SyncedFile
+	135, // 172: distrifs.ReclaimRequest.caller:type_name -> distrifs.Caller
+	101, // 173: distrifs.NodeProcess.backup:type_name -> distrifs.StoredBackup
+	74,  // 174: distrifs.LockReport.Entry.lock:type_name -> distrifs.Lock
+	7,   // 175: distrifs.Master.Session:input_type -> distrifs.SessionRequest
+	38,  // 176: distrifs.Master.Lookup:input_type -> distrifs.LookupRequest
+	39,  // 177: distrifs.Master.GetAttr:input_type -> distrifs.GetAttrRequest
+	42,  // 178: distrifs.Master.SetAttr:input_type -> distrifs.SetAttrRequest
+	44,  // 179: distrifs.Master.ReadDir:input_type -> distrifs.ReadDirRequest
+	48,  // 180: distrifs.Master.ReadLink:input_type -> distrifs.ReadLinkRequest
+	50,  // 181: distrifs.Master.Create:input_type -> distrifs.CreateRequest
+	51,  // 182: distrifs.Master.CreateUnnamed:input_type -> distrifs.CreateUnnamedRequest
+	53,  // 183: distrifs.Master.Mkdir:input_type -> distrifs.MkdirRequest
+	54,  // 184: distrifs.Master.Mknod:input_type -> distrifs.MknodRequest
+	55,  // 185: distrifs.Master.Symlink:input_type -> distrifs.SymlinkRequest
+	56,  // 186: distrifs.Master.Link:input_type -> distrifs.LinkRequest
+	57,  // 187: distrifs.Master.Unlink:input_type -> distrifs.UnlinkRequest
+	57,  // 188: distrifs.Master.Rmdir:input_type -> distrifs.UnlinkRequest
+	59,  // 189: distrifs.Master.Rename:input_type -> distrifs.RenameRequest
+	62,  // 190: distrifs.Master.GetXattr:input_type -> distrifs.GetXattrRequest
+	39,  // 191: distrifs.Master.ListXattr:input_type -> distrifs.GetAttrRequest
+	65,  // 192: distrifs.Master.SetXattr:input_type -> distrifs.SetXattrRequest
+	66,  // 193: distrifs.Master.RemoveXattr:input_type -> distrifs.RemoveXattrRequest
+	67,  // 194: distrifs.Master.StatFS:input_type -> distrifs.StatFSRequest
+	69,  // 195: distrifs.Master.Open:input_type -> distrifs.OpenRequest
+	71,  // 196: distrifs.Master.Release:input_type -> distrifs.ReleaseRequest
+	75,  // 197: distrifs.Master.SetLock:input_type -> distrifs.SetLockRequest
+	80,  // 198: distrifs.Master.TestLock:input_type -> distrifs.TestLockRequest
+	78,  // 199: distrifs.Master.HandLocks:input_type -> distrifs.HandLocksRequest
+	31,  // 200: distrifs.Master.Acquire:input_type -> distrifs.AcquireRequest
+	33,  // 201: distrifs.Master.Reserve:input_type -> distrifs.ReserveRequest
+	35,  // 202: distrifs.Master.ChangeBehind:input_type -> distrifs.ChangesBehind
+	82,  // 203: distrifs.Master.GetChunkLocation:input_type -> distrifs.GetChunkLocationRequest
+	84,  // 204: distrifs.Master.AssignChunk:input_type -> distrifs.AssignChunkRequest
+	85,  // 205: distrifs.Master.Commit:input_type -> distrifs.CommitRequest
+	87,  // 206: distrifs.Master.Fallocate:input_type -> distrifs.FallocateRequest
+	88,  // 207: distrifs.Master.ReserveSpace:input_type -> distrifs.ReserveSpaceRequest
+	90,  // 208: distrifs.Master.ReportChainFailure:input_type -> distrifs.ReportChainFailureRequest
+	91,  // 209: distrifs.Master.ReportCorrupt:input_type -> distrifs.ReportCorruptRequest
+	93,  // 210: distrifs.Master.Status:input_type -> distrifs.StatusRequest
+	111, // 211: distrifs.Master.Operate:input_type -> distrifs.OperateRequest
+	106, // 212: distrifs.Master.Fsck:input_type -> distrifs.FsckRequest
+	117, // 213: distrifs.Master.CopyRange:input_type -> distrifs.CopyRangeRequest
+	123, // 214: distrifs.Syncs.ReportSyncs:input_type -> distrifs.ReportSyncsRequest
+	120, // 215: distrifs.Syncs.PushSize:input_type -> distrifs.PushSizeRequest
+	125, // 216: distrifs.Recovery.Reclaim:input_type -> distrifs.ReclaimRequest
+	14,  // 217: distrifs.Master.Session:output_type -> distrifs.SessionEvent
+	40,  // 218: distrifs.Master.Lookup:output_type -> distrifs.AttrReply
+	40,  // 219: distrifs.Master.GetAttr:output_type -> distrifs.AttrReply
+	40,  // 220: distrifs.Master.SetAttr:output_type -> distrifs.AttrReply
+	45,  // 221: distrifs.Master.ReadDir:output_type -> distrifs.ReadDirReply
+	49,  // 222: distrifs.Master.ReadLink:output_type -> distrifs.ReadLinkReply
+	52,  // 223: distrifs.Master.Create:output_type -> distrifs.CreateReply
+	52,  // 224: distrifs.Master.CreateUnnamed:output_type -> distrifs.CreateReply
+	40,  // 225: distrifs.Master.Mkdir:output_type -> distrifs.AttrReply
+	40,  // 226: distrifs.Master.Mknod:output_type -> distrifs.AttrReply
+	40,  // 227: distrifs.Master.Symlink:output_type -> distrifs.AttrReply
+	40,  // 228: distrifs.Master.Link:output_type -> distrifs.AttrReply
+	58,  // 229: distrifs.Master.Unlink:output_type -> distrifs.UnlinkReply
+	58,  // 230: distrifs.Master.Rmdir:output_type -> distrifs.UnlinkReply
+	61,  // 231: distrifs.Master.Rename:output_type -> distrifs.RenameReply
+	63,  // 232: distrifs.Master.GetXattr:output_type -> distrifs.GetXattrReply
+	64,  // 233: distrifs.Master.ListXattr:output_type -> distrifs.ListXattrReply
+	40,  // 234: distrifs.Master.SetXattr:output_type -> distrifs.AttrReply
+	40,  // 235: distrifs.Master.RemoveXattr:output_type -> distrifs.AttrReply
+	68,  // 236: distrifs.Master.StatFS:output_type -> distrifs.StatFSReply
+	70,  // 237: distrifs.Master.Open:output_type -> distrifs.OpenReply
+	73,  // 238: distrifs.Master.Release:output_type -> distrifs.ReleaseReply
+	76,  // 239: distrifs.Master.SetLock:output_type -> distrifs.SetLockReply
+	81,  // 240: distrifs.Master.TestLock:output_type -> distrifs.TestLockReply
+	79,  // 241: distrifs.Master.HandLocks:output_type -> distrifs.HandLocksReply
+	32,  // 242: distrifs.Master.Acquire:output_type -> distrifs.AcquireReply
+	34,  // 243: distrifs.Master.Reserve:output_type -> distrifs.ReserveReply
+	37,  // 244: distrifs.Master.ChangeBehind:output_type -> distrifs.DurableBehind
+	83,  // 245: distrifs.Master.GetChunkLocation:output_type -> distrifs.ChunkLocations
+	83,  // 246: distrifs.Master.AssignChunk:output_type -> distrifs.ChunkLocations
+	40,  // 247: distrifs.Master.Commit:output_type -> distrifs.AttrReply
+	40,  // 248: distrifs.Master.Fallocate:output_type -> distrifs.AttrReply
+	89,  // 249: distrifs.Master.ReserveSpace:output_type -> distrifs.ReserveSpaceReply
+	137, // 250: distrifs.Master.ReportChainFailure:output_type -> distrifs.ChunkLocation
+	92,  // 251: distrifs.Master.ReportCorrupt:output_type -> distrifs.ReportCorruptReply
+	94,  // 252: distrifs.Master.Status:output_type -> distrifs.StatusReply
+	112, // 253: distrifs.Master.Operate:output_type -> distrifs.OperateReply
+	109, // 254: distrifs.Master.Fsck:output_type -> distrifs.FsckFinding
+	118, // 255: distrifs.Master.CopyRange:output_type -> distrifs.CopyRangeReply
+	124, // 256: distrifs.Syncs.ReportSyncs:output_type -> distrifs.ReportSyncsReply
+	121, // 257: distrifs.Syncs.PushSize:output_type -> distrifs.PushSizeReply
+	126, // 258: distrifs.Recovery.Reclaim:output_type -> distrifs.ReclaimReply
+	217, // [217:259] is the sub-list for method output_type
+	175, // [175:217] is the sub-list for method input_type
+	175, // [175:175] is the sub-list for extension type_name
+	175, // [175:175] is the sub-list for extension extendee
+	0,   // [0:175] is the sub-list for field type_name
 }
 
 func init() { file_master_proto_init() }
@@ -12389,7 +12526,7 @@ func file_master_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_master_proto_rawDesc), len(file_master_proto_rawDesc)),
 			NumEnums:      7,
-			NumMessages:   121,
+			NumMessages:   123,
 			NumExtensions: 0,
 			NumServices:   3,
 		},

@@ -53,6 +53,7 @@ const (
 	Master_AssignChunk_FullMethodName        = "/distrifs.Master/AssignChunk"
 	Master_Commit_FullMethodName             = "/distrifs.Master/Commit"
 	Master_Fallocate_FullMethodName          = "/distrifs.Master/Fallocate"
+	Master_ReserveSpace_FullMethodName       = "/distrifs.Master/ReserveSpace"
 	Master_ReportChainFailure_FullMethodName = "/distrifs.Master/ReportChainFailure"
 	Master_ReportCorrupt_FullMethodName      = "/distrifs.Master/ReportCorrupt"
 	Master_Status_FullMethodName             = "/distrifs.Master/Status"
@@ -112,6 +113,7 @@ type MasterClient interface {
 	AssignChunk(ctx context.Context, in *AssignChunkRequest, opts ...grpc.CallOption) (*ChunkLocations, error)
 	Commit(ctx context.Context, in *CommitRequest, opts ...grpc.CallOption) (*AttrReply, error)
 	Fallocate(ctx context.Context, in *FallocateRequest, opts ...grpc.CallOption) (*AttrReply, error)
+	ReserveSpace(ctx context.Context, in *ReserveSpaceRequest, opts ...grpc.CallOption) (*ReserveSpaceReply, error)
 	ReportChainFailure(ctx context.Context, in *ReportChainFailureRequest, opts ...grpc.CallOption) (*ChunkLocation, error)
 	ReportCorrupt(ctx context.Context, in *ReportCorruptRequest, opts ...grpc.CallOption) (*ReportCorruptReply, error)
 	// For operators.
@@ -456,6 +458,16 @@ func (c *masterClient) Fallocate(ctx context.Context, in *FallocateRequest, opts
 	return out, nil
 }
 
+func (c *masterClient) ReserveSpace(ctx context.Context, in *ReserveSpaceRequest, opts ...grpc.CallOption) (*ReserveSpaceReply, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ReserveSpaceReply)
+	err := c.cc.Invoke(ctx, Master_ReserveSpace_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *masterClient) ReportChainFailure(ctx context.Context, in *ReportChainFailureRequest, opts ...grpc.CallOption) (*ChunkLocation, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(ChunkLocation)
@@ -576,6 +588,7 @@ type MasterServer interface {
 	AssignChunk(context.Context, *AssignChunkRequest) (*ChunkLocations, error)
 	Commit(context.Context, *CommitRequest) (*AttrReply, error)
 	Fallocate(context.Context, *FallocateRequest) (*AttrReply, error)
+	ReserveSpace(context.Context, *ReserveSpaceRequest) (*ReserveSpaceReply, error)
 	ReportChainFailure(context.Context, *ReportChainFailureRequest) (*ChunkLocation, error)
 	ReportCorrupt(context.Context, *ReportCorruptRequest) (*ReportCorruptReply, error)
 	// For operators.
@@ -689,6 +702,9 @@ func (UnimplementedMasterServer) Commit(context.Context, *CommitRequest) (*AttrR
 }
 func (UnimplementedMasterServer) Fallocate(context.Context, *FallocateRequest) (*AttrReply, error) {
 	return nil, status.Error(codes.Unimplemented, "method Fallocate not implemented")
+}
+func (UnimplementedMasterServer) ReserveSpace(context.Context, *ReserveSpaceRequest) (*ReserveSpaceReply, error) {
+	return nil, status.Error(codes.Unimplemented, "method ReserveSpace not implemented")
 }
 func (UnimplementedMasterServer) ReportChainFailure(context.Context, *ReportChainFailureRequest) (*ChunkLocation, error) {
 	return nil, status.Error(codes.Unimplemented, "method ReportChainFailure not implemented")
@@ -1283,6 +1299,24 @@ func _Master_Fallocate_Handler(srv interface{}, ctx context.Context, dec func(in
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Master_ReserveSpace_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ReserveSpaceRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(MasterServer).ReserveSpace(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Master_ReserveSpace_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(MasterServer).ReserveSpace(ctx, req.(*ReserveSpaceRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _Master_ReportChainFailure_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(ReportChainFailureRequest)
 	if err := dec(in); err != nil {
@@ -1510,6 +1544,10 @@ var Master_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "Fallocate",
 			Handler:    _Master_Fallocate_Handler,
+		},
+		{
+			MethodName: "ReserveSpace",
+			Handler:    _Master_ReserveSpace_Handler,
 		},
 		{
 			MethodName: "ReportChainFailure",

@@ -32,7 +32,7 @@ var rpcTable = map[string]string{
 		Master/Create Master/CreateUnnamed Master/Mkdir Master/Mknod Master/Symlink Master/Link Master/Unlink
 		Master/Rmdir Master/Rename Master/GetXattr Master/ListXattr Master/SetXattr Master/RemoveXattr
 		Master/StatFS Master/Open Master/Release Master/SetLock Master/TestLock Master/HandLocks Master/Acquire
-		Master/Reserve Master/ChangeBehind Master/GetChunkLocation Master/AssignChunk Master/Commit
+		Master/Reserve Master/ReserveSpace Master/ChangeBehind Master/GetChunkLocation Master/AssignChunk Master/Commit
 		Master/Fallocate Master/ReportChainFailure Master/ReportCorrupt Master/CopyRange Recovery/Reclaim Syncs/ReportSyncs
 		Syncs/PushSize Policies/SetPolicy Policies/GetPolicy Calls/Carry
 		Volumes/GetVolume Volumes/ListVolumes Spaces/ReportSpace Volumes/SetQuota Credit/Borrow Credit/Return

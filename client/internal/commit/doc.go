@@ -7,7 +7,7 @@
 //   - The size and new chunks are committed only after whole chains have acknowledged the data, so
 //     no reader finds a file that is longer than what was written. The size and the time come with
 //     the last batch of chunks.
-//   - A commit names only chunks that have acknowledged a write.
+//   - A commit names only chunks that have acknowledged a write or a reservation.
 //   - After a sync, the master has the size, or will recover it from the replicas.
 //
 // Two rules save a sync the wait for the master's log.

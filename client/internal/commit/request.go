@@ -33,6 +33,24 @@ type Request struct {
 	anyStale     bool
 }
 
+// Extension returns the request that makes a file size bytes long and writes nothing. inChunk says
+// that the file will end in a committed chunk.
+func Extension(chunkSize, size int64, inChunk bool) Request {
+	r := Request{Size: uint64(size), Final: true, chunkSize: uint64(chunkSize), allCommitted: true}
+	if inChunk {
+		r.Indexes = []uint64{uint64((size - 1) / chunkSize)}
+	}
+	return r
+}
+
+// Reservation is Extension for blocks that the replicas of a chunk have reserved. size may be 0.
+func Reservation(chunkSize, size int64, c Chunk, blocks blockset.Run) Request {
+	r := Extension(chunkSize, size, false)
+	r.Written = blockset.Of(blocks)
+	r.add(c)
+	return r
+}
+
 // Synced says that a sync has covered a file up to a size, and its commits up to a change counter.
 type Synced struct{ Size, Change uint64 }
 

@@ -132,6 +132,15 @@ func (m *Master) Fallocate(ctx context.Context, cred fstypes.Cred, req *pb.Fallo
 	}
 }
 
+// ReserveSpace implements openfile.Master.
+func (m *Master) ReserveSpace(ctx context.Context, cred fstypes.Cred, req *pb.ReserveSpaceRequest) error {
+	_, err := session.Try(ctx, m.Sessions, cred, func(ctx context.Context, who *pb.Caller) (*pb.ReserveSpaceReply, error) {
+		req.Caller = who
+		return m.Sessions.Master().ReserveSpace(ctx, req)
+	})
+	return err
+}
+
 // CopyRange implements openfile.Master.
 func (m *Master) CopyRange(ctx context.Context, cred fstypes.Cred, req *pb.CopyRangeRequest) (from, to fstypes.Attr, err error) {
 	mutation := m.Cache.BeginMutation(proto.InodeID(req.From), proto.InodeID(req.To))

@@ -62,6 +62,7 @@ type Master interface {
 	// Commit calls valid before each attempt, and gives up with its error.
 	Commit(ctx context.Context, ino proto.InodeID, req *commit.Request, valid func() error) (fstypes.Attr, error)
 	Fallocate(ctx context.Context, cred fstypes.Cred, req *pb.FallocateRequest) (fstypes.Attr, error)
+	ReserveSpace(ctx context.Context, cred fstypes.Cred, req *pb.ReserveSpaceRequest) error
 	CopyRange(ctx context.Context, cred fstypes.Cred, req *pb.CopyRangeRequest) (from, to fstypes.Attr, err error)
 }
 
@@ -95,6 +96,9 @@ type Cache interface {
 	ExclusiveSize(proto.InodeID) (uint64, bool)
 	// Commit applies a commit locally and queues it, if its outcome is certain.
 	Commit(proto.InodeID, *commit.Request) (fstypes.Attr, writeback.Mark, bool)
+	// Grow is Commit in place of a truncation or allocation, under the lease that MayGrow has named.
+	MayGrow(proto.InodeID) (generation uint64)
+	Grow(ino proto.InodeID, generation uint64, req *commit.Request) (fstypes.Attr, writeback.Mark, bool)
 	// TakeWatched, BeginPush and AwaitDirtyRecall serve sizes.go. The last one blocks.
 	TakeWatched(proto.InodeID) bool
 	BeginPush(proto.InodeID) (unwatched func())

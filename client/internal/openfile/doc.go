@@ -22,6 +22,7 @@
 //   - The extents of a chunk reach its chain in the order in which they were sealed, also after the
 //     chain was replaced. A write changes a sealed extent only if that was never sent, and no later
 //     one has any of those bytes.
+//   - A file grows without a write only over bytes that are zero on stable storage (grow.go).
 //   - No frame is sent to a reflinked chunk.
 //   - A commit names only data and chunks that whole chains have acknowledged.
 //   - A committed chunk with unsynced writes has a stream or is in the unsynced table. A sync never

@@ -115,6 +115,7 @@ type growth struct {
 	recoverable uint64       // the master can recover the extents up to this sequence number
 	syncedSize  uint64       // at the last sync, which may have bypassed the master
 	announced   announcement // until the next commit
+	tail        zeroTail
 }
 
 // newInode needs t.mu, so that no prefetch of the file starts meanwhile.
@@ -229,7 +230,7 @@ func (i *Inode) overlay(attr fstypes.Attr) fstypes.Attr {
 
 // fail records a write error, which every open handle reports once. i.mu is held.
 func (i *Inode) fail(err error) {
-	i.growth.Chunk = 0
+	i.growth.Chunk, i.growth.tail = 0, zeroTail{}
 	i.failure = err
 	i.failures++
 	i.table.failures.Add(1)

@@ -21,6 +21,9 @@ func (h *Handle) reserve(ctx context.Context, off, n int64, keepSize bool) error
 	i := h.ino
 	first, end := uint64(off/i.chunkSize), i.chunkCount(off+n)
 	cached, _ := i.Chunks.Take(i.id, first)
+	if queued, err := h.queueReservation(ctx, cached, off, n, keepSize); queued || err != nil {
+		return err
+	}
 	err := h.fallocate(ctx, &pb.FallocateRequest{Offset: uint64(off), Length: uint64(n), Reserve: true}, keepSize, 0)
 	i.Chunks.Invalidate(i.id, first, end)
 	i.mu.Lock()

@@ -21,6 +21,7 @@ import (
 func (h *Handle) Zero(ctx context.Context, off, n int64, keepSize, counted bool) error {
 	i := h.ino
 	return h.changeSpace(ctx, "zero range of", off, n, func(ctx context.Context) error {
+		i.resetGrowth()                           // the last chunk may go
 		if _, err := i.getAttr(ctx); err != nil { // another client may have written
 			return err
 		}
@@ -63,7 +64,9 @@ func (h *Handle) changeSpace(ctx context.Context, op string, off, n int64, chang
 		if err := i.flushExisting(ctx); err != nil {
 			return err
 		}
-		i.resetGrowth() // replicas may become longer than the file
+		i.mu.Lock()
+		i.growth = growth{tail: i.growth.tail} // replicas may become longer than the file, but only by zeros
+		i.mu.Unlock()
 		return change(ctx)
 	})
 	if err != nil {

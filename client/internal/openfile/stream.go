@@ -346,6 +346,7 @@ func (st *stream) useChunk(loc chunkmap.Location) {
 func (i *Inode) growsIn(index uint64) {
 	i.growth.Chunk = index + 1
 	i.growth.Generation, _ = i.Cache.StableGeneration(i.id)
+	i.growth.tail = zeroTail{index, int64(index+1) * i.chunkSize, i.growth.Generation}
 }
 
 // invalidate makes the stream locate its chunk again before it writes more. What it has written

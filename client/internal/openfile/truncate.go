@@ -1,7 +1,6 @@
 package openfile
 
 import (
-	"cmp"
 	"context"
 	"math"
 
@@ -79,7 +78,7 @@ func (h *Handle) Truncate(ctx context.Context, cred fstypes.Cred, set fstypes.Se
 
 func (i *Inode) truncate(ctx context.Context, h *Handle, cred fstypes.Cred, set fstypes.SetAttr) (attr fstypes.Attr, err error) {
 	err = i.modify(ctx, h, false, func(ctx context.Context) error {
-		attr, err = i.tryTruncate(ctx, cred, set, h == nil)
+		attr, err = i.tryTruncate(ctx, cred, set, h)
 		return err
 	})
 	if err == nil && attr.Size > 0 {
@@ -89,8 +88,8 @@ func (i *Inode) truncate(ctx context.Context, h *Handle, cred fstypes.Cred, set 
 }
 
 // tryTruncate commits all earlier writes first, even those beyond the new end, because the master
-// may refuse the truncation.
-func (i *Inode) tryTruncate(ctx context.Context, cred fstypes.Cred, set fstypes.SetAttr, byPath bool) (attr fstypes.Attr, err error) {
+// may refuse the truncation. h is nil for a truncation by path.
+func (i *Inode) tryTruncate(ctx context.Context, cred fstypes.Cred, set fstypes.SetAttr, h *Handle) (attr fstypes.Attr, err error) {
 	if *set.Size > math.MaxInt64 {
 		return attr, i.name().E(proto.FileTooBig, "truncate", tooBig)
 	}
@@ -116,7 +115,7 @@ func (i *Inode) tryTruncate(ctx context.Context, cred fstypes.Cred, set fstypes.
 	}
 	defer i.writing.release()
 	if err = i.flushExisting(ctx); err == nil && size > 0 {
-		if byPath {
+		if h == nil {
 			i.expectReflink()
 		}
 		err = i.extendTo(ctx, size)
@@ -128,9 +127,11 @@ func (i *Inode) tryTruncate(ctx context.Context, cred fstypes.Cred, set fstypes.
 		return attr, err
 	}
 	old, _ := i.stat()
-	_, err = i.table.setAttr(ctx, cred, i.id, set)
+	if size <= old || h == nil || !h.queueExtension(ctx, set) {
+		_, err = i.table.setAttr(ctx, cred, i.id, set)
+	}
 	if err == nil {
-		attr = i.truncated(size)
+		attr = i.truncated(size, size > old)
 	}
 	i.committing.release()
 	if err == nil && leased {
@@ -147,33 +148,19 @@ func (i *Inode) flushExisting(ctx context.Context) error {
 	return i.flush(ctx, commit.Flush)
 }
 
-// extendTo zeroes the old tail before the file grows to size. The zeros are synced, as the size
-// will be, so that truncated data cannot reappear after a power loss. The writing token is held.
-func (i *Inode) extendTo(ctx context.Context, size int64) error {
-	if err := i.refresh(ctx); err != nil {
-		return err
-	}
-	failures := i.failureCount()
-	old, _ := i.stat()
-	if size <= old {
-		return nil
-	}
-	if err := i.zeroGap(ctx, old, size, true); err != nil {
-		return err
-	}
-	return cmp.Or(i.drain(ctx, false), i.failureSince(failures))
-}
-
 // truncated updates the local state to a new size, and returns the attributes.
-func (i *Inode) truncated(size int64) fstypes.Attr {
+func (i *Inode) truncated(size int64, grew bool) fstypes.Attr {
 	freed := i.chunkCount(size) // the first index that is gone
 	i.Chunks.Invalidate(i.id, freed, chunkmap.End)
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	durable := i.durable // freed chunks need no sync
+	durable, kept := i.durable, growth{} // freed chunks need no sync
+	if grew {
+		kept.tail = i.growth.tail
+	}
 	i.invalidateStreams(freed, chunkmap.End)
 	i.table.unsynced.Truncate(i.id, freed)
-	i.durable, i.end, i.ackedEnd, i.written, i.growth = durable, 0, 0, nil, growth{}
+	i.durable, i.end, i.ackedEnd, i.written, i.growth = durable, 0, 0, nil, kept
 	if size == 0 { // the master keeps the old content until it learns of a sync
 		i.exposed, i.emptied, i.rewriting = true, true, true
 	}
@@ -265,7 +252,7 @@ func (i *Inode) overtake(ctx context.Context, op string, truncate func() error) 
 		i.discardDirty()
 		_ = i.Queue.TakeLostData(i.id) // that data is no longer wanted
 		i.durable = true
-		i.unlocked(func() { i.truncated(0) })
+		i.unlocked(func() { i.truncated(0, false) })
 	}
 	i.emptying = false
 	i.broadcast()

@@ -85,6 +85,20 @@ func Lookup(ctx context.Context, m *Manager, cred fstypes.Cred, dir proto.InodeI
 	return reply, err
 }
 
+// Try sends a request once, without waiting for the queue. It suits a shortcut that depends
+// on no queued operation.
+func Try[R any](ctx context.Context, m *Manager, cred fstypes.Cred, send func(context.Context, *pb.Caller) (R, error)) (reply R, err error) {
+	defer waits.Begin(ctx, waits.Master).End()
+	attempt := lazyctx.WithTimeout(ctx, min(AttemptTimeout, m.cfg.Timeout))
+	defer attempt.End()
+	s, err := m.Await(attempt, false)
+	if err != nil {
+		return reply, err
+	}
+	reply, err = send(attempt, m.caller(s, cred))
+	return reply, proto.FromStatus(err)
+}
+
 // barrier waits for the queued operations that a request for an inode depends on, or for all if that
 // is 0. Access to a snapshot depends on live inodes that the request does not name.
 func (m *Manager) barrier(ctx context.Context, ino proto.InodeID) (outdated func(proto.InodeID) bool, err error) {

@@ -175,6 +175,14 @@ func (s Scope) ReportChainFailure(req *pb.ReportChainFailureRequest) Use {
 	return s.Writes()
 }
 
+// ReserveSpace is confined like ReportChainFailure.
+func (s Scope) ReserveSpace(req *pb.ReserveSpaceRequest) Use {
+	if s = s.Inode(&req.Inode); !s.holds(proto.InodeID(req.Inode), proto.ChunkID(req.Chunk)) {
+		req.Chunk = nowhere
+	}
+	return s.Writes()
+}
+
 // Untrash confines the destinations. The handler checks the entries, which no inode id finds.
 func (s Scope) Untrash(req *pb.UntrashRequest) Use {
 	for _, item := range req.Items {

@@ -43,6 +43,26 @@ func (m *Manager) Reserve(ctx context.Context, id proto.ChunkID, blocks, added b
 	})
 }
 
+// TryReserve is Reserve that fails with Busy where that would wait or change the chain. Only if the
+// chunk is fresh does it create replicas, because a commit of its data may be on its way.
+func (m *Manager) TryReserve(ctx context.Context, id proto.ChunkID, blocks blockset.Set, fresh bool) error {
+	unlock, ok := m.cfg.Locks.TryLock(id)
+	if !ok {
+		return proto.Busy
+	}
+	defer unlock()
+	c, live := m.cfg.Store.Chunk(id)
+	if !live || c.Shared() || c.Changed || c.Coded() || !c.Committed && (m.Abandoned(c) || m.hasUnfencedWriter(id)) {
+		return proto.Busy
+	}
+	c.Committed = c.Committed || !fresh
+	failed := m.cfg.Commands.Each(c.Chain, "reserve", c, func(node proto.NodeID) error { return m.cfg.Commands.Reserve(ctx, node, c, blocks) })
+	if len(failed) > 0 {
+		return proto.Busy
+	}
+	return nil
+}
+
 func (m *Manager) reserve(ctx context.Context, c state.Chunk, blocks, added blockset.Set) (err error) {
 	var mu sync.Mutex
 	var allFull []proto.NodeID // in any chain so far: they may well report space, but too little
