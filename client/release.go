@@ -59,7 +59,7 @@ func (c *Client) releaseLoop() {
 // request from releaseNow.
 func (c *Client) gatherReleases() (done chan struct{}) {
 	for range maxDelays {
-		if done = c.pauseReleases(releaseDelay); done != nil || c.sessions.AnyClosed() {
+		if done = pauseReleases(c, releaseDelay); done != nil || c.sessions.AnyClosed() {
 			break
 		}
 		select {
@@ -72,7 +72,7 @@ func (c *Client) gatherReleases() (done chan struct{}) {
 }
 
 // pauseReleases sleeps, unless a request comes from releaseNow.
-func (c *Client) pauseReleases(d time.Duration) (done chan struct{}) {
+func pauseReleases(c *Client, d time.Duration) (done chan struct{}) {
 	select {
 	case done = <-c.releaseNow:
 	case <-time.After(d):
@@ -113,7 +113,7 @@ func (c *Client) yieldToWriteBack() (done chan struct{}) {
 		if _, empty := c.queue.Sequence(); empty {
 			break
 		}
-		if done = c.pauseReleases(poll); done != nil {
+		if done = pauseReleases(c, poll); done != nil {
 			break
 		}
 	}

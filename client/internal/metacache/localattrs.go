@@ -92,18 +92,18 @@ func storable(t time.Time) bool {
 func (c *Cache) Commit(ino proto.InodeID, req *commit.Request) (attr fstypes.Attr, mark writeback.Mark, ok bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.commit(ino, req)
+	return queueCommit(c, ino, req)
 }
 
 // MayGrow returns the generation of the lease under which Grow may succeed, or 0.
 func (c *Cache) MayGrow(ino proto.InodeID) (generation uint64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.growable(ino)
+	return growable(c, ino)
 }
 
 // growable excludes files that may have privileges, which a truncation or allocation would clear.
-func (c *Cache) growable(ino proto.InodeID) (generation uint64) {
+func growable(c *Cache, ino proto.InodeID) (generation uint64) {
 	l := c.mutable(ino)
 	if !c.mayQueue() || l == nil || l.attr.Mode&posix.SetIDs != 0 || !l.knowsXattrs() && l.absent&maskOf(proto.CapabilityXattr) == 0 {
 		return 0
@@ -115,13 +115,13 @@ func (c *Cache) growable(ino proto.InodeID) (generation uint64) {
 func (c *Cache) Grow(ino proto.InodeID, generation uint64, req *commit.Request) (attr fstypes.Attr, mark writeback.Mark, ok bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if generation == 0 || c.growable(ino) != generation {
+	if generation == 0 || growable(c, ino) != generation {
 		return attr, mark, false
 	}
-	return c.commit(ino, req)
+	return queueCommit(c, ino, req)
 }
 
-func (c *Cache) commit(ino proto.InodeID, req *commit.Request) (attr fstypes.Attr, mark writeback.Mark, ok bool) {
+func queueCommit(c *Cache, ino proto.InodeID, req *commit.Request) (attr fstypes.Attr, mark writeback.Mark, ok bool) {
 	l, who := c.mutable(ino), unprivileged(req.Writer)
 	if !c.mayQueue() || l == nil || req.Within > l.attr.Size || !storable(req.Mtime) ||
 		l.attr.Mode&posix.SetIDs != 0 && !who.Has(proto.PrivilegeSetID) {

@@ -88,7 +88,7 @@ func (h *Handle) queueReservation(ctx context.Context, loc chunkmap.Location, of
 	if keepSize {
 		size = 0
 	}
-	if err := i.extendTo(ctx, size); err != nil || !i.mayQueueGrowth() {
+	if err := i.extendTo(ctx, size); err != nil || !h.mayQueueGrowth() {
 		return false, err
 	}
 	i.writesLeased = true
@@ -122,7 +122,8 @@ func (h *Handle) queueReservation(ctx context.Context, loc chunkmap.Location, of
 
 // mayQueueGrowth is false while zeros await their commit, and after a truncation to zero, when the
 // master would take the growth for the new content.
-func (i *Inode) mayQueueGrowth() bool {
+func (h *Handle) mayQueueGrowth() bool {
+	i := h.ino
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	return !i.emptied && !i.isDirty()
@@ -139,7 +140,7 @@ func (h *Handle) queueGrowth(ctx context.Context, generation uint64, req *commit
 	if req.Modified = i.modified; req.Size > i.attr.Size {
 		req.Modified = req.Modified.With(int64(i.attr.Size), int64(req.Size))
 	}
-	if i.mu.Unlock(); !i.mayQueueGrowth() || session.Check(ctx) != nil {
+	if i.mu.Unlock(); !h.mayQueueGrowth() || session.Check(ctx) != nil {
 		return false
 	}
 	attr, mark, ok := i.Cache.Grow(i.id, generation, req)
