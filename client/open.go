@@ -88,7 +88,7 @@ func (c *Client) openLocally(cred Cred, i *openfile.Inode, ino proto.InodeID, fl
 func (c *Client) openLeased(ino proto.InodeID, writes bool, may func(Attr) bool) (attr Attr, ok bool) {
 	if writes {
 		ok = c.sessions.Reopen(ino, func() (leased bool) {
-			attr, leased = c.cache.Reopenable(ino)
+			attr, leased = c.cache.Kept.Reopenable(ino)
 			return leased && may(attr)
 		})
 	} else {
@@ -135,9 +135,9 @@ func (c *Client) requestOpen(ctx context.Context, cred Cred, i *openfile.Inode, 
 	}
 	if truncation != nil {
 		truncation.PutAttr(&attr)
-		c.cache.Emptied(ino)
+		c.cache.Kept.Emptied(ino)
 	} else if c.cache.Admit(began, reply.Grants).PutAttr(&attr); flags&syscall.O_ACCMODE != syscall.O_RDONLY {
-		c.sessions.Keep(ino, func() bool { return c.cache.KeepOpen(ino, reply.Grants, wasExclusive) })
+		c.sessions.Keep(ino, func() bool { return c.cache.Kept.Keep(ino, reply.Grants, wasExclusive) })
 	}
 	f := c.newFile(cred, i, flags, attr, stamp, reply.WriteShared)
 	for _, chunk := range reply.Chunks {

@@ -76,7 +76,7 @@ func (c *Cache) pin(ctx context.Context, files LeaseTaker, ino proto.InodeID, ma
 		case l != nil && l.blocksWriter(mapped):
 			c.awaitRecall(limited, l)
 		case l != nil && l.spending != unspent && l.recall == nil:
-			c.dropSpent()
+			c.spent.drop()
 		case l != nil && l.exclusive() || c.rangeLeases[ino].awaited(w) || c.session.resuming || c.acquiring[ino] != nil:
 			c.changed.Wait() // for a keepalive, a recall, the Welcome or the other request
 		default:

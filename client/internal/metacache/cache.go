@@ -121,6 +121,7 @@ type Config struct {
 type Cache struct {
 	Offers Offers
 	Sweeps Sweeps
+	Kept   KeptOpens
 
 	cfg      Config
 	ctx      context.Context // of background work
@@ -140,7 +141,7 @@ type Cache struct {
 	lru       list.List       // of *lease, most recently used first
 	evicting  int             // leases whose eviction is in progress
 	victims   []proto.InodeID // a sample of recent evictions, oldest first
-	spent     []*lease        // to be dropped
+	spent     spentLeases
 	acquiring map[proto.InodeID]*acquisition
 	returned  []*pb.Returned // to be sent
 	due       []func(Files)  // recalls for Run to start; at most one per lease
@@ -229,6 +230,7 @@ func New(ctx context.Context, cfg Config) *Cache {
 		hints:       newHints(),
 	}
 	c.changed.L, c.Offers.cache, c.Sweeps.cache = &c.mu, c, c
+	c.Kept.cache, c.spent.cache = c, c
 	c.names = nameIndex{cache: c, leases: map[Key]*lease{}}
 	c.searchable, _ = simplelru.NewLRU[proto.InodeID, fstypes.Attr](maxSearchLeases, nil) // the size is valid
 	return c
@@ -380,7 +382,7 @@ func (c *Cache) grant(began uint64, ino proto.InodeID, mode pb.LeaseMode, g *pb.
 		}
 	}
 	if l.spending != unspent { // the inode is wanted after all, under a new lease
-		c.dropSpent()
+		c.spent.drop()
 	}
 	if l.recall != nil {
 		return

@@ -9,9 +9,13 @@ import (
 // An open for writing may be kept after its close (session/kept.go), while the exclusive lease that
 // came with it lasts. No other client has the file open then, so the master would decide the same again.
 
-// KeepOpen reports whether to keep the open for writing that has brought these grants. That does not
+// KeptOpens decides which opens are kept.
+type KeptOpens struct{ cache *Cache }
+
+// Keep reports whether to keep the open for writing that has brought these grants. That does not
 // pay for a file that moves between clients, because each recall would wait for the release.
-func (c *Cache) KeepOpen(ino proto.InodeID, g *pb.Grants, wasExclusive bool) bool {
+func (k *KeptOpens) Keep(ino proto.InodeID, g *pb.Grants, wasExclusive bool) bool {
+	c := k.cache
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	l := c.mutable(ino)
@@ -25,7 +29,8 @@ func (c *Cache) KeepOpen(ino proto.InodeID, g *pb.Grants, wasExclusive bool) boo
 
 // Emptied follows an open with O_TRUNC. Unless the file is written, only the release of all its opens
 // makes that final, so none is kept.
-func (c *Cache) Emptied(ino proto.InodeID) {
+func (k *KeptOpens) Emptied(ino proto.InodeID) {
+	c := k.cache
 	c.cfg.Master.EndKept(ino)
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -35,7 +40,8 @@ func (c *Cache) Emptied(ino proto.InodeID) {
 }
 
 // Reopenable is Openable for writing with a kept open.
-func (c *Cache) Reopenable(ino proto.InodeID) (fstypes.Attr, bool) {
+func (k *KeptOpens) Reopenable(ino proto.InodeID) (fstypes.Attr, bool) {
+	c := k.cache
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	l := c.mutable(ino)
@@ -46,8 +52,9 @@ func (c *Cache) Reopenable(ino proto.InodeID) (fstypes.Attr, bool) {
 	return l.attr, true
 }
 
-// releaseKept precedes the answer to a recall, so that the next holder finds the file closed.
-func (c *Cache) releaseKept(l *lease) {
+// release precedes the answer to a recall, so that the next holder finds the file closed.
+func (k *KeptOpens) release(l *lease) {
+	c := k.cache
 	if !l.keptOpen {
 		return
 	}

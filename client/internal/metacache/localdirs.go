@@ -259,7 +259,7 @@ func (c *Cache) Link(cred fstypes.Cred, ino proto.InodeID, key Key) (Applied, bo
 func (c *Cache) Remove(cred fstypes.Cred, key Key, isDir bool) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	closed := c.closedTarget(key)
+	closed := c.spent.closedTarget(key)
 	dir, ino := c.mutableEntry(cred, key)
 	if !c.mayQueue() || ino == 0 {
 		return false
@@ -277,7 +277,7 @@ func (c *Cache) Remove(cred fstypes.Cred, key Key, isDir bool) bool {
 		op.Kind = pb.ChangeBehind_RMDIR
 	}
 	if l == closed {
-		c.spend(l, op)
+		c.spent.add(l, op)
 	}
 	c.enqueue(op)
 	return true
@@ -288,7 +288,7 @@ func (c *Cache) Remove(cred fstypes.Cred, key Key, isDir bool) bool {
 func (c *Cache) Rename(cred fstypes.Cred, from, to Key, noReplace bool) (proto.InodeID, bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	closed := c.closedTarget(to)
+	closed := c.spent.closedTarget(to)
 	src, ino := c.mutableEntry(cred, from)
 	dst, old := c.mutableEntry(cred, to)
 	if !c.mayQueue() || dst == nil || ino == 0 || ino == old || old == from.Dir || old != 0 && noReplace {
@@ -325,7 +325,7 @@ func (c *Cache) Rename(cred fstypes.Cred, from, to Key, noReplace bool) (proto.I
 	op.Parent, op.Name = uint64(from.Dir), []byte(from.Name)
 	op.NewParent, op.NewName, op.Replaced = uint64(to.Dir), []byte(to.Name), uint64(old)
 	if replaced != nil && replaced == closed {
-		c.spend(replaced, op)
+		c.spent.add(replaced, op)
 	}
 	c.enqueue(op)
 	return ino, true

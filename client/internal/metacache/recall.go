@@ -144,7 +144,7 @@ func (c *Cache) process(files Files, l *lease) {
 	if l.handOff && !inUse || l.kernel.dirty && inUse || l.spending != unspent {
 		r.keep = noLease
 	}
-	c.releaseKept(l)
+	c.Kept.release(l)
 	for {
 		keep := r.keep
 		r.sealed = false

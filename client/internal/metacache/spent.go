@@ -26,9 +26,16 @@ const (
 	spentButClaimed // by a Hello, so a new master must be told when it ends
 )
 
+// spentLeases holds the spent leases until they are dropped. The cache's mutex guards it.
+type spentLeases struct {
+	cache *Cache
+	list  []*lease
+}
+
 // closedTarget precedes the removal of an entry. It returns the lease on the entry's inode if that is
 // not open, and stays so until c.mu is released. It releases c.mu meanwhile.
-func (c *Cache) closedTarget(key Key) *lease {
+func (s *spentLeases) closedTarget(key Key) *lease {
+	c := s.cache
 	l := c.held[c.lastInode(key)]
 	if l == nil || !l.exclusive() {
 		return nil
@@ -44,27 +51,29 @@ func (c *Cache) closedTarget(key Key) *lease {
 	return l
 }
 
-// spend gives up the lease on a closed inode with the operation that has removed its last name.
-func (c *Cache) spend(l *lease, op *pb.ChangeBehind) {
+// add gives up the lease on a closed inode with the operation that has removed its last name.
+func (s *spentLeases) add(l *lease, op *pb.ChangeBehind) {
+	c := s.cache
 	if l.attr.Nlink > 0 || l.pins > 0 {
 		return
 	}
 	op.Spent, l.spending = true, spent
-	if c.spent = append(c.spent, l); len(c.spent) == 1 {
+	if s.list = append(s.list, l); len(s.list) == 1 {
 		c.cfg.Go(func() {
 			if syncx.Sleep(c.ctx, spentDelay) == nil {
 				c.mu.Lock()
 				defer c.mu.Unlock()
-				c.dropSpent()
+				s.drop()
 			}
 		})
 	}
 }
 
-// dropSpent starts to drop all spent leases.
-func (c *Cache) dropSpent() {
-	due := slices.DeleteFunc(c.spent, func(l *lease) bool { return l.removed || l.recall != nil })
-	if c.spent = nil; len(due) == 0 {
+// drop starts to drop all spent leases.
+func (s *spentLeases) drop() {
+	c := s.cache
+	due := slices.DeleteFunc(s.list, func(l *lease) bool { return l.removed || l.recall != nil })
+	if s.list = nil; len(due) == 0 {
 		return
 	}
 	for _, l := range due {
