@@ -10,6 +10,7 @@ import (
 	"github.com/distrifs/distrifs/client/internal/credit"
 	"github.com/distrifs/distrifs/client/internal/session"
 	"github.com/distrifs/distrifs/internal/blockset"
+	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
 
@@ -36,7 +37,9 @@ func (i *Inode) extendTo(ctx context.Context, size int64) error {
 	i.mu.Unlock()
 	index := uint64(old / i.chunkSize)
 	chunkEnd := int64(index+1) * i.chunkSize
-	known := generation != 0 && tail.generation == generation && tail.index == index
+	s := i.Session.Peek(false) // below level 17, the master takes the data before an extension for synced
+	exact := s != nil && proto.FeatureLevel(s.Welcome().FeatureLevel) >= proto.FeatureLevel17
+	known := exact && generation != 0 && tail.generation == generation && tail.index == index
 	var err error
 	switch {
 	case size <= old || known && size <= tail.end:
