@@ -138,9 +138,9 @@ type Cache struct {
 	clock   uint64 // advances with each new lease and each mutation; orders them against requests
 
 	held      map[proto.InodeID]*lease
-	lru       list.List       // of *lease, most recently used first
-	evicting  int             // leases whose eviction is in progress
-	victims   []proto.InodeID // a sample of recent evictions, oldest first
+	lru       list.List // of *lease, most recently used first
+	evicting  int       // leases whose eviction is in progress
+	victims   victims
 	spent     spentLeases
 	acquiring map[proto.InodeID]*acquisition
 	returned  []*pb.Returned // to be sent

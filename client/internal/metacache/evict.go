@@ -58,14 +58,14 @@ func (c *Cache) evict() {
 			}
 		}
 	}
-	if c.victimsReturned() {
+	if c.victims.returned(c.held) {
 		excess := max(len(c.held)-c.evicting-target, limit/evictShare, 1)
 		pass(max((limit-limit/hotShare)/excess, 1))
 	}
 	if tooMany() {
 		pass(1)
 	}
-	c.sampleVictims(evicted)
+	c.victims.sample(evicted)
 	if len(busy) > 0 {
 		c.schedule(func(files Files) {
 			syncx.Each(busy, parallelEvictions, func(_ int, l *lease) { c.process(files, l) })
@@ -73,20 +73,23 @@ func (c *Cache) evict() {
 	}
 }
 
-// victimsReturned reports whether a fair part of the leases since the last call had been evicted.
-func (c *Cache) victimsReturned() bool {
-	before := len(c.victims)
-	c.victims = slices.DeleteFunc(c.victims, func(ino proto.InodeID) bool {
-		l := c.held[ino]
+// victims is a sample of recent evictions, oldest first.
+type victims []proto.InodeID
+
+// returned reports whether a fair part of the leases since the last call had been evicted.
+func (v *victims) returned(held map[proto.InodeID]*lease) bool {
+	before := len(*v)
+	*v = slices.DeleteFunc(*v, func(ino proto.InodeID) bool {
+		l := held[ino]
 		return l != nil && l.recall == nil
 	})
-	return before-len(c.victims) >= victimsPerRound/4
+	return before-len(*v) >= victimsPerRound/4
 }
 
-func (c *Cache) sampleVictims(evicted []proto.InodeID) {
+func (v *victims) sample(evicted []proto.InodeID) {
 	n := min(len(evicted), victimsPerRound)
 	for i := range n {
-		c.victims = append(c.victims, evicted[i*len(evicted)/n])
+		*v = append(*v, evicted[i*len(evicted)/n])
 	}
-	c.victims = slices.Delete(c.victims, 0, max(len(c.victims)-maxVictims, 0))
+	*v = slices.Delete(*v, 0, max(len(*v)-maxVictims, 0))
 }
