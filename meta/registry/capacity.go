@@ -154,6 +154,22 @@ func (r *Registry) Reclaimers() []proto.NodeID {
 	return r.connectedWith(func(n *node) bool { return slices.ContainsFunc(n.disks, (*pb.DiskStatus).GetCanReclaim) })
 }
 
+// SharedUnlinking reports whether data directories share a filesystem, and the bytes that those have
+// yet to unlink.
+func (r *Registry) SharedUnlinking() (bytes uint64, shared bool) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	count := sharers(r.ordered)
+	for _, n := range r.ordered {
+		for _, d := range n.disks {
+			if count[d.Filesystem] > 1 {
+				bytes, shared = bytes+d.UnlinkingBytes, true
+			}
+		}
+	}
+	return bytes, shared
+}
+
 func (r *Registry) connectedWith(match func(*node) bool) (list []proto.NodeID) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

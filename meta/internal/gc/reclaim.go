@@ -193,20 +193,30 @@ func (g *Collector) orphansWithData() (orphans []proto.InodeID) {
 func (g *Collector) flush(ctx context.Context, unlink bool) (complete bool) {
 	for began := time.Now(); ; {
 		g.deleteRound(ctx)
-		var unlinking atomic.Bool
-		var group sync.WaitGroup
-		for _, node := range g.cfg.Nodes.Reclaimers() {
-			group.Go(func() {
-				if proto.KindOf(g.cfg.Commands.DeleteFreed(ctx, node, &pb.DeleteFreed{Reclaim: unlink, Measure: !unlink})) == proto.Busy {
-					unlinking.Store(true)
-				}
-			})
+		unlinking := g.report(ctx, unlink)
+		if !unlink {
+			g.remeasure(ctx)
 		}
-		group.Wait()
 		// The replies may have named further replicas of freed chunks.
 		queued := slices.ContainsFunc(g.queue.nodes(), g.cfg.Nodes.Connected)
 		if !queued || g.cfg.InSafeMode() || ctx.Err() != nil || time.Since(began) >= flushFor {
-			return !queued && !unlinking.Load()
+			return !queued && !unlinking
 		}
 	}
+}
+
+// report has the chunkservers measure their disks. With unlink they first perform their deferred
+// unlinks, and it reports whether some remain.
+func (g *Collector) report(ctx context.Context, unlink bool) bool {
+	var unlinking atomic.Bool
+	var group sync.WaitGroup
+	for _, node := range g.cfg.Nodes.Reclaimers() {
+		group.Go(func() {
+			if proto.KindOf(g.cfg.Commands.DeleteFreed(ctx, node, &pb.DeleteFreed{Reclaim: unlink, Measure: !unlink})) == proto.Busy {
+				unlinking.Store(true)
+			}
+		})
+	}
+	group.Wait()
+	return unlinking.Load()
 }

@@ -19,6 +19,8 @@ const (
 	// measurePause, times the number of chunkservers, separates measurements. That bounds the
 	// heartbeats that they cause in a cluster of any size.
 	measurePause = time.Millisecond
+	// maxRemeasures ends the attempts while a large deletion goes on. Each misses little of that.
+	maxRemeasures = 3
 )
 
 // measurement is the last flush that Settle has asked for. Its mutex is a leaf.
@@ -56,6 +58,21 @@ func (g *Collector) Settle(ctx context.Context) {
 		if g.cfg.InSafeMode() || !g.cfg.Confirmed() { // nothing more will be deleted
 			return
 		}
+	}
+}
+
+// remeasure follows a measurement. If directories share a filesystem, one that has measured it before
+// another's unlink counts that file as used, and the other no longer counts it as queued. So they measure
+// until nothing was unlinked in between.
+func (g *Collector) remeasure(ctx context.Context) {
+	before, shared := g.cfg.Nodes.SharedUnlinking()
+	for n := 0; shared && n < maxRemeasures; n++ {
+		g.report(ctx, false)
+		now, _ := g.cfg.Nodes.SharedUnlinking()
+		if now == before {
+			return
+		}
+		before = now
 	}
 }
 

@@ -1,12 +1,14 @@
 package gc
 
 import (
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/distrifs/distrifs/meta/internal/nodetest"
 	"github.com/distrifs/distrifs/proto"
+	"github.com/distrifs/distrifs/proto/pb"
 )
 
 func TestSettleDoesNotWaitForAnOrphanToAge(t *testing.T) {
@@ -38,4 +40,28 @@ func TestAwaitedOrphansAgeAfterAStaleRequest(t *testing.T) {
 			t.Error("an awaited orphan was kept")
 		}
 	})
+}
+
+func TestSettleMeasuresASharedFilesystemUntilNothingIsUnlinked(t *testing.T) {
+	for filesystem, want := range map[string]int32{"": 1, "shared": 3} {
+		synctest.Test(t, func(t *testing.T) {
+			c := nodetest.New(t, 3)
+			unlinking := func(node proto.NodeID, bytes uint64) {
+				c.SetDisks(node, &pb.DiskStatus{TotalBytes: 1 << 40, FreeBytes: 1 << 39, CanReclaim: true, Filesystem: filesystem, UnlinkingBytes: bytes})
+			}
+			for node := range proto.NodeID(3) {
+				unlinking(node+1, 100)
+			}
+			var rounds atomic.Int32
+			c.Intercept(func(node proto.NodeID, cmd *pb.NodeCommand) proto.Kind {
+				if node == 1 && cmd.GetDeleteFreed().GetMeasure() && rounds.Add(1) == 2 {
+					unlinking(1, 0)
+				}
+				return proto.OK
+			})
+			if start(c, &world{}).Settle(t.Context()); rounds.Load() != want {
+				t.Errorf("filesystem %q: %d measurements, want %d", filesystem, rounds.Load(), want)
+			}
+		})
+	}
 }
