@@ -67,10 +67,10 @@ func (s *fileSystem) limitCopy(ctx *call, from *fileHandle, in *fuse.CopyFileRan
 	}
 }
 
-// yieldingCaches keeps delayed calls from holding up an invalidation of the kernel's caches. It does
-// not embed the tracker, so that no method can be left out.
+// yieldingCaches keeps delayed calls from holding up an invalidation of the kernel's caches. The client
+// finds the tracker's other methods through it.
 type yieldingCaches struct {
-	caches *coherence.Tracker
+	*coherence.Tracker
 	limits *limit.Limiter
 }
 
@@ -80,45 +80,45 @@ var _ interface {
 } = yieldingCaches{}
 
 func (c yieldingCaches) yield(ino proto.InodeID) (done func()) {
-	return c.limits.Yield(c.caches.Node(ino))
+	return c.limits.Yield(c.Node(ino))
 }
 
 func (c yieldingCaches) AwaitEntries(ctx context.Context, dir proto.InodeID) {
 	defer c.yield(dir)()
-	c.caches.AwaitEntries(ctx, dir)
+	c.Tracker.AwaitEntries(ctx, dir)
 }
 
 func (c yieldingCaches) ExpireEntries(ctx context.Context, dir proto.InodeID, entries coherence.Entries) {
 	defer c.yield(dir)()
-	c.caches.ExpireEntries(ctx, dir, entries)
+	c.Tracker.ExpireEntries(ctx, dir, entries)
 }
 
 func (c yieldingCaches) Revoke(ctx context.Context, ino proto.InodeID, writesBlocked <-chan struct{}) (resume func()) {
 	defer c.yield(ino)()
-	return c.caches.Revoke(ctx, ino, writesBlocked)
+	return c.Tracker.Revoke(ctx, ino, writesBlocked)
 }
 
 func (c yieldingCaches) Discard(ctx context.Context, ino proto.InodeID) {
 	defer c.yield(ino)()
-	c.caches.Discard(ctx, ino)
+	c.Tracker.Discard(ctx, ino)
 }
 
 func (c yieldingCaches) DropAttrs(ino proto.InodeID) (known bool) {
 	defer c.yield(ino)()
-	return c.caches.DropAttrs(ino)
+	return c.Tracker.DropAttrs(ino)
 }
 
 func (c yieldingCaches) DropPages(ino proto.InodeID) {
 	defer c.yield(ino)()
-	c.caches.DropPages(ino)
+	c.Tracker.DropPages(ino)
 }
 
 func (c yieldingCaches) DropNames(dir proto.InodeID, names []string) {
 	defer c.yield(dir)()
-	c.caches.DropNames(dir, names)
+	c.Tracker.DropNames(dir, names)
 }
 
 func (c yieldingCaches) RaiseSize(ctx context.Context, ino proto.InodeID, size, change uint64) {
 	defer c.yield(ino)()
-	c.caches.RaiseSize(ctx, ino, size, change)
+	c.Tracker.RaiseSize(ctx, ino, size, change)
 }
