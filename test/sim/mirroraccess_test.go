@@ -2,6 +2,7 @@ package sim
 
 import (
 	"cmp"
+	"fmt"
 	"testing"
 	"time"
 
@@ -78,6 +79,21 @@ func TestMirrorClosesAVolumeThatHasMovedSinceAnInterruptedRound(t *testing.T) {
 		a.must(second(mirrorOnce(a, b, mirror.Options{Done: func(r mirror.Round) {
 			b.wantClosed(map[string]bool{map[bool]string{true: "secret", false: "moved"}[r.Resumed]: true})
 		}})))
+	})
+}
+
+// A clone is a volume that gets its name when it is complete.
+func TestMirrorFollowsAVolumeThatMovesDuringARound(t *testing.T) {
+	twoSites(t, func(a, b *site) {
+		name := func(n int) string { return fmt.Sprint(a.path, "/v", n) }
+		a.must(a.files().Mkdir(name(0), 0o755))
+		a.must(second(a.user.MakeVolume(a.Context(), name(0))))
+		done := make(chan error, 1)
+		go func() { done <- second(mirrorOnce(a, b, mirror.Options{})) }()
+		for n := 0; n < 200 && len(done) == 0; n++ {
+			a.must(a.files().Rename(name(n), name(n+1)))
+		}
+		a.must(<-done)
 	})
 }
 

@@ -32,30 +32,43 @@ func (l *link) closeTarget(ctx context.Context) (lacking []nestedVolume, err err
 	if err != nil {
 		return nil, err
 	}
-	for _, name := range slices.Sorted(maps.Keys(theirs)) {
-		// Errors include a volume that has just been moved. The next attempt finds it again.
+	for due := slices.Sorted(maps.Keys(theirs)); len(due) > 0; due = due[1:] {
+		name := due[0]
 		access, err := source.Client.Snapshots(ctx, source.Path+"/"+name, false)
 		if _, exists := ours[name]; err == nil && access.Closed && exists {
 			err = target.setClosed(ctx, name, true)
 		} else if err == nil && access.Closed {
 			var attr client.Attr
-			attr, err = source.Client.Lstat(ctx, source.Path+"/"+name)
-			lacking = append(lacking, nestedVolume{name, attr.Inode.FileNumber()})
+			if attr, err = source.Client.Lstat(ctx, source.Path+"/"+name); err == nil {
+				lacking = append(lacking, nestedVolume{name, attr.Inode.FileNumber()})
+			}
 		}
-		if err != nil && !l.isDeleted(ctx, theirs[name], err) {
+		if err == nil {
+			continue
+		}
+		switch now, known := l.relocate(ctx, theirs[name], err); {
+		case !known || now == name:
 			return nil, err
+		case now != "":
+			theirs[now], due = theirs[name], append(due, now)
 		}
 	}
 	return lacking, nil
 }
 
-// isDeleted reports whether err comes from the removal of a nested volume of the source.
-func (l *link) isDeleted(ctx context.Context, volume uint32, err error) bool {
+// relocate returns the present name of a nested volume of the source, or "" if it has been removed. It
+// knows nothing unless err can come from a move or a removal.
+func (l *link) relocate(ctx context.Context, volume uint32, err error) (name string, known bool) {
 	if kind := proto.KindOf(err); kind != proto.NotFound && kind != proto.NotDir {
-		return false
+		return "", false
 	}
 	now, err := l.source.nested(ctx)
-	return err == nil && !slices.Contains(slices.Collect(maps.Values(now)), volume)
+	for name, id := range now {
+		if id == volume {
+			return name, true
+		}
+	}
+	return "", err == nil
 }
 
 func (s *side) setClosed(ctx context.Context, nested string, closed bool) error {
