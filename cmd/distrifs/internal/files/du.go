@@ -45,8 +45,8 @@ func DuCommand(master *string) *cobra.Command {
 		Short: "Show how much space directories take",
 		Args:  cli.Args(0, -1),
 		Long: `Show the space and the number of files below each directory, like du -h. Sizes are before
-replication. A hole counts if data follows it in the same 64 MiB chunk. A file with several
-names counts once for each PATH, and reflinked copies count in full. The default PATH is :/.
+replication, and without holes. A file with several names counts once for each PATH, and
+reflinked copies count in full. The default PATH is :/.
 
 With -s or -d, the total of a volume, such as :/, comes from the master's counters at once.
 They lack up to 5 seconds of writes to files that are still open.`,
