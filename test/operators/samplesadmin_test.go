@@ -93,7 +93,7 @@ func TestSamplesOfTop(t *testing.T) {
 	session := sessionOf(t, r.Cluster, r.mount)
 	r.alias("limit 21", "limit "+session)
 	r.prepare("distrifs sessions limit --ops 400 " + session) // to spare the processors
-	r.start("while :; do echo data >>load; done")
+	r.start("while :; do echo data >load; done")              // a truncation asks the master, and an append would not
 	calls := regexp.MustCompile(`^([A-Z]\w+ [\d.,]+ ?)+$|\w+\[\d+\]|\b(lookup|write|fsync|getattr|getxattr|open|flush|release)\b`)
 	r.awaits("docs/DIAGNOSIS.md#who-loads-the-cluster", calls)
 	r.awaits("docs/DIAGNOSIS.md#who-loads-the-cluster/2", calls)
