@@ -22,8 +22,8 @@ export CGO_ENABLED = 0
 OWNER := $(shell ls -nd . | awk '{ print $$3 }')
 ifeq ($(shell command -v $(GO)),)
 OWNER_HOME := $(shell getent passwd $(OWNER) 2>/dev/null | cut -d: -f6)
-GO_FOUND := $(firstword $(wildcard /usr/local/go/bin/go /snap/bin/go /usr/lib/go-1.2[6-9]/bin/go \
-	$(addprefix $(OWNER_HOME)/,.local/go/bin/go go/bin/go sdk/go1.2[6-9]*/bin/go)))
+GO_FOUND := $(firstword $(wildcard /usr/local/go/bin/go /snap/bin/go /usr/lib/go-1.2[7-9]/bin/go \
+	$(addprefix $(OWNER_HOME)/,.local/go/bin/go go/bin/go sdk/go1.2[7-9]*/bin/go)))
 ifneq ($(GO_FOUND),)
 export PATH := $(PATH):$(dir $(GO_FOUND))
 endif

@@ -80,7 +80,7 @@ func TestGoBuildOnTheMount(t *testing.T) {
 	run(t, c, m.Path, `
 		mkdir hello && cd hello
 		printf 'package main\n\nfunc main() { println("hello") }\n' >main.go
-		printf 'module hello\n\ngo 1.26\n' >go.mod
+		printf 'module hello\n\ngo 1.27\n' >go.mod
 		export GOCACHE="$PWD/../cache"
 		go build -o hello .
 		test "$(./hello 2>&1)" = hello

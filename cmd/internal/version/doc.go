@@ -9,6 +9,4 @@
 //  1. the one that packaging/build passes to the linker;
 //  2. the one that git archive has written to the file ARCHIVE;
 //  3. the one that the go command records, from a clone or from a module's pseudo-version.
-//
-// Go 1.26 records no commit in a linked git worktree, so such a build shows only the number.
 package version

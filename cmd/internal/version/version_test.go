@@ -78,7 +78,7 @@ func TestVersionOfEachKindOfSource(t *testing.T) {
 		cp version.go .gitattributes "$ORIGIN/cmd/internal/version"
 		cp ../../../packaging/build "$ORIGIN/packaging"`)
 	files := map[string]string{
-		"go.mod":                       "module github.com/distrifs/distrifs\ngo 1.26\n",
+		"go.mod":                       "module github.com/distrifs/distrifs\ngo 1.27\n",
 		"cmd/main.go":                  printer,
 		"cmd/internal/version/VERSION": "1.2.0-dev\n",
 		"cmd/internal/version/ARCHIVE": "$Format:%H %ct$\n", // ours is filled in if this is an archive
@@ -107,14 +107,14 @@ func TestVersionOfEachKindOfSource(t *testing.T) {
 	)
 	for _, c := range []struct {
 		name, setup string
-		plain       string // the program from go build; empty: depends on the release of Go
+		plain       string // the program from go build
 		packaged    string // the program from packaging/build
 		pkg         string // the version of the package
 	}{
 		{"clone", clone, clean, clean, snapshot},
 		{"modified clone", clone + edit, modified, modified, snapshot + ".dirty"},
 		{"untracked file", clone + "touch new", modified, modified, snapshot + ".dirty"},
-		{"worktree", worktree + edit, "", modified, snapshot + ".dirty"},
+		{"worktree", worktree + edit, modified, modified, snapshot + ".dirty"},
 		{"archive", archive, clean, clean, snapshot},
 		{"copy", clone + "rm -rf .git", unknown, unknown, "1.2.0-dev"},
 		{"release", clone + release, "1.2.0 (HASH)|1.2.0+HASH", "1.2.0 (HASH)|1.2.0+HASH", "1.2.0"},
@@ -132,9 +132,7 @@ func TestVersionOfEachKindOfSource(t *testing.T) {
 				}
 			}
 			const linked = `go run -ldflags "$(packaging/build --version | tail -1)" ./cmd`
-			if c.plain != "" {
-				expect("go run -buildvcs=true ./cmd", c.plain) // as go build does by default
-			}
+			expect("go run -buildvcs=true ./cmd", c.plain) // as go build does by default
 			expect(linked, c.packaged)
 			expect("packaging/build --version | sed -n 1p", c.pkg)
 			expect("export VERSION=v7.8.9-rc1;"+linked, "7.8.9-rc1|7.8.9-rc1")

@@ -2,7 +2,7 @@
 // compilation of client-go.
 module github.com/distrifs/distrifs/csi/test/kubernetes/sidecars
 
-go 1.26.0
+go 1.27.0
 
 require (
 	github.com/kubernetes-csi/external-provisioner/v6 v6.4.1
