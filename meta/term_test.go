@@ -33,7 +33,7 @@ func termGoroutines() (stacks []string) {
 		})
 		ofMaster := slices.ContainsFunc([]string{
 			"(*Master).lead(", "(*Transport).Run(", "(*Keeper).Run", "(*AuditFile).Run(", "(*Master).start.",
-			"(*Master).countAudience(", "(*gatedConn).Read(",
+			"(*Master).countAudience(", "(*Master).reportSaves(", "(*gatedConn).Read(",
 		}, func(name string) bool { return strings.Contains(stack, name) })
 		if ofTerm && !ofMaster && bubbleID.FindString(stack) == own {
 			stacks = append(stacks, stack)
