@@ -73,13 +73,25 @@ func TestWhereAFileEndsAfterACrash(t *testing.T) {
 			s.c.master.kill()
 			ctx, cancel := context.WithTimeout(s.Context(), 2*time.Second)
 			defer cancel()
-			if err := f.Truncate(ctx, 50_000); err == nil {
+			// By path, because the client would queue that of an open file.
+			if _, err := a.client.SetAttr(ctx, root, f.Inode(), client.SetAttr{Size: new(uint64(50_000))}); err == nil {
 				s.Fatal("it was not")
 			}
 			s.c.master.start()
 			time.Sleep(3 * time.Minute)
 			s.append(f, 1000, 5)
 			s.crash(a, f, "1500a")
+		},
+		"an extension was queued while the master was down": func(s *scene) {
+			a := s.mount()
+			f := s.log(a, 0)
+			s.c.master.kill()
+			s.must(f.Truncate(s.Context(), 50_000))
+			s.c.master.start()
+			time.Sleep(3 * time.Minute)
+			s.write(f, 'a', 500, 1000)
+			s.must(f.Sync(s.Context()))
+			s.crash(a, f, "1500a 48500.")
 		},
 		"a gap was written": func(s *scene) {
 			a := s.mount()
