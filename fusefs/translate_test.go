@@ -71,6 +71,7 @@ type fakeThreads struct {
 }
 
 func (*fakeThreads) Visible(uint32) bool                   { return true }
+func (*fakeThreads) Notifier(uint32) procfs.Activity       { return procfs.Idle }
 func (*fakeThreads) Activity(uint32) procfs.Activity       { return procfs.Idle }
 func (t *fakeThreads) Status(thread uint32) *procfs.Status { return t.status(thread) }
 func (t *fakeThreads) Dying(thread uint32) procfs.Answer   { return t.dying(thread) }

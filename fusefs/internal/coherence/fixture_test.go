@@ -139,6 +139,7 @@ func (f *fixture) Using(uint32) []uint32 {
 }
 
 func (*fixture) Visible(uint32) bool                      { return true }
+func (f *fixture) Notifier(thread uint32) procfs.Activity { return f.activity(thread) }
 func (f *fixture) Activity(thread uint32) procfs.Activity { return f.activity(thread) }
 
 func newFixture(t *testing.T) *fixture {

@@ -628,3 +628,5 @@ func (*modelKernel) InRename(uint32) procfs.Answer            { return procfs.Un
 func (*modelKernel) ForgetEntry(uint64, string)               {}
 func (*modelKernel) WillBlock(uint64)                         {}
 func (*modelKernel) TakeBuffer(uint64) *client.Piece          { return nil }
+
+func (k *modelKernel) Notifier(id uint32) procfs.Activity { return k.Activity(id) }

@@ -248,7 +248,7 @@ func (s *Tracker) settlePages(ctx *Request, r *pageRequest, sent *notification) 
 func (s *Tracker) notifications(node uint64) (count int, asleep bool) {
 	var all []*notification
 	s.nodes.with(node, func(*nodeState) { all = slices.Clone(s.nodes.pagesOf(node).notifying) })
-	return len(all), !slices.ContainsFunc(all, func(n *notification) bool { return s.threads.Activity(n.thread).Blocked() != procfs.Yes })
+	return len(all), !slices.ContainsFunc(all, func(n *notification) bool { return s.threads.Notifier(n.thread).Blocked() != procfs.Yes })
 }
 
 // awaitNotifications waits until those being sent have changed the size and attr_version. They may

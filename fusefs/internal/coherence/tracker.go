@@ -33,6 +33,7 @@ type Kernel interface {
 type Threads interface {
 	Visible(thread uint32) bool
 	Activity(thread uint32) procfs.Activity
+	Notifier(thread uint32) procfs.Activity
 	InRead(thread, inode uint32) procfs.Answer
 	InRename(thread uint32) procfs.Answer
 	InRestartableLookup(thread uint32) procfs.Answer

@@ -85,7 +85,7 @@ func (p *prober) notificationLocks(serve func()) (locks bool, err error) {
 	}()
 	for notifier := <-thread; !syncx.IsClosed(notified); time.Sleep(pollPause) {
 		// Where /proc does not show the thread, the negative entry decides: both faults came together.
-		if (procfs.Threads{}).Activity(notifier).Blocked() != procfs.No {
+		if (procfs.Threads{}).Notifier(notifier).Blocked() != procfs.No {
 			locks = !syncx.IsClosed(notified)
 			break
 		}

@@ -64,6 +64,15 @@ func readActivity(thread uint32) Activity {
 	return a
 }
 
+// notifierIn takes the thread's system call, which was read before the sample, and is empty if unknown.
+func notifierIn(call []byte, a Activity) Activity {
+	number, _ := programsCall(call)
+	if a.Blocked() == Yes && len(call) > 0 && number != unix.SYS_WRITE && number != unix.SYS_WRITEV {
+		return Running
+	}
+	return a
+}
+
 // isPageWait takes the name of the function that sleeps. That is 0 if the thread has woken up or may
 // not be traced, and empty on a kernel without symbols.
 func isPageWait(where []byte) Answer {

@@ -135,3 +135,19 @@ func TestOutsiders(t *testing.T) {
 		t.Errorf("with the /proc of another namespace: %v", got)
 	}
 }
+
+func TestNotifierIsBlockedOnlyInItsWrite(t *testing.T) {
+	const rest = " 0x0 0x1 0x2 0x3 0x4 0x5 0x7ffc00000000 0x401000\n"
+	for call, want := range map[string]Answer{
+		fmt.Sprint(unix.SYS_WRITE, rest):   Yes,
+		fmt.Sprint(unix.SYS_WRITEV, rest):  Yes,
+		"":                                 Yes, // unknown
+		fmt.Sprint(unix.SYS_MADVISE, rest): No,
+		"-1 0x7ffc00000000 0x401000\n":     No, // a page fault
+		"running\n":                        No,
+	} {
+		if got := notifierIn([]byte(call), Blocked).Blocked(); got != want {
+			t.Errorf("in %q: %v", call, got)
+		}
+	}
+}

@@ -56,7 +56,7 @@
 //     would have that effect at once.
 //   - [Activity.WaitsForPage]. Unknown delays a file's growth by up to 30 s, which then fails. A wrong No
 //     would store zeros.
-//   - [Activity.Blocked]. Asked about the mount's own threads. With Unknown, a short READ fails after
+//   - [Activity.Blocked]. Asked about a [Threads.Notifier]. With Unknown, a short READ fails after
 //     250 ms and is repeated, and the probe of the kernel relies on its second test. A wrong Yes would
 //     let a read end in zeros.
 //

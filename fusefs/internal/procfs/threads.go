@@ -36,6 +36,13 @@ func (t Threads) Visible(thread uint32) bool { return t.visible && thread != 0 }
 // Activity returns a thread's scheduler state.
 func (Threads) Activity(thread uint32) Activity { return readActivity(thread) }
 
+// Notifier is Activity for a thread of this process that sends a notification. It counts as blocked only
+// within the write: before that it may wait for the lock of the address space, or for a page of the program.
+func (Threads) Notifier(thread uint32) Activity {
+	call, _ := os.ReadFile("/proc/self/task/" + strconv.FormatUint(uint64(thread), 10) + "/syscall")
+	return notifierIn(call, readActivity(thread))
+}
+
 // Dying tells whether a pending signal will end the thread's process.
 func (t Threads) Dying(thread uint32) Answer { return t.Status(thread).dying() }
 
