@@ -113,7 +113,7 @@ func (c *Cache) tryPin(ino proto.InodeID, mapped bool, w stride.Write) fstypes.P
 	if !l.exclusive() || l.blocksWriter(mapped) || !c.valid(l, boottime.Now()) {
 		return fstypes.Pin{}
 	}
-	c.lru.MoveToFront(l.elem)
+	c.lru.use(l)
 	l.turn.wrote()
 	l.offer = nil
 	return fstypes.Pin{Release: c.unpinner(&l.pins), Held: true}

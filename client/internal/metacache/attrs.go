@@ -67,7 +67,7 @@ func (c *Cache) FillAttrs(entries []fstypes.DirEntry) (missing int) {
 			missing++
 			continue
 		}
-		c.lru.MoveToFront(l.elem)
+		c.lru.use(l)
 		if e.Attr == nil {
 			if len(spare) == 0 {
 				spare = make([]fstypes.Attr, len(entries)-i)

@@ -138,8 +138,8 @@ type Cache struct {
 	clock   uint64 // advances with each new lease and each mutation; orders them against requests
 
 	held      map[proto.InodeID]*lease
-	lru       list.List // of *lease, most recently used first
-	evicting  int       // leases whose eviction is in progress
+	lru       recency
+	evicting  int // leases whose eviction is in progress
 	victims   victims
 	spent     spentLeases
 	acquiring map[proto.InodeID]*acquisition
@@ -169,6 +169,7 @@ type Cache struct {
 type lease struct {
 	ino        proto.InodeID
 	elem       *list.Element
+	usedAt     uint64     // recency.uses then
 	grants     *pb.Grants // of the last reply that granted it
 	generation uint64     // Cache.clock when it was first granted
 	since      uint64     // replies to requests that began before this clock are not cached
@@ -304,7 +305,7 @@ func (c *Cache) usable(ino proto.InodeID) *lease {
 	if l == nil || !c.valid(l, boottime.Now()) {
 		return nil
 	}
-	c.lru.MoveToFront(l.elem)
+	c.lru.use(l)
 	return l
 }
 
@@ -322,7 +323,7 @@ func (c *Cache) tick() uint64 {
 // insert adds a lease without a mode.
 func (c *Cache) insert(ino proto.InodeID, since uint64) *lease {
 	l := &lease{ino: ino, since: since, generation: c.tick()}
-	l.elem = c.lru.PushFront(l)
+	c.lru.use(l)
 	c.held[ino] = l
 	c.searchable.Remove(ino)
 	if c.cfg.NewLease != nil {
