@@ -79,13 +79,14 @@ func (p published) headline() string {
 
 // worstSentence names the lowest ratio in any run, which a short table must not hide.
 func (p published) worstSentence() string {
-	name, worst := "", 0.0
+	name, date, worst := "", "", 0.0
 	for _, kind := range slices.Sorted(maps.Keys(p)) {
 		for _, w := range allWorkloads(workload.Config{}) {
 			if ratio := p[kind].ratio(production, w); ratio > 0 && (name == "" || ratio < worst) {
-				name, worst = w.Name, ratio
+				name, date, worst = w.Name, p[kind].Date, ratio
 			}
 		}
 	}
-	return fmt.Sprintf("The worst of [all benchmarks](docs/PERFORMANCE.md#throughput) is `%s`, at %s.", name, ratioText(worst))
+	return fmt.Sprintf("The worst of [all benchmarks](docs/PERFORMANCE.md#throughput) is `%s`, at %s. It was last measured on %s.",
+		name, ratioText(worst), date)
 }
