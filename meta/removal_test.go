@@ -2,6 +2,7 @@ package meta_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"slices"
@@ -159,6 +160,13 @@ func TestReplacingAMasterRevokesOnlyAnIdentityThatItGivesUp(t *testing.T) {
 		m.cfg.Dir = dir
 		m.start()
 		g.awaitVoters(3)
+		// The leader revokes once the other members know of the change, which may be after they all vote.
+		g.soon("the revocation", func(context.Context) error {
+			if c.revoked != "" && g.revoked() == "" {
+				return errors.New("no identity is revoked")
+			}
+			return nil
+		})
 		g.wantRevoked(c.revoked)
 	}
 }
