@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/distrifs/distrifs/meta/internal/state"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
@@ -97,6 +98,49 @@ func TestTornReflinkIsDamageOnlyIfItWasSynced(t *testing.T) {
 				if warned := countEvents(c.master, "keeps a damaged replica") > 0; warned == unsynced {
 					c.t.Errorf("warned of damage: %v\n%s", warned, c.take())
 				}
+			})
+		})
+	}
+}
+
+func TestNewNameSharesALogSyncWithItsSyncRecord(t *testing.T) {
+	for name, giveName := range map[string]func(one *client, ino uint64) error{
+		"rename": func(one *client, _ uint64) error {
+			_, err := one.api().Rename(one.c.t.Context(), &pb.RenameRequest{
+				Caller: one.changes(), Parent: 1, Name: []byte("f"), NewParent: 1, NewName: []byte("g"),
+			})
+			return err
+		},
+		"link": func(one *client, ino uint64) error {
+			_, err := one.api().Link(one.c.t.Context(), &pb.LinkRequest{Caller: one.changes(), Inode: ino, Parent: 1, Name: []byte("g")})
+			return err
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inCluster(t, 3, Config{}, func(c *cluster) {
+				one := c.connect(&pb.Hello{})
+				defer one.vanish()
+				f := one.file("f")
+				for _, n := range c.nodes {
+					n.hold(&pb.ReplicaState{Chunk: f.Chunk.Chunk, Version: f.Chunk.Version, Length: 100}, true)
+				}
+				must[*pb.AttrReply](c.t)(one.api().Commit(c.t.Context(), &pb.CommitRequest{
+					Caller: one.changes(), Inode: f.Attr.Inode, Size: 100, Chunks: []uint64{f.Chunk.Chunk}, Sync: &pb.CommitSync{Unsynced: true},
+				}))
+
+				before := c.master.store.Status()
+				if err := giveName(one, f.Attr.Inode); err != nil {
+					c.t.Fatal(err)
+				}
+				after := c.master.store.Status()
+				if records, syncs := after.LastIndex-before.LastIndex, after.Batches-before.Batches; records != 2 || syncs != 1 {
+					c.t.Errorf("%d records in %d log syncs, want 2 in 1", records, syncs)
+				}
+				c.master.store.Read(func(st *state.State) {
+					if _, unsynced := state.UnsyncedOf(st).File(proto.InodeID(f.Attr.Inode)); unsynced {
+						c.t.Error("the file has a new name, and is still logged as unsynced")
+					}
+				})
 			})
 		})
 	}

@@ -34,7 +34,8 @@ type File struct {
 	Written []Written
 }
 
-// SyncFile makes a file's committed data durable, and logs that. Errors are those of Sync.
+// SyncFile makes a file's committed data durable, and submits the record that says so. That record
+// precedes the caller's next proposal and shares its log sync. Errors are those of Sync.
 func (s *Service) SyncFile(ctx context.Context, ino proto.InodeID) error {
 	var file File
 	var covered state.SyncedFile
@@ -46,7 +47,7 @@ func (s *Service) SyncFile(ctx context.Context, ino proto.InodeID) error {
 	if _, err := s.Sync(ctx, []File{{Inode: ino}}); err != nil {
 		return err
 	}
-	return s.MarkSynced([]state.SyncedFile{covered})
+	return s.cfg.Store.Submit(&state.MarkSynced{Files: []state.SyncedFile{covered}}, func(state.Result, error) {})
 }
 
 // Sync makes the data of files durable, with one command for each chunkserver. It logs nothing. The
