@@ -6,6 +6,7 @@ import (
 	"io"
 	"time"
 
+	"github.com/distrifs/distrifs/client/internal/parts"
 	"github.com/distrifs/distrifs/client/internal/wire"
 	"github.com/distrifs/distrifs/pipeline"
 )
@@ -138,7 +139,9 @@ func (s copySource) copyToFile(ctx context.Context, dst *File, start int64, opts
 		}
 		return write(p, off)
 	})
-	if err == nil {
+	if err == nil && parts.Of(&opts).To != nil && written > start {
+		err = dst.Sync(ctx) // one commit then also reports the sync that a rename needs
+	} else if err == nil {
 		err = dst.Flush(ctx)
 	}
 	if err == nil && end > written { // the source ends with a hole

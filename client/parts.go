@@ -13,6 +13,7 @@ import (
 type (
 	hiddenParts   = parts.Hidden[parts.Client[*File, SnapshotChange]]
 	hiddenOptions = parts.Hidden[parts.Options]
+	hiddenFiles   = parts.Hidden[parts.Transfer[*File]]
 )
 
 // shareParts fills in what package hooks may use.

@@ -37,12 +37,18 @@ func (c *Client) Create(ctx context.Context, name string) (*File, error) {
 // OpenFile opens a file with the flags of open(2), such as os.O_RDWR. A file that O_CREAT creates
 // gets mode, before the umask. Directories cannot be opened: use [Client.List].
 func (c *Client) OpenFile(ctx context.Context, name string, flags int, mode uint32) (f *File, err error) {
+	how := openMode(flags)
+	if c.passed != nil && flags&createNew == createNew { // the master refuses a name that exists
+		how |= onlyParent
+	}
 	err = retryStale(func() error {
-		at, err := c.resolve(ctx, name, openMode(flags))
+		at, err := c.resolve(ctx, name, how)
 		if err != nil {
 			return pathError("open", name, err)
 		}
-		f, err = c.openResolved(ctx, name, at, flags, mode)
+		if f, err = c.openResolved(ctx, name, at, flags, mode); proto.KindOf(err) == proto.Stale {
+			c.passed.forgetAll()
+		}
 		return err
 	})
 	return f, err

@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/distrifs/distrifs/client/fstypes"
+	"github.com/distrifs/distrifs/client/internal/parts"
 	"github.com/distrifs/distrifs/client/internal/wire"
 	"github.com/distrifs/distrifs/internal/fileid"
 	"github.com/distrifs/distrifs/proto"
@@ -27,12 +28,32 @@ const defaultParallel = 4
 type TransferOptions struct {
 	Progress func(done, total int64) // bytes; called from one goroutine at a time; may be nil
 	Parallel int                     // reads of 1 MiB at once; default 4
+
+	hiddenFiles
 }
 
 func (o TransferOptions) report(done, total int64) {
 	if o.Progress != nil {
 		o.Progress(done, max(done, total))
 	}
+}
+
+// source opens the file that a transfer reads. done closes it, unless the caller has supplied it.
+func (o TransferOptions) source(ctx context.Context, c *Client, name string) (f *File, done func() error, err error) {
+	if f = parts.Of(&o).From; f != nil {
+		return f, func() error { return nil }, nil
+	}
+	f, err = c.Open(ctx, name)
+	return f, f.Close, err
+}
+
+// destination is source for the file that a transfer writes; see openDestination.
+func (o TransferOptions) destination(ctx context.Context, c *Client, name string, mode uint32, source fileid.ID) (f *File, done func() error, err error) {
+	if f = parts.Of(&o).To; f != nil {
+		return f, func() error { return nil }, nil
+	}
+	f, err = c.openDestination(ctx, name, mode, source)
+	return f, f.Close, err
 }
 
 // Upload copies a local regular file to a path, and keeps its holes. It returns when the copy is on
@@ -43,11 +64,11 @@ func (c *Client) Upload(ctx context.Context, local, remote string, opts Transfer
 		return err
 	}
 	defer func() { err = cmp.Or(err, localError("upload", local, src.Close())) }()
-	dst, err := c.openDestination(ctx, remote, uint32(info.Mode().Perm()), fileid.Local(local, info))
+	dst, closeDst, err := opts.destination(ctx, c, remote, uint32(info.Mode().Perm()), fileid.Local(local, info))
 	if err != nil {
 		return err
 	}
-	defer func() { err = cmp.Or(err, pathError("upload", remote, dst.Close())) }()
+	defer func() { err = cmp.Or(err, pathError("upload", remote, closeDst())) }()
 	return localSource(src, info).copyToFile(ctx, dst, 0, opts)
 }
 
@@ -103,11 +124,11 @@ func (c *Client) UploadStream(ctx context.Context, src io.Reader, remote string,
 		}
 		id = fileid.Local(name, info)
 	}
-	dst, err := c.openDestination(ctx, remote, mode&0o777, id)
+	dst, closeDst, err := opts.destination(ctx, c, remote, mode&0o777, id)
 	if err != nil {
 		return err
 	}
-	defer func() { err = cmp.Or(err, pathError("upload", remote, dst.Close())) }()
+	defer func() { err = cmp.Or(err, pathError("upload", remote, closeDst())) }()
 	// A Read of src cannot be interrupted, but one of the pipe can.
 	r, w := io.Pipe()
 	defer r.Close()
@@ -121,11 +142,11 @@ func (c *Client) UploadStream(ctx context.Context, src io.Reader, remote string,
 
 // Download copies a file to a local path. In a regular file, blocks of zeros become holes.
 func (c *Client) Download(ctx context.Context, remote, local string, opts TransferOptions) (err error) {
-	src, err := c.Open(ctx, remote)
+	src, closeSrc, err := opts.source(ctx, c, remote)
 	if err != nil {
 		return err
 	}
-	defer func() { err = cmp.Or(err, pathError("download", remote, src.Close())) }()
+	defer func() { err = cmp.Or(err, pathError("download", remote, closeSrc())) }()
 	attr := src.Attr()
 	there, err := os.Stat(local)
 	switch {
@@ -168,17 +189,17 @@ func (c *Client) Download(ctx context.Context, remote, local string, opts Transf
 // Copy copies a file to a path of the client target. If that is c, whole chunks are shared, so they
 // cost nothing. Holes stay holes.
 func (c *Client) Copy(ctx context.Context, from string, target *Client, to string, opts TransferOptions) (err error) {
-	src, err := c.Open(ctx, from)
+	src, closeSrc, err := opts.source(ctx, c, from)
 	if err != nil {
 		return err
 	}
-	defer func() { err = cmp.Or(err, pathError("copy", from, src.Close())) }()
+	defer func() { err = cmp.Or(err, pathError("copy", from, closeSrc())) }()
 	attr := src.Attr()
-	dst, err := target.openDestination(ctx, to, attr.Mode&0o777, c.fileID(attr))
+	dst, closeDst, err := opts.destination(ctx, target, to, attr.Mode&0o777, c.fileID(attr))
 	if err != nil {
 		return err
 	}
-	defer func() { err = cmp.Or(err, pathError("copy", to, dst.Close())) }()
+	defer func() { err = cmp.Or(err, pathError("copy", to, closeDst())) }()
 	source, off := src.asSource(), int64(0)
 	for target == c && off < source.size {
 		n, err := src.h.Reflink(ctx, dst.h, off, off, source.size-off)

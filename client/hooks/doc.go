@@ -5,6 +5,7 @@
 //   - [Succession] lets a mount's client outlive its process.
 //   - [MirrorEnd] has the calls that mirrors and snapshot restores make about a volume.
 //   - [Listings] reads many directories at once for du and ls.
+//   - [UseFiles] and [MayWrite] spare cp the requests that a client without leases would repeat.
 //
 // The invariants and the lock order are those of client/internal. The only lock here is
 // Succession.mu, a leaf.

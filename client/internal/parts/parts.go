@@ -34,6 +34,9 @@ type Options struct {
 	Previous  *auth.Saved       // the credentials of a predecessor; may be nil
 }
 
+// Transfer has the hidden fields of client.TransferOptions; see hooks.UseFiles.
+type Transfer[File any] struct{ From, To File }
+
 // Client has the parts and private methods of a client.Client, where they are documented. File is
 // *client.File, and Change is client.SnapshotChange.
 type Client[File, Change any] struct {

@@ -40,7 +40,7 @@ func TestADroppedACLIsReported(t *testing.T) {
 		{Xattr{"system.posix_acl_access", []byte("junk")}, true},
 		{Xattr{"system.other", []byte("x")}, false},
 	} {
-		err := Local{}.Preserve(t.Context(), name, info, []Xattr{c.attr})
+		err := Local{}.Preserve(t.Context(), File{Path: name}, info, []Xattr{c.attr})
 		if (err != nil) != c.reported || err != nil && !strings.Contains(err.Error(), "ACL of "+name) {
 			t.Errorf("%s=%q: %v", c.attr.name, c.attr.value, err)
 		}

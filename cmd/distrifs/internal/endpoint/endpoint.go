@@ -6,6 +6,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/distrifs/distrifs/client"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/remote"
 	"github.com/distrifs/distrifs/internal/fileid"
 	"github.com/distrifs/distrifs/proto"
@@ -24,12 +25,14 @@ type Endpoint interface {
 	Chmod(ctx context.Context, name string, mode uint32) error
 	Link(ctx context.Context, existing, name string) error
 	Mknod(ctx context.Context, name string, i Info) error
-	// TryOpen opens and closes a file. One that it creates has the mode 600.
+	// Create makes an empty file under an unused name. The caller closes it.
+	Create(ctx context.Context, name string, mode uint32) (File, error)
+	// TryOpen opens and closes a file.
 	TryOpen(ctx context.Context, name string, flags int) error
 	// Xattrs returns the extended attributes of the file i, or only its ACLs.
 	Xattrs(ctx context.Context, name string, i Info, onlyACLs bool) ([]Xattr, error)
-	// Preserve gives the name the owner (where permitted), mode and times of i, and attrs.
-	Preserve(ctx context.Context, name string, i Info, attrs []Xattr) error
+	// Preserve gives a file the owner (where permitted), mode and times of i, and attrs.
+	Preserve(ctx context.Context, f File, i Info, attrs []Xattr) error
 }
 
 // Info holds the attributes of a file on either kind of endpoint.
@@ -42,8 +45,24 @@ type Info struct {
 	Rdev         uint32
 	ID           fileid.ID
 	Inode        InodeKey
-	Listed       bool // it is as old as the listing of its directory
+	Writable     bool // known to be so for this user
 	plain        bool // known to have no extended attributes
+}
+
+// File is a path, and the file there if this command has it open in a cluster.
+type File struct {
+	Path string
+	Open *client.File // may be nil
+
+	changed bool // its owner or mode may differ from the attributes of Open
+}
+
+// Close closes the file if it is open.
+func (f File) Close() error {
+	if f.Open == nil {
+		return nil
+	}
+	return f.Open.Close()
 }
 
 // Entry is a name in a directory.

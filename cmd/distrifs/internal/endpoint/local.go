@@ -76,8 +76,16 @@ func (Local) Mknod(_ context.Context, name string, i Info) error {
 	return pathError("mknod", name, unix.Mknod(name, i.Mode&^ownerBoundBits, int(i.Rdev)))
 }
 
+func (Local) Create(_ context.Context, name string, mode uint32) (File, error) {
+	f, err := os.OpenFile(name, os.O_WRONLY|os.O_CREATE|os.O_EXCL, os.FileMode(mode))
+	if err == nil {
+		err = f.Close()
+	}
+	return File{Path: name}, err
+}
+
 func (Local) TryOpen(_ context.Context, name string, flags int) error {
-	f, err := os.OpenFile(name, flags|unix.O_NONBLOCK, 0o600)
+	f, err := os.OpenFile(name, flags|unix.O_NONBLOCK, 0)
 	if err != nil {
 		return err
 	}
@@ -112,8 +120,8 @@ func (Local) Xattrs(_ context.Context, name string, i Info, onlyACLs bool) (attr
 
 // Preserve sets attrs after the owner, whose change removes capabilities, and before the mode,
 // which may forbid setting them.
-func (p Local) Preserve(ctx context.Context, name string, i Info, attrs []Xattr) error {
-	flags := 0
+func (p Local) Preserve(ctx context.Context, f File, i Info, attrs []Xattr) error {
+	name, flags := f.Path, 0
 	if i.IsLink() {
 		flags = unix.AT_SYMLINK_NOFOLLOW
 	}

@@ -6,11 +6,11 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"os"
 	"reflect"
 	"slices"
 	"strings"
 
+	"github.com/distrifs/distrifs/client"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/remote"
 	"github.com/distrifs/distrifs/internal/fileid"
 	"github.com/distrifs/distrifs/proto"
@@ -75,8 +75,33 @@ func IsWithin(ctx context.Context, p Endpoint, name string, dir fileid.ID) bool 
 var ErrUnlike = errors.New("cannot reproduce the file's attributes")
 
 // CreateLike creates an empty file with the owner, mode and extended attributes of the file model,
-// whose Info is i.
-func CreateLike(ctx context.Context, p Endpoint, name, model string, i Info) error {
+// whose Info is i. A caller that is going to set another mode says so with anyMode, and may get 600.
+// The caller closes the file, also after an error.
+func CreateLike(ctx context.Context, p Endpoint, name, model string, i Info, anyMode bool) (File, error) {
+	f, err := p.Create(ctx, name, 0o600) // nobody else may open it before it has its owner and ACL
+	switch {
+	case err != nil:
+	case f.Open == nil || !differsOnlyInMode(f.Open.Attr(), i):
+		err = makeLike(ctx, p, f, model, i)
+		f.changed = true
+	case !anyMode:
+		err = p.Preserve(ctx, f, i, nil)
+	}
+	switch {
+	case ctx.Err() != nil || proto.KindOf(err) == proto.Unavailable:
+		return f, cmp.Or(err, context.Cause(ctx))
+	case err != nil:
+		return f, ErrUnlike
+	}
+	return f, nil
+}
+
+// differsOnlyInMode reports whether a new file needs only what its owner can always set.
+func differsOnlyInMode(made client.Attr, model Info) bool {
+	return made.UID == model.UID && made.GID == model.GID && made.Plain && model.plain && model.Mode&ownerBoundBits == 0
+}
+
+func makeLike(ctx context.Context, p Endpoint, f File, model string, i Info) error {
 	sorted := func(name string, i Info) ([]Xattr, error) {
 		attrs, err := p.Xattrs(ctx, name, i, false)
 		slices.SortFunc(attrs, func(a, b Xattr) int { return strings.Compare(a.name, b.name) })
@@ -84,24 +109,18 @@ func CreateLike(ctx context.Context, p Endpoint, name, model string, i Info) err
 	}
 	want, err := sorted(model, i)
 	if err == nil {
-		err = p.TryOpen(ctx, name, os.O_WRONLY|os.O_CREATE|os.O_EXCL)
-	}
-	if err == nil {
-		err = p.Preserve(ctx, name, i, want)
+		err = p.Preserve(ctx, f, i, want)
 	}
 	var made Info
 	if err == nil {
-		made, err = p.Stat(ctx, name, false)
+		made, err = p.Stat(ctx, f.Path, false)
 	}
 	var got []Xattr
 	if err == nil {
-		got, err = sorted(name, made)
+		got, err = sorted(f.Path, made)
 	}
-	switch {
-	case ctx.Err() != nil || proto.KindOf(err) == proto.Unavailable:
-		return cmp.Or(err, context.Cause(ctx))
-	case err != nil || made.Mode != i.Mode || made.UID != i.UID || made.GID != i.GID || !reflect.DeepEqual(got, want):
+	if err == nil && (made.Mode != i.Mode || made.UID != i.UID || made.GID != i.GID || !reflect.DeepEqual(got, want)) {
 		return ErrUnlike
 	}
-	return nil
+	return err
 }

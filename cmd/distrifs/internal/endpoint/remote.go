@@ -3,12 +3,15 @@ package endpoint
 import (
 	"cmp"
 	"context"
+	"os"
 	"path"
+	"syscall"
 
 	"github.com/distrifs/distrifs/client"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/remote"
 	"github.com/distrifs/distrifs/internal/errpaths"
 	"github.com/distrifs/distrifs/internal/fileid"
+	"github.com/distrifs/distrifs/internal/tools/filecopy"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -38,6 +41,7 @@ func (p Remote) info(a *client.Attr) Info {
 		Mode: a.Mode, UID: a.UID, GID: a.GID, Size: int64(a.Size), Atime: a.Atime, Mtime: a.Mtime,
 		Links: uint64(a.Nlink), ID: fileid.Remote(p.Client.Cluster(), a.Inode, a.Ctime),
 		Rdev: a.Rdev, Inode: InodeKey{cluster: p.Client.Cluster(), inode: uint64(a.Inode)}, plain: a.Plain,
+		Writable: filecopy.MayWrite(p.Client, a),
 	}
 }
 
@@ -49,7 +53,6 @@ func (p Remote) List(ctx context.Context, name string) ([]Entry, error) {
 	names := make([]Entry, len(entries))
 	for i, entry := range entries {
 		names[i] = Entry{entry.Name, new(p.info(entry.Attr))}
-		names[i].info.Listed = true
 	}
 	return names, nil
 }
@@ -126,8 +129,26 @@ func (p Remote) Mknod(ctx context.Context, name string, i Info) error {
 	return pathError("create", name, err)
 }
 
+// Open opens a file for reading, and returns its present attributes. The caller closes it.
+func (p Remote) Open(ctx context.Context, name string, follow bool) (File, Info, error) {
+	flags := os.O_RDONLY
+	if !follow {
+		flags |= syscall.O_NOFOLLOW
+	}
+	f, err := p.Client.OpenFile(ctx, name, flags, 0)
+	if err != nil {
+		return File{}, Info{}, err
+	}
+	return File{Path: name, Open: f}, p.info(new(f.Attr())), nil
+}
+
+func (p Remote) Create(ctx context.Context, name string, mode uint32) (File, error) {
+	f, err := p.Client.OpenFile(ctx, name, os.O_WRONLY|os.O_CREATE|os.O_EXCL, mode)
+	return File{Path: name, Open: f}, err
+}
+
 func (p Remote) TryOpen(ctx context.Context, name string, flags int) error {
-	f, err := p.Client.OpenFile(ctx, name, flags, 0o600)
+	f, err := p.Client.OpenFile(ctx, name, flags, 0)
 	if err != nil {
 		return err
 	}
@@ -156,9 +177,11 @@ func (p Remote) Xattrs(ctx context.Context, name string, i Info, onlyACLs bool) 
 	return attrs, nil
 }
 
-func (p Remote) Preserve(ctx context.Context, name string, i Info, attrs []Xattr) error {
-	a, err := p.attr(ctx, name, !i.IsLink())
-	if err != nil {
+func (p Remote) Preserve(ctx context.Context, f File, i Info, attrs []Xattr) (err error) {
+	name, a := f.Path, client.Attr{}
+	if f.Open != nil && !f.changed {
+		a = f.Open.Attr()
+	} else if a, err = p.attr(ctx, name, !i.IsLink()); err != nil {
 		return err
 	}
 	if a.UID != i.UID || a.GID != i.GID {

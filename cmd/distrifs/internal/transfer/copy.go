@@ -22,6 +22,7 @@ import (
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/remote"
 	"github.com/distrifs/distrifs/cmd/internal/cli"
 	"github.com/distrifs/distrifs/internal/fileid"
+	"github.com/distrifs/distrifs/internal/tools/filecopy"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -64,6 +65,10 @@ type firstCopy struct {
 type side struct {
 	endpoint endpoint.Endpoint
 	client   *client.Client // nil: local
+}
+
+func (s side) end(f endpoint.File) filecopy.End {
+	return filecopy.End{Client: s.client, Path: f.Path, Open: f.Open}
 }
 
 // CopyCommand returns 'distrifs cp'.
@@ -236,7 +241,7 @@ func (cp *copier) source(ctx context.Context, src, dst remote.Location, into boo
 		cp.progress.Expect(cp.total(ctx, src.Path, i))
 	}
 	cp.finish, cp.top = map[int][]func(context.Context) error{}, nil
-	err = cp.tree(ctx, src.Path, to, i, false)
+	err = cp.tree(ctx, src.Path, to, i, nil)
 	cp.running.Wait()
 	for _, depth := range slices.Backward(slices.Sorted(maps.Keys(cp.finish))) { // a mode may close the way down
 		for _, finish := range cp.finish[depth] {
@@ -264,13 +269,16 @@ func (cp *copier) afterContents(to string, finish func(context.Context) error) {
 	cp.finish[depth] = append(cp.finish[depth], finish)
 }
 
-// tree copies whatever is at from. Regular files are copied in the background. inNew says that this
-// command has made the directory that holds to.
-func (cp *copier) tree(ctx context.Context, from, to string, i endpoint.Info, inNew bool) error {
+// tree copies whatever is at from. Regular files are copied in the background. dir, unless nil, is
+// the directory that holds to.
+func (cp *copier) tree(ctx context.Context, from, to string, i endpoint.Info, dir *listing) error {
 	if i.IsDir() {
 		return cp.directory(ctx, from, to, i)
 	}
-	if skip, err := cp.skips(ctx, to, i); skip || err != nil {
+	if cp.skipsSome() && (!i.IsRegular() || cp.archive && i.Links > 1) {
+		dir = nil // the walk's decision about these is final
+	}
+	if skip, err := cp.skips(ctx, to, i, dir); skip || err != nil {
 		return err
 	}
 	if cp.verbose {
@@ -299,85 +307,42 @@ func (cp *copier) tree(ctx context.Context, from, to string, i endpoint.Info, in
 	if i.Size > client.PieceSize || !i.IsRegular() {
 		weight = largeWeight
 	}
-	if inNew { // no two names there lead to one file, so the walk need not wait for the check
-		cp.start(weight, func() {
-			there, err := cp.checkDestination(ctx, from, to)
-			if err == nil {
-				err = cp.file(ctx, from, to, i, there)
-			}
-			done(err)
-		})
-		return nil
-	}
-	switch there, err := cp.checkDestination(ctx, from, to); {
-	case err != nil:
-		done(err)
-	case there == aliased: // concurrent copies to two names of one file would mix their bytes
+	aliased := cp.isAliased(ctx, to, dir)
+	if aliased { // concurrent copies to two names of one file would mix their bytes
 		cp.running.Wait()
-		done(cp.file(ctx, from, to, i, there))
-	default:
-		cp.start(weight, func() { done(cp.file(ctx, from, to, i, there)) })
+	}
+	if cp.start(weight, func() { done(cp.checkAndCopy(ctx, from, to, i, dir)) }); aliased {
+		cp.running.Wait()
 	}
 	return nil
 }
 
-// skips applies -n and -u.
-func (cp *copier) skips(ctx context.Context, to string, i endpoint.Info) (bool, error) {
-	if !cp.noClobber && !cp.update {
-		return false, nil
-	}
-	there, err := cp.dst.endpoint.Stat(ctx, to, !cp.noClobber && !i.IsLink())
-	if errors.Is(err, fs.ErrNotExist) {
-		return false, nil
-	}
-	skip := err == nil && (cp.noClobber || !there.IsDir() && !i.Mtime.After(there.Mtime))
-	if skip && !cp.noClobber && cp.archive && i.Links > 1 && cp.linked[i.Inode] == nil {
-		first := &firstCopy{path: to, done: make(chan struct{}), ok: there.Mtime.Equal(i.Mtime) && there.Size == i.Size}
-		close(first.done)
-		cp.linked[i.Inode] = first
-	}
-	return skip, err
-}
-
-// occupant is what has the name of a file's destination.
-type occupant int
-
-const (
-	vacant  occupant = iota
-	single           // a file without other names
-	aliased          // a symlink, or a file with other names
-)
-
-// checkDestination prepares the destination of a file's contents. The client refuses the source itself.
-func (cp *copier) checkDestination(ctx context.Context, from, to string) (occupant, error) {
-	there, err := cp.dst.endpoint.Stat(ctx, to, false)
-	found := single
-	if there.IsLink() || there.Links > 1 {
-		found = aliased
-	}
-	if there.IsLink() {
-		if there, err = cp.dst.endpoint.Stat(ctx, to, true); errors.Is(err, fs.ErrNotExist) {
-			return found, fmt.Errorf("%s: not writing through a dangling symlink", to)
+// checkAndCopy copies a file after a fresh look at its destination, which the walk may know only
+// from dir.
+func (cp *copier) checkAndCopy(ctx context.Context, from, to string, i endpoint.Info, dir *listing) (err error) {
+	if dir != nil {
+		if skip, err := cp.skips(ctx, to, i, nil); skip || err != nil {
+			return err
 		}
 	}
-	switch {
-	case errors.Is(err, fs.ErrNotExist):
-		return vacant, nil
-	case err != nil:
-		return found, err
-	case there.IsDir():
-		return found, fmt.Errorf("%s: cannot overwrite a directory with a file", to)
-	case cp.force && there.IsRegular() && isUnwritable(cp.dst.endpoint.TryOpen(ctx, to, os.O_WRONLY)):
-		if err := cp.src.endpoint.TryOpen(ctx, from, os.O_RDONLY); err != nil {
-			return found, err
+	var old *endpoint.Info
+	if dir == nil || !dir.isNew {
+		if old, err = cp.checkDestination(ctx, from, to); err != nil {
+			return err
 		}
-		return vacant, cp.removeDestination(ctx, from, to)
 	}
-	return found, nil
+	if err := cp.file(ctx, from, to, i, old); err != nil {
+		return copyError(from, to, err)
+	}
+	return nil
 }
 
-func isUnwritable(err error) bool {
-	return remote.IsNotPermitted(proto.KindOf(err)) || errors.Is(err, syscall.ETXTBSY)
+// copyError names both ends of a copy, once.
+func copyError(from, to string, err error) error {
+	if e, ok := errors.AsType[*proto.Error](err); ok && e.Kind == proto.Invalid && e.Op == "copy to" && e.Detail != "" {
+		err = errors.New(e.Detail)
+	}
+	return fmt.Errorf("copy %s to %s: %w", from, to, err)
 }
 
 func (cp *copier) directory(ctx context.Context, from, to string, i endpoint.Info) error {
@@ -403,9 +368,13 @@ func (cp *copier) directory(ctx context.Context, from, to string, i endpoint.Inf
 		cp.top = &there.ID
 	}
 	if cp.keepAttrs {
-		cp.afterContents(to, func(ctx context.Context) error { return cp.preserve(ctx, from, to, i) })
+		cp.afterContents(to, func(ctx context.Context) error { return cp.preserve(ctx, from, endpoint.File{Path: to}, i) })
 	}
 	entries, err := cp.src.endpoint.List(ctx, from)
+	dir := &listing{isNew: true}
+	if !isNew {
+		dir = cp.listDestination(ctx, to, there, len(entries))
+	}
 	for _, entry := range entries {
 		if cp.stopped(ctx) {
 			break
@@ -413,7 +382,7 @@ func (cp *copier) directory(ctx context.Context, from, to string, i endpoint.Inf
 		below := remote.Join(from, entry.Name)
 		child, err := entry.Stat(ctx, cp.src.endpoint, below)
 		if err == nil {
-			err = cp.tree(ctx, below, remote.Join(to, entry.Name), child, isNew)
+			err = cp.tree(ctx, below, remote.Join(to, entry.Name), child, dir)
 		}
 		cp.report(ctx, err)
 	}
@@ -470,7 +439,7 @@ func (cp *copier) node(ctx context.Context, from, to string, i endpoint.Info) (e
 	if err := create(); err != nil {
 		return err
 	}
-	return cp.preserve(ctx, from, to, i)
+	return cp.preserve(ctx, from, endpoint.File{Path: to}, i)
 }
 
 // hardLink makes to another name of first, an earlier copy of from.
@@ -493,42 +462,47 @@ func (cp *copier) hardLink(ctx context.Context, from, first, to string) error {
 	return err
 }
 
-func (cp *copier) file(ctx context.Context, from, to string, i endpoint.Info, there occupant) error {
-	if i.Listed && cp.keepAttrs { // an old mode or ACL could expose the present contents
-		var err error
-		if i, err = cp.src.endpoint.Stat(ctx, from, false); err != nil {
-			return err
-		}
+// openSource returns a regular file with its present attributes, because an old mode or ACL could
+// expose the present contents.
+func (cp *copier) openSource(ctx context.Context, from string, i endpoint.Info) (_ endpoint.File, _ endpoint.Info, err error) {
+	if cluster, ok := cp.src.endpoint.(endpoint.Remote); ok && i.IsRegular() {
+		return cluster.Open(ctx, from, !cp.recursive)
+	} else if i.IsRegular() {
+		i, err = cp.src.endpoint.Stat(ctx, from, !cp.recursive)
 	}
-	advance := cp.progress.File()
-	options := client.TransferOptions{Parallel: parallelParts, Progress: func(done, _ int64) { advance(min(done, i.Size)) }}
+	return endpoint.File{Path: from}, i, err
+}
+
+func (cp *copier) file(ctx context.Context, from, to string, i endpoint.Info, old *endpoint.Info) error {
+	advance, size := cp.progress.File(), i.Size
+	defer advance(size)
+	src, i, err := cp.openSource(ctx, from, i)
+	if err != nil {
+		return err
+	}
+	defer src.Close()
+	options := client.TransferOptions{Parallel: parallelParts, Progress: func(done, _ int64) { advance(min(done, size)) }}
 	var unpreserved error // the copy is whole all the same
-	err := cp.writeWhole(ctx, i.ID, to, there, func(name string) (err error) {
-		switch {
-		case !i.IsRegular():
-			err = cp.special(ctx, from, name, i)
-		case cp.src.client == nil:
-			err = cp.dst.client.Upload(ctx, from, name, options)
-		case cp.dst.client == nil:
-			err = cp.src.client.Download(ctx, from, name, options)
-		default:
-			err = cp.src.client.Copy(ctx, from, cp.dst.client, name, options)
+	err = cp.writeWhole(ctx, i, to, old, cp.keepAttrs, func(dst endpoint.File) (err error) {
+		if i.IsRegular() {
+			err = filecopy.Copy(ctx, cp.src.end(src), cp.dst.end(dst), options)
+		} else {
+			err = cp.special(ctx, from, dst, i)
 		}
 		if err == nil {
-			unpreserved = asFinal(cp.preserve(ctx, from, name, i), name, to)
+			unpreserved = asFinal(cp.preserve(ctx, from, dst, i), dst.Path, to)
 		}
 		return cmp.Or(err, context.Cause(ctx))
 	})
-	if advance(i.Size); err != nil {
-		return fmt.Errorf("copy %s to %s: %w", from, to, err)
+	if err == nil {
+		cp.failures.succeeded()
+		cp.report(ctx, unpreserved)
 	}
-	cp.failures.succeeded()
-	cp.report(ctx, unpreserved)
-	return nil
+	return err
 }
 
 // preserve applies -p and -a.
-func (cp *copier) preserve(ctx context.Context, from, to string, i endpoint.Info) error {
+func (cp *copier) preserve(ctx context.Context, from string, to endpoint.File, i endpoint.Info) error {
 	if !cp.keepAttrs {
 		return nil
 	}

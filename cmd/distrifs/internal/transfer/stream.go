@@ -7,9 +7,9 @@ import (
 	"os"
 	"time"
 
-	"github.com/distrifs/distrifs/client"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/endpoint"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/remote"
+	"github.com/distrifs/distrifs/internal/tools/filecopy"
 )
 
 // standardStream is standard input as a source of cp, and standard output as its destination.
@@ -22,21 +22,22 @@ func (cp *copier) standardInput(ctx context.Context, dst remote.Location, into b
 	if dst.IsDir {
 		return fmt.Errorf("%s: not a directory", dst)
 	}
-	if skip, err := cp.skips(ctx, dst.Path, endpoint.Info{Mtime: time.Now()}); skip || err != nil {
+	if skip, err := cp.skips(ctx, dst.Path, endpoint.Info{Mtime: time.Now()}, nil); skip || err != nil {
 		return err
 	}
-	there, err := cp.checkDestination(ctx, os.Stdin.Name(), dst.Path)
+	old, err := cp.checkDestination(ctx, os.Stdin.Name(), dst.Path)
 	if err != nil {
 		return err
 	}
 	input, _ := endpoint.Local{}.Stat(ctx, os.Stdin.Name(), true) // only to recognize the destination
-	return cp.writeWhole(ctx, input.ID, dst.Path, there, func(name string) error {
-		return cp.dst.client.UploadStream(ctx, os.Stdin, name, 0o666, client.TransferOptions{})
+	input.Mode = 0o666
+	return cp.writeWhole(ctx, input, dst.Path, old, false, func(f endpoint.File) error {
+		return filecopy.Stream(ctx, os.Stdin, cp.dst.end(f), input.Mode)
 	})
 }
 
 // special copies what can be read from a pipe or a device.
-func (cp *copier) special(ctx context.Context, from, to string, i endpoint.Info) error {
+func (cp *copier) special(ctx context.Context, from string, to endpoint.File, i endpoint.Info) error {
 	if cp.src.client != nil {
 		return errors.New("a special file of a cluster has no contents; use -r to recreate it")
 	}
@@ -56,5 +57,5 @@ func (cp *copier) special(ctx context.Context, from, to string, i endpoint.Info)
 		}
 	}
 	defer f.Close()
-	return cp.dst.client.UploadStream(ctx, f, to, i.Perm(), client.TransferOptions{})
+	return filecopy.Stream(ctx, f, cp.dst.end(to), i.Perm())
 }

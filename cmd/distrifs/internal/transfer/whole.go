@@ -1,10 +1,10 @@
 package transfer
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
-	"io/fs"
 	"os"
 	"path"
 	"strings"
@@ -25,44 +25,44 @@ func temporaryName(to string) string {
 	return dir + ".distrifs-" + rand.Text()
 }
 
-// writeWhole has write fill a temporary file, and then renames that to its destination. A file that
-// a new one cannot stand in for is overwritten in place, as by cp(1).
-func (cp *copier) writeWhole(ctx context.Context, source fileid.ID, to string, there occupant, write func(name string) error) error {
-	dst, temporary := cp.dst.endpoint, temporaryName(to)
-	discard := func() {
+// writeWhole has write fill a temporary file, and then renames that to its destination, where it
+// found old, or else nil. A file that a new one cannot stand in for is overwritten in place, as by
+// cp(1). setsMode says that write gives the copy its mode.
+func (cp *copier) writeWhole(ctx context.Context, source endpoint.Info, to string, old *endpoint.Info, setsMode bool, write func(endpoint.File) error) (err error) {
+	dst, temporary, inPlace := cp.dst.endpoint, temporaryName(to), endpoint.File{Path: to}
+	f := endpoint.File{Path: temporary}
+	switch {
+	case old == nil && cp.dst.client == nil: // the download creates it
+	case old == nil:
+		f, err = dst.Create(ctx, temporary, source.Perm()&0o777)
+	case !old.IsRegular() || old.Links > 1 || fileid.Same(source.ID, old.ID) || cp.tryWrite(ctx, to, old) != nil:
+		return write(inPlace) // which refuses the last two
+	default:
+		f, err = endpoint.CreateLike(ctx, dst, temporary, to, *old, setsMode)
+	}
+	if err == nil {
+		err = write(f)
+	}
+	if err = cmp.Or(err, f.Close()); err == nil {
+		err = dst.Rename(ctx, temporary, to)
+	}
+	if err != nil {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanupLimit)
 		defer cancel()
 		_ = dst.Remove(ctx, temporary) // it may not exist
 	}
-	old, err := endpoint.Info{}, fs.ErrNotExist
-	if there != vacant { // other copies may have changed its number of names since
-		old, err = dst.Stat(ctx, to, false)
-	}
-	switch {
-	case errors.Is(err, fs.ErrNotExist):
-	case err != nil:
-		return err
-	case !old.IsRegular() || old.Links > 1 || fileid.Same(source, old.ID) || dst.TryOpen(ctx, to, os.O_WRONLY) != nil:
-		return write(to) // which refuses the last two
-	default:
-		if err := endpoint.CreateLike(ctx, dst, temporary, to, old); err != nil {
-			if discard(); !errors.Is(err, endpoint.ErrUnlike) {
-				return asFinal(err, temporary, to)
-			}
-			return write(to)
-		}
-	}
-	err = write(temporary)
-	if err == nil {
-		err = dst.Rename(ctx, temporary, to)
-	}
-	if err != nil {
-		discard()
-	}
-	if cp.dst.client == nil && errors.Is(err, syscall.EBUSY) { // a file is mounted there
-		return write(to)
+	if errors.Is(err, endpoint.ErrUnlike) || cp.dst.client == nil && errors.Is(err, syscall.EBUSY) { // a file is mounted there
+		return write(inPlace)
 	}
 	return asFinal(err, temporary, to)
+}
+
+// tryWrite fails if the regular file at to, which is old, cannot be opened for writing.
+func (cp *copier) tryWrite(ctx context.Context, to string, old *endpoint.Info) error {
+	if old.Writable {
+		return nil
+	}
+	return cp.dst.endpoint.TryOpen(ctx, to, os.O_WRONLY)
 }
 
 // asFinal makes an error name the destination instead of its temporary name.
