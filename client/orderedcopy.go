@@ -122,8 +122,9 @@ func (s copySource) copyInOrder(ctx context.Context, off int64, opts TransferOpt
 func (s copySource) copyToFile(ctx context.Context, dst *File, start int64, opts TransferOptions) error {
 	flushed, chunkSize := start, dst.c.ChunkSize()
 	written := start
+	temporary := parts.Of(&opts).To != nil // it gets its name only when it is whole
 	write := func(p []byte, off int64) error {
-		if off/chunkSize > flushed/chunkSize {
+		if off/chunkSize > flushed/chunkSize && !temporary {
 			if err := dst.Flush(ctx); err != nil {
 				return err
 			}
@@ -139,7 +140,7 @@ func (s copySource) copyToFile(ctx context.Context, dst *File, start int64, opts
 		}
 		return write(p, off)
 	})
-	if err == nil && parts.Of(&opts).To != nil && written > start {
+	if err == nil && temporary && written > start {
 		err = dst.Sync(ctx) // one commit then also reports the sync that a rename needs
 	} else if err == nil {
 		err = dst.Flush(ctx)

@@ -77,7 +77,7 @@ func TestCopy(t *testing.T) {
 	refused("no such file", "cp", at("nowhere"), ":/")
 	refused("not found", "cp", at("text"), ":/no/parent")
 	refused("into itself", "cp", "-r", ":/into", ":/into/new")
-	refused("same file", "cp", ":/into/text", ":/into/text")
+	refused("distrifs: copy /into/text to /into/text: source and destination are the same file", "cp", ":/into/text", ":/into/text")
 	refused("remote path", "cp", at("text"), at("copy"))
 	must("mkdir", ":/into/nothing")
 	refused("cannot overwrite a directory", "cp", at("tree/nothing"), ":/into")
