@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"path"
 	"strings"
+	"sync"
 
 	"github.com/spf13/cobra"
 
@@ -35,7 +36,11 @@ distrifs rm -r :/docs`,
 		if len(args) == 0 && !*force {
 			return cli.Args(1, -1)(c, args)
 		}
-		return remote.Each(ctx, "rm", args, *master, remote.Modify, func(c *client.Client, at remote.Location) error {
+		each := remote.EachTogether
+		if *recursive { // each tree shows its progress
+			each = remote.Each
+		}
+		return each(ctx, "rm", args, *master, remote.Modify, func(c *client.Client, at remote.Location) error {
 			err := removePath(ctx, c, at, *recursive)
 			if *force && (errors.Is(err, proto.NotFound) || errors.Is(err, proto.NotDir)) {
 				return nil
@@ -77,11 +82,12 @@ func MkdirCommand(master *string) *cobra.Command {
 	parents := c.Flags().BoolP("parents", "p", false, "create missing parents and accept existing directories")
 	cli.MarkSettings(c.Flags(), "parents")
 	c.RunE = cli.Run(func(ctx context.Context, args []string) error {
-		return remote.Each(ctx, "mkdir", args, *master, remote.Modify, func(c *client.Client, at remote.Location) error {
+		cred := remote.OwnCred()
+		return remote.EachTogether(ctx, "mkdir", args, *master, remote.Modify, func(c *client.Client, at remote.Location) error {
 			if *parents {
 				return c.MkdirAll(ctx, at.Path, 0o777)
 			}
-			return endpoint.Remote{Client: c, Cred: remote.OwnCred()}.Mkdir(ctx, at.Path, 0o777)
+			return endpoint.Remote{Client: c, Cred: cred}.Mkdir(ctx, at.Path, 0o777)
 		})
 	})
 	return c
@@ -112,8 +118,9 @@ distrifs mv :/a :/b :/archive`,
 			if err != nil {
 				return err
 			}
-			m := mover{to: to, several: len(sources) > 1, moved: map[string]bool{}}
-			return conns.Each(ctx, sources, func(c *client.Client, from remote.Location) error {
+			m := mover{to: to, several: len(sources) > 1}
+			m.target = sync.OnceValues(func() (client.Attr, error) { return target.Stat(ctx, to.Path) })
+			return conns.EachTogether(ctx, sources, func(c *client.Client, from remote.Location) error {
 				if c.Cluster() != target.Cluster() {
 					return fmt.Errorf("%s and %s are in different clusters; use cp -r, then rm -r", from, to)
 				}
@@ -127,8 +134,9 @@ distrifs mv :/a :/b :/archive`,
 // mover is one run of mv.
 type mover struct {
 	to      remote.Location
-	several bool            // there is more than one source
-	moved   map[string]bool // the sources' new paths
+	several bool                        // there is more than one source
+	target  func() (client.Attr, error) // what was at to before the first move
+	moved   sync.Map                    // the sources' new paths
 }
 
 func (m *mover) move(ctx context.Context, c *client.Client, from remote.Location) error {
@@ -137,7 +145,7 @@ func (m *mover) move(ctx context.Context, c *client.Client, from remote.Location
 		return err
 	}
 	name := m.to.Path
-	switch attr, err := c.Stat(ctx, name); {
+	switch attr, err := m.target(); {
 	case err == nil && attr.IsDir():
 		name = remote.Join(name, from.Base())
 	case err != nil && !remote.IsDangling(err):
@@ -145,7 +153,7 @@ func (m *mover) move(ctx context.Context, c *client.Client, from remote.Location
 	case m.several || m.to.IsDir && !source.IsDir():
 		return fmt.Errorf("%s: not a directory", m.to)
 	}
-	if m.moved[name] {
+	if _, taken := m.moved.Load(name); taken {
 		return endpoint.JustCreatedError(from.Path, name)
 	}
 	cluster := endpoint.Remote{Client: c}
@@ -153,7 +161,9 @@ func (m *mover) move(ctx context.Context, c *client.Client, from remote.Location
 		return err
 	}
 	err = c.RenamePath(ctx, from.Path, name)
-	if m.moved[name] = err == nil; proto.KindOf(err) == proto.CrossDevice {
+	if err == nil {
+		m.moved.Store(name, true)
+	} else if proto.KindOf(err) == proto.CrossDevice {
 		return fmt.Errorf("%w; to move it to another volume, use cp -a, then rm -r", err)
 	}
 	return err

@@ -1,11 +1,14 @@
 package remote
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"os"
 	"os/signal"
+	"path"
+	"sync"
 	"syscall"
 
 	"github.com/distrifs/distrifs/client"
@@ -13,6 +16,7 @@ import (
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/login"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/output"
 	"github.com/distrifs/distrifs/internal/pathcache"
+	"github.com/distrifs/distrifs/proto"
 )
 
 // Connections holds a command's clients, one per master. One goroutine opens and closes them.
@@ -176,4 +180,52 @@ func (c *Connections) Each(ctx context.Context, locations []Location, fn func(*c
 		}
 	}
 	return errors.Join(errs...)
+}
+
+// maxTogether is how many changes a command sends at once. They share the syncs of the master's log.
+const maxTogether = 64
+
+// EachTogether is Each for changes of single directory entries. It calls fn side by side for
+// consecutive locations that are different entries of one directory, as a shell's pattern yields
+// them, because their order cannot matter. The errors keep the order of the locations.
+func (c *Connections) EachTogether(ctx context.Context, locations []Location, fn func(*client.Client, Location) error) error {
+	var (
+		errs    []*error
+		running sync.WaitGroup
+		dir     [2]string // the master and the directory of the names
+		names   = map[string]bool{}
+	)
+	err := c.Each(ctx, locations, func(open *client.Client, l Location) error {
+		parent, name := path.Split(l.Path)
+		alone := name == "" || name == "." || name == ".."
+		if alone || dir != [2]string{l.Master, parent} || names[name] || len(names) == maxTogether {
+			running.Wait()
+			clear(names)
+		}
+		dir, names[name] = [2]string{l.Master, parent}, true
+		result := new(error)
+		errs = append(errs, result)
+		if running.Go(func() { *result = fn(open, l) }); alone {
+			running.Wait()
+		}
+		return nil
+	})
+	running.Wait()
+	var all []error
+	for _, result := range errs {
+		if ctx.Err() != nil && proto.KindOf(*result) == proto.Interrupted { // one line is enough
+			*result, err = nil, cmp.Or(err, context.Cause(ctx))
+		}
+		all = append(all, *result)
+	}
+	return errors.Join(append(all, err)...)
+}
+
+// EachTogether is the function Each with [Connections.EachTogether].
+func EachTogether(ctx context.Context, verb string, args []string, master string, use Use, fn func(*client.Client, Location) error) error {
+	locations, err := ParseAll(args, master, use)
+	if err != nil {
+		return err
+	}
+	return WithConnections(verb, func(conns *Connections) error { return conns.EachTogether(ctx, locations, fn) })
 }
