@@ -6,6 +6,7 @@
 //   - [MirrorEnd] has the calls that mirrors and snapshot restores make about a volume.
 //   - [Listings] reads many directories at once for du and ls.
 //   - [UseFiles] and [MayWrite] spare cp the requests that a client without leases would repeat.
+//   - [ReturnIdleLeases] leaves a clone with leases only on its own files.
 //
 // The invariants and the lock order are those of client/internal. The only lock here is
 // Succession.mu, a leaf.

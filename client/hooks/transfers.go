@@ -19,3 +19,6 @@ func MayWrite(c *client.Client, file *client.Attr) bool {
 	p := parts.Of(c)
 	return file.Flags == 0 && metacache.Permits(p.Effective(*p.Cred), file, posix.Write)
 }
+
+// ReturnIdleLeases gives back the shared leases that nothing relies on.
+func ReturnIdleLeases(c *client.Client) { parts.Of(c).Cache.ReturnIdle() }

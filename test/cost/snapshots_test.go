@@ -3,10 +3,12 @@ package cost
 import (
 	"fmt"
 	"os"
+	"slices"
 	"testing"
 	"time"
 
 	"github.com/distrifs/distrifs/client"
+	"github.com/distrifs/distrifs/internal/tools/treesync"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/test/internal/expect"
 )
@@ -94,4 +96,29 @@ func TestPathsIntoASnapshotAreCached(t *testing.T) {
 			want("/.snapshots", proto.NotFound)
 		})
 	}
+}
+
+func TestCostOfAClone(t *testing.T) {
+	run(t, func(t *testing.T, c *cluster) {
+		ctx, owner, writer := t.Context(), c.owner(), c.mount()
+		names := makeTree(t, owner, mkdir(t, owner, proto.RootInode, "tree"), 4, 100)
+		snapshot, err := owner.CreateSnapshot(ctx, "/tree", "s", nil)
+		expect.NoError(t, err)
+		dest := mkdir(t, writer, proto.RootInode, "clone")
+		_, err = writer.Stat(ctx, "/tree/0")
+		expect.NoError(t, err)
+		clone := treesync.Clone{Client: c.command(), Writer: writer, Path: "/tree", Snapshot: snapshot.Snapshot}
+		limit := counts{"Lookup": 2, "GetAttr": 1, "CopyPolicy": 1, "DiffSnapshots": 1, "Reserve": 4, messages: 10, operations: 2*names + 1}
+		c.costs("clone", limit, func() { expect.NoError(t, clone.Fill(ctx, proto.RootInode, dest)) })
+		user := c.command()
+		_, err = user.Stat(ctx, "/tree/0")
+		expect.NoError(t, err)
+		c.costs("change the source beside the clone", counts{"Lookup": 1, "Mkdir": 1, recalls: 0}, func() {
+			expect.NoError(t, user.MkdirAll(ctx, "/tree/new", 0o755))
+		})
+		got, want := describeByPaths(t, user, "/clone"), describeByPaths(t, user, "/tree/.snapshots/s")
+		if len(got) != names || !slices.EqualFunc(got, want, func(a, b string) bool { return a[len("/clone"):] == b[len("/tree/.snapshots/s"):] }) {
+			t.Errorf("the clone has %q, want %q", got, want)
+		}
+	})
 }

@@ -1,10 +1,12 @@
 package treesync
 
 import (
+	"cmp"
 	"context"
 	"slices"
 
 	"github.com/distrifs/distrifs/client"
+	"github.com/distrifs/distrifs/client/hooks"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
@@ -13,7 +15,8 @@ import (
 // and the files that have several names.
 type Clone struct {
 	Client   *client.Client
-	Path     string // of the volume
+	Writer   *client.Client // makes the copy; nil: Client
+	Path     string         // of the volume
 	Snapshot *pb.SnapshotEntry
 	// InheritPolicy leaves the copy of the root with the policy that it has. What has the policy of the
 	// snapshot's root then gets that one.
@@ -30,8 +33,11 @@ func (c *Clone) top(ctx context.Context) (client.Attr, error) {
 }
 
 func (c *Clone) changes(ctx context.Context) Changes {
+	hooks.ReturnIdleLeases(c.writer()) // if the clone were killed, those of its paths would hold up others
 	return c.Client.DiffSnapshots(ctx, c.Path, "", c.Snapshot.Name)
 }
+
+func (c *Clone) writer() *client.Client { return cmp.Or(c.Writer, c.Client) }
 
 // Check fails with QuotaExceeded unless the quotas have room for the copy as a new directory in parent.
 func (c *Clone) Check(ctx context.Context, parent string) error {
@@ -86,7 +92,7 @@ func (c *Clone) count(ctx context.Context, u usage, volume uint32) error {
 // Fill makes the empty directory dest, which is in parent, the copy. It only adds usage, so it stays
 // subject to the quotas: those stop it if others take the room that Check has found.
 func (c *Clone) Fill(ctx context.Context, parent, dest proto.InodeID) error {
-	s := newSyncer(c.Client, c.Progress)
+	s := newSyncer(c.writer(), c.Progress)
 	top, err := c.top(ctx)
 	if err == nil && !c.InheritPolicy {
 		err = s.copyPolicy(ctx, &top, parent, dest)

@@ -15,6 +15,7 @@ import (
 	"github.com/distrifs/distrifs/internal/hostflags"
 	"github.com/distrifs/distrifs/internal/tools/treesync"
 	"github.com/distrifs/distrifs/proto"
+	"github.com/distrifs/distrifs/proto/pb"
 )
 
 var errConcurrent = errors.New("another clone to it has begun")
@@ -29,8 +30,7 @@ type draft struct {
 }
 
 func clone(ctx context.Context, v *invocation) error {
-	c := v.client
-	if c.Export().RootSquash {
+	if v.client.Export().RootSquash {
 		return errSquashed
 	}
 	s, err := find(ctx, v, v.args[0])
@@ -41,7 +41,15 @@ func clone(ctx context.Context, v *invocation) error {
 	if err != nil {
 		return err
 	}
-	clone := &treesync.Clone{Client: c, Path: v.at.Path, Snapshot: s}
+	// Nobody else can change the draft, so its names can be written back in batches.
+	writeBack := func(opts *client.Options) { opts.NoLeases, opts.NamesBehind = false, true }
+	return remote.WithOwnClient(ctx, "snapshot", v.at, writeBack, func(c *client.Client, _ remote.Location) error {
+		return cloneWith(ctx, v, c, s, dest)
+	})
+}
+
+func cloneWith(ctx context.Context, v *invocation, c *client.Client, s *pb.SnapshotEntry, dest remote.Location) error {
+	clone := &treesync.Clone{Client: v.client, Writer: c, Path: v.at.Path, Snapshot: s}
 	d, err := newDraft(ctx, c, dest.Path, clone.Check)
 	if err != nil {
 		return fmt.Errorf("cannot create %s: %w", volumepath.Name(dest), err)
