@@ -272,7 +272,7 @@ func (s restoreScene) pauseMidway(pattern string, args ...string) *cluster.Job {
 func TestInterruptions(t *testing.T) {
 	cluster.WithRaceDetector(t)
 	s := newRestoreScene(t, 3)
-	s.Shell(s.mount, `mkdir v; cd v; mkdir -p d{1..600}/sub; for d in d?; do echo $d >$d/sub/f; done`)
+	s.Shell(s.mount, `mkdir v; cd v; mkdir -p d{1..600}/sub; for d in d*; do echo $d >$d/f; echo $d >$d/sub/f; done`)
 	want := s.describe("v")
 	s.snapshot("create", ":/v", "s")
 
