@@ -122,7 +122,7 @@ func (s copySource) copyInOrder(ctx context.Context, off int64, opts TransferOpt
 func (s copySource) copyToFile(ctx context.Context, dst *File, start int64, opts TransferOptions) error {
 	flushed, chunkSize := start, dst.c.ChunkSize()
 	written := start
-	temporary := parts.Of(&opts).To != nil // it gets its name only when it is whole
+	temporary := parts.Of(&opts.hiddenFiles).To != nil // it gets its name only when it is whole
 	write := func(p []byte, off int64) error {
 		if off/chunkSize > flushed/chunkSize && !temporary {
 			if err := dst.Flush(ctx); err != nil {

@@ -40,7 +40,7 @@ func (o TransferOptions) report(done, total int64) {
 
 // source opens the file that a transfer reads. done closes it, unless the caller has supplied it.
 func (o TransferOptions) source(ctx context.Context, c *Client, name string) (f *File, done func() error, err error) {
-	if f = parts.Of(&o).From; f != nil {
+	if f = parts.Of(&o.hiddenFiles).From; f != nil {
 		return f, func() error { return nil }, nil
 	}
 	f, err = c.Open(ctx, name)
@@ -49,7 +49,7 @@ func (o TransferOptions) source(ctx context.Context, c *Client, name string) (f 
 
 // destination is source for the file that a transfer writes; see openDestination.
 func (o TransferOptions) destination(ctx context.Context, c *Client, name string, mode uint32, source fileid.ID) (f *File, done func() error, err error) {
-	if f = parts.Of(&o).To; f != nil {
+	if f = parts.Of(&o.hiddenFiles).To; f != nil {
 		return f, func() error { return nil }, nil
 	}
 	f, err = c.openDestination(ctx, name, mode, source)
