@@ -24,7 +24,7 @@ var gaps = []gap{
 	{kernels.NoAppend, []string{"mount", "tmpfs"}, regexp.MustCompile(`RWF_NOAPPEND`), "EOPNOTSUPP"},
 	{kernels.TmpfsDirectIO, []string{"tmpfs"}, regexp.MustCompile(`O_DIRECT\b`), "EINVAL"},
 	{kernels.TmpfsUserXattrs, []string{"tmpfs"}, regexp.MustCompile(`xattr \S+ user\.`), "EOPNOTSUPP"},
-	{kernels.SecurityXattrCheck, []string{"tmpfs"}, regexp.MustCompile(`^\d+ setxattr \S+ security\.`), "0"},
+	{kernels.SecurityXattrCheck, []string{"mount", "tmpfs"}, regexp.MustCompile(`^\d+ setxattr \S+ security\.`), "0"},
 }
 
 // firstGap finds the first step whose answer a missing feature would explain, or returns nil.
