@@ -34,6 +34,9 @@ func preferredIO(attr *client.Attr) uint32 {
 func (s *fileSystem) GetAttr(cancel <-chan struct{}, in *fuse.GetAttrIn, out *fuse.AttrOut) fuse.Status {
 	ctx := s.begin(cancel, &in.InHeader)
 	defer ctx.end()
+	if s.toucher.Touches(in.Pid) {
+		return s.answerRefresh(ctx, out)
+	}
 	if err := s.resumeCall(ctx); err != nil {
 		return s.status(err)
 	}

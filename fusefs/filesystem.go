@@ -94,6 +94,7 @@ type threads interface {
 	InFtruncate(thread uint32) procfs.Answer
 	WriteFlags(thread uint32) (flags uint64, known bool)
 	Descriptor(thread uint32) (fd int, known bool)
+	OpenFile(thread uint32, device string, inode uint32) (f procfs.OpenFile, found bool)
 }
 
 // requests schedules and orders the handlers; see package transport.
@@ -128,7 +129,7 @@ func (s *fileSystem) String() string { return "distrifs" }
 
 // attach connects the filesystem to a kernel. cfg describes that kernel, and is completed here.
 func (s *fileSystem) attach(r requests, cfg coherence.Config) {
-	cfg.Threads, cfg.Leases, cfg.Now, cfg.Log = s.threads, s.backend, s.now, s.log
+	cfg.Threads, cfg.Sizes, cfg.Leases, cfg.Now, cfg.Log = s.threads, kernelSizes{s}, s.backend, s.now, s.log
 	s.requests, s.caches = r, coherence.New(cfg)
 	s.backend.SetCaches(yieldingCaches{s.caches, &s.limits})
 }

@@ -1,6 +1,10 @@
 package fusefs
 
-import "github.com/hanwen/go-fuse/v2/fuse"
+import (
+	"github.com/hanwen/go-fuse/v2/fuse"
+
+	"github.com/distrifs/distrifs/proto"
+)
 
 // Only the reply to a SETATTR gives the kernel a new mtime without a drop of the file's pages. So after
 // the mount's own writes, a helper touches the file; see coherence.Tracker.MtimeDue.
@@ -20,6 +24,32 @@ func (s *fileSystem) answerTouch(ctx *call, out *fuse.AttrOut) fuse.Status {
 		return fuse.EAGAIN
 	}
 	out.SetTimeout(s.caches.ReplySetAttr(&ctx.req, &attr, false))
+	s.fillAttr(&out.Attr, &attr)
+	return fuse.OK
+}
+
+// kernelSizes implements coherence.Sizes with the same helper.
+type kernelSizes struct{ *fileSystem }
+
+func (s kernelSizes) Cached(thread uint32, ino proto.InodeID) (size uint64, known bool) {
+	f, known := s.threads.OpenFile(thread, s.device, ino.Slot())
+	return f.Size, known
+}
+
+func (s kernelSizes) Refresh(thread uint32, ino proto.InodeID) <-chan struct{} {
+	if f, found := s.threads.OpenFile(thread, s.device, ino.Slot()); found {
+		return s.toucher.Stat(thread, f.Descriptor, f.Number)
+	}
+	return nil
+}
+
+// answerRefresh answers the GETATTR that Refresh causes.
+func (s *fileSystem) answerRefresh(ctx *call, out *fuse.AttrOut) fuse.Status {
+	attr, err := s.backend.GetAttr(ctx, s.inode(ctx.node))
+	if err != nil || !s.caches.ReplyRefresh(&ctx.req, &attr) {
+		return fuse.EAGAIN
+	}
+	out.SetTimeout(0)
 	s.fillAttr(&out.Attr, &attr)
 	return fuse.OK
 }

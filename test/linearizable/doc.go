@@ -20,9 +20,7 @@
 //   - A mount may see its own buffered write or mapped store before that takes effect.
 //   - A read never overlaps a truncation on the same mount, because ext4 may return zeros then.
 //
-// Some wrong results are the kernel's, and docs/GUARANTEES.md states them. Each is excused only where
-// the kernel can cause it, and a workload fails if more than a small share is (excuses_test.go):
-//
-//   - After another mount's truncation, SEEK_END may give a size that the kernel has kept, and a read
-//     may end early (kernelsize_test.go).
+// One wrong result is the kernel's: after another mount's truncation, SEEK_END may give a size that the
+// kernel has kept (kernelsize_test.go). It is excused only where the kernel can cause it, and a workload
+// fails if more than a small share is (excuses_test.go).
 package linearizable

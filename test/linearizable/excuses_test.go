@@ -15,11 +15,8 @@ type excuse struct {
 	checked, excused atomic.Int64
 }
 
-// A job runs one workload, so these count for that workload.
-var (
-	largeSeekEnd    = &excuse{what: "SEEK_END calls gave an outdated size", percent: 3}
-	interruptedRead = &excuse{what: "reads failed with EINTR after a truncation", percent: 1}
-)
+// A job runs one workload, so this counts for that workload.
+var largeSeekEnd = &excuse{what: "SEEK_END calls gave an outdated size", percent: 3}
 
 // excusedAnyway keeps a short run from failing by chance.
 const excusedAnyway = 3

@@ -69,12 +69,6 @@ func (k *kernelSize) watch() (confirm func(size int)) {
 	}
 }
 
-func (k *kernelSize) mayHaveMissedTruncation() bool {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	return k.missed
-}
-
 // mayHaveKept reports whether the kernel can have a size that is too large.
 func (k *kernelSize) mayHaveKept(size int) bool {
 	k.mu.Lock()

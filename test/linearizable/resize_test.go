@@ -2,7 +2,6 @@ package linearizable
 
 import (
 	"bytes"
-	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -156,11 +155,6 @@ func (f *resizedFile) observe(h *handle) error {
 		n = known - offset
 	}
 	got, err := h.read(offset, n)
-	interruptedRead.checked.Add(1)
-	if h.access != direct && errors.Is(err, unix.EINTR) && kernel.mayHaveMissedTruncation() { // see GUARANTEES.md
-		interruptedRead.excused.Add(1)
-		got, err = h.read(offset, n)
-	}
 	if err != nil {
 		return err
 	}

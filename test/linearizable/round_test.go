@@ -2,7 +2,6 @@ package linearizable
 
 import (
 	"encoding/json"
-	"errors"
 	"fmt"
 	"math/rand/v2"
 	"os"
@@ -48,7 +47,7 @@ func runWorkload(args []string) error {
 			fmt.Print(failoverDue(phase))
 		}
 	}
-	return errors.Join(largeSeekEnd.report(), interruptedRead.report())
+	return largeSeekEnd.report()
 }
 
 // round is one short run of a workload, in a directory of its own.

@@ -94,7 +94,7 @@ func (t *nodeTable) noteUser(ctx *Request, id uint64, attr *client.Attr) (cutter
 	}
 	p := t.pagesOf(id)
 	_, revealsTail := p.tailBelow(attr.Size)
-	besideWrite := p.wroteAt > ctx.began || slices.ContainsFunc(p.requests, func(r *pageRequest) bool { return r.write != nil && r.write.buffered })
+	besideWrite := p.wroteAt > ctx.began || p.buffersWrite()
 	if cancel = n.isOpen() && n.truncations == 0 && n.access == accessOf(attr) && (revealsTail || besideWrite || attr.Change < n.change); cancel {
 		if ctx.Thread != 0 {
 			p.addUser(ctx, false)
@@ -109,6 +109,11 @@ func (t *nodeTable) noteUser(ctx *Request, id uint64, attr *client.Attr) (cutter
 	return p.addUser(ctx, true), false
 }
 
+// buffersWrite reports whether a buffered WRITE is in progress.
+func (p *pageState) buffersWrite() bool {
+	return slices.ContainsFunc(p.requests, func(r *pageRequest) bool { return r.write != nil && r.write.buffered })
+}
+
 // BeforeBufferedWrite precedes the reply to the GETXATTR that may announce a buffered write. Later writes
 // come unannounced.
 func (s *Tracker) BeforeBufferedWrite(ctx *Request, node uint64) {
@@ -120,7 +125,9 @@ func (s *Tracker) BeforeBufferedWrite(ctx *Request, node uint64) {
 			if cutting = n.isOpen() && n.pages.buffering > 0; cutting {
 				pending, announced = n.pages.cut, n.mayWriteUnannounced() || n.pages.growth == nil // which expects no write
 			}
-			n.noSec = n.noSec || announced
+			if n.noSec = n.noSec || announced; cutting {
+				n.pages.writer = ctx.Thread
+			}
 		})
 		if !announced {
 			s.kernel.WillBlock(ctx.Number)
@@ -128,6 +135,9 @@ func (s *Tracker) BeforeBufferedWrite(ctx *Request, node uint64) {
 		return announced
 	})
 	ctx.locked = true
+	if cutting { // the write would make the kernel ignore a short count
+		s.afterShortReads(node, nil, func(*nodeState) {})
+	}
 	if !cutting || s.file(node).awaitUsers(ctx, false, waitOnPage) != nil {
 		return
 	}

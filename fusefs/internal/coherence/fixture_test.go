@@ -138,6 +138,9 @@ func (f *fixture) Using(uint32) []uint32 {
 	return f.using
 }
 
+func (*fixture) Cached(uint32, proto.InodeID) (uint64, bool)   { return 0, false }
+func (*fixture) Refresh(uint32, proto.InodeID) <-chan struct{} { return nil }
+
 func (*fixture) Visible(uint32) bool                      { return true }
 func (f *fixture) Notifier(thread uint32) procfs.Activity { return f.activity(thread) }
 func (f *fixture) Activity(thread uint32) procfs.Activity { return f.activity(thread) }
@@ -146,7 +149,7 @@ func newFixture(t *testing.T) *fixture {
 	f := &fixture{t: t, kernel: &fakeKernel{dirLock: make(chan struct{}, 1)}, id: 2}
 	f.file = &fakeFile{ttl: time.Second, attr: client.Attr{Inode: 2, Mode: unix.S_IFREG | 0o644, Nlink: 1, Change: 1}}
 	f.activity = func(uint32) procfs.Activity { return procfs.Idle }
-	f.Tracker = New(Config{Kernel: f.kernel, Threads: f, Leases: f.file, Now: time.Now, Log: slog.New(slog.DiscardHandler)})
+	f.Tracker = New(Config{Kernel: f.kernel, Threads: f, Sizes: f, Leases: f.file, Now: time.Now, Log: slog.New(slog.DiscardHandler)})
 	f.Keep(&succession.Store{Nodes: succession.NewTable(make([]byte, 256), 16)}, nil)
 	f.ReplyEntry(f.request(0), FromCreate, backend.Entry{}, new(f.file.attr))
 	f.h = f.Create(f.request(0), f.id, f.file, unix.O_RDWR)

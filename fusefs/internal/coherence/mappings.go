@@ -233,12 +233,30 @@ func (s *Tracker) writeBack(ctx context.Context, h *Handle, r *pageRequest) erro
 	if err != nil {
 		return err
 	}
-	defer s.lockBases(w.node)()
+	unlock := s.lockBases(w.node)
 	s.file(w.node).zeroedBeyond(w.end)
-	if s.bases.WroteBack(w.node, w.start, w.data, inFile, conflicts); len(conflicts) > 0 {
+	s.bases.WroteBack(w.node, w.start, w.data, inFile, conflicts)
+	unlock()
+	if len(conflicts) > 0 && !s.file(w.node).replaces(ctx, conflicts) {
 		return proto.Ref{Inode: s.Inode(w.node)}.E(proto.IO, "write back mapped pages of", "another client changed them while this mount had lost its lease")
 	}
 	return nil
+}
+
+// replaces reports whether a buffered write in progress replaces all these pages. It creates them before it
+// sends its WRITE, so a write-back can arrive first and meet the bases of earlier pages.
+func (f cachedFile) replaces(ctx context.Context, pages []uint64) (all bool) {
+	limited, cancel := context.WithTimeout(ctx, 5*lockPatience)
+	defer cancel()
+	possible := false
+	f.nodes.with(f.node, func(n *nodeState) { possible = n.mayWriteUnannounced() })
+	f.poll(limited, func() bool {
+		all = slices.ContainsFunc(f.nodes.requestsIn(f.node, phaseWriting), func(r *pageRequest) bool {
+			return r.write.buffered && r.start <= pages[0] && slices.Max(pages)+uint64(kernelPage) <= r.end
+		})
+		return all || !possible
+	})
+	return all
 }
 
 // Zeroed precedes the reply to a FALLOCATE that has zeroed a range.
@@ -251,8 +269,11 @@ func (s *Tracker) Zeroed(ctx *Request, h *Handle, off, length uint64) {
 }
 
 // zeroedBeyond records that the kernel may have zeroed the rest of a page, which is no store.
-func (f cachedFile) zeroedBeyond(size uint64) {
-	if rest := -size % uint64(kernelPage); rest > 0 {
-		f.bases.Wrote(f.node, mapped.Write{Off: size, Data: make([]byte, rest), Reread: true})
+func (f cachedFile) zeroedBeyond(size uint64) { f.zeroed(size, pageStart(size+uint64(kernelPage)-1)) }
+
+// zeroed does so for any part of a page.
+func (f cachedFile) zeroed(start, end uint64) {
+	if start < end {
+		f.bases.Wrote(f.node, mapped.Write{Off: start, Data: make([]byte, end-start), Reread: true})
 	}
 }

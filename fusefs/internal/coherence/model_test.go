@@ -55,6 +55,7 @@ type scenario struct {
 	oldKernel   bool // it cannot map direct handles, so all that can read use the page cache
 	// wholePages is for how many changes the file keeps whole pages and does not shrink.
 	wholePages int
+	rareSeed   uint64 // it has found a race that the usual seeds miss
 }
 
 // A read returns only bytes that the file had during the call, and does not fail. A write that
@@ -72,7 +73,7 @@ func TestKernelModel(t *testing.T) {
 		"mapping":            {mapping: true, localWrites: true},
 		"lost leases":        {mapping: true, truncations: true, lostLeases: true},
 		"watched header":     {watches: true, lostLeases: true, resumes: true, twoPages: true},
-		"resumed sessions":   {truncations: true, localWrites: true, mapping: true, lostLeases: true, resumes: true},
+		"resumed sessions":   {truncations: true, localWrites: true, mapping: true, lostLeases: true, resumes: true, rareSeed: 676},
 		"opened when shared": {truncations: true, localWrites: true, mapping: true, lostLeases: true, shared: true},
 		"hidden callers":     {truncations: true, localWrites: true, mapping: true, lostLeases: true, hidden: true},
 		"two pages":          {truncations: true, localWrites: true, mapping: true, lostLeases: true, twoPages: true},
@@ -82,12 +83,23 @@ func TestKernelModel(t *testing.T) {
 		"leaves whole pages": {truncations: true, localWrites: true, mapping: true, lostLeases: true, shared: true, wholePages: 10},
 	} {
 		t.Run(name, func(t *testing.T) {
-			for seed := *modelSeed; seed < *modelSeed+uint64(testsize.Seeds(t, 4, int(*modelSeeds))); seed++ {
+			for _, seed := range seedsWith(testsize.Seeds(t, 4, int(*modelSeeds)), s.rareSeed) {
 				s.oldKernel = seed%2 == 0 && !s.hidden
 				t.Run(fmt.Sprint(seed), func(t *testing.T) { synctest.Test(t, func(t *testing.T) { newModel(t, s, seed).run() }) })
 			}
 		})
 	}
+}
+
+// seedsWith returns so many seeds, and then rare unless it is 0.
+func seedsWith(count int, rare uint64) (seeds []uint64) {
+	for i := range uint64(count) {
+		seeds = append(seeds, *modelSeed+i)
+	}
+	if rare != 0 && !slices.Contains(seeds, rare) {
+		seeds = append(seeds, rare)
+	}
+	return seeds
 }
 
 // model runs programs on a modelKernel. Its methods need mu.
@@ -100,7 +112,6 @@ type model struct {
 	leftWholePages bool
 
 	completed   int    // the index in the history of the last change that has returned
-	lostBefore  int    // lostCounts then
 	localChange []byte // the contents after the local write in progress, or nil
 	truncated   int    // odd during a local truncation
 	header      [headerSize]byte
@@ -124,7 +135,7 @@ func newModelOf(t *testing.T, s scenario, seed uint64, initial []byte) *model {
 		schedule: sched, file: file, zeroesOnWriteBack: !s.oldKernel, size: uint64(len(initial)), mtime: 1, maxSize: max(maxModelSize, uint64(len(initial))),
 		threads: map[uint32]*thread{}, inFlight: map[uint64]bool{}, pages: map[uint64]*page{},
 	}
-	k.tracker = New(Config{Kernel: k, Threads: k, Leases: file, Now: time.Now, Log: slog.New(slog.DiscardHandler), DirectWrites: !s.oldKernel, NoDirectMmap: s.oldKernel})
+	k.tracker = New(Config{Kernel: k, Threads: k, Sizes: k, Leases: file, Now: time.Now, Log: slog.New(slog.DiscardHandler), DirectWrites: !s.oldKernel, NoDirectMmap: s.oldKernel})
 	file.tracker = k.tracker
 	k.tracker.ReplyEntry(new(k.tracker.Begin(t.Context(), &fuse.InHeader{})), FromLookup, backend.Entry{}, new(file.attr()))
 	m := &model{modelKernel: k, scenario: s, header: [headerSize]byte(initial)}
@@ -230,7 +241,7 @@ func (m *model) start(flags uint32, step func(*thread, *Handle, *rand.Rand)) {
 }
 
 func (m *model) readTheEnd(t *thread, h *Handle, random *rand.Rand) {
-	first, truncated, lost := m.completed, m.truncated, m.lostBefore
+	first, truncated := m.completed, m.truncated
 	if random.IntN(12) == 0 {
 		m.seekEnd(t, h)
 	}
@@ -247,7 +258,7 @@ func (m *model) readTheEnd(t *thread, h *Handle, random *rand.Rand) {
 	off := uint64(max(headerSize, len(m.file.data())-random.IntN(300)))
 	const size = 600
 	got, err := m.read(t, h, off, size)
-	if err != nil && !m.mayFail(err) {
+	if err != nil && !m.mayFail() {
 		m.fail("read at %d: %v", off, err)
 	}
 	candidates := append(slices.Clone(m.file.history[first:]), m.localChange)
@@ -259,7 +270,7 @@ func (m *model) readTheEnd(t *thread, h *Handle, random *rand.Rand) {
 	}
 	for i, c := range got {
 		at := int(off) + i
-		if c == 0 && (besideTruncation || m.lostCounts > lost) {
+		if c == 0 && besideTruncation {
 			continue
 		}
 		if !slices.ContainsFunc(candidates, func(s []byte) bool { return at < len(s) && s[at] == c }) {
@@ -270,11 +281,10 @@ func (m *model) readTheEnd(t *thread, h *Handle, random *rand.Rand) {
 }
 
 // mayFail reports whether a READ that finds another client's truncation may fail in place of showing
-// zeros. That takes a handle from before the file was shared or left whole pages, and an empty page,
-// a lost lease or a local write.
-func (m *model) mayFail(err error) bool {
-	return m.truncations && (!m.shared || m.leftWholePages || m.oldKernel) && !m.hidden &&
-		(err == errOnlyAttempt || m.lostLeases || m.localWrites)
+// zeros. That takes a handle from before the file was shared or left whole pages, and a lost lease or a
+// local write.
+func (m *model) mayFail() bool {
+	return m.truncations && (!m.shared || m.leftWholePages || m.oldKernel) && !m.hidden && (m.lostLeases || m.localWrites)
 }
 
 // followHeader checks that a size which a READ has raised shows no padding.
@@ -304,7 +314,7 @@ func (m *model) storeToHeader(t *thread, h *Handle, random *rand.Rand) {
 		if m.header[slot] = value; random.IntN(4) == 0 {
 			m.sync(t, h, 0, headerSize)
 		}
-	} else if !m.mayFail(err) {
+	} else if !m.mayFail() {
 		m.fail("page fault: %v", err)
 	}
 }
@@ -348,7 +358,7 @@ func (m *model) modify(t *thread, h *Handle, random *rand.Rand) {
 				m.file.put(off, data)
 			})
 		}
-		m.completed, m.lostBefore, t.activity = len(m.file.history)-1, m.lostCounts, asleep
+		m.completed, t.activity = len(m.file.history)-1, asleep
 		m.unlocked(func() { time.Sleep(time.Duration(random.Int64N(int64(3 * time.Millisecond)))) })
 	}
 	m.done = true

@@ -3,7 +3,6 @@ package coherence
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"math/rand/v2"
 	"runtime"
 	"slices"
@@ -15,6 +14,7 @@ import (
 
 	"github.com/distrifs/distrifs/client"
 	"github.com/distrifs/distrifs/fusefs/internal/procfs"
+	"github.com/distrifs/distrifs/proto"
 )
 
 // modelKernel is the kernel's side of one regular file: its size, attribute version, pages and page
@@ -45,7 +45,6 @@ type modelKernel struct {
 	zeroesOnWriteBack bool
 	noWrite           bool // fuse_set_nowrite
 	writeBacks        int
-	lostCounts        int              // short READs that a buffered write has made the kernel ignore; see shortread.go
 	pages             map[uint64]*page // by offset
 	backHandle        *Handle          // for write-backs
 	maxSize           uint64
@@ -54,7 +53,6 @@ type modelKernel struct {
 type page struct {
 	data                    []byte
 	locked, uptodate, dirty bool
-	attempted               bool // a READ
 	mapped                  bool // a load needs no fault
 	writeBack               bool // in progress
 }
@@ -75,10 +73,6 @@ const (
 	modelNode = 2
 	readAhead = 8 // pages
 )
-
-// errOnlyAttempt is EINTR for a page that a buffered write or an extension has left empty. The kernel
-// does not read it ahead first (filemap_read_folio).
-var errOnlyAttempt = fmt.Errorf("%w in the only attempt", unix.EINTR)
 
 var (
 	running = procfs.Running
@@ -270,21 +264,26 @@ func (k *modelKernel) getattr(t *thread, h *Handle) (size, mtime uint64) {
 	if time.Now().Before(k.attrsUntil) {
 		return k.size, k.mtime
 	}
+	return k.askForAttrs(t, h, func(r *Request, attr *client.Attr) (time.Duration, bool) { return k.tracker.ReplyAttr(r, attr), true })
+}
+
+// askForAttrs is fuse_do_getattr. reply returns the timeout, and false for an error.
+func (k *modelKernel) askForAttrs(t *thread, h *Handle, reply func(*Request, *client.Attr) (time.Duration, bool)) (size, mtime uint64) {
 	var attr client.Attr
 	var ttl time.Duration
-	version := k.version
+	version, ok := k.version, false
 	k.preempt(t)
 	k.call(t, func(r *Request) {
 		if h != nil {
 			defer k.tracker.QuerySize(r, h)()
 		}
 		attr, _ = k.file.GetAttr(r, modelNode)
-		ttl = k.tracker.ReplyAttr(r, &attr)
+		ttl, ok = reply(r, &attr)
 		k.file.check(r.SizeError)
 	})
 	k.trace(t, "GETATTR of version", version, "gives", attr.Size, ttl)
 	mtime = uint64(attr.Mtime.Unix())
-	if k.version == version && !k.sizeUnstable {
+	if ok && k.version == version && !k.sizeUnstable {
 		oldSize, oldTime := k.size, k.mtime
 		k.version++
 		k.size, k.mtime, k.attrsUntil, k.noSec = attr.Size, mtime, time.Now().Add(ttl), false
@@ -310,16 +309,14 @@ func (k *modelKernel) fill(h *Handle, off uint64, pages ...*page) (handler func(
 			k.trace(nil, "READ of version", version, "ends at", off+uint64(n), err)
 			clear(buf[n:])
 			for i, p := range pages {
-				if p.locked, p.attempted, p.uptodate = false, true, err == nil; p.uptodate {
+				if p.locked, p.uptodate = false, err == nil; p.uptodate {
 					copy(p.data, buf[i*kernelPage:])
 				}
 			}
 			if err != nil || n == len(buf) {
 				return
 			}
-			if end := off + uint64(n); end < k.size && k.sizeUnstable {
-				k.lostCounts++
-			} else if end < k.size && k.version == version {
+			if end := off + uint64(n); end < k.size && k.version == version && !k.sizeUnstable {
 				k.size, k.version = end, k.version+1
 			}
 		}
@@ -341,12 +338,11 @@ func (k *modelKernel) getPage(t *thread, h *Handle, off uint64) (*page, error) {
 		case p.locked:
 			k.sleep(t, onPage, func() bool { return !p.locked })
 		default:
-			onlyAttempt := !p.attempted
 			p.locked = true
 			handler, done := k.fill(h, off, p)
 			k.call(t, handler)
 			if done(); !p.uptodate {
-				return nil, map[bool]error{true: errOnlyAttempt, false: unix.EINTR}[onlyAttempt]
+				return nil, unix.EINTR
 			}
 		}
 	}
@@ -446,7 +442,7 @@ func (k *modelKernel) writePages(t *thread, h *Handle, off uint64, data []byte) 
 		pages, parts, n = append(pages, p), append(parts, p.data[at-pageStart(at):][:copied]), n+copied
 		p.uptodate = p.uptodate || copied == kernelPage
 		keepsLock = !p.uptodate
-		p.locked, p.attempted = keepsLock, false
+		p.locked = keepsLock
 	}
 	k.call(t, func(r *Request) {
 		k.locked(func() { data = slices.Concat(parts...) }) // the mount reads the request
@@ -593,6 +589,28 @@ func (k *modelKernel) InRead(id, _ uint32) (a procfs.Answer) {
 		}
 	})
 	return a
+}
+
+// Refresh is statx with AT_STATX_FORCE_SYNC.
+func (k *modelKernel) Refresh(uint32, proto.InodeID) <-chan struct{} {
+	done := make(chan struct{})
+	go k.locked(func() {
+		defer close(done)
+		t := k.newThread()
+		t.id, t.outsideRead = 1<<30+t.number, true
+		k.threads[t.id] = t
+		k.preempt(t)
+		k.askForAttrs(t, nil, func(r *Request, attr *client.Attr) (time.Duration, bool) { return 0, k.tracker.ReplyRefresh(r, attr) })
+		t.activity = asleep
+	})
+	return done
+}
+
+// Cached is statx with AT_STATX_DONT_SYNC.
+func (k *modelKernel) Cached(id uint32, _ proto.InodeID) (size uint64, known bool) {
+	k.locked(func() { size, known = k.size, k.threads[id] != nil })
+	k.delay(6)
+	return size, known
 }
 
 func (k *modelKernel) Using(uint32) (ids []uint32) {

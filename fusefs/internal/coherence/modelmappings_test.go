@@ -21,9 +21,10 @@ type mappingScenario struct {
 	wholePages    bool // likewise, but they replace a page
 	truncations   bool // by this mount, of pages that nobody uses
 	syncs         bool
-	overflow      bool // further pages get copies too, as after a time without stores
-	expiries      bool // the lease ends without a recall, and nobody else changes the file
-	elsewhere     bool // another client writes to the same pages; otherwise only snapshots recall the lease
+	overflow      bool   // further pages get copies too, as after a time without stores
+	expiries      bool   // the lease ends without a recall, and nobody else changes the file
+	elsewhere     bool   // another client writes to the same pages; otherwise only snapshots recall the lease
+	rareSeed      uint64 // see scenario
 }
 
 const (
@@ -41,13 +42,13 @@ const (
 func TestKernelModelOfMappings(t *testing.T) {
 	testsize.Exhaustive(t)
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
-	seeds := uint64(testsize.Seeds(t, 3, int(*modelSeeds)))
+	seeds := testsize.Seeds(t, 3, int(*modelSeeds))
 	const large = maxRounds + 32 // a recall must not spend a round on each page
 	for name, s := range map[string]mappingScenario{
 		"snapshots":         {pages: large, copies: 2, writes: true},
 		"truncations":       {pages: large, copies: 2, writes: true, truncations: true, elsewhere: true},
 		"few pages":         {pages: 3, copies: 1, writes: true, syncs: true, elsewhere: true},
-		"whole pages":       {pages: 3, copies: 1, writes: true, wholePages: true, syncs: true},
+		"whole pages":       {pages: 3, copies: 1, writes: true, wholePages: true, syncs: true, rareSeed: 259},
 		"overflow":          {pages: 6, copies: 1, writes: true, syncs: true, elsewhere: true, overflow: true},
 		"expiries":          {pages: 4, copies: 1, writes: true, syncs: true, expiries: true},
 		"shared":            {pages: 2, copies: large, syncs: true, elsewhere: true},
@@ -58,7 +59,7 @@ func TestKernelModelOfMappings(t *testing.T) {
 			if s.pages == large {
 				seeds = (seeds + 9) / 10 // each takes ten times as long
 			}
-			for seed := *modelSeed; seed < *modelSeed+seeds; seed++ {
+			for _, seed := range seedsWith(seeds, s.rareSeed) {
 				t.Run(fmt.Sprint(seed), func(t *testing.T) { synctest.Test(t, func(t *testing.T) { runMappingModel(t, s, seed) }) })
 			}
 		})

@@ -48,6 +48,7 @@ type pageState struct {
 	settledAt uint64     // nodeTable.bumps then
 	queries   []*Request // the requests in progress that ask for the size
 	lastWrite *reply     // the last WRITE, until a READ has waited for it; may be nil
+	writer    uint32     // the thread that has last announced a buffered write
 	short     *shortRead // changes of the size wait for it; may be nil
 
 	// See mappings.go and deferred.go.

@@ -2,19 +2,26 @@ package coherence
 
 import (
 	"context"
+	"math"
 	"runtime"
 	"slices"
 	"time"
 
 	"golang.org/x/sys/unix"
 
+	"github.com/distrifs/distrifs/client"
 	"github.com/distrifs/distrifs/fusefs/internal/procfs"
+	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/proto"
 )
 
-// A READ can find that a file ends below the kernel's size. Its short count lowers that size only if
-// the inode's attr_version has not changed since the kernel issued it (fuse_read_update_size).
-// Otherwise readers see the padding. Notifications, writes and other short counts all change it.
+// A READ can find that a file ends below the kernel's size, and readers would then see the padding. So the
+// mount looks at that size, and has a helper process ask for the attributes if it is too large (lowerSize).
+//
+// If that fails, only the short count is left. It lowers the size only if the inode's attr_version has not
+// changed since the kernel issued the READ (fuse_read_update_size). Notifications, writes and other short
+// counts all change it. A buffered write that extends the file cancels the count too, and can begin at
+// any moment. So beside such a writer the READ fails.
 //
 // A READ locks its pages before it is issued. So it is known to be newer than a change if one of
 // its pages has been dropped since, or was locked by another READ. Such pages are settled. Any
@@ -24,8 +31,7 @@ import (
 //
 // Some kernels, such as RHEL 9's, also ignore the count if any other inode's attr_version has changed
 // since this one's. So there, such a change unsettles the pages for read(2), which can be repeated. A
-// page fault cannot, and shows the padding anyway. Likewise, every kernel ignores the count once a buffered
-// write has begun to extend the file, so the inode lock must be free.
+// page fault cannot, and shows the padding anyway.
 //
 // A count cancels the attributes in flight too, and one from beyond the end lowers the size only to its
 // own offset. SEEK_END would return that size, so the READ lets the GETATTRs in progress go first. It
@@ -129,12 +135,11 @@ func (t *nodeTable) endNotification(sent *notification, dropped span) {
 // reachedEnd handles a READ that found the end of the file. It fails if the kernel may keep a
 // larger size.
 func (s *Tracker) reachedEnd(ctx *Request, r *pageRequest, end uint64) error {
-	p, below, unstable := r.pages, false, false
+	p, below := r.pages, false
 	s.nodes.with(r.node, func(n *nodeState) {
 		if g := p.growth; g != nil && r.admittedAt > g.since { // this READ knows better
 			g.size = min(g.size, end)
 		}
-		unstable = n.mayWriteUnannounced() && end < n.likelySize
 		// A mapping shows the padding anyway. And until a count is applied, this one could cancel it.
 		below = p.readers > 0 && (end < min(r.expected, n.maxSize) || p.short != nil)
 		if n.size, n.written = min(n.size, end), min(n.written, end); !below {
@@ -147,13 +152,22 @@ func (s *Tracker) reachedEnd(ctx *Request, r *pageRequest, end uint64) error {
 	}
 	s.awaitQueries(ctx, r)
 	s.awaitUnapplied(ctx, r.node)
-	unstable = unstable && !s.file(r.node).writesEnd(ctx)
-	repeatable := (s.fragileCounts || unstable) && s.threads.InRead(ctx.Thread, s.Inode(r.node).Slot()) == procfs.Yes
+	size, seenAt := s.lowerSize(ctx, r, end)
+	repeatable := size > end && s.threads.InRead(ctx.Thread, s.Inode(r.node).Slot()) == procfs.Yes
 	var sent *notification
+	refused := false
 	s.afterShortReads(r.node, r, func(n *nodeState) {
+		tooLarge := size > end
+		if size == unknownSize {
+			tooLarge = repeatable && end < n.likelySize
+		}
+		if refused = tooLarge && n.mayWriteUnannounced(); refused {
+			return
+		}
 		p.short = &shortRead{reply: &reply{thread: ctx.Thread, request: ctx.Number}, end: end}
-		disturbed := repeatable && end < n.likelySize && (unstable || p.settledAt != s.nodes.bumps)
-		if p.settled.overlaps(&r.span) && p.lastWrite == nil && !disturbed || end >= n.maxSize {
+		fits := size <= end && n.notifiedAt <= seenAt && p.lastWrite == nil && p.growth == nil && p.extending == 0 && s.leases.CacheTTL() == 0
+		disturbed := tooLarge && repeatable && s.fragileCounts && p.settledAt != s.nodes.bumps
+		if fits || p.settled.overlaps(&r.span) && p.lastWrite == nil && !disturbed || end >= n.maxSize {
 			n.noteSize(min(n.maxSize, end))
 			n.maxSize, n.likelySize, n.written = min(n.maxSize, end), min(n.likelySize, end), 0
 			n.addTail(tail{end, r.admittedAt, true})
@@ -162,12 +176,63 @@ func (s *Tracker) reachedEnd(ctx *Request, r *pageRequest, end uint64) error {
 			p.short.failed, sent = r, s.nodes.beginNotification(n)
 		}
 	})
-	if sent == nil {
+	if sent != nil {
+		s.awaitLastWrite(ctx, r.node)
+		s.settlePages(ctx, r, sent)
+	} else if !refused {
 		return nil
 	}
-	s.awaitLastWrite(ctx, r.node)
-	s.settlePages(ctx, r, sent)
 	return errTruncated
+}
+
+const (
+	unknownSize  = math.MaxUint64
+	maxRefreshes = 4
+)
+
+// lowerSize has the kernel ask for the size if its own is beyond end. It returns the kernel's size or
+// unknownSize, and the clock before it looked.
+func (s *Tracker) lowerSize(ctx *Request, r *pageRequest, end uint64) (size, seenAt uint64) {
+	ino, p, attempts := s.Inode(r.node), r.pages, 0
+	var asked <-chan struct{}
+	limited, cancel := context.WithTimeout(ctx, retryPatience)
+	defer cancel()
+	s.kernel.WillBlock(ctx.Number)
+	s.poll(limited, func() bool {
+		if syncx.IsClosed(asked) { // a notification may have cancelled the reply
+			asked, attempts = nil, attempts+1
+		}
+		futile, threads := attempts == maxRefreshes, []uint32{ctx.Thread}
+		s.nodes.with(r.node, func(*nodeState) {
+			futile = futile || p.short != nil && p.short.failed != nil || p.buffersWrite()
+			threads = append(threads, p.writer) // a mapping can outlast its descriptor
+		})
+		size, seenAt = unknownSize, s.nodes.clock.Load()
+		for _, thread := range threads {
+			if cached, known := s.sizes.Cached(thread, ino); known {
+				if size = cached; size <= end || futile {
+					return true
+				}
+				if asked == nil {
+					asked = s.sizes.Refresh(thread, ino)
+				}
+				return false
+			}
+		}
+		return true
+	})
+	return size, seenAt
+}
+
+// ReplyRefresh precedes the reply to the GETATTR of Sizes.Refresh, which must not be cacheable. Unlike
+// ReplyAttr it waits for no page. It returns false if the reply must be an error, because the size is not lower.
+func (s *Tracker) ReplyRefresh(ctx *Request, attr *client.Attr) (lowers bool) {
+	node := s.Node(attr.Inode)
+	s.afterShortReads(node, nil, func(n *nodeState) { lowers = attr.Size < n.maxSize })
+	if ctx.leased = true; lowers { // by the READ
+		s.report(ctx, node, attr)
+	}
+	return lowers
 }
 
 // QuerySize is called for a GETATTR whose caller will use the kernel's size, and end after ReplyAttr.

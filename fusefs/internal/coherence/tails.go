@@ -96,7 +96,7 @@ func (f cachedFile) clearTails(ctx *Request, size uint64, readers bool, onPage f
 // The WRITE keeps a partial last page locked, so it cannot wait for a thread that sleeps for that page.
 // A reader may then hold the spoilt page before it, and a cutter would zero the write. So the write fails.
 func (s *Tracker) checkTail(ctx *Request, w *write) error {
-	size, cut := w.file.Attr().Size, false
+	size, cut, gap := w.file.Attr().Size, false, span{}
 	replaced := slices.ContainsFunc(w.reads, func(read uint64) bool { return read > ctx.Number })
 	s.nodes.with(w.node, func(n *nodeState) {
 		from := max(n.size, n.written)
@@ -113,8 +113,13 @@ func (s *Tracker) checkTail(ctx *Request, w *write) error {
 			n.pages.extending++
 		}
 		t, _ := n.pages.tailBelow(w.end)
-		cut = t.zeros
+		cut, gap = t.zeros, n.pages.growthGap
 	})
+	if gap.end = min(gap.end, w.start); gap.start < gap.end { // a write-back may arrive after the cropping has ended
+		for _, part := range gap.partialPages() {
+			s.file(w.node).zeroed(part.start, part.end)
+		}
+	}
 	if !w.held && !(cut && w.mayKeepLock()) {
 		return nil
 	}

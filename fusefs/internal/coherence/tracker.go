@@ -40,6 +40,14 @@ type Threads interface {
 	Using(inode uint32) []uint32
 }
 
+// Sizes reaches the kernel's size of a file through a thread that has it open.
+type Sizes interface {
+	// Cached causes no request.
+	Cached(thread uint32, ino proto.InodeID) (size uint64, known bool)
+	// Refresh starts a stat(2) that causes a GETATTR. It returns nil if it cannot at present.
+	Refresh(thread uint32, ino proto.InodeID) (done <-chan struct{})
+}
+
 // Leases decides what the kernel may cache; see client.Client.
 type Leases interface {
 	Root() proto.InodeID
@@ -62,6 +70,7 @@ type Leases interface {
 type Config struct {
 	Kernel  Kernel
 	Threads Threads
+	Sizes   Sizes
 	Leases  Leases
 	Now     func() time.Time
 	Log     *slog.Logger
@@ -89,6 +98,7 @@ type Config struct {
 type Tracker struct {
 	kernel  Kernel
 	threads Threads
+	sizes   Sizes
 	leases  Leases
 	now     func() time.Time
 	log     *slog.Logger
@@ -122,7 +132,7 @@ type Tracker struct {
 // New returns a Tracker for a kernel that knows only the root.
 func New(cfg Config) *Tracker {
 	s := &Tracker{
-		kernel: cfg.Kernel, threads: cfg.Threads, leases: cfg.Leases, now: cfg.Now, log: cfg.Log,
+		kernel: cfg.Kernel, threads: cfg.Threads, sizes: cfg.Sizes, leases: cfg.Leases, now: cfg.Now, log: cfg.Log,
 		root: cfg.Leases.Root(), carriesMounts: cfg.CarriesMounts, dropEntries: cfg.DropEntries,
 		expires: cfg.ExpiresEntries && !cfg.WeakExpiry, noDirectMmap: cfg.NoDirectMmap, directWrites: cfg.DirectWrites,
 		// Without FUSE_EXPIRE_ONLY, notifying a real name would detach mounts. Such kernels always lock.

@@ -29,8 +29,7 @@
 //     FAULT: a call that does not retry, such as connect(2), then misses the file. A wrong No would
 //     let a rename succeed on two mounts.
 //   - [Threads.InRead]. Asked only if the kernel may ignore a short read. Unknown is taken for a page
-//     fault, which an error would turn into SIGBUS. FAULT: a read that meets another mount's truncation
-//     can then end in zeros.
+//     fault, which an error would turn into SIGBUS. That matters only where OpenFile does not help.
 //   - [Threads.WriteFlags]. Asked only if RWF_APPEND or RWF_NOAPPEND would move a write. With unknown
 //     flags, a write that may be an append and would overwrite data fails once.
 //   - [Threads.Descriptor]. Without it, the kernel drops a file's pages for the mount's own write.
@@ -45,6 +44,8 @@
 //     saved. Another program of that name gets EAGAIN from statfs(2).
 //   - [Threads.Visible] says whether the questions on an Activity can be answered. If not, the caller
 //     gets no cached entries, and from Linux 6.6 no cached pages.
+//   - [Threads.OpenFile] shows the kernel's size of a file. Without it, a read that meets another mount's
+//     truncation may fail with EINTR. FAULT: beside a buffered write, that of a hidden caller can end in zeros.
 //   - [Threads.Using] finds the threads that may be reading a file from the page cache. FAULT: it misses
 //     hidden ones, which can then read zeros if they are preempted while the file grows.
 //

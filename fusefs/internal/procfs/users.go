@@ -1,9 +1,11 @@
 package procfs
 
 import (
+	"fmt"
 	"os"
-	"path/filepath"
 	"strconv"
+
+	"golang.org/x/sys/unix"
 )
 
 // Using returns the threads that may be in a call on a file without waiting for the mount: those that
@@ -30,7 +32,7 @@ func (t Threads) Using(inode uint32) (threads []uint32) {
 		if len(busy) == 0 {
 			continue
 		}
-		switch hasOpen(dir+strconv.Itoa(int(busy[0])), inode) {
+		switch _, open := descriptorsOf(int(busy[0]), inode); open {
 		case Yes:
 			threads = append(threads, busy...)
 		case Unknown: // another user's thread may be blocked for good
@@ -40,14 +42,39 @@ func (t Threads) Using(inode uint32) (threads []uint32) {
 	return threads
 }
 
-// hasOpen tells whether a thread has a descriptor of an inode. It never touches the file.
-func hasOpen(threadDir string, inode uint32) Answer {
-	entries, err := os.ReadDir(filepath.Join(threadDir, "fdinfo"))
+// descriptorsOf lists a thread's descriptors of inodes with this low half of their number. It never touches
+// a file.
+func descriptorsOf(thread int, inode uint32) (fds []int, open Answer) {
+	dir := fdinfoOf(uint32(thread))
+	entries, err := os.ReadDir(dir)
 	for _, e := range entries {
-		text, _ := os.ReadFile(filepath.Join(threadDir, "fdinfo", e.Name()))
+		text, _ := os.ReadFile(dir + e.Name())
 		if d := parseDescriptor(text, ""); d.number != 0 && uint32(d.number) == inode {
-			return Yes
+			fd, _ := strconv.Atoi(e.Name())
+			fds = append(fds, fd)
 		}
 	}
-	return answer(err == nil, false)
+	return fds, answer(err == nil, len(fds) > 0)
+}
+
+// OpenFile is a thread's descriptor, with attributes from the kernel's cache.
+type OpenFile struct {
+	Descriptor   int
+	Number, Size uint64
+}
+
+// OpenFile finds a thread's descriptor of an inode on a device, such as "0:57". It causes no request.
+func (t Threads) OpenFile(thread uint32, device string, inode uint32) (f OpenFile, found bool) {
+	if !t.Visible(thread) {
+		return f, false
+	}
+	fds, _ := descriptorsOf(int(thread), inode)
+	for _, fd := range fds {
+		var st unix.Statx_t
+		err := unix.Statx(unix.AT_FDCWD, fmt.Sprintf("/proc/%d/fd/%d", thread, fd), unix.AT_STATX_DONT_SYNC, unix.STATX_INO|unix.STATX_SIZE, &st)
+		if err == nil && uint32(st.Ino) == inode && fmt.Sprintf("%d:%d", st.Dev_major, st.Dev_minor) == device {
+			return OpenFile{fd, st.Ino, st.Size}, true
+		}
+	}
+	return f, false
 }

@@ -25,15 +25,15 @@ const (
 
 // The helper reads one job from each line, and answers with a line that is empty or has an error.
 const (
-	jobFormat                           = "%s %s %d %d %d\n"
-	jobArm, jobFail, jobProbe, jobTouch = "arm", "fail", "probe", "touch"
+	jobFormat                                    = "%s %s %d %d %d\n"
+	jobArm, jobFail, jobProbe, jobTouch, jobStat = "arm", "fail", "probe", "touch", "stat"
 )
 
 type job struct {
 	kind, device string
 	thread       uint32 // a caller of the mount
 
-	// Of jobTouch: the thread's descriptor, and its st_ino.
+	// Of jobTouch and jobStat: the thread's descriptor, and its st_ino.
 	fd     int
 	number uint64
 }
@@ -61,7 +61,7 @@ func work(j job) error {
 	switch j.kind {
 	case jobProbe:
 		return probe(passedFile)
-	case jobTouch:
+	case jobTouch, jobStat:
 		return touch(j)
 	}
 	dir, err := reach(j.device, j.thread)

@@ -35,22 +35,33 @@ func (t *Toucher) Close() {
 // Touch makes the kernel send a SETATTR for the file that a thread has open as fd, if its st_ino is number.
 // It waits briefly for that, and does nothing while another touch is in progress.
 func (t *Toucher) Touch(thread uint32, fd int, number uint64) {
+	if done := t.start(jobTouch, thread, fd, number); done != nil {
+		select {
+		case <-done:
+		case <-time.After(touchPatience):
+		}
+	}
+}
+
+// Stat is like Touch, but causes a GETATTR and does not wait. It returns nil if the helper is at work.
+func (t *Toucher) Stat(thread uint32, fd int, number uint64) (done <-chan struct{}) {
+	return t.start(jobStat, thread, fd, number)
+}
+
+func (t *Toucher) start(kind string, thread uint32, fd int, number uint64) <-chan struct{} {
 	if t == nil || !t.helper.mu.TryLock() {
-		return
+		return nil
 	}
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
 		defer t.helper.mu.Unlock()
-		_ = t.helper.run(job{jobTouch, t.device, thread, fd, number}) // only speed depends on it
+		_ = t.helper.run(job{kind, t.device, thread, fd, number}) // no caller relies on the effect
 	}()
-	select {
-	case <-done:
-	case <-time.After(touchPatience):
-	}
+	return done
 }
 
-// Touches reports whether a request comes from Touch. The mount must change nothing for it.
+// Touches reports whether a request comes from Touch or Stat. The mount must change nothing for it.
 func (t *Toucher) Touches(thread uint32) bool {
 	return t != nil && thread != 0 && thread == t.helper.pid.Load()
 }
@@ -68,6 +79,9 @@ func touch(j job) error {
 	}
 	if deviceOf(&st) != j.device || st.Ino != j.number {
 		return errors.New("the descriptor is of another file")
+	}
+	if j.kind == jobStat {
+		return unix.Statx(fd, "", unix.AT_EMPTY_PATH|unix.AT_STATX_FORCE_SYNC, unix.STATX_SIZE, &st)
 	}
 	return unix.UtimesNanoAt(fd, "", []unix.Timespec{{Nsec: unix.UTIME_NOW}, {Nsec: unix.UTIME_OMIT}}, unix.AT_EMPTY_PATH)
 }
