@@ -185,6 +185,9 @@ func (s *openService) Open(ctx context.Context, r *request, req *pb.OpenRequest)
 		}
 		return kind
 	})
+	if forWriting(req.Flags) && r.Grants.GetPrivate() {
+		s.sessions.MarkKeepable(r.Session, ino)
+	}
 	reply.Grants, reply.WriteShared = r.Grants, s.sessions.WriteShared(r.Session, ino, forWriting(req.Flags))
 	reply.Alone = err == nil && s.locks.Delegable(&r.Claim, ino)
 	s.addBlockMap(r, reply.Attr)

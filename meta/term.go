@@ -373,6 +373,11 @@ func (t *term) buildMaintenance(cfg *Config) {
 		Store: t.store, Nodes: t.nodes, Commands: t.commands, Locks: &t.chunkLocks, Chains: t.chains,
 		Sessions: t.sessions, Revoke: t.leases.Revoke, Log: cfg.Logger, Now: cfg.Now,
 		DeadAfter: cfg.DeadAfter, Delay: cfg.RepairDelay, OpenIdle: openIdle * cfg.Quiet,
+		EndKeptOpen: func(ino proto.InodeID) {
+			if t.sessions.TakeKeepable(ino) {
+				t.tasks.Go(func(ctx context.Context) { t.leases.EndKeptOpen(ctx, ino) })
+			}
+		},
 	})
 	t.repairs = repair.New(repair.Config{
 		Store: t.store, Nodes: t.nodes, Commands: t.commands, Locks: &t.chunkLocks, Chains: t.chains,

@@ -136,6 +136,7 @@ func (l MountLink) WarmUp(ctx context.Context, f *client.File, req warmup.Reques
 	case c.Disk == nil:
 		return warmup.Reply{Outcome: warmup.CacheFailed, Message: "the mount has no disk cache; mount it with -o cache-dir=DIR"}
 	case f == nil || req.Length == 0:
+		c.Sessions.EndAllKept()
 		c.AwaitReleases(ctx) // a file that was just written is offered only after that
 	default:
 		if _, _, err = l.LeasePages(ctx, f.Inode()); err == nil {

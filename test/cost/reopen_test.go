@@ -7,6 +7,7 @@ import (
 
 	"github.com/distrifs/distrifs/client"
 	"github.com/distrifs/distrifs/client/fstypes"
+	"github.com/distrifs/distrifs/client/hooks"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/test/internal/expect"
 )
@@ -82,6 +83,96 @@ func TestKeptOpenEnds(t *testing.T) {
 			})
 		})
 	}
+}
+
+// A kept open lasts for at least 5 s if nobody recalls it.
+func TestKeptOpenDelaysNoBackgroundWork(t *testing.T) {
+	for name, cause := range map[string]func(*testing.T, *client.Client){
+		"a trim": func(t *testing.T, a *client.Client) {
+			f := open(t, a, "/d/f", os.O_RDWR)
+			expect.NoError(t, f.Truncate(t.Context(), 1), f.Close())
+		},
+		"an encoding": func(t *testing.T, a *client.Client) {
+			_, err := a.SetPolicy(t.Context(), "/d/f", &proto.Policy{Data: 2, Parity: 1}, false)
+			expect.NoError(t, err)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			run(t, func(t *testing.T, c *cluster) {
+				a := c.owner()
+				writeFile(t, a, "/d/f", noise(0, chunkSize))
+				time.Sleep(time.Second)
+				free := func() uint64 {
+					_, free, err := c.disks[0].Usage("/disk")
+					expect.NoError(t, err)
+					return free
+				}
+				before := free()
+				cause(t, a)
+				for range 20 { // and as long as it is used
+					expect.NoError(t, open(t, a, "/d/f", os.O_RDWR).Close())
+					time.Sleep(time.Second)
+				}
+				if after := free(); after < before+chunkSize/4 {
+					t.Errorf("%d bytes were free, and then %d", before, after)
+				}
+			})
+		})
+	}
+}
+
+func TestRealWriterIsRecalledOnce(t *testing.T) {
+	run(t, func(t *testing.T, c *cluster) {
+		a := c.owner()
+		writeFile(t, a, "/d/f", noise(0, chunkSize))
+		_, err := a.SetPolicy(t.Context(), "/d/f", &proto.Policy{Data: 2, Parity: 1}, false)
+		expect.NoError(t, err)
+		f := open(t, a, "/d/f", os.O_RDWR)
+		c.take()
+		for i := range 20 {
+			write(t, f, noise(i, small), 0)
+			time.Sleep(time.Second)
+		}
+		if n := c.take()[recalls]; n != 1 {
+			t.Errorf("%d recalls, want 1", n)
+		}
+	})
+}
+
+// A restore and a mirror refuse to work on files that are open for writing.
+func TestKeptOpenIsNamedAsNoWriter(t *testing.T) {
+	run(t, func(t *testing.T, c *cluster) {
+		ctx, a, b := t.Context(), c.mount(), c.mount()
+		_, err := b.CreateSnapshot(ctx, "/", "s", nil)
+		expect.NoError(t, err)
+		for name, writers := range map[string]func() (int, error){
+			"a diff": func() (n int, err error) {
+				for change, failed := range b.DiffSnapshots(ctx, "/", proto.LiveTree, "s") {
+					if err = failed; change.Writer != "" {
+						n++
+					}
+				}
+				return n, err
+			},
+			"a mirror": func() (int, error) {
+				names, err := hooks.Mirror(b, "/").Writers(ctx)
+				return len(names), err
+			},
+		} {
+			f := open(t, a, "/session", os.O_RDWR|os.O_CREATE)
+			if n, err := writers(); n != 1 || err != nil {
+				t.Errorf("%s finds %d writers of an open file: %v", name, n, err)
+			}
+			expect.NoError(t, f.Close())
+			ino := keepSession(t, a)
+			if time.Sleep(time.Second); c.Opens(ino) != 1 {
+				t.Fatalf("the master counts %d opens, want the kept one", c.Opens(ino))
+			}
+			if n, err := writers(); n != 0 || err != nil {
+				t.Errorf("%s finds %d writers of a closed file: %v", name, n, err)
+			}
+		}
+	})
 }
 
 func TestKeptOpenGrantsNoPermission(t *testing.T) {

@@ -270,6 +270,25 @@ func TestPowerLossOfAChainOutdatesDiskCache(t *testing.T) {
 	})
 }
 
+// The client keeps the open for writing after its close.
+func TestWarmUpOfAFileThatWasJustRewritten(t *testing.T) {
+	stageCached(t, func(c *cached) {
+		for range 2 {
+			c.must(c.reader.with(c.ino, unix.O_RDWR, overwrite))
+		}
+		link := hooks.Mount(c.reader.client)
+		link.WarmUp(c.Context(), nil, warmup.Request{})
+		c.must(c.reader.with(c.ino, unix.O_RDONLY, func(f *client.File) error {
+			reply := link.WarmUp(c.Context(), f, warmup.Request{Length: cachedSize, Load: true})
+			if reply.Outcome != warmup.OK || reply.Cached != cachedSize {
+				c.Errorf("%+v", reply)
+			}
+			return nil
+		}))
+		c.wantHit("10b 9990a")
+	})
+}
+
 func TestWarmUpWaitsUntilADeadWriterIsFenced(t *testing.T) {
 	stageCached(t, func(c *cached) {
 		writer := c.mount()

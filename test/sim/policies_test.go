@@ -49,7 +49,6 @@ func (s *scene) interruptConversion(from, to proto.Policy, files, step int) (hit
 	a.files[0].resize(chunkSize)
 	s.must(operator.with(a.files[0].ino, unix.O_RDWR, func(f *client.File) error { return f.Truncate(s.Context(), chunkSize) }))
 	s.awaitChunkFiles(a, operator, int(max(from.Replicas, from.Data+from.Parity)))
-	time.Sleep(11 * time.Second) // until the client releases its kept open, which would delay the conversion
 
 	servers, lost := append(slices.Clone(s.c.chunks), s.c.master), make(chan struct{})
 	var left atomic.Int32

@@ -42,6 +42,15 @@ func (m *Manager) EndKept(ino proto.InodeID) bool {
 	return m.endKept(ino)
 }
 
+// EndAllKept is EndKept for all inodes.
+func (m *Manager) EndAllKept() {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for ino := range m.kept {
+		m.endKept(ino)
+	}
+}
+
 func (m *Manager) endKept(ino proto.InodeID) (released bool) {
 	released = m.kept[ino].idle
 	if delete(m.kept, ino); released {

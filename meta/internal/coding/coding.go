@@ -37,6 +37,9 @@ type Config struct {
 	Now      func() time.Time
 	// Revoke waits until no client has a lease on the inode, and grants none until release.
 	Revoke func(ctx context.Context, op string, ino proto.InodeID) (release func(), err error)
+	// EndKeptOpen sees to it that a file that its client has closed soon stops counting as open for
+	// writing. It is called inside Store.Read.
+	EndKeptOpen func(proto.InodeID)
 
 	DeadAfter time.Duration // silence after which a chunkserver is dead
 	Delay     time.Duration // from its death to the first rebuild

@@ -86,9 +86,14 @@ func (m *Manager) IsIdle(st *state.State, c state.Chunk) bool {
 	if ctime, trashed := state.TrashOf(st).Kept(c.Inode); trashed {
 		attr.Ctime = ctime
 	}
-	if open, _ := m.cfg.Sessions.Writers(c.Inode); open {
-		required = max(required, m.cfg.OpenIdle)
-	}
 	changed := time.Unix(attr.Ctime.Sec, int64(attr.Ctime.Nsec))
-	return now.Sub(changed) >= required || m.idle.observe(c.ID, now) >= required
+	idleFor := func(d time.Duration) bool { return now.Sub(changed) >= d || m.idle.observe(c.ID, now) >= d }
+	if !idleFor(required) {
+		return false
+	}
+	if open, _ := m.cfg.Sessions.Writers(c.Inode); open && !idleFor(m.cfg.OpenIdle) {
+		m.cfg.EndKeptOpen(c.Inode)
+		return false
+	}
+	return true
 }

@@ -290,6 +290,15 @@ func (l *Leases) Revoke(ctx context.Context, op string, ino proto.InodeID) (rele
 	return c.Release, nil
 }
 
+// EndKeptOpen waits until no client has an exclusive lease on the inode, and so has kept no open of it
+// after its close. The holder keeps its cache.
+func (l *Leases) EndKeptOpen(ctx context.Context, ino proto.InodeID) {
+	c := l.NewClaim(&session.Call{Op: "recall the lease on", Subject: wire.InodeName(ino)})
+	defer c.Release()
+	c.ignoresDoubt = true
+	_ = c.AdmitRead(ctx, c.Exists(ino)) // a kept open also ends by itself
+}
+
 // TakeRecalls returns the recalls that a stream must send. A replaced stream gets none, because
 // the client no longer reads it.
 func (l *Leases) TakeRecalls(s *session.Session, f *session.Feed) []leases.Recall {

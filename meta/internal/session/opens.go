@@ -32,6 +32,7 @@ const (
 type open struct {
 	count    uint32
 	writable bool // at least one of them was for writing
+	keepable bool // the client may keep that one after its close; see TakeKeepable
 	use      use  // a hint (sharing.go); changed only by setUse
 }
 
@@ -91,7 +92,7 @@ func (t *Table) AddOpen(c *Call, ino proto.InodeID, flags uint32, orphan bool) p
 	if !known && len(s.opens) >= maxOpens {
 		return proto.NoSpace
 	}
-	s.opens[ino] = open{count: o.count + 1, writable: o.writable || useFor(flags) > reading, use: o.use}
+	s.opens[ino] = open{count: o.count + 1, writable: o.writable || useFor(flags) > reading, keepable: o.keepable, use: o.use}
 	t.opens[ino]++
 	t.setUse(s, ino, max(o.use, useFor(flags)))
 	return proto.OK
@@ -160,7 +161,7 @@ func (t *Table) RestoreOpens(s *Session, hello *pb.Hello) {
 			continue
 		}
 		o, known := before[ino]
-		s.opens[ino] = open{count: stated.Count, writable: o.writable || !known}
+		s.opens[ino] = open{count: stated.Count, writable: o.writable || !known, keepable: o.keepable || !known}
 		t.opens[ino] += stated.Count
 		t.setUse(s, ino, useOf(stated))
 	}

@@ -2,6 +2,7 @@ package trim
 
 import (
 	"context"
+	"errors"
 	"log/slog"
 	"slices"
 	"time"
@@ -40,6 +41,8 @@ type Config struct {
 	// MayHaveWriter reports whether a live or expired session may have uncommitted data in a file that
 	// a recall would not bring in. It is called inside Store.Read.
 	MayHaveWriter func(proto.InodeID) bool
+	// EndKeptOpen waits until a file that its client has closed no longer counts as open for writing.
+	EndKeptOpen func(context.Context, proto.InodeID)
 	// Revoke waits until no client has a lease on the inode, and grants none until release.
 	Revoke func(ctx context.Context, op string, ino proto.InodeID) (release func(), err error)
 	// Diverged is scrub.Service.Precheck.
@@ -54,7 +57,10 @@ func New(cfg Config) *Trimmer { return &Trimmer{cfg} }
 
 func busy(why string) error { return proto.E(proto.Busy, "", "", why) }
 
-var errChanged = busy("the chunk has changed or is in use")
+var (
+	errChanged = busy("the chunk has changed or is in use")
+	errWriter  = busy("a client may have uncommitted data in it")
+)
 
 func (t *Trimmer) mayRun() bool {
 	return !t.cfg.Store.Full() && t.cfg.MayRun()
@@ -73,7 +79,7 @@ func (t *Trimmer) check(c candidate, places []state.Place) (now state.Chunk, fil
 		case !known || use.Length != c.length || use.Changing || now.Coding != nil && !now.Coded():
 			err = errChanged
 		case slices.ContainsFunc(files, t.cfg.MayHaveWriter):
-			err = busy("a client may have uncommitted data in it")
+			err = errWriter
 		case restore != 0 && use.Modified <= restore.RestoredAt().Unix() && t.cfg.Ages().OfRestore(restore) < salvageTime:
 			err = busy("it may have been appended to after the restored backup")
 		}
@@ -84,6 +90,10 @@ func (t *Trimmer) check(c candidate, places []state.Place) (now state.Chunk, fil
 // trim frees the tail of one chunk.
 func (t *Trimmer) trim(ctx context.Context, c candidate, places []state.Place) error {
 	was, files, err := t.check(c, places)
+	if errors.Is(err, errWriter) {
+		t.endKeptOpens(ctx, files)
+		was, files, err = t.check(c, places)
+	}
 	if err == nil && was.Coded() { // shards never change, so the chunk is encoded again afterwards
 		var resume func()
 		if resume, err = t.cfg.Coding.DecodeAndHold(ctx, was, t.cfg.Rate); err != nil {
@@ -129,6 +139,14 @@ func (t *Trimmer) trim(ctx context.Context, c candidate, places []state.Place) e
 		t.cfg.Log.Debug("tail of a chunk freed", "chunk", c.ID, "length", c.length)
 	}
 	return err
+}
+
+func (t *Trimmer) endKeptOpens(ctx context.Context, files []proto.InodeID) {
+	ctx, cancel := context.WithTimeout(ctx, revokeTimeout)
+	defer cancel()
+	for _, ino := range files {
+		t.cfg.EndKeptOpen(ctx, ino)
+	}
 }
 
 // claim has a file's clients commit, and keeps them from writing until release is called.

@@ -20,6 +20,6 @@ func New(c *nodetest.Cluster, chains *chain.Manager) *coding.Manager {
 	return coding.New(coding.Config{
 		Store: c.Store, Nodes: c.Nodes, Commands: c.Commands, Locks: c.Locks, Chains: chains, Sessions: noSessions{},
 		Revoke: func(context.Context, string, proto.InodeID) (func(), error) { return func() {}, nil },
-		Log:    c.Log, Now: time.Now, DeadAfter: nodetest.DeadAfter,
+		Log:    c.Log, Now: time.Now, DeadAfter: nodetest.DeadAfter, EndKeptOpen: func(proto.InodeID) {},
 	})
 }
