@@ -3084,14 +3084,15 @@ func (x *CopyChunk) GetSalvage() bool {
 	return false
 }
 
-// ReserveBlocks durably allocates blocks of a replica, which stay allocated until ReleaseBlocks.
+// ReserveBlocks allocates blocks of a replica, which stay allocated until ReleaseBlocks.
 // NoSpace leaves the replica as it was.
 type ReserveBlocks struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Chunk         uint64                 `protobuf:"varint,1,opt,name=chunk,proto3" json:"chunk,omitempty"`
 	Version       uint64                 `protobuf:"varint,2,opt,name=version,proto3" json:"version,omitempty"`
-	Create        bool                   `protobuf:"varint,3,opt,name=create,proto3" json:"create,omitempty"` // an absent replica counts as an empty one
-	Blocks        []byte                 `protobuf:"bytes,4,opt,name=blocks,proto3" json:"blocks,omitempty"`  // internal/blockset
+	Create        bool                   `protobuf:"varint,3,opt,name=create,proto3" json:"create,omitempty"`     // an absent replica counts as an empty one
+	Blocks        []byte                 `protobuf:"bytes,4,opt,name=blocks,proto3" json:"blocks,omitempty"`      // internal/blockset
+	Unsynced      bool                   `protobuf:"varint,5,opt,name=unsynced,proto3" json:"unsynced,omitempty"` // it becomes durable with the next sync, like a write, and otherwise at once
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3152,6 +3153,13 @@ func (x *ReserveBlocks) GetBlocks() []byte {
 		return x.Blocks
 	}
 	return nil
+}
+
+func (x *ReserveBlocks) GetUnsynced() bool {
+	if x != nil {
+		return x.Unsynced
+	}
+	return false
 }
 
 // ReleaseBlocks ends the reservation of blocks, and frees those that hold only zeros. With no
@@ -4663,12 +4671,13 @@ const file_node_proto_rawDesc = "" +
 	"\trelatives\x18n \x03(\x04R\trelatives\x12\x1d\n" +
 	"\tquiescent\x18\xf0\x01 \x01(\bR\tquiescent\x12\x1d\n" +
 	"\treflinked\x18\xf4\x01 \x01(\bR\treflinked\x12\x19\n" +
-	"\asalvage\x18\xfa\x01 \x01(\bR\asalvage\"o\n" +
+	"\asalvage\x18\xfa\x01 \x01(\bR\asalvage\"\x8b\x01\n" +
 	"\rReserveBlocks\x12\x14\n" +
 	"\x05chunk\x18\x01 \x01(\x04R\x05chunk\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\x12\x16\n" +
 	"\x06create\x18\x03 \x01(\bR\x06create\x12\x16\n" +
-	"\x06blocks\x18\x04 \x01(\fR\x06blocks\"=\n" +
+	"\x06blocks\x18\x04 \x01(\fR\x06blocks\x12\x1a\n" +
+	"\bunsynced\x18\x05 \x01(\bR\bunsynced\"=\n" +
 	"\rReleaseBlocks\x12\x14\n" +
 	"\x05chunk\x18\x01 \x01(\x04R\x05chunk\x12\x16\n" +
 	"\x06blocks\x18\x02 \x01(\fR\x06blocks\"=\n" +

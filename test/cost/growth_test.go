@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"os"
 	"testing"
+	"time"
 
 	"github.com/distrifs/distrifs/client"
 	"github.com/distrifs/distrifs/test/internal/expect"
@@ -49,6 +50,27 @@ func TestCostOfGrowingByTruncation(t *testing.T) {
 		})
 		c.wantPredicted(a, "/d/f")
 		wantBytes(t, open(t, c.mount(), "/d/f", os.O_RDONLY), make([]byte, (files-kept)*small), kept*small)
+	})
+}
+
+func TestFlushesOfPreallocation(t *testing.T) {
+	run(t, func(t *testing.T, c *cluster) {
+		ctx, a := t.Context(), c.owner()
+		c.flushes("small files", 2, func() {
+			for i := range 160 {
+				f := open(t, a, fmt.Sprint("/d/", i), os.O_RDWR|os.O_CREATE)
+				expect.NoError(t, f.Allocate(ctx, 0, small, i%2 == 0))
+				write(t, f, noise(i, small), 0)
+				expect.NoError(t, f.Close())
+			}
+		})
+		time.Sleep(time.Minute) // they enter the index
+		f := open(t, a, "/d/log", os.O_RDWR|os.O_CREATE)
+		c.flushes("steps", 2, func() {
+			for i := range int64(files) {
+				expect.NoError(t, f.Allocate(ctx, i*small, small, false))
+			}
+		})
 	})
 }
 

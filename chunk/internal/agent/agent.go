@@ -93,7 +93,7 @@ type storage interface {
 	ListDisk(path string, after proto.ChunkID) ([]uint64, error)
 	Drain(ctx context.Context, rate uint64)
 	Measure()
-	Reserve(id proto.ChunkID, v proto.Version, blocks blockset.Set, create bool) error
+	Reserve(id proto.ChunkID, v proto.Version, blocks blockset.Set, create, sync bool) error
 	Release(id proto.ChunkID, blocks blockset.Set) (blockset.Set, error)
 	SetAside(id proto.ChunkID, v proto.Version, epoch proto.Epoch, from *pb.DeleteFreed_Origin) error
 	DeleteQuarantined(ctx context.Context) error

@@ -195,7 +195,7 @@ func (s *session) dispatch(ctx context.Context, command *pb.NodeCommand, result 
 	case *pb.NodeCommand_Reserve:
 		blocks, err := decodeBlocks(c.Reserve.Blocks)
 		if err == nil {
-			err = s.store.Reserve(id, proto.Version(c.Reserve.Version), blocks, c.Reserve.Create)
+			err = s.store.Reserve(id, proto.Version(c.Reserve.Version), blocks, c.Reserve.Create, !c.Reserve.Unsynced)
 		}
 		return id, err
 	case *pb.NodeCommand_Trim:

@@ -194,7 +194,7 @@ func TestReservationIsAllocatedAgainAfterPowerLoss(t *testing.T) {
 	const blocks = 50
 	mem := disk.NewMem()
 	s := newestStore(t, mem, "/data")
-	Must(t, s.Reserve(1, 1, blockset.Of(blockset.Run{End: blocks}), true))
+	Must(t, s.Reserve(1, 1, blockset.Of(blockset.Run{End: blocks}), true, true))
 	r := s.Replicas().Find(1)
 	Must(t, r.File().PunchHole(0, blocks*chunkfile.BlockSize)) // the journal lacks the allocation
 	after := mem.CrashClone(1)

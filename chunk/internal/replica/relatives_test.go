@@ -63,7 +63,7 @@ func TestCopySharesOnlyEqualBlocks(t *testing.T) {
 	Must(t, Write(s, Chunk(1), 1, 0, []byte("written later"), false))
 	CheckReplica(t, s, Chunk(2), withChanged())
 
-	Must(t, s.Reserve(3, 1, blockset.Of(blockset.Run{End: relativeBlocks}), false))
+	Must(t, s.Reserve(3, 1, blockset.Of(blockset.Run{End: relativeBlocks}), false, true))
 	if shared := copyBeside(t, s, mem, 4, withChanged(4, 20), 3, 99); shared != 0 {
 		t.Errorf("%d blocks are shared with a reservation", shared)
 	}

@@ -14,9 +14,9 @@ import (
 // until Release: zeroing, recovery and resync write zeros there instead of punching a hole. Neither
 // Reserve nor Release changes a byte or the length, so they need no order with the chain's writes.
 
-// Reserve durably allocates blocks and adds them to the reservation. With create, an absent replica
-// is created at version v. If the disk refuses, nothing stays allocated.
-func (s *Set) Reserve(id proto.ChunkID, v proto.Version, blocks blockset.Set, create bool) error {
+// Reserve allocates blocks and adds them to the reservation. With create, an absent replica is created
+// at version v. Without sync, that is as durable as a write. If the disk refuses, nothing stays allocated.
+func (s *Set) Reserve(id proto.ChunkID, v proto.Version, blocks blockset.Set, create, sync bool) error {
 	if err := s.checkBlocks("reserve", id, blocks); err != nil {
 		return err
 	}
@@ -29,7 +29,7 @@ func (s *Set) Reserve(id proto.ChunkID, v proto.Version, blocks blockset.Set, cr
 	} else if err = r.serves("reserve", v); err == nil {
 		err = r.reserveIn(blocks)
 	}
-	if r.wunlock(); err != nil {
+	if r.wunlock(); err != nil || !sync {
 		return err
 	}
 	return r.Sync(v)

@@ -65,7 +65,7 @@ func TestReservationsLast(t *testing.T) {
 			mem := disk.NewMem()
 			s := CompactStore(t, DirOptions(mem, "/data"))
 			Must(t, Write(s, Chunk(1), 1, 0, []byte("compact"), true))
-			Must(t, s.Reserve(1, 1, reserved, false))
+			Must(t, s.Reserve(1, 1, reserved, false, true))
 			WantContent(t, s, 1, "compact")
 			s, mem = event(s, mem)
 			wantReserved(t, s, mem, 1, 250) // recovery may rewrite the holes between data
@@ -75,13 +75,13 @@ func TestReservationsLast(t *testing.T) {
 
 func TestCopiesTakeTheReservation(t *testing.T) {
 	source := CompactStore(t, DirOptions(disk.NewMem(), "/data"))
-	Must(t, source.Reserve(1, 2, reserved, true))
+	Must(t, source.Reserve(1, 2, reserved, true, true))
 	from := replica.WithReservation(&twin{store: source, id: 1, version: 2}, reserved)
 	for _, older := range []bool{false, true} {
 		mem := disk.NewMem()
 		s := CompactStore(t, DirOptions(mem, "/data"))
 		if older {
-			Must(t, s.Reserve(1, 1, blockset.Set{{Start: 40, End: 120}}, true))
+			Must(t, s.Reserve(1, 1, blockset.Set{{Start: 40, End: 120}}, true, true))
 			Must(t, Write(s, Chunk(1), 1, 0, RandomContent(Capacity/2), false))
 		}
 		Must(t, s.Resync(t.Context(), 1, 2, from))
@@ -94,7 +94,7 @@ func TestReleaseFreesOnlyZeros(t *testing.T) {
 	s := OpenJoined(t, DirOptions(mem, "/data"))
 	Must(t, Write(s, Chunk(1), 1, 5*chunkfile.BlockSize, []byte("kept"), true))
 	want, before := MustRead(t, s, 1), usedBytes(t, mem)
-	Must(t, s.Reserve(1, 1, reserved, false))
+	Must(t, s.Reserve(1, 1, reserved, false, true))
 	left, err := s.Release(1, blockset.Set{{Start: 0, End: Capacity / chunkfile.BlockSize}})
 	if Must(t, err); len(left) > 0 || usedBytes(t, mem) != before || !bytes.Equal(MustRead(t, s, 1), want) {
 		t.Errorf("%v is still reserved; %d bytes are used, and %d were", left, usedBytes(t, mem), before)
@@ -110,10 +110,10 @@ func TestRefusedReservationTakesNothing(t *testing.T) {
 		}
 		before := usedBytes(t, mem)
 		mem.SetCapacity(before + 50*chunkfile.BlockSize) // for the first run
-		WantKind(t, "reserve", s.Reserve(1, 1, reserved, true), proto.NoSpace)
+		WantKind(t, "reserve", s.Reserve(1, 1, reserved, true, true), proto.NoSpace)
 		if after := usedBytes(t, mem); after != before {
 			t.Errorf("%d bytes are used, and %d were", after, before)
 		}
-		WantKind(t, "beyond the chunk", s.Reserve(1, 1, blockset.Set{{Start: 0, End: Capacity}}, true), proto.Range)
+		WantKind(t, "beyond the chunk", s.Reserve(1, 1, blockset.Set{{Start: 0, End: Capacity}}, true, true), proto.Range)
 	}
 }

@@ -11,9 +11,9 @@ import (
 // reservingAtOnce is how many chunks the master has reserved side by side for two files.
 const reservingAtOnce = 64
 
-// Reserve durably allocates blocks of a replica, so that writes to them do not fail for space. With
-// create, an absent replica is created at version v. The next heartbeat shows the space as taken.
-func (s *Store) Reserve(id proto.ChunkID, v proto.Version, blocks blockset.Set, create bool) error {
+// Reserve is replica.Set.Reserve, which keeps writes to some blocks from failing for space. The next
+// heartbeat shows the space as taken.
+func (s *Store) Reserve(id proto.ChunkID, v proto.Version, blocks blockset.Set, create, sync bool) error {
 	if err := s.maySetVersion(id); err != nil {
 		return err
 	}
@@ -21,7 +21,7 @@ func (s *Store) Reserve(id proto.ChunkID, v proto.Version, blocks blockset.Set, 
 		vol.MakeRoom(reservingAtOnce * uint64(s.identity.Layout()))
 	})
 	defer s.refreshHealthy()
-	return s.replicas.Reserve(id, v, blocks, create)
+	return s.replicas.Reserve(id, v, blocks, create, sync)
 }
 
 // Release ends the reservation of blocks, and returns that of the others.

@@ -9,6 +9,7 @@ import (
 	"github.com/distrifs/distrifs/client/internal/commit"
 	"github.com/distrifs/distrifs/client/internal/credit"
 	"github.com/distrifs/distrifs/client/internal/session"
+	"github.com/distrifs/distrifs/client/internal/unsynced"
 	"github.com/distrifs/distrifs/internal/blockset"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
@@ -81,7 +82,8 @@ func (h *Handle) queueExtension(ctx context.Context, set fstypes.SetAttr) bool {
 }
 
 // queueReservation is reserve for a range within one chunk, whose location is loc. Only the
-// chunkservers are waited for. Unless it returns true or an error, the master must do it.
+// chunkservers are waited for, and they sync it as they do a write. Unless it returns true or an error,
+// the master must do it.
 func (h *Handle) queueReservation(ctx context.Context, loc chunkmap.Location, off, n int64, keepSize bool) (queued bool, err error) {
 	i, index, size := h.ino, uint64(off/h.ino.chunkSize), off+n
 	generation := i.Cache.MayGrow(i.id)
@@ -108,13 +110,18 @@ func (h *Handle) queueReservation(ctx context.Context, loc chunkmap.Location, of
 	}
 	defer i.committing.release()
 	chunk := commit.Chunk{Index: index, ID: loc.Chunk, Committed: loc.Committed}
+	if !loc.Committed { // a power cut may take its new replicas, which is no loss of synced data
+		chunk.Unsynced, chunk.WrittenAt = true, loc.Version
+	}
 	req := commit.Reservation(i.chunkSize, size, chunk, blockset.Covering(uint64(off), uint64(off+n)))
 	if !h.queueGrowth(ctx, generation, &req) {
 		return false, nil
 	}
 	i.Cache.InvalidateKernelAttrs(i.id)
-	if !loc.Committed { // a reservation leaves the replicas empty, so a log can grow in them
-		loc.Committed, loc.Fresh = true, false
+	created := !loc.Committed
+	loc.Committed, loc.Fresh = true, false
+	i.table.unsynced.Add(unsynced.Chunk{Inode: i.id, Index: index, Location: loc})
+	if created { // a reservation leaves the replicas empty, so a log can grow in them
 		i.Chunks.Put(i.id, index, loc)
 		i.mu.Lock()
 		defer i.mu.Unlock()
@@ -142,6 +149,9 @@ func (h *Handle) queueGrowth(ctx context.Context, generation uint64, req *commit
 	}
 	if req.Modified = i.modified; req.Size > i.attr.Size {
 		req.Modified = req.Modified.With(int64(i.attr.Size), int64(req.Size))
+	}
+	if i.durable && i.writes == 0 { // only a reservation can be unsynced, and the size outlasts its loss
+		req.Synced.Size = req.Size
 	}
 	if i.mu.Unlock(); !h.mayQueueGrowth() || session.Check(ctx) != nil {
 		return false

@@ -77,8 +77,10 @@ func (i *Inode) syncOlder(ctx context.Context) error {
 	if durable || i.id.InSnapshot() { // a snapshot was synced when it was taken
 		return nil
 	}
-	left := int64(fstypes.ChunkBlocks(&attr) * 512) // bytes in chunks that were not found yet
-	for first := uint64(0); left > 0 && first < i.chunkCount(int64(attr.Size)); first += syncLookup {
+	// Even an empty file may have an unsynced reservation in its first chunk.
+	left := int64(max(fstypes.ChunkBlocks(&attr), attr.Blocks) * 512) // bytes in chunks that were not found yet
+	end := max(1, i.chunkCount(int64(attr.Size)))
+	for first := uint64(0); left > 0 && first < end; first += syncLookup {
 		chunks, err := i.Chunks.Scan(ctx, i.id, first, syncLookup)
 		if err != nil {
 			return err

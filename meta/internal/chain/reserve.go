@@ -17,9 +17,9 @@ const (
 	parallelReleases = 32
 )
 
-// Reserve has every member of a chunk's chain allocate blocks, which are numbered within the chunk.
-// It replaces the chain as a failed write would. added are the blocks that were not reserved before;
-// after an error, some members may still have them.
+// Reserve has every member of a chunk's chain durably allocate blocks, which are numbered within the
+// chunk. It replaces the chain as a failed write would. added are the blocks that were not reserved
+// before; after an error, some members may still have them.
 //
 // The errors are those of ReportFailure. NotFound: the file has another chunk there now, or none.
 func (m *Manager) Reserve(ctx context.Context, id proto.ChunkID, blocks, added blockset.Set) error {
@@ -44,7 +44,8 @@ func (m *Manager) Reserve(ctx context.Context, id proto.ChunkID, blocks, added b
 }
 
 // TryReserve is Reserve that fails with Busy where that would wait or change the chain. Only if the
-// chunk is fresh does it create replicas, because a commit of its data may be on its way.
+// chunk is fresh does it create replicas, because a commit of its data may be on its way. It syncs
+// nothing, so the client must treat the reservation as an unsynced write.
 func (m *Manager) TryReserve(ctx context.Context, id proto.ChunkID, blocks blockset.Set, fresh bool) error {
 	unlock, ok := m.cfg.Locks.TryLock(id)
 	if !ok {
@@ -56,7 +57,7 @@ func (m *Manager) TryReserve(ctx context.Context, id proto.ChunkID, blocks block
 		return proto.Busy
 	}
 	c.Committed = c.Committed || !fresh
-	failed := m.cfg.Commands.Each(c.Chain, "reserve", c, func(node proto.NodeID) error { return m.cfg.Commands.Reserve(ctx, node, c, blocks) })
+	failed := m.cfg.Commands.Each(c.Chain, "reserve", c, func(node proto.NodeID) error { return m.cfg.Commands.Reserve(ctx, node, c, blocks, false) })
 	if len(failed) > 0 {
 		return proto.Busy
 	}
@@ -70,7 +71,7 @@ func (m *Manager) reserve(ctx context.Context, c state.Chunk, blocks, added bloc
 		var faulty []proto.NodeID
 		var full int
 		failed := m.cfg.Commands.Each(c.Chain, "reserve", c, func(node proto.NodeID) error {
-			err := m.cfg.Commands.Reserve(ctx, node, c, blocks)
+			err := m.cfg.Commands.Reserve(ctx, node, c, blocks, true)
 			mu.Lock()
 			defer mu.Unlock()
 			switch proto.KindOf(err) {

@@ -9,11 +9,11 @@ import (
 	"github.com/distrifs/distrifs/proto/pb"
 )
 
-// Reserve has a node durably allocate blocks of its replica, which it creates if the chunk is not
-// committed.
-func (s *Sender) Reserve(ctx context.Context, node proto.NodeID, c state.Chunk, blocks blockset.Set) error {
+// Reserve has a node allocate blocks of its replica, which it creates if the chunk is not committed.
+// With sync, that is durable when it returns.
+func (s *Sender) Reserve(ctx context.Context, node proto.NodeID, c state.Chunk, blocks blockset.Set, sync bool) error {
 	_, err := s.send(ctx, s.CopyTimeout, node, c.ID, &pb.NodeCommand{Command: &pb.NodeCommand_Reserve{Reserve: &pb.ReserveBlocks{
-		Chunk: uint64(c.ID), Version: uint64(c.Version), Create: !c.Committed, Blocks: blocks.Encode(nil),
+		Chunk: uint64(c.ID), Version: uint64(c.Version), Create: !c.Committed, Blocks: blocks.Encode(nil), Unsynced: !sync,
 	}}})
 	return err
 }
