@@ -3,6 +3,7 @@ package client
 import (
 	"context"
 	"io"
+	"slices"
 
 	"github.com/distrifs/distrifs/client/internal/session"
 	"github.com/distrifs/distrifs/proto"
@@ -87,8 +88,14 @@ func (c *Client) StatFS(ctx context.Context) (FSStat, error) { return c.StatFSAt
 // StatFSAt is StatFS under the storage policy of a file or directory. In a volume with a quota,
 // it reports the quota.
 func (c *Client) StatFSAt(ctx context.Context, ino proto.InodeID) (FSStat, error) {
-	c.awaitReleases(ctx)
-	reply, err := session.Call(ctx, c.sessions, c.cred, "statfs", proto.Ref{}, func(ctx context.Context, who *pb.Caller) (*pb.StatFSReply, error) {
+	mayBeUnlinked := func(ino proto.InodeID) bool {
+		attr, leased := c.cache.Attr(ino)
+		return !leased || attr.Nlink == 0
+	}
+	if slices.ContainsFunc(c.sessions.Unreleased(), mayBeUnlinked) { // a release waits for the whole queue
+		c.awaitReleases(ctx)
+	}
+	reply, err := session.CallAfter(ctx, c.sessions, c.cred, "statfs", proto.Ref{}, c.queue.DrainUsage, func(ctx context.Context, who *pb.Caller) (*pb.StatFSReply, error) {
 		return c.master.StatFS(ctx, &pb.StatFSRequest{Caller: who, Inode: uint64(ino)})
 	})
 	if err != nil {

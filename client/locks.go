@@ -35,9 +35,17 @@ func (f *File) SetLock(ctx context.Context, l Lock, wait bool) (seen Seen, err e
 // lockedFile implements filelock.File. With one field, that takes no allocation.
 type lockedFile struct{ *File }
 
-func (f lockedFile) Commit(ctx context.Context) error { return f.h.Commit(ctx) }
-func (f lockedFile) Revalidate(attr Attr) Seen        { return f.h.Revalidate(attr) }
-func (f lockedFile) Hold() (release func())           { return f.h.Hold() }
+func (f lockedFile) Revalidate(attr Attr) Seen { return f.h.Revalidate(attr) }
+func (f lockedFile) Hold() (release func())    { return f.h.Hold() }
+
+// Commit lets all that was changed under a lock survive this client, as a close does. It waits for no
+// sync of another file.
+func (f lockedFile) Commit(ctx context.Context) error {
+	if err := f.h.Commit(ctx); err != nil {
+		return err
+	}
+	return f.c.queue.AwaitAllReceived(ctx)
+}
 
 // SetPeers does not rely on the master to know that this client has no leases: older ones do not tell.
 func (f lockedFile) SetPeers(peers *pb.LockPeers, foreign bool) {

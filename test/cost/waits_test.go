@@ -1,12 +1,14 @@
 package cost
 
 import (
+	"context"
 	"os"
 	"testing"
 	"time"
 
 	"github.com/distrifs/distrifs/client"
 	"github.com/distrifs/distrifs/internal/disk"
+	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/test/internal/expect"
 )
 
@@ -53,6 +55,89 @@ func TestReadsDoNotWaitForAnotherFilesRename(t *testing.T) {
 			}
 		}
 	})
+}
+
+// holdRename makes a rename that the master must hold back until resume is called.
+func (c *cluster) holdRename(a *client.Client) (resume func()) {
+	writeFile(c.t, a, "/d/new", noise(0, small))
+	resume = c.stallSyncs()
+	expect.NoError(c.t, a.RenamePath(c.t.Context(), "/d/new", "/d/saved"))
+	return resume
+}
+
+func TestLocksAndStatFSDoNotWaitForAnotherFilesRename(t *testing.T) {
+	for name, shared := range map[string]bool{"delegated": false, "at the master": true} {
+		t.Run(name, func(t *testing.T) {
+			run(t, func(t *testing.T, c *cluster) {
+				ctx, a, b := t.Context(), c.owner(), c.mount()
+				writeFile(t, b, "/lock", nil)
+				if expect.NoError(t, b.Sync(ctx)); shared {
+					defer open(t, b, "/lock", os.O_RDONLY).Close()
+				}
+				_, err := a.StatFS(ctx)
+				expect.NoError(t, err)
+				time.Sleep(time.Second)
+				time.AfterFunc(time.Second, c.holdRename(a))
+
+				began := time.Now()
+				f := open(t, a, "/lock", os.O_RDWR)
+				lock := client.Lock{Owner: 1, Mode: client.LockExclusive, End: client.LockEnd}
+				_, _, err = f.TestLock(ctx, lock)
+				expect.NoError(t, err)
+				_, err = f.SetLock(ctx, lock, true)
+				expect.NoError(t, err)
+				if _, err = f.SetLock(ctx, client.Lock{Owner: 2, Mode: client.LockShared, End: client.LockEnd}, false); proto.KindOf(err) != proto.Conflict {
+					t.Errorf("a second owner's lock: %v", err)
+				}
+				expect.NoError(t, f.Unlock(ctx, 1, false), f.Close())
+				if _, err = a.StatFS(ctx); err != nil || time.Since(began) >= time.Second {
+					t.Errorf("the calls waited %v for the sync: %v", time.Since(began), err)
+				}
+			})
+		})
+	}
+}
+
+func TestNextHolderOfALockSeesAHeldRename(t *testing.T) {
+	run(t, func(t *testing.T, c *cluster) {
+		ctx, a, b := t.Context(), c.owner(), c.mount()
+		writeFile(t, b, "/lock", nil)
+		first, next := open(t, a, "/lock", os.O_RDONLY), open(t, b, "/lock", os.O_RDONLY)
+		lock := client.Lock{Owner: 1, Flock: true, Mode: client.LockExclusive, End: client.LockEnd}
+		_, err := first.SetLock(ctx, lock, false)
+		expect.NoError(t, err)
+		time.AfterFunc(time.Second, c.holdRename(a))
+		c.take()
+		expect.NoError(t, first.Unlock(ctx, 1, true))
+		if sent := c.take()[operations]; sent != 1 {
+			t.Errorf("the unlock has sent %d operations, want the rename", sent)
+		}
+		_, err = next.SetLock(ctx, lock, false)
+		expect.NoError(t, err)
+		wantBytes(t, open(t, b, "/d/saved", os.O_RDONLY), noise(0, small), 0)
+	})
+}
+
+func TestStatFSShowsARemovalAfterAHeldRename(t *testing.T) {
+	for name, remove := range map[string]func(context.Context, *client.Client) error{
+		"unlink": func(ctx context.Context, a *client.Client) error { return a.Remove(ctx, "/d/f") },
+		"rename": func(ctx context.Context, a *client.Client) error { return a.RenamePath(ctx, "/d/saved", "/d/f") },
+	} {
+		t.Run(name, func(t *testing.T) {
+			run(t, func(t *testing.T, c *cluster) {
+				ctx, a := t.Context(), c.owner()
+				writeFile(t, a, "/d/f", noise(0, chunkSize))
+				before, err := a.StatFS(ctx)
+				expect.NoError(t, err)
+				time.AfterFunc(5*time.Second, c.holdRename(a))
+				expect.NoError(t, remove(ctx, a))
+				after, err := a.StatFS(ctx)
+				if expect.NoError(t, err); after.FreeBytes < before.FreeBytes+chunkSize/2 {
+					t.Errorf("%d bytes were free, and then %d", before.FreeBytes, after.FreeBytes)
+				}
+			})
+		})
+	}
 }
 
 func TestLookupAtTheMasterShowsQueuedChanges(t *testing.T) {

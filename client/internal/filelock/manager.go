@@ -44,7 +44,7 @@ type Delegator interface {
 // File is the open inode that a request is for.
 type File interface {
 	Inode() proto.InodeID
-	// Commit writes and commits the buffered data.
+	// Commit writes and commits the buffered data, and has the master receive all queued operations.
 	Commit(ctx context.Context) error
 	// Revalidate takes the attributes that came with a lock, and drops cached data if they show a
 	// change by another client.
@@ -130,7 +130,7 @@ func (m *Manager) Test(ctx context.Context, f File, l fstypes.Lock) (other fstyp
 	if err := m.cfg.Delegator.HandOverLocks(ctx, ino); err != nil {
 		return other, false, err
 	}
-	reply, err := session.Call(ctx, m.cfg.Sessions, fstypes.Cred{}, "test lock", wire.InodeName(ino), func(ctx context.Context, who *pb.Caller) (*pb.TestLockReply, error) {
+	reply, _, err := session.Read(ctx, m.cfg.Sessions, fstypes.Cred{}, "test lock", wire.InodeName(ino), ino, func(ctx context.Context, who *pb.Caller) (*pb.TestLockReply, error) {
 		return m.cfg.Sessions.Master().TestLock(ctx, &pb.TestLockRequest{Caller: who, Lock: toWire(ino, l)})
 	})
 	if err != nil {
@@ -226,7 +226,7 @@ func (m *Manager) request(ctx context.Context, f File, l fstypes.Lock, wait bool
 			return nil, err
 		}
 		hellos, before := sessions.Ticket(ctx), m.cfg.Table.begin(ino, l)
-		reply, s, err := session.Mutate(ctx, sessions, fstypes.Cred{}, "lock", wire.InodeName(ino), func(ctx context.Context, who *pb.Caller) (*pb.SetLockReply, error) {
+		reply, s, err := session.MutateLocks(ctx, sessions, ino, func(ctx context.Context, who *pb.Caller) (*pb.SetLockReply, error) {
 			return sessions.Master().SetLock(ctx, &pb.SetLockRequest{
 				Caller: who, Lock: toWire(ino, l), Wait: wait, Ticket: ticket, Keep: offer.Lease != nil, Lease: admit != nil,
 			})

@@ -31,26 +31,35 @@ const (
 // Call sends an idempotent request, and retries it after transient errors. op and subject describe
 // it in errors.
 func Call[R any](ctx context.Context, m *Manager, cred fstypes.Cred, op string, subject proto.Ref, send func(context.Context, *pb.Caller) (R, error)) (R, error) {
-	reply, _, err := Read(ctx, m, cred, op, subject, 0, send)
-	return reply, err
+	return CallAfter(ctx, m, cred, op, subject, m.cfg.Queue.Drain, send)
 }
 
 // Read is Call for a request that reads one inode, or all for 0. If the reply describes others too,
 // the caller must not use what it says about those that are outdated.
 func Read[R any](ctx context.Context, m *Manager, cred fstypes.Cred, op string, subject proto.Ref, ino proto.InodeID,
-	send func(context.Context, *pb.Caller) (R, error)) (_ R, outdated func(proto.InodeID) bool, err error) {
+	send func(context.Context, *pb.Caller) (R, error)) (reply R, outdated func(proto.InodeID) bool, err error) {
+	reply, err = CallAfter(ctx, m, cred, op, subject, func(ctx context.Context) (err error) {
+		outdated, err = m.barrier(ctx, ino)
+		return err
+	}, send)
+	return reply, outdated, err
+}
+
+// CallAfter is Call for a request that depends only on the queued operations that drain waits for.
+func CallAfter[R any](ctx context.Context, m *Manager, cred fstypes.Cred, op string, subject proto.Ref, drain func(context.Context) error,
+	send func(context.Context, *pb.Caller) (R, error)) (R, error) {
 	defer waits.Begin(ctx, waits.Master).End()
 	budget := retry.Start(ctx, m.cfg.Timeout)
 	defer budget.End()
 	var none R
 	var last error
-	if outdated, err = m.barrier(budget.Context(), ino); err != nil {
-		return none, nil, budget.Exhausted(op, subject, err)
+	if err := drain(budget.Context()); err != nil {
+		return none, budget.Exhausted(op, subject, err)
 	}
 	for {
 		s, err := m.Await(budget.Context(), false)
 		if err != nil {
-			return none, nil, budget.Exhausted(op, subject, errors.Join(last, err))
+			return none, budget.Exhausted(op, subject, errors.Join(last, err))
 		}
 		rerouted := m.Rerouted()
 		attempt := lazyctx.WithTimeout(budget.Context(), AttemptTimeout)
@@ -58,10 +67,10 @@ func Read[R any](ctx context.Context, m *Manager, cred fstypes.Cred, op string, 
 		attempt.End()
 		if err == nil {
 			m.notePosition(reply)
-			return reply, outdated, nil
+			return reply, nil
 		}
 		if last = m.checkRefusal(proto.FromStatus(err)); !wire.Transient(last) {
-			return none, nil, describe(op, subject, last)
+			return none, describe(op, subject, last)
 		}
 		if proto.KindOf(last) == proto.SessionExpired {
 			err = m.Verify(budget.Context(), s)
@@ -69,7 +78,7 @@ func Read[R any](ctx context.Context, m *Manager, cred fstypes.Cred, op string, 
 			err = budget.PauseUnless(rerouted)
 		}
 		if err != nil {
-			return none, nil, budget.Exhausted(op, subject, last)
+			return none, budget.Exhausted(op, subject, last)
 		}
 	}
 }
@@ -113,6 +122,12 @@ func (m *Manager) barrier(ctx context.Context, ino proto.InodeID) (outdated func
 // outcome is unknown, because the next session could apply the request again.
 func Mutate[R any](ctx context.Context, m *Manager, cred fstypes.Cred, op string, subject proto.Ref, send func(context.Context, *pb.Caller) (R, error)) (R, *Session, error) {
 	return mutate(ctx, m, cred, op, subject, false, 0, send)
+}
+
+// MutateLocks is Mutate for a request that changes only the locks on an inode. The queue does not order
+// those: the next holder of a lock sees the other changes by recalling their leases.
+func MutateLocks[R any](ctx context.Context, m *Manager, ino proto.InodeID, send func(context.Context, *pb.Caller) (R, error)) (R, *Session, error) {
+	return mutate(ctx, m, fstypes.Cred{}, "lock", wire.InodeName(ino), false, ino, send)
 }
 
 // mutate is Mutate. If the request's whole effect ends with its session, the next may repeat it. If

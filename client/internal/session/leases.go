@@ -49,7 +49,7 @@ func (m *Manager) ReportSyncs(ctx context.Context, req *pb.ReportSyncsRequest) (
 // HandLocks gives delegated locks of session id back to the master. If that session has expired,
 // the locks ended with it and nothing is sent.
 func (m *Manager) HandLocks(ctx context.Context, id proto.SessionID, ino proto.InodeID, locks []*pb.Lock) error {
-	_, err := Call(ctx, m, fstypes.Cred{}, "hand over locks on", wire.InodeName(ino), func(ctx context.Context, who *pb.Caller) (*pb.HandLocksReply, error) {
+	_, _, err := Read(ctx, m, fstypes.Cred{}, "hand over locks on", wire.InodeName(ino), ino, func(ctx context.Context, who *pb.Caller) (*pb.HandLocksReply, error) {
 		if who.Session != uint64(id) {
 			return nil, nil
 		}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"maps"
 	"os"
+	"slices"
 	"time"
 
 	"github.com/distrifs/distrifs/client/fstypes"
@@ -62,7 +63,7 @@ func (m *Manager) Open(ctx context.Context, cred fstypes.Cred, ino proto.InodeID
 		return m.master.Open(ctx, &pb.OpenRequest{Caller: who, Inode: uint64(ino), Flags: hostflags.ToWire(flags), Locations: openLocations})
 	}
 	var reads proto.InodeID
-	if flags&uint32(os.O_WRONLY|os.O_RDWR|os.O_TRUNC) == 0 {
+	if flags&uint32(os.O_TRUNC) == 0 {
 		reads = ino
 	}
 	reply, s, err := mutate(ctx, m, cred, "open", wire.InodeName(ino), flags&uint32(os.O_TRUNC) == 0, reads, send)
@@ -156,6 +157,13 @@ func (m *Manager) AnyClosed() bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return len(m.closed) > 0
+}
+
+// Unreleased lists their inodes.
+func (m *Manager) Unreleased() []proto.InodeID {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return slices.Collect(maps.Keys(m.closed))
 }
 
 // ScheduleRelease signals ReleaseDue. It takes no lock.

@@ -22,6 +22,6 @@
 //
 // # Blocking
 //
-// Append never blocks. Expedite and Created may block on the stream's flow control. Drain,
-// DrainFor and AwaitReplay wait as long as their context; the other waits end after the I/O timeout.
+// Append never blocks. Expedite and Created may block on the stream's flow control. Drain, its
+// variants and AwaitReplay wait as long as their context; the other waits end after the I/O timeout.
 package writeback

@@ -171,19 +171,40 @@ func (q *Queue) Drain(ctx context.Context) error {
 // DrainFor is Drain for the operations on one inode. outdated tells whether a reply that is requested
 // afterwards may lack an earlier operation on another.
 func (q *Queue) DrainFor(ctx context.Context, ino proto.InodeID) (outdated func(proto.InodeID) bool, err error) {
+	later, err := q.drainThrough(ctx, func(op *pb.ChangeBehind) bool {
+		inodes := inodesOf(op)
+		return slices.Contains(inodes[:], uint64(ino))
+	})
+	return touchedBy(later), err
+}
+
+// DrainUsage is Drain for the operations that take or free space or inodes.
+func (q *Queue) DrainUsage(ctx context.Context) error {
+	_, err := q.drainThrough(ctx, func(op *pb.ChangeBehind) bool {
+		switch op.Kind {
+		case pb.ChangeBehind_MAKE, pb.ChangeBehind_COMMIT, pb.ChangeBehind_UNLINK, pb.ChangeBehind_RMDIR:
+			return true
+		}
+		return op.Replaced != 0
+	})
+	return err
+}
+
+// drainThrough waits for the last operation that is needed, and returns those after it.
+func (q *Queue) drainThrough(ctx context.Context, needed func(*pb.ChangeBehind) bool) (later []*pb.ChangeBehind, err error) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if q.unreported > 0 || q.resending() { // the cache has shown operations that are not in the queue
-		return touchedBy(nil), q.await(ctx, q.last(), durable)
+		return nil, q.await(ctx, q.last(), durable)
 	}
-	later := q.pending
-	for k, op := range slices.Backward(later) {
-		if inodes := inodesOf(op); slices.Contains(inodes[:], uint64(ino)) {
+	pending := q.pending
+	for k, op := range slices.Backward(pending) {
+		if needed(op) {
 			q.drained = true
-			return touchedBy(later[k+1:]), q.await(ctx, Mark{q.round, q.acked[durable] + uint64(k) + 1}, durable)
+			return pending[k+1:], q.await(ctx, Mark{q.round, q.acked[durable] + uint64(k) + 1}, durable)
 		}
 	}
-	return touchedBy(later), nil
+	return pending, nil
 }
 
 // touchedBy returns a test, for one goroutine, of whether any of the operations changes an inode.
@@ -234,6 +255,18 @@ func (q *Queue) AwaitReceived(ctx context.Context, ino proto.InodeID, m Mark) er
 	q.mu.Unlock()
 	if err != nil {
 		return budget.Exhausted("close", wire.InodeName(ino), err)
+	}
+	return nil
+}
+
+// AwaitAllReceived waits until all operations so far have reached the master or are reported as lost.
+func (q *Queue) AwaitAllReceived(ctx context.Context) error {
+	budget := retry.Start(ctx, q.timeout)
+	defer budget.End()
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if err := q.await(budget.Context(), q.last(), received); err != nil {
+		return budget.Exhausted("send metadata", proto.Ref{}, err)
 	}
 	return nil
 }
