@@ -18,6 +18,7 @@ import (
 	"github.com/distrifs/distrifs/internal/testsize"
 	"github.com/distrifs/distrifs/test/cluster"
 	"github.com/distrifs/distrifs/test/internal/expect"
+	"github.com/distrifs/distrifs/test/kernels"
 )
 
 // meteredMaster is a cluster whose master reports the calls that it has served.
@@ -163,5 +164,30 @@ func TestAnotherMountsTreeTakesFewCalls(t *testing.T) {
 	for _, command := range []string{"cat", "rm"} {
 		c.Shell(a.Path, fmt.Sprintf("mkdir -p %s/{1..%d}; for f in %[1]s/{1..%[2]d}/{0..9}; do echo data >$f; done; sync .", command, dirs))
 		c.shellCosts(files/2, b.Path, fmt.Sprintf("%s %[1]s/{1..%d}/{0..9}", command, dirs))
+	}
+}
+
+// A repeated ls -l asks the mount only for each entry's label and ACL. The kernel never caches the first,
+// and forgets the second at each READDIRPLUS. The best run counts, because entries expire on a busy machine.
+func TestRequestsOfARepeatedListing(t *testing.T) {
+	testsize.Timers(t)
+	if kernels.FUSEEntryExpiry.Missing(t, "the count") {
+		return
+	}
+	const files, runs = 1000, 8
+	c, a, b, addresses := measured(t)
+	c.Shell(a.Path, fmt.Sprintf("mkdir dir; cd dir; seq %d | xargs touch", files))
+	var last, best map[string]int
+	for run := range runs {
+		c.Shell(b.Path, "ls -l dir")
+		now, err := countsOf("distrifs_mount_request_duration_seconds_count", addresses[1])
+		expect.NoError(t, err)
+		if counts := awaited(now, last); run == 0 || total(counts) < total(best) {
+			best = counts
+		}
+		last = now
+	}
+	if total(best) > 2*files+30 {
+		t.Errorf("%d entries take %v", files, best)
 	}
 }
