@@ -3,8 +3,6 @@ package main
 import (
 	"cmp"
 	"fmt"
-	"maps"
-	"slices"
 	"strings"
 
 	"github.com/distrifs/distrifs/internal/tools/workload"
@@ -67,7 +65,7 @@ func (p published) headline() string {
 	intro := fmt.Sprintf("DistriFS ran with three masters and TLS, as in the guide. Every system but the local directory kept three copies. "+
 		"All hosts shared one %d-core machine, with stores %s, so a real cluster differs. The figures are "+
 		"[medians of %d rounds](docs/bench/README.md#real-programs), and higher is better.", first.Cores, first.storeText(), first.Rounds)
-	after := []string{fmt.Sprintf("The worst row is %s, at %.2f of the best peer's speed.", worstRow, worst), p.worstSentence()}
+	after := []string{fmt.Sprintf("The worst row is %s, at %.2f of the best peer's speed.", worstRow, worst)}
 	if p[kindHeadlineDelay] != nil {
 		after = append(after, "The added delay also limits the bandwidth.")
 	}
@@ -75,18 +73,4 @@ func (p published) headline() string {
 		after = append(after, link.linkSentence())
 	}
 	return paragraphs(wrap(intro, ""), table, wrap(strings.Join(after, " "), ""))
-}
-
-// worstSentence names the lowest ratio in any run, which a short table must not hide.
-func (p published) worstSentence() string {
-	name, date, worst := "", "", 0.0
-	for _, kind := range slices.Sorted(maps.Keys(p)) {
-		for _, w := range allWorkloads(workload.Config{}) {
-			if ratio := p[kind].ratio(production, w); ratio > 0 && (name == "" || ratio < worst) {
-				name, date, worst = w.Name, p[kind].Date, ratio
-			}
-		}
-	}
-	return fmt.Sprintf("The worst of [all benchmarks](docs/PERFORMANCE.md#throughput) is `%s`, at %s. It was last measured on %s.",
-		name, ratioText(worst), date)
 }
