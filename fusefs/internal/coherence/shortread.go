@@ -150,9 +150,9 @@ func (s *Tracker) reachedEnd(ctx *Request, r *pageRequest, end uint64) error {
 	if !below {
 		return nil
 	}
-	s.awaitQueries(ctx, r)
+	s.file(r.node).awaitQueries(ctx, r)
 	s.awaitUnapplied(ctx, r.node)
-	size, seenAt := s.lowerSize(ctx, r, end)
+	size, seenAt := s.file(r.node).lowerSize(ctx, r, end)
 	repeatable := size > end && s.threads.InRead(ctx.Thread, s.Inode(r.node).Slot()) == procfs.Yes
 	var sent *notification
 	refused := false
@@ -192,29 +192,29 @@ const (
 
 // lowerSize has the kernel ask for the size if its own is beyond end. It returns the kernel's size or
 // unknownSize, and the clock before it looked.
-func (s *Tracker) lowerSize(ctx *Request, r *pageRequest, end uint64) (size, seenAt uint64) {
-	ino, p, attempts := s.Inode(r.node), r.pages, 0
+func (f cachedFile) lowerSize(ctx *Request, r *pageRequest, end uint64) (size, seenAt uint64) {
+	ino, p, attempts := f.Inode(f.node), r.pages, 0
 	var asked <-chan struct{}
 	limited, cancel := context.WithTimeout(ctx, retryPatience)
 	defer cancel()
-	s.kernel.WillBlock(ctx.Number)
-	s.poll(limited, func() bool {
+	f.kernel.WillBlock(ctx.Number)
+	f.poll(limited, func() bool {
 		if syncx.IsClosed(asked) { // a notification may have cancelled the reply
 			asked, attempts = nil, attempts+1
 		}
 		futile, threads := attempts == maxRefreshes, []uint32{ctx.Thread}
-		s.nodes.with(r.node, func(*nodeState) {
+		f.nodes.with(f.node, func(*nodeState) {
 			futile = futile || p.short != nil && p.short.failed != nil || p.buffersWrite()
 			threads = append(threads, p.writer) // a mapping can outlast its descriptor
 		})
-		size, seenAt = unknownSize, s.nodes.clock.Load()
+		size, seenAt = unknownSize, f.nodes.clock.Load()
 		for _, thread := range threads {
-			if cached, known := s.sizes.Cached(thread, ino); known {
+			if cached, known := f.sizes.Cached(thread, ino); known {
 				if size = cached; size <= end || futile {
 					return true
 				}
 				if asked == nil {
-					asked = s.sizes.Refresh(thread, ino)
+					asked = f.sizes.Refresh(thread, ino)
 				}
 				return false
 			}
@@ -252,17 +252,17 @@ func (s *Tracker) QuerySize(ctx *Request, h *Handle) (end func()) {
 
 // awaitQueries holds a READ back until no request for the size is in progress. It gives way to a recall,
 // a drop of pages and a failed READ, which may be waiting for it and have cancelled those requests.
-func (s *Tracker) awaitQueries(ctx *Request, r *pageRequest) {
+func (f cachedFile) awaitQueries(ctx *Request, r *pageRequest) {
 	over := func() bool {
-		s.nodes.mu.Lock()
-		defer s.nodes.mu.Unlock()
+		f.nodes.mu.Lock()
+		defer f.nodes.mu.Unlock()
 		p := r.pages
-		return len(p.queries) == 0 || s.nodes.revoked[r.node] > 0 || p.growth != nil || p.extending > 0 || p.short != nil && p.short.failed != nil
+		return len(p.queries) == 0 || f.nodes.revoked[f.node] > 0 || p.growth != nil || p.extending > 0 || p.short != nil && p.short.failed != nil
 	}
 	if !over() {
 		limited, cancel := context.WithTimeout(ctx, retryPatience)
 		defer cancel()
-		s.poll(limited, over)
+		f.poll(limited, over)
 	}
 }
 
