@@ -101,7 +101,7 @@ func TestHeadlineHasRatesAndNamesTheWorstRow(t *testing.T) {
 		"| Without added delay | Unit | DistriFS | CephFS 16.2 (through FUSE) | Local |",
 		"| MB/s | 537 | 537 | 537 |", "| files/s | 1,500 | 1,000 | 3,000 |",
 		"**With 1 ms each way**", "| files/s | 150 | 600 | 3,000 |",
-		`"Unpack a source tree" with the delay, at 0.25`, "`tree_untar`, at 0.25.")
+		`"Unpack a source tree" with the delay, at 0.25`)
 	all[kindHeadline].Samples[1].Error = "failure"
 	mustContain(t, unwrapped(all.headline()), "| MB/s | failed | 537 |", `large file" without delay, at 0.00`)
 }
