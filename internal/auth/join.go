@@ -110,8 +110,10 @@ func saveNew(path string, key ed25519.PrivateKey, certificate *pb.Certificate) (
 // askLeader asks the masters in turn, and the leader that one of them names, until there is a verdict.
 func askLeader[R interface{ GetLeader() string }](ctx context.Context, o *JoinOptions, timeout time.Duration,
 	call func(context.Context, *grpc.ClientConn) (R, error)) (none R, _ error) {
+	masters := o.Masters
 	if o.Dial == nil {
-		dial.Names.Await(ctx, o.Masters)
+		dial.Names.Await(ctx, masters)
+		masters = dial.LiveFirst(ctx, masters)
 	}
 	limited, cancel := context.WithTimeout(ctx, joinTimeout)
 	defer cancel()
@@ -123,9 +125,9 @@ func askLeader[R interface{ GetLeader() string }](ctx context.Context, o *JoinOp
 		return reply, err
 	}
 	var last error = proto.E(proto.Invalid, "", "", "no master address")
-	for delays := backoff.Reconnect.Start(); len(o.Masters) > 0; {
+	for delays := backoff.Reconnect.Start(); len(masters) > 0; {
 		wrong := 0
-		for _, address := range o.Masters {
+		for _, address := range masters {
 			reply, err := ask(address)
 			if reply.GetLeader() != "" {
 				address = reply.GetLeader()
@@ -145,7 +147,7 @@ func askLeader[R interface{ GetLeader() string }](ctx context.Context, o *JoinOp
 				return none, last
 			}
 		}
-		if wrong == len(o.Masters) || delays.Wait(limited) != nil {
+		if wrong == len(masters) || delays.Wait(limited) != nil {
 			break
 		}
 	}

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -144,6 +145,75 @@ func TestEveryAddressIsTried(t *testing.T) {
 			})
 			if (conn != nil) != slices.Contains(ips, "good") || conn == nil && err.Error() != ips[0] || time.Since(began) != want {
 				t.Errorf("%s: %v after %v", list, err, time.Since(began))
+			}
+		})
+	}
+}
+
+// peerConn is a connection to a process that closes it after a half-close, unless it is stopped.
+type peerConn struct {
+	net.Conn
+	peer net.Conn
+	ip   string
+}
+
+func (c peerConn) CloseWrite() error {
+	if c.ip == "stopped" {
+		return nil
+	}
+	return c.peer.Close()
+}
+
+func TestSilentAddressIsLeft(t *testing.T) {
+	for list, want := range map[string]struct {
+		ip    string
+		took  time.Duration
+		dials int32
+	}{
+		"good":                 {"good", 0, 1},
+		"stopped":              {"stopped", 0, 1},
+		"good stopped":         {"good", 0, 2},
+		"stopped good":         {"good", attemptDelay, 3},
+		"stopped stopped good": {"good", 2 * attemptDelay, 4},
+		"stopped refused good": {"good", attemptDelay, 4},
+		"refused stopped":      {"stopped", 4 * attemptDelay, 3},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			var dials atomic.Int32
+			began := time.Now()
+			conn, err := connectLive(t.Context(), strings.Fields(list), func(ctx context.Context, ip string) (net.Conn, error) {
+				if ctx.Err() != nil {
+					return nil, ctx.Err()
+				}
+				if dials.Add(1); ip == "refused" {
+					return nil, errors.New(ip)
+				}
+				conn, peer := net.Pipe()
+				return peerConn{conn, peer, ip}, nil
+			})
+			synctest.Wait()
+			if got, _ := conn.(peerConn); got.ip != want.ip || time.Since(began) != want.took || dials.Load() != want.dials {
+				t.Errorf("%s: %q, %v after %v and %d dials", list, got.ip, err, time.Since(began), dials.Load())
+			}
+		})
+	}
+}
+
+func TestLiveAddressComesFirst(t *testing.T) {
+	for list, want := range map[string]string{
+		"good stopped": "good stopped", "stopped refused good": "good stopped refused", "refused refused": "refused refused",
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			began := time.Now()
+			got := liveFirst(t.Context(), strings.Fields(list), func(_ context.Context, ip string) (net.Conn, error) {
+				if ip == "refused" {
+					return nil, errors.New(ip)
+				}
+				conn, peer := net.Pipe()
+				return peerConn{conn, peer, ip}, nil
+			})
+			if strings.Join(got, " ") != want || time.Since(began) > attemptDelay {
+				t.Errorf("%s: %v after %v", list, got, time.Since(began))
 			}
 		})
 	}

@@ -3,7 +3,8 @@
 //
 // Each connection starts a lookup or joins the running one, which no caller's deadline ends. Unless
 // that succeeds promptly, the connection uses the last good answer. Without one, it asks the
-// fallbacks, which are the masters, and then goes on waiting.
+// fallbacks, which are the masters, and then goes on waiting. The addresses of a name are
+// raced, and one that accepts connections but stays silent loses to one that responds.
 //
 // Invariants:
 //   - Only a good answer replaces a good answer. Even "no such host" does not, because a secondary
