@@ -210,6 +210,8 @@ func (c *Client) Copy(ctx context.Context, from string, target *Client, to strin
 			break
 		}
 		off += n
+		next := source.skipHoles(ctx, off) // one reflink covers a bounded range, however empty
+		off = max(off, next-next%c.ChunkSize())
 		opts.report(off, source.size)
 	}
 	return source.copyToFile(ctx, dst, off, opts)

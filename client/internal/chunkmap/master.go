@@ -58,16 +58,16 @@ func (m *Map) refresh(ctx context.Context, ino proto.InodeID, index uint64, refu
 // the end of the file.
 func (m *Map) Next(ctx context.Context, ino proto.InodeID, index uint64) ([]Indexed, error) {
 	stamp := m.Stamp()
-	chunks, err := indexed(m.master.GetChunkLocation(ctx, &pb.GetChunkLocationRequest{Inode: uint64(ino), First: index, Count: lookupCount, OverHoles: true}))
+	chunks, err := m.Scan(ctx, ino, index, lookupCount)
 	for _, chunk := range chunks {
 		m.Fill(stamp, ino, chunk.Index, chunk.Location)
 	}
 	return chunks, err
 }
 
-// Scan returns the chunks among count indexes from first, and leaves the cache alone.
+// Scan returns up to count chunks at or after first, and leaves the cache alone.
 func (m *Map) Scan(ctx context.Context, ino proto.InodeID, first uint64, count uint32) ([]Indexed, error) {
-	return indexed(m.master.GetChunkLocation(ctx, &pb.GetChunkLocationRequest{Inode: uint64(ino), First: first, Count: count}))
+	return indexed(m.master.GetChunkLocation(ctx, &pb.GetChunkLocationRequest{Inode: uint64(ino), First: first, Count: count, OverHoles: true}))
 }
 
 // Assign asks the master for a chunk to write to at index. It assigns count chunks in all if there

@@ -17,7 +17,7 @@ import (
 
 const (
 	syncParallel = 8       // chains of one file
-	syncLookup   = 1024    // chunk indexes that are located at once
+	syncLookup   = 1024    // chunks that are located at once
 	maxUnsynced  = 1 << 16 // chunks of closed files; beyond that, a close syncs the oldest
 
 	// closingSyncWait bounds the sync of one chunk while the client closes, so that it can end when
@@ -80,7 +80,7 @@ func (i *Inode) syncOlder(ctx context.Context) error {
 	// Even an empty file may have an unsynced reservation in its first chunk.
 	left := int64(max(fstypes.ChunkBlocks(&attr), attr.Blocks) * 512) // bytes in chunks that were not found yet
 	end := max(1, i.chunkCount(int64(attr.Size)))
-	for first := uint64(0); left > 0 && first < end; first += syncLookup {
+	for first := uint64(0); left > 0 && first < end; {
 		chunks, err := i.Chunks.Scan(ctx, i.id, first, syncLookup)
 		if err != nil {
 			return err
@@ -95,6 +95,10 @@ func (i *Inode) syncOlder(ctx context.Context) error {
 		if err := syncStreams(ctx, streams); err != nil {
 			return err
 		}
+		if len(chunks) < syncLookup {
+			break
+		}
+		first = chunks[len(chunks)-1].Index + 1
 	}
 	i.mu.Lock()
 	defer i.mu.Unlock()

@@ -196,8 +196,13 @@ func (s *State) CopyCost(ino proto.InodeID, blocks blockset.Run) (bytes uint64) 
 	if !s.snapshotted(slot) {
 		older = t.data(s.snapshots.newestCopy(slot))
 	}
-	for index := blocks.Start / perChunk; index <= (blocks.End-1)/perChunk; index++ {
-		if chunk := s.committedIn(s.chunkAt(file.content, index)); chunk != 0 {
+	for index, last := blocks.Start/perChunk, (blocks.End-1)/perChunk; index <= last; index++ {
+		place := s.chunkFrom(file.content, index)
+		if place == 0 {
+			break
+		}
+		index = s.chunks.get(place).index()
+		if chunk := s.committedIn(place); chunk != 0 && index <= last {
 			bytes += min(file.bytesAt(index), older.bytesOf(chunk, index))
 		}
 	}

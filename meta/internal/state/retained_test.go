@@ -56,6 +56,9 @@ func TestWhatAVolumeRetains(t *testing.T) {
 	if cost := f.CopyCost(file, blockset.Covering(testChunk-1, testChunk+1)); cost != 2*testChunk {
 		t.Errorf("a write across two chunks costs %d", cost)
 	}
+	if cost := f.CopyCost(file, blockset.Covering(testChunk, 1<<62)); cost != testChunk {
+		t.Errorf("a range far beyond the last chunk costs %d", cost)
+	}
 	f.ok(f.commitOf(file, 0, 1))
 	want("an overwrite", Retained{Snapshots: testChunk}, 2*testChunk)
 	if cost := f.CopyCost(file, blockset.Covering(0, 1)); cost != 0 {
