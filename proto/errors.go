@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/distrifs/distrifs/internal/printable"
 	"github.com/distrifs/distrifs/proto/pb"
 )
 
@@ -154,7 +155,7 @@ func FromFailure(f *pb.Failure) error {
 	if kind == OK { // a peer that says so is out of its mind: no failure counts as success
 		kind = IO
 	}
-	return &Error{Kind: kind, Op: f.Op, Subject: f.Subject, Detail: f.Detail}
+	return &Error{Kind: kind, Op: printable.Raw(f.Op), Subject: printable.Raw(f.Subject), Detail: printable.Raw(f.Detail)}
 }
 
 // ToStatus is what a gRPC handler returns for err.
@@ -163,7 +164,8 @@ func ToStatus(err error) error {
 		return nil
 	}
 	failure := ToFailure(err)
-	st, detailErr := status.New(Kind(failure.Kind).Code(), err.Error()).WithDetails(failure)
+	mapStrings(failure.ProtoReflect(), printable.Valid)
+	st, detailErr := status.New(Kind(failure.Kind).Code(), printable.Valid(err.Error())).WithDetails(failure)
 	if detailErr != nil {
 		return status.Error(Kind(failure.Kind).Code(), err.Error())
 	}

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/distrifs/distrifs/client/fstypes"
+	"github.com/distrifs/distrifs/internal/printable"
 )
 
 func TestReportNamesOnlyTheProcessThatTookTheLock(t *testing.T) {
@@ -39,7 +40,7 @@ func TestAProcessMayHaveAnyName(t *testing.T) {
 	if _, err := io.ReadAll(out); err != nil { // it has run, so it has its name
 		t.Fatal(err)
 	}
-	if p := inspect(uint32(cmd.Process.Pid)); p.name != "a) b (\uFFFD" || p.age < 0 || p.age > time.Since(began)+time.Second {
+	if p := inspect(uint32(cmd.Process.Pid)); printable.Raw(p.name) != "a) b (\xff" || p.age < 0 || p.age > time.Since(began)+time.Second {
 		t.Errorf("%+v", p)
 	}
 	if err := cmd.Wait(); err != nil {
