@@ -60,8 +60,10 @@ func (m *Master) authorizeUnary(ctx context.Context, req any, info *grpc.UnarySe
 	if registered, ok := reply.(*pb.RegisterDataNodeReply); ok && err == nil && registered.Reconciliation == nil && entryOf(ctx).Peer != nil {
 		registered.Security = m.security.Policy().Node
 	}
-	m.auditCall(ctx, info.FullMethod, req, reply, err)
-	return reply, err
+	if m.auditCall(ctx, info.FullMethod, req, reply, err); err != nil {
+		return reply, err
+	}
+	return m.announce(ctx, reply), nil
 }
 
 const maxAuditedPath = 1024 // bytes
@@ -170,5 +172,5 @@ func (s *authorizedStream) SendMsg(message any) error {
 			}
 		}
 	}
-	return s.ServerStream.SendMsg(message)
+	return s.ServerStream.SendMsg(s.master.announce(s.ctx, message))
 }

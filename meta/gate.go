@@ -104,6 +104,7 @@ func (gateCredentials) OverrideServerName(string) error           { return nil }
 func newLobby(m *Master, creds gateCredentials, fromFormerMember func(grpc.ServerStream) bool) *grpc.Server {
 	lobby := grpc.NewServer(
 		grpc.Creds(creds),
+		proto.ServerCodec(),
 		grpc.MaxRecvMsgSize(lobbyMessage),
 		grpc.MaxHeaderListSize(lobbyMessage),
 		grpc.MaxConcurrentStreams(lobbyStreams),
@@ -111,7 +112,13 @@ func newLobby(m *Master, creds gateCredentials, fromFormerMember func(grpc.Serve
 		grpc.ReadBufferSize(lobbyMessage),
 		grpc.WriteBufferSize(lobbyMessage),
 		grpc.KeepaliveParams(keepalive.ServerParameters{MaxConnectionAge: lobbyAge}),
-		grpc.ChainUnaryInterceptor(unaryErrors),
+		grpc.ChainUnaryInterceptor(unaryErrors, func(ctx context.Context, req any, _ *grpc.UnaryServerInfo, handle grpc.UnaryHandler) (any, error) {
+			reply, err := handle(ctx, req)
+			if err != nil {
+				return nil, err
+			}
+			return m.announce(ctx, reply), nil
+		}),
 		grpc.UnknownServiceHandler(func(_ any, stream grpc.ServerStream) error {
 			entry := entryOf(stream.Context())
 			method, _ := grpc.MethodFromServerStream(stream)

@@ -14,6 +14,7 @@ import (
 	"github.com/distrifs/distrifs/internal/auth"
 	"github.com/distrifs/distrifs/internal/backoff"
 	"github.com/distrifs/distrifs/internal/leader"
+	"github.com/distrifs/distrifs/internal/printable"
 	"github.com/distrifs/distrifs/meta/internal/consensus"
 	"github.com/distrifs/distrifs/meta/internal/event"
 	"github.com/distrifs/distrifs/meta/internal/membership"
@@ -36,7 +37,7 @@ const (
 func prepareMember(ctx context.Context, cfg *Config, source *auth.Source) error {
 	id, address, err := wal.ReadIdentity(cfg.FS, cfg.Dir)
 	if err == nil && cfg.Renumber != "" {
-		address, err = renumberedAddress(cfg, address)
+		address, err = renumberedAddress(cfg, consensus.Member{ID: id.Self, Address: address})
 	}
 	switch {
 	case err != nil:
@@ -71,38 +72,42 @@ func prepareMember(ctx context.Context, cfg *Config, source *auth.Source) error 
 	defer renewer.Wait()
 	defer stop()
 	renewer.Go(func() { source.Run(renewal, conn.Addresses, cfg.Dial) })
-	return wal.Join(cfg.FS, cfg.Dir, func() (wal.Identity, consensus.Membership, error) { return askToJoin(ctx, cfg, conn) })
+	if err := wal.Join(cfg.FS, cfg.Dir, func() (wal.Identity, consensus.Membership, error) { return askToJoin(ctx, cfg, conn) }); err != nil {
+		return err
+	}
+	return wal.IgnoreRenumbering(cfg.FS, cfg.Dir, cfg.Renumber)
 }
 
-// renumberedAddress checks Config.Renumber, and returns where it puts the member with an address.
-func renumberedAddress(cfg *Config, address string) (string, error) {
-	renumbering, err := consensus.ParseRenumbering(cfg.Renumber)
+// renumberedAddress checks Config.Renumber, and returns where it puts a member.
+func renumberedAddress(cfg *Config, self consensus.Member) (string, error) {
+	renumbering, err := wal.LoadRenumbering(cfg.FS, cfg.Dir, cfg.Renumber)
 	if err != nil {
 		return "", err
 	}
-	for _, moved := range renumbering {
-		if err := membership.CheckAddress(moved); err != nil {
+	for _, move := range renumbering {
+		if err := membership.CheckAddress(move.To); err != nil {
 			return "", err
 		}
-		if wire.IsUnspecified(moved) {
-			return "", proto.E(proto.Invalid, "renumber", "", "the other masters cannot reach "+moved+"; name the host")
+		if wire.IsUnspecified(move.To) {
+			return "", proto.E(proto.Invalid, "renumber", "", "the other masters cannot reach "+move.To+"; name the host")
 		}
 	}
-	if moved, ok := renumbering[address]; ok {
+	if moved, ok := renumbering.Of(self); ok {
 		if membership.Contradicts(cfg.Advertise, moved) {
 			return "", proto.E(proto.Invalid, "renumber", "", fmt.Sprintf(
-				"the pairs move this master from %s to %s, but its --listen or --advertise says %s", address, moved, cfg.Advertise))
+				"the pairs move this master from %s to %s, but its --listen or --advertise says %s", self.Address, moved, cfg.Advertise))
 		}
 		return moved, nil
 	}
-	return address, nil
+	return self.Address, nil
 }
 
 func renumberAdvice(old, moved string) string {
 	if wire.IsUnspecified(moved) {
 		moved = "NEW"
 	}
-	return fmt.Sprintf("if it has moved, keep the directory and restart every master with --renumber %s=%s, with a pair for each one that has moved", old, moved)
+	return fmt.Sprintf("if it has moved, keep the directory and restart every master with --renumber %s, with a pair for each one that has moved",
+		printable.Word(old+"="+moved))
 }
 
 // isElsewhere reports whether an address has an IP address that no local interface has.

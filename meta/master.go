@@ -56,7 +56,8 @@ type Master struct {
 	logins   webpage.Logins
 	page     atomic.Pointer[servedPage] // nil: there is none
 
-	usesResolver bool // Config.Dial is the default
+	usesResolver    bool        // Config.Dial is the default
+	hasLoopbackNode atomic.Bool // such a chunkserver has asked to register; see announce
 
 	tasks    *syncx.Group    // canceled when Close has handed over
 	failed   context.Context // its cause is why the master cannot continue

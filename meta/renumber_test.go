@@ -69,3 +69,51 @@ func TestMasterThatOthersKnowByItsOldAddressIsUnreachable(t *testing.T) {
 		}
 	})
 }
+
+func TestALeftoverRenumberingMovesNoNewMaster(t *testing.T) {
+	withMasters(t, 3, func(g *masters) {
+		const leftover = "m3:1=n3:2"
+		disks := map[string]disk.FS{"n3:2": g.stop("m3:1"), "m2:1": g.stop("m2:1"), "m1:1": g.stop("m1:1")}
+		startAll := func() {
+			for address, fsys := range disks {
+				g.start(Config{Advertise: address, FS: fsys, Renumber: leftover})
+			}
+			g.serving(5 * time.Second)
+			time.Sleep(2 * time.Second)
+		}
+		check := func() {
+			for asked, m := range g.running {
+				list, _ := m.List(g.t.Context(), nil)
+				for _, member := range list.Masters {
+					if len(list.Masters) != 3 || g.running[member.Address] == nil || !member.Reachable || member.Role == "learner" {
+						t.Fatalf("%s lists %v", asked, list.Masters)
+					}
+				}
+			}
+		}
+		startAll()
+		g.stop("n3:2")
+		delete(disks, "n3:2")
+		time.Sleep(5 * time.Second)
+		if err := g.remove(g.leader(), "n3:2"); err != nil {
+			t.Fatal(err)
+		}
+		g.start(Config{Advertise: "m3:1", Join: "m1:1", Renumber: leftover})
+		time.Sleep(5 * time.Second)
+		check()
+
+		for _, address := range []string{"m3:1", "m2:1", "m1:1"} {
+			disks[address] = g.stop(address)
+		}
+		startAll()
+		check()
+	})
+}
+
+func TestARenumberingThatHasMovedNobodyIsNamedToAJoiner(t *testing.T) {
+	withMasters(t, 1, func(g *masters) {
+		g.start(Config{Advertise: "m1:1", FS: g.stop("m1:1"), Renumber: "m2:1=n2:2"})
+		g.serving(5 * time.Second)
+		wantRefusal(t, g.open(Config{Advertise: "m2:1", Join: "m1:1"}), proto.Invalid, "--renumber")
+	})
+}

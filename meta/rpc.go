@@ -6,6 +6,7 @@ import (
 
 	"google.golang.org/grpc"
 
+	"github.com/distrifs/distrifs/internal/dial"
 	"github.com/distrifs/distrifs/meta/internal/security"
 	"github.com/distrifs/distrifs/meta/internal/wire"
 	"github.com/distrifs/distrifs/meta/internal/writeback"
@@ -74,6 +75,9 @@ func (m *Master) ChangeBehind(stream grpc.BidiStreamingServer[pb.ChangesBehind, 
 
 // RegisterDataNode admits a chunkserver. A new one gets its id from the log and keeps it.
 func (m *Master) RegisterDataNode(ctx context.Context, req *pb.RegisterDataNodeRequest) (reply *pb.RegisterDataNodeReply, err error) {
+	if dial.IsLoopback(req.Address) && !wire.OriginOf(ctx).Remote() {
+		m.hasLoopbackNode.Store(true)
+	}
 	// Registrations decide whether the directory is stale, so they cannot wait for the verdict.
 	err = inTerm(m, func(t *term) error {
 		if err := t.security.Learn(ctx, req.Revocations); err != nil {

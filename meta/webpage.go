@@ -11,6 +11,7 @@ import (
 	"google.golang.org/grpc/peer"
 
 	"github.com/distrifs/distrifs/internal/auth"
+	"github.com/distrifs/distrifs/internal/dial"
 	"github.com/distrifs/distrifs/internal/webpage"
 	"github.com/distrifs/distrifs/meta/internal/activity"
 	"github.com/distrifs/distrifs/meta/internal/membership"
@@ -42,6 +43,9 @@ func (s monitorServer) WebLogin(ctx context.Context, _ *pb.WebLoginRequest) (*pb
 		if page == nil {
 			return proto.E(proto.NotSupported, "log in to the web page", "", "the leader serves none; start it with --http")
 		}
+		if wire.RouteOf(ctx) != "" && dial.IsLoopback(page.address) {
+			return proto.E(proto.NotSupported, "log in to the web page", "", "the leader serves it only to its own host; run this there, or change its --http")
+		}
 		reachedAt := ""
 		if p, ok := peer.FromContext(ctx); ok {
 			if local, ok := p.LocalAddr.(*net.TCPAddr); ok {
@@ -49,7 +53,7 @@ func (s monitorServer) WebLogin(ctx context.Context, _ *pb.WebLoginRequest) (*pb
 			}
 		}
 		// An administrator on the leader's host usually has the browser on another.
-		if own := m.ownAddress(); (reachedAt == "" || wire.IsLoopback(reachedAt)) && own != "" && !wire.IsUnspecified(own) {
+		if own := m.ownAddress(); (reachedAt == "" || dial.IsLoopback(reachedAt)) && own != "" && !wire.IsUnspecified(own) {
 			reachedAt = own
 		}
 		reply.Url = webpage.URL("http", page.address, reachedAt)

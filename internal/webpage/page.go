@@ -5,7 +5,6 @@ import (
 	"compress/gzip"
 	"context"
 	"embed"
-	"encoding/json"
 	"io/fs"
 	"net"
 	"net/http"
@@ -16,6 +15,8 @@ import (
 
 	"github.com/distrifs/distrifs/internal/auth"
 	"github.com/distrifs/distrifs/internal/diagnosis"
+	"github.com/distrifs/distrifs/internal/dial"
+	"github.com/distrifs/distrifs/internal/rawjson"
 	"github.com/distrifs/distrifs/proto/pb"
 )
 
@@ -165,11 +166,19 @@ func (p *Page) notLeading(why error) state {
 		return state{Verdict: new(diagnosis.NoLeader(why.Error()))}
 	}
 	pointer := diagnosis.Problem{Code: "follower", Summary: "The leader is " + leader.Address + ".", Remedy: "Its page shows the cluster."}
-	link := URL("http", leader.WebAddress, leader.Address)
+	link := linkTo(leader)
 	if link == "" {
-		pointer.Remedy = "It serves no page: start it with --http, or run 'distrifs health'."
+		pointer.Remedy = "It serves no page to other hosts: start it with --http, or run 'distrifs health'."
 	}
 	return state{Verdict: &diagnosis.Verdict{Headline: "This master is a follower.", Problems: []diagnosis.Problem{pointer}}, LeaderURL: link}
+}
+
+// linkTo returns the link to another master's page, or "" if a browser may be unable to reach it.
+func linkTo(m *pb.MasterStatus) string {
+	if dial.IsLoopback(m.WebAddress) && !dial.IsLoopback(m.Address) {
+		return ""
+	}
+	return URL("http", m.WebAddress, m.Address)
 }
 
 // URL returns the link to a page that listens on address, or "" if there is none. If that stands
@@ -218,11 +227,11 @@ func unauthorized(w http.ResponseWriter, why string) {
 func writeJSON(w http.ResponseWriter, r *http.Request, value any) {
 	w.Header().Set("Content-Type", "application/json")
 	if !strings.Contains(r.Header.Get("Accept-Encoding"), "gzip") {
-		_ = json.NewEncoder(w).Encode(value)
+		_ = rawjson.Write(w, value)
 		return
 	}
 	w.Header().Set("Content-Encoding", "gzip")
 	compressed, _ := gzip.NewWriterLevel(w, gzip.BestSpeed)
-	_ = json.NewEncoder(compressed).Encode(value)
+	_ = rawjson.Write(compressed, value)
 	_ = compressed.Close()
 }

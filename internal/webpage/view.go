@@ -250,7 +250,7 @@ func masters(s *pb.StatusReply) table {
 		if !m.Reachable {
 			r.Cells[2] = "unreachable"
 		} else if m.Role != "leader" {
-			r.Link = URL("http", m.WebAddress, m.Address)
+			r.Link = linkTo(m)
 		}
 		if !m.Reachable || m.Fault != "" {
 			r.Severity = diagnosis.Warning

@@ -96,7 +96,7 @@ func Open(opts Options, m Machine) (*Group, error) {
 	if err := opts.setDefaults(); err != nil {
 		return nil, err
 	}
-	renumbering, err := consensus.ParseRenumbering(opts.Renumber)
+	renumbering, err := LoadRenumbering(opts.FS, opts.Dir, opts.Renumber)
 	if err != nil {
 		return nil, err
 	}
@@ -112,8 +112,10 @@ func Open(opts Options, m Machine) (*Group, error) {
 		return nil, errors.Join(err, lock.Close())
 	}
 	g := newGroup(r, lock)
-	g.renumbering = &renumbering
-	if g.node, err = consensus.New(g.nodeConfig(r)); err == nil {
+	if err = g.bindRenumbering(renumbering); err == nil {
+		g.node, err = consensus.New(g.nodeConfig(r))
+	}
+	if err == nil {
 		err = g.storeRenumbering()
 	}
 	if err != nil {

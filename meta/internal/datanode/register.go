@@ -14,6 +14,8 @@ import (
 
 	"github.com/google/uuid"
 
+	"github.com/distrifs/distrifs/internal/dial"
+	"github.com/distrifs/distrifs/internal/printable"
 	"github.com/distrifs/distrifs/meta/internal/event"
 	"github.com/distrifs/distrifs/meta/internal/state"
 	"github.com/distrifs/distrifs/meta/internal/wire"
@@ -191,9 +193,9 @@ func (s *Service) checkCluster(p process, req *pb.RegisterDataNodeRequest) error
 
 // checkAddress refuses an advertised address that cannot lead others to the process.
 func (s *Service) checkAddress(ctx context.Context, p process) error {
-	if from := wire.OriginOf(ctx); from.Remote() && (wire.IsLoopback(p.address) || wire.IsUnspecified(p.address)) {
+	if from := wire.OriginOf(ctx); from.Remote() && (dial.IsLoopback(p.address) || wire.IsUnspecified(p.address)) {
 		return p.refusal(proto.Invalid, "it runs on %v and no other host can reach this address: "+
-			"start it with --listen %s, or with --advertise", from.Host, net.JoinHostPort(from.Host.String(), "PORT"))
+			"start it with --listen %s, or with --advertise", from.Host, printable.Word(net.JoinHostPort(from.Host.String(), "PORT")))
 	}
 	if other, ok := s.otherAt(p.address, p.instance); ok && s.responds(ctx, other.ID) {
 		return p.refusal(proto.Invalid, "chunkserver %d is running with the same address: give each its own --advertise", other.ID)

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"unicode"
 
+	"github.com/distrifs/distrifs/internal/dial"
 	"github.com/distrifs/distrifs/meta/internal/consensus"
 	"github.com/distrifs/distrifs/meta/internal/wire"
 	"github.com/distrifs/distrifs/proto"
@@ -51,7 +52,7 @@ func joinerAddress(address string, from wire.Origin, members consensus.Membershi
 		if err := CheckAddress(m.Address); err != nil {
 			return "", err
 		}
-		if wire.IsUnspecified(m.Address) || wire.IsLoopback(m.Address) && (from.Remote() || slices.ContainsFunc(members.Members, isRoutable) || !wire.IsLoopback(address)) {
+		if wire.IsUnspecified(m.Address) || dial.IsLoopback(m.Address) && (from.Remote() || slices.ContainsFunc(members.Members, isRoutable) || !dial.IsLoopback(address)) {
 			return "", proto.E(proto.Invalid, "", "", fmt.Sprintf(
 				"masters on other hosts cannot reach %s; start that master with --listen or --advertise set to an address that they can", m.Address))
 		}
@@ -59,7 +60,7 @@ func joinerAddress(address string, from wire.Origin, members consensus.Membershi
 	return address, nil
 }
 
-func isRoutable(m consensus.Member) bool { return !wire.IsLoopback(m.Address) }
+func isRoutable(m consensus.Member) bool { return !dial.IsLoopback(m.Address) }
 
 func spansHosts(members consensus.Membership) bool {
 	hosts := map[string]bool{}

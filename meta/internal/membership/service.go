@@ -122,6 +122,11 @@ func (s *Service) admit(ctx context.Context, req *pb.JoinMasterRequest, from wir
 	if joiner.Address, err = joinerAddress(req.Address, from, view.Membership.With(self)); err != nil {
 		return err
 	}
+	// A pair that has moved no known member cannot tell this one from the one that it was meant for.
+	if moved, ok := s.cfg.Group.Renumbering().Of(joiner); ok && !view.Membership.HasAddress(moved) {
+		return proto.E(proto.Invalid, "", "", fmt.Sprintf(
+			"the leader's --renumber would move %s to %s; remove that pair from the settings of all masters and restart them", joiner.Address, moved))
+	}
 	if err := s.cfg.Admit(req); err != nil {
 		return err
 	}

@@ -6,6 +6,8 @@ import (
 	"strings"
 
 	"google.golang.org/grpc/peer"
+
+	"github.com/distrifs/distrifs/internal/dial"
 )
 
 // Origin says where a call came from. The zero value means that this is not known.
@@ -45,8 +47,10 @@ func IsUnspecified(address string) bool {
 	return err == nil && (host == "" || net.ParseIP(host).IsUnspecified())
 }
 
-// IsLoopback reports whether dialing an address leads every host to itself.
-func IsLoopback(address string) bool {
-	host := HostOf(address)
-	return net.ParseIP(host).IsLoopback() || host == "localhost" || strings.HasSuffix(host, ".localhost")
+// RouteOf returns the route of a gRPC call.
+func RouteOf(ctx context.Context) dial.Route {
+	if p, ok := peer.FromContext(ctx); ok {
+		return dial.RouteOf(p.Addr, p.LocalAddr)
+	}
+	return ""
 }

@@ -6,6 +6,22 @@ import (
 	"github.com/distrifs/distrifs/proto/pb"
 )
 
+func TestARetiredChunkserverBlocksNoAddress(t *testing.T) {
+	nodes := []*pb.NodeStatus{
+		{Node: 1, Address: "a:1", Decommissioned: true, ToMove: 5},
+		{Node: 2, Address: "a:2", Decommissioned: true, Alive: true},
+		{Node: 3, Address: "a:1", Alive: true},
+		{Node: 4, Address: "b:1", Decommissioned: true},
+		{Node: 5, Address: "c:1", Decommissioned: true},
+		{Node: 6, Address: "c:1", Decommissioned: true, Alive: true},
+	}
+	for name, want := range map[string]uint32{"a": 3, "a:1": 3, "a:2": 2, "1": 1, "b": 4, "c": 6} {
+		if got, err := FindNode(nodes, name); got != want || err != nil {
+			t.Errorf("%s: %d, %v; want %d", name, got, err, want)
+		}
+	}
+}
+
 func TestFindNode(t *testing.T) {
 	nodes := []*pb.NodeStatus{{Node: 1, Address: "a:1"}, {Node: 2, Address: "b:1"}}
 	for _, name := range []string{"2", "#2", "b:1", "b"} {

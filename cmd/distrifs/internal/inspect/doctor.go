@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/peer"
 
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/control"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/output"
@@ -18,6 +20,7 @@ import (
 	"github.com/distrifs/distrifs/cmd/internal/cli"
 	"github.com/distrifs/distrifs/cmd/internal/version"
 	"github.com/distrifs/distrifs/internal/diagnosis"
+	"github.com/distrifs/distrifs/internal/dial"
 	"github.com/distrifs/distrifs/internal/leader"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
@@ -82,7 +85,7 @@ func (d *findings) checkCluster(ctx context.Context, conn *leader.Conn) error {
 	} else if err != nil {
 		return err
 	}
-	d.checkReach(ctx, status)
+	d.checkReach(ctx, routeTo(ctx, conn), status)
 	for _, p := range diagnosis.Of(status, time.Now()).Problems {
 		if p.Severity != diagnosis.OK {
 			d.fail(p.Severity, "health", p.Summary, p.Remedy)
@@ -108,13 +111,13 @@ func (d *findings) checkMasters(ctx context.Context, conn *leader.Conn) error {
 	}
 	d.pass("credentials", "The cluster accepts these credentials. Checking chunkservers, clocks and versions needs an administrator's.")
 	if len(group.Masters) > 1 {
-		d.checkReach(ctx, &pb.StatusReply{Masters: group.Masters})
+		d.checkReach(ctx, routeTo(ctx, conn), &pb.StatusReply{Masters: group.Masters})
 	}
 	return nil
 }
 
 // checkReach connects to the address of each server that the leader takes to be running.
-func (d *findings) checkReach(ctx context.Context, s *pb.StatusReply) {
+func (d *findings) checkReach(ctx context.Context, route dial.Route, s *pb.StatusReply) {
 	var roles, addresses []string
 	for _, m := range s.Masters {
 		if m.Reachable && len(s.Masters) > 1 { // a single one has just answered
@@ -126,16 +129,25 @@ func (d *findings) checkReach(ctx context.Context, s *pb.StatusReply) {
 			roles, addresses = append(roles, "chunkserver"), append(addresses, n.Address)
 		}
 	}
-	errs := control.Probe(ctx, addresses...)
+	errs := control.Probe(ctx, route.Addresses(addresses)...)
 	if errors.Join(errs...) == nil && len(addresses) > 0 {
 		d.pass("reachable", fmt.Sprintf("All %s that the leader sees accept connections from here.", output.Counted(uint64(len(addresses)), "server")))
 	}
 	for i, err := range errs {
 		if err != nil {
 			d.fail(diagnosis.Critical, "reachable", fmt.Sprintf("The %s at %s runs, but cannot be reached from here: %v", roles[i], addresses[i], err),
-				"Open its port in the firewall, or give it an address that clients can reach with --advertise.")
+				"Open its port in the firewall, or give it an address that clients can reach with --listen and --advertise.")
 		}
 	}
+}
+
+// routeTo returns the route by which the leader translates loopback addresses for this machine.
+func routeTo(ctx context.Context, conn *leader.Conn) dial.Route {
+	ctx, cancel := context.WithTimeout(ctx, dialLimit)
+	defer cancel()
+	var p peer.Peer // stays empty without an answer, which the other checks report
+	_, _ = pb.NewMastersClient(conn).List(ctx, &pb.ListMastersRequest{}, grpc.Peer(&p))
+	return dial.RouteOf(p.LocalAddr, p.Addr)
 }
 
 // checkClocks compares all clocks with the leader's, which was read between sent and received.

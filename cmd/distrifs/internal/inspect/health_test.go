@@ -46,7 +46,7 @@ func TestDoctorFindsSkewVersionsAndClosedPorts(t *testing.T) {
 	a.Clocks[0].AheadMs = -5000
 	d.checkClocks(s, a, now.Add(time.Hour), now.Add(time.Hour))
 	d.checkVersions(s, "1")
-	d.checkReach(t.Context(), s)
+	d.checkReach(t.Context(), "", s)
 	for _, want := range []string{"this machine is 1h0m0s ahead", "is 5s behind", "Versions differ", "cannot be reached from here"} {
 		if v := d.verdict(); v.Severity != diagnosis.Critical || !strings.Contains(fmt.Sprint(v), want) {
 			t.Errorf("no %q in %+v", want, v)
