@@ -11,6 +11,7 @@ import (
 	"github.com/distrifs/distrifs/client"
 	"github.com/distrifs/distrifs/fusefs/internal/mountpoint"
 	"github.com/distrifs/distrifs/internal/mounts"
+	"github.com/distrifs/distrifs/internal/printable"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -57,7 +58,7 @@ func Remount(dir string, opts Options) error {
 	}
 	err = unix.Mount("", path, "", unix.MS_REMOUNT|opts.flags(), "")
 	if errors.Is(err, unix.EBUSY) {
-		return proto.E(proto.Busy, "remount", path, "a file is open for writing; find the process (fuser -vm "+path+")")
+		return proto.E(proto.Busy, "remount", path, "a file is open for writing; find the process (fuser -vm "+printable.Word(path)+")")
 	}
 	if err != nil {
 		return fmt.Errorf("remount %s: %w", path, err)

@@ -8,6 +8,7 @@ import (
 
 	"github.com/distrifs/distrifs/internal/auth"
 	"github.com/distrifs/distrifs/internal/disk"
+	"github.com/distrifs/distrifs/internal/printable"
 	"github.com/distrifs/distrifs/meta/internal/event"
 	"github.com/distrifs/distrifs/meta/internal/membership"
 	"github.com/distrifs/distrifs/meta/internal/security"
@@ -51,7 +52,7 @@ func openCredentials(cfg *Config) (*auth.Source, error) {
 	case own == nil && cfg.Secure:
 		err = proto.E(proto.Invalid, "join", cfg.Join, fmt.Sprintf(
 			"this master has no credentials; get them with 'distrifs join --credentials %s', or for an open cluster start with %s",
-			cfg.credentialsSearch()[0], openSetting))
+			printable.Word(cfg.credentialsSearch()[0]), openSetting))
 	case own != nil && own.Founding != nil:
 		err = proto.E(proto.Invalid, "join", cfg.Join, own.Path+" is from 'distrifs init', which makes a new cluster; to add a master, use 'distrifs join'")
 	}
@@ -70,7 +71,7 @@ func (m *Master) createCredentials() (err error) {
 	if _, err := auth.Found(auth.FoundOptions{MasterDir: dir, AdminDir: dir, Replace: true}); err != nil {
 		return err
 	}
-	m.cfg.Logger.Info("created a secure cluster; each chunkserver and client needs a token from 'distrifs token create --credentials " + dir +
+	m.cfg.Logger.Info("created a secure cluster; each chunkserver and client needs a token from 'distrifs token create --credentials " + printable.Word(dir) +
 		" --role ROLE', and 'distrifs join'; for an open cluster, start on a new directory with " + openSetting)
 	m.source, err = loadCredentials(&m.cfg)
 	return err

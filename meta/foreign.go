@@ -3,6 +3,7 @@ package meta
 import (
 	"fmt"
 
+	"github.com/distrifs/distrifs/internal/printable"
 	"github.com/distrifs/distrifs/meta/internal/freshness"
 	"github.com/distrifs/distrifs/meta/internal/state"
 	"github.com/distrifs/distrifs/proto"
@@ -19,7 +20,7 @@ func (m *Master) checkForeign(hello *pb.PeerHello) (replaced bool) {
 		if !m.store.HasChunkservers() && m.store.Group().Identity().Group == 0 {
 			m.fail(proto.E(proto.WrongCluster, "serve", m.cfg.Dir, fmt.Sprintf(
 				"the masters of cluster %q expect a member at this address, but the directory was empty and a new cluster was created in it; "+
-					"check that the disk is mounted, or move the directory aside and start on a new one with --join %q", hello.Cluster, hello.Address)))
+					"check that the disk is mounted, or move the directory aside and start on a new one with --join %s", hello.Cluster, printable.Word(hello.Address))))
 		}
 	case !restore.Pending:
 		return freshness.Abandoned(hello.Epoch, restore.Epoch)

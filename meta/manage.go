@@ -4,6 +4,7 @@ import (
 	"context"
 	"path"
 
+	"github.com/distrifs/distrifs/internal/printable"
 	"github.com/distrifs/distrifs/meta/internal/access"
 	"github.com/distrifs/distrifs/meta/internal/session"
 	"github.com/distrifs/distrifs/meta/internal/state"
@@ -18,7 +19,7 @@ type pathRequest interface{ GetPath() []byte }
 
 // clusterPath returns a request's path from the root of the cluster, for people to read.
 func clusterPath(ctx context.Context, req pathRequest) string {
-	export, below := access.From(ctx).Export.GetPath(), string(req.GetPath())
+	export, below := printable.Raw(access.From(ctx).Export.GetPath()), string(req.GetPath())
 	if export == "" {
 		return below
 	}

@@ -33,6 +33,7 @@ func newServer(m *Master, creds gateCredentials, peers pb.PeersServer) *grpc.Ser
 	}
 	direct := grpc.NewServer(m.metrics.serverOptions(
 		grpc.Creds(creds),
+		proto.ServerCodec(),
 		grpc.MaxRecvMsgSize(maxMessage),
 		grpc.MaxHeaderListSize(maxHeaders),
 		grpc.MaxConcurrentStreams(maxStreams),

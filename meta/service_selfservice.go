@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/distrifs/distrifs/internal/posix"
+	"github.com/distrifs/distrifs/internal/printable"
 	"github.com/distrifs/distrifs/meta/internal/state"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
@@ -34,7 +35,7 @@ func (t *term) inspect(ctx context.Context, r *request, req *pb.InspectRequest) 
 		return nil, r.Fail(proto.NotFound, "")
 	}
 	reply := &pb.InspectReply{
-		TopPath: []byte(path.Join("/", r.Peer.Export.GetPath(), below)),
+		TopPath: []byte(path.Join("/", printable.Raw(r.Peer.Export.GetPath()), below)),
 		Inode:   uint64(attr.Inode), Directory: attr.Mode&posix.TypeMask == posix.TypeDir,
 	}
 	if req.Volume {

@@ -7,8 +7,6 @@ import (
 	"sync"
 	"time"
 
-	protobuf "google.golang.org/protobuf/proto"
-
 	"github.com/distrifs/distrifs/client"
 	"github.com/distrifs/distrifs/client/internal/filelock"
 	"github.com/distrifs/distrifs/client/internal/parts"
@@ -96,7 +94,7 @@ func (s *Succession) welcomed(w *pb.Welcome) {
 	hosts := dial.Names.Answers(s.c.Conn.Addresses())
 	s.record(func() {
 		s.session.Contact.Hosts = hosts
-		s.session.Welcome, _ = protobuf.Marshal(w) // it was just decoded
+		s.session.Welcome, _ = proto.Marshal(w) // it was just decoded
 		s.session.Nonce, s.session.Complete = rand.Uint64(), true
 	})
 }
@@ -146,7 +144,7 @@ func (s *Succession) Inherit(from *succession.Handover) error {
 		return err
 	}
 	c, w := s.c, &pb.Welcome{}
-	if err := protobuf.Unmarshal(s.session.Welcome, w); err != nil {
+	if err := proto.UnmarshalReply(s.session.Welcome, w); err != nil {
 		return err
 	}
 	c.InheritRoot(proto.InodeID(s.session.Root), w.Export)

@@ -15,6 +15,7 @@ import (
 	"github.com/distrifs/distrifs/cmd/internal/cli"
 	"github.com/distrifs/distrifs/fusefs"
 	"github.com/distrifs/distrifs/internal/mounts"
+	"github.com/distrifs/distrifs/internal/printable"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -81,7 +82,7 @@ func (u *umountCall) run(ctx context.Context, names []string) error {
 		return makeReadOnly(mountpoint)
 	}
 	if errors.Is(err, unix.EBUSY) {
-		return proto.E(proto.Busy, "unmount", mountpoint, "find the processes using it (fuser -vm "+mountpoint+") or detach it (umount -l)")
+		return proto.E(proto.Busy, "unmount", mountpoint, "find the processes using it (fuser -vm "+printable.Word(mountpoint)+") or detach it (umount -l)")
 	}
 	if err != nil {
 		return fmt.Errorf("unmount %s: %w", mountpoint, err)

@@ -127,7 +127,8 @@ func callMaster(ctx context.Context, address string, connect DialFunc, timeout t
 	if connect == nil {
 		connect = dial.TCP
 	}
-	conn, err := grpc.NewClient("passthrough:///"+address, grpc.WithTransportCredentials(t), grpc.WithNoProxy(), grpc.WithContextDialer(connect))
+	conn, err := grpc.NewClient("passthrough:///"+address, grpc.WithTransportCredentials(t), grpc.WithNoProxy(),
+		grpc.WithContextDialer(connect), proto.ClientCodec())
 	if err != nil {
 		return err
 	}

@@ -16,6 +16,7 @@ import (
 	"github.com/distrifs/distrifs/internal/lazyctx"
 	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/internal/waits"
+	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
 
@@ -45,7 +46,7 @@ func (c *Client) Invoke(ctx context.Context, method string, request, reply proto
 		}
 		return false, nil
 	}
-	body, err := protobuf.Marshal(request)
+	body, err := proto.Marshal(request)
 	if err != nil || len(body) > maxRequest || ctx.Err() != nil {
 		return false, nil // gRPC reports the errors
 	}
@@ -61,7 +62,7 @@ func (c *Client) Invoke(ctx context.Context, method string, request, reply proto
 	if call.declined || call.err != nil {
 		return !call.declined, call.err
 	}
-	if err := protobuf.Unmarshal(call.reply, reply); err != nil {
+	if err := proto.UnmarshalReply(call.reply, reply); err != nil {
 		return true, status.Errorf(codes.Internal, "cannot decode the reply: %v", err)
 	}
 	return true, nil

@@ -215,7 +215,7 @@ func (s *serverStream) handle(call *serverCall) *pb.CallReply {
 		}
 		return errorReply(err)
 	}
-	body, err := protobuf.Marshal(result.(protobuf.Message))
+	body, err := proto.Marshal(result.(protobuf.Message))
 	if err != nil {
 		return errorReply(status.Errorf(codes.Internal, "cannot encode the reply: %v", err))
 	}

@@ -17,6 +17,7 @@ import (
 	"github.com/distrifs/distrifs/internal/backoff"
 	"github.com/distrifs/distrifs/internal/callstream"
 	"github.com/distrifs/distrifs/internal/dial"
+	"github.com/distrifs/distrifs/internal/printable"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
@@ -81,7 +82,7 @@ func DialAs(self *pb.WatchMastersRequest, addresses string, opts ...grpc.DialOpt
 		return nil, err
 	}
 	c := &Conn{given: strings.Join(given, ","), self: self, cluster: self.Cluster, contacted: make(chan struct{}), redials: backoff.Reconnect.Start()}
-	c.options = slices.Concat([]grpc.DialOption{grpc.WithContextDialer(dial.TCP)}, opts, []grpc.DialOption{grpc.WithChainUnaryInterceptor(transmit)})
+	c.options = slices.Concat([]grpc.DialOption{grpc.WithContextDialer(dial.TCP), proto.ClientCodec()}, opts, []grpc.DialOption{grpc.WithChainUnaryInterceptor(transmit)})
 	c.ctx, c.stop = context.WithCancel(context.Background())
 	c.route.Store(c.newRoute(nil, nil))
 	c.update(func() {
@@ -243,7 +244,7 @@ func (c *Conn) explain(caller context.Context, r *route, err error) error {
 	if err == nil || r.ctx.Err() == nil || caller.Err() != nil || c.ctx.Err() != nil || status.Code(err) != codes.Canceled {
 		return err
 	}
-	return proto.ToStatus(proto.E(proto.Unavailable, "", "", "master "+printable(r.member.address)+" is not the leader, or is unreachable"))
+	return proto.ToStatus(proto.E(proto.Unavailable, "", "", "master "+printable.Name(r.member.address)+" is not the leader, or is unreachable"))
 }
 
 func (c *Conn) hasMet() bool {

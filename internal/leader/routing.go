@@ -4,10 +4,10 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"strconv"
 	"strings"
 
 	"github.com/distrifs/distrifs/internal/callstream"
+	"github.com/distrifs/distrifs/internal/printable"
 	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/proto"
 )
@@ -94,7 +94,7 @@ func (c *Conn) ambiguity() error {
 		case m.view.Cluster != first.view.Cluster:
 			return proto.E(proto.WrongCluster, "connect to master", c.given, fmt.Sprintf(
 				"%s belongs to cluster %s, but %s to cluster %s; list the masters of one cluster",
-				printable(first.address), printable(first.view.Cluster), printable(m.address), printable(m.view.Cluster)))
+				printable.Name(first.address), printable.Name(first.view.Cluster), printable.Name(m.address), printable.Name(m.view.Cluster)))
 		}
 	}
 	return nil
@@ -183,7 +183,7 @@ func (c *Conn) fallback() (*member, error) {
 	}
 	// Every address is another cluster's, and its followers would only answer Unavailable.
 	return nil, proto.E(proto.WrongCluster, "connect to master", c.given,
-		"it belongs to cluster "+printable(c.members[0].view.Cluster)+", not to "+c.cluster+": check the address")
+		"it belongs to cluster "+printable.Name(c.members[0].view.Cluster)+", not to "+c.cluster+": check the address")
 }
 
 // refusal returns why no member talks to this process, if waiting will not change that. Once it has
@@ -215,7 +215,7 @@ func (c *Conn) Err() error {
 		if addresses[reason] == nil {
 			reasons = append(reasons, reason)
 		}
-		addresses[reason] = append(addresses[reason], printable(m.address))
+		addresses[reason] = append(addresses[reason], printable.Name(m.address))
 	}
 	for i, reason := range reasons {
 		reasons[i] = strings.Join(addresses[reason], ", ") + ": " + reason
@@ -226,25 +226,17 @@ func (c *Conn) Err() error {
 func (c *Conn) reason(m *member) string {
 	switch {
 	case m.refusal != nil:
-		return printable(proto.ToFailure(m.refusal).Detail)
+		return printable.Name(proto.ToFailure(m.refusal).Detail)
 	case m.answer != "":
-		return printable(m.answer)
+		return printable.Name(m.answer)
 	case m.view == nil:
 		return "unreachable"
 	case !c.trusts(m):
-		return "belongs to another cluster, " + printable(m.view.Cluster)
+		return "belongs to another cluster, " + printable.Name(m.view.Cluster)
 	case m.view.Serving:
 		return "serves alone, outside the group"
 	case m.view.Reason == "":
 		return "not serving"
 	}
-	return printable(m.view.Reason)
-}
-
-// printable quotes text from a peer if it could disturb a terminal or a log.
-func printable(text string) string {
-	if strings.ContainsFunc(text, func(r rune) bool { return !strconv.IsPrint(r) }) {
-		return strconv.Quote(text)
-	}
-	return text
+	return printable.Name(m.view.Reason)
 }

@@ -88,7 +88,7 @@ func (t Table) Below(path string) (below Table) {
 func Parse(text string) (table Table) {
 	for line := range strings.Lines(text) {
 		before, after, cut := strings.Cut(line, " - ")
-		head, tail := strings.Fields(before), strings.Fields(after)
+		head, tail := fields(before), fields(after)
 		if len(tail) == 2 { // whoever mounted it named no source
 			tail = slices.Insert(tail, 1, "")
 		}
@@ -101,6 +101,11 @@ func Parse(text string) (table Table) {
 		})
 	}
 	return table
+}
+
+// fields splits at what the kernel and mount(8) escape. A path may hold any other white space.
+func fields(line string) []string {
+	return strings.FieldsFunc(line, func(r rune) bool { return r == ' ' || r == '\t' || r == '\n' })
 }
 
 // unescape undoes the kernel's \040 for blank, tab, newline and backslash.

@@ -4,6 +4,8 @@ import (
 	"reflect"
 	"strings"
 	"testing"
+
+	"github.com/distrifs/distrifs/internal/printable"
 )
 
 func TestParse(t *testing.T) {
@@ -63,4 +65,15 @@ func FuzzParse(f *testing.F) {
 			}
 		}
 	})
+}
+
+func TestAMountPointMayHaveAnyName(t *testing.T) {
+	const path = "/a b\\040\n\t\r\v\u00a0\xe9,#"
+	kernel := strings.NewReplacer(" ", `\040`, "\t", `\011`, "\n", `\012`, `\`, `\134`).Replace(path)
+	if table := Parse("1 2 0:3 / " + kernel + " rw - fuse.distrifs host rw\n"); len(table) != 1 || table[0].Path != path {
+		t.Errorf("mountinfo: %q", table)
+	}
+	if table := ParseFstab("host " + printable.FstabField(path) + " distrifs _netdev 0 0\n"); len(table) != 1 || table[0].Path != path {
+		t.Errorf("fstab: %q", table)
+	}
 }

@@ -7,8 +7,6 @@ import (
 	"errors"
 	"syscall"
 
-	protobuf "google.golang.org/protobuf/proto"
-
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
@@ -27,7 +25,7 @@ type Directory interface {
 
 // Call has a mount make a call. ENOTTY: the mount is too old for that.
 func Call(ctx context.Context, dir Directory, req *pb.RelayRequest) (*pb.RelayReply, error) {
-	request, err := protobuf.Marshal(req)
+	request, err := proto.Marshal(req)
 	if err != nil {
 		return nil, err
 	}
@@ -43,7 +41,7 @@ func Call(ctx context.Context, dir Directory, req *pb.RelayRequest) (*pb.RelayRe
 	}
 	reply := &pb.RelayReply{}
 	if err == nil {
-		err = protobuf.Unmarshal(answer, reply)
+		err = proto.UnmarshalReply(answer, reply)
 	}
 	if err != nil {
 		return nil, err

@@ -138,7 +138,7 @@ func answer(request []byte, permitted bool, handle func(*pb.RelayRequest) (*pb.R
 	if err != nil {
 		reply = &pb.RelayReply{Failure: proto.ToFailure(err)}
 	}
-	return protobuf.Marshal(reply)
+	return proto.Marshal(reply)
 }
 
 func needsPermit(req *pb.RelayRequest) bool { return req.GetUntrash() != nil }

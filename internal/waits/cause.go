@@ -3,7 +3,6 @@ package waits
 import (
 	"slices"
 	"strings"
-	"unicode/utf8"
 
 	"github.com/distrifs/distrifs/internal/printable"
 	"github.com/distrifs/distrifs/proto/pb"
@@ -61,16 +60,13 @@ const (
 	MaxPath = 512
 )
 
-// Text makes a name fit a report, which holds only UTF-8: any other name is escaped, as in \xff. Of a
-// text that is longer than limit bytes the end is kept. Whoever prints it must escape it.
+// Text makes a name fit a report: it keeps the last limit bytes of printable.Valid(name). Whoever
+// prints it must escape it.
 func Text(name string, limit int) string {
 	const ellipsis = "..."
-	text := name
-	if !utf8.ValidString(name) {
-		text = printable.Escape(name[max(0, len(name)-2*limit):])
-	}
+	text := printable.Valid(name[max(0, len(name)-2*limit):])
 	if len(text) <= limit {
 		return text
 	}
-	return ellipsis + strings.ToValidUTF8(text[len(text)-limit+len(ellipsis):], "")
+	return ellipsis + strings.TrimPrefix(strings.ToValidUTF8(text[len(text)-limit+len(ellipsis):], ""), "\x00")
 }

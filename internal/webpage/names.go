@@ -7,6 +7,7 @@ import (
 	protobuf "google.golang.org/protobuf/proto"
 
 	"github.com/distrifs/distrifs/internal/diagnosis"
+	"github.com/distrifs/distrifs/internal/printable"
 	"github.com/distrifs/distrifs/proto/pb"
 )
 
@@ -23,15 +24,15 @@ func volumeName[T string | []byte](id uint32, path T) T {
 }
 
 // hideFault replaces an error, which may name files, by the command that shows it.
-func hideFault(fault *string, command string) {
+func hideFault(fault *string, command ...string) {
 	if *fault != "" {
-		*fault = "see 'distrifs " + command + "'"
+		*fault = "see 'distrifs " + printable.Words(command...) + "'"
 	}
 }
 
 func hideSchedule(s *pb.SnapshotSchedule) {
 	s.Path = volumeName(s.Volume, s.Path)
-	hideFault(&s.Fault, "snapshot schedule")
+	hideFault(&s.Fault, "snapshot", "schedule")
 }
 
 // withoutNames returns a copy that names volumes and snapshots by their ids, and no other directory or file.
@@ -55,7 +56,7 @@ func (s scan) withoutNames() scan {
 		m.Path, m.Peer = volumeName(m.Volume, m.Path), fmt.Sprintf("volume %d of cluster %.8s", m.PeerVolume, m.PeerCluster)
 		m.Holder = diagnosis.ClientHost(m.Holder)
 		m.Round = make([]byte, min(len(m.Round), 1)) // the page asks only whether there is one
-		hideFault(&m.Fault, "mirror status")
+		hideFault(&m.Fault, "mirror", "status")
 	}
 	for _, session := range s.status.Sessions {
 		session.Client = diagnosis.ClientHost(session.Client)

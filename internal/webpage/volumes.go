@@ -3,11 +3,13 @@ package webpage
 import (
 	"cmp"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/dustin/go-humanize"
 
 	"github.com/distrifs/distrifs/internal/diagnosis"
+	"github.com/distrifs/distrifs/internal/printable"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
@@ -45,7 +47,7 @@ type Snapshot struct {
 // more is the note below a table that lacks rows.
 func more(t *table, all int, command string) {
 	if all > len(t.Rows) {
-		t.Note = count(all-len(t.Rows)) + " more; see 'distrifs " + command + "'."
+		t.Note = count(all-len(t.Rows)) + " more; see 'distrifs " + printable.Words(strings.Fields(command)...) + "'."
 	}
 }
 

@@ -1,7 +1,6 @@
 package custody
 
 import (
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -12,6 +11,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/distrifs/distrifs/internal/rawjson"
 )
 
 const (
@@ -120,7 +121,7 @@ func (p *Peer) receive(conn *net.UnixConn) (stays bool, err error) {
 }
 
 func write(conn *net.UnixConn, msg message, files []*os.File) error {
-	text, err := json.Marshal(msg)
+	text, err := rawjson.Marshal(msg)
 	if err != nil {
 		return err
 	}
@@ -161,7 +162,7 @@ func read(conn *net.UnixConn, buffer []byte) (msg message, files []*os.File, err
 	case flags&(unix.MSG_TRUNC|unix.MSG_CTRUNC) != 0:
 		return msg, files, errors.New("a message is too long, or this process has too many open files")
 	}
-	err = json.Unmarshal(buffer[:n], &msg)
+	err = rawjson.Unmarshal(buffer[:n], &msg)
 	return msg, files, err
 }
 

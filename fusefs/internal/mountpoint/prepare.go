@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/distrifs/distrifs/internal/mounts"
+	"github.com/distrifs/distrifs/internal/printable"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -35,17 +36,17 @@ func Prepare(path string) (string, error) {
 		switch {
 		case errors.Is(err, unix.ENOTCONN):
 			if err := Detach(path); err != nil {
-				return "", fmt.Errorf("mountpoint %s: cannot unmount the dead mount left by a crash: %w; try umount -l %[1]s", path, err)
+				return "", fmt.Errorf("mountpoint %s: cannot unmount the dead mount left by a crash: %w; try umount -l %s", path, err, printable.Word(path))
 			}
 		case mounted && err == nil && isDistriFS(path, entry):
-			return "", proto.E(proto.Busy, "mountpoint", path, fmt.Sprintf("%s (%s) is mounted there; unmount it (umount %s) or choose another directory", entry.Source, entry.Type, path))
+			return "", proto.E(proto.Busy, "mountpoint", path, fmt.Sprintf("%s (%s) is mounted there; unmount it (umount %s) or choose another directory", entry.Source, entry.Type, printable.Word(path)))
 		case err != nil:
 			return "", err
 		default:
 			return path, nil
 		}
 	}
-	return "", proto.E(proto.Busy, "mountpoint", path, "dead mounts remain there; unmount them (umount -l "+path+")")
+	return "", proto.E(proto.Busy, "mountpoint", path, "dead mounts remain there; unmount them (umount -l "+printable.Word(path)+")")
 }
 
 func isDistriFS(path string, entry mounts.Mount) bool {
@@ -68,7 +69,7 @@ func Resolve(path string) (string, error) {
 	case err == nil:
 		return resolved, nil
 	case errors.Is(err, os.ErrNotExist):
-		return "", proto.E(proto.NotFound, "mountpoint", path, "create the directory first (mkdir -p "+path+")")
+		return "", proto.E(proto.NotFound, "mountpoint", path, "create the directory first (mkdir -p "+printable.Word(path)+")")
 	case !errors.Is(err, unix.ENOTCONN):
 		return "", err
 	}
@@ -115,7 +116,7 @@ func statMountpoint(path string) error {
 	case err := <-answer:
 		return err
 	case <-time.After(answerTimeout):
-		return proto.E(proto.Busy, "mountpoint", path, "the filesystem mounted there is not responding; unmount it (umount -l "+path+")")
+		return proto.E(proto.Busy, "mountpoint", path, "the filesystem mounted there is not responding; unmount it (umount -l "+printable.Word(path)+")")
 	}
 }
 

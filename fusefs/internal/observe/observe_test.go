@@ -12,6 +12,7 @@ import (
 	"github.com/distrifs/distrifs/fusefs/internal/procfs"
 	"github.com/distrifs/distrifs/fusefs/internal/transport"
 	"github.com/distrifs/distrifs/internal/loadreport"
+	"github.com/distrifs/distrifs/internal/printable"
 	"github.com/distrifs/distrifs/internal/waits"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
@@ -28,7 +29,7 @@ type fixture struct {
 	asked      []uint32
 }
 
-const hostile, reported = "\x1b[2J\xff\n", `\x1b[2J\xff\n`
+const hostile, reported = "\x1b[2J\xff\n", "\x1b[2J" + printable.Mark + "\u00ff\n"
 
 func (*fixture) Inode(node uint64) proto.InodeID { return proto.InodeID(node) }
 func (*fixture) DirectoryOf(uint64) uint64       { return 2 }

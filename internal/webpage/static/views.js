@@ -30,11 +30,11 @@ export function visible(text) {
 const span = (text, className = '') => element('span', className, visible(text));
 
 /**
- * Sets the quoted commands of a sentence as code.
+ * Sets the quoted commands of a sentence as code. One with a quoted argument stays as it is.
  * @param {string} text
  */
 function withCommands(text) {
-  return visible(text).split(/'(distrifs [^']*)'/).map((part, i) => (i % 2 ? element('code', '', part) : part));
+  return visible(text).split(/'(distrifs [^']*[^' :=$\\])'/).map((part, i) => (i % 2 ? element('code', '', part) : part));
 }
 
 /** @param {string} text */

@@ -43,6 +43,7 @@ type Dialer func(ctx context.Context, address string) (net.Conn, error)
 func DialOptions(dial Dialer, credentials grpc.DialOption) []grpc.DialOption {
 	return []grpc.DialOption{
 		credentials,
+		proto.ClientCodec(),
 		grpc.WithContextDialer(dial),
 		grpc.WithStaticStreamWindowSize(proto.StreamWindow),
 		grpc.WithStaticConnWindowSize(proto.ConnectionWindow),

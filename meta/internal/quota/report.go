@@ -210,7 +210,7 @@ func (r *Reporter) Path(volume uint32, export *pb.Export) (path string) {
 func PathOf(st *state.State, volume uint32, export *pb.Export) string {
 	top, prefix := proto.RootInode, ""
 	if export.GetVolume() != 0 {
-		top, prefix = proto.InodeID(export.Root), export.Path
+		top, prefix = proto.InodeID(export.Root), printable.Raw(export.Path)
 	}
 	v, _ := st.Volume(volume)
 	if below, ok := st.PathBelow(top, v.Root); ok {

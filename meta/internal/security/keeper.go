@@ -12,6 +12,7 @@ import (
 	lru "github.com/hashicorp/golang-lru/v2"
 
 	"github.com/distrifs/distrifs/internal/auth"
+	"github.com/distrifs/distrifs/internal/printable"
 	"github.com/distrifs/distrifs/meta/internal/state"
 	"github.com/distrifs/distrifs/meta/internal/store"
 	"github.com/distrifs/distrifs/proto"
@@ -216,7 +217,7 @@ func (k *Keeper) CheckStart(dir string, alone bool) error {
 	refuse := func(format string, args ...any) error {
 		return proto.E(proto.Invalid, "start master", dir, fmt.Sprintf(format, args...))
 	}
-	rekey := fmt.Sprintf("use those of one of its masters with --credentials, or, if all are lost, run 'distrifs init --rekey --dir %s'", dir)
+	rekey := fmt.Sprintf("use those of one of its masters with --credentials, or, if all are lost, run 'distrifs init --rekey --dir %s'", printable.Word(dir))
 	switch {
 	case own == nil && p.Phase() >= pb.SecurityPhase_PHASE_CLIENTS:
 		return refuse("the cluster is secure and no master's credentials were found; %s", rekey)
@@ -229,7 +230,7 @@ func (k *Keeper) CheckStart(dir string, alone bool) error {
 	case p.identities[own.Peer.ID] != nil && k.restoredBefore(own.Peer.CA):
 		// It would serve until its certificate expires, and then nobody could renew.
 		return refuse("it was restored from before the CA of %s was made; restore a backup taken after 'distrifs ca rotate', "+
-			"or run 'distrifs init --rekey --dir %s'", own.Path, dir)
+			"or run 'distrifs init --rekey --dir %s'", own.Path, printable.Word(dir))
 	case p.identities[own.Peer.ID] != nil && p.isForged() && k.cfg.Store.LastRestore().Pending:
 		return refuse("it was restored from a chunkserver's backup that no master of this cluster has written; " +
 			"restore that of another chunkserver, and do not trust this one")
@@ -238,7 +239,7 @@ func (k *Keeper) CheckStart(dir string, alone bool) error {
 	case own.Founding == nil && alone:
 		return refuse("its metadata does not know the identity in %s, which may have joined after the backup; %s", own.Path, rekey)
 	case own.Founding != nil && !own.Peer.Converting && !alone:
-		return refuse("new keys need a single master: first run 'distrifs restore %s --dir NEWDIR'", dir)
+		return refuse("new keys need a single master: first run 'distrifs restore %s --dir NEWDIR'", printable.Word(dir))
 	}
 	return nil
 }

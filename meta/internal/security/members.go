@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/distrifs/distrifs/internal/auth"
+	"github.com/distrifs/distrifs/internal/printable"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
@@ -138,5 +139,5 @@ func (s *Service) DescribeRemoval(before *Policy, g Group, member uint64) *pb.Re
 			"a master that has not been heard from may also use %q; it is revoked once that master has returned or is removed", id.Name)}
 	}
 	return &pb.RemoveMasterReply{NotRevoked: fmt.Sprintf(
-		"another master also uses %q; give that one its own with 'distrifs join --force', and then run 'distrifs identities revoke %s'", id.Name, id.Name)}
+		"another master also uses %q; give that one its own with 'distrifs join --force', and then run 'distrifs identities revoke %s'", id.Name, printable.Word(id.Name))}
 }

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/distrifs/distrifs/internal/auth"
+	"github.com/distrifs/distrifs/internal/printable"
 	"github.com/distrifs/distrifs/internal/storedbackup"
 	"github.com/distrifs/distrifs/meta/internal/state"
 	"github.com/distrifs/distrifs/proto"
@@ -96,5 +97,5 @@ func (s *Service) CheckTrusted(peer *auth.Peer) error {
 		return nil
 	}
 	return proto.E(proto.Unavailable, "", "", fmt.Sprintf("the restored master has yet to learn from the chunkservers who was revoked; "+
-		"wait until it serves, or use --credentials %q on its host", s.keeper.cfg.Source.Credentials().Path))
+		"wait until it serves, or use --credentials %s on its host", printable.Word(s.keeper.cfg.Source.Credentials().Path)))
 }

@@ -14,6 +14,7 @@ import (
 	protobuf "google.golang.org/protobuf/proto"
 
 	"github.com/distrifs/distrifs/internal/auth"
+	"github.com/distrifs/distrifs/internal/printable"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
@@ -57,7 +58,7 @@ func (s *Service) CreateToken(ctx context.Context, by string, req *pb.CreateToke
 	}
 	if err == nil && info.Export != nil {
 		var root proto.InodeID
-		root, info.Export.Volume, err = s.cfg.Export(ctx, info.Export.Path)
+		root, info.Export.Volume, err = s.cfg.Export(ctx, printable.Raw(info.Export.Path))
 		info.Export.Root = uint64(root)
 	}
 	if err != nil {

@@ -10,6 +10,7 @@ import (
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/control"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/output"
 	"github.com/distrifs/distrifs/internal/leader"
+	"github.com/distrifs/distrifs/internal/printable"
 	"github.com/distrifs/distrifs/proto/pb"
 )
 
@@ -67,7 +68,7 @@ func warnOfDrains(n *pb.NodeStatus) {
 	for _, d := range n.GetDisks() {
 		if d.Decommissioned {
 			fmt.Fprintf(os.Stderr, "warning: the disk %s is still decommissioned; to cancel that, add --disk %s\n",
-				output.Printable(d.Path), output.ShellWord(d.Path))
+				output.Printable(d.Path), printable.Word(d.Path))
 		}
 	}
 }

@@ -2,7 +2,6 @@ package admin
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
 	"io"
 	"os"
@@ -86,9 +85,7 @@ func listMasters(ctx context.Context, w io.Writer, conn *leader.Conn, asJSON boo
 		return err
 	}
 	if asJSON {
-		encoder := json.NewEncoder(w)
-		encoder.SetIndent("", "  ")
-		return encoder.Encode(output.Object(reply.ProtoReflect()))
+		return output.WriteJSON(w, output.Object(reply.ProtoReflect()))
 	}
 	if err := render.Masters(w, reply.Masters); err != nil || reply.NoLeader == "" {
 		return err

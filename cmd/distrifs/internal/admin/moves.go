@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"os"
 	"time"
-	"unicode/utf8"
 
 	"github.com/spf13/cobra"
 
@@ -47,7 +46,7 @@ distrifs decommission 10.0.0.5:9421 --cancel`,
 		switch {
 		case args[0] == "":
 			return cli.Usagef("NODE is empty: expected an ID or address from 'distrifs status'")
-		case c.Flags().Changed("disk") && (*disk == "" || !utf8.ValidString(*disk)): // an unset variable must not mean all disks
+		case c.Flags().Changed("disk") && *disk == "": // an unset variable must not mean all disks
 			return cli.Usagef("--disk needs a directory from 'distrifs status --disks', not %q", *disk)
 		case *disk != "":
 			return decommissionDisk(ctx, *master, args[0], *disk, !*cancel, *asJSON)

@@ -4,7 +4,6 @@ package backup
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
 	"io"
 	"os"
@@ -23,6 +22,8 @@ import (
 	"github.com/distrifs/distrifs/cmd/internal/cli"
 	"github.com/distrifs/distrifs/internal/disk"
 	"github.com/distrifs/distrifs/internal/mounts"
+	"github.com/distrifs/distrifs/internal/printable"
+	"github.com/distrifs/distrifs/internal/rawjson"
 	"github.com/distrifs/distrifs/meta/backup"
 	"github.com/distrifs/distrifs/proto"
 )
@@ -56,7 +57,7 @@ distrifs backup --json /backups/monday.backup`,
 				fmt.Fprintln(os.Stderr, "warning: the backup is stored on DistriFS, and cannot be read while that cluster is down; copy it elsewhere")
 			}
 			if *asJSON {
-				return json.NewEncoder(os.Stdout).Encode(map[string]any{
+				return rawjson.Write(os.Stdout, map[string]any{
 					"file": args[0], "bytes": info.Size, "cluster": info.Cluster.String(),
 					"log_index": info.Index, "feature_level": info.Level, "time": info.Taken.Unix(),
 				})
@@ -159,12 +160,12 @@ distrifs restore /mnt/disk1/distrifs /mnt/disk2/distrifs --dir /var/lib/distrifs
 		}
 		info := choice.Info
 		_, err = fmt.Printf("restored %s\nfrom %s%s\nstop the old master and all mounts, then start a master with --dir %s\n",
-			describeBackup(info), output.Printable(choice.Path), describeAge(info), output.Printable(*dir))
+			describeBackup(info), output.Printable(choice.Path), describeAge(info), printable.Word(*dir))
 		if err == nil && info.Snapshots > 0 {
 			_, err = fmt.Printf("warning: it has snapshots (%d); delete again those that were deleted after the backup, because they may have lost data or show newer bytes\n", info.Snapshots)
 		}
 		if err == nil && info.Secure {
-			_, err = fmt.Printf(secureRestore, output.Printable(login.CredentialsDir(*dir)), output.ShellWord(*dir))
+			_, err = fmt.Printf(secureRestore, output.Printable(login.CredentialsDir(*dir)), printable.Word(*dir))
 		}
 		return err
 	})

@@ -3,7 +3,6 @@
 package clusterdir
 
 import (
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -11,6 +10,7 @@ import (
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/proc"
 	"github.com/distrifs/distrifs/internal/boottime"
 	"github.com/distrifs/distrifs/internal/disk"
+	"github.com/distrifs/distrifs/internal/rawjson"
 )
 
 // fileFormat is raised when an older distrifs could misread cluster.json.
@@ -50,7 +50,7 @@ func Read(dir string) (*File, error) {
 
 func decode(text []byte) (*File, error) {
 	var file File
-	err := json.Unmarshal(text, &file)
+	err := rawjson.Unmarshal(text, &file)
 	if err == nil && file.Format == fileFormat {
 		err = file.checkMasters()
 	}
@@ -69,7 +69,7 @@ func (f *File) Write(dir string) error {
 	if f.Processes == nil {
 		f.Processes = []proc.Process{}
 	}
-	text, err := json.MarshalIndent(f, "", "  ")
+	text, err := rawjson.MarshalIndent(f, "")
 	if err != nil {
 		return err
 	}

@@ -12,6 +12,7 @@ import (
 
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/login"
 	"github.com/distrifs/distrifs/internal/disk"
+	"github.com/distrifs/distrifs/internal/printable"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -59,7 +60,8 @@ func Lock(dir string) (lock interface{ Close() error }, err error) {
 		return lock, err
 	}
 	if file, readErr := Read(dir); readErr == nil && file.Supervisor != nil {
-		return nil, fmt.Errorf("%s: cluster is already up (supervisor pid %d); stop it with 'distrifs down --dir %s' or choose another --dir", dir, file.Supervisor.Pid, dir)
+		return nil, fmt.Errorf("%s: cluster is already up (supervisor pid %d); stop it with 'distrifs down --dir %s' or choose another --dir",
+			dir, file.Supervisor.Pid, printable.Word(dir))
 	}
 	return nil, err
 }

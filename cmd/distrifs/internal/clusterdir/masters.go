@@ -13,6 +13,7 @@ import (
 
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/proc"
 	"github.com/distrifs/distrifs/cmd/internal/cli"
+	"github.com/distrifs/distrifs/internal/printable"
 )
 
 const (
@@ -127,7 +128,8 @@ func (f *File) checkMetadata(dir string) error {
 	for n := range f.Settings.Chunkservers {
 		if Exists(filepath.Join(ChunkserverDir(dir, n), "superblock")) {
 			lost := MasterDir(dir, f.Masters[0].Index)
-			return fmt.Errorf("%s is missing or empty, and no other master has the cluster's metadata; put it back, run 'distrifs restore BACKUP --dir %s', or start a new cluster in another --dir", lost, lost)
+			return fmt.Errorf("%s is missing or empty, and no other master has the cluster's metadata; put it back, run 'distrifs restore BACKUP --dir %s', or start a new cluster in another --dir",
+				lost, printable.Word(lost))
 		}
 	}
 	return nil

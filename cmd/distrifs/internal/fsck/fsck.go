@@ -17,6 +17,7 @@ import (
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/output"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/remote"
 	"github.com/distrifs/distrifs/cmd/internal/cli"
+	"github.com/distrifs/distrifs/internal/printable"
 	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/proto/pb"
 )
@@ -205,7 +206,7 @@ func printFinding(f *pb.FsckFinding) {
 	case f.Chunk != 0:
 		kind += fmt.Sprintf(": chunk id %016x", f.Chunk)
 	}
-	fmt.Printf("%s: %s: %s: %s\n", path, kind, f.Detail, f.Remedy)
+	fmt.Printf("%s: %s: %s: %s\n", path, kind, printable.Escape(f.Detail), printable.Escape(f.Remedy))
 }
 
 // awaitRepair waits while repair makes progress. It expects the lost chunks to stay missing.

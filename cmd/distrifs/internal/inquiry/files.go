@@ -6,7 +6,6 @@ import (
 	"path"
 	"strconv"
 	"strings"
-	"unicode/utf8"
 
 	"github.com/google/uuid"
 	"github.com/spf13/cobra"
@@ -91,7 +90,7 @@ func (s *selection) request(operands int) (*pb.FindFilesRequest, error) {
 		return nil, cli.Usagef("give exactly one of PATH, --lost, --degraded, --chunkserver, --inode and --chunk")
 	case s.flags.Changed("chunkserver") && s.node == "":
 		return nil, cli.Usagef("--chunkserver needs an ID or address from 'distrifs status'")
-	case s.flags.Changed("disk") && (s.node == "" || s.disk == "" || !utf8.ValidString(s.disk)):
+	case s.flags.Changed("disk") && (s.node == "" || s.disk == ""):
 		return nil, cli.Usagef("--disk needs --chunkserver, and a directory from 'distrifs status --disks'")
 	case s.lost:
 		req.Selection = &pb.FindFilesRequest_Lost{Lost: true}

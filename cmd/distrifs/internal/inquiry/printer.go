@@ -4,7 +4,6 @@ import (
 	"bufio"
 	"bytes"
 	"cmp"
-	"encoding/json"
 	"fmt"
 	"io"
 	"strings"
@@ -12,6 +11,7 @@ import (
 	"github.com/dustin/go-humanize"
 
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/output"
+	"github.com/distrifs/distrifs/internal/rawjson"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
@@ -78,7 +78,7 @@ func (p *printer) print() {
 	}
 	switch {
 	case p.asJSON:
-		text, _ := json.MarshalIndent(fileJSON(f), "    ", "  ") // it has only strings and integers
+		text, _ := rawjson.MarshalIndent(fileJSON(f), "    ") // it has only strings and integers
 		if p.printed == 0 {
 			fmt.Fprintf(p.w, "{\n  \"files\": [\n    %s", text)
 		} else {

@@ -16,6 +16,7 @@ import (
 	"github.com/distrifs/distrifs/internal/backoff"
 	"github.com/distrifs/distrifs/internal/diagnosis"
 	"github.com/distrifs/distrifs/internal/leader"
+	"github.com/distrifs/distrifs/internal/printable"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
@@ -90,7 +91,7 @@ func printVerdict(w io.Writer, v diagnosis.Verdict, asJSON bool) (err error) {
 		for _, p := range v.Problems {
 			fmt.Fprintf(&text, "%-9s %s\n", p.Severity, output.Printable(p.Summary))
 			if p.Remedy != "" {
-				fmt.Fprintf(&text, "%9s %s\n", "->", output.Printable(p.Remedy))
+				fmt.Fprintf(&text, "%9s %s\n", "->", printable.Escape(p.Remedy))
 			}
 		}
 		_, err = io.WriteString(w, text.String())

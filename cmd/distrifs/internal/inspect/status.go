@@ -2,7 +2,6 @@ package inspect
 
 import (
 	"context"
-	"encoding/json"
 	"os"
 	"time"
 
@@ -41,9 +40,7 @@ distrifs status --master otherhost:9420 --json`,
 				return err
 			}
 			if *asJSON {
-				encoder := json.NewEncoder(os.Stdout)
-				encoder.SetIndent("", "  ")
-				return encoder.Encode(output.Object(reply.ProtoReflect()))
+				return output.WriteJSON(os.Stdout, output.Object(reply.ProtoReflect()))
 			}
 			if err := render.Status(os.Stdout, reply); err != nil || !*disks {
 				return err

@@ -3,7 +3,6 @@ package inspect
 import (
 	"bytes"
 	"context"
-	"encoding/json"
 	"fmt"
 	"io"
 	"maps"
@@ -20,6 +19,7 @@ import (
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/output"
 	"github.com/distrifs/distrifs/cmd/internal/cli"
 	"github.com/distrifs/distrifs/internal/leader"
+	"github.com/distrifs/distrifs/internal/rawjson"
 	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/proto/pb"
 )
@@ -102,7 +102,7 @@ func showLoad(w io.Writer, s sample, asJSON, live bool) error {
 		report["by"] = s.by
 		delete(report, "events")
 		delete(report, "clocks")
-		return json.NewEncoder(w).Encode(report)
+		return rawjson.Write(w, report)
 	}
 	var text bytes.Buffer
 	printLoad(&text, s)

@@ -3,8 +3,8 @@
 package local
 
 import (
+	"bufio"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -18,6 +18,7 @@ import (
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/logfile"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/supervisor"
 	"github.com/distrifs/distrifs/cmd/internal/cli"
+	"github.com/distrifs/distrifs/internal/rawjson"
 )
 
 // reportFD names the environment variable with the descriptor on which a detached
@@ -53,7 +54,7 @@ func (o *upOptions) detached(ctx context.Context) error {
 	stop := context.AfterFunc(ctx, func() { cmd.Process.Signal(syscall.SIGTERM) })
 	defer stop()
 	var message report
-	if err := json.NewDecoder(read).Decode(&message); err != nil {
+	if line, _ := bufio.NewReader(read).ReadBytes('\n'); rawjson.Unmarshal(line, &message) != nil {
 		return fmt.Errorf("the supervisor exited unexpectedly: %v; see %s", cmd.Wait(), logName)
 	}
 	if message.Ready {
@@ -64,7 +65,7 @@ func (o *upOptions) detached(ctx context.Context) error {
 	return message.failure(os.Stderr)
 }
 
-// report is the startup result that a detached supervisor sends to its parent, as one JSON object.
+// report is the startup result that a detached supervisor sends to its parent, as one line of JSON.
 type report struct {
 	Ready bool
 	Text  string   // the summary, or the error
@@ -124,7 +125,7 @@ func (r *reporter) failure(err error) error {
 
 // send can fail only if the parent has exited, so it just logs the error.
 func (r *reporter) send(message report) {
-	if err := json.NewEncoder(r.pipe).Encode(message); err != nil {
+	if err := rawjson.Write(r.pipe, message); err != nil {
 		slog.Warn("cannot report the startup result to the parent process", "error", err)
 	}
 	r.pipe.Close()

@@ -7,7 +7,7 @@ import (
 	"path/filepath"
 
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/clusterdir"
-	"github.com/distrifs/distrifs/cmd/distrifs/internal/output"
+	"github.com/distrifs/distrifs/internal/printable"
 )
 
 const defaultDirHelp = " (default /var/lib/distrifs/local for root, otherwise ~/.local/share/distrifs/local)"
@@ -28,5 +28,5 @@ func explainFormerDir() error {
 		return err
 	}
 	return fmt.Errorf("your cluster is in %[1]s, which a reboot may empty; move it with: distrifs down && mkdir -p %[2]s && mv -T %[1]s %[3]s; "+
-		"or leave it there with --dir %[1]s", clusterdir.FormerDir, output.ShellWord(filepath.Dir(dir)), output.ShellWord(dir))
+		"or leave it there with --dir %[1]s", printable.Word(clusterdir.FormerDir), printable.Word(filepath.Dir(dir)), printable.Word(dir))
 }

@@ -23,6 +23,7 @@ import (
 	"github.com/distrifs/distrifs/cmd/internal/cli"
 	"github.com/distrifs/distrifs/internal/boottime"
 	"github.com/distrifs/distrifs/internal/dial"
+	"github.com/distrifs/distrifs/internal/printable"
 )
 
 // supervisorGrace is how long a supervisor may take to end all its children.
@@ -122,7 +123,7 @@ func down(dir string, file *clusterdir.File, purge bool) error {
 	case stopError != "":
 		return fmt.Errorf("%s: cluster stopped, but not cleanly: %s", dir, stopError)
 	case wasUp:
-		fmt.Printf("%s: cluster stopped; its data is kept for the next 'distrifs up'\n", dir)
+		fmt.Printf("%s: cluster stopped; its data is kept for the next 'distrifs up'\n", printable.Name(dir))
 	default:
 		fmt.Printf("%s: cluster is already stopped\n", dir)
 	}

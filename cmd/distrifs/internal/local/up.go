@@ -21,12 +21,12 @@ import (
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/clusterdir"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/localauth"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/mountpoint"
-	"github.com/distrifs/distrifs/cmd/distrifs/internal/output"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/proc"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/render"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/supervisor"
 	"github.com/distrifs/distrifs/cmd/internal/cli"
 	"github.com/distrifs/distrifs/cmd/internal/login"
+	"github.com/distrifs/distrifs/internal/printable"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -206,24 +206,24 @@ func (o *upOptions) summary(s clusterdir.Settings, web string, secure bool, mast
 		replicas = fmt.Sprintf("too few for %d replicas per chunk", s.Replicas)
 	}
 	list := strings.Join(masters, ",")
-	fmt.Fprintf(&b, "DistriFS is up: %s on %s, %s, %s, data in %s\n", english.PluralWord(len(masters), "master", ""), list, english.Plural(s.Chunkservers, "chunkserver", ""), replicas, o.dir)
-	master, dir := "", ""
+	fmt.Fprintf(&b, "DistriFS is up: %s on %s, %s, %s, data in %s\n", english.PluralWord(len(masters), "master", ""), list, english.Plural(s.Chunkservers, "chunkserver", ""), replicas, printable.Name(o.dir))
+	quotedMaster, quotedDir := "", ""
 	defaultDir, _ := clusterdir.FindDefault()
 	if list != clusterdir.DefaultMaster && (o.dir != defaultDir || s.Port != clusterdir.DefaultPort) {
-		master = " --master " + list
+		quotedMaster = " --master " + printable.Word(list)
 	}
 	if o.dir != defaultDir {
-		dir = " --dir " + output.ShellWord(o.dir)
+		quotedDir = " --dir " + printable.Word(o.dir)
 	}
 	if o.mount != "" {
-		fmt.Fprintf(&b, "  mount:   %s\n", o.mount)
+		fmt.Fprintf(&b, "  mount:   %s\n", printable.Name(o.mount))
 	}
 	if web != "" && secure {
-		fmt.Fprintf(&b, "  web:     %s, after 'distrifs%s web login'\n", web, master)
+		fmt.Fprintf(&b, "  web:     %s, after 'distrifs%s web login'\n", web, quotedMaster)
 	} else if web != "" {
 		fmt.Fprintf(&b, "  web:     %s\n", web)
 	}
-	fmt.Fprintf(&b, "  status:  distrifs%s status\n  stop:    distrifs down%s\n", master, dir)
+	fmt.Fprintf(&b, "  status:  distrifs%s status\n  stop:    distrifs down%s\n", quotedMaster, quotedDir)
 	return b.String()
 }
 

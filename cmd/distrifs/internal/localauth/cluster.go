@@ -15,9 +15,9 @@ import (
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/clusterdir"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/control"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/login"
-	"github.com/distrifs/distrifs/cmd/distrifs/internal/output"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/proc"
 	"github.com/distrifs/distrifs/internal/auth"
+	"github.com/distrifs/distrifs/internal/printable"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
@@ -194,7 +194,7 @@ func (l Cluster) Register() {
 		dir = l.AdminDir()
 	}
 	if err := auth.RegisterLocal(l.file.MasterAddresses(), dir); err != nil {
-		slog.Warn("commands for this cluster need --credentials "+output.ShellWord(dir), "error", err)
+		slog.Warn("commands for this cluster need --credentials "+printable.Word(dir), "error", err)
 	}
 }
 
@@ -224,7 +224,7 @@ func (l Cluster) Environment(role string, index int) []string {
 // AccessText describes the security mode for the summary of `up`.
 func (l Cluster) AccessText(mode string) string {
 	if mode == "secure" {
-		return "secure; the administrator's credentials are in " + l.AdminDir()
+		return "secure; the administrator's credentials are in " + printable.Name(l.AdminDir())
 	}
 	return "OPEN to every user of this machine; close it with 'distrifs secure'"
 }

@@ -107,7 +107,8 @@ func statusRows(list []endStatus) (rows []map[string]any) {
 	for _, s := range list {
 		source, target := ends(s.at, s.Status)
 		rows = append(rows, map[string]any{
-			"source": source, "target": target, "role": strings.ToLower(s.Role.String()), "snapshot": s.Snapshot,
+			"source": output.Shown(source), "target": output.Shown(target),
+			"role": strings.ToLower(s.Role.String()), "snapshot": s.Snapshot,
 			"time": time.Unix(0, s.UnixNs).UTC(), "lag_seconds": float64(s.LagMs) / 1000, "late": diagnosis.MirrorIsLate(s.Mirror),
 			"every_seconds": s.EverySeconds, "keep": s.Keep, "snapshots": s.Rounds,
 			"in_round": len(s.Round) > 0 && s.Role != pb.Mirror_PROMOTED || s.Next != 0, "running_on": s.Holder, "fault": s.Fault,

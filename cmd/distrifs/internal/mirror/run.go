@@ -2,7 +2,6 @@ package mirror
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
 	"os"
 	"runtime/debug"
@@ -15,6 +14,7 @@ import (
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/output"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/remote"
 	"github.com/distrifs/distrifs/cmd/internal/cli"
+	"github.com/distrifs/distrifs/internal/rawjson"
 	"github.com/distrifs/distrifs/internal/tools/mirror"
 )
 
@@ -73,7 +73,7 @@ func (v *invocation) confirmKeep(ctx context.Context) (refusal error) {
 // printRound ignores errors, because a mirror must go on without its log.
 func (v *invocation) printRound(r mirror.Round) {
 	if v.asJSON { // one line for each round
-		_ = json.NewEncoder(v.out).Encode(map[string]any{
+		_ = rawjson.Write(v.out, map[string]any{
 			"snapshot": r.Snapshot, "time": r.Time.UTC(), "names": r.Names, "sent_bytes": r.Sent, "seconds": r.Took.Seconds(), "resumed": r.Resumed,
 		})
 		return
@@ -95,7 +95,9 @@ func promote(ctx context.Context, v *invocation) error {
 		case err != nil:
 			return err
 		case v.asJSON:
-			return output.WriteJSON(v.out, map[string]any{"path": target.Name, "source": p.Source, "time": p.Time.UTC(), "undone": p.Undone, "already": p.Before, "lost_files": p.Lost})
+			return output.WriteJSON(v.out, map[string]any{
+				"path": output.Shown(target.Name), "source": output.Shown(p.Source), "time": p.Time.UTC(), "undone": p.Undone, "already": p.Before, "lost_files": p.Lost,
+			})
 		case p.Before:
 			_, err = fmt.Fprintf(v.out, "%s has been promoted already\n", target.Name)
 		case p.Lost > 0:
@@ -118,7 +120,7 @@ func forget(ctx context.Context, v *invocation) error {
 		case err != nil:
 			return err
 		case v.asJSON:
-			return output.WriteJSON(v.out, map[string]any{"path": at.Name, "peer": m.Peer})
+			return output.WriteJSON(v.out, map[string]any{"path": output.Shown(at.Name), "peer": output.Shown(m.Peer)})
 		}
 		_, err = fmt.Fprintf(v.out, "%s has forgotten its mirror with %s; that end keeps its own record until you run 'forget' there\n", at.Name, output.Printable(m.Peer))
 		return err

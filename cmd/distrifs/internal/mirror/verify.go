@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"os"
+	"unicode/utf8"
 
 	"github.com/dustin/go-humanize"
 
@@ -76,7 +77,10 @@ func (v *invocation) compare(ctx context.Context) (found verdict, isPair bool, e
 		defer bar.stop()
 		found.Snapshot, err = mirror.Verify(ctx, source, target, &bar.meter, func(path, how string) {
 			if found.Different++; found.Different <= maxDifferences {
-				found.Differences = append(found.Differences, difference{how, output.Printable(path)})
+				if !v.asJSON || utf8.ValidString(path) {
+					path = output.Printable(path)
+				}
+				found.Differences = append(found.Differences, difference{how, path})
 			}
 		})
 		isPair, found.Names, found.Bytes = true, bar.meter.Names.Load(), bar.meter.Bytes.Load()

@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/distrifs/distrifs/internal/mounts"
+	"github.com/distrifs/distrifs/internal/printable"
 )
 
 // Type is the filesystem type of a DistriFS mount in the kernel's mount table.
@@ -33,7 +34,7 @@ func DetachStale(mountpoint string) error {
 		return err
 	}
 	if err := mounts.Unmount(mountpoint, unix.MNT_FORCE|unix.MNT_DETACH); err != nil {
-		return fmt.Errorf("unmount %s: %w; try 'umount -l %s'", mountpoint, err, mountpoint)
+		return fmt.Errorf("unmount %s: %w; try 'umount -l %s'", mountpoint, err, printable.Word(mountpoint))
 	}
 	return nil
 }
@@ -75,7 +76,7 @@ func Check(mountpoint string) (string, error) {
 	case errors.Is(err, unix.ENOTCONN):
 		return path, nil
 	case errors.Is(err, unix.ENOENT):
-		return "", fmt.Errorf("mountpoint %s: not found; create it with 'mkdir -p %s'", path, path)
+		return "", fmt.Errorf("mountpoint %s: not found; create it with 'mkdir -p %s'", path, printable.Word(path))
 	case err != nil:
 		return "", fmt.Errorf("mountpoint %s: %w", path, err)
 	case st.Mode&unix.S_IFMT != unix.S_IFDIR:
@@ -90,7 +91,7 @@ func Check(mountpoint string) (string, error) {
 		return "", err
 	}
 	if strings.HasPrefix(fstype, "fuse") {
-		return "", fmt.Errorf("mountpoint %s: busy: a %s filesystem is mounted there; choose another --mount or run 'umount %s'", path, fstype, path)
+		return "", fmt.Errorf("mountpoint %s: busy: a %s filesystem is mounted there; choose another --mount or run 'umount %s'", path, fstype, printable.Word(path))
 	}
 	return resolved, nil
 }

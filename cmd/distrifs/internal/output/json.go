@@ -1,14 +1,16 @@
 package output
 
 import (
-	"encoding/json"
 	"errors"
 	"io"
+	"strconv"
+	"unicode/utf8"
 
 	"github.com/spf13/cobra"
 	"google.golang.org/protobuf/reflect/protoreflect"
 
 	"github.com/distrifs/distrifs/cmd/internal/cli"
+	"github.com/distrifs/distrifs/internal/rawjson"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -21,9 +23,11 @@ func JSONFlag(c *cobra.Command) *bool {
 
 // WriteJSON writes value as indented JSON.
 func WriteJSON(w io.Writer, value any) error {
-	encoder := json.NewEncoder(w)
-	encoder.SetIndent("", "  ")
-	return encoder.Encode(value)
+	text, err := rawjson.MarshalIndent(value, "")
+	if err == nil {
+		_, err = w.Write(append(text, '\n'))
+	}
+	return err
 }
 
 // FinishJSON prints the rows that a command has collected from its operands, even if some of them
@@ -35,7 +39,7 @@ func FinishJSON[T any](w io.Writer, asJSON bool, rows []T, err error) error {
 	return errors.Join(err, WriteJSON(w, append([]T{}, rows...)))
 }
 
-// Object converts a message for encoding/json, with the .proto field names and every field present.
+// Object converts a message for WriteJSON, with the .proto field names and every field present.
 // Unlike protojson, it keeps 64-bit integers as numbers.
 func Object(m protoreflect.Message) map[string]any {
 	object := map[string]any{}
@@ -66,4 +70,13 @@ func fieldValue(field protoreflect.FieldDescriptor, value protoreflect.Value) an
 		return string(value.Bytes())
 	}
 	return value.Interface()
+}
+
+// Shown is an absolute path or an address as Printable has returned it, for the few keys that give
+// names in that form. One that is not UTF-8 is written as every other such name.
+func Shown(text string) string {
+	if name, err := strconv.Unquote(text); err == nil && !utf8.ValidString(name) {
+		return name
+	}
+	return text
 }

@@ -2,11 +2,7 @@ package output
 
 import (
 	"fmt"
-	"regexp"
-	"strconv"
-	"strings"
 	"time"
-	"unicode"
 
 	"github.com/dustin/go-humanize"
 	"github.com/dustin/go-humanize/english"
@@ -15,22 +11,7 @@ import (
 )
 
 // Printable quotes a name that contains control characters or invalid UTF-8.
-func Printable(name string) string {
-	if strings.ContainsFunc(name, func(r rune) bool { return printable.IsUnsafe(r) || r == unicode.ReplacementChar }) {
-		return strconv.Quote(name)
-	}
-	return name
-}
-
-// ShellWord quotes text for a command line that the user is to paste.
-func ShellWord(text string) string {
-	if plainWord.MatchString(text) {
-		return text
-	}
-	return "'" + strings.ReplaceAll(Printable(text), "'", `'\''`) + "'"
-}
-
-var plainWord = regexp.MustCompile(`^[\w./:,@=+-]+$`)
+func Printable(name string) string { return printable.Name(name) }
 
 // Count formats a number with thousands separators.
 func Count(n uint64) string { return humanize.Comma(int64(n)) }

@@ -16,6 +16,7 @@ import (
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/render"
 	"github.com/distrifs/distrifs/cmd/internal/cli"
 	"github.com/distrifs/distrifs/internal/diagnosis"
+	"github.com/distrifs/distrifs/internal/printable"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
@@ -133,7 +134,7 @@ func (r *policyRun) set(ctx context.Context, c *client.Client, at remote.Locatio
 	}
 	name, note := output.Printable(remote.DisplayPath(at.Path)), "applies to new files; add -r to convert existing ones"
 	if r.recursive || !attr.IsDir() {
-		note = fmt.Sprintf("existing data is converted in the background; see 'distrifs policy get %s'", output.ShellWord(at.Text))
+		note = fmt.Sprintf("existing data is converted in the background; see 'distrifs policy get %s'", printable.Word(at.Text))
 	}
 	if r.asJSON {
 		r.addRow(at, output.Object(reply.ProtoReflect()), reply.Job)

@@ -8,6 +8,7 @@ import (
 	"os"
 	"os/signal"
 	"path"
+	"strings"
 	"sync"
 	"syscall"
 
@@ -16,6 +17,7 @@ import (
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/login"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/output"
 	"github.com/distrifs/distrifs/internal/pathcache"
+	"github.com/distrifs/distrifs/internal/printable"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -98,7 +100,7 @@ func (c *Connections) dial(ctx context.Context, master string) (*client.Client, 
 	}
 	opts := client.Options{
 		Credentials: credentials,
-		Name:        fmt.Sprintf("%s: distrifs %s, pid %d", host, c.verb, os.Getpid()), Cred: OwnCred(),
+		Name:        fmt.Sprintf("%s: distrifs %s, pid %d", host, printable.Words(strings.Fields(c.verb)...), os.Getpid()), Cred: OwnCred(),
 		// Commands get killed and suspended. Other clients would then wait for their leases to
 		// expire.
 		NoLeases: true,

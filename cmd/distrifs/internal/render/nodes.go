@@ -11,6 +11,7 @@ import (
 
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/output"
 	"github.com/distrifs/distrifs/internal/diagnosis"
+	"github.com/distrifs/distrifs/internal/printable"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
@@ -86,13 +87,13 @@ func diskFaults(n *pb.NodeStatus) (list []string) {
 	for _, d := range n.Disks {
 		switch {
 		case d.Fault == proto.DiskFull && d.TotalInodes > 0 && d.FreeInodes == 0:
-			list = append(list, fmt.Sprintf("%s FULL: all %s inodes are in use", d.Path, output.Count(d.TotalInodes)))
+			list = append(list, fmt.Sprintf("%s FULL: all %s inodes are in use", output.Printable(d.Path), output.Count(d.TotalInodes)))
 		case d.Fault == proto.DiskFull:
-			list = append(list, d.Path+" FULL")
+			list = append(list, output.Printable(d.Path)+" FULL")
 		case d.Fault == proto.DiskDecommissioned:
-			list = append(list, d.Path+" "+diagnosis.DrainProgress(d))
+			list = append(list, output.Printable(d.Path)+" "+diagnosis.DrainProgress(d))
 		case d.Fault != "":
-			list = append(list, fmt.Sprintf("%s OUT OF SERVICE: %s", d.Path, d.Fault))
+			list = append(list, fmt.Sprintf("%s OUT OF SERVICE: %s", output.Printable(d.Path), printable.Escape(d.Fault)))
 		}
 	}
 	return list
@@ -112,7 +113,7 @@ func Disks(w io.Writer, nodes []*pb.NodeStatus, now time.Time) error {
 			if d.TotalInodes > 0 {
 				inodes = output.Count(d.FreeInodes) + " of " + output.Count(d.TotalInodes)
 			}
-			fmt.Fprintf(table, "%d\t%s\t%s\t%s\t%s\t%s of %s\t%s\t%s\t%s\n", n.Node, d.Path, humanize.IBytes(d.TotalBytes), humanize.IBytes(d.FreeBytes),
+			fmt.Fprintf(table, "%d\t%s\t%s\t%s\t%s\t%s of %s\t%s\t%s\t%s\n", n.Node, output.Printable(d.Path), humanize.IBytes(d.TotalBytes), humanize.IBytes(d.FreeBytes),
 				time.Duration(d.LatencyUs)*time.Microsecond, humanize.IBytes(d.ScrubDone), humanize.IBytes(d.ScrubBytes), ended, inodes, output.Count(d.Replicas))
 		}
 	}

@@ -16,10 +16,10 @@ import (
 
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/clusterdir"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/login"
-	"github.com/distrifs/distrifs/cmd/distrifs/internal/output"
 	"github.com/distrifs/distrifs/cmd/internal/cli"
 	"github.com/distrifs/distrifs/internal/auth"
 	"github.com/distrifs/distrifs/internal/disk"
+	"github.com/distrifs/distrifs/internal/printable"
 	"github.com/distrifs/distrifs/meta/backup"
 	"github.com/distrifs/distrifs/proto"
 )
@@ -57,7 +57,7 @@ distrifs init --dir /var/lib/distrifs/restored --rekey`,
 		}
 		address := "HOST:9420"
 		if c.Flags().Changed("master") && !strings.Contains(*master, ",") { // a list does not tell which is this host
-			address = output.ShellWord(*master)
+			address = *master
 		}
 		printFirstSteps(id, dir, address, *rekey, shareAdmin(login.From(ctx), dir, id))
 		return nil
@@ -92,7 +92,7 @@ func bootstrap(dir string, rekey bool) (proto.ClusterID, error) {
 	case used:
 		return o.Cluster, fmt.Errorf("%s already holds a cluster; choose another --dir, convert an open cluster with 'distrifs secure', or see --rekey", dir)
 	case clusterdir.Exists(auth.File(o.MasterDir, auth.RoleMaster)):
-		return o.Cluster, fmt.Errorf("%s already has a master's credentials; start 'distrifs-master --dir %s', or choose another --dir", dir, output.ShellWord(dir))
+		return o.Cluster, fmt.Errorf("%s already has a master's credentials; start 'distrifs-master --dir %s', or choose another --dir", dir, printable.Word(dir))
 	}
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return o.Cluster, err
@@ -118,9 +118,9 @@ func shareAdmin(own login.Login, masterDir string, id proto.ClusterID) (flag str
 		if own.Dir != auth.None {
 			fmt.Fprintf(os.Stderr, "the administrator's credentials are only in %s: %v\n", from, err)
 		}
-		return " --credentials " + output.ShellWord(from)
+		return " --credentials " + printable.Word(from)
 	case own.Dir != "":
-		return " --credentials " + output.ShellWord(to)
+		return " --credentials " + printable.Word(to)
 	}
 	fmt.Printf("saved the administrator's credentials in %s, this user's default location\n", to)
 	return ""
@@ -150,10 +150,10 @@ const (
 	packagedSettings  = "/etc/distrifs/master.conf"
 )
 
-func printFirstSteps(id proto.ClusterID, dir, address string, rekey bool, credentials string) {
-	what, force := "created the secure", ""
+func printFirstSteps(id proto.ClusterID, dir, address string, rekey bool, quotedFlags string) {
+	what, quotedForce := "created the secure", ""
 	if rekey {
-		what, force = "rekeyed", " --force"
+		what, quotedForce = "rekeyed", " --force"
 	}
 	if !rekey && dir == packagedMasterDir && clusterdir.Exists(packagedSettings) {
 		// Started by hand as root, the master would create files that its service cannot open.
@@ -164,7 +164,7 @@ func printFirstSteps(id proto.ClusterID, dir, address string, rekey bool, creden
 2. Here, create a token for each machine. The roles are chunkserver, client, master and admin:
      distrifs token create%s --role chunkserver
 3. Join each machine as "Setting up by hand" in /usr/share/doc/distrifs/docs/PACKAGES.md describes.
-`, id, login.CredentialsDir(dir), packagedSettings, credentials)
+`, id, login.CredentialsDir(dir), packagedSettings, quotedFlags)
 		return
 	}
 	fmt.Printf(`%[1]s cluster %[2]v; its first credentials are in %[3]s
@@ -177,5 +177,5 @@ func printFirstSteps(id proto.ClusterID, dir, address string, rekey bool, creden
      distrifs join --master %[5]s%[7]s
      distrifs-chunkd --master %[5]s --listen ITS_ADDRESS:9421 --dir DATADIR    # a chunkserver
      distrifs-mount %[5]s MOUNTPOINT    # a client
-`, what, id, login.CredentialsDir(dir), output.ShellWord(dir), address, credentials, force)
+`, what, id, login.CredentialsDir(dir), printable.Word(dir), printable.Word(address), quotedFlags, quotedForce)
 }

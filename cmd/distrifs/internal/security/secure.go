@@ -17,6 +17,7 @@ import (
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/output"
 	"github.com/distrifs/distrifs/cmd/internal/cli"
 	"github.com/distrifs/distrifs/internal/auth"
+	"github.com/distrifs/distrifs/internal/printable"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
@@ -163,17 +164,16 @@ func printNextStep(w io.Writer, masters, credentials string, waiting []*pb.Unsec
 	for _, name := range names {
 		fmt.Fprintf(w, "  %s\n", output.Printable(name))
 	}
-	target := "--master " + output.ShellWord(masters)
-	here, there := target, target
+	here, there := []string{"--master", masters}, []string{"--master", masters}
 	if fallback, _ := auth.DefaultDir(); credentials != "" && credentials != fallback {
-		here += " --credentials " + output.ShellWord(credentials)
+		here = append(here, "--credentials", credentials)
 	}
 	if role == auth.RoleMaster {
-		there += " --credentials MASTERDIR/credentials"
+		there = append(there, "--credentials", "MASTERDIR/credentials")
 	}
-	fmt.Fprintf(w, "1. Here:\n     distrifs token create %s --role %s --uses %d\n", here, role, len(names))
-	fmt.Fprintf(w, "2. On the host of each, as the user that runs it; paste the token when asked:\n     distrifs join %s\n", there)
-	fmt.Fprintf(w, "3. Here:\n     distrifs secure %s\n", here)
+	fmt.Fprintf(w, "1. Here:\n     distrifs token create %s --role %s --uses %d\n", printable.Words(here...), printable.Word(string(role)), len(names))
+	fmt.Fprintf(w, "2. On the host of each, as the user that runs it; paste the token when asked:\n     distrifs join %s\n", printable.Words(there...))
+	fmt.Fprintf(w, "3. Here:\n     distrifs secure %s\n", printable.Words(here...))
 	switch role {
 	case auth.RoleMaster:
 		fmt.Fprintln(w, "MASTERDIR is the master's --dir. Start a master that is down, or remove it from the group.")

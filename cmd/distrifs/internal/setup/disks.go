@@ -19,6 +19,7 @@ import (
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/clusterdir"
 	"github.com/distrifs/distrifs/internal/disk"
 	"github.com/distrifs/distrifs/internal/mounts"
+	"github.com/distrifs/distrifs/internal/printable"
 	"github.com/distrifs/distrifs/internal/superblock"
 	"github.com/distrifs/distrifs/proto"
 )
@@ -54,7 +55,7 @@ func awaitDisk(ctx context.Context, dir string, limit time.Duration) error {
 func (p *plan) resolveDisks() error {
 	var resolved []string
 	for _, given := range p.disks {
-		dir, err := realPath(given)
+		dir, err := diskPath(given)
 		if err != nil {
 			return fmt.Errorf("--disk: %w", err)
 		}
@@ -108,7 +109,7 @@ func (p *plan) planDisk(dir string) error {
 	case !mounted && !formatted && (p.fstab.at(dir) != nil || slices.Contains(p.listedDisks(), dir)):
 		return fmt.Errorf("no disk is mounted at %s; mount it first", dir)
 	case !mounted && !formatted:
-		return fmt.Errorf("no disk is mounted at %s; mount it, or to use a plain directory, first run: %s", dir, commandLine(format...))
+		return fmt.Errorf("no disk is mounted at %s; mount it, or to use a plain directory, first run: %s", dir, printable.Words(format...))
 	case mounted && p.fstab.at(dir) == nil:
 		p.notef("%s is not in %s; see that it is mounted at boot", dir, fstabFile)
 	}

@@ -60,8 +60,7 @@ func (t fstab) masters() string {
 	return ""
 }
 
-// realPath resolves the symlinks in the part of a path that exists. It refuses characters that a
-// settings file or fstab would read as syntax.
+// realPath resolves the symlinks in the part of a path that exists.
 func realPath(path string) (string, error) {
 	if path == "" {
 		return "", errors.New("the name of a directory is empty")
@@ -75,6 +74,15 @@ func realPath(path string) (string, error) {
 			path = filepath.Join(resolved, tail)
 			break
 		}
+	}
+	return path, nil
+}
+
+// diskPath is realPath for a data directory. It refuses what a settings file would read as syntax.
+func diskPath(given string) (string, error) {
+	path, err := realPath(given)
+	if err != nil {
+		return "", err
 	}
 	isSyntax := func(r rune) bool {
 		return !unicode.IsPrint(r) || r == utf8.RuneError || strings.ContainsRune(`'"\#,;`, r)

@@ -15,6 +15,7 @@ import (
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/login"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/output"
 	"github.com/distrifs/distrifs/internal/auth"
+	"github.com/distrifs/distrifs/internal/printable"
 	"github.com/distrifs/distrifs/proto/pb"
 )
 
@@ -105,7 +106,7 @@ var grants = map[auth.Role]string{
 func (p *plan) printNextSteps(ctx context.Context) error {
 	fmt.Println("This host is ready.")
 	if !p.hasMaster && !p.master.running {
-		fmt.Println("It runs no master, so pass this to other distrifs commands:", commandLine("--master", shortList(p.masters...)))
+		fmt.Println("It runs no master, so pass this to other distrifs commands:", printable.Words("--master", shortList(p.masters...)))
 	}
 	missing := groupSize - len(p.masters)
 	if missing > 0 {
@@ -133,7 +134,7 @@ func (p *plan) printNextSteps(ctx context.Context) error {
 			flags = []string{"--mount", cmp.Or(p.mount, "/mnt/distrifs")}
 		}
 		fmt.Printf("\n%s\n  %s %s\n  token: %s\n", grants[role],
-			commandLine("distrifs", "setup", "--join", shortList(p.master.address)), commandLine(flags...), token.Text())
+			printable.Words("distrifs", "setup", "--join", shortList(p.master.address)), printable.Words(flags...), token.Text())
 	}
 	return nil
 }

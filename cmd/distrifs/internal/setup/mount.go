@@ -16,6 +16,7 @@ import (
 	"github.com/distrifs/distrifs/cmd/internal/cli"
 	"github.com/distrifs/distrifs/internal/auth"
 	"github.com/distrifs/distrifs/internal/mounts"
+	"github.com/distrifs/distrifs/internal/printable"
 )
 
 func (p *plan) planMount(ctx context.Context) error {
@@ -103,5 +104,5 @@ func (p *plan) fstabLine() string {
 	} else {
 		options += ",http=" + metrics
 	}
-	return fmt.Sprintf("%s %s distrifs %s 0 0", shortList(p.masters...), strings.ReplaceAll(p.mount, " ", `\040`), options)
+	return fmt.Sprintf("%s %s distrifs %s 0 0", shortList(p.masters...), printable.FstabField(p.mount), options)
 }

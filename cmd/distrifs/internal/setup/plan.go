@@ -10,8 +10,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/distrifs/distrifs/cmd/distrifs/internal/output"
 	"github.com/distrifs/distrifs/internal/auth"
+	"github.com/distrifs/distrifs/internal/printable"
 )
 
 // plan holds what the checks have found, and the steps that follow from it.
@@ -59,7 +59,7 @@ func (p *plan) add(text string, take func(context.Context) error) {
 }
 
 func (p *plan) addCommand(words ...string) {
-	p.add(commandLine(words...), func(ctx context.Context) error {
+	p.add(printable.Words(words...), func(ctx context.Context) error {
 		_, err := execute(ctx, words...)
 		return err
 	})
@@ -67,14 +67,6 @@ func (p *plan) addCommand(words ...string) {
 
 func (p *plan) notef(format string, args ...any) {
 	p.notes = append(p.notes, fmt.Sprintf(format, args...))
-}
-
-func commandLine(words ...string) string {
-	var quoted []string
-	for _, word := range words {
-		quoted = append(quoted, output.ShellWord(word))
-	}
-	return strings.Join(quoted, " ")
 }
 
 // execute runs a program without this shell's DISTRIFS_ variables, which it would not have at boot.

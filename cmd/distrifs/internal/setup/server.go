@@ -15,10 +15,10 @@ import (
 	"strings"
 
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/clusterdir"
-	"github.com/distrifs/distrifs/cmd/distrifs/internal/output"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/security"
 	"github.com/distrifs/distrifs/cmd/internal/cli"
 	"github.com/distrifs/distrifs/internal/auth"
+	"github.com/distrifs/distrifs/internal/printable"
 )
 
 const settingsDir = "/etc/distrifs"
@@ -50,7 +50,7 @@ func (s *server) unlessSet(name, value string) []string {
 }
 
 func settingLine(name, value string) string {
-	return "DISTRIFS_" + strings.ToUpper(name) + "=" + output.ShellWord(value)
+	return "DISTRIFS_" + strings.ToUpper(name) + "=" + printable.Word(value)
 }
 
 func (p *plan) masterDir() string { return cmp.Or(p.master.get("dir"), "/var/lib/distrifs/master") }
@@ -124,7 +124,7 @@ func (p *plan) planMaster(context.Context) error {
 		if owned, err := ownedByService(p.masterDir()); err != nil {
 			return err
 		} else if !owned {
-			return fmt.Errorf("the master's directory needs: %s", commandLine("chown", "-R", serviceUser+":", p.masterDir()))
+			return fmt.Errorf("the master's directory needs: %s", printable.Words("chown", "-R", serviceUser+":", p.masterDir()))
 		}
 		if p.cluster != "" && len(others) == 0 && !p.master.running && !p.ownMasterIsStopped() {
 			return fmt.Errorf("the cluster's only master has the address %s already; pass another with --advertise", p.master.address)

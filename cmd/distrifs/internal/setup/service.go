@@ -12,6 +12,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/distrifs/distrifs/internal/printable"
 	"github.com/distrifs/distrifs/internal/syncx"
 )
 
@@ -50,7 +51,7 @@ func (s *server) lastLogLine(ctx context.Context, since time.Time, priority stri
 func (s *server) awaitStartup(ctx context.Context) error {
 	for deadline := time.Now().Add(startLimit); strings.HasPrefix(s.property(ctx, "SubState"), "start"); {
 		if time.Now().After(deadline) {
-			return fmt.Errorf("%s is still starting; wait for it, or see 'journalctl -u %[1]s'", s.unit)
+			return fmt.Errorf("%s is still starting; wait for it, or see 'journalctl -u %s'", s.unit, printable.Word(s.unit))
 		}
 		if err := syncx.Sleep(ctx, pollEvery); err != nil {
 			return err
@@ -64,7 +65,7 @@ func (s *server) awaitStartup(ctx context.Context) error {
 func (p *plan) addStart(s *server, disks ...string) {
 	words := []string{"systemctl", "enable", "--now", s.unit}
 	began := time.Now() // before the step that reloads the service
-	p.add(commandLine(words...), func(ctx context.Context) error {
+	p.add(printable.Words(words...), func(ctx context.Context) error {
 		_, err := execute(ctx, words...)
 		if err == nil {
 			err = p.awaitServing(ctx, s)

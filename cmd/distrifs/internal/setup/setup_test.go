@@ -58,7 +58,7 @@ func TestAcceptedPathsSurviveTheSettingsFile(t *testing.T) {
 		"/absent/a b": true, "/absent/$HOME": true, "/absent/ü=%n": true, "/absent/“a”": true,
 		"/absent/a\nb": false, "/absent,/b": false, "/absent /b": false, "/absent/a #b": false, "/absent/it's": false, "/absent/\xff": false, "": false,
 	} {
-		if _, err := realPath(path); (err == nil) != accepted {
+		if _, err := diskPath(path); (err == nil) != accepted {
 			t.Errorf("%q: %v", path, err)
 		}
 		if !accepted {

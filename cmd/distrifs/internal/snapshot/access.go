@@ -34,7 +34,7 @@ func access(ctx context.Context, v *invocation) error {
 		return err
 	}
 	if v.asJSON {
-		return output.WriteJSON(v.out, map[string]any{"path": volumepath.Name(v.at), "users": usersOf(list), "inherited": list.ClosedAbove})
+		return output.WriteJSON(v.out, map[string]any{"path": output.Shown(volumepath.Name(v.at)), "users": usersOf(list), "inherited": list.ClosedAbove})
 	}
 	_, err = fmt.Fprintln(v.out, describeAccess(v.at, list))
 	return err

@@ -85,7 +85,7 @@ func schedule(ctx context.Context, v *invocation) error {
 	rows := []map[string]any{}
 	for _, l := range all {
 		for _, rule := range l.Schedules {
-			rule.Path = volumepath.Name(l.at)
+			rule.Path = output.Shown(volumepath.Name(l.at))
 			rows = append(rows, output.Object(rule.ProtoReflect()))
 		}
 	}

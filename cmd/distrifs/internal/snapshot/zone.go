@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/distrifs/distrifs/cmd/internal/cli"
+	"github.com/distrifs/distrifs/internal/printable"
 )
 
 // parseTimeOfDay reads the value of --at: a time and perhaps a zone, or "none". The master checks
@@ -23,7 +24,8 @@ func parseTimeOfDay(text string) (at, zone string, err error) {
 		zone = localZone(time.Now())
 	}
 	if zone == "" {
-		return "", "", cli.Usagef("cannot tell the name of this machine's time zone; give one, as in --at '%s Europe/Berlin' or --at '%s UTC'", at, at)
+		return "", "", cli.Usagef("cannot tell the name of this machine's time zone; give one, as in --at %s or --at %s",
+			printable.Word(at+" Europe/Berlin"), printable.Word(at+" UTC"))
 	}
 	return clock.Format("15:04"), zone, nil
 }
