@@ -23,7 +23,7 @@ func TestNamesAreBytes(t *testing.T) {
 	l.must("volume", "create", ":/"+odd)
 	l.must("snapshot", "schedule", ":/"+odd, "--every", "1h", "--keep", "2")
 	l.must("token", "create", "--role", "client", "--export", "/"+odd)
-	l.must("files", "--node", "1", "--disk", filepath.Join(l.dir, "chunkserver-0"))
+	l.must("files", "--chunkserver", "1", "--disk", filepath.Join(l.dir, "chunkserver-0"))
 
 	for command, want := range map[string]string{
 		"ls :/": "/" + odd, "volume list": "/" + odd, "snapshot schedule": "/" + odd, "token list": "/" + odd,
