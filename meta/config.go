@@ -85,7 +85,7 @@ type Config struct {
 	RepairRate    uint64 // bytes a second that copies read and write at one chunkserver; 0: unlimited
 	RepairStreams int    // copies that one chunkserver takes part in at a time; default 4
 
-	Memory         int64 // bytes that the process may use; above 5 GiB it raises the limit on leases
+	Memory         int64 // bytes that the process may use; it limits metadata and leases; 0: unknown
 	MaxConnections int   // of clients, chunkservers and other masters; default 65,536
 
 	// Dial connects to a chunkserver, to learn whether its process is gone, or to another master;

@@ -104,7 +104,7 @@ func Open(ctx context.Context, cfg Config) (*Master, error) {
 	m.failed, m.fail = context.WithCancelCause(context.Background())
 	m.store, err = store.Open(wal.Options{
 		FS: cfg.FS, Dir: cfg.Dir, Logger: cfg.Logger, Stopping: m.tasks.Done(), Version: cfg.Version, Renumber: cfg.Renumber,
-		CheckpointEvery: cfg.CheckpointEvery, CheckpointBytes: cfg.CheckpointBytes, RetainBytes: cfg.RetainBytes,
+		CheckpointEvery: cfg.CheckpointEvery, CheckpointBytes: cfg.CheckpointBytes, RetainBytes: cfg.RetainBytes, Memory: cfg.Memory,
 		SegmentSize: cfg.SegmentBytes, Clock: cfg.RaftClock, SyncTimes: m.metrics.syncObserver(),
 	})
 	if err != nil {
@@ -126,6 +126,7 @@ func (m *Master) start() (err error) {
 	} else if stored := m.store.Config(); stored.ChunkSize != 0 {
 		err = m.cfg.checkAgainst(stored)
 	}
+	m.node.SetMemory(m.cfg.Memory)
 	m.events.NameSelf(m.name)
 	m.schedule = newSchedule(m, m.cluster)
 	if err == nil {

@@ -31,6 +31,8 @@ func (t *term) collect(s metrics.Scrape, addOwn func(*pb.StatusReply) *pb.Status
 	var fullest *pb.TableFill
 	t.store.Read(func(st *state.State) { fullest = admin.FullestTable(st) })
 	s.Gauge("distrifs_cluster_table_used_ratio", "The used share of the master's fullest table.", fullest.Share)
+	used, limit := t.store.Memory()
+	s.Gauge("distrifs_cluster_memory_used_ratio", "The used share of the memory that the smallest master has for metadata.", float64(used)/float64(limit))
 
 	capacity := t.capacity.Measure()
 	inodes := stats.Named() + stats.Directories + stats.Others

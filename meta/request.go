@@ -26,6 +26,7 @@ type requests struct {
 	footprints *coherence.Footprints
 	quotas     *quota.Lender
 	durability *durability.Service
+	freeMemory func(context.Context) // of deleted files and the trash
 	names      nameLocks
 }
 

@@ -36,6 +36,7 @@ type adminService struct {
 	schedule   *backup.Schedule
 	policies   *policy.Service
 	clockJump  func([]*pb.NodeStatus) (seconds int64)
+	memory     func() *pb.MetadataMemory
 	snapshots  *snapshot.Service
 	volumes    *quota.Reporter
 	mirrors    *mirror.Service
@@ -58,7 +59,7 @@ func (s *adminService) Status() (*pb.StatusReply, error) {
 func (s *adminService) completeStatus(reply *pb.StatusReply) *pb.StatusReply {
 	reply.Refused, reply.StaleDirectory = s.datanodes.Rejected(), cmp.Or(s.freshness.StaleReason(), s.freshness.UnmountedReason())
 	reply.Policies.Jobs, reply.Quotas = s.policies.Jobs(), s.volumes.Status()
-	reply.ClockJumpSeconds = s.clockJump(reply.Nodes)
+	reply.ClockJumpSeconds, reply.MetadataMemory = s.clockJump(reply.Nodes), s.memory()
 	reply.FailingSchedules = s.snapshots.Failing()
 	s.store.Read(func(st *state.State) { reply.SnapshotSchedules = uint32(len(st.Schedules())) })
 	reply.Mirrors = s.mirrors.Describe(func(*state.Mirror) bool { return true })

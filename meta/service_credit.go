@@ -13,9 +13,15 @@ func (t *term) returnCredit(_ context.Context, r *request, req *pb.ReturnCreditR
 	return &pb.ReturnCreditReply{}, nil
 }
 
-// admitCost holds room in the quotas for a command until the request ends. Only a request's first
-// call counts.
+// admitCost finds memory for a command, and holds room in the quotas for it until the request ends.
+// Only a request's first call counts for the quotas.
 func (s *requests) admitCost(ctx context.Context, r *request, c state.Command) (err error) {
+	if s.store.Admit(c) != nil {
+		s.freeMemory(ctx)
+		if err := s.store.Admit(c); err != nil {
+			return r.Wrap(err)
+		}
+	}
 	if r.releaseQuota == nil && s.quotas.Enabled() {
 		r.releaseQuota, err = s.quotas.Admit(ctx, &r.Call, func(st *state.State) []state.Cost { return st.Costs(c) })
 	}

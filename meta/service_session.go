@@ -107,7 +107,15 @@ func (s *sessionService) serve(stream sessionStream) error {
 	if borrows {
 		defer s.capacity.Borrow()()
 	}
-	full, headroom, spaceChanged := s.capacity.Watch()
+	disksFull, headroom, spaceChanged := s.capacity.Watch()
+	full := disksFull || s.store.MemoryFull()
+	sendFull := func() error { // then writes wait for their chunks, which may be refused
+		was := full
+		if full = disksFull || s.store.MemoryFull(); full == was {
+			return nil
+		}
+		return stream.Send(&pb.SessionEvent{Event: &pb.SessionEvent_Full{Full: full}})
+	}
 	if err = stream.Send(s.welcome(who, client, full, headroom, keptLocks)); err == nil {
 		err = s.sendRecalls(stream, client, s.leases.OutstandingRecalls(client))
 	}
@@ -143,7 +151,9 @@ func (s *sessionService) serve(stream sessionStream) error {
 					control, polled = s.mounts.KeepAlive(client.ID, mount)
 					control.SlowDisks = s.disks.Slow(mount)
 				}
-				err = s.keepAlive(stream, client, control)
+				if err = sendFull(); err == nil {
+					err = s.keepAlive(stream, client, control)
+				}
 			}
 		case <-polled:
 			err = stream.Send(&pb.SessionEvent{Event: &pb.SessionEvent_Poll{Poll: true}})
@@ -164,11 +174,9 @@ func (s *sessionService) serve(stream sessionStream) error {
 		case <-announce:
 			err = stream.Send(&pb.SessionEvent{Event: &pb.SessionEvent_Position{Position: s.freshness.Position()}})
 		case <-spaceChanged:
-			wasFull, had := full, headroom
-			if full, headroom, spaceChanged = s.capacity.Watch(); full != wasFull {
-				err = stream.Send(&pb.SessionEvent{Event: &pb.SessionEvent_Full{Full: full}})
-			}
-			if err == nil && borrows && headroom != had {
+			had := headroom
+			disksFull, headroom, spaceChanged = s.capacity.Watch()
+			if err = sendFull(); err == nil && borrows && headroom != had {
 				err = stream.Send(&pb.SessionEvent{Event: &pb.SessionEvent_Headroom{Headroom: headroom}})
 			}
 		case <-feed.Replaced():

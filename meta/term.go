@@ -4,6 +4,7 @@ import (
 	"context"
 	"math/rand/v2"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/distrifs/distrifs/internal/boottime"
@@ -114,6 +115,7 @@ type term struct {
 	security   *security.Service
 	backups    *backups.Distributor
 	eventPaths *paths.Cache
+	smallest   atomic.Pointer[masterMemory]
 
 	// The RPC handlers, by topic.
 	lookupService
@@ -189,6 +191,7 @@ func newTerm(st *store.Store, cfg *Config, p process) (*term, error) {
 	t.buildSecurity(cfg, p.security)
 	t.backups = t.newDistributor(cfg, p.security)
 
+	t.followMemory(cfg)
 	st.Observe(t.applied)
 	t.tasks.Go(t.aging.Run)
 	t.tasks.Go(t.backups.Run)
@@ -393,7 +396,10 @@ func (t *term) buildMaintenance(cfg *Config) {
 }
 
 func (t *term) buildServices(cfg *Config, cluster state.Config, p process) {
-	clients := &requests{store: t.store, sessions: t.sessions, leases: t.leases, footprints: t.footprints, quotas: t.quotas, durability: t.durability}
+	clients := &requests{
+		store: t.store, sessions: t.sessions, leases: t.leases, footprints: t.footprints, quotas: t.quotas,
+		durability: t.durability, freeMemory: t.freeMemory,
+	}
 	chunks := &locator{cluster: cluster, nodes: t.nodes, chains: t.chains}
 	t.buildVolumeServices(cfg, clients)
 	t.lookupService = lookupService{clients, chunks}
@@ -413,7 +419,7 @@ func (t *term) buildServices(cfg *Config, cluster state.Config, p process) {
 	}
 	t.backupService = newBackupService(t.backupSnapshot, t.freshness, t.reconciler, t.commands, t.tasks.Done(), cfg)
 	t.adminService = adminService{
-		snapshots: t.snapshots, mirrors: t.mirrors, space: t.newSpaceReporter(cfg), clockJump: t.clockJump,
+		snapshots: t.snapshots, mirrors: t.mirrors, space: t.newSpaceReporter(cfg), clockJump: t.clockJump, memory: t.memoryStatus,
 		reconciler: t.reconciler, schedule: p.schedule, timeouts: t.timeouts, policies: t.policies, volumes: t.volumes,
 		requests: clients, tasks: t.tasks, freshness: t.freshness, levels: t.levels, datanodes: t.datanodes,
 		admin: admin.New(admin.Config{

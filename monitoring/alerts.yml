@@ -62,6 +62,10 @@ groups:
         expr: >-
           max by (job) (distrifs_cluster_volume_quotas_near_limit)
           or job:distrifs:volume_quotas_near_limit and on (job) job:distrifs:failover
+      - record: job:distrifs:memory_used_ratio
+        expr: >-
+          max by (job) (distrifs_cluster_memory_used_ratio)
+          or job:distrifs:memory_used_ratio and on (job) job:distrifs:failover
       - record: job:distrifs:mirrors_late
         expr: >-
           max by (job) (distrifs_cluster_mirrors_late)
@@ -189,6 +193,14 @@ groups:
           runbook: "docs/SPACE.md#free-space"
           summary: "{{ $labels.job }} can take only {{ $value }} more files."
           description: "Delete files or add disks. Each replica takes one inode of its disk."
+      - alert: DistriFSMemoryNearLimit
+        expr: job:distrifs:memory_used_ratio >= 0.75
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          runbook: "docs/LIMITS.md#metadata"
+          summary: "The metadata of {{ $labels.job }} takes {{ $value | humanizePercentage }} of what the masters' memory allows."
+          description: "'distrifs health' names the heaviest user and volume. Delete files or snapshots, or add memory."
       - alert: DistriFSQuotaNearLimit
         expr: job:distrifs:volume_quotas_near_limit > 0
         for: 10m
@@ -243,7 +255,7 @@ groups:
         expr: >-
           job:distrifs:problem{
             code!~"under_replicated|repair_paused|misplaced|corrupt_replicas|failed_disks|sick_disks",
-            code!~"quota_near_limit|backup_failed|backup_overdue|schedule_failed|mirror_failed|mirror_late"
+            code!~"memory_near_limit|quota_near_limit|backup_failed|backup_overdue|schedule_failed|mirror_failed|mirror_late"
           } == 1
         for: 30m
         labels: {severity: warning}

@@ -153,7 +153,7 @@ func (o *options) run(ctx context.Context) error {
 	if err := o.formatting.Check(storage, o.dir); err != nil {
 		return err
 	}
-	tuneCollector(ctx)
+	tuneCollector(ctx, machine.Memory())
 	// The port comes first: a refused start changes nothing in the folder.
 	listener, err := listen(o.listen)
 	if err != nil {

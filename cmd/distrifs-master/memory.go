@@ -24,9 +24,12 @@ func gcPercent(live, scanned uint64) int {
 	return int(min(max(100*max(minGarbage, 2*scanned)/max(live, 1), tightPercent), loosePercent))
 }
 
-// tuneCollector follows the size of the heap until ctx ends, unless GOGC is set. The runtime heeds
-// GOMEMLIMIT in any case.
-func tuneCollector(ctx context.Context) {
+// tuneCollector follows the size of the heap until ctx ends, unless GOGC is set. Unless GOMEMLIMIT is,
+// it also keeps garbage from taking the last eighth of the process's memory.
+func tuneCollector(ctx context.Context, memory int64) {
+	if os.Getenv("GOMEMLIMIT") == "" {
+		debug.SetMemoryLimit(memory - memory/8)
+	}
 	if os.Getenv("GOGC") != "" {
 		return
 	}

@@ -69,6 +69,7 @@ func Of(s *pb.StatusReply, now time.Time) Verdict {
 	j.masters()
 	j.clock()
 	j.tables()
+	j.memory()
 	j.clients()
 	j.failedCloses()
 	j.backups()

@@ -52,6 +52,9 @@ func (s scan) withoutNames() scan {
 	for _, use := range s.status.Quotas.GetFullest() {
 		use.Path = volumeName(use.Volume, use.Path)
 	}
+	if m := s.status.MetadataMemory; m != nil {
+		m.Path = volumeName(m.Volume, m.Path)
+	}
 	for _, m := range s.status.Mirrors {
 		m.Path, m.Peer = volumeName(m.Volume, m.Path), fmt.Sprintf("volume %d of cluster %.8s", m.PeerVolume, m.PeerCluster)
 		m.Holder = diagnosis.ClientHost(m.Holder)

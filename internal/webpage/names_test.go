@@ -36,6 +36,7 @@ func (c *troubled) Status() (*pb.StatusReply, error) {
 			Volumes: []*pb.VolumeSpace{{Id: 7, Path: []byte(c.plant("space")), FileBytes: 9}},
 		},
 		Quotas:           &pb.QuotaStatus{NearLimit: 1, Fullest: []*pb.QuotaUse{{Path: c.plant("quota"), Account: &pb.Account{Bytes: 1, MaxBytes: 1}}}},
+		MetadataMemory:   &pb.MetadataMemory{UsedBytes: 1, LimitBytes: 1, Volume: 7, Path: c.plant("memory")},
 		Mirrors:          []*pb.Mirror{{Role: pb.Mirror_SOURCE, Path: c.plant("source"), Peer: c.plant("target"), Fault: c.plant("round"), LagMs: 1 << 40}},
 		Sessions:         []*pb.SessionStatus{{Session: 1, Client: "idle pid 1 mount " + c.plant("idle")}},
 		FailingSchedules: []*pb.SnapshotSchedule{{Path: c.plant("failing"), Fault: c.plant("cause")}},
@@ -97,7 +98,7 @@ var public = strings.Fields(`
 	BackupStatus.Dir BackupStatus.File BackupStatus.Fault RestoreStatus.Pending RepairStatus.PauseReason RepairStatus.Stalled TableFill.Table
 	Hardware.Machine Hardware.Devices SecurityStatus.Mode SessionStatus.Identity Mirror.PeerCluster Mirror.SourceUuid
 	Policy.Label Policy.ColdLabel PolicyStatus.Unplaceable PolicyInUse.Unplaceable TierStatus.Label TierStatus.Unavailable
-	Snapshot.Rule SnapshotSchedule.At SnapshotSchedule.Zone StoredBackup.Mac
+	Snapshot.Rule SnapshotSchedule.At SnapshotSchedule.Zone StoredBackup.Mac MetadataMemory.Master
 `)
 
 // eachText visits every text field below v, and makes what is missing on the way.

@@ -7,7 +7,6 @@ import (
 	"path/filepath"
 	"time"
 
-	"github.com/distrifs/distrifs/meta/internal/consensus"
 	"github.com/distrifs/distrifs/meta/internal/event"
 )
 
@@ -110,7 +109,7 @@ func (g *Group) takeCheckpoint() error {
 // setRetention keeps enough log in memory for other members to cover the transfer and load of a
 // snapshot, which are many times faster than logging.
 func (g *Group) setRetention() {
-	g.node.SetRetention(cmp.Or(g.opts.RetainBytes, max(consensus.DefaultRetention, g.newest.length/8)))
+	g.node.SetRetention(cmp.Or(g.opts.RetainBytes, max(g.opts.retention(), g.newest.length/8)))
 }
 
 // clean removes the checkpoints before the two newest, and the log that the older of these does not

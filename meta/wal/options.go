@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/distrifs/distrifs/internal/disk"
+	"github.com/distrifs/distrifs/meta/internal/consensus"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -27,6 +28,8 @@ type Options struct {
 	// RetainBytes is the memory for records that other members lack; default 64 MiB, or an eighth
 	// of the size of a checkpoint. A member that needs more gets a snapshot.
 	RetainBytes int64
+	// Memory is the bytes that the process may use, or 0. The defaults for the log in memory shrink with it.
+	Memory int64
 	// Renumber lists the members that have new addresses, as OLD=NEW pairs separated by commas.
 	Renumber string
 	// Clock makes the ticker that drives Raft's timers; default: the system's.
@@ -52,6 +55,17 @@ type systemClock struct{}
 
 func (systemClock) NewTicker(period time.Duration) *time.Ticker { return time.NewTicker(period) }
 
+// share returns so many bytes, or one of so many parts of the memory if that is less.
+func (o *Options) share(bytes, parts int64) int64 {
+	if o.Memory <= 0 {
+		return bytes
+	}
+	return min(bytes, o.Memory/parts)
+}
+
+// retention is the default of RetainBytes beside a small checkpoint.
+func (o *Options) retention() int64 { return o.share(consensus.DefaultRetention, 16) }
+
 func (o *Options) setDefaults() error {
 	set := func(value *int64, standard int64) {
 		if *value == 0 {
@@ -59,7 +73,7 @@ func (o *Options) setDefaults() error {
 		}
 	}
 	set(&o.SegmentSize, 64<<20)
-	set(&o.QueueBytes, 16<<20)
+	set(&o.QueueBytes, o.share(16<<20, 64))
 	set(&o.CheckpointBytes, 64<<20)
 	set(&o.CheckpointRate, 256<<20)
 	if o.Clock == nil {

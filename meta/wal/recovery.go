@@ -265,7 +265,7 @@ func (r *recovery) keep(record consensus.Record) {
 		r.recent = consensus.NewTail(r.applied, r.appliedTerm)
 	}
 	r.recent.Append(record)
-	r.recent.Trim(0, r.applied, consensus.DefaultRetention)
+	r.recent.Trim(0, r.applied, r.opts.retention())
 }
 
 // settle makes the folder ready to be appended to. Whatever the last process had

@@ -405,7 +405,7 @@ func (x DiskStatus_Reflinks) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use DiskStatus_Reflinks.Descriptor instead.
 func (DiskStatus_Reflinks) EnumDescriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{109, 0}
+	return file_master_proto_rawDescGZIP(), []int{110, 0}
 }
 
 type SessionRequest struct {
@@ -7626,7 +7626,8 @@ type StatusReply struct {
 	Mirrors           []*Mirror              `protobuf:"bytes,55,rep,name=mirrors,proto3" json:"mirrors,omitempty"`
 	SnapshotSchedules uint32                 `protobuf:"varint,110,opt,name=snapshot_schedules,json=snapshotSchedules,proto3" json:"snapshot_schedules,omitempty"`
 	FullestTable      *TableFill             `protobuf:"bytes,111,opt,name=fullest_table,json=fullestTable,proto3" json:"fullest_table,omitempty"`
-	Connections       uint32                 `protobuf:"varint,140,opt,name=connections,proto3" json:"connections,omitempty"` // to this master
+	MetadataMemory    *MetadataMemory        `protobuf:"bytes,305,opt,name=metadata_memory,json=metadataMemory,proto3" json:"metadata_memory,omitempty"` // absent up to 0.5.0
+	Connections       uint32                 `protobuf:"varint,140,opt,name=connections,proto3" json:"connections,omitempty"`                            // to this master
 	ClientLimits      *ClientLimits          `protobuf:"bytes,141,opt,name=client_limits,json=clientLimits,proto3" json:"client_limits,omitempty"`
 	ClockJumpSeconds  int64                  `protobuf:"varint,160,opt,name=clock_jump_seconds,json=clockJumpSeconds,proto3" json:"clock_jump_seconds,omitempty"` // a recent step of the leader's clock; negative: backward
 	unknownFields     protoimpl.UnknownFields
@@ -7964,6 +7965,13 @@ func (x *StatusReply) GetFullestTable() *TableFill {
 	return nil
 }
 
+func (x *StatusReply) GetMetadataMemory() *MetadataMemory {
+	if x != nil {
+		return x.MetadataMemory
+	}
+	return nil
+}
+
 func (x *StatusReply) GetConnections() uint32 {
 	if x != nil {
 		return x.Connections
@@ -8054,6 +8062,123 @@ func (x *ClientLimits) GetLeases() uint64 {
 	return 0
 }
 
+// MetadataMemory says how close the metadata is to what the smallest master can hold.
+type MetadataMemory struct {
+	state           protoimpl.MessageState `protogen:"open.v1"`
+	UsedBytes       uint64                 `protobuf:"varint,1,opt,name=used_bytes,json=usedBytes,proto3" json:"used_bytes,omitempty"`
+	LimitBytes      uint64                 `protobuf:"varint,2,opt,name=limit_bytes,json=limitBytes,proto3" json:"limit_bytes,omitempty"`                  // from here on, nobody can add any
+	HeavyLimitBytes uint64                 `protobuf:"varint,3,opt,name=heavy_limit_bytes,json=heavyLimitBytes,proto3" json:"heavy_limit_bytes,omitempty"` // likewise for users who have much of it
+	Master          string                 `protobuf:"bytes,4,opt,name=master,proto3" json:"master,omitempty"`                                             // the address of the smallest; empty if there is only one
+	MasterBytes     uint64                 `protobuf:"varint,5,opt,name=master_bytes,json=masterBytes,proto3" json:"master_bytes,omitempty"`               // its memory
+	User            uint32                 `protobuf:"varint,6,opt,name=user,proto3" json:"user,omitempty"`                                                // who has the most
+	UserBytes       uint64                 `protobuf:"varint,7,opt,name=user_bytes,json=userBytes,proto3" json:"user_bytes,omitempty"`                     // an estimate
+	Volume          uint32                 `protobuf:"varint,8,opt,name=volume,proto3" json:"volume,omitempty"`                                            // that has the most
+	Path            string                 `protobuf:"bytes,9,opt,name=path,proto3" json:"path,omitempty"`                                                 // of that volume; empty if it was removed
+	VolumeBytes     uint64                 `protobuf:"varint,10,opt,name=volume_bytes,json=volumeBytes,proto3" json:"volume_bytes,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
+}
+
+func (x *MetadataMemory) Reset() {
+	*x = MetadataMemory{}
+	mi := &file_master_proto_msgTypes[89]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *MetadataMemory) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*MetadataMemory) ProtoMessage() {}
+
+func (x *MetadataMemory) ProtoReflect() protoreflect.Message {
+	mi := &file_master_proto_msgTypes[89]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use MetadataMemory.ProtoReflect.Descriptor instead.
+func (*MetadataMemory) Descriptor() ([]byte, []int) {
+	return file_master_proto_rawDescGZIP(), []int{89}
+}
+
+func (x *MetadataMemory) GetUsedBytes() uint64 {
+	if x != nil {
+		return x.UsedBytes
+	}
+	return 0
+}
+
+func (x *MetadataMemory) GetLimitBytes() uint64 {
+	if x != nil {
+		return x.LimitBytes
+	}
+	return 0
+}
+
+func (x *MetadataMemory) GetHeavyLimitBytes() uint64 {
+	if x != nil {
+		return x.HeavyLimitBytes
+	}
+	return 0
+}
+
+func (x *MetadataMemory) GetMaster() string {
+	if x != nil {
+		return x.Master
+	}
+	return ""
+}
+
+func (x *MetadataMemory) GetMasterBytes() uint64 {
+	if x != nil {
+		return x.MasterBytes
+	}
+	return 0
+}
+
+func (x *MetadataMemory) GetUser() uint32 {
+	if x != nil {
+		return x.User
+	}
+	return 0
+}
+
+func (x *MetadataMemory) GetUserBytes() uint64 {
+	if x != nil {
+		return x.UserBytes
+	}
+	return 0
+}
+
+func (x *MetadataMemory) GetVolume() uint32 {
+	if x != nil {
+		return x.Volume
+	}
+	return 0
+}
+
+func (x *MetadataMemory) GetPath() string {
+	if x != nil {
+		return x.Path
+	}
+	return ""
+}
+
+func (x *MetadataMemory) GetVolumeBytes() uint64 {
+	if x != nil {
+		return x.VolumeBytes
+	}
+	return 0
+}
+
 // TableFill says how close one of the master's tables is to its limit.
 type TableFill struct {
 	state              protoimpl.MessageState `protogen:"open.v1"`
@@ -8066,7 +8191,7 @@ type TableFill struct {
 
 func (x *TableFill) Reset() {
 	*x = TableFill{}
-	mi := &file_master_proto_msgTypes[89]
+	mi := &file_master_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8078,7 +8203,7 @@ func (x *TableFill) String() string {
 func (*TableFill) ProtoMessage() {}
 
 func (x *TableFill) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[89]
+	mi := &file_master_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8091,7 +8216,7 @@ func (x *TableFill) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TableFill.ProtoReflect.Descriptor instead.
 func (*TableFill) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{89}
+	return file_master_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *TableFill) GetTable() string {
@@ -8128,7 +8253,7 @@ type SecurityStatus struct {
 
 func (x *SecurityStatus) Reset() {
 	*x = SecurityStatus{}
-	mi := &file_master_proto_msgTypes[90]
+	mi := &file_master_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8140,7 +8265,7 @@ func (x *SecurityStatus) String() string {
 func (*SecurityStatus) ProtoMessage() {}
 
 func (x *SecurityStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[90]
+	mi := &file_master_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8153,7 +8278,7 @@ func (x *SecurityStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SecurityStatus.ProtoReflect.Descriptor instead.
 func (*SecurityStatus) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{90}
+	return file_master_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *SecurityStatus) GetMode() string {
@@ -8207,7 +8332,7 @@ type MasterStatus struct {
 
 func (x *MasterStatus) Reset() {
 	*x = MasterStatus{}
-	mi := &file_master_proto_msgTypes[91]
+	mi := &file_master_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8219,7 +8344,7 @@ func (x *MasterStatus) String() string {
 func (*MasterStatus) ProtoMessage() {}
 
 func (x *MasterStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[91]
+	mi := &file_master_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8232,7 +8357,7 @@ func (x *MasterStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MasterStatus.ProtoReflect.Descriptor instead.
 func (*MasterStatus) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{91}
+	return file_master_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *MasterStatus) GetAddress() string {
@@ -8345,7 +8470,7 @@ type Hardware struct {
 
 func (x *Hardware) Reset() {
 	*x = Hardware{}
-	mi := &file_master_proto_msgTypes[92]
+	mi := &file_master_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8357,7 +8482,7 @@ func (x *Hardware) String() string {
 func (*Hardware) ProtoMessage() {}
 
 func (x *Hardware) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[92]
+	mi := &file_master_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8370,7 +8495,7 @@ func (x *Hardware) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Hardware.ProtoReflect.Descriptor instead.
 func (*Hardware) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{92}
+	return file_master_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *Hardware) GetMachine() string {
@@ -8412,7 +8537,7 @@ type BackupStatus struct {
 
 func (x *BackupStatus) Reset() {
 	*x = BackupStatus{}
-	mi := &file_master_proto_msgTypes[93]
+	mi := &file_master_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8424,7 +8549,7 @@ func (x *BackupStatus) String() string {
 func (*BackupStatus) ProtoMessage() {}
 
 func (x *BackupStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[93]
+	mi := &file_master_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8437,7 +8562,7 @@ func (x *BackupStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupStatus.ProtoReflect.Descriptor instead.
 func (*BackupStatus) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{93}
+	return file_master_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *BackupStatus) GetDir() string {
@@ -8511,7 +8636,7 @@ type StoredBackup struct {
 
 func (x *StoredBackup) Reset() {
 	*x = StoredBackup{}
-	mi := &file_master_proto_msgTypes[94]
+	mi := &file_master_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8523,7 +8648,7 @@ func (x *StoredBackup) String() string {
 func (*StoredBackup) ProtoMessage() {}
 
 func (x *StoredBackup) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[94]
+	mi := &file_master_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8536,7 +8661,7 @@ func (x *StoredBackup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StoredBackup.ProtoReflect.Descriptor instead.
 func (*StoredBackup) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{94}
+	return file_master_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *StoredBackup) GetRestore() uint64 {
@@ -8593,7 +8718,7 @@ type RestoreStatus struct {
 
 func (x *RestoreStatus) Reset() {
 	*x = RestoreStatus{}
-	mi := &file_master_proto_msgTypes[95]
+	mi := &file_master_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8605,7 +8730,7 @@ func (x *RestoreStatus) String() string {
 func (*RestoreStatus) ProtoMessage() {}
 
 func (x *RestoreStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[95]
+	mi := &file_master_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8618,7 +8743,7 @@ func (x *RestoreStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreStatus.ProtoReflect.Descriptor instead.
 func (*RestoreStatus) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{95}
+	return file_master_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *RestoreStatus) GetTime() int64 {
@@ -8653,7 +8778,7 @@ type RefusedNode struct {
 
 func (x *RefusedNode) Reset() {
 	*x = RefusedNode{}
-	mi := &file_master_proto_msgTypes[96]
+	mi := &file_master_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8665,7 +8790,7 @@ func (x *RefusedNode) String() string {
 func (*RefusedNode) ProtoMessage() {}
 
 func (x *RefusedNode) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[96]
+	mi := &file_master_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8678,7 +8803,7 @@ func (x *RefusedNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RefusedNode.ProtoReflect.Descriptor instead.
 func (*RefusedNode) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{96}
+	return file_master_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *RefusedNode) GetAddress() string {
@@ -8716,7 +8841,7 @@ type RepairStatus struct {
 
 func (x *RepairStatus) Reset() {
 	*x = RepairStatus{}
-	mi := &file_master_proto_msgTypes[97]
+	mi := &file_master_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8728,7 +8853,7 @@ func (x *RepairStatus) String() string {
 func (*RepairStatus) ProtoMessage() {}
 
 func (x *RepairStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[97]
+	mi := &file_master_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8741,7 +8866,7 @@ func (x *RepairStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RepairStatus.ProtoReflect.Descriptor instead.
 func (*RepairStatus) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{97}
+	return file_master_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *RepairStatus) GetWaiting() uint64 {
@@ -8856,7 +8981,7 @@ type NodeStatus struct {
 
 func (x *NodeStatus) Reset() {
 	*x = NodeStatus{}
-	mi := &file_master_proto_msgTypes[98]
+	mi := &file_master_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8868,7 +8993,7 @@ func (x *NodeStatus) String() string {
 func (*NodeStatus) ProtoMessage() {}
 
 func (x *NodeStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[98]
+	mi := &file_master_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8881,7 +9006,7 @@ func (x *NodeStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeStatus.ProtoReflect.Descriptor instead.
 func (*NodeStatus) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{98}
+	return file_master_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *NodeStatus) GetNode() uint32 {
@@ -9040,7 +9165,7 @@ type FsckRequest struct {
 
 func (x *FsckRequest) Reset() {
 	*x = FsckRequest{}
-	mi := &file_master_proto_msgTypes[99]
+	mi := &file_master_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9052,7 +9177,7 @@ func (x *FsckRequest) String() string {
 func (*FsckRequest) ProtoMessage() {}
 
 func (x *FsckRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[99]
+	mi := &file_master_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9065,7 +9190,7 @@ func (x *FsckRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FsckRequest.ProtoReflect.Descriptor instead.
 func (*FsckRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{99}
+	return file_master_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *FsckRequest) GetRepair() bool {
@@ -9122,7 +9247,7 @@ type ComparisonSummary struct {
 
 func (x *ComparisonSummary) Reset() {
 	*x = ComparisonSummary{}
-	mi := &file_master_proto_msgTypes[100]
+	mi := &file_master_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9134,7 +9259,7 @@ func (x *ComparisonSummary) String() string {
 func (*ComparisonSummary) ProtoMessage() {}
 
 func (x *ComparisonSummary) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[100]
+	mi := &file_master_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9147,7 +9272,7 @@ func (x *ComparisonSummary) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ComparisonSummary.ProtoReflect.Descriptor instead.
 func (*ComparisonSummary) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{100}
+	return file_master_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *ComparisonSummary) GetCompared() uint64 {
@@ -9183,7 +9308,7 @@ type ComparisonStatus struct {
 
 func (x *ComparisonStatus) Reset() {
 	*x = ComparisonStatus{}
-	mi := &file_master_proto_msgTypes[101]
+	mi := &file_master_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9195,7 +9320,7 @@ func (x *ComparisonStatus) String() string {
 func (*ComparisonStatus) ProtoMessage() {}
 
 func (x *ComparisonStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[101]
+	mi := &file_master_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9208,7 +9333,7 @@ func (x *ComparisonStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ComparisonStatus.ProtoReflect.Descriptor instead.
 func (*ComparisonStatus) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{101}
+	return file_master_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *ComparisonStatus) GetDiverged() uint64 {
@@ -9251,7 +9376,7 @@ type FsckFinding struct {
 
 func (x *FsckFinding) Reset() {
 	*x = FsckFinding{}
-	mi := &file_master_proto_msgTypes[102]
+	mi := &file_master_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9263,7 +9388,7 @@ func (x *FsckFinding) String() string {
 func (*FsckFinding) ProtoMessage() {}
 
 func (x *FsckFinding) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[102]
+	mi := &file_master_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9276,7 +9401,7 @@ func (x *FsckFinding) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FsckFinding.ProtoReflect.Descriptor instead.
 func (*FsckFinding) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{102}
+	return file_master_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *FsckFinding) GetPath() string {
@@ -9369,7 +9494,7 @@ type FsckSummary struct {
 
 func (x *FsckSummary) Reset() {
 	*x = FsckSummary{}
-	mi := &file_master_proto_msgTypes[103]
+	mi := &file_master_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9381,7 +9506,7 @@ func (x *FsckSummary) String() string {
 func (*FsckSummary) ProtoMessage() {}
 
 func (x *FsckSummary) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[103]
+	mi := &file_master_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9394,7 +9519,7 @@ func (x *FsckSummary) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FsckSummary.ProtoReflect.Descriptor instead.
 func (*FsckSummary) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{103}
+	return file_master_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *FsckSummary) GetFiles() uint64 {
@@ -9495,7 +9620,7 @@ type OperateRequest struct {
 
 func (x *OperateRequest) Reset() {
 	*x = OperateRequest{}
-	mi := &file_master_proto_msgTypes[104]
+	mi := &file_master_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9507,7 +9632,7 @@ func (x *OperateRequest) String() string {
 func (*OperateRequest) ProtoMessage() {}
 
 func (x *OperateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[104]
+	mi := &file_master_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9520,7 +9645,7 @@ func (x *OperateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OperateRequest.ProtoReflect.Descriptor instead.
 func (*OperateRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{104}
+	return file_master_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *OperateRequest) GetMove() Move {
@@ -9569,7 +9694,7 @@ type OperateReply struct {
 
 func (x *OperateReply) Reset() {
 	*x = OperateReply{}
-	mi := &file_master_proto_msgTypes[105]
+	mi := &file_master_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9581,7 +9706,7 @@ func (x *OperateReply) String() string {
 func (*OperateReply) ProtoMessage() {}
 
 func (x *OperateReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[105]
+	mi := &file_master_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9594,7 +9719,7 @@ func (x *OperateReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OperateReply.ProtoReflect.Descriptor instead.
 func (*OperateReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{105}
+	return file_master_proto_rawDescGZIP(), []int{106}
 }
 
 func (x *OperateReply) GetChunks() uint64 {
@@ -9637,7 +9762,7 @@ type ChunkStatus struct {
 
 func (x *ChunkStatus) Reset() {
 	*x = ChunkStatus{}
-	mi := &file_master_proto_msgTypes[106]
+	mi := &file_master_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9649,7 +9774,7 @@ func (x *ChunkStatus) String() string {
 func (*ChunkStatus) ProtoMessage() {}
 
 func (x *ChunkStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[106]
+	mi := &file_master_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9662,7 +9787,7 @@ func (x *ChunkStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChunkStatus.ProtoReflect.Descriptor instead.
 func (*ChunkStatus) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{106}
+	return file_master_proto_rawDescGZIP(), []int{107}
 }
 
 func (x *ChunkStatus) GetTotal() uint64 {
@@ -9756,7 +9881,7 @@ type CodingStatus struct {
 
 func (x *CodingStatus) Reset() {
 	*x = CodingStatus{}
-	mi := &file_master_proto_msgTypes[107]
+	mi := &file_master_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9768,7 +9893,7 @@ func (x *CodingStatus) String() string {
 func (*CodingStatus) ProtoMessage() {}
 
 func (x *CodingStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[107]
+	mi := &file_master_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9781,7 +9906,7 @@ func (x *CodingStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CodingStatus.ProtoReflect.Descriptor instead.
 func (*CodingStatus) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{107}
+	return file_master_proto_rawDescGZIP(), []int{108}
 }
 
 func (x *CodingStatus) GetCoded() uint64 {
@@ -9835,7 +9960,7 @@ type SessionStatus struct {
 
 func (x *SessionStatus) Reset() {
 	*x = SessionStatus{}
-	mi := &file_master_proto_msgTypes[108]
+	mi := &file_master_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9847,7 +9972,7 @@ func (x *SessionStatus) String() string {
 func (*SessionStatus) ProtoMessage() {}
 
 func (x *SessionStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[108]
+	mi := &file_master_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9860,7 +9985,7 @@ func (x *SessionStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SessionStatus.ProtoReflect.Descriptor instead.
 func (*SessionStatus) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{108}
+	return file_master_proto_rawDescGZIP(), []int{109}
 }
 
 func (x *SessionStatus) GetSession() uint64 {
@@ -9952,7 +10077,7 @@ type DiskStatus struct {
 
 func (x *DiskStatus) Reset() {
 	*x = DiskStatus{}
-	mi := &file_master_proto_msgTypes[109]
+	mi := &file_master_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9964,7 +10089,7 @@ func (x *DiskStatus) String() string {
 func (*DiskStatus) ProtoMessage() {}
 
 func (x *DiskStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[109]
+	mi := &file_master_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9977,7 +10102,7 @@ func (x *DiskStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiskStatus.ProtoReflect.Descriptor instead.
 func (*DiskStatus) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{109}
+	return file_master_proto_rawDescGZIP(), []int{110}
 }
 
 func (x *DiskStatus) GetPath() string {
@@ -10180,7 +10305,7 @@ type CopyRangeRequest struct {
 
 func (x *CopyRangeRequest) Reset() {
 	*x = CopyRangeRequest{}
-	mi := &file_master_proto_msgTypes[110]
+	mi := &file_master_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10192,7 +10317,7 @@ func (x *CopyRangeRequest) String() string {
 func (*CopyRangeRequest) ProtoMessage() {}
 
 func (x *CopyRangeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[110]
+	mi := &file_master_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10205,7 +10330,7 @@ func (x *CopyRangeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopyRangeRequest.ProtoReflect.Descriptor instead.
 func (*CopyRangeRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{110}
+	return file_master_proto_rawDescGZIP(), []int{111}
 }
 
 func (x *CopyRangeRequest) GetCaller() *Caller {
@@ -10282,7 +10407,7 @@ type CopyRangeReply struct {
 
 func (x *CopyRangeReply) Reset() {
 	*x = CopyRangeReply{}
-	mi := &file_master_proto_msgTypes[111]
+	mi := &file_master_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10294,7 +10419,7 @@ func (x *CopyRangeReply) String() string {
 func (*CopyRangeReply) ProtoMessage() {}
 
 func (x *CopyRangeReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[111]
+	mi := &file_master_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10307,7 +10432,7 @@ func (x *CopyRangeReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopyRangeReply.ProtoReflect.Descriptor instead.
 func (*CopyRangeReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{111}
+	return file_master_proto_rawDescGZIP(), []int{112}
 }
 
 func (x *CopyRangeReply) GetFrom() *Attr {
@@ -10342,7 +10467,7 @@ type FileSize struct {
 
 func (x *FileSize) Reset() {
 	*x = FileSize{}
-	mi := &file_master_proto_msgTypes[112]
+	mi := &file_master_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10354,7 +10479,7 @@ func (x *FileSize) String() string {
 func (*FileSize) ProtoMessage() {}
 
 func (x *FileSize) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[112]
+	mi := &file_master_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10367,7 +10492,7 @@ func (x *FileSize) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FileSize.ProtoReflect.Descriptor instead.
 func (*FileSize) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{112}
+	return file_master_proto_rawDescGZIP(), []int{113}
 }
 
 func (x *FileSize) GetInode() uint64 {
@@ -10402,7 +10527,7 @@ type PushSizeRequest struct {
 
 func (x *PushSizeRequest) Reset() {
 	*x = PushSizeRequest{}
-	mi := &file_master_proto_msgTypes[113]
+	mi := &file_master_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10414,7 +10539,7 @@ func (x *PushSizeRequest) String() string {
 func (*PushSizeRequest) ProtoMessage() {}
 
 func (x *PushSizeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[113]
+	mi := &file_master_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10427,7 +10552,7 @@ func (x *PushSizeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PushSizeRequest.ProtoReflect.Descriptor instead.
 func (*PushSizeRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{113}
+	return file_master_proto_rawDescGZIP(), []int{114}
 }
 
 func (x *PushSizeRequest) GetCaller() *Caller {
@@ -10461,7 +10586,7 @@ type PushSizeReply struct {
 
 func (x *PushSizeReply) Reset() {
 	*x = PushSizeReply{}
-	mi := &file_master_proto_msgTypes[114]
+	mi := &file_master_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10473,7 +10598,7 @@ func (x *PushSizeReply) String() string {
 func (*PushSizeReply) ProtoMessage() {}
 
 func (x *PushSizeReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[114]
+	mi := &file_master_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10486,7 +10611,7 @@ func (x *PushSizeReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PushSizeReply.ProtoReflect.Descriptor instead.
 func (*PushSizeReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{114}
+	return file_master_proto_rawDescGZIP(), []int{115}
 }
 
 func (x *PushSizeReply) GetWatched() bool {
@@ -10514,7 +10639,7 @@ type SyncedFile struct {
 
 func (x *SyncedFile) Reset() {
 	*x = SyncedFile{}
-	mi := &file_master_proto_msgTypes[115]
+	mi := &file_master_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10526,7 +10651,7 @@ func (x *SyncedFile) String() string {
 func (*SyncedFile) ProtoMessage() {}
 
 func (x *SyncedFile) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[115]
+	mi := &file_master_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10539,7 +10664,7 @@ func (x *SyncedFile) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SyncedFile.ProtoReflect.Descriptor instead.
 func (*SyncedFile) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{115}
+	return file_master_proto_rawDescGZIP(), []int{116}
 }
 
 func (x *SyncedFile) GetInode() uint64 {
@@ -10574,7 +10699,7 @@ type ReportSyncsRequest struct {
 
 func (x *ReportSyncsRequest) Reset() {
 	*x = ReportSyncsRequest{}
-	mi := &file_master_proto_msgTypes[116]
+	mi := &file_master_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10586,7 +10711,7 @@ func (x *ReportSyncsRequest) String() string {
 func (*ReportSyncsRequest) ProtoMessage() {}
 
 func (x *ReportSyncsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[116]
+	mi := &file_master_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10599,7 +10724,7 @@ func (x *ReportSyncsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportSyncsRequest.ProtoReflect.Descriptor instead.
 func (*ReportSyncsRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{116}
+	return file_master_proto_rawDescGZIP(), []int{117}
 }
 
 func (x *ReportSyncsRequest) GetCaller() *Caller {
@@ -10632,7 +10757,7 @@ type ReportSyncsReply struct {
 
 func (x *ReportSyncsReply) Reset() {
 	*x = ReportSyncsReply{}
-	mi := &file_master_proto_msgTypes[117]
+	mi := &file_master_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10644,7 +10769,7 @@ func (x *ReportSyncsReply) String() string {
 func (*ReportSyncsReply) ProtoMessage() {}
 
 func (x *ReportSyncsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[117]
+	mi := &file_master_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10657,7 +10782,7 @@ func (x *ReportSyncsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportSyncsReply.ProtoReflect.Descriptor instead.
 func (*ReportSyncsReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{117}
+	return file_master_proto_rawDescGZIP(), []int{118}
 }
 
 func (x *ReportSyncsReply) GetDiscarded() bool {
@@ -10688,7 +10813,7 @@ type ReclaimRequest struct {
 
 func (x *ReclaimRequest) Reset() {
 	*x = ReclaimRequest{}
-	mi := &file_master_proto_msgTypes[118]
+	mi := &file_master_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10700,7 +10825,7 @@ func (x *ReclaimRequest) String() string {
 func (*ReclaimRequest) ProtoMessage() {}
 
 func (x *ReclaimRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[118]
+	mi := &file_master_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10713,7 +10838,7 @@ func (x *ReclaimRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReclaimRequest.ProtoReflect.Descriptor instead.
 func (*ReclaimRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{118}
+	return file_master_proto_rawDescGZIP(), []int{119}
 }
 
 func (x *ReclaimRequest) GetCaller() *Caller {
@@ -10802,7 +10927,7 @@ type ReclaimReply struct {
 
 func (x *ReclaimReply) Reset() {
 	*x = ReclaimReply{}
-	mi := &file_master_proto_msgTypes[119]
+	mi := &file_master_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10814,7 +10939,7 @@ func (x *ReclaimReply) String() string {
 func (*ReclaimReply) ProtoMessage() {}
 
 func (x *ReclaimReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[119]
+	mi := &file_master_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10827,7 +10952,7 @@ func (x *ReclaimReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReclaimReply.ProtoReflect.Descriptor instead.
 func (*ReclaimReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{119}
+	return file_master_proto_rawDescGZIP(), []int{120}
 }
 
 func (x *ReclaimReply) GetApplied() uint64 {
@@ -10851,7 +10976,7 @@ type NodeProcess struct {
 
 func (x *NodeProcess) Reset() {
 	*x = NodeProcess{}
-	mi := &file_master_proto_msgTypes[120]
+	mi := &file_master_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10863,7 +10988,7 @@ func (x *NodeProcess) String() string {
 func (*NodeProcess) ProtoMessage() {}
 
 func (x *NodeProcess) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[120]
+	mi := &file_master_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10876,7 +11001,7 @@ func (x *NodeProcess) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeProcess.ProtoReflect.Descriptor instead.
 func (*NodeProcess) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{120}
+	return file_master_proto_rawDescGZIP(), []int{121}
 }
 
 func (x *NodeProcess) GetConnections() uint32 {
@@ -10927,7 +11052,7 @@ type LockReport_Entry struct {
 
 func (x *LockReport_Entry) Reset() {
 	*x = LockReport_Entry{}
-	mi := &file_master_proto_msgTypes[122]
+	mi := &file_master_proto_msgTypes[123]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10939,7 +11064,7 @@ func (x *LockReport_Entry) String() string {
 func (*LockReport_Entry) ProtoMessage() {}
 
 func (x *LockReport_Entry) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[122]
+	mi := &file_master_proto_msgTypes[123]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11643,7 +11768,7 @@ const file_master_proto_rawDesc = "" +
 	"\x04node\x18\x04 \x01(\rR\x04node\x12\x16\n" +
 	"\x06reason\x18\x05 \x01(\tR\x06reason\"\x14\n" +
 	"\x12ReportCorruptReply\"\x0f\n" +
-	"\rStatusRequest\"\xc5\x0e\n" +
+	"\rStatusRequest\"\x89\x0f\n" +
 	"\vStatusReply\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\tR\acluster\x12\x18\n" +
 	"\aaddress\x18\x02 \x01(\tR\aaddress\x12\x18\n" +
@@ -11691,7 +11816,8 @@ const file_master_proto_rawDesc = "" +
 	"\x11failing_schedules\x182 \x03(\v2\x1a.distrifs.SnapshotScheduleR\x10failingSchedules\x12*\n" +
 	"\amirrors\x187 \x03(\v2\x10.distrifs.MirrorR\amirrors\x12-\n" +
 	"\x12snapshot_schedules\x18n \x01(\rR\x11snapshotSchedules\x128\n" +
-	"\rfullest_table\x18o \x01(\v2\x13.distrifs.TableFillR\ffullestTable\x12!\n" +
+	"\rfullest_table\x18o \x01(\v2\x13.distrifs.TableFillR\ffullestTable\x12B\n" +
+	"\x0fmetadata_memory\x18\xb1\x02 \x01(\v2\x18.distrifs.MetadataMemoryR\x0emetadataMemory\x12!\n" +
 	"\vconnections\x18\x8c\x01 \x01(\rR\vconnections\x12<\n" +
 	"\rclient_limits\x18\x8d\x01 \x01(\v2\x16.distrifs.ClientLimitsR\fclientLimits\x12-\n" +
 	"\x12clock_jump_seconds\x18\xa0\x01 \x01(\x03R\x10clockJumpSeconds\"\x98\x01\n" +
@@ -11699,7 +11825,22 @@ const file_master_proto_rawDesc = "" +
 	"\vconnections\x18\x01 \x01(\rR\vconnections\x12\x1a\n" +
 	"\bsessions\x18\x02 \x01(\rR\bsessions\x122\n" +
 	"\x15sessions_per_identity\x18\x03 \x01(\rR\x13sessionsPerIdentity\x12\x16\n" +
-	"\x06leases\x18\x04 \x01(\x04R\x06leases\"i\n" +
+	"\x06leases\x18\x04 \x01(\x04R\x06leases\"\xb9\x02\n" +
+	"\x0eMetadataMemory\x12\x1d\n" +
+	"\n" +
+	"used_bytes\x18\x01 \x01(\x04R\tusedBytes\x12\x1f\n" +
+	"\vlimit_bytes\x18\x02 \x01(\x04R\n" +
+	"limitBytes\x12*\n" +
+	"\x11heavy_limit_bytes\x18\x03 \x01(\x04R\x0fheavyLimitBytes\x12\x16\n" +
+	"\x06master\x18\x04 \x01(\tR\x06master\x12!\n" +
+	"\fmaster_bytes\x18\x05 \x01(\x04R\vmasterBytes\x12\x12\n" +
+	"\x04user\x18\x06 \x01(\rR\x04user\x12\x1d\n" +
+	"\n" +
+	"user_bytes\x18\a \x01(\x04R\tuserBytes\x12\x16\n" +
+	"\x06volume\x18\b \x01(\rR\x06volume\x12\x12\n" +
+	"\x04path\x18\t \x01(\tR\x04path\x12!\n" +
+	"\fvolume_bytes\x18\n" +
+	" \x01(\x04R\vvolumeBytes\"i\n" +
 	"\tTableFill\x12\x14\n" +
 	"\x05table\x18\x01 \x01(\tR\x05table\x12\x14\n" +
 	"\x05share\x18\x02 \x01(\x01R\x05share\x120\n" +
@@ -12066,7 +12207,7 @@ func file_master_proto_rawDescGZIP() []byte {
 }
 
 var file_master_proto_enumTypes = make([]protoimpl.EnumInfo, 7)
-var file_master_proto_msgTypes = make([]protoimpl.MessageInfo, 123)
+var file_master_proto_msgTypes = make([]protoimpl.MessageInfo, 124)
 var file_master_proto_goTypes = []any{
 	(OpenUse)(0),                      // 0: distrifs.OpenUse
 	(LeaseMode)(0),                    // 1: distrifs.LeaseMode
@@ -12164,59 +12305,60 @@ var file_master_proto_goTypes = []any{
 	(*StatusRequest)(nil),             // 93: distrifs.StatusRequest
 	(*StatusReply)(nil),               // 94: distrifs.StatusReply
 	(*ClientLimits)(nil),              // 95: distrifs.ClientLimits
-	(*TableFill)(nil),                 // 96: distrifs.TableFill
-	(*SecurityStatus)(nil),            // 97: distrifs.SecurityStatus
-	(*MasterStatus)(nil),              // 98: distrifs.MasterStatus
-	(*Hardware)(nil),                  // 99: distrifs.Hardware
-	(*BackupStatus)(nil),              // 100: distrifs.BackupStatus
-	(*StoredBackup)(nil),              // 101: distrifs.StoredBackup
-	(*RestoreStatus)(nil),             // 102: distrifs.RestoreStatus
-	(*RefusedNode)(nil),               // 103: distrifs.RefusedNode
-	(*RepairStatus)(nil),              // 104: distrifs.RepairStatus
-	(*NodeStatus)(nil),                // 105: distrifs.NodeStatus
-	(*FsckRequest)(nil),               // 106: distrifs.FsckRequest
-	(*ComparisonSummary)(nil),         // 107: distrifs.ComparisonSummary
-	(*ComparisonStatus)(nil),          // 108: distrifs.ComparisonStatus
-	(*FsckFinding)(nil),               // 109: distrifs.FsckFinding
-	(*FsckSummary)(nil),               // 110: distrifs.FsckSummary
-	(*OperateRequest)(nil),            // 111: distrifs.OperateRequest
-	(*OperateReply)(nil),              // 112: distrifs.OperateReply
-	(*ChunkStatus)(nil),               // 113: distrifs.ChunkStatus
-	(*CodingStatus)(nil),              // 114: distrifs.CodingStatus
-	(*SessionStatus)(nil),             // 115: distrifs.SessionStatus
-	(*DiskStatus)(nil),                // 116: distrifs.DiskStatus
-	(*CopyRangeRequest)(nil),          // 117: distrifs.CopyRangeRequest
-	(*CopyRangeReply)(nil),            // 118: distrifs.CopyRangeReply
-	(*FileSize)(nil),                  // 119: distrifs.FileSize
-	(*PushSizeRequest)(nil),           // 120: distrifs.PushSizeRequest
-	(*PushSizeReply)(nil),             // 121: distrifs.PushSizeReply
-	(*SyncedFile)(nil),                // 122: distrifs.SyncedFile
-	(*ReportSyncsRequest)(nil),        // 123: distrifs.ReportSyncsRequest
-	(*ReportSyncsReply)(nil),          // 124: distrifs.ReportSyncsReply
-	(*ReclaimRequest)(nil),            // 125: distrifs.ReclaimRequest
-	(*ReclaimReply)(nil),              // 126: distrifs.ReclaimReply
-	(*NodeProcess)(nil),               // 127: distrifs.NodeProcess
-	nil,                               // 128: distrifs.Headroom.LessEntry
-	(*LockReport_Entry)(nil),          // 129: distrifs.LockReport.Entry
-	(*MountState)(nil),                // 130: distrifs.MountState
-	(*CreditRecall)(nil),              // 131: distrifs.CreditRecall
-	(*SecurityState)(nil),             // 132: distrifs.SecurityState
-	(*Export)(nil),                    // 133: distrifs.Export
-	(*MountControl)(nil),              // 134: distrifs.MountControl
-	(*Caller)(nil),                    // 135: distrifs.Caller
-	(*Attr)(nil),                      // 136: distrifs.Attr
-	(*ChunkLocation)(nil),             // 137: distrifs.ChunkLocation
-	(*Replica)(nil),                   // 138: distrifs.Replica
-	(*BlockingClient)(nil),            // 139: distrifs.BlockingClient
-	(*UsableSpace)(nil),               // 140: distrifs.UsableSpace
-	(*PolicyStatus)(nil),              // 141: distrifs.PolicyStatus
-	(*QuotaStatus)(nil),               // 142: distrifs.QuotaStatus
-	(*SpaceReport)(nil),               // 143: distrifs.SpaceReport
-	(*SnapshotSchedule)(nil),          // 144: distrifs.SnapshotSchedule
-	(*Mirror)(nil),                    // 145: distrifs.Mirror
-	(*SpaceCheck)(nil),                // 146: distrifs.SpaceCheck
-	(*MountLimits)(nil),               // 147: distrifs.MountLimits
-	(*DiskCounters)(nil),              // 148: distrifs.DiskCounters
+	(*MetadataMemory)(nil),            // 96: distrifs.MetadataMemory
+	(*TableFill)(nil),                 // 97: distrifs.TableFill
+	(*SecurityStatus)(nil),            // 98: distrifs.SecurityStatus
+	(*MasterStatus)(nil),              // 99: distrifs.MasterStatus
+	(*Hardware)(nil),                  // 100: distrifs.Hardware
+	(*BackupStatus)(nil),              // 101: distrifs.BackupStatus
+	(*StoredBackup)(nil),              // 102: distrifs.StoredBackup
+	(*RestoreStatus)(nil),             // 103: distrifs.RestoreStatus
+	(*RefusedNode)(nil),               // 104: distrifs.RefusedNode
+	(*RepairStatus)(nil),              // 105: distrifs.RepairStatus
+	(*NodeStatus)(nil),                // 106: distrifs.NodeStatus
+	(*FsckRequest)(nil),               // 107: distrifs.FsckRequest
+	(*ComparisonSummary)(nil),         // 108: distrifs.ComparisonSummary
+	(*ComparisonStatus)(nil),          // 109: distrifs.ComparisonStatus
+	(*FsckFinding)(nil),               // 110: distrifs.FsckFinding
+	(*FsckSummary)(nil),               // 111: distrifs.FsckSummary
+	(*OperateRequest)(nil),            // 112: distrifs.OperateRequest
+	(*OperateReply)(nil),              // 113: distrifs.OperateReply
+	(*ChunkStatus)(nil),               // 114: distrifs.ChunkStatus
+	(*CodingStatus)(nil),              // 115: distrifs.CodingStatus
+	(*SessionStatus)(nil),             // 116: distrifs.SessionStatus
+	(*DiskStatus)(nil),                // 117: distrifs.DiskStatus
+	(*CopyRangeRequest)(nil),          // 118: distrifs.CopyRangeRequest
+	(*CopyRangeReply)(nil),            // 119: distrifs.CopyRangeReply
+	(*FileSize)(nil),                  // 120: distrifs.FileSize
+	(*PushSizeRequest)(nil),           // 121: distrifs.PushSizeRequest
+	(*PushSizeReply)(nil),             // 122: distrifs.PushSizeReply
+	(*SyncedFile)(nil),                // 123: distrifs.SyncedFile
+	(*ReportSyncsRequest)(nil),        // 124: distrifs.ReportSyncsRequest
+	(*ReportSyncsReply)(nil),          // 125: distrifs.ReportSyncsReply
+	(*ReclaimRequest)(nil),            // 126: distrifs.ReclaimRequest
+	(*ReclaimReply)(nil),              // 127: distrifs.ReclaimReply
+	(*NodeProcess)(nil),               // 128: distrifs.NodeProcess
+	nil,                               // 129: distrifs.Headroom.LessEntry
+	(*LockReport_Entry)(nil),          // 130: distrifs.LockReport.Entry
+	(*MountState)(nil),                // 131: distrifs.MountState
+	(*CreditRecall)(nil),              // 132: distrifs.CreditRecall
+	(*SecurityState)(nil),             // 133: distrifs.SecurityState
+	(*Export)(nil),                    // 134: distrifs.Export
+	(*MountControl)(nil),              // 135: distrifs.MountControl
+	(*Caller)(nil),                    // 136: distrifs.Caller
+	(*Attr)(nil),                      // 137: distrifs.Attr
+	(*ChunkLocation)(nil),             // 138: distrifs.ChunkLocation
+	(*Replica)(nil),                   // 139: distrifs.Replica
+	(*BlockingClient)(nil),            // 140: distrifs.BlockingClient
+	(*UsableSpace)(nil),               // 141: distrifs.UsableSpace
+	(*PolicyStatus)(nil),              // 142: distrifs.PolicyStatus
+	(*QuotaStatus)(nil),               // 143: distrifs.QuotaStatus
+	(*SpaceReport)(nil),               // 144: distrifs.SpaceReport
+	(*SnapshotSchedule)(nil),          // 145: distrifs.SnapshotSchedule
+	(*Mirror)(nil),                    // 146: distrifs.Mirror
+	(*SpaceCheck)(nil),                // 147: distrifs.SpaceCheck
+	(*MountLimits)(nil),               // 148: distrifs.MountLimits
+	(*DiskCounters)(nil),              // 149: distrifs.DiskCounters
 }
 var file_master_proto_depIdxs = []int32{
 	8,   // 0: distrifs.SessionRequest.hello:type_name -> distrifs.Hello
@@ -12230,7 +12372,7 @@ var file_master_proto_depIdxs = []int32{
 	23,  // 8: distrifs.Hello.chunk_leases:type_name -> distrifs.ChunkLease
 	24,  // 9: distrifs.Hello.range_leases:type_name -> distrifs.RangeLease
 	0,   // 10: distrifs.OpenCount.use:type_name -> distrifs.OpenUse
-	130, // 11: distrifs.KeepAlive.mount:type_name -> distrifs.MountState
+	131, // 11: distrifs.KeepAlive.mount:type_name -> distrifs.MountState
 	15,  // 12: distrifs.SessionEvent.welcome:type_name -> distrifs.Welcome
 	17,  // 13: distrifs.SessionEvent.alive:type_name -> distrifs.Alive
 	18,  // 14: distrifs.SessionEvent.expired:type_name -> distrifs.Expired
@@ -12238,17 +12380,17 @@ var file_master_proto_depIdxs = []int32{
 	20,  // 16: distrifs.SessionEvent.lock_query:type_name -> distrifs.LockQuery
 	29,  // 17: distrifs.SessionEvent.recall:type_name -> distrifs.Recall
 	11,  // 18: distrifs.SessionEvent.position:type_name -> distrifs.LogPosition
-	131, // 19: distrifs.SessionEvent.credit_recall:type_name -> distrifs.CreditRecall
+	132, // 19: distrifs.SessionEvent.credit_recall:type_name -> distrifs.CreditRecall
 	16,  // 20: distrifs.SessionEvent.headroom:type_name -> distrifs.Headroom
-	119, // 21: distrifs.SessionEvent.size:type_name -> distrifs.FileSize
-	132, // 22: distrifs.Welcome.security:type_name -> distrifs.SecurityState
-	133, // 23: distrifs.Welcome.export:type_name -> distrifs.Export
+	120, // 21: distrifs.SessionEvent.size:type_name -> distrifs.FileSize
+	133, // 22: distrifs.Welcome.security:type_name -> distrifs.SecurityState
+	134, // 23: distrifs.Welcome.export:type_name -> distrifs.Export
 	11,  // 24: distrifs.Welcome.epoch_ends:type_name -> distrifs.LogPosition
 	16,  // 25: distrifs.Welcome.headroom:type_name -> distrifs.Headroom
-	128, // 26: distrifs.Headroom.less:type_name -> distrifs.Headroom.LessEntry
-	132, // 27: distrifs.Alive.security:type_name -> distrifs.SecurityState
-	134, // 28: distrifs.Alive.mount:type_name -> distrifs.MountControl
-	129, // 29: distrifs.LockReport.entries:type_name -> distrifs.LockReport.Entry
+	129, // 26: distrifs.Headroom.less:type_name -> distrifs.Headroom.LessEntry
+	133, // 27: distrifs.Alive.security:type_name -> distrifs.SecurityState
+	135, // 28: distrifs.Alive.mount:type_name -> distrifs.MountControl
+	130, // 29: distrifs.LockReport.entries:type_name -> distrifs.LockReport.Entry
 	24,  // 30: distrifs.Grants.ranges:type_name -> distrifs.RangeLease
 	11,  // 31: distrifs.Grants.position:type_name -> distrifs.LogPosition
 	27,  // 32: distrifs.DataChanges.version:type_name -> distrifs.DataVersion
@@ -12256,16 +12398,16 @@ var file_master_proto_depIdxs = []int32{
 	1,   // 34: distrifs.Recall.keep:type_name -> distrifs.LeaseMode
 	1,   // 35: distrifs.Returned.keep:type_name -> distrifs.LeaseMode
 	12,  // 36: distrifs.Returned.uses:type_name -> distrifs.OpenCount
-	135, // 37: distrifs.AcquireRequest.caller:type_name -> distrifs.Caller
+	136, // 37: distrifs.AcquireRequest.caller:type_name -> distrifs.Caller
 	1,   // 38: distrifs.AcquireRequest.mode:type_name -> distrifs.LeaseMode
 	27,  // 39: distrifs.AcquireRequest.since:type_name -> distrifs.DataVersion
 	25,  // 40: distrifs.AcquireRequest.write:type_name -> distrifs.WriteRange
-	136, // 41: distrifs.AcquireReply.attr:type_name -> distrifs.Attr
+	137, // 41: distrifs.AcquireReply.attr:type_name -> distrifs.Attr
 	22,  // 42: distrifs.AcquireReply.grants:type_name -> distrifs.Grants
 	28,  // 43: distrifs.AcquireReply.changes:type_name -> distrifs.DataChanges
-	137, // 44: distrifs.AcquireReply.chunk:type_name -> distrifs.ChunkLocation
-	135, // 45: distrifs.ReserveRequest.caller:type_name -> distrifs.Caller
-	137, // 46: distrifs.ReserveReply.chunks:type_name -> distrifs.ChunkLocation
+	138, // 44: distrifs.AcquireReply.chunk:type_name -> distrifs.ChunkLocation
+	136, // 45: distrifs.ReserveRequest.caller:type_name -> distrifs.Caller
+	138, // 46: distrifs.ReserveReply.chunks:type_name -> distrifs.ChunkLocation
 	22,  // 47: distrifs.ReserveReply.grants:type_name -> distrifs.Grants
 	36,  // 48: distrifs.ChangesBehind.changes:type_name -> distrifs.ChangeBehind
 	5,   // 49: distrifs.ChangeBehind.kind:type_name -> distrifs.ChangeBehind.Kind
@@ -12273,216 +12415,217 @@ var file_master_proto_depIdxs = []int32{
 	43,  // 51: distrifs.ChangeBehind.mtime:type_name -> distrifs.TimeChange
 	26,  // 52: distrifs.ChangeBehind.modified:type_name -> distrifs.ByteRange
 	86,  // 53: distrifs.ChangeBehind.sync:type_name -> distrifs.CommitSync
-	135, // 54: distrifs.LookupRequest.caller:type_name -> distrifs.Caller
-	135, // 55: distrifs.GetAttrRequest.caller:type_name -> distrifs.Caller
-	136, // 56: distrifs.AttrReply.attr:type_name -> distrifs.Attr
+	136, // 54: distrifs.LookupRequest.caller:type_name -> distrifs.Caller
+	136, // 55: distrifs.GetAttrRequest.caller:type_name -> distrifs.Caller
+	137, // 56: distrifs.AttrReply.attr:type_name -> distrifs.Attr
 	22,  // 57: distrifs.AttrReply.grants:type_name -> distrifs.Grants
-	137, // 58: distrifs.AttrReply.first:type_name -> distrifs.ChunkLocation
-	136, // 59: distrifs.AttrReply.parent:type_name -> distrifs.Attr
+	138, // 58: distrifs.AttrReply.first:type_name -> distrifs.ChunkLocation
+	137, // 59: distrifs.AttrReply.parent:type_name -> distrifs.Attr
 	41,  // 60: distrifs.AttrReply.block_map_patch:type_name -> distrifs.BlockMapPatch
 	11,  // 61: distrifs.AttrReply.position:type_name -> distrifs.LogPosition
-	135, // 62: distrifs.SetAttrRequest.caller:type_name -> distrifs.Caller
+	136, // 62: distrifs.SetAttrRequest.caller:type_name -> distrifs.Caller
 	43,  // 63: distrifs.SetAttrRequest.atime:type_name -> distrifs.TimeChange
 	43,  // 64: distrifs.SetAttrRequest.mtime:type_name -> distrifs.TimeChange
-	135, // 65: distrifs.ReadDirRequest.caller:type_name -> distrifs.Caller
+	136, // 65: distrifs.ReadDirRequest.caller:type_name -> distrifs.Caller
 	46,  // 66: distrifs.ReadDirReply.entries:type_name -> distrifs.Entries
 	22,  // 67: distrifs.ReadDirReply.grants:type_name -> distrifs.Grants
 	47,  // 68: distrifs.ReadDirReply.chains:type_name -> distrifs.Chain
 	45,  // 69: distrifs.ReadDirReply.also:type_name -> distrifs.ReadDirReply
-	138, // 70: distrifs.Chain.replicas:type_name -> distrifs.Replica
-	135, // 71: distrifs.ReadLinkRequest.caller:type_name -> distrifs.Caller
+	139, // 70: distrifs.Chain.replicas:type_name -> distrifs.Replica
+	136, // 71: distrifs.ReadLinkRequest.caller:type_name -> distrifs.Caller
 	22,  // 72: distrifs.ReadLinkReply.grants:type_name -> distrifs.Grants
-	135, // 73: distrifs.CreateRequest.caller:type_name -> distrifs.Caller
-	135, // 74: distrifs.CreateUnnamedRequest.caller:type_name -> distrifs.Caller
-	136, // 75: distrifs.CreateReply.attr:type_name -> distrifs.Attr
-	137, // 76: distrifs.CreateReply.chunk:type_name -> distrifs.ChunkLocation
+	136, // 73: distrifs.CreateRequest.caller:type_name -> distrifs.Caller
+	136, // 74: distrifs.CreateUnnamedRequest.caller:type_name -> distrifs.Caller
+	137, // 75: distrifs.CreateReply.attr:type_name -> distrifs.Attr
+	138, // 76: distrifs.CreateReply.chunk:type_name -> distrifs.ChunkLocation
 	22,  // 77: distrifs.CreateReply.grants:type_name -> distrifs.Grants
-	136, // 78: distrifs.CreateReply.parent:type_name -> distrifs.Attr
-	135, // 79: distrifs.MkdirRequest.caller:type_name -> distrifs.Caller
-	135, // 80: distrifs.MknodRequest.caller:type_name -> distrifs.Caller
-	135, // 81: distrifs.SymlinkRequest.caller:type_name -> distrifs.Caller
-	135, // 82: distrifs.LinkRequest.caller:type_name -> distrifs.Caller
-	135, // 83: distrifs.UnlinkRequest.caller:type_name -> distrifs.Caller
-	136, // 84: distrifs.UnlinkReply.parent:type_name -> distrifs.Attr
-	135, // 85: distrifs.RenameRequest.caller:type_name -> distrifs.Caller
+	137, // 78: distrifs.CreateReply.parent:type_name -> distrifs.Attr
+	136, // 79: distrifs.MkdirRequest.caller:type_name -> distrifs.Caller
+	136, // 80: distrifs.MknodRequest.caller:type_name -> distrifs.Caller
+	136, // 81: distrifs.SymlinkRequest.caller:type_name -> distrifs.Caller
+	136, // 82: distrifs.LinkRequest.caller:type_name -> distrifs.Caller
+	136, // 83: distrifs.UnlinkRequest.caller:type_name -> distrifs.Caller
+	137, // 84: distrifs.UnlinkReply.parent:type_name -> distrifs.Attr
+	136, // 85: distrifs.RenameRequest.caller:type_name -> distrifs.Caller
 	60,  // 86: distrifs.RenameRequest.whiteout:type_name -> distrifs.RenameWhiteout
-	136, // 87: distrifs.RenameReply.parent:type_name -> distrifs.Attr
-	136, // 88: distrifs.RenameReply.new_parent:type_name -> distrifs.Attr
+	137, // 87: distrifs.RenameReply.parent:type_name -> distrifs.Attr
+	137, // 88: distrifs.RenameReply.new_parent:type_name -> distrifs.Attr
 	40,  // 89: distrifs.RenameReply.moved:type_name -> distrifs.AttrReply
-	135, // 90: distrifs.GetXattrRequest.caller:type_name -> distrifs.Caller
-	135, // 91: distrifs.SetXattrRequest.caller:type_name -> distrifs.Caller
-	135, // 92: distrifs.RemoveXattrRequest.caller:type_name -> distrifs.Caller
-	135, // 93: distrifs.StatFSRequest.caller:type_name -> distrifs.Caller
-	135, // 94: distrifs.OpenRequest.caller:type_name -> distrifs.Caller
-	136, // 95: distrifs.OpenReply.attr:type_name -> distrifs.Attr
-	137, // 96: distrifs.OpenReply.chunks:type_name -> distrifs.ChunkLocation
+	136, // 90: distrifs.GetXattrRequest.caller:type_name -> distrifs.Caller
+	136, // 91: distrifs.SetXattrRequest.caller:type_name -> distrifs.Caller
+	136, // 92: distrifs.RemoveXattrRequest.caller:type_name -> distrifs.Caller
+	136, // 93: distrifs.StatFSRequest.caller:type_name -> distrifs.Caller
+	136, // 94: distrifs.OpenRequest.caller:type_name -> distrifs.Caller
+	137, // 95: distrifs.OpenReply.attr:type_name -> distrifs.Attr
+	138, // 96: distrifs.OpenReply.chunks:type_name -> distrifs.ChunkLocation
 	22,  // 97: distrifs.OpenReply.grants:type_name -> distrifs.Grants
 	11,  // 98: distrifs.OpenReply.position:type_name -> distrifs.LogPosition
-	135, // 99: distrifs.ReleaseRequest.caller:type_name -> distrifs.Caller
+	136, // 99: distrifs.ReleaseRequest.caller:type_name -> distrifs.Caller
 	12,  // 100: distrifs.ReleaseRequest.closed:type_name -> distrifs.OpenCount
 	72,  // 101: distrifs.ReleaseRequest.accessed:type_name -> distrifs.Access
 	2,   // 102: distrifs.Lock.mode:type_name -> distrifs.LockMode
-	135, // 103: distrifs.SetLockRequest.caller:type_name -> distrifs.Caller
+	136, // 103: distrifs.SetLockRequest.caller:type_name -> distrifs.Caller
 	74,  // 104: distrifs.SetLockRequest.lock:type_name -> distrifs.Lock
-	136, // 105: distrifs.SetLockReply.attr:type_name -> distrifs.Attr
+	137, // 105: distrifs.SetLockReply.attr:type_name -> distrifs.Attr
 	22,  // 106: distrifs.SetLockReply.grants:type_name -> distrifs.Grants
-	137, // 107: distrifs.SetLockReply.first:type_name -> distrifs.ChunkLocation
+	138, // 107: distrifs.SetLockReply.first:type_name -> distrifs.ChunkLocation
 	77,  // 108: distrifs.SetLockReply.peers:type_name -> distrifs.LockPeers
-	139, // 109: distrifs.SetLockReply.holder:type_name -> distrifs.BlockingClient
-	135, // 110: distrifs.HandLocksRequest.caller:type_name -> distrifs.Caller
+	140, // 109: distrifs.SetLockReply.holder:type_name -> distrifs.BlockingClient
+	136, // 110: distrifs.HandLocksRequest.caller:type_name -> distrifs.Caller
 	74,  // 111: distrifs.HandLocksRequest.locks:type_name -> distrifs.Lock
-	135, // 112: distrifs.TestLockRequest.caller:type_name -> distrifs.Caller
+	136, // 112: distrifs.TestLockRequest.caller:type_name -> distrifs.Caller
 	74,  // 113: distrifs.TestLockRequest.lock:type_name -> distrifs.Lock
 	74,  // 114: distrifs.TestLockReply.lock:type_name -> distrifs.Lock
 	77,  // 115: distrifs.TestLockReply.peers:type_name -> distrifs.LockPeers
-	135, // 116: distrifs.GetChunkLocationRequest.caller:type_name -> distrifs.Caller
-	137, // 117: distrifs.ChunkLocations.chunks:type_name -> distrifs.ChunkLocation
+	136, // 116: distrifs.GetChunkLocationRequest.caller:type_name -> distrifs.Caller
+	138, // 117: distrifs.ChunkLocations.chunks:type_name -> distrifs.ChunkLocation
 	22,  // 118: distrifs.ChunkLocations.grants:type_name -> distrifs.Grants
-	135, // 119: distrifs.AssignChunkRequest.caller:type_name -> distrifs.Caller
-	135, // 120: distrifs.CommitRequest.caller:type_name -> distrifs.Caller
+	136, // 119: distrifs.AssignChunkRequest.caller:type_name -> distrifs.Caller
+	136, // 120: distrifs.CommitRequest.caller:type_name -> distrifs.Caller
 	43,  // 121: distrifs.CommitRequest.mtime:type_name -> distrifs.TimeChange
 	26,  // 122: distrifs.CommitRequest.modified:type_name -> distrifs.ByteRange
 	86,  // 123: distrifs.CommitRequest.sync:type_name -> distrifs.CommitSync
-	135, // 124: distrifs.FallocateRequest.caller:type_name -> distrifs.Caller
-	135, // 125: distrifs.ReserveSpaceRequest.caller:type_name -> distrifs.Caller
-	135, // 126: distrifs.ReportChainFailureRequest.caller:type_name -> distrifs.Caller
-	135, // 127: distrifs.ReportCorruptRequest.caller:type_name -> distrifs.Caller
-	105, // 128: distrifs.StatusReply.nodes:type_name -> distrifs.NodeStatus
-	113, // 129: distrifs.StatusReply.chunks:type_name -> distrifs.ChunkStatus
-	140, // 130: distrifs.StatusReply.usable:type_name -> distrifs.UsableSpace
-	115, // 131: distrifs.StatusReply.sessions:type_name -> distrifs.SessionStatus
-	104, // 132: distrifs.StatusReply.repair:type_name -> distrifs.RepairStatus
-	103, // 133: distrifs.StatusReply.refused:type_name -> distrifs.RefusedNode
+	136, // 124: distrifs.FallocateRequest.caller:type_name -> distrifs.Caller
+	136, // 125: distrifs.ReserveSpaceRequest.caller:type_name -> distrifs.Caller
+	136, // 126: distrifs.ReportChainFailureRequest.caller:type_name -> distrifs.Caller
+	136, // 127: distrifs.ReportCorruptRequest.caller:type_name -> distrifs.Caller
+	106, // 128: distrifs.StatusReply.nodes:type_name -> distrifs.NodeStatus
+	114, // 129: distrifs.StatusReply.chunks:type_name -> distrifs.ChunkStatus
+	141, // 130: distrifs.StatusReply.usable:type_name -> distrifs.UsableSpace
+	116, // 131: distrifs.StatusReply.sessions:type_name -> distrifs.SessionStatus
+	105, // 132: distrifs.StatusReply.repair:type_name -> distrifs.RepairStatus
+	104, // 133: distrifs.StatusReply.refused:type_name -> distrifs.RefusedNode
 	10,  // 134: distrifs.StatusReply.levels:type_name -> distrifs.LevelRange
-	100, // 135: distrifs.StatusReply.backup:type_name -> distrifs.BackupStatus
-	100, // 136: distrifs.StatusReply.stored_backup:type_name -> distrifs.BackupStatus
-	102, // 137: distrifs.StatusReply.restore:type_name -> distrifs.RestoreStatus
-	98,  // 138: distrifs.StatusReply.masters:type_name -> distrifs.MasterStatus
-	97,  // 139: distrifs.StatusReply.security:type_name -> distrifs.SecurityStatus
-	141, // 140: distrifs.StatusReply.policies:type_name -> distrifs.PolicyStatus
-	142, // 141: distrifs.StatusReply.quotas:type_name -> distrifs.QuotaStatus
-	143, // 142: distrifs.StatusReply.space:type_name -> distrifs.SpaceReport
-	144, // 143: distrifs.StatusReply.failing_schedules:type_name -> distrifs.SnapshotSchedule
-	145, // 144: distrifs.StatusReply.mirrors:type_name -> distrifs.Mirror
-	96,  // 145: distrifs.StatusReply.fullest_table:type_name -> distrifs.TableFill
-	95,  // 146: distrifs.StatusReply.client_limits:type_name -> distrifs.ClientLimits
-	100, // 147: distrifs.MasterStatus.backup:type_name -> distrifs.BackupStatus
-	10,  // 148: distrifs.MasterStatus.levels:type_name -> distrifs.LevelRange
-	99,  // 149: distrifs.MasterStatus.hardware:type_name -> distrifs.Hardware
-	116, // 150: distrifs.NodeStatus.disks:type_name -> distrifs.DiskStatus
-	10,  // 151: distrifs.NodeStatus.levels:type_name -> distrifs.LevelRange
-	127, // 152: distrifs.NodeStatus.process:type_name -> distrifs.NodeProcess
-	3,   // 153: distrifs.FsckFinding.kind:type_name -> distrifs.FsckKind
-	110, // 154: distrifs.FsckFinding.summary:type_name -> distrifs.FsckSummary
-	107, // 155: distrifs.FsckSummary.comparison:type_name -> distrifs.ComparisonSummary
-	146, // 156: distrifs.FsckSummary.space:type_name -> distrifs.SpaceCheck
-	4,   // 157: distrifs.OperateRequest.move:type_name -> distrifs.Move
-	114, // 158: distrifs.ChunkStatus.coding:type_name -> distrifs.CodingStatus
-	108, // 159: distrifs.ChunkStatus.comparison:type_name -> distrifs.ComparisonStatus
-	10,  // 160: distrifs.SessionStatus.levels:type_name -> distrifs.LevelRange
-	147, // 161: distrifs.SessionStatus.limits:type_name -> distrifs.MountLimits
-	148, // 162: distrifs.DiskStatus.counters:type_name -> distrifs.DiskCounters
-	6,   // 163: distrifs.DiskStatus.reflinks:type_name -> distrifs.DiskStatus.Reflinks
-	99,  // 164: distrifs.DiskStatus.hardware:type_name -> distrifs.Hardware
-	135, // 165: distrifs.CopyRangeRequest.caller:type_name -> distrifs.Caller
-	136, // 166: distrifs.CopyRangeReply.from:type_name -> distrifs.Attr
-	136, // 167: distrifs.CopyRangeReply.to:type_name -> distrifs.Attr
-	22,  // 168: distrifs.CopyRangeReply.grants:type_name -> distrifs.Grants
-	135, // 169: distrifs.PushSizeRequest.caller:type_name -> distrifs.Caller
-	135, // 170: distrifs.ReportSyncsRequest.caller:type_name -> distrifs.Caller
-	122, // 171: distrifs.ReportSyncsRequest.files:type_name -> distrifs.SyncedFile
-	135, // 172: distrifs.ReclaimRequest.caller:type_name -> distrifs.Caller
-	101, // 173: distrifs.NodeProcess.backup:type_name -> distrifs.StoredBackup
-	74,  // 174: distrifs.LockReport.Entry.lock:type_name -> distrifs.Lock
-	7,   // 175: distrifs.Master.Session:input_type -> distrifs.SessionRequest
-	38,  // 176: distrifs.Master.Lookup:input_type -> distrifs.LookupRequest
-	39,  // 177: distrifs.Master.GetAttr:input_type -> distrifs.GetAttrRequest
-	42,  // 178: distrifs.Master.SetAttr:input_type -> distrifs.SetAttrRequest
-	44,  // 179: distrifs.Master.ReadDir:input_type -> distrifs.ReadDirRequest
-	48,  // 180: distrifs.Master.ReadLink:input_type -> distrifs.ReadLinkRequest
-	50,  // 181: distrifs.Master.Create:input_type -> distrifs.CreateRequest
-	51,  // 182: distrifs.Master.CreateUnnamed:input_type -> distrifs.CreateUnnamedRequest
-	53,  // 183: distrifs.Master.Mkdir:input_type -> distrifs.MkdirRequest
-	54,  // 184: distrifs.Master.Mknod:input_type -> distrifs.MknodRequest
-	55,  // 185: distrifs.Master.Symlink:input_type -> distrifs.SymlinkRequest
-	56,  // 186: distrifs.Master.Link:input_type -> distrifs.LinkRequest
-	57,  // 187: distrifs.Master.Unlink:input_type -> distrifs.UnlinkRequest
-	57,  // 188: distrifs.Master.Rmdir:input_type -> distrifs.UnlinkRequest
-	59,  // 189: distrifs.Master.Rename:input_type -> distrifs.RenameRequest
-	62,  // 190: distrifs.Master.GetXattr:input_type -> distrifs.GetXattrRequest
-	39,  // 191: distrifs.Master.ListXattr:input_type -> distrifs.GetAttrRequest
-	65,  // 192: distrifs.Master.SetXattr:input_type -> distrifs.SetXattrRequest
-	66,  // 193: distrifs.Master.RemoveXattr:input_type -> distrifs.RemoveXattrRequest
-	67,  // 194: distrifs.Master.StatFS:input_type -> distrifs.StatFSRequest
-	69,  // 195: distrifs.Master.Open:input_type -> distrifs.OpenRequest
-	71,  // 196: distrifs.Master.Release:input_type -> distrifs.ReleaseRequest
-	75,  // 197: distrifs.Master.SetLock:input_type -> distrifs.SetLockRequest
-	80,  // 198: distrifs.Master.TestLock:input_type -> distrifs.TestLockRequest
-	78,  // 199: distrifs.Master.HandLocks:input_type -> distrifs.HandLocksRequest
-	31,  // 200: distrifs.Master.Acquire:input_type -> distrifs.AcquireRequest
-	33,  // 201: distrifs.Master.Reserve:input_type -> distrifs.ReserveRequest
-	35,  // 202: distrifs.Master.ChangeBehind:input_type -> distrifs.ChangesBehind
-	82,  // 203: distrifs.Master.GetChunkLocation:input_type -> distrifs.GetChunkLocationRequest
-	84,  // 204: distrifs.Master.AssignChunk:input_type -> distrifs.AssignChunkRequest
-	85,  // 205: distrifs.Master.Commit:input_type -> distrifs.CommitRequest
-	87,  // 206: distrifs.Master.Fallocate:input_type -> distrifs.FallocateRequest
-	88,  // 207: distrifs.Master.ReserveSpace:input_type -> distrifs.ReserveSpaceRequest
-	90,  // 208: distrifs.Master.ReportChainFailure:input_type -> distrifs.ReportChainFailureRequest
-	91,  // 209: distrifs.Master.ReportCorrupt:input_type -> distrifs.ReportCorruptRequest
-	93,  // 210: distrifs.Master.Status:input_type -> distrifs.StatusRequest
-	111, // 211: distrifs.Master.Operate:input_type -> distrifs.OperateRequest
-	106, // 212: distrifs.Master.Fsck:input_type -> distrifs.FsckRequest
-	117, // 213: distrifs.Master.CopyRange:input_type -> distrifs.CopyRangeRequest
-	123, // 214: distrifs.Syncs.ReportSyncs:input_type -> distrifs.ReportSyncsRequest
-	120, // 215: distrifs.Syncs.PushSize:input_type -> distrifs.PushSizeRequest
-	125, // 216: distrifs.Recovery.Reclaim:input_type -> distrifs.ReclaimRequest
-	14,  // 217: distrifs.Master.Session:output_type -> distrifs.SessionEvent
-	40,  // 218: distrifs.Master.Lookup:output_type -> distrifs.AttrReply
-	40,  // 219: distrifs.Master.GetAttr:output_type -> distrifs.AttrReply
-	40,  // 220: distrifs.Master.SetAttr:output_type -> distrifs.AttrReply
-	45,  // 221: distrifs.Master.ReadDir:output_type -> distrifs.ReadDirReply
-	49,  // 222: distrifs.Master.ReadLink:output_type -> distrifs.ReadLinkReply
-	52,  // 223: distrifs.Master.Create:output_type -> distrifs.CreateReply
-	52,  // 224: distrifs.Master.CreateUnnamed:output_type -> distrifs.CreateReply
-	40,  // 225: distrifs.Master.Mkdir:output_type -> distrifs.AttrReply
-	40,  // 226: distrifs.Master.Mknod:output_type -> distrifs.AttrReply
-	40,  // 227: distrifs.Master.Symlink:output_type -> distrifs.AttrReply
-	40,  // 228: distrifs.Master.Link:output_type -> distrifs.AttrReply
-	58,  // 229: distrifs.Master.Unlink:output_type -> distrifs.UnlinkReply
-	58,  // 230: distrifs.Master.Rmdir:output_type -> distrifs.UnlinkReply
-	61,  // 231: distrifs.Master.Rename:output_type -> distrifs.RenameReply
-	63,  // 232: distrifs.Master.GetXattr:output_type -> distrifs.GetXattrReply
-	64,  // 233: distrifs.Master.ListXattr:output_type -> distrifs.ListXattrReply
-	40,  // 234: distrifs.Master.SetXattr:output_type -> distrifs.AttrReply
-	40,  // 235: distrifs.Master.RemoveXattr:output_type -> distrifs.AttrReply
-	68,  // 236: distrifs.Master.StatFS:output_type -> distrifs.StatFSReply
-	70,  // 237: distrifs.Master.Open:output_type -> distrifs.OpenReply
-	73,  // 238: distrifs.Master.Release:output_type -> distrifs.ReleaseReply
-	76,  // 239: distrifs.Master.SetLock:output_type -> distrifs.SetLockReply
-	81,  // 240: distrifs.Master.TestLock:output_type -> distrifs.TestLockReply
-	79,  // 241: distrifs.Master.HandLocks:output_type -> distrifs.HandLocksReply
-	32,  // 242: distrifs.Master.Acquire:output_type -> distrifs.AcquireReply
-	34,  // 243: distrifs.Master.Reserve:output_type -> distrifs.ReserveReply
-	37,  // 244: distrifs.Master.ChangeBehind:output_type -> distrifs.DurableBehind
-	83,  // 245: distrifs.Master.GetChunkLocation:output_type -> distrifs.ChunkLocations
-	83,  // 246: distrifs.Master.AssignChunk:output_type -> distrifs.ChunkLocations
-	40,  // 247: distrifs.Master.Commit:output_type -> distrifs.AttrReply
-	40,  // 248: distrifs.Master.Fallocate:output_type -> distrifs.AttrReply
-	89,  // 249: distrifs.Master.ReserveSpace:output_type -> distrifs.ReserveSpaceReply
-	137, // 250: distrifs.Master.ReportChainFailure:output_type -> distrifs.ChunkLocation
-	92,  // 251: distrifs.Master.ReportCorrupt:output_type -> distrifs.ReportCorruptReply
-	94,  // 252: distrifs.Master.Status:output_type -> distrifs.StatusReply
-	112, // 253: distrifs.Master.Operate:output_type -> distrifs.OperateReply
-	109, // 254: distrifs.Master.Fsck:output_type -> distrifs.FsckFinding
-	118, // 255: distrifs.Master.CopyRange:output_type -> distrifs.CopyRangeReply
-	124, // 256: distrifs.Syncs.ReportSyncs:output_type -> distrifs.ReportSyncsReply
-	121, // 257: distrifs.Syncs.PushSize:output_type -> distrifs.PushSizeReply
-	126, // 258: distrifs.Recovery.Reclaim:output_type -> distrifs.ReclaimReply
-	217, // [217:259] is the sub-list for method output_type
-	175, // [175:217] is the sub-list for method input_type
-	175, // [175:175] is the sub-list for extension type_name
-	175, // [175:175] is the sub-list for extension extendee
-	0,   // [0:175] is the sub-list for field type_name
+	101, // 135: distrifs.StatusReply.backup:type_name -> distrifs.BackupStatus
+	101, // 136: distrifs.StatusReply.stored_backup:type_name -> distrifs.BackupStatus
+	103, // 137: distrifs.StatusReply.restore:type_name -> distrifs.RestoreStatus
+	99,  // 138: distrifs.StatusReply.masters:type_name -> distrifs.MasterStatus
+	98,  // 139: distrifs.StatusReply.security:type_name -> distrifs.SecurityStatus
+	142, // 140: distrifs.StatusReply.policies:type_name -> distrifs.PolicyStatus
+	143, // 141: distrifs.StatusReply.quotas:type_name -> distrifs.QuotaStatus
+	144, // 142: distrifs.StatusReply.space:type_name -> distrifs.SpaceReport
+	145, // 143: distrifs.StatusReply.failing_schedules:type_name -> distrifs.SnapshotSchedule
+	146, // 144: distrifs.StatusReply.mirrors:type_name -> distrifs.Mirror
+	97,  // 145: distrifs.StatusReply.fullest_table:type_name -> distrifs.TableFill
+	96,  // 146: distrifs.StatusReply.metadata_memory:type_name -> distrifs.MetadataMemory
+	95,  // 147: distrifs.StatusReply.client_limits:type_name -> distrifs.ClientLimits
+	101, // 148: distrifs.MasterStatus.backup:type_name -> distrifs.BackupStatus
+	10,  // 149: distrifs.MasterStatus.levels:type_name -> distrifs.LevelRange
+	100, // 150: distrifs.MasterStatus.hardware:type_name -> distrifs.Hardware
+	117, // 151: distrifs.NodeStatus.disks:type_name -> distrifs.DiskStatus
+	10,  // 152: distrifs.NodeStatus.levels:type_name -> distrifs.LevelRange
+	128, // 153: distrifs.NodeStatus.process:type_name -> distrifs.NodeProcess
+	3,   // 154: distrifs.FsckFinding.kind:type_name -> distrifs.FsckKind
+	111, // 155: distrifs.FsckFinding.summary:type_name -> distrifs.FsckSummary
+	108, // 156: distrifs.FsckSummary.comparison:type_name -> distrifs.ComparisonSummary
+	147, // 157: distrifs.FsckSummary.space:type_name -> distrifs.SpaceCheck
+	4,   // 158: distrifs.OperateRequest.move:type_name -> distrifs.Move
+	115, // 159: distrifs.ChunkStatus.coding:type_name -> distrifs.CodingStatus
+	109, // 160: distrifs.ChunkStatus.comparison:type_name -> distrifs.ComparisonStatus
+	10,  // 161: distrifs.SessionStatus.levels:type_name -> distrifs.LevelRange
+	148, // 162: distrifs.SessionStatus.limits:type_name -> distrifs.MountLimits
+	149, // 163: distrifs.DiskStatus.counters:type_name -> distrifs.DiskCounters
+	6,   // 164: distrifs.DiskStatus.reflinks:type_name -> distrifs.DiskStatus.Reflinks
+	100, // 165: distrifs.DiskStatus.hardware:type_name -> distrifs.Hardware
+	136, // 166: distrifs.CopyRangeRequest.caller:type_name -> distrifs.Caller
+	137, // 167: distrifs.CopyRangeReply.from:type_name -> distrifs.Attr
+	137, // 168: distrifs.CopyRangeReply.to:type_name -> distrifs.Attr
+	22,  // 169: distrifs.CopyRangeReply.grants:type_name -> distrifs.Grants
+	136, // 170: distrifs.PushSizeRequest.caller:type_name -> distrifs.Caller
+	136, // 171: distrifs.ReportSyncsRequest.caller:type_name -> distrifs.Caller
+	123, // 172: distrifs.ReportSyncsRequest.files:type_name -> distrifs.SyncedFile
+	136, // 173: distrifs.ReclaimRequest.caller:type_name -> distrifs.Caller
+	102, // 174: distrifs.NodeProcess.backup:type_name -> distrifs.StoredBackup
+	74,  // 175: distrifs.LockReport.Entry.lock:type_name -> distrifs.Lock
+	7,   // 176: distrifs.Master.Session:input_type -> distrifs.SessionRequest
+	38,  // 177: distrifs.Master.Lookup:input_type -> distrifs.LookupRequest
+	39,  // 178: distrifs.Master.GetAttr:input_type -> distrifs.GetAttrRequest
+	42,  // 179: distrifs.Master.SetAttr:input_type -> distrifs.SetAttrRequest
+	44,  // 180: distrifs.Master.ReadDir:input_type -> distrifs.ReadDirRequest
+	48,  // 181: distrifs.Master.ReadLink:input_type -> distrifs.ReadLinkRequest
+	50,  // 182: distrifs.Master.Create:input_type -> distrifs.CreateRequest
+	51,  // 183: distrifs.Master.CreateUnnamed:input_type -> distrifs.CreateUnnamedRequest
+	53,  // 184: distrifs.Master.Mkdir:input_type -> distrifs.MkdirRequest
+	54,  // 185: distrifs.Master.Mknod:input_type -> distrifs.MknodRequest
+	55,  // 186: distrifs.Master.Symlink:input_type -> distrifs.SymlinkRequest
+	56,  // 187: distrifs.Master.Link:input_type -> distrifs.LinkRequest
+	57,  // 188: distrifs.Master.Unlink:input_type -> distrifs.UnlinkRequest
+	57,  // 189: distrifs.Master.Rmdir:input_type -> distrifs.UnlinkRequest
+	59,  // 190: distrifs.Master.Rename:input_type -> distrifs.RenameRequest
+	62,  // 191: distrifs.Master.GetXattr:input_type -> distrifs.GetXattrRequest
+	39,  // 192: distrifs.Master.ListXattr:input_type -> distrifs.GetAttrRequest
+	65,  // 193: distrifs.Master.SetXattr:input_type -> distrifs.SetXattrRequest
+	66,  // 194: distrifs.Master.RemoveXattr:input_type -> distrifs.RemoveXattrRequest
+	67,  // 195: distrifs.Master.StatFS:input_type -> distrifs.StatFSRequest
+	69,  // 196: distrifs.Master.Open:input_type -> distrifs.OpenRequest
+	71,  // 197: distrifs.Master.Release:input_type -> distrifs.ReleaseRequest
+	75,  // 198: distrifs.Master.SetLock:input_type -> distrifs.SetLockRequest
+	80,  // 199: distrifs.Master.TestLock:input_type -> distrifs.TestLockRequest
+	78,  // 200: distrifs.Master.HandLocks:input_type -> distrifs.HandLocksRequest
+	31,  // 201: distrifs.Master.Acquire:input_type -> distrifs.AcquireRequest
+	33,  // 202: distrifs.Master.Reserve:input_type -> distrifs.ReserveRequest
+	35,  // 203: distrifs.Master.ChangeBehind:input_type -> distrifs.ChangesBehind
+	82,  // 204: distrifs.Master.GetChunkLocation:input_type -> distrifs.GetChunkLocationRequest
+	84,  // 205: distrifs.Master.AssignChunk:input_type -> distrifs.AssignChunkRequest
+	85,  // 206: distrifs.Master.Commit:input_type -> distrifs.CommitRequest
+	87,  // 207: distrifs.Master.Fallocate:input_type -> distrifs.FallocateRequest
+	88,  // 208: distrifs.Master.ReserveSpace:input_type -> distrifs.ReserveSpaceRequest
+	90,  // 209: distrifs.Master.ReportChainFailure:input_type -> distrifs.ReportChainFailureRequest
+	91,  // 210: distrifs.Master.ReportCorrupt:input_type -> distrifs.ReportCorruptRequest
+	93,  // 211: distrifs.Master.Status:input_type -> distrifs.StatusRequest
+	112, // 212: distrifs.Master.Operate:input_type -> distrifs.OperateRequest
+	107, // 213: distrifs.Master.Fsck:input_type -> distrifs.FsckRequest
+	118, // 214: distrifs.Master.CopyRange:input_type -> distrifs.CopyRangeRequest
+	124, // 215: distrifs.Syncs.ReportSyncs:input_type -> distrifs.ReportSyncsRequest
+	121, // 216: distrifs.Syncs.PushSize:input_type -> distrifs.PushSizeRequest
+	126, // 217: distrifs.Recovery.Reclaim:input_type -> distrifs.ReclaimRequest
+	14,  // 218: distrifs.Master.Session:output_type -> distrifs.SessionEvent
+	40,  // 219: distrifs.Master.Lookup:output_type -> distrifs.AttrReply
+	40,  // 220: distrifs.Master.GetAttr:output_type -> distrifs.AttrReply
+	40,  // 221: distrifs.Master.SetAttr:output_type -> distrifs.AttrReply
+	45,  // 222: distrifs.Master.ReadDir:output_type -> distrifs.ReadDirReply
+	49,  // 223: distrifs.Master.ReadLink:output_type -> distrifs.ReadLinkReply
+	52,  // 224: distrifs.Master.Create:output_type -> distrifs.CreateReply
+	52,  // 225: distrifs.Master.CreateUnnamed:output_type -> distrifs.CreateReply
+	40,  // 226: distrifs.Master.Mkdir:output_type -> distrifs.AttrReply
+	40,  // 227: distrifs.Master.Mknod:output_type -> distrifs.AttrReply
+	40,  // 228: distrifs.Master.Symlink:output_type -> distrifs.AttrReply
+	40,  // 229: distrifs.Master.Link:output_type -> distrifs.AttrReply
+	58,  // 230: distrifs.Master.Unlink:output_type -> distrifs.UnlinkReply
+	58,  // 231: distrifs.Master.Rmdir:output_type -> distrifs.UnlinkReply
+	61,  // 232: distrifs.Master.Rename:output_type -> distrifs.RenameReply
+	63,  // 233: distrifs.Master.GetXattr:output_type -> distrifs.GetXattrReply
+	64,  // 234: distrifs.Master.ListXattr:output_type -> distrifs.ListXattrReply
+	40,  // 235: distrifs.Master.SetXattr:output_type -> distrifs.AttrReply
+	40,  // 236: distrifs.Master.RemoveXattr:output_type -> distrifs.AttrReply
+	68,  // 237: distrifs.Master.StatFS:output_type -> distrifs.StatFSReply
+	70,  // 238: distrifs.Master.Open:output_type -> distrifs.OpenReply
+	73,  // 239: distrifs.Master.Release:output_type -> distrifs.ReleaseReply
+	76,  // 240: distrifs.Master.SetLock:output_type -> distrifs.SetLockReply
+	81,  // 241: distrifs.Master.TestLock:output_type -> distrifs.TestLockReply
+	79,  // 242: distrifs.Master.HandLocks:output_type -> distrifs.HandLocksReply
+	32,  // 243: distrifs.Master.Acquire:output_type -> distrifs.AcquireReply
+	34,  // 244: distrifs.Master.Reserve:output_type -> distrifs.ReserveReply
+	37,  // 245: distrifs.Master.ChangeBehind:output_type -> distrifs.DurableBehind
+	83,  // 246: distrifs.Master.GetChunkLocation:output_type -> distrifs.ChunkLocations
+	83,  // 247: distrifs.Master.AssignChunk:output_type -> distrifs.ChunkLocations
+	40,  // 248: distrifs.Master.Commit:output_type -> distrifs.AttrReply
+	40,  // 249: distrifs.Master.Fallocate:output_type -> distrifs.AttrReply
+	89,  // 250: distrifs.Master.ReserveSpace:output_type -> distrifs.ReserveSpaceReply
+	138, // 251: distrifs.Master.ReportChainFailure:output_type -> distrifs.ChunkLocation
+	92,  // 252: distrifs.Master.ReportCorrupt:output_type -> distrifs.ReportCorruptReply
+	94,  // 253: distrifs.Master.Status:output_type -> distrifs.StatusReply
+	113, // 254: distrifs.Master.Operate:output_type -> distrifs.OperateReply
+	110, // 255: distrifs.Master.Fsck:output_type -> distrifs.FsckFinding
+	119, // 256: distrifs.Master.CopyRange:output_type -> distrifs.CopyRangeReply
+	125, // 257: distrifs.Syncs.ReportSyncs:output_type -> distrifs.ReportSyncsReply
+	122, // 258: distrifs.Syncs.PushSize:output_type -> distrifs.PushSizeReply
+	127, // 259: distrifs.Recovery.Reclaim:output_type -> distrifs.ReclaimReply
+	218, // [218:260] is the sub-list for method output_type
+	176, // [176:218] is the sub-list for method input_type
+	176, // [176:176] is the sub-list for extension type_name
+	176, // [176:176] is the sub-list for extension extendee
+	0,   // [0:176] is the sub-list for field type_name
 }
 
 func init() { file_master_proto_init() }
@@ -12526,7 +12669,7 @@ func file_master_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_master_proto_rawDesc), len(file_master_proto_rawDesc)),
 			NumEnums:      7,
-			NumMessages:   123,
+			NumMessages:   124,
 			NumExtensions: 0,
 			NumServices:   3,
 		},

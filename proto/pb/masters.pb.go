@@ -856,6 +856,7 @@ type MemberReport struct {
 	UnixMs          int64                  `protobuf:"varint,9,opt,name=unix_ms,json=unixMs,proto3" json:"unix_ms,omitempty"`                            // its clock
 	CheckpointFault string                 `protobuf:"bytes,27,opt,name=checkpoint_fault,json=checkpointFault,proto3" json:"checkpoint_fault,omitempty"` // why its last checkpoint failed; empty: it did not
 	Hardware        *Hardware              `protobuf:"bytes,32,opt,name=hardware,proto3" json:"hardware,omitempty"`                                      // of its directory
+	MemoryBytes     int64                  `protobuf:"varint,105,opt,name=memory_bytes,json=memoryBytes,proto3" json:"memory_bytes,omitempty"`           // that its process may use; 0: unknown
 	Position        *LogPosition           `protobuf:"bytes,31,opt,name=position,proto3" json:"position,omitempty"`                                      // of its state
 	RefusedTerm     uint64                 `protobuf:"varint,30,opt,name=refused_term,json=refusedTerm,proto3" json:"refused_term,omitempty"`            // it does not follow that term's leader, which lacks records that it has
 	SyncUs          uint64                 `protobuf:"varint,26,opt,name=sync_us,json=syncUs,proto3" json:"sync_us,omitempty"`                           // what a sync of its disk typically takes; 0: unknown
@@ -980,6 +981,13 @@ func (x *MemberReport) GetHardware() *Hardware {
 		return x.Hardware
 	}
 	return nil
+}
+
+func (x *MemberReport) GetMemoryBytes() int64 {
+	if x != nil {
+		return x.MemoryBytes
+	}
+	return 0
 }
 
 func (x *MemberReport) GetPosition() *LogPosition {
@@ -1138,7 +1146,7 @@ const file_masters_proto_rawDesc = "" +
 	"\x02to\x18\x04 \x01(\x06R\x02to\x12\x18\n" +
 	"\aaddress\x18\x05 \x01(\tR\aaddress\x12\x14\n" +
 	"\x05leads\x18\x06 \x01(\bR\x05leads\x12\x14\n" +
-	"\x05epoch\x18\a \x01(\x04R\x05epoch\"\xbb\x05\n" +
+	"\x05epoch\x18\a \x01(\x04R\x05epoch\"\xde\x05\n" +
 	"\fMemberReport\x12\x18\n" +
 	"\aapplied\x18\x01 \x01(\x04R\aapplied\x12.\n" +
 	"\x06backup\x18\x14 \x01(\v2\x16.distrifs.BackupStatusR\x06backup\x12)\n" +
@@ -1154,7 +1162,8 @@ const file_masters_proto_rawDesc = "" +
 	"webAddress\x12\x17\n" +
 	"\aunix_ms\x18\t \x01(\x03R\x06unixMs\x12)\n" +
 	"\x10checkpoint_fault\x18\x1b \x01(\tR\x0fcheckpointFault\x12.\n" +
-	"\bhardware\x18  \x01(\v2\x12.distrifs.HardwareR\bhardware\x121\n" +
+	"\bhardware\x18  \x01(\v2\x12.distrifs.HardwareR\bhardware\x12!\n" +
+	"\fmemory_bytes\x18i \x01(\x03R\vmemoryBytes\x121\n" +
 	"\bposition\x18\x1f \x01(\v2\x15.distrifs.LogPositionR\bposition\x12!\n" +
 	"\frefused_term\x18\x1e \x01(\x04R\vrefusedTerm\x12\x17\n" +
 	"\async_us\x18\x1a \x01(\x04R\x06syncUs\x12\x12\n" +

@@ -69,6 +69,7 @@ type Options struct {
 	LeaseTime      time.Duration // default: no leases are granted
 	SessionTimeout time.Duration // default: the master's, or LeaseTime if that is longer
 	Quiet          time.Duration // as in meta.Config
+	Memory         int64         // likewise
 	FeatureLevel   proto.FeatureLevel
 }
 
@@ -82,7 +83,7 @@ func Start(t T, opts Options) *Cluster {
 		Dir: "/master", FS: disk.NewMem(), Dial: c.Dial, RootUID: uint32(os.Geteuid()), RootGID: uint32(os.Getegid()),
 		ChunkSize: cmp.Or(opts.ChunkSize, proto.MinChunkSize), Replicas: uint32(replicas), InitialFeatureLevel: opts.FeatureLevel,
 		LeaseTime: opts.LeaseTime, SessionTimeout: cmp.Or(opts.SessionTimeout, max(opts.LeaseTime, 30*time.Second)), Quiet: opts.Quiet,
-		WrapUnary: c.calls.unary, WrapStream: c.calls.stream,
+		WrapUnary: c.calls.unary, WrapStream: c.calls.stream, Memory: opts.Memory,
 	}
 	c.StartMaster(c.config)
 	for i := range cmp.Or(opts.Nodes, replicas) {

@@ -30,7 +30,7 @@ var healthy = map[string]string{
 	"distrifs_cluster_size_bytes": "100x120", "distrifs_cluster_free_bytes": "16x120",
 	"distrifs_cluster_inodes{type='file'}": "100x120", "distrifs_cluster_free_inodes": "11x120",
 
-	"distrifs_cluster_volume_quotas_near_limit": "0x50 1x4 0x65",
+	"distrifs_cluster_volume_quotas_near_limit": "0x50 1x4 0x65", "distrifs_cluster_memory_used_ratio": "0.74x120",
 
 	"distrifs_master_leader": "1x120", "distrifs_master_raft_term": "1x100 2x20",
 	"distrifs_master_raft_voters": "3x120", "distrifs_master_raft_voters_available": "3x120",
@@ -77,6 +77,7 @@ var faults = map[string]struct {
 	"SpaceFull":           {"distrifs_cluster_free_bytes", "2x120", 2},
 	"InodesLow":           {"distrifs_cluster_free_inodes", "9x120", 1},
 	"QuotaNearLimit":      {"distrifs_cluster_volume_quotas_near_limit", "1x120", 1},
+	"MemoryNearLimit":     {"distrifs_cluster_memory_used_ratio", "0.75x120", 1},
 	"MasterDown":          {"distrifs_master_raft_voters_available", "2x120", 1},
 	"MastersDiverged":     {"distrifs_master_raft_diverged_members", "1x120", 1},
 	"FrequentElections":   {"distrifs_master_raft_term", "1+1x120", 1},

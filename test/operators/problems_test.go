@@ -25,7 +25,7 @@ var ownAlerts = map[string]string{
 	"schedule_failed":  "SnapshotScheduleFailing",
 	"mirror_failed":    "MirrorFailing",
 	"mirror_late":      "MirrorLate",
-	"quota_near_limit": "QuotaNearLimit",
+	"quota_near_limit": "QuotaNearLimit", "memory_near_limit": "MemoryNearLimit",
 }
 
 // documentedProblems returns the manual's codes by exit status.

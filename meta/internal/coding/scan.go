@@ -26,7 +26,7 @@ type Scan struct {
 func (m *Manager) BeginScan(topology *registry.Topology, mayCopy bool) *Scan {
 	return &Scan{
 		m: m, topology: topology, mayCopy: mayCopy, anyLeaving: m.cfg.Nodes.Leaving(), placeable: map[proto.Policy]bool{},
-		mayConvert: mayCopy && m.cfg.Sessions.GraceOver() && !m.cfg.Store.Full(),
+		mayConvert: mayCopy && m.cfg.Sessions.GraceOver() && !m.cfg.Store.Full() && !m.cfg.Store.MemoryFull(),
 	}
 }
 

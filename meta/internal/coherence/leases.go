@@ -17,8 +17,14 @@ import (
 )
 
 // MaxLeases is the limit on all leases for a master with so many bytes of memory. They may take a
-// sixteenth of it, within bounds.
-func MaxLeases(memory int64) int { return int(min(max(memory/16/leaseBytes, 4<<20), 32<<20)) }
+// sixteenth of it, or an eighth to reach the usual number. 0 is an unknown amount.
+func MaxLeases(memory int64) int {
+	const usual, most = 4 << 20, 32 << 20
+	if memory <= 0 {
+		return usual
+	}
+	return int(min(max(memory/16/leaseBytes, usual), memory/8/leaseBytes, most))
+}
 
 const (
 	leaseBytes       = 80 // of memory, with its map entry

@@ -211,6 +211,13 @@ func (n *Node) SetHardware(hardware *pb.Hardware) {
 	n.report(func(r *pb.MemberReport) { r.Hardware = hardware })
 }
 
+// SetMemory says in this member's next reports how many bytes its process may use.
+func (n *Node) SetMemory(bytes int64) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.report(func(r *pb.MemberReport) { r.MemoryBytes = bytes })
+}
+
 // Receive takes a message from the member that sent hello. An error ends their stream: ErrRemoved
 // concerns the sender, and a Disqualified this member.
 func (n *Node) Receive(hello *pb.PeerHello, message *pb.PeerMessage) error {

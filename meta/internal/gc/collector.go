@@ -61,16 +61,22 @@ type Collector struct {
 	deleted atomic.Uint64
 	foreign atomic.Uint64 // reports of chunks that were never issued
 
-	measured measurement
-	yielding yielding
-	forQuota chan struct{} // held while the trash gives way to a total
-	reapNow  chan []proto.InodeID
+	measured  measurement
+	yielding  yielding
+	forQuota  chan struct{}   // held while the trash gives way to a total
+	forMemory chan memoryScan // has its one value unless the trash is giving way to the limit on memory
+	reapNow   chan []proto.InodeID
 }
 
 // New returns a Collector that deletes nothing until Run is called.
 func New(cfg Config) *Collector {
 	records, _ := cfg.Store.Records()
-	return &Collector{cfg: cfg, queue: newDeleteQueue(), lost: loadLost(records), forQuota: make(chan struct{}, 1), reapNow: make(chan []proto.InodeID, 1)}
+	g := &Collector{
+		cfg: cfg, queue: newDeleteQueue(), lost: loadLost(records), forQuota: make(chan struct{}, 1),
+		forMemory: make(chan memoryScan, 1), reapNow: make(chan []proto.InodeID, 1),
+	}
+	g.forMemory <- memoryScan{}
+	return g
 }
 
 // AwaitsOrphans delivers a value when a request is waiting for the Reaper. It lists the orphans that

@@ -206,3 +206,46 @@ func (g *Collector) YieldToQuota(ctx context.Context, total state.Account, need 
 	e := state.Eviction{Volume: total.Volume, Need: wanted - limit, Take: max(wanted-limit, limit/yieldShare)}
 	return e.Need <= most && g.evict(ctx, e, "a total quota is reached")
 }
+
+// memoryScan has the sequences up to which the trash has nothing left to give: of heavy users, and of
+// any. So a refusal does not visit the same entries again.
+type memoryScan struct{ heavy, all uint64 }
+
+// YieldToMemory frees the oldest trash of heavy users if they are refused memory, and then that of
+// others if everybody is. It frees a little more than is needed.
+func (g *Collector) YieldToMemory(ctx context.Context) {
+	var scan memoryScan
+	select {
+	case scan = <-g.forMemory:
+		defer func() { g.forMemory <- scan }()
+	case <-ctx.Done():
+		return
+	}
+	used, limit := g.cfg.Store.Memory()
+	if used < limit.ForHeavy() {
+		scan = memoryScan{}
+		return
+	}
+	margin := uint64(limit) / yieldShare
+	scan.heavy = g.freeMemory(ctx, scan.heavy, limit.ForHeavy()-margin, limit.Heavy())
+	if g.cfg.Store.MemoryFull() {
+		scan.all = g.freeMemory(ctx, scan.all, uint64(limit)-margin, 0)
+	}
+}
+
+// freeMemory drops entries after a sequence until the state is down to goal, and returns how far it got.
+func (g *Collector) freeMemory(ctx context.Context, after, goal, minWeight uint64) uint64 {
+	for ctx.Err() == nil {
+		used, _ := g.cfg.Store.Memory()
+		if used <= goal {
+			break
+		}
+		c, next := &state.DropTrash{}, after
+		g.cfg.Store.Read(func(st *state.State) { c.Entries, next = state.TrashOf(st).ForMemory(after, used-goal, minWeight) })
+		if next == after || len(c.Entries) > 0 && deleteEarly(g.cfg.Store, g.cfg.Log, c, c.Entries, "the masters' memory is full") != nil {
+			break
+		}
+		after = next
+	}
+	return after
+}

@@ -178,6 +178,9 @@ func (s *Service) checkNames(wanted []state.CreateSnapshot) (taken []*state.Snap
 			}
 		}
 	})
+	if taken == nil && err == nil {
+		err = s.cfg.Store.Admit(&state.CreateSnapshot{})
+	}
 	return taken, err
 }
 

@@ -71,6 +71,15 @@ func (all *arenas) pages() (n int) {
 	return n
 }
 
+// memory is the bytes of the pages that are allocated.
+func (all *arenas) memory() (bytes uint64) {
+	all.eachRegion(func(g *region) { bytes += uint64(len(g.pages)-len(g.dropped)) * pageBytes })
+	return bytes
+}
+
+// trim ends a command, which may read a block that it has released.
+func (all *arenas) trim() { all.eachRegion((*region).trim) }
+
 func (all *arenas) units() (n int64) {
 	for i := range all {
 		n += all[i].units

@@ -66,8 +66,8 @@ func (s *State) auditAfter(c Command) {
 		invariant.Fail(format+"; found at log index %d after %T, and %d commands since the last audit",
 			append(args, s.applied, c, a.commands)...)
 	}
+	s.auditNames(fail) // first, because the usage follows from the link counts
 	s.auditUsage(fail)
-	s.auditNames(fail)
 	s.auditInodes(fail)
 	s.auditChunks(fail)
 	s.auditSnapshots(fail)

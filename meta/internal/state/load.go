@@ -117,7 +117,7 @@ func Load(r io.Reader) (*State, error) {
 	}
 	versions := retention{&l.tables}
 	l.snapshots.allVersions(func(i uint32, _ *version) { versions.recount(i) })
-	l.usage.counters = l.countUsage()
+	l.usage.counters, l.usage.weights = l.countUsage()
 	l.forgetReserved()
 	return l.State, nil
 }

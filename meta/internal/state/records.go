@@ -38,6 +38,16 @@ func (r *Records) All() iter.Seq2[string, []byte] {
 	}
 }
 
+// Get returns the value of a key, or nil. It must not be modified.
+func (r *Records) Get(key string) []byte {
+	if i, found := slices.BinarySearchFunc(r.sorted, key, KeyValue.compareKey); found {
+		return r.sorted[i].Value
+	}
+	return nil
+}
+
+func (r KeyValue) compareKey(key string) int { return strings.Compare(r.Key, key) }
+
 // Records returns the record table, which is never nil.
 func (s *State) Records() *Records { return s.records }
 
@@ -72,9 +82,7 @@ func (c *PutRecords) apply(s *State) Result {
 			return Result{Kind: proto.Invalid}
 		}
 		r.Value = slices.Clone(r.Value)
-		i, found := slices.BinarySearchFunc(sorted, r.Key, func(kv KeyValue, key string) int {
-			return strings.Compare(kv.Key, key)
-		})
+		i, found := slices.BinarySearchFunc(sorted, r.Key, KeyValue.compareKey)
 		switch remove := len(r.Value) == 0; {
 		case found && remove:
 			sorted = slices.Delete(sorted, i, i+1)

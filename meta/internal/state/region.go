@@ -50,11 +50,12 @@ type page struct {
 }
 
 type region struct {
-	pages [][]byte
-	meta  []page     // none in a frozen copy
-	lists [64]uint32 // page number + 1 of the first page of a class with a free block
-	empty []uint32   // pages without a block in use
-	limit int        // of pages
+	pages   [][]byte
+	meta    []page     // none in a frozen copy
+	lists   [64]uint32 // page number + 1 of the first page of a class with a free block
+	empty   []uint32   // pages without a block in use
+	dropped []uint32   // likewise, but their memory is given back
+	limit   int        // of pages
 	shares
 }
 
@@ -72,7 +73,7 @@ func (g *region) mut(r ref) []byte {
 
 // hasRoom reports whether alloc would find a block of a class.
 func (g *region) hasRoom(class uint8) bool {
-	return g.lists[class] != 0 || len(g.empty) > 0 || len(g.pages) < g.limit
+	return g.lists[class] != 0 || len(g.empty)+len(g.dropped) > 0 || len(g.pages) < g.limit
 }
 
 // alloc gives a block of a class. Its content is whatever was there.
@@ -125,6 +126,10 @@ func (g *region) addPage(class uint8) {
 	if n := len(g.empty); n > 0 {
 		number = g.empty[n-1]
 		g.empty = g.empty[:n-1]
+	} else if n := len(g.dropped); n > 0 {
+		number, g.dropped = g.dropped[n-1], g.dropped[:n-1]
+		g.pages[number] = make([]byte, pageBytes)
+		g.own(number)
 	} else {
 		number = uint32(len(g.pages))
 		if len(g.pages) >= g.limit {
@@ -139,6 +144,17 @@ func (g *region) addPage(class uint8) {
 		g.meta[0].fresh = 1
 	}
 	g.list(number)
+}
+
+// keptEmpty is how many empty pages a region keeps for reuse.
+const keptEmpty = 4
+
+// trim gives the other empty pages to the garbage collector, so that any table can use their memory.
+func (g *region) trim() {
+	for n := len(g.empty); n > keptEmpty; n-- {
+		number := g.empty[n-1]
+		g.pages[number], g.empty, g.dropped = nil, g.empty[:n-1], append(g.dropped, number)
+	}
 }
 
 func (g *region) list(number uint32) {

@@ -32,14 +32,14 @@ func (r *Retained) add(other Retained, sign int64) {
 // retention computes Retained from the tables.
 type retention struct{ *tables }
 
-// xattrBytes adds up the names and values of an inode's extended attributes.
-func (t retention) xattrBytes(slot uint32) (bytes uint64) {
-	for r := t.xattrs(slot); r != 0; {
+// xattrTotals counts an inode's extended attributes, and adds up their names and values.
+func (t retention) xattrTotals(slot uint32) (count, bytes uint64) {
+	for r := t.xattrs(slot); r != 0; count++ {
 		x := t.arenaOf(slot).block(r)
 		bytes += uint64(len(xattrName(x)) + t.arenaOf(slot).blobLen(xattrValue(x)))
 		r = xattrNext(x)
 	}
-	return bytes
+	return count, bytes
 }
 
 // fileData is a regular file or its frozen copy, with its block map decoded.
@@ -133,7 +133,7 @@ func (t retention) heldBy(v *version) (held Retained, partial bool) {
 		}
 		return successor == v.slot
 	})
-	held.Snapshots = t.xattrBytes(v.copy)
+	_, held.Snapshots = t.xattrTotals(v.copy)
 	next, trashed := t.data(successor), successor == v.slot && t.trash.inKept(v.slot)
 	t.data(v.copy).each(func(chunk uint32, index, bytes uint64) {
 		if t.committedIn(t.chunkAt(next.content, index)) != chunk {

@@ -111,7 +111,7 @@ func (h *history) apply(c Command) Result {
 		h.t.Fatalf("%T: %v", c, err)
 	}
 	r, again := h.Apply(0, decoded), h.twin.Apply(0, c)
-	if err := compareUsage(h.usage.counters, h.countUsage()); err != nil {
+	if err := h.checkUsage(); err != nil {
 		h.t.Fatalf("%T %+v: %v", c, c, err)
 	}
 	if r.Kind != again.Kind || r.Inode != again.Inode || len(r.Freed) != len(again.Freed) {

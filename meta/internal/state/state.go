@@ -35,6 +35,7 @@ func (s *State) Apply(index uint64, c Command) Result {
 	if invariant.Enabled() {
 		defer s.auditAfter(c)
 	}
+	defer s.arenas.trim()
 	origin := originOf(c)
 	switch {
 	case origin.Sequence == 0:
@@ -122,14 +123,6 @@ func (s *State) Stats() Stats {
 		References: s.counts.references, Coded: s.counts.coded, Shards: s.counts.committedShards,
 		Versions: uint64(s.snapshots.versionCount()), FrozenCopies: s.snapshots.copyCount(),
 		Sessions: uint64(s.sessions.live), Nodes: uint64(s.nodes.live),
-		Memory: Memory{
-			Inodes:      s.inodes.memory() + s.colds.memory() + s.owners.memory() + s.snapshots.memory(),
-			Directories: s.dirs.memory(),
-			Chunks:      s.chunks.memory(),
-			FileMaps:    s.maps.memory(),
-			Sessions:    s.sessions.memory(),
-			Nodes:       s.nodes.memory(),
-			Arena:       uint64(s.arenas.pages()) * pageBytes,
-		},
+		Memory: gauge{&s.tables}.allocated(),
 	}
 }

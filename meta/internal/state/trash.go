@@ -67,7 +67,7 @@ type trashQueue struct {
 	kept    Usage
 }
 
-// trashHost is what the trash needs to know of the other tables. It changes none of them.
+// trashHost is what the trash needs to know of the other tables. It changes only their counters.
 type trashHost interface {
 	inode(proto.InodeID) (slot uint32, ok bool)
 	inodeID(slot uint32) proto.InodeID
@@ -79,6 +79,7 @@ type trashHost interface {
 	atLevel(proto.FeatureLevel) bool
 	room(spare int) bool
 	hasSparePages() bool
+	countCharge(charge)
 }
 
 // trashTable owns the entries, the kept inodes and the gaps.
@@ -282,6 +283,7 @@ func (t *trashTable) add(r *trashRecord) {
 		t.children = map[proto.InodeID]uint32{}
 	}
 	t.children[r.parent]++
+	t.host.countCharge(r.charge(1))
 }
 
 // lose removes an entry that has not been restored.
@@ -301,6 +303,7 @@ func (t *trashTable) remove(entry ref) {
 	if t.children[r.parent]--; t.children[r.parent] == 0 {
 		delete(t.children, r.parent)
 	}
+	t.host.countCharge(r.charge(-1))
 	t.arena.release(entry)
 }
 

@@ -61,12 +61,14 @@ type charge struct {
 	Usage
 	tree     Tree
 	retained Retained
+	weight   uint64 // see memory.go
 }
 
 func (c *charge) add(d charge, sign int64) {
 	c.Usage = c.plus(Usage{uint64(sign) * d.Inodes, uint64(sign) * d.Bytes})
 	c.tree.add(d.tree, sign)
 	c.retained.add(d.retained, sign)
+	c.weight += uint64(sign) * d.weight
 }
 
 // volumeUsage holds the counters of a volume. Its maps have no zero values.
@@ -88,23 +90,30 @@ type usageTable struct {
 	}
 
 	counters map[uint32]*volumeUsage // by volume, except empty ones; nil while a checkpoint is loaded
-	metered  uint32                  // slot of the inode whose charge may have changed; 0: none
-	before   charge                  // what the counters have of it
-	changed  []changedFile           // by the present command
+	weights  weights
+	metered  uint32        // slot of the inode whose charge may have changed; 0: none
+	before   charge        // what the counters have of it
+	changed  []changedFile // by the present command
 }
 
-func newUsageTable() usageTable { return usageTable{counters: map[uint32]*volumeUsage{}} }
+func newUsageTable() usageTable {
+	return usageTable{counters: map[uint32]*volumeUsage{}, weights: newWeights()}
+}
 
 // chargeOf returns an inode's charge. One that never had a name counts only with its bytes, so
-// that reserved inodes are free. A frozen copy counts through its version.
+// that reserved inodes are free. A frozen copy has a weight, and otherwise counts through its version.
 func (t *tables) chargeOf(slot uint32) charge {
 	n := t.inodes.get(slot)
-	if n.mode == 0 || n.frozen() {
+	if n.mode == 0 {
 		return charge{}
 	}
 	owner := t.owner(n)
 	c := charge{Payer: Payer{owner.volume, owner.uid, owner.gid}}
-	bytes, xattrs := t.chargedBytes(slot), retention{t}.xattrBytes(slot)
+	count, xattrs := retention{t}.xattrTotals(slot)
+	if c.weight = (gauge{t}).weigh(slot) + xattrs + count*xattrWeight; n.frozen() {
+		return c
+	}
+	bytes := t.chargedBytes(slot)
 	if t.trash.isKept(slot) {
 		c.retained.Trash = bytes + xattrs
 		if n.isDir() {
@@ -155,11 +164,11 @@ func (t *usageTable) settle() {
 		t.inodes.noteChange(t.metered, is < was)
 	}
 	if t.metered = 0; change.Payer != t.before.Payer {
-		t.add(t.counters, change)
+		t.count(change)
 		change = charge{Payer: t.before.Payer}
 	}
 	change.add(t.before, -1) // it may wrap around, which adding it to a counter undoes
-	t.add(t.counters, change)
+	t.count(change)
 }
 
 // changedFile is a file whose newest version may have to be counted again.
@@ -181,17 +190,16 @@ func (t *usageTable) takeChanges() (changed []changedFile) {
 	return changed
 }
 
-// count adds a charge that belongs to no inode.
+// count adds a charge.
 func (t *usageTable) count(c charge) {
-	if t.counters != nil {
-		t.add(t.counters, c)
-	}
-}
-
-func (t *usageTable) add(to map[uint32]*volumeUsage, c charge) {
-	if c == (charge{Payer: c.Payer}) {
+	if t.counters == nil {
 		return
 	}
+	t.weights.add(c.Payer, c.weight)
+	if c == (charge{Payer: c.Payer, weight: c.weight}) {
+		return
+	}
+	to := t.counters
 	for id := range t.volumes.outward(c.Volume) {
 		v := needUsage(to, id)
 		v.tree.add(c.tree, 1)
@@ -264,7 +272,7 @@ func (t *usageTable) unnest(outer, inner uint32) {
 }
 
 // countUsage computes the counters from the inodes and their versions.
-func (t *tables) countUsage() map[uint32]*volumeUsage {
+func (t *tables) countUsage() (map[uint32]*volumeUsage, weights) {
 	byOwner := make([]charge, t.owners.length)
 	for slot := uint32(1); slot < t.inodes.length; slot = t.inodes.next(slot) {
 		if c := t.chargeOf(slot); c != (charge{Payer: c.Payer}) {
@@ -273,15 +281,17 @@ func (t *tables) countUsage() map[uint32]*volumeUsage {
 			sum.add(c, 1)
 		}
 	}
-	counters := map[uint32]*volumeUsage{}
+	fresh := newUsageTable()
+	fresh.volumes = &t.volumes
 	for _, sum := range byOwner {
-		t.usage.add(counters, sum)
+		fresh.count(sum)
 	}
 	t.snapshots.allVersions(func(_ uint32, v *version) {
 		held, _ := retention{t}.heldBy(v)
-		t.usage.add(counters, heldCharge(v, held))
+		fresh.count(heldCharge(v, held))
 	})
-	return counters
+	t.trash.eachCharge(fresh.count)
+	return fresh.counters, fresh.weights
 }
 
 // Usage returns a counter.
@@ -311,8 +321,10 @@ func (s *State) Tree(volume uint32) Tree {
 }
 
 // Retained returns what a volume and those nested in it keep beside their files' data.
-func (s *State) Retained(volume uint32) Retained {
-	if v := s.usage.counters[volume]; v != nil {
+func (s *State) Retained(volume uint32) Retained { return s.usage.retained(volume) }
+
+func (t *usageTable) retained(volume uint32) Retained {
+	if v := t.counters[volume]; v != nil {
 		return v.retained
 	}
 	return Retained{}
@@ -367,10 +379,21 @@ func (t *usageTable) cloneCounters() map[uint32]*volumeUsage {
 }
 
 // adopt gives the table of a frozen copy the counters of the original.
-func (t *usageTable) adopt(original *usageTable) { t.counters = original.cloneCounters() }
+func (t *usageTable) adopt(original *usageTable) {
+	t.counters, t.weights = original.cloneCounters(), original.weights.clone()
+}
 
 // checkUsage compares the counters that quotas rely on with a fresh count.
-func (t *tables) checkUsage() error { return compareUsage(t.usage.counters, t.countUsage()) }
+func (t *tables) checkUsage() error {
+	counters, weights := t.countUsage()
+	if err := compareUsage(t.usage.counters, counters); err != nil {
+		return err
+	}
+	if kept := t.usage.weights; !maps.Equal(kept.users, weights.users) || !maps.Equal(kept.volumes, weights.volumes) {
+		return errors.New("the memory of a user or a volume is counted wrongly")
+	}
+	return nil
+}
 
 func (s *State) auditUsage(fail failFunc) {
 	if err := s.checkUsage(); err != nil {

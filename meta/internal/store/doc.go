@@ -8,6 +8,7 @@
 //   - Nothing is logged that a replay would refuse to decode.
 //   - While a follower loads the leader's snapshot, its state is hollow (state.Hollow). No term runs
 //     then, and nothing can save that state.
+//   - The limit on memory refuses commands before they are logged, never in Apply (memory.go).
 //   - The Observer sees each change before any reader does.
 //
 // # Locks

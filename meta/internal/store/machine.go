@@ -12,7 +12,8 @@ import (
 
 // machine adapts the state to the log.
 type machine struct {
-	records atomic.Pointer[published]
+	records     atomic.Pointer[published]
+	used, limit atomic.Uint64 // of memory; see memory.go
 
 	mu       sync.RWMutex // protects the fields below and everything in st
 	st       *state.State

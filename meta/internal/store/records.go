@@ -11,11 +11,14 @@ type published struct {
 func newMachine() *machine {
 	m := &machine{st: state.New()}
 	m.records.Store(&published{m.st.Records(), make(chan struct{})})
+	m.limit.Store(uint64(NoLimit))
 	return m
 }
 
-// publish announces the state's record table if it has changed. The caller holds mu for writing.
+// publish announces the state's use of memory, and its record table if that has changed. The caller
+// holds mu for writing.
 func (m *machine) publish() {
+	m.used.Store(state.MemoryUseOf(m.st).Total())
 	if old := m.records.Load(); old.records != m.st.Records() {
 		m.records.Store(&published{m.st.Records(), make(chan struct{})})
 		close(old.replaced)

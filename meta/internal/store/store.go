@@ -104,6 +104,9 @@ func (s *Store) WatchChunks(fn func(slot uint32)) {
 // After Unavailable the outcome is unknown, and the leadership has ended or the log has failed.
 func (s *Store) Propose(c state.Command) (state.Result, error) {
 	op, data, err := encode(c)
+	if err == nil {
+		err = s.Admit(c)
+	}
 	if err != nil {
 		return state.Result{}, err
 	}
@@ -121,7 +124,7 @@ func (s *Store) Propose(c state.Command) (state.Result, error) {
 // Submit queues a command without waiting for it. Unless Submit fails, done is called once with
 // the result, or with the log's error; it must not block or propose. Commands that one goroutine
 // submits are applied in order, with the next proposal or after a short delay. A full disk delays
-// them and never refuses them.
+// them, and neither that nor a lack of memory refuses them.
 func (s *Store) Submit(c state.Command, done func(state.Result, error)) error {
 	op, data, err := encode(c)
 	if err != nil {

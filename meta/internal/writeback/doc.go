@@ -16,6 +16,8 @@
 //   - Submitted operations are applied before the session's leases are freed (Drain), and before
 //     the next term begins (Close).
 //   - While the log's disk is full, nothing more is reported as received until it is durable.
+//   - No operation is refused for the masters' memory. The client is told to stop queuing instead, as
+//     for a full disk.
 //   - A failure is reported only after everything before it is durable.
 //
 // # Locks

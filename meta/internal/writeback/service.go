@@ -6,6 +6,7 @@ import (
 	"slices"
 	"sync"
 
+	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/meta/internal/access"
 	"github.com/distrifs/distrifs/meta/internal/session"
 	"github.com/distrifs/distrifs/meta/internal/state"
@@ -89,7 +90,7 @@ func (w *Service) Serve(conn Conn) error {
 	for {
 		select {
 		case <-s.wake:
-			if err := s.report(w.store.Full()); err != nil {
+			if err := s.report(w.mustAsk(s)); err != nil {
 				return err
 			}
 		case err := <-broken:
@@ -102,6 +103,12 @@ func (w *Service) Serve(conn Conn) error {
 			return wire.Stopping(op)
 		}
 	}
+}
+
+// mustAsk reports whether a client has to stop queuing operations, and send each to be answered.
+func (w *Service) mustAsk(s *stream) bool {
+	uid := s.heavyUser.Load()
+	return w.store.Full() || w.store.MemoryFull() || uid != nil && w.store.NearMemoryLimit(*uid)
 }
 
 // queueOf returns nil if the session has ended.
@@ -169,7 +176,7 @@ func (w *Service) receive(conn Conn, hello chan<- *pb.ChangesBehind, ready <-cha
 	for {
 		batch, err := conn.Recv()
 		if err == nil && w.submitBatch(s, batch) {
-			err = s.report(w.store.Full())
+			err = s.report(w.mustAsk(s))
 		}
 		if err != nil {
 			return err
@@ -229,6 +236,10 @@ func (w *Service) accept(s *stream, sequence uint64, change *pb.ChangeBehind) er
 	}
 	if err != nil {
 		return err
+	}
+	if uid := change.CallerUid; w.store.MemoryFull() || w.store.NearMemoryLimit(uid) {
+		s.heavyUser.Store(new(uid)) // the client has reported this one as done, but must queue no more
+		syncx.Notify(s.wake)
 	}
 	if change.Spent {
 		w.leases.Spend(id, proto.InodeID(cmp.Or(change.Replaced, change.Inode)))

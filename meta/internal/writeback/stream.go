@@ -3,6 +3,7 @@ package writeback
 import (
 	"context"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/distrifs/distrifs/internal/syncx"
@@ -16,7 +17,7 @@ import (
 const (
 	// ReportDelay is the longest delay of a progress report that the client is not waiting for.
 	ReportDelay = 20 * time.Millisecond
-	// fullReportDelay replaces ReportDelay while the log's disk is full.
+	// fullReportDelay replaces ReportDelay while the log's disk or the memory is full.
 	fullReportDelay = 500 * time.Millisecond
 )
 
@@ -139,6 +140,8 @@ type stream struct {
 	peer     *access.Caller
 	replaced chan struct{} // closed when a later stream has taken over
 	wake     chan struct{} // fires when a report is due
+
+	heavyUser atomic.Pointer[uint32] // the last one whose operation came near the limit on memory
 
 	sending chan struct{} // held as a lock for conn.Send, which can block, and for closed
 	conn    Conn
