@@ -53,7 +53,7 @@ func template(node ast.Node) string {
 		if quotedName.MatchString(e.Name) {
 			return quotedPart
 		}
-		if e.Obj != nil && e.Obj.Kind == ast.Con { //lint:ignore SA1019 constants of the same file are enough
+		if e.Obj != nil && e.Obj.Kind == ast.Con { // known only within its file
 			if spec := e.Obj.Decl.(*ast.ValueSpec); len(spec.Values) == 1 {
 				return template(spec.Values[0])
 			}
