@@ -56,6 +56,8 @@ func (r Renumbering) Bind(m Membership) {
 	}
 }
 
+// moveFormat is a line of the stored record: the old and the new address in Go's quotes, and the member's id.
+// Other lines are ignored, which leaves their pairs unbound, so a later version can use a new form.
 const moveFormat = "%q %q %d\n"
 
 // Record returns a line for each bound pair.
