@@ -165,6 +165,8 @@ func (m *Master) collect(s metrics.Scrape) {
 			}
 		}
 	}
+	s.Gauge("distrifs_master_recent_elections", "Elections in the last 15 minutes, without those that operators asked for.", float64(view.Elections))
+	s.Gauge("distrifs_master_election_timeout_seconds", "The silence after which a leader is replaced; repeated pauses lengthen it.", view.ElectionTimeout.Seconds())
 	s.Gauge("distrifs_master_raft_voters", "Masters with a vote.", voters)
 	s.Gauge("distrifs_master_raft_voters_available", "Voters that this master hears from and whose disks work.", available)
 	s.Gauge("distrifs_master_raft_diverged_members", "Masters whose state differs from this one's.", diverged)

@@ -275,12 +275,12 @@ groups:
           summary: "The metadata on {{ $labels.instance }} differs from that of another master."
           description: "Take a backup, then replace the master that 'distrifs masters list' marks."
       - alert: DistriFSFrequentElections
-        expr: max by (job) (changes(distrifs_master_raft_term[15m])) > 5
+        expr: group by (job) (distrifs_master_recent_elections > 5 or distrifs_master_election_timeout_seconds > 0.5)
         for: 1m
         labels: {severity: warning}
         annotations:
           runbook: "docs/MASTERS.md#what-happens-when"
-          summary: "{{ $labels.job }} has had {{ $value }} elections in 15 minutes."
+          summary: "The masters of {{ $labels.job }} keep losing their leader, for a moment or for good."
           description: "Check the masters' network, disks and processor load."
       - alert: DistriFSMasterDiskFull
         expr: distrifs_master_log_full == 1

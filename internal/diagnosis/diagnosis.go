@@ -67,6 +67,7 @@ func Of(s *pb.StatusReply, now time.Time) Verdict {
 	j.singleReplicas()
 	j.disks()
 	j.masters()
+	j.elections()
 	j.clock()
 	j.tables()
 	j.memory()

@@ -92,6 +92,8 @@ func TestVerdicts(t *testing.T) {
 		{func(s *status) { s.Refused = []*pb.RefusedNode{{}} }, Warning, "refused_chunkservers", true},
 		{func(s *status) { s.Masters = []*pb.MasterStatus{{}, {Reachable: true, Fault: "x"}} }, Warning, "unreachable_masters faulty_master", true},
 		{func(s *status) { s.Masters = []*pb.MasterStatus{{Reachable: true, SlowSyncMs: 700}} }, Warning, "slow_master", true},
+		{func(s *status) { s.Masters = []*pb.MasterStatus{{Reachable: true, RecentElections: 6}} }, Warning, "frequent_elections", true},
+		{func(s *status) { s.Masters = []*pb.MasterStatus{{Reachable: true, ElectionTimeoutMs: 3000}} }, Warning, "frequent_elections", true},
 		{func(s *status) { s.Masters = []*pb.MasterStatus{{Reachable: true, CheckpointFault: "EIO"}} }, Warning, "checkpoint_failed", true},
 		{func(s *status) {
 			for _, role := range []string{"leader", "follower", "learner"} {

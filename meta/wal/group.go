@@ -180,17 +180,21 @@ func (g *Group) tickAll() {
 	}
 	ticker := g.opts.Clock.NewTicker(consensus.TickEvery)
 	defer ticker.Stop()
-	for {
+	for ticked, awake := time.Now(), time.Now(); ; ticked = time.Now() {
 		select {
 		case <-ticker.C:
-			g.node.Tick(g.fault())
+			if time.Since(ticked) > minHang/2 { // the process has paused, which is not its disk's fault
+				awake = time.Now()
+			}
+			g.node.Tick(g.fault(awake))
 		case <-g.quit:
 			return
 		}
 	}
 }
 
-func (g *Group) fault() string {
+// fault says why this member should not lead. The disk is judged only for the time since awake.
+func (g *Group) fault(awake time.Time) string {
 	if g.deleted.Load() {
 		return deletedFault
 	}
@@ -200,7 +204,7 @@ func (g *Group) fault() string {
 		return fullFault
 	}
 	for _, since := range []*time.Time{g.busySince.Load(), g.savingSince.Load()} {
-		if since != nil && time.Since(*since) > g.speed.hangAfter() {
+		if since != nil && min(time.Since(*since), time.Since(awake)) > g.speed.hangAfter() {
 			return "its disk does not respond"
 		}
 	}

@@ -8311,23 +8311,25 @@ func (x *SecurityStatus) GetCertificateExpires() int64 {
 
 // MasterStatus describes one member of the group of masters.
 type MasterStatus struct {
-	state           protoimpl.MessageState `protogen:"open.v1"`
-	Address         string                 `protobuf:"bytes,1,opt,name=address,proto3" json:"address,omitempty"`
-	Role            string                 `protobuf:"bytes,2,opt,name=role,proto3" json:"role,omitempty"`      // "leader", "follower" or "learner"
-	Lag             uint64                 `protobuf:"varint,3,opt,name=lag,proto3" json:"lag,omitempty"`       // log records that it lacks
-	Backup          *BackupStatus          `protobuf:"bytes,20,opt,name=backup,proto3" json:"backup,omitempty"` // only in StatusReply; absent: it takes none
-	Reachable       bool                   `protobuf:"varint,4,opt,name=reachable,proto3" json:"reachable,omitempty"`
-	LastHeardMs     uint64                 `protobuf:"varint,5,opt,name=last_heard_ms,json=lastHeardMs,proto3" json:"last_heard_ms,omitempty"`
-	Fault           string                 `protobuf:"bytes,6,opt,name=fault,proto3" json:"fault,omitempty"` // a full or hanging disk, or a state that differs; empty: none
-	Version         string                 `protobuf:"bytes,7,opt,name=version,proto3" json:"version,omitempty"`
-	Levels          *LevelRange            `protobuf:"bytes,8,opt,name=levels,proto3" json:"levels,omitempty"`
-	WebAddress      string                 `protobuf:"bytes,9,opt,name=web_address,json=webAddress,proto3" json:"web_address,omitempty"`                 // host:port of its web page; empty: none
-	ClockAheadMs    int64                  `protobuf:"varint,10,opt,name=clock_ahead_ms,json=clockAheadMs,proto3" json:"clock_ahead_ms,omitempty"`       // of the answering member, to within a second
-	SlowSyncMs      uint64                 `protobuf:"varint,21,opt,name=slow_sync_ms,json=slowSyncMs,proto3" json:"slow_sync_ms,omitempty"`             // what a sync of its disk takes, if that is slow; else 0
-	CheckpointFault string                 `protobuf:"bytes,27,opt,name=checkpoint_fault,json=checkpointFault,proto3" json:"checkpoint_fault,omitempty"` // why its last checkpoint failed; empty: it did not
-	Hardware        *Hardware              `protobuf:"bytes,28,opt,name=hardware,proto3" json:"hardware,omitempty"`                                      // of its directory; absent: unknown
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	state             protoimpl.MessageState `protogen:"open.v1"`
+	Address           string                 `protobuf:"bytes,1,opt,name=address,proto3" json:"address,omitempty"`
+	Role              string                 `protobuf:"bytes,2,opt,name=role,proto3" json:"role,omitempty"`      // "leader", "follower" or "learner"
+	Lag               uint64                 `protobuf:"varint,3,opt,name=lag,proto3" json:"lag,omitempty"`       // log records that it lacks
+	Backup            *BackupStatus          `protobuf:"bytes,20,opt,name=backup,proto3" json:"backup,omitempty"` // only in StatusReply; absent: it takes none
+	Reachable         bool                   `protobuf:"varint,4,opt,name=reachable,proto3" json:"reachable,omitempty"`
+	LastHeardMs       uint64                 `protobuf:"varint,5,opt,name=last_heard_ms,json=lastHeardMs,proto3" json:"last_heard_ms,omitempty"`
+	Fault             string                 `protobuf:"bytes,6,opt,name=fault,proto3" json:"fault,omitempty"` // a full or hanging disk, or a state that differs; empty: none
+	Version           string                 `protobuf:"bytes,7,opt,name=version,proto3" json:"version,omitempty"`
+	Levels            *LevelRange            `protobuf:"bytes,8,opt,name=levels,proto3" json:"levels,omitempty"`
+	WebAddress        string                 `protobuf:"bytes,9,opt,name=web_address,json=webAddress,proto3" json:"web_address,omitempty"`                          // host:port of its web page; empty: none
+	ClockAheadMs      int64                  `protobuf:"varint,10,opt,name=clock_ahead_ms,json=clockAheadMs,proto3" json:"clock_ahead_ms,omitempty"`                // of the answering member, to within a second
+	SlowSyncMs        uint64                 `protobuf:"varint,21,opt,name=slow_sync_ms,json=slowSyncMs,proto3" json:"slow_sync_ms,omitempty"`                      // what a sync of its disk takes, if that is slow; else 0
+	CheckpointFault   string                 `protobuf:"bytes,27,opt,name=checkpoint_fault,json=checkpointFault,proto3" json:"checkpoint_fault,omitempty"`          // why its last checkpoint failed; empty: it did not
+	Hardware          *Hardware              `protobuf:"bytes,28,opt,name=hardware,proto3" json:"hardware,omitempty"`                                               // of its directory; absent: unknown
+	RecentElections   uint32                 `protobuf:"varint,40,opt,name=recent_elections,json=recentElections,proto3" json:"recent_elections,omitempty"`         // that it knows of, without those that operators asked for
+	ElectionTimeoutMs uint32                 `protobuf:"varint,41,opt,name=election_timeout_ms,json=electionTimeoutMs,proto3" json:"election_timeout_ms,omitempty"` // if repeated pauses have made it ask for a longer one; else 0
+	unknownFields     protoimpl.UnknownFields
+	sizeCache         protoimpl.SizeCache
 }
 
 func (x *MasterStatus) Reset() {
@@ -8456,6 +8458,20 @@ func (x *MasterStatus) GetHardware() *Hardware {
 		return x.Hardware
 	}
 	return nil
+}
+
+func (x *MasterStatus) GetRecentElections() uint32 {
+	if x != nil {
+		return x.RecentElections
+	}
+	return 0
+}
+
+func (x *MasterStatus) GetElectionTimeoutMs() uint32 {
+	if x != nil {
+		return x.ElectionTimeoutMs
+	}
+	return 0
 }
 
 // Hardware is what a directory is stored on, as far as the kernel tells.
@@ -11851,7 +11867,7 @@ const file_master_proto_rawDesc = "" +
 	"identities\x18\x02 \x01(\rR\n" +
 	"identities\x12\x1a\n" +
 	"\brotating\x18\x03 \x01(\bR\brotating\x12/\n" +
-	"\x13certificate_expires\x18\x04 \x01(\x03R\x12certificateExpires\"\xe2\x03\n" +
+	"\x13certificate_expires\x18\x04 \x01(\x03R\x12certificateExpires\"\xbd\x04\n" +
 	"\fMasterStatus\x12\x18\n" +
 	"\aaddress\x18\x01 \x01(\tR\aaddress\x12\x12\n" +
 	"\x04role\x18\x02 \x01(\tR\x04role\x12\x10\n" +
@@ -11869,7 +11885,9 @@ const file_master_proto_rawDesc = "" +
 	"\fslow_sync_ms\x18\x15 \x01(\x04R\n" +
 	"slowSyncMs\x12)\n" +
 	"\x10checkpoint_fault\x18\x1b \x01(\tR\x0fcheckpointFault\x12.\n" +
-	"\bhardware\x18\x1c \x01(\v2\x12.distrifs.HardwareR\bhardware\"Z\n" +
+	"\bhardware\x18\x1c \x01(\v2\x12.distrifs.HardwareR\bhardware\x12)\n" +
+	"\x10recent_elections\x18( \x01(\rR\x0frecentElections\x12.\n" +
+	"\x13election_timeout_ms\x18) \x01(\rR\x11electionTimeoutMs\"Z\n" +
 	"\bHardware\x12\x18\n" +
 	"\amachine\x18\x01 \x01(\tR\amachine\x12\x18\n" +
 	"\adevices\x18\x02 \x03(\tR\adevices\x12\x1a\n" +

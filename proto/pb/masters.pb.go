@@ -843,30 +843,32 @@ func (x *PeerHello) GetEpoch() uint64 {
 
 // MemberReport is what a member tells the others about itself, every second.
 type MemberReport struct {
-	state           protoimpl.MessageState `protogen:"open.v1"`
-	Applied         uint64                 `protobuf:"varint,1,opt,name=applied,proto3" json:"applied,omitempty"`
-	Backup          *BackupStatus          `protobuf:"bytes,20,opt,name=backup,proto3" json:"backup,omitempty"` // absent: it takes none
-	MembershipIndex uint64                 `protobuf:"varint,2,opt,name=membership_index,json=membershipIndex,proto3" json:"membership_index,omitempty"`
-	AuditIndex      uint64                 `protobuf:"varint,3,opt,name=audit_index,json=auditIndex,proto3" json:"audit_index,omitempty"` // the latest record at which it has hashed its state
-	AuditHash       uint64                 `protobuf:"fixed64,4,opt,name=audit_hash,json=auditHash,proto3" json:"audit_hash,omitempty"`
-	Fault           string                 `protobuf:"bytes,5,opt,name=fault,proto3" json:"fault,omitempty"` // why it should not lead; empty: it may
-	Version         string                 `protobuf:"bytes,6,opt,name=version,proto3" json:"version,omitempty"`
-	Levels          *LevelRange            `protobuf:"bytes,7,opt,name=levels,proto3" json:"levels,omitempty"`
-	WebAddress      string                 `protobuf:"bytes,8,opt,name=web_address,json=webAddress,proto3" json:"web_address,omitempty"`
-	UnixMs          int64                  `protobuf:"varint,9,opt,name=unix_ms,json=unixMs,proto3" json:"unix_ms,omitempty"`                            // its clock
-	CheckpointFault string                 `protobuf:"bytes,27,opt,name=checkpoint_fault,json=checkpointFault,proto3" json:"checkpoint_fault,omitempty"` // why its last checkpoint failed; empty: it did not
-	Hardware        *Hardware              `protobuf:"bytes,32,opt,name=hardware,proto3" json:"hardware,omitempty"`                                      // of its directory
-	MemoryBytes     int64                  `protobuf:"varint,105,opt,name=memory_bytes,json=memoryBytes,proto3" json:"memory_bytes,omitempty"`           // that its process may use; 0: unknown
-	Position        *LogPosition           `protobuf:"bytes,31,opt,name=position,proto3" json:"position,omitempty"`                                      // of its state
-	RefusedTerm     uint64                 `protobuf:"varint,30,opt,name=refused_term,json=refusedTerm,proto3" json:"refused_term,omitempty"`            // it does not follow that term's leader, which lacks records that it has
-	SyncUs          uint64                 `protobuf:"varint,26,opt,name=sync_us,json=syncUs,proto3" json:"sync_us,omitempty"`                           // what a sync of its disk typically takes; 0: unknown
-	Slow            bool                   `protobuf:"varint,21,opt,name=slow,proto3" json:"slow,omitempty"`                                             // that has been too long for some seconds
-	Unreachable     []uint64               `protobuf:"fixed64,22,rep,packed,name=unreachable,proto3" json:"unreachable,omitempty"`                       // the members that it does not hear from
-	Clients         uint32                 `protobuf:"varint,23,opt,name=clients,proto3" json:"clients,omitempty"`                                       // that are in contact with it
-	Chunkservers    uint32                 `protobuf:"varint,24,opt,name=chunkservers,proto3" json:"chunkservers,omitempty"`                             // likewise
-	AsksToLead      bool                   `protobuf:"varint,25,opt,name=asks_to_lead,json=asksToLead,proto3" json:"asks_to_lead,omitempty"`             // for an operator who cannot reach the leader; sent once
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	state             protoimpl.MessageState `protogen:"open.v1"`
+	Applied           uint64                 `protobuf:"varint,1,opt,name=applied,proto3" json:"applied,omitempty"`
+	Backup            *BackupStatus          `protobuf:"bytes,20,opt,name=backup,proto3" json:"backup,omitempty"` // absent: it takes none
+	MembershipIndex   uint64                 `protobuf:"varint,2,opt,name=membership_index,json=membershipIndex,proto3" json:"membership_index,omitempty"`
+	AuditIndex        uint64                 `protobuf:"varint,3,opt,name=audit_index,json=auditIndex,proto3" json:"audit_index,omitempty"` // the latest record at which it has hashed its state
+	AuditHash         uint64                 `protobuf:"fixed64,4,opt,name=audit_hash,json=auditHash,proto3" json:"audit_hash,omitempty"`
+	Fault             string                 `protobuf:"bytes,5,opt,name=fault,proto3" json:"fault,omitempty"` // why it should not lead; empty: it may
+	Version           string                 `protobuf:"bytes,6,opt,name=version,proto3" json:"version,omitempty"`
+	Levels            *LevelRange            `protobuf:"bytes,7,opt,name=levels,proto3" json:"levels,omitempty"`
+	WebAddress        string                 `protobuf:"bytes,8,opt,name=web_address,json=webAddress,proto3" json:"web_address,omitempty"`
+	UnixMs            int64                  `protobuf:"varint,9,opt,name=unix_ms,json=unixMs,proto3" json:"unix_ms,omitempty"`                                                                                                       // its clock
+	CheckpointFault   string                 `protobuf:"bytes,27,opt,name=checkpoint_fault,json=checkpointFault,proto3" json:"checkpoint_fault,omitempty"`                                                                            // why its last checkpoint failed; empty: it did not
+	Hardware          *Hardware              `protobuf:"bytes,32,opt,name=hardware,proto3" json:"hardware,omitempty"`                                                                                                                 // of its directory
+	MemoryBytes       int64                  `protobuf:"varint,105,opt,name=memory_bytes,json=memoryBytes,proto3" json:"memory_bytes,omitempty"`                                                                                      // that its process may use; 0: unknown
+	Position          *LogPosition           `protobuf:"bytes,31,opt,name=position,proto3" json:"position,omitempty"`                                                                                                                 // of its state
+	RefusedTerm       uint64                 `protobuf:"varint,30,opt,name=refused_term,json=refusedTerm,proto3" json:"refused_term,omitempty"`                                                                                       // it does not follow that term's leader, which lacks records that it has
+	SyncUs            uint64                 `protobuf:"varint,26,opt,name=sync_us,json=syncUs,proto3" json:"sync_us,omitempty"`                                                                                                      // what a sync of its disk typically takes; 0: unknown
+	Slow              bool                   `protobuf:"varint,21,opt,name=slow,proto3" json:"slow,omitempty"`                                                                                                                        // that has been too long for some seconds
+	Unreachable       []uint64               `protobuf:"fixed64,22,rep,packed,name=unreachable,proto3" json:"unreachable,omitempty"`                                                                                                  // the members that it does not hear from
+	Clients           uint32                 `protobuf:"varint,23,opt,name=clients,proto3" json:"clients,omitempty"`                                                                                                                  // that are in contact with it
+	Chunkservers      uint32                 `protobuf:"varint,24,opt,name=chunkservers,proto3" json:"chunkservers,omitempty"`                                                                                                        // likewise
+	AsksToLead        bool                   `protobuf:"varint,25,opt,name=asks_to_lead,json=asksToLead,proto3" json:"asks_to_lead,omitempty"`                                                                                        // for an operator who cannot reach the leader; sent once
+	ElectionTimeoutMs uint32                 `protobuf:"varint,40,opt,name=election_timeout_ms,json=electionTimeoutMs,proto3" json:"election_timeout_ms,omitempty"`                                                                   // that it has found necessary; 0: the usual one
+	ElectionAgesMs    map[uint64]uint32      `protobuf:"bytes,41,rep,name=election_ages_ms,json=electionAgesMs,proto3" json:"election_ages_ms,omitempty" protobuf_key:"varint,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"` // of recent elections that no operator asked for, by term
+	unknownFields     protoimpl.UnknownFields
+	sizeCache         protoimpl.SizeCache
 }
 
 func (x *MemberReport) Reset() {
@@ -1046,6 +1048,20 @@ func (x *MemberReport) GetAsksToLead() bool {
 	return false
 }
 
+func (x *MemberReport) GetElectionTimeoutMs() uint32 {
+	if x != nil {
+		return x.ElectionTimeoutMs
+	}
+	return 0
+}
+
+func (x *MemberReport) GetElectionAgesMs() map[uint64]uint32 {
+	if x != nil {
+		return x.ElectionAgesMs
+	}
+	return nil
+}
+
 type PeerReply struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -1146,7 +1162,7 @@ const file_masters_proto_rawDesc = "" +
 	"\x02to\x18\x04 \x01(\x06R\x02to\x12\x18\n" +
 	"\aaddress\x18\x05 \x01(\tR\aaddress\x12\x14\n" +
 	"\x05leads\x18\x06 \x01(\bR\x05leads\x12\x14\n" +
-	"\x05epoch\x18\a \x01(\x04R\x05epoch\"\xde\x05\n" +
+	"\x05epoch\x18\a \x01(\x04R\x05epoch\"\xa7\a\n" +
 	"\fMemberReport\x12\x18\n" +
 	"\aapplied\x18\x01 \x01(\x04R\aapplied\x12.\n" +
 	"\x06backup\x18\x14 \x01(\v2\x16.distrifs.BackupStatusR\x06backup\x12)\n" +
@@ -1172,7 +1188,12 @@ const file_masters_proto_rawDesc = "" +
 	"\aclients\x18\x17 \x01(\rR\aclients\x12\"\n" +
 	"\fchunkservers\x18\x18 \x01(\rR\fchunkservers\x12 \n" +
 	"\fasks_to_lead\x18\x19 \x01(\bR\n" +
-	"asksToLead\"\v\n" +
+	"asksToLead\x12.\n" +
+	"\x13election_timeout_ms\x18( \x01(\rR\x11electionTimeoutMs\x12T\n" +
+	"\x10election_ages_ms\x18) \x03(\v2*.distrifs.MemberReport.ElectionAgesMsEntryR\x0eelectionAgesMs\x1aA\n" +
+	"\x13ElectionAgesMsEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\x04R\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\rR\x05value:\x028\x01\"\v\n" +
 	"\tPeerReply2\xdd\x02\n" +
 	"\aMasters\x12>\n" +
 	"\x05Watch\x12\x1d.distrifs.WatchMastersRequest\x1a\x14.distrifs.MasterView0\x01\x12@\n" +
@@ -1196,7 +1217,7 @@ func file_masters_proto_rawDescGZIP() []byte {
 	return file_masters_proto_rawDescData
 }
 
-var file_masters_proto_msgTypes = make([]protoimpl.MessageInfo, 14)
+var file_masters_proto_msgTypes = make([]protoimpl.MessageInfo, 15)
 var file_masters_proto_goTypes = []any{
 	(*WatchMastersRequest)(nil),   // 0: distrifs.WatchMastersRequest
 	(*MasterView)(nil),            // 1: distrifs.MasterView
@@ -1212,40 +1233,42 @@ var file_masters_proto_goTypes = []any{
 	(*PeerHello)(nil),             // 11: distrifs.PeerHello
 	(*MemberReport)(nil),          // 12: distrifs.MemberReport
 	(*PeerReply)(nil),             // 13: distrifs.PeerReply
-	(*MasterStatus)(nil),          // 14: distrifs.MasterStatus
-	(*LevelRange)(nil),            // 15: distrifs.LevelRange
-	(*BackupStatus)(nil),          // 16: distrifs.BackupStatus
-	(*Hardware)(nil),              // 17: distrifs.Hardware
-	(*LogPosition)(nil),           // 18: distrifs.LogPosition
+	nil,                           // 14: distrifs.MemberReport.ElectionAgesMsEntry
+	(*MasterStatus)(nil),          // 15: distrifs.MasterStatus
+	(*LevelRange)(nil),            // 16: distrifs.LevelRange
+	(*BackupStatus)(nil),          // 17: distrifs.BackupStatus
+	(*Hardware)(nil),              // 18: distrifs.Hardware
+	(*LogPosition)(nil),           // 19: distrifs.LogPosition
 }
 var file_masters_proto_depIdxs = []int32{
-	14, // 0: distrifs.ListMastersReply.masters:type_name -> distrifs.MasterStatus
-	15, // 1: distrifs.JoinMasterRequest.levels:type_name -> distrifs.LevelRange
+	15, // 0: distrifs.ListMastersReply.masters:type_name -> distrifs.MasterStatus
+	16, // 1: distrifs.JoinMasterRequest.levels:type_name -> distrifs.LevelRange
 	11, // 2: distrifs.PeerMessage.hello:type_name -> distrifs.PeerHello
 	12, // 3: distrifs.PeerMessage.report:type_name -> distrifs.MemberReport
-	16, // 4: distrifs.MemberReport.backup:type_name -> distrifs.BackupStatus
-	15, // 5: distrifs.MemberReport.levels:type_name -> distrifs.LevelRange
-	17, // 6: distrifs.MemberReport.hardware:type_name -> distrifs.Hardware
-	18, // 7: distrifs.MemberReport.position:type_name -> distrifs.LogPosition
-	0,  // 8: distrifs.Masters.Watch:input_type -> distrifs.WatchMastersRequest
-	2,  // 9: distrifs.Masters.List:input_type -> distrifs.ListMastersRequest
-	4,  // 10: distrifs.Masters.Join:input_type -> distrifs.JoinMasterRequest
-	6,  // 11: distrifs.Masters.Remove:input_type -> distrifs.RemoveMasterRequest
-	8,  // 12: distrifs.Masters.Transfer:input_type -> distrifs.TransferLeaderRequest
-	10, // 13: distrifs.Peers.Exchange:input_type -> distrifs.PeerMessage
-	10, // 14: distrifs.Peers.Install:input_type -> distrifs.PeerMessage
-	1,  // 15: distrifs.Masters.Watch:output_type -> distrifs.MasterView
-	3,  // 16: distrifs.Masters.List:output_type -> distrifs.ListMastersReply
-	5,  // 17: distrifs.Masters.Join:output_type -> distrifs.JoinMasterReply
-	7,  // 18: distrifs.Masters.Remove:output_type -> distrifs.RemoveMasterReply
-	9,  // 19: distrifs.Masters.Transfer:output_type -> distrifs.TransferLeaderReply
-	13, // 20: distrifs.Peers.Exchange:output_type -> distrifs.PeerReply
-	13, // 21: distrifs.Peers.Install:output_type -> distrifs.PeerReply
-	15, // [15:22] is the sub-list for method output_type
-	8,  // [8:15] is the sub-list for method input_type
-	8,  // [8:8] is the sub-list for extension type_name
-	8,  // [8:8] is the sub-list for extension extendee
-	0,  // [0:8] is the sub-list for field type_name
+	17, // 4: distrifs.MemberReport.backup:type_name -> distrifs.BackupStatus
+	16, // 5: distrifs.MemberReport.levels:type_name -> distrifs.LevelRange
+	18, // 6: distrifs.MemberReport.hardware:type_name -> distrifs.Hardware
+	19, // 7: distrifs.MemberReport.position:type_name -> distrifs.LogPosition
+	14, // 8: distrifs.MemberReport.election_ages_ms:type_name -> distrifs.MemberReport.ElectionAgesMsEntry
+	0,  // 9: distrifs.Masters.Watch:input_type -> distrifs.WatchMastersRequest
+	2,  // 10: distrifs.Masters.List:input_type -> distrifs.ListMastersRequest
+	4,  // 11: distrifs.Masters.Join:input_type -> distrifs.JoinMasterRequest
+	6,  // 12: distrifs.Masters.Remove:input_type -> distrifs.RemoveMasterRequest
+	8,  // 13: distrifs.Masters.Transfer:input_type -> distrifs.TransferLeaderRequest
+	10, // 14: distrifs.Peers.Exchange:input_type -> distrifs.PeerMessage
+	10, // 15: distrifs.Peers.Install:input_type -> distrifs.PeerMessage
+	1,  // 16: distrifs.Masters.Watch:output_type -> distrifs.MasterView
+	3,  // 17: distrifs.Masters.List:output_type -> distrifs.ListMastersReply
+	5,  // 18: distrifs.Masters.Join:output_type -> distrifs.JoinMasterReply
+	7,  // 19: distrifs.Masters.Remove:output_type -> distrifs.RemoveMasterReply
+	9,  // 20: distrifs.Masters.Transfer:output_type -> distrifs.TransferLeaderReply
+	13, // 21: distrifs.Peers.Exchange:output_type -> distrifs.PeerReply
+	13, // 22: distrifs.Peers.Install:output_type -> distrifs.PeerReply
+	16, // [16:23] is the sub-list for method output_type
+	9,  // [9:16] is the sub-list for method input_type
+	9,  // [9:9] is the sub-list for extension type_name
+	9,  // [9:9] is the sub-list for extension extendee
+	0,  // [0:9] is the sub-list for field type_name
 }
 
 func init() { file_masters_proto_init() }
@@ -1266,7 +1289,7 @@ func file_masters_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_masters_proto_rawDesc), len(file_masters_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   14,
+			NumMessages:   15,
 			NumExtensions: 0,
 			NumServices:   2,
 		},

@@ -142,7 +142,10 @@ func BenchmarkFailover(b *testing.B) {
 	}
 	measure("calm", false, cluster.Failover{Strike: func(*cluster.Cluster, *cluster.Process) func() { return func() {} }})
 	measure("leader_killed", false, cluster.KillLeader)
-	measure("leader_silent", false, cluster.PauseLeader)
+	measure("leader_silent", false, cluster.Failover{Strike: func(c *cluster.Cluster, p *cluster.Process) func() {
+		resume, over := cluster.PauseLeader.Strike(c, p), time.After(5*time.Second) // the masters would learn to wait out less
+		return func() { <-over; resume() }
+	}})
 	measure("transfer", false, cluster.TransferLeader)
 	measure("mount_dies_with_leader", true, cluster.KillLeader)
 	measure("transfer_with_dead_mount", true, cluster.TransferLeader)

@@ -32,7 +32,8 @@ var healthy = map[string]string{
 
 	"distrifs_cluster_volume_quotas_near_limit": "0x50 1x4 0x65", "distrifs_cluster_memory_used_ratio": "0.74x120",
 
-	"distrifs_master_leader": "1x120", "distrifs_master_raft_term": "1x100 2x20",
+	"distrifs_master_leader": "1x120", "distrifs_master_raft_term": "1+1x120", // transfers
+	"distrifs_master_recent_elections": "5x120", "distrifs_master_election_timeout_seconds": "0.5x120",
 	"distrifs_master_raft_voters": "3x120", "distrifs_master_raft_voters_available": "3x120",
 	"distrifs_master_raft_diverged_members": "0x120", "distrifs_master_log_full": "0x120", "distrifs_master_disk_slow": "0x120",
 	"distrifs_master_checkpoint_failing": "0x120", "distrifs_master_backup_failing": "0x120",
@@ -80,7 +81,7 @@ var faults = map[string]struct {
 	"MemoryNearLimit":     {"distrifs_cluster_memory_used_ratio", "0.75x120", 1},
 	"MasterDown":          {"distrifs_master_raft_voters_available", "2x120", 1},
 	"MastersDiverged":     {"distrifs_master_raft_diverged_members", "1x120", 1},
-	"FrequentElections":   {"distrifs_master_raft_term", "1+1x120", 1},
+	"FrequentElections":   {"distrifs_master_recent_elections", "6x120", 1},
 	"MasterDiskFull":      {"distrifs_master_log_full", "1x120", 1},
 	"MasterDiskSlow":      {"distrifs_master_disk_slow", "1x120", 1},
 	"CheckpointFailing":   {"distrifs_master_checkpoint_failing", "1x120", 1},
@@ -131,6 +132,7 @@ func TestEveryAlertFiresOnlyForItsFault(t *testing.T) {
 		}
 	}
 	tests = append(tests,
+		ruleTest("distrifs_master_election_timeout_seconds", "3x120", fires("FrequentElections", 1)),
 		ruleTest(firstScrub, "-20000x120", fires("ScrubOverdue", 1)),
 		ruleTest("distrifs_master_backup_age_seconds", "_x120", fires("BackupOverdue", 1))) // none was ever completed
 	checkRules(t, "5m", tests)

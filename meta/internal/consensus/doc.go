@@ -18,6 +18,8 @@
 //     refuses a leader that lacks one (rollback.go).
 //   - The membership changes by one member at a time, and member ids are never reused.
 //   - An election gets the time that the voters' disks need, and more after each failure.
+//   - After repeated pauses the members wait longer for a silent one, but never for one that has
+//     closed its connection (flapping.go). Their timeouts need not agree.
 //   - A leader hands over only to a member that a majority of working voters can elect.
 //   - Memory is bounded: a member that needs more log than is retained gets a snapshot.
 //

@@ -58,6 +58,7 @@ func (n *Node) Disconnected(id uint64) {
 	if p := n.peers[id]; p != nil {
 		p.closed = true
 	}
+	n.silence.missed = slices.DeleteFunc(n.silence.missed, func(missed uint64) bool { return missed == id })
 	if n.stopped || n.leader != id {
 		return
 	}

@@ -160,6 +160,7 @@ func (n *Node) continueHandover() {
 // no lease, so the Leadership cannot resume. Raft steps down for any message of a later term.
 func (n *Node) abandonHandover() {
 	self := new(n.cfg.Self)
+	n.unplanned = false
 	_ = n.raft.Step(&raftpb.Message{Type: raftpb.MsgAppResp.Enum(), From: self, To: self, Term: new(n.tenure.term + 1)})
 	n.advance(false)
 	if n.own.Fault == "" {

@@ -102,8 +102,11 @@ func (n *Node) setLeader(id uint64) {
 	n.leader = id
 	n.endTenure()
 	term := n.raft.BasicStatus().GetTerm()
+	if id == n.cfg.Self && n.unplanned {
+		n.noteElection(term, 0)
+	}
 	if id != raft.None {
-		n.election = election{term: term}
+		n.election, n.silence.ticks, n.unplanned = election{term: term}, 0, true
 		n.report(func(*pb.MemberReport) {}) // the leader needs the position before it sends a snapshot
 	}
 	if id == n.cfg.Self {
@@ -167,6 +170,7 @@ func (n *Node) finishRound(round []byte) {
 	if n.tenure == nil || n.tenure.leadership == nil {
 		return
 	}
+	n.silence.ticks = 0
 	l, until := n.tenure.leadership, time.Duration(binary.LittleEndian.Uint64(round))+leaseTime
 	if int64(until) > l.until.Load() {
 		l.setLease(until)
@@ -179,8 +183,8 @@ func (n *Node) tickTenure() {
 	case t == nil:
 	case t.giveUp != 0:
 		n.continueHandover()
-	case n.own.Fault != "" && n.stepAside(n.own.Fault):
-	case n.ticks%reviewTicks == 0 && n.yieldToBetter():
+	case n.own.Fault != "" && n.stepAside(n.own.Fault), n.ticks%reviewTicks == 0 && n.yieldToBetter():
+		n.noteElection(t.term+1, 0)
 	case n.ticks%roundTicks == 0 && n.applied >= t.first && !n.soleVoter():
 		n.beginRound()
 	}

@@ -77,6 +77,9 @@ type Node struct {
 	orphaned     struct{ leader, term, tick uint64 } // of the last call of Disconnected
 	election     election
 	slowHandover holdDown
+	silence      silence
+	elections    map[uint64]time.Time // by term; see noteElection
+	unplanned    bool                 // an election now would replace a leader that did not hand over
 
 	position struct{ epoch, index uint64 } // see SetPosition
 	sync     time.Duration                 // see SetSync
@@ -92,8 +95,8 @@ func New(cfg Config) (*Node, error) {
 	n := &Node{
 		cfg: cfg, started: cfg.Now(), tail: cfg.Tail, changed: make(chan struct{}),
 		term: cfg.Term, vote: cfg.Vote, last: cfg.Tail.last(), applied: cfg.Applied, retention: DefaultRetention,
-		election: election{term: cfg.Term},
-		own:      &pb.MemberReport{Version: cfg.Version, Levels: proto.SupportedLevels().Wire()}, peers: map[uint64]*peer{},
+		election: election{term: cfg.Term}, elections: map[uint64]time.Time{},
+		own: &pb.MemberReport{Version: cfg.Version, Levels: proto.SupportedLevels().Wire()}, peers: map[uint64]*peer{},
 	}
 	term := cfg.Term
 	if cfg.Alone {
@@ -181,11 +184,13 @@ func (n *Node) Tick(fault string) {
 	if n.ticks%reportTicks == 1 || fault != n.own.Fault {
 		n.report(func(r *pb.MemberReport) { r.Fault = fault })
 	}
-	if n.tenure != nil {
-		n.raft.Tick()
-		n.advance(false)
+	if waits := n.waitsLonger(); n.tenure != nil {
+		if !waits {
+			n.raft.Tick()
+			n.advance(false)
+		}
 		n.tickTenure()
-	} else {
+	} else if !waits {
 		n.tickElection()
 	}
 	n.advance(false)

@@ -16,6 +16,7 @@ import (
 	"github.com/distrifs/distrifs/internal/testsize"
 	"github.com/distrifs/distrifs/proto/pb"
 	"go.etcd.io/raft/v3"
+	protobuf "google.golang.org/protobuf/proto"
 )
 
 // group runs Nodes step by step, with a clock, disks and a network of its own.
@@ -158,6 +159,11 @@ func (g *group) work(m *member) {
 			if err != nil {
 				g.t.Fatal(err)
 			}
+			if report := message.GetReport(); report != nil && g.random != nil {
+				report = protobuf.CloneOf(report)
+				report.ElectionTimeoutMs = 0 // or all would adopt the longest
+				message = &pb.PeerMessage{Message: &pb.PeerMessage_Report{Report: report}}
+			}
 			if link.ID != 99 {
 				g.flying = append(g.flying, flight{m.id, link.ID, message})
 			}
@@ -259,6 +265,9 @@ func TestLeasesNeverOverlapAndLogsAgree(t *testing.T) {
 				}
 			}
 			for _, m := range g.members {
+				if seed%4 >= 2 { // each has its own timeout; the usual one is that of an older release
+					m.silence.pauses = slices.Repeat([]pause{{g.now, time.Duration(m.id-1) * usualTimeout}}, flappingPauses)
+				}
 				m.propose(fmt.Sprint(m.id, step))
 			}
 			g.run(time.Duration(1+g.random.IntN(8)) * TickEvery)

@@ -184,6 +184,7 @@ func (n *Node) report(update func(*pb.MemberReport)) {
 			n.own.Unreachable = append(n.own.Unreachable, id)
 		}
 	}
+	n.reportFlapping()
 	update(n.own)
 	for _, p := range n.peers {
 		p.link.put(n.own)
@@ -250,9 +251,15 @@ func (n *Node) Receive(hello *pb.PeerHello, message *pb.PeerMessage) error {
 			return nil
 		}
 	case raftpb.MsgTimeoutNow:
+		if m.GetTerm() >= n.raft.BasicStatus().GetTerm() {
+			n.unplanned = false
+		}
 		if string(m.Context) == released {
 			n.releasedTerm = max(n.releasedTerm, m.GetTerm())
 		}
+	}
+	if hello.From == n.leader && (m.GetType() == raftpb.MsgHeartbeat || m.GetType() == raftpb.MsgApp) {
+		n.silence.ticks = 0
 	}
 	_ = n.raft.Step(m) // refuses only responses from a member that it does not know
 	n.advance(m.GetType() != raftpb.MsgAppResp || m.GetReject())
@@ -286,6 +293,7 @@ func (n *Node) hear(hello *pb.PeerHello) bool {
 		p = n.addPeer(hello.From, hello.Address)
 	}
 	p.heard, p.closed, p.spoke = n.cfg.Now(), false, true
+	n.endSilence(hello.From)
 	return true
 }
 
@@ -308,6 +316,10 @@ func (n *Node) receiveReport(from uint64, report *pb.MemberReport) error {
 		}
 		p.heard, p.closed, p.report = n.cfg.Now(), false, report
 		p.reported = p.heard
+		n.endSilence(from)
+		for term, ms := range report.ElectionAgesMs {
+			n.noteElection(term, time.Duration(ms)*time.Millisecond)
+		}
 		if !slices.Contains(report.Unreachable, n.cfg.Self) {
 			p.deaf = time.Time{}
 		} else if p.deaf.IsZero() {

@@ -25,6 +25,9 @@ type View struct {
 	Membership   Membership
 	Members      []MemberState // in the order of Membership
 	Refuser      string        // the address of a member that has committed records which this term's leader lacks
+
+	Elections       int           // within proto.ElectionWindow, without those that operators asked for
+	ElectionTimeout time.Duration // the shortest silence that ends a leadership
 }
 
 // MemberState is what is known of a member.
@@ -51,7 +54,7 @@ func (n *Node) View() View {
 }
 
 func (n *Node) view() View {
-	v := View{Self: n.cfg.Self, Leader: n.leader, Membership: n.members}
+	v := View{Self: n.cfg.Self, Leader: n.leader, Membership: n.members, Elections: len(n.elections), ElectionTimeout: n.timeout()}
 	matches, newest, now := map[uint64]uint64{}, n.raft.BasicStatus().GetCommit(), n.cfg.Now()
 	if n.tenure != nil {
 		n.raft.WithProgress(func(id uint64, _ raft.ProgressType, p tracker.Progress) { matches[id] = p.Match })

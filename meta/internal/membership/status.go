@@ -40,6 +40,7 @@ func Status(view consensus.View, own string) (masters []*pb.MasterStatus) {
 			Address: m.Address, Role: "follower", Lag: m.Lag, Reachable: m.Reachable, LastHeardMs: uint64(m.Silence.Milliseconds()),
 			Fault: m.Report.GetFault(), Version: m.Report.GetVersion(), Levels: m.Report.GetLevels(),
 			WebAddress: m.Report.GetWebAddress(), CheckpointFault: m.Report.GetCheckpointFault(), Hardware: m.Report.GetHardware(),
+			RecentElections: uint32(len(m.Report.GetElectionAgesMs())), ElectionTimeoutMs: m.Report.GetElectionTimeoutMs(),
 		}
 		if stated := m.Report.GetUnixMs(); stated != 0 && m.Reachable && m.ID != view.Self {
 			status.ClockAheadMs = stated + m.ReportAge.Milliseconds() - time.Now().UnixMilli()
