@@ -1,6 +1,7 @@
 package meta
 
 import (
+	"context"
 	"fmt"
 	"log/slog"
 	"path/filepath"
@@ -92,8 +93,8 @@ func newClusterID(source *auth.Source, dir string) (proto.ClusterID, error) {
 
 // startSecurity needs the cluster's id, and comes before the first term.
 func (m *Master) startSecurity() error {
-	file := security.NewAuditFile(m.cfg.FS, m.cfg.Dir, m.cfg.Logger)
-	m.audit = auth.NewAudit(slog.New(slog.NewMultiHandler(slog.NewJSONHandler(file, nil), event.Audit(m.cfg.Logger.Handler()))))
+	file, stopAudit := security.NewAuditLog(m.cfg.FS, m.cfg.Dir, m.cfg.Logger)
+	m.audit = auth.NewAudit(slog.New(slog.NewMultiHandler(file.Handler(), event.Audit(m.cfg.Logger.Handler()))))
 	m.security = security.NewKeeper(security.KeeperConfig{
 		Store: m.store, Cluster: m.cluster, Source: m.source, Audit: m.audit, Lifetime: m.cfg.CertificateLifetime,
 		Log: m.cfg.Logger, Dial: m.cfg.Dial, Leads: m.leads, Others: m.otherMasters, Contacts: m.contacts,
@@ -110,7 +111,7 @@ func (m *Master) startSecurity() error {
 		m.cfg.Logger.WarnContext(event.Says("master {self} asks nobody for credentials"),
 			"this cluster is OPEN: anyone who can reach its ports can read and change everything; 'distrifs secure' converts it")
 	}
-	m.tasks.Go(file.Run)
+	m.tasks.Go(func(ctx context.Context) { <-ctx.Done(); stopAudit() })
 	return nil
 }
 

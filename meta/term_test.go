@@ -32,7 +32,7 @@ func termGoroutines() (stacks []string) {
 			return file != "master.go" && file != "listener.go" && !strings.HasPrefix(file, "wal/") && !strings.HasSuffix(file, "_test.go")
 		})
 		ofMaster := slices.ContainsFunc([]string{
-			"(*Master).lead(", "(*Transport).Run(", "(*Keeper).Run", "(*AuditFile).Run(", "(*Master).start.",
+			"(*Master).lead(", "(*Transport).Run(", "(*Keeper).Run", "(*Master).startSecurity.", "(*Master).start.",
 			"(*Master).countAudience(", "(*Master).reportSaves(", "(*gatedConn).Read(",
 		}, func(name string) bool { return strings.Contains(stack, name) })
 		if ofTerm && !ofMaster && bubbleID.FindString(stack) == own {

@@ -8,6 +8,7 @@ import (
 
 	"github.com/distrifs/distrifs/cmd/internal/cli"
 	"github.com/distrifs/distrifs/cmd/internal/service"
+	"github.com/distrifs/distrifs/internal/logqueue"
 	"github.com/distrifs/distrifs/internal/ownmount"
 )
 
@@ -17,7 +18,7 @@ func (s *settings) openLog(debug, background bool, mountpoint string) (log *slog
 	if debug {
 		s.logging.SetLevel(slog.LevelDebug)
 	}
-	out, flush := os.Stderr, func() {}
+	out, flush := os.Stderr, logqueue.Flush
 	if *s.logFile != "" && !ownmount.Contains(*s.logFile) { // see stderrForNext
 		if out, err = cli.OpenLog(*s.logFile); err != nil {
 			return nil, nil, fmt.Errorf("log file: %w", err)
@@ -27,8 +28,8 @@ func (s *settings) openLog(debug, background bool, mountpoint string) (log *slog
 	s.logOutput = out
 	log = s.logging.DaemonLogger(out) // also keeps SIGHUP from ending the process
 	if background && *s.logFile == "" {
-		syslog := service.NewSyslog("", "distrifs-mount")
-		log, flush = syslog.Logger(s.logging.LoggerTo).With("mount", mountpoint), syslog.Flush
+		log, flush = service.SyslogLogger("", "distrifs-mount", s.logging.LoggerTo)
+		log = log.With("mount", mountpoint)
 	}
 	return log, func(result error) {
 		if background && result != nil {

@@ -10,15 +10,16 @@ import (
 	"github.com/distrifs/distrifs/cmd/internal/cli"
 	"github.com/distrifs/distrifs/cmd/internal/login"
 	"github.com/distrifs/distrifs/internal/keeper"
+	"github.com/distrifs/distrifs/internal/logqueue"
 )
 
 func main() {
 	cli.FitBuffers()
 	if role := keeper.Started(); role != "" {
-		os.Exit(runStarted(role))
+		logqueue.Exit(runStarted(role))
 	}
 	if helper := helperOf(os.Args[0]); helper != nil {
-		os.Exit(runHelper(helper))
+		logqueue.Exit(runHelper(helper))
 	}
 	os.Args = append(os.Args[:1:1], withoutFuseDefaults(os.Args[1:])...)
 	cmd, _ := newCommand(os.Args[1:])

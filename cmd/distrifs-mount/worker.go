@@ -26,6 +26,7 @@ import (
 	"github.com/distrifs/distrifs/internal/iothread"
 	"github.com/distrifs/distrifs/internal/keeper"
 	"github.com/distrifs/distrifs/internal/logpaths"
+	"github.com/distrifs/distrifs/internal/logqueue"
 	"github.com/distrifs/distrifs/internal/ownmount"
 	"github.com/distrifs/distrifs/internal/succession"
 )
@@ -182,7 +183,7 @@ func (w *worker) start(ctx context.Context) (server *fusefs.Server, err error) {
 	if node := os.Getenv(succession.ClaimVariable); node != "" && !w.plan.options.ReadOnly {
 		w.mount.Client.Claim(node, func(err error) {
 			w.keeper.End(err) // the keepers let go, and the kernel fails all calls
-			os.Exit(1)
+			logqueue.Exit(1)
 		})
 	}
 	if w.role != keeper.First {

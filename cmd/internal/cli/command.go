@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/distrifs/distrifs/cmd/internal/version"
+	"github.com/distrifs/distrifs/internal/logqueue"
 )
 
 const environmentHelp = `
@@ -21,25 +22,29 @@ overrides the file. With DISTRIFS_DRY_RUN=true in the environment, a command tha
 something makes a dry run or fails.
 `
 
-func init() { cobra.EnableCommandSorting = false }
+func init() {
+	cobra.EnableCommandSorting = false
+	logqueue.CaptureLibraries()
+}
 
 // Main runs root with the arguments and environment of the process, and exits. The command's
 // context ends at SIGINT or SIGTERM.
 func Main(root *cobra.Command) {
+	defer logqueue.Flush() // in a panic
 	ctx, stop := SignalContext(context.Background())
 	err := Execute(ctx, root, os.Args[1:], os.Stdout, os.LookupEnv)
 	stop()
 	if status, ok := errors.AsType[ExitStatus](err); ok {
-		os.Exit(int(status))
+		logqueue.Exit(int(status))
 	}
 	if err != nil {
 		PrintError(err)
 		if _, ok := errors.AsType[failedCheck](err); ok {
-			os.Exit(2)
+			logqueue.Exit(2)
 		}
-		os.Exit(1)
+		logqueue.Exit(1)
 	}
-	os.Exit(0)
+	logqueue.Exit(0)
 }
 
 // Execute runs the command that args select, and returns its error without printing it. A root

@@ -2,6 +2,7 @@ package cli
 
 import (
 	"fmt"
+	"io"
 	"log/slog"
 	"os"
 	"os/signal"
@@ -11,25 +12,28 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/distrifs/distrifs/cmd/internal/service"
+	"github.com/distrifs/distrifs/internal/logqueue"
 	"github.com/distrifs/distrifs/internal/ownmount"
 )
 
 // DaemonLogger returns the logger of a long-running process, which writes to out. From then on
 // neither a closed terminal nor a closed log pipe ends the process, and SIGHUP reopens out, standard
-// output and standard error where they are regular files, under the names they have now.
+// output and standard error where they are regular files, under the names they have now. All three
+// get a queue, so that nothing which writes through logqueue.To waits for them.
 func (l *Logging) DaemonLogger(out *os.File) *slog.Logger {
 	hangups := make(chan os.Signal, 1)
 	signal.Notify(hangups, syscall.SIGHUP)
-	signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE) // Ignore would pass on to children
-	log, paths := l.LoggerTo(out), map[*os.File]string{}
+	format, paths := l.LoggerTo, map[*os.File]string{}
 	if toJournal, _ := journal.StderrIsJournalStream(); toJournal && out == os.Stderr {
-		log = service.JournalLogger(out, l.LoggerTo)
+		format = func(w io.Writer) *slog.Logger { return service.JournalLogger(w, l.LoggerTo) }
 	}
-	for _, f := range []*os.File{out, os.Stdout, os.Stderr} {
+	for _, f := range []*os.File{out, os.Stderr, os.Stdout} {
+		logqueue.Divert(f, format)
 		if path, ok := regularFilePath(f); ok {
 			paths[f] = path
 		}
 	}
+	log := format(logqueue.To(out))
 	go func() {
 		for range hangups {
 			for f, path := range paths {

@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/distrifs/distrifs/internal/auth"
+	"github.com/distrifs/distrifs/internal/logqueue"
 	"github.com/distrifs/distrifs/internal/printable"
 	"github.com/distrifs/distrifs/proto"
 )
@@ -23,7 +24,7 @@ func PrintError(err error) {
 	}
 	// Before a reason, the kind "invalid argument" says nothing.
 	text := strings.ReplaceAll(": "+OneLine(escapeNames(err.Error(), err)), ": "+proto.Invalid.String()+": ", ": ")
-	fmt.Fprintf(os.Stderr, "%s%s\n", filepath.Base(os.Args[0]), auth.RedactTokens(text))
+	fmt.Fprintf(logqueue.Stderr, "%s%s\n", filepath.Base(os.Args[0]), auth.RedactTokens(text))
 }
 
 // escapeNames escapes the names that err and its causes have put into text, so that OneLine does not

@@ -15,6 +15,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
 	"github.com/distrifs/distrifs/cmd/internal/version"
+	"github.com/distrifs/distrifs/internal/logqueue"
 	"github.com/distrifs/distrifs/internal/metrics"
 )
 
@@ -89,6 +90,7 @@ func (f *Flags) newServer(log *slog.Logger) *Server {
 	s := &Server{registry: prometheus.NewRegistry()}
 	s.registry.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 	s.registry.MustRegister(metrics.Collector(func(scrape metrics.Scrape) {
+		scrape.Counter("distrifs_log_dropped_lines_total", "Lines that a blocked or failing log did not take.", logqueue.Dropped())
 		scrape = scrape.With("role", f.role)
 		scrape.Flag("distrifs_ready", "Whether /readyz succeeds.", s.ready() == nil)
 		scrape.With("version", version.Current().ID()).Gauge("distrifs_build_info", "The version of the software.", 1)

@@ -4,8 +4,7 @@
 // # Invariants
 //
 // A start that --require-formatted refuses has changed nothing. Formatting never erases anything.
-// Logging to syslog never blocks the caller: when the queue is full, messages are dropped and
-// counted.
+// Neither logging to syslog nor the startup notification blocks the caller.
 //
-// A logger's mutex is a leaf lock. For syslog it is not held across I/O.
+// A logger's mutex comes before that of its queue (internal/logqueue).
 package service

@@ -10,7 +10,9 @@ import (
 // directories and its port. It must not wait for a quorum or a master, or the first host of a
 // cluster could not finish booting before the others.
 func NotifyStarted(log *slog.Logger) {
-	if _, err := daemon.SdNotify(false, daemon.SdNotifyReady); err != nil {
-		log.Warn("cannot notify the service manager of the start", "error", err)
-	}
+	go func() { // the socket blocks while systemd does not read it
+		if _, err := daemon.SdNotify(false, daemon.SdNotifyReady); err != nil {
+			log.Warn("cannot notify the service manager of the start", "error", err)
+		}
+	}()
 }

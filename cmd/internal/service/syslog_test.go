@@ -36,10 +36,15 @@ func listen(t *testing.T, socket string) func() string {
 
 func TestSyslogSendsOneLinePerRecordAtItsPriority(t *testing.T) {
 	socket := filepath.Join(t.TempDir(), "log")
-	s := NewSyslog(socket, "tag")
-	log := s.Logger(textLogger).With("mount", "/m")
-	s.Flush() // the first attempt to connect fails
+	log, flush := SyslogLogger(socket, "tag", textLogger)
+	log = log.With("mount", "/m")
+	log.Info("the first attempt to connect fails")
+	flush()
 	receive := listen(t, socket)
+	log.Info("the second succeeds")
+	if got := receive() + receive(); !regexp.MustCompile(`^<28>.* lines=1\n<30>.*second`).MatchString(got) {
+		t.Errorf("got %q", got)
+	}
 	for level, priority := range map[slog.Level]string{slog.LevelDebug: "31", slog.LevelInfo: "30", slog.LevelWarn: "28", slog.LevelError: "27"} {
 		log.Log(t.Context(), level, "hello", "name", "a\nb")
 		want := `^<` + priority + `>.* tag\[\d+\]: level=` + level.String() + ` msg=hello mount=/m name="a\\nb"\n$`
@@ -52,15 +57,14 @@ func TestSyslogSendsOneLinePerRecordAtItsPriority(t *testing.T) {
 func TestStuckSyslogDoesNotBlockAndDropsAreReported(t *testing.T) {
 	socket := filepath.Join(t.TempDir(), "log")
 	receive := listen(t, socket)
-	log := NewSyslog(socket, "tag").Logger(textLogger)
-	for range 10 * syslogQueue {
-		log.Info("flood")
+	log, _ := SyslogLogger(socket, "tag", textLogger)
+	for range 10_000 {
+		log.Info(strings.Repeat("flood", 200))
 	}
-	for range 10 * syslogQueue {
-		if strings.Contains(receive(), "messages: syslog is too slow") {
+	for range 10_000 {
+		if strings.Contains(receive(), "dropped lines") {
 			return
 		}
-		log.Info("more")
 	}
 	t.Error("no message reported the drops")
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"log/slog"
 	"os"
 	"os/signal"
@@ -13,6 +14,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/distrifs/distrifs/internal/auth"
+	"github.com/distrifs/distrifs/internal/logqueue"
 )
 
 // version is set by packaging/build.
@@ -50,7 +52,14 @@ var roles = map[string]func(context.Context, *settings, *slog.Logger) error{
 	},
 }
 
-func main() { os.Exit(run(os.Args[1:])) }
+func main() {
+	logqueue.CaptureLibraries()
+	logqueue.Divert(os.Stderr, newLogger)
+	defer logqueue.Flush() // in a panic
+	logqueue.Exit(run(os.Args[1:]))
+}
+
+func newLogger(w io.Writer) *slog.Logger { return slog.New(slog.NewTextHandler(w, nil)) }
 
 func run(args []string) (exitCode int) {
 	role := ""
@@ -75,12 +84,12 @@ func run(args []string) (exitCode int) {
 	if exitCode = 2; err == nil {
 		ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM, syscall.SIGINT)
 		defer stop()
-		exitCode, err = 1, roles[role](ctx, s, slog.New(slog.NewTextHandler(os.Stderr, nil)))
+		exitCode, err = 1, roles[role](ctx, s, newLogger(logqueue.Stderr))
 	}
 	if err == nil {
 		return 0
 	}
-	fmt.Fprintln(os.Stderr, "distrifs-csi:", auth.RedactTokens(err.Error()))
+	fmt.Fprintln(logqueue.Stderr, "distrifs-csi:", auth.RedactTokens(err.Error()))
 	return exitCode
 }
 

@@ -1,9 +1,8 @@
 package security
 
 import (
-	"bytes"
-	"context"
 	"errors"
+	"io"
 	"log/slog"
 	"os"
 	"path/filepath"
@@ -12,57 +11,42 @@ import (
 	"golang.org/x/time/rate"
 
 	"github.com/distrifs/distrifs/internal/disk"
+	"github.com/distrifs/distrifs/internal/logqueue"
 )
 
 const (
 	// AuditName is the audit log in a master's directory. Its predecessor has the suffix ".1".
 	AuditName  = "audit.log"
 	auditLimit = 16 << 20
-	auditQueue = 4096 // records
+	auditBatch = 1 << 20 // bytes that share a sync
 )
 
-// AuditFile appends records to the audit log in the background, so that a hanging disk stalls no
-// request. It opens the file for each batch, so the file may be moved away at any time.
-type AuditFile struct {
-	fs      disk.FS
-	path    string
-	log     *slog.Logger
-	records chan []byte
+// NewAuditLog returns the logger of the audit log in dir, which it creates with the first record. It
+// writes in the background, so that a hanging disk stalls no request. Call stop after the last record.
+func NewAuditLog(fsys disk.FS, dir string, log *slog.Logger) (audit *slog.Logger, stop func()) {
+	format := func(w io.Writer) *slog.Logger { return slog.New(slog.NewJSONHandler(w, nil)) }
+	file := &auditFile{fs: fsys, path: filepath.Join(dir, AuditName), log: log, warn: rate.Sometimes{Interval: time.Minute}}
+	queue := logqueue.New(file, auditBatch, format)
+	return format(queue), queue.Close
 }
 
-// NewAuditFile creates nothing until there is a record. Run must be started.
-func NewAuditFile(fsys disk.FS, dir string, log *slog.Logger) *AuditFile {
-	return &AuditFile{fs: fsys, path: filepath.Join(dir, AuditName), log: log, records: make(chan []byte, auditQueue)}
+// auditFile opens the file for each write, so the file may be moved away at any time.
+type auditFile struct {
+	fs   disk.FS
+	path string
+	log  *slog.Logger
+	warn rate.Sometimes
 }
 
-// Write queues one record.
-func (f *AuditFile) Write(record []byte) (int, error) {
-	select {
-	case f.records <- bytes.Clone(record):
-		return len(record), nil
-	default:
-		return 0, errors.New("the audit log's disk is too slow")
+func (f *auditFile) Write(batch []byte) (int, error) {
+	if err := f.append(batch); err != nil {
+		f.warn.Do(func() { f.log.Warn("cannot write the audit log; its records are also in this log", "error", err) })
+		return 0, err
 	}
+	return len(batch), nil
 }
 
-// Run writes until ctx ends and the queue is empty.
-func (f *AuditFile) Run(ctx context.Context) {
-	warn := rate.Sometimes{Interval: time.Minute}
-	for ctx.Err() == nil || len(f.records) > 0 {
-		select {
-		case batch := <-f.records:
-			for range len(f.records) {
-				batch = append(batch, <-f.records...)
-			}
-			if err := f.append(batch); err != nil {
-				warn.Do(func() { f.log.Warn("cannot write the audit log; its records are also in this log", "error", err) })
-			}
-		case <-ctx.Done():
-		}
-	}
-}
-
-func (f *AuditFile) append(batch []byte) error {
+func (f *auditFile) append(batch []byte) error {
 	if info, err := f.fs.Stat(f.path); err == nil && info.Size() >= auditLimit {
 		if err := f.fs.Rename(f.path, f.path+".1"); err != nil {
 			return err

@@ -5,7 +5,6 @@ import (
 	"crypto/ed25519"
 	"encoding/hex"
 	"fmt"
-	"log/slog"
 	"os"
 	"strings"
 	"testing"
@@ -129,8 +128,7 @@ func TestInvalidTokenRequests(t *testing.T) {
 func TestAuditFileRotates(t *testing.T) {
 	dir := t.TempDir()
 	synctest.Test(t, func(t *testing.T) {
-		f := NewAuditFile(disk.OS, dir, slog.New(slog.DiscardHandler))
-		go f.Run(t.Context())
+		f := &auditFile{fs: disk.OS, path: dir + "/" + AuditName}
 		for _, record := range []string{"first\n", "second\n"} {
 			fmt.Fprint(f, record)
 			synctest.Wait()

@@ -7,6 +7,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"log/slog"
 	"os"
 	"os/exec"
@@ -18,6 +19,7 @@ import (
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/logfile"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/supervisor"
 	"github.com/distrifs/distrifs/cmd/internal/cli"
+	"github.com/distrifs/distrifs/internal/logqueue"
 	"github.com/distrifs/distrifs/internal/rawjson"
 )
 
@@ -62,7 +64,7 @@ func (o *upOptions) detached(ctx context.Context) error {
 		return nil
 	}
 	cmd.Wait()
-	return message.failure(os.Stderr)
+	return message.failure(logqueue.Stderr)
 }
 
 // report is the startup result that a detached supervisor sends to its parent, as one line of JSON.
@@ -74,7 +76,7 @@ type report struct {
 }
 
 // failure prints the tail of the log and returns the error.
-func (r report) failure(w *os.File) error {
+func (r report) failure(w io.Writer) error {
 	if len(r.Tail) > 1 {
 		fmt.Fprintf(w, "last lines of %s:\n  %s\n", r.Log, strings.Join(r.Tail, "\n  "))
 	}
@@ -100,7 +102,7 @@ func newReporter() (*reporter, error) {
 
 func (r *reporter) ready(summary string) {
 	if r.pipe == nil {
-		fmt.Print(summary)
+		fmt.Fprint(logqueue.To(os.Stdout), summary)
 		return
 	}
 	r.send(report{Ready: true, Text: summary})
@@ -117,7 +119,7 @@ func (r *reporter) failure(err error) error {
 		message.Log, message.Tail = start.Log, start.Tail
 	}
 	if r.pipe == nil {
-		return message.failure(os.Stderr)
+		return message.failure(logqueue.Stderr)
 	}
 	r.send(message)
 	return err

@@ -2,7 +2,6 @@ package mirror
 
 import (
 	"fmt"
-	"os"
 	"strings"
 	"sync"
 	"time"
@@ -11,6 +10,7 @@ import (
 
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/output"
 	"github.com/distrifs/distrifs/cmd/internal/cli"
+	"github.com/distrifs/distrifs/internal/logqueue"
 	"github.com/distrifs/distrifs/internal/tools/mirror"
 	"github.com/distrifs/distrifs/internal/tools/treesync"
 )
@@ -60,7 +60,7 @@ func startProgress(sends, terminalOnly bool) *progress {
 
 func (p *progress) attach(opts *mirror.Options) {
 	opts.Meter = &p.meter
-	opts.Note = func(text string) { p.above(func() { fmt.Fprintln(os.Stderr, "note:", cli.OneLine(text)) }) }
+	opts.Note = func(text string) { p.above(func() { fmt.Fprintln(logqueue.Stderr, "note:", cli.OneLine(text)) }) }
 	opts.Waiting = func(what string) {
 		p.mu.Lock()
 		defer p.mu.Unlock()

@@ -3,6 +3,8 @@ package mirror
 import (
 	"context"
 	"fmt"
+	"io"
+	"log/slog"
 	"os"
 	"runtime/debug"
 	"slices"
@@ -14,6 +16,7 @@ import (
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/output"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/remote"
 	"github.com/distrifs/distrifs/cmd/internal/cli"
+	"github.com/distrifs/distrifs/internal/logqueue"
 	"github.com/distrifs/distrifs/internal/rawjson"
 	"github.com/distrifs/distrifs/internal/tools/mirror"
 )
@@ -30,6 +33,11 @@ func run(ctx context.Context, v *invocation) error {
 	if err != nil {
 		return err
 	}
+	// Standard output may be JSON, so its drops are reported on standard error.
+	logqueue.Divert(os.Stderr, func(w io.Writer) *slog.Logger { return slog.New(slog.NewTextHandler(w, nil)) })
+	logqueue.Divert(os.Stdout, func(io.Writer) *slog.Logger { return slog.New(slog.NewTextHandler(logqueue.Stderr, nil)) })
+	defer logqueue.Flush()
+	v.out = logqueue.To(os.Stdout)
 	bar := startProgress(true, !v.once)
 	defer bar.stop()
 	bar.attach(&opts)

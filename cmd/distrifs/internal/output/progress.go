@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"golang.org/x/term"
+
+	"github.com/distrifs/distrifs/internal/logqueue"
 )
 
 // How often Progress shows a line. A job that is done sooner shows none.
@@ -37,10 +39,10 @@ func (p *Progress) Show(text string) {
 	defer p.mu.Unlock()
 	switch since := time.Since(p.last); {
 	case p.terminal && since >= terminalProgress:
-		fmt.Fprintf(os.Stderr, "\r%s\033[K", text)
+		fmt.Fprintf(logqueue.Stderr, "\r%s\033[K", text)
 		p.last, p.drawn = time.Now(), true
 	case !p.terminal && !p.silent && since >= loggedProgress:
-		fmt.Fprintln(os.Stderr, text)
+		fmt.Fprintln(logqueue.Stderr, text)
 		p.last = time.Now()
 	}
 }
@@ -55,7 +57,7 @@ func (p *Progress) End() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.drawn {
-		fmt.Fprint(os.Stderr, "\r\033[K")
+		fmt.Fprint(logqueue.Stderr, "\r\033[K")
 		p.drawn = false
 	}
 }
