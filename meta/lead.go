@@ -22,6 +22,8 @@ const (
 	beginSyncs   = 12
 	// handoverWait bounds how long a stopping leader waits for its successor.
 	handoverWait = time.Second
+	// stopGrace bounds how long a stopping master waits for peers that do not read what it sends.
+	stopGrace = 5 * time.Second
 )
 
 // lead begins a term whenever this master becomes the leader, and ends it with the leadership.

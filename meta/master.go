@@ -13,6 +13,7 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/google/uuid"
 	"google.golang.org/grpc"
@@ -272,6 +273,7 @@ func (m *Master) Serve(l net.Listener) error {
 func (m *Master) Close() error {
 	m.closing.Do(func() {
 		m.handOver()
+		defer time.AfterFunc(stopGrace, m.server.Stop).Stop()
 		m.tasks.Stop()
 		m.server.GracefulStop()
 		m.closeErr = m.store.Close()

@@ -1,6 +1,8 @@
 package meta
 
 import (
+	"crypto/rand"
+	"errors"
 	"regexp"
 	"runtime"
 	"slices"
@@ -9,6 +11,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/distrifs/distrifs/internal/testsize"
 	"github.com/distrifs/distrifs/meta/internal/state"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
@@ -113,6 +116,30 @@ func TestNextTermBeginsWithoutReloading(t *testing.T) {
 		time.Sleep(time.Second)
 		if got := show(resumed.locate(data)); got != show(data.Chunk) {
 			t.Errorf("the chunk is at %s, want %s", got, show(data.Chunk))
+		}
+	})
+}
+
+// As with 'distrifs files | less'.
+func TestReaderThatStallsHoldsUpNeitherCallsNorAStop(t *testing.T) {
+	testsize.Long(t)
+	inCluster(t, 3, Config{}, func(c *cluster) {
+		t, one := c.t, c.connect(&pb.Hello{})
+		defer one.vanish()
+		for range 5000 {
+			one.write(one.file(rand.Text()))
+		}
+		stream, err := pb.NewInquiriesClient(c.conn).FindFiles(t.Context(), &pb.FindFilesRequest{Selection: &pb.FindFilesRequest_Below{
+			Below: &pb.Subtree{Inode: uint64(proto.RootInode), Path: make([]byte, 4000)}, // 5,000 times that exceeds any window
+		}})
+		if err == nil {
+			_, err = stream.Recv()
+		}
+		synctest.Wait()
+		one.file("meanwhile")
+		began := time.Now()
+		if err := errors.Join(err, c.master.Close()); err != nil || time.Since(began) != stopGrace {
+			t.Errorf("the master stopped after %v: %v", time.Since(began), err)
 		}
 	})
 }
