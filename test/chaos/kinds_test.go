@@ -63,6 +63,7 @@ var kinds = []*kind{
 	{"drop a chunkserver's large packets", 10 * time.Second, 30 * time.Second, firewall, dropLargePackets},
 	{"part a client from the master", 2 * time.Second, 4 * time.Second, hosts, partClientFromMaster},
 	{"silence the name servers", 2 * time.Second, 15 * time.Second, hosts, silenceNameServers},
+	{"pause the leader again and again", 10 * time.Second, 30 * time.Second, group, flapLeader},
 	{"stop a follower", 2 * time.Second, 15 * time.Second, group, stopFollower},
 	{"kill a majority of the masters", 0, 5 * time.Second, group, killMajority},
 	{"transfer the leadership", 0, 0, group, transferLeadership},

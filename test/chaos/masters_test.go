@@ -4,6 +4,7 @@ import (
 	"errors"
 	"os"
 	"slices"
+	"time"
 
 	"github.com/distrifs/distrifs/test/cluster"
 )
@@ -17,6 +18,13 @@ func (s *stage) follower(f fault) *cluster.Process {
 }
 
 func stopFollower(s *stage, f fault) { s.stop(s.follower(f), f.hold) }
+
+// flapLeader leaves the masters with a longer election timeout for the faults that follow.
+func flapLeader(s *stage, f fault) {
+	for end := time.Now().Add(f.hold); time.Now().Before(end); s.hold(time.Second) {
+		s.stop(s.c.Leader(), 1500*time.Millisecond)
+	}
+}
 
 func killMajority(s *stage, f fault) {
 	s.killAll(s.c.Others(s.c.Masters[f.server%len(s.c.Masters)]), f.hold)

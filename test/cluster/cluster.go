@@ -40,6 +40,8 @@ type Options struct {
 	Labels       []string // the chunkservers get these in turn
 	Secure       bool     // secure even with DISTRIFS_TEST_SECURE=0; every process has an identity with its name
 	Open         bool     // not secure
+	MemoryCap    int64    // if not 0, each server and mount has a LimitedCgroup with so many bytes
+	PipedLogs    bool     // they log to pipes, for Process.BlockLog
 	MasterArgs   []string
 	ChunkdArgs   []string
 
@@ -62,12 +64,27 @@ type Cluster struct {
 	Mounts       []*Mount
 
 	t     testing.TB
+	last  *deferred
 	o     Options
 	disks []string // that are file systems of their own
 
 	background *background // nil: there is no such activity
 
 	lastMaster int // the number in the name of the newest
+}
+
+// deferred is a test whose cleanups wait until the cluster's processes have ended.
+type deferred struct {
+	testing.TB
+	cleanups []func()
+}
+
+func (d *deferred) Cleanup(f func()) { d.cleanups = append(d.cleanups, f) }
+
+func (d *deferred) run() {
+	for _, f := range d.cleanups {
+		defer f()
+	}
 }
 
 // Start runs masters and chunkservers and returns when all of them answer.
@@ -87,7 +104,8 @@ func Start(t testing.TB, o Options) *Cluster {
 		t.Skip("runs without the race detector")
 	}
 	o.Secure = o.Secure || !o.Open && secureByDefault()
-	c := &Cluster{Dir: folder(t, o.Memory), t: t, o: o}
+	c := &Cluster{Dir: folder(t, o.Memory), t: t, last: &deferred{TB: t}, o: o}
+	t.Cleanup(c.last.run)
 	t.Cleanup(c.cleanUp)
 	if pause, on := backgroundPause(t, o); on {
 		c.background = newBackground(c, pause)
@@ -223,7 +241,17 @@ func (c *Cluster) process(name, program string) *Process {
 	if built := os.Getenv(binariesVariable); built != "" && c.o.Plain {
 		path = filepath.Join(built, "plain", program)
 	}
-	return &Process{Name: name, Log: filepath.Join(c.Dir, name+".log"), Credentials: c.credentialsDir(name), t: c.t, program: path, background: c.background}
+	p := &Process{Name: name, Log: filepath.Join(c.Dir, name+".log"), Credentials: c.credentialsDir(name), t: c.t, program: path, background: c.background}
+	if c.o.MemoryCap != 0 {
+		if p.cgroup = LimitedCgroup(c.last, c.o.MemoryCap); p.cgroup == "" {
+			c.t.Fatal("cannot make a cgroup with a memory limit")
+		}
+	}
+	if c.o.PipedLogs {
+		p.pipeLog()
+		c.last.Cleanup(p.piped.close)
+	}
+	return p
 }
 
 // Restart stops the servers that run, then starts masters and chunkservers, and

@@ -36,6 +36,8 @@ type Process struct {
 	t       testing.TB
 	program string
 	user    *syscall.Credential // nil: that of the test
+	cgroup  string              // "": that of the test
+	piped   *pipedLog           // nil: it writes to Log itself
 
 	background *background // of its cluster, or nil
 
@@ -70,12 +72,19 @@ func (p *Process) Launch() {
 	if p.run != nil && p.run.alive() {
 		p.t.Fatalf("%s runs already, pid %d", p.Name, p.run.cmd.Process.Pid)
 	}
-	log, err := os.OpenFile(p.Log, os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o644)
+	logPath := p.Log
+	if p.piped != nil {
+		logPath = p.piped.pipe.Name()
+	}
+	log, err := os.OpenFile(logPath, os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o644)
 	if err != nil {
 		p.t.Fatal(err)
 	}
 	defer log.Close()
 	cmd := exec.Command(p.program, p.Args...)
+	if p.cgroup != "" { // it reads its limit at the start
+		cmd = exec.Command("sh", append([]string{"-c", `echo $$ >"$0"/cgroup.procs && exec "$@"`, p.cgroup}, cmd.Args...)...)
+	}
 	cmd.Stdout, cmd.Stderr = log, log
 	cmd.Env = append(environment(auth.SearchVariable+"="+p.Credentials), p.Env...)
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGKILL, Credential: p.user}

@@ -5,9 +5,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"regexp"
 	"slices"
-	"strconv"
 	"strings"
 	"syscall"
 	"testing"
@@ -28,39 +26,6 @@ var (
 	fileMiB = flag.Int("memory.mib", 6, "size of each of the 64 coded files")
 	files   = flag.Int("memory.files", 0, "also create and list this many files")
 )
-
-// limitedCgroup returns a new cgroup with the limit, or "" if the test cannot make one.
-func limitedCgroup(t *testing.T) string {
-	table, _ := mounts.Read()
-	own, _ := os.ReadFile("/proc/self/cgroup")
-	for _, m := range table {
-		pattern, file := `(?m)^0::(.*)$`, "memory.max"
-		if m.Type == "cgroup" && slices.Contains(m.Super, "memory") {
-			pattern, file = `(?m):memory:(.*)$`, "memory.limit_in_bytes"
-		} else if m.Type != "cgroup2" {
-			continue
-		}
-		path := regexp.MustCompile(pattern).FindSubmatch(own)
-		if path == nil {
-			continue
-		}
-		dir, err := os.MkdirTemp(filepath.Join(m.Path, strings.TrimPrefix(string(path[1]), m.Root)), "distrifs-test-")
-		if err != nil {
-			continue
-		}
-		inner := filepath.Join(dir, "inner") // the limit is an ancestor's
-		t.Cleanup(func() {
-			cluster.Until(t, time.Minute, "the cgroup is removed", func() error {
-				_ = syscall.Rmdir(inner) // if it stays, so does dir
-				return syscall.Rmdir(dir)
-			})
-		})
-		if os.WriteFile(filepath.Join(dir, file), []byte(strconv.Itoa(memoryLimit)), 0) == nil && os.Mkdir(inner, 0o755) == nil {
-			return inner
-		}
-	}
-	return ""
-}
 
 // family returns a process and its descendants, apart from the short-lived helper.
 func family(pid string) []string {
@@ -97,7 +62,7 @@ func peakSize(t *testing.T, pids []string) int {
 
 func TestMountUnderAMemoryLimit(t *testing.T) {
 	cluster.NeedsProgram(t, "fio")
-	cgroup := limitedCgroup(t)
+	cgroup := cluster.LimitedCgroup(t, memoryLimit)
 	c := cluster.Start(t, cluster.Options{Chunkservers: 6, Racks: 6, Replicas: 2, Memory: true, Plain: true, Open: true,
 		MasterArgs: []string{"--repair-delay", "1h"}})
 	dir := filepath.Join(c.Dir, "limited")
