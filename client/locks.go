@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 
 	"github.com/distrifs/distrifs/client/internal/filelock"
@@ -20,6 +21,7 @@ func (f *File) SetLock(ctx context.Context, l Lock, wait bool) (seen Seen, err e
 	if l.Start > l.End || l.End > LockEnd || l.Mode > LockExclusive {
 		return SeenChanged, f.named(wire.InodeName(f.Inode()).E(proto.Invalid, "lock", "invalid range or mode"))
 	}
+	l.User = cmp.Or(l.User, f.c.opts.Cred.UID)
 	if l.Mode != LockNone {
 		f.h.AddOwner(filelock.OwnerOf(l))
 	}

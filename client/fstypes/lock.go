@@ -26,6 +26,7 @@ type Lock struct {
 	Mode       LockMode
 	Start, End uint64
 	Process    uint32 // process ID; 0 if the holder is on another client
+	User       uint32 // against whose share of the lock limits it counts; 0: the client's user
 }
 
 // Seen reports whether data cached before a lock was granted is still valid.

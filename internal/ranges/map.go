@@ -1,11 +1,11 @@
 package ranges
 
 import (
+	"iter"
 	"math"
-	"sort"
 )
 
-// Range is the bytes Start to End, both included; Start <= End.
+// Range is the bytes Start to End, both included; Start <= End < 2^63.
 type Range struct{ Start, End uint64 }
 
 // All is every byte a file may have: offsets up to 2^63 - 1.
@@ -14,6 +14,9 @@ var All = Range{0, math.MaxInt64}
 // Overlaps tells whether two ranges share a byte.
 func (r Range) Overlaps(other Range) bool { return r.Start <= other.End && other.Start <= r.End }
 
+// widened adds the bytes that touch r.
+func (r Range) widened() Range { return Range{max(r.Start, 1) - 1, r.End + 1} }
+
 // Entry is a range and its value.
 type Entry[V comparable] struct {
 	Range
@@ -21,63 +24,82 @@ type Entry[V comparable] struct {
 }
 
 // Map holds values of ranges; the zero value is empty.
-type Map[V comparable] struct{ entries []Entry[V] }
+type Map[V comparable] struct{ root *node[V] }
 
 // Len is the number of entries.
-func (m Map[V]) Len() int { return len(m.entries) }
-
-// Over lists the entries that share a byte with r, in order. The caller must not
-// change them.
-func (m Map[V]) Over(r Range) []Entry[V] {
-	first := sort.Search(len(m.entries), func(i int) bool { return m.entries[i].End >= r.Start })
-	behind := sort.Search(len(m.entries), func(i int) bool { return m.entries[i].Start > r.End })
-	return m.entries[first:behind]
+func (m Map[V]) Len() int {
+	if m.root == nil {
+		return 0
+	}
+	return int(m.root.size)
 }
+
+// Over yields the entries that share a byte with r, in order.
+func (m Map[V]) Over(r Range) iter.Seq[Entry[V]] {
+	return func(yield func(Entry[V]) bool) {
+		m.root.search(r, noOwner, func(n *node[V]) bool { return yield(Entry[V]{n.Range, n.value}) })
+	}
+}
+
+// First returns the first entry that shares a byte with r.
+func (m Map[V]) First(r Range) (first Entry[V], ok bool) {
+	for e := range m.Over(r) {
+		return e, true
+	}
+	return first, false
+}
+
+func (m Map[V]) at(offset uint64) (Entry[V], bool) { return m.First(Range{offset, offset}) }
 
 // Covers tells whether every byte of r has a value that ok accepts.
 func (m Map[V]) Covers(r Range, ok func(V) bool) bool {
 	next := r.Start
-	for _, e := range m.Over(r) {
+	for e := range m.Over(r) {
 		if e.Start > next || !ok(e.Value) {
 			return false
 		}
-		if e.End >= r.End {
-			return true
-		}
 		next = e.End + 1
 	}
-	return false
+	return next > r.End
 }
 
-// With gives the map in which the bytes of r have the value v.
-func (m Map[V]) With(r Range, v V) Map[V] { return m.replace(r, Entry[V]{r, v}) }
-
-// Without gives the map in which the bytes of r have no value.
-func (m Map[V]) Without(r Range) Map[V] { return m.replace(r) }
-
-// replace puts entries in the place of whatever is in r.
-func (m Map[V]) replace(r Range, in ...Entry[V]) Map[V] {
-	over := m.Over(r)
-	next := make([]Entry[V], 0, len(m.entries)+2)
-	add := func(entries ...Entry[V]) {
-		for _, e := range entries {
-			if last := len(next) - 1; last >= 0 && next[last].Value == e.Value && next[last].End+1 == e.Start {
-				next[last].End = e.End
-			} else {
-				next = append(next, e)
+// Except yields the entries that another map lacks. The values of the two differ only within changed.
+func (m Map[V]) Except(other Map[V], changed Range) iter.Seq[Entry[V]] {
+	return func(yield func(Entry[V]) bool) {
+		if m == other {
+			return
+		}
+		for e := range m.Over(changed.widened()) {
+			if same, ok := other.at(e.Start); (!ok || same != e) && !yield(e) {
+				return
 			}
 		}
 	}
-	first := sort.Search(len(m.entries), func(i int) bool { return m.entries[i].End >= r.Start })
-	add(m.entries[:first]...)
-	if len(over) > 0 && over[0].Start < r.Start {
-		add(Entry[V]{Range{over[0].Start, r.Start - 1}, over[0].Value})
+}
+
+// With gives the map in which the bytes of r have the value v.
+func (m Map[V]) With(r Range, v V) Map[V] {
+	if e, ok := m.at(r.widened().Start); ok && e.Value == v {
+		r.Start = e.Start
 	}
-	add(in...)
-	if len(over) > 0 && over[len(over)-1].End > r.End {
-		last := over[len(over)-1]
-		add(Entry[V]{Range{r.End + 1, last.End}, last.Value})
+	if e, ok := m.at(r.widened().End); ok && e.Value == v {
+		r.End = e.End
 	}
-	add(m.entries[first+len(over):]...)
-	return Map[V]{next}
+	return Map[V]{m.Without(r).root.insert(r, 0, v)}
+}
+
+// Without gives the map in which the bytes of r have no value.
+func (m Map[V]) Without(r Range) Map[V] {
+	first, ok := m.First(r)
+	if !ok {
+		return m
+	}
+	root := m.root.cut(key{first.Start, 0}, key{r.End, 0})
+	if first.Start < r.Start {
+		root = root.insert(Range{first.Start, r.Start - 1}, 0, first.Value)
+	}
+	if last, ok := m.at(r.End); ok && last.End > r.End {
+		root = root.insert(Range{r.End + 1, last.End}, 0, last.Value)
+	}
+	return Map[V]{root}
 }

@@ -11,7 +11,7 @@ import (
 // show writes a map as "0-3:a 7-7:b".
 func show(m Map[string]) string {
 	var parts []string
-	for _, e := range m.Over(Range{0, math.MaxUint64}) {
+	for e := range m.Over(Range{0, math.MaxUint64}) {
 		parts = append(parts, fmt.Sprintf("%d-%d:%s", e.Start, e.End, e.Value))
 	}
 	return strings.Join(parts, " ")
@@ -88,7 +88,7 @@ func TestAgainstAnArray(t *testing.T) {
 			}
 			var got [size]byte
 			runs := 0
-			for _, e := range m.Over(All) {
+			for e := range m.Over(All) {
 				for i := e.Start; i <= e.End; i++ {
 					got[i] = e.Value
 				}
@@ -102,5 +102,62 @@ func TestAgainstAnArray(t *testing.T) {
 				t.Fatalf("seed %d: %v in %d entries, want %v in %d", seed, got, m.Len(), naive, runs)
 			}
 		}
+	}
+}
+
+// An index that follows the changes of many maps finds what a search of them all does.
+func TestIndexAgainstTheMaps(t *testing.T) {
+	for seed := range uint64(50) {
+		random := rand.New(rand.NewPCG(seed, 0))
+		var index Index[uint8, uint64]
+		var maps [5]Map[uint8]
+		draw := func() (uint64, Range, uint8) {
+			start := random.Uint64N(60)
+			return random.Uint64N(5), Range{start, start + random.Uint64N(1+random.Uint64N(20))}, uint8(1 + random.IntN(2))
+		}
+		for range 300 {
+			owner, r, mode := draw()
+			after := maps[owner].With(r, mode)
+			if random.IntN(2) == 0 {
+				after = maps[owner].Without(r)
+			}
+			index.Update(owner, owner, maps[owner], after, r)
+			maps[owner] = after
+
+			owner, r, mode = draw()
+			want, entries := uint64(math.MaxUint64), 0
+			for other, m := range maps {
+				entries += m.Len()
+				for e := range m.Over(r) {
+					if uint64(other) != owner && max(mode, e.Value) == exclusive {
+						want = min(want, e.Start)
+					}
+				}
+			}
+			e, holder, ok := index.Conflict(owner, r, mode)
+			if held, _ := maps[holder].at(e.Start); ok != (want != math.MaxUint64) || ok && (e.Start != want || held != e || holder == owner) {
+				t.Fatalf("seed %d: found %v of %d, %v; want the start %d", seed, e, holder, ok, want)
+			}
+			if got := (Map[uint64]{index.byMode[0]}).Len() + (Map[uint64]{index.byMode[1]}).Len(); got != entries {
+				t.Fatalf("seed %d: the index has %d entries of %d", seed, got, entries)
+			}
+		}
+	}
+}
+
+// A change copies one path of the tree, so its allocations show its cost.
+func TestChangesCostLittleInALargeMap(t *testing.T) {
+	const entries = 30000
+	var m Map[uint8]
+	for n := range uint64(entries) {
+		m = m.With(Range{4 * n, 4*n + 2}, shared)
+	}
+	var n uint64
+	allocations := testing.AllocsPerRun(1000, func() {
+		n = (n + 7919) % entries
+		m.With(Range{4*n + 1, 4*n + 1}, exclusive)
+	})
+	if allocations > 200 {
+		t.Errorf("%v allocations to split one of %d entries", allocations, entries)
 	}
 }

@@ -43,6 +43,7 @@ type Lock struct {
 	Exclusive  bool
 	Start, End uint64
 	Process    uint32
+	User       uint32
 }
 
 // Offset pairs a 31-bit directory offset with its cookie.

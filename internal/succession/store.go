@@ -113,7 +113,7 @@ const (
 // The words of a record in Handles, whose key is the handle.
 const (
 	HandleNode       = 1 + iota
-	HandleFlags      // of open(2)
+	HandleFlags      // of open(2), and from UserShift on the user who opened it
 	HandleReplyFlags // FOPEN_*
 	HandleRequest    // that opened it
 	HandleMarks
@@ -177,10 +177,13 @@ const (
 	LockOwner = 1 + iota
 	LockStart
 	LockEnd
-	LockProcess
+	LockProcess // and its user, from UserShift on
 	LockFlags
 	lockWords
 )
+
+// UserShift is the position of a uid in a word that also holds a 32-bit value.
+const UserShift = 32
 
 // The bits of LockFlags.
 const (

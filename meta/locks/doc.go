@@ -25,9 +25,11 @@
 //     for it. So the order of the queue never closes a circle of waits.
 //   - No circle of owners waits in the space Record: the wait that would close it is
 //     refused with Deadlock. Nobody else is ever refused so.
-//   - What a session holds and waits for is bounded, and so are all together.
+//   - What a session holds and waits for is bounded, and so are all together. One user gets only
+//     a share of either.
 //
 // A Table has no clock, no goroutine and no lock: its owner calls it from one
-// goroutine at a time, and delivers the turns. Nothing here blocks. A call costs time
-// in proportion to the owners and waiters of the one file it is about.
+// goroutine at a time, and delivers the turns. Nothing here blocks. A call costs about log n for n
+// held ranges, plus a few comparisons for each waiter of its file. Only the search for a deadlock
+// visits every owner.
 package locks

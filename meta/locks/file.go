@@ -1,6 +1,7 @@
 package locks
 
 import (
+	"slices"
 	"time"
 
 	"github.com/distrifs/distrifs/internal/ranges"
@@ -19,63 +20,92 @@ func (l Lock) file() fileKey { return fileKey{l.Inode, l.Space} }
 type file struct {
 	key      fileKey
 	holdings map[Owner]*holding // none is empty
-	queue    []*waiter          // in order of arrival
+	index    ranges.Index[Mode, *holding]
+	sessions []sessionCount // of the holdings
+	queue    []*waiter      // in order of arrival
 
 	abandoned proto.SessionID // the last one that ended with an exclusive lock
 }
 
+type sessionCount struct {
+	id       proto.SessionID
+	holdings int
+}
+
 // holding is what one owner holds of a file.
 type holding struct {
-	ranges  ranges.Map[Mode]
-	process uint32 // that locked last
-	since   time.Time
+	owner         Owner
+	number        uint64 // in the index; from 1
+	ranges        ranges.Map[Mode]
+	process, user uint32 // that locked last
+	since         time.Time
+}
+
+func (h *holding) lock(key fileKey, e ranges.Entry[Mode]) Lock {
+	return Lock{key.inode, key.space, h.owner, e.Value, e.Range, h.process, h.user}
 }
 
 // waiter is a request in a queue.
 type waiter struct {
-	lock   Lock
+	lock Lock
+	// Why it had to wait when it was last examined, which spares most searches.
+	held   bool    // a lock conflicted, and nothing in its range was released since
+	gone   bool    // it has left the queue
+	behind *waiter // an earlier one that conflicts; may be nil
+
 	ticket uint64
 	since  time.Time
 }
 
-// blockers lists the owners that hold what conflicts with a lock.
-func (f *file) blockers(l Lock) (owners []Owner) {
-	for owner, h := range f.holdings {
-		if owner != l.Owner && h.conflict(l) != nil {
-			owners = append(owners, owner)
-		}
+// countSession notes that a session has one holding more, or with -1 one less.
+func (f *file) countSession(id proto.SessionID, n int) {
+	i := slices.IndexFunc(f.sessions, func(s sessionCount) bool { return s.id == id })
+	if i < 0 {
+		f.sessions = append(f.sessions, sessionCount{id, n})
+	} else if f.sessions[i].holdings += n; f.sessions[i].holdings == 0 {
+		f.sessions = slices.Delete(f.sessions, i, i+1)
 	}
-	return owners
+}
+
+// conflict returns the first held range that conflicts with a lock.
+func (f *file) conflict(l Lock) (other Lock, ok bool) {
+	var number uint64
+	if own := f.holdings[l.Owner]; own != nil {
+		number = own.number
+	}
+	e, h, ok := f.index.Conflict(number, l.Range, l.Mode)
+	if !ok {
+		return Lock{}, false
+	}
+	return h.lock(f.key, e), true
 }
 
 // held tells whether a lock conflicts with one that is held.
 func (f *file) held(l Lock) bool {
-	for owner, h := range f.holdings {
-		if owner != l.Owner && h.conflict(l) != nil {
+	_, held := f.conflict(l)
+	return held
+}
+
+// conflicts reports whether the holding would keep another owner from having a range in a mode.
+func (h *holding) conflicts(r ranges.Range, mode Mode) bool {
+	for e := range h.ranges.Over(r) {
+		if e.Value.conflicts(mode) {
 			return true
 		}
 	}
 	return false
 }
 
-// conflict gives the first range held that conflicts with a lock of another owner; the first at all
-// for one without a mode.
-func (h *holding) conflict(l Lock) *ranges.Entry[Mode] {
-	over := h.ranges.Over(l.Range)
-	for i := range over {
-		if l.Mode == 0 || over[i].Value.conflicts(l.Mode) {
-			return &over[i]
+func (l *Lock) conflicts(other *Lock) bool {
+	return l.Range.Overlaps(other.Range) && l.Mode.conflicts(other.Mode) && l.Owner != other.Owner
+}
+
+// firstConflict returns the first waiter that wants what conflicts with a lock, or nil.
+func firstConflict(l *Lock, waiters []*waiter) *waiter {
+	for _, w := range waiters {
+		if l.conflicts(&w.lock) {
+			return w
 		}
 	}
 	return nil
-}
-
-// wanted tells whether a lock conflicts with what one of these waiters wants.
-func wanted(l Lock, waiters []*waiter) bool {
-	for _, w := range waiters {
-		if w.lock.Owner != l.Owner && w.lock.Range.Overlaps(l.Range) && w.lock.Mode.conflicts(l.Mode) {
-			return true
-		}
-	}
-	return false
 }

@@ -4,7 +4,10 @@ import "github.com/distrifs/distrifs/internal/invariant"
 
 // assertFree checks a lock that is about to be given against those of other owners.
 func (f *file) assertFree(l Lock) {
-	if invariant.Enabled() && f.held(l) {
-		invariant.Fail("lock %+v conflicts with one that %v holds", l, f.blockers(l))
+	if !invariant.Enabled() {
+		return
+	}
+	if other, held := f.conflict(l); held {
+		invariant.Fail("lock %+v conflicts with %+v", l, other)
 	}
 }

@@ -13,5 +13,5 @@ func TestConflictingLocksAreNoticed(t *testing.T) {
 	l := Lock{Inode: 5, Owner: Owner{Session: 1}, Mode: Exclusive}
 	table.Claim(l)
 	l.Owner.Session = 2
-	invarianttest.Fires(t, "conflicts", func() { table.give(table.file(l.file()), l, table.limits) })
+	invarianttest.Fires(t, "conflicts", func() { table.give(table.file(l.file()), l, table.mayGrow) })
 }

@@ -19,11 +19,11 @@ func (t *Table) SetTime(now time.Time) { t.now = now }
 
 // List returns all that is held and wanted. A file's waiters are in order of arrival.
 func (t *Table) List() []Listed {
-	list := make([]Listed, 0, t.held+t.waits)
+	list := make([]Listed, 0, t.held.Total()+t.waits.Total())
 	for key, f := range t.files {
-		for owner, h := range f.holdings {
-			for _, e := range h.ranges.Over(ranges.All) {
-				list = append(list, Listed{Lock{key.inode, key.space, owner, e.Value, e.Range, h.process}, false, h.since})
+		for _, h := range f.holdings {
+			for e := range h.ranges.Over(ranges.All) {
+				list = append(list, Listed{h.lock(key, e), false, h.since})
 			}
 		}
 		for _, w := range f.queue {

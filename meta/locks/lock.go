@@ -40,6 +40,7 @@ type Lock struct {
 	Mode    Mode
 	Range   ranges.Range
 	Process uint32 // pid on the host of the session
+	User    uint32 // against whose share of the limits it counts
 }
 
 // Turn tells a session that it has what it waited for.
@@ -48,7 +49,7 @@ type Turn struct {
 	Ticket  uint64
 }
 
-// Limits bound a table.
+// Limits bound a table. A user gets a share of each; see package share.
 type Limits struct {
 	Held           int // ranges, of all sessions together
 	HeldBySession  int

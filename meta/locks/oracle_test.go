@@ -176,7 +176,7 @@ func (o *oracle) compare(table *Table) error {
 				got := map[Owner]Mode{}
 				if f != nil {
 					for owner, h := range f.holdings {
-						for _, e := range h.ranges.Over(ranges.Range{Start: uint64(i), End: uint64(i)}) {
+						for e := range h.ranges.Over(ranges.Range{Start: uint64(i), End: uint64(i)}) {
 							got[owner] = e.Value
 						}
 					}

@@ -3,37 +3,38 @@ package locks
 import (
 	"slices"
 
+	"github.com/distrifs/distrifs/internal/ranges"
 	"github.com/distrifs/distrifs/proto"
 )
 
-// blocked tells whether a lock has to wait, behind these waiters.
-func (t *Table) blocked(f *file, l Lock, before []*waiter) bool {
-	return f.held(l) || !t.holds(l) && wanted(l, before)
+// blocked tells whether a new request has to wait.
+func (t *Table) blocked(f *file, l Lock) bool {
+	return f.held(l) || !t.holds(l) && firstConflict(&l, f.queue) != nil
 }
 
 // enter puts a lock at the end of the queue. Kinds: OK, Deadlock, NoLocks.
 func (t *Table) enter(f *file, l Lock, ticket uint64) proto.Kind {
 	a := t.account(l.Owner.Session)
-	if t.waits >= t.limits.Waits || len(a.waiters) >= t.limits.WaitsOfSession {
+	if !t.waits.Allows(l.User, 1, t.limits.Waits) || !a.waiting.Allows(l.User, 1, t.limits.WaitsOfSession) {
 		return proto.NoLocks
 	}
-	if l.Space == Record && t.circle(f, l) {
+	if l.Space == Record && t.circle(l) {
 		return proto.Deadlock
 	}
-	w := &waiter{l, ticket, t.now}
+	w := &waiter{lock: l, ticket: ticket, since: t.now}
 	f.queue = append(f.queue, w)
 	a.waiters[ticket] = w
 	if l.Space == Record {
-		a.waits[l.Owner.ID]++
+		a.waits[l.Owner.ID] = append(a.waits[l.Owner.ID], w)
 	}
-	t.waits++
+	t.waits.Add(l.User, 1)
+	a.waiting.Add(l.User, 1)
 	return proto.OK
 }
 
-// leave takes a waiter out of the queue.
-func (t *Table) leave(f *file, w *waiter) {
-	f.queue = slices.DeleteFunc(f.queue, func(other *waiter) bool { return other == w })
-	t.unbook(w)
+// dropGone takes the waiters that were unbooked out of the queue.
+func (f *file) dropGone() {
+	f.queue = slices.DeleteFunc(f.queue, func(w *waiter) bool { return w.gone })
 }
 
 // unbook takes a waiter out of its session's account.
@@ -42,11 +43,23 @@ func (t *Table) unbook(w *waiter) {
 	a := t.accounts[owner.Session]
 	delete(a.waiters, w.ticket)
 	if w.lock.Space == Record {
-		if a.waits[owner.ID]--; a.waits[owner.ID] == 0 {
+		i := slices.Index(a.waits[owner.ID], w)
+		if a.waits[owner.ID] = slices.Delete(a.waits[owner.ID], i, i+1); len(a.waits[owner.ID]) == 0 {
 			delete(a.waits, owner.ID)
 		}
 	}
-	t.waits--
+	t.waits.Add(w.lock.User, -1)
+	a.waiting.Add(w.lock.User, -1)
+	w.gone, w.behind = true, nil
+}
+
+// freed precedes deal if locks in a range may have been released or downgraded.
+func (f *file) freed(r ranges.Range) {
+	for _, w := range f.queue {
+		if w.lock.Range.Overlaps(r) {
+			w.held = false
+		}
+	}
 }
 
 // deal gives the waiters of a file what they can have. What one is given may free
@@ -58,43 +71,63 @@ func (t *Table) deal(f *file) {
 }
 
 func (t *Table) dealOnce(f *file) (changed bool) {
-	left := f.queue[:0]
-	for _, w := range f.queue {
-		if t.blocked(f, w.lock, left) {
+	queue := f.queue
+	left := queue[:0]
+	var blocker Lock // the last one found, which in a convoy blocks all
+	for _, w := range queue {
+		if !w.held {
+			if w.held = blocker.Mode != 0 && blocker.conflicts(&w.lock); !w.held {
+				blocker, w.held = f.conflict(w.lock)
+			}
+		}
+		if w.held || t.yields(w, left) {
 			left = append(left, w)
 			continue
 		}
 		// One who gets nothing for want of room has his turn all the same, and is told
 		// so when he asks again.
-		_ = t.give(f, w.lock, t.limits)
+		_ = t.give(f, w.lock, t.mayGrow) // f.queue still has all who wait, some of them twice
 		t.unbook(w)
 		t.turns = append(t.turns, Turn{w.lock.Owner.Session, w.ticket})
-		changed = true
+		blocker, changed = Lock{}, true // the grant may have downgraded it
 	}
-	clear(f.queue[len(left):])
+	clear(queue[len(left):])
 	f.queue = left
 	return changed
 }
 
+// yields reports whether a waiter must let one of the earlier ones go first.
+func (t *Table) yields(w *waiter, earlier []*waiter) bool {
+	if t.holds(w.lock) {
+		return false
+	}
+	if w.behind == nil || w.behind.gone {
+		w.behind = firstConflict(&w.lock, earlier)
+	}
+	return w.behind != nil
+}
+
 // circle tells whether waiting for l would close a circle of owners, each waiting for
 // what the next one holds.
-func (t *Table) circle(f *file, l Lock) bool {
+func (t *Table) circle(l Lock) bool {
+	if t.accounts[l.Owner.Session].records[l.Owner.ID] == 0 { // nobody waits for its owner
+		return false
+	}
 	seen := map[Owner]bool{}
-	ahead := f.blockers(l)
-	for len(ahead) > 0 {
-		owner := ahead[len(ahead)-1]
+	for ahead := []Lock{l}; len(ahead) > 0; {
+		wanted := ahead[len(ahead)-1]
 		ahead = ahead[:len(ahead)-1]
-		if owner == l.Owner {
-			return true
-		}
-		a := t.accounts[owner.Session]
-		if seen[owner] || a.waits[owner.ID] == 0 {
-			continue
-		}
-		seen[owner] = true
-		for _, w := range a.waiters {
-			if w.lock.Owner == owner && w.lock.Space == Record {
-				ahead = append(ahead, t.files[w.lock.file()].blockers(w.lock)...)
+		for owner, h := range t.files[wanted.file()].holdings {
+			waits := t.accounts[owner.Session].waits[owner.ID]
+			if owner == wanted.Owner || seen[owner] || len(waits) == 0 && owner != l.Owner || !h.conflicts(wanted.Range, wanted.Mode) {
+				continue
+			}
+			if owner == l.Owner {
+				return true
+			}
+			seen[owner] = true
+			for _, w := range waits {
+				ahead = append(ahead, w.lock)
 			}
 		}
 	}

@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"github.com/distrifs/distrifs/internal/ranges"
+	"github.com/distrifs/distrifs/internal/share"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -14,8 +15,9 @@ type Table struct {
 	only     func(proto.InodeID) bool // the files that are frozen; nil: all
 	files    map[fileKey]*file
 	accounts map[proto.SessionID]*account
-	held     int // ranges
-	waits    int // waiters
+	held     share.Usage // ranges
+	waits    share.Usage // waiters
+	numbered uint64      // holdings so far
 	turns    []Turn
 	now      time.Time // see SetTime
 }
@@ -43,7 +45,7 @@ func (t *Table) ThawExcept(frozen func(proto.InodeID) bool) {
 		return
 	}
 	t.only = frozen
-	if t.waits == 0 {
+	if t.waits.Total() == 0 {
 		return
 	}
 	for id := range t.accounts {
@@ -62,10 +64,7 @@ func (t *Table) Claim(l Lock) proto.Kind {
 	if f.held(l) {
 		return proto.Conflict
 	}
-	more := t.limits
-	more.Held += more.Held / 8
-	more.HeldBySession += more.HeldBySession / 8
-	return t.give(f, l, more)
+	return t.give(f, l, t.mayClaim)
 }
 
 // Claimed is called when a session that had waiters has claimed locks: a process that
@@ -109,20 +108,22 @@ func (t *Table) Set(l Lock, wait bool, ticket uint64) (queued bool, kind proto.K
 		if wait {
 			return true, proto.OK
 		}
-		t.leave(f, w)
+		t.unbook(w)
+		f.dropGone()
 		t.deal(f)
 	}
 	has, frozen := t.Holds(l), t.isFrozen(l.Inode)
 	switch {
 	case frozen && !has && !wait:
 		return false, proto.Unavailable
-	case has || !frozen && !t.blocked(f, l, f.queue):
-		kind = t.give(f, l, t.limits)
+	case has || !frozen && !t.blocked(f, l):
+		kind = t.give(f, l, t.mayGrow)
 		t.deal(f)
 		return false, kind
 	}
-	if l.Space == Flock && !frozen && f.holdings[l.Owner] != nil {
-		t.put(f, l.Owner, nil)
+	if h := f.holdings[l.Owner]; l.Space == Flock && !frozen && h != nil {
+		t.drop(f, h)
+		f.freed(ranges.All)
 		t.deal(f)
 	}
 	if !wait {
@@ -141,11 +142,13 @@ func (t *Table) Unlock(l Lock) proto.Kind {
 	if h == nil {
 		return proto.OK
 	}
-	left := &holding{h.ranges.Without(l.Range), h.process, h.since}
-	if left.ranges.Len() > h.ranges.Len() && !t.mayGrow(l.Owner.Session, 1, t.limits) {
+	left := *h
+	left.ranges = h.ranges.Without(l.Range)
+	if !t.mayGrow(l.Owner.Session, h.user, left.ranges.Len()-h.ranges.Len()) {
 		return proto.NoLocks
 	}
-	t.put(f, l.Owner, left)
+	t.put(f, h, left, l.Range)
+	f.freed(l.Range)
 	t.deal(f)
 	return proto.OK
 }
@@ -157,16 +160,15 @@ func (t *Table) Test(l Lock) (other Lock, conflict bool) {
 	if f == nil {
 		return Lock{}, false
 	}
-	for owner, h := range f.holdings {
-		if (owner == l.Owner) != (l.Mode == 0) {
-			continue
-		}
-		if e := h.conflict(l); e != nil && (!conflict || e.Start < other.Range.Start) {
-			other = Lock{Inode: l.Inode, Space: l.Space, Owner: owner, Mode: e.Value, Range: e.Range, Process: h.process}
-			conflict = true
+	if l.Mode != 0 {
+		return f.conflict(l)
+	}
+	if h := f.holdings[l.Owner]; h != nil {
+		if e, ok := h.ranges.First(l.Range); ok {
+			return h.lock(f.key, e), true
 		}
 	}
-	return other, conflict
+	return Lock{}, false
 }
 
 // Holds tells whether the owner holds the whole range, at least in that mode.
@@ -181,7 +183,7 @@ func (t *Table) Holds(l Lock) bool {
 // EndSession forgets what a session holds and waits for.
 func (t *Table) EndSession(id proto.SessionID) {
 	for where := range t.account(id).holdings {
-		if f := t.files[where.file]; f.holdings[Owner{id, where.owner}].conflict(Lock{Mode: Shared, Range: ranges.All}) != nil {
+		if f := t.files[where.file]; f.holdings[Owner{id, where.owner}].conflicts(ranges.All, Shared) {
 			f.abandoned = id
 		}
 	}
@@ -209,13 +211,20 @@ func (t *Table) Replace(old []proto.SessionID, claims []Lock) (ok bool) {
 // forget removes a session's locks and waiters, and returns the files that need dealAll.
 func (t *Table) forget(id proto.SessionID) (touched []fileKey) {
 	a := t.account(id)
+	files := map[*file]bool{}
 	for _, w := range a.waiters {
-		t.leave(t.files[w.lock.file()], w)
-		touched = append(touched, w.lock.file())
+		t.unbook(w)
+		files[t.files[w.lock.file()]] = true
 	}
 	for where := range a.holdings {
-		t.put(t.files[where.file], Owner{id, where.owner}, nil)
-		touched = append(touched, where.file)
+		f := t.files[where.file]
+		t.drop(f, f.holdings[Owner{id, where.owner}])
+		files[f] = true
+	}
+	for f := range files {
+		f.dropGone()
+		f.freed(ranges.All)
+		touched = append(touched, f.key)
 	}
 	delete(t.accounts, id)
 	return touched
@@ -232,15 +241,15 @@ func (t *Table) dealAll(keys []fileKey) {
 	}
 }
 
-// Peers lists the sessions that hold Record locks on a file; one may appear more than once.
+// Peers lists the sessions that hold Record locks on a file.
 // abandoned is the last that ended with an exclusive one, since the file was last without locks.
 func (t *Table) Peers(ino proto.InodeID) (holders []proto.SessionID, abandoned proto.SessionID) {
 	f := t.files[fileKey{ino, Record}]
 	if f == nil {
 		return nil, 0
 	}
-	for owner := range f.holdings {
-		holders = append(holders, owner.Session)
+	for _, s := range f.sessions {
+		holders = append(holders, s.id)
 	}
 	return holders, f.abandoned
 }
@@ -253,7 +262,7 @@ func (t *Table) TakeTurns() []Turn {
 }
 
 // Len is how many ranges are held, and how many requests wait.
-func (t *Table) Len() (held, waiting int) { return t.held, t.waits }
+func (t *Table) Len() (held, waiting int) { return t.held.Total(), t.waits.Total() }
 
 // file finds or makes the state of a file; tidy lets it go.
 func (t *Table) file(key fileKey) *file {
@@ -272,37 +281,45 @@ func (t *Table) tidy(f *file) {
 	}
 }
 
-// put sets what an owner holds of a file; nil or empty: nothing.
-func (t *Table) put(f *file, owner Owner, after *holding) {
-	if after != nil && after.ranges.Len() == 0 {
-		after = nil
+// put changes a holding, whose ranges differ only within changed. Before or after, it may be empty.
+func (t *Table) put(f *file, h *holding, after holding, changed ranges.Range) {
+	a, where := t.account(h.owner.Session), holdingKey{f.key, h.owner.ID}
+	switch {
+	case h.ranges.Len() == 0:
+		f.holdings[h.owner], a.holdings[where] = h, true
+		f.countSession(h.owner.Session, 1)
+	case after.ranges.Len() == 0:
+		delete(f.holdings, h.owner)
+		delete(a.holdings, where)
+		f.countSession(h.owner.Session, -1)
 	}
-	t.book(f.key, owner, f.holdings[owner], after)
-	if after == nil {
-		delete(f.holdings, owner)
-	} else {
-		f.holdings[owner] = after
-	}
+	f.index.Update(h.number, h, h.ranges, after.ranges, changed)
+	t.book(f, h, -1)
+	*h = after
+	t.book(f, h, 1)
 }
+
+// drop releases all of a holding.
+func (t *Table) drop(f *file, h *holding) { t.put(f, h, holding{}, ranges.All) }
 
 // give makes the owner hold a lock that conflicts with none.
-func (t *Table) give(f *file, l Lock, limits Limits) proto.Kind {
+func (t *Table) give(f *file, l Lock, fits func(id proto.SessionID, user uint32, more int) bool) proto.Kind {
 	f.assertFree(l)
-	var before ranges.Map[Mode]
-	since := t.now
-	if h := f.holdings[l.Owner]; h != nil {
-		if before = h.ranges; h.process == l.Process {
-			since = h.since
-		}
+	h := f.holdings[l.Owner]
+	if h == nil {
+		t.numbered++
+		h = &holding{owner: l.Owner, number: t.numbered, since: t.now}
 	}
-	after := before.With(l.Range, l.Mode)
-	if more := after.Len() - before.Len(); more > 0 && !t.mayGrow(l.Owner.Session, more, limits) {
+	after := *h
+	if after.ranges, after.process, after.user = h.ranges.With(l.Range, l.Mode), l.Process, l.User; h.process != l.Process {
+		after.since = t.now
+	}
+	if !fits(l.Owner.Session, l.User, after.ranges.Len()-h.ranges.Len()) {
 		return proto.NoLocks
 	}
-	t.put(f, l.Owner, &holding{after, l.Process, since})
+	if l.Mode == Shared && h.conflicts(l.Range, Shared) {
+		f.freed(l.Range)
+	}
+	t.put(f, h, after, l.Range)
 	return proto.OK
-}
-
-func (t *Table) mayGrow(id proto.SessionID, more int, limits Limits) bool {
-	return t.held+more <= limits.Held && t.account(id).held+more <= limits.HeldBySession
 }

@@ -10,7 +10,7 @@ import (
 	"github.com/distrifs/distrifs/proto"
 )
 
-var roomy = Limits{Held: 1000, HeldBySession: 1000, Waits: 1000, WaitsOfSession: 1000}
+var roomy = Limits{Held: 1 << 20, HeldBySession: 1 << 20, Waits: 1000, WaitsOfSession: 1000}
 
 // script runs steps against a table. A step is "WHO WHAT [FILE:]FIRST-LAST", with
 // the answer behind "=":
@@ -258,8 +258,9 @@ func TestFrozenTable(t *testing.T) {
 	script(t, table, "d1 u 20-29 = ok, c2")
 }
 
+// One user gets half of each limit.
 func TestLimits(t *testing.T) {
-	table := New(Limits{Held: 4, HeldBySession: 3, Waits: 2, WaitsOfSession: 1})
+	table := New(Limits{Held: 8, HeldBySession: 6, Waits: 4, WaitsOfSession: 2})
 	table.Thaw()
 	script(t, table, `
 		a1 x 0-9 = ok
@@ -311,7 +312,7 @@ func TestClaimedLocksOvertake(t *testing.T) {
 	}
 }
 
-// There may be an eighth more of what is claimed than of what is asked for.
+// Claims are not held to a user's share, and may exceed the limits by an eighth.
 func TestClaimsBeyondTheLimits(t *testing.T) {
 	table := New(Limits{Held: 16, HeldBySession: 8})
 	table.Thaw()
@@ -319,8 +320,8 @@ func TestClaimsBeyondTheLimits(t *testing.T) {
 		return Lock{Inode: 1, Owner: Owner{1, 1}, Mode: Shared, Range: ranges.Range{Start: 2 * n, End: 2 * n}}
 	}
 	for n := range uint64(8) {
-		if _, kind := table.Set(lock(n), false, 0); kind != proto.OK {
-			t.Fatal(kind)
+		if _, kind := table.Set(lock(n), false, 0); (kind == proto.OK) != (n < 4) || table.Claim(lock(n)) != proto.OK {
+			t.Fatal(n, kind)
 		}
 	}
 	_, full := table.Set(lock(8), false, 0)
@@ -354,5 +355,60 @@ func TestReplaceGivesNoWaiterATurnForWhatIsClaimed(t *testing.T) {
 	free.Range = ranges.Range{Start: 50, End: 50}
 	if table.Replace(nil, []Lock{free, taken}) || table.Holds(free) {
 		t.Error("a session has kept locks although one was another's")
+	}
+}
+
+func TestGreedyUserLeavesLocksAndWaitsToOthers(t *testing.T) {
+	table := New(Limits{Held: 64, HeldBySession: 32, Waits: 64, WaitsOfSession: 32})
+	table.Thaw()
+	var n uint64
+	take := func(session proto.SessionID, user uint32, wait bool) (got int) {
+		for ; ; got++ {
+			n++
+			l := Lock{Inode: 1, Owner: Owner{session, n}, Mode: Exclusive, Range: ranges.Range{Start: n, End: n}, User: user}
+			if wait {
+				l.Range = ranges.All
+			}
+			if _, kind := table.Set(l, wait, n); kind != proto.OK {
+				return got
+			}
+		}
+	}
+	for _, wait := range []bool{false, true} {
+		got := []int{take(1, 7, wait), take(2, 7, wait), take(3, 7, wait), take(1, 8, wait), take(3, 8, wait)}
+		if want := []int{16, 16, 0, 8, 8}; !slices.Equal(got, want) {
+			t.Errorf("wait %v: got %v, want %v", wait, got, want)
+		}
+	}
+	for session := range proto.SessionID(4) {
+		table.EndSession(session)
+	}
+	if held, waiting := table.Len(); held != 0 || waiting != 0 || take(1, 7, false) != 16 {
+		t.Errorf("%d held and %d waiting are left", held, waiting)
+	}
+}
+
+// BenchmarkOneFile takes, tests and releases a lock beside those of one owner or of many.
+func BenchmarkOneFile(b *testing.B) {
+	for _, owners := range []uint64{1, 1 << 20} {
+		for _, held := range []uint64{3000, 30000} {
+			b.Run(fmt.Sprintf("held=%d/owners=%d", held, min(owners, held)), func(b *testing.B) {
+				table := New(roomy)
+				table.Thaw()
+				lock := func(n uint64) Lock {
+					return Lock{Inode: 1, Owner: Owner{1, n % owners}, Mode: Exclusive, Range: ranges.Range{Start: 2 * n, End: 2 * n}}
+				}
+				for n := range held {
+					table.Claim(lock(n))
+				}
+				for n := uint64(0); b.Loop(); n++ {
+					l := lock(n * 7919 % held)
+					table.Unlock(l)
+					table.Test(l)
+					table.Set(l, false, 0)
+					table.Peers(1)
+				}
+			})
+		}
 	}
 }

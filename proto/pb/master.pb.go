@@ -6159,6 +6159,7 @@ type Lock struct {
 	Start         uint64                 `protobuf:"varint,5,opt,name=start,proto3" json:"start,omitempty"`     // first byte
 	End           uint64                 `protobuf:"varint,6,opt,name=end,proto3" json:"end,omitempty"`         // last byte, start <= end < 2^63; of flock, 0 to 2^63 - 1
 	Process       uint32                 `protobuf:"varint,7,opt,name=process,proto3" json:"process,omitempty"` // pid on the client's host
+	User          uint32                 `protobuf:"varint,8,opt,name=user,proto3" json:"user,omitempty"`       // uid against whose share of the limits it counts
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6238,6 +6239,13 @@ func (x *Lock) GetEnd() uint64 {
 func (x *Lock) GetProcess() uint32 {
 	if x != nil {
 		return x.Process
+	}
+	return 0
+}
+
+func (x *Lock) GetUser() uint32 {
+	if x != nil {
+		return x.User
 	}
 	return 0
 }
@@ -11673,7 +11681,7 @@ const file_master_proto_rawDesc = "" +
 	"\x03sec\x18\x02 \x01(\x03R\x03sec\x12\x12\n" +
 	"\x04nsec\x18\x03 \x01(\rR\x04nsec\x12\x1a\n" +
 	"\brelative\x18\x04 \x01(\bR\brelative\"\x0e\n" +
-	"\fReleaseReply\"\xb2\x01\n" +
+	"\fReleaseReply\"\xc6\x01\n" +
 	"\x04Lock\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x14\n" +
 	"\x05flock\x18\x02 \x01(\bR\x05flock\x12\x14\n" +
@@ -11681,7 +11689,8 @@ const file_master_proto_rawDesc = "" +
 	"\x04mode\x18\x04 \x01(\x0e2\x12.distrifs.LockModeR\x04mode\x12\x14\n" +
 	"\x05start\x18\x05 \x01(\x04R\x05start\x12\x10\n" +
 	"\x03end\x18\x06 \x01(\x04R\x03end\x12\x18\n" +
-	"\aprocess\x18\a \x01(\rR\aprocess\"\xb4\x01\n" +
+	"\aprocess\x18\a \x01(\rR\aprocess\x12\x12\n" +
+	"\x04user\x18\b \x01(\rR\x04user\"\xb4\x01\n" +
 	"\x0eSetLockRequest\x12(\n" +
 	"\x06caller\x18\x01 \x01(\v2\x10.distrifs.CallerR\x06caller\x12\"\n" +
 	"\x04lock\x18\x02 \x01(\v2\x0e.distrifs.LockR\x04lock\x12\x12\n" +

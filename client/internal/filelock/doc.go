@@ -18,7 +18,8 @@
 //   - The master is asked about a file's locks only after the delegated ones were handed over.
 //   - Under a keeper, shared memory has each lock before it is granted to a program, and no longer has
 //     it when the master is asked to release it (succession.go).
-//   - The Table is bounded by the master's limits for a session.
+//   - The Table is bounded by the master's limits for a session. A user with many locks does not end
+//     the delegation of other users' locks.
 //
 // # Locks and blocking
 //

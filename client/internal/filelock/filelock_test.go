@@ -152,3 +152,27 @@ func TestHelloClaimsNothingThatARequestInFlightGivesUp(t *testing.T) {
 }
 
 func (*file) SetPeers(*pb.LockPeers, bool) {}
+
+func TestGreedyUserLeavesDelegationToOthers(t *testing.T) {
+	table := NewTable()
+	decide := func(user uint32) (granted int) {
+		for ; ; granted++ {
+			l := lock(uint64(user), fstypes.LockShared, 2*uint64(granted), 2*uint64(granted))
+			l.User = user
+			if done, _ := table.Decide(proto.InodeID(user), l, false); !done {
+				return granted
+			}
+		}
+	}
+	for n := range uint64(2 * maxDelegatedByAll) { // granted by the master
+		table.Note(9, lock(1, fstypes.LockShared, 2*n, 2*n))
+	}
+	for user, want := range []int{0, MaxDelegated, MaxDelegated, MaxDelegated, 0} {
+		if got := decide(uint32(user)); got != want {
+			t.Errorf("user %d got %d locks locally, want %d", user, got, want)
+		}
+	}
+	if table.Note(9, lock(1, fstypes.LockNone, 0, fstypes.LockEnd)); decide(4) != MaxDelegated {
+		t.Error("an unlock made no room")
+	}
+}

@@ -226,7 +226,7 @@ func (m *Manager) request(ctx context.Context, f File, l fstypes.Lock, wait bool
 			return nil, err
 		}
 		hellos, before := sessions.Ticket(ctx), m.cfg.Table.begin(ino, l)
-		reply, s, err := session.MutateLocks(ctx, sessions, ino, func(ctx context.Context, who *pb.Caller) (*pb.SetLockReply, error) {
+		reply, s, err := session.MutateLocks(ctx, sessions, l.User, ino, func(ctx context.Context, who *pb.Caller) (*pb.SetLockReply, error) {
 			return sessions.Master().SetLock(ctx, &pb.SetLockRequest{
 				Caller: who, Lock: toWire(ino, l), Wait: wait, Ticket: ticket, Keep: offer.Lease != nil, Lease: admit != nil,
 			})

@@ -22,9 +22,9 @@ const maxProcesses = 4096
 func (t *Table) Report() *pb.LockReport {
 	report := &pb.LockReport{}
 	t.mu.Lock()
-	for ino, owners := range t.files {
+	for ino, f := range t.files {
 		for _, l := range t.appendLocks(nil, ino) {
-			report.Entries = append(report.Entries, &pb.LockReport_Entry{Lock: l, AgeMs: age(owners[Owner{l.Owner, l.Flock}].since)})
+			report.Entries = append(report.Entries, &pb.LockReport_Entry{Lock: l, AgeMs: age(f.owners[Owner{l.Owner, l.Flock}].since)})
 		}
 	}
 	for _, w := range t.waiters {

@@ -21,7 +21,7 @@ func TestReportNamesOnlyTheProcessThatTookTheLock(t *testing.T) {
 	if e := table.Report().Entries; len(e) != 1 || e[0].ProcessName == "" || e[0].ProcessExited || e[0].Lock.End != 9 {
 		t.Errorf("of this process: %v", e)
 	}
-	table.files[7][OwnerOf(l)].since = time.Now().Add(-1000 * time.Hour)
+	table.files[7].owners[OwnerOf(l)].since = time.Now().Add(-1000 * time.Hour)
 	if e := table.Report().Entries[0]; e.ProcessName != "" || !e.ProcessExited {
 		t.Errorf("of a lock that is older than this process: %v", e)
 	}

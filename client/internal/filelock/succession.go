@@ -13,13 +13,13 @@ import (
 func (t *Table) Export(to *succession.Handover) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	for ino, owners := range t.files {
-		for owner, h := range owners {
-			l := succession.Lock{Inode: uint64(ino), Owner: succession.Owner(owner), Process: h.process}
+	for ino, f := range t.files {
+		for owner, h := range f.owners {
+			l := succession.Lock{Inode: uint64(ino), Owner: succession.Owner(owner), Process: h.process, User: h.user}
 			if h.unsure {
 				to.Unsure = append(to.Unsure, l)
 			}
-			for _, e := range h.certain().Over(ranges.All) {
+			for e := range h.certain().Over(ranges.All) {
 				l.Exclusive, l.Start, l.End = e.Value == fstypes.LockExclusive, e.Start, e.End
 				to.Locks = append(to.Locks, l)
 			}
@@ -32,7 +32,7 @@ func (t *Table) Import(from *succession.Handover) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	add := func(held succession.Lock, outcome error) {
-		l := fstypes.Lock{Owner: held.Owner.ID, Flock: held.Owner.Flock, Mode: fstypes.LockShared, Start: held.Start, End: held.End, Process: held.Process}
+		l := fstypes.Lock{Owner: held.Owner.ID, Flock: held.Owner.Flock, Mode: fstypes.LockShared, Start: held.Start, End: held.End, Process: held.Process, User: held.User}
 		if held.Exclusive {
 			l.Mode = fstypes.LockExclusive
 		}
@@ -49,9 +49,10 @@ func (t *Table) Import(from *succession.Handover) {
 // mirror keeps a copy of the locks in shared memory, for the successor after a crash. It leaves out
 // what a request in flight gives up, which the successor repeats. It is guarded by Table.mu.
 type mirror struct {
-	records *succession.Table // nil: there is no successor
-	fenced  func()            // set once; called without Table.mu
-	held    map[holder][]mirrored
+	records *succession.Table                       // nil: there is no successor
+	fenced  func()                                  // set once; called without Table.mu
+	held    map[holder]ranges.Map[fstypes.LockMode] // what the records show
+	refs    map[mirrored]succession.Ref
 	lost    []succession.Ref
 }
 
@@ -61,52 +62,45 @@ type holder struct {
 }
 
 type mirrored struct {
+	holder
 	ranges.Entry[fstypes.LockMode]
-	record succession.Ref
 }
 
 // update adds an owner's new ranges before it removes the old ones, so a crash never loses a range.
-// The table has room for more than the master grants to a session.
-func (m *mirror) update(ino proto.InodeID, owner Owner, h *Held) {
+// They differ only within changed. The table has room for more than the master grants to a session.
+func (m *mirror) update(ino proto.InodeID, h *Held, changed ranges.Range) {
 	if m.records == nil {
 		return
 	}
-	key := holder{ino, owner}
-	old, entries := m.held[key], h.certain().Over(ranges.All)
-	now, outdated := make([]mirrored, 0, len(entries)), make([]mirrored, 0, 4)
-	for _, e := range entries {
-		for len(old) > 0 && old[0].Start <= e.Start && old[0].Entry != e {
-			old, outdated = old[1:], append(outdated, old[0])
-		}
-		if len(old) > 0 && old[0].Entry == e {
-			old, now = old[1:], append(now, old[0])
-			continue
-		}
+	key := holder{ino, h.owner}
+	old, now := m.held[key], h.certain()
+	for e := range now.Except(old, changed) {
 		var flags uint64
-		if owner.Flock {
+		if h.owner.Flock {
 			flags |= succession.LockFlock
 		}
 		if e.Value == fstypes.LockExclusive {
 			flags |= succession.LockExclusive
 		}
-		now = append(now, mirrored{e, m.records.Add(uint64(ino), owner.ID, e.Start, e.End, uint64(h.process), flags)})
+		process := uint64(h.process) | uint64(h.user)<<succession.UserShift
+		m.refs[mirrored{key, e}] = m.records.Add(uint64(ino), h.owner.ID, e.Start, e.End, process, flags)
 	}
-	for _, e := range append(outdated, old...) {
-		m.records.Free(e.record)
+	for e := range old.Except(now, changed) {
+		m.records.Free(m.refs[mirrored{key, e}])
+		delete(m.refs, mirrored{key, e})
 	}
-	if m.held[key] = now; len(now) == 0 {
+	if m.held[key] = now; now.Len() == 0 {
 		delete(m.held, key)
 	}
 }
 
 func (m *mirror) expire() {
-	for _, entries := range m.held {
-		for _, e := range entries {
-			m.records.Set(e.record, succession.LockFlags, m.records.Get(e.record, succession.LockFlags)|succession.LockLost)
-			m.lost = append(m.lost, e.record)
-		}
+	for _, r := range m.refs {
+		m.records.Set(r, succession.LockFlags, m.records.Get(r, succession.LockFlags)|succession.LockLost)
+		m.lost = append(m.lost, r)
 	}
 	clear(m.held)
+	clear(m.refs)
 }
 
 func (m *mirror) forgetLost() {
@@ -119,7 +113,7 @@ func (m *mirror) forgetLost() {
 // Keep mirrors the locks in records, which may be nil. fenced must leave a trace of the lost locks
 // in the shared memory, because their records go after it has returned. Keep precedes all other calls.
 func (t *Table) Keep(records *succession.Table, fenced func()) {
-	t.mirror = mirror{records: records, fenced: fenced, held: map[holder][]mirrored{}}
+	t.mirror = mirror{records: records, fenced: fenced, held: map[holder]ranges.Map[fstypes.LockMode]{}, refs: map[mirrored]succession.Ref{}}
 }
 
 // Recover takes over the records of a predecessor that has crashed. Another crash may interrupt it.
@@ -140,6 +134,7 @@ func (t *Table) Recover() {
 				Owner: records.Get(r, succession.LockOwner), Flock: flags&succession.LockFlock != 0, Mode: fstypes.LockShared,
 				Start: records.Get(r, succession.LockStart), End: records.Get(r, succession.LockEnd),
 				Process: uint32(records.Get(r, succession.LockProcess)),
+				User:    uint32(records.Get(r, succession.LockProcess) >> succession.UserShift),
 			}
 			if flags&succession.LockExclusive != 0 {
 				l.Mode = fstypes.LockExclusive
@@ -153,9 +148,9 @@ func (t *Table) Recover() {
 	t.mirror.lost = slices.Concat(found[succession.LockLost], found[succession.LockLost|succession.LockExclusive])
 	load(0)
 	t.mirror.records = records
-	for ino, owners := range t.files {
-		for owner, h := range owners {
-			t.mirror.update(ino, owner, h)
+	for ino, f := range t.files {
+		for _, h := range f.owners {
+			t.mirror.update(ino, h, ranges.All)
 		}
 	}
 	for _, r := range slices.Concat(found[0], found[succession.LockExclusive]) {

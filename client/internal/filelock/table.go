@@ -1,6 +1,7 @@
 package filelock
 
 import (
+	"cmp"
 	"maps"
 	"sync"
 	"time"
@@ -8,14 +9,19 @@ import (
 	"github.com/distrifs/distrifs/client/fstypes"
 	"github.com/distrifs/distrifs/client/internal/wire"
 	"github.com/distrifs/distrifs/internal/ranges"
+	"github.com/distrifs/distrifs/internal/share"
 	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
 
-// MaxDelegated is how many ranges a client may hold while it decides requests itself. In a
-// handover, the master accepts that many beyond the limits of a session.
-const MaxDelegated = 1 << 10
+const (
+	// MaxDelegated is how many ranges a user may hold while the client decides that user's requests.
+	MaxDelegated = 1 << 10
+	// maxDelegatedByAll bounds them for all users. In a handover, the master accepts more than that
+	// beyond the limits of a session.
+	maxDelegatedByAll = 4 * MaxDelegated
+)
 
 // Owner identifies the holder of locks on a file.
 type Owner struct {
@@ -36,16 +42,18 @@ func span(l fstypes.Lock) ranges.Range {
 func toWire(ino proto.InodeID, l fstypes.Lock) *pb.Lock {
 	return &pb.Lock{
 		Inode: uint64(ino), Flock: l.Flock, Owner: l.Owner, Mode: pb.LockMode(l.Mode),
-		Start: span(l).Start, End: span(l).End, Process: l.Process,
+		Start: span(l).Start, End: span(l).End, Process: l.Process, User: l.User,
 	}
 }
 
 // Held is what one owner has locked in one file.
 type Held struct {
-	ranges  ranges.Map[fstypes.LockMode]
-	process uint32
-	since   time.Time // when that process got its first range
-	unsure  bool      // a request got no reply, so the master may have more
+	owner         Owner
+	number        uint64 // in the index; from 1
+	ranges        ranges.Map[fstypes.LockMode]
+	process, user uint32
+	since         time.Time // when that process got its first range
+	unsure        bool      // a request got no reply, so the master may have more
 	// yielded is the most that is left of ranges after requests whose outcome is unknown.
 	yielded ranges.Map[fstypes.LockMode]
 }
@@ -53,12 +61,12 @@ type Held struct {
 // certain returns the ranges that the master cannot have given to another client.
 func (h *Held) certain() ranges.Map[fstypes.LockMode] {
 	held := h.ranges
-	for _, y := range h.yielded.Over(ranges.All) {
+	for y := range h.yielded.Over(ranges.All) {
 		if y.Value == fstypes.LockNone {
 			held = held.Without(y.Range)
 			continue
 		}
-		for _, e := range held.Over(y.Range) {
+		for e := range held.Over(y.Range) {
 			held = held.With(ranges.Range{Start: max(e.Start, y.Start), End: min(e.End, y.End)}, y.Value)
 		}
 	}
@@ -66,17 +74,42 @@ func (h *Held) certain() ranges.Map[fstypes.LockMode] {
 }
 
 // Overlaps reports whether l covers a byte of h. It is for the values returned by Lost.
-func (h *Held) Overlaps(l fstypes.Lock) bool { return len(h.ranges.Over(span(l))) > 0 }
+func (h *Held) Overlaps(l fstypes.Lock) bool {
+	_, ok := h.ranges.First(span(l))
+	return ok
+}
+
+func (h *Held) lock(e ranges.Entry[fstypes.LockMode]) fstypes.Lock {
+	return fstypes.Lock{Owner: h.owner.ID, Flock: h.owner.Flock, Mode: e.Value, Start: e.Start, End: e.End, Process: h.process, User: h.user}
+}
+
+// lockedFile is what this client's owners have locked in one file.
+type lockedFile struct {
+	owners          map[Owner]*Held // never empty
+	records, flocks index
+	unsure          int // owners
+}
+
+type index = ranges.Index[fstypes.LockMode, *Held]
+
+func (f *lockedFile) indexOf(owner Owner) *index {
+	if owner.Flock {
+		return &f.flocks
+	}
+	return &f.records
+}
 
 // Table holds this client's locks and its waiters.
 type Table struct {
-	mu      sync.Mutex
-	files   map[proto.InodeID]map[Owner]*Held // no inner map is empty
-	count   int                               // ranges in files
-	lost    map[proto.InodeID]map[Owner]*Held // ended with a session; their files are not fenced yet
-	tickets uint64                            // issued so far
-	waiters map[uint64]waiter                 // by ticket
-	mirror  mirror
+	mu        sync.Mutex
+	files     map[proto.InodeID]*lockedFile
+	usage     share.Usage                       // ranges in files
+	delegable int                               // of those, up to MaxDelegated for each user
+	numbered  uint64                            // Helds so far
+	lost      map[proto.InodeID]map[Owner]*Held // ended with a session; their files are not fenced yet
+	tickets   uint64                            // issued so far
+	waiters   map[uint64]waiter                 // by ticket
+	mirror    mirror
 }
 
 // waiter is a request in the master's queue.
@@ -89,14 +122,21 @@ type waiter struct {
 
 // NewTable returns an empty table.
 func NewTable() *Table {
-	return &Table{files: map[proto.InodeID]map[Owner]*Held{}, waiters: map[uint64]waiter{}}
+	return &Table{files: map[proto.InodeID]*lockedFile{}, waiters: map[uint64]waiter{}}
 }
 
 // Has reports whether an owner may hold a lock on a file.
 func (t *Table) Has(ino proto.InodeID, owner Owner) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return t.files[ino][owner] != nil
+	return t.held(ino, owner) != nil
+}
+
+func (t *Table) held(ino proto.InodeID, owner Owner) *Held {
+	if f := t.files[ino]; f != nil {
+		return f.owners[owner]
+	}
+	return nil
 }
 
 // HasAny reports whether any owner may hold a lock on a file.
@@ -125,10 +165,11 @@ func (t *Table) Of(ino proto.InodeID) []*pb.Lock {
 }
 
 func (t *Table) appendLocks(list []*pb.Lock, ino proto.InodeID) []*pb.Lock {
-	for owner, h := range t.files[ino] {
-		for _, e := range h.certain().Over(ranges.All) {
-			l := fstypes.Lock{Owner: owner.ID, Flock: owner.Flock, Mode: e.Value, Start: e.Start, End: e.End, Process: h.process}
-			list = append(list, toWire(ino, l))
+	if f := t.files[ino]; f != nil {
+		for _, h := range f.owners {
+			for e := range h.certain().Over(ranges.All) {
+				list = append(list, toWire(ino, h.lock(e)))
+			}
 		}
 	}
 	return list
@@ -139,12 +180,8 @@ func (t *Table) appendLocks(list []*pb.Lock, ino proto.InodeID) []*pb.Lock {
 func (t *Table) CanDelegate(ino proto.InodeID) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	for _, h := range t.files[ino] {
-		if h.unsure {
-			return false
-		}
-	}
-	return t.count < MaxDelegated
+	f := t.files[ino]
+	return (f == nil || f.unsure == 0) && t.delegable < maxDelegatedByAll
 }
 
 // Decide answers a request for a file whose locks are delegated. done is false if the master must
@@ -152,7 +189,10 @@ func (t *Table) CanDelegate(ino proto.InodeID) bool {
 func (t *Table) Decide(ino proto.InodeID, l fstypes.Lock, wait bool) (done bool, err error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.count >= MaxDelegated {
+	if h := t.held(ino, OwnerOf(l)); h != nil && l.Mode == fstypes.LockNone {
+		l.User = h.user // a close names none
+	}
+	if t.usage.Of(l.User) >= MaxDelegated || t.delegable >= maxDelegatedByAll {
 		return false, nil
 	}
 	if _, conflict := t.find(ino, l); conflict && l.Mode != fstypes.LockNone {
@@ -174,21 +214,21 @@ func (t *Table) Test(ino proto.InodeID, l fstypes.Lock) (other fstypes.Lock, ok 
 }
 
 func (t *Table) find(ino proto.InodeID, l fstypes.Lock) (other fstypes.Lock, ok bool) {
-	for owner, h := range t.files[ino] {
-		if owner.Flock != l.Flock || (owner == OwnerOf(l)) != (l.Mode == fstypes.LockNone) {
-			continue
-		}
-		for _, e := range h.ranges.Over(span(l)) {
-			if l.Mode == fstypes.LockShared && e.Value == fstypes.LockShared {
-				continue
-			}
-			if !ok || e.Start < other.Start {
-				other, ok = fstypes.Lock{Owner: owner.ID, Flock: owner.Flock, Mode: e.Value, Start: e.Start, End: e.End, Process: h.process}, true
-			}
-			break
-		}
+	f := t.files[ino]
+	if f == nil {
+		return other, false
 	}
-	return other, ok
+	h := cmp.Or(f.owners[OwnerOf(l)], &Held{})
+	var e ranges.Entry[fstypes.LockMode]
+	if l.Mode == fstypes.LockNone {
+		e, ok = h.ranges.First(span(l))
+	} else {
+		e, h, ok = f.indexOf(OwnerOf(l)).Conflict(h.number, span(l), l.Mode)
+	}
+	if !ok {
+		return other, false
+	}
+	return h.lock(e), true
 }
 
 // Note records a lock that the master has set or released without the Manager.
@@ -198,7 +238,7 @@ func (t *Table) Note(ino proto.InodeID, l fstypes.Lock) { t.record(ino, l, false
 func (t *Table) begin(ino proto.InodeID, l fstypes.Lock) Held {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	h := t.files[ino][OwnerOf(l)]
+	h := t.held(ino, OwnerOf(l))
 	if h == nil {
 		return Held{}
 	}
@@ -208,7 +248,7 @@ func (t *Table) begin(ino proto.InodeID, l fstypes.Lock) Held {
 	} else if l.Flock && !h.ranges.Covers(ranges.All, isExclusive) { // flock(2) converts in two steps
 		h.yielded = h.yielded.With(span(l), fstypes.LockNone)
 	}
-	t.mirror.update(ino, OwnerOf(l), h)
+	t.mirror.update(ino, h, span(l))
 	return *h
 }
 
@@ -216,11 +256,9 @@ func (t *Table) begin(ino proto.InodeID, l fstypes.Lock) Held {
 func (t *Table) undo(ino proto.InodeID, l fstypes.Lock, before Held) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if h := t.files[ino][OwnerOf(l)]; h != nil && l.Mode != fstypes.LockNone {
-		t.count += before.ranges.Len() - h.ranges.Len()
-		*h = before
-		h.unsure = true
-		t.mirror.update(ino, OwnerOf(l), h)
+	if h := t.held(ino, OwnerOf(l)); h != nil && l.Mode != fstypes.LockNone {
+		before.owner, before.number, before.unsure = h.owner, h.number, true
+		t.put(ino, h, before, ranges.All)
 	}
 }
 
@@ -228,30 +266,25 @@ func (t *Table) undo(ino proto.InodeID, l fstypes.Lock, before Held) {
 func (t *Table) record(ino proto.InodeID, l fstypes.Lock, queued bool, err error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if h := t.files[ino][OwnerOf(l)]; h != nil && !wire.Transient(err) {
+	if h := t.held(ino, OwnerOf(l)); h != nil && !wire.Transient(err) {
 		h.yielded = h.yielded.Without(span(l))
 	}
 	t.apply(ino, l, queued, err)
 }
 
 func (t *Table) apply(ino proto.InodeID, l fstypes.Lock, queued bool, err error) {
-	owners := t.files[ino]
-	if owners == nil {
-		owners = map[Owner]*Held{}
-		t.files[ino] = owners
+	old := t.held(ino, OwnerOf(l))
+	if old == nil {
+		t.numbered++
+		old = &Held{owner: OwnerOf(l), number: t.numbered}
 	}
-	h := owners[OwnerOf(l)]
-	if h == nil {
-		h = &Held{}
-		owners[OwnerOf(l)] = h
-	}
-	before := h.ranges.Len()
+	h := *old
 	switch {
 	case err == nil && !queued && l.Mode != fstypes.LockNone:
-		if before == 0 || h.process != l.Process {
+		if h.ranges.Len() == 0 || h.process != l.Process {
 			h.since = time.Now()
 		}
-		h.ranges, h.process = h.ranges.With(span(l), l.Mode), l.Process
+		h.ranges, h.process, h.user = h.ranges.With(span(l), l.Mode), l.Process, l.User
 	case err == nil && !queued:
 		h.ranges = h.ranges.Without(span(l))
 		h.unsure = h.unsure && span(l) != ranges.All
@@ -260,12 +293,35 @@ func (t *Table) apply(ino proto.InodeID, l fstypes.Lock, queued bool, err error)
 	case l.Flock: // flock(2) releases the old lock before it tries for the new one
 		h.ranges = h.ranges.Without(span(l))
 	}
-	t.count += h.ranges.Len() - before
-	t.mirror.update(ino, OwnerOf(l), h)
-	if h.ranges.Len() == 0 && !h.unsure {
-		if delete(owners, OwnerOf(l)); len(owners) == 0 {
-			delete(t.files, ino)
-		}
+	t.put(ino, old, h, span(l))
+}
+
+// put changes what an owner holds, whose ranges differ only within changed.
+func (t *Table) put(ino proto.InodeID, h *Held, after Held, changed ranges.Range) {
+	f := t.files[ino]
+	if f == nil {
+		f = &lockedFile{owners: map[Owner]*Held{}}
+		t.files[ino] = f
+	}
+	f.indexOf(h.owner).Update(h.number, h, h.ranges, after.ranges, changed)
+	t.count(f, h, -1)
+	*h = after
+	t.count(f, h, 1)
+	t.mirror.update(ino, h, changed)
+	if h.ranges.Len() > 0 || h.unsure {
+		f.owners[h.owner] = h
+	} else if delete(f.owners, h.owner); len(f.owners) == 0 {
+		delete(t.files, ino)
+	}
+}
+
+// count adds h to the counters, or with sign -1 removes it.
+func (t *Table) count(f *lockedFile, h *Held, sign int) {
+	t.delegable -= min(t.usage.Of(h.user), MaxDelegated)
+	t.usage.Add(h.user, sign*h.ranges.Len())
+	t.delegable += min(t.usage.Of(h.user), MaxDelegated)
+	if h.unsure {
+		f.unsure += sign
 	}
 }
 
@@ -273,11 +329,11 @@ func (t *Table) apply(ino proto.InodeID, l fstypes.Lock, queued bool, err error)
 func (t *Table) releasesExclusive(ino proto.InodeID, l fstypes.Lock) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	h := t.files[ino][OwnerOf(l)]
+	h := t.held(ino, OwnerOf(l))
 	if h == nil || l.Mode == fstypes.LockExclusive {
 		return false
 	}
-	for _, e := range h.ranges.Over(span(l)) {
+	for e := range h.ranges.Over(span(l)) {
 		if e.Value == fstypes.LockExclusive {
 			return true
 		}
@@ -297,13 +353,14 @@ func (t *Table) expire() {
 	if t.lost == nil {
 		t.lost = map[proto.InodeID]map[Owner]*Held{}
 	}
-	for ino, owners := range t.files {
+	for ino, f := range t.files {
+		owners := f.owners
 		maps.DeleteFunc(owners, func(_ Owner, h *Held) bool { return h.ranges.Len() == 0 })
 		maps.Copy(owners, t.lost[ino])
 		t.lost[ino] = owners
 	}
 	clear(t.files)
-	t.count = 0
+	t.usage, t.delegable = share.Usage{}, 0
 }
 
 // Lost returns the locks on a file that were lost since ForgetLost. The result is read-only.

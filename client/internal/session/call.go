@@ -21,11 +21,6 @@ const (
 	AttemptTimeout = 10 * time.Second
 	// InterruptGrace is how long an interrupted mutation still waits for the reply to an attempt.
 	InterruptGrace = time.Second
-
-	maxSlots = 1024
-	// One slot in commitShare is reserved for commits. Other mutations may be waiting for a recall
-	// that needs a commit, and would deadlock if they held every slot.
-	commitShare = 8
 )
 
 // Call sends an idempotent request, and retries it after transient errors. op and subject describe
@@ -121,18 +116,19 @@ func (m *Manager) barrier(ctx context.Context, ino proto.InodeID) (outdated func
 // which it was sent. It fails with SessionExpired if that session ends after an attempt whose
 // outcome is unknown, because the next session could apply the request again.
 func Mutate[R any](ctx context.Context, m *Manager, cred fstypes.Cred, op string, subject proto.Ref, send func(context.Context, *pb.Caller) (R, error)) (R, *Session, error) {
-	return mutate(ctx, m, cred, op, subject, false, 0, send)
+	return mutate(ctx, m, cred, cred.UID, op, subject, false, 0, send)
 }
 
 // MutateLocks is Mutate for a request that changes only the locks on an inode. The queue does not order
 // those: the next holder of a lock sees the other changes by recalling their leases.
-func MutateLocks[R any](ctx context.Context, m *Manager, ino proto.InodeID, send func(context.Context, *pb.Caller) (R, error)) (R, *Session, error) {
-	return mutate(ctx, m, fstypes.Cred{}, "lock", wire.InodeName(ino), false, ino, send)
+func MutateLocks[R any](ctx context.Context, m *Manager, user uint32, ino proto.InodeID, send func(context.Context, *pb.Caller) (R, error)) (R, *Session, error) {
+	return mutate(ctx, m, fstypes.Cred{}, user, "lock", wire.InodeName(ino), false, ino, send)
 }
 
 // mutate is Mutate. If the request's whole effect ends with its session, the next may repeat it. If
 // it changes nothing that the queue orders, reads is the one inode that it depends on, and otherwise 0.
-func mutate[R any](ctx context.Context, m *Manager, cred fstypes.Cred, op string, subject proto.Ref, endsWithSession bool,
+// Its slot counts for user.
+func mutate[R any](ctx context.Context, m *Manager, cred fstypes.Cred, user uint32, op string, subject proto.Ref, endsWithSession bool,
 	reads proto.InodeID, send func(context.Context, *pb.Caller) (R, error)) (R, *Session, error) {
 	defer waits.Begin(ctx, waits.Master).End()
 	budget := retry.Start(ctx, m.cfg.Timeout)
@@ -142,7 +138,7 @@ func mutate[R any](ctx context.Context, m *Manager, cred fstypes.Cred, op string
 		return none, nil, budget.Exhausted(op, subject, err)
 	}
 	commit := ctx.Value(commitKey{}) != nil
-	s, sl, err := m.takeSlot(budget.Context(), commit)
+	s, sl, err := m.takeSlot(budget.Context(), user, commit)
 	if err != nil {
 		return none, nil, budget.Exhausted(op, subject, err)
 	}
@@ -187,7 +183,7 @@ func mutate[R any](ctx context.Context, m *Manager, cred fstypes.Cred, op string
 			const detail = "outcome unknown: the session expired before the reply arrived"
 			return none, s, subject.Wrap(proto.SessionExpired, op, detail, last)
 		}
-		next, nextSlot, err := m.takeSlot(budget.Context(), commit)
+		next, nextSlot, err := m.takeSlot(budget.Context(), user, commit)
 		if err != nil {
 			return none, s, budget.Exhausted(op, subject, last)
 		}
@@ -239,65 +235,6 @@ func describe(op string, subject proto.Ref, err error) error {
 		described.Ref = subject
 	}
 	return &described
-}
-
-// slot is the right to have one mutation in flight.
-type slot struct {
-	index    uint32
-	sequence uint64 // of its latest mutation
-	pool     chan *slot
-}
-
-func (s *slot) release() { s.pool <- s }
-
-// slotTable holds the free slots of a session.
-type slotTable struct{ general, commits chan *slot }
-
-// newSlotTable returns n slots whose sequence numbers continue after the given one.
-func newSlotTable(n uint32, sequence uint64) slotTable {
-	n = min(max(n, 1), maxSlots)
-	t := slotTable{general: make(chan *slot, n), commits: make(chan *slot, n)}
-	for i := range n {
-		pool := t.general
-		if i < n/commitShare {
-			pool = t.commits
-		}
-		pool <- &slot{index: i, sequence: sequence, pool: pool}
-	}
-	return t
-}
-
-// takeSlot waits for a session and a free slot, and advances the slot's sequence number.
-func (m *Manager) takeSlot(ctx context.Context, commit bool) (*Session, *slot, error) {
-	for {
-		s, err := m.Await(ctx, false)
-		if err != nil {
-			return nil, nil, err
-		}
-		var reserved chan *slot
-		if commit {
-			reserved = s.slots.commits
-		}
-		var sl *slot
-		if ctx.Err() == nil { // Done is expensive, and a slot is usually free
-			select {
-			case sl = <-s.slots.general:
-			default:
-			}
-		}
-		if sl == nil {
-			select {
-			case sl = <-s.slots.general:
-			case sl = <-reserved:
-			case <-s.gone:
-				continue
-			case <-ctx.Done():
-				return nil, nil, wire.Interrupted(ctx, "wait for a slot")
-			}
-		}
-		sl.sequence++
-		return s, sl, nil
-	}
 }
 
 type commitKey struct{}

@@ -12,6 +12,7 @@
 //
 //   - A mutation keeps its slot and sequence number through all retries, so the master applies it
 //     at most once. It moves to the next session only if no attempt can have been applied.
+//   - One user's mutations never hold all slots.
 //   - Call and Mutate drain Config.Queue first, so no reply lacks an earlier local operation. Read,
 //     locks and opens without O_TRUNC wait only for the operations on their inode.
 //   - The master counts every open inode, or the client holds a lease on it. The master learns of a

@@ -66,7 +66,7 @@ func (m *Manager) Open(ctx context.Context, cred fstypes.Cred, ino proto.InodeID
 	if flags&uint32(os.O_TRUNC) == 0 {
 		reads = ino
 	}
-	reply, s, err := mutate(ctx, m, cred, "open", wire.InodeName(ino), flags&uint32(os.O_TRUNC) == 0, reads, send)
+	reply, s, err := mutate(ctx, m, cred, cred.UID, "open", wire.InodeName(ino), flags&uint32(os.O_TRUNC) == 0, reads, send)
 	if err != nil {
 		m.OpenFailed(err)
 		return nil, err

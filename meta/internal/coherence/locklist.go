@@ -13,7 +13,7 @@ import (
 
 // Limits of what is taken from a client's report.
 const (
-	maxDelegated   = 1 << 11 // twice what a client manages itself
+	maxDelegated   = 1 << 13 // twice what a client manages itself
 	maxProcessName = 64      // bytes
 	maxAge         = 10 * 365 * 24 * time.Hour
 )

@@ -17,8 +17,8 @@ import (
 	"github.com/distrifs/distrifs/proto/pb"
 )
 
-// lockLimits bound the memory for locks to about 100 MB.
-var lockLimits = locks.Limits{Held: 1 << 20, HeldBySession: 1 << 16, Waits: 1 << 16, WaitsOfSession: 1 << 13}
+// lockLimits bound the memory for locks: about 130 B for a range, and 1 KB for a locked file.
+var lockLimits = locks.Limits{Held: 1 << 20, HeldBySession: 1 << 17, Waits: 1 << 16, WaitsOfSession: 1 << 14}
 
 const maxHandedOver = 1 << 16
 
@@ -298,7 +298,7 @@ func parseLock(l *pb.Lock, s *session.Session) (lock locks.Lock, ok bool) {
 	}
 	lock = locks.Lock{
 		Inode: proto.InodeID(l.Inode), Owner: locks.Owner{Session: s.ID, ID: l.Owner},
-		Mode: locks.Mode(l.Mode), Range: r, Process: l.Process,
+		Mode: locks.Mode(l.Mode), Range: r, Process: l.Process, User: l.User,
 	}
 	if l.Flock {
 		lock.Space, lock.Range = locks.Flock, ranges.All
