@@ -3,6 +3,8 @@ package readahead
 import (
 	"context"
 	"sync"
+	"sync/atomic"
+	"time"
 
 	"github.com/distrifs/distrifs/client/internal/wire"
 	"github.com/distrifs/distrifs/internal/syncx"
@@ -36,7 +38,10 @@ type Stream struct {
 	source Source
 	limit  int64 // of the window
 
+	reading atomic.Int32 // calls of Read in progress
+
 	mu         sync.Mutex
+	lastRead   time.Time
 	content    uint64 // version of the file that the pieces belong to
 	began      int64  // start of the sequential reads
 	next       int64  // end of the furthest one
@@ -69,7 +74,10 @@ func (s *Stream) Read(ctx context.Context, p []byte, off, size int64, content ui
 	if s.limit < pieceSize {
 		return s.source.Load(ctx, p, off)
 	}
+	s.reading.Add(1)
+	defer s.reading.Add(-1)
 	s.mu.Lock()
+	s.lastRead = time.Now()
 	if s.observe(off, int64(len(p)), content); s.sequential && off+int64(len(p)) == s.next {
 		s.fetch(off, size)
 	}
@@ -93,6 +101,14 @@ func (s *Stream) Close() {
 	s.drop()
 }
 
+func (s *Stream) dropIfIdle() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.reading.Load() == 0 && time.Since(s.lastRead) >= idleTime {
+		s.drop()
+	}
+}
+
 // observe detects sequential reads. s.mu is held.
 func (s *Stream) observe(off, n int64, content uint64) {
 	near := off >= s.next-slack && off <= s.next+slack
@@ -111,6 +127,7 @@ func (s *Stream) fetch(off, size int64) {
 	if s.ctx == nil {
 		s.ctx, s.cancel = context.WithCancel(context.Background())
 		s.pieces = map[int64]*piece{}
+		s.table.setHolder(s, true)
 	}
 	window := min(max(min(s.read, s.next-s.began), minWindow), s.limit)
 	for at := align(off); at < min(s.next+window, size); at += pieceSize {
@@ -224,6 +241,7 @@ func (s *Stream) drop() {
 		return
 	}
 	s.cancel()
+	s.table.setHolder(s, false)
 	for _, pc := range s.pieces {
 		pc.Release()
 	}

@@ -11,6 +11,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/distrifs/distrifs/proto"
+
 	"github.com/distrifs/distrifs/pipeline"
 )
 
@@ -243,6 +245,40 @@ func TestFailedReadAheadIsNoFailedRead(t *testing.T) {
 		synctest.Wait()
 		if _, _, held := a.counts(); held != 0 {
 			t.Errorf("%d pieces leaked", held)
+		}
+	})
+}
+
+func TestIdleFilesMakeRoom(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		idle, busy := newFixture(40<<20, 8<<20), newFixture(40<<20, 8<<20)
+		table := idle.table
+		table.limit, table.spawn, busy.table = 2*pieceSize, func(fetch func()) { go fetch() }, table
+		small := table.Add(Candidate{Inode: 5, Size: pieceSize})
+		small.Data()
+		small.Fetched(true)
+		table.Take(5, func(proto.InodeID) (uint64, bool) { return 0, true })
+		idle.readAt(t, 0, 4096, 1)
+		idle.readAt(t, 4096, 4096, 1)
+		if table.Used() != table.limit {
+			t.Fatalf("%d bytes are in use", table.Used())
+		}
+		for off := int64(0); off < 20<<20; off += 128 << 10 {
+			busy.readAt(t, off, 128<<10, 1)
+			time.Sleep(idleTime / 50)
+		}
+		if loads, _, _ := busy.counts(); loads < 12 {
+			t.Errorf("%d pieces were read ahead", loads)
+		}
+		if ok, _ := small.Read(t.Context(), make([]byte, 1), 0); ok {
+			t.Error("the small file still has its data")
+		}
+		idle.readAt(t, 8192, 4096, 1)
+		idle.Close()
+		busy.Close()
+		small.Release()
+		if synctest.Wait(); table.Used() != 0 || len(table.holders) != 0 {
+			t.Errorf("%d bytes and %d holders are left", table.Used(), len(table.holders))
 		}
 	})
 }

@@ -2,7 +2,9 @@ package readahead
 
 import (
 	"context"
+	"maps"
 	"math"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -19,6 +21,7 @@ import (
 const (
 	maxUnopened = 8 << 20               // bytes of prefetched files that nobody has opened yet
 	fileWait    = 50 * time.Millisecond // for a file in flight; then it is read normally
+	idleTime    = time.Second           // without a read; then an open file's data may make room for others
 )
 
 // Table accounts for all prefetched data of a client, and holds small files until they are opened.
@@ -30,11 +33,51 @@ type Table struct {
 	mu       sync.Mutex
 	unopened *simplelru.LRU[proto.InodeID, *File]
 	bytes    int64 // in unopened
+
+	holdersMu sync.Mutex
+	holders   map[holder]struct{}
+	sweeping  bool // sweep will run
+}
+
+// holder is an open file with prefetched data, which its program may never read.
+type holder interface {
+	dropIfIdle()
+}
+
+func (t *Table) setHolder(h holder, holds bool) {
+	t.holdersMu.Lock()
+	defer t.holdersMu.Unlock()
+	if holds {
+		t.holders[h] = struct{}{}
+	} else {
+		delete(t.holders, h)
+	}
+}
+
+// noteFull schedules a sweep.
+func (t *Table) noteFull() {
+	t.holdersMu.Lock()
+	defer t.holdersMu.Unlock()
+	if !t.sweeping && len(t.holders) > 0 {
+		t.sweeping = true
+		time.AfterFunc(idleTime, t.sweep)
+	}
+}
+
+// sweep drops the data of idle files.
+func (t *Table) sweep() {
+	t.holdersMu.Lock()
+	holders := slices.Collect(maps.Keys(t.holders))
+	t.sweeping = false
+	t.holdersMu.Unlock()
+	for _, h := range holders {
+		h.dropIfIdle()
+	}
 }
 
 // NewTable returns a Table of at most limit bytes. spawn starts a background fetch.
 func NewTable(limit int64, spawn func(func())) *Table {
-	t := &Table{limit: limit, spawn: spawn}
+	t := &Table{limit: limit, spawn: spawn, holders: map[holder]struct{}{}}
 	// The bound is in bytes, not entries. NewLRU fails only for an invalid size.
 	t.unopened, _ = simplelru.NewLRU(math.MaxInt, func(_ proto.InodeID, f *File) { t.bytes -= f.cost })
 	return t
@@ -61,6 +104,7 @@ func (t *Table) reserve(b *buffer, cost int64) bool {
 	for {
 		used := t.used.Load()
 		if cost > t.limit-used {
+			t.noteFull()
 			return false
 		}
 		if t.used.CompareAndSwap(used, used+cost) {
@@ -90,10 +134,32 @@ func (b *buffer) Release() {
 	b.table.used.Add(-b.cost)
 }
 
-// File is the whole content of a small file. It is not pooled, so a Read may overlap Release.
+// File is the whole content of a small file. A Read may overlap Release.
 type File struct {
 	buffer
 	generation uint64
+
+	opened time.Time
+
+	mu       sync.Mutex // also guards data
+	released bool
+}
+
+// Release drops the data. It may be called again.
+func (f *File) Release() {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if !f.released {
+		f.released, f.data = true, nil
+		f.table.setHolder(f, false)
+		f.buffer.Release()
+	}
+}
+
+func (f *File) dropIfIdle() {
+	if time.Since(f.opened) >= idleTime {
+		f.Release()
+	}
 }
 
 // Add reserves a buffer for a file, evicting the oldest unopened ones. It returns nil if memory is
@@ -130,6 +196,8 @@ func (t *Table) Take(ino proto.InodeID, generation func(proto.InodeID) (uint64, 
 		f.Release()
 		return nil
 	}
+	f.opened = time.Now()
+	t.setHolder(f, true)
 	return f
 }
 
@@ -142,8 +210,13 @@ func (t *Table) remove(ino proto.InodeID) *File {
 
 // Data allocates the memory that the fetch fills.
 func (f *File) Data() []byte {
-	f.data = make([]byte, f.cost)
-	return f.data
+	data := make([]byte, f.cost)
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if !f.released {
+		f.data = data
+	}
+	return data
 }
 
 // Read fills p from off if the data is there or arrives soon. more reports whether the file is
@@ -159,6 +232,11 @@ func (f *File) Read(ctx context.Context, p []byte, off int64) (ok, more bool) {
 	limited := lazyctx.WithTimeout(ctx, fileWait)
 	defer limited.End()
 	if lazyctx.Wait(limited, f.ready) != nil || !f.ok {
+		return false, false
+	}
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.released {
 		return false, false
 	}
 	copy(p, f.data[off:])
