@@ -1,7 +1,10 @@
 package procfs
 
 import (
+	"bytes"
+	"fmt"
 	"maps"
+	"os"
 	"slices"
 	"sync"
 	"time"
@@ -20,6 +23,11 @@ const (
 	installTime = time.Second
 	nearby      = 8 // how far from the last descriptor number the next is looked for before a scan
 	maxSearches = 8 // rounds over the processes that were born during the round before
+
+	// Above manyDescriptors, /proc/locks is cheaper. It replaces the reads of so many of one directory,
+	// and for rescanTime the scans of a process with so many.
+	manyDescriptors = 256
+	rescanTime      = time.Second
 )
 
 // Flock is a lock on a directory. The zero value is none.
@@ -40,17 +48,19 @@ type Flocks struct {
 
 type directory struct {
 	number      uint64
-	handles     []*opening
-	descriptors map[uint32][]int // by process
-	locks       []Flock          // as of the last call of Current
-	strayed     bool             // a lock may live on in a process that is not known
+	handles     map[uint64]*opening
+	opens       map[uint32]int      // handles, by process
+	installing  map[uint32]*opening // by thread, until that calls again
+	descriptors map[uint32][]int    // by process
+	locks       []Flock             // as of the last call of Current
+	strayed     bool                // a lock may live on in a process that is not known
 }
 
 type opening struct {
-	handle          uint64
-	thread, process uint32 // thread is 0 once it has called again
+	thread, process uint32
 	installed       time.Time
-	missed          int // calls of Current that have found no descriptor in the process
+	found           bool // its descriptor, at some time
+	missed          int  // calls of Current that have found no descriptor in the process
 }
 
 // NewFlocks takes the mount's device, such as "0:57".
@@ -69,11 +79,20 @@ func (f *Flocks) Opened(number, handle uint64, thread uint32, inherited bool) {
 	defer f.mu.Unlock()
 	d := f.dirs[number]
 	if d == nil {
-		d = &directory{number: number, descriptors: map[uint32][]int{}}
+		d = &directory{
+			number: number, handles: map[uint64]*opening{}, opens: map[uint32]int{},
+			installing: map[uint32]*opening{}, descriptors: map[uint32][]int{},
+		}
 		f.dirs[number] = d
 	}
 	process := f.tasks.get(thread).PID
-	d.handles = append(d.handles, &opening{handle, thread, process, f.tasks.now.Add(installTime), 0})
+	d.handles[handle] = &opening{thread, process, f.tasks.now.Add(installTime), false, 0}
+	if o := d.installing[thread]; o != nil {
+		o.installed = f.tasks.now
+	}
+	if d.opens[process]++; thread != 0 {
+		d.installing[thread] = d.handles[handle]
+	}
 	if d.strayed = d.strayed || inherited; process != 0 && d.descriptors[process] == nil {
 		d.descriptors[process] = []int{f.tasks.get(process).lastFound} // a guess, which locksOf corrects
 	}
@@ -84,7 +103,14 @@ func (f *Flocks) Closed(number, handle uint64) {
 	f.lock()
 	defer f.mu.Unlock()
 	d := f.dirs[number]
-	if d.handles = slices.DeleteFunc(d.handles, func(o *opening) bool { return o.handle == handle }); len(d.handles) == 0 {
+	o := d.handles[handle]
+	if d.opens[o.process]--; d.opens[o.process] == 0 {
+		delete(d.opens, o.process)
+	}
+	if d.installing[o.thread] == o {
+		delete(d.installing, o.thread)
+	}
+	if delete(d.handles, handle); len(d.handles) == 0 {
 		delete(f.dirs, number)
 	}
 }
@@ -99,10 +125,9 @@ func (f *Flocks) HeldBy(number uint64, thread uint32) (_ Flock, known bool) {
 	if d == nil {
 		return Flock{}, false
 	}
-	for _, o := range d.handles {
-		if o.thread == thread && thread != 0 {
-			o.thread, o.installed = 0, f.tasks.now
-		}
+	if o := d.installing[thread]; o != nil {
+		o.installed = f.tasks.now
+		delete(d.installing, thread)
 	}
 	for process := range f.tasks.lineage(thread) {
 		if locks := f.locksOf(process, d); len(locks) > 0 {
@@ -174,18 +199,27 @@ func (f *Flocks) search(d *directory) (locks []Flock) {
 // locksOf returns the locks that a process has on a directory. f.mu is held.
 func (f *Flocks) locksOf(p *task, d *directory) (locks []Flock) {
 	process, number := p.PID, d.number
-	opener, outdated := false, p.scanned.IsZero()
-	for _, o := range d.handles {
-		if o.process == process {
-			opener, outdated = true, outdated || p.scanned.Before(o.installed)
+	if max(d.opens[process], len(d.descriptors[process])) > manyDescriptors && f.isUnlocked(number) {
+		return nil
+	}
+	var own *opening
+	outdated := p.scanned.IsZero()
+	if d.opens[process] > 0 {
+		for _, o := range d.handles {
+			if o.process == process {
+				own, outdated = o, outdated || p.scanned.Before(o.installed)
+			}
 		}
 	}
 	known := d.descriptors[process]
-	if opener && len(d.handles) == 1 && len(known) > 0 { // any descriptor will do, as all are of one open file
+	if own != nil && len(d.handles) == 1 && len(known) > 0 { // any descriptor will do, as all are of one open file
 		for k := range 2*nearby + 1 {
 			fd := known[0] + (k+1)/2*(k%2*2-1) // 0, 1, -1, 2, ...
 			if info := f.infos.read(p, fd); info.number == number && f.infos.isOfMount(process, info, f.tasks.now) {
-				p.lastFound, d.descriptors[process] = fd, append(known[:0], fd)
+				if !own.found { // the polls of older opens must not spoil the next guess
+					p.lastFound, own.found = fd, true
+				}
+				d.descriptors[process] = append(known[:0], fd)
 				return info.locks
 			}
 		}
@@ -201,22 +235,49 @@ func (f *Flocks) locksOf(p *task, d *directory) (locks []Flock) {
 	if !outdated {
 		return locks
 	}
+	if p.descriptors > manyDescriptors && f.tasks.now.Sub(p.scanned) < rescanTime && f.isUnlocked(number) {
+		return nil
+	}
 	delete(d.descriptors, process)
 	return f.scan(p, number)
+}
+
+// isUnlocked reports whether /proc/locks shows that nobody locks a directory. It releases f.mu.
+func (f *Flocks) isUnlocked(number uint64) bool {
+	if !inInitialPIDNamespace() { // another hides the locks whose takers have exited
+		return false
+	}
+	file := fmt.Appendf(nil, " %s%d ", f.infos.locked, number)
+	f.mu.Unlock()
+	defer f.lock()
+	list, err := os.ReadFile("/proc/locks")
+	if err != nil || bytes.Contains(list, file) {
+		return false
+	}
+	again, err := os.ReadFile("/proc/locks") // a list that changes between two pages can skip a line
+	return err == nil && bytes.Equal(list, again)
 }
 
 // scan notes a process's descriptors of all open directories, and returns its locks on one.
 func (f *Flocks) scan(p *task, number uint64) (locks []Flock) {
 	process := p.PID
 	p.scanned = f.tasks.now
-	for _, fd := range numbersIn(fdinfoOf(process)) {
+	found := map[*directory][]int{}
+	all := numbersIn(fdinfoOf(process))
+	p.descriptors = len(all)
+	for _, fd := range all {
 		info := f.infos.read(p, fd)
-		if d := f.dirs[info.number]; d != nil && !slices.Contains(d.descriptors[process], fd) {
-			d.descriptors[process] = append(d.descriptors[process], fd)
+		if d := f.dirs[info.number]; d != nil {
+			found[d] = append(found[d], fd)
 		}
 		if info.number == number {
 			p.lastFound, locks = fd, append(locks, info.locks...)
 		}
+	}
+	for d, fds := range found {
+		fds = append(fds, d.descriptors[process]...)
+		slices.Sort(fds)
+		d.descriptors[process] = slices.Compact(fds)
 	}
 	return locks
 }

@@ -135,3 +135,38 @@ func TestFlocksReadLittle(t *testing.T) {
 		t.Errorf("the calls of a process without the directory have read %d descriptors", reads)
 	}
 }
+
+func TestFlocksAreFoundAmongManyDescriptors(t *testing.T) {
+	w, dir := watch(t), t.TempDir()
+	var first *os.File
+	var number uint64
+	for i := range manyDescriptors + 1 {
+		if f, n := w.open(dir); i == 0 {
+			first, number = f, n
+		}
+	}
+	w.expect(number, w.self, Flock{})
+	w.must(unix.Flock(int(first.Fd()), unix.LOCK_EX))
+	w.expect(number, w.self, Flock{true, true, w.self})
+}
+
+func TestPollsDoNotSpoilTheGuessOfADescriptor(t *testing.T) {
+	const dirs = 100
+	w := watch(t)
+	_, first := w.open(t.TempDir())
+	w.expect(first, w.self, Flock{})
+	w.Current(first)
+	w.clock = w.clock.Add(rescanTime)
+	_, second := w.open(t.TempDir()) // beyond the files that the scan has opened
+	w.expect(second, w.self, Flock{})
+	w.expect(second, w.self, Flock{})
+	before := w.infos.reads
+	for range dirs {
+		w.Current(first)
+		_, number := w.open(t.TempDir())
+		w.expect(number, w.self, Flock{})
+	}
+	if reads := w.infos.reads - before; reads > 2*nearby*dirs { // so none has needed a scan
+		t.Errorf("%d opens have read %d descriptors", dirs, reads)
+	}
+}

@@ -92,14 +92,18 @@ func (i *Identifier) mountsOf(thread uint32) mountSet {
 	return known.mountSet
 }
 
+func inInitialPIDNamespace() bool {
+	namespace, _ := os.Readlink("/proc/self/ns/pid")
+	return namespace == "pid:[4026531836]" // PROC_PID_INIT_INO
+}
+
 // HasOutsiders tells whether processes that /proc does not show can use a new mount. They may if it
 // propagates out of a PID namespace, as from a container to its host.
 func HasOutsiders(device string) Answer {
-	const initialNamespace = "pid:[4026531836]" // PROC_PID_INIT_INO
 	if !showsAllThreads() {
 		return Yes
 	}
-	if namespace, _ := os.Readlink("/proc/self/ns/pid"); namespace == initialNamespace {
+	if inInitialPIDNamespace() {
 		return No
 	}
 	table, err := os.ReadFile("/proc/self/mountinfo")

@@ -27,8 +27,9 @@ type task struct {
 	checked  time.Time
 
 	// Of a process, for Flocks.
-	scanned   time.Time
-	lastFound int
+	scanned     time.Time
+	descriptors int // at that scan
+	lastFound   int // the descriptor of its latest open that was found
 }
 
 func (t *tasks) get(id uint32) *task {
