@@ -27,18 +27,19 @@ const (
 // Offsets are cookies, which are stable, so any offset that was ever handed out
 // can be gone back to (seekdir), in this handle or another (L17).
 type dirHandle struct {
-	ino proto.InodeID
+	ino  proto.InodeID
+	user uint32 // who opened it
 
 	mu      sync.Mutex // held while a request reads the directory
 	record  succession.Ref
 	offsets *shortOffsets // nil without inode32
-	page    client.DirPage
-	from    uint64    // the cookie that the page begins after
-	loaded  bool      // there is a page
-	attrs   bool      // its entries have usable attributes
-	all     bool      // the missing ones have been requested
-	fetched time.Time // before it was asked for
-	changes uint64    // fileSystem.changes before it was asked for
+	page    sizedPage     // in dirPages between requests
+	from    uint64        // the cookie that the page begins after
+	loaded  bool          // there is a page
+	attrs   bool          // its entries have usable attributes
+	all     bool          // the missing ones have been requested
+	fetched time.Time     // before it was asked for
+	changes uint64        // fileSystem.changes before it was asked for
 
 	read   int  // entries in the pages since the start of the directory
 	looked bool // one of them was looked up since
@@ -46,9 +47,14 @@ type dirHandle struct {
 
 // OpenDir implements fuse.RawFileSystem. The kernel has checked the permission, and a later chmod
 // does not affect the open directory.
-func (s *fileSystem) OpenDir(cancel <-chan struct{}, in *fuse.OpenIn, out *fuse.OpenOut) fuse.Status {
+func (s *fileSystem) OpenDir(cancel <-chan struct{}, in *fuse.OpenIn, out *fuse.OpenOut) (status fuse.Status) {
 	ctx := s.begin(cancel, &in.InHeader)
 	defer ctx.end()
+	user := s.backend.User(&in.Caller)
+	if !s.handleShares.take(user) {
+		return tooManyHandles
+	}
+	defer s.handleShares.undoIfFailed(user, &status)
 	if err := s.awaitDirLocks(ctx, byPath, in.NodeId); err != nil {
 		return s.status(err)
 	}
@@ -63,15 +69,15 @@ func (s *fileSystem) OpenDir(cancel <-chan struct{}, in *fuse.OpenIn, out *fuse.
 	if err := s.backend.OpenDir(ctx, ino); err != nil {
 		return s.status(err)
 	}
-	h := s.newDirHandle(ino)
+	h := s.newDirHandle(ino, user)
 	out.Fh = s.dirs.add(h)
 	s.marker.addDir(h, out.Fh, in.NodeId, in.Unique)
-	s.dirOpened(ino, out.Fh, in.Pid, false)
+	s.dirOpened(ino, out.Fh, in.Pid, user, false)
 	return fuse.OK
 }
 
-func (s *fileSystem) newDirHandle(ino proto.InodeID) *dirHandle {
-	h := &dirHandle{ino: ino}
+func (s *fileSystem) newDirHandle(ino proto.InodeID, user uint32) *dirHandle {
+	h := &dirHandle{ino: ino, user: user}
 	if s.inode32 {
 		h.offsets = &shortOffsets{}
 	}
@@ -82,6 +88,8 @@ func (s *fileSystem) newDirHandle(ino proto.InodeID) *dirHandle {
 func (s *fileSystem) ReleaseDir(in *fuse.ReleaseIn) {
 	if h, ok := s.dirs.remove(in.Fh); ok {
 		s.marker.removeDir(h)
+		s.dirPages.take(h)
+		s.handleShares.add(h.user, -1)
 		s.dirClosed(h.ino, in.Fh)
 		s.backend.CloseDir(h.ino)
 	}
@@ -115,6 +123,13 @@ func (s *fileSystem) ReadDirPlus(cancel <-chan struct{}, in *fuse.ReadIn, out *f
 	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
+	h.page, h.loaded = s.dirPages.take(h)
+	defer func() {
+		if h.loaded {
+			s.dirPages.put(h, h.page)
+		}
+		h.page = sizedPage{}
+	}()
 	reply := dirReply{out: out, call: ctx}
 	room := int(in.Size) / leastEntry
 	for offset := h.offsets.resume(in.Offset); ; offset = h.lastCookie() {
@@ -210,7 +225,7 @@ func (s *fileSystem) load(ctx context.Context, h *dirHandle, offset uint64) erro
 	if !page.End && (len(page.Entries) == 0 || page.Entries[len(page.Entries)-1].Cookie <= from) {
 		return proto.Ref{Inode: h.ino}.E(proto.Malformed, "read directory", "empty page before the end of the listing")
 	}
-	h.page, h.from, h.loaded, h.attrs, h.fetched, h.changes = page, from, true, want != client.NoAttrs, fetched, changes
+	h.page, h.from, h.loaded, h.attrs, h.fetched, h.changes = sized(page), from, true, want != client.NoAttrs, fetched, changes
 	if h.read += len(page.Entries); want == client.KnownAttrs && h.read >= attrsUnasked && !page.End {
 		page.Entries[0].Attr = nil // a probe: see readdirplus.go
 	}

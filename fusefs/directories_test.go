@@ -140,3 +140,27 @@ func TestReadDirPlusCountsNoLookupOfDots(t *testing.T) {
 		t.Errorf("%v %+v", entries, outs)
 	}
 }
+
+func TestOpenDirectoriesKeepFewPages(t *testing.T) {
+	f := newFixture(t)
+	f.dirPages = newDirPages(40 << 10)
+	want := append([]string{".", ".."}, f.fill(50)...)
+	var handles []uint64
+	var begun []fuse.DirEntry
+	for range 20 {
+		handles = append(handles, f.opendir())
+		begun, _ = f.answer(handles[len(handles)-1], 0, 1000)
+	}
+	if kept := f.dirPages.pages.Len(); kept == 0 || kept > 4 || f.dirPages.bytes > 40<<10 {
+		t.Errorf("%d pages are kept in %d bytes", kept, f.dirPages.bytes)
+	}
+	for _, fh := range handles {
+		if got, _ := f.list(fh, begun[len(begun)-1].Off, 1000); !slices.Equal(got, want[len(begun):]) {
+			t.Errorf("the listing went on with %q", got)
+		}
+		f.ReleaseDir(&fuse.ReleaseIn{Fh: fh})
+	}
+	if f.dirPages.bytes != 0 {
+		t.Errorf("%d bytes are left", f.dirPages.bytes)
+	}
+}

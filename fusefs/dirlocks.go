@@ -51,6 +51,7 @@ type dirLock struct {
 	handles int // guarded by dirLocks.mu
 
 	mu       sync.Mutex
+	user     uint32 // who opened it last; its lock counts for that user
 	poll     *time.Timer
 	interval time.Duration
 	wanted   procfs.Flock
@@ -103,14 +104,14 @@ func (s *fileSystem) mirrorsLocks(dir proto.InodeID) bool {
 }
 
 // dirOpened precedes the reply to an open, or the first request if the handle is inherited.
-func (s *fileSystem) dirOpened(ino proto.InodeID, handle uint64, thread uint32, inherited bool) {
+func (s *fileSystem) dirOpened(ino proto.InodeID, handle uint64, thread, user uint32, inherited bool) {
 	if !s.mirrorsLocks(ino) {
 		return
 	}
 	d := s.dirLockOf(ino, 1)
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if d.wanted.Held && !inherited { // a process that locks again would look like the same holder
+	if d.user = user; d.wanted.Held && !inherited { // a process that locks again would look like the same holder
 		s.look(d)
 	}
 	if s.dirLocks.local.Opened(s.number(ino, 0), handle, thread, inherited); !inherited && (d.poll == nil || d.interval > firstPoll) {
@@ -243,7 +244,7 @@ func (s *fileSystem) mirror(d *dirLock) {
 
 // lockDir needs d.mu, and releases it while it blocks.
 func (s *fileSystem) lockDir(ctx context.Context, d *dirLock) (err error) {
-	l := client.Lock{Owner: dirLockOwner.ID, Flock: true, Mode: modeOf(d.wanted), End: client.LockEnd, Process: d.wanted.Process}
+	l := client.Lock{Owner: dirLockOwner.ID, Flock: true, Mode: modeOf(d.wanted), End: client.LockEnd, Process: d.wanted.Process, User: d.user}
 	var file *client.File
 	if d.unlocked(false, func() { file, err = s.client.OpenInode(ctx, backend.Privileged, d.ino, unix.O_RDONLY) }); err != nil {
 		return err

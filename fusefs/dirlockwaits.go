@@ -157,7 +157,7 @@ func (s *fileSystem) find(ctx *call, cred client.Cred, at backend.Entry) (client
 	l, thread := &s.dirLocks, ctx.Thread()
 	l.mu.Lock()
 	repeats := l.missed[thread] == at
-	l.missed[thread] = at
+	putBounded(l.missed, thread, at)
 	l.mu.Unlock()
 	if (repeats || !s.caches.MayHaveEntry(at)) && s.restartCall(ctx, ifByPath, s.above(ctx.node)...) {
 		return attr, errRestart
@@ -188,8 +188,21 @@ func (l *dirLocks) noteRestart(thread uint32, cause ...*dirLock) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if len(l.byInode) > 0 {
-		l.restarted[thread] = cause
+		putBounded(l.restarted, thread, cause)
 	}
+}
+
+// maxRestarting bounds the tables by thread, in which a thread that never calls again stays.
+const maxRestarting = 1 << 14
+
+func putBounded[V any](byThread map[uint32]V, thread uint32, v V) {
+	for other := range byThread {
+		if len(byThread) < maxRestarting {
+			break
+		}
+		delete(byThread, other)
+	}
+	byThread[thread] = v
 }
 
 func (l *dirLocks) takeRestart(thread uint32) (cause []*dirLock, restarted bool) {

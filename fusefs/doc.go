@@ -34,6 +34,8 @@
 //     by itself, so its holders' requests wait for the master's lock instead (dirlocks.go).
 //   - Under a keeper, a successor can continue from the store whenever this process is killed, and
 //     keeps its locks and reports what was lost (succession.go, marks.go).
+//   - What handles hold is bounded by the mount's memory. What can be fetched again is dropped
+//     (dirpages.go), and of the rest each user gets a share (shares.go).
 //   - A call that is relayed for a user gets its identity from the kernel alone (relay.go).
 //   - SQLite never trusts a wal-index that may have lost stores (walindex.go).
 //

@@ -24,6 +24,7 @@ type fileHandle struct {
 	node   uint64
 	flags  uint32 // of open(2)
 	opener uint32 // the thread; 0 if it is unknown
+	user   uint32 // who opened it
 	caches *coherence.Handle
 	marks  marks
 	doubts doubts
@@ -42,9 +43,14 @@ type fileHandle struct {
 }
 
 // Open implements fuse.RawFileSystem.
-func (s *fileSystem) Open(cancel <-chan struct{}, in *fuse.OpenIn, out *fuse.OpenOut) fuse.Status {
+func (s *fileSystem) Open(cancel <-chan struct{}, in *fuse.OpenIn, out *fuse.OpenOut) (status fuse.Status) {
 	ctx := s.begin(cancel, &in.InHeader)
 	defer ctx.end()
+	user := s.backend.User(&in.Caller)
+	if !s.handleShares.take(user) {
+		return tooManyHandles
+	}
+	defer s.handleShares.undoIfFailed(user, &status)
 	if err := s.awaitDirLocks(ctx, useOfOpen(in.Flags), in.NodeId); err != nil {
 		return s.status(err)
 	}
@@ -60,7 +66,7 @@ func (s *fileSystem) Open(cancel <-chan struct{}, in *fuse.OpenIn, out *fuse.Ope
 	if err != nil {
 		return s.status(err)
 	}
-	h := &fileHandle{file: f, node: in.NodeId, flags: in.Flags}
+	h := &fileHandle{file: f, node: in.NodeId, flags: in.Flags, user: user}
 	if in.Flags&unix.O_TRUNC != 0 {
 		s.changes.Add(1)
 		h.incapable.Store(known) // the master has removed them
@@ -80,9 +86,14 @@ func (s *fileSystem) Open(cancel <-chan struct{}, in *fuse.OpenIn, out *fuse.Ope
 }
 
 // Create implements fuse.RawFileSystem.
-func (s *fileSystem) Create(cancel <-chan struct{}, in *fuse.CreateIn, name string, out *fuse.CreateOut) fuse.Status {
+func (s *fileSystem) Create(cancel <-chan struct{}, in *fuse.CreateIn, name string, out *fuse.CreateOut) (status fuse.Status) {
 	ctx := s.begin(cancel, &in.InHeader)
 	defer ctx.end()
+	user := s.backend.User(&in.Caller)
+	if !s.handleShares.take(user) {
+		return tooManyHandles
+	}
+	defer s.handleShares.undoIfFailed(user, &status)
 	if err := s.awaitDirLocks(ctx, changing|byPath, in.NodeId); err != nil {
 		return s.status(err)
 	}
@@ -90,14 +101,19 @@ func (s *fileSystem) Create(cancel <-chan struct{}, in *fuse.CreateIn, name stri
 	if err != nil {
 		return s.status(err)
 	}
-	s.created(ctx, f, in.Flags, s.entry(in.NodeId, name), out)
+	s.created(ctx, f, in.Flags, user, s.entry(in.NodeId, name), out)
 	return fuse.OK
 }
 
 // Tmpfile implements fuse.RawFileSystem for O_TMPFILE. The kernel enforces O_EXCL.
-func (s *fileSystem) Tmpfile(cancel <-chan struct{}, in *fuse.CreateIn, out *fuse.CreateOut) fuse.Status {
+func (s *fileSystem) Tmpfile(cancel <-chan struct{}, in *fuse.CreateIn, out *fuse.CreateOut) (status fuse.Status) {
 	ctx := s.begin(cancel, &in.InHeader)
 	defer ctx.end()
+	user := s.backend.User(&in.Caller)
+	if !s.handleShares.take(user) {
+		return tooManyHandles
+	}
+	defer s.handleShares.undoIfFailed(user, &status)
 	if err := s.awaitDirLocks(ctx, changing|byPath, in.NodeId); err != nil {
 		return s.status(err)
 	}
@@ -105,12 +121,12 @@ func (s *fileSystem) Tmpfile(cancel <-chan struct{}, in *fuse.CreateIn, out *fus
 	if err != nil {
 		return s.status(err)
 	}
-	s.created(ctx, f, in.Flags, backend.Entry{}, out)
+	s.created(ctx, f, in.Flags, user, backend.Entry{}, out)
 	return fuse.OK
 }
 
 // created replies with a new open file.
-func (s *fileSystem) created(ctx *call, f backend.File, flags uint32, at backend.Entry, out *fuse.CreateOut) {
+func (s *fileSystem) created(ctx *call, f backend.File, flags, user uint32, at backend.Entry, out *fuse.CreateOut) {
 	s.changes.Add(1)
 	if at.Dir != 0 {
 		s.caches.Changed(&ctx.req, s.caches.NodeIn(&ctx.req, at.Dir))
@@ -119,7 +135,7 @@ func (s *fileSystem) created(ctx *call, f backend.File, flags uint32, at backend
 	s.noteNoXattrs(ctx, &attr)
 	s.fillEntry(ctx, &out.EntryOut, coherence.FromCreate, at, &attr)
 	caches := s.caches.Create(&ctx.req, out.NodeId, f, flags)
-	s.fillOpen(ctx, &out.OpenOut, &fileHandle{file: f, node: out.NodeId, flags: flags, caches: caches})
+	s.fillOpen(ctx, &out.OpenOut, &fileHandle{file: f, node: out.NodeId, flags: flags, user: user, caches: caches})
 }
 
 // fillOpen adds the handle and tells the kernel how to use it.
@@ -331,6 +347,7 @@ func (s *fileSystem) Release(cancel <-chan struct{}, in *fuse.ReleaseIn) {
 	s.indexes.remove(h)
 	s.caches.Release(h.caches)
 	s.release(h)
+	s.handleShares.add(h.user, -1)
 }
 
 // release closes a handle. close(2) has returned already, so an error can only be logged. It is new

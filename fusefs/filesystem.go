@@ -54,6 +54,9 @@ type fileSystem struct {
 	relays   *relay.Server
 	client   *client.Client // behind backend; nil in tests with a fake
 
+	handleShares, ownerShares, waitShares *shares
+	dirPages                              *dirPages
+
 	limits     limit.Limiter
 	saveLimits func(limit.Amounts) // for a successor; may be nil
 
@@ -108,7 +111,7 @@ type requests interface {
 	SetAside(request uint64, wait func())
 }
 
-func newFileSystem(b backend.Backend, t threads, now func() time.Time, log *slog.Logger) *fileSystem {
+func newFileSystem(b backend.Backend, t threads, memory int64, now func() time.Time, log *slog.Logger) *fileSystem {
 	s := &fileSystem{
 		RawFileSystem: fuse.NewDefaultRawFileSystem(),
 		root:          b.Root(),
@@ -120,6 +123,7 @@ func newFileSystem(b backend.Backend, t threads, now func() time.Time, log *slog
 		dirLocks:      dirLocks{byInode: map[proto.InodeID]*dirLock{}, restarted: map[uint32][]*dirLock{}, missed: map[uint32]backend.Entry{}},
 		relays:        relay.NewServer(),
 	}
+	s.limitHolders(memory)
 	s.backend = authz.New(b, t.Status, func(attr *client.Attr) (bool, bool) { return s.caches.KnowsOwner(attr) }, now)
 	return s
 }

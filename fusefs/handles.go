@@ -3,7 +3,13 @@ package fusefs
 import (
 	"maps"
 	"sync"
+
+	"github.com/hanwen/go-fuse/v2/fuse"
+	"golang.org/x/sys/unix"
 )
+
+// tooManyHandles is not EMFILE, which would send the user to ulimit.
+const tooManyHandles = fuse.Status(unix.ENFILE)
 
 // handleTable maps the numbers that the kernel holds to open files or
 // directories. Numbers start at 1 and are never used again.

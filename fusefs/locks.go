@@ -32,12 +32,16 @@ type lockOwners struct {
 	owners map[succession.Owner]succession.Ref // nil: none
 }
 
-// add records an owner, also in a table that may be nil. It fails if that is full.
-func (o *lockOwners) add(records *succession.Table, handle uint64, owner succession.Owner) (ok bool) {
+// addOwner records an owner, also for a successor. It fails if the handle's user has too many.
+func (s *fileSystem) addOwner(h *fileHandle, handle uint64, owner succession.Owner) (ok bool) {
+	o, records := &h.lockers, s.marker.owners
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if _, known := o.owners[owner]; known {
 		return true
+	}
+	if !s.ownerShares.take(h.user) {
+		return false
 	}
 	var flock uint64
 	if owner.Flock {
@@ -46,6 +50,8 @@ func (o *lockOwners) add(records *succession.Table, handle uint64, owner success
 	r := records.Add(handle, owner.ID, flock)
 	if ok = r != 0 || records == nil; ok {
 		o.put(owner, r)
+	} else {
+		s.ownerShares.add(h.user, -1)
 	}
 	return ok
 }
@@ -58,12 +64,16 @@ func (o *lockOwners) put(owner succession.Owner, r succession.Ref) {
 	o.owners[owner] = r
 }
 
-// remove follows the release of the owner's locks, which a successor may have to repeat.
-func (o *lockOwners) remove(records *succession.Table, owner succession.Owner) {
+// removeOwner follows the release of the owner's locks, which a successor may have to repeat.
+func (s *fileSystem) removeOwner(h *fileHandle, owner succession.Owner) {
+	o := &h.lockers
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	records.Free(o.owners[owner])
-	delete(o.owners, owner)
+	if r, known := o.owners[owner]; known {
+		s.marker.owners.Free(r)
+		s.ownerShares.add(h.user, -1)
+		delete(o.owners, owner)
+	}
 }
 
 func (o *lockOwners) list() []succession.Owner {
@@ -162,11 +172,12 @@ func (s *fileSystem) setLock(ctx *call, in *fuse.LkIn, wait bool) fuse.Status {
 		if err := s.marker.ready(ctx, h); err != nil {
 			return s.status(err)
 		}
-		if !h.lockers.add(s.marker.owners, in.Fh, succession.Owner{ID: l.Owner, Flock: l.Flock}) {
+		if !s.addOwner(h, in.Fh, succession.Owner{ID: l.Owner, Flock: l.Flock}) {
 			return fuse.Status(unix.ENOLCK)
 		}
 	}
 	defer s.marker.locksChanged(h)
+	l.User = s.backend.User(&in.Caller)
 	if l.Mode != client.LockExclusive { // it releases or may downgrade a lock
 		s.beforeUnlock(&ctx.req, h)
 	}
@@ -176,9 +187,16 @@ func (s *fileSystem) setLock(ctx *call, in *fuse.LkIn, wait bool) fuse.Status {
 	h.lockModes.Or(1 << l.Mode)
 	l = withCheckedMark(ctx, h, l)
 	before := s.unlocks.done()
-	seen, err := h.file.SetLock(ctx, l, wait)
+	mayWait := wait && l.Mode != client.LockNone && s.waitShares.take(l.User)
+	if mayWait {
+		defer s.waitShares.add(l.User, -1)
+	}
+	seen, err := h.file.SetLock(ctx, l, mayWait)
 	if proto.KindOf(err) == proto.Conflict && s.releasedSince(ctx, before, &in.InHeader) {
-		seen, err = h.file.SetLock(ctx, l, wait)
+		seen, err = h.file.SetLock(ctx, l, mayWait)
+	}
+	if proto.KindOf(err) == proto.Conflict && wait && !mayWait {
+		return fuse.Status(unix.ENOLCK)
 	}
 	if proto.KindOf(err) == proto.Conflict {
 		seen, err = awaitReadMark(ctx, h, l, err)
@@ -212,7 +230,7 @@ func (s *fileSystem) beforeUnlock(req *coherence.Request, h *fileHandle) {
 // requires at close.
 func (s *fileSystem) closedBy(ctx context.Context, h *fileHandle, owner uint64) {
 	s.unlock(ctx, h, owner, false)
-	if h.lockers.remove(s.marker.owners, succession.Owner{ID: owner}); h.lockModes.Load() != 0 {
+	if s.removeOwner(h, succession.Owner{ID: owner}); h.lockModes.Load() != 0 {
 		s.marker.locksChanged(h)
 	}
 }
@@ -243,6 +261,6 @@ func (s *fileSystem) unlockReleased(h *fileHandle, in *fuse.ReleaseIn) {
 		if !owner.Flock {
 			s.unlock(context.Background(), h, owner.ID, false)
 		}
-		h.lockers.remove(s.marker.owners, owner)
+		s.removeOwner(h, owner)
 	}
 }

@@ -57,14 +57,14 @@ type marker struct {
 func (m *marker) addFile(h *fileHandle, handle, request uint64) {
 	h.marks.mu.Lock()
 	defer h.marks.mu.Unlock()
-	h.marks.record = m.handles.Add(handle, h.node, uint64(h.flags), uint64(h.caches.OpenFlags), request, 0)
+	h.marks.record = m.handles.Add(handle, h.node, uint64(h.flags)|uint64(h.user)<<succession.UserShift, uint64(h.caches.OpenFlags), request, 0)
 }
 
 // addDir is addFile for a directory.
 func (m *marker) addDir(h *dirHandle, handle, node, request uint64) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.record = m.handles.Add(handle, node, 0, 0, request, succession.MarkDirectory)
+	h.record = m.handles.Add(handle, node, uint64(h.user)<<succession.UserShift, 0, request, succession.MarkDirectory)
 }
 
 func (m *marker) removeDir(h *dirHandle) {

@@ -1,6 +1,7 @@
 package fusefs
 
 import (
+	"cmp"
 	"math"
 
 	"github.com/prometheus/procfs"
@@ -52,13 +53,42 @@ func (o *Options) maxBackground() int {
 // mayOverflow reports whether further copies of mapped pages may take so many bytes. The kernel cannot
 // reclaim them, so they leave twice as much available.
 func (o *Options) mayOverflow(size int64) bool {
-	proc, err := procfs.NewDefaultFS()
-	if err != nil {
-		return false
-	}
-	memory, _ := proc.Meminfo() // without it, nothing counts as available
-	available := memory.MemAvailableBytes
+	available := meminfo().MemAvailableBytes
 	return available != nil && size <= int64(*available/2) && (o.MemoryLimit <= 0 || size <= o.MemoryLimit/8)
+}
+
+// The memory that a mount needs for each of these, with room for everything else. One user gets half.
+const (
+	memoryPerHandle   = 8 << 10
+	memoryPerOwner    = 2 << 10
+	memoryPerLockWait = 128 << 10
+	maxHandles        = 1 << 20 // as many inodes as the master lets a session open
+	maxOwners         = 1 << 19 // a succession.Store has records for more
+	maxDirPageBytes   = 64 << 20
+)
+
+// memory is what the mount may use.
+func (o *Options) memory() int64 {
+	if o.MemoryLimit > 0 {
+		return o.MemoryLimit
+	}
+	return int64(*cmp.Or(meminfo().MemTotalBytes, new(uint64(smallMemory))))
+}
+
+// meminfo is empty if /proc does not tell.
+func meminfo() (memory procfs.Meminfo) {
+	if proc, err := procfs.NewDefaultFS(); err == nil {
+		memory, _ = proc.Meminfo()
+	}
+	return memory
+}
+
+// limitHolders bounds what open handles and waits for locks hold.
+func (s *fileSystem) limitHolders(memory int64) {
+	s.handleShares = newShares("open files and directories", int(min(memory/memoryPerHandle, maxHandles)), s.log)
+	s.ownerShares = newShares("pairs of an open file and a process that locks it", int(min(memory/memoryPerOwner, maxOwners)), s.log)
+	s.waitShares = newShares("waits for locks", int(memory/memoryPerLockWait), s.log)
+	s.dirPages = newDirPages(int(min(memory/16, maxDirPageBytes)))
 }
 
 // memoryPerNode is about sixteen times what the mount keeps for an inode that the kernel has cached.

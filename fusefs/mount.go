@@ -81,7 +81,7 @@ func mount(b backend.Backend, dir string, opts Options) (*Server, error) {
 
 func newServer(b backend.Backend, newThreads func(*slog.Logger) procfs.Threads, path string, opts *Options) *Server {
 	opts.setDefaults()
-	fs := newFileSystem(b, newThreads(opts.Logger), time.Now, opts.Logger)
+	fs := newFileSystem(b, newThreads(opts.Logger), opts.memory(), time.Now, opts.Logger)
 	fs.client = opts.client
 	fs.settings = settings{
 		description: opts.Description, rootSquash: opts.rootSquash, localLocks: opts.LocalLocks,

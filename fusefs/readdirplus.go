@@ -72,7 +72,7 @@ func (s *fileSystem) keep(h *dirHandle, entries []client.DirEntry, now time.Time
 	if !h.attrs {
 		return 0, 0
 	}
-	entryTTL, attrTTL = s.backend.Keep(h.ino, &h.page, entries)
+	entryTTL, attrTTL = s.backend.Keep(h.ino, &h.page.DirPage, entries)
 	if age := now.Sub(h.fetched); !leased {
 		return max(0, entryTTL-age), max(0, attrTTL-age)
 	}

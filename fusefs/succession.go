@@ -195,20 +195,27 @@ func (k *Succession) inheritHandles(from *succession.Handover, unanswered map[ui
 			k.inheritDirLock(ino, r)
 		case table.Get(r, succession.HandleMarks)&succession.MarkDirectory != 0:
 			k.Client.InheritDir(ino)
-			h := s.newDirHandle(ino)
+			h := s.newDirHandle(ino, k.inheritShare(r))
 			h.record = r
 			h.offsets.inherit(from.Offsets[handle])
 			s.dirs.put(handle, h)
-			s.dirOpened(ino, handle, 0, true)
+			s.dirOpened(ino, handle, 0, h.user, true)
 		default:
 			s.files.put(handle, k.inheritFile(r, owners[handle], from.Owners[handle]))
 		}
 	}
 }
 
+// inheritShare counts a handle for its user.
+func (k *Succession) inheritShare(r succession.Ref) (user uint32) {
+	user = uint32(k.Store.Handles.Get(r, succession.HandleFlags) >> succession.UserShift)
+	k.fs.handleShares.add(user, 1)
+	return user
+}
+
 func (k *Succession) inheritFile(r succession.Ref, recorded []succession.Ref, handedOver []succession.Owner) *fileHandle {
 	s, table := k.fs, k.Store.Handles
-	h := &fileHandle{node: table.Get(r, succession.HandleNode), flags: uint32(table.Get(r, succession.HandleFlags))}
+	h := &fileHandle{node: table.Get(r, succession.HandleNode), flags: uint32(table.Get(r, succession.HandleFlags)), user: k.inheritShare(r)}
 	bits := table.Get(r, succession.HandleMarks)
 	if bits&succession.MarkUnsaved != 0 {
 		if s.marker.losses.add(h.node, false); s.asyncClose { // its close may have returned
@@ -226,8 +233,9 @@ func (k *Succession) inheritFile(r succession.Ref, recorded []succession.Ref, ha
 	for _, o := range recorded {
 		h.lockers.put(succession.Owner{ID: records.Get(o, succession.OwnerID), Flock: records.Get(o, succession.OwnerFlock) != 0}, o)
 	}
+	s.ownerShares.add(h.user, len(h.lockers.owners))
 	for _, owner := range handedOver {
-		h.lockers.add(records, table.Get(r, succession.Key), owner)
+		s.addOwner(h, table.Get(r, succession.Key), owner)
 	}
 	owners := h.lockers.list()
 	h.file = k.Client.InheritFile(s.inode(h.node), backend.Privileged, h.flags, owners, bits)

@@ -91,7 +91,7 @@ func newFixtureOn(t *testing.T, m *memory) *fixture {
 	var host procfs.Threads
 	f := &fixture{m: m, kernel: &fakeKernel{}, threads: &fakeThreads{status: host.Status, dying: host.Dying}, t: t}
 	start := time.Now() // nothing expires on a slow machine unless a test says so
-	f.fileSystem = newFileSystem(m, f.threads, func() time.Time { return start }, slog.New(slog.DiscardHandler))
+	f.fileSystem = newFileSystem(m, f.threads, 1<<30, func() time.Time { return start }, slog.New(slog.DiscardHandler))
 	f.useKernel(coherence.Config{})
 	return f
 }

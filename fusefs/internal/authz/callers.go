@@ -23,6 +23,9 @@ func (a *Authorizer) RecentCred(caller *fuse.Caller) client.Cred {
 	return a.credOf(a.threads.identify(caller, false), 0)
 }
 
+// User is the UID of RecentCred.
+func (a *Authorizer) User(caller *fuse.Caller) uint32 { return a.threads.identify(caller, false).Uid }
+
 func (a *Authorizer) credOf(caller fuse.Caller, umask uint32) client.Cred {
 	cred := client.Cred{UID: caller.Uid, GID: caller.Gid, Umask: umask}
 	if caller.Uid == 0 {

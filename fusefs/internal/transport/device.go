@@ -205,6 +205,9 @@ func (d *Device) markBlocked(r *reader) {
 	if len(r.parts[1]) == 0 { // the buffer holds no part of the request
 		r.release()
 	}
+	if r.number != 0 && r.request.header().IsLockWait() { // it may last for ever, and its reply is small
+		r.large = nil
+	}
 	if len(d.active) == 0 {
 		d.activate()
 	}
