@@ -29,6 +29,7 @@ const (
 	firstPoll  = 20 * time.Millisecond
 	lockedPoll = 100 * time.Millisecond
 	idlePoll   = time.Second
+	idlePolls  = 500 // of all directories together in that time
 )
 
 var dirLockOwner = succession.Owner{ID: 1, Flock: true}
@@ -165,7 +166,7 @@ func (s *fileSystem) pollIn(d *dirLock, interval time.Duration) {
 			s.look(d)
 		}
 		if !d.wanted.Held && d.file == nil {
-			limit = idlePoll
+			limit = idlePoll * time.Duration(1+s.dirLocks.count.Load()/idlePolls)
 		}
 		s.pollIn(d, min(max(2*d.interval, firstPoll), limit))
 	})

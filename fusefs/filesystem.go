@@ -26,6 +26,7 @@ import (
 type fileSystem struct {
 	fuse.RawFileSystem
 	settings
+	bounds
 
 	backend    *authz.Authorizer
 	root       proto.InodeID // node 1
@@ -53,9 +54,6 @@ type fileSystem struct {
 	syncs    mountSyncs
 	relays   *relay.Server
 	client   *client.Client // behind backend; nil in tests with a fake
-
-	handleShares, ownerShares, waitShares *shares
-	dirPages                              *dirPages
 
 	limits     limit.Limiter
 	saveLimits func(limit.Amounts) // for a successor; may be nil
@@ -114,6 +112,7 @@ type requests interface {
 func newFileSystem(b backend.Backend, t threads, memory int64, now func() time.Time, log *slog.Logger) *fileSystem {
 	s := &fileSystem{
 		RawFileSystem: fuse.NewDefaultRawFileSystem(),
+		bounds:        newBounds(memory, log),
 		root:          b.Root(),
 		threads:       t,
 		now:           now,
@@ -123,7 +122,6 @@ func newFileSystem(b backend.Backend, t threads, memory int64, now func() time.T
 		dirLocks:      dirLocks{byInode: map[proto.InodeID]*dirLock{}, restarted: map[uint32][]*dirLock{}, missed: map[uint32]backend.Entry{}},
 		relays:        relay.NewServer(),
 	}
-	s.limitHolders(memory)
 	s.backend = authz.New(b, t.Status, func(attr *client.Attr) (bool, bool) { return s.caches.KnowsOwner(attr) }, now)
 	return s
 }

@@ -33,7 +33,7 @@ type lockOwners struct {
 }
 
 // addOwner records an owner, also for a successor. It fails if the handle's user has too many.
-func (s *fileSystem) addOwner(h *fileHandle, handle uint64, owner succession.Owner) (ok bool) {
+func (h *fileHandle) addOwner(s *fileSystem, handle uint64, owner succession.Owner) (ok bool) {
 	o, records := &h.lockers, s.marker.owners
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -65,7 +65,7 @@ func (o *lockOwners) put(owner succession.Owner, r succession.Ref) {
 }
 
 // removeOwner follows the release of the owner's locks, which a successor may have to repeat.
-func (s *fileSystem) removeOwner(h *fileHandle, owner succession.Owner) {
+func (h *fileHandle) removeOwner(s *fileSystem, owner succession.Owner) {
 	o := &h.lockers
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -172,7 +172,7 @@ func (s *fileSystem) setLock(ctx *call, in *fuse.LkIn, wait bool) fuse.Status {
 		if err := s.marker.ready(ctx, h); err != nil {
 			return s.status(err)
 		}
-		if !s.addOwner(h, in.Fh, succession.Owner{ID: l.Owner, Flock: l.Flock}) {
+		if !h.addOwner(s, in.Fh, succession.Owner{ID: l.Owner, Flock: l.Flock}) {
 			return fuse.Status(unix.ENOLCK)
 		}
 	}
@@ -230,7 +230,7 @@ func (s *fileSystem) beforeUnlock(req *coherence.Request, h *fileHandle) {
 // requires at close.
 func (s *fileSystem) closedBy(ctx context.Context, h *fileHandle, owner uint64) {
 	s.unlock(ctx, h, owner, false)
-	if s.removeOwner(h, succession.Owner{ID: owner}); h.lockModes.Load() != 0 {
+	if h.removeOwner(s, succession.Owner{ID: owner}); h.lockModes.Load() != 0 {
 		s.marker.locksChanged(h)
 	}
 }
@@ -261,6 +261,6 @@ func (s *fileSystem) unlockReleased(h *fileHandle, in *fuse.ReleaseIn) {
 		if !owner.Flock {
 			s.unlock(context.Background(), h, owner.ID, false)
 		}
-		s.removeOwner(h, owner)
+		h.removeOwner(s, owner)
 	}
 }

@@ -2,6 +2,7 @@ package fusefs
 
 import (
 	"cmp"
+	"log/slog"
 	"math"
 
 	"github.com/prometheus/procfs"
@@ -83,12 +84,19 @@ func meminfo() (memory procfs.Meminfo) {
 	return memory
 }
 
-// limitHolders bounds what open handles and waits for locks hold.
-func (s *fileSystem) limitHolders(memory int64) {
-	s.handleShares = newShares("open files and directories", int(min(memory/memoryPerHandle, maxHandles)), s.log)
-	s.ownerShares = newShares("pairs of an open file and a process that locks it", int(min(memory/memoryPerOwner, maxOwners)), s.log)
-	s.waitShares = newShares("waits for locks", int(memory/memoryPerLockWait), s.log)
-	s.dirPages = newDirPages(int(min(memory/16, maxDirPageBytes)))
+// bounds limit what open handles and waits for locks hold.
+type bounds struct {
+	handleShares, ownerShares, waitShares *shares
+	dirPages                              *dirPages
+}
+
+func newBounds(memory int64, log *slog.Logger) bounds {
+	return bounds{
+		handleShares: newShares("open files and directories", int(min(memory/memoryPerHandle, maxHandles)), log),
+		ownerShares:  newShares("owners of locks", int(min(memory/memoryPerOwner, maxOwners)), log),
+		waitShares:   newShares("waits for locks", int(memory/memoryPerLockWait), log),
+		dirPages:     newDirPages(int(min(memory/16, maxDirPageBytes))),
+	}
 }
 
 // memoryPerNode is about sixteen times what the mount keeps for an inode that the kernel has cached.

@@ -235,7 +235,7 @@ func (k *Succession) inheritFile(r succession.Ref, recorded []succession.Ref, ha
 	}
 	s.ownerShares.add(h.user, len(h.lockers.owners))
 	for _, owner := range handedOver {
-		s.addOwner(h, table.Get(r, succession.Key), owner)
+		h.addOwner(s, table.Get(r, succession.Key), owner)
 	}
 	owners := h.lockers.list()
 	h.file = k.Client.InheritFile(s.inode(h.node), backend.Privileged, h.flags, owners, bits)
