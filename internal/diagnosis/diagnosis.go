@@ -254,7 +254,7 @@ func (j *judge) obstacle(coded bool) string {
 	case coded && slices.ContainsFunc(j.Nodes, Dead):
 		return "Start the chunkservers that are down, or add hosts: each shard of a chunk needs a host of its own."
 	case slices.ContainsFunc(j.Nodes, hasHungDisk):
-		return "Only other chunkservers can take the chunks of a disk that hangs. If repair does not begin, add one, or replace that disk."
+		return "A disk hangs. If repair does not begin, no other disk can take its chunks: add a disk or a chunkserver."
 	case slices.ContainsFunc(j.Nodes, unreported):
 		return listed(filter(j.Nodes, unreported), "chunkserver has not reported its chunks", "chunkservers have not reported their chunks", nodeName) +
 			" If that lasts, check the disks there."
@@ -332,14 +332,14 @@ func (j *judge) disks() {
 				draining = append(draining, name()+" ("+DrainProgress(d)+")")
 			case d.Fault != "" && d.Fault != proto.DiskFull:
 				failed = append(failed, name()+": "+d.Fault)
+			case d.Sick && d.Fault == "":
+				sick = append(sick, name()+" ("+Latencies(d)+")")
 			case d.FreeInodes < d.TotalInodes/lowSpace:
 				inodes = append(inodes, name())
 			case d.Fault != "":
 				if full = append(full, name()); canRebalance(j.StatusReply, n) {
 					makeRoom = "Free space on the disk, or run 'distrifs rebalance'."
 				}
-			case d.Sick:
-				sick = append(sick, name())
 			}
 			if d.ScrubOverdue && !d.Failed && !d.Decommissioned {
 				unscrubbed = append(unscrubbed, name())
@@ -351,7 +351,7 @@ func (j *judge) disks() {
 		code, state, remedy string
 	}{
 		{failed, "failed_disks", "out of service", "Mount or replace the disk; see 'A disk fails' in docs/OPERATIONS.md."},
-		{sick, "sick_disks", "slow or failing", "Check the disk. Its replicas are being moved elsewhere."},
+		{sick, "sick_disks", "slow", "Check the disk and its load. New chunks avoid it, and its replicas move where faster disks can take them."},
 		{overflowing, "stalled_disks", "waiting for space to drain to", "Add a disk or a chunkserver, or free space. 'distrifs files --chunkserver NODE --disk DIR' lists what is left."},
 		{full, "full_disks", "full", makeRoom},
 		{inodes, "low_inodes", "short of inodes", "Delete small files, or add disks: each replica takes an inode."},

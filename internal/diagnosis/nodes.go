@@ -1,8 +1,10 @@
 package diagnosis
 
 import (
+	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
@@ -48,6 +50,12 @@ func writable(s *pb.StatusReply, policy *pb.Policy) uint32 {
 
 // Hangs reports whether a disk does not respond.
 func Hangs(d *pb.DiskStatus) bool { return strings.HasPrefix(d.Fault, proto.DiskHangs) }
+
+// Latencies describes how long a disk takes.
+func Latencies(d *pb.DiskStatus) string {
+	const us = time.Microsecond
+	return fmt.Sprintf("a synced write takes %v and a read %v", time.Duration(d.LatencyUs)*us, time.Duration(d.ReadLatencyUs)*us)
+}
 
 func hasHungDisk(n *pb.NodeStatus) bool { return n.Alive && slices.ContainsFunc(n.Disks, Hangs) }
 

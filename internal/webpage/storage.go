@@ -199,7 +199,7 @@ func server(n *pb.NodeStatus) serverView {
 		case d.Fault != "":
 			disk.Severity, disk.Note = diagnosis.Critical, d.Fault
 		case d.Sick:
-			disk.Severity, disk.Note = diagnosis.Warning, "slow or failing"
+			disk.Severity, disk.Note = diagnosis.Warning, "slow"
 		}
 		v.Disks = append(v.Disks, disk)
 	}

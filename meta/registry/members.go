@@ -29,7 +29,7 @@ type Member struct {
 	CopiedAt uint64 // see Identity
 	Writes   uint32 // that its replica has counted; the registry does not know them, so this is 0 until queried
 
-	Leaving        bool // it is to give its replica up, for it is decommissioned or the disk is slow
+	Leaving        bool // it is decommissioned or the disk is slow; see Topology.Leaves
 	Decommissioned bool // an operator waits for that: for the chunkserver, or for a disk that overflows
 	Maintenance    bool // its silence is expected: it is not given up
 
@@ -159,10 +159,12 @@ func (r *Registry) Status() []*pb.NodeStatus {
 	return list
 }
 
-// space is that of the healthy disks.
-func (n *node) space() (total, free uint64) {
+// space is that of the disks in service.
+func (n *node) space() (total, free uint64) { return n.spaceOf(inService) }
+
+func (n *node) spaceOf(counts func(*pb.DiskStatus) bool) (total, free uint64) {
 	for _, d := range n.disks {
-		if inService(d) {
+		if counts(d) {
 			total, free = total+d.TotalBytes, free+d.FreeBytes
 		}
 	}

@@ -75,12 +75,13 @@ type Use struct {
 // Share is the used part of the whole.
 func (u Use) Share() float64 { return float64(u.Used) / float64(max(1, u.Total)) }
 
-// Uses tells how full the chunkservers are that are there and meant to stay.
+// Uses tells how full the chunkservers are that are there and meant to stay. Slow disks do not
+// count, or a rebalance would fill them again.
 func (r *Registry) Uses() (list []Use) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for _, n := range r.ordered {
-		if total, free := n.space(); r.serves(n) && n.reachable() && total > 0 {
+		if total, free := n.spaceOf(fast); r.serves(n) && n.reachable() && total > 0 {
 			list = append(list, Use{n.id, total, total - min(free, total), r.spareBytes(n)})
 		}
 	}
@@ -93,7 +94,7 @@ func (r *Registry) UnevenDisks() []proto.NodeID {
 	return r.connectedWith(func(n *node) bool {
 		least, most := 1.0, 0.0
 		for _, d := range n.disks {
-			if inService(d) && d.TotalBytes > 0 {
+			if fast(d) && d.TotalBytes > 0 {
 				free := float64(d.FreeBytes) / float64(d.TotalBytes)
 				least, most = min(least, free), max(most, free)
 			}

@@ -7,6 +7,7 @@ import (
 	"math/bits"
 	"slices"
 
+	"github.com/distrifs/distrifs/internal/diagnosis"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -20,11 +21,11 @@ const (
 // Extend chooses want chunkservers under a rule, head first, and fewer if there are not enough, but
 // no fewer than least. It avoids the failure domains of keep if it can, and those in exclude.
 //
-// Chosen are connected chunkservers with room: on distinct hosts before several on
-// one host, the less loaded before the more loaded, the emptier before the fuller,
-// and among equals the one that was not chosen for longest. Suspects are left out where least
-// others are there. Of many chunkservers some are looked at, every time others: a
-// placement costs the same however many there are.
+// Chosen are connected chunkservers with room: on distinct hosts before several on one host, fast
+// disks before slow ones, the less loaded before the more loaded, the emptier before the fuller, and
+// among equals the one that was not chosen for longest. Suspects are left out where least others are
+// there. Of many chunkservers some are looked at, every time others: a placement costs the same
+// however many there are.
 //
 // NoSpace: enough are alive, and too few have room. TooFewReplicas: too few are alive, or those
 // with room may be about to come back.
@@ -170,6 +171,7 @@ func (r *Registry) candidates(req Copies) (candidates []candidate) {
 		}
 		c, held := r.candidate(n), n.strays[req.Chunk]
 		c.has = held.Version != 0 && !held.Corrupt && !held.Accused && !held.Slow && !held.Failing
+		c.slow = c.slow || held.Offline() && slices.ContainsFunc(n.disks, diagnosis.Hangs)
 		c.preferred = !absent && slices.Contains(req.Prefer, n.id)
 		c.related = !absent && !n.suspect && slices.Contains(req.Relatives, n.id)
 		c.sharing = req.HasRelatives && n.hasReflinks()
@@ -250,6 +252,7 @@ type candidate struct {
 	*node
 	tight     bool // the chunk fits only if it is sparse, or only in the reserve of a tier
 	fallback  bool // it is on the other tier
+	slow      bool // its disk is slow, or it has the chunk on one that hangs
 	preferred bool
 	related   bool // the copy would share blocks with a replica that it has
 	sharing   bool // later copies would share blocks with this one
@@ -263,7 +266,7 @@ type candidate struct {
 }
 
 func (r *Registry) candidate(n *node) candidate {
-	return candidate{node: n, load: n.loadClass(), free: n.freeClass(r.opts.ChunkSize)}
+	return candidate{node: n, slow: r.slow(n), load: n.loadClass(), free: n.freeClass(r.opts.ChunkSize)}
 }
 
 func better(a, b candidate) int {
@@ -282,6 +285,8 @@ func better(a, b candidate) int {
 		return first(a.crowd < b.crowd)
 	case a.rackFull != b.rackFull:
 		return first(b.rackFull)
+	case a.slow != b.slow:
+		return first(b.slow)
 	case a.preferred != b.preferred:
 		return first(a.preferred)
 	case a.related != b.related:
@@ -331,7 +336,7 @@ func (r *Registry) Full(ids []proto.NodeID) {
 	}
 }
 
-// room is the free space of the emptiest healthy disk: a chunk lies on one disk.
+// room is the free space of the emptiest working disk: a chunk lies on one disk.
 func (n *node) room() (room uint64) {
 	if n.full {
 		return 0

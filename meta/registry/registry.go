@@ -60,7 +60,7 @@ type Registry struct {
 	started  time.Time
 	learned  time.Time // when a first report last brought new replicas
 	advanced time.Time // when a bucket last came from a chunkserver that is not known
-	latency  latency
+	latency  latencies
 	watch    func(slot uint32) // may be nil
 
 	newlyUnverified chan struct{}

@@ -31,7 +31,7 @@ func (r *Registry) notify(c *state.Chunk) {
 // standing is what a Topology knows of a chunkserver as a member of chains.
 type standing struct {
 	node      *node // read only with the registry locked
-	steady    bool  // alive, reachable and meant to stay
+	steady    bool  // alive, reachable, meant to stay and not slow
 	reporting bool  // its replicas are presumed
 }
 

@@ -115,6 +115,7 @@ type location struct {
 	id        proto.NodeID
 	inService bool   // not decommissioned, alive or not
 	available bool   // in service, and not dead
+	slow      bool   // see Registry.slow
 	free      uint64 // bytes of the largest replica it can take now
 	spare     uint64 // the same without its reserve
 }
@@ -130,13 +131,13 @@ func (r *Registry) Topology() *Topology {
 		uniform: hosts == 1 || hosts == len(r.ordered),
 	}
 	for _, n := range r.ordered {
-		s := &location{position: n.position, id: n.id, inService: !n.leaving}
+		s := &location{position: n.position, id: n.id, inService: !n.leaving, slow: r.slow(n)}
 		s.available = s.inService && (n.alive || now.Before(n.away) || r.awaits(n, now))
 		if r.takes(n) {
 			s.free, s.spare = n.room(), r.spareBytes(n)
 		}
 		t.standings = append(t.standings, make([]standing, int(n.id)+1-len(t.standings))...)
-		t.standings[n.id] = standing{n, n.alive && n.reachable() && n.stays(now), n.alive && n.registered() && !n.reported}
+		t.standings[n.id] = standing{n, n.alive && n.reachable() && n.stays(now) && !s.slow, n.alive && n.registered() && !n.reported}
 		t.byID[n.id], t.ordered, t.hosts[n.host] = s, append(t.ordered, s), append(t.hosts[n.host], s)
 	}
 	return t

@@ -5,6 +5,7 @@ import (
 	"io/fs"
 	"path/filepath"
 	"strings"
+	"sync"
 	"testing"
 
 	"github.com/distrifs/distrifs/proto/pb"
@@ -50,6 +51,29 @@ func TestHangingDisk(t *testing.T) {
 	if !p.Running() {
 		t.Error("the chunkserver has ended")
 	}
+}
+
+// With as many chunkservers as replicas, only the server's other disk can take the chunks.
+func TestHungDiskIsRepairedOnItsOwnServer(t *testing.T) {
+	c := cluster.Start(t, cluster.Options{Chunkservers: 3, ChunkSize: 1 << 20, DiskBytes: diskBytes})
+	disk, p := withFaultyDisk(t, c)
+	m := c.Mount()
+	workOn(c, m, "before")
+	isUsed(t, disk)
+	hangs := make(chan struct{})
+	cure := sync.OnceFunc(func() { close(hangs) })
+	defer cure()
+	disk.Become(cluster.HangingDisk(hangs))
+	workOn(c, m, "during")
+	isSick(t, c, p, disk)
+	cluster.Until(t, limit, "the chunks are repaired while the disk hangs", func() error {
+		if status, err := c.Status(); err != nil || status.Chunks.UnderReplicated > 0 {
+			return fmt.Errorf("chunks %v, repair %v, %v", status.GetChunks(), status.GetRepair(), err)
+		}
+		return nil
+	})
+	cure()
+	isWhole(c, m, "before", "during")
 }
 
 func start(t *testing.T) *cluster.Cluster {

@@ -84,9 +84,15 @@ func (m *machine) freeDisk() {
 }
 
 // hangDisk blocks every change to the disk until cure is called.
-func (m *machine) hangDisk() (cure func()) {
+func (m *machine) hangDisk() (cure func()) { return m.hangFiles("") }
+
+// hangFiles is hangDisk for the files whose names have a prefix.
+func (m *machine) hangFiles(prefix string) (cure func()) {
 	cured := make(chan struct{})
-	remove := m.limits.beforeChanges(func(p *process, _ string) {
+	remove := m.limits.beforeChanges(func(p *process, name string) {
+		if !strings.HasPrefix(name, prefix) {
+			return
+		}
 		select {
 		case <-cured:
 		case <-p.killed:

@@ -42,8 +42,8 @@
 //     loses acknowledged changes, so it has its own runs: go test ./test/sim -run Restore -restores N
 //   - The cluster heals after each round. Repair ends with replicas on distinct hosts, and
 //     rebalancing keeps them there (placement.go).
-//   - In one run of three, chunkservers have two disks. One is drained during the faults, and in the
-//     end all of those must drain completely (drains.go).
+//   - In one run of three, chunkservers have two disks. One is drained or hangs during the faults,
+//     and in the end all of those must drain completely (drains.go).
 //   - Some runs end with a disk that stays dead, hung or read-only, perhaps during a drain. What can
 //     be repaired is, even while it is written, and all reports agree with reads (brokendisks.go).
 //   - In a nearly full cluster, background work leaves every chunkserver its reserve (crowded.go).

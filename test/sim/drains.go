@@ -38,9 +38,12 @@ func setDrain(ctx context.Context, conn *leader.Conn, m *machine, on bool) (repl
 }
 
 // drainDisk drains a disk of a victim while it is written to and the round's other faults hit it.
-// They may also keep the operator from reaching it.
+// They may also keep the operator from reaching it. Sometimes the disk hangs instead.
 func (r *round) drainDisk(random *rand.Rand) error {
 	m := oneOf(random, r.victims...)
+	if random.IntN(3) == 0 {
+		return r.hangSecondDisk(m, random)
+	}
 	for _, on := range []bool{true, false} {
 		var replicas uint64
 		err := r.administer(5*time.Second, func(ctx context.Context, conn *leader.Conn) (err error) {
@@ -53,6 +56,16 @@ func (r *round) drainDisk(random *rand.Rand) error {
 			time.Sleep(upTo(random, 15*time.Second))
 		}
 	}
+	return nil
+}
+
+// hangSecondDisk has the chunkserver take a disk for hung, so that repair displaces its replicas.
+// Only the probe waits, because calls on chunks hold mutexes.
+func (r *round) hangSecondDisk(m *machine, random *rand.Rand) error {
+	lasts := 20*time.Second + upTo(random, 20*time.Second)
+	r.history.note("%s on %s hangs for %v", secondDisk, m.name, lasts)
+	defer m.hangFiles(secondDisk + "/probe")()
+	time.Sleep(lasts)
 	return nil
 }
 

@@ -33,7 +33,7 @@ const (
 	rollbacks    fault = "rollback"  // a chunkserver restarts from an old copy of its directory
 	descriptors  fault = "emfile"    // servers run out of file descriptors
 	rebalances   fault = "rebalance" // the operator rebalances, or decommissions for a while
-	drains       fault = "drain"     // the operator drains one of a chunkserver's two disks for a while
+	drains       fault = "drain"     // the operator drains one of a chunkserver's two disks for a while, or it hangs
 	slowDisks    fault = "slowdisk"  // chunkservers' disks take long to sync
 
 	reserves fault = "reserve" // a client calls fallocate; at the end, all disks are full and it writes

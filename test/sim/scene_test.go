@@ -29,12 +29,17 @@ func stage(t *testing.T, act func(s *scene)) { stageAt(t, 0, act) }
 
 // stageAt is stage at a feature level; 0 is the highest.
 func stageAt(t *testing.T, level proto.FeatureLevel, act func(s *scene)) {
+	stageIn(t, shape{chunkservers: layouts[0], level: level}, act)
+}
+
+// stageIn is stage for a cluster of any shape.
+func stageIn(t *testing.T, of shape, act func(s *scene)) {
 	log := slog.New(slog.DiscardHandler)
 	if *logFlag {
 		log = slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelDebug}))
 	}
 	synctest.Test(t, func(t *testing.T) {
-		c := shape{chunkservers: layouts[0], level: level}.start(1, log)
+		c := of.start(1, log)
 		defer c.stop()
 		c.namesBehind = true
 		s := &scene{t, c}

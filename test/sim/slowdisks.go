@@ -60,9 +60,9 @@ func slowSyncTime(random *rand.Rand) time.Duration {
 	return 100*time.Millisecond + upTo(random, oneOf(random, 200*time.Millisecond, 600*time.Millisecond, 1100*time.Millisecond))
 }
 
-// slowChunkserverDisks slows the disks of the round's victims.
+// slowChunkserverDisks slows the disks of the round's victims, sometimes until they are avoided.
 func (r *round) slowChunkserverDisks(random *rand.Rand) error {
-	lasts := time.Second + upTo(random, oneOf(random, 5*time.Second, 40*time.Second))
+	lasts := time.Second + upTo(random, oneOf(random, 5*time.Second, 40*time.Second, 2*time.Minute))
 	for _, m := range r.victims {
 		by := slowSyncTime(random)
 		r.history.note("each sync on %s takes %v, for %v", m.name, by, lasts)

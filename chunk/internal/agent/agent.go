@@ -113,6 +113,7 @@ type inventory interface {
 	BucketStates(number, buckets uint32) []*pb.ReplicaState
 	NewestChunks() []uint64
 	LastState(id proto.ChunkID) *pb.ReplicaState
+	Displace(id proto.ChunkID, v proto.Version)
 	VolumeOf(id proto.ChunkID) *replica.Volume
 	Prepare(ctx context.Context, id proto.ChunkID)
 	SetVersionInBatch(ctx context.Context, id proto.ChunkID, v proto.Version) error

@@ -135,6 +135,13 @@ func (s *session) dispatch(ctx context.Context, command *pb.NodeCommand, result 
 		return 0, err
 	}
 	id = subjectOf(command)
+	epoch := proto.Epoch(command.Epoch)
+	if c := command.GetCopy(); c != nil && ignoresReplica(c) && s.checkHang(id) != nil {
+		if err := s.identity.AcceptEpoch(epoch); err != nil {
+			return id, err
+		}
+		s.replicas.Displace(id, proto.Version(c.Version))
+	}
 	if err := s.checkHang(id); err != nil {
 		return id, err
 	}
@@ -147,7 +154,6 @@ func (s *session) dispatch(ctx context.Context, command *pb.NodeCommand, result 
 		}
 		defer done()
 	}
-	epoch := proto.Epoch(command.Epoch)
 	if err := s.identity.AcceptEpoch(epoch); err != nil {
 		return id, err
 	}
@@ -212,6 +218,11 @@ func (s *session) dispatch(ctx context.Context, command *pb.NodeCommand, result 
 	default:
 		return 0, proto.E(proto.NotSupported, "execute", fmt.Sprintf("%T", command.Command), "unknown command; upgrade this chunkserver")
 	}
+}
+
+// ignoresReplica reports whether a copy neither needs the present replica nor has to preserve it.
+func ignoresReplica(c *pb.CopyChunk) bool {
+	return c.Rebuild || !c.Salvage && c.Agreement < pb.Agreement_AGREEMENT_DIVERGED
 }
 
 // checkHang refuses a command for a replica on a hung disk. Such commands would pile up until the

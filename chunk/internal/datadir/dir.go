@@ -68,6 +68,7 @@ type Dir struct {
 	requests    requestCounters
 
 	commands, copies, backgroundCopies, prepares *semaphore.Weighted // see slots.go
+	copying                                      atomic.Int32        // holders of copy slots
 
 	turn       chan struct{} // a lock; see Pace
 	unlinks    unlinkQueue
@@ -90,7 +91,7 @@ type Dir struct {
 	hangs     bool                  // a probe is overdue, so no new work may wait for the disk
 	overflows bool                  // see SetOverflow
 	latency   slowDetector
-	reads     readDetector
+	reads     slowDetector
 	scrub     scrubProgress
 	cloned    dailyCount // see CountCloned
 	absences  int        // consecutive checks that did not find the superblock

@@ -4,12 +4,12 @@ package datadir
 // internals.
 
 const (
-	RecoveredAfter = recoveredAfter
-	HangAfter      = hangAfter
-	ProbeEvery     = probeEvery
-	ProbeName      = probeName
-	MedianSamples  = medianSamples
-	SlowAfter      = slowAfter
+	MinProbation  = minProbation
+	HangAfter     = hangAfter
+	ProbeEvery    = probeEvery
+	ProbeName     = probeName
+	MedianSamples = medianSamples
+	SlowAfter     = slowAfter
 )
 
 func (d *Dir) OriginPath() string { return d.originPath() }

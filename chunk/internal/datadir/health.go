@@ -17,7 +17,7 @@ type Condition uint32
 // The conditions of a disk.
 const (
 	Healthy Condition = iota
-	Slow              // far slower than other disks, hanging, or see SetOverflow: takes no new replicas
+	Slow              // far slower than other disks, hanging, or see SetOverflow: new replicas avoid it
 	Failing           // an operation failed: takes no writes
 
 	// offline is added to Slow or Failing while the disk hangs, or fails reads too.

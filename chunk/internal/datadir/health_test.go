@@ -141,9 +141,9 @@ func TestFullDiskStaysInService(t *testing.T) {
 	}
 }
 
-// A disk that stays slow is reported after a while, and takes no new replicas. It returns to
+// A disk that stays slow is reported after a while, and new replicas avoid it. It returns to
 // service when it has been as fast as the others for long enough.
-func TestSlowDiskLeavesService(t *testing.T) {
+func TestSlowDiskIsAvoided(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		mem := disk.NewMem()
 		s, inB := Spread(t, mem)
@@ -172,14 +172,14 @@ func TestSlowDiskLeavesService(t *testing.T) {
 		if slow, failing := inCondition(s); !slices.Equal(slow, inB) || len(failing) > 0 {
 			t.Errorf("slow %v, failing %v", slow, failing)
 		}
-		if st := s.Volumes()[1].Status(); !st.Sick || st.FreeBytes != 0 || st.LatencyUs == 0 {
+		if st := s.Volumes()[1].Status(); !st.Sick || st.Fault != "" || st.FreeBytes == 0 || st.LatencyUs == 0 {
 			t.Errorf("status %v", st)
 		}
 		newOnesGoTo(t, s, 21, "/a")
 		Must(t, Write(s, Chunk(int(inB[0])), 1, 0, []byte("x"), false)) // what is there is served
 		s.Replicas().Changes().Take(100)
 		mem.SetHook(nil)
-		time.Sleep(datadir.RecoveredAfter + 2*datadir.MedianSamples*datadir.ProbeEvery)
+		time.Sleep(datadir.MinProbation + 3*datadir.ProbeEvery)
 		if s.ReportConditions(); s.Replicas().Changes().Len() != len(inB) || s.Volumes()[1].Status().Sick {
 			t.Errorf("not in service again: %v", s.Volumes()[1].Status())
 		}
@@ -234,4 +234,26 @@ func TestSlowIsBetterThanNowhere(t *testing.T) {
 	s := OpenJoined(t, DirOptions(disk.NewMem(), "/a"))
 	MakeSlow(t, s.Volumes()[0])
 	newOnesGoTo(t, s, 1, "/a")
+}
+
+// Incoming copies explain a moderately slow sync, or repair would empty the disk that it fills.
+func TestDiskThatTakesCopiesIsNotSlow(t *testing.T) {
+	s, _ := Spread(t, disk.NewMem())
+	vol, now := s.Volumes()[0], time.Now()
+	vol.SetTypicalLatency(time.Millisecond)
+	slowAfterAWhile := func() bool {
+		for range 20 {
+			now = now.Add(datadir.ProbeEvery)
+			vol.RecordLatency(now, 200*time.Millisecond)
+		}
+		return vol.Is(datadir.Slow)
+	}
+	release, err := vol.AcquireCopySlot(t.Context())
+	Must(t, err)
+	if slowAfterAWhile() {
+		t.Error("slow during a copy")
+	}
+	if release(); !slowAfterAWhile() {
+		t.Error("not slow after the copy")
+	}
 }

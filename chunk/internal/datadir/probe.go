@@ -26,9 +26,9 @@ const (
 	HangLimit = 10 * time.Second
 )
 
-// RunProbes probes the disk until ctx ends. While a probe hangs, each tick records the time that it
-// has taken so far. After SuspectHang the disk is probed at once, and if that takes longer than
-// hangAfter, it counts as hanging until the probe ends. So it does after HangLimit in any case.
+// RunProbes probes the disk until ctx ends. After SuspectHang the disk is probed at once, and if
+// that takes longer than hangAfter, it counts as hanging until the probe ends. So it does after
+// HangLimit in any case.
 func (d *Dir) RunProbes(ctx context.Context) {
 	ticker := time.NewTicker(probeEvery)
 	defer ticker.Stop()
@@ -41,13 +41,16 @@ func (d *Dir) RunProbes(ctx context.Context) {
 		go func() { done <- d.ProbeOnce() }()
 	}
 	var verdict <-chan time.Time // fires when a suspected disk counts as hanging
+	var again <-chan time.Time   // fires while it is in doubt whether the disk is slow
 	for {
 		select {
 		case <-ticker.C:
 			if now := time.Now(); began.IsZero() {
 				begin(now)
-			} else {
-				d.RecordLatency(now, now.Sub(began))
+			}
+		case <-again:
+			if began.IsZero() {
+				begin(time.Now())
 			}
 		case <-d.suspicions:
 			if began.IsZero() {
@@ -64,8 +67,8 @@ func (d *Dir) RunProbes(ctx context.Context) {
 		case took := <-done:
 			began, overdue = time.Time{}, nil
 			d.setHangs(false)
-			if took >= 0 {
-				d.RecordLatency(time.Now(), took)
+			if took >= 0 && d.RecordLatency(time.Now(), took) {
+				again = time.After(resampleEvery)
 			}
 		case <-ctx.Done():
 			if !began.IsZero() {

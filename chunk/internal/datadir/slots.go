@@ -34,7 +34,12 @@ func (d *Dir) AcquireCommandSlot(ctx context.Context) (release func(), err error
 
 // AcquireCopySlot waits for a copy slot.
 func (d *Dir) AcquireCopySlot(ctx context.Context) (release func(), err error) {
-	return d.acquireSlot(ctx, d.backgroundCopies)
+	free, err := d.acquireSlot(ctx, d.backgroundCopies)
+	if err != nil {
+		return nil, err
+	}
+	d.copying.Add(1)
+	return sync.OnceFunc(func() { d.copying.Add(-1); free() }), nil
 }
 
 // AcquirePrepareSlot keeps the many jobs on small replicas from taking all turns of Pace.

@@ -50,7 +50,7 @@ func TestDiskThatReadsSlowly(t *testing.T) {
 						Must(t, err)
 					}
 				}
-				if st := vol.Status(); st.Sick != test.sick || strings.Contains(st.Fault, "a read takes") != test.sick || st.ReadLatencyUs == 0 {
+				if st := vol.Status(); st.Sick != test.sick || st.Fault != "" || st.ReadLatencyUs == 0 {
 					t.Errorf("status %v", st)
 				}
 				cured.Store(true)

@@ -17,7 +17,7 @@ func (d *Dir) Status() *pb.DiskStatus {
 		Path: d.path, TotalBytes: d.total, FreeBytes: d.free, ScrubDone: uint64(d.scrub.done), ScrubBytes: uint64(d.scrub.of),
 		LatencyUs: uint64(d.latency.median().Microseconds()), Sick: !d.Is(Healthy),
 		TotalInodes: d.info.Inodes, FreeInodes: d.info.FreeInodes, Filesystem: d.filesystemID(), CanReclaim: true,
-		Quarantined: d.quarantined.Load(), ReadLatencyUs: uint64(d.reads.last.Microseconds()),
+		Quarantined: d.quarantined.Load(), ReadLatencyUs: uint64(d.reads.last().Microseconds()),
 		UnlinkingBytes: d.queued, Reflinks: pb.DiskStatus_REFLINKS_NO, ClonedBytes: d.cloned.sum(time.Now()),
 		Decommissioned: d.IsDecommissioned(), Failed: d.fault != nil, Hardware: d.hardware.Load(),
 		ScrubOverdue: !d.scrub.deadline.IsZero() && time.Now().After(d.scrub.deadline),
@@ -41,10 +41,6 @@ func (d *Dir) Status() *pb.DiskStatus {
 		st.Fault, st.FreeBytes = proto.DiskDecommissioned, 0
 	case d.hangs:
 		st.Fault, st.FreeBytes = proto.DiskHangs+" a 4KiB write and sync did not complete", 0
-	case d.latency.slow:
-		st.Fault, st.FreeBytes = d.latency.reason(), 0
-	case d.reads.slow:
-		st.Fault, st.FreeBytes = d.reads.reason(), 0
 	case d.full:
 		st.Fault, st.FreeBytes = proto.DiskFull, 0
 	}

@@ -134,6 +134,11 @@ func (s *Set) install(d *Replica, b *batch) error {
 // nil, or in another volume. Needs mu of both for writing.
 func (s *Set) commitCopy(d, old *Replica, b *batch) error {
 	if old != nil {
+		release, err := s.claim(old)
+		if err != nil {
+			return err
+		}
+		defer release()
 		old.reindex()
 	}
 	if err := d.publish(); err != nil {

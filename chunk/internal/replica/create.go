@@ -12,7 +12,11 @@ import (
 // Needs r.mu for writing.
 func (s *Set) create(r *Replica, length int64, bytes int, write func() error) (err error) {
 	for range s.Volumes() {
-		if r.volume, err = s.chooseVolume(); err != nil {
+		var vol *Volume
+		if vol, err = s.chooseVolume(); err == nil {
+			err = s.moveTo(r, vol)
+		}
+		if err != nil {
 			break
 		}
 		request := r.volume.BeginRequest()
@@ -100,6 +104,9 @@ func (r *Replica) publish() (err error) {
 	}
 	if r.volume.IsRetired() {
 		return r.volume.Writable()
+	}
+	if err := r.set.checkName(r); err != nil {
+		return err
 	}
 	if err := r.volume.index.Await(r.id); err != nil { // an earlier file may have had an entry
 		return err

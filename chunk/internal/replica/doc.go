@@ -41,7 +41,8 @@
 // placement.go chooses the volume of every new file. Client writes to an existing replica pass
 // admitWrite, which holds the write fence. Set.commitCopy puts a new file in a replica's place,
 // also on another volume: a Replica never changes its volume once it has its name. A move (move.go)
-// makes a new one too, and Replica.lock leads those who hold the old one to it.
+// makes a new one too, and Replica.lock leads those who hold the old one to it. A replica on a
+// hung disk makes way for a copy without its lock (displace.go).
 //
 // # Lock order
 //

@@ -20,6 +20,11 @@ func (s *Set) resolveDuplicate(r *Replica) (decided bool, err error) {
 	if other.state == gone {
 		return false, nil
 	}
+	release, err := s.claim(other)
+	if err != nil { // it was displaced meanwhile
+		return false, nil
+	}
+	defer release()
 	if other.volume == r.volume { // a copy has overwritten the file during Merge
 		s.dirty.remove(r)
 		r.retire()

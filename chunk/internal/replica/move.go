@@ -153,13 +153,18 @@ func (a *activity) allocated(reserved blockset.Set) (bytes uint64) {
 	return bytes
 }
 
-// volumeWithSpace returns the healthy volume with the most free space, if it can take that many
-// bytes and is not on the filesystem of full.
+// volumeWithSpace returns the volume with the most free space, if it can take that many bytes and
+// is not on the filesystem of full. A slow one is the last choice.
 func (s *Set) volumeWithSpace(full *Volume, bytes uint64) (best *Volume) {
-	most := bytes + datadir.MinFree
-	for _, vol := range s.Volumes() {
-		if _, free := vol.Space(); free >= most && vol.Is(datadir.Healthy) && !vol.IsDecommissioned() && !vol.SharesSpaceWith(full.Dir) {
-			best, most = vol, free
+	for _, condition := range []datadir.Condition{datadir.Healthy, datadir.Slow} {
+		most := bytes + datadir.MinFree
+		for _, vol := range s.Volumes() {
+			if _, free := vol.Space(); free >= most && vol.Condition() == condition && !vol.IsDecommissioned() && !vol.SharesSpaceWith(full.Dir) {
+				best, most = vol, free
+			}
+		}
+		if best != nil {
+			break
 		}
 	}
 	return best
@@ -197,7 +202,12 @@ func (s *Set) commitMove(d, r *Replica) error {
 			err = d.syncFooter()
 		}
 	}
+	var release func()
 	if err == nil {
+		release, err = s.claim(r)
+	}
+	if err == nil {
+		defer release()
 		err = d.publish()
 	}
 	if err != nil {

@@ -45,8 +45,9 @@ type Set struct {
 
 	placements atomic.Uint64 // see nextVolume
 
-	mu   sync.RWMutex // protects byID
-	byID idMap
+	mu      sync.RWMutex // protects these and Volume.displaced
+	byID    idMap
+	claimed map[*Replica]bool // see claim
 }
 
 // NewSet returns a set without volumes.
@@ -55,7 +56,7 @@ func NewSet(self *identity.Identity, log *slog.Logger, o Options) *Set {
 		log: log, identity: self, batchSize: o.Together,
 		cache:   cache{maxOpen: o.OpenChunks, maxBytes: o.TableBytes},
 		dirty:   dirtySet{set: map[*Replica]struct{}{}},
-		changes: newChangeQueue(),
+		changes: newChangeQueue(), claimed: map[*Replica]bool{},
 	}
 	for i := range s.writers {
 		s.writers[i].entries = map[*Replica]writerEntry{}
@@ -178,6 +179,7 @@ func (s *Set) drop(r *Replica) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.byID.remove(r)
+	undisplace(r)
 }
 
 // retire ends the replica's life in its volume. Needs mu for writing.
@@ -194,6 +196,7 @@ func (s *Set) replace(r, successor *Replica) {
 	s.writers.inheritSummary(successor, r)
 	s.mu.Lock()
 	s.byID.put(successor)
+	undisplace(successor)
 	s.mu.Unlock()
 	s.drop(r)
 }

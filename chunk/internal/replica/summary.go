@@ -70,6 +70,15 @@ func (t *writerTable) inheritSummary(r, from *Replica) {
 	shard.entries[r] = writerEntry{last, shard.entries[r].writers}
 }
 
+// publishVolume shows the volume of a replica that is being created. Needs mu for writing.
+func (t *writerTable) publishVolume(r *Replica) {
+	shard := t.lockShard(r)
+	defer shard.Unlock()
+	entry := shard.entries[r]
+	entry.volume = r.volume
+	shard.entries[r] = entry
+}
+
 func (t *writerTable) add(r *Replica) {
 	shard := t.lockShard(r)
 	defer shard.Unlock()

@@ -28,6 +28,8 @@ type Volume struct {
 	flushes   atomic.Uint64  // of its replicas; see countFlush
 	closers   errgroup.Group // see closeReplaced
 
+	displaced map[proto.ChunkID]*Replica // see displace.go
+
 	noReflinks  atomic.Bool // its filesystem has none
 	flushedOnce func() bool // the result of the first flush
 }
@@ -50,7 +52,7 @@ func (s *Set) LockVolume(fsys disk.FS, path string, formatted bool) (*Volume, er
 func (s *Set) NewVolume(dir *datadir.Dir) *Volume {
 	vol := &Volume{
 		Dir: dir, set: s, index: index.New(dir), damage: newDamageList(),
-		writeOuts: make(chan *Replica, maxWriteOuts),
+		writeOuts: make(chan *Replica, maxWriteOuts), displaced: map[proto.ChunkID]*Replica{},
 	}
 	vol.flushedOnce = sync.OnceValue(vol.flush)
 	vol.closers.SetLimit(maxClosers)
@@ -127,7 +129,7 @@ func (vol *Volume) all() (list []*Replica) {
 			}
 		}
 	}
-	return list
+	return append(list, vol.listDisplaced()...)
 }
 
 // Item names a replica and the bytes that verifying it reads.

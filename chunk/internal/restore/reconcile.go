@@ -37,6 +37,9 @@ func (c *Reconciler) Step(ctx context.Context, cmd *pb.Reconciliation, send Page
 		return "it is waiting for other chunkservers", nil
 	}
 	volumes := c.store.Unmarked(cmd.Mark.GetEpoch())
+	for _, vol := range volumes {
+		vol.SettleDisplaced() // or they would be missing from the inventory
+	}
 	aside := c.replicas.Reinstatable(volumes) // this backup may know what an older one did not
 	rest := slices.Sorted(maps.Keys(aside))
 	for _, r := range c.replicas.All() {

@@ -21,23 +21,25 @@ func (s *Store) Disks() []*pb.DiskStatus {
 	return list
 }
 
-// Refresh measures the free space of a volume, and retries a superblock that could not be saved.
+// Refresh measures the free space of a volume, retries a superblock that could not be saved, and
+// settles the replicas that were displaced while its disk hung.
 func (s *Store) Refresh(vol *replica.Volume) {
 	if vol.Saved() != nil && vol.Writable() == nil {
 		if err := s.catchUp(vol); err != nil {
 			_ = vol.Failed("write superblock", vol.Path(), err) // Status reports it
 		}
 	}
+	vol.SettleDisplaced()
 	if vol.Refresh() {
 		s.replicas.Changes().Wake()
 	}
 }
 
-// eachHealthy runs do for all healthy volumes at once, and does not wait for one that hangs. The
-// others take no new replicas, and report no free space.
-func (s *Store) eachHealthy(do func(*replica.Volume)) {
+// eachWorking runs do for all volumes at once, except those that have failed or hang. These take no
+// new replicas, and report no free space.
+func (s *Store) eachWorking(do func(*replica.Volume)) {
 	_ = datadir.InParallel(s.Volumes(), func(vol *replica.Volume) error { // Status reports a hang
-		if !vol.Is(datadir.Healthy) {
+		if vol.Responsive() != nil {
 			return nil
 		}
 		return vol.Await(func() error { do(vol); return nil })
@@ -53,7 +55,7 @@ func (s *Store) Reclaim(ctx context.Context) error {
 	defer cancel()
 	var group errgroup.Group
 	for _, vol := range s.Volumes() {
-		if !vol.Is(datadir.Healthy) { // it may hang, and takes no new replicas anyway
+		if vol.Responsive() != nil { // it takes no new replicas anyway
 			continue
 		}
 		group.Go(func() error { return vol.Await(func() error { return vol.Reclaim(ctx) }) })
@@ -61,8 +63,8 @@ func (s *Store) Reclaim(ctx context.Context) error {
 	return group.Wait()
 }
 
-// Measure measures the healthy disks now.
-func (s *Store) Measure() { s.eachHealthy(func(vol *replica.Volume) { vol.Measure() }) }
+// Measure measures the working disks now.
+func (s *Store) Measure() { s.eachWorking(func(vol *replica.Volume) { vol.Measure() }) }
 
 // DeleteQuarantined empties the quarantine of every volume that is in service.
 func (s *Store) DeleteQuarantined(ctx context.Context) error {
@@ -93,14 +95,14 @@ func (s *Store) SuspectHang() {
 	}
 }
 
-// SetTypicalLatency sets how long a probe takes on the cluster's other disks.
+// SetTypicalLatency sets how long a probe takes on comparable disks.
 func (s *Store) SetTypicalLatency(typical time.Duration) {
 	for _, vol := range s.Volumes() {
 		vol.SetTypicalLatency(typical)
 	}
 }
 
-// SetTypicalReadLatency sets how long a read takes on the cluster's other disks.
+// SetTypicalReadLatency sets how long a read takes on comparable disks.
 func (s *Store) SetTypicalReadLatency(typical time.Duration) {
 	for _, vol := range s.Volumes() {
 		vol.SetTypicalReadLatency(typical)

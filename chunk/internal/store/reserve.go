@@ -17,7 +17,7 @@ func (s *Store) Reserve(id proto.ChunkID, v proto.Version, blocks blockset.Set, 
 	if err := s.maySetVersion(id); err != nil {
 		return err
 	}
-	s.eachHealthy(func(vol *replica.Volume) { // df counts the files that wait to be unlinked as free
+	s.eachWorking(func(vol *replica.Volume) { // df counts the files that wait to be unlinked as free
 		vol.MakeRoom(reservingAtOnce * uint64(s.identity.Layout()))
 	})
 	defer s.refreshHealthy()
@@ -38,7 +38,7 @@ func (s *Store) Trim(id proto.ChunkID, v proto.Version, length uint64) error {
 	return s.replicas.Trim(id, v, length)
 }
 
-func (s *Store) refreshHealthy() { s.eachHealthy(func(vol *replica.Volume) { vol.Refresh() }) }
+func (s *Store) refreshHealthy() { s.eachWorking(func(vol *replica.Volume) { vol.Refresh() }) }
 
 // CopyFrom is Copy that also takes over the source's reservation.
 func (s *Store) CopyFrom(ctx context.Context, id proto.ChunkID, v proto.Version, from replica.Source) error {

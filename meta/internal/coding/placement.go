@@ -94,12 +94,12 @@ func (sc *Scan) wellPlaced(c state.Chunk) bool {
 
 // shardToMove returns a shard that is leaving or has a better place, or -1.
 func (m *Manager) shardToMove(t *registry.Topology, h health.Shards) int {
+	holders, rule := h.Chunk.Coding.Nodes(), Rule(h.Chunk)
 	for i, member := range h.Members {
-		if member.Leaving && member.Connected && h.Readable(i) && m.hasTarget(t, h, i) {
+		if t.Leaves(member, holders, rule) && member.Connected && h.Readable(i) && m.hasTarget(t, h, i) {
 			return i
 		}
 	}
-	holders, rule := h.Chunk.Coding.Nodes(), Rule(h.Chunk)
 	if h.Margin() < rule.Parity || t.Relocatable(holders, rule, ShardBytes(h.Chunk)) == 0 {
 		return -1
 	}
@@ -112,11 +112,13 @@ func (m *Manager) shardToMove(t *registry.Topology, h health.Shards) int {
 	return slices.IndexFunc(holders, func(node proto.NodeID) bool { return !slices.Contains(keep, node) })
 }
 
-// permitsMove lets a shard that has to leave take the best place there is. Rebalancing must not
-// make the placement worse, and any other move must improve it.
+// permitsMove lets a shard that has to leave take the best place there is. Rebalancing and a
+// move to a faster disk must not make the placement worse, and any other move must improve it.
 func permitsMove(t *registry.Topology, h health.Shards, s step, req Request) bool {
 	before, after, rule := h.Chunk.Coding.Nodes(), append(h.Others(s.shard), s.target), Rule(h.Chunk)
-	return h.Members[s.shard].Leaving || t.Preserves(before, after, rule) && (req.From != 0 || !t.Preserves(after, before, rule))
+	from := h.Members[s.shard]
+	faster := from.Leaving && !t.Slow(s.target)
+	return from.Decommissioned || t.Preserves(before, after, rule) && (req.From != 0 || faster || !t.Preserves(after, before, rule))
 }
 
 // CanRepair reports whether some shard of a chunk can be verified or rebuilt now.

@@ -29,6 +29,8 @@ func stateOf(d *pb.DiskStatus) event.DiskState {
 		return event.DiskFull
 	case d.Fault != "":
 		return event.DiskOutOfService
+	case d.Sick:
+		return event.DiskSlow
 	}
 	return event.DiskWorks
 }

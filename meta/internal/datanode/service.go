@@ -205,7 +205,7 @@ func (s *Service) acknowledge(conn *registry.Stream, beat *pb.HeartbeatRequest, 
 		s.disks.observe(s.cfg.Log, proto.NodeID(beat.Node), beat.Disks)
 	}
 	ack := &pb.Acknowledge{FeatureLevel: uint32(s.cfg.Store.FeatureLevel()), Fence: s.cfg.Fence()}
-	ack.TypicalLatencyUs, ack.TypicalReadLatencyUs = s.cfg.Nodes.TypicalLatencies()
+	ack.TypicalLatencyUs, ack.TypicalReadLatencyUs = s.cfg.Nodes.TypicalLatencies(proto.NodeID(beat.Node))
 	return &pb.NodeCommand{Epoch: uint64(s.cluster.Epoch), Stamp: uint64(s.cfg.Store.Stamp()), Command: &pb.NodeCommand_Acknowledge{Acknowledge: ack}}
 }
 

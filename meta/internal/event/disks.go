@@ -13,7 +13,8 @@ type DiskState uint8
 const (
 	DiskWorks DiskState = iota
 	DiskFull
-	DiskOutOfService // slow or hanging
+	DiskOutOfService // it hangs, or an older chunkserver finds it slow
+	DiskSlow
 	DiskFailed
 	DiskDraining
 	DiskOverflows // it is draining, and other chunkservers must take the rest
@@ -28,6 +29,8 @@ func DiskChanged(log *slog.Logger, node proto.NodeID, dir string, was, is DiskSt
 		log.ErrorContext(Says("{disk} on {node} takes no more writes, and its chunks are copied elsewhere"), "disk failed", "reason", fault)
 	case DiskOutOfService:
 		log.WarnContext(Says("{disk} on {node} gets no new chunks"), "disk is out of service", "reason", fault)
+	case DiskSlow:
+		log.WarnContext(Says("{disk} on {node} is far slower than the others, and new chunks avoid it"), "disk is slow")
 	case DiskFull:
 		log.WarnContext(Recurs("{disk} on {node} has no space for new chunks"), "disk is full")
 	case DiskOverflows:

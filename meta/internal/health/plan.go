@@ -94,11 +94,12 @@ func (h Chain) onlyMaintenance() (absent bool) {
 
 // MovePlan says how to take good replicas off some members.
 type MovePlan struct {
-	Keep    []proto.NodeID // good members that stay, in chain order
-	Leaving []proto.NodeID // good members that leave
-	Refill  []proto.NodeID // connected members without a replica, left by an interrupted move
-	Add     int            // replicas to add before any leaves
-	Prune   bool           // nobody leaves, but lost members are dropped because the others suffice
+	Keep     []proto.NodeID // good members that stay, in chain order
+	Leaving  []proto.NodeID // good members that leave
+	Refill   []proto.NodeID // connected members without a replica, left by an interrupted move
+	Add      int            // replicas to add before any leaves
+	Prune    bool           // nobody leaves, but lost members are dropped because the others suffice
+	Optional bool           // Leaving only has slow disks, so the move must not make the placement worse
 
 	slow []proto.NodeID // those of Leaving with slow disks
 }

@@ -1,6 +1,7 @@
 package repair
 
 import (
+	"slices"
 	"time"
 
 	"github.com/distrifs/distrifs/meta/internal/coding"
@@ -106,7 +107,7 @@ func (sc *scan) examineUnsettled(st *state.State, o *state.Outline, regular bool
 //   - If the inode is only reserved, its lease is recalled. The client then returns the inode or
 //     has already made a file of it. This also happens for chunkservers that are dead or in
 //     maintenance, which writers would otherwise discover one by one, and for a chain that was
-//     placed while too few were available.
+//     placed while too few were available, or before a disk became slow.
 //   - Otherwise it moves like a committed chunk, once every member has a replica.
 func (sc *scan) examine(st *state.State, c state.Chunk, policy uint32) (it item, ok bool) {
 	nodes := sc.cfg.Nodes
@@ -117,7 +118,7 @@ func (sc *scan) examine(st *state.State, c state.Chunk, policy uint32) (it item,
 	if sc.anyLeaving {
 		var movable bool
 		counted, movable = sc.countLeaving(c)
-		it.leaving = movable && sc.canLeave(c)
+		it.leaving = movable && sc.canLeave(sc.topology, c)
 	}
 	if c.Coding != nil || c.Policy.Coded() {
 		if coded, ok := sc.examineCoding(st, c); ok || c.Coded() {
@@ -126,7 +127,7 @@ func (sc *scan) examine(st *state.State, c state.Chunk, policy uint32) (it item,
 	}
 	if !c.Committed {
 		if st.Reserved(c.Inode) {
-			if !nodes.Stay(c.Chain) || sc.topology.Relocatable(c.Chain, rule(c), 0) > 0 || sc.couldBeLonger(c) {
+			if !nodes.Stay(c.Chain) || sc.topology.Relocatable(c.Chain, rule(c), 0) > 0 || sc.couldBeLonger(c) || sc.couldBeFaster(c) {
 				sc.reserved = append(sc.reserved, c.Inode)
 			}
 			return it, false
@@ -186,15 +187,27 @@ func (sc *scan) couldBeLonger(c state.Chunk) bool {
 	return err == nil && len(more) > 0
 }
 
+// couldBeFaster reports whether a new chunk would avoid a slow member of this one.
+func (sc *scan) couldBeFaster(c state.Chunk) bool {
+	rule, bytes := registry.ReplicaRule(c.Policy), uint64(0)
+	if c.Policy.Tiered() { // new chunks avoid a tier that has less
+		bytes = sc.chunkSize
+	}
+	return slices.ContainsFunc(c.Chain, func(node proto.NodeID) bool {
+		return sc.topology.Slow(node) && sc.topology.CanAvoid(node, c.Chain, rule, bytes)
+	})
+}
+
 // countLeaving counts a chunk for each member that has to give it up. It reports whether there is
-// such a member, and whether the replica can be moved rather than repaired.
+// such a member, and whether the replica can be moved rather than repaired. A slow member that
+// cannot be avoided is only counted.
 func (sc *scan) countLeaving(c state.Chunk) (counted, movable bool) {
 	for _, member := range sc.cfg.Nodes.Members(c) {
 		if member.Leaving || member.Holds.Failing {
 			sc.findings.add(chunksToLeave, uint32(member.Node), 1)
-			counted = true
 		}
-		movable = movable || member.Leaving
+		movable = movable || sc.topology.Leaves(member, c.Chain, rule(c))
+		counted = counted || movable || member.Holds.Failing
 	}
 	return counted, movable
 }

@@ -244,7 +244,8 @@ func (s *Scheduler) moveJob(c state.Chunk, it item) job {
 	if it.materialize && !c.Committed {
 		return s.inPlace(c, "move of an uncommitted chunk", s.materialize)
 	}
-	topology, p := s.cfg.Nodes.Topology(), s.planLeaving(c, it.from)
+	topology := s.cfg.Nodes.Topology()
+	p := s.planLeaving(topology, c, it.from)
 	if it.relocate {
 		c = s.boundNow(topology, c)
 		p = s.planRelocation(topology.KeepingReserve(), c, it.bytes)
@@ -392,13 +393,9 @@ func (s *Scheduler) place(c state.Chunk, it item, keep, refill []proto.NodeID, w
 }
 
 func (s *Scheduler) copies(c state.Chunk, it item, keep, refill []proto.NodeID, want int) registry.Copies {
-	hung := s.hungHolders(c)
 	return registry.Copies{
 		Rule: ruleBeside(c, keep), Chunk: c.ID, Bytes: it.bytes, Want: want, Keep: keep, Prefer: refill, Busy: s.queue.isBusy, CanWait: it.leaving && !it.degraded,
 		Allowed: func(node proto.NodeID) bool {
-			if slices.Contains(hung, node) {
-				return false
-			}
 			return slices.Contains(refill, node) || !slices.Contains(c.Chain, node) && (it.from == 0 || slices.Contains(it.to, node))
 		},
 		UsesReserve: it.usesReserve,

@@ -3,7 +3,6 @@ package repair
 import (
 	"slices"
 
-	"github.com/distrifs/distrifs/internal/diagnosis"
 	"github.com/distrifs/distrifs/meta/internal/health"
 	"github.com/distrifs/distrifs/meta/internal/state"
 	"github.com/distrifs/distrifs/meta/registry"
@@ -44,7 +43,7 @@ func (s *Scheduler) planRelocation(t *registry.Topology, c state.Chunk, bytes ui
 		if !member.Good(c.Version) || h.Status[i] == health.Lost {
 			continue
 		}
-		if !member.Connected || member.Maintenance || member.Leaving || !member.Dependable() {
+		if !member.Connected || member.Maintenance || member.Decommissioned || !member.Dependable() {
 			return health.MovePlan{} // drop no replica in favor of one that may be about to go
 		}
 		holders = append(holders, member.Node)
@@ -62,42 +61,40 @@ func (s *Scheduler) planRelocation(t *registry.Topology, c state.Chunk, bytes ui
 	})
 }
 
-// planLeaving plans the move off decommissioned members and slow disks, and off from if not 0.
-func (s *Scheduler) planLeaving(c state.Chunk, from proto.NodeID) health.MovePlan {
-	return s.cfg.Chains.Health(c).PlanMove(replicas(c), func(member registry.Member) bool {
-		return member.Leaving || member.Node == from
-	})
+// planLeaving plans the move off decommissioned members, and off from if not 0. Without such members
+// it plans the move off one slow disk, because the others may have nowhere to go.
+func (s *Scheduler) planLeaving(t *registry.Topology, c state.Chunk, from proto.NodeID) health.MovePlan {
+	h := s.cfg.Chains.Health(c)
+	leaving := h.Select(func(m registry.Member) bool { return m.Decommissioned || m.Node == from })
+	optional := len(leaving) == 0
+	if optional {
+		leaving = h.Select(func(m registry.Member) bool { return t.Leaves(m, c.Chain, rule(c)) })
+		leaving = leaving[:min(1, len(leaving))]
+	}
+	p := h.PlanMove(replicas(c), func(m registry.Member) bool { return slices.Contains(leaving, m.Node) })
+	p.Optional = optional
+	return p
 }
 
 // canLeave reports whether a move off the leaving members has somewhere to go. One that has not
 // would block the queue, and keep the chunk from being repaired in place.
-func (s *Scheduler) canLeave(c state.Chunk) bool {
-	p := s.planLeaving(c, 0)
+func (s *Scheduler) canLeave(t *registry.Topology, c state.Chunk) bool {
+	p := s.planLeaving(t, c, 0)
 	if !p.Needed() || p.Add == 0 || !c.Committed { // examine would materialize that one again and again
 		return p.Needed()
 	}
-	return s.cfg.Nodes.OthersUpTo(1, ruleBeside(c, p.Keep), append(s.hungHolders(c), health.Without(c.Chain, p.Refill...)...)) > 0
-}
-
-// hungHolders lists the chunkservers that refuse a copy, because they have the chunk on a hung disk.
-func (s *Scheduler) hungHolders(c state.Chunk) (nodes []proto.NodeID) {
-	for _, held := range s.cfg.Nodes.StraysOf(c.ID) {
-		if held.Replica.Offline() && slices.ContainsFunc(s.cfg.Nodes.Disks(held.Node), diagnosis.Hangs) {
-			nodes = append(nodes, held.Node)
-		}
-	}
-	return nodes
+	return s.cfg.Nodes.OthersUpTo(1, ruleBeside(c, p.Keep), health.Without(c.Chain, p.Refill...)) > 0
 }
 
 // permitsMove applies the rule to the outcome of a move. Replicas that have to leave take the best
-// place there is. Any other move must cost no label, host or rack, and a relocation must gain one
-// with each copy.
+// place there is. Any other move must cost no label, host or rack. A relocation must gain one with
+// each copy, and so must a move from one slow disk to another.
 func permitsMove(t *registry.Topology, rule registry.Rule, it item, p health.MovePlan, targets []proto.NodeID) bool {
 	before, after := slices.Concat(p.Keep, p.Leaving), slices.Concat(p.Keep, targets)
 	switch {
-	case it.leaving:
+	case it.leaving && !p.Optional:
 		return true
-	case it.relocate && len(targets) > 0:
+	case it.relocate && len(targets) > 0, p.Optional && !it.degraded && slices.ContainsFunc(targets, t.Slow):
 		return t.Improves(before, targets, rule) && (len(after) < rule.Copies || t.Preserves(before, after, rule))
 	}
 	return t.Preserves(before, after, rule)

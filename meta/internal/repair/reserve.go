@@ -71,7 +71,7 @@ func (sc *scan) admitCopies(it *item, c state.Chunk, p health.RepairPlan) bool {
 		m := sc.planRelocation(sc.topology, c, it.bytes)
 		return m.Add == 0 || sc.planRelocation(sc.topology.KeepingReserve(), c, it.bytes).Add > 0 || sc.admit(it, false)
 	}
-	m := sc.planLeaving(c, 0)
+	m := sc.planLeaving(sc.topology, c, 0)
 	return m.Add == 0 || !sc.cfg.Nodes.OnlyReserve(sc.copies(c, *it, m.Keep, m.Refill, m.Add)) || sc.admit(it, len(m.Keep)+len(m.Leaving) == 1)
 }
 

@@ -228,13 +228,12 @@ func (s *Scheduler) Plan(c state.Chunk) health.RepairPlan {
 	}
 	// A member that has just disconnected, or is unreachable, may count as good but is no source.
 	p.Sources = health.Filter(p.Sources, s.cfg.Nodes.Reachable)
-	hung := s.hungHolders(c)
-	refill := health.Filter(health.Without(p.Refill, hung...), func(node proto.NodeID) bool {
+	refill := health.Filter(p.Refill, func(node proto.NodeID) bool {
 		return s.cfg.Nodes.Roomy(node) && ruleBeside(c, p.Keep).Allows(s.cfg.Nodes.Site(node))
 	})
 	p.Refill, p.Add = refill, p.Add+len(p.Refill)-len(refill) // other servers stand in for full ones
 	if p.Add > 0 {
-		p.Add = s.cfg.Nodes.OthersUpTo(p.Add, ruleBeside(c, p.Keep), append(hung, c.Chain...))
+		p.Add = s.cfg.Nodes.OthersUpTo(p.Add, ruleBeside(c, p.Keep), c.Chain)
 	}
 	if p.Rescue && !p.Needed() { // the source's chunkserver may have other disks
 		p.Refill = health.Filter(p.Sources, s.cfg.Nodes.Roomy)

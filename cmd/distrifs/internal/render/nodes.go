@@ -82,7 +82,7 @@ func nodeState(n *pb.NodeStatus) string {
 	return strings.Join(states, ", ")
 }
 
-// diskFaults describes each full, failed or decommissioned disk of a chunkserver.
+// diskFaults describes each full, slow, failed or decommissioned disk of a chunkserver.
 func diskFaults(n *pb.NodeStatus) (list []string) {
 	for _, d := range n.Disks {
 		switch {
@@ -94,6 +94,8 @@ func diskFaults(n *pb.NodeStatus) (list []string) {
 			list = append(list, output.Printable(d.Path)+" "+diagnosis.DrainProgress(d))
 		case d.Fault != "":
 			list = append(list, fmt.Sprintf("%s OUT OF SERVICE: %s", output.Printable(d.Path), printable.Escape(d.Fault)))
+		case d.Sick:
+			list = append(list, output.Printable(d.Path)+" SLOW: "+diagnosis.Latencies(d))
 		}
 	}
 	return list
