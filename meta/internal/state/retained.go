@@ -32,16 +32,6 @@ func (r *Retained) add(other Retained, sign int64) {
 // retention computes Retained from the tables.
 type retention struct{ *tables }
 
-// xattrTotals counts an inode's extended attributes, and adds up their names and values.
-func (t retention) xattrTotals(slot uint32) (count, bytes uint64) {
-	for r := t.xattrs(slot); r != 0; count++ {
-		x := t.arenaOf(slot).block(r)
-		bytes += uint64(len(xattrName(x)) + t.arenaOf(slot).blobLen(xattrValue(x)))
-		r = xattrNext(x)
-	}
-	return count, bytes
-}
-
 // fileData is a regular file or its frozen copy, with its block map decoded.
 type fileData struct {
 	t       *tables
@@ -102,14 +92,12 @@ func (f fileData) bytesOf(chunk uint32, index uint64) uint64 {
 }
 
 // copyUpTo returns an inode's last version with a frozen copy up to a snapshot, or 0.
-func (t *snapshotTable) copyUpTo(slot uint32, upTo proto.SnapshotID) (last uint32) {
-	t.eachVersion(slot, 0, func(i uint32, v *version) bool {
-		if v.snapshot <= upTo && v.copy != 0 {
-			last = i
-		}
-		return v.snapshot < upTo
-	})
-	return last
+func (t *snapshotTable) copyUpTo(slot uint32, upTo proto.SnapshotID) uint32 {
+	i := t.lastVersion(slot, 0, upTo)
+	for i != 0 && t.version(i).copy == 0 {
+		i = t.lastVersion(slot, 0, t.version(i).snapshot-1)
+	}
+	return i
 }
 
 // newestCopy returns the frozen copy that precedes a live inode, or 0.
@@ -133,7 +121,8 @@ func (t retention) heldBy(v *version) (held Retained, partial bool) {
 		}
 		return successor == v.slot
 	})
-	_, held.Snapshots = t.xattrTotals(v.copy)
+	_, names, values := t.xattrTotals(v.copy)
+	held.Snapshots = uint64(names + values)
 	next, trashed := t.data(successor), successor == v.slot && t.trash.inKept(v.slot)
 	t.data(v.copy).each(func(chunk uint32, index, bytes uint64) {
 		if t.committedIn(t.chunkAt(next.content, index)) != chunk {

@@ -51,6 +51,8 @@ type tables struct {
 	policyJobs []PolicyJob
 	claims     map[uint32][]claim // by slot of a shared chunk; see policyclaims.go
 
+	xattrIndexes map[uint32]*xattrIndex // by slot
+
 	laterNames laterNames
 	flagged    flagSets
 	transient  transient
@@ -102,24 +104,25 @@ type limits struct {
 // number of them that fills whole pages of the allocator (8 KiB).
 func newTables() tables {
 	return tables{
-		level:      1,
-		sites:      map[proto.NodeID]proto.Site{},
-		claims:     map[uint32][]claim{},
-		laterNames: laterNames{},
-		records:    &Records{},
-		inodes:     newSlab[inode](11), // 40 B: 80 KiB
-		owners:     newOwners(),
-		colds:      newSlab[cold](11), // 32 B: 64 KiB
-		dirs:       newSlab[directory](12),
-		chunks:     chunkTable{slab: newSlab[chunk](11)}, // 24 B: 48 KiB
-		maps:       newSlab[fileMap](13),
-		sessions:   sessionTable{slab: newSlab[session](8), slots: newSlab[slotRecord](12)},
-		nodes:      newSlab[node](8),
-		volumes:    volumeTree{newSlab[volumeRecord](10)},
-		usage:      newUsageTable(),
-		quotas:     newQuotaTable(),
-		arenas:     newArenas(),
-		hash:       hashName,
+		level:        1,
+		sites:        map[proto.NodeID]proto.Site{},
+		claims:       map[uint32][]claim{},
+		laterNames:   laterNames{},
+		xattrIndexes: map[uint32]*xattrIndex{},
+		records:      &Records{},
+		inodes:       newSlab[inode](11), // 40 B: 80 KiB
+		owners:       newOwners(),
+		colds:        newSlab[cold](11), // 32 B: 64 KiB
+		dirs:         newSlab[directory](12),
+		chunks:       chunkTable{slab: newSlab[chunk](11)}, // 24 B: 48 KiB
+		maps:         newSlab[fileMap](13),
+		sessions:     sessionTable{slab: newSlab[session](8), slots: newSlab[slotRecord](12)},
+		nodes:        newSlab[node](8),
+		volumes:      volumeTree{newSlab[volumeRecord](10)},
+		usage:        newUsageTable(),
+		quotas:       newQuotaTable(),
+		arenas:       newArenas(),
+		hash:         hashName,
 		limits: limits{
 			slots: MaxInodes, pages: maxArenaPages - sparePages, volumeInodes: MaxVolumeInodes,
 			tombstones: MaxTombstones, tombstoneInodes: maxTombstoneInodes,
@@ -157,7 +160,7 @@ func (t *tables) freeze() tables {
 	f.arenas = t.arenas.freeze()
 	f.footprints, f.unsynced.files = maps.Clone(t.footprints), maps.Clone(t.unsynced.files)
 	f.unsynced.rewrites = maps.Clone(t.unsynced.rewrites)
-	f.trash, f.written = t.trash.freeze(), t.written.freeze()
+	f.trash, f.written, f.xattrIndexes = t.trash.freeze(), t.written.freeze(), nil
 	return f
 }
 

@@ -222,6 +222,32 @@ func (t trie) ceil(root uint32, key uint64) (leaf uint32, leafKey uint64) {
 	return t.first(next)
 }
 
+// floor finds the leaf with the largest key that is not above key; 0: none.
+func (t trie) floor(root uint32, key uint64) uint32 {
+	if root&nodeBit == 0 {
+		if root == 0 || t.key(root) > key {
+			return 0
+		}
+		return root
+	}
+	node := t.block(root &^ nodeBit)
+	bitmap := bitmapOf(node)
+	candidates := bits.OnesCount64(bitmap)
+	switch prefix, shift, top := parse(placeIn(node)); {
+	case prefix>>top > key>>top:
+		return 0
+	case prefix>>top == key>>top:
+		d := digit(key, shift, top)
+		candidates = below(bitmap, d) + int(bitmap>>d&1)
+	}
+	for i := candidates - 1; i >= 0; i-- { // only the first can lack one
+		if leaf := t.floor(childOf(node, i), key); leaf != 0 {
+			return leaf
+		}
+	}
+	return 0
+}
+
 // first finds the leaf with the smallest key.
 func (t trie) first(root uint32) (leaf uint32, key uint64) {
 	if root == 0 {

@@ -66,6 +66,13 @@ func TestTrieAgainstSortedList(t *testing.T) {
 			if at == len(sorted) && leaf != 0 || at < len(sorted) && (leaf == 0 || key != sorted[at]) {
 				t.Fatalf("ceil(%x) = %x", probe, key)
 			}
+			upTo := at
+			if at < len(sorted) && sorted[at] == probe {
+				upTo++
+			}
+			if leaf := tr.floor(root, probe); upTo == 0 && leaf != 0 || upTo > 0 && leaf != leafOf[sorted[upTo-1]] {
+				t.Fatalf("floor(%x) = leaf %d", probe, leaf)
+			}
 			behind := sorted[at:]
 			if all := tr.walk(root, probe, func(leaf uint32) bool {
 				if len(behind) == 0 || keys[leaf] != behind[0] || leaf != leafOf[keys[leaf]] {

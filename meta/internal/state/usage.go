@@ -109,8 +109,9 @@ func (t *tables) chargeOf(slot uint32) charge {
 	}
 	owner := t.owner(n)
 	c := charge{Payer: Payer{owner.volume, owner.uid, owner.gid}}
-	count, xattrs := retention{t}.xattrTotals(slot)
-	if c.weight = (gauge{t}).weigh(slot) + xattrs + count*xattrWeight; n.frozen() {
+	count, names, values := retention{t}.xattrTotals(slot)
+	xattrs := uint64(names + values)
+	if c.weight = (gauge{t}).weigh(slot) + xattrs + uint64(count)*xattrWeight; n.frozen() {
 		return c
 	}
 	bytes := t.chargedBytes(slot)

@@ -125,14 +125,11 @@ func (t *snapshotTable) eachVersion(slot uint32, from proto.SnapshotID, fn func(
 }
 
 // lastVersion returns an inode's last version with from <= snapshot <= to, or 0.
-func (t *snapshotTable) lastVersion(slot uint32, from, to proto.SnapshotID) (last uint32) {
-	t.eachVersion(slot, from, func(i uint32, v *version) bool {
-		if v.snapshot <= to {
-			last = i
-		}
-		return last == i
-	})
-	return last
+func (t *snapshotTable) lastVersion(slot uint32, from, to proto.SnapshotID) uint32 {
+	if i := t.versionsByInode().floor(t.byInode, inodeKey(slot, to)); i != 0 && t.version(i).slot == slot && t.version(i).snapshot >= from {
+		return i
+	}
+	return 0
 }
 
 // listedFrom returns the version with the lowest slot from slot on under a snapshot's id, or 0.

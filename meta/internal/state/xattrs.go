@@ -38,6 +38,16 @@ func (t *tables) xattrs(slot uint32) ref {
 // findXattr finds an attribute and the block before it or, if there is none of
 // that name, before where it would stand.
 func (t *tables) findXattr(slot uint32, name []byte) (before, found ref) {
+	if index := t.xattrIndexes[slot]; index != nil {
+		i, ok := index.search(t.arenaOf(slot), name)
+		if i > 0 {
+			before = index.blocks[i-1]
+		}
+		if ok {
+			found = index.blocks[i]
+		}
+		return before, found
+	}
 	for r := t.xattrs(slot); r != 0; {
 		x := t.arenaOf(slot).block(r)
 		switch order := bytes.Compare(xattrName(x), name); {
@@ -75,6 +85,7 @@ func (e editor) addXattr(before ref, name, value []byte) ref {
 	x[8] = byte(len(name))
 	copy(x[xattrHead:], name)
 	e.linkXattr(before, r)
+	e.indexXattr(r, name, value)
 	return r
 }
 
@@ -87,6 +98,9 @@ func (e editor) putXattr(name, value []byte) {
 	}
 	e.meter()
 	x := e.arena().mut(found)
+	if index := e.t.xattrIndexes[e.slot]; index != nil {
+		index.values += len(value) - e.arena().blobLen(xattrValue(x))
+	}
 	e.arena().freeBlob(xattrValue(x))
 	binary.LittleEndian.PutUint32(x[4:], e.arena().newBlob(value))
 }
@@ -100,6 +114,7 @@ func (e editor) dropXattr(name []byte) bool {
 	e.meter()
 	x := e.arena().block(found)
 	next, value := xattrNext(x), xattrValue(x)
+	e.unindexXattr(name, e.arena().blobLen(value))
 	e.linkXattr(before, next)
 	e.arena().freeBlob(value)
 	e.arena().release(found)
@@ -108,6 +123,7 @@ func (e editor) dropXattr(name []byte) bool {
 
 // freeXattrs frees a list.
 func (e editor) freeXattrs(r ref) {
+	delete(e.t.xattrIndexes, e.slot)
 	for r != 0 {
 		x := e.arena().block(r)
 		next, value := xattrNext(x), xattrValue(x)
@@ -127,18 +143,16 @@ func (t *tables) checkXattr(slot uint32, name []byte, cred *Cred, mask uint32) p
 	return posix.CheckXattr(cred, n, name, mask)
 }
 
-// xattrRoom says whether an attribute of these lengths fits beside the others.
+// xattrRoom says whether an attribute of these lengths fits beside the others. except is its
+// present block, or 0.
 func (t *tables) xattrRoom(slot uint32, except ref, name, value int) bool {
-	names, values := name+1, value
-	for r := t.xattrs(slot); r != 0; {
-		x := t.arenaOf(slot).block(r)
-		if r != except {
-			names += len(xattrName(x)) + 1
-			values += t.arenaOf(slot).blobLen(xattrValue(x))
-		}
-		r = xattrNext(x)
+	count, names, values := retention{t}.xattrTotals(slot)
+	if a := t.arenaOf(slot); except != 0 {
+		values -= a.blobLen(xattrValue(a.block(except)))
+	} else {
+		count, names = count+1, names+name
 	}
-	return names <= MaxXattrList && values <= MaxXattrTotal
+	return names+count <= MaxXattrList && values+value <= MaxXattrTotal // each name ends in a NUL
 }
 
 // SetXattr sets an extended attribute.
