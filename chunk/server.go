@@ -62,7 +62,8 @@ type Config struct {
 	TableBytes int64 // memory for checksums of open chunks; 0: 256 MiB
 	Together   int   // chunks of one directory that are worth a sync of its filesystem; 0: 32
 
-	MaxConnections int // of clients and other chunkservers; 0: 4096
+	MaxConnections int   // of clients and other chunkservers; 0: 4096
+	Memory         int64 // bytes that the process may use; below 1 GiB it shrinks the buffers for requests; 0: unknown
 
 	ScrubPeriod time.Duration // in which every replica is verified once; 0: 14 days; negative: never
 	IndexAfter  time.Duration // idle time after which a replica is added to the index; 0: 30 s
@@ -149,7 +150,7 @@ func Open(c Config) (*Server, error) {
 	}
 	s.plane = pipeline.NewServer(s.measured(s.lease.Guard(served)), s.client, pipeline.ServerOptions{
 		Logger: c.Logger, Broken: st.NoteBroken, Lags: st.SuspectHang, Node: st.Identity().Node, Guard: s.guard, MaxConnections: c.MaxConnections,
-		History: st.ExchangeHistory, Stamp: st.Identity().Clock().Now,
+		Budget: min(c.Memory/16, pipeline.DefaultBudget), History: st.ExchangeHistory, Stamp: st.Identity().Clock().Now,
 		Pace: func(ctx context.Context, chunk uuid.UUID, bytes int) func() {
 			return st.Replicas().Pace(ctx, chunk, bytes, 1)
 		},

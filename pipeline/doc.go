@@ -74,10 +74,10 @@
 // # Bounds
 //
 // Client: bytes in flight on a lane (Window), servers connected to. Server: bytes in
-// flight of each class (Budget; it stops reading when that is used up), connections,
-// and hence goroutines, of which there is at most one for each request and three for
-// each connection. What is broken is remembered for replicas of this server only,
-// until a later version or Forget.
+// flight of each class (Budget; it stops reading when that is used up, or a
+// connection's quarter of it), connections, and hence goroutines, of which there is at
+// most one for each request and three for each connection. What is broken is
+// remembered for replicas of this server only, until a later version or Forget.
 //
 // # Locks
 //

@@ -72,6 +72,7 @@ func (r *request) sent() {
 		r.buffer.Release()
 	}
 	c.server.budget[r.class()].Release(r.cost)
+	c.shares[r.class()].Release(r.cost)
 	c.inflight.Add(-1)
 	c.server.inflight.Add(-1)
 	*r = request{meta: r.meta[:0], sums: r.sums[:0], out: r.out[:0]}

@@ -23,6 +23,9 @@ import (
 	"github.com/distrifs/distrifs/proto"
 )
 
+// DefaultBudget is the default of ServerOptions.Budget.
+const DefaultBudget = 64 << 20
+
 // ServerOptions tune a Server; zero values mean the defaults.
 type ServerOptions struct {
 	Budget          int64         // bytes of requests in flight, for each class (hops behind; reads); at least 2 MiB; default 64 MiB
@@ -61,8 +64,8 @@ type ServerOptions struct {
 }
 
 func (o ServerOptions) withDefaults() ServerOptions {
-	setDefault(&o.Budget, 64<<20)
-	o.Budget = max(o.Budget, 2*MaxPayload)
+	setDefault(&o.Budget, DefaultBudget)
+	o.Budget = max(o.Budget, minBudget)
 	setDefault(&o.ProgressTimeout, 5*time.Second)
 	setDefault(&o.AliveEvery, o.ProgressTimeout/20)
 	setDefault(&o.LagTimeout, defaultLag)
@@ -84,6 +87,11 @@ const (
 	classProbe      = classRead + 1
 	classBackground = classProbe + 1 // reads
 	classCount      = classBackground + 1
+)
+
+const (
+	minBudget    = 2 * MaxPayload // any request fits
+	budgetShares = 4              // a connection may take one of them
 )
 
 // A few connections beyond MaxConnections are kept for a moment, to tell their peers why they are

@@ -365,3 +365,35 @@ func FuzzServerReadsAnything(f *testing.F) {
 		}
 	})
 }
+
+func TestOneConnectionLeavesBudgetForOthers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		options := clusterOptions{pipes: true, client: ClientOptions{Window: 64 << 20}, server: ServerOptions{Budget: 16 << 20}}
+		c, g := newCluster(t, 1, options), newGate(testChunk(1))
+		c.members[0].store.set(func(s *memStore) {
+			s.onWrite = func(chunk uuid.UUID, _ uint64, _ int) error { return g.pass(chunk) }
+		})
+		write := func(chunk int) *WriteRequest {
+			return &WriteRequest{Chunk: testChunk(chunk), Version: 1, Data: make([]byte, MaxPayload), Chain: c.chain(), Create: true}
+		}
+		var all sync.WaitGroup
+		for range 20 {
+			all.Add(1)
+			c.client.StartWrite(write(1), func(err error) {
+				if err != nil {
+					t.Error(err)
+				}
+				all.Done()
+			})
+		}
+		synctest.Wait()
+		options.client.Dial = options.dialer(c.network, -1)
+		other, began := NewClient(options.client), time.Now()
+		defer other.Close()
+		if err := other.Write(t.Context(), write(2)); err != nil || time.Since(began) > time.Second {
+			t.Errorf("another client's write: %v after %v", err, time.Since(began))
+		}
+		close(g.open)
+		all.Wait()
+	})
+}

@@ -9,6 +9,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"golang.org/x/sync/semaphore"
+
 	"github.com/distrifs/distrifs/internal/dataauth"
 	"github.com/distrifs/distrifs/proto"
 )
@@ -32,6 +34,9 @@ type serverConn struct {
 	in       *input // of who has the reading role
 	out      *sender
 	inflight atomic.Int64 // requests without reply
+
+	// shares limit its part of each budget. The reading role makes one before its first use.
+	shares [classCount]*semaphore.Weighted
 
 	serving   atomic.Uint64 // ticket of the request that is being served with the role; 0: none
 	watched   atomic.Bool   // it is in Server.serving
@@ -205,17 +210,23 @@ func (c *serverConn) receive() (*request, error) {
 	return r, nil
 }
 
-// admitCost takes r's cost from the budget.
+// admitCost takes r's cost from the connection's share, and then from the budget. So a peer that is
+// slow to take its replies, or whose requests hang, leaves room for the others.
 func (c *serverConn) admitCost(r *request) error {
-	budget := c.server.budget[r.class()]
-	if budget.TryAcquire(r.cost) {
-		return nil
+	class := r.class()
+	if c.shares[class] == nil {
+		c.shares[class] = semaphore.NewWeighted(max(c.server.options.Budget/budgetShares, minBudget))
 	}
-	c.flush()
-	if err := budget.Acquire(c.server.ctx, r.cost); err != nil {
-		c.inflight.Add(-1)
-		c.server.inflight.Add(-1)
-		return errDraining
+	for _, limit := range [...]*semaphore.Weighted{c.shares[class], c.server.budget[class]} {
+		if limit.TryAcquire(r.cost) {
+			continue
+		}
+		c.flush()
+		if limit.Acquire(c.server.ctx, r.cost) != nil { // the server has stopped, so the share is not missed
+			c.inflight.Add(-1)
+			c.server.inflight.Add(-1)
+			return errDraining
+		}
 	}
 	return nil
 }

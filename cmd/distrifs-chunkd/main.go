@@ -107,6 +107,7 @@ func start(cmd *cobra.Command, s settings) error {
 	config := s.config
 	config.Logger = s.logging.DaemonLogger(os.Stderr)
 	config.OpenChunks, config.MaxConnections = machine.Descriptors(config.OpenChunks)
+	config.Memory = machine.Memory()
 	config.CredentialsSearch = auth.SearchPath("")
 	config.CacheDir = os.Getenv("CACHE_DIRECTORY") // from systemd
 	if s.formatting.Requested {
