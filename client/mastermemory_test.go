@@ -220,3 +220,31 @@ func TestSnapshotsOfChangingAttributesMeetTheLimit(t *testing.T) {
 		must(t, attributesOf(60_000)(m, job, 0, new(proto.InodeID)))
 	})
 }
+
+func TestOneClientCannotTakeAllOpens(t *testing.T) {
+	testsize.Long(t)
+	synctest.Test(t, func(t *testing.T) {
+		m, ctx := newSmallMaster(t), t.Context()
+		leaky := connect(t, m.cluster, func(o *Options) { o.Cred = runawayUser })
+		var files []*File
+		for {
+			f, err := leaky.Create(ctx, fmt.Sprint("/job/", len(files)))
+			if errors.Is(err, proto.NoSpace) && strings.Contains(err.Error(), "files open") {
+				break
+			}
+			if must(t, err); len(files) > 5000 {
+				t.Fatal("nothing is refused")
+			}
+			files = append(files, f)
+		}
+		must(t, m.mount(otherUser).OS(ctx).WriteFile("/other/file", nil, 0o644))
+		for _, f := range files {
+			must(t, f.Close())
+		}
+		time.Sleep(time.Minute) // the client reports its closes late
+		for i := range 3000 {
+			_, err := leaky.OpenFile(ctx, fmt.Sprint("/job/", i), os.O_WRONLY, 0)
+			must(t, err)
+		}
+	})
+}

@@ -118,7 +118,7 @@ func (s *openService) CreateUnnamed(ctx context.Context, r *request, req *pb.Cre
 	// For a moment it is an orphan that is not open. The reaper needs two rounds to free one.
 	ino := result.Attr.Inode
 	if kind := s.sessions.AddOpen(&r.Call, ino, req.Flags, false); kind != proto.OK {
-		return nil, r.Fail(kind, "")
+		return nil, r.failOpen(kind)
 	}
 	r.WantExclusive = ino
 	inode := r.inodeReply(ino, result.Attr)
@@ -224,6 +224,14 @@ func mayOpen(st *state.State, attr state.Attr, cred state.Cred, flags uint32, tr
 	return st.Access(attr.Inode, cred, mask)
 }
 
+// failOpen is Fail for the result of counting an open.
+func (r *request) failOpen(kind proto.Kind) error {
+	if kind == proto.NoSpace {
+		return r.Fail(kind, session.TooManyOpens)
+	}
+	return r.Fail(kind, "")
+}
+
 // addOpen counts an open, which keeps the inode from being reaped, and returns its attributes.
 func (s *openService) addOpen(ctx context.Context, r *request, ino proto.InodeID, flags uint32) (attr state.Attr, err error) {
 	var kind proto.Kind
@@ -233,7 +241,7 @@ func (s *openService) addOpen(ctx context.Context, r *request, ino proto.InodeID
 		}
 	})
 	if kind != proto.OK {
-		return attr, r.Fail(kind, "")
+		return attr, r.failOpen(kind)
 	}
 	if forWriting(flags) {
 		s.chains.FenceIfSuspect(ino)
@@ -364,7 +372,7 @@ func (s *openService) Reserve(_ context.Context, r *request, req *pb.ReserveRequ
 		return nil, r.Wrap(err)
 	}
 	if kind := s.sessions.AddReserved(r.Session, result.Inodes); kind != proto.OK {
-		return nil, r.Fail(kind, "")
+		return nil, r.failOpen(kind)
 	}
 	files = min(files, len(result.Inodes))
 	reply := &pb.ReserveReply{

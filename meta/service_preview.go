@@ -14,7 +14,7 @@ func (t *term) previewLoss(ctx context.Context, r *request, req *pb.PreviewLossR
 	}
 	if req.Trash != nil {
 		t.settleUsage(ctx, dir.Volume)
-		return t.trash.PreviewSet(&r.Call, dir, req.Trash, t.aging.Ages())
+		return t.trash.PreviewSet(ctx, &r.Call, dir, req.Trash, t.aging.Ages())
 	}
 	if err := t.trees.MayRemoveVolume(&r.Call, dir.Inode); err != nil {
 		return nil, err

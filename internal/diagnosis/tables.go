@@ -34,7 +34,7 @@ func (j *judge) memory() {
 	use := fmt.Sprintf("Metadata takes %d of the %d MiB that the masters' memory allows", m.UsedBytes>>20, m.LimitBytes>>20)
 	who := fmt.Sprintf("User %d has the most, about %d MiB.", m.User, m.UserBytes>>20)
 	if m.Path != "" {
-		who += fmt.Sprintf(" Of the volumes, %s has the most, about %d MiB.", m.Path, m.VolumeBytes>>20)
+		who += fmt.Sprintf(" Of the volumes, %.300q has the most, about %d MiB.", m.Path, m.VolumeBytes>>20)
 	}
 	remedy := fmt.Sprintf("Delete files, extended attributes, snapshots or the trash, or restart %s with more than its %d MiB of memory.",
 		strings.TrimSpace("the master "+m.Master), m.MasterBytes>>20)

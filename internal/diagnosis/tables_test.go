@@ -31,7 +31,7 @@ func TestFullTables(t *testing.T) {
 }
 
 func TestFullMemory(t *testing.T) {
-	const rest = "User 1001 has the most, about 60 MiB. Of the volumes, /job has the most, about 50 MiB. " +
+	const rest = "User 1001 has the most, about 60 MiB. Of the volumes, \"/job\" has the most, about 50 MiB. " +
 		"Delete files, extended attributes, snapshots or the trash, or restart the master m2:7000 with more than its 400 MiB of memory."
 	for _, c := range []struct {
 		used     uint64

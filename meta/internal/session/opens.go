@@ -29,6 +29,23 @@ const (
 	maxDelegated = 1 << 16 // clients observe it
 )
 
+// All opens together may take a quarter as much memory as the state. Beyond that, only sessions with
+// fewer than fewOpens get more, so that one client cannot keep the others from opening files.
+const (
+	openBytes = 160
+	fewOpens  = 2048 // more than a mount reserves
+)
+
+// TooManyOpens explains the NoSpace of AddOpen and AddReserved.
+const TooManyOpens = "this client has as many files open as the master allows; close some"
+
+// mayOpen reports whether a session may open so many more files. It needs mu.
+func (t *Table) mayOpen(s *Session, more int) bool {
+	_, limit := t.store.Memory()
+	own := len(s.opens) + more
+	return own <= fewOpens || own <= maxOpens && uint64(t.openCount+more) <= uint64(limit)/4/openBytes
+}
+
 type open struct {
 	count    uint32
 	writable bool // at least one of them was for writing
@@ -55,6 +72,7 @@ func (t *Table) dropOpens(s *Session) {
 		t.uncount(ino, 1)
 		t.moveUser(ino, reading, unused)
 	}
+	t.openCount -= len(s.opens)
 	s.opens, s.delegated = nil, nil
 }
 
@@ -89,8 +107,11 @@ func (t *Table) AddOpen(c *Call, ino proto.InodeID, flags uint32, orphan bool) p
 		return proto.OK
 	}
 	o, known := s.opens[ino]
-	if !known && len(s.opens) >= maxOpens {
-		return proto.NoSpace
+	if !known {
+		if !t.mayOpen(s, 1) {
+			return proto.NoSpace
+		}
+		t.openCount++
 	}
 	s.opens[ino] = open{count: o.count + 1, writable: o.writable || useFor(flags) > reading, keepable: o.keepable, use: o.use}
 	t.opens[ino]++
@@ -106,9 +127,10 @@ func (t *Table) AddReserved(s *Session, inodes []proto.InodeID) proto.Kind {
 	switch {
 	case !t.live(s):
 		return proto.SessionExpired
-	case len(s.opens)+len(inodes) > maxOpens:
+	case !t.mayOpen(s, len(inodes)):
 		return proto.NoSpace
 	}
+	t.openCount += len(inodes)
 	for _, ino := range inodes {
 		s.opens[ino] = open{count: 1, writable: true}
 		t.opens[ino]++
@@ -127,6 +149,7 @@ func (t *Table) Release(c *Call, closed []*pb.OpenCount) proto.Kind {
 	case !c.countOnce():
 		return proto.OK
 	}
+	before := len(s.opens)
 	for _, release := range closed {
 		ino := proto.InodeID(release.Inode)
 		o := s.opens[ino]
@@ -139,6 +162,7 @@ func (t *Table) Release(c *Call, closed []*pb.OpenCount) proto.Kind {
 		}
 		t.uncount(ino, count)
 	}
+	t.openCount -= before - len(s.opens)
 	return proto.OK
 }
 
@@ -165,6 +189,7 @@ func (t *Table) RestoreOpens(s *Session, hello *pb.Hello) {
 		t.opens[ino] += stated.Count
 		t.setUse(s, ino, useOf(stated))
 	}
+	t.openCount += len(s.opens)
 }
 
 // ReportDelegated takes the delegated opens and closes, and the uses of other opens, from an answer

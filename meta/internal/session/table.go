@@ -28,6 +28,8 @@ type Table struct {
 	users  map[proto.InodeID]users  // summed likewise
 	doomed map[proto.InodeID]bool   // orphans that are being reaped
 
+	openCount int // the sum of len(Session.opens)
+
 	pushes map[proto.SessionID]map[proto.InodeID]*push // unanswered; see sizes.go
 
 	absent    map[proto.SessionID]*absence // they keep the grace period going

@@ -10,5 +10,5 @@
 //   - A restore recalls leases and is checked like any other change of a directory, and its inode is
 //     not reaped meanwhile. Repeating a restore that has succeeded is no error.
 //
-// The package has no locks. Its methods wait for recalls and for the log.
+// The package has no locks. Its methods wait for a view, for recalls and for the log.
 package trash

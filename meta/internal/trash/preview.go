@@ -15,7 +15,7 @@ import (
 const lossHorizon = 10 * time.Minute
 
 // PreviewSet measures what Set would make the trash of a directory lose.
-func (s *Service) PreviewSet(r *session.Call, dir state.Attr, wanted *pb.TrashSetting, ages state.Ages) (*pb.PreviewLossReply, error) {
+func (s *Service) PreviewSet(ctx context.Context, r *session.Call, dir state.Attr, wanted *pb.TrashSetting, ages state.Ages) (*pb.PreviewLossReply, error) {
 	setting, err := s.checkSetting(r, wanted)
 	if err != nil {
 		return nil, err
@@ -23,8 +23,11 @@ func (s *Service) PreviewSet(r *session.Call, dir state.Attr, wanted *pb.TrashSe
 	var present state.TrashSetting
 	s.cfg.Store.Read(func(st *state.State) { present, _ = st.TrashSetting(dir.Volume) })
 	reply := &pb.PreviewLossReply{Trash: &pb.TrashSetting{KeepNs: int64(present.Keep), MaxBytes: present.Max}}
-	snapshot := s.cfg.Store.Snapshot()
-	defer snapshot.Release()
+	snapshot, release, err := s.view(ctx, r)
+	if err != nil {
+		return nil, err
+	}
+	defer release()
 	reply.Names, reply.Bytes = snapshot.TrashLoss(dir.Inode, setting, ages, lossHorizon)
 	return reply, nil
 }

@@ -6,6 +6,8 @@ import (
 	"strings"
 	"time"
 
+	"golang.org/x/sync/semaphore"
+
 	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/meta/internal/coherence"
 	"github.com/distrifs/distrifs/meta/internal/session"
@@ -22,6 +24,7 @@ const (
 	maxPurge      = 1 << 15 // entries in a request
 	maxUntrash    = 1 << 10 // likewise
 	maxNeeds      = 1 << 14 // likewise
+	maxViews      = 4       // of the state, at a time
 
 	// parallelNames is how many names one request changes at once. They share recalls and syncs.
 	parallelNames = 256
@@ -55,10 +58,23 @@ type Config struct {
 }
 
 // Service serves the RPCs of the trash for one term of leadership.
-type Service struct{ cfg Config }
+type Service struct {
+	cfg   Config
+	views *semaphore.Weighted
+}
 
 // New returns a Service.
-func New(cfg Config) *Service { return &Service{cfg} }
+func New(cfg Config) *Service { return &Service{cfg, semaphore.NewWeighted(maxViews)} }
+
+// view returns a view of the state. Callers take turns, because each view keeps the old pages of all
+// that changes meanwhile.
+func (s *Service) view(ctx context.Context, r *session.Call) (_ *state.Snapshot, release func(), err error) {
+	if err := s.views.Acquire(ctx, 1); err != nil {
+		return nil, nil, r.Wrap(err)
+	}
+	snapshot := s.cfg.Store.Snapshot()
+	return snapshot, func() { snapshot.Release(); s.views.Release(1) }, nil
+}
 
 // Set turns the trash of a volume on or off.
 func (s *Service) Set(ctx context.Context, r *session.Call, req *pb.SetTrashRequest) (*pb.SetTrashReply, error) {
@@ -117,15 +133,18 @@ func (s *Service) trashQuery(r *session.Call, place *pb.TrashPlace, after uint64
 func unixNanos(t state.Time) int64 { return time.Unix(t.Sec, int64(t.Nsec)).UnixNano() }
 
 // List returns a page of entries.
-func (s *Service) List(_ context.Context, r *session.Call, req *pb.ListTrashRequest) (*pb.ListTrashReply, error) {
+func (s *Service) List(ctx context.Context, r *session.Call, req *pb.ListTrashRequest) (*pb.ListTrashReply, error) {
 	q, setting, err := s.trashQuery(r, req.Place, req.After)
 	if err != nil {
 		return nil, err
 	}
 	reply := &pb.ListTrashReply{Setting: &pb.TrashSetting{KeepNs: int64(setting.Keep), MaxBytes: setting.Max}}
 	s.cfg.Store.Read(func(st *state.State) { reply.FeatureLevel = uint32(st.FeatureLevel()) })
-	snapshot := s.cfg.Store.Snapshot()
-	defer snapshot.Release()
+	snapshot, release, err := s.view(ctx, r)
+	if err != nil {
+		return nil, err
+	}
+	defer release()
 	if req.Gaps {
 		reply.Gaps, reply.Next = listTrashGaps(snapshot, q)
 		return reply, nil
@@ -167,7 +186,7 @@ func listTrashGaps(snapshot *state.Snapshot, q state.TrashQuery) (gaps []*pb.Tra
 
 // Purge drops a page of entries. It goes from old to new, so a directory outlasts its entries, whose
 // paths lead through it. The directory stays if the caller has no right to some of them.
-func (s *Service) Purge(_ context.Context, r *session.Call, req *pb.PurgeTrashRequest) (*pb.PurgeTrashReply, error) {
+func (s *Service) Purge(ctx context.Context, r *session.Call, req *pb.PurgeTrashRequest) (*pb.PurgeTrashReply, error) {
 	if err := r.MayManage(); err != nil {
 		return nil, err
 	}
@@ -177,7 +196,10 @@ func (s *Service) Purge(_ context.Context, r *session.Call, req *pb.PurgeTrashRe
 	}
 	reply := &pb.PurgeTrashReply{}
 	var ids []state.TrashID
-	snapshot := s.cfg.Store.Snapshot()
+	snapshot, release, err := s.view(ctx, r)
+	if err != nil {
+		return nil, err
+	}
 	for e := range snapshot.Trash(q) {
 		if e.Depth < 0 {
 			continue
@@ -187,7 +209,7 @@ func (s *Service) Purge(_ context.Context, r *session.Call, req *pb.PurgeTrashRe
 			break
 		}
 	}
-	snapshot.Release()
+	release()
 	for batch := range slices.Chunk(ids, state.MaxTrashBatch) {
 		s.cfg.Store.Read(func(st *state.State) { batch = st.DroppableTrash(batch) })
 		if _, err := s.cfg.Store.Propose(&state.DropTrash{Entries: batch}); err != nil {
