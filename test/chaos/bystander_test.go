@@ -96,12 +96,12 @@ func (s *site) awaitRounds(goal int) {
 	})
 }
 
-// No blocked log or pausing leader stops a bystander's work or halves its speed, and no process outgrows
+// No user, log or pausing leader stops a bystander's work or halves its speed, and no process outgrows
 // its memory. The speed is a count of rounds. It is compared with that of a twin, which does the
 // same work at the same time on an unharmed cluster, and so shares the machine's noise.
 func TestBystander(t *testing.T) {
 	faults := slices.DeleteFunc([]nuisance{
-		{"block all logs", blockLogs}, {"keep pausing the leader", pauseLeaderOften},
+		{"block all logs", blockLogs}, {"keep pausing the leader", pauseLeaderOften}, {"let a user run away", runAway},
 	}, func(n nuisance) bool { return !regexp.MustCompile(*only).MatchString(n.name) })
 	if len(faults) == 0 {
 		t.Skip("-chaos.only matches none of its faults")

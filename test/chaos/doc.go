@@ -39,9 +39,9 @@
 // All whole blocks that the workers write have the same CRC-32C. The run ends by comparing the
 // replicas' files byte for byte, and the shards with their parity (replicas_test.go).
 //
-// TestBystander has a smaller cluster, whose processes have 256 MiB each, and faults of its own:
-// blocked logs, and a leader that keeps pausing.
-// A user's work must go on without an error, and at half its speed or more.
+// TestBystander has a smaller cluster, whose processes have 256 MiB each, and three faults of its own:
+// blocked logs, a leader that keeps pausing, and a user who takes all that it gets (runaway_test.go).
+// Another user's work must go on without an error, and at half its speed or more.
 //
 // # Words
 //
