@@ -49,15 +49,21 @@ var aclScripts = map[string]string{
 		can setfattr -h -n system.posix_acl_access -v 0x02000000 link
 		can getfattr -h -n system.posix_acl_access link
 		as 1001 getfacl -n file`,
-	"removing an absent one from an immutable directory": `
-		as 1000 mkdir frozen; chattr +i frozen
+	"removing an absent one changes nothing": `
+		as 1000 touch file; as 1000 mkdir dir frozen; as 1000 mkfifo pipe; chattr +i frozen
+		before=$(stat -c '%a %z' file dir pipe)
 		for name in system.posix_acl_access system.posix_acl_default user.absent; do
-			for who in 1000 1001; do can as $who setfattr -h -x $name frozen; done
+			for path in file dir pipe frozen; do
+				for who in 1000 1001; do can as $who setfattr -h -x $name $path; done
+			done
+			for path in file dir; do
+				[ $name = user.absent ] || { as 1000 setfattr -n $name $path; as 1000 setfattr -n $name -v 0x02000000 $path; }
+			done
 		done
-		chattr -i frozen`,
+		chattr -i frozen
+		if [ "$before" = "$(stat -c '%a %z' file dir pipe)" ]; then echo unchanged; fi`,
 	"removing one that is absent": `
 		as 1000 touch file; as 1000 mkdir dir; as 1000 mkfifo pipe; ln -s file link
-		before=$(stat -c '%a %z' file dir pipe)
 		for name in system.posix_acl_access system.posix_acl_default user.absent; do
 			for path in file dir pipe link; do
 				for who in 1000 1001; do can as $who setfattr -h -x $name $path; done
@@ -68,7 +74,6 @@ var aclScripts = map[string]string{
 				can as 1000 setfattr -n $name $path; can as 1000 setfattr -n $name -v 0x02000000 $path
 			done
 		done
-		can test "$before" = "$(stat -c '%a %z' file dir pipe)" | cut -d: -f1
 		setfacl -m g:1001:rwx dir; mkdir copy
 		tar --acls -c dir | tar --acls -x -C copy 2>&1; lists copy`,
 	"who may do what": `

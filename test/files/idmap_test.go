@@ -64,8 +64,8 @@ func TestIDMappedMounts(t *testing.T) {
 	}
 
 	all := maps.Clone(aclScripts)
-	delete(all, "inheritance")                                        // it is long, and the same for every caller
-	delete(all, "removing an absent one from an immutable directory") // a pod cannot set that flag
+	delete(all, "inheritance")                            // it is long, and the same for every caller
+	delete(all, "removing an absent one changes nothing") // tmpfs changes the ctime, unlike ext4
 	all["pod"], all["capabilities"] = podScript, setGIDScript
 	for _, view := range []struct {
 		name, prepare string
