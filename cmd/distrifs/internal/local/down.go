@@ -119,13 +119,13 @@ func down(dir string, file *clusterdir.File, purge bool) error {
 		if err := clusterdir.Purge(dir, file); err != nil {
 			return err
 		}
-		fmt.Printf("%s: cluster stopped and its data deleted\n", dir)
+		fmt.Printf("%s: cluster stopped and its data deleted\n", printable.Name(dir))
 	case stopError != "":
 		return fmt.Errorf("%s: cluster stopped, but not cleanly: %s", dir, stopError)
 	case wasUp:
 		fmt.Printf("%s: cluster stopped; its data is kept for the next 'distrifs up'\n", printable.Name(dir))
 	default:
-		fmt.Printf("%s: cluster is already stopped\n", dir)
+		fmt.Printf("%s: cluster is already stopped\n", printable.Name(dir))
 	}
 	return nil
 }
