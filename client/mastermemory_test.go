@@ -136,6 +136,8 @@ func TestARunawayUserIsRefusedAloneAndMakesRoomByDeleting(t *testing.T) {
 					}
 					must(t, other.OS(ctx).WriteFile("/other/file", []byte("data"), 0o644))
 					must(t, other.Sync(ctx))
+					_, err = m.admin.CreateSnapshot(ctx, "/other", "s", nil)
+					must(t, errors.Join(err, m.admin.DeleteSnapshot(ctx, "/other", "s")))
 
 					entries, err := m.admin.List(ctx, "/job")
 					if must(t, err); len(entries) < made {

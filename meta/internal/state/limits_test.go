@@ -71,14 +71,14 @@ func TestDeletingGivesMemoryBack(t *testing.T) {
 	f := newFixture(t)
 	f.make(root, top, "kept", typeFile|0o644)
 	f.ok(&SetAttr{Header: f.header(root), Inode: top, Set: SetMode, Mode: 0o777})
-	empty := MemoryUseOf(f.State).Total()
+	empty := MemoryUseOf(f.State).Held
 	for round := range 2 {
 		for i := range 100 {
 			file := f.make(alice, top, fmt.Sprint(i), typeFile|0o644)
 			f.ok(&SetXattr{Header: f.header(alice), Inode: file, Name: []byte("user.a"), Value: make([]byte, 60_000)})
 		}
 		user, _ := Heaviest(f.State)
-		if used := MemoryUseOf(f.State).Total() - empty; used < 6e6 || used > 6.6e6 || user.ID != alice.UID || user.Bytes < 6e6 || user.Bytes > 6.1e6 {
+		if used := MemoryUseOf(f.State).Held - empty; used < 6e6 || used > 6.6e6 || user.ID != alice.UID || user.Bytes < 6e6 || user.Bytes > 6.1e6 {
 			t.Errorf("round %d: 6 MB of attributes take %d bytes, and the heaviest user is %+v", round, used, user)
 		}
 		for i := range 100 {

@@ -25,7 +25,8 @@ type MemoryUse struct {
 	// Held counts the records in use, and half of the allocated space that is vacant. Only records of
 	// the same kind can use that space, but counting all of it would keep deletions from making room.
 	Held uint64
-	// Promised is for the attributes that snapshots copy when their inodes are changed or deleted.
+	// Promised is for the attributes that snapshots copy when their inodes are changed or deleted. It
+	// counts also while there is no snapshot, or one user's attributes could keep all from taking one.
 	Promised uint64
 }
 
@@ -46,18 +47,16 @@ func (t *trashTable) directories() int { return len(t.children) }
 type gauge struct{ *tables }
 
 // MemoryUseOf takes constant time.
-func MemoryUseOf(s *State) MemoryUse { return gauge{&s.tables}.memoryUse(s.snapshots.preserves()) }
+func MemoryUseOf(s *State) MemoryUse { return gauge{&s.tables}.memoryUse() }
 
-func (t gauge) memoryUse(snapshots bool) (u MemoryUse) {
+func (t gauge) memoryUse() (u MemoryUse) {
 	used := t.inodes.used() + t.colds.used() + t.owners.used() + t.snapshots.used() + t.dirs.used() +
 		t.chunks.used() + t.maps.used() + t.sessions.used() + t.nodes.used() +
 		uint64(t.arenas.units())<<unitShift
 	inMaps := t.trash.directories() + len(t.claims) + 4*len(t.owners.numbers) // an owner has counters too
 	a := t.allocated()
 	u.Held = (used+a.Inodes+a.Directories+a.Chunks+a.FileMaps+a.Sessions+a.Nodes+a.Arena)/2 + uint64(inMaps)*mapEntryBytes
-	if snapshots {
-		u.Promised = t.usage.retained(0).Xattrs
-	}
+	u.Promised = t.usage.retained(0).Xattrs
 	return u
 }
 
@@ -86,15 +85,15 @@ const (
 
 // Demand is what a command asks of the memory.
 type Demand struct {
-	Growth    Growth
-	MemoryUse        // with the promises that the command makes
-	UID       uint32 // of its caller
-	Weight    uint64 // of that user; 0 for a command of the master's own
+	Growth Growth
+	MemoryUse
+	UID    uint32 // of its caller
+	Weight uint64 // of that user; 0 for a command of the master's own
 }
 
 // DemandOf describes a command before it is logged.
 func DemandOf(s *State, c Command) Demand {
-	d := Demand{Growth: gauge{&s.tables}.growth(c), MemoryUse: gauge{&s.tables}.memoryUse(s.snapshots.preserves() || c.Op() == OpCreateSnapshot)}
+	d := Demand{Growth: gauge{&s.tables}.growth(c), MemoryUse: MemoryUseOf(s)}
 	if c, ok := c.(clientCommand); ok {
 		d.UID = c.cred().UID
 		d.Weight = WeightOf(s, d.UID)

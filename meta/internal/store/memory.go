@@ -64,7 +64,7 @@ func (s *Store) Memory() (used uint64, limit Limit) {
 // Admit returns NoSpace if the masters lack the memory for a command. Propose calls it.
 func (s *Store) Admit(c state.Command) error {
 	used, limit := s.Memory()
-	if used < limit.ForHeavy() && c.Op() != state.OpCreateSnapshot {
+	if used < limit.ForHeavy() {
 		return nil
 	}
 	var d state.Demand
