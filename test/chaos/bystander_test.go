@@ -15,6 +15,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/distrifs/distrifs/internal/testsize"
 	"github.com/distrifs/distrifs/test/cluster"
 	"github.com/distrifs/distrifs/test/internal/expect"
 )
@@ -100,6 +101,7 @@ func (s *site) awaitRounds(goal int) {
 // its memory. The speed is a count of rounds. It is compared with that of a twin, which does the
 // same work at the same time on an unharmed cluster, and so shares the machine's noise.
 func TestBystander(t *testing.T) {
+	testsize.Timers(t)
 	faults := slices.DeleteFunc([]nuisance{
 		{"block all logs", blockLogs}, {"keep pausing the leader", pauseLeaderOften}, {"let a user run away", runAway},
 	}, func(n nuisance) bool { return !regexp.MustCompile(*only).MatchString(n.name) })

@@ -86,7 +86,7 @@ func growEverything(args []string) error {
 		return os.NewSyscallError("fsetxattr", unix.Fsetxattr(fd, fmt.Sprint("user.", i), buffer, 0))
 	}
 	name := func(i int) error {
-		for k := 0; i == 0 && k < 15; k++ { // makes room, which names alone would take minutes to fill
+		for k := 0; i == 0 && k < 5; k++ { // makes room, which names alone would take minutes to fill
 			if err := unix.Removexattr("attributes-0", fmt.Sprint("user.", k)); err != nil {
 				return err
 			}
