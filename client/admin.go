@@ -92,10 +92,15 @@ func (c *Client) StatFSAt(ctx context.Context, ino proto.InodeID) (FSStat, error
 		attr, leased := c.cache.Attr(ino)
 		return !leased || attr.Nlink == 0
 	}
-	if slices.ContainsFunc(c.sessions.Unreleased(), mayBeUnlinked) { // a release waits for the whole queue
-		c.awaitReleases(ctx)
+	drain := func(ctx context.Context) error {
+		// A release waits for the whole queue, so the brief wait for it comes last.
+		err := c.queue.DrainUsage(ctx)
+		if err == nil && slices.ContainsFunc(c.sessions.Unreleased(), mayBeUnlinked) {
+			c.awaitReleases(ctx)
+		}
+		return err
 	}
-	reply, err := session.CallAfter(ctx, c.sessions, c.cred, "statfs", proto.Ref{}, c.queue.DrainUsage, func(ctx context.Context, who *pb.Caller) (*pb.StatFSReply, error) {
+	reply, err := session.CallAfter(ctx, c.sessions, c.cred, "statfs", proto.Ref{}, drain, func(ctx context.Context, who *pb.Caller) (*pb.StatFSReply, error) {
 		return c.master.StatFS(ctx, &pb.StatFSRequest{Caller: who, Inode: uint64(ino)})
 	})
 	if err != nil {
