@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
+	"slices"
 	"testing"
 	"time"
 
@@ -19,11 +20,13 @@ type watched struct {
 	self    uint32
 	handles uint64
 	clock   time.Time
+	lowest  int // descriptor: beyond those that Flocks opens, and those that earlier tests leave to the collector
 }
 
 func watch(t *testing.T) *watched {
 	var stat unix.Stat_t
 	w := &watched{t: t, self: uint32(os.Getpid()), clock: time.Now()}
+	w.lowest = slices.Max(numbersIn("/proc/self/fd")) + 2*len(descriptors{}.files)
 	w.must(unix.Stat(t.TempDir(), &stat))
 	device := fmt.Sprintf("%d:%d", unix.Major(stat.Dev), unix.Minor(stat.Dev))
 	table, err := mountsByID(w.self)
@@ -55,7 +58,7 @@ func (w *watched) open(path string) (f *os.File, number uint64) {
 	low, err := os.Open(path)
 	w.must(err)
 	defer low.Close()
-	fd, err := unix.FcntlInt(low.Fd(), unix.F_DUPFD_CLOEXEC, 900) // beyond the files that Flocks itself opens
+	fd, err := unix.FcntlInt(low.Fd(), unix.F_DUPFD_CLOEXEC, w.lowest)
 	w.must(err)
 	f = os.NewFile(uintptr(fd), path)
 	w.t.Cleanup(func() { f.Close() })
