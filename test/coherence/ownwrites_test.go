@@ -34,7 +34,10 @@ func ownWrites(args []string) error {
 		orPanic(err)
 		return total(counts)
 	}
-	for name, flags := range map[string]int{"cached": 0, "bypassing": unix.O_TRUNC} {
+	// The order fixes the offsets. Here no read meets the partial last page of the cached file; after
+	// that, each append to it would drop all pages.
+	for _, name := range []string{"cached", "bypassing"} {
+		flags := map[string]int{"bypassing": unix.O_TRUNC}[name]
 		if flags == 0 { // only a file of whole pages is written through the cache
 			empty := mustOpen(args[0], name, unix.O_WRONLY|unix.O_CREAT)
 			orPanic(unix.Ftruncate(empty, int64(pageSize)))
