@@ -42,7 +42,7 @@ type Options struct {
 	// Hard says that the client waits for servers without limit, so that an unmount must not.
 	Hard bool
 
-	// AsyncClose lets close(2) return before the data has reached the servers; see docs/GUARANTEES.md.
+	// AsyncClose lets close(2) return before the data has reached the servers; see docs/MOUNTING.md.
 	AsyncClose bool
 
 	// ReadLimit and WriteLimit are the bytes per second that programs may read and write, and OpsLimit

@@ -367,7 +367,7 @@ groups:
         expr: increase(distrifs_mount_crashes_total[1h]) >= 3
         labels: {severity: warning}
         annotations:
-          runbook: "docs/RESTARTS.md#after-a-crash"
+          runbook: "docs/MOUNTING.md#after-a-crash"
           summary: "The worker of mount {{ $labels.instance }} keeps crashing."
           description: "The mount's log gives the cause. If the worker is killed, check its memory limit."
       - alert: DistriFSSessionExpired

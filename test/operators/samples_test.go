@@ -29,7 +29,7 @@ func TestSamplesOfVolumes(t *testing.T) {
 	r.prepare("mkdir scratch; echo data >scratch/a; echo data >scratch/b; sync .")
 	r.awaits("docs/POLICIES.md#storage-policies")
 	r.alias("/usr/bin/distrifs-mount", cluster.Binary(t, "distrifs-mount"))
-	r.follows("docs/RESTARTS.md#upgrading-a-live-mount")
+	r.follows("docs/MOUNTING.md#upgrading-a-live-mount")
 }
 
 func TestSamplesOfSnapshots(t *testing.T) {
