@@ -70,7 +70,7 @@ func (s *Server) collect(scrape metrics.Scrape) {
 		d := scrape.With("disk", strconv.Itoa(i))
 		d.Flag("distrifs_chunkserver_disk_healthy", "Whether the disk is neither failed nor slow.", !disk.Sick || disk.Fault == proto.DiskDecommissioned)
 		d.Gauge("distrifs_chunkserver_disk_size_bytes", "Size of the disk's filesystem.", float64(disk.TotalBytes))
-		d.Gauge("distrifs_chunkserver_disk_free_bytes", "Space for new replicas.", float64(disk.FreeBytes))
+		d.Gauge("distrifs_chunkserver_disk_free_bytes", "Space for new replicas; 0 if the disk has failed, hangs or is being drained.", float64(disk.FreeBytes))
 		d.Gauge("distrifs_chunkserver_disk_inodes", "Inodes of the disk's filesystem; 0 if it has no limit.", float64(disk.TotalInodes))
 		d.Gauge("distrifs_chunkserver_disk_free_inodes", "Free inodes of the disk's filesystem.", float64(disk.FreeInodes))
 		d.Gauge("distrifs_chunkserver_disk_probe_seconds", "Median time for a 4 KiB write and sync.", float64(disk.LatencyUs)/1e6)

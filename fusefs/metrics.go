@@ -28,7 +28,8 @@ func registerClient(r prometheus.Registerer, c *client.Client) {
 		s.Counter("distrifs_mount_hedged_reads_total", "Reads that also went to a second replica.", stats.HedgedReads)
 		s.Counter("distrifs_mount_lease_recalls_total", "Leases that the master has asked back.", stats.Recalls)
 		for reason, count := range map[string]uint64{"entries": stats.EntryWaits, "expiry": stats.ExpiryWaits, "turn": stats.TurnWaits} {
-			s.With("reason", reason).Counter("distrifs_mount_timer_waits_total", "Calls and recalls that waited for a timer.", count)
+			s.With("reason", reason).Counter("distrifs_mount_timer_waits_total",
+				"Waits for the kernel's cached directory entries to time out, and recalls postponed for a busy reader or writer.", count)
 		}
 		s.Counter("distrifs_mount_sessions_expired_total", "Sessions that the master has ended.", stats.SessionsExpired)
 		s.Gauge("distrifs_mount_dirty_bytes", "Written data that chunkservers have yet to acknowledge.", float64(stats.DirtyBytes))

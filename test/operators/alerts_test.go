@@ -7,6 +7,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
@@ -120,15 +121,17 @@ func ruleTest(changed, changedValues, expr string) object {
 func TestEveryAlertFiresOnlyForItsFault(t *testing.T) {
 	t.Parallel()
 	tests := []object{ruleTest("", "", `absent_over_time(ALERTS{alertstate="firing"}[2h])`)}
-	alerts, manual := matches(`alert: DistriFS(\w+)`, shipped(t, "monitoring/alerts.yml")), shipped(t, "docs/MONITORING.md")
+	rules := shipped(t, "monitoring/alerts.yml")
+	alerts := matches(`alert: DistriFS(\w+)`, rules)
+	explained := matches(`alert: DistriFS(\w+)\n(?: {8}.*\n)* +runbook: "docs/.+\n +summary: ".+"\n +description: ".+"`, rules)
 	if len(alerts) != len(faults) {
 		t.Errorf("%d alerts, but %d faults", len(alerts), len(faults))
 	}
 	for _, alert := range alerts {
 		fault := faults[alert]
 		tests = append(tests, ruleTest(fault.series, fault.values, fires(alert, fault.firing)))
-		if !strings.Contains(manual, "`DistriFS"+alert+"`") {
-			t.Errorf("docs/MONITORING.md lacks the alert DistriFS%s", alert)
+		if !slices.Contains(explained, alert) {
+			t.Errorf("the alert DistriFS%s lacks a runbook, a summary or a description", alert)
 		}
 	}
 	tests = append(tests,

@@ -125,7 +125,7 @@ func TestOneCommandNamesEachCulprit(t *testing.T) {
 	holder.Kill()
 	waiter.Must()
 
-	sample := steps(t, "docs/DIAGNOSIS.md#what-a-call-waited-for", "/db/wal", "/db", "/report", "/shared", "/job.lock", "/lock",
+	sample := steps(t, "docs/TROUBLESHOOTING.md#it-is-slow", "/db/wal", "/db", "/report", "/shared", "/job.lock", "/lock",
 		"/mnt/distrifs", a.Path, "/data/b", disk.Path)[0]
 	callAndLesserCauses := regexp.MustCompile(`cat\[\d+\] \w+| for [\d.]+ [µm]?s\b.*|$`)
 	expect.NoError(t, sample.Match(strings.Join([]string{slow[0], slow[1], recall[1], lock[1]}, "\n"), callAndLesserCauses))

@@ -165,7 +165,8 @@ func TestPrometheusSeesAChunkserverDie(t *testing.T) {
 	p.await(`absent(ALERTS{alertname=~"DistriFS(ChunkserverDown|UnderReplicated)"})`)
 }
 
-// checkExposition compares the metrics of all roles with the rules, the dashboard and the manual.
+// checkExposition compares the metrics of all roles with the rules, the dashboard and the names that
+// users rely on.
 func checkExposition(t *testing.T, text string, private ...string) {
 	t.Helper()
 	for _, word := range private {
@@ -173,19 +174,20 @@ func checkExposition(t *testing.T, text string, private ...string) {
 			t.Errorf("the metrics reveal %q", word)
 		}
 	}
-	exported, manual := matches(`# TYPE (distrifs_\w+)`, text), shipped(t, "docs/MONITORING.md")
-	var documented []string
-	for _, cell := range matches("(?m)^\\| (`distrifs_.*?) \\|", manual) {
-		documented = append(documented, matches("`(\\w+)", cell)...)
-	}
+	exported := matches(`# TYPE (distrifs_\w+)`, text)
+	explained := matches(`(?m)^# HELP (distrifs_\w+) [A-Z].* .*\.$`, text)
+	promised := strings.Fields(shipped(t, "test/operators/testdata/metrics.txt"))
 	for _, name := range exported {
-		if !slices.Contains(documented, name) {
-			t.Errorf("docs/MONITORING.md lacks %s", name)
+		if !slices.Contains(explained, name) {
+			t.Errorf("the help of %s does not explain it", name)
+		}
+		if !slices.Contains(promised, name) {
+			t.Errorf("testdata/metrics.txt lacks %s", name)
 		}
 	}
 	histogramPart := regexp.MustCompile(`_seconds_(bucket|count)$`)
 	used := matches(`(distrifs_\w+)`, shipped(t, "monitoring/alerts.yml")+shipped(t, "monitoring/dashboard.json"))
-	for _, name := range append(used, documented...) {
+	for _, name := range append(used, promised...) {
 		if cluster.WithoutLeases() && strings.HasPrefix(name, "distrifs_mount_disk_cache_") {
 			continue // a disk cache needs leases
 		}

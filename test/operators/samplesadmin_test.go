@@ -18,7 +18,6 @@ func TestSamplesOfAHealthyCluster(t *testing.T) {
 	r.follows("docs/MIGRATING.md#1-prepare")
 	r.follows("docs/BACKUP.md#taking-backups")
 	expect.Contains(t, "health", r.prepare("distrifs health || true"), "All masters run on one machine")
-	r.awaits("docs/MONITORING.md#health")
 	r.awaits("docs/OPERATIONS.md#checking-health", regexp.MustCompile(`(server|chunkserver-)\d (-|rack\S*) `))
 	r.awaits("docs/OPERATIONS.md#checking-health/2")
 	r.follows("docs/OPERATIONS.md#restarting-a-chunkserver")
@@ -57,7 +56,7 @@ func TestSamplesOfDeadChunkservers(t *testing.T) {
 		break
 	}
 	r.awaits("docs/TROUBLESHOOTING.md#a-chunkserver-is-dead")
-	r.awaits("docs/MONITORING.md#health/2")
+	r.awaits("docs/MONITORING.md#health")
 
 	r.prepare("head -c 1M /dev/urandom >coded; sync .; distrifs policy set :/coded --erasure 2+1 --after 0")
 	untilShown(t, r.Cluster, "ok 2+1 shards", "files", ":/coded")
@@ -87,15 +86,12 @@ func TestSamplesOfTop(t *testing.T) {
 	t.Parallel()
 	cluster.NeedsRoot(t, "to run programs as root")
 	r := newReader(t, cluster.Options{Chunkservers: 2})
-	r.alias("/data/a", r.Chunkservers[0].Dir)
-	r.alias("/data/b", r.Chunkservers[1].Dir)
 	r.alias("of ana", "of root")
 	session := sessionOf(t, r.Cluster, r.mount)
 	r.alias("limit 21", "limit "+session)
 	r.prepare("distrifs sessions limit --ops 400 " + session) // to spare the processors
 	r.start("while :; do echo data >load; done")              // a truncation asks the master, and an append would not
 	calls := regexp.MustCompile(`^([A-Z]\w+ [\d.,]+ ?)+$|\w+\[\d+\]|\b(lookup|write|fsync|getattr|getxattr|open|flush|release)\b`)
-	r.awaits("docs/DIAGNOSIS.md#who-loads-the-cluster", calls)
-	r.awaits("docs/DIAGNOSIS.md#who-loads-the-cluster/2", calls)
-	r.follows("docs/DIAGNOSIS.md#limiting-a-mount")
+	r.awaits("docs/TROUBLESHOOTING.md#who-loads-the-cluster", calls)
+	r.follows("docs/TROUBLESHOOTING.md#limiting-a-mount")
 }

@@ -73,3 +73,17 @@ func TestEverySettingIsIntended(t *testing.T) {
 		t.Errorf("%d commands have settings, want %d", len(found), len(settings))
 	}
 }
+
+// The manual has no list of the servers' settings, because it leaves them to the help.
+func TestHelpExplainsEverySettingOfTheServers(t *testing.T) {
+	for _, server := range []string{"distrifs-master", "distrifs-chunkd"} {
+		help, err := exec.Command(cluster.Binary(t, server), "--help").Output()
+		expect.NoError(t, err)
+		explained := matches(`(?m)^ +--([a-z-]+)(?: \S+)?  +[a-zA-Z]\S* \S`, string(help))
+		for _, name := range strings.Fields(settings[server]) {
+			if !slices.Contains(explained, name) {
+				t.Errorf("%s --help does not explain --%s", server, name)
+			}
+		}
+	}
+}
