@@ -118,7 +118,7 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          runbook: "docs/OPERATIONS.md#salvaging-a-file"
+          runbook: "docs/OPERATIONS.md#damaged-files"
           summary: "{{ $value }} chunks of {{ $labels.job }} have no readable replica, or too few shards."
           description: "Start the dead chunkservers. 'distrifs fsck' lists the affected files."
       - alert: DistriFSNotWritable

@@ -18,8 +18,7 @@ func TestSamplesOfAHealthyCluster(t *testing.T) {
 	r.follows("docs/MIGRATING.md#1-prepare")
 	r.follows("docs/BACKUP.md#taking-backups")
 	expect.Contains(t, "health", r.prepare("distrifs health || true"), "All masters run on one machine")
-	r.awaits("docs/OPERATIONS.md#checking-health", regexp.MustCompile(`(server|chunkserver-)\d (-|rack\S*) `))
-	r.awaits("docs/OPERATIONS.md#checking-health/2")
+	r.awaits("docs/OPERATIONS.md#checking-health")
 	r.follows("docs/OPERATIONS.md#restarting-a-chunkserver")
 	r.awaits("docs/MASTERS.md#checking-the-group", regexp.MustCompile(`(leader|follower) alive`))
 	r.alias("server3:9420", r.Others(r.Leader())[0].Address)
@@ -62,11 +61,12 @@ func TestSamplesOfDeadChunkservers(t *testing.T) {
 	untilShown(t, r.Cluster, "ok 2+1 shards", "files", ":/coded")
 	running := slices.DeleteFunc(slices.Clone(r.Chunkservers), func(p *cluster.Process) bool { return !p.Running() })
 	running[0].Kill()
-	r.awaits("docs/OPERATIONS.md#finding-files-and-their-chunks/2", regexp.MustCompile(`\)( DOWN)?`))
+	untilShown(t, r.Cluster, "degraded 2+1 shards", "files", ":/coded")
+	untilShown(t, r.Cluster, ") DOWN", "files", ":/coded")
 	r.Tool("rm", ":/coded").Must()
 	running[1].Kill()
 	running[2].Kill()
-	r.awaits("docs/OPERATIONS.md#finding-files-and-their-chunks")
+	r.awaits("docs/OPERATIONS.md#damaged-files")
 }
 
 func TestSampleOfLocks(t *testing.T) {
