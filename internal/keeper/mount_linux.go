@@ -42,7 +42,7 @@ const (
 
 var respawnBackoff = backoff.Policy{Min: 10 * time.Millisecond, Max: 500 * time.Millisecond}
 
-// Start runs a first worker, and returns when that has mounted.
+// Start runs a first worker, and returns when that has mounted, even if it was killed right after.
 func Start(ctx context.Context, cmd Command) (*Mount, error) {
 	r, err := createRegion()
 	if err != nil {
@@ -55,7 +55,12 @@ func Start(ctx context.Context, cmd Command) (*Mount, error) {
 	m, deposit := &Mount{region: r, vault: os.NewFile(uintptr(pair[0]), "vault")}, os.NewFile(uintptr(pair[1]), "vault")
 	defer deposit.Close()
 	m.tryLock(keeperByte)
-	if err := m.launch(ctx, cmd, cmd.Program, First, deposit); err != nil {
+	err = m.launch(ctx, cmd, cmd.Program, First, deposit)
+	// A worker serves before it reports, so programs may be using the mount already.
+	if kernel, _ := succession.KernelCell(m.store()).Load(); errors.Is(err, errKilled) && kernel.Mountpoint != "" {
+		return m, nil
+	}
+	if err != nil {
 		return nil, errors.Join(err, m.Close())
 	}
 	return m, nil
