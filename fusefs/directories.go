@@ -102,7 +102,10 @@ func (s *fileSystem) FsyncDir(cancel <-chan struct{}, in *fuse.FsyncIn) fuse.Sta
 	ctx := s.begin(cancel, &in.InHeader)
 	defer ctx.end()
 	if in.NodeId != fuse.FUSE_ROOT_ID {
-		inside := func(node uint64) bool { return s.caches.DirectoryOf(node) == s.caches.DirectoryOf(in.NodeId) }
+		inside := func(node uint64) bool {
+			dir := s.caches.DirectoryOf(node) // the file itself if the kernel has forgotten its name
+			return dir == node || dir == s.caches.DirectoryOf(in.NodeId)
+		}
 		return s.status(cmp.Or(s.backend.SyncDir(ctx, s.inode(in.NodeId)), s.lateError(ctx, inside)))
 	}
 	return s.status(s.syncRoot(ctx, in.Unique))

@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/distrifs/distrifs/test/cluster"
+	"github.com/distrifs/distrifs/test/internal/pagecache"
 )
 
 func TestAsyncClose(t *testing.T) {
@@ -61,6 +62,7 @@ func TestLateErrorKeepsItsDirectoryFromBeingPublished(t *testing.T) {
 	path := func(name string) string { return filepath.Join(s.a.Path, name) }
 	s.must(errors.Join(os.MkdirAll(path("build/sub"), 0o755), os.Mkdir(path("other"), 0o755)))
 	f := s.open(s.a, "build/sub/f", unix.O_WRONLY|unix.O_CREAT)
+	name := s.open(s.a, "build/sub/f", unix.O_PATH) // once the kernel forgets it, all directories fail
 	for _, p := range s.Chunkservers {
 		p.Stop()
 	}
@@ -69,6 +71,10 @@ func TestLateErrorKeepsItsDirectoryFromBeingPublished(t *testing.T) {
 	s.fails("rename of a directory above it", os.Rename(path("build"), path("release")), unix.EIO)
 	s.fails("fsync of its directory", s.open(s.a, "build/sub", unix.O_RDONLY).Sync(), unix.EIO)
 	s.must(errors.Join(s.open(s.a, "other", unix.O_RDONLY).Sync(), os.Rename(path("other"), path("moved"))))
+	s.must(name.Close())
+	_ = pagecache.Drop() // without root, the name is still known
+	s.fails("rename above a forgotten name", os.Rename(path("build"), path("release")), unix.EIO)
+	s.fails("fsync beside a forgotten name", s.open(s.a, "build/sub", unix.O_RDONLY).Sync(), unix.EIO)
 	s.must(errors.Join(os.Remove(path("build/sub/f")), os.Rename(path("build"), path("release"))))
 	s.fails("a sync of the mount", s.open(s.a, ".", unix.O_RDONLY).Sync(), unix.EIO)
 }
