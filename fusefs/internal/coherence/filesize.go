@@ -141,8 +141,8 @@ func (s *Tracker) fitPages(ctx *Request, attr *client.Attr, reported bool) (err 
 			p.growthGap = span{}
 		} else if p.growthGap.end == 0 {
 			p.growthGap = span{node, n.likelySize, attr.Size}
-		} else {
-			p.growthGap.end = attr.Size
+		} else { // since a growth has yielded, the size may have risen over the gap, or fallen below it
+			p.growthGap = span{node, min(p.growthGap.start, n.likelySize), attr.Size}
 		}
 	}
 	onPage := func(bool) error {

@@ -127,6 +127,20 @@ func TestGrowthAfterACrashCropsNoWriteBack(t *testing.T) { // G1
 	})
 }
 
+func TestGrowthCropsFromASizeThatHasFallenSinceItYielded(t *testing.T) { // G1
+	withPadding(t, func(f *fixture, size uint64) {
+		f.directWrites = true
+		f.nodes.nodes[f.id].pages.growthGap = span{f.id, size + 100, size + 200}
+		last := span{f.id, pageStart(size), size + 10}
+		zeroed, kept := append([]byte("a"), make([]byte, 10)...), uint64(0)
+		f.kernel.before = func(int64) { kept = f.nodes.cropWriteBack(last, zeroed) }
+		f.resizeElsewhere(last.end)
+		if f.stat(); kept != 1 || f.kernel.extended != last.end {
+			t.Errorf("%d bytes of the last page are written back, and the size is %d", kept, f.kernel.extended)
+		}
+	})
+}
+
 // The handler may repeat a write that has failed, and then wait for a recall.
 func TestRecallDoesNotWaitForAFailedWrite(t *testing.T) {
 	withSharedFile(t, func(f *fixture, _ uint64) {
