@@ -88,6 +88,9 @@ func (m *Master) RegisterDataNode(ctx context.Context, req *pb.RegisterDataNodeR
 		}
 		if reply, err = t.datanodes.Register(ctx, req); err == nil && reply.Node != 0 {
 			t.diskLoad.Heartbeat(proto.NodeID(reply.Node), req.Disks) // the load counts from here
+			if peer := entryOf(ctx).Peer; peer != nil {
+				t.nodes.SetCredentials(proto.NodeID(reply.Node), peer.Name)
+			}
 		}
 		return err
 	})

@@ -148,7 +148,7 @@ func (r *Registry) Status() []*pb.NodeStatus {
 		list[i] = &pb.NodeStatus{
 			Node: uint32(n.id), Address: n.address, Alive: n.alive, LastHeardMs: uint64(now.Sub(n.heard).Milliseconds()),
 			TotalBytes: total, FreeBytes: free, Chunks: n.chunks, Version: n.version, Disks: n.disks,
-			Host: n.hostName(), Rack: n.site.Rack, Labels: n.site.Labels, Process: n.process,
+			Host: n.hostName(), Rack: n.site.Rack, Labels: n.site.Labels, Process: n.process, Identity: n.credentials,
 			Unreachable: n.alive && n.cutOff(), Decommissioned: n.leaving, Reporting: n.alive && (!n.known || len(n.doubts) > 0),
 		}
 		list[i].Awaited = !n.alive && !n.registered() && now.Sub(n.heard) < r.opts.DeadAfter

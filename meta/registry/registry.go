@@ -80,6 +80,7 @@ type node struct {
 	heartbeat   uint64 // highest sequence of a heartbeat
 	report      uint64 // highest sequence of a block report
 	version     string
+	credentials string    // the name of its identity in a secure cluster
 	heard       time.Time // last; the master's start before the first
 	alive       bool
 	buried      time.Time // when it was known to be dead without waiting; zero: it is not
@@ -202,6 +203,15 @@ func (r *Registry) Register(who Identity, disks []*pb.DiskStatus, chunks uint64)
 	r.setAddress(n, who.Address)
 	n.hear(r.opts.Now())
 	return nil
+}
+
+// SetCredentials notes the name of the identity with which a chunkserver has registered.
+func (r *Registry) SetCredentials(id proto.NodeID, name string) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if n := r.nodes[id]; n != nil {
+		n.credentials = name
+	}
 }
 
 // Expect notes a logged chunkserver that cannot register yet. Its silence counts from now.

@@ -8999,6 +8999,7 @@ type NodeStatus struct {
 	Labels         []string               `protobuf:"bytes,17,rep,name=labels,proto3" json:"labels,omitempty"`
 	Unreachable    bool                   `protobuf:"varint,25,opt,name=unreachable,proto3" json:"unreachable,omitempty"` // its heartbeats arrive, but other chunkservers cannot exchange data with it
 	Process        *NodeProcess           `protobuf:"bytes,40,opt,name=process,proto3" json:"process,omitempty"`          // absent: not stated
+	Identity       string                 `protobuf:"bytes,41,opt,name=identity,proto3" json:"identity,omitempty"`        // with which it has registered with this leader; empty: none, or unknown
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -9171,6 +9172,13 @@ func (x *NodeStatus) GetProcess() *NodeProcess {
 		return x.Process
 	}
 	return nil
+}
+
+func (x *NodeStatus) GetIdentity() string {
+	if x != nil {
+		return x.Identity
+	}
+	return ""
 }
 
 type FsckRequest struct {
@@ -11938,7 +11946,7 @@ const file_master_proto_rawDesc = "" +
 	"\x06moving\x18\t \x01(\x04R\x06moving\x12\x16\n" +
 	"\x06paused\x18\x14 \x01(\x04R\x06paused\x12!\n" +
 	"\fpause_reason\x18\x15 \x01(\tR\vpauseReason\x12\x18\n" +
-	"\astalled\x18\x16 \x01(\tR\astalled\"\xee\x04\n" +
+	"\astalled\x18\x16 \x01(\tR\astalled\"\x8a\x05\n" +
 	"\n" +
 	"NodeStatus\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\rR\x04node\x12\x18\n" +
@@ -11963,7 +11971,8 @@ const file_master_proto_rawDesc = "" +
 	"\x04host\x18\x10 \x01(\tR\x04host\x12\x16\n" +
 	"\x06labels\x18\x11 \x03(\tR\x06labels\x12 \n" +
 	"\vunreachable\x18\x19 \x01(\bR\vunreachable\x12/\n" +
-	"\aprocess\x18( \x01(\v2\x15.distrifs.NodeProcessR\aprocess\"\x9d\x01\n" +
+	"\aprocess\x18( \x01(\v2\x15.distrifs.NodeProcessR\aprocess\x12\x1a\n" +
+	"\bidentity\x18) \x01(\tR\bidentity\"\x9d\x01\n" +
 	"\vFsckRequest\x12\x16\n" +
 	"\x06repair\x18\x01 \x01(\bR\x06repair\x12\x18\n" +
 	"\acompare\x18\x02 \x01(\bR\acompare\x12\x18\n" +

@@ -80,8 +80,12 @@ func (s *Service) CancelsNothing(req *pb.OperateRequest) (idle bool) {
 }
 
 // needed says why the cluster cannot do without a chunkserver, or returns "": the default policy, or
-// that of a chunk there, could not be met.
+// that of a chunk there, could not be met. A dead one helps no policy, and may be given up before its
+// replacement exists.
 func (s *Service) needed(ctx context.Context, node proto.NodeID) (why, advice string) {
+	if s.cfg.Nodes.PresumedDead(node) {
+		return "", ""
+	}
 	var policies []proto.Policy
 	var several bool
 	s.cfg.Store.Read(func(st *state.State) { policies, several = append(policies, st.DefaultPolicy()), st.HasPolicies() })

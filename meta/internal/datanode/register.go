@@ -16,6 +16,7 @@ import (
 
 	"github.com/distrifs/distrifs/internal/dial"
 	"github.com/distrifs/distrifs/internal/printable"
+	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/meta/internal/event"
 	"github.com/distrifs/distrifs/meta/internal/state"
 	"github.com/distrifs/distrifs/meta/internal/wire"
@@ -119,8 +120,22 @@ func (s *Service) register(ctx context.Context, req *pb.RegisterDataNodeRequest)
 	reply, err := s.admit(node, req)
 	if err == nil {
 		reply.HoldBack = holdBack
+		s.endMaintenance(known, req)
 	}
 	return reply, err
+}
+
+// endMaintenance ends that of a chunkserver that is back from a restart, so that it gets the
+// replicas that it has missed. The incarnation alone shows no restart: it also advances in a run.
+func (s *Service) endMaintenance(before state.NodeInfo, req *pb.RegisterDataNodeRequest) {
+	if before.Maintenance.Sec <= s.cfg.Now().Unix() || len(req.Starts) == 0 || slices.Max(req.Starts) <= before.Incarnation {
+		return
+	}
+	// After a failure it ends when its time is over.
+	if _, err := s.cfg.Store.Propose(&state.Operate{Node: before.ID, Move: state.Maintenance}); err == nil {
+		s.cfg.Log.Info("maintenance has ended, because the chunkserver has restarted", "node", before.ID)
+		syncx.Notify(s.cfg.RepairWake)
+	}
 }
 
 func (s *Service) admit(node proto.NodeID, req *pb.RegisterDataNodeRequest) (*pb.RegisterDataNodeReply, error) {

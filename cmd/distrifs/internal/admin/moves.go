@@ -81,7 +81,7 @@ func MaintenanceCommand(master *string) *cobra.Command {
 
 A chunkserver in maintenance gets no new chunks and can be stopped without its chunks being
 re-replicated. Chunks written while it is down have one replica fewer until it returns.
-Maintenance ends automatically after the time given by --for.`,
+Maintenance ends by itself when the chunkserver has restarted, or after the time given by --for.`,
 		Example: `distrifs maintenance 4 on --for 20m
 distrifs maintenance 4 off`,
 	}
