@@ -136,7 +136,7 @@ groups:
         annotations:
           runbook: "docs/TROUBLESHOOTING.md#a-chunkserver-is-dead"
           summary: "Chunkserver {{ $labels.node }} of {{ $labels.job }} is dead."
-          description: "Start it, or decommission it if it is gone for good. 'distrifs status' has its address."
+          description: "'distrifs hosts' names its host. Start it, or run 'distrifs hosts retire HOST' if it is gone for good."
       - alert: DistriFSChunkserverUnreachable
         expr: job:distrifs:chunkserver_unreachable == 1
         for: 10s
@@ -216,7 +216,7 @@ groups:
         annotations:
           runbook: "docs/MASTERS.md#what-happens-when"
           summary: "{{ $value }} masters of {{ $labels.job }} are unreachable or have a failing disk."
-          description: "Start or replace them. 'distrifs masters list' says which."
+          description: "'distrifs hosts' names their hosts. Start them, or run 'distrifs hosts retire HOST' for one that is gone for good."
       - alert: DistriFSSnapshotScheduleFailing
         expr: job:distrifs:snapshot_schedules_failing > 0
         for: 15m

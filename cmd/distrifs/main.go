@@ -10,6 +10,7 @@ import (
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/clusterdir"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/files"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/fsck"
+	"github.com/distrifs/distrifs/cmd/distrifs/internal/hosts"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/inquiry"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/inspect"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/login"
@@ -92,7 +93,7 @@ distrifs down`,
 		inquiry.LocksCommand(master), inquiry.FilesCommand(master),
 		inspect.DoctorCommand(master), inspect.WebCommand(master), bench.Command())
 	group("Administration Commands:",
-		inspect.StatusCommand(master), admin.MastersCommand(master), files.DfCommand(master),
+		inspect.StatusCommand(master), hosts.Command(master), admin.MastersCommand(master), files.DfCommand(master),
 		fsck.Command(master), policy.Command(master), admin.DecommissionCommand(master),
 		admin.MaintenanceCommand(master), admin.RebalanceCommand(master),
 		admin.FeatureLevelCommand(master), admin.SessionsCommand(master))

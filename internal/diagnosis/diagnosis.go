@@ -246,7 +246,7 @@ func (j *judge) obstacle(coded bool) string {
 	case r.GetPaused() > 0:
 		return j.freeSpace()
 	case slices.ContainsFunc(j.Nodes, func(n *pb.NodeStatus) bool { return n.Maintenance != 0 && !n.Alive }):
-		return "Start the chunkservers in maintenance, or end it with 'distrifs maintenance NODE off' to have their chunks copied."
+		return "Start the chunkservers in maintenance, or end it with 'distrifs maintenance HOST off' to have their chunks copied."
 	case Writable(j.StatusReply) < j.Replicas:
 		return fmt.Sprintf("Start or add chunkservers, or free space: repair needs %d that take new chunks.", j.Replicas)
 	case j.Policies.GetUnplaceable() != "":
@@ -296,12 +296,7 @@ const lowSpace = 10
 
 func (j *judge) chunkservers() {
 	if dead := filter(j.Nodes, Dead); len(dead) > 0 {
-		first := ""
-		if InService(j.StatusReply) < j.Replicas {
-			first = "add a replacement, then "
-		}
-		j.add(Warning, "dead_chunkservers", listed(dead, "chunkserver is down", "chunkservers are down", nodeName),
-			"Start each one again. If one is gone for good, "+first+"run 'distrifs decommission NODE'.")
+		j.add(Warning, "dead_chunkservers", listed(dead, "chunkserver is down", "chunkservers are down", nodeName), j.deadRemedy(dead))
 	}
 	if awaited := filter(j.Nodes, Awaited); len(awaited) > 0 && !j.refusesAll() {
 		j.add(Warning, "awaited_chunkservers", listed(awaited, "chunkserver has yet to reach the new leader", "chunkservers have yet to reach the new leader", nodeName),
@@ -373,7 +368,7 @@ func (j *judge) disks() {
 func (j *judge) masters() {
 	if down := filter(j.Masters, func(m *pb.MasterStatus) bool { return !m.Reachable }); len(down) > 0 {
 		j.add(Warning, "unreachable_masters", listed(down, "master is unreachable", "masters are unreachable", (*pb.MasterStatus).GetAddress),
-			"Start each one again: the cluster stops without a majority. If one is gone for good, run 'distrifs masters remove ADDR'.")
+			"Start each one again: the cluster stops without a majority. "+j.lostMasterRemedy(down))
 	}
 	if voters := filter(j.Masters, isVoter); len(voters) == 2 {
 		j.add(Warning, "two_masters", "The group has two voting masters, so the loss of either stops the cluster.",
@@ -413,7 +408,7 @@ func (j *judge) moves() {
 			j.add(OK, code, listed(nodes, "chunkserver is "+state, "chunkservers are "+state, nodeName), remedy)
 		}
 	}
-	note("maintenance", "in maintenance", "End it with 'distrifs maintenance NODE off'.", func(n *pb.NodeStatus) bool { return n.Maintenance != 0 })
+	note("maintenance", "in maintenance", "That ends when it has restarted, or with 'distrifs maintenance HOST off'.", func(n *pb.NodeStatus) bool { return n.Maintenance != 0 })
 	note("decommissioning", "being decommissioned", "Keep each one running until it is empty.", func(n *pb.NodeStatus) bool { return n.Alive && n.Decommissioned && !Emptied(n) })
 	note("decommissioned", "decommissioned and empty", "Each one can be stopped and removed.", func(n *pb.NodeStatus) bool { return n.Alive && Emptied(n) })
 	if stall := j.Repair.GetStalled(); stall != "" && !j.has("under_replicated", "misplaced") {

@@ -121,8 +121,12 @@ func TestRemedyForADeadChunkserverCanBeFollowed(t *testing.T) {
 	for nodes, replace := range map[int]bool{3: true, 4: false} {
 		s := healthy(nodes)
 		each(die, 1)(s)
-		if remedy := Of(s, time.Now()).Problems[0].Remedy; strings.Contains(remedy, "replacement") != replace {
+		if remedy := Of(s, time.Now()).Problems[0].Remedy; strings.Contains(remedy, "'distrifs setup'") != replace || !strings.Contains(remedy, "'distrifs hosts retire h0'") {
 			t.Errorf("%d chunkservers: %s", nodes, remedy)
+		}
+		s.Nodes[1].Host = "h0"
+		if remedy := Of(s, time.Now()).Problems[0].Remedy; strings.Contains(remedy, "hosts retire") {
+			t.Errorf("another chunkserver runs on the host: %s", remedy)
 		}
 	}
 }

@@ -34,7 +34,7 @@ var layers = map[string][][]string{
 		{"endpoint", "localauth", "volumepath"},
 		{"supervisor"},
 		{"volume", "local", "files", "transfer", "inspect", "inquiry", "admin", "security", "backup", "policy", "fsck", "bench", "snapshot", "trash", "mirror", "warm"},
-		{"setup"},
+		{"setup", "hosts"},
 	},
 	"fusefs": {
 		{"backend", "procfs", "mountpoint", "transport", "mapped", "limit"},

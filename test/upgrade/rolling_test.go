@@ -167,9 +167,17 @@ func TestRollingUpgradeOfThreeMasters(t *testing.T) {
 	roll(others[len(r.Chunkservers):], *releaseDir)
 	r.wantManifest(r.first, r.want)
 
-	// The order of docs/UPGRADING.md.
+	// The procedure of docs/UPGRADING.md. The leader is of the release for as long as possible.
 	leader := r.Leader()
-	roll(slices.Concat(r.Others(leader), []*cluster.Process{leader}, others), r.current)
+	for _, p := range slices.Concat(r.Chunkservers, r.Others(leader), []*cluster.Process{leader}) {
+		if p.UseBinaries(r.current); slices.Contains(r.Masters, p) {
+			r.UpgradeHost(p, nil, "")
+		} else {
+			r.UpgradeHost(nil, p, "")
+		}
+		r.load.Verify()
+	}
+	roll(others[len(r.Chunkservers):], r.current)
 	if r.from < newestLevel {
 		r.raiseLevel(newestLevel)
 		r.load.Verify()

@@ -47,13 +47,13 @@ To add a master, use 'distrifs setup --join' or 'distrifs-master --join'.`,
 member knows and why there is none.`,
 		Example: "distrifs masters list",
 	}, cli.Action{
-		Use: "remove ADDR", Ignores: "json", Run: onMember(removeMaster),
+		Use: "remove ADDR", Ignores: "json", Run: onMember(RemoveMaster),
 		Short: "Remove a master",
 		Long: `Take a master out of the group for good. Its process then exits.
 ADDR is an address from 'masters list', or a name for it.`,
 		Example: "distrifs masters remove 10.0.0.1:9420",
 	}, cli.Action{
-		Use: "transfer ADDR", Ignores: "json", Run: onMember(transferLeadership),
+		Use: "transfer ADDR", Ignores: "json", Run: onMember(TransferLeadership),
 		Short:   "Move the leadership",
 		Long:    "Make a master the leader. ADDR is an address from 'masters list', or a name for it.",
 		Example: "distrifs masters transfer 10.0.0.2:9420",
@@ -94,7 +94,8 @@ func listMasters(ctx context.Context, w io.Writer, conn *leader.Conn, asJSON boo
 	return err
 }
 
-func removeMaster(ctx context.Context, w io.Writer, conn *leader.Conn, address string) error {
+// RemoveMaster takes a member out of the group, and says what has become of its identity.
+func RemoveMaster(ctx context.Context, w io.Writer, conn *leader.Conn, address string) error {
 	wasMember, sent := false, false
 	var reply *pb.RemoveMasterReply
 	err := control.Mutate(ctx, conn, func(ctx context.Context) error {

@@ -81,7 +81,7 @@ func TestRemoveMasterRepeats(t *testing.T) {
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			var out strings.Builder
-			err := removeMaster(t.Context(), &out, (&scriptedGroup{script: c.script}).dial(t), c.address)
+			err := RemoveMaster(t.Context(), &out, (&scriptedGroup{script: c.script}).dial(t), c.address)
 			if proto.KindOf(err) != c.want || (err == nil) != strings.Contains(out.String(), "is removed") {
 				t.Errorf("%s answered with %v: %q, %v; want %v", c.address, c.script, &out, err, c.want)
 			}
@@ -104,7 +104,7 @@ func TestMastersWithoutALeader(t *testing.T) {
 				}
 			}
 		}
-		err := transferLeadership(t.Context(), new(strings.Builder), conn, "b:1")
+		err := TransferLeadership(t.Context(), new(strings.Builder), conn, "b:1")
 		if err == nil || !strings.Contains(err.Error(), "no quorum") {
 			t.Errorf("transfer: %v", err)
 		}

@@ -19,7 +19,8 @@ const (
 	askEvery      = time.Second
 )
 
-func transferLeadership(ctx context.Context, w io.Writer, conn *leader.Conn, address string) error {
+// TransferLeadership returns when the master at address leads.
+func TransferLeadership(ctx context.Context, w io.Writer, conn *leader.Conn, address string) error {
 	request := &pb.TransferLeaderRequest{Address: address}
 	asking, stop := context.WithCancel(ctx)
 	defer stop()

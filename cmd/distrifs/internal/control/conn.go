@@ -198,6 +198,14 @@ func WithOtherMasters(ctx context.Context, given []string) []string {
 // Addresses returns the masters that the connection was made to, separated by commas.
 func (c *Conn) Addresses() string { return strings.Join(c.addresses, ",") }
 
+// Identity returns the name of the connection's identity, or "" if it has none.
+func (c *Conn) Identity() string {
+	if own := c.source.Credentials(); own != nil {
+		return own.Peer.Name
+	}
+	return ""
+}
+
 // RenewIfOlder gets a certificate from the leader if the connection's is from a CA older than
 // generation. If that fails, the old certificate stays in use.
 func (c *Conn) RenewIfOlder(ctx context.Context, generation uint32) {
