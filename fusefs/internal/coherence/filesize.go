@@ -362,7 +362,10 @@ func (n *nodeState) resize(ctx *Request, size uint64) {
 	if size < n.maxSize && (n.inPageCache() || n.isOpen()) {
 		n.unapplied = &reply{thread: ctx.Thread, request: ctx.Number}
 	}
-	if n.likelySize = size; size <= max(n.size, n.written) || !n.isOpen() || n.truncations > 0 && ctx.locked {
+	if n.truncations == 0 || ctx.locked { // a truncation makes the kernel ignore other replies
+		n.likelySize = size
+	}
+	if size <= max(n.size, n.written) || !n.isOpen() || n.truncations > 0 && ctx.locked {
 		n.size, n.written = size, 0
 	}
 	if !ctx.leased || n.pages.readers == 0 || size > n.maxSize {

@@ -141,6 +141,18 @@ func TestGrowthCropsFromASizeThatHasFallenSinceItYielded(t *testing.T) { // G1
 	})
 }
 
+// A write-back that waits for the truncation has zeroed its page from that size on; see shrinkTo.
+func TestSizeThatTheKernelIgnoresDuringATruncationIsNotTakenForItsOwn(t *testing.T) { // G1
+	withPadding(t, func(f *fixture, size uint64) {
+		f.resizeElsewhere(size + 100)
+		defer f.BeginTruncate(f.request(writeThread), f.id, size+50)()
+		f.stat() // it drops the pages, which cancels its own reply
+		if f.stat(); f.nodes.nodes[f.id].likelySize != size {
+			t.Errorf("the kernel's size is taken for %d, not %d", f.nodes.nodes[f.id].likelySize, size)
+		}
+	})
+}
+
 // The handler may repeat a write that has failed, and then wait for a recall.
 func TestRecallDoesNotWaitForAFailedWrite(t *testing.T) {
 	withSharedFile(t, func(f *fixture, _ uint64) {
