@@ -10,7 +10,7 @@ import (
 // OldestLevel only an operator raises it, so installing new software does not prevent a rollback.
 type FeatureLevel uint32
 
-// The levels at which a cluster can run; docs/UPGRADING.md lists their formats.
+// The levels at which a cluster can run; test/upgrade/doc.go lists their formats.
 const (
 	OldestLevel    FeatureLevel = 16 // the highest of release 0.5.0; a master raises older stored data to it
 	FeatureLevel17 FeatureLevel = 17 // log op codes from 240, checkpoint format 20, and proofs, counts and histories in footers

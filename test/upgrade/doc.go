@@ -20,6 +20,21 @@
 //
 //	unshare --uts sh -c 'hostname fixture && go test ./test/upgrade -run EachLevel -record-levels'
 //
+// # Format versions
+//
+//	Format              Written now                             Written by earlier releases
+//	Log segment         1, with more records at level 17        1
+//	Checkpoint content  19 at level 16, 20 at level 17          1 to 19
+//	Checkpoint file     1, and 2 after the first join           1 and 2
+//	Superblock          4; 3 on a disk laid out before 0.5.0    1 to 4
+//	Chunk file          2 or 3 if compact, otherwise 1          1 to 3
+//	Disk cache          2                                       2; blocks of 1 are fetched again
+//	Expired session     none; a stored one counts as absent     1, up to 0.2.0
+//	All others          1                                       1
+//
+// A server that finds an unknown record, flag or version reports "newer format" and does not start.
+// Only an unknown index is rebuilt instead.
+//
 // # Live tests
 //
 // Tests that run the latest release need the build tag "release" and its programs. 'make test-upgrade'
