@@ -46,7 +46,7 @@ func (s setupServer) Preflight(ctx context.Context, req *pb.PreflightRequest) (*
 	err := inTerm(m, func(t *term) (err error) {
 		if !hasToken {
 			role = entry.Peer.Role
-		} else if role, err = t.security.RoleOfToken(req.Secret); err != nil {
+		} else if role, err = t.security.RoleOfToken(req.Secret, req.PublicKey); err != nil {
 			m.audit.Refused(entry.Who(), "join", err)
 			return err
 		}

@@ -274,6 +274,42 @@ func TestAnInterruptedJoinSavesItsCredentials(t *testing.T) {
 	noError(s.join(o.Token, o.Dir))
 }
 
+// A key that is still pending stands for a reply that was lost.
+func TestARepeatedJoinGetsTheSameIdentity(t *testing.T) {
+	t.Parallel()
+	s := initAndServe(t, 0)
+	admin := s.admin()
+	o := auth.JoinOptions{Token: s.token(admin, &pb.CreateTokenRequest{Role: "client"}), Masters: []string{s.address}, Dir: t.TempDir(), Name: "laptop"}
+	keyFile := auth.PendingKeyFile(o.Dir, auth.RoleClient)
+	var key []byte
+	o.Dial = func(_ context.Context, address string) (net.Conn, error) {
+		key = noError(os.ReadFile(keyFile))
+		return net.Dial("tcp", address)
+	}
+	first := noError(auth.Join(t.Context(), o))
+	o.Dial = nil
+	loseReply := func() { noError(0, errors.Join(os.RemoveAll(first.Path), os.WriteFile(keyFile, key, 0o600))) }
+	for _, o.Token = range []auth.JoinToken{o.Token, s.token(admin, &pb.CreateTokenRequest{Role: "client"})} {
+		loseReply()
+		noError(auth.Preflight(t.Context(), o, nil))
+		if again := noError(auth.Join(t.Context(), o)); again.Peer.ID != first.Peer.ID {
+			t.Errorf("the repeated join has created %v beside %v", again.Peer, first.Peer)
+		}
+		if files := noError(os.ReadDir(o.Dir)); len(files) != 1 {
+			t.Errorf("the join has left %v", files)
+		}
+		if _, err := auth.Preflight(t.Context(), o, nil); proto.KindOf(err) != proto.Unauthenticated {
+			t.Errorf("the used token without the key: %v", err)
+		}
+	}
+
+	loseReply()
+	o.Token = s.token(admin, &pb.CreateTokenRequest{Role: "client", Export: &pb.Export{ReadOnly: true}})
+	if _, err := auth.Join(t.Context(), o); proto.KindOf(err) != proto.Exists {
+		t.Errorf("a token that grants less: %v", err)
+	}
+}
+
 func TestRevocation(t *testing.T) {
 	t.Parallel()
 	s, ctx := initAndServe(t, 0), t.Context()

@@ -216,18 +216,22 @@ func (c *Credentials) save() error {
 	if err != nil {
 		return err
 	}
-	f, err := createTemp(filepath.Dir(c.Path))
+	return savePrivate(c.Path, text)
+}
+
+func savePrivate(path string, text []byte) error {
+	f, err := createTemp(filepath.Dir(path))
 	if err != nil {
 		return err
 	}
 	_, err = f.Write(text)
 	if err = errors.Join(err, f.Sync(), f.Close()); err == nil {
-		err = os.Rename(f.Name(), c.Path)
+		err = os.Rename(f.Name(), path)
 	}
 	if err != nil {
 		return errors.Join(err, os.Remove(f.Name()))
 	}
-	dir, err := os.Open(filepath.Dir(c.Path))
+	dir, err := os.Open(filepath.Dir(path))
 	if err != nil {
 		return err
 	}

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"net"
 	"os"
+	"slices"
 	"time"
 
 	"google.golang.org/grpc"
@@ -56,7 +57,7 @@ func checkVacant(dir string, role Role, replace bool) error {
 }
 
 // Join exchanges a token for credentials and saves them. What can be checked on this machine is
-// checked before the token is used.
+// checked before the token is used. It can be repeated after any failure.
 func Join(ctx context.Context, o JoinOptions) (*Credentials, error) {
 	if o.Name != "" {
 		if err := CheckName(o.Name); err != nil {
@@ -66,7 +67,14 @@ func Join(ctx context.Context, o JoinOptions) (*Credentials, error) {
 	if err := checkVacant(o.Dir, o.Token.Role, o.Replace); err != nil {
 		return nil, err
 	}
-	key := newKey()
+	key, keyFile := pendingKey(o.Dir, o.Token.Role), PendingKeyFile(o.Dir, o.Token.Role)
+	mayBeEnrolled := key != nil
+	if key == nil {
+		key = newKey()
+		if err := savePrivate(keyFile, key.Seed()); err != nil {
+			return nil, fmt.Errorf("cannot save credentials in %s: %w", o.Dir, err)
+		}
+	}
 	req := &pb.EnrollRequest{
 		Secret: o.Token.Secret[:], Role: string(o.Token.Role), Name: o.Name, Host: cmp.Or(o.Host, hostname()),
 		PublicKey: key.Public().(ed25519.PublicKey), SealKey: sealKey(key).PublicKey().Bytes(),
@@ -79,20 +87,34 @@ func Join(ctx context.Context, o JoinOptions) (*Credentials, error) {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), enrollTimeout)
 		defer cancel()
 		req.UnixSeconds = time.Now().Unix()
-		return pb.NewEnrollmentClient(conn).Enroll(ctx, req)
+		reply, err := pb.NewEnrollmentClient(conn).Enroll(ctx, req)
+		refusals := []proto.Kind{proto.Unauthenticated, proto.WrongCluster, proto.Invalid, proto.Exists}
+		mayBeEnrolled = mayBeEnrolled || reply.GetLeader() == "" && !slices.Contains(refusals, proto.KindOf(proto.FromStatus(err)))
+		return reply, err
 	})
+	if !mayBeEnrolled {
+		_ = os.Remove(keyFile) // an unused key is harmless
+	}
 	if proto.KindOf(err) == proto.Unauthenticated {
 		return nil, fmt.Errorf("%w; create a new token with 'distrifs token create'", err)
 	} else if err != nil {
 		return nil, err
 	}
-	return saveNew(File(o.Dir, o.Token.Role), key, reply.Certificate)
+	c, err := saveNew(File(o.Dir, o.Token.Role), key, reply.Certificate)
+	if err == nil {
+		_ = os.Remove(keyFile) // pendingKey ignores it from now on
+	}
+	return c, err
 }
 
 // Preflight checks a token without using it, and has the leader connect to the addresses in probes.
 func Preflight(ctx context.Context, o JoinOptions, probes []string) (*pb.PreflightReply, error) {
+	req := &pb.PreflightRequest{Secret: o.Token.Secret[:], Probes: probes}
+	if key := pendingKey(o.Dir, o.Token.Role); key != nil {
+		req.PublicKey = key.Public().(ed25519.PublicKey)
+	}
 	return askLeader(ctx, &o, enrollTimeout+ProbeTimeout, func(ctx context.Context, conn *grpc.ClientConn) (*pb.PreflightReply, error) {
-		return pb.NewSetupClient(conn).Preflight(ctx, &pb.PreflightRequest{Secret: o.Token.Secret[:], Probes: probes})
+		return pb.NewSetupClient(conn).Preflight(ctx, req)
 	})
 }
 

@@ -160,3 +160,11 @@ func (p Peer) checkTime(now time.Time) string {
 }
 
 func timeText(t time.Time) string { return t.UTC().Format(time.DateTime) + " UTC" }
+
+// WasRevoked precedes the time in a master's refusal of a revoked identity.
+const WasRevoked = "was revoked on "
+
+// IsRevoked reports whether a master has refused the caller's identity as revoked.
+func IsRevoked(err error) bool {
+	return proto.KindOf(err) == proto.Unauthenticated && strings.Contains(err.Error(), WasRevoked)
+}

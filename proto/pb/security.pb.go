@@ -173,6 +173,7 @@ type PreflightRequest struct {
 	// Up to two addresses of the caller that the leader is to connect to. Only for the roles admin
 	// and chunkserver.
 	Probes        []string `protobuf:"bytes,2,rep,name=probes,proto3" json:"probes,omitempty"`
+	PublicKey     []byte   `protobuf:"bytes,3,opt,name=public_key,json=publicKey,proto3" json:"public_key,omitempty"` // of an unfinished join, which may have used up the token
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -217,6 +218,13 @@ func (x *PreflightRequest) GetSecret() []byte {
 func (x *PreflightRequest) GetProbes() []string {
 	if x != nil {
 		return x.Probes
+	}
+	return nil
+}
+
+func (x *PreflightRequest) GetPublicKey() []byte {
+	if x != nil {
+		return x.PublicKey
 	}
 	return nil
 }
@@ -1840,10 +1848,12 @@ const file_security_proto_rawDesc = "" +
 	"\x04role\x18\a \x01(\tR\x04role\"^\n" +
 	"\vEnrollReply\x127\n" +
 	"\vcertificate\x18\x01 \x01(\v2\x15.distrifs.CertificateR\vcertificate\x12\x16\n" +
-	"\x06leader\x18\x02 \x01(\tR\x06leader\"B\n" +
+	"\x06leader\x18\x02 \x01(\tR\x06leader\"a\n" +
 	"\x10PreflightRequest\x12\x16\n" +
 	"\x06secret\x18\x01 \x01(\fR\x06secret\x12\x16\n" +
-	"\x06probes\x18\x02 \x03(\tR\x06probes\"\xb0\x01\n" +
+	"\x06probes\x18\x02 \x03(\tR\x06probes\x12\x1d\n" +
+	"\n" +
+	"public_key\x18\x03 \x01(\fR\tpublicKey\"\xb0\x01\n" +
 	"\x0ePreflightReply\x12\x16\n" +
 	"\x06leader\x18\x01 \x01(\tR\x06leader\x12\x18\n" +
 	"\acluster\x18\x02 \x01(\tR\acluster\x12\x17\n" +

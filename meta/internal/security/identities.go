@@ -43,9 +43,7 @@ func (s *Service) Enroll(ctx context.Context, from string, req *pb.EnrollRequest
 	var id *pb.IdentityRecord
 	repeated := false
 	p, err := s.update(ctx, func(p *Policy, c *change) (err error) {
-		same := p.live(func(id *pb.IdentityRecord) bool {
-			return bytes.Equal(id.Token, hash) && bytes.Equal(id.PublicKey, req.PublicKey)
-		})
+		same := p.enrolled(hash, req.PublicKey)
 		if repeated = len(same) > 0; repeated {
 			id = same[0]
 			return nil
@@ -74,10 +72,22 @@ func checkUsable(token *pb.TokenRecord, now time.Time) error {
 	return nil
 }
 
-// RoleOfToken checks a token without using it.
-func (s *Service) RoleOfToken(secret []byte) (auth.Role, error) {
-	token := s.keeper.Policy().tokens[tokenKey(hashOf(secret))]
-	return auth.Role(token.GetInfo().GetRole()), checkUsable(token, time.Now())
+// enrolled returns the identities that a token has created for a key.
+func (p *Policy) enrolled(tokenHash, key []byte) []*pb.IdentityRecord {
+	return p.live(func(id *pb.IdentityRecord) bool {
+		return bytes.Equal(id.Token, tokenHash) && bytes.Equal(id.PublicKey, key)
+	})
+}
+
+// RoleOfToken checks a token without using it. Until it expires, a used one passes with the key that
+// it has enrolled.
+func (s *Service) RoleOfToken(secret, key []byte) (auth.Role, error) {
+	p, now := s.keeper.Policy(), time.Now()
+	token := p.tokens[tokenKey(hashOf(secret))]
+	if token != nil && len(key) > 0 && now.Unix() <= token.Info.GetExpires() && len(p.enrolled(token.Hash, key)) > 0 {
+		return auth.Role(token.Info.GetRole()), nil
+	}
+	return auth.Role(token.GetInfo().GetRole()), checkUsable(token, now)
 }
 
 func (p *Policy) enroll(c *change, token *pb.TokenRecord, req *pb.EnrollRequest) (*pb.IdentityRecord, error) {
@@ -92,6 +102,31 @@ func (p *Policy) enroll(c *change, token *pb.TokenRecord, req *pb.EnrollRequest)
 		return nil, refusal(proto.Invalid, "this machine's clock says %s and the master's %s; synchronize the clocks and use the token again",
 			timeText(req.UnixSeconds), timeText(now.Unix()))
 	}
+	// An interrupted join may be repeated with another token that grants the same.
+	name := cmp.Or(token.Info.Name, req.Name)
+	same := p.live(func(id *pb.IdentityRecord) bool {
+		return bytes.Equal(id.PublicKey, req.PublicKey) && id.Role == req.Role && protobuf.Equal(id.Export, token.Info.Export) &&
+			(name == "" || name == id.Name)
+	})
+	if len(same) == 0 {
+		id, err := p.newIdentity(c, token, req, now)
+		if err != nil {
+			return nil, err
+		}
+		same = append(same, id)
+	}
+	id := protobuf.CloneOf(same[0])
+	id.Token = token.Hash
+	token = protobuf.CloneOf(token)
+	token.Info.UsesLeft--
+	token.UsedBy = id.Name
+	c.put(tokenKey(token.Hash), token)
+	c.put(identityKey(id), id)
+	return id, nil
+}
+
+// newIdentity makes room for a new identity, and returns its record.
+func (p *Policy) newIdentity(c *change, token *pb.TokenRecord, req *pb.EnrollRequest, now time.Time) (*pb.IdentityRecord, error) {
 	name, err := p.chooseName(token.Info, req)
 	if err != nil {
 		return nil, err
@@ -109,11 +144,6 @@ func (p *Policy) enroll(c *change, token *pb.TokenRecord, req *pb.EnrollRequest)
 			return nil, err
 		}
 	}
-	token = protobuf.CloneOf(token)
-	token.Info.UsesLeft--
-	token.UsedBy = name
-	c.put(tokenKey(token.Hash), token)
-	c.put(identityKey(id), id)
 	return id, nil
 }
 

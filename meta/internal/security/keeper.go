@@ -130,7 +130,7 @@ func identify(p *Policy, current bool, peer auth.Peer) (*pb.IdentityRecord, erro
 	case id == nil || !peer.Key.Equal(publicKey(id.PublicKey)) || id.Role != string(peer.Role) || id.Name != peer.Name:
 		return nil, refuse(proto.Unauthenticated, "is not known to this cluster, which may have been restored from before it joined"+remedy)
 	case id.Revoked != 0:
-		return nil, refuse(proto.Unauthenticated, "was revoked on "+timeText(id.Revoked)+remedy)
+		return nil, refuse(proto.Unauthenticated, auth.WasRevoked+timeText(id.Revoked)+remedy)
 	default:
 		return id, nil
 	}
