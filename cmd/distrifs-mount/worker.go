@@ -180,6 +180,7 @@ func (w *worker) start(ctx context.Context) (server *fusefs.Server, err error) {
 	if w.mount.Client, err = hooks.NewSuccession(w.plan.from.master, opts, store); err != nil {
 		return nil, err
 	}
+	w.cacheMasters()
 	if node := os.Getenv(succession.ClaimVariable); node != "" && !w.plan.options.ReadOnly {
 		w.mount.Client.Claim(node, func(err error) {
 			w.keeper.End(err) // the keepers let go, and the kernel fails all calls
@@ -208,6 +209,15 @@ func (w *worker) start(ctx context.Context) (server *fusefs.Server, err error) {
 	avoidNewMount(w.keeper.Mount)
 	w.log.Info("mounted", "source", w.plan.options.FSName, "mountpoint", server.Mountpoint(), "version", version.Current().ID())
 	return server, nil
+}
+
+// cacheMasters lets the next mount at this place find masters that its source does not name.
+func (w *worker) cacheMasters() {
+	file := cli.MountMastersFile(w.plan.mountpoint)
+	hidden := ownmount.Contains(file) || w.role == keeper.First && ownmount.Points{realPath(w.plan.mountpoint)}.Contains(file)
+	if !hidden && unix.Access(cli.MountCacheDir, unix.W_OK) == nil {
+		w.mount.Client.CacheMasters(file)
+	}
 }
 
 // prove fails unless this program fits the mount and reaches the master.

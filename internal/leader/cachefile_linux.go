@@ -15,16 +15,25 @@ type cachedMasters struct {
 	Learned []string `json:"learned"`
 }
 
-// RememberIn is Remember with a cache file, which it keeps current until stop is called. It reads the
-// file only if the Conn knows its cluster, so an outdated address cannot lead to another.
-func (c *Conn) RememberIn(file string, log *slog.Logger) (stop func()) {
-	var known Group
+// Cached returns the addresses that a Conn with the given list has left in a cache file.
+func Cached(file, given string) []string {
 	var cached cachedMasters
+	if text, err := os.ReadFile(file); err != nil || json.Unmarshal(text, &cached) != nil || cached.Given != given {
+		return nil
+	}
+	return cached.Learned
+}
+
+// RememberIn is Remember with a cache file, which it keeps current until stop is called. An outdated
+// address must not lead to another cluster, so it uses the file only if the Conn knows its cluster or
+// its connections are authenticated.
+func (c *Conn) RememberIn(file string, authenticated bool, log *slog.Logger) (stop func()) {
+	var known Group
 	c.mu.Lock()
 	known.Cluster = c.cluster
 	c.mu.Unlock()
-	if text, err := os.ReadFile(file); err == nil && json.Unmarshal(text, &cached) == nil && cached.Given == c.given && known.Cluster != "" {
-		known.Addresses = cached.Learned
+	if authenticated || known.Cluster != "" {
+		known.Addresses = Cached(file, c.given)
 	}
 	latest := make(chan []string, 1) // a slow disk must not hold up routing
 	c.Remember(known, func(g Group) {

@@ -12,7 +12,7 @@ func TestCacheFileLeadsToUnlistedMasters(t *testing.T) {
 	simulate(t, func(t *testing.T, n *network) {
 		a, b := n.start("a").leads(1, "a"), n.start("b")
 		first := n.dial("", "a")
-		stop := first.RememberIn(file, log)
+		stop := first.RememberIn(file, false, log)
 		a.leads(1, "a", "b")
 		b.leads(2, "a", "b")
 		a.kill()
@@ -20,13 +20,18 @@ func TestCacheFileLeadsToUnlistedMasters(t *testing.T) {
 		first.Close()
 
 		for _, other := range []*Conn{n.dial("", "a"), n.dial(first.cluster, "edited")} {
-			if other.RememberIn(file, log)(); len(other.Addresses()) != 1 {
+			if other.RememberIn(file, false, log)(); len(other.Addresses()) != 1 {
 				t.Errorf("with the cluster %q and the list %q, the cache has added %q", other.cluster, other.given, other.Addresses())
 			}
 		}
 		second := n.dial(first.cluster, "a")
-		defer second.RememberIn(file, log)()
+		defer second.RememberIn(file, false, log)()
 		synctest.Wait()
 		expectRoute(t, second, "b")
+
+		mount := n.dial("", "a")
+		defer mount.RememberIn(file, true, log)()
+		synctest.Wait()
+		expectRoute(t, mount, "b")
 	})
 }

@@ -50,7 +50,7 @@ type Conn struct {
 	met        bool                    // a member that is not of another cluster has answered
 	discovered bool                    // discoveryTime has passed
 	updated    chan struct{}           // closed by the next update; nil unless Contact waits
-	learned    func(Group)             // see Remember; may be nil
+	learned    []func(Group)           // see Remember
 	published  Group                   // its last argument
 	redialing  bool                    // a timer of keepRedialing is set
 	redials    backoff.Backoff

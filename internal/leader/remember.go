@@ -14,7 +14,7 @@ func (c *Conn) Remember(known Group, learned func(Group)) {
 		for _, address := range known.Addresses {
 			c.addLearned(address)
 		}
-		c.learned, c.published = learned, known
+		c.learned, c.published = append(c.learned, learned), known
 	})
 }
 
@@ -31,6 +31,8 @@ func (c *Conn) publish() {
 	}
 	if now.Cluster != c.published.Cluster || !slices.Equal(now.Addresses, c.published.Addresses) {
 		c.published = now
-		c.learned(now)
+		for _, learned := range c.learned {
+			learned(now)
+		}
 	}
 }

@@ -173,7 +173,7 @@ func (a *agent) Run(ctx context.Context) error {
 		conn.BackResolver()
 	}
 	if a.CacheDir != "" {
-		defer conn.RememberIn(filepath.Join(a.CacheDir, "masters.json"), a.Log)()
+		defer conn.RememberIn(filepath.Join(a.CacheDir, "masters.json"), false, a.Log)()
 	}
 	defer a.background.Wait()
 	ctx, stop := context.WithCancel(ctx)

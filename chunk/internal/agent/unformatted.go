@@ -30,7 +30,7 @@ func AwaitNewAddress(ctx context.Context, o Options, dirs []string, bare func() 
 		conn.BackResolver()
 	}
 	if o.CacheDir != "" {
-		defer conn.RememberIn(filepath.Join(o.CacheDir, "masters.json"), o.Log)()
+		defer conn.RememberIn(filepath.Join(o.CacheDir, "masters.json"), false, o.Log)()
 	}
 	var renewals sync.WaitGroup
 	defer renewals.Wait()

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"crypto/sha256"
 	"fmt"
 	"net"
 	"net/netip"
@@ -100,4 +101,12 @@ func Advertised(text string, listener net.Listener) (string, error) {
 		return "", Usagef("--advertise: %v", err)
 	}
 	return address, nil
+}
+
+// MountCacheDir is where root's mounts remember their masters. The packages create it.
+const MountCacheDir = "/var/cache/distrifs-mount"
+
+// MountMastersFile returns the file in MountCacheDir for a mount point's absolute path.
+func MountMastersFile(mountpoint string) string {
+	return fmt.Sprintf("%s/masters-%.8x.json", MountCacheDir, sha256.Sum256([]byte(mountpoint)))
 }
