@@ -100,6 +100,7 @@ func (s *Server) startVolume(vol *replica.Volume) {
 	ctx, cancel := context.WithCancel(s.ctx)
 	tasks := append(s.store.VolumeTasks(ctx, vol, s.config.IndexAfter),
 		func() { s.backups.Run(ctx, vol.Dir) },
+		func() { vol.RestoreHoles(ctx) },
 		func() { syncx.Every(ctx, syncEvery, nil, func() { syncDue(vol) }) },
 		func() {
 			syncx.Every(ctx, refreshEvery, nil, func() { s.store.Refresh(vol); s.store.CheckPresence(vol) })

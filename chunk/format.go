@@ -1,6 +1,9 @@
 package chunk
 
-import "github.com/distrifs/distrifs/chunk/internal/datadir"
+import (
+	"github.com/distrifs/distrifs/chunk/internal/datadir"
+	"github.com/distrifs/distrifs/internal/disk"
+)
 
 // IsFormatted reports whether dir is a chunkserver's data directory. It changes nothing.
 func IsFormatted(dir string) (bool, error) { return datadir.IsFormatted(dir) }
@@ -8,3 +11,9 @@ func IsFormatted(dir string) (bool, error) { return datadir.IsFormatted(dir) }
 // Format makes a missing or empty directory a data directory that any chunkserver can adopt. It
 // leaves a formatted directory alone and refuses one that holds anything else.
 func Format(dir string) error { return datadir.Format(dir) }
+
+// IsDrained reports whether dir is a decommissioned data directory without a replica.
+func IsDrained(dir string) bool { return datadir.IsDrained(dir) }
+
+// Reuse makes a drained data directory that is not in use one that any chunkserver can adopt.
+func Reuse(dir string) error { return datadir.Reuse(disk.OS, dir) }

@@ -44,6 +44,7 @@ func newCommand(run func(*cobra.Command, settings) error) *cobra.Command {
 one per disk, and reports them to the master. Empty directories join the cluster at --master
 and from then on belong to this chunkserver and that cluster. An empty directory in the place
 of a known disk counts as not mounted, and is left alone until the disk is there or --format.
+With --dir, --format also frees a drained disk from its chunkserver, so that any can use it.
 
 A chunkserver serves only while it holds a lease from the master. It refuses reads and
 writes until it has registered, and after it has been out of contact for the master's
@@ -111,7 +112,7 @@ func start(cmd *cobra.Command, s settings) error {
 	config.CredentialsSearch = auth.SearchPath("")
 	config.CacheDir = os.Getenv("CACHE_DIRECTORY") // from systemd
 	if s.formatting.Requested {
-		return storage.Format(os.Stdout, chunk.Format, config.Dirs...)
+		return format(config.Dirs, !cli.FromFiles(cmd, "dir"))
 	}
 	config.RequireFormatted = s.formatting.Required
 	if len(config.Dirs) == 1 { // with more, the server can start without some

@@ -10,6 +10,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/distrifs/distrifs/chunk/internal/datadir"
+	"github.com/distrifs/distrifs/internal/printable"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -87,11 +88,24 @@ func recognize(known []*datadir.Dir) (uuid.UUID, error) {
 			return uuid.Nil, proto.E(proto.WrongCluster, "open data directory", d.Path(), fmt.Sprintf("it belongs to cluster %v, but %s belongs to %v; run a separate chunkserver for each",
 				proto.ClusterID(sb.Cluster), first.Path(), proto.ClusterID(want.Cluster)))
 		case sb.Joined() && (sb.Node != want.Node || sb.Instance != want.Instance):
-			return uuid.Nil, proto.E(proto.InUse, "open data directory", d.Path(), fmt.Sprintf("it belongs to chunkserver %d, but %s belongs to chunkserver %d; run a separate chunkserver for each",
-				sb.Node, first.Path(), want.Node))
+			return uuid.Nil, foreign(d, first)
 		case sb.Joined() && sb.ChunkSize != want.ChunkSize:
 			return uuid.Nil, proto.E(proto.Damaged, "open data directory", d.Path(), fmt.Sprintf("its chunk size is %d bytes, but that of %s is %d", sb.ChunkSize, first.Path(), want.ChunkSize))
 		}
 	}
 	return first.Superblock().Instance, nil
+}
+
+// foreign explains how to use a directory of another chunkserver than own's. Either may be the new one.
+func foreign(d, own *datadir.Dir) error {
+	if own.IsDrained() && !d.IsDrained() {
+		d, own = own, d
+	}
+	node := d.Superblock().Node
+	why := fmt.Sprintf("it belongs to chunkserver %d, but %s belongs to chunkserver %d; run a separate chunkserver for each, "+
+		"or erase it once 'distrifs status' shows chunkserver %[1]d as safe to remove", node, own.Path(), own.Superblock().Node)
+	if d.IsDrained() {
+		why = fmt.Sprintf("it was drained from chunkserver %d; first run: %s", node, printable.Words("distrifs-chunkd", "--format", "--dir", d.Path()))
+	}
+	return proto.E(proto.InUse, "open data directory", d.Path(), why)
 }

@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"os"
+	"strings"
 	"syscall"
 	"testing"
 	"testing/synctest"
@@ -12,6 +13,7 @@ import (
 
 	"github.com/distrifs/distrifs/chunk/internal/chunkfile"
 	. "github.com/distrifs/distrifs/chunk/internal/chunktest"
+	"github.com/distrifs/distrifs/chunk/internal/datadir"
 	"github.com/distrifs/distrifs/chunk/internal/store"
 	"github.com/distrifs/distrifs/internal/disk"
 	"github.com/distrifs/distrifs/internal/testsize"
@@ -235,4 +237,39 @@ func TestFailingNewDiskHarmsNothingElse(t *testing.T) {
 			WantHealthy(t, s)
 		})
 	}
+}
+
+func TestADrainedDiskJoinsAnotherServer(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		mem := disk.NewMem()
+		old, _ := Spread(t, mem)
+		Must(t, old.DecommissionDisk(t.Context(), "/b", true))
+		Must(t, old.Close())
+		other := OpenJoinedAs(t, DirOptions(mem, "/c"), 2, 1)
+		refused := func(want string) {
+			t.Helper()
+			if _, err := other.AddDisk("/b"); err == nil || !strings.Contains(err.Error(), want) {
+				t.Errorf("got %v, want %q", err, want)
+			}
+		}
+		if datadir.Reuse(mem, "/b") == nil {
+			t.Fatal("a disk with replicas was made new")
+		}
+		refused("run a separate chunkserver")
+
+		old = OpenJoined(t, DirOptions(mem, "/a", "/b"))
+		drainFor(t, old, time.Minute, 0)
+		WantKind(t, "a disk in use", datadir.Reuse(mem, "/b"), proto.InUse)
+		Must(t, old.Close())
+		refused("distrifs-chunkd --format --dir /b")
+
+		Must(t, datadir.Reuse(mem, "/b"))
+		_, err := other.AddDisk("/b")
+		Must(t, err)
+		Must(t, other.Close())
+		other = OpenJoinedAs(t, DirOptions(mem, "/b"), 2, 1)
+		defer Abandon(other)
+		Must(t, Write(other, Chunk(99), 1, 0, []byte("content"), true))
+		WantHealthy(t, other)
+	})
 }

@@ -62,6 +62,9 @@ func (s *Service) checkSplit(p process, disks []*pb.DiskStatus, running state.No
 	if overlap(held, disks, (*pb.DiskStatus).GetId) {
 		return nil
 	}
+	if !slices.ContainsFunc(disks, func(d *pb.DiskStatus) bool { return !d.Decommissioned || d.Replicas > 0 }) {
+		return p.refusal(proto.Exists, "its disks were drained from chunkserver %d: stop it, and run distrifs-chunkd --format with a --dir for each", running.ID)
+	}
 	return p.refusal(proto.Exists, "its disks belong to chunkserver %d, which runs on %s without them, and may hold the only replica of some files: "+
 		"keep them, stop both servers, attach all their disks to one host and start one chunkserver with a --dir for each", running.ID, running.Address)
 }
