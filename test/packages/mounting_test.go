@@ -142,7 +142,7 @@ func TestGeneratorOrdersTheServers(t *testing.T) {
 	cluster.NeedsProgram(t, "systemd-escape")
 	etc := t.TempDir()
 	for name, text := range map[string]string{
-		"chunkd.conf":  "#DISTRIFS_DIR=/no\nDISTRIFS_DIR=/srv/a/\r\n export DISTRIFS_DIR = \"/srv/b c\" # new\nDISTRIFS_DIR=relative/d\nDISTRIFS_BACKUP_DIR=/no",
+		"chunkd.conf":  "#DISTRIFS_DIR=/no\nDISTRIFS_DIR=/srv/a/\r\n export DISTRIFS_DIR = \"/srv/b c\" # new\nDISTRIFS_DIR='/srv/d #e'\nDISTRIFS_DIR=/srv/f # g\nDISTRIFS_DIR=relative/d\nDISTRIFS_BACKUP_DIR=/no",
 		"native.mount": "[Mount]\nType=fuse.distrifs\nOptions=ro,_netdev\n",
 		"local.mount":  "[Mount]\nType=distrifs\n",
 	} {
@@ -154,7 +154,7 @@ m1 /mnt/local distrifs defaults 0 0
 nas:/ /mnt/nfs nfs _netdev 0 0`, "DISTRIFS_ETC="+etc, "DISTRIFS_UNITS="+etc)
 	const before = `Before=mnt-a\x20\xc3\xbc.mount Before=mnt-b.mount Before=native.mount`
 	for server, want := range map[string]string{
-		"chunkd": `[Unit] After=srv-a.mount After=srv-b\x20c.mount After=srv.mount ` + before,
+		"chunkd": `[Unit] After=srv-a.mount After=srv-b\x20c.mount After=srv-d\x20\x23e.mount After=srv-f.mount After=srv.mount ` + before,
 		"master": "[Unit] " + before,
 	} {
 		text, err := os.ReadFile(dir + "/distrifs-" + server + ".service.d/mounts.conf")

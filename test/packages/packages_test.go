@@ -73,6 +73,8 @@ func TestPackagedCluster(t *testing.T) {
 		{"by hand", checkByHand},
 		{"mistakes in setup", checkSetupMistakes},
 		{"lost host", checkLostHost},
+		{"new name and old disk", func(t *testing.T, hosts []*host) { checkSuccessor(t, hosts, client) }},
+		{"tearing down", func(t *testing.T, hosts []*host) { checkTeardown(t, hosts[0], hosts[2], client) }},
 	} {
 		if !t.Run(step.name, func(t *testing.T) { step.run(t, hosts) }) {
 			return
@@ -205,6 +207,13 @@ func checkRemoval(t *testing.T, hosts []*host) {
 	if !strings.Contains(before, "chunk-") || !strings.Contains(before, "master.pem") {
 		t.Fatalf("the host has no data: %s", before)
 	}
+	const state = "systemctl show -p ActiveState,UnitFileState " + services
+	h.run(t, "systemctl disable distrifs-master; systemctl stop distrifs-chunkd")
+	was := h.run(t, state)
+	h.expect(t, "dpkg -r distrifs >/dev/null 2>&1; pgrep -u distrifs || true", "")
+	h.run(t, "dpkg -i distrifs_*_amd64.deb")
+	h.expect(t, state, was)
+
 	h.run(t, "cp /etc/distrifs/*.conf .; dpkg --purge distrifs")
 	h.expect(t, data, before)
 	h.expect(t, "ls /etc/distrifs", "credentials")

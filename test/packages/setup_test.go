@@ -53,7 +53,7 @@ func (h *host) reinstall(t *testing.T) {
 		umount /mnt/distrifs || true
 		systemctl disable --now `+services+`
 		dpkg --purge distrifs
-		rm -rf /etc/distrifs /var/lib/distrifs /var/cache/distrifs-chunkd .cache /srv/disk1/* /usr/local/{bin,lib/systemd/*}/distrifs*
+		rm -rf /etc/distrifs /var/lib/distrifs /var/cache/distrifs-* .cache /srv/disk1/* /usr/local/{bin,lib/systemd/*}/distrifs*
 		: >/etc/fstab
 		chown root: /srv/disk1
 		dpkg -i distrifs_*_amd64.deb`)
@@ -105,11 +105,16 @@ func checkSetupAgain(t *testing.T, hosts []*host) {
 	hosts[0].await(t, "distrifs health")
 }
 
-// checkFourthServer leaves the new server decommissioned.
+// checkFourthServer leaves the new server decommissioned and undone.
 func checkFourthServer(t *testing.T, admin, h *host, line string) {
 	h.run(t, line)
 	h.expect(t, "ps -o comm= -u distrifs; ls /etc/distrifs/credentials", "distrifs-chunkd\nclient.pem")
+	h.refuses(t, undo, "counts on this one's chunkserver")
 	admin.run(t, "distrifs decommission "+h.Name+":9421")
+	admin.await(t, "distrifs status | grep 'safe to remove'")
+	admin.run(t, "distrifs identities revoke chunkserver-"+h.Name)
+	h.run(t, undo)
+	h.expect(t, leftovers+"; cat /etc/fstab", "")
 }
 
 func checkByHand(t *testing.T, hosts []*host) {
@@ -183,19 +188,21 @@ func checkSetupMistakes(t *testing.T, hosts []*host) {
 	second.run(t, "sed -i /many/d /etc/distrifs/chunkd.conf; "+lines[0]+"; distrifs status | grep server2:9521")
 	third.refuses(t, lines[0], "already used")
 	third.run(t, setupFirst+" --mount /mnt/distrifs") // without --join
-	third.refuses(t, lines[1], "Starting over")
-	third.refuses(t, lines[2], "Starting over")
-	third.run(t, codeBlocks(t, "GETTING-STARTED.md", "bash")[0]+
-		"umount /srv/disk1 || { ps axf; find /proc/[0-9]*/{cwd,fd} -lname '/srv/disk1*' -ls; false; }")
+	third.refuses(t, lines[1], "distrifs setup --undo")
+	third.refuses(t, lines[2], "distrifs setup --undo")
+	checkStartingOver(t, third)
+	third.run(t, "umount /srv/disk1 || { ps axf; find /proc/[0-9]*/{cwd,fd} -lname '/srv/disk1*' -ls; false; }")
 	third.refuses(t, lines[2], "server3 does not answer for this cluster")
 	third.run(t, "sed -i s/^server3/server1/ /etc/fstab")
 	third.refuses(t, lines[2], "not as a client of this cluster")
 	third.run(t, "umount -i -c -l /mnt/distrifs; sed -i s/^server1/"+first.Address+"/ /etc/fstab")
 	third.changesNothing(t, lines[2]+" --dry-run") // another name of a master
-	third.run(t, ": >/etc/fstab")
+	third.run(t, ": >/etc/fstab; rm /var/cache/distrifs-mount/*; echo DISTRIFS_DIR=/srv/disk1 >>/etc/distrifs/chunkd.conf")
 	third.refuses(t, lines[1], "mount it first")
 	third.run(t, "mount --bind /media/disk1 /srv/disk1")
+	third.run(t, `echo 'PRUNEFS="nfs"' >/etc/updatedb.conf`)
 	third.run(t, lines[1]+" --advertise "+third.Address+" --mount '/mnt/our files'")
+	third.expect(t, "cat /etc/updatedb.conf", `PRUNEFS="nfs fuse.distrifs"`)
 	third.run(t, "head -c 1M /dev/urandom >sample; cp sample '/mnt/our files'; sync '/mnt/our files/sample'")
 
 	const addDisk = "distrifs setup --disk '/srv/disk $two'"
@@ -209,16 +216,4 @@ func checkSetupMistakes(t *testing.T, hosts []*host) {
 	// The running service has a mount namespace of its own, which a new disk must reach.
 	first.run(t, "mkdir /media/disk3 /srv/disk3; mount --bind /media/disk3 /srv/disk3; distrifs setup --disk /srv/disk3")
 	first.await(t, "distrifs status --json | grep -F /srv/disk3 && distrifs health")
-}
-
-// checkLostHost follows "A host is lost" in docs/TROUBLESHOOTING.md, for the first server.
-func checkLostHost(t *testing.T, hosts []*host) {
-	lost, survivor := hosts[0], hosts[2]
-	lost.reinstall(t)
-	survivor.await(t, "distrifs masters remove server1:9420")
-	lost.run(t, setupLines(survivor.run(t, setupFirst))[0])
-	survivor.run(t, "distrifs decommission 1")
-	survivor.await(t, "distrifs health")
-	survivor.run(t, "for role in admin master chunkserver; do distrifs identities revoke $role-server1; done")
-	lost.expect(t, "distrifs masters list | grep -c alive; distrifs cat :/sample | sha256sum", "3\n"+survivor.run(t, "sha256sum <sample"))
 }

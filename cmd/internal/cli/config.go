@@ -17,6 +17,8 @@ import (
 	"github.com/spf13/pflag"
 	encoding "golang.org/x/text/encoding/unicode"
 	"golang.org/x/text/transform"
+
+	"github.com/distrifs/distrifs/internal/printable"
 )
 
 const (
@@ -119,6 +121,17 @@ func ReadSettings(path, pathList string) (map[string][]string, error) {
 		}
 	}
 	return values, err
+}
+
+// QuotePath returns how a settings file must spell a path, or false if none of its quotes can hold it.
+func QuotePath(path string) (string, bool) {
+	for _, text := range []string{printable.Word(path), "'" + path + "'", `"` + path + `"`, path} {
+		lines, _ := parseConfig("", []byte("dir="+text)) // none after an error
+		if len(lines) == 1 && slices.Equal(splitIf(true, lines[0].value), []string{path}) {
+			return text, true
+		}
+	}
+	return "", false
 }
 
 // suggest borrows cobra's search for similar command names.

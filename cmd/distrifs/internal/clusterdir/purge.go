@@ -9,6 +9,8 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"slices"
+	"strings"
 	"syscall"
 
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/login"
@@ -21,8 +23,8 @@ import (
 var (
 	topFiles    = regexp.MustCompile(`^(lock|cluster\.json\.tmp)$`)
 	logFiles    = regexp.MustCompile(`^(supervisor|master-\d+|mount-0|chunkserver-\d+)\.log(\.1)?$`)
-	masterFiles = regexp.MustCompile(`^(lock|incoming|audit\.log(\.1)?|(epochs|member|master-\d{20}\.log|checkpoint-\d{20})(\.[a-z]+)?)$`)
-	storeFiles  = regexp.MustCompile(`^((lock|index|boot|origin|scrub|position|starts|restored|probe)(\.tmp)?|superblock\.tmp)$`)
+	masterFiles = regexp.MustCompile(`^(lock|incoming|audit\.log(\.1)?|(epochs|member|renumbered|restoring|master-\d{20}\.log|checkpoint-\d{20})(\.[a-z]+)?)$`)
+	storeFiles  = regexp.MustCompile(`^((lock|index|boot|origin|scrub|position|starts|restored|probe|unverified|decommissioned|siblings|damage)(\.tmp)?|superblock\.tmp)$`)
 	chunkDirs   = regexp.MustCompile(`^([0-9a-f]{2}|quarantine)$`)
 	chunkFiles  = regexp.MustCompile(`^chunk-[0-9a-f-]{36}(\.\d+|\.version-\d+|\.inode-\d+\.index-\d+\.version-\d+\.bytes-\d+)?$`)
 	backupFiles = regexp.MustCompile(`^(distrifs-[-0-9a-f]{36}-r\d+-[-\w]+\.backup|incoming\.tmp|revocations(\.tmp)?)$`)
@@ -78,7 +80,7 @@ func Purge(dir string, file *File) error {
 		}
 	}
 	for _, store := range stores {
-		err = errors.Join(err, removeStore(store))
+		err = errors.Join(err, EraseStore(store), removeIfEmpty(store))
 	}
 	for _, master := range masters {
 		if isRealDir(master) {
@@ -112,18 +114,42 @@ func refuseMounts(dir string) error {
 	return nil
 }
 
-// removeStore removes a chunkserver's files; the superblock, by which it is recognized, last.
-func removeStore(dir string) error {
+// HasChunks reports whether a data directory may hold a replica.
+func HasChunks(dir string) bool {
+	entries, err := os.ReadDir(dir)
+	return err != nil || slices.ContainsFunc(entries, func(entry fs.DirEntry) bool {
+		if !chunkDirs.MatchString(entry.Name()) {
+			return false
+		}
+		paths, err := matchingFiles(filepath.Join(dir, entry.Name()), chunkFiles)
+		return err != nil || len(paths) > 0
+	})
+}
+
+// IsDrained reports whether a data directory is decommissioned, and has replicas only in quarantine.
+func IsDrained(dir string) bool {
+	if !Exists(filepath.Join(dir, "decommissioned")) {
+		return false
+	}
+	replicas, _ := fs.Glob(os.DirFS(dir), "??/chunk-"+strings.Repeat("?", 36)) // the pattern is valid
+	return len(replicas) == 0
+}
+
+// EraseMaster removes a master's files from dir, except for its credentials.
+func EraseMaster(dir string) error { return removeFiles(dir, masterFiles) }
+
+// EraseStore removes a chunkserver's files from dir; the superblock, by which it is recognized, last.
+func EraseStore(dir string) error {
 	entries, err := os.ReadDir(dir)
 	for _, entry := range entries {
 		if chunkDirs.MatchString(entry.Name()) {
 			err = errors.Join(err, removeMatching(filepath.Join(dir, entry.Name()), chunkFiles))
 		}
 	}
-	if err := errors.Join(err, removeMatching(filepath.Join(dir, storedbackup.Dir), backupFiles), removeMatching(dir, storeFiles)); err != nil {
+	if err := errors.Join(err, removeMatching(filepath.Join(dir, storedbackup.Dir), backupFiles), removeFiles(dir, storeFiles)); err != nil {
 		return err
 	}
-	return errors.Join(os.Remove(filepath.Join(dir, "superblock")), removeIfEmpty(dir))
+	return os.Remove(filepath.Join(dir, "superblock"))
 }
 
 // removeMatching removes the files of dir that match, and dir if it is empty then.
@@ -131,11 +157,15 @@ func removeMatching(dir string, names *regexp.Regexp) error {
 	if !isRealDir(dir) {
 		return nil
 	}
+	return errors.Join(removeFiles(dir, names), removeIfEmpty(dir))
+}
+
+func removeFiles(dir string, names *regexp.Regexp) error {
 	paths, err := matchingFiles(dir, names)
 	for _, path := range paths {
 		err = errors.Join(err, os.Remove(path))
 	}
-	return errors.Join(err, removeIfEmpty(dir))
+	return err
 }
 
 func matchingFiles(dir string, names *regexp.Regexp) (paths []string, err error) {
@@ -159,7 +189,7 @@ func removeIfEmpty(dir string) error {
 }
 
 // credentialFiles are the names of credentials and of their temporary files.
-var credentialFiles = regexp.MustCompile(`^((admin|master|chunkserver)\.pem|\.new-\d+)$`)
+var credentialFiles = regexp.MustCompile(`^((admin|master|chunkserver)\.pem|\.new-\d+|\.joining-[a-z]+)$`)
 
 // removeCredentials deletes the credentials of the administrator and the chunkservers. Those of
 // the masters are in the masters' directories.

@@ -12,6 +12,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/distrifs/distrifs/internal/mounts"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -38,7 +39,7 @@ func (p *plan) protectMountPoint(mounted bool) {
 			return err
 		}
 		defer dir.Close()
-		switch err := makeImmutable(dir); err {
+		switch err := setImmutable(dir, true); err {
 		case nil:
 			return dir.Sync()
 		case unix.EROFS:
@@ -68,10 +69,34 @@ func openBare(path string, mounted bool) (*os.File, error) {
 	return os.NewFile(uintptr(fd), path), nil
 }
 
-func makeImmutable(dir *os.File) error {
+// unprotect undoes protectMountPoint. The directory stays, because it may be older than the set-up.
+func unprotect(path string) error {
+	_, mounted, err := mounts.At(path) // an automounter may cover it
+	if err != nil {
+		return err
+	}
+	dir, err := openBare(path, mounted)
+	if err != nil {
+		return ignoreAbsent(err)
+	}
+	defer dir.Close()
+	if flags, err := unix.IoctlGetUint32(int(dir.Fd()), unix.FS_IOC_GETFLAGS); err == nil && flags&uint32(proto.Immutable) != 0 {
+		return setImmutable(dir, false)
+	}
+	info, err := dir.Stat()
+	if err == nil && info.Mode().Perm() == 0o555 {
+		err = dir.Chmod(0o755)
+	}
+	return err
+}
+
+func setImmutable(dir *os.File, on bool) error {
 	flags, err := unix.IoctlGetUint32(int(dir.Fd()), unix.FS_IOC_GETFLAGS)
 	if err != nil {
 		return err
 	}
-	return unix.IoctlSetPointerInt(int(dir.Fd()), unix.FS_IOC_SETFLAGS, int(flags|uint32(proto.Immutable)))
+	if flags &^= uint32(proto.Immutable); on {
+		flags |= uint32(proto.Immutable)
+	}
+	return unix.IoctlSetPointerInt(int(dir.Fd()), unix.FS_IOC_SETFLAGS, int(flags))
 }

@@ -25,6 +25,8 @@ import (
 const (
 	groupSize = 3 // masters
 	maxSkew   = time.Minute
+
+	chunkdMastersFile = "/var/cache/distrifs-chunkd/masters.json"
 )
 
 // findCluster decides which cluster the host is to be part of, and checks the way there.
@@ -54,10 +56,13 @@ func (p *plan) findCluster(ctx context.Context) error {
 		own := p.credentials[roles[slices.IndexFunc(roles, p.has)]]
 		return fmt.Errorf("this host has joined the cluster %v, as %s shows; pass --join SERVER to go on with it", own.Peer.Cluster, own.Path)
 	}
+	if auth.IsRevoked(err) {
+		return errors.New("this host's identity is revoked; start over with 'distrifs setup --undo'")
+	}
 	rejected := proto.KindOf(err) == proto.WrongCluster && p.has(p.role())
 	for _, role := range roles {
 		if c := p.credentials[role]; c != nil && (rejected || err == nil && c.Peer.Cluster.String() != p.cluster) {
-			return fmt.Errorf(`this host belongs to another cluster, as %s shows; check the server's name, or see "Starting over" in docs/GETTING-STARTED.md`, c.Path)
+			return fmt.Errorf(`this host belongs to another cluster, as %s shows; check the server's name, or start over with 'distrifs setup --undo'`, c.Path)
 		}
 	}
 	if p.has(p.token.Role) {
@@ -95,7 +100,7 @@ func (p *plan) contact(ctx context.Context, list string) error {
 	if err != nil {
 		return err
 	}
-	p.masters = strings.Split(list, ",")
+	p.masters = p.withLearned(list)
 	for _, address := range p.masters {
 		if err = reach(ctx, address); err == nil {
 			break
@@ -113,11 +118,7 @@ func (p *plan) contact(ctx context.Context, list string) error {
 	if err := p.checkClock(time.UnixMilli(reply.UnixMs), sent, time.Now()); err != nil {
 		return err
 	}
-	for _, address := range p.masters {
-		if len(p.disks) > 0 && address != p.master.address && !slices.Contains(reply.Serving, address) {
-			p.notef("the master %s is not serving; if it is lost, 'distrifs masters remove' makes room for a new one", address)
-		}
-	}
+	p.down = slices.DeleteFunc(slices.Clone(p.masters), func(a string) bool { return a == p.master.address || slices.Contains(reply.Serving, a) })
 	isOwn := func(address string) bool {
 		return len(p.disks) > 0 && (address == p.master.address || address == p.chunkd.address)
 	}
@@ -159,12 +160,51 @@ func (p *plan) preflight(ctx context.Context, withToken bool, probes ...string) 
 		return reply, err
 	}
 	err = control.WithLeader(p.loggedIn(ctx), strings.Join(p.masters, ","), func(conn *leader.Conn) error {
-		reply, err = control.Query(ctx, conn, control.QueryLimit, func(ctx context.Context) (*pb.PreflightReply, error) {
-			return pb.NewSetupClient(conn).Preflight(ctx, &pb.PreflightRequest{Probes: probes})
-		})
+		reply, err = askPreflight(ctx, conn, probes)
 		return err
 	})
 	return reply, err
+}
+
+func askPreflight(ctx context.Context, conn *leader.Conn, probes []string) (*pb.PreflightReply, error) {
+	return control.Query(ctx, conn, control.QueryLimit, func(ctx context.Context) (*pb.PreflightReply, error) {
+		return pb.NewSetupClient(conn).Preflight(ctx, &pb.PreflightRequest{Probes: probes})
+	})
+}
+
+// withLearned splits a parsed list of masters, and adds those that this host's chunkserver and mounts
+// have learned from it. All the listed ones may have been replaced.
+func (p *plan) withLearned(list string) []string {
+	all := append(strings.Split(list, ","), leader.Cached(chunkdMastersFile, list)...)
+	for _, entry := range p.fstab {
+		all = append(all, leader.Cached(cli.MountMastersFile(entry.dir), list)...)
+	}
+	return distinct(all)
+}
+
+// knownMasters returns the addresses that this host's servers or, on a client, its mounts would try.
+func (p *plan) knownMasters() (all []string) {
+	if p.has(auth.RoleMaster) {
+		all = append(all, p.master.address)
+	}
+	for _, text := range []string{p.chunkd.get("master"), p.master.get("join")} {
+		if list, _ := cli.ParseMasters(text); list != "" { // the server reports an invalid one
+			all = append(all, p.withLearned(list)...)
+		}
+	}
+	if list, _ := cli.ParseMasters(p.fstab.masters()); len(all) == 0 && list != "" {
+		all = p.withLearned(list)
+	}
+	return distinct(all)
+}
+
+func distinct(addresses []string) (list []string) {
+	for _, address := range addresses {
+		if address != "" && !slices.Contains(list, address) && len(list) < leader.MaxAddresses {
+			list = append(list, address)
+		}
+	}
+	return list
 }
 
 // shortList joins the addresses of masters as a user would write them.

@@ -3,6 +3,7 @@
 package setup
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -10,6 +11,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/distrifs/distrifs/cmd/distrifs/internal/confirm"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/security"
 	"github.com/distrifs/distrifs/cmd/internal/cli"
 	"github.com/distrifs/distrifs/internal/auth"
@@ -23,12 +25,14 @@ type options struct {
 	disks                  []string
 	token                  auth.JoinToken // zero without --join
 	dryRun                 bool
+
+	undo, wholeCluster, yes bool
 }
 
 // Command returns 'distrifs setup'.
 func Command() *cobra.Command {
 	c := &cobra.Command{
-		Use:   "setup [--join SERVER [TOKEN-FILE]]",
+		Use:   "setup [--join SERVER [TOKEN-FILE] | --undo]",
 		Short: "Make this host a server or a client of a cluster",
 		Args:  cobra.ArbitraryArgs,
 		Long: `Set up this host, as root, after installing the package. Without --join, the first server
@@ -40,10 +44,17 @@ Names, ports, clocks and disks are checked before anything changes. Data and exi
 are kept, so it is safe to run the command again: after a failure, to add a disk or a mount,
 or on a master's host to get new lines for other hosts.
 
-With --join, setup asks for the token, or reads it from standard input or from TOKEN-FILE.`,
+With --join, setup asks for the token, or reads it from standard input or from TOKEN-FILE.
+
+A host that replaces a lost one joins like any other. It may have the old name or the old data
+disks. If its name is new, run 'distrifs hosts retire' for the old one afterwards.
+
+--undo stops this host's servers, and removes their data, the credentials, the settings and the
+mounts that setup has made. It refuses while other hosts count on this one.`,
 		Example: `distrifs setup --disk /srv/disk1
 distrifs setup --join server1 --disk /srv/disk1 --disk /srv/disk2
-distrifs setup --join server1 --mount /mnt/distrifs <token.txt`,
+distrifs setup --join server1 --mount /mnt/distrifs <token.txt
+distrifs setup --undo --dry-run`,
 	}
 	var o options
 	flags := c.Flags()
@@ -53,9 +64,16 @@ distrifs setup --join server1 --mount /mnt/distrifs <token.txt`,
 	flags.StringVar(&o.advertise, "advertise", "", "`name` or IP address at which the other hosts reach this server (default: the address that it is set to listen on, or its host name)")
 	cli.MarkSettings(flags, "join", "disk", "mount", "advertise")
 	flags.BoolVar(&o.dryRun, "dry-run", false, "make the checks and print the steps, but change nothing")
+	flags.BoolVar(&o.undo, "undo", false, "start over: destroy this host's data and undo its setup")
+	flags.BoolVar(&o.wholeCluster, "whole-cluster", false, "with --undo: the whole cluster is being destroyed, so do not ask whether it needs this host")
+	yes := confirm.Flag(flags)
 	c.RunE = cli.Run(func(ctx context.Context, args []string) (err error) {
-		switch {
-		case flags.Changed("master") && o.join == "":
+		switch o.yes = *yes; {
+		case o.undo && (len(args) > 0 || o.join+o.mount+o.advertise != "" || len(o.disks) > 0):
+			return cli.Usagef("--undo applies to the whole host, and takes no token, --join, --disk, --mount or --advertise")
+		case o.wholeCluster && !o.undo:
+			return cli.Usagef("--whole-cluster needs --undo")
+		case flags.Changed("master") && o.join == "" && !o.undo:
 			return cli.Usagef("setup does not use --master or DISTRIFS_MASTER; unset it, or pass --join SERVER")
 		case flags.Changed("credentials"):
 			return cli.Usagef("setup does not use --credentials or DISTRIFS_CREDENTIALS: the services expect theirs in fixed places")
@@ -63,7 +81,7 @@ distrifs setup --join server1 --mount /mnt/distrifs <token.txt`,
 			return cli.Usagef("unexpected argument %q: a token needs --join SERVER, and each disk its own --disk", args[len(args)-1])
 		case auth.HasToken(o.join):
 			return cli.Usagef("--join needs a server's name; setup then asks for the token")
-		case len(o.disks) == 0 && o.mount == "":
+		case len(o.disks) == 0 && o.mount == "" && !o.undo:
 			return cli.Usagef("pass --disk DIRECTORY for a server, or --mount DIRECTORY for a client")
 		case o.join != "":
 			if o.token, err = security.FindToken(ctx, args, "", os.Stdin); err != nil {
@@ -102,12 +120,21 @@ func run(ctx context.Context, o options) error {
 		defer lock.Close()
 	}
 	p := &plan{options: o}
-	if err := p.prepare(ctx); err != nil {
+	prepare := p.prepare
+	if o.undo {
+		prepare = p.prepareUndo
+	}
+	if err := prepare(ctx); err != nil {
 		return err
 	}
 	fmt.Println("All checks passed.")
 	for _, note := range p.notes {
 		fmt.Println("Note:", cli.OneLine(note))
+	}
+	if o.undo && len(p.steps) > 0 {
+		if err := confirm.Destruction(ctx, o.yes || o.dryRun, cmp.Or(shortList(p.masters...), "an unknown address"), p.destruction()); err != nil {
+			return err
+		}
 	}
 	for i, s := range p.steps {
 		fmt.Printf("[%d/%d] %s\n", i+1, len(p.steps), cli.OneLine(s.text))
@@ -122,6 +149,10 @@ func run(ctx context.Context, o options) error {
 	}
 	if o.dryRun {
 		fmt.Println("This was a dry run, and nothing has changed.")
+		return nil
+	}
+	if o.undo {
+		fmt.Println("This host is not set up any more.")
 		return nil
 	}
 	return p.printNextSteps(ctx)

@@ -102,6 +102,11 @@ func (p *plan) planDisk(dir string) error {
 	if err != nil {
 		return fmt.Errorf("--disk %s: %w", dir, err)
 	}
+	drained := p.isReused(dir)
+	if own, its := p.ownNode(), p.nodeOf([]string{dir}); its != 0 && its != own && !drained {
+		return fmt.Errorf("--disk %s belongs to chunkserver %d, and this host's other disks to chunkserver %d; to use its data, set up a new host with "+
+			"all disks of chunkserver %[2]d; to use its space, first retire its host with 'distrifs hosts retire', and make a new filesystem on it", dir, its, own)
+	}
 	format := []string{"distrifs-chunkd", "--format", "--dir", dir}
 	switch _, mounted, err := mounts.At(dir); {
 	case err != nil:
@@ -119,7 +124,7 @@ func (p *plan) planDisk(dir string) error {
 	if !owned {
 		p.addCommand("chown", "-R", serviceUser+":", dir)
 	}
-	if !formatted {
+	if !formatted || drained {
 		p.addCommand(format...)
 	}
 	return nil
@@ -128,11 +133,7 @@ func (p *plan) planDisk(dir string) error {
 // checkContents accepts an empty directory, and a data directory that no other cluster has used. The
 // chunkserver checks more closely, but only after the directory has changed its owner.
 func (p *plan) checkContents(dir string, owned bool) (formatted bool, err error) {
-	if text, err := disk.ReadFile(disk.OS, filepath.Join(dir, superblock.Name), superblock.Limit); err == nil {
-		sb, err := superblock.Decode(text)
-		if err != nil {
-			return true, fmt.Errorf("read the superblock: %w", err)
-		}
+	if sb, err := readSuperblock(dir); err == nil {
 		if cluster := proto.ClusterID(sb.Cluster).String(); sb.Joined() && cluster != p.cluster {
 			return true, fmt.Errorf("it holds data of the cluster %s, and setup leaves that alone; join that cluster, or choose another disk", cluster)
 		}
@@ -150,6 +151,37 @@ func (p *plan) checkContents(dir string, owned bool) (formatted bool, err error)
 		}
 	}
 	return false, err
+}
+
+func readSuperblock(dir string) (sb superblock.Superblock, err error) {
+	text, err := disk.ReadFile(disk.OS, filepath.Join(dir, superblock.Name), superblock.Limit)
+	if err != nil {
+		return sb, err
+	}
+	if sb, err = superblock.Decode(text); err != nil {
+		return sb, fmt.Errorf("read the superblock: %w", err)
+	}
+	return sb, nil
+}
+
+// isReused reports whether a disk was drained, and is new to this host's settings.
+func (p *plan) isReused(dir string) bool {
+	return clusterdir.IsDrained(dir) && !slices.Contains(p.listedDisks(), dir)
+}
+
+// ownNode returns the number that this host's chunkserver will have, or 0 if it is new.
+func (p *plan) ownNode() uint32 {
+	return p.nodeOf(slices.DeleteFunc(slices.Concat(p.listedDisks(), p.disks), p.isReused))
+}
+
+// nodeOf returns the number of the chunkserver that the disks belong to, or 0.
+func (p *plan) nodeOf(dirs []string) uint32 {
+	for _, dir := range dirs {
+		if sb, err := readSuperblock(dir); err == nil && sb.Joined() {
+			return uint32(sb.Node)
+		}
+	}
+	return 0
 }
 
 func ownedByService(dir string) (bool, error) {

@@ -12,11 +12,13 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"syscall"
 	"unicode"
-	"unicode/utf8"
 
 	"golang.org/x/sys/unix"
 
+	"github.com/distrifs/distrifs/cmd/internal/cli"
+	"github.com/distrifs/distrifs/internal/disk"
 	"github.com/distrifs/distrifs/internal/mounts"
 )
 
@@ -38,10 +40,14 @@ func readFstab(file string) (table fstab, err error) {
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, err
 	}
-	for _, line := range mounts.ParseFstab(string(text)) {
+	return parseFstab(string(text)), nil
+}
+
+func parseFstab(text string) (table fstab) {
+	for _, line := range mounts.ParseFstab(text) {
 		table = append(table, fstabEntry{line.Source, filepath.Clean(line.Path), line.Type, line.Options})
 	}
-	return table, nil
+	return table
 }
 
 // at returns the entry for any of a directory's names, or nil.
@@ -84,11 +90,9 @@ func diskPath(given string) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	isSyntax := func(r rune) bool {
-		return !unicode.IsPrint(r) || r == utf8.RuneError || strings.ContainsRune(`'"\#,;`, r)
-	}
-	if strings.ContainsFunc(path, isSyntax) || strings.Contains(path+"/", " /") {
-		return "", fmt.Errorf(`%q: expected one directory, without quotes, control characters, trailing spaces or any of \#,; in its path`, path)
+	if _, ok := cli.QuotePath(path); !ok || strings.ContainsFunc(path, unicode.IsControl) {
+		return "", fmt.Errorf("%q: a settings file cannot hold this path; expected one directory, without control characters, "+
+			"and with no name that ends in a space, a comma or a semicolon", path)
 	}
 	return path, nil
 }
@@ -131,4 +135,45 @@ func appendLines(file string, lines []string) error {
 		return errors.Join(err, f.Truncate(int64(len(old))))
 	}
 	return f.Sync()
+}
+
+// removeLines adds a step that deletes the matching lines of a text file, if it has any.
+func (p *plan) removeLines(file string, match func(line string) bool) error {
+	text, err := os.ReadFile(file)
+	found := slices.DeleteFunc(strings.Split(string(text), "\n"), func(line string) bool { return !match(line) })
+	if err != nil || len(found) == 0 {
+		return ignoreAbsent(err)
+	}
+	p.add("remove from "+file+": "+strings.Join(found, " "), func(context.Context) error {
+		return editFile(file, func(text string) string {
+			return strings.Join(slices.DeleteFunc(strings.SplitAfter(text, "\n"), match), "")
+		})
+	})
+	return nil
+}
+
+// editFile replaces a file's text atomically, and keeps its owner, its mode and the symlinks to it.
+func editFile(file string, edit func(string) string) error {
+	file, err := filepath.EvalSymlinks(file)
+	if err != nil {
+		return err
+	}
+	var stat syscall.Stat_t
+	text, err := os.ReadFile(file)
+	if err = errors.Join(err, syscall.Stat(file, &stat)); err != nil {
+		return err
+	}
+	f, err := os.CreateTemp(filepath.Dir(file), ".distrifs-*")
+	if err != nil {
+		return err
+	}
+	defer os.Remove(f.Name())
+	_, err = f.WriteString(edit(string(text)))
+	if err = errors.Join(err, f.Chown(int(stat.Uid), int(stat.Gid)), f.Chmod(fs.FileMode(stat.Mode).Perm()), f.Sync(), f.Close()); err != nil {
+		return err
+	}
+	if err := os.Rename(f.Name(), file); err != nil {
+		return err
+	}
+	return disk.OS.SyncDir(filepath.Dir(file))
 }

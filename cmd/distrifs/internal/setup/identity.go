@@ -112,9 +112,17 @@ func (p *plan) printNextSteps(ctx context.Context) error {
 	if missing > 0 {
 		fmt.Printf("The cluster needs %s to survive the loss of one.\n", output.Counted(uint64(missing), "more server"))
 	}
+	for _, address := range p.down {
+		if len(p.masters) > groupSize {
+			fmt.Printf("The master %s is not serving. If its host is lost, run: %s\n", address, retireCommand(address))
+		} else {
+			fmt.Printf("The master %s is not serving. If its host is lost, set up a new server in its place.\n", address)
+		}
+	}
 	if p.join != "" || !p.hasMaster {
 		return nil
 	}
+	missing += len(p.down)
 	servers := []auth.Role{auth.RoleChunkserver} // a host without a master need not be an administrator
 	if missing > 0 {
 		servers = slices.Repeat([]auth.Role{auth.RoleAdmin}, missing)

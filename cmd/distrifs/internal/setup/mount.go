@@ -19,6 +19,8 @@ import (
 	"github.com/distrifs/distrifs/internal/printable"
 )
 
+const mountOptions = "_netdev,dial-timeout=1m"
+
 func (p *plan) planMount(ctx context.Context) error {
 	dir, err := realPath(p.mount)
 	if err != nil {
@@ -33,7 +35,7 @@ func (p *plan) planMount(ctx context.Context) error {
 		return err
 	case entry != nil && !entry.isDistriFS():
 		return fmt.Errorf("%s has a filesystem of type %s at %s; choose another --mount", fstabFile, entry.kind, dir)
-	case mounted && (entry == nil || present.Type != "fuse.distrifs" && present.Type != "autofs"):
+	case mounted && (entry == nil || present.Type != mountType && present.Type != "autofs"):
 		return fmt.Errorf("%s is mounted at %s; unmount it, or choose another --mount", present.Source, dir)
 	case entry != nil && !p.leadsToCluster(ctx, entry.masters()):
 		return fmt.Errorf("%s has a line for %s, but %s does not answer for this cluster; unmount the directory and remove the line, or choose another --mount",
@@ -43,15 +45,16 @@ func (p *plan) planMount(ctx context.Context) error {
 	case slices.ContainsFunc(slices.Concat(p.disks, p.listedDisks(), []string{p.masterDir()}), overlaps):
 		return fmt.Errorf("--mount %s overlaps a directory of this host's servers", dir)
 	}
-	// Of any two masters in a group of three, one is up whenever there is a quorum.
 	if len(p.masters) < 2 {
-		p.notef("writes need a second server; then add its name to %s, so that mounting works while the first is down", fstabFile)
-	} else if entry != nil && !strings.Contains(entry.source, ",") {
-		p.notef("%s names only one master for %s; write %s there, so that mounting works while one is down", fstabFile, dir, shortList(p.masters...))
+		p.notef("writes need a second server")
 	}
 	if err := p.addIdentity(auth.RoleClient); err != nil {
 		return err
 	}
+	if _, err := os.Stat(cli.MountCacheDir); err != nil {
+		p.addCommand("mkdir", "-p", "-m", "700", cli.MountCacheDir)
+	}
+	p.planUpdatedb(true)
 	if mounted {
 		p.protectMountPoint(true)
 		return nil
@@ -85,16 +88,20 @@ func (p *plan) planMount(ctx context.Context) error {
 
 // leadsToCluster reports whether a list of masters names one of this cluster's, perhaps by an alias.
 func (p *plan) leadsToCluster(ctx context.Context, list string) bool {
-	parsed, _ := cli.ParseMasters(list) // contact refuses an invalid one
-	if slices.ContainsFunc(strings.Split(parsed, ","), func(address string) bool { return slices.Contains(p.masters, address) }) {
+	if p.namesMaster(list) {
 		return true
 	}
 	trial := *p
 	return p.cluster != "" && trial.contact(ctx, list) == nil && trial.cluster == p.cluster
 }
 
+func (p *plan) namesMaster(list string) bool {
+	parsed, _ := cli.ParseMasters(list) // an invalid one names none
+	return slices.ContainsFunc(strings.Split(parsed, ","), func(address string) bool { return slices.Contains(p.masters, address) })
+}
+
 func (p *plan) fstabLine() string {
-	options, metrics := "_netdev,dial-timeout=1m", fmt.Sprint("0.0.0.0:", cli.MountHTTPPort)
+	options, metrics := mountOptions, fmt.Sprint("0.0.0.0:", cli.MountHTTPPort)
 	l, err := net.Listen("tcp", metrics)
 	if err == nil {
 		l.Close()

@@ -4,12 +4,14 @@ package setup
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"os/exec"
 	"slices"
 	"strings"
 
+	"github.com/distrifs/distrifs/cmd/distrifs/internal/clusterdir"
 	"github.com/distrifs/distrifs/internal/auth"
 	"github.com/distrifs/distrifs/internal/printable"
 )
@@ -23,6 +25,8 @@ type plan struct {
 
 	cluster   string   // its ID; empty while it is yet to be created
 	masters   []string // including this host's
+	down      []string // the other hosts' masters that do not serve
+	loss      string   // what an undo destroys beyond this host
 	hasMaster bool     // this run is to leave a master running here
 
 	notes []string
@@ -36,12 +40,15 @@ type step struct {
 
 // prepare makes all checks and lists the steps. It changes nothing.
 func (p *plan) prepare(ctx context.Context) (err error) {
+	if clusterdir.Exists(undoMark) {
+		return errors.New("an undo was interrupted; finish it with 'distrifs setup --undo'")
+	}
 	if p.fstab, err = readFstab(fstabFile); err != nil {
 		return err
 	}
 	stages := []func(context.Context) error{p.readServers, p.readCredentials, p.findCluster}
 	if len(p.disks) > 0 {
-		stages = append(stages, p.checkServer, p.planMaster, p.planChunkserver)
+		stages = append(stages, p.checkServer, p.planMaster, p.planChunkserver, p.planTakeover)
 	}
 	if p.mount != "" {
 		stages = append(stages, p.planMount)

@@ -25,13 +25,17 @@ func (p *plan) checkServer(ctx context.Context) error {
 		return err
 	}
 	listed := slices.Contains(p.masters, p.master.address)
-	switch wanted := listed || len(p.masters) < groupSize; {
+	// A new server may replace one whose master is down. That one leaves the group when it is retired.
+	switch wanted := listed || len(p.masters) < groupSize || p.token.Role == auth.RoleAdmin && len(p.masters)-len(p.down) < groupSize; {
 	case !wanted:
 	case !listed && clusterdir.HasMetadata(p.masterDir()):
 		p.notef("the cluster's masters are %s, not %s; only if this host's master was removed, move the contents of %s aside, and run setup again",
 			strings.Join(p.masters, ", "), p.master.address, p.masterDir())
 	case p.role() == auth.RoleAdmin:
 		p.hasMaster = true
+	case listed && !p.master.running && !clusterdir.HasMetadata(p.masterDir()):
+		return fmt.Errorf("the cluster has a master at %s, so this host needs a token for the role admin; to do without that master, first run '%s'",
+			p.master.address, retireCommand(p.master.address))
 	case !p.master.running:
 		p.notef("the cluster lacks a master, but this host gets none without a token for the role admin")
 	}
@@ -72,7 +76,8 @@ func (p *plan) checkServer(ctx context.Context) error {
 		_ = l.SetDeadline(time.Now().Add(auth.ProbeTimeout)) // it is open
 		conn, err := l.Accept()
 		if err != nil {
-			return fmt.Errorf("the leader reaches another machine at %s; give each host its own name, or pass one with --advertise", addresses[i])
+			return fmt.Errorf("the leader reaches another machine at %s; give each host its own name, or pass one with --advertise; to replace that machine, first run '%s' and switch it off",
+				addresses[i], retireCommand(addresses[i]))
 		}
 		conn.Close()
 	}

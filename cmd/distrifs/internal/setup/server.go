@@ -50,7 +50,11 @@ func (s *server) unlessSet(name, value string) []string {
 }
 
 func settingLine(name, value string) string {
-	return "DISTRIFS_" + strings.ToUpper(name) + "=" + printable.Word(value)
+	text, ok := cli.QuotePath(value)
+	if !ok { // diskPath has refused such a disk
+		text = printable.Word(value)
+	}
+	return "DISTRIFS_" + strings.ToUpper(name) + "=" + text
 }
 
 func (p *plan) masterDir() string { return cmp.Or(p.master.get("dir"), "/var/lib/distrifs/master") }

@@ -17,8 +17,9 @@ import (
 )
 
 const (
-	startLimit = 90 * time.Second
-	pollEvery  = 250 * time.Millisecond
+	startLimit  = 90 * time.Second
+	reportLimit = 15 * time.Second
+	pollEvery   = 250 * time.Millisecond
 )
 
 func (s *server) isActive(ctx context.Context) bool {

@@ -17,6 +17,7 @@ import (
 	"github.com/distrifs/distrifs/cmd/internal/cli"
 	"github.com/distrifs/distrifs/internal/auth"
 	"github.com/distrifs/distrifs/internal/superblock"
+	"github.com/distrifs/distrifs/proto/pb"
 )
 
 func TestTokenBoundsWhatAHostBecomes(t *testing.T) {
@@ -56,7 +57,8 @@ func TestASlowReplyIsNoClockSkew(t *testing.T) {
 func TestAcceptedPathsSurviveTheSettingsFile(t *testing.T) {
 	for path, accepted := range map[string]bool{
 		"/absent/a b": true, "/absent/$HOME": true, "/absent/ü=%n": true, "/absent/“a”": true,
-		"/absent/a\nb": false, "/absent,/b": false, "/absent /b": false, "/absent/a #b": false, "/absent/it's": false, "/absent/\xff": false, "": false,
+		"/absent/a #b": true, "/absent/it's": true, "/absent/it's \"a\"": true, `/absent/a,b;c\`: true, "/absent/a\u00a0b": true,
+		"/absent/a\nb": false, "/absent,/b": false, "/absent /b": false, "/absent/a;": false, "/absent/'\"$x": false, "/absent/\xff": false, "": false,
 	} {
 		if _, err := diskPath(path); (err == nil) != accepted {
 			t.Errorf("%q: %v", path, err)
@@ -132,5 +134,63 @@ func TestADiskIsJudgedByItsSuperblock(t *testing.T) {
 	}
 	if _, err := p.checkContents(dir, true); !strings.Contains(fmt.Sprint(err), "superblock: damaged") {
 		t.Errorf("damaged: %v", err)
+	}
+}
+
+func TestOnlyAnEarlierServersIdentitiesAreRevoked(t *testing.T) {
+	id := func(name string, joined int64, connections uint32) *pb.IdentityInfo {
+		role, _, _ := strings.Cut(name, "-")
+		return &pb.IdentityInfo{Name: name, Role: role, Joined: joined, Connections: connections}
+	}
+	all := []*pb.IdentityInfo{
+		id("admin-a-4", 10, 0), id("chunkserver-a-4", 11, 0), // its own
+		id("admin-a", 1, 0), id("client-a-3", 1, 0), id("master-a", 1, 0),
+		id("client-a", 1, 1), id("client-a-5", 12, 0), id("admin-a-2", 1, 0), id("chunkserver-a-2", 1, 0), id("chunkserver-ab", 1, 0),
+	}
+	own, others := []string{"admin-a-4", "chunkserver-a-4"}, []string{"a-2"}
+	if got := predecessorIdentities(all, "a.example", own, others); got != nil {
+		t.Errorf("without an earlier chunkserver: %q", got)
+	}
+	got := predecessorIdentities(append(all, id("chunkserver-a", 1, 0)), "a.example", own, others)
+	if want := []string{"client-a-3", "admin-a", "chunkserver-a"}; !slices.Equal(got, want) {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}
+
+func TestWhatAClusterNeedsOfAHost(t *testing.T) {
+	nodes := func(list ...*pb.NodeStatus) *pb.StatusReply { return &pb.StatusReply{Nodes: list} }
+	own, other := &pb.NodeStatus{Node: 1}, &pb.NodeStatus{Node: 2}
+	for name, c := range map[string]struct {
+		standing
+		want string
+	}{
+		"alone":             {standing{hasMetadata: true, node: 1, masters: []string{"a"}, status: nodes(own)}, "true [master chunkserver]"},
+		"a dead neighbor":   {standing{hasMetadata: true, node: 1, masters: []string{"a"}, status: nodes(own, other)}, "false [master chunkserver]"},
+		"a second master":   {standing{hasMetadata: true, node: 1, masters: []string{"a", "b"}, status: nodes(own)}, "false [master chunkserver]"},
+		"master elsewhere":  {standing{node: 1, masters: []string{"b"}, status: nodes(own)}, "false [chunkserver]"},
+		"silence":           {standing{hasMetadata: true, node: 1, mayHaveChunks: true}, "false [master chunkserver]"},
+		"another address":   {standing{hasMetadata: true, masterRunning: true, masters: []string{"b", "c"}}, "false [master]"},
+		"draining":          {standing{node: 1, masters: []string{"b"}, status: nodes(&pb.NodeStatus{Node: 1, Decommissioned: true, ToMove: 1})}, "false [chunkserver]"},
+		"removed, drained":  {standing{hasMetadata: true, node: 1, mayHaveChunks: true, masters: []string{"b"}, status: nodes(&pb.NodeStatus{Node: 1, Decommissioned: true})}, "false []"},
+		"revoked":           {standing{mayHaveChunks: true}, "false []"},
+		"stopped and empty": {standing{node: 1}, "false []"},
+	} {
+		c.address = "a"
+		if got := fmt.Sprint(c.isAlone(), c.needs()); got != c.want {
+			t.Errorf("%s: got %s, want %s", name, got, c.want)
+		}
+	}
+}
+
+func TestUpdatedbKeepsOneLineOfTypes(t *testing.T) {
+	for text, want := range map[string]string{
+		"#PRUNEFS=\"a\"\nPRUNEFS = \"nfs fuse\"\n": "#PRUNEFS=\"a\"\nPRUNEFS = \"nfs fuse fuse.distrifs\"\n",
+		"PRUNEFS=\"FUSE.DISTRIFS\"":                "PRUNEFS=\"FUSE.DISTRIFS\"",
+		"PRUNEPATHS=\"/tmp\"":                      "PRUNEFS=\"fuse.distrifs\"\nPRUNEPATHS=\"/tmp\"",
+	} {
+		got := withPruning(text, true)
+		if undone := withPruning(got, false); got != want || strings.Contains(strings.ToLower(undone), mountType) {
+			t.Errorf("%q: got %q and then %q, want %q", text, got, undone, want)
+		}
 	}
 }
