@@ -214,6 +214,12 @@ func (s *fileSystem) Write(cancel <-chan struct{}, in *fuse.WriteIn, data []byte
 		defer end()
 		await(ctx)
 	}
+	if len(data) == 0 && in.Size > 0 { // the transport has refused it
+		if await != nil {
+			h.doubts.refuse(in, true) // its further parts would miss the check of its offset
+		}
+		return 0, fuse.Status(unix.ENOMEM)
+	}
 	back := in.WriteFlags&fuse.WRITE_CACHE != 0
 	ctx.writesBack = back
 	if err := s.awaitDirLocksOf(ctx, h); err != nil {

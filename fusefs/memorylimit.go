@@ -76,6 +76,10 @@ func (o *Options) memory() int64 {
 	return int64(*cmp.Or(meminfo().MemTotalBytes, new(uint64(smallMemory))))
 }
 
+// callMemory bounds the calls in progress. From 256 MiB on, one user's share has room for maxBackground
+// asynchronous writes and some other calls.
+func (o *Options) callMemory() int { return int(o.memory() / 8 * 5) }
+
 // meminfo is empty if /proc does not tell.
 func meminfo() (memory procfs.Meminfo) {
 	if proc, err := procfs.NewDefaultFS(); err == nil {

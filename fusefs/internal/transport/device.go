@@ -36,6 +36,7 @@ type Device struct {
 	arrivals arrivals
 	watchdog *watchdog.Watchdog
 	gate     gate
+	budget   budget
 	emulated *emulation // nil outside tests
 
 	// For a successor; see succession.go. The tables may be nil.

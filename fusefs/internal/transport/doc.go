@@ -12,11 +12,13 @@
 // # Invariants
 //
 //   - A waiting handler never keeps other requests from being read.
+//   - The memory of calls in progress is bounded, and each user gets a share (budget.go).
 //   - A request is answered while its handler still runs only if the Judge says so (stalls.go).
 //   - The reply to a change waits for the Sentinel, so that syncfs cannot miss the change (sentinel.go).
 //   - A WRITE's data belongs to the reader unless the handler calls TakeBuffer.
 //   - The kernel copies the start of each request into the succession.Store, so a successor finds every
 //     request that is unanswered, whenever this process is killed (succession.go).
 //
-// Device.mu, gate.mu and emulation.mu are leaves. Notifications take no lock here, but may block in the kernel.
+// Device.mu, budget.mu, gate.mu and emulation.mu are leaves. Notifications take no lock here, but may
+// block in the kernel.
 package transport

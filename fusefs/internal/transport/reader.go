@@ -164,12 +164,18 @@ func (r *reader) next() (waited bool, err error) {
 	} else {
 		err = r.try(r.d.fd)
 	}
-	if err == nil && blocked >= Congested && len(r.parts[1]) < MaxWrite/2 {
-		// Thousands of small writes may wait at once; each must not hold a full-size buffer.
+	if err != nil || blocked < Congested {
+		return waited, err
+	}
+	// Thousands of small requests may wait at once; each must not hold a full-size buffer.
+	if len(r.parts[1]) < MaxWrite/2 {
 		r.parts[1] = slices.Clone(r.parts[1])
 		r.release()
 	}
-	return waited, err
+	if len(r.large) >= replyHead+2*r.request.replySize() {
+		r.large = nil
+	}
+	return waited, nil
 }
 
 // wait is next for the reader that polls.
@@ -248,26 +254,27 @@ func (r *reader) reply() []byte {
 	if sentinel != nil && sentinel.Serve(r.request.header(), r.request.number(), r.request[headerEnd:]) {
 		return nil
 	}
-	out := r.replyBuffer(r.request.replySize())
+	out := r.out
+	counted, admitted := r.admit()
+	if admitted {
+		out = r.replyBuffer(r.request.replySize())
+	}
 	var n int
 	if in := r.d.metrics; in != nil { // after the reply, so that the caller does not wait for it
 		began, op := metrics.Now(), r.request.op()
 		defer func() { in.observe(op, began, out[:n]) }()
 	}
 	began := r.startCounting()
-	status := fuse.ENOSYS
-	if !r.d.emulated.lacks(r.request.op()) {
-		n, status = r.d.protocol.HandleRequest(r.parts[:], [][]byte{out})
-	}
-	if !status.Ok() { // go-fuse could not decode it
+	n, status := r.handle(out, admitted)
+	if !status.Ok() { // it has reached no handler
 		n = copy(out, errorReply(r.request.number(), unix.Errno(status)))
 	}
 	r.d.emulated.observe(r.d, r.request, out[:n])
-	if n == 0 {
-		return nil
-	}
-	if sentinel != nil {
+	if n > 0 && sentinel != nil {
 		n = r.cover(out[:n])
+	}
+	if r.refund(counted); n == 0 { // before the reply, upon which the kernel sends the next
+		return nil
 	}
 	r.observe(began, out[:n])
 	switch _, err := unix.Write(r.d.fd, out[:n]); err {
@@ -290,7 +297,10 @@ func (r *reader) replyBuffer(size int) []byte {
 		return r.out
 	}
 	if len(r.large) < replyHead+size {
-		r.large = aligned(replyHeader, replyHead+1<<bits.Len(uint(size-1)))
+		r.large = aligned(replyHeader, replyHead+largeReply(size))
 	}
 	return r.large
 }
+
+// largeReply rounds up the size of a buffer, so that it is seldom replaced.
+func largeReply(size int) int { return 1 << bits.Len(uint(size-1)) }
