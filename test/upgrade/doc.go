@@ -16,7 +16,8 @@
 // cluster that was off for years. Their keys protect nothing else.
 //
 // testdata/levels/N.tar.gz is a cluster at feature level N, from 9 on, with that level's state both in
-// a checkpoint and in the log. For a new level, extend levelScripts and run as root
+// a checkpoint and in the log. 17-group.tar.gz has what only a group stores at that level. For a new
+// level, extend levelScripts and run as root
 //
 //	unshare --uts sh -c 'hostname fixture && go test ./test/upgrade -run EachLevel -record-levels'
 //

@@ -27,8 +27,9 @@ var newestLevel = proto.SupportedLevels().Max
 type layout struct {
 	name      string
 	chunkSize int64
-	isolated  bool // each process has a network namespace and a fixed address
-	group     bool // three masters, and secure
+	isolated  bool  // each process has a network namespace and a fixed address
+	group     bool  // three masters, and secure if they are a release's
+	memoryCap int64 // bytes for each process; only while a fixture is recorded
 }
 
 var (
@@ -61,7 +62,7 @@ func blankSite(t *testing.T, l layout) *site {
 		}
 	}
 	s.Cluster = cluster.Start(t, cluster.Options{
-		ChunkSize: l.chunkSize, Memory: true, Open: true, Network: s.network,
+		ChunkSize: l.chunkSize, Memory: true, Open: true, Network: s.network, MemoryCap: l.memoryCap,
 		MasterArgs: []string{"--session-timeout", "5s"},
 	})
 	s.Stop()
