@@ -4,7 +4,9 @@ import (
 	"errors"
 	"io"
 	"os"
+	"path/filepath"
 	"syscall"
+	"testing"
 	"time"
 )
 
@@ -47,19 +49,45 @@ func (p *Process) BlockLog() (unblock func()) {
 	l := p.piped
 	p.must(l.pipe.SetReadDeadline(time.Now()))
 	<-l.stopped
-	fd, err := syscall.Open(l.pipe.Name(), syscall.O_WRONLY|syscall.O_NONBLOCK|syscall.O_CLOEXEC, 0)
-	p.must(err)
-	defer syscall.Close(fd)
-	for err == nil {
-		_, err = syscall.Write(fd, []byte{'\n'})
-	}
-	if !errors.Is(err, syscall.EAGAIN) {
-		p.t.Fatalf("fill the log of %s: %v", p.Name, err)
-	}
+	p.must(fillPipe(l.pipe.Name()))
 	return func() {
 		p.must(l.pipe.SetReadDeadline(time.Time{}))
 		l.copy()
 	}
+}
+
+// fillPipe fills a named pipe that is open for reading.
+func fillPipe(path string) error {
+	fd, err := syscall.Open(path, syscall.O_WRONLY|syscall.O_NONBLOCK|syscall.O_CLOEXEC, 0)
+	if err != nil {
+		return err
+	}
+	defer syscall.Close(fd)
+	for err == nil {
+		_, err = syscall.Write(fd, []byte{'\n'})
+	}
+	if errors.Is(err, syscall.EAGAIN) {
+		return nil
+	}
+	return err
+}
+
+// WithBlockedLog wraps a command line, so that all its output goes to a full pipe that nobody reads.
+func WithBlockedLog(t testing.TB, command ...string) []string {
+	t.Helper()
+	path := filepath.Join(t.TempDir(), "log")
+	if err := syscall.Mkfifo(path, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	pipe, err := os.OpenFile(path, os.O_RDWR, 0)
+	if err == nil {
+		t.Cleanup(func() { pipe.Close() })
+		err = fillPipe(path)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	return append([]string{"sh", "-c", `exec "$@" >"$0" 2>&1`, path}, command...)
 }
 
 func (p *Process) must(err error) {

@@ -168,6 +168,8 @@ type host struct {
 	site      *site
 	name, dir string
 	pods      []*pod
+
+	blockedLog bool // of the pods that start from now on
 }
 
 func (s *site) newHost(name string) *host {
@@ -236,7 +238,11 @@ type pod struct {
 
 func (h *host) start(role string, flags ...string) *pod {
 	t := h.site.t
-	job := h.site.Command("/", program(t), append([]string{role, "--state-dir", h.path("state")}, flags...)...)
+	command := append([]string{program(t), role, "--state-dir", h.path("state")}, flags...)
+	if h.blockedLog {
+		command = cluster.WithBlockedLog(t, command...)
+	}
+	job := h.site.Command("/", command[0], command[1:]...)
 	h.pods = append(h.pods, &pod{t: t, role: role, job: job, pid: job.Pid()})
 	return h.pods[len(h.pods)-1]
 }

@@ -286,3 +286,25 @@ func TestUnstagingEndsInAnOutageAndLosesNothing(t *testing.T) {
 	}
 	s.expect(h.publish(id, "next", false), "cat f", "unsaved")
 }
+
+func TestDriverGoesOnWithABlockedLog(t *testing.T) {
+	t.Parallel()
+	s := newSite(t)
+	h := s.newHost("a")
+	s.controller.kill()
+	s.home.blockedLog, h.blockedLog = true, true
+	s.startController()
+	keeper := h.start("keeper", "--mount-program", cluster.Binary(t, "distrifs-mount"))
+	plugin := h.startPlugin().ready()
+	id := s.create(request("one", 8*mib))
+	s.expect(h.publish(id, "pod", false), "echo text >file; sync file; cat file", "text")
+	plugin.terminate().exits()
+	keeper.serves(1)
+	plugin = h.startPlugin().ready()
+	s.expect(h.path("pod"), "cat file", "text")
+	h.release(id, "pod")
+	s.remove(id)
+	for _, p := range []*pod{plugin, keeper, s.controller} {
+		p.terminate().exits()
+	}
+}
