@@ -63,7 +63,7 @@ type Config struct {
 	Together   int   // chunks of one directory that are worth a sync of its filesystem; 0: 32
 
 	MaxConnections int   // of clients and other chunkservers; 0: 4096
-	Memory         int64 // bytes that the process may use; below 1 GiB it shrinks the buffers for requests; 0: unknown
+	Memory         int64 // bytes that the process may use; it limits replicas and the buffers for requests; 0: unknown
 
 	ScrubPeriod time.Duration // in which every replica is verified once; 0: 14 days; negative: never
 	IndexAfter  time.Duration // idle time after which a replica is added to the index; 0: 30 s
@@ -130,7 +130,7 @@ func Open(c Config) (*Server, error) {
 	}
 	st, err := store.Open(store.Options{
 		Dirs: c.Dirs, FS: c.FS, Logger: c.Logger, Boot: c.Boot, OpenChunks: c.OpenChunks, TableBytes: c.TableBytes, Together: c.Together,
-		RequireFormatted: c.RequireFormatted, AllowMissing: true,
+		Memory: c.Memory, RequireFormatted: c.RequireFormatted, AllowMissing: true,
 	})
 	if err != nil {
 		return nil, err

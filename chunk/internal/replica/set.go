@@ -8,8 +8,10 @@ import (
 	"log/slog"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/google/uuid"
+	"golang.org/x/time/rate"
 
 	"github.com/distrifs/distrifs/chunk/internal/datadir"
 	"github.com/distrifs/distrifs/chunk/internal/identity"
@@ -17,11 +19,12 @@ import (
 	"github.com/distrifs/distrifs/proto"
 )
 
-// Options are the limits of a Set. All must be positive.
+// Options are the limits of a Set. All but Replicas must be positive.
 type Options struct {
 	OpenChunks int   // descriptors kept open
 	TableBytes int64 // memory for the checksum tables of open replicas
 	Together   int   // replicas of one volume that are worth a sync of its whole filesystem
+	Replicas   int   // that fit into memory; 0: any number
 }
 
 // Set holds all replicas of a chunkserver, at most one per chunk. Its methods are safe for
@@ -33,6 +36,9 @@ type Set struct {
 	identity  *identity.Identity
 	volumes   atomic.Pointer[[]*Volume] // see Volumes
 	batchSize int
+
+	maxReplicas int
+	warnFull    rate.Sometimes
 
 	cache     cache
 	writers   writerTable
@@ -54,6 +60,7 @@ type Set struct {
 func NewSet(self *identity.Identity, log *slog.Logger, o Options) *Set {
 	s := &Set{
 		log: log, identity: self, batchSize: o.Together,
+		maxReplicas: o.Replicas, warnFull: rate.Sometimes{Interval: time.Hour},
 		cache:   cache{maxOpen: o.OpenChunks, maxBytes: o.TableBytes},
 		dirty:   dirtySet{set: map[*Replica]struct{}{}},
 		changes: newChangeQueue(), claimed: map[*Replica]bool{},

@@ -87,7 +87,30 @@ func (vol *Volume) Count() int64 { return vol.replicas.Load() }
 func (vol *Volume) Status() *pb.DiskStatus {
 	st := vol.Dir.Status()
 	st.Replicas = uint64(max(0, vol.Count())) // after Decommissioned; see publish
+	if st.Fault == "" && vol.set.exceedsMemory(1) {
+		st.Fault, st.FreeBytes = proto.DiskFull, 0
+	}
 	return st
+}
+
+// Available is that of the directory, or 0 if the server's memory is full. A replica is in the table
+// before it gets a volume.
+func (vol *Volume) Available() uint64 {
+	if vol.set.exceedsMemory(0) {
+		return 0
+	}
+	return vol.Dir.Available()
+}
+
+// exceedsMemory reports whether so many more replicas would not fit. All disks then count as full.
+func (s *Set) exceedsMemory(more int) bool {
+	if s.maxReplicas == 0 || s.Count()+more <= s.maxReplicas {
+		return false
+	}
+	s.warnFull.Do(func() {
+		s.log.Warn("no memory for more replicas, so all disks count as full; give the chunkserver more", "limit", s.maxReplicas)
+	})
+	return true
 }
 
 // LoadIndex reads the index for Scan. It must precede the start's change of the superblock.

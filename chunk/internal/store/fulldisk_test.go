@@ -152,3 +152,28 @@ func TestStartWithAFullDisk(t *testing.T) {
 		t.Errorf("read: %q, %v", got, err)
 	}
 }
+
+func TestFullMemoryIsLikeAFullDisk(t *testing.T) {
+	options := DirOptions(disk.NewMem(), "/a", "/b")
+	options.Memory = 3 * 500 // half of it is for replicas
+	s := OpenJoined(t, options)
+	wantFault := func(want string) {
+		t.Helper()
+		for _, d := range s.Disks() {
+			if d.Fault != want || (d.FreeBytes == 0) != (want != "") {
+				t.Errorf("with %d replicas: %v", s.Replicas().Count(), d)
+			}
+		}
+	}
+	for n := range 3 {
+		wantFault("")
+		Must(t, Write(s, Chunk(n), 1, 0, []byte("x"), true))
+	}
+	wantFault(proto.DiskFull)
+	WantKind(t, "a further replica", Write(s, Chunk(3), 1, 0, []byte("x"), true), proto.NoSpace)
+	Must(t, Write(s, Chunk(1), 1, 1, []byte("y"), false))
+	WantContent(t, s, 1, "xy")
+	Must(t, s.Replicas().Delete(1, 1))
+	wantFault("")
+	Must(t, Write(s, Chunk(3), 1, 0, []byte("x"), true))
+}

@@ -25,6 +25,7 @@ type Options struct {
 	OpenChunks int
 	TableBytes int64
 	Together   int
+	Memory     int64
 
 	RequireFormatted bool
 	AllowMissing     bool // start without the disks that do not work; see missing.go
@@ -34,6 +35,9 @@ const (
 	defaultOpenChunks = 4096
 	defaultTableBytes = 256 << 20
 	DefaultTogether   = 32
+
+	memoryPerReplica  = 250       // bytes, with garbage and the lists of the scrub and of reports
+	maxProcessReserve = 512 << 20 // bytes for buffers, checksums and connections
 )
 
 // Open locks the data directories and loads their replicas. It refuses directories that are in
@@ -59,6 +63,7 @@ func open(o Options, missing map[string]error) (*Store, error) {
 		OpenChunks: cmp.Or(o.OpenChunks, defaultOpenChunks),
 		TableBytes: cmp.Or(o.TableBytes, defaultTableBytes),
 		Together:   cmp.Or(o.Together, DefaultTogether),
+		Replicas:   int((o.Memory - min(o.Memory/2, maxProcessReserve)) / memoryPerReplica),
 	})
 	err := s.lockVolumes(o, missing)
 	if err == nil {
