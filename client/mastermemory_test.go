@@ -5,9 +5,12 @@ import (
 	"fmt"
 	"os"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"golang.org/x/sync/errgroup"
 
 	"github.com/distrifs/distrifs/internal/posix"
 	"github.com/distrifs/distrifs/internal/testsize"
@@ -248,5 +251,57 @@ func TestOneClientCannotTakeAllOpens(t *testing.T) {
 			_, err := leaky.OpenFile(ctx, fmt.Sprint("/job/", i), os.O_WRONLY, 0)
 			must(t, err)
 		}
+	})
+}
+
+func TestARunawayThatOnlyAddsChunksIsRefusedAlone(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m, ctx := newSmallMaster(t), t.Context()
+		job, other := m.mount(runawayUser), m.mount(otherUser)
+		f, err := job.Create(ctx, "/job/sparse")
+		must(t, err)
+		m.fill(job, func(i int) error { return runaways["symlinks"](m, job, i, nil) }) // a shorter way there
+		m.fill(job, func(i int) error {
+			_, err := f.WriteAt([]byte{1}, int64(i)<<20)
+			if i%32 == 0 {
+				err = errors.Join(err, f.Sync(ctx))
+			}
+			return err
+		})
+		if got := m.memory(); got.UsedBytes <= got.HeavyLimitBytes || got.UsedBytes >= got.LimitBytes {
+			t.Fatal(got)
+		}
+		must(t, errors.Join(other.OS(ctx).WriteFile("/other/file", []byte("data"), 0o644), other.Sync(ctx)))
+		_ = f.Close() // it may repeat the refusal
+	})
+}
+
+func TestLargeRequestsOfOneClientGetAShareOfTheMaster(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m, ctx := newSmallMaster(t), t.Context()
+		job, other, files := m.mount(runawayUser), m.mount(otherUser), make([]proto.InodeID, 9)
+		for i := range files {
+			must(t, m.mknod([]*Client{job, other}[i/8], fmt.Sprint(i), &files[i]))
+		}
+		var held atomic.Int32
+		release := make(chan struct{})
+		m.cluster.Hook(func(_ string, request any, after bool) error {
+			if r, ok := request.(*pb.SetXattrRequest); ok && !after && r.Inode != uint64(files[8]) {
+				held.Add(1)
+				<-release
+			}
+			return nil
+		})
+		var calls errgroup.Group
+		for _, file := range files[:8] {
+			calls.Go(func() error { return job.SetXattr(ctx, runawayUser, file, "user.a", make([]byte, 60_000), 0) })
+		}
+		time.Sleep(time.Second)
+		if held.Load() != 3 { // half of a 32nd of the memory
+			t.Errorf("the master holds %d requests", held.Load())
+		}
+		must(t, other.SetXattr(ctx, otherUser, files[8], "user.a", make([]byte, 60_000), 0))
+		close(release)
+		must(t, calls.Wait())
 	})
 }

@@ -85,7 +85,7 @@ type Config struct {
 	RepairRate    uint64 // bytes a second that copies read and write at one chunkserver; 0: unlimited
 	RepairStreams int    // copies that one chunkserver takes part in at a time; default 4
 
-	Memory         int64 // bytes that the process may use; it limits metadata and leases; 0: unknown
+	Memory         int64 // bytes that the process may use; it limits metadata, leases, calls and connections; 0: unknown
 	MaxConnections int   // of clients, chunkservers and other masters; default 65,536
 
 	// Dial connects to a chunkserver, to learn whether its process is gone, or to another master;
@@ -114,6 +114,9 @@ func (c *Config) setDefaults() error {
 		}
 	}
 	c.MaxConnections = cmp.Or(c.MaxConnections, 1<<16)
+	if c.Memory > 0 {
+		c.MaxConnections = min(c.MaxConnections, int(max(c.Memory/memoryPerConnection, minConnections)))
+	}
 	set(&c.SessionTimeout, 30*time.Second)
 	c.LeaseTime = min(c.LeaseTime, c.SessionTimeout)
 	set(&c.ReclaimTime, 24*time.Hour)

@@ -42,6 +42,7 @@ type gatedConn struct {
 	reads atomic.Uint64 // shows that the peer is still heard
 
 	carried atomic.Int32 // calls in progress on its streams of calls
+	held    int64        // bytes of its large requests; see callMemory
 }
 
 func (c *gatedConn) Read(p []byte) (int, error) {

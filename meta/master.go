@@ -50,6 +50,7 @@ type Master struct {
 	lobby    *grpc.Server           // for peers that are refused
 	address  atomic.Pointer[string] // of the latest network listener
 	shortage shortage
+	requests callMemory
 	watchers watch.Table
 	metrics  *instruments
 	events   activity.Events

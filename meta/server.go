@@ -124,6 +124,11 @@ func (m *Master) checkUnary(ctx context.Context, req any, info *grpc.UnaryServer
 		handle = func(ctx context.Context, req any) (any, error) { return wrap(ctx, req, info, inner) }
 	}
 	return unaryErrors(ctx, req, info, func(ctx context.Context, req any) (any, error) {
+		release, err := m.holdRequest(ctx, info.FullMethod, req)
+		if err != nil {
+			return nil, err
+		}
+		defer release()
 		return m.authorizeUnary(ctx, req, info, handle)
 	})
 }

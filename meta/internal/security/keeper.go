@@ -54,7 +54,10 @@ type Keeper struct {
 func NewKeeper(cfg KeeperConfig) *Keeper {
 	k := &Keeper{cfg: cfg, nodes: map[proto.NodeID]int{}}
 	k.members, _ = lru.New[uint64, uint64](maxMasters) // the size is valid
-	k.gate = auth.NewGate(auth.GateConfig{Source: cfg.Source, Open: k.IsOpen, Check: k.Check, Audit: cfg.Audit, MaxConnections: cfg.MaxConnections})
+	k.gate = auth.NewGate(auth.GateConfig{
+		Source: cfg.Source, Open: k.IsOpen, Check: k.Check, Audit: cfg.Audit, MaxConnections: cfg.MaxConnections,
+		MaxPerIdentity: min(auth.MaxPerIdentity, cfg.MaxConnections-cfg.MaxConnections/8), // room for the servers
+	})
 	return k
 }
 

@@ -87,7 +87,7 @@ const (
 type Demand struct {
 	Growth Growth
 	MemoryUse
-	UID    uint32 // of its caller
+	UID    uint32 // of its caller, or for new chunks of their file's owner
 	Weight uint64 // of that user; 0 for a command of the master's own
 }
 
@@ -97,6 +97,12 @@ func DemandOf(s *State, c Command) Demand {
 	if c, ok := c.(clientCommand); ok {
 		d.UID = c.cred().UID
 		d.Weight = WeightOf(s, d.UID)
+	}
+	if c, ok := c.(*AssignChunks); ok { // its caller is whoever has the file open
+		if slot, ok := s.inode(c.Inode); ok {
+			d.UID = s.owner(s.inodes.get(slot)).uid
+			d.Weight = WeightOf(s, d.UID)
+		}
 	}
 	return d
 }

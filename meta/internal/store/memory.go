@@ -37,13 +37,15 @@ func (l Limit) ForHeavy() uint64 { return uint64(l - l/10) }
 func (l Limit) Heavy() uint64 { return uint64(l / 16) }
 
 // admit refuses in stages. Clients stop buffering at the limit, so the next quarter takes the chunks
-// for what they have buffered. A deletion is refused only if it would add to a snapshot.
+// for what they have buffered. A heavy user's chunks get only half of the way there, or they would stop
+// the others' files. A deletion is refused only if it would add to a snapshot.
 func (l Limit) admit(d state.Demand) error {
 	var why string
 	switch {
 	case d.Growth == state.Grows && d.Total() >= uint64(l), d.Growth == state.Completes && d.Held >= uint64(l+l/4):
 		why = "is full; delete files, attributes or snapshots"
-	case d.Growth == state.Grows && d.Total() >= l.ForHeavy() && d.Weight >= l.Heavy():
+	case d.Weight >= l.Heavy() && (d.Growth == state.Grows && d.Total() >= l.ForHeavy() ||
+		d.Growth == state.Completes && d.Total() >= uint64(l-l/20)):
 		why = fmt.Sprintf("is nearly full, and user %d has about %d MiB of it; delete files, attributes or snapshots", d.UID, d.Weight>>20)
 	case d.Growth == state.Preserves && d.Held >= uint64(l+l/2):
 		why = "is full, and a snapshot would keep what is deleted; delete the snapshot first"

@@ -23,7 +23,8 @@ func TestGrowthIsRefusedInStages(t *testing.T) {
 		{state.Grows, 100, 0, 1440},
 		{state.Grows, 99, 0, 1600},
 		{state.Grows, 99, 600, 1000},
-		{state.Completes, 100, 600, 2000},
+		{state.Completes, 100, 0, 1520},
+		{state.Completes, 99, 600, 2000},
 		{state.Preserves, 100, 600, 2400},
 	} {
 		d := state.Demand{Growth: c.growth, Weight: c.weight, MemoryUse: state.MemoryUse{Held: c.from - 1, Promised: c.promised}}
