@@ -32,7 +32,8 @@ func (c *FreeSnapshot) apply(s *State) Result {
 		i := s.snapshots.listedFrom(c.ID, 0)
 		if i == 0 {
 			at, _ := table.index(c.ID)
-			table.list = slices.Delete(slices.Clone(table.list), at, at+1)
+			table.ownList()
+			table.list = slices.Delete(table.list, at, at+1)
 			break
 		}
 		f.dispose(i)

@@ -95,15 +95,13 @@ func (l *loader) loadSnapshots() {
 		l.snapshots.last = l.snapshotID()
 		l.check(l.snapshots.last != 0, "the counter of snapshots out of range")
 	})
-	names := map[CreateSnapshot]bool{}
 	l.each(sectionSnapshots, func() {
 		id, phase, c := l.snapshotID(), SnapshotPhase(l.u8()), loadCommand[CreateSnapshot](l)
 		l.inOrder(uint32(id), false)
 		ok := id <= l.snapshots.last && phase >= SnapshotPending && phase <= SnapshotFreeing && c.valid() && c.Volume < l.volumes.length
 		l.check(ok && len(l.snapshots.list) < MaxSnapshots, "a snapshot out of range")
-		if name := (CreateSnapshot{Volume: c.Volume, Name: c.Name}); phase <= SnapshotReady {
-			l.check(!names[name] && l.volumes.isLive(c.Volume), "a snapshot with a duplicate name, or of a removed volume")
-			names[name] = true
+		if _, taken := l.SnapshotByName(c.Volume, c.Name); phase <= SnapshotReady {
+			l.check(!taken && l.volumes.isLive(c.Volume), "a snapshot with a duplicate name, or of a removed volume")
 		}
 		l.snapshots.add(c.info(id, phase))
 	})

@@ -3,9 +3,11 @@ package state
 import (
 	"cmp"
 	"errors"
+	"maps"
 	"math"
 	"slices"
 	"strings"
+	"sync/atomic"
 
 	"github.com/google/uuid"
 
@@ -55,8 +57,10 @@ type snapshotTable struct {
 	arenas  *arenas
 	volumes *volumeTree
 
-	last proto.SnapshotID
-	list []*SnapshotInfo // by id; a change replaces it, so a frozen copy can share it
+	last  proto.SnapshotID
+	list  []*SnapshotInfo                   // by id
+	lent  *atomic.Bool                      // a reader or a frozen copy may have list; see ownList
+	named map[snapshotName]proto.SnapshotID // the pending and ready ones
 
 	// preserving has the ids of each volume's snapshots that are not being freed, in order.
 	preserving map[uint32][]proto.SnapshotID
@@ -69,12 +73,34 @@ type snapshotTable struct {
 	closed []uint32 // volumes, in order; replaced by a change; see snapshotaccess.go
 }
 
+type snapshotName struct {
+	volume uint32
+	name   string
+}
+
 func newSnapshotTable() snapshotTable {
-	return snapshotTable{preserving: map[uint32][]proto.SnapshotID{}, versions: newSlab[version](11)}
+	return snapshotTable{
+		lent: new(atomic.Bool), named: map[snapshotName]proto.SnapshotID{},
+		preserving: map[uint32][]proto.SnapshotID{}, versions: newSlab[version](11),
+	}
+}
+
+// lendList returns a list that no later change affects. Concurrent readers may call it.
+func (t *snapshotTable) lendList() []*SnapshotInfo {
+	t.lent.Store(true)
+	return slices.Clip(t.list)
+}
+
+// ownList precedes any change of the list but an append.
+func (t *snapshotTable) ownList() {
+	if t.lent.Swap(false) {
+		t.list = slices.Clone(t.list)
+	}
 }
 
 func (t *snapshotTable) freeze() snapshotTable {
 	frozen := *t
+	frozen.list, frozen.named = t.lendList(), maps.Clone(t.named)
 	frozen.versions, frozen.preserving = t.versions.freeze(), make(map[uint32][]proto.SnapshotID, len(t.preserving))
 	for volume, ids := range t.preserving {
 		frozen.preserving[volume] = slices.Clone(ids)
@@ -150,7 +176,7 @@ func (c *CreateSnapshot) apply(s *State) Result {
 	case !lengthsKnown, c.Rule != MirrorRule && s.mirrors.midRound(c.Volume, s.level >= 16):
 		return Result{Kind: proto.Busy}
 	}
-	table.last, table.list = last+1, slices.Clip(table.list)
+	table.last = last + 1
 	info := c.info(table.last, SnapshotPending)
 	info.Short = short
 	table.add(info)
@@ -199,6 +225,9 @@ func (t *snapshotTable) add(info *SnapshotInfo) {
 	if t.list = append(t.list, info); info.Phase != SnapshotFreeing {
 		t.preserving[info.Volume] = append(t.preserving[info.Volume], info.ID)
 	}
+	if info.Phase <= SnapshotReady {
+		t.named[snapshotName{info.Volume, info.Name}] = info.ID
+	}
 }
 
 func (t *snapshotTable) index(id proto.SnapshotID) (int, bool) {
@@ -220,11 +249,16 @@ func (t *snapshotTable) advance(id proto.SnapshotID, phase SnapshotPhase) {
 	if info.Phase >= phase {
 		return
 	}
-	info.Phase, t.list = phase, slices.Clone(t.list)
+	if info.Phase <= SnapshotReady && phase > SnapshotReady {
+		delete(t.named, snapshotName{info.Volume, info.Name})
+	}
+	t.ownList()
+	info.Phase = phase
 	if t.list[i] = &info; phase != SnapshotFreeing {
 		return
 	}
-	rest := slices.DeleteFunc(t.preserving[info.Volume], func(other proto.SnapshotID) bool { return other == id })
+	at, _ := slices.BinarySearch(t.preserving[info.Volume], id)
+	rest := slices.Delete(t.preserving[info.Volume], at, at+1)
 	if t.preserving[info.Volume] = rest; len(rest) == 0 {
 		delete(t.preserving, info.Volume)
 	}
@@ -232,7 +266,7 @@ func (t *snapshotTable) advance(id proto.SnapshotID, phase SnapshotPhase) {
 
 // Snapshots lists the snapshots of all volumes and phases, by id. The result stays valid and must
 // not be modified.
-func (s *State) Snapshots() []*SnapshotInfo { return slices.Clip(s.snapshots.list) }
+func (s *State) Snapshots() []*SnapshotInfo { return s.snapshots.lendList() }
 
 // SnapshotsOf lists the pending and ready snapshots of a volume, by id.
 func (s *State) SnapshotsOf(volume uint32) (list []*SnapshotInfo) {
@@ -256,8 +290,7 @@ func (s *State) SnapshotByID(id proto.SnapshotID) (*SnapshotInfo, bool) {
 
 // SnapshotByName finds a pending or ready snapshot.
 func (s *State) SnapshotByName(volume uint32, name string) (*SnapshotInfo, bool) {
-	info := s.snapshots.newest(volume, func(info *SnapshotInfo) bool { return info.Phase <= SnapshotReady && info.Name == name })
-	return info, info != nil
+	return s.SnapshotByID(s.snapshots.named[snapshotName{volume, name}]) // no snapshot has the id 0
 }
 
 // HasSnapshots reports whether a volume has a pending or ready snapshot.
