@@ -30,6 +30,6 @@
 //
 // A Table has no clock, no goroutine and no lock: its owner calls it from one
 // goroutine at a time, and delivers the turns. Nothing here blocks. A call costs about log n for n
-// held ranges, plus a few comparisons for each waiter of its file. Only the search for a deadlock
-// visits every owner.
+// held ranges, plus a few comparisons for each waiter of its file unless one exclusive lock blocks them
+// all. Only the search for a deadlock visits every owner.
 package locks

@@ -24,6 +24,11 @@ type file struct {
 	sessions []sessionCount // of the holdings
 	queue    []*waiter      // in order of arrival
 
+	// With these, a call need not visit the waiters of a convoy.
+	wanted   ranges.Range  // includes the ranges of all waiters
+	waiting  map[Owner]int // waiters, by owner
+	examined int           // no waiter from this place in the queue on is marked as held
+
 	abandoned proto.SessionID // the last one that ended with an exclusive lock
 }
 

@@ -22,7 +22,12 @@ func (t *Table) enter(f *file, l Lock, ticket uint64) proto.Kind {
 		return proto.Deadlock
 	}
 	w := &waiter{lock: l, ticket: ticket, since: t.now}
+	if len(f.queue) == 0 {
+		f.wanted, f.waiting = l.Range, map[Owner]int{}
+	}
+	f.wanted = ranges.Range{Start: min(f.wanted.Start, l.Range.Start), End: max(f.wanted.End, l.Range.End)}
 	f.queue = append(f.queue, w)
+	count(f.waiting, l.Owner, 1)
 	a.waiters[ticket] = w
 	if l.Space == Record {
 		a.waits[l.Owner.ID] = append(a.waits[l.Owner.ID], w)
@@ -42,6 +47,7 @@ func (t *Table) unbook(w *waiter) {
 	owner := w.lock.Owner
 	a := t.accounts[owner.Session]
 	delete(a.waiters, w.ticket)
+	count(t.files[w.lock.file()].waiting, owner, -1)
 	if w.lock.Space == Record {
 		i := slices.Index(a.waits[owner.ID], w)
 		if a.waits[owner.ID] = slices.Delete(a.waits[owner.ID], i, i+1); len(a.waits[owner.ID]) == 0 {
@@ -55,9 +61,11 @@ func (t *Table) unbook(w *waiter) {
 
 // freed precedes deal if locks in a range may have been released or downgraded.
 func (f *file) freed(r ranges.Range) {
-	for _, w := range f.queue {
-		if w.lock.Range.Overlaps(r) {
-			w.held = false
+	marked := f.queue[:min(f.examined, len(f.queue))]
+	f.examined = 0
+	for i, w := range marked {
+		if w.held = w.held && !w.lock.Range.Overlaps(r); w.held {
+			f.examined = i + 1
 		}
 	}
 }
@@ -72,14 +80,19 @@ func (t *Table) deal(f *file) {
 
 func (t *Table) dealOnce(f *file) (changed bool) {
 	queue := f.queue
-	left := queue[:0]
+	left, visited := queue[:0], 0
 	var blocker Lock // the last one found, which in a convoy blocks all
 	for _, w := range queue {
 		if !w.held {
 			if w.held = blocker.Mode != 0 && blocker.conflicts(&w.lock); !w.held {
-				blocker, w.held = f.conflict(w.lock)
+				if blocker, w.held = f.conflict(w.lock); w.held && f.blocksAll(&blocker) {
+					w.held = false // so that the next call ends here too
+					break
+				}
 			}
 		}
+		visited++
+		f.examined = max(f.examined, visited)
 		if w.held || t.yields(w, left) {
 			left = append(left, w)
 			continue
@@ -91,9 +104,16 @@ func (t *Table) dealOnce(f *file) (changed bool) {
 		t.turns = append(t.turns, Turn{w.lock.Owner.Session, w.ticket})
 		blocker, changed = Lock{}, true // the grant may have downgraded it
 	}
-	clear(queue[len(left):])
-	f.queue = left
+	served := visited - len(left)
+	copy(queue[served:], left) // next to those that were not visited
+	clear(queue[:served])
+	f.queue, f.examined = queue[served:], max(f.examined, visited)-served
 	return changed
+}
+
+// blocksAll reports whether a held lock is known to conflict with every waiter.
+func (f *file) blocksAll(held *Lock) bool {
+	return held.Mode == Exclusive && held.Range.Start <= f.wanted.Start && held.Range.End >= f.wanted.End && f.waiting[held.Owner] == 0
 }
 
 // yields reports whether a waiter must let one of the earlier ones go first.

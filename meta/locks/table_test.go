@@ -412,3 +412,43 @@ func BenchmarkOneFile(b *testing.B) {
 		}
 	}
 }
+
+// convoy has so many owners wait for one lock. In each step the holder unlocks, and queues again.
+func convoy(t testing.TB, waiters uint64) (table *Table, step func()) {
+	table = New(Limits{Held: 10, HeldBySession: 10, Waits: 1 << 16, WaitsOfSession: 1 << 16})
+	table.Thaw()
+	lock := func(n uint64) Lock {
+		return Lock{Inode: 1, Owner: Owner{1, n}, Mode: Exclusive, Range: ranges.All, Process: uint32(n)}
+	}
+	for n := range waiters + 1 {
+		table.Set(lock(n), true, n)
+	}
+	var holder uint64
+	return table, func() {
+		table.Unlock(lock(holder))
+		table.Set(lock(holder), true, holder)
+		holder = (holder + 1) % (waiters + 1)
+		if turns := table.TakeTurns(); len(turns) != 1 || turns[0].Ticket != holder {
+			t.Fatalf("the turns are %v, want %d", turns, holder)
+		}
+	}
+}
+
+func TestCallsDoNotVisitAConvoy(t *testing.T) {
+	table, step := convoy(t, 100)
+	for range 300 {
+		if step(); table.files[fileKey{1, Record}].examined > 1 {
+			t.Fatalf("%d waiters were visited", table.files[fileKey{1, Record}].examined)
+		}
+	}
+}
+
+func BenchmarkConvoy(b *testing.B) {
+	for _, waiters := range []uint64{800, 8000} {
+		b.Run(fmt.Sprint("waiters=", waiters), func(b *testing.B) {
+			for _, step := convoy(b, waiters); b.Loop(); {
+				step()
+			}
+		})
+	}
+}
