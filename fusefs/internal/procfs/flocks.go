@@ -59,6 +59,7 @@ type directory struct {
 type opening struct {
 	thread, process uint32
 	installed       time.Time
+	place           int  // among the open directories of its process
 	found           bool // its descriptor, at some time
 	missed          int  // calls of Current that have found no descriptor in the process
 }
@@ -86,7 +87,9 @@ func (f *Flocks) Opened(number, handle uint64, thread uint32, inherited bool) {
 		f.dirs[number] = d
 	}
 	process := f.tasks.get(thread).PID
-	d.handles[handle] = &opening{thread, process, f.tasks.now.Add(installTime), false, 0}
+	p := f.tasks.get(process)
+	p.openDirs++
+	d.handles[handle] = &opening{thread: thread, process: process, installed: f.tasks.now.Add(installTime), place: p.openDirs}
 	if o := d.installing[thread]; o != nil {
 		o.installed = f.tasks.now
 	}
@@ -94,7 +97,7 @@ func (f *Flocks) Opened(number, handle uint64, thread uint32, inherited bool) {
 		d.installing[thread] = d.handles[handle]
 	}
 	if d.strayed = d.strayed || inherited; process != 0 && d.descriptors[process] == nil {
-		d.descriptors[process] = []int{f.tasks.get(process).lastFound} // a guess, which locksOf corrects
+		d.descriptors[process] = []int{p.otherFiles + p.openDirs} // a guess, which locksOf corrects
 	}
 }
 
@@ -104,6 +107,9 @@ func (f *Flocks) Closed(number, handle uint64) {
 	defer f.mu.Unlock()
 	d := f.dirs[number]
 	o := d.handles[handle]
+	if p := f.tasks.byID[o.process]; p != nil {
+		p.openDirs--
+	}
 	if d.opens[o.process]--; d.opens[o.process] == 0 {
 		delete(d.opens, o.process)
 	}
@@ -213,11 +219,14 @@ func (f *Flocks) locksOf(p *task, d *directory) (locks []Flock) {
 	}
 	known := d.descriptors[process]
 	if own != nil && len(d.handles) == 1 && len(known) > 0 { // any descriptor will do, as all are of one open file
-		for k := range 2*nearby + 1 {
-			fd := known[0] + (k+1)/2*(k%2*2-1) // 0, 1, -1, 2, ...
+		for k := 1 - len(known); k <= 2*nearby; k++ { // first those that a scan has added
+			fd := known[max(-k, 0)]
+			if k > 0 {
+				fd += (k + 1) / 2 * (k%2*2 - 1) // 1, -1, 2, ...
+			}
 			if info := f.infos.read(p, fd); info.number == number && f.infos.isOfMount(process, info, f.tasks.now) {
 				if !own.found { // the polls of older opens must not spoil the next guess
-					p.lastFound, own.found = fd, true
+					p.otherFiles, own.found = fd-own.place, true
 				}
 				d.descriptors[process] = append(known[:0], fd)
 				return info.locks
@@ -265,15 +274,18 @@ func (f *Flocks) scan(p *task, number uint64) (locks []Flock) {
 	found := map[*directory][]int{}
 	all := numbersIn(fdinfoOf(process))
 	p.descriptors = len(all)
+	last := 0
 	for _, fd := range all {
 		info := f.infos.read(p, fd)
 		if d := f.dirs[info.number]; d != nil {
 			found[d] = append(found[d], fd)
+			last = max(last, fd)
 		}
 		if info.number == number {
-			p.lastFound, locks = fd, append(locks, info.locks...)
+			locks = append(locks, info.locks...)
 		}
 	}
+	p.otherFiles = last - p.openDirs
 	for d, fds := range found {
 		fds = append(fds, d.descriptors[process]...)
 		slices.Sort(fds)

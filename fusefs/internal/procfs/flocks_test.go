@@ -173,3 +173,23 @@ func TestPollsDoNotSpoilTheGuessOfADescriptor(t *testing.T) {
 		t.Errorf("%d opens have read %d descriptors", dirs, reads)
 	}
 }
+
+// A process opens many directories before the first of them is polled.
+func TestLatePollsFindTheirDescriptors(t *testing.T) {
+	const dirs = 100
+	w, top := watch(t), t.TempDir()
+	_, first := w.open(top)
+	w.expect(first, w.self, Flock{})
+	var numbers []uint64
+	for range dirs {
+		_, number := w.open(t.TempDir())
+		numbers = append(numbers, number)
+	}
+	before := w.infos.reads
+	for _, number := range slices.Backward(numbers) {
+		w.Current(number)
+	}
+	if reads := w.infos.reads - before; reads != dirs {
+		t.Errorf("%d polls have read %d descriptors", dirs, reads)
+	}
+}

@@ -29,7 +29,8 @@ type task struct {
 	// Of a process, for Flocks.
 	scanned     time.Time
 	descriptors int // at that scan
-	lastFound   int // the descriptor of its latest open that was found
+	// The sum of these is a guess at the descriptor of its latest open.
+	openDirs, otherFiles int
 }
 
 func (t *tasks) get(id uint32) *task {
