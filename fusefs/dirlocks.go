@@ -41,6 +41,10 @@ type dirLocks struct {
 	contended atomic.Int32   // of those
 	frozen    atomic.Bool    // for a handover, while requests are paused
 
+	// The polls of unlocked directories take turns. Thousands of them would otherwise queue ahead of the
+	// requests, and each would search in vain for a descriptor whose release it holds up.
+	polling sync.Mutex
+
 	mu        sync.Mutex
 	byInode   map[proto.InodeID]*dirLock
 	restarted map[uint32][]*dirLock    // by thread: the locks for which its call is starting again
@@ -158,6 +162,12 @@ func (s *fileSystem) pollIn(d *dirLock, interval time.Duration) {
 	d.poll = time.AfterFunc(interval, func() {
 		d.mu.Lock()
 		defer d.mu.Unlock()
+		if !d.wanted.Held && d.file == nil {
+			d.mu.Unlock()
+			s.dirLocks.polling.Lock()
+			defer s.dirLocks.polling.Unlock()
+			d.mu.Lock()
+		}
 		if s.dirLocks.forget(d) {
 			return
 		}

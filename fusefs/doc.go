@@ -42,7 +42,8 @@
 // # Locks
 //
 // marks.mu comes before marker.mu and the client's mutexes, and lockWaits.mu before call.mu.
-// dirLock.mu comes before dirLocks.mu and those of package procfs. The others are leaves.
+// dirLocks.polling comes before dirLock.mu, and that before dirLocks.mu and those of package procfs.
+// The others are leaves.
 // Two are held during calls to the client that block: dirHandle.mu, so that one request at
 // a time reads a directory handle, and walIndex.mu, which no READ or WRITE takes.
 // Every handler may block for the client's I/O timeout, which on a hard mount has no end.
