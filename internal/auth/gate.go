@@ -17,7 +17,7 @@ import (
 	"github.com/distrifs/distrifs/proto"
 )
 
-// Limits of a Gate. docs/LIMITS.md lists them.
+// Limits of a Gate.
 const (
 	// HandshakeTimeout bounds a TLS handshake.
 	HandshakeTimeout = 5 * time.Second
