@@ -76,6 +76,7 @@ func TestHostsAreServicedAndUpgraded(t *testing.T) {
 
 func TestHostsAreRetiredDeadOrAlive(t *testing.T) {
 	t.Parallel()
+	cluster.NeedsProgram(t, "nsenter")
 	c := cluster.Start(t, threeHosts(t))
 	load := c.Load(c.Mount())
 	load.Progress()
@@ -87,7 +88,8 @@ func TestHostsAreRetiredDeadOrAlive(t *testing.T) {
 	master.Kill()
 	old.Kill()
 	awaitHostState(t, c, dead, "DOWN")
-	untilShown(t, c, "'distrifs hosts retire "+dead+"'", "health")
+	advice, _ := c.Tool("health").Wait(cluster.JobLimit)
+	expect.Contains(t, "health", advice, "'distrifs hosts retire "+dead+"'")
 	refused(t, c, dead+" is down", "hosts", "service", alive)
 	expect.Contains(t, "the dry run", c.Tool("hosts", "retire", dead, "--dry-run").Must(), "would remove the master")
 	awaitHostState(t, c, dead, "DOWN")
@@ -111,8 +113,12 @@ func TestHostsAreRetiredDeadOrAlive(t *testing.T) {
 
 	c.AddChunkserver()
 	c.WaitAlive()
+	refused(t, c, "is retired already", "hosts", "retire", dead)
 	c.Tool("masters", "transfer", c.Masters[1].Address).Must()
-	expect.Contains(t, "retire", c.Tool("hosts", "retire", alive).Must(), "may be switched off", "revoke the identity "+c.Chunkservers[1].Name)
+	// The host retires itself, as the leader. The name of its chunkserver's identity says that it is "1".
+	own := c.Command("/", "nsenter", "--net="+c.Masters[1].Host.NamespacePath(), cluster.Binary(t, "distrifs"), "hosts", "retire", alive,
+		"--master", c.Masters[1].Address, "--credentials", c.Join("admin-1", auth.RoleAdmin, nil))
+	expect.Contains(t, "retire", own.Must(), "may be switched off", "revoke the identity chunkserver-1", "revoke the identity admin-1")
 	c.Masters[1].Wait(cluster.StopLimit)
 	c.Chunkservers[1].Kill()
 	expect.Contains(t, "the repetition", c.Tool("hosts", "retire", alive).Must(), "may be switched off")

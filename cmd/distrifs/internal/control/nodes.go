@@ -17,7 +17,7 @@ func FindNode(nodes []*pb.NodeStatus, name string) (uint32, error) {
 	number, err := strconv.ParseUint(strings.TrimPrefix(name, "#"), 10, 32)
 	var byRetirement [3][]uint32 // in service, emptied but running, gone
 	for _, n := range nodes {
-		if err == nil && uint64(n.Node) == number || n.Address == name || err != nil && hasAddress(n.Address, name) {
+		if err == nil && uint64(n.Node) == number || n.Address == name || err != nil && (hasAddress(n.Address, name) || name != "" && strings.EqualFold(n.Host, name)) {
 			rank := 0
 			if n.Decommissioned && !n.Alive {
 				rank = 2

@@ -23,8 +23,8 @@ func TestARetiredChunkserverBlocksNoAddress(t *testing.T) {
 }
 
 func TestFindNode(t *testing.T) {
-	nodes := []*pb.NodeStatus{{Node: 1, Address: "a:1"}, {Node: 2, Address: "b:1"}}
-	for _, name := range []string{"2", "#2", "b:1", "b"} {
+	nodes := []*pb.NodeStatus{{Node: 1, Address: "a:1"}, {Node: 2, Address: "b:1", Host: "Big"}}
+	for _, name := range []string{"2", "#2", "b:1", "b", "big"} {
 		if got, err := FindNode(nodes, name); got != 2 || err != nil {
 			t.Errorf("%s: %d, %v", name, got, err)
 		}

@@ -221,6 +221,7 @@ func TestRetirements(t *testing.T) {
 		"dead, of three":       {3, func(s *site) { s.kill(3) }, all + " (lacking)"},
 		"dead with last copy":  {4, func(s *site) { s.kill(3); s.Chunks.Missing = 1 }, "refuse: it may have the only replicas"},
 		"another master down":  {5, func(s *site) { s.kill(2) }, "refuse: only 1 of the other 2 masters"},
+		"another in service":   {4, func(s *site) { s.Nodes[1].Maintenance = 1 }, "refuse: s2 is in maintenance"},
 		"last master":          {4, func(s *site) { s.Masters = s.Masters[2:] }, "refuse: no other host has a master"},
 		"last administrator":   {4, func(s *site) { s.identities[1].Revoked, s.identities[4].Revoked = 1, 1 }, "refuse: it has the only administrator"},
 		"mounted":              {4, func(s *site) { s.mount("s3", s.join("client-s3", 1), 9000) }, "refuse: it has the cluster mounted; first run this there: umount '/mnt/our files'"},

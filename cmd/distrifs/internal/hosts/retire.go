@@ -36,7 +36,13 @@ func (t *task) retire(ctx context.Context, yes bool) error {
 		name = "the former " + name
 	}
 	if parts := r.parts(); !t.dryRun && len(parts) > 0 {
-		if err := confirm.Destruction(ctx, yes, t.conn.Addresses(), fmt.Sprintf("this retires %s for good: %s", name, strings.Join(parts, ", "))); err != nil {
+		warning := fmt.Sprintf("this retires %s for good: %s", name, strings.Join(parts, ", "))
+		if !r.replacement || yes {
+			err = confirm.Destruction(ctx, yes, t.conn.Addresses(), warning)
+		} else if !confirm.Ask(ctx, t.conn.Addresses(), "The former "+name+" is retired already. Retire the one that runs now, too") {
+			err = fmt.Errorf("the former %s is retired already; to retire the one that runs now, add --yes", name)
+		}
+		if err != nil {
 			return err
 		}
 	}

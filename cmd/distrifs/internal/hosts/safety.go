@@ -33,7 +33,7 @@ func (v *view) checkOthers(h *host) error {
 		switch nodes := other.chunkservers(); {
 		case other == h:
 		case other.inMaintenance():
-			return fmt.Errorf("%s is in maintenance; wait until it has restarted, or end that with 'distrifs maintenance %s off'", name, quoted)
+			return other.errMaintenance()
 		case slices.ContainsFunc(nodes, func(n *pb.NodeStatus) bool { return diagnosis.Dead(n) && !n.Decommissioned }),
 			slices.ContainsFunc(other.masters, func(m *pb.MasterStatus) bool { return votes(m) && !m.Reachable }):
 			return fmt.Errorf("a server on %s is down; start it first, or give the host up with 'distrifs hosts retire %s'", name, quoted)
@@ -42,6 +42,10 @@ func (v *view) checkOthers(h *host) error {
 		}
 	}
 	return nil
+}
+
+func (h *host) errMaintenance() error {
+	return fmt.Errorf("%s is in maintenance; wait until it has restarted, or end that with 'distrifs maintenance %s off'", output.Printable(h.name), printable.Word(h.name))
 }
 
 // checkRedundancy requires that every chunk has all the replicas that it can have.
@@ -131,7 +135,9 @@ type retirement struct {
 	revoke   []string
 	inUse    []string // identities with the host's name that stay valid
 	replaced bool     // it concerns only the predecessor of the host that has the address now
-	lacking  bool     // the replicas of its dead chunkservers have nowhere to go yet
+	// The host has replaced a retired one, which a repeated command may still mean.
+	replacement bool
+	lacking     bool // the replicas of its dead chunkservers have nowhere to go yet
 }
 
 // planRetirement takes the time since the command began.
@@ -140,6 +146,9 @@ func (v *view) planRetirement(h *host, elapsed time.Duration) (r retirement, err
 	if old := h.replaced(); len(old) > 0 {
 		r = retirement{nodes: old, replaced: true}
 	}
+	r.replacement = slices.ContainsFunc(r.nodes, func(n *pb.NodeStatus) bool {
+		return n.Alive && !n.Decommissioned && slices.ContainsFunc(h.nodes, func(old *pb.NodeStatus) bool { return old.Node < n.Node && old.Address == n.Address })
+	})
 	r.revoke, r.inUse = v.identitiesOf(h, r.replaced)
 	if err := v.checkSettled(); err != nil {
 		return r, err
@@ -166,6 +175,11 @@ func (v *view) planRetirement(h *host, elapsed time.Duration) (r retirement, err
 	}
 	if err := v.checkRemoval(r.masters); err != nil || r.replaced {
 		return r, err
+	}
+	// The quorum and the replicas that were counted must not be about to go down.
+	i := slices.IndexFunc(v.hosts, func(other *host) bool { return other != h && other.inMaintenance() })
+	if i >= 0 && (len(alive) > 0 || slices.ContainsFunc(r.masters, isSound)) {
+		return r, v.hosts[i].errMaintenance()
 	}
 	return r, v.checkUnmounted(h, elapsed)
 }
