@@ -147,10 +147,14 @@ func (s *State) TotalCount() int { return s.quotas.totals }
 // OwnLimit returns the limits that were set on an account; 0 is none.
 func (s *State) OwnLimit(a Account) Usage { return s.quotas.limits[a] }
 
+// HasDefault reports whether the limits for every user apply to an account. Root is exempt, because
+// the files that it restores for a user are its own until it gives them away.
+func (a Account) HasDefault() bool { return a.Scope == ScopeUser && a.ID != 0 }
+
 // Limit returns the limits that apply to an account: its own, or else those for every user.
 func (s *State) Limit(a Account) Usage {
 	limit := s.quotas.limits[a]
-	if a.Scope == ScopeUser {
+	if a.HasDefault() {
 		every := s.quotas.limits[Account{Volume: a.Volume, Scope: ScopeEveryUser}]
 		limit = Usage{cmp.Or(limit.Inodes, every.Inodes), cmp.Or(limit.Bytes, every.Bytes)}
 	}
@@ -183,7 +187,7 @@ func (t *quotaTable) limited(p Payer) (accounts []Account, byOwner bool) {
 			}
 		}
 		byOwner = byOwner || len(set) > len(accounts)-whole
-		if user := (Account{id, ScopeUser, p.UID}); has(user) || has(Account{Volume: id, Scope: ScopeEveryUser}) {
+		if user := (Account{id, ScopeUser, p.UID}); has(user) || user.HasDefault() && has(Account{Volume: id, Scope: ScopeEveryUser}) {
 			accounts = append(accounts, user)
 		}
 		if group := (Account{id, ScopeGroup, p.GID}); has(group) {

@@ -289,6 +289,14 @@ func TestTotalsAndDefaultsSurviveACheckpoint(t *testing.T) {
 	if own, other := s.Limit(user), s.Limit(accounts[1]); own != (Usage{5, 1 << 21}) || other != (Usage{5, 1 << 20}) {
 		t.Errorf("the users are limited to %v and %v", own, other)
 	}
+	ofRoot := Account{v, ScopeUser, 0}
+	if accounts, _ := s.Limited(Payer{Volume: v}); slices.Contains(accounts, ofRoot) || s.Limit(ofRoot) != (Usage{}) {
+		t.Errorf("the default limits root to %v", s.Limit(ofRoot))
+	}
+	f.ok(limitOf(ofRoot, 0, 1<<22))
+	if accounts, _ := f.Limited(Payer{Volume: v}); !slices.Contains(accounts, ofRoot) || f.Limit(ofRoot) != (Usage{Bytes: 1 << 22}) {
+		t.Errorf("its own quota limits root to %v", f.Limit(ofRoot))
+	}
 }
 
 // A file with a chunk counts at least one block, so its own usage does not show this loss.

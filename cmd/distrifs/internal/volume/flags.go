@@ -30,7 +30,7 @@ func newQuotaFlags(flags *pflag.FlagSet) *quotaFlags {
 	flags.StringVar(&f.user, "user", "", "only the files of this `user`: a name on this machine, or a number")
 	flags.StringVar(&f.group, "group", "", "only the files of this `group`")
 	flags.StringVar(&f.total, "total", "", "limit files, extended attributes, snapshots and trash together to this `size`")
-	flags.BoolVar(&f.everyUser, "every-user", false, "the default limits of each user who has none")
+	flags.BoolVar(&f.everyUser, "every-user", false, "the default limits of each user who has none, except root")
 	return f
 }
 
