@@ -23,6 +23,9 @@ import (
 
 const (
 	expireEvery = time.Second
+	// planRest is the pause after a visit of a whole trash, in multiples of its duration. A trash that
+	// is at its limit overflows all the time, and must not keep a core busy.
+	planRest = 4
 	// Below 1/fullShare of free space the cluster counts as full. Above it, a write lacks space because
 	// of its storage policy, and the whole trash might go without helping it.
 	fullShare = 20
@@ -63,25 +66,49 @@ func (y *yielding) run(round uint64, evict func() bool) (freed bool) {
 	return freed
 }
 
-// ExpireTrash drops the entries that are due, until ctx ends.
+// ExpireTrash drops the entries that have expired or exceed a limit, until ctx ends.
 func (r *Reaper) ExpireTrash(ctx context.Context) {
 	syncx.Every(ctx, expireEvery, nil, func() {
-		for ctx.Err() == nil {
+		for dropped := true; dropped && ctx.Err() == nil; {
 			c, ages := &state.DropTrash{}, r.Ages()
-			var whyEarly string
-			if r.Store.Read(func(st *state.State) { c.Entries, whyEarly = state.TrashOf(st).Due(ages) }); len(c.Entries) == 0 {
-				return
+			var err error
+			if r.Store.Read(func(st *state.State) { c.Entries = state.TrashOf(st).Expired(ages) }); len(c.Entries) > 0 {
+				_, err = r.Store.Propose(c)
+			} else {
+				dropped, err = r.dropOverflow(ctx)
 			}
-			var early []state.TrashID
-			if whyEarly != "" {
-				early = c.Entries
-			}
-			if err := deleteEarly(r.Store, r.Log, c, early, whyEarly); err != nil {
+			if err != nil {
 				r.Log.Warn("cannot expire trash", "error", err)
 				return
 			}
 		}
 	})
+}
+
+// dropOverflow brings the trash within the first limit that it exceeds.
+func (r *Reaper) dropOverflow(ctx context.Context) (dropped bool, err error) {
+	var over state.Overflow
+	if r.Store.Read(func(st *state.State) { over = state.TrashOf(st).Overflow() }); over.Why == "" {
+		return false, nil
+	}
+	began, frozen := time.Now(), r.Store.Snapshot()
+	over, ids := state.PlanOverflow(frozen)
+	frozen.Release()
+	rested := time.Now().Add(planRest * time.Since(began))
+	for batch := range slices.Chunk(ids, state.MaxTrashBatch) {
+		var now state.Overflow // the limit may have been raised, or a purge may have made room
+		r.Store.Read(func(st *state.State) { now, batch = state.TrashOf(st).Overflow(), st.DroppableTrash(batch) })
+		if ctx.Err() != nil || now.Why != over.Why || now.Volume != over.Volume {
+			break
+		} else if len(batch) == 0 {
+			continue
+		}
+		if err := deleteEarly(r.Store, r.Log, &state.DropTrash{Entries: batch}, batch, over.Why); err != nil {
+			return dropped, err
+		}
+		dropped = true
+	}
+	return syncx.SleepUntil(ctx, rested) && dropped, nil
 }
 
 // deleteEarly logs a command, and reports the entries that it ends before their time.

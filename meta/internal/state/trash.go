@@ -44,7 +44,7 @@ const (
 const (
 	MaxTrashKeep    = 3650 * 24 * time.Hour
 	MaxTrashBatch   = 512        // entries in one command
-	MaxTrashEntries = 10_000_000 // in the cluster; beyond that, the oldest expire early
+	MaxTrashEntries = 10_000_000 // in the cluster; beyond that, some go early
 )
 
 // TrashSetting applies to a volume, and to those nested in it that have none. It outlives the

@@ -23,19 +23,23 @@ type evictionPlan struct {
 	ids     []TrashID
 }
 
-// PlanEviction returns the entries to drop: the oldest of the volumes that keep the most, without
-// those that would free nothing. It may visit the whole trash.
+// PlanEviction returns the entries to drop: those of the volumes that keep the most, each in fair
+// order, without those that would free nothing. It may visit the whole trash.
 func PlanEviction(sn *Snapshot, e Eviction) []TrashID {
 	t := &sn.trash
 	p := evictionPlan{retention: retention{&sn.tables}, Eviction: e, chosen: map[uint32]bool{}, sharers: map[uint32][]uint32{}}
+	size := func(r *trashRecord) uint64 {
+		if !t.isKept(r.slot) || !t.isLastOfInode(r) {
+			return 0
+		}
+		return p.quotaFreedWith(r.slot, e.Volume)
+	}
 	for _, volume := range t.byWeight(e.Volume, func(q trashQueue) uint64 { return q.kept.Bytes + q.entries }) {
-		t.queueTrie().walk(t.queues[volume].root, 0, func(entry uint32) bool {
-			if p.freed >= max(e.Need, e.Take) {
-				return false
+		for r := range sn.fairOrder(t.queue(volume), size) {
+			if p.visit(r.slot); p.freed >= max(e.Need, e.Take) {
+				return p.ids
 			}
-			p.visit(t.record(entry).slot)
-			return true
-		})
+		}
 	}
 	if p.freed < e.Need {
 		return nil

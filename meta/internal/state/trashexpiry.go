@@ -2,13 +2,14 @@ package state
 
 import (
 	"cmp"
+	"iter"
 	"maps"
 	"slices"
 
 	"github.com/distrifs/distrifs/proto"
 )
 
-// These methods choose the entries for a DropTrash. Each returns at most MaxTrashBatch.
+// These methods choose the entries for a DropTrash.
 
 // maxPostdated bounds the entries from the future that the search for expired ones passes in a
 // queue. Clients date their write-back, and one with a wrong clock must not hold up the others.
@@ -49,24 +50,9 @@ func (t *trashTable) droppable(ids []TrashID) []TrashID {
 	return list.ids
 }
 
-// Due returns entries that have expired or exceed a limit. For the latter, it says why they go early.
-func (v Trash) Due(ages Ages) (ids []TrashID, whyEarly string) {
-	t := &v.s.trash
-	switch entries, _ := t.usage(0); {
-	case entries == 0:
-		return nil, ""
-	case entries > MaxTrashEntries:
-		return t.surplus(entries - MaxTrashEntries), "the cluster's trash has too many entries"
-	case !t.host.room(0):
-		return t.surplus(entries), "the master's tables are full"
-	}
-	if expired := t.expired(ages); len(expired) > 0 {
-		return expired, ""
-	}
-	return t.excess(), "it exceeds its --max"
-}
+// Expired returns up to MaxTrashBatch entries that are older than their volume keeps them.
+func (v Trash) Expired(ages Ages) []TrashID { return v.s.trash.expired(ages) }
 
-// expired returns entries that are older than their volume keeps them.
 func (t *trashTable) expired(ages Ages) []TrashID {
 	expired := t.newDropList()
 	for volume, q := range t.queues {
@@ -89,8 +75,25 @@ func (t *trashTable) expired(ages Ages) []TrashID {
 	return expired.ids
 }
 
-// excess returns the oldest entries of a volume whose trash exceeds its Max.
-func (t *trashTable) excess() []TrashID {
+// Overflow is what a volume's trash has beyond a limit: either entries or bytes.
+type Overflow struct {
+	Volume         uint32
+	Entries, Bytes uint64
+	Why            string // empty: the trash is within its limits
+}
+
+// Overflow returns the first limit that the trash exceeds. It visits no entry.
+func (v Trash) Overflow() Overflow { return v.s.trash.overflow() }
+
+func (t *trashTable) overflow() Overflow {
+	switch entries, _ := t.usage(0); {
+	case entries == 0:
+		return Overflow{}
+	case entries > MaxTrashEntries:
+		return Overflow{Entries: entries - MaxTrashEntries, Why: "the cluster's trash has too many entries"}
+	case !t.host.room(0): // nothing says how many entries would make room
+		return Overflow{Entries: max(entries/100, MaxTrashBatch), Why: "the master's tables are full"}
+	}
 	bytes := map[uint32]uint64{} // of the volumes with a limit
 	for volume, q := range t.queues {
 		for id := range t.volumes.outward(volume) {
@@ -101,34 +104,61 @@ func (t *trashTable) excess() []TrashID {
 	}
 	for _, id := range slices.Sorted(maps.Keys(bytes)) {
 		if limit := t.settings[id].Max; bytes[id] > limit {
-			return t.oldest(t.within(id), 0, bytes[id]-limit)
+			return Overflow{Volume: id, Bytes: bytes[id] - limit, Why: "it exceeds its --max"}
 		}
 	}
-	return nil
+	return Overflow{}
+}
+
+// PlanOverflow returns the overflow, and the entries to drop for it in fair order. It visits the
+// whole trash of that volume.
+func PlanOverflow(sn *Snapshot) (o Overflow, ids []TrashID) {
+	if o = sn.trash.overflow(); o.Why == "" {
+		return o, nil
+	}
+	return o, planOverflow(sn, o)
+}
+
+func planOverflow(sn *Snapshot, o Overflow) []TrashID {
+	t, all := sn.trash, sn.trash.entries(0, sn.trash.within(o.Volume))
+	t.children = map[proto.InodeID]uint32{} // a frozen copy lacks them
+	for entry := range all {
+		t.children[t.record(entry).parent]++
+	}
+	list := t.newDropList()
+	if o.Entries > 0 {
+		for _, volume := range t.byWeight(o.Volume, func(q trashQueue) uint64 { return q.entries }) {
+			for r := range sn.fairOrder(t.queue(volume), func(*trashRecord) uint64 { return 1 }) {
+				if list.add(r); uint64(len(list.ids)) == o.Entries {
+					return list.ids
+				}
+			}
+		}
+		return list.ids
+	}
+	size := func(r *trashRecord) uint64 {
+		if !t.isKept(r.slot) || !t.isLastOfInode(r) {
+			return 0
+		}
+		return sn.chargedBytes(r.slot)
+	}
+	var freed uint64
+	for r := range sn.fairOrder(all, size) {
+		list.add(r)
+		if freed += size(r); freed >= o.Bytes {
+			break
+		}
+	}
+	return list.ids
 }
 
 func (t *trashTable) within(volume uint32) func(uint32) bool {
 	return func(id uint32) bool { return t.volumes.encloses(volume, id) }
 }
 
-func only(volume uint32) func(uint32) bool { return func(id uint32) bool { return id == volume } }
-
-// oldest returns the oldest entries of some queues, until it has so many entries and their inodes
-// occupy so many bytes. With several entries, an inode is freed only by the last, so the caller asks
-// again until it is satisfied.
-func (t *trashTable) oldest(queues func(volume uint32) bool, entries, bytes uint64) []TrashID {
-	oldest := t.newDropList()
-	var freed uint64
-	for entry := range t.entries(0, queues) {
-		if n := len(oldest.ids); n == MaxTrashBatch || uint64(n) >= entries && freed >= bytes {
-			break
-		}
-		r := t.record(entry)
-		if oldest.add(&r); t.isKept(r.slot) {
-			freed += t.host.chargedBytes(r.slot)
-		}
-	}
-	return oldest.ids
+// queue yields the entries of one volume, oldest first.
+func (t *trashTable) queue(volume uint32) iter.Seq[ref] {
+	return func(yield func(ref) bool) { t.queueTrie().walk(t.queues[volume].root, 0, yield) }
 }
 
 // byWeight orders the queues in a volume, the heaviest first. It compares whole volumes before those
@@ -163,13 +193,4 @@ func (t *trashTable) byWeight(top uint32, weight func(trashQueue) uint64) (order
 	}
 	visit(top)
 	return order
-}
-
-// surplus returns up to so many entries of the volume that has the most.
-func (t *trashTable) surplus(entries uint64) []TrashID {
-	most := t.byWeight(0, func(q trashQueue) uint64 { return q.entries })
-	if ids := t.oldest(only(most[0]), entries, 0); len(ids) > 0 {
-		return ids
-	}
-	return t.oldest(t.within(0), entries, 0) // the entries of other volumes lead through its own
 }

@@ -152,7 +152,15 @@ func agesByTimestamp(now time.Time) Ages {
 
 // DueTrash returns the entries that have expired or exceed a limit.
 func (a Ages) DueTrash(s *State) []TrashID {
-	ids, _ := TrashOf(s).Due(a)
+	if ids := TrashOf(s).Expired(a); len(ids) > 0 {
+		return ids
+	}
+	frozen := s.Snapshot()
+	defer frozen.Release()
+	over, ids := PlanOverflow(frozen)
+	if over != TrashOf(s).Overflow() {
+		panic("a frozen copy has another overflow")
+	}
 	return ids
 }
 

@@ -1,13 +1,14 @@
 package state
 
 import (
+	"slices"
 	"time"
 
 	"github.com/distrifs/distrifs/proto"
 )
 
 // TrashLoss measures the entries below a directory that would go if it had a setting: those that a
-// shorter time ends within the horizon, and then the oldest beyond Max.
+// shorter time ends within the horizon, and then those beyond Max.
 func (sn *Snapshot) TrashLoss(dir proto.InodeID, setting TrashSetting, ages Ages, horizon time.Duration) (names, bytes uint64) {
 	v := sn.trashView(TrashQuery{Top: dir})
 	if v == nil {
@@ -15,39 +16,36 @@ func (sn *Snapshot) TrashLoss(dir proto.InodeID, setting TrashSetting, ages Ages
 	}
 	volume := sn.volume(dir.Slot())
 	isNew := sn.volumes.info(volume).Root != dir
-	each := func(fn func(expires bool, size uint64)) {
-		for entry := range v.trash.entries(0, v.selectsQueue) {
-			r := v.trash.record(entry)
-			if v.directoryOf(&r) == nil {
-				continue
-			}
-			var size uint64
-			if v.nlink(r.slot) == 0 && v.trash.entryOf(r.slot) == entry { // once for all its names
-				size = v.chargedBytes(r.slot)
-			}
-			present, _ := v.trash.setting(r.volume)
-			live, of := v.trash.setting(v.volumes.innermostLive(r.volume)) // see overrule
-			if isNew || !v.volumes.encloses(volume, r.volume) {            // see adopt
-				live = present
-			}
-			fn(v.volumes.encloses(of, volume) && setting.Keep < min(present.Keep, live.Keep) &&
-				ages.ofTrash(&r) >= setting.Keep-horizon, size)
+	size := func(r *trashRecord) uint64 {
+		if v.nlink(r.slot) > 0 || !v.trash.isLastOfInode(r) {
+			return 0
+		}
+		return v.chargedBytes(r.slot)
+	}
+	var staying []ref
+	var left uint64
+	for entry := range v.trash.entries(0, v.selectsQueue) {
+		r := v.trash.record(entry)
+		if v.directoryOf(&r) == nil {
+			continue
+		}
+		present, _ := v.trash.setting(r.volume)
+		live, of := v.trash.setting(v.volumes.innermostLive(r.volume)) // see overrule
+		if isNew || !v.volumes.encloses(volume, r.volume) {            // see adopt
+			live = present
+		}
+		if v.volumes.encloses(of, volume) && setting.Keep < min(present.Keep, live.Keep) && ages.ofTrash(&r) >= setting.Keep-horizon {
+			names, bytes = names+1, bytes+size(&r)
+		} else {
+			staying, left = append(staying, entry), left+size(&r)
 		}
 	}
-	var left uint64
-	each(func(expires bool, size uint64) {
-		if expires {
-			names, bytes = names+1, bytes+size
-		} else {
-			left += size
-		}
-	})
 	if setting.Max > 0 && left > setting.Max {
-		each(func(expires bool, size uint64) {
-			if !expires && left > setting.Max {
-				names, bytes, left = names+1, bytes+size, left-size
+		for r := range sn.fairOrder(slices.Values(staying), size) {
+			if names, bytes, left = names+1, bytes+size(r), left-size(r); left <= setting.Max {
+				break
 			}
-		})
+		}
 	}
 	return names, bytes
 }

@@ -40,7 +40,7 @@ func (v Trash) Oversized(orphans []proto.InodeID) (ids []TrashID) {
 	return ids
 }
 
-// Sizes adds up the files of some entries by the path of their volume.
+// Sizes adds up the data and attributes of some entries by the path of their volume.
 func (v Trash) Sizes(ids []TrashID) map[string]uint64 {
 	s, sizes, counted := v.s, map[string]uint64{}, map[uint32]bool{}
 	for _, id := range ids {
@@ -50,7 +50,8 @@ func (v Trash) Sizes(ids []TrashID) map[string]uint64 {
 		}
 		r := s.trash.record(entry)
 		path, _ := s.PathBelow(proto.RootInode, s.volumes.info(s.volumes.innermostLive(r.volume)).Root)
-		sizes[cmp.Or(path, "/")] += s.chargedBytes(r.slot)
+		c := s.chargeOf(r.slot)
+		sizes[cmp.Or(path, "/")] += c.Bytes + c.retained.Xattrs + c.retained.Trash
 		counted[r.slot] = true
 	}
 	return sizes
