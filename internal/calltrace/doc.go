@@ -5,6 +5,7 @@
 // device number and a random part, and callers find it in /proc/net/unix. So a stranger cannot take
 // the name first, and two workers can overlap in a restart.
 //
-// Each side accepts only root and the mount's owner as its peer. Nothing here touches the mount.
-// There are no locks, and every wait is bounded.
+// A caller accepts only root and the mount's owner as its peer. Those two get all calls, and any
+// other user only its own; the kernel says who is asking. Nothing here touches the mount. The only
+// mutex is a leaf, and every wait is bounded.
 package calltrace

@@ -1,10 +1,14 @@
 package calltrace
 
 import (
+	"slices"
 	"time"
 
 	"github.com/distrifs/distrifs/internal/waits"
 )
+
+// Everybody stands for a user who may see all calls. Root is one.
+const Everybody uint32 = 0
 
 // Report is what a mount knows of its calls.
 type Report struct {
@@ -26,6 +30,20 @@ type Call struct {
 	Thread     uint32    `json:"thread"`
 	Process    string    `json:"process"`
 	Waits      []Wait    `json:"waited_for"` // the longest first
+
+	// Aliased says that the file has several names, so Path may be one that its caller cannot see.
+	Aliased bool `json:"-"`
+}
+
+// Redact removes what a call tells about other users.
+func (c *Call) Redact() {
+	if c.Aliased {
+		c.Path = "(a file with several names)"
+	}
+	c.Waits = slices.Clone(c.Waits)
+	for i := range c.Waits {
+		c.Waits[i].Client, c.Waits[i].Process = "", 0
+	}
 }
 
 // Wait is the part of a call's time that went to one cause.

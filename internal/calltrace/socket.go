@@ -12,6 +12,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/distrifs/distrifs/internal/mounts"
@@ -24,16 +25,19 @@ const (
 
 	answerTimeout = 5 * time.Second
 	acceptPause   = 100 * time.Millisecond // after a lack of descriptors
+	maxPerUser    = 4                      // answers in progress
 	maxReport     = 64 << 20               // bytes
 )
 
-// Serve answers for the mount with a device number, such as "0:57", until stop is called.
-func Serve(device string, report func() Report) (stop func(), err error) {
+// Serve answers for the mount with a device number, such as "0:57", until stop is called. report
+// gets Everybody for root and the mount's owner, and otherwise the user who asks.
+func Serve(device string, report func(user uint32) Report) (stop func(), err error) {
 	l, err := samehost.Listen(service, device+"-"+rand.Text())
 	if err != nil {
 		return nil, err
 	}
 	go func() {
+		askers := &askers{active: map[uint32]int{}}
 		for {
 			conn, err := l.AcceptUnix()
 			if errors.Is(err, net.ErrClosed) {
@@ -42,27 +46,53 @@ func Serve(device string, report func() Report) (stop func(), err error) {
 				time.Sleep(acceptPause)
 				continue
 			}
-			if samehost.Trust(conn) != nil {
+			user, err := samehost.PeerUser(conn)
+			if samehost.Trust(conn) == nil {
+				user = Everybody
+			}
+			if err != nil || !askers.enter(user) {
 				conn.Close()
 				continue
 			}
 			go func() {
 				defer conn.Close()
+				defer askers.leave(user)
 				_ = conn.SetDeadline(time.Now().Add(answerTimeout))
-				_ = json.NewEncoder(conn).Encode(report()) // the caller notices a failure
+				_ = json.NewEncoder(conn).Encode(report(user)) // the caller notices a failure
 			}()
 		}
 	}()
 	return func() { l.Close() }, nil
 }
 
-// Fetch returns the report of a FUSE mount.
+// askers counts the answers in progress by user, so that no user can exhaust the mount.
+type askers struct {
+	mu     sync.Mutex
+	active map[uint32]int
+}
+
+func (a *askers) enter(user uint32) bool {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if user != Everybody && a.active[user] == maxPerUser {
+		return false
+	}
+	a.active[user]++
+	return true
+}
+
+func (a *askers) leave(user uint32) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if a.active[user]--; a.active[user] == 0 {
+		delete(a.active, user)
+	}
+}
+
+// Fetch returns the report of a FUSE mount for this process's user.
 func Fetch(ctx context.Context, m mounts.Mount) (Report, error) {
 	fail := func(kind proto.Kind, detail string) error { return proto.E(kind, "trace", m.Path, detail) }
 	owner := ownerOf(m)
-	if self := uint32(os.Geteuid()); self != 0 && self != owner {
-		return Report{}, fail(proto.NotPermitted, "only root and the user who mounted it may see its calls")
-	}
 	table, err := os.ReadFile("/proc/net/unix")
 	if err != nil {
 		return Report{}, fmt.Errorf("trace %s: %w", m.Path, err)
@@ -81,6 +111,8 @@ func Fetch(ctx context.Context, m mounts.Mount) (Report, error) {
 			return Report{}, context.Cause(ctx)
 		case errors.Is(err, os.ErrDeadlineExceeded):
 			failure = fail(proto.Timeout, "the mount's own process does not answer; check whether it is stopped or out of memory")
+		case errors.Is(err, io.EOF):
+			failure = fail(proto.Unavailable, "the mount's process sent no report; it is ending, has too many of your requests, or is too old to answer users")
 		default:
 			failure = fail(proto.Unavailable, "the mount's process sent no report: "+err.Error())
 		}

@@ -13,7 +13,7 @@ func TestAReportIsFoundByItsDevice(t *testing.T) {
 	device := fmt.Sprintf("test:%d", os.Getpid())
 	m := mounts.Mount{Path: "/mnt", Device: device, Super: []string{"rw", fmt.Sprint("user_id=", os.Geteuid())}}
 	serve := func(device, operation string) (stop func()) {
-		stop, err := Serve(device, func() Report { return Report{Calls: []Call{{Operation: operation}}} })
+		stop, err := Serve(device, func(uint32) Report { return Report{Calls: []Call{{Operation: operation}}} })
 		if err != nil {
 			t.Fatal(err)
 		}

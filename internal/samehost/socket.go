@@ -97,12 +97,18 @@ func TrustUser(user uint32) Verify {
 	return func(conn *net.UnixConn) error { return trust(conn, user) }
 }
 
-func trust(conn *net.UnixConn, user uint32) error {
-	var uid uint32
-	if err := control(conn, func(fd int) (err error) {
+// PeerUser returns the user at the other end of a connection.
+func PeerUser(conn *net.UnixConn) (uid uint32, err error) {
+	err = control(conn, func(fd int) (err error) {
 		uid, err = peerUID(fd)
 		return err
-	}); err != nil {
+	})
+	return uid, err
+}
+
+func trust(conn *net.UnixConn, user uint32) error {
+	uid, err := PeerUser(conn)
+	if err != nil {
 		return err
 	}
 	if uid != 0 && uid != user {

@@ -149,7 +149,7 @@ func TestOneCommandNamesEachCulprit(t *testing.T) {
 	program := filepath.Join(c.Dir, "distrifs")
 	c.Command("/", "install", cluster.Binary(t, "distrifs"), program).Must()
 	stranger := c.Command("/", "setpriv", "--reuid=65534", "--regid=65534", "--clear-groups", program, "trace", a.Path)
-	expect.Contains(t, "trace", expect.Exit(t, "trace", stranger, time.Minute, 1), "only root and the user who mounted it")
+	expect.Contains(t, "trace", expect.Exit(t, "trace", stranger, time.Minute, 0), "no call has taken")
 }
 
 func TestLimitsOfAMount(t *testing.T) {

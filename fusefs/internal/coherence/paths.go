@@ -25,11 +25,14 @@ func (t *nodeTable) lastName(id uint64) (at Place, isDir bool) {
 }
 
 // PathOf returns the last known path of a node, for people. It leads down from top, which is the
-// root unless a name is unknown, and has a slash before each name.
-func (s *Tracker) PathOf(node uint64) (top proto.InodeID, below string) {
+// root unless a name is unknown, and has a slash before each name. aliased says that the kernel
+// knows the node by other names too.
+func (s *Tracker) PathOf(node uint64) (top proto.InodeID, below string, aliased bool) {
 	s.nodes.mu.Lock()
 	defer s.nodes.mu.Unlock()
-	return s.pathOf(node)
+	top, below = s.pathOf(node)
+	n := s.nodes.nodes[node]
+	return top, below, n != nil && len(n.names) > 1
 }
 
 func (s *Tracker) pathOf(node uint64) (top proto.InodeID, below string) {

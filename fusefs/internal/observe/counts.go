@@ -178,7 +178,7 @@ func (o *Observer) takeReport(unfinished []*transport.Blocked) *pb.CallReport {
 			row.Process = &pb.CallingProcess{Pid: key.PID, ParentPid: key.Parent, Name: waits.Text(key.Name, waits.MaxName), Count: key.count}
 		}),
 		Paths: busiest(p.nodes, 0, func(node uint64, row *pb.CallCounts) {
-			top, below := o.cfg.Names.PathOf(node)
+			top, below, _ := o.cfg.Names.PathOf(node)
 			row.Top, row.Below = uint64(top), waits.Text(below, waits.MaxPath)
 		}),
 	}

@@ -3,6 +3,7 @@ package observe
 import (
 	"context"
 	"fmt"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -11,6 +12,7 @@ import (
 
 	"github.com/distrifs/distrifs/fusefs/internal/procfs"
 	"github.com/distrifs/distrifs/fusefs/internal/transport"
+	"github.com/distrifs/distrifs/internal/calltrace"
 	"github.com/distrifs/distrifs/internal/loadreport"
 	"github.com/distrifs/distrifs/internal/printable"
 	"github.com/distrifs/distrifs/internal/waits"
@@ -34,11 +36,11 @@ const hostile, reported = "\x1b[2J\xff\n", "\x1b[2J" + printable.Mark + "\u00ff\
 func (*fixture) Inode(node uint64) proto.InodeID { return proto.InodeID(node) }
 func (*fixture) DirectoryOf(uint64) uint64       { return 2 }
 
-func (*fixture) PathOf(node uint64) (proto.InodeID, string) {
+func (*fixture) PathOf(node uint64) (proto.InodeID, string, bool) {
 	if node < 100 {
-		return 1, "/dir"
+		return 1, "/dir", false
 	}
-	return 1, fmt.Sprint("/dir/", hostile, node)
+	return 1, fmt.Sprint("/dir/", hostile, node), node == 101
 }
 
 func (*fixture) LocalReplica(proto.InodeID, uint64) (waits.Cause, bool) {
@@ -178,7 +180,7 @@ func TestRoutineCallsDoNotDisplaceAStall(t *testing.T) {
 		}
 		f.unfinished = []*transport.Blocked{{Request: transport.Request{Op: read, Node: 100}, Began: time.Now()}}
 		time.Sleep(time.Second)
-		calls := f.Report().Calls
+		calls := f.Report(calltrace.Everybody).Calls
 		first, last := calls[0], calls[len(calls)-1]
 		if len(calls) != keptPerTier+2 || first.Seconds != 9 || first.PID != 7 || first.Waits[0].Session != 3 || first.Path != "/mnt/dir/"+reported+"100" {
 			t.Errorf("%d calls, the first %+v", len(calls), first)
@@ -206,7 +208,7 @@ func TestOnlyADiskThatExplainsAWaitIsBlamed(t *testing.T) {
 		run(t, func(t *testing.T, f *fixture) {
 			f.disks = c.disks
 			f.wait(fsync, waits.Cause{Kind: waits.Chunkserver, Servers: []waits.Server{{Node: 1}, {Node: 2}}}, time.Second)
-			got := f.Report().Calls[0].Waits[0]
+			got := f.Report(calltrace.Everybody).Calls[0].Waits[0]
 			if got.Disk != c.want || len(f.asked) != 2 || (got.Servers[0].Node == 2) != (c.want != "") {
 				t.Errorf("%s: asked about %v, and blames %+v", name, f.asked, got)
 			}
@@ -217,4 +219,32 @@ func TestOnlyADiskThatExplainsAWaitIsBlamed(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestAUserSeesOnlyItsOwnCalls(t *testing.T) {
+	run(t, func(t *testing.T, f *fixture) {
+		holder := waits.Cause{Kind: waits.Lock, Session: 3, Client: "bob's program", Process: 9}
+		call := func(uid uint32, node uint64) *transport.Blocked {
+			b := &transport.Blocked{Request: transport.Request{Op: fsync, Node: node, UID: uid}, Began: time.Now()}
+			defer b.Waits.Begin(holder).End()
+			time.Sleep(time.Second)
+			return b
+		}
+		f.Finished(call(1002, 100), 0)
+		f.Finished(call(1001, 100), 0)
+		for range maxUnfinished + 1 {
+			f.unfinished = append(f.unfinished, call(1002, 100))
+		}
+		f.unfinished = append(f.unfinished, call(1001, 101))
+		own := f.Report(1001)
+		if len(own.Calls) != 2 || own.Omitted != 0 || own.Calls[0].Waits[0].Kind != waits.Lock || !own.Calls[1].Unfinished {
+			t.Fatalf("the user gets %+v", own)
+		}
+		if lock := own.Calls[0].Waits[0]; lock.Client != "" || lock.Process != 0 || strings.Contains(own.Calls[1].Path, "/") {
+			t.Errorf("the user learns of others from %+v", own)
+		}
+		if all := f.Report(calltrace.Everybody); all.Omitted != 2 || all.Calls[1].Waits[0].Client != holder.Client {
+			t.Errorf("root gets %+v, and %d omitted", all.Calls[1], all.Omitted)
+		}
+	})
 }

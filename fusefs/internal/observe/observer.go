@@ -14,7 +14,7 @@ import (
 // Names knows the paths of nodes; see coherence.Tracker.
 type Names interface {
 	Inode(node uint64) proto.InodeID
-	PathOf(node uint64) (top proto.InodeID, below string)
+	PathOf(node uint64) (top proto.InodeID, below string, aliased bool)
 	DirectoryOf(node uint64) uint64
 }
 

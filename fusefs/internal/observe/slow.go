@@ -94,21 +94,22 @@ func (o *Observer) processOf(thread uint32, reuse bool) procfs.Process {
 }
 
 func (o *Observer) describe(b *transport.Blocked, took time.Duration, p procfs.Process) calltrace.Call {
+	path, aliased := o.pathOf(b)
 	return calltrace.Call{
-		Began: b.Began, Seconds: took.Seconds(), Operation: b.Op.String(), Path: o.pathOf(b),
+		Began: b.Began, Seconds: took.Seconds(), Operation: b.Op.String(), Path: path, Aliased: aliased,
 		UID: o.userOf(b.Request), Thread: b.Thread, PID: p.PID, Process: waits.Text(p.Name, waits.MaxName), Waits: o.waitsOf(b, took),
 	}
 }
 
-func (o *Observer) pathOf(b *transport.Blocked) string {
-	top, path := o.cfg.Names.PathOf(b.Node)
+func (o *Observer) pathOf(b *transport.Blocked) (_ string, aliased bool) {
+	top, path, aliased := o.cfg.Names.PathOf(b.Node)
 	if b.Name != "" {
 		path += "/" + b.Name
 	}
 	if top == o.cfg.Names.Inode(fuse.FUSE_ROOT_ID) {
-		return waits.Text(o.cfg.Mountpoint+path, waits.MaxPath)
+		return waits.Text(o.cfg.Mountpoint+path, waits.MaxPath), aliased
 	}
-	return waits.Text(fmt.Sprintf("(inode %d)%s", uint64(top), path), waits.MaxPath)
+	return waits.Text(fmt.Sprintf("(inode %d)%s", uint64(top), path), waits.MaxPath), aliased
 }
 
 // waitsOf accounts for all of a call's time.
@@ -138,10 +139,17 @@ func listed(totals []waits.Total) (list []calltrace.Wait) {
 	return list
 }
 
-// Report returns the slow calls that are kept, and the oldest unfinished ones.
-func (o *Observer) Report() (report calltrace.Report) {
+// Report returns the slow calls that are kept, and the oldest unfinished ones: those of a user, or of
+// calltrace.Everybody.
+func (o *Observer) Report(user uint32) (report calltrace.Report) {
 	o.refreshDisks(context.Background())
-	unfinished := o.cfg.Unfinished()
+	all := user == calltrace.Everybody
+	var unfinished []*transport.Blocked
+	for _, b := range o.cfg.Unfinished() {
+		if all || o.userOf(b.Request) == user {
+			unfinished = append(unfinished, b)
+		}
+	}
 	slices.SortFunc(unfinished, func(a, b *transport.Blocked) int { return a.Began.Compare(b.Began) })
 	report.Omitted = max(0, len(unfinished)-maxUnfinished)
 	for _, b := range unfinished[:len(unfinished)-report.Omitted] {
@@ -156,7 +164,12 @@ func (o *Observer) Report() (report calltrace.Report) {
 		s.blameDisks(&report.Calls[i])
 	}
 	for call := range s.all() {
-		report.Calls = append(report.Calls, *call)
+		if all || call.UID == user {
+			report.Calls = append(report.Calls, *call)
+		}
+	}
+	for i := 0; !all && i < len(report.Calls); i++ {
+		report.Calls[i].Redact()
 	}
 	s.mu.Unlock()
 	slices.SortFunc(report.Calls, func(a, b calltrace.Call) int { return a.Began.Compare(b.Began) })

@@ -34,7 +34,8 @@ says what the call waited for: the master, a recall from another client, a chunk
 a lock, the write buffer or a limit.
 
 The mount always keeps its last calls of 1ms or more, so this also explains a stall that is over.
-It works while the mount is stuck, and needs no master. Run it as root or as the mount's owner.`,
+It works while the mount is stuck, and needs no master. Root and the mount's owner see all calls,
+and other users their own.`,
 		Example: `distrifs trace /mnt/distrifs
 distrifs trace /mnt/distrifs --slower 1s --pid 4711`,
 		Args: cli.Args(1, 1),
