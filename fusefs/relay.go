@@ -3,6 +3,7 @@ package fusefs
 import (
 	"cmp"
 	"context"
+	"slices"
 	"strings"
 
 	"github.com/hanwen/go-fuse/v2/fuse"
@@ -25,6 +26,7 @@ func (s *fileSystem) relayFrame(cancel <-chan struct{}, in *fuse.IoctlIn, frame,
 	ctx := s.begin(cancel, &in.InHeader)
 	defer ctx.end()
 	return s.status(s.relays.Serve(ctx, s.senderOf(&in.InHeader), frame, out, func(req *pb.RelayRequest) (*pb.RelayReply, error) {
+		mounts := callerMounts{s}
 		cred, exact := s.backend.ExactCred(&in.Caller)
 		// The kernel has checked the way to the open directory, so a question about that needs no groups.
 		if !exact && (req.GetInspect() == nil || len(req.GetInspect().GetPlace().GetPath()) > 0) {
@@ -32,12 +34,18 @@ func (s *fileSystem) relayFrame(cancel <-chan struct{}, in *fuse.IoctlIn, frame,
 				"the mount cannot tell the rights of this process, which is outside its PID namespace, under an unknown ID mapping, or root without capabilities; use credentials")
 		}
 		if exact {
-			if err := s.checkDescriptor(ctx, &in.Caller, s.inode(in.NodeId)); err != nil {
+			if err := mounts.checkDescriptor(ctx, &in.Caller, s.inode(in.NodeId)); err != nil {
 				return nil, err
 			}
 		}
 		if restore := cmp.Or(req.GetUntrash(), req.GetPreviewUntrash()); len(restore.GetItems()) > 0 {
-			if err := s.checkWritable(ctx, in.Pid, s.inode(in.NodeId), restore); err != nil {
+			if err := mounts.checkWritable(ctx, in.Pid, s.inode(in.NodeId), restore); err != nil {
+				return nil, err
+			}
+		}
+		if purge := req.GetPurge(); purge != nil {
+			var err error
+			if purge.ReadOnly, err = mounts.readOnlyDirs(ctx, in.Pid); err != nil {
 				return nil, err
 			}
 		}
@@ -48,10 +56,13 @@ func (s *fileSystem) relayFrame(cancel <-chan struct{}, in *fuse.IoctlIn, frame,
 	}))
 }
 
+// callerMounts checks a relayed call against the mounts that its caller sees.
+type callerMounts struct{ *fileSystem }
+
 // checkDescriptor refuses a caller that has top open only through a mount that it does not see. Its
 // ID mapping and its read-only directories are taken from the mounts that it sees, and a request does
 // not say which one it came through.
-func (s *fileSystem) checkDescriptor(ctx context.Context, caller *fuse.Caller, top proto.InodeID) error {
+func (s callerMounts) checkDescriptor(ctx context.Context, caller *fuse.Caller, top proto.InodeID) error {
 	attr, err := s.backend.GetAttr(ctx, top)
 	if err != nil {
 		return err
@@ -69,23 +80,15 @@ func (s *fileSystem) checkDescriptor(ctx context.Context, caller *fuse.Caller, t
 // checkWritable refuses a restore that leads from top through a directory that is mounted read-only
 // for a thread. The permit vouches only for top itself. Only the master knows where the entries come
 // from, so the request gets those directories.
-func (s *fileSystem) checkWritable(ctx context.Context, thread uint32, top proto.InodeID, req *pb.UntrashRequest) error {
-	paths, err := procfs.ReadOnlyPaths(thread, s.device)
-	if err != nil || len(paths) == 0 {
+func (s callerMounts) checkWritable(ctx context.Context, thread uint32, top proto.InodeID, req *pb.UntrashRequest) error {
+	readOnly, err := s.readOnlyDirs(ctx, thread)
+	if req.ReadOnly = readOnly; err != nil || len(readOnly) == 0 {
 		return err
-	}
-	readOnly := map[proto.InodeID]bool{}
-	for _, path := range paths {
-		dir, err := s.walk(ctx, s.root, path[1:])
-		if err != nil {
-			return err
-		}
-		readOnly[dir], req.ReadOnly = true, append(req.ReadOnly, uint64(dir))
 	}
 	seen := map[proto.InodeID]bool{0: true, top: true, s.root: true}
 	for _, item := range req.Items {
 		for dir := proto.InodeID(item.Parent); !seen[dir]; {
-			if readOnly[dir] {
+			if slices.Contains(readOnly, uint64(dir)) {
 				return proto.E(proto.ReadOnly, "", "", "a directory in it is mounted read-only; restore the other names one by one")
 			}
 			seen[dir] = true
@@ -95,6 +98,22 @@ func (s *fileSystem) checkWritable(ctx context.Context, thread uint32, top proto
 		}
 	}
 	return nil
+}
+
+// readOnlyDirs returns the directories that are mounted read-only for a thread.
+func (s callerMounts) readOnlyDirs(ctx context.Context, thread uint32) (dirs []uint64, err error) {
+	paths, err := procfs.ReadOnlyPaths(thread, s.device)
+	if err != nil {
+		return nil, err
+	}
+	for _, path := range paths {
+		dir, err := s.walk(ctx, s.root, path[1:])
+		if err != nil {
+			return nil, err
+		}
+		dirs = append(dirs, uint64(dir))
+	}
+	return dirs, nil
 }
 
 // walk returns the inode at a relative path, or 0 if there is none.

@@ -10,6 +10,7 @@ import (
 
 	"github.com/hashicorp/golang-lru/v2/simplelru"
 
+	"github.com/distrifs/distrifs/meta/internal/activity"
 	"github.com/distrifs/distrifs/meta/internal/state"
 	"github.com/distrifs/distrifs/meta/internal/wire"
 	"github.com/distrifs/distrifs/proto"
@@ -28,12 +29,12 @@ const (
 
 // auditedJob describes the job that a call is a part of.
 type auditedJob struct {
-	path    string // in the cluster
-	id      string // tells it from the other jobs of the session
-	begins  bool   // the call is known to be its first
-	failure error  // nil if the call has done some of its work
-	restore bool   // any user can cause it
-	silent  bool   // the call is not worth a record
+	path    string         // in the cluster
+	id      string         // tells it from the other jobs of the session
+	begins  bool           // the call is known to be its first
+	failure error          // nil if the call has done some of its work
+	user    activity.Actor // Operator, unless any user can cause it
+	silent  bool           // the call is not worth a record
 }
 
 // job returns nil for a call that stands alone.
@@ -43,9 +44,13 @@ func (c auditedCall) job(err error) *auditedJob {
 		return &auditedJob{path: c.pathIn(req.Parent, req.Name), id: fmt.Sprint(req.Inode), failure: err, silent: !req.Volume}
 	case *pb.PurgeTrashRequest:
 		at := c.pathIn(req.Place.GetTop(), req.Place.GetPath())
-		return &auditedJob{path: at, id: at, begins: req.After == 0, failure: err}
+		j := &auditedJob{path: at, id: fmt.Sprint(req.Caller.GetUid(), at), begins: req.After == 0, failure: err}
+		if c.method == pb.SelfService_PurgeOwn_FullMethodName {
+			j.user = activity.Client
+		}
+		return j
 	case *pb.UntrashRequest:
-		j := &auditedJob{failure: err, restore: true, silent: len(req.Items) == 0}
+		j := &auditedJob{failure: err, user: activity.User, silent: len(req.Items) == 0}
 		if j.id = fmt.Sprint(req.Caller.GetUid(), req.Job); req.Place != nil {
 			j.path = c.pathIn(req.Place.Top, req.Place.Path)
 			j.id += j.path
@@ -82,6 +87,10 @@ func onJob(verb, past, object string) auditRule {
 
 func describeUntrash(c auditedCall, req *pb.UntrashRequest) action {
 	return action{"restore", "restored", fmt.Sprintf("%.300s from the trash, as user %d", c.job(nil).path, req.Caller.GetUid())}
+}
+
+func describeOwnPurge(c auditedCall, req *pb.PurgeTrashRequest) action {
+	return action{"purge", "purged", fmt.Sprintf("the trash of %.300s, as user %d", c.job(nil).path, req.Caller.GetUid())}
 }
 
 func describeLock(c auditedCall, req *pb.LockVolumeRequest) action {

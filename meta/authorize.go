@@ -85,8 +85,8 @@ func (m *Master) auditCall(ctx context.Context, method string, req, reply any, e
 		if !m.jobs.isNew(call, job, m.cfg.Now()) {
 			return
 		}
-		if err = job.failure; job.restore {
-			by, record = activity.User, m.audit.UserAction
+		if err = job.failure; job.user != activity.Operator {
+			by, record = job.user, m.audit.UserAction
 		}
 	}
 	if recordAction(call, by, describe(call), err); m.security.Policy().State == nil {

@@ -257,6 +257,9 @@ var rpcs = map[string]rpc{
 			func(s scope, q *pb.InspectRequest) use { return s.TrashPlace(q.Place).Reads() })},
 	pb.SelfService_UntrashBelow_FullMethodName: {forFiles, from(describeUntrash),
 		clientCall(via(trashOf, (*trash.Service).UntrashBelow), anonymous, "restore", fromTrash, noChunks, access.Scope.Untrash)},
+	pb.SelfService_PurgeOwn_FullMethodName: {forFiles, from(describeOwnPurge),
+		clientCall(via(trashOf, (*trash.Service).PurgeOwn), anonymous, "purge the trash of", trashSubject, noChunks,
+			func(s scope, q *pb.PurgeTrashRequest) use { return s.TrashPlace(q.Place).Writes() })},
 
 	pb.Master_Status_FullMethodName:    {forReports, notAudited, ownServer},
 	pb.Monitor_Activity_FullMethodName: {forReports, notAudited, ownServer},

@@ -103,6 +103,9 @@ func (l MountLink) Relay(ctx context.Context, cred client.Cred, top proto.InodeI
 		case *pb.RelayRequest_Untrash:
 			call.Untrash.Caller, call.Untrash.Place = who, below(call.Untrash.Place)
 			reply.Untrash, err = pb.NewSelfServiceClient(c.Conn).UntrashBelow(ctx, call.Untrash)
+		case *pb.RelayRequest_Purge:
+			call.Purge.Caller, call.Purge.Place = who, below(call.Purge.Place)
+			reply.Purge, err = pb.NewSelfServiceClient(c.Conn).PurgeOwn(ctx, call.Purge)
 		default:
 			err = proto.E(proto.NotSupported, "", "", "the mount does not know this call; upgrade it")
 		}

@@ -141,4 +141,4 @@ func answer(request []byte, permitted bool, handle func(*pb.RelayRequest) (*pb.R
 	return proto.Marshal(reply)
 }
 
-func needsPermit(req *pb.RelayRequest) bool { return req.GetUntrash() != nil }
+func needsPermit(req *pb.RelayRequest) bool { return req.GetUntrash() != nil || req.GetPurge() != nil }

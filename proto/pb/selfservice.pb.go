@@ -28,10 +28,11 @@ type InspectRequest struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Caller *Caller                `protobuf:"bytes,1,opt,name=caller,proto3" json:"caller,omitempty"`
 	Place  *TrashPlace            `protobuf:"bytes,2,opt,name=place,proto3" json:"place,omitempty"` // it must exist
-	// Of the accounts of users and groups, a caller other than root gets only its own.
+	// A caller other than root gets only its own account, and the quotas that limit it.
 	Volume bool `protobuf:"varint,3,opt,name=volume,proto3" json:"volume,omitempty"`
-	// Only `after` and `space` count. Access: the snapshots are closed to users.
+	// Only `after` counts, and for root `space`. Access: the snapshots are closed to users.
 	Snapshots     *ListSnapshotsRequest `protobuf:"bytes,4,opt,name=snapshots,proto3" json:"snapshots,omitempty"`
+	Trash         bool                  `protobuf:"varint,5,opt,name=trash,proto3" json:"trash,omitempty"` // measure the caller's files in the trash of the volume
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -94,6 +95,13 @@ func (x *InspectRequest) GetSnapshots() *ListSnapshotsRequest {
 	return nil
 }
 
+func (x *InspectRequest) GetTrash() bool {
+	if x != nil {
+		return x.Trash
+	}
+	return false
+}
+
 type InspectReply struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	TopPath       []byte                 `protobuf:"bytes,1,opt,name=top_path,json=topPath,proto3" json:"top_path,omitempty"` // in the cluster
@@ -101,7 +109,8 @@ type InspectReply struct {
 	Directory     bool                   `protobuf:"varint,3,opt,name=directory,proto3" json:"directory,omitempty"`
 	Volume        *VolumeReply           `protobuf:"bytes,4,opt,name=volume,proto3" json:"volume,omitempty"`
 	Snapshots     *ListSnapshotsReply    `protobuf:"bytes,5,opt,name=snapshots,proto3" json:"snapshots,omitempty"`
-	LimitedTo     *Caller                `protobuf:"bytes,6,opt,name=limited_to,json=limitedTo,proto3" json:"limited_to,omitempty"` // whose accounts the volume has; absent: everybody's
+	LimitedTo     *Caller                `protobuf:"bytes,6,opt,name=limited_to,json=limitedTo,proto3" json:"limited_to,omitempty"` // the caller, unless it is root and so gets everybody's figures
+	TrashBytes    *uint64                `protobuf:"varint,7,opt,name=trash_bytes,json=trashBytes,proto3,oneof" json:"trash_bytes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -178,6 +187,13 @@ func (x *InspectReply) GetLimitedTo() *Caller {
 	return nil
 }
 
+func (x *InspectReply) GetTrashBytes() uint64 {
+	if x != nil && x.TrashBytes != nil {
+		return *x.TrashBytes
+	}
+	return 0
+}
+
 // RelayRequest asks a mount to make one call; see package internal/relay. The mount replaces the
 // call's caller and the top of its place.
 type RelayRequest struct {
@@ -188,6 +204,7 @@ type RelayRequest struct {
 	//	*RelayRequest_ListTrash
 	//	*RelayRequest_PreviewUntrash
 	//	*RelayRequest_Untrash
+	//	*RelayRequest_Purge
 	Call          isRelayRequest_Call `protobuf_oneof:"call"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -266,6 +283,15 @@ func (x *RelayRequest) GetUntrash() *UntrashRequest {
 	return nil
 }
 
+func (x *RelayRequest) GetPurge() *PurgeTrashRequest {
+	if x != nil {
+		if x, ok := x.Call.(*RelayRequest_Purge); ok {
+			return x.Purge
+		}
+	}
+	return nil
+}
+
 type isRelayRequest_Call interface {
 	isRelayRequest_Call()
 }
@@ -286,6 +312,10 @@ type RelayRequest_Untrash struct {
 	Untrash *UntrashRequest `protobuf:"bytes,4,opt,name=untrash,proto3,oneof"`
 }
 
+type RelayRequest_Purge struct {
+	Purge *PurgeTrashRequest `protobuf:"bytes,5,opt,name=purge,proto3,oneof"`
+}
+
 func (*RelayRequest_Inspect) isRelayRequest_Call() {}
 
 func (*RelayRequest_ListTrash) isRelayRequest_Call() {}
@@ -294,12 +324,15 @@ func (*RelayRequest_PreviewUntrash) isRelayRequest_Call() {}
 
 func (*RelayRequest_Untrash) isRelayRequest_Call() {}
 
+func (*RelayRequest_Purge) isRelayRequest_Call() {}
+
 type RelayReply struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Failure       *Failure               `protobuf:"bytes,1,opt,name=failure,proto3" json:"failure,omitempty"`
 	Inspect       *InspectReply          `protobuf:"bytes,2,opt,name=inspect,proto3" json:"inspect,omitempty"`
 	ListTrash     *ListTrashReply        `protobuf:"bytes,3,opt,name=list_trash,json=listTrash,proto3" json:"list_trash,omitempty"`
 	Untrash       *UntrashReply          `protobuf:"bytes,4,opt,name=untrash,proto3" json:"untrash,omitempty"`
+	Purge         *PurgeTrashReply       `protobuf:"bytes,5,opt,name=purge,proto3" json:"purge,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -362,16 +395,24 @@ func (x *RelayReply) GetUntrash() *UntrashReply {
 	return nil
 }
 
+func (x *RelayReply) GetPurge() *PurgeTrashReply {
+	if x != nil {
+		return x.Purge
+	}
+	return nil
+}
+
 var File_selfservice_proto protoreflect.FileDescriptor
 
 const file_selfservice_proto_rawDesc = "" +
 	"\n" +
-	"\x11selfservice.proto\x12\bdistrifs\x1a\fcommon.proto\x1a\x13snapshotadmin.proto\x1a\vtrash.proto\x1a\fvolume.proto\"\xbc\x01\n" +
+	"\x11selfservice.proto\x12\bdistrifs\x1a\fcommon.proto\x1a\x13snapshotadmin.proto\x1a\vtrash.proto\x1a\fvolume.proto\"\xd2\x01\n" +
 	"\x0eInspectRequest\x12(\n" +
 	"\x06caller\x18\x01 \x01(\v2\x10.distrifs.CallerR\x06caller\x12*\n" +
 	"\x05place\x18\x02 \x01(\v2\x14.distrifs.TrashPlaceR\x05place\x12\x16\n" +
 	"\x06volume\x18\x03 \x01(\bR\x06volume\x12<\n" +
-	"\tsnapshots\x18\x04 \x01(\v2\x1e.distrifs.ListSnapshotsRequestR\tsnapshots\"\xf9\x01\n" +
+	"\tsnapshots\x18\x04 \x01(\v2\x1e.distrifs.ListSnapshotsRequestR\tsnapshots\x12\x14\n" +
+	"\x05trash\x18\x05 \x01(\bR\x05trash\"\xaf\x02\n" +
 	"\fInspectReply\x12\x19\n" +
 	"\btop_path\x18\x01 \x01(\fR\atopPath\x12\x14\n" +
 	"\x05inode\x18\x02 \x01(\x04R\x05inode\x12\x1c\n" +
@@ -379,24 +420,30 @@ const file_selfservice_proto_rawDesc = "" +
 	"\x06volume\x18\x04 \x01(\v2\x15.distrifs.VolumeReplyR\x06volume\x12:\n" +
 	"\tsnapshots\x18\x05 \x01(\v2\x1c.distrifs.ListSnapshotsReplyR\tsnapshots\x12/\n" +
 	"\n" +
-	"limited_to\x18\x06 \x01(\v2\x10.distrifs.CallerR\tlimitedTo\"\x84\x02\n" +
+	"limited_to\x18\x06 \x01(\v2\x10.distrifs.CallerR\tlimitedTo\x12$\n" +
+	"\vtrash_bytes\x18\a \x01(\x04H\x00R\n" +
+	"trashBytes\x88\x01\x01B\x0e\n" +
+	"\f_trash_bytes\"\xb9\x02\n" +
 	"\fRelayRequest\x124\n" +
 	"\ainspect\x18\x01 \x01(\v2\x18.distrifs.InspectRequestH\x00R\ainspect\x12;\n" +
 	"\n" +
 	"list_trash\x18\x02 \x01(\v2\x1a.distrifs.ListTrashRequestH\x00R\tlistTrash\x12C\n" +
 	"\x0fpreview_untrash\x18\x03 \x01(\v2\x18.distrifs.UntrashRequestH\x00R\x0epreviewUntrash\x124\n" +
-	"\auntrash\x18\x04 \x01(\v2\x18.distrifs.UntrashRequestH\x00R\auntrashB\x06\n" +
-	"\x04call\"\xd6\x01\n" +
+	"\auntrash\x18\x04 \x01(\v2\x18.distrifs.UntrashRequestH\x00R\auntrash\x123\n" +
+	"\x05purge\x18\x05 \x01(\v2\x1b.distrifs.PurgeTrashRequestH\x00R\x05purgeB\x06\n" +
+	"\x04call\"\x87\x02\n" +
 	"\n" +
 	"RelayReply\x12+\n" +
 	"\afailure\x18\x01 \x01(\v2\x11.distrifs.FailureR\afailure\x120\n" +
 	"\ainspect\x18\x02 \x01(\v2\x16.distrifs.InspectReplyR\ainspect\x127\n" +
 	"\n" +
 	"list_trash\x18\x03 \x01(\v2\x18.distrifs.ListTrashReplyR\tlistTrash\x120\n" +
-	"\auntrash\x18\x04 \x01(\v2\x16.distrifs.UntrashReplyR\auntrash2\x8c\x01\n" +
+	"\auntrash\x18\x04 \x01(\v2\x16.distrifs.UntrashReplyR\auntrash\x12/\n" +
+	"\x05purge\x18\x05 \x01(\v2\x19.distrifs.PurgeTrashReplyR\x05purge2\xd0\x01\n" +
 	"\vSelfService\x12;\n" +
 	"\aInspect\x12\x18.distrifs.InspectRequest\x1a\x16.distrifs.InspectReply\x12@\n" +
-	"\fUntrashBelow\x12\x18.distrifs.UntrashRequest\x1a\x16.distrifs.UntrashReplyB'Z%github.com/distrifs/distrifs/proto/pbb\x06proto3"
+	"\fUntrashBelow\x12\x18.distrifs.UntrashRequest\x1a\x16.distrifs.UntrashReply\x12B\n" +
+	"\bPurgeOwn\x12\x1b.distrifs.PurgeTrashRequest\x1a\x19.distrifs.PurgeTrashReplyB'Z%github.com/distrifs/distrifs/proto/pbb\x06proto3"
 
 var (
 	file_selfservice_proto_rawDescOnce sync.Once
@@ -423,9 +470,11 @@ var file_selfservice_proto_goTypes = []any{
 	(*ListSnapshotsReply)(nil),   // 8: distrifs.ListSnapshotsReply
 	(*ListTrashRequest)(nil),     // 9: distrifs.ListTrashRequest
 	(*UntrashRequest)(nil),       // 10: distrifs.UntrashRequest
-	(*Failure)(nil),              // 11: distrifs.Failure
-	(*ListTrashReply)(nil),       // 12: distrifs.ListTrashReply
-	(*UntrashReply)(nil),         // 13: distrifs.UntrashReply
+	(*PurgeTrashRequest)(nil),    // 11: distrifs.PurgeTrashRequest
+	(*Failure)(nil),              // 12: distrifs.Failure
+	(*ListTrashReply)(nil),       // 13: distrifs.ListTrashReply
+	(*UntrashReply)(nil),         // 14: distrifs.UntrashReply
+	(*PurgeTrashReply)(nil),      // 15: distrifs.PurgeTrashReply
 }
 var file_selfservice_proto_depIdxs = []int32{
 	4,  // 0: distrifs.InspectRequest.caller:type_name -> distrifs.Caller
@@ -438,19 +487,23 @@ var file_selfservice_proto_depIdxs = []int32{
 	9,  // 7: distrifs.RelayRequest.list_trash:type_name -> distrifs.ListTrashRequest
 	10, // 8: distrifs.RelayRequest.preview_untrash:type_name -> distrifs.UntrashRequest
 	10, // 9: distrifs.RelayRequest.untrash:type_name -> distrifs.UntrashRequest
-	11, // 10: distrifs.RelayReply.failure:type_name -> distrifs.Failure
-	1,  // 11: distrifs.RelayReply.inspect:type_name -> distrifs.InspectReply
-	12, // 12: distrifs.RelayReply.list_trash:type_name -> distrifs.ListTrashReply
-	13, // 13: distrifs.RelayReply.untrash:type_name -> distrifs.UntrashReply
-	0,  // 14: distrifs.SelfService.Inspect:input_type -> distrifs.InspectRequest
-	10, // 15: distrifs.SelfService.UntrashBelow:input_type -> distrifs.UntrashRequest
-	1,  // 16: distrifs.SelfService.Inspect:output_type -> distrifs.InspectReply
-	13, // 17: distrifs.SelfService.UntrashBelow:output_type -> distrifs.UntrashReply
-	16, // [16:18] is the sub-list for method output_type
-	14, // [14:16] is the sub-list for method input_type
-	14, // [14:14] is the sub-list for extension type_name
-	14, // [14:14] is the sub-list for extension extendee
-	0,  // [0:14] is the sub-list for field type_name
+	11, // 10: distrifs.RelayRequest.purge:type_name -> distrifs.PurgeTrashRequest
+	12, // 11: distrifs.RelayReply.failure:type_name -> distrifs.Failure
+	1,  // 12: distrifs.RelayReply.inspect:type_name -> distrifs.InspectReply
+	13, // 13: distrifs.RelayReply.list_trash:type_name -> distrifs.ListTrashReply
+	14, // 14: distrifs.RelayReply.untrash:type_name -> distrifs.UntrashReply
+	15, // 15: distrifs.RelayReply.purge:type_name -> distrifs.PurgeTrashReply
+	0,  // 16: distrifs.SelfService.Inspect:input_type -> distrifs.InspectRequest
+	10, // 17: distrifs.SelfService.UntrashBelow:input_type -> distrifs.UntrashRequest
+	11, // 18: distrifs.SelfService.PurgeOwn:input_type -> distrifs.PurgeTrashRequest
+	1,  // 19: distrifs.SelfService.Inspect:output_type -> distrifs.InspectReply
+	14, // 20: distrifs.SelfService.UntrashBelow:output_type -> distrifs.UntrashReply
+	15, // 21: distrifs.SelfService.PurgeOwn:output_type -> distrifs.PurgeTrashReply
+	19, // [19:22] is the sub-list for method output_type
+	16, // [16:19] is the sub-list for method input_type
+	16, // [16:16] is the sub-list for extension type_name
+	16, // [16:16] is the sub-list for extension extendee
+	0,  // [0:16] is the sub-list for field type_name
 }
 
 func init() { file_selfservice_proto_init() }
@@ -462,11 +515,13 @@ func file_selfservice_proto_init() {
 	file_snapshotadmin_proto_init()
 	file_trash_proto_init()
 	file_volume_proto_init()
+	file_selfservice_proto_msgTypes[1].OneofWrappers = []any{}
 	file_selfservice_proto_msgTypes[2].OneofWrappers = []any{
 		(*RelayRequest_Inspect)(nil),
 		(*RelayRequest_ListTrash)(nil),
 		(*RelayRequest_PreviewUntrash)(nil),
 		(*RelayRequest_Untrash)(nil),
+		(*RelayRequest_Purge)(nil),
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{

@@ -24,6 +24,7 @@ const _ = grpc.SupportPackageIsVersion9
 const (
 	SelfService_Inspect_FullMethodName      = "/distrifs.SelfService/Inspect"
 	SelfService_UntrashBelow_FullMethodName = "/distrifs.SelfService/UntrashBelow"
+	SelfService_PurgeOwn_FullMethodName     = "/distrifs.SelfService/PurgeOwn"
 )
 
 // SelfServiceClient is the client API for SelfService service.
@@ -37,6 +38,9 @@ type SelfServiceClient interface {
 	Inspect(ctx context.Context, in *InspectRequest, opts ...grpc.CallOption) (*InspectReply, error)
 	// UntrashBelow is Trash.Untrash for entries and directories below the top of the place.
 	UntrashBelow(ctx context.Context, in *UntrashRequest, opts ...grpc.CallOption) (*UntrashReply, error)
+	// PurgeOwn is Trash.PurgeTrash for the inodes that the caller owns. It needs no right to manage
+	// volumes, because their owner could as well have truncated them.
+	PurgeOwn(ctx context.Context, in *PurgeTrashRequest, opts ...grpc.CallOption) (*PurgeTrashReply, error)
 }
 
 type selfServiceClient struct {
@@ -67,6 +71,16 @@ func (c *selfServiceClient) UntrashBelow(ctx context.Context, in *UntrashRequest
 	return out, nil
 }
 
+func (c *selfServiceClient) PurgeOwn(ctx context.Context, in *PurgeTrashRequest, opts ...grpc.CallOption) (*PurgeTrashReply, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(PurgeTrashReply)
+	err := c.cc.Invoke(ctx, SelfService_PurgeOwn_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // SelfServiceServer is the server API for SelfService service.
 // All implementations must embed UnimplementedSelfServiceServer
 // for forward compatibility.
@@ -78,6 +92,9 @@ type SelfServiceServer interface {
 	Inspect(context.Context, *InspectRequest) (*InspectReply, error)
 	// UntrashBelow is Trash.Untrash for entries and directories below the top of the place.
 	UntrashBelow(context.Context, *UntrashRequest) (*UntrashReply, error)
+	// PurgeOwn is Trash.PurgeTrash for the inodes that the caller owns. It needs no right to manage
+	// volumes, because their owner could as well have truncated them.
+	PurgeOwn(context.Context, *PurgeTrashRequest) (*PurgeTrashReply, error)
 	mustEmbedUnimplementedSelfServiceServer()
 }
 
@@ -93,6 +110,9 @@ func (UnimplementedSelfServiceServer) Inspect(context.Context, *InspectRequest) 
 }
 func (UnimplementedSelfServiceServer) UntrashBelow(context.Context, *UntrashRequest) (*UntrashReply, error) {
 	return nil, status.Error(codes.Unimplemented, "method UntrashBelow not implemented")
+}
+func (UnimplementedSelfServiceServer) PurgeOwn(context.Context, *PurgeTrashRequest) (*PurgeTrashReply, error) {
+	return nil, status.Error(codes.Unimplemented, "method PurgeOwn not implemented")
 }
 func (UnimplementedSelfServiceServer) mustEmbedUnimplementedSelfServiceServer() {}
 func (UnimplementedSelfServiceServer) testEmbeddedByValue()                     {}
@@ -151,6 +171,24 @@ func _SelfService_UntrashBelow_Handler(srv interface{}, ctx context.Context, dec
 	return interceptor(ctx, in, info, handler)
 }
 
+func _SelfService_PurgeOwn_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(PurgeTrashRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(SelfServiceServer).PurgeOwn(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: SelfService_PurgeOwn_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(SelfServiceServer).PurgeOwn(ctx, req.(*PurgeTrashRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // SelfService_ServiceDesc is the grpc.ServiceDesc for SelfService service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -165,6 +203,10 @@ var SelfService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "UntrashBelow",
 			Handler:    _SelfService_UntrashBelow_Handler,
+		},
+		{
+			MethodName: "PurgeOwn",
+			Handler:    _SelfService_PurgeOwn_Handler,
 		},
 	},
 	Streams:  []grpc.StreamDesc{},

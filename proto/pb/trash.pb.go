@@ -988,6 +988,7 @@ type PurgeTrashRequest struct {
 	Caller        *Caller                `protobuf:"bytes,1,opt,name=caller,proto3" json:"caller,omitempty"`
 	Place         *TrashPlace            `protobuf:"bytes,2,opt,name=place,proto3" json:"place,omitempty"`
 	After         uint64                 `protobuf:"varint,3,opt,name=after,proto3" json:"after,omitempty"`
+	ReadOnly      []uint64               `protobuf:"varint,4,rep,packed,name=read_only,json=readOnly,proto3" json:"read_only,omitempty"` // as in UntrashRequest
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1041,6 +1042,13 @@ func (x *PurgeTrashRequest) GetAfter() uint64 {
 		return x.After
 	}
 	return 0
+}
+
+func (x *PurgeTrashRequest) GetReadOnly() []uint64 {
+	if x != nil {
+		return x.ReadOnly
+	}
+	return nil
 }
 
 type PurgeTrashReply struct {
@@ -1406,11 +1414,12 @@ const file_trash_proto_rawDesc = "" +
 	"\x04name\x18\x04 \x01(\fR\x04name\x12\x16\n" +
 	"\x06refill\x18\x05 \x01(\bR\x06refill\"=\n" +
 	"\fUntrashReply\x12-\n" +
-	"\bfailures\x18\x01 \x03(\v2\x11.distrifs.FailureR\bfailures\"\x7f\n" +
+	"\bfailures\x18\x01 \x03(\v2\x11.distrifs.FailureR\bfailures\"\x9c\x01\n" +
 	"\x11PurgeTrashRequest\x12(\n" +
 	"\x06caller\x18\x01 \x01(\v2\x10.distrifs.CallerR\x06caller\x12*\n" +
 	"\x05place\x18\x02 \x01(\v2\x14.distrifs.TrashPlaceR\x05place\x12\x14\n" +
-	"\x05after\x18\x03 \x01(\x04R\x05after\"=\n" +
+	"\x05after\x18\x03 \x01(\x04R\x05after\x12\x1b\n" +
+	"\tread_only\x18\x04 \x03(\x04R\breadOnly\"=\n" +
 	"\x0fPurgeTrashReply\x12\x16\n" +
 	"\x06purged\x18\x01 \x01(\x04R\x06purged\x12\x12\n" +
 	"\x04next\x18\x02 \x01(\x04R\x04next\"\x97\x01\n" +

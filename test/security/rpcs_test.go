@@ -38,7 +38,7 @@ var rpcTable = map[string]string{
 		Volumes/GetVolume Volumes/ListVolumes Spaces/ReportSpace Volumes/SetQuota Credit/Borrow Credit/Return
 		Trash/ListTrash Trash/Untrash Trees/RemoveTree Flags/SetFlags
 		SnapshotAdmin/ListSnapshots Previews/PreviewLoss Previews/PreviewUntrash
-		SelfService/Inspect SelfService/UntrashBelow
+		SelfService/Inspect SelfService/UntrashBelow SelfService/PurgeOwn
 		SnapshotAdmin/LockVolume SnapshotAdmin/UnlockVolume
 		Mirrors/GetMirrors Mirrors/SetMirror Mirrors/UpdateMirror Mirrors/PinSnapshot Losses/ListLost`,
 	"admin viewer": `Master/Status Monitor/Activity Monitor/WebLogin Diagnosis/Top`,

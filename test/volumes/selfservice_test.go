@@ -35,7 +35,7 @@ func TestUsersHelpThemselvesThroughAMount(t *testing.T) {
 		fails "only your own" ann distrifs quota get . --user 1002
 		says monday ann distrifs snapshot list .; distrifs snapshot access . --users=none
 		fails "closed to users" ann distrifs snapshot list .
-		fails credentials ann distrifs trash purge .; fails credentials ann distrifs quota set . --user 1001 --bytes 1T
+		says "purged 0 names" ann distrifs trash purge .; fails credentials ann distrifs quota set . --user 1001 --bytes 1T
 
 		mkdir -m 770 team; chgrp 50 team
 		ann bash -c 'mkdir -p team/d/e; cd team; touch d/e/{1..300}$(printf %0200d 0); echo text >d/f; chmod 0 d/e; echo 1 >g; rm g'

@@ -46,7 +46,7 @@ func defaultUsers(st *state.State, volume uint32, limit int) (users []*pb.Accoun
 		return nil
 	}
 	for a := range st.Accounts(volume) {
-		if a.Scope == state.ScopeUser && st.OwnLimit(a) == (state.Usage{}) {
+		if a.HasDefault() && st.OwnLimit(a) == (state.Usage{}) {
 			users = append(users, account(st, a))
 		}
 	}
@@ -103,13 +103,13 @@ func hasQuota(st *state.State, volume uint32) bool {
 }
 
 // Describe reports on a volume for a caller with an export, which may be nil. The reply has the
-// accounts of some users wherever they have a limit, however small they are.
+// accounts of some users, however small they are: in the volume, and wherever they have a limit.
 func (r *Reporter) Describe(v state.Volume, export *pb.Export, users []uint32) *pb.VolumeReply {
 	reply := &pb.VolumeReply{}
 	r.store.Read(func(st *state.State) {
 		ofUser := func(volume uint32) (own []state.Account) {
 			for _, uid := range users[:min(len(users), maxUsers)] {
-				if a := (state.Account{Volume: volume, Scope: state.ScopeUser, ID: uid}); st.Limit(a) != (state.Usage{}) {
+				if a := (state.Account{Volume: volume, Scope: state.ScopeUser, ID: uid}); volume == v.ID || st.Limit(a) != (state.Usage{}) {
 					own = append(own, a)
 				}
 			}

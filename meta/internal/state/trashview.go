@@ -24,8 +24,9 @@ type TrashQuery struct {
 	Top    proto.InodeID // a live directory
 	Path   []string      // below Top; it need not exist
 	Cred   Cred
-	Volume uint32 // only inodes within it
-	After  uint64 // only later sequences
+	Volume uint32                 // only inodes within it
+	After  uint64                 // only later sequences
+	Except map[proto.InodeID]bool // directories below Top that it does not enter
 
 	knowsNames bool // the user needs no right to list a directory
 }
@@ -89,6 +90,17 @@ func (sn *Snapshot) Trash(q TrashQuery) iter.Seq[TrashEntry] {
 			}
 		}
 	}
+}
+
+// TrashBytesOf measures a user's files that only the trash keeps, in a volume and those nested in it.
+func (sn *Snapshot) TrashBytesOf(volume, uid uint32) (bytes uint64) {
+	sn.trash.keptTrie().walk(sn.trash.kept, 0, func(slot uint32) bool {
+		if owner := sn.owner(sn.inodes.get(slot)); owner.uid == uid && sn.volumes.encloses(volume, owner.volume) {
+			bytes += sn.chargedBytes(slot)
+		}
+		return true
+	})
+	return bytes
 }
 
 // trashView returns nil if the user cannot search the query's Top.
@@ -184,7 +196,7 @@ func (v *trashView) reach(slot uint32) *trashDir {
 }
 
 func (v *trashView) enter(parent *trashDir, slot uint32) *trashDir {
-	if !v.mayOrOwns(slot, posix.Exec) {
+	if !v.mayOrOwns(slot, posix.Exec) || v.Except[v.inodeID(slot)] {
 		return nil
 	}
 	d := &trashDir{slot: slot, parent: parent, depth: parent.depth + 1}

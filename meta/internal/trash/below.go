@@ -19,15 +19,35 @@ func (s *Service) UntrashBelow(ctx context.Context, r *session.Call, req *pb.Unt
 	return s.Untrash(ctx, r, &pb.UntrashRequest{Items: req.Items})
 }
 
+// PurgeOwn is Purge for a user of a mount. It leaves the inodes of others, who may want them back.
+func (s *Service) PurgeOwn(ctx context.Context, r *session.Call, req *pb.PurgeTrashRequest) (*pb.PurgeTrashReply, error) {
+	return s.purge(ctx, r, req, func(e state.TrashEntry) bool { return e.UID == r.Cred.UID })
+}
+
+// OwnBytes measures the caller's files that only the trash of a volume keeps.
+func (s *Service) OwnBytes(ctx context.Context, r *session.Call, volume uint32) (uint64, error) {
+	snapshot, release, err := s.view(ctx, r)
+	if err != nil {
+		return 0, err
+	}
+	defer release()
+	return snapshot.TrashBytesOf(volume, r.Cred.UID), nil
+}
+
+func inodeSet(ids []uint64) map[proto.InodeID]bool {
+	set := map[proto.InodeID]bool{}
+	for _, id := range ids {
+		set[proto.InodeID(id)] = true
+	}
+	return set
+}
+
 // admitBelow makes what the caller cannot reach look as if it did not exist, and checks the quotas.
 func (s *Service) admitBelow(ctx context.Context, r *session.Call, req *pb.UntrashRequest) error {
 	if len(req.Items) > maxUntrash || len(req.Needs) > maxNeeds {
 		return r.Fail(proto.TooLarge, "")
 	}
-	readOnly, refused := map[proto.InodeID]bool{}, false
-	for _, dir := range req.ReadOnly {
-		readOnly[proto.InodeID(dir)] = true
-	}
+	readOnly, refused := inodeSet(req.ReadOnly), false
 	s.cfg.FlushWriteBack()
 	s.cfg.Store.Read(func(st *state.State) {
 		reach := st.ReachFrom(proto.InodeID(req.Place.GetTop()), r.Cred)

@@ -4,7 +4,8 @@
 // # Invariants
 //
 //   - A caller sees, restores and purges only entries inside its export to which it has a right.
-//   - A restore that a mount relays touches only what its user can reach from one directory.
+//   - A restore or purge that a mount relays touches only what its user can reach from one
+//     directory. Such a purge drops only inodes that the user owns.
 //   - A listing reads a view of the state, so it does not block changes. Every request and reply
 //     has a bounded size.
 //   - A restore recalls leases and is checked like any other change of a directory, and its inode is

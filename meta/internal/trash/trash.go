@@ -184,16 +184,22 @@ func listTrashGaps(snapshot *state.Snapshot, q state.TrashQuery) (gaps []*pb.Tra
 	return gaps, next
 }
 
-// Purge drops a page of entries. It goes from old to new, so a directory outlasts its entries, whose
-// paths lead through it. The directory stays if the caller has no right to some of them.
+// Purge drops a page of entries.
 func (s *Service) Purge(ctx context.Context, r *session.Call, req *pb.PurgeTrashRequest) (*pb.PurgeTrashReply, error) {
 	if err := r.MayManage(); err != nil {
 		return nil, err
 	}
+	return s.purge(ctx, r, req, func(state.TrashEntry) bool { return true })
+}
+
+// purge drops the selected entries. It goes from old to new, so a directory outlasts its entries,
+// whose paths lead through it. The directory stays if some of them do.
+func (s *Service) purge(ctx context.Context, r *session.Call, req *pb.PurgeTrashRequest, selects func(state.TrashEntry) bool) (*pb.PurgeTrashReply, error) {
 	q, _, err := s.trashQuery(r, req.Place, req.After)
 	if err != nil {
 		return nil, err
 	}
+	q.Except = inodeSet(req.ReadOnly)
 	reply := &pb.PurgeTrashReply{}
 	var ids []state.TrashID
 	snapshot, release, err := s.view(ctx, r)
@@ -201,7 +207,7 @@ func (s *Service) Purge(ctx context.Context, r *session.Call, req *pb.PurgeTrash
 		return nil, err
 	}
 	for e := range snapshot.Trash(q) {
-		if e.Depth < 0 {
+		if e.Depth < 0 || !selects(e) {
 			continue
 		}
 		if ids = append(ids, e.TrashID); len(ids) == maxPurge {

@@ -24,8 +24,9 @@ import (
 // path.
 type Mount struct {
 	mountpoint string
-	top        directory // its Name is its local path
-	topPath    string    // in the cluster
+	top        directory  // its Name is its local path
+	topPath    string     // in the cluster
+	user       *pb.Caller // nil: root
 }
 
 // directory implements relay.Directory.
@@ -75,10 +76,13 @@ func Open(ctx context.Context, name string, follow bool) (*Mount, string, error)
 	if err != nil {
 		return nil, "", errors.Join(err, m.Close())
 	}
-	m.topPath = string(reply.TopPath)
+	m.topPath, m.user = string(reply.TopPath), reply.LimitedTo
 	rest, _ := below(m.top.Name(), local)
 	return m, path.Join(m.topPath, rest), nil
 }
+
+// UID returns the caller's user ID in the cluster.
+func (m *Mount) UID() uint32 { return m.user.GetUid() }
 
 // Close closes the top.
 func (m *Mount) Close() error { return m.top.Close() }

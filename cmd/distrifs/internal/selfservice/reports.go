@@ -7,6 +7,7 @@ import (
 	"os"
 	"path"
 
+	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
 
@@ -33,16 +34,40 @@ func (m *Mount) inspectDirectory(ctx context.Context, op, name string, req *pb.I
 	return dir.inspect(ctx, op, name, req)
 }
 
-// Volume describes the volume that a directory or file is in. Unless limitedTo is nil, it has only
-// the accounts of that user and those groups, besides the volume's own.
-func (m *Mount) Volume(ctx context.Context, name string) (volume *pb.VolumeReply, limitedTo *pb.Caller, err error) {
+// inspectVolume asks about the volume that a directory or file is in.
+func (m *Mount) inspectVolume(ctx context.Context, name string, trash bool) (*pb.InspectReply, error) {
 	if local, err := m.Local(name); err == nil {
 		if info, err := os.Stat(local); err == nil && !info.IsDir() {
 			name = path.Dir(name)
 		}
 	}
-	reply, err := m.inspectDirectory(ctx, "get the volume of", name, &pb.InspectRequest{Volume: true})
+	return m.inspectDirectory(ctx, "get the volume of", name, &pb.InspectRequest{Volume: true, Trash: trash})
+}
+
+// Volume describes the volume that a directory or file is in. Unless limitedTo is nil, it has only
+// the account of that user, and the quotas that limit the user or those groups.
+func (m *Mount) Volume(ctx context.Context, name string) (volume *pb.VolumeReply, limitedTo *pb.Caller, err error) {
+	reply, err := m.inspectVolume(ctx, name, false)
 	return reply.GetVolume(), reply.GetLimitedTo(), err
+}
+
+// Space measures the caller's files in the volume that a directory or file is in. It sets only Id,
+// Path, FileBytes and TrashBytes.
+func (m *Mount) Space(ctx context.Context, name string) (*pb.VolumeSpace, error) {
+	reply, err := m.inspectVolume(ctx, name, true)
+	if err != nil {
+		return nil, err
+	} else if reply.TrashBytes == nil {
+		return nil, proto.E(proto.NotSupported, "measure", name, "without credentials, this needs a newer mount and master")
+	}
+	v := reply.Volume.GetVolume()
+	space := &pb.VolumeSpace{Id: v.GetId(), Path: v.GetPath(), TrashBytes: *reply.TrashBytes}
+	for _, a := range v.GetAccounts() {
+		if a.Scope == pb.QuotaScope_QUOTA_USER && a.Id == m.UID() {
+			space.FileBytes = a.Bytes
+		}
+	}
+	return space, nil
 }
 
 // Snapshots is the method of a client.

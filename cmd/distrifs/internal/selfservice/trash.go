@@ -39,6 +39,20 @@ func (m *Mount) Untrash(ctx context.Context, name string, req *pb.UntrashRequest
 	return reply.GetUntrash(), err
 }
 
+// PurgeTrash is the method of a client, but deletes only the caller's own files.
+func (m *Mount) PurgeTrash(ctx context.Context, name string, progress func(purged uint64)) (purged uint64, err error) {
+	place, err := m.Place(ctx, name)
+	if err != nil {
+		return 0, err
+	}
+	for req := (&pb.PurgeTrashRequest{Place: place}); ; progress(purged) {
+		reply, err := m.top.call(ctx, "purge the trash of", name, &pb.RelayRequest{Call: &pb.RelayRequest_Purge{Purge: req}})
+		if purged, req.After = purged+reply.GetPurge().GetPurged(), reply.GetPurge().GetNext(); err != nil || req.After == 0 {
+			return purged, err
+		}
+	}
+}
+
 // Lstat implements undelete.Tree. It asks the master, because a mount may show other inode numbers.
 func (m *Mount) Lstat(ctx context.Context, name string) (inode uint64, isDir bool, err error) {
 	place, err := m.Place(ctx, name)

@@ -33,6 +33,9 @@ func (v *invocation) snapshots(ctx context.Context, dir string, space bool) (*pb
 	return v.client.Snapshots(ctx, dir, space)
 }
 
+// hidesSizes reports whether the master withholds the figures that cover other users' files.
+func (v *invocation) hidesSizes() bool { return v.mount != nil && v.mount.UID() != 0 }
+
 // listings returns that of PATH, or without one those of all volumes that have snapshots or
 // schedules.
 func (v *invocation) listings(ctx context.Context, space bool) (all []listing, err error) {
@@ -69,6 +72,10 @@ func list(ctx context.Context, v *invocation) error {
 		for _, l := range all {
 			for _, s := range l.Snapshots {
 				object := row(l.at, s)
+				if v.hidesSizes() {
+					delete(object, "exclusive_bytes")
+					delete(object, "short_files")
+				}
 				if object["users"], rows = usersOf(l.ListSnapshotsReply), append(rows, object); v.everywhere {
 					object["volume"] = l.at.Path
 				}
@@ -103,14 +110,17 @@ func (v *invocation) printSnapshots(all []listing) (count int, err error) {
 			if count++; count == 1 {
 				fmt.Fprintln(table, v.volumeCell("VOLUME")+"NAME\tTAKEN\tFREES\tSCHEDULE")
 			}
-			by := "-"
+			by, frees := "-", "-"
+			if !v.hidesSizes() {
+				frees = humanize.IBytes(s.ExclusiveBytes)
+			}
 			if s.Schedule == proto.MirrorSchedule {
 				by = s.Schedule
 			} else if s.Schedule != "" {
 				by = "every " + output.Printable(s.Schedule)
 			}
 			fmt.Fprintf(table, "%s%s\t%s\t%s\t%s\n", v.volumeCell(volumepath.Name(l.at)), output.Printable(s.Name),
-				time.Unix(0, s.UnixNs).Format(time.DateTime), humanize.IBytes(s.ExclusiveBytes), by)
+				time.Unix(0, s.UnixNs).Format(time.DateTime), frees, by)
 		}
 	}
 	for _, l := range all {

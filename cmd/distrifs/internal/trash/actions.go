@@ -145,12 +145,23 @@ func purge(ctx context.Context, v *invocation) error {
 	if err := v.confirmPurge(ctx); err != nil {
 		return err
 	}
-	progress := output.NewProgress(false)
-	purged, err := v.client.PurgeTrash(ctx, v.path.Path, progress.Counting("purged"))
+	progress, purgeTrash := output.NewProgress(false), v.client.PurgeTrash
+	if v.mount != nil {
+		purgeTrash = v.mount.PurgeTrash
+	}
+	purged, err := purgeTrash(ctx, v.path.Path, progress.Counting("purged"))
 	if progress.End(); err != nil {
 		return err
 	}
-	if purged == 0 {
+	var left uint64
+	if v.mount != nil {
+		if _, err := v.listTrash(ctx, func(*pb.TrashEntry) error { left++; return nil }); err != nil {
+			return err
+		}
+	}
+	if left > 0 {
+		fmt.Fprintf(os.Stderr, "note: the trash still has %s; without credentials, you purge only what you own and is not mounted read-only\n", output.Counted(left, "name"))
+	} else if purged == 0 {
 		if missing := v.checkExists(ctx); missing != nil {
 			return notInTrash(missing)
 		}
@@ -164,6 +175,9 @@ func (v *invocation) confirmPurge(ctx context.Context) error {
 	}
 	var names, bytes uint64
 	_, err := v.listTrash(ctx, func(e *pb.TrashEntry) error {
+		if v.mount != nil && e.Uid != v.mount.UID() {
+			return nil
+		}
 		if names++; e.Mode&posix.TypeMask == posix.TypeRegular {
 			bytes += e.Size
 		}

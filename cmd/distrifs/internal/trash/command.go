@@ -49,7 +49,8 @@ func Command(master *string) *cobra.Command {
 		Use:   "trash",
 		Short: "Keep removed files for a while, and bring them back",
 		Long: `With the trash on, a volume keeps the files that are removed, or replaced by a rename. Of the
-quotas, they count only in a total. The oldest go early at --max, and when space is short.
+quotas, they count only in a total. At --max, and when space is short, the oldest files of the
+user who has the most there go early.
 
 You see and restore what you removed, what you own, and what was in your directories.`,
 	}
@@ -104,9 +105,10 @@ a mount needs no credentials.
 		Example: `distrifs trash restore /mnt/distrifs/projects/site
 distrifs trash restore :/notes.txt --at 14:30 --to :/notes.old`,
 	}, cli.Action{
-		Use: "purge PATH", Flags: "yes json", Run: run(action{use: remote.Modify, run: purge}),
-		Short:   "Delete removed files for good",
-		Long:    "Delete for good what 'trash list' shows. At a terminal, say how much that is, and ask first.",
+		Use: "purge PATH", Flags: "yes json", Run: run(action{use: remote.Modify, forUsers: true, run: purge}),
+		Short: "Delete removed files for good",
+		Long: `Delete for good what 'trash list' shows. At a terminal, say how much that is, and ask first.
+On a path in a mount it needs no credentials, and then deletes only the files that you own.`,
 		Example: "distrifs trash purge :/projects/site",
 	})
 	return c

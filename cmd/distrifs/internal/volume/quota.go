@@ -139,13 +139,13 @@ func (f *quotaFlags) limited(volumes []*pb.VolumeInfo) []accountRow {
 
 // get starts with the selected account of the path's volume, even if that has no limit.
 func (f *quotaFlags) get(ctx context.Context, v *invocation) error {
-	reply, err := f.quotasAt(ctx, v)
+	reply, first, err := f.quotasAt(ctx, v)
 	if err != nil {
 		return err
 	}
 	rows := f.limited(append([]*pb.VolumeInfo{reply.Volume}, reply.Enclosing...))
-	if own := f.own(reply.Volume); !own.hasLimit() {
-		rows = slices.Insert(rows, 0, own)
+	if !first.hasLimit() {
+		rows = slices.Insert(rows, 0, first)
 	}
 	return v.printQuotas(rows)
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/distrifs/distrifs/client"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/output"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/remote"
+	"github.com/distrifs/distrifs/cmd/distrifs/internal/selfservice"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/volumepath"
 	"github.com/distrifs/distrifs/cmd/internal/cli"
 	"github.com/distrifs/distrifs/internal/diagnosis"
@@ -35,14 +36,16 @@ below. A volume includes those nested in it. Each byte counts once:
   Deleting   removed files that are still open, and deleted snapshots
   Stored     all four on the chunkservers, with replicas, parity and checksums
 
-Data that a clone or a reflinked copy shares counts for the oldest volume that has it.`,
+Data that a clone or a reflinked copy shares counts for the oldest volume that has it.
+
+A user without credentials can give a path in a mount, and sees their own files and trash.`,
 		Example: `distrifs space
 distrifs space :/projects`,
 		Args: cli.Args(0, 1),
 	}
 	asJSON := output.JSONFlag(c)
 	c.RunE = cli.Run(func(ctx context.Context, args []string) error {
-		return volumepath.With(ctx, "space", cli.OrDefault(args, ":/")[0], *master, remote.Inspect, func(c *client.Client, at remote.Location) error {
+		return volumepath.WithOrThroughMount(ctx, "space", cli.OrDefault(args, ":/")[0], *master, remote.Inspect, func(c *client.Client, at remote.Location) error {
 			if len(args) == 0 {
 				at.Path = c.Export().Path
 			} else if attr, err := c.Stat(ctx, at.Path); err == nil && !attr.IsDir() {
@@ -56,9 +59,26 @@ distrifs space :/projects`,
 				return output.WriteJSON(output.Stdout(ctx), spaceObjectOf(report))
 			}
 			return printSpace(output.Stdout(ctx), report)
+		}, func(m *selfservice.Mount, at remote.Location) error {
+			own, err := m.Space(ctx, at.Path)
+			if err != nil {
+				return err
+			}
+			return printOwnSpace(output.Stdout(ctx), own, m.UID(), *asJSON)
 		})
 	})
 	return c
+}
+
+func printOwnSpace(out io.Writer, v *pb.VolumeSpace, uid uint32, asJSON bool) error {
+	if asJSON {
+		return output.WriteJSON(out, map[string]any{"path": string(v.Path), "id": v.Id, "uid": uid, "file_bytes": v.FileBytes, "trash_bytes": v.TrashBytes})
+	}
+	table := output.RightAlignedTable(out)
+	fmt.Fprintf(table, "Files\tTrash\t  Of\n%s\t%s\t  %s, user %s\n",
+		humanize.IBytes(v.FileBytes), humanize.IBytes(v.TrashBytes), output.Printable(string(v.Path)), output.UserName(uid))
+	fmt.Fprintln(table, "Only the files count in your quota. 'du' and 'distrifs trash list' show what they are.")
+	return table.Flush()
 }
 
 type spaceRow struct {
