@@ -139,7 +139,7 @@ test-kubernetes: ## The Helm chart on a real Kubernetes node
 
 # The guide, reboots, a power cut and an upgrade, on a Debian guest and two containers. ONLY=PowerCut
 # repeats one scenario on the disks of the last run. Needs root, Debian on amd64 and git history.
-test-machines: ## The packages through boots and power cuts, partly in QEMU
+test-machines: ## The packages through boots, power cuts and host tasks, partly in QEMU
 	test/deps machines
 	GO=$(GO) test/machines/run -run 'TestMachines/($(ONLY))'
 

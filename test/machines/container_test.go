@@ -29,14 +29,22 @@ func (c *container) createDisks(t *testing.T) {
 	local(t, c.dir, "truncate -s 16G disk; mkfs.xfs -q disk; mkdir state")
 }
 
+// keepOnlyDataDisk makes the container, which is off, a new machine with the old /srv/disk1.
+func (c *container) keepOnlyDataDisk(t *testing.T) {
+	local(t, c.dir, `mount -t xfs -o loop disk state
+		find state -mindepth 1 -maxdepth 1 ! -name disk1 -exec rm -rf --one-file-system {} +
+		umount state`)
+	awaitDetached(t, c.dir, "disk")
+}
+
 func (c *container) start(t *testing.T) *exec.Cmd {
 	cgroup := local(t, c.dir, `mount -t xfs -o loop disk state
-		cp "$2" state/hosts
+		cp /run/hosts state
 		mkdir -p state/upper/var/log/journal
 		ip link set "$1" up
 		cgroups=$(findmnt --first-only --types cgroup2 --noheadings --output TARGET)
 		mktemp -d "$cgroups$(sed -n s/^0:://p /proc/self/cgroup)/distrifs-test-XXXXXX"`,
-		c.name, *buildDir+"/image/hosts")
+		c.name)
 	var err error
 	c.disk, err = os.Open(c.dir + "/state")
 	expect.NoError(t, err, os.Chmod(cgroup, 0o755))
@@ -88,8 +96,13 @@ func (c *container) dropUnsynced(t *testing.T) {
 func (c *container) release(t *testing.T) {
 	expect.NoError(t, c.disk.Close(), c.cgroup.Close())
 	local(t, c.dir, `ip link set "$1" down; umount state; find "$2" -type d -delete`, c.name, c.cgroup.Name())
+	awaitDetached(t, c.dir, "disk")
+}
+
+// awaitDetached waits until no loop device uses an image.
+func awaitDetached(t *testing.T, dir, image string) {
 	until(t, func() error {
-		if loop := local(t, c.dir, "losetup --associated disk"); loop != "" {
+		if loop := local(t, dir, `losetup --associated "$1"`, image); loop != "" {
 			return fmt.Errorf("still in use: %s", loop)
 		}
 		return nil

@@ -43,7 +43,7 @@ func (g *guest) start(t *testing.T) *exec.Cmd {
 		"-chardev", "file,id=console,path=console,append=on", "-serial", "chardev:console",
 		"-drive", "id=root,file=root,format=raw,if=none,cache=unsafe", "-device", "virtio-blk-pci,drive=root",
 		"-drive", "id=data,file=data,format=raw,if=none,cache=unsafe",
-		"-nic", "tap,ifname=server3,script=no,downscript=no,model=virtio-net-pci",
+		"-nic", "tap,ifname=guest,script=no,downscript=no,model=virtio-net-pci",
 		"-kernel", *buildDir+"/image/kernel", "-initrd", *buildDir+"/image/initrd",
 		"-append", kernelFlags)
 	if !g.withoutDisk {

@@ -15,6 +15,8 @@ import (
 var (
 	shellBlock = regexp.MustCompile("(?ms)^```sh\n(# On .*?)\n(.*?)^```$")
 	joinLine   = regexp.MustCompile(`distrifs setup --join .*`)
+	// The guide of 0.5.0 passes the token as an argument.
+	placeholder = regexp.MustCompile(`\b[A-Z]+_TOKEN\b`)
 )
 
 // followGuide types each shell block on the hosts that its first line names, and pastes the tokens
@@ -31,8 +33,12 @@ func followGuide(t *testing.T, path string, hosts []*host) {
 		if len(tokens[role]) == 0 {
 			t.Fatalf("no command has printed a further token for the role %s", role)
 		}
-		line, tokens[role] = line+" <<<"+tokens[role][0], tokens[role][1:]
-		return line
+		token := tokens[role][0]
+		tokens[role] = tokens[role][1:]
+		if placeholder.MatchString(line) {
+			return placeholder.ReplaceAllLiteralString(line, token)
+		}
+		return line + " <<<" + token
 	}
 	for _, block := range shellBlock.FindAllStringSubmatch(string(page), -1) {
 		where, script := block[1], block[2]

@@ -43,7 +43,7 @@ type machine interface {
 	release(*testing.T)
 }
 
-// A host is one of the guide's servers.
+// A host is a server or a client.
 type host struct {
 	machine
 	name, dir string
@@ -81,6 +81,26 @@ func until(t *testing.T, probe func() error) {
 		}
 		time.Sleep(3 * time.Second)
 	}
+}
+
+// renew makes the host, which is off, a new machine with the same name and address.
+func (h *host) renew(t *testing.T) {
+	expect.NoError(t, os.RemoveAll(h.dir), os.MkdirAll(h.dir, 0o700))
+	h.createDisks(t)
+}
+
+// commission boots a new machine, and installs the load and the package of a version.
+func (h *host) commission(t *testing.T, version string) {
+	t.Helper()
+	boot(t, h)
+	h.upload(t, "load")
+	h.install(t, version)
+}
+
+func (h *host) install(t *testing.T, version string) {
+	t.Helper()
+	h.upload(t, version+"/distrifs_*.deb")
+	h.run(t, "dpkg -i distrifs_*_amd64.deb")
 }
 
 func (h *host) switchOn(t *testing.T) {
@@ -176,9 +196,15 @@ func (h *host) run(t *testing.T, script string) string {
 
 func (h *host) expect(t *testing.T, script, want string) {
 	t.Helper()
-	if got := h.run(t, script); got != want {
-		t.Fatalf("%s# %s\ngot  %q\nwant %q", h.name, script, got, want)
+	expect.NoError(t, h.compare(script, want))
+}
+
+func (h *host) compare(script, want string) error {
+	got, err := h.try(script, nil)
+	if err == nil && got != want {
+		return fmt.Errorf("%s# %s\ngot  %q\nwant %q", h.name, script, got, want)
 	}
+	return err
 }
 
 func (h *host) await(t *testing.T, script string) {

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"testing"
 
 	"github.com/distrifs/distrifs/test/internal/expect"
@@ -23,41 +24,55 @@ const prepareDisk = `mkfs.xfs -q /dev/vdb
 // A lab is the guide's cluster, with a second mount on server1. One lab can run at a time.
 type lab struct {
 	dir                       string
-	hosts                     []*host
+	all                       []*host
+	hosts                     []*host // the servers that are in service
+	mounts                    []*host // the hosts that have a mount
 	server1, server2, server3 *host
-	guest                     *guest // the machine of server3
+	guest                     *guest // the machine of server3, or nil
+
+	// Only a lab without a guest has these. The spare servers are off until a scenario needs them.
+	server4, server5, client *host
+	written                  []*load // by its scenarios so far
 }
 
 // newLab returns a lab that is switched off, as it is again when the test ends.
-func newLab(t *testing.T, name string) *lab {
+func newLab(t *testing.T, name string, withGuest bool) *lab {
 	l := &lab{dir: filepath.Join(*buildDir, "labs", name)}
-	for _, name := range []string{"server1", "server2", "server3"} {
-		l.hosts = append(l.hosts, &host{name: name, dir: filepath.Join(l.dir, name)})
+	add := func(name string) *host {
+		dir := filepath.Join(l.dir, name)
+		h := &host{name: name, dir: dir, machine: &container{name: name, dir: dir}}
+		l.all = append(l.all, h)
+		return h
 	}
-	l.server1, l.server2, l.server3 = l.hosts[0], l.hosts[1], l.hosts[2]
-	for _, h := range l.hosts[:2] {
-		h.machine = &container{name: h.name, dir: h.dir}
+	l.server1, l.server2, l.server3 = add("server1"), add("server2"), add("server3")
+	l.hosts, l.mounts = slices.Clone(l.all), []*host{l.server1, l.server3}
+	if withGuest {
+		l.guest = &guest{dir: l.server3.dir}
+		l.server3.machine = l.guest
+	} else {
+		l.server4, l.server5, l.client = add("server4"), add("server5"), add("client")
 	}
-	l.guest = &guest{dir: l.server3.dir}
-	l.server3.machine = l.guest
 	t.Cleanup(func() {
 		if t.Failed() {
 			l.saveJournals(t)
 		}
-		cutPower(t, l.hosts...)
+		cutPower(t, l.all...)
 	})
 	return l
 }
 
+// running returns the hosts that are switched on.
+func (l *lab) running() []*host {
+	return slices.DeleteFunc(slices.Clone(l.all), func(h *host) bool { return !h.isOn() })
+}
+
 func (l *lab) saveJournals(t *testing.T) {
-	for _, h := range l.hosts {
-		if h.isOn() {
-			journal, _ := h.try("journalctl --no-hostname; sync -f / /srv/disk1", nil)
-			if err := os.WriteFile(h.dir+"/journal", []byte(journal), 0o600); err != nil {
-				t.Error(err)
-			}
-			t.Logf("see %s/journal", h.dir)
+	for _, h := range l.running() {
+		journal, _ := h.try("journalctl --no-hostname; sync -f / /srv/disk1", nil)
+		if err := os.WriteFile(h.dir+"/journal", []byte(journal), 0o600); err != nil {
+			t.Error(err)
 		}
+		t.Logf("see %s/journal", h.dir)
 	}
 }
 
@@ -65,22 +80,30 @@ func (l *lab) saveJournals(t *testing.T) {
 func (l *lab) create(t *testing.T, version, guide string) {
 	expect.NoError(t, os.RemoveAll(l.dir))
 	for _, h := range l.hosts {
-		expect.NoError(t, os.MkdirAll(h.dir, 0o700))
-		h.createDisks(t)
+		h.renew(t)
 	}
 	boot(t, l.hosts...)
-	l.server3.run(t, prepareDisk)
+	if l.guest != nil {
+		l.server3.run(t, prepareDisk)
+	}
 	for _, h := range l.hosts {
 		h.upload(t, version+"/distrifs_*.deb")
 		h.upload(t, "load")
 	}
 	followGuide(t, guide, l.hosts)
-	l.server1.run(t, `distrifs token create --role client | distrifs join --master server1
+	l.server1.run(t, `distrifs token create --role client | distrifs join --master server1 -
 		mkdir /mnt/distrifs
 		echo '`+l.server3.run(t, "grep ' /mnt/distrifs ' /etc/fstab")+`' >>/etc/fstab
 		sync /etc/fstab /mnt
 		systemctl daemon-reload
 		mount /mnt/distrifs`)
+	if l.client != nil {
+		l.client.renew(t)
+		l.client.commission(t, version)
+		token := l.server1.run(t, "distrifs token create --role client 2>/dev/null")
+		l.client.run(t, "distrifs setup --join server1 --mount /mnt/distrifs - <<<"+token)
+		l.mounts = append(l.mounts, l.client)
+	}
 	w := startLoad(t, l.server3)
 	w.stop(t)
 	l.check(t, w)
@@ -100,26 +123,22 @@ func (l *lab) resume(t *testing.T) {
 	l.upgrade(t)
 }
 
-// otherClient returns a host other than h that has a mount.
-func (l *lab) otherClient(h *host) *host {
-	if h == l.server3 {
-		return l.server1
-	}
-	return l.server3
-}
-
 // check waits until the cluster has recovered by itself, and verifies what the loads have written.
 func (l *lab) check(t *testing.T, loads ...*load) {
 	t.Helper()
-	l.server1.await(t, isMounted)
-	l.server3.await(t, isMounted)
+	for _, h := range l.mounts {
+		h.await(t, isMounted)
+	}
 	for _, w := range loads {
 		w.awaitEnd(t)
-		reader := l.otherClient(w.host)
+		reader := l.server1
+		if w.host == reader {
+			reader = l.server3
+		}
 		reader.run(t, fmt.Sprintf("./load check %s %d", w.dir, w.rounds.Load()))
 		t.Logf("%s has verified %d rounds of %s", reader.name, w.rounds.Load(), w.host.name)
 	}
-	l.server2.await(t, "distrifs health && distrifs fsck")
+	l.server1.await(t, "distrifs health && distrifs fsck")
 	for _, h := range l.hosts {
 		h.expect(t, "systemctl --failed --no-legend; systemctl is-active distrifs-master distrifs-chunkd", "active\nactive")
 	}

@@ -3,38 +3,63 @@
 package machines
 
 import (
+	"path/filepath"
 	"testing"
 )
 
+const currentGuide = "../../docs/GETTING-STARTED.md"
+
+type scenario struct {
+	name string
+	run  func(*testing.T, *lab)
+}
+
 func TestMachines(t *testing.T) {
-	l := newLab(t, "current")
-	t.Run("Guide", func(t *testing.T) { l.create(t, "current", "../../docs/GETTING-STARTED.md") })
-	for _, scenario := range []struct {
-		name string
-		run  func(*testing.T, *lab)
-	}{
+	l := newLab(t, "current", true)
+	t.Run("Guide", func(t *testing.T) { l.create(t, "current", currentGuide) })
+	l.runAll(t, l.resume, []scenario{
 		{"Reboot", testReboot},
 		{"PowerCut", testPowerCut},
 		{"LateMasters", testLateMasters},
 		{"MissingDisk", testMissingDisk},
-	} {
+	})
+
+	l = newLab(t, "tasks", false)
+	l.runAll(t, func(t *testing.T) { l.create(t, "current", currentGuide) }, []scenario{
+		{"List", underLoad(testList)},
+		{"Service", underLoad(testService)},
+		{"Reinstall", underLoad(testReinstall)},
+		{"MoveDisk", underLoad(testMoveDisk)},
+		{"ReplaceWithOldDisks", underLoad(testReplaceWithOldDisks)},
+		{"ReplaceUnderOldName", underLoad(testReplaceUnderOldName)},
+		{"StartOver", underLoad(testStartOver)},
+		{"Retire", underLoad(testRetire)}, // last, because it leaves other servers in service
+	})
+
+	l = newLab(t, "upgrade", false)
+	l.runAll(t, func(t *testing.T) { l.create(t, *release, filepath.Join(*buildDir, *release, "GETTING-STARTED.md")) }, []scenario{
+		{"Upgrade", underLoad(testUpgrade)},
+	})
+}
+
+// runAll starts the lab for the first selected scenario, and stops it after the last. A failure ends
+// the run, because each scenario continues where the one before has left the lab.
+func (l *lab) runAll(t *testing.T, start func(*testing.T), scenarios []scenario) {
+	for _, s := range scenarios {
 		if t.Failed() {
-			return
+			t.FailNow()
 		}
-		t.Run(scenario.name, func(t *testing.T) {
+		t.Run(s.name, func(t *testing.T) {
 			if !l.server1.isOn() {
-				l.resume(t)
+				start(t)
 			}
-			scenario.run(t, l)
+			s.run(t, l)
 		})
 	}
 	if t.Failed() {
-		return
+		t.FailNow()
 	}
-	if l.server1.isOn() {
-		shutDown(t, l.hosts...)
-	}
-	t.Run("Upgrade", testUpgrade)
+	shutDown(t, l.running()...)
 }
 
 // testReboot reboots each host under load. The guest goes down while a login keeps its mount busy.

@@ -16,20 +16,25 @@ var (
 	release  = flag.String("release", "", "the `version` to upgrade from")
 )
 
+// isolate makes a network namespace for each container, and a tap device for the guest.
 const isolate = `mount --make-rprivate /
 	mount -t proc proc /proc
 	mount -t tmpfs tmpfs /run
 	ip link add lab up address 52:54:00:00:00:fe type bridge
 	ip address add 10.9.0.254/24 dev lab
-	for n in 1 2; do
-		ip netns add server$n
-		ip link add server$n master lab type veth peer eth0 netns server$n
-		ip -n server$n address add 10.9.0.$n/24 dev eth0
-		ip -n server$n link set eth0 up
-		ip -n server$n link set lo up
+	echo '127.0.0.1 localhost' >/run/hosts
+	n=0
+	for name in server1 server2 server3 server4 server5 client; do
+		n=$((n + 1))
+		echo "10.9.0.$n $name" >>/run/hosts
+		ip netns add $name
+		ip link add $name master lab type veth peer eth0 netns $name
+		ip -n $name address add 10.9.0.$n/24 dev eth0
+		ip -n $name link set eth0 up
+		ip -n $name link set lo up
 	done
-	ip tuntap add server3 mode tap
-	ip link set server3 master lab up`
+	ip tuntap add guest mode tap
+	ip link set guest master lab up`
 
 // TestMain runs the tests in new namespaces, so that no host or mount can outlive them. The shell
 // stays as process 1, to reap orphans.

@@ -3,61 +3,60 @@
 package machines
 
 import (
-	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
 	"testing"
-
-	"github.com/distrifs/distrifs/test/internal/expect"
 )
 
-// testUpgrade follows the procedure of docs/UPGRADING.md under a mount that is being written to.
-func testUpgrade(t *testing.T) {
-	l := newLab(t, "upgrade")
-	l.create(t, *release, filepath.Join(*buildDir, *release, "GETTING-STARTED.md"))
-	w := startLoad(t, l.server3)
+// testUpgrade follows docs/UPGRADING.md. A second load writes to the mount of a server.
+func testUpgrade(t *testing.T, l *lab, w *load) {
+	const upgrade = "distrifs hosts upgrade"
+	onServer := startLoad(t, l.server3)
+	l.server1.run(t, "distrifs masters transfer server1:9420")
+	l.unchanged(t, func() { l.server1.install(t, "current") })
+
+	l.server2.run(t, "systemctl stop distrifs-master")
+	l.awaitStates(t, "client=ok server1=ok server2=degraded server3=ok")
+	l.refuses(t, l.server1, upgrade, "server2 is down")
+	l.server2.run(t, "systemctl start distrifs-master")
+	l.awaitStates(t, allOK)
+
+	l.dryRun(t, l.server1, upgrade, "would run systemctl restart distrifs-master", "would run systemctl restart distrifs-chunkd",
+		"would run distrifs-mount --restart /mnt/distrifs")
+	l.server1.interrupt(t, upgrade, "systemctl restart distrifs-chunkd")
 	l.upgrade(t)
 	w.awaitProgress(t)
 
 	advice := regexp.MustCompile(`distrifs feature-level \d+`)
-	t.Log(l.server1.run(t, advice.FindString(l.server1.run(t, "distrifs feature-level"))))
+	l.server1.do(t, advice.FindString(l.server1.run(t, "distrifs feature-level")))
 	if level := l.server1.run(t, "distrifs feature-level"); advice.MatchString(level) {
 		t.Errorf("the upgrade is not complete: %s", level)
 	}
-	w.stop(t)
-	l.check(t, w)
-	shutDown(t, l.hosts...)
+	onServer.stop(t)
+	l.written = append(l.written, onServer)
 }
 
-// upgrade installs the current package, and restarts one program at a time.
+// upgrade takes the hosts to the current package, with no pause between one and the next.
 func (l *lab) upgrade(t *testing.T) {
-	const state = "systemctl show -p MainPID distrifs-master distrifs-chunkd; cat /etc/distrifs/*.conf"
-	for _, h := range l.hosts {
+	const (
+		state    = "systemctl show -p MainPID distrifs-master distrifs-chunkd; cat /etc/distrifs/*.conf"
+		programs = "for pid in $(systemctl show -P MainPID distrifs-master distrifs-chunkd); do readlink /proc/$pid/exe; done"
+	)
+	for _, h := range l.running() {
 		before := h.run(t, state)
-		h.upload(t, "current/distrifs_*.deb")
-		h.run(t, "dpkg -i distrifs_*_amd64.deb")
+		h.install(t, "current")
 		h.expect(t, state, before)
 	}
-	for _, h := range l.leaderLast(t) {
-		h.run(t, "systemctl restart distrifs-master")
-		l.server2.await(t, "distrifs health")
+	version := strings.Fields(l.server1.run(t, "distrifs-mount --version"))[1]
+	for _, h := range l.running() {
+		phrases := []string{"This host is upgraded"}
+		if slices.Contains(l.mounts, h) {
+			phrases = append(phrases, "/mnt/distrifs now runs", version)
+		}
+		h.do(t, "distrifs hosts upgrade", phrases...)
 	}
-	for _, h := range l.hosts {
-		h.run(t, "systemctl restart distrifs-chunkd")
-		l.server2.await(t, "distrifs health")
+	for _, h := range l.hosts { // the link to a program that dpkg has replaced ends in "(deleted)"
+		h.expect(t, programs, "/usr/bin/distrifs-master\n/usr/bin/distrifs-chunkd")
 	}
-	for _, h := range []*host{l.server1, l.server3} {
-		version := strings.Fields(h.run(t, "distrifs-mount --version"))[1]
-		expect.Contains(t, "the restart", h.run(t, "distrifs-mount --restart /mnt/distrifs"), "now runs", version)
-	}
-}
-
-func (l *lab) leaderLast(t *testing.T) []*host {
-	leader := l.server1.run(t, "distrifs masters list | grep -w leader")
-	i := slices.IndexFunc(l.hosts, func(h *host) bool { return strings.HasPrefix(leader, h.name) })
-	if i < 0 {
-		t.Fatalf("no host leads: %s", leader)
-	}
-	return slices.Concat(l.hosts[i+1:], l.hosts[:i+1])
 }
