@@ -63,7 +63,7 @@ func checkSuccessor(t *testing.T, hosts []*host, successor *host) {
 	if out := successor.run(t, setupLines(admin.run(t, setupFirst))[0]); !strings.Contains(out, "distrifs hosts retire server2") {
 		t.Errorf("setup does not say how to go on: %s", out)
 	}
-	admin.run(t, "distrifs masters remove server2:9420")
+	admin.run(t, "distrifs hosts retire server2")
 	admin.await(t, "distrifs health")
 	admin.run(t, "distrifs status | grep -E '^2 +client:9421 .*alive'")
 	client.run(t, remount)
