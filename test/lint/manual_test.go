@@ -1,6 +1,7 @@
 package lint
 
 import (
+	"io/fs"
 	"os"
 	"path"
 	"regexp"
@@ -27,6 +28,26 @@ func TestEverySampleHasATest(t *testing.T) {
 		if !strings.Contains(tests.String(), strconv.Quote(name)) {
 			t.Errorf("no test in test/operators runs the sample %q", name)
 		}
+	}
+}
+
+func TestManualIsShort(t *testing.T) {
+	const maxTotal, maxUserPage = 240_000, 12_000 // bytes
+	total, r := 0, thisRepository(t)
+	for page := range r.pages {
+		if page != "README.md" && page != "CHANGELOG.md" && path.Dir(page) != "docs" {
+			continue
+		}
+		text, err := fs.ReadFile(r.files, page)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if total += len(text); len(text) > maxUserPage && !slices.Contains(contributorPages, page) {
+			t.Errorf("%s has %d bytes, and may have %d", page, len(text), maxUserPage)
+		}
+	}
+	if total == 0 || total > maxTotal {
+		t.Errorf("the manual has %d bytes, and may have %d", total, maxTotal)
 	}
 }
 
