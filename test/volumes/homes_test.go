@@ -63,6 +63,7 @@ func TestUsersHelpThemselvesInTheirHomes(t *testing.T) {
 
 	t.Log("snapshots and the trash")
 	sh(`cd home/ann; ann cmp thesis ../.snapshots/monday/ann/thesis; fails denied ann ls ../.snapshots/monday/bob
+		says $TOP/home/.snapshots/monday/ann ann distrifs snapshot list; says $TOP/home/.snapshots/monday/ann ann distrifs snapshot list --json
 		says "restored 1 name" ann distrifs trash restore draft
 		ann mkdir sub; ann touch sub/f; ann rm sub/f; ann ln -s sub link; fails "symbolic link" ann distrifs trash purge link/.
 		export -f ann user says fails

@@ -80,7 +80,7 @@ A snapshot runs no set-ID program.`,
 		Short: "List snapshots",
 		Long: `Show the snapshots of PATH, and the data that deleting each would free. Without PATH, show
 those of all volumes, and the schedules. If PATH has none, show where the snapshots of the
-volumes around it have it. A path in a mount needs no credentials.`,
+volumes around it have it. In a mount it needs no credentials, and PATH then defaults to '.'.`,
 		Example: "distrifs snapshot list /mnt/distrifs/projects",
 	}, cli.Action{
 		Use: "diff PATH OLD [NEW]", Flags: "json", ReadOnly: true, Run: run(remote.Inspect, nil, diff),
@@ -126,9 +126,14 @@ func (v *invocation) run(c *cobra.Command, path string, use remote.Use, action f
 		use = remote.Modify
 	}
 	var viaMount func(*selfservice.Mount, remote.Location) error
-	if c.Name() == "list" && !v.everywhere {
-		viaMount = func(m *selfservice.Mount, at remote.Location) error {
-			v.mount, v.at = m, at
+	if c.Name() == "list" {
+		viaMount = func(m *selfservice.Mount, at remote.Location) (err error) {
+			if v.everywhere { // a mount lists no volumes
+				if at.Path, err = m.Resolve("."); err != nil {
+					return cli.Usagef("without credentials, give a PATH in a mount")
+				}
+			}
+			v.mount, v.at, v.everywhere = m, at, false
 			return action(c.Context(), v)
 		}
 	}

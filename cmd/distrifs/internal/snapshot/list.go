@@ -81,6 +81,11 @@ func list(ctx context.Context, v *invocation) error {
 				}
 			}
 		}
+		if v.hidesSizes() { // an administrator's script may delete all that it finds here
+			for _, c := range v.copies(all[0]) {
+				rows = append(rows, map[string]any{"name": c.Snapshot, "time": time.Unix(0, c.UnixNs).UTC().Format(time.RFC3339Nano), "path": string(c.Path)})
+			}
+		}
 		return errors.Join(err, output.WriteJSON(v.out, rows))
 	}
 	count, err2 := v.printSnapshots(all)
@@ -146,22 +151,28 @@ func (v *invocation) noteSharedData(ctx context.Context, l listing) {
 	}
 }
 
-// printCopies shows where the snapshots of the volumes around a directory have it. A user of a mount
+// copies returns where the snapshots of the volumes around a directory have it. A user of a mount
 // gets local paths, and none that the mount lacks.
+func (v *invocation) copies(l listing) (all []*pb.DirectoryCopy) {
+	if v.mount == nil {
+		return l.Copies
+	}
+	for _, c := range l.Copies {
+		if name, err := v.mount.Local(string(c.Path)); err == nil {
+			all = append(all, &pb.DirectoryCopy{Snapshot: c.Snapshot, UnixNs: c.UnixNs, Path: []byte(name)})
+		}
+	}
+	return all
+}
+
 func (v *invocation) printCopies(l listing) (count int, err error) {
 	table := output.Table(v.out)
-	for _, c := range l.Copies {
-		name := string(c.Path)
-		if v.mount != nil {
-			if name, err = v.mount.Local(name); err != nil {
-				continue
-			}
-		}
+	for _, c := range v.copies(l) {
 		if count++; count == 1 {
 			fmt.Fprintf(table, "%s has no snapshots of its own, but is in those of a volume around it\n", volumepath.Name(v.at))
 			fmt.Fprintln(table, "NAME\tTAKEN\tPATH")
 		}
-		fmt.Fprintf(table, "%s\t%s\t%s\n", output.Printable(c.Snapshot), time.Unix(0, c.UnixNs).Format(time.DateTime), output.Printable(name))
+		fmt.Fprintf(table, "%s\t%s\t%s\n", output.Printable(c.Snapshot), time.Unix(0, c.UnixNs).Format(time.DateTime), output.Printable(string(c.Path)))
 	}
 	if l.OmittedCopies > 0 {
 		fmt.Fprintf(table, "and %s\n", output.Counted(uint64(l.OmittedCopies), "older snapshot"))
