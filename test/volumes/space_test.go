@@ -97,7 +97,7 @@ func TestATotalCapsATenant(t *testing.T) {
 	if list := s.says("trash list :/", "/other/file", "/v/tenant/4", "/v/tenant/5"); strings.Contains(list, "tenant/3") {
 		t.Errorf("the trash exceeds the total:\n%s", list)
 	}
-	s.says("events", "the trash of /v/tenant has dropped its oldest 3.0 MiB")
+	s.says("events", "the trash of /v/tenant has dropped 3.0 MiB early")
 
 	// The descriptor stays open, so the mount must notice each snapshot.
 	s.Shell(v, "head -c 3M /dev/urandom >data")

@@ -88,7 +88,7 @@ func BackgroundWorkPaused(log *slog.Logger, what string) {
 
 // TrashGaveWay logs that files have left the trash of a volume before their time.
 func TrashGaveWay(log *slog.Logger, path string, bytes uint64, why string) {
-	log.WarnContext(Recurs("the trash of {path} has dropped its oldest {size}"),
+	log.WarnContext(Recurs("the trash of {path} has dropped {size} early"),
 		"trash gave way", "path", path, "size", humanize.IBytes(bytes), "why", why)
 }
 

@@ -160,7 +160,7 @@ func purge(ctx context.Context, v *invocation) error {
 		}
 	}
 	if left > 0 {
-		fmt.Fprintf(os.Stderr, "note: the trash still has %s; without credentials, you purge only what you own and is not mounted read-only\n", output.Counted(left, "name"))
+		fmt.Fprintf(os.Stderr, "note: the trash still has %s; without credentials, you can purge only your own files, and none in a read-only mount\n", output.Counted(left, "name"))
 	} else if purged == 0 {
 		if missing := v.checkExists(ctx); missing != nil {
 			return notInTrash(missing)
