@@ -132,7 +132,7 @@ func (s *Server) abandon(cause error) error {
 func (s *Server) open(fd int, opts *Options, store *succession.Store) (err error) {
 	if s.kernel, err = transport.New(fd, s.fs, fuseOptions(opts), opts.Metrics, opts.Logger); err == nil {
 		s.kernel.Keep(store)
-		s.kernel.LimitMemory(opts.callMemory())
+		s.kernel.LimitMemory(opts.callMemory(), s.fs.backend.User)
 		s.kernel.JudgeStalls(newStallJudge(opts).judge)
 	}
 	return err

@@ -25,15 +25,19 @@ const (
 
 // budget counts the memory of the requests in progress, by user.
 type budget struct {
-	limit int // bytes; 0: none
-	warn  rate.Sometimes
+	limit  int // bytes; 0: none
+	userOf func(*fuse.Caller) uint32
+	warn   rate.Sometimes
 
 	mu    sync.Mutex
 	usage share.Usage
 }
 
-// LimitMemory bounds the bytes that programs' calls hold. It precedes Serve.
-func (d *Device) LimitMemory(bytes int) { d.budget.limit, d.budget.warn.Interval = bytes, time.Minute }
+// LimitMemory bounds the bytes that programs' calls hold. It precedes Serve. userOf finds the user of a
+// caller, whom most requests do not name if the mount allows ID maps.
+func (d *Device) LimitMemory(bytes int, userOf func(*fuse.Caller) uint32) {
+	d.budget.limit, d.budget.userOf, d.budget.warn.Interval = bytes, userOf, time.Minute
+}
 
 // cost returns the bytes that a reader's request counts for, and whether it may be refused.
 func (r *reader) cost() (bytes int, refusable bool) {
@@ -68,6 +72,12 @@ func (r *reader) admit() (counted int, ok bool) {
 		return 0, true
 	}
 	b.mu.Lock()
+	if b.usage.Total() > b.limit/16 { // until then it is not worth a look at /proc
+		b.mu.Unlock()
+		user = b.userOf(&fuse.Caller{Owner: fuse.Owner{Uid: user, Gid: uint32(r.request.size(headerUID + 4))}, Pid: r.request.header().Thread})
+		b.mu.Lock()
+	}
+	r.user = user
 	has := b.usage.Of(user)
 	if ok = !refusable || has+bytes <= shareOfFree*(b.limit-b.usage.Total()-bytes); ok {
 		b.usage.Add(user, bytes)
@@ -87,7 +97,7 @@ func (r *reader) refund(counted int) {
 	if b := &r.d.budget; counted > 0 {
 		b.mu.Lock()
 		defer b.mu.Unlock()
-		b.usage.Add(r.request.header().UID, -counted)
+		b.usage.Add(r.user, -counted)
 	}
 }
 

@@ -30,10 +30,27 @@ func holding(d *Device, op, user uint32, args map[int]uint32) *reader {
 	return r
 }
 
+func namedUser(c *fuse.Caller) uint32 { return c.Uid }
+
+func TestUsersAreToldApartWhereRequestsNameNone(t *testing.T) {
+	const lookup, noID = 1, 1<<32 - 1
+	d := &Device{log: slog.New(slog.DiscardHandler)}
+	d.LimitMemory(100*requestCost, func(c *fuse.Caller) uint32 { return c.Pid })
+	admit := func(thread uint32) bool {
+		_, ok := holding(d, lookup, noID, map[int]uint32{headerThread: thread}).admit()
+		return ok
+	}
+	for admit(1) {
+	}
+	if !admit(2) {
+		t.Error("one user has taken all")
+	}
+}
+
 func TestEachUserGetsAShareOfTheMemory(t *testing.T) {
 	const lookup, forget = 1, 2
 	d := &Device{log: slog.New(slog.DiscardHandler)}
-	d.LimitMemory(160 << 20)
+	d.LimitMemory(160<<20, namedUser)
 	fill := func(r *reader) (n int) {
 		for _, ok := r.admit(); ok; _, ok = r.admit() {
 			n++
@@ -63,7 +80,7 @@ func TestEachUserGetsAShareOfTheMemory(t *testing.T) {
 func TestCallsBeyondTheShareFailUntilOthersEnd(t *testing.T) {
 	const room = 8
 	p := &patient{RawFileSystem: fuse.NewDefaultRawFileSystem(), arrived: make(chan string), release: make(chan struct{})}
-	dir, _ := mountDevice(t, p, func(d *Device) { p.tell = d.WillBlock; d.LimitMemory((room + 1) * requestCost) })
+	dir, _ := mountDevice(t, p, func(d *Device) { p.tell = d.WillBlock; d.LimitMemory((room+1)*requestCost, namedUser) })
 	stat := func(name string) error { _, err := os.Stat(filepath.Join(dir, name)); return err }
 	results := make(chan error)
 	for i := range room {

@@ -38,6 +38,7 @@ type reader struct {
 	start   []byte         // receives the start of each request, in the record if there is one
 	out     []byte         // for most replies
 	large   []byte         // for larger ones; nil before the first
+	user    uint32         // for whom admit has counted the request
 
 	tracked atomic.Pointer[Blocked] // nil unless the request has had to wait; set under Device.mu
 
