@@ -39,7 +39,7 @@ func retireAlive(t *testing.T, l *lab, w *load) {
 	l.server1.do(t, retire, "may be switched off")
 	l.expectRetired(t, old, fresh)
 
-	old.do(t, "distrifs setup --undo", "not set up any more")
+	old.do(t, "distrifs setup --undo --yes", "not set up any more")
 	old.expect(t, "ls -A /srv/disk1; grep distrifs /etc/fstab || true", "")
 	shutDown(t, old)
 	w.awaitProgress(t)

@@ -21,8 +21,8 @@ func testStartOver(t *testing.T, l *lab, _ *load) {
 			h.do(t, atTerminal(undo, "y"), "not set up any more")
 		},
 		func() {
-			h.interrupt(t, undo, "systemctl disable --now distrifs-chunkd")
-			h.do(t, undo, "not set up any more")
+			h.interrupt(t, undo+" --yes", "systemctl disable --now distrifs-chunkd")
+			h.do(t, undo+" --yes", "not set up any more")
 		},
 	} {
 		h.do(t, "distrifs setup --disk /srv/disk1 --mount /mnt/distrifs", "This host is ready")

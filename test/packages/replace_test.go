@@ -10,7 +10,7 @@ import (
 )
 
 const (
-	undo = "distrifs setup --undo"
+	undo = "distrifs setup --undo --yes"
 
 	// leftovers prints what an undo must remove.
 	leftovers = `find /srv/disk1 /etc/distrifs/credentials /var/lib/distrifs /var/cache/distrifs-chunkd -type f
@@ -24,13 +24,14 @@ func checkStartingOver(t *testing.T, h *host) {
 	if out := h.changesNothing(t, undo+" --dry-run"); !strings.Contains(out, "/srv/disk1 and this host's credentials, and with them the whole cluster") {
 		t.Errorf("the dry run says: %s", out)
 	}
+	h.refuses(t, "distrifs setup --undo", "pass --yes")
 	h.run(t, "systemctl stop distrifs-master")
 	h.refuses(t, undo, "does not answer")
 	h.run(t, "systemctl start distrifs-master")
 
 	// A step fails after the servers have stopped.
 	h.run(t, "chattr +i /srv/disk1/superblock; if "+undo+"; then false; fi; chattr -i /srv/disk1/superblock")
-	h.refuses(t, setupFirst, undo)
+	h.refuses(t, setupFirst, "distrifs setup --undo")
 	h.run(t, undo)
 	h.changesNothing(t, undo)
 	h.expect(t, leftovers+"; stat -c %U /srv/disk1; grep -c credentials=own /etc/fstab", "/srv/disk1/notes\nroot\n1")
@@ -67,6 +68,7 @@ func checkSuccessor(t *testing.T, hosts []*host, successor *host) {
 	admin.await(t, "distrifs health")
 	admin.run(t, "distrifs status | grep -E '^2 +client:9421 .*alive'")
 	client.run(t, remount)
+	lost.refuses(t, setupFirst+" --dry-run", "as after its retirement")
 	lost.run(t, undo)
 	lost.expect(t, leftovers, "")
 }

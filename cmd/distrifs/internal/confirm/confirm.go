@@ -28,6 +28,14 @@ func Destruction(ctx context.Context, yes bool, masters, warning string) error {
 	return stdio().destruction(ctx, yes, inCluster(warning, masters))
 }
 
+// Required is Destruction for a command that must not go on unasked, also without a terminal.
+func Required(ctx context.Context, yes bool, masters, warning string) error {
+	if !yes && !stdio().interactive {
+		return fmt.Errorf("%s; without a terminal, pass --yes to agree", inCluster(warning, masters))
+	}
+	return Destruction(ctx, yes, masters, warning)
+}
+
 // Ask reports whether the user agrees to an action in a cluster. Without a terminal it returns false.
 func Ask(ctx context.Context, masters, action string) bool {
 	return stdio().ask(ctx, inCluster(action, masters)+"?")

@@ -43,7 +43,7 @@ func (p *plan) findCluster(ctx context.Context) error {
 		if known != "" && p.has(p.role()) { // only the others know if it was removed
 			err = p.contact(ctx, known)
 		}
-		if p.cluster == "" { // no leader has answered
+		if p.cluster == "" && !auth.IsRevoked(err) { // no leader has answered
 			p.cluster, p.masters, err = p.credentials[auth.RoleMaster].Peer.Cluster.String(), []string{p.master.address}, nil
 		}
 	case p.join == "" && p.master.running:
@@ -57,7 +57,7 @@ func (p *plan) findCluster(ctx context.Context) error {
 		return fmt.Errorf("this host has joined the cluster %v, as %s shows; pass --join SERVER to go on with it", own.Peer.Cluster, own.Path)
 	}
 	if auth.IsRevoked(err) {
-		return errors.New("this host's identity is revoked; start over with 'distrifs setup --undo'")
+		return errors.New("this host's identity is revoked, as after its retirement; start over with 'distrifs setup --undo'")
 	}
 	rejected := proto.KindOf(err) == proto.WrongCluster && p.has(p.role())
 	for _, role := range roles {

@@ -50,7 +50,7 @@ A host that replaces a lost one joins like any other. It may have the old name o
 disks. If its name is new, run 'distrifs hosts retire' for the old one afterwards.
 
 --undo stops this host's servers, and removes their data, the credentials, the settings and the
-mounts that setup has made. It refuses while other hosts count on this one.`,
+mounts that setup has made. It asks first, and refuses while other hosts count on this one.`,
 		Example: `distrifs setup --disk /srv/disk1
 distrifs setup --join server1 --disk /srv/disk1 --disk /srv/disk2
 distrifs setup --join server1 --mount /mnt/distrifs <token.txt
@@ -132,7 +132,7 @@ func run(ctx context.Context, o options) error {
 		fmt.Println("Note:", cli.OneLine(note))
 	}
 	if o.undo && len(p.steps) > 0 {
-		if err := confirm.Destruction(ctx, o.yes || o.dryRun, cmp.Or(shortList(p.masters...), "an unknown address"), p.destruction()); err != nil {
+		if err := confirm.Required(ctx, o.yes || o.dryRun, cmp.Or(shortList(p.masters...), "an unknown address"), p.destruction()); err != nil {
 			return err
 		}
 	}
