@@ -7,6 +7,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/distrifs/distrifs/internal/dial"
+	"github.com/distrifs/distrifs/meta/internal/access"
 	"github.com/distrifs/distrifs/meta/internal/security"
 	"github.com/distrifs/distrifs/meta/internal/wire"
 	"github.com/distrifs/distrifs/meta/internal/writeback"
@@ -88,9 +89,7 @@ func (m *Master) RegisterDataNode(ctx context.Context, req *pb.RegisterDataNodeR
 		}
 		if reply, err = t.datanodes.Register(ctx, req); err == nil && reply.Node != 0 {
 			t.diskLoad.Heartbeat(proto.NodeID(reply.Node), req.Disks) // the load counts from here
-			if peer := entryOf(ctx).Peer; peer != nil {
-				t.nodes.SetCredentials(proto.NodeID(reply.Node), peer.Name)
-			}
+			t.nodes.SetCredentials(proto.NodeID(reply.Node), access.From(ctx).Name)
 		}
 		return err
 	})
