@@ -147,6 +147,8 @@ var checkedLater = map[string]string{
 	"ReportSyncs.freed":    "the reply says only whether a power cut has discarded that chunk",
 	"RemoveTree.inode":     "the handler only compares it with the entry",
 	"Untrash.items.inode":  "State.MayUseTrash checks the export",
+	"PurgeTrash.read_only": "it only keeps the purge out of directories",
+	"PurgeOwn.read_only":   "it only keeps the purge out of directories",
 	"Untrash.needs.inode":  "State.MayUseTrash checks the export",
 
 	"Untrash.read_only":        "it can only make the handler refuse",

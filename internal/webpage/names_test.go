@@ -98,7 +98,7 @@ var public = strings.Fields(`
 	BackupStatus.Dir BackupStatus.File BackupStatus.Fault RestoreStatus.Pending RepairStatus.PauseReason RepairStatus.Stalled TableFill.Table
 	Hardware.Machine Hardware.Devices SecurityStatus.Mode SessionStatus.Identity Mirror.PeerCluster Mirror.SourceUuid
 	Policy.Label Policy.ColdLabel PolicyStatus.Unplaceable PolicyInUse.Unplaceable TierStatus.Label TierStatus.Unavailable
-	Snapshot.Rule SnapshotSchedule.At SnapshotSchedule.Zone StoredBackup.Mac MetadataMemory.Master
+	Snapshot.Rule SnapshotSchedule.At SnapshotSchedule.Zone StoredBackup.Mac MetadataMemory.Master NodeStatus.Identity
 `)
 
 // eachText visits every text field below v, and makes what is missing on the way.
