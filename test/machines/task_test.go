@@ -93,7 +93,8 @@ func (l *lab) refuses(t *testing.T, h *host, command string, phrases ...string) 
 	})
 }
 
-// interrupt kills a command as soon as it has announced a step.
+// interrupt kills a command as soon as it has announced a step, and waits for the programs that it
+// has started with the same output.
 func (h *host) interrupt(t *testing.T, command, step string) {
 	t.Helper()
 	out := h.run(t, fmt.Sprintf(`exec 3< <(exec %s 2>&1)
@@ -102,6 +103,7 @@ func (h *host) interrupt(t *testing.T, command, step string) {
 			[[ $line != *'%s'* ]] || break
 		done
 		kill -KILL $!
+		cat <&3
 		wait $! || echo "status $?"`, command, step))
 	t.Logf("%s# %s\n%s", h.name, command, out)
 	expect.Contains(t, command, out, step, "status 137")
