@@ -13,6 +13,7 @@ import (
 	"github.com/distrifs/distrifs/meta/internal/nodetest"
 	"github.com/distrifs/distrifs/meta/internal/repair"
 	"github.com/distrifs/distrifs/meta/internal/state"
+	"github.com/distrifs/distrifs/meta/internal/store/storetest"
 	"github.com/distrifs/distrifs/meta/registry"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
@@ -109,6 +110,26 @@ func TestOperate(t *testing.T) {
 		reply, err := s.Operate(t.Context(), &pb.OperateRequest{Node: 1, Move: pb.Move_MOVE_MAINTENANCE, On: true, Seconds: 60})
 		if err != nil || reply.Chunks != 2 || reply.OnlyThere != 1 {
 			t.Errorf("maintenance: %v, %v", reply, err)
+		}
+	})
+}
+
+// The chunk was assigned before its chunkservers registered, as with an earlier leader, and they
+// have sent no heartbeat since its commit.
+func TestMaintenanceCountsOnReplicasThatWereJustWritten(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := nodetest.New(t, 3)
+		file := storetest.AddFile(t, c.Store, "f", 1, 2, 3)
+		id := file.Chunks[0].ID
+		storetest.Apply(t, c.Store, &state.Commit{Inode: file.Inode, Size: 1, Chunks: []proto.ChunkID{id}})
+		c.Nodes.Committed(c.Chunk(id), 0)
+		s := newService(c)
+		for i, want := range []uint64{0, 0, 1} {
+			reply, err := s.Operate(t.Context(), &pb.OperateRequest{Node: uint32(i + 1), Move: pb.Move_MOVE_MAINTENANCE, On: true, Seconds: 60})
+			if err != nil || reply.OnlyThere != want {
+				t.Errorf("chunkserver %d: %v, %v; want %d only there", i+1, reply, err, want)
+			}
+			c.Nodes.Operate(state.NodeInfo{ID: proto.NodeID(i + 1), Maintenance: state.Time{Sec: time.Now().Unix() + 60}})
 		}
 	})
 }

@@ -124,7 +124,9 @@ func (s *Service) chunksOn(ctx context.Context, node proto.NodeID, maintenance b
 		}
 		reply.Chunks++
 		serves := func(m registry.Member) bool {
-			return m.Node != node && !m.Maintenance && m.Good(c.Version) && m.Dependable()
+			// After a failover or restart, a new replica is only presumed until the next heartbeat.
+			has := m.Good(c.Version) && m.Dependable() || m.Presumed && m.Unreachable == 0
+			return has && m.Node != node && !m.Maintenance
 		}
 		switch {
 		case !c.Committed:
