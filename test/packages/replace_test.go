@@ -24,7 +24,7 @@ func checkStartingOver(t *testing.T, h *host) {
 	if out := h.changesNothing(t, undo+" --dry-run"); !strings.Contains(out, "/srv/disk1 and this host's credentials, and with them the whole cluster") {
 		t.Errorf("the dry run says: %s", out)
 	}
-	h.refuses(t, "distrifs setup --undo", "pass --yes")
+	expect.Contains(t, "without an answer", h.changesNothing(t, "! distrifs setup --undo 2>&1"), "pass --yes")
 	h.run(t, "systemctl stop distrifs-master")
 	h.refuses(t, undo, "does not answer")
 	h.run(t, "systemctl start distrifs-master")
