@@ -211,15 +211,6 @@ func (w *worker) start(ctx context.Context) (server *fusefs.Server, err error) {
 	return server, nil
 }
 
-// cacheMasters lets the next mount at this place find masters that its source does not name.
-func (w *worker) cacheMasters() {
-	file := cli.MountMastersFile(w.plan.mountpoint)
-	hidden := ownmount.Contains(file) || w.role == keeper.First && ownmount.Points{realPath(w.plan.mountpoint)}.Contains(file)
-	if !hidden && unix.Access(cli.MountCacheDir, unix.W_OK) == nil {
-		w.mount.Client.CacheMasters(file)
-	}
-}
-
 // prove fails unless this program fits the mount and reaches the master.
 func (w *worker) prove(ctx context.Context) error {
 	kernel, err := w.keeper.Kernel()
