@@ -51,7 +51,7 @@ type activity struct {
 
 func (s *stage) startFeatures() {
 	s.c.Tool("quota", "set", ":/", "--bytes", "1P", "--inodes", "1G", "--total", "1P").Must()
-	s.c.Tool("quota", "set", ":/", "--every-user", "--bytes", "1P").Must()
+	s.c.Tool("quota", "set", ":/", "--user", "0", "--bytes", "1P").Must()
 	s.c.Tool("trash", "set", ":/", "--keep", "1m", "--max", "16M").Must()
 	f := &features{client: s.c.Client(), target: s.c.ClientWith(func(o *client.Options) { o.NamesBehind = true })}
 	if _, err := f.client.MakeVolume(s.t.Context(), workDir); err != nil {

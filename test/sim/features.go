@@ -60,7 +60,7 @@ func (c *cluster) turnFeaturesOn() (*features, error) {
 	if _, err := operator.SetQuota(ctx, oneOf(c.random, "/", workPath), client.Quota{Bytes: new(uint64(1 << 50)), Inodes: new(uint64(1 << 30))}); err != nil {
 		return nil, err
 	}
-	more := client.Quota{Scope: oneOf(c.random, pb.QuotaScope_QUOTA_TOTAL, pb.QuotaScope_QUOTA_EVERY_USER), Bytes: new(uint64(1 << 50))}
+	more := client.Quota{Scope: oneOf(c.random, pb.QuotaScope_QUOTA_TOTAL, pb.QuotaScope_QUOTA_USER), Bytes: new(uint64(1 << 50))}
 	if _, err := operator.SetQuota(ctx, "/", more); err != nil {
 		return nil, err
 	}

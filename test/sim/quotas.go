@@ -34,6 +34,7 @@ type filler struct {
 	*round
 	mount  *mount
 	random *rand.Rand
+	owner  client.Cred
 	files  []filledFile
 }
 
@@ -54,14 +55,17 @@ func (r *round) fillQuota(random *rand.Rand) error {
 			return err
 		}
 		defer m.close()
-		fillers[i] = &filler{round: r, mount: m, random: fork(random)}
+		fillers[i] = &filler{round: r, mount: m, random: fork(random), owner: root}
 	}
 	ctx, first, name := context.Background(), fillers[0].mount.client, r.uniqueName("quota")
 	var dir client.Attr
 	if err := r.withSpace(func() (err error) { dir, err = first.Mkdir(ctx, root, proto.RootInode, name, 0o777); return err }); err != nil {
 		return err
 	}
-	req := &pb.SetQuotaRequest{Path: []byte("/" + name), Scope: pb.QuotaScope(random.IntN(5))} // root owns everything
+	req := &pb.SetQuotaRequest{Path: []byte("/" + name), Scope: pb.QuotaScope(random.IntN(5))}
+	if req.Scope == pb.QuotaScope_QUOTA_EVERY_USER { // but for root, who otherwise owns everything
+		fillers[0].owner, fillers[1].owner = client.Cred{UID: 1000}, client.Cred{UID: 1000}
+	}
 	// A total counts what the snapshots around it keep, so it is reached exactly only without them.
 	if req.Scope == pb.QuotaScope_QUOTA_TOTAL && slices.Contains(r.faults, snapshots) {
 		req.Scope = pb.QuotaScope_QUOTA_VOLUME
@@ -114,7 +118,7 @@ func (f *filler) addFile(dir proto.InodeID) (full bool, err error) {
 	file := filledFile{name: f.uniqueName("file")}
 	var open *client.File
 	err = f.withSpace(func() (err error) {
-		open, err = f.mount.client.CreateInode(context.Background(), root, dir, file.name, 0o666, unix.O_RDWR)
+		open, err = f.mount.client.CreateInode(context.Background(), f.owner, dir, file.name, 0o666, unix.O_RDWR)
 		return err
 	})
 	if full = proto.KindOf(err) == proto.QuotaExceeded; full {
@@ -147,7 +151,11 @@ func checkFilled(fillers [2]*filler, quota *pb.SetQuotaRequest) error {
 			}
 		}
 	}
-	if bytes != quota.GetMaxBytes() && inodes != quota.GetMaxInodes() {
+	charged := inodes
+	if fillers[0].owner.UID != root.UID { // the directory is root's
+		charged--
+	}
+	if bytes != quota.GetMaxBytes() && charged != quota.GetMaxInodes() {
 		return fmt.Errorf("%d inodes and %d bytes were accepted under the quota %v", inodes, bytes, quota)
 	}
 	reply, err := fillers[0].mount.client.Volume(context.Background(), string(quota.Path))

@@ -87,7 +87,8 @@ var levelScripts = []struct {
 		echo kept | tee dissolved/{file,removed}; rm dissolved/removed
 		distrifs volume dissolve $HERE/dissolved`, `
 		refused 'quota exceeded' fallocate -l 36K capped/new
-		touch shared/a; refused 'quota exceeded' touch shared/b
+		for name in a b; do touch shared/$name; chown 1235 shared/$name; done
+		touch shared/c; refused 'quota exceeded' chown 1235 shared/c
 		distrifs snapshot schedule $HERE/timed | grep 'at 02:30 Europe/Berlin'
 		ln dissolved/file linked
 		if [ "$(find linked -mtime -3649)" ]; then
