@@ -55,7 +55,7 @@ func (r *reader) cost() (bytes int, refusable bool) {
 		return requestCost, false
 	}
 	bytes = requestCost + len(r.parts[1])
-	if r.in != nil && len(r.parts[1]) > 0 {
+	if len(r.parts[1]) > 0 && r.in != nil { // in this order: the watchdog may release an unused buffer
 		bytes = requestCost + MaxWrite
 	}
 	if size := r.request.replySize(); replyHead+size > smallReply {
