@@ -59,8 +59,8 @@ func (s *fileSystem) saveStores(ctx context.Context, request uint64) (err error)
 	if lax != nil {
 		lax.AwaitRetrieved()
 	}
-	if err = s.caches.WriteBackStores(ctx, nodes); err == nil && lax != nil && s.syncs.sentinel != nil {
-		request, err = s.syncs.sentinel.Barrier()
+	if err = s.caches.WriteBackStores(ctx, nodes); err == nil && lax != nil {
+		request, err = s.syncs.sentinel.Barrier(request)
 	}
 	if err == nil && lax != nil {
 		err = lax.AwaitWriteBacks(ctx, request)

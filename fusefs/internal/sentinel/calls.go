@@ -3,7 +3,6 @@ package sentinel
 import (
 	"errors"
 	"fmt"
-	"strconv"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -14,7 +13,7 @@ const (
 	dirtyTimeout = helperTimeout / 2
 )
 
-// dirty arms the sentinel through a directory of the mount. pin is an inotify instance, or -1.
+// dirty arms the sentinel through a directory of the mount. pin is from newPin, or -1.
 //
 // Without the write-back cache, FUSE dirties an inode in one place: generic_file_direct_write does if a
 // write ends beyond the size. FUSE has raised the size just before, so it must shrink in between. There
@@ -25,8 +24,7 @@ func dirty(dir, pin int) error {
 		return fmt.Errorf("open the sentinel: %w", err)
 	}
 	defer unix.Close(fd)
-	// The kernel evicts even a dirty inode of FUSE. A watch prevents that, and keeps no mount busy.
-	_, _ = unix.InotifyAddWatch(pin, "/proc/self/fd/"+strconv.Itoa(fd), unix.IN_DELETE_SELF) // a FORGET will tell
+	addPin(pin, fd)
 	written := make(chan error, 1)
 	go func() {
 		_, err := unix.Pwrite(fd, make([]byte, (filePages+1)*page), 0)

@@ -16,6 +16,7 @@
 //   - While a file can be mapped for writing, the sentinel is armed again before its SETATTR is answered.
 //   - A SETATTR is answered without a sync only if /proc proves that nobody waits for it, and only after
 //     the sentinel has been armed again.
+//   - An armed sentinel is pinned until an unmount has cleaned it, unless the worker is killed (pin.go).
 //   - The helper keeps the mount busy only while it works. It does so for a caller, for open files or for a
 //     failed sync, so an idle mount can always be unmounted.
 //

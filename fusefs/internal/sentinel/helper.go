@@ -77,7 +77,7 @@ func work(j job) error {
 
 // helper starts the helper process on demand.
 type helper struct {
-	file   *os.File      // an inotify instance or nil; for a probe, the root
+	file   *os.File      // from newPin; for a probe, the root
 	linger time.Duration // how long the process waits for another job
 	pid    atomic.Uint32 // 0 unless it is at work
 

@@ -35,6 +35,9 @@ func (*Probe) Cover(transport.Request, uint64) error { return nil }
 
 // Fails reports whether the kernel has shown that syncfs does not reach the mount with this root.
 func (p *Probe) Fails(root int) bool {
+	if !mayDirty() {
+		return false
+	}
 	fd, err := unix.FcntlInt(uintptr(root), unix.F_DUPFD_CLOEXEC, 0)
 	if err != nil {
 		return false

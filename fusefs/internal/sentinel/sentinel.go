@@ -35,7 +35,7 @@ type Mount interface {
 	SyncChanges(ctx context.Context) error
 }
 
-// Sentinel implements transport.Sentinel. Start, Settle and Close do nothing if it is nil.
+// Sentinel implements transport.Sentinel. Start, Settle, Barrier and Close do nothing if it is nil.
 type Sentinel struct {
 	files   files
 	mount   Mount
@@ -44,6 +44,8 @@ type Sentinel struct {
 	log     *slog.Logger
 	warn    rate.Sometimes
 	helper  helper
+
+	disabled bool // it is never armed
 
 	// It is armed while these are equal: the first counts the times that it may have become clean.
 	cleanings, armedAt atomic.Uint64
@@ -60,8 +62,8 @@ func New(kernel *transport.Device, mount Mount, device string, visible func(uint
 	s.helper.linger = helperLinger
 	s.cleanings.Store(1)
 	s.pruned.Store(true)
-	if fd, err := unix.InotifyInit1(unix.IN_CLOEXEC); err == nil {
-		s.helper.file = os.NewFile(uintptr(fd), "inotify")
+	if s.helper.file, s.disabled = newPin(), !mayDirty(); s.disabled {
+		log.Warn("kernel.panic_on_warn is set, so the mount syncs each change instead of preparing for syncfs")
 	}
 	kernel.SetSentinel(s)
 	return s
@@ -91,6 +93,7 @@ func (s *Sentinel) Settle() {
 // Close follows the end of the mount.
 func (s *Sentinel) Close() {
 	if s != nil {
+		awaitShutdown(s.device)
 		s.helper.close()
 	}
 }
@@ -128,7 +131,7 @@ func (s *Sentinel) arm() bool {
 	if s.armedAt.Load() == cleanings {
 		return true
 	}
-	if s.run(jobArm) == nil {
+	if !s.disabled && s.run(jobArm) == nil {
 		s.armedAt.Store(cleanings)
 		return true
 	}
@@ -140,7 +143,7 @@ func (s *Sentinel) Serve(r transport.Request, number uint64, args []byte) bool {
 	if forgets(r, args, dirNode) {
 		s.pruned.Store(true)
 	}
-	if forgets(r, args, sentinelNode) { // it had no watch
+	if forgets(r, args, sentinelNode) { // it had no pin
 		s.cleanings.Add(1)
 		go s.arm()
 	}
@@ -260,8 +263,12 @@ func (s *Sentinel) rearm() bool {
 }
 
 // Barrier returns the number of a request that follows all write-backs that the kernel has begun. It sends
-// its background requests in order, and the helper's READs are among them.
-func (s *Sentinel) Barrier() (request uint64, err error) {
+// its background requests in order, and the helper's READs are among them. Without a helper, it
+// returns the caller's own request.
+func (s *Sentinel) Barrier(own uint64) (request uint64, err error) {
+	if s == nil || s.disabled {
+		return own, nil
+	}
 	err = s.runAlone(jobArm)
 	return s.files.lastRead.Load(), err
 }
