@@ -16,6 +16,7 @@ import (
 	"github.com/distrifs/distrifs/fusefs/internal/limit"
 	"github.com/distrifs/distrifs/fusefs/internal/procfs"
 	"github.com/distrifs/distrifs/fusefs/internal/sentinel"
+	"github.com/distrifs/distrifs/internal/posix"
 	"github.com/distrifs/distrifs/internal/relay"
 	"github.com/distrifs/distrifs/internal/waits"
 	"github.com/distrifs/distrifs/proto"
@@ -122,7 +123,7 @@ func newFileSystem(b backend.Backend, t threads, memory int64, now func() time.T
 		dirLocks:      dirLocks{byInode: map[proto.InodeID]*dirLock{}, restarted: map[uint32][]*dirLock{}, missed: map[uint32]backend.Entry{}},
 		relays:        relay.NewServer(),
 	}
-	s.backend = authz.New(b, t.Status, func(attr *client.Attr) (bool, bool) { return s.caches.KnowsOwner(attr) }, now)
+	s.backend = authz.New(b, t.Status, func(attr *client.Attr) (posix.Inode, bool, bool) { return s.caches.KnownAccess(attr) }, now)
 	return s
 }
 

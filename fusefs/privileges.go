@@ -102,7 +102,6 @@ func (s *fileSystem) killPrivileges(ctx context.Context, h *fileHandle, caller *
 }
 
 // clearsSetIDs reports whether a caller's write clears set-id bits, for requests that do not say.
-// For a root without CAP_FSETID the kernel has sent a request of its own, see chownNothing.
 func (s *fileSystem) clearsSetIDs(caller *fuse.Caller) bool {
 	return !s.backend.KeepsSetIDs(caller)
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/distrifs/distrifs/fusefs/internal/backend"
 	"github.com/distrifs/distrifs/fusefs/internal/procfs"
 	"github.com/distrifs/distrifs/internal/acl"
+	"github.com/distrifs/distrifs/internal/posix"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -33,8 +34,12 @@ type Authorizer struct {
 	owners  Owners
 }
 
-// Owners knows what the kernel has cached; see coherence.Tracker.KnowsOwner.
-type Owners func(attr *client.Attr) (current, settled bool)
+// Owners knows what the kernel has cached; see coherence.Tracker.KnownAccess.
+type Owners func(attr *client.Attr) (known posix.Inode, settled, modeMoved bool)
+
+func errPreviousOwner(ino proto.InodeID) error {
+	return backend.Stale("check the owner of", ino, "the kernel may have cached a previous owner")
+}
 
 // Identifier is a procfs.Identifier.
 type Identifier interface {
@@ -112,12 +117,12 @@ func (a *Authorizer) capableOver(ctx context.Context, cred client.Cred, status *
 	}
 	for i := range attrs {
 		attr := &attrs[i]
-		switch current, settled := a.owners(attr); {
+		switch known, settled, _ := a.owners(attr); {
 		case status.HasOver(check.waivedBy, attr.UID, attr.GID) == procfs.Yes, trusted && settled:
 		case status != nil && !(trusted && status.Ambiguous):
 			return false, nil
-		case !current:
-			return false, backend.Stale("check the owner of", attr.Inode, "the kernel may have cached a previous owner")
+		case known.Mode == 0 || known.UID != attr.UID || known.GID != attr.GID:
+			return false, errPreviousOwner(attr.Inode)
 		}
 	}
 	return len(attrs) > 0, nil
@@ -216,9 +221,18 @@ func (a *Authorizer) keepingPresentSetGID(ctx context.Context, cred client.Cred,
 // SetAttr implements backend.Backend.
 func (a *Authorizer) SetAttr(ctx context.Context, cred client.Cred, ino proto.InodeID, set client.SetAttr) (_ client.Attr, err error) {
 	check := checked(procfs.CapFOwner, a.inode(ino))
-	switch {
-	case set.UID != nil || set.GID != nil:
+	if set.UID != nil || set.GID != nil {
 		check.waivedBy = procfs.CapChown
+	}
+	if set.Size == nil && !set.DropSetIDs && !set.DropCapability { // those are part of a write
+		if exact, err := a.review(ctx, cred, ino, check.waivedBy, set.Mode != nil); err != nil {
+			return client.Attr{}, err
+		} else if exact != nil {
+			return a.Backend.SetAttr(ctx, *exact, ino, set)
+		}
+	}
+	switch {
+	case check.waivedBy == procfs.CapChown:
 		cred, err = a.keepingPresentSetGID(ctx, cred, ino)
 	case set.Mode != nil:
 		cred, err = a.keepingSetGID(ctx, cred, ino, *set.Mode)
@@ -287,6 +301,9 @@ func (a *Authorizer) Symlink(ctx context.Context, cred client.Cred, parent proto
 
 // Link implements backend.Backend.
 func (a *Authorizer) Link(ctx context.Context, cred client.Cred, ino, parent proto.InodeID, name string) (client.Attr, error) {
+	if err := a.reviewLink(ctx, cred, ino); err != nil {
+		return client.Attr{}, err
+	}
 	return authorized(ctx, a, cred, ownership{}, func(cred client.Cred) (client.Attr, error) {
 		return a.Backend.Link(ctx, cred, ino, parent, name)
 	})
@@ -338,6 +355,13 @@ func (a *Authorizer) ListXattr(ctx context.Context, cred client.Cred, ino proto.
 
 // SetXattr implements backend.Backend.
 func (a *Authorizer) SetXattr(ctx context.Context, cred client.Cred, ino proto.InodeID, name string, value []byte, flags uint32) (err error) {
+	if acl.IsXattr(name) {
+		if exact, err := a.review(ctx, cred, ino, procfs.CapFOwner, false); err != nil {
+			return err
+		} else if exact != nil {
+			return a.Backend.SetXattr(ctx, *exact, ino, name, value, flags)
+		}
+	}
 	if name == acl.AccessXattr {
 		if cred, err = a.keepingPresentSetGID(ctx, cred, ino); err != nil {
 			return err
@@ -350,6 +374,13 @@ func (a *Authorizer) SetXattr(ctx context.Context, cred client.Cred, ino proto.I
 
 // RemoveXattr implements backend.Backend.
 func (a *Authorizer) RemoveXattr(ctx context.Context, cred client.Cred, ino proto.InodeID, name string) error {
+	if acl.IsXattr(name) {
+		if exact, err := a.review(ctx, cred, ino, procfs.CapFOwner, false); err != nil {
+			return err
+		} else if exact != nil {
+			return a.removeACL(ctx, *exact, ino, name)
+		}
+	}
 	if name == proto.CapabilityXattr { // the kernel removes it in the name of whoever changes the file
 		cred.Privileges |= proto.PrivilegeAccess
 	}

@@ -92,7 +92,7 @@ func demoted(status *procfs.Status) client.Cred {
 // KeepsSetIDs reports whether a caller's write leaves the set-ID bits in place.
 func (a *Authorizer) KeepsSetIDs(caller *fuse.Caller) bool {
 	who := a.threads.identify(caller, true)
-	return who.Uid == 0 || a.threads.capable(&who, procfs.CapFSetID)
+	return a.threads.capable(&who, procfs.CapFSetID)
 }
 
 // StatusOf returns a caller's present status in the IDs of the filesystem, or nil if that is unknown.
