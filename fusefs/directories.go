@@ -47,33 +47,25 @@ type dirHandle struct {
 
 // OpenDir implements fuse.RawFileSystem. The kernel has checked the permission, and a later chmod
 // does not affect the open directory.
-func (s *fileSystem) OpenDir(cancel <-chan struct{}, in *fuse.OpenIn, out *fuse.OpenOut) (status fuse.Status) {
-	ctx := s.begin(cancel, &in.InHeader)
-	defer ctx.end()
-	user := s.backend.User(&in.Caller)
-	if !s.handleShares.take(user) {
-		return tooManyHandles
-	}
-	defer s.handleShares.undoIfFailed(user, &status)
-	if err := s.awaitDirLocks(ctx, byPath, in.NodeId); err != nil {
-		return s.status(err)
-	}
-	ino := s.inode(in.NodeId)
-	// The kernel knows of no squashing, and in a snapshot only the mode that the directory had.
-	if s.isSquashed(&in.Caller) || ino.InSnapshot() && s.searchCred(&in.Caller, ino, "").UID != 0 {
-		// Listing the empty tail checks the permission.
-		if _, err := s.backend.ReadDir(ctx, s.backend.ReadCred(&in.Caller, ino.InSnapshot()), ino, math.MaxInt64, client.NoAttrs); err != nil {
-			return s.status(err)
+func (s *fileSystem) OpenDir(cancel <-chan struct{}, in *fuse.OpenIn, out *fuse.OpenOut) fuse.Status {
+	return s.opening(cancel, &in.InHeader, byPath, func(ctx *call, user uint32) error {
+		ino := s.inode(in.NodeId)
+		// The kernel knows of no squashing, and in a snapshot only the mode that the directory had.
+		if s.isSquashed(&in.Caller) || ino.InSnapshot() && s.searchCred(&in.Caller, ino, "").UID != 0 {
+			// Listing the empty tail checks the permission.
+			if _, err := s.backend.ReadDir(ctx, s.backend.ReadCred(&in.Caller, ino.InSnapshot()), ino, math.MaxInt64, client.NoAttrs); err != nil {
+				return err
+			}
 		}
-	}
-	if err := s.backend.OpenDir(ctx, ino); err != nil {
-		return s.status(err)
-	}
-	h := s.newDirHandle(ino, user)
-	out.Fh = s.dirs.add(h)
-	s.marker.addDir(h, out.Fh, in.NodeId, in.Unique)
-	s.dirOpened(ino, out.Fh, in.Pid, user, false)
-	return fuse.OK
+		if err := s.backend.OpenDir(ctx, ino); err != nil {
+			return err
+		}
+		h := s.newDirHandle(ino, user)
+		out.Fh = s.dirs.add(h)
+		s.marker.addDir(h, out.Fh, in.NodeId, in.Unique)
+		s.dirOpened(ino, out.Fh, in.Pid, user, false)
+		return nil
+	})
 }
 
 func (s *fileSystem) newDirHandle(ino proto.InodeID, user uint32) *dirHandle {

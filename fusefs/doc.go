@@ -41,7 +41,7 @@
 //
 // # Locks
 //
-// marks.mu comes before marker.mu and the client's mutexes, and lockWaits.mu before call.mu.
+// marks.mu comes before marker.mu and the client's mutexes.
 // dirLocks.polling comes before dirLock.mu, and that before dirLocks.mu and those of package procfs.
 // The others are leaves.
 // Two are held during calls to the client that block: dirHandle.mu, so that one request at

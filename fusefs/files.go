@@ -42,87 +42,79 @@ type fileHandle struct {
 	guardedAt atomic.Uint64            // walIndexes.added when its guards were last looked up
 }
 
-// Open implements fuse.RawFileSystem.
-func (s *fileSystem) Open(cancel <-chan struct{}, in *fuse.OpenIn, out *fuse.OpenOut) (status fuse.Status) {
-	ctx := s.begin(cancel, &in.InHeader)
+// opening runs a request for a new handle, which counts for the caller's user if open succeeds.
+func (s *fileSystem) opening(cancel <-chan struct{}, in *fuse.InHeader, use use, open func(ctx *call, user uint32) error) fuse.Status {
+	ctx := s.begin(cancel, in)
 	defer ctx.end()
 	user := s.backend.User(&in.Caller)
 	if !s.handleShares.take(user) {
 		return tooManyHandles
 	}
-	defer s.handleShares.undoIfFailed(user, &status)
-	if err := s.awaitDirLocks(ctx, useOfOpen(in.Flags), in.NodeId); err != nil {
-		return s.status(err)
+	err := s.awaitDirLocks(ctx, use, in.NodeId)
+	if err == nil {
+		err = open(ctx, user)
 	}
-	cred := s.backend.ReadCred(&in.Caller, s.inode(in.NodeId).InSnapshot())
-	if in.Flags&fuse.FMODE_EXEC != 0 && !s.isSquashed(&in.Caller) && !s.inode(in.NodeId).InSnapshot() {
-		cred = backend.Privileged // execve needs no permission to read
-	}
-	if in.Flags&unix.O_TRUNC != 0 {
-		defer s.caches.BeginTruncate(&ctx.req, in.NodeId, 0)()
-	}
-	known := s.nowIncapable()
-	f, err := s.backend.OpenInode(ctx, cred, s.inode(in.NodeId), in.Flags)
 	if err != nil {
-		return s.status(err)
+		s.handleShares.add(user, -1)
 	}
-	h := &fileHandle{file: f, node: in.NodeId, flags: in.Flags, user: user}
-	if in.Flags&unix.O_TRUNC != 0 {
-		s.changes.Add(1)
-		h.incapable.Store(known) // the master has removed them
-		if err := s.killPrivileges(ctx, h, &in.Caller, in.Mode&fuse.OPEN_KILL_SUIDGID != 0); err != nil {
-			s.release(h)
-			return s.status(err)
+	return s.status(err)
+}
+
+// Open implements fuse.RawFileSystem.
+func (s *fileSystem) Open(cancel <-chan struct{}, in *fuse.OpenIn, out *fuse.OpenOut) fuse.Status {
+	return s.opening(cancel, &in.InHeader, useOfOpen(in.Flags), func(ctx *call, user uint32) error {
+		cred := s.backend.ReadCred(&in.Caller, s.inode(in.NodeId).InSnapshot())
+		if in.Flags&fuse.FMODE_EXEC != 0 && !s.isSquashed(&in.Caller) && !s.inode(in.NodeId).InSnapshot() {
+			cred = backend.Privileged // execve needs no permission to read
 		}
-	}
-	h.caches = s.caches.Open(&ctx.req, in.NodeId, f, in.Flags)
-	if err := ctx.req.SizeError; err != nil {
-		s.caches.Release(h.caches)
-		s.release(h)
-		return s.status(err)
-	}
-	s.fillOpen(ctx, out, h)
-	return fuse.OK
+		if in.Flags&unix.O_TRUNC != 0 {
+			defer s.caches.BeginTruncate(&ctx.req, in.NodeId, 0)()
+		}
+		known := s.nowIncapable()
+		f, err := s.backend.OpenInode(ctx, cred, s.inode(in.NodeId), in.Flags)
+		if err != nil {
+			return err
+		}
+		h := &fileHandle{file: f, node: in.NodeId, flags: in.Flags, user: user}
+		if in.Flags&unix.O_TRUNC != 0 {
+			s.changes.Add(1)
+			h.incapable.Store(known) // the master has removed them
+			if err := s.killPrivileges(ctx, h, &in.Caller, in.Mode&fuse.OPEN_KILL_SUIDGID != 0); err != nil {
+				s.release(h)
+				return err
+			}
+		}
+		h.caches = s.caches.Open(&ctx.req, in.NodeId, f, in.Flags)
+		if err := ctx.req.SizeError; err != nil {
+			s.caches.Release(h.caches)
+			s.release(h)
+			return err
+		}
+		s.fillOpen(ctx, out, h)
+		return nil
+	})
 }
 
 // Create implements fuse.RawFileSystem.
-func (s *fileSystem) Create(cancel <-chan struct{}, in *fuse.CreateIn, name string, out *fuse.CreateOut) (status fuse.Status) {
-	ctx := s.begin(cancel, &in.InHeader)
-	defer ctx.end()
-	user := s.backend.User(&in.Caller)
-	if !s.handleShares.take(user) {
-		return tooManyHandles
-	}
-	defer s.handleShares.undoIfFailed(user, &status)
-	if err := s.awaitDirLocks(ctx, changing|byPath, in.NodeId); err != nil {
-		return s.status(err)
-	}
-	f, err := s.backend.CreateInode(ctx, s.backend.Cred(&in.Caller, in.Umask), s.inode(in.NodeId), name, in.Mode&^unix.S_IFMT, in.Flags)
-	if err != nil {
-		return s.status(err)
-	}
-	s.created(ctx, f, in.Flags, user, s.entry(in.NodeId, name), out)
-	return fuse.OK
+func (s *fileSystem) Create(cancel <-chan struct{}, in *fuse.CreateIn, name string, out *fuse.CreateOut) fuse.Status {
+	return s.opening(cancel, &in.InHeader, changing|byPath, func(ctx *call, user uint32) error {
+		f, err := s.backend.CreateInode(ctx, s.backend.Cred(&in.Caller, in.Umask), s.inode(in.NodeId), name, in.Mode&^unix.S_IFMT, in.Flags)
+		if err == nil {
+			s.created(ctx, f, in.Flags, user, s.entry(in.NodeId, name), out)
+		}
+		return err
+	})
 }
 
 // Tmpfile implements fuse.RawFileSystem for O_TMPFILE. The kernel enforces O_EXCL.
-func (s *fileSystem) Tmpfile(cancel <-chan struct{}, in *fuse.CreateIn, out *fuse.CreateOut) (status fuse.Status) {
-	ctx := s.begin(cancel, &in.InHeader)
-	defer ctx.end()
-	user := s.backend.User(&in.Caller)
-	if !s.handleShares.take(user) {
-		return tooManyHandles
-	}
-	defer s.handleShares.undoIfFailed(user, &status)
-	if err := s.awaitDirLocks(ctx, changing|byPath, in.NodeId); err != nil {
-		return s.status(err)
-	}
-	f, err := s.backend.CreateUnnamed(ctx, s.backend.Cred(&in.Caller, in.Umask), s.inode(in.NodeId), in.Mode&^unix.S_IFMT, in.Flags)
-	if err != nil {
-		return s.status(err)
-	}
-	s.created(ctx, f, in.Flags, user, backend.Entry{}, out)
-	return fuse.OK
+func (s *fileSystem) Tmpfile(cancel <-chan struct{}, in *fuse.CreateIn, out *fuse.CreateOut) fuse.Status {
+	return s.opening(cancel, &in.InHeader, changing|byPath, func(ctx *call, user uint32) error {
+		f, err := s.backend.CreateUnnamed(ctx, s.backend.Cred(&in.Caller, in.Umask), s.inode(in.NodeId), in.Mode&^unix.S_IFMT, in.Flags)
+		if err == nil {
+			s.created(ctx, f, in.Flags, user, backend.Entry{}, out)
+		}
+		return err
+	})
 }
 
 // created replies with a new open file.
@@ -173,31 +165,7 @@ func (s *fileSystem) Read(cancel <-chan struct{}, in *fuse.ReadIn, buf []byte) (
 	if err != nil && !errors.Is(err, io.EOF) {
 		return nil, s.status(err)
 	}
-	return inPlace(buf[:n]), fuse.OK
-}
-
-// inPlace is data that is already in the reply buffer.
-type inPlace []byte
-
-// Bytes implements fuse.ReadResult.
-func (b inPlace) Bytes([]byte) ([]byte, fuse.Status) { return b, fuse.OK }
-
-// Size implements fuse.ReadResult.
-func (b inPlace) Size() int { return len(b) }
-
-// Done implements fuse.ReadResult.
-func (b inPlace) Done() {}
-
-// Readv is how go-fuse copies the data into the reply.
-func (b inPlace) Readv(dst [][]byte) (int, fuse.Status) {
-	if len(b) == 0 || len(dst) == 1 && &dst[0][0] == &b[0] {
-		return len(b), fuse.OK
-	}
-	n := 0
-	for _, part := range dst {
-		n += copy(part, b[n:])
-	}
-	return n, fuse.OK
+	return fuse.ReadResultData(buf[:n]), fuse.OK // go-fuse copies it onto itself, which is free
 }
 
 // Write implements fuse.RawFileSystem. data is valid only until it returns.

@@ -62,8 +62,8 @@ type fileSystem struct {
 	// For restarts; see succession.go.
 	marker       marker
 	restart      restarter
-	lockWaits    lockWaits
-	writeThrough atomic.Bool // so that little is dirty when the mount pauses
+	lockWaits    handleTable[*call] // see interruptLockWaits
+	writeThrough atomic.Bool        // so that little is dirty when the mount pauses
 
 	capabilitySets atomic.Uint64 // counts how often this mount set a file's capabilities
 	// changes counts this mount's mutations, each before its reply. Listings fetched earlier may be

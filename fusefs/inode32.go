@@ -25,28 +25,26 @@ const (
 // the last reply, and those are remembered, so a listing is exact. Any other offset (seekdir, NFS)
 // is exact unless it belongs to a collision. A nil *shortOffsets changes nothing.
 type shortOffsets struct {
-	reply []offsetPair // where the last reply began, then its entries
+	reply []succession.Offset // where the last reply began, then its entries
 }
-
-type offsetPair struct{ offset, cookie uint64 }
 
 // resume starts a reply after offset, and returns the cookie to continue from.
 func (o *shortOffsets) resume(offset uint64) uint64 {
 	if o == nil {
 		return offset
 	}
-	start := offsetPair{offset, offset}
+	start := succession.Offset{Offset: offset, Cookie: offset}
 	if offset >= firstOffset {
 		top := min(offset-firstOffset, math.MaxInt64>>offsetShift)
-		start.cookie = (top+1)<<offsetShift - 1
+		start.Cookie = (top+1)<<offsetShift - 1
 	}
 	for _, pair := range o.reply {
-		if pair.offset == offset {
+		if pair.Offset == offset {
 			start = pair
 		}
 	}
 	o.reply = append(o.reply[:0], start)
-	return start.cookie
+	return start.Cookie
 }
 
 // next returns the offset of the reply's next entry.
@@ -54,21 +52,7 @@ func (o *shortOffsets) next(cookie uint64) uint64 {
 	if o == nil {
 		return cookie
 	}
-	offset := max(cookie>>offsetShift+firstOffset, o.reply[len(o.reply)-1].offset+1)
-	o.reply = append(o.reply, offsetPair{offset, cookie})
+	offset := max(cookie>>offsetShift+firstOffset, o.reply[len(o.reply)-1].Offset+1)
+	o.reply = append(o.reply, succession.Offset{Offset: offset, Cookie: cookie})
 	return offset
-}
-
-// export returns what a successor needs to continue the listing exactly.
-func (o *shortOffsets) export() (list []succession.Offset) {
-	for _, pair := range o.reply {
-		list = append(list, succession.Offset{Offset: pair.offset, Cookie: pair.cookie})
-	}
-	return list
-}
-
-func (o *shortOffsets) inherit(list []succession.Offset) {
-	for _, pair := range list {
-		o.reply = append(o.reply, offsetPair{pair.Offset, pair.Cookie})
-	}
 }

@@ -18,10 +18,7 @@ import (
 const HelperName = sentinel.HelperName
 
 // KernelGap is something that the kernel lacks, and that a mount can do without.
-type KernelGap struct {
-	Feature string
-	Effect  string // what programs notice, as a clause
-}
+type KernelGap = transport.Gap
 
 // ProbeKernel tries the kernel's FUSE on a private mount, and returns what it lacks. It fails with
 // NotSupported if Mount would refuse this kernel, and with another error if this process cannot mount.
@@ -50,18 +47,16 @@ func findQuirks(mount func() (device, root int, err error), log *slog.Logger) su
 	return r.Quirks
 }
 
-func gapsOf(offered transport.Features, quirks succession.Quirks) (gaps []KernelGap) {
-	for _, gap := range offered.Gaps() {
-		gaps = append(gaps, KernelGap(gap))
-	}
+func gapsOf(offered transport.Features, quirks succession.Quirks) []KernelGap {
+	gaps := offered.Gaps()
 	if quirks.WeakExpiry && offered.Has(fuse.CAP_HAS_EXPIRE_ONLY) {
-		gaps = append(gaps, KernelGap{"reliable entry notifications", "the kernel caches no directory entries, so lookups are slower"})
+		gaps = append(gaps, KernelGap{Feature: "reliable entry notifications", Effect: "the kernel caches no directory entries, so lookups are slower"})
 	}
 	if quirks.FragileCounts {
-		gaps = append(gaps, KernelGap{"reliable short reads", "a read can fail with EINTR while another mount truncates the file"})
+		gaps = append(gaps, KernelGap{Feature: "reliable short reads", Effect: "a read can fail with EINTR while another mount truncates the file"})
 	}
 	if quirks.NoSyncFS {
-		gaps = append(gaps, KernelGap{"a way to pass syncfs on", "sync and syncfs wait for nothing; use 'sync MOUNTPOINT'"})
+		gaps = append(gaps, KernelGap{Feature: "a way to pass syncfs on", Effect: "sync and syncfs wait for nothing; use 'sync MOUNTPOINT'"})
 	}
 	return gaps
 }

@@ -140,16 +140,26 @@ func (s *fileSystem) SetLk(cancel <-chan struct{}, in *fuse.LkIn) fuse.Status {
 func (s *fileSystem) SetLkw(cancel <-chan struct{}, in *fuse.LkIn) fuse.Status {
 	for {
 		ctx := s.beginInterruptible(cancel, &in.InHeader)
-		s.lockWaits.add(ctx)
+		wait := s.lockWaits.add(ctx)
 		status, paused := fuse.EINTR, s.requests.Paused()
 		if !paused {
 			status = s.setLock(ctx, in, true)
 		}
-		paused = s.lockWaits.remove(ctx) || paused
-		if ctx.end(); status != fuse.EINTR || !paused {
+		_, listed := s.lockWaits.remove(wait)
+		if ctx.end(); status != fuse.EINTR || listed && !paused {
 			return status
 		}
 		s.requests.SetAside(in.Unique, func() {})
+	}
+}
+
+// interruptLockWaits ends the calls that may be waiting for a lock. They would hold up a handover for
+// good, so they leave the master's queue and are repeated afterwards, by this process or its successor.
+func (s *fileSystem) interruptLockWaits() {
+	for wait, c := range s.lockWaits.all() {
+		s.lockWaits.remove(wait)
+		c.context()
+		c.cancel()
 	}
 }
 

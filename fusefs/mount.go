@@ -1,6 +1,7 @@
 package fusefs
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -228,18 +229,9 @@ func (s *Server) adjust(opts *Options) (stop func()) {
 }
 
 func (o *Options) setDefaults() {
-	if o.FSName == "" {
-		o.FSName = "distrifs"
-	}
-	if o.Subtype == "" {
-		o.Subtype = "distrifs"
-	}
-	if o.KernelReadAhead == 0 {
-		o.KernelReadAhead = o.defaultReadAhead()
-	}
-	if o.Logger == nil {
-		o.Logger = slog.New(slog.DiscardHandler)
-	}
+	o.FSName, o.Subtype = cmp.Or(o.FSName, "distrifs"), cmp.Or(o.Subtype, "distrifs")
+	o.KernelReadAhead = cmp.Or(o.KernelReadAhead, o.defaultReadAhead())
+	o.Logger = cmp.Or(o.Logger, slog.New(slog.DiscardHandler))
 }
 
 func fuseOptions(opts *Options) *fuse.MountOptions {

@@ -1,7 +1,6 @@
 package fusefs
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"time"
@@ -126,52 +125,28 @@ func hasBareSetGID(attr *client.Attr) bool {
 	return attr.Mode&(unix.S_ISGID|unix.S_IXGRP) == unix.S_ISGID
 }
 
-// isForeignChown reports whether a caller, whose user does not own a file, is known to be in chown
-// without the right to change the mode. Only /proc tells that request from the one before a write.
-func (s *fileSystem) isForeignChown(caller *fuse.Caller, attr *client.Attr) bool {
-	if s.threads.InChown(caller.Pid) != procfs.Yes {
-		return false
-	}
-	return cmp.Or(s.beforeDoubtfulMapping(caller), s.backend.StatusOf(caller)).HasOver(procfs.CapFOwner, attr.UID, attr.GID) == procfs.No
-}
-
-// beforeDoubtfulMapping returns the own status of a caller that sees the filesystem both with an ID
-// mapping and otherwise, or else nil. The mapping may not apply to its request, so it must grant nothing.
-func (s *fileSystem) beforeDoubtfulMapping(caller *fuse.Caller) *procfs.Status {
-	if !s.backend.Guesses() {
-		return nil
-	}
-	if status := s.backend.StatusOf(caller); status != nil && status.Ambiguous {
-		return status.Unmapped
-	}
-	return nil
-}
-
-// mayBeOwner reports whether a caller that sees the filesystem with and without an ID mapping owns a
-// file without it.
-func (s *fileSystem) mayBeOwner(caller *fuse.Caller, attr *client.Attr) bool {
-	if !s.backend.Guesses() {
-		return false
-	}
-	status := s.backend.StatusOf(caller)
-	return status != nil && status.Ambiguous && s.userOf(caller) == attr.UID
-}
-
 // clearSetIDs clears the set-id bits for a request that the kernel has not checked. As on a local
 // filesystem, that takes the rights of the owner or, except for chown, of a writer.
 func (s *fileSystem) clearSetIDs(ctx context.Context, caller *fuse.Caller, attr *client.Attr) (client.Attr, error) {
 	set, cred := client.SetAttr{DropSetIDs: true}, s.backend.Cred(caller, 0)
-	if attr.Mode&(unix.S_ISUID|unix.S_ISGID) != 0 && s.threads.InChown(caller.Pid) != procfs.No {
-		if own := s.beforeDoubtfulMapping(caller); own != nil {
-			cred.UID, cred.GID, cred.Groups = own.FSUID, own.FSGID, own.Groups
-		}
+	// A caller that sees the filesystem both with an ID mapping and otherwise may have called without it,
+	// so the mapping must grant nothing to a chown.
+	status := s.backend.StatusOf(caller)
+	doubtful := status != nil && status.Ambiguous
+	inChown := procfs.No
+	if attr.Mode&(unix.S_ISUID|unix.S_ISGID) != 0 {
+		inChown = s.threads.InChown(caller.Pid) // only /proc tells that request from the one before a write
 	}
-	owner := cred.UID == attr.UID || s.mayBeOwner(caller, attr)
+	if doubtful && status.Unmapped != nil && inChown != procfs.No {
+		status = status.Unmapped
+		cred.UID, cred.GID, cred.Groups = status.FSUID, status.FSGID, status.Groups
+	}
+	owner := cred.UID == attr.UID || doubtful && s.userOf(caller) == attr.UID
 	cred.Privileges = 0
 	switch cred = s.forSetGID(caller, cred, attr); {
 	case !losesSetID(attr, &cred), owner && !hasBareSetGID(attr):
 		cred = backend.Privileged
-	case !owner && s.isForeignChown(caller, attr):
+	case !owner && inChown == procfs.Yes && status.HasOver(procfs.CapFOwner, attr.UID, attr.GID) == procfs.No:
 		return client.Attr{}, proto.Ref{Inode: attr.Inode}.E(proto.NotPermitted, "chown", "it would clear a set-ID bit")
 	case owner, s.backend.Guesses() && s.isOpenForWriting(attr.Inode): // a writer may have other IDs than it seems to
 		cred.Privileges |= proto.PrivilegeAccess

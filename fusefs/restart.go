@@ -69,7 +69,7 @@ func (s *fileSystem) mayRestart(caller *fuse.Caller) bool {
 // process goes on. Only the end of the calling process interrupts it. A mount made by the function Mount
 // cannot restart.
 func Restart(dir string) (program string, err error) {
-	path, err := mountpoint.Locate(dir)
+	path, err := mountpoint.Resolve(dir)
 	if err != nil {
 		return "", err
 	}

@@ -5,7 +5,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/hanwen/go-fuse/v2/fuse"
 	"golang.org/x/time/rate"
 
 	"github.com/distrifs/distrifs/internal/share"
@@ -47,11 +46,4 @@ func (s *shares) add(user uint32, n int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.usage.Add(user, n)
-}
-
-// undoIfFailed is deferred after a take by a handler whose success keeps what it has taken.
-func (s *shares) undoIfFailed(user uint32, status *fuse.Status) {
-	if !status.Ok() {
-		s.add(user, -1)
-	}
 }

@@ -197,7 +197,9 @@ func (k *Succession) inheritHandles(from *succession.Handover, unanswered map[ui
 			k.Client.InheritDir(ino)
 			h := s.newDirHandle(ino, k.inheritShare(r))
 			h.record = r
-			h.offsets.inherit(from.Offsets[handle])
+			if h.offsets != nil {
+				h.offsets.reply = from.Offsets[handle]
+			}
 			s.dirs.put(handle, h)
 			s.dirOpened(ino, handle, 0, h.user, true)
 		default:
@@ -309,7 +311,7 @@ func (k *Succession) rest(ctx context.Context, limit time.Duration) (*succession
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	s := k.fs
-	s.lockWaits.interrupt()
+	s.interruptLockWaits()
 	s.dirLocks.frozen.Store(false)
 	if k.device.Drain(ctx) != nil || s.dirLocks.freeze(ctx) != nil || s.caches.DrainDeferred(ctx) != nil {
 		return nil, proto.E(proto.Busy, "finish", "the requests in progress", "they wait for a server or for other requests")
@@ -325,7 +327,7 @@ func (k *Succession) rest(ctx context.Context, limit time.Duration) (*succession
 	}
 	for handle, h := range s.dirs.all() {
 		if h.offsets != nil {
-			to.Offsets[handle] = h.offsets.export()
+			to.Offsets[handle] = slices.Clone(h.offsets.reply)
 		}
 	}
 	return to, s.caches.HandOver(to)

@@ -144,31 +144,26 @@ func (b Client) Relay(ctx context.Context, cred client.Cred, top proto.InodeID, 
 	return hooks.Mount(b.Client).Relay(ctx, cred, top, req)
 }
 
-// OpenInode implements Backend.
-func (b Client) OpenInode(ctx context.Context, cred client.Cred, ino proto.InodeID, flags uint32) (File, error) {
-	f, err := b.Client.OpenInode(ctx, cred, ino, flags)
+func asFile(f *client.File, err error) (File, error) {
 	if err != nil {
 		return nil, err // a nil *client.File would make a non-nil File
 	}
 	return f, nil
 }
 
+// OpenInode implements Backend.
+func (b Client) OpenInode(ctx context.Context, cred client.Cred, ino proto.InodeID, flags uint32) (File, error) {
+	return asFile(b.Client.OpenInode(ctx, cred, ino, flags))
+}
+
 // CreateInode implements Backend.
 func (b Client) CreateInode(ctx context.Context, cred client.Cred, parent proto.InodeID, name string, mode, flags uint32) (File, error) {
-	f, err := b.Client.CreateInode(ctx, cred, parent, name, mode, flags)
-	if err != nil {
-		return nil, err
-	}
-	return f, nil
+	return asFile(b.Client.CreateInode(ctx, cred, parent, name, mode, flags))
 }
 
 // CreateUnnamed implements Backend.
 func (b Client) CreateUnnamed(ctx context.Context, cred client.Cred, parent proto.InodeID, mode, flags uint32) (File, error) {
-	f, err := b.Client.CreateUnnamed(ctx, cred, parent, mode, flags)
-	if err != nil {
-		return nil, err
-	}
-	return f, nil
+	return asFile(b.Client.CreateUnnamed(ctx, cred, parent, mode, flags))
 }
 
 // CopyRange implements Backend.

@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"time"
@@ -22,8 +21,11 @@ const answerTimeout = 5 * time.Second
 // Prepare checks that a directory can be mounted on, and returns its absolute path without
 // symlinks. It detaches a dead mount left by a crash, and fails with Busy for a live DistriFS
 // mount. Any other filesystem there, such as an automounter's trigger, will be covered.
-func Prepare(path string) (string, error) {
-	path, err := Resolve(path)
+func Prepare(dir string) (string, error) {
+	path, err := Resolve(dir)
+	if errors.Is(err, unix.ENOENT) {
+		return "", proto.E(proto.NotFound, "mountpoint", dir, "create the directory first (mkdir -p "+printable.Word(dir)+")")
+	}
 	if err != nil {
 		return "", err
 	}
@@ -57,39 +59,9 @@ func isDistriFS(path string, entry mounts.Mount) bool {
 	return err == nil
 }
 
-// Resolve makes a path absolute and free of symlinks. It does not fail on a dead
-// mount at its end, which EvalSymlinks cannot look at.
+// Resolve makes a path absolute and free of symlinks. It does not ask the filesystem at the path's end,
+// which may be dead or not answer.
 func Resolve(path string) (string, error) {
-	path, err := filepath.Abs(path)
-	if err != nil {
-		return "", err
-	}
-	resolved, err := filepath.EvalSymlinks(path)
-	switch {
-	case err == nil:
-		return resolved, nil
-	case errors.Is(err, os.ErrNotExist):
-		return "", proto.E(proto.NotFound, "mountpoint", path, "create the directory first (mkdir -p "+printable.Word(path)+")")
-	case !errors.Is(err, unix.ENOTCONN):
-		return "", err
-	}
-	dir, err := filepath.EvalSymlinks(filepath.Dir(path))
-	if err != nil {
-		return "", err
-	}
-	path = filepath.Join(dir, filepath.Base(path))
-	target, err := os.Readlink(path)
-	switch {
-	case err != nil:
-		return path, nil // the dead mount itself
-	case filepath.IsAbs(target):
-		return Resolve(target)
-	}
-	return Resolve(filepath.Join(dir, target))
-}
-
-// Locate is Resolve for a mount that may not answer: it does not ask the filesystem at the path's end.
-func Locate(path string) (string, error) {
 	fd, err := unix.Open(path, unix.O_PATH|unix.O_CLOEXEC, 0)
 	if err != nil {
 		return "", fmt.Errorf("mountpoint %s: %w", path, err)

@@ -2,7 +2,6 @@ package transport
 
 import (
 	"context"
-	"encoding/binary"
 	"errors"
 	"log/slog"
 	"os"
@@ -81,10 +80,10 @@ func New(fd int, fs fuse.RawFileSystem, opts *fuse.MountOptions, registry promet
 		ended: make(chan struct{}), watchdog: watchdog.New(), metrics: newInstruments(registry),
 	}
 	var err error
-	if d.emulated, err = emulate(os.Getenv(emulationVariable)); err != nil {
-		return nil, errors.Join(err, d.file.Close())
+	if d.emulated, err = emulate(os.Getenv(emulationVariable)); err == nil {
+		d.conn, err = d.file.SyscallConn()
 	}
-	if d.conn, err = d.file.SyscallConn(); err != nil {
+	if err != nil {
 		return nil, errors.Join(err, d.file.Close())
 	}
 	return d, nil
@@ -168,29 +167,35 @@ func (d *Device) WillBlock(number uint64) {
 	}
 }
 
-// InFlight reports whether the reply to a request that was read has yet to be sent.
-func (d *Device) InFlight(number uint64) bool {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	has := func(r *reader) bool { return r.number == number }
-	return slices.ContainsFunc(d.active, has) || slices.ContainsFunc(d.blocked, has)
-}
-
-// TakeBuffer passes the buffer with a WRITE's data to its handler. It returns nil for a small
-// WRITE.
-func (d *Device) TakeBuffer(number uint64) *client.Piece {
-	d.mu.Lock()
-	defer d.mu.Unlock()
+// readerOf returns the reader that handles a request, or nil. d.mu is held.
+func (d *Device) readerOf(number uint64) *reader {
 	for _, readers := range [2][]*reader{d.active, d.blocked} {
-		for _, r := range readers {
-			if r.number == number && r.in != nil && len(r.parts[1]) > 0 {
-				piece := r.in
-				r.in, piece.Bytes = nil, r.parts[1]
-				return piece
+		for _, r := range slices.Backward(readers) { // most questions are about recent requests
+			if r.number == number && number != 0 { // an idle reader has 0
+				return r
 			}
 		}
 	}
 	return nil
+}
+
+// InFlight reports whether the reply to a request that was read has yet to be sent.
+func (d *Device) InFlight(number uint64) bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.readerOf(number) != nil
+}
+
+// TakeBuffer passes the buffer with a WRITE's data to its handler. It returns nil for a small
+// WRITE.
+func (d *Device) TakeBuffer(number uint64) (piece *client.Piece) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if r := d.readerOf(number); r != nil && r.in != nil && len(r.parts[1]) > 0 {
+		piece, r.in = r.in, nil
+		piece.Bytes = r.parts[1]
+	}
+	return piece
 }
 
 // markBlocked replaces an active reader whose handler waits. d.mu is held.
@@ -292,14 +297,9 @@ func (d *Device) end() {
 }
 
 // interrupt fakes an INTERRUPT request, on which go-fuse closes the channel that it gave the
-// handler (fuse.h: fuse_in_header, fuse_interrupt_in).
+// handler.
 func (d *Device) interrupt(number uint64) {
-	m := make([]byte, headerEnd+8)
-	order := binary.NativeEndian
-	order.PutUint32(m, uint32(len(m)))
-	order.PutUint32(m[headerOp:], opInterrupt)
-	order.PutUint64(m[headerNumber:], number|1)
-	order.PutUint64(m[headerEnd:], number)
+	m := bytesOf(fuse.InterruptIn{InHeader: fuse.InHeader{Length: headerEnd + 8, Opcode: opInterrupt, Unique: number | 1}, Unique: number})
 	d.protocol.HandleRequest([][]byte{m}, [][]byte{make([]byte, smallReply)})
 }
 

@@ -1,9 +1,7 @@
 package transport
 
 import (
-	"encoding/binary"
 	"fmt"
-	"strings"
 
 	"github.com/hanwen/go-fuse/v2/fuse"
 
@@ -30,10 +28,9 @@ func parseInit(m message) (Features, error) {
 	if m.op() != opInit || len(m) < initFlags+4 {
 		return Features{}, fmt.Errorf("expected INIT from the kernel, got request %d (%d bytes)", m.op(), len(m))
 	}
-	order := binary.NativeEndian
-	f := Features{minor: order.Uint32(m[initMinor:]), flags: uint64(order.Uint32(m[initFlags:]))}
-	if f.Has(fuse.CAP_INIT_EXT) && len(m) >= initFlags2+4 {
-		f.flags |= uint64(order.Uint32(m[initFlags2:])) << 32
+	f := Features{minor: uint32(m.size(initMinor)), flags: uint64(uint32(m.size(initFlags)))}
+	if f.Has(fuse.CAP_INIT_EXT) {
+		f.flags |= uint64(m.size(initFlags2)) << 32
 	}
 	return f, nil
 }
@@ -51,41 +48,27 @@ func (f Features) HasDirectWrites() bool {
 	return f.Has(fuse.CAP_DIRECT_IO_ALLOW_MMAP) && f.DropWaits()
 }
 
+// CanPrune reports whether the kernel knows FUSE_NOTIFY_PRUNE, which came with protocol 7.45
+// (Linux 6.18) and has no flag.
+func (f Features) CanPrune() bool { return f.minor >= 45 }
+
 // The protocol versions that brought requests without a flag.
 const minorTmpfile, minorStatx = 37, 39
 
-// requiredFeatures are those without which a mount would give wrong results. The first is the latest:
-// before Linux 5.11, direct writes leave set-ID bits in place.
-var requiredFeatures = []struct {
-	flag uint64
-	name string
-}{
-	{fuse.CAP_HANDLE_KILLPRIV_V2, "FUSE_HANDLE_KILLPRIV_V2"},
-	{fuse.CAP_POSIX_ACL, "FUSE_POSIX_ACL"},
-	{fuse.CAP_READDIRPLUS, "FUSE_DO_READDIRPLUS"},
-	{fuse.CAP_AUTO_INVAL_DATA, "FUSE_AUTO_INVAL_DATA"},
-	{fuse.CAP_FLOCK_LOCKS, "FUSE_FLOCK_LOCKS"},
-	{fuse.CAP_DONT_MASK, "FUSE_DONT_MASK"},
-	{fuse.CAP_ATOMIC_O_TRUNC, "FUSE_ATOMIC_O_TRUNC"},
-	{fuse.CAP_POSIX_LOCKS, "FUSE_POSIX_LOCKS"},
-}
-
-// Check fails if the kernel lacks a required feature.
+// Check fails if the kernel lacks the latest of the features that a mount needs. Without it, direct
+// writes leave set-ID bits in place.
 func (f Features) Check() error {
-	var names []string
-	for _, r := range requiredFeatures {
-		if !f.Has(r.flag) {
-			names = append(names, r.name)
-		}
-	}
-	if names == nil {
+	if f.Has(fuse.CAP_HANDLE_KILLPRIV_V2) {
 		return nil
 	}
-	return proto.E(proto.NotSupported, "check", "the kernel", "it lacks "+strings.Join(names, ", ")+", so a mount would give wrong results; use Linux 5.14 or later")
+	return proto.E(proto.NotSupported, "check", "the kernel", "it lacks FUSE_HANDLE_KILLPRIV_V2, so a mount would give wrong results; use Linux 5.14 or later")
 }
 
 // Gap is an optional feature that the kernel lacks.
-type Gap struct{ Feature, Effect string }
+type Gap struct {
+	Feature string
+	Effect  string // what programs notice, as a clause
+}
 
 // Gaps lists the optional features that the kernel lacks.
 func (f Features) Gaps() (gaps []Gap) {
@@ -93,7 +76,6 @@ func (f Features) Gaps() (gaps []Gap) {
 		present      bool
 		name, effect string
 	}{
-		{f.Has(fuse.CAP_MAX_PAGES), "FUSE_MAX_PAGES", "reads and writes are split into requests of 128 KiB"},
 		{f.minor >= minorTmpfile, "FUSE_TMPFILE", "O_TMPFILE is not supported"},
 		{f.Has(fuse.CAP_HAS_EXPIRE_ONLY), "FUSE_HAS_EXPIRE_ONLY", "the kernel caches no directory entries, so lookups are slower"},
 		{f.Has(fuse.CAP_DIRECT_IO_ALLOW_MMAP), "FUSE_DIRECT_IO_ALLOW_MMAP", "read-write O_APPEND and O_DIRECT descriptors are slower"},

@@ -9,18 +9,26 @@ type message []byte
 const (
 	headerOp     = 4
 	headerNumber = 8
+	headerNode   = 16
+	headerUID    = 24
+	headerThread = 32
 	headerEnd    = 40
 
-	writeHead = 40             // fuse_write_in
-	readSize  = headerEnd + 16 // fuse_read_in, as of READDIRPLUS; and fuse_write_in
-	xattrSize = headerEnd      // fuse_getxattr_in
-	ioctlSize = headerEnd + 28 // fuse_ioctl_in
+	writeHead   = 40             // fuse_write_in
+	readSize    = headerEnd + 16 // fuse_read_in, as of READDIRPLUS; and fuse_write_in
+	writeOffset = headerEnd + 8
+	writeFlags  = headerEnd + 20
+	xattrSize   = headerEnd      // fuse_getxattr_in
+	ioctlSize   = headerEnd + 28 // fuse_ioctl_in
 
 	ioctlInSize = headerEnd + 24
 )
 
 func (m message) op() uint32     { return binary.NativeEndian.Uint32(m[headerOp:]) }
 func (m message) number() uint64 { return binary.NativeEndian.Uint64(m[headerNumber:]) }
+
+// offset returns that of a READ or WRITE.
+func (m message) offset() uint64 { return binary.NativeEndian.Uint64(m[writeOffset:]) }
 
 // replySize returns how many bytes of data the reply may have.
 func (m message) replySize() int {
@@ -57,6 +65,7 @@ const (
 	opSetLkw      = 33
 	opInterrupt   = 36
 	opIoctl       = 39
+	opNotifyReply = 41
 	opReadDirPlus = 44
 )
 

@@ -1,8 +1,9 @@
 package transport
 
 import (
-	"encoding/binary"
+	"slices"
 	"sync"
+	"unsafe"
 
 	"github.com/hanwen/go-fuse/v2/fuse"
 	"golang.org/x/sys/unix"
@@ -10,23 +11,9 @@ import (
 
 // InodeNotify invalidates a node's attributes and, unless off < 0, a range of its pages. Length 0
 // reaches to the end. It may wait for requests that read or write the pages.
-//
-//	 0  uint32  total length (fuse.h: fuse_out_header, fuse_notify_inval_inode_out)
-//	 4  uint32  2: FUSE_NOTIFY_INVAL_INODE
-//	 8  uint64  0
-//	16  uint64  node
-//	24  int64   off
-//	32  int64   length
 func (d *Device) InodeNotify(node uint64, off, length int64) fuse.Status {
 	d.emulated.bump(node)
-	m := make([]byte, 40)
-	order := binary.NativeEndian
-	order.PutUint32(m[0:], uint32(len(m)))
-	order.PutUint32(m[4:], notifyInvalInode)
-	order.PutUint64(m[16:], node)
-	order.PutUint64(m[24:], uint64(off))
-	order.PutUint64(m[32:], uint64(length))
-	return d.send(m)
+	return d.notify(fuse.NOTIFY_INVAL_INODE, bytesOf(fuse.NotifyInvalInodeOut{Ino: node, Off: off, Length: length}), nil)
 }
 
 // unreadable is a byte of memory that faults. It is nil if there is none to be had.
@@ -38,27 +25,13 @@ var unreadable = sync.OnceValue(func() []byte {
 // ExtendInode raises a file's i_size and changes no cached byte. It stores the file's last byte from
 // unreadable memory: fuse_notify_store sets the size before it copies, and then fails with EFAULT.
 // If it has no effect, the next attributes set the size. It may wait for the last page.
-//
-//	 0  uint32  total length (fuse.h: fuse_out_header, fuse_notify_store_out)
-//	 4  uint32  4: FUSE_NOTIFY_STORE
-//	 8  uint64  0
-//	16  uint64  node
-//	24  uint64  offset
-//	32  uint32  1: bytes that follow at 40
 func (d *Device) ExtendInode(node, size uint64) {
-	m := make([]byte, 40)
-	order := binary.NativeEndian
-	order.PutUint32(m[0:], uint32(len(m)+1))
-	order.PutUint32(m[4:], notifyStore)
-	order.PutUint64(m[16:], node)
-	order.PutUint64(m[24:], size-1)
-	order.PutUint32(m[32:], 1)
-	defer d.endNotification(d.beginNotification())
-	_ = d.conn.Control(func(fd uintptr) { _, _ = unix.Writev(int(fd), [][]byte{m, unreadable()}) })
+	d.notify(fuse.NOTIFY_STORE_CACHE, bytesOf(fuse.NotifyStoreOut{Nodeid: node, Offset: size - 1, Size: 1}), unreadable())
 }
 
 // ExpireEntry ends the timeout of a directory entry. Mounts below it stay.
 func (d *Device) ExpireEntry(node uint64, name string) (found bool) {
+	const expireOnly = 1 // FUSE_EXPIRE_ONLY
 	return d.entryNotify(node, name, expireOnly).Ok()
 }
 
@@ -66,43 +39,34 @@ func (d *Device) ExpireEntry(node uint64, name string) (found bool) {
 func (d *Device) ForgetEntry(node uint64, name string) { d.entryNotify(node, name, 0) }
 
 // entryNotify invalidates a directory entry. It takes the kernel's lock on the directory.
-//
-//	 0  uint32  total length (fuse.h: fuse_out_header, fuse_notify_inval_entry_out)
-//	 4  uint32  3: FUSE_NOTIFY_INVAL_ENTRY
-//	 8  uint64  0
-//	16  uint64  node of the directory
-//	24  uint32  length of the name
-//	28  uint32  flags: 1 is FUSE_EXPIRE_ONLY
-//	32  the name, and a zero
 func (d *Device) entryNotify(node uint64, name string, flags uint32) fuse.Status {
 	if d.emulated.ignoresEntry(node, name) {
 		return fuse.ENOENT
 	}
-	m := make([]byte, 32, 32+len(name)+1)
-	order := binary.NativeEndian
-	order.PutUint32(m[0:], uint32(cap(m)))
-	order.PutUint32(m[4:], notifyInvalEntry)
-	order.PutUint64(m[16:], node)
-	order.PutUint32(m[24:], uint32(len(name)))
-	order.PutUint32(m[28:], flags)
-	return d.send(append(append(m, name...), 0))
+	args := fuse.NotifyInvalEntryOut{Parent: node, NameLen: uint32(len(name)), Flags: flags}
+	return d.notify(fuse.NOTIFY_INVAL_ENTRY, bytesOf(args), append([]byte(name), 0))
 }
 
-const (
-	notifyInvalInode = 2
-	notifyInvalEntry = 3
-	notifyStore      = 4
-	expireOnly       = 1
-)
+// Prune has the kernel reclaim those of the nodes that nothing uses. It may wait for their pages.
+func (d *Device) Prune(nodes []uint64) {
+	list := unsafe.Slice((*byte)(unsafe.Pointer(unsafe.SliceData(nodes))), 8*len(nodes))
+	d.notify(fuse.NOTIFY_PRUNE, bytesOf(fuse.NotifyPruneOut{Count: uint32(len(nodes))}), list)
+}
 
-// send writes a notification. ENOENT means that the kernel has not cached its subject; any other
-// error means that the mount is gone.
-func (d *Device) send(m []byte) fuse.Status {
+// notify writes a notification, and does not read data itself. ENOENT means that the kernel has not
+// cached its subject; any other error means that the mount is gone.
+func (d *Device) notify(code int32, args, data []byte) fuse.Status {
+	head := slices.Concat(bytesOf(fuse.OutHeader{Length: uint32(replyHeader + len(args) + len(data)), Status: -code}), args)
 	var err error
 	defer d.endNotification(d.beginNotification())
 	// Not Write: it serializes writes, and this one may block.
-	if closed := d.conn.Control(func(fd uintptr) { _, err = unix.Write(int(fd), m) }); closed != nil {
+	if closed := d.conn.Control(func(fd uintptr) { _, err = unix.Writev(int(fd), [][]byte{head, data}) }); closed != nil {
 		return fuse.ENODEV
 	}
 	return fuse.ToStatus(err)
+}
+
+// bytesOf encodes a struct of fuse.h.
+func bytesOf[T any](value T) []byte {
+	return unsafe.Slice((*byte)(unsafe.Pointer(&value)), unsafe.Sizeof(value))
 }

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"cmp"
 	"encoding/binary"
-	"slices"
 	"syscall"
 	"time"
 
@@ -67,8 +66,6 @@ func (r Request) IsLockWait() bool { return r.Op == opSetLkw }
 // background after the last close, and without credentials (fuse_prepare_release).
 func (r Request) IsCall() bool { return r.Op != opRelease && r.Op != opReleaseDir }
 
-const headerUID, headerThread = 24, 32
-
 // nameOffsets says where the arguments of a request have the name of an entry (fuse.h).
 var nameOffsets = map[Op]int{
 	1: 0, 6: 0, 10: 0, 11: 0, // LOOKUP, SYMLINK, UNLINK, RMDIR
@@ -93,8 +90,8 @@ func (r *reader) track() *Blocked {
 	if at, named := nameOffsets[b.Op]; named && len(r.request) > headerEnd+at {
 		name, _, _ := bytes.Cut(r.request[headerEnd+at:], []byte{0})
 		b.Name = string(name)
-	} else if b.IsRead() && len(r.request) >= writeOffset+8 { // fuse_read_in is like fuse_write_in
-		b.Offset = binary.NativeEndian.Uint64(r.request[writeOffset:])
+	} else if b.IsRead() && len(r.request) >= writeOffset+8 {
+		b.Offset = r.request.offset()
 	}
 	r.tracked.Store(b)
 	return b
@@ -104,12 +101,8 @@ func (r *reader) track() *Blocked {
 func (d *Device) Waits(number uint64) *waits.Log {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	for _, readers := range [2][]*reader{d.active, d.blocked} {
-		for _, r := range slices.Backward(readers) {
-			if r.number == number && number != 0 { // an idle reader has 0
-				return &r.track().Waits
-			}
-		}
+	if r := d.readerOf(number); r != nil {
+		return &r.track().Waits
 	}
 	return nil
 }

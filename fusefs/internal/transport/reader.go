@@ -1,7 +1,6 @@
 package transport
 
 import (
-	"encoding/binary"
 	"errors"
 	"math/bits"
 	"runtime"
@@ -286,10 +285,9 @@ func (r *reader) reply() []byte {
 	return out[:n]
 }
 
-// errorReply returns a reply without data (fuse.h: fuse_out_header).
+// errorReply returns a reply without data.
 func errorReply(number uint64, code unix.Errno) []byte {
-	order := binary.NativeEndian
-	return order.AppendUint64(order.AppendUint32(order.AppendUint32(nil, uint32(replyHeader)), uint32(-int32(code))), number)
+	return bytesOf(fuse.OutHeader{Length: uint32(replyHeader), Status: -int32(code), Unique: number})
 }
 
 // replyBuffer returns a buffer for a reply with size bytes of data.

@@ -1,7 +1,6 @@
 package transport
 
 import (
-	"encoding/binary"
 	"slices"
 
 	"github.com/hanwen/go-fuse/v2/fuse"
@@ -11,17 +10,8 @@ import (
 // pages, the kernel takes those for clean once it has any reply, so failing the request would lose
 // their stores. But the pages are cached until then, and a successor asks the kernel for them.
 
-const (
-	notifyRetrieve = 5
-	opNotifyReply  = 41
-
-	headerNode  = 16
-	writeOffset = headerEnd + 8 // fuse_write_in
-	writeFlags  = headerEnd + 20
-
-	// retrievalBit keeps the number of a NOTIFY_REPLY apart from those of the kernel's requests.
-	retrievalBit = 1 << 62
-)
+// retrievalBit keeps the number of a NOTIFY_REPLY apart from those of the kernel's requests.
+const retrievalBit = 1 << 62
 
 func (m message) writesBack() bool {
 	return m.op() == opWrite && m.size(writeFlags)&fuse.WRITE_CACHE != 0
@@ -40,29 +30,14 @@ func (r *reader) prefault() {
 
 // retrieve completes an inherited WRITE with the present contents of its pages, and reports whether
 // the kernel had them all. fuse_retrieve takes no page lock.
-//
-//	 0  uint32  total length (fuse.h: fuse_out_header, fuse_notify_retrieve_out)
-//	 4  uint32  5: FUSE_NOTIFY_RETRIEVE
-//	 8  uint64  0
-//	16  uint64  number of the NOTIFY_REPLY
-//	24  uint64  node
-//	32  uint64  offset
-//	40  uint32  size
 func (r *reader) retrieve() bool {
 	d, number, size := r.d, r.request.number()|retrievalBit, r.request.dataSize()
 	defer d.retrieving.Done()
-	m := make([]byte, 48)
-	order := binary.NativeEndian
-	order.PutUint32(m[0:], uint32(len(m)))
-	order.PutUint32(m[4:], notifyRetrieve)
-	order.PutUint64(m[16:], number)
-	copy(m[24:32], r.request[headerNode:])
-	copy(m[32:40], r.request[writeOffset:])
-	order.PutUint32(m[40:], uint32(size))
+	args := fuse.NotifyRetrieveOut{NotifyUnique: number, Nodeid: r.request.header().Node, Offset: r.request.offset(), Size: uint32(size)}
 	data := make(chan []byte, 1)
 	d.retrievals.Store(number, data)
 	defer d.retrievals.Delete(number)
-	if !d.send(m).Ok() {
+	if !d.notify(fuse.NOTIFY_RETRIEVE_CACHE, bytesOf(args), nil).Ok() {
 		return false
 	}
 	select {

@@ -44,7 +44,7 @@ const (
 )
 
 func (m message) kind() Kind {
-	const ioFlags, lockType = readSize + 4, headerEnd + 32 // fuse_read_in and fuse_write_in; fuse_lk_in
+	const readFlags, lockType = readSize + 4, headerEnd + 32 // fuse_read_in, fuse_lk_in
 	switch m.op() {
 	case opFlush:
 		return Flush
@@ -55,12 +55,12 @@ func (m message) kind() Kind {
 			return Unlock
 		}
 	case opRead:
-		if m.size(ioFlags)&fuse.READ_LOCKOWNER == 0 { // only direct reads name a lock owner
+		if m.size(readFlags)&fuse.READ_LOCKOWNER == 0 { // only direct reads name a lock owner
 			return PageRead
 		}
 		return Transfer
 	case opWrite:
-		if m.size(ioFlags)&fuse.WRITE_CACHE != 0 {
+		if m.writesBack() {
 			return WriteBack
 		}
 		return Transfer

@@ -2,7 +2,6 @@ package transport
 
 import (
 	"bytes"
-	"encoding/binary"
 	"errors"
 	"runtime"
 	"slices"
@@ -138,16 +137,16 @@ func (d *Device) repeatInherited() {
 // repeatable reports whether a request may be handled twice. Setting or releasing a lock again
 // changes nothing, and a predecessor that has handed over leaves only requests that have had no effect.
 func (m message) repeatable() bool {
-	const lookup, getAttr, setAttr, readLink, open, statFS, fsync, flush, openDir = 1, 3, 4, 5, 14, 17, 20, 25, 27
-	const fsyncDir, getLk, setLk, access, destroy, poll, lseek, syncFS, statx = 30, 31, 32, 34, 38, 40, 46, 50, 52
+	const lookup, getAttr, setAttr, readLink, open, statFS, openDir = 1, 3, 4, 5, 14, 17, 27
+	const getLk, access, destroy, poll, lseek, syncFS, statx = 31, 34, 38, 40, 46, 50, 52
 	switch m.op() {
-	case lookup, getAttr, readLink, opRead, statFS, opRelease, fsync, opGetXattr, opListXattr, flush, openDir, opReleaseDir,
-		fsyncDir, getLk, setLk, opSetLkw, access, destroy, poll, opReadDirPlus, lseek, syncFS, statx:
+	case lookup, getAttr, readLink, opRead, statFS, opRelease, opFsync, opGetXattr, opListXattr, opFlush, openDir, opReleaseDir,
+		opFsyncDir, getLk, opSetLk, opSetLkw, access, destroy, poll, opReadDirPlus, lseek, syncFS, statx:
 		return true
 	case setAttr:
 		return m.header().Node == SentinelNode
 	case open:
-		return binary.NativeEndian.Uint32(m[headerEnd:])&unix.O_TRUNC == 0 // fuse_open_in
+		return m.size(headerEnd)&unix.O_TRUNC == 0 // fuse_open_in
 	case opIoctl:
 		return m.size(ioctlInSize) == 0
 	}
