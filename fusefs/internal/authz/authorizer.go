@@ -220,12 +220,9 @@ func (a *Authorizer) keepingPresentSetGID(ctx context.Context, cred client.Cred,
 
 // SetAttr implements backend.Backend.
 func (a *Authorizer) SetAttr(ctx context.Context, cred client.Cred, ino proto.InodeID, set client.SetAttr) (_ client.Attr, err error) {
-	check := checked(procfs.CapFOwner, a.inode(ino))
-	if set.UID != nil || set.GID != nil {
-		check.waivedBy = procfs.CapChown
-	}
+	check := checked(waiverOf(&set), a.inode(ino))
 	if set.Size == nil && !set.DropSetIDs && !set.DropCapability { // those are part of a write
-		if exact, err := a.review(ctx, cred, ino, check.waivedBy, set.Mode != nil); err != nil {
+		if exact, err := a.review(ctx, cred, ino, &set); err != nil {
 			return client.Attr{}, err
 		} else if exact != nil {
 			return a.Backend.SetAttr(ctx, *exact, ino, set)
@@ -356,7 +353,7 @@ func (a *Authorizer) ListXattr(ctx context.Context, cred client.Cred, ino proto.
 // SetXattr implements backend.Backend.
 func (a *Authorizer) SetXattr(ctx context.Context, cred client.Cred, ino proto.InodeID, name string, value []byte, flags uint32) (err error) {
 	if acl.IsXattr(name) {
-		if exact, err := a.review(ctx, cred, ino, procfs.CapFOwner, false); err != nil {
+		if exact, err := a.review(ctx, cred, ino, nil); err != nil {
 			return err
 		} else if exact != nil {
 			return a.Backend.SetXattr(ctx, *exact, ino, name, value, flags)
@@ -375,10 +372,10 @@ func (a *Authorizer) SetXattr(ctx context.Context, cred client.Cred, ino proto.I
 // RemoveXattr implements backend.Backend.
 func (a *Authorizer) RemoveXattr(ctx context.Context, cred client.Cred, ino proto.InodeID, name string) error {
 	if acl.IsXattr(name) {
-		if exact, err := a.review(ctx, cred, ino, procfs.CapFOwner, false); err != nil {
+		if exact, err := a.review(ctx, cred, ino, nil); err != nil {
 			return err
 		} else if exact != nil {
-			return a.removeACL(ctx, *exact, ino, name)
+			return a.Backend.RemoveXattr(ctx, *exact, ino, name)
 		}
 	}
 	if name == proto.CapabilityXattr { // the kernel removes it in the name of whoever changes the file

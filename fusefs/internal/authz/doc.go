@@ -7,6 +7,7 @@
 // # Invariants
 //
 //   - A capability counts only over an inode's present owner, not the one that the kernel cached.
+//     So does ownership, even for root (review.go).
 //   - An ID mapping never opens a closed snapshot.
 //   - In a snapshot, only a verified capability waives the present permissions of a file.
 //   - An outdated cache entry may cost a second RPC, but causes no refusal.

@@ -16,9 +16,10 @@ import (
 
 // review precedes a request that is reserved for an inode's owner. If the kernel's verdict may be
 // outdated, it returns a credential with only the rights that the caller has over the inode as it is
-// now. It does the same for root if a set-group-ID bit is at stake, and otherwise returns nil.
-func (a *Authorizer) review(ctx context.Context, cred client.Cred, ino proto.InodeID, waivedBy procfs.CapabilitySet, chmod bool) (*client.Cred, error) {
-	caller := callerOf(ctx, &cred)
+// now. It does the same for root if a set-group-ID bit is at stake, and otherwise returns nil. set is
+// nil for a change of an ACL.
+func (a *Authorizer) review(ctx context.Context, cred client.Cred, ino proto.InodeID, set *client.SetAttr) (*client.Cred, error) {
+	caller, waivedBy, chmod := callerOf(ctx, &cred), waiverOf(set), set != nil && set.Mode != nil
 	if a.threads.of(caller).HasGlobally(waivedBy|procfs.CapFOwner|procfs.CapFSetID) == procfs.Yes {
 		return nil, nil
 	}
@@ -41,6 +42,9 @@ func (a *Authorizer) review(ctx context.Context, cred client.Cred, ino proto.Ino
 	}
 	present := posix.Inode{Mode: attr.Mode, UID: attr.UID, GID: attr.GID}
 	rights, owner := rightsOver(present, cred, status, waivedBy), rightsOver(present, cred, status, procfs.CapFOwner)
+	if set == nil && !owner.Owns(present) { // the master lets anybody remove an absent ACL
+		return nil, proto.NotPermitted
+	}
 	if waivedBy == procfs.CapChown && rights.ModeAfterChown(present) != attr.Mode && !owner.Owns(present) {
 		return nil, proto.Ref{Inode: ino}.E(proto.NotPermitted, "chown", "it would clear a set-ID bit")
 	}
@@ -49,6 +53,14 @@ func (a *Authorizer) review(ctx context.Context, cred client.Cred, ino proto.Ino
 		return nil, errPreviousOwner(ino) // the kernel may have taken that bit out of the request
 	}
 	return &client.Cred{UID: rights.UID, GID: rights.GID, Groups: rights.Groups, Privileges: rights.Privileges}, nil
+}
+
+// waiverOf returns the capability that stands in for ownership.
+func waiverOf(set *client.SetAttr) procfs.CapabilitySet {
+	if set != nil && (set.UID != nil || set.GID != nil) {
+		return procfs.CapChown
+	}
+	return procfs.CapFOwner
 }
 
 // rightsOver turns a caller's capabilities over an inode into privileges. The user 0 becomes an
@@ -68,18 +80,6 @@ func rightsOver(n posix.Inode, cred client.Cred, status *procfs.Status, waivedBy
 		rights.Privileges |= proto.PrivilegeAccess
 	}
 	return rights
-}
-
-// removeACL checks ownership itself, because the master does not if the ACL is absent.
-func (a *Authorizer) removeACL(ctx context.Context, exact client.Cred, ino proto.InodeID, name string) error {
-	attr, err := a.GetAttr(ctx, ino)
-	if err != nil {
-		return err
-	}
-	if attr.UID != exact.UID && exact.Privileges&proto.PrivilegeOwner == 0 {
-		return proto.NotPermitted
-	}
-	return a.Backend.RemoveXattr(ctx, exact, ino, name)
 }
 
 // reviewLink repeats the check of fs.protected_hardlinks, which the master does not make. The kernel
