@@ -1,12 +1,11 @@
 package hosts
 
 import (
-	"fmt"
 	"net"
 	"slices"
-	"strconv"
 	"strings"
 
+	"github.com/distrifs/distrifs/cmd/distrifs/internal/control"
 	"github.com/distrifs/distrifs/internal/auth"
 	"github.com/distrifs/distrifs/proto/pb"
 )
@@ -39,44 +38,14 @@ func (v *view) owns(h *host, id *pb.IdentityInfo) bool {
 		return true
 	}
 	// The name of one host can be that of another with a number, or differ only in its domain.
-	fit := v.fit(h, id)
-	return fit > unrelated && !slices.ContainsFunc(v.hosts, func(other *host) bool {
-		return other != h && other.servers()+len(other.mounts) > 0 && v.fit(other, id) >= fit
+	fit := control.FitOf(id, h.hostnames(), v.identities)
+	return fit > control.Unrelated && !slices.ContainsFunc(v.hosts, func(other *host) bool {
+		return other != h && other.servers()+len(other.mounts) > 0 && control.FitOf(id, other.hostnames(), v.identities) >= fit
 	})
 }
 
 func (h *host) hasChunkserver(identity string) bool {
 	return slices.ContainsFunc(h.nodes, func(n *pb.NodeStatus) bool { return n.Identity == identity })
-}
-
-// How well the name of an identity fits a host.
-const (
-	unrelated = iota
-	numbered  // ROLE-HOST-2, as after a second join
-	exact
-)
-
-func (v *view) fit(h *host, id *pb.IdentityInfo) int {
-	fit := unrelated
-	for _, hostname := range h.hostnames() {
-		base := auth.DefaultName(auth.Role(id.Role), hostname)
-		if strings.EqualFold(id.Name, base) {
-			return exact
-		}
-		suffix, ok := strings.CutPrefix(strings.ToLower(id.Name), strings.ToLower(base)+"-")
-		n, err := strconv.Atoi(suffix)
-		if !ok || err != nil || n < 2 || suffix != strconv.Itoa(n) {
-			continue
-		}
-		if n > 2 {
-			base = fmt.Sprintf("%s-%d", base, n-1)
-		}
-		// The master numbers a name only when the one before it is taken.
-		if slices.ContainsFunc(v.identities, func(o *pb.IdentityInfo) bool { return strings.EqualFold(o.Name, base) && o.Joined <= id.Joined }) {
-			fit = numbered
-		}
-	}
-	return fit
 }
 
 // hostnames returns what the host's kernel may be called.

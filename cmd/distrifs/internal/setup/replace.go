@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"net"
 	"os"
-	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -142,13 +141,10 @@ func predecessorIdentities(all []*pb.IdentityInfo, host string, own, otherHosts 
 	}
 	var ofRole []string
 	for _, role := range []auth.Role{auth.RoleClient, auth.RoleAdmin, auth.RoleChunkserver} {
-		named := func(host, name string) bool {
-			return regexp.MustCompile(`^` + regexp.QuoteMeta(auth.DefaultName(role, host)) + `(-\d+)?$`).MatchString(name)
-		}
 		ofRole = nil
 		for _, id := range all {
-			if id.Role == string(role) && id.Revoked == 0 && id.Connections == 0 && id.Joined < slices.Min(ownSince) && named(host, id.Name) &&
-				!slices.ContainsFunc(otherHosts, func(other string) bool { return named(other, id.Name) }) {
+			if id.Role == string(role) && id.Revoked == 0 && id.Connections == 0 && id.Joined < slices.Min(ownSince) &&
+				control.FitOf(id, []string{host}, all) != control.Unrelated && control.FitOf(id, otherHosts, all) == control.Unrelated {
 				ofRole = append(ofRole, id.Name)
 			}
 		}

@@ -146,6 +146,8 @@ func TestOnlyAnEarlierServersIdentitiesAreRevoked(t *testing.T) {
 		id("admin-a-4", 10, 0), id("chunkserver-a-4", 11, 0), // its own
 		id("admin-a", 1, 0), id("client-a-3", 1, 0), id("master-a", 1, 0),
 		id("client-a", 1, 1), id("client-a-5", 12, 0), id("admin-a-2", 1, 0), id("chunkserver-a-2", 1, 0), id("chunkserver-ab", 1, 0),
+		{Name: "client-a-2", Role: "client", Joined: 1, Revoked: 2},
+		id("admin-a-7", 1, 0), // of a host a-7, because there is no admin-a-6
 	}
 	own, others := []string{"admin-a-4", "chunkserver-a-4"}, []string{"a-2"}
 	if got := predecessorIdentities(all, "a.example", own, others); got != nil {
