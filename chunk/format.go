@@ -12,8 +12,5 @@ func IsFormatted(dir string) (bool, error) { return datadir.IsFormatted(dir) }
 // leaves a formatted directory alone and refuses one that holds anything else.
 func Format(dir string) error { return datadir.Format(dir) }
 
-// IsDrained reports whether dir is a decommissioned data directory without a replica.
-func IsDrained(dir string) bool { return datadir.IsDrained(dir) }
-
 // Reuse makes a drained data directory that is not in use one that any chunkserver can adopt.
 func Reuse(dir string) error { return datadir.Reuse(disk.OS, dir) }

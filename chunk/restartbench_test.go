@@ -19,7 +19,7 @@ import (
 
 	"github.com/distrifs/distrifs/chunk/internal/chunkfile"
 	. "github.com/distrifs/distrifs/chunk/internal/chunktest"
-	"github.com/distrifs/distrifs/chunk/internal/datadir"
+	"github.com/distrifs/distrifs/internal/chunkdir"
 	"github.com/distrifs/distrifs/internal/disk"
 	"github.com/distrifs/distrifs/pipeline"
 	"github.com/distrifs/distrifs/proto"
@@ -136,10 +136,10 @@ func (r *restartRig) fill() {
 	l := chunkfile.Layout(Capacity)
 	page := make([]byte, chunkfile.FooterUsed)
 	for subdirectory := range 256 {
-		dir, err := os.Open(filepath.Join(r.mount, datadir.SubdirName(subdirectory)))
+		dir, err := os.Open(filepath.Join(r.mount, chunkdir.SubdirName(subdirectory)))
 		Must(r.b, err)
 		for n := (subdirectory+255)%256 + 1; n <= r.chunks; n += 256 {
-			fd, err := unix.Openat(int(dir.Fd()), datadir.ChunkPrefix+Chunk(n).String(), unix.O_CREAT|unix.O_WRONLY, 0o600)
+			fd, err := unix.Openat(int(dir.Fd()), chunkdir.ChunkPrefix+Chunk(n).String(), unix.O_CREAT|unix.O_WRONLY, 0o600)
 			Must(r.b, err)
 			Must(r.b, unix.Ftruncate(fd, l.FileSize()))
 			_, err = unix.Pwrite(fd, (&chunkfile.Footer{Chunk: Chunk(n), Version: 1, Length: chunkfile.BlockSize, Capacity: Capacity}).Encode(page), l.FooterAt())

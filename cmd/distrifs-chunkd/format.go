@@ -5,6 +5,8 @@ import (
 
 	"github.com/distrifs/distrifs/chunk"
 	"github.com/distrifs/distrifs/cmd/internal/service"
+	"github.com/distrifs/distrifs/internal/chunkdir"
+	"github.com/distrifs/distrifs/internal/disk"
 )
 
 var storage = service.Storage{
@@ -15,7 +17,7 @@ var storage = service.Storage{
 // format implements --format. A drained disk that a settings file lists still belongs to that server,
 // so only one that the operator has named is made new.
 func format(dirs []string, named bool) error {
-	reusable := func(dir string) bool { return named && chunk.IsDrained(dir) }
+	reusable := func(dir string) bool { return named && chunkdir.IsDrained(disk.OS, dir) }
 	s := storage
 	s.IsFormatted = func(dir string) (bool, error) {
 		formatted, err := chunk.IsFormatted(dir)

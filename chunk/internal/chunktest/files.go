@@ -9,13 +9,13 @@ import (
 	"testing"
 
 	"github.com/distrifs/distrifs/chunk/internal/chunkfile"
-	"github.com/distrifs/distrifs/chunk/internal/datadir"
+	"github.com/distrifs/distrifs/internal/chunkdir"
 	"github.com/distrifs/distrifs/internal/disk"
 )
 
 // ChunkFile returns the path of a chunk in a directory with the layout of 0.4.0, as OpenJoined makes.
 func ChunkFile(n int) string {
-	return filepath.Join("/data", datadir.SubdirName(n), datadir.ChunkPrefix+Chunk(n).String())
+	return filepath.Join("/data", chunkdir.SubdirName(n), chunkdir.ChunkPrefix+Chunk(n).String())
 }
 
 // OnlyChunkFile finds the file of a directory's only chunk.
@@ -34,7 +34,7 @@ func OnlyChunkFile(t *testing.T, dir string) (path string) {
 func TempFiles(t *testing.T, mem *disk.Mem, folder string) (list []string) {
 	t.Helper()
 	for b := range 256 {
-		dir := filepath.Join(folder, datadir.SubdirName(b))
+		dir := filepath.Join(folder, chunkdir.SubdirName(b))
 		entries, err := mem.ReadDir(dir)
 		Must(t, err)
 		for _, e := range entries {

@@ -4,11 +4,13 @@ import (
 	"errors"
 	"io/fs"
 	"path/filepath"
+
+	"github.com/distrifs/distrifs/internal/chunkdir"
 )
 
 // The empty file "decommissioned" says that an operator is having the directory drained. It then
 // takes no new replicas, and keeps serving those that it has.
-const decommissionedName = "decommissioned"
+const decommissionedName = chunkdir.Decommissioned
 
 // IsDecommissioned reports whether the directory is to give up its replicas.
 func (d *Dir) IsDecommissioned() bool { return d.decommissioned.Load() }

@@ -19,6 +19,7 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"github.com/distrifs/distrifs/chunk/internal/chunkfile"
+	"github.com/distrifs/distrifs/internal/chunkdir"
 	"github.com/distrifs/distrifs/internal/disk"
 	"github.com/distrifs/distrifs/internal/superblock"
 	"github.com/distrifs/distrifs/proto"
@@ -40,7 +41,7 @@ type Dir struct {
 	freeDescriptors func() bool                          // see Lock
 	beforeSave      func(saved, next uint64, clean bool) // see OnIncarnationChange
 
-	dirSyncs [Subdirs]SyncGate // one per subdirectory
+	dirSyncs [chunkdir.Subdirs]SyncGate // one per subdirectory
 	group    groupCommit
 
 	decommissioned atomic.Bool  // see decommission.go; stored with mu held
@@ -298,8 +299,8 @@ func (d *Dir) Prepare(boot string, newest uint64) error {
 
 func (d *Dir) makeDirs() error {
 	names := []string{quarantineDir}
-	for b := range Subdirs {
-		names = append(names, SubdirName(b))
+	for b := range chunkdir.Subdirs {
+		names = append(names, chunkdir.SubdirName(b))
 	}
 	there, err := d.fs.ReadDir(d.path)
 	if err != nil {
@@ -328,7 +329,7 @@ func (d *Dir) makePrivate() {
 		return
 	}
 	err := disk.MakePrivate(d.fs, filepath.Join(d.path, quarantineDir))
-	for b := 0; b < Subdirs && err == nil; b++ {
+	for b := 0; b < chunkdir.Subdirs && err == nil; b++ {
 		err = disk.MakePrivate(d.fs, d.SubdirPath(b))
 	}
 	if err != nil {

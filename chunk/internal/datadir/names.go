@@ -1,14 +1,13 @@
 package datadir
 
 import (
-	"encoding/hex"
 	"fmt"
 	"path/filepath"
-	"strconv"
 	"strings"
 
 	"github.com/google/uuid"
 
+	"github.com/distrifs/distrifs/internal/chunkdir"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -21,23 +20,16 @@ const (
 	StartsName    = "starts"
 	DamageName    = "damage"
 	quarantineDir = "quarantine"
-	ChunkPrefix   = "chunk-"
 )
-
-// Subdirs is the number of subdirectories for chunks.
-const Subdirs = 256
 
 // groupBits is the part of a chunk id that the grouped layout ignores. Chunks that are created
 // together have neighboring ids, and local filesystems keep the files of a directory close.
 const groupBits = 10
 
-// SubdirName returns the name of a subdirectory.
-func SubdirName(number int) string { return hex.EncodeToString([]byte{uint8(number)}) }
-
 func isSubdirName(name string) bool {
 	var b uint8
 	_, err := fmt.Sscanf(name, "%02x", &b)
-	return err == nil && name == SubdirName(int(b))
+	return err == nil && name == chunkdir.SubdirName(int(b))
 }
 
 // SubdirOf returns the number of the subdirectory that holds a chunk.
@@ -45,25 +37,27 @@ func (d *Dir) SubdirOf(id proto.ChunkID) int {
 	if d.stored.Load().Grouped {
 		id >>= groupBits
 	}
-	return int(id % Subdirs)
+	return int(id % chunkdir.Subdirs)
 }
 
 // SubdirPath returns the path of a subdirectory.
-func (d *Dir) SubdirPath(number int) string { return filepath.Join(d.path, SubdirName(number)) }
+func (d *Dir) SubdirPath(number int) string {
+	return filepath.Join(d.path, chunkdir.SubdirName(number))
+}
 
 // Subdir returns the path of the subdirectory that holds a chunk.
 func (d *Dir) Subdir(id proto.ChunkID) string { return d.SubdirPath(d.SubdirOf(id)) }
 
 // ChunkPath returns the path of a chunk's file.
 func (d *Dir) ChunkPath(id proto.ChunkID, name uuid.UUID) string {
-	return filepath.Join(d.Subdir(id), ChunkPrefix+name.String())
+	return filepath.Join(d.Subdir(id), chunkdir.ChunkPrefix+name.String())
 }
 
 // ParseChunkName returns the chunk that a file name stands for. It accepts only the exact spelling
 // that ChunkPath produces.
 func ParseChunkName(cluster proto.ClusterID, file string) (proto.ChunkID, bool) {
 	const canonicalLength = 36
-	text, isChunk := strings.CutPrefix(file, ChunkPrefix)
+	text, isChunk := strings.CutPrefix(file, chunkdir.ChunkPrefix)
 	name, err := uuid.Parse(text)
 	id, ours := cluster.ChunkOf(name)
 	return id, isChunk && err == nil && ours && len(text) == canonicalLength && strings.ToLower(text) == text
@@ -74,15 +68,4 @@ func ParseChunkName(cluster proto.ClusterID, file string) (proto.ChunkID, bool) 
 // where thousands of files were just created and removed.
 func (d *Dir) TempPath(id proto.ChunkID, name uuid.UUID) string {
 	return fmt.Sprintf("%s.%d", d.ChunkPath(id, name), d.tempNumber.Add(1))
-}
-
-// ParseTemp reports whether a file name is temporary, and returns its number.
-func ParseTemp(name string) (number uint64, ok bool) {
-	text, isChunk := strings.CutPrefix(name, ChunkPrefix)
-	chunk, digits, numbered := strings.Cut(text, ".")
-	if !numbered {
-		return 0, false
-	}
-	number, err := strconv.ParseUint(digits, 10, 64)
-	return number, isChunk && err == nil && uuid.Validate(chunk) == nil
 }

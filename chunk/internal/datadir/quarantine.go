@@ -10,6 +10,7 @@ import (
 
 	"github.com/google/uuid"
 
+	"github.com/distrifs/distrifs/internal/chunkdir"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -36,7 +37,7 @@ func (d *Dir) MoveToQuarantine(file, suffix string) error {
 
 // ParseQuarantined is the inverse of QuarantinePath.
 func ParseQuarantined(cluster proto.ClusterID, path string) (id proto.ChunkID, suffix uint64, ok bool) {
-	text, digits, _ := strings.Cut(strings.TrimPrefix(filepath.Base(path), ChunkPrefix), ".")
+	text, digits, _ := strings.Cut(strings.TrimPrefix(filepath.Base(path), chunkdir.ChunkPrefix), ".")
 	name, _ := uuid.Parse(text)
 	suffix, err := strconv.ParseUint(digits, 10, 64)
 	id, ours := cluster.ChunkOf(name)
@@ -49,7 +50,7 @@ func (d *Dir) SyncQuarantine() error {
 		return nil
 	}
 	err := d.fs.SyncDir(filepath.Join(d.path, quarantineDir))
-	for b := 0; b < Subdirs && err == nil; b++ {
+	for b := 0; b < chunkdir.Subdirs && err == nil; b++ {
 		err = d.fs.SyncDir(d.SubdirPath(b))
 	}
 	if err != nil {

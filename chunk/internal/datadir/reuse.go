@@ -5,35 +5,15 @@ import (
 	"io/fs"
 	"log/slog"
 	"path/filepath"
-	"slices"
-	"strings"
 
 	"github.com/google/uuid"
 
+	"github.com/distrifs/distrifs/internal/chunkdir"
 	"github.com/distrifs/distrifs/internal/disk"
 )
 
-// IsDrained reports whether path is a decommissioned data directory without a replica. It changes nothing.
-func IsDrained(path string) bool { return isDrained(disk.OS, path) }
-
 // IsDrained reports whether the directory is decommissioned and has no replica.
-func (d *Dir) IsDrained() bool { return isDrained(d.fs, d.path) }
-
-func isDrained(fsys disk.FS, path string) bool {
-	if _, err := fsys.Stat(filepath.Join(path, decommissionedName)); err != nil {
-		return false
-	}
-	isReplica := func(name string) bool {
-		_, temporary := ParseTemp(name)
-		return strings.HasPrefix(name, ChunkPrefix) && !temporary
-	}
-	for b := range Subdirs {
-		if names, err := disk.ReadNames(fsys, filepath.Join(path, SubdirName(b))); err != nil || slices.ContainsFunc(names, isReplica) {
-			return false
-		}
-	}
-	return true
-}
+func (d *Dir) IsDrained() bool { return chunkdir.IsDrained(d.fs, d.path) }
 
 // Reuse makes a drained data directory one that any chunkserver can adopt. It fails while a
 // chunkserver uses the directory.

@@ -23,6 +23,7 @@ import (
 	"github.com/distrifs/distrifs/chunk/internal/index"
 	"github.com/distrifs/distrifs/chunk/internal/replica"
 	"github.com/distrifs/distrifs/chunk/internal/store"
+	"github.com/distrifs/distrifs/internal/chunkdir"
 	"github.com/distrifs/distrifs/internal/disk"
 	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/internal/testsize"
@@ -116,7 +117,7 @@ func TestStartOpensOnlyUnindexedChunks(t *testing.T) {
 		}
 		var opened atomic.Int32
 		mem.SetHook(func(op disk.Op, name string) error {
-			if op == disk.OpOpen && strings.Contains(name, datadir.ChunkPrefix) {
+			if op == disk.OpOpen && strings.Contains(name, chunkdir.ChunkPrefix) {
 				opened.Add(1)
 			}
 			return nil

@@ -12,6 +12,7 @@ import (
 	"github.com/distrifs/distrifs/chunk/internal/chunkfile"
 	"github.com/distrifs/distrifs/chunk/internal/datadir"
 	"github.com/distrifs/distrifs/chunk/internal/index"
+	"github.com/distrifs/distrifs/internal/chunkdir"
 	"github.com/distrifs/distrifs/internal/disk"
 	"github.com/distrifs/distrifs/proto"
 )
@@ -25,7 +26,7 @@ func (vol *Volume) Scan() error {
 	began := time.Now()
 	var group errgroup.Group
 	group.SetLimit(scanners)
-	for b := range datadir.Subdirs {
+	for b := range chunkdir.Subdirs {
 		group.Go(func() error { return vol.scanDir(b) })
 	}
 	err := group.Wait()
@@ -52,7 +53,7 @@ func (vol *Volume) scanDir(bucket int) error {
 	}
 	cluster := vol.set.identity.Membership().Cluster
 	for _, name := range names {
-		if number, ok := datadir.ParseTemp(name); ok {
+		if number, ok := chunkdir.ParseTemp(name); ok {
 			vol.UnlinkOldTemp(filepath.Join(vol.SubdirPath(bucket), name), number)
 			continue
 		}

@@ -16,8 +16,8 @@ import (
 
 	"github.com/distrifs/distrifs/chunk/internal/chunkfile"
 	. "github.com/distrifs/distrifs/chunk/internal/chunktest"
-	"github.com/distrifs/distrifs/chunk/internal/datadir"
 	"github.com/distrifs/distrifs/chunk/internal/store"
+	"github.com/distrifs/distrifs/internal/chunkdir"
 	"github.com/distrifs/distrifs/internal/disk"
 	"github.com/distrifs/distrifs/internal/superblock"
 	"github.com/distrifs/distrifs/proto"
@@ -156,15 +156,15 @@ func TestTwoFilesOfOneChunk(t *testing.T) {
 	for VolumeOf(s, id).Path() != "/b" {
 		id++
 	}
-	name := datadir.ChunkPrefix + Chunk(int(id)).String()
+	name := chunkdir.ChunkPrefix + Chunk(int(id)).String()
 	Must(t, s.Close())
-	older, err := disk.ReadFile(mem, filepath.Join("/b", datadir.SubdirName(int(id)), name), 4<<20)
+	older, err := disk.ReadFile(mem, filepath.Join("/b", chunkdir.SubdirName(int(id)), name), 4<<20)
 	Must(t, err)
 	s, err = store.Open(DirOptions(mem, "/data", "/b"))
 	Must(t, err)
 	Must(t, s.SetVersion(id, 2, false))
 	Must(t, s.Close())
-	PutFile(t, mem, filepath.Join("/data", datadir.SubdirName(int(id)), name), string(older))
+	PutFile(t, mem, filepath.Join("/data", chunkdir.SubdirName(int(id)), name), string(older))
 	s, err = store.Open(DirOptions(mem, "/data", "/b"))
 	Must(t, err)
 	if got, err := Read(t, s, Chunk(int(id)), 2, 0, 3); err != nil || string(got) != "old" {

@@ -12,8 +12,8 @@ import (
 	"github.com/google/uuid"
 
 	. "github.com/distrifs/distrifs/chunk/internal/chunktest"
-	"github.com/distrifs/distrifs/chunk/internal/datadir"
 	"github.com/distrifs/distrifs/chunk/internal/store"
+	"github.com/distrifs/distrifs/internal/chunkdir"
 	"github.com/distrifs/distrifs/internal/disk"
 	"github.com/distrifs/distrifs/internal/testsize"
 	"github.com/distrifs/distrifs/pipeline"
@@ -79,7 +79,7 @@ func TestReplicasOfEqualContentAreEqualFiles(t *testing.T) {
 	Must(t, s.Close())
 	var first []byte
 	for n := range 4 {
-		path := filepath.Join("/data", datadir.SubdirName(n+1), datadir.ChunkPrefix+Chunk(n+1).String())
+		path := filepath.Join("/data", chunkdir.SubdirName(n+1), chunkdir.ChunkPrefix+Chunk(n+1).String())
 		file, err := disk.ReadFile(mem, path, 4<<20)
 		Must(t, err)
 		copy(file[Capacity+16:], make([]byte, 16)) // the name differs, and so

@@ -10,7 +10,6 @@ import (
 	"path/filepath"
 	"regexp"
 	"slices"
-	"strings"
 	"syscall"
 
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/login"
@@ -124,15 +123,6 @@ func HasChunks(dir string) bool {
 		paths, err := matchingFiles(filepath.Join(dir, entry.Name()), chunkFiles)
 		return err != nil || len(paths) > 0
 	})
-}
-
-// IsDrained reports whether a data directory is decommissioned, and has replicas only in quarantine.
-func IsDrained(dir string) bool {
-	if !Exists(filepath.Join(dir, "decommissioned")) {
-		return false
-	}
-	replicas, _ := fs.Glob(os.DirFS(dir), "??/chunk-"+strings.Repeat("?", 36)) // the pattern is valid
-	return len(replicas) == 0
 }
 
 // EraseMaster removes a master's files from dir, except for its credentials.

@@ -17,6 +17,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/clusterdir"
+	"github.com/distrifs/distrifs/internal/chunkdir"
 	"github.com/distrifs/distrifs/internal/disk"
 	"github.com/distrifs/distrifs/internal/mounts"
 	"github.com/distrifs/distrifs/internal/printable"
@@ -166,7 +167,7 @@ func readSuperblock(dir string) (sb superblock.Superblock, err error) {
 
 // isReused reports whether a disk was drained, and is new to this host's settings.
 func (p *plan) isReused(dir string) bool {
-	return clusterdir.IsDrained(dir) && !slices.Contains(p.listedDisks(), dir)
+	return chunkdir.IsDrained(disk.OS, dir) && !slices.Contains(p.listedDisks(), dir)
 }
 
 // ownNode returns the number that this host's chunkserver will have, or 0 if it is new.
