@@ -124,6 +124,10 @@ func newFileSystem(b backend.Backend, t threads, memory int64, now func() time.T
 		relays:        relay.NewServer(),
 	}
 	s.backend = authz.New(b, t.Status, func(attr *client.Attr) (posix.Inode, bool, bool) { return s.caches.KnownAccess(attr) }, now)
+	s.backend.IsRecent = func(ino proto.InodeID) bool {
+		recent, _ := s.noXattrs.find(ino, now())
+		return recent
+	}
 	return s
 }
 

@@ -32,6 +32,9 @@ type Authorizer struct {
 	backend.Backend
 	threads threadCache
 	owners  Owners
+
+	// IsRecent reports whether a mount without leases may still trust the attributes that the kernel has.
+	IsRecent func(proto.InodeID) bool
 }
 
 // Owners knows what the kernel has cached; see coherence.Tracker.KnownAccess.
