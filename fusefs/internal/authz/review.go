@@ -34,8 +34,8 @@ func (a *Authorizer) review(ctx context.Context, cred client.Cred, ino proto.Ino
 	}
 	status := a.threads.refresh(caller)
 	if status == nil || status.Ambiguous {
-		mayHaveOwned := cred.UID == known.UID || a.Guesses()
-		if known.Mode != 0 && (mayHaveOwned && known.UID != attr.UID || chmod && known.GID != attr.GID) {
+		mayHaveOwned, groupCounts := cred.UID == known.UID || a.Guesses(), chmod || attr.Mode&posix.SetGID != 0
+		if known.Mode != 0 && (mayHaveOwned && known.UID != attr.UID || groupCounts && known.GID != attr.GID) {
 			return nil, errPreviousOwner(ino)
 		}
 		return nil, nil
