@@ -45,10 +45,9 @@ type dirLocks struct {
 	// requests, and each would search in vain for a descriptor whose release it holds up.
 	polling sync.Mutex
 
-	mu        sync.Mutex
-	byInode   map[proto.InodeID]*dirLock
-	restarted map[uint32][]*dirLock    // by thread: the locks for which its call is starting again
-	missed    map[uint32]backend.Entry // by thread: its last lookup in vain while another host had the lock
+	mu       sync.Mutex
+	byInode  map[proto.InodeID]*dirLock
+	restarts map[uint32]restart // by thread
 }
 
 type dirLock struct {
@@ -143,8 +142,7 @@ func (l *dirLocks) forget(d *dirLock) (gone bool) {
 	defer l.mu.Unlock()
 	if l.byInode[d.ino] == d && d.handles == 0 && d.file == nil && d.cancel == nil {
 		if delete(l.byInode, d.ino); l.count.Add(-1) == 0 {
-			clear(l.restarted)
-			clear(l.missed)
+			clear(l.restarts)
 		}
 		if d.poll != nil {
 			d.poll.Stop()
@@ -174,6 +172,7 @@ func (s *fileSystem) pollIn(d *dirLock, interval time.Duration) {
 		limit := lockedPoll
 		if d.wanted.Held || d.file != nil || s.dirLocks.contended.Load() == 0 { // a waiter must not hoard other locks
 			s.look(d)
+			d.announce() // a waiter may have given up its own lock
 		}
 		if !d.wanted.Held && d.file == nil {
 			limit = idlePoll * time.Duration(1+s.dirLocks.count.Load()/idlePolls)
@@ -339,8 +338,13 @@ func (k *Succession) inheritDirLock(ino proto.InodeID, r succession.Ref) {
 }
 
 // pollDirLocks starts the polls of all directories, once a successor has inherited them.
-func (k *Succession) pollDirLocks() {
+func (k *Succession) pollDirLocks(from *succession.Handover) {
 	s := k.fs
+	if from != nil {
+		for _, thread := range from.Restarting {
+			s.dirLocks.noteRestart(thread)
+		}
+	}
 	for _, d := range s.dirLocks.all() {
 		d.mu.Lock()
 		s.pollIn(d, firstPoll)

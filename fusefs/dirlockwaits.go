@@ -2,6 +2,7 @@ package fusefs
 
 import (
 	"cmp"
+	"maps"
 	"slices"
 	"time"
 
@@ -32,6 +33,7 @@ const (
 	inPages                   // a recall or the session's recovery may wait for its pages
 	ifByPath                  // byPath if /proc shows such a call
 	optional                  // it gets errDirBusy rather than wait for another host
+	patient                   // with optional: only once the lock has been busy for briefWait
 )
 
 const (
@@ -104,6 +106,9 @@ func (s *fileSystem) awaitDirLocks(ctx *call, how use, nodes ...uint64) error {
 			}
 		}
 	}
+	if how&byPath != 0 { // its walk is over
+		s.dirLocks.update(ctx.Thread(), func(r *restart) { *r = restart{} })
+	}
 	return nil
 }
 
@@ -138,31 +143,28 @@ func (c *call) guardByDirLocks(h *fileHandle) {
 	}
 }
 
-// find looks a name up. Only a miss waits for locks, because an error for a name that exists would make
-// the kernel drop its dentry, and the mounts below it.
+// find looks a name up. If the kernel may have a dentry for a name that exists, the lookup must not
+// fail, because the kernel would drop that dentry and the mounts below it.
 func (s *fileSystem) find(ctx *call, cred client.Cred, at backend.Entry) (client.Attr, error) {
-	attr, missing := s.backend.Find(ctx, cred, at.Dir, at.Name)
-	if kind := proto.KindOf(missing); kind != proto.NotFound {
-		if kind == proto.Stale {
-			s.dirLocks.noteRestart(ctx.Thread())
-		}
-		return attr, missing
+	busy := s.awaitDirLocks(ctx, optional, ctx.node)
+	attr, err := s.backend.Find(ctx, cred, at.Dir, at.Name)
+	missing, repeats := proto.KindOf(err) == proto.NotFound, false
+	if busy == errDirBusy && missing { // the kernel swallows the error of a revalidation, and looks again
+		s.dirLocks.update(ctx.Thread(), func(r *restart) { repeats, r.missed = r.missed == at, at })
 	}
-	if err := s.awaitDirLocks(ctx, optional, ctx.node); err == nil && len(ctx.dirLocks) > 0 {
-		return s.backend.Find(ctx, cred, at.Dir, at.Name) // the lock may have come since
-	} else if err != errDirBusy {
-		return attr, cmp.Or(err, missing)
-	}
-	// The kernel swallows the error of a revalidation, and then looks the name up once more.
-	l, thread := &s.dirLocks, ctx.Thread()
-	l.mu.Lock()
-	repeats := l.missed[thread] == at
-	putBounded(l.missed, thread, at)
-	l.mu.Unlock()
-	if (repeats || !s.caches.MayHaveEntry(at)) && s.restartCall(ctx, ifByPath, s.above(ctx.node)...) {
+	switch {
+	case proto.KindOf(err) == proto.Stale:
+		s.dirLocks.noteRestart(ctx.Thread())
+	case busy != errDirBusy && missing:
+		return attr, cmp.Or(busy, err)
+	case busy != errDirBusy:
+	case (repeats || !s.caches.MayHaveEntry(at)) && s.restartCall(ctx, ifByPath, s.above(ctx.node)...):
 		return attr, errRestart
+	case err == nil && s.threads.InRestartableLookup(ctx.Thread()) == procfs.No: // EEXIST needs no further request
+		_ = s.awaitDirLocks(ctx, optional|patient, ctx.node)
+		return s.backend.Find(ctx, cred, at.Dir, at.Name)
 	}
-	return attr, missing
+	return attr, err
 }
 
 // resumeCall precedes the requests of a path walk. It waits if the call was restarted for a lock.
@@ -183,36 +185,62 @@ func (s *fileSystem) resumeCall(ctx *call) error {
 	return nil
 }
 
-// noteRestart precedes ESTALE for any reason, since the kernel would pass on a second one.
-func (l *dirLocks) noteRestart(thread uint32, cause ...*dirLock) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if len(l.byInode) > 0 {
-		putBounded(l.restarted, thread, cause)
-	}
+// restart is what is known of a thread's call.
+type restart struct {
+	spent   bool          // it has had ESTALE, and the kernel would pass on a second one
+	pending bool          // its second walk has sent no request yet
+	cause   []*dirLock    // the locks for which it starts again
+	missed  backend.Entry // its last lookup in vain while another host had the lock
 }
 
-// maxRestarting bounds the tables by thread, in which a thread that never calls again stays.
+// maxRestarting bounds the table, in which a thread that never calls again stays.
 const maxRestarting = 1 << 14
 
-func putBounded[V any](byThread map[uint32]V, thread uint32, v V) {
-	for other := range byThread {
-		if len(byThread) < maxRestarting {
+// update lets fn change a thread's record.
+func (l *dirLocks) update(thread uint32, fn func(*restart)) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	r := l.restarts[thread]
+	if fn(&r); thread == 0 || len(l.byInode) == 0 || !r.spent && r.missed == (backend.Entry{}) {
+		delete(l.restarts, thread)
+		return
+	}
+	for other := range l.restarts {
+		if len(l.restarts) < maxRestarting {
 			break
 		}
-		delete(byThread, other)
+		delete(l.restarts, other)
 	}
-	byThread[thread] = v
+	l.restarts[thread] = r
+}
+
+// noteRestart precedes ESTALE for any reason.
+func (l *dirLocks) noteRestart(thread uint32, cause ...*dirLock) {
+	l.update(thread, func(r *restart) { *r = restart{spent: true, pending: true, cause: cause} })
 }
 
 func (l *dirLocks) takeRestart(thread uint32) (cause []*dirLock, restarted bool) {
+	l.update(thread, func(r *restart) { cause, restarted, r.cause, r.pending = r.cause, r.pending, nil, false })
+	return cause, restarted
+}
+
+// restarting returns the threads whose second walks a successor will see.
+func (l *dirLocks) restarting() []uint32 {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if cause, restarted = l.restarted[thread]; restarted {
-		delete(l.restarted, thread)
-		delete(l.missed, thread)
-	}
-	return cause, restarted
+	return slices.DeleteFunc(slices.Collect(maps.Keys(l.restarts)), func(thread uint32) bool { return !l.restarts[thread].pending })
+}
+
+// needsRestart reports whether a thread's call has used its restart, or may need it for a lock.
+func (s *fileSystem) needsRestart(thread uint32) (needs bool) {
+	l := &s.dirLocks
+	l.update(thread, func(r *restart) { needs = r.spent })
+	return needs || slices.ContainsFunc(l.all(), func(d *dirLock) bool {
+		local, known := l.local.HeldBy(s.number(d.ino, 0), thread)
+		d.mu.Lock()
+		defer d.mu.Unlock()
+		return local.Held && (!known || !d.held || d.recent)
+	})
 }
 
 // restartCall reports whether a request should fail with errRestart, and prepares for that.
@@ -233,6 +261,7 @@ func (s *fileSystem) restartCall(ctx *call, how use, cause ...*dirLock) bool {
 // awaitDirLock returns at once unless the thread holds a lock on the directory.
 func (s *fileSystem) awaitDirLock(ctx *call, d *dirLock, how use, thread uint32) error {
 	var patience <-chan time.Time
+	var began time.Time
 	for waited := false; ; waited = true {
 		local, known := s.dirLocks.local.HeldBy(s.number(d.ino, 0), thread)
 		if !local.Held {
@@ -243,12 +272,19 @@ func (s *fileSystem) awaitDirLock(ctx *call, d *dirLock, how use, thread uint32)
 		if !known || !d.held {
 			s.look(d)
 		}
+		if !known { // if it still is, the kernel has granted it beside another; see Flocks.Current
+			local, known = s.dirLocks.local.HeldBy(s.number(d.ino, 0), thread)
+		}
 		if how&inPages != 0 && d.granted == modeOf(local) && d.granted == modeOf(d.wanted) && !d.file.LostLock() {
 			d.held = true // the release may be waiting for these pages
 		}
-		lock, wanted, recent, since, changes := d.file, d.wanted.Held, d.recent, d.blocked, d.changes()
+		lock, wanted, recent, since, changes := d.file, d.wanted.Held && local.Held, d.recent, d.blocked, d.changes()
+		if !known {
+			began = cmp.Or(began, time.Now())
+			since = began
+		}
 		blocked := !since.IsZero()
-		ready := d.held && !(blocked && how&unhurried != 0) // that can wait for stale pages to go
+		ready := known && d.held && !(blocked && how&unhurried != 0) // that can wait for stale pages to go
 		if ready && how&(unhurried|byPath) != 0 {
 			d.recent = false
 		}
@@ -262,13 +298,13 @@ func (s *fileSystem) awaitDirLock(ctx *call, d *dirLock, how use, thread uint32)
 			return errRestart
 		case ready:
 			return s.useDirLock(ctx, lock, how)
-		case blocked && how&optional != 0:
+		case blocked && how&optional != 0 && (how&patient == 0 || time.Since(since) >= briefWait):
 			return errDirBusy
 		case !blocked:
 			patience = nil // an outage of the master is no reason to fail
 		case patience == nil && how&unhurried != 0:
 			patience = time.After(deadlockWait)
-		case ctx.writesBack: // one recall may need many of them
+		case ctx.writesBack || how&optional != 0: // one recall or call may need many of them
 			patience = time.After(briefWait - time.Since(since))
 		case patience == nil:
 			patience = time.After(briefWait)
@@ -276,6 +312,7 @@ func (s *fileSystem) awaitDirLock(ctx *call, d *dirLock, how use, thread uint32)
 		switch expired := s.awaitChange(ctx, how, changes, patience); {
 		case ctx.Err() != nil:
 			return proto.Interrupted
+		case how&optional != 0:
 		case expired && s.restartCall(ctx, how, d): // /proc may not have shown the call before
 			return errRestart
 		case expired && how&unhurried == 0:

@@ -120,7 +120,7 @@ func newFileSystem(b backend.Backend, t threads, memory int64, now func() time.T
 		log:           log,
 		ioErrorLog:    rate.NewLimiter(rate.Every(time.Second), 10),
 		remounted:     func() {},
-		dirLocks:      dirLocks{byInode: map[proto.InodeID]*dirLock{}, restarted: map[uint32][]*dirLock{}, missed: map[uint32]backend.Entry{}},
+		dirLocks:      dirLocks{byInode: map[proto.InodeID]*dirLock{}, restarts: map[uint32]restart{}},
 		relays:        relay.NewServer(),
 	}
 	s.backend = authz.New(b, t.Status, func(attr *client.Attr) (posix.Inode, bool, bool) { return s.caches.KnownAccess(attr) }, now)
@@ -137,6 +137,7 @@ func (s *fileSystem) String() string { return "distrifs" }
 // attach connects the filesystem to a kernel. cfg describes that kernel, and is completed here.
 func (s *fileSystem) attach(r requests, cfg coherence.Config) {
 	cfg.Threads, cfg.Sizes, cfg.Leases, cfg.Now, cfg.Log = s.threads, kernelSizes{s}, s.backend, s.now, s.log
+	cfg.NeedsRestart = s.needsRestart
 	s.requests, s.caches = r, coherence.New(cfg)
 	s.backend.SetCaches(yieldingCaches{s.caches, &s.limits})
 }

@@ -111,7 +111,7 @@ func (k *Succession) Inherit(fd int, from *succession.Handover, opts Options, be
 		s.kernel.AwaitRetrieved()
 		invalidate(ctx)
 	})
-	k.pollDirLocks()
+	k.pollDirLocks(from)
 	s.fs.syncs.toldRoot.Store(s.fs.syncs.failures.Add(s.fs.marker.losses.count())) // it has its own record of them
 	s.serve(&opts)
 	close(s.fs.restart.serving)
@@ -317,6 +317,7 @@ func (k *Succession) rest(ctx context.Context, limit time.Duration) (*succession
 		return nil, proto.E(proto.Busy, "finish", "the requests in progress", "they wait for a server or for other requests")
 	}
 	to := &succession.Handover{Owners: map[uint64][]succession.Owner{}, Offsets: map[uint64][]succession.Offset{}}
+	to.Restarting = s.dirLocks.restarting()
 	if err := k.Client.HandOver(ctx, to); err != nil {
 		return nil, err
 	}

@@ -15,7 +15,8 @@ type Handover struct {
 
 	Dentries map[uint64]Dentry // of directories, by node
 
-	Sightings []Sighting
+	Sightings  []Sighting
+	Restarting []uint32 // threads whose calls have had their one ESTALE
 }
 
 // Sighting is a name under which a call that is still in progress may have found a node.

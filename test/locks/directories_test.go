@@ -186,6 +186,21 @@ func TestCounterUnderADirectoryLock(t *testing.T) {
 	h.holds("db/count", "40")
 }
 
+// The lookup alone would fail these calls, before any request that could wait.
+func TestNamesOfALocksHolderAreNotInTheWayOfTheNext(t *testing.T) {
+	testsize.Timers(t)
+	t.Parallel()
+	cluster.NeedsLeases(t)
+	h := newHosts(t, nil)
+	for _, command := range []string{"mkdir db/busy", "ln -sT x db/busy", "dd of=db/busy conv=excl </dev/null", "test ! -e db/busy"} {
+		holder := h.run(h.a, "exec 9<db; flock 9; mkdir db/busy; sync db; pause; rmdir db/busy").paused()
+		waiter := h.run(h.b, "exec 9<db; flock 9; "+command+"; rm -rf db/busy")
+		h.listed(1, 1)
+		holder.resume().Must()
+		waiter.Must()
+	}
+}
+
 func TestDirectoryLockSurvivesTheWorker(t *testing.T) {
 	t.Parallel()
 	cluster.NeedsLeases(t)
@@ -205,6 +220,66 @@ func TestDirectoryLockSurvivesTheWorker(t *testing.T) {
 	waiter.Must()
 	h.holds("db/log", "1 2 3")
 	h.listed(0, 0)
+}
+
+// A restart can fall between the ESTALE that makes a call wait, and its second walk.
+func TestDirectoryLocksAreAwaitedThroughRestarts(t *testing.T) {
+	testsize.Long(t)
+	t.Parallel()
+	cluster.NeedsLeases(t)
+	h := newHosts(t, nil)
+	var jobs []*script
+	for _, m := range []*cluster.Mount{h.a, h.a, h.b, h.b} {
+		jobs = append(jobs, h.run(m, `exec 9<db; until [ -e "$pauses/0" ]; do flock 9; : >db/file; flock -u 9; done`))
+	}
+	for range 20 {
+		if out, err := h.b.Restart(); err != nil {
+			t.Fatalf("%v: %s", err, out)
+		}
+	}
+	for _, job := range jobs {
+		job.resume()
+	}
+	for _, job := range jobs {
+		job.Must()
+	}
+}
+
+// The kernel cannot move db below what it takes for its child. So it gets an alias, with locks of its own.
+func TestDirectoryLockExcludesItsAlias(t *testing.T) {
+	t.Parallel()
+	cluster.NeedsLeases(t)
+	h := newHosts(t, nil)
+	h.Shell(h.a.Path, "mkdir db/sub")
+	first := h.run(h.b, "exec 8>>db/log 9<db; flock 9; echo 1 >&8; pause; echo 2 >&8").paused()
+	second := h.run(h.b, "cd db/sub; pause; exec 9<db; flock 9; pause; echo 3 >>db/log").paused()
+	h.Shell(h.a.Path, "mv db/sub sub; mv db sub/db")
+	second.resume().paused().resume()
+	cluster.Until(t, cluster.JobLimit, "the second holder waits or has ended", func() error {
+		if call, _ := os.ReadFile(fmt.Sprintf("/proc/%d/syscall", second.Pid())); !second.Done() && !strings.HasPrefix(string(call), fmt.Sprint(unix.SYS_OPENAT, " ")) {
+			return errors.New(string(call))
+		}
+		return nil
+	})
+	first.resume().Must()
+	second.Must()
+	h.holds("sub/db/log", "1 2 3")
+}
+
+// The kernel starts a call again only once, and a rename cannot move the dentry of its source.
+func TestWaiterForADirectoryLockFindsAMovedDirectory(t *testing.T) {
+	t.Parallel()
+	cluster.NeedsLeases(t)
+	h := newHosts(t, nil)
+	h.Shell(h.a.Path, "mkdir -p db/p/x db/q")
+	waiter := h.run(h.b, "exec 8<db/p/x 9<db; pause; flock 9; pause; mv -T db/q/x db/y").paused()
+	holder := h.run(h.a, "exec 9<db; flock 9; mv db/p/x db/q; pause").paused()
+	waiter.resume().paused()
+	h.listed(1, 1)
+	waiter.resume()
+	h.listed(1, 1)
+	holder.resume().Must()
+	waiter.Must()
 }
 
 func TestDirectoryLockOfAMountedSubdirectory(t *testing.T) {

@@ -65,10 +65,13 @@ func (m *moveModel) start(store *succession.Store, from *succession.Handover) {
 	m.tracker.InheritFiles(from)(m.t.Context())
 }
 
-func (*moveModel) Visible(uint32) bool                           { return false }
-func (m *moveModel) InRename(id uint32) procfs.Answer            { return m.In(id, "rename") }
-func (m *moveModel) InRestartableLookup(id uint32) procfs.Answer { return m.In(id, "stat") }
-func (m *moveModel) ExpireEntry(dir uint64, _ string) bool       { m.ForgetEntry(dir, noName); return false }
+func (*moveModel) Visible(uint32) bool                     { return false }
+func (m *moveModel) InRename(id uint32) procfs.Answer      { return m.In(id, "rename") }
+func (m *moveModel) ExpireEntry(dir uint64, _ string) bool { m.ForgetEntry(dir, noName); return false }
+
+func (m *moveModel) InRestartableLookup(id uint32) procfs.Answer {
+	return either(m.In(id, "mkdir") == procfs.Yes, procfs.No, either(m.In(id, "rename") == procfs.Unknown, procfs.Unknown, procfs.Yes))
+}
 
 func (m *moveModel) In(thread uint32, call string) procfs.Answer {
 	m.mu.Lock()
@@ -263,7 +266,7 @@ func (m *moveModel) exchangeAtMaster(from, to Place) (one, other proto.InodeID) 
 	return one, other
 }
 
-// run makes random calls. One that creates a name can fail when a calm mount begins a rename just then.
+// run makes random calls. A hidden mkdir can fail when a calm mount begins a rename just then.
 func (m *moveModel) run(thread uint32, calm bool) {
 	for range 12 {
 		order := m.random.Perm(len(movePlaces))
@@ -275,7 +278,7 @@ func (m *moveModel) run(thread uint32, calm bool) {
 			if !m.exchange(thread, from, to) { // retry_estale
 				ok = m.exchange(thread, from, to)
 			}
-		case choice == 3 && !calm:
+		case choice == 3 && (thread != 0 || !calm):
 			ok = m.mkdir(thread, from)
 		default:
 			ok = m.stat(thread, from)

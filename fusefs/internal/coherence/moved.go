@@ -18,7 +18,8 @@ import (
 // attempted without that risk:
 //
 //   - One attempt at a time, and none after one that may have failed, so that a restarted call gets aliases.
-//   - If the caller may not start again, only while nothing on this mount has been taking those locks.
+//   - None if the caller is known not to start again.
+//   - If that is unknown, only while nothing on this mount has been taking those locks.
 //
 // The waits here only decide between the two answers. The oldest node stays the first choice, so that its
 // users catch up at a later lookup.
@@ -76,7 +77,9 @@ func (s dentries) chooseNode(ctx *Request, source EntrySource, at Place, attr *c
 		node = nodes[max(wanted, 0)]
 	case t.unusedAlias(attr.Inode) != 0:
 		node = t.unusedAlias(attr.Inode)
-		s.forgetDentries(nodes, at)
+		if !ctx.once { // or the next lookup can move the old one
+			s.forgetDentries(nodes, at)
+		}
 	}
 	n := t.get(node)
 	if n.lookups++; !revalidates {
@@ -94,7 +97,7 @@ func (s dentries) awaitMovable(ctx *Request, ino proto.InodeID, to Place, avoid 
 	var mayRestart, inRename bool
 	for began, asked := s.now(), false; ; asked = true {
 		nodes := s.usableNodes(ino)
-		if len(nodes) == 0 || t.fits(nodes[0], to) || slices.Contains(avoid, nodes[0]) || isAlias(to.Dir) ||
+		if len(nodes) == 0 || ctx.once || t.fits(nodes[0], to) || slices.Contains(avoid, nodes[0]) || isAlias(to.Dir) ||
 			t.revalidates(ctx, to.Dir) || t.isAbove(nodes[0], to.Dir) {
 			return false
 		}
@@ -112,7 +115,9 @@ func (s dentries) awaitMovable(ctx *Request, ino proto.InodeID, to Place, avoid 
 			time.Sleep(pollBackoff.Min)
 		default:
 			inRename = s.threads.InRename(ctx.Thread) == procfs.Yes // which may hold the locks itself
-			mayRestart = !inRename && s.threads.InRestartableLookup(ctx.Thread) == procfs.Yes
+			restartable := s.threads.InRestartableLookup(ctx.Thread)
+			mayRestart = !inRename && restartable == procfs.Yes
+			ctx.once = restartable == procfs.No || s.needsRestart != nil && s.needsRestart(ctx.Thread)
 		}
 		t.mu.Lock()
 	}

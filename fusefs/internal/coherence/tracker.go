@@ -79,6 +79,8 @@ type Config struct {
 	CarriesMounts func() bool
 	// DropEntries returns when the kernel uses none of the cached entries in or for a directory.
 	DropEntries func(dir proto.InodeID)
+	// NeedsRestart, if set, reports whether the one restart of a thread's call is taken; see moved.go.
+	NeedsRestart func(thread uint32) bool
 	// MayOverflow is that of mapped.Table.
 	MayOverflow func(bytes int64) bool
 
@@ -106,6 +108,7 @@ type Tracker struct {
 
 	dropEntries                         func(dir proto.InodeID)
 	carriesMounts                       func() bool
+	needsRestart                        func(thread uint32) bool
 	expires, noDirectMmap, directWrites bool
 	weakExpiry, fragileCounts           bool
 	readWindow                          int64 // see SetReadWindow
@@ -133,7 +136,7 @@ type Tracker struct {
 func New(cfg Config) *Tracker {
 	s := &Tracker{
 		kernel: cfg.Kernel, threads: cfg.Threads, sizes: cfg.Sizes, leases: cfg.Leases, now: cfg.Now, log: cfg.Log,
-		root: cfg.Leases.Root(), carriesMounts: cfg.CarriesMounts, dropEntries: cfg.DropEntries,
+		root: cfg.Leases.Root(), carriesMounts: cfg.CarriesMounts, dropEntries: cfg.DropEntries, needsRestart: cfg.NeedsRestart,
 		expires: cfg.ExpiresEntries && !cfg.WeakExpiry, noDirectMmap: cfg.NoDirectMmap, directWrites: cfg.DirectWrites,
 		// Without FUSE_EXPIRE_ONLY, notifying a real name would detach mounts. Such kernels always lock.
 		weakExpiry: cfg.ExpiresEntries && cfg.WeakExpiry, fragileCounts: cfg.FragileCounts,
@@ -198,6 +201,7 @@ type Request struct {
 	// Of a reply with a directory; see moved.go.
 	given uint64 // its node, whose lookup is counted
 	known bool
+	once  bool // its call is known not to start again
 
 	nodes    *nodeTable
 	changing []*dirState      // directories whose locks its caller holds

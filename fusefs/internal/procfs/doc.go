@@ -19,8 +19,8 @@
 //     stale size and times, so numbers that a 32-bit program uses for stat never count.
 //   - [Threads.InRestartableLookup]. With Unknown, a directory that another mount has moved gets an alias
 //     unless this mount is calm, so getcwd(3) inside it catches up later. FAULT: the holder of a directory's
-//     lock can miss a name that a holder on another host has yet to create. A wrong Yes fails the call with
-//     ESTALE.
+//     lock can see the names as they are while a holder on another host works. A wrong Yes fails the call
+//     with ESTALE.
 //   - [Threads.InClose]. After a crash has lost a file's data, Unknown fails close(2) without counting
 //     the loss as reported, so it is reported again.
 //   - [Threads.InChown]. Unknown is taken for a write. FAULT: a user who may write to a file can then

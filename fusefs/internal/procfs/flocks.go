@@ -143,8 +143,9 @@ func (f *Flocks) HeldBy(number uint64, thread uint32) (_ Flock, known bool) {
 	return Flock{}, false
 }
 
-// Current returns one of the locks on a directory; all have the same mode. continued is No if all
-// that the last call has counted are gone.
+// Current returns one of the locks on a directory. It counts only those that are compatible with the
+// oldest: the kernel grants any lock through another node of the directory. continued is No if all that
+// the last call has counted are gone.
 func (f *Flocks) Current(number uint64) (_ Flock, continued Answer) {
 	if checkProc() != nil {
 		return Flock{}, Unknown
@@ -171,19 +172,22 @@ func (f *Flocks) Current(number uint64) (_ Flock, continued Answer) {
 		}
 	}
 	isExclusive := len(locks) > 0 && locks[0].Exclusive // so there is no other
-	if d.strayed && !isExclusive && !continues(d.locks, locks) {
+	if d.strayed && !isExclusive && d.firstKept(locks) < 0 {
 		locks = f.search(d)
 		d.strayed = false
 	}
-	continued = answer(true, continues(d.locks, locks))
-	if d.locks = locks; len(locks) == 0 {
+	kept := d.firstKept(locks)
+	if d.locks = nil; len(locks) == 0 {
 		return Flock{}, No
 	}
-	return locks[0], continued
+	oldest := locks[max(kept, 0)]
+	d.locks = slices.DeleteFunc(locks, func(l Flock) bool { return l != oldest && (l.Exclusive || oldest.Exclusive) })
+	return oldest, answer(true, kept >= 0)
 }
 
-func continues(before, now []Flock) bool {
-	return slices.ContainsFunc(now, func(l Flock) bool { return len(before) == 0 || l.Process == 0 || slices.Contains(before, l) })
+// firstKept returns the index of a lock that continues those counted last, or -1.
+func (d *directory) firstKept(locks []Flock) int {
+	return slices.IndexFunc(locks, func(l Flock) bool { return len(d.locks) == 0 || l.Process == 0 || slices.Contains(d.locks, l) })
 }
 
 // search looks at all processes. It lets other calls in between them.
@@ -247,7 +251,9 @@ func (f *Flocks) locksOf(p *task, d *directory) (locks []Flock) {
 	if p.descriptors > manyDescriptors && f.tasks.now.Sub(p.scanned) < rescanTime && f.isUnlocked(number) {
 		return nil
 	}
-	delete(d.descriptors, process)
+	if d.descriptors[process] = nil; own == nil { // an opener may have yet to get its descriptor
+		delete(d.descriptors, process)
+	}
 	return f.scan(p, number)
 }
 

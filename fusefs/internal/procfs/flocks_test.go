@@ -107,6 +107,24 @@ func TestFlocksFollowTheDescriptor(t *testing.T) {
 	}
 }
 
+// The opener gets its descriptor only when it next runs, which may be after several polls.
+func TestPollsFindALateDescriptor(t *testing.T) {
+	w, dir := watch(t), t.TempDir()
+	var stat unix.Stat_t
+	w.must(unix.Stat(dir, &stat))
+	w.Opened(stat.Ino, 1, w.self, false)
+	for range 3 {
+		w.Current(stat.Ino)
+	}
+	f, err := os.Open(dir)
+	w.must(err)
+	defer f.Close()
+	w.must(unix.Flock(int(f.Fd()), unix.LOCK_EX))
+	if now, _ := w.Current(stat.Ino); !now.Held {
+		t.Error("the lock is not found")
+	}
+}
+
 // As rm -r in a server does.
 func TestFlocksReadLittle(t *testing.T) {
 	const others, dirs, calls = 200, 20, 10

@@ -92,13 +92,15 @@ var chownCalls = append([]int{unix.SYS_FCHOWN, unix.SYS_FCHOWNAT}, legacyChownCa
 // renameCalls rename. No call of a 32-bit program that keeps a directory has one of these numbers.
 var renameCalls = append([]int{unix.SYS_RENAMEAT2}, legacyRenameCalls...)
 
-// restartableLookups start again after any ESTALE (retry_estale). mkdir and link do not if their lookup
-// fails, nor does utimensat for a descriptor.
+// restartableLookups start again after any ESTALE (retry_estale).
 var restartableLookups = append([]int{
 	unix.SYS_OPENAT, unix.SYS_OPENAT2, unix.SYS_STATX, unix.SYS_FACCESSAT, unix.SYS_FACCESSAT2, unix.SYS_READLINKAT,
-	unix.SYS_UNLINKAT, unix.SYS_RENAMEAT2, unix.SYS_FCHMODAT, unix.SYS_FCHOWNAT, unix.SYS_CHDIR, unix.SYS_EXECVE,
+	unix.SYS_UNLINKAT, unix.SYS_RENAMEAT2, unix.SYS_FCHMODAT, unix.SYS_FCHMODAT2, unix.SYS_FCHOWNAT, unix.SYS_CHDIR, unix.SYS_EXECVE,
 	unix.SYS_TRUNCATE, unix.SYS_SETXATTR, unix.SYS_LSETXATTR, unix.SYS_REMOVEXATTR, unix.SYS_LREMOVEXATTR,
 }, legacyLookups...)
+
+// creations do not if the lookup of the new name fails (filename_create).
+var creations = append([]int{unix.SYS_MKDIRAT, unix.SYS_MKNODAT, unix.SYS_SYMLINKAT, unix.SYS_LINKAT, unix.SYS_BIND}, legacyCreations...)
 
 // awaitCall is blockedIn for an answer that decides which call gets an error. It waits for a caller that
 // was preempted before it went to sleep.
@@ -176,6 +178,14 @@ func descriptorOf(text []byte) (fd int, known bool) {
 	}
 	first, err := strconv.ParseUint(string(fields[1]), 0, 31) // fails for AT_FDCWD
 	return int(first), err == nil
+}
+
+func isRestartable(text []byte) Answer {
+	if fields := bytes.Fields(text); len(fields) > 2 && isOneOf(text, unix.SYS_UTIMENSAT) == Yes {
+		return answer(string(fields[2]) != "0x0", true) // futimens passes no path
+	}
+	restarts := isOneOf(text, restartableLookups...) == Yes
+	return answer(restarts || isOneOf(text, creations...) == Yes, restarts)
 }
 
 func isPathCall(text []byte) Answer {

@@ -15,6 +15,8 @@ var legacyLookups = []int{
 	unix.SYS_UNLINK, unix.SYS_RMDIR, unix.SYS_RENAME, unix.SYS_RENAMEAT, unix.SYS_CHMOD, unix.SYS_CHOWN, unix.SYS_LCHOWN,
 }
 
+var legacyCreations = []int{unix.SYS_MKDIR, unix.SYS_MKNOD, unix.SYS_SYMLINK, unix.SYS_LINK}
+
 var legacyQueryCalls = []int{unix.SYS_FSTAT, unix.SYS_NEWFSTATAT}
 
 var legacyChownCalls = []int{unix.SYS_CHOWN, unix.SYS_LCHOWN}

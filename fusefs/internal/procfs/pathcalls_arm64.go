@@ -8,7 +8,7 @@ var legacyLookups = []int{unix.SYS_FSTATAT, unix.SYS_RENAMEAT}
 
 var legacyQueryCalls = []int{unix.SYS_FSTAT, unix.SYS_FSTATAT}
 
-var widePathCalls, legacyChownCalls []int
+var widePathCalls, legacyCreations, legacyChownCalls []int
 
 var legacyRenameCalls = []int{unix.SYS_RENAMEAT}
 

@@ -2,6 +2,6 @@
 
 package procfs
 
-var legacyPathCalls, legacyLookups, legacyQueryCalls []int
+var legacyPathCalls, legacyLookups, legacyCreations, legacyQueryCalls []int
 
 var widePathCalls, legacyChownCalls, legacyRenameCalls, compatRenameCalls []int

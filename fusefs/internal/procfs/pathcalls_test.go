@@ -58,6 +58,22 @@ func TestACallInDoubtMayRename(t *testing.T) {
 	}
 }
 
+func TestWhichCallsStartAgain(t *testing.T) {
+	const rest = " 0x0 0x0 0x0 0x0 0xffd0 0x7f0c1e2f8a07\n"
+	for text, want := range map[string]Answer{
+		fmt.Sprint(unix.SYS_OPENAT, " 0x3 0x1000", rest):    Yes,
+		fmt.Sprint(unix.SYS_UTIMENSAT, " 0x3 0x1000", rest): Yes,
+		fmt.Sprint(unix.SYS_UTIMENSAT, " 0x3 0x0", rest):    Unknown,
+		fmt.Sprint(unix.SYS_CONNECT, " 0x3 0x1000", rest):   Unknown,
+		fmt.Sprint(unix.SYS_MKDIRAT, " 0x3 0x1000", rest):   No,
+		"": Unknown,
+	} {
+		if got := isRestartable([]byte(text)); got != want {
+			t.Errorf("%q: %v", text, got)
+		}
+	}
+}
+
 func TestAThreadInOpenIsRecognized(t *testing.T) {
 	fifo := filepath.Join(t.TempDir(), "fifo")
 	if err := unix.Mkfifo(fifo, 0o600); err != nil {

@@ -54,8 +54,9 @@ func (t Threads) InPathCall(thread uint32) Answer {
 }
 
 // InRestartableLookup tells whether a thread is in a call that starts again if a lookup gives ESTALE.
+// It says No only for a call that creates a name.
 func (t Threads) InRestartableLookup(thread uint32) Answer {
-	return isOneOf(t.calls.awaitCall(thread), restartableLookups...)
+	return isRestartable(t.calls.awaitCall(thread))
 }
 
 // InClose tells whether a thread is in close(2).
