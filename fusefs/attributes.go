@@ -55,6 +55,9 @@ func (s *fileSystem) GetAttr(cancel <-chan struct{}, in *fuse.GetAttrIn, out *fu
 		defer s.caches.QuerySize(&ctx.req, h.caches)()
 	}
 	attr, err := s.getAttr(ctx, in.NodeId)
+	if err == nil {
+		err = s.caches.ApplyByProxy(&ctx.req, &attr)
+	}
 	if err != nil {
 		if proto.KindOf(err) == proto.Stale {
 			s.dirLocks.noteRestart(in.Pid)
@@ -103,6 +106,9 @@ func (s *fileSystem) SetAttr(cancel <-chan struct{}, in *fuse.SetAttrIn, out *fu
 		set.Size = &attr.Size
 	}
 	if set.Size != nil {
+		if err := s.caches.AwaitCuts(&ctx.req, in.NodeId, *set.Size); err != nil {
+			return s.status(err)
+		}
 		defer s.caches.BeginTruncate(&ctx.req, in.NodeId, *set.Size)()
 	}
 	if !ignored {
@@ -183,6 +189,9 @@ func (s *fileSystem) Statx(cancel <-chan struct{}, in *fuse.StatxIn, out *fuse.S
 	ctx := s.begin(cancel, &in.InHeader)
 	defer ctx.end()
 	attr, err := s.backend.GetAttr(ctx, s.inode(in.NodeId))
+	if err == nil {
+		err = s.caches.ApplyByProxy(&ctx.req, &attr)
+	}
 	if err != nil {
 		return s.status(err)
 	}

@@ -51,6 +51,9 @@ func (o *Options) maxBackground() int {
 	return int(min(max(o.MemoryLimit/4/maxWrite, minBackground), math.MaxUint16))
 }
 
+// maxDropping leaves some of those slots to the pages that writes wait for. Each write also blocks a thread.
+func (o *Options) maxDropping() int { return min(o.maxBackground(), 1024) - minBackground/4 }
+
 // mayOverflow reports whether further copies of mapped pages may take so many bytes. The kernel cannot
 // reclaim them, so they leave twice as much available.
 func (o *Options) mayOverflow(size int64) bool {

@@ -166,6 +166,7 @@ func (s *Server) adopt(offered transport.Features, opts *Options) {
 		Kernel:         s.kernel,
 		CarriesMounts:  func() bool { return mountpoint.CarriesMounts(s.mountpoint) },
 		DropEntries:    func(dir proto.InodeID) { hooks.Mount(s.fs.client).DropEntries(dir) },
+		MaxDropping:    opts.maxDropping(),
 		MayOverflow:    opts.mayOverflow,
 		ExpiresEntries: offered.Has(fuse.CAP_HAS_EXPIRE_ONLY),
 		NoDirectMmap:   !offered.Has(fuse.CAP_DIRECT_IO_ALLOW_MMAP),

@@ -28,10 +28,13 @@ func (s *fileSystem) Lookup(cancel <-chan struct{}, in *fuse.InHeader, name stri
 	var attr client.Attr
 	var err error
 	var at backend.Entry
-	switch name {
-	case ".":
+	switch ino, returned := s.toucher.LooksUp(name); {
+	case returned != nil:
+		ctx.req.Returned = returned
+		attr, err = s.backend.GetAttr(ctx, ino)
+	case name == ".":
 		attr, err = s.openHandle(ctx, s.inode(in.NodeId))
-	case "..":
+	case name == "..":
 		attr, err = s.parentOf(ctx, s.inode(in.NodeId))
 	default:
 		at = s.entry(in.NodeId, name)

@@ -1,6 +1,8 @@
 package fusefs
 
 import (
+	"context"
+
 	"github.com/hanwen/go-fuse/v2/fuse"
 
 	"github.com/distrifs/distrifs/proto"
@@ -41,6 +43,10 @@ func (s kernelSizes) Refresh(thread uint32, ino proto.InodeID) <-chan struct{} {
 		return s.toucher.Stat(thread, f.Descriptor, f.Number)
 	}
 	return nil
+}
+
+func (s kernelSizes) LookUp(ctx context.Context, ino proto.InodeID) (uint64, error) {
+	return s.toucher.LookUp(ctx, ino)
 }
 
 // answerRefresh answers the GETATTR that Refresh causes.

@@ -1,10 +1,8 @@
 package coherence
 
 import (
-	"bytes"
 	"fmt"
 	"path/filepath"
-	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -90,26 +88,7 @@ func checkWholeLines(t *testing.T, how string, lines int) {
 	}
 }
 
-// The kernel passes what is written through the page cache on in pieces, up to the end of
-// a page each; so lines may be torn where the file became appending after it was opened.
-// Nothing is lost, or overwritten, all the same.
-func TestAppendsByFcntlLoseNothing(t *testing.T) { // G3
-	const lines = 60
-	var whole strings.Builder
-	for w := range 8 {
-		for i := range lines {
-			whole.WriteString(appendedLine(fmt.Sprint("writer-", w), i))
-		}
-	}
-	want := []byte(whole.String())
-	slices.Sort(want)
-	for _, text := range appends(t, "fcntl", lines) {
-		got := []byte(text)
-		if slices.Sort(got); !bytes.Equal(got, want) {
-			t.Errorf("the file has %d bytes of %d, or others", len(got), len(want))
-		}
-	}
-}
+func TestAppendsByFcntlStayWhole(t *testing.T) { checkWholeLines(t, "fcntl", 60) } // G3
 
 // Mounts that write one file alternately, with and without page cache and through
 // mappings, go on for ever: no page waits for a lease that waits for the page.

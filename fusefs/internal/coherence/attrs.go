@@ -30,6 +30,7 @@ func (s *Tracker) ReplySetAttr(ctx *Request, attr *client.Attr, truncated bool) 
 	if ctx.locked = true; truncated { // the kernel cannot write pages back now
 		s.file(node).shrinkTo(ctx, attr.Size)
 	} else {
+		_ = s.ApplyByProxy(ctx, attr) // this reply brings the permissions
 		s.preparePages(ctx, attr)
 		s.nodes.with(node, func(n *nodeState) {
 			if n.pages != nil {

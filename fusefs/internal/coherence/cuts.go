@@ -2,7 +2,6 @@ package coherence
 
 import (
 	"bytes"
-	"context"
 	"slices"
 
 	"golang.org/x/sys/unix"
@@ -13,7 +12,7 @@ import (
 
 // A thread that applies a new size zeroes the last page beyond it, and discards the later ones: it cuts
 // the file. It does so any time later, and mostly without the inode lock (fuse_change_attributes). So
-// each such reply leaves a tail, and one that nobody could wait for is cancelled.
+// each such reply leaves a tail, and one that nobody could wait for is cancelled (proxy.go).
 //
 // A buffered write leaves its bytes in an unlocked page until the mount reads the WRITE, so a late cut
 // would store zeros. Applying attributes also clears S_NOSEC, which makes the next buffered write ask for
@@ -28,16 +27,22 @@ type cut struct {
 	thread uint32
 }
 
-// mayResize reports whether a reply with attributes may change the size of a file that the kernel has.
+// mayResize reports whether a reply with attributes may change the size of a file that the kernel has. It
+// may have ignored an earlier reply with the same size, or not have applied that yet.
 func (n *nodeState) mayResize(attr *client.Attr) bool {
-	return (attr.Size != n.size || attr.Size != n.maxSize) && attr.Mode&unix.S_IFMT == unix.S_IFREG && n.access != access{}
+	returning := n.isOpen() && attr.Size != n.size // a write may not have raised it yet
+	return (n.isNewSize(attr.Size) || returning || n.doubted != 0) && attr.Mode&unix.S_IFMT == unix.S_IFREG && n.access != access{}
+}
+
+func (n *nodeState) isNewSize(size uint64) bool {
+	return size != max(n.size, n.written) || size != n.maxSize
 }
 
 // report records the attributes of a reply, and returns whether they are cacheable.
 func (s *Tracker) report(ctx *Request, node uint64, attr *client.Attr) (cacheable bool) {
-	var unlocked <-chan struct{}
-	if !s.threads.Visible(ctx.Thread) {
-		unlocked = s.file(node).watchInodeLock(ctx, attr)
+	returned := ctx.Returned
+	if s.hidden(ctx) {
+		returned = s.file(node).restrainHidden(ctx, attr)
 	}
 	if ctx.sizeOnly && !ctx.locked {
 		s.file(node).admitReader(ctx)
@@ -46,40 +51,12 @@ func (s *Tracker) report(ctx *Request, node uint64, attr *client.Attr) (cacheabl
 	if cancel {
 		s.notify(node, -1, 0)
 	}
-	if cutter != nil && unlocked != nil {
-		patience := retryPatience // another caller may have had the lock, and the next may wait for this one
-		if ctx.locked {
-			patience = maxReplyWait
-		}
-		go func() {
-			waitFor(context.Background(), unlocked, patience)
-			cutter.done.Store(true)
-		}()
-	} else if cutter != nil && !s.threads.Visible(ctx.Thread) {
+	if cutter != nil && returned != nil {
+		go cutter.follow(returned)
+	} else if cutter != nil && s.hidden(ctx) {
 		cutter.done.Store(true)
 	}
 	return cacheable
-}
-
-// watchInodeLock handles a new size for a caller that /proc hides. If the caller holds the inode lock, as
-// for lseek, the channel closes when it has finished. Any other reply is cancelled unless
-// it brings new permissions. stat(2) still shows it, and a read finds the end by its READ.
-func (f cachedFile) watchInodeLock(ctx *Request, attr *client.Attr) <-chan struct{} {
-	exposed := f.bases.Writable(f.node)
-	f.nodes.with(f.node, func(n *nodeState) {
-		exposed = n.isOpen() && (exposed || n.pages.readers > 0) && n.mayResize(attr) && n.truncations == 0 && (ctx.locked || n.access == accessOf(attr))
-	})
-	if !exposed {
-		return nil
-	}
-	if ctx.locked || ctx.sizeOnly && !f.nodes.writing(f.node) {
-		unlocked := f.whenUnlocked()
-		if ctx.locked || f.weakExpiry || !waitFor(ctx, unlocked, lockPatience) {
-			return unlocked
-		}
-	}
-	f.notify(f.node, -1, 0)
-	return nil
 }
 
 // noteUser records the thread that a reply with attributes goes to. It returns the thread if that may cut
@@ -95,11 +72,16 @@ func (t *nodeTable) noteUser(ctx *Request, id uint64, attr *client.Attr) (cutter
 	p := t.pagesOf(id)
 	_, revealsTail := p.tailBelow(attr.Size)
 	besideWrite := p.wroteAt > ctx.began || p.buffersWrite()
-	if cancel = n.isOpen() && n.truncations == 0 && n.access == accessOf(attr) && (revealsTail || besideWrite || attr.Change < n.change); cancel {
+	if cancel = n.isOpen() && n.truncations == 0 && (revealsTail || n.access == accessOf(attr) && (besideWrite || attr.Change < n.change)); cancel {
 		if ctx.Thread != 0 {
 			p.addUser(ctx, false)
 		}
 		return nil, true
+	}
+	if n.truncations > 0 && ctx.locked { // the kernel applies that, and nothing else meanwhile
+		n.doubted = 0
+	} else if n.isNewSize(attr.Size) && n.notifiedAt <= ctx.began {
+		n.doubted = max(n.doubted, n.maxSize, attr.Size)
 	}
 	// Zeros beside a local truncation are as on ext4, and that holds the inode lock.
 	zeros := attr.Size != pageStart(attr.Size) && n.truncations == 0

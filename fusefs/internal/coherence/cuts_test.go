@@ -77,3 +77,26 @@ func TestLocalChangesOfSizeDoNotDelayOrFailWrites(t *testing.T) {
 		f.askForCapabilities()
 	})
 }
+
+// The kernel may apply the second reply in place of the first. G1
+func TestGrowthWaitsForEachThreadThatGotTheNewSize(t *testing.T) {
+	withSharedFile(t, func(f *fixture, _ uint64) {
+		var ran atomic.Bool
+		f.activity = func(thread uint32) procfs.Activity {
+			return either(thread != 8 || ran.Load(), procfs.Idle, procfs.Activity{})
+		}
+		f.resizeElsewhere(100)
+		f.stat()
+		f.ReplyAttr(f.request(8), new(f.file.attr))
+		waitsFor(t, f.askForCapabilities, func() { ran.Store(true) })
+	})
+}
+
+// The thread would zero the bytes that the truncation has kept. G1
+func TestATruncationDoesNotGrowOverASleepingCut(t *testing.T) {
+	withCut(t, func(f *fixture, _ func()) {
+		f.activity = func(uint32) procfs.Activity { return procfs.OnPage }
+		f.want("shorter", f.AwaitCuts(f.request(writeThread), f.id, 50), 0)
+		f.want("longer", f.AwaitCuts(f.request(writeThread), f.id, 150), unix.EINTR)
+	})
+}

@@ -15,6 +15,7 @@
 //   - A recall ends only when the pages read under the lease are gone (revoke.go).
 //   - The kernel's size grows only after its tail is dropped, and no thread uses that (tails.go, users.go).
 //     A file has one such growth at a time (filesize.go).
+//   - Only a thread that the mount can wait for applies a new size (proxy.go).
 //   - A size that another client pushes reaches the kernel before the answer (pushedsize.go).
 //   - Every offset that the kernel may have chosen for an append is known (appendoffsets.go).
 //   - The kernel keeps an old mtime only within one lease, and no program sees it (mtime.go).

@@ -29,7 +29,7 @@ func (s *Tracker) ReplyEntry(ctx *Request, source EntrySource, entry backend.Ent
 	node := s.NodeIn(ctx, attr.Inode)
 	s.preparePages(ctx, attr)
 	sleeps := s.nodes.mayDropPages(node, attr)
-	withheld := source == FromLookup && s.withholdMtime(ctx, attr, false)
+	withheld := source == FromLookup && s.withholdMtime(ctx, attr, false) || ctx.Returned != nil
 	if removals, before := s.removals.earlyCount(attr); source == FromLookup && removals != nil {
 		attr.Nlink, withheld = before, true
 	}

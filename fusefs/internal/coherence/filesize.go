@@ -28,11 +28,11 @@ var errYield = errors.New("a recall waits for this request")
 // preparePages makes the page cache fit attributes that are about to be reported. It may replace
 // them with newer ones. If it fails, report keeps the new size from the kernel.
 func (s *Tracker) preparePages(ctx *Request, attr *client.Attr) {
-	ctx.SizeError = s.fitSize(ctx, attr, true)
+	ctx.SizeError = s.fitSize(ctx, attr)
 }
 
 // fitSize is preparePages, also for a reply that carries no attributes.
-func (s *Tracker) fitSize(ctx *Request, attr *client.Attr, reported bool) error {
+func (s *Tracker) fitSize(ctx *Request, attr *client.Attr) error {
 	node, needsLease, shrinks := s.Node(attr.Inode), false, false
 	s.poll(ctx, func() (ready bool) { // see clearForWrite
 		ready = true
@@ -51,13 +51,13 @@ func (s *Tracker) fitSize(ctx *Request, attr *client.Attr, reported bool) error 
 		s.awaitLastWrite(ctx, node)
 	}
 	if !needsLease || s.leases.CacheTTL() > 0 {
-		return s.fitPages(ctx, attr, reported)
+		return s.fitPages(ctx, attr)
 	}
 	r, _ := s.nodes.beginPages(ctx, span{node: node}, phaseQueued, nil)
 	ctx.finish = func() { s.nodes.endPages(r) }
 	for {
 		s.leaseAttr(ctx, r, attr)
-		if err := s.fitPages(ctx, attr, reported); err != errYield {
+		if err := s.fitPages(ctx, attr); err != errYield {
 			return err
 		}
 		ctx.leased = false
@@ -83,8 +83,14 @@ type growth struct {
 	size      uint64
 	since     uint64 // the clock when the size was known
 	sent      bool
-	quiet     bool // no read(2) may be in progress
-	forgotten bool // the node's lookups have reached 0 meanwhile
+	raisedAt  uint64 // the clock when that notification had returned, or 0
+	quiet     bool   // no read(2) may be in progress
+	forgotten bool   // the node's lookups have reached 0 meanwhile
+}
+
+// mayExceed reports whether a growth, which may be nil, can raise the size beyond end after a time.
+func (g *growth) mayExceed(end, after uint64) bool {
+	return g != nil && (!g.sent && g.size > end || g.sent && (g.raisedAt == 0 || g.raisedAt > after))
 }
 
 // beginGrowth needs t.mu. A file has one growth at a time.
@@ -103,7 +109,7 @@ func (t *nodeTable) endGrowth(id uint64, n *nodeState) {
 
 // fitPages drops pages without a lease, and grows the file to the size in attr. A request with a lease
 // yields to a recall if a user sleeps for a page. That may be another mount's, and wait for the same recall.
-func (s *Tracker) fitPages(ctx *Request, attr *client.Attr, reported bool) (err error) {
+func (s *Tracker) fitPages(ctx *Request, attr *client.Attr) (err error) {
 	node := s.Node(attr.Inode)
 	var p *pageState
 	var g *growth
@@ -114,8 +120,11 @@ func (s *Tracker) fitPages(ctx *Request, attr *client.Attr, reported bool) (err 
 		if p = n.pages; !cached && !n.isOpen() {
 			return
 		}
+		if ctx.Returned != nil && n.isOpen() && n.access != accessOf(attr) { // a growth would cancel the permissions
+			attr.Size = min(attr.Size, n.maxSize)
+		}
 		for _, u := range p.users {
-			if ctx.locked && !s.threads.Visible(u.thread) { // it no longer holds the lock
+			if ctx.locked && u.locked && !s.threads.Visible(u.thread) { // it no longer holds the lock
 				u.done.Store(true)
 			}
 		}
@@ -182,7 +191,7 @@ func (s *Tracker) fitPages(ctx *Request, attr *client.Attr, reported bool) (err 
 		}
 		s.nodes.with(node, func(*nodeState) { _, again = p.tailBelow(g.size) })
 	}
-	if !s.extend(ctx, attr, g, reported) {
+	if !s.extend(ctx, attr, g) {
 		return nil
 	}
 	if writes && (s.weakExpiry || !s.file(node).writesEnd(ctx)) {
@@ -241,7 +250,7 @@ func (s *Tracker) growForMapping(ctx *Request, h *Handle, r *pageRequest) {
 	s.kernel.WillBlock(ctx.Number)
 	s.awaitUnapplied(ctx, r.node)
 	request := &Request{began: ctx.began}
-	s.file(r.node).startExtension(ctx, g, func() { s.extend(request, &attr, g, false) })
+	s.file(r.node).startExtension(ctx, g, func() { s.extend(request, &attr, g) })
 	s.nodes.with(r.node, func(n *nodeState) {
 		if g.sent && n.growsTo(ctx, &attr) && !n.mayWriteUnannounced() {
 			n.size = max(n.size, g.size)
@@ -272,14 +281,15 @@ func (f cachedFile) startExtension(ctx *Request, g *growth, extend func()) {
 // size first goes beyond the new one.
 func (f cachedFile) shrinkTo(ctx *Request, size uint64) {
 	extends, old := f.bases.Writable(f.node), uint64(0)
+	shared := extends && !f.leases.Private(f.Inode(f.node)) // a READ may have yet to arrive
 	f.nodes.with(f.node, func(n *nodeState) {
 		old = n.likelySize
-		extends = extends && n.pages.read && size > max(n.size, n.written) && (size|n.size|n.maxSize)%uint64(kernelPage) != 0
+		extends = extends && (n.pages.read || shared) && size > max(n.size, n.written) && (size|n.size|n.maxSize)%uint64(kernelPage) != 0
 	})
 	if extends {
-		f.zeroedBeyond(old) // by a write-back that waits for this truncation
 		g := &growth{size: size + 1}
 		f.startExtension(ctx, g, func() { f.raise(g, func(*nodeState) bool { return true }) })
+		f.zeroedBeyond(old) // by a write-back that waits for this truncation
 	}
 }
 
@@ -306,14 +316,14 @@ func (n *nodeState) grewByOwnWrites(attr *client.Attr) bool {
 }
 
 // extend raises the kernel's size up to the first tail, unless attr is outdated by now. That cancels the
-// reply, so one that must bring new permissions raises the size itself.
-func (s *Tracker) extend(ctx *Request, attr *client.Attr, g *growth, reported bool) bool {
+// reply.
+func (s *Tracker) extend(ctx *Request, attr *client.Attr, g *growth) bool {
 	node, size := s.Node(attr.Inode), uint64(0)
 	raised := s.file(node).raise(g, func(n *nodeState) bool {
 		t, _ := n.pages.tailBelow(g.size)
 		g.size = min(g.size, t.off)
 		size = g.size
-		return n.growsTo(ctx, attr) && size > n.size && (!reported || n.access == accessOf(attr))
+		return n.growsTo(ctx, attr) && size > n.size
 	})
 	if raised {
 		s.sizeRaised(node, size, ctx.locked)
@@ -336,6 +346,7 @@ func (f cachedFile) raise(g *growth, due func(*nodeState) bool) bool {
 	}
 	f.kernel.ExtendInode(f.node, size)
 	f.nodes.endNotification(sent, span{node: f.node})
+	f.nodes.with(f.node, func(*nodeState) { g.raisedAt = f.nodes.clock.Add(1) })
 	f.notify(f.node, int64(size-1), 1) // the empty page that this left
 	return true
 }
@@ -344,10 +355,18 @@ func (f cachedFile) raise(g *growth, due func(*nodeState) bool) bool {
 func (n *nodeState) mayReach(size uint64) {
 	n.noteSize(size)
 	n.maxSize, n.likelySize = max(n.maxSize, size), max(n.likelySize, size)
+	n.confirm(size)
 	if n.pages != nil {
 		for _, r := range n.pages.requests {
 			r.expected = max(r.expected, size)
 		}
+	}
+}
+
+// confirm follows an unconditional growth, which covers the smaller sizes that the kernel may have kept.
+func (n *nodeState) confirm(size uint64) {
+	if size >= n.doubted {
+		n.doubted = 0
 	}
 }
 
@@ -378,6 +397,7 @@ func (s *Tracker) wrote(ctx *Request, w span, own *pageRequest) {
 	s.afterShortReads(w.node, own, func(n *nodeState) {
 		if own == nil || !own.write.back { // which holds no lock
 			n.noteWritten(w)
+			n.confirm(w.end)
 		}
 		n.maxSize, n.likelySize, n.written = max(n.maxSize, w.end), max(n.likelySize, w.end), max(n.written, w.end)
 		s.nodes.cancelReplies(n)
@@ -395,7 +415,7 @@ func (s *Tracker) Extended(ctx *Request, h *Handle, end uint64) error {
 	attr.Size = end
 	s.nodes.revealMtime(h.node)
 	own := &Request{Context: ctx.Context, Number: ctx.Number, Thread: ctx.Thread, began: s.nodes.clock.Load(), locked: true}
-	if err := s.fitPages(own, &attr, false); err != nil {
+	if err := s.fitPages(own, &attr); err != nil {
 		return err
 	}
 	s.notify(h.node, -1, 0)
@@ -410,6 +430,15 @@ func (t *nodeTable) truncating(id uint64) (is bool) {
 	return is
 }
 
+// AwaitCuts precedes BeginTruncate, for which READs wait. It fails if the new size would reveal what a thread
+// has yet to zero, and that sleeps for a page: it may be waiting for this truncation.
+func (s *Tracker) AwaitCuts(ctx *Request, id, size uint64) error {
+	if _, reveals := s.nodes.tailBelow(id, size); !reveals {
+		return nil
+	}
+	return s.file(id).awaitUsers(ctx, false, s.file(id).failUnlessReading())
+}
+
 // BeginTruncate is called for a request that sets the size, and end before its reply. It keeps
 // preparePages from restoring the size that the truncation takes away.
 func (s *Tracker) BeginTruncate(ctx *Request, id, size uint64) (end func()) {
@@ -417,9 +446,6 @@ func (s *Tracker) BeginTruncate(ctx *Request, id, size uint64) (end func()) {
 	t.with(id, func(n *nodeState) { n.truncations, n.emptying = n.truncations+1, size == 0 })
 	s.AwaitDeferred(ctx, id)
 	s.awaitNotifications(ctx, id) // an extension must not take effect afterwards
-	if size > 0 {                 // a starved cutter is no reason to fail
-		_ = s.file(id).awaitUsers(ctx, false, skipOnPage)
-	}
 	return func() {
 		t.with(id, func(n *nodeState) {
 			n.truncations--

@@ -3,6 +3,7 @@ package coherence
 import (
 	"bytes"
 	"context"
+	"errors"
 	"io"
 	"log/slog"
 	"strings"
@@ -138,7 +139,11 @@ func (f *fixture) Using(uint32) []uint32 {
 	return f.using
 }
 
-func (*fixture) Cached(uint32, proto.InodeID) (uint64, bool)   { return 0, false }
+func (*fixture) Cached(uint32, proto.InodeID) (uint64, bool) { return 0, false }
+func (*fixture) InSplice(uint32) procfs.Answer               { return procfs.No }
+func (*fixture) LookUp(context.Context, proto.InodeID) (uint64, error) {
+	return 0, errors.ErrUnsupported
+}
 func (*fixture) Refresh(uint32, proto.InodeID) <-chan struct{} { return nil }
 
 func (*fixture) Visible(uint32) bool                      { return true }

@@ -18,9 +18,10 @@ import (
 //   - Writable ones, and those of a file that is shared with a writer on another mount, unless the file
 //     has whole pages.
 //   - Write-only ones, because allocating pages is a quarter of a write's cost.
-//   - Those of a caller that /proc does not show, because the mount could not wait for its threads.
 //   - Those with O_APPEND, whose data the kernel may cache at the wrong offset, or O_DIRECT.
 //   - All under strictatime, because a read from the page cache sends no request.
+//
+// So do those of a hidden caller (proxy.go), even if the kernel then refuses their shared mappings.
 
 // File is an open file's data; see client.File.
 type File interface {
@@ -38,13 +39,14 @@ type File interface {
 	AppendPinned(ctx context.Context, p []byte, found func(off int64)) (int, error)
 }
 
-// Handle is how an open file uses the page cache. Only failures changes after the open.
+// Handle is how an open file uses the page cache. nodeTable.mu guards failures and splices.
 type Handle struct {
 	node     uint64
 	file     File
 	flags    uint32 // of open(2)
 	bypasses bool   // the page cache
-	failures uint64 // pageState.failures when it last reported one; guarded by nodeTable.mu
+	failures uint64 // pageState.failures when it last reported one
+	splices  bool   // from the page cache; see noteSplice
 
 	// OpenFlags are the FOPEN flags for the reply.
 	OpenFlags uint32
@@ -57,7 +59,7 @@ func (s *Tracker) Open(ctx *Request, node uint64, file File, flags uint32) *Hand
 	if flags&unix.O_TRUNC == 0 { // otherwise READs may be waiting for this reply
 		attr := file.Attr()
 		s.nodes.addPushed(node, &attr)
-		ctx.SizeError = s.fitSize(ctx, &attr, false) // mappings, splice and appends do not ask for attributes
+		ctx.SizeError = s.fitSize(ctx, &attr) // mappings, splice and appends do not ask for attributes
 	} else {
 		s.nodes.sizeSet(node, false)
 	}
@@ -73,10 +75,10 @@ func (s *Tracker) Create(ctx *Request, node uint64, file File, flags uint32) *Ha
 		h.OpenFlags |= fuse.FOPEN_KEEP_CACHE
 	}
 	switch {
-	case s.noDirectMmap && access != unix.O_WRONLY:
+	case s.noDirectMmap && access != unix.O_WRONLY && (!s.hidden(ctx) || s.Inode(node).InSnapshot()):
 	case flags&(unix.O_APPEND|unix.O_DIRECT) != 0:
 		h.OpenFlags |= fuse.FOPEN_DIRECT_IO | fuse.FOPEN_PARALLEL_DIRECT_WRITES
-	case !s.caches(node, file, access), !s.threads.Visible(ctx.Thread), s.strictAtime.Load():
+	case !s.caches(node, file, access), s.hidden(ctx), s.strictAtime.Load():
 		h.OpenFlags |= fuse.FOPEN_DIRECT_IO
 	}
 	if h.bypasses = h.OpenFlags&fuse.FOPEN_DIRECT_IO != 0; !h.bypasses && s.strictAtime.Load() {
@@ -143,7 +145,7 @@ func (t *nodeTable) countHandle(h *Handle, delta int) {
 	if h.flags&unix.O_ACCMODE == unix.O_RDWR {
 		p.mappable = max(0, p.mappable+delta)
 	}
-	if !h.bypasses && h.flags&unix.O_ACCMODE != unix.O_WRONLY {
+	if h.splices || !h.bypasses && h.flags&unix.O_ACCMODE != unix.O_WRONLY {
 		p.readers = max(0, p.readers+delta)
 	}
 	if !h.bypasses && h.flags&unix.O_ACCMODE != unix.O_RDONLY {

@@ -50,11 +50,3 @@ func (f cachedFile) seeking() bool {
 	})
 	return slices.ContainsFunc(threads, func(thread uint32) bool { return f.threads.InRead(thread, f.Inode(f.node).Slot()) == procfs.No })
 }
-
-// writing reports whether a WRITE is in progress whose caller holds the lock.
-func (t *nodeTable) writing(node uint64) (is bool) {
-	t.with(node, func(*nodeState) {
-		is = slices.ContainsFunc(t.pagesOf(node).requests, func(r *pageRequest) bool { return r.write != nil && !r.write.back })
-	})
-	return is
-}

@@ -27,7 +27,7 @@ func (s *Tracker) Locked(ctx *Request, h *Handle, seen client.Seen) {
 
 		if attr, err := s.leases.GetAttr(granted, s.Inode(node)); err == nil { // or the append fails
 			own := Request{Context: granted, Number: ctx.Number, began: s.nodes.clock.Load()}
-			_ = s.fitSize(&own, &attr, false) // only the position would be old
+			_ = s.fitSize(&own, &attr) // only the position would be old
 			own.End()
 		}
 	}

@@ -52,7 +52,11 @@ type scenario struct {
 	hidden      bool // the callers are outside the mount's PID namespace
 	twoPages    bool // the end of the file is in another page than the header
 	appends     bool // local writes have O_APPEND
-	oldKernel   bool // it cannot map direct handles, so all that can read use the page cache
+	reopens     bool // the file is open only during each read or store
+	lateCuts    bool // see modelKernel
+	chmods      bool // each change also sets new permissions
+	splices     bool // one reader uses sendfile, which takes the page cache even for a direct handle
+	oldKernel   bool // it cannot map direct handles, so visible callers read through the page cache
 	// wholePages is for how many changes the file keeps whole pages and does not shrink.
 	wholePages int
 	rareSeed   uint64 // it has found a race that the usual seeds miss
@@ -76,6 +80,13 @@ func TestKernelModel(t *testing.T) {
 		"resumed sessions":   {truncations: true, localWrites: true, mapping: true, lostLeases: true, resumes: true, rareSeed: 676},
 		"opened when shared": {truncations: true, localWrites: true, mapping: true, lostLeases: true, shared: true},
 		"hidden callers":     {truncations: true, localWrites: true, mapping: true, lostLeases: true, hidden: true},
+		"hidden, reopened":   {truncations: true, mapping: true, lostLeases: true, hidden: true, reopens: true},
+		"hidden, chmod":      {truncations: true, mapping: true, hidden: true, chmods: true},
+		"chmod":              {truncations: true, mapping: true, chmods: true},
+		"late cuts":          {truncations: true, localWrites: true, mapping: true, shared: true, lateCuts: true, rareSeed: 163},
+		"reopened":           {truncations: true, mapping: true, shared: true, reopens: true, lateCuts: true},
+		"sendfile":           {truncations: true, splices: true},
+		"sendfile, shared":   {truncations: true, localWrites: true, lostLeases: true, shared: true, splices: true},
 		"two pages":          {truncations: true, localWrites: true, mapping: true, lostLeases: true, twoPages: true},
 		"whole pages":        {localWrites: true, mapping: true, lostLeases: true, shared: true, wholePages: modelSteps},
 		"growing pages":      {localWrites: true, mapping: true, shared: true, wholePages: 20, follows: true},
@@ -84,7 +95,7 @@ func TestKernelModel(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			for _, seed := range seedsWith(testsize.Seeds(t, 4, int(*modelSeeds)), s.rareSeed) {
-				s.oldKernel = seed%2 == 0 && !s.hidden
+				s.oldKernel = seed%2 == 0 && !s.splices // which splices by read
 				t.Run(fmt.Sprint(seed), func(t *testing.T) { synctest.Test(t, func(t *testing.T) { newModel(t, s, seed).run() }) })
 			}
 		})
@@ -130,9 +141,9 @@ func newModel(t *testing.T, s scenario, seed uint64) *model {
 func newModelOf(t *testing.T, s scenario, seed uint64, initial []byte) *model {
 	sched := &schedule{seed: seed}
 	sched.changed.L = &sched.mu
-	file := &modelFile{schedule: sched, t: t, history: [][]byte{initial}, shared: s.shared, resumes: s.resumes}
+	file := &modelFile{schedule: sched, t: t, history: [][]byte{initial}, shared: s.shared, resumes: s.resumes, chmods: s.chmods}
 	k := &modelKernel{
-		schedule: sched, file: file, zeroesOnWriteBack: !s.oldKernel, size: uint64(len(initial)), mtime: 1, maxSize: max(maxModelSize, uint64(len(initial))),
+		schedule: sched, file: file, zeroesOnWriteBack: !s.oldKernel, lateCuts: s.lateCuts || s.hidden, hidesCallers: s.hidden, size: uint64(len(initial)), mtime: 1, maxSize: max(maxModelSize, uint64(len(initial))),
 		threads: map[uint32]*thread{}, inFlight: map[uint64]bool{}, pages: map[uint64]*page{},
 	}
 	k.tracker = New(Config{Kernel: k, Threads: k, Sizes: k, Leases: file, Now: time.Now, Log: slog.New(slog.DiscardHandler), DirectWrites: !s.oldKernel, NoDirectMmap: s.oldKernel})
@@ -160,6 +171,12 @@ func (m *model) run() {
 		for range 3 {
 			m.start(unix.O_RDONLY, m.readTheEnd)
 		}
+		if m.splices {
+			m.start(unix.O_RDONLY, func(t *thread, h *Handle, random *rand.Rand) {
+				t.splices = true
+				m.readTheEnd(t, h, random)
+			})
+		}
 		if m.mapping {
 			m.start(unix.O_RDWR, m.storeToHeader)
 		}
@@ -170,9 +187,21 @@ func (m *model) run() {
 			m.start(unix.O_RDONLY, m.watchHeader)
 			m.start(unix.O_RDONLY, m.watchHeader)
 		}
-		m.backHandle = m.open(m.newProgram(), unix.O_RDWR)
-		m.start(unix.O_RDWR|either[uint32](m.appends, unix.O_APPEND, 0), m.modify)
+		if m.reopens {
+			m.loop(m.newProgram(), func(t *thread, random *rand.Rand) { m.modify(t, nil, random) })
+		} else {
+			m.backHandle = m.open(m.newProgram(), unix.O_RDWR)
+			m.start(unix.O_RDWR|either[uint32](m.appends, unix.O_APPEND, 0), m.modify)
+		}
 		m.until(func() bool { return m.programs == 0 })
+		if m.chmods { // no other call cancels this reply
+			m.unmap()
+			m.unlocked(func() { time.Sleep(time.Second) })
+			m.file.changeElsewhere(false, func() { m.file.put(uint64(len(m.file.data())), []byte{1}) })
+			if m.stat(m.newProgram()); m.mode != m.file.attr().Mode {
+				m.fail("a permission check uses the mode %o, want %o", m.mode, m.file.attr().Mode)
+			}
+		}
 		m.unmap()
 		if got := m.file.data()[:headerSize]; !bytes.Equal(got, m.header[:]) {
 			m.fail("the header is %v after the stores and writes %v", got, m.header)
@@ -185,8 +214,9 @@ func (m *model) run() {
 // unmap is munmap and close.
 func (m *model) unmap() {
 	t := m.newThread()
-	m.invalidate(t, 0, m.maxSize)
-	m.sync(t, m.backHandle, 0, 0)
+	if m.invalidate(t, 0, m.maxSize); !m.reopens {
+		m.sync(t, m.backHandle, 0, 0)
+	}
 }
 
 func (m *model) fail(format string, args ...any) {
@@ -200,15 +230,7 @@ func (m *model) fail(format string, args ...any) {
 	m.done = true
 }
 
-// newProgram returns a thread that has sent no request yet.
-func (m *model) newProgram() *thread {
-	t := m.newThread()
-	if t.activity = asleep; !m.hidden {
-		t.id = 1<<30 + t.number // no thread of this process has that
-		m.threads[t.id] = t
-	}
-	return t
-}
+func (m *model) newProgram() *thread { return m.modelKernel.newProgram(m.hidden) }
 
 // open is fuse_open.
 func (m *model) open(t *thread, flags uint32) (h *Handle) {
@@ -227,17 +249,47 @@ func (m *model) open(t *thread, flags uint32) (h *Handle) {
 
 // start opens the file and repeats a step on a new thread until the writer is done.
 func (m *model) start(flags uint32, step func(*thread, *Handle, *rand.Rand)) {
+	t := m.newProgram()
+	if !m.reopens {
+		h := m.open(t, flags)
+		m.loop(t, func(t *thread, random *rand.Rand) { step(t, h, random) })
+		return
+	}
+	m.loop(t, func(t *thread, random *rand.Rand) {
+		if m.stat(t); random.IntN(4) > 0 {
+			return
+		}
+		h := m.open(t, flags)
+		if step(t, h, random); flags == unix.O_RDWR {
+			m.unlocked(func() { m.delay(t.number) })
+			m.sync(t, h, 0, headerSize)
+		}
+		m.call(t, func(*Request) { m.tracker.Release(h) })
+	})
+}
+
+func (m *model) loop(t *thread, step func(*thread, *rand.Rand)) {
 	m.programs++
-	t, random := m.newProgram(), rand.New(rand.NewPCG(m.seed, uint64(m.programs)))
-	h := m.open(t, flags)
+	random := rand.New(rand.NewPCG(m.seed, uint64(m.programs)))
 	go m.locked(func() {
 		for !m.done {
-			step(t, h, random)
+			step(t, random)
 			t.activity = asleep
 			m.unlocked(func() { time.Sleep(time.Duration(random.Int64N(int64(2 * time.Millisecond)))) })
 		}
 		m.programs--
 	})
+}
+
+func (m *model) stat(t *thread) {
+	first := m.completed
+	size, mtime := m.getattr(t, nil)
+	if int(mtime) <= first && !m.mapping { // the model's write-backs invalidate no times
+		m.fail("stat shows the time of change %d after change %d", mtime, first+1)
+	}
+	if !slices.ContainsFunc(m.file.history[first:], func(s []byte) bool { return len(s) == int(size) }) {
+		m.fail("stat shows %d bytes, which the file did not have", size)
+	}
 }
 
 func (m *model) readTheEnd(t *thread, h *Handle, random *rand.Rand) {
@@ -246,13 +298,7 @@ func (m *model) readTheEnd(t *thread, h *Handle, random *rand.Rand) {
 		m.seekEnd(t, h)
 	}
 	if random.IntN(4) == 0 {
-		size, mtime := m.getattr(t, nil)
-		if int(mtime) <= first && !m.mapping { // the model's write-backs invalidate no times
-			m.fail("stat shows the time of change %d after change %d", mtime, first+1)
-		}
-		if !slices.ContainsFunc(m.file.history[first:], func(s []byte) bool { return len(s) == int(size) }) {
-			m.fail("stat shows %d bytes, which the file did not have", size)
-		}
+		m.stat(t)
 		return
 	}
 	off := uint64(max(headerSize, len(m.file.data())-random.IntN(300)))
@@ -265,7 +311,8 @@ func (m *model) readTheEnd(t *thread, h *Handle, random *rand.Rand) {
 	// As on ext4, a read beside a local truncation may end anywhere between the two sizes, and see
 	// zeros in the tail of a page that it is copying.
 	besideTruncation := truncated%2 == 1 || m.truncated != truncated
-	if end := int(off) + len(got); err == nil && !besideTruncation && len(got) < size && !slices.ContainsFunc(m.file.history[first:], func(s []byte) bool { return len(s) <= end }) {
+	// The model's other client syncs nothing, so sendfile may stop at an old size.
+	if end := int(off) + len(got); err == nil && !besideTruncation && !t.splices && len(got) < size && !slices.ContainsFunc(m.file.history[first:], func(s []byte) bool { return len(s) <= end }) {
 		m.fail("the read ends at %d, before the file does", end)
 	}
 	for i, c := range got {
@@ -284,7 +331,7 @@ func (m *model) readTheEnd(t *thread, h *Handle, random *rand.Rand) {
 // zeros. That takes a handle from before the file was shared or left whole pages, and a lost lease or a
 // local write.
 func (m *model) mayFail() bool {
-	return m.truncations && (!m.shared || m.leftWholePages || m.oldKernel) && !m.hidden && (m.lostLeases || m.localWrites)
+	return m.truncations && (!m.shared || m.leftWholePages || m.oldKernel || m.splices) && !m.hidden && (m.lostLeases || m.localWrites)
 }
 
 // followHeader checks that a size which a READ has raised shows no padding.
@@ -341,7 +388,9 @@ func (m *model) modify(t *thread, h *Handle, random *rand.Rand) {
 		switch {
 		case local && truncate:
 			m.truncated++
-			m.truncate(t, shorter)
+			if err := m.truncate(t, shorter); err != nil && proto.KindOf(err) != proto.Interrupted {
+				m.fail("truncate: %v", err)
+			}
 			m.truncated++
 		case local:
 			t.activity = asleep

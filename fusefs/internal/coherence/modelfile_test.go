@@ -26,6 +26,7 @@ type modelFile struct {
 	tracker *Tracker
 	shared  bool // for WriteShared
 	resumes bool // the master answers reads between the loss of a lease and the Welcome
+	chmods  bool // see scenario
 	inPlace bool // the file is too large for a history of its contents, and does not grow
 
 	history [][]byte // every state; the last is the present one
@@ -52,6 +53,9 @@ func (f *modelFile) data() []byte { return f.history[len(f.history)-1] }
 
 func (f *modelFile) attr() client.Attr {
 	attr := client.Attr{Inode: modelNode, Mode: unix.S_IFREG, Nlink: 1, Size: uint64(len(f.data())), Change: uint64(len(f.history))}
+	if f.chmods {
+		attr.Mode |= uint32(attr.Change % 0o1000)
+	}
 	if attr.Mtime = time.Unix(int64(attr.Change), 0); f.lease != 0 {
 		fstypes.SetLease(&attr, f.lease)
 	}

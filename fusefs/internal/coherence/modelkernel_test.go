@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/distrifs/distrifs/client"
+	"github.com/distrifs/distrifs/fusefs/internal/backend"
 	"github.com/distrifs/distrifs/fusefs/internal/procfs"
 	"github.com/distrifs/distrifs/proto"
 )
@@ -34,15 +35,19 @@ type modelKernel struct {
 	steps    [][]any // for a failure's report
 	started  uint32
 
+	helping, hidesCallers bool // see LookUp
+
 	size              uint64
 	version           uint64 // attr_version
 	mtime             uint64
+	mode              uint32
 	attrsUntil        time.Time
 	sizeUnstable      bool // FUSE_I_SIZE_UNSTABLE
 	noSec             bool // S_NOSEC
 	inodeLocked       bool
 	writing           span // through the page cache; a write-back leaves those pages alone
 	zeroesOnWriteBack bool
+	lateCuts          bool // a thread that applies a new size is descheduled for longer
 	noWrite           bool // fuse_set_nowrite
 	writeBacks        int
 	pages             map[uint64]*page // by offset
@@ -62,11 +67,22 @@ type thread struct {
 	number      uint32 // unique
 	activity    procfs.Activity
 	outsideRead bool
+	splices     bool // in place of read
 }
 
 func (k *modelKernel) newThread() *thread {
 	k.started++
 	return &thread{number: k.started}
+}
+
+// newProgram returns a thread that has sent no request yet.
+func (k *modelKernel) newProgram(hidden bool) *thread {
+	t := k.newThread()
+	if t.activity = asleep; !hidden {
+		t.id = 1<<30 + t.number // no thread of this process has that
+		k.threads[t.id] = t
+	}
+	return t
 }
 
 const (
@@ -243,7 +259,9 @@ func (k *modelKernel) sync(t *thread, h *Handle, start, end uint64) {
 
 // cut is truncate_pagecache.
 func (k *modelKernel) cut(t *thread, size uint64) {
-	k.preempt(t)
+	for range either(k.lateCuts, 40, 1) {
+		k.preempt(t)
+	}
 	for off := pageStart(size); off < k.maxSize; off += uint64(kernelPage) {
 		if p := k.lockPage(t, off, false); p != nil {
 			if p.locked = false; off < size {
@@ -264,7 +282,10 @@ func (k *modelKernel) getattr(t *thread, h *Handle) (size, mtime uint64) {
 	if time.Now().Before(k.attrsUntil) {
 		return k.size, k.mtime
 	}
-	return k.askForAttrs(t, h, func(r *Request, attr *client.Attr) (time.Duration, bool) { return k.tracker.ReplyAttr(r, attr), true })
+	return k.askForAttrs(t, h, func(r *Request, attr *client.Attr) (time.Duration, bool) {
+		k.file.check(k.tracker.ApplyByProxy(r, attr))
+		return k.tracker.ReplyAttr(r, attr), true
+	})
 }
 
 // askForAttrs is fuse_do_getattr. reply returns the timeout, and false for an error.
@@ -286,7 +307,7 @@ func (k *modelKernel) askForAttrs(t *thread, h *Handle, reply func(*Request, *cl
 	if ok && k.version == version && !k.sizeUnstable {
 		oldSize, oldTime := k.size, k.mtime
 		k.version++
-		k.size, k.mtime, k.attrsUntil, k.noSec = attr.Size, mtime, time.Now().Add(ttl), false
+		k.size, k.mtime, k.mode, k.attrsUntil, k.noSec = attr.Size, mtime, attr.Mode, time.Now().Add(ttl), false
 		if oldSize != attr.Size {
 			k.cut(t, attr.Size)
 		} else if oldTime != mtime {
@@ -349,15 +370,18 @@ func (k *modelKernel) getPage(t *thread, h *Handle, off uint64) (*page, error) {
 	return k.pages[off], nil
 }
 
-// read is fuse_file_read_iter. After some bytes, it would return their count in place of the error.
+// read is fuse_file_read_iter or filemap_splice_read. After some bytes, it would return their count in
+// place of the error.
 func (k *modelKernel) read(t *thread, h *Handle, off uint64, size int) (data []byte, err error) {
-	if h.bypasses {
+	if h.bypasses && !t.splices {
 		in, n := readIn(modelNode, off, uint32(size), 0), 0
 		in.ReadFlags, data = fuse.READ_LOCKOWNER, make([]byte, size)
 		k.call(t, func(r *Request) { n, _ = k.tracker.Read(r, h, in, data) })
 		return data[:n], nil
 	}
-	k.getattr(t, h)
+	if !t.splices {
+		k.getattr(t, h)
+	}
 	for k.preempt(t); len(data) < size && off < k.size; {
 		p, err := k.getPage(t, h, pageStart(off))
 		if err != nil {
@@ -473,18 +497,24 @@ func (k *modelKernel) zeroGap(t *thread, from, to uint64) {
 }
 
 // truncate is fuse_do_setattr.
-func (k *modelKernel) truncate(t *thread, size uint64) {
+func (k *modelKernel) truncate(t *thread, size uint64) (err error) {
 	defer k.lockInode(t)()
 	k.noWrite = true
 	k.sleep(t, procfs.Blocked, func() bool { return k.writeBacks == 0 })
 	k.sizeUnstable = true
 	var attr client.Attr
 	k.call(t, func(r *Request) {
+		if err = k.tracker.AwaitCuts(r, modelNode, size); err != nil {
+			return
+		}
 		defer k.tracker.BeginTruncate(r, modelNode, size)()
 		attr = k.file.truncate(size)
 		k.tracker.ReplySetAttr(r, &attr, true)
 	})
-	k.trace(t, "truncated")
+	if k.trace(t, "truncated", err); err != nil {
+		k.noWrite, k.sizeUnstable = false, false
+		return err
+	}
 	old := k.size
 	k.version++
 	k.size, k.mtime, k.attrsUntil, k.noSec, k.noWrite = size, attr.Change, time.Time{}, false, false
@@ -493,6 +523,7 @@ func (k *modelKernel) truncate(t *thread, size uint64) {
 		k.cut(t, size)
 	}
 	k.sizeUnstable = false
+	return nil
 }
 
 // fault is filemap_fault. It maps the page at an offset.
@@ -596,14 +627,40 @@ func (k *modelKernel) Refresh(uint32, proto.InodeID) <-chan struct{} {
 	done := make(chan struct{})
 	go k.locked(func() {
 		defer close(done)
-		t := k.newThread()
-		t.id, t.outsideRead = 1<<30+t.number, true
-		k.threads[t.id] = t
+		t := k.newProgram(false)
+		t.outsideRead = true
 		k.preempt(t)
 		k.askForAttrs(t, nil, func(r *Request, attr *client.Attr) (time.Duration, bool) { return 0, k.tracker.ReplyRefresh(r, attr) })
 		t.activity = asleep
 	})
 	return done
+}
+
+// LookUp is fuse_iget. The helper does one job at a time, and /proc may hide it too.
+func (k *modelKernel) LookUp(context.Context, proto.InodeID) (size uint64, _ error) {
+	returned := make(chan struct{})
+	defer close(returned)
+	k.locked(func() {
+		k.until(func() bool { return !k.helping })
+		k.helping = true
+		t := k.newProgram(k.hidesCallers && k.seed%4 < 2)
+		k.askForAttrs(t, nil, func(r *Request, attr *client.Attr) (time.Duration, bool) {
+			r.Returned = returned
+			_, ttl := k.tracker.ReplyEntry(r, FromLookup, backend.Entry{}, attr)
+			return ttl, true
+		})
+		size, k.helping, t.activity = k.size, false, asleep
+	})
+	return size, nil
+}
+
+func (k *modelKernel) InSplice(id uint32) (a procfs.Answer) {
+	k.locked(func() {
+		if t := k.threads[id]; t != nil {
+			a = either(t.splices, procfs.Yes, procfs.No)
+		}
+	})
+	return a
 }
 
 // Cached is statx with AT_STATX_DONT_SYNC.

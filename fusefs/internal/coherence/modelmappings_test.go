@@ -167,7 +167,7 @@ func (m *mappingModel) writeToPages(t *thread, h *Handle, random *rand.Rand) {
 		}
 	}
 	if m.with.truncations && m.size > slotOffset(m.with.pages, 0) && random.IntN(2) == 0 {
-		m.truncate(t, m.size-uint64(kernelPage))
+		m.file.check(m.truncate(t, m.size-uint64(kernelPage)))
 	}
 }
 

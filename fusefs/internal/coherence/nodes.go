@@ -70,6 +70,7 @@ type nodeState struct {
 	change     uint64 // the highest
 	lastChange uint64
 	access     access
+	accessAt   uint64 // the change counter that came with it
 	links      uint32
 	linksAt    uint64 // the clock when that changed
 	unchanged  bool   // no write or notification came after them
@@ -79,6 +80,7 @@ type nodeState struct {
 	size, maxSize uint64 // the kernel's i_size is between these
 	likelySize    uint64 // it is this, unless a reply was cancelled unseen
 	written       uint64 // and will reach this by local writes
+	doubted       uint64 // unless 0, it may have ignored them all and kept a size up to this
 	truncations   int32  // in progress
 	emptying      bool   // the last of them is to size 0
 	noSec         bool   // a buffered write may come unannounced; see cuts.go
@@ -199,7 +201,7 @@ func (t *nodeTable) report(ctx *Request, id uint64, attr *client.Attr) (cacheabl
 		if n.links != attr.Nlink {
 			n.links, n.linksAt = attr.Nlink, t.clock.Load()
 		}
-		n.access, n.unchanged = accessOf(attr), true
+		n.access, n.accessAt, n.unchanged = accessOf(attr), attr.Change, true
 		if n.pages != nil {
 			n.pages.mtime.set(attr)
 		}

@@ -36,6 +36,7 @@ type pageState struct {
 	users      []*user
 	announced  bool // all readers are among the users
 	announcing int  // for so many more replies
+	spliced    bool // some never announce themselves
 	tails      []tail
 	extending  int    // WRITEs that are clearing tails
 	wroteAt    uint64 // the clock at the last WRITE
@@ -285,6 +286,7 @@ func (s *Tracker) endFetch(h *Handle, r *pageRequest, lease client.LeaseGenerati
 
 func (s *Tracker) finishRead(ctx *Request, h *Handle, r *pageRequest, n int, lease client.LeaseGeneration) error {
 	if end := r.start + uint64(n); end < r.end {
+		s.file(r.node).noteSplice(ctx, h)
 		if err := s.reachedEnd(ctx, r, end); err != nil {
 			return err
 		}

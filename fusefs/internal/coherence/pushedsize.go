@@ -57,7 +57,7 @@ func (s *Tracker) raiseTo(ctx context.Context, attr client.Attr, waits bool) boo
 			s.log.Warn("cannot tell the kernel that a file has grown; copy_file_range may stop early", "error", err)
 			return true
 		}
-		_ = s.fitSize(&own, &attr, false) // it is repeated
+		_ = s.fitSize(&own, &attr) // it is repeated
 		own.End()
 	}
 }

@@ -108,7 +108,7 @@ func (t *nodeTable) cancelReplies(n *nodeState) {
 // beginNotification is cancelReplies for a notification. The same goroutine must pass the result to
 // endNotification.
 func (t *nodeTable) beginNotification(n *nodeState) *notification {
-	if t.cancelReplies(n); !n.inPageCache() {
+	if t.cancelReplies(n); !n.inPageCache() && !n.isOpen() {
 		return nil
 	}
 	runtime.LockOSThread()
@@ -165,7 +165,7 @@ func (s *Tracker) reachedEnd(ctx *Request, r *pageRequest, end uint64) error {
 			return
 		}
 		p.short = &shortRead{reply: &reply{thread: ctx.Thread, request: ctx.Number}, end: end}
-		fits := size <= end && n.notifiedAt <= seenAt && p.lastWrite == nil && p.growth == nil && p.extending == 0 && s.leases.CacheTTL() == 0
+		fits := size <= end && n.notifiedAt <= seenAt && p.lastWrite == nil && !p.growth.mayExceed(end, seenAt) && p.extending == 0 && s.leases.CacheTTL() == 0
 		disturbed := tooLarge && repeatable && s.fragileCounts && p.settledAt != s.nodes.bumps
 		if fits || p.settled.overlaps(&r.span) && p.lastWrite == nil && !disturbed || end >= n.maxSize {
 			n.noteSize(min(n.maxSize, end))

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/hanwen/go-fuse/v2/fuse"
+	"golang.org/x/sync/semaphore"
 
 	"github.com/distrifs/distrifs/client"
 	"github.com/distrifs/distrifs/fusefs/internal/mapped"
@@ -35,17 +36,20 @@ type Threads interface {
 	Activity(thread uint32) procfs.Activity
 	Notifier(thread uint32) procfs.Activity
 	InRead(thread, inode uint32) procfs.Answer
+	InSplice(thread uint32) procfs.Answer
 	InRename(thread uint32) procfs.Answer
 	InRestartableLookup(thread uint32) procfs.Answer
 	Using(inode uint32) []uint32
 }
 
-// Sizes reaches the kernel's size of a file through a thread that has it open.
+// Sizes reaches the kernel's size of a file. The thread has the file open.
 type Sizes interface {
 	// Cached causes no request.
 	Cached(thread uint32, ino proto.InodeID) (size uint64, known bool)
 	// Refresh starts a stat(2) that causes a GETATTR. It returns nil if it cannot at present.
 	Refresh(thread uint32, ino proto.InodeID) (done <-chan struct{})
+	// LookUp causes a LOOKUP whose Request has Returned, and returns the size after that.
+	LookUp(ctx context.Context, ino proto.InodeID) (size uint64, err error)
 }
 
 // Leases decides what the kernel may cache; see client.Client.
@@ -90,6 +94,10 @@ type Config struct {
 	WeakExpiry     bool // entry notifications act only on positive dentries; see dirlock.go
 	FragileCounts  bool // other inodes can cancel a short count; see shortread.go
 
+	// MaxDropping bounds the direct WRITEs that wait for pages. An asynchronous one holds one of the kernel's
+	// background slots, which reading or writing back a page needs too.
+	MaxDropping int
+
 	// DeferAfter, unless 0, defers a write-back that has waited so long. No signal ends the kernel's wait
 	// for it in munmap, close or exit.
 	DeferAfter time.Duration
@@ -125,8 +133,8 @@ type Tracker struct {
 	strictAtime atomic.Bool
 	decoys      decoyTable
 	pruner      pruner
-	dropping    atomic.Int32 // WRITEs that wait for pages to be dropped
-	deferrable  atomic.Int64 // bytes of the write-backs that are deferred or may be
+	dropping    *semaphore.Weighted // WRITEs that wait for pages to be dropped
+	deferrable  atomic.Int64        // bytes of the write-backs that are deferred or may be
 
 	deferredPages *succession.Table // may be nil
 	firstOrder    uint64            // of this worker's records in it
@@ -141,6 +149,7 @@ func New(cfg Config) *Tracker {
 		// Without FUSE_EXPIRE_ONLY, notifying a real name would detach mounts. Such kernels always lock.
 		weakExpiry: cfg.ExpiresEntries && cfg.WeakExpiry, fragileCounts: cfg.FragileCounts,
 		deferAfter: cfg.DeferAfter,
+		dropping:   semaphore.NewWeighted(int64(max(1, cfg.MaxDropping))),
 		nodes:      newNodeTable(cfg.Threads),
 		pending:    pendingReplies{byThread: map[uint32]*reply{}},
 		decoys:     decoyTable{byNode: map[uint64]decoy{}},
@@ -185,6 +194,9 @@ type Request struct {
 	// Deferred, if set, allows a write-back to be answered before it takes effect; see deferred.go. It is
 	// called if the write-back then fails.
 	Deferred func()
+
+	// Returned is set for the helper of Sizes.LookUp, and closes when it has applied the reply.
+	Returned <-chan struct{}
 
 	// SizeError says why the kernel could not be given the size in a reply.
 	SizeError error

@@ -15,6 +15,7 @@ import (
 //
 // Most users are known from their requests. A read(2) sends none while the attributes are cached, so the
 // mount must then search /proc. To make that rare, the attributes of a growing file are not cacheable.
+// A splice never asks for attributes, so once one has read the file's last page, the mount always searches.
 
 const (
 	maxUsers = 256 // beyond that, the oldest is left to a search
@@ -37,13 +38,14 @@ type cachedFile struct {
 
 func (s *Tracker) file(node uint64) cachedFile { return cachedFile{s, node} }
 
-// user is guarded by nodeTable.mu, apart from done.
+// user is guarded by nodeTable.mu, apart from done and slow.
 type user struct {
-	thread  uint32
-	request uint64 // its last, or 0
-	reading bool   // that is a READ
-	cuts    bool   // that brings a new size
-	done    atomic.Bool
+	thread     uint32
+	request    uint64 // its last, or 0
+	reading    bool   // that is a READ
+	cuts       bool   // that brings a new size
+	locked     bool   // it held the inode lock for that
+	done, slow atomic.Bool
 }
 
 // addUser records a reply with attributes. The thread has finished its earlier calls.
@@ -54,7 +56,7 @@ func (p *pageState) addUser(ctx *Request, cuts bool) *user {
 	}
 	p.endLastWrite(ctx.Thread)
 	p.users = slices.DeleteFunc(p.users, func(u *user) bool {
-		if u.thread == ctx.Thread {
+		if u.thread == ctx.Thread && u.thread != 0 {
 			u.done.Store(true)
 		}
 		return u.done.Load()
@@ -62,7 +64,7 @@ func (p *pageState) addUser(ctx *Request, cuts bool) *user {
 	if len(p.users) >= maxUsers {
 		p.users, p.announced = slices.Delete(p.users, 0, 1), false
 	}
-	u := &user{thread: ctx.Thread, request: ctx.Number, cuts: cuts}
+	u := &user{thread: ctx.Thread, request: ctx.Number, cuts: cuts, locked: ctx.locked}
 	p.users = append(p.users, u)
 	return u
 }
@@ -82,6 +84,24 @@ func (p *pageState) addReader(ctx *Request) {
 	if !known && p.extending == 0 {
 		p.addUser(ctx, false).reading = true
 	}
+}
+
+// noteSplice precedes the reply to a READ of the last page. Kernels from 6.5 to 7.1 splice from the page
+// cache even through a direct handle, which so becomes a reader.
+func (f cachedFile) noteSplice(ctx *Request, h *Handle) {
+	may := false
+	f.nodes.with(f.node, func(n *nodeState) { may = !h.splices && (h.bypasses || n.pages.announced) })
+	if !may || f.threads.InSplice(ctx.Thread) != procfs.Yes {
+		return
+	}
+	f.nodes.with(f.node, func(n *nodeState) {
+		if p := n.pages; !h.splices {
+			if h.splices, p.spliced, p.announced = true, true, false; h.bypasses {
+				p.readers++
+			}
+			p.addReader(ctx)
+		}
+	})
 }
 
 // admitReader precedes the reply that lets a read(2) begin, and holds it back while the size changes. It
@@ -132,7 +152,7 @@ func (f cachedFile) searchUsers(always bool) {
 		for _, thread := range threads {
 			p.users = append(p.users, &user{thread: thread})
 		}
-		p.announced = p.announcing > 0
+		p.announced = p.announcing > 0 && !p.spliced
 	})
 }
 
@@ -173,8 +193,8 @@ func (f cachedFile) sample(ctx *Request, u *user, first *procfs.Activity) (done,
 	f.nodes.mu.Lock()
 	request, reading, cuts := u.request, u.reading, u.cuts
 	f.nodes.mu.Unlock()
-	if !f.threads.Visible(u.thread) { // see watchInodeLock
-		return u.done.Load() || !cuts || ctx.locked || f.seeking(), true, cuts
+	if !f.threads.Visible(u.thread) { // see proxy.go
+		return u.done.Load() || !cuts || u.locked && (ctx.locked || f.seeking()), u.locked || u.slow.Load(), cuts
 	}
 	if u.done.Load() || u.thread == ctx.Thread { // a reader goes on after its READ
 		return u.done.Load() || !reading || request != ctx.Number, true, cuts

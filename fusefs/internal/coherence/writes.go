@@ -24,12 +24,9 @@ import (
 //
 // Such a page may be dirty, so until it is dropped its write-back waits for the WRITE and is merged.
 
-const (
-	maxRecentReads = 16 // per file; the oldest are merged into one range
-	// maxDropping bounds the WRITEs that wait for pages. Each blocks a thread, and an asynchronous one
-	// holds one of the kernel's background slots, which reading or writing back a page needs too.
-	maxDropping = 96
-)
+const maxRecentReads = 16 // per file; the oldest are merged into one range
+
+var errStalePages = proto.E(proto.IO, "write", "", "too many writes are waiting for mapped pages")
 
 // write is a WRITE in progress.
 type write struct {
@@ -178,7 +175,7 @@ func (s *Tracker) endWrite(ctx *Request, h *Handle, r *pageRequest, err error) e
 		if w.reread { // an append may have landed before its offset
 			s.dropReread(ctx, span{w.node, min(w.start, cmp.Or(w.covered, w.span).start), w.end}, w.reads)
 		} else {
-			s.dropPages(ctx, w.covered)
+			err = cmp.Or(s.dropDirect(ctx, w.covered), err)
 		}
 		if announced {
 			s.wrote(ctx, w.span, r)
@@ -268,13 +265,25 @@ func (t *nodeTable) cover(r *pageRequest, off int64) (earlier []*write) {
 	return earlier
 }
 
-// dropPages drops a range before the reply to a request, or beyond maxDropping soon after.
-func (s *Tracker) dropPages(ctx *Request, stale span) {
-	defer s.dropping.Add(-1)
-	if s.dropping.Add(1) > maxDropping {
-		s.dropLater(stale.node)
-		return
+// dropDirect is dropPages for a WRITE that may be asynchronous. If all turns stay taken, they may be
+// waiting for its slot. A store could then undo it, so it fails.
+func (s *Tracker) dropDirect(ctx *Request, stale span) error {
+	if !s.dropping.TryAcquire(1) {
+		s.kernel.WillBlock(ctx.Number)
+		limited, cancel := context.WithTimeout(ctx, retryPatience)
+		defer cancel()
+		if s.dropping.Acquire(limited, 1) != nil {
+			s.dropLater(stale.node)
+			return errStalePages
+		}
 	}
+	defer s.dropping.Release(1)
+	s.dropPages(ctx, stale)
+	return nil
+}
+
+// dropPages drops a range before the reply to a request.
+func (s *Tracker) dropPages(ctx *Request, stale span) {
 	s.kernel.WillBlock(ctx.Number)
 	s.notify(stale.node, int64(stale.start), int64(stale.end-stale.start))
 }

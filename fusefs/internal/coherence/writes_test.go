@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/hanwen/go-fuse/v2/fuse"
+	"golang.org/x/sys/unix"
 
 	"github.com/distrifs/distrifs/client"
 	"github.com/distrifs/distrifs/fusefs/internal/procfs"
@@ -149,5 +150,18 @@ func TestWriteWaitsForASlowReadAmongMany(t *testing.T) { // G3
 		if time.Sleep(time.Second); !written.Load() {
 			t.Error("the write goes on waiting")
 		}
+	})
+}
+
+// The page could undo the write. G3
+func TestADirectWriteFailsIfItCannotDropItsPages(t *testing.T) {
+	withSharedFile(t, func(f *fixture, page uint64) {
+		unlocked := make(chan struct{})
+		f.kernel.before = func(int64) { <-unlocked }
+		go f.writeBy(8, 0, "a", fuse.WRITE_LOCKOWNER, 0)
+		synctest.Wait()
+		f.writeBy(9, page, "b", fuse.WRITE_LOCKOWNER, unix.EIO)
+		close(unlocked)
+		f.writeBy(9, page, "b", fuse.WRITE_LOCKOWNER, 0)
 	})
 }

@@ -81,6 +81,11 @@ func (t Threads) InRead(thread, inode uint32) Answer {
 	return isOneOf(t.calls.awaitCall(thread), readCalls...)
 }
 
+// InSplice tells whether a thread is in sendfile(2) or splice(2).
+func (t Threads) InSplice(thread uint32) Answer {
+	return isOneOf(t.calls.awaitCall(thread), unix.SYS_SENDFILE, unix.SYS_SPLICE)
+}
+
 // Descriptor returns the first argument of a read or a stat that a thread waits for, which is usually the
 // file's descriptor. Those calls hold no inode lock.
 func (t Threads) Descriptor(thread uint32) (fd int, known bool) {

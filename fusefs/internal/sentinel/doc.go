@@ -7,7 +7,8 @@
 //
 // Only system calls on the mount can do either, and the process that serves it must make none. It starts
 // its own program as a helper, which this package's init function takes over (helper.go). A second
-// helper makes the kernel send a SETATTR or GETATTR for an open file (touch.go).
+// helper makes the kernel send a SETATTR or GETATTR for an open file (touch.go), and a third a
+// LOOKUP for any file (lookup.go).
 //
 // # Invariants
 //

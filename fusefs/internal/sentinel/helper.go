@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
+	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -23,17 +24,18 @@ const (
 	passedFile    = 3                // the descriptor of helper.file
 )
 
-// The helper reads one job from each line, and answers with a line that is empty or has an error.
+// The helper reads one job from each line, and answers with a line that has a number or an error.
 const (
 	jobFormat                                    = "%s %s %d %d %d\n"
 	jobArm, jobFail, jobProbe, jobTouch, jobStat = "arm", "fail", "probe", "touch", "stat"
+	jobLookUp                                    = "look-up"
 )
 
 type job struct {
 	kind, device string
 	thread       uint32 // a caller of the mount
 
-	// Of jobTouch and jobStat: the thread's descriptor, and its st_ino.
+	// Of jobTouch and jobStat: the thread's descriptor, and its st_ino. Of jobLookUp: see lookUpName.
 	fd     int
 	number uint64
 }
@@ -50,29 +52,33 @@ func init() {
 		if _, err := fmt.Fscanf(jobs, jobFormat, &j.kind, &j.device, &j.thread, &j.fd, &j.number); err != nil {
 			os.Exit(0)
 		}
-		if err := work(j); err != nil {
+		if result, err := work(j); err != nil {
 			fmt.Print(err)
+		} else {
+			fmt.Print(result)
 		}
 	}
 }
 
 // work runs on the main thread, as init does, so its requests carry the ID of the process.
-func work(j job) error {
+func work(j job) (uint64, error) {
 	switch j.kind {
 	case jobProbe:
-		return probe(passedFile)
+		return 0, probe(passedFile)
 	case jobTouch, jobStat:
-		return touch(j)
+		return 0, touch(j)
+	case jobLookUp:
+		return lookUp(j)
 	}
-	dir, err := reach(j.device, j.thread)
+	dir, err := reach(j.device, j.thread, true)
 	if err != nil {
-		return err
+		return 0, err
 	}
 	defer unix.Close(dir)
 	if j.kind == jobFail {
-		return failWriteBack(dir)
+		return 0, failWriteBack(dir)
 	}
-	return dirty(dir, passedFile)
+	return 0, dirty(dir, passedFile)
 }
 
 // helper starts the helper process on demand.
@@ -89,9 +95,15 @@ type helper struct {
 
 // run needs h.mu.
 func (h *helper) run(j job) error {
+	_, err := h.ask(j)
+	return err
+}
+
+// ask is run for a job with a result.
+func (h *helper) ask(j job) (uint64, error) {
 	if h.process == nil {
 		if err := h.start(); err != nil {
-			return fmt.Errorf("%w: %w", errNoHelper, err)
+			return 0, fmt.Errorf("%w: %w", errNoHelper, err)
 		}
 	}
 	h.pid.Store(uint32(h.process.Process.Pid))
@@ -103,12 +115,13 @@ func (h *helper) run(j job) error {
 	answer, err := bufio.NewReader(h.socket).ReadString('\n')
 	if err != nil {
 		h.stop()
-		return fmt.Errorf("%w: no answer: %w", errNoHelper, err)
+		return 0, fmt.Errorf("%w: no answer: %w", errNoHelper, err)
 	}
-	if answer != "\n" {
-		return errors.New(strings.TrimSpace(answer))
+	answer = strings.TrimSpace(answer)
+	if result, err := strconv.ParseUint(answer, 10, 64); err == nil {
+		return result, nil
 	}
-	return nil
+	return 0, errors.New(answer)
 }
 
 func (h *helper) start() error {

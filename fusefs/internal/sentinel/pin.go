@@ -41,7 +41,7 @@ func addPin(pin, fd int) {
 // awaitShutdown returns once an unmount has cleaned the inodes of a device. It ends the connection before
 // that, and removes the device from /sys after it.
 func awaitShutdown(device string) {
-	if len(pointsOf(device, "/proc/self/mountinfo", "")) > 0 { // for a restart, or after an abort
+	if len(pointsOf(device, "/proc/self/mountinfo", "", false)) > 0 { // for a restart, or after an abort
 		return
 	}
 	dir, err := os.OpenRoot("/sys/class/bdi/" + device) // the next mount may get the same name

@@ -15,15 +15,15 @@ import (
 
 // reach opens a directory of a device. The mount may have been moved, covered or detached,
 // so it also looks where a calling thread would.
-func reach(device string, thread uint32) (dir int, err error) {
+func reach(device string, thread uint32, writable bool) (dir int, err error) {
 	caller := fmt.Sprintf("/proc/%d/", thread)
-	own := pointsOf(device, "/proc/self/mountinfo", "")
+	own := pointsOf(device, "/proc/self/mountinfo", "", writable)
 	for _, path := range slices.Concat(own, []string{caller + "cwd"}) {
 		if dir = openOn(device, path); dir >= 0 {
 			return dir, nil
 		}
 	}
-	for _, path := range pointsOf(device, caller+"mountinfo", caller+"root") {
+	for _, path := range pointsOf(device, caller+"mountinfo", caller+"root", writable) {
 		if dir = openOn(device, path); dir >= 0 {
 			return dir, nil
 		}
@@ -38,10 +38,10 @@ func reach(device string, thread uint32) (dir int, err error) {
 	return -1, errors.New("no path leads to the mount")
 }
 
-func pointsOf(device, table, root string) (paths []string) {
+func pointsOf(device, table, root string, writable bool) (paths []string) {
 	text, _ := os.ReadFile(table) // the thread may be hidden or gone
 	for _, m := range mounts.Parse(string(text)) {
-		if m.Device == device && !slices.Contains(m.Flags, "ro") {
+		if m.Device == device && !(writable && slices.Contains(m.Flags, "ro")) {
 			paths = append(paths, root+m.Path)
 		}
 	}

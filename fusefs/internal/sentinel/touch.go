@@ -18,17 +18,19 @@ const (
 type Toucher struct {
 	device string
 	helper helper
+	finder finder
 }
 
 // NewToucher takes the mount's device, such as "0:57".
 func NewToucher(device string) *Toucher {
-	return &Toucher{device: device, helper: helper{linger: touchLinger}}
+	return &Toucher{device: device, helper: helper{linger: touchLinger}, finder: finder{helper: helper{linger: touchLinger}}}
 }
 
 // Close waits for a touch in progress, which keeps the mount busy, and ends the helper until the next.
 func (t *Toucher) Close() {
 	if t != nil {
 		t.helper.close()
+		t.finder.close()
 	}
 }
 

@@ -1,0 +1,88 @@
+package coherence
+
+import (
+	"context"
+	"time"
+
+	"github.com/distrifs/distrifs/client"
+	"github.com/distrifs/distrifs/proto"
+)
+
+// A cancelled reply still shows its attributes to stat(2), but the kernel keeps its own. Where it needs the
+// new ones, a helper process looks the file up first, as the caller's proxy:
+//
+//   - The growth of an open file cancels the reply, and a permission check would use the old mode.
+//   - Nobody can wait for a thread that /proc hides. So its reply is cancelled if it may change the size,
+//     unless it holds the inode lock, which shows when it has finished.
+
+const (
+	// proxyPatience is limited because the helper needs the lock of the root, which the caller may hold.
+	proxyPatience = 5 * time.Second
+	maxLookUps    = 16 // other callers' notifications cancel them too
+)
+
+var errOldMode = proto.E(proto.Stale, "stat", "", "the kernel cannot be given the file's new size and permissions")
+
+// hidden reports whether nothing but the inode lock shows when a request's caller has returned.
+func (s *Tracker) hidden(ctx *Request) bool {
+	return ctx.Returned == nil && !s.threads.Visible(ctx.Thread)
+}
+
+// ApplyByProxy precedes ReplyAttr. It fails if the kernel would keep its old permissions.
+func (s *Tracker) ApplyByProxy(ctx *Request, attr *client.Attr) error {
+	node, hidden := s.Node(attr.Inode), s.hidden(ctx) && (!ctx.locked || s.weakExpiry)
+	var cancelled, lacksMode, lacksSize bool
+	check := func(n *nodeState) {
+		resizes := n.mayResize(attr) && n.truncations == 0
+		raised := n.isOpen() && attr.Size > n.size // by fitPages
+		cancelled = cancelled || resizes && (hidden || raised)
+		lacksMode = cancelled && !ctx.sizeOnly && !ctx.locked && n.access != accessOf(attr) && n.accessAt < attr.Change
+		lacksSize = resizes && hidden && n.change <= attr.Change && (attr.Size < n.likelySize || !raised && (n.doubted != 0 || !n.isOpen()))
+	}
+	if s.nodes.with(node, check); !lacksMode && !lacksSize {
+		return nil
+	}
+	s.kernel.WillBlock(ctx.Number)
+	limited, cancel := context.WithTimeout(ctx, proxyPatience)
+	defer cancel()
+	for attempt := 0; attempt < maxLookUps && (lacksMode || lacksSize); attempt++ {
+		size, err := s.sizes.LookUp(limited, attr.Inode)
+		if err != nil {
+			break
+		}
+		s.nodes.with(node, func(n *nodeState) {
+			if size == n.likelySize {
+				n.doubted = 0
+			}
+			check(n)
+		})
+	}
+	if lacksMode {
+		return errOldMode
+	}
+	return nil
+}
+
+// restrainHidden precedes a reply with attributes. If its caller may cut the file, the channel closes when
+// that is over.
+func (f cachedFile) restrainHidden(ctx *Request, attr *client.Attr) <-chan struct{} {
+	resizes := false
+	f.nodes.with(f.node, func(n *nodeState) { resizes = n.mayResize(attr) && n.truncations == 0 })
+	if resizes && ctx.locked && !(f.weakExpiry && ctx.sizeOnly) {
+		return f.whenUnlocked()
+	}
+	if resizes {
+		f.notify(f.node, -1, 0)
+	}
+	return nil
+}
+
+// follow ends the wait for a cutter whose return a channel shows. It may be asleep for a page that waits for
+// the waiter, but nothing shows that, so a slow one is taken to be.
+func (u *user) follow(returned <-chan struct{}) {
+	if !waitFor(context.Background(), returned, retryPatience) {
+		u.slow.Store(true)
+		waitFor(context.Background(), returned, maxReplyWait)
+	}
+	u.done.Store(true)
+}
