@@ -86,8 +86,8 @@ func (p *pageState) addReader(ctx *Request) {
 	}
 }
 
-// noteSplice precedes the reply to a READ of the last page. Kernels from 6.5 to 7.1 splice from the page
-// cache even through a direct handle, which so becomes a reader.
+// noteSplice precedes the reply to a READ of the last page. Many kernels from Linux 6.5 on splice from the
+// page cache even through a direct handle, which so becomes a reader.
 func (f cachedFile) noteSplice(ctx *Request, h *Handle) {
 	may := false
 	f.nodes.with(f.node, func(n *nodeState) { may = !h.splices && (h.bypasses || n.pages.announced) })

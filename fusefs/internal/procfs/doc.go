@@ -30,6 +30,7 @@
 //     let a rename succeed on two mounts.
 //   - [Threads.InRead]. Asked only if the kernel may ignore a short read. Unknown is taken for a page
 //     fault, which an error would turn into SIGBUS. That matters only where OpenFile does not help.
+//   - [Threads.InSplice]. Unknown is taken for a page fault. FAULT: the splice can then read zeros beside a resize.
 //   - [Threads.WriteFlags]. Asked only if RWF_APPEND or RWF_NOAPPEND would move a write. With unknown
 //     flags, a write that may be an append and would overwrite data fails once.
 //   - [Threads.Descriptor]. Without it, the kernel drops a file's pages for the mount's own write.
@@ -43,11 +44,11 @@
 //   - [Threads.IsUmount]. With Unknown, umount(8) may skip the helper, and return before the data is
 //     saved. Another program of that name gets EAGAIN from statfs(2).
 //   - [Threads.Visible] says whether the questions on an Activity can be answered. If not, the caller
-//     gets no cached entries, and from Linux 6.6 no cached pages.
+//     gets no cached entries or pages.
 //   - [Threads.OpenFile] shows the kernel's size of a file. Without it, a read that meets another mount's
-//     truncation may fail with EINTR. FAULT: beside a buffered write, that of a hidden caller can end in zeros.
+//     truncation may fail with EINTR.
 //   - [Threads.Using] finds the threads that may be reading a file from the page cache. FAULT: it misses
-//     hidden ones, which can then read zeros if they are preempted while the file grows.
+//     hidden ones that splice or have a visible caller's descriptor, which can then read zeros.
 //
 // About a thread's progress:
 //

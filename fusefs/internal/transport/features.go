@@ -78,7 +78,7 @@ func (f Features) Gaps() (gaps []Gap) {
 	}{
 		{f.minor >= minorTmpfile, "FUSE_TMPFILE", "O_TMPFILE is not supported"},
 		{f.Has(fuse.CAP_HAS_EXPIRE_ONLY), "FUSE_HAS_EXPIRE_ONLY", "the kernel caches no directory entries, so lookups are slower"},
-		{f.Has(fuse.CAP_DIRECT_IO_ALLOW_MMAP), "FUSE_DIRECT_IO_ALLOW_MMAP", "read-write O_APPEND and O_DIRECT descriptors are slower"},
+		{f.Has(fuse.CAP_DIRECT_IO_ALLOW_MMAP), "FUSE_DIRECT_IO_ALLOW_MMAP", "read-write O_APPEND and O_DIRECT descriptors are slower, and callers that /proc hides cannot map files with MAP_SHARED"},
 		{f.minor >= minorStatx, "FUSE_STATX", "statx reports no birth time"},
 		{f.HasDirectWrites(), "protocol 7.44", "read-write descriptors write through the page cache, which is slower"},
 		{f.CanPrune(), "FUSE_NOTIFY_PRUNE", "a memory limit does not bound the inodes that the kernel caches"},
