@@ -52,7 +52,8 @@ type dirLocks struct {
 
 type dirLock struct {
 	ino     proto.InodeID
-	handles int // guarded by dirLocks.mu
+	number  uint64 // st_ino
+	handles int    // guarded by dirLocks.mu
 
 	mu       sync.Mutex
 	user     uint32 // who opened it last; its lock counts for that user
@@ -95,7 +96,7 @@ func (s *fileSystem) dirLockOf(ino proto.InodeID, handles int) *dirLock {
 	defer l.mu.Unlock()
 	d := l.byInode[ino]
 	if d == nil {
-		d = &dirLock{ino: ino, interval: firstPoll}
+		d = &dirLock{ino: ino, number: s.number(ino, 0), interval: firstPoll}
 		l.byInode[ino] = d
 		l.count.Add(1)
 	}
@@ -118,7 +119,7 @@ func (s *fileSystem) dirOpened(ino proto.InodeID, handle uint64, thread, user ui
 	if d.user = user; d.wanted.Held && !inherited { // a process that locks again would look like the same holder
 		s.look(d)
 	}
-	if s.dirLocks.local.Opened(s.number(ino, 0), handle, thread, inherited); !inherited && (d.poll == nil || d.interval > firstPoll) {
+	if s.dirLocks.local.Opened(d.number, handle, thread, inherited); !inherited && (d.poll == nil || d.interval > firstPoll) {
 		s.pollIn(d, firstPoll)
 	}
 }
@@ -185,7 +186,7 @@ func (s *fileSystem) pollIn(d *dirLock, interval time.Duration) {
 // is released, so that other hosts get their turn and a loss does not affect the new holders. d.mu
 // is held.
 func (s *fileSystem) look(d *dirLock) {
-	now, continued := s.dirLocks.local.Current(s.number(d.ino, 0))
+	now, continued := s.dirLocks.local.Current(d.number)
 	if continued != procfs.Unknown && (modeOf(now) != modeOf(d.wanted) || now.Held && continued == procfs.No) {
 		if d.wanted, d.held, d.err = now, false, nil; d.cancel != nil {
 			d.cancel()

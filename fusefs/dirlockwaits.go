@@ -54,13 +54,6 @@ func useOfOpen(flags uint32) use {
 	return byPath
 }
 
-func useOfMknod(mode uint32) use {
-	if mode&unix.S_IFMT == unix.S_IFSOCK { // bind does not start again
-		return changing
-	}
-	return changing | byPath
-}
-
 // awaitDirLocksToRead lets a READ for the page cache pass, since a recall would wait for its pages.
 func (s *fileSystem) awaitDirLocksToRead(ctx *call, in *fuse.ReadIn) error {
 	if in.ReadFlags&fuse.READ_LOCKOWNER == 0 {
@@ -235,11 +228,16 @@ func (l *dirLocks) restarting() []uint32 {
 func (s *fileSystem) needsRestart(thread uint32) (needs bool) {
 	l := &s.dirLocks
 	l.update(thread, func(r *restart) { needs = r.spent })
-	return needs || slices.ContainsFunc(l.all(), func(d *dirLock) bool {
-		local, known := l.local.HeldBy(s.number(d.ino, 0), thread)
+	return needs || l.holdsAny(thread, func(d *dirLock, known bool) bool { return !known || !d.held || d.recent })
+}
+
+// holdsAny reports whether a thread has a local lock that meets a condition, which is called with its mu.
+func (l *dirLocks) holdsAny(thread uint32, condition func(d *dirLock, known bool) bool) bool {
+	return slices.ContainsFunc(l.all(), func(d *dirLock) bool {
+		local, known := l.local.HeldBy(d.number, thread)
 		d.mu.Lock()
 		defer d.mu.Unlock()
-		return local.Held && (!known || !d.held || d.recent)
+		return local.Held && condition(d, known)
 	})
 }
 
@@ -263,7 +261,7 @@ func (s *fileSystem) awaitDirLock(ctx *call, d *dirLock, how use, thread uint32)
 	var patience <-chan time.Time
 	var began time.Time
 	for waited := false; ; waited = true {
-		local, known := s.dirLocks.local.HeldBy(s.number(d.ino, 0), thread)
+		local, known := s.dirLocks.local.HeldBy(d.number, thread)
 		if !local.Held {
 			return nil
 		}
@@ -273,7 +271,7 @@ func (s *fileSystem) awaitDirLock(ctx *call, d *dirLock, how use, thread uint32)
 			s.look(d)
 		}
 		if !known { // if it still is, the kernel has granted it beside another; see Flocks.Current
-			local, known = s.dirLocks.local.HeldBy(s.number(d.ino, 0), thread)
+			local, known = s.dirLocks.local.HeldBy(d.number, thread)
 		}
 		if how&inPages != 0 && d.granted == modeOf(local) && d.granted == modeOf(d.wanted) && !d.file.LostLock() {
 			d.held = true // the release may be waiting for these pages
@@ -368,10 +366,5 @@ func (s *fileSystem) holdsOtherLock(thread uint32, d *dirLock) bool {
 			return true
 		}
 	}
-	return slices.ContainsFunc(l.all(), func(other *dirLock) bool {
-		local, _ := l.local.HeldBy(s.number(other.ino, 0), thread)
-		other.mu.Lock()
-		defer other.mu.Unlock()
-		return other != d && other.held && local.Held
-	})
+	return l.holdsAny(thread, func(other *dirLock, _ bool) bool { return other != d && other.held })
 }

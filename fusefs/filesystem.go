@@ -194,17 +194,6 @@ func (s *fileSystem) fillAttr(out *fuse.Attr, attr *client.Attr) {
 	out.SetTimes(&attr.Atime, &attr.Mtime, &attr.Ctime)
 }
 
-// newEntry finishes a handler that created an inode or a name.
-func (s *fileSystem) newEntry(ctx *call, out *fuse.EntryOut, in *fuse.InHeader, name string, attr *client.Attr, err error) fuse.Status {
-	if err != nil {
-		return s.status(err)
-	}
-	s.changes.Add(1)
-	s.caches.Changed(&ctx.req, in.NodeId)
-	s.fillEntry(ctx, out, coherence.FromCreate, s.entry(in.NodeId, name), attr)
-	return fuse.OK
-}
-
 // changed finishes a handler that changed nodes and returns only a status.
 func (s *fileSystem) changed(ctx *call, err error, nodes ...uint64) fuse.Status {
 	s.changes.Add(1)

@@ -83,37 +83,44 @@ func (s *fileSystem) absent(ctx *call, out *fuse.EntryOut, at backend.Entry, err
 // Forget implements fuse.RawFileSystem.
 func (s *fileSystem) Forget(node, lookups uint64) { s.caches.Forget(node, lookups) }
 
-// Mkdir implements fuse.RawFileSystem.
-func (s *fileSystem) Mkdir(cancel <-chan struct{}, in *fuse.MkdirIn, name string, out *fuse.EntryOut) fuse.Status {
-	ctx := s.begin(cancel, &in.InHeader)
+// newEntry serves a request that creates an inode or a name.
+func (s *fileSystem) newEntry(cancel <-chan struct{}, in *fuse.InHeader, how use, name string, out *fuse.EntryOut, create func(*call) (client.Attr, error)) fuse.Status {
+	ctx := s.begin(cancel, in)
 	defer ctx.end()
-	if err := s.awaitDirLocks(ctx, changing|byPath, in.NodeId); err != nil {
+	if err := s.awaitDirLocks(ctx, changing|how, in.NodeId); err != nil {
 		return s.status(err)
 	}
-	attr, err := s.backend.Mkdir(ctx, s.backend.Cred(&in.Caller, in.Umask), s.inode(in.NodeId), name, in.Mode)
-	return s.newEntry(ctx, out, &in.InHeader, name, &attr, err)
+	attr, err := create(ctx)
+	if err == nil {
+		s.changed(ctx, nil, in.NodeId)
+		s.fillEntry(ctx, out, coherence.FromCreate, s.entry(in.NodeId, name), &attr)
+	}
+	return s.status(err)
+}
+
+// Mkdir implements fuse.RawFileSystem.
+func (s *fileSystem) Mkdir(cancel <-chan struct{}, in *fuse.MkdirIn, name string, out *fuse.EntryOut) fuse.Status {
+	return s.newEntry(cancel, &in.InHeader, byPath, name, out, func(ctx *call) (client.Attr, error) {
+		return s.backend.Mkdir(ctx, s.backend.Cred(&in.Caller, in.Umask), s.inode(in.NodeId), name, in.Mode)
+	})
 }
 
 // Mknod implements fuse.RawFileSystem.
 func (s *fileSystem) Mknod(cancel <-chan struct{}, in *fuse.MknodIn, name string, out *fuse.EntryOut) fuse.Status {
-	ctx := s.begin(cancel, &in.InHeader)
-	defer ctx.end()
-	if err := s.awaitDirLocks(ctx, useOfMknod(in.Mode), in.NodeId); err != nil {
-		return s.status(err)
+	how := byPath
+	if in.Mode&unix.S_IFMT == unix.S_IFSOCK { // bind does not start again
+		how = 0
 	}
-	attr, err := s.backend.Mknod(ctx, s.backend.Cred(&in.Caller, in.Umask), s.inode(in.NodeId), name, in.Mode, in.Rdev)
-	return s.newEntry(ctx, out, &in.InHeader, name, &attr, err)
+	return s.newEntry(cancel, &in.InHeader, how, name, out, func(ctx *call) (client.Attr, error) {
+		return s.backend.Mknod(ctx, s.backend.Cred(&in.Caller, in.Umask), s.inode(in.NodeId), name, in.Mode, in.Rdev)
+	})
 }
 
 // Symlink implements fuse.RawFileSystem.
 func (s *fileSystem) Symlink(cancel <-chan struct{}, in *fuse.InHeader, target, name string, out *fuse.EntryOut) fuse.Status {
-	ctx := s.begin(cancel, in)
-	defer ctx.end()
-	if err := s.awaitDirLocks(ctx, changing|byPath, in.NodeId); err != nil {
-		return s.status(err)
-	}
-	attr, err := s.backend.Symlink(ctx, s.backend.Cred(&in.Caller, 0), s.inode(in.NodeId), name, target)
-	return s.newEntry(ctx, out, in, name, &attr, err)
+	return s.newEntry(cancel, in, byPath, name, out, func(ctx *call) (client.Attr, error) {
+		return s.backend.Symlink(ctx, s.backend.Cred(&in.Caller, 0), s.inode(in.NodeId), name, target)
+	})
 }
 
 // Readlink implements fuse.RawFileSystem. The kernel caches the answer: the
@@ -130,15 +137,13 @@ func (s *fileSystem) Readlink(cancel <-chan struct{}, in *fuse.InHeader) ([]byte
 
 // Link implements fuse.RawFileSystem.
 func (s *fileSystem) Link(cancel <-chan struct{}, in *fuse.LinkIn, name string, out *fuse.EntryOut) fuse.Status {
-	ctx := s.begin(cancel, &in.InHeader)
-	defer ctx.end()
-	if err := s.awaitDirLocks(ctx, changing|byPath, in.NodeId, in.Oldnodeid); err != nil {
-		return s.status(err)
-	}
-	attr, err := s.backend.Link(ctx, s.backend.Cred(&in.Caller, 0), s.caches.RealInode(in.Oldnodeid), s.inode(in.NodeId), name)
-	status := s.newEntry(ctx, out, &in.InHeader, name, &attr, err)
-	out.SetAttrTimeout(0) // the kernel applies this reply even after a notification
-	return status
+	defer out.SetAttrTimeout(0) // the kernel applies this reply even after a notification
+	return s.newEntry(cancel, &in.InHeader, byPath, name, out, func(ctx *call) (client.Attr, error) {
+		if err := s.awaitDirLocks(ctx, changing|byPath, in.Oldnodeid); err != nil {
+			return client.Attr{}, err
+		}
+		return s.backend.Link(ctx, s.backend.Cred(&in.Caller, 0), s.caches.RealInode(in.Oldnodeid), s.inode(in.NodeId), name)
+	})
 }
 
 // Unlink implements fuse.RawFileSystem.

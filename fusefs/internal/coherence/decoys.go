@@ -111,9 +111,7 @@ func (s *Tracker) prepareRestart(ctx Request, d decoy) {
 		}
 		close(ownDone)
 		for _, dir := range others {
-			if s.awaitLock(dir, "") {
-				s.nodes.wasFree(dir, began)
-			}
+			s.dentries.noteFree(Place{Dir: dir}, began)
 		}
 		close(othersDone)
 	}()
@@ -139,10 +137,10 @@ func (t *nodeTable) noteRestart(thread uint32, clock uint64) {
 func (s *Tracker) voidSighting(node uint64, at Place, clock uint64) {
 	if s.expires {
 		s.expireEntry(at.Dir, at.Name) // without a lease it may still be cached
-	} else if !s.awaitLock(at.Dir, at.Name) {
+	}
+	if !s.dentries.noteFree(at, clock) {
 		return
 	}
-	s.nodes.wasFree(at.Dir, clock)
 	s.nodes.with(node, func(n *nodeState) {
 		n.names = slices.DeleteFunc(n.names, func(seen sighting) bool { return seen.at == at && seen.given < clock })
 	})

@@ -34,6 +34,14 @@ func (s *Tracker) awaitLock(dir uint64, name string) (wasFree bool) {
 	return last != "" && last != name && s.expireEntry(dir, last)
 }
 
+// noteFree is awaitLock that voids the sightings up to a clock.
+func (s dentries) noteFree(at Place, clock uint64) (wasFree bool) {
+	if wasFree = s.awaitLock(at.Dir, at.Name); wasFree {
+		s.nodes.with(at.Dir, func(n *nodeState) { n.dirOf().freeAt = max(n.dirOf().freeAt, clock) })
+	}
+	return wasFree
+}
+
 // expireEntry lets the last attempt to move a dentry out of the directory go first; see moved.go.
 func (s *Tracker) expireEntry(dir uint64, name string) (found bool) {
 	var moving *reply
@@ -54,8 +62,7 @@ func (s *Tracker) expireEntry(dir uint64, name string) (found bool) {
 func (s *Tracker) isUnlocked(ctx *Request, at Place) bool {
 	free, began := make(chan struct{}), s.nodes.clock.Add(1)
 	go func() {
-		if s.awaitLock(at.Dir, at.Name) {
-			s.nodes.wasFree(at.Dir, began)
+		if s.dentries.noteFree(at, began) {
 			close(free)
 		}
 	}()

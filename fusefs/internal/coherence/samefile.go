@@ -115,9 +115,7 @@ func (s *Tracker) sweep(dir uint64, d *dirState) {
 	s.nodes.sweeping[dir] = true
 	upTo := d.sightedAt
 	time.AfterFunc(s.leases.CacheTTL()+sweepDelay, func() {
-		if s.awaitLock(dir, "") {
-			s.nodes.wasFree(dir, upTo)
-		}
+		s.dentries.noteFree(Place{Dir: dir}, upTo)
 		s.nodes.mu.Lock()
 		defer s.nodes.mu.Unlock()
 		delete(s.nodes.sweeping, dir)
@@ -125,11 +123,6 @@ func (s *Tracker) sweep(dir uint64, d *dirState) {
 			s.sweep(dir, n.dir)
 		}
 	})
-}
-
-// wasFree records that a directory's lock has been free since clock.
-func (t *nodeTable) wasFree(dir, clock uint64) {
-	t.with(dir, func(n *nodeState) { n.dirOf().freeAt = max(n.dirOf().freeAt, clock) })
 }
 
 // probe finds out when a directory's lock is free, because its names are about to be stale. Cached
@@ -145,9 +138,7 @@ func (s *Tracker) probe(dir uint64) {
 			d.cachedNames, d.probes, d.probedAt = false, d.probes+1, began
 		}
 		go func() {
-			if s.awaitLock(dir, "") { // it cannot fail where names are cached
-				s.nodes.wasFree(dir, began)
-			}
+			s.dentries.noteFree(Place{Dir: dir}, began) // it cannot fail where names are cached
 			if cached {
 				s.nodes.mu.Lock()
 				defer s.nodes.mu.Unlock()

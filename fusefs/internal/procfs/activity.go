@@ -3,7 +3,6 @@ package procfs
 import (
 	"bytes"
 	"fmt"
-	"os"
 	"strconv"
 
 	"golang.org/x/sys/unix"
@@ -13,6 +12,7 @@ import (
 type Activity struct {
 	state        byte   // 0: unknown
 	onPage       Answer // of a blocked thread
+	flags        uint64
 	user, system uint64 // processor time in ticks of 10 ms
 }
 
@@ -48,18 +48,20 @@ func (a Activity) ProgressedSince(first Activity) Answer {
 	return answer(first.state != 0 && a.state != 0, a.user >= first.user+2 || a.system >= first.system+20)
 }
 
+// readStat returns a thread's own file. That of its process would add up all threads.
+func readStat(thread uint32) (text []byte, gone bool) {
+	text = read(thread, fmt.Sprintf("task/%d/stat", thread))
+	return text, len(text) == 0 && checkProc() == nil && unix.Kill(int(thread), 0) == unix.ESRCH
+}
+
 func readActivity(thread uint32) Activity {
-	if checkProc() != nil {
-		return Activity{}
-	}
-	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/task/%[1]d/stat", thread))
-	if err != nil && unix.Kill(int(thread), 0) == unix.ESRCH {
+	text, gone := readStat(thread)
+	if gone {
 		return Idle
 	}
 	a := parseActivity(text)
 	if a.Blocked() == Yes {
-		where, _ := os.ReadFile(fmt.Sprintf("/proc/%d/wchan", thread))
-		a.onPage = isPageWait(where)
+		a.onPage = isPageWait(read(thread, "wchan"))
 	}
 	return a
 }
@@ -81,12 +83,13 @@ func isPageWait(where []byte) Answer {
 
 // parseActivity reads the format of proc_pid_stat(5).
 func parseActivity(text []byte) (a Activity) {
-	const state, utime, stime = 0, 11, 12 // counted from after the command, which may contain anything
+	const state, flags, utime, stime = 0, 6, 11, 12 // counted from after the command, which may contain anything
 	fields := bytes.Fields(text[bytes.LastIndexByte(text, ')')+1:])
 	if len(fields) <= stime {
 		return a
 	}
 	a.state = fields[state][0]
+	a.flags, _ = strconv.ParseUint(string(fields[flags]), 10, 64)
 	a.user, _ = strconv.ParseUint(string(fields[utime]), 10, 64)
 	a.system, _ = strconv.ParseUint(string(fields[stime]), 10, 64)
 	return a

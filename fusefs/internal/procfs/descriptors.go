@@ -38,9 +38,7 @@ func newDescriptors(device string) descriptors {
 	return descriptors{device: device, locked: fmt.Sprintf("%02x:%02x:", major, minor)}
 }
 
-func fdinfoOf(process uint32) string {
-	return "/proc/" + strconv.FormatUint(uint64(process), 10) + "/fdinfo/"
-}
+func fdinfoOf(process uint32) string { return pathOf(process, "fdinfo/") }
 
 func (t *descriptors) read(p *task, fd int) descriptor {
 	if fd < 0 {

@@ -1,10 +1,5 @@
 package procfs
 
-import (
-	system "github.com/prometheus/procfs"
-	"golang.org/x/sys/unix"
-)
-
 // Fate is how near a thread is to its end.
 type Fate int
 
@@ -19,33 +14,18 @@ const (
 
 // FateOf looks a thread up.
 func FateOf(thread uint32) Fate {
-	if thread == 0 || checkProc() != nil {
-		return Unseen
-	}
-	flags, err := flagsOf(thread)
-	switch {
-	case err != nil && unix.Kill(int(thread), 0) == unix.ESRCH:
+	text, gone := readStat(thread)
+	switch a := parseActivity(text); {
+	case gone:
 		return Gone
-	case err != nil, flags&pfKthread != 0:
+	case a.state == 0, a.flags&pfKthread != 0:
 		return Unseen
 	case Threads{}.Dying(thread) == Yes:
 		return Killed
-	case flags&pfExiting != 0:
+	case a.flags&pfExiting != 0:
 		return Exiting
 	}
 	return Living
 }
 
 const pfExiting, pfKthread = 0x4, 0x200000 // linux/sched.h
-
-func flagsOf(thread uint32) (uint, error) {
-	task, err := system.NewProc(int(thread))
-	if err == nil {
-		task, err = task.Thread(int(thread)) // the process's own file would add up all its threads
-	}
-	if err != nil {
-		return 0, err
-	}
-	stat, err := task.Stat()
-	return stat.Flags, err
-}

@@ -5,13 +5,10 @@ import (
 	"encoding/binary"
 	"fmt"
 	"math"
-	"os"
 	"slices"
 	"unsafe"
 
 	"golang.org/x/sys/unix"
-
-	"github.com/distrifs/distrifs/internal/mounts"
 )
 
 // idMapping is that of a mount. The inner IDs are the filesystem's, and the outer ones the
@@ -61,10 +58,10 @@ func (s mountSet) views(own Status) (views []Status) {
 
 // readMountInfo is statMounts for a process that lacks the right to that.
 func readMountInfo(thread uint32, device string) (set mountSet) {
-	text, _ := os.ReadFile(fmt.Sprintf("/proc/%d/mountinfo", thread))
-	set.opaque = slices.ContainsFunc(mounts.Parse(string(text)), func(m mounts.Mount) bool {
-		return m.Device == device && slices.Contains(m.Flags, "idmapped")
-	})
+	table, _ := mountsByID(thread)
+	for _, m := range table {
+		set.opaque = set.opaque || m.Device == device && slices.Contains(m.Flags, "idmapped")
+	}
 	return set
 }
 
@@ -79,7 +76,7 @@ type namespaceInfo struct {
 const nsMntGetInfo = unix.NS_GET_MNTNS_ID + 5 + 8<<16
 
 func namespaceOf(thread uint32) (info namespaceInfo, err error) {
-	fd, err := unix.Open(fmt.Sprintf("/proc/%d/ns/mnt", thread), unix.O_RDONLY|unix.O_CLOEXEC, 0)
+	fd, err := unix.Open(pathOf(thread, "ns/mnt"), unix.O_RDONLY|unix.O_CLOEXEC, 0)
 	if err != nil {
 		return info, err
 	}

@@ -1,7 +1,6 @@
 package procfs
 
 import (
-	"fmt"
 	"os"
 	"strconv"
 	"strings"
@@ -16,7 +15,7 @@ const mapsTimeout = time.Second
 func cannotFault(thread, inode uint32) bool {
 	result := make(chan bool, 1)
 	go func() {
-		text, err := os.ReadFile(fmt.Sprintf("/proc/%d/maps", thread))
+		text, err := os.ReadFile(pathOf(thread, "maps"))
 		result <- err == nil && len(text) > 0 && !mapsInode(string(text), inode)
 	}()
 	select {

@@ -15,7 +15,7 @@ const maxDescriptors = 1024
 
 // mountsByID returns the mounts that a thread sees.
 func mountsByID(thread uint32) (map[string]mounts.Mount, error) {
-	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/mountinfo", thread))
+	text, err := os.ReadFile(pathOf(thread, "mountinfo"))
 	byID := map[string]mounts.Mount{}
 	for _, m := range mounts.Parse(string(text)) {
 		byID[m.ID] = m
@@ -42,7 +42,7 @@ func HasOpen(thread uint32, device string, number uint64, mapped bool) Answer {
 	if err != nil {
 		return Unknown
 	}
-	dir, err := os.Open(fmt.Sprintf("/proc/%d/fdinfo", thread))
+	dir, err := os.Open(pathOf(thread, "fdinfo"))
 	if err != nil {
 		return Unknown
 	}
@@ -56,7 +56,7 @@ func HasOpen(thread uint32, device string, number uint64, mapped bool) Answer {
 		var position, flags, mount, ino string
 		_, _ = fmt.Sscanf(string(text), "pos: %s\nflags: %s\nmnt_id: %s\nino: %s", &position, &flags, &mount, &ino)
 		m := table[mount]
-		if m.Device == device && slices.Contains(m.Flags, "idmapped") == mapped && (ino == fmt.Sprint(number) || ino == "") { // Linux shows it from 5.14
+		if m.Device == device && slices.Contains(m.Flags, "idmapped") == mapped && ino == fmt.Sprint(number) {
 			return Yes
 		}
 	}

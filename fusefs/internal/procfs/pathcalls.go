@@ -60,7 +60,7 @@ func (f *callFile) use(key uint64, open func() (int, error), try func(fd int) er
 // readCall returns the length of the text.
 func (c *callFiles) readCall(thread uint32, text []byte) (n int, err error) {
 	err = c.of(thread).use(uint64(thread), func() (int, error) {
-		return unix.Open("/proc/"+strconv.FormatUint(uint64(thread), 10)+"/syscall", unix.O_RDONLY|unix.O_CLOEXEC, 0)
+		return unix.Open(pathOf(thread, "syscall"), unix.O_RDONLY|unix.O_CLOEXEC, 0)
 	}, func(fd int) (err error) {
 		n, err = unix.Pread(fd, text, 0)
 		return err

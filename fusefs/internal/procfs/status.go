@@ -2,9 +2,11 @@ package procfs
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"os"
 	"strconv"
+	"strings"
 	"sync/atomic"
 
 	"golang.org/x/sys/unix"
@@ -16,10 +18,11 @@ type Status struct {
 	masked  uint64   // signals that are blocked, ignored or have a handler
 	pids    []uint32 // in each pid namespace, from that of /proc inwards
 
-	process      uint32
-	capabilities CapabilitySet  // effective, in namespace
-	namespace    *userNamespace // read only for a thread with fileCapabilities
-	kernel       bool           // a thread of the kernel
+	name            string
+	process, parent uint32
+	capabilities    CapabilitySet  // effective, in namespace
+	namespace       *userNamespace // read only for a thread with fileCapabilities
+	kernel          bool           // a thread of the kernel
 
 	FSUID, FSGID uint32
 	Groups       []uint32
@@ -65,28 +68,56 @@ func checkProc() error {
 	return nil
 }
 
+func pathOf(thread uint32, file string) string {
+	return "/proc/" + strconv.FormatUint(uint64(thread), 10) + "/" + file
+}
+
+// read returns a file of a thread, or nothing if that is gone or hidden.
+func read(thread uint32, file string) (text []byte) {
+	if checkProc() == nil {
+		text, _ = os.ReadFile(pathOf(thread, file))
+	}
+	return text
+}
+
 // Status returns a thread's credentials, or nil.
 func (Threads) Status(thread uint32) *Status {
-	if checkProc() != nil {
-		return nil
+	var err error
+	status := parseStatus(read(thread, "status"))
+	if status.HasFileCapabilities() == Yes {
+		status.namespace, err = readUserNamespace(thread)
 	}
-	dir := "/proc/" + strconv.FormatUint(uint64(thread), 10)
-	text, err := os.ReadFile(dir + "/status")
-	status := parseStatus(text)
-	if err == nil && status.HasFileCapabilities() == Yes {
-		status.namespace, err = readUserNamespace(dir)
-	}
-	if err != nil {
+	if err != nil || status.process == 0 {
 		return nil
 	}
 	return &status
 }
 
+// Process describes the process of a calling thread. The zero value is an unknown one.
+type Process struct {
+	PID, Parent uint32
+	Name        string // any bytes that the process has chosen
+}
+
+// ProcessOf looks a thread up. It reads no file that would wait for the thread's memory or locks.
+func ProcessOf(thread uint32) Process {
+	if checkProc() != nil {
+		return Process{}
+	}
+	status := parseStatus(read(thread, "status"))
+	p := Process{cmp.Or(status.process, thread), status.parent, status.name}
+	if p.PID != thread { // threads have names of their own
+		p.Name = strings.TrimSuffix(string(read(p.PID, "comm")), "\n")
+	}
+	return p
+}
+
 func parseStatus(text []byte) (status Status) {
 	for line := range bytes.Lines(text) {
-		key, value, _ := bytes.Cut(line, []byte{':'})
-		value = bytes.TrimSpace(value)
+		key, value, _ := bytes.Cut(bytes.TrimSuffix(line, []byte("\n")), []byte(":\t"))
 		switch string(key) {
+		case "Name":
+			status.name = string(value)
 		case "SigPnd", "ShdPnd":
 			status.pending |= parseBits(value)
 		case "SigBlk", "SigIgn", "SigCgt":
@@ -94,19 +125,15 @@ func parseStatus(text []byte) (status Status) {
 		case "CapEff":
 			status.capabilities = CapabilitySet(parseBits(value))
 		case "Tgid":
-			if ids := parseIDs(value); len(ids) == 1 {
-				status.process = ids[0]
-			}
+			status.process = parseID(value, 0)
+		case "PPid":
+			status.parent = parseID(value, 0)
 		case "NSpid":
 			status.pids = parseIDs(value)
 		case "Uid": // real, effective, saved, filesystem
-			if ids := parseIDs(value); len(ids) == 4 {
-				status.FSUID = ids[3]
-			}
+			status.FSUID = parseID(value, 3)
 		case "Gid":
-			if ids := parseIDs(value); len(ids) == 4 {
-				status.FSGID = ids[3]
-			}
+			status.FSGID = parseID(value, 3)
 		case "Kthread":
 			status.kernel = string(value) == "1"
 		case "Groups":
@@ -122,6 +149,14 @@ func parseBits(hex []byte) uint64 {
 		return 0
 	}
 	return set
+}
+
+// parseID returns 0 if the list is too short.
+func parseID(list []byte, index int) uint32 {
+	if ids := parseIDs(list); index < len(ids) {
+		return ids[index]
+	}
+	return 0
 }
 
 func parseIDs(list []byte) (ids []uint32) {

@@ -43,7 +43,7 @@ func TestThreadActivity(t *testing.T) {
 		t.Errorf("this thread: %+v", own)
 	}
 	got := parseActivity([]byte("5 (a) S (b) R 1 2 3 4 5 6 7 8 9 10 70 80 0 0"))
-	if got != (Activity{state: 'R', user: 70, system: 80}) {
+	if got != (Activity{state: 'R', flags: 6, user: 70, system: 80}) {
 		t.Errorf("parsed %+v", got)
 	}
 }

@@ -2,7 +2,6 @@ package procfs
 
 import (
 	"iter"
-	"strconv"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -39,7 +38,7 @@ func (t *tasks) get(id uint32) *task {
 		return known
 	}
 	var stat unix.Stat_t
-	if id == 0 || unix.Stat("/proc/"+strconv.FormatUint(uint64(id), 10), &stat) != nil {
+	if id == 0 || unix.Stat(pathOf(id, ""), &stat) != nil {
 		return &task{}
 	}
 	if known == nil || known.identity != stat.Ino {

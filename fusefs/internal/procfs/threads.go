@@ -1,6 +1,7 @@
 package procfs
 
 import (
+	"bytes"
 	"log/slog"
 	"os"
 	"strconv"
@@ -93,13 +94,20 @@ func (t Threads) Descriptor(thread uint32) (fd int, known bool) {
 	return descriptorOf(text)
 }
 
+// FlushesUnasked tells whether a flusher thread that waits for a reply is at work that no sync waits for.
+// Work for one filesystem, as that of a sync, bypasses __writeback_inodes_wb (fs-writeback.c: wb_writeback).
+// Only the host's root may read the stack.
+func FlushesUnasked(thread uint32) Answer {
+	return answer(bytes.Contains(read(thread, "stack"), []byte(" __writeback_inodes_wb+")), true)
+}
+
 // IsUmount tells whether the thread runs umount(8).
 func (t Threads) IsUmount(thread uint32) Answer {
 	if !t.Visible(thread) {
 		return Unknown
 	}
 	// Each statfs asks this, and os.ReadFile would make twice the system calls.
-	fd, err := unix.Open("/proc/"+strconv.FormatUint(uint64(thread), 10)+"/comm", unix.O_RDONLY|unix.O_CLOEXEC, 0)
+	fd, err := unix.Open(pathOf(thread, "comm"), unix.O_RDONLY|unix.O_CLOEXEC, 0)
 	if err != nil {
 		return Unknown
 	}

@@ -46,16 +46,16 @@ func (r idRanges) inwardRanges(others idRanges) (translated idRanges) {
 
 // readUserNamespace reads the maps in a thread's /proc directory. It compares maps, not ns/user
 // links, because reading those needs the right to trace the thread.
-func readUserNamespace(dir string) (*userNamespace, error) {
+func readUserNamespace(thread uint32) (*userNamespace, error) {
 	own, ownErr := os.ReadFile("/proc/self/uid_map")
 	if errors.Is(ownErr, os.ErrNotExist) { // a kernel without user namespaces
 		return nil, nil
 	}
-	uids, err := os.ReadFile(dir + "/uid_map")
+	uids, err := os.ReadFile(pathOf(thread, "uid_map"))
 	if err = errors.Join(ownErr, err); err != nil || bytes.Equal(uids, own) {
 		return nil, err
 	}
-	gids, err := os.ReadFile(dir + "/gid_map")
+	gids, err := os.ReadFile(pathOf(thread, "gid_map"))
 	return &userNamespace{parseIDMap(uids), parseIDMap(gids)}, err
 }
 

@@ -20,8 +20,7 @@ func (t Threads) WriteFlags(thread uint32) (flags uint64, known bool) {
 	if flags, known = writeFlags(t.calls.awaitCallFor(thread, time.Second)); known || !t.Visible(thread) {
 		return flags, known
 	}
-	task, err := flagsOf(thread)
-	return 0, err == nil && task&pfKthread != 0
+	return 0, readActivity(thread).flags&pfKthread != 0
 }
 
 func writeFlags(text []byte) (flags uint64, known bool) {
