@@ -191,20 +191,21 @@ const (
 )
 
 // lowerSize has the kernel ask for the size if its own is beyond end. It returns the kernel's size or
-// unknownSize, and the clock before it looked.
+// unknownSize, and the clock before it looked. It waits only briefly for a helper that is busy or needs a
+// lease, because that may be waiting for this READ.
 func (f cachedFile) lowerSize(ctx *Request, r *pageRequest, end uint64) (size, seenAt uint64) {
 	ino, p, attempts := f.Inode(f.node), r.pages, 0
 	var asked <-chan struct{}
-	limited, cancel := context.WithTimeout(ctx, retryPatience)
-	defer cancel()
+	began := f.now()
 	f.kernel.WillBlock(ctx.Number)
-	f.poll(limited, func() bool {
+	f.poll(ctx, func() bool {
 		if syncx.IsClosed(asked) { // a notification may have cancelled the reply
 			asked, attempts = nil, attempts+1
 		}
 		futile, threads := attempts == maxRefreshes, []uint32{ctx.Thread}
 		f.nodes.with(f.node, func(*nodeState) {
 			futile = futile || p.short != nil && p.short.failed != nil || p.buffersWrite()
+			futile = futile || (asked == nil || f.nodes.revoked[f.node] > 0) && f.now().Sub(began) > retryPatience
 			threads = append(threads, p.writer) // a mapping can outlast its descriptor
 		})
 		size, seenAt = unknownSize, f.nodes.clock.Load()
