@@ -6,6 +6,7 @@ import (
 	"os"
 	"slices"
 	"testing"
+	"time"
 
 	"golang.org/x/sync/errgroup"
 	"golang.org/x/sys/unix"
@@ -28,7 +29,7 @@ func TestKernelGetsANewSizeAndModeTogether(t *testing.T) {
 
 func resizeAndChmod(args []string) error {
 	c := &check{}
-	for _, use := range []string{"closed", "stat", "read"} {
+	for _, use := range []string{"closed", "looked up", "stat", "read"} {
 		name := args[2] + use
 		writer := mustOpen(args[0], name, unix.O_WRONLY|unix.O_CREAT) // it is never synced, so no size is pushed
 		orPanic(unix.Ftruncate(writer, pageSize))
@@ -41,6 +42,12 @@ func resizeAndChmod(args []string) error {
 			_, err := unix.Pwrite(writer, []byte{1}, int64(size-1))
 			orPanic(err)
 			orPanic(unix.Fchmod(writer, mode))
+			if use == "looked up" { // chmod and unlink ask for nothing else
+				var cached unix.Statx_t
+				time.Sleep(300 * time.Millisecond) // until the entry has expired
+				orPanic(unix.Statx(unix.AT_FDCWD, args[1]+"/"+name, unix.AT_STATX_DONT_SYNC, unix.STATX_MODE, &cached))
+				c.that(uint32(cached.Mode&0o777) == mode, "a lookup leaves the mode %o, want %o", cached.Mode, mode)
+			}
 			if use == "read" {
 				n, err := unix.Pread(fd, buf, 0)
 				c.that(n == size && buf[size-1] == 1, "read %d of %d bytes (%v)", n, size, err)

@@ -27,9 +27,10 @@ func (s *Tracker) ReplyEntry(ctx *Request, source EntrySource, entry backend.Ent
 		s.dentries.chooseNode(ctx, source, at, attr)
 	}
 	node := s.NodeIn(ctx, attr.Inode)
+	ctx.lookup = source == FromLookup
 	s.preparePages(ctx, attr)
 	sleeps := s.nodes.mayDropPages(node, attr)
-	withheld := source == FromLookup && s.withholdMtime(ctx, attr, false) || ctx.Returned != nil
+	withheld := source == FromLookup && s.withholdMtime(ctx, attr, false) || ctx.oldSize
 	if removals, before := s.removals.earlyCount(attr); source == FromLookup && removals != nil {
 		attr.Nlink, withheld = before, true
 	}

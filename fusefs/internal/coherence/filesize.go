@@ -116,12 +116,10 @@ func (s *Tracker) fitPages(ctx *Request, attr *client.Attr) (err error) {
 	var from uint64 // the least size that the kernel has
 	var drops, writes, spoils, quiet, busy bool
 	begin := func(n *nodeState) {
+		s.putModeFirst(ctx, n, attr)
 		cached := n.inPageCache()
 		if p = n.pages; !cached && !n.isOpen() {
 			return
-		}
-		if ctx.Returned != nil && n.isOpen() && n.access != accessOf(attr) { // a growth would cancel the permissions
-			attr.Size = min(attr.Size, n.maxSize)
 		}
 		for _, u := range p.users {
 			if ctx.locked && u.locked && !s.threads.Visible(u.thread) { // it no longer holds the lock

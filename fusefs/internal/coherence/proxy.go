@@ -63,6 +63,18 @@ func (s *Tracker) ApplyByProxy(ctx *Request, attr *client.Attr) error {
 	return nil
 }
 
+// putModeFirst leaves the kernel its size if a new one would cancel the permissions in a lookup's reply. No
+// program sees that reply, because it is then not cacheable. nodeTable.mu is held.
+func (s *Tracker) putModeFirst(ctx *Request, n *nodeState, attr *client.Attr) {
+	if !ctx.lookup || n.access == accessOf(attr) || !n.mayResize(attr) {
+		return
+	}
+	known := !n.isNewSize(n.maxSize) && n.doubted == 0
+	if s.hidden(ctx) && known || n.isOpen() && attr.Size > n.maxSize {
+		attr.Size, ctx.oldSize = n.maxSize, true
+	}
+}
+
 // restrainHidden precedes a reply with attributes. If its caller may cut the file, the channel closes when
 // that is over.
 func (f cachedFile) restrainHidden(ctx *Request, attr *client.Attr) <-chan struct{} {

@@ -201,14 +201,15 @@ type Request struct {
 	// SizeError says why the kernel could not be given the size in a reply.
 	SizeError error
 
-	node     uint64
-	began    uint64 // nodeTable.clock
-	locked   bool   // its caller holds the file's inode lock
-	leased   bool   // a recall waits for its attributes
-	leasedAt uint64 // the clock when those were asked for
-	sizeOnly bool   // no program sees its attributes; see QuerySize
-	newName  bool   // a lookup that would have got a decoy in a rename; see samefile.go
-	finish   func() // may be nil
+	node            uint64
+	began           uint64 // nodeTable.clock
+	locked          bool   // its caller holds the file's inode lock
+	leased          bool   // a recall waits for its attributes
+	leasedAt        uint64 // the clock when those were asked for
+	sizeOnly        bool   // no program sees its attributes; see QuerySize
+	newName         bool   // a lookup that would have got a decoy in a rename; see samefile.go
+	lookup, oldSize bool   // see putModeFirst
+	finish          func() // may be nil
 
 	// Of a reply with a directory; see moved.go.
 	given uint64 // its node, whose lookup is counted
