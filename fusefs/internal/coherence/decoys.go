@@ -92,7 +92,7 @@ func (s *Tracker) RealInode(node uint64) proto.InodeID {
 }
 
 // prepareRestart is called for a request that names a decoy.
-func (s *Tracker) prepareRestart(ctx Request, d decoy) {
+func (s dentries) prepareRestart(ctx Request, d decoy) {
 	began := s.nodes.clock.Add(1)
 	if ctx.Thread != 0 {
 		s.nodes.noteRestart(ctx.Thread, began)
@@ -111,7 +111,7 @@ func (s *Tracker) prepareRestart(ctx Request, d decoy) {
 		}
 		close(ownDone)
 		for _, dir := range others {
-			s.dentries.noteFree(Place{Dir: dir}, began)
+			s.noteFree(Place{Dir: dir}, began)
 		}
 		close(othersDone)
 	}()
@@ -134,11 +134,11 @@ func (t *nodeTable) noteRestart(thread uint32, clock uint64) {
 }
 
 // voidSighting waits for the directory's lock, and forgets a name unless it was given after clock.
-func (s *Tracker) voidSighting(node uint64, at Place, clock uint64) {
+func (s dentries) voidSighting(node uint64, at Place, clock uint64) {
 	if s.expires {
 		s.expireEntry(at.Dir, at.Name) // without a lease it may still be cached
 	}
-	if !s.dentries.noteFree(at, clock) {
+	if !s.noteFree(at, clock) {
 		return
 	}
 	s.nodes.with(node, func(n *nodeState) {

@@ -14,7 +14,7 @@ import (
 
 const maxShuffles = 256 // per directory
 
-// dentries is the part of a Tracker that follows directories' dentries and chooses their nodes.
+// dentries is the part of a Tracker that follows dentries and chooses their nodes.
 type dentries struct{ *Tracker }
 
 // Place is a name in a node.

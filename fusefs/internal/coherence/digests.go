@@ -66,7 +66,7 @@ func (s *Tracker) inheritDigests() {
 
 // sightedBeforeCrash reports whether the caller may have got a node from a crashed predecessor, under
 // another name than at.
-func (s *Tracker) sightedBeforeCrash(ctx *Request, node uint64, at Place) (may bool) {
+func (s dentries) sightedBeforeCrash(ctx *Request, node uint64, at Place) (may bool) {
 	t, dir, oldEntries := &s.nodes, at.Dir, false
 	t.with(node, func(n *nodeState) {
 		if n.oldName == 0 || n.oldName == digestOf(at) || t.restarts[ctx.Thread] != 0 {

@@ -83,7 +83,7 @@ func waitFor(ctx context.Context, done <-chan struct{}, atMost time.Duration) bo
 // clearTarget keeps a hidden caller from getting a second decoy at an entry, although the lost names
 // may have no dentries left. The first decoy has one, and a rename holds its target's lock too. Other
 // lookups replace that dentry, so it may be missing for a moment.
-func (s *Tracker) clearTarget(at Place, clock uint64) {
+func (s dentries) clearTarget(at Place, clock uint64) {
 	ctx, cancel := context.WithTimeout(context.Background(), moveWait)
 	defer cancel()
 	if s.poll(ctx, func() bool { return s.awaitLock(at.Dir, at.Name) }) {

@@ -156,7 +156,7 @@ func (s *Tracker) mayMatter(seen sighting) bool {
 
 // sightedBy returns the entries at which a thread's present call may have found a node, before its
 // lookup in the directory target.
-func (s *Tracker) sightedBy(thread uint32, node, target uint64) (found []Place) {
+func (s dentries) sightedBy(thread uint32, node, target uint64) (found []Place) {
 	s.nodes.with(node, func(n *nodeState) {
 		restart := s.nodes.restarts[thread]
 		if t := s.nodes.nodes[target]; t != nil && t.dir != nil {
@@ -177,7 +177,7 @@ func (s *Tracker) sightedBy(thread uint32, node, target uint64) (found []Place) 
 }
 
 // lostNames returns the names at which the caller may just have found a node whose inode has lost them.
-func (s *Tracker) lostNames(ctx *Request, node uint64, at Place, attr *client.Attr) []Place {
+func (s dentries) lostNames(ctx *Request, node uint64, at Place, attr *client.Attr) []Place {
 	lost := slices.DeleteFunc(s.sightedBy(ctx.Thread, node, at.Dir), func(other Place) bool {
 		switch {
 		case other.Name == at.Name && s.Inode(other.Dir) == s.Inode(at.Dir):
@@ -215,7 +215,7 @@ func (s *Tracker) CheckLookup(ctx *Request, entry backend.Entry, attr *client.At
 		return 0
 	}
 	node, at := s.Node(attr.Inode), s.placeOf(ctx, entry)
-	if lost := append(s.lostNames(ctx, node, at, attr), s.removals.lastLinks(ctx, node, at)...); lost != nil {
+	if lost := append(s.dentries.lostNames(ctx, node, at, attr), s.removals.lastLinks(ctx, node, at)...); lost != nil {
 		decoy = s.decoys.add(attr.Inode, at, lost)
 	}
 	s.nodes.with(at.Dir, func(*nodeState) { s.dentries.noteDentry(0, at) })

@@ -231,7 +231,7 @@ func (s *Tracker) Begin(ctx context.Context, header *fuse.InHeader) Request {
 	}
 	r := Request{Context: ctx, Number: header.Unique, Thread: header.Pid, node: header.NodeId, began: s.nodes.clock.Load(), nodes: &s.nodes}
 	if d, ok := s.decoys.get(header.NodeId); ok && header.Opcode != opGetXattr {
-		s.prepareRestart(r, d)
+		s.dentries.prepareRestart(r, d)
 	}
 	if locksDirectory(header.Opcode) {
 		s.beginChange(&r, header.NodeId)
