@@ -202,10 +202,10 @@ func (f cachedFile) lowerSize(ctx *Request, r *pageRequest, end uint64) (size, s
 		if syncx.IsClosed(asked) { // a notification may have cancelled the reply
 			asked, attempts = nil, attempts+1
 		}
-		futile, threads := attempts == maxRefreshes, []uint32{ctx.Thread}
+		futile := attempts == maxRefreshes || f.now().Sub(began) > retryPatience && (asked == nil || !f.leases.KeepsPages(ino))
+		threads := []uint32{ctx.Thread}
 		f.nodes.with(f.node, func(*nodeState) {
 			futile = futile || p.short != nil && p.short.failed != nil || p.buffersWrite()
-			futile = futile || (asked == nil || f.nodes.revoked[f.node] > 0) && f.now().Sub(began) > retryPatience
 			threads = append(threads, p.writer) // a mapping can outlast its descriptor
 		})
 		size, seenAt = unknownSize, f.nodes.clock.Load()
