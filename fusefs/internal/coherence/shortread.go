@@ -202,7 +202,8 @@ func (f cachedFile) lowerSize(ctx *Request, r *pageRequest, end uint64) (size, s
 		if syncx.IsClosed(asked) { // a notification may have cancelled the reply
 			asked, attempts = nil, attempts+1
 		}
-		futile := attempts == maxRefreshes || f.now().Sub(began) > retryPatience && (asked == nil || !f.leases.KeepsPages(ino))
+		futile := attempts == maxRefreshes ||
+			f.now().Sub(began) > retryPatience && (asked == nil || r.file.Generation() == 0 || f.nodes.isRevoked(f.node))
 		threads := []uint32{ctx.Thread}
 		f.nodes.with(f.node, func(*nodeState) {
 			futile = futile || p.short != nil && p.short.failed != nil || p.buffersWrite()
