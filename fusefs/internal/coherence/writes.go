@@ -173,7 +173,9 @@ func (s *Tracker) endWrite(ctx *Request, h *Handle, r *pageRequest, err error) e
 	if w.reread || !w.buffered && w.covered != (span{}) && s.nodes.hasPages(w.node) {
 		announced := s.withdrawWrite(ctx, w.node)
 		if w.reread { // an append may have landed before its offset
-			s.dropReread(ctx, span{w.node, min(w.start, cmp.Or(w.covered, w.span).start), w.end}, w.reads)
+			landed := min(w.start, cmp.Or(w.covered, w.span).start)
+			s.dropReread(ctx, span{w.node, pageStart(landed), pageStart(w.start)}, nil)
+			s.dropReread(ctx, w.span, w.reads)
 		} else {
 			err = cmp.Or(s.dropDirect(ctx, w.covered), err)
 		}
