@@ -11,7 +11,8 @@ import (
 // A cancelled reply still shows its attributes to stat(2), but the kernel keeps its own. Where it needs the
 // new ones, a helper process looks the file up first, as the caller's proxy:
 //
-//   - The growth of an open file cancels the reply, and a permission check would use the old mode.
+//   - The growth of an open file cancels the reply, and a permission check would use the old mode. The
+//     kernel may also have a larger size than the growth's, which SEEK_END would return.
 //   - Nobody can wait for a thread that /proc hides. So its reply is cancelled if it may change the size,
 //     unless it holds the inode lock, which shows when it has finished.
 
@@ -37,7 +38,7 @@ func (s *Tracker) ApplyByProxy(ctx *Request, attr *client.Attr) error {
 		raised := n.isOpen() && attr.Size > n.size // by fitPages
 		cancelled = cancelled || resizes && (hidden || raised)
 		lacksMode = cancelled && !ctx.sizeOnly && !ctx.locked && n.access != accessOf(attr) && n.accessAt < attr.Change
-		lacksSize = resizes && hidden && n.change <= attr.Change && (attr.Size < n.likelySize || !raised && (n.doubted != 0 || !n.isOpen()))
+		lacksSize = resizes && cancelled && n.change <= attr.Change && (attr.Size < n.likelySize || hidden && !raised && (n.doubted != 0 || !n.isOpen()))
 	}
 	if s.nodes.with(node, check); !lacksMode && !lacksSize {
 		return nil
