@@ -38,6 +38,11 @@ type doubts struct {
 	mu    sync.Mutex
 	next  uint64    // the offset of the next WRITE of a refused call, or 0
 	retry [2]uint64 // the offset and length that the retry has if it is an append
+
+	// The direct WRITEs since the last truncation; see rollbacks.go.
+	latest, failed uint64 // request numbers
+	endedCall      bool   // the failed one was the last part of its call
+	split          bool   // a call may have had several, and the kernel's size ignores all if one fails
 }
 
 // placement decides where one WRITE goes.
@@ -103,13 +108,6 @@ func (d *doubts) refuse(in *fuse.WriteIn, doubtful bool) bool {
 		d.next = in.Offset + uint64(in.Size)
 	}
 	return refused
-}
-
-// endCall notes that a refused call has no further parts.
-func (d *doubts) endCall() {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	d.next = 0
 }
 
 // checkDoubtful returns errDoubtful unless a WRITE can go to its offset.

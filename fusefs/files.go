@@ -28,7 +28,6 @@ type fileHandle struct {
 	caches *coherence.Handle
 	marks  marks
 	doubts doubts
-	failed failedWrites
 
 	incapable atomic.Pointer[incapable] // nil: unknown
 
@@ -174,7 +173,7 @@ func (s *fileSystem) Write(cancel <-chan struct{}, in *fuse.WriteIn, data []byte
 	if !ok {
 		return 0, fuse.EBADF
 	}
-	defer func() { h.failed.note(in, status) }()
+	defer func() { h.doubts.noteResult(in, status) }()
 	await, end := s.orderParts(h, in)
 	ctx := s.begin(cancel, &in.InHeader)
 	defer ctx.end()

@@ -2,7 +2,6 @@ package fusefs
 
 import (
 	"cmp"
-	"sync"
 
 	"github.com/hanwen/go-fuse/v2/fuse"
 
@@ -17,33 +16,26 @@ import (
 // ftruncate(2), so only /proc tells them apart. If it cannot, and the difference matters, the request fails:
 // the kernel ignores that, and a program's retry works.
 
-// failedWrites describes a handle's direct WRITEs since its last truncation.
-type failedWrites struct {
-	mu             sync.Mutex
-	latest, failed uint64 // request numbers
-	endedCall      bool   // the failed one was the last part of its call
-	parts          bool   // a call may have had several, and the kernel's size ignores all if one fails
-}
-
-func (f *failedWrites) note(in *fuse.WriteIn, status fuse.Status) {
+func (d *doubts) noteResult(in *fuse.WriteIn, status fuse.Status) {
 	if !isDirect(in) {
 		return
 	}
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	f.latest, f.parts = max(f.latest, in.Unique), f.parts || in.Size >= minPart
-	if !status.Ok() && in.Unique > f.failed {
-		f.failed, f.endedCall = in.Unique, in.Size < minPart
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.latest, d.split = max(d.latest, in.Unique), d.split || in.Size >= minPart
+	if !status.Ok() && in.Unique > d.failed {
+		d.failed, d.endedCall = in.Unique, in.Size < minPart
 	}
 }
 
-// take reports whether a rollback may be due. None is once another call has had the inode's lock.
-func (f *failedWrites) take() (due, parts bool) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	due, parts = f.failed != 0 && (f.failed == f.latest || !f.endedCall), f.parts
-	f.latest, f.failed, f.parts = 0, 0, false
-	return due, parts
+// endCall is for a truncation, after which a refused call has no further parts. It reports whether a
+// rollback may be due. None is once another call has had the inode's lock.
+func (d *doubts) endCall() (due, split bool) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	due, split = d.failed != 0 && (d.failed == d.latest || !d.endedCall), d.split
+	d.next, d.latest, d.failed, d.split = 0, 0, 0, false
+	return due, split
 }
 
 // skipRollback returns the file's attributes if a SETATTR must leave its size alone.
@@ -56,8 +48,7 @@ func skipRollback(ctx *call, in *fuse.SetAttrIn) (attr client.Attr, skipped bool
 	if !ok {
 		return attr, false, nil
 	}
-	failed, parts := h.failed.take()
-	h.doubts.endCall()
+	failed, parts := h.doubts.endCall()
 	at := s.caches.CheckOffset(in.NodeId, in.Size)
 	kernelsSize := at.Possible || at.Unknown
 	if !failed && !kernelsSize { // a write can also fail without a WRITE, as with EFAULT

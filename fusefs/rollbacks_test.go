@@ -14,7 +14,7 @@ func TestARefusedWriteMakesARollbackDue(t *testing.T) {
 	in.NodeId, in.Unique = node, 2
 	_, status := f.Write(nil, in, nil)
 	f.want("write without its data", status, unix.ENOMEM)
-	if due, _ := f.files.open[fh].failed.take(); !due {
+	if due, _ := f.files.open[fh].doubts.endCall(); !due {
 		t.Error("the kernel's truncation would take effect")
 	}
 }

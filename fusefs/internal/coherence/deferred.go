@@ -51,7 +51,7 @@ func (s *Tracker) serveWriteBack(ctx *Request, h *Handle, w *write, prepare func
 	}
 	w.hurry, w.data = hurry, slices.Clone(w.data)
 	b, result := s.beginWriteBack(ctx, h, w), make(chan error, 1)
-	b.counted, b.failed = true, ctx.Deferred
+	b.failed = ctx.Deferred
 	go func() { result <- b.run(context.Background(), prepare) }()
 	s.nodes.with(w.node, func(*nodeState) {
 		if w.lease == 0 && s.nodes.revoked[w.node] > 0 || w.lease != 0 && len(b.pages.notifying) > 0 {
@@ -86,8 +86,7 @@ type pendingWriteBack struct {
 	release func() // its bases
 	order   uint64 // nodeTable.clock
 
-	counted bool             // in Tracker.deferrable
-	failed  func()           // see Request.Deferred
+	failed  func()           // see Request.Deferred; nil unless it counts in Tracker.deferrable
 	records []succession.Ref // of its pages, once it is deferred
 }
 
@@ -105,7 +104,7 @@ func (b *pendingWriteBack) run(ctx context.Context, prepare func() error) error 
 	if err == nil {
 		err = prepare()
 	}
-	if w.lease == 0 && b.counted {
+	if w.lease == 0 && b.failed != nil {
 		slots := s.nodes.acquiringSlots(b.pages)
 		slots <- struct{}{}
 		defer func() { <-slots }()
@@ -122,7 +121,7 @@ func (b *pendingWriteBack) run(ctx context.Context, prepare func() error) error 
 		s.deferredPages.Free(r)
 	}
 	_ = s.endWrite(&Request{}, b.h, b.pageRequest, nil) // it needs the request only for other WRITEs
-	if b.release(); b.counted {
+	if b.release(); b.failed != nil {
 		s.deferrable.Add(-w.deferredSize())
 	}
 	return err
@@ -172,7 +171,7 @@ func (s *Tracker) ResumeWriteBacks(writer func(node uint64) (*Handle, func() err
 		w := &write{span: spanOf(node, table.Get(r, succession.DeferredOffset), len(data)), file: h.file, data: data, back: true, done: make(chan struct{})}
 		s.deferrable.Add(w.deferredSize())
 		b := s.beginWriteBack(&Request{}, h, w)
-		b.counted, b.failed, b.records = true, func() { failed(node) }, []succession.Ref{r}
+		b.failed, b.records = func() { failed(node) }, []succession.Ref{r}
 		s.nodes.with(node, func(*nodeState) { b.phase, s.nodes.deferred[w] = phaseDeferred, true })
 		go b.run(context.Background(), prepare)
 	}
@@ -223,7 +222,7 @@ func (s *Tracker) deferredOf(node uint64) (writes []*write) {
 func (s *Tracker) AwaitDeferred(ctx *Request, node uint64) {
 	if writes := s.deferredOf(node); len(writes) > 0 {
 		s.kernel.WillBlock(ctx.Number)
-		awaitFully(writes)
+		_ = await(context.Background(), writes)
 	}
 }
 
@@ -239,12 +238,6 @@ func (s *Tracker) awaitWriteBacks(node uint64) {
 		if r.write.back {
 			<-r.write.done
 		}
-	}
-}
-
-func awaitFully(writes []*write) {
-	for _, w := range writes {
-		<-w.done
 	}
 }
 
