@@ -74,4 +74,6 @@ type SizeCache interface {
 	// RaiseSize reports that another client has extended a file, which had this size at this change
 	// counter. That client's sync, close or unlock waits for the call, which may call this client.
 	RaiseSize(ctx context.Context, ino proto.InodeID, size, change uint64)
+	// HasPages reports whether a thread may sleep for a page of the file.
+	HasPages(ino proto.InodeID) bool
 }

@@ -22,6 +22,8 @@ func (*sizeTaker) DropAttrs(proto.InodeID) bool      { return false }
 func (*sizeTaker) DropPages(proto.InodeID)           {}
 func (*sizeTaker) DropNames(proto.InodeID, []string) {}
 
+func (*sizeTaker) HasPages(proto.InodeID) bool { return false }
+
 func (k *sizeTaker) RaiseSize(_ context.Context, _ proto.InodeID, size, _ uint64) {
 	time.Sleep(takingTime)
 	k.size.Store(max(k.size.Load(), size))

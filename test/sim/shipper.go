@@ -59,6 +59,9 @@ func (*shipper) DropPages(proto.InodeID) {}
 // DropNames implements client.Caches.
 func (*shipper) DropNames(proto.InodeID, []string) {}
 
+// HasPages implements fstypes.SizeCache.
+func (*shipper) HasPages(proto.InodeID) bool { return false }
+
 // RaiseSize implements fstypes.SizeCache. For some sizes it takes a lease, as a mount with pages does.
 func (s *shipper) RaiseSize(ctx context.Context, ino proto.InodeID, size, _ uint64) {
 	if time.Sleep(time.Millisecond); size%4 == 0 {

@@ -2,6 +2,7 @@ package openfile
 
 import (
 	"context"
+	"time"
 
 	"github.com/distrifs/distrifs/client/internal/commit"
 	"github.com/distrifs/distrifs/client/internal/wire"
@@ -72,8 +73,11 @@ func (i *Inode) pushClosed(ctx context.Context) error {
 	return i.pushSize(ctx)
 }
 
+const truncationPatience = time.Second
+
 // pushTruncated is pushSize after a truncation. Until that returns, a kernel writes no page back, so it
-// does not wait for a mount that waits for such a recall. A push that has failed stays due.
+// does not wait for a mount that waits for such a recall. Another mount of this host may also wait for a
+// thread that sleeps for such a page, which nothing shows. A push that has not succeeded stays due.
 func (i *Inode) pushTruncated(ctx context.Context) {
 	i.mu.Lock()
 	due := i.watch.changes > 0
@@ -82,6 +86,9 @@ func (i *Inode) pushTruncated(ctx context.Context) {
 	}
 	waiting, done := context.WithCancel(ctx)
 	defer done()
+	if sizes := i.table.cfg.Session.Sizes(); sizes != nil && sizes.HasPages(i.id) {
+		defer time.AfterFunc(truncationPatience, done).Stop()
+	}
 	i = i.table.Acquire(i.id)
 	i.Go(func() {
 		defer done()

@@ -31,6 +31,9 @@ func (s *Tracker) RaiseSize(ctx context.Context, ino proto.InodeID, size, change
 	}
 }
 
+// HasPages implements fstypes.SizeCache.
+func (s *Tracker) HasPages(ino proto.InodeID) bool { return s.nodes.hasPages(s.Node(ino)) }
+
 // raiseTo repeats fitSize, which gives way to newer attributes and to local changes, until the kernel has
 // the size. It returns false if it would have to wait for a truncation and may not.
 func (s *Tracker) raiseTo(ctx context.Context, attr client.Attr, waits bool) bool {
