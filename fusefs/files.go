@@ -188,7 +188,9 @@ func (s *fileSystem) Write(cancel <-chan struct{}, in *fuse.WriteIn, data []byte
 		return 0, fuse.Status(unix.ENOMEM)
 	}
 	back := in.WriteFlags&fuse.WRITE_CACHE != 0
-	ctx.writesBack = back
+	if ctx.writesBack = back; !back {
+		s.caches.HoldsLock(&ctx.req, in.NodeId)
+	}
 	if err := s.awaitDirLocksOf(ctx, h); err != nil {
 		return 0, s.status(err)
 	}

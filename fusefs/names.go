@@ -139,6 +139,7 @@ func (s *fileSystem) Readlink(cancel <-chan struct{}, in *fuse.InHeader) ([]byte
 func (s *fileSystem) Link(cancel <-chan struct{}, in *fuse.LinkIn, name string, out *fuse.EntryOut) fuse.Status {
 	defer out.SetAttrTimeout(0) // the kernel applies this reply even after a notification
 	return s.newEntry(cancel, &in.InHeader, byPath, name, out, func(ctx *call) (client.Attr, error) {
+		s.caches.HoldsLock(&ctx.req, in.Oldnodeid)
 		if err := s.awaitDirLocks(ctx, changing|byPath, in.Oldnodeid); err != nil {
 			return client.Attr{}, err
 		}

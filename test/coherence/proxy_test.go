@@ -2,6 +2,7 @@ package coherence
 
 import (
 	"bytes"
+	"cmp"
 	"fmt"
 	"os"
 	"slices"
@@ -16,6 +17,7 @@ import (
 
 func init() {
 	cluster.Register("resize and chmod", resizeAndChmod)
+	cluster.Register("chmod after chown", chmodAfterChown)
 	cluster.Register("cached appends", appendThroughTheCache)
 }
 
@@ -97,4 +99,15 @@ func appendThroughTheCache(mounts []string) error {
 		}
 	}
 	return nil
+}
+
+// chmod asks for no attributes, so its lookup must bring the new owner. G4
+func TestChmodFollowsAChownOfAFileBeingWritten(t *testing.T) {
+	cluster.NeedsRoot(t, "to give files away")
+	inBothNamespaces(t, "chmod after chown")
+}
+
+func chmodAfterChown(mounts []string) error {
+	_, err := unix.Write(mustOpen(mounts[0], "file", unix.O_WRONLY|unix.O_CREAT), []byte("text"))
+	return cmp.Or(err, os.Chown(mounts[1]+"/file", 77, 77), os.Chmod(mounts[0]+"/file", 0o600))
 }

@@ -8,7 +8,6 @@ import (
 	"math/rand/v2"
 	"os"
 	"runtime/debug"
-	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -24,10 +23,9 @@ func init() { cluster.Register("take turns", takeTurns) }
 // One thread uses a file through two mounts, whose kernels often have a stale size. Each call acts as on a
 // local file. G3
 func TestMountsThatTakeTurnsShareOneFile(t *testing.T) {
-	seeds := strconv.Itoa(testsize.Seeds(t, 3, 16))
+	seeds := strconv.Itoa(testsize.Seeds(t, 3, 60))
 	eachMounter(t, func(c *cluster.Cluster, mount mounter) {
-		a, b := mount(c), mount(c)
-		c.Job("take turns", a.Path, b.Path, seeds, strconv.FormatBool(slices.Contains(a.Args, "--pid"))).Must()
+		c.Job("take turns", mount(c).Path, mount(c).Path, seeds).Must()
 	})
 }
 
@@ -44,8 +42,6 @@ type turns struct {
 	readers    [2]int
 	want       []byte
 	random     *rand.ChaCha8
-	hidden     bool // from the mounts
-	shrunk     bool
 }
 
 func takeTurns(args []string) error {
@@ -53,7 +49,7 @@ func takeTurns(args []string) error {
 	c := &check{}
 	play := func(name string, size int, flags [4]int, script []turn) {
 		f := &turns{paths: [2]string{args[0] + "/" + name, args[1] + "/" + name}, flags: flags, random: rand.NewChaCha8([32]byte{})}
-		f.want, f.hidden = f.data(size), args[3] == "true"
+		f.want = f.data(size)
 		orPanic(os.WriteFile(f.paths[0], f.want, 0o644))
 		for i := range f.fds {
 			f.fds[i] = mustOpen("/", f.paths[i%2], flags[i])
@@ -79,6 +75,9 @@ func takeTurns(args []string) error {
 		"a file grows, but not to the kernel's size": {
 			{"allocate", 1, page, 3 * page}, {"send", 1, 0, 0}, {"truncate", 0, 0, 2 * page},
 			{"append", 3, 32 * page, 0}, {"append", 2, page, 0}, {"seek", 1, 0, 0},
+		},
+		"a seek drops the page of an earlier truncation": {
+			{"truncate", 1, 0, 0}, {"stat", 0, 0, 0}, {"truncate", 0, 0, page}, {"truncate", 1, 0, 100}, {"seek", 0, 0, 0},
 		},
 	} {
 		play(name, page, cached, script)
@@ -183,12 +182,12 @@ func (f *turns) take(t turn) (err error) {
 		return err
 	case "truncate":
 		f.put(t.at, nil)
-		f.want, f.shrunk = f.want[:t.at], f.shrunk || t.at < end
+		f.want = f.want[:t.at]
 		if err = unix.Ftruncate(fd, int64(t.at)); err == unix.EINTR { // it may follow a refused write
 			err = unix.Ftruncate(fd, int64(t.at))
 		}
 	case "empty":
-		f.want, f.shrunk = nil, f.shrunk || end > 0
+		f.want = nil
 		return unix.Close(mustOpen("/", path, unix.O_WRONLY|unix.O_TRUNC))
 	case "allocate":
 		f.put(t.at+t.size, nil)
@@ -220,9 +219,6 @@ func (f *turns) take(t turn) (err error) {
 		}
 		if flags&unix.O_RDWR == 0 {
 			fd = f.readers[t.fd%2]
-		}
-		if f.hidden && f.shrunk { // the mount would take the splice for a page fault
-			orPanic(unix.Fstat(fd, &unix.Stat_t{}))
 		}
 		to, err := unix.MemfdCreate("copy", 0)
 		orPanic(err)

@@ -117,6 +117,7 @@ func (s *Tracker) BeforeBufferedWrite(ctx *Request, node uint64) {
 		return announced
 	})
 	ctx.locked = true
+	s.HoldsLock(ctx, node)
 	if cutting { // the write would make the kernel ignore a short count
 		s.afterShortReads(node, nil, func(*nodeState) {})
 	}

@@ -26,14 +26,17 @@ var kernelPage = os.Getpagesize()
 var errYield = errors.New("a recall waits for this request")
 
 // preparePages makes the page cache fit attributes that are about to be reported. It may replace
-// them with newer ones. If it fails, report keeps the new size from the kernel.
+// them with newer ones. If it fails or gives up, report keeps the new size from the kernel.
 func (s *Tracker) preparePages(ctx *Request, attr *client.Attr) {
-	ctx.SizeError = s.fitSize(ctx, attr)
+	if !s.file(s.Node(attr.Inode)).mayBlockCutter(ctx) {
+		ctx.SizeError = s.fitSize(ctx, attr)
+	}
 }
 
 // fitSize is preparePages, also for a reply that carries no attributes.
 func (s *Tracker) fitSize(ctx *Request, attr *client.Attr) error {
 	node, needsLease, shrinks := s.Node(attr.Inode), false, false
+	s.file(node).confirmWrites(ctx, attr)
 	s.poll(ctx, func() (ready bool) { // see clearForWrite
 		ready = true
 		s.nodes.with(node, func(n *nodeState) {
@@ -120,11 +123,6 @@ func (s *Tracker) fitPages(ctx *Request, attr *client.Attr) (err error) {
 		cached := n.inPageCache()
 		if p = n.pages; !cached && !n.isOpen() {
 			return
-		}
-		for _, u := range p.users {
-			if ctx.locked && u.locked && !s.threads.Visible(u.thread) { // it no longer holds the lock
-				u.done.Store(true)
-			}
 		}
 		if busy = p.growth != nil; busy {
 			return
@@ -412,6 +410,7 @@ func (s *Tracker) Extended(ctx *Request, h *Handle, end uint64) error {
 	attr := h.file.Attr()
 	attr.Size = end
 	s.nodes.revealMtime(h.node)
+	s.HoldsLock(ctx, h.node)
 	own := &Request{Context: ctx.Context, Number: ctx.Number, Thread: ctx.Thread, began: s.nodes.clock.Load(), locked: true}
 	if err := s.fitPages(own, &attr); err != nil {
 		return err

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/distrifs/distrifs/client"
 	"github.com/distrifs/distrifs/fusefs/internal/procfs"
 	"github.com/distrifs/distrifs/internal/syncx"
 )
@@ -49,4 +50,66 @@ func (f cachedFile) seeking() bool {
 		}
 	})
 	return slices.ContainsFunc(threads, func(thread uint32) bool { return f.threads.InRead(thread, f.Inode(f.node).Slot()) == procfs.No })
+}
+
+// locksFile reports whether the caller of a request holds the lock of its node. So does that of most WRITEs.
+func locksFile(opcode uint32) bool {
+	const setAttr, fsync, setXattr, removeXattr, fallocate = 4, 20, 21, 24, 43
+	return opcode == setAttr || opcode == fsync || opcode == setXattr || opcode == removeXattr || opcode == fallocate
+}
+
+// HoldsLock is called for a request whose caller has a file's lock, so the earlier holders have returned.
+// whenUnlocked would show that only after this request, which may be waiting for them.
+func (s *Tracker) HoldsLock(ctx *Request, node uint64) {
+	s.nodes.with(node, func(n *nodeState) {
+		if n.pages == nil {
+			return
+		}
+		for _, u := range n.pages.users {
+			if u.locked && u.request < ctx.Number && !s.threads.Visible(u.thread) {
+				u.done.Store(true)
+			}
+		}
+	})
+}
+
+// confirmWrites finds out that the writes have raised the size, which spares a hidden caller's reply from being
+// cancelled. That is worth a wait if it brings new permissions.
+func (f cachedFile) confirmWrites(ctx *Request, attr *client.Attr) {
+	if !f.hidden(ctx) {
+		return
+	}
+	var written uint64
+	f.nodes.with(f.node, func(n *nodeState) {
+		if n.isOpen() && n.written > n.size && (ctx.locked || n.access != accessOf(attr) && !f.weakExpiry) {
+			written = n.written
+		}
+	})
+	if written > 0 && !ctx.locked {
+		f.kernel.WillBlock(ctx.Number)
+	}
+	if written > 0 && (ctx.locked || waitFor(ctx, f.whenUnlocked(), retryPatience)) {
+		f.nodes.with(f.node, func(n *nodeState) { n.size = max(n.size, min(written, n.written)) })
+	}
+}
+
+// mayBlockCutter reports whether a request has waited in vain for a cutter whom only the lock shows. Its own
+// caller may hold that lock, as for the permission check of setxattr.
+func (f cachedFile) mayBlockCutter(ctx *Request) bool {
+	over := func() (over bool) {
+		over = true
+		f.nodes.with(f.node, func(n *nodeState) {
+			over = n.pages == nil || !slices.ContainsFunc(n.pages.users, func(u *user) bool {
+				return u.cuts && u.locked && !u.done.Load() && !f.threads.Visible(u.thread)
+			})
+		})
+		return over
+	}
+	if ctx.locked || ctx.sizeOnly || over() {
+		return false
+	}
+	f.kernel.WillBlock(ctx.Number)
+	limited, cancel := context.WithTimeout(ctx, retryPatience)
+	defer cancel()
+	return !f.poll(limited, over)
 }

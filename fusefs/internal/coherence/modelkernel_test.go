@@ -404,7 +404,9 @@ func (k *modelKernel) read(t *thread, h *Handle, off uint64, size int) (data []b
 
 func (k *modelKernel) serveWrite(r *Request, h *Handle, off uint64, data []byte, flags uint32) error {
 	in, nothing := writeIn(modelNode, off, r.Number), func() error { return nil }
-	in.WriteFlags, in.Flags = flags, h.flags
+	if in.WriteFlags, in.Flags = flags, h.flags; flags != fuse.WRITE_CACHE {
+		k.tracker.HoldsLock(r, modelNode)
+	}
 	_, err := k.tracker.Write(r, h, in, data, nothing, nothing)
 	return err
 }
@@ -504,6 +506,7 @@ func (k *modelKernel) truncate(t *thread, size uint64) (err error) {
 	k.sizeUnstable = true
 	var attr client.Attr
 	k.call(t, func(r *Request) {
+		k.tracker.HoldsLock(r, modelNode)
 		if err = k.tracker.AwaitCuts(r, modelNode, size); err != nil {
 			return
 		}

@@ -92,7 +92,6 @@ type pageRequest struct {
 	pages    *pageState
 	phase    pagePhase
 	write    *write        // nil for a READ
-	file     File          // of a READ
 	admitted chan struct{} // closed when it stops being held
 
 	// When a READ began to fetch its data: the clock, and the size that the kernel may have had.
@@ -216,7 +215,7 @@ func (s *Tracker) Read(ctx *Request, h *Handle, in *fuse.ReadIn, buf []byte) (in
 	}
 	r, earlier := s.nodes.beginPages(ctx, spanOf(in.NodeId, in.Offset, len(buf)), phaseQueued, nil)
 	defer s.nodes.endPages(r)
-	if r.file = h.file; h.bypasses {
+	if h.bypasses {
 		s.nodes.with(r.node, func(*nodeState) { r.pages.mapped = true })
 	}
 	if err := await(ctx, earlier); err != nil {

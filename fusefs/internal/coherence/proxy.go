@@ -2,7 +2,6 @@ package coherence
 
 import (
 	"context"
-	"time"
 
 	"github.com/distrifs/distrifs/client"
 	"github.com/distrifs/distrifs/proto"
@@ -11,16 +10,12 @@ import (
 // A cancelled reply still shows its attributes to stat(2), but the kernel keeps its own. Where it needs the
 // new ones, a helper process looks the file up first, as the caller's proxy:
 //
-//   - The growth of an open file cancels the reply, and a permission check would use the old mode. The
-//     kernel may also have a larger size than the growth's, which SEEK_END would return.
+//   - The growth of an open file cancels the reply, and a permission check would use the old mode.
+//   - Any drop of pages cancels a smaller size, and SEEK_END would return the old one.
 //   - Nobody can wait for a thread that /proc hides. So its reply is cancelled if it may change the size,
 //     unless it holds the inode lock, which shows when it has finished.
 
-const (
-	// proxyPatience is limited because the helper needs the lock of the root, which the caller may hold.
-	proxyPatience = 5 * time.Second
-	maxLookUps    = 16 // other callers' notifications cancel them too
-)
+const maxLookUps = 16 // other callers' notifications cancel them too
 
 var errOldMode = proto.E(proto.Stale, "stat", "", "the kernel cannot be given the file's new size and permissions")
 
@@ -32,27 +27,27 @@ func (s *Tracker) hidden(ctx *Request) bool {
 // ApplyByProxy precedes ReplyAttr. It fails if the kernel would keep its old permissions.
 func (s *Tracker) ApplyByProxy(ctx *Request, attr *client.Attr) error {
 	node, hidden := s.Node(attr.Inode), s.hidden(ctx) && (!ctx.locked || s.weakExpiry)
-	var cancelled, lacksMode, lacksSize bool
+	var atRisk, lacksMode, lacksSize bool
+	var seen uint64 // the kernel's size after a lookup
 	check := func(n *nodeState) {
 		resizes := n.mayResize(attr) && n.truncations == 0
 		raised := n.isOpen() && attr.Size > n.size // by fitPages
-		cancelled = cancelled || resizes && (hidden || raised)
-		lacksMode = cancelled && !ctx.sizeOnly && !ctx.locked && n.access != accessOf(attr) && n.accessAt < attr.Change
-		lacksSize = resizes && cancelled && n.change <= attr.Change && (attr.Size < n.likelySize || hidden && !raised && (n.doubted != 0 || !n.isOpen()))
+		atRisk = atRisk || resizes && (hidden || raised || ctx.sizeOnly)
+		lacksMode = atRisk && !ctx.sizeOnly && !ctx.locked && n.access != accessOf(attr) && n.accessAt < attr.Change
+		lacksSize = resizes && atRisk && n.change <= attr.Change &&
+			(attr.Size < n.likelySize || max(attr.Size, n.written) < seen || hidden && !raised && (n.doubted != 0 || !n.isOpen()))
 	}
 	if s.nodes.with(node, check); !lacksMode && !lacksSize {
 		return nil
 	}
 	s.kernel.WillBlock(ctx.Number)
-	limited, cancel := context.WithTimeout(ctx, proxyPatience)
-	defer cancel()
 	for attempt := 0; attempt < maxLookUps && (lacksMode || lacksSize); attempt++ {
-		size, err := s.sizes.LookUp(limited, attr.Inode)
-		if err != nil {
+		var err error
+		if seen, err = s.sizes.LookUp(ctx, attr.Inode); err != nil {
 			break
 		}
 		s.nodes.with(node, func(n *nodeState) {
-			if size == n.likelySize {
+			if seen == n.likelySize {
 				n.doubted = 0
 			}
 			check(n)

@@ -135,7 +135,7 @@ func (t *nodeTable) endNotification(sent *notification, dropped span) {
 // reachedEnd handles a READ that found the end of the file. It fails if the kernel may keep a
 // larger size.
 func (s *Tracker) reachedEnd(ctx *Request, r *pageRequest, end uint64) error {
-	p, below := r.pages, false
+	p, below, beyond := r.pages, false, false
 	s.nodes.with(r.node, func(n *nodeState) {
 		if g := p.growth; g != nil && r.admittedAt > g.since { // this READ knows better
 			g.size = min(g.size, end)
@@ -143,10 +143,19 @@ func (s *Tracker) reachedEnd(ctx *Request, r *pageRequest, end uint64) error {
 		// A mapping shows the padding anyway. And until a count is applied, this one could cancel it.
 		below = p.readers > 0 && (end < min(r.expected, n.maxSize) || p.short != nil)
 		if n.size, n.written = min(n.size, end), min(n.written, end); !below {
-			n.likelySize = min(n.likelySize, end)
+			if end < n.maxSize {
+				n.noteSize(end)
+				beyond = end == r.start && r.end-r.start > uint64(kernelPage)
+			}
+			if !beyond {
+				n.likelySize = min(n.likelySize, end)
+			}
 			n.addTail(tail{end, r.admittedAt, true})
 		}
 	})
+	if beyond { // its count would cancel that of an earlier page, which an unknown splice may need
+		return errTruncated
+	}
 	if !below {
 		return nil
 	}
@@ -191,8 +200,8 @@ const (
 )
 
 // lowerSize has the kernel ask for the size if its own is beyond end. It returns the kernel's size or
-// unknownSize, and the clock before it looked. It waits only briefly for a helper that is busy or needs a
-// lease, because that may be waiting for this READ.
+// unknownSize, and the clock before it looked. Once the helper has started, it waits only
+// briefly, because that may be waiting for this READ.
 func (f cachedFile) lowerSize(ctx *Request, r *pageRequest, end uint64) (size, seenAt uint64) {
 	ino, p, attempts := f.Inode(f.node), r.pages, 0
 	var asked <-chan struct{}
@@ -202,9 +211,7 @@ func (f cachedFile) lowerSize(ctx *Request, r *pageRequest, end uint64) (size, s
 		if syncx.IsClosed(asked) { // a notification may have cancelled the reply
 			asked, attempts = nil, attempts+1
 		}
-		futile := attempts == maxRefreshes ||
-			f.now().Sub(began) > retryPatience && (asked == nil || r.file.Generation() == 0 || f.nodes.isRevoked(f.node))
-		threads := []uint32{ctx.Thread}
+		futile, threads := attempts == maxRefreshes || f.now().Sub(began) > retryPatience, []uint32{ctx.Thread}
 		f.nodes.with(f.node, func(*nodeState) {
 			futile = futile || p.short != nil && p.short.failed != nil || p.buffersWrite()
 			threads = append(threads, p.writer) // a mapping can outlast its descriptor
@@ -216,7 +223,9 @@ func (f cachedFile) lowerSize(ctx *Request, r *pageRequest, end uint64) (size, s
 					return true
 				}
 				if asked == nil {
-					asked = f.sizes.Refresh(thread, ino)
+					if asked = f.sizes.Refresh(thread, ino); asked != nil && attempts == 0 {
+						began = f.now()
+					}
 				}
 				return false
 			}
@@ -241,6 +250,9 @@ func (s *Tracker) ReplyRefresh(ctx *Request, attr *client.Attr) (lowers bool) {
 func (s *Tracker) QuerySize(ctx *Request, h *Handle) (end func()) {
 	p, node := &pageState{}, h.node
 	ctx.sizeOnly, ctx.locked = true, h.bypasses // only lseek asks through such a handle
+	if ctx.locked {
+		s.HoldsLock(ctx, node)
+	}
 	s.nodes.with(node, func(*nodeState) {
 		p = s.nodes.pagesOf(node)
 		p.queries = append(p.queries, ctx)

@@ -46,7 +46,8 @@ type Threads interface {
 type Sizes interface {
 	// Cached causes no request.
 	Cached(thread uint32, ino proto.InodeID) (size uint64, known bool)
-	// Refresh starts a stat(2) that causes a GETATTR. It returns nil if it cannot at present.
+	// Refresh starts a stat(2) that causes a GETATTR. It waits for the helper to start, and returns
+	// nil if that is busy.
 	Refresh(thread uint32, ino proto.InodeID) (done <-chan struct{})
 	// LookUp causes a LOOKUP whose Request has Returned, and returns the size after that.
 	LookUp(ctx context.Context, ino proto.InodeID) (size uint64, err error)
@@ -232,6 +233,9 @@ func (s *Tracker) Begin(ctx context.Context, header *fuse.InHeader) Request {
 	r := Request{Context: ctx, Number: header.Unique, Thread: header.Pid, node: header.NodeId, began: s.nodes.clock.Load(), nodes: &s.nodes}
 	if d, ok := s.decoys.get(header.NodeId); ok && header.Opcode != opGetXattr {
 		s.dentries.prepareRestart(r, d)
+	}
+	if locksFile(header.Opcode) {
+		s.HoldsLock(&r, header.NodeId)
 	}
 	if locksDirectory(header.Opcode) {
 		s.beginChange(&r, header.NodeId)

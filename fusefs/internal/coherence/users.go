@@ -194,7 +194,7 @@ func (f cachedFile) sample(ctx *Request, u *user, first *procfs.Activity) (done,
 	request, reading, cuts := u.request, u.reading, u.cuts
 	f.nodes.mu.Unlock()
 	if !f.threads.Visible(u.thread) { // see proxy.go
-		return u.done.Load() || !cuts || u.locked && (ctx.locked || f.seeking()), u.locked || u.slow.Load(), cuts
+		return u.done.Load() || !cuts || u.locked && f.seeking(), u.locked || u.slow.Load(), cuts
 	}
 	if u.done.Load() || u.thread == ctx.Thread { // a reader goes on after its READ
 		return u.done.Load() || !reading || request != ctx.Number, true, cuts

@@ -28,7 +28,7 @@ const (
 const (
 	jobFormat                                    = "%s %s %d %d %d\n"
 	jobArm, jobFail, jobProbe, jobTouch, jobStat = "arm", "fail", "probe", "touch", "stat"
-	jobLookUp                                    = "look-up"
+	jobLookUp, jobNothing                        = "look-up", "nothing"
 )
 
 type job struct {
@@ -63,6 +63,8 @@ func init() {
 // work runs on the main thread, as init does, so its requests carry the ID of the process.
 func work(j job) (uint64, error) {
 	switch j.kind {
+	case jobNothing:
+		return 0, nil
 	case jobProbe:
 		return 0, probe(passedFile)
 	case jobTouch, jobStat:
@@ -97,6 +99,13 @@ type helper struct {
 func (h *helper) run(j job) error {
 	_, err := h.ask(j)
 	return err
+}
+
+// warmUp returns once the process runs, which can take seconds on a slow host. h.mu is held.
+func (h *helper) warmUp() {
+	if h.process == nil {
+		_ = h.run(job{kind: jobNothing, device: "-"}) // the next job fails too
+	}
 }
 
 // ask is run for a job with a result.

@@ -6,12 +6,16 @@ import (
 	"math/rand/v2"
 	"strconv"
 	"sync/atomic"
+	"time"
 
 	"golang.org/x/sys/unix"
 
 	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/proto"
 )
+
+// lookUpPatience is limited because the helper needs the lock of the root, whose holder may wait for the caller.
+const lookUpPatience = 5 * time.Second
 
 // finder has its own helper, whose other requests are ordinary ones. A secret name marks its LOOKUP, because
 // the mount may not know the helper's thread ID.
@@ -42,10 +46,13 @@ func (t *Toucher) LookUp(ctx context.Context, ino proto.InodeID) (uint64, error)
 	}
 	secret, size := rand.Uint64(), uint64(0)
 	p := &pendingLookUp{lookUpName(secret), ino, make(chan struct{})}
+	f.mu.Lock()
+	f.warmUp()
+	ctx, cancel := context.WithTimeout(ctx, lookUpPatience)
+	defer cancel()
 	go func() {
 		defer close(p.done)
 		defer endTurn()
-		f.mu.Lock()
 		defer f.mu.Unlock()
 		f.pending.Store(p)
 		defer f.pending.Store(nil)

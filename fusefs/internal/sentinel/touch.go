@@ -45,7 +45,7 @@ func (t *Toucher) Touch(thread uint32, fd int, number uint64) {
 	}
 }
 
-// Stat is like Touch, but causes a GETATTR and does not wait. It returns nil if the helper is at work.
+// Stat is like Touch, but causes a GETATTR and waits only for the helper to start. It returns nil if the helper is at work.
 func (t *Toucher) Stat(thread uint32, fd int, number uint64) (done <-chan struct{}) {
 	return t.start(jobStat, thread, fd, number)
 }
@@ -53,6 +53,9 @@ func (t *Toucher) Stat(thread uint32, fd int, number uint64) (done <-chan struct
 func (t *Toucher) start(kind string, thread uint32, fd int, number uint64) <-chan struct{} {
 	if t == nil || !t.helper.mu.TryLock() {
 		return nil
+	}
+	if kind == jobStat {
+		t.helper.warmUp()
 	}
 	done := make(chan struct{})
 	go func() {
