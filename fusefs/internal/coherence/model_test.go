@@ -55,7 +55,7 @@ type scenario struct {
 	reopens     bool // the file is open only during each read or store
 	lateCuts    bool // see modelKernel
 	chmods      bool // each change also sets new permissions
-	splices     bool // one reader uses sendfile, which takes the page cache even for a direct handle
+	splices     bool // the readers use sendfile, which takes the page cache even for a direct handle
 	oldKernel   bool // it cannot map direct handles, so visible callers read through the page cache
 	// wholePages is for how many changes the file keeps whole pages and does not shrink.
 	wholePages int
@@ -85,7 +85,7 @@ func TestKernelModel(t *testing.T) {
 		"chmod":              {truncations: true, mapping: true, chmods: true},
 		"late cuts":          {truncations: true, localWrites: true, mapping: true, shared: true, lateCuts: true, rareSeed: 163},
 		"reopened":           {truncations: true, mapping: true, shared: true, reopens: true, lateCuts: true},
-		"sendfile":           {truncations: true, splices: true},
+		"sendfile":           {truncations: true, splices: true, rareSeed: 5058},
 		"sendfile, shared":   {truncations: true, localWrites: true, lostLeases: true, shared: true, splices: true},
 		"two pages":          {truncations: true, localWrites: true, mapping: true, lostLeases: true, twoPages: true},
 		"whole pages":        {localWrites: true, mapping: true, lostLeases: true, shared: true, wholePages: modelSteps},
@@ -170,12 +170,6 @@ func (m *model) run() {
 	m.locked(func() {
 		for range 3 {
 			m.start(unix.O_RDONLY, m.readTheEnd)
-		}
-		if m.splices {
-			m.start(unix.O_RDONLY, func(t *thread, h *Handle, random *rand.Rand) {
-				t.splices = true
-				m.readTheEnd(t, h, random)
-			})
 		}
 		if m.mapping {
 			m.start(unix.O_RDWR, m.storeToHeader)
@@ -294,6 +288,7 @@ func (m *model) stat(t *thread) {
 
 func (m *model) readTheEnd(t *thread, h *Handle, random *rand.Rand) {
 	first, truncated := m.completed, m.truncated
+	t.splices = m.splices
 	if random.IntN(12) == 0 {
 		m.seekEnd(t, h)
 	}

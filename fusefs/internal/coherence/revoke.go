@@ -257,7 +257,8 @@ func (v revocation) pass(ctx context.Context) passResult {
 	dropped := v.beginDrop(v.id) // first, so that all skipped requests end after it
 	last := v.surveyWrites(ctx)
 	writes := last.blocked
-	skipped := append(v.blockedReads(), writes...)
+	reads := v.blockedReads()
+	skipped := slices.Concat(reads, writes)
 	var abandoned atomic.Bool
 	defer abandoned.Store(true)
 	done := make(chan fuse.Status, 1)
@@ -267,6 +268,11 @@ func (v revocation) pass(ctx context.Context) passResult {
 	for idle := 0; ctx.Err() == nil; idle++ {
 		select {
 		case status := <-done:
+			// A repeated short READ is admitted even now, and leaves a page.
+			if waiting := v.nodes.requestsIn(v.id, phaseQueued, phaseHeld); !v.leaseLost &&
+				slices.ContainsFunc(reads, func(r *pageRequest) bool { return !slices.Contains(waiting, r) }) {
+				return passOvertaken
+			}
 			if status == fuse.ENOENT {
 				v.invalidateAttrs(ctx, v.id)
 			}

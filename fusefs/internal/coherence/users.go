@@ -90,7 +90,10 @@ func (p *pageState) addReader(ctx *Request) {
 // page cache even through a direct handle, which so becomes a reader.
 func (f cachedFile) noteSplice(ctx *Request, h *Handle) {
 	may := false
-	f.nodes.with(f.node, func(n *nodeState) { may = !h.splices && (h.bypasses || n.pages.announced) })
+	f.nodes.with(f.node, func(n *nodeState) { // until the file grows, the first search will find the thread
+		p := n.pages
+		may = !h.splices && (h.bypasses || p.announcing > 0 || p.growth != nil || p.extending > 0)
+	})
 	if !may || f.threads.InSplice(ctx.Thread) != procfs.Yes {
 		return
 	}
