@@ -41,7 +41,8 @@ func (s *Tracker) fitSize(ctx *Request, attr *client.Attr) error {
 		ready = true
 		s.nodes.with(node, func(n *nodeState) {
 			shrinks = n.isOpen() && attr.Size < n.maxSize
-			needsLease = shrinks || n.isOpen() && n.pages.readers > 0
+			// A growth that outlasted its lease could follow a truncation, and reveal what a write-back has zeroed.
+			needsLease = shrinks || n.isOpen() && (n.pages.readers > 0 || attr.Size > n.size && n.pages.read && n.pages.mappable > 0)
 			ready = n.pages == nil || n.pages.extending == 0
 		})
 		if !ready {
@@ -119,7 +120,7 @@ func (s *Tracker) fitPages(ctx *Request, attr *client.Attr) (err error) {
 	var from uint64 // the least size that the kernel has
 	var drops, writes, spoils, quiet, busy bool
 	begin := func(n *nodeState) {
-		s.putModeFirst(ctx, n, attr)
+		s.file(node).putModeFirst(ctx, n, attr)
 		cached := n.inPageCache()
 		if p = n.pages; !cached && !n.isOpen() {
 			return

@@ -78,7 +78,7 @@ func TestKernelModel(t *testing.T) {
 		"lost leases":        {mapping: true, truncations: true, lostLeases: true},
 		"watched header":     {watches: true, lostLeases: true, resumes: true, twoPages: true},
 		"resumed sessions":   {truncations: true, localWrites: true, mapping: true, lostLeases: true, resumes: true, rareSeed: 676},
-		"opened when shared": {truncations: true, localWrites: true, mapping: true, lostLeases: true, shared: true},
+		"opened when shared": {truncations: true, localWrites: true, mapping: true, lostLeases: true, shared: true, rareSeed: 7189},
 		"hidden callers":     {truncations: true, localWrites: true, mapping: true, lostLeases: true, hidden: true},
 		"hidden, reopened":   {truncations: true, mapping: true, lostLeases: true, hidden: true, reopens: true},
 		"hidden, chmod":      {truncations: true, mapping: true, hidden: true, chmods: true},

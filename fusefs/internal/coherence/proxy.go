@@ -61,12 +61,12 @@ func (s *Tracker) ApplyByProxy(ctx *Request, attr *client.Attr) error {
 
 // putModeFirst leaves the kernel its size if a new one would cancel the permissions in a lookup's reply. No
 // program sees that reply, because it is then not cacheable. nodeTable.mu is held.
-func (s *Tracker) putModeFirst(ctx *Request, n *nodeState, attr *client.Attr) {
+func (f cachedFile) putModeFirst(ctx *Request, n *nodeState, attr *client.Attr) {
 	if !ctx.lookup || n.access == accessOf(attr) || !n.mayResize(attr) {
 		return
 	}
 	known := !n.isNewSize(n.maxSize) && n.doubted == 0
-	if s.hidden(ctx) && known || n.isOpen() && attr.Size > n.maxSize {
+	if f.hidden(ctx) && known || n.isOpen() && attr.Size > n.maxSize {
 		attr.Size, ctx.oldSize = n.maxSize, true
 	}
 }

@@ -177,7 +177,7 @@ func (s *Tracker) endWrite(ctx *Request, h *Handle, r *pageRequest, err error) e
 			s.dropReread(ctx, span{w.node, pageStart(landed), pageStart(w.start)}, nil)
 			s.dropReread(ctx, w.span, w.reads)
 		} else {
-			err = cmp.Or(s.dropDirect(ctx, w.covered), err)
+			err = cmp.Or(s.file(w.node).dropDirect(ctx, w.covered), err)
 		}
 		if announced {
 			s.wrote(ctx, w.span, r)
@@ -269,18 +269,18 @@ func (t *nodeTable) cover(r *pageRequest, off int64) (earlier []*write) {
 
 // dropDirect is dropPages for a WRITE that may be asynchronous. If all turns stay taken, they may be
 // waiting for its slot. A store could then undo it, so it fails.
-func (s *Tracker) dropDirect(ctx *Request, stale span) error {
-	if !s.dropping.TryAcquire(1) {
-		s.kernel.WillBlock(ctx.Number)
+func (f cachedFile) dropDirect(ctx *Request, stale span) error {
+	if !f.dropping.TryAcquire(1) {
+		f.kernel.WillBlock(ctx.Number)
 		limited, cancel := context.WithTimeout(ctx, retryPatience)
 		defer cancel()
-		if s.dropping.Acquire(limited, 1) != nil {
-			s.dropLater(stale.node)
+		if f.dropping.Acquire(limited, 1) != nil {
+			f.dropLater(stale.node)
 			return errStalePages
 		}
 	}
-	defer s.dropping.Release(1)
-	s.dropPages(ctx, stale)
+	defer f.dropping.Release(1)
+	f.dropPages(ctx, stale)
 	return nil
 }
 
