@@ -43,7 +43,7 @@ type SnapshotChange struct {
 	// inherit from Parent. See [Client.CopyPolicy].
 	OwnPolicy bool
 	// Recovered says that the last change of the live file was the master's: it has recovered the
-	// length that a dead writer left, and may have set the file's times.
+	// length that a dead writer or a power cut left, and may have set the file's times.
 	Recovered bool
 	// Writer names a client that has the live file open for writing, if there is one.
 	Writer string

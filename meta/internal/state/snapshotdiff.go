@@ -39,7 +39,7 @@ type Change struct {
 
 	Data, Xattrs     bool          // Modified: these differ
 	OwnPolicy        bool          // Added: it has another policy than it would inherit
-	Recovered        bool          // the live file's last change was a RecoverLength
+	Recovered        bool          // the live file's last change was a RecoverLength or a DiscardUnsynced
 	Live, LiveParent proto.InodeID // in the live tree; 0 if it has no name there
 }
 

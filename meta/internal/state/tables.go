@@ -78,7 +78,7 @@ type tables struct {
 
 	orphans   uint32 // trie of orphans by slot
 	growing   uint32 // likewise, of growing files
-	recovered uint32 // likewise, of files whose last change was a RecoverLength
+	recovered uint32 // likewise, of files whose last change was a RecoverLength or a DiscardUnsynced
 
 	unannounced uint32 // likewise; see UnannouncedReflink
 	reserving   uint32 // likewise, of the files in reservations.go

@@ -15,7 +15,7 @@ import (
 //	25 tombstones  oldest first: u64 session, u64 identity, u64 applied, i64 seconds since 1970,
 //	               flag incomplete, u32 count; then so many records, in order of inodes:
 //	               u64 inode, u64 change counter
-//	26 recovered   in order: u32 slot of a file whose last change was a RecoverLength
+//	26 recovered   in order: u32 slot of a file whose last change was a RecoverLength or a DiscardUnsynced
 const (
 	OpExpireSession Op = 64 + iota
 	OpDropTombstones

@@ -421,6 +421,10 @@ func (c *DiscardUnsynced) apply(s *State) (r Result) {
 		r.Freed = append(r.Freed, e.punchChunk(index)...)
 	}
 	e.modified(c.Now)
+	if s.level >= exactSyncLevel {
+		e.countChange() // a second time, because Unchanged overlooks one recovery
+		s.putInSet(&s.recovered, slot, true)
+	}
 	r.Inode = c.Inode
 	return r
 }

@@ -114,3 +114,15 @@ func TestUnsyncedFileInTheTrashIsShortened(t *testing.T) {
 		t.Error("the trash must keep the file, with only its first chunk")
 	}
 }
+
+// A mirror must not take a discard for a program's change, and a returning writer must not miss it.
+func TestADiscardCountsAsARecoveryAndAsAChange(t *testing.T) {
+	f, file, chunks := unsyncedFixture(t)
+	f.ok(&RaiseFeatureLevel{Level: exactSyncLevel})
+	slot, _ := f.inode(file)
+	before := f.change(slot)
+	f.ok(&DiscardUnsynced{Inode: file, Missing: []proto.ChunkID{chunks[1].ID}, Now: f.now})
+	if s := reload(t, f.State); !s.inSet(s.recovered, slot) || s.Unchanged(file, before) {
+		t.Errorf("recovered: %v, unchanged: %v", s.inSet(s.recovered, slot), s.Unchanged(file, before))
+	}
+}
