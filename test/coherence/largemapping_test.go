@@ -58,7 +58,7 @@ func TestLargeMappingKeepsItsStores(t *testing.T) {
 		t.Run(event, func(t *testing.T) { checkLargeMapping(t, event, "dense", (*cluster.Cluster).Mount) })
 	}
 	t.Run("write, pid namespace", func(t *testing.T) {
-		checkLargeMapping(t, "write", "dense", (*cluster.Cluster).MountInPIDNamespace)
+		checkLargeMapping(t, "write", "dense", hiddenMapper(t))
 	})
 }
 
@@ -180,7 +180,7 @@ func TestMappedRowsOfTwoMountsAreAllStored(t *testing.T) {
 	t.Parallel()
 	cluster.NeedsLeases(t)
 	c := cluster.Start(t, oneReplica)
-	c.Job("fill mapped rows", c.Mount().Path, c.MountInPIDNamespace().Path).Must()
+	c.Job("fill mapped rows", c.Mount().Path, hiddenMapper(t)(c).Path).Must()
 }
 
 func fillMappedRows(mounts []string) error {

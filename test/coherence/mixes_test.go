@@ -27,7 +27,7 @@ func init() { cluster.Register("mix calls", mixCalls) }
 // wait ends with a warning. G3
 func TestMixedCallsNeverWaitForEachOther(t *testing.T) {
 	testsize.Timers(t)
-	eachMounter(t, func(c *cluster.Cluster, mount mounter) {
+	eachMapper(t, func(c *cluster.Cluster, mount mounter) {
 		a, b := mount(c), mount(c)
 		c.Job("mix calls", a.Path, b.Path).Must()
 		if log := a.Output() + b.Output(); strings.Contains(log, "has not consumed its reply") {

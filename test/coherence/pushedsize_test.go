@@ -98,7 +98,7 @@ func copyWhatHasGrown(mounts []string) error {
 }
 
 // Mounts that extend one file at the same time wait for each other's kernels, and none waits in a circle.
-func TestMountsGrowOneFileAtOnce(t *testing.T) { inBothNamespaces(t, "grow at once") }
+func TestMountsGrowOneFileAtOnce(t *testing.T) { mappingInBothNamespaces(t, "grow at once") }
 
 func growAtOnce(mounts []string) error {
 	orPanic(os.WriteFile(mounts[0]+"/file", make([]byte, pageSize), 0o644))

@@ -18,7 +18,7 @@ func init() { cluster.Register("sqlite wal", commitInTurns) }
 // each of two mounts, every commit is either kept or refused with an error.
 func TestSQLiteWALLosesNoCommit(t *testing.T) { // G3
 	cluster.NeedsProgram(t, "sqlite3")
-	inBothNamespaces(t, "sqlite wal")
+	mappingInBothNamespaces(t, "sqlite wal")
 }
 
 // sqliteShell is a running sqlite3 program, and so one connection.

@@ -24,7 +24,7 @@ func init() { cluster.Register("take turns", takeTurns) }
 // local file. G3
 func TestMountsThatTakeTurnsShareOneFile(t *testing.T) {
 	seeds := strconv.Itoa(testsize.Seeds(t, 3, 60))
-	eachMounter(t, func(c *cluster.Cluster, mount mounter) {
+	eachMapper(t, func(c *cluster.Cluster, mount mounter) {
 		c.Job("take turns", mount(c).Path, mount(c).Path, seeds).Must()
 	})
 }

@@ -17,6 +17,7 @@ import (
 	"github.com/distrifs/distrifs/fusefs"
 	"github.com/distrifs/distrifs/internal/testsize"
 	"github.com/distrifs/distrifs/test/cluster"
+	"github.com/distrifs/distrifs/test/kernels"
 )
 
 func init() {
@@ -34,11 +35,25 @@ type mounter func(*cluster.Cluster, ...string) *cluster.Mount
 
 // eachMounter runs a test with ordinary mounts, and with mounts that cannot identify their callers.
 func eachMounter(t *testing.T, test func(*cluster.Cluster, mounter)) {
+	withMounters(t, (*cluster.Cluster).MountInPIDNamespace, test)
+}
+
+// eachMapper is eachMounter for a test with shared mappings.
+func eachMapper(t *testing.T, test func(*cluster.Cluster, mounter)) {
+	withMounters(t, hiddenMapper(t), test)
+}
+
+// hiddenMapper mounts in a PID namespace if hidden callers can map files.
+func hiddenMapper(t *testing.T) mounter {
+	if kernels.FUSEDirectMmap.Missing(t, "the PID namespace") {
+		return (*cluster.Cluster).Mount
+	}
+	return (*cluster.Cluster).MountInPIDNamespace
+}
+
+func withMounters(t *testing.T, hidden mounter, test func(*cluster.Cluster, mounter)) {
 	cluster.NeedsLeases(t)
-	for name, mount := range map[string]mounter{
-		"ordinary":      (*cluster.Cluster).Mount,
-		"pid namespace": (*cluster.Cluster).MountInPIDNamespace,
-	} {
+	for name, mount := range map[string]mounter{"ordinary": (*cluster.Cluster).Mount, "pid namespace": hidden} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			test(cluster.Start(t, oneReplica), mount)
@@ -49,6 +64,11 @@ func eachMounter(t *testing.T, test func(*cluster.Cluster, mounter)) {
 // inBothNamespaces runs a job on two mounts of each kind. Its arguments are the mountpoints.
 func inBothNamespaces(t *testing.T, job string) {
 	eachMounter(t, func(c *cluster.Cluster, mount mounter) { c.Job(job, mount(c).Path, mount(c).Path).Must() })
+}
+
+// mappingInBothNamespaces is inBothNamespaces for a job with shared mappings.
+func mappingInBothNamespaces(t *testing.T, job string) {
+	eachMapper(t, func(c *cluster.Cluster, mount mounter) { c.Job(job, mount(c).Path, mount(c).Path).Must() })
 }
 
 // oneReplica is the cheapest cluster, for tests of the kernel's caches.

@@ -24,6 +24,7 @@ type Feature struct {
 // The comments name the first mainline release that has the feature.
 var (
 	FUSEStatx       = newFeature("statx for FUSE", fuseStatx)                       // 6.6
+	FUSEDirectMmap  = newFeature("mappings of direct FUSE files", fuseDirectMmap)   // 6.6
 	FUSETmpfile     = newFeature("O_TMPFILE for FUSE", fuseTmpfile)                 // 6.1
 	NoAppend        = newFeature("RWF_NOAPPEND", onTmpfs(noAppend))                 // 6.9
 	TmpfsDirectIO   = newFeature("O_DIRECT on tmpfs", onTmpfs(directIO))            // 6.6
@@ -181,6 +182,18 @@ func fuseEntryExpiry() (expires bool, err error) {
 		return err
 	})
 	return expires, err
+}
+
+func fuseDirectMmap() (offered bool, err error) {
+	if strings.HasPrefix(Emulated(), "5.") {
+		return false, nil
+	}
+	err = onRecorder(&recorder{}, func(dir string, server *fuse.Server) error {
+		err := unix.Stat(dir, new(unix.Stat_t)) // it follows INIT
+		offered = server.KernelSettings().Flags64()&fuse.CAP_DIRECT_IO_ALLOW_MMAP != 0
+		return err
+	})
+	return offered, err
 }
 
 // sendsRequest reports whether a call on a recorder makes the kernel send a request that Linux 5 lacks.

@@ -12,6 +12,7 @@ import (
 
 	"github.com/distrifs/distrifs/test/cluster"
 	"github.com/distrifs/distrifs/test/internal/expect"
+	"github.com/distrifs/distrifs/test/kernels"
 )
 
 var (
@@ -71,7 +72,11 @@ func TestMounts(t *testing.T) { // G3, G4
 			}
 			return []string{"--cache-dir", filepath.Join(c.Dir, "cache", name)}
 		}
-		p.Mounts = [mounts]string{c.Mount(cache("a")...).Path, c.Mount(cache("b")...).Path, c.MountInPIDNamespace(cache("c")...).Path}
+		last := c.MountInPIDNamespace
+		if kernels.FUSEDirectMmap.Missing(t, "the PID namespace") {
+			last = c.Mount
+		}
+		p.Mounts = [mounts]string{c.Mount(cache("a")...).Path, c.Mount(cache("b")...).Path, last(cache("c")...).Path}
 		p.Failovers, p.Signs = *failoversFlag, t.TempDir()
 		job := p.start(t, c)
 		kinds := []cluster.Failover{cluster.KillLeader, cluster.TransferLeader}
