@@ -58,7 +58,7 @@ func (s *Tracker) fitSize(ctx *Request, attr *client.Attr) error {
 		return s.fitPages(ctx, attr)
 	}
 	r, _ := s.nodes.beginPages(ctx, span{node: node}, phaseQueued, nil)
-	ctx.finish = func() { s.nodes.endPages(r) }
+	ctx.needsLease, ctx.finish = true, func() { s.nodes.endPages(r) }
 	for {
 		s.leaseAttr(ctx, r, attr)
 		if err := s.fitPages(ctx, attr); err != errYield {
@@ -384,7 +384,7 @@ func (n *nodeState) resize(ctx *Request, size uint64) {
 	if size <= max(n.size, n.written) || !n.isOpen() || n.truncations > 0 && ctx.locked {
 		n.size, n.written = size, 0
 	}
-	if !ctx.leased || n.pages.readers == 0 || size > n.maxSize {
+	if !ctx.leased && !ctx.needsLease || n.pages.readers == 0 || size > n.maxSize {
 		n.maxSize = size
 	}
 }

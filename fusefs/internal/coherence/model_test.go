@@ -2,6 +2,7 @@ package coherence
 
 import (
 	"bytes"
+	"context"
 	"flag"
 	"fmt"
 	"log/slog"
@@ -55,6 +56,8 @@ type scenario struct {
 	reopens     bool // the file is open only during each read or store
 	lateCuts    bool // see modelKernel
 	chmods      bool // each change also sets new permissions
+	pushes      bool // the other client pushes sizes, which may arrive late
+	denials     bool // see modelFile
 	splices     bool // the readers use sendfile, which takes the page cache even for a direct handle
 	oldKernel   bool // it cannot map direct handles, so visible callers read through the page cache
 	// wholePages is for how many changes the file keeps whole pages and does not shrink.
@@ -82,6 +85,8 @@ func TestKernelModel(t *testing.T) {
 		"hidden callers":     {truncations: true, localWrites: true, mapping: true, lostLeases: true, hidden: true},
 		"hidden, reopened":   {truncations: true, mapping: true, lostLeases: true, hidden: true, reopens: true},
 		"hidden, chmod":      {truncations: true, mapping: true, hidden: true, chmods: true},
+		"pushes":             {truncations: true, localWrites: true, pushes: true},
+		"denied leases":      {truncations: true, localWrites: true, pushes: true, denials: true},
 		"chmod":              {truncations: true, mapping: true, chmods: true},
 		"late cuts":          {truncations: true, localWrites: true, mapping: true, shared: true, lateCuts: true, rareSeed: 163},
 		"reopened":           {truncations: true, mapping: true, shared: true, reopens: true, lateCuts: true},
@@ -141,7 +146,7 @@ func newModel(t *testing.T, s scenario, seed uint64) *model {
 func newModelOf(t *testing.T, s scenario, seed uint64, initial []byte) *model {
 	sched := &schedule{seed: seed}
 	sched.changed.L = &sched.mu
-	file := &modelFile{schedule: sched, t: t, history: [][]byte{initial}, shared: s.shared, resumes: s.resumes, chmods: s.chmods}
+	file := &modelFile{schedule: sched, t: t, history: [][]byte{initial}, shared: s.shared, resumes: s.resumes, chmods: s.chmods, denials: s.denials}
 	k := &modelKernel{
 		schedule: sched, file: file, zeroesOnWriteBack: !s.oldKernel, lateCuts: s.lateCuts || s.hidden, hidesCallers: s.hidden, size: uint64(len(initial)), mtime: 1, maxSize: max(maxModelSize, uint64(len(initial))),
 		threads: map[uint32]*thread{}, inFlight: map[uint64]bool{}, pages: map[uint64]*page{},
@@ -401,6 +406,9 @@ func (m *model) modify(t *thread, h *Handle, random *rand.Rand) {
 				m.file.put(uint64(slot), m.header[slot:slot+1])
 				m.file.put(off, data)
 			})
+		}
+		if attr := m.file.attr(); m.pushes && !local && random.IntN(3) == 0 {
+			time.AfterFunc(time.Duration(random.Int64N(int64(4*time.Millisecond))), func() { m.tracker.RaiseSize(context.Background(), modelNode, attr.Size, attr.Change) })
 		}
 		m.completed, t.activity = len(m.file.history)-1, asleep
 		m.unlocked(func() { time.Sleep(time.Duration(random.Int64N(int64(3 * time.Millisecond)))) })

@@ -27,6 +27,7 @@ type modelFile struct {
 	shared  bool // for WriteShared
 	resumes bool // the master answers reads between the loss of a lease and the Welcome
 	chmods  bool // see scenario
+	denials bool // a recall overtakes some grants
 	inPlace bool // the file is too large for a history of its contents, and does not grow
 
 	history [][]byte // every state; the last is the present one
@@ -198,7 +199,9 @@ func (f *modelFile) LeasePages(context.Context, proto.InodeID) (lease client.Lea
 		if f.shareOrSuspended(); f.suspended {
 			recovered = f.awaitSession
 		}
-		lease = f.lease
+		if lease = f.lease; f.denials && time.Now().UnixNano()%3 == 0 {
+			lease = 0
+		}
 	})
 	return lease, recovered, nil
 }

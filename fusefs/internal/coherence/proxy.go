@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"github.com/distrifs/distrifs/client"
+	"github.com/distrifs/distrifs/fusefs/internal/procfs"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -27,12 +28,13 @@ func (s *Tracker) hidden(ctx *Request) bool {
 // ApplyByProxy precedes ReplyAttr. It fails if the kernel would keep its old permissions.
 func (s *Tracker) ApplyByProxy(ctx *Request, attr *client.Attr) error {
 	node, hidden := s.Node(attr.Inode), s.hidden(ctx) && (!ctx.locked || s.weakExpiry)
+	seeks := ctx.sizeOnly && s.file(node).seeksShrunk(ctx, attr.Size)
 	var atRisk, lacksMode, lacksSize bool
 	var seen uint64 // the kernel's size after a lookup
 	check := func(n *nodeState) {
 		resizes := n.mayResize(attr) && n.truncations == 0
 		raised := n.isOpen() && attr.Size > n.size // by fitPages
-		atRisk = atRisk || resizes && (hidden || raised || ctx.sizeOnly)
+		atRisk = atRisk || resizes && (hidden || raised || seeks)
 		lacksMode = atRisk && !ctx.sizeOnly && !ctx.locked && n.access != accessOf(attr) && n.accessAt < attr.Change
 		lacksSize = resizes && atRisk && n.change <= attr.Change &&
 			(attr.Size < n.likelySize || max(attr.Size, n.written) < seen || hidden && !raised && (n.doubted != 0 || !n.isOpen()))
@@ -57,6 +59,13 @@ func (s *Tracker) ApplyByProxy(ctx *Request, attr *client.Attr) error {
 		return errOldMode
 	}
 	return nil
+}
+
+// seeksShrunk reports whether a caller may be in lseek while the kernel's size is too large. A read would find
+// the end by its READ.
+func (f cachedFile) seeksShrunk(ctx *Request, size uint64) (shrunk bool) {
+	f.nodes.with(f.node, func(n *nodeState) { shrunk = size < n.likelySize })
+	return shrunk && (ctx.locked || f.threads.InRead(ctx.Thread, f.Inode(f.node).Slot()) != procfs.Yes)
 }
 
 // putModeFirst leaves the kernel its size if a new one would cancel the permissions in a lookup's reply. No

@@ -210,6 +210,7 @@ type Request struct {
 	sizeOnly        bool   // no program sees its attributes; see QuerySize
 	newName         bool   // a lookup that would have got a decoy in a rename; see samefile.go
 	lookup, oldSize bool   // see putModeFirst
+	needsLease      bool   // even if it has been denied one, or has given it up
 	finish          func() // may be nil
 
 	// Of a reply with a directory; see moved.go.
