@@ -61,7 +61,7 @@ func (p placement) chooseOffset(size int, rangeLease bool) error {
 		return nil
 	}
 	end := h.file.Attr().Size
-	if in.Offset != end || rangeLease || p.splitsAppend(size) {
+	if in.Offset != end || rangeLease || !flagged && s.caches.MayBePart(&ctx.req, in, size) {
 		s.requests.WillBlock(in.Unique)
 		flags, known := s.threads.WriteFlags(in.Pid)
 		switch {
@@ -79,15 +79,6 @@ func (p placement) chooseOffset(size int, rangeLease bool) error {
 	}
 	ctx.size, ctx.expectsSize = int64(end), true
 	return nil
-}
-
-// splitsAppend reports whether another client could append between this WRITE and the next of its call,
-// which only a known append prevents.
-func (p placement) splitsAppend(size int) bool {
-	s, in := p.ctx.fs, p.in
-	page := uint64(unix.Getpagesize())
-	return in.Flags&unix.O_APPEND == 0 && !isDirect(in) && in.Offset%page != 0 && (in.Offset+uint64(size))%page == 0 &&
-		!s.backend.Private(s.inode(in.NodeId))
 }
 
 func (d *doubts) isRetry(offset uint64, size int) bool {

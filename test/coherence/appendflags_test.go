@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"runtime"
+	"slices"
 	"sync"
 	"testing"
 	"unsafe"
@@ -20,6 +21,7 @@ func init() {
 	cluster.Register("append by flag", appendByFlag)
 	cluster.Register("append by flag at once", appendByFlagAtOnce)
 	cluster.Register("fail writes", failWrites)
+	cluster.Register("large appends", appendLargeRecords)
 	cluster.Register("write parts", writeParts)
 	cluster.Register("write without appending", writeWithoutAppending)
 }
@@ -285,6 +287,48 @@ func writeWithoutAppending(mounts []string) error {
 		retrying(call, other, []byte("b"), 1, unix.RWF_NOAPPEND)
 		retrying(call, other, []byte("d"), 0, 0)
 		c.holds(mounts[0], how, []byte(want))
+	}
+	return c.err()
+}
+
+// The kernel passes a call of many bytes or buffers on in parts. G3
+func TestLargeAppendsStayWhole(t *testing.T) {
+	eachMounter(t, func(c *cluster.Cluster, mount mounter) {
+		a, b := mount(c), mount(c)
+		c.Job("large appends", a.Path, b.Path, fmt.Sprint(slices.Contains(a.Args, "--pid"))).Must()
+	})
+}
+
+func appendLargeRecords(args []string) error {
+	c, hidden := &check{}, args[2] == "true"
+	for _, way := range []struct{ open, call, buffers, size, records int }{
+		{unix.O_APPEND, 0, 1, 3 << 20, 6}, {unix.O_APPEND, 0, 1, 1 << 20, 6}, {0, unix.RWF_APPEND, 1, 3 << 20, 6},
+		{unix.O_APPEND, 0, 700, 4, 200}, {0, unix.RWF_APPEND, 700, 4, 200},
+	} {
+		if hidden && (way.call != 0 || way.buffers > 1) { // only /proc shows those
+			continue
+		}
+		name, size := fmt.Sprint(way), way.buffers*way.size
+		var all sync.WaitGroup
+		fds := []int{mustOpen(args[0], name, unix.O_WRONLY|unix.O_CREAT|way.open), mustOpen(args[1], name, unix.O_WRONLY|way.open)}
+		for i, fd := range fds {
+			record := slices.Repeat([][]byte{bytes.Repeat([]byte{byte(1 + i)}, way.size)}, way.buffers)
+			all.Go(func() {
+				for range way.records {
+					_, err := unix.Pwritev2(fd, record, -1, way.call)
+					orPanic(err)
+				}
+			})
+		}
+		all.Wait()
+		got, err := os.ReadFile(args[0] + "/" + name)
+		torn := 0
+		for record := range slices.Chunk(got, size) {
+			if bytes.Count(record, record[:1]) != size {
+				torn++
+			}
+		}
+		c.that(torn == 0 && len(got) == 2*way.records*size, "%+v: %d torn records in %d bytes (%v)", way, torn, len(got), err)
 	}
 	return c.err()
 }

@@ -17,6 +17,7 @@
 //     A file has one such growth at a time (filesize.go).
 //   - Only a thread that the mount can wait for applies a new size (proxy.go).
 //   - A size that another client pushes reaches the kernel before the answer (pushedsize.go).
+//   - No other client appends between the WRITEs of an append (appends.go).
 //   - Every offset that the kernel may have chosen for an append is known (appendoffsets.go).
 //   - The kernel keeps an old mtime only within one lease, and no program sees it (mtime.go).
 //   - A buffered write waits for the threads that would zero its page, or is refused (cuts.go).

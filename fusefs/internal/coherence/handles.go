@@ -108,9 +108,7 @@ func (s *Tracker) caches(node uint64, file File, access uint32) bool {
 
 // Release ends a handle. It follows AwaitDeferred.
 func (s *Tracker) Release(h *Handle) {
-	if pin, ok := s.appendPins.Load(h.node); ok && pin.(*appendPin).handle == h {
-		s.unpin(pin.(*appendPin))
-	}
+	s.file(h.node).unpin(h)
 	if h.flags&unix.O_ACCMODE == unix.O_RDWR {
 		s.bases.Close(h.node)
 		_ = s.DeferredError(h) // nobody is left to get it

@@ -700,6 +700,7 @@ func (k *modelKernel) Activity(id uint32) (a procfs.Activity) {
 	return a
 }
 
+func (*modelKernel) Buffers(uint32) int                       { return 1 }
 func (*modelKernel) Visible(id uint32) bool                   { return id != 0 }
 func (*modelKernel) InRestartableLookup(uint32) procfs.Answer { return procfs.Unknown }
 func (*modelKernel) InRename(uint32) procfs.Answer            { return procfs.Unknown }

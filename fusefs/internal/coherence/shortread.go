@@ -252,6 +252,7 @@ func (s *Tracker) QuerySize(ctx *Request, h *Handle) (end func()) {
 	ctx.sizeOnly, ctx.locked = true, h.bypasses // only lseek asks through such a handle
 	if ctx.locked {
 		s.HoldsLock(ctx, node)
+		s.file(node).unpin(nil)
 	}
 	s.nodes.with(node, func(*nodeState) {
 		p = s.nodes.pagesOf(node)

@@ -36,6 +36,7 @@ type Threads interface {
 	Activity(thread uint32) procfs.Activity
 	Notifier(thread uint32) procfs.Activity
 	InRead(thread, inode uint32) procfs.Answer
+	Buffers(thread uint32) int
 	InSplice(thread uint32) procfs.Answer
 	InRename(thread uint32) procfs.Answer
 	InRestartableLookup(thread uint32) procfs.Answer
@@ -237,6 +238,7 @@ func (s *Tracker) Begin(ctx context.Context, header *fuse.InHeader) Request {
 	}
 	if locksFile(header.Opcode) {
 		s.HoldsLock(&r, header.NodeId)
+		s.file(header.NodeId).unpin(nil)
 	}
 	if locksDirectory(header.Opcode) {
 		s.beginChange(&r, header.NodeId)

@@ -125,6 +125,9 @@ func (s *Tracker) Write(ctx *Request, h *Handle, in *fuse.WriteIn, data []byte, 
 func (s *Tracker) writeData(ctx *Request, h *Handle, r *pageRequest, in *fuse.WriteIn) (n int, err error) {
 	w, off, direct := r.write, int64(in.Offset), r.phase == phaseDirect
 	appends := in.Flags&unix.O_APPEND != 0
+	if !appends { // it would wait for a recall that waits for the pin
+		s.file(w.node).unpin(nil)
+	}
 	if direct && !appends && s.nodes.hasPages(w.node) {
 		if err := await(ctx, s.nodes.cover(r, off)); err != nil {
 			return 0, err
@@ -135,10 +138,8 @@ func (s *Tracker) writeData(ctx *Request, h *Handle, r *pageRequest, in *fuse.Wr
 		piece = s.kernel.TakeBuffer(ctx.Number)
 	}
 	switch {
-	case appends && direct: // a write-back in progress cannot reach beyond the old end
-		n, err = h.file.AppendContext(ctx.Context, w.data, func(end int64) { s.nodes.cover(r, end) })
 	case appends:
-		n, err = s.appendBuffered(ctx.Context, h, r)
+		n, err = s.file(w.node).append(ctx, h, r)
 	case piece != nil:
 		n, err = h.file.HandOver(ctx.Context, piece, off)
 	default:

@@ -32,6 +32,19 @@ func writeFlags(text []byte) (flags uint64, known bool) {
 	return 0, ok && slices.Contains(plainWrites, number)
 }
 
+// Buffers returns how many buffers the write has that a thread waits for, or 1 if that is unknown.
+func (t Threads) Buffers(thread uint32) int {
+	return buffersOf(t.calls.awaitCallFor(thread, time.Second))
+}
+
+func buffersOf(text []byte) int {
+	if fields := bytes.Fields(text); len(fields) > 3 && isOneOf(text, unix.SYS_WRITEV, unix.SYS_PWRITEV, unix.SYS_PWRITEV2) == Yes {
+		count, _ := strconv.ParseUint(string(fields[3]), 0, 16) // at most IOV_MAX
+		return max(1, int(count))
+	}
+	return 1
+}
+
 // InFtruncate tells whether a thread that truncates an open file is in ftruncate(2), as opposed to a write.
 // A worker of io_uring may be in either.
 func (t Threads) InFtruncate(thread uint32) Answer {
