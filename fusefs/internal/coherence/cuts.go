@@ -52,7 +52,11 @@ func (s *Tracker) report(ctx *Request, node uint64, attr *client.Attr) (cacheabl
 		s.notify(node, -1, 0)
 	}
 	if cutter != nil && returned != nil {
-		go cutter.follow(returned)
+		s.followed.Add(1)
+		go func() {
+			defer s.followed.Add(-1)
+			cutter.follow(returned)
+		}()
 	} else if cutter != nil && s.hidden(ctx) {
 		cutter.done.Store(true)
 	}

@@ -61,6 +61,9 @@ func locksFile(opcode uint32) bool {
 // HoldsLock is called for a request whose caller has a file's lock, so the earlier holders have returned.
 // whenUnlocked would show that only after this request, which may be waiting for them.
 func (s *Tracker) HoldsLock(ctx *Request, node uint64) {
+	if s.followed.Load() == 0 {
+		return
+	}
 	s.nodes.with(node, func(n *nodeState) {
 		if n.pages == nil {
 			return
@@ -105,7 +108,7 @@ func (f cachedFile) mayBlockCutter(ctx *Request) bool {
 		})
 		return over
 	}
-	if ctx.locked || ctx.sizeOnly || over() {
+	if f.followed.Load() == 0 || ctx.locked || ctx.sizeOnly || over() {
 		return false
 	}
 	f.kernel.WillBlock(ctx.Number)

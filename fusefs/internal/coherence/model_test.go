@@ -58,7 +58,7 @@ type scenario struct {
 	chmods      bool // each change also sets new permissions
 	pushes      bool // the other client pushes sizes, which may arrive late
 	denials     bool // see modelFile
-	splices     bool // the readers use sendfile, which takes the page cache even for a direct handle
+	splicers    int  // further readers that use sendfile, which takes the page cache even for a direct handle
 	oldKernel   bool // it cannot map direct handles, so visible callers read through the page cache
 	// wholePages is for how many changes the file keeps whole pages and does not shrink.
 	wholePages int
@@ -90,8 +90,8 @@ func TestKernelModel(t *testing.T) {
 		"chmod":              {truncations: true, mapping: true, chmods: true},
 		"late cuts":          {truncations: true, localWrites: true, mapping: true, shared: true, lateCuts: true, rareSeed: 163},
 		"reopened":           {truncations: true, mapping: true, shared: true, reopens: true, lateCuts: true},
-		"sendfile":           {truncations: true, splices: true, rareSeed: 5058},
-		"sendfile, shared":   {truncations: true, localWrites: true, lostLeases: true, shared: true, splices: true},
+		"sendfile":           {truncations: true, splicers: 1, rareSeed: 86},
+		"sendfile, shared":   {truncations: true, localWrites: true, lostLeases: true, shared: true, splicers: 3},
 		"two pages":          {truncations: true, localWrites: true, mapping: true, lostLeases: true, twoPages: true},
 		"whole pages":        {localWrites: true, mapping: true, lostLeases: true, shared: true, wholePages: modelSteps},
 		"growing pages":      {localWrites: true, mapping: true, shared: true, wholePages: 20, follows: true},
@@ -100,7 +100,7 @@ func TestKernelModel(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			for _, seed := range seedsWith(testsize.Seeds(t, 4, int(*modelSeeds)), s.rareSeed) {
-				s.oldKernel = seed%2 == 0 && !s.splices // which splices by read
+				s.oldKernel = seed%2 == 0 && s.splicers == 0 // which splices by read
 				t.Run(fmt.Sprint(seed), func(t *testing.T) { synctest.Test(t, func(t *testing.T) { newModel(t, s, seed).run() }) })
 			}
 		})
@@ -175,6 +175,12 @@ func (m *model) run() {
 	m.locked(func() {
 		for range 3 {
 			m.start(unix.O_RDONLY, m.readTheEnd)
+		}
+		for range m.splicers {
+			m.start(unix.O_RDONLY, func(t *thread, h *Handle, random *rand.Rand) {
+				t.splices = true
+				m.readTheEnd(t, h, random)
+			})
 		}
 		if m.mapping {
 			m.start(unix.O_RDWR, m.storeToHeader)
@@ -293,7 +299,6 @@ func (m *model) stat(t *thread) {
 
 func (m *model) readTheEnd(t *thread, h *Handle, random *rand.Rand) {
 	first, truncated := m.completed, m.truncated
-	t.splices = m.splices
 	if random.IntN(12) == 0 {
 		m.seekEnd(t, h)
 	}
@@ -331,7 +336,7 @@ func (m *model) readTheEnd(t *thread, h *Handle, random *rand.Rand) {
 // zeros. That takes a handle from before the file was shared or left whole pages, and a lost lease or a
 // local write.
 func (m *model) mayFail() bool {
-	return m.truncations && (!m.shared || m.leftWholePages || m.oldKernel || m.splices) && !m.hidden && (m.lostLeases || m.localWrites)
+	return m.truncations && (!m.shared || m.leftWholePages || m.oldKernel || m.splicers > 0) && !m.hidden && (m.lostLeases || m.localWrites)
 }
 
 // followHeader checks that a size which a READ has raised shows no padding.

@@ -673,11 +673,11 @@ func (k *modelKernel) Cached(id uint32, _ proto.InodeID) (size uint64, known boo
 	return size, known
 }
 
-func (k *modelKernel) Using(uint32) (ids []uint32) {
+func (k *modelKernel) Using(_ uint32, among ...uint32) (ids []uint32) {
 	k.delay(5)
 	k.locked(func() {
 		for id, t := range k.threads {
-			if t.id != 0 && t.activity != asleep {
+			if t.id != 0 && t.activity != asleep && (len(among) == 0 || slices.Contains(among, id)) {
 				ids = append(ids, id)
 			}
 		}

@@ -34,9 +34,10 @@ type pageState struct {
 
 	// See users.go, tails.go and cuts.go.
 	users      []*user
-	announced  bool // all readers are among the users
-	announcing int  // for so many more replies
-	spliced    bool // some never announce themselves
+	announced  bool             // all readers are among the users
+	announcing int              // for so many more replies
+	silent     map[*Handle]bool // cached ones that have announced no read(2)
+	spliced    bool             // some never announce themselves
 	tails      []tail
 	extending  int    // WRITEs that are clearing tails
 	wroteAt    uint64 // the clock at the last WRITE

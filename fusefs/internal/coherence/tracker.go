@@ -40,7 +40,7 @@ type Threads interface {
 	InSplice(thread uint32) procfs.Answer
 	InRename(thread uint32) procfs.Answer
 	InRestartableLookup(thread uint32) procfs.Answer
-	Using(inode uint32) []uint32
+	Using(inode uint32, among ...uint32) []uint32
 }
 
 // Sizes reaches the kernel's size of a file. The thread has the file open.
@@ -136,6 +136,7 @@ type Tracker struct {
 	decoys      decoyTable
 	pruner      pruner
 	dropping    *semaphore.Weighted // WRITEs that wait for pages to be dropped
+	followed    atomic.Int32        // cutters whose return a channel will show
 	deferrable  atomic.Int64        // bytes of the write-backs that are deferred or may be
 
 	deferredPages *succession.Table // may be nil

@@ -15,7 +15,8 @@ import (
 //
 // Most users are known from their requests. A read(2) sends none while the attributes are cached, so the
 // mount must then search /proc. To make that rare, the attributes of a growing file are not cacheable.
-// A splice never asks for attributes, so once one has read the file's last page, the mount always searches.
+// A splice never asks for attributes. So the mount still searches the processes whose handles have shown no
+// read(2), and all once a splice has read the file's last page.
 
 const (
 	maxUsers = 256 // beyond that, the oldest is left to a search
@@ -141,21 +142,27 @@ func (p *pageState) withholdAttrs() bool {
 
 // searchUsers adds the users that have sent no request. Unless always is set, it looks only for readers.
 func (f cachedFile) searchUsers(always bool) {
+	var openers []uint32
 	f.nodes.with(f.node, func(*nodeState) {
 		p := f.nodes.pagesOf(f.node)
-		always, p.announcing = always || p.readers > 0 && !p.announced, searchCost
+		if always, p.announcing = always || p.readers > 0 && !p.announced, searchCost; !always {
+			for h := range p.silent {
+				openers = append(openers, h.opener)
+			}
+		}
 	})
-	if !always {
+	if always {
+		f.notify(f.node, -1, 0)
+	} else if len(openers) == 0 {
 		return
 	}
-	f.notify(f.node, -1, 0)
-	threads := f.threads.Using(f.Inode(f.node).Slot())
+	threads := f.threads.Using(f.Inode(f.node).Slot(), openers...)
 	f.nodes.with(f.node, func(*nodeState) {
 		p := f.nodes.pagesOf(f.node)
 		for _, thread := range threads {
 			p.users = append(p.users, &user{thread: thread})
 		}
-		p.announced = p.announcing > 0 && !p.spliced
+		p.announced = (always || p.announced) && p.announcing > 0 && !p.spliced
 	})
 }
 

@@ -3,6 +3,7 @@ package procfs
 import (
 	"fmt"
 	"os"
+	"slices"
 	"strconv"
 
 	"golang.org/x/sys/unix"
@@ -10,12 +11,20 @@ import (
 
 // Using returns the threads that may be in a call on a file without waiting for the mount: those that
 // are runnable or blocked, in a process that has the file open. inode is the low half of its number,
-// which an overlay keeps.
-func (t Threads) Using(inode uint32) (threads []uint32) {
+// which an overlay keeps. If some threads are given and all still exist, only their processes count.
+func (t Threads) Using(inode uint32, among ...uint32) (threads []uint32) {
 	if !t.visible {
 		return nil
 	}
-	for _, process := range numbersIn("/proc") {
+	var processes []int // a thread's directory lists its siblings too
+	for _, thread := range among {
+		processes = append(processes, int(thread))
+	}
+	if len(among) == 0 || slices.ContainsFunc(processes, func(id int) bool { return id == 0 || unix.Kill(id, 0) == unix.ESRCH }) {
+		processes = numbersIn("/proc")
+	}
+	slices.Sort(processes)
+	for _, process := range slices.Compact(processes) {
 		if process == os.Getpid() {
 			continue
 		}
