@@ -214,11 +214,19 @@ func (n *nodeState) mayWriteUnannounced() bool {
 	return n.pages.buffering > 0 && (n.noSec || n.inherited || n.pages.appending > 0)
 }
 
-// mayZeroTail reports whether a write-back may zero the page that the kernel's size ends in. Kernels without
-// direct writes predate that, unless they are emulated. nodeTable.mu is held.
+// mayZeroTail reports whether a write-back may zero the page that the kernel's size ends in. nodeTable.mu is held.
 func (s *Tracker) mayZeroTail(n *nodeState) bool {
-	p := n.pages
-	return p.read && p.mappable > 0 && (s.directWrites || p.writeBacks > 0) && (max(n.size, n.written)|n.maxSize)%uint64(kernelPage) != 0
+	return n.pages.mayZero(s.directWrites) && n.mayEndInPage()
+}
+
+// mayZero reports whether there may be write-backs that zero. Kernels without direct writes predate that, unless
+// they are emulated.
+func (p *pageState) mayZero(directWrites bool) bool {
+	return p.read && p.mappable > 0 && (directWrites || p.writeBacks > 0)
+}
+
+func (n *nodeState) mayEndInPage() bool {
+	return (max(n.size, n.written)|n.maxSize)%uint64(kernelPage) != 0
 }
 
 // growForMapping precedes the reply to a READ whose pages a lease covers. A fault beyond the kernel's size
@@ -379,7 +387,7 @@ func (n *nodeState) resize(ctx *Request, size uint64) {
 		n.unapplied = &reply{thread: ctx.Thread, request: ctx.Number}
 	}
 	if n.truncations == 0 || ctx.locked { // a truncation makes the kernel ignore other replies
-		n.likelySize = size
+		n.expectSize(size)
 	}
 	if size <= max(n.size, n.written) || !n.isOpen() || n.truncations > 0 && ctx.locked {
 		n.size, n.written = size, 0
@@ -387,6 +395,20 @@ func (n *nodeState) resize(ctx *Request, size uint64) {
 	if !ctx.leased && !ctx.needsLease || n.pages.readers == 0 || size > n.maxSize {
 		n.maxSize = size
 	}
+}
+
+// expectSize records the size that a reply gives the kernel. The WRITEs in progress will extend the file from there.
+func (n *nodeState) expectSize(size uint64) {
+	if size < n.likelySize && n.isOpen() {
+		for _, r := range n.pages.requests {
+			if w := r.write; w != nil && w.gap.end > 0 {
+				w.gap.start = min(w.gap.start, size)
+			} else if w != nil && !w.back && size != pageStart(size) {
+				w.gap = span{w.node, size, w.end}
+			}
+		}
+	}
+	n.likelySize = size
 }
 
 // wrote precedes the reply to a WRITE, which extends the kernel's size and cancels short counts.

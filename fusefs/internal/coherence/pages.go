@@ -161,7 +161,11 @@ func (t *nodeTable) beginPages(ctx *Request, at span, phase pagePhase, w *write)
 			}
 		}
 	}
-	p.mtime.count(r, t.nodes[at.node].maxSize)
+	n := t.nodes[at.node]
+	if w != nil && !w.back && n.isOpen() && n.mayEndInPage() {
+		w.gap = span{w.node, n.likelySize, w.end}
+	}
+	p.mtime.count(r, n.maxSize)
 	p.used, p.requests = p.used || r.locksPages(), append(p.requests, r)
 	return r, earlier
 }

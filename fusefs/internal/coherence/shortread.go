@@ -148,7 +148,7 @@ func (s *Tracker) reachedEnd(ctx *Request, r *pageRequest, end uint64) error {
 				beyond = end == r.start && r.end-r.start > uint64(kernelPage)
 			}
 			if !beyond {
-				n.likelySize = min(n.likelySize, end)
+				n.expectSize(min(n.likelySize, end))
 			}
 			n.addTail(tail{end, r.admittedAt, true})
 		}
@@ -178,7 +178,8 @@ func (s *Tracker) reachedEnd(ctx *Request, r *pageRequest, end uint64) error {
 		disturbed := tooLarge && repeatable && s.fragileCounts && p.settledAt != s.nodes.bumps
 		if fits || p.settled.overlaps(&r.span) && p.lastWrite == nil && !disturbed || end >= n.maxSize {
 			n.noteSize(min(n.maxSize, end))
-			n.maxSize, n.likelySize, n.written = min(n.maxSize, end), min(n.likelySize, end), 0
+			n.expectSize(min(n.likelySize, end))
+			n.maxSize, n.written = min(n.maxSize, end), 0
 			n.addTail(tail{end, r.admittedAt, true})
 			s.nodes.cancelReplies(n)
 		} else {

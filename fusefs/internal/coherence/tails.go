@@ -167,8 +167,9 @@ func (s *Tracker) clearForWrite(ctx *Request, r *pageRequest) error {
 		drop = func(from uint64) { s.dropReread(ctx, span{w.node, from, w.start}, nil) }
 	}
 	var t tail
-	found, spoils := false, w.gap.start < w.gap.end
+	found, spoils, gap := false, false, span{}
 	s.nodes.with(w.node, func(*nodeState) {
+		gap, spoils = w.gap, w.gap.start < w.gap.end && r.pages.mayZero(s.directWrites)
 		if t, found = r.pages.tailBelow(w.end); found || spoils {
 			r.pages.extending++
 		}
@@ -198,7 +199,7 @@ func (s *Tracker) clearForWrite(ctx *Request, r *pageRequest) error {
 					return g.size > 0
 				})
 			})
-			if drop(w.gap.start); w.buffered {
+			if drop(gap.start); w.buffered {
 				s.dropReread(ctx, w.span, nil)
 			}
 			spoils = false
@@ -212,7 +213,7 @@ func (s *Tracker) clearForWrite(ctx *Request, r *pageRequest) error {
 // just have grown over a spoilt page. No program has learnt of that size yet, so none has stored there.
 // The old size is not certain, so it ends only at the first zero, unless an append may be misplaced.
 func (t *nodeTable) cropWriteBack(at span, data []byte) uint64 {
-	t.with(at.node, func(*nodeState) {
+	t.with(at.node, func(n *nodeState) {
 		p := t.pagesOf(at.node)
 		crop := func(gap span) {
 			from, to := max(at.start, gap.start), min(at.end, gap.end)
@@ -227,8 +228,8 @@ func (t *nodeTable) cropWriteBack(at span, data []byte) uint64 {
 		}
 		crop(p.growthGap)
 		for _, r := range p.requests {
-			if r.write != nil {
-				crop(r.write.gap)
+			if w := r.write; w != nil { // a growth may have ended while it waits
+				crop(span{w.node, max(w.gap.start, n.size), w.gap.end})
 			}
 		}
 	})

@@ -141,6 +141,38 @@ func TestGrowthCropsFromASizeThatHasFallenSinceItYielded(t *testing.T) { // G1
 	})
 }
 
+// A WRITE may wait long for its lease. Meanwhile other callers give the kernel other sizes.
+func TestGapOfAWriteFollowsTheKernelsSize(t *testing.T) { // G1
+	page := uint64(kernelPage)
+	for name, c := range map[string]struct{ before, during uint64 }{
+		"lowered":               {3*page + 300, 3*page + 10},
+		"lowered from a border": {4 * page, 3*page + 10},
+		"raised":                {3*page + 1, 3*page + 10},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withPadding(t, func(f *fixture, _ uint64) {
+				f.directWrites = true
+				f.resizeElsewhere(c.before)
+				f.stat()
+				last, kept := span{f.id, 3 * page, 3*page + 100}, uint64(0)
+				meanwhile := func() error {
+					f.resizeElsewhere(c.during)
+					f.stat()
+					f.stat() // the first may have cancelled its own reply
+					f.kernel.extended, kept = 0, f.nodes.cropWriteBack(last, make([]byte, 100))
+					return nil
+				}
+				in := writeIn(f.id, c.during, 0)
+				in.WriteFlags = fuse.WRITE_LOCKOWNER
+				_, err := f.Write(f.request(writeThread), f.h, in, make([]byte, last.end-c.during), meanwhile, func() error { return nil })
+				if err != nil || kept != 10 || f.kernel.extended != last.end {
+					t.Errorf("%d bytes of the last page are written back, and the size is raised to %d (%v)", kept, f.kernel.extended, err)
+				}
+			})
+		})
+	}
+}
+
 // A write-back that waits for the truncation has zeroed its page from that size on; see shrinkTo.
 func TestSizeThatTheKernelIgnoresDuringATruncationIsNotTakenForItsOwn(t *testing.T) { // G1
 	withPadding(t, func(f *fixture, size uint64) {

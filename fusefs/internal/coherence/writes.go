@@ -41,7 +41,7 @@ type write struct {
 	reads    []uint64               // such READs, which may still have the pages locked
 	covered  span                   // where write-backs must not undo it
 	held     bool                   // a reader may hold a page that it has spoilt; see checkTail
-	gap      span                   // what it adds to the size, if a write-back may zero that; see tails.go
+	gap      span                   // what it adds to the size, if that may end within a page; see tails.go. Guarded by nodeTable.mu
 	appends  bool                   // the descriptor has O_APPEND
 	buffered bool                   // it goes through the page cache
 	spares   []mapped.Range         // what the earlier WRITEs of a write-back cover
@@ -87,11 +87,6 @@ func (s *Tracker) Write(ctx *Request, h *Handle, in *fuse.WriteIn, data []byte, 
 		phase = phaseDirect
 	}
 	w.buffered, w.appends, ctx.locked = phase == phaseWriting, in.Flags&unix.O_APPEND != 0, true
-	s.nodes.with(w.node, func(n *nodeState) {
-		if n.isOpen() && s.mayZeroTail(n) {
-			w.gap = span{w.node, n.likelySize, w.end}
-		}
-	})
 	r, earlier := s.nodes.beginPages(ctx, w.span, phase, w)
 	defer func() { err = s.endWrite(ctx, h, r, err) }()
 	if w.buffered {
