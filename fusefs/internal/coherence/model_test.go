@@ -89,13 +89,13 @@ func TestKernelModel(t *testing.T) {
 		"denied leases":      {truncations: true, localWrites: true, pushes: true, denials: true},
 		"chmod":              {truncations: true, mapping: true, chmods: true},
 		"late cuts":          {truncations: true, localWrites: true, mapping: true, shared: true, lateCuts: true, rareSeed: 163},
-		"reopened":           {truncations: true, mapping: true, shared: true, reopens: true, lateCuts: true},
+		"reopened":           {truncations: true, mapping: true, shared: true, reopens: true, lateCuts: true, rareSeed: 920652},
 		"sendfile":           {truncations: true, splicers: 1, rareSeed: 86},
-		"sendfile, shared":   {truncations: true, localWrites: true, lostLeases: true, shared: true, splicers: 3},
+		"sendfile, shared":   {truncations: true, localWrites: true, lostLeases: true, shared: true, splicers: 3, rareSeed: 910182},
 		"two pages":          {truncations: true, localWrites: true, mapping: true, lostLeases: true, twoPages: true},
 		"whole pages":        {localWrites: true, mapping: true, lostLeases: true, shared: true, wholePages: modelSteps},
 		"growing pages":      {localWrites: true, mapping: true, shared: true, wholePages: 20, follows: true},
-		"appends here":       {truncations: true, localWrites: true, appends: true, mapping: true},
+		"appends here":       {truncations: true, localWrites: true, appends: true, mapping: true, rareSeed: 920960},
 		"leaves whole pages": {truncations: true, localWrites: true, mapping: true, lostLeases: true, shared: true, wholePages: 10},
 	} {
 		t.Run(name, func(t *testing.T) {

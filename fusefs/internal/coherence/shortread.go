@@ -135,6 +135,7 @@ func (t *nodeTable) endNotification(sent *notification, dropped span) {
 // reachedEnd handles a READ that found the end of the file. It fails if the kernel may keep a
 // larger size.
 func (s *Tracker) reachedEnd(ctx *Request, r *pageRequest, end uint64) error {
+	s.file(r.node).checkDoubtedSize(ctx, end)
 	p, below, beyond := r.pages, false, false
 	s.nodes.with(r.node, func(n *nodeState) {
 		if g := p.growth; g != nil && r.admittedAt > g.since { // this READ knows better
@@ -193,6 +194,20 @@ func (s *Tracker) reachedEnd(ctx *Request, r *pageRequest, end uint64) error {
 		return nil
 	}
 	return errTruncated
+}
+
+// checkDoubtedSize corrects maxSize, which a reply lowers while the file has no readers, although the kernel
+// may ignore that reply.
+func (f cachedFile) checkDoubtedSize(ctx *Request, end uint64) {
+	doubted := false
+	f.nodes.with(f.node, func(n *nodeState) { doubted = n.pages.readers > 0 && n.maxSize <= end && end < n.doubted })
+	if !doubted {
+		return
+	}
+	f.kernel.WillBlock(ctx.Number)
+	if size, known := f.sizes.Cached(ctx.Thread, f.Inode(f.node)); known && size > end {
+		f.nodes.with(f.node, func(n *nodeState) { n.mayReach(size) })
+	}
 }
 
 const (

@@ -157,14 +157,19 @@ func (s *Tracker) clearForWrite(ctx *Request, r *pageRequest) error {
 		onPage = waitOnPage
 		s.nodes.with(w.node, func(n *nodeState) { n.addTail(tail{size, s.nodes.clock.Add(1), n.pages.read}) })
 	}
-	if w.buffered { // it has replaced the tail within its own range
+	if w.buffered {
 		onPage = skipOnPage
 		if w.held && w.appends { // the data is written, so the program must not repeat that
 			onPage = func(bool) error { return errHeld }
 		} else if w.held {
 			onPage = failOnPage
 		}
-		drop = func(from uint64) { s.dropReread(ctx, span{w.node, from, w.start}, nil) }
+		drop = func(from uint64) {
+			s.dropReread(ctx, span{w.node, from, w.start}, nil)
+			if w.file.Attr().Size < w.end { // otherwise it has replaced the tail within its own range
+				s.dropReread(ctx, span{w.node, max(from, w.start), w.end}, nil)
+			}
+		}
 	}
 	var t tail
 	found, spoils, gap := false, false, span{}
