@@ -42,7 +42,7 @@ func (s *Tracker) fitSize(ctx *Request, attr *client.Attr) error {
 		s.nodes.with(node, func(n *nodeState) {
 			shrinks = n.isOpen() && attr.Size < n.maxSize
 			// A growth that outlasted its lease could follow a truncation, and reveal what a write-back has zeroed.
-			needsLease = shrinks || n.isOpen() && (n.pages.readers > 0 || attr.Size > n.size && n.pages.read && n.pages.mappable > 0)
+			needsLease = shrinks || n.isOpen() && (n.pages.readers > 0 || n.pages.mappable > 0 && attr.Size > n.size && (n.pages.read || attr.Size > n.written))
 			ready = n.pages == nil || n.pages.extending == 0
 		})
 		if !ready {
@@ -136,7 +136,7 @@ func (s *Tracker) fitPages(ctx *Request, attr *client.Attr) (err error) {
 		from = n.size
 		grows := n.growsTo(ctx, attr) && (cached || attr.Size > n.written)
 		writes = grows && cached && attr.Size > n.written && n.mayWriteUnannounced() && !ctx.locked
-		spoils = writes || grows && s.mayZeroTail(n)
+		spoils = writes || grows && s.mayZero(p) && n.mayEndInPage() // the first READ may come meanwhile
 		// If the size may be too large, a READ of the empty page that raise leaves would have to fail.
 		quiet = spoils || grows && n.maxSize > attr.Size
 		if grows || hasTail || cached && p.dropped < p.stale {
@@ -214,15 +214,10 @@ func (n *nodeState) mayWriteUnannounced() bool {
 	return n.pages.buffering > 0 && (n.noSec || n.inherited || n.pages.appending > 0)
 }
 
-// mayZeroTail reports whether a write-back may zero the page that the kernel's size ends in. nodeTable.mu is held.
-func (s *Tracker) mayZeroTail(n *nodeState) bool {
-	return n.pages.mayZero(s.directWrites) && n.mayEndInPage()
-}
-
-// mayZero reports whether there may be write-backs that zero. Kernels without direct writes predate that, unless
-// they are emulated.
-func (p *pageState) mayZero(directWrites bool) bool {
-	return p.read && p.mappable > 0 && (directWrites || p.writeBacks > 0)
+// mayZero reports whether a write-back may zero the rest of the page that the kernel's size ends in. Kernels
+// without direct writes predate that, unless they are emulated. nodeTable.mu is held.
+func (s *Tracker) mayZero(p *pageState) bool {
+	return p.mappable > 0 && (s.directWrites || p.writeBacks > 0)
 }
 
 func (n *nodeState) mayEndInPage() bool {
@@ -237,7 +232,7 @@ func (s *Tracker) growForMapping(ctx *Request, h *Handle, r *pageRequest) {
 	var g *growth
 	s.nodes.with(r.node, func(n *nodeState) {
 		if !n.growsTo(ctx, &attr) || pageStart(attr.Size-1) < max(n.size, n.written, r.end) ||
-			n.mayWriteUnannounced() || s.mayZeroTail(n) {
+			n.mayWriteUnannounced() || s.mayZero(p) && n.mayEndInPage() {
 			return
 		}
 		if t, _ := p.tailBelow(attr.Size); t.at <= p.emptiedAt && p.dropped == p.stale && p.short == nil && p.growth == nil &&

@@ -62,7 +62,7 @@ type scenario struct {
 	oldKernel   bool // it cannot map direct handles, so visible callers read through the page cache
 	// wholePages is for how many changes the file keeps whole pages and does not shrink.
 	wholePages int
-	rareSeed   uint64 // it has found a race that the usual seeds miss
+	rareSeeds  []uint64 // they have found races that the usual seeds miss
 }
 
 // A read returns only bytes that the file had during the call, and does not fail. A write that
@@ -80,26 +80,26 @@ func TestKernelModel(t *testing.T) {
 		"mapping":            {mapping: true, localWrites: true},
 		"lost leases":        {mapping: true, truncations: true, lostLeases: true},
 		"watched header":     {watches: true, lostLeases: true, resumes: true, twoPages: true},
-		"resumed sessions":   {truncations: true, localWrites: true, mapping: true, lostLeases: true, resumes: true, rareSeed: 676},
-		"opened when shared": {truncations: true, localWrites: true, mapping: true, lostLeases: true, shared: true, rareSeed: 7189},
+		"resumed sessions":   {truncations: true, localWrites: true, mapping: true, lostLeases: true, resumes: true, rareSeeds: []uint64{676}},
+		"opened when shared": {truncations: true, localWrites: true, mapping: true, lostLeases: true, shared: true, rareSeeds: []uint64{7189, 930397}},
 		"hidden callers":     {truncations: true, localWrites: true, mapping: true, lostLeases: true, hidden: true},
 		"hidden, reopened":   {truncations: true, mapping: true, lostLeases: true, hidden: true, reopens: true},
 		"hidden, chmod":      {truncations: true, mapping: true, hidden: true, chmods: true},
 		"pushes":             {truncations: true, localWrites: true, pushes: true},
 		"denied leases":      {truncations: true, localWrites: true, pushes: true, denials: true},
 		"chmod":              {truncations: true, mapping: true, chmods: true},
-		"late cuts":          {truncations: true, localWrites: true, mapping: true, shared: true, lateCuts: true, rareSeed: 163},
-		"reopened":           {truncations: true, mapping: true, shared: true, reopens: true, lateCuts: true, rareSeed: 920652},
-		"sendfile":           {truncations: true, splicers: 1, rareSeed: 86},
-		"sendfile, shared":   {truncations: true, localWrites: true, lostLeases: true, shared: true, splicers: 3, rareSeed: 910182},
+		"late cuts":          {truncations: true, localWrites: true, mapping: true, shared: true, lateCuts: true, rareSeeds: []uint64{163}},
+		"reopened":           {truncations: true, mapping: true, shared: true, reopens: true, lateCuts: true, rareSeeds: []uint64{920652, 940621}},
+		"sendfile":           {truncations: true, splicers: 1, rareSeeds: []uint64{86}},
+		"sendfile, shared":   {truncations: true, localWrites: true, lostLeases: true, shared: true, splicers: 3, rareSeeds: []uint64{910182}},
 		"two pages":          {truncations: true, localWrites: true, mapping: true, lostLeases: true, twoPages: true},
 		"whole pages":        {localWrites: true, mapping: true, lostLeases: true, shared: true, wholePages: modelSteps},
 		"growing pages":      {localWrites: true, mapping: true, shared: true, wholePages: 20, follows: true},
-		"appends here":       {truncations: true, localWrites: true, appends: true, mapping: true, rareSeed: 920960},
+		"appends here":       {truncations: true, localWrites: true, appends: true, mapping: true, rareSeeds: []uint64{920960, 941850}},
 		"leaves whole pages": {truncations: true, localWrites: true, mapping: true, lostLeases: true, shared: true, wholePages: 10},
 	} {
 		t.Run(name, func(t *testing.T) {
-			for _, seed := range seedsWith(testsize.Seeds(t, 4, int(*modelSeeds)), s.rareSeed) {
+			for _, seed := range seedsWith(testsize.Seeds(t, 4, int(*modelSeeds)), s.rareSeeds) {
 				s.oldKernel = seed%2 == 0 && s.splicers == 0 // which splices by read
 				t.Run(fmt.Sprint(seed), func(t *testing.T) { synctest.Test(t, func(t *testing.T) { newModel(t, s, seed).run() }) })
 			}
@@ -107,15 +107,14 @@ func TestKernelModel(t *testing.T) {
 	}
 }
 
-// seedsWith returns so many seeds, and then rare unless it is 0.
-func seedsWith(count int, rare uint64) (seeds []uint64) {
+// seedsWith returns so many seeds, and the rare ones.
+func seedsWith(count int, rare []uint64) []uint64 {
+	seeds := slices.Clone(rare)
 	for i := range uint64(count) {
 		seeds = append(seeds, *modelSeed+i)
 	}
-	if rare != 0 && !slices.Contains(seeds, rare) {
-		seeds = append(seeds, rare)
-	}
-	return seeds
+	slices.Sort(seeds)
+	return slices.Compact(seeds)
 }
 
 // model runs programs on a modelKernel. Its methods need mu.

@@ -21,10 +21,10 @@ type mappingScenario struct {
 	wholePages    bool // likewise, but they replace a page
 	truncations   bool // by this mount, of pages that nobody uses
 	syncs         bool
-	overflow      bool   // further pages get copies too, as after a time without stores
-	expiries      bool   // the lease ends without a recall, and nobody else changes the file
-	elsewhere     bool   // another client writes to the same pages; otherwise only snapshots recall the lease
-	rareSeed      uint64 // see scenario
+	overflow      bool     // further pages get copies too, as after a time without stores
+	expiries      bool     // the lease ends without a recall, and nobody else changes the file
+	elsewhere     bool     // another client writes to the same pages; otherwise only snapshots recall the lease
+	rareSeeds     []uint64 // see scenario
 }
 
 const (
@@ -48,7 +48,7 @@ func TestKernelModelOfMappings(t *testing.T) {
 		"snapshots":         {pages: large, copies: 2, writes: true},
 		"truncations":       {pages: large, copies: 2, writes: true, truncations: true, elsewhere: true},
 		"few pages":         {pages: 3, copies: 1, writes: true, syncs: true, elsewhere: true},
-		"whole pages":       {pages: 3, copies: 1, writes: true, wholePages: true, syncs: true, rareSeed: 259},
+		"whole pages":       {pages: 3, copies: 1, writes: true, wholePages: true, syncs: true, rareSeeds: []uint64{259}},
 		"overflow":          {pages: 6, copies: 1, writes: true, syncs: true, elsewhere: true, overflow: true},
 		"expiries":          {pages: 4, copies: 1, writes: true, syncs: true, expiries: true},
 		"shared":            {pages: 2, copies: large, syncs: true, elsewhere: true},
@@ -59,7 +59,7 @@ func TestKernelModelOfMappings(t *testing.T) {
 			if s.pages == large {
 				seeds = (seeds + 9) / 10 // each takes ten times as long
 			}
-			for _, seed := range seedsWith(seeds, s.rareSeed) {
+			for _, seed := range seedsWith(seeds, s.rareSeeds) {
 				t.Run(fmt.Sprint(seed), func(t *testing.T) { synctest.Test(t, func(t *testing.T) { runMappingModel(t, s, seed) }) })
 			}
 		})

@@ -189,7 +189,7 @@ func (t *nodeTable) report(ctx *Request, id uint64, attr *client.Attr) (cacheabl
 		n.noteSize(attr.Size)
 	}
 	latest := attr.Change >= n.change
-	if latest {
+	if latest && !ctx.oldSize { // which leaves the growth to other replies
 		n.change, n.maxSize = attr.Change, max(n.maxSize, attr.Size)
 	}
 	ignored := cancel || n.notifiedAt > ctx.began

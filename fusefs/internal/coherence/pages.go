@@ -137,10 +137,8 @@ func (t *nodeTable) beginPages(ctx *Request, at span, phase pagePhase, w *write)
 	p := t.pagesOf(at.node)
 	r = &pageRequest{span: at, number: ctx.Number, pages: p, phase: phase, write: w}
 	for _, other := range p.requests {
-		if w != nil && other.write != nil && other.phase == phaseWriting {
-			w.noteBeside(other.write)
-			other.write.noteBeside(w)
-		}
+		w.noteBeside(other)
+		other.write.noteBeside(r)
 		switch o := other.write; {
 		case o == nil:
 		case w != nil && w.back && o.covered.overlaps(&at):

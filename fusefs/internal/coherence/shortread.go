@@ -175,7 +175,7 @@ func (s *Tracker) reachedEnd(ctx *Request, r *pageRequest, end uint64) error {
 			return
 		}
 		p.short = &shortRead{reply: &reply{thread: ctx.Thread, request: ctx.Number}, end: end}
-		fits := size <= end && n.notifiedAt <= seenAt && p.lastWrite == nil && !p.growth.mayExceed(end, seenAt) && p.extending == 0 && s.leases.CacheTTL() == 0
+		fits := size <= end && n.notifiedAt <= seenAt && !p.growth.mayExceed(end, seenAt) && p.extending == 0 && s.leases.CacheTTL() == 0
 		disturbed := tooLarge && repeatable && s.fragileCounts && p.settledAt != s.nodes.bumps
 		if fits || p.settled.overlaps(&r.span) && p.lastWrite == nil && !disturbed || end >= n.maxSize {
 			n.noteSize(min(n.maxSize, end))
@@ -216,8 +216,8 @@ const (
 )
 
 // lowerSize has the kernel ask for the size if its own is beyond end. It returns the kernel's size or
-// unknownSize, and the clock before it looked. Once the helper has started, it waits only
-// briefly, because that may be waiting for this READ.
+// unknownSize, and the clock before it looked, or 0 if a write may yet raise the size. Once the helper has
+// started, it waits only briefly, because that may be waiting for this READ.
 func (f cachedFile) lowerSize(ctx *Request, r *pageRequest, end uint64) (size, seenAt uint64) {
 	ino, p, attempts := f.Inode(f.node), r.pages, 0
 	var asked <-chan struct{}
@@ -231,8 +231,10 @@ func (f cachedFile) lowerSize(ctx *Request, r *pageRequest, end uint64) (size, s
 		f.nodes.with(f.node, func(*nodeState) {
 			futile = futile || p.short != nil && p.short.failed != nil || p.buffersWrite()
 			threads = append(threads, p.writer) // a mapping can outlast its descriptor
+			if size, seenAt = unknownSize, f.nodes.clock.Load(); p.lastWrite != nil {
+				seenAt = 0
+			}
 		})
-		size, seenAt = unknownSize, f.nodes.clock.Load()
 		for _, thread := range threads {
 			if cached, known := f.sizes.Cached(thread, ino); known {
 				if size = cached; size <= end || futile {

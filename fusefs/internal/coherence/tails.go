@@ -165,16 +165,16 @@ func (s *Tracker) clearForWrite(ctx *Request, r *pageRequest) error {
 			onPage = failOnPage
 		}
 		drop = func(from uint64) {
-			s.dropReread(ctx, span{w.node, from, w.start}, nil)
+			s.dropReread(ctx, w, span{w.node, from, w.start})
 			if w.file.Attr().Size < w.end { // otherwise it has replaced the tail within its own range
-				s.dropReread(ctx, span{w.node, max(from, w.start), w.end}, nil)
+				s.dropReread(ctx, w, span{w.node, max(from, w.start), w.end})
 			}
 		}
 	}
 	var t tail
 	found, spoils, gap := false, false, span{}
 	s.nodes.with(w.node, func(*nodeState) {
-		gap, spoils = w.gap, w.gap.start < w.gap.end && r.pages.mayZero(s.directWrites)
+		gap, spoils = w.gap, w.gap.start < w.gap.end && r.pages.read && s.mayZero(r.pages)
 		if t, found = r.pages.tailBelow(w.end); found || spoils {
 			r.pages.extending++
 		}
@@ -205,7 +205,7 @@ func (s *Tracker) clearForWrite(ctx *Request, r *pageRequest) error {
 				})
 			})
 			if drop(gap.start); w.buffered {
-				s.dropReread(ctx, w.span, nil)
+				s.dropReread(ctx, w, w.span)
 			}
 			spoils = false
 		}

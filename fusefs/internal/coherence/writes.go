@@ -37,7 +37,7 @@ type write struct {
 	copied   bool                   // the pages that it fills have copies
 	lease    client.LeaseGeneration // under which their bases were recorded; of a write-back, the exclusive one that it found
 	reread   bool                   // its pages may have been read again before it took effect
-	unlocked bool                   // its last page is being written back, so it has not kept that locked. Guarded by nodeTable.mu
+	unlocked bool                   // its last page is being read or written back, so it has not kept that locked. Guarded by nodeTable.mu
 	reads    []uint64               // such READs, which may still have the pages locked
 	covered  span                   // where write-backs must not undo it
 	held     bool                   // a reader may hold a page that it has spoilt; see checkTail
@@ -50,9 +50,11 @@ type write struct {
 	done     chan struct{}
 }
 
-// noteBeside records that the kernel waits for another WRITE too. nodeTable.mu is held.
-func (w *write) noteBeside(other *write) {
-	w.unlocked = w.unlocked || other.back && other.overlaps(new(w.lastPage()))
+// noteBeside records that the kernel waits for another request too. nodeTable.mu is held.
+func (w *write) noteBeside(other *pageRequest) {
+	if w != nil && other.locksPages() && (other.write == nil || other.write.back) && other.overlaps(new(w.lastPage())) {
+		w.unlocked = true
+	}
 }
 
 // mayKeepLock reports whether the last page of a buffered WRITE is locked until the reply if it was not
@@ -170,8 +172,8 @@ func (s *Tracker) endWrite(ctx *Request, h *Handle, r *pageRequest, err error) e
 		announced := s.withdrawWrite(ctx, w.node)
 		if w.reread { // an append may have landed before its offset
 			landed := min(w.start, cmp.Or(w.covered, w.span).start)
-			s.dropReread(ctx, span{w.node, pageStart(landed), pageStart(w.start)}, nil)
-			s.dropReread(ctx, w.span, w.reads)
+			s.dropReread(ctx, w, span{w.node, pageStart(landed), pageStart(w.start)})
+			s.dropReread(ctx, w, w.span)
 		} else {
 			err = cmp.Or(s.file(w.node).dropDirect(ctx, w.covered), err)
 		}
@@ -288,8 +290,8 @@ func (s *Tracker) dropPages(ctx *Request, stale span) {
 
 // dropReread drops the pages of a buffered WRITE. A partly written last page stays locked until the
 // reply if it was not cached; then it has no data and needs no drop, but nothing says so. The WRITE
-// therefore stops waiting when the drop is asleep and no READ can be the cause.
-func (s *Tracker) dropReread(ctx *Request, at span, reads []uint64) {
+// therefore stops waiting when the drop is asleep and no other request can be the cause.
+func (s *Tracker) dropReread(ctx *Request, w *write, at span) {
 	if at.start >= at.end {
 		return
 	}
@@ -306,7 +308,10 @@ func (s *Tracker) dropReread(ctx *Request, at span, reads []uint64) {
 	s.kernel.WillBlock(ctx.Number)
 	// The drop may also sleep for a write-back that has yet to arrive, which must not undo the write.
 	part := span{at.node, max(at.start, whole), at.end}
-	s.dropUnlessLocked(part, retryPatience, func() bool { return slices.ContainsFunc(reads, s.kernel.InFlight) }, s.nodes.spare(part))
+	s.dropUnlessLocked(part, retryPatience, func() (busy bool) {
+		s.nodes.with(w.node, func(*nodeState) { busy = w.unlocked })
+		return busy || slices.ContainsFunc(w.reads, s.kernel.InFlight)
+	}, s.nodes.spare(part))
 }
 
 // spare protects a range of one page from write-backs, until end is called or the page is read again.
