@@ -413,6 +413,9 @@ func (s *Tracker) wrote(ctx *Request, w span, own *pageRequest) {
 			n.noteWritten(w)
 			n.confirm(w.end)
 		}
+		if own != nil && n.likelySize < w.end {
+			own.write.adds = span{w.node, n.likelySize, w.end}
+		}
 		n.maxSize, n.likelySize, n.written = max(n.maxSize, w.end), max(n.likelySize, w.end), max(n.written, w.end)
 		s.nodes.cancelReplies(n)
 		if n.pages.wroteAt = n.notifiedAt; n.pages.readers > 0 {

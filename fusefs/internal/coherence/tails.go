@@ -201,6 +201,7 @@ func (s *Tracker) clearForWrite(ctx *Request, r *pageRequest) error {
 				file.raise(g, func(n *nodeState) bool {
 					t, _ := n.pages.tailBelow(g.size)
 					g.size = min(g.size, t.off)
+					w.adds.start = max(w.adds.start, g.size)
 					return g.size > 0
 				})
 			})

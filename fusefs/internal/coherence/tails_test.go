@@ -185,6 +185,16 @@ func TestSizeThatTheKernelIgnoresDuringATruncationIsNotTakenForItsOwn(t *testing
 	})
 }
 
+// A truncation that extends the file must then still raise the size first; see shrinkTo.
+func TestWriteThatFailsAfterItsDataLeavesTheSize(t *testing.T) { // G1
+	withPadding(t, func(f *fixture, size uint64) {
+		_, err := f.Write(f.request(writeThread), f.h, writeIn(f.id, size, 0), make([]byte, 100), func() error { return nil }, func() error { return io.ErrNoProgress })
+		if n := f.nodes.nodes[f.id]; err == nil || n.likelySize != size || n.written > size {
+			t.Errorf("the write gave %v, and the size is taken for %d and at least %d", err, n.likelySize, n.written)
+		}
+	})
+}
+
 // The handler may repeat a write that has failed, and then wait for a recall.
 func TestRecallDoesNotWaitForAFailedWrite(t *testing.T) {
 	withSharedFile(t, func(f *fixture, _ uint64) {

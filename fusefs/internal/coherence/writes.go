@@ -42,6 +42,7 @@ type write struct {
 	covered  span                   // where write-backs must not undo it
 	held     bool                   // a reader may hold a page that it has spoilt; see checkTail
 	gap      span                   // what it adds to the size, if that may end within a page; see tails.go. Guarded by nodeTable.mu
+	adds     span                   // what its reply adds to likelySize. Guarded by nodeTable.mu
 	appends  bool                   // the descriptor has O_APPEND
 	buffered bool                   // it goes through the page cache
 	spares   []mapped.Range         // what the earlier WRITEs of a write-back cover
@@ -189,6 +190,11 @@ func (s *Tracker) endWrite(ctx *Request, h *Handle, r *pageRequest, err error) e
 	}
 	if err != nil { // its reply cancels short counts too, but the handler may first try again
 		s.withdrawWrite(ctx, w.node)
+		s.nodes.with(w.node, func(n *nodeState) {
+			if w.adds.end > 0 { // the kernel keeps its size
+				n.likelySize, n.written = min(n.likelySize, max(w.adds.start, n.size)), 0
+			}
+		})
 		ctx.finish = func() { s.wrote(ctx, span{node: w.node}, nil) }
 		return err
 	}
