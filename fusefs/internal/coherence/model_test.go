@@ -55,6 +55,7 @@ type scenario struct {
 	appends     bool // local writes have O_APPEND
 	reopens     bool // the file is open only during each read or store
 	lateCuts    bool // see modelKernel
+	lateFault   bool // nobody reads, and the mapping is first used after a few changes; see lateWriters
 	chmods      bool // each change also sets new permissions
 	pushes      bool // the other client pushes sizes, which may arrive late
 	denials     bool // see modelFile
@@ -89,6 +90,7 @@ func TestKernelModel(t *testing.T) {
 		"denied leases":      {truncations: true, localWrites: true, pushes: true, denials: true},
 		"chmod":              {truncations: true, mapping: true, chmods: true},
 		"late cuts":          {truncations: true, localWrites: true, mapping: true, shared: true, lateCuts: true, rareSeeds: []uint64{163}},
+		"late fault":         {truncations: true, localWrites: true, mapping: true, lateFault: true},
 		"reopened":           {truncations: true, mapping: true, shared: true, reopens: true, lateCuts: true, rareSeeds: []uint64{920652, 940621}},
 		"sendfile":           {truncations: true, splicers: 1, rareSeeds: []uint64{86}},
 		"sendfile, shared":   {truncations: true, localWrites: true, lostLeases: true, shared: true, splicers: 3, rareSeeds: []uint64{910182}},
@@ -147,7 +149,7 @@ func newModelOf(t *testing.T, s scenario, seed uint64, initial []byte) *model {
 	sched.changed.L = &sched.mu
 	file := &modelFile{schedule: sched, t: t, history: [][]byte{initial}, shared: s.shared, resumes: s.resumes, chmods: s.chmods, denials: s.denials}
 	k := &modelKernel{
-		schedule: sched, file: file, zeroesOnWriteBack: !s.oldKernel, lateCuts: s.lateCuts || s.hidden, hidesCallers: s.hidden, size: uint64(len(initial)), mtime: 1, maxSize: max(maxModelSize, uint64(len(initial))),
+		schedule: sched, file: file, zeroesOnWriteBack: !s.oldKernel, lateCuts: s.lateCuts || s.hidden, lateWriters: s.lateFault, hidesCallers: s.hidden, size: uint64(len(initial)), mtime: 1, maxSize: max(maxModelSize, uint64(len(initial))),
 		threads: map[uint32]*thread{}, inFlight: map[uint64]bool{}, pages: map[uint64]*page{},
 	}
 	k.tracker = New(Config{Kernel: k, Threads: k, Sizes: k, Leases: file, Now: time.Now, Log: slog.New(slog.DiscardHandler), DirectWrites: !s.oldKernel, NoDirectMmap: s.oldKernel})
@@ -172,7 +174,7 @@ func (m *model) watch() (stop func() bool) {
 func (m *model) run() {
 	stop := m.watch()
 	m.locked(func() {
-		for range 3 {
+		for range either(m.lateFault, 0, 3) {
 			m.start(unix.O_RDONLY, m.readTheEnd)
 		}
 		for range m.splicers {
@@ -359,6 +361,9 @@ func (m *model) watchHeader(t *thread, h *Handle, _ *rand.Rand) {
 }
 
 func (m *model) storeToHeader(t *thread, h *Handle, random *rand.Rand) {
+	if m.lateFault && len(m.file.history) < 4 {
+		return
+	}
 	slot := random.IntN(slots)
 	value := m.header[slot]%255 + 1
 	if err := m.store(t, h, uint64(slot), value); err == nil {

@@ -48,6 +48,7 @@ type modelKernel struct {
 	writing           span // through the page cache; a write-back leaves those pages alone
 	zeroesOnWriteBack bool
 	lateCuts          bool // a thread that applies a new size is descheduled for longer
+	lateWriters       bool // so are a direct writer before it raises the size, and a write-back that has zeroed
 	noWrite           bool // fuse_set_nowrite
 	writeBacks        int
 	pages             map[uint64]*page // by offset
@@ -146,6 +147,12 @@ func (k *modelKernel) preempt(t *thread) {
 	k.unlocked(func() { k.delay(t.number) })
 }
 
+func (k *modelKernel) dawdle(t *thread) {
+	for range 40 {
+		k.preempt(t)
+	}
+}
+
 // sleep waits for a condition, which must still hold when the thread gets to run.
 func (k *modelKernel) sleep(t *thread, how procfs.Activity, ready func() bool) {
 	for !ready() {
@@ -223,7 +230,9 @@ func (k *modelKernel) beginWriteBack(t *thread, off uint64, p *page) {
 	}
 	if size := k.size; size < off+uint64(kernelPage) && k.zeroesOnWriteBack && !k.writing.overlaps(&span{0, off, off + uint64(kernelPage)}) { // iomap_writeback_handle_eof
 		clear(p.data[max(size, off)-off:])
-		k.preempt(t)
+		if k.preempt(t); k.lateWriters {
+			k.dawdle(t)
+		}
 	}
 	k.sleep(t, onPage, func() bool { return !k.noWrite })
 	data, h := slices.Clone(p.data[:min(uint64(kernelPage), k.size-off)]), k.backHandle
@@ -259,7 +268,9 @@ func (k *modelKernel) sync(t *thread, h *Handle, start, end uint64) {
 
 // cut is truncate_pagecache.
 func (k *modelKernel) cut(t *thread, size uint64) {
-	for range either(k.lateCuts, 40, 1) {
+	if k.lateCuts {
+		k.dawdle(t)
+	} else {
 		k.preempt(t)
 	}
 	for off := pageStart(size); off < k.maxSize; off += uint64(kernelPage) {
@@ -435,7 +446,9 @@ func (k *modelKernel) write(t *thread, h *Handle, off uint64, data []byte) (n in
 		k.invalidate(t, off, end)
 		if k.call(t, func(r *Request) { err = k.serveWrite(r, h, off, data, fuse.WRITE_LOCKOWNER) }); err == nil {
 			n = len(data)
-			k.invalidate(t, off, end)
+			if k.invalidate(t, off, end); k.lateWriters {
+				k.dawdle(t)
+			}
 		}
 	} else {
 		n, err = k.writePages(t, h, off, data)

@@ -43,6 +43,7 @@ type pageState struct {
 	wroteAt    uint64 // the clock at the last WRITE
 	cut        *cut   // may be nil
 	growthGap  span   // see cropWriteBack
+	unraised   uint64 // see raiseForRead
 
 	// See shortread.go.
 	notifying []*notification
@@ -224,6 +225,7 @@ func (s *Tracker) Read(ctx *Request, h *Handle, in *fuse.ReadIn, buf []byte) (in
 	if err := await(ctx, earlier); err != nil {
 		return 0, err
 	}
+	s.file(r.node).raiseForRead(ctx, r.pages)
 	for attempt := 0; ; attempt++ {
 		n, lease, err := s.fetch(ctx, h, r, buf)
 		switch {

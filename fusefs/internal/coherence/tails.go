@@ -174,8 +174,11 @@ func (s *Tracker) clearForWrite(ctx *Request, r *pageRequest) error {
 	var t tail
 	found, spoils, gap := false, false, span{}
 	s.nodes.with(w.node, func(*nodeState) {
-		gap, spoils = w.gap, w.gap.start < w.gap.end && r.pages.read && s.mayZero(r.pages)
-		if t, found = r.pages.tailBelow(w.end); found || spoils {
+		t, found = r.pages.tailBelow(w.end)
+		if gap, spoils = w.gap, w.gap.start < w.gap.end && s.mayZero(r.pages); spoils && !found && !r.pages.read {
+			spoils, r.pages.unraised = false, w.end
+		}
+		if found || spoils {
 			r.pages.extending++
 		}
 	})
@@ -213,6 +216,23 @@ func (s *Tracker) clearForWrite(ctx *Request, r *pageRequest) error {
 		s.wrote(ctx, w.span, r)
 	}
 	return nil
+}
+
+// raiseForRead precedes the data of a READ. Until the first one, WRITEs leave it to their threads to raise the
+// size, and the last may have yet to run.
+func (f cachedFile) raiseForRead(ctx *Request, p *pageState) {
+	var size uint64
+	due := func(n *nodeState) bool { return n.size < size && size <= n.written && n.truncations == 0 }
+	f.nodes.with(f.node, func(n *nodeState) {
+		if size = p.unraised; !due(n) {
+			size, p.unraised = 0, 0
+		}
+	})
+	if size > 0 {
+		g := &growth{size: size}
+		f.startExtension(ctx, g, func() { f.raise(g, due) })
+		f.nodes.with(f.node, func(*nodeState) { p.unraised = 0 })
+	}
 }
 
 // cropWriteBack returns how many bytes of a write-back count. The kernel crops it at its size, but that may

@@ -173,6 +173,19 @@ func TestGapOfAWriteFollowsTheKernelsSize(t *testing.T) { // G1
 	}
 }
 
+// The writer may not have run since its reply, and a write-back would zero the page beyond the old size.
+func TestFirstReadRaisesTheSizeOfTheLastWrite(t *testing.T) { // G1
+	withSharedFile(t, func(f *fixture, page uint64) {
+		f.directWrites = true
+		f.writeBy(writeThread, 3*page, "a", fuse.WRITE_LOCKOWNER, 0)
+		f.writeBy(writeThread, 3*page+1, "b", fuse.WRITE_LOCKOWNER, 0)
+		before := f.kernel.extended
+		if f.readPage(3*page, 0); before > 3*page || f.kernel.extended != 3*page+2 {
+			t.Errorf("the size is raised to %d by the writes, and to %d by the READ", before, f.kernel.extended)
+		}
+	})
+}
+
 // A write-back that waits for the truncation has zeroed its page from that size on; see shrinkTo.
 func TestSizeThatTheKernelIgnoresDuringATruncationIsNotTakenForItsOwn(t *testing.T) { // G1
 	withPadding(t, func(f *fixture, size uint64) {
