@@ -38,9 +38,18 @@ const (
 	maxAssign    = 64
 )
 
-// mayWrite is the check before a file's chunks change: the session has it open for writing, or the
-// caller has write permission.
+// mayWrite is the check before a file's chunks change.
 func (s *dataService) mayWrite(st *state.State, r *request, ino proto.InodeID) proto.Kind {
+	kind := s.mayReplaceChain(st, r, ino)
+	if kind == proto.OK && st.Flags(ino)&proto.Immutable != 0 {
+		return proto.NotPermitted
+	}
+	return kind
+}
+
+// mayReplaceChain checks that the session has a file open for writing, or the caller has write permission.
+// The file may have become immutable before its data was synced.
+func (s *dataService) mayReplaceChain(st *state.State, r *request, ino proto.InodeID) proto.Kind {
 	switch attr, kind := st.Attr(ino); {
 	case kind != proto.OK:
 		return kind
@@ -50,8 +59,6 @@ func (s *dataService) mayWrite(st *state.State, r *request, ino proto.InodeID) p
 		return proto.ReadOnly
 	case !r.Peer.MayWrite(st, ino): // whatever opens the session claims
 		return proto.Access
-	case attr.Flags&proto.Immutable != 0:
-		return proto.NotPermitted
 	case s.sessions.HasWritable(r.Session, ino):
 		return proto.OK
 	}
@@ -352,7 +359,7 @@ func (s *dataService) CopyRange(ctx context.Context, r *request, req *pb.CopyRan
 
 func (s *dataService) ReportChainFailure(ctx context.Context, r *request, req *pb.ReportChainFailureRequest) (*pb.ChunkLocation, error) {
 	location, err := s.chains.ReportFailure(ctx, req, r.Session.Client, func(st *state.State, ino proto.InodeID) proto.Kind {
-		return s.mayWrite(st, r, ino)
+		return s.mayReplaceChain(st, r, ino)
 	})
 	return location, r.Wrap(err)
 }

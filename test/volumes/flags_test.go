@@ -62,6 +62,22 @@ func TestFlagsAsOnALocalFilesystem(t *testing.T) {
 		mkdir d; touch d/{f,g}; chattr +i d/f; fails "not permitted" distrifs rm -r d; test "$(ls d)" = f`)
 }
 
+// A flag keeps the data as it is, and a new chain changes none. G1
+func TestImmutableFileIsSyncedAfterItsChainHasFailed(t *testing.T) {
+	cluster.NeedsProgram(t, "chattr")
+	t.Parallel()
+	c := cluster.Start(t, cluster.Options{})
+	m := c.Mount()
+	f, err := os.Create(filepath.Join(m.Path, "f"))
+	expect.NoError(t, err)
+	defer f.Close()
+	_, err = f.WriteString(strings.Repeat("x", 300000))
+	expect.NoError(t, err)
+	c.Shell(m.Path, "chattr +i f")
+	c.Chunkservers[0].Kill()
+	expect.NoError(t, f.Sync())
+}
+
 func TestFlagsBindOpenFiles(t *testing.T) {
 	cluster.NeedsProgram(t, "chattr")
 	s := newTrashScene(t, cluster.Options{})
