@@ -225,7 +225,6 @@ func (s *Tracker) Read(ctx *Request, h *Handle, in *fuse.ReadIn, buf []byte) (in
 	if err := await(ctx, earlier); err != nil {
 		return 0, err
 	}
-	s.file(r.node).raiseForRead(ctx, r.pages)
 	for attempt := 0; ; attempt++ {
 		n, lease, err := s.fetch(ctx, h, r, buf)
 		switch {
@@ -290,6 +289,7 @@ func (s *Tracker) endFetch(h *Handle, r *pageRequest, lease client.LeaseGenerati
 }
 
 func (s *Tracker) finishRead(ctx *Request, h *Handle, r *pageRequest, n int, lease client.LeaseGeneration) error {
+	s.file(r.node).raiseForRead(ctx, h, r.pages)
 	if end := r.start + uint64(n); end < r.end {
 		s.file(r.node).noteSplice(ctx, h)
 		if err := s.reachedEnd(ctx, r, end); err != nil {

@@ -218,11 +218,11 @@ func (s *Tracker) clearForWrite(ctx *Request, r *pageRequest) error {
 	return nil
 }
 
-// raiseForRead precedes the data of a READ. Until the first one, WRITEs leave it to their threads to raise the
-// size, and the last may have yet to run.
-func (f cachedFile) raiseForRead(ctx *Request, p *pageState) {
-	var size uint64
-	due := func(n *nodeState) bool { return n.size < size && size <= n.written && n.truncations == 0 }
+// raiseForRead precedes the reply to a READ. Until the first one, WRITEs leave it to their threads to raise the
+// size, and the last may have yet to run. If the file is smaller, the READ's short count must not be cancelled.
+func (f cachedFile) raiseForRead(ctx *Request, h *Handle, p *pageState) {
+	size, end := uint64(0), h.file.Attr().Size
+	due := func(n *nodeState) bool { return n.size < size && size <= min(n.written, end) && n.truncations == 0 }
 	f.nodes.with(f.node, func(n *nodeState) {
 		if size = p.unraised; !due(n) {
 			size, p.unraised = 0, 0
