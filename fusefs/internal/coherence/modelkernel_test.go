@@ -588,7 +588,7 @@ func (k *modelKernel) store(t *thread, h *Handle, off uint64, value byte) error 
 func (k *modelKernel) notification(fn func(t *thread)) {
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
-	id := uint32(unix.Gettid())
+	id := procfs.OwnThread()
 	k.locked(func() {
 		t := k.newThread()
 		k.threads[id] = t

@@ -7,8 +7,6 @@ import (
 	"slices"
 	"time"
 
-	"golang.org/x/sys/unix"
-
 	"github.com/distrifs/distrifs/client"
 	"github.com/distrifs/distrifs/fusefs/internal/procfs"
 	"github.com/distrifs/distrifs/internal/syncx"
@@ -112,7 +110,7 @@ func (t *nodeTable) beginNotification(n *nodeState) *notification {
 		return nil
 	}
 	runtime.LockOSThread()
-	sent := &notification{thread: uint32(unix.Gettid()), at: n.notifiedAt, bumps: t.bumps}
+	sent := &notification{thread: procfs.OwnThread(), at: n.notifiedAt, bumps: t.bumps}
 	n.pages.notifying = append(n.pages.notifying, sent)
 	return sent
 }

@@ -80,7 +80,7 @@ func (p *prober) notificationLocks(serve func()) (locks bool, err error) {
 		defer close(notified)
 		runtime.LockOSThread()
 		defer runtime.UnlockOSThread()
-		thread <- uint32(unix.Gettid())
+		thread <- procfs.OwnThread()
 		p.kernel.ExpireEntry(fuse.FUSE_ROOT_ID, "/")
 	}()
 	for notifier := <-thread; !syncx.IsClosed(notified); time.Sleep(pollPause) {

@@ -136,6 +136,16 @@ func TestOutsiders(t *testing.T) {
 	}
 }
 
+func TestOwnThreadsShowAmongHiddenCallers(t *testing.T) {
+	procForeign.Store(true)
+	defer procForeign.Store(false)
+	runtime.LockOSThread()
+	defer runtime.UnlockOSThread()
+	if got := (Threads{}).Notifier(OwnThread()).Blocked(); got != No {
+		t.Errorf("whether this thread is blocked: %v", got)
+	}
+}
+
 func TestNotifierIsBlockedOnlyInItsWrite(t *testing.T) {
 	const rest = " 0x0 0x1 0x2 0x3 0x4 0x5 0x7ffc00000000 0x401000\n"
 	for call, want := range map[string]Answer{

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"log/slog"
 	"os"
+	"path"
 	"strconv"
 
 	"golang.org/x/sys/unix"
@@ -37,11 +38,21 @@ func (t Threads) Visible(thread uint32) bool { return t.visible && thread != 0 }
 // Activity returns a thread's scheduler state.
 func (Threads) Activity(thread uint32) Activity { return readActivity(thread) }
 
+// OwnThread returns the calling thread's number for Notifier, or 0. That is not its ID if /proc belongs to an
+// outer PID namespace.
+func OwnThread() uint32 {
+	link, _ := os.Readlink("/proc/thread-self")
+	thread, _ := strconv.ParseUint(path.Base(link), 10, 32)
+	return uint32(thread)
+}
+
 // Notifier is Activity for a thread of this process that sends a notification. It counts as blocked only
 // within the write: before that it may wait for the lock of the address space, or for a page of the program.
 func (Threads) Notifier(thread uint32) Activity {
-	call, _ := os.ReadFile("/proc/self/task/" + strconv.FormatUint(uint64(thread), 10) + "/syscall")
-	return notifierIn(call, readActivity(thread))
+	dir := "/proc/self/task/" + strconv.FormatUint(uint64(thread), 10)
+	call, _ := os.ReadFile(dir + "/syscall")
+	stat, _ := os.ReadFile(dir + "/stat")
+	return notifierIn(call, parseActivity(stat))
 }
 
 // Dying tells whether a pending signal will end the thread's process.
